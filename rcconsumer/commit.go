@@ -43,8 +43,8 @@ func (c *Consumer) CommitMarkedOffsets(ctx context.Context) error {
 // REBALANCE_IN_PROGRESS. Records of a topic that has since been recreated are
 // rejected with UNKNOWN_TOPIC_ID, and records lost to a log truncation commit
 // the truncation offset. These two checks need the original Topic string of the
-// polled record: a record built with another string is assumed to belong to the
-// current log.
+// polled record. A record built with another string is treated like an offset in
+// [Consumer.CommitOffsetsSync].
 func (c *Consumer) CommitRecords(ctx context.Context, rs ...*kgo.Record) error {
 	if c.group == nil {
 		return c.cl.CommitRecords(ctx, rs...)
@@ -58,7 +58,9 @@ func (c *Consumer) CommitRecords(ctx context.Context, rs ...*kgo.Record) error {
 //
 // If a partition of a subscribed topic is not assigned to this member, its
 // offset is not sent and the response reports REBALANCE_IN_PROGRESS for it.
-// Other errors are those of kgo.Client.CommitOffsetsSync.
+// After a topic was recreated, an offset that the member reached in the old topic
+// but has not in the new one is rejected with UNKNOWN_TOPIC_ID; to commit it, seek
+// to it first. Other errors are those of kgo.Client.CommitOffsetsSync.
 func (c *Consumer) CommitOffsetsSync(
 	ctx context.Context, offsets map[string]map[int32]kgo.EpochOffset,
 	onDone func(*Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error),
@@ -114,14 +116,14 @@ func (c *Consumer) usesMarks() bool {
 //
 // Marks never move backward. A record ahead of the current position, such as one
 // returned before a seek or in an earlier assignment, is ignored. So is a record
-// of a topic that has since been recreated.
+// of a topic that has since been recreated, which is logged as a warning.
 func (c *Consumer) MarkCommitRecords(rs ...*kgo.Record) {
 	if !c.usesMarks() {
 		return
 	}
 	for r := range highestPerLog(rs) {
-		if p := c.partition(r.Topic, r.Partition); p != nil {
-			p.markRecord(r)
+		if p := c.partition(r.Topic, r.Partition); p != nil && !p.markRecord(r) {
+			c.group.committer.logOldMark(p, r.Offset+1)
 		}
 	}
 }
@@ -129,36 +131,42 @@ func (c *Consumer) MarkCommitRecords(rs ...*kgo.Record) {
 // MarkCommitOffsets is like [Consumer.MarkCommitRecords], but takes the next
 // offset to consume, which may be ahead of the position. As in kgo, it ignores a
 // partition that has not advanced, has no committed offset, and was not moved by
-// SetOffsets.
+// SetOffsets. It logs and ignores an offset that [Consumer.CommitOffsetsSync] would
+// reject as one of a deleted topic.
 func (c *Consumer) MarkCommitOffsets(offsets map[string]map[int32]kgo.EpochOffset) {
 	if !c.usesMarks() {
 		return
 	}
 	for topic, ps := range offsets {
 		for id, at := range ps {
-			if p := c.partition(topic, id); p != nil {
-				p.markOffset(at)
+			if p := c.partition(topic, id); p != nil && !p.markOffset(at) {
+				c.group.committer.logOldMark(p, at.Offset)
 			}
 		}
 	}
 }
 
-// markRecord marks the offset after r, unless it is ahead of the position.
-func (p *partition) markRecord(r *kgo.Record) {
+// markRecord marks the offset after r, unless it is ahead of the position. It returns
+// false if r belongs to a deleted topic.
+func (p *partition) markRecord(r *kgo.Record) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if at, topicID := p.commitOffsetLocked(r); topicID == noTopicID || topicID == p.topicID {
+	at, ok := p.commitOffsetLocked(r)
+	if ok {
 		p.tracker.SetMark(at, p.pos.Next)
 	}
+	return ok
 }
 
-// markOffset marks an offset, which may be ahead of the position.
-func (p *partition) markOffset(at kgo.EpochOffset) {
+// markOffset is like markRecord, but the offset may be ahead of the position.
+func (p *partition) markOffset(at kgo.EpochOffset) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.tracker.CanMark(p.pos.Next) {
+	old := p.isOldOffsetLocked(at.Offset)
+	if !old && p.tracker.CanMark(p.pos.Next) {
 		p.tracker.SetMark(at, math.MaxInt64)
 	}
+	return !old
 }
 
 // UncommittedOffsets returns the offsets that

@@ -27,7 +27,7 @@ func commitRequestAt(at int64) *kmsg.OffsetCommitRequest {
 // meanwhile.
 func TestDelayedCommitDoesNotRewind(t *testing.T) {
 	commit := func(offset int64) func(*partition) {
-		return func(p *partition) { p.recordCommit(kgo.EpochOffset{Epoch: -1, Offset: offset}, 0) }
+		return func(p *partition) { p.recordCommit(kgo.EpochOffset{Epoch: -1, Offset: offset}, nil, 0) }
 	}
 	seek := func(p *partition) { p.userSeekLocked(kgo.EpochOffset{Epoch: -1, Offset: 2}) }
 	tests := []struct {
@@ -71,7 +71,7 @@ func TestRejectedPartitionsAppearInResponse(t *testing.T) {
 	resp := kmsg.NewOffsetCommitResponseTopic()
 	resp.Topic = "t"
 	resp.Partitions = append(resp.Partitions, kmsg.NewOffsetCommitResponseTopicPartition())
-	results := appendRejections([]kmsg.OffsetCommitResponseTopic{resp}, rejected.Topics)
+	results := (&commitRequest{rejected: rejected.Topics}).appendRejections([]kmsg.OffsetCommitResponseTopic{resp})
 	require.Len(t, results, 1)
 	require.EqualValues(t, 3, results[0].Partitions[1].Partition)
 	require.Error(t, firstCommitError(&kmsg.OffsetCommitResponse{Topics: results}))

@@ -4,10 +4,13 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
 // commitRequest is one commit in progress. kgo may delay a commit until after a
@@ -18,10 +21,11 @@ type commitRequest struct {
 	offsets   pendingOffsets
 	auto      bool // a periodic commit
 	rejected  []kmsg.OffsetCommitRequestTopic
+	recreated map[partitionKey]bool // the rejected offsets that belong to a deleted topic
 
 	restored   map[string]map[int32]kgo.EpochOffset // see restoreTopics
 	sent       []kmsg.OffsetCommitRequestTopic
-	currentIDs map[string][16]byte // see lookUpSuspectTopics
+	currentIDs topicIDs // see verifyTopics
 }
 
 // onResponse returns the kgo callback that records the accepted offsets and then
@@ -32,12 +36,32 @@ func (cr *commitRequest) onResponse(done commitFunc) func(*kgo.Client, *kmsg.Off
 		cr.dropKgoRejections(req, resp)
 		cr.committer.recordResult(req, resp, err)
 		if resp != nil {
+			if len(req.Topics) > 0 {
+				cr.committer.byID.Store(resp.Version >= minOffsetCommitByID)
+			}
 			fillTopicNames(req, resp)
 			cr.recordAccepted(req, resp)
-			resp.Topics = appendRejections(resp.Topics, cr.rejected)
+			resp.Topics = cr.appendRejections(resp.Topics)
+			cr.logRejections(resp)
 		}
 		req.Topics = mergeRejected(req.Topics, cr.rejected)
 		done(cr.committer.c, req, resp, err)
+	}
+}
+
+// logRejections logs the partition errors of an explicit commit, like kgo. The
+// application may ignore the response.
+func (cr *commitRequest) logRejections(resp *kmsg.OffsetCommitResponse) {
+	if cr.auto {
+		return // autoCommitCallback logs them
+	}
+	c := cr.committer.c
+	for _, t := range resp.Topics {
+		for _, rp := range t.Partitions {
+			if err := kerr.ErrorForCode(rp.ErrorCode); err != nil {
+				c.report.log(kgo.LogLevelWarn, "offset commit was rejected", "group", c.cfg.group, "topic", t.Topic, "partition", rp.Partition, "err", err)
+			}
+		}
 	}
 }
 
@@ -59,39 +83,48 @@ func (cr *commitRequest) recordAccepted(req *kmsg.OffsetCommitRequest, resp *kms
 				po.p = cr.committer.c.partition(k.topic, k.partition)
 			}
 			if po.p != nil && accepted[k] {
-				po.p.recordCommit(kgo.EpochOffset{Epoch: rp.LeaderEpoch, Offset: rp.Offset}, po.moves)
-				po.p.setCommitMetadata(rp.Metadata)
+				po.p.recordCommit(kgo.EpochOffset{Epoch: rp.LeaderEpoch, Offset: rp.Offset}, rp.Metadata, po.moves)
 			}
 		}
 	}
 }
 
-func (p *partition) recordCommit(at kgo.EpochOffset, moves int) {
+func (p *partition) recordCommit(at kgo.EpochOffset, metadata *string, moves int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.tracker.RecordCommit(at, moves)
-	p.pos.Committed = at.Offset
+	p.ownCommit = newGroupCommit(at, metadata)
+	p.pos.Committed, p.commitMetadata = at.Offset, p.ownCommit.metadata
+	if p.closed {
+		p.recordOriginLocked()
+	}
 }
 
 // commitAction is the result of the ownership check for one offset.
 type commitAction uint8
 
 const (
-	actionSend   commitAction = iota
-	actionReject              // the partition was reassigned or its topic recreated
-	actionSkip                // a later commit or a seek superseded the offset
+	actionSend      commitAction = iota
+	actionReject                 // the partition was reassigned
+	actionRejectOld              // the offset belongs to a deleted topic
+	actionSkip                   // a later commit or a seek superseded the offset
 )
 
 // keepOwned removes rejected and superseded offsets from req.
 func (cr *commitRequest) keepOwned(req *kmsg.OffsetCommitRequest) {
 	var kept []kmsg.OffsetCommitRequestTopic
+	cr.recreated = make(map[partitionKey]bool)
 	for _, t := range req.Topics {
 		all, out := t.Partitions, t
 		t.Partitions, out.Partitions = nil, nil
 		for _, p := range all {
-			switch cr.actionFor(t.Topic, p.Partition) {
+			k := partitionKey{topic: t.Topic, partition: p.Partition}
+			switch cr.actionFor(k, p.Offset) {
 			case actionSend:
 				t.Partitions = append(t.Partitions, p)
+			case actionRejectOld:
+				cr.recreated[k] = true
+				fallthrough
 			case actionReject:
 				out.Partitions = append(out.Partitions, p)
 			case actionSkip: // not an error: a higher offset is committed, or this is an auto-commit
@@ -110,25 +143,36 @@ func (cr *commitRequest) keepOwned(req *kmsg.OffsetCommitRequest) {
 // actionFor decides whether to send a partition's offset. The partition must
 // still be in the assignment that the offset came from. Offsets of unsubscribed
 // topics are the application's responsibility and are always sent.
-func (cr *commitRequest) actionFor(topic string, id int32) commitAction {
-	po, requested := cr.offsets[partitionKey{topic: topic, partition: id}]
-	p := cr.committer.c.partition(topic, id)
+func (cr *commitRequest) actionFor(k partitionKey, offset int64) commitAction {
+	c := cr.committer.c
+	po, requested := cr.offsets[k]
+	p := c.partition(k.topic, k.partition)
 	switch {
+	case topicid.Differ(cr.currentIDs[k.topic], po.topicID), p.isOldOffset(offset):
+		return actionRejectOld
 	case !requested: // added by the application's kgo.PreCommitFnContext
 		return actionSend
-	case cmp.Or(cr.currentIDs[topic], po.topicID) != po.topicID:
-		return actionReject
 	case p != nil && p == po.p:
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		return p.commitActionLocked(po, cr.auto)
-	case cr.committer.c.cl.Context().Err() != nil:
+	case c.cl.Context().Err() != nil:
 		return actionSend // kgo fails the commit because the client is closed
-	case p == nil && po.p == nil && !slices.Contains(cr.committer.c.cl.GetConsumeTopics(), topic) && !cr.committer.c.group.pollTimer.dropped(topic) && !cr.committer.c.group.isResubscribing(topic):
+	case p == nil && po.p == nil && !c.group.isSubscribed(k.topic):
 		return actionSend
 	default:
 		return actionReject
 	}
+}
+
+// isOldOffset is like isOldOffsetLocked. p may be nil.
+func (p *partition) isOldOffset(offset int64) bool {
+	if p == nil {
+		return false
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.isOldOffsetLocked(offset)
 }
 
 func (p *partition) commitActionLocked(po pendingOffset, auto bool) commitAction {
@@ -150,12 +194,12 @@ func (cr *commitRequest) context(ctx context.Context) context.Context {
 	if ctx == nil {
 		ctx = cr.committer.c.cl.Context()
 	}
-	return commitContext{Context: ctx, e: cr}
+	return commitContext{Context: ctx, commit: cr}
 }
 
 type commitContext struct {
 	context.Context
-	e *commitRequest
+	commit *commitRequest
 }
 
 type preCommitFunc = func(*kmsg.OffsetCommitRequest) error
@@ -168,7 +212,7 @@ func (c commitContext) Value(k any) any {
 		return c.Context.Value(k)
 	}
 	userFn, _ := c.Context.Value(k).(preCommitFunc)
-	return func(req *kmsg.OffsetCommitRequest) error { return c.e.preCommit(c.Context, req, userFn) }
+	return func(req *kmsg.OffsetCommitRequest) error { return c.commit.preCommit(c.Context, req, userFn) }
 }
 
 // preCommit edits the request just before kgo sends it. userFn is the
@@ -192,41 +236,42 @@ func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRe
 			return err
 		}
 	}
-	cr.currentIDs = cr.committer.lookUpSuspectTopics(ctx, cr.offsets)
+	cr.currentIDs = cr.committer.verifyTopics(ctx, cr.offsets, !cr.committer.byID.Load())
 	cr.keepOwned(req)
 	cr.restored, cr.sent = restored, slices.Clone(req.Topics)
 	return nil
 }
 
-// lookUpSuspectTopics fetches the current IDs of topics that may have been
-// recreated. Before version 10, OffsetCommit has no topic ID for the broker to check.
-func (cm *committer) lookUpSuspectTopics(ctx context.Context, pending pendingOffsets) map[string][16]byte {
+const (
+	// minOffsetCommitByID is the first OffsetCommit version with topic IDs.
+	minOffsetCommitByID = 10
+	// maxTopicIDAge is how long a confirmed topic ID is trusted for a commit by name. It
+	// is about the time in which brokers learn of a deletion, and bounds the request rate.
+	maxTopicIDAge = 250 * time.Millisecond
+	// verifyTimeout bounds the delay of a commit if Metadata requests hang.
+	verifyTimeout = 5 * time.Second
+)
+
+// verifyTopics returns the current IDs of the topics that may have been recreated. With
+// byName the broker cannot check the ID, so it must have been confirmed just now.
+func (cm *committer) verifyTopics(ctx context.Context, pending pendingOffsets, byName bool) topicIDs {
 	var topics []string
+	since := time.Now().Add(-maxTopicIDAge)
 	for k, po := range pending {
-		if po.topicID != noTopicID && po.p.topicIDSuspect() && !slices.Contains(topics, k.topic) {
+		if po.topicID != topicid.None && (po.p == nil || po.p.needsTopicIDCheck(byName, since)) {
 			topics = append(topics, k.topic)
 		}
 	}
-	ids, _ := cm.currentTopicIDs(ctx, topics) // without proof of a recreation, the commit proceeds
+	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
+	defer cancel()
+	ids, _ := cm.c.verifyTopicIDs(ctx, topics) // without proof of a recreation, the commit proceeds
 	return ids
 }
 
-// currentTopicIDs requests the topics' IDs. A missing topic has none.
-func (cm *committer) currentTopicIDs(ctx context.Context, topics []string) (map[string][16]byte, error) {
-	if len(topics) == 0 {
-		return nil, nil
-	}
-	resp, err := cm.c.meta.request(ctx, topics, false)
-	if err != nil {
-		return nil, err
-	}
-	ids := make(map[string][16]byte)
-	for _, t := range resp.Topics {
-		if t.Topic != nil {
-			ids[*t.Topic] = t.TopicID
-		}
-	}
-	return ids, nil
+func (p *partition) needsTopicIDCheck(byName bool, since time.Time) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.topicID.Suspect() || byName && (p.topicID.Unguarded() || p.topicID.Unconfirmed(since))
 }
 
 // restoreTopics adds the topics that kgo omitted, and returns their offsets. kgo
@@ -284,16 +329,6 @@ func (p *partition) metadataToKeep(offset int64) *string {
 	return nil
 }
 
-// setCommitMetadata records the metadata of the group's committed offset.
-func (p *partition) setCommitMetadata(metadata *string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.commitMetadata = ""
-	if metadata != nil {
-		p.commitMetadata = *metadata
-	}
-}
-
 // fillTopicNames restores the topic names, which OffsetCommit v10 responses omit.
 func fillTopicNames(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse) {
 	for i := range resp.Topics {
@@ -321,9 +356,9 @@ func mergeRejected(topics, rejected []kmsg.OffsetCommitRequestTopic) []kmsg.Offs
 }
 
 // appendRejections adds the locally rejected partitions to a response, with the
-// error code REBALANCE_IN_PROGRESS.
-func appendRejections(topics []kmsg.OffsetCommitResponseTopic, rejected []kmsg.OffsetCommitRequestTopic) []kmsg.OffsetCommitResponseTopic {
-	for _, r := range rejected {
+// error code REBALANCE_IN_PROGRESS, or UNKNOWN_TOPIC_ID for a deleted topic.
+func (cr *commitRequest) appendRejections(topics []kmsg.OffsetCommitResponseTopic) []kmsg.OffsetCommitResponseTopic {
+	for _, r := range cr.rejected {
 		i := slices.IndexFunc(topics, func(t kmsg.OffsetCommitResponseTopic) bool { return t.Topic == r.Topic })
 		if i < 0 {
 			i = len(topics)
@@ -334,6 +369,9 @@ func appendRejections(topics []kmsg.OffsetCommitResponseTopic, rejected []kmsg.O
 		for _, rp := range r.Partitions {
 			p := kmsg.NewOffsetCommitResponseTopicPartition()
 			p.Partition, p.ErrorCode = rp.Partition, kerr.RebalanceInProgress.Code
+			if cr.recreated[partitionKey{topic: r.Topic, partition: rp.Partition}] {
+				p.ErrorCode = kerr.UnknownTopicID.Code
+			}
 			topics[i].Partitions = append(topics[i].Partitions, p)
 		}
 	}

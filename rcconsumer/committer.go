@@ -1,17 +1,21 @@
 package rcconsumer
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/committrack"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
+	"example.com/readcommitted/rcconsumer/internal/notify"
+	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
 // commitMode selects the offsets that are committed automatically.
@@ -50,8 +54,10 @@ type committer struct {
 
 	mu               sync.Mutex
 	explicitInFlight int // auto-commit is suspended while this is positive
+	oldMarks         backoff.LogLimiter
 
 	failures monitor.SharedStreak
+	byID     atomic.Bool // the latest OffsetCommit carried topic IDs
 }
 
 // pendingOffset is one partition's offset in a commit that has not completed.
@@ -61,8 +67,11 @@ type pendingOffset struct {
 	moves int  // Tracker.Moves when the offset was selected
 	exact bool // chosen by the application, so it may rewind the group
 
-	topicID [16]byte // the topic that the offset belongs to; zero if unknown
-	derived bool     // taken from the position or the mark, not from an argument
+	topicID topicid.ID // the topic that the offset belongs to; zero if unknown
+	derived bool       // taken from the position or the mark, not from an argument
+	// optional is set if the offset only passes markers and aborted data, so that kgo
+	// would not commit it.
+	optional bool
 }
 
 // pendingOffsets holds the offsets of one commit.
@@ -75,7 +84,10 @@ func (cm *committer) gather(pick func(*partition) (kgo.EpochOffset, bool)) pendi
 	for _, p := range cm.c.allPartitions() {
 		p.mu.Lock()
 		if at, ok := pick(p); ok {
-			pending[p.key()] = pendingOffset{p: p, at: at, moves: p.tracker.Moves(), topicID: p.topicID, derived: true}
+			pending[p.key()] = pendingOffset{
+				p: p, at: at, moves: p.tracker.Moves(), topicID: p.commitTopicIDLocked(), derived: true,
+				optional: p.tracker.AcknowledgesNothing(at, p.positionOffsetLocked()),
+			}
 		}
 		p.mu.Unlock()
 	}
@@ -115,7 +127,7 @@ func (cm *committer) explicitOffsets(offsets map[string]map[int32]kgo.EpochOffse
 			po := pendingOffset{p: cm.c.partition(topic, id), at: at, exact: true}
 			if po.p != nil {
 				po.p.mu.Lock()
-				po.moves, po.topicID = po.p.tracker.Moves(), po.p.topicID
+				po.moves, po.topicID = po.p.tracker.Moves(), po.p.commitTopicIDLocked()
 				po.p.mu.Unlock()
 			}
 			pending[partitionKey{topic: topic, partition: id}] = po
@@ -143,16 +155,27 @@ func (cm *committer) offsetsForRecords(rs []*kgo.Record) (pending pendingOffsets
 func (cm *committer) offsetForRecord(r *kgo.Record) (pendingOffset, error) {
 	p := cm.c.partition(r.Topic, r.Partition)
 	if p == nil {
-		return pendingOffset{at: kgo.EpochOffset{Epoch: r.LeaderEpoch, Offset: r.Offset + 1}, exact: true}, nil
+		at, id := cm.c.origins.commitOffset(r)
+		return pendingOffset{at: at, exact: true, topicID: id}, nil
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	at, topicID := p.commitOffsetLocked(r)
-	current := cmp.Or(p.topicID, cm.c.group.topicID(p.topic)) // a new assignment has no ID yet
-	if topicID != noTopicID && topicID != current {
-		return pendingOffset{}, p.recreatedError()
+	at, ok := p.commitOffsetLocked(r)
+	if !ok {
+		return pendingOffset{}, p.key().recreatedError()
 	}
-	return pendingOffset{p: p, at: p.extendCommitLocked(at), moves: p.tracker.Moves(), topicID: current}, nil
+	return pendingOffset{p: p, at: p.extendCommitLocked(at), moves: p.tracker.Moves(), topicID: p.commitTopicIDLocked()}, nil
+}
+
+// logOldMark reports a mark that was ignored, because marking returns no error.
+func (cm *committer) logOldMark(p *partition, offset int64) {
+	err := p.key().recreatedError()
+	cm.mu.Lock()
+	allowed := cm.oldMarks.Allow(err, time.Now())
+	cm.mu.Unlock()
+	if allowed {
+		cm.c.report.log(kgo.LogLevelWarn, "ignoring a marked offset of a deleted topic", "topic", p.topic, "partition", p.id, "offset", offset, "err", err)
+	}
 }
 
 // commitPositionLocked returns the offset that acknowledges all returned records.
@@ -271,7 +294,7 @@ func (cm *committer) autoCommitCallback() commitFunc {
 		if err == nil {
 			err = firstCommitError(resp)
 		}
-		if err != nil && cm.c.ctx.Err() == nil {
+		if err != nil && cm.c.ctx.Err() == nil && !errors.Is(err, context.Canceled) {
 			cm.c.report.log(kgo.LogLevelWarn, "auto-commit failed", "group", cm.c.cfg.group, "err", err)
 		}
 	}
@@ -295,6 +318,8 @@ func (cm *committer) autoCommit(ctx context.Context) {
 	if len(pending) == 0 {
 		return
 	}
+	ctx, cancel := cm.limitOptional(ctx, pending)
+	defer cancel()
 	finished := make(chan struct{})
 	cr := &commitRequest{committer: cm, offsets: pending, auto: true}
 	cm.c.cl.CommitOffsets(cr.context(ctx), pending.offsets(), cr.onResponse(func(c *Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
@@ -312,7 +337,33 @@ func (cm *committer) commitOnRevoke(ctx context.Context) {
 		done(cm.c, kmsg.NewPtrOffsetCommitRequest(), kmsg.NewPtrOffsetCommitResponse(), nil)
 		return
 	}
+	ctx, cancel := cm.limitOptional(ctx, pending)
+	defer cancel()
 	cm.commitSync(ctx, pending, done)
+}
+
+// optionalCommitGrace is how long leaving the group waits for a commit that
+// acknowledges no record. Without that commit, the next owner skips the same data again.
+const optionalCommitGrace = 500 * time.Millisecond
+
+// limitOptional returns a context that ends soon after the member begins to leave, if
+// all offsets are optional.
+func (cm *committer) limitOptional(ctx context.Context, pending pendingOffsets) (context.Context, context.CancelFunc) {
+	for _, po := range pending {
+		if !po.optional {
+			return ctx, func() {}
+		}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		defer cancel()
+		select {
+		case <-cm.c.group.leaving:
+			notify.Sleep(ctx, optionalCommitGrace, nil)
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, cancel
 }
 
 func (cm *committer) commitAsync(ctx context.Context, pending pendingOffsets, done commitFunc) {

@@ -31,6 +31,7 @@ type config struct {
 	start      kgoopt.Offset
 	reset      kgoopt.Offset
 	rawStart   kgo.Offset // start, before parsing
+	rawRestart kgo.Offset // where a recreated topic starts
 
 	group             string // empty without a group
 	commitMode        commitMode
@@ -180,6 +181,9 @@ func configOf(cl *kgo.Client) config {
 	}
 	if d := kgoopt.Value[kgo.Decompressor](cl, kgo.WithDecompressor); d != nil && reflect.TypeOf(d) != reflect.TypeOf(kgo.DefaultDecompressor()) {
 		c.decompressor = d
+	}
+	if c.rawRestart = kgoopt.Value[kgo.Offset](cl, kgo.ConsumeResetOffset); c.reset.At == kgoopt.AtRewind {
+		c.rawRestart = kgo.NewOffset().AtStart() // there is no record to rewind from
 	}
 	c.unsupported = append(unsupportedOptions(cl), unsupportedCallbacks(cl)...)
 	return c

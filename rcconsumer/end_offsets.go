@@ -28,7 +28,8 @@ const minStableOffsetInterval = 100 * time.Millisecond
 // is [DefaultStableOffsetInterval], and the minimum is 100 ms.
 //
 // A refresh takes two ListOffsets requests per leader, one for each isolation
-// level. It runs at most every 4/5 of d, and may be retried after 1/5 of d. If
+// level, and a Metadata request if no Fetch has confirmed the topic ID, which is
+// always so before Fetch v13. It runs at most every 4/5 of d, and may be retried after 1/5 of d. If
 // the leader is unknown or unresponsive, the offsets can be older than d; see
 // Position.UpdatedAt. LogStartOffset is not refreshed and comes from the last
 // Fetch response.
@@ -65,6 +66,7 @@ type refreshTarget struct {
 	p          *partition
 	logVersion uint64 // the partition's value when the request was built
 	epoch      int32
+	verifyID   bool // no Fetch confirms the topic ID, and ListOffsets has none
 }
 
 func newEndOffsetRefresher(c *Consumer) *endOffsetRefresher {
@@ -103,6 +105,10 @@ func (r *endOffsetRefresher) byLeader(now time.Time) map[int32]*refreshCandidate
 		p.mu.Lock()
 		leader, seen := p.leader, later(p.pos.UpdatedAt, p.startedAt)
 		target := refreshTarget{p: p, logVersion: p.logVersion, epoch: p.leaderEpoch}
+		if p.topicID.Unguarded() {
+			seen = p.topicID.ConfirmedAt()
+		}
+		target.verifyID = p.topicID.Unguarded() || p.topicID.Unconfirmed(now.Add(-r.minAge()/2-min(r.c.cfg.maxWait, maxLongPoll)))
 		p.mu.Unlock()
 		if leader == noLeader {
 			continue
@@ -155,6 +161,13 @@ func (r *endOffsetRefresher) refresh(ctx context.Context, leader int32, targets 
 	sentAt := time.Now()
 	lso, hwm, err := r.listEndOffsets(ctx, leader, targets)
 	if err == nil {
+		var unconfirmed []string
+		for _, target := range targets {
+			if target.verifyID {
+				unconfirmed = append(unconfirmed, target.p.topic)
+			}
+		}
+		err = r.c.verifyTopicIDsAt(ctx, leader, unconfirmed)
 		for _, target := range targets {
 			err = cmp.Or(r.c.applyEndOffsets(target, sentAt, lso[target.p.key()], hwm[target.p.key()]), err)
 		}
@@ -208,9 +221,9 @@ func (c *Consumer) applyEndOffsets(target refreshTarget, sentAt time.Time, lso, 
 	var ev pendingEvents
 	p.mu.Lock()
 	if p.logVersion == target.logVersion {
-		before, updatedAt := p.positionLocked().CaughtUp(), p.pos.UpdatedAt
-		ev.lsoChanged = p.updateEndOffsetsLocked(target.epoch, -1, lso.offset, hwm.offset)
-		p.pos.UpdatedAt = later(updatedAt, sentAt) // the offsets may be as old as the request
+		before := p.positionLocked().CaughtUp()
+		ev.lsoChanged = p.updateEndOffsetsLocked(target.epoch, -1, lso.offset, hwm.offset, time.Now())
+		p.pos.UpdatedAt = later(p.pos.UpdatedAt, sentAt) // the offsets may be as old as the request
 		ev.moved = !before && p.positionLocked().CaughtUp()
 	}
 	p.mu.Unlock()

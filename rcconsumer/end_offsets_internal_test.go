@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
@@ -34,7 +35,7 @@ func TestStaleEndOffsetsAreDropped(t *testing.T) {
 			p := c.ensurePartition("t", 0, kgoopt.Offset{At: 0, Epoch: -1})
 			p.mu.Lock()
 			p.setLeaderLocked(1, 3)
-			p.updateEndOffsetsLocked(3, 0, 50, 70)
+			p.updateEndOffsetsLocked(3, 0, 50, 70, time.Now())
 			p.pos.UpdatedAt = time.Now().Add(-time.Hour)
 			m := refreshTarget{p: p, logVersion: p.logVersion, epoch: 3}
 			test.interleave(p)
@@ -89,7 +90,7 @@ func TestOmittedPartitionIsFreshOnlyIfLSOIsUnchanged(t *testing.T) {
 		{"blocked at the last stable offset", nil, 50, 50, 70, true},
 		{"read to the end", []kgo.Opt{ReadUncommitted()}, 70, 70, 70, true},
 		{"read past an open transaction", []kgo.Opt{ReadUncommitted()}, 70, 50, 70, false},
-		{"end offsets unknown", nil, 50, -1, -1, false},
+		{"above the last stable offset", nil, 60, 50, 70, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c, err := New(append(test.opts, kgo.SeedBrokers("127.0.0.1:1"))...)
@@ -98,11 +99,21 @@ func TestOmittedPartitionIsFreshOnlyIfLSOIsUnchanged(t *testing.T) {
 			p := c.ensurePartition("t", 0, kgoopt.Offset{At: test.offset, Epoch: -1})
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			p.updateEndOffsetsLocked(0, 0, test.lso, test.hw)
+			p.updateEndOffsetsLocked(0, 0, test.lso, test.hw, time.Now())
 			old := time.Now().Add(-time.Hour)
 			p.pos.UpdatedAt = old
-			p.handleUnchangedLocked(0, time.Now(), &pendingEvents{})
+			p.handleResponseLocked(omittedResponse(p, test.lso, test.hw), nil, &pendingEvents{})
 			require.Equal(t, test.fresh, p.pos.UpdatedAt.After(old))
 		})
+	}
+}
+
+// omittedResponse returns an incremental response that omits p.
+func omittedResponse(p *partition, lso, hw int64) *partitionResponse {
+	part := kmsg.NewFetchResponseTopicPartition()
+	part.LastStableOffset, part.HighWatermark = lso, hw
+	return &partitionResponse{
+		fetchResponse: &fetchResponse{FetchResponse: &kmsg.FetchResponse{Version: 13}, plan: new(fetchPlan), incremental: true, received: time.Now()},
+		target:        &fetchTarget{p: p, gen: p.cursor.Gen(), offset: p.cursor.Offset()}, part: &part, omitted: true,
 	}
 }

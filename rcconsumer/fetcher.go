@@ -2,7 +2,9 @@ package rcconsumer
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -16,8 +18,10 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 	"example.com/readcommitted/rcconsumer/internal/fetchsession"
+	"example.com/readcommitted/rcconsumer/internal/linklimit"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
 	"example.com/readcommitted/rcconsumer/internal/notify"
+	"example.com/readcommitted/rcconsumer/internal/readreplica"
 )
 
 // fetcher sends Fetch requests to one broker, one at a time. Its goroutine runs
@@ -29,9 +33,9 @@ type fetcher struct {
 	wake chan struct{}      // capacity 1
 
 	mu     sync.Mutex
-	parts  []*partition // in fetch order
-	sentAt time.Time    // when the Fetch in flight was sent; zero if none is
-	dueAt  time.Time    // when its response becomes overdue
+	parts  partitionList // in fetch order
+	sentAt time.Time     // when the Fetch in flight was sent; zero if none is
+	dueAt  time.Time     // when its response becomes overdue
 
 	failures  monitor.SharedStreak // failed requests, for Health
 	longPolls interrupter
@@ -43,6 +47,7 @@ type fetcher struct {
 
 	// Used only by the run goroutine:
 	session            fetchsession.Session
+	link               linklimit.Limit
 	planParts          []*partition  // scratch memory
 	planTargets        []fetchTarget // scratch memory
 	retries            int           // consecutive failed requests
@@ -66,16 +71,13 @@ func (f *fetcher) wakeup() {
 
 func (f *fetcher) add(p *partition) {
 	f.mu.Lock()
-	if !slices.Contains(f.parts, p) {
-		f.parts = append(f.parts, p)
-	}
+	f.parts.add(p)
 	f.mu.Unlock()
 }
 
 func (f *fetcher) remove(p *partition) {
 	f.mu.Lock()
-	f.parts = slices.DeleteFunc(f.parts, func(q *partition) bool { return q == p })
-	if len(f.parts) == 0 {
+	if f.parts.remove(p); f.parts.len() == 0 {
 		f.failures.Reset() // an unused broker does not affect Health
 	}
 	f.mu.Unlock()
@@ -84,14 +86,14 @@ func (f *fetcher) remove(p *partition) {
 func (f *fetcher) hasPartitions() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return len(f.parts) > 0
+	return f.parts.len() > 0
 }
 
 // partitions returns the fetcher's partitions in fetch order.
 func (f *fetcher) partitions() []*partition {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return slices.Clone(f.parts)
+	return slices.Clone(f.parts.all())
 }
 
 // rotate moves the served partitions to the end of the fetch order. A broker
@@ -102,15 +104,16 @@ func (f *fetcher) rotate(served map[*partition]bool) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	waiting, moved := f.parts[:0], f.planParts[:0]
-	for _, p := range f.parts {
+	all := f.parts.all()
+	waiting, moved := all[:0], f.planParts[:0]
+	for _, p := range all {
 		if served[p] {
 			moved = append(moved, p)
 		} else {
 			waiting = append(waiting, p)
 		}
 	}
-	f.parts = append(waiting, moved...)
+	copy(all[len(waiting):], moved)
 }
 
 func (f *fetcher) run(ctx context.Context) {
@@ -185,7 +188,7 @@ func (f *fetcher) backlogged() bool {
 // an equal share of BufferBytes, and one share remains for buffered data.
 func (f *fetcher) maxRequestBytes() int64 {
 	brokers := int64(f.c.activeFetchers())
-	return min(int64(f.c.limits.response.Load()), max(1, f.c.cfg.bufferBytes/(brokers+1)))
+	return min(int64(f.c.limits.response.Load()), f.link.MaxBytes(), max(1, f.c.cfg.bufferBytes/(brokers+1)))
 }
 
 // fetch sends one request for at most maxBytes and handles its response.
@@ -202,19 +205,24 @@ func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, m
 	}
 	session := f.sessionFor(pl)
 	req := pl.request(&f.c.cfg, session, int32(maxBytes), f.c.limits.partition.Load(), wait)
-	sent := time.Now()
-	resp, memory, err := f.roundTrip(ctx, req, wait)
+	sent, timeout := time.Now(), f.link.Timeout(f.c.cfg.fetchTimeout())
+	resp, memory, err := f.roundTrip(ctx, timedFetch{req, pl.byName, timeout - f.c.cfg.requestTimeout}, wait)
 	reconnecting := f.interrupted // kgo may still have been closing the connection
 	f.interrupted = ctx.Err() != nil
 	if err != nil {
 		l.Cancel()
 		f.session.Reset(err)
+		if ctx.Err() == nil && errors.Is(err, os.ErrDeadlineExceeded) {
+			largest := min(maxBytes, int64(len(pl.targets))*int64(f.c.limits.partition.Load()))
+			f.link.TimedOut(largest, f.c.monitor.FetchInterruptedAt(f.id).After(sent))
+		}
 		if !reconnecting {
 			f.handleFailure(ctx, err)
 		}
 		return
 	}
 	f.retries = 0
+	f.link.Received(int64(recordBytes(resp)), time.Since(sent), timeout)
 	defer f.applyThrottle(time.Now(), time.Duration(resp.ThrottleMillis)*time.Millisecond)
 	if !f.buffer(resp, l, maxBytes, memory) {
 		f.session.Discard(resp)
@@ -228,10 +236,9 @@ func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, m
 		return
 	}
 	f.failures.Reset()
-	progressed := f.handleResponse(pl, resp, l)
-	if resp.ThrottleMillis == 0 && (session == nil || f.session.IsFull()) {
-		pl.recordOmitted()
-	}
+	progressed := f.handleResponse(&fetchResponse{
+		FetchResponse: resp, plan: pl, broker: f.id, lease: l, maxBytes: maxBytes, incremental: session != nil && !session.IsFull(),
+	})
 	if session != nil {
 		f.updateSession(pl, resp)
 	}
@@ -293,21 +300,15 @@ func (f *fetcher) sessionFor(pl *fetchPlan) *fetchsession.Session {
 	return &f.session
 }
 
-// updateSession advances the fetch session and handles the partitions that the
-// response omits.
+// updateSession advances the fetch session. It starts over if the broker's state of a
+// partition is unknown.
 func (f *fetcher) updateSession(pl *fetchPlan, resp *kmsg.FetchResponse) {
-	full := f.session.IsFull()
-	f.session.HandleResponse(resp, time.Now())
-	if !full {
-		f.handleUnchanged(pl, resp)
+	throttled := resp.ThrottleMillis > 0
+	if (!throttled || f.session.IsFull()) && slices.ContainsFunc(pl.targets, func(t fetchTarget) bool { return !t.handled }) {
+		f.session.Discard(resp)
 		return
 	}
-	for i := range pl.targets {
-		if !pl.targets[i].handled { // a full response must include every partition
-			f.session.Reset(nil)
-			return
-		}
-	}
+	f.session.HandleResponse(resp, time.Now())
 }
 
 // handleFailure reports a failed request and backs off.
@@ -401,7 +402,7 @@ func (f *fetcher) applyThrottle(since time.Time, d time.Duration) {
 	if d >= minLoggedThrottle {
 		f.c.report.log(kgo.LogLevelInfo, "broker is throttling fetches", "broker", f.id, "throttle", d)
 	}
-	if d >= followerIdleTimeout {
+	if d >= readreplica.IdleTimeout {
 		f.fallBackToLeader(fmt.Errorf("throttled for %v", d))
 	}
 }

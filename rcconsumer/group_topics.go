@@ -1,6 +1,8 @@
 package rcconsumer
 
 import (
+	"cmp"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -8,78 +10,114 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer/internal/subscription"
+	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
 // groupTopics tracks the purged and recreated topics of a group member. kgo
 // keeps a recreated topic under its old ID until the topic is purged.
 type groupTopics struct {
-	mu            sync.Mutex
-	ids           map[string][16]byte // the latest accepted ID of each topic
-	resubscribing map[string]bool     // purged from kgo by resubscribe and not reassigned yet
-	purged        map[string]bool     // purged by the application and not added again
-
+	mu         sync.Mutex
+	topics     map[string]groupTopic
 	expected   map[string]time.Time // regex matches that may reappear, with the search deadline
 	lastSearch time.Time            // the latest metadata refresh for expected topics
 }
 
-// setTopicID records the ID under which a topic is consumed, or will be after
-// resubscribe.
-func (gt *groupTopics) setTopicID(topic string, id [16]byte, resubscribing bool) {
+type groupTopic struct {
+	id            topicid.ID // the latest accepted ID
+	recreated     bool       // the member knew another ID, so the start option no longer applies
+	resubscribed  bool       // purged from kgo by resubscribe, so kgo may lack it
+	purged        bool       // purged by the application and not added again
+}
+
+func (gt *groupTopics) get(topic string) groupTopic {
 	gt.mu.Lock()
 	defer gt.mu.Unlock()
-	if gt.ids == nil {
-		gt.ids, gt.resubscribing = make(map[string][16]byte), make(map[string]bool)
+	return gt.topics[topic]
+}
+
+func (gt *groupTopics) update(topic string, change func(*groupTopic)) {
+	gt.mu.Lock()
+	defer gt.mu.Unlock()
+	if gt.topics == nil {
+		gt.topics = make(map[string]groupTopic)
 	}
-	gt.ids[topic], gt.resubscribing[topic] = id, resubscribing
+	t := gt.topics[topic]
+	change(&t)
+	gt.topics[topic] = t
 }
 
-func (gt *groupTopics) topicID(topic string) [16]byte {
-	gt.mu.Lock()
-	defer gt.mu.Unlock()
-	return gt.ids[topic]
+func (gt *groupTopics) topicID(topic string) topicid.ID { return gt.get(topic).id }
+
+// observe records the ID of a subscribed topic, and reports whether it has changed.
+func (gt *groupTopics) observe(topic string, id topicid.ID) (changed bool) {
+	gt.update(topic, func(t *groupTopic) {
+		changed = topicid.Differ(t.id, id)
+		t.id, t.recreated = cmp.Or(id, t.id), t.recreated || changed
+	})
+	return changed
 }
 
-// isResubscribing reports whether kgo may lack the topic although it is still subscribed.
-func (gt *groupTopics) isResubscribing(topic string) bool {
-	gt.mu.Lock()
-	defer gt.mu.Unlock()
-	return gt.resubscribing[topic] && !gt.purged[topic]
-}
-
-// markAdded and markPurged record the application's subscription changes.
-func (gt *groupTopics) markAdded(topics []string) { gt.setPurged(topics, false) }
-
-func (gt *groupTopics) markPurged(topics []string) { gt.setPurged(topics, true) }
-
-func (gt *groupTopics) setPurged(topics []string, purged bool) {
-	gt.mu.Lock()
-	defer gt.mu.Unlock()
-	if gt.purged == nil {
-		gt.purged = make(map[string]bool)
-	}
-	for _, t := range topics {
-		gt.purged[t] = purged
+// markAdded and markPurged record the application's subscription changes. A topic that
+// is added again starts at the start option.
+func (gt *groupTopics) markAdded(topics []string) {
+	for _, topic := range topics {
+		gt.update(topic, func(t *groupTopic) {
+			if t.purged {
+				*t = groupTopic{}
+			}
+		})
 	}
 }
 
-func (gt *groupTopics) isWanted(topic string) bool {
-	gt.mu.Lock()
-	defer gt.mu.Unlock()
-	return !gt.purged[topic]
+func (gt *groupTopics) markPurged(topics []string) {
+	for _, topic := range topics {
+		gt.update(topic, func(t *groupTopic) { t.purged = true })
+	}
 }
 
-// resubscribe purges a recreated topic and adds it again. Records of the old
-// topic are no longer returned or committed. The group supplies the start
-// offsets, as for any new topic.
-func (g *group) resubscribe(topic string, id [16]byte) {
-	g.setTopicID(topic, id, true)
+func (gt *groupTopics) isWanted(topic string) bool { return !gt.get(topic).purged }
+
+func (gt *groupTopics) names() []string {
+	gt.mu.Lock()
+	defer gt.mu.Unlock()
+	return slices.Collect(maps.Keys(gt.topics))
+}
+
+func (gt *groupTopics) forget(topics map[string]bool) {
+	gt.mu.Lock()
+	defer gt.mu.Unlock()
+	maps.DeleteFunc(gt.topics, func(topic string, _ groupTopic) bool { return topics[topic] })
+}
+
+// isSubscribed reports whether the application subscribes to a topic, even if kgo lacks
+// it at the moment.
+func (g *group) isSubscribed(topic string) bool {
+	t := g.get(topic)
+	return t.resubscribed && !t.purged || g.pollTimer.dropped(topic) || slices.Contains(g.c.cl.GetConsumeTopics(), topic)
+}
+
+// restore adds a topic that the consumer has purged from kgo again, unless the
+// application has purged it too. The lock orders it before such a purge.
+func (g *group) restore(topic string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !g.topics[topic].purged {
+		g.c.cl.AddConsumeTopics(topic)
+	}
+}
+
+// resubscribe purges a topic whose ID has changed and adds it again. Records of the old
+// topic are no longer returned or committed. recreated is false if the old ID probably
+// came from stale metadata.
+func (g *group) resubscribe(topic string, id topicid.ID, recreated bool) {
+	g.update(topic, func(t *groupTopic) { t.id, t.resubscribed, t.recreated = id, true, t.recreated || recreated })
 	c := g.c
 	c.report.log(kgo.LogLevelWarn, "topic was recreated; resubscribing", "topic", topic)
 	c.releaseTopic(topic)
 	c.clientWG.Go(func() {
 		c.cl.PurgeTopicsFromConsuming(topic)
-		if g.isWanted(topic) && !g.pollTimer.dropped(topic) {
-			c.cl.AddConsumeTopics(topic)
+		if !g.pollTimer.dropped(topic) {
+			g.restore(topic)
 			g.expect(topic)
 		}
 	})

@@ -146,7 +146,8 @@ const (
 	CauseUnreadable Cause = "data_unreadable"
 	// CauseNoData means that Fetch responses below the end offset have had no
 	// records and no error for two seconds. This happens when reads from tiered
-	// storage are slow or over quota. The consumer keeps fetching.
+	// storage are slow or over quota, or a follower is behind its leader. The
+	// consumer keeps fetching.
 	CauseNoData Cause = "no_data_below_end"
 	// CauseStopped means that an error has stopped a partition until SetOffsets is
 	// called.

@@ -31,7 +31,7 @@ func TestUnchangedPartitionClearsFetchFailure(t *testing.T) {
 	p.mu.Unlock()
 	require.True(t, findingsOf(p).has(CauseFetch))
 	p.mu.Lock()
-	p.handleUnchangedLocked(1, time.Now(), &pendingEvents{})
+	p.handleResponseLocked(omittedResponse(p, 0, 0), nil, &pendingEvents{})
 	p.mu.Unlock()
 	require.Empty(t, findingsOf(p))
 }

@@ -185,7 +185,7 @@ var causeSummaries = []struct {
 	{CauseListOffsets, "offset lookup failed"},
 	{CauseFetch, "fetch failed"},
 	{CauseUnreadable, "unreadable data"},
-	{CauseNoData, "the broker returns no records below the end offset; reads from tiered storage may be slow or over quota"},
+	{CauseNoData, "the broker returns no records below the end offset"},
 	{CauseStopped, "partition stopped until SetOffsets"},
 	{CauseNotPolled, "buffered records are not being polled"},
 	{CauseBlocked, "blocked by an open transaction"},

@@ -2,6 +2,7 @@ package rcconsumer
 
 import (
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -14,7 +15,9 @@ type Metrics struct {
 	// Partitions lists the consumed partitions in no particular order. It omits
 	// revoked partitions, and is empty once the consumer is closed.
 	Partitions []PartitionMetrics
-	// Topics has the counters of every topic consumed since New.
+	// Topics has the counters of every topic consumed since New. Of the topics that
+	// were deleted or purged over a minute ago, only the latest 100 keep their entries.
+	// The others are added up under the name "", so sums over all topics never decrease.
 	Topics map[string]TopicTotals
 	// Anomalies counts the anomalies since New by Kind; see [Anomaly]. Every kind
 	// has an entry.
@@ -109,6 +112,32 @@ func (t *totals) addScan(topic string, res *pass.Result) {
 	t.topics[topic] = sum
 	for _, a := range res.Anomalies {
 		t.anomalies[a.Kind.String()]++
+	}
+}
+
+func (t *totals) names() []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.DeleteFunc(slices.Collect(maps.Keys(t.topics)), func(topic string) bool { return topic == "" })
+}
+
+// forget moves the counters of topics to the entry without a name.
+func (t *totals) forget(topics map[string]bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for topic := range topics {
+		old, ok := t.topics[topic]
+		if !ok {
+			continue
+		}
+		sum := t.topics[""]
+		sum.DeliveredRecords += old.DeliveredRecords
+		sum.DeliveredBytes += old.DeliveredBytes
+		sum.AbortedRecords += old.AbortedRecords
+		sum.CommitMarkers += old.CommitMarkers
+		sum.AbortMarkers += old.AbortMarkers
+		t.topics[""] = sum
+		delete(t.topics, topic)
 	}
 }
 

@@ -296,6 +296,8 @@ func (c *config) ownValue(name string) (v any, ok bool) {
 		return c.onAutoCommit, true
 	case "WithHooks":
 		return slices.Clone(c.allHooks), true
+	case "DisableAutoCommit": // kgo sets it for a group member with a transactional ID
+		return true, c.group != "" && (c.commitMode == commitTransactional || c.commitMode == commitMarksManual)
 	case "BufferBytes":
 		return c.bufferBytes, true
 	case "ReturnOnProgress":

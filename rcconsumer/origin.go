@@ -1,7 +1,9 @@
 package rcconsumer
 
 import (
+	"cmp"
 	"iter"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -10,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer/internal/committrack"
+	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
 // origins maps a returned record to the log that it was read from. Topic,
@@ -29,31 +32,103 @@ type origins struct {
 // origin is one version of a partition's log.
 type origin struct {
 	topic       string // a copy that no other origin shares
-	topicID     [16]byte
+	topicID     topicid.ID
 	truncatedAt kgo.EpochOffset // committrack.NoOffset if the log is intact
+	end         int64           // the highest position in earlier assignments
+	commit      groupCommit     // the member's latest commit; zero if none
+}
+
+// groupCommit is a committed offset with its metadata, by default the member ID.
+type groupCommit struct {
+	at       kgo.EpochOffset
+	metadata string
+}
+
+func newGroupCommit(at kgo.EpochOffset, metadata *string) groupCommit {
+	if metadata == nil {
+		return groupCommit{at: at}
+	}
+	return groupCommit{at, *metadata}
 }
 
 // maxOrigins is the number of versions remembered per partition.
 const maxOrigins = 64
 
 // topicName returns the Record.Topic for records of the partition's current log.
-func (o *origins) topicName(k partitionKey, topicID [16]byte) string {
+func (o *origins) topicName(k partitionKey, topicID topicid.ID) string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	return o.currentLocked(k, topicID).topic
+}
+
+// currentLocked returns the partition's latest log, which it adds if necessary.
+func (o *origins) currentLocked(k partitionKey, topicID topicid.ID) *origin {
 	logs := o.logs[k]
-	if n := len(logs); n > 0 && logs[n-1].topicID == topicID && logs[n-1].truncatedAt == committrack.NoOffset {
-		return logs[n-1].topic
+	if n := len(logs); n == 0 || logs[n-1].topicID != topicID || logs[n-1].truncatedAt != committrack.NoOffset {
+		if o.logs == nil {
+			o.logs = make(map[partitionKey][]origin)
+		}
+		logs = append(logs[max(0, n+1-maxOrigins):], origin{topic: strings.Clone(k.topic), topicID: topicID, truncatedAt: committrack.NoOffset})
+		o.logs[k] = logs
 	}
-	if o.logs == nil {
-		o.logs = make(map[partitionKey][]origin)
+	return &logs[len(logs)-1]
+}
+
+// recordOriginLocked records how far the assignment has read, and its latest commit.
+func (p *partition) recordOriginLocked() {
+	end, id := max(p.highestNext, p.pos.Next), p.topicID.ID()
+	if p.cfg.group == "" || id == topicid.None || end <= 0 {
+		return
 	}
-	name := strings.Clone(k.topic)
-	o.logs[k] = append(logs[max(0, len(logs)+1-maxOrigins):], origin{topic: name, topicID: topicID, truncatedAt: committrack.NoOffset})
-	return name
+	p.origins.mu.Lock()
+	defer p.origins.mu.Unlock()
+	log := p.origins.currentLocked(p.key(), id)
+	log.end, log.commit = max(log.end, end), cmp.Or(p.ownCommit, log.commit)
+}
+
+// isOldCommit reports whether the member made a commit for another ID of the topic. A
+// commit by name can arrive just after a recreation, and the coordinator deletes the old
+// offsets asynchronously.
+func (o *origins) isOldCommit(k partitionKey, topicID topicid.ID, commit groupCommit) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, log := range slices.Backward(o.logs[k]) {
+		if log.commit != (groupCommit{}) {
+			return log.commit == commit && topicid.Differ(log.topicID, topicID)
+		}
+	}
+	return false
+}
+
+// isOldOffsetLocked reports whether only a deleted topic can explain an offset of unknown
+// origin: the member reached it there, but has not in the current topic.
+func (p *partition) isOldOffsetLocked(offset int64) (old bool) {
+	if offset <= max(p.highestNext, p.pos.Next) {
+		return false
+	}
+	current := p.commitTopicIDLocked()
+	p.origins.mu.Lock()
+	defer p.origins.mu.Unlock()
+	for _, log := range p.origins.logs[p.key()] {
+		if offset > log.end {
+			continue
+		}
+		if old = topicid.Differ(log.topicID, current); !old {
+			return false
+		}
+	}
+	return old
+}
+
+// forget drops the logs of topics.
+func (o *origins) forget(topics map[string]bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	maps.DeleteFunc(o.logs, func(k partitionKey, _ []origin) bool { return topics[k.topic] })
 }
 
 // truncate invalidates the returned records at or above an offset.
-func (o *origins) truncate(k partitionKey, topicID [16]byte, at kgo.EpochOffset) {
+func (o *origins) truncate(k partitionKey, topicID topicid.ID, at kgo.EpochOffset) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for i := range o.logs[k] {
@@ -64,17 +139,13 @@ func (o *origins) truncate(k partitionKey, topicID [16]byte, at kgo.EpochOffset)
 	}
 }
 
-// commitOffsetLocked returns the offset that acknowledges r, and the ID of the topic
-// that r was read from. The ID is zero for a record of unknown origin.
-func (p *partition) commitOffsetLocked(r *kgo.Record) (at kgo.EpochOffset, topicID [16]byte) {
+// commitOffset returns the offset that acknowledges r, and the ID of the topic that r
+// was read from. The ID is None for a record of unknown origin.
+func (o *origins) commitOffset(r *kgo.Record) (at kgo.EpochOffset, topicID topicid.ID) {
 	at = kgo.EpochOffset{Epoch: r.LeaderEpoch, Offset: r.Offset + 1}
-	if sameCopy(r.Topic, p.recordTopic) {
-		return at, p.topicID
-	}
-	o := p.origins
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, log := range slices.Backward(o.logs[p.key()]) {
+	for _, log := range slices.Backward(o.logs[partitionKey{topic: r.Topic, partition: r.Partition}]) {
 		if !sameCopy(log.topic, r.Topic) {
 			continue
 		}
@@ -83,7 +154,20 @@ func (p *partition) commitOffsetLocked(r *kgo.Record) (at kgo.EpochOffset, topic
 		}
 		return at, log.topicID
 	}
-	return at, noTopicID
+	return at, topicid.None
+}
+
+// commitOffsetLocked returns the offset that acknowledges r. ok is false if r belongs to
+// a deleted topic.
+func (p *partition) commitOffsetLocked(r *kgo.Record) (at kgo.EpochOffset, ok bool) {
+	if sameCopy(r.Topic, p.recordTopic) {
+		return kgo.EpochOffset{Epoch: r.LeaderEpoch, Offset: r.Offset + 1}, true
+	}
+	at, id := p.origins.commitOffset(r)
+	if id == topicid.None {
+		return at, !p.isOldOffsetLocked(at.Offset)
+	}
+	return at, !topicid.Differ(id, p.commitTopicIDLocked())
 }
 
 // sameCopy reports whether two strings share their bytes.
@@ -115,7 +199,7 @@ func (p *partition) recordTopicLocked() string {
 		return p.topic
 	}
 	if p.recordTopic == "" {
-		p.recordTopic = p.origins.topicName(p.key(), p.topicID)
+		p.recordTopic = p.origins.topicName(p.key(), p.topicID.ID())
 	}
 	return p.recordTopic
 }

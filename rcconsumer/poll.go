@@ -16,22 +16,12 @@ import (
 // errors, in FIFO order, and errors that are not tied to an offset.
 type pollQueue struct {
 	mu         sync.Mutex
-	ready      []*partition
+	ready      partitionList
 	injected   []kgo.Fetch
 	moved      bool                      // a position moved since the last takeMoved
 	processing []*partition              // group partitions with records in the latest poll
 	midChunk   atomic.Pointer[partition] // the latest poll ended inside one of its chunks
 	changed    notify.Broadcaster        // wakes blocked polls
-}
-
-// addLocked appends a partition to ready and reports whether it was missing.
-func (q *pollQueue) addLocked(p *partition) bool {
-	if p.ready {
-		return false
-	}
-	p.ready = true
-	q.ready = append(q.ready, p)
-	return true
 }
 
 // notifyPolls queues a ready partition or records that its position moved, and
@@ -43,7 +33,7 @@ func (c *Consumer) notifyPolls(p *partition, ready, moved bool) {
 	c.pollQueue.mu.Lock()
 	defer c.pollQueue.mu.Unlock()
 	c.pollQueue.moved = c.pollQueue.moved || moved
-	if ready && c.pollQueue.addLocked(p) || moved {
+	if ready && c.pollQueue.ready.add(p) || moved {
 		c.pollQueue.changed.Broadcast()
 	}
 }
@@ -170,8 +160,7 @@ func (c *Consumer) awaitChange(ctx context.Context, changed <-chan struct{}) err
 func (q *pollQueue) remove(p *partition) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	p.ready = false
-	q.ready = slices.DeleteFunc(q.ready, func(q *partition) bool { return q == p })
+	q.ready.remove(p)
 }
 
 // dropErrors removes the queued errors of the matching partitions.
@@ -199,7 +188,7 @@ func (q *pollQueue) finishTake(polled []polledPartition, inGroup bool) []kgo.Fet
 	defer q.mu.Unlock()
 	for i := range polled {
 		out := &polled[i]
-		if out.more && q.addLocked(out.p) {
+		if out.more && q.ready.add(out.p) {
 			q.changed.Broadcast()
 		}
 		if out.more && out.midChunk {
@@ -218,13 +207,7 @@ func (q *pollQueue) finishTake(polled []polledPartition, inGroup bool) []kgo.Fet
 func (q *pollQueue) next() *partition {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.ready) == 0 {
-		return nil
-	}
-	p := q.ready[0]
-	q.ready[0], p.ready = nil, false
-	q.ready = q.ready[1:]
-	return p
+	return q.ready.pop()
 }
 
 // endProcessing makes the records of the previous poll eligible for auto-commit.
@@ -328,7 +311,7 @@ func (c *Consumer) takeGated(maxRecords int) kgo.Fetches {
 func (q *pollQueue) empty() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.ready) == 0 && len(q.injected) == 0
+	return q.ready.len() == 0 && len(q.injected) == 0
 }
 
 // addProcessing records that a poll is returning records of a group partition.

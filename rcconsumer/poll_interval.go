@@ -62,9 +62,9 @@ type pollTimer struct {
 	mu            sync.Mutex
 	polls         int             // in progress
 	lastPoll      time.Time       // when the last poll returned; zero before the first assignment
-	lost          []*partition    // partitions given up on expiry
 	droppedTopics map[string]bool // topics purged on expiry; nil unless expired
 	pendingErr    *PollIntervalError
+	purged        bool // kgo has applied the purge
 	resumed       bool // the application has polled since the expiry
 
 	overdue atomic.Pointer[PollIntervalError] // set from expiry until the rejoin, for Health
@@ -169,7 +169,7 @@ func (t *pollTimer) expire(since time.Time, ps []*partition) {
 	for _, topic := range topics {
 		t.droppedTopics[topic] = true
 	}
-	t.lost, t.resumed = ps, false
+	t.purged, t.resumed = false, false
 	t.pendingErr = &PollIntervalError{Interval: t.limit, Since: since, Left: t.leavesGroup()}
 	t.overdue.Store(t.pendingErr)
 	t.mu.Unlock()
@@ -187,36 +187,33 @@ func (t *pollTimer) expire(since time.Time, ps []*partition) {
 		}
 		t.g.gate.allow() // after the purge, or a pending rebalance would assign partitions again
 		if t.leavesGroup() {
-			_ = c.cl.LeaveGroupContext(c.cl.Context()) // kgo logs the error
+			t.g.leave()
 			t.g.recordLeft()
+			return
 		}
+		t.mu.Lock()
+		t.purged = true
+		t.mu.Unlock()
+		t.maybeRejoin()
 	})
 }
 
-// maybeRejoin restores the subscription once the application has polled and the
-// lost partitions are released. Any earlier, kgo would not see a subscription
-// change.
+// maybeRejoin restores the subscription once the application has polled, kgo has
+// purged the topics, and their partitions are released. Any earlier, the purge could
+// follow, or kgo would not see a subscription change.
 func (t *pollTimer) maybeRejoin() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.resumed || slices.ContainsFunc(t.lost, (*partition).isOpen) {
+	if !t.resumed || !t.purged || slices.ContainsFunc(t.g.c.assignedTopics(), func(topic string) bool { return t.droppedTopics[topic] }) {
 		return
 	}
 	for topic := range t.droppedTopics {
-		if t.g.isWanted(topic) {
-			t.g.c.cl.AddConsumeTopics(topic)
-		}
+		t.g.restore(topic)
 	}
-	t.droppedTopics, t.lost, t.resumed = nil, nil, false
+	t.droppedTopics, t.resumed = nil, false
 	t.overdue.Store(nil)
 }
 
 // leavesGroup reports whether expiry leaves the group. Purging does not work
 // with a regex, because kgo rediscovers the topics.
 func (t *pollTimer) leavesGroup() bool { return t.g.c.cfg.regex }
-
-func (p *partition) isOpen() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return !p.closed
-}

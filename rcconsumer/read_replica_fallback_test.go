@@ -142,7 +142,7 @@ func TestFollowerTimeoutFallsBackToLeader(t *testing.T) {
 		env.appendLog(stub, singleRecordBatches(5, 9)...)
 		began := time.Now()
 		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
-		require.Less(t, time.Since(began), 12*time.Second, "kgo's read timeout is 10 s plus FetchMaxWait")
+		require.Less(t, time.Since(began), 16*time.Second, "kgo's read timeout is 10 s plus its default FetchMaxWait")
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
+	"example.com/readcommitted/rcconsumer/internal/topicid"
 	"example.com/readcommitted/rcconsumer/internal/txncommit"
 )
 
@@ -55,6 +56,9 @@ func (t *transaction) commit(ctx context.Context) error {
 	if fn, _ := ctx.Value(t.s.preCommitKey).(kgoopt.PreTxnCommitFn); fn != nil {
 		if t.veto = fn(t.req); t.veto != nil {
 			return t.veto
+		}
+		if err := t.checkEditedOffsets(); err != nil {
+			return err
 		}
 	}
 	if err := t.s.producer.Commit(ctx, t.toCommit()); err != nil {
@@ -112,7 +116,7 @@ func (t *transaction) prepare(ctx context.Context, idle bool) error {
 	t.optional = make(map[string]bool)
 	t.offsets = t.c.group.committer.gather(func(p *partition) (kgo.EpochOffset, bool) {
 		at, settled := p.commitPositionLocked(), p.tracker.Settled()
-		if p.revoked || !p.needsCommitLocked(at) || idle && !settled || settled && p.topicIDSuspectLocked() {
+		if p.revoked || !p.needsCommitLocked(at) || idle && !settled || settled && p.topicID.Suspect() {
 			return at, false
 		}
 		optional, seen := t.optional[p.topic]
@@ -122,7 +126,7 @@ func (t *transaction) prepare(ctx context.Context, idle bool) error {
 	if len(t.offsets) > 0 && t.req.Generation < 0 { // the broker does not fence generation -1
 		return errRevoked
 	}
-	if err := t.checkRecreated(t.c.group.committer.lookUpSuspectTopics(ctx, t.offsets)); err != nil {
+	if err := t.checkRecreated(t.c.group.committer.verifyTopics(ctx, t.offsets, false)); err != nil {
 		return err
 	}
 	for topic, offsets := range t.offsets.offsets() {
@@ -144,10 +148,23 @@ func (t *transaction) toCommit() txncommit.Offsets {
 }
 
 // checkRecreated returns an error if an offset belongs to another ID of its topic.
-func (t *transaction) checkRecreated(currentIDs map[string][16]byte) error {
+func (t *transaction) checkRecreated(currentIDs topicIDs) error {
 	for k, po := range t.offsets {
-		if po.topicID != noTopicID && cmp.Or(currentIDs[k.topic], po.topicID) != po.topicID {
-			return po.p.recreatedError()
+		if topicid.Differ(currentIDs[k.topic], po.topicID) {
+			return k.recreatedError()
+		}
+	}
+	return nil
+}
+
+// checkEditedOffsets returns an error if the application has put an offset of a deleted
+// topic into the request.
+func (t *transaction) checkEditedOffsets() error {
+	for _, rt := range t.req.Topics {
+		for _, rp := range rt.Partitions {
+			if p := t.c.partition(rt.Topic, rp.Partition); p.isOldOffset(rp.Offset) {
+				return p.key().recreatedError()
+			}
 		}
 	}
 	return nil
@@ -157,16 +174,16 @@ func (t *transaction) checkRecreated(currentIDs map[string][16]byte) error {
 func (t *transaction) verifyTopics(ctx context.Context) error {
 	var topics []string
 	for _, rt := range t.req.Topics {
-		if rt.TopicID != noTopicID {
+		if rt.TopicID != topicid.None {
 			topics = append(topics, rt.Topic)
 		}
 	}
-	currentIDs, err := t.c.group.committer.currentTopicIDs(ctx, topics)
+	currentIDs, err := t.c.verifyTopicIDs(ctx, topics)
 	if err != nil {
 		return err
 	}
 	for _, topic := range topics {
-		if currentIDs[topic] == noTopicID {
+		if currentIDs[topic] == topicid.None {
 			return fmt.Errorf("topic %s: %w", topic, kerr.UnknownTopicOrPartition)
 		}
 	}
@@ -182,8 +199,7 @@ func (t *transaction) recordCommit() {
 				po.p = t.c.partition(rt.Topic, rp.Partition)
 			}
 			if po.p != nil {
-				po.p.recordCommit(kgo.EpochOffset{Epoch: rp.LeaderEpoch, Offset: rp.Offset}, po.moves)
-				po.p.setCommitMetadata(rp.Metadata)
+				po.p.recordCommit(kgo.EpochOffset{Epoch: rp.LeaderEpoch, Offset: rp.Offset}, rp.Metadata, po.moves)
 			}
 		}
 	}

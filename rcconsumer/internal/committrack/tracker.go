@@ -191,6 +191,16 @@ func (t *Tracker) Extend(at, next kgo.EpochOffset) kgo.EpochOffset {
 	return at
 }
 
+// AcknowledgesNothing reports whether a commit of at would cover neither a record nor a
+// move of the position next.
+func (t *Tracker) AcknowledgesNothing(at, next kgo.EpochOffset) bool {
+	from := t.committed
+	if from.Offset < 0 {
+		from.Offset = t.start
+	}
+	return !t.userSeek && from.Offset <= at.Offset && at.Offset <= t.Extend(from, next).Offset
+}
+
 // AllCommitted reports whether the committed offset covers all returned records.
 // A commit made before a move does not cover records returned after the move.
 func (t *Tracker) AllCommitted() bool {

@@ -162,6 +162,14 @@ func (l *Lease) ChargeIndex(records []byte, index []pass.Kept) {
 	}
 }
 
+// FailAt replaces the batches from an offset on with an error.
+func (cf *CompletedFetch) FailAt(offset int64, err error) {
+	if i := slices.IndexFunc(cf.Batches, func(k pass.Kept) bool { return k.Batch.BaseOffset() >= offset }); i >= 0 {
+		cf.Batches = cf.Batches[:i]
+	}
+	cf.End, cf.Err = min(cf.End, offset), err
+}
+
 // HasRecords reports whether any batches remain.
 func (cf *CompletedFetch) HasRecords() bool { return len(cf.Batches) > 0 }
 

@@ -16,6 +16,9 @@ import (
 // partitions, the saving does not justify one of the broker's 1000 session slots.
 const minPartitions = 100
 
+// minVersionByID is the first Fetch version with topic IDs.
+const minVersionByID = 13
+
 // retryAfterRefusal is how long to fetch without a session after the broker
 // declines to create one.
 const retryAfterRefusal = time.Minute
@@ -28,22 +31,44 @@ type Session struct {
 	id            int32 // 0 if there is no session
 	epoch         int32 // epoch of the next request; 0 closes session id and creates a new one
 	topics        map[[16]byte]*cachedTopic
-	last          *cachedTopic // the topic of the previous Add
-	full          bool         // the request in flight is a full fetch
-	losses        int          // consecutive session errors
-	disabledUntil time.Time    // see retryAfterRefusal
+	latest        map[string]*cachedTopic // by name; the topic with the newest ID
+	last          *cachedTopic            // the topic of the previous Add
+	full          bool                    // the request in flight is a full fetch
+	byName        bool                    // the broker identifies topics by name
+	losses        int                     // consecutive session errors
+	disabledUntil time.Time               // see retryAfterRefusal
 }
 
 type cachedTopic struct {
 	name       string
 	id         [16]byte
-	partitions map[int32]*cachedPartition
+	partitions map[int32]*Partition
 	added      int // partitions in the current request
 }
 
-type cachedPartition struct {
+// Partition mirrors the broker's state of one partition in a session.
+type Partition struct {
 	params fetchParams
 	epoch  int32 // session epoch of the last request that had the partition
+
+	// The offsets in the last response that had the partition:
+	recorded          bool
+	logStart, lso, hw int64
+}
+
+// Record stores the offsets in a response. It must see even those that the caller
+// ignores as stale, because the broker does not send them again. p may be nil.
+func (p *Partition) Record(resp *kmsg.FetchResponseTopicPartition) {
+	if p != nil {
+		p.recorded, p.logStart, p.lso, p.hw = resp.ErrorCode == 0, resp.LogStartOffset, resp.LastStableOffset, resp.HighWatermark
+	}
+}
+
+// Restore sets the offsets of a partition that a response omits. It returns false if
+// the broker has sent none, in which case it had to include the partition.
+func (p *Partition) Restore(resp *kmsg.FetchResponseTopicPartition) bool {
+	resp.LogStartOffset, resp.LastStableOffset, resp.HighWatermark = p.logStart, p.lso, p.hw
+	return p.recorded
 }
 
 // fetchParams holds the values that the broker caches for a partition.
@@ -68,52 +93,61 @@ func (s *Session) ShouldUse(n int, now time.Time) bool {
 func (s *Session) Begin(req *kmsg.FetchRequest) {
 	req.SessionID, req.SessionEpoch = s.id, s.epoch
 	if s.full, s.last = s.epoch == 0, nil; s.full {
-		s.topics = make(map[[16]byte]*cachedTopic)
+		s.topics, s.latest = make(map[[16]byte]*cachedTopic), make(map[string]*cachedTopic)
 	}
 }
 
 // Add keeps a partition in the session, and reports whether the request must
 // list it.
-func (s *Session) Add(topic string, topicID [16]byte, p *kmsg.FetchRequestTopicPartition) (changed bool) {
+func (s *Session) Add(topic string, topicID [16]byte, p *kmsg.FetchRequestTopicPartition) (cached *Partition, changed bool) {
 	if s.last == nil || s.last.id != topicID {
 		if s.last = s.topics[topicID]; s.last == nil {
-			s.last = &cachedTopic{name: topic, id: topicID, partitions: make(map[int32]*cachedPartition)}
-			s.topics[topicID] = s.last
+			s.last = &cachedTopic{name: topic, id: topicID, partitions: make(map[int32]*Partition)}
+			s.topics[topicID], s.latest[topic] = s.last, s.last
 		}
 	}
 	s.last.added++
 	params := fetchParams{p.FetchOffset, p.CurrentLeaderEpoch, p.PartitionMaxBytes}
-	cached := s.last.partitions[p.Partition]
-	if cached == nil {
-		s.last.partitions[p.Partition] = &cachedPartition{params, s.epoch}
-		return true
+	if cached = s.last.partitions[p.Partition]; cached == nil {
+		cached, changed = new(Partition), true
+		s.last.partitions[p.Partition] = cached
 	}
-	changed = cached.params != params
+	changed = changed || cached.params != params
 	cached.params, cached.epoch = params, s.epoch
-	return changed
+	return cached, changed
 }
 
 // Finish makes req remove the partitions that were not added from the session.
 func (s *Session) Finish(req *kmsg.FetchRequest) {
 	for _, t := range s.topics {
 		if t.added < len(t.partitions) {
-			req.ForgottenTopics = append(req.ForgottenTopics, t.forget(s.epoch))
+			req.ForgottenTopics = append(req.ForgottenTopics, s.forget(t))
 		}
+	}
+	for _, t := range s.topics {
 		if t.added == 0 {
 			delete(s.topics, t.id)
+		}
+		if t.added == 0 && s.latest[t.name] == t {
+			delete(s.latest, t.name)
 		}
 		t.added = 0
 	}
 }
 
-// forget removes the partitions that the request of the given epoch lacks.
-func (t *cachedTopic) forget(epoch int32) kmsg.FetchRequestForgottenTopic {
+// forget removes the partitions of t that the current request lacks.
+func (s *Session) forget(t *cachedTopic) kmsg.FetchRequestForgottenTopic {
 	forgotten := kmsg.NewFetchRequestForgottenTopic()
 	forgotten.Topic, forgotten.TopicID = t.name, t.id
+	latest := cmp.Or(s.latest[t.name], t)
 	for id, p := range t.partitions {
-		if p.epoch != epoch {
+		if p.epoch == s.epoch {
+			continue
+		}
+		delete(t.partitions, id)
+		// By name, the broker would also forget the partition of a recreated topic.
+		if again := latest.partitions[id]; !s.byName || again == nil || again.epoch != s.epoch {
 			forgotten.Partitions = append(forgotten.Partitions, id)
-			delete(t.partitions, id)
 		}
 	}
 	return forgotten
@@ -126,7 +160,7 @@ func (s *Session) HandleResponse(resp *kmsg.FetchResponse, now time.Time) {
 		*s = Session{disabledUntil: now.Add(retryAfterRefusal)}
 		return
 	}
-	s.id = resp.SessionID
+	s.id, s.byName = resp.SessionID, resp.Version < minVersionByID
 	if s.epoch++; s.epoch <= 0 { // the epoch wraps around to 1
 		s.epoch = 1
 	}

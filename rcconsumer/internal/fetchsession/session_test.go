@@ -15,7 +15,8 @@ func prepare(s *Session, offsets ...int64) *kmsg.FetchRequest {
 	req := new(kmsg.FetchRequest)
 	s.Begin(req)
 	for id, offset := range offsets {
-		if p := (kmsg.FetchRequestTopicPartition{Partition: int32(id), FetchOffset: offset}); s.Add(topic.Topic, topic.TopicID, &p) {
+		p := kmsg.FetchRequestTopicPartition{Partition: int32(id), FetchOffset: offset}
+		if _, changed := s.Add(topic.Topic, topic.TopicID, &p); changed {
 			topic.Partitions = append(topic.Partitions, p)
 			req.Topics = []kmsg.FetchRequestTopic{topic}
 		}

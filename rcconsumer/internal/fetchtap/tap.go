@@ -63,8 +63,8 @@ func (t *Tap) Options() []kgo.Opt {
 	}
 }
 
-// Fetch sends req, which is a *kmsg.FetchRequest or a wrapper that reports
-// MaxWaitMillis as a kmsg.TimeoutRequest. The response's record batches and
+// Fetch sends req, which is a *kmsg.FetchRequest or a wrapper that is a
+// kmsg.TimeoutRequest. The response's record batches and
 // unknown tags alias the buffer, of which the caller holds one reference. The
 // buffer is nil if the response was not tapped.
 func (t *Tap) Fetch(ctx context.Context, broker kmsg.Requestor, req kmsg.Request) (*kmsg.FetchResponse, *recycle.Buffer, error) {

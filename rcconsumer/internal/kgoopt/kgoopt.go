@@ -64,3 +64,12 @@ func Name(opt any) string {
 	name := runtime.FuncForPC(v.Pointer()).Name()
 	return name[strings.LastIndexByte(name, '.')+1:]
 }
+
+// Hide neutralizes options after kgo.NewClient has applied them. kgo.Client.Opts returns
+// the caller's slice, and a second client that is built from it must not get callbacks
+// that belong to the first.
+func Hide(opts []kgo.Opt) {
+	for i := range opts {
+		opts[i] = kgo.WithHooks()
+	}
+}

@@ -44,6 +44,7 @@ type Monitor struct {
 	mu           sync.Mutex
 	outage       Streak // failures since lastResponse
 	dialFailures map[int32]DialFailure
+	cutFetches   map[int32]time.Time // see FetchInterruptedAt
 }
 
 var _ interface {
@@ -82,7 +83,7 @@ func (t *AtomicTime) Get(base time.Time) time.Time {
 
 // New returns a monitor that calls onDialFailure after each failed connection.
 func New(onDialFailure func()) *Monitor {
-	return &Monitor{Start: time.Now(), onDialFailure: onDialFailure, dialFailures: make(map[int32]DialFailure)}
+	return &Monitor{Start: time.Now(), onDialFailure: onDialFailure, dialFailures: make(map[int32]DialFailure), cutFetches: make(map[int32]time.Time)}
 }
 
 // OnBrokerConnect records the result of a connection attempt, including
@@ -127,11 +128,16 @@ func (m *Monitor) OnBrokerWrite(_ kgo.BrokerMetadata, k int16, _ int, _, _ time.
 
 // OnBrokerRead records a response. It ignores the connection handshake, to which
 // a broker responds even if it rejects the credentials.
-func (m *Monitor) OnBrokerRead(_ kgo.BrokerMetadata, k int16, _ int, _, _ time.Duration, err error) {
+func (m *Monitor) OnBrokerRead(meta kgo.BrokerMetadata, k int16, bytesRead int, _, _ time.Duration, err error) {
 	if kmsg.Key(k) == kmsg.JoinGroup {
 		m.joinSent.Clear()
 	}
 	if err != nil {
+		if kmsg.Key(k) == kmsg.Fetch && bytesRead > 0 {
+			m.mu.Lock()
+			m.cutFetches[meta.NodeID] = time.Now()
+			m.mu.Unlock()
+		}
 		return
 	}
 	now := time.Now()
@@ -147,6 +153,14 @@ func (m *Monitor) OnBrokerRead(_ kgo.BrokerMetadata, k int16, _ int, _, _ time.D
 	if !m.firstResponse.IsSet() {
 		m.firstResponse.Set(m.Start, now)
 	}
+}
+
+// FetchInterruptedAt returns when a Fetch response of a broker last failed after it had
+// begun to arrive, or the zero time.
+func (m *Monitor) FetchInterruptedAt(broker int32) time.Time {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.cutFetches[broker]
 }
 
 // OnGroupManageError records an error that ended a group session.

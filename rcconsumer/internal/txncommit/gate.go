@@ -45,7 +45,7 @@ type queuedRecord struct {
 // Produce is like kgo.Client.Produce, but first waits for an idle commit.
 func (g *Gate) Produce(ctx context.Context, r *kgo.Record, promise func(*kgo.Record, error)) {
 	if err := g.enter(ctx); err != nil {
-		g.reject(r, promise, err)
+		g.reject(ctx, r, promise, err)
 		return
 	}
 	g.cl.Produce(ctx, r, promise)
@@ -73,7 +73,7 @@ func (g *Gate) TryProduce(ctx context.Context, r *kgo.Record, promise func(*kgo.
 	if !g.passing.Load() {
 		switch queued, err := g.enqueue(queuedRecord{ctx, r, promise, recordSize(r)}); {
 		case err != nil:
-			g.reject(r, promise, err)
+			g.reject(ctx, r, promise, err)
 			return
 		case queued:
 			return
@@ -144,7 +144,7 @@ func (g *Gate) abortQueue() {
 	}
 	g.mu.Unlock()
 	for _, q := range queue {
-		g.reject(q.record, q.promise, kgo.ErrAborting)
+		g.reject(q.ctx, q.record, q.promise, kgo.ErrAborting)
 	}
 }
 
@@ -166,9 +166,9 @@ func (g *Gate) BufferedProduceBytes() int64 {
 
 // reject fails a record with err. It goes through kgo, which calls the hooks and runs
 // promises one at a time.
-func (g *Gate) reject(r *kgo.Record, promise func(*kgo.Record, error), err error) {
+func (g *Gate) reject(ctx context.Context, r *kgo.Record, promise func(*kgo.Record, error), err error) {
 	g.output.reject(r, err)
-	g.cl.TryProduce(context.Background(), r, func(*kgo.Record, error) {
+	g.cl.TryProduce(ctx, r, func(*kgo.Record, error) {
 		if promise != nil {
 			promise(r, err)
 		}
@@ -348,7 +348,7 @@ func (g *Gate) produceFirstLocked() {
 	g.dequeued.Store(q.record)
 	g.mu.Unlock()
 	if err != nil {
-		g.reject(q.record, q.promise, err)
+		g.reject(q.ctx, q.record, q.promise, err)
 	} else {
 		g.cl.TryProduce(q.ctx, q.record, q.promise)
 	}

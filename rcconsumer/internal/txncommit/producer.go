@@ -74,15 +74,19 @@ func (c *requestCounts) OnBrokerRead(_ kgo.BrokerMetadata, key int16, _ int, _, 
 	}
 }
 
-// NewProducer creates the client. opts must subscribe to no topic.
-func NewProducer(group string, opts ...kgo.Opt) (p *Producer, err error) {
+// NewProducer creates the client. opts are the application's, and must subscribe to no
+// topic.
+func NewProducer(group string, ownHooks kgo.Opt, opts ...kgo.Opt) (p *Producer, err error) {
 	p = new(Producer)
 	// The application's hooks come between the two that disguise and restore a rejected record.
 	first, last := kgo.WithHooks(&p.output, &p.requests), kgo.WithHooks(gateHook{&p.Gate})
-	if p.session, err = kgo.NewGroupTransactSession(slices.Concat([]kgo.Opt{first}, opts, []kgo.Opt{last, kgo.ConsumerGroup(group)})...); err != nil {
+	if p.session, err = kgo.NewGroupTransactSession(slices.Concat([]kgo.Opt{first, ownHooks}, opts, []kgo.Opt{last, kgo.ConsumerGroup(group)})...); err != nil {
 		return nil, err
 	}
 	p.cl = p.session.Client()
+	all := p.cl.Opts()
+	kgoopt.Hide(all[:2])
+	kgoopt.Hide(all[2+len(opts):])
 	p.coordinator = &coordinator{cl: p.cl, group: group}
 	p.limit = max(kgoopt.Value[time.Duration](p.cl, kgo.TransactionTimeout), retryTimeout(p.cl, kmsg.EndTxn))
 	return p, nil
