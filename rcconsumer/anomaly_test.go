@@ -225,3 +225,52 @@ func TestAbortedBatchHookReceivesHeaderFields(t *testing.T) {
 		}}, hook.dropped)
 	})
 }
+
+// The broker's second response is consistent, so only the consumer remembers the anomaly.
+func TestAnomalyFailOutlastsEviction(t *testing.T) {
+	for _, test := range anomalyCases() {
+		if test.wantBeforeFailure == nil {
+			continue
+		}
+		t.Run(test.name, func(t *testing.T) {
+			withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+				stub, other := env.stub(0, test.log...), env.stub(1)
+				stub.aborted, stub.maxBatches = test.aborted, test.maxBatches
+				c := env.consumer(firstPartitions(2), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail), rcconsumer.BufferBytes(100_000))
+				eventually(t, "the anomaly", func() bool { return c.Stats()[topic][0].Anomalies == 1 })
+				first := map[string][]int32{topic: {0}}
+				c.PauseFetchPartitions(first)
+				env.appendLog(other, batchesOf(1, 1, 200_000, batchtest.None)...)
+				read(t, c, 1)
+				require.Zero(t, c.BufferedFetchRecords(), "the paused records must be evicted")
+				env.update(func() { stub.log, stub.aborted = singleRecordBatches(0, 5), nil })
+				require.Contains(t, causes(c.Health()), rcconsumer.CauseStopped)
+
+				c.ResumeFetchPartitions(first)
+				require.Equal(t, test.wantBeforeFailure, readOffsets(t, c, len(test.wantBeforeFailure)))
+				var e *rcconsumer.AnomalyError
+				require.ErrorAs(t, pollError(t, c).Err, &e)
+				requireEmptyPoll(t, c, 10*time.Second)
+				seek(c, 5)
+				require.Equal(t, []int64{5}, readOffsets(t, c, 1))
+			})
+		})
+	}
+}
+
+func TestAnomalyFailOutlastsAnAbortedTransaction(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, anomalyCases()[0].log...)
+		s, err := rcconsumer.NewGroupTransactSession(append(env.opts(), inGroup(kgo.TransactionalID("x"), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))...)...)
+		require.NoError(t, err)
+		defer s.Close()
+		require.NoError(t, s.Begin())
+		read(t, s.Client(), 2)
+		env.update(func() { stub.log = singleRecordBatches(0, 5) })
+		_, err = s.End(t.Context(), kgo.TryAbort)
+		require.NoError(t, err)
+		read(t, s.Client(), 2)
+		var e *rcconsumer.AnomalyError
+		require.ErrorAs(t, pollError(t, s.Client()).Err, &e)
+	})
+}

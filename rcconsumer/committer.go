@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -318,7 +319,7 @@ func (cm *committer) autoCommit(ctx context.Context) {
 	if len(pending) == 0 {
 		return
 	}
-	ctx, cancel := cm.limitOptional(ctx, pending)
+	ctx, cancel := cm.limitOptional(ctx, pending, 0) // it would delay the final commit
 	defer cancel()
 	finished := make(chan struct{})
 	cr := &commitRequest{committer: cm, offsets: pending, auto: true}
@@ -337,7 +338,7 @@ func (cm *committer) commitOnRevoke(ctx context.Context) {
 		done(cm.c, kmsg.NewPtrOffsetCommitRequest(), kmsg.NewPtrOffsetCommitResponse(), nil)
 		return
 	}
-	ctx, cancel := cm.limitOptional(ctx, pending)
+	ctx, cancel := cm.limitOptional(ctx, pending, optionalCommitGrace)
 	defer cancel()
 	cm.commitSync(ctx, pending, done)
 }
@@ -346,9 +347,9 @@ func (cm *committer) commitOnRevoke(ctx context.Context) {
 // acknowledges no record. Without that commit, the next owner skips the same data again.
 const optionalCommitGrace = 500 * time.Millisecond
 
-// limitOptional returns a context that ends soon after the member begins to leave, if
+// limitOptional returns a context that ends grace after the member begins to leave, if
 // all offsets are optional.
-func (cm *committer) limitOptional(ctx context.Context, pending pendingOffsets) (context.Context, context.CancelFunc) {
+func (cm *committer) limitOptional(ctx context.Context, pending pendingOffsets, grace time.Duration) (context.Context, context.CancelFunc) {
 	for _, po := range pending {
 		if !po.optional {
 			return ctx, func() {}
@@ -359,7 +360,7 @@ func (cm *committer) limitOptional(ctx context.Context, pending pendingOffsets) 
 		defer cancel()
 		select {
 		case <-cm.c.group.leaving:
-			notify.Sleep(ctx, optionalCommitGrace, nil)
+			notify.Sleep(ctx, grace, nil)
 		case <-ctx.Done():
 		}
 	}()
@@ -416,11 +417,15 @@ func (cm *committer) recordResult(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 	}
 }
 
-// clearObsoleteFailure clears the commit failure once nothing is left to commit,
-// for example after the partitions were revoked.
+// clearObsoleteFailure clears the commit failure once its offsets are gone: nothing is
+// left to commit, for example after a revocation, or their topic was recreated.
 func (cm *committer) clearObsoleteFailure() {
-	if streak := cm.failures.Load(); streak.Active() && len(cm.uncommitted()) == 0 &&
-		(cm.c.session == nil || time.Since(streak.Last) > monitor.FailureTTL) { // an abort also leaves nothing to commit
+	streak := cm.failures.Load()
+	if !streak.Active() || cm.c.session != nil && time.Since(streak.Last) <= monitor.FailureTTL { // an abort also leaves nothing to commit
+		return
+	}
+	deleted := hasErrorCode(streak.Err, kerr.UnknownTopicID, kerr.UnknownTopicOrPartition)
+	if deleted && cm.c.group.resubscribedAt.Get(cm.c.monitor.Start).Add(cm.c.cfg.requestTimeout).After(streak.Last) || len(cm.uncommitted()) == 0 {
 		cm.failures.Reset()
 	}
 }

@@ -7,3 +7,11 @@ func Evict(c *Consumer, topic string, id int32) {
 	defer p.mu.Unlock()
 	p.evictLocked()
 }
+
+// TopicsWithHistory returns the number of topics whose logs or IDs are remembered.
+func TopicsWithHistory(c *Consumer) int {
+	c.origins.mu.Lock()
+	logs := len(c.origins.logs)
+	c.origins.mu.Unlock()
+	return max(logs, len(c.groupTopics.names()))
+}

@@ -1,6 +1,7 @@
 package rcconsumer_test
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -251,4 +252,63 @@ func TestLongFetchMaxWaitDoesNotDelayRetryAboveLSO(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The compacted tail follows the fetch offset, so it says nothing once the buffer
+// between the position and that offset is dropped.
+func TestCompactedTailDoesNotHideDroppedRecords(t *testing.T) {
+	setUp := func(env *testEnv) {
+		env.enableCompaction()
+		stub := env.stub(0, batchtest.Data(0, 9), batchtest.Data(10, 19).Size(10_000).Codec(batchtest.Gzip), batchtest.Data(20, 29))
+		env.update(func() { stub.lso, stub.hw = 31, 31 })
+	}
+	requireLag := func(t *testing.T, p rcconsumer.Position) {
+		t.Helper()
+		require.Equal(t, []int64{10, 21}, []int64{p.Next, p.ReadableLag()})
+		require.False(t, p.CaughtUp())
+	}
+	t.Run("undecodable batch", func(t *testing.T) {
+		withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+			setUp(env)
+			c := env.consumer(startAt(0), kgo.MaxDecompressBatchBytes(5000))
+			env.sleep(5 * time.Second)
+			read(t, c, 10)
+			require.Error(t, pollError(t, c).Err)
+			requireLag(t, position(c))
+		})
+	})
+	t.Run("revocation", func(t *testing.T) {
+		withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+			setUp(env)
+			var revoked rcconsumer.Position
+			c := env.consumer(inGroup(rcconsumer.OnPartitionsRevoked(func(_ context.Context, c *rcconsumer.Consumer, _ map[string][]int32) {
+				revoked = position(c)
+			}))...)
+			env.sleep(10 * time.Second)
+			require.Len(t, c.PollRecords(t.Context(), 10).Records(), 10)
+			c.Close()
+			requireLag(t, revoked)
+		})
+	})
+}
+
+// In a session, the partitions with records may always come first.
+func TestCompactedTailIsDetectedInABusySession(t *testing.T) {
+	withEnv(t, 1, sessionPartitions, func(t *testing.T, env *testEnv) {
+		env.enableCompaction()
+		stubs := env.stubQuietPartitions(sessionPartitions)
+		env.stubSessions()
+		env.stubFunc(1, func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
+			p := batchtest.Log{batchtest.Data(pf.offset, pf.offset)}.Partition(nil)
+			p.HighWatermark, p.LastStableOffset = pf.offset+1, pf.offset+1
+			return p
+		})
+		env.update(func() { stubs[7].lso, stubs[7].hw, env.fetchDelay = 5, 5, 50*time.Millisecond })
+		c := env.consumer(firstPartitions(sessionPartitions))
+		eventually(t, "the compacted tail to be detected", func() bool {
+			poll(c, 100*time.Millisecond)
+			p, known := c.Position(topic, 7)
+			return known && p.CaughtUp()
+		})
+	})
 }

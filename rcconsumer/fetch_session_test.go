@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
 )
 
@@ -230,5 +231,57 @@ func TestCloseEndsTheFetchSession(t *testing.T) {
 			require.NotZero(t, last.SessionID)
 			require.EqualValues(t, -1, last.SessionEpoch)
 		})
+	})
+}
+
+// stubSessions makes the stubs accept fetch sessions. An incremental response has only
+// the partitions in its request, as if the others never changed.
+func (env *testEnv) stubSessions() {
+	env.update(func() {
+		env.editFetch = func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+			if req.SessionEpoch >= 0 {
+				resp.SessionID = 1
+			}
+		}
+	})
+}
+
+func TestOmittedPartitionIsNotCaughtUpWithoutEvidence(t *testing.T) {
+	for name, test := range map[string]struct {
+		opts   []kgo.Opt
+		freeze func(*testEnv, *stubPartition)
+	}{
+		"follower out of sync": {[]kgo.Opt{kgo.Rack(rack)}, func(_ *testEnv, stub *stubPartition) { stub.replicaEnds = map[int32]int64{follower: 0} }},
+		"throttled":            {nil, func(env *testEnv, _ *stubPartition) { env.throttle[leader] = 100 }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withEnv(t, 2, sessionPartitions, func(t *testing.T, env *testEnv) {
+				stub := env.stubQuietPartitions(sessionPartitions)[0]
+				env.stubSessions()
+				c := env.consumer(append(test.opts, kgo.ConsumeTopics(topic))...)
+				requireEmptyPoll(t, c, 10*time.Second)
+				require.NotEmpty(t, env.sessionStarts(0))
+				require.True(t, position(c).CaughtUp())
+				env.update(func() { test.freeze(env, stub) })
+				env.appendLog(stub, batchtest.Data(0, 49))
+				requireEmptyPoll(t, c, rcconsumer.DefaultStableOffsetInterval)
+				require.EqualValues(t, 50, position(c).ReadableLag())
+			})
+		})
+	}
+}
+
+// The broker does not repeat an end offset, even if a seek made its response stale.
+func TestOmittedPartitionKeepsTheOffsetsOfAStaleResponse(t *testing.T) {
+	withEnv(t, 1, sessionPartitions, func(t *testing.T, env *testEnv) {
+		c := env.consumer(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(10*time.Millisecond)) // too short to be interrupted
+		requireEmptyPoll(t, c, 2*time.Second)
+		env.beginTxn(topic, 0, "open")
+		for range 100 {
+			seek(c, 0)
+			env.sleep(time.Millisecond)
+		}
+		env.sleep(rcconsumer.DefaultStableOffsetInterval)
+		require.EqualValues(t, 1, position(c).HeldBack())
 	})
 }

@@ -3,6 +3,7 @@ package rcconsumer_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"slices"
@@ -13,6 +14,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -305,4 +308,70 @@ func errorsOf(fs kgo.Fetches) (all []string) {
 		all = append(all, e.Topic+" "+e.Err.Error())
 	}
 	return all
+}
+
+// kgo has nothing to commit here, and a static member sends no LeaveGroup.
+func TestCloseDoesNotWaitForACommitOfAbortedData(t *testing.T) {
+	for name, silentFor := range map[string]time.Duration{"final commit": 0, "periodic commit in flight": 6 * time.Second} {
+		t.Run(name, func(t *testing.T) {
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				env.beginTxn(topic, 0, "aborted")(false)
+				c := env.consumer(inGroup(kgo.InstanceID("static"))...)
+				waitForPosition(t, c, 2)
+				env.Control(func(kmsg.Request) (kmsg.Response, error, bool) {
+					env.KeepControl()
+					return nil, nil, true // no response
+				})
+				env.sleep(silentFor)
+				began := time.Now()
+				c.Close()
+				require.LessOrEqual(t, time.Since(began), 2*time.Second)
+			})
+		})
+	}
+}
+
+func TestCloseLogsARefusedLeave(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		var log warningLog
+		env.produce(topic, 0, "a")
+		c := env.consumer(inGroup(kgo.WithLogger(&log))...)
+		read(t, c, 1)
+		env.ControlKey(int16(kmsg.LeaveGroup), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			resp := req.ResponseKind().(*kmsg.LeaveGroupResponse)
+			resp.ErrorCode = kerr.InvalidRequest.Code
+			return resp, nil, true
+		})
+		c.Close()
+		require.Contains(t, log.read(), "leaving the group failed; its partitions may stay assigned until the session timeout")
+	})
+}
+
+// BenchmarkGroupMember starts and closes a member. The time per partition must not grow
+// with their number.
+func BenchmarkGroupMember(b *testing.B) {
+	for _, n := range []int32{10_000, 40_000} {
+		b.Run(fmt.Sprint(n), func(b *testing.B) {
+			cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(n, topic))
+			require.NoError(b, err)
+			defer cluster.Close()
+			var closing time.Duration
+			for b.Loop() {
+				c, err := rcconsumer.New(inGroup(kgo.SeedBrokers(cluster.ListenAddrs()...))...)
+				require.NoError(b, err)
+				for id := int32(0); id < n; {
+					if p, _ := c.Position(topic, id); p.CaughtUp() {
+						id++
+					} else {
+						poll(c, 10*time.Millisecond)
+					}
+				}
+				began := time.Now()
+				c.Close()
+				closing += time.Since(began)
+			}
+			b.ReportMetric(float64(closing)/float64(b.N)/float64(n), "close-ns/partition")
+			b.ReportMetric(float64(b.Elapsed()-closing)/float64(b.N)/float64(n), "start-ns/partition")
+		})
+	}
 }

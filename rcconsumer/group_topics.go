@@ -1,7 +1,6 @@
 package rcconsumer
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"sync"
@@ -23,10 +22,11 @@ type groupTopics struct {
 }
 
 type groupTopic struct {
-	id            topicid.ID // the latest accepted ID
-	recreated     bool       // the member knew another ID, so the start option no longer applies
-	resubscribed  bool       // purged from kgo by resubscribe, so kgo may lack it
-	purged        bool       // purged by the application and not added again
+	id           topicid.ID // the latest accepted ID
+	settledAt    time.Time  // until then, another ID corrects stale metadata; see staleFirstIDWindow
+	recreated    bool       // the member knew another ID, so the start option no longer applies
+	resubscribed bool       // purged from kgo by resubscribe, so kgo may lack it
+	purged       bool       // purged by the application and not added again
 }
 
 func (gt *groupTopics) get(topic string) groupTopic {
@@ -50,11 +50,24 @@ func (gt *groupTopics) topicID(topic string) topicid.ID { return gt.get(topic).i
 
 // observe records the ID of a subscribed topic, and reports whether it has changed.
 func (gt *groupTopics) observe(topic string, id topicid.ID) (changed bool) {
-	gt.update(topic, func(t *groupTopic) {
-		changed = topicid.Differ(t.id, id)
-		t.id, t.recreated = cmp.Or(id, t.id), t.recreated || changed
-	})
+	if id != topicid.None {
+		gt.update(topic, func(t *groupTopic) { changed = t.setID(id) })
+	}
 	return changed
+}
+
+func (t *groupTopic) setID(id topicid.ID) (changed bool) {
+	if t.id == topicid.None {
+		t.settledAt = time.Now().Add(staleFirstIDWindow)
+	}
+	changed = topicid.Differ(t.id, id)
+	t.id, t.recreated = id, t.recreated || changed && !time.Now().Before(t.settledAt)
+	return changed
+}
+
+// recordFetched records that a leader has accepted an ID of the topic.
+func (gt *groupTopics) recordFetched(topic string) {
+	gt.update(topic, func(t *groupTopic) { t.settledAt = time.Time{} })
 }
 
 // markAdded and markPurged record the application's subscription changes. A topic that
@@ -107,12 +120,15 @@ func (g *group) restore(topic string) {
 }
 
 // resubscribe purges a topic whose ID has changed and adds it again. Records of the old
-// topic are no longer returned or committed. recreated is false if the old ID probably
-// came from stale metadata.
-func (g *group) resubscribe(topic string, id topicid.ID, recreated bool) {
-	g.update(topic, func(t *groupTopic) { t.id, t.resubscribed, t.recreated = id, true, t.recreated || recreated })
+// topic are no longer returned or committed.
+func (g *group) resubscribe(topic string, id topicid.ID) {
+	g.update(topic, func(t *groupTopic) {
+		t.setID(id)
+		t.resubscribed = true
+	})
 	c := g.c
 	c.report.log(kgo.LogLevelWarn, "topic was recreated; resubscribing", "topic", topic)
+	g.resubscribedAt.Set(c.monitor.Start, time.Now())
 	c.releaseTopic(topic)
 	c.clientWG.Go(func() {
 		c.cl.PurgeTopicsFromConsuming(topic)

@@ -99,3 +99,10 @@ func (h *countingHook) OnClientClosed(cl *kgo.Client) {
 func (h *countingHook) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
 	h.locked(func() { h.written[key]++ })
 }
+
+// warningLog is a kgo.Logger that keeps the messages of warnings and errors.
+type warningLog struct{ eventLog }
+
+func (*warningLog) Level() kgo.LogLevel { return kgo.LogLevelWarn }
+
+func (l *warningLog) Log(_ kgo.LogLevel, msg string, _ ...any) { l.logf("%s", msg) }

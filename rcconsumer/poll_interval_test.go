@@ -2,6 +2,8 @@ package rcconsumer_test
 
 import (
 	"context"
+	"net"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -121,4 +123,37 @@ func TestMaxPollIntervalValidation(t *testing.T) {
 	require.ErrorContains(t, err, "MaxPollInterval")
 	_, err = rcconsumer.New(kgo.SeedBrokers("127.0.0.1:1"), kgo.ConsumerGroup("g"), rcconsumer.MaxPollInterval(time.Second-1))
 	require.ErrorContains(t, err, "MaxPollInterval")
+}
+
+// kgo applies a purge only between its Metadata requests, so a rebalance and a poll can
+// both come first.
+func TestMaxPollIntervalRejoinsAfterADelayedPurge(t *testing.T) {
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		env.produce(topic, 0, "a")
+		var delay atomic.Int64
+		slowMetadata := kgo.Dialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := env.net.DialContext(ctx, network, addr)
+			return &slowConn{Conn: conn, done: env.done, delay: func(frame []byte) time.Duration {
+				if (wireRequest{Frame: frame}).key() != kmsg.Metadata {
+					return 0
+				}
+				return time.Duration(delay.Swap(0))
+			}}, err
+		})
+		c := env.consumer(inGroup(append(opts, manualCommit, rcconsumer.MaxPollInterval(2*time.Second), slowMetadata)...)...)
+		read(t, c, 1)
+		env.sleep(1500 * time.Millisecond)
+		delay.Store(int64(4 * time.Second))
+		c.Kgo().ForceMetadataRefresh()
+		env.sleep(time.Second)
+		c.ForceRebalance()
+		env.sleep(time.Second)
+		var late *rcconsumer.PollIntervalError
+		require.ErrorAs(t, pollError(t, c).Err, &late)
+		drain(c)
+		poll(c, 20*time.Second)
+		env.produce(topic, 0, "b")
+		eventually(t, "the next record", func() bool { return slices.Contains(drain(c), "b") })
+		require.Empty(t, c.Health().Reasons)
+	})
 }

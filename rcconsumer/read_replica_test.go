@@ -1,8 +1,10 @@
 package rcconsumer_test
 
 import (
+	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/rcconsumer"
 )
 
 // In the read replica tests, broker 0 leads partition 0 and redirects to broker
@@ -211,5 +214,67 @@ func TestLeaderChangeClearsPreferredReplica(t *testing.T) {
 		require.Len(t, env.fetchesAt(stub, leader), 1)
 		env.appendLog(stub, singleRecordBatches(5, 9)...)
 		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
+	})
+}
+
+// stubQuietPartitions stubs n empty partitions whose leader redirects fetches with a rack
+// to the follower.
+func (env *testEnv) stubQuietPartitions(n int32) (stubs []*stubPartition) {
+	for p := range n {
+		require.NoError(env.t, env.MoveTopicPartition(topic, p, leader))
+		stubs = append(stubs, env.stubFunc(p, func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
+			if pf.node == leader && pf.rack == rack {
+				return redirectTo(follower, pf.offset)
+			}
+			return nil
+		}))
+	}
+	return stubs
+}
+
+func TestQuietPartitionsStayAtTheirFollower(t *testing.T) {
+	for name, test := range map[string]struct {
+		opts       []kgo.Opt
+		maxFetches int // in 25 seconds, which hold 50 long polls
+	}{
+		"default":          {nil, 60},
+		"frequent recheck": {[]kgo.Opt{kgo.RecheckPreferredReplicaInterval(10 * time.Second)}, 110},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withEnv(t, 2, 60, func(t *testing.T, env *testEnv) {
+				stubs := env.stubQuietPartitions(60)
+				var connects connectCounter
+				c := env.consumer(append(test.opts, kgo.Rack(rack), kgo.WithHooks(&connects))...)
+				for p, stub := range stubs { // the partitions move and become idle one by one
+					c.AddConsumePartitions(map[string]map[int32]kgo.Offset{topic: {int32(p): exactly(0)}})
+					env.appendLog(stub, batchtest.Data(0, 0))
+					read(t, c, 1)
+					env.sleep(400 * time.Millisecond)
+				}
+				env.sleep(36 * time.Second)
+				before := connects.Load()
+				require.LessOrEqual(t, env.fetchesDuring(25*time.Second), test.maxFetches)
+				require.LessOrEqual(t, connects.Load()-before, int32(1))
+			})
+		})
+	}
+}
+
+type connectCounter struct{ atomic.Int32 }
+
+func (c *connectCounter) OnBrokerConnect(kgo.BrokerMetadata, time.Duration, net.Conn, error) {
+	c.Add(1)
+}
+
+func TestFollowerBehindLeaderHasAHealthReason(t *testing.T) {
+	withEnv(t, 2, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stubQuietPartitions(1)[0]
+		c := env.healthConsumer(startAt(0), kgo.Rack(rack))
+		c.waitHealthy(t)
+		env.update(func() { stub.replicaEnds = map[int32]int64{follower: 0} })
+		env.appendLog(stub, batchtest.Data(0, 4))
+		c.waitForCause(t, rcconsumer.CauseNoData, "follower 1 is behind the leader")
+		env.update(func() { stub.replicaEnds = nil })
+		c.waitHealthy(t)
 	})
 }

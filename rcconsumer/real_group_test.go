@@ -139,6 +139,27 @@ func TestRealGroupsReachLagZero(t *testing.T) {
 
 // waitForGroupCommits waits until every group has committed offset for partition
 // 0.
+// A static member that closes keeps its assignment for its successor, which must not
+// have to wait for the session timeout (KIP-848).
+func TestRealStaticMemberIsReplacedAtOnce(t *testing.T) {
+	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Partitions: 1})
+	l.c.Produce(t, l.topic, 0, kafkatest.Values("a"))
+	for name, opts := range protocols(l.c) {
+		t.Run(name, func(t *testing.T) {
+			var log warningLog
+			opts = append(opts, kgo.ConsumerGroup(kafkatest.Name(t)), kgo.ConsumeTopics(l.topic), kgo.InstanceID("static"), manualCommit, kgo.WithLogger(&log))
+			for range 2 {
+				c := newConsumer(t, l.c, opts...)
+				fs := poll(c, 30*time.Second) // less than the session timeout
+				require.NoError(t, fs.Err())
+				require.Len(t, fs.Records(), 1)
+				c.Close()
+			}
+			require.Empty(t, log.read())
+		})
+	}
+}
+
 func waitForGroupCommits(t *testing.T, l *expectedLog, groups []string, offset int64) {
 	t.Helper()
 	kafkatest.Wait(t, fmt.Sprintf("commits at %d", offset), func(ctx context.Context) (string, bool) {

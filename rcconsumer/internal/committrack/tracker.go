@@ -192,12 +192,9 @@ func (t *Tracker) Extend(at, next kgo.EpochOffset) kgo.EpochOffset {
 }
 
 // AcknowledgesNothing reports whether a commit of at would cover neither a record nor a
-// move of the position next.
+// seek, and would not rewind. next is the position.
 func (t *Tracker) AcknowledgesNothing(at, next kgo.EpochOffset) bool {
-	from := t.committed
-	if from.Offset < 0 {
-		from.Offset = t.start
-	}
+	from := kgo.EpochOffset{Epoch: -1, Offset: max(t.committed.Offset, t.start)}
 	return !t.userSeek && from.Offset <= at.Offset && at.Offset <= t.Extend(from, next).Offset
 }
 

@@ -58,3 +58,17 @@ func TestRefusedSessionIsRetriedLater(t *testing.T) {
 	require.False(t, s.ShouldUse(minPartitions, now))
 	require.True(t, s.ShouldUse(minPartitions, now.Add(retryAfterRefusal)))
 }
+
+// A broker applies the forgotten partitions last, so by name it would drop the new one.
+func TestRecreatedPartitionIsForgottenOnlyByID(t *testing.T) {
+	for version, want := range map[int16][]int32{12: nil, 13: {0}} {
+		var s Session
+		prepare(&s, 0)
+		s.HandleResponse(&kmsg.FetchResponse{Version: version, SessionID: 7}, time.Now())
+		req := new(kmsg.FetchRequest)
+		s.Begin(req)
+		s.Add("t", [16]byte{2}, new(kmsg.FetchRequestTopicPartition))
+		s.Finish(req)
+		require.Equal(t, want, req.ForgottenTopics[0].Partitions)
+	}
+}

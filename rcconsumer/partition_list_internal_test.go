@@ -1,0 +1,40 @@
+package rcconsumer
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+)
+
+func TestPartitionListIsASet(t *testing.T) {
+	all := []*partition{{id: 0}, {id: 1}, {id: 2}, {id: 3}, {id: 4}}
+	rapid.Check(t, func(t *rapid.T) {
+		var l partitionList
+		model := make(map[*partition]bool)
+		pick := func() *partition { return all[rapid.IntRange(0, len(all)-1).Draw(t, "partition")] }
+		t.Repeat(map[string]func(*rapid.T){
+			"add": func(t *rapid.T) {
+				p := pick()
+				require.Equal(t, !model[p], l.add(p))
+				model[p] = true
+			},
+			"remove": func(*rapid.T) {
+				p := pick()
+				l.remove(p)
+				delete(model, p)
+			},
+			"pop": func(t *rapid.T) {
+				p := l.pop()
+				require.Equal(t, len(model) > 0, model[p])
+				delete(model, p)
+			},
+			"all": func(t *rapid.T) {
+				require.Len(t, l.all(), len(model))
+				require.False(t, slices.ContainsFunc(l.all(), func(p *partition) bool { return !model[p] }))
+			},
+			"": func(t *rapid.T) { require.Equal(t, len(model), l.len()) },
+		})
+	})
+}
