@@ -148,6 +148,75 @@ func TestOldRecordsAreNotCommittedByName(t *testing.T) {
 	}
 }
 
+func TestSessionDoesNotCommitOldOffsets(t *testing.T) {
+	start := func(t *testing.T, env *testEnv) *rcconsumer.GroupTransactSession {
+		t.Helper()
+		env.produce(topic, 0, values(10)...)
+		s, err := rcconsumer.NewGroupTransactSession(append(env.opts(), inGroup(kgo.TransactionalID("x"))...)...)
+		require.NoError(t, err)
+		t.Cleanup(s.Close)
+		require.NoError(t, s.Begin())
+		read(t, s.Client(), 10)
+		s.Client().PauseFetchTopics(topic)
+		env.sleep(time.Second)
+		env.recreateTopic()
+		env.produce(topic, 0, values(2)...)
+		return s
+	}
+	requireAbort := func(ctx context.Context, t *testing.T, env *testEnv, s *rcconsumer.GroupTransactSession) {
+		t.Helper()
+		committed, _ := s.End(ctx, kgo.TryCommit)
+		require.False(t, committed)
+		require.EqualValues(t, -1, env.committed(0))
+	}
+	t.Run("unnoticed recreation", func(t *testing.T) {
+		forEachTopicIDSupport(t, func(t *testing.T, env *testEnv) { requireAbort(t.Context(), t, env, start(t, env)) })
+	})
+	t.Run("PreTxnCommitFnContext", func(t *testing.T) {
+		forEachTopicIDSupport(t, func(t *testing.T, env *testEnv) {
+			s := start(t, env)
+			s.Client().ResumeFetchTopics(topic)
+			env.sleep(30 * time.Second)
+			requireAbort(t.Context(), t, env, s)
+			require.NoError(t, s.Begin())
+			collectRecords(t, s, 2)
+			requireAbort(kgo.PreTxnCommitFnContext(t.Context(), func(req *kmsg.TxnOffsetCommitRequest) error {
+				req.Topics[0].Partitions[0].Offset = 10
+				return nil
+			}), t, env, s)
+		})
+	})
+}
+
+func TestCommitByNameFailsIfTheTopicIDCannotBeVerified(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.produce(topic, 0, values(10)...)
+		c := env.consumer(inGroup(manualCommit)...)
+		records := read(t, c, 10)
+		env.update(func() { env.disconnectMetadata = true })
+		require.ErrorContains(t, c.CommitRecords(t.Context(), records...), "verifying topic IDs")
+		require.EqualValues(t, -1, env.committed(0))
+		env.update(func() { env.disconnectMetadata = false })
+		require.NoError(t, c.CommitRecords(t.Context(), records...))
+	}, withoutTopicIDs(12))
+}
+
+func TestCommitsByNameDoNotDelayEndOffsets(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.produce(topic, 0, "a")
+		c := env.consumer(inGroup(manualCommit)...)
+		read(t, c, 1)
+		c.PauseFetchTopics(topic)
+		env.sleep(time.Second)
+		env.produce(topic, 0, "b")
+		for range 5 {
+			require.NoError(t, commitError(c, 1))
+			env.sleep(rcconsumer.DefaultStableOffsetInterval / 5)
+		}
+		require.EqualValues(t, 1, position(c).ReadableLag())
+	}, withoutTopicIDs(12))
+}
+
 func TestCommitFailureOfOldTopicLeavesHealth(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		env.produce(topic, 0, values(10)...)

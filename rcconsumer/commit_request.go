@@ -3,6 +3,7 @@ package rcconsumer
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -148,7 +149,7 @@ func (cr *commitRequest) actionFor(k partitionKey, offset int64) commitAction {
 	po, requested := cr.offsets[k]
 	p := c.partition(k.topic, k.partition)
 	switch {
-	case topicid.Differ(cr.currentIDs[k.topic], po.topicID), p.isOldOffset(offset):
+	case cr.currentIDs.deleted(k.topic, po.topicID), p.isOldOffset(offset):
 		return actionRejectOld
 	case !requested: // added by the application's kgo.PreCommitFnContext
 		return actionSend
@@ -236,7 +237,12 @@ func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRe
 			return err
 		}
 	}
-	cr.currentIDs = cr.committer.verifyTopics(ctx, cr.offsets, !cr.committer.byID.Load())
+	if !cr.committer.byID.Load() { // otherwise the coordinator checks the IDs
+		var err error
+		if cr.currentIDs, err = cr.committer.verifyTopics(ctx, cr.offsets); err != nil {
+			return err
+		}
+	}
 	cr.keepOwned(req)
 	cr.restored, cr.sent = restored, slices.Clone(req.Topics)
 	return nil
@@ -248,30 +254,31 @@ const (
 	// maxTopicIDAge is how long a confirmed topic ID is trusted for a commit by name. It
 	// is about the time in which brokers learn of a deletion, and bounds the request rate.
 	maxTopicIDAge = 250 * time.Millisecond
-	// verifyTimeout bounds the delay of a commit if Metadata requests hang.
-	verifyTimeout = 5 * time.Second
 )
 
-// verifyTopics returns the current IDs of the topics that may have been recreated. With
-// byName the broker cannot check the ID, so it must have been confirmed just now.
-func (cm *committer) verifyTopics(ctx context.Context, pending pendingOffsets, byName bool) topicIDs {
+// verifyTopics returns the current IDs of the topics that may have been recreated. The
+// coordinator cannot check a commit by name, so the ID must have been confirmed just now.
+func (cm *committer) verifyTopics(ctx context.Context, pending pendingOffsets) (topicIDs, error) {
 	var topics []string
 	since := time.Now().Add(-maxTopicIDAge)
 	for k, po := range pending {
-		if po.topicID != topicid.None && (po.p == nil || po.p.needsTopicIDCheck(byName, since)) {
+		if po.topicID != topicid.None && (po.p == nil || po.p.needsTopicIDCheck(since)) {
 			topics = append(topics, k.topic)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
+	ctx, cancel := context.WithTimeout(ctx, cm.c.cfg.requestTimeout)
 	defer cancel()
-	ids, _ := cm.c.verifyTopicIDs(ctx, topics) // without proof of a recreation, the commit proceeds
-	return ids
+	ids, err := cm.c.verifyTopicIDs(ctx, topics)
+	if err != nil {
+		return nil, fmt.Errorf("verifying topic IDs before the commit: %w", err)
+	}
+	return ids, nil
 }
 
-func (p *partition) needsTopicIDCheck(byName bool, since time.Time) bool {
+func (p *partition) needsTopicIDCheck(since time.Time) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.topicID.Suspect() || byName && (p.topicID.Unguarded() || p.topicID.Unconfirmed(since))
+	return p.topicID.Suspect() || p.topicID.Unguarded() || p.topicID.Unconfirmed(since)
 }
 
 // restoreTopics adds the topics that kgo omitted, and returns their offsets. kgo

@@ -105,8 +105,8 @@ func (r *endOffsetRefresher) byLeader(now time.Time) map[int32]*refreshCandidate
 		p.mu.Lock()
 		leader, seen := p.leader, later(p.pos.UpdatedAt, p.startedAt)
 		target := refreshTarget{p: p, logVersion: p.logVersion, epoch: p.leaderEpoch}
-		if p.topicID.Unguarded() {
-			seen = p.topicID.ConfirmedAt()
+		if at := p.topicID.ConfirmedAt(); p.topicID.Unguarded() && at.Before(seen) {
+			seen = at
 		}
 		target.verifyID = p.topicID.Unguarded() || p.topicID.Unconfirmed(now.Add(-r.minAge()/2-min(r.c.cfg.maxWait, maxLongPoll)))
 		p.mu.Unlock()

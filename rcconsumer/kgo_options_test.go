@@ -1,7 +1,9 @@
 package rcconsumer_test
 
 import (
+	"context"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -10,6 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer"
 )
 
 // These tests cover the side effects of the options that the consumer adds to kgo's.
@@ -57,4 +61,58 @@ func TestRejectedManualCommitIsLogged(t *testing.T) {
 		require.Error(t, c.CommitUncommittedOffsets(t.Context()))
 		require.Contains(t, log.read(), "offset commit was rejected")
 	})
+}
+
+// Without OnPartitionsAssigned, only a revocation waits for AllowRebalance.
+func TestAssignmentWithoutCallbackIgnoresPollGate(t *testing.T) {
+	type gatedClient interface {
+		poller
+		AllowRebalance()
+		ForceRebalance()
+		GroupMetadata() (string, int32)
+	}
+	for name, start := range map[string]func(*testEnv, func(), ...kgo.Opt) gatedClient{
+		"kgo": func(env *testEnv, onBlocked func(), opts ...kgo.Opt) gatedClient {
+			return env.kgoClient(append(opts, kgo.OnPartitionsCallbackBlocked(func(context.Context, *kgo.Client) { onBlocked() }))...)
+		},
+		"rcconsumer": func(env *testEnv, onBlocked func(), opts ...kgo.Opt) gatedClient {
+			return env.consumer(append(opts, rcconsumer.OnPartitionsCallbackBlocked(func(context.Context, *rcconsumer.Consumer) { onBlocked() }))...)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+				var blocked atomic.Int32
+				other := env.kgoClient(inGroup(manualCommit)...)
+				c := start(env, func() { blocked.Add(1) }, inGroup(manualCommit, kgo.BlockRebalanceOnPoll())...)
+				defer c.AllowRebalance()
+				env.sleep(20 * time.Second)
+				env.produce(topic, 0, "a")
+				env.produce(topic, 1, "b")
+				syncing := make(chan struct{})
+				env.ControlKey(int16(kmsg.SyncGroup), func(kmsg.Request) (kmsg.Response, error, bool) {
+					env.DropControl()
+					close(syncing)
+					env.SleepControl(func() { time.Sleep(time.Second) })
+					return nil, nil, false
+				})
+				env.sleep(time.Second)
+				other.Close()
+				<-syncing
+				require.Len(t, poll(c, 500*time.Millisecond).Records(), 1, "a cooperative member polls during the rejoin")
+				env.sleep(10 * time.Second)
+				require.Zero(t, blocked.Load())
+				require.Len(t, poll(c, 5*time.Second).Records(), 1, "the new partition is fetched before AllowRebalance")
+
+				_, before := c.GroupMetadata()
+				c.ForceRebalance()
+				env.sleep(10 * time.Second)
+				env.produce(topic, 0, "c")
+				require.Len(t, poll(c, 5*time.Second).Records(), 1, "the holder can poll again")
+				_, generation := c.GroupMetadata()
+				require.Equal(t, []int32{before, 1}, []int32{generation, blocked.Load()})
+				c.AllowRebalance()
+				eventually(t, "the rebalance", func() bool { _, generation := c.GroupMetadata(); return generation > before })
+			})
+		})
+	}
 }

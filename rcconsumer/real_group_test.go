@@ -150,9 +150,9 @@ func TestRealStaticMemberIsReplacedAtOnce(t *testing.T) {
 			opts = append(opts, kgo.ConsumerGroup(kafkatest.Name(t)), kgo.ConsumeTopics(l.topic), kgo.InstanceID("static"), manualCommit, kgo.WithLogger(&log))
 			for range 2 {
 				c := newConsumer(t, l.c, opts...)
-				fs := poll(c, 30*time.Second) // less than the session timeout
-				require.NoError(t, fs.Err())
-				require.Len(t, fs.Records(), 1)
+				began := time.Now()
+				require.Len(t, newCollector(c).pollTo(t, l.topic, 0, 1), 1)
+				require.Less(t, time.Since(began), 30*time.Second, "the session timeout is 45 s")
 				c.Close()
 			}
 			require.Empty(t, log.read())

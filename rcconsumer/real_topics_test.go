@@ -77,6 +77,31 @@ func TestRealRecreatedTopicIsReadFromItsStart(t *testing.T) {
 	after.verify(t, 0, 0, end)
 }
 
+// By name, only Metadata shows a recreation, and a fetch session cannot tell the
+// partitions of the two topics apart.
+func TestRealRecreatedTopicIsReadByName(t *testing.T) {
+	t.Parallel()
+	cluster, topic := kafkatest.Real(t, kafkatest.Config{}), kafkatest.Name(t)
+	c := newConsumer(t, cluster, kgo.ConsumeTopics(topic), fetchVersion(12))
+	for _, value := range []string{"old", "new"} {
+		createTopic(t, cluster, topic, sessionPartitions)
+		for p := range int32(sessionPartitions) {
+			cluster.Produce(t, topic, p, kafkatest.Values(value))
+		}
+		seen := make(map[int32]bool)
+		eventually(t, "a record of each partition", func() bool {
+			poll(c, time.Second).EachRecord(func(r *kgo.Record) {
+				require.Equal(t, value, string(r.Value))
+				seen[r.Partition] = true
+			})
+			return len(seen) == sessionPartitions
+		})
+		if value == "old" {
+			deleteTopic(t, cluster, topic)
+		}
+	}
+}
+
 func TestRealNewPartitionsAreConsumed(t *testing.T) {
 	t.Parallel()
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})

@@ -16,12 +16,19 @@ const groupErrorInterval = 250 * time.Millisecond
 // kgo client, so that AllowRebalance, OnPartitionsCallbackBlocked and Close
 // behave as in kgo. A poll waits while a rebalance is pending or running, and a
 // rebalance waits while polls hold the gate.
+//
+// kgo makes an assignment wait too, but only if OnPartitionsAssigned is set, and the
+// consumer always sets it. If the application did not, a poll between two group sessions
+// therefore holds a local gate instead, which only revocations wait for.
 type rebalanceGate struct {
 	c *Consumer
 
 	mu      sync.Mutex
 	entered int  // polls between register and leave
 	held    bool // a poll returned records since AllowRebalance
+
+	joining bool          // an assignment that must not wait may be next
+	local   chan struct{} // closed by AllowRebalance; nil unless the gate is held locally
 }
 
 // cancelledContext makes a kgo poll block rebalances and return without data.
@@ -33,21 +40,21 @@ var cancelledContext = func() context.Context {
 
 // enter waits for any pending rebalance and blocks the next one.
 func (g *rebalanceGate) enter() {
-	if !g.c.cfg.blockOnPoll {
-		return
+	if g.c.cfg.blockOnPoll && g.register() {
+		g.c.cl.PollFetches(cancelledContext)
 	}
-	g.register()
-	g.c.cl.PollFetches(cancelledContext)
 }
 
-// register adds a poll, which must later call leave.
-func (g *rebalanceGate) register() {
+// register adds a poll, which must later call leave. It returns false if the poll must
+// not call kgo, where it would wait for a revocation that waits for AllowRebalance.
+func (g *rebalanceGate) register() bool {
 	if !g.c.cfg.blockOnPoll {
-		return
+		return true
 	}
 	g.mu.Lock()
+	defer g.mu.Unlock()
 	g.entered++
-	g.mu.Unlock()
+	return g.local == nil
 }
 
 // leave removes a poll. A poll that returns records sets keep, which blocks
@@ -61,9 +68,38 @@ func (g *rebalanceGate) leave(keep bool) {
 	defer g.mu.Unlock()
 	g.entered--
 	g.held = g.held || keep
-	if g.entered == 0 && !g.held {
+	if g.entered > 0 {
+		return
+	}
+	if g.held && g.joining && g.local == nil {
+		g.local = make(chan struct{})
+	}
+	if !g.held || g.local != nil {
 		g.c.cl.AllowRebalance()
 	}
+}
+
+// beginRevoke waits for AllowRebalance if the gate is held locally. kgo has already
+// waited for its own gate.
+func (g *rebalanceGate) beginRevoke() {
+	g.mu.Lock()
+	local := g.local
+	g.joining = g.c.cfg.onAssigned == nil
+	g.mu.Unlock()
+	if local == nil {
+		return
+	}
+	if fn := g.c.cfg.onBlocked; fn != nil {
+		go fn(g.c.cl.Context(), g.c) // as in kgo, nothing waits for it
+	}
+	<-local
+}
+
+// assigned records that a group session has begun.
+func (g *rebalanceGate) assigned() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.joining = false
 }
 
 // isHeld reports whether rebalances wait for AllowRebalance.
@@ -77,18 +113,22 @@ func (g *rebalanceGate) isHeld() bool {
 func (g *rebalanceGate) allow() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.held = false
+	if g.local != nil {
+		close(g.local)
+	}
+	g.held, g.local = false, nil
 	g.c.cl.AllowRebalance()
 }
 
 // drainErrors returns kgo's pending group session, OffsetFetch and metadata
 // errors.
 func (g *rebalanceGate) drainErrors() kgo.Fetches {
-	g.register()
+	defer g.leave(false) // kgo blocks rebalances even if a poll returns only an error
+	if !g.register() {
+		return nil
+	}
 	var none context.Context
-	fetches := g.c.cl.PollFetches(none)
-	g.leave(false) // kgo blocks rebalances even if a poll returns only an error
-	return fetches
+	return g.c.cl.PollFetches(none)
 }
 
 // activePolls lets a revoke callback wait for polls that are collecting records.

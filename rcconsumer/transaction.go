@@ -126,7 +126,11 @@ func (t *transaction) prepare(ctx context.Context, idle bool) error {
 	if len(t.offsets) > 0 && t.req.Generation < 0 { // the broker does not fence generation -1
 		return errRevoked
 	}
-	if err := t.checkRecreated(t.c.group.committer.verifyTopics(ctx, t.offsets, false)); err != nil {
+	currentIDs, err := t.c.group.committer.verifyTopics(ctx, t.offsets)
+	if err != nil {
+		return err
+	}
+	if err := t.checkRecreated(currentIDs); err != nil {
 		return err
 	}
 	for topic, offsets := range t.offsets.offsets() {
