@@ -50,18 +50,16 @@ func (gt *groupTopics) topicID(topic string) topicid.ID { return gt.get(topic).i
 
 // observe records the ID of a subscribed topic, and reports whether it has changed.
 func (gt *groupTopics) observe(topic string, id topicid.ID) (changed bool) {
-	if id != topicid.None {
-		gt.update(topic, func(t *groupTopic) { changed = t.setID(id) })
+	if id == topicid.None {
+		return false
 	}
-	return changed
-}
-
-func (t *groupTopic) setID(id topicid.ID) (changed bool) {
-	if t.id == topicid.None {
-		t.settledAt = time.Now().Add(staleFirstIDWindow)
-	}
-	changed = topicid.Differ(t.id, id)
-	t.id, t.recreated = id, t.recreated || changed && !time.Now().Before(t.settledAt)
+	gt.update(topic, func(t *groupTopic) {
+		if t.id == topicid.None {
+			t.settledAt = time.Now().Add(staleFirstIDWindow)
+		}
+		changed = topicid.Differ(t.id, id)
+		t.id, t.recreated = id, t.recreated || changed && !time.Now().Before(t.settledAt)
+	})
 	return changed
 }
 
@@ -121,11 +119,8 @@ func (g *group) restore(topic string) {
 
 // resubscribe purges a topic whose ID has changed and adds it again. Records of the old
 // topic are no longer returned or committed.
-func (g *group) resubscribe(topic string, id topicid.ID) {
-	g.update(topic, func(t *groupTopic) {
-		t.setID(id)
-		t.resubscribed = true
-	})
+func (g *group) resubscribe(topic string) {
+	g.update(topic, func(t *groupTopic) { t.resubscribed = true })
 	c := g.c
 	c.report.log(kgo.LogLevelWarn, "topic was recreated; resubscribing", "topic", topic)
 	g.resubscribedAt.Set(c.monitor.Start, time.Now())

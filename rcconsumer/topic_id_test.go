@@ -335,3 +335,34 @@ func TestRegexGroupDoesNotRecreateADeletedTopic(t *testing.T) {
 		require.Empty(t, assignment(c))
 	}, kfake.AllowAutoTopicCreation())
 }
+
+func TestRecreationDuringTheFirstLongPollFollowsResetPolicy(t *testing.T) {
+	for name, opts := range map[string][]kgo.Opt{"direct": {kgo.ConsumeTopics(topic)}, "group": inGroup()} {
+		t.Run(name, func(t *testing.T) {
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				env.produce(topic, 0, values(6)...)
+				w := &wire{dial: env.net.DialContext}
+				c := env.consumer(append(opts, w.option(), kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))...)
+				waitForPosition(t, c, 6)
+				env.sleep(100 * time.Millisecond)
+				w.lose(-1, kmsg.Metadata) // until the new topic has its records
+				env.recreateTopic()
+				env.produce(topic, 0, values(6)...)
+				w.set(nil)
+				require.Equal(t, offsetRange(0, 5), offsetsOf(collectRecords(t, c, 6)))
+			})
+		})
+	}
+}
+
+// kgo keeps using an ID that the coordinator has rejected.
+func TestGroupResubscribesIfOffsetFetchRejectsTheTopicID(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.produce(topic, 0, "a")
+		fault := env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Topic: topic, Err: kerr.UnknownTopicID, Count: -1})
+		c := env.consumer(inGroup()...)
+		require.ErrorIs(t, pollError(t, c).Err, kerr.UnknownTopicID)
+		fault.Remove()
+		collectRecords(t, c, 1)
+	})
+}
