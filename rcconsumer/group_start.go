@@ -1,0 +1,201 @@
+package rcconsumer
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/committrack"
+	"example.com/readcommitted/rcconsumer/internal/cursor"
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/topicid"
+)
+
+// fetchedCommit is the part of an OffsetFetch response that kgo.Offset lacks.
+type fetchedCommit struct {
+	metadata *string
+	topicID  topicid.ID // None if the offsets were fetched by name
+}
+
+// minOffsetFetchByID is the first OffsetFetch version with topic IDs.
+const minOffsetFetchByID = 10
+
+// onOffsetFetch records the metadata of the group's commits and calls the
+// application's OnOffsetsFetched.
+func (g *group) onOffsetFetch(ctx context.Context, _ *kgo.Client, resp *kmsg.OffsetFetchResponse) error {
+	<-g.ready
+	g.endOffsetFetch() // the callbacks that follow may be slow
+	g.fetchedCommits, g.rejectedTopics = make(map[partitionKey]fetchedCommit), nil
+	for _, rg := range resp.Groups {
+		for _, t := range rg.Topics {
+			if resp.Version < minOffsetFetchByID {
+				t.TopicID = topicid.None
+			}
+			if slices.ContainsFunc(t.Partitions, rejectsTopicID) {
+				g.rejectedTopics = append(g.rejectedTopics, t.Topic)
+			} else {
+				g.observe(t.Topic, t.TopicID)
+			}
+			for _, rp := range t.Partitions {
+				g.fetchedCommits[partitionKey{topic: t.Topic, partition: rp.Partition}] = fetchedCommit{rp.Metadata, t.TopicID}
+			}
+		}
+	}
+	if fn := g.c.cfg.onFetched; fn != nil {
+		return fn(ctx, g.c, resp)
+	}
+	return nil
+}
+
+func rejectsTopicID(p kmsg.OffsetFetchResponseGroupTopicPartition) bool {
+	return p.ErrorCode == kerr.UnknownTopicID.Code
+}
+
+// groupStart describes where the group says that a partition starts.
+type groupStart struct {
+	offset    kgo.Offset  // as passed to kgo.AdjustFetchOffsetsFn
+	commit    groupCommit // at committrack.NoOffset if there is none
+	topicID   topicid.ID  // of the commit; None if it was fetched by name
+	recreated bool        // offset is the reset policy
+}
+
+// startOf returns the committed offset, or else the start option. In a recreated topic
+// the reset policy replaces that option, as it does without a group.
+func (g *group) startOf(k partitionKey, fetched kgo.Offset) groupStart {
+	rest, t := g.fetchedCommits[k], g.get(k.topic)
+	s := groupStart{offset: fetched, commit: newGroupCommit(fetched.EpochOffset(), rest.metadata), topicID: rest.topicID}
+	if s.commit.at.Offset >= 0 && !g.c.origins.isOldCommit(k, t.id, s.commit) {
+		return s
+	}
+	if s.offset, s.commit.at, s.recreated = g.c.cfg.rawStart, committrack.NoOffset, t.recreated; s.recreated {
+		s.offset = g.c.cfg.rawRestart
+	}
+	return s
+}
+
+// startFetching starts the assigned partitions. A partition that is already active was
+// reassigned and restarts. It returns no offsets, so that kgo consumes nothing.
+func (g *group) startFetching(ctx context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
+	starts := make(map[partitionKey]groupStart)
+	for topic, ps := range offsets {
+		for id, o := range ps {
+			k := partitionKey{topic: topic, partition: id}
+			starts[k] = g.startOf(k, o)
+			ps[id] = starts[k].offset
+		}
+	}
+	if fn := g.c.cfg.adjust; fn != nil {
+		adjusted, err := fn(ctx, offsets)
+		if err != nil {
+			return nil, err
+		}
+		offsets = adjusted
+	}
+	for topic, ps := range offsets {
+		if !g.c.cfg.regex && !g.isWanted(topic) { // purged meanwhile; a regex would rediscover it
+			continue
+		}
+		for id, o := range ps {
+			k := partitionKey{topic: topic, partition: id}
+			s, ok := starts[k]
+			if !ok { // added by the application
+				s = g.startOf(k, kgo.NewOffset())
+			}
+			g.startPartition(k, o, s)
+		}
+	}
+	g.stopUninitialized(starts)
+	for _, topic := range g.rejectedTopics {
+		g.resubscribe(topic)
+	}
+	g.c.monitor.SessionStarted()
+	g.c.meta.refreshNow()
+	return nil, nil //nolint:nilnil // an empty map: kgo has nothing to consume
+}
+
+// stopUninitialized stops the partitions that got no start offset because
+// OffsetFetch failed for them or kgo.AdjustFetchOffsetsFn removed them.
+// SetOffsets restarts them.
+func (g *group) stopUninitialized(starts map[partitionKey]groupStart) {
+	for _, p := range g.c.allPartitions() {
+		if _, fetched := starts[p.key()]; !fetched {
+			p.recordMissingGroupOffset()
+		}
+		if p.initialize(kgoopt.Offset{At: kgoopt.AwaitSeek}, groupStart{commit: groupCommit{at: committrack.NoOffset}}) {
+			g.c.route(p)
+		}
+	}
+}
+
+// startPartition starts a partition at o, which the application may have adjusted.
+func (g *group) startPartition(k partitionKey, o kgo.Offset, s groupStart) {
+	c := g.c
+	g.pollTimer.start()
+	start := kgoopt.ParseOffset(o)
+	start.Stored = s.commit.at.Offset >= 0 || o != s.offset
+	p := g.addPartition(k.topic, k.partition)
+	if !p.initialize(start, s) { // already active
+		c.release(p)
+		p = g.addPartition(k.topic, k.partition)
+		p.initialize(start, s)
+	}
+	if g.pollTimer.dropped(k.topic) { // assigned before the expiry reached the coordinator
+		p.revoke(true)
+	}
+	c.checkTopicID(p, s.topicID) // the offset is valid in this topic only
+	c.route(p)
+}
+
+// addPartition returns the partition, creating it in cursor.Initializing if
+// necessary.
+func (g *group) addPartition(topic string, id int32) *partition {
+	return g.c.ensurePartition(topic, id, kgoopt.Offset{At: kgoopt.AwaitGroup})
+}
+
+// initialize sets the start offset of a newly assigned partition. A pending seek
+// takes precedence. It returns false if the partition is already initialized.
+func (p *partition) initialize(start kgoopt.Offset, s groupStart) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.cursor.State() != cursor.Initializing {
+		return false
+	}
+	p.cursor.AwaitReset()
+	p.startedAt = time.Now()
+	committed := s.commit.at
+	p.pos.Committed, p.commitMetadata = committed.Offset, s.commit.metadata
+	if at, ok := start.Exact(); p.pendingSeek != nil || ok && at == committed.Offset {
+		// If kgo.AdjustFetchOffsetsFn chose another offset, the tracker does not get
+		// the committed one, so that the next commit may be lower.
+		p.tracker.SetCommitted(committed)
+	}
+	switch {
+	case p.pendingSeek != nil:
+		p.userSeekLocked(*p.pendingSeek)
+	case start.At == kgoopt.AtCommitted:
+		p.stopWithErrorLocked(fmt.Errorf("topic %s partition %d: %w", p.topic, p.id, errNoCommittedOffset))
+		p.repeatStopErrorLocked(new(pendingEvents)) // checkTopicID notifies polls
+	case s.recreated && start.NoReset && !start.Stored:
+		p.stopRecreatedLocked(new(pendingEvents))
+	case start.At == kgoopt.AwaitSeek:
+		p.cursor.Stop()
+	default:
+		p.startAtLocked(start)
+	}
+	return true
+}
+
+// recordMissingGroupOffset records, for Health, that OffsetFetch failed for the
+// partition.
+func (p *partition) recordMissingGroupOffset() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.cursor.State() == cursor.Initializing && p.pendingSeek == nil {
+		p.failures.stopped.Fail(errNoGroupOffset, time.Now())
+	}
+}
