@@ -107,6 +107,7 @@ linters:
             - github.com/twmb/franz-go/pkg/kerr
             - github.com/twmb/franz-go/pkg/kgo
             - github.com/twmb/franz-go/pkg/kmsg
+            - github.com/twmb/franz-go/pkg/kversion
             - github.com/twmb/franz-go/pkg/sasl
         rcconsumer-subscription:
           list-mode: strict

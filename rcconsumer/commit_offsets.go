@@ -1,6 +1,7 @@
 package rcconsumer
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -78,6 +79,8 @@ func (cm *committer) explicitOffsets(offsets map[string]map[int32]kgo.EpochOffse
 				po.p.mu.Lock()
 				po.moves, po.topicID = po.p.tracker.Moves(), po.p.commitTopicIDLocked()
 				po.p.mu.Unlock()
+			} else {
+				po.topicID = cm.c.origins.explain(partitionKey{topic: topic, partition: id}, at.Offset)
 			}
 			pending[partitionKey{topic: topic, partition: id}] = po
 		}
@@ -105,6 +108,7 @@ func (cm *committer) offsetForRecord(r *kgo.Record) (pendingOffset, error) {
 	p := cm.c.partition(r.Topic, r.Partition)
 	if p == nil {
 		at, id := cm.c.origins.commitOffset(r)
+		id = cmp.Or(id, cm.c.origins.explain(partitionKey{topic: r.Topic, partition: r.Partition}, at.Offset))
 		return pendingOffset{at: at, exact: true, topicID: id}, nil
 	}
 	p.mu.Lock()

@@ -3,6 +3,7 @@ package rcconsumer_test
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -197,6 +198,14 @@ func TestCommitByNameFailsIfTheTopicIDCannotBeVerified(t *testing.T) {
 		require.ErrorContains(t, c.CommitRecords(t.Context(), records...), "verifying topic IDs")
 		require.EqualValues(t, -1, env.committed(0))
 		env.update(func() { env.disconnectMetadata = false })
+		env.sleep(time.Second)
+		env.ControlKey(int16(kmsg.Metadata), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			resp := env.metadataResponse(req, [16]byte{}, [2]int32{-1, -1})
+			resp.Topics[0].ErrorCode = kerr.LeaderNotAvailable.Code
+			return resp, nil, true
+		})
+		require.ErrorIs(t, c.CommitRecords(t.Context(), records...), kerr.LeaderNotAvailable)
+		env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: topic, Err: kerr.UnknownTopicOrPartition, Count: 1})
 		require.NoError(t, c.CommitRecords(t.Context(), records...))
 	}, withoutTopicIDs(12))
 }
@@ -278,4 +287,70 @@ func TestRecreationIsNoticedWithoutAFetchByID(t *testing.T) {
 			})
 		})
 	}
+}
+
+// kgo drops a deleted topic from a regex subscription, so no partition knows its ID.
+func TestOldOffsetIsNotCommittedToUnsubscribedTopic(t *testing.T) {
+	forEachTopicIDSupport(t, func(t *testing.T, env *testEnv) {
+		env.produce(topic, 0, values(100)...)
+		c := env.consumer(inGroup(kgo.ConsumeRegex(), manualCommit)...)
+		collectRecords(t, c, 100)
+		require.NoError(t, env.DeleteTopic(topic))
+		env.sleep(2 * time.Minute)
+		require.Empty(t, c.GetConsumeTopics())
+		require.NoError(t, env.CreateTopic(topic, 1, nil))
+		require.Error(t, c.CommitRecords(t.Context(), &kgo.Record{Topic: topic, Offset: 99, LeaderEpoch: -1}))
+		require.Error(t, commitError(c, 100))
+		require.EqualValues(t, -1, env.committed(0))
+	})
+}
+
+func TestPartitionAddedAfterRecreationUsesTheStartOffset(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		var resets resetHook
+		env.produce(topic, 0, "old")
+		c := env.consumer(inGroup(manualCommit, rcconsumer.WithHooks(&resets),
+			kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))...)
+		read(t, c, 1)
+		env.recreateTopic()
+		eventually(t, "the reported reset", func() bool { return len(resets.all()) == 1 })
+		env.addPartitions(topic, 2)
+		env.produce(topic, 1, "x", "y")
+		c.ForceMetadataRefresh()
+		collectRecords(t, c, 2)
+	})
+}
+
+func TestCommitByIDNeedsNoMetadata(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.produce(topic, 0, "a")
+		c := env.consumer(inGroup(manualCommit)...)
+		records := read(t, c, 1)
+		c.PauseFetchTopics(topic)
+		env.update(func() { env.disconnectMetadata = true })
+		env.sleep(time.Second)
+		require.NoError(t, c.CommitRecords(t.Context(), records...))
+	})
+}
+
+func TestCommitsByNameShareMetadataFromTheCoordinator(t *testing.T) {
+	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+		env.produce(topic, 0, "a")
+		c := env.consumer(inGroup(manualCommit)...)
+		read(t, c, 1)
+		env.sleep(500 * time.Millisecond)
+		var requests, elsewhere atomic.Int32
+		coordinator := env.CoordinatorFor("g")
+		env.ControlKey(int16(kmsg.Metadata), func(kmsg.Request) (kmsg.Response, error, bool) {
+			if requests.Add(1); env.CurrentNode() != coordinator {
+				elsewhere.Add(1)
+			}
+			return nil, nil, false
+		})
+		for range 100 {
+			require.NoError(t, commitError(c, 1))
+			env.sleep(10 * time.Millisecond)
+		}
+		require.Equal(t, []int32{4, 0}, []int32{requests.Load(), elsewhere.Load()})
+	}, withoutTopicIDs(12))
 }

@@ -3,15 +3,11 @@ package rcconsumer
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
 // commitRequest is one commit in progress. kgo may delay a commit until after a
@@ -26,7 +22,7 @@ type commitRequest struct {
 
 	restored   map[string]map[int32]kgo.EpochOffset // see restoreTopics
 	sent       []kmsg.OffsetCommitRequestTopic
-	currentIDs topicIDs // see verifyTopics
+	currentIDs topicIDs // see commitVerifier
 }
 
 // onResponse returns the kgo callback that records the accepted offsets and then
@@ -38,7 +34,7 @@ func (cr *commitRequest) onResponse(done commitFunc) func(*kgo.Client, *kmsg.Off
 		cr.committer.recordResult(req, resp, err)
 		if resp != nil {
 			if len(req.Topics) > 0 {
-				cr.committer.byID.Store(resp.Version >= minOffsetCommitByID)
+				cr.committer.verifier.recordVersion(resp.Version)
 			}
 			fillTopicNames(req, resp)
 			cr.recordAccepted(req, resp)
@@ -237,48 +233,13 @@ func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRe
 			return err
 		}
 	}
-	if !cr.committer.byID.Load() { // otherwise the coordinator checks the IDs
-		var err error
-		if cr.currentIDs, err = cr.committer.verifyTopics(ctx, cr.offsets); err != nil {
-			return err
-		}
+	var err error
+	if cr.currentIDs, err = cr.committer.verifier.verify(ctx, cr.offsets); err != nil {
+		return err
 	}
 	cr.keepOwned(req)
 	cr.restored, cr.sent = restored, slices.Clone(req.Topics)
 	return nil
-}
-
-const (
-	// minOffsetCommitByID is the first OffsetCommit version with topic IDs.
-	minOffsetCommitByID = 10
-	// maxTopicIDAge is how long a confirmed topic ID is trusted for a commit by name. It
-	// is about the time in which brokers learn of a deletion, and bounds the request rate.
-	maxTopicIDAge = 250 * time.Millisecond
-)
-
-// verifyTopics returns the current IDs of the topics that may have been recreated. The
-// coordinator cannot check a commit by name, so the ID must have been confirmed just now.
-func (cm *committer) verifyTopics(ctx context.Context, pending pendingOffsets) (topicIDs, error) {
-	var topics []string
-	since := time.Now().Add(-maxTopicIDAge)
-	for k, po := range pending {
-		if po.topicID != topicid.None && (po.p == nil || po.p.needsTopicIDCheck(since)) {
-			topics = append(topics, k.topic)
-		}
-	}
-	ctx, cancel := context.WithTimeout(ctx, cm.c.cfg.requestTimeout)
-	defer cancel()
-	ids, err := cm.c.verifyTopicIDs(ctx, topics)
-	if err != nil {
-		return nil, fmt.Errorf("verifying topic IDs before the commit: %w", err)
-	}
-	return ids, nil
-}
-
-func (p *partition) needsTopicIDCheck(since time.Time) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.topicID.Suspect() || p.topicID.Unguarded() || p.topicID.Unconfirmed(since)
 }
 
 // restoreTopics adds the topics that kgo omitted, and returns their offsets. kgo

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -56,7 +55,7 @@ type committer struct {
 	oldMarks         backoff.LogLimiter
 
 	failures monitor.SharedStreak
-	byID     atomic.Bool // the latest OffsetCommit carried topic IDs
+	verifier commitVerifier
 }
 
 // isAutomatic reports whether returned records are auto-committed.

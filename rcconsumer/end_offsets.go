@@ -30,7 +30,7 @@ const minStableOffsetInterval = 100 * time.Millisecond
 // A refresh takes two ListOffsets requests per leader, one for each isolation
 // level, and a Metadata request if no Fetch has confirmed the topic ID, which is
 // always so before Fetch v13. It runs at most every 4/5 of d, and may be retried after 1/5 of d. If
-// the leader is unknown or unresponsive, the offsets can be older than d; see
+// the leader is unknown or slow to respond, the offsets can be older than d; see
 // Position.UpdatedAt. LogStartOffset is not refreshed and comes from the last
 // Fetch response.
 func StableOffsetInterval(d time.Duration) kgo.Opt {
@@ -59,6 +59,9 @@ type leaderSchedule struct {
 	inFlight  bool
 	failures  int // consecutive failed refreshes
 	notBefore time.Time
+
+	verifying bool // topic IDs
+	verifyAt  time.Time
 }
 
 // refreshTarget is one partition of a refresh.
@@ -161,13 +164,7 @@ func (r *endOffsetRefresher) refresh(ctx context.Context, leader int32, targets 
 	sentAt := time.Now()
 	lso, hwm, err := r.listEndOffsets(ctx, leader, targets)
 	if err == nil {
-		var unconfirmed []string
-		for _, target := range targets {
-			if target.verifyID {
-				unconfirmed = append(unconfirmed, target.p.topic)
-			}
-		}
-		err = r.c.verifyTopicIDsAt(ctx, leader, unconfirmed)
+		defer r.verifyTopicIDs(ctx, leader, targets)
 		for _, target := range targets {
 			err = cmp.Or(r.c.applyEndOffsets(target, sentAt, lso[target.p.key()], hwm[target.p.key()]), err)
 		}
@@ -179,6 +176,35 @@ func (r *endOffsetRefresher) refresh(ctx context.Context, leader int32, targets 
 		}
 	}
 	r.done(leader, sentAt, err)
+}
+
+// verifyPause is the pause after a verification of topic IDs, as a multiple of its
+// duration. A slow Metadata response delays the ListOffsets requests on its connection.
+const verifyPause = 10
+
+// verifyTopicIDs verifies the topic IDs of targets, unless the leader is slow to do so.
+func (r *endOffsetRefresher) verifyTopicIDs(ctx context.Context, leader int32, targets []refreshTarget) {
+	var topics []string
+	for _, target := range targets {
+		if target.verifyID {
+			topics = append(topics, target.p.topic)
+		}
+	}
+	began := time.Now()
+	r.mu.Lock()
+	l := r.leaders[leader]
+	due := !l.verifying && !began.Before(l.verifyAt)
+	l.verifying = l.verifying || due
+	r.mu.Unlock()
+	if !due {
+		return
+	}
+	if err := r.c.verifyTopicIDsAt(ctx, leader, topics); err != nil && ctx.Err() == nil {
+		r.c.meta.refresh()
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	l.verifying, l.verifyAt = false, began.Add(min(verifyPause*time.Since(began), r.c.cfg.metadataMaxAge))
 }
 
 // listEndOffsets requests the LSO before the high watermark, so that the LSO is

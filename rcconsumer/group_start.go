@@ -72,7 +72,7 @@ func (g *group) startOf(k partitionKey, fetched kgo.Offset) groupStart {
 	if s.commit.at.Offset >= 0 && !g.c.origins.isOldCommit(k, t.id, s.commit) {
 		return s
 	}
-	if s.offset, s.commit.at, s.recreated = g.c.cfg.rawStart, committrack.NoOffset, t.recreated; s.recreated {
+	if s.offset, s.commit.at, s.recreated = g.c.cfg.rawStart, committrack.NoOffset, t.wasRecreated(k.partition); s.recreated {
 		s.offset = g.c.cfg.rawRestart
 	}
 	return s
@@ -186,6 +186,7 @@ func (p *partition) initialize(start kgoopt.Offset, s groupStart) bool {
 		p.cursor.Stop()
 	default:
 		p.startAtLocked(start)
+		p.reset.recreated, p.reset.from = s.recreated && !start.Stored, -1
 	}
 	return true
 }

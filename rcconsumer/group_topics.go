@@ -25,6 +25,7 @@ type groupTopic struct {
 	id           topicid.ID // the latest accepted ID
 	settledAt    time.Time  // until then, another ID corrects stale metadata; see staleFirstIDWindow
 	recreated    bool       // the member knew another ID, so the start option no longer applies
+	size         int32      // partitions of the recreated topic when it was first seen; 0 if unknown
 	resubscribed bool       // purged from kgo by resubscribe, so kgo may lack it
 	purged       bool       // purged by the application and not added again
 }
@@ -58,9 +59,27 @@ func (gt *groupTopics) observe(topic string, id topicid.ID) (changed bool) {
 			t.settledAt = time.Now().Add(staleFirstIDWindow)
 		}
 		changed = topicid.Differ(t.id, id)
+		if changed {
+			t.size = 0
+		}
 		t.id, t.recreated = id, t.recreated || changed && !time.Now().Before(t.settledAt)
 	})
 	return changed
+}
+
+// recordSize records the partition count of a recreated topic.
+func (gt *groupTopics) recordSize(topic string, id topicid.ID, size int32) {
+	gt.update(topic, func(t *groupTopic) {
+		if t.recreated && t.id == id && t.size == 0 {
+			t.size = size
+		}
+	})
+}
+
+// wasRecreated reports whether a partition was recreated with its topic, and not added
+// later.
+func (t *groupTopic) wasRecreated(partition int32) bool {
+	return t.recreated && (t.size == 0 || partition < t.size)
 }
 
 // recordFetched records that a leader has accepted an ID of the topic.
@@ -107,14 +126,12 @@ func (g *group) isSubscribed(topic string) bool {
 	return t.resubscribed && !t.purged || g.pollTimer.dropped(topic) || slices.Contains(g.c.cl.GetConsumeTopics(), topic)
 }
 
-// restore adds a topic that the consumer has purged from kgo again, unless the
-// application has purged it too. The lock orders it before such a purge.
-func (g *group) restore(topic string) {
+// restore adds topics that the consumer has purged from kgo again, unless the
+// application has purged them too. The lock orders it before such a purge.
+func (g *group) restore(topics ...string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !g.topics[topic].purged {
-		g.c.cl.AddConsumeTopics(topic)
-	}
+	g.c.cl.AddConsumeTopics(slices.DeleteFunc(topics, func(topic string) bool { return g.topics[topic].purged })...)
 }
 
 // resubscribe purges a topic whose ID has changed and adds it again. Records of the old
@@ -127,10 +144,8 @@ func (g *group) resubscribe(topic string) {
 	c.releaseTopic(topic)
 	c.clientWG.Go(func() {
 		c.cl.PurgeTopicsFromConsuming(topic)
-		if !g.pollTimer.dropped(topic) {
-			g.restore(topic)
-			g.expect(topic)
-		}
+		g.pollTimer.subscribe(topic)
+		g.expect(topic)
 	})
 }
 
@@ -176,7 +191,7 @@ func (g *group) rediscover(now time.Time) bool {
 // add subscribes the group to more topics.
 func (g *group) add(topics []string) {
 	g.markAdded(topics)
-	g.c.cl.AddConsumeTopics(topics...)
+	g.pollTimer.subscribe(topics...)
 	if !g.c.cfg.regex {
 		g.c.updateSubscription(func(s *subscription.State) []*partition { s.Track(topics...); return nil })
 		g.c.meta.refresh()
@@ -187,6 +202,7 @@ func (g *group) add(topics []string) {
 // committed until the next rebalance.
 func (g *group) purge(topics []string) {
 	g.markPurged(topics)
+	g.pollTimer.unsubscribe(topics)
 	for _, topic := range topics {
 		for _, p := range g.c.partitionsOf(topic) {
 			p.revoke(false)

@@ -51,7 +51,8 @@ type HookFetchError interface {
 
 // HookOffsetReset is called when the consumer resets a partition's offset: to
 // the log start offset after records were deleted, to the truncation offset, or
-// according to kgo.ConsumeResetOffset.
+// according to kgo.ConsumeResetOffset. from is -1 if a group assigns a partition of a
+// recreated topic.
 type HookOffsetReset interface {
 	OnOffsetReset(topic string, partition int32, from, to int64)
 }

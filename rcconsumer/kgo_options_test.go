@@ -88,16 +88,7 @@ func TestAssignmentWithoutCallbackIgnoresPollGate(t *testing.T) {
 				env.sleep(20 * time.Second)
 				env.produce(topic, 0, "a")
 				env.produce(topic, 1, "b")
-				syncing := make(chan struct{})
-				env.ControlKey(int16(kmsg.SyncGroup), func(kmsg.Request) (kmsg.Response, error, bool) {
-					env.DropControl()
-					close(syncing)
-					env.SleepControl(func() { time.Sleep(time.Second) })
-					return nil, nil, false
-				})
-				env.sleep(time.Second)
-				other.Close()
-				<-syncing
+				env.duringSync(other.Close)
 				require.Len(t, poll(c, 500*time.Millisecond).Records(), 1, "a cooperative member polls during the rejoin")
 				env.sleep(10 * time.Second)
 				require.Zero(t, blocked.Load())
@@ -112,6 +103,44 @@ func TestAssignmentWithoutCallbackIgnoresPollGate(t *testing.T) {
 				require.Equal(t, []int32{before, 1}, []int32{generation, blocked.Load()})
 				c.AllowRebalance()
 				eventually(t, "the rebalance", func() bool { _, generation := c.GroupMetadata(); return generation > before })
+			})
+		})
+	}
+}
+
+// duringSync starts a rebalance and returns while a SyncGroup request is delayed.
+func (env *testEnv) duringSync(rebalance func()) {
+	syncing := make(chan struct{})
+	env.ControlKey(int16(kmsg.SyncGroup), func(kmsg.Request) (kmsg.Response, error, bool) {
+		env.DropControl()
+		close(syncing)
+		env.SleepControl(func() { time.Sleep(time.Second) })
+		return nil, nil, false
+	})
+	env.sleep(time.Second)
+	rebalance()
+	<-syncing
+}
+
+func TestLeavingWaitsForRecordsPolledDuringARejoin(t *testing.T) {
+	for name, leave := range map[string]func(*rcconsumer.Consumer){
+		"Close": (*rcconsumer.Consumer).Close, "LeaveGroup": (*rcconsumer.Consumer).LeaveGroup,
+		"nil context": func(c *rcconsumer.Consumer) { _ = c.LeaveGroupContext(noWait) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				c := env.consumer(inGroup(manualCommit, kgo.SessionTimeout(10*time.Second), kgo.BlockRebalanceOnPoll())...)
+				defer c.AllowRebalance()
+				env.produce(topic, 0, "a")
+				env.sleep(5 * time.Second)
+				env.duringSync(c.ForceRebalance)
+				records := read(t, c, 1)
+				env.sleep(2 * time.Second)
+				go leave(c)
+				env.sleep(20 * time.Second) // heartbeats must continue
+				require.NoError(t, c.CommitRecords(t.Context(), records...))
+				c.AllowRebalance()
+				eventually(t, "the leave", func() bool { return len(env.GroupInfo("g").Members) == 0 })
 			})
 		})
 	}

@@ -102,22 +102,21 @@ func (o *origins) isOldCommit(k partitionKey, topicID topicid.ID, commit groupCo
 
 // isOldOffsetLocked reports whether only a deleted topic can explain an offset of unknown
 // origin: the member reached it there, but has not in the current topic.
-func (p *partition) isOldOffsetLocked(offset int64) (old bool) {
-	if offset <= max(p.highestNext, p.pos.Next) {
-		return false
-	}
-	current := p.commitTopicIDLocked()
-	p.origins.mu.Lock()
-	defer p.origins.mu.Unlock()
-	for _, log := range p.origins.logs[p.key()] {
-		if offset > log.end {
-			continue
+func (p *partition) isOldOffsetLocked(offset int64) bool {
+	return offset > max(p.highestNext, p.pos.Next) && topicid.Differ(p.origins.explain(p.key(), offset), p.commitTopicIDLocked())
+}
+
+// explain returns the ID of the latest topic in which the member reached an offset, or
+// None.
+func (o *origins) explain(k partitionKey, offset int64) topicid.ID {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, log := range slices.Backward(o.logs[k]) {
+		if 0 < offset && offset <= log.end {
+			return log.topicID
 		}
-		if old = topicid.Differ(log.topicID, current); !old {
-			return false
-		}
 	}
-	return old
+	return topicid.None
 }
 
 // forget drops the logs of topics.

@@ -3,6 +3,7 @@ package rcconsumer
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -123,6 +124,28 @@ func (t *pollTimer) dropped(topic string) bool {
 	return t.droppedTopics[topic]
 }
 
+// subscribe adds topics to kgo's subscription. After an expiry, that waits for the rejoin.
+func (t *pollTimer) subscribe(topics ...string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.droppedTopics == nil {
+		t.g.restore(slices.Clone(topics)...)
+		return
+	}
+	for _, topic := range topics {
+		t.droppedTopics[topic] = true
+	}
+}
+
+// unsubscribe keeps a rejoin from adding topics again.
+func (t *pollTimer) unsubscribe(topics []string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, topic := range topics {
+		delete(t.droppedTopics, topic)
+	}
+}
+
 // expired reports whether the timer has expired and the member has not rejoined.
 func (t *pollTimer) expired() bool {
 	t.mu.Lock()
@@ -159,12 +182,12 @@ func (t *pollTimer) check(now time.Time) time.Duration {
 // then triggers a rebalance, whose callbacks release them.
 func (t *pollTimer) expire(since time.Time, ps []*partition) {
 	c := t.g.c
-	topics := slices.Concat(c.cl.GetConsumeTopics(), c.assignedTopics())
 	t.mu.Lock()
 	if t.polls > 0 || !t.lastPoll.Equal(since) { // a poll arrived just in time
 		t.mu.Unlock()
 		return
 	}
+	topics := slices.Concat(c.cl.GetConsumeTopics(), c.assignedTopics())
 	t.droppedTopics = make(map[string]bool)
 	for _, topic := range topics {
 		t.droppedTopics[topic] = true
@@ -207,9 +230,7 @@ func (t *pollTimer) maybeRejoin() {
 	if !t.resumed || !t.purged || slices.ContainsFunc(t.g.c.assignedTopics(), func(topic string) bool { return t.droppedTopics[topic] }) {
 		return
 	}
-	for topic := range t.droppedTopics {
-		t.g.restore(topic)
-	}
+	t.g.restore(slices.Collect(maps.Keys(t.droppedTopics))...)
 	t.droppedTopics, t.resumed = nil, false
 	t.overdue.Store(nil)
 }

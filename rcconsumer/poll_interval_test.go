@@ -157,3 +157,23 @@ func TestMaxPollIntervalRejoinsAfterADelayedPurge(t *testing.T) {
 		require.Empty(t, c.Health().Reasons)
 	})
 }
+
+func TestSubscriptionChangesWaitForTheRejoin(t *testing.T) {
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		for _, name := range []string{"added", "purged"} {
+			require.NoError(t, env.CreateTopic(name, 1, nil))
+		}
+		env.produce(topic, 0, "a")
+		c := env.consumer(inGroup(append(opts, manualCommit, kgo.ConsumeTopics(topic, "purged"), rcconsumer.MaxPollInterval(5*time.Second))...)...)
+		read(t, c, 1)
+		env.sleep(20 * time.Second)
+		c.AddConsumeTopics(topic, "added")
+		c.PurgeTopicsFromConsuming("purged")
+		env.sleep(20 * time.Second)
+		require.Empty(t, assignment(c))
+		env.produce("added", 0, "b")
+		collectRecords(t, c, 2)
+		require.Equal(t, []string{"added", topic}, c.GetConsumeTopics())
+		require.Empty(t, c.Health().Reasons)
+	})
+}

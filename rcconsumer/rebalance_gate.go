@@ -19,7 +19,7 @@ const groupErrorInterval = 250 * time.Millisecond
 //
 // kgo makes an assignment wait too, but only if OnPartitionsAssigned is set, and the
 // consumer always sets it. If the application did not, a poll between two group sessions
-// therefore holds a local gate instead, which only revocations wait for.
+// therefore holds a local gate instead, which only revocations and leaving wait for.
 type rebalanceGate struct {
 	c *Consumer
 
@@ -27,7 +27,8 @@ type rebalanceGate struct {
 	entered int  // polls between register and leave
 	held    bool // a poll returned records since AllowRebalance
 
-	joining bool          // an assignment that must not wait may be next
+	joining bool // an assignment that must not wait may be next
+	leaving bool
 	local   chan struct{} // closed by AllowRebalance; nil unless the gate is held locally
 }
 
@@ -71,7 +72,7 @@ func (g *rebalanceGate) leave(keep bool) {
 	if g.entered > 0 {
 		return
 	}
-	if g.held && g.joining && g.local == nil {
+	if g.held && g.joining && !g.leaving && g.local == nil {
 		g.local = make(chan struct{})
 	}
 	if !g.held || g.local != nil {
@@ -93,6 +94,15 @@ func (g *rebalanceGate) beginRevoke() {
 		go fn(g.c.cl.Context(), g.c) // as in kgo, nothing waits for it
 	}
 	<-local
+}
+
+// beginLeave returns the local gate if it is held, or nil. The caller must wait for it,
+// because kgo stops heartbeating once its own gate lets it leave.
+func (g *rebalanceGate) beginLeave() <-chan struct{} {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.leaving = true
+	return g.local
 }
 
 // assigned records that a group session has begun.

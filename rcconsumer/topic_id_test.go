@@ -336,23 +336,33 @@ func TestRegexGroupDoesNotRecreateADeletedTopic(t *testing.T) {
 	}, kfake.AllowAutoTopicCreation())
 }
 
-func TestRecreationDuringTheFirstLongPollFollowsResetPolicy(t *testing.T) {
-	for name, opts := range map[string][]kgo.Opt{"direct": {kgo.ConsumeTopics(topic)}, "group": inGroup()} {
-		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				env.produce(topic, 0, values(6)...)
-				w := &wire{dial: env.net.DialContext}
-				c := env.consumer(append(opts, w.option(), kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))...)
-				waitForPosition(t, c, 6)
-				env.sleep(100 * time.Millisecond)
-				w.lose(-1, kmsg.Metadata) // until the new topic has its records
-				env.recreateTopic()
-				env.produce(topic, 0, values(6)...)
-				w.set(nil)
-				require.Equal(t, offsetRange(0, 5), offsetsOf(collectRecords(t, c, 6)))
-			})
-		})
-	}
+// Until a Fetch succeeds, a new topic ID may only correct stale metadata. A lower end offset
+// rules that out.
+func TestRecreationBeforeTheFirstFetchFollowsResetPolicy(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.produce(topic, 0, values(6)...)
+		w := &wire{dial: env.net.DialContext}
+		first := w.lose(-1, kmsg.Fetch)
+		c := env.consumer(w.option(), kgo.ConsumeTopics(topic), kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+		<-first
+		w.lose(-1, kmsg.Fetch, kmsg.Metadata)
+		env.recreateTopic()
+		end := env.beginTxn(topic, 0, values(8)...)
+		w.set(nil)
+		env.sleep(10 * time.Second)
+		end(true)
+		require.Equal(t, offsetRange(0, 7), offsetsOf(collectRecords(t, c, 8)))
+	})
+}
+
+func TestStartOffsetIsConfirmedWithoutALongPoll(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := stubDefaultLog(env)
+		requireEmptyPoll(t, env.consumer(startFrom(kgo.NewOffset().AtEnd())), 2*time.Second)
+		fetches := env.fetchesOf(stub)
+		require.Zero(t, fetches[0].maxWait)
+		require.Positive(t, fetches[1].maxWait)
+	})
 }
 
 // kgo keeps using an ID that the coordinator has rejected.

@@ -46,7 +46,7 @@ func (t *transaction) commit(ctx context.Context) error {
 		return ctx.Err()
 	}
 	defer t.s.unlock()
-	if err := t.prepare(ctx, false); err != nil {
+	if err := t.prepare(false); err != nil {
 		return err
 	}
 	if t.s.revoked.Load() { // after prepare, so that the offsets belong to the assignment that was polled
@@ -93,7 +93,7 @@ func (t *transaction) commitIdle(ctx context.Context) (tried bool, err error) {
 	if time.Since(t.s.lastCommit) < t.c.cfg.commitInterval { // transactions commit every partition
 		return false, nil
 	}
-	if t.prepare(ctx, true) != nil || len(t.offsets) == 0 {
+	if t.prepare(true) != nil || len(t.offsets) == 0 {
 		return false, nil // a rebalance is under way
 	}
 	// kgo repeats EndTxn in silence, and the application's records wait meanwhile.
@@ -109,7 +109,7 @@ func (t *transaction) commitIdle(ctx context.Context) (tried bool, err error) {
 
 // prepare builds the offset commit. An idle one omits partitions with uncommitted records.
 // It reads the generation first, so that a later one fences the commit.
-func (t *transaction) prepare(ctx context.Context, idle bool) error {
+func (t *transaction) prepare(idle bool) error {
 	t.req = kmsg.NewPtrTxnOffsetCommitRequest()
 	t.req.TransactionalID, t.req.Group, t.req.InstanceID = t.s.transactionalID, t.c.cfg.group, t.s.instanceID
 	t.req.MemberID, t.req.Generation = t.c.cl.GroupMetadata()
@@ -126,13 +126,6 @@ func (t *transaction) prepare(ctx context.Context, idle bool) error {
 	if len(t.offsets) > 0 && t.req.Generation < 0 { // the broker does not fence generation -1
 		return errRevoked
 	}
-	currentIDs, err := t.c.group.committer.verifyTopics(ctx, t.offsets)
-	if err != nil {
-		return err
-	}
-	if err := t.checkRecreated(currentIDs); err != nil {
-		return err
-	}
 	for topic, offsets := range t.offsets.offsets() {
 		rt := kmsg.NewTxnOffsetCommitRequestTopic()
 		for id, at := range offsets {
@@ -148,7 +141,7 @@ func (t *transaction) prepare(ctx context.Context, idle bool) error {
 }
 
 func (t *transaction) toCommit() txncommit.Offsets {
-	return txncommit.Offsets{Request: t.req, Optional: t.optional, Verify: t.verifyTopics}
+	return txncommit.Offsets{Request: t.req, Optional: t.optional, Verify: t.verifyTopics, Unconfirmed: len(t.c.group.committer.verifier.unconfirmed(t.offsets)) > 0}
 }
 
 // checkRecreated returns an error if an offset belongs to another ID of its topic.
@@ -182,12 +175,12 @@ func (t *transaction) verifyTopics(ctx context.Context) error {
 			topics = append(topics, rt.Topic)
 		}
 	}
-	currentIDs, err := t.c.verifyTopicIDs(ctx, topics)
+	currentIDs, err := t.c.group.committer.verifier.currentIDs(ctx, topics)
 	if err != nil {
 		return err
 	}
 	for _, topic := range topics {
-		if currentIDs[topic] == topicid.None {
+		if currentIDs.missing(topic) && !t.optional[topic] { // the coordinator rejects an optional one
 			return fmt.Errorf("topic %s: %w", topic, kerr.UnknownTopicOrPartition)
 		}
 	}

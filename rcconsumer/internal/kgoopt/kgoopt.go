@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 )
 
 // probe is a hook that reads option values. kgo calls OnNewClient after
@@ -72,4 +74,14 @@ func Hide(opts []kgo.Opt) {
 	for i := range opts {
 		opts[i] = kgo.WithHooks()
 	}
+}
+
+// Supports reports whether both a broker and the client's options allow a version.
+func Supports(cl *kgo.Client, broker *kmsg.ApiVersionsResponse, key kmsg.Key, version int16) bool {
+	allows := func(limit *kversion.Versions) bool {
+		highest, ok := limit.LookupMaxKeyVersion(key.Int16())
+		return ok && highest >= version
+	}
+	configured := Value[*kversion.Versions](cl, kgo.MaxVersions)
+	return allows(kversion.FromApiVersionsResponse(broker)) && (configured == nil || allows(configured))
 }

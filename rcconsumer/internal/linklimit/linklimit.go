@@ -46,14 +46,14 @@ func (l *Limit) TimedOut(size int64, receiving bool) {
 	l.maxBytes = max(minBytes, size/shrinkFactor)
 }
 
-// Received records a response. A fast one that is large enough to be evidence first
-// shortens the timeout, and then raises the size limit.
+// Received records a response. A fast one first shortens the timeout, and then raises the
+// size limit if it was large enough to be evidence.
 func (l *Limit) Received(size int64, took, timeout time.Duration) {
 	switch {
-	case l.maxBytes == 0, size < l.maxBytes/shrinkFactor, took >= timeout/fastDivisor:
+	case l.maxBytes == 0, took >= timeout/fastDivisor:
 	case l.doublings > 0:
 		l.doublings--
-	default:
+	case size >= l.maxBytes/shrinkFactor:
 		l.maxBytes = min(2*l.maxBytes, math.MaxInt32)
 	}
 }

@@ -21,8 +21,8 @@ func TestLimitFollowsTheLink(t *testing.T) {
 		{func() { l.TimedOut(16*mib, false) }, 4 * mib, base},
 		{func() { l.TimedOut(4*mib, true) }, mib, 2 * base},
 		{func() { l.Received(mib, base, 2*base) }, mib, 2 * base},
-		{func() { l.Received(0, time.Second, 2*base) }, mib, 2 * base},
-		{func() { l.Received(mib, time.Second, 2*base) }, mib, base},
+		{func() { l.Received(0, time.Second, 2*base) }, mib, base},
+		{func() { l.Received(0, time.Second, base) }, mib, base},
 		{func() { l.Received(mib, time.Second, base) }, 2 * mib, base},
 		{func() { l.TimedOut(1, false) }, minBytes, base},
 	} {

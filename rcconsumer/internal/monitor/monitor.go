@@ -37,6 +37,7 @@ type Monitor struct {
 	joinSent             AtomicTime // unset unless a JoinGroup is in flight
 	groupContacted       atomic.Bool
 	coordinatorRequested atomic.Bool
+	coordinator          atomic.Pointer[int32]
 	groupFailures        SharedStreak
 	sessionStart         AtomicTime // see SessionStarted
 	fetchingOffsets      atomic.Bool
@@ -111,14 +112,18 @@ func (m *Monitor) dialFailed(meta kgo.BrokerMetadata, err error) {
 }
 
 // OnBrokerWrite records requests to find the coordinator or join the group.
-func (m *Monitor) OnBrokerWrite(_ kgo.BrokerMetadata, k int16, _ int, _, _ time.Duration, err error) {
+func (m *Monitor) OnBrokerWrite(meta kgo.BrokerMetadata, k int16, _ int, _, _ time.Duration, err error) {
 	switch kmsg.Key(k) {
+	case kmsg.Heartbeat:
+		m.coordinator.Store(new(meta.NodeID))
 	case kmsg.JoinGroup:
+		m.coordinator.Store(new(meta.NodeID))
 		m.groupContacted.Store(true)
 		if err == nil {
 			m.joinSent.Set(m.Start, time.Now())
 		}
 	case kmsg.ConsumerGroupHeartbeat:
+		m.coordinator.Store(new(meta.NodeID))
 		m.groupContacted.Store(true)
 	case kmsg.FindCoordinator:
 		m.coordinatorRequested.Store(true)
@@ -267,6 +272,14 @@ func (m *Monitor) LastHeartbeat() time.Time { return m.lastHeartbeat.Get(m.Start
 
 // JoinPendingSince returns when the JoinGroup in flight was sent, or the zero time.
 func (m *Monitor) JoinPendingSince() time.Time { return m.joinSent.Get(m.Start) }
+
+// Coordinator returns the broker of the latest join or heartbeat, or -1.
+func (m *Monitor) Coordinator() int32 {
+	if id := m.coordinator.Load(); id != nil {
+		return *id
+	}
+	return -1
+}
 
 // GroupContacted reports whether the client has tried to join its group.
 func (m *Monitor) GroupContacted() bool { return m.groupContacted.Load() }

@@ -10,7 +10,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
-	"github.com/twmb/franz-go/pkg/kversion"
 
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/notify"
@@ -34,6 +33,7 @@ type coordinator struct {
 	groupBroker *kgo.Broker     // nil if unknown
 	inFlight    <-chan struct{} // closed when the last TxnOffsetCommit has ended
 	negotiated  bool
+	byID        bool // TxnOffsetCommit can carry topic IDs
 	implicitAdd bool // transaction.version 2 (KIP-890)
 }
 
@@ -49,16 +49,7 @@ func (c *coordinator) negotiate(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("ApiVersions: %w", err)
 	}
-	limits := []*kversion.Versions{kversion.FromApiVersionsResponse(resp)}
-	if configured := kgoopt.Value[*kversion.Versions](c.cl, kgo.MaxVersions); configured != nil {
-		limits = append(limits, configured)
-	}
-	supports := func(key kmsg.Key, version int16) bool {
-		return !slices.ContainsFunc(limits, func(limit *kversion.Versions) bool {
-			highest, ok := limit.LookupMaxKeyVersion(key.Int16())
-			return !ok || highest < version
-		})
-	}
+	supports := func(key kmsg.Key, version int16) bool { return kgoopt.Supports(c.cl, resp, key, version) }
 	if !supports(kmsg.TxnOffsetCommit, 3) || !supports(kmsg.OffsetFetch, 7) {
 		return ErrUnsupported
 	}
@@ -67,6 +58,7 @@ func (c *coordinator) negotiate(ctx context.Context) error {
 		slices.ContainsFunc(resp.FinalizedFeatures, func(f kmsg.ApiVersionsResponseFinalizedFeature) bool {
 			return f.Name == "transaction.version" && f.MaxVersionLevel >= 2
 		})
+	c.byID = c.implicitAdd && supports(kmsg.TxnOffsetCommit, lastByName+1)
 	return nil
 }
 
@@ -80,7 +72,7 @@ func (c *coordinator) commitOffsets(ctx context.Context, offsets Offsets) error 
 		if err := c.negotiate(ctx); err != nil {
 			return err
 		}
-		if suspect { // by name, the request would reach a recreated topic
+		if suspect || offsets.Unconfirmed && c.version(req) <= lastByName { // by name, the request would reach a recreated topic
 			if err := offsets.Verify(ctx); err != nil {
 				return err
 			}
@@ -212,18 +204,25 @@ func (c *coordinator) sendRequired(ctx context.Context, offsets Offsets) error {
 	return nil
 }
 
+// version returns the highest version that req can be sent with.
+func (c *coordinator) version(req *kmsg.TxnOffsetCommitRequest) int16 {
+	switch {
+	case !c.implicitAdd:
+		return lastExplicitAdd
+	case !c.byID, slices.ContainsFunc(req.Topics, func(t kmsg.TxnOffsetCommitRequestTopic) bool { return t.TopicID == [16]byte{} }):
+		return lastByName
+	default:
+		return req.MaxVersion()
+	}
+}
+
 // send returns the first error, and its topic if it has one.
 func (c *coordinator) send(ctx context.Context, req *kmsg.TxnOffsetCommitRequest) (topic string, err error) {
-	version, unanswered := req.MaxVersion(), 0
+	unanswered := 0
 	for _, t := range req.Topics {
-		if unanswered += len(t.Partitions); t.TopicID == [16]byte{} {
-			version = lastByName
-		}
+		unanswered += len(t.Partitions)
 	}
-	if !c.implicitAdd {
-		version = lastExplicitAdd
-	}
-	resp, err := c.request(ctx, pinned{req, version})
+	resp, err := c.request(ctx, pinned{req, c.version(req)})
 	if err != nil {
 		return "", fmt.Errorf("TxnOffsetCommit: %w", err)
 	}

@@ -54,6 +54,8 @@ type Offsets struct {
 	// Verify is called before a request is repeated for an unknown topic. It returns
 	// an error unless the topics exist and are the ones that were consumed.
 	Verify func(context.Context) error
+	// Unconfirmed is set if a request by name must be preceded by Verify.
+	Unconfirmed bool
 }
 
 // requestCounts is a kgo hook that counts a transaction's requests, including those

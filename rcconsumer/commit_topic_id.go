@@ -1,0 +1,106 @@
+package rcconsumer
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/monitor"
+	"example.com/readcommitted/rcconsumer/internal/topicid"
+)
+
+const (
+	// minOffsetCommitByID is the first OffsetCommit version with topic IDs.
+	minOffsetCommitByID = 10
+	// maxTopicIDAge is how long a confirmed topic ID is trusted for a commit by name. It
+	// is about the time in which brokers learn of a deletion, and bounds the request rate.
+	maxTopicIDAge = 250 * time.Millisecond
+)
+
+// commitVerifier checks topic IDs for a coordinator that gets commits by name.
+type commitVerifier struct {
+	c          *Consumer
+	byID       atomic.Pointer[bool] // OffsetCommit carries topic IDs; nil if unknown
+	verifiedAt monitor.AtomicTime
+}
+
+// recordVersion records the version of an OffsetCommit response.
+func (v *commitVerifier) recordVersion(version int16) {
+	v.byID.Store(new(version >= minOffsetCommitByID))
+}
+
+// verify returns the current IDs of the topics of an OffsetCommit that may have been
+// recreated, unless the coordinator checks them.
+func (v *commitVerifier) verify(ctx context.Context, pending pendingOffsets) (topicIDs, error) {
+	topics := v.unconfirmed(pending)
+	if len(topics) == 0 {
+		return topicIDs{}, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, v.c.cfg.requestTimeout)
+	defer cancel()
+	if v.sendsIDs(ctx, pending) {
+		return topicIDs{}, nil
+	}
+	ids, err := v.currentIDs(ctx, topics)
+	if err == nil && slices.ContainsFunc(topics, ids.missing) { // one response may be stale
+		return v.currentIDs(ctx, topics)
+	}
+	return ids, err
+}
+
+// currentIDs requests the IDs from the coordinator, whose view decides the commit.
+func (v *commitVerifier) currentIDs(ctx context.Context, topics []string) (topicIDs, error) {
+	v.verifiedAt.Set(v.c.monitor.Start, time.Now())
+	ids, err := v.c.verifyTopicIDs(ctx, v.c.monitor.Coordinator(), topics)
+	if err != nil {
+		return nil, fmt.Errorf("verifying topic IDs before the commit: %w", err)
+	}
+	return ids, nil
+}
+
+// unconfirmed returns the topics whose IDs have not been confirmed just now.
+func (v *commitVerifier) unconfirmed(pending pendingOffsets) (topics []string) {
+	since := time.Now().Add(-maxTopicIDAge)
+	justVerified := v.verifiedAt.Get(v.c.monitor.Start).After(since)
+	for k, po := range pending {
+		if po.topicID != topicid.None && (po.p == nil || !po.p.confirms(po.topicID, since, justVerified)) {
+			topics = append(topics, k.topic)
+		}
+	}
+	return topics
+}
+
+// confirms reports whether the partition has evidence for id. A Fetch by name would not
+// have contradicted older evidence, so only another commit's check counts then.
+func (p *partition) confirms(id topicid.ID, since time.Time, justVerified bool) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.topicID.ID() == id && !p.topicID.Suspect() && !p.topicID.Unconfirmed(since) && (justVerified || !p.topicID.Unguarded())
+}
+
+// sendsIDs reports whether the request will carry topic IDs.
+func (v *commitVerifier) sendsIDs(ctx context.Context, pending pendingOffsets) bool {
+	for _, po := range pending {
+		if po.topicID == topicid.None { // kgo may have to name every topic
+			return false
+		}
+	}
+	if byID := v.byID.Load(); byID != nil {
+		return *byID
+	}
+	ctx, cancel := context.WithTimeout(ctx, metadataHedgeDelay)
+	defer cancel()
+	req := kmsg.NewPtrApiVersionsRequest()
+	software := v.c.cl.OptValues(kgo.SoftwareNameAndVersion) // brokers reject a request without them
+	req.ClientSoftwareName, _ = software[0].(string)
+	req.ClientSoftwareVersion, _ = software[1].(string)
+	resp, err := req.RequestWith(ctx, v.c.cl.Broker(int(v.c.monitor.Coordinator())))
+	return err == nil && kerr.ErrorForCode(resp.ErrorCode) == nil && kgoopt.Supports(v.c.cl, resp, kmsg.OffsetCommit, minOffsetCommitByID)
+}
