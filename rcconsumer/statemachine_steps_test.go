@@ -3,7 +3,7 @@ package rcconsumer_test
 import (
 	"fmt"
 	"slices"
-	"testing/synctest"
+	"strings"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -21,6 +21,7 @@ func (m *smMachine) appendBatch(s smStep, visibility smVisibility, writer string
 		values = append(values, smLocation{m.incarnation(), log.end()}.String())
 		log.entries = append(log.entries, smEntry{visibility: visibility, producer: s.actor})
 	}
+	log.written()
 	m.addTrace(fmt.Sprintf("%s writes p%d: %d-%d", writer, s.partition, base, log.end()-1))
 	return kafkatest.Values(values...), base
 }
@@ -49,6 +50,7 @@ func (m *smMachine) endTxn(s smStep) {
 	open := false
 	for p := range int32(smPartitions) {
 		open = m.log(p).endTxn(s.actor, outcome) || open
+		m.log(p).written()
 	}
 	if open {
 		m.addTrace(fmt.Sprintf("txn-%d %s", s.actor, verb))
@@ -65,6 +67,7 @@ func (m *smMachine) endAllTxns() {
 
 func (m *smMachine) moveLeader(s smStep) {
 	m.addTrace(fmt.Sprintf("leader of p%d moves", s.partition))
+	m.disturb(0)
 	next := (m.env.LeaderFor(topic, s.partition) + 1) % smBrokers
 	require.NoError(m.env.t, m.env.MoveTopicPartition(topic, s.partition, next))
 }
@@ -73,6 +76,10 @@ func (m *smMachine) deleteRecords(s smStep) {
 	log := m.log(s.partition)
 	log.start += int64(s.n) % (log.lso() - log.start + 1)
 	m.addTrace(fmt.Sprintf("records of p%d before %d are deleted", s.partition, log.start))
+	m.link.update(func() { m.link.replicas[s.partition].start = log.start })
+	if m.config.reset == smAtEnd {
+		m.disturb(0) // a reset may follow
+	}
 	require.NoError(m.env.t, m.env.DeleteRecords(topic, s.partition, log.start))
 }
 
@@ -83,15 +90,22 @@ func (m *smMachine) recreateTopic(smStep) {
 	m.endAllTxns()
 	clear(m.producers[:]) // their sequence numbers belong to the old topic
 	m.addTrace("topic is recreated")
-	synctest.Wait()
+	// No client can tell which topic a delayed response without topic IDs describes.
+	faults := m.link.currentFaults()
+	m.link.update(func() { m.link.faults = smFaults{} })
+	m.observe()
+	m.link.update(func() { m.link.faults, m.link.recreated = faults, true })
+
+	for _, c := range m.members {
+		c.expectRecreation(m.config, m.incarnation()+1)
+	}
 	require.NoError(m.env.t, m.env.DeleteTopic(topic))
-	synctest.Wait()
+	m.settle()
 	m.logs = append(m.logs, &[smPartitions]smLog{})
 	m.recreations.Add(1)
-	require.NoError(m.env.t, m.env.CreateTopic(topic, smPartitions, nil))
-	for p := range int32(smPartitions) { // kfake picks leaders at random
-		require.NoError(m.env.t, m.env.MoveTopicPartition(topic, p, p%smBrokers))
-	}
+	m.link.update(func() { clear(m.link.replicas[:]) })
+	m.createTopic(topic, smPartitions)
+	m.disturb(0)
 }
 
 func (m *smMachine) poll(s smStep) { m.pollMember(m.member(s), s.n%6) }
@@ -137,6 +151,32 @@ func (m *smMachine) commitHeld(s smStep) {
 	}
 }
 
+// acknowledgeByOffset acknowledges a held record in a way that hides its origin.
+func (m *smMachine) acknowledgeByOffset(s smStep) {
+	c, r := m.member(s), m.pickHeld(s)
+	if r == nil {
+		return
+	}
+	m.log(r.Partition).acknowledgeReturned(r.Offset) // in a new topic too, if that explains the offset
+	offsets := map[string]map[int32]kgo.EpochOffset{topic: {r.Partition: {Epoch: r.LeaderEpoch, Offset: r.Offset + 1}}}
+	rebuilt := &kgo.Record{Topic: strings.Clone(topic), Partition: r.Partition, Offset: r.Offset, LeaderEpoch: r.LeaderEpoch}
+	var how string
+	switch byRecord, marks := s.partition == 0, m.config.commitMode == smMarks && s.n%3 > 0; {
+	case marks && byRecord:
+		how = "MarkCommitRecords"
+		c.MarkCommitRecords(rebuilt)
+	case marks:
+		how = "MarkCommitOffsets"
+		c.MarkCommitOffsets(offsets)
+	case byRecord:
+		how = fmt.Sprintf("CommitRecords: %v", c.CommitRecords(m.env.t.Context(), rebuilt))
+	default:
+		how = "CommitOffsetsSync"
+		c.CommitOffsetsSync(m.env.t.Context(), offsets, nil)
+	}
+	m.addTrace(fmt.Sprintf("%s acknowledges the offset of p%d:%s by %s", c.name, r.Partition, r.Value, how))
+}
+
 // commitAll commits all marks, or all returned records if marks are not in use.
 func (m *smMachine) commitAll(s smStep) {
 	switch c := m.member(s); {
@@ -150,35 +190,45 @@ func (m *smMachine) commitAll(s smStep) {
 }
 
 func (m *smMachine) seek(s smStep) {
-	c, log := m.member(s), m.log(s.partition)
-	c.applyAssignments(false)
-	cursor := &c.cursors[s.partition]
-	if _, assigned := c.Position(topic, s.partition); !assigned || len(*cursor) == 0 {
+	log := m.log(s.partition)
+	m.seekTo(m.member(s), s.partition, log.start+int64(s.n)%(log.end()-log.start+1))
+}
+
+func (m *smMachine) seekTo(c *smMember, p int32, to int64) {
+	m.observe()
+	log, state := m.log(p), &c.partitions[p]
+	if _, assigned := c.Position(topic, p); !assigned || len(state.cursor) == 0 {
 		return
 	}
-	to := log.start + int64(s.n)%(log.end()-log.start+1)
-	m.addTrace(fmt.Sprintf("%s seeks p%d to %d", c.name, s.partition, to))
-	c.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {s.partition: {Epoch: -1, Offset: to}}})
+	m.addTrace(fmt.Sprintf("%s seeks p%d to %d", c.name, p, to))
+	c.setAnomaly(p, nil)
+	state.resumeAt, state.sought, state.waitingSince = nil, true, time.Time{}
+	c.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {p: {Epoch: -1, Offset: to}}})
 
 	// The consumer may not have detected the latest incarnations yet.
-	var targets smCursor
-	for i := (*cursor)[0].incarnation; i <= m.incarnation(); i++ {
-		targets = append(targets, smLocation{i, to})
+	targets := smCursor{smStartAt(state.cursor[0].incarnation, to)}
+	for i := state.cursor[0].incarnation + 1; i <= m.incarnation(); i++ {
+		targets = append(targets, m.config.reset.in(i), smStartAt(i, to))
 	}
-	c.deferredSeeks[s.partition] = nil
-	if pos, _ := c.Position(topic, s.partition); pos.Next < 0 {
-		c.deferredSeeks[s.partition] = slices.Clone(targets)
+	state.deferredSeek = nil
+	if pos, _ := c.Position(topic, p); pos.Next < 0 {
+		state.deferredSeek = slices.Clone(targets)
 		log.skip(0, to)
 	}
-	known := len(*cursor)
-	c.applyAssignments(true)
-	for _, from := range *cursor {
-		log.skip(from.offsetIn(m.incarnation()), to)
+	known := len(state.cursor)
+	m.applyAssignments(c, true)
+	for _, from := range state.cursor {
+		if from.incarnation == m.incarnation() {
+			log.skip(from.offset, to)
+		}
+	}
+	if state.mayMisread {
+		log.skip(0, to)
 	}
 	if m.config.commitMode != smManual {
 		log.acknowledge(to - 1) // as in kgo, auto-commit commits the target of a seek
 	}
-	*cursor = append(targets, (*cursor)[known:]...)
+	state.cursor = append(targets, state.cursor[known:]...)
 }
 
 // acknowledgeAcrossSeek is a worker that finishes a record after the poll loop has
@@ -198,27 +248,34 @@ func (m *smMachine) acknowledgeAcrossSeek(s smStep) {
 
 func (m *smMachine) pause(s smStep) {
 	m.addTrace(fmt.Sprintf("%s pauses p%d", m.member(s).name, s.partition))
+	m.member(s).partitions[s.partition].paused = true
 	m.member(s).PauseFetchPartitions(map[string][]int32{topic: {s.partition}})
 }
 
 func (m *smMachine) resume(s smStep) {
 	m.addTrace(fmt.Sprintf("%s resumes p%d", m.member(s).name, s.partition))
+	m.member(s).partitions[s.partition].paused = false
 	m.member(s).ResumeFetchPartitions(map[string][]int32{topic: {s.partition}})
 }
 
 // rebalance forces a rejoin, or adds or removes the second member.
 func (m *smMachine) rebalance(s smStep) {
+	if !m.grouped() {
+		return
+	}
+	defer m.disturb(0)
 	switch {
-	case !m.grouped():
 	case s.n%3 == 2, !m.config.allowsTwoMembers():
 		m.addTrace(m.member(s).name + " forces a rebalance")
 		m.member(s).ForceRebalance()
 	case len(m.members) == 1:
 		m.addTrace("B joins")
 		m.members = append(m.members, m.newMember("B"))
+	case m.config.static && m.config.group == smKIP848: // kfake would keep B's partitions for good
+		m.restart(smStep{actor: 1})
 	default:
 		m.addTrace("B leaves")
-		m.members[1].Close()
+		m.closeMember(m.members[1])
 		m.members = m.members[:1]
 	}
 }
@@ -226,6 +283,6 @@ func (m *smMachine) rebalance(s smStep) {
 func (m *smMachine) restart(s smStep) {
 	c := m.member(s)
 	m.addTrace(c.name + " restarts")
-	c.Close()
+	m.closeMember(c)
 	m.members[s.actor%len(m.members)] = m.newMember(c.name)
 }

@@ -1,0 +1,176 @@
+package rcconsumer_test
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// disturb records an event, lasting d, from which the consumer may need
+// smRecoveryTime to recover.
+func (m *smMachine) disturb(d time.Duration) {
+	if until := time.Now().Add(d); until.After(m.disturbedUntil) {
+		m.disturbedUntil = until
+	}
+}
+
+// startFault starts a fault that ends by itself. until selects its field.
+func (m *smMachine) startFault(s smStep, what string, until *time.Time) {
+	if m.config.realClock {
+		return
+	}
+	d := []time.Duration{3 * time.Second, 12 * time.Second, 50 * time.Second}[s.n%3]
+	m.addTrace(fmt.Sprintf("%s for %v", what, d))
+	m.link.update(func() { *until = time.Now().Add(d) })
+	m.disturb(d)
+	m.linkFailed = true
+}
+
+func (m *smMachine) silenceBroker(s smStep) {
+	m.startFault(s, fmt.Sprintf("broker %d is silent", s.actor), &m.link.faults.silentUntil[s.actor])
+}
+
+func (m *smMachine) throttle(s smStep) {
+	m.startFault(s, fmt.Sprintf("broker %d throttles", s.actor), &m.link.faults.throttledUntil[s.actor])
+}
+
+// slowMetadata also puts a request in flight, because kgo's are otherwise rare.
+func (m *smMachine) slowMetadata(s smStep) {
+	m.startFault(s, "Metadata is slow", &m.link.faults.slowMetadataUntil)
+	m.member(s).Kgo().ForceMetadataRefresh()
+}
+
+// slowLink makes the link slow or fast again. A slow link may come with a backlog
+// that exceeds a read deadline. It carries any one batch in time, so it is no
+// excuse for a stall and stays while finish checks progress.
+func (m *smMachine) slowLink(s smStep) {
+	if m.config.realClock {
+		return
+	}
+	slow := !m.link.currentFaults().slowLink
+	m.addTrace(fmt.Sprintf("the link is slow: %t", slow))
+	m.link.update(func() { m.link.faults.slowLink = slow })
+	m.disturb(0)
+	if slow && s.n%2 == 1 {
+		for range 8 {
+			m.produce(smStep{partition: s.partition, n: 5})
+		}
+	}
+}
+
+// lagFollower stops the replication of a partition, or resumes it.
+func (m *smMachine) lagFollower(s smStep) {
+	if !m.config.followers || m.config.realClock {
+		return
+	}
+	log, replica := m.log(s.partition), &m.link.replicas[s.partition]
+	if replica.follower != nil {
+		m.addTrace(fmt.Sprintf("the follower of p%d is in sync", s.partition))
+		m.link.update(func() { replica.follower = nil })
+		return
+	}
+	m.addTrace(fmt.Sprintf("the follower of p%d stops at %d", s.partition, log.end()))
+	m.link.update(func() { replica.follower = &smFollower{log.lso(), log.end()} })
+}
+
+// endFaults ends all faults. The slow link stays if keepSlowLink is set.
+func (m *smMachine) endFaults(keepSlowLink bool) {
+	if m.link.currentFaults().slowLink || m.disturbedUntil.After(time.Now()) {
+		m.disturbedUntil = time.Now()
+	}
+	m.link.update(func() {
+		m.link.faults = smFaults{slowLink: keepSlowLink && m.link.faults.slowLink}
+		for p := range m.link.replicas {
+			m.link.replicas[p].follower = nil
+		}
+	})
+}
+
+// compact removes whole batches and transactions: for an even n up to the LSO.
+func (m *smMachine) compact(s smStep) {
+	log := m.log(s.partition)
+	if !m.config.compacted || len(log.boundaries) == 0 {
+		return
+	}
+	boundaries := append([]int64{0}, log.boundaries...)
+	last := len(boundaries) - 1
+	if s.n%2 == 1 {
+		last = 1 + s.n/2%last
+	}
+	removed := smRange{boundaries[max(0, last-1-s.actor)], boundaries[last]}
+	m.addTrace(fmt.Sprintf("compaction removes p%d: %d-%d", s.partition, removed.first, removed.end-1))
+	for o := removed.first; o < removed.end; o++ {
+		log.entries[o].compacted = true
+	}
+	replica := &m.link.replicas[s.partition]
+	m.link.update(func() { replica.compacted = append(replica.compacted, removed) })
+}
+
+// produceUndecodable writes a batch that fails its CRC check when it is fetched,
+// or one that exceeds the size limit when it is decompressed.
+func (m *smMachine) produceUndecodable(s smStep) {
+	if m.config.realClock {
+		return
+	}
+	corrupt := s.actor == 1
+	batch, base := m.appendBatch(s, smVisible, map[bool]string{true: "corrupt producer", false: "oversized producer"}[corrupt])
+	log, replica := m.log(s.partition), &m.link.replicas[s.partition]
+	for o := base; o < log.end(); o++ {
+		log.entries[o].undecodable = true
+	}
+	if corrupt {
+		m.link.update(func() { replica.corrupt = append(replica.corrupt, base) })
+	} else {
+		batch.Records[0].Headers = []kmsg.Header{{Key: "padding", Value: make([]byte, smMaxBatchBytes)}}
+		batch = batch.With(kgo.SnappyCompression())
+	}
+	require.Equal(m.env.t, base, m.cluster.Produce(m.env.t, topic, s.partition, batch))
+}
+
+// produceUnlistedAbort aborts a transaction while the brokers' indexes are stale,
+// and writes a record after it.
+func (m *smMachine) produceUnlistedAbort(s smStep) {
+	if m.config.realClock {
+		return
+	}
+	m.addTrace("the transaction index is stale")
+	m.link.update(func() { m.link.faults.staleIndex = true })
+	m.produceInTxn(s)
+	m.endTxn(smStep{actor: s.actor})
+	m.produce(s)
+}
+
+// handleErrors is an application that skips undecodable batches, and restarts
+// stopped partitions once the brokers are repaired.
+func (m *smMachine) handleErrors(smStep) {
+	for _, c := range m.members {
+		for p := range int32(smPartitions) {
+			if at, log := c.partitions[p].resumeAt, m.log(p); at != nil {
+				c.partitions[p].resumeAt = nil
+				m.link.update(func() { m.link.faults.staleIndex = false })
+				m.seekTo(c, p, min(max(*at, log.start), log.end()))
+			}
+		}
+	}
+}
+
+// closeInOutage restarts a member, and no broker responds while it closes.
+func (m *smMachine) closeInOutage(s smStep) {
+	// If LeaveGroup is lost, the next join waits for the dynamic member that closed.
+	if m.config.realClock || m.grouped() && !m.config.static && !m.config.allowsTwoMembers() {
+		return
+	}
+	c := m.member(s)
+	m.addTrace(c.name + " restarts, and closes during an outage")
+	c.AllowRebalance()
+	m.settle()
+	m.linkFailed = true
+	m.link.update(func() { m.link.faults.outage = true })
+	m.closeMember(c)
+	m.link.update(func() { m.link.faults.outage = false })
+	m.members[slices.Index(m.members, c)] = m.newMember(c.name)
+}

@@ -1,0 +1,269 @@
+package rcconsumer_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer"
+)
+
+// smMember is a consumer and the state of the application that uses it.
+type smMember struct {
+	*rcconsumer.Consumer
+	name        string
+	incarnation int           // of the topic when the member started
+	held        []*kgo.Record // every record returned so far
+	partitions  [smPartitions]smPartition
+	polledAt    time.Time
+
+	mu          sync.Mutex
+	assignments [smPartitions][]smLocation // not yet in the cursors; the offset is negative without a commit
+	anomalies   [smPartitions]*smLocation  // where AnomalyFail has stopped a partition
+}
+
+// smPartition is the model of a member's state in one partition.
+type smPartition struct {
+	cursor smCursor
+	// deferredSeek was made while the group's offsets were being fetched. It
+	// overrides the next start offset, unless that assignment is revoked first.
+	deferredSeek smCursor
+	// mustReset is set from the deletion of a topic that the member was reading until
+	// its next assignment.
+	mustReset bool
+	// mayMisread is set if a Fetch by name may read a new topic at the old position.
+	mayMisread bool
+
+	paused, sought bool
+	resumeAt       *int64    // where to seek to handle the latest poll error
+	waitingSince   time.Time // since when polls have returned nothing although a record is due
+}
+
+func (m *smMachine) newMember(name string) *smMember {
+	c := &smMember{name: name, incarnation: m.incarnation(), polledAt: time.Now()}
+	opts := append(m.config.consumerOptions(name), m.link.option(), kgo.FetchMaxWait(m.scaled(500*time.Millisecond)))
+	if m.config.anomalyFail {
+		opts = append(opts, rcconsumer.WithHooks(smAnomalyHook{m, c}))
+	}
+	if m.grouped() {
+		assigned := func(_ context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			for p, o := range offsets[topic] {
+				c.assignments[p] = append(c.assignments[p], smLocation{m.incarnation(), o.EpochOffset().Offset})
+				c.anomalies[p] = nil
+			}
+			return offsets, nil
+		}
+		opts = append(opts, kgo.AdjustFetchOffsetsFn(assigned), kgo.HeartbeatInterval(m.scaled(time.Second)), kgo.AutoCommitInterval(m.scaled(2*time.Second)))
+	} else {
+		for p := range c.partitions {
+			c.partitions[p].cursor = smCursor{m.config.start.in(m.incarnation())}
+		}
+	}
+	c.Consumer = m.env.consumer(opts...)
+	m.disturb(0)
+	return c
+}
+
+type smAnomalyHook struct {
+	machine *smMachine
+	member  *smMember
+}
+
+func (h smAnomalyHook) OnAnomaly(a rcconsumer.Anomaly) {
+	h.member.setAnomaly(a.Partition, &smLocation{h.machine.incarnation(), a.Offset})
+}
+
+func (c *smMember) setAnomaly(p int32, at *smLocation) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.anomalies[p] = at
+}
+
+func (c *smMember) anomaly(p int32) *smLocation {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.anomalies[p]
+}
+
+// expectRecreation adds the next incarnation to the cursors.
+func (c *smMember) expectRecreation(config smConfig, incarnation int) {
+	for p := range int32(smPartitions) {
+		state := &c.partitions[p]
+		state.mayMisread = config.byName
+		if len(state.cursor) == 0 {
+			continue
+		}
+		pos, _ := c.Position(topic, p)
+		if state.mustReset = pos.Next >= 0 && pos.LogStartOffset >= 0; !state.mustReset {
+			state.cursor = append(state.cursor, config.start.in(incarnation))
+		}
+		state.cursor = append(state.cursor, config.reset.in(incarnation))
+	}
+}
+
+// applyAssignments moves new start offsets into the cursors. If they were
+// concurrent with a call, that call may still have seen the previous assignment.
+func (m *smMachine) applyAssignments(c *smMember, concurrent bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for p, assignments := range c.assignments {
+		state := &c.partitions[p]
+		for _, at := range assignments {
+			if !concurrent {
+				state.cursor = nil
+			}
+			switch {
+			case at.offset >= 0:
+				state.cursor = append(state.cursor, smStart{smLocation: at})
+			case state.mustReset:
+				state.cursor = append(state.cursor, m.config.reset.in(at.incarnation))
+			case c.incarnation < at.incarnation:
+				state.cursor = append(state.cursor, m.config.start.in(at.incarnation), m.config.reset.in(at.incarnation))
+			default:
+				state.cursor = append(state.cursor, m.config.start.in(at.incarnation))
+			}
+			state.mustReset = false
+			if !m.config.realClock && (m.config.start == smAtEnd || m.config.reset == smAtEnd) {
+				m.disturb(0) // a lookup follows
+			}
+		}
+		if len(assignments) > 0 {
+			state.cursor = append(state.cursor, state.deferredSeek...)
+			c.assignments[p], state.deferredSeek, state.resumeAt, state.waitingSince = nil, nil, nil, time.Time{}
+		}
+	}
+	m.followLookups(c)
+}
+
+// followLookups extends the starts that may resolve to the current end of the log.
+// The records before such a start count as skipped.
+func (m *smMachine) followLookups(c *smMember) {
+	for p := range int32(smPartitions) {
+		for i := range c.partitions[p].cursor {
+			s := &c.partitions[p].cursor[i]
+			log := &m.logs[s.incarnation][p]
+			outOfRange := m.config.reset == smAtEnd && max(s.offset, 0) < log.start
+			if s.lookingUp = s.lookingUp || outOfRange; s.lookingUp {
+				s.upTo = log.lso()
+				log.skip(0, s.upTo)
+			}
+		}
+	}
+}
+
+// endLookups records that a member which has been polled without faults has found
+// its start offsets.
+func (m *smMachine) endLookups(c *smMember) {
+	for p := range int32(smPartitions) {
+		state := &c.partitions[p]
+		if state.paused || state.resumeAt != nil || c.anomaly(p) != nil {
+			continue
+		}
+		for i := range state.cursor {
+			if s := &state.cursor[i]; s.lookingUp {
+				s.lookingUp, s.offset = false, max(s.offset, m.logs[s.incarnation][p].start)
+			}
+		}
+	}
+}
+
+func (m *smMachine) acknowledgeRecords(records ...*kgo.Record) {
+	for _, r := range records {
+		if log, l := m.locate(r); !log.entries[l.offset].acknowledged {
+			log.acknowledgeReturned(l.offset)
+		}
+	}
+}
+
+// pollMember polls up to n records, or all if n is 0, and checks them. Under
+// BlockRebalanceOnPoll, an odd n blocks rebalances until the next poll.
+func (m *smMachine) pollMember(c *smMember, n int) {
+	if m.config.commitMode == smAuto {
+		m.acknowledgeRecords(c.held...)
+	}
+	c.AllowRebalance()
+	if m.config.maxPollInterval && time.Since(c.polledAt) >= smMaxPollInterval {
+		m.disturb(0) // the member rejoins
+	}
+	ctx, cancel := context.WithTimeout(m.env.t.Context(), m.scaled(600*time.Millisecond))
+	defer cancel()
+	m.applyAssignments(c, false)
+	fetches := c.PollRecords(ctx, n)
+	m.applyAssignments(c, true)
+	c.polledAt = time.Now()
+	if n%2 == 0 || m.config.realClock {
+		c.AllowRebalance()
+	}
+
+	line := fmt.Sprintf("%s polls %d:", c.name, n)
+	fetches.EachRecord(func(r *kgo.Record) { line += fmt.Sprintf(" p%d:%s", r.Partition, r.Value) })
+	m.addTrace(line)
+	if n > 0 && fetches.NumRecords() > n {
+		m.fail("a poll exceeded its limit", line)
+	}
+	fetches.EachRecord(func(r *kgo.Record) { m.checkDelivery(c, r) })
+	if !timedOut(fetches) {
+		fetches.EachError(func(_ string, p int32, err error) { m.checkError(c, p, err) })
+	}
+	for r := range fetches.RecordsAll() {
+		if m.config.reuse {
+			r = new(*r)
+			r.Value = slices.Clone(r.Value)
+		}
+		c.held = append(c.held, r)
+	}
+	if m.config.commitMode == smGreedy {
+		m.acknowledgeRecords(fetches.Records()...)
+	}
+}
+
+func (m *smMachine) checkDelivery(c *smMember, r *kgo.Record) {
+	log, l := m.locate(r)
+	entry, state := &log.entries[l.offset], &c.partitions[r.Partition]
+	inOrder, anomaly := state.cursor.advance(log, l), c.anomaly(r.Partition)
+	switch {
+	case entry.visibility != smVisible || l.offset >= log.lso():
+		m.fail("an aborted or unstable record was delivered", fmt.Sprintf("p%d:%v, LSO %d", r.Partition, l, log.lso()))
+	case entry.undecodable:
+		m.fail("a record of an undecodable batch was delivered", fmt.Sprintf("p%d:%v", r.Partition, l))
+	case anomaly != nil && anomaly.incarnation == l.incarnation && anomaly.offset <= l.offset && !state.mayMisread:
+		m.fail("a record after an anomaly was delivered", fmt.Sprintf("p%d:%v, anomaly at %v", r.Partition, l, *anomaly))
+	case r.Offset != l.offset || !inOrder && !state.mayMisread:
+		m.fail("a record was delivered out of order", fmt.Sprintf("p%d:%v as offset %d, expected from %v", r.Partition, l, r.Offset, state.cursor))
+	}
+	entry.delivered, state.waitingSince, state.resumeAt = true, time.Time{}, nil
+}
+
+// checkError checks that the model explains a poll error.
+func (m *smMachine) checkError(c *smMember, p int32, err error) {
+	m.addTrace("poll error: " + err.Error())
+	var (
+		batch   *rcconsumer.BatchError
+		anomaly *rcconsumer.AnomalyError
+	)
+	switch {
+	case errors.As(err, &batch) && m.wasUndecodable(p, batch.BaseOffset):
+		c.partitions[p].resumeAt = new(batch.LastOffset + 1)
+	case errors.As(err, &anomaly) && m.config.anomalyFail:
+		pos, _ := c.Position(topic, p)
+		c.partitions[p].resumeAt = &pos.Next
+	case errors.As(err, new(*rcconsumer.PollIntervalError)) && m.config.maxPollInterval:
+	case errors.As(err, new(*kgo.ErrGroupSession)) && (m.linkFailed || m.config.blockRebalance):
+		m.disturb(0)
+	case m.incarnation() == 0:
+		m.fail("a poll failed without a cause", err.Error())
+	}
+}
+
+func (m *smMachine) wasUndecodable(p int32, offset int64) bool {
+	return slices.ContainsFunc(m.logs, func(logs *[smPartitions]smLog) bool {
+		return offset >= 0 && offset < logs[p].end() && logs[p].entries[offset].undecodable
+	})
+}
