@@ -126,6 +126,7 @@ func (l *smLink) beginFetch(broker int32, req *kmsg.FetchRequest) *smFetch {
 	f.upstream = new(*req)
 	f.upstream.SessionID, f.upstream.SessionEpoch, f.upstream.MaxBytes = 0, -1, math.MaxInt32
 	f.upstream.Topics, f.upstream.ForgottenTopics = nil, nil
+	sharers := len(slices.DeleteFunc(slices.Clone(f.session.partitions), func(p *smFetched) bool { return l.isPadding(p.key) }))
 	for _, p := range f.session.partitions {
 		if l.redirectsLocked(f, p.key) {
 			f.upstream.MaxWaitMillis = 0
@@ -134,7 +135,7 @@ func (l *smLink) beginFetch(broker int32, req *kmsg.FetchRequest) *smFetch {
 			continue
 		}
 		rp := p.request
-		rp.PartitionMaxBytes = max(1, min(rp.PartitionMaxBytes, req.MaxBytes/smPartitions))
+		rp.PartitionMaxBytes = max(1, min(rp.PartitionMaxBytes, req.MaxBytes/int32(sharers)))
 		if l.faults.slowLink {
 			rp.PartitionMaxBytes = max(1, rp.PartitionMaxBytes/smSlowScale)
 		}
@@ -226,15 +227,21 @@ func (l *smLink) partitionResponseLocked(f *smFetch, p *smFetched, upstream *kms
 				rp.ErrorCode = kerr.OffsetOutOfRange.Code
 			}
 		}
-		r.editBatches(&rp, l.faults.staleIndex)
+		if r.editBatches(&rp, l.faults.staleIndex) {
+			l.faults.staleIndex = false
+		}
 	}
 	return rp
 }
 
-// editBatches leaves the batches that the replica has below the response's LSO.
-func (r *smReplica) editBatches(rp *kmsg.FetchResponseTopicPartition, staleIndex bool) {
+// editBatches leaves the batches that the replica has below the response's LSO. It
+// reports whether the stale index has lost an aborted transaction.
+func (r *smReplica) editBatches(rp *kmsg.FetchResponseTopicPartition, staleIndex bool) (omitted bool) {
 	const controlBit = 1 << 5
 	var kept []byte
+	rp.AbortedTransactions = slices.DeleteFunc(rp.AbortedTransactions, func(a kmsg.FetchResponseTopicPartitionAbortedTransaction) bool {
+		return r.skipCompacted(a.FirstOffset) != a.FirstOffset
+	})
 	for rest := rp.RecordBatches; len(rest) > 0; {
 		raw := rest[:12+binary.BigEndian.Uint32(rest[8:])]
 		rest = rest[len(raw):]
@@ -246,13 +253,13 @@ func (r *smReplica) editBatches(rp *kmsg.FetchResponseTopicPartition, staleIndex
 			kept[len(kept)-1]++
 		}
 		// A marker overrides the list only if nothing before it is unreadable.
-		omit := staleIndex && b.Attributes&controlBit != 0 && len(r.corrupt) == 0
-		rp.AbortedTransactions = slices.DeleteFunc(rp.AbortedTransactions, func(a kmsg.FetchResponseTopicPartitionAbortedTransaction) bool {
-			return omit && a.ProducerID == b.ProducerID && a.FirstOffset < b.FirstOffset
+		i := slices.IndexFunc(rp.AbortedTransactions, func(a kmsg.FetchResponseTopicPartitionAbortedTransaction) bool {
+			return a.ProducerID == b.ProducerID && a.FirstOffset < b.FirstOffset
 		})
+		if i >= 0 && staleIndex && b.Attributes&controlBit != 0 && len(r.corrupt) == 0 {
+			rp.AbortedTransactions, omitted = slices.Delete(rp.AbortedTransactions, i, i+1), true
+		}
 	}
 	rp.RecordBatches = kept
-	rp.AbortedTransactions = slices.DeleteFunc(rp.AbortedTransactions, func(a kmsg.FetchResponseTopicPartitionAbortedTransaction) bool {
-		return r.skipCompacted(a.FirstOffset) != a.FirstOffset
-	})
+	return omitted
 }

@@ -93,7 +93,7 @@ func smDrawConfig(t *rapid.T, group string, realClock bool) smConfig {
 		group:       group,
 		realClock:   realClock,
 		commitMode:  rapid.SampledFrom([]smCommitMode{smManual, smMarks, smAuto, smGreedy}).Draw(t, "commit mode"),
-		bufferBytes: rapid.SampledFrom([]int64{0, 1, 4096, 0}).Draw(t, "BufferBytes"),
+		bufferBytes: rapid.SampledFrom([]int64{0, 1, 1536, 4096}).Draw(t, "BufferBytes"),
 		maxFetches:  rapid.SampledFrom([]int{-1, 1, 0, -1}).Draw(t, "MaxConcurrentFetches"),
 		oneBatch:    oneIn(3, "one batch per response"),
 		startEmpty:  oneIn(4, "start empty"),

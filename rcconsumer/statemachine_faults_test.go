@@ -18,15 +18,20 @@ func (m *smMachine) disturb(d time.Duration) {
 	}
 }
 
+// obscure is like disturb, for an event that may also delay the end offsets.
+func (m *smMachine) obscure(d time.Duration) {
+	m.disturb(d)
+	if until := time.Now().Add(d); until.After(m.obscuredUntil) {
+		m.obscuredUntil = until
+	}
+}
+
 // startFault starts a fault that ends by itself. until selects its field.
 func (m *smMachine) startFault(s smStep, what string, until *time.Time) {
-	if m.config.realClock {
-		return
-	}
 	d := []time.Duration{3 * time.Second, 12 * time.Second, 50 * time.Second}[s.n%3]
 	m.addTrace(fmt.Sprintf("%s for %v", what, d))
 	m.link.update(func() { *until = time.Now().Add(d) })
-	m.disturb(d)
+	m.obscure(d)
 	m.linkFailed = true
 }
 
@@ -44,17 +49,26 @@ func (m *smMachine) slowMetadata(s smStep) {
 	m.member(s).Kgo().ForceMetadataRefresh()
 }
 
+// overstay is an application that polls again just after MaxPollInterval has
+// expired. For an odd n, the group rebalances in between.
+func (m *smMachine) overstay(s smStep) {
+	m.addTrace("wait until MaxPollInterval has expired")
+	time.Sleep(time.Until(m.member(s).polledAt.Add(smMaxPollInterval + 100*time.Millisecond)))
+	if s.n%2 == 1 {
+		m.rebalance(smStep{actor: s.actor, n: 2})
+	}
+	m.check()
+	m.poll(s)
+}
+
 // slowLink makes the link slow or fast again. A slow link may come with a backlog
 // that exceeds a read deadline. It carries any one batch in time, so it is no
 // excuse for a stall and stays while finish checks progress.
 func (m *smMachine) slowLink(s smStep) {
-	if m.config.realClock {
-		return
-	}
 	slow := !m.link.currentFaults().slowLink
 	m.addTrace(fmt.Sprintf("the link is slow: %t", slow))
 	m.link.update(func() { m.link.faults.slowLink = slow })
-	m.disturb(0)
+	m.obscure(0)
 	if slow && s.n%2 == 1 {
 		for range 8 {
 			m.produce(smStep{partition: s.partition, n: 5})
@@ -64,9 +78,6 @@ func (m *smMachine) slowLink(s smStep) {
 
 // lagFollower stops the replication of a partition, or resumes it.
 func (m *smMachine) lagFollower(s smStep) {
-	if !m.config.followers || m.config.realClock {
-		return
-	}
 	log, replica := m.log(s.partition), &m.link.replicas[s.partition]
 	if replica.follower != nil {
 		m.addTrace(fmt.Sprintf("the follower of p%d is in sync", s.partition))
@@ -80,7 +91,7 @@ func (m *smMachine) lagFollower(s smStep) {
 // endFaults ends all faults. The slow link stays if keepSlowLink is set.
 func (m *smMachine) endFaults(keepSlowLink bool) {
 	if m.link.currentFaults().slowLink || m.disturbedUntil.After(time.Now()) {
-		m.disturbedUntil = time.Now()
+		m.disturbedUntil, m.obscuredUntil = time.Now(), time.Now()
 	}
 	m.link.update(func() {
 		m.link.faults = smFaults{slowLink: keepSlowLink && m.link.faults.slowLink}
@@ -90,10 +101,17 @@ func (m *smMachine) endFaults(keepSlowLink bool) {
 	})
 }
 
-// compact removes whole batches and transactions: for an even n up to the LSO.
+// compact removes whole batches and transactions: for an even n up to the LSO, and
+// for n = 0 mod 4 a batch that no member has had time to fetch.
 func (m *smMachine) compact(s smStep) {
 	log := m.log(s.partition)
-	if !m.config.compacted || len(log.boundaries) == 0 {
+	if s.n%4 == 0 && log.lso() == log.end() {
+		batch, base := m.appendBatch(s, smVisible, "producer")
+		m.removeByCompaction(s.partition, smRange{base, log.end()})
+		require.Equal(m.env.t, base, m.cluster.Produce(m.env.t, topic, s.partition, batch))
+		return
+	}
+	if len(log.boundaries) == 0 {
 		return
 	}
 	boundaries := append([]int64{0}, log.boundaries...)
@@ -101,21 +119,21 @@ func (m *smMachine) compact(s smStep) {
 	if s.n%2 == 1 {
 		last = 1 + s.n/2%last
 	}
-	removed := smRange{boundaries[max(0, last-1-s.actor)], boundaries[last]}
-	m.addTrace(fmt.Sprintf("compaction removes p%d: %d-%d", s.partition, removed.first, removed.end-1))
+	m.removeByCompaction(s.partition, smRange{boundaries[max(0, last-1-s.actor)], boundaries[last]})
+}
+
+func (m *smMachine) removeByCompaction(p int32, removed smRange) {
+	m.addTrace(fmt.Sprintf("compaction removes p%d: %d-%d", p, removed.first, removed.end-1))
 	for o := removed.first; o < removed.end; o++ {
-		log.entries[o].compacted = true
+		m.log(p).entries[o].compacted = true
 	}
-	replica := &m.link.replicas[s.partition]
+	replica := &m.link.replicas[p]
 	m.link.update(func() { replica.compacted = append(replica.compacted, removed) })
 }
 
 // produceUndecodable writes a batch that fails its CRC check when it is fetched,
 // or one that exceeds the size limit when it is decompressed.
 func (m *smMachine) produceUndecodable(s smStep) {
-	if m.config.realClock {
-		return
-	}
 	corrupt := s.actor == 1
 	batch, base := m.appendBatch(s, smVisible, map[bool]string{true: "corrupt producer", false: "oversized producer"}[corrupt])
 	log, replica := m.log(s.partition), &m.link.replicas[s.partition]
@@ -131,12 +149,10 @@ func (m *smMachine) produceUndecodable(s smStep) {
 	require.Equal(m.env.t, base, m.cluster.Produce(m.env.t, topic, s.partition, batch))
 }
 
-// produceUnlistedAbort aborts a transaction while the brokers' indexes are stale,
-// and writes a record after it.
+// produceUnlistedAbort aborts a transaction that the next response does not list,
+// between two other batches.
 func (m *smMachine) produceUnlistedAbort(s smStep) {
-	if m.config.realClock {
-		return
-	}
+	m.produce(s)
 	m.addTrace("the transaction index is stale")
 	m.link.update(func() { m.link.faults.staleIndex = true })
 	m.produceInTxn(s)
@@ -145,13 +161,12 @@ func (m *smMachine) produceUnlistedAbort(s smStep) {
 }
 
 // handleErrors is an application that skips undecodable batches, and restarts
-// stopped partitions once the brokers are repaired.
+// stopped partitions.
 func (m *smMachine) handleErrors(smStep) {
 	for _, c := range m.members {
 		for p := range int32(smPartitions) {
 			if at, log := c.partitions[p].resumeAt, m.log(p); at != nil {
 				c.partitions[p].resumeAt = nil
-				m.link.update(func() { m.link.faults.staleIndex = false })
 				m.seekTo(c, p, min(max(*at, log.start), log.end()))
 			}
 		}
@@ -160,10 +175,6 @@ func (m *smMachine) handleErrors(smStep) {
 
 // closeInOutage restarts a member, and no broker responds while it closes.
 func (m *smMachine) closeInOutage(s smStep) {
-	// If LeaveGroup is lost, the next join waits for the dynamic member that closed.
-	if m.config.realClock || m.grouped() && !m.config.static && !m.config.allowsTwoMembers() {
-		return
-	}
 	c := m.member(s)
 	m.addTrace(c.name + " restarts, and closes during an outage")
 	c.AllowRebalance()
@@ -172,5 +183,6 @@ func (m *smMachine) closeInOutage(s smStep) {
 	m.link.update(func() { m.link.faults.outage = true })
 	m.closeMember(c)
 	m.link.update(func() { m.link.faults.outage = false })
+	m.obscure(0)
 	m.members[slices.Index(m.members, c)] = m.newMember(c.name)
 }

@@ -68,17 +68,19 @@ func (m *smMachine) checkCommits() {
 // checkPosition compares a member's end offsets and lag with the model.
 func (m *smMachine) checkPosition(c *smMember, p int32) {
 	pos, assigned := c.Position(topic, p)
-	calm := m.calm() && (!m.config.maxPollInterval || time.Since(c.polledAt) < smMaxPollInterval)
-	if !assigned || pos.Next < 0 || c.incarnation < m.incarnation() && !calm {
+	informed := !m.link.currentFaults().slowLink && time.Since(m.obscuredUntil) >= smRecoveryTime
+	expired := m.config.maxPollInterval && time.Since(c.polledAt) >= smMaxPollInterval
+	if !assigned || pos.Next < 0 || c.incarnation < m.incarnation() && (!informed || expired) {
 		return // the position may belong to a deleted topic
 	}
+	fresh := informed && !expired && pos.LastStableOffset >= 0
 	log := m.log(p)
 	switch unread := log.records(pos.Next, pos.LastStableOffset); {
 	case pos.LastStableOffset > log.lso():
 		m.fail("truth: the reported LSO is too high", m.describe(p))
 	case pos.ReadableLag() < unread || pos.CaughtUp() && unread > 0:
 		m.fail("truth: the lag omits unread records", m.describe(p))
-	case calm && pos.LastStableOffset < log.lsoAt(time.Now().Add(-rcconsumer.DefaultStableOffsetInterval)):
+	case fresh && pos.LastStableOffset < log.lsoAt(time.Now().Add(-rcconsumer.DefaultStableOffsetInterval)):
 		m.fail("truth: the reported LSO is older than StableOffsetInterval", m.describe(p))
 	}
 }

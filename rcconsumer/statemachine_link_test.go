@@ -57,7 +57,7 @@ type smFaults struct {
 	slowMetadataUntil time.Time
 	outage            bool // no broker responds, not even to the group protocol
 	slowLink          bool
-	staleIndex        bool // responses omit aborted transactions whose marker they contain
+	staleIndex        bool // the next response with an abort marker omits its aborted transaction
 }
 
 // smTraffic counts what the members have sent.

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer"
@@ -257,6 +258,8 @@ func (m *smMachine) checkError(c *smMember, p int32, err error) {
 	case errors.As(err, new(*rcconsumer.PollIntervalError)) && m.config.maxPollInterval:
 	case errors.As(err, new(*kgo.ErrGroupSession)) && (m.linkFailed || m.config.blockRebalance):
 		m.disturb(0)
+	case errors.Is(err, kerr.InvalidRequest) && m.config.static && m.config.group == smKIP848:
+		m.disturb(0) // kfake leaves a replacement that must revoke at epoch 0, and takes its heartbeat for a join
 	case m.incarnation() == 0:
 		m.fail("a poll failed without a cause", err.Error())
 	}

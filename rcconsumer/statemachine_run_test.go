@@ -27,6 +27,7 @@ type smMachine struct {
 	recreations atomic.Int32           // also read by callbacks
 
 	disturbedUntil time.Time // see disturb
+	obscuredUntil  time.Time // see obscure
 	linkFailed     bool      // a fault may have delayed the group protocol
 
 	trace     []string
@@ -61,7 +62,7 @@ func smRun(env *testEnv, config smConfig, steps []smStep, settle func()) *smMach
 	}
 	for _, step := range steps {
 		if m.check(); m.violation == "" {
-			smActions[step.action](m, step)
+			smActions[step.action].run(m, step)
 		}
 	}
 	if m.check(); m.violation == "" {
@@ -143,13 +144,7 @@ func (m *smMachine) pollAll() {
 
 // keepPolling is an application that does nothing but poll.
 func (m *smMachine) keepPolling(s smStep) {
-	if !m.config.realClock {
-		m.pollFor([]time.Duration{7 * time.Second, 2 * time.Second, 7 * time.Second, 25 * time.Second}[s.n%4])
-	}
-}
-
-// pollFor polls for d, and checks the invariants that need continuous polls.
-func (m *smMachine) pollFor(d time.Duration) {
+	d := []time.Duration{7 * time.Second, 2 * time.Second, 7 * time.Second, 25 * time.Second}[s.n%4]
 	m.addTrace(fmt.Sprintf("poll for %v", d))
 	for _, c := range m.members {
 		for p := range c.partitions {
@@ -168,7 +163,13 @@ func (m *smMachine) pollFor(d time.Duration) {
 // finish checks progress: first with the open transactions in place, then with
 // one more record in every partition, which the group must be able to commit.
 func (m *smMachine) finish() {
-	m.keepPolling(smStep{})
+	if m.config.compacted {
+		m.compact(smStep{}) // a log with a compacted tail is the hardest to call consumed
+	}
+	if !m.config.realClock { // the state that the steps left must be reported truly
+		m.idle(smStep{})
+		m.keepPolling(smStep{})
+	}
 	m.addTrace("finish: faults end and all partitions resume")
 	m.endFaults(true)
 	for i := range m.members {

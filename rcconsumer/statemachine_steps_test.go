@@ -67,7 +67,7 @@ func (m *smMachine) endAllTxns() {
 
 func (m *smMachine) moveLeader(s smStep) {
 	m.addTrace(fmt.Sprintf("leader of p%d moves", s.partition))
-	m.disturb(0)
+	m.obscure(0)
 	next := (m.env.LeaderFor(topic, s.partition) + 1) % smBrokers
 	require.NoError(m.env.t, m.env.MoveTopicPartition(topic, s.partition, next))
 }
@@ -84,9 +84,6 @@ func (m *smMachine) deleteRecords(s smStep) {
 }
 
 func (m *smMachine) recreateTopic(smStep) {
-	if m.config.realClock {
-		return // the model could not attribute a concurrent assignment to an incarnation
-	}
 	m.endAllTxns()
 	clear(m.producers[:]) // their sequence numbers belong to the old topic
 	m.addTrace("topic is recreated")
@@ -105,7 +102,7 @@ func (m *smMachine) recreateTopic(smStep) {
 	m.recreations.Add(1)
 	m.link.update(func() { clear(m.link.replicas[:]) })
 	m.createTopic(topic, smPartitions)
-	m.disturb(0)
+	m.obscure(0)
 }
 
 func (m *smMachine) poll(s smStep) { m.pollMember(m.member(s), s.n%6) }
@@ -123,7 +120,7 @@ func (m *smMachine) idle(s smStep) {
 // It returns nil if there is nothing to commit.
 func (m *smMachine) pickHeld(s smStep) *kgo.Record {
 	held := m.member(s).held
-	if !m.grouped() || len(held) == 0 {
+	if len(held) == 0 {
 		return nil
 	}
 	i := s.n / 2 % len(held)
@@ -180,7 +177,6 @@ func (m *smMachine) acknowledgeByOffset(s smStep) {
 // commitAll commits all marks, or all returned records if marks are not in use.
 func (m *smMachine) commitAll(s smStep) {
 	switch c := m.member(s); {
-	case !m.grouped():
 	case m.config.commitMode == smMarks:
 		m.addTrace(fmt.Sprintf("%s commits its marks: %v", c.name, c.CommitMarkedOffsets(m.env.t.Context())))
 	default:
@@ -260,9 +256,6 @@ func (m *smMachine) resume(s smStep) {
 
 // rebalance forces a rejoin, or adds or removes the second member.
 func (m *smMachine) rebalance(s smStep) {
-	if !m.grouped() {
-		return
-	}
 	defer m.disturb(0)
 	switch {
 	case s.n%3 == 2, !m.config.allowsTwoMembers():

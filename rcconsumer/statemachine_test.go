@@ -76,7 +76,8 @@ func smCheck(t *testing.T, drawConfig func(*rapid.T) smConfig) {
 	// rapid stops shrinking when a failure does not repeat, so failures are cached.
 	failures := make(map[string]*smMachine)
 	rapid.Check(t, func(rt *rapid.T) {
-		config, steps := drawConfig(rt), smDrawSteps(rt)
+		config := drawConfig(rt)
+		steps := smDrawSteps(rt, config)
 		key := fmt.Sprint(config, steps)
 		m := failures[key]
 		if m == nil {
@@ -121,23 +122,72 @@ type smStep struct {
 	n         int // count, offset or index
 }
 
-// smActions lists an action more than once to make it more frequent.
-var smActions = []func(*smMachine, smStep){
-	(*smMachine).poll, (*smMachine).produce, (*smMachine).acknowledge, (*smMachine).seek,
-	(*smMachine).acknowledgeAcrossSeek, (*smMachine).produceInTxn, (*smMachine).endTxn, (*smMachine).idle,
-	(*smMachine).recreateTopic, (*smMachine).rebalance, (*smMachine).commitHeld, (*smMachine).restart,
-	(*smMachine).pause, (*smMachine).resume, (*smMachine).moveLeader, (*smMachine).deleteRecords,
-	(*smMachine).commitAll, (*smMachine).produceInTxn, (*smMachine).endTxn, (*smMachine).resume,
-	(*smMachine).poll, (*smMachine).acknowledgeByOffset, (*smMachine).keepPolling, (*smMachine).compact,
-	(*smMachine).produceUndecodable, (*smMachine).produceUnlistedAbort, (*smMachine).handleErrors, (*smMachine).slowLink,
-	(*smMachine).slowMetadata, (*smMachine).throttle, (*smMachine).silenceBroker, (*smMachine).lagFollower,
-	(*smMachine).closeInOutage, (*smMachine).produce, (*smMachine).idle, (*smMachine).poll,
+// smAction is a kind of step.
+type smAction struct {
+	run    func(*smMachine, smStep)
+	weight int
+	needs  func(smConfig) bool // nil if the action suits every case
 }
 
-func smDrawSteps(t *rapid.T) []smStep {
+func smInGroup(c smConfig) bool     { return c.group != smNoGroup }
+func smOnFakeClock(c smConfig) bool { return !c.realClock }
+
+// smCommonActions is the number of leading smActions that every case may use.
+const smCommonActions = 3
+
+var smActions = []smAction{
+	{(*smMachine).poll, 4, nil},
+	{(*smMachine).produce, 2, nil},
+	{(*smMachine).idle, 2, nil},
+
+	{(*smMachine).produceInTxn, 3, nil},
+	{(*smMachine).endTxn, 3, nil},
+	{(*smMachine).seek, 2, nil},
+	{(*smMachine).pause, 2, nil},
+	{(*smMachine).resume, 2, nil},
+	{(*smMachine).restart, 1, nil},
+	{(*smMachine).moveLeader, 1, nil},
+	{(*smMachine).deleteRecords, 1, nil},
+	{(*smMachine).compact, 4, func(c smConfig) bool { return c.compacted }},
+
+	{(*smMachine).acknowledge, 2, smInGroup},
+	{(*smMachine).acknowledgeAcrossSeek, 2, smInGroup},
+	{(*smMachine).acknowledgeByOffset, 2, smInGroup},
+	{(*smMachine).commitHeld, 1, smInGroup},
+	{(*smMachine).commitAll, 1, smInGroup},
+	{(*smMachine).rebalance, 3, smInGroup},
+
+	// On the real clock, the model could not attribute a concurrent assignment to an
+	// incarnation, and the faults would take too long.
+	{(*smMachine).recreateTopic, 2, smOnFakeClock},
+	{(*smMachine).keepPolling, 1, smOnFakeClock},
+	{(*smMachine).produceUndecodable, 2, smOnFakeClock},
+	{(*smMachine).produceUnlistedAbort, 2, smOnFakeClock},
+	{(*smMachine).handleErrors, 1, smOnFakeClock},
+	{(*smMachine).slowLink, 1, smOnFakeClock},
+	{(*smMachine).slowMetadata, 2, smOnFakeClock},
+	{(*smMachine).throttle, 1, smOnFakeClock},
+	{(*smMachine).silenceBroker, 1, smOnFakeClock},
+	{(*smMachine).lagFollower, 3, func(c smConfig) bool { return c.followers && !c.realClock }},
+	{(*smMachine).overstay, 3, func(c smConfig) bool { return c.maxPollInterval }},
+	// If LeaveGroup is lost, the next join waits for the dynamic member that closed.
+	{(*smMachine).closeInOutage, 1, func(c smConfig) bool {
+		return !c.realClock && (!smInGroup(c) || c.static || c.allowsTwoMembers())
+	}},
+}
+
+// smDrawSteps draws a sequence from about half of the actions. With all of them in
+// every case, one action would usually undo what another has set up.
+func smDrawSteps(t *rapid.T, config smConfig) []smStep {
+	var weighted []int
+	omitted := make([]bool, len(smActions))
+	for i, a := range smActions {
+		weighted = append(weighted, slices.Repeat([]int{i}, a.weight)...)
+		omitted[i] = i >= smCommonActions && rapid.Bool().Draw(t, "omit action") || a.needs != nil && !a.needs(config)
+	}
 	step := rapid.Custom(func(t *rapid.T) smStep {
 		return smStep{
-			action:    smDrawUniform(t, len(smActions), "action"),
+			action:    weighted[smDrawUniform(t, len(weighted), "action")],
 			actor:     rapid.IntRange(0, 1).Draw(t, "actor"),
 			partition: rapid.Int32Range(0, smPartitions-1).Draw(t, "partition"),
 			n:         rapid.IntRange(0, 31).Draw(t, "n"),
@@ -145,7 +195,8 @@ func smDrawSteps(t *rapid.T) []smStep {
 	})
 	// rapid's slices average five elements. Several of them make a long sequence
 	// that, unlike one with a minimum length, can still shrink to nothing.
-	return slices.Concat(rapid.SliceOfN(rapid.SliceOf(step), 10, 10).Draw(t, "steps")...)
+	steps := slices.Concat(rapid.SliceOfN(rapid.SliceOf(step), 20, 20).Draw(t, "steps")...)
+	return slices.DeleteFunc(steps, func(s smStep) bool { return omitted[s.action] })
 }
 
 // smDrawUniform draws an index below n. rapid's own integers favour small values.
