@@ -118,6 +118,9 @@ func (m *smMachine) checkIdle() {
 		m.pollAll()
 	}
 	m.pollUntil("progress: the consumer did not reach the LSO", m.reachedLSO)
+	if m.grouped() {
+		m.commitEverything() // Health reports a failed commit until one succeeds
+	}
 	m.addTrace("idle")
 	m.link.takeTraffic()
 	began := time.Now()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -256,12 +257,24 @@ func (m *smMachine) checkError(c *smMember, p int32, err error) {
 		pos, _ := c.Position(topic, p)
 		c.partitions[p].resumeAt = &pos.Next
 	case errors.As(err, new(*rcconsumer.PollIntervalError)) && m.config.maxPollInterval:
-	case errors.As(err, new(*kgo.ErrGroupSession)) && (m.linkFailed || m.config.blockRebalance):
+	case errors.As(err, new(*kgo.ErrGroupSession)) && m.sessionMayFail(err):
 		m.disturb(0)
-	case errors.Is(err, kerr.InvalidRequest) && m.config.static && m.config.group == smKIP848:
-		m.disturb(0) // kfake leaves a replacement that must revoke at epoch 0, and takes its heartbeat for a join
 	case m.incarnation() == 0:
 		m.fail("a poll failed without a cause", err.Error())
+	}
+}
+
+// sessionMayFail reports whether the case explains an error that ended a group session.
+func (m *smMachine) sessionMayFail(err error) bool {
+	switch {
+	case m.linkFailed, m.config.blockRebalance:
+		return true
+	case m.config.group == smKIP848:
+		// kfake leaves a static member's replacement at epoch 0 while it must revoke,
+		// and takes its next heartbeat for a join.
+		return m.config.static && errors.Is(err, kerr.InvalidRequest)
+	default: // a join waits for a static member that has closed
+		return m.config.static && errors.Is(err, os.ErrDeadlineExceeded)
 	}
 }
 

@@ -193,13 +193,17 @@ func (m *smMachine) finish() {
 		return
 	}
 	m.pollUntil("progress: the group did not commit the LSO", func(p int32) bool {
-		for i, c := range m.members {
-			m.acknowledgeRecords(c.held...)
-			c.MarkCommitRecords(c.held...)
-			m.commitAll(smStep{actor: i})
-		}
+		m.commitEverything()
 		return m.env.committed(p) == m.log(p).lso()
 	})
+}
+
+func (m *smMachine) commitEverything() {
+	for i, c := range m.members {
+		m.acknowledgeRecords(c.held...)
+		c.MarkCommitRecords(c.held...)
+		m.commitAll(smStep{actor: i})
+	}
 }
 
 func (m *smMachine) reachedLSO(p int32) bool {

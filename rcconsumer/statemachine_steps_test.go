@@ -176,13 +176,13 @@ func (m *smMachine) acknowledgeByOffset(s smStep) {
 
 // commitAll commits all marks, or all returned records if marks are not in use.
 func (m *smMachine) commitAll(s smStep) {
-	switch c := m.member(s); {
-	case m.config.commitMode == smMarks:
+	c := m.member(s)
+	if m.config.commitMode == smMarks {
 		m.addTrace(fmt.Sprintf("%s commits its marks: %v", c.name, c.CommitMarkedOffsets(m.env.t.Context())))
-	default:
-		m.acknowledgeRecords(c.held...)
-		m.addTrace(fmt.Sprintf("%s commits all: %v", c.name, c.CommitUncommittedOffsets(m.env.t.Context())))
+		return
 	}
+	m.acknowledgeRecords(c.held...)
+	m.addTrace(fmt.Sprintf("%s commits all: %v", c.name, c.CommitUncommittedOffsets(m.env.t.Context())))
 }
 
 func (m *smMachine) seek(s smStep) {
