@@ -36,13 +36,13 @@ type smLink struct {
 	config    smConfig
 	paddingID [16]byte
 
-	mu        sync.Mutex
-	changed   chan struct{} // closed and replaced by update
-	faults    smFaults
-	replicas  [smPartitions]smReplica
-	sessions  map[int32]*smSession
-	recreated bool
-	joining   bool // between a JoinGroup request and the SyncGroup response
+	mu       sync.Mutex
+	changed  chan struct{} // closed and replaced by update
+	faults   smFaults
+	replicas [smPartitions]smReplica
+	sessions map[int32]*smSession
+	// lockedAt is when the latest join or commit began. kgo holds a mutex until it ends.
+	lockedAt time.Time
 
 	traffic   smTraffic
 	instant   time.Time // of the latest request
@@ -117,13 +117,21 @@ func (l *smLink) option() kgo.Opt {
 	})
 }
 
+// context returns the context for members and their commits.
+func (l *smLink) context() context.Context {
+	return kgo.PreCommitFnContext(l.env.t.Context(), func(*kmsg.OffsetCommitRequest) error {
+		l.update(func() { l.lockedAt = time.Now() })
+		return nil
+	})
+}
+
 // sparesLocked reports whether kgo may hold a mutex while it waits for the response.
 func (l *smLink) sparesLocked(key kmsg.Key) bool {
 	if !l.config.sparesGroupProtocol() {
 		return false
 	}
 	if key == kmsg.Metadata { // may precede a commit, and is part of the leader's join
-		return l.config.byName || l.recreated || l.joining
+		return l.lockedAt.Equal(time.Now())
 	}
 	return !slices.Contains([]kmsg.Key{kmsg.Fetch, kmsg.ListOffsets, kmsg.OffsetForLeaderEpoch, kmsg.DescribeConfigs}, key)
 }
@@ -178,7 +186,9 @@ func (c *smConn) receive(key kmsg.Key) (busyLoop bool) {
 		l.atInstant++
 		l.busyLoop = l.busyLoop || l.atInstant > smBusyLoop
 		busyLoop = l.busyLoop
-		l.joining = l.joining || key == kmsg.JoinGroup
+		if key == kmsg.JoinGroup {
+			l.lockedAt = time.Now()
+		}
 		if c.received++; l.sparesLocked(key) {
 			c.lastSpared = c.received
 		}
@@ -233,7 +243,6 @@ func (c *smConn) respond(r wireRequest) (response []byte, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c.served++
-	l.joining = l.joining && key != kmsg.SyncGroup
 	return response, nil
 }
 

@@ -48,7 +48,8 @@ type smPartition struct {
 
 func (m *smMachine) newMember(name string) *smMember {
 	c := &smMember{name: name, incarnation: m.incarnation(), polledAt: time.Now()}
-	opts := append(m.config.consumerOptions(name), m.link.option(), kgo.FetchMaxWait(m.scaled(500*time.Millisecond)))
+	opts := append(m.config.consumerOptions(name),
+		m.link.option(), kgo.WithContext(m.link.context()), kgo.FetchMaxWait(m.scaled(500*time.Millisecond)))
 	if m.config.anomalyFail {
 		opts = append(opts, rcconsumer.WithHooks(smAnomalyHook{m, c}))
 	}

@@ -91,7 +91,7 @@ func (m *smMachine) recreateTopic(smStep) {
 	faults := m.link.currentFaults()
 	m.link.update(func() { m.link.faults = smFaults{} })
 	m.observe()
-	m.link.update(func() { m.link.faults, m.link.recreated = faults, true })
+	m.link.update(func() { m.link.faults = faults })
 
 	for _, c := range m.members {
 		c.expectRecreation(m.config, m.incarnation()+1)
@@ -101,6 +101,9 @@ func (m *smMachine) recreateTopic(smStep) {
 	m.logs = append(m.logs, &[smPartitions]smLog{})
 	m.recreations.Add(1)
 	m.link.update(func() { clear(m.link.replicas[:]) })
+	if m.config.byName { // the consumer trusts a confirmed topic ID for a moment
+		time.Sleep(300 * time.Millisecond)
+	}
 	m.createTopic(topic, smPartitions)
 	m.obscure(0)
 }
@@ -143,7 +146,7 @@ func (m *smMachine) acknowledge(s smStep) {
 
 func (m *smMachine) commitHeld(s smStep) {
 	if c, r := m.member(s), m.pickHeld(s); r != nil {
-		err := c.CommitRecords(m.env.t.Context(), r)
+		err := c.CommitRecords(c.Context(), r)
 		m.addTrace(fmt.Sprintf("%s commits p%d:%s: %v", c.name, r.Partition, r.Value, err))
 	}
 }
@@ -166,10 +169,10 @@ func (m *smMachine) acknowledgeByOffset(s smStep) {
 		how = "MarkCommitOffsets"
 		c.MarkCommitOffsets(offsets)
 	case byRecord:
-		how = fmt.Sprintf("CommitRecords: %v", c.CommitRecords(m.env.t.Context(), rebuilt))
+		how = fmt.Sprintf("CommitRecords: %v", c.CommitRecords(c.Context(), rebuilt))
 	default:
 		how = "CommitOffsetsSync"
-		c.CommitOffsetsSync(m.env.t.Context(), offsets, nil)
+		c.CommitOffsetsSync(c.Context(), offsets, nil)
 	}
 	m.addTrace(fmt.Sprintf("%s acknowledges the offset of p%d:%s by %s", c.name, r.Partition, r.Value, how))
 }
@@ -178,11 +181,11 @@ func (m *smMachine) acknowledgeByOffset(s smStep) {
 func (m *smMachine) commitAll(s smStep) {
 	c := m.member(s)
 	if m.config.commitMode == smMarks {
-		m.addTrace(fmt.Sprintf("%s commits its marks: %v", c.name, c.CommitMarkedOffsets(m.env.t.Context())))
+		m.addTrace(fmt.Sprintf("%s commits its marks: %v", c.name, c.CommitMarkedOffsets(c.Context())))
 		return
 	}
 	m.acknowledgeRecords(c.held...)
-	m.addTrace(fmt.Sprintf("%s commits all: %v", c.name, c.CommitUncommittedOffsets(m.env.t.Context())))
+	m.addTrace(fmt.Sprintf("%s commits all: %v", c.name, c.CommitUncommittedOffsets(c.Context())))
 }
 
 func (m *smMachine) seek(s smStep) {
