@@ -64,6 +64,7 @@ type smConfig struct {
 	realClock   bool
 	reuse       bool // ReuseRecords
 
+	maxWait time.Duration
 	padding         int32 // partitions of an idle topic
 	followers       bool
 	replicaRecheck  time.Duration // 0: default
@@ -101,6 +102,7 @@ func smDrawConfig(t *rapid.T, group string, realClock bool) smConfig {
 		followers:   oneIn(3, "followers"),
 		byName:      oneIn(4, "no topic IDs"),
 		compacted:   oneIn(3, "compaction"),
+		maxWait: 500 * time.Millisecond,
 		start:       smAtStart,
 		reset:       smAtStart,
 		anomalyFail: rapid.Bool().Draw(t, "AnomalyFail"),
@@ -114,6 +116,9 @@ func smDrawConfig(t *rapid.T, group string, realClock bool) smConfig {
 	}
 	if oneIn(4, "fetch sessions") {
 		c.padding = smSessionPadding
+	}
+	if oneIn(5, "FetchMaxWait") {
+		c.maxWait = 30 * time.Second
 	}
 	if oneIn(4, "start offset") {
 		c.start = smAtEnd

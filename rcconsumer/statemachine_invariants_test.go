@@ -67,6 +67,9 @@ func (m *smMachine) checkCommits() {
 
 // checkPosition compares a member's end offsets and lag with the model.
 func (m *smMachine) checkPosition(c *smMember, p int32) {
+	if pos := c.takeRevoked(p); pos != nil && c.incarnation == m.incarnation() && m.omitsRecords(p, *pos) {
+		m.fail("truth: the lag omits unread records", fmt.Sprintf("p%d in OnPartitionsRevoked: %+v", p, *pos))
+	}
 	pos, assigned := c.Position(topic, p)
 	informed := !m.link.currentFaults().slowLink && time.Since(m.obscuredUntil) >= smRecoveryTime
 	expired := m.config.maxPollInterval && time.Since(c.polledAt) >= smMaxPollInterval
@@ -75,18 +78,23 @@ func (m *smMachine) checkPosition(c *smMember, p int32) {
 	}
 	fresh := informed && !expired && pos.LastStableOffset >= 0
 	log := m.log(p)
-	switch unread := log.records(pos.Next, pos.LastStableOffset); {
+	switch {
 	case pos.LastStableOffset > log.lso():
 		m.fail("truth: the reported LSO is too high", m.describe(p))
-	case pos.ReadableLag() < unread || pos.CaughtUp() && unread > 0:
+	case m.omitsRecords(p, pos):
 		m.fail("truth: the lag omits unread records", m.describe(p))
 	case fresh && pos.LastStableOffset < log.lsoAt(time.Now().Add(-rcconsumer.DefaultStableOffsetInterval)):
 		m.fail("truth: the reported LSO is older than StableOffsetInterval", m.describe(p))
 	}
 }
 
-// checkStalls follows a poll of each member. A member that has returned nothing
-// from a partition with unread records for smStallTime needs a Health reason.
+func (m *smMachine) omitsRecords(p int32, pos rcconsumer.Position) bool {
+	unread := m.log(p).records(pos.Next, pos.LastStableOffset)
+	return pos.Next >= 0 && (pos.ReadableLag() < unread || pos.CaughtUp() && unread > 0)
+}
+
+// checkStalls follows a poll of each member. A member that has not advanced
+// in a partition with unread records for smStallTime needs a Health reason.
 func (m *smMachine) checkStalls() {
 	for _, c := range m.members {
 		if m.calm() {
@@ -98,8 +106,8 @@ func (m *smMachine) checkStalls() {
 			switch {
 			case !assigned || state.paused || log.records(pos.Next, log.lso()) == 0 || len(c.Health().Reasons) > 0:
 				state.waitingSince = time.Time{}
-			case state.waitingSince.IsZero():
-				state.waitingSince = time.Now()
+			case state.waitingSince.IsZero() || state.waitingAt != pos.Next:
+				state.waitingSince, state.waitingAt = time.Now(), pos.Next
 			case time.Since(state.waitingSince) >= smStallTime:
 				m.fail("truth: a stalled consumer has no Health reason", m.describe(p))
 			}
@@ -131,17 +139,37 @@ func (m *smMachine) checkIdle() {
 		return // a static member's session has expired meanwhile
 	}
 	m.checkTraffic("economy: too much idle traffic", smIdleBudget, time.Since(began))
-	// A failed connection is reported for a minute if the member has no use for the broker.
-	mayIgnoreBroker := m.linkFailed && time.Since(m.disturbedUntil) < time.Minute &&
-		(len(m.members) > 1 || m.config.followers || m.env.LeaderFor(topic, 0) == m.env.LeaderFor(topic, 1))
-	unfounded := func(r rcconsumer.Reason) bool {
-		return r.Cause != rcconsumer.CauseBlocked && (r.Cause != rcconsumer.CauseBroker || !mayIgnoreBroker)
-	}
+	m.checkHealthy("truth: a caught-up consumer has a Health reason")
 	for _, c := range m.members {
 		m.endLookups(c)
-		health := c.Health()
-		if !health.Ready || slices.ContainsFunc(health.Details, unfounded) {
-			m.fail("truth: a caught-up consumer has a Health reason", fmt.Sprintf("%s: %q", c.name, health.Reasons))
+	}
+}
+
+// flows reports whether nothing but a pause or an open transaction holds a member up.
+func (m *smMachine) flows() bool {
+	for p := range int32(smPartitions) {
+		for _, c := range m.members {
+			pos, _ := c.Position(topic, p)
+			undecodable := m.log(p).first(pos.Next, func(e smEntry) bool { return e.undecodable }) < m.log(p).end()
+			if undecodable || c.partitions[p].resumeAt != nil || c.anomaly(p) != nil || m.link.replicas[p].follower != nil {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+func (m *smMachine) checkHealthy(invariant string) {
+	// A failed connection is reported for a minute if the member has no use for the broker.
+	mayIgnoreBroker := m.linkFailed && time.Since(m.disturbedUntil) < time.Minute
+	for _, c := range m.members {
+		usesBoth := len(m.members) == 1 && !m.config.followers && m.env.LeaderFor(topic, 0) != m.env.LeaderFor(topic, 1)
+		unfounded := func(r rcconsumer.Reason) bool {
+			return r.Cause != rcconsumer.CauseBlocked && (r.Cause != rcconsumer.CauseBroker || !mayIgnoreBroker || usesBoth) &&
+				(r.Cause != rcconsumer.CauseCommit || c.UncommittedOffsets() == nil) // lasts until a commit succeeds
+		}
+		if health := c.Health(); !health.Ready || slices.ContainsFunc(health.Details, unfounded) {
+			m.fail(invariant, fmt.Sprintf("%s: %q", c.name, health.Reasons))
 		}
 	}
 }

@@ -27,6 +27,7 @@ type smMember struct {
 	mu          sync.Mutex
 	assignments [smPartitions][]smLocation // not yet in the cursors; the offset is negative without a commit
 	anomalies   [smPartitions]*smLocation  // where AnomalyFail has stopped a partition
+	revoked [smPartitions]*rcconsumer.Position // as OnPartitionsRevoked saw it; not yet checked
 }
 
 // smPartition is the model of a member's state in one partition.
@@ -43,15 +44,19 @@ type smPartition struct {
 
 	paused, sought bool
 	resumeAt       *int64    // where to seek to handle the latest poll error
-	waitingSince   time.Time // since when polls have returned nothing although a record is due
+	waitingSince   time.Time // since when the position has been waitingAt although a record is due
+	waitingAt int64
 }
 
 func (m *smMachine) newMember(name string) *smMember {
 	c := &smMember{name: name, incarnation: m.incarnation(), polledAt: time.Now()}
 	opts := append(m.config.consumerOptions(name),
-		m.link.option(), kgo.WithContext(m.link.context()), kgo.FetchMaxWait(m.scaled(500*time.Millisecond)))
+		m.link.option(), kgo.WithContext(m.link.context()), kgo.FetchMaxWait(m.scaled(m.config.maxWait)))
 	if m.config.anomalyFail {
 		opts = append(opts, rcconsumer.WithHooks(smAnomalyHook{m, c}))
+	}
+	if m.grouped() && m.config.commitMode == smManual { // in other modes it would replace the final commit
+		opts = append(opts, rcconsumer.OnPartitionsRevoked(c.onRevoked))
 	}
 	if m.grouped() {
 		assigned := func(_ context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
@@ -72,6 +77,22 @@ func (m *smMachine) newMember(name string) *smMember {
 	c.Consumer = m.env.consumer(opts...)
 	m.disturb(0)
 	return c
+}
+
+func (c *smMember) onRevoked(_ context.Context, consumer *rcconsumer.Consumer, revoked map[string][]int32) {
+	for _, p := range revoked[topic] {
+		pos, _ := consumer.Position(topic, p)
+		c.mu.Lock()
+		c.revoked[p] = &pos
+		c.mu.Unlock()
+	}
+}
+
+func (c *smMember) takeRevoked(p int32) (pos *rcconsumer.Position) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	pos, c.revoked[p] = c.revoked[p], nil
+	return pos
 }
 
 type smAnomalyHook struct {

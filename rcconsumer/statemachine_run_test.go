@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer"
 )
 
 // smMachine runs one sequence against the cluster and the model.
@@ -158,6 +159,9 @@ func (m *smMachine) keepPolling(s smStep) {
 		m.checkStalls()
 	}
 	m.checkTraffic("economy: too much traffic", smBusyBudget, time.Since(began))
+	if m.calm() && d >= rcconsumer.DefaultStableOffsetInterval && m.flows() {
+		m.checkHealthy("truth: a flowing consumer has a Health reason")
+	}
 }
 
 // finish checks progress: first with the open transactions in place, then with
@@ -241,6 +245,9 @@ func (m *smMachine) pollUntil(invariant string, done func(partition int32) bool)
 			}
 			m.handleErrors(smStep{})
 			m.pollAll()
+			if !m.config.realClock {
+				m.checkStalls()
+			}
 		}
 	}
 }
