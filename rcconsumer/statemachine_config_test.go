@@ -64,7 +64,7 @@ type smConfig struct {
 	realClock   bool
 	reuse       bool // ReuseRecords
 
-	maxWait time.Duration
+	maxWait         time.Duration
 	padding         int32 // partitions of an idle topic
 	followers       bool
 	replicaRecheck  time.Duration // 0: default
@@ -102,7 +102,7 @@ func smDrawConfig(t *rapid.T, group string, realClock bool) smConfig {
 		followers:   oneIn(3, "followers"),
 		byName:      oneIn(4, "no topic IDs"),
 		compacted:   oneIn(3, "compaction"),
-		maxWait: 500 * time.Millisecond,
+		maxWait:     500 * time.Millisecond,
 		start:       smAtStart,
 		reset:       smAtStart,
 		anomalyFail: rapid.Bool().Draw(t, "AnomalyFail"),

@@ -173,9 +173,16 @@ func (m *smMachine) handleErrors(smStep) {
 	}
 }
 
-// closeInOutage restarts a member, and no broker responds while it closes.
+// closeInOutage restarts a member, and no broker responds while it closes. For an
+// odd n, the application first commits its records and a transaction aborts.
 func (m *smMachine) closeInOutage(s smStep) {
 	c := m.member(s)
+	if s.n%2 == 1 && m.grouped() {
+		m.pollMember(c, 0)
+		m.commitEverything()
+		m.produceInTxn(s)
+		m.endTxn(smStep{actor: s.actor})
+	}
 	m.addTrace(c.name + " restarts, and closes during an outage")
 	c.AllowRebalance()
 	m.settle()

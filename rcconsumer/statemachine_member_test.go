@@ -25,9 +25,9 @@ type smMember struct {
 	polledAt    time.Time
 
 	mu          sync.Mutex
-	assignments [smPartitions][]smLocation // not yet in the cursors; the offset is negative without a commit
-	anomalies   [smPartitions]*smLocation  // where AnomalyFail has stopped a partition
-	revoked [smPartitions]*rcconsumer.Position // as OnPartitionsRevoked saw it; not yet checked
+	assignments [smPartitions][]smLocation         // not yet in the cursors; the offset is negative without a commit
+	anomalies   [smPartitions]*smLocation          // where AnomalyFail has stopped a partition
+	revoked     [smPartitions]*rcconsumer.Position // as OnPartitionsRevoked saw it; not yet checked
 }
 
 // smPartition is the model of a member's state in one partition.
@@ -45,7 +45,7 @@ type smPartition struct {
 	paused, sought bool
 	resumeAt       *int64    // where to seek to handle the latest poll error
 	waitingSince   time.Time // since when the position has been waitingAt although a record is due
-	waitingAt int64
+	waitingAt      int64
 }
 
 func (m *smMachine) newMember(name string) *smMember {
