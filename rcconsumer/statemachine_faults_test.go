@@ -127,6 +127,7 @@ func (m *smMachine) removeByCompaction(p int32, removed smRange) {
 	for o := removed.first; o < removed.end; o++ {
 		m.log(p).entries[o].compacted = true
 	}
+	m.disturb(0) // Health reports an empty tail until the consumer has ruled out tiered storage
 	replica := &m.link.replicas[p]
 	m.link.update(func() { replica.compacted = append(replica.compacted, removed) })
 }

@@ -156,7 +156,7 @@ func (m *smMachine) flows() bool {
 			}
 		}
 	}
-	return true
+	return time.Now().After(m.awaitedUntil)
 }
 
 func (m *smMachine) checkHealthy(invariant string) {
@@ -201,6 +201,9 @@ func (m *smMachine) closeMember(c *smMember) {
 		m.fail("economy: Close took too long", fmt.Sprintf("%s took %v, the limit is %v", c.name, took, limit))
 	}
 	m.disturb(0)
+	if m.grouped() && (delayed || m.config.static && len(m.members) > 1) {
+		m.awaitedUntil = time.Now().Add(smSlowClose)
+	}
 }
 
 // needsCoordinator reports whether Close must leave the group, or may have to

@@ -41,6 +41,8 @@ type smPartition struct {
 	mustReset bool
 	// mayMisread is set if a Fetch by name may read a new topic at the old position.
 	mayMisread bool
+	// mayResetLate is set until such a member has had time to notice the new topic.
+	mayResetLate bool
 
 	paused, sought bool
 	resumeAt       *int64    // where to seek to handle the latest poll error
@@ -120,7 +122,7 @@ func (c *smMember) anomaly(p int32) *smLocation {
 func (c *smMember) expectRecreation(config smConfig, incarnation int) {
 	for p := range int32(smPartitions) {
 		state := &c.partitions[p]
-		state.mayMisread = config.byName
+		state.mayMisread, state.mayResetLate = config.byName, config.byName
 		if len(state.cursor) == 0 {
 			continue
 		}
@@ -170,6 +172,9 @@ func (m *smMachine) applyAssignments(c *smMember, concurrent bool) {
 // The records before such a start count as skipped.
 func (m *smMachine) followLookups(c *smMember) {
 	for p := range int32(smPartitions) {
+		if c.partitions[p].mayResetLate && m.config.reset == smAtEnd {
+			m.log(p).skip(0, m.log(p).lso())
+		}
 		for i := range c.partitions[p].cursor {
 			s := &c.partitions[p].cursor[i]
 			log := &m.logs[s.incarnation][p]
@@ -190,6 +195,7 @@ func (m *smMachine) endLookups(c *smMember) {
 		if state.paused || state.resumeAt != nil || c.anomaly(p) != nil {
 			continue
 		}
+		state.mayResetLate = false
 		for i := range state.cursor {
 			if s := &state.cursor[i]; s.lookingUp {
 				s.lookingUp, s.offset = false, max(s.offset, m.logs[s.incarnation][p].start)

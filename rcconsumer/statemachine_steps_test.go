@@ -90,6 +90,9 @@ func (m *smMachine) recreateTopic(smStep) {
 	// No client can tell which topic a delayed response without topic IDs describes.
 	faults := m.link.currentFaults()
 	m.link.update(func() { m.link.faults = smFaults{} })
+	if m.config.byName && m.linkFailed && m.grouped() && smDurableLocks {
+		time.Sleep(smRecoveryTime) // nor can it recall a commit that kgo has yet to write or retry
+	}
 	m.observe()
 	m.link.update(func() { m.link.faults = faults })
 
