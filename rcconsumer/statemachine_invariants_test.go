@@ -191,7 +191,8 @@ func (m *smMachine) closeMember(c *smMember) {
 	m.observe()
 	limit := smQuickClose
 	delayed := m.link.currentFaults().outage || !m.config.sparesGroupProtocol() && !m.calm()
-	if m.grouped() && delayed && m.needsCoordinator(c) {
+	awaitsMember := !m.config.sparesGroupProtocol() && time.Now().Before(m.awaitedUntil)
+	if awaitsMember || m.grouped() && delayed && m.needsCoordinator(c) {
 		limit = smSlowClose
 	}
 	began := time.Now()

@@ -70,7 +70,8 @@ func (m *smMachine) newMember(name string) *smMember {
 			}
 			return offsets, nil
 		}
-		opts = append(opts, kgo.AdjustFetchOffsetsFn(assigned), kgo.HeartbeatInterval(m.scaled(time.Second)), kgo.AutoCommitInterval(m.scaled(2*time.Second)))
+		opts = append(opts, kgo.AdjustFetchOffsetsFn(assigned),
+			kgo.HeartbeatInterval(m.scaled(time.Second)), kgo.AutoCommitInterval(m.scaled(2*time.Second)))
 	} else {
 		for p := range c.partitions {
 			c.partitions[p].cursor = smCursor{m.config.start.in(m.incarnation())}

@@ -16,7 +16,7 @@ import (
 )
 
 var (
-	smCases  = flag.Int("statemachine-cases", 60, "number of step sequences that TestStateMachine runs")
+	smCases  = flag.Int("statemachine-cases", smDefaultCases(), "number of step sequences that TestStateMachine runs")
 	smSeed   = flag.Uint64("statemachine-seed", 1, "seed of TestStateMachine; 0 picks a random one, -rapid.seed overrides it")
 	smIgnore = flag.String("statemachine-ignore", "", "comma-separated parts of the names of invariants that TestStateMachine ignores")
 )
@@ -26,6 +26,14 @@ const (
 	smPartitions = 2
 	smProducers  = 2
 )
+
+// smDefaultCases keeps the test at about 15 seconds.
+func smDefaultCases() int {
+	if raceDetector {
+		return 60
+	}
+	return 200
+}
 
 // TestStateMachine runs random sequences of producer, cluster and application
 // steps against kfake and checks the consumer against a model:
@@ -95,7 +103,8 @@ func smCheck(t *testing.T, drawConfig func(*rapid.T) smConfig) {
 // itself failed the test.
 func smRunInEnv(t *testing.T, config smConfig, steps []smStep) (m *smMachine) {
 	if !config.realClock {
-		withSerialEnv(t, smBrokers, smPartitions, func(_ *testing.T, env *testEnv) { m = smRun(env, config, steps, synctest.Wait) }, config.clusterOptions()...)
+		run := func(_ *testing.T, env *testEnv) { m = smRun(env, config, steps, synctest.Wait) }
+		withSerialEnv(t, smBrokers, smPartitions, run, config.clusterOptions()...)
 		return m
 	}
 	t.Run("case", func(t *testing.T) {
