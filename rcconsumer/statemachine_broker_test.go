@@ -169,17 +169,28 @@ func (l *smLink) findSessionLocked(f *smFetch) *kerr.Error {
 	return nil
 }
 
-// finishFetch builds the response from kfake's, and reports whether a broker
-// would send it before the max wait.
-func (l *smLink) finishFetch(f *smFetch, upstream *kmsg.FetchResponse) (ready bool) {
+// smUrgent reports whether a partition completes a Fetch before the max wait.
+func smUrgent(rp kmsg.FetchResponseTopicPartition) bool {
+	return len(rp.RecordBatches) > 0 || rp.ErrorCode != 0 || rp.PreferredReadReplica >= 0
+}
+
+// finishFetch builds the response from kfake's. It does nothing and returns false if a
+// broker would keep waiting.
+func (l *smLink) finishFetch(f *smFetch, upstream *kmsg.FetchResponse, expired bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	responses := make([]kmsg.FetchResponseTopicPartition, len(f.session.partitions))
+	for i, p := range f.session.partitions {
+		responses[i] = l.partitionResponseLocked(f, p, upstream)
+	}
+	if !expired && len(responses) > 0 && !slices.ContainsFunc(responses, smUrgent) {
+		return false
+	}
 	f.resp.Brokers = upstream.Brokers
 	var waiting, served []*smFetched
-	for _, p := range f.session.partitions {
-		rp := l.partitionResponseLocked(f, p, upstream)
-		urgent := len(rp.RecordBatches) > 0 || rp.ErrorCode != 0 || rp.PreferredReadReplica >= 0
-		if urgent || rp.HighWatermark != p.highWatermark || rp.LogStartOffset != p.logStart {
+	for i, p := range f.session.partitions {
+		rp := responses[i]
+		if smUrgent(rp) || rp.HighWatermark != p.highWatermark || rp.LogStartOffset != p.logStart {
 			smAddPartition(f.resp, p.key, rp)
 		}
 		if p.highWatermark, p.logStart = rp.HighWatermark, rp.LogStartOffset; rp.ErrorCode != 0 {
@@ -190,10 +201,9 @@ func (l *smLink) finishFetch(f *smFetch, upstream *kmsg.FetchResponse) (ready bo
 		} else {
 			waiting = append(waiting, p)
 		}
-		ready = ready || urgent
 	}
 	f.session.partitions = append(waiting, served...)
-	return ready || len(f.session.partitions) == 0
+	return true
 }
 
 func smAddPartition(resp *kmsg.FetchResponse, k smFetchKey, rp kmsg.FetchResponseTopicPartition) {

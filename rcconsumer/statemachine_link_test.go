@@ -253,21 +253,21 @@ func (c *smConn) roundTrip(frame []byte) ([]byte, error) {
 	return smReadFrame(c.upstream)
 }
 
-// waitUntil waits for a time that may change with the faults, or until the
-// connection closes. It calls due with link.mu held.
-func (c *smConn) waitUntil(due func(smFaults) time.Time) {
+// waitUntil waits for a time that may change with the faults. It returns false if
+// the connection closes first. It calls due with link.mu held.
+func (c *smConn) waitUntil(due func(smFaults) time.Time) bool {
 	for {
 		c.link.mu.Lock()
 		wait, changed := time.Until(due(c.link.faults)), c.link.changed
 		c.link.mu.Unlock()
 		if wait <= 0 {
-			return
+			return true
 		}
 		select {
 		case <-time.After(wait):
 		case <-changed:
 		case <-c.closed:
-			return
+			return false
 		}
 	}
 }
@@ -286,7 +286,7 @@ func (c *smConn) fetch(r wireRequest) ([]byte, error) {
 	maxWait := time.Now().Add(time.Duration(req.MaxWaitMillis) * time.Millisecond)
 
 	f := c.link.beginFetch(c.broker, req)
-	if f.resp.ErrorCode == 0 {
+	for f.resp.ErrorCode == 0 {
 		frame, err := c.roundTrip(new(kmsg.RequestFormatter).AppendRequest(nil, f.upstream, correlationID))
 		if err != nil {
 			return nil, err
@@ -295,9 +295,14 @@ func (c *smConn) fetch(r wireRequest) ([]byte, error) {
 		if err := upstream.ReadFrom(frame[9:]); err != nil {
 			return nil, err
 		}
-		if !c.link.finishFetch(f, upstream) {
-			c.waitUntil(func(smFaults) time.Time { return maxWait })
+		if c.link.finishFetch(f, upstream, !time.Now().Before(maxWait)) {
+			break
 		}
+		// kfake responded early. As a broker does, read the log again when the wait ends.
+		if !c.waitUntil(func(smFaults) time.Time { return maxWait }) {
+			return nil, net.ErrClosed
+		}
+		f.upstream.MaxWaitMillis = 0
 	}
 	received := time.Now().Add(time.Duration(recordBytes(f.resp)) * smSlowScale * time.Second / smSlowBytesPerSecond)
 	c.waitUntil(func(f smFaults) time.Time {
