@@ -142,6 +142,7 @@ func TestIdleCommitKeepsBufferLimits(t *testing.T) {
 				for _, value := range []string{"123", "4"} {
 					e.TryProduce(t.Context(), kgo.StringRecord(value), func(r *kgo.Record, err error) {
 						assert.Equal(t, e.out, r.Topic)
+						assert.Equal(t, t.Context(), r.Context)
 						results <- err
 					})
 				}
