@@ -3,6 +3,7 @@ package rcconsumer_test
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"io"
 	"maps"
 	"net"
@@ -35,8 +36,10 @@ type smLink struct {
 	env       *testEnv
 	config    smConfig
 	paddingID [16]byte
+	conns     sync.WaitGroup
 
 	mu       sync.Mutex
+	closed   bool
 	changed  chan struct{} // closed and replaced by update
 	faults   smFaults
 	replicas [smPartitions]smReplica
@@ -104,17 +107,27 @@ func (l *smLink) option() kgo.Opt {
 			return nil, err
 		}
 		l.mu.Lock()
+		defer l.mu.Unlock()
+		if l.closed {
+			return nil, errors.Join(net.ErrClosed, upstream.Close())
+		}
 		l.traffic.dials++
-		l.mu.Unlock()
 		client, server := net.Pipe()
 		c := &smConn{
 			link: l, broker: int32(slices.Index(addresses, address)), client: server, upstream: upstream,
 			requests: make(chan wireRequest, 64), closed: make(chan struct{}),
 		}
-		go c.read()
-		go c.serve()
+		l.conns.Go(c.read)
+		l.conns.Go(c.serve)
 		return client, nil
 	})
+}
+
+// close waits for the connections of the closed members. A request that they left
+// behind would block forever in a closed kfake cluster.
+func (l *smLink) close() {
+	l.update(func() { l.closed = true })
+	l.conns.Wait()
 }
 
 // context returns the context for members and their commits.

@@ -47,6 +47,7 @@ func smRun(env *testEnv, config smConfig, steps []smStep, settle func()) *smMach
 			sessions: make(map[int32]*smSession), traffic: smTraffic{requests: make(map[string]int)},
 		},
 	}
+	env.t.Cleanup(m.link.close)
 	require.NoError(env.t, env.DeleteTopic(topic)) // it lacks the drawn settings
 	m.createTopic(topic, smPartitions)
 	if config.padding > 0 {
