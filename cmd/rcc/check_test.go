@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"io"
 	"net"
 	"os"
 	"path/filepath"
@@ -104,6 +105,51 @@ func TestInterruptedCheckCleansUp(t *testing.T) {
 			require.Contains(t, string(text), `"verdict": "interrupted"`)
 		})
 	}
+}
+
+// interruptDuringCreateTopics cancels the returned context when the first CreateTopics
+// request arrives. The broker applies that request after a delay.
+func interruptDuringCreateTopics(t *testing.T, cluster *kfake.Cluster, delay time.Duration) context.Context {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	cluster.ControlKey(int16(kmsg.CreateTopics), func(kmsg.Request) (kmsg.Response, error, bool) {
+		cluster.DropControl()
+		cancel()
+		cluster.SleepControl(func() {
+			select {
+			case <-time.After(delay):
+			case <-t.Context().Done():
+			}
+		})
+		return nil, nil, false
+	})
+	return ctx
+}
+
+// The cleanup must not overtake a request that the broker has not applied yet.
+func TestInterruptWaitsForCreateTopics(t *testing.T) {
+	t.Parallel()
+	for _, args := range [][]string{{"check", "run", "L-01", "--yes"}, {"demo"}} {
+		t.Run(args[0], func(t *testing.T) {
+			t.Parallel()
+			cluster := newKfake(t)
+			ctx := interruptDuringCreateTopics(t, cluster, 200*time.Millisecond)
+			var out bytes.Buffer
+			began := time.Now()
+			require.Equal(t, cli.ExitInterrupted, run(ctx, append(args, "-b", cluster.ListenAddrs()[0]), nil, io.Discard, &out), out.String())
+			require.GreaterOrEqual(t, time.Since(began), 200*time.Millisecond)
+			require.Empty(t, topicNames(t, cluster))
+			require.NotContains(t, out.String(), "may still create")
+		})
+	}
+}
+
+func TestInterruptedCheckNamesATopicThatMayStillAppear(t *testing.T) {
+	t.Parallel()
+	cluster := newKfake(t)
+	code, _, stderr := runCheck(interruptDuringCreateTopics(t, cluster, time.Hour), "run", "L-01", "--yes", "-b", cluster.ListenAddrs()[0])
+	require.Equal(t, cli.ExitInterrupted, code)
+	require.Regexp(t, `left behind: topic \S+: not found, but an interrupted request`, stderr)
 }
 
 func TestCheckIsInconclusiveWhenClusterStops(t *testing.T) {

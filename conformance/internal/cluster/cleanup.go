@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -71,14 +70,21 @@ func (a *Admin) CleanUp(ctx context.Context) (left []string) {
 		name  string
 		names []string
 		del   deleteFunc
-	}{{"group", groups, a.deleteGroups}, {"topic", topics, a.deleteTopics()}} {
+	}{{kindGroup, groups, a.deleteGroups}, {kindTopic, topics, a.deleteTopics()}} {
 		failed := a.deleteAll(ctx, kind.names, kind.del)
-		for _, name := range slices.Sorted(maps.Keys(failed)) {
-			left = append(left, fmt.Sprintf("%s %s: %v", kind.name, name, failed[name]))
+		for _, name := range kind.names {
+			if failed[name] == nil && a.created.mayAppear(resource{kind.name, name}) {
+				failed[name] = errMayAppear
+			}
+			if failed[name] != nil {
+				left = append(left, fmt.Sprintf("%s %s: %v", kind.name, name, failed[name]))
+			}
 		}
 	}
 	return left
 }
+
+var errMayAppear = errors.New("not found, but an interrupted request that got no response may still create it")
 
 // DeleteTopics deletes the run's topics whose names start with prefix. Those that
 // it cannot delete are left to [Admin.CleanUp].
@@ -88,7 +94,9 @@ func (a *Admin) DeleteTopics(ctx context.Context, prefix string) {
 	left := a.deleteAll(ctx, topics, a.deleteTopics())
 	a.created.mu.Lock()
 	defer a.created.mu.Unlock()
-	a.created.topics = slices.DeleteFunc(a.created.topics, func(name string) bool { return slices.Contains(topics, name) && left[name] == nil })
+	a.created.topics = slices.DeleteFunc(a.created.topics, func(name string) bool {
+		return slices.Contains(topics, name) && left[name] == nil && !a.created.pending[resource{kindTopic, name}]
+	})
 }
 
 func (a *Admin) waitReachable(ctx context.Context) error {
@@ -208,6 +216,8 @@ func (a *Admin) deleteTopics() deleteFunc {
 			}
 			codes[*t.Topic] = t.ErrorCode
 			switch t.ErrorCode {
+			case 0:
+				a.created.deleted(resource{kindTopic, *t.Topic})
 			case kerr.UnknownTopicOrPartition.Code:
 				codes[*t.Topic] = 0
 			case kerr.NotController.Code:
@@ -237,7 +247,10 @@ func (a *Admin) deleteGroups(ctx context.Context, names []string) (map[string]in
 			return codes, e.Err
 		}
 		for _, g := range e.Response.(*kmsg.DeleteGroupsResponse).Groups {
-			if codes[g.Group] = g.ErrorCode; g.ErrorCode == kerr.GroupIDNotFound.Code {
+			switch codes[g.Group] = g.ErrorCode; g.ErrorCode {
+			case 0:
+				a.created.deleted(resource{kindGroup, g.Group})
+			case kerr.GroupIDNotFound.Code:
 				codes[g.Group] = 0
 			}
 		}

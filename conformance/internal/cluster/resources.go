@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"context"
+	"errors"
 	"slices"
 	"strings"
 	"sync"
@@ -20,10 +22,23 @@ type Resources struct {
 	topics []string
 	ids    []string
 	groups []string
+	// pending holds the topics and groups of cancelled requests that got no response, until
+	// the cluster shows that they exist.
+	pending map[resource]bool
 }
 
+// resource is a topic or group.
+type resource struct{ kind, name string }
+
+const (
+	kindTopic = "topic"
+	kindGroup = "group"
+)
+
 // NewResources returns a tracker for resources whose names start with prefix.
-func NewResources(prefix string) *Resources { return &Resources{prefix: prefix} }
+func NewResources(prefix string) *Resources {
+	return &Resources{prefix: prefix, pending: make(map[resource]bool)}
+}
 
 // AddTopic registers a topic for cleanup.
 func (m *Resources) AddTopic(name string) {
@@ -44,6 +59,34 @@ func (m *Resources) AddGroup(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.groups = append(m.groups, name)
+}
+
+// add registers a topic or group that e may have created.
+func (m *Resources) add(e *wire.Exchange, r resource) {
+	if r.kind == kindTopic {
+		m.AddTopic(r.name)
+	} else {
+		m.AddGroup(r.name)
+	}
+	if errors.Is(e.Err, context.Canceled) {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.pending[r] = true
+	}
+}
+
+// deleted records that the cluster has deleted a resource, which it had thus created.
+func (m *Resources) deleted(r resource) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.pending, r)
+}
+
+// mayAppear reports whether a cancelled request can still create a resource.
+func (m *Resources) mayAppear(r resource) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.pending[r]
 }
 
 // all returns the tracked names, sorted and deduplicated.
@@ -75,11 +118,9 @@ func (m *Resources) Observe(e *wire.Exchange) {
 	}
 	switch req := e.Request.(type) {
 	case *kmsg.CreateTopicsRequest:
-		resp, _ := e.Response.(*kmsg.CreateTopicsResponse)
-		m.observeCreateTopics(req, resp)
+		m.observeCreateTopics(e, req)
 	case *kmsg.MetadataRequest:
-		resp, _ := e.Response.(*kmsg.MetadataResponse)
-		m.observeMetadata(req, resp)
+		m.observeMetadata(e, req)
 	case *kmsg.InitProducerIDRequest:
 		resp, ok := e.Response.(*kmsg.InitProducerIDResponse)
 		if id := req.TransactionalID; id != nil && m.owns(*id) && (!ok || !notCreated(resp.ErrorCode)) {
@@ -88,45 +129,44 @@ func (m *Resources) Observe(e *wire.Exchange) {
 	case *kmsg.JoinGroupRequest:
 		resp, ok := e.Response.(*kmsg.JoinGroupResponse)
 		if m.owns(req.Group) && (!ok || !notCreated(resp.ErrorCode)) {
-			m.AddGroup(req.Group)
+			m.add(e, resource{kindGroup, req.Group})
 		}
 	case *kmsg.OffsetCommitRequest:
 		if m.owns(req.Group) && !noneCommitted(e.Response) {
-			m.AddGroup(req.Group)
+			m.add(e, resource{kindGroup, req.Group})
 		}
 	case *kmsg.TxnOffsetCommitRequest:
 		if m.owns(req.Group) && !noneCommitted(e.Response) {
-			m.AddGroup(req.Group)
+			m.add(e, resource{kindGroup, req.Group})
 		}
 	}
 }
 
 func (m *Resources) owns(name string) bool { return strings.HasPrefix(name, m.prefix) }
 
-// observeCreateTopics tracks the requested topics. resp is nil if no response
-// arrived.
-func (m *Resources) observeCreateTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsResponse) {
+// observeCreateTopics tracks the requested topics.
+func (m *Resources) observeCreateTopics(e *wire.Exchange, req *kmsg.CreateTopicsRequest) {
 	codes := map[string]int16{}
-	if resp != nil {
+	if resp, ok := e.Response.(*kmsg.CreateTopicsResponse); ok {
 		for _, t := range resp.Topics {
 			codes[t.Topic] = t.ErrorCode
 		}
 	}
 	for _, t := range req.Topics {
 		if m.owns(t.Topic) && !notCreated(codes[t.Topic]) {
-			m.AddTopic(t.Topic)
+			m.add(e, resource{kindTopic, t.Topic})
 		}
 	}
 }
 
 // observeMetadata tracks the topics that a Metadata request may have
 // auto-created.
-func (m *Resources) observeMetadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
+func (m *Resources) observeMetadata(e *wire.Exchange, req *kmsg.MetadataRequest) {
 	if !req.AllowAutoTopicCreation {
 		return
 	}
 	codes := map[string]int16{}
-	if resp != nil {
+	if resp, ok := e.Response.(*kmsg.MetadataResponse); ok {
 		for _, t := range resp.Topics {
 			if t.Topic != nil {
 				codes[*t.Topic] = t.ErrorCode
@@ -135,7 +175,7 @@ func (m *Resources) observeMetadata(req *kmsg.MetadataRequest, resp *kmsg.Metada
 	}
 	for _, t := range req.Topics {
 		if t.Topic != nil && m.owns(*t.Topic) && !notCreated(codes[*t.Topic]) {
-			m.AddTopic(*t.Topic)
+			m.add(e, resource{kindTopic, *t.Topic})
 		}
 	}
 }

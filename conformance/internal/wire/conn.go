@@ -88,6 +88,11 @@ func (c *Conn) Do(ctx context.Context, req kmsg.Request) *Exchange {
 				"addr", e.Address, "conn", e.Conn, "response_bytes", len(e.Bytes), "time", time.Since(began), "err", e.Err)
 		}(time.Now())
 	}
+	if ctx.Err() == nil && mayCreate(req) {
+		var cancel context.CancelFunc
+		ctx, cancel = withCancelGrace(ctx)
+		defer cancel()
+	}
 	if e.Err = c.send(ctx, e); e.Err != nil {
 		return e
 	}

@@ -26,6 +26,7 @@ type cluster struct {
 	keep   bool
 
 	created   bool // the topic may exist; also set if CreateTopics got no response
+	mayAppear bool // CreateTopics timed out, so the broker may still apply it
 	hasGroups bool // the groups may exist
 }
 
@@ -80,8 +81,11 @@ func (c *cluster) createTopic(ctx context.Context) error {
 	if c.fake != nil {
 		replication = 1
 	}
-	_, err := c.admin.CreateTopic(requestCtx, 1, replication, nil, c.topic)
-	c.created = !creationRejected(err)
+	// An interrupt waits for the response, or the cleanup could overtake the request.
+	createCtx, cancelCreate := context.WithTimeout(context.WithoutCancel(ctx), cli.RequestTimeout)
+	defer cancelCreate()
+	_, err := c.admin.CreateTopic(createCtx, 1, replication, nil, c.topic)
+	c.created, c.mayAppear = !creationRejected(err), createCtx.Err() != nil
 	if err != nil {
 		return fmt.Errorf("create topic %s: %w", c.topic, cli.UnwrapAuthError(err))
 	}
@@ -147,7 +151,11 @@ func (c *cluster) deleteTopic(ctx context.Context) error {
 		return nil
 	}
 	_, err := c.admin.DeleteTopic(ctx, c.topic)
-	if err == nil || errors.Is(err, kerr.UnknownTopicOrPartition) {
+	missing := errors.Is(err, kerr.UnknownTopicOrPartition)
+	if missing && c.mayAppear {
+		return fmt.Errorf("topic %s was not found, but the request that timed out may still create it", c.topic)
+	}
+	if err == nil || missing {
 		return nil
 	}
 	return fmt.Errorf("failed to delete topic %s: %w", c.topic, cli.UnwrapAuthError(err))
