@@ -260,8 +260,8 @@ func (t *Tracker) Rollback() (to kgo.EpochOffset, ok bool) {
 	return t.rollback, ok
 }
 
-// Settle records a committed transaction. It matters if the returned records end at
-// the committed offset, because no offset is sent in that case.
+// Settle records a committed transaction that sent no offset for the partition, because
+// the committed one already covers the returned records. A later abort must not rewind.
 func (t *Tracker) Settle() { t.uncommitted = t.uncommitted && t.committed.Offset < t.returned.Offset }
 
 // Uncommitted reports whether a record was returned, or the position moved by a seek,

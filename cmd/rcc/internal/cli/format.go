@@ -30,11 +30,11 @@ func FormatBytes(n int64) string {
 func Unique(words []string) []string {
 	var out []string
 	seen := make(map[string]bool)
-	for _, rng := range words {
-		if !seen[rng] {
-			out = append(out, rng)
+	for _, word := range words {
+		if !seen[word] {
+			out = append(out, word)
 		}
-		seen[rng] = true
+		seen[word] = true
 	}
 	return out
 }
