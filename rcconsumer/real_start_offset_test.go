@@ -175,7 +175,8 @@ func TestRealIdleTopicIsFetchedOncePerMaxWait(t *testing.T) {
 	t.Parallel()
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Partitions: 10})
 	var sent requestCounter
-	c := newConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.FetchMaxWait(400*time.Millisecond), kgo.WithHooks(&sent))
+	var sniffer fetchSniffer
+	c := newConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.FetchMaxWait(400*time.Millisecond), kgo.WithHooks(&sent), sniffer.dialer())
 	col := newCollector(c)
 	col.pollUntil(t, "all partitions to catch up", func() bool {
 		caught := 0
@@ -185,6 +186,11 @@ func TestRealIdleTopicIsFetchedOncePerMaxWait(t *testing.T) {
 			}
 		}
 		return caught == 10
+	})
+	// Partitions that start one by one are followed by a second of short polls.
+	col.pollUntil(t, "a long poll for all partitions", func() bool {
+		all := sniffer.seen(t)
+		return len(all) > 0 && all[len(all)-1].MaxWaitMillis == 400 && partitionsIn(all[len(all)-1]) == 10
 	})
 	before := sent.total()
 	col.requireNoRecords(t, 2*time.Second)
