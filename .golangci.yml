@@ -173,7 +173,6 @@ linters:
             - $gostd
             - example.com/readcommitted/conformance/internal/
             - example.com/readcommitted/internal/escape
-            - example.com/readcommitted/internal/picture
             - github.com/twmb/franz-go/pkg/kadm
             - github.com/twmb/franz-go/pkg/kerr
             - github.com/twmb/franz-go/pkg/kgo
@@ -307,7 +306,7 @@ linters:
             - example.com/readcommitted/conformance
             - example.com/readcommitted/internal/localkafka
             - example.com/readcommitted/internal/escape
-            - example.com/readcommitted/internal/picture
+            - example.com/readcommitted/cmd/rcc/internal/picture
             - example.com/readcommitted/rcconsumer
             - github.com/spf13/
             - github.com/twmb/franz-go/pkg/
@@ -320,7 +319,7 @@ linters:
             - example.com/readcommitted/cmd/rcc/internal/recordfmt
             - example.com/readcommitted/cmd/rcc/internal/cli$
             - example.com/readcommitted/internal/escape
-            - example.com/readcommitted/internal/picture
+            - example.com/readcommitted/cmd/rcc/internal/picture
             - example.com/readcommitted/internal/txns
             - example.com/readcommitted/rcconsumer
             - github.com/spf13/
@@ -341,7 +340,7 @@ linters:
             - example.com/readcommitted/cmd/rcc/internal/leader
             - example.com/readcommitted/batchdecode
             - example.com/readcommitted/internal/escape
-            - example.com/readcommitted/internal/picture
+            - example.com/readcommitted/cmd/rcc/internal/picture
             - example.com/readcommitted/segment
             - github.com/spf13/
             - github.com/twmb/franz-go/pkg/
@@ -364,8 +363,8 @@ linters:
             - example.com/readcommitted/cmd/rcc/internal/cli$
             - example.com/readcommitted/conformance
             - example.com/readcommitted/internal/escape
-            - example.com/readcommitted/internal/picture
-            - example.com/readcommitted/internal/textfile
+            - example.com/readcommitted/cmd/rcc/internal/picture
+            - example.com/readcommitted/cmd/rcc/internal/textfile
             - github.com/jstemmer/go-junit-report/v2
             - go.yaml.in/yaml/v3
         rcc-cli:
@@ -373,9 +372,9 @@ linters:
           files: ["**/cmd/rcc/internal/cli/*.go", "!$test"]
           allow:
             - $gostd
-            - example.com/readcommitted/internal/clientconf
+            - example.com/readcommitted/cmd/rcc/internal/clientconf
             - example.com/readcommitted/internal/escape
-            - example.com/readcommitted/internal/picture
+            - example.com/readcommitted/cmd/rcc/internal/picture
             - example.com/readcommitted/segment
             - github.com/schollz/progressbar/v3
             - github.com/spf13/
@@ -432,7 +431,7 @@ linters:
           files: ["**/internal/clientconf/*.go", "!$test"]
           allow:
             - $gostd
-            - example.com/readcommitted/internal/textfile
+            - example.com/readcommitted/cmd/rcc/internal/textfile
             - github.com/twmb/franz-go/pkg/kgo
             - github.com/twmb/franz-go/pkg/sasl
             - github.com/aws/aws-sdk-go-v2

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/textfile"
 	"example.com/readcommitted/conformance"
-	"example.com/readcommitted/internal/textfile"
 )
 
 // Report extends a [conformance.Report] with the verdict and the options that

@@ -18,7 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/internal/clientconf"
+	"example.com/readcommitted/cmd/rcc/internal/clientconf"
 )
 
 // ConnectError wraps a connection failure with the stage that failed: SASL, TLS,

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
 
-	"example.com/readcommitted/internal/clientconf"
+	"example.com/readcommitted/cmd/rcc/internal/clientconf"
 	"example.com/readcommitted/internal/escape"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/internal/clientconf"
+	"example.com/readcommitted/cmd/rcc/internal/clientconf"
 )
 
 const (

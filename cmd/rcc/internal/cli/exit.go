@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"syscall"
 
-	"example.com/readcommitted/internal/clientconf"
+	"example.com/readcommitted/cmd/rcc/internal/clientconf"
 )
 
 // The exit codes. Scripts rely on them, and "rcc help" lists them.

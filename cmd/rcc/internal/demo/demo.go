@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
-	"example.com/readcommitted/internal/picture"
+	"example.com/readcommitted/cmd/rcc/internal/picture"
 	"example.com/readcommitted/rcconsumer"
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
-	"example.com/readcommitted/internal/picture"
+	"example.com/readcommitted/cmd/rcc/internal/picture"
 	"example.com/readcommitted/rcconsumer"
 )
 

@@ -15,9 +15,9 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/clitest"
+	"example.com/readcommitted/cmd/rcc/internal/picture"
 	bt "example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/kafkatest"
-	"example.com/readcommitted/internal/picture"
 )
 
 // rcc runs a command line and requires its exit code.

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
-	"example.com/readcommitted/internal/picture"
+	"example.com/readcommitted/cmd/rcc/internal/picture"
 	"example.com/readcommitted/segment"
 )
 

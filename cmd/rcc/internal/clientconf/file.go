@@ -8,7 +8,7 @@ import (
 	"os"
 	"strings"
 
-	"example.com/readcommitted/internal/textfile"
+	"example.com/readcommitted/cmd/rcc/internal/textfile"
 )
 
 // maxFileBytes limits the size of an input file. Real CA bundles and key stores

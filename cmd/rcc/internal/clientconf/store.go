@@ -11,7 +11,7 @@ import (
 
 	"software.sslmate.com/src/go-pkcs12"
 
-	"example.com/readcommitted/internal/textfile"
+	"example.com/readcommitted/cmd/rcc/internal/textfile"
 )
 
 // storeError explains why a certificate or key is unusable. It never contains

@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"example.com/readcommitted/cmd/rcc/internal/picture"
 	"example.com/readcommitted/internal/escape"
-	"example.com/readcommitted/internal/picture"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
