@@ -99,7 +99,7 @@ func TestCorruptBatchErrorsDoNotAccumulate(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		env.stub(0, logWithMiddleBatch(batchtest.Data(10, 19).Flip(-3))...)
 		c := env.consumer(startAt(0))
-		time.Sleep(time.Hour)
+		time.Sleep(longIdle)
 		require.Equal(t, offsetRange(0, 9), readOffsets(t, c, 10))
 		requireMiddleBatchError(t, pollError(t, c).Err)
 		before := env.fetchCount()

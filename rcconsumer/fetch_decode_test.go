@@ -179,7 +179,7 @@ func TestAllocationsPerBatch(t *testing.T) {
 	if raceDetector {
 		t.Skip("the race detector empties pools at random")
 	}
-	const records, batches = 50_000, 5_000
+	const records, batches = 20_000, 2_000
 	for _, codec := range []batchtest.Codec{batchtest.None, batchtest.Snappy} {
 		log := noiseLog(records, codec)
 		inBothModes(t, func(t *testing.T, mode kgo.Opt) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"testing"
 	"time"
@@ -26,6 +27,9 @@ func TestMain(m *testing.M) {
 	// outside any synctest bubble. Likewise, kgo's decompressor must not decode
 	// zstd in a bubble, because a finalizer closes it from outside.
 	batchtest.Zstd.Compress([]byte("warm up"))
+	if os.Getenv("KAFKA_TEST") == "" { // real brokers need the processors
+		kafkatest.RaiseParallelism()
+	}
 	goleak.VerifyTestMain(m, kafkatest.LeakOptions()...)
 }
 
@@ -35,6 +39,10 @@ const topic = "t"
 // testTimeout limits waits for an expected event. In a synctest bubble it takes
 // no real time and is unaffected by machine load.
 const testTimeout = time.Minute
+
+// longIdle outlasts two periods of the longest timers, such as MetadataMaxAge and
+// BlockedAfter. Idle virtual time is not free, because Fetch requests continue.
+const longIdle = 11 * time.Minute
 
 // fetchCount returns the number of Fetch requests received so far.
 func (env *testEnv) fetchCount() int {

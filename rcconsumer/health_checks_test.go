@@ -386,7 +386,7 @@ func TestNotPolledAgeStartsWhenRecordsArrive(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		stub := env.stub(0)
 		c := env.consumer(startAt(0))
-		time.Sleep(time.Hour)
+		time.Sleep(longIdle)
 		env.update(func() { stub.log, stub.lso, stub.hw = append(stub.log, batchtest.Data(0, 4)), 5, 5 })
 		time.Sleep(50 * time.Second)
 		require.Empty(t, c.Health().Reasons)

@@ -52,14 +52,14 @@ func TestHealthWithUnreachableCluster(t *testing.T) {
 		require.False(t, h.Ready)
 		require.True(t, h.Live)
 		require.Contains(t, h.Reasons, "starting: no broker has responded yet; since 2000-01-01T00:00:00Z")
-		time.Sleep(time.Hour)
+		time.Sleep(longIdle)
 		h = c.Health()
 		require.False(t, h.Ready)
 		require.True(t, h.Live, "an outage must not fail liveness")
 		require.Equal(t, []rcconsumer.Cause{
 			rcconsumer.CauseUnreachable, rcconsumer.CauseStarting, rcconsumer.CauseBroker, rcconsumer.CauseMetadata,
 		}, causes(h))
-		require.InDelta(t, time.Hour, h.Details[0].Age, float64(time.Second))
+		require.InDelta(t, longIdle, h.Details[0].Age, float64(time.Second))
 		dialer.restore()
 		eventually(t, "a response", func() bool { h := c.Health(); return h.Ready && len(h.Reasons) == 0 })
 	})
@@ -136,7 +136,7 @@ func TestBlockedAgeStartsWithTransaction(t *testing.T) {
 		stub := env.stub(0, batchtest.Data(0, 4))
 		hc := env.healthConsumer(kgo.ConsumeTopics(topic))
 		hc.waitHealthy(t)
-		time.Sleep(time.Hour)
+		time.Sleep(longIdle)
 		opened := time.Now()
 		env.update(func() { stub.log, stub.hw = append(stub.log, batchtest.Data(5, 7)), 8 })
 		h, r := hc.waitForCause(t, rcconsumer.CauseBlocked)
@@ -158,7 +158,7 @@ func TestReadUncommittedIsNeverBlocked(t *testing.T) {
 		env.update(func() { stub.lso = 2 })
 		hc := env.healthConsumer(kgo.ConsumeTopics(topic), rcconsumer.ReadUncommitted(), rcconsumer.BlockedAfter(0))
 		hc.waitHealthy(t)
-		time.Sleep(time.Hour)
+		time.Sleep(longIdle)
 		require.Empty(t, hc.Health().Reasons)
 	})
 }
@@ -198,7 +198,7 @@ func TestHealthIgnoresUnusedBroker(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		hc.waitHealthy(t)
 		require.Less(t, time.Since(env.createdAt), time.Minute)
-		time.Sleep(time.Hour)
+		time.Sleep(longIdle)
 		hc.waitHealthy(t)
 	})
 }

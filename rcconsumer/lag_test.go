@@ -177,13 +177,13 @@ func TestStuckLSOIsReportedWithAge(t *testing.T) {
 		for poll(c, time.Second) == nil { // drain pending progress notifications
 			continue
 		}
-		requireEmptyPoll(t, c, time.Hour)
+		requireEmptyPoll(t, c, longIdle)
 		l := lagOf(c)
 		require.Equal(t, []int64{1, 1, 3}, []int64{l.Next, l.LastStableOffset, l.HighWatermark})
 		require.Zero(t, l.ReadableLag())
 		require.Zero(t, l.OldestUnread, "no readable record is pending")
 		require.Equal(t, int64(2), l.HeldBack())
-		require.InDelta(t, time.Hour.Seconds(), time.Since(l.StableSince).Seconds(), 5)
+		require.InDelta(t, longIdle.Seconds(), time.Since(l.StableSince).Seconds(), 5)
 		require.Less(t, time.Since(l.UpdatedAt), 5*time.Second)
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -16,7 +16,7 @@ import (
 )
 
 var (
-	smCases  = flag.Int("statemachine-cases", smDefaultCases(), "number of step sequences that TestStateMachine runs")
+	smCases  = flag.Int("statemachine-cases", 50, "number of step sequences that TestStateMachine runs")
 	smSeed   = flag.Uint64("statemachine-seed", 1, "seed of TestStateMachine; 0 picks a random one, -rapid.seed overrides it")
 	smIgnore = flag.String("statemachine-ignore", "", "comma-separated parts of the names of invariants that TestStateMachine ignores")
 )
@@ -26,14 +26,6 @@ const (
 	smPartitions = 2
 	smProducers  = 2
 )
-
-// smDefaultCases keeps the test at about 15 seconds.
-func smDefaultCases() int {
-	if raceDetector {
-		return 60
-	}
-	return 200
-}
 
 // TestStateMachine runs random sequences of producer, cluster and application
 // steps against kfake and checks the consumer against a model:

@@ -125,7 +125,7 @@ func TestMaxThrottleDelaysOnlyItsBroker(t *testing.T) {
 		before := env.fetchCount()
 		env.update(func() { stub.log, stub.lso, stub.hw = append(stub.log, batchtest.Data(10, 19)), 20, 20 })
 		require.Equal(t, offsetRange(10, 19), readOffsets(t, c, 10))
-		time.Sleep(time.Hour)
+		time.Sleep(longIdle)
 		env.locked(func() {
 			for _, fetched := range env.fetches[before:] {
 				require.EqualValues(t, 1, fetched.node)

@@ -86,6 +86,9 @@ func TestRealTransactSessionReportsTrueOutcome(t *testing.T) {
 						continue
 					}
 					t.Run(fmt.Sprintf("%s/%s/%s/%s %d", protocol, kind, name, step.key.Name(), step.nth), func(t *testing.T) {
+						if protocol != "newest" {
+							kafkatest.LocalTier(t, "the older protocol doubles the time")
+						}
 						test := func(t *testing.T, c *kafkatest.Cluster) {
 							testOutcome(t, c, kgo.MaxVersions(versions), kind, step, fault)
 						}

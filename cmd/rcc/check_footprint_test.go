@@ -13,6 +13,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/checkreport"
 	"example.com/readcommitted/conformance"
+	"example.com/readcommitted/internal/kafkatest"
 )
 
 var (
@@ -46,7 +47,11 @@ func TestFootprintsAreKnown(t *testing.T) {
 		_, ok := s.Footprint()
 		require.True(t, ok, "%s: record its footprint with -footprints.update", s.ID)
 	}
+}
 
+func TestFootprintsAreCurrent(t *testing.T) {
+	kafkatest.LocalTier(t, "runs the smoke profile")
+	t.Parallel()
 	results := measureFootprints(t, "--profile", "smoke", "--slow", "3")
 	require.Len(t, results, len(conformance.OfProfile(conformance.Smoke)))
 	for _, r := range results {
