@@ -3,7 +3,7 @@ module example.com/readcommitted/rcprom
 go 1.26.0
 
 require (
-	example.com/readcommitted v0.0.0
+	example.com/readcommitted v0.2.0
 	github.com/prometheus/client_golang v1.25.0
 	github.com/stretchr/testify v1.12.1
 	github.com/twmb/franz-go v1.22.4
@@ -28,5 +28,3 @@ require (
 	golang.org/x/sys v0.50.0 // indirect
 	google.golang.org/protobuf v1.36.12 // indirect
 )
-
-replace example.com/readcommitted => ../

@@ -1,3 +1,7 @@
+// Trust stores copied from a JDK can hold root CAs with a negative serial number.
+// The setting is here because "go install ...@version" ignores one in go.mod.
+//go:debug x509negativeserial=1
+
 // Command rcc reads Kafka topics at read_committed and checks whether brokers
 // implement that isolation level correctly.
 //

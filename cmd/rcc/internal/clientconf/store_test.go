@@ -1,3 +1,6 @@
+// As in package main.
+//go:debug x509negativeserial=1
+
 package clientconf
 
 import (
