@@ -343,6 +343,7 @@ func (m *assignmentModel) finish() {
 // return records only from assigned, unpaused partitions. They return every such
 // record once and in order.
 func TestRandomAssignmentChangesMatchModel(t *testing.T) {
+	t.Parallel()
 	seeds := uint64(30)
 	if raceDetector {
 		seeds = 6

@@ -14,6 +14,7 @@ import (
 // A non-transactional topic has no markers or aborted records to commit past, so
 // commits must equal kgo's.
 func TestNonTransactionalCommitsMatchKgo(t *testing.T) {
+	t.Parallel()
 	tests := []struct {
 		name    string
 		opts    []kgo.Opt

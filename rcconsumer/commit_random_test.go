@@ -193,6 +193,7 @@ func (m *commitModel) finish() {
 }
 
 func TestRandomCommitsMatchModel(t *testing.T) {
+	t.Parallel()
 	modes := map[string][]kgo.Opt{
 		"auto": nil, "greedy": {kgo.GreedyAutoCommit()}, "marks": {kgo.AutoCommitMarks()}, "manual": {manualCommit},
 	}

@@ -161,6 +161,7 @@ func variedLog(uncommitted bool) (log []batchtest.Entry, aborted []int64, visibl
 // As long as intact batches come from the log, the consumer delivers each record
 // once and in order, and its position never decreases.
 func TestFaultyResponsesCauseNoLossOrDuplicates(t *testing.T) {
+	t.Parallel()
 	seeds := uint64(20)
 	if raceDetector {
 		seeds = 5

@@ -48,6 +48,7 @@ func (c *rateLimitedConn) Read(p []byte) (int, error) {
 }
 
 func TestSlowLinkDeliversEveryRecord(t *testing.T) {
+	t.Parallel()
 	const megabyte = 1_000_000
 	for name, test := range map[string]struct {
 		partitions int32 // each has one batch of a megabyte

@@ -306,6 +306,7 @@ func memberCalls(ctx context.Context, c *rcconsumer.Consumer) []func() {
 
 // This test looks for data races and deadlocks.
 func TestConcurrentCallsDuringRebalances(t *testing.T) {
+	t.Parallel()
 	for name, opts := range map[string][]kgo.Opt{
 		"auto":                 {kgo.ServerSideBalancer()},
 		"BlockRebalanceOnPoll": {kgo.BlockRebalanceOnPoll(), rcconsumer.MaxPollInterval(time.Second)},

@@ -71,6 +71,7 @@ func checkResponse(t *testing.T, o rcconsumer.PassOptions, rp *kmsg.FetchRespons
 // This test runs the comparison of FuzzProcessFetchPartition on short, mostly
 // valid logs, without the fuzzing engine.
 func TestProcessFetchPartitionMatchesKgoOnRandomLogs(t *testing.T) {
+	t.Parallel()
 	random := rand.New(rand.NewPCG(5, 6))
 	randomLogs := 3_000
 	if raceDetector {

@@ -20,6 +20,7 @@ import (
 // testFetchErrorShouldClearPreferredReadReplica; IBM/sarama commits cbcd734b and
 // 2441dcb4; KAFKA-14372, KAFKA-14379.
 func TestFollowerErrorFallsBackToLeader(t *testing.T) {
+	t.Parallel()
 	for _, code := range []*kerr.Error{
 		kerr.OffsetOutOfRange, kerr.NotLeaderForPartition, kerr.ReplicaNotAvailable, kerr.KafkaStorageError,
 		kerr.OffsetNotAvailable, kerr.UnknownTopicOrPartition, kerr.UnknownTopicID, kerr.InconsistentTopicID,

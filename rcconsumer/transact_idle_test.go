@@ -66,6 +66,7 @@ func eachIdleStall(t *testing.T, test func(t *testing.T, e *etl, resume func()),
 }
 
 func TestIdleCommitExcludesOutput(t *testing.T) {
+	t.Parallel()
 	for try, want := range map[kgo.TransactionEndTry]string{kgo.TryCommit: "abc1234", kgo.TryAbort: "abc"} {
 		for name, produce := range map[string]func(*etl, *kgo.Record){
 			"Produce":     func(e *etl, r *kgo.Record) { e.Produce(e.t.Context(), r, nil) },
@@ -92,6 +93,7 @@ func TestIdleCommitExcludesOutput(t *testing.T) {
 }
 
 func TestIdleCommitDoesNotOutlastContexts(t *testing.T) {
+	t.Parallel()
 	async := func(ctx context.Context, produce func(context.Context, *kgo.Record, func(*kgo.Record, error))) error {
 		result := make(chan error, 1)
 		produce(ctx, kgo.StringRecord("late"), func(_ *kgo.Record, err error) { result <- err })
@@ -185,6 +187,7 @@ func TestIdleCommitIsReportedAndSurvivesOutage(t *testing.T) {
 }
 
 func TestIdleCommitKeepsCauseOfItsFailure(t *testing.T) {
+	t.Parallel()
 	eachIdleStall(t, func(t *testing.T, e *etl, resume func()) {
 		queued := make(chan error, 1)
 		e.TryProduce(t.Context(), kgo.StringRecord("1"), func(_ *kgo.Record, err error) { queued <- err })

@@ -86,8 +86,8 @@ func TestRealTransactSessionReportsTrueOutcome(t *testing.T) {
 						continue
 					}
 					t.Run(fmt.Sprintf("%s/%s/%s/%s %d", protocol, kind, name, step.key.Name(), step.nth), func(t *testing.T) {
-						if protocol != "newest" {
-							kafkatest.LocalTier(t, "the older protocol doubles the time")
+						if protocol != "newest" || kind != "output" {
+							kafkatest.LocalTier(t, "the whole matrix takes 10 s")
 						}
 						test := func(t *testing.T, c *kafkatest.Cluster) {
 							testOutcome(t, c, kgo.MaxVersions(versions), kind, step, fault)
@@ -191,6 +191,7 @@ func TestTransactSessionStopsIfOutcomeStaysUnknown(t *testing.T) {
 }
 
 func TestTransactSessionEndIsBounded(t *testing.T) {
+	t.Parallel()
 	for _, key := range []kmsg.Key{kmsg.Produce, kmsg.EndTxn} {
 		for _, try := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort} {
 			for _, deadline := range []time.Duration{0, time.Second, 10 * time.Minute} {

@@ -194,6 +194,7 @@ func TestTransactSessionAbortAfterSeek(t *testing.T) {
 }
 
 func TestTransactSessionErrorResponses(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		key       kmsg.Key
 		err       *kerr.Error

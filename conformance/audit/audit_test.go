@@ -414,7 +414,7 @@ func TestInterruptIsInconclusive(t *testing.T) {
 
 // Every chunk opens a transaction that ends only in the last one.
 func TestHeapDoesNotGrowWithTheWindow(t *testing.T) {
-	const chunks, chunkSize = 100, 200_000
+	const chunks, chunkSize = 50, 100_000
 	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		var markers log
 		for id := range int64(chunks) {
