@@ -435,7 +435,6 @@ linters:
             - github.com/twmb/franz-go/pkg/kgo
             - github.com/twmb/franz-go/pkg/sasl
             - github.com/aws/aws-sdk-go-v2
-            - github.com/pavlo-v-chernykh/keystore-go/v4
             - golang.org/x/oauth2
             - software.sslmate.com/src/go-pkcs12
         picture:

@@ -175,7 +175,7 @@ func TestConnectionErrors(t *testing.T) {
 		{
 			"hostname mismatch", fakeBroker(t, server(ca.Issue(t, "broker", "kafka.example"), 0, false)), withTLS,
 			`TLS connection to ADDR failed: .*127.0.0.1.*`,
-			"use a hostname from the broker's certificate, or disable hostname verification with ssl.endpoint.identification.algorithm=none",
+			"use a hostname from the broker's certificate in -b and advertised.listeners, or disable hostname verification with ssl.endpoint.identification.algorithm=none",
 		},
 		{
 			"expired", fakeBroker(t, server(ca.IssueExpired(t, "broker", "127.0.0.1"), 0, false)), withTLS,

@@ -34,6 +34,17 @@ func NewAuthority(t testing.TB, name string) *Certificate {
 	return sign(t, template, nil)
 }
 
+// Constrained returns an intermediate CA that may sign only for the permitted domain,
+// apart from the excluded one.
+func (c *Certificate) Constrained(t testing.TB, permitted, excluded string) *Certificate {
+	t.Helper()
+	template := newTemplate("constrained")
+	template.IsCA, template.BasicConstraintsValid = true, true
+	template.KeyUsage = x509.KeyUsageCertSign
+	template.PermittedDNSDomains, template.ExcludedDNSDomains = []string{permitted}, []string{excluded}
+	return sign(t, template, c)
+}
+
 // Issue returns a new certificate signed by c. For a broker certificate, hosts
 // lists its IP addresses and DNS names.
 func (c *Certificate) Issue(t testing.TB, name string, hosts ...string) *Certificate {

@@ -140,8 +140,8 @@ func (a *App) tlsAdvice(err error) string {
 		}
 		return "the broker's CA is not in the system trust store; set ssl.ca.location"
 	}
-	if _, ok := errors.AsType[x509.HostnameError](err); ok {
-		return "use a hostname from the broker's certificate, or disable hostname verification with ssl.endpoint.identification.algorithm=none"
+	if _, ok := errors.AsType[*clientconf.HostnameError](err); ok {
+		return "use a hostname from the broker's certificate in -b and advertised.listeners, or disable hostname verification with ssl.endpoint.identification.algorithm=none"
 	}
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
 		return "check the validity period of the broker's certificate, and this machine's clock"

@@ -17,8 +17,7 @@ import (
 )
 
 const (
-	// dialTimeout is the default timeout of a connection attempt.
-	dialTimeout = 5 * time.Second
+	dialTimeout = clientconf.DefaultDialTimeout
 	// RequestTimeout limits one admin operation, including its retries.
 	RequestTimeout = 2 * dialTimeout
 )

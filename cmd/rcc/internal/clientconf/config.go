@@ -33,6 +33,7 @@ type Config struct {
 	Ignored  []Ignored // properties that have no effect, by file
 
 	options []kgo.Opt
+	tls     clientTLS
 	login   func(context.Context) error // nil if the credentials are in the properties
 }
 
@@ -51,6 +52,9 @@ func (i Ignored) String() string {
 	}
 	return i.File + ": " + strings.Join(parts, "; ")
 }
+
+// DefaultDialTimeout applies if [Config.DialTimeout] is 0.
+const DefaultDialTimeout = 5 * time.Second
 
 // loginTimeout limits a request for a token or for AWS credentials.
 const loginTimeout = 10 * time.Second

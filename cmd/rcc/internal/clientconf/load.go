@@ -42,7 +42,9 @@ func Load(sources Sources) (*Config, error) {
 	for attempt := range maxDialects {
 		l := newLoader(sources)
 		for i, file := range sources.Files {
+			earlier := maps.Clone(l.settings)
 			l.merge(l.loadFile(file, i, attempt))
+			l.noteOverrides(earlier, file)
 		}
 		l.merge(l.loadArguments(len(sources.Files)))
 		l.build()
@@ -121,6 +123,9 @@ func (l *loader) loadArguments(rank int) []setting {
 		}
 		switch k, hint := l.categorize(s.key); k {
 		case categorySupported:
+			if slices.ContainsFunc(kept, s.contradicts) {
+				l.config.warn("-X %s is given twice with different values; the last one applies", quotableKey(s.key))
+			}
 			kept = append(kept, s)
 		case categoryIgnored:
 			l.addProblem(s, hint, "has no effect on this command")
@@ -131,6 +136,23 @@ func (l *loader) loadArguments(rank int) []setting {
 		}
 	}
 	return kept
+}
+
+// contradicts reports whether two supported settings give one property different
+// values.
+func (s setting) contradicts(other setting) bool {
+	_, name, _ := classify(s.key)
+	_, otherName, _ := classify(other.key)
+	return name == otherName && s.value != other.value
+}
+
+// noteOverrides records the earlier settings that a file has replaced.
+func (l *loader) noteOverrides(earlier map[string]setting, file string) {
+	for _, name := range slices.Sorted(maps.Keys(earlier)) {
+		if s := earlier[name]; s.value != "" && s.value != l.value(name) && quotableKey(s.key) != "" {
+			l.adjust(s, "is overridden by "+file)
+		}
+	}
 }
 
 // categorize is like [classify], but ignores the group properties

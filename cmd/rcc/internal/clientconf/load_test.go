@@ -309,3 +309,14 @@ func TestWorldReadableSecretsWarn(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, c.Warnings, "the file contains no secret")
 }
+
+func TestRepeatedPropertyIsNotLostSilently(t *testing.T) {
+	c, err := Load(Sources{Arguments: []string{"client.id=a", "client.id=a", "bootstrap.servers=a:1", "metadata.broker.list=b:1"}})
+	require.NoError(t, err)
+	require.Equal(t, []string{"-X metadata.broker.list is given twice with different values; the last one applies"}, c.Warnings)
+
+	files := map[string]string{"base": "client.id=a\nclient.rack=r\nfetch.min.bytes=1", "site": "client.id=b\nclient.rack=r"}
+	c, err = Load(Sources{Files: []string{"base", "site"}, read: mapReader(files)})
+	require.NoError(t, err)
+	require.Equal(t, []Ignored{{File: "base", Adjusted: []string{"client.id is overridden by site"}}}, c.Ignored)
+}

@@ -21,7 +21,7 @@ const (
 	defaultReceiveMax = 100 << 20
 )
 
-// numericProperties lists the numeric properties that map to kgo options. The
+// numericProperties lists the numeric properties and their kgo options. The
 // inclusive bounds are kgo's.
 var numericProperties = []struct {
 	name     string
@@ -41,6 +41,18 @@ var numericProperties = []struct {
 	{heartbeatInterval, 1, math.MaxInt32, func(n int64) []kgo.Opt { return []kgo.Opt{kgo.HeartbeatInterval(milliseconds(n))} }},
 	{maxPollInterval, 100, math.MaxInt32, func(n int64) []kgo.Opt { return []kgo.Opt{kgo.RebalanceTimeout(milliseconds(n))} }},
 	{commitInterval, 100, math.MaxInt32, func(n int64) []kgo.Opt { return []kgo.Opt{kgo.AutoCommitInterval(milliseconds(n))} }},
+	{loginBackoff, 0, math.MaxInt32, noOptions},
+	{loginBackoffMax, 0, math.MaxInt32, noOptions},
+}
+
+func noOptions(int64) []kgo.Opt { return nil }
+
+// duration returns a numeric property in milliseconds, or its default.
+func (l *loader) duration(name string, unset time.Duration) time.Duration {
+	if n, ok := l.numbers[name]; ok {
+		return milliseconds(n)
+	}
+	return unset
 }
 
 // fetchBytesOptions sets the fetch size and, if necessary, raises the response

@@ -1,12 +1,14 @@
 package clientconf
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/url"
@@ -110,6 +112,9 @@ type tokenEndpoint struct {
 	urlEncode bool // whether to encode the credentials in the Authorization header
 	transport http.RoundTripper
 
+	backoff  time.Duration // before the first retry; it doubles each time
+	retryFor time.Duration
+
 	mu      sync.Mutex
 	current *oauth2.Token
 	renewAt time.Time
@@ -136,14 +141,27 @@ func (l *loader) tokenEndpoint(endpoint *url.URL, options jaasOptions) *tokenEnd
 	if host := endpoint.Hostname(); endpoint.Scheme == "http" && host != "localhost" && !net.ParseIP(host).IsLoopback() {
 		l.config.warn("the client secret is sent unencrypted: the token endpoint uses http")
 	}
-	e.transport = &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: l.endpointTLS(options), DisableKeepAlives: true}
+	e.backoff, e.retryFor = l.duration(loginBackoff, 100*time.Millisecond), l.duration(loginBackoffMax, 10*time.Second)
+	e.transport = newTransport(endpoint, l.endpointTLS(options))
 	return e
+}
+
+func newTransport(endpoint *url.URL, c clientTLS) *http.Transport {
+	config := c.forHost(endpoint.Hostname())
+	if proxy, _ := http.ProxyFromEnvironment(&http.Request{URL: endpoint}); proxy != nil && proxy.Scheme == "https" {
+		// One configuration serves two hosts, so only crypto/tls can verify their names.
+		config.ServerName = ""
+		if !c.skipChain && !c.skipHostname {
+			config = c.base
+		}
+	}
+	return &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: config, DisableKeepAlives: true}
 }
 
 // endpointTLS returns the TLS configuration for the token endpoint. It comes from
 // https.ca.* or from the ssl.* options in sasl.jaas.config, not from the
 // properties for brokers.
-func (l *loader) endpointTLS(options jaasOptions) *tls.Config {
+func (l *loader) endpointTLS(options jaasOptions) clientTLS {
 	endpoint := newLoader(l.Sources)
 	for option, value := range options {
 		if name := strings.TrimPrefix(option, "oauth."); strings.HasPrefix(name, "ssl.") {
@@ -170,10 +188,60 @@ func (e *tokenEndpoint) RoundTrip(request *http.Request) (*http.Response, error)
 		request.SetBasicAuth(e.config.ClientID, e.config.ClientSecret)
 	}
 	response, err := e.transport.RoundTrip(request)
-	if err == nil {
-		response.Header.Set("Content-Type", "application/json")
+	if err != nil {
+		return nil, err
 	}
-	return response, err
+	// The body is read here, because package oauth2 hides the cause of a failed read.
+	defer response.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(response.Body, maxTokenResponse))
+	if err == nil && len(body) == 0 {
+		err = errors.New("the response is empty")
+	}
+	if err != nil && response.StatusCode < 300 {
+		return nil, err
+	}
+	response.Body = io.NopCloser(bytes.NewReader(body))
+	response.Header.Set("Content-Type", "application/json")
+	return response, nil
+}
+
+// request gets a new token. Like Java, it retries transient failures for e.retryFor,
+// unless the current token can serve instead.
+func (e *tokenEndpoint) request(ctx context.Context) (*oauth2.Token, error) {
+	client := &http.Client{
+		Transport: e, Timeout: loginTimeout,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // would disclose the secret
+	}
+	deadline := time.Now().Add(e.retryFor)
+	for backoff := e.backoff; ; backoff *= 2 {
+		token, err := e.config.Token(context.WithValue(ctx, oauth2.HTTPClient, client))
+		wait := min(backoff, time.Until(deadline))
+		if err == nil || wait <= 0 || !isTransient(err) || e.currentIsValid() {
+			return token, err
+		}
+		select {
+		case <-ctx.Done():
+			return nil, err
+		case <-time.After(wait):
+		}
+	}
+}
+
+func (e *tokenEndpoint) currentIsValid() bool {
+	return e.current != nil && time.Until(e.current.Expiry) >= minValidity
+}
+
+// isTransient reports whether a token request may succeed later. The statuses are
+// those that Java retries, except redirects, which Java follows.
+func isTransient(err error) bool {
+	if failure, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
+		status := failure.Response.StatusCode
+		return status == http.StatusRequestTimeout ||
+			status > http.StatusUnsupportedMediaType && status != http.StatusNotImplemented && status != http.StatusHTTPVersionNotSupported
+	}
+	_, network := errors.AsType[*url.Error](err)
+	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	return network && !untrusted
 }
 
 // token returns a token, which it renews after 80% of its lifetime. If that
@@ -184,11 +252,7 @@ func (e *tokenEndpoint) token(ctx context.Context) (string, error) {
 	if time.Now().Before(e.renewAt) {
 		return e.current.AccessToken, nil
 	}
-	client := &http.Client{
-		Transport: e, Timeout: loginTimeout,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // would disclose the secret
-	}
-	token, err := e.config.Token(context.WithValue(ctx, oauth2.HTTPClient, client))
+	token, err := e.request(ctx)
 	switch {
 	case err == nil:
 		e.current, e.renewAt = token, token.Expiry.Add(-max(time.Until(token.Expiry)/5, minValidity))
@@ -197,7 +261,7 @@ func (e *tokenEndpoint) token(ctx context.Context) (string, error) {
 		}
 	case ctx.Err() != nil:
 		return "", ctx.Err()
-	case e.current == nil || time.Until(e.current.Expiry) < minValidity:
+	case !e.currentIsValid():
 		return "", e.explain(err)
 	}
 	return e.current.AccessToken, nil
@@ -209,6 +273,8 @@ const (
 	// minValidity is the least remaining lifetime of a reused token. A session ends
 	// with its token, and a broker refuses to reauthenticate twice in a second.
 	minValidity = 10 * time.Second
+	// maxTokenResponse is the limit of package oauth2, in bytes.
+	maxTokenResponse = 1 << 20
 )
 
 // explain describes a failed token request without the response body, the URL's

@@ -3,13 +3,16 @@ package clientconf
 import (
 	"encoding/pem"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -127,7 +130,7 @@ func TestTokenEndpointFailures(t *testing.T) {
 			w.WriteHeader(tt.status)
 			fmt.Fprint(w, strings.ReplaceAll(tt.body, "HEADER", r.Header.Get("Authorization")))
 		}))
-		c, err := load(oauthLogin + oauthClient + server.URL + "/token?key=hunter3")
+		c, err := load(oauthLogin + oauthClient + server.URL + "/token?key=hunter3\nsasl.login.retry.backoff.max.ms=0")
 		require.NoError(t, err)
 		var login *LoginError
 		require.ErrorAs(t, c.Login(t.Context()), &login)
@@ -137,6 +140,61 @@ func TestTokenEndpointFailures(t *testing.T) {
 		server.Close()
 		require.ErrorAs(t, c.Login(t.Context()), &login)
 		require.NotContains(t, login.Text, "hunter")
+	}
+}
+
+// statusSequence responds with its statuses in turn, and repeats the last one. 0 is a
+// network failure, and 204 stands for an empty response.
+type statusSequence struct {
+	statuses []int
+	requests int
+}
+
+func (s *statusSequence) RoundTrip(*http.Request) (*http.Response, error) {
+	status := s.statuses[min(s.requests, len(s.statuses)-1)]
+	s.requests++
+	if status == 0 {
+		return nil, io.ErrUnexpectedEOF
+	}
+	w := httptest.NewRecorder()
+	if w.WriteHeader(status); status == http.StatusOK {
+		fmt.Fprint(w, `{"access_token":"t","expires_in":1000}`)
+	}
+	return w.Result(), nil
+}
+
+func TestTokenRequestIsRetried(t *testing.T) {
+	for _, tt := range []struct {
+		statuses []int
+		requests int
+		took     time.Duration
+		want     string
+	}{
+		{[]int{503, 200}, 2, 100 * time.Millisecond, ""},
+		{[]int{0, 429, 408, 204, 502, 200}, 6, 3100 * time.Millisecond, ""},
+		{[]int{503}, 8, 10 * time.Second, "HTTP 503"},
+		{[]int{503, 401}, 2, 100 * time.Millisecond, "HTTP 401"},
+		{[]int{501}, 1, 0, "HTTP 501"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			e := newLoader(Sources{}).tokenEndpoint(&url.URL{Scheme: "http", Host: "localhost"}, jaasOptions{"clientId": "app", "clientSecret": "hunter2"})
+			server := &statusSequence{statuses: tt.statuses}
+			e.transport = server
+			began := time.Now()
+			_, err := e.token(t.Context())
+			require.Equal(t, tt.requests, server.requests, tt)
+			require.Equal(t, tt.took, time.Since(began), tt)
+			if tt.want != "" {
+				require.ErrorContains(t, err, tt.want)
+				return
+			}
+			require.NoError(t, err)
+
+			*server, e.renewAt = statusSequence{statuses: []int{503}}, time.Now()
+			_, err = e.token(t.Context())
+			require.NoError(t, err)
+			require.Equal(t, 1, server.requests, "a valid token serves without waiting")
+		})
 	}
 }
 

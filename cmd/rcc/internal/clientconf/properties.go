@@ -40,6 +40,8 @@ const (
 	oauthScope        = "sasl.oauthbearer.scope"
 	oauthExtensions   = "sasl.oauthbearer.extensions"
 	oauthURLEncode    = "sasl.oauthbearer.header.urlencode"
+	loginBackoff      = "sasl.login.retry.backoff.ms"
+	loginBackoffMax   = "sasl.login.retry.backoff.max.ms"
 	httpsCALocation   = "https.ca.location"
 	httpsCAPEM        = "https.ca.pem"
 
@@ -75,7 +77,7 @@ var (
 	}
 	oauthProperties = []string{
 		oauthMethod, oauthGrantType, oauthEndpoint, oauthClientID, oauthClientSecret, oauthScope, oauthExtensions, oauthURLEncode,
-		httpsCALocation, httpsCAPEM,
+		loginBackoff, loginBackoffMax, httpsCALocation, httpsCAPEM,
 	}
 )
 

@@ -1,6 +1,7 @@
 package clientconf
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -31,7 +32,8 @@ func (l *loader) configureSecurity() {
 	l.config.Protocol = protocol
 	l.checkUnusedSecurity()
 	if l.config.TLS() {
-		l.config.addOptions(kgo.DialTLSConfig(l.tlsConfig()))
+		l.config.tls = l.tlsConfig()
+		l.config.addOptions(kgo.Dialer(l.config.tls.dialer(cmp.Or(l.config.DialTimeout, DefaultDialTimeout))))
 	}
 	if l.config.SASL() {
 		l.configureSASL()

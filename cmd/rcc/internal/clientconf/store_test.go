@@ -14,7 +14,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 const storePassword = "fixture-password"
@@ -40,15 +39,13 @@ func loadTLS(arguments ...string) (*Config, error) {
 	return Load(Sources{Arguments: append([]string{"security.protocol=SSL"}, arguments...)})
 }
 
-// dialTLSConfig loads the arguments and returns the TLS configuration that kgo
-// receives.
+// dialTLSConfig loads the arguments and returns the TLS configuration of a
+// connection.
 func dialTLSConfig(t *testing.T, arguments ...string) *tls.Config {
 	t.Helper()
 	c, err := loadTLS(arguments...)
 	require.NoError(t, err)
-	config, _ := optValue(t, c, kgo.DialTLSConfig).(*tls.Config)
-	require.NotNil(t, config)
-	return config
+	return c.tls.forHost("broker")
 }
 
 func TestTrustStoreFormats(t *testing.T) {
@@ -106,6 +103,7 @@ func TestKeyStoreFormats(t *testing.T) {
 		"triple DES key":             {"ssl.certificate.location=" + storePath("cert.pem"), "ssl.key.location=" + storePath("des3-sha1.pem"), password(keyPassword)},
 		"PBE-SHA1-3DES key":          {"ssl.certificate.location=" + storePath("cert.pem"), "ssl.key.location=" + storePath("pbes1.pem"), password(keyPassword)},
 		"traditional key":            {"ssl.certificate.location=" + storePath("cert.pem"), "ssl.key.location=" + storePath("old.pem"), password(keyPassword)},
+		"JKS, beyond Latin-1":        {"ssl.keystore.location=" + storePath("unicode.jks"), "ssl.keystore.password=pä€-пароль-密🔑", "ssl.key.password=ключ-密码-🔑"},
 		"JKS":                        {"ssl.keystore.location=" + storePath("keystore.jks"), password(keystorePassword), "ssl.key.password=key-password"},
 		"with a trusted entry":       {"ssl.keystore.location=" + storePath("both.p12"), password(keystorePassword)},
 		"OpenSSL keystore":           {"ssl.keystore.location=" + storePath("openssl.p12"), password(keystorePassword)},

@@ -1,17 +1,15 @@
 package clientconf
 
-import (
-	"crypto/tls"
-	"crypto/x509"
-)
+import "crypto/tls"
 
-func (l *loader) tlsConfig() *tls.Config {
+func (l *loader) tlsConfig() clientTLS {
 	config := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: l.rootCAs(), Certificates: l.clientCertificates()}
 	l.config.ClientCertificate = len(config.Certificates) > 0
 	l.configureTLSVersions(config)
 	l.configureCipherSuites(config)
-	l.configureVerification(config)
-	return config
+	c := clientTLS{base: config}
+	l.configureVerification(&c)
+	return c
 }
 
 // configureTLSVersions applies ssl.enabled.protocols.
@@ -47,9 +45,9 @@ func (l *loader) configureTLSVersions(config *tls.Config) {
 
 // configureVerification disables certificate or hostname verification if the
 // properties request it.
-func (l *loader) configureVerification(config *tls.Config) {
+func (l *loader) configureVerification(c *clientTLS) {
 	if s, ok := l.get(certificateVerification); ok && !l.boolean(s) {
-		config.InsecureSkipVerify = true
+		c.skipChain = true
 		l.config.warn("broker certificates are not verified: %s is false", certificateVerification)
 		return
 	}
@@ -63,22 +61,6 @@ func (l *loader) configureVerification(config *tls.Config) {
 			return
 		}
 	}
-	config.InsecureSkipVerify = true
-	config.VerifyConnection = verifyChain(config.RootCAs)
+	c.skipHostname = true
 	l.config.warn("broker hostnames are not verified: %s is none or empty", endpointIdentification)
-}
-
-// verifyChain returns a callback that verifies the certificate chain but not the
-// hostname.
-func verifyChain(roots *x509.CertPool) func(tls.ConnectionState) error {
-	return func(state tls.ConnectionState) error {
-		options := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
-		for _, c := range state.PeerCertificates[1:] {
-			options.Intermediates.AddCert(c)
-		}
-		if _, err := state.PeerCertificates[0].Verify(options); err != nil {
-			return &tls.CertificateVerificationError{UnverifiedCertificates: state.PeerCertificates, Err: err}
-		}
-		return nil
-	}
 }
