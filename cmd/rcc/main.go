@@ -61,9 +61,8 @@ func shutdownSignals() []os.Signal {
 // state except the environment, so tests can call it.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	a := cli.NewApp(stdin, stdout, stderr)
-	root := newRootCommand(a)
+	root := newCommandLine(a)
 	root.SetArgs(args)
-	cli.AcceptUsualSpellings(root)
 	cmd, _, _ := root.Find(args) // ExecuteContextC reports an unknown command
 	err := cli.RejectSingleDash(cmd, args)
 	if err == nil {

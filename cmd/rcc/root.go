@@ -39,6 +39,17 @@ Exit codes:
   4    no verdict: the evidence is incomplete
   130  interrupted`
 
+// newCommandLine returns the command tree with cobra's own commands, and with the
+// conventions that all flags follow.
+func newCommandLine(a *cli.App) *cobra.Command {
+	root := newRootCommand(a)
+	root.InitDefaultHelpCmd()
+	root.InitDefaultCompletionCmd()
+	cli.AcceptUsualSpellings(root)
+	cli.RejectRepeats(root)
+	return root
+}
+
 func newRootCommand(a *cli.App) *cobra.Command {
 	root := cli.NewGroupCommand("rcc", "read Kafka topics at read_committed and check brokers for conformance", rootHelp)
 	root.Example = `  rcc consume orders -b kafka-1:9093 -F client.properties
@@ -58,8 +69,10 @@ func newRootCommand(a *cli.App) *cobra.Command {
 	root.SetErr(a.Stderr)
 	root.SetFlagErrorFunc(cli.FlagError)
 	root.SetGlobalNormalizationFunc(cli.FlagAlias)
+	root.SetHelpFunc(cli.WriteHelp)
 
 	a.RegisterFlags(root.PersistentFlags())
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return a.ValidateFlags(cmd.Flags()) }
 	showHelp := root.RunE
 	root.RunE = func(cmd *cobra.Command, args []string) error {
 		if !a.Verbose || len(args) > 0 {

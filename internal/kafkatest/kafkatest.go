@@ -66,6 +66,10 @@ type Config struct {
 	// Private starts dedicated brokers that stop when the test ends.
 	Private bool
 
+	// NamedListeners advertises the listeners of [Secured] as localhost instead of
+	// 127.0.0.1.
+	NamedListeners bool
+
 	// Fake holds additional kfake options for [Fake].
 	Fake []kfake.Opt
 

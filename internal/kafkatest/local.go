@@ -106,7 +106,7 @@ func (c Config) local() localkafka.Config {
 	}
 	return localkafka.Config{
 		Version: version, Nodes: max(c.Nodes, 1), Racks: c.Racks, Settings: c.Settings, Listeners: c.listeners,
-		TieredStorage: c.tiered,
+		NamedListeners: c.NamedListeners, TieredStorage: c.tiered,
 	}
 }
 

@@ -59,6 +59,9 @@ type Config struct {
 	// port; see [Cluster.ListenerAddrs]. Configure TLS and SASL in Settings.
 	Listeners map[string]string
 
+	// NamedListeners advertises Listeners as localhost instead of 127.0.0.1.
+	NamedListeners bool
+
 	// TieredStorage enables remote storage (KIP-405) in a directory that all
 	// nodes share. Topics opt in with remote.storage.enable=true. It needs a JDK,
 	// because the storage plugin is compiled at start.
@@ -192,6 +195,9 @@ func (c *Cluster) createNodes(listeners int) error {
 		n := newNode(c, i, ports[0], ports[1])
 		for j, name := range names {
 			n.listenerAddrs[name] = loopback(ports[2+j])
+			if c.config.NamedListeners {
+				n.listenerAddrs[name] = fmt.Sprint("localhost:", ports[2+j])
+			}
 		}
 		c.nodes = append(c.nodes, n)
 	}

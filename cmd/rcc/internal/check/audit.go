@@ -60,7 +60,8 @@ func newAuditCommand(a *cli.App) *cobra.Command {
 		Short: "check existing topics, with read access only",
 		Long:  auditHelp,
 		Example: `  rcc check audit orders -b kafka-1:9092
-  rcc check audit orders payments -F client.properties --from @-1h --rate 20 --report audit.md`,
+  rcc check audit orders payments -F client.properties \
+    --from @-1h --rate 20 --report audit.md`,
 		ValidArgsFunction: cobra.NoFileCompletions,
 		Args:              func(_ *cobra.Command, args []string) error { return f.validate(args) },
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -123,10 +123,16 @@ func (f *planFlags) validate(args []string) error {
 	case f.hook != "" && !strings.Contains(f.hook, "{action}"):
 		return &cli.UsageError{Err: fmt.Errorf("--hook must contain {action}"), Hint: hookHint}
 	}
+	given := make(map[string]string)
 	for _, c := range f.topicConfig {
-		if key, _, ok := strings.Cut(c, "="); !ok || key == "" {
+		key, _, ok := strings.Cut(c, "=")
+		if !ok || key == "" {
 			return &cli.UsageError{Err: fmt.Errorf("--topic-config %q: want KEY=VALUE", c)}
 		}
+		if earlier, repeated := given[key]; repeated && earlier != c {
+			return &cli.UsageError{Err: fmt.Errorf("--topic-config %q contradicts %q", c, earlier)}
+		}
+		given[key] = c
 	}
 	for _, selector := range append(append([]string{}, args...), f.require...) {
 		if err := validateSelector(selector); err != nil {
@@ -190,7 +196,8 @@ func NewCommand(a *cli.App) *cobra.Command {
 		Example: `  rcc check -b kafka-1:9092
   rcc check run -b kafka-1:9092 --yes
   rcc check run --local 4.4.0
-  rcc check run A L-07 -b kafka-1:9092 --yes --report check.json --report check.xml
+  rcc check run A L-07 -b kafka-1:9092 --yes \
+    --report check.json --report check.xml
   rcc check audit orders -b kafka-1:9092
   rcc check about A-02`,
 		Args: cobra.ArbitraryArgs,

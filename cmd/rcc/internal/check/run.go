@@ -67,7 +67,8 @@ func newRunCommand(a *cli.App) *cobra.Command {
 		Long:  runHelp,
 		Example: `  rcc check run -b kafka-1:9092 --yes
   rcc check run --local 4.4.0 --local-nodes 3 --profile extended
-  rcc check run -b kafka-1:9092 --yes --known-failing known.txt --report check.xml
+  rcc check run -b kafka-1:9092 --yes \
+    --known-failing known.txt --report check.xml
   rcc check run R --hook './broker.sh {action} {broker}' -b kafka-1:9092 --yes`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			f.seeded, f.version = cmd.Flags().Changed("seed"), cmd.Root().Version

@@ -126,7 +126,8 @@ func newStatementCommand(a *cli.App) *cobra.Command {
 		Use:     "statement FILE --name NAME --version VERSION",
 		Short:   "generate a conformance statement from a saved report",
 		Long:    statementHelp,
-		Example: `  rcc check statement check.json --name "My broker" --version 1.2.3 --url https://broker.example`,
+		Example: `  rcc check statement check.json --name "My broker" --version 1.2.3 \
+    --url https://broker.example`,
 		Args: func(_ *cobra.Command, args []string) error {
 			switch {
 			case len(args) != 1:

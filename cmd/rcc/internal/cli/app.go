@@ -61,12 +61,20 @@ func NewApp(stdin io.Reader, stdout, stderr io.Writer) *App {
 func (a *App) RegisterFlags(flags *pflag.FlagSet) {
 	flags.StringSliceVarP(&a.Brokers, "brokers", "b", nil, "bootstrap servers, `HOST:PORT,...` (alias --bootstrap-server, env RCC_BROKERS)")
 	flags.StringArrayVarP(&a.Properties, "property", "X", nil, "set one client property, `KEY=VALUE`; may be repeated")
-	flags.StringArrayVarP(&a.PropertyFiles, "properties", "F", nil, "read client properties from `FILE`")
+	flags.StringArrayVarP(&a.PropertyFiles, "properties", "F", nil, "read client properties from `FILE`; a later file overrides an earlier one")
 	flags.Var(&a.output, "output", "output format")
 	flags.BoolVarP(&a.json, "json", "J", false, "short for --output json")
 	flags.BoolVarP(&a.Quiet, "quiet", "q", false, "suppress notes, progress and summaries on stderr")
 	flags.BoolVarP(&a.Verbose, "verbose", "v", false, "print the Kafka client's debug log, which has no secrets, on stderr")
 	flags.Var(&a.color, "color", "when to use color; auto respects NO_COLOR")
+}
+
+// ValidateFlags returns a usage error if the global flags contradict each other.
+func (a *App) ValidateFlags(flags *pflag.FlagSet) error {
+	if a.json && flags.Changed("output") && a.output.Value != "json" {
+		return &UsageError{Err: fmt.Errorf("-J contradicts --output %s", a.output.Value)}
+	}
+	return nil
 }
 
 // Infof prints a message to stderr unless -q is set.

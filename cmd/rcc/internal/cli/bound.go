@@ -103,6 +103,7 @@ type BoundFlag struct {
 	Until *BoundFlag
 
 	isUntil bool
+	given   bool
 }
 
 // FromFlag returns a --from flag that defaults to the log start offset.
@@ -131,16 +132,24 @@ func (v *BoundFlag) Words() []string {
 	return []string{"start", "end"}
 }
 
-// Set parses and stores a bound.
+// Set parses and stores a bound. A second, different bound is an error.
 func (v *BoundFlag) Set(s string) error {
 	if v.Until != nil && strings.HasPrefix(s, "e@") {
 		return v.Until.Set(s)
 	}
 	b, err := v.parse(strings.TrimSpace(s), time.Now())
-	if err == nil {
-		v.Bound = b
+	if err != nil {
+		return err
 	}
-	return err
+	if v.given && b.Text != v.Text && (b.Kind != v.Kind || b.N != v.N || !b.When.Equal(v.When)) {
+		repeat := &repeatError{flag: "from", first: v.Text, second: b.Text}
+		if v.isUntil {
+			repeat.flag = "until"
+		}
+		return repeat
+	}
+	v.Bound, v.given = b, true
+	return nil
 }
 
 var (

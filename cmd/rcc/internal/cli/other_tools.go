@@ -14,7 +14,7 @@ var flagAliases = map[string]string{
 	"consumer.config": "properties", "command-config": "properties",
 	"consumer-property": "property", "command-property": "property",
 	"offset": "from", "partition": "partitions", "max-messages": "count", "num": "count",
-	"print-control-records": "markers",
+	"print-control-records": "markers", "transactionalId": "transactional-id",
 }
 
 // FlagAlias is a pflag normalization function. An alias applies only to commands
@@ -28,6 +28,8 @@ func FlagAlias(flags *pflag.FlagSet, name string) pflag.NormalizedName {
 
 // FormatHint names rcc's way to choose the printed fields.
 const FormatHint = `choose the fields with -f, such as -f '%p %o %k %v\n', or use -J`
+
+const consumeHint = "use the consume command: rcc consume TOPIC..."
 
 // flagHints has advice for the flags of Kafka's tools, rpk and kcat that have no
 // alias. The first row that matches the flag and the start of the command applies.
@@ -56,11 +58,12 @@ var flagHints = []struct{ command, flags, hint string }{
 	{"rcc check audit", "-t --topic", "pass topics as arguments: rcc check audit TOPIC..."},
 	{"rcc count", "-p --partition --partitions", "select a partition with TOPIC/PARTITION"},
 	{"rcc timeline", "-p --partition --partitions", "select a partition with TOPIC/PARTITION"},
-	{"rcc", "-C", "use the consume command: rcc consume TOPIC..."},
+	{"rcc", "-C", consumeHint},
 	{"rcc", "-G", "use -g for the group: rcc consume TOPIC... -g GROUP"},
 	{"rcc", "-t --topic", "pass topics as arguments, as in: rcc consume TOPIC..."},
 	{"rcc", "-f --format", "for JSON, use -J; rcc consume and rcc segment read also take -f FORMAT"},
-	{"rcc", "-P", "rcc does not produce records"},
+	{"rcc", "-P -H -k -l -z", "rcc does not produce records"},
+	{"rcc", "-M", "rcc has no mock cluster; rcc demo and rcc check run --local kfake start their own"},
 	{"rcc", "-L", "rcc does not list metadata; rcc count TOPIC shows a topic's partitions and offsets"},
 	{"rcc", "-Q", `to find the offset at a time: rcc consume TOPIC -p PARTITION --from @TIME -n 1 -f '%o\n'`},
 	{"rcc", "-d --debug", "use -v for a debug log"},
@@ -79,5 +82,23 @@ func flagHint(cmd *cobra.Command, flag string) string {
 			return row.hint
 		}
 	}
+	// kcat takes its mode anywhere among the flags, and defaults to consuming.
+	if !cmd.HasParent() && slices.Contains(strings.Fields("-c -D -e -E -K -o -O -p -r -s -u -Z"), flag) {
+		return consumeHint
+	}
 	return ""
+}
+
+// nestedCommand returns the path of the command named word two levels below cmd, or
+// "". kafka-transactions.sh has the commands of rcc txn at its top level.
+func nestedCommand(cmd *cobra.Command, word string) string {
+	var paths []string
+	for _, group := range cmd.Commands() {
+		for _, sub := range group.Commands() {
+			if sub.Name() == word || sub.HasAlias(word) {
+				paths = append(paths, sub.CommandPath())
+			}
+		}
+	}
+	return strings.Join(paths, " or ")
 }

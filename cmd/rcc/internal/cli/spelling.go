@@ -68,9 +68,6 @@ func AcceptUsualSpellings(root *cobra.Command) {
 			return
 		}
 		f.Value = respelled{f.Value, respell}
-		if f.DefValue == "0s" || f.DefValue == "[]" {
-			f.DefValue = "" // the help omits these defaults only for pflag's own types
-		}
 	})
 }
 

@@ -56,7 +56,6 @@ func TestUsualSpellings(t *testing.T) {
 		flags.Var(&Choice{Allowed: []string{"read_committed"}}, "choice", "")
 		AcceptDuration(flags.Lookup("minutes"), time.Minute, "minutes")
 		AcceptUsualSpellings(root)
-		require.NotContains(t, flags.FlagUsages(), "default")
 
 		err := flags.Set(tt.flag, tt.in)
 		if tt.want == "" {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -45,7 +46,12 @@ func FlagError(cmd *cobra.Command, err error) error {
 	var hinted *HintError
 	var value *pflag.InvalidValueError
 	var required *pflag.ValueRequiredError
+	var repeat *repeatError
 	switch {
+	case errors.As(err, &repeat):
+		usage.Err = repeat
+	case errors.As(err, &missing) && nestedCommand(cmd, cmd.Flags().Arg(0)) != "":
+		return UnknownCommand(cmd, cmd.Flags().Arg(0))
 	case errors.As(err, &hinted):
 		usage.Hint = hinted.Hint
 	case errors.As(err, &required) && required.GetSpecifiedName() == "e":
@@ -139,7 +145,7 @@ func UnknownCommand(root *cobra.Command, word string) error {
 	}
 	return &UsageError{
 		Err:  fmt.Errorf("unknown command %q, want one of %s", word, strings.Join(names, ", ")),
-		Hint: DidYouMean(Nearest(word, names)),
+		Hint: DidYouMean(cmp.Or(nestedCommand(root, word), Nearest(word, names))),
 	}
 }
 

@@ -1,0 +1,105 @@
+package main
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+)
+
+func newTestCommandLine() *cobra.Command { return newCommandLine(cli.NewApp(nil, nil, nil)) }
+
+// allCommands returns cmd and its descendants.
+func allCommands(cmd *cobra.Command) []*cobra.Command {
+	all := []*cobra.Command{cmd}
+	for _, sub := range cmd.Commands() {
+		all = append(all, allCommands(sub)...)
+	}
+	return all
+}
+
+// commandWords returns the arguments that select cmd.
+func commandWords(cmd *cobra.Command) []string { return strings.Fields(cmd.CommandPath())[1:] }
+
+// twoValues returns two different valid values of a flag.
+func twoValues(f *pflag.Flag) (string, string) {
+	if choices := strings.Split(f.Value.Type(), "|"); len(choices) > 1 && choices[0] != "N" {
+		return choices[0], choices[1]
+	}
+	switch f.Value.Type() {
+	case "bool":
+		return "true", "false"
+	case "duration":
+		return "17s", "23s"
+	}
+	return "17", "23"
+}
+
+func TestNoRepeatedFlagLosesAValue(t *testing.T) {
+	for _, cmd := range allCommands(newTestCommandLine()) {
+		parse := func(name string, values ...string) (string, error) {
+			fresh, _, err := newTestCommandLine().Find(commandWords(cmd))
+			require.NoError(t, err)
+			for _, value := range values {
+				if err := fresh.ParseFlags([]string{"--" + name + "=" + value}); err != nil {
+					return "", cli.FlagError(fresh, err)
+				}
+			}
+			return fresh.Flag(name).Value.String(), nil
+		}
+		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			label := cmd.CommandPath() + " --" + f.Name
+			first, second := twoValues(f)
+			_, err := parse(f.Name, first, first)
+			require.NoError(t, err, label)
+			if both, err := parse(f.Name, first, second); err != nil {
+				require.ErrorContains(t, err, "--"+f.Name+" takes one value", label)
+			} else {
+				require.Contains(t, both, first, label)
+				require.Contains(t, both, second, label)
+			}
+		})
+	}
+}
+
+func TestRepeatsUnderOtherNames(t *testing.T) {
+	const accepted = "no broker address"
+	t.Setenv("RCC_BROKERS", "")
+	for args, want := range map[string]string{
+		"consume t -n 1 --max-messages 2":                        `--count takes one value, but is given as "1" and as "2"`,
+		"consume t -n 10 --num 010":                              accepted,
+		"consume t -g a -g b":                                    "--group takes one value",
+		"consume t -o start --offset earliest":                   accepted,
+		"consume t -o @-1h -o @-1h":                              accepted,
+		"consume t -o e@1769846400000 -o s@1769846300000":        accepted,
+		"consume t -o e@1769846400000 -e hw":                     "--until takes one value",
+		"consume t -J --output json -qq":                         accepted,
+		"consume t -J --output text":                             "-J contradicts --output text",
+		"consume t -q -X client.id=a --property client.id=b":     "warning: -X client.id is given twice",
+		"txn terminate --transactionalId a --transactional-id b": "--transactional-id takes one value",
+		"check plan --topic-config a=1 --topic-config a=2":       "contradicts",
+	} {
+		var stderr bytes.Buffer
+		require.Equal(t, cli.ExitUsage, run(t.Context(), strings.Fields(args), nil, &stderr, &stderr), args)
+		require.Contains(t, stderr.String(), want, args)
+	}
+}
+
+func TestHelpFits80Columns(t *testing.T) {
+	var wide []string
+	for _, cmd := range allCommands(newTestCommandLine()) {
+		help := string(requireExit(t, cli.ExitOK, append(commandWords(cmd), "--help")...))
+		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) { require.Contains(t, help, "--"+f.Name) })
+		wide = append(wide, slices.DeleteFunc(strings.Split(strings.ReplaceAll(help, "\t", "        "), "\n"), func(line string) bool {
+			return utf8.RuneCountInString(line) <= 80
+		})...)
+	}
+	require.Empty(t, strings.Join(wide, "\n"))
+}

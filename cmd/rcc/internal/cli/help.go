@@ -1,0 +1,135 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+const (
+	helpWidth = 80
+	// maxFlagWidth limits the column of flag names. A longer name gets its own line.
+	maxFlagWidth = 30
+)
+
+// Paragraphs for the help of commands that send FindCoordinator. A broker creates the
+// coordinator's topic on the first such request.
+const (
+	CreatesOffsetsTopicHelp = `
+
+On a cluster that has never had a consumer group, -g makes Kafka create
+__consumer_offsets.`
+	CreatesTransactionTopicHelp = `
+
+On a cluster that has never had a transaction, looking up an ID makes Kafka
+create __transaction_state, even though the lookup changes nothing else.`
+)
+
+// WriteHelp is a cobra help function whose output fits 80 columns. It wraps prose and
+// flags; indented lines and examples must fit as they are.
+func WriteHelp(cmd *cobra.Command, _ []string) {
+	sections := []string{reflow(strings.TrimSpace(cmp.Or(cmd.Long, cmd.Short)))}
+	add := func(title, body string) {
+		if body != "" {
+			sections = append(sections, title+":\n"+strings.TrimRight(body, "\n"))
+		}
+	}
+	usage := "  " + cmd.UseLine()
+	if !cmd.Runnable() {
+		usage = ""
+	}
+	var commands []helpRow
+	for _, sub := range cmd.Commands() {
+		if sub.IsAvailableCommand() || sub.Name() == "help" {
+			commands = append(commands, helpRow{sub.Name(), sub.Short})
+		}
+	}
+	if len(commands) > 0 {
+		usage = strings.TrimPrefix(usage+"\n  "+cmd.CommandPath()+" [command]", "\n")
+	}
+	add("Usage", usage)
+	if len(cmd.Aliases) > 0 {
+		add("Aliases", "  "+cmd.NameAndAliases())
+	}
+	add("Examples", cmd.Example)
+	add("Available Commands", helpTable(commands))
+	add("Flags", helpTable(flagRows(cmd.LocalFlags())))
+	add("Global Flags", helpTable(flagRows(cmd.InheritedFlags())))
+	if len(commands) > 0 {
+		sections = append(sections, fmt.Sprintf("Use %q for more information about a command.", cmd.CommandPath()+" [command] --help"))
+	}
+	_, _ = fmt.Fprintln(cmd.OutOrStdout(), strings.Join(sections, "\n\n")) // cobra's help functions return no error
+}
+
+type helpRow struct{ name, text string }
+
+func flagRows(flags *pflag.FlagSet) (rows []helpRow) {
+	flags.VisitAll(func(f *pflag.Flag) {
+		if f.Hidden {
+			return
+		}
+		placeholder, text := pflag.UnquoteUsage(f)
+		short := "    "
+		if f.Shorthand != "" {
+			short = "-" + f.Shorthand + ", "
+		}
+		if !slices.Contains([]string{"", "0", "0s", "false", "[]"}, f.DefValue) {
+			text += " (default " + f.DefValue + ")"
+		}
+		rows = append(rows, helpRow{strings.TrimRight(short+"--"+f.Name+" "+placeholder, " "), text})
+	})
+	return rows
+}
+
+func helpTable(rows []helpRow) string {
+	width := 0
+	for _, row := range rows {
+		width = max(width, min(len(row.name), maxFlagWidth))
+	}
+	var b strings.Builder
+	for _, row := range rows {
+		name := row.name
+		if len(name) > width {
+			b.WriteString("  " + name + "\n")
+			name = ""
+		}
+		for _, line := range wrap(row.text, helpWidth-width-4) {
+			fmt.Fprintf(&b, "  %-*s  %s\n", width, name, line)
+			name = ""
+		}
+	}
+	return b.String()
+}
+
+// reflow wraps each run of unindented lines that is too wide.
+func reflow(text string) string {
+	var lines, prose []string
+	for line := range strings.SplitSeq(text+"\n", "\n") {
+		if line != "" && line[0] != ' ' && line[0] != '\t' {
+			prose = append(prose, line)
+			continue
+		}
+		if slices.ContainsFunc(prose, func(s string) bool { return utf8.RuneCountInString(s) > helpWidth }) {
+			prose = wrap(strings.Join(prose, " "), helpWidth)
+		}
+		lines, prose = append(append(lines, prose...), line), nil
+	}
+	return strings.Join(lines[:len(lines)-1], "\n")
+}
+
+// wrap breaks text at spaces into lines of at most width characters.
+func wrap(text string, width int) (lines []string) {
+	for word := range strings.FieldsSeq(text) {
+		if last := len(lines) - 1; last >= 0 && utf8.RuneCountInString(lines[last]+word) < width {
+			lines[last] += " " + word
+		} else {
+			lines = append(lines, word)
+		}
+	}
+	return lines
+}
