@@ -60,7 +60,10 @@ func (s *secureTopic) consume(t *testing.T, l login, extra ...string) (code int,
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "client.properties")
 	require.NoError(t, os.WriteFile(file, []byte(strings.Join(l.lines, "\n")+"\n"), 0o600))
-	args := []string{"consume", s.topic, "-e", "stable", "-f", `%v\n`, "-F", file, "-b", strings.Join(s.addrs(l.listener), ",")}
+	args := []string{"consume", s.topic, "-f", `%v\n`, "-F", file, "-b", strings.Join(s.addrs(l.listener), ",")}
+	if !slices.Contains(extra, "-e") {
+		args = append(args, "-e", "stable")
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var out, errs bytes.Buffer

@@ -28,6 +28,10 @@ and -X sets a single property. Both accept librdkafka and Java client names.
 Precedence: -b, -X, -F, RCC_BROKERS. Keep secrets in a file with mode 0600,
 because other users can see command lines.
 
+Kafka creates its internal topics on first use. On a new cluster, rcc lag -g can
+create __consumer_offsets, and rcc txn describe and the dry run of rcc txn
+terminate can create __transaction_state. Other reads create nothing.
+
 -v prints a debug log of the Kafka client; without a command, it prints the version.
 "rcc completion --help" explains how to set up shell completion.
 

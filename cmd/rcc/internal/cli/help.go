@@ -27,7 +27,7 @@ __consumer_offsets.`
 	CreatesTransactionTopicHelp = `
 
 On a cluster that has never had a transaction, looking up an ID makes Kafka
-create __transaction_state, even though the lookup changes nothing else.`
+create __transaction_state.`
 )
 
 // WriteHelp is a cobra help function whose output fits 80 columns. It wraps prose and

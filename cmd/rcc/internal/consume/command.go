@@ -79,7 +79,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "consume TOPIC...",
 		Short: "print the records of topics",
-		Long:  consumeHelp,
+		Long:  consumeHelp + cli.CreatesOffsetsTopicHelp,
 		Example: `  rcc consume orders --until stable
   rcc consume orders -o -100 -e hw -J | jq .value
   rcc consume orders -p 0,3 -o @-1h -n 10 -f '%o %v\n'

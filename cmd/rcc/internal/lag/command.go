@@ -83,7 +83,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "lag [-g GROUP] [TOPIC...]",
 		Short: "show the readable and held-back lag of consumer groups",
-		Long:  help,
+		Long:  help + cli.CreatesOffsetsTopicHelp,
 		Example: `  rcc lag -g billing
   rcc lag orders --watch
   rcc lag -g billing orders --max-readable 1000 -J`,

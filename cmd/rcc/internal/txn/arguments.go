@@ -24,7 +24,9 @@ func (t *target) registerPartition(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&t.partition, "partition", "", "`PARTITION` of --topic")
 }
 
+// registerID prepares a command that looks up the coordinator of an ID.
 func (t *target) registerID(cmd *cobra.Command) {
+	cmd.Long += cli.CreatesTransactionTopicHelp
 	cmd.Flags().StringVar(&t.id, "transactional-id", "", "`ID`, instead of an argument")
 }
 

@@ -21,6 +21,7 @@ func (s *session) describeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "describe ID...",
 		Short:   "show the coordinator's state of transactional IDs",
+		Long:    "Show the coordinator's state of transactional IDs.",
 		Example: "  rcc txn describe checkout-7 -b kafka-1:9092",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ids := cli.Unique(t.appendTo(args))
