@@ -241,7 +241,7 @@ func TestOutputErrorCommitsNoUnprintedPartition(t *testing.T) {
 	for p := range int32(partitions) {
 		cluster.Produce(t, "orders", p, kafkatest.Values("v"))
 	}
-	args = append(args, "-f", "%v"+strings.Repeat("x", consume.FlushBytes))
+	args[len(args)-1] += strings.Repeat("x", consume.FlushBytes) // the format
 	for range 5 { // a poll does not always return several partitions
 		var errs bytes.Buffer
 		require.Equal(t, cli.ExitError, run(t.Context(), append([]string{"consume"}, args...), nil, &clitest.FullDisk{}, &errs), &errs)
