@@ -2,108 +2,106 @@ package segment
 
 import (
 	"bufio"
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"path/filepath"
-	"regexp"
-	"sort"
 	"strconv"
 	"strings"
 	"time"
 )
 
-// partitionName also matches the directories of deleted, moving and stray replicas.
-var partitionName = regexp.MustCompile(`^([\w.-]+?)-(\d{1,9})(\.[0-9a-f]+-(?:delete|future|stray))?$`)
-
-// readCheckpoints sets the log's exported fields.
-func (l *Log) readCheckpoints() {
-	dir, _ := filepath.Abs(l.dir)
-	if target, err := filepath.EvalSymlinks(dir); err == nil && partitionName.MatchString(filepath.Base(target)) {
-		dir = target
-	}
-	l.Topic, l.Partition, l.StartOffset = filepath.Base(dir), -1, l.BaseOffset()
-	var start checkpointEntry
-	if m := partitionName.FindStringSubmatch(l.Topic); m != nil {
-		partition, _ := strconv.ParseInt(m[2], 10, 32) // at most nine digits
-		if l.Topic, l.Partition = m[1], int32(partition); m[3] == "" {
-			key := m[1] + " " + m[2] + " "
-			start = l.checkpoint(filepath.Join(dir, "..", "log-start-offset-checkpoint"), key)
-			l.CleanedOffset = l.checkpoint(filepath.Join(dir, "..", "cleaner-offset-checkpoint"), key).offset
-		}
-	}
-	l.StartOffset = max(l.StartOffset, start.offset)
-	l.applyFirstEpoch(start.written)
-}
-
-// applyFirstEpoch raises the log start offset to the first leader epoch. A broker
-// trims the epochs immediately, but checkpoints that offset only once a minute. A
-// recreated epoch file also starts late, so the entry must cut into its own epoch.
-func (l *Log) applyFirstEpoch(startWritten time.Time) {
-	path := filepath.Join(l.dir, "leader-epoch-checkpoint")
-	switch first := l.checkpoint(path, ""); {
-	case first.offset <= l.StartOffset, startWritten.Sub(first.written) > time.Minute:
-	case first.name == strconv.Itoa(int(l.epochBefore(first.offset))):
-		l.StartOffset = first.offset
-	default:
-		l.problems = append(l.problems, Problem{
-			File: path, Position: -1, Reason: fmt.Sprintf("starts at offset %d; earlier records are included, but may be deleted", first.offset),
-		})
-	}
-}
-
-// epochBefore returns the leader epoch of the last batch that starts below offset, or -1.
-func (l *Log) epochBefore(offset int64) int32 {
-	i := sort.Search(len(l.segments), func(i int) bool { return l.segments[i].base >= offset }) - 1
-	epoch, r := int32(-1), newBatchReader(l.segments[i].log, l.segments[i].base, l.limit(i), nil)
-	for b, _ := r.read(); b != nil && b.FirstOffset < offset; b, _ = r.read() {
-		epoch = b.PartitionLeaderEpoch()
-	}
-	return epoch
+// checkpoint is what a checkpoint file says about a partition.
+type checkpoint struct {
+	checkpointEntry
+	path    string
+	exists  bool
+	valid   bool // it has a header and all its entries
+	written time.Time
+	problem *Problem // why it is ignored
 }
 
 type checkpointEntry struct {
-	name    string // a topic or a leader epoch
+	name    string // a topic or a leader epoch; empty without an entry
 	offset  int64
-	written time.Time // zero without the file
+	entries int // in the whole file
 }
 
-// checkpoint returns offset 0 if the file or the entry is absent.
-func (l *Log) checkpoint(path, key string) (e checkpointEntry) {
+// brokerCheckpoints are the checkpoints of the log directory that holds a partition.
+type brokerCheckpoints struct{ start, cleaner, recoveryPoint, highWatermark checkpoint }
+
+// readBrokerCheckpoints must precede the opening of the segments, so that a running
+// broker's checkpoints are not ahead of them.
+func readBrokerCheckpoints(logDir string, name DirectoryName) brokerCheckpoints {
+	read := func(file string) checkpoint {
+		return readCheckpoint(filepath.Join(logDir, file), fmt.Sprint(name.Topic, " ", name.Partition, " "))
+	}
+	return brokerCheckpoints{
+		start: read("log-start-offset-checkpoint"), cleaner: read("cleaner-offset-checkpoint"),
+		recoveryPoint: read("recovery-point-offset-checkpoint"), highWatermark: read("replication-offset-checkpoint"),
+	}
+}
+
+// readCheckpoint returns offset 0 if the file or the entry is absent.
+func readCheckpoint(path, key string) checkpoint {
 	f := openFile(path)
 	defer f.close()
-	err := f.err
-	if err == nil {
-		e, err = parseCheckpoint(f.f, key)
-		e.written = f.modified
+	c := checkpoint{path: path, exists: !errors.Is(f.err, fs.ErrNotExist), written: f.modified}
+	switch {
+	case !c.exists:
+	case f.err != nil:
+		c.problem = unreadable(path, -1, f.err)
+	case f.size > 0: // a broker creates it empty
+		var err error
+		if c.checkpointEntry, err = parseCheckpoint(f.f, key); err != nil {
+			c.problem = &Problem{File: path, Position: -1, Reason: "ignored: " + err.Error()}
+		}
+		c.valid = err == nil
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		l.problems = append(l.problems, Problem{File: path, Position: -1, Reason: "ignored: " + err.Error()})
-	}
-	return e
+	return c
 }
 
 // parseCheckpoint returns the first entry that starts with key. The entries
 // follow a version line and a count line.
 func parseCheckpoint(r io.Reader, key string) (none checkpointEntry, _ error) {
-	lines := bufio.NewScanner(r)
-	for seen := 0; lines.Scan(); {
-		fields := strings.Fields(strings.TrimPrefix(lines.Text(), "\ufeff"))
-		if len(fields) == 0 {
+	lines, e, seen, count := bufio.NewScanner(r), none, 0, ""
+	lines.Split(scanWholeLines)
+	topic, _, _ := strings.Cut(key, " ")
+	for prefix := []byte(topic); lines.Scan(); {
+		line := bytes.TrimSpace(bytes.TrimPrefix(lines.Bytes(), []byte("\ufeff")))
+		if len(line) == 0 {
 			continue
 		}
-		line := strings.Join(fields, " ")
-		if seen++; seen == 1 && line != "0" {
+		switch seen++; {
+		case seen == 1 && string(line) != "0":
 			return none, errors.New("not a UTF-8 checkpoint file of version 0")
-		}
-		if seen > 2 && strings.HasPrefix(line, key) {
-			offset, err := strconv.ParseUint(fields[len(fields)-1], 10, 63)
-			if err != nil || len(fields) < 2 {
-				return none, fmt.Errorf("invalid entry %.80q", line)
+		case seen == 2:
+			count = string(line)
+		case seen > 2 && e.name == "" && bytes.HasPrefix(line, prefix):
+			if fields := strings.Fields(string(line)); strings.HasPrefix(strings.Join(fields, " "), key) {
+				offset, err := strconv.ParseUint(fields[len(fields)-1], 10, 63)
+				if err != nil || len(fields) < 2 {
+					return none, fmt.Errorf("invalid entry %.80q", line)
+				}
+				e.name, e.offset = fields[0], int64(offset)
 			}
-			return checkpointEntry{name: fields[0], offset: int64(offset)}, nil
 		}
 	}
-	return none, lines.Err()
+	if err := lines.Err(); err != nil {
+		return none, err
+	}
+	if e.entries = max(0, seen-2); count != strconv.Itoa(e.entries) {
+		return none, fmt.Errorf("the entry count is %.20q instead of %d", count, e.entries)
+	}
+	return e, nil
+}
+
+// scanWholeLines rejects a last line without its end, whose offset may lack digits.
+func scanWholeLines(data []byte, atEOF bool) (advance int, line []byte, err error) {
+	if atEOF && !bytes.Contains(data, []byte("\n")) && len(bytes.TrimSpace(data)) > 0 {
+		return 0, nil, errors.New("the last line is incomplete")
+	}
+	return bufio.ScanLines(data, atEOF)
 }

@@ -176,6 +176,10 @@ func (c *Classifier) emit(t *Transaction) error {
 	return c.visitor.Transaction(t)
 }
 
+// Skip continues at offset after a gap that compaction does not explain. The open
+// transactions become [Unknown].
+func (c *Classifier) Skip(offset int64) error { return c.resume(offset, nil) }
+
 // resume continues at offset after unread data. Only the transactions that a
 // snapshot at that offset confirms stay open, because pairing any other with its
 // producer's next marker could deliver aborted records.

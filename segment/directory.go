@@ -23,7 +23,7 @@ func (l *Log) openDirectory() error {
 			return err
 		}
 		l.Close()
-		l.segments, l.missing, l.problems = nil, nil, nil
+		l.segments, l.bases, l.snapshotOffsets, l.missing, l.problems = nil, nil, nil, nil, nil
 		if err := l.openEntries(entries); err != nil {
 			return err
 		}
@@ -49,6 +49,9 @@ func (l *Log) openEntries(entries []os.DirEntry) error {
 	var replacedTo int64
 	for _, base := range slices.Sorted(maps.Keys(suffixes)) {
 		has := func(suffix string) bool { return slices.Contains(suffixes[base], suffix) }
+		if has(".snapshot") {
+			l.snapshotOffsets = append(l.snapshotOffsets, base)
+		}
 		log, index := ".log", ".txnindex"
 		switch {
 		case has(".log.swap") && base < firstCleaned:
@@ -67,7 +70,7 @@ func (l *Log) openEntries(entries []os.DirEntry) error {
 			index = ".txnindex.swap"
 		}
 		s := &logSegment{base: base, log: openFile(l.path(base, log)), index: openFile(l.path(base, index))}
-		l.segments = append(l.segments, s)
+		l.segments, l.bases = append(l.segments, s), append(l.bases, base)
 		if err := errors.Join(s.log.err, s.index.err); errors.Is(err, syscall.EMFILE) {
 			return err
 		}

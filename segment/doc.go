@@ -9,7 +9,9 @@
 // that derives them also accepts batches from Fetch responses.
 //
 // A corrupt file is not an error: it is reported as a [Problem], and the other files
-// are read. A transaction whose marker may have been lost is [Unknown].
+// are read. A transaction whose marker may have been lost is [Unknown]. A problem
+// that proves no corruption but makes the result uncertain, such as an unreadable
+// file or an unexplained gap, has a [Doubt].
 //
 // The high watermark is not in the directory, so the end of a log can include data
 // that is not yet replicated.

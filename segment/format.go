@@ -66,7 +66,7 @@ func formatOfDirectory(dir string, entries []os.DirEntry) error {
 	switch {
 	case slices.ContainsFunc(entries, func(e os.DirEntry) bool { return redpandaName.MatchString(e.Name()) }):
 		return &FormatError{dir, "a Redpanda partition"}
-	case slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.IsDir() && partitionName.MatchString(e.Name()) }):
+	case slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.IsDir() && directoryName.MatchString(e.Name()) }):
 		return &FormatError{dir, "a parent of partition directories"}
 	}
 	return &FormatError{dir, "a directory without segments"}

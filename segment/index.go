@@ -67,6 +67,7 @@ type indexReader struct {
 	file
 	in       *bufio.Reader // nil at the end
 	position int64
+	failed   bool // its remaining entries are unknown
 }
 
 // newIndexReader reads to the current end of the file, because a broker appends an
@@ -104,7 +105,8 @@ func (r *indexReader) read() (e IndexEntry, problem *Problem, ok bool) {
 	raw, err := r.in.Peek(indexEntryLen)
 	if err = cmp.Or(r.err, err); err != nil {
 		if r.in = nil; !errors.Is(err, io.EOF) {
-			return e, e.problem(err.Error(), ""), true
+			r.failed = true
+			return e, unreadable(r.path, -1, err), true
 		}
 		return e, e.problem(fmt.Sprintf("incomplete entry of %d bytes", len(raw)), "the broker ignores it"), len(raw) > 0
 	}

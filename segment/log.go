@@ -1,7 +1,6 @@
 package segment
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -9,9 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
-	"strings"
 	"time"
 )
 
@@ -24,14 +21,23 @@ type Log struct {
 	Topic     string
 	Partition int32
 	// StartOffset is the log start offset, from the checkpoint files. Records below
-	// it were deleted, but stay on disk as long as their segment.
+	// it were deleted, but stay on disk as long as their segment. See also
+	// [Log.StartBounds] and [Log.SetStartOffset].
 	StartOffset int64
 	// CleanedOffset is the end of the compacted part, from the cleaner's checkpoint.
 	// Gaps between segments up to it are not taken for missing segments.
 	CleanedOffset int64
 
-	dir      string
-	segments []*logSegment
+	dir             string
+	segments        []*logSegment
+	named           bool    // the segments were named one by one
+	detached        bool    // nothing shows their place in a partition
+	bases           []int64 // of the directory's segments, named or not
+	snapshotOffsets []int64 // of the directory's snapshots, in order
+	start           logStart
+	reached         milestone
+	hasCleaner      bool // the cleaner's checkpoint is readable
+
 	missing  []int64   // base offsets of indexes without a log
 	problems []Problem // found while opening
 }
@@ -40,6 +46,9 @@ type Log struct {
 type logSegment struct {
 	base       int64
 	log, index file
+	// unnamedNext is the base offset of the directory's next segment if that was not
+	// named, or 0.
+	unnamedNext int64
 }
 
 // file is an open file, or the reason why it is not.
@@ -79,12 +88,17 @@ func Open(paths ...string) (*Log, error) {
 	}
 	l := &Log{dir: paths[0]}
 	info, err := os.Stat(l.dir)
-	switch {
-	case err != nil:
-	case info.IsDir() && len(paths) == 1:
-		err = l.openDirectory()
-	default:
+	if err != nil {
+		return nil, err
+	}
+	whole := info.IsDir() && len(paths) == 1
+	if !whole {
 		l.dir = filepath.Dir(paths[0])
+	}
+	checkpoints := l.identify()
+	if whole {
+		err = l.openDirectory()
+	} else {
 		err = l.openFiles(paths)
 	}
 	if err == nil {
@@ -94,8 +108,19 @@ func Open(paths ...string) (*Log, error) {
 		l.Close()
 		return nil, err
 	}
-	l.readCheckpoints()
+	l.apply(checkpoints)
 	return l, nil
+}
+
+func (l *Log) apply(c brokerCheckpoints) {
+	l.CleanedOffset, l.hasCleaner = c.cleaner.offset, c.cleaner.exists && c.cleaner.problem == nil
+	l.reached = l.findMilestone(c.start, c.recoveryPoint, c.highWatermark)
+	for _, p := range []*Problem{c.cleaner.problem, c.recoveryPoint.problem, c.highWatermark.problem} {
+		if p != nil {
+			l.problems = append(l.problems, *p)
+		}
+	}
+	l.findStart(c.start)
 }
 
 // Close closes the files.
@@ -123,6 +148,9 @@ func (l *Log) BaseOffset() int64 { return l.segments[0].base }
 
 // limit returns the offset at which segment i must end.
 func (l *Log) limit(i int) int64 {
+	if next := l.segments[i].unnamedNext; next > 0 {
+		return next
+	}
 	if i+1 < len(l.segments) {
 		return l.segments[i+1].base
 	}
@@ -144,30 +172,4 @@ func parseName(name string) (base int64, suffix string, ok bool) {
 
 func (l *Log) path(base int64, suffix string) string {
 	return filepath.Join(l.dir, fmt.Sprintf("%020d%s", base, suffix))
-}
-
-func (l *Log) openFiles(paths []string) error {
-	seen := make(map[string]bool)
-	for _, path := range paths {
-		if seen[filepath.Base(path)] {
-			continue
-		}
-		seen[filepath.Base(path)] = true
-		s := &logSegment{log: openFile(path)}
-		if l.segments = append(l.segments, s); s.log.err != nil {
-			return s.log.err
-		}
-		base, suffix, ok := parseName(filepath.Base(path))
-		if format := formatOfName(path); format != "" {
-			return &FormatError{path, format}
-		}
-		if !ok {
-			if base, ok = firstOffset(s.log); !ok {
-				return &FormatError{path, cmp.Or(formatOfContent(s.log), "a file of unknown format")}
-			}
-		}
-		s.base, s.index = base, openFile(l.path(base, ".txnindex"+strings.TrimPrefix(suffix, ".log")))
-	}
-	slices.SortFunc(l.segments, func(a, b *logSegment) int { return cmp.Compare(a.base, b.base) })
-	return nil
 }

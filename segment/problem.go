@@ -1,6 +1,10 @@
 package segment
 
-import "fmt"
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+)
 
 // Problem is an irregularity in a partition directory.
 type Problem struct {
@@ -9,8 +13,33 @@ type Problem struct {
 	// Corrupt is false for states that a healthy broker can leave, such as a torn tail.
 	Corrupt bool
 	Reason  string
-	Effect  string // on consumers; set for transaction index problems
+	Effect  string // on consumers; set for index problems
+	// Doubt is what the problem leaves unproved. A result is certain only if no problem
+	// is corrupt or has a doubt.
+	Doubt Doubt
 }
+
+// Doubt is a set of reasons why a result may differ from what a consumer would get.
+type Doubt uint8
+
+// The doubts.
+const (
+	Unreadable   Doubt = 1 << iota // a file could not be read, and may be intact
+	MissingData                    // batches or checkpoint entries may be lost
+	NotRead                        // offsets are in unnamed files or in tiered storage
+	UnknownStart                   // the log start offset is ambiguous
+	UnknownLSO                     // a transaction may have begun or ended in an unread part
+)
+
+func unreadable(path string, position int64, err error) *Problem {
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+		err = pathErr.Err
+	}
+	return &Problem{File: path, Position: position, Doubt: Unreadable, Reason: "not read: " + err.Error()}
+}
+
+// losesData reports whether a problem of a .log file made the reader skip batches.
+func (p Problem) losesData() bool { return p.Corrupt || p.Doubt&Unreadable != 0 }
 
 func (p Problem) String() string {
 	text := p.File

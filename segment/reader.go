@@ -41,6 +41,7 @@ type batchReader struct {
 	next, limit int64 // bounds of the remaining offsets
 	active      bool  // the last segment, whose end may be unfinished
 	compacted   bool  // a batch showed that the segment was cleaned
+	detached    bool  // the file may not be the active segment after all
 	zeroTail    bool
 
 	position    int64
@@ -127,7 +128,9 @@ func (r *batchReader) parse() error {
 	} else if size > maxUncheckedSize && !r.crcMatches(size) {
 		return errCRC
 	}
-	raw, _, err := batchdecode.Next(r.peek(size))
+	data := r.peek(size + logOverhead)
+	following := data[min(size, int64(len(data))):]
+	raw, _, err := batchdecode.Next(data[:len(data)-len(following)])
 	if err == nil {
 		r.batch, err = NewBatch(raw)
 	}
@@ -138,8 +141,15 @@ func (r *batchReader) parse() error {
 		return fmt.Errorf("offsets out of order: the batch starts at %d, below %d", b.FirstOffset, r.next)
 	case b.LastOffset() >= r.limit:
 		return fmt.Errorf("offsets out of order: the batch ends at %d, beyond its segment", b.LastOffset())
+	case b.FirstOffset > r.next && startsWithin(following, r.next, b.LastOffset()): // no CRC covers a base offset
+		return fmt.Errorf("offsets out of order: the batch ends at %d, but the next one starts at %d", b.LastOffset(), int64At(following, 0))
 	}
 	return nil
+}
+
+// startsWithin reports whether a header has a base offset above from and up to last.
+func startsWithin(header []byte, from, last int64) bool {
+	return len(header) == logOverhead && from < int64At(header, 0) && int64At(header, 0) <= last
 }
 
 // crcMatches checks the next size bytes as one batch, without buffering them.
@@ -160,16 +170,22 @@ func (r *batchReader) crcMatches(size int64) bool {
 // them only if their length field leads to a valid batch: a search could find one
 // inside a record's value.
 func (r *batchReader) recover(cause error) *Problem {
-	p := &Problem{File: r.path, Position: r.position}
+	end := r.position
+	p := &Problem{File: r.path, Position: end}
 	size, left := r.declaredSize(), r.size-r.position
 	switch {
 	case r.err != nil:
-		p.Corrupt, p.Reason = true, r.err.Error()
+		if p = unreadable(r.path, r.position, r.err); r.position == 0 {
+			p.Position = -1
+		}
 	case r.zerosFrom(r.position):
 		r.zeroTail = true
 		p.Reason = fmt.Sprintf("preallocated tail of %d zero bytes", left)
 	case r.active && r.isTorn(cause, size, left):
 		p.Reason = fmt.Sprintf("torn tail: the last batch is incomplete; %d bytes ignored", left)
+		if r.detached {
+			p.Doubt, p.Reason = MissingData, p.Reason+"; the file is truncated unless it was the active segment"
+		}
 	default:
 		if errors.Is(cause, batchdecode.ErrTruncated) {
 			cause = fmt.Errorf("truncated batch or corrupt length: %d bytes declared", size)
@@ -180,7 +196,7 @@ func (r *batchReader) recover(cause error) *Problem {
 		}
 		p.Corrupt, p.Reason = true, fmt.Sprintf("%v; the last %d bytes of the file are skipped", cause, left)
 	}
-	r.size, r.err = p.Position, nil
+	r.size, r.position, r.err = end, end, nil
 	return p
 }
 

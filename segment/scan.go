@@ -19,6 +19,8 @@ type scan struct {
 	reader     *batchReader // of the current segment
 	lostTail   bool         // the current segment's end is unreadable
 	index      *indexCheck  // nil unless the index is verified
+
+	verifyOffsets bool // check the offset indexes
 }
 
 func (l *Log) newScan(v Visitor) *scan {
@@ -26,90 +28,133 @@ func (l *Log) newScan(v Visitor) *scan {
 }
 
 func (s *scan) run(ctx context.Context) (Summary, error) {
-	defer s.index.close()
-	for _, p := range s.problems {
-		s.visitor.report(p)
+	if err := s.readSegments(ctx); err != nil {
+		return Summary{}, err
 	}
-	for i := range s.segments {
-		if err := s.enter(i); err != nil {
-			return Summary{}, err
-		}
-		s.index.begin(i)
-		if err := s.readSegment(ctx); err != nil {
-			return Summary{}, err
-		}
-		s.index.end()
-	}
-	if s.lostTail {
-		if err := s.classifier.resume(s.reader.next, nil); err != nil {
+	switch {
+	case s.Continues():
+		s.leaveUndecided()
+	case s.lostTail || s.checkEnd():
+		if err := s.classifier.Skip(s.reader.next); err != nil {
 			return Summary{}, err
 		}
 	}
 	return s.classifier.Finish(s.reader.next)
 }
 
-// enter moves to segment i.
-func (s *scan) enter(i int) error {
-	seg := s.segments[i]
-	broken := i == 0 || s.reader.next < seg.base && (s.lostTail || s.checkGap(seg))
-	s.reader, s.lostTail = newBatchReader(seg.log, seg.base, s.limit(i), s.reader.buf), false
-	if s.reader.active = i == len(s.segments)-1; !broken {
+func (s *scan) readSegments(ctx context.Context) error {
+	defer s.index.close()
+	for _, p := range slices.Concat(s.problems, s.start.problems) {
+		s.visitor.report(p)
+	}
+	if s.start.absent != nil {
+		s.visitor.report(*s.start.absent)
+	}
+	base := s.BaseOffset()
+	if _, loaded := s.snapshots[base]; !loaded {
+		s.snapshots[base] = s.firstSnapshot(ctx, s.visitor)
+	}
+	if err := s.classifier.resume(base, s.snapshots[base]); err != nil {
+		return err
+	}
+	for i, seg := range s.segments {
+		s.reader, s.lostTail = newBatchReader(seg.log, seg.base, s.limit(i), s.reader.buf), false
+		s.reader.active, s.reader.detached = i == len(s.segments)-1 && !s.Continues(), s.detached
+		s.index.begin(i)
+		if err := s.readSegment(ctx, seg); err != nil {
+			return err
+		}
+		s.index.end()
+		if err := s.leave(i); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// leave accounts for the offsets between segment i and the next one.
+func (s *scan) leave(i int) error {
+	if s.reader.active {
 		return nil
 	}
-	return s.classifier.resume(seg.base, s.snapshot(seg.base))
+	seg, next := s.segments[i], s.limit(i)
+	broken := s.reader.next < next && (s.lostTail || s.checkGap(seg, next))
+	if i+1 == len(s.segments) { // the last of the named files
+		if broken {
+			return s.classifier.Skip(s.reader.next)
+		}
+		return nil
+	}
+	if seg.unnamedNext > 0 {
+		broken, next = true, s.segments[i+1].base
+		s.visitor.report(Problem{
+			File: s.segments[i+1].log.path, Position: -1, Doubt: NotRead | s.lsoDoubt(next),
+			Reason: fmt.Sprintf("offsets %d to %d before it are in files that were not named", seg.unnamedNext, next-1),
+		})
+	}
+	if !broken {
+		return nil
+	}
+	return s.classifier.resume(next, s.snapshot(next))
+}
+
+// leaveUndecided handles the transactions that are open at the end of the named files.
+// They still bound the LSO, because they may never have ended.
+func (s *scan) leaveUndecided() {
+	if s.classifier.oldest == nil {
+		return
+	}
+	s.visitor.report(Problem{
+		File: s.reader.path, Position: -1, Doubt: UnknownLSO,
+		Reason: "transactions are open at its end, and later segments were not named; pass the directory to decide them",
+	})
+	for _, t := range s.classifier.open {
+		t.Outcome = Unknown
+	}
 }
 
 func (s *scan) snapshot(offset int64) snapshot {
 	if _, loaded := s.snapshots[offset]; !loaded {
-		s.snapshots[offset] = s.snapshotAt(offset, s.visitor)
+		var problem *Problem
+		if s.snapshots[offset], problem = s.snapshotAt(offset); problem != nil {
+			s.visitor.report(*problem)
+		}
 	}
 	return s.snapshots[offset]
 }
 
-// checkGap reports the gap before next unless compaction explains it, and returns
-// whether it may hide a marker. The cleaner keeps a marker as long as any of its data.
-func (s *scan) checkGap(next *logSegment) (broken bool) {
-	from, cause := s.reader.next, "a missing segment"
-	lost := s.classifier.contradicts(s.snapshot(next.base)) ||
-		slices.ContainsFunc(s.missing, func(base int64) bool { return from <= base && base < next.base })
-	if !lost {
-		if next.base <= s.CleanedOffset {
-			return false
-		}
-		if _, compacted := next.survey(); compacted {
-			return false
-		}
-		cause += ", or compaction"
+func (s *scan) readSegment(ctx context.Context, seg *logSegment) error {
+	var offsets *offsetIndexCheck
+	if s.verifyOffsets {
+		offsets = newOffsetIndexCheck(seg, s.visitor)
 	}
-	if s.reader.zeroTail {
-		cause = "the previous segment ends in zeros"
-	}
-	s.visitor.report(Problem{
-		File: next.log.path, Position: -1, Corrupt: s.reader.zeroTail,
-		Reason: fmt.Sprintf("offsets %d to %d before it are absent: %s", from, next.base-1, cause),
-	})
-	return lost || s.reader.zeroTail || s.CleanedOffset > 0 || !s.reader.compacted
-}
-
-func (s *scan) readSegment(ctx context.Context) error {
+	defer offsets.stop()
 	for ctx.Err() == nil {
 		next, compacted := s.reader.next, s.reader.compacted
 		b, problem := s.reader.read()
 		if problem != nil {
 			s.visitor.report(*problem)
-			s.lostTail = problem.Corrupt
+			if s.lostTail = problem.losesData(); s.lostTail {
+				offsets.stop()
+			}
 			continue
 		}
 		if b == nil {
+			offsets.end(s.reader)
 			return nil
 		}
+		offsets.batch(b.Position, next)
 		if b.FirstOffset > max(next, s.CleanedOffset) && s.reader.active && !compacted && s.reader.atEnd() { // no CRC or later batch confirms it
-			s.visitor.report(Problem{File: b.File, Position: b.Position, Reason: fmt.Sprintf("the last batch starts at offset %d instead of %d", b.FirstOffset, next)})
+			s.visitor.report(Problem{
+				File: b.File, Position: b.Position, Doubt: MissingData | UnknownLSO,
+				Reason: fmt.Sprintf("the last batch starts at offset %d instead of %d", b.FirstOffset, next),
+			})
+			s.classifier.next = b.FirstOffset // the hole is no sign of compaction
 		}
 		if s.lostTail {
 			s.lostTail = false
 			s.index.skipTo(b.FirstOffset)
-			if err := s.classifier.resume(b.FirstOffset, nil); err != nil {
+			if err := s.classifier.Skip(b.FirstOffset); err != nil {
 				return err
 			}
 		}

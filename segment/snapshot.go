@@ -2,12 +2,14 @@ package segment
 
 import (
 	"bufio"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
 	"io/fs"
+	"maps"
 )
 
 // snapshot holds the transactions that were open at an offset, by producer ID.
@@ -25,17 +27,56 @@ func (s snapshot) has(t *Transaction) bool {
 
 // snapshotAt returns nil unless a valid .snapshot file exists. A broker writes one
 // for each new segment.
-func (l *Log) snapshotAt(offset int64, v Visitor) (s snapshot) {
+func (l *Log) snapshotAt(offset int64) (snapshot, *Problem) {
 	f := openFile(l.path(offset, ".snapshot"))
 	defer f.close()
-	err := f.err
-	if err == nil {
-		s, err = parseSnapshot(bufio.NewReader(f.f), offset)
+	if errors.Is(f.err, fs.ErrNotExist) {
+		return nil, nil
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		v.report(Problem{File: f.path, Position: -1, Reason: "ignored: " + err.Error()})
+	if f.err != nil {
+		return nil, unreadable(f.path, -1, f.err)
+	}
+	s, err := parseSnapshot(bufio.NewReader(f.f), offset)
+	if err != nil {
+		return nil, &Problem{File: f.path, Position: -1, Reason: "ignored: " + err.Error()}
+	}
+	return s, nil
+}
+
+// firstSnapshot returns the transactions that are open at the first segment. They can
+// hold the LSO back although none of their data is read.
+func (l *Log) firstSnapshot(ctx context.Context, v Visitor) snapshot {
+	base := l.BaseOffset()
+	s, problem := l.snapshotAt(base)
+	switch {
+	case s != nil, base == 0:
+	case l.bases[0] < base:
+		if s = l.replayUnnamed(ctx); s == nil {
+			v.report(Problem{File: l.segments[0].log.path, Position: -1, Doubt: UnknownLSO, Reason: "no snapshot or earlier segment shows which transactions are open at its start"})
+		}
+	default:
+		if s = l.openSince(base); s == nil && problem != nil {
+			problem.Doubt |= UnknownLSO
+		}
+	}
+	if problem != nil {
+		v.report(*problem)
 	}
 	return s
+}
+
+// openSince returns the transactions of the next valid snapshot that began below offset.
+func (l *Log) openSince(offset int64) snapshot {
+	for _, at := range l.snapshotOffsets {
+		if at <= offset {
+			continue
+		}
+		if s, _ := l.snapshotAt(at); s != nil {
+			maps.DeleteFunc(s, func(_ int64, p openProducer) bool { return p.firstOffset >= offset })
+			return s
+		}
+	}
+	return nil
 }
 
 // Source: ProducerSnapshot.json.

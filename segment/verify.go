@@ -7,7 +7,8 @@ import (
 )
 
 // Verify is like [Log.Scan], but also recomputes the transaction index and reports
-// each difference with its effect on consumers. It accepts an entry that refers to
+// each difference with its effect on consumers. It checks that the offset index
+// leads to the right batches. It accepts an entry that refers to
 // data that was compacted or deleted. Its memory grows only with the number of
 // producers and files.
 func (l *Log) Verify(ctx context.Context, v Visitor) (Summary, error) {
@@ -17,7 +18,7 @@ func (l *Log) Verify(ctx context.Context, v Visitor) (Summary, error) {
 func (l *Log) newVerifyingScan(v Visitor, strict bool) *scan {
 	c := &indexCheck{strict: strict, committedTo: make(map[int64]int64)}
 	c.scan = l.newScan(v.withTransaction(c.check))
-	c.scan.index = c
+	c.scan.index, c.scan.verifyOffsets = c, strict
 	return c.scan
 }
 
@@ -36,7 +37,9 @@ type indexCheck struct {
 }
 
 func (c *indexCheck) report(p *Problem) {
-	p.Corrupt = p.Corrupt && c.strict
+	if !c.strict {
+		p.Corrupt, p.Doubt = false, 0
+	}
 	c.scan.visitor.report(*p)
 }
 
@@ -118,7 +121,7 @@ func (c *indexCheck) check(t *Transaction) {
 	if t.Outcome == Committed && t.Records > 0 {
 		c.committedTo[t.ProducerID] = t.LastOffset + 1
 	}
-	if c.rejectBelow(t.MarkerOffset); t.Outcome != Aborted {
+	if c.rejectBelow(t.MarkerOffset); t.Outcome != Aborted || c.reader.failed {
 		return
 	}
 	if !c.pending && t.Records > 0 && c.scan.reader.active {
@@ -134,7 +137,7 @@ func (c *indexCheck) check(t *Transaction) {
 		}
 		reason := fmt.Sprint("no entry for the abort marker at offset ", t.MarkerOffset)
 		if c.reader.err != nil {
-			at.Position, reason = -1, "the file is missing or unreadable, so there is "+reason
+			at.Position, reason = -1, "the file is missing, so there is "+reason
 		}
 		c.report(at.problem(reason, leakEffect(t, t.LastOffset)))
 	}

@@ -1,6 +1,7 @@
 package segment
 
 import (
+	"encoding/binary"
 	"os"
 	"path/filepath"
 	"testing"
@@ -59,6 +60,31 @@ func TestVerifyEndOfIndex(t *testing.T) {
 	requireVerify(t, files{"0.log": data, "0.txnindex": append(index(1, 2, 5, 6), zeros(7)...)}.open(t), "corrupt .* at byte 34: incomplete entry of 7")
 	requireVerify(t, files{"0.log": data, "0.txnindex": index(1, 6, 7, 8)}.open(t), "note .*beyond the end")
 	requireVerify(t, files{"0.log": data, "0.txnindex": index(1, 6, 7, 8), "9.log": nil}.open(t), "corrupt .*no abort marker\nnote .*6 to 8")
+}
+
+func TestVerifyOffsetIndex(t *testing.T) {
+	size := uint32(len(log(bt.Data(10, 11))))
+	data := log(bt.Data(10, 11), bt.Data(12, 13), bt.Data(14, 15))
+	for name, tt := range map[string]struct {
+		entries  []uint32
+		problems string
+	}{
+		"last offsets":     {[]uint32{3, size, 5, 2 * size}, ""},
+		"one append":       {[]uint32{5, size}, ""},
+		"preallocated":     {[]uint32{3, size, 0, 0, 0, 0}, ""},
+		"ahead of the log": {[]uint32{7, 3 * size}, ""},
+		"skips a batch":    {[]uint32{3, 2 * size}, "corrupt .*index at byte 0: offset 13 cannot be found.*skip records"},
+		"inside a batch":   {[]uint32{3, size, 5, 2*size + 1}, "corrupt .* at byte 8: offset 15"},
+		"beyond the log":   {[]uint32{3, 9 * size}, "corrupt .*offset 13"},
+		"out of order":     {[]uint32{5, size, 4, 2 * size}, "corrupt .*out of order"},
+		"incomplete":       {[]uint32{3}, "corrupt .*incomplete"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			raw, err := binary.Append(nil, binary.BigEndian, tt.entries)
+			require.NoError(t, err)
+			requireVerify(t, files{"10.log": data, "10.index": raw}.open(t), tt.problems)
+		})
+	}
 }
 
 func TestVerifyWaitsForEntryOfLastMarker(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -158,11 +159,37 @@ func TestRealSegmentAgreesWithBroker(t *testing.T) {
 	require.Less(t, len(after), len(before))
 	compacted.requireRead(t, after)
 
+	requireLogDirectoryVerifies(t, c)
+
 	live := preallocated.consume(t)
 	require.NoError(t, c.Local().Node(0).Kill())
 	preallocated.requireRead(t, live)
 	preallocated.requireIndexRecomputed(t, 0)
 	requireDumpLogSegmentsAgrees(t, trimmed, compacted)
+}
+
+// requireLogDirectoryVerifies adds empty partitions and a deleted topic to a running broker.
+func requireLogDirectoryVerifies(t *testing.T, c *kafkatest.Cluster) {
+	empty, gone := c.Topic(t, kafkatest.TopicConfig{Partitions: 2}), c.Topic(t, kafkatest.TopicConfig{})
+	_, err := c.Admin().DeleteTopic(t.Context(), gone)
+	require.NoError(t, err)
+	data := filepath.Dir(c.Local().Node(0).PartitionDir(empty, 0))
+	var entries []string
+	kafkatest.Wait(t, "the -delete directory", func(context.Context) (string, bool) {
+		entries, _ = filepath.Glob(filepath.Join(data, "*"))
+		names := strings.Join(entries, " ")
+		return names, strings.Contains(names, "-delete") && strings.Contains(names, empty+"-0") && strings.Contains(names, empty+"-1")
+	})
+	entries = slices.DeleteFunc(entries, func(path string) bool { return strings.HasSuffix(path, ".tmp") }) // renamed at once
+	for _, args := range [][]string{{data}, entries} {
+		out := string(requireExit(t, 0, append([]string{"segment", "verify"}, args...)...))
+		require.Equal(t, 7, strings.Count(out, ": 0 corrupt"), out)
+		require.Contains(t, out, "__cluster_metadata/0: ")
+		require.Contains(t, out, "__transaction_state/0: ")
+	}
+	for _, command := range []string{"dump", "txns"} {
+		requireExit(t, 0, "segment", command, data)
+	}
 }
 
 // dumpFields maps the names of DumpLogSegments to JSON keys.

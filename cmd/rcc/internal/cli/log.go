@@ -2,6 +2,7 @@ package cli
 
 import (
 	"errors"
+	"io/fs"
 	"math"
 	"syscall"
 
@@ -9,6 +10,8 @@ import (
 
 	"example.com/readcommitted/segment"
 )
+
+const permissionHint = "run rcc as the broker's user, or on a readable copy"
 
 // LogFlags holds the flags of the commands that read a partition directory.
 type LogFlags struct {
@@ -34,6 +37,9 @@ func (a *App) OpenLog(f LogFlags, paths ...string) (*segment.Log, error) {
 	if errors.Is(err, syscall.EMFILE) {
 		return nil, &HintError{Err: err, Hint: "each segment needs two open files; raise ulimit -n"}
 	}
+	if errors.Is(err, fs.ErrPermission) {
+		return nil, &HintError{Err: err, Hint: permissionHint}
+	}
 	if err != nil {
 		return nil, &HintError{Err: err, Hint: "pass a partition directory such as orders-0, or .log files from one"}
 	}
@@ -41,7 +47,7 @@ func (a *App) OpenLog(f LogFlags, paths ...string) (*segment.Log, error) {
 		l.CleanedOffset = math.MaxInt64
 	}
 	if f.startOffset >= 0 {
-		l.StartOffset = max(f.startOffset, l.BaseOffset())
+		l.SetStartOffset(f.startOffset)
 	} else if l.StartOffset > l.BaseOffset() {
 		a.Warnf("%s: offsets %d to %d are deleted but still on disk; --log-start-offset 0 includes them", paths[0], l.BaseOffset(), l.StartOffset-1)
 	}
@@ -56,10 +62,13 @@ type LogProblems struct {
 	App            *App
 	Corrupt, Notes int64
 	Undecided      bool // an outcome or a format is unknown
+	// Doubts are those of all problems. Harmless ones do not affect the command's result.
+	Doubts, Harmless segment.Doubt
 }
 
 // Report prints the first problems of each severity, and counts the rest.
 func (ps *LogProblems) Report(p segment.Problem) {
+	ps.Doubts |= p.Doubt
 	count, label := &ps.Notes, "warning"
 	if p.Corrupt {
 		count, label = &ps.Corrupt, "corrupt"
@@ -73,10 +82,14 @@ func (ps *LogProblems) Report(p segment.Problem) {
 
 // Err sets the exit code if a file is corrupt or the result is undecided.
 func (ps *LogProblems) Err() error {
+	doubts := ps.Doubts &^ ps.Harmless
+	if doubts&segment.UnknownStart != 0 {
+		ps.App.Warnf("the log start offset is unknown; pass --log-start-offset")
+	}
 	if ps.Corrupt > 0 {
 		return &ExitCodeError{Code: ExitFindings}
 	}
-	if ps.Undecided {
+	if ps.Undecided || doubts != 0 {
 		return &ExitCodeError{Code: ExitUndecided}
 	}
 	return nil

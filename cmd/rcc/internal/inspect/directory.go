@@ -19,7 +19,7 @@ type directory struct {
 }
 
 func (d *directory) info() origin {
-	return origin{topic: d.log.Topic, partition: d.log.Partition, start: d.log.StartOffset}
+	return origin{topic: d.log.Topic, partition: d.log.Partition, start: d.log.StartOffset, log: d.log}
 }
 
 func (*directory) transactionalIDs(context.Context, []int64) map[int64]string { return nil }

@@ -37,7 +37,7 @@ func NewExplainCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			e.connectionFlags = a.ConnectionFlags()
-			t.problems.Undecided = e.Status == unknown
+			t.problems.Undecided, t.problems.Harmless = e.Status == unknown, ^segment.Unreadable // the status reflects the other doubts
 			return report(t, e)
 		})
 	}
@@ -60,39 +60,65 @@ func (t *target) resolveOffset(arg string) (int64, error) {
 // search fills in an explanation during a scan.
 type search struct {
 	*explanation
+	log    *segment.Log         // nil if live
 	txn    *segment.Transaction // of the record
 	stable bool                 // a marker moved a directory's LSO past the offset
-	// Whether any problem, or corruption, was reported since the previous batch.
-	afterProblem, afterCorruption bool
+	// Whether any problem, or a loss of data, was reported since the previous batch.
+	afterProblem, afterLoss bool
+	// skipped means that the scan has passed a part in which transactions may have begun
+	// or ended. lsoUnknown means that one of them may hold the record back.
+	skipped, lsoUnknown bool
 }
 
 func explain(ctx context.Context, src source, offset int64) (*explanation, error) {
 	o := src.info()
-	s := search{explanation: &explanation{
+	s := search{log: o.log, explanation: &explanation{
 		Schema: "readcommitted.explain/1", Topic: o.topic, Partition: o.partition, Offset: offset, Start: o.start, live: o.live,
 	}}
+	lowest, highest := o.start, o.start
 	if o.live {
 		s.LSO, s.End = &o.lso, &o.hw
+	} else {
+		lowest, highest = o.log.StartBounds()
 	}
-	if offset < o.start {
+	if offset < lowest {
 		s.Status = deleted
-	} else if summary, err := src.scan(ctx, offset, segment.Visitor{Batch: s.batch, Transaction: s.transaction, Problem: s.problem}); err == nil {
+		s.conclude()
+		return s.explanation, nil
+	}
+	if offset < highest {
+		s.Status, s.Reason = unknown, "it may be below the log start, or in a file that was not read"
+	}
+	if summary, err := src.scan(ctx, offset, segment.Visitor{Batch: s.batch, Transaction: s.transaction, Problem: s.problem}); err == nil {
 		s.reachedEnd(summary)
 	} else if !errors.Is(err, errDone) {
 		return nil, err
+	}
+	if s.lsoUnknown && s.Status.deliverable() {
+		s.Status, s.Reason = unknown, reasons[s.Status]+", but a transaction in an unread part of the log may hold it back"
 	}
 	s.conclude()
 	return s.explanation, nil
 }
 
 func (s *search) problem(p segment.Problem) {
-	s.afterProblem, s.afterCorruption = true, s.afterCorruption || p.Corrupt
+	s.afterProblem, s.afterLoss = true, s.afterLoss || p.Corrupt || p.Doubt&(segment.MissingData|segment.Unreadable) != 0
+	if p.Doubt&segment.UnknownLSO == 0 {
+		return
+	}
+	switch s.skipped = true; s.Status {
+	case "":
+		s.lsoUnknown = true
+	case open:
+		s.Status, s.txn = unknown, nil
+	default:
+	}
 }
 
 func (s *search) batch(b *segment.Batch, t *segment.Transaction) (err error) {
 	switch {
 	case b.LastOffset() < s.Offset:
-		s.afterProblem, s.afterCorruption = false, false
+		s.afterProblem, s.afterLoss = false, false
 	case s.Status == "":
 		s.Status, err = s.classify(b, t)
 	case t != nil && t == s.txn && b.IsControl():
@@ -122,17 +148,26 @@ func (s *search) classify(b *segment.Batch, t *segment.Transaction) (status, err
 	return open, nil
 }
 
+// gap is the status of an offset that no batch covers. A source reports a problem
+// unless it has evidence of compaction.
 func (s *search) gap() status {
-	if s.afterProblem {
-		return unknown
+	switch {
+	case s.afterProblem && s.live:
+		s.Reason = "the broker skips it, and nothing shows that compaction removed it"
+	case s.afterProblem:
+	case !s.live && s.log.Uncleaned(s.Offset):
+		s.Reason = "no batch holds it, and this broker's cleaner has not reached it"
+	default:
+		return compacted
 	}
-	return compacted
+	return unknown
 }
 
 func (s *search) transaction(t *segment.Transaction) error {
 	if t == s.txn {
 		s.Status = status(t.Outcome.String())
 	}
+	s.lsoUnknown = s.lsoUnknown || s.skipped && t.FirstOffset <= s.Offset
 	s.stable = s.stable || t.LastStableOffset > s.Offset
 	return s.stopIfDecided()
 }
@@ -152,7 +187,9 @@ func (s *search) reachedEnd(summary segment.Summary) {
 	case s.Status == open && s.Offset < *s.LSO: // the broker says that it has ended
 		s.Status = unknown
 	case s.Status != "":
-	case s.Offset >= *s.End && !s.afterCorruption:
+	case s.Offset >= *s.End && !s.live && s.log.Continues():
+		s.Status, s.Reason = unknown, "it is beyond the end of this file, and the directory has later segments"
+	case s.Offset >= *s.End && (s.live || !s.afterLoss):
 		s.Status = beyondEnd
 	default:
 		s.Status = s.gap()

@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"cmp"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -64,7 +65,7 @@ type explanation struct {
 // conclude derives the verdict from the status and the LSO.
 func (e *explanation) conclude() {
 	e.HeldBack = e.Status == open || e.Status.deliverable() && e.LSO != nil && e.Offset >= *e.LSO
-	e.Delivered, e.Reason = e.Status.deliverable() && !e.HeldBack, reasons[e.Status]
+	e.Delivered, e.Reason = e.Status.deliverable() && !e.HeldBack, cmp.Or(e.Reason, reasons[e.Status])
 	switch {
 	case e.HeldBack && e.Status != open:
 		e.Reason += fmt.Sprintf(", but an open transaction holds the LSO at %d", *e.LSO)

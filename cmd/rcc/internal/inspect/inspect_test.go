@@ -15,22 +15,29 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/clitest"
+	"example.com/readcommitted/cmd/rcc/internal/offline"
 	"example.com/readcommitted/cmd/rcc/internal/picture"
 	bt "example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// rcc runs a command line and requires its exit code.
-func rcc(t *testing.T, code int, args ...string) (stdout, stderr string) {
-	t.Helper()
+func runRCC(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	var out, errs strings.Builder
 	a := cli.NewApp(nil, &out, &errs)
 	root := &cobra.Command{SilenceErrors: true, SilenceUsage: true}
 	a.RegisterFlags(root.PersistentFlags())
-	root.AddCommand(NewExplainCommand(a), NewCountCommand(a), NewTimelineCommand(a))
+	root.AddCommand(NewExplainCommand(a), NewCountCommand(a), NewTimelineCommand(a), offline.NewCommand(a))
 	root.SetArgs(args)
-	require.Equal(t, code, a.Exit(t.Context(), root.ExecuteContext(t.Context())), "%v: %s", args, &errs)
-	return out.String(), errs.String()
+	code = a.Exit(t.Context(), root.ExecuteContext(t.Context()))
+	return code, out.String(), errs.String()
+}
+
+// rcc runs a command line and requires its exit code.
+func rcc(t *testing.T, code int, args ...string) (stdout, stderr string) {
+	t.Helper()
+	got, stdout, stderr := runRCC(t, args...)
+	require.Equal(t, code, got, "%v: %s%s", args, stdout, stderr)
+	return stdout, stderr
 }
 
 func rccJSON[Document any](t *testing.T, code int, args ...string) (d Document) {

@@ -28,7 +28,8 @@ type origin struct {
 	partition int32
 	start     int64
 	live      bool
-	lso, hw   int64 // only if live
+	lso, hw   int64        // only if live
+	log       *segment.Log // unless live
 }
 
 // errDone stops a scan that has found its result.

@@ -6,9 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
-	"path/filepath"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -20,11 +19,13 @@ import (
 const help = `Read a partition's files without a broker. Nothing is written, so a running
 broker's directory is safe to read.
 
-Each PATH is a partition directory or a .log file. Files from one directory are
-read as one log. -J prints JSON lines.
+Each PATH is a partition directory, a .log file, or a broker's log directory,
+which stands for its partitions. Files from one directory are read as one log.
+-J prints JSON lines.
 
 The exit code is 3 if a file is corrupt; the other files are still read. It is 4
-for a foreign format, or if a missing segment leaves an outcome unknown.`
+for a foreign format, or if the result is uncertain because a file is missing,
+unreadable or not named.`
 
 // NewCommand returns the segment command.
 func NewCommand(a *cli.App) *cobra.Command {
@@ -44,22 +45,31 @@ type session struct {
 	failed   bool
 }
 
-// logAction processes one log.
-type logAction func(context.Context, *segment.Log) (segment.Summary, error)
+// job is what a subcommand does with its arguments.
+type job struct {
+	log   func(context.Context, *segment.Log) (segment.Summary, error)
+	index func(path string) error // receives the .txnindex arguments, unless it is nil
 
-// eachLog runs action on the logs that the arguments name. If dumpIndex is not nil,
-// it receives the .txnindex arguments.
-func (s *session) eachLog(ctx context.Context, args []string, action logAction, dumpIndex func(path string) error) error {
+	harmless    segment.Doubt // these do not affect its result
+	allReplicas bool          // it takes the -future and -stray directories of a log directory
+}
+
+// eachLog runs a job on the logs that the arguments name.
+func (s *session) eachLog(ctx context.Context, args []string, j job) error {
 	if len(args) == 0 {
 		return &cli.UsageError{Err: errors.New("no path given"), Hint: "pass a partition directory or .log files"}
 	}
-	s.out = bufio.NewWriterSize(s.Stdout, 64<<10)
-	for _, paths := range groupByDirectory(args) {
+	inputs := s.inputs(args, j)
+	if len(inputs) == 0 {
+		return &cli.UndecidedError{Err: errors.New("no partition was read")}
+	}
+	s.out, s.problems.Harmless = bufio.NewWriterSize(s.Stdout, 64<<10), j.harmless
+	for _, in := range inputs {
 		var err error
-		if dumpIndex != nil && isIndex(paths[0]) {
-			err = dumpIndex(paths[0])
+		if j.index != nil && isIndex(in.paths[0]) {
+			err = j.index(in.paths[0])
 		} else {
-			err = s.process(ctx, paths, action)
+			err = s.process(ctx, in, j)
 		}
 		if writeErr := s.out.Flush(); writeErr != nil { // bufio keeps the first error
 			s.report(ctx, &cli.OutputError{Err: writeErr})
@@ -82,16 +92,20 @@ func (s *session) report(ctx context.Context, err error) {
 	s.problems.Undecided, s.failed = s.problems.Undecided || code == cli.ExitUndecided, s.failed || code != cli.ExitOK
 }
 
-func (s *session) process(ctx context.Context, paths []string, action logAction) error {
-	l, err := s.OpenLog(s.flags, paths...)
+func (s *session) process(ctx context.Context, in input, j job) error {
+	l, err := s.OpenLog(s.flags, in.paths...)
 	if err != nil {
+		if _, statErr := os.Lstat(in.paths[0]); in.listed && errors.Is(statErr, fs.ErrNotExist) {
+			s.Warnf("skipping %s: it was removed meanwhile", in.paths[0])
+			return nil
+		}
 		return err
 	}
 	defer l.Close()
-	summary, err := action(ctx, l)
+	summary, err := j.log(ctx, l)
 	if summary.Unknown > 0 {
 		s.problems.Undecided = true
-		s.Warnf("%s: the outcome of %s is unknown, because markers may be lost", partitionOf(l).name(), cli.Plural(summary.Unknown, "record"))
+		s.Warnf("%s: the outcome of %s is unknown, because markers may be lost or were not read", partitionOf(l).name(), cli.Plural(summary.Unknown, "record"))
 	}
 	return err
 }
@@ -101,26 +115,6 @@ func (s *session) exitCode() error {
 		return err
 	}
 	return &cli.ExitCodeError{Code: cli.ExitError}
-}
-
-func isIndex(path string) bool { return strings.HasSuffix(path, ".txnindex") }
-
-// groupByDirectory joins the .log files of each directory, because a transaction can
-// span them. Any other path is a group of its own.
-func groupByDirectory(paths []string) (groups [][]string) {
-	byDirectory := make(map[string]int)
-	for _, path := range paths {
-		if info, err := os.Stat(path); err == nil && !info.IsDir() && strings.HasSuffix(path, ".log") {
-			dir, _ := filepath.Abs(filepath.Dir(path))
-			if i, ok := byDirectory[dir]; ok {
-				groups[i] = append(groups[i], path)
-				continue
-			}
-			byDirectory[dir] = len(groups)
-		}
-		groups = append(groups, []string{path})
-	}
-	return groups
 }
 
 // line is one line of output.

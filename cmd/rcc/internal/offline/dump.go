@@ -22,7 +22,7 @@ func (s *session) dumpCommand() *cobra.Command {
 record data is printed. A PATH may also be a .txnindex file.`,
 		Example: "  rcc segment dump orders-0/00000000000000000000.log",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return s.eachLog(cmd.Context(), args, d.log, d.indexFile)
+			return s.eachLog(cmd.Context(), args, job{log: d.log, index: d.indexFile, harmless: ^segment.Unreadable, allReplicas: true})
 		},
 	}
 }

@@ -31,7 +31,8 @@ in the formats of rcc consume. Undecided data is summarized on stderr.
 			if err != nil {
 				return err
 			}
-			return s.eachLog(cmd.Context(), args, func(ctx context.Context, l *segment.Log) (segment.Summary, error) { return s.read(ctx, l, format) }, nil)
+			read := func(ctx context.Context, l *segment.Log) (segment.Summary, error) { return s.read(ctx, l, format) }
+			return s.eachLog(cmd.Context(), args, job{log: read})
 		},
 	}
 	recordfmt.RegisterFlag(cmd, &layout)
@@ -64,7 +65,7 @@ func (s *session) read(ctx context.Context, l *segment.Log, format recordfmt.App
 	s.Infof("%s: %s delivered, %s dropped, %s; last stable offset %d, log end offset %d", name, cli.Plural(printed, "record"),
 		cli.Plural(summary.Aborted, "aborted record"), cli.Plural(summary.Markers, "marker"), summary.LastStableOffset, summary.EndOffset)
 	if held := summary.EndOffset - summary.LastStableOffset; held > 0 {
-		s.Warnf("%s: not printed: %s from offset %d, with %s", name, cli.Plural(held, "offset"), summary.LastStableOffset, cli.Plural(summary.Open, "undecided record"))
+		s.Warnf("%s: not printed: %s from offset %d, with %s", name, cli.Plural(held, "offset"), summary.LastStableOffset, cli.Plural(summary.Open+summary.Unknown, "undecided record"))
 	}
 	for _, t := range undecided[:min(len(undecided), maxUndecided)] {
 		s.Warnf("%s", t)

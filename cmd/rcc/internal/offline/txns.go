@@ -16,7 +16,7 @@ func (s *session) txnsCommand() *cobra.Command {
 		Short:   "list each transaction with its offsets and outcome",
 		Long:    "List the transactions in the order of their markers, followed by the open ones.",
 		Example: "  rcc segment txns /var/lib/kafka/data/orders-0",
-		RunE:    func(cmd *cobra.Command, args []string) error { return s.eachLog(cmd.Context(), args, s.txns, nil) },
+		RunE:    func(cmd *cobra.Command, args []string) error { return s.eachLog(cmd.Context(), args, job{log: s.txns}) },
 	}
 }
 

@@ -13,12 +13,15 @@ import (
 func (s *session) verifyCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "verify PATH...",
-		Short: "check CRCs, offset order and the transaction index",
-		Long: `Check CRCs and offset order, recompute the transaction index from the log, and
-print each difference with its effect on consumers. Records are not decompressed,
-and the offset and time indexes are not checked.`,
-		Example: "  rcc segment verify /var/lib/kafka/data/orders-*",
-		RunE:    func(cmd *cobra.Command, args []string) error { return s.eachLog(cmd.Context(), args, s.verify, nil) },
+		Short: "check CRCs, offset order and the indexes",
+		Long: `Check CRCs, offset order and the offset index, recompute the transaction index
+from the log, and print each difference with its effect on consumers. Records
+are not decompressed, and the time index is not checked.`,
+		Example: "  rcc segment verify /var/lib/kafka/data",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			const harmless = segment.NotRead | segment.UnknownStart | segment.UnknownLSO // intact files can leave these
+			return s.eachLog(cmd.Context(), args, job{log: s.verify, harmless: harmless, allReplicas: true})
+		},
 	}
 }
 
@@ -43,14 +46,15 @@ func (s *session) verify(ctx context.Context, l *segment.Log) (segment.Summary, 
 				severity, count = "corrupt", &r.Corrupt
 			}
 			*count++
-			_ = s.print(problemLine{typed("problem"), location{p.File, p.Position}, severity, p.Reason, p.Effect, p}) // the next write repeats the error
+			s.problems.Doubts |= p.Doubt
+			_ = s.print(problemLine{typed("problem"), location{p.File, p.Position}, severity, p.Reason, p.Effect, p.Doubt&^s.problems.Harmless != 0, p}) // the next write repeats the error
 		},
 	})
 	if s.problems.Corrupt += r.Corrupt; err != nil {
 		return summary, err
 	}
 	r.StartOffset, r.LastStableOffset, r.EndOffset = summary.StartOffset, summary.LastStableOffset, summary.EndOffset
-	return summary, s.print(r)
+	return segment.Summary{}, s.print(r) // it states no outcomes
 }
 
 type problemLine struct {
@@ -59,6 +63,8 @@ type problemLine struct {
 	Severity string `json:"severity"`
 	Reason   string `json:"reason"`
 	Effect   string `json:"effect,omitempty"`
+	// Inconclusive means that a part of the log could not be verified.
+	Inconclusive bool `json:"inconclusive,omitempty"`
 
 	problem segment.Problem
 }
