@@ -48,7 +48,7 @@ type BlockedPartition struct {
 	line string
 }
 
-// String returns the line that "rcc txn blocked" prints.
+// String describes the transaction and the next step on one line.
 func (b BlockedPartition) String() string { return b.line }
 
 // Blocked identifies the transactions that have held the last stable offset of a
@@ -86,7 +86,7 @@ func (c *Consumer) Blocked(ctx context.Context) ([]BlockedPartition, error) {
 				Topic: f.Topic, Partition: f.Partition, Position: pos,
 				TransactionalID: f.TransactionalID, ProducerID: f.ProducerID, ProducerEpoch: f.ProducerEpoch,
 				StartOffset: f.StartOffset, Coordinator: f.Coordinator, OpenFor: f.Age, Timeout: f.Timeout,
-				Verdict: Verdict(f.Verdict), Reason: f.Reason, NextCommand: f.NextCommand(), line: f.Line(),
+				Verdict: Verdict(f.Verdict), Reason: f.Reason, NextCommand: f.Next().Command, line: f.Line(),
 			})
 		}
 	}

@@ -33,7 +33,7 @@ func TestBlockedCoversConsumedPartitions(t *testing.T) {
 		b := found[0]
 		require.EqualExportedValues(t, rcconsumer.BlockedPartition{
 			Topic: topic, Position: b.Position, TransactionalID: "app 1", ProducerID: p.ID(), ProducerEpoch: p.Epoch(), StartOffset: 1,
-			OpenFor: b.OpenFor, Timeout: time.Minute, Verdict: rcconsumer.VerdictRunning, Reason: b.Reason, NextCommand: "rcc txn terminate 'app 1'",
+			OpenFor: b.OpenFor, Timeout: time.Minute, Verdict: rcconsumer.VerdictRunning, Reason: b.Reason, NextCommand: "rcc txn describe 'app 1'",
 		}, b)
 		require.EqualValues(t, 2, b.Position.HeldBack())
 		require.GreaterOrEqual(t, b.OpenFor, time.Second)

@@ -26,6 +26,9 @@ func (c txnCLI) run(t *testing.T, code int, args string) string {
 	return string(requireExit(t, code, slices.Concat([]string{"txn"}, strings.Fields(args), c)...))
 }
 
+// unwrap joins wrapped lines.
+func unwrap(text string) string { return strings.Join(strings.Fields(text), " ") }
+
 // rows returns the given keys of each element of a list in the JSON output.
 func (c txnCLI) rows(t *testing.T, code int, args, list, keys string) (rows []string) {
 	t.Helper()
@@ -72,7 +75,7 @@ func TestRealTxnVerdictsAndRepairs(t *testing.T) {
 		c.WaitHW(t, topic, int32(p), unchanged)
 	}
 
-	require.Regexp(t, `the LSO moved from 0 to 2\n.*: running .* ID "running"`, rcc.run(t, 0, "abort --yes "+topic+"/2@0"))
+	require.Regexp(t, `the LSO moved from 0 to 2\n\nrunning: transactional ID "running"`, rcc.run(t, 0, "abort --yes "+topic+"/2@0"))
 	require.Contains(t, rcc.run(t, 0, "terminate running --yes"), "is aborted")
 	require.Error(t, running.TryEnd(t.Context(), true))
 	c.WaitLSO(t, topic, 0, 2)
@@ -84,7 +87,7 @@ func TestRealTxnVerdictsAndRepairs(t *testing.T) {
 	require.NoError(t, c.Local().Node(int(coordinator)-1).Stop(t.Context()))
 	kafkatest.Wait(t, "the offline coordinator to be named", func(context.Context) (string, bool) {
 		out := rcc.run(t, 4, "abort --yes --assume-all-ids-visible "+topic+"/1@0")
-		return out, strings.Contains(out, "its coordinator may be offline")
+		return out, strings.Contains(unwrap(out), "its coordinator may be offline")
 	})
 }
 
@@ -120,6 +123,9 @@ func TestRealTxnHiddenIDsAreNeverHanging(t *testing.T) {
 	c.Hang(t, topic, 1, kafkatest.Values("h"))
 	hanging := "hanging --max-transaction-timeout 0 " + topic
 
+	for _, command := range []string{"blocked", "hanging", "list"} {
+		rcc.run(t, 4, command) // everything is hidden
+	}
 	for _, missing := range []struct {
 		text string
 		acl  kafkatest.ACL
@@ -130,19 +136,37 @@ func TestRealTxnHiddenIDsAreNeverHanging(t *testing.T) {
 		{"DESCRIBE on all transactional IDs", kafkatest.OnTransactionalID(kadm.OpDescribe, "*")},
 	} {
 		out := rcc.run(t, 4, hanging)
-		require.Contains(t, out, "missing ACL: "+missing.text)
+		require.Contains(t, unwrap(out), "missing ACL: "+missing.text)
 		require.NotContains(t, out, user.Password)
 		c.Grant(t, user.Name, missing.acl)
 	}
+	require.Contains(t, rcc.run(t, 3, "blocked -J"), `"incomplete":"missing ACL: DESCRIBE on all topics"`)
 	require.Equal(t, []string{"-1 unknown", "1 hanging"}, rcc.rows(t, 3, hanging+" forbidden", "findings", "partition verdict"))
 
 	deny := kadm.NewACLs().Deny("User:" + user.Name).TransactionalIDs("pay-").ResourcePatternType(kadm.ACLPatternPrefixed).Operations(kadm.OpDescribe)
 	_, err := c.Admin().CreateACLs(t.Context(), deny)
 	require.NoError(t, err)
 	c.Grant(t, user.Name, kafkatest.OnCluster(kadm.OpAlter)) // also waits for the earlier ACL
-	require.Contains(t, rcc.run(t, 4, "abort --yes "+topic+"/0@0"), "may be hidden")
-	require.Contains(t, rcc.run(t, 0, "abort --yes --assume-all-ids-visible "+topic+"/1@0"), "the LSO moved")
+	require.Contains(t, unwrap(rcc.run(t, 4, "abort --yes "+topic+"/0@0")), "may be hidden")
+	require.Contains(t, rcc.run(t, 0, "abort -J --yes --assume-all-ids-visible "+topic+"/1@0"), `"producer_fenced":false,"marker_written":true`, "no WRITE ACL")
 	c.WaitHW(t, topic, 0, 1)
+}
+
+func TestBlockedPrintsOneBlockForEachTransaction(t *testing.T) {
+	t.Parallel()
+	c := kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{kfake.SeedTopics(30, "orders")}})
+	wide := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: "wide"})
+	for p := range int32(29) {
+		wide.Produce(t, "orders", p, kafkatest.Values("a"))
+	}
+	c.Producer(t, kafkatest.ProducerConfig{TransactionalID: "narrow"}).Produce(t, "orders", 29, kafkatest.Values("b"))
+
+	out := txnCLI{"-b", c.Addrs()[0]}.run(t, 3, "blocked")
+	blocks := strings.Split(out, "\n\n")
+	require.Len(t, blocks, 2)
+	require.Contains(t, blocks[0], "  orders/7: first offset 0, LSO 0, 1 held back\n  and 21 more partitions; -J lists all\n")
+	require.Contains(t, blocks[1], `running: transactional ID "narrow"`)
+	require.NotRegexp(t, ".{81}", out)
 }
 
 func TestConsumePointsToPendingOffsetCommit(t *testing.T) {

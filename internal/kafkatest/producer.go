@@ -199,24 +199,30 @@ func (p *Producer) produceTimeout() time.Duration {
 // if no records are written to it.
 func (p *Producer) Add(t testing.TB, topic string, partition int32) {
 	t.Helper()
+	retry(t, "add partition to transaction", func(ctx context.Context) error { return p.TryAdd(ctx, topic, partition) })
+}
+
+// TryAdd is like [Producer.Add] but makes one attempt and returns the error.
+func (p *Producer) TryAdd(ctx context.Context, topic string, partition int32) error {
 	req := kmsg.NewPtrAddPartitionsToTxnRequest()
 	req.TransactionalID, req.ProducerID, req.ProducerEpoch = p.config.TransactionalID, p.id, p.epoch
 	reqTopic := kmsg.NewAddPartitionsToTxnRequestTopic()
 	reqTopic.Topic, reqTopic.Partitions = topic, []int32{partition}
 	req.Topics = append(req.Topics, reqTopic)
-	retry(t, "add partition to transaction", func(ctx context.Context) error {
-		resp, err := req.RequestWith(ctx, p.client)
-		if err != nil {
-			return err
+	resp, err := req.RequestWith(ctx, p.client)
+	if err != nil {
+		return err
+	}
+	code := resp.ErrorCode
+	for _, rt := range resp.Topics {
+		for _, rp := range rt.Partitions {
+			code = rp.ErrorCode
 		}
-		for _, rt := range resp.Topics {
-			for _, rp := range rt.Partitions {
-				return kerr.ErrorForCode(rp.ErrorCode)
-			}
-		}
-		return kerr.ErrorForCode(resp.ErrorCode)
-	})
-	p.added[topicPartition{topic, partition}] = true
+	}
+	if code == 0 {
+		p.added[topicPartition{topic, partition}] = true
+	}
+	return kerr.ErrorForCode(code)
 }
 
 // Commit commits the open transaction. The markers may still be in flight when

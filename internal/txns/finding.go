@@ -2,12 +2,9 @@ package txns
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
-
-	"github.com/twmb/franz-go/pkg/kerr"
 
 	"example.com/readcommitted/internal/escape"
 )
@@ -27,6 +24,11 @@ func (tp TopicPartition) Name() string {
 		return tp.Topic
 	}
 	return fmt.Sprintf("%s/%d", tp.Topic, tp.Partition)
+}
+
+// Compare orders by topic, then by partition.
+func (tp TopicPartition) Compare(other TopicPartition) int {
+	return cmp.Or(cmp.Compare(tp.Topic, other.Topic), cmp.Compare(tp.Partition, other.Partition))
 }
 
 // Finding is an open transaction in one partition, or a partition that could not
@@ -55,8 +57,8 @@ type Finding struct {
 	Verdict Verdict
 	Reason  string
 
-	err       error // from the leader
-	untracked int   // consecutive rounds that proved that no coordinator tracks it
+	err error // from the leader
+	watch
 }
 
 func newFinding(tp TopicPartition, leader int32) Finding {
@@ -73,7 +75,7 @@ func (f Finding) failed(err error) Finding {
 }
 
 func compareFindings(a, b Finding) int {
-	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.StartOffset, b.StartOffset))
+	return cmp.Or(a.Compare(b.TopicPartition), cmp.Compare(a.StartOffset, b.StartOffset))
 }
 
 // HeldBack returns the number of offsets from the LSO to the high watermark.
@@ -109,37 +111,10 @@ func (f Finding) describeProducer() string {
 	return text
 }
 
-// Line returns the summary and the next command.
+// Line returns the summary and the next step.
 func (f Finding) Line(flags ...string) string {
-	if next := f.NextCommand(flags...); next != "" {
+	if next := f.Next(flags...).String(); next != "" {
 		return f.Summary() + "; next: " + next
 	}
 	return f.Summary()
-}
-
-// NextCommand suggests a command line, or none if the partition does not exist.
-// Without --yes among the flags, the command changes nothing.
-func (f Finding) NextCommand(flags ...string) string {
-	switch f.Verdict {
-	case Running, Late:
-		return Command("terminate", f.TransactionalID, flags...)
-	case Ending, Prepared:
-		return Command("describe", f.TransactionalID, flags...)
-	case Hanging:
-		return Command("abort", fmt.Sprintf("%s@%d", f.Name(), f.StartOffset), flags...)
-	default:
-		if errors.Is(f.err, kerr.UnknownTopicOrPartition) {
-			return ""
-		}
-		return Command("blocked", f.Name(), flags...)
-	}
-}
-
-// Command returns an "rcc txn" command line. The flags must be shell words.
-func Command(name, argument string, flags ...string) string {
-	words := []string{"rcc", "txn", name}
-	if strings.HasPrefix(argument, "-") {
-		return strings.Join(append(append(words, flags...), "--", escape.Shell(argument)), " ")
-	}
-	return strings.Join(append(append(words, escape.Shell(argument)), flags...), " ")
 }

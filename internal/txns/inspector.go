@@ -36,6 +36,9 @@ type Inspector struct {
 	OnProgress func(done, total int)
 	// OnConfirm, if set, is called before the wait for ConfirmAfter.
 	OnConfirm func()
+	// OnFence, if set, is called when Abort has fenced a producer, or with the
+	// error if an ACL prevents that.
+	OnFence func(denied error)
 }
 
 // Blocked returns one finding for each partition whose LSO stands still or cannot
@@ -106,9 +109,7 @@ func (in *Inspector) decide(ctx context.Context, found []Finding) []Finding {
 func (in *Inspector) confirm(ctx context.Context, found []Finding) []Finding {
 	found = in.recheck(ctx, found)
 	for i := range found {
-		if f := &found[i]; f.untracked >= 2 {
-			f.Verdict, f.Reason = Hanging, "no coordinator will end it"
-		}
+		found[i].conclude()
 	}
 	return found
 }
@@ -163,9 +164,8 @@ func (f *Finding) update(current []Finding) bool {
 			*f = f.failed(c.err)
 			return true
 		case c.ProducerID == f.ProducerID && c.StartOffset == f.StartOffset:
-			if c.ProducerEpoch != f.ProducerEpoch { // not adopted, so that it is never confirmed
-				f.untracked = 0
-			}
+			// An offset commit has no sequence number, and a timestamp can repeat.
+			f.wrote = f.wrote || c.ProducerEpoch != f.ProducerEpoch || c.lastSequence != f.lastSequence || c.LastTimestamp != f.LastTimestamp
 			f.Leader, f.LastStableOffset, f.HighWatermark = c.Leader, c.LastStableOffset, c.HighWatermark
 			f.LastTimestamp, f.lastSequence = c.LastTimestamp, c.lastSequence
 			return true

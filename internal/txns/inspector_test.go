@@ -64,7 +64,7 @@ func TestBlockedNamesOnlyTheOldestTransaction(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.Producer(t, kafkatest.ProducerConfig{TransactionalID: "later"}).Produce(t, "orders", 0, kafkatest.Values("c"))
 		require.Regexp(t, `^orders/0: running \(.*\); LSO 1, 3 held back; transactional ID "app", producer \d+, epoch 0, first offset 1, `+
-			`age 1s, timeout 10m0s, coordinator \d; next: rcc txn terminate app -b x$`, f.blocked(t, Running)[0].Line("-b", "x"))
+			`age 1s, timeout 10m0s, coordinator \d; next: wait for its producer, or 9m59s for its timeout; for details: rcc txn describe app -b x$`, f.blocked(t, Running)[0].Line("-b", "x"))
 		open, err := f.in.Open(t.Context(), nil)
 		require.NoError(t, err)
 		require.Len(t, open, 2)
@@ -93,7 +93,7 @@ func TestNextHolderReplacesOneThatEnds(t *testing.T) {
 func TestHangingNeedsTwoObservations(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		forgotten, began := f.forget(), time.Now()
-		require.Equal(t, "rcc txn abort orders/0@1", f.blocked(t, Hanging)[0].NextCommand())
+		require.Equal(t, "rcc txn abort orders/0@1", f.blocked(t, Hanging)[0].Next().Command)
 		require.GreaterOrEqual(t, time.Since(began), 5*time.Second)
 
 		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)

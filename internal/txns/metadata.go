@@ -34,6 +34,18 @@ func (in *Inspector) metadata(ctx context.Context, scope []TopicPartition) (resp
 	return resp, wrap(kmsg.Metadata, AnyBroker, err)
 }
 
+// brokers returns the IDs of the live brokers, at least one.
+func (in *Inspector) brokers(ctx context.Context) (ids []int32, err error) {
+	meta, err := in.metadata(ctx, []TopicPartition{})
+	if err != nil {
+		return nil, err
+	}
+	for _, b := range meta.Brokers {
+		ids = append(ids, b.NodeID)
+	}
+	return ids, nil
+}
+
 // groupByLeader returns the partitions of scope for each leader, grouped by topic,
 // and a finding for each that has no leader.
 func groupByLeader(resp *kmsg.MetadataResponse, scope []TopicPartition) (led map[int32][]TopicPartition, failed []Finding) {

@@ -15,22 +15,55 @@ import (
 // Abort rechecks a hanging transaction and writes its abort marker. It refuses any
 // other verdict: Kafka accepts a marker in a running transaction and later commits
 // the rest of it.
+//
+// A marker is unconditional, and a silent producer may yet add the partition and
+// commit. Abort therefore fences the producer first, if the ACLs allow it.
 func (in *Inspector) Abort(ctx context.Context, f Finding) error {
 	if f.Verdict != Hanging {
 		return fmt.Errorf("no marker written: the transaction is %s", f.Verdict)
 	}
-	switch current := in.confirm(ctx, []Finding{f}); {
-	case ctx.Err() != nil:
-		return ctx.Err()
-	case len(current) == 0:
-		return errors.New("no marker written: the transaction has ended")
-	case current[0].Verdict != Hanging:
-		return fmt.Errorf("no marker written: the verdict changed to %s (%s)", current[0].Verdict, current[0].Reason)
-	case current[0].lastSequence != f.lastSequence:
-		return errors.New("no marker written: the producer is still writing to the partition")
-	default:
-		return in.writeAbortMarker(ctx, current[0])
+	f, err := in.reconfirm(ctx, f)
+	if err == nil && f.Unfenced() {
+		f, err = in.fenceOwner(ctx, f)
 	}
+	if err != nil {
+		return fmt.Errorf("no marker written: %w", cmp.Or(ctx.Err(), err))
+	}
+	return in.writeAbortMarker(ctx, f)
+}
+
+// ErrProducerActive is the reason to refuse an abort if [Finding.ProducerActive].
+var ErrProducerActive = errors.New("the producer is running transactions, and the marker could land in its next one")
+
+// reconfirm returns the current state of a hanging transaction, or the reason why
+// it must not be aborted.
+func (in *Inspector) reconfirm(ctx context.Context, f Finding) (Finding, error) {
+	switch current := in.confirm(ctx, []Finding{f}); {
+	case len(current) == 0:
+		return f, errors.New("the transaction has ended")
+	case current[0].Verdict != Hanging:
+		return f, fmt.Errorf("the verdict changed to %s (%s)", current[0].Verdict, current[0].Reason)
+	case current[0].active:
+		return f, ErrProducerActive
+	default:
+		return current[0], ctx.Err()
+	}
+}
+
+// fenceOwner ends the epoch of a hanging transaction, and then rechecks it.
+func (in *Inspector) fenceOwner(ctx context.Context, f Finding) (Finding, error) {
+	err := in.fence(ctx, f.owner)
+	denied := errors.Is(err, kerr.TransactionalIDAuthorizationFailed)
+	if err != nil && !denied {
+		return f, err
+	}
+	if in.OnFence != nil {
+		in.OnFence(err)
+	}
+	if f, err = in.reconfirm(ctx, f); err == nil && f.Unfenced() && !denied {
+		err = errors.New("the coordinator has not yet raised the producer's epoch")
+	}
+	return f, err
 }
 
 // writeAbortMarker never retries, because a second marker could land in the

@@ -81,10 +81,13 @@ func newEvidence(listed []Transaction, err error) *evidence {
 // lookup returns the coordinator's state of f's producer, which is zero if no
 // broker lists it. tracked means that the coordinator may yet write a marker.
 func (e *evidence) lookup(f *Finding) (t Transaction, tracked bool) {
-	for _, t = range e.byProducer[f.ProducerID] {
-		recognized := t.Ongoing() || t.ending()
-		if !t.idle() && (t.Partitions[f.TopicPartition] || !recognized) {
-			return t, true
+	for _, listed := range e.byProducer[f.ProducerID] {
+		recognized := listed.Ongoing() || listed.ending()
+		if !listed.idle() && (listed.Partitions[f.TopicPartition] || !recognized) {
+			return listed, true
+		}
+		if !t.Ongoing() { // the other may be from the former coordinator
+			t = listed
 		}
 	}
 	return t, false
@@ -121,6 +124,7 @@ func (e *evidence) classify(f *Finding, now time.Time) {
 		return
 	}
 	f.Verdict, f.Reason = Unknown, "possibly hanging, but not yet confirmed"
+	f.onCoordinator(t, f.ProducerEpoch)
 	f.untracked++
 }
 

@@ -2,6 +2,8 @@ package txns
 
 import (
 	"math"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -39,10 +41,63 @@ func TestClassify(t *testing.T) {
 	}
 }
 
-func TestChangedEpochIsNotConfirmed(t *testing.T) {
-	f := Finding{untracked: 2}
-	require.True(t, f.update([]Finding{{ProducerEpoch: 1}}))
-	require.Zero(t, f.untracked)
+func TestWriteDisprovesHanging(t *testing.T) {
+	for _, later := range []Finding{{ProducerEpoch: 1}, {lastSequence: 1}, {LastTimestamp: 1}} {
+		f := Finding{Verdict: Unknown, watch: watch{untracked: 2}}
+		require.True(t, f.update([]Finding{later}))
+		require.True(t, f.update([]Finding{later}), "a quiet round does not clear it")
+		f.conclude()
+		require.Equal(t, Unknown, f.Verdict, "%+v", later)
+		require.Contains(t, f.Reason, "still writing")
+	}
+}
+
+// Each round is a coordinator's state without the partition, and the second in
+// which its transaction started. The records have epoch 0.
+func TestProofWaitsForAnOngoingTransaction(t *testing.T) {
+	for rounds, want := range map[string]string{
+		"Empty:0 Empty:0":                     "hanging unfenced",
+		"CompleteAbort:1 CompleteAbort:1":     "hanging unfenced",
+		"CompleteCommit:1 CompleteCommit:1":   "hanging unfenced committed",
+		"Ongoing:1 Ongoing:1":                 "unknown unfenced active",
+		"Empty:0 Ongoing:1":                   "unknown unfenced active",
+		"PrepareCommit:1 Ongoing:2":           "unknown unfenced active",
+		"CompleteAbort:1 Ongoing:2 Ongoing:2": "unknown unfenced active",
+		"Ongoing:1 CompleteAbort:1":           "hanging unfenced active",
+		"Ongoing:1 Ongoing:2":                 "hanging unfenced active",
+		"Empty:0 CompleteAbort:1 Ongoing:2":   "hanging unfenced active",
+		"Ongoing:1 Ongoing:2:fenced":          "hanging",
+		"Ongoing:1:fenced Ongoing:1:fenced":   "hanging",
+	} {
+		var f Finding
+		for round := range strings.FieldsSeq(rounds) {
+			fields := strings.Split(round, ":")
+			started, err := strconv.ParseInt(fields[1], 10, 64)
+			require.NoError(t, err)
+			state := Transaction{ID: "app", State: fields[0], Started: time.Unix(started, 0), ProducerEpoch: int16(len(fields) - 2)}
+			stale := Transaction{ID: "app", State: "Empty"}
+			listed := []Transaction{state}
+			if state.Ongoing() {
+				listed = append(listed, stale)
+			}
+			newEvidence(listed, nil).classify(&f, time.Now())
+		}
+		f.conclude()
+		got := []string{string(f.Verdict)}
+		for name, set := range map[string]bool{"unfenced": f.Unfenced(), "active": f.ProducerActive(), "committed": strings.Contains(f.Reason, "tears")} {
+			if set {
+				got = append(got, name)
+			}
+		}
+		require.ElementsMatch(t, strings.Fields(want), got, rounds)
+	}
+}
+
+func TestNextStepOfARunningTransactionIsToWait(t *testing.T) {
+	f := Finding{TransactionalID: "app", Verdict: Running, Age: 2 * time.Second, Timeout: time.Hour}
+	require.Equal(t, "wait for its producer, or 59m58s for its timeout; for details: rcc txn describe app", f.Next().String())
+	f.Age = 20 * time.Minute
+	require.Equal(t, "wait for its producer, or 40m0s for its timeout; if the producer is gone for good: rcc txn terminate app", f.Next().String())
 }
 
 func TestCoordinatorProbesCoverTheTransactionLog(t *testing.T) {
@@ -73,7 +128,7 @@ func TestLineKeepsTheIDAsText(t *testing.T) {
 		"--yes":   `terminate -q -- --yes`,
 		"a\x1b\n": `terminate $'a\033\012' -q`,
 	} {
-		line := Finding{TransactionalID: id, Verdict: Running}.Line("-q")
+		line := Finding{TransactionalID: id, Verdict: Late}.Line("-q")
 		require.Contains(t, line, want)
 		require.NotContains(t, line, "\x1b")
 	}

@@ -203,7 +203,7 @@ func (p *Plan) text() string {
 	row("names", "all start with %s<run ID>-; your own topics, groups and transactional IDs", p.Prefix)
 	row("", "are never written to, changed or deleted")
 	for i, leftover := range p.Leftovers {
-		for j, line := range checkreport.Wrap(strings.Fields(leftover), " ", planWidth) {
+		for j, line := range cli.Wrap(strings.Fields(leftover), " ", planWidth) {
 			row([]string{"leaves", ""}[min(i+j, 1)], "%s", line)
 		}
 	}

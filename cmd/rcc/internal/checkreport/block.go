@@ -3,8 +3,8 @@ package checkreport
 import (
 	"fmt"
 	"strings"
-	"unicode/utf8"
 
+	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/internal/escape"
 )
 
@@ -23,7 +23,7 @@ func (b *Block) Line(text string) { b.lines = append(b.lines, escape.Printable(t
 // Field adds a field with word-wrapped text. A positive limit truncates it to
 // that many lines. Empty fields are omitted.
 func (b *Block) Field(name, text string, limit int) {
-	b.Rows(name, Wrap(strings.Fields(escape.Printable(text)), " ", b.valueWidth()), limit)
+	b.Rows(name, cli.Wrap(strings.Fields(escape.Printable(text)), " ", b.valueWidth()), limit)
 }
 
 // Log is like [Block.Field] for a log diagram, which it wraps between batches.
@@ -31,7 +31,7 @@ func (b *Block) Log(text string, limit int) {
 	if text == "" {
 		return
 	}
-	b.Rows("log", Wrap(strings.Split(escape.Printable(text), " | "), " | ", b.valueWidth()), limit)
+	b.Rows("log", cli.Wrap(strings.Split(escape.Printable(text), " | "), " | ", b.valueWidth()), limit)
 }
 
 func (b *Block) valueWidth() int { return max(20, b.Width-nameWidth) }
@@ -49,17 +49,3 @@ func (b *Block) Rows(name string, rows []string, limit int) {
 }
 
 func (b *Block) String() string { return strings.Join(b.lines, "\n") + "\n" }
-
-// Wrap joins words into lines of at most width characters. A longer word gets a
-// separate line and is not split, so that it can be copied.
-func Wrap(words []string, separator string, width int) []string {
-	var rows []string
-	for _, word := range words {
-		if last := len(rows) - 1; last >= 0 && utf8.RuneCountInString(rows[last]+separator+word) <= width {
-			rows[last] += separator + word
-			continue
-		}
-		rows = append(rows, word)
-	}
-	return rows
-}

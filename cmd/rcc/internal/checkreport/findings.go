@@ -125,7 +125,7 @@ func (b *Block) exchanges(f *conformance.Finding, limit int) {
 		if f.Topic != "" {
 			text = strings.ReplaceAll(text, f.Topic+"/", "partition ")
 		}
-		wrapped := Wrap(strings.Fields(text), " ", b.valueWidth())
+		wrapped := cli.Wrap(strings.Fields(text), " ", b.valueWidth())
 		if len(wrapped) > maxExchangeRows {
 			wrapped = wrapped[:maxExchangeRows]
 			wrapped[maxExchangeRows-1] += " ..."

@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"strings"
+	"unicode/utf8"
 )
 
 // Plural formats a count and a regular noun: "1 topic", "2 topics".
@@ -43,4 +44,18 @@ func Unique(words []string) []string {
 // libraries can span several lines.
 func OneLine(s string) string {
 	return strings.Join(strings.FieldsFunc(s, func(r rune) bool { return r == '\n' || r == '\r' }), "; ")
+}
+
+// Wrap joins words into lines of at most width characters. A longer word gets a
+// separate line and is not split, so that it can be copied.
+func Wrap(words []string, separator string, width int) []string {
+	var rows []string
+	for _, word := range words {
+		if last := len(rows) - 1; last >= 0 && utf8.RuneCountInString(rows[last]+separator+word) <= width {
+			rows[last] += separator + word
+			continue
+		}
+		rows = append(rows, word)
+	}
+	return rows
 }

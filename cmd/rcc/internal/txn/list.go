@@ -31,7 +31,8 @@ func (s *session) listCommand() *cobra.Command {
 		Use:   "list",
 		Short: "list transactional IDs and their states",
 		Long: `List transactional IDs and their states. Kafka silently omits IDs that you may
-not describe, and IDs whose coordinator is offline.`,
+not describe, and IDs whose coordinator is offline. rcc warns if either is
+possible, and exits with 4 if the list is then empty.`,
 		Example: "  rcc txn list --state ongoing -b kafka-1:9092",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
@@ -87,6 +88,14 @@ func (s *session) list(ctx context.Context, admin *kadm.Client, f listFilter, pa
 			r.Transactions = append(r.Transactions, listing{t.TxnID, t.Coordinator, t.ProducerID, t.State})
 		}
 	}
+	if len(r.Errors) == 0 {
+		if gap := s.inspector.CheckIDsListed(ctx); gap != nil && len(r.Transactions) == 0 {
+			r.Errors, r.undecided = []string{"transactional IDs may be hidden: " + gap.Error()}, true
+		} else if gap != nil {
+			r.Incomplete = gap.Error()
+			s.Warnf("other transactional IDs may be hidden: %v", gap)
+		}
+	}
 	return s.finishPartial(ctx, r, r.failures)
 }
 
@@ -106,6 +115,7 @@ func (l listing) cells() []string {
 type listReport struct {
 	Schema       string    `json:"schema"`
 	Transactions []listing `json:"transactions"`
+	Incomplete   string    `json:"incomplete,omitempty"` // why IDs may be hidden
 	failures
 }
 

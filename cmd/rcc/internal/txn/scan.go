@@ -18,11 +18,12 @@ func (s *session) blockedCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "blocked [TOPIC[/PARTITION]...]",
 		Short: "show the transaction that holds back each partition",
-		Long: `Print a line for each partition whose last stable offset (LSO) has stood still
-for at least a second: the transaction, its verdict and the next command to run.
-The default is every topic that you may describe.
+		Long: `Print each transaction that has held the last stable offset (LSO) of a partition
+for at least a second, with its verdict, its partitions and the next step. The
+default is every topic that you may describe.
 
-The exit code is 3 if a partition is blocked, or else 4 if one could not be read.`,
+The exit code is 3 if a partition is blocked, or else 4 if one could not be read
+or you may describe none.`,
 		Example: "  rcc txn blocked orders -b kafka-1:9092",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return s.scan(cmd, args, s.inspector.Blocked, func(f txns.Finding) bool { return f.LastStableOffset >= 0 })
@@ -43,7 +44,8 @@ func (s *session) hangingCommand() *cobra.Command {
 every topic that you may describe, including __consumer_offsets.
 
 A transaction is hanging only if every broker lists its transactions without an
-error, no transactional ID is hidden from you, and it is seen twice, 5 s apart.
+error, no transactional ID is hidden from you, and for 5 s its producer neither
+writes to the partition nor keeps a transaction open that could add it.
 
 The exit code is 3 if one is listed, or else 4 if a verdict is unknown.`,
 		Example: "  rcc txn hanging --max-transaction-timeout 0 -b kafka-1:9092",
@@ -86,7 +88,9 @@ func (s *session) scan(cmd *cobra.Command, args []string, find finder, certain f
 	s.inspector.OnProgress = s.progress(&report.Partitions)
 	var found []txns.Finding
 	err = s.connected(cmd.Context(), func(ctx context.Context) (err error) {
-		found, err = find(ctx, scope)
+		if found, err = find(ctx, scope); err == nil && scope == nil {
+			err = s.checkCoverage(ctx, &report, len(found))
+		}
 		return err
 	})
 	if err != nil && len(found) == 0 {
@@ -109,6 +113,21 @@ func (s *session) scan(cmd *cobra.Command, args []string, find finder, certain f
 	return s.finish(report, err)
 }
 
+// checkCoverage notes topics that a scan of the whole cluster may have missed. It
+// fails if the scan saw nothing.
+func (s *session) checkCoverage(ctx context.Context, r *scanReport, findings int) error {
+	hidden := s.inspector.CheckTopicsVisible(ctx)
+	switch {
+	case hidden == nil:
+	case r.Partitions+findings == 0:
+		return fmt.Errorf("no topic is visible: %w", hidden)
+	default:
+		r.Incomplete = hidden.Error()
+		s.Warnf("other topics may be hidden: %v", hidden)
+	}
+	return ctx.Err()
+}
+
 // progress returns a callback that draws a progress bar and updates scanned.
 func (s *session) progress(scanned *int) func(done, total int) {
 	var bar *cli.ProgressBar
@@ -127,15 +146,13 @@ type scanReport struct {
 	Partitions int       `json:"partitions_scanned"`
 	Findings   []finding `json:"findings"`
 	Omitted    int       `json:"omitted,omitempty"`
+	Incomplete string    `json:"incomplete,omitempty"` // why topics may be hidden
 }
 
 func (r scanReport) writeText(w io.Writer) error {
-	for _, f := range r.Findings {
-		if _, err := fmt.Fprintln(w, f.line); err != nil {
-			return err
-		}
-	}
-	return nil
+	var text lines
+	text.addBlocks(r.Findings...)
+	return text.writeText(w)
 }
 
 // finding is the output form of a txns.Finding. Unknown numbers are -1.
@@ -157,18 +174,19 @@ type finding struct {
 	Verdict          txns.Verdict `json:"verdict"`
 	Reason           string       `json:"reason"`
 	NextCommand      string       `json:"next_command"`
+	NextAdvice       string       `json:"next_advice"` // to follow before the command
 
-	line string
+	source txns.Finding
 }
 
 func (s *session) newFinding(f txns.Finding) finding {
-	flags := s.nextFlags(f)
+	next := f.Next(s.nextFlags(f)...)
 	return finding{
 		Topic: f.Topic, Partition: f.Partition, Leader: f.Leader, LastStableOffset: f.LastStableOffset, HighWatermark: f.HighWatermark,
 		TransactionalID: f.TransactionalID, ProducerID: f.ProducerID, ProducerEpoch: f.ProducerEpoch, StartOffset: f.StartOffset,
 		LastTimestamp: f.LastTimestamp, AgeMillis: millis(f.Age), TimeoutMillis: millis(f.Timeout),
 		Coordinator: f.Coordinator, CoordinatorEpoch: f.CoordinatorEpoch,
-		Verdict: f.Verdict, Reason: f.Reason, NextCommand: f.NextCommand(flags...), line: f.Line(flags...),
+		Verdict: f.Verdict, Reason: f.Reason, NextCommand: next.Command, NextAdvice: next.Advice, source: f,
 	}
 }
 

@@ -3,14 +3,11 @@ package txn
 import (
 	"context"
 	"fmt"
-	"io"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
-	"example.com/readcommitted/internal/escape"
 	"example.com/readcommitted/internal/txns"
 )
 
@@ -25,6 +22,10 @@ read_committed consumers then skip its records. This cannot be undone.
 
 Any other verdict is refused, because a marker would abort only one partition of
 a running transaction. Use "rcc txn terminate" for those.
+
+If the producer could still commit these records, it is fenced first, which
+needs WRITE on its transactional ID. If it is running other transactions, the
+abort is refused until you stop or restart it.
 
 A refusal exits with 1, or with 4 if the verdict is unknown.`,
 		Example: "  rcc txn abort orders/0@1042 -b kafka-1:9092 --yes",
@@ -43,20 +44,11 @@ A refusal exits with 1, or with 4 if the verdict is unknown.`,
 	return cmd
 }
 
-// lines is the text form of a report.
-type lines []string
-
-func (l *lines) add(line string) { *l = append(*l, escape.Printable(line)+"\n") }
-
-func (l *lines) writeText(w io.Writer) error {
-	_, err := io.WriteString(w, strings.Join(*l, ""))
-	return err
-}
-
 type abortReport struct {
 	Schema           string   `json:"schema"`
 	DryRun           bool     `json:"dry_run"`
 	Transaction      finding  `json:"transaction"`
+	ProducerFenced   bool     `json:"producer_fenced"`
 	MarkerWritten    bool     `json:"marker_written"`
 	LastStableOffset int64    `json:"last_stable_offset"`
 	NextHolder       *finding `json:"next_holder"`
@@ -69,22 +61,48 @@ func (s *session) abort(ctx context.Context, tp txns.TopicPartition, start int64
 		return err
 	}
 	r := &abortReport{Schema: schema("abort"), DryRun: !yes, Transaction: s.newFinding(f), LastStableOffset: f.LastStableOffset}
-	r.add(f.Summary())
-	if !isHanging(f) {
-		err = &cli.HintError{Err: fmt.Errorf("refusing to abort: the verdict is %s", f.Verdict), Hint: "next: " + r.Transaction.NextCommand}
-		if f.Verdict == txns.Unknown {
-			err = &cli.UndecidedError{Err: err}
-		}
+	r.addBlocks(r.Transaction.withoutNext())
+	if err := refusal(f, r.Transaction); err != nil {
 		return s.finish(r, err)
 	}
 	if !yes {
-		r.add("dry run; to write the abort marker: " + f.NextCommand(append(s.nextFlags(f), "--yes")...))
+		r.addText("", "dry run: an abort discards these records for every read_committed consumer")
+		if f.Unfenced() {
+			r.addText("", "it first fences the producer, whose next request then fails")
+		}
+		r.addStep("", "to write the abort marker", f.Next(append(s.nextFlags(f), "--yes")...).Command)
 		return s.print(r)
+	}
+	s.inspector.OnFence = func(denied error) {
+		if r.ProducerFenced = denied == nil; r.ProducerFenced {
+			r.add("producer fenced")
+		} else {
+			s.Warnf("warning: the producer is not fenced, so it could yet commit a transaction without these records: %v", denied)
+		}
 	}
 	if err := s.inspector.Abort(ctx, f); err != nil {
 		return s.finish(r, err)
 	}
 	return s.finish(r, s.verifyAbort(ctx, f, r))
+}
+
+// refusal returns the reason why f must not be aborted, if any.
+func refusal(f txns.Finding, shown finding) error {
+	reason := fmt.Errorf("the verdict is %s", f.Verdict)
+	if isHanging(f) {
+		if !f.ProducerActive() {
+			return nil
+		}
+		reason = txns.ErrProducerActive
+	}
+	err := &cli.HintError{Err: fmt.Errorf("refusing to abort: %w", reason)}
+	if next := (txns.Step{Advice: shown.NextAdvice, Command: shown.NextCommand}).String(); next != "" {
+		err.Hint = "next: " + next
+	}
+	if f.Verdict == txns.Unknown {
+		return &cli.UndecidedError{Err: err}
+	}
+	return err
 }
 
 // findOpen returns the transaction that begins at start, or the reason why the
@@ -121,74 +139,8 @@ func (s *session) verifyAbort(ctx context.Context, f txns.Finding, r *abortRepor
 	}
 	if len(next) > 0 {
 		r.NextHolder = new(s.newFinding(next[0]))
-		r.add(r.NextHolder.line)
+		r.add("")
+		r.addBlocks(*r.NextHolder)
 	}
 	return nil
-}
-
-func (s *session) terminateCommand() *cobra.Command {
-	var t target
-	var yes bool
-	cmd := &cobra.Command{
-		Use:     "terminate ID",
-		Aliases: []string{"forceTerminateTransaction"},
-		Short:   "abort a running transaction through its coordinator",
-		Long: `Fence the producer with this transactional ID. Its coordinator then aborts the
-transaction in all partitions. The producer's next request fails, which most
-applications treat as fatal. An ID without an ongoing transaction is refused.`,
-		Example: "  rcc txn terminate checkout-7 -b kafka-1:9092 --yes",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if args = t.appendTo(args); len(args) > 1 {
-				return usage("want one transactional ID")
-			}
-			if err := validateIDs(args); err != nil {
-				return err
-			}
-			return s.connected(cmd.Context(), func(ctx context.Context) error { return s.terminate(ctx, args[0], yes) })
-		},
-	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "fence the producer; the default is a dry run")
-	t.registerID(cmd)
-	return cmd
-}
-
-type terminateReport struct {
-	Schema          string `json:"schema"`
-	DryRun          bool   `json:"dry_run"`
-	TransactionalID string `json:"transactional_id"`
-	ProducerID      int64  `json:"producer_id"`
-	ProducerEpoch   int16  `json:"producer_epoch"`
-	State           string `json:"state"` // afterwards
-	lines
-}
-
-func (s *session) terminate(ctx context.Context, id string, yes bool) error {
-	t, err := s.inspector.Describe(ctx, id)
-	if err != nil {
-		return fmt.Errorf("transactional ID %q: %w", id, err)
-	}
-	if !t.Ongoing() {
-		return fmt.Errorf("transactional ID %q has no ongoing transaction: its state is %s", id, t.State)
-	}
-	r := &terminateReport{
-		Schema: schema("terminate"), DryRun: !yes, TransactionalID: id, ProducerID: t.ProducerID, ProducerEpoch: t.ProducerEpoch, State: t.State,
-	}
-	r.add(fmt.Sprintf("transactional ID %q: producer %d, epoch %d, ongoing in %s", id, t.ProducerID, t.ProducerEpoch,
-		cli.Plural(int64(len(t.Partitions)), "partition")))
-	if t.TwoPhase() {
-		s.Warnf("warning: this is a two-phase commit, and its other participants may have committed")
-	}
-	if !yes {
-		r.add("dry run; to abort it and fence the producer: " + txns.Command("terminate", id, append(s.ConnectionFlags(), "--yes")...))
-		return s.print(r)
-	}
-	after, err := s.inspector.Terminate(ctx, t)
-	switch r.State = after.State; {
-	case err != nil:
-	case after.State == "CompleteAbort":
-		r.add("the transaction is aborted")
-	default:
-		r.add("the transaction has ended, but the producer may have committed it first; the state is now " + after.State)
-	}
-	return s.finish(r, err)
 }

@@ -1,0 +1,81 @@
+package txns
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"example.com/readcommitted/internal/escape"
+)
+
+// suspectAfter is the age from which the producer of a running transaction may be
+// dead. It is the default of transaction.timeout.ms.
+const suspectAfter = time.Minute
+
+// Step is the operator's next step. Either part may be empty.
+type Step struct {
+	Advice  string
+	Command string // changes nothing, unless --yes is among the flags
+}
+
+// String returns the step on one line.
+func (s Step) String() string {
+	if s.Advice == "" || s.Command == "" {
+		return s.Advice + s.Command
+	}
+	return s.Advice + ": " + s.Command
+}
+
+// Next returns the next step. There is none if the partition does not exist.
+func (f Finding) Next(flags ...string) Step {
+	describe, terminate := Command("describe", f.TransactionalID, flags...), Command("terminate", f.TransactionalID, flags...)
+	again := Command("blocked", f.Name(), flags...)
+	switch f.Verdict {
+	case Running:
+		wait := "wait for its producer"
+		if f.Age >= 0 && f.Timeout >= 0 {
+			wait += fmt.Sprintf(", or %s for its timeout", max(0, f.Timeout-f.Age).Round(time.Second))
+		}
+		if f.Age < suspectAfter {
+			return Step{wait + "; for details", describe}
+		}
+		return Step{wait + "; if the producer is gone for good", terminate}
+	case Late:
+		return Step{"wait for the coordinator; if it lasts", terminate}
+	case Ending, Prepared:
+		return Step{"", describe}
+	case Hanging:
+		abort := Command("abort", fmt.Sprintf("%s@%d", f.Name(), f.StartOffset), flags...)
+		var conditions []string
+		if f.committed {
+			conditions = append(conditions, "make sure that the records were not meant to commit")
+		}
+		if f.active {
+			conditions = append(conditions, "stop or restart its producer")
+		}
+		if len(conditions) > 0 {
+			conditions = append(conditions, "then")
+		}
+		return Step{strings.Join(conditions, ", "), abort}
+	default:
+		switch {
+		case errors.Is(f.err, kerr.UnknownTopicOrPartition):
+			return Step{}
+		case f.untracked > 0 && f.doubt() != "":
+			return Step{"wait for the producer to end its transaction, then", again}
+		}
+		return Step{"fix the cause, then", again}
+	}
+}
+
+// Command returns an "rcc txn" command line. The flags must be shell words.
+func Command(name, argument string, flags ...string) string {
+	words := []string{"rcc", "txn", name}
+	if strings.HasPrefix(argument, "-") {
+		return strings.Join(append(append(words, flags...), "--", escape.Shell(argument)), " ")
+	}
+	return strings.Join(append(append(words, escape.Shell(argument)), flags...), " ")
+}
