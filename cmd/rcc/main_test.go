@@ -27,7 +27,7 @@ import (
 
 func TestMain(m *testing.M) {
 	kafkatest.RaiseParallelism()
-	testscript.Main(m, map[string]func(){"rcc": func() { os.Exit(realMain()) }})
+	testscript.Main(m, map[string]func(){"rcc": func() { os.Exit(realMain()) }, "terminal": terminalMain})
 }
 
 // The scripts run rcc as a subprocess against an in-process broker. The
