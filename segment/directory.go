@@ -23,7 +23,7 @@ func (l *Log) openDirectory() error {
 			return err
 		}
 		l.Close()
-		l.segments, l.bases, l.snapshotOffsets, l.missing, l.problems = nil, nil, nil, nil, nil
+		l.segments, l.bases, l.snapshotOffsets, l.deleted, l.missing, l.problems = nil, nil, nil, nil, nil, nil
 		if err := l.openEntries(entries); err != nil {
 			return err
 		}
@@ -51,6 +51,9 @@ func (l *Log) openEntries(entries []os.DirEntry) error {
 		has := func(suffix string) bool { return slices.Contains(suffixes[base], suffix) }
 		if has(".snapshot") {
 			l.snapshotOffsets = append(l.snapshotOffsets, base)
+		}
+		if has(".log.deleted") {
+			l.deleted = append(l.deleted, base)
 		}
 		log, index := ".log", ".txnindex"
 		switch {

@@ -3,6 +3,7 @@ package segment
 import (
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // Uncleaned reports whether the broker's checkpoint shows that its cleaner has not
@@ -26,7 +27,7 @@ func (s *scan) checkGap(previous *logSegment, base int64) (broken bool) {
 	lost := s.classifier.contradicts(s.snapshot(base)) ||
 		slices.ContainsFunc(s.missing, func(missing int64) bool { return from <= missing && missing < base })
 	if !lost {
-		if base <= s.CleanedOffset {
+		if base <= s.CleanedOffset || s.wasJustCleaned(previous, base) {
 			return false
 		}
 		if _, compacted := next.survey(); compacted {
@@ -42,6 +43,22 @@ func (s *scan) checkGap(previous *logSegment, base int64) (broken bool) {
 		Reason: fmt.Sprintf("offsets %d to %d before it are absent: %s", from, base-1, cause),
 	})
 	return lost || s.reader.zeroTail || s.CleanedOffset > 0 || !s.reader.compacted
+}
+
+// wasJustCleaned reports whether a segment replaces others that reached end.
+// The cleaner writes its checkpoint only after that.
+func (l *Log) wasJustCleaned(s *logSegment, end int64) bool {
+	if strings.HasSuffix(s.log.path, ".swap") {
+		return true
+	}
+	after, _ := slices.BinarySearch(l.deleted, end)
+	if after == 0 || !slices.Contains(l.deleted[:after], s.base) {
+		return false
+	}
+	old := &logSegment{base: l.deleted[after-1], log: openFile(l.path(l.deleted[after-1], ".log.deleted"))}
+	defer old.close()
+	reached, _ := old.survey()
+	return reached == end
 }
 
 // lsoDoubt applies to a scan that continues at base after unread offsets.

@@ -34,6 +34,7 @@ type Log struct {
 	detached        bool    // nothing shows their place in a partition
 	bases           []int64 // of the directory's segments, named or not
 	snapshotOffsets []int64 // of the directory's snapshots, in order
+	deleted         []int64 // base offsets of the .log.deleted files, which a broker keeps for a minute
 	start           logStart
 	reached         milestone
 	hasCleaner      bool // the cleaner's checkpoint is readable

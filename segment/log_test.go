@@ -147,8 +147,11 @@ func TestRead(t *testing.T) {
 		"last base offset":         {files{"0.log": log(d(0, 0), d(257, 257))}, "[0 257]", "note .*instead of 1"},
 		"corrupt length and body":  {files{"0.log": log(d(0, 0).OverrideLength(1<<30).Flip(70), d(1, 1))}, "[]", "corrupt"},
 
-		"unfinished cleaning": {files{"0.log": log(d(0, 1)), "0.log.swap": log(d(1, 1)), "0.index.cleaned": nil}, "[0 1]", ""},
-		"finished cleaning":   {files{"0.log.deleted": log(d(0, 1)), "2.log": log(d(2, 3)), "0.log.swap": log(d(1, 1), d(3, 3)), "4.log": log(d(4, 4))}, "[1 3 4]", "note .*cleaning"},
+		"unfinished cleaning":    {files{"0.log": log(d(0, 1)), "0.log.swap": log(d(1, 1)), "0.index.cleaned": nil}, "[0 1]", ""},
+		"checkpoint pending":     {files{"0.log": log(d(0, 0)), "0.log.deleted": log(d(0, 1)), "2.log.deleted": log(d(2, 3)), "4.log": log(d(4, 4))}, "[0 4]", ""},
+		"missing after cleaning": {files{"0.log": log(d(0, 0)), "0.log.deleted": log(d(0, 1)), "4.log": log(d(4, 4))}, "[0 4]", "note .*1 to 3"},
+		"gap after swap":         {files{"0.log": log(d(0, 1)), "0.log.swap": log(d(0, 0)), "2.log": log(d(2, 2))}, "[0 2]", "note .*cleaning"},
+		"finished cleaning":      {files{"0.log.deleted": log(d(0, 1)), "2.log": log(d(2, 3)), "0.log.swap": log(d(1, 1), d(3, 3)), "4.log": log(d(4, 4))}, "[1 3 4]", "note .*cleaning"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			offsets, _, ps := read(t, tt.files.open(t))

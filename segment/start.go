@@ -72,11 +72,15 @@ func (l *Log) noteStart(epochs checkpoint, doubt Doubt, text string) {
 
 // startBefore handles a log that starts below its first segment.
 func (l *Log) startBefore(first int64, epochs, start checkpoint) {
+	tiered := start.name != "" && start.offset == epochs.offset // only a tiered log has an entry below its first segment
+	if !tiered && len(l.deleted) > 0 && l.deleted[0] <= epochs.offset {
+		return // retention is ahead of the epoch file
+	}
 	if l.start.lowest = max(epochs.offset, start.offset); l.named {
 		return
 	}
 	doubt, cause := MissingData, "a missing segment, or tiered storage"
-	if start.name != "" && start.offset == epochs.offset { // only a tiered log has an entry below its first segment
+	if tiered {
 		doubt, cause = NotRead, "tiered storage, or a missing segment"
 	}
 	l.start.absent = &Problem{

@@ -31,6 +31,7 @@ func TestLogStart(t *testing.T) {
 		"cut in an offset":         {map[string]string{start: "0\n1\norders 3 1"}, [3]int64{10, 10, math.MaxInt64}, MissingData | UnknownStart},
 		"cut between entries":      {map[string]string{start: "0\n2\norders 2 1\n"}, [3]int64{10, 10, math.MaxInt64}, MissingData | UnknownStart},
 		"first segment missing":    {map[string]string{epochs: "0\n1\n0 4\n"}, [3]int64{10, 4, 10}, MissingData},
+		"retention is ahead":       {map[string]string{epochs: "0\n1\n0 4\n", "4.log.deleted": ""}, [3]int64{10, 10, 10}, 0},
 		"tiered":                   {map[string]string{epochs: "0\n1\n0 4\n", start: "0\n1\norders 3 4\n"}, [3]int64{10, 4, 10}, NotRead},
 	} {
 		t.Run(name, func(t *testing.T) {

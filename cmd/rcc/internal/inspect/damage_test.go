@@ -130,7 +130,9 @@ func (d *damaged) lookalike() (_ *model, why string) {
 	switch {
 	case isLog && d.base == lastBase && (d.kind == emptied || d.kind == truncated):
 		if b, _ := d.batchAt(d.at); b.first >= d.durable {
-			other.end = b.first
+			if other.end = b.first; other.lsoAt(other.end) < d.cleaned {
+				return nil, unflushedTail // the compacted part reflects markers that are lost
+			}
 			return &other, unflushedTail
 		}
 	case isLog && d.kind == flipped:
@@ -140,7 +142,7 @@ func (d *damaged) lookalike() (_ *model, why string) {
 	case d.path == epochsFile && d.kind == removed && !hasStart && d.start > d.retained:
 		other.start = d.retained
 		return &other, otherStart
-	case d.path == epochsFile && d.kind == flipped && !(hasStart && d.settled):
+	case d.path == epochsFile && d.kind == flipped && (!hasStart || !d.settled):
 		var version, entries, epoch int
 		if _, err := fmt.Sscan(string(d.files[d.path]), &version, &entries, &epoch, &other.start); err == nil && other.start != d.start {
 			return &other, otherStart

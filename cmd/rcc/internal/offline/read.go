@@ -65,7 +65,11 @@ func (s *session) read(ctx context.Context, l *segment.Log, format recordfmt.App
 	s.Infof("%s: %s delivered, %s dropped, %s; last stable offset %d, log end offset %d", name, cli.Plural(printed, "record"),
 		cli.Plural(summary.Aborted, "aborted record"), cli.Plural(summary.Markers, "marker"), summary.LastStableOffset, summary.EndOffset)
 	if held := summary.EndOffset - summary.LastStableOffset; held > 0 {
-		s.Warnf("%s: not printed: %s from offset %d, with %s", name, cli.Plural(held, "offset"), summary.LastStableOffset, cli.Plural(summary.Open+summary.Unknown, "undecided record"))
+		open := summary.Open
+		if l.Continues() { // unknown transactions hold the LSO
+			open = min(summary.Unknown, held)
+		}
+		s.Warnf("%s: not printed: %s from offset %d, with %s", name, cli.Plural(held, "offset"), summary.LastStableOffset, cli.Plural(open, "undecided record"))
 	}
 	for _, t := range undecided[:min(len(undecided), maxUndecided)] {
 		s.Warnf("%s", t)
