@@ -8,9 +8,7 @@ import (
 	"io"
 	"maps"
 	"os"
-	"regexp"
 	"slices"
-	"strconv"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -27,9 +25,7 @@ read up to the high watermark (HW) that each partition has when its read begins.
 The exit code is 3 if a file is corrupt, and 4 for a foreign format or an unknown
 outcome.`
 
-const allPartitions = -1
-
-var topicArgument = regexp.MustCompile(`^([\w.-]{1,249})(?:/(\d{1,9}))?$`)
+const allPartitions = cli.AllPartitions
 
 // target is the argument and flags that select the sources.
 type target struct {
@@ -68,8 +64,8 @@ func (t *target) resolve(arg string) (err error) {
 	if t.throttle, err = cli.NewThrottle(t.rate); err != nil {
 		return err
 	}
-	m := topicArgument.FindStringSubmatch(arg)
-	isTopic := m != nil && m[1] != "." && m[1] != ".."
+	tp, notTopic := cli.ParseTopicPartition(arg)
+	isTopic := notTopic == nil
 	_, statErr := os.Lstat(arg)
 	isPath := !t.live && (statErr == nil || !isTopic && !errors.Is(statErr, os.ErrNotExist))
 	if err := t.app.LoadConfigFor(cli.ConfigUse{IgnoreEnv: isPath}); err != nil {
@@ -82,18 +78,15 @@ func (t *target) resolve(arg string) (err error) {
 	case isPath:
 		t.path = arg
 	case !isTopic && t.live:
-		return usage("--live needs TOPIC or TOPIC/PARTITION", "")
+		return notTopic
 	case !isTopic:
-		return cmp.Or(cli.RejectBareProperty(arg), usage(fmt.Sprintf("%.300q is neither TOPIC[/PARTITION] nor an existing path", arg), ""))
+		return cmp.Or(cli.RejectBareProperty(arg), usage(fmt.Sprintf("%.300q is neither TOPIC[/PARTITION] nor an existing path", arg), cli.SpellingHint(arg)))
 	case t.cmd.Flags().Changed("log-start-offset") || t.cmd.Flags().Changed("compacted"):
-		return usage("--log-start-offset and --compacted need a directory, not the topic "+m[1], "")
+		return usage("--log-start-offset and --compacted need a directory, not the topic "+tp.Topic, "")
 	case noBrokers != nil && !t.live:
 		return usage("no path "+arg+", and no broker address", "for a topic, pass -b HOST:PORT or set RCC_BROKERS")
 	default:
-		t.topic = m[1]
-		if partition, err := strconv.ParseInt(m[2], 10, 32); err == nil {
-			t.partition = int32(partition)
-		}
+		t.topic, t.partition = tp.Topic, tp.Partition
 	}
 	return nil
 }

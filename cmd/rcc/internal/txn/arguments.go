@@ -2,11 +2,8 @@ package txn
 
 import (
 	"errors"
-	"fmt"
 	"math"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -48,19 +45,14 @@ func (t *target) appendTo(args []string) []string {
 // parseScope parses TOPIC[/PARTITION] arguments. It returns nil if there are none.
 func parseScope(args []string) (scope []txns.TopicPartition, err error) {
 	for _, arg := range args {
-		if err := cli.RejectBareProperty(arg); err != nil {
+		tp, err := cli.ParseTopicPartition(arg)
+		if err != nil {
 			return nil, err
 		}
-		topic, number, hasNumber := strings.Cut(arg, "/")
-		partition, err := strconv.ParseUint(number, 10, 31)
-		switch {
-		case topic == "" || len(topic) > math.MaxInt16 || hasNumber && err != nil:
-			return nil, usage(fmt.Sprintf("invalid argument %.300q, want TOPIC or TOPIC/PARTITION", arg))
-		case hasNumber:
-			scope = append(scope, txns.TopicPartition{Topic: topic, Partition: int32(partition)})
-		default:
-			scope = append(scope, txns.TopicPartition{Topic: topic, Partition: txns.AllPartitions})
+		if tp.Partition == cli.AllPartitions {
+			tp.Partition = txns.AllPartitions
 		}
+		scope = append(scope, txns.TopicPartition(tp))
 	}
 	return scope, nil
 }
@@ -68,11 +60,10 @@ func parseScope(args []string) (scope []txns.TopicPartition, err error) {
 // parseStart parses a single TOPIC/PARTITION@START argument.
 func parseStart(args []string) (txns.TopicPartition, int64, error) {
 	if len(args) == 1 {
-		partition, offset, _ := strings.Cut(args[0], "@")
-		scope, err := parseScope([]string{partition})
-		start, startErr := strconv.ParseUint(offset, 10, 63)
-		if err == nil && startErr == nil && scope[0].Partition != txns.AllPartitions {
-			return scope[0], int64(start), nil
+		if partition, start, ok := cli.CutOffset(args[0]); ok {
+			if tp, err := cli.ParseTopicPartition(partition); err != nil || tp.Partition != cli.AllPartitions {
+				return txns.TopicPartition(tp), start, err
+			}
 		}
 	}
 	return txns.TopicPartition{}, 0, &cli.UsageError{
