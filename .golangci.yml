@@ -372,6 +372,7 @@ linters:
           files: ["**/cmd/rcc/internal/cli/*.go", "!$test"]
           allow:
             - $gostd
+            - example.com/readcommitted/batchdecode
             - example.com/readcommitted/cmd/rcc/internal/clientconf
             - example.com/readcommitted/internal/escape
             - example.com/readcommitted/cmd/rcc/internal/picture

@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"syscall"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/cmd/rcc/internal/clientconf"
 )
 
@@ -101,8 +104,17 @@ func (a *App) Exit(ctx context.Context, err error) int {
 	} else {
 		a.printHint(a.advice(err))
 	}
+	return failureCode(err)
+}
+
+// failureCode returns the exit code of a command that err stopped. A corrupt batch is
+// a finding, whether it came from a broker or from a file.
+func failureCode(err error) int {
 	if _, ok := errors.AsType[*UndecidedError](err); ok {
 		return ExitUndecided
+	}
+	if errors.Is(err, batchdecode.ErrCorrupt) || errors.Is(err, kerr.CorruptMessage) {
+		return ExitFindings
 	}
 	return ExitError
 }

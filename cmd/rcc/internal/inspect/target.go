@@ -8,7 +8,9 @@ import (
 	"io"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -67,7 +69,7 @@ func (t *target) resolve(arg string) (err error) {
 	tp, notTopic := cli.ParseTopicPartition(arg)
 	isTopic := notTopic == nil
 	_, statErr := os.Lstat(arg)
-	isPath := !t.live && (statErr == nil || !isTopic && !errors.Is(statErr, os.ErrNotExist))
+	isPath := !t.live && (statErr == nil || !isTopic && (!errors.Is(statErr, os.ErrNotExist) || looksLikePath(arg)))
 	if err := t.app.LoadConfigFor(cli.ConfigUse{IgnoreEnv: isPath}); err != nil {
 		return err
 	}
@@ -89,6 +91,14 @@ func (t *target) resolve(arg string) (err error) {
 		t.topic, t.partition = tp.Topic, tp.Partition
 	}
 	return nil
+}
+
+// looksLikePath tells a missing path, which is an error like an unknown topic, from a
+// malformed TOPIC/PARTITION.
+func looksLikePath(arg string) bool {
+	parent := filepath.Dir(arg)
+	_, err := os.Stat(parent)
+	return filepath.IsAbs(arg) || strings.HasPrefix(arg, ".") || parent != "." && err == nil
 }
 
 // each calls f for each source until it fails. If a live log changes under f, it
