@@ -80,7 +80,7 @@ func (t *target) resolve(arg string) (err error) {
 	case isPath:
 		t.path = arg
 	case !isTopic && t.live:
-		return notTopic
+		return usage("--live needs TOPIC or TOPIC/PARTITION", cli.SpellingHint(arg))
 	case !isTopic:
 		return cmp.Or(cli.RejectBareProperty(arg), usage(fmt.Sprintf("%.300q is neither TOPIC[/PARTITION] nor an existing path", arg), cli.SpellingHint(arg)))
 	case t.cmd.Flags().Changed("log-start-offset") || t.cmd.Flags().Changed("compacted"):
