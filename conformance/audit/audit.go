@@ -49,6 +49,9 @@ type Options struct {
 	OnProgress func(offsets int64)
 	// OnStall is called once for a request that has been failing for five seconds.
 	OnStall func(w Window, err error)
+	// IsFatal reports further errors that no retry can clear, such as those of a SASL
+	// mechanism's credential provider. Rejected TLS handshakes and logins always are.
+	IsFatal func(error) bool
 }
 
 // Verdict is the result of an audit.
@@ -59,7 +62,7 @@ const (
 	Pass         Verdict = "pass"
 	Fail         Verdict = "fail"
 	Inconclusive Verdict = "inconclusive"
-	Empty        Verdict = "empty" // the window has no offsets
+	Empty        Verdict = "empty" // the window has no offsets, or is in a compacted tail
 )
 
 // MaxFindings is the number of findings after which the audit of a partition stops.

@@ -2,15 +2,21 @@ package audit_test
 
 import (
 	"context"
+	"crypto/tls"
+	"errors"
 	"math"
+	"net"
 	"runtime"
 	"slices"
+	"strconv"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/conformance/audit"
@@ -48,6 +54,9 @@ type broker struct {
 	// before and after run around each Fetch request, and may change the broker.
 	before func(b *broker, committed bool, offset int64)
 	after  func(committed bool, p *partition)
+
+	policy      string // cleanup.policy, or "denied" if it may not be read
+	remoteUntil int64  // the local log start offset
 
 	topic string
 }
@@ -107,11 +116,24 @@ func (b *broker) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
 	switch p.Partition, p.Offset = wanted.Partition, b.hw; {
 	case wanted.Timestamp == -2:
 		p.Offset = b.start
+	case wanted.Timestamp == -4:
+		p.Offset = b.remoteUntil
 	case req.IsolationLevel == 1:
 		p.Offset = b.lso
 	}
 	resp := req.ResponseKind().(*kmsg.ListOffsetsResponse)
 	resp.Topics = []kmsg.ListOffsetsResponseTopic{{Topic: req.Topics[0].Topic, Partitions: []kmsg.ListOffsetsResponseTopicPartition{p}}}
+	return resp
+}
+
+func (b *broker) describeConfigs(req *kmsg.DescribeConfigsRequest) kmsg.Response {
+	resp := req.ResponseKind().(*kmsg.DescribeConfigsResponse)
+	resp.Resources = []kmsg.DescribeConfigsResponseResource{{Configs: []kmsg.DescribeConfigsResponseResourceConfig{
+		{Name: "cleanup.policy", Value: &b.policy}, {Name: "remote.storage.enable", Value: new(strconv.FormatBool(b.remoteUntil > 0))},
+	}}}
+	if b.policy == "denied" {
+		resp.Resources = []kmsg.DescribeConfigsResponseResource{{ErrorCode: kerr.TopicAuthorizationFailed.Code}}
+	}
 	return resp
 }
 
@@ -128,6 +150,8 @@ func (b *broker) serve(t *testing.T, c *kafkatest.Cluster, partitions int32) {
 			return b.fetch(req), nil, true
 		case *kmsg.ListOffsetsRequest:
 			return b.listOffsets(req), nil, true
+		case *kmsg.DescribeConfigsRequest:
+			return b.describeConfigs(req), nil, true
 		case *kmsg.MetadataRequest:
 			metadata.Version = req.Version
 			for i := range metadata.Topics[0].Partitions {
@@ -175,6 +199,11 @@ func onCommitted(n int, change func(*partition)) func(bool, *partition) {
 			change(p)
 		}
 	}
+}
+
+// emptyTail returns a change that adds offsets 10 to 19, without records.
+func emptyTail(policy string, remoteUntil int64) func(*broker) {
+	return func(b *broker) { b.policy, b.remoteUntil, b.lso, b.hw = policy, remoteUntil, 20, 20 }
 }
 
 func duplicateList(p *partition) { p.AbortedTransactions = slices.Repeat(p.AbortedTransactions, 2) }
@@ -310,6 +339,18 @@ func TestVerdicts(t *testing.T) {
 			name: "stalled tiered storage", change: func(b *broker) { b.after = onCommitted(always, func(p *partition) { p.RecordBatches = nil }) },
 			want: audit.Inconclusive, undecided: "offsets 0 to 9: Fetch at offset 0: no progress for 1m0s: the broker returns no data",
 		},
+		{name: "compacted tail", change: emptyTail("compact,delete", 0), want: audit.Pass},
+		{name: "window in a compacted tail", change: emptyTail("compact", 0), from: 12, want: audit.Empty},
+		{name: "local tail of an unknown policy", change: emptyTail("denied", 10), want: audit.Pass},
+		{name: "remote tail of an unknown policy", change: emptyTail("denied", 11), want: audit.Inconclusive, undecided: "tiered storage may"},
+		{name: "remote tail of a compacted topic", change: emptyTail("compact", 11), want: audit.Inconclusive, undecided: "tiered storage may"},
+		{name: "lost tail", change: emptyTail("delete", 0), want: audit.Inconclusive, undecided: "is not tiered"},
+		{name: "tail compacted between the two reads", change: func(b *broker) {
+			b.policy, b.before = "compact", when(true, 6, func(b *broker) { b.segments, b.aborted = []log{b.segments[0][:1], b.segments[1]}, nil })
+		}, want: audit.Pass},
+		{name: "compacted topic withheld at read_committed", change: func(b *broker) {
+			b.policy, b.after = "compact", onCommitted(always, func(p *partition) { p.RecordBatches = nil })
+		}, want: audit.Inconclusive, undecided: "the broker returns no data"},
 		{name: "missing ACL", change: func(b *broker) {
 			b.after = func(_ bool, p *partition) { p.ErrorCode = kerr.TopicAuthorizationFailed.Code }
 		}, want: audit.Inconclusive, undecided: "TOPIC_AUTHORIZATION_FAILED"},
@@ -398,6 +439,24 @@ func TestOutageCostsOneTimeout(t *testing.T) {
 			require.Contains(t, r.Undecided[0], "KAFKA_STORAGE_ERROR")
 		}
 	})
+}
+
+func TestRejectedConnectionsAreNotRetried(t *testing.T) {
+	noToken := errors.New("no token")
+	for _, rejection := range []error{
+		&tls.CertificateVerificationError{Err: errors.New("unknown authority")}, tls.RecordHeaderError{Msg: "not TLS"},
+		&net.OpError{Op: "remote error", Err: errors.New("bad certificate")}, kerr.SaslAuthenticationFailed, noToken,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			client, err := kgo.NewClient(kgo.RequestRetries(0), kgo.Dialer(func(context.Context, string, string) (net.Conn, error) { return nil, rejection }))
+			require.NoError(t, err)
+			defer client.Close()
+			began := time.Now()
+			r := audit.Run(t.Context(), client, whole("t"), audit.Options{IsFatal: func(err error) bool { return errors.Is(err, noToken) }})[0]
+			require.Contains(t, r.Undecided[0], rejection.Error())
+			require.Less(t, time.Since(began), time.Second, rejection)
+		})
+	}
 }
 
 func TestInterruptIsInconclusive(t *testing.T) {

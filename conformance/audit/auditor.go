@@ -40,6 +40,8 @@ type auditor struct {
 	chunks   int
 	// endedHeldBack is set if a transaction that has a marker was above the LSO.
 	endedHeldBack bool
+	// compactedAway is set if the whole window is in a compacted tail.
+	compactedAway bool
 
 	// open holds the header of the first batch of each transaction that began in the
 	// window and has no marker before position, in offset order.
@@ -77,7 +79,7 @@ func (a *auditor) run(ctx context.Context) Result {
 		r.Verdict = Fail
 	case len(r.Undecided) > 0:
 		r.Verdict = Inconclusive
-	case r.From >= r.Until:
+	case r.From >= r.Until, a.compactedAway:
 		r.Verdict = Empty
 	default:
 		r.Verdict = Pass
@@ -195,6 +197,7 @@ func (a *auditor) checkChunk(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	a.compactedAway = a.compactedAway || a.chunks == 0 && chunk.compactedTail
 	start := a.position
 	if len(chunk.Batches) > 0 {
 		start = min(start, chunk.Batches[0].Base)

@@ -3,8 +3,10 @@ package audit
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"sync"
 	"time"
@@ -22,7 +24,7 @@ const (
 	// fetchMaxWait limits only reads from tiered storage, because MinBytes is 0.
 	fetchMaxWait = 5 * time.Second
 
-	latestTimestamp, earliestTimestamp int64 = -1, -2
+	latestTimestamp, earliestTimestamp, earliestLocalTimestamp int64 = -1, -2, -4
 )
 
 var (
@@ -31,7 +33,6 @@ var (
 	errRecreated     = errors.New("the topic was recreated")
 	errNoIsolation   = errors.New("the broker does not support Fetch v4, the first version with an isolation level")
 	errOmitted       = errors.New("the partition is missing from the response")
-	errNoData        = errors.New("the broker returns no data below the end offset; tiered storage may be slow or throttled")
 )
 
 // cluster is the state that the audits of all partitions share.
@@ -117,15 +118,15 @@ func (s *source) retry(parent context.Context, name string, request func(context
 		if last == nil || ctx.Err() == nil { // keep the cause instead of the timeout
 			last = err
 		}
-		if isRetriable(err) && sleep(ctx, retryBackoff) == nil {
-			if changed := s.refresh(ctx, retryBackoff); changed != nil && !isRetriable(changed) {
+		if s.isRetriable(err) && sleep(ctx, retryBackoff) == nil {
+			if changed := s.refresh(ctx, retryBackoff); changed != nil && !s.isRetriable(changed) {
 				err = changed
 			}
 		}
 		switch {
 		case err == nil:
 			return nil
-		case !isRetriable(err):
+		case !s.isRetriable(err):
 			return fmt.Errorf("%s: %w", name, err)
 		case !warned && time.Since(began) >= stallWarning && s.options.OnStall != nil:
 			warned = true
@@ -140,12 +141,24 @@ func (s *source) retry(parent context.Context, name string, request func(context
 }
 
 // isRetriable includes unknown errors, because kgo does not export those for a lost
-// connection.
-func isRetriable(err error) bool {
+// connection. Repeating a rejected login could lock the account.
+func (c *cluster) isRetriable(err error) bool {
 	if code, ok := errors.AsType[*kerr.Error](err); ok {
 		return code.Retriable
 	}
-	return !slices.Contains([]error{nil, errLeaderChanged, errRecreated, errNoIsolation}, err)
+	if slices.Contains([]error{nil, errLeaderChanged, errLogChanged, errRecreated, errNoIsolation}, err) {
+		return false
+	}
+	return !isTLSError(err) && (c.options.IsFatal == nil || !c.options.IsFatal(err))
+}
+
+// isTLSError reports whether either side rejected the handshake, or the server does not
+// use TLS. crypto/tls does not export the type of a received alert.
+func isTLSError(err error) bool {
+	_, unverified := errors.AsType[*tls.CertificateVerificationError](err)
+	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
+	op, isOp := errors.AsType[*net.OpError](err)
+	return unverified || notTLS || isOp && op.Op == "remote error"
 }
 
 func sleep(ctx context.Context, d time.Duration) error {
@@ -160,22 +173,27 @@ func sleep(ctx context.Context, d time.Duration) error {
 // listOffset returns the earliest or the latest offset.
 func (s *source) listOffset(ctx context.Context, isolation int8, timestamp int64) (offset int64, err error) {
 	err = s.retry(ctx, "ListOffsets", func(ctx context.Context) error {
-		p := kmsg.NewListOffsetsRequestTopicPartition()
-		p.Partition, p.Timestamp, p.CurrentLeaderEpoch = s.window.Partition, timestamp, s.epoch
-		req := kmsg.NewPtrListOffsetsRequest()
-		req.IsolationLevel = isolation
-		req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: s.window.Topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}}}
-		resp, err := req.RequestWith(ctx, s.client.Broker(int(s.leader)))
-		if err != nil || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-			return cmp.Or(err, errOmitted)
-		}
-		listed := &resp.Topics[0].Partitions[0]
-		if offset = listed.Offset; offset < 0 || listed.ErrorCode != 0 {
-			return cmp.Or(kerr.ErrorForCode(listed.ErrorCode), errOmitted)
-		}
-		return nil
+		offset, err = s.listOffsetOnce(ctx, isolation, timestamp)
+		return err
 	})
 	return offset, err
+}
+
+func (s *source) listOffsetOnce(ctx context.Context, isolation int8, timestamp int64) (int64, error) {
+	p := kmsg.NewListOffsetsRequestTopicPartition()
+	p.Partition, p.Timestamp, p.CurrentLeaderEpoch = s.window.Partition, timestamp, s.epoch
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.IsolationLevel = isolation
+	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: s.window.Topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}}}
+	resp, err := req.RequestWith(ctx, s.client.Broker(int(s.leader)))
+	if err != nil || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
+		return 0, cmp.Or(err, errOmitted)
+	}
+	listed := &resp.Topics[0].Partitions[0]
+	if listed.Offset < 0 || listed.ErrorCode != 0 {
+		return 0, cmp.Or(kerr.ErrorForCode(listed.ErrorCode), errOmitted)
+	}
+	return listed.Offset, nil
 }
 
 // fetchSpec describes a Fetch request.
@@ -200,6 +218,8 @@ type response struct {
 	*model.FetchObservation
 	spec fetchSpec
 	end  int64 // the offset after all returned data, or the fetch offset
+
+	compactedTail bool // no record remains below end
 }
 
 func (r *response) isEmpty() bool {
@@ -221,9 +241,11 @@ func (r *response) contains(b *model.Batch) bool {
 }
 
 // fetch sends a Fetch request. It retries while the response is empty, unless the LSO
-// is at most heldBackAt.
+// is at most heldBackAt. For a compacted tail it returns a response without batches
+// that ends at the high watermark.
 func (s *source) fetch(ctx context.Context, spec fetchSpec, heldBackAt int64) (r *response, err error) {
 	var size int
+	var series emptySeries
 	err = s.retry(ctx, fmt.Sprintf("Fetch at offset %d", spec.offset), func(ctx context.Context) error {
 		p, err := s.fetchOnce(ctx, spec)
 		if err != nil {
@@ -231,7 +253,7 @@ func (s *source) fetch(ctx context.Context, spec fetchSpec, heldBackAt int64) (r
 		}
 		size, r = len(p.RecordBatches), s.observe(spec, p)
 		if r.isEmpty() && (r.LastStableOffset < 0 || r.LastStableOffset > heldBackAt) {
-			return errNoData
+			return s.explainEmpty(ctx, &series, r)
 		}
 		return nil
 	})
