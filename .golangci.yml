@@ -318,6 +318,7 @@ linters:
             - $gostd
             - example.com/readcommitted/cmd/rcc/internal/recordfmt
             - example.com/readcommitted/cmd/rcc/internal/cli$
+            - example.com/readcommitted/cmd/rcc/internal/leader
             - example.com/readcommitted/internal/escape
             - example.com/readcommitted/cmd/rcc/internal/picture
             - example.com/readcommitted/internal/txns

@@ -92,25 +92,61 @@ func TestLagOfKgoGroups(t *testing.T) {
 	})
 }
 
-func TestLagIgnoresPendingTransactionalOffsets(t *testing.T) {
+func TestLagOfSeveralGroups(t *testing.T) {
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	topic := c.Topic(t, kafkatest.TopicConfig{})
+	c.Produce(t, topic, 0, kafkatest.Values("0", "1"))
+	lagCommit(t, c, "slow,eu", topic, 0)
+	lagCommit(t, c, "fast", topic, 2)
+	out := requireLag(t, 3, lagBrokers(c), "-g", "slow,eu", "-g", "fast", "-g", "fast", "--max-readable", "1")
+	require.Contains(t, out, "\ngroup fast: 0 readable, 0 held back\ngroup slow,eu: 2 readable, 0 held back; exceeds")
+	require.Contains(t, requireLag(t, 4, lagBrokers(c), "-g", "missing", "-g", "fast"), "does not exist")
+}
+
+// pendCommit commits an offset of partition 0 in a transaction that stays open.
+func pendCommit(t *testing.T, c *kafkatest.Cluster, group, topic string, offset int64) {
+	t.Helper()
+	p, client := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: group}), c.Client(t)
+	add := kmsg.AddOffsetsToTxnRequest{TransactionalID: group, Group: group, ProducerID: p.ID(), ProducerEpoch: p.Epoch()}
+	_, err := add.RequestWith(t.Context(), client)
+	require.NoError(t, err)
+	commit := kmsg.TxnOffsetCommitRequest{
+		TransactionalID: group, Group: group, ProducerID: p.ID(), ProducerEpoch: p.Epoch(), Generation: -1,
+		Topics: []kmsg.TxnOffsetCommitRequestTopic{{Topic: topic, TopicID: c.TopicID(t, topic), Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: offset}}}},
+	}
+	resp, err := commit.RequestWith(t.Context(), client)
+	require.NoError(t, err)
+	require.Zero(t, resp.Topics[0].Partitions[0].ErrorCode)
+}
+
+func TestLagNamesPendingOffsetCommits(t *testing.T) {
 	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
-		topic, name := c.Topic(t, kafkatest.TopicConfig{}), kafkatest.Name(t)
+		topic, group := c.Topic(t, kafkatest.TopicConfig{}), kafkatest.Name(t)
 		c.Produce(t, topic, 0, kafkatest.Values("0", "1"))
-		lagCommit(t, c, name, topic, 1)
-		p, client := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: name}), c.Client(t)
-		add := kmsg.AddOffsetsToTxnRequest{TransactionalID: name, Group: name, ProducerID: p.ID(), ProducerEpoch: p.Epoch()}
-		_, err := add.RequestWith(t.Context(), client)
-		require.NoError(t, err)
-		defer c.Fence(t, name)
-		commit := kmsg.TxnOffsetCommitRequest{
-			TransactionalID: name, Group: name, ProducerID: p.ID(), ProducerEpoch: p.Epoch(), Generation: -1,
-			Topics: []kmsg.TxnOffsetCommitRequestTopic{{Topic: topic, TopicID: c.TopicID(t, topic), Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: 2}}}},
-		}
-		resp, err := commit.RequestWith(t.Context(), client)
-		require.NoError(t, err)
-		require.Zero(t, resp.Topics[0].Partitions[0].ErrorCode)
-		require.Contains(t, requireLag(t, 0, lagBrokers(c), "-g", name), " 0 1 2 2 1 0 lagging")
+		lagCommit(t, c, group, topic, 1)
+		require.NotContains(t, requireLag(t, 0, lagBrokers(c), "-g", group), "pending ")
+		pendCommit(t, c, group, topic, 2)
+		defer c.Fence(t, group)
+		next := "rcc txn blocked __consumer_offsets -b " + c.Addrs()[0]
+		out := requireLag(t, 0, lagBrokers(c), "-g", group)
+		require.Contains(t, out, " 0 1 2 2 1 0 lagging: offset commit pending")
+		require.Contains(t, out, "1 readable, 0 held back, 1 pending offset commit\n")
+		require.Contains(t, out, next)
+		require.Regexp(t, `"pending_commits":1.*"pending_commit":true.*"next_commands":\["`+next, requireLag(t, 0, lagBrokers(c), "-g", group, "-J"))
 	})
+}
+
+// Kafka omits a pending first commit from the list of all commits.
+func TestRealLagNamesAPendingFirstCommit(t *testing.T) {
+	c := kafkatest.Real(t, kafkatest.Config{})
+	topic, group := c.Topic(t, kafkatest.TopicConfig{Partitions: 2}), kafkatest.Name(t)
+	pendCommit(t, c, group, topic, 0)
+	defer c.Fence(t, group)
+	for _, args := range [][]string{{topic}, {topic, "-g", group}} {
+		out := requireLag(t, 0, lagBrokers(c), args...)
+		require.Contains(t, out, group+" "+topic+" 0 - 0 0 0 0 no commit: counted from the log start, offset commit pending")
+		require.Contains(t, out, ", 1 pending offset commit\n")
+	}
 }
 
 func TestRealLagWithMissingACLs(t *testing.T) {
@@ -131,5 +167,25 @@ func TestRealLagWithMissingACLs(t *testing.T) {
 	require.Contains(t, out, read+" 0 0 1 1 1 0 lagging")
 	require.Contains(t, out, describe+" 0 0 1 1 - 0 unknown: TOPIC_AUTHORIZATION_FAILED: grant READ")
 	require.Contains(t, out, hidden+" - - - - - - unknown: Metadata: TOPIC_AUTHORIZATION_FAILED")
-	require.NotContains(t, requireLag(t, 0, args, "--classify", "off"), hidden, "the broker omits the topic")
+
+	// The broker omits the hidden topic, and a second group.
+	lagCommit(t, c.Cluster, kafkatest.Name(t), read, 0)
+	out = requireLag(t, 0, args, "--classify", "off")
+	require.NotContains(t, out, hidden)
+	require.Contains(t, out, "warning: group "+group+": the group has no assignment")
+	requireLag(t, 4, args, "--classify", "off", "--max-readable", "9")
+	requireLag(t, 0, args, read, "--max-readable", "9")
+	require.Contains(t, requireLag(t, 0, userArgs(c, user), read), "warning: brokers omit the groups")
+	require.Contains(t, requireLag(t, 4, userArgs(c, user), read, "--max-readable", "9"), "unknown: brokers omit the groups")
+
+	other := c.User(t)
+	c.Grant(t, other.Name, kafkatest.OnTopic(kadm.OpRead, "*"))
+	require.Contains(t, requireLag(t, 4, userArgs(c, other), read), "unknown: brokers omit the groups", "not: no group")
+	c.Grant(t, other.Name, kafkatest.OnGroup(kadm.OpDescribe, "*"))
+	requireLag(t, 0, userArgs(c, other), read, "--max-readable", "9")
+	requireLag(t, 0, userArgs(c, other), "-g", group, "--max-readable", "9")
+	c.Grant(t, user.Name, kafkatest.OnCluster(kadm.OpDescribe))
+	out = requireLag(t, 4, userArgs(c, user), read)
+	require.Contains(t, out, "GROUP_AUTHORIZATION_FAILED")
+	require.NotContains(t, out, "brokers omit")
 }

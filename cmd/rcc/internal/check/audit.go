@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -128,6 +127,7 @@ func runAudit(ctx context.Context, a *cli.App, f *auditFlags, topics []string, v
 	bar := a.NewProgressBar(total, "offsets")
 	results := audit.Run(ctx, client, windows, audit.Options{
 		Parallel:   f.parallel,
+		IsFatal:    cli.IsSASLError,
 		OnResponse: func(ctx context.Context, bytes int) { _ = throttle.Wait(ctx, bytes) }, // the next request sees the end of ctx
 		OnProgress: func(offsets int64) {
 			barMu.Lock()
@@ -154,43 +154,38 @@ func (f *auditFlags) windows(ctx context.Context, client *kgo.Client, topics []s
 			Window: audit.Window{Topic: topic, Partition: partition}, Verdict: audit.Inconclusive, Undecided: []string{cli.OneLine(err.Error())},
 		})
 	}
-	described := leader.Describe(ctx, client, topics)
+	leaders := &leader.Client{Kgo: client, RetryTimeout: cli.RequestTimeout}
+	described := leaders.Describe(ctx, topics...)
+	var selected []*leader.Partition
 	for _, name := range topics {
 		topic := described[name]
-		missing := slices.IndexFunc(f.partitions.List, func(p int32) bool { return topic.Partitions[p] == nil })
+		missing := slices.IndexFunc(f.partitions.List, func(p int32) bool { return topic.Partition(p) == nil })
 		if topic.Err != nil {
 			skip(name, checkreport.WholeTopic, topic.Err)
 		} else if missing >= 0 {
 			skip(name, f.partitions.List[missing], fmt.Errorf("the topic has partitions 0 to %d", len(topic.Partitions)-1))
 		}
-		maps.DeleteFunc(topic.Partitions, func(p int32, _ *leader.Partition) bool {
-			_, selected := slices.BinarySearch(f.partitions.List, p)
-			return topic.Err != nil || !selected && len(f.partitions.List) > 0
-		})
-	}
-	described.LoadOffsets(ctx, client)
-	for _, name := range topics {
-		partitions := described[name].Partitions
-		for _, index := range slices.Sorted(maps.Keys(partitions)) {
-			p := partitions[index]
-			from := resolveBound(ctx, client, p, f.from.Bound)
-			if until := resolveBound(ctx, client, p, f.until.Bound); p.Err == nil {
-				windows = append(windows, audit.Window{Topic: name, Partition: index, From: from, Until: max(from, until)})
-			} else {
-				skip(name, index, p.Err)
+		for _, p := range topic.Partitions {
+			if _, listed := slices.BinarySearch(f.partitions.List, p.Index); listed || len(f.partitions.List) == 0 {
+				selected = append(selected, p)
 			}
 		}
+	}
+	leaders.LoadOffsets(ctx, selected)
+	fromTimes, untilTimes := leaders.OffsetsAt(ctx, selected, f.from.Bound), leaders.OffsetsAt(ctx, selected, f.until.Bound)
+	for _, p := range selected {
+		if p.Err != nil {
+			skip(p.Topic, p.Index, p.Err)
+			continue
+		}
+		from, until := resolveBound(p, f.from.Bound, fromTimes[p]), resolveBound(p, f.until.Bound, untilTimes[p])
+		windows = append(windows, audit.Window{Topic: p.Topic, Partition: p.Index, From: from, Until: max(from, until)})
 	}
 	return windows, unreadable
 }
 
-// resolveBound returns the offset of a bound, limited to the log. It sets p.Err if a
-// request fails.
-func resolveBound(ctx context.Context, client *kgo.Client, p *leader.Partition, b cli.Bound) int64 {
-	var atTime int64
-	if b.Kind == cli.AtTime && p.Err == nil {
-		atTime, p.Err = p.OffsetAt(ctx, client, b.When)
-	}
+// resolveBound returns the offset of a bound, limited to the log.
+func resolveBound(p *leader.Partition, b cli.Bound, atTime int64) int64 {
 	offset := b.Offset(cli.LogOffsets{Start: p.LogStart, LSO: p.LSO, HW: p.HW, End: p.LSO}, atTime)
 	return min(max(offset, p.LogStart), p.HW)
 }

@@ -185,7 +185,7 @@ func consumeRanges(ctx context.Context, a *cli.App, f *consumeFlags, format reco
 	}
 	defer client.Close()
 	blocked := newBlockedReporter(a, client, spec)
-	ranges, err := resolveRanges(ctx, kadm.NewClient(client), spec)
+	ranges, err := resolveRanges(ctx, newLeaders(client), spec)
 	if err != nil {
 		return err
 	}
@@ -310,16 +310,16 @@ func consumeAsMember(ctx context.Context, a *cli.App, f *consumeFlags, format re
 		return err
 	}
 	defer client.Close()
-	admin := kadm.NewClient(client)
-	if _, err := describeTopics(ctx, admin, spec.topics); err != nil {
+	leaders := newLeaders(client)
+	if _, err := describeTopics(ctx, leaders, spec.topics); err != nil {
 		return err
 	}
-	if err := checkGroup(ctx, admin, f.group); err != nil {
+	if err := checkGroup(ctx, kadm.NewClient(client), f.group); err != nil {
 		return err
 	}
 	a.Announce("reading at %s as a member of group %s: %s, until %s", f.isolation.Value, f.group, strings.Join(spec.topics, ", "), f.until.Text)
 	a.NoteTimes(spec.from, spec.until)
-	m := &membership{app: a, group: f.group, admin: admin, spec: spec, starts: make(startOffsets)}
+	m := &membership{app: a, group: f.group, leaders: leaders, spec: spec, starts: make(startOffsets)}
 	auth := &authWatcher{}
 	opts = append(opts, rcconsumer.WithHooks(auth))
 	m.consumer, err = rcconsumer.New(append(opts, m.options(f.markers)...)...)
@@ -331,6 +331,8 @@ func consumeAsMember(ctx context.Context, a *cli.App, f *consumeFlags, format re
 	r.uncommitted, r.member, r.auth = spec.uncommitted, m, auth
 	return readAll(ctx, a, r, newBlockedReporter(a, client, spec))
 }
+
+const retryBackoff = 200 * time.Millisecond
 
 // checkGroup sends an OffsetFetch, so that an authorization failure is reported
 // before joining.

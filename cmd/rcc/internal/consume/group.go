@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/rcconsumer"
 )
 
@@ -24,11 +25,11 @@ import (
 // Rebalances are blocked while the reader prints. The membership is nil for a
 // read without a group.
 type membership struct {
-	app    *cli.App
-	group  string
-	admin  *kadm.Client // resolves the bounds of assigned partitions
-	spec   readSpec
-	starts startOffsets // used only by adjustOffsets, which kgo never calls concurrently
+	app     *cli.App
+	group   string
+	leaders *leader.Client // resolves the bounds of assigned partitions
+	spec    readSpec
+	starts  startOffsets // used only by adjustOffsets, which kgo never calls concurrently
 
 	consumer   *rcconsumer.Consumer
 	rebalances int64 // assignments after the first one
@@ -106,23 +107,22 @@ func (m *membership) adjustOffsets(ctx context.Context, offsets map[string]map[i
 
 // resolve converts the bounds to offsets for newly assigned partitions.
 func (m *membership) resolve(ctx context.Context, chosen []offsetRange) ([]offsetRange, error) {
-	ranges, err := resolveOffsets(ctx, m.admin, m.spec, chosen)
+	topics, err := describeTopics(ctx, m.leaders, m.spec.topics)
+	if err == nil {
+		err = resolveOffsets(ctx, m.leaders, topics, m.spec, chosen)
+	}
+	if err == nil { // the topic may have been recreated before its offsets were listed
+		topics, err = describeTopics(ctx, m.leaders, m.spec.topics)
+	}
 	if err != nil {
 		return nil, err
 	}
-	// WithAuthorizedOps bypasses the metadata cache, which may hold an old topic ID.
-	ctx, cancel := context.WithTimeout(kadm.WithAuthorizedOps(ctx), cli.RequestTimeout)
-	defer cancel()
-	topics, err := m.admin.ListTopicsWithInternal(ctx, m.spec.topics...)
-	if err != nil {
-		return nil, fmt.Errorf("topic metadata: %w", cli.UnwrapAuthError(err))
-	}
-	for i, rng := range ranges {
-		if err := m.starts.restore(&ranges[i], topics[rng.topic].ID); err != nil {
+	for i, rng := range chosen {
+		if err := m.starts.restore(&chosen[i], topics[rng.topic].Partitions[0].TopicID); err != nil {
 			return nil, err
 		}
 	}
-	return ranges, nil
+	return chosen, nil
 }
 
 // resolveError is a failure to resolve the bounds. It ends the read.

@@ -4,14 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/leader"
 )
 
 // noEnd is the end offset of an unbounded range.
@@ -58,121 +58,53 @@ type readSpec struct {
 	uncommitted bool
 }
 
+func newLeaders(client *kgo.Client) *leader.Client {
+	return &leader.Client{Kgo: client, RetryTimeout: cli.RequestTimeout}
+}
+
 // resolveRanges returns a range for each selected partition, in the order of the
 // topic arguments and then by partition.
-func resolveRanges(ctx context.Context, admin *kadm.Client, spec readSpec) ([]offsetRange, error) {
-	topics, err := describeTopics(ctx, admin, spec.topics)
+func resolveRanges(ctx context.Context, leaders *leader.Client, spec readSpec) ([]offsetRange, error) {
+	topics, err := describeTopics(ctx, leaders, spec.topics)
 	if err != nil {
 		return nil, err
 	}
-	chosen, err := choosePartitions(topics, spec)
-	if err != nil {
-		return nil, err
-	}
-	return resolveOffsets(ctx, admin, spec, chosen)
-}
-
-// resolveOffsets fills in the offsets of the chosen ranges using ListOffsets.
-func resolveOffsets(ctx context.Context, admin *kadm.Client, spec readSpec, chosen []offsetRange) ([]offsetRange, error) {
-	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
-	defer cancel()
-	var topics []string
-	for _, rng := range chosen {
-		topics = append(topics, rng.topic)
-	}
-	lister := offsetLister{ctx: ctx, admin: admin, topics: cli.Unique(topics), chosen: chosen}
-	starts := lister.list("log start offset", admin.ListStartOffsets)
-	stables := lister.list("last stable offset", admin.ListCommittedOffsets)
-	highs := lister.list("high watermark", admin.ListEndOffsets)
-	fromTimes, untilTimes := lister.listTime(spec.from), lister.listTime(spec.until)
-	if lister.err != nil {
-		return nil, lister.err
-	}
-	for i := range chosen {
-		rng := &chosen[i]
-		rng.logStart, rng.lastStable, rng.highWatermark = offsetOf(starts, rng), offsetOf(stables, rng), offsetOf(highs, rng)
-		rng.resolve(spec, offsetOf(fromTimes, rng), offsetOf(untilTimes, rng))
-	}
-	return chosen, nil
-}
-
-// choosePartitions returns an unresolved range for each selected partition.
-func choosePartitions(topics kadm.TopicDetails, spec readSpec) ([]offsetRange, error) {
 	var chosen []offsetRange
-	for _, topic := range spec.topics {
-		known := topics[topic].Partitions
-		for _, p := range spec.partitions {
-			if _, ok := known[p]; !ok {
-				return nil, fmt.Errorf("partition %s/%d does not exist: the topic has partitions 0 to %d", topic, p, len(known)-1)
-			}
+	for _, name := range spec.topics {
+		for _, index := range spec.partitions {
+			chosen = append(chosen, offsetRange{topic: name, partition: index})
 		}
-		for _, p := range known.Numbers() {
-			if len(spec.partitions) == 0 || slices.Contains(spec.partitions, p) {
-				chosen = append(chosen, offsetRange{topic: topic, partition: p})
+		if len(spec.partitions) == 0 {
+			for _, p := range topics[name].Partitions {
+				chosen = append(chosen, offsetRange{topic: name, partition: p.Index})
 			}
 		}
 	}
-	return chosen, nil
+	return chosen, resolveOffsets(ctx, leaders, topics, spec, chosen)
 }
 
-const retryBackoff = 200 * time.Millisecond
-
-// offsetLister sends ListOffsets requests and keeps the first error. It retries
-// retriable errors, such as those during a leader election, until its context is
-// done.
-type offsetLister struct {
-	ctx    context.Context
-	admin  *kadm.Client
-	topics []string
-	chosen []offsetRange
-	err    error
-}
-
-func (l *offsetLister) list(label string, list func(context.Context, ...string) (kadm.ListedOffsets, error)) kadm.ListedOffsets {
-	for l.err == nil {
-		listed, err := list(l.ctx, l.topics...)
-		if err = l.firstError(label, listed, err); err == nil {
-			return listed
+// resolveOffsets fills in the offsets of the chosen ranges.
+func resolveOffsets(ctx context.Context, leaders *leader.Client, topics leader.Topics, spec readSpec, chosen []offsetRange) error {
+	partitions := make([]*leader.Partition, len(chosen))
+	for i, rng := range chosen {
+		topic := topics[rng.topic]
+		if partitions[i] = topic.Partition(rng.partition); partitions[i] == nil {
+			return fmt.Errorf("partition %s does not exist: the topic has partitions 0 to %d", rng.name(), len(topic.Partitions)-1)
 		}
-		if !kerr.IsRetriable(err) || !cli.Sleep(l.ctx, retryBackoff) {
-			l.err = err
+	}
+	leaders.LoadOffsets(ctx, partitions)
+	fromTimes, untilTimes := leaders.OffsetsAt(ctx, partitions, spec.from), leaders.OffsetsAt(ctx, partitions, spec.until)
+	for i, p := range partitions {
+		if failed, ok := errors.AsType[*leader.OffsetError](p.Err); ok {
+			return fmt.Errorf("%s of %s: %w", failed.Offset, p, failed.Err)
+		} else if p.Err != nil {
+			return fmt.Errorf("offsets of %s: %w", p, p.Err)
 		}
+		rng := &chosen[i]
+		rng.logStart, rng.lastStable, rng.highWatermark = p.LogStart, p.LSO, p.HW
+		rng.resolve(spec, fromTimes[p], untilTimes[p])
 	}
 	return nil
-}
-
-// firstError returns an error for the first chosen partition that has no offset.
-func (l *offsetLister) firstError(label string, listed kadm.ListedOffsets, err error) error {
-	for _, rng := range l.chosen {
-		o, ok := listed.Lookup(rng.topic, rng.partition)
-		switch {
-		case ok && o.Err == nil:
-			continue
-		case ok:
-			err = o.Err
-		case err == nil:
-			if err = listed[rng.topic][-1].Err; err == nil { // kadm reports topic errors as partition -1
-				err = fmt.Errorf("partition missing from the ListOffsets response")
-			}
-		}
-		return fmt.Errorf("%s of %s: %w", label, rng.name(), cli.UnwrapAuthError(err))
-	}
-	return nil
-}
-
-func (l *offsetLister) listTime(b cli.Bound) kadm.ListedOffsets {
-	if b.Kind != cli.AtTime {
-		return nil
-	}
-	ms := max(0, b.When.UnixMilli()) // negative timestamps have special meanings in ListOffsets
-	return l.list("offset at "+b.Text, func(ctx context.Context, topics ...string) (kadm.ListedOffsets, error) {
-		return l.admin.ListOffsetsAfterMilli(ctx, ms, topics...)
-	})
-}
-
-func offsetOf(listed kadm.ListedOffsets, rng *offsetRange) int64 {
-	o, _ := listed.Lookup(rng.topic, rng.partition)
-	return o.Offset
 }
 
 // resolve converts the bounds to offsets. A start outside the log is clamped,
@@ -233,27 +165,23 @@ func describeRanges(ranges []offsetRange) string {
 
 // describeTopics returns the topics' metadata, or an error for the first topic
 // that cannot be described.
-func describeTopics(ctx context.Context, admin *kadm.Client, topics []string) (kadm.TopicDetails, error) {
-	requestCtx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
-	defer cancel()
-	metadata, err := admin.Metadata(requestCtx, topics...)
-	if err != nil {
-		return nil, fmt.Errorf("fetching metadata for topic %s: %w", strings.Join(topics, ", "), cli.UnwrapAuthError(err))
-	}
-	for _, topic := range topics {
-		detail, ok := metadata.Topics[topic]
-		switch {
-		case !ok || errors.Is(detail.Err, kerr.UnknownTopicOrPartition) || errors.Is(detail.Err, kerr.InvalidTopicException) && strings.ContainsAny(topic, ",/@"):
-			return nil, unknownTopic(requestCtx, admin, topic)
-		case detail.Err != nil:
-			return nil, fmt.Errorf("topic %s: %w", topic, cli.UnwrapAuthError(detail.Err))
+func describeTopics(ctx context.Context, leaders *leader.Client, names []string) (leader.Topics, error) {
+	topics := leaders.Describe(ctx, names...)
+	for _, name := range names {
+		switch err := topics[name].Err; {
+		case errors.Is(err, kerr.UnknownTopicOrPartition), errors.Is(err, kerr.InvalidTopicException) && strings.ContainsAny(name, ",/@"):
+			return nil, unknownTopic(ctx, kadm.NewClient(leaders.Kgo), name)
+		case err != nil:
+			return nil, fmt.Errorf("fetching metadata for topic %s: %w", name, errors.Unwrap(err)) // without the request's name
 		}
 	}
-	return metadata.Topics, nil
+	return topics, nil
 }
 
 // unknownTopic returns the error for a missing topic and suggests a similar name.
 func unknownTopic(ctx context.Context, admin *kadm.Client, topic string) error {
+	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
+	defer cancel()
 	err := &cli.HintError{Err: fmt.Errorf("topic %s does not exist, or the user lacks DESCRIBE on it", topic)}
 	if strings.ContainsAny(topic, ",/@") {
 		err.Hint = "separate topics with spaces, and select partitions with -p and offsets with --from"

@@ -17,7 +17,7 @@ header is decoded.
 
 PLAIN (non-transactional), COMMITTED, ABORTED and OPEN records, MARKERS and GAPS add
 up to END minus START. Gaps are offsets that were compacted or are unreadable.
-UNKNOWN records appear if their marker may be in a corrupt or missing file.
+UNKNOWN records appear if their marker is lost, or in a corrupt or missing file.
 Consumers get the plain and committed records below the last stable offset (LSO).`
 
 // NewCountCommand returns the rcc count command.
@@ -34,7 +34,7 @@ func NewCountCommand(a *cli.App) *cobra.Command {
 			return err
 		}
 		r := countReport{Schema: "readcommitted.count/1"}
-		err := t.each(cmd.Context(), func(s source) error { return r.add(cmd.Context(), s) })
+		err := r.count(cmd.Context(), t)
 		if err == nil {
 			r.Total = &r.sum
 		} else if len(r.Partitions) == 0 {
@@ -88,16 +88,29 @@ func (c *counts) add(s segment.Summary) {
 	c.AbortedBytes += s.AbortedBytes
 }
 
-func (r *countReport) add(ctx context.Context, s source) error {
-	summary, err := s.scan(ctx, 0, segment.Visitor{})
-	if err != nil {
-		return err
+func (r *countReport) count(ctx context.Context, t *target) error {
+	if t.path == "" {
+		client, err := t.dial(ctx)
+		if err != nil {
+			return err
+		}
+		defer client.Close()
+		return r.countLive(ctx, t, client)
 	}
-	p := partitionCount{Partition: s.info().partition, Start: summary.StartOffset, LSO: summary.LastStableOffset, End: summary.EndOffset}
+	return t.each(ctx, func(s source) error {
+		summary, err := s.scan(ctx, 0, segment.Visitor{})
+		if err == nil {
+			r.add(s.info(), summary)
+		}
+		return err
+	})
+}
+
+func (r *countReport) add(o origin, summary segment.Summary) {
+	p := partitionCount{Partition: o.partition, Start: summary.StartOffset, LSO: summary.LastStableOffset, End: summary.EndOffset}
 	p.add(summary)
 	r.sum.add(summary)
-	r.Topic, r.Partitions = s.info().topic, append(r.Partitions, p)
-	return nil
+	r.Topic, r.Partitions = o.topic, append(r.Partitions, p)
 }
 
 func (r *countReport) text() string {

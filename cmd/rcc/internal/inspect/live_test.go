@@ -44,7 +44,9 @@ func respond(c *kafkatest.Cluster, responses ...fetched) *atomic.Int32 {
 			return nil, nil, false
 		}
 		resp := req.ResponseKind().(*kmsg.FetchResponse)
-		resp.Topics = []kmsg.FetchResponseTopic{{Partitions: []fetched{responses[min(int(fetches.Add(1)), len(responses))-1]}}}
+		asked, p := req.(*kmsg.FetchRequest).Topics[0], responses[min(int(fetches.Add(1)), len(responses))-1]
+		p.Partition = asked.Partitions[0].Partition
+		resp.Topics = []kmsg.FetchResponseTopic{{TopicID: asked.TopicID, Partitions: []fetched{p}}}
 		return resp, nil, true
 	})
 	return &fetches
@@ -75,7 +77,7 @@ func TestFetchResponses(t *testing.T) {
 		want      string
 	}{
 		"slow tier":      {"delete", []fetched{head, empty, empty, empty, empty, batches(bt.Data(2, 3))}, "4 plain, 0 gaps"},
-		"stalled tier":   {"delete", []fetched{head, empty}, "offset 2: no progress .* tiered"},
+		"lost tail":      {"delete", []fetched{head, empty}, "offset 2: .* no data .*no progress"},
 		"compacted tail": {"compact", []fetched{head, empty}, "2 plain, 2 gaps"},
 		"truncated":      {"compact", []fetched{head, {HighWatermark: 2}}, "moved back"},
 		"rewritten":      {"delete", []fetched{batches(bt.Data(0, 3).LeaderEpoch(99))}, "3 reads.*rewrote"},
@@ -177,4 +179,59 @@ func TestFailedCountHasNoTotal(t *testing.T) {
 	require.Len(t, r.Partitions, 1)
 	require.Nil(t, r.Total)
 	require.Contains(t, r.text(), "incomplete")
+}
+
+// countTopic counts all partitions, and reports whether the result is undecided.
+func countTopic(t *testing.T, c *kafkatest.Cluster, tg *target) (r countReport, undecided bool) {
+	tg.partition = allPartitions
+	require.NoError(t, r.countLive(t.Context(), tg, c.Client(t)))
+	return r, tg.problems.Undecided
+}
+
+func TestCountSharesRequests(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		const partitions = 20
+		tg := &target{app: cli.NewApp(nil, io.Discard, io.Discard), topic: c.Topic(t, kafkatest.TopicConfig{Partitions: partitions})}
+		for p := range int32(partitions) {
+			c.Produce(t, tg.topic, p, kafkatest.Values(make([]string, p+1)...))
+		}
+		requests := 0
+		c.Fake().Control(func(kmsg.Request) (kmsg.Response, error, bool) {
+			requests++
+			return nil, nil, false
+		})
+		r, _ := countTopic(t, c, tg)
+		for i, p := range r.Partitions {
+			require.EqualValues(t, [2]int{i, i + 1}, [2]int{int(p.Partition), int(p.Plain)})
+		}
+		require.Len(t, r.Partitions, partitions)
+		require.Less(t, requests, partitions)
+	})
+}
+
+func TestCountDoubtsLostRecords(t *testing.T) {
+	unmarked, gap := batches(bt.Data(0, 3).Txn(7)), batches(bt.Data(0, 0), bt.Data(3, 3))
+	for name, tt := range map[string]struct {
+		policy    string
+		responses []fetched
+		want      counts
+		undecided bool
+	}{
+		"no marker below the LSO": {"delete", []fetched{unmarked}, counts{Unknown: 4}, true},
+		"marker at a second read": {"delete", []fetched{unmarked, batches(bt.Data(0, 2).Txn(7), bt.Commit(3, 7))}, counts{Committed: 3, Markers: 1}, false},
+		"gap without compaction":  {"delete", []fetched{gap}, counts{Plain: 2, Gaps: 2}, true},
+		"gap with compaction":     {"compact", []fetched{gap}, counts{Plain: 2, Gaps: 2}, false},
+		"overtaken":               {"delete", []fetched{batches(bt.Data(0, 1)), {ErrorCode: kerr.OffsetOutOfRange.Code}, batches(bt.Data(0, 3))}, counts{Plain: 4}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+				tg := fourRecords(t, c, tt.policy)
+				respond(c, tt.responses...)
+				r, undecided := countTopic(t, c, tg)
+				r.sum.Offsets, r.sum.Bytes = 0, 0
+				require.Equal(t, tt.want, r.sum)
+				require.Equal(t, tt.undecided, undecided)
+			})
+		})
+	}
 }

@@ -6,24 +6,21 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
-	"example.com/readcommitted/cmd/rcc/internal/leader"
 )
 
 const targetHelp = `
 
 DIR is a partition directory or one .log file; it needs no broker. If an argument
 could be both and brokers are configured, write ./DIR or pass --live. A topic is
-read up to the high watermark (HW) that each partition has when its read begins.
+read up to the high watermark (HW) that each partition has when the read begins.
 The exit code is 3 if a file is corrupt, and 4 for a foreign format or an unknown
 outcome.`
 
@@ -117,39 +114,24 @@ func (t *target) each(ctx context.Context, f func(source) error) error {
 }
 
 func (t *target) eachLive(ctx context.Context, f func(source) error) error {
-	seeds, err := t.app.Seeds()
-	if err != nil {
-		return err
-	}
-	client, err := t.app.Dial(ctx, seeds, t.app.ClientOptions(t.cmd.Name(), seeds))
+	client, err := t.dial(ctx)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	t.app.Announce("reading topic %s at read_uncommitted", t.topic)
 	return t.eachPartition(ctx, client, f)
 }
 
-func (t *target) eachPartition(ctx context.Context, client *kgo.Client, f func(source) error) error {
-	topic := leader.Describe(ctx, client, []string{t.topic})[t.topic]
-	if topic.Err != nil {
-		return fmt.Errorf("topic %s: %w", t.topic, topic.Err)
+func (t *target) dial(ctx context.Context) (*kgo.Client, error) {
+	seeds, err := t.app.Seeds()
+	if err != nil {
+		return nil, err
 	}
-	indexes := slices.Sorted(maps.Keys(topic.Partitions))
-	if t.partition != allPartitions {
-		if topic.Partitions[t.partition] == nil {
-			return fmt.Errorf("topic %s has no partition %d; it has %s", t.topic, t.partition, cli.Plural(int64(len(indexes)), "partition"))
-		}
-		indexes = []int32{t.partition}
+	client, err := t.app.Dial(ctx, seeds, t.app.ClientOptions(t.cmd.Name(), seeds))
+	if err == nil {
+		t.app.Announce("reading topic %s at read_uncommitted", t.topic)
 	}
-	l := live{app: t.app, client: client, throttle: t.throttle}
-	for _, index := range indexes {
-		l.at = topic.Partitions[index]
-		if err := l.visit(ctx, f); err != nil {
-			return fmt.Errorf("%s/%d: %w", t.topic, index, err)
-		}
-	}
-	return nil
+	return client, err
 }
 
 // report prints a document, and returns the error that sets the exit code.

@@ -1,16 +1,13 @@
 package lag
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
@@ -18,36 +15,92 @@ import (
 )
 
 const (
-	leaderTimeout  = 30 * time.Second // for all partitions of a leader
-	minFetchBytes  = 4 << 10          // the first batches usually decide
-	maxFetchBytes  = 1 << 20
+	minFetchBytes  = 4 << 10 // the first batches usually decide
 	maxTailBytes   = 32 << 20
 	maxDecodeBytes = 1 << 20
-
-	emptyRetries = 3
-	emptyBackoff = 250 * time.Millisecond
 )
 
 // classifyAll searches the readable offsets of each row for a deliverable record.
-func classifyAll(ctx context.Context, client *kgo.Client, ts leader.Topics, rows []*row, maxOffsets int64) {
-	byLeader := map[int32][]*tail{}
+func classifyAll(ctx context.Context, leaders *leader.Client, topics leader.Topics, rows []*row, maxOffsets int64) {
+	searches := map[*leader.Partition]*search{}
+	var cursors []*leader.Cursor
 	for _, r := range rows {
-		if orZero(r.Readable) > 0 {
-			p := ts[r.Topic].Partitions[*r.Partition]
-			from := p.LSO - *r.Readable
-			byLeader[p.Leader] = append(byLeader[p.Leader], &tail{row: r, Partition: p, next: from, end: from + min(*r.Readable, maxOffsets)})
+		if orZero(r.Readable) == 0 {
+			continue
 		}
+		p := topics[r.Topic].Partition(*r.Partition)
+		if searches[p] == nil {
+			searches[p] = newSearch(p)
+			cursors = append(cursors, &searches[p].Cursor)
+		}
+		from := p.LSO - *r.Readable
+		searches[p].add(&tail{row: r, next: from, end: from + min(*r.Readable, maxOffsets)})
 	}
-	inParallel(slices.Collect(maps.Values(byLeader)), func(tails []*tail) {
-		ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
-		defer cancel()
-		inParallel(tails, func(t *tail) { t.updateRow(t.read(ctx, client)) })
-	})
+	leaders.Read(ctx, leader.ReadCommitted, cursors)
+	for _, s := range searches {
+		s.finish()
+	}
 }
 
-// tail is a search for a deliverable record in the offsets [next, end).
+// search reads one partition for all its groups. A request can name a partition only
+// once, so it reads from the lowest offset that a group still needs, and each response
+// serves every group whose offset it covers.
+type search struct {
+	leader.Cursor
+	tails []*tail // unfinished
+}
+
+func newSearch(p *leader.Partition) *search {
+	s := &search{Cursor: leader.Cursor{Partition: p, Next: p.LSO, End: p.LSO, Size: minFetchBytes}}
+	s.Consume = s.consume
+	return s
+}
+
+func (s *search) add(t *tail) {
+	s.tails, s.Next = append(s.tails, t), min(s.Next, t.next)
+}
+
+func (s *search) consume(fetched *leader.Fetched) error {
+	var scanner pass.Scanner
+	slices.SortFunc(s.tails, func(a, b *tail) int { return cmp.Compare(a.next, b.next) })
+	var unfinished []*tail
+	covered, long := s.Next+1, false
+	for i, t := range s.tails {
+		if t.next >= covered {
+			unfinished = append(unfinished, s.tails[i:]...)
+			break
+		}
+		result := scanner.Scan(pass.Options{Offset: t.next, KeepControl: true, Aborted: true}, fetched.RecordBatches, fetched.AbortedTransactions)
+		covered = max(covered, result.Next)
+		t.bytes += int64(len(fetched.RecordBatches))
+		if err := t.account(result); err != nil || t.found || t.next >= t.end || t.bytes >= maxTailBytes {
+			t.updateRow(err)
+		} else {
+			unfinished, long = append(unfinished, t), long || i == 0
+		}
+	}
+	if long {
+		s.Grow()
+	}
+	s.tails, s.Next = nil, s.End
+	for _, t := range unfinished {
+		s.add(t)
+	}
+	return nil
+}
+
+// finish updates the rows that the read left undecided.
+func (s *search) finish() {
+	for _, t := range s.tails {
+		if s.CompactedTail {
+			t.next = s.End
+		}
+		t.updateRow(s.Err)
+	}
+}
+
+// tail is one group's search for a deliverable record in the offsets [next, end).
 type tail struct {
-	*leader.Partition
 	row                     *row
 	next, end               int64
 	markers, aborted, bytes int64
@@ -63,7 +116,7 @@ func (t *tail) updateRow(err error) {
 	case err != nil:
 		r.fail(fmt.Errorf("reading offset %d: %w", t.next, err))
 	case t.found:
-	case t.next < t.LSO:
+	case t.next < *r.LSO:
 		verdict, reason = unclassified, fmt.Sprintf("nothing deliverable below offset %d; stopped after %s", t.next, cli.FormatBytes(t.bytes))
 		if t.next == t.end {
 			reason = fmt.Sprintf("nothing deliverable below offset %d; raise --classify", t.next)
@@ -77,43 +130,14 @@ func (t *tail) updateRow(err error) {
 	}
 }
 
-// read advances only over batches that it has seen. An empty response proves
-// nothing: brokers send one when tiered storage is slow or throttled.
-func (t *tail) read(ctx context.Context, client *kgo.Client) error {
-	size, empty := int32(minFetchBytes), 0
-	for !t.found && t.next < t.end && t.bytes < maxTailBytes {
-		from := t.next
-		fetched, err := t.Fetch(ctx, client, leader.ReadCommitted, t.next, size)
-		if err != nil {
-			return err
-		}
-		if err := t.scan(fetched); err != nil {
-			return err
-		}
-		size = min(8*size, maxFetchBytes)
-		if t.found || t.next > from {
-			continue
-		}
-		if empty++; empty > emptyRetries {
-			return errors.New("the broker returns no data below the LSO; tiered storage may be slow or throttled")
-		}
-		if !cli.Sleep(ctx, emptyBackoff) {
-			return ctx.Err()
-		}
-	}
-	return nil
-}
-
-// scan accounts for the batches of a response that start below t.end.
-func (t *tail) scan(fetched *kmsg.FetchResponseTopicPartition) error {
-	var scanner pass.Scanner
-	result := scanner.Scan(pass.Options{Offset: t.next, KeepControl: true, Aborted: true}, fetched.RecordBatches, fetched.AbortedTransactions)
+// account adds the batches of a response that start below t.end.
+func (t *tail) account(result pass.Result) error {
 	if slices.ContainsFunc(result.Anomalies, func(a pass.Anomaly) bool { return !pass.IsHarmless(a) }) {
 		return errors.New("the broker's list of aborted transactions contradicts the log")
 	}
 	for _, k := range result.Kept {
 		switch {
-		case k.First() >= t.end:
+		case k.First() >= t.end, k.Last < t.next:
 		case k.Control:
 			t.markers++
 		case mayDeliver(k):
@@ -122,12 +146,11 @@ func (t *tail) scan(fetched *kmsg.FetchResponseTopicPartition) error {
 		}
 	}
 	for _, b := range result.Aborted {
-		if b.BaseOffset() < t.end {
+		if b.BaseOffset() < t.end && b.LastOffset() >= t.next {
 			t.aborted += min(int64(b.RecordCount()), b.LastOffset()+1-t.next)
 		}
 	}
 	t.next = min(result.Next, t.end)
-	t.bytes += int64(len(fetched.RecordBatches))
 	return result.Err
 }
 

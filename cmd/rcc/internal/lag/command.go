@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -19,16 +20,21 @@ import (
 )
 
 const help = `Show the lag of consumer groups at read_committed, whichever client they use.
--g selects a group, topics select all groups that consume them, and both together
-select that group on those topics. rcc never joins a group or commits.
+-g selects groups, topics select all groups that consume them, and both together
+select those groups on those topics. rcc never joins a group or commits. Looking
+up a group makes Kafka create __consumer_offsets if it does not exist.
 
 READABLE is the number of offsets from the committed offset to the last stable
 offset (LSO). It is 0 if they hold only markers and aborted records, which rcc
 checks by reading up to the first deliverable record. HELD-BACK is the number of
 offsets from the LSO to the high watermark (HW), which wait for a transaction.
 
-Brokers omit groups and topics that you may not describe. In alerts, name both the
-group and its topics, so that a missing ACL is reported.
+An offset commit in an open transaction is shown as pending and does not count.
+A member that starts on its partition waits until the transaction ends.
+
+Brokers omit groups and topics that you may not describe. If that can affect the
+report, rcc warns, and --max-readable is unknown. In alerts, name both the groups
+and their topics.
 
 The exit code is 3 if a group exceeds --max-readable, or else 4 if anything is
 unknown.`
@@ -41,11 +47,9 @@ const (
 )
 
 type options struct {
-	group       string
-	topics      []string
+	selection
 	watch       bool
 	maxReadable limit
-	classify    limit
 }
 
 // limit is a flag that holds a number of offsets, or off.
@@ -79,9 +83,9 @@ func (l *limit) Set(s string) error {
 
 // NewCommand returns the rcc lag command.
 func NewCommand(a *cli.App) *cobra.Command {
-	o := options{maxReadable: off, classify: 10_000}
+	o := options{selection: selection{classify: 10_000}, maxReadable: off}
 	cmd := &cobra.Command{
-		Use:   "lag [-g GROUP] [TOPIC...]",
+		Use:   "lag [-g GROUP]... [TOPIC...]",
 		Short: "show the readable and held-back lag of consumer groups",
 		Long:  help + cli.CreatesOffsetsTopicHelp,
 		Example: `  rcc lag -g billing
@@ -89,15 +93,15 @@ func NewCommand(a *cli.App) *cobra.Command {
   rcc lag -g billing orders --max-readable 1000 -J`,
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			o.topics = cli.Unique(append(o.topics, args...))
-			if err := o.validate(cmd.Flags().Changed("group")); err != nil {
+			o.groups, o.topics = cli.Unique(o.groups), cli.Unique(append(o.topics, args...))
+			if err := o.validate(); err != nil {
 				return err
 			}
 			return run(cmd.Context(), a, o)
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVarP(&o.group, "group", "g", "", "report only consumer group `GROUP`")
+	flags.StringArrayVarP(&o.groups, "group", "g", nil, "report consumer group `GROUP`; may be repeated")
 	flags.StringSliceVarP(&o.topics, "topic", "t", nil, "report `TOPIC`, instead of an argument")
 	flags.BoolVar(&o.watch, "watch", false, "repeat every 2 seconds until interrupted")
 	flags.Var(&o.maxReadable, "max-readable", "exit with 3 if a group's total readable lag exceeds N")
@@ -105,14 +109,14 @@ func NewCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-func (o options) validate(hasGroup bool) error {
+func (o options) validate() error {
 	if err := cli.ValidateTopics(o.topics); err != nil {
 		return err
 	}
 	switch {
-	case hasGroup && (o.group == "" || len(o.group) > math.MaxInt16):
+	case slices.ContainsFunc(o.groups, func(g string) bool { return g == "" || len(g) > math.MaxInt16 }):
 		return &cli.UsageError{Err: fmt.Errorf("--group must have 1 to %d bytes", math.MaxInt16)}
-	case !hasGroup && len(o.topics) == 0:
+	case len(o.groups) == 0 && len(o.topics) == 0:
 		return &cli.UsageError{Err: errors.New("no group or topic given"), Hint: "pass -g GROUP, one or more topics, or both"}
 	}
 	return nil
@@ -147,6 +151,10 @@ func run(ctx context.Context, a *cli.App, o options) error {
 	return &cli.ExitCodeError{Code: r.exitCode()}
 }
 
+func measure(ctx context.Context, client *kgo.Client, o options) report {
+	return newReport(collect(ctx, client, o.selection), o.maxReadable)
+}
+
 // watch prints reports until it is interrupted or stdout fails.
 func watch(ctx context.Context, a *cli.App, client *kgo.Client, o options) error {
 	for {
@@ -171,6 +179,7 @@ func watch(ctx context.Context, a *cli.App, client *kgo.Client, o options) error
 
 // writeReport prints r in one write. The header and footer apply only to text.
 func writeReport(a *cli.App, r report, header, footer string) error {
+	r.NextCommands = r.nextCommands(a.ConnectionFlags())
 	return a.WriteOutput(func(w io.Writer) error {
 		if a.WantJSON() {
 			return cli.WriteJSON(w, r)

@@ -3,99 +3,136 @@ package lag
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"slices"
+	"sync"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
 )
 
-const offsetsTopic = "__consumer_offsets"
+const (
+	offsetsTopic = "__consumer_offsets"
+
+	groupsPerRequest = 50
+	parallelRequests = 4
+)
 
 type group struct {
-	name    string
-	commits kadm.OffsetResponses
-	topics  []string // the topics to report
-	err     error    // why topics may be incomplete
+	name     string
+	commits  map[string]map[int32]commit // by topic and partition
+	assigned []string                    // topics
+	topics   []string                    // the topics to report
+	// tentative means that the group has no commit or assignment at all. Its topics are
+	// reported only if a first commit is pending on them.
+	tentative bool
+	err       error // why topics may be incomplete
 }
 
 // findGroups loads the selected groups. On error, the result may be incomplete.
-func findGroups(ctx context.Context, client *kgo.Client, o options) (groups []*group, err error) {
-	groups = []*group{{name: o.group}}
-	if o.group == "" {
-		groups, err = listGroups(ctx, client)
+func findGroups(ctx context.Context, leaders *leader.Client, sel selection) (groups []*group, err error) {
+	names := sel.groups
+	if len(names) == 0 {
+		names, err = listGroups(ctx, leaders)
 	}
-	inParallel(groups, func(g *group) {
-		g.err = g.load(ctx, kadm.NewClient(client))
+	for _, name := range names {
+		groups = append(groups, &group{name: name, commits: map[string]map[int32]commit{}})
+	}
+	loadCommits(ctx, leaders.Kgo, groups, sel.topics)
+	loadAssignments(ctx, leaders.Kgo, groups)
+	for _, g := range groups {
+		g.topics = cli.Unique(slices.AppendSeq(slices.Clone(g.assigned), maps.Keys(g.commits)))
 		switch {
-		case o.group == "":
-			g.topics = slices.DeleteFunc(g.topics, func(topic string) bool { return !slices.Contains(o.topics, topic) })
-		case len(g.topics) == 0:
-			g.err = cmp.Or(g.err, errors.New("the group does not exist, or has no commit or assignment on a topic that you may describe"))
-		case len(o.topics) > 0:
-			g.topics = o.topics
+		case len(g.topics) == 0 && g.err == nil:
+			g.topics, g.tentative = sel.topics, true
+		case len(sel.groups) == 0:
+			g.topics = slices.DeleteFunc(g.topics, func(topic string) bool { return !slices.Contains(sel.topics, topic) })
+		case len(g.topics) > 0 && len(sel.topics) > 0:
+			g.topics = sel.topics
 		}
-	})
+	}
 	return groups, err
 }
 
-func listGroups(ctx context.Context, client *kgo.Client) (groups []*group, err error) {
+func listGroups(ctx context.Context, leaders *leader.Client) (names []string, err error) {
 	listCtx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
 	defer cancel()
-	listed, err := kadm.NewClient(client).ListGroups(listCtx)
+	listed, err := kadm.NewClient(leaders.Kgo).ListGroups(listCtx)
 	for name, g := range listed {
 		if name != "" && g.ProtocolType != "share" { // share groups have no committed offsets
-			groups = append(groups, &group{name: name})
+			names = append(names, name)
 		}
 	}
 	// No broker lists the groups of an offline coordinator.
-	for _, p := range leader.Describe(ctx, client, []string{offsetsTopic})[offsetsTopic].Partitions {
-		err = cmp.Or(err, cli.WrapRequestError(offsetsTopic, p.Err))
+	for _, p := range leaders.Describe(ctx, offsetsTopic)[offsetsTopic].Partitions {
+		if p.Leader < 0 {
+			err = cmp.Or(err, cli.WrapRequestError(p.String(), leader.ErrNoLeader))
+		}
 	}
-	return groups, cli.WrapRequestError("listing groups", err)
+	return names, cli.WrapRequestError("listing groups", err)
 }
 
-// load fetches the commits, and finds the topics with a commit or assignment. It
-// does not require stable offsets, which would wait for open transactions.
-func (g *group) load(ctx context.Context, admin *kadm.Client) (err error) {
+// groupRequest is a kind of request that takes many groups.
+type groupRequest[Request kmsg.Request, Response kmsg.Response] struct {
+	name   string
+	build  func([]*group) Request
+	groups func(Request) []string
+	// apply passes each group of a response to update. It runs concurrently for
+	// different groups.
+	apply func(resp Response, update func(name string, f func(*group) error))
+}
+
+// send requests the groups that have no error yet from their coordinators. It sets the
+// error of each one that fails or is missing from the responses.
+func (r groupRequest[Request, Response]) send(ctx context.Context, client *kgo.Client, groups []*group) {
+	var wg sync.WaitGroup
+	slots := make(chan struct{}, parallelRequests)
+	for chunk := range slices.Chunk(slices.DeleteFunc(slices.Clone(groups), func(g *group) bool { return g.err != nil }), groupsPerRequest) {
+		slots <- struct{}{}
+		wg.Go(func() {
+			r.sendChunk(ctx, client, chunk)
+			<-slots
+		})
+	}
+	wg.Wait()
+}
+
+func (r groupRequest[Request, Response]) sendChunk(ctx context.Context, client *kgo.Client, groups []*group) {
 	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
 	defer cancel()
-	g.commits, err = admin.FetchOffsets(ctx, g.name)
-	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-		return cli.WrapRequestError("OffsetFetch", err)
+	waiting := map[string]*group{}
+	for _, g := range groups {
+		waiting[g.name] = g
 	}
-	if _, ok := g.commits[""]; ok { // kgo could not resolve a topic ID
-		return cli.WrapRequestError("OffsetFetch", kerr.UnknownTopicID)
+	update := func(name string, f func(*group) error) {
+		if g := waiting[name]; g != nil {
+			delete(waiting, name)
+			g.err = cli.WrapRequestError(r.name, f(g))
+		}
 	}
-	assigned, err := assignment(ctx, admin, g.name)
-	g.topics = cli.Unique(slices.AppendSeq(assigned, maps.Keys(g.commits)))
-	return err
+	var failure error
+	for _, shard := range client.RequestSharded(ctx, r.build(groups)) {
+		failure = cmp.Or(failure, shard.Err)
+		if resp, ok := shard.Resp.(Response); ok && shard.Err == nil {
+			r.apply(resp, update)
+		} else if req, ok := shard.Req.(Request); ok {
+			for _, name := range r.groups(req) {
+				update(name, func(*group) error { return cmp.Or(shard.Err, leader.ErrOmitted) })
+			}
+		}
+	}
+	for _, g := range waiting {
+		g.err = cli.WrapRequestError(r.name, cmp.Or(failure, leader.ErrOmitted))
+	}
 }
 
-// assignment returns the assigned topics of a classic or KIP-848 group.
-func assignment(ctx context.Context, admin *kadm.Client, name string) ([]string, error) {
-	classic, err := admin.DescribeGroups(ctx, name)
-	err = cmp.Or(err, classic[name].Err)
-	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-		return nil, cli.WrapRequestError("DescribeGroups", err)
+func groupNames(groups []*group) (names []string) {
+	for _, g := range groups {
+		names = append(names, g.name)
 	}
-	// Brokers describe a KIP-848 group as missing, dead, or active without members.
-	if g := classic[name]; len(g.Members) > 0 || g.State == "Empty" {
-		return g.AssignedPartitions().Topics(), nil
-	}
-	modern, err := admin.DescribeConsumerGroups(ctx, name)
-	err = cmp.Or(err, modern[name].Err)
-	if errors.Is(err, kerr.GroupIDNotFound) || errors.Is(err, kerr.UnsupportedVersion) {
-		return nil, nil
-	}
-	assigned := modern.AssignedPartitions().Topics()
-	if g := modern[name]; slices.Contains(assigned, "") { // the broker sent only topic IDs
-		assigned = g.SubscribedTopics()
-	}
-	return assigned, cli.WrapRequestError("no classic group of this name; ConsumerGroupDescribe", err)
+	return names
 }

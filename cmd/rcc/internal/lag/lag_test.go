@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
-	"strings"
+	"strconv"
 	"sync/atomic"
 	"testing"
 
@@ -21,7 +21,7 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-var billing = options{group: "billing", maxReadable: off, classify: 100}
+var billing = options{selection: selection{groups: []string{"billing"}, classify: 100}, maxReadable: off}
 
 // behind creates a topic with 4 records per partition, and commits offset 1.
 func behind(t *testing.T, c *kafkatest.Cluster, partitions int32) string {
@@ -31,8 +31,22 @@ func behind(t *testing.T, c *kafkatest.Cluster, partitions int32) string {
 		c.Produce(t, topic, p, kafkatest.Values("0", "1", "2", "3"))
 		offsets.AddOffset(topic, p, 1, -1)
 	}
-	require.NoError(t, c.Admin().CommitAllOffsets(t.Context(), billing.group, offsets))
+	require.NoError(t, c.Admin().CommitAllOffsets(t.Context(), "billing", offsets))
 	return topic
+}
+
+// respond replaces the records of Fetch responses for one partition, and repeats the last.
+func respond(c *kafkatest.Cluster, responses ...[]byte) *atomic.Int32 {
+	var fetches atomic.Int32
+	c.Fake().ControlKey(kmsg.Fetch.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		c.Fake().KeepControl()
+		resp := req.ResponseKind().(*kmsg.FetchResponse)
+		resp.Topics = []kmsg.FetchResponseTopic{{TopicID: req.(*kmsg.FetchRequest).Topics[0].TopicID, Partitions: []leader.Fetched{{
+			LastStableOffset: 4, RecordBatches: responses[min(int(fetches.Add(1)), len(responses))-1],
+		}}}}
+		return resp, nil, true
+	})
+	return &fetches
 }
 
 func TestClassify(t *testing.T) {
@@ -41,7 +55,6 @@ func TestClassify(t *testing.T) {
 		responses [][]byte
 		want      string
 	}{
-		"empty responses":    {make([][]byte, emptyRetries+1), "^unknown: .* no data"},
 		"one empty response": {[][]byte{marker(1), nil, marker(3)}, "^caught up: 2 markers$"},
 		"first record":       {[][]byte{marker(1), batchtest.Data(2, 2).Bytes()}, "^lagging$"},
 		"written later":      {[][]byte{batchtest.Log{batchtest.Commit(3, 7), batchtest.Data(4, 4)}.Bytes()}, "^caught up: 1 marker$"},
@@ -53,14 +66,7 @@ func TestClassify(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 				behind(t, c, 1)
-				var fetches atomic.Int32
-				c.Fake().ControlKey(kmsg.Fetch.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
-					c.Fake().KeepControl()
-					records := tt.responses[int(fetches.Add(1)-1)%len(tt.responses)]
-					resp := req.ResponseKind().(*kmsg.FetchResponse)
-					resp.Topics = []kmsg.FetchResponseTopic{{Partitions: []kmsg.FetchResponseTopicPartition{{RecordBatches: records}}}}
-					return resp, nil, true
-				})
+				fetches := respond(c, tt.responses...)
 				require.Regexp(t, tt.want, measure(t.Context(), c.Client(t), billing).Rows[0].statusText())
 				require.Len(t, tt.responses, int(fetches.Load()))
 			})
@@ -69,17 +75,85 @@ func TestClassify(t *testing.T) {
 }
 
 func TestClassifyStopsAtTheByteLimit(t *testing.T) {
+	r := &row{Status: unclassified, LSO: new(int64(2))}
+	s := newSearch(&leader.Partition{LSO: 2})
+	s.add(&tail{row: r, end: 2, bytes: maxTailBytes - 1})
+	require.NoError(t, s.consume(&leader.Fetched{RecordBatches: batchtest.Commit(0, 7).Bytes()}))
+	require.Contains(t, r.statusText(), "unclassified: nothing deliverable below offset 1; stopped after")
+}
+
+func TestEmptyTail(t *testing.T) {
+	for policy, want := range map[string]string{"compact": "^caught up: 1 marker$", "delete": "^unknown: reading offset 2: .* no data"} {
+		kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+			_, err := c.Admin().AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Name: "cleanup.policy", Value: &policy}}, behind(t, c, 1))
+			require.NoError(t, err)
+			respond(c, batchtest.Commit(1, 7).Bytes(), nil)
+			require.Regexp(t, want, measure(t.Context(), c.Client(t), billing).Rows[0].statusText())
+		})
+	}
+}
+
+// Each group is at another offset of: 2 records, a marker, 2 aborted records, a marker.
+func TestGroupsAndPartitionsShareRequests(t *testing.T) {
 	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
-		topic, client := c.Topic(t, kafkatest.TopicConfig{}), c.Client(t)
-		producer := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: "tx"})
-		producer.Produce(t, topic, 0, kafkatest.Values(strings.Repeat("x", minFetchBytes)))
-		producer.Abort(t)
-		ts := leader.Describe(t.Context(), client, []string{topic})
-		ts.LoadOffsets(t.Context(), client)
-		search := tail{Partition: ts[topic].Partitions[0], row: &row{Status: unclassified}, end: 2, bytes: maxTailBytes - 1}
-		search.updateRow(search.read(t.Context(), client))
-		require.Contains(t, search.row.statusText(), "unclassified: nothing deliverable below offset 1; stopped after")
+		const partitions = 10
+		topic, producer := c.Topic(t, kafkatest.TopicConfig{Partitions: partitions}), c.Producer(t, kafkatest.ProducerConfig{TransactionalID: "tx"})
+		for _, end := range []func(testing.TB){producer.Commit, producer.Abort} {
+			for p := range int32(partitions) {
+				producer.Produce(t, topic, p, kafkatest.Values("a", "b"))
+			}
+			end(t)
+		}
+		want := []string{
+			"lagging", "lagging", "caught up: 2 markers, 2 aborted records", "caught up: 1 marker, 2 aborted records",
+			"caught up: 1 marker, 1 aborted record", "caught up: 1 marker", "caught up",
+		}
+		for at := range want {
+			var offsets kadm.Offsets
+			for p := range int32(partitions) {
+				offsets.AddOffset(topic, p, int64(at), -1)
+			}
+			require.NoError(t, c.Admin().CommitAllOffsets(t.Context(), strconv.Itoa(at), offsets))
+		}
+		requests := map[kmsg.Key]int{}
+		c.Fake().Control(func(req kmsg.Request) (kmsg.Response, error, bool) {
+			requests[kmsg.Key(req.Key())]++
+			return nil, nil, false
+		})
+		rows := measure(t.Context(), c.Client(t), options{selection: selection{topics: []string{topic}, classify: 100}}).Rows
+		require.Len(t, rows, len(want)*partitions)
+		for _, r := range rows {
+			require.Equal(t, want[*r.Committed], r.statusText())
+		}
+		require.Equal(t, [3]int{1, 3, 2}, [3]int{requests[kmsg.Fetch], requests[kmsg.ListOffsets], requests[kmsg.OffsetFetch]})
 	})
+}
+
+func TestPartialResponsesAreUnknown(t *testing.T) {
+	for _, key := range []kmsg.Key{kmsg.OffsetFetch, kmsg.DescribeGroups, kmsg.ListOffsets, kmsg.Fetch} {
+		kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+			behind(t, c, 1)
+			c.Fake().ControlKey(key.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+				c.Fake().KeepControl()
+				resp := req.ResponseKind()
+				if fetch, ok := resp.(*kmsg.OffsetFetchResponse); ok {
+					fetch.Groups = []kmsg.OffsetFetchResponseGroup{{Group: "billing"}}
+					return resp, nil, req.(*kmsg.OffsetFetchRequest).RequireStable
+				}
+				return resp, nil, true
+			})
+			r := measure(t.Context(), c.Client(t), billing)
+			require.Equal(t, cli.ExitUndecided, r.exitCode(), key.Name())
+			require.Contains(t, r.text(nil), key.Name()+": missing from the response")
+		})
+	}
+}
+
+func TestCommitsOfAnotherLogAreUnknown(t *testing.T) {
+	g := group{name: "g", topics: []string{"t"}, commits: map[string]map[int32]commit{"t": {0: {offset: 5, leaderEpoch: 3}, 1: {offset: 5}}}}
+	rows := g.rows(leader.Topics{"t": {Partitions: []*leader.Partition{{Topic: "t", LeaderEpoch: 2, LSO: 5, HW: 5}}}})
+	require.ErrorIs(t, rows[0].err, errEarlierLog)
+	require.ErrorContains(t, rows[1].err, "lacks the partition")
 }
 
 func TestGroupFailuresAreUnknown(t *testing.T) {
@@ -87,7 +161,7 @@ func TestGroupFailuresAreUnknown(t *testing.T) {
 		kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 			topic := behind(t, c, 1)
 			c.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{key}, TopLevel: key == kmsg.ListGroups, Err: kerr.UnknownServerError, Count: -1})
-			r := measure(t.Context(), c.Client(t), options{topics: []string{topic}, maxReadable: off})
+			r := measure(t.Context(), c.Client(t), options{selection: selection{topics: []string{topic}}, maxReadable: off})
 			require.Equal(t, cli.ExitUndecided, r.exitCode(), key.Name())
 			require.Contains(t, r.text(nil), "UNKNOWN_SERVER_ERROR")
 		})
@@ -132,7 +206,7 @@ func (f writerFunc) Write(p []byte) (int, error) {
 
 func TestWatchOutlastsADeadBroker(t *testing.T) {
 	kafkatest.Virtual(t, kafkatest.Config{Nodes: 2}, func(t *testing.T, c *kafkatest.Cluster) {
-		topic, alive := behind(t, c, 2), c.Fake().CoordinatorFor(billing.group)
+		topic, alive := behind(t, c, 2), c.Fake().CoordinatorFor("billing")
 		require.NoError(t, c.Fake().MoveTopicPartition(topic, 0, alive))
 		require.NoError(t, c.Fake().MoveTopicPartition(topic, 1, 1-alive))
 		var restarted atomic.Bool
@@ -159,12 +233,14 @@ func TestWatchOutlastsADeadBroker(t *testing.T) {
 }
 
 func TestTextEscapesNames(t *testing.T) {
-	text := newReport([]*row{{Group: "\x1b[2J", Topic: "-a;b", HeldBack: new(int64(1))}}, off).text([]string{"-b", "k:1"})
+	text := newReport(snapshot{
+		rows: []*row{{Group: "\x1b[2J", Topic: "-a;b", HeldBack: new(int64(1))}}, hidden: []*row{{Group: "\x1b[2J"}},
+	}, off).text([]string{"-b", "k:1"})
 	require.NotContains(t, text, "\x1b")
 	require.Contains(t, text, "rcc txn blocked -b k:1 -- '-a;b'\n")
 }
 
 func TestCommitAtLogStartAboveLSOIsHeldBack(t *testing.T) {
-	g := group{name: "g", commits: kadm.OffsetResponses{"t": {0: {Offset: kadm.Offset{At: 3}}}}}
+	g := group{name: "g", commits: map[string]map[int32]commit{"t": {0: {offset: 3}}}}
 	require.Equal(t, heldBack, g.row(&leader.Partition{Topic: "t", LogStart: 3, LSO: 2, HW: 5}).Status)
 }

@@ -2,6 +2,7 @@ package lag
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"time"
 
@@ -30,6 +31,9 @@ type report struct {
 	Time   time.Time `json:"time"`
 	Groups []total   `json:"groups"`
 	Rows   []*row    `json:"partitions"`
+	// Warnings say where ACLs may hide rows. With a limit, they are unknown rows instead.
+	Warnings     []string `json:"warnings,omitempty"`
+	NextCommands []string `json:"next_commands,omitempty"`
 }
 
 // row is the lag of one group on one partition. A nil number is not known. A row
@@ -48,6 +52,8 @@ type row struct {
 	Aborted   int64  `json:"aborted_records"`
 	Status    status `json:"status"`
 	Reason    string `json:"reason"`
+	// PendingCommit means that an open transaction holds a newer commit.
+	PendingCommit bool `json:"pending_commit,omitempty"`
 
 	err error
 }
@@ -63,14 +69,31 @@ func failedRow(group, topic string, err error) *row {
 
 // total sums the known numbers of a group's rows.
 type total struct {
-	Group     string `json:"group"`
-	Readable  int64  `json:"readable_lag"`
-	HeldBack  int64  `json:"held_back"`
-	Unknown   int    `json:"unknown"`
-	OverLimit bool   `json:"over_limit"`
+	Group          string `json:"group"`
+	Readable       int64  `json:"readable_lag"`
+	HeldBack       int64  `json:"held_back"`
+	Unknown        int    `json:"unknown"`
+	OverLimit      bool   `json:"over_limit"`
+	PendingCommits int    `json:"pending_commits,omitempty"`
 }
 
-func newReport(rows []*row, maxReadable limit) report {
+// newReport judges a snapshot. Only a complete one can be within a limit.
+func newReport(s snapshot, maxReadable limit) report {
+	rows := slices.Clone(s.rows)
+	var warnings []string
+	for _, r := range s.hidden {
+		switch {
+		case maxReadable != off:
+			rows = append(rows, r)
+		case r.Group == "":
+			warnings = append(warnings, r.Reason)
+		default:
+			warnings = append(warnings, "group "+r.Group+": "+r.Reason)
+		}
+	}
+	if maxReadable != off && slices.ContainsFunc(rows, func(r *row) bool { return r.Status == noGroup }) {
+		rows = append(rows, failedRow("", "", errors.New("cannot check --max-readable for a topic without a group")))
+	}
 	slices.SortStableFunc(rows, func(a, b *row) int {
 		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic), cmp.Compare(orZero(a.Partition), orZero(b.Partition)))
 	})
@@ -89,8 +112,11 @@ func newReport(rows []*row, maxReadable limit) report {
 		if r.Status == unknown {
 			t.Unknown++
 		}
+		if r.PendingCommit {
+			t.PendingCommits++
+		}
 	}
-	return report{Schema: reportSchema, Time: time.Now().UTC(), Groups: totals, Rows: rows}
+	return report{Schema: reportSchema, Time: time.Now().UTC(), Groups: totals, Rows: rows, Warnings: warnings}
 }
 
 func (r report) exitCode() int {

@@ -11,24 +11,51 @@ import (
 
 func (r report) text(connectionFlags []string) string {
 	table := [][]string{{"GROUP", "TOPIC", "PARTITION", "COMMITTED", "LSO", "HW", "READABLE", "HELD-BACK", "STATUS"}}
-	var blocked []string
 	for _, p := range r.Rows {
 		table = append(table, []string{
 			p.Group, p.Topic, cell(p.Partition), cell(p.Committed), cell(p.LSO), cell(p.HW), cell(p.Readable), cell(p.HeldBack), p.statusText(),
 		})
-		if orZero(p.HeldBack) > 0 {
-			blocked = append(blocked, p.Topic)
-		}
 	}
 	var b strings.Builder
 	_ = cli.WriteTable(&b, table) // a Builder does not fail
 	for _, t := range r.Groups {
 		fmt.Fprintln(&b, t)
 	}
-	if len(blocked) > 0 {
-		fmt.Fprintln(&b, "to find the open transactions, run:", blockedCommand(cli.Unique(blocked), connectionFlags))
+	for _, warning := range r.Warnings {
+		fmt.Fprintln(&b, "warning:", escape.Printable(warning))
+	}
+	if topics := r.heldBackTopics(); len(topics) > 0 {
+		fmt.Fprintln(&b, "to find the open transactions, run:", blockedCommand(topics, connectionFlags))
+	}
+	if r.hasPendingCommit() {
+		fmt.Fprintln(&b, "members that start get UNSTABLE_OFFSET_COMMIT while an offset commit is pending")
+		fmt.Fprintln(&b, "if it stays pending, run:", blockedCommand([]string{offsetsTopic}, connectionFlags))
 	}
 	return b.String()
+}
+
+// nextCommands returns the commands that the text suggests.
+func (r report) nextCommands(connectionFlags []string) (commands []string) {
+	if topics := r.heldBackTopics(); len(topics) > 0 {
+		commands = append(commands, blockedCommand(topics, connectionFlags))
+	}
+	if r.hasPendingCommit() {
+		commands = append(commands, blockedCommand([]string{offsetsTopic}, connectionFlags))
+	}
+	return commands
+}
+
+func (r report) heldBackTopics() (topics []string) {
+	for _, p := range r.Rows {
+		if orZero(p.HeldBack) > 0 {
+			topics = append(topics, p.Topic)
+		}
+	}
+	return cli.Unique(topics)
+}
+
+func (r report) hasPendingCommit() bool {
+	return slices.ContainsFunc(r.Groups, func(t total) bool { return t.PendingCommits > 0 })
 }
 
 func blockedCommand(topics, flags []string) string {
@@ -61,6 +88,9 @@ func (r *row) statusText() string {
 	if r.Aborted > 0 {
 		details = append(details, cli.Plural(r.Aborted, "aborted record"))
 	}
+	if r.PendingCommit {
+		details = append(details, "offset commit pending in a transaction")
+	}
 	text := strings.ReplaceAll(string(r.Status), "_", " ")
 	if len(details) > 0 {
 		text += ": " + strings.Join(details, ", ")
@@ -70,6 +100,9 @@ func (r *row) statusText() string {
 
 func (t total) String() string {
 	text := fmt.Sprintf("%d readable, %d held back", t.Readable, t.HeldBack)
+	if t.PendingCommits > 0 {
+		text += ", " + cli.Plural(int64(t.PendingCommits), "pending offset commit")
+	}
 	if t.Unknown > 0 {
 		text = "incomplete, at least " + text
 	}

@@ -1,0 +1,108 @@
+package inspect
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/leader"
+)
+
+const (
+	maxReads     = 3 // of a partition whose log changes
+	stallTimeout = time.Minute
+)
+
+// liveTopic is the selected partitions of a topic, and what their reads share.
+type liveTopic struct {
+	app        *cli.App
+	client     *leader.Client
+	partitions []*leader.Partition
+	noNames    bool // ListTransactions timed out
+}
+
+// openTopic finds the selected partitions and samples their offsets.
+func (t *target) openTopic(ctx context.Context, client *kgo.Client) (*liveTopic, error) {
+	lt := &liveTopic{app: t.app, client: &leader.Client{
+		Kgo: client, RetryTimeout: stallTimeout, Throttle: t.throttle,
+		OnStall: func(p *leader.Partition) { t.app.Infof("%s: retrying: %v", p, p.Err) },
+	}}
+	topic := lt.client.Describe(ctx, t.topic)[t.topic]
+	if topic.Err != nil {
+		return nil, fmt.Errorf("topic %s: %w", t.topic, topic.Err)
+	}
+	if lt.partitions = topic.Partitions; t.partition != allPartitions {
+		p := topic.Partition(t.partition)
+		if p == nil {
+			return nil, fmt.Errorf("topic %s has no partition %d; it has %s", t.topic, t.partition, cli.Plural(int64(len(topic.Partitions)), "partition"))
+		}
+		lt.partitions = []*leader.Partition{p}
+	}
+	lt.client.SampleOffsets(ctx, lt.partitions)
+	return lt, nil
+}
+
+func (t *target) eachPartition(ctx context.Context, client *kgo.Client, f func(source) error) error {
+	lt, err := t.openTopic(ctx, client)
+	if err != nil {
+		return err
+	}
+	for _, p := range lt.partitions {
+		read := func(l *live) error { return f(l) }
+		if err := lt.reread(ctx, p, lt.read(p, read), read); err != nil {
+			return fmt.Errorf("%s: %w", p, err)
+		}
+	}
+	return nil
+}
+
+// read calls f unless the partition's offsets could not be sampled.
+func (lt *liveTopic) read(p *leader.Partition, f func(*live) error) error {
+	if p.Err != nil {
+		return p.Err
+	}
+	return f(newLive(lt, p))
+}
+
+// reread takes the result of a partition's first read. It starts over after retention
+// or truncation, because skipping offsets could pair records with the wrong marker.
+func (lt *liveTopic) reread(ctx context.Context, p *leader.Partition, err error, f func(*live) error) error {
+	for reads := 1; errors.Is(err, kerr.OffsetOutOfRange) || errors.Is(err, errRewritten); reads++ {
+		if reads == maxReads {
+			return fmt.Errorf("retention or truncation overtook %d reads: %w", reads, err)
+		}
+		lt.app.Infof("%s: retention or truncation overtook the read; starting again", p)
+		lt.resample(ctx, p)
+		err = lt.read(p, f)
+	}
+	return err
+}
+
+func (lt *liveTopic) resample(ctx context.Context, p *leader.Partition) {
+	lt.client.Refresh(ctx, []*leader.Partition{p})
+	lt.client.SampleOffsets(ctx, []*leader.Partition{p})
+}
+
+// progress is a bar that concurrent reads advance.
+type progress struct {
+	*cli.ProgressBar
+	mu   sync.Mutex
+	done int64
+}
+
+func (lt *liveTopic) newProgress(offsets int64) *progress {
+	return &progress{ProgressBar: lt.app.NewProgressBar(offsets, "offsets")}
+}
+
+func (p *progress) add(offsets int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.done += offsets
+	p.Set(p.done)
+}

@@ -1,0 +1,59 @@
+package lag
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/leader"
+)
+
+// anyName is a name that only a wildcard ACL covers. It is not a valid topic name, so no
+// broker creates it.
+const anyName = "<any>"
+
+var (
+	errHiddenGroups = errors.New("brokers omit the groups that you may not describe; name the groups with -g, or grant DESCRIBE on the cluster")
+	errHiddenTopics = errors.New("the group has no assignment, and brokers omit its commits on topics that you may not describe; name its topics")
+)
+
+// findHidden returns an unknown row for each list that ACLs may have shortened. Brokers
+// do not say that they omitted something.
+func findHidden(ctx context.Context, leaders *leader.Client, sel selection, groups []*group) (hidden []*row) {
+	if len(sel.groups) == 0 && mayHideGroups(ctx, leaders.Kgo) {
+		return []*row{failedRow("", "", errHiddenGroups)}
+	}
+	// An assignment names every topic that the group consumes, or fails for lack of an ACL.
+	idle := slices.DeleteFunc(slices.Clone(groups), func(g *group) bool { return len(g.assigned) > 0 || len(g.topics) == 0 })
+	if len(sel.topics) == 0 && len(idle) > 0 && errors.Is(leaders.Describe(ctx, anyName)[anyName].Err, kerr.TopicAuthorizationFailed) {
+		for _, g := range idle {
+			hidden = append(hidden, failedRow(g.name, "", errHiddenTopics))
+		}
+	}
+	return hidden
+}
+
+// mayHideGroups reports false if the user may describe the cluster or every group, which
+// makes ListGroups complete.
+func mayHideGroups(ctx context.Context, client *kgo.Client) bool {
+	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
+	defer cancel()
+	// Any broker checks the ACL first. Looking up the coordinator would create its topic.
+	req := &kmsg.DescribeGroupsRequest{Groups: []string{anyName}}
+	for _, broker := range client.DiscoveredBrokers() {
+		if resp, err := req.RequestWith(ctx, broker); err == nil && len(resp.Groups) == 1 {
+			if resp.Groups[0].ErrorCode != kerr.GroupAuthorizationFailed.Code {
+				return false
+			}
+			break
+		}
+	}
+	cluster, err := (&kmsg.DescribeClusterRequest{IncludeClusterAuthorizedOperations: true, EndpointType: 1}).RequestWith(ctx, client)
+	return err != nil || !slices.Contains(kadm.DecodeACLOperations(cluster.ClusterAuthorizedOperations), kadm.OpDescribe)
+}
