@@ -19,9 +19,16 @@ func buildRcc(b *testing.B) string {
 	return rcc
 }
 
-// runMeasured returns a command's output and peak resident memory. It samples the
-// running process, because a child's rusage includes the parent's peak.
-func runMeasured(b *testing.B, name string, args ...string) (output string, peakKiB int64) {
+type measuredRun struct {
+	output  string
+	peakKiB int64 // resident
+	cpu     time.Duration
+}
+
+// runMeasured runs a command. It samples the memory of the running process, because a
+// child's rusage includes the parent's peak.
+func runMeasured(b *testing.B, name string, args ...string) measuredRun {
+	var peakKiB int64
 	var text strings.Builder
 	cmd := exec.CommandContext(b.Context(), name, args...)
 	cmd.Stdout, cmd.Stderr = &text, &text
@@ -34,7 +41,7 @@ func runMeasured(b *testing.B, name string, args ...string) (output string, peak
 	for {
 		select {
 		case <-exited:
-			return text.String(), peakKiB
+			return measuredRun{text.String(), peakKiB, cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()}
 		case <-time.After(2 * time.Millisecond):
 			peakKiB = max(peakKiB, usage.PeakKiB(cmd.Process.Pid))
 		}

@@ -57,9 +57,9 @@ func BenchmarkVerifyMemory(b *testing.B) {
 			dir, _ := writeLog(b, 10, segments)
 			var peak int64
 			for b.Loop() {
-				output, kib := runMeasured(b, rcc, "segment", "verify", dir)
-				require.Contains(b, output, ": 0 corrupt, 0 warnings")
-				peak = max(peak, kib)
+				run := runMeasured(b, rcc, "segment", "verify", dir)
+				require.Contains(b, run.output, ": 0 corrupt, 0 warnings")
+				peak = max(peak, run.peakKiB)
 			}
 			b.ReportMetric(float64(peak)*1024/1e6, "peak-MB")
 		})

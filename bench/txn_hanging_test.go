@@ -28,9 +28,9 @@ func BenchmarkTxnHanging(b *testing.B) {
 	rcc := buildRcc(b)
 	var peak int64
 	for b.Loop() {
-		output, kib := runMeasured(b, rcc, "txn", "hanging", "--max-transaction-timeout", "0", "-b", c.Addrs()[0])
-		require.Contains(b, output, "scanned 100000 partitions: 1 hanging, 0 unknown")
-		peak = max(peak, kib)
+		run := runMeasured(b, rcc, "txn", "hanging", "--max-transaction-timeout", "0", "-b", c.Addrs()[0])
+		require.Contains(b, run.output, "scanned 100000 partitions: 1 hanging, 0 unknown")
+		peak = max(peak, run.peakKiB)
 	}
 	b.ReportMetric(float64(peak)*1024/1e6, "peak-MB")
 }
