@@ -68,8 +68,7 @@ func readCheckpoint(path, key string) checkpoint {
 func parseCheckpoint(r io.Reader, key string) (none checkpointEntry, _ error) {
 	lines, e, seen, count := bufio.NewScanner(r), none, 0, ""
 	lines.Split(scanWholeLines)
-	topic, _, _ := strings.Cut(key, " ")
-	for prefix := []byte(topic); lines.Scan(); {
+	for words := bytes.Fields([]byte(key)); lines.Scan(); {
 		line := bytes.TrimSpace(bytes.TrimPrefix(lines.Bytes(), []byte("\ufeff")))
 		if len(line) == 0 {
 			continue
@@ -79,7 +78,7 @@ func parseCheckpoint(r io.Reader, key string) (none checkpointEntry, _ error) {
 			return none, errors.New("not a UTF-8 checkpoint file of version 0")
 		case seen == 2:
 			count = string(line)
-		case seen > 2 && e.name == "" && bytes.HasPrefix(line, prefix):
+		case seen > 2 && e.name == "" && mayStartWith(line, words):
 			if fields := strings.Fields(string(line)); strings.HasPrefix(strings.Join(fields, " "), key) {
 				offset, err := strconv.ParseUint(fields[len(fields)-1], 10, 63)
 				if err != nil || len(fields) < 2 {
@@ -96,6 +95,19 @@ func parseCheckpoint(r io.Reader, key string) (none checkpointEntry, _ error) {
 		return none, fmt.Errorf("the entry count is %.20q instead of %d", count, e.entries)
 	}
 	return e, nil
+}
+
+// mayStartWith rejects most lines without allocating, because each partition of a
+// broker reads the entries of all others.
+func mayStartWith(line []byte, words [][]byte) bool {
+	for _, word := range words {
+		rest, ok := bytes.CutPrefix(line, word)
+		if !ok {
+			return false
+		}
+		line = bytes.TrimSpace(rest)
+	}
+	return true
 }
 
 // scanWholeLines rejects a last line without its end, whose offset may lack digits.

@@ -144,7 +144,7 @@ func (d *damaged) lookalike() (_ *model, why string) {
 		return &other, otherStart
 	case d.path == epochsFile && d.kind == flipped && (!hasStart || !d.settled):
 		var version, entries, epoch int
-		if _, err := fmt.Sscan(string(d.files[d.path]), &version, &entries, &epoch, &other.start); err == nil && other.start != d.start {
+		if _, err := fmt.Sscan(string(d.files[d.path]), &version, &entries, &epoch, &other.start); err == nil && (other.start > d.start || other.start < d.start && !hasStart) {
 			return &other, otherStart
 		}
 	case d.path == segmentPath(d.retained, ".snapshot") && d.kind == removed && d.lsoAt(d.end) < d.retained && len(d.bases) == 1 && !d.stopped:
