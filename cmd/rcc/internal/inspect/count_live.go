@@ -47,15 +47,9 @@ func (r *countReport) countLive(ctx context.Context, t *target, client *kgo.Clie
 		}
 		if c.unmarked > 0 {
 			t.app.Warnf("%s: a transaction below the LSO has no marker; its outcome is unknown", p)
-			c.summary.Open, c.summary.Unknown, t.problems.Undecided = c.summary.Open-c.unmarked, c.unmarked, true
+			c.summary.Open, c.summary.Unknown, t.problems.Undecided = c.summary.Open-c.unmarked, c.summary.Unknown+c.unmarked, true
 		}
 		r.add(c.origin, c.summary)
-	}
-	if r.sum.Gaps > 0 {
-		if s, known := lt.client.DescribeStorage(ctx, t.topic)[t.topic]; known && !s.Compacted {
-			t.app.Warnf("topic %s has gaps but is not compacted; unless it once was, records and markers may be lost", t.topic)
-			t.problems.Undecided = true
-		}
 	}
 	return err
 }

@@ -46,14 +46,14 @@ func (l *live) scan(ctx context.Context, from int64, v segment.Visitor) (segment
 // liveScan classifies the batches that a cursor reads.
 type liveScan struct {
 	leader.Cursor
-	source     *live
-	classifier *segment.Classifier
+	source *live
+	holes  *holeCheck
 }
 
 func (l *live) newScan(from int64, v segment.Visitor, bar *progress) *liveScan {
-	s := &liveScan{leader.Cursor{Partition: l.at, Next: from, End: l.sampled.hw, Size: minFetchBytes}, l, segment.NewClassifier(from, v)}
+	s := &liveScan{leader.Cursor{Partition: l.at, Next: from, End: l.sampled.hw, Size: minFetchBytes}, l, l.newHoleCheck(from, v)}
 	s.Consume = func(f *leader.Fetched) error {
-		next, err := l.classify(s.classifier, f.RecordBatches, s.Next)
+		next, err := l.classify(s.holes, f.RecordBatches, s.Next)
 		bar.add(next - s.Next)
 		s.Next = next
 		s.Grow()
@@ -63,12 +63,15 @@ func (l *live) newScan(from int64, v segment.Visitor, bar *progress) *liveScan {
 }
 
 // finish returns the result of the read, and clears the partition's error.
-func (s *liveScan) finish() (segment.Summary, error) {
-	if err := s.Err; err != nil {
-		s.Err = nil
-		return segment.Summary{}, fmt.Errorf("reading offset %d: %w", s.Next, err)
+func (s *liveScan) finish() (summary segment.Summary, err error) {
+	if s.Err != nil {
+		err, s.Err = fmt.Errorf("reading offset %d: %w", s.Next, s.Err), nil
+	} else {
+		summary, err = s.holes.finish(s.End)
 	}
-	summary, err := s.classifier.Finish(s.End)
+	if hole := s.holes.unexplained; hole != nil && (err == nil || errors.Is(err, errDone)) {
+		s.source.problems.Report(*hole)
+	}
 	summary.LastStableOffset = s.source.sampled.lso
 	return summary, err
 }
@@ -79,7 +82,7 @@ func (l *live) offsetAt(ctx context.Context, when time.Time) (int64, error) {
 }
 
 // classify adds the batches of a response, and returns the next offset to fetch.
-func (l *live) classify(c *segment.Classifier, raw []byte, from int64) (next int64, err error) {
+func (l *live) classify(h *holeCheck, raw []byte, from int64) (next int64, err error) {
 	var b segment.Batch
 	for next = from; next < l.sampled.hw; {
 		b.Batch, raw, err = batchdecode.Next(raw)
@@ -101,7 +104,7 @@ func (l *live) classify(c *segment.Classifier, raw []byte, from int64) (next int
 		case l.epoch >= 0 && b.PartitionLeaderEpoch() > l.epoch:
 			return next, errRewritten
 		}
-		if err := c.Add(&b); err != nil {
+		if err := h.add(&b); err != nil {
 			return next, err
 		}
 		next = b.LastOffset() + 1

@@ -32,7 +32,8 @@ func fourRecords(t *testing.T, c *kafkatest.Cluster, policy string) *target {
 	for i := range byte(4) {
 		c.Produce(t, topic, 0, kafkatest.Batch{Records: []kafkatest.Record{{Key: []byte{i}, Value: make([]byte, 1e5)}}})
 	}
-	return &target{app: cli.NewApp(nil, io.Discard, io.Discard), topic: topic}
+	app := cli.NewApp(nil, io.Discard, io.Discard)
+	return &target{app: app, topic: topic, problems: cli.LogProblems{App: app}}
 }
 
 // respond replaces the responses to reads, and repeats the last one.
@@ -185,7 +186,7 @@ func TestFailedCountHasNoTotal(t *testing.T) {
 func countTopic(t *testing.T, c *kafkatest.Cluster, tg *target) (r countReport, undecided bool) {
 	tg.partition = allPartitions
 	require.NoError(t, r.countLive(t.Context(), tg, c.Client(t)))
-	return r, tg.problems.Undecided
+	return r, tg.problems.Err() != nil
 }
 
 func TestCountSharesRequests(t *testing.T) {

@@ -24,15 +24,18 @@ type liveTopic struct {
 	app        *cli.App
 	client     *leader.Client
 	partitions []*leader.Partition
+	problems   *cli.LogProblems
+	policy     func() cleanupPolicy
 	noNames    bool // ListTransactions timed out
 }
 
 // openTopic finds the selected partitions and samples their offsets.
 func (t *target) openTopic(ctx context.Context, client *kgo.Client) (*liveTopic, error) {
-	lt := &liveTopic{app: t.app, client: &leader.Client{
+	lt := &liveTopic{app: t.app, problems: &t.problems, client: &leader.Client{
 		Kgo: client, RetryTimeout: stallTimeout, Throttle: t.throttle,
 		OnStall: func(p *leader.Partition) { t.app.Infof("%s: retrying: %v", p, p.Err) },
 	}}
+	lt.policy = lazyPolicy(ctx, lt.client, t.topic)
 	topic := lt.client.Describe(ctx, t.topic)[t.topic]
 	if topic.Err != nil {
 		return nil, fmt.Errorf("topic %s: %w", t.topic, topic.Err)
