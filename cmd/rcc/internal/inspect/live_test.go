@@ -176,7 +176,7 @@ func TestFailedCountHasNoTotal(t *testing.T) {
 	topic := c.Topic(t, kafkatest.TopicConfig{Partitions: 2})
 	c.Produce(t, topic, 1, kafkatest.Values("v"))
 	respond(c, batches(bt.Data(0, 0).Flip(-1)))
-	r := rccJSON[countReport](t, 1, "count", topic, "-b", c.Addrs()[0])
+	r := rccJSON[countReport](t, 3, "count", topic, "-b", c.Addrs()[0])
 	require.Len(t, r.Partitions, 1)
 	require.Nil(t, r.Total)
 	require.Contains(t, r.text(), "incomplete")
