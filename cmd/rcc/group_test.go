@@ -242,7 +242,7 @@ func TestOutputErrorCommitsNoUnprintedPartition(t *testing.T) {
 		cluster.Produce(t, "orders", p, kafkatest.Values("v"))
 	}
 	args[len(args)-1] += strings.Repeat("x", consume.FlushBytes) // the format
-	for range 5 { // a poll does not always return several partitions
+	for range 5 {                                                // a poll does not always return several partitions
 		var errs bytes.Buffer
 		require.Equal(t, cli.ExitError, run(t.Context(), append([]string{"consume"}, args...), nil, &clitest.FullDisk{}, &errs), &errs)
 		require.Equal(t, partitions, strings.Count(errs.String(), "; next 0"), &errs)

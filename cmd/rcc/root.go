@@ -39,7 +39,7 @@ Exit codes:
   0    success
   1    error
   2    usage error
-  3    findings: a failed check, blocked partition, high lag or corrupt file
+  3    findings: a failed check, blocked partition, high lag or corrupt data
   4    no verdict: the evidence is incomplete
   130  interrupted`
 

@@ -46,6 +46,7 @@ Exit codes, in order of precedence:
 type auditFlags struct {
 	from, until *cli.BoundFlag
 	partitions  cli.PartitionsFlag
+	selection   cli.Selection // of the arguments and -p
 	rate        float64
 	parallel    int
 	reports     []string
@@ -55,7 +56,7 @@ func newAuditCommand(a *cli.App) *cobra.Command {
 	f := &auditFlags{from: cli.FromFlag(), until: cli.UntilFlag()}
 	f.from.Until, f.until.Bound = f.until, cli.Bound{Kind: cli.AtHigh, Text: "hw"}
 	cmd := &cobra.Command{
-		Use:   "audit TOPIC...",
+		Use:   "audit TOPIC[/PARTITION]...",
 		Short: "check existing topics, with read access only",
 		Long:  auditHelp,
 		Example: `  rcc check audit orders -b kafka-1:9092
@@ -63,8 +64,8 @@ func newAuditCommand(a *cli.App) *cobra.Command {
     --from @-1h --rate 20 --report audit.md`,
 		ValidArgsFunction: cobra.NoFileCompletions,
 		Args:              func(_ *cobra.Command, args []string) error { return f.validate(args) },
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return runAudit(cmd.Context(), a, f, cli.Unique(args), cmd.Root().Version)
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return runAudit(cmd.Context(), a, f, f.selection.Topics, cmd.Root().Version)
 		},
 	}
 	flags := cmd.Flags()
@@ -77,7 +78,7 @@ func newAuditCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-func (f *auditFlags) validate(topics []string) error {
+func (f *auditFlags) validate(topics []string) (err error) {
 	switch {
 	case len(topics) == 0:
 		return &cli.UsageError{Err: errors.New("no topic given"), Hint: "pass one or more topics: rcc check audit TOPIC..."}
@@ -91,7 +92,8 @@ func (f *auditFlags) validate(topics []string) error {
 			return err
 		}
 	}
-	return cmp.Or(cli.ValidateBounds(f.from.Bound, f.until.Bound), cli.ValidateTopics(topics))
+	f.selection, err = cli.ParseSelection(topics, f.partitions.List)
+	return cmp.Or(cli.ValidateBounds(f.from.Bound, f.until.Bound), err)
 }
 
 func runAudit(ctx context.Context, a *cli.App, f *auditFlags, topics []string, version string) error {
@@ -158,15 +160,15 @@ func (f *auditFlags) windows(ctx context.Context, client *kgo.Client, topics []s
 	described := leaders.Describe(ctx, topics...)
 	var selected []*leader.Partition
 	for _, name := range topics {
-		topic := described[name]
-		missing := slices.IndexFunc(f.partitions.List, func(p int32) bool { return topic.Partition(p) == nil })
+		topic, listed := described[name], f.selection.Partitions[name]
+		missing := slices.IndexFunc(listed, func(p int32) bool { return topic.Partition(p) == nil })
 		if topic.Err != nil {
 			skip(name, checkreport.WholeTopic, topic.Err)
 		} else if missing >= 0 {
-			skip(name, f.partitions.List[missing], fmt.Errorf("the topic has partitions 0 to %d", len(topic.Partitions)-1))
+			skip(name, listed[missing], fmt.Errorf("the topic has partitions 0 to %d", len(topic.Partitions)-1))
 		}
 		for _, p := range topic.Partitions {
-			if _, listed := slices.BinarySearch(f.partitions.List, p.Index); listed || len(f.partitions.List) == 0 {
+			if f.selection.Includes(name, p.Index) {
 				selected = append(selected, p)
 			}
 		}

@@ -123,9 +123,9 @@ Exit codes:
 func newStatementCommand(a *cli.App) *cobra.Command {
 	impl := &checkreport.Implementation{}
 	cmd := &cobra.Command{
-		Use:     "statement FILE --name NAME --version VERSION",
-		Short:   "generate a conformance statement from a saved report",
-		Long:    statementHelp,
+		Use:   "statement FILE --name NAME --version VERSION",
+		Short: "generate a conformance statement from a saved report",
+		Long:  statementHelp,
 		Example: `  rcc check statement check.json --name "My broker" --version 1.2.3 \
     --url https://broker.example`,
 		Args: func(_ *cobra.Command, args []string) error {

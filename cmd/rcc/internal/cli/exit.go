@@ -107,13 +107,13 @@ func (a *App) Exit(ctx context.Context, err error) int {
 	return failureCode(err)
 }
 
-// failureCode returns the exit code of a command that err stopped. A corrupt batch is
-// a finding, whether it came from a broker or from a file.
+// failureCode returns the exit code of a command that err stopped. A batch that cannot
+// be decoded is a finding, whether it came from a broker or from a file.
 func failureCode(err error) int {
 	if _, ok := errors.AsType[*UndecidedError](err); ok {
 		return ExitUndecided
 	}
-	if errors.Is(err, batchdecode.ErrCorrupt) || errors.Is(err, kerr.CorruptMessage) {
+	if errors.Is(err, batchdecode.ErrCorrupt) || errors.Is(err, batchdecode.ErrUnsupported) || errors.Is(err, kerr.CorruptMessage) {
 		return ExitFindings
 	}
 	return ExitError

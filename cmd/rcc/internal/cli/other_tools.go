@@ -29,7 +29,10 @@ func FlagAlias(flags *pflag.FlagSet, name string) pflag.NormalizedName {
 // FormatHint names rcc's way to choose the printed fields.
 const FormatHint = `choose the fields with -f, such as -f '%p %o %k %v\n', or use -J`
 
-const consumeHint = "use the consume command: rcc consume TOPIC..."
+const (
+	consumeHint   = "use the consume command: rcc consume TOPIC..."
+	partitionHint = "select a partition with TOPIC/PARTITION"
+)
 
 // flagHints has advice for the flags of Kafka's tools, rpk and kcat that have no
 // alias. The first row that matches the flag and the start of the command applies.
@@ -56,8 +59,10 @@ var flagHints = []struct{ command, flags, hint string }{
 	{"rcc segment", "--print-data-log --deep-iteration", "rcc segment read prints records, and rcc segment dump prints batches"},
 	{"rcc explain", "-t -p -o --topic --partition --offset", "use one argument: rcc explain TOPIC/PARTITION@OFFSET"},
 	{"rcc check audit", "-t --topic", "pass topics as arguments: rcc check audit TOPIC..."},
-	{"rcc count", "-p --partition --partitions", "select a partition with TOPIC/PARTITION"},
-	{"rcc timeline", "-p --partition --partitions", "select a partition with TOPIC/PARTITION"},
+	{"rcc count", "-p --partition --partitions", partitionHint},
+	{"rcc timeline", "-p --partition --partitions", partitionHint},
+	{"rcc lag", "-p --partition --partitions", partitionHint},
+	{"rcc txn", "-p --partition --partitions", partitionHint},
 	{"rcc", "-C", consumeHint},
 	{"rcc", "-G", "use -g for the group: rcc consume TOPIC... -g GROUP"},
 	{"rcc", "-t --topic", "pass topics as arguments, as in: rcc consume TOPIC..."},

@@ -36,6 +36,8 @@ func ParseTopicPartition(arg string) (TopicPartition, error) {
 	case invalid.Hint != "":
 	case strings.Contains(arg, ","):
 		invalid.Hint = "separate topics and partitions with spaces, as in: orders/0 orders/1 payments"
+	case strings.Contains(arg, "@"):
+		invalid.Hint = "only rcc explain and rcc txn abort take @OFFSET; to start a read at an offset, use --from"
 	case !topicName.MatchString(topic) || topic == "." || topic == "..":
 		invalid.Hint = "a topic name has 1 to 249 ASCII letters, digits, dots, dashes and underscores"
 	case !hasNumber:

@@ -99,19 +99,6 @@ func otherCaseShorthand(letter string, flags *pflag.FlagSet) string {
 	return ""
 }
 
-// ValidateTopics returns a usage error for an argument that cannot be a topic name.
-func ValidateTopics(topics []string) error {
-	for _, topic := range topics {
-		if err := RejectBareProperty(topic); err != nil {
-			return err
-		}
-		if topic == "" || len(topic) > 249 {
-			return &UsageError{Err: errors.New("a topic name must have 1 to 249 characters")}
-		}
-	}
-	return nil
-}
-
 // RejectBareProperty returns a usage error if an argument looks like KEY=VALUE
 // without -X. The error omits the argument, which may be a secret.
 func RejectBareProperty(word string) error {

@@ -67,6 +67,7 @@ type consumeFlags struct {
 
 	topics        []string // --topic
 	fromBeginning bool
+	selection     cli.Selection // of the arguments, --topic and -p
 }
 
 // NewCommand returns the rcc consume command.
@@ -77,7 +78,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 	}
 	f.from.Until = f.until
 	cmd := &cobra.Command{
-		Use:   "consume TOPIC...",
+		Use:   "consume TOPIC[/PARTITION]...",
 		Short: "print the records of topics",
 		Long:  consumeHelp + cli.CreatesOffsetsTopicHelp,
 		Example: `  rcc consume orders --until stable
@@ -95,8 +96,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 			if f.fromBeginning && f.from.Kind != cli.FromStart {
 				return &cli.UsageError{Err: fmt.Errorf("--from-beginning contradicts --from %s", f.from)}
 			}
-			f.topics = append(f.topics, args...)
-			return cmp.Or(f.validate(f.topics), rejectFormatterProperties(a.Properties))
+			return cmp.Or(f.validate(append(f.topics, args...)), rejectFormatterProperties(a.Properties))
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := a.LoadConfigFor(cli.ConfigUse{Group: f.group != ""}); err != nil {
@@ -138,19 +138,17 @@ func rejectFormatterProperties(properties []string) error {
 }
 
 // validate checks the flags and arguments without connecting.
-func (f *consumeFlags) validate(topics []string) error {
-	for _, topic := range topics { // topic names cannot contain "="
-		if err := cli.RejectBareProperty(topic); err != nil {
-			return err
-		}
+func (f *consumeFlags) validate(topics []string) (err error) {
+	if f.selection, err = cli.ParseSelection(topics, f.partitions.List); err != nil {
+		return err
 	}
 	switch {
 	case len(topics) == 0:
 		return &cli.UsageError{Err: fmt.Errorf("no topic given"), Hint: "pass one or more topics: rcc consume TOPIC..."}
-	case slices.Contains(topics, ""):
-		return &cli.UsageError{Err: fmt.Errorf("topic name must not be empty")}
 	case f.group != "" && len(f.partitions.List) > 0:
 		return &cli.UsageError{Err: fmt.Errorf("--partitions and --group are mutually exclusive"), Hint: "the group assigns partitions; remove -p or -g"}
+	case f.group != "" && len(f.selection.Partitions) > 0:
+		return &cli.UsageError{Err: fmt.Errorf("TOPIC/PARTITION and --group are mutually exclusive"), Hint: "the group assigns partitions; name only topics, or remove -g"}
 	}
 	return cli.ValidateBounds(f.from.Bound, f.until.Bound)
 }
@@ -165,7 +163,7 @@ func consume(ctx context.Context, a *cli.App, f *consumeFlags) error {
 		return err
 	}
 	spec := readSpec{
-		topics: cli.Unique(f.topics), partitions: f.partitions.List,
+		topics: f.selection.Topics, partitions: f.selection.Partitions,
 		from: f.from.Bound, until: f.until.Bound,
 		uncommitted: f.isolation.Value == "read_uncommitted",
 	}

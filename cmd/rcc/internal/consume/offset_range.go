@@ -53,8 +53,8 @@ func (rng offsetRange) String() string {
 // readSpec holds the topics, partitions and bounds from the command line.
 type readSpec struct {
 	topics      []string
-	partitions  []int32   // applies to each topic; empty means all
-	from, until cli.Bound // a committed offset overrides from
+	partitions  map[string][]int32 // as in [cli.Selection]
+	from, until cli.Bound          // a committed offset overrides from
 	uncommitted bool
 }
 
@@ -71,10 +71,10 @@ func resolveRanges(ctx context.Context, leaders *leader.Client, spec readSpec) (
 	}
 	var chosen []offsetRange
 	for _, name := range spec.topics {
-		for _, index := range spec.partitions {
+		for _, index := range spec.partitions[name] {
 			chosen = append(chosen, offsetRange{topic: name, partition: index})
 		}
-		if len(spec.partitions) == 0 {
+		if len(spec.partitions[name]) == 0 {
 			for _, p := range topics[name].Partitions {
 				chosen = append(chosen, offsetRange{topic: name, partition: p.Index})
 			}
@@ -169,7 +169,7 @@ func describeTopics(ctx context.Context, leaders *leader.Client, names []string)
 	topics := leaders.Describe(ctx, names...)
 	for _, name := range names {
 		switch err := topics[name].Err; {
-		case errors.Is(err, kerr.UnknownTopicOrPartition), errors.Is(err, kerr.InvalidTopicException) && strings.ContainsAny(name, ",/@"):
+		case errors.Is(err, kerr.UnknownTopicOrPartition):
 			return nil, unknownTopic(ctx, kadm.NewClient(leaders.Kgo), name)
 		case err != nil:
 			return nil, fmt.Errorf("fetching metadata for topic %s: %w", name, errors.Unwrap(err)) // without the request's name
@@ -183,9 +183,7 @@ func unknownTopic(ctx context.Context, admin *kadm.Client, topic string) error {
 	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
 	defer cancel()
 	err := &cli.HintError{Err: fmt.Errorf("topic %s does not exist, or the user lacks DESCRIBE on it", topic)}
-	if strings.ContainsAny(topic, ",/@") {
-		err.Hint = "separate topics with spaces, and select partitions with -p and offsets with --from"
-	} else if all, listErr := admin.ListTopics(ctx); listErr == nil {
+	if all, listErr := admin.ListTopics(ctx); listErr == nil {
 		err.Hint = cli.DidYouMean(cli.Nearest(topic, all.Names()))
 	}
 	return err

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
 )
 
@@ -31,6 +32,8 @@ type selection struct {
 	groups   []string // empty: all that consume the topics
 	topics   []string // empty: all that the groups consume
 	classify limit
+
+	partitions map[string][]int32 // as in [cli.Selection]
 }
 
 // snapshot is what the cluster reported. It does not depend on limits or formats.
@@ -99,10 +102,27 @@ func collectOnce(ctx context.Context, leaders *leader.Client, sel selection) (s 
 		}
 		s.rows = append(s.rows, g.rows(topics)...)
 	}
+	s.rows = sel.keepPartitions(s.rows, topics)
 	if sel.classify > 0 {
 		classifyAll(ctx, leaders, topics, s.rows, int64(sel.classify))
 	}
 	return s
+}
+
+// keepPartitions drops the rows of other partitions, and adds one for each selected
+// partition that does not exist.
+func (sel selection) keepPartitions(rows []*row, topics leader.Topics) []*row {
+	selected := cli.Selection{Partitions: sel.partitions}
+	rows = slices.DeleteFunc(rows, func(r *row) bool { return r.Partition != nil && !selected.Includes(r.Topic, *r.Partition) })
+	for _, name := range sel.topics {
+		for _, index := range sel.partitions[name] {
+			if topic := topics[name]; topic.Err == nil && topic.Partition(index) == nil {
+				r := &row{Topic: name, Partition: &index}
+				rows = append(rows, r.fail(fmt.Errorf("the topic has partitions 0 to %d", len(topic.Partitions)-1)))
+			}
+		}
+	}
+	return rows
 }
 
 // unconsumed returns the topics that none of the groups consumes.

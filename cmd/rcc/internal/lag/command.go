@@ -85,7 +85,7 @@ func (l *limit) Set(s string) error {
 func NewCommand(a *cli.App) *cobra.Command {
 	o := options{selection: selection{classify: 10_000}, maxReadable: off}
 	cmd := &cobra.Command{
-		Use:   "lag [-g GROUP]... [TOPIC...]",
+		Use:   "lag [-g GROUP]... [TOPIC[/PARTITION]...]",
 		Short: "show the readable and held-back lag of consumer groups",
 		Long:  help + cli.CreatesOffsetsTopicHelp,
 		Example: `  rcc lag -g billing
@@ -93,7 +93,11 @@ func NewCommand(a *cli.App) *cobra.Command {
   rcc lag -g billing orders --max-readable 1000 -J`,
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			o.groups, o.topics = cli.Unique(o.groups), cli.Unique(append(o.topics, args...))
+			selected, err := cli.ParseSelection(append(o.topics, args...), nil)
+			if err != nil {
+				return err
+			}
+			o.groups, o.topics, o.partitions = cli.Unique(o.groups), selected.Topics, selected.Partitions
 			if err := o.validate(); err != nil {
 				return err
 			}
@@ -110,9 +114,6 @@ func NewCommand(a *cli.App) *cobra.Command {
 }
 
 func (o options) validate() error {
-	if err := cli.ValidateTopics(o.topics); err != nil {
-		return err
-	}
 	switch {
 	case slices.ContainsFunc(o.groups, func(g string) bool { return g == "" || len(g) > math.MaxInt16 }):
 		return &cli.UsageError{Err: fmt.Errorf("--group must have 1 to %d bytes", math.MaxInt16)}
