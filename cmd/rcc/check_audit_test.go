@@ -94,11 +94,11 @@ func TestAuditReportsLeakWithoutPayload(t *testing.T) {
 		return resp, nil, req.IsolationLevel == kafkatest.ReadCommitted && req.Topics[0].Partitions[0].FetchOffset == 0
 	})
 	markdown, saved := filepath.Join(t.TempDir(), "a.md"), filepath.Join(t.TempDir(), "a.json")
-	text := requireExit(t, cli.ExitFindings, "check", "audit", topic, "<b>|x", "-b", c.Addrs()[0], "--report", markdown, "--report", saved)
+	text := requireExit(t, cli.ExitFindings, "check", "audit", topic, "_b_", "-b", c.Addrs()[0], "--report", markdown, "--report", saved)
 	finding := "FAIL " + topic + "/0@0  broker 0  U3\n"
 	require.Contains(t, string(text), finding+"  consequence  read_committed consumers deliver records of an aborted transaction\n")
 	require.NotContains(t, string(text), secret)
-	for file, wants := range map[string][]string{markdown: {"    " + finding, `| \<b\>\|x |`}, saved: {`"rule":"U3","broker":0,"offset":0`}} {
+	for file, wants := range map[string][]string{markdown: {"    " + finding, `| \_b\_ |`}, saved: {`"rule":"U3","broker":0,"offset":0`}} {
 		content, err := os.ReadFile(file)
 		require.NoError(t, err)
 		require.NotContains(t, string(content), secret)

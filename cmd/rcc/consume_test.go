@@ -77,7 +77,7 @@ func TestConsumeStopsAtUnreadableBatch(t *testing.T) {
 			var out, errs bytes.Buffer
 			log := batchtest.Log{batchtest.Data(0, 2), tt.batch, batchtest.Data(6, 7)}
 			code := consumeLog(t, log.Bytes(), 8, &out, &errs)
-			require.Equal(t, cli.ExitError, code, errs.String())
+			require.Equal(t, cli.ExitFindings, code, errs.String())
 			require.Equal(t, "0 1 2 ", out.String())
 			lines := strings.Split(strings.TrimSpace(errs.String()), "\n")
 			last := lines[len(lines)-1]

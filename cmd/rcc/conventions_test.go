@@ -43,30 +43,17 @@ func twoValues(f *pflag.Flag) (string, string) {
 }
 
 func TestNoRepeatedFlagLosesAValue(t *testing.T) {
-	for _, cmd := range allCommands(newTestCommandLine()) {
-		parse := func(name string, values ...string) (string, error) {
-			fresh, _, err := newTestCommandLine().Find(commandWords(cmd))
-			require.NoError(t, err)
-			for _, value := range values {
-				if err := fresh.ParseFlags([]string{"--" + name + "=" + value}); err != nil {
-					return "", cli.FlagError(fresh, err)
-				}
-			}
-			return fresh.Flag(name).Value.String(), nil
+	cli.EachFlag(newTestCommandLine(), func(cmd *cobra.Command, f *pflag.Flag) {
+		label := cmd.CommandPath() + " --" + f.Name
+		first, second := twoValues(f)
+		require.NoError(t, cmd.ParseFlags([]string{"--" + f.Name + "=" + first, "--" + f.Name + "=" + first}), label)
+		if err := cmd.ParseFlags([]string{"--" + f.Name + "=" + second}); err != nil {
+			require.ErrorContains(t, cli.FlagError(cmd, err), "--"+f.Name+" takes one value", label)
+			return
 		}
-		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-			label := cmd.CommandPath() + " --" + f.Name
-			first, second := twoValues(f)
-			_, err := parse(f.Name, first, first)
-			require.NoError(t, err, label)
-			if both, err := parse(f.Name, first, second); err != nil {
-				require.ErrorContains(t, err, "--"+f.Name+" takes one value", label)
-			} else {
-				require.Contains(t, both, first, label)
-				require.Contains(t, both, second, label)
-			}
-		})
-	}
+		require.Contains(t, f.Value.String(), first, label)
+		require.Contains(t, f.Value.String(), second, label)
+	})
 }
 
 func TestRepeatsUnderOtherNames(t *testing.T) {

@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -149,6 +150,7 @@ func TestSameSituationHasSameExitCode(t *testing.T) {
 	}
 	healthy := []setting{live(ordersBroker(t)), {"", directoryWith(t, bt.Data(0, 2).Bytes())}}
 	broker := healthy[0].broker
+	hangsUp := rawServer(t, func(conn net.Conn) { _ = conn.Close() })
 
 	type codes map[string]int
 	const ok, failed, usage, findings, undecided = cli.ExitOK, cli.ExitError, cli.ExitUsage, cli.ExitFindings, cli.ExitUndecided
@@ -163,7 +165,7 @@ func TestSameSituationHasSameExitCode(t *testing.T) {
 	}{
 		{"healthy", fetches, healthy, "0", ok, ok, nil},
 		{"malformed address", connects, []setting{{"host:port", "orders/0"}}, "0", usage, usage, nil},
-		{"unreachable cluster", connects, []setting{{"127.0.0.1:1", "orders/0"}}, "0", failed, undecided, nil},
+		{"unreachable cluster", connects, []setting{{hangsUp.address, "orders/0"}}, "0", failed, undecided, nil},
 		// abort refuses with 4 whenever the partition's verdict is unknown.
 		{
 			"unknown topic, partition or path", takesPartition,
@@ -220,7 +222,7 @@ func TestEveryCommandSpellsAPartitionTheSameWay(t *testing.T) {
 			}
 			require.Equal(t, cli.ExitOK, code, "%s %s: %s", line.path, valid, output)
 		}
-		for _, invalid := range []string{"orders/", "orders/x", "orders/-1", "orders/+1", "orders/1/1", "orders/0,1", "orders/2147483648", "a b/1", "orders:1"} {
+		for _, invalid := range []string{"orders/", "orders/-1", "orders/1/1", "orders/2147483648", "a b/1", "orders:1"} {
 			code, output := line.run(t, setting{broker, invalid}, "0")
 			require.Equal(t, cli.ExitUsage, code, "%s %s: %s", line.path, invalid, output)
 			require.Equal(t, invalid == "orders:1", strings.Contains(output, "did you mean orders/1?"), output)

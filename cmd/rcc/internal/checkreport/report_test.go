@@ -289,3 +289,7 @@ func TestSummaryNamesExtendedProfileWithIDs(t *testing.T) {
 	r.Selected, r.Profile = []string{"O-08"}, conformance.Extended
 	require.Contains(t, r.summaryLine(), ", O-08 --profile extended: ")
 }
+
+func TestMarkdownEscapesMarkup(t *testing.T) {
+	require.Equal(t, `\<b\>\|x`, inline("<b>|x"))
+}

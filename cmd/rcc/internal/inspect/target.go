@@ -21,7 +21,7 @@ const targetHelp = `
 DIR is a partition directory or one .log file; it needs no broker. If an argument
 could be both and brokers are configured, write ./DIR or pass --live. A topic is
 read up to the high watermark (HW) that each partition has when the read begins.
-The exit code is 3 if a file is corrupt, and 4 for a foreign format or an unknown
+The exit code is 3 for corrupt data, and 4 for a foreign format or an unknown
 outcome.`
 
 const allPartitions = cli.AllPartitions

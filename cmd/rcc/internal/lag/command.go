@@ -21,8 +21,7 @@ import (
 
 const help = `Show the lag of consumer groups at read_committed, whichever client they use.
 -g selects groups, topics select all groups that consume them, and both together
-select those groups on those topics. rcc never joins a group or commits. Looking
-up a group makes Kafka create __consumer_offsets if it does not exist.
+select those groups on those topics. rcc never joins a group or commits.
 
 READABLE is the number of offsets from the committed offset to the last stable
 offset (LSO). It is 0 if they hold only markers and aborted records, which rcc
