@@ -294,6 +294,12 @@ func TestRealConsumeTieredTopic(t *testing.T) {
 
 	t.Run("kgo", func(t *testing.T) { cluster.RequireKgoReads(t, topic, committed) })
 	t.Run("quota", func(t *testing.T) { requireAllPrinted(t, startConsume(t, args...)) })
+	t.Run("lag and count", func(t *testing.T) {
+		group := kafkatest.Name(t)
+		lagCommit(t, cluster, group, topic, 100) // at a marker, before an aborted transaction
+		require.Contains(t, requireLag(t, 0, lagBrokers(cluster), "-g", group), " 0 lagging\n")
+		require.Regexp(t, ` 0 +2000 +1000 +0 +30 +0\n`, string(requireExit(t, 0, "count", topic, "-b", cluster.Addrs()[0])))
+	})
 	t.Run("slow reads", func(t *testing.T) {
 		require.NoError(t, cluster.Local().SetRemoteReadDelay(topic, kafkatest.SlowRemoteRead))
 		m := startConsume(t, args...)

@@ -444,8 +444,11 @@ func TestOutageCostsOneTimeout(t *testing.T) {
 func TestRejectedConnectionsAreNotRetried(t *testing.T) {
 	noToken := errors.New("no token")
 	for _, rejection := range []error{
-		&tls.CertificateVerificationError{Err: errors.New("unknown authority")}, tls.RecordHeaderError{Msg: "not TLS"},
-		&net.OpError{Op: "remote error", Err: errors.New("bad certificate")}, kerr.SaslAuthenticationFailed, noToken,
+		&tls.CertificateVerificationError{Err: errors.New("unknown authority")},
+		tls.RecordHeaderError{Msg: "not TLS"},
+		&net.OpError{Op: "remote error", Err: errors.New("bad certificate")},
+		kerr.SaslAuthenticationFailed,
+		noToken,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			client, err := kgo.NewClient(kgo.RequestRetries(0), kgo.Dialer(func(context.Context, string, string) (net.Conn, error) { return nil, rejection }))
