@@ -192,7 +192,7 @@ func (e *tokenEndpoint) RoundTrip(request *http.Request) (*http.Response, error)
 		return nil, err
 	}
 	// The body is read here, because package oauth2 hides the cause of a failed read.
-	defer response.Body.Close()
+	defer func() { _ = response.Body.Close() }()
 	body, err := io.ReadAll(io.LimitReader(response.Body, maxTokenResponse))
 	if err == nil && len(body) == 0 {
 		err = errors.New("the response is empty")
