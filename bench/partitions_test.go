@@ -16,7 +16,7 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// BenchmarkManyPartitions runs "rcc lag" and "rcc count" against one kfake broker with
+// BenchmarkManyPartitions runs rcc lag, count and timeline against one kfake broker with
 // 3,000 partitions and 20 ms per request. Each partition has 11 batches of 5 kB in
 // transactions, of which the last aborted. Each of 11 groups is at another batch, so no
 // group can use the first response of another.
@@ -65,5 +65,8 @@ func BenchmarkManyPartitions(b *testing.B) {
 	})
 	measure("count", func(b *testing.B, output string) {
 		require.Regexp(b, `total[ -]+0 +30000 +3000 +0 +33000 +0\n`, output)
+	})
+	measure("timeline", func(b *testing.B, output string) {
+		require.Equal(b, partitions, strings.Count(output, "writer"))
 	})
 }

@@ -35,10 +35,10 @@ func newLive(topic *liveTopic, p *leader.Partition) *live {
 func (l *live) info() origin { return l.sampled }
 
 func (l *live) scan(ctx context.Context, from int64, v segment.Visitor) (segment.Summary, error) {
-	from = min(max(from, l.sampled.start), l.sampled.hw)
-	bar := l.newProgress(l.sampled.hw - from)
-	defer bar.Close()
+	bar := &progress{}
 	s := l.newScan(from, v, bar)
+	bar.ProgressBar = l.app.NewProgressBar(s.End-s.Next, "offsets")
+	defer bar.Close()
 	l.client.Read(ctx, leader.ReadUncommitted, []*leader.Cursor{&s.Cursor})
 	return s.finish()
 }
@@ -51,6 +51,7 @@ type liveScan struct {
 }
 
 func (l *live) newScan(from int64, v segment.Visitor, bar *progress) *liveScan {
+	from = min(max(from, l.sampled.start), l.sampled.hw)
 	s := &liveScan{leader.Cursor{Partition: l.at, Next: from, End: l.sampled.hw, Size: minFetchBytes}, l, l.newHoleCheck(from, v)}
 	s.Consume = func(f *leader.Fetched) error {
 		next, err := l.classify(s.holes, f.RecordBatches, s.Next)
@@ -76,9 +77,17 @@ func (s *liveScan) finish() (summary segment.Summary, err error) {
 	return summary, err
 }
 
+// offsetAt looks a time up in all selected partitions when the first one needs it.
 func (l *live) offsetAt(ctx context.Context, when time.Time) (int64, error) {
-	offsets := l.client.OffsetsAt(ctx, []*leader.Partition{l.at}, cli.Bound{Kind: cli.AtTime, When: when})
-	return offsets[l.at], l.at.Err
+	bound := cli.Bound{Kind: cli.AtTime, When: when}
+	if l.atTime[when] == nil {
+		l.atTime[when] = l.client.OffsetsAt(ctx, l.partitions, bound)
+	}
+	offset, ok := l.atTime[when][l.at]
+	if !ok {
+		offset = l.client.OffsetsAt(ctx, []*leader.Partition{l.at}, bound)[l.at]
+	}
+	return offset, l.at.Err
 }
 
 // classify adds the batches of a response, and returns the next offset to fetch.
@@ -112,14 +121,14 @@ func (l *live) classify(h *holeCheck, raw []byte, from int64) (next int64, err e
 	return next, nil
 }
 
-func (l *live) transactionalIDs(ctx context.Context, producerIDs []int64) map[int64]string {
-	if len(producerIDs) == 0 || l.noNames { // an empty filter would list all
+func (lt *liveTopic) transactionalIDs(ctx context.Context, producerIDs []int64) map[int64]string {
+	if len(producerIDs) == 0 || lt.noNames { // an empty filter would list all
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
 	defer cancel()
-	listed, _ := kadm.NewClient(l.client.Kgo).ListTransactions(ctx, producerIDs, nil) // the names are optional
-	l.noNames = ctx.Err() != nil
+	listed, _ := kadm.NewClient(lt.client.Kgo).ListTransactions(ctx, producerIDs, nil) // the names are optional
+	lt.noNames = ctx.Err() != nil
 	names := make(map[int64]string)
 	for name, t := range listed {
 		names[t.ProducerID] = name

@@ -189,7 +189,7 @@ func countTopic(t *testing.T, c *kafkatest.Cluster, tg *target) (r countReport, 
 	return r, tg.problems.Err() != nil
 }
 
-func TestCountSharesRequests(t *testing.T) {
+func TestPartitionsShareRequests(t *testing.T) {
 	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		const partitions = 20
 		tg := &target{app: cli.NewApp(nil, io.Discard, io.Discard), topic: c.Topic(t, kafkatest.TopicConfig{Partitions: partitions})}
@@ -206,6 +206,14 @@ func TestCountSharesRequests(t *testing.T) {
 			require.EqualValues(t, [2]int{i, i + 1}, [2]int{int(p.Partition), int(p.Plain)})
 		}
 		require.Len(t, r.Partitions, partitions)
+		require.Less(t, requests, partitions)
+
+		requests = 0
+		tl := &timeline{app: tg.app, from: &cli.BoundFlag{Bound: cli.Bound{Kind: cli.AtTime, When: time.Unix(0, 0)}}, until: cli.UntilFlag(), rows: 1, width: 80}
+		lt, err := tg.openTopic(t.Context(), c.Client(t))
+		require.NoError(t, err)
+		require.NoError(t, tl.addLive(t.Context(), lt))
+		require.Len(t, tl.Charts, partitions)
 		require.Less(t, requests, partitions)
 	})
 }
@@ -235,4 +243,12 @@ func TestCountDoubtsLostRecords(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLostTailIsUndecided(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		tg := fourRecords(t, c, "delete")
+		respond(c, batches(bt.Data(0, 1)), batches())
+		require.Equal(t, cli.ExitUndecided, tg.app.Exit(t.Context(), new(countReport).countLive(t.Context(), tg, c.Client(t))))
+	})
 }

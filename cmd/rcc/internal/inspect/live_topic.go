@@ -26,7 +26,8 @@ type liveTopic struct {
 	partitions []*leader.Partition
 	problems   *cli.LogProblems
 	policy     func() cleanupPolicy
-	noNames    bool // ListTransactions timed out
+	atTime     map[time.Time]map[*leader.Partition]int64 // offsets, for the current samples
+	noNames    bool                                      // ListTransactions timed out
 }
 
 // openTopic finds the selected partitions and samples their offsets.
@@ -35,6 +36,7 @@ func (t *target) openTopic(ctx context.Context, client *kgo.Client) (*liveTopic,
 		Kgo: client, RetryTimeout: stallTimeout, Throttle: t.throttle,
 		OnStall: func(p *leader.Partition) { t.app.Infof("%s: retrying: %v", p, p.Err) },
 	}}
+	lt.atTime = map[time.Time]map[*leader.Partition]int64{}
 	lt.policy = lazyPolicy(ctx, lt.client, t.topic)
 	topic := lt.client.Describe(ctx, t.topic)[t.topic]
 	if topic.Err != nil {
@@ -88,6 +90,9 @@ func (lt *liveTopic) reread(ctx context.Context, p *leader.Partition, err error,
 }
 
 func (lt *liveTopic) resample(ctx context.Context, p *leader.Partition) {
+	for _, offsets := range lt.atTime {
+		delete(offsets, p)
+	}
 	lt.client.Refresh(ctx, []*leader.Partition{p})
 	lt.client.SampleOffsets(ctx, []*leader.Partition{p})
 }
@@ -97,10 +102,6 @@ type progress struct {
 	*cli.ProgressBar
 	mu   sync.Mutex
 	done int64
-}
-
-func (lt *liveTopic) newProgress(offsets int64) *progress {
-	return &progress{ProgressBar: lt.app.NewProgressBar(offsets, "offsets")}
 }
 
 func (p *progress) add(offsets int64) {

@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 
 	"github.com/spf13/cobra"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/cmd/rcc/internal/picture"
 	"example.com/readcommitted/segment"
 )
@@ -58,7 +60,7 @@ func NewTimelineCommand(a *cli.App) *cobra.Command {
 		if err := cmp.Or(tl.validate(), t.resolve(args[0])); err != nil {
 			return err
 		}
-		if err := t.each(cmd.Context(), func(s source) error { return tl.add(cmd.Context(), s) }); err != nil {
+		if err := tl.draw(cmd.Context(), t); err != nil {
 			return err
 		}
 		return report(t, tl)
@@ -91,24 +93,67 @@ func (tl *timeline) text() string {
 	return strings.Join(texts, "\n")
 }
 
+func (tl *timeline) draw(ctx context.Context, t *target) error {
+	if t.path != "" {
+		return t.each(ctx, func(s source) error { return tl.add(ctx, s) })
+	}
+	client, err := t.dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	lt, err := t.openTopic(ctx, client)
+	if err != nil {
+		return err
+	}
+	return tl.addLive(ctx, lt)
+}
+
 func (tl *timeline) add(ctx context.Context, s source) error {
+	f, frame, err := tl.newFolder(ctx, s)
+	if err != nil {
+		return err
+	}
+	if _, err := s.scan(ctx, frame.StartOffset, foldUntil(f, frame.EndOffset)); err != nil && !errors.Is(err, errDone) {
+		return err
+	}
+	chart := f.Chart()
+	nameLanes(ctx, s.transactionalIDs, chart.Lanes)
+	tl.Charts = append(tl.Charts, chart)
+	return ctx.Err()
+}
+
+// addLive is like add for all partitions, in shared requests.
+func (tl *timeline) addLive(ctx context.Context, lt *liveTopic) error {
+	folders := map[*leader.Partition]*picture.Folder{}
+	results := lt.scanAll(ctx, func(l *live) (int64, segment.Visitor, error) {
+		f, frame, err := tl.newFolder(ctx, l)
+		folders[l.at] = f
+		return frame.StartOffset, foldUntil(f, frame.EndOffset), err
+	})
+	var lanes []*picture.Lane
+	for i, p := range lt.partitions {
+		if err := results[i].err; err != nil && !errors.Is(err, errDone) {
+			return fmt.Errorf("%s: %w", p, err)
+		}
+		chart := folders[p].Chart()
+		tl.Charts, lanes = append(tl.Charts, chart), append(lanes, chart.Lanes...)
+	}
+	nameLanes(ctx, lt.transactionalIDs, lanes)
+	return ctx.Err()
+}
+
+func (tl *timeline) newFolder(ctx context.Context, s source) (*picture.Folder, picture.Chart, error) {
 	tl.noteTimes.Do(func() { tl.app.NoteTimes(tl.from.Bound, tl.until.Bound) })
 	frame, err := tl.frame(ctx, s)
 	if err != nil {
-		return err
+		return nil, frame, err
 	}
 	columns := picture.TextColumns(tl.width)
 	if tl.svg {
 		columns = picture.SVGColumns
 	}
-	f := picture.NewFolder(frame, columns, tl.rows)
-	if _, err := s.scan(ctx, frame.StartOffset, foldUntil(f, frame.EndOffset)); err != nil && !errors.Is(err, errDone) {
-		return err
-	}
-	chart := f.Chart()
-	nameLanes(ctx, s, chart.Lanes)
-	tl.Charts = append(tl.Charts, chart)
-	return ctx.Err()
+	return picture.NewFolder(frame, columns, tl.rows), frame, nil
 }
 
 // frame returns an empty chart of the window. It scans a directory to find its end.
@@ -181,14 +226,15 @@ func foldBatch(f *picture.Folder, b *segment.Batch, state picture.State) error {
 	return err
 }
 
-func nameLanes(ctx context.Context, s source, lanes []*picture.Lane) {
+func nameLanes(ctx context.Context, lookup func(context.Context, []int64) map[int64]string, lanes []*picture.Lane) {
 	var ids []int64
 	for _, l := range lanes {
 		if l.ProducerID >= 0 {
 			ids = append(ids, l.ProducerID)
 		}
 	}
-	names := s.transactionalIDs(ctx, ids)
+	slices.Sort(ids)
+	names := lookup(ctx, slices.Compact(ids))
 	for _, l := range lanes {
 		l.Name = cmp.Or(names[l.ProducerID], l.Name)
 	}

@@ -24,7 +24,7 @@ const (
 
 var (
 	errNoData       = errors.New("the broker returns no data below the end offset; tiered storage may be slow or throttled")
-	errLost         = errors.New("the broker returns no data below the end offset, although the topic is neither compacted nor tiered")
+	errLost         = &cli.UndecidedError{Err: errors.New("the broker returns no data below the end offset, although the topic is neither compacted nor tiered")}
 	errLeaderBehind = errors.New("the end offset moved back; the log may have been truncated")
 )
 

@@ -1,0 +1,66 @@
+package inspect
+
+import (
+	"context"
+
+	"example.com/readcommitted/cmd/rcc/internal/leader"
+	"example.com/readcommitted/segment"
+)
+
+// scanPlan returns where a partition's scan starts, and its visitor. It is called again
+// if the scan starts over. The visitors of different partitions run concurrently.
+type scanPlan func(*live) (from int64, v segment.Visitor, err error)
+
+type partitionScan struct {
+	summary segment.Summary
+	err     error
+}
+
+// scanAll returns a result for each partition. The scans share their requests.
+func (lt *liveTopic) scanAll(ctx context.Context, plan scanPlan) []partitionScan {
+	results, scans := make([]partitionScan, len(lt.partitions)), make([]*liveScan, len(lt.partitions))
+	var cursors []*leader.Cursor
+	var offsets int64
+	bar := &progress{}
+	for i, p := range lt.partitions {
+		results[i].err = lt.read(p, func(l *live) error {
+			from, v, err := plan(l)
+			if err == nil {
+				scans[i] = l.newScan(from, v, bar)
+				cursors, offsets = append(cursors, &scans[i].Cursor), offsets+scans[i].End-scans[i].Next
+			}
+			return err
+		})
+	}
+	bar.ProgressBar = lt.app.NewProgressBar(offsets, "offsets")
+	lt.client.Read(ctx, leader.ReadUncommitted, cursors)
+	bar.Close()
+	for i, p := range lt.partitions {
+		if scans[i] != nil {
+			results[i].summary, results[i].err = scans[i].finish()
+		}
+		results[i] = lt.finishScan(ctx, p, results[i], plan)
+	}
+	return results
+}
+
+// finishScan scans a partition again if its log changed under the first scan. It does so
+// alone, to stay ahead of retention.
+func (lt *liveTopic) finishScan(ctx context.Context, p *leader.Partition, result partitionScan, plan scanPlan) partitionScan {
+	err := lt.reread(ctx, p, result.err, func(*live) error {
+		result = lt.scanAlone(ctx, p, plan)
+		return result.err
+	})
+	return partitionScan{result.summary, err}
+}
+
+func (lt *liveTopic) scanAlone(ctx context.Context, p *leader.Partition, plan scanPlan) (result partitionScan) {
+	result.err = lt.read(p, func(l *live) error {
+		from, v, err := plan(l)
+		if err == nil {
+			result.summary, err = l.scan(ctx, from, v)
+		}
+		return err
+	})
+	return result
+}
