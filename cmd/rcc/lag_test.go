@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"example.com/readcommitted/internal/kafkatest"
 )
@@ -110,6 +111,12 @@ func pendCommit(t *testing.T, c *kafkatest.Cluster, group, topic string, offset 
 	add := kmsg.AddOffsetsToTxnRequest{TransactionalID: group, Group: group, ProducerID: p.ID(), ProducerEpoch: p.Epoch()}
 	_, err := add.RequestWith(t.Context(), client)
 	require.NoError(t, err)
+	txnCommit(t, c, client, p, group, topic, offset)
+}
+
+// txnCommit sends TxnOffsetCommit for a producer whose transactional ID is the group.
+func txnCommit(t *testing.T, c *kafkatest.Cluster, client *kgo.Client, p *kafkatest.Producer, group, topic string, offset int64) {
+	t.Helper()
 	commit := kmsg.TxnOffsetCommitRequest{
 		TransactionalID: group, Group: group, ProducerID: p.ID(), ProducerEpoch: p.Epoch(), Generation: -1,
 		Topics: []kmsg.TxnOffsetCommitRequestTopic{{Topic: topic, TopicID: c.TopicID(t, topic), Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: offset}}}},
@@ -133,6 +140,25 @@ func TestLagNamesPendingOffsetCommits(t *testing.T) {
 		require.Contains(t, out, "1 readable, 0 held back, 1 pending offset commit\n")
 		require.Contains(t, out, next)
 		require.Regexp(t, `"pending_commits":1.*"pending_commit":true.*"next_commands":\["`+next, requireLag(t, 0, lagBrokers(c), "-g", group, "-J"))
+	})
+}
+
+func TestRealLagNamesAHangingOffsetCommit(t *testing.T) {
+	c := kafkatest.Real(t, kafkatest.Config{Settings: kafkatest.HangSettings()})
+	topic, group := c.Topic(t, kafkatest.TopicConfig{}), kafkatest.Name(t)
+	lagCommit(t, c, group, topic, 0)
+	versions := kversion.Stable()
+	versions.SetMaxKeyVersion(kmsg.TxnOffsetCommit.Int16(), 3) // later ones can add the partition to the transaction
+	p := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: group, TransactionVersion: 1})
+	txnCommit(t, c, c.Client(t, kgo.MaxVersions(versions)), p, group, topic, 0)
+	require.Regexp(t, "(?s)offset commit pending.*rcc txn blocked __consumer_offsets", requireLag(t, 0, lagBrokers(c), "-g", group))
+
+	offsets, err := c.Admin().ListEndOffsets(t.Context(), "__consumer_offsets")
+	require.NoError(t, err)
+	offsets.Each(func(o kadm.ListedOffset) { c.WriteMarker(t, o.Topic, o.Partition, p.ID(), p.Epoch(), false) })
+	kafkatest.Wait(t, "the end of the pending commit", func(context.Context) (string, bool) {
+		out := requireLag(t, 0, lagBrokers(c), "-g", group)
+		return out, !strings.Contains(out, "commit pending")
 	})
 }
 
