@@ -32,7 +32,7 @@ func TestConsumerStartsLazily(t *testing.T) {
 	resp, err := cl.Request(t.Context(), kmsg.NewPtrMetadataRequest())
 	require.NoError(t, err)
 	require.NotEmpty(t, resp.(*kmsg.MetadataResponse).Topics)
-	require.Zero(t, consumerGoroutines())
+	require.Empty(t, consumerGoroutines())
 
 	cl.AddConsumeTopics(topic)
 	var values []string
@@ -42,9 +42,9 @@ func TestConsumerStartsLazily(t *testing.T) {
 		fetches.EachRecord(func(r *kgo.Record) { values = append(values, string(r.Value)) })
 	}
 	require.Equal(t, []string{"true", "true"}, values, "aborted records are not returned")
-	require.NotZero(t, consumerGoroutines())
+	require.NotEmpty(t, consumerGoroutines())
 	cl.Close()
-	require.Zero(t, consumerGoroutines(), "Close waits for the consumer's goroutines")
+	require.Empty(t, consumerGoroutines(), "Close waits for the consumer's goroutines")
 }
 
 func TestAbortingPromiseAbortsBufferedRecords(t *testing.T) {
@@ -64,10 +64,17 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, kafkatest.LeakOptions()...)
 }
 
-// consumerGoroutines returns the number of live goroutines started by package
-// rcconsumer.
-func consumerGoroutines() int {
+// consumerGoroutines returns the stacks of the goroutines that package rcconsumer
+// started. It omits one that has only its wrapper left: that has told Close that
+// it is done, and the scheduler decides when it exits.
+func consumerGoroutines() (working []string) {
 	stacks := make([]byte, 1<<20)
-	stacks = stacks[:runtime.Stack(stacks, true)]
-	return strings.Count(string(stacks), "\ncreated by example.com/readcommitted/rcconsumer")
+	for stack := range strings.SplitSeq(string(stacks[:runtime.Stack(stacks, true)]), "\n\n") {
+		const frame = "\nexample.com/readcommitted/rcconsumer"
+		frames, creator, _ := strings.Cut(stack, "\ncreated by ")
+		if strings.HasPrefix("\n"+creator, frame) && strings.Count(frames, frame) > strings.Count(frames, ".spawn.func1") {
+			working = append(working, stack)
+		}
+	}
+	return working
 }
