@@ -163,6 +163,8 @@ func testLostCommitMarker(t *testing.T, f *repairFixture) {
 	dryRun := f.rcc.run(t, 0, "abort "+f.topic+"/0@0")
 	require.Contains(t, unwrap(dryRun), warning)
 	require.Contains(t, dryRun, "first fences the producer")
+	f.Fence(t, f.id)
+	require.Contains(t, unwrap(f.rcc.run(t, 3, "blocked "+f.topic)), "erased its producer's last outcome")
 }
 
 func testYoungTransaction(t *testing.T, f *repairFixture) {

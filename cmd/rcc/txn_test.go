@@ -143,8 +143,17 @@ func TestRealTxnHiddenIDsAreNeverHanging(t *testing.T) {
 	require.Contains(t, rcc.run(t, 3, "blocked -J"), `"incomplete":"missing ACL: DESCRIBE on all topics"`)
 	require.Equal(t, []string{"-1 unknown", "1 hanging"}, rcc.rows(t, 3, hanging+" forbidden", "findings", "partition verdict"))
 
+	// A user who may fence but not write the marker does neither.
+	idle := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: "idle", TransactionVersion: 1})
+	_, err := idle.TryProduce(t.Context(), topic, 1, kafkatest.Values("h"))
+	require.NoError(t, err)
+	c.Grant(t, user.Name, kafkatest.OnTransactionalID(kadm.OpWrite, "idle"))
+	require.NotContains(t, rcc.run(t, 1, "abort --yes "+topic+"/1@1"), "fenced")
+	idle.Add(t, topic, 1)
+	idle.Commit(t)
+
 	deny := kadm.NewACLs().Deny("User:" + user.Name).TransactionalIDs("pay-").ResourcePatternType(kadm.ACLPatternPrefixed).Operations(kadm.OpDescribe)
-	_, err := c.Admin().CreateACLs(t.Context(), deny)
+	_, err = c.Admin().CreateACLs(t.Context(), deny)
 	require.NoError(t, err)
 	c.Grant(t, user.Name, kafkatest.OnCluster(kadm.OpAlter)) // also waits for the earlier ACL
 	require.Contains(t, unwrap(rcc.run(t, 4, "abort --yes "+topic+"/0@0")), "may be hidden")

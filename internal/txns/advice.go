@@ -50,7 +50,7 @@ func (f Finding) Next(flags ...string) Step {
 	case Hanging:
 		abort := Command("abort", fmt.Sprintf("%s@%d", f.Name(), f.StartOffset), flags...)
 		var conditions []string
-		if f.committed {
+		if f.committed || f.forgotten {
 			conditions = append(conditions, "make sure that the records were not meant to commit")
 		}
 		if f.active {
@@ -65,7 +65,7 @@ func (f Finding) Next(flags ...string) Step {
 		case errors.Is(f.err, kerr.UnknownTopicOrPartition):
 			return Step{}
 		case f.untracked > 0 && f.doubt() != "":
-			return Step{"wait for the producer to end its transaction, then", again}
+			return Step{"wait for the producer to end its transaction; if this verdict stays, restart the producer; then", again}
 		}
 		return Step{"fix the cause, then", again}
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -52,6 +53,12 @@ func (in *Inspector) reconfirm(ctx context.Context, f Finding) (Finding, error) 
 
 // fenceOwner ends the epoch of a hanging transaction, and then rechecks it.
 func (in *Inspector) fenceOwner(ctx context.Context, f Finding) (Finding, error) {
+	// Fencing harms the application, so first try the marker on a partition that cannot exist.
+	probe := f
+	probe.Partition = math.MaxInt32
+	if err := in.sendAbortMarker(ctx, probe); errors.Is(err, kerr.ClusterAuthorizationFailed) {
+		return f, err
+	}
 	err := in.fence(ctx, f.owner)
 	denied := errors.Is(err, kerr.TransactionalIDAuthorizationFailed)
 	if err != nil && !denied {
@@ -69,6 +76,14 @@ func (in *Inspector) fenceOwner(ctx context.Context, f Finding) (Finding, error)
 // writeAbortMarker never retries, because a second marker could land in the
 // producer's next transaction.
 func (in *Inspector) writeAbortMarker(ctx context.Context, f Finding) error {
+	err := in.sendAbortMarker(ctx, f)
+	if code, ok := errors.AsType[*kerr.Error](err); err == nil || ok && !code.Retriable || errors.Is(err, errUnsupported) {
+		return err
+	}
+	return fmt.Errorf("the marker may or may not have been written: %w", err)
+}
+
+func (in *Inspector) sendAbortMarker(ctx context.Context, f Finding) error {
 	marker := kmsg.NewWriteTxnMarkersRequestMarker()
 	marker.ProducerID, marker.ProducerEpoch = f.ProducerID, f.ProducerEpoch
 	marker.CoordinatorEpoch = max(0, f.CoordinatorEpoch) // a higher epoch would fence the coordinator
@@ -82,11 +97,7 @@ func (in *Inspector) writeAbortMarker(ctx context.Context, f Finding) error {
 			err = kerr.ErrorForCode(m[0].Topics[0].Partitions[0].ErrorCode)
 		}
 	}
-	err = wrap(kmsg.WriteTxnMarkers, f.Leader, err)
-	if code, ok := errors.AsType[*kerr.Error](err); err == nil || ok && !code.Retriable || errors.Is(err, errUnsupported) {
-		return err
-	}
-	return fmt.Errorf("the marker may or may not have been written: %w", err)
+	return wrap(kmsg.WriteTxnMarkers, f.Leader, err)
 }
 
 // AfterAbort returns the LSO of an aborted transaction's partition, and the next

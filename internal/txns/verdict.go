@@ -82,6 +82,9 @@ func newEvidence(listed []Transaction, err error) *evidence {
 // broker lists it. tracked means that the coordinator may yet write a marker.
 func (e *evidence) lookup(f *Finding) (t Transaction, tracked bool) {
 	for _, listed := range e.byProducer[f.ProducerID] {
+		if listed.ProducerEpoch < f.ProducerEpoch {
+			continue // a former coordinator's state, or another cluster's producer ID in restored data
+		}
 		recognized := listed.Ongoing() || listed.ending()
 		if !listed.idle() && (listed.Partitions[f.TopicPartition] || !recognized) {
 			return listed, true

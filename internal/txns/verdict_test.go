@@ -93,6 +93,18 @@ func TestProofWaitsForAnOngoingTransaction(t *testing.T) {
 	}
 }
 
+func TestLowerEpochIsAnotherProducer(t *testing.T) {
+	f := Finding{ProducerEpoch: 40}
+	for range 2 {
+		newEvidence([]Transaction{{ID: "innocent", State: "CompleteCommit"}}, nil).classify(&f, time.Now())
+	}
+	f.conclude()
+	require.Equal(t, Hanging, f.Verdict)
+	require.Empty(t, f.TransactionalID)
+	require.False(t, f.Unfenced())
+	require.NotContains(t, f.Reason, "committed")
+}
+
 func TestNextStepOfARunningTransactionIsToWait(t *testing.T) {
 	f := Finding{TransactionalID: "app", Verdict: Running, Age: 2 * time.Second, Timeout: time.Hour}
 	require.Equal(t, "wait for its producer, or 59m58s for its timeout; for details: rcc txn describe app", f.Next().String())

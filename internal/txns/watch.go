@@ -13,12 +13,14 @@ type watch struct {
 	active    bool // the producer ran a transaction
 	ended     bool // the producer ended a transaction, and the records stayed open
 	committed bool // the coordinator's last transaction committed
+	forgotten bool // a new epoch has replaced the last transaction's outcome
 }
 
 // onCoordinator records the coordinator's state of the producer, which is zero if
 // no broker lists it. epoch is that of the records.
 func (w *watch) onCoordinator(t Transaction, epoch int16) {
 	w.committed = t.State == "CompleteCommit" || t.State == "PrepareCommit"
+	w.forgotten = t.ProducerEpoch > epoch && t.State == "Empty"
 	if t.ProducerEpoch > epoch {
 		t = Transaction{}
 	}
@@ -52,6 +54,8 @@ func (f *Finding) conclude() {
 		f.Verdict, f.Reason = Hanging, "no coordinator will end it"
 		if f.committed {
 			f.Reason += ", but its producer's last transaction committed: if these records belong to it, an abort tears it"
+		} else if f.forgotten {
+			f.Reason += "; a restart or a fence erased its producer's last outcome: if that committed these records, an abort tears it"
 		}
 	}
 }
