@@ -53,13 +53,13 @@ func collect(ctx context.Context, client *kgo.Client, sel selection) snapshot {
 	}
 }
 
-// shouldRetry reports whether a topic was recreated, or a network failure left no
-// group known. kgo sends lookups to a random broker, and gives up if it picks a dead
-// one twice.
+// shouldRetry reports whether a topic was recreated, retention overtook a read, or a
+// network failure left no group known. kgo sends lookups to a random broker, and gives
+// up if it picks a dead one twice.
 func shouldRetry(rows []*row) bool {
 	var known, network bool
 	for _, r := range rows {
-		if errors.Is(r.err, leader.ErrRecreated) {
+		if errors.Is(r.err, leader.ErrRecreated) || errors.Is(r.err, kerr.OffsetOutOfRange) {
 			return true
 		}
 		_, isNetError := errors.AsType[net.Error](r.err)

@@ -129,6 +129,15 @@ func TestGroupsAndPartitionsShareRequests(t *testing.T) {
 	})
 }
 
+func TestRetentionDuringTheRunIsRetried(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		behind(t, c, 1)
+		fault := c.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Err: kerr.OffsetOutOfRange})
+		require.Equal(t, "lagging", measure(t.Context(), c.Client(t), billing).Rows[0].statusText())
+		require.Equal(t, 1, fault.Hits())
+	})
+}
+
 func TestPartialResponsesAreUnknown(t *testing.T) {
 	for _, key := range []kmsg.Key{kmsg.OffsetFetch, kmsg.DescribeGroups, kmsg.ListOffsets, kmsg.Fetch} {
 		kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
