@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -110,6 +111,9 @@ func Open(paths ...string) (*Log, error) {
 		return nil, err
 	}
 	l.apply(checkpoints)
+	if !whole && strings.HasSuffix(paths[0], ".checkpoint") { // a KRaft snapshot has offsets of its own
+		l.SetStartOffset(l.BaseOffset())
+	}
 	return l, nil
 }
 

@@ -108,7 +108,7 @@ func (l *Log) applyFirstEpoch(epochs, start checkpoint) {
 	case at.problem != nil:
 		l.start.highest = epochs.offset
 		l.noteStart(epochs, at.problem.Doubt|MissingData|UnknownStart, fmt.Sprintf(", which cannot be checked (%s)%s", at.problem, included))
-	case mayBeRebuilt && restarted:
+	case mayBeRebuilt && restarted && at.startsSegment: // elsewhere, emptying a partition around a restart leaves the same file
 		l.noteStart(epochs, 0, ", as after a restart without it"+included)
 	case mayBeRebuilt:
 		l.start.highest = epochs.offset

@@ -3,6 +3,7 @@ package segment
 import (
 	"fmt"
 	"math"
+	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -21,7 +22,7 @@ func TestLogStart(t *testing.T) {
 		"trimmed in a batch":       {map[string]string{epochs: "0\n1\n0 15\n"}, [3]int64{15, 15, 15}, 0},
 		"trimmed between batches":  {map[string]string{epochs: "0\n2\n0 12\n2 18\n", "18.snapshot": ""}, [3]int64{12, 12, 12}, 0},
 		"rebuilt after a crash":    {map[string]string{epochs: "0\n2\n0 14\n2 18\n", "18.snapshot": ""}, [3]int64{10, 10, 10}, 0},
-		"rebuilt by a follower":    {map[string]string{epochs: "0\n1\n0 16\n", "16.snapshot": ""}, [3]int64{10, 10, 10}, 0},
+		"emptied around a restart": {map[string]string{epochs: "0\n1\n0 16\n", "16.snapshot": ""}, [3]int64{10, 10, 16}, UnknownStart},
 		"at a segment, no restart": {map[string]string{epochs: "0\n2\n0 14\n2 18\n", "14.snapshot": ""}, [3]int64{10, 10, 14}, UnknownStart},
 		"at a segment, confirmed":  {map[string]string{epochs: "0\n1\n0 14\n", start: "0\n1\norders 3 14\n"}, [3]int64{14, 14, 14}, 0},
 		"beyond the end":           {map[string]string{epochs: "0\n1\n0 90\n"}, [3]int64{10, 10, 90}, MissingData | UnknownStart},
@@ -48,6 +49,16 @@ func TestLogStart(t *testing.T) {
 			require.Equal(t, "12 12", fmt.Sprint(l.StartBounds()))
 		})
 	}
+}
+
+func TestKRaftSnapshotIgnoresItsDirectory(t *testing.T) {
+	const name = "00000000000000000269-0000000001.checkpoint"
+	dir := files{name: log(bt.Data(0, 4)), "leader-epoch-checkpoint": []byte("0\n1\n1 269\n")}.write(t, "__cluster_metadata-0")
+	l, err := Open(filepath.Join(dir, name))
+	require.NoError(t, err)
+	defer l.Close()
+	require.Zero(t, doubtOf(t, l))
+	require.Equal(t, "0 0", fmt.Sprint(l.StartBounds()))
 }
 
 func doubtOf(t *testing.T, l *Log) (doubt Doubt) {

@@ -184,6 +184,14 @@ func (m *model) startsAtRestart() bool {
 	return last.last < m.start && (slices.Contains(m.bases, m.start) || last.epoch < epoch || m.stopped && m.start == m.end)
 }
 
+// startsSegment reports whether the log starts before the first batch of a segment.
+func (m *model) startsSegment() bool {
+	return slices.ContainsFunc(m.bases, func(base int64) bool {
+		_, batches := m.segment(base)
+		return base == m.start || base < m.start && (len(batches) == 0 || m.start <= batches[0].first)
+	})
+}
+
 // mayHaveRestarted is false if the snapshots show that the broker never stopped.
 func (d *damaged) mayHaveRestarted() bool {
 	return d.stopped || !slices.ContainsFunc(d.bases, func(base int64) bool { return d.files[segmentPath(base, ".snapshot")] != nil })
@@ -333,7 +341,7 @@ func TestDamageNeverGivesWrongAnswer(t *testing.T) {
 	for seed := *damageSeed; seed < *damageSeed+uint64(*damageCases); seed++ {
 		d := newDamaged(rand.New(rand.NewPCG(seed, 0)))
 		want, why := d.lookalike()
-		if want != nil && want.startsAtRestart() && d.mayHaveRestarted() && (d.copied || d.path == startFile || want.start != d.start) {
+		if want != nil && want.startsAtRestart() && want.startsSegment() && d.mayHaveRestarted() && (d.copied || d.path == startFile || want.start != d.start) {
 			want, why = nil, cmp.Or(why, startAtRestart)
 		}
 		if tally[cmp.Or(why, "detectable")]++; want == nil {
