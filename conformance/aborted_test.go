@@ -10,6 +10,7 @@ import (
 	"example.com/readcommitted/conformance/internal/harness"
 	"example.com/readcommitted/conformance/internal/model"
 	"example.com/readcommitted/conformance/internal/mutant"
+	"example.com/readcommitted/internal/kafkatest"
 )
 
 // slowStorage wraps a fault to simulate slow storage. A read_committed Fetch
@@ -67,6 +68,7 @@ func TestAbortedTxnFaultsDetectedWithSlowStorage(t *testing.T) {
 }
 
 func TestSlowStoragePasses(t *testing.T) {
+	kafkatest.LocalTier(t, "runs many scenarios")
 	t.Parallel()
 	for _, r := range runProxied(t, slowStorage(harness.LongMaxWait, mutant.Fault{}), abortedTxnScenarios...).Results {
 		require.Equal(t, Pass, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 )
 
@@ -358,6 +359,7 @@ func TestSeekClearsListOffsetsFailure(t *testing.T) {
 
 // A slow loop over Records is healthy, no matter how rarely Health is called.
 func TestSlowRecordsLoopIsHealthy(t *testing.T) {
+	kafkatest.LocalTier(t, "fetches for 40 minutes of virtual time")
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		env.stub(0, batchtest.Data(0, 99))
 		c := env.consumer(startAt(0))

@@ -120,7 +120,10 @@ func testResponsesAreNotRetained(t *testing.T, mode kgo.Opt) {
 	})
 }
 
-func TestBufferBytesBoundsTheLiveHeap(t *testing.T) { inBothModes(t, testLiveHeapBound) }
+func TestBufferBytesBoundsTheLiveHeap(t *testing.T) {
+	kafkatest.LocalTier(t, "reads large logs, and cannot run in parallel")
+	inBothModes(t, testLiveHeapBound)
+}
 
 func testLiveHeapBound(t *testing.T, mode kgo.Opt) {
 	const limit = 4 * mib

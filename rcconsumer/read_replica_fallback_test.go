@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 )
 
@@ -331,6 +332,7 @@ func TestSeekKeepsPreferredReplica(t *testing.T) {
 // The rack ID applies to a whole Fetch request. Partitions that omit it to avoid
 // a failing follower must not keep other partitions on the leader.
 func TestFailingFollowersDoNotDisableRackForOthers(t *testing.T) {
+	kafkatest.LocalTier(t, "fetches for 20 minutes of virtual time")
 	const partitions, fails = 30, 20 * time.Minute
 	withEnv(t, 3, partitions, func(t *testing.T, env *testEnv) {
 		from := map[int32]kgo.Offset{0: kgo.NewOffset().At(0)}

@@ -238,11 +238,11 @@ type trial struct {
 	t      *testing.T
 	want   *model
 	name   string
-	strict bool // every command must give its answer
+	strict bool // every command must give its result
 	tally  map[string]int
 }
 
-// run returns the output if the command claims to know its answer.
+// run returns the output if the command claims to know its result.
 func (tr *trial) run(args ...string) (stdout string, sure bool) {
 	code, stdout, stderr := runRCC(tr.t, args...)
 	command := strings.Join(slices.DeleteFunc(args[:2:2], func(arg string) bool { return strings.Contains(arg, "/") }), " ")
@@ -256,7 +256,7 @@ func (tr *trial) run(args ...string) (stdout string, sure bool) {
 	return stdout, code == 0
 }
 
-// isUnambiguous reports whether the undamaged files prove every answer.
+// isUnambiguous reports whether the undamaged files prove every result.
 func (d *damaged) isUnambiguous() bool { return !d.copied || d.cleaned == 0 && !d.startsAtRestart() }
 
 func (tr *trial) wrong(command, got, want string) {
@@ -332,7 +332,7 @@ func (tr *trial) checkExplain(path string) {
 	}
 }
 
-// Each command gives the model's answer, or an exit code other than 0.
+// Each command gives the model's result, or an exit code other than 0.
 func TestDamageNeverGivesWrongAnswer(t *testing.T) {
 	t.Setenv("RCC_BROKERS", "")
 	t.Chdir(t.TempDir())
