@@ -91,7 +91,7 @@ func TestNonTransactionalCommitsMatchKgo(t *testing.T) {
 			d.commitSync(d.t.Context(), map[string]map[int32]kgo.EpochOffset{topic: {}}, d.logResult("sync with no partitions"))
 		}},
 		{"records of several partitions", []kgo.Opt{manualCommit}, func(d *driver) {
-			d.poll(100)
+			d.pollAll()
 			var rs []*kgo.Record
 			for _, r := range d.polled {
 				if r.Offset < 2 {

@@ -323,6 +323,18 @@ func (d *driver) poll(n int) []*kgo.Record {
 	return rs
 }
 
+// pollAll polls until a poll is empty. With several partitions, scheduling decides
+// which of them are in the first Fetch, so only the total is logged.
+func (d *driver) pollAll() {
+	unlogged := d.withClient(d.groupClient)
+	unlogged.transcript = &transcript{}
+	for len(unlogged.poll(100)) > 0 {
+		continue
+	}
+	d.polled = append(d.polled, unlogged.polled...)
+	d.logf("polled %d records", len(unlogged.polled))
+}
+
 func (d *driver) awaitAutoCommit() { time.Sleep(commitInterval + settleTime) }
 
 func (d *driver) commitUncommitted() {
