@@ -98,7 +98,7 @@ func helpTable(rows []helpRow) string {
 			b.WriteString("  " + name + "\n")
 			name = ""
 		}
-		for _, line := range wrap(row.text, helpWidth-width-4) {
+		for _, line := range Wrap(strings.Fields(row.text), " ", helpWidth-width-4) {
 			fmt.Fprintf(&b, "  %-*s  %s\n", width, name, line)
 			name = ""
 		}
@@ -115,21 +115,9 @@ func reflow(text string) string {
 			continue
 		}
 		if slices.ContainsFunc(prose, func(s string) bool { return utf8.RuneCountInString(s) > helpWidth }) {
-			prose = wrap(strings.Join(prose, " "), helpWidth)
+			prose = Wrap(strings.Fields(strings.Join(prose, " ")), " ", helpWidth)
 		}
 		lines, prose = append(append(lines, prose...), line), nil
 	}
 	return strings.Join(lines[:len(lines)-1], "\n")
-}
-
-// wrap breaks text at spaces into lines of at most width characters.
-func wrap(text string, width int) (lines []string) {
-	for word := range strings.FieldsSeq(text) {
-		if last := len(lines) - 1; last >= 0 && utf8.RuneCountInString(lines[last]+word) < width {
-			lines[last] += " " + word
-		} else {
-			lines = append(lines, word)
-		}
-	}
-	return lines
 }
