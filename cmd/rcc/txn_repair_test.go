@@ -76,7 +76,7 @@ func TestRealRepairTearsNoTransaction(t *testing.T) {
 	for _, version := range []string{localkafka.DefaultVersion, "3.9.2"} {
 		t.Run(version, func(t *testing.T) {
 			t.Parallel()
-			c := kafkatest.Real(t, kafkatest.Config{Version: version, Settings: kafkatest.HangSettings(), Private: true})
+			c := kafkatest.Real(t, kafkatest.Config{Version: version, Settings: kafkatest.HangSettings(), Private: version != localkafka.DefaultVersion})
 			tests := map[string]func(*testing.T, *repairFixture){
 				"steady writer":       testSteadyWriter,
 				"silent writer":       testSilentWriter,
