@@ -53,6 +53,17 @@ func (f *repairFixture) writeUnadded(t *testing.T, value string) {
 	})
 }
 
+// waitForMarkers waits until the producer's last transaction is complete. EndTxn
+// returns earlier, and a write without AddPartitionsToTxn could overtake the marker.
+func (f *repairFixture) waitForMarkers(t *testing.T) {
+	t.Helper()
+	kafkatest.Wait(t, "the markers", func(ctx context.Context) (string, bool) {
+		described, err := f.Admin().DescribeTransactions(ctx, f.id)
+		state := described[f.id].State
+		return fmt.Sprint(state, " ", err), state == "Empty" || strings.HasPrefix(state, "Complete")
+	})
+}
+
 // start runs rcc txn in the background, and delivers the exit code.
 func (f *repairFixture) start(t *testing.T, args ...string) <-chan int {
 	code := make(chan int, 1)
@@ -196,6 +207,7 @@ func testRandomProducer(t *testing.T, f *repairFixture, rng *rand.Rand) {
 	var want []string
 	var fenced int
 	for n, end := 0, time.Now().Add(*abortFor); n == 0 || time.Now().Before(end); n++ {
+		f.waitForMarkers(t)
 		values, err := f.randomTransaction(t, rng, strconv.Itoa(n))
 		if err == nil {
 			want = append(want, values...)
