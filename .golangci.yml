@@ -70,11 +70,16 @@ linters:
             - github.com/twmb/franz-go/pkg/kerr
             - github.com/twmb/franz-go/pkg/kgo
             - github.com/twmb/franz-go/pkg/kmsg
+        fetchsize:
+          list-mode: strict
+          files: ["**/internal/fetchsize/*.go", "!$test"]
+          allow: [$gostd]
         rcconsumer:
           list-mode: strict
           files: ["**/rcconsumer/*.go", "!$test"]
           allow:
             - $gostd
+            - example.com/readcommitted/internal/fetchsize
             - example.com/readcommitted/internal/pass
             - example.com/readcommitted/internal/recycle
             - example.com/readcommitted/internal/txns
@@ -94,7 +99,7 @@ linters:
             - example.com/readcommitted/rcconsumer/internal/notify
         rcconsumer-fetch-state:
           list-mode: strict
-          files: ["**/rcconsumer/internal/cursor/*.go", "**/rcconsumer/internal/linklimit/*.go", "**/rcconsumer/internal/readreplica/*.go", "**/rcconsumer/internal/topicid/*.go", "!$test"]
+          files: ["**/rcconsumer/internal/cursor/*.go", "**/rcconsumer/internal/readreplica/*.go", "**/rcconsumer/internal/topicid/*.go", "!$test"]
           allow:
             - $gostd
             - example.com/readcommitted/internal/pass

@@ -130,7 +130,8 @@ func readConfig(opts []kgo.Opt) (cfg config, err error) {
 		return cfg, err
 	}
 	read := func(cl *kgo.Client) { cfg = configOf(cl) }
-	if err := kgoopt.Inspect(read, append(defaultOptions(), kgoOpts...)...); err != nil {
+	unset := []kgo.Opt{kgo.FetchMaxPartitionBytes(unsetPartitionBytes)}
+	if err := kgoopt.Inspect(read, slices.Concat(defaultOptions(), unset, kgoOpts)...); err != nil {
 		return cfg, err
 	}
 	cfg.ownOptions, cfg.kgoOpts, cfg.opts = own, kgoOpts, slices.Clone(opts)

@@ -2,9 +2,7 @@ package rcconsumer
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -18,7 +16,6 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 	"example.com/readcommitted/rcconsumer/internal/fetchsession"
-	"example.com/readcommitted/rcconsumer/internal/linklimit"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 	"example.com/readcommitted/rcconsumer/internal/readreplica"
@@ -47,7 +44,7 @@ type fetcher struct {
 
 	// Used only by the run goroutine:
 	session            fetchsession.Session
-	link               linklimit.Limit
+	size               fetchSizer
 	planParts          []*partition  // scratch memory
 	planTargets        []fetchTarget // scratch memory
 	retries            int           // consecutive failed requests
@@ -180,15 +177,8 @@ const minBacklog = 1 << 20
 // while kgo.FetchMaxBytes are buffered in several partly polled responses.
 func (f *fetcher) backlogged() bool {
 	ahead := f.unpolledBytes.Load() >= minBacklog && f.c.pauses.Empty() || // polls never reach paused data
-		f.responses.Load() >= 2 && f.responseBytes.Load() >= max(minBacklog, int64(f.c.limits.response.Load()))
+		f.responses.Load() >= 2 && f.responseBytes.Load() >= max(minBacklog, int64(f.c.limits.get().response))
 	return ahead && (f.c.pauses.Empty() || slices.ContainsFunc(f.partitions(), (*partition).pollable))
-}
-
-// maxRequestBytes returns the size limit of one Fetch. Each active fetcher gets
-// an equal share of BufferBytes, and one share remains for buffered data.
-func (f *fetcher) maxRequestBytes() int64 {
-	brokers := int64(f.c.activeFetchers())
-	return min(int64(f.c.limits.response.Load()), f.link.MaxBytes(), max(1, f.c.cfg.bufferBytes/(brokers+1)))
 }
 
 // fetch sends one request for at most maxBytes and handles its response.
@@ -197,24 +187,24 @@ func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, m
 	defer cancel()
 	pl.preferLag(f.c.cfg.preferLag)
 	wait := pl.maxWait(f.c.cfg.maxWait)
-	if !pl.expectsData && f.expectedBytes > 0 {
+	if pl.backlogs == 0 && f.expectedBytes > 0 {
 		wait = 0 // a long poll would tie up the large reservation
 	}
-	if !pl.expectsData || f.c.cfg.minBytes > 1 {
+	if pl.backlogs == 0 || f.c.cfg.minBytes > 1 {
 		wait = f.longPolls.begin(wait, cancel)
 	}
 	session := f.sessionFor(pl)
-	req := pl.request(&f.c.cfg, session, int32(maxBytes), f.c.limits.partition.Load(), wait)
-	sent, timeout := time.Now(), f.link.Timeout(f.c.cfg.fetchTimeout())
-	resp, memory, err := f.roundTrip(ctx, timedFetch{req, pl.byName, timeout - f.c.cfg.requestTimeout}, wait)
+	limits, partitionBytes := f.size.begin(pl, f.c.limits.get(), maxBytes, f.c.cfg.fetchTimeout(), f.c.budget.Starved())
+	req := pl.request(&f.c.cfg, session, limits, partitionBytes, wait)
+	resp, memory, err := f.roundTrip(ctx, timedFetch{req, pl.byName, f.size.timeout - f.c.cfg.requestTimeout}, wait)
+	received, starved := time.Now(), f.c.budget.Starved()
 	reconnecting := f.interrupted // kgo may still have been closing the connection
 	f.interrupted = ctx.Err() != nil
 	if err != nil {
 		l.Cancel()
 		f.session.Reset(err)
-		if ctx.Err() == nil && errors.Is(err, os.ErrDeadlineExceeded) {
-			largest := min(maxBytes, int64(len(pl.targets))*int64(f.c.limits.partition.Load()))
-			f.link.TimedOut(largest, f.c.monitor.FetchInterruptedAt(f.id).After(sent))
+		if ctx.Err() == nil {
+			f.size.failed(err, f.c.monitor.FetchInterruptedAt(f.id).After(f.size.sentAt))
 		}
 		if !reconnecting {
 			f.handleFailure(ctx, err)
@@ -222,8 +212,7 @@ func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, m
 		return
 	}
 	f.retries = 0
-	f.link.Received(int64(recordBytes(resp)), time.Since(sent), timeout)
-	defer f.applyThrottle(time.Now(), time.Duration(resp.ThrottleMillis)*time.Millisecond)
+	defer f.applyThrottle(received, time.Duration(resp.ThrottleMillis)*time.Millisecond)
 	if !f.buffer(resp, l, maxBytes, memory) {
 		f.session.Discard(resp)
 		return
@@ -236,13 +225,16 @@ func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, m
 		return
 	}
 	f.failures.Reset()
-	progressed := f.handleResponse(&fetchResponse{
-		FetchResponse: resp, plan: pl, broker: f.id, lease: l, maxBytes: maxBytes, incremental: session != nil && !session.IsFull(),
-	})
+	r := &fetchResponse{
+		FetchResponse: resp, plan: pl, broker: f.id, lease: l, maxBytes: limits.Response, received: received,
+		incremental: session != nil && !session.IsFull(),
+	}
+	progressed := f.handleResponse(r)
+	f.size.received(r, starved)
 	if session != nil {
 		f.updateSession(pl, resp)
 	}
-	f.pace(progressed, pl.skippedFull, wait, time.Since(sent))
+	f.pace(progressed, pl.skippedFull, wait, received.Sub(f.size.sentAt))
 }
 
 func (f *fetcher) roundTrip(ctx context.Context, req kmsg.Request, wait time.Duration) (*kmsg.FetchResponse, *recycle.Buffer, error) {

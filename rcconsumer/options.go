@@ -271,9 +271,9 @@ func (c *Consumer) OptValues(opt any) []any {
 	case "WithContext": // optionSource has a cancelled context
 		return c.cl.OptValues(name)
 	case "FetchMaxBytes": // UpdateFetchMaxBytes changes it
-		return []any{c.limits.response.Load()}
+		return []any{c.limits.get().response}
 	case "FetchMaxPartitionBytes":
-		return []any{c.limits.partition.Load()}
+		return []any{c.limits.get().partition}
 	default:
 		return c.cfg.optionSource.OptValues(name)
 	}

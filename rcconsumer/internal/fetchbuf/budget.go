@@ -38,7 +38,9 @@ type Budget struct {
 	largeSent time.Time // send time of the in-flight request that exceeds the free bytes; zero if none
 
 	waitingPolls int
-	emptyPoll    bool // a non-blocking poll was empty since the last response
+	emptyPoll    bool          // a non-blocking poll was empty since the last response
+	starvedSince time.Time     // when the current wait of the application began; zero if none
+	starved      time.Duration // the sum of its earlier waits
 }
 
 // largeRequestTimeout bounds how long a request that exceeds the free bytes keeps
@@ -66,7 +68,7 @@ func (b *Budget) Reserve(wake chan<- struct{}, want, expected int64) (l *Lease, 
 	}
 	free := b.limit - b.held - b.reserved
 	large := expected > 0 && expected > free
-	demand := b.waitingPolls > 0 || b.emptyPoll
+	demand := !b.starvedSince.IsZero()
 	switch {
 	case b.waiters[0] != wake, b.onDemand && !demand:
 		return nil, false
@@ -118,7 +120,7 @@ func (b *Budget) wakeLocked() {
 func (b *Budget) AddWaitingPolls(n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.waitingPolls += n
+	b.setDemandLocked(b.waitingPolls+n, b.emptyPoll)
 	b.wakeLocked()
 }
 
@@ -126,8 +128,32 @@ func (b *Budget) AddWaitingPolls(n int) {
 func (b *Budget) RecordEmptyPoll() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.emptyPoll = true
+	b.setDemandLocked(b.waitingPolls, true)
 	b.wakeLocked()
+}
+
+func (b *Budget) setDemandLocked(waitingPolls int, emptyPoll bool) {
+	b.waitingPolls, b.emptyPoll = waitingPolls, emptyPoll
+	switch demand := waitingPolls > 0 || emptyPoll; {
+	case demand && b.starvedSince.IsZero():
+		b.starvedSince = time.Now()
+	case !demand:
+		b.starved, b.starvedSince = b.starvedLocked(), time.Time{}
+	}
+}
+
+// Starved returns the total time that the application has waited for records.
+func (b *Budget) Starved() time.Duration {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.starvedLocked()
+}
+
+func (b *Budget) starvedLocked() time.Duration {
+	if b.starvedSince.IsZero() {
+		return b.starved
+	}
+	return b.starved + time.Since(b.starvedSince)
 }
 
 // addDecoded charges a chunk of n bytes, or frees it if the values are negative.
@@ -251,7 +277,7 @@ func (l *Lease) Fill(size int64, force bool) bool {
 	l.Retain()
 	b.held += size
 	b.responses++
-	b.emptyPoll = false
+	b.setDemandLocked(b.waitingPolls, false)
 	return true
 }
 

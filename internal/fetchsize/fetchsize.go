@@ -1,0 +1,175 @@
+// Package fetchsize adapts the size and timeout of Fetch requests to the link to one
+// broker. It does no I/O, reads no clock and takes no lock.
+//
+// A client gets one response per round trip, so a fixed partition limit caps the speed at
+// which it catches up. A response that times out is lost whole, so on a slow link a fixed
+// size would stall it forever.
+package fetchsize
+
+import (
+	"cmp"
+	"math"
+	"time"
+)
+
+// Growth.
+const (
+	// maxGrown is the most that the partitions with a backlog request together.
+	maxGrown = 15 << 20
+	// maxGrownResponse leaves room for other partitions, and for framing within 16 MiB.
+	maxGrownResponse = 16<<20 - 256<<10
+	// maxStep is the largest factor by which the size changes at once.
+	maxStep = 8
+	// headroom is the number of round trips that a response should keep the application busy.
+	headroom = 2
+	// slow is the duration that growth aims to stay below. Other partitions and seeks wait
+	// for the response.
+	slow = time.Second
+	// noticeable is the duration from which a larger response must also be a faster one.
+	noticeable = 200 * time.Millisecond
+	// holdResponses is the number of responses after which a ceiling doubles.
+	holdResponses = 16
+)
+
+// Timeouts.
+const (
+	// shrinkFactor divides the size after a timeout.
+	shrinkFactor = 4
+	// minBytes is the lowest size limit. A broker exceeds it to return one batch.
+	minBytes = 16 << 10
+	// maxDoublings bounds the growth of the timeout.
+	maxDoublings = 6
+	// A response is fast if it takes less than the timeout divided by fastDivisor.
+	fastDivisor = 4
+)
+
+// Limits are the size limits of a request, in bytes.
+type Limits struct {
+	Response  int64
+	Partition int64
+}
+
+// Response describes a successful Fetch.
+type Response struct {
+	Bytes int64 // of records
+	// Backlog is the part of Bytes from partitions that have more to read.
+	Backlog int64
+	// Took is the round trip, and Timeout its limit.
+	Took, Timeout time.Duration
+	// Busy is the time since the previous response in which the application did not wait
+	// for this one.
+	Busy time.Duration
+	// Empty is set if no partition that had a backlog returned records.
+	Empty     bool
+	Throttled bool
+}
+
+// Controller is the state of the link to one broker. The zero value changes no limit. It
+// is not safe for concurrent use.
+type Controller struct {
+	grown   int64    // for all partitions with a backlog together
+	sent    int64    // the part of grown that the latest request used
+	ceiling int64    // for grown; 0 if there is none
+	held    int      // responses since the ceiling changed
+	last    Response // the previous response
+
+	maxBytes  int64 // after a timeout; 0 if there is no limit
+	doublings int   // of the timeout
+}
+
+// MaxBytes returns the response limit that timeouts have imposed.
+func (c *Controller) MaxBytes() int64 { return cmp.Or(c.maxBytes, math.MaxInt32) }
+
+// Timeout returns the timeout of the next request, which is at least base.
+func (c *Controller) Timeout(base time.Duration) time.Duration { return base << c.doublings }
+
+// Grow returns the limits for a request in which n partitions have a backlog. Only those
+// get the returned partition limit. They take at most half of base.Response, because the
+// caller's memory and read limits must also cover framing and other partitions. n is 0 if
+// the user has set the partition limit.
+func (c *Controller) Grow(base Limits, n int) Limits {
+	c.sent = min(c.grown, base.Response/2)
+	if n == 0 || c.sent/int64(n) <= base.Partition {
+		c.sent = 0
+		return base
+	}
+	return Limits{Response: min(base.Response, maxGrownResponse), Partition: c.sent / int64(n)}
+}
+
+// Received records the response to the latest request.
+func (c *Controller) Received(r Response) {
+	c.recoverFromTimeout(r)
+	last := c.last
+	c.last = r
+	switch {
+	case r.Throttled:
+		c.retreat(0)
+	case c.sent > 0 && (r.Empty || r.Took > 2*slow): // tiered storage returns nothing if a read takes too long
+		c.retreat(c.sent / 2)
+	case r.Backlog == 0:
+		c.grown /= 2
+	case last.Backlog == 0: // the application had no backlog to keep it busy
+	case c.sent > 0 && r.Took >= noticeable && 2*r.Bytes >= 3*last.Bytes && rate(r) < 1.1*rate(last): // bandwidth is the limit
+		c.retreat(last.Backlog)
+	default:
+		c.follow(last, r)
+	}
+}
+
+func rate(r Response) float64 { return float64(r.Bytes) / float64(max(1, r.Took)) }
+
+// follow moves the size towards the bytes that the application processes in a few round
+// trips. It grows only if the application has waited.
+func (c *Controller) follow(last, r Response) {
+	if c.held++; c.held >= holdResponses {
+		c.ceiling, c.held = min(2*c.ceiling, maxGrown), 0
+	}
+	wanted := scale(last.Backlog, headroom*r.Took, r.Busy)
+	if r.Busy >= r.Took {
+		c.grown = min(c.grown, max(wanted, c.grown/maxStep))
+		return
+	}
+	c.grown = max(c.grown, min(wanted, maxStep*r.Backlog, scale(r.Backlog, slow, r.Took), cmp.Or(c.ceiling, maxGrown)))
+}
+
+// scale returns size*a/b, at most maxGrown.
+func scale(size int64, a, b time.Duration) int64 {
+	return int64(min(maxGrown, float64(size)*float64(a)/float64(max(1, b))))
+}
+
+// retreat shrinks to size, and keeps growth from returning at once.
+func (c *Controller) retreat(size int64) {
+	c.grown = min(c.grown, size)
+	c.ceiling, c.held = max(size, maxGrown/16), 0
+}
+
+// Failed records that the latest request got no response. Its size may be the cause, for
+// example at a proxy.
+func (c *Controller) Failed() {
+	if c.last = (Response{}); c.sent > 0 {
+		c.retreat(c.sent / shrinkFactor)
+	}
+}
+
+// TimedOut is like Failed, for a request of size bytes. receiving is set if the response
+// had begun to arrive. From the second such timeout on, the timeout grows too, because a
+// single batch may be too large. A silent broker must not prolong it.
+func (c *Controller) TimedOut(size int64, receiving bool) {
+	c.Failed()
+	if receiving && c.maxBytes != 0 {
+		c.doublings = min(c.doublings+1, maxDoublings)
+	}
+	c.grown, c.maxBytes = 0, max(minBytes, size/shrinkFactor)
+}
+
+// recoverFromTimeout lets a fast response first shorten the timeout, and then raise the
+// size limit if it was large enough to be evidence.
+func (c *Controller) recoverFromTimeout(r Response) {
+	switch {
+	case c.maxBytes == 0, r.Took >= r.Timeout/fastDivisor:
+	case c.doublings > 0:
+		c.doublings--
+	case r.Bytes >= c.maxBytes/shrinkFactor:
+		c.maxBytes = min(2*c.maxBytes, math.MaxInt32)
+	}
+}
