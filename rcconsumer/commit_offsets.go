@@ -32,7 +32,7 @@ type pendingOffsets map[partitionKey]pendingOffset
 func (cm *committer) gather(pick func(*partition) (kgo.EpochOffset, bool)) pendingOffsets {
 	pending := make(pendingOffsets)
 	for _, p := range cm.c.allPartitions() {
-		p.mu.Lock()
+		p.mu.LockPassive()
 		if at, ok := pick(p); ok {
 			pending[p.key()] = pendingOffset{
 				p: p, at: at, moves: p.tracker.Moves(), topicID: p.commitTopicIDLocked(), derived: true,

@@ -80,7 +80,7 @@ func (v *commitVerifier) unconfirmed(pending pendingOffsets) (topics []string) {
 // confirms reports whether the partition has evidence for id. A Fetch by name would not
 // have contradicted older evidence, so only another commit's check counts then.
 func (p *partition) confirms(id topicid.ID, since time.Time, justVerified bool) bool {
-	p.mu.Lock()
+	p.mu.LockPassive()
 	defer p.mu.Unlock()
 	return p.topicID.ID() == id && !p.topicID.Suspect() && !p.topicID.Unconfirmed(since) && (justVerified || !p.topicID.Unguarded())
 }

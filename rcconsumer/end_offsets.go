@@ -105,7 +105,7 @@ type refreshCandidates struct {
 func (r *endOffsetRefresher) byLeader(now time.Time) map[int32]*refreshCandidates {
 	all := make(map[int32]*refreshCandidates)
 	for _, p := range r.c.allPartitions() {
-		p.mu.Lock()
+		p.mu.LockPassive()
 		leader, seen := p.leader, later(p.pos.UpdatedAt, p.startedAt)
 		target := refreshTarget{p: p, logVersion: p.logVersion, epoch: p.leaderEpoch}
 		if at := p.topicID.ConfirmedAt(); p.topicID.Unguarded() && at.Before(seen) {

@@ -30,9 +30,11 @@ type fetcher struct {
 	wake chan struct{}      // capacity 1
 
 	mu     sync.Mutex
-	parts  partitionList // in fetch order
-	sentAt time.Time     // when the Fetch in flight was sent; zero if none is
-	dueAt  time.Time     // when its response becomes overdue
+	parts  partitionList
+	active partitionList // the parts that are not parked, in fetch order
+	parked parkedSet
+	sentAt time.Time // when the Fetch in flight was sent; zero if none is
+	dueAt  time.Time // when its response becomes overdue
 
 	failures  monitor.SharedStreak // failed requests, for Health
 	longPolls interrupter
@@ -58,7 +60,7 @@ type fetcher struct {
 }
 
 func newFetcher(c *Consumer, id int32) *fetcher {
-	return &fetcher{c: c, id: id, wake: make(chan struct{}, 1)}
+	return &fetcher{c: c, id: id, wake: make(chan struct{}, 1), parked: parkedSet{byKey: make(map[partitionKey]*parkedPartition)}}
 }
 
 // wakeup makes the fetcher plan its next request.
@@ -69,11 +71,13 @@ func (f *fetcher) wakeup() {
 func (f *fetcher) add(p *partition) {
 	f.mu.Lock()
 	f.parts.add(p)
+	f.active.add(p)
 	f.mu.Unlock()
 }
 
 func (f *fetcher) remove(p *partition) {
 	f.mu.Lock()
+	f.active.remove(p)
 	if f.parts.remove(p); f.parts.len() == 0 {
 		f.failures.Reset() // an unused broker does not affect Health
 	}
@@ -86,7 +90,6 @@ func (f *fetcher) hasPartitions() bool {
 	return f.parts.len() > 0
 }
 
-// partitions returns the fetcher's partitions in fetch order.
 func (f *fetcher) partitions() []*partition {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -101,7 +104,7 @@ func (f *fetcher) rotate(served map[*partition]bool) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	all := f.parts.all()
+	all := f.active.all()
 	waiting, moved := all[:0], f.planParts[:0]
 	for _, p := range all {
 		if served[p] {
@@ -159,7 +162,7 @@ func (f *fetcher) step(ctx context.Context) time.Duration {
 // delay returns how long a plan must wait, or 0 if it can be sent.
 func (f *fetcher) delay(pl *fetchPlan, now time.Time) time.Duration {
 	switch {
-	case len(pl.targets) == 0:
+	case len(pl.targets) == 0 && !pl.hasParked:
 		return pl.idleTime(now)
 	case pl.skippedFull:
 		return max(0, f.pacedUntil.Sub(now))

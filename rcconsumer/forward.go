@@ -157,7 +157,7 @@ func (c *Consumer) ForceMetadataRefresh() {
 // -1 if the leader is unknown.
 func (c *Consumer) PartitionLeader(topic string, partition int32) (leader, leaderEpoch int32, err error) {
 	if p := c.partition(topic, partition); p != nil {
-		p.mu.Lock()
+		p.mu.LockPassive()
 		leader, leaderEpoch = p.leader, p.leaderEpoch
 		p.mu.Unlock()
 		if leader != noLeader {

@@ -52,7 +52,7 @@ func (c *Consumer) Metrics() Metrics {
 	m := Metrics{LastDelivery: c.pollDelivered.Get(c.monitor.Start)}
 	open := c.ctx.Err() == nil
 	for _, p := range c.allPartitions() {
-		p.mu.Lock()
+		p.mu.LockPassive()
 		p.flushTotalsLocked()
 		if open && !p.revoked && !p.closed {
 			m.Partitions = append(m.Partitions, p.metricsLocked(time.Now()))

@@ -5,6 +5,7 @@ package fetchsession
 import (
 	"cmp"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -24,15 +25,17 @@ const minVersionByID = 13
 const retryAfterRefusal = time.Minute
 
 // Session mirrors the broker's state of one fetch session. For each request,
-// callers pass every partition to Add, between Begin and Finish, so a session can
-// be reset at any time. They then call HandleResponse, Reset or Discard. The zero
-// value is ready to use. A Session is not safe for concurrent use.
+// callers pass every partition that is not kept to Add, between Begin and Finish. They then
+// call HandleResponse, Reset or Discard. The cost of a request does not depend on the
+// number of kept partitions. The zero value is ready to use. A Session is not safe for
+// concurrent use.
 type Session struct {
 	id            int32 // 0 if there is no session
 	epoch         int32 // epoch of the next request; 0 closes session id and creates a new one
 	topics        map[[16]byte]*cachedTopic
 	latest        map[string]*cachedTopic // by name; the topic with the newest ID
 	last          *cachedTopic            // the topic of the previous Add
+	tracked       []*Partition            // includes all partitions that are not kept
 	full          bool                    // the request in flight is a full fetch
 	byName        bool                    // the broker identifies topics by name
 	losses        int                     // consecutive session errors
@@ -43,13 +46,16 @@ type cachedTopic struct {
 	name       string
 	id         [16]byte
 	partitions map[int32]*Partition
-	added      int // partitions in the current request
 }
 
 // Partition mirrors the broker's state of one partition in a session.
 type Partition struct {
-	params fetchParams
-	epoch  int32 // session epoch of the last request that had the partition
+	topic   *cachedTopic
+	id      int32
+	params  fetchParams
+	added   bool // to the request being built
+	kept    bool // see Session.Keep
+	tracked bool // listed in Session.tracked
 
 	// The offsets in the last response that had the partition:
 	recorded          bool
@@ -83,17 +89,21 @@ func (s *Session) ID() int32 { return s.id }
 // IsFull reports whether the last prepared request was a full fetch.
 func (s *Session) IsFull() bool { return s.full }
 
+// Established reports whether the next request can be incremental. If not, it must have
+// the kept partitions too.
+func (s *Session) Established() bool { return s.epoch > 0 }
+
 // ShouldUse reports whether a request for n partitions should use the session.
 // An established session is used for any n.
 func (s *Session) ShouldUse(n int, now time.Time) bool {
-	return s.epoch > 0 || n >= minPartitions && !s.disabledUntil.After(now)
+	return s.Established() || n >= minPartitions && !s.disabledUntil.After(now)
 }
 
 // Begin sets the session ID and epoch of req.
 func (s *Session) Begin(req *kmsg.FetchRequest) {
 	req.SessionID, req.SessionEpoch = s.id, s.epoch
 	if s.full, s.last = s.epoch == 0, nil; s.full {
-		s.topics, s.latest = make(map[[16]byte]*cachedTopic), make(map[string]*cachedTopic)
+		s.topics, s.latest, s.tracked = make(map[[16]byte]*cachedTopic), make(map[string]*cachedTopic), nil
 	}
 }
 
@@ -106,49 +116,67 @@ func (s *Session) Add(topic string, topicID [16]byte, p *kmsg.FetchRequestTopicP
 			s.topics[topicID], s.latest[topic] = s.last, s.last
 		}
 	}
-	s.last.added++
 	params := fetchParams{p.FetchOffset, p.CurrentLeaderEpoch, p.PartitionMaxBytes}
 	if cached = s.last.partitions[p.Partition]; cached == nil {
-		cached, changed = new(Partition), true
+		cached, changed = &Partition{topic: s.last, id: p.Partition}, true
 		s.last.partitions[p.Partition] = cached
 	}
 	changed = changed || cached.params != params
-	cached.params, cached.epoch = params, s.epoch
+	cached.params, cached.added = params, true
+	s.track(cached)
 	return cached, changed
 }
 
-// Finish makes req remove the partitions that were not added from the session.
-func (s *Session) Finish(req *kmsg.FetchRequest) {
-	for _, t := range s.topics {
-		if t.added < len(t.partitions) {
-			req.ForgottenTopics = append(req.ForgottenTopics, s.forget(t))
-		}
-	}
-	for _, t := range s.topics {
-		if t.added == 0 {
-			delete(s.topics, t.id)
-		}
-		if t.added == 0 && s.latest[t.name] == t {
-			delete(s.latest, t.name)
-		}
-		t.added = 0
+// Keep leaves a partition in the session, unchanged, without further calls of Add.
+func (*Session) Keep(p *Partition) { p.kept = true }
+
+// Release ends Keep. The next request forgets the partition unless it is added.
+func (s *Session) Release(p *Partition) {
+	p.kept = false
+	s.track(p)
+}
+
+func (s *Session) track(p *Partition) {
+	if !p.tracked {
+		p.tracked, s.tracked = true, append(s.tracked, p)
 	}
 }
 
-// forget removes the partitions of t that the current request lacks.
-func (s *Session) forget(t *cachedTopic) kmsg.FetchRequestForgottenTopic {
+// Finish makes req remove the partitions that are neither added nor kept from the session.
+func (s *Session) Finish(req *kmsg.FetchRequest) {
+	var forgotten map[*cachedTopic][]int32
+	s.tracked = slices.DeleteFunc(s.tracked, func(p *Partition) bool {
+		if p.tracked = p.added; !p.added && !p.kept {
+			if forgotten == nil {
+				forgotten = make(map[*cachedTopic][]int32)
+			}
+			forgotten[p.topic] = append(forgotten[p.topic], p.id)
+			delete(p.topic.partitions, p.id)
+		}
+		p.added = false
+		return !p.tracked
+	})
+	for t, ids := range forgotten {
+		req.ForgottenTopics = append(req.ForgottenTopics, s.forget(t, ids))
+	}
+}
+
+// forget returns the request's entry for partitions that t has lost.
+func (s *Session) forget(t *cachedTopic, ids []int32) kmsg.FetchRequestForgottenTopic {
 	forgotten := kmsg.NewFetchRequestForgottenTopic()
 	forgotten.Topic, forgotten.TopicID = t.name, t.id
 	latest := cmp.Or(s.latest[t.name], t)
-	for id, p := range t.partitions {
-		if p.epoch == s.epoch {
-			continue
-		}
-		delete(t.partitions, id)
+	for _, id := range ids {
 		// By name, the broker would also forget the partition of a recreated topic.
-		if again := latest.partitions[id]; !s.byName || again == nil || again.epoch != s.epoch {
+		if !s.byName || latest.partitions[id] == nil {
 			forgotten.Partitions = append(forgotten.Partitions, id)
 		}
+	}
+	if len(t.partitions) == 0 {
+		delete(s.topics, t.id)
+	}
+	if len(t.partitions) == 0 && latest == t {
+		delete(s.latest, t.name)
 	}
 	return forgotten
 }

@@ -89,6 +89,12 @@ func (s *State) Behind(now time.Time) {
 func (s *State) BehindSince() time.Time { return s.behindSince }
 
 // Expired reports whether the leader must choose a replica again.
-func (s *State) Expired(now time.Time) bool {
-	return s.selected && (!now.Before(s.expiresAt) || now.Sub(s.currentAt) >= IdleTimeout)
+func (s *State) Expired(now time.Time) bool { return s.selected && !now.Before(s.Deadline()) }
+
+// Deadline returns when the selected follower expires, unless Current is called.
+func (s *State) Deadline() time.Time {
+	if idleAt := s.currentAt.Add(IdleTimeout); idleAt.Before(s.expiresAt) {
+		return idleAt
+	}
+	return s.expiresAt
 }
