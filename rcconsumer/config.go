@@ -48,8 +48,7 @@ type config struct {
 	skipCRC         bool
 	maxWait         time.Duration
 	minBytes        int32
-	maxBytes        int32
-	maxPartBytes    int32
+	limits          fetchLimits
 	maxConcurrent   int
 	preferLag       kgo.PreferLagFn // nil if not set
 	noSessions      bool
@@ -163,8 +162,7 @@ func configOf(cl *kgo.Client) config {
 		skipCRC:           kgoopt.Value[bool](cl, kgo.DisableFetchCRCValidation),
 		maxWait:           kgoopt.Value[time.Duration](cl, kgo.FetchMaxWait),
 		minBytes:          kgoopt.Value[int32](cl, kgo.FetchMinBytes),
-		maxBytes:          kgoopt.Value[int32](cl, kgo.FetchMaxBytes),
-		maxPartBytes:      kgoopt.Value[int32](cl, kgo.FetchMaxPartitionBytes),
+		limits:            limitsOf(cl),
 		maxConcurrent:     kgoopt.Value[int](cl, kgo.MaxConcurrentFetches),
 		preferLag:         kgoopt.Value[kgo.PreferLagFn](cl, kgo.ConsumePreferringLagFn),
 		noSessions:        kgoopt.Value[bool](cl, kgo.DisableFetchSessions),

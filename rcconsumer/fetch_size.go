@@ -7,7 +7,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"example.com/readcommitted/internal/fetchsize"
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
 const (
@@ -37,12 +40,13 @@ func (s *sharedLimits) set(l fetchLimits) {
 	s.current.Store(&l)
 }
 
-// fetchLimits returns the limits that the options set.
-func (c *config) fetchLimits() fetchLimits {
-	if c.maxPartBytes == unsetPartitionBytes {
-		return fetchLimits{response: c.maxBytes, partition: min(kgoPartitionBytes, c.maxBytes), growable: true}
+// limitsOf returns the limits in a client's options.
+func limitsOf(cl *kgo.Client) fetchLimits {
+	l := fetchLimits{response: kgoopt.Value[int32](cl, kgo.FetchMaxBytes), partition: kgoopt.Value[int32](cl, kgo.FetchMaxPartitionBytes)}
+	if l.partition == unsetPartitionBytes {
+		l.partition, l.growable = min(kgoPartitionBytes, l.response), true
 	}
-	return fetchLimits{response: c.maxBytes, partition: c.maxPartBytes}
+	return l
 }
 
 // UpdateFetchMaxBytes replaces kgo.FetchMaxBytes and kgo.FetchMaxPartitionBytes

@@ -4,12 +4,14 @@ import (
 	"context"
 	"net"
 	"os"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
@@ -85,5 +87,125 @@ func TestSilentBrokerDoesNotProlongTheFetchTimeout(t *testing.T) {
 		env.consumer(startAt(10))
 		env.sleep(5 * time.Minute)
 		require.GreaterOrEqual(t, env.fetchesDuring(time.Minute), 3)
+	})
+}
+
+const (
+	backlogBatchBytes = 250_000 // four batches fit the default partition limit
+	backlogLatency    = 100 * time.Millisecond
+)
+
+// stubBacklog stubs partition 0 with one record per batch, behind a link with backlogLatency.
+func (env *testEnv) stubBacklog(batches int64) *stubPartition {
+	env.update(func() { env.fetchDelay = backlogLatency })
+	return env.stub(0, batchesOf(batches, 1, backlogBatchBytes, batchtest.None)...)
+}
+
+// partitionLimits returns the limits of partition 0 in the requests after the first n.
+func (env *testEnv) partitionLimits(n int) (limits []int32) {
+	for _, f := range env.fetchesSince(n) {
+		for _, t := range f.req.Topics {
+			for _, p := range t.Partitions {
+				if p.Partition == 0 {
+					limits = append(limits, p.PartitionMaxBytes)
+				}
+			}
+		}
+	}
+	return limits
+}
+
+func TestCatchingUpNeedsFewerRoundTripsThanKgo(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		const batches = 160
+		env.stubBacklog(batches)
+		took := func(c directClient) time.Duration {
+			defer c.Close()
+			began := time.Now()
+			new(orderCheck).readTo(t, c, batches)
+			return time.Since(began)
+		}
+		require.Less(t, 5*took(env.consumer(startAt(0))), took(env.kgoClient(startAt(0))))
+		for _, f := range env.fetchesSince(0) {
+			require.Less(t, f.bytes, 16*mib)
+		}
+	})
+}
+
+func TestGrowthStaysWithinLimits(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		opts   []kgo.Opt
+		handle func(*testEnv, *rcconsumer.Consumer) // after each poll
+		want   int32
+	}{
+		"defaults":                      {want: 8 * 4 * backlogBatchBytes},
+		"kgo's default, set explicitly": {opts: []kgo.Opt{kgo.FetchMaxPartitionBytes(mib)}, want: mib},
+		"FetchMaxBytes":                 {opts: []kgo.Opt{kgo.FetchMaxBytes(4 * mib), kgo.BrokerMaxReadBytes(4 * mib), kgo.ProducerBatchMaxBytes(mib)}, want: 2 * mib},
+		"BufferBytes":                   {opts: []kgo.Opt{rcconsumer.BufferBytes(8 * mib)}, want: 2 * mib},
+		"UpdateFetchMaxBytes":           {handle: func(_ *testEnv, c *rcconsumer.Consumer) { c.UpdateFetchMaxBytes(50*mib, mib) }, want: mib},
+		"slow handler":                  {handle: func(env *testEnv, _ *rcconsumer.Consumer) { env.sleep(2 * backlogLatency) }, want: mib},
+		"slow worker and a pause": {want: mib, handle: func(env *testEnv, c *rcconsumer.Consumer) {
+			c.PauseFetchTopics(topic)
+			requireEmptyPoll(env.t, c, 2*backlogLatency)
+			c.ResumeFetchTopics(topic)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				const batches = 20
+				env.stubBacklog(batches)
+				c := env.consumer(append(test.opts, startAt(0))...)
+				for o := new(orderCheck); o.total < batches; {
+					if o.poll(t, c, 0); test.handle != nil {
+						test.handle(env, c)
+					}
+				}
+				require.InEpsilon(t, test.want, slices.Max(env.partitionLimits(0)), 0.001)
+				require.EqualValues(t, mib, c.OptValue(kgo.FetchMaxPartitionBytes))
+
+				requireEmptyPoll(t, c, time.Second)
+				idle := env.fetchCount()
+				requireEmptyPoll(t, c, time.Second)
+				require.EqualValues(t, mib, slices.Max(env.partitionLimits(idle)), "without a backlog")
+			})
+		})
+	}
+}
+
+func TestGrowthDoesNotStarveOtherPartitions(t *testing.T) {
+	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+		env.stubBacklog(240)
+		quiet := env.stub(1)
+		c := env.consumer(kgo.ConsumeTopics(topic))
+		var o orderCheck
+		o.readTo(t, c, 40)
+		env.appendLog(quiet, batchesOf(1, 1, 1_000_000, batchtest.None)...)
+		for appended := time.Now(); o.next[1] == 0; o.poll(t, c, 0) {
+			require.LessOrEqual(t, time.Since(appended), 2*backlogLatency)
+		}
+		require.Less(t, o.next[0], int64(240))
+	})
+}
+
+// Tiered storage returns no records and no error if a read exceeds remote.fetch.max.wait.ms.
+func TestGrowthRetreatsFromEmptyResponses(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		const batches = 60
+		env.stubBacklog(batches)
+		empty := 0
+		env.update(func() {
+			env.editFetch = func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+				if req.Topics[0].Partitions[0].PartitionMaxBytes > 5*mib {
+					resp.Topics[0].Partitions[0].RecordBatches = nil
+					empty++
+				}
+			}
+		})
+		c := env.consumer(startAt(0))
+		for o := new(orderCheck); o.total < batches; o.poll(t, c, 0) {
+			require.False(t, position(c).CaughtUp())
+		}
+		env.locked(func() { require.Equal(t, 1, empty) })
 	})
 }

@@ -49,6 +49,7 @@ func (p smPolicy) in(incarnation int) smStart {
 const (
 	smMaxPollInterval = 3 * time.Second
 	smMaxBatchBytes   = 4096
+	smLatency         = 20 * time.Millisecond
 	// smSessionPadding gives each broker enough partitions for a fetch session.
 	smSessionPadding = 104 * smBrokers
 )
@@ -60,6 +61,7 @@ type smConfig struct {
 	bufferBytes int64 // 0: default
 	maxFetches  int   // -1: default
 	oneBatch    bool  // one batch per Fetch response
+	growing     bool  // requests grow from one batch, and responses with records take smLatency
 	startEmpty  bool  // no records before the first step
 	realClock   bool
 	reuse       bool // ReuseRecords
@@ -126,6 +128,7 @@ func smDrawConfig(t *rapid.T, group string, realClock bool) smConfig {
 	if oneIn(5, "reset offset") {
 		c.reset = smAtEnd
 	}
+	c.growing = !c.oneBatch && rapid.Bool().Draw(t, "growing requests")
 	c.static = group != smNoGroup && oneIn(3, "static membership")
 	c.maxPollInterval = group != smNoGroup && oneIn(4, "MaxPollInterval")
 	return c

@@ -318,11 +318,15 @@ func (c *smConn) fetch(r wireRequest) ([]byte, error) {
 		f.upstream.MaxWaitMillis = 0
 	}
 	received := time.Now().Add(time.Duration(recordBytes(f.resp)) * smSlowScale * time.Second / smSlowBytesPerSecond)
+	var arrived time.Time
+	if c.link.config.growing && recordBytes(f.resp) > 0 {
+		arrived = time.Now().Add(smLatency)
+	}
 	c.waitUntil(func(f smFaults) time.Time {
 		if f.slowLink {
 			return received
 		}
-		return time.Time{}
+		return arrived
 	})
 
 	frame := f.resp.AppendTo(append(kbin.AppendInt32(make([]byte, 4), correlationID), 0))

@@ -77,7 +77,9 @@ func (m *smMachine) newMember(name string) *smMember {
 			c.partitions[p].cursor = smCursor{m.config.start.in(m.incarnation())}
 		}
 	}
-	c.Consumer = m.env.consumer(opts...)
+	if c.Consumer = m.env.consumer(opts...); m.config.growing {
+		rcconsumer.GrowFromOneBatch(c.Consumer)
+	}
 	m.disturb(0)
 	return c
 }

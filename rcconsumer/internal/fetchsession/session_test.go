@@ -72,3 +72,18 @@ func TestRecreatedPartitionIsForgottenOnlyByID(t *testing.T) {
 		require.Equal(t, want, req.ForgottenTopics[0].Partitions)
 	}
 }
+
+func TestKeptPartitionIsForgottenOnlyAfterRelease(t *testing.T) {
+	var s Session
+	req := new(kmsg.FetchRequest)
+	s.Begin(req)
+	p, _ := s.Add("t", [16]byte{1}, new(kmsg.FetchRequestTopicPartition))
+	s.Finish(req)
+	s.HandleResponse(&kmsg.FetchResponse{SessionID: 7}, time.Now())
+
+	s.Keep(p)
+	require.Empty(t, prepare(&s).ForgottenTopics)
+	require.Empty(t, s.tracked, "a kept partition costs a request nothing")
+	s.Release(p)
+	require.Equal(t, []int32{0}, prepare(&s).ForgottenTopics[0].Partitions)
+}
