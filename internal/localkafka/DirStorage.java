@@ -1,5 +1,6 @@
 import java.io.*;
 import java.nio.ByteBuffer;
+import java.nio.channels.*;
 import java.nio.file.*;
 import java.util.*;
 import org.apache.kafka.server.log.remote.storage.*;
@@ -30,15 +31,19 @@ public class DirStorage implements RemoteStorageManager {
     }
 
     public InputStream fetchLogSegment(RemoteLogSegmentMetadata m, int from) throws RemoteStorageException {
-        return fetchLogSegment(m, from, m.segmentSizeInBytes() - 1);
-    }
-
-    public InputStream fetchLogSegment(RemoteLogSegmentMetadata m, int from, int last) throws RemoteStorageException {
         try {
             Path delay = dir.resolve(m.topicIdPartition().topic() + ".delay");
             if (Files.exists(delay)) Thread.sleep(Long.parseLong(Files.readString(delay)));
-            return new ByteArrayInputStream(Files.readAllBytes(file(m, "log")), from, last - from + 1);
+            return Channels.newInputStream(FileChannel.open(file(m, "log")).position(from));
         } catch (IOException | InterruptedException e) {
+            throw new RemoteStorageException(e);
+        }
+    }
+
+    public InputStream fetchLogSegment(RemoteLogSegmentMetadata m, int from, int last) throws RemoteStorageException {
+        try (InputStream rest = fetchLogSegment(m, from)) {
+            return new ByteArrayInputStream(rest.readNBytes(last - from + 1));
+        } catch (IOException e) {
             throw new RemoteStorageException(e);
         }
     }
