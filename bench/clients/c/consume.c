@@ -9,7 +9,7 @@
 #include <time.h>
 
 #define MULTIPLIER UINT64_C(0x9e3779b97f4a7c15)
-enum { SENT_AT = 8, HANDLER_RECORDS = 500, HANDLER_WAIT_NS = 1000000, POLL_RECORDS = 500 };
+enum { SENT_AT = 8, HANDLER_RECORDS = 500, HANDLER_WAIT_NS = 1000000, SLOW_WAIT_NS = 50000000, POLL_RECORDS = 500 };
 
 struct job {
     char mode[16], brokers[1024], topic[256], group[256];
@@ -111,7 +111,8 @@ int main(int argc, char **argv) {
     if (argc < 1 || scanf("%15s %1023s %255s %255s %d %" SCNd64 " %" SCNd64, j.mode, j.brokers, j.topic,
                           j.group, &j.partitions, &j.offset, &j.records) != 7)
         fail("invalid job");
-    bool group = !strcmp(j.mode, "group"), tails = !strcmp(j.mode, "tail"), waits = !strcmp(j.mode, "handler");
+    bool group = !strcmp(j.mode, "group"), tails = !strcmp(j.mode, "tail");
+    long wait_ns = !strcmp(j.mode, "handler") ? HANDLER_WAIT_NS : !strcmp(j.mode, "slow") ? SLOW_WAIT_NS : 0;
     int64_t *latencies = calloc(tails ? j.records : 1, sizeof *latencies), records = 0;
     if (!latencies) fail("out of memory");
     size_t samples = 0;
@@ -131,9 +132,12 @@ int main(int argc, char **argv) {
             check(m->err);
             checksum += digest(m);
             records++;
-            if (tails && records == j.partitions) puts("ready");
+            if (tails && records == j.partitions) {
+                wall = now(CLOCK_MONOTONIC), cpu = now(CLOCK_PROCESS_CPUTIME_ID);
+                puts("ready");
+            }
             if (tails && records > j.partitions) latencies[samples++] = now(CLOCK_REALTIME) - load(m, SENT_AT);
-            if (waits && records % HANDLER_RECORDS == 0) nanosleep(&(struct timespec){0, HANDLER_WAIT_NS}, NULL);
+            if (wait_ns && records % HANDLER_RECORDS == 0) nanosleep(&(struct timespec){0, wait_ns}, NULL);
             if (group) check(rd_kafka_offset_store(m->rkt, m->partition, m->offset));
             rd_kafka_message_destroy(m);
         }

@@ -1,7 +1,4 @@
-import java.io.IOException;
 import java.nio.ByteBuffer;
-import java.nio.file.Files;
-import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
 import java.time.temporal.ChronoUnit;
@@ -21,12 +18,12 @@ import org.apache.kafka.common.serialization.ByteBufferDeserializer;
 
 /**
  * Runs benchmark jobs with the Java client until standard input ends. See internal/job for the
- * protocol and internal/checksum for the arithmetic.
+ * protocol and internal/checksum for the arithmetic. It reports no peak memory, which would be that
+ * of all jobs so far.
  */
 public final class Consume {
     private static final long MULTIPLIER = 0x9e3779b97f4a7c15L;
-    private static final int SENT_AT = 8, HANDLER_RECORDS = 500, HANDLER_WAIT_MS = 1;
-    private static final Path PROC = Path.of("/proc/self");
+    private static final int SENT_AT = 8, HANDLER_RECORDS = 500, HANDLER_WAIT_MS = 1, SLOW_WAIT_MS = 50;
 
     private record Job(String mode, String brokers, String topic, String group, int partitions, long offset, long records) {}
 
@@ -39,21 +36,27 @@ public final class Consume {
     }
 
     private static String run(Job job) throws Exception {
-        boolean group = job.mode.equals("group"), tails = job.mode.equals("tail"), waits = job.mode.equals("handler");
+        boolean group = job.mode.equals("group"), tails = job.mode.equals("tail");
+        int waitMs = job.mode.equals("handler") ? HANDLER_WAIT_MS : job.mode.equals("slow") ? SLOW_WAIT_MS : 0;
         long[] latencies = new long[tails ? (int) job.records - job.partitions : 0];
         long[] marks = new long[job.partitions];
         long records = 0, checksum = 0, cpu = cpuNanos(), wall = System.nanoTime();
         var consumer = open(job, group);
         while (records < job.records) {
             for (var r : consumer.poll(Duration.ofSeconds(1))) {
+                if (records == job.records) break;
                 checksum += digest(r);
                 records++;
-                if (tails && records == job.partitions) System.out.println("ready");
+                if (tails && records == job.partitions) {
+                    cpu = cpuNanos();
+                    wall = System.nanoTime();
+                    System.out.println("ready");
+                }
                 if (tails && records > job.partitions) {
                     long now = ChronoUnit.NANOS.between(Instant.EPOCH, Instant.now());
                     latencies[(int) records - job.partitions - 1] = now - load(r.value(), SENT_AT);
                 }
-                if (waits && records % HANDLER_RECORDS == 0) Thread.sleep(HANDLER_WAIT_MS);
+                if (waitMs > 0 && records % HANDLER_RECORDS == 0) Thread.sleep(waitMs);
                 if (group) marks[r.partition()] = r.offset() + 1; // the client has no call for marking
             }
         }
@@ -66,11 +69,11 @@ public final class Consume {
         }
         consumer.close(CloseOptions.timeout(Duration.ZERO));
         return String.format(Locale.ROOT,
-            "{\"records\":%d,\"checksum\":%s,\"cpu_ns\":%d,\"wall_ns\":%d,\"peak_kib\":%d,\"median_ns\":%d,\"p99_ns\":%d}",
-            records, Long.toUnsignedString(checksum), cpu, wall, peakKiB(), percentile(latencies, 50), percentile(latencies, 99));
+            "{\"records\":%d,\"checksum\":%s,\"cpu_ns\":%d,\"wall_ns\":%d,\"median_ns\":%d,\"p99_ns\":%d}",
+            records, Long.toUnsignedString(checksum), cpu, wall, percentile(latencies, 50), percentile(latencies, 99));
     }
 
-    /** The client's default fetch sizes and wait are those of the benchmark. */
+    /** The client's default max wait is that of the benchmark. */
     private static KafkaConsumer<ByteBuffer, ByteBuffer> open(Job job, boolean group) {
         var config = new Properties();
         config.put("bootstrap.servers", job.brokers);
@@ -115,13 +118,5 @@ public final class Consume {
 
     private static long cpuNanos() {
         return ProcessHandle.current().info().totalCpuDuration().orElseThrow().toNanos();
-    }
-
-    private static long peakKiB() throws IOException {
-        if (!Files.exists(PROC)) return 0;
-        return Files.readAllLines(PROC.resolve("status")).stream()
-            .filter(line -> line.startsWith("VmHWM:"))
-            .mapToLong(line -> Long.parseLong(line.replaceAll("\\D", "")))
-            .sum();
     }
 }

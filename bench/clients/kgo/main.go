@@ -12,10 +12,14 @@ import (
 
 func main() {
 	recycle := flag.Bool("recycle", false, "use pools and Recycle")
+	tuned := flag.Bool("tuned", false, "fetch up to 16 MiB from a partition")
 	job.Main(func(j job.Job, m *job.Meter) error {
-		opts := pollloop.Options(j)
+		opts := pollloop.MeteredOptions(j, m)
 		if *recycle {
 			opts = append(opts, kgo.WithPools(new(pools)))
+		}
+		if *tuned {
+			opts = append(opts, kgo.FetchMaxPartitionBytes(16<<20))
 		}
 		client, err := kgo.NewClient(opts...)
 		if err != nil {

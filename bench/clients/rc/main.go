@@ -12,7 +12,7 @@ import (
 func main() {
 	reuse := flag.Bool("reuse", false, "use ReuseRecords")
 	job.Main(func(j job.Job, m *job.Meter) error {
-		opts := pollloop.Options(j)
+		opts := pollloop.MeteredOptions(j, m)
 		if *reuse {
 			opts = append(opts, rcconsumer.ReuseRecords())
 		}

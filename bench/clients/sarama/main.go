@@ -21,8 +21,6 @@ func consume(j job.Job, m *job.Meter) error {
 	config.Version = sarama.V4_0_0_0
 	config.Metadata.Full = false
 	config.Consumer.IsolationLevel = sarama.ReadCommitted
-	config.Consumer.Fetch.Default = job.PartitionBytes
-	config.Consumer.Fetch.MaxBytes = job.FetchBytes
 	config.Consumer.MaxWaitTime = job.FetchWait
 	config.Consumer.MaxProcessingTime = 10 * time.Second // a slow handler must not suspend partitions
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest

@@ -17,7 +17,7 @@ import (
 	"example.com/readcommitted/bench/internal/txnlatency"
 )
 
-// txnTimePerRound gives five rounds three of the longest transactions.
+// txnTimePerRound gives five rounds 600 of the shortest transactions, enough for a p99.
 const txnTimePerRound = 6 * time.Second
 
 type comparison struct {
@@ -62,9 +62,11 @@ func (c *comparison) run(ctx context.Context, path string) error {
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 	progress("building the clients")
-	if c.peers, c.file.Skipped, err = peer.Build(ctx, c.peers, dir); err != nil {
+	built, skipped, err := peer.Build(ctx, c.peers, dir)
+	if err != nil {
 		return err
 	}
+	c.peers, c.file.Skipped = built, append(c.file.Skipped, skipped...)
 	for _, p := range c.peers {
 		defer p.Stop()
 	}

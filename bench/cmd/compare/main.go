@@ -17,7 +17,6 @@ import (
 	"example.com/readcommitted/bench/internal/report"
 	"example.com/readcommitted/bench/internal/result"
 	"example.com/readcommitted/bench/internal/usage"
-	"example.com/readcommitted/internal/localkafka"
 )
 
 var started = time.Now()
@@ -53,7 +52,7 @@ func run() (err error) {
 		Broker:  "a broker that was already running",
 	}}
 	if c.brokers == "" {
-		cluster, startErr := localkafka.Start(ctx, localkafka.Config{ProductionLike: true, Log: os.Stderr})
+		cluster, startErr := startBroker(ctx, c.workloads)
 		if startErr != nil {
 			return startErr
 		}
@@ -64,6 +63,11 @@ func run() (err error) {
 		return err
 	}
 	defer c.writer.Close()
+	if o.brokers != "" {
+		if err := c.skipUnservedTiered(ctx); err != nil {
+			return err
+		}
+	}
 	if err := c.fill(ctx); err != nil {
 		return err
 	}

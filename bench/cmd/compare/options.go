@@ -28,20 +28,25 @@ type options struct {
 }
 
 func parseOptions(args []string) (o options, err error) {
-	var workloadNames, clientNames []string
+	var workloadNames, defaults, optIn, clientNames []string
 	for _, w := range workload.All() {
 		workloadNames = append(workloadNames, w.Name)
+		if w.OptIn {
+			optIn = append(optIn, w.Name)
+		} else {
+			defaults = append(defaults, w.Name)
+		}
 	}
-	workloadNames = append(workloadNames, txnWorkload)
+	workloadNames, defaults = append(workloadNames, txnWorkload), append(defaults, txnWorkload)
 	for _, p := range peer.All() {
 		clientNames = append(clientNames, p.Name)
 	}
 	flags := flag.NewFlagSet("compare", flag.ExitOnError)
-	workloads := flags.String("workloads", strings.Join(workloadNames, ","), "run these `NAMES`")
+	workloads := flags.String("workloads", strings.Join(defaults, ","), "run these `NAMES`; only if named: "+strings.Join(optIn, ","))
 	clients := flags.String("clients", strings.Join(clientNames, ","), "compare these `NAMES`")
-	heaps := flags.String("heaps", "0,100", "run the Go clients with each of these `MiB` live")
+	heaps := flags.String("heaps", "0,100", "run the Go clients with each of these `MiB` live; catch-up, tailing and scaling rows, sarama and confluent use only the first")
 	quick := flags.Bool("quick", false, "default to -rounds 1 -scale 0.5 -heaps 0")
-	flags.IntVar(&o.rounds, "rounds", 5, "run each client `N` times")
+	flags.IntVar(&o.rounds, "rounds", 5, "run each client `N` times; half as often, rounded up, where waits limit the speed and for libraries not built on kgo")
 	flags.Float64Var(&o.scale, "scale", 1, "multiply the number of records by `FACTOR`")
 	flags.BoolVar(&o.serve, "serve", false, "fill a broker, print its address and keep it running until interrupted")
 	flags.StringVar(&o.brokers, "brokers", "", "use the broker at `ADDR` and leave the topics there")

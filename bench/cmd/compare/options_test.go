@@ -21,3 +21,31 @@ func TestInvalidOptions(t *testing.T) {
 		require.Error(t, err, args)
 	}
 }
+
+func TestWidestTailRunsOnlyIfNamed(t *testing.T) {
+	o, err := parseOptions(nil)
+	require.NoError(t, err)
+	for _, w := range o.workloads {
+		require.LessOrEqual(t, w.Shape.Partitions, int32(1000))
+	}
+	o, err = parseOptions(strings.Fields("-workloads tail10000"))
+	require.NoError(t, err)
+	require.Len(t, o.workloads, 1)
+	require.Len(t, o.peers, 3)
+}
+
+func TestCatchUpParts(t *testing.T) {
+	o, err := parseOptions(strings.Fields("-workloads catchup100,slow -clients rc,kgo,kgo-tuned,sarama"))
+	require.NoError(t, err)
+	c := comparison{options: o}
+	for i, want := range []map[string]int64{
+		{"rc": 200_000, "kgo": 40_000, "kgo-tuned": 200_000, "sarama": 16_000},
+		{"rc": 20_000, "kgo": 20_000, "sarama": 20_000},
+	} {
+		got := map[string]int64{}
+		for _, e := range c.entries(o.workloads[i]) {
+			got[e.peer.Name] += e.want.Records
+		}
+		require.Equal(t, want, got)
+	}
+}

@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"example.com/readcommitted/bench/internal/checksum"
+	"example.com/readcommitted/bench/internal/delay"
 	"example.com/readcommitted/bench/internal/job"
 	"example.com/readcommitted/bench/internal/peer"
 	"example.com/readcommitted/bench/internal/result"
@@ -29,13 +31,15 @@ func (c *comparison) entries(w workload.Workload) (all []entry) {
 		if !p.Runs(w) {
 			continue
 		}
-		want, printed := p.Shape(w).Sums()
+		want, printed := p.Reads(w).Sums()
 		if w.Mode == job.Print {
 			want = printed
 		}
 		heaps := c.heaps
 		if !p.GoHeap {
 			heaps = []int{result.AnyHeap}
+		} else if p.Minor || !w.AllHeaps() {
+			heaps = heaps[:1]
 		}
 		for _, heap := range heaps {
 			all = append(all, entry{p, heap, want})
@@ -44,8 +48,17 @@ func (c *comparison) entries(w workload.Workload) (all []entry) {
 	return all
 }
 
-// measureRow runs every entry once a round, in random order. Before that, the first
-// entry warms up the broker, and resident clients warm up themselves.
+// runs reports whether an entry takes part in a round. In the warm-up, the first entry
+// warms up the broker, and resident clients warm up themselves. Rows that waits limit
+// vary little, so they need fewer rounds.
+func (e entry) runs(w workload.Workload, round int, first bool) bool {
+	if round == warmUp {
+		return first || e.peer.Resident
+	}
+	return round%2 == 1 || !e.peer.Minor && w.Part == 0
+}
+
+// measureRow runs the entries of each round in random order.
 func (c *comparison) measureRow(ctx context.Context, w workload.Workload) (result.Row, error) {
 	row := result.Row{Name: w.Name, Title: w.Title, Mode: w.Mode, Base: w.Base}
 	entries := c.entries(w)
@@ -55,7 +68,7 @@ func (c *comparison) measureRow(ctx context.Context, w workload.Workload) (resul
 	for round := warmUp; round <= c.rounds; round++ {
 		for _, i := range rand.Perm(len(entries)) {
 			e := entries[i]
-			if round == warmUp && i > 0 && !e.peer.Resident {
+			if !e.runs(w, round, i == 0) {
 				continue
 			}
 			r, err := c.measure(ctx, w, e, round)
@@ -91,5 +104,32 @@ func (c *comparison) measure(ctx context.Context, w workload.Workload, e entry, 
 		r.Job.Topic, r.Job.Offset, r.Want, r.Send = feed.Topic.Name, feed.Offset, feed.Sum, feed.Send
 	}
 	r.Job.Records = r.Want.Records
-	return e.peer.Measure(ctx, r)
+	report, err := measureDelayed(ctx, e.peer, r, w)
+	report.Bytes = report.Records * int64(w.Shape.ValueBytes)
+	if w.Mode == job.Tail {
+		report.Untimed = int64(w.Shape.Partitions)
+	}
+	return report, err
+}
+
+// measureDelayed runs a job through a proxy if the workload has a delay. It then excludes
+// the round trips before the first Fetch, which would weigh more for a client that reads
+// only a part.
+func measureDelayed(ctx context.Context, p *peer.Peer, r peer.Run, w workload.Workload) (job.Report, error) {
+	if w.Delay == 0 {
+		return p.Measure(ctx, r)
+	}
+	broker, _, _ := strings.Cut(r.Job.Brokers, ",")
+	proxy, err := delay.Start(broker, w.Delay)
+	if err != nil {
+		return job.Report{}, err
+	}
+	defer proxy.Close()
+	r.Job.Brokers = proxy.Addr()
+	report, err := p.Measure(ctx, r)
+	if want := report.Records * int64(w.Shape.ValueBytes); err == nil && proxy.Fetched() < want {
+		err = fmt.Errorf("fetched only %d of %d bytes through the proxy", proxy.Fetched(), want)
+	}
+	report.Wall -= proxy.Startup()
+	return report, err
 }

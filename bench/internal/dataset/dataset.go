@@ -26,7 +26,8 @@ type Shape struct {
 	ValueBytes   int
 	Headers      bool // four on each record
 	Codec        string
-	Aborted      int // percentage of transactions; with 0 there are no transactions
+	Aborted      int  // percentage of transactions; with 0 there are no transactions
+	Tiered       bool // all records are in remote storage only
 }
 
 // Scaled returns the shape with factor times as many records.

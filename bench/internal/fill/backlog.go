@@ -12,7 +12,17 @@ import (
 // Backlog fills the shape's topic. It keeps a complete topic and replaces a partly
 // filled one.
 func (w *Writer) Backlog(ctx context.Context, s dataset.Shape) error {
-	t, err := w.Open(ctx, s.Topic(), s.Partitions)
+	if !s.Tiered {
+		return w.backlog(ctx, s, nil)
+	}
+	if err := w.backlog(ctx, s, tieredConfigs); err != nil {
+		return err
+	}
+	return w.awaitRemote(ctx, s.Topic(), s.Offset(s.Batches()))
+}
+
+func (w *Writer) backlog(ctx context.Context, s dataset.Shape, configs map[string]*string) error {
+	t, err := w.open(ctx, s.Topic(), s.Partitions, configs)
 	if err != nil {
 		return err
 	}
@@ -32,7 +42,7 @@ func (w *Writer) Backlog(ctx context.Context, s dataset.Shape) error {
 		if _, err := w.admin.DeleteTopic(ctx, t.Name); err != nil {
 			return err
 		}
-		return w.Backlog(ctx, s)
+		return w.backlog(ctx, s, configs)
 	}
 	pool, err := encodePool(s)
 	if err != nil {

@@ -23,9 +23,11 @@ type Writer struct {
 
 // NewWriter returns a writer for a comma-separated list of brokers.
 func NewWriter(brokers string) (*Writer, error) {
+	versions := kversion.V3_4_0()                          // topics by name, and one epoch for all transactions
+	versions.SetMaxKeyVersion(kmsg.ListOffsets.Int16(), 8) // the local log start offset
 	client, err := kgo.NewClient(
 		kgo.SeedBrokers(strings.Split(brokers, ",")...),
-		kgo.MaxVersions(kversion.V3_4_0()), // topics by name, and one epoch for all transactions
+		kgo.MaxVersions(versions),
 		kgo.MetadataMinAge(100*time.Millisecond),
 	)
 	if err != nil {
@@ -46,6 +48,16 @@ type Topic struct {
 
 // Open creates a topic unless it exists, and waits until it is ready.
 func (w *Writer) Open(ctx context.Context, name string, partitions int32) (*Topic, error) {
+	return w.open(ctx, name, partitions, nil)
+}
+
+// Exists reports whether a topic exists.
+func (w *Writer) Exists(ctx context.Context, name string) (bool, error) {
+	topics, err := w.admin.ListTopics(ctx, name)
+	return topics.Has(name), err
+}
+
+func (w *Writer) open(ctx context.Context, name string, partitions int32, configs map[string]*string) (*Topic, error) {
 	cluster, err := w.admin.BrokerMetadata(ctx)
 	if err != nil {
 		return nil, err
@@ -53,11 +65,29 @@ func (w *Writer) Open(ctx context.Context, name string, partitions int32) (*Topi
 	if len(cluster.Brokers) != 1 {
 		return nil, fmt.Errorf("the cluster has %d brokers, want 1", len(cluster.Brokers))
 	}
-	if _, err := w.admin.CreateTopic(ctx, partitions, 1, nil, name); err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
+	if err := w.create(ctx, name, partitions, configs); err != nil {
 		return nil, err
 	}
 	t := &Topic{Name: name, Ends: make([]int64, partitions), leader: w.client.Broker(int(cluster.Brokers[0].NodeID))}
 	return t, retry(ctx, 100*time.Millisecond, func() error { return t.listEnds(ctx) })
+}
+
+// create works in steps, because the controller limits the metadata records of a request.
+func (w *Writer) create(ctx context.Context, name string, partitions int32, configs map[string]*string) error {
+	const step = 2500
+	if _, err := w.admin.CreateTopic(ctx, min(step, partitions), 1, configs, name); err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
+		return err
+	}
+	for have := int32(step); have < partitions; have += step {
+		resp, err := w.admin.UpdatePartitions(ctx, int(min(have+step, partitions)), name)
+		if err == nil {
+			err = resp.Error()
+		}
+		if err != nil && !errors.Is(err, kerr.InvalidPartitions) { // the topic already has them
+			return err
+		}
+	}
+	return nil
 }
 
 func (t *Topic) listEnds(ctx context.Context) error {

@@ -14,13 +14,9 @@ import (
 	"example.com/readcommitted/bench/internal/checksum"
 )
 
-// Fetch settings of all clients. They are the defaults of kgo and the Java client,
-// except that kgo waits 5 s.
-const (
-	FetchBytes     = 50 << 20
-	PartitionBytes = 1 << 20
-	FetchWait      = 500 * time.Millisecond
-)
+// FetchWait is the max wait of all clients. It is their default, except that kgo waits
+// 5 s. Every client keeps its default fetch sizes.
+const FetchWait = 500 * time.Millisecond
 
 const (
 	// Ready is the line that a tailing client prints when it has caught up.
@@ -32,6 +28,8 @@ const (
 	HandlerRecords = 500
 	// HandlerWait is the length of that wait.
 	HandlerWait = time.Millisecond
+	// SlowWait is the length of that wait in Slow mode.
+	SlowWait = 50 * time.Millisecond
 )
 
 // Mode is a way to consume.
@@ -41,6 +39,8 @@ type Mode string
 const (
 	Backlog Mode = "backlog" // as fast as possible
 	Handler Mode = "handler" // with a handler that waits on I/O
+	Slow    Mode = "slow"    // with a handler that is slower than the link
+	CatchUp Mode = "catchup" // like Backlog, to measure the use of the link
 	Group   Mode = "group"   // in a group, marking every record
 	Tail    Mode = "tail"    // while the records are produced
 	Print   Mode = "print"   // with a command-line tool
@@ -69,6 +69,7 @@ func Read(r io.Reader) (j Job, err error) {
 }
 
 // Report covers the time from just before the client's creation to the last record.
+// In Tail mode it starts at [Ready].
 type Report struct {
 	checksum.Sum
 	CPU     time.Duration `json:"cpu_ns"`
@@ -76,7 +77,15 @@ type Report struct {
 	PeakKiB int64         `json:"peak_kib"`
 	Median  time.Duration `json:"median_ns,omitempty"` // latency in Tail mode
 	P99     time.Duration `json:"p99_ns,omitempty"`
+	Fetches int64         `json:"fetches,omitempty"` // requests in Tail mode, if the client counts them
+
+	// The benchmark adds these.
+	Untimed int64 `json:"untimed,omitempty"` // records before Ready
+	Bytes   int64 `json:"bytes,omitempty"`   // of all values
 }
+
+// Timed returns the number of records that CPU and Wall cover.
+func (r Report) Timed() int64 { return r.Records - r.Untimed }
 
 // Librdkafka returns the KEY=VALUE properties of all clients built on librdkafka.
 func Librdkafka() []string {
@@ -86,8 +95,6 @@ func Librdkafka() []string {
 		"auto.offset.reset=earliest",
 		"enable.auto.offset.store=false",
 		"fetch.queue.backoff.ms=10",
-		fmt.Sprint("fetch.max.bytes=", FetchBytes),
-		fmt.Sprint("max.partition.fetch.bytes=", PartitionBytes),
 		fmt.Sprint("fetch.wait.max.ms=", FetchWait.Milliseconds()),
 	}
 }

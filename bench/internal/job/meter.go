@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"os"
+	"sync/atomic"
 	"time"
 
 	"example.com/readcommitted/bench/internal/checksum"
@@ -11,27 +12,43 @@ import (
 	"example.com/readcommitted/bench/internal/usage"
 )
 
-// Meter is the record handler of the Go clients. It is not safe for concurrent use.
+// Meter is the record handler of the Go clients. Only CountFetch is safe for
+// concurrent use.
 type Meter struct {
-	job          Job
-	tails, waits bool
-	start        time.Time
-	startCPU     time.Duration
-	latencies    []time.Duration
-	report       Report
+	job       Job
+	tails     bool
+	wait      time.Duration // of the handler
+	fetches   atomic.Int64
+	start     time.Time
+	startCPU  time.Duration
+	latencies []time.Duration
+	report    Report
 }
 
 func startMeter(j Job) *Meter {
-	return &Meter{job: j, tails: j.Mode == Tail, waits: j.Mode == Handler, start: time.Now(), startCPU: usage.CPU()}
+	m := &Meter{job: j, tails: j.Mode == Tail, wait: map[Mode]time.Duration{Handler: HandlerWait, Slow: SlowWait}[j.Mode]}
+	m.restart()
+	return m
 }
 
-// Add handles a record. The job's last record stops the clocks.
+func (m *Meter) restart() {
+	m.start, m.startCPU = time.Now(), usage.CPU()
+	m.fetches.Store(0)
+}
+
+// CountFetch counts a Fetch request.
+func (m *Meter) CountFetch() { m.fetches.Add(1) }
+
+// Add handles a record. The job's last record stops the clocks, and later ones are ignored.
 func (m *Meter) Add(partition int32, offset int64, value []byte, c checksum.Content) {
+	if m.Done() {
+		return
+	}
 	m.report.Add(partition, offset, c)
 	if m.tails {
 		m.tail(value)
-	} else if m.waits && m.report.Records%HandlerRecords == 0 {
-		time.Sleep(HandlerWait)
+	} else if m.wait > 0 && m.report.Records%HandlerRecords == 0 {
+		time.Sleep(m.wait)
 	}
 	if m.report.Records == m.job.Records {
 		m.stop()
@@ -44,6 +61,7 @@ func (m *Meter) Done() bool { return m.report.Records >= m.job.Records }
 func (m *Meter) tail(value []byte) {
 	switch live := m.report.Records - int64(m.job.Partitions); {
 	case live == 0:
+		m.restart()
 		fmt.Println(Ready)
 	case live > 0:
 		sent := time.Unix(0, int64(binary.LittleEndian.Uint64(value[SentAt:])))
@@ -53,6 +71,7 @@ func (m *Meter) tail(value []byte) {
 
 func (m *Meter) stop() {
 	m.report.CPU, m.report.Wall = usage.CPU()-m.startCPU, time.Since(m.start)
+	m.report.Fetches = m.fetches.Load()
 	m.report.PeakKiB = usage.PeakKiB(os.Getpid())
 	m.report.Median, m.report.P99 = stats.Percentile(m.latencies, 50), stats.Percentile(m.latencies, 99)
 }

@@ -12,8 +12,11 @@ type Peer struct {
 	Name     string
 	Baseline string // the peer that its ratios refer to
 	GoHeap   bool   // can keep application data live
+	Minor    bool   // runs only every second round, and with the first heap size
 	Resident bool   // one process runs all jobs, after a warm-up for each workload
 
+	large    bool     // can fetch more than 1 MiB from a partition
+	tuned    bool     // runs only the catch-up rows
 	scales   bool     // runs the scaling rows
 	slow     bool     // reads smaller backlogs
 	needs    []string // programs on the PATH
@@ -27,14 +30,15 @@ type Peer struct {
 // All returns the peers, not yet built.
 func All() []*Peer {
 	return []*Peer{
-		{Name: "rc", Baseline: "kgo", GoHeap: true, scales: true, build: goProgram(".", "./clients/rc")},
-		{Name: "rc-reuse", Baseline: "kgo", GoHeap: true, scales: true, build: goProgram(".", "./clients/rc", "-reuse")},
+		{Name: "rc", Baseline: "kgo", GoHeap: true, large: true, scales: true, build: goProgram(".", "./clients/rc")},
+		{Name: "rc-reuse", Baseline: "kgo", GoHeap: true, large: true, scales: true, build: goProgram(".", "./clients/rc", "-reuse")},
 		{Name: "kgo", Baseline: "kgo", GoHeap: true, scales: true, build: goProgram(".", "./clients/kgo")},
 		{Name: "kgo-recycle", Baseline: "kgo", GoHeap: true, build: goProgram(".", "./clients/kgo", "-recycle")},
-		{Name: "sarama", Baseline: "kgo", GoHeap: true, build: goProgram(".", "./clients/sarama")},
-		{Name: "confluent", Baseline: "kgo", GoHeap: true, slow: true, needs: []string{"cc"}, build: confluentProgram},
-		{Name: "librdkafka", Baseline: "kgo", needs: []string{"cc"}, build: cProgram},
-		{Name: "java", Baseline: "kgo", Resident: true, needs: []string{"javac"}, build: javaProgram},
+		{Name: "kgo-tuned", Baseline: "kgo", GoHeap: true, large: true, tuned: true, build: goProgram(".", "./clients/kgo", "-tuned")},
+		{Name: "sarama", Baseline: "kgo", Minor: true, GoHeap: true, build: goProgram(".", "./clients/sarama")},
+		{Name: "confluent", Baseline: "kgo", Minor: true, GoHeap: true, slow: true, needs: []string{"cc"}, build: confluentProgram},
+		{Name: "librdkafka", Baseline: "kgo", Minor: true, needs: []string{"cc"}, build: cProgram},
+		{Name: "java", Baseline: "kgo", Minor: true, Resident: true, needs: []string{"javac"}, build: javaProgram},
 		{Name: "rcc", Baseline: "kcat", toolArgs: rccArgs, build: goProgram("..", "./cmd/rcc", "consume")},
 		{Name: "kcat", Baseline: "kcat", toolArgs: kcatArgs, needs: []string{"kcat"}, build: kcatProgram()},
 		{Name: "rcc-json", Baseline: "kcat-json", toolArgs: rccArgs, build: goProgram("..", "./cmd/rcc", "consume", "-J")},
@@ -44,7 +48,7 @@ func All() []*Peer {
 
 // Runs reports whether the peer takes part in a workload.
 func (p *Peer) Runs(w workload.Workload) bool {
-	return (p.toolArgs != nil) == (w.Mode == job.Print) && (w.Base == "" || p.scales)
+	return (p.toolArgs != nil) == (w.Mode == job.Print) && (w.Base == "" || p.scales) && (w.Mode == job.CatchUp || !p.tuned)
 }
 
 // Shape returns the topic that the peer reads. A slow peer reads a quarter as many
@@ -54,4 +58,17 @@ func (p *Peer) Shape(w workload.Workload) dataset.Shape {
 		return w.Shape.Scaled(0.25)
 	}
 	return w.Shape
+}
+
+// Reads returns the start of the topic up to where the peer stops. Where waits limit the
+// speed, a peer with small fetches keeps one speed throughout, so a part is enough. The
+// baseline reads more than the others, because every ratio depends on it.
+func (p *Peer) Reads(w workload.Workload) dataset.Shape {
+	switch {
+	case w.Part == 0, p.large && w.Mode == job.CatchUp:
+		return p.Shape(w)
+	case p.Name == p.Baseline, w.Mode == job.Slow:
+		return w.Shape.Scaled(w.Part)
+	}
+	return w.Shape.Scaled(0.4 * w.Part)
 }

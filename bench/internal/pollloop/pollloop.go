@@ -4,8 +4,10 @@ package pollloop
 import (
 	"context"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/bench/internal/checksum"
 	"example.com/readcommitted/bench/internal/job"
@@ -22,8 +24,6 @@ func Options(j job.Job) []kgo.Opt {
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(strings.Split(j.Brokers, ",")...),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.FetchMaxBytes(job.FetchBytes),
-		kgo.FetchMaxPartitionBytes(job.PartitionBytes),
 		kgo.FetchMaxWait(job.FetchWait),
 	}
 	if j.Mode == job.Group {
@@ -36,10 +36,26 @@ func Options(j job.Job) []kgo.Opt {
 	return append(opts, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{j.Topic: offsets}))
 }
 
+// MeteredOptions is like Options, and lets m count the Fetch requests of a tailing client.
+func MeteredOptions(j job.Job, m *job.Meter) []kgo.Opt {
+	if j.Mode != job.Tail {
+		return Options(j)
+	}
+	return append(Options(j), kgo.WithHooks(fetchCounter{m}))
+}
+
+type fetchCounter struct{ meter *job.Meter }
+
+func (c fetchCounter) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
+	if key == kmsg.Fetch.Int16() {
+		c.meter.CountFetch()
+	}
+}
+
 // Run polls until the meter is done. If recycle is set, it recycles every record.
 func Run(client Client, j job.Job, m *job.Meter, recycle bool) error {
 	limit, mark := 0, j.Mode == job.Group
-	if j.Mode == job.Handler {
+	if j.Mode == job.Handler || j.Mode == job.Slow {
 		limit = job.HandlerRecords
 	}
 	for !m.Done() {

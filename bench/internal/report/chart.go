@@ -1,59 +1,172 @@
 package report
 
 import (
+	"bytes"
 	"fmt"
+	"image/color"
+	"math"
+	"os"
 	"slices"
 
 	"gonum.org/v1/plot"
+	"gonum.org/v1/plot/font"
 	"gonum.org/v1/plot/plotter"
-	"gonum.org/v1/plot/plotutil"
 	"gonum.org/v1/plot/vg"
+	"gonum.org/v1/plot/vg/draw"
+	"gonum.org/v1/plot/vg/vgsvg"
 
+	"example.com/readcommitted/bench/internal/job"
 	"example.com/readcommitted/bench/internal/result"
 )
 
-// Chart draws each library's CPU time relative to kgo's, at the first heap size. The
-// extension of path selects the format. Without figures for kgo the chart is empty.
+// The layout, in points.
+const (
+	chartWidth  = 660
+	legendWidth = 90
+	margin      = 8
+	rowHeight   = 19
+	frameHeight = 70 // of a panel's title and axis
+)
+
+// labelled is the client whose ratio to kgo is printed in each row.
+const labelled = "rc"
+
+var (
+	blue   = color.RGBA{0x00, 0x5a, 0xb5, 0xff}
+	orange = color.RGBA{0xd5, 0x5e, 0x00, 0xff}
+	gray   = color.Gray{0x80}
+	sans   = font.Font{Typeface: "Liberation", Variant: "Sans", Size: 10}
+)
+
+// glyphs gives a family of clients one color. The order is that of the legend.
+var glyphs = []struct {
+	client string
+	style  draw.GlyphStyle
+}{
+	{"rc", draw.GlyphStyle{Color: blue, Radius: 4.5, Shape: draw.CircleGlyph{}}},
+	{"rc-reuse", draw.GlyphStyle{Color: blue, Radius: 4.5, Shape: draw.RingGlyph{}}},
+	{"kgo", draw.GlyphStyle{Color: orange, Radius: 4, Shape: draw.BoxGlyph{}}},
+	{"kgo-recycle", draw.GlyphStyle{Color: orange, Radius: 4, Shape: draw.SquareGlyph{}}},
+	{"kgo-tuned", draw.GlyphStyle{Color: orange, Radius: 5, Shape: draw.PyramidGlyph{}}},
+	{"sarama", draw.GlyphStyle{Color: gray, Radius: 4, Shape: draw.TriangleGlyph{}}},
+	{"confluent", draw.GlyphStyle{Color: gray, Radius: 4, Shape: draw.CrossGlyph{}}},
+	{"librdkafka", draw.GlyphStyle{Color: gray, Radius: 4, Shape: draw.PlusGlyph{}}},
+	{"java", draw.GlyphStyle{Color: gray, Radius: 2.5, Shape: draw.CircleGlyph{}}},
+}
+
+// panel is a dot plot with a line for each row and a logarithmic axis.
+type panel struct {
+	title, axis string
+	rows        []result.Row
+	metric      metric
+	relative    bool // to kgo
+	heap        int
+}
+
+// Chart writes an SVG file with each library's catch-up speed, and its CPU time relative
+// to kgo's, at the first heap size. It omits a panel that has no figures.
 func Chart(f result.File, path string) error {
-	rows, _ := split(f.Rows)
+	rows := withMode(f.Rows, job.Backlog, job.Handler, job.Group, job.CatchUp, job.Slow, job.Tail)
 	clients, heaps := axes(rows)
-	slices.Reverse(rows)
-	p := plot.New()
-	p.Title.Text = "CPU time per delivered record, " + heapName(heaps[0])
-	p.X.Label.Text = "ratio to kgo (lower is better)"
-	p.X.Min, p.X.Max = 0.5, 2
-	p.Legend.Top = true
-	p.Add(plotter.NewGrid())
-	for i, client := range clients {
-		dots, err := plotter.NewScatter(ratios(rows, client, heaps[0]))
+	panels := slices.DeleteFunc([]panel{
+		{"Catching up on one partition", "MB/s (higher is better)", withMode(rows, job.CatchUp), speed, false, heaps[0]},
+		{"CPU time per delivered record, " + heapName(heaps[0]), "ratio to kgo (lower is better)", rows, cpu, true, heaps[0]},
+	}, func(p panel) bool {
+		return !slices.ContainsFunc(clients, func(client string) bool { return len(p.points(client)) > 0 })
+	})
+	height := vg.Length(2 * margin)
+	for _, p := range panels {
+		height += p.height()
+	}
+	image := vgsvg.New(chartWidth, max(height, vg.Length(rowHeight*len(glyphs))))
+	page := draw.New(image)
+	page.SetColor(color.White)
+	page.Fill(page.Path())
+	page = draw.Crop(page, margin, -margin, margin, -margin)
+	legend(clients).Draw(page)
+	page.Max.X -= legendWidth
+	for _, p := range panels {
+		dots, err := p.plot()
 		if err != nil {
 			return err
 		}
-		dots.Color, dots.Shape, dots.Radius = plotutil.DarkColors[i%len(plotutil.DarkColors)], plotutil.Shape(i+firstSolidShape), 4
-		p.Add(dots)
-		p.Legend.Add(client, dots)
+		page.Min.Y = page.Max.Y - p.height()
+		dots.Draw(draw.Crop(page, 0, 0, margin, 0))
+		page.Max.Y = page.Min.Y
 	}
-	var powers, titles plot.ConstantTicks
-	for x := 1.0 / 16; x <= 64; x *= 2 {
-		powers = append(powers, plot.Tick{Value: x, Label: fmt.Sprint(x)})
+	var svg bytes.Buffer
+	if _, err := image.WriteTo(&svg); err != nil {
+		return err
 	}
-	for y, row := range rows {
-		titles = append(titles, plot.Tick{Value: float64(y), Label: row.Title})
-	}
-	p.X.Scale, p.X.Tick.Marker, p.Y.Tick.Marker = plot.LogScale{}, powers, titles
-	p.X.Min, p.X.Max = p.X.Min/1.2, p.X.Max*2.5 // leaves room for the legend
-	p.Y.Min, p.Y.Max = -0.5, float64(len(rows))
-	return p.Save(9*vg.Inch, vg.Length(140+20*len(rows)), path)
+	return os.WriteFile(path, svg.Bytes(), 0o644)
 }
 
-// firstSolidShape is an index into plotutil's shapes.
-const firstSolidShape = 5
+func legend(clients []string) *plot.Legend {
+	l := plot.NewLegend()
+	l.Top, l.TextStyle.Font, l.Padding, l.YOffs = true, sans, 3, -rowHeight
+	for _, g := range glyphs {
+		if slices.Contains(clients, g.client) {
+			l.Add(g.client, &plotter.Scatter{GlyphStyle: g.style})
+		}
+	}
+	return &l
+}
 
-func ratios(rows []result.Row, client string, heap int) (points plotter.XYs) {
-	for y, row := range rows {
-		c := row.Cell(client, heap)
-		if value, base := cpu.median(c), cpu.median(row.Cell(c.Baseline, heap)); value > 0 && base > 0 {
-			points = append(points, plotter.XY{X: value / base, Y: float64(y)})
+func (p panel) height() vg.Length { return vg.Length(frameHeight + rowHeight*len(p.rows)) }
+
+func (p panel) plot() (*plot.Plot, error) {
+	chart := plot.New()
+	chart.Title.Text, chart.X.Label.Text = p.title, p.axis
+	chart.Title.TextStyle.Font, chart.Title.Padding = font.From(sans, 13), 4
+	chart.X.Label.TextStyle.Font, chart.X.Tick.Label.Font, chart.Y.Tick.Label.Font = sans, sans, sans
+	grid := plotter.NewGrid()
+	grid.Vertical.Color, grid.Horizontal.Color = color.Gray{0xd8}, color.Gray{0xd8}
+	chart.Add(grid)
+	for _, g := range slices.Backward(glyphs) { // the first is on top
+		dots, err := plotter.NewScatter(p.points(g.client))
+		if err != nil {
+			return nil, err
+		}
+		dots.GlyphStyle = g.style
+		chart.Add(dots)
+	}
+	var steps, titles plot.ConstantTicks
+	for exponent := -2; exponent <= 4; exponent++ {
+		for _, digit := range []float64{1, 2, 5} {
+			x := digit * math.Pow10(exponent)
+			steps = append(steps, plot.Tick{Value: x, Label: fmt.Sprintf("%.*f", max(0, -exponent), x)})
+		}
+	}
+	for i, row := range p.rows {
+		title := row.Title
+		if ratio := p.ratio(row, labelled); ratio > 0 {
+			title += fmt.Sprintf("  (%s: %.1f x kgo)", labelled, ratio)
+		}
+		titles = append(titles, plot.Tick{Value: float64(-i), Label: title})
+	}
+	chart.X.Scale, chart.X.Tick.Marker, chart.Y.Tick.Marker = plot.LogScale{}, steps, titles
+	chart.X.Min, chart.X.Max = chart.X.Min/1.3, chart.X.Max*1.3
+	chart.Y.Min, chart.Y.Max = 0.5-float64(len(p.rows)), 0.5
+	return chart, nil
+}
+
+// ratio returns 0 unless both the client and kgo were measured.
+func (p panel) ratio(row result.Row, client string) float64 {
+	c := row.Cell(client, p.heap)
+	if base := p.metric.median(row.Cell(c.Baseline, p.heap)); base > 0 {
+		return p.metric.median(c) / base
+	}
+	return 0
+}
+
+func (p panel) points(client string) (points plotter.XYs) {
+	for i, row := range p.rows {
+		x := p.metric.median(row.Cell(client, p.heap))
+		if p.relative {
+			x = p.ratio(row, client)
+		}
+		if x > 0 {
+			points = append(points, plotter.XY{X: x, Y: float64(-i)})
 		}
 	}
 	return points

@@ -8,48 +8,88 @@ import (
 	"strings"
 	"time"
 
+	"example.com/readcommitted/bench/internal/job"
 	"example.com/readcommitted/bench/internal/result"
 	"example.com/readcommitted/bench/internal/stats"
 )
 
 const absent = "-"
 
+// section is a group of rows with a table for each metric and heap size.
+type section struct {
+	title   string
+	modes   []job.Mode
+	metrics []metric
+	growth  metric // compares the scaling rows with their bases
+	note    string
+}
+
+var sections = []section{
+	{
+		title: "Backlog", modes: []job.Mode{job.Backlog, job.Handler, job.Group},
+		metrics: []metric{cpu, throughput, memory}, growth: cpu,
+		note: "Times cover client creation to the last record. `confluent` reads a quarter of the data in most rows with small records.",
+	},
+	{
+		title: "Catch-up", modes: []job.Mode{job.CatchUp},
+		metrics: []metric{speed, cpu, memory, volume},
+		note: "One partition of uncompressed 1 kB values. Only `kgo-tuned` sets a fetch size. With a delay, the speed counts from the first " +
+			"Fetch request; CPU includes startup. Slow clients read only a part: see the table of MB read.",
+	},
+	{
+		title: "Slow handler", modes: []job.Mode{job.Slow},
+		metrics: []metric{memory, cpu},
+		note:    "Every client reads the same small part of the catch-up topic, and may buffer the rest.",
+	},
+	{
+		title: "Tailing", modes: []job.Mode{job.Tail},
+		metrics: []metric{cpu, cpuPerFetch, memory, medianLatency, p99Latency}, growth: cpuPerFetch,
+		note: "CPU counts from when the client has caught up. A Fetch returns several records if the client or the broker falls behind.",
+	},
+}
+
 // Markdown returns all tables.
 func Markdown(f result.File) string {
 	text := fmt.Sprintf("`%s` on %s: %s; %s.\n\n", f.Command, f.Date, f.Machine, f.Broker) +
-		"Figures are medians of the rounds. Ratios to kgo (for tools, to kcat) are in parentheses.\n"
+		"Figures are medians of the rounds. Ratios to kgo (for tools, to kcat) are in parentheses. " +
+		"A percentile needs five samples above it.\n"
 	for _, reason := range f.Skipped {
 		text += "\nSkipped " + reason + ".\n"
 	}
-	libraries, tools := split(f.Rows)
-	_, heaps := axes(libraries)
-	for _, m := range metrics {
-		for _, heap := range heaps {
-			text += metricTable(libraries, m, heap)
-		}
+	for _, s := range sections {
+		text += s.markdown(withMode(f.Rows, s.modes...))
 	}
-	for _, heap := range heaps {
-		text += scalingTable(libraries, heap)
-	}
-	for _, row := range tools {
+	for _, row := range withMode(f.Rows, job.Print) {
 		text += toolTable(row)
 	}
 	return text + txnTable(f.Txns)
 }
 
-func metricTable(rows []result.Row, m metric, heap int) string {
-	clients, _ := axes(rows)
-	var lines [][]string
-	for _, row := range rows {
-		lines = append(lines, figures(row.Title, row, clients, m, heap))
+func (s section) markdown(rows []result.Row) string {
+	if len(rows) == 0 {
+		return ""
 	}
-	return table(m.title+", "+heapName(heap), append([]string{"Workload"}, clients...), lines)
+	text := fmt.Sprintf("\n## %s\n\n%s\n", s.title, s.note)
+	clients, heaps := axes(rows)
+	for _, m := range s.metrics {
+		for i, heap := range heaps {
+			var lines [][]string
+			for _, row := range rows {
+				if i > 0 { // the first table has the clients to which the heap does not apply
+					row.Cells = slices.DeleteFunc(slices.Clone(row.Cells), func(c result.Cell) bool { return c.HeapMiB != heap })
+				}
+				lines = append(lines, figures(row.Title, row, clients, m, heap))
+			}
+			text += table(s.title+": "+m.title+", "+heapName(heap), append([]string{"Workload"}, clients...), lines)
+		}
+	}
+	return text + growthTable(rows, s.growth, heaps[0])
 }
 
 func toolTable(row result.Row) string {
 	clients, _ := axes([]result.Row{row})
 	var lines [][]string
-	for _, m := range metrics {
+	for _, m := range []metric{cpu, throughput, memory} {
 		lines = append(lines, figures(m.title, row, clients, m, 0))
 	}
 	return table("Command-line tools, "+row.Title, append([]string{"Figure"}, clients...), lines)
@@ -64,7 +104,7 @@ func figures(label string, row result.Row, clients []string, m metric, heap int)
 	return line
 }
 
-func scalingTable(rows []result.Row, heap int) string {
+func growthTable(rows []result.Row, m metric, heap int) string {
 	scaled := slices.DeleteFunc(slices.Clone(rows), func(r result.Row) bool { return r.Base == "" })
 	clients, _ := axes(scaled)
 	var lines [][]string
@@ -73,13 +113,13 @@ func scalingTable(rows []result.Row, heap int) string {
 		if base < 0 {
 			continue
 		}
-		line := []string{row.Title}
+		line := []string{row.Title + ", against " + rows[base].Title}
 		for _, client := range clients {
-			line = append(line, fmt.Sprintf("%.2f x", cpu.median(row.Cell(client, heap))/cpu.median(rows[base].Cell(client, heap))))
+			line = append(line, fmt.Sprintf("%.2f x", m.median(row.Cell(client, heap))/m.median(rows[base].Cell(client, heap))))
 		}
 		lines = append(lines, line)
 	}
-	return table("Growth of CPU per record, "+heapName(heap), append([]string{"Workload"}, clients...), lines)
+	return table("Growth of "+m.title+", "+heapName(heap), append([]string{"Workload"}, clients...), lines)
 }
 
 func txnTable(txns []result.Txn) string {
@@ -95,8 +135,12 @@ func txnTable(txns []result.Txn) string {
 		if t.ReadCommitted {
 			isolation, fromEnd = "read_committed", percentiles(t.FromEnd, base.FromEnd)
 		}
+		fromProduce := percentiles(t.FromProduce, base.FromProduce)
+		if fromProduce[0] == absent {
+			continue
+		}
 		labels := []string{t.Duration.String(), isolation, t.Client, strconv.Itoa(len(t.FromProduce))}
-		lines = append(lines, slices.Concat(labels, percentiles(t.FromProduce, base.FromProduce), fromEnd))
+		lines = append(lines, slices.Concat(labels, fromProduce, fromEnd))
 	}
 	header := []string{"Transaction", "Isolation", "Client", "Samples", "From produce, median", "p99", "From EndTxn, median", "p99"}
 	return table("Delivery latency of transactions in ms", header, lines)
@@ -104,7 +148,7 @@ func txnTable(txns []result.Txn) string {
 
 func percentiles(samples, base []time.Duration) (cells []string) {
 	for _, p := range []int{50, 99} {
-		cells = append(cells, figure(millis(stats.Percentile(samples, p)), millis(stats.Percentile(base, p))))
+		cells = append(cells, figure(supported(stats.Percentile(samples, p), p, int64(len(samples))), millis(stats.Percentile(base, p))))
 	}
 	return cells
 }
@@ -121,16 +165,29 @@ func figure(value, base float64) string {
 	return fmt.Sprintf("%.*f (%.2f)", decimals, value, value/base)
 }
 
-// table formats the lines that have a figure. It returns "" if there are none.
+// table formats the lines and columns that have a figure. It returns "" if there are none.
 func table(title string, header []string, lines [][]string) string {
-	var body strings.Builder
-	for _, line := range lines {
-		if slices.ContainsFunc(line[1:], func(s string) bool { return s != absent }) {
-			body.WriteString("| " + strings.Join(line, " | ") + " |\n")
-		}
-	}
-	if body.Len() == 0 {
+	lines = slices.DeleteFunc(lines, func(line []string) bool {
+		return !slices.ContainsFunc(line[1:], func(s string) bool { return s != absent })
+	})
+	if len(lines) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("\n### %s\n\n| %s |\n|---|%s\n%s", title, strings.Join(header, " | "), strings.Repeat("--:|", len(header)-1), &body)
+	var columns []int
+	for i := range header {
+		if slices.ContainsFunc(lines, func(line []string) bool { return line[i] != absent }) {
+			columns = append(columns, i)
+		}
+	}
+	format := func(line []string) (text string) {
+		for _, i := range columns {
+			text += "| " + line[i] + " "
+		}
+		return text + "|\n"
+	}
+	text := fmt.Sprintf("\n### %s\n\n%s|---|%s\n", title, format(header), strings.Repeat("--:|", len(columns)-1))
+	for _, line := range lines {
+		text += format(line)
+	}
+	return text
 }

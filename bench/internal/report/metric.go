@@ -17,21 +17,30 @@ type metric struct {
 	of    func(job.Report) float64
 }
 
-var cpu = metric{"CPU seconds per million records", func(r job.Report) float64 { return r.CPU.Seconds() * 1e6 / float64(r.Records) }}
+var (
+	cpu           = metric{"CPU seconds per million records", func(r job.Report) float64 { return per(r.CPU.Seconds()*1e6, r.Timed()) }}
+	cpuPerFetch   = metric{"CPU microseconds per Fetch", func(r job.Report) float64 { return per(r.CPU.Seconds()*1e6, r.Fetches) }}
+	throughput    = metric{"thousand records a second", func(r job.Report) float64 { return float64(r.Records) / millis(r.Wall) }}
+	speed         = metric{"MB/s", func(r job.Report) float64 { return float64(r.Bytes) / 1e6 / r.Wall.Seconds() }}
+	volume        = metric{"MB read", func(r job.Report) float64 { return float64(r.Bytes) / 1e6 }}
+	memory        = metric{"peak resident memory in MiB", func(r job.Report) float64 { return float64(r.PeakKiB) / 1024 }}
+	medianLatency = metric{"median latency in ms", func(r job.Report) float64 { return supported(r.Median, 50, r.Timed()) }}
+	p99Latency    = metric{"p99 latency in ms", func(r job.Report) float64 { return supported(r.P99, 99, r.Timed()) }}
+)
 
-var metrics = []metric{
-	cpu,
-	{"Throughput in thousand records a second", throughput},
-	{"Peak resident memory in MiB", func(r job.Report) float64 { return float64(r.PeakKiB) / 1024 }},
-	{"Median latency in ms", func(r job.Report) float64 { return millis(r.Median) }},
-	{"p99 latency in ms", func(r job.Report) float64 { return millis(r.P99) }},
+func per(total float64, n int64) float64 {
+	if n == 0 {
+		return 0
+	}
+	return total / float64(n)
 }
 
-func throughput(r job.Report) float64 {
-	if r.Median != 0 {
-		return 0 // the producer sets the pace of a tailing client
+// supported returns a percentile in milliseconds, or 0 if fewer than five samples lie above it.
+func supported(value time.Duration, percent int, samples int64) float64 {
+	if samples*int64(100-percent) < 5*100 {
+		return 0
 	}
-	return float64(r.Records) / millis(r.Wall)
+	return millis(value)
 }
 
 func millis(d time.Duration) float64 { return d.Seconds() * 1000 }
@@ -62,21 +71,14 @@ func axes(rows []result.Row) (clients []string, heaps []int) {
 	return clients, heaps
 }
 
-// split separates the rows of libraries from those of command-line tools.
-func split(rows []result.Row) (libraries, tools []result.Row) {
-	for _, row := range rows {
-		if row.Mode == job.Print {
-			tools = append(tools, row)
-		} else {
-			libraries = append(libraries, row)
-		}
-	}
-	return libraries, tools
+// withMode returns the rows that have one of the modes.
+func withMode(rows []result.Row, modes ...job.Mode) []result.Row {
+	return slices.DeleteFunc(slices.Clone(rows), func(r result.Row) bool { return !slices.Contains(modes, r.Mode) })
 }
 
 func heapName(mib int) string {
 	if mib == 0 {
 		return "tiny heap"
 	}
-	return fmt.Sprintf("%d MiB live in Go clients", mib)
+	return fmt.Sprintf("%d MiB live", mib)
 }

@@ -1,7 +1,9 @@
 package report
 
 import (
+	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -23,15 +25,62 @@ func cell(client string, heap int, seconds ...time.Duration) result.Cell {
 func TestSavedResultRendersMediansAndRatios(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "result")
 	require.NoError(t, result.File{Rows: []result.Row{
-		{Name: "a", Title: "A", Cells: []result.Cell{cell("rc", 100, 9, 1, 2), cell("kgo", 100, 4), cell("java", result.AnyHeap, 8)}},
-		{Base: "a", Title: "B", Cells: []result.Cell{cell("rc", 100, 3)}},
+		{Name: "a", Mode: job.Backlog, Title: "A", Cells: []result.Cell{cell("rc", 100, 9, 1, 2), cell("kgo", 100, 4), cell("java", result.AnyHeap, 8)}},
+		{Base: "a", Mode: job.Backlog, Title: "B", Cells: []result.Cell{cell("rc", 100, 3)}},
 	}}.Save(path))
 	f, err := result.Load(path)
 	require.NoError(t, err)
 	text := Markdown(f)
 	require.Contains(t, text, "| A | 2.00 (0.50) | 4.00 (1.00) | 8.00 (2.00) |\n| B | 3.00 | - | - |")
-	require.Contains(t, text, "| B | 1.50 x |")
+	require.Contains(t, text, "| B, against A | 1.50 x |")
 	require.NotContains(t, text, "latency")
 	require.NoError(t, Chart(f, path+".svg"))
 	require.NoError(t, Chart(result.File{}, path+".svg"))
+}
+
+func TestSecondHeapRepeatsNoColumn(t *testing.T) {
+	text := Markdown(result.File{Rows: []result.Row{
+		{Title: "A", Mode: job.Backlog, Cells: []result.Cell{cell("kgo", 0, 4), cell("kgo", 100, 2), cell("java", result.AnyHeap, 8)}},
+	}})
+	require.Contains(t, text, "tiny heap\n\n| Workload | kgo | java |\n")
+	require.Contains(t, text, "100 MiB live\n\n| Workload | kgo |\n|---|--:|\n| A | 2.00 (1.00) |\n")
+}
+
+func single(title string, mode job.Mode, rc, kgo job.Report) result.File {
+	return result.File{Rows: []result.Row{{Title: title, Mode: mode, Cells: []result.Cell{
+		{Client: "rc", Baseline: "kgo", Runs: []job.Report{rc}},
+		{Client: "kgo", Baseline: "kgo", Runs: []job.Report{kgo}},
+	}}}}
+}
+
+func TestCatchUpComparesSpeedsOfDifferentParts(t *testing.T) {
+	f := single("C", job.CatchUp, job.Report{Bytes: 200e6, Wall: 2 * time.Second}, job.Report{Bytes: 40e6, Wall: 4 * time.Second})
+	text := Markdown(f)
+	require.Contains(t, text, "| C | 100 (10.00) | 10.0 (1.00) |")
+	require.Contains(t, text, "| C | 200 (5.00) | 40.0 (1.00) |")
+	path := filepath.Join(t.TempDir(), "chart.svg")
+	require.NoError(t, Chart(f, path))
+	svg, err := os.ReadFile(path)
+	require.NoError(t, err)
+	require.Contains(t, string(svg), "rc: 10.0 x kgo")
+	require.NotContains(t, string(svg), "CPU")
+}
+
+func TestTailingExcludesRecordsBeforeReady(t *testing.T) {
+	r := job.Report{Sum: checksum.Sum{Records: 1100}, Untimed: 1000, CPU: time.Millisecond, Fetches: 50, Median: time.Millisecond, P99: time.Second}
+	text := Markdown(single("T", job.Tail, r, r))
+	require.Contains(t, text, "| T | 10.0 (1.00) |")
+	require.Contains(t, text, "| T | 20.0 (1.00) |")
+	require.Contains(t, text, "median latency")
+	require.NotContains(t, text, "p99")
+}
+
+func TestPercentilesNeedSamples(t *testing.T) {
+	txn := func(d time.Duration, samples int) result.Txn {
+		return result.Txn{Duration: d, Client: "rc", FromProduce: slices.Repeat([]time.Duration{time.Millisecond}, samples)}
+	}
+	text := Markdown(result.File{Txns: []result.Txn{txn(time.Millisecond, 500), txn(time.Second, 29), txn(10*time.Second, 3)}})
+	require.Contains(t, text, "| 500 | 1.00 | 1.00 |\n")
+	require.Contains(t, text, "| 29 | 1.00 | - |\n")
+	require.NotContains(t, text, "10s")
 }

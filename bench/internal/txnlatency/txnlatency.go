@@ -19,7 +19,7 @@ import (
 	"example.com/readcommitted/bench/internal/result"
 )
 
-var durations = []time.Duration{10 * time.Millisecond, 100 * time.Millisecond, time.Second, 10 * time.Second}
+var durations = []time.Duration{10 * time.Millisecond, 100 * time.Millisecond, time.Second}
 
 // pause lets the coordinator complete a transaction before the next one begins.
 const pause = 40 * time.Millisecond

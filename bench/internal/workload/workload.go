@@ -2,9 +2,16 @@
 package workload
 
 import (
+	"fmt"
+	"slices"
+	"time"
+
 	"example.com/readcommitted/bench/internal/dataset"
 	"example.com/readcommitted/bench/internal/job"
 )
+
+// RemoteRead is the time that each read from tiered storage takes.
+const RemoteRead = 50 * time.Millisecond
 
 // Workload is a topic and a way to read it.
 type Workload struct {
@@ -12,35 +19,78 @@ type Workload struct {
 	Title string
 	Mode  job.Mode
 	Shape dataset.Shape
-	Base  string // for a scaling row, the workload that it enlarges
+	Base  string        // for a scaling row, the workload that it enlarges
+	Delay time.Duration // added to each request
+	// Part is set if waits, not the CPU, limit the speed. It is the fraction of the only
+	// partition that kgo reads.
+	Part  float64
+	OptIn bool // runs only if named
 }
 
-// All returns the workloads, sized so that kgo needs about 0.3 s of CPU for each.
-func All() []Workload {
+// AllHeaps reports whether the workload runs with every heap size, not only the first.
+func (w Workload) AllHeaps() bool {
+	return w.Base == "" && (w.Mode == job.Backlog || w.Mode == job.Handler || w.Mode == job.Group)
+}
+
+// All returns the workloads.
+func All() []Workload { return slices.Concat(backlogs(), catchUps(), tails()) }
+
+// backlogs are sized so that kgo needs about 0.3 s of CPU for each.
+func backlogs() []Workload {
 	lz4 := shape("lz4", 100, 100, 600_000)
 	headers := shape("lz4", 200, 100, 240_000)
 	headers.Headers = true
 	half, most := shape("none", 100, 100, 960_000), shape("none", 100, 100, 1_080_000)
 	half.Aborted, most.Aborted = 50, 90
-	wide, tail := lz4, shape("none", 100, 1, 1000)
-	wide.Partitions, tail.Partitions = 10*lz4.Partitions, 1000
+	single, wide := lz4, lz4
+	single.Partitions, wide.Partitions = 1, 10*lz4.Partitions
 	return []Workload{
-		{"none", "100 B, uncompressed", job.Backlog, shape("none", 100, 100, 840_000), ""},
-		{"lz4", "100 B, lz4", job.Backlog, lz4, ""},
-		{"zstd", "100 B, zstd", job.Backlog, shape("zstd", 100, 100, 420_000), ""},
-		{"gzip", "100 B, gzip", job.Backlog, shape("gzip", 100, 100, 270_000), ""},
-		{"headers", "200 B, 4 headers, lz4", job.Backlog, headers, ""},
-		{"small", "3 records a batch, snappy", job.Backlog, shape("snappy", 100, 3, 318_000), ""},
-		{"large", "20 kB, uncompressed", job.Backlog, shape("none", 20_000, 10, 18_000), ""},
-		{"handler", "1 kB, zstd, I/O-bound handler", job.Handler, shape("zstd", 1000, 100, 108_000), ""},
-		{"group", "group that marks every record", job.Group, lz4.Scaled(0.6), ""},
-		{"aborted50", "50 % aborted", job.Backlog, half, ""},
-		{"aborted90", "90 % aborted", job.Backlog, most, ""},
-		{"partitions10x", "lz4, 10 x the partitions", job.Backlog, wide, "lz4"},
-		{"records10x", "lz4, 10 x the records", job.Backlog, lz4.Scaled(10), "lz4"},
-		{"print", "printing 100 B, lz4", job.Print, lz4.Scaled(0.6), ""},
-		{"tail", "tailing 1,000 partitions", job.Tail, tail, ""},
+		{Name: "none", Title: "100 B, uncompressed", Mode: job.Backlog, Shape: shape("none", 100, 100, 840_000)},
+		{Name: "lz4", Title: "100 B, lz4", Mode: job.Backlog, Shape: lz4},
+		{Name: "lz4-single", Title: "100 B, lz4, one partition", Mode: job.Backlog, Shape: single},
+		{Name: "zstd", Title: "100 B, zstd", Mode: job.Backlog, Shape: shape("zstd", 100, 100, 420_000)},
+		{Name: "gzip", Title: "100 B, gzip", Mode: job.Backlog, Shape: shape("gzip", 100, 100, 270_000)},
+		{Name: "headers", Title: "200 B, 4 headers, lz4", Mode: job.Backlog, Shape: headers},
+		{Name: "small", Title: "3 records a batch, snappy", Mode: job.Backlog, Shape: shape("snappy", 100, 3, 318_000)},
+		{Name: "large", Title: "20 kB, uncompressed", Mode: job.Backlog, Shape: shape("none", 20_000, 10, 18_000)},
+		{Name: "handler", Title: "1 kB, zstd, I/O-bound handler", Mode: job.Handler, Shape: shape("zstd", 1000, 100, 108_000)},
+		{Name: "group", Title: "group that marks every record", Mode: job.Group, Shape: lz4.Scaled(0.6)},
+		{Name: "aborted50", Title: "50 % aborted", Mode: job.Backlog, Shape: half},
+		{Name: "aborted90", Title: "90 % aborted", Mode: job.Backlog, Shape: most},
+		{Name: "partitions10x", Title: "lz4, 10 x the partitions", Mode: job.Backlog, Shape: wide, Base: "lz4"},
+		{Name: "records10x", Title: "lz4, 10 x the records", Mode: job.Backlog, Shape: lz4.Scaled(10), Base: "lz4"},
+		{Name: "print", Title: "printing 100 B, lz4", Mode: job.Print, Shape: lz4.Scaled(0.6)},
 	}
+}
+
+// catchUps read one partition of 200 MB. kgo needs at most about 4 s for its part.
+func catchUps() []Workload {
+	local := shape("none", 1000, 100, 200_000)
+	local.Partitions = 1
+	remote := local
+	remote.Tiered = true
+	delayed := func(ms int, part float64) Workload {
+		return Workload{
+			Name: fmt.Sprint("catchup", ms), Title: fmt.Sprintf("catch-up, %d ms delay", ms),
+			Mode: job.CatchUp, Shape: local, Delay: time.Duration(ms) * time.Millisecond, Part: part,
+		}
+	}
+	return []Workload{
+		delayed(0, 0), delayed(2, 0), delayed(20, 1), delayed(100, 0.2),
+		{Name: "tiered", Title: fmt.Sprintf("catch-up, tiered, %d ms a read", RemoteRead.Milliseconds()), Mode: job.CatchUp, Shape: remote, Part: 0.3},
+		{Name: "slow", Title: "10 MB/s handler, 20 ms delay", Mode: job.Slow, Shape: local, Delay: 20 * time.Millisecond, Part: 0.1},
+	}
+}
+
+func tails() []Workload {
+	tail := func(name, count string, partitions int32) Workload {
+		s := shape("none", 100, 1, 1000)
+		s.Partitions = partitions
+		return Workload{Name: name, Title: "tailing " + count + " partitions", Mode: job.Tail, Shape: s}
+	}
+	widest := tail("tail10000", "10,000", 10_000)
+	widest.Base, widest.OptIn = "tail100", true
+	return []Workload{tail("tail6", "6", 6), tail("tail100", "100", 100), tail("tail", "1,000", 1000), widest}
 }
 
 func shape(codec string, valueBytes, batchRecords, records int) dataset.Shape {
