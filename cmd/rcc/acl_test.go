@@ -183,3 +183,39 @@ func TestDemoWithReadOnlyACLFails(t *testing.T) {
 	requireFailure(t, errs.String(), `create topic rcc-demo-[0-9a-f]{8}: .*AUTHORIZATION_FAILED: .*`, `check the ACLs: user alice needs .*`)
 	t.Log(errs.String())
 }
+
+func TestTxnListNoticesHiddenIDs(t *testing.T) {
+	allIDs := allow(kmsg.ACLResourceTypeTransactionalId, "*", kmsg.ACLOperationDescribe)
+	cluster := allow(kmsg.ACLResourceTypeCluster, "kafka-cluster", kmsg.ACLOperationDescribe)
+	deny := func(prefix string) kfake.ACL {
+		return kfake.ACL{Resource: allIDs.Resource, Name: prefix, Pattern: kmsg.ACLResourcePatternTypePrefixed, Operation: allIDs.Operation}
+	}
+	for name, tt := range map[string]struct {
+		acls []kfake.ACL
+		code int
+		want string
+	}{
+		"none hidden":     {[]kfake.ACL{allIDs, cluster}, cli.ExitOK, ""},
+		"some denied":     {[]kfake.ACL{allIDs, cluster, deny("app-1")}, cli.ExitOK, "DESCRIBE on all transactional IDs"},
+		"all denied":      {[]kfake.ACL{allIDs, cluster, deny("app-")}, 4, "DESCRIBE on all transactional IDs"},
+		"unreadable ACLs": {[]kfake.ACL{allIDs, deny("app-1")}, cli.ExitOK, "DESCRIBE on the cluster"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p, _ := aclBroker(t, tt.acls...)
+			for _, id := range []string{"app-1", "app-2"} {
+				producer, err := kgo.NewClient(kgo.SeedBrokers(p.address), kgo.TransactionalID(id),
+					kgo.SASL(scram.Auth{User: "root", Pass: "root"}.AsSha256Mechanism()))
+				require.NoError(t, err)
+				t.Cleanup(producer.Close)
+				_, _, err = producer.ProducerID(t.Context())
+				require.NoError(t, err)
+			}
+			var out bytes.Buffer
+			code := run(t.Context(), append([]string{"txn", "list", "-b", p.address}, properties(scramLogin...)...), nil, &out, &out)
+			require.Equal(t, tt.code, code, &out)
+			require.Equal(t, tt.want != "", strings.Contains(unwrap(out.String()), "may be hidden"), &out)
+			require.Contains(t, unwrap(out.String()), tt.want)
+		})
+	}
+}

@@ -24,15 +24,15 @@ func (in *Inspector) CheckTopicsVisible(ctx context.Context) error {
 	return err
 }
 
-// CheckIDsListed returns nil if the caller may describe an unused transactional
-// ID, and every ID has a coordinator.
+// CheckIDsListed returns nil if the caller may describe every transactional ID, and
+// every ID has a coordinator.
 func (in *Inspector) CheckIDsListed(ctx context.Context) error {
 	brokers, err := in.brokers(ctx)
 	if err != nil {
 		return err
 	}
-	if _, err := in.coordinated(ctx, brokers[0], []string{probeName}); errors.Is(err, kerr.TransactionalIDAuthorizationFailed) {
-		return errIDsHidden
+	if err := in.checkVisibility(ctx, brokers[0]); err != nil {
+		return err
 	}
 	return in.checkCoordinators(ctx, brokers)
 }

@@ -32,7 +32,8 @@ func (s *session) listCommand() *cobra.Command {
 		Short: "list transactional IDs and their states",
 		Long: `List transactional IDs and their states. Kafka silently omits IDs that you may
 not describe, and IDs whose coordinator is offline. rcc warns if either is
-possible, and exits with 4 if the list is then empty.`,
+possible, and exits with 4 if the list is then empty. To rule out hidden IDs, it
+reads the ACLs, which needs DESCRIBE on the cluster.`,
 		Example: "  rcc txn list --state ongoing -b kafka-1:9092",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
