@@ -190,6 +190,7 @@ linters:
           allow:
             - $gostd
             - example.com/readcommitted/conformance/internal/model
+            - example.com/readcommitted/internal/fetchsize # sizes requests; decides nothing about their content
             - github.com/twmb/franz-go/pkg/kerr
             - github.com/twmb/franz-go/pkg/kgo
             - github.com/twmb/franz-go/pkg/kmsg
@@ -336,6 +337,7 @@ linters:
           allow:
             - $gostd
             - example.com/readcommitted/cmd/rcc/internal/cli$
+            - example.com/readcommitted/internal/fetchsize
             - github.com/twmb/franz-go/pkg/
         rcc-inspect:
           list-mode: strict

@@ -28,6 +28,9 @@ type Config struct {
 
 	// DialTimeout limits one connection attempt. It is 0 if unset.
 	DialTimeout time.Duration
+	// MaxPartitionBytes is max.partition.fetch.bytes. It is 0 if unset, which a kgo client
+	// cannot tell from its default.
+	MaxPartitionBytes int32
 
 	Warnings []string  // insecure or suspicious settings
 	Ignored  []Ignored // properties that have no effect, by file

@@ -11,10 +11,11 @@ import (
 )
 
 const (
-	fetchMaxBytes   = "fetch.max.bytes"
-	receiveMaxBytes = "receive.message.max.bytes"
-	setupTimeout    = "socket.connection.setup.timeout.ms"
-	maxIdle         = "connections.max.idle.ms"
+	fetchMaxBytes     = "fetch.max.bytes"
+	partitionMaxBytes = "max.partition.fetch.bytes"
+	receiveMaxBytes   = "receive.message.max.bytes"
+	setupTimeout      = "socket.connection.setup.timeout.ms"
+	maxIdle           = "connections.max.idle.ms"
 
 	// The defaults of kgo.FetchMaxBytes and kgo.BrokerMaxReadBytes.
 	defaultFetchMax   = 50 << 20
@@ -30,7 +31,7 @@ var numericProperties = []struct {
 }{
 	{"fetch.min.bytes", 1, math.MaxInt32, func(n int64) []kgo.Opt { return []kgo.Opt{kgo.FetchMinBytes(int32(n))} }},
 	{fetchMaxBytes, 1, 512 << 20, fetchBytesOptions},
-	{"max.partition.fetch.bytes", 1, 512 << 20, func(n int64) []kgo.Opt { return []kgo.Opt{kgo.FetchMaxPartitionBytes(int32(n))} }},
+	{partitionMaxBytes, 1, 512 << 20, func(n int64) []kgo.Opt { return []kgo.Opt{kgo.FetchMaxPartitionBytes(int32(n))} }},
 	{receiveMaxBytes, 1000, 1 << 30, func(n int64) []kgo.Opt { return []kgo.Opt{kgo.BrokerMaxReadBytes(int32(max(n, 1<<10)))} }},
 	{"fetch.max.wait.ms", 10, 300_000, func(n int64) []kgo.Opt { return []kgo.Opt{kgo.FetchMaxWait(milliseconds(n))} }},
 	{"request.timeout.ms", 100, 900_000, func(n int64) []kgo.Opt { return []kgo.Opt{kgo.RequestTimeoutOverhead(milliseconds(n))} }},
@@ -105,6 +106,7 @@ func (l *loader) configureNumeric() {
 		l.config.addOptions(t.options(n)...)
 	}
 	l.config.DialTimeout = milliseconds(l.numbers[setupTimeout])
+	l.config.MaxPartitionBytes = int32(l.numbers[partitionMaxBytes])
 	l.fitFetchSize()
 }
 

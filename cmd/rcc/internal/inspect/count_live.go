@@ -21,15 +21,15 @@ func (r *countReport) countLive(ctx context.Context, t *target, client *kgo.Clie
 	// unmarked counts the records without a marker in transactions that began below the
 	// LSO, which the broker therefore regards as ended.
 	unmarked := map[*leader.Partition]*int64{}
-	plan := func(l *live) (int64, segment.Visitor, error) {
+	plan := func(l *live) (scanSpec, error) {
 		records := new(int64)
 		unmarked[l.at] = records
-		return 0, segment.Visitor{Transaction: func(t *segment.Transaction) error {
+		return scanSpec{needed: l.sampled.hw, visitor: segment.Visitor{Transaction: func(t *segment.Transaction) error {
 			if t.Outcome == segment.Undecided && max(t.FirstOffset, l.sampled.start) < l.sampled.lso {
 				*records += t.Records
 			}
 			return nil
-		}}, nil
+		}}}, nil
 	}
 	for i, result := range lt.scanAll(ctx, plan) {
 		p := lt.partitions[i]

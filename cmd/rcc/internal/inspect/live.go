@@ -35,8 +35,12 @@ func newLive(topic *liveTopic, p *leader.Partition) *live {
 func (l *live) info() origin { return l.sampled }
 
 func (l *live) scan(ctx context.Context, from int64, v segment.Visitor) (segment.Summary, error) {
+	return l.run(ctx, scanSpec{from: from, visitor: v})
+}
+
+func (l *live) run(ctx context.Context, spec scanSpec) (segment.Summary, error) {
 	bar := &progress{}
-	s := l.newScan(from, v, bar)
+	s := l.newScan(spec, bar)
 	bar.ProgressBar = l.app.NewProgressBar(s.End-s.Next, "offsets")
 	defer bar.Close()
 	l.client.Read(ctx, leader.ReadUncommitted, []*leader.Cursor{&s.Cursor})
@@ -50,9 +54,9 @@ type liveScan struct {
 	holes  *holeCheck
 }
 
-func (l *live) newScan(from int64, v segment.Visitor, bar *progress) *liveScan {
-	from = min(max(from, l.sampled.start), l.sampled.hw)
-	s := &liveScan{leader.Cursor{Partition: l.at, Next: from, End: l.sampled.hw, Size: minFetchBytes}, l, l.newHoleCheck(from, v)}
+func (l *live) newScan(spec scanSpec, bar *progress) *liveScan {
+	from := min(max(spec.from, l.sampled.start), l.sampled.hw)
+	s := &liveScan{leader.Cursor{Partition: l.at, Next: from, End: l.sampled.hw, Size: minFetchBytes, Needed: spec.needed}, l, l.newHoleCheck(from, spec.visitor)}
 	s.Consume = func(f *leader.Fetched) error {
 		next, err := l.classify(s.holes, f.RecordBatches, s.Next)
 		bar.add(next - s.Next)

@@ -7,9 +7,16 @@ import (
 	"example.com/readcommitted/segment"
 )
 
-// scanPlan returns where a partition's scan starts, and its visitor. It is called again
-// if the scan starts over. The visitors of different partitions run concurrently.
-type scanPlan func(*live) (from int64, v segment.Visitor, err error)
+// scanSpec describes the scan of one partition.
+type scanSpec struct {
+	from    int64
+	needed  int64 // the visitor does not end the scan below this offset
+	visitor segment.Visitor
+}
+
+// scanPlan returns a partition's scan. It is called again if the scan starts over. The
+// visitors of different partitions run concurrently.
+type scanPlan func(*live) (scanSpec, error)
 
 type partitionScan struct {
 	summary segment.Summary
@@ -24,9 +31,9 @@ func (lt *liveTopic) scanAll(ctx context.Context, plan scanPlan) []partitionScan
 	bar := &progress{}
 	for i, p := range lt.partitions {
 		results[i].err = lt.read(p, func(l *live) error {
-			from, v, err := plan(l)
+			spec, err := plan(l)
 			if err == nil {
-				scans[i] = l.newScan(from, v, bar)
+				scans[i] = l.newScan(spec, bar)
 				cursors, offsets = append(cursors, &scans[i].Cursor), offsets+scans[i].End-scans[i].Next
 			}
 			return err
@@ -56,9 +63,9 @@ func (lt *liveTopic) finishScan(ctx context.Context, p *leader.Partition, result
 
 func (lt *liveTopic) scanAlone(ctx context.Context, p *leader.Partition, plan scanPlan) (result partitionScan) {
 	result.err = lt.read(p, func(l *live) error {
-		from, v, err := plan(l)
+		spec, err := plan(l)
 		if err == nil {
-			result.summary, err = l.scan(ctx, from, v)
+			result.summary, err = l.run(ctx, spec)
 		}
 		return err
 	})

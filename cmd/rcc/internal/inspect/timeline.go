@@ -126,10 +126,10 @@ func (tl *timeline) add(ctx context.Context, s source) error {
 // addLive is like add for all partitions, in shared requests.
 func (tl *timeline) addLive(ctx context.Context, lt *liveTopic) error {
 	folders := map[*leader.Partition]*picture.Folder{}
-	results := lt.scanAll(ctx, func(l *live) (int64, segment.Visitor, error) {
+	results := lt.scanAll(ctx, func(l *live) (scanSpec, error) {
 		f, frame, err := tl.newFolder(ctx, l)
 		folders[l.at] = f
-		return frame.StartOffset, foldUntil(f, frame.EndOffset), err
+		return scanSpec{from: frame.StartOffset, needed: frame.EndOffset, visitor: foldUntil(f, frame.EndOffset)}, err
 	})
 	var lanes []*picture.Lane
 	for i, p := range lt.partitions {

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
@@ -44,9 +43,9 @@ type snapshot struct {
 }
 
 // collect returns a snapshot, and starts again after transient failures.
-func collect(ctx context.Context, client *kgo.Client, sel selection) snapshot {
+func collect(ctx context.Context, leaders *leader.Client, sel selection) snapshot {
 	for attempt := 1; ; attempt++ {
-		s := collectOnce(ctx, &leader.Client{Kgo: client, RetryTimeout: retryTimeout}, sel)
+		s := collectOnce(ctx, leaders, sel)
 		if attempt == maxAttempts || ctx.Err() != nil || !shouldRetry(s.rows) {
 			return s
 		}

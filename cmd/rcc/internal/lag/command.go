@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/leader"
 )
 
 const help = `Show the lag of consumer groups at read_committed, whichever client they use.
@@ -49,6 +50,8 @@ type options struct {
 	selection
 	watch       bool
 	maxReadable limit
+
+	maxPartitionBytes int32 // of the client config
 }
 
 // limit is a flag that holds a number of offsets, or off.
@@ -137,6 +140,7 @@ func run(ctx context.Context, a *cli.App, o options) error {
 	}
 	defer client.Close()
 	a.FlushNotes()
+	o.maxPartitionBytes = a.Config.MaxPartitionBytes
 	if o.watch {
 		return watch(ctx, a, client, o)
 	}
@@ -152,7 +156,8 @@ func run(ctx context.Context, a *cli.App, o options) error {
 }
 
 func measure(ctx context.Context, client *kgo.Client, o options) report {
-	return newReport(collect(ctx, client, o.selection), o.maxReadable)
+	leaders := &leader.Client{Kgo: client, RetryTimeout: retryTimeout, MaxPartitionBytes: o.maxPartitionBytes}
+	return newReport(collect(ctx, leaders, o.selection), o.maxReadable)
 }
 
 // watch prints reports until it is interrupted or stdout fails.

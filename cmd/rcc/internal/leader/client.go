@@ -40,6 +40,9 @@ type Client struct {
 	RetryTimeout time.Duration
 	// Throttle limits the rate of [Client.Read].
 	Throttle cli.Throttle
+	// MaxPartitionBytes, unless 0, limits what [Client.Read] requests per partition. The
+	// kgo.FetchMaxBytes of Kgo limits a whole response.
+	MaxPartitionBytes int32
 	// OnStall, if set, is called once per call, when a partition has been failing for
 	// five seconds.
 	OnStall func(*Partition)

@@ -22,6 +22,19 @@ type fetchSpec struct {
 	isolation int8
 	maxBytes  int32
 	maxWait   time.Duration
+	// grown is the size for a cursor with a backlog, or 0.
+	grown int32
+	// maxPartitionBytes is the user's limit, or 0.
+	maxPartitionBytes int32
+}
+
+// partitionBytes returns the number of bytes to request for a cursor.
+func (s fetchSpec) partitionBytes(cur *Cursor) int32 {
+	size := cur.Size
+	if cur.hasBacklog() {
+		size = max(size, int32(min(int64(s.grown), cur.backlog)))
+	}
+	return min(size, s.maxBytes, cmp.Or(s.maxPartitionBytes, size))
 }
 
 // fetchByName is a Fetch request for topics without an ID, which v13 requires.
@@ -29,9 +42,14 @@ type fetchByName struct{ *kmsg.FetchRequest }
 
 func (fetchByName) MaxVersion() int16 { return 12 }
 
-// fetch sends one request for the next offset of each cursor. The result lacks the
-// partitions that the broker omitted.
-func (c *Client) fetch(ctx context.Context, broker int32, spec fetchSpec, cursors []*Cursor) (map[key]*Fetched, error) {
+// fetchResponse is a Fetch response, without the partitions that the broker omitted.
+type fetchResponse struct {
+	partitions map[key]*Fetched
+	throttled  bool // by a quota
+}
+
+// fetch sends one request for the next offset of each cursor.
+func (c *Client) fetch(ctx context.Context, broker int32, spec fetchSpec, cursors []*Cursor) (fetchResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	req := kmsg.NewPtrFetchRequest()
@@ -44,7 +62,7 @@ func (c *Client) fetch(ctx context.Context, broker int32, spec fetchSpec, cursor
 			req.Topics = append(req.Topics, kmsg.FetchRequestTopic{Topic: cur.Topic, TopicID: cur.TopicID})
 		}
 		rp := kmsg.NewFetchRequestTopicPartition()
-		rp.Partition, rp.CurrentLeaderEpoch, rp.FetchOffset, rp.PartitionMaxBytes = cur.Index, cur.LeaderEpoch, cur.Next, min(cur.Size, spec.maxBytes)
+		rp.Partition, rp.CurrentLeaderEpoch, rp.FetchOffset, rp.PartitionMaxBytes = cur.Index, cur.LeaderEpoch, cur.Next, spec.partitionBytes(cur)
 		req.Topics[i].Partitions = append(req.Topics[i].Partitions, rp)
 	}
 	var sent kmsg.Request = req
@@ -53,11 +71,11 @@ func (c *Client) fetch(ctx context.Context, broker int32, spec fetchSpec, cursor
 	}
 	raw, err := c.Kgo.Broker(int(broker)).Request(ctx, sent)
 	if err != nil {
-		return nil, err
+		return fetchResponse{}, err
 	}
 	resp := raw.(*kmsg.FetchResponse)
 	if resp.Version < 4 {
-		return nil, finalError{errNoIsolation}
+		return fetchResponse{}, finalError{errNoIsolation}
 	}
 	fetched := make(map[key]*Fetched, len(cursors))
 	for _, t := range resp.Topics {
@@ -68,7 +86,7 @@ func (c *Client) fetch(ctx context.Context, broker int32, spec fetchSpec, cursor
 			fetched[key{t.Topic, t.Partitions[i].Partition}] = &t.Partitions[i]
 		}
 	}
-	return fetched, kerr.ErrorForCode(resp.ErrorCode)
+	return fetchResponse{fetched, resp.ThrottleMillis > 0}, kerr.ErrorForCode(resp.ErrorCode)
 }
 
 // fetchError returns the error of a partition that may be missing from its response.
@@ -90,9 +108,9 @@ func (c *Client) SampleOffsets(ctx context.Context, partitions []*Partition) {
 			cursors[i] = &Cursor{Partition: p, Next: p.HW, Size: 1}
 		}
 		began := time.Now()
-		fetched, requestErr := c.fetch(ctx, broker, fetchSpec{isolation: ReadCommitted, maxBytes: maxResponseBytes}, cursors)
+		resp, requestErr := c.fetch(ctx, broker, fetchSpec{isolation: ReadCommitted, maxBytes: min(baseResponseBytes, c.maxBytes())}, cursors)
 		for _, p := range led {
-			f := fetched[key{p.Topic, p.Index}]
+			f := resp.partitions[key{p.Topic, p.Index}]
 			if err := fetchError(f, requestErr); err != nil {
 				p.fail(err, time.Since(began))
 			} else if f.HighWatermark >= p.HW && f.LastStableOffset >= 0 {

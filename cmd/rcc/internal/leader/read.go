@@ -4,14 +4,16 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"sync/atomic"
+	"math"
+	"sync"
 	"time"
 )
 
 const (
-	maxResponseBytes = 4 << 20
-	maxResponses     = 8 // in memory at a time
-	remoteReadWait   = 2 * time.Second
+	// baseResponseBytes limits a response, unless a backlog makes it grow.
+	baseResponseBytes = 4 << 20
+	maxResponses      = 8 // in memory at a time
+	remoteReadWait    = 2 * time.Second
 )
 
 var errNoAdvance = errors.New("the broker returns no whole batch at this offset")
@@ -22,6 +24,9 @@ type Cursor struct {
 	Next, End int64
 	// Size is the number of bytes to request. It grows if a batch does not fit.
 	Size int32
+	// Needed is the offset up to which the read is certain to continue. Requests for the
+	// offsets below it grow beyond Size if the link is the bottleneck.
+	Needed int64
 	// Consume takes a response that starts with a whole batch, and raises Next. Its
 	// error ends the read. Calls for different cursors are concurrent.
 	Consume func(*Fetched) error
@@ -29,20 +34,22 @@ type Cursor struct {
 	// from Next to End.
 	CompactedTail bool
 
-	skipped bool // the last response had no batch
+	skipped bool  // the last response had no batch
+	backlog int64 // the estimated bytes from Next to Needed
 	tail    tailState
 }
 
 // Grow raises Size for a read that turns out to be long.
-func (cur *Cursor) Grow() { cur.Size = min(4*cur.Size, maxResponseBytes) }
+func (cur *Cursor) Grow() { cur.Size = min(4*cur.Size, baseResponseBytes) }
+
+func (cur *Cursor) hasBacklog() bool { return !cur.skipped && cur.backlog > int64(cur.Size) }
 
 func (cur *Cursor) active() bool { return cur.Err == nil && cur.Next < cur.End && !cur.CompactedTail }
 
 // Read fetches until each cursor reaches its end or a compacted tail, or its partition
 // has an error. The cursors must have different partitions.
 func (c *Client) Read(ctx context.Context, isolation int8, cursors []*Cursor) {
-	r := reader{Client: c, isolation: isolation, slots: make(chan struct{}, maxResponses)}
-	r.maxBytes.Store(c.Throttle.FetchSize(maxResponseBytes))
+	r := reader{Client: c, isolation: isolation, slots: make(chan struct{}, maxResponses), links: map[int32]*link{}}
 	var partitions []*Partition
 	byPartition := make(map[*Partition]*Cursor, len(cursors))
 	for _, cur := range cursors {
@@ -64,17 +71,30 @@ type reader struct {
 	*Client
 	isolation int8
 	slots     chan struct{}
-	maxBytes  atomic.Int32 // of a response
+
+	mu    sync.Mutex
+	links map[int32]*link // by broker
+}
+
+// link returns the state of the link to a broker, which outlasts retries.
+func (r *reader) link(broker int32) *link {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.links[broker] == nil {
+		r.links[broker] = r.newLink()
+	}
+	return r.links[broker]
 }
 
 // readBroker reads until every cursor has ended or failed. It finishes the cursors in
 // order, so that each partition is read within a short time.
 func (r *reader) readBroker(ctx context.Context, broker int32, queue []*Cursor) {
+	link := r.link(broker)
 	for len(queue) > 0 {
 		var batch []*Cursor
-		maxBytes := r.maxBytes.Load()
-		batch, queue = takeBatch(queue, maxBytes)
-		if took, err := r.readBatch(ctx, broker, batch, maxBytes); err != nil {
+		spec := fetchSpec{isolation: r.isolation, maxBytes: link.baseBytes(), maxWait: remoteReadWait, maxPartitionBytes: r.MaxPartitionBytes}
+		batch, queue = takeBatch(queue, spec)
+		if took, err := r.readBatch(ctx, broker, link, link.grow(spec, batch), batch); err != nil {
 			for _, cur := range append(batch, queue...) {
 				cur.fail(fetchError(nil, err), took)
 			}
@@ -91,18 +111,22 @@ func (r *reader) readBroker(ctx context.Context, broker int32, queue []*Cursor) 
 }
 
 // takeBatch splits off the cursors for one request. Their sizes add up to at most
-// maxBytes, so that none is crowded out. Skipped cursors get requests of their own,
+// spec.maxBytes, so that none is crowded out. Skipped cursors get requests of their own,
 // because only a response without any records shows that a partition has none.
-func takeBatch(queue []*Cursor, maxBytes int32) (batch, rest []*Cursor) {
-	room := maxBytes
+func takeBatch(queue []*Cursor, spec fetchSpec) (batch, rest []*Cursor) {
+	room := spec.maxBytes
 	for i, cur := range queue {
+		size := spec.partitionBytes(cur)
+		if cur.skipped { // so that it is finally alone, whatever the limits
+			size = cur.Size
+		}
 		switch {
 		case cur.skipped != queue[0].skipped:
 			rest = append(rest, cur)
-		case i > 0 && cur.Size > room:
+		case i > 0 && size > room:
 			return batch, append(rest, queue[i:]...)
 		default:
-			batch, room = append(batch, cur), room-cur.Size
+			batch, room = append(batch, cur), room-size
 		}
 	}
 	return batch, rest
@@ -110,18 +134,16 @@ func takeBatch(queue []*Cursor, maxBytes int32) (batch, rest []*Cursor) {
 
 // readBatch sends one request and applies the response. It returns an error only if the
 // whole request failed.
-func (r *reader) readBatch(ctx context.Context, broker int32, batch []*Cursor, maxBytes int32) (took time.Duration, err error) {
+func (r *reader) readBatch(ctx context.Context, broker int32, link *link, spec fetchSpec, batch []*Cursor) (took time.Duration, err error) {
 	r.slots <- struct{}{}
 	defer func() { <-r.slots }()
 	began := time.Now()
-	fetched, err := r.fetch(ctx, broker, fetchSpec{r.isolation, maxBytes, remoteReadWait}, batch)
+	resp, err := r.fetch(ctx, broker, spec, batch)
 	if took = time.Since(began); err != nil {
-		if took > remoteReadWait { // the link may be too slow for this size
-			r.maxBytes.Store(max(1, maxBytes/4))
-		}
+		link.failed(spec, batch, took)
 		return took, err
 	}
-	bytes := 0
+	fetched, bytes := resp.partitions, 0
 	for _, f := range fetched {
 		bytes += len(f.RecordBatches)
 	}
@@ -134,6 +156,7 @@ func (r *reader) readBatch(ctx context.Context, broker int32, batch []*Cursor, m
 			cur.fail(err, took)
 		}
 	}
+	link.received(batch, resp, began, took)
 	r.explainEmpty(ctx, broker, empty, fetched, began)
 	if err := r.Throttle.Wait(ctx, bytes); err != nil {
 		return 0, finalError{err}
@@ -150,7 +173,7 @@ func (cur *Cursor) apply(f *Fetched, shared bool) error {
 	}
 	if cur.skipped = f == nil || !startsWithBatch(f.RecordBatches); cur.skipped {
 		// A broker exceeds the size only for the first batch of a response.
-		if !shared && cur.Size == maxResponseBytes {
+		if !shared && cur.Size == baseResponseBytes {
 			return errNoAdvance
 		}
 		cur.Grow()
@@ -164,6 +187,8 @@ func (cur *Cursor) apply(f *Fetched, shared bool) error {
 		return errNoAdvance
 	}
 	cur.stalled, cur.tail = 0, tailState{}
+	bytesPerOffset := float64(len(f.RecordBatches)) / float64(max(1, cur.Next-from))
+	cur.backlog = int64(min(math.MaxInt32, bytesPerOffset*float64(max(0, cur.Needed-cur.Next))))
 	return nil
 }
 

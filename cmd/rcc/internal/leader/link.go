@@ -1,0 +1,74 @@
+package leader
+
+import (
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/fetchsize"
+)
+
+// link sizes the Fetch requests of a read at one broker.
+type link struct {
+	size       fetchsize.Controller
+	maxBytes   int32         // of a response, by the user's settings
+	timeout    time.Duration // of a request
+	receivedAt time.Time     // of the previous response
+}
+
+// maxBytes returns fetch.max.bytes, which is at most receive.message.max.bytes.
+func (c *Client) maxBytes() int32 { return c.Kgo.OptValue(kgo.FetchMaxBytes).(int32) }
+
+func (c *Client) newLink() *link {
+	overhead := c.Kgo.OptValue(kgo.RequestTimeoutOverhead).(time.Duration)
+	return &link{maxBytes: c.Throttle.FetchSize(c.maxBytes()), timeout: min(fetchTimeout, remoteReadWait+overhead)}
+}
+
+// limit returns the size that no response may exceed.
+func (l *link) limit() int64 { return min(int64(l.maxBytes), l.size.MaxBytes()) }
+
+// baseBytes returns the limit of a response that has not grown.
+func (l *link) baseBytes() int32 { return int32(min(l.limit(), baseResponseBytes)) }
+
+// grow raises the limits of a request for the cursors that have a backlog.
+func (l *link) grow(spec fetchSpec, batch []*Cursor) fetchSpec {
+	base, backlogs := fetchsize.Limits{Response: l.limit()}, 0
+	for _, cur := range batch {
+		if cur.hasBacklog() {
+			base.Partition, backlogs = max(base.Partition, int64(cur.Size)), backlogs+1
+		}
+	}
+	if grown := l.size.Grow(base, backlogs); grown != base {
+		spec.maxBytes, spec.grown = int32(grown.Response), int32(grown.Partition)
+	}
+	return spec
+}
+
+// failed records a request without a response.
+func (l *link) failed(spec fetchSpec, batch []*Cursor, took time.Duration) {
+	if took <= remoteReadWait {
+		l.size.Failed()
+		return
+	}
+	var size int64 // the link may be too slow for it
+	for _, cur := range batch {
+		size += int64(spec.partitionBytes(cur))
+	}
+	l.size.TimedOut(min(size, int64(spec.maxBytes)), false)
+}
+
+// received records a response after the cursors have consumed it. The reader sends one
+// request at a time, so it was busy from the previous response until sentAt.
+func (l *link) received(batch []*Cursor, resp fetchResponse, sentAt time.Time, took time.Duration) {
+	r := fetchsize.Response{Took: took, Timeout: l.timeout, Busy: sentAt.Sub(l.receivedAt), Throttled: resp.throttled}
+	for _, cur := range batch {
+		if f := resp.partitions[key{cur.Topic, cur.Index}]; f != nil {
+			r.Bytes += int64(len(f.RecordBatches))
+			if cur.active() && cur.Next < cur.Needed {
+				r.Backlog += int64(len(f.RecordBatches))
+			}
+		}
+	}
+	r.Empty, l.receivedAt = r.Bytes == 0, sentAt.Add(took)
+	l.size.Received(r)
+}
