@@ -10,12 +10,14 @@
 // and the affected batch are unchanged afterwards; otherwise the range is read again.
 //
 // Memory use depends on the batch size and the number of concurrent transactions, not
-// on the size of the window.
+// on the size of the window. If round trips limit the speed, up to 16 MiB per partition
+// are read ahead. The chunks and their read_committed requests stay the same.
 package audit
 
 import (
 	"cmp"
 	"context"
+	"math"
 	"sync"
 	"time"
 
@@ -42,6 +44,9 @@ type Options struct {
 	Parallel int
 	// Timeout limits the retries of one request.
 	Timeout time.Duration
+	// MaxPartitionBytes, unless 0, limits the bytes that a Fetch requests. So does the
+	// client's kgo.FetchMaxBytes, but not its kgo.FetchMaxPartitionBytes.
+	MaxPartitionBytes int32
 	// OnResponse receives the size of each response's record data. It may block to
 	// limit the read rate.
 	OnResponse func(ctx context.Context, bytes int)
@@ -108,6 +113,10 @@ type Finding struct {
 func Run(ctx context.Context, client *kgo.Client, windows []Window, options Options) []Result {
 	options.Timeout = cmp.Or(options.Timeout, DefaultTimeout)
 	shared := &cluster{client: client, options: options, unresponsive: map[int32]bool{}}
+	shared.allowed = limits{maxBytes: client.OptValue(kgo.FetchMaxBytes).(int32), partitionMaxBytes: math.MaxInt32}
+	if options.MaxPartitionBytes > 0 {
+		shared.allowed.partitionMaxBytes = options.MaxPartitionBytes
+	}
 	results := make([]Result, len(windows))
 	slots := make(chan struct{}, max(1, cmp.Or(options.Parallel, DefaultParallel)))
 	var running sync.WaitGroup

@@ -142,6 +142,7 @@ func (a *auditor) readWithRereads(ctx context.Context) error {
 // read checks the window from position on. It reads beyond the window only to find
 // the markers of transactions that the broker reported as stable.
 func (a *auditor) read(ctx context.Context) error {
+	a.ahead.discard()
 	if err := a.locate(ctx); err != nil {
 		return err
 	}
@@ -193,10 +194,13 @@ func (a *auditor) locate(ctx context.Context) error {
 // checkChunk reads the next chunk at read_uncommitted and checks the read_committed
 // responses for its offsets.
 func (a *auditor) checkChunk(ctx context.Context) error {
-	chunk, err := a.fetchChecked(ctx, fetchSpec{model.ReadUncommitted, a.position, chunkLimits}, needData)
+	next := fetchSpec{model.ReadUncommitted, a.position, chunkLimits}
+	next.limits.sequential = true
+	chunk, err := a.fetchChecked(ctx, next, needData)
 	if err != nil {
 		return err
 	}
+	a.ahead.estimateBacklog(chunk, a.result.Until)
 	a.compactedAway = a.compactedAway || a.chunks == 0 && chunk.compactedTail
 	start := a.position
 	if len(chunk.Batches) > 0 {
@@ -204,6 +208,9 @@ func (a *auditor) checkChunk(ctx context.Context) error {
 	}
 	log := model.NewLog(chunk.Partition, start, chunk.end, slices.Concat(a.open, chunk.Batches))
 	end := min(chunk.end, a.result.Until)
+	if a.ahead.grown && a.position < end && end <= chunk.LastStableOffset {
+		a.prefetch(ctx, append(probes(log, a.position, end, a.chunks), fetchSpec{model.ReadCommitted, a.position, chunkLimits}))
+	}
 	readable, err := a.checkRange(ctx, log, end, chunk.end >= chunk.HighWatermark)
 	if err != nil {
 		return err
@@ -213,6 +220,7 @@ func (a *auditor) checkChunk(ctx context.Context) error {
 			return err
 		}
 	}
+	a.ahead.prefetched = nil
 	if err := a.settle(ctx, log); err != nil {
 		return err
 	}

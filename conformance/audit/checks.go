@@ -128,6 +128,7 @@ func (a *auditor) followCompaction(ctx context.Context, log *model.Log, r *respo
 	if r.isEmpty() || !slices.ContainsFunc(spanned, func(b model.Batch) bool { return b.Count > 0 && !r.contains(&b) }) {
 		return nil
 	}
+	a.ahead.discard()
 	now, err := a.fetchChecked(ctx, fetchSpec{model.ReadUncommitted, r.FetchOffset, r.spec.limits}, allowEmpty)
 	if err != nil {
 		return err

@@ -39,6 +39,7 @@ var (
 type cluster struct {
 	client  *kgo.Client
 	options Options
+	allowed limits // by the user
 
 	mu sync.Mutex
 	// unresponsive holds the brokers that have served no chunk since a timeout. Their
@@ -71,6 +72,7 @@ type source struct {
 	leader, epoch int32 // -1 until known
 	logStart      int64 // the highest reported
 	bytes         int64
+	ahead         readAhead
 }
 
 // refresh looks up the leader in metadata that is at most maxAge old.
@@ -204,13 +206,23 @@ type fetchSpec struct {
 }
 
 // limits holds the size limits of a Fetch request. A broker returns at least one batch.
-type limits struct{ maxBytes, partitionMaxBytes int32 }
+type limits struct {
+	maxBytes, partitionMaxBytes int32
+	// sequential marks the request for the next chunk, which an earlier response may serve.
+	sequential bool
+}
+
+// within returns the limits, lowered to those allowed.
+func (l limits) within(allowed limits) limits {
+	l.maxBytes, l.partitionMaxBytes = min(l.maxBytes, allowed.maxBytes), min(l.partitionMaxBytes, allowed.partitionMaxBytes)
+	return l
+}
 
 // Brokers enforce the two limits separately, so each of them cuts some responses.
 var (
-	chunkLimits = limits{50 << 20, 1 << 20} // the Java consumer's defaults
-	probeLimits = limits{32 << 10, 1 << 20}
-	oneBatch    = limits{50 << 20, 1}
+	chunkLimits = limits{maxBytes: 50 << 20, partitionMaxBytes: 1 << 20} // the Java consumer's defaults
+	probeLimits = limits{maxBytes: 32 << 10, partitionMaxBytes: 1 << 20}
+	oneBatch    = limits{maxBytes: 50 << 20, partitionMaxBytes: 1}
 )
 
 // response is one partition of a Fetch response, without its v0 and v1 messages.
@@ -247,21 +259,26 @@ func (s *source) fetch(ctx context.Context, spec fetchSpec, heldBackAt int64) (r
 	var size int
 	var series emptySeries
 	err = s.retry(ctx, fmt.Sprintf("Fetch at offset %d", spec.offset), func(ctx context.Context) error {
-		p, err := s.fetchOnce(ctx, spec)
+		p, received, err := s.takeOrFetch(ctx, spec)
 		if err != nil {
 			return err
 		}
-		size, r = len(p.RecordBatches), s.observe(spec, p)
+		size, r = received, s.observe(spec, p)
 		if r.isEmpty() && (r.LastStableOffset < 0 || r.LastStableOffset > heldBackAt) {
 			return s.explainEmpty(ctx, &series, r)
 		}
 		return nil
 	})
+	s.account(ctx, size)
+	return r, err
+}
+
+// account counts received record data, and lets the caller limit the rate.
+func (s *source) account(ctx context.Context, size int) {
 	s.bytes += int64(size)
 	if s.options.OnResponse != nil {
 		s.options.OnResponse(ctx, size)
 	}
-	return r, err
 }
 
 // fetchByName is a Fetch request for a topic without an ID, which v13 requires.
@@ -269,7 +286,15 @@ type fetchByName struct{ *kmsg.FetchRequest }
 
 func (fetchByName) MaxVersion() int16 { return 12 }
 
-func (s *source) fetchOnce(ctx context.Context, spec fetchSpec) (*kmsg.FetchResponseTopicPartition, error) {
+// fetched is one partition of a Fetch response, as received.
+type fetched struct {
+	kmsg.FetchResponseTopicPartition
+	throttled bool // by a quota
+}
+
+// fetchOnce sends one request. It does not change s.
+func (s *source) fetchOnce(ctx context.Context, spec fetchSpec) (*fetched, error) {
+	spec.limits = spec.limits.within(s.allowed)
 	p := kmsg.NewFetchRequestTopicPartition()
 	p.Partition, p.FetchOffset, p.PartitionMaxBytes, p.CurrentLeaderEpoch = s.window.Partition, spec.offset, spec.limits.partitionMaxBytes, s.epoch
 	req := kmsg.NewPtrFetchRequest()
@@ -287,15 +312,16 @@ func (s *source) fetchOnce(ctx context.Context, spec fetchSpec) (*kmsg.FetchResp
 	if resp.Version < 4 {
 		return nil, errNoIsolation
 	}
-	fetched := model.FindPartition(resp, s.window.Partition)
-	if fetched == nil {
+	found := model.FindPartition(resp, s.window.Partition)
+	if found == nil {
 		return nil, cmp.Or(kerr.ErrorForCode(resp.ErrorCode), errOmitted)
 	}
-	return fetched, kerr.ErrorForCode(fetched.ErrorCode)
+	return &fetched{*found, resp.ThrottleMillis > 0}, kerr.ErrorForCode(found.ErrorCode)
 }
 
-func (s *source) observe(spec fetchSpec, p *kmsg.FetchResponseTopicPartition) *response {
-	v := model.NewFetchObservation(model.Partition{Topic: s.window.Topic, Index: s.window.Partition}, p)
+func (s *source) observe(spec fetchSpec, p *fetched) *response {
+	spec.limits = spec.limits.within(s.allowed)
+	v := model.NewFetchObservation(model.Partition{Topic: s.window.Topic, Index: s.window.Partition}, &p.FetchResponseTopicPartition)
 	v.Isolation, v.FetchOffset = spec.isolation, spec.offset
 	legacyEnd := int64(-1)
 	if v.ParseErr != nil {

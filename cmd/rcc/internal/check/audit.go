@@ -128,9 +128,10 @@ func runAudit(ctx context.Context, a *cli.App, f *auditFlags, topics []string, v
 	var barMu sync.Mutex
 	bar := a.NewProgressBar(total, "offsets")
 	results := audit.Run(ctx, client, windows, audit.Options{
-		Parallel:   f.parallel,
-		IsFatal:    cli.IsSASLError,
-		OnResponse: func(ctx context.Context, bytes int) { _ = throttle.Wait(ctx, bytes) }, // the next request sees the end of ctx
+		Parallel:          f.parallel,
+		MaxPartitionBytes: a.Config.MaxPartitionBytes,
+		IsFatal:           cli.IsSASLError,
+		OnResponse:        func(ctx context.Context, bytes int) { _ = throttle.Wait(ctx, bytes) }, // the next request sees the end of ctx
 		OnProgress: func(offsets int64) {
 			barMu.Lock()
 			defer barMu.Unlock()
