@@ -1,0 +1,84 @@
+package bench
+
+import (
+	"hash/crc32"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/batchdecode"
+	"example.com/readcommitted/bench/internal/usage"
+	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/pass"
+)
+
+// BenchmarkScan reports the speed of filtering without decoding, beside its
+// physical limit: one CRC-32C call per batch, with the batch boundaries known in
+// advance. The response is in the CPU cache for both. As in the consumer, the scan
+// audits the markers and allocates the index of the kept batches.
+func BenchmarkScan(b *testing.B) {
+	for _, records := range []int{1, 10, 100} {
+		for _, aborted := range []int{0, 50} {
+			c := workload{codec: batchtest.None, records: records, aborted: aborted}
+			b.Run(c.String(), func(b *testing.B) {
+				rp := c.response()
+				var scanner pass.Scanner
+				o := pass.Options{Audit: new(pass.Audit)}
+				scan := func() { sink += scanner.Scan(o, rp.RecordBatches, rp.AbortedTransactions).Next }
+				require.Equal(b, rp.HighWatermark, scanner.Scan(o, rp.RecordBatches, rp.AbortedTransactions).Next)
+
+				b.ReportAllocs()
+				scanTime, crcTime := alternate(b, scan, bareCRC(b, rp.RecordBatches))
+				size := float64(len(rp.RecordBatches))
+				b.ReportMetric(size/scanTime, "scan-GB/s")
+				b.ReportMetric(size/crcTime, "crc-GB/s")
+				b.ReportMetric(crcTime/scanTime, "scan/crc")
+			})
+		}
+	}
+}
+
+// bareCRC returns a function that computes the checksum of each batch.
+func bareCRC(b *testing.B, records []byte) func() {
+	const uncovered = 21 // the CRC covers a batch from its attributes on
+	var covered [][]byte
+	for len(records) > 0 {
+		batch, rest, err := batchdecode.Next(records)
+		require.NoError(b, err)
+		covered, records = append(covered, batch.Bytes()[uncovered:]), rest
+	}
+	table := crc32.MakeTable(crc32.Castagnoli)
+	return func() {
+		for _, data := range covered {
+			sink += int64(crc32.Checksum(data, table))
+		}
+	}
+}
+
+// callsPerTurn makes a turn last milliseconds. Reading the clock then costs
+// little, and a garbage collection usually ends in the turn that caused it.
+const callsPerTurn = 64
+
+// alternate returns the CPU time per call of f and of g, in nanoseconds. They take
+// turns, so that other load on the machine affects them equally.
+func alternate(b *testing.B, f, g func()) (fTime, gTime float64) {
+	if usage.CPU() == 0 {
+		b.Skip("this platform does not report CPU time")
+	}
+	turn := func(call func()) time.Duration {
+		before := usage.CPU()
+		for range callsPerTurn {
+			call()
+		}
+		return usage.CPU() - before
+	}
+	var fTotal, gTotal time.Duration
+	for b.Loop() {
+		fTotal += turn(f)
+		gTotal += turn(g)
+	}
+	b.ReportMetric(0, "ns/op")
+	calls := float64(b.N * callsPerTurn)
+	return float64(fTotal) / calls, float64(gTotal) / calls
+}
