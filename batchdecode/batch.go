@@ -52,7 +52,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // A legacy message has no producer and is neither transactional nor a control
 // batch. For the zero Batch, Bytes returns nil and the offsets are -1.
 type Batch struct {
-	data []byte // validated by next; has no spare capacity
+	data []byte // validated by nextBatch; has no spare capacity
 }
 
 // Next returns the first batch in b and the remaining bytes. It verifies that
@@ -70,15 +70,16 @@ type Batch struct {
 //
 // Source: ByteBufferLogInputStream and DefaultRecordBatch.ensureValid.
 func Next(b []byte) (batch Batch, rest []byte, err error) {
-	return next(b, true)
+	return nextBatch(b, true)
 }
 
 // NextUnchecked is like [Next] but does not verify the CRC.
 func NextUnchecked(b []byte) (batch Batch, rest []byte, err error) {
-	return next(b, false)
+	return nextBatch(b, false)
 }
 
-func next(b []byte, checkCRC bool) (Batch, []byte, error) {
+// nextBatchSlow reads a valid batch of any format, or reports why it is invalid.
+func nextBatchSlow(b []byte, checkCRC bool) (Batch, []byte, error) {
 	size, err := frame(b)
 	if err != nil {
 		return Batch{}, b, err

@@ -92,6 +92,14 @@ func (b Batch) Control(d Decompressor, limit int) (c ControlRecord, ok bool, err
 	if !b.IsControl() {
 		return ControlRecord{}, false, nil
 	}
+	if c, ok := b.markerFast(); ok {
+		return c, true, nil
+	}
+	return b.controlSlow(d, limit)
+}
+
+// controlSlow decodes the first record of any control batch.
+func (b Batch) controlSlow(d Decompressor, limit int) (c ControlRecord, ok bool, err error) {
 	records, err := b.Records(d, limit)
 	if err != nil {
 		return ControlRecord{}, false, err

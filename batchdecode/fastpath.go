@@ -1,24 +1,75 @@
 package batchdecode
 
+import (
+	"encoding/binary"
+	"hash/crc32"
+	"math"
+)
+
+// nextBatch reads a valid v2 batch with a single bounds check of its header, and
+// leaves everything else to nextBatchSlow.
+func nextBatch(b []byte, checkCRC bool) (Batch, []byte, error) {
+	if len(b) < HeaderLen || b[magicAt] != currentMagic {
+		return nextBatchSlow(b, checkCRC)
+	}
+	base := int64(binary.BigEndian.Uint64(b))
+	length := int(int32(binary.BigEndian.Uint32(b[batchLengthAt:HeaderLen])))
+	delta := int64(int32(binary.BigEndian.Uint32(b[lastOffsetDeltaAt:HeaderLen])))
+	count := int32(binary.BigEndian.Uint32(b[recordCountAt:HeaderLen]))
+	if length < minLengthV2 || length > len(b)-logOverhead || base < 0 || delta < 0 || base >= math.MaxInt64-delta || count < 0 {
+		return nextBatchSlow(b, checkCRC)
+	}
+	size := logOverhead + length
+	if checkCRC && crc32.Checksum(b[attributesAt:size], castagnoli) != binary.BigEndian.Uint32(b[crcAt:HeaderLen]) {
+		return nextBatchSlow(b, checkCRC)
+	}
+	return Batch{data: b[:size:size]}, b[size:], nil
+}
+
+// The record of a transaction marker as Kafka writes it. Only the type and the
+// coordinator epoch vary.
+const (
+	markerBeforeType  = "\x20\x00\x00\x00\x08\x00\x00\x00" // length 16, attributes, two deltas, key length 4, version, high byte of the type
+	markerBeforeEpoch = "\x0c\x00\x00"                     // value length 6, version
+
+	markerTypeAt    = len(markerBeforeType)
+	markerEpochAt   = markerTypeAt + 1 + len(markerBeforeEpoch)
+	markerHeadersAt = markerEpochAt + 4
+	markerLen       = markerHeadersAt + 1
+)
+
+// markerFast decodes a control batch that holds exactly such a record. Otherwise
+// it returns false, and the caller falls back to controlSlow.
+func (b Batch) markerFast() (ControlRecord, bool) {
+	r := b.Payload()
+	if len(r) != markerLen || b.Attributes()&codecMask != 0 || b.RecordCount() != 1 ||
+		string(r[:markerTypeAt]) != markerBeforeType || ControlType(r[markerTypeAt]) > ControlCommit ||
+		string(r[markerTypeAt+1:markerEpochAt]) != markerBeforeEpoch || r[markerHeadersAt] != 0 {
+		return ControlRecord{}, false
+	}
+	return ControlRecord{Type: ControlType(r[markerTypeAt]), CoordinatorEpoch: int32(binary.BigEndian.Uint32(r[markerEpochAt:]))}, true
+}
+
 // nextFast decodes the next record if it is valid and has no varint wider than
 // 28 bits. Otherwise it returns false without advancing, and the caller falls
-// back to nextSlow. It may modify r either way.
+// back to nextSlow. It may modify r either way, but leaves storing the key and
+// value to the caller.
 //
 // It keeps the position in a register and does not track field names. After a
 // failure the position is -1, which makes all later reads fail.
-func (it *Records) nextFast(r *Record) bool {
+func (it *Records) nextFast(r *Record) (key, value []byte, ok bool) {
 	length, at := fastVarint(it.section, it.at)
 	if at < 0 || length <= 0 || length > len(it.section)-at {
-		return false
+		return nil, nil, false
 	}
 	b := it.section[:at+length]
 	r.Attributes = int8(b[at])
 	timestampDelta, at := fastVarint(b, at+1)
 	delta, at := fastVarint(b, at)
 	n, at := fastVarint(b, at)
-	r.Key, at = fastBytes(b, at, n)
+	key, at = fastBytes(b, at, n)
 	n, at = fastVarint(b, at)
-	r.Value, at = fastBytes(b, at, n)
+	value, at = fastBytes(b, at, n)
 	r.headerCount, at = fastVarint(b, at)
 	if r.headerCount > 0 {
 		r.headers = b[at:len(b):len(b)]
@@ -28,11 +79,11 @@ func (it *Records) nextFast(r *Record) bool {
 	}
 	switch {
 	case at != len(b) || r.headerCount < 0:
-		return false
+		return nil, nil, false
 	case delta <= int(it.previousDelta) || delta > int(it.lastDelta):
-		return false
+		return nil, nil, false
 	case it.read == it.count-1 && len(b) < len(it.section):
-		return false
+		return nil, nil, false
 	}
 	r.Offset = it.baseOffset + int64(delta)
 	r.Timestamp = it.baseTimestamp + int64(timestampDelta)
@@ -42,7 +93,7 @@ func (it *Records) nextFast(r *Record) bool {
 	it.previousDelta = int32(delta)
 	it.at = len(b)
 	it.read++
-	return true
+	return key, value, true
 }
 
 // skipHeaders returns the position after count headers. If they are invalid, the

@@ -2,10 +2,13 @@ package batchdecode
 
 import (
 	"encoding/binary"
+	"math"
 	"math/rand/v2"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/internal/batchtest"
 )
 
 // randomSection returns count encoded records with occasional invalid or unusual
@@ -61,7 +64,10 @@ func TestFastPathMatchesSlowPath(t *testing.T) {
 		for {
 			var r, want Record
 			before := fast
-			ok := fast.read < fast.count && fast.nextFast(&r)
+			var ok bool
+			if fast.read < fast.count {
+				r.Key, r.Value, ok = fast.nextFast(&r)
+			}
 			if !ok {
 				require.Equal(t, before, fast, "a failed fast path must not change the iterator")
 				if fast.read >= fast.count || !fast.nextSlow(&r) {
@@ -85,4 +91,48 @@ func TestFastPathMatchesSlowPath(t *testing.T) {
 	}
 	require.Greater(t, fastCount, 10_000, "records with headers on the fast path")
 	require.Greater(t, failed, 1_000)
+}
+
+// eachByteChange calls f with every input that differs from b in at most one byte.
+func eachByteChange(b []byte, f func()) {
+	for i, original := range b {
+		for value := range 256 {
+			b[i] = byte(value)
+			f()
+		}
+		b[i] = original
+	}
+}
+
+func TestNextBatchMatchesSlowPath(t *testing.T) {
+	for _, base := range []int64{0, math.MaxInt64 - 200} {
+		b := batchtest.Data(base, base).Txn(7).Bytes()
+		eachByteChange(b[:HeaderLen], func() {
+			for _, checkCRC := range []bool{false, true} {
+				got, rest, err := nextBatch(b, checkCRC)
+				want, wantRest, wantErr := nextBatchSlow(b, checkCRC)
+				if (err == nil) != (wantErr == nil) || cap(got.data) != cap(want.data) || len(rest) != len(wantRest) {
+					t.Fatalf("%x: got %d bytes and %v, want %d bytes and %v", b, len(got.data), err, len(want.data), wantErr)
+				}
+			}
+		})
+	}
+}
+
+func TestMarkerFastMatchesSlowPath(t *testing.T) {
+	for _, marker := range [][]byte{batchtest.Abort(5, 7).Bytes(), batchtest.Commit(5, 7).Bytes()} {
+		_, ok := Batch{marker}.markerFast()
+		require.True(t, ok, "an ordinary marker takes the fast path")
+		eachByteChange(marker, func() {
+			b, _, err := NextUnchecked(marker)
+			if err != nil {
+				return
+			}
+			if got, ok := b.markerFast(); ok {
+				if want, ok, err := b.controlSlow(nil, 0); !ok || got != want {
+					t.Fatalf("%x: got %+v, want %+v, %v", marker, got, want, err)
+				}
+			}
+		})
+	}
 }

@@ -186,11 +186,23 @@ func (it *Records) Err() error { return it.err }
 //
 // Record offsets must increase and lie within the batch's range. If trailing
 // bytes follow the last record, Next fails without returning that record.
-func (it *Records) Next(r *Record) bool {
+func (it *Records) Next(r *Record) (ok bool) {
+	// Keep this method small enough to be inlined. The compiler then sees that the
+	// caller's record is on the stack, and stores the slices without write barriers.
+	r.Key, r.Value, ok = it.next(r)
+	return ok
+}
+
+// next is like Next, but returns the key and value instead of storing them.
+func (it *Records) next(r *Record) (key, value []byte, ok bool) {
 	if it.err != nil || it.read >= it.count {
-		return false
+		return nil, nil, false
 	}
-	return it.nextFast(r) || it.nextSlow(r)
+	if key, value, ok = it.nextFast(r); ok {
+		return key, value, true
+	}
+	ok = it.nextSlow(r)
+	return r.Key, r.Value, ok
 }
 
 // nextSlow decodes any valid record. For an invalid one it sets it.err.
