@@ -17,13 +17,35 @@ const maxAuditedProducers = 1 << 14
 // reset can hide a wrong verdict but never causes a false report.
 type Audit struct {
 	next int64 // expected base offset of the next batch
-	open map[int64]openTxn
-	peak int // largest size of open since it was allocated
+
+	// The transaction that began last stays out of the map, so a partition whose
+	// transactions do not overlap needs no map at all.
+	newest         openTxn
+	newestProducer int64
+	hasNewest      bool
+
+	open map[int64]openTxn // the other open transactions, by producer ID
+	peak int               // largest size of open since it was allocated
 }
 
 // openTxn holds the base offsets of the first delivered and the first dropped
 // batch since a producer's last marker. Each is -1 if there is no such batch.
 type openTxn struct{ delivered, dropped int64 }
+
+var noData = openTxn{delivered: -1, dropped: -1}
+
+// add records a data batch and reports whether that changed txn.
+func (txn *openTxn) add(offset int64, v Verdict) bool {
+	first := &txn.delivered
+	if v != Deliver {
+		first = &txn.dropped
+	}
+	if *first >= 0 {
+		return false
+	}
+	*first = offset
+	return true
+}
 
 // Observe records the next batch and the verdict applied to it, and reports
 // whether the batch proves an earlier verdict wrong. The anomaly is [Leaked] for
@@ -35,27 +57,44 @@ type openTxn struct{ delivered, dropped int64 }
 // marker. If the verdicts come from a Response, Observe therefore reports only
 // data from earlier responses.
 func (a *Audit) Observe(b Batch, v Verdict) (Anomaly, bool) {
-	if b.BaseOffset != a.next {
-		a.Clear()
-	}
-	a.next = b.LastOffset + 1
-	if b.ProducerID < 0 {
+	var found [1]Anomaly
+	if len(a.ObserveAll(found[:0], []Batch{b}, []Verdict{v})) == 0 {
 		return Anomaly{}, false
 	}
-	switch b.Kind {
-	case Transactional:
-		a.track(b, v)
-	case Commit, Abort:
-		txn, tracked := a.open[b.ProducerID]
-		delete(a.open, b.ProducerID)
-		if tracked {
-			return txn.check(b)
+	found[0].Batch = -1
+	return found[0], true
+}
+
+// ObserveAll is like calling [Audit.Observe] for each batch and its verdict, but
+// faster. It appends the anomalies to dst, with Batch set to the marker's index in
+// batches, and returns the result.
+func (a *Audit) ObserveAll(dst []Anomaly, batches []Batch, verdicts []Verdict) []Anomaly {
+	for i := range batches {
+		b := &batches[i]
+		if b.BaseOffset != a.next {
+			a.Clear()
 		}
-	case EmptyControl: // may have been a commit or an abort marker
-		delete(a.open, b.ProducerID)
-	case Plain, OtherControl: // not part of a transaction
+		a.next = b.LastOffset + 1
+		if b.ProducerID < 0 {
+			continue
+		}
+		switch b.Kind {
+		case Transactional:
+			if a.isNewest(b.ProducerID) {
+				a.newest.add(b.BaseOffset, verdicts[i])
+			} else {
+				a.track(b, verdicts[i])
+			}
+		case Commit, Abort:
+			if kind, first := a.end(b.ProducerID).check(b.Kind); first >= 0 {
+				dst = append(dst, Anomaly{Kind: kind, ProducerID: b.ProducerID, Offset: first, FirstOffset: -1, Batch: i})
+			}
+		case EmptyControl: // may have been a commit or an abort marker
+			a.end(b.ProducerID)
+		case Plain, OtherControl: // not part of a transaction
+		}
 	}
-	return Anomaly{}, false
+	return dst
 }
 
 // Clear discards all tracked state. Call it after a seek, an offset reset, a
@@ -66,40 +105,52 @@ func (a *Audit) Clear() {
 		a.open, a.peak = nil, 0 // clear does not shrink a map
 	}
 	clear(a.open)
+	a.hasNewest = false
 }
 
-// track records a data batch of an open transaction.
-func (a *Audit) track(b Batch, v Verdict) {
-	txn, tracked := a.open[b.ProducerID]
-	if !tracked {
-		if len(a.open) >= maxAuditedProducers {
-			a.Clear()
+func (a *Audit) isNewest(producerID int64) bool { return a.hasNewest && a.newestProducer == producerID }
+
+// track records a data batch that does not belong to the newest transaction.
+func (a *Audit) track(b *Batch, v Verdict) {
+	if txn, tracked := a.open[b.ProducerID]; tracked {
+		if txn.add(b.BaseOffset, v) {
+			a.open[b.ProducerID] = txn
 		}
+		return
+	}
+	if a.hasNewest {
 		if a.open == nil {
 			a.open = make(map[int64]openTxn)
 		}
-		txn = openTxn{delivered: -1, dropped: -1}
+		a.open[a.newestProducer] = a.newest
+		a.peak = max(a.peak, len(a.open))
 	}
-	first := &txn.delivered
-	if v != Deliver {
-		first = &txn.dropped
+	if len(a.open) >= maxAuditedProducers {
+		a.Clear()
 	}
-	if *first >= 0 {
-		return
-	}
-	*first = b.BaseOffset
-	a.open[b.ProducerID] = txn
-	a.peak = max(a.peak, len(a.open))
+	a.newest, a.newestProducer, a.hasNewest = noData, b.ProducerID, true
+	a.newest.add(b.BaseOffset, v)
 }
 
-// check compares the verdicts for a transaction's data with its marker.
-func (txn openTxn) check(marker Batch) (Anomaly, bool) {
-	kind, first := Leaked, txn.delivered
-	if marker.Kind == Commit {
-		kind, first = Contradicted, txn.dropped
+// end removes and returns a producer's open transaction, which may have no data.
+func (a *Audit) end(producerID int64) openTxn {
+	if a.isNewest(producerID) {
+		a.hasNewest = false
+		return a.newest
 	}
-	if first < 0 {
-		return Anomaly{}, false
+	txn, tracked := a.open[producerID]
+	if !tracked {
+		return noData
 	}
-	return Anomaly{Kind: kind, ProducerID: marker.ProducerID, Offset: first, FirstOffset: -1, Batch: -1}, true
+	delete(a.open, producerID)
+	return txn
+}
+
+// check returns the base offset of the first batch whose verdict the marker
+// contradicts, or -1, and the kind of anomaly that it would be.
+func (txn openTxn) check(marker Kind) (AnomalyKind, int64) {
+	if marker == Commit {
+		return Contradicted, txn.dropped
+	}
+	return Leaked, txn.delivered
 }

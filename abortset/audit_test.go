@@ -25,6 +25,8 @@ func TestAudit(t *testing.T) {
 		{name: "second abort marker", log: "T1@0! A1@1 A1@2"},
 		{name: "commit marker ends tracking", log: "T1@0 C1@1 A1@2"},
 		{name: "marker of another producer", log: "T1@0 A2@1 C1@2"},
+		{name: "overlapping transactions", log: "T1@0! T2@1 T1@2 T3@3! A1@4 A2@5 C3@6", want: "leaked 1@2, leaked 2@1, contradicted 3@3"},
+		{name: "older transaction outlasts a newer one", log: "T1@0 T2@1 C2@2 T1@3 T2@4 A1@5 A1@6 A2@7", want: "leaked 1@0, leaked 2@4"},
 		{name: "idempotent data is non-transactional", log: "N1@0 A1@1"},
 		{name: "batch without producer ID is non-transactional", log: "T-1@0 A-1@1"},
 		{name: "other control type is ignored", log: "T1@0 O1@1 A1@2", want: "leaked 1@0"},
@@ -169,4 +171,15 @@ func TestStringMethods(t *testing.T) {
 	require.Equal(t, "unknown, missing, contradicted, duplicate, leaked, unknown, "+
 		"deliver, drop, control, unknown, "+
 		"plain, transactional, commit, abort, empty control, other control, unknown", strings.Join(names, ", "))
+}
+
+func TestObserveAllAppendsWithIndexOfMarker(t *testing.T) {
+	var a abortset.Audit
+	earlier := abortset.Anomaly{Kind: abortset.Missing}
+	verdicts := []abortset.Verdict{abortset.Deliver, abortset.Drop, abortset.Control, abortset.Control}
+	require.Equal(t, []abortset.Anomaly{
+		earlier,
+		{Kind: abortset.Contradicted, ProducerID: 2, Offset: 1, FirstOffset: -1, Batch: 2},
+		{Kind: abortset.Leaked, ProducerID: 1, Offset: 0, FirstOffset: -1, Batch: 3},
+	}, a.ObserveAll([]abortset.Anomaly{earlier}, parseBatches(t, "T1@0 T2@1 C2@2 A1@3"), verdicts))
 }

@@ -98,10 +98,19 @@ func TestSetReleasesLargeBuffers(t *testing.T) {
 
 func TestAuditReleasesLargeMap(t *testing.T) {
 	var a Audit
-	for i := range maxRetained + 1 {
+	for i := range maxRetained + 2 { // the newest transaction is not in the map
 		a.Observe(Batch{BaseOffset: int64(i), LastOffset: int64(i), ProducerID: int64(i), Kind: Transactional}, Deliver)
 	}
 	require.Len(t, a.open, maxRetained+1)
 	a.Clear()
+	require.Nil(t, a.open)
+}
+
+func TestAuditOfSequentialTransactionsNeedsNoMap(t *testing.T) {
+	var a Audit
+	for i, b := range manyBatches(30, 1) {
+		b.ProducerID = int64(i / 3)
+		a.Observe(b, Deliver)
+	}
 	require.Nil(t, a.open)
 }
