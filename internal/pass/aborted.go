@@ -17,7 +17,9 @@ func (s *scratch) filterAborted(list []kmsg.FetchResponseTopicPartitionAbortedTr
 	}
 	var producers producerFilter
 	for i := range s.headers {
-		producers.add(s.headers[i].ProducerID)
+		if id := s.headers[i].ProducerID; i == 0 || id != s.headers[i-1].ProducerID {
+			producers.add(id)
+		}
 	}
 	last := s.headers[len(s.headers)-1].LastOffset
 	for i := range list {

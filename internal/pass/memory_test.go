@@ -43,6 +43,19 @@ func TestIdleScannerStaysSmall(t *testing.T) {
 	}
 }
 
+func TestScanOfManyBatchesReusesScratch(t *testing.T) {
+	const batches = 100_000
+	batch := batchtest.Data(0, 0).Bytes()
+	var records []byte
+	for offset := range uint64(batches) {
+		binary.BigEndian.PutUint64(batch, offset)
+		records = append(records, batch...)
+	}
+	var s pass.Scanner
+	o := pass.Options{Offset: batches} // keep no batch, since Result.Kept allocates
+	require.Zero(t, testing.AllocsPerRun(5, func() { s.Scan(o, records, nil) }))
+}
+
 // The internal/codec tests cover each codec. This test covers each Decoder path.
 func TestLargeBatchIsAllocatedOnce(t *testing.T) {
 	const size, overhead = 48 << 20, 40 << 20

@@ -129,10 +129,10 @@ type Scanner struct {
 }
 
 // Limits on scratch memory, in batches or aborted transactions. A batch takes
-// about 110 bytes.
+// about 60 bytes.
 const (
 	maxOwnedScratch  = 3 << 10 // kept by the Scanner
-	maxPooledScratch = 1 << 16 // kept in largeScratch
+	maxPooledScratch = 1 << 17 // kept in largeScratch; covers 16 MiB of batches with one 100-byte record
 )
 
 // largeScratch lets busy scanners reuse large scratch memory, while the garbage
@@ -141,10 +141,19 @@ var largeScratch sync.Pool
 
 // scratch is the working memory of one scan.
 type scratch struct {
-	batches  []Kept // all batches; From and EpochBefore are unset
-	headers  []abortset.Batch
+	batches  []scanned
+	headers  []abortset.Batch // one per batch
 	list     []abortset.AbortedTransaction
 	response abortset.Response
+}
+
+// scanned holds the header fields that [abortset.Batch] lacks. It has no pointers,
+// so the scratch memory needs no write barriers and cannot retain a response.
+type scanned struct {
+	size       uint32
+	epoch      int32
+	records    int32
+	compressed bool
 }
 
 // Scan decides which batches to keep. records and list are the record batches
@@ -177,30 +186,28 @@ func (s *Scanner) Scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) Result {
 	res := Result{Next: o.Offset, NextEpoch: -1}
 	s.batches, s.headers = s.batches[:0], s.headers[:0]
-	res.Err = s.readHeaders(o, records)
+	res.Err = s.readHeaders(&o, records)
 	res.Complete = len(s.batches)
 
-	verdicts, anomalies := s.verdicts(o, list)
-	res.Anomalies = anomalies
-	res.Kept = make([]Kept, 0, s.countKept(o, verdicts))
-	for i := range s.batches {
-		b := &s.batches[i]
-		if b.Last < o.Offset {
-			continue
-		}
-		res.add(&o, b, verdict(verdicts, s.headers, i))
-		res.Markers.add(s.headers[i].Kind)
-		res.Next = b.Last + 1
-		res.NextEpoch = b.Epoch
+	verdicts, anomalies := s.verdicts(&o, list)
+	first := 0 // earlier batches end below the fetch offset
+	for ; first < len(s.headers) && s.headers[first].LastOffset < o.Offset; first++ {
+		records = records[s.batches[first].size:]
 	}
-	res.Anomalies = s.audit(o, verdicts, res.Anomalies)
-	clear(s.batches) // they alias the fetch response
+	all := judged{records, s.batches[first:], s.headers[first:], verdicts[first:]}
+	res.Kept = make([]Kept, all.count(&o, &res))
+	all.index(&o, &res)
+	res.Anomalies = s.audit(&o, first, verdicts, anomalies)
 	return res
 }
 
+// codecBits are the attribute bits that hold the codec. The scan does not check
+// them; decoding reports an unknown codec.
+const codecBits = 0x07
+
 // readHeaders fills s.batches and s.headers, stopping at the first truncated or
 // invalid batch.
-func (s *scratch) readHeaders(o Options, records []byte) error {
+func (s *scratch) readHeaders(o *Options, records []byte) error {
 	next := batchdecode.Next
 	if o.SkipCRC {
 		next = batchdecode.NextUnchecked
@@ -214,25 +221,21 @@ func (s *scratch) readHeaders(o Options, records []byte) error {
 		if err != nil {
 			return err
 		}
-		if b.BaseOffset() <= last {
+		h := abortset.Batch{BaseOffset: b.BaseOffset(), LastOffset: b.LastOffset(), ProducerID: b.ProducerID(), Kind: dataKind(b)}
+		e := scanned{
+			size: uint32(len(b.Bytes())), epoch: b.PartitionLeaderEpoch(), records: b.RecordCount(),
+			compressed: b.Attributes()&codecBits != 0,
+		}
+		if h.BaseOffset <= last {
 			return offsetOrderError(b, last)
 		}
-		kind, err := kindOf(b, o.ReadUncommitted)
-		if err != nil {
-			return err
+		if b.IsControl() {
+			if h.Kind, err = controlKind(b, o.ReadUncommitted); err != nil {
+				return err
+			}
 		}
-		codec, _ := b.Codec() // decoding reports an unknown codec
-		last, records = b.LastOffset(), rest
-		s.batches = append(s.batches, Kept{
-			Batch: b, Epoch: b.PartitionLeaderEpoch(), Last: last, Records: b.RecordCount(), Compressed: codec != batchdecode.CodecNone,
-			Control: kind != abortset.Plain && kind != abortset.Transactional, skipCRC: o.SkipCRC,
-		})
-		s.headers = append(s.headers, abortset.Batch{
-			BaseOffset: b.BaseOffset(),
-			LastOffset: last,
-			ProducerID: b.ProducerID(),
-			Kind:       kind,
-		})
+		s.batches, s.headers = append(s.batches, e), append(s.headers, h)
+		last, records = h.LastOffset, rest
 	}
 	return nil
 }
@@ -247,30 +250,30 @@ func offsetOrderError(b batchdecode.Batch, last int64) error {
 }
 
 // KindOf returns the role of b in a transaction.
-func KindOf(b batchdecode.Batch) (abortset.Kind, error) { return kindOf(b, false) }
-
-// kindOf classifies b for abortset. Like the Java client, it does not decode
-// control records under read_uncommitted.
-func kindOf(b batchdecode.Batch, readUncommitted bool) (abortset.Kind, error) {
-	switch {
-	case b.Magic() < 2:
-		return abortset.Plain, nil
-	case b.IsControl() && readUncommitted:
-		return abortset.OtherControl, nil
-	case b.IsControl():
-		return controlKind(b)
-	case b.IsTransactional():
-		return abortset.Transactional, nil
-	default:
-		return abortset.Plain, nil
+func KindOf(b batchdecode.Batch) (abortset.Kind, error) {
+	if b.IsControl() {
+		return controlKind(b, false)
 	}
+	return dataKind(b), nil
+}
+
+func dataKind(b batchdecode.Batch) abortset.Kind {
+	if b.IsTransactional() {
+		return abortset.Transactional
+	}
+	return abortset.Plain
 }
 
 // maxControlBytes limits the decompressed size of a control batch. A marker is
 // 78 bytes, and brokers do not compress control batches.
 const maxControlBytes = 1 << 20
 
-func controlKind(b batchdecode.Batch) (abortset.Kind, error) {
+// controlKind classifies a control batch. Like the Java client, it does not decode
+// control records under read_uncommitted.
+func controlKind(b batchdecode.Batch, readUncommitted bool) (abortset.Kind, error) {
+	if readUncommitted {
+		return abortset.OtherControl, nil
+	}
 	c, ok, err := b.Control(sharedCodec, maxControlBytes)
 	switch {
 	case err != nil:
@@ -286,85 +289,28 @@ func controlKind(b batchdecode.Batch) (abortset.Kind, error) {
 	}
 }
 
-// verdicts returns a verdict per batch, or nil under read_uncommitted.
-func (s *scratch) verdicts(o Options, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) ([]abortset.Verdict, []abortset.Anomaly) {
+// verdicts returns a verdict per batch.
+func (s *scratch) verdicts(o *Options, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) ([]abortset.Verdict, []abortset.Anomaly) {
 	if o.ReadUncommitted {
-		return nil, nil // ignore the list even if the broker sent one (twmb/franz-go#758)
+		// Ignore the list even if the broker sent one (twmb/franz-go#758). No batch
+		// has the kind Abort either, so none is dropped.
+		list = nil
 	}
 	s.filterAborted(list)
 	return s.response.Judge(s.headers, s.list)
 }
 
-// verdict returns the verdict for batch i. If verdicts is nil, all data is
-// delivered.
-func verdict(verdicts []abortset.Verdict, headers []abortset.Batch, i int) abortset.Verdict {
-	if verdicts != nil {
-		return verdicts[i]
-	}
-	switch headers[i].Kind {
-	case abortset.Plain, abortset.Transactional:
-		return abortset.Deliver
-	default:
-		return abortset.Control
-	}
-}
-
-func (s *scratch) countKept(o Options, verdicts []abortset.Verdict) int {
-	n := 0
-	for i := range s.batches {
-		if shouldKeep(&o, &s.batches[i], verdict(verdicts, s.headers, i)) {
-			n++
-		}
-	}
-	return n
-}
-
-// shouldKeep reports whether the batch may hold records to deliver.
-func shouldKeep(o *Options, b *Kept, v abortset.Verdict) bool {
-	if b.Last < o.Offset || b.Records == 0 {
-		return false
-	}
-	return v == abortset.Deliver || v == abortset.Control && o.KeepControl
-}
-
-// add records a batch that ends at or above the fetch offset.
-func (r *Result) add(o *Options, b *Kept, v abortset.Verdict) {
-	size := int64(len(b.Batch.Bytes()))
-	r.Counts.ScannedBytes += size
-	switch v {
-	case abortset.Drop:
-		r.Counts.AbortedBatches++
-		r.Counts.AbortedRecords += int64(b.Records)
-		r.Counts.AbortedBytes += size
-		if o.Aborted {
-			r.Aborted = append(r.Aborted, b.Batch)
-		}
-	case abortset.Control:
-		r.Counts.ControlBatches++
-	case abortset.Deliver:
-	}
-	if shouldKeep(o, b, v) {
-		if b.Compressed && b.Records > 0 {
-			r.CompressedBytes += int(size)
-		}
-		b.From, b.EpochBefore = r.Next, r.NextEpoch
-		r.Kept = append(r.Kept, *b)
-	}
-}
-
-// audit passes the batches to o.Audit and appends the anomalies that it reports.
-func (s *scratch) audit(o Options, verdicts []abortset.Verdict, anomalies []abortset.Anomaly) []abortset.Anomaly {
+// audit passes the batches from index first on to o.Audit and appends the
+// anomalies that it reports. Earlier batches were already observed, or are below
+// the consumer's start offset.
+func (s *scratch) audit(o *Options, first int, verdicts []abortset.Verdict, anomalies []abortset.Anomaly) []abortset.Anomaly {
 	if o.Audit == nil || o.ReadUncommitted {
 		return anomalies
 	}
-	for i, b := range s.headers {
-		if b.LastOffset < o.Offset {
-			continue // already observed, or below the consumer's start offset
-		}
-		if a, found := o.Audit.Observe(b, verdict(verdicts, s.headers, i)); found {
-			a.Batch = i
-			anomalies = append(anomalies, a)
-		}
+	known := len(anomalies)
+	anomalies = o.Audit.ObserveAll(anomalies, s.headers[first:], verdicts[first:])
+	for i := known; i < len(anomalies); i++ {
+		anomalies[i].Batch += first
 	}
 	return anomalies
 }

@@ -383,3 +383,14 @@ func scanTempBuffer(s *pass.Scanner) weak.Pointer[[4096]byte] {
 	s.Scan(pass.Options{Aborted: true}, part[:n], batchtest.Aborted(7, 0))
 	return weak.Make(part)
 }
+
+func TestAuditLocatesMarkerAfterBatchesBelowFetchOffset(t *testing.T) {
+	var s pass.Scanner
+	audit := new(pass.Audit)
+	log := batchtest.Log{batchtest.Data(0, 1).Txn(7), batchtest.Data(2, 3), batchtest.Abort(4, 7)}
+	require.Empty(t, s.Scan(pass.Options{Audit: audit}, log[:1].Bytes(), nil).Anomalies)
+	require.Empty(t, s.Scan(pass.Options{Audit: audit, Offset: 2}, log[1:2].Bytes(), nil).Anomalies)
+	res := s.Scan(pass.Options{Audit: audit, Offset: 4}, log[1:].Bytes(), nil)
+	require.Len(t, res.Anomalies, 1)
+	require.EqualValues(t, 4, s.OffsetOf(res.Anomalies[0]))
+}

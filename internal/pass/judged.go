@@ -1,0 +1,78 @@
+package pass
+
+import (
+	"example.com/readcommitted/abortset"
+	"example.com/readcommitted/batchdecode"
+)
+
+// judged holds the batches of a scan that end at or above the fetch offset, with
+// their verdicts. The last three slices have one element per batch.
+type judged struct {
+	records  []byte // begins with the first batch
+	batches  []scanned
+	headers  []abortset.Batch
+	verdicts []abortset.Verdict
+}
+
+// shouldKeep reports whether the batch may hold records to deliver.
+func shouldKeep(o *Options, b *scanned, v abortset.Verdict) bool {
+	return b.records != 0 && (v == abortset.Deliver || v == abortset.Control && o.KeepControl)
+}
+
+// count sets the statistics of r and returns the number of batches to keep.
+func (j *judged) count(o *Options, r *Result) (kept int) {
+	size := int64(0)
+	for i, v := range j.verdicts {
+		b := &j.batches[i]
+		size += int64(b.size)
+		switch v {
+		case abortset.Drop:
+			r.Counts.AbortedBatches++
+			r.Counts.AbortedRecords += int64(b.records)
+			r.Counts.AbortedBytes += int64(b.size)
+		case abortset.Control:
+			r.Counts.ControlBatches++
+			r.Markers.add(j.headers[i].Kind)
+		case abortset.Deliver:
+		}
+		if shouldKeep(o, b, v) {
+			kept++
+			if b.compressed && b.records > 0 {
+				r.CompressedBytes += int(b.size)
+			}
+		}
+	}
+	r.Counts.ScannedBytes = size
+	return kept
+}
+
+// index fills r.Kept, which has the length that count returned, and r.Aborted. It
+// advances r.Next past the batches.
+//
+// It assigns fields individually because copying a struct would trigger the
+// garbage collector's bulk write barrier.
+func (j *judged) index(o *Options, r *Result) {
+	kept, at := 0, 0
+	for i, v := range j.verdicts {
+		b, last := &j.batches[i], j.headers[i].LastOffset
+		switch {
+		case shouldKeep(o, b, v):
+			k := &r.Kept[kept]
+			k.From, k.EpochBefore = r.Next, r.NextEpoch
+			k.Epoch, k.Last, k.Records, k.Compressed = b.epoch, last, b.records, b.compressed
+			k.Control, k.skipCRC = v == abortset.Control, o.SkipCRC
+			k.Batch = j.batchAt(at)
+			kept++
+		case v == abortset.Drop && o.Aborted:
+			r.Aborted = append(r.Aborted, j.batchAt(at))
+		}
+		r.Next, r.NextEpoch = last+1, b.epoch
+		at += int(b.size)
+	}
+}
+
+// batchAt returns the batch at a position in j.records.
+func (j *judged) batchAt(at int) batchdecode.Batch {
+	b, _, _ := batchdecode.NextUnchecked(j.records[at:]) // readHeaders has validated it
+	return b
+}
