@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/bench/internal/usage"
+	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
 )
 
@@ -17,6 +18,26 @@ import (
 func BenchmarkPass(b *testing.B) {
 	for _, c := range workloads() {
 		b.Run(c.String(), func(b *testing.B) { compare(b, c.response()) })
+	}
+}
+
+// BenchmarkSharedHeap runs both passes in turns, so that they have the same live
+// heap. In BenchmarkPass, the block buffers of kgo's lz4 reader multiply the live
+// heap of the tiny process, which makes kgo's garbage collections rarer.
+func BenchmarkSharedHeap(b *testing.B) {
+	for _, c := range []workload{
+		{codec: batchtest.None, records: 100},
+		{codec: batchtest.LZ4, records: 100},
+		{codec: batchtest.LZ4Bare, records: 100},
+		{codec: batchtest.Zstd, records: 100},
+		{codec: batchtest.Zstd, records: 100, valueBytes: 1000},
+	} {
+		b.Run(c.String(), func(b *testing.B) {
+			rp, both := c.response(), impls()
+			kgoTime, rcTime := alternate(b, 16, func() { both[0].consume(rp) }, func() { both[1].consume(rp) })
+			b.ReportMetric(rcTime, "rc-cpu-ns/pass")
+			b.ReportMetric(rcTime/kgoTime, "rc/kgo")
+		})
 	}
 }
 
@@ -37,20 +58,20 @@ func compare(b *testing.B, rp *kmsg.FetchResponseTopicPartition, others ...impl)
 			b.ReportAllocs()
 			before := usage.CPU()
 			for b.Loop() {
-				fp, next := im.pass(rp)
-				sink += sum(fp.Records) + next
+				im.consume(rp)
 			}
 			b.ReportMetric(float64(usage.CPU()-before)/float64(b.N), "cpu-ns/op")
 		})
 	}
 }
 
-// sum reads every record, as an application would.
-func sum(records []*kgo.Record) (n int64) {
-	for _, r := range records {
+// consume runs the pass and reads every record, as an application would.
+func (im impl) consume(rp *kmsg.FetchResponseTopicPartition) {
+	fp, n := im.pass(rp)
+	for _, r := range fp.Records {
 		n += r.Offset + int64(len(r.Value))
 	}
-	return n
+	sink += n
 }
 
 func TestOutputMatchesKgo(t *testing.T) {

@@ -3,12 +3,10 @@ package bench
 import (
 	"hash/crc32"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/batchdecode"
-	"example.com/readcommitted/bench/internal/usage"
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/pass"
 )
@@ -29,7 +27,7 @@ func BenchmarkScan(b *testing.B) {
 				require.Equal(b, rp.HighWatermark, scanner.Scan(o, rp.RecordBatches, rp.AbortedTransactions).Next)
 
 				b.ReportAllocs()
-				scanTime, crcTime := alternate(b, scan, bareCRC(b, rp.RecordBatches))
+				scanTime, crcTime := alternate(b, 64, scan, bareCRC(b, rp.RecordBatches))
 				size := float64(len(rp.RecordBatches))
 				b.ReportMetric(size/scanTime, "scan-GB/s")
 				b.ReportMetric(size/crcTime, "crc-GB/s")
@@ -54,31 +52,4 @@ func bareCRC(b *testing.B, records []byte) func() {
 			sink += int64(crc32.Checksum(data, table))
 		}
 	}
-}
-
-// callsPerTurn makes a turn last milliseconds. Reading the clock then costs
-// little, and a garbage collection usually ends in the turn that caused it.
-const callsPerTurn = 64
-
-// alternate returns the CPU time per call of f and of g, in nanoseconds. They take
-// turns, so that other load on the machine affects them equally.
-func alternate(b *testing.B, f, g func()) (fTime, gTime float64) {
-	if usage.CPU() == 0 {
-		b.Skip("this platform does not report CPU time")
-	}
-	turn := func(call func()) time.Duration {
-		before := usage.CPU()
-		for range callsPerTurn {
-			call()
-		}
-		return usage.CPU() - before
-	}
-	var fTotal, gTotal time.Duration
-	for b.Loop() {
-		fTotal += turn(f)
-		gTotal += turn(g)
-	}
-	b.ReportMetric(0, "ns/op")
-	calls := float64(b.N * callsPerTurn)
-	return float64(fTotal) / calls, float64(gTotal) / calls
 }
