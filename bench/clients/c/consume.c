@@ -9,7 +9,8 @@
 #include <time.h>
 
 #define MULTIPLIER UINT64_C(0x9e3779b97f4a7c15)
-enum { SENT_AT = 8, HANDLER_RECORDS = 500, HANDLER_WAIT_NS = 1000000, SLOW_WAIT_NS = 50000000, POLL_RECORDS = 500 };
+enum { SENT_AT = 8, SETTLING = 10, POLL_RECORDS = 500 };
+enum { HANDLER_RECORDS = 500, HANDLER_WAIT_NS = 1000000, SLOW_WAIT_NS = 50000000 };
 
 struct job {
     char mode[16], brokers[1024], topic[256], group[256];
@@ -132,11 +133,9 @@ int main(int argc, char **argv) {
             check(m->err);
             checksum += digest(m);
             records++;
-            if (tails && records == j.partitions) {
-                wall = now(CLOCK_MONOTONIC), cpu = now(CLOCK_PROCESS_CPUTIME_ID);
-                puts("ready");
-            }
-            if (tails && records > j.partitions) latencies[samples++] = now(CLOCK_REALTIME) - load(m, SENT_AT);
+            if (tails && records == j.partitions) puts("ready");
+            if (tails && records == j.partitions + SETTLING) wall = now(CLOCK_MONOTONIC), cpu = now(CLOCK_PROCESS_CPUTIME_ID);
+            if (tails && records > j.partitions + SETTLING) latencies[samples++] = now(CLOCK_REALTIME) - load(m, SENT_AT);
             if (wait_ns && records % HANDLER_RECORDS == 0) nanosleep(&(struct timespec){0, wait_ns}, NULL);
             if (group) check(rd_kafka_offset_store(m->rkt, m->partition, m->offset));
             rd_kafka_message_destroy(m);

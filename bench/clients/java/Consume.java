@@ -23,7 +23,7 @@ import org.apache.kafka.common.serialization.ByteBufferDeserializer;
  */
 public final class Consume {
     private static final long MULTIPLIER = 0x9e3779b97f4a7c15L;
-    private static final int SENT_AT = 8, HANDLER_RECORDS = 500, HANDLER_WAIT_MS = 1, SLOW_WAIT_MS = 50;
+    private static final int SENT_AT = 8, SETTLING = 10, HANDLER_RECORDS = 500, HANDLER_WAIT_MS = 1, SLOW_WAIT_MS = 50;
 
     private record Job(String mode, String brokers, String topic, String group, int partitions, long offset, long records) {}
 
@@ -38,7 +38,8 @@ public final class Consume {
     private static String run(Job job) throws Exception {
         boolean group = job.mode.equals("group"), tails = job.mode.equals("tail");
         int waitMs = job.mode.equals("handler") ? HANDLER_WAIT_MS : job.mode.equals("slow") ? SLOW_WAIT_MS : 0;
-        long[] latencies = new long[tails ? (int) job.records - job.partitions : 0];
+        int untimed = job.partitions + SETTLING;
+        long[] latencies = new long[tails ? (int) job.records - untimed : 0];
         long[] marks = new long[job.partitions];
         long records = 0, checksum = 0, cpu = cpuNanos(), wall = System.nanoTime();
         var consumer = open(job, group);
@@ -47,14 +48,14 @@ public final class Consume {
                 if (records == job.records) break;
                 checksum += digest(r);
                 records++;
-                if (tails && records == job.partitions) {
+                if (tails && records == job.partitions) System.out.println("ready");
+                if (tails && records == untimed) {
                     cpu = cpuNanos();
                     wall = System.nanoTime();
-                    System.out.println("ready");
                 }
-                if (tails && records > job.partitions) {
+                if (tails && records > untimed) {
                     long now = ChronoUnit.NANOS.between(Instant.EPOCH, Instant.now());
-                    latencies[(int) records - job.partitions - 1] = now - load(r.value(), SENT_AT);
+                    latencies[(int) records - untimed - 1] = now - load(r.value(), SENT_AT);
                 }
                 if (waitMs > 0 && records % HANDLER_RECORDS == 0) Thread.sleep(waitMs);
                 if (group) marks[r.partition()] = r.offset() + 1; // the client has no call for marking

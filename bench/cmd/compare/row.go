@@ -97,7 +97,7 @@ func (c *comparison) measure(ctx context.Context, w workload.Workload, e entry, 
 		r.Profile = filepath.Join(c.profiles, fmt.Sprintf("%s.%s.heap%d.%d.prof", w.Name, e.peer.Name, e.heap, round))
 	}
 	if w.Mode == job.Tail {
-		feed, err := c.writer.Feed(ctx, w.Shape)
+		feed, err := c.writer.Feed(ctx, w.Shape, w.Interval)
 		if err != nil {
 			return job.Report{}, err
 		}
@@ -107,7 +107,7 @@ func (c *comparison) measure(ctx context.Context, w workload.Workload, e entry, 
 	report, err := measureDelayed(ctx, e.peer, r, w)
 	report.Bytes = report.Records * int64(w.Shape.ValueBytes)
 	if w.Mode == job.Tail {
-		report.Untimed = int64(w.Shape.Partitions)
+		report.Untimed = int64(w.Shape.Partitions) + job.Settling
 	}
 	return report, err
 }

@@ -21,6 +21,9 @@ const FetchWait = 500 * time.Millisecond
 const (
 	// Ready is the line that a tailing client prints when it has caught up.
 	Ready = "ready"
+	// Settling is the number of records after Ready that are not measured. The Fetch that
+	// follows Ready still updates every partition in the session.
+	Settling = 10
 	// SentAt is the position in a tailed value of its send time, which is in
 	// little-endian Unix nanoseconds.
 	SentAt = 8
@@ -69,7 +72,7 @@ func Read(r io.Reader) (j Job, err error) {
 }
 
 // Report covers the time from just before the client's creation to the last record.
-// In Tail mode it starts at [Ready].
+// In Tail mode it starts [Settling] records after [Ready].
 type Report struct {
 	checksum.Sum
 	CPU     time.Duration `json:"cpu_ns"`
@@ -80,7 +83,7 @@ type Report struct {
 	Fetches int64         `json:"fetches,omitempty"` // requests in Tail mode, if the client counts them
 
 	// The benchmark adds these.
-	Untimed int64 `json:"untimed,omitempty"` // records before Ready
+	Untimed int64 `json:"untimed,omitempty"` // records before the clocks start
 	Bytes   int64 `json:"bytes,omitempty"`   // of all values
 }
 

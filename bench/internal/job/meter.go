@@ -61,9 +61,10 @@ func (m *Meter) Done() bool { return m.report.Records >= m.job.Records }
 func (m *Meter) tail(value []byte) {
 	switch live := m.report.Records - int64(m.job.Partitions); {
 	case live == 0:
-		m.restart()
 		fmt.Println(Ready)
-	case live > 0:
+	case live == Settling:
+		m.restart()
+	case live > Settling:
 		sent := time.Unix(0, int64(binary.LittleEndian.Uint64(value[SentAt:])))
 		m.latencies = append(m.latencies, time.Since(sent))
 	}

@@ -8,10 +8,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTailingCountsFromReady(t *testing.T) {
+func TestTailingCountsAfterSettling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := startMeter(Job{Mode: Tail, Partitions: 2, Records: 3})
-		for partition := range int32(3) {
+		m := startMeter(Job{Mode: Tail, Partitions: 2, Records: 3 + Settling})
+		for partition := range int32(3 + Settling) {
 			time.Sleep(time.Second)
 			m.CountFetch()
 			m.Add(partition%2, 0, make([]byte, 16), 0)

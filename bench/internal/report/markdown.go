@@ -43,8 +43,8 @@ var sections = []section{
 	},
 	{
 		title: "Tailing", modes: []job.Mode{job.Tail},
-		metrics: []metric{cpu, cpuPerFetch, memory, medianLatency, p99Latency}, growth: cpuPerFetch,
-		note: "CPU counts from when the client has caught up. A Fetch returns several records if the client or the broker falls behind.",
+		metrics: []metric{cpu, cpuPerFetch, perFetch, memory, medianLatency, p99Latency}, growth: cpuPerFetch,
+		note: "CPU excludes startup. A Fetch returns several records if the client or the broker falls behind.",
 	},
 }
 

@@ -20,6 +20,7 @@ type metric struct {
 var (
 	cpu           = metric{"CPU seconds per million records", func(r job.Report) float64 { return per(r.CPU.Seconds()*1e6, r.Timed()) }}
 	cpuPerFetch   = metric{"CPU microseconds per Fetch", func(r job.Report) float64 { return per(r.CPU.Seconds()*1e6, r.Fetches) }}
+	perFetch      = metric{"records per Fetch", func(r job.Report) float64 { return per(float64(r.Timed()), r.Fetches) }}
 	throughput    = metric{"thousand records a second", func(r job.Report) float64 { return float64(r.Records) / millis(r.Wall) }}
 	speed         = metric{"MB/s", func(r job.Report) float64 { return float64(r.Bytes) / 1e6 / r.Wall.Seconds() }}
 	volume        = metric{"MB read", func(r job.Report) float64 { return float64(r.Bytes) / 1e6 }}

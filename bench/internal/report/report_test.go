@@ -66,11 +66,12 @@ func TestCatchUpComparesSpeedsOfDifferentParts(t *testing.T) {
 	require.NotContains(t, string(svg), "CPU")
 }
 
-func TestTailingExcludesRecordsBeforeReady(t *testing.T) {
+func TestTailingExcludesUntimedRecords(t *testing.T) {
 	r := job.Report{Sum: checksum.Sum{Records: 1100}, Untimed: 1000, CPU: time.Millisecond, Fetches: 50, Median: time.Millisecond, P99: time.Second}
 	text := Markdown(single("T", job.Tail, r, r))
 	require.Contains(t, text, "| T | 10.0 (1.00) |")
 	require.Contains(t, text, "| T | 20.0 (1.00) |")
+	require.Contains(t, text, "| T | 2.00 (1.00) |")
 	require.Contains(t, text, "median latency")
 	require.NotContains(t, text, "p99")
 }

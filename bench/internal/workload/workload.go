@@ -15,12 +15,13 @@ const RemoteRead = 50 * time.Millisecond
 
 // Workload is a topic and a way to read it.
 type Workload struct {
-	Name  string
-	Title string
-	Mode  job.Mode
-	Shape dataset.Shape
-	Base  string        // for a scaling row, the workload that it enlarges
-	Delay time.Duration // added to each request
+	Name     string
+	Title    string
+	Mode     job.Mode
+	Shape    dataset.Shape
+	Base     string        // for a scaling row, the workload that it enlarges
+	Delay    time.Duration // added to each request
+	Interval time.Duration // between the records of a tailing row
 	// Part is set if waits, not the CPU, limit the speed. It is the fraction of the only
 	// partition that kgo reads.
 	Part  float64
@@ -86,11 +87,19 @@ func tails() []Workload {
 	tail := func(name, count string, partitions int32) Workload {
 		s := shape("none", 100, 1, 1000)
 		s.Partitions = partitions
-		return Workload{Name: name, Title: "tailing " + count + " partitions", Mode: job.Tail, Shape: s}
+		return Workload{Name: name, Title: "tailing " + count + " partitions", Mode: job.Tail, Shape: s, Interval: time.Millisecond}
 	}
-	widest := tail("tail10000", "10,000", 10_000)
-	widest.Base, widest.OptIn = "tail100", true
-	return []Workload{tail("tail6", "6", 6), tail("tail100", "100", 100), tail("tail", "1,000", 1000), widest}
+	// The broker visits every partition for each Fetch. With 10,000 it needs a slow producer
+	// to return one record at a time, and the base row needs the same pace to be comparable.
+	sparse := func(w Workload, base string) Workload {
+		w.Title += ", 10 records a second"
+		w.Interval, w.Shape.Records, w.Base, w.OptIn = 100*time.Millisecond, 50, base, true
+		return w
+	}
+	return []Workload{
+		tail("tail6", "6", 6), tail("tail100", "100", 100), tail("tail", "1,000", 1000),
+		sparse(tail("tail100-sparse", "100", 100), ""), sparse(tail("tail10000", "10,000", 10_000), "tail100-sparse"),
+	}
 }
 
 func shape(codec string, valueBytes, batchRecords, records int) dataset.Shape {
