@@ -38,10 +38,9 @@ func (m *partitionMutex) LockPassive() {
 // parkedPartition is a partition that its fetcher skips.
 type parkedPartition struct {
 	f         *fetcher
-	key       partitionKey // in responses
-	target    fetchTarget  // as the broker has it
+	target    fetchTarget // as the broker has it
 	freshness freshness
-	byName    bool
+	version   int16     // of the responses
 	seenAt    time.Time // the latest response that was applied to the partition
 }
 
@@ -68,7 +67,7 @@ func (pp *parkedPartition) catchUpLocked() {
 	if !omittedAt.After(pp.seenAt) {
 		return
 	}
-	p.topicID.FetchSucceeded(pp.byName, omittedAt)
+	p.topicID.FetchSucceeded(pp.version <= maxVersionWithoutIDs, omittedAt)
 	switch {
 	case pp.freshness == fresh:
 		p.pos.UpdatedAt = later(p.pos.UpdatedAt, omittedAt)
@@ -91,13 +90,13 @@ func (f *fetcher) parkIfIdleLocked(pr *partitionResponse) {
 	if len(next.targets) == 0 || !next.targets[0].sameRequest(&target) || next.backlogs > 0 || next.probe || next.noWait || next.omitRack {
 		return
 	}
-	key := responseKey(pr.Version, p.topic, target.topicID, p.id)
+	key := target.key(pr.Version)
 	if f.parked.byKey[key] != nil { // an earlier assignment of the partition is being closed
 		return
 	}
 	target.handled = false
 	p.mu.parked = &parkedPartition{
-		f: f, key: key, target: target, freshness: pr.freshness(p.cfg.readUncommitted), byName: pr.byName(), seenAt: pr.received,
+		f: f, target: target, freshness: pr.freshness(p.cfg.readUncommitted), version: pr.Version, seenAt: pr.received,
 	}
 	f.parked.byKey[key] = p.mu.parked
 	if target.fromFollower && (f.parked.expiresAt.IsZero() || p.readReplica.Deadline().Before(f.parked.expiresAt)) {
@@ -144,7 +143,7 @@ func (f *fetcher) takeUnparkedLocked() []*parkedPartition {
 	unparked := f.parked.unparked
 	f.parked.unparked = nil
 	for _, pp := range unparked {
-		delete(f.parked.byKey, pp.key)
+		delete(f.parked.byKey, pp.target.key(pp.version))
 		f.session.Release(pp.target.cached)
 	}
 	return unparked
