@@ -8,7 +8,7 @@
 //
 // Expected results come from the writes of the scenario's producers and from a
 // full read_uncommitted read of the partition, whose markers give the outcome of
-// each transaction. The checker shares no code with this module's consumer. To
+// each transaction. The checker shares no filter with this module's consumer. To
 // test a consumer, implement [Client].
 //
 // # Invariants
