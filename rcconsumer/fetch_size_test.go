@@ -96,9 +96,9 @@ const (
 )
 
 // stubBacklog stubs partition 0 with one record per batch, behind a link with backlogLatency.
-func (env *testEnv) stubBacklog(batches int64) *stubPartition {
+func (env *testEnv) stubBacklog(batches int64) {
 	env.update(func() { env.fetchDelay = backlogLatency })
-	return env.stub(0, batchesOf(batches, 1, backlogBatchBytes, batchtest.None)...)
+	env.stub(0, batchesOf(batches, 1, backlogBatchBytes, batchtest.None)...)
 }
 
 // partitionLimits returns the limits of partition 0 in the requests after the first n.

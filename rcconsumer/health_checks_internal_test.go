@@ -25,7 +25,7 @@ func findingsOf(p *partition) findings {
 
 // An incremental response omits a partition only if it has no error.
 func TestUnchangedPartitionClearsFetchFailure(t *testing.T) {
-	p := newPartition(partitionDeps{cfg: &config{ownOptions: ownOptions{stableInterval: time.Second}}}, "t", 0, kgoopt.Offset{At: 0, Epoch: -1})
+	p := newPartition(&partitionDeps{cfg: &config{ownOptions: ownOptions{stableInterval: time.Second}}}, "t", 0, kgoopt.Offset{At: 0, Epoch: -1})
 	p.mu.Lock()
 	p.retryLocked(errPartitionOmitted, &pendingEvents{})
 	p.mu.Unlock()
@@ -37,7 +37,7 @@ func TestUnchangedPartitionClearsFetchFailure(t *testing.T) {
 }
 
 func TestRevokedPartitionHasNoFindings(t *testing.T) {
-	p := newPartition(partitionDeps{cfg: &config{ownOptions: ownOptions{stableInterval: time.Second}}}, "t", 0, kgoopt.Offset{At: 0, Epoch: -1})
+	p := newPartition(&partitionDeps{cfg: &config{ownOptions: ownOptions{stableInterval: time.Second}}}, "t", 0, kgoopt.Offset{At: 0, Epoch: -1})
 	p.mu.Lock()
 	p.retryLocked(errPartitionOmitted, &pendingEvents{})
 	p.stopWithErrorLocked(errPartitionOmitted)

@@ -29,6 +29,30 @@ func (s *Streak) Reset() {
 // Active reports whether there was a failure since the last Reset.
 func (s Streak) Active() bool { return s.Err != nil }
 
+// CompactStreak is a Streak that takes one word while it has no failure. Copies are
+// independent.
+type CompactStreak struct{ s *Streak }
+
+// Fail records a failure.
+func (c *CompactStreak) Fail(err error, now time.Time) {
+	c.s = new(c.Load())
+	c.s.Fail(err, now)
+}
+
+// Reset ends the streak.
+func (c *CompactStreak) Reset() { c.s = nil }
+
+// Active reports whether there was a failure since the last Reset.
+func (c *CompactStreak) Active() bool { return c.s != nil && c.s.Active() }
+
+// Load returns the streak.
+func (c *CompactStreak) Load() Streak {
+	if c.s == nil {
+		return Streak{}
+	}
+	return *c.s
+}
+
 // SharedStreak is a Streak that is safe for concurrent use. It takes no other
 // lock while it holds its own.
 type SharedStreak struct {
