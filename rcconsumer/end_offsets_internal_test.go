@@ -56,7 +56,7 @@ func TestStaleEndOffsetsAreDropped(t *testing.T) {
 
 // A refresh includes each partition that could not wait for the next one.
 func TestRefreshBatchesPartitionsByLeader(t *testing.T) {
-	c := &Consumer{cfg: config{ownOptions: ownOptions{stableInterval: 10 * time.Second}}, parts: make(map[string]map[int32]*partition)}
+	c := newConsumer(config{ownOptions: ownOptions{stableInterval: 10 * time.Second}})
 	s := newEndOffsetRefresher(c)
 	now := time.Now()
 	for id, age := range []time.Duration{9 * time.Second, 2 * time.Second, 1 * time.Second} {

@@ -28,6 +28,15 @@ type fetchLimits struct {
 	growable  bool // the application has not set partition
 }
 
+// turnBytes returns the fetched bytes of one partition that a poll may return. Growth must
+// not make polls larger, because applications size their timeouts by them.
+func (l fetchLimits) turnBytes() int64 {
+	if l.growable {
+		return int64(l.partition)
+	}
+	return math.MaxInt64
+}
+
 // sharedLimits holds limits that UpdateFetchMaxBytes changes at run time.
 type sharedLimits struct{ current atomic.Pointer[fetchLimits] }
 
@@ -69,9 +78,11 @@ func (f *fetcher) maxRequestBytes() int64 {
 type fetchSizer struct {
 	fetchsize.Controller
 	receivedAt time.Time // of the previous response
+	grownAt    time.Time // when the latest grown response arrived
 
 	// The request in flight:
 	sentAt  time.Time
+	grown   bool
 	timeout time.Duration
 	starved time.Duration // Budget.Starved at sentAt
 	largest int64         // the size of the response if every partition fills its limit
@@ -86,7 +97,7 @@ func (s *fetchSizer) begin(pl *fetchPlan, set fetchLimits, maxBytes int64, timeo
 		growing = pl.backlogs
 	}
 	limits = s.Grow(fetchsize.Limits{Response: maxBytes, Partition: partition}, growing)
-	s.sentAt, s.timeout, s.starved = time.Now(), s.Timeout(timeout), starved
+	s.sentAt, s.grown, s.timeout, s.starved = time.Now(), limits.Partition > partition, s.Timeout(timeout), starved
 	s.largest = min(limits.Response, int64(pl.backlogs)*limits.Partition+int64(max(1, len(pl.targets))-pl.backlogs)*partition)
 	return limits, partition
 }

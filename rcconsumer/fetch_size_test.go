@@ -209,3 +209,26 @@ func TestGrowthRetreatsFromEmptyResponses(t *testing.T) {
 		env.locked(func() { require.Equal(t, 1, empty) })
 	})
 }
+
+func TestHandlerThatSlowsDownAfterGrowth(t *testing.T) {
+	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+		const perRecord = time.Second
+		env.stubBacklog(200)
+		quiet := env.stub(1)
+		c := env.consumer(kgo.ConsumeTopics(topic))
+		var o orderCheck
+		slowPoll := func() {
+			before := o.total
+			o.poll(t, c, 0)
+			require.LessOrEqual(t, o.total-before, 5, "as many records as without growth")
+			env.sleep(time.Duration(o.total-before) * perRecord)
+		}
+		o.readTo(t, c, 44)
+		slowPoll()
+		require.Greater(t, c.BufferedFetchBytes(), int64(20*mib))
+		env.appendLog(quiet, batchtest.Data(0, 0))
+		for appended := time.Now(); o.next[1] == 0; slowPoll() {
+			require.LessOrEqual(t, time.Since(appended), 8*perRecord)
+		}
+	})
+}

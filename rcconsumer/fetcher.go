@@ -39,10 +39,7 @@ type fetcher struct {
 	failures  monitor.SharedStreak // failed requests, for Health
 	longPolls interrupter
 
-	// Buffered responses of this broker:
-	responses     atomic.Int32
-	responseBytes atomic.Int64
-	unpolledBytes atomic.Int64 // responses that no poll has reached
+	buffered, bufferedGrown bufferedResponses // the second for requests that have grown
 
 	// Used only by the run goroutine:
 	session            fetchsession.Session
@@ -57,6 +54,12 @@ type fetcher struct {
 	expectedBytes      int64 // size of the last response if it was oversized, otherwise 0
 	discarded          bool  // the last response did not fit the buffer
 	interrupted        bool  // the last request was cancelled
+}
+
+// bufferedResponses counts the buffered responses of a broker.
+type bufferedResponses struct {
+	count, bytes  atomic.Int64
+	unpolledBytes atomic.Int64 // responses that no poll has reached
 }
 
 func newFetcher(c *Consumer, id int32) *fetcher {
@@ -178,9 +181,20 @@ const minBacklog = 1 << 20
 // backlogged reports whether the fetcher is far enough ahead of the application.
 // As in kgo, it waits until a poll reaches the buffered response. It also waits
 // while kgo.FetchMaxBytes are buffered in several partly polled responses.
+//
+// Grown responses hold it back only briefly. If the application has become slow, they
+// would starve the other partitions.
 func (f *fetcher) backlogged() bool {
-	ahead := f.unpolledBytes.Load() >= minBacklog && f.c.pauses.Empty() || // polls never reach paused data
-		f.responses.Load() >= 2 && f.responseBytes.Load() >= max(minBacklog, int64(f.c.limits.get().response))
+	count, bytes, unpolled := f.buffered.count.Load(), f.buffered.bytes.Load(), f.buffered.unpolledBytes.Load()
+	switch grown := &f.bufferedGrown; {
+	case grown.count.Load() == 0:
+	case time.Since(f.size.grownAt) < maxStall:
+		count, bytes, unpolled = count+grown.count.Load(), bytes+grown.bytes.Load(), unpolled+grown.unpolledBytes.Load()
+	case grown.unpolledBytes.Load() > 0:
+		f.size.Stalled()
+	}
+	ahead := unpolled >= minBacklog && f.c.pauses.Empty() || // polls never reach paused data
+		count >= 2 && bytes >= max(minBacklog, int64(f.c.limits.get().response))
 	return ahead && (f.c.pauses.Empty() || slices.ContainsFunc(f.partitions(), (*partition).pollable))
 }
 
@@ -260,18 +274,22 @@ func (f *fetcher) buffer(resp *kmsg.FetchResponse, l *fetchbuf.Lease, requested 
 		memory.Release()
 		return false
 	}
-	f.responses.Add(1)
-	f.responseBytes.Add(size)
-	f.unpolledBytes.Add(size)
+	buffered := &f.buffered
+	if f.size.grown {
+		buffered, f.size.grownAt = &f.bufferedGrown, time.Now()
+	}
+	buffered.count.Add(1)
+	buffered.bytes.Add(size)
+	buffered.unpolledBytes.Add(size)
 	l.Buffer = memory
 	l.OnPolled = func() {
-		if f.unpolledBytes.Add(-size)+size >= minBacklog {
+		if buffered.unpolledBytes.Add(-size)+size >= minBacklog || f.bufferedGrown.count.Load() > 0 {
 			f.wakeup()
 		}
 	}
 	l.OnRelease = func() {
-		f.responses.Add(-1)
-		f.responseBytes.Add(-size)
+		buffered.count.Add(-1)
+		buffered.bytes.Add(-size)
 		f.wakeup()
 	}
 	return true

@@ -15,9 +15,10 @@ import (
 // Growth.
 const (
 	// maxGrown is the most that the partitions with a backlog request together.
-	maxGrown = 15 << 20
-	// maxGrownResponse leaves room for other partitions, and for framing within 16 MiB.
-	maxGrownResponse = 16<<20 - 256<<10
+	maxGrown = 14 << 20
+	// maxGrownResponse leaves room for other partitions. It limits only records; a list of tiny
+	// aborted transactions adds 12 %, and the response must stay below 16 MiB.
+	maxGrownResponse = maxGrown + 256<<10
 	// maxStep is the largest factor by which the size changes at once.
 	maxStep = 8
 	// headroom is the number of round trips that a response should keep the application busy.
@@ -142,6 +143,9 @@ func (c *Controller) retreat(size int64) {
 	c.grown = min(c.grown, size)
 	c.ceiling, c.held = max(size, maxGrown/16), 0
 }
+
+// Stalled records that the application has stopped keeping up with the grown responses.
+func (c *Controller) Stalled() { c.grown = 0 }
 
 // Failed records that the latest request got no response. Its size may be the cause, for
 // example at a proxy.

@@ -63,13 +63,13 @@ func TestGrowth(t *testing.T) {
 		link link
 		want []int64
 	}{
-		"fast application":           {link{latency: 20 * ms, process: ms}, []int64{1, 1, 8, 15, 15}},
+		"fast application":           {link{latency: 20 * ms, process: ms}, []int64{1, 1, 8, 14, 14}},
 		"application keeps up":       {link{latency: 20 * ms, process: 10 * ms}, []int64{1, 1, 4, 4, 4}},
 		"slow application":           {link{latency: 20 * ms, process: 20 * ms}, []int64{1, 1, 1, 1, 1}},
-		"partitions share the size":  {link{latency: 20 * ms, partitions: 5}, []int64{1, 1, 3, 3, 3}},
+		"partitions share the size":  {link{latency: 20 * ms, partitions: 5}, []int64{1, 1, 2, 2, 2}},
 		"many partitions":            {link{latency: 20 * ms, partitions: 20}, []int64{1, 1, 1, 1, 1}},
 		"half of the response limit": {link{latency: 20 * ms, base: Limits{Response: 8 * mib, Partition: mib}}, []int64{1, 1, 4, 4, 4}},
-		"long round trip":            {link{latency: 250 * ms}, []int64{1, 1, 4, 15, 15}},
+		"long round trip":            {link{latency: 250 * ms}, []int64{1, 1, 4, 14, 14}},
 		"slow link":                  {link{transfer: time.Second}, []int64{1, 1, 1, 1, 1}},
 		"bandwidth is the limit":     {link{latency: ms, transfer: 100 * ms}, []int64{1, 1, 8, 1, 1}},
 		"remote reads time out":      {link{latency: 50 * ms, emptyAbove: 5 * mib}, []int64{1, 1, 8, 4, 4, 4}},
@@ -88,16 +88,16 @@ func TestShrinking(t *testing.T) {
 		link link
 		want []int64
 	}{
-		"the application slows down": {link{latency: 20 * ms, process: 100 * ms}, []int64{15, 15, 1, 1}},
-		"the backlog ends":           {link{latency: 20 * ms, caughtUp: true}, []int64{15, 7, 3, 1}},
-		"the broker throttles":       {link{latency: 20 * ms, throttled: true}, []int64{15, 1, 1}},
-		"the link slows down":        {link{transfer: 500 * ms}, []int64{15, 7, 3, 3}},
+		"the application slows down": {link{latency: 20 * ms, process: 100 * ms}, []int64{14, 14, 1, 1}},
+		"the backlog ends":           {link{latency: 20 * ms, caughtUp: true}, []int64{14, 7, 3, 1}},
+		"the broker throttles":       {link{latency: 20 * ms, throttled: true}, []int64{14, 1, 1}},
+		"the link slows down":        {link{transfer: 500 * ms}, []int64{14, 7, 3, 3}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var c Controller
 			fast.run(&c, 5)
 			require.Equal(t, test.want, test.link.run(&c, len(test.want)))
-			require.Contains(t, fast.run(&c, 5*holdResponses), int64(15), "growth returns")
+			require.Contains(t, fast.run(&c, 5*holdResponses), int64(14), "growth returns")
 		})
 	}
 }
@@ -112,7 +112,7 @@ func TestFailingSizeIsRarelyRetried(t *testing.T) {
 func TestOnlyGrowthLowersTheResponseLimit(t *testing.T) {
 	var c Controller
 	link{latency: 20 * ms}.run(&c, 5)
-	require.Less(t, c.Grow(defaults, 1).Response, int64(16*mib))
+	require.Less(t, c.Grow(defaults, 1).Response*112/100, int64(16*mib), "with a list of tiny aborted transactions")
 	require.Equal(t, defaults, c.Grow(defaults, 0))
 	require.Equal(t, defaults, c.Grow(defaults, 40))
 }

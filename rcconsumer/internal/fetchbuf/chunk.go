@@ -1,6 +1,8 @@
 package fetchbuf
 
 import (
+	"cmp"
+	"math"
 	"math/bits"
 	"slices"
 	"sync"
@@ -39,6 +41,7 @@ type chunkMemory struct {
 type Limit struct {
 	Records int
 	Bytes   int64
+	Fetched int64 // bytes on the wire, for a chunk; 0 is no limit
 }
 
 // Reached reports whether no capacity remains.
@@ -78,9 +81,11 @@ func (c *Chunk) Decode(d *pass.Decoder, batches []pass.Kept, limit Limit) (err e
 // estimates of their record count and size. A poll then ends inside a chunk only
 // if it is a single batch. A legacy message has no count, so it stands alone.
 func fit(batches []pass.Kept, limit Limit) (_ []pass.Kept, records int, bytes int64) {
+	room := cmp.Or(limit.Fetched, math.MaxInt64)
 	for i := range batches {
 		k := &batches[i]
-		if i > 0 && (int(k.Records) > limit.Records || bytes >= limit.Bytes || k.Records < 0 || batches[0].Records < 0) {
+		room -= int64(len(k.Batch.Bytes()))
+		if i > 0 && (int(k.Records) > limit.Records || bytes >= limit.Bytes || room < 0 || k.Records < 0 || batches[0].Records < 0) {
 			return batches[:i], records, bytes
 		}
 		limit.Records -= max(0, int(k.Records))

@@ -33,6 +33,14 @@ func (q *Queue) Deliverable() bool { return len(q.fetches) > 0 && !q.fetches[0].
 // MidChunk reports whether an open chunk has records left.
 func (q *Queue) MidChunk() bool { return len(q.fetches) > 0 && q.fetches[0].HasOpenChunk() }
 
+// NextBatchBytes returns the size of the first batch on the wire, or 0 if there is none.
+func (q *Queue) NextBatchBytes() int64 {
+	if len(q.fetches) == 0 || !q.fetches[0].HasRecords() {
+		return 0
+	}
+	return int64(len(q.fetches[0].Batches[0].Batch.Bytes()))
+}
+
 // HasRoom reports whether the partition may be fetched. One response may be
 // prefetched while polls return the previous one.
 func (q *Queue) HasRoom(limit int) bool {

@@ -26,7 +26,7 @@ func TestRequestSizes(t *testing.T) {
 		opts         []kgo.Opt
 		largest      int32
 	}{
-		"backlog":         {needed: 1000, largest: 15 * mib},
+		"backlog":         {needed: 1000, largest: 14 * mib},
 		"short backlog":   {needed: 11, largest: 6 * mib},
 		"search":          {largest: 4 * mib},
 		"slow consumer":   {needed: 1000, busy: time.Second, largest: 4 * mib},
