@@ -28,6 +28,10 @@ const (
 	slow = time.Second
 	// noticeable is the duration from which a larger response must also be a faster one.
 	noticeable = 200 * time.Millisecond
+	// A broker that responds within nearby has little latency to hide. Responses above
+	// maxNearby would only cost memory and cache misses.
+	nearby    = 10 * time.Millisecond
+	maxNearby = 8 << 20
 	// holdResponses is the number of responses after which a ceiling doubles.
 	holdResponses = 16
 )
@@ -122,6 +126,9 @@ func rate(r Response) float64 { return float64(r.Bytes) / float64(max(1, r.Took)
 // follow moves the size towards the bytes that the application processes in a few round
 // trips. It grows only if the application has waited.
 func (c *Controller) follow(last, r Response) {
+	if r.Took < nearby && cmp.Or(c.ceiling, maxGrown) >= maxNearby {
+		c.retreat(maxNearby)
+	}
 	if c.held++; c.held >= holdResponses {
 		c.ceiling, c.held = min(2*c.ceiling, maxGrown), 0
 	}

@@ -69,6 +69,7 @@ func TestGrowth(t *testing.T) {
 		"partitions share the size":  {link{latency: 20 * ms, partitions: 5}, []int64{1, 1, 2, 2, 2}},
 		"many partitions":            {link{latency: 20 * ms, partitions: 20}, []int64{1, 1, 1, 1, 1}},
 		"half of the response limit": {link{latency: 20 * ms, base: Limits{Response: 8 * mib, Partition: mib}}, []int64{1, 1, 4, 4, 4}},
+		"nearby broker":              {link{latency: ms, transfer: ms}, []int64{1, 1, 8, 8, 8}},
 		"long round trip":            {link{latency: 250 * ms}, []int64{1, 1, 4, 14, 14}},
 		"slow link":                  {link{transfer: time.Second}, []int64{1, 1, 1, 1, 1}},
 		"bandwidth is the limit":     {link{latency: ms, transfer: 100 * ms}, []int64{1, 1, 8, 1, 1}},
