@@ -3,15 +3,22 @@ package lag
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/cmd/rcc/internal/leader"
 )
 
-// loadAssignments finds the assigned topics of classic and KIP-848 groups.
+// Membership is the state of a group at its coordinator.
+type Membership struct {
+	State   string // as the broker spells it
+	Members int
+}
+
+// loadAssignments finds the members and assignments of classic and KIP-848 groups.
 func loadAssignments(ctx context.Context, client *kgo.Client, groups []*group) {
 	var mu sync.Mutex
 	var notClassic []*group
@@ -32,8 +39,9 @@ func loadAssignments(ctx context.Context, client *kgo.Client, groups []*group) {
 					// Brokers describe a KIP-848 group as missing, dead, or active without members.
 					if len(described.Members) == 0 && described.State != "Empty" {
 						notClassic = append(notClassic, g)
+					} else {
+						g.setClassic(described)
 					}
-					g.assigned = classicTopics(described)
 					return nil
 				})
 			}
@@ -49,7 +57,9 @@ func loadAssignments(ctx context.Context, client *kgo.Client, groups []*group) {
 		apply: func(resp *kmsg.ConsumerGroupDescribeResponse, update func(string, func(*group) error)) {
 			for _, described := range resp.Groups {
 				update(described.Group, func(g *group) error {
-					g.assigned = consumerTopics(described)
+					if described.ErrorCode == 0 && described.State != "Dead" {
+						g.setConsumer(described)
+					}
 					if described.ErrorCode == kerr.GroupIDNotFound.Code || described.ErrorCode == kerr.UnsupportedVersion.Code {
 						return nil
 					}
@@ -60,28 +70,57 @@ func loadAssignments(ctx context.Context, client *kgo.Client, groups []*group) {
 	}.send(ctx, client, notClassic)
 }
 
-func classicTopics(g kmsg.DescribeGroupsResponseGroup) (topics []string) {
-	for _, m := range g.Members {
-		var assignment kmsg.ConsumerMemberAssignment
-		if g.ProtocolType == "consumer" {
-			_ = assignment.ReadFrom(m.MemberAssignment) // it is empty during a rebalance
-		}
-		for _, t := range assignment.Topics {
-			topics = append(topics, t.Topic)
-		}
-	}
-	return slices.DeleteFunc(topics, func(topic string) bool { return topic == "" })
+// assignedPartition has a topic's name, or else its ID.
+type assignedPartition struct {
+	topic   string
+	topicID [16]byte
+	index   int32
 }
 
-func consumerTopics(g kmsg.ConsumerGroupDescribeResponseGroup) (topics []string) {
-	for _, m := range g.Members {
-		for _, t := range m.Assignment.TopicPartitions {
-			if t.Topic == "" { // the broker sent only the topic ID
-				topics = append(topics, m.SubscribedTopics...)
-			} else {
-				topics = append(topics, t.Topic)
-			}
+func (g *group) setClassic(described kmsg.DescribeGroupsResponseGroup) {
+	g.membership, g.assigned = Membership{described.State, len(described.Members)}, map[assignedPartition]bool{}
+	known := len(described.Members) == 0 || described.State == "Stable" && described.ProtocolType == "consumer"
+	for _, m := range described.Members {
+		var assignment kmsg.ConsumerMemberAssignment
+		if described.ProtocolType == "consumer" && len(m.MemberAssignment) > 0 { // it is empty during a rebalance
+			known = assignment.ReadFrom(m.MemberAssignment) == nil && known
+		}
+		for _, t := range assignment.Topics {
+			g.assign(assignedPartition{topic: t.Topic}, t.Partitions)
 		}
 	}
-	return topics
+	if !known {
+		g.assigned = nil
+	}
+}
+
+func (g *group) setConsumer(described kmsg.ConsumerGroupDescribeResponseGroup) {
+	g.membership, g.assigned = Membership{described.State, len(described.Members)}, map[assignedPartition]bool{}
+	for _, m := range described.Members {
+		for _, t := range m.Assignment.TopicPartitions {
+			if t.Topic != "" {
+				g.assign(assignedPartition{topic: t.Topic}, t.Partitions)
+				continue
+			}
+			g.assign(assignedPartition{topicID: t.TopicID}, t.Partitions)
+			g.assignedTopics = append(g.assignedTopics, m.SubscribedTopics...)
+		}
+	}
+}
+
+func (g *group) assign(topic assignedPartition, partitions []int32) {
+	if topic.topic != "" {
+		g.assignedTopics = append(g.assignedTopics, topic.topic)
+	}
+	for _, topic.index = range partitions {
+		g.assigned[topic] = true
+	}
+}
+
+// isAssigned returns nil if the assignment is not known.
+func (g *group) isAssigned(p *leader.Partition) *bool {
+	if g.assigned == nil {
+		return nil
+	}
+	return new(g.assigned[assignedPartition{topic: p.Topic, index: p.Index}] || g.assigned[assignedPartition{topicID: p.TopicID, index: p.Index}])
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -15,31 +16,61 @@ import (
 )
 
 const (
-	minFetchBytes  = 4 << 10 // the first batches usually decide
-	maxTailBytes   = 32 << 20
-	maxDecodeBytes = 1 << 20
+	minFetchBytes = 4 << 10 // the first batches usually decide
+	maxTailBytes  = 32 << 20
 )
 
-// classifyAll searches the readable offsets of each row for a deliverable record.
-func classifyAll(ctx context.Context, leaders *leader.Client, topics leader.Topics, rows []*row, maxOffsets int64) {
-	searches := map[*leader.Partition]*search{}
+// logState identifies the readable part of a partition's log.
+type logState struct {
+	topic              string
+	topicID            [16]byte
+	index, leaderEpoch int32
+	lso                int64
+}
+
+// searchCache holds finished searches, by their first offset.
+type searchCache map[logState]map[int64]*tail
+
+// classifyAll searches the readable offsets of each row for a deliverable record, unless
+// previous has the result. It returns the results that the rows have used.
+func classifyAll(ctx context.Context, leaders *leader.Client, topics leader.Topics, rows []*Row, maxOffsets int64, previous searchCache) searchCache {
+	used, searches := searchCache{}, map[*leader.Partition]*search{}
 	var cursors []*leader.Cursor
-	for _, r := range rows {
+	tails := make([]*tail, len(rows))
+	for i, r := range rows {
 		if orZero(r.Readable) == 0 {
 			continue
 		}
 		p := topics[r.Topic].Partition(*r.Partition)
-		if searches[p] == nil {
-			searches[p] = newSearch(p)
-			cursors = append(cursors, &searches[p].Cursor)
+		state, from := logState{p.Topic, p.TopicID, p.Index, p.LeaderEpoch, p.LSO}, p.LSO-*r.Readable
+		if used[state] == nil {
+			used[state] = map[int64]*tail{}
 		}
-		from := p.LSO - *r.Readable
-		searches[p].add(&tail{row: r, next: from, end: from + min(*r.Readable, maxOffsets)})
+		t := used[state][from]
+		if cached := previous[state][from]; t == nil && cached != nil && cached.err == nil {
+			t = cached
+		}
+		if t == nil {
+			if searches[p] == nil {
+				searches[p] = newSearch(p)
+				cursors = append(cursors, &searches[p].Cursor)
+			}
+			t = &tail{next: from, end: from + min(*r.Readable, maxOffsets)}
+			searches[p].add(t)
+		}
+		tails[i], used[state][from] = t, t
 	}
 	leaders.Read(ctx, leader.ReadCommitted, cursors)
 	for _, s := range searches {
 		s.finish()
 	}
+	now := time.Now()
+	for i, t := range tails {
+		if t != nil {
+			t.updateRow(rows[i], now)
+		}
+	}
+	return used
 }
 
 // search reads one partition for all its groups. A request can name a partition only
@@ -50,8 +81,9 @@ type search struct {
 	tails []*tail // unfinished
 }
 
+// newSearch copies p, whose offsets stay valid if the read fails.
 func newSearch(p *leader.Partition) *search {
-	s := &search{Cursor: leader.Cursor{Partition: p, Next: p.LSO, End: p.LSO, Size: minFetchBytes}}
+	s := &search{Cursor: leader.Cursor{Partition: new(*p), Next: p.LSO, End: p.LSO, Size: minFetchBytes}}
 	s.Consume = s.consume
 	return s
 }
@@ -73,9 +105,7 @@ func (s *search) consume(fetched *leader.Fetched) error {
 		result := scanner.Scan(pass.Options{Offset: t.next, KeepControl: true, Aborted: true}, fetched.RecordBatches, fetched.AbortedTransactions)
 		covered = max(covered, result.Next)
 		t.bytes += int64(len(fetched.RecordBatches))
-		if err := t.account(result); err != nil || t.found || t.next >= t.end || t.bytes >= maxTailBytes {
-			t.updateRow(err)
-		} else {
+		if t.err = t.account(result); t.err == nil && !t.found && t.next < t.end && t.bytes < maxTailBytes {
 			unfinished, long = append(unfinished, t), long || i == 0
 		}
 	}
@@ -89,33 +119,34 @@ func (s *search) consume(fetched *leader.Fetched) error {
 	return nil
 }
 
-// finish updates the rows that the read left undecided.
+// finish ends the tails that the read left undecided.
 func (s *search) finish() {
 	for _, t := range s.tails {
 		if s.CompactedTail {
 			t.next = s.End
 		}
-		t.updateRow(s.Err)
+		t.err = s.Err
 	}
 }
 
-// tail is one group's search for a deliverable record in the offsets [next, end).
+// tail is a search for a deliverable record in the offsets [next, end).
 type tail struct {
-	row                     *row
 	next, end               int64
 	markers, aborted, bytes int64
 	found                   bool
+	timestamp               int64 // of the record that was found, in Unix milliseconds; negative if unknown
+	err                     error
 }
 
-func (t *tail) updateRow(err error) {
-	r := t.row
+func (t *tail) updateRow(r *Row, now time.Time) {
 	verdict, reason := lagging, ""
 	switch {
-	case errors.Is(err, kerr.TopicAuthorizationFailed):
+	case errors.Is(t.err, kerr.TopicAuthorizationFailed):
 		r.fail(errors.New("TOPIC_AUTHORIZATION_FAILED: grant READ on the topic, or pass --classify off"))
-	case err != nil:
-		r.fail(fmt.Errorf("reading offset %d: %w", t.next, err))
+	case t.err != nil:
+		r.fail(fmt.Errorf("reading offset %d: %w", t.next, t.err))
 	case t.found:
+		r.Seconds = ageOf(t.timestamp, now)
 	case t.next < *r.LSO:
 		verdict, reason = unclassified, fmt.Sprintf("nothing deliverable below offset %d; stopped after %s", t.next, cli.FormatBytes(t.bytes))
 		if t.next == t.end {
@@ -123,7 +154,7 @@ func (t *tail) updateRow(err error) {
 		}
 	default:
 		verdict = r.statusAtLSO()
-		*r.Readable, r.Markers, r.Aborted = 0, t.markers, t.aborted
+		*r.Readable, r.Seconds, r.Markers, r.Aborted = 0, new(0.0), t.markers, t.aborted
 	}
 	if r.Status == unclassified { // the other statuses say more
 		r.Status, r.Reason = verdict, reason
@@ -140,9 +171,10 @@ func (t *tail) account(result pass.Result) error {
 		case k.First() >= t.end, k.Last < t.next:
 		case k.Control:
 			t.markers++
-		case mayDeliver(k):
-			t.found = true
-			return nil
+		default:
+			if t.timestamp, t.found = firstRecord(k); t.found {
+				return nil
+			}
 		}
 	}
 	for _, b := range result.Aborted {
@@ -152,15 +184,4 @@ func (t *tail) account(result pass.Result) error {
 	}
 	t.next = min(result.Next, t.end)
 	return result.Err
-}
-
-// mayDeliver reports false if compaction has removed all records of the batch from
-// k.From on.
-func mayDeliver(k pass.Kept) bool {
-	if base := k.Batch.BaseOffset(); k.From <= base || int64(k.Records) == k.Last-base+1 {
-		return true
-	}
-	decoder := pass.Decoder{MaxBatchBytes: maxDecodeBytes}
-	records, err := decoder.Append(nil, k)
-	return err != nil || len(records) > 0
 }

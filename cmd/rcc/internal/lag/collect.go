@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
@@ -19,6 +20,8 @@ const (
 	maxAttempts = 4
 	// retryTimeout is short, because a dead broker delays the rows of the others.
 	retryTimeout = 5 * time.Second
+	// responseTimeout leaves time to retry on another broker if one hangs.
+	responseTimeout = 4 * time.Second
 )
 
 var (
@@ -26,27 +29,61 @@ var (
 	errEarlierLog  = errors.New("the commit has a leader epoch that the partition has not reached; the topic may have been recreated")
 )
 
-// selection says what to collect.
-type selection struct {
-	groups   []string // empty: all that consume the topics
-	topics   []string // empty: all that the groups consume
-	classify limit
+// DefaultClassify is the default of Selection.Classify.
+const DefaultClassify = 10_000
 
-	partitions map[string][]int32 // as in [cli.Selection]
+// Selection says what to collect.
+type Selection struct {
+	// Groups are reported even if they are missing. If there are none, or MatchGroup is set,
+	// the cluster's groups are listed.
+	Groups     []string
+	MatchGroup func(string) bool // filters the listed groups; may be nil
+	Topics     []string          // empty: all that the groups consume
+	MatchTopic func(string) bool // filters the topics that the groups consume; may be nil
+	// Classify is the number of offsets to search for a deliverable record.
+	Classify Limit
+
+	partitions  map[string][]int32 // as in [cli.Selection]
+	heldBackAge bool               // read the first held-back record too
 }
 
-// snapshot is what the cluster reported. It does not depend on limits or formats.
-type snapshot struct {
-	rows []*row // in which every failure is an unknown row
-	// hidden says where brokers may have omitted groups or topics for lack of an ACL.
-	hidden []*row
+func (sel Selection) listsGroups() bool { return len(sel.Groups) == 0 || sel.MatchGroup != nil }
+
+// Snapshot is the state that the cluster reported. It does not depend on limits or formats.
+type Snapshot struct {
+	Rows   []*Row // in which every failure is an unknown row
+	Groups map[string]Membership
+	// Hidden says where brokers may have omitted groups or topics for lack of an ACL.
+	Hidden []*Row
+	// Topics has the end offsets of the rows' topics and of the watched ones.
+	Topics leader.Topics
 }
 
-// collect returns a snapshot, and starts again after transient failures.
-func collect(ctx context.Context, leaders *leader.Client, sel selection) snapshot {
+// Collector takes snapshots. It does not read a partition again while its offsets and the
+// commits stand still. It is not safe for concurrent use.
+type Collector struct {
+	Selection
+	Leaders *leader.Client
+
+	searches searchCache
+}
+
+// NewCollector returns a collector. client needs [ClientOptions].
+func NewCollector(a *cli.App, client *kgo.Client, sel Selection) *Collector {
+	return &Collector{Selection: sel, Leaders: &leader.Client{Kgo: client, RetryTimeout: retryTimeout, MaxPartitionBytes: a.Config.MaxPartitionBytes}}
+}
+
+// ClientOptions returns the options of a collector's client.
+func ClientOptions(a *cli.App, command string, seeds []string) []kgo.Opt {
+	return append([]kgo.Opt{kgo.RequestTimeoutOverhead(responseTimeout)}, a.ClientOptions(command, seeds)...)
+}
+
+// Collect returns a snapshot, and starts again after transient failures. It loads the end
+// offsets of the watched topics even if no group consumes them.
+func (c *Collector) Collect(ctx context.Context, watched ...string) Snapshot {
 	for attempt := 1; ; attempt++ {
-		s := collectOnce(ctx, leaders, sel)
-		if attempt == maxAttempts || ctx.Err() != nil || !shouldRetry(s.rows) {
+		s := c.collectOnce(ctx, watched)
+		if attempt == maxAttempts || ctx.Err() != nil || !shouldRetry(s.Rows) {
 			return s
 		}
 	}
@@ -55,7 +92,7 @@ func collect(ctx context.Context, leaders *leader.Client, sel selection) snapsho
 // shouldRetry reports whether a topic was recreated, retention overtook a read, or a
 // network failure left no group known. kgo sends lookups to a random broker, and gives
 // up if it picks a dead one twice.
-func shouldRetry(rows []*row) bool {
+func shouldRetry(rows []*Row) bool {
 	var known, network bool
 	for _, r := range rows {
 		if errors.Is(r.err, leader.ErrRecreated) || errors.Is(r.err, kerr.OffsetOutOfRange) {
@@ -69,12 +106,13 @@ func shouldRetry(rows []*row) bool {
 }
 
 // collectOnce fetches commits before end offsets, so a commit above the end is not a race.
-func collectOnce(ctx context.Context, leaders *leader.Client, sel selection) (s snapshot) {
+func (c *Collector) collectOnce(ctx context.Context, watched []string) (s Snapshot) {
+	leaders, sel := c.Leaders, c.Selection
 	groups, err := findGroups(ctx, leaders, sel)
 	if err != nil {
-		s.rows = append(s.rows, failedRow("", "", err))
+		s.Rows = append(s.Rows, failedRow("", "", err))
 	}
-	names := slices.Clone(sel.topics)
+	names := slices.Concat(sel.Topics, watched)
 	for _, g := range groups {
 		names = append(names, g.topics...)
 	}
@@ -86,37 +124,44 @@ func collectOnce(ctx context.Context, leaders *leader.Client, sel selection) (s 
 		partitions = append(partitions, t.Partitions...)
 	}
 	leaders.LoadOffsets(ctx, partitions)
+	s.Topics, s.Groups = topics, make(map[string]Membership, len(groups))
 
-	s.hidden = findHidden(ctx, leaders, sel, groups)
-	if len(sel.groups) == 0 {
-		nobody := &group{topics: unconsumed(sel.topics, groups)}
+	s.Hidden = findHidden(ctx, leaders, sel, groups)
+	if len(sel.Groups) == 0 {
+		nobody := &group{topics: unconsumed(sel.Topics, groups)}
 		if len(nobody.topics) > 0 { // "no group" needs a complete list
-			s.rows, s.hidden = append(s.rows, s.hidden...), nil
+			s.Rows, s.Hidden = append(s.Rows, s.Hidden...), nil
 		}
-		s.rows = append(s.rows, nobody.rows(topics)...)
+		s.Rows = append(s.Rows, nobody.rows(topics)...)
 	}
 	for _, g := range groups {
-		if len(sel.groups) > 0 && len(g.topics) == 0 {
+		if slices.Contains(sel.Groups, g.name) && len(g.topics) == 0 && !g.filtered {
 			g.err = cmp.Or(g.err, errNoSuchGroup)
 		}
-		s.rows = append(s.rows, g.rows(topics)...)
+		if g.membership.State != "" {
+			s.Groups[g.name] = g.membership
+		}
+		s.Rows = append(s.Rows, g.rows(topics)...)
 	}
-	s.rows = sel.keepPartitions(s.rows, topics)
-	if sel.classify > 0 {
-		classifyAll(ctx, leaders, topics, s.rows, int64(sel.classify))
+	s.Rows = sel.keepPartitions(s.Rows, topics)
+	if sel.Classify > 0 {
+		c.searches = classifyAll(ctx, leaders, topics, s.Rows, int64(sel.Classify), c.searches)
+	}
+	if sel.heldBackAge {
+		loadHeldBackAges(ctx, leaders, topics, s.Rows)
 	}
 	return s
 }
 
 // keepPartitions drops the rows of other partitions, and adds one for each selected
 // partition that does not exist.
-func (sel selection) keepPartitions(rows []*row, topics leader.Topics) []*row {
+func (sel Selection) keepPartitions(rows []*Row, topics leader.Topics) []*Row {
 	selected := cli.Selection{Partitions: sel.partitions}
-	rows = slices.DeleteFunc(rows, func(r *row) bool { return r.Partition != nil && !selected.Includes(r.Topic, *r.Partition) })
-	for _, name := range sel.topics {
+	rows = slices.DeleteFunc(rows, func(r *Row) bool { return r.Partition != nil && !selected.Includes(r.Topic, *r.Partition) })
+	for _, name := range sel.Topics {
 		for _, index := range sel.partitions[name] {
 			if topic := topics[name]; topic.Err == nil && topic.Partition(index) == nil {
-				r := &row{Topic: name, Partition: &index}
+				r := &Row{Topic: name, Partition: &index}
 				rows = append(rows, r.fail(fmt.Errorf("the topic has partitions 0 to %d", len(topic.Partitions)-1)))
 			}
 		}
@@ -131,7 +176,7 @@ func unconsumed(topics []string, groups []*group) []string {
 	})
 }
 
-func (g *group) rows(topics leader.Topics) (rows []*row) {
+func (g *group) rows(topics leader.Topics) (rows []*Row) {
 	if g.err != nil {
 		rows = append(rows, failedRow(g.name, "", g.err))
 	}
@@ -146,7 +191,7 @@ func (g *group) rows(topics leader.Topics) (rows []*row) {
 		}
 		for index, c := range g.commits[name] {
 			if c.offset >= 0 && topic.Partition(index) == nil {
-				r := &row{Group: g.name, Topic: name, Partition: &index, Committed: &c.offset}
+				r := &Row{Group: g.name, Topic: name, Partition: &index, Committed: &c.offset}
 				rows = append(rows, r.fail(errors.New("the group has a commit, but the topic's metadata lacks the partition")))
 			}
 		}
@@ -154,9 +199,9 @@ func (g *group) rows(topics leader.Topics) (rows []*row) {
 	return rows
 }
 
-func (g *group) row(p *leader.Partition) *row {
+func (g *group) row(p *leader.Partition) *Row {
 	c := g.commit(p.Topic, p.Index)
-	r := &row{Group: g.name, Topic: p.Topic, Partition: &p.Index, PendingCommit: c.pending}
+	r := &Row{Group: g.name, Topic: p.Topic, Partition: &p.Index, PendingCommit: c.pending, CommitKnown: c.err == nil, Assigned: g.isAssigned(p)}
 	if c.err == nil && c.offset >= 0 {
 		r.Committed = new(c.offset)
 	}
@@ -183,11 +228,14 @@ func (g *group) row(p *leader.Partition) *row {
 	default:
 		r.Status = unclassified
 	}
+	if r.Readable != nil && *r.Readable == 0 {
+		r.Seconds = new(0.0)
+	}
 	return r
 }
 
 // statusAtLSO returns the status of a row that has nothing to read.
-func (r *row) statusAtLSO() status {
+func (r *Row) statusAtLSO() status {
 	if *r.HeldBack > 0 {
 		return heldBack
 	}

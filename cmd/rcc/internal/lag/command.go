@@ -1,5 +1,5 @@
 // Package lag implements rcc lag, which reports the lag of consumer groups as a
-// read_committed consumer experiences it.
+// read_committed consumer experiences it. Its [Collector] also serves rcc exporter.
 package lag
 
 import (
@@ -14,10 +14,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
-	"example.com/readcommitted/cmd/rcc/internal/leader"
 )
 
 const help = `Show the lag of consumer groups at read_committed, whichever client they use.
@@ -28,49 +26,49 @@ READABLE is the number of offsets from the committed offset to the last stable
 offset (LSO). It is 0 if they hold only markers and aborted records, which rcc
 checks by reading up to the first deliverable record. HELD-BACK is the number of
 offsets from the LSO to the high watermark (HW), which wait for a transaction.
+AGE is the age of the first deliverable record, by its timestamp.
 
 An offset commit in an open transaction is shown as pending and does not count.
 A member that starts on its partition waits until the transaction ends.
 
 Brokers omit groups and topics that you may not describe. If that can affect the
-report, rcc warns, and --max-readable is unknown. In alerts, name both the groups
-and their topics.
+report, rcc warns, and a limit is unknown. In alerts, name both the groups and
+their topics.
 
-The exit code is 3 if a group exceeds --max-readable, or else 4 if anything is
-unknown.`
+The exit code is 3 if a group exceeds --max-readable or --max-age, or else 4 if
+anything is unknown.`
 
 const (
 	watchInterval = 2 * time.Second
 	clearScreen   = "\x1b[H\x1b[J"
-	// responseTimeout leaves time to retry on another broker if one hangs.
-	responseTimeout = 4 * time.Second
 )
 
 type options struct {
-	selection
-	watch       bool
-	maxReadable limit
-
-	maxPartitionBytes int32 // of the client config
+	Selection
+	limits
+	watch, allGroups bool
 }
 
-// limit is a flag that holds a number of offsets, or off.
-type limit int64
+// Limit is a flag that holds a number of offsets, or off.
+type Limit int64
 
-const off limit = -1
+const off Limit = -1
 
-func (*limit) Type() string { return "N|off" }
+// Type implements pflag.Value.
+func (*Limit) Type() string { return "N|off" }
 
-func (*limit) Words() []string { return []string{"off"} }
+// Words returns the completions of the flag.
+func (*Limit) Words() []string { return []string{"off"} }
 
-func (l *limit) String() string {
+func (l *Limit) String() string {
 	if *l == off {
 		return "off"
 	}
 	return strconv.FormatInt(int64(*l), 10)
 }
 
-func (l *limit) Set(s string) error {
+// Set implements pflag.Value.
+func (l *Limit) Set(s string) error {
 	if strings.EqualFold(s, "off") {
 		*l = off
 		return nil
@@ -79,48 +77,62 @@ func (l *limit) Set(s string) error {
 	if err != nil {
 		return errors.New("expected a non-negative number or off")
 	}
-	*l = limit(n)
+	*l = Limit(n)
 	return nil
 }
 
 // NewCommand returns the rcc lag command.
 func NewCommand(a *cli.App) *cobra.Command {
-	o := options{selection: selection{classify: 10_000}, maxReadable: off}
+	o := options{Selection: Selection{Classify: DefaultClassify}}
+	o.maxReadable = off
 	cmd := &cobra.Command{
 		Use:   "lag [-g GROUP]... [TOPIC[/PARTITION]...]",
 		Short: "show the readable and held-back lag of consumer groups",
 		Long:  help + cli.CreatesOffsetsTopicHelp,
 		Example: `  rcc lag -g billing
   rcc lag orders --watch
+  rcc lag --all-groups --max-age 5m
   rcc lag -g billing orders --max-readable 1000 -J`,
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			selected, err := cli.ParseSelection(append(o.topics, args...), nil)
+			selected, err := cli.ParseSelection(append(o.Topics, args...), nil)
 			if err != nil {
 				return err
 			}
-			o.groups, o.topics, o.partitions = cli.Unique(o.groups), selected.Topics, selected.Partitions
+			o.Groups, o.Topics, o.partitions = cli.Unique(o.Groups), selected.Topics, selected.Partitions
+			o.heldBackAge = cmd.Flags().Changed("max-age")
 			if err := o.validate(); err != nil {
 				return err
+			}
+			if !o.heldBackAge {
+				o.maxAge = noLimits.maxAge
 			}
 			return run(cmd.Context(), a, o)
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringArrayVarP(&o.groups, "group", "g", nil, "report consumer group `GROUP`; may be repeated")
-	flags.StringSliceVarP(&o.topics, "topic", "t", nil, "report `TOPIC`, instead of an argument")
+	flags.StringArrayVarP(&o.Groups, "group", "g", nil, "report consumer group `GROUP`; may be repeated")
+	flags.BoolVar(&o.allGroups, "all-groups", false, "report every consumer group")
+	flags.StringSliceVarP(&o.Topics, "topic", "t", nil, "report `TOPIC`, instead of an argument")
 	flags.BoolVar(&o.watch, "watch", false, "repeat every 2 seconds until interrupted")
 	flags.Var(&o.maxReadable, "max-readable", "exit with 3 if a group's total readable lag exceeds N")
-	flags.Var(&o.classify, "classify", "search at most N offsets per partition for a deliverable record")
+	flags.DurationVar(&o.maxAge, "max-age", 0, "exit with 3 if a group's oldest unread record, readable or held back, is older than `DURATION`")
+	flags.Var(&o.Classify, "classify", "search at most N offsets per partition for a deliverable record")
 	return cmd
 }
 
 func (o options) validate() error {
 	switch {
-	case slices.ContainsFunc(o.groups, func(g string) bool { return g == "" || len(g) > math.MaxInt16 }):
+	case slices.ContainsFunc(o.Groups, func(g string) bool { return g == "" || len(g) > math.MaxInt16 }):
 		return &cli.UsageError{Err: fmt.Errorf("--group must have 1 to %d bytes", math.MaxInt16)}
-	case len(o.groups) == 0 && len(o.topics) == 0:
-		return &cli.UsageError{Err: errors.New("no group or topic given"), Hint: "pass -g GROUP, one or more topics, or both"}
+	case o.allGroups && len(o.Groups) > 0:
+		return &cli.UsageError{Err: errors.New("--all-groups contradicts --group")}
+	case len(o.Groups) == 0 && len(o.Topics) == 0 && !o.allGroups:
+		return &cli.UsageError{Err: errors.New("no group or topic given"), Hint: "pass -g GROUP, one or more topics, or --all-groups"}
+	case o.maxAge < 0:
+		return &cli.UsageError{Err: errors.New("--max-age must not be negative")}
+	case o.heldBackAge && o.Classify <= 0:
+		return &cli.UsageError{Err: errors.New("--max-age reads records, which this value of --classify prevents")}
 	}
 	return nil
 }
@@ -133,18 +145,17 @@ func run(ctx context.Context, a *cli.App, o options) error {
 	if err != nil {
 		return err
 	}
-	opts := append([]kgo.Opt{kgo.RequestTimeoutOverhead(responseTimeout)}, a.ClientOptions("lag", seeds)...)
-	client, err := a.Dial(ctx, seeds, opts)
+	client, err := a.Dial(ctx, seeds, ClientOptions(a, "lag", seeds))
 	if err != nil {
 		return &cli.UndecidedError{Err: err}
 	}
 	defer client.Close()
 	a.FlushNotes()
-	o.maxPartitionBytes = a.Config.MaxPartitionBytes
+	collector := NewCollector(a, client, o.Selection)
 	if o.watch {
-		return watch(ctx, a, client, o)
+		return watch(ctx, a, collector, o.limits)
 	}
-	r := measure(ctx, client, o)
+	r := newReport(collector.Collect(ctx), o.limits)
 	err = writeReport(a, r, "", "")
 	if ctx.Err() != nil {
 		return cli.ErrInterrupted
@@ -155,15 +166,10 @@ func run(ctx context.Context, a *cli.App, o options) error {
 	return &cli.ExitCodeError{Code: r.exitCode()}
 }
 
-func measure(ctx context.Context, client *kgo.Client, o options) report {
-	leaders := &leader.Client{Kgo: client, RetryTimeout: retryTimeout, MaxPartitionBytes: o.maxPartitionBytes}
-	return newReport(collect(ctx, leaders, o.selection), o.maxReadable)
-}
-
 // watch prints reports until it is interrupted or stdout fails.
-func watch(ctx context.Context, a *cli.App, client *kgo.Client, o options) error {
+func watch(ctx context.Context, a *cli.App, collector *Collector, l limits) error {
 	for {
-		r := measure(ctx, client, o)
+		r := newReport(collector.Collect(ctx), l)
 		if ctx.Err() != nil {
 			return cli.ErrInterrupted
 		}

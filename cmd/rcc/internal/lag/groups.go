@@ -16,8 +16,6 @@ import (
 )
 
 const (
-	offsetsTopic = "__consumer_offsets"
-
 	groupsPerRequest = 50
 	parallelRequests = 4
 )
@@ -25,8 +23,13 @@ const (
 type group struct {
 	name     string
 	commits  map[string]map[int32]commit // by topic and partition
-	assigned []string                    // topics
 	topics   []string                    // the topics to report
+	filtered bool                        // Selection.MatchTopic rejected some topics
+
+	membership     Membership
+	assignedTopics []string
+	assigned       map[assignedPartition]bool // nil if the assignment is not known
+
 	// tentative means that the group has no commit or assignment at all. Its topics are
 	// reported only if a first commit is pending on them.
 	tentative bool
@@ -34,28 +37,38 @@ type group struct {
 }
 
 // findGroups loads the selected groups. On error, the result may be incomplete.
-func findGroups(ctx context.Context, leaders *leader.Client, sel selection) (groups []*group, err error) {
-	names := sel.groups
-	if len(names) == 0 {
-		names, err = listGroups(ctx, leaders)
+func findGroups(ctx context.Context, leaders *leader.Client, sel Selection) (groups []*group, err error) {
+	var listed []string
+	if sel.listsGroups() {
+		listed, err = listGroups(ctx, leaders)
 	}
+	names := cli.Unique(slices.Concat(sel.Groups, keep(listed, sel.MatchGroup)))
 	for _, name := range names {
 		groups = append(groups, &group{name: name, commits: map[string]map[int32]commit{}})
 	}
-	loadCommits(ctx, leaders.Kgo, groups, sel.topics)
+	loadCommits(ctx, leaders.Kgo, groups, sel.Topics)
 	loadAssignments(ctx, leaders.Kgo, groups)
 	for _, g := range groups {
-		g.topics = cli.Unique(slices.AppendSeq(slices.Clone(g.assigned), maps.Keys(g.commits)))
+		g.topics = cli.Unique(slices.AppendSeq(slices.Clone(g.assignedTopics), maps.Keys(g.commits)))
 		switch {
 		case len(g.topics) == 0 && g.err == nil:
-			g.topics, g.tentative = sel.topics, true
-		case len(sel.groups) == 0:
-			g.topics = slices.DeleteFunc(g.topics, func(topic string) bool { return !slices.Contains(sel.topics, topic) })
-		case len(g.topics) > 0 && len(sel.topics) > 0:
-			g.topics = sel.topics
+			g.topics, g.tentative = sel.Topics, true
+		case len(sel.Topics) == 0:
+			consumed := len(g.topics)
+			g.topics = keep(g.topics, sel.MatchTopic)
+			g.filtered = len(g.topics) < consumed
+		case len(sel.Groups) == 0:
+			g.topics = slices.DeleteFunc(g.topics, func(topic string) bool { return !slices.Contains(sel.Topics, topic) })
+		case len(g.topics) > 0:
+			g.topics = sel.Topics
 		}
 	}
 	return groups, err
+}
+
+// keep removes the names that match rejects. match may be nil.
+func keep(names []string, match func(string) bool) []string {
+	return slices.DeleteFunc(names, func(name string) bool { return match != nil && !match(name) })
 }
 
 func listGroups(ctx context.Context, leaders *leader.Client) (names []string, err error) {
@@ -68,7 +81,7 @@ func listGroups(ctx context.Context, leaders *leader.Client) (names []string, er
 		}
 	}
 	// No broker lists the groups of an offline coordinator.
-	for _, p := range leaders.Describe(ctx, offsetsTopic)[offsetsTopic].Partitions {
+	for _, p := range leaders.Describe(ctx, leader.OffsetsTopic)[leader.OffsetsTopic].Partitions {
 		if p.Leader < 0 {
 			err = cmp.Or(err, cli.WrapRequestError(p.String(), leader.ErrNoLeader))
 		}

@@ -25,13 +25,13 @@ var (
 
 // findHidden returns an unknown row for each list that ACLs may have shortened. Brokers
 // do not say that they omitted something.
-func findHidden(ctx context.Context, leaders *leader.Client, sel selection, groups []*group) (hidden []*row) {
-	if len(sel.groups) == 0 && mayHideGroups(ctx, leaders.Kgo) {
-		return []*row{failedRow("", "", errHiddenGroups)}
+func findHidden(ctx context.Context, leaders *leader.Client, sel Selection, groups []*group) (hidden []*Row) {
+	if sel.listsGroups() && mayHideGroups(ctx, leaders.Kgo) {
+		return []*Row{failedRow("", "", errHiddenGroups)}
 	}
 	// An assignment names every topic that the group consumes, or fails for lack of an ACL.
-	idle := slices.DeleteFunc(slices.Clone(groups), func(g *group) bool { return len(g.assigned) > 0 || len(g.topics) == 0 })
-	if len(sel.topics) == 0 && len(idle) > 0 && errors.Is(leaders.Describe(ctx, anyName)[anyName].Err, kerr.TopicAuthorizationFailed) {
+	idle := slices.DeleteFunc(slices.Clone(groups), func(g *group) bool { return len(g.assignedTopics) > 0 || len(g.topics) == 0 })
+	if len(sel.Topics) == 0 && len(idle) > 0 && errors.Is(leaders.Describe(ctx, anyName)[anyName].Err, kerr.TopicAuthorizationFailed) {
 		for _, g := range idle {
 			hidden = append(hidden, failedRow(g.name, "", errHiddenTopics))
 		}

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -21,7 +22,15 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-var billing = options{selection: selection{groups: []string{"billing"}, classify: 100}, maxReadable: off}
+var billing = options{Selection: Selection{Groups: []string{"billing"}, Classify: 100}, limits: noLimits}
+
+func collectorOf(client *kgo.Client, o options) *Collector {
+	return NewCollector(cli.NewApp(nil, nil, nil), client, o.Selection)
+}
+
+func measure(ctx context.Context, client *kgo.Client, o options) report {
+	return newReport(collectorOf(client, o).Collect(ctx), o.limits)
+}
 
 // behind creates a topic with 4 records per partition, and commits offset 1.
 func behind(t *testing.T, c *kafkatest.Cluster, partitions int32) string {
@@ -75,10 +84,12 @@ func TestClassify(t *testing.T) {
 }
 
 func TestClassifyStopsAtTheByteLimit(t *testing.T) {
-	r := &row{Status: unclassified, LSO: new(int64(2))}
+	r := &Row{Status: unclassified, LSO: new(int64(2))}
 	s := newSearch(&leader.Partition{LSO: 2})
-	s.add(&tail{row: r, end: 2, bytes: maxTailBytes - 1})
+	long := &tail{end: 2, bytes: maxTailBytes - 1}
+	s.add(long)
 	require.NoError(t, s.consume(&leader.Fetched{RecordBatches: batchtest.Commit(0, 7).Bytes()}))
+	long.updateRow(r, time.Now())
 	require.Contains(t, r.statusText(), "unclassified: nothing deliverable below offset 1; stopped after")
 }
 
@@ -120,7 +131,7 @@ func TestGroupsAndPartitionsShareRequests(t *testing.T) {
 			requests[kmsg.Key(req.Key())]++
 			return nil, nil, false
 		})
-		rows := measure(t.Context(), c.Client(t), options{selection: selection{topics: []string{topic}, classify: 100}}).Rows
+		rows := measure(t.Context(), c.Client(t), options{Selection: Selection{Topics: []string{topic}, Classify: 100}, limits: noLimits}).Rows
 		require.Len(t, rows, len(want)*partitions)
 		for _, r := range rows {
 			require.Equal(t, want[*r.Committed], r.statusText())
@@ -170,7 +181,7 @@ func TestGroupFailuresAreUnknown(t *testing.T) {
 		kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 			topic := behind(t, c, 1)
 			c.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{key}, TopLevel: key == kmsg.ListGroups, Err: kerr.UnknownServerError, Count: -1})
-			r := measure(t.Context(), c.Client(t), options{selection: selection{topics: []string{topic}}, maxReadable: off})
+			r := measure(t.Context(), c.Client(t), options{Selection: Selection{Topics: []string{topic}}, limits: noLimits})
 			require.Equal(t, cli.ExitUndecided, r.exitCode(), key.Name())
 			require.Contains(t, r.text(nil), "UNKNOWN_SERVER_ERROR")
 		})
@@ -234,7 +245,7 @@ func TestWatchOutlastsADeadBroker(t *testing.T) {
 			}
 		}), nil)
 		a.Brokers = c.Addrs()
-		require.ErrorIs(t, watch(ctx, a, client, billing), cli.ErrInterrupted)
+		require.ErrorIs(t, watch(ctx, a, collectorOf(client, billing), noLimits), cli.ErrInterrupted)
 		require.Regexp(t, "lagging\n.*unknown: ListOffsets", frames[0])
 		require.Regexp(t, "lagging\n.*lagging\n", frames[1])
 		require.NotContains(t, frames[1], "\x1b")
@@ -242,9 +253,9 @@ func TestWatchOutlastsADeadBroker(t *testing.T) {
 }
 
 func TestTextEscapesNames(t *testing.T) {
-	text := newReport(snapshot{
-		rows: []*row{{Group: "\x1b[2J", Topic: "-a;b", HeldBack: new(int64(1))}}, hidden: []*row{{Group: "\x1b[2J"}},
-	}, off).text([]string{"-b", "k:1"})
+	text := newReport(Snapshot{
+		Rows: []*Row{{Group: "\x1b[2J", Topic: "-a;b", HeldBack: new(int64(1))}}, Hidden: []*Row{{Group: "\x1b[2J"}},
+	}, noLimits).text([]string{"-b", "k:1"})
 	require.NotContains(t, text, "\x1b")
 	require.Contains(t, text, "rcc txn blocked -b k:1 -- '-a;b'\n")
 }

@@ -3,6 +3,7 @@ package lag
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -30,15 +31,15 @@ type report struct {
 	Schema string    `json:"schema"`
 	Time   time.Time `json:"time"`
 	Groups []total   `json:"groups"`
-	Rows   []*row    `json:"partitions"`
+	Rows   []*Row    `json:"partitions"`
 	// Warnings say where ACLs may hide rows. With a limit, they are unknown rows instead.
 	Warnings     []string `json:"warnings,omitempty"`
 	NextCommands []string `json:"next_commands,omitempty"`
 }
 
-// row is the lag of one group on one partition. A nil number is not known. A row
+// Row is the lag of one group on one partition. A nil number is not known. A row
 // without a partition reports a failure of a whole topic, group or broker.
-type row struct {
+type Row struct {
 	Group     string `json:"group"`
 	Topic     string `json:"topic"`
 	Partition *int32 `json:"partition"`
@@ -54,17 +55,41 @@ type row struct {
 	Reason    string `json:"reason"`
 	// PendingCommit means that an open transaction holds a newer commit.
 	PendingCommit bool `json:"pending_commit,omitempty"`
+	// Seconds is the age of the first deliverable record, or 0 if there is none.
+	Seconds *float64 `json:"readable_lag_seconds"`
+	// HeldBackSeconds is the age of the first held-back record. Only --max-age reads it.
+	HeldBackSeconds *float64 `json:"held_back_seconds,omitempty"`
+	Assigned        *bool    `json:"assigned"`
+	// CommitKnown means that Committed and PendingCommit are as the coordinator has them.
+	CommitKnown bool `json:"-"`
 
 	err error
 }
 
-func (r *row) fail(err error) *row {
-	r.Status, r.Reason, r.Readable, r.err = unknown, cli.OneLine(err.Error()), nil, err
+// Err returns why the row is unknown, or nil.
+func (r *Row) Err() error { return r.err }
+
+// ConventionalLag returns the offsets from the commit to the high watermark, or nil.
+func (r *Row) ConventionalLag() *int64 {
+	if r.Committed == nil || r.HW == nil || *r.Committed > *r.HW || errors.Is(r.err, errEarlierLog) {
+		return nil
+	}
+	return new(*r.HW - *r.Committed)
+}
+
+// oldestUnread returns the age of the oldest record that the group has yet to get, as far as
+// it is known.
+func (r *Row) oldestUnread() (seconds float64, known bool) {
+	return max(orZero(r.Seconds), orZero(r.HeldBackSeconds)), r.Seconds != nil && (r.HeldBackSeconds != nil || !r.waitsForTransaction())
+}
+
+func (r *Row) fail(err error) *Row {
+	r.Status, r.Reason, r.Readable, r.Seconds, r.err = unknown, cli.OneLine(err.Error()), nil, nil, err
 	return r
 }
 
-func failedRow(group, topic string, err error) *row {
-	return (&row{Group: group, Topic: topic}).fail(err)
+func failedRow(group, topic string, err error) *Row {
+	return (&Row{Group: group, Topic: topic}).fail(err)
 }
 
 // total sums the known numbers of a group's rows.
@@ -75,26 +100,42 @@ type total struct {
 	Unknown        int    `json:"unknown"`
 	OverLimit      bool   `json:"over_limit"`
 	PendingCommits int    `json:"pending_commits,omitempty"`
+	// Seconds is the highest of the rows, or nil if one is unknown.
+	Seconds    *float64 `json:"readable_lag_seconds"`
+	OverMaxAge bool     `json:"over_max_age"`
+	State      *string  `json:"state"`
+	Members    *int     `json:"members"`
 }
 
+// limits are the thresholds of a report.
+type limits struct {
+	maxReadable Limit
+	maxAge      time.Duration // negative if there is none
+}
+
+var noLimits = limits{maxReadable: off, maxAge: -1}
+
 // newReport judges a snapshot. Only a complete one can be within a limit.
-func newReport(s snapshot, maxReadable limit) report {
-	rows := slices.Clone(s.rows)
+func newReport(s Snapshot, l limits) report {
+	rows := slices.Clone(s.Rows)
 	var warnings []string
-	for _, r := range s.hidden {
-		switch {
-		case maxReadable != off:
+	for _, r := range s.Hidden {
+		if l != noLimits {
 			rows = append(rows, r)
-		case r.Group == "":
-			warnings = append(warnings, r.Reason)
-		default:
-			warnings = append(warnings, "group "+r.Group+": "+r.Reason)
+		} else {
+			warnings = append(warnings, r.Describe())
 		}
 	}
-	if maxReadable != off && slices.ContainsFunc(rows, func(r *row) bool { return r.Status == noGroup }) {
-		rows = append(rows, failedRow("", "", errors.New("cannot check --max-readable for a topic without a group")))
+	if l != noLimits && slices.ContainsFunc(rows, func(r *Row) bool { return r.Status == noGroup }) {
+		rows = append(rows, failedRow("", "", errors.New("cannot check a limit for a topic without a group")))
 	}
-	slices.SortStableFunc(rows, func(a, b *row) int {
+	if l != noLimits && len(rows) == 0 {
+		rows = append(rows, failedRow("", "", errors.New("cannot check a limit, because no group has a commit or assignment")))
+	}
+	if l.maxAge >= 0 {
+		rows = append(rows, unknownAges(s.Rows)...)
+	}
+	slices.SortStableFunc(rows, func(a, b *Row) int {
 		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic), cmp.Compare(orZero(a.Partition), orZero(b.Partition)))
 	})
 	totals := []total{}
@@ -103,33 +144,64 @@ func newReport(s snapshot, maxReadable limit) report {
 			continue
 		}
 		if i == 0 || rows[i-1].Group != r.Group {
-			totals = append(totals, total{Group: r.Group})
+			totals = append(totals, newTotal(r.Group, s.Groups[r.Group]))
 		}
-		t := &totals[len(totals)-1]
-		t.Readable += orZero(r.Readable)
-		t.HeldBack += orZero(r.HeldBack)
-		t.OverLimit = maxReadable != off && t.Readable > int64(maxReadable)
-		if r.Status == unknown {
-			t.Unknown++
-		}
-		if r.PendingCommit {
-			t.PendingCommits++
+		totals[len(totals)-1].add(r, l)
+	}
+	return report{Schema: reportSchema, Time: time.Now().UTC(), Groups: totals, Rows: append([]*Row{}, rows...), Warnings: warnings}
+}
+
+// unknownAges returns an unknown row for each group with a record whose age is not known.
+func unknownAges(rows []*Row) (unknown []*Row) {
+	seen := map[string]bool{"": true}
+	for _, r := range rows {
+		if _, known := r.oldestUnread(); !known && r.err == nil && !seen[r.Group] {
+			seen[r.Group] = true
+			unknown = append(unknown, failedRow(r.Group, r.Topic, fmt.Errorf(
+				"cannot check --max-age: the oldest unread record of partition %d was not read, or has no timestamp", *r.Partition)))
 		}
 	}
-	return report{Schema: reportSchema, Time: time.Now().UTC(), Groups: totals, Rows: rows, Warnings: warnings}
+	return unknown
+}
+
+func newTotal(group string, m Membership) total {
+	t := total{Group: group, Seconds: new(0.0)}
+	if m.State != "" {
+		t.State, t.Members = &m.State, &m.Members
+	}
+	return t
+}
+
+func (t *total) add(r *Row, l limits) {
+	t.Readable += orZero(r.Readable)
+	t.HeldBack += orZero(r.HeldBack)
+	t.OverLimit = l.maxReadable != off && t.Readable > int64(l.maxReadable)
+	age, _ := r.oldestUnread()
+	t.OverMaxAge = t.OverMaxAge || l.maxAge >= 0 && age > l.maxAge.Seconds()
+	if r.Seconds == nil || t.Seconds == nil {
+		t.Seconds = nil
+	} else {
+		*t.Seconds = max(*t.Seconds, *r.Seconds)
+	}
+	if r.Status == unknown {
+		t.Unknown++
+	}
+	if r.PendingCommit {
+		t.PendingCommits++
+	}
 }
 
 func (r report) exitCode() int {
 	switch {
-	case slices.ContainsFunc(r.Groups, func(t total) bool { return t.OverLimit }):
+	case slices.ContainsFunc(r.Groups, func(t total) bool { return t.OverLimit || t.OverMaxAge }):
 		return cli.ExitFindings
-	case slices.ContainsFunc(r.Rows, func(r *row) bool { return r.Status == unknown }):
+	case slices.ContainsFunc(r.Rows, func(r *Row) bool { return r.Status == unknown }):
 		return cli.ExitUndecided
 	}
 	return cli.ExitOK
 }
 
-func orZero[N int32 | int64](n *N) N {
+func orZero[N int32 | int64 | float64](n *N) N {
 	if n == nil {
 		return 0
 	}

@@ -4,16 +4,19 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/internal/escape"
 )
 
 func (r report) text(connectionFlags []string) string {
-	table := [][]string{{"GROUP", "TOPIC", "PARTITION", "COMMITTED", "LSO", "HW", "READABLE", "HELD-BACK", "STATUS"}}
+	table := [][]string{{"GROUP", "TOPIC", "PARTITION", "COMMITTED", "LSO", "HW", "READABLE", "HELD-BACK", "AGE", "ASSIGNED", "STATUS"}}
 	for _, p := range r.Rows {
 		table = append(table, []string{
-			p.Group, p.Topic, cell(p.Partition), cell(p.Committed), cell(p.LSO), cell(p.HW), cell(p.Readable), cell(p.HeldBack), p.statusText(),
+			p.Group, p.Topic, cell(p.Partition), cell(p.Committed), cell(p.LSO), cell(p.HW), cell(p.Readable), cell(p.HeldBack),
+			formatAge(p.Seconds), yesNo(p.Assigned), p.statusText(),
 		})
 	}
 	var b strings.Builder
@@ -29,7 +32,7 @@ func (r report) text(connectionFlags []string) string {
 	}
 	if r.hasPendingCommit() {
 		fmt.Fprintln(&b, "members that start get UNSTABLE_OFFSET_COMMIT while an offset commit is pending")
-		fmt.Fprintln(&b, "if it stays pending, run:", blockedCommand([]string{offsetsTopic}, connectionFlags))
+		fmt.Fprintln(&b, "if it stays pending, run:", blockedCommand([]string{leader.OffsetsTopic}, connectionFlags))
 	}
 	return b.String()
 }
@@ -40,7 +43,7 @@ func (r report) nextCommands(connectionFlags []string) (commands []string) {
 		commands = append(commands, blockedCommand(topics, connectionFlags))
 	}
 	if r.hasPendingCommit() {
-		commands = append(commands, blockedCommand([]string{offsetsTopic}, connectionFlags))
+		commands = append(commands, blockedCommand([]string{leader.OffsetsTopic}, connectionFlags))
 	}
 	return commands
 }
@@ -77,7 +80,40 @@ func cell[N int32 | int64](n *N) string {
 	return fmt.Sprint(*n)
 }
 
-func (r *row) statusText() string {
+func yesNo(b *bool) string {
+	switch {
+	case b == nil:
+		return ""
+	case *b:
+		return "yes"
+	default:
+		return "no"
+	}
+}
+
+func formatAge(seconds *float64) string {
+	if seconds == nil {
+		return ""
+	}
+	return (time.Duration(*seconds) * time.Second).String()
+}
+
+// Describe returns the reason of a row, with its group, topic and partition.
+func (r *Row) Describe() string {
+	text := r.Reason
+	switch {
+	case r.Partition != nil:
+		text = fmt.Sprintf("%s/%d: %s", r.Topic, *r.Partition, text)
+	case r.Topic != "":
+		text = r.Topic + ": " + text
+	}
+	if r.Group != "" {
+		text = "group " + r.Group + ": " + text
+	}
+	return text
+}
+
+func (r *Row) statusText() string {
 	var details []string
 	if r.Reason != "" {
 		details = append(details, r.Reason)
@@ -87,6 +123,9 @@ func (r *row) statusText() string {
 	}
 	if r.Aborted > 0 {
 		details = append(details, cli.Plural(r.Aborted, "aborted record"))
+	}
+	if r.HeldBackSeconds != nil {
+		details = append(details, "first held-back record "+formatAge(r.HeldBackSeconds)+" old")
 	}
 	if r.PendingCommit {
 		details = append(details, "offset commit pending in a transaction")
@@ -109,5 +148,12 @@ func (t total) String() string {
 	if t.OverLimit {
 		text += "; exceeds --max-readable"
 	}
-	return "group " + escape.Printable(t.Group) + ": " + text
+	if t.OverMaxAge {
+		text += "; exceeds --max-age"
+	}
+	name := "group " + escape.Printable(t.Group)
+	if text = name + ": " + text; t.State != nil {
+		text += fmt.Sprintf("\n%s is %s, with %s", name, escape.Printable(*t.State), cli.Plural(int64(*t.Members), "member"))
+	}
+	return text
 }

@@ -14,6 +14,9 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 )
 
+// OffsetsTopic holds the commits of consumer groups.
+const OffsetsTopic = "__consumer_offsets"
+
 // Topics holds topics by name. It is filled by raw requests, because kadm
 // abandons a whole response at the first authorization error.
 type Topics map[string]Topic
@@ -68,6 +71,22 @@ func (c *Client) Describe(ctx context.Context, names ...string) Topics {
 		}
 	}
 	return described
+}
+
+// ListTopics returns the names of the topics that the user may describe.
+func (c *Client) ListTopics(ctx context.Context) (names []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
+	defer cancel()
+	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, c.Kgo)
+	if err != nil {
+		return nil, cli.WrapRequestError("Metadata", err)
+	}
+	for _, t := range resp.Topics {
+		if t.Topic != nil {
+			names = append(names, *t.Topic)
+		}
+	}
+	return names, nil
 }
 
 // describeOnce needs at least one name, because an empty request selects all topics.
