@@ -4,6 +4,7 @@ import (
 	"context"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -16,12 +17,15 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// requireLag runs rcc lag and returns its output without column padding.
+// requireLag runs rcc lag and returns its output without column padding, the columns AGE and
+// ASSIGNED, and the states of groups.
 func requireLag(t *testing.T, code int, connection []string, args ...string) string {
 	t.Helper()
 	var out strings.Builder
 	require.Equal(t, code, run(t.Context(), slices.Concat([]string{"lag"}, connection, args), nil, &out, &out), &out)
-	return regexp.MustCompile(" +").ReplaceAllString(out.String(), " ")
+	text := regexp.MustCompile(" +").ReplaceAllString(out.String(), " ")
+	text = regexp.MustCompile(`(?m)^((?:\S+ ){8})(?:-|\d\S*s) (?:-|yes|no) `).ReplaceAllString(text, "$1")
+	return regexp.MustCompile(`group \S+ is .* members?\n`).ReplaceAllString(text, "")
 }
 
 func lagBrokers(c *kafkatest.Cluster) []string { return []string{"-b", c.Addrs()[0]} }
@@ -88,6 +92,7 @@ func TestLagOfKgoGroups(t *testing.T) {
 			require.Equal(t, 3, member.PollFetches(ctx).NumRecords())
 			require.Contains(t, requireLag(t, 3, lagBrokers(c), topic, "--max-readable", "3"), group+" "+topic+" 0 - 4 4 4 0 no commit")
 			require.NoError(t, member.CommitUncommittedOffsets(ctx))
+			require.Regexp(t, `"members":1}.*"assigned":true`, requireLag(t, 0, lagBrokers(c), "-g", group, "-J"))
 			require.Contains(t, requireLag(t, 0, lagBrokers(c), "-g", group, "--max-readable", "0"), " 0 3 4 4 0 0 caught up: 1 marker\n")
 		}
 	})
@@ -102,6 +107,10 @@ func TestLagOfSeveralGroups(t *testing.T) {
 	out := requireLag(t, 3, lagBrokers(c), "-g", "slow,eu", "-g", "fast", "-g", "fast", "--max-readable", "1")
 	require.Contains(t, out, "\ngroup fast: 0 readable, 0 held back\ngroup slow,eu: 2 readable, 0 held back; exceeds")
 	require.Contains(t, requireLag(t, 4, lagBrokers(c), "-g", "missing", "-g", "fast"), "does not exist")
+	require.Regexp(t, `\nfast .* 0s +no +caught up\n(?s:.*)\ngroup fast is Empty, with 0 members\ngroup slow,eu: `,
+		string(requireExit(t, 0, "lag", "--all-groups", "-b", c.Addrs()[0])))
+	requireLag(t, 2, lagBrokers(c), "--all-groups", "-g", "fast")
+	requireLag(t, 2, lagBrokers(c), "--all-groups", "--max-age", "1m", "--classify", "off")
 }
 
 // pendCommit commits an offset of partition 0 in a transaction that stays open.
@@ -139,6 +148,10 @@ func TestLagNamesPendingOffsetCommits(t *testing.T) {
 		require.Contains(t, out, " 0 1 2 2 1 0 lagging: offset commit pending")
 		require.Contains(t, out, "1 readable, 0 held back, 1 pending offset commit\n")
 		require.Contains(t, out, next)
+		if c.Fake() == nil { // kfake has no log of commits
+			blocked := txnCLI(lagBrokers(c)).run(t, 3, "blocked __consumer_offsets")
+			require.Contains(t, unwrap(blocked), "blocks members that start in: "+strconv.Quote(group))
+		}
 		require.Regexp(t, `"pending_commits":1.*"pending_commit":true.*"next_commands":\["`+next, requireLag(t, 0, lagBrokers(c), "-g", group, "-J"))
 	})
 }

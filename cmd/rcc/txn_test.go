@@ -189,3 +189,20 @@ func TestConsumePointsToPendingOffsetCommit(t *testing.T) {
 	consume.waitForStderr(t, "rcc txn blocked __consumer_offsets")
 	consume.stop()
 }
+
+func TestBlockedListsLaterTransactionsAndOmitsYoungOnes(t *testing.T) {
+	t.Parallel()
+	c := kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{kfake.SeedTopics(1, "orders")}})
+	for _, id := range []string{"first", "second"} {
+		c.Producer(t, kafkatest.ProducerConfig{TransactionalID: id}).Produce(t, "orders", 0, kafkatest.Values("a"))
+	}
+	rcc := txnCLI{"-b", c.Addrs()[0]}
+	require.Regexp(t, `(?s)"first".*behind these.*"second"`, rcc.run(t, 3, "blocked"))
+	rows := rcc.rows(t, 3, "blocked --min-age 500ms", "findings", "transactional_id behind")
+	require.Len(t, rows, 1)
+	require.Regexp(t, `^first \[\{.*"transactional_id":"second"`, rows[0])
+	require.Contains(t, rcc.run(t, 0, "blocked --min-age 1h -J"), `"findings":[],"omitted":1`)
+
+	c.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.ListTransactions}, TopLevel: true, Err: kerr.UnknownServerError, Count: -1})
+	rcc.run(t, 4, "blocked --min-age 1h") // a producer that keeps writing has young records
+}

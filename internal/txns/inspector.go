@@ -48,7 +48,13 @@ func (in *Inspector) Blocked(ctx context.Context, scope []TopicPartition) ([]Fin
 	return in.inspect(ctx, query{scope: scope, progress: in.OnProgress})
 }
 
-// Open is like Blocked, but includes transactions that wait behind an older one.
+// BlockedAndBehind is like Blocked, but each partition's finding is followed by the
+// transactions that wait behind it.
+func (in *Inspector) BlockedAndBehind(ctx context.Context, scope []TopicPartition) ([]Finding, error) {
+	return in.inspect(ctx, query{scope: scope, behind: true, progress: in.OnProgress})
+}
+
+// Open is like BlockedAndBehind, but also queries partitions without held-back offsets.
 func (in *Inspector) Open(ctx context.Context, scope []TopicPartition) ([]Finding, error) {
 	return in.inspect(ctx, query{scope: scope, all: true, progress: in.OnProgress})
 }
@@ -78,7 +84,7 @@ func (in *Inspector) inspect(ctx context.Context, q query) ([]Finding, error) {
 			break
 		}
 		// A transaction that ended may have hidden another from the first observation.
-		found, err = in.observe(ctx, query{scope: slices.Collect(maps.Keys(ended)), all: q.all})
+		found, err = in.observe(ctx, query{scope: slices.Collect(maps.Keys(ended)), all: q.all, behind: q.behind})
 		found = slices.DeleteFunc(found, func(f Finding) bool { return f.LastStableOffset >= highWatermarks[f.TopicPartition] })
 	}
 	slices.SortFunc(decided, compareFindings)

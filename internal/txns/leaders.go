@@ -19,6 +19,7 @@ const readUncommitted, readCommitted = 0, 1
 type query struct {
 	scope    []TopicPartition // nil for the whole cluster
 	all      bool             // include transactions that do not hold an LSO
+	behind   bool             // like all, but only in partitions with held-back offsets
 	progress func(done, total int)
 }
 
@@ -62,7 +63,7 @@ func (in *Inspector) observeOnce(ctx context.Context, q query) ([]Finding, error
 	found, err := eachBroker(slices.Collect(maps.Keys(led)), func(id int32) (found []Finding, _ error) {
 		l := &leader{id: id, send: in.broker(id)}
 		for batch := range slices.Chunk(led[id], batchSize) {
-			found = append(found, l.openTransactions(ctx, batch, q.all)...)
+			found = append(found, l.openTransactions(ctx, batch, q)...)
 			mu.Lock()
 			if done += len(batch); q.progress != nil {
 				q.progress(done, total)
@@ -94,7 +95,7 @@ func (l *leader) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 
 // openTransactions always sends ListOffsets, which only the leader serves. A
 // lagging follower would serve DescribeProducers.
-func (l *leader) openTransactions(ctx context.Context, batch []TopicPartition, all bool) (found []Finding) {
+func (l *leader) openTransactions(ctx context.Context, batch []TopicPartition, q query) (found []Finding) {
 	// In this order, a write between the requests cannot look like held-back data.
 	highWatermarks, lsos := l.endOffsets(ctx, batch, readUncommitted), l.endOffsets(ctx, batch, readCommitted)
 	var candidates []Finding
@@ -105,7 +106,7 @@ func (l *leader) openTransactions(ctx context.Context, batch []TopicPartition, a
 			continue
 		}
 		f.LastStableOffset, f.HighWatermark = lso.value, max(hw.value, lso.value)
-		if all || f.HeldBack() > 0 {
+		if q.all || f.HeldBack() > 0 {
 			candidates = append(candidates, f)
 		}
 	}
@@ -114,7 +115,7 @@ func (l *leader) openTransactions(ctx context.Context, batch []TopicPartition, a
 	}
 	described := l.producers(ctx, candidates)
 	for _, f := range candidates {
-		found = appendOpen(found, f, described.get(f.TopicPartition), all)
+		found = appendOpen(found, f, described.get(f.TopicPartition), q.all || q.behind)
 	}
 	return found
 }

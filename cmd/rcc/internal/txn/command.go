@@ -39,7 +39,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 type session struct {
 	*cli.App
 	inspector txns.Inspector
-	tooYoung  int // hanging transactions that --max-transaction-timeout omitted
+	tooYoung  int // findings that --max-transaction-timeout or --min-age omitted
 }
 
 const assumeFlag = "assume-all-ids-visible"

@@ -14,25 +14,6 @@ import (
 	"example.com/readcommitted/internal/txns"
 )
 
-func (s *session) blockedCommand() *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   "blocked [TOPIC[/PARTITION]...]",
-		Short: "show the transaction that holds back each partition",
-		Long: `Print each transaction that has held the last stable offset (LSO) of a partition
-for at least a second, with its verdict, its partitions and the next step. The
-default is every topic that you may describe.
-
-The exit code is 3 if a partition is blocked, or else 4 if one could not be read
-or you may describe none.`,
-		Example: "  rcc txn blocked orders -b kafka-1:9092",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return s.scan(cmd, args, s.inspector.Blocked, func(f txns.Finding) bool { return f.LastStableOffset >= 0 })
-		},
-	}
-	s.registerAssume(cmd)
-	return cmd
-}
-
 func (s *session) hangingCommand() *cobra.Command {
 	var t target
 	var minutes uint32
@@ -50,9 +31,9 @@ writes to the partition nor keeps a transaction open that could add it.
 The exit code is 3 if one is listed, or else 4 if a verdict is unknown.`,
 		Example: "  rcc txn hanging --max-transaction-timeout 0 -b kafka-1:9092",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return s.scan(cmd, t.appendTo(args), func(ctx context.Context, scope []txns.TopicPartition) ([]txns.Finding, error) {
+			return s.scan(cmd, t.appendTo(args), func(ctx context.Context, scope []txns.TopicPartition) ([]finding, error) {
 				found, err := s.inspector.Open(ctx, scope)
-				return s.keepHanging(found, minutes), err
+				return s.newFindings(s.keepHanging(found, minutes)), err
 			}, isHanging)
 		},
 	}
@@ -76,7 +57,7 @@ func (s *session) keepHanging(found []txns.Finding, minutes uint32) []txns.Findi
 	return found
 }
 
-type finder func(context.Context, []txns.TopicPartition) ([]txns.Finding, error)
+type finder func(context.Context, []txns.TopicPartition) ([]finding, error)
 
 // scan prints the findings. Those that are not certain count as unknown.
 func (s *session) scan(cmd *cobra.Command, args []string, find finder, certain func(txns.Finding) bool) error {
@@ -86,7 +67,7 @@ func (s *session) scan(cmd *cobra.Command, args []string, find finder, certain f
 	}
 	report := scanReport{Schema: schema(cmd.Name()), Findings: []finding{}}
 	s.inspector.OnProgress = s.progress(&report.Partitions)
-	var found []txns.Finding
+	var found []finding
 	err = s.connected(cmd.Context(), func(ctx context.Context) (err error) {
 		if found, err = find(ctx, scope); err == nil && scope == nil {
 			err = s.checkCoverage(ctx, &report, len(found))
@@ -96,11 +77,10 @@ func (s *session) scan(cmd *cobra.Command, args []string, find finder, certain f
 	if err != nil && len(found) == 0 {
 		return &cli.UndecidedError{Err: err}
 	}
-	report.Omitted = s.tooYoung
+	report.Findings, report.Omitted = append(report.Findings, found...), s.tooYoung
 	var count int
 	for _, f := range found {
-		report.Findings = append(report.Findings, s.newFinding(f))
-		if certain(f) {
+		if certain(f.source) {
 			count++
 		}
 	}
@@ -152,6 +132,16 @@ type scanReport struct {
 func (r scanReport) writeText(w io.Writer) error {
 	var text lines
 	text.addBlocks(r.Findings...)
+	var behind []finding
+	for _, f := range r.Findings {
+		behind = append(behind, f.Behind...)
+	}
+	if len(behind) > 0 {
+		text.add("")
+		text.add("also open, behind these:")
+		text.add("")
+		text.addBlocks(behind...)
+	}
 	return text.writeText(w)
 }
 
@@ -176,6 +166,11 @@ type finding struct {
 	NextCommand      string       `json:"next_command"`
 	NextAdvice       string       `json:"next_advice"` // to follow before the command
 
+	// Set only by rcc txn blocked:
+	Behind           []finding `json:"behind,omitempty"`            // the partition's later open transactions
+	Groups           []string  `json:"groups,omitempty"`            // with a commit in this transaction
+	GroupsIncomplete string    `json:"groups_incomplete,omitempty"` // why Groups may lack some
+
 	source txns.Finding
 }
 
@@ -188,6 +183,13 @@ func (s *session) newFinding(f txns.Finding) finding {
 		Coordinator: f.Coordinator, CoordinatorEpoch: f.CoordinatorEpoch,
 		Verdict: f.Verdict, Reason: f.Reason, NextCommand: next.Command, NextAdvice: next.Advice, source: f,
 	}
+}
+
+func (s *session) newFindings(found []txns.Finding) (all []finding) {
+	for _, f := range found {
+		all = append(all, s.newFinding(f))
+	}
+	return all
 }
 
 func millis(d time.Duration) int64 {

@@ -1,8 +1,10 @@
 package txn
 
 import (
+	"cmp"
 	"fmt"
 	"io"
+	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -99,6 +101,7 @@ func (l *lines) addBlock(partitions []finding) {
 	if more := len(partitions) - maxRows; more > 0 {
 		l.add(fmt.Sprintf("%sand %s; -J lists all", indent, cli.Plural(int64(more), "more partition")))
 	}
+	l.addGroups(partitions)
 	if f.NextCommand == "" {
 		return
 	}
@@ -110,6 +113,24 @@ func (l *lines) addBlock(partitions []finding) {
 		next += ": " + f.NextAdvice
 	}
 	l.addStep(indent, next, f.NextCommand)
+}
+
+// addGroups names the groups whose commits are in a transaction.
+func (l *lines) addGroups(partitions []finding) {
+	var groups []string
+	var incomplete string
+	for _, p := range partitions {
+		for _, group := range p.Groups {
+			groups = append(groups, strconv.Quote(group))
+		}
+		incomplete = cmp.Or(incomplete, p.GroupsIncomplete)
+	}
+	if len(groups) > 0 {
+		l.addText(indent, "blocks members that start in: "+strings.Join(groups, ", "))
+	}
+	if incomplete != "" {
+		l.addText(indent, "cannot name all groups that it blocks: "+incomplete)
+	}
 }
 
 // row describes the finding's partition.
