@@ -327,6 +327,7 @@ linters:
             - example.com/readcommitted/cmd/rcc/internal/leader
             - example.com/readcommitted/internal/escape
             - example.com/readcommitted/cmd/rcc/internal/picture
+            - example.com/readcommitted/internal/pass
             - example.com/readcommitted/internal/txns
             - example.com/readcommitted/rcconsumer
             - github.com/spf13/
@@ -363,6 +364,18 @@ linters:
             - example.com/readcommitted/internal/pass
             - github.com/spf13/
             - github.com/twmb/franz-go/pkg/
+        rcc-exporter:
+          list-mode: strict
+          files: ["**/cmd/rcc/internal/exporter/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/cmd/rcc/internal/cli$
+            - example.com/readcommitted/cmd/rcc/internal/lag
+            - example.com/readcommitted/cmd/rcc/internal/leader
+            - example.com/readcommitted/internal/txns
+            - github.com/prometheus/
+            - github.com/spf13/
+            - github.com/twmb/franz-go/pkg/kgo
         rcc-checkreport:
           list-mode: strict
           files: ["**/cmd/rcc/internal/checkreport/*.go", "!$test"]

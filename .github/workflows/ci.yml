@@ -28,5 +28,5 @@ jobs:
             ~/.m2/repository
             ~/.cache/readcommitted-kafka
           key: kafka-${{ hashFiles('internal/localkafka/*.go', 'internal/localkafka/pom.xml.tmpl') }}
-      - run: sudo apt-get update -q # .ci/run downloads promtool
+      - run: sudo apt-get update -q # .ci/run downloads Prometheus
       - run: .ci/run

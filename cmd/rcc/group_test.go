@@ -51,10 +51,15 @@ type consumeRun struct {
 
 func startConsume(t *testing.T, args ...string) *consumeRun {
 	t.Helper()
+	return startCommand(t, append([]string{"consume"}, args...)...)
+}
+
+func startCommand(t *testing.T, args ...string) *consumeRun {
+	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	m := &consumeRun{stop: cancel, code: make(chan int, 1)}
 	t.Cleanup(cancel)
-	go func() { m.code <- run(ctx, append([]string{"consume"}, args...), nil, &m.out, &m.errs) }()
+	go func() { m.code <- run(ctx, args, nil, &m.out, &m.errs) }()
 	return m
 }
 

@@ -11,6 +11,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/consume"
 	"example.com/readcommitted/cmd/rcc/internal/demo"
+	"example.com/readcommitted/cmd/rcc/internal/exporter"
 	"example.com/readcommitted/cmd/rcc/internal/inspect"
 	"example.com/readcommitted/cmd/rcc/internal/lag"
 	"example.com/readcommitted/cmd/rcc/internal/offline"
@@ -90,7 +91,7 @@ func newRootCommand(a *cli.App) *cobra.Command {
 
 	root.SetHelpCommand(newHelpCommand(root))
 	root.AddCommand(consume.NewCommand(a), demo.NewCommand(a), check.NewCommand(a), txn.NewCommand(a), lag.NewCommand(a), offline.NewCommand(a))
-	root.AddCommand(inspect.NewExplainCommand(a), inspect.NewCountCommand(a), inspect.NewTimelineCommand(a))
+	root.AddCommand(inspect.NewExplainCommand(a), inspect.NewCountCommand(a), inspect.NewTimelineCommand(a), exporter.NewCommand(a))
 	cli.CompleteFlags(root)
 	return root
 }

@@ -1,0 +1,139 @@
+// Package exporter implements rcc exporter, which serves the results of rcc lag and
+// rcc txn blocked as Prometheus metrics.
+package exporter
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/lag"
+)
+
+const help = `Serve the lag of consumer groups at read_committed, and the transactions that
+block partitions, as Prometheus metrics on /metrics. The groups may use any
+client. rcc only reads, and a scrape sends nothing to Kafka.
+
+Readable lag is 0 if only markers and aborted records remain. A value that is
+not known is absent. rcc keeps running through an outage, which shows in
+rcc_exporter_unknown_rows, and exits with 0 on SIGTERM.
+
+A pattern is a regular expression for a whole name. A group or topic that is
+named without special characters counts as unknown while it is missing.`
+
+const (
+	defaultAddress = "127.0.0.1:9476"
+	minInterval    = 100 * time.Millisecond
+	// httpTimeout bounds how long a slow client holds a connection.
+	httpTimeout = time.Minute
+	// shutdownTimeout is how long scrapes in progress may delay the exit.
+	shutdownTimeout = 2 * time.Second
+)
+
+type options struct {
+	listen            string
+	interval, timeout time.Duration
+	groups, topics    patterns
+	classify          lag.Limit
+	byTopic           bool
+	assumeIDsVisible  bool
+}
+
+// NewCommand returns the rcc exporter command.
+func NewCommand(a *cli.App) *cobra.Command {
+	o := options{classify: lag.DefaultClassify}
+	var groups, topics []string
+	cmd := &cobra.Command{
+		Use:   "exporter",
+		Short: "serve lag and blocking transactions as Prometheus metrics",
+		Long:  help,
+		Example: `  rcc exporter -b kafka-1:9092
+  rcc exporter --listen :9476 --group 'billing-.*' --no-partition-labels`,
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if len(args) > 0 {
+				return &cli.UsageError{Err: fmt.Errorf("unexpected argument %q", args[0]), Hint: "select with --group and --topic"}
+			}
+			if o.groups, err = parsePatterns("--group", groups); err != nil {
+				return err
+			}
+			if o.topics, err = parsePatterns("--topic", topics); err != nil {
+				return err
+			}
+			if o.interval < minInterval || o.timeout <= 0 {
+				return &cli.UsageError{Err: fmt.Errorf("--interval must be at least %s, and --timeout positive", minInterval)}
+			}
+			return run(cmd.Context(), a, o)
+		},
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&o.listen, "listen", defaultAddress, "serve on `HOST:PORT`; a bare port is on loopback, and :PORT on all interfaces")
+	flags.DurationVar(&o.interval, "interval", 30*time.Second, "start a collection every `DURATION`")
+	flags.DurationVar(&o.timeout, "timeout", time.Minute, "end a collection after `DURATION`, and count the rest as unknown")
+	flags.StringArrayVarP(&groups, "group", "g", nil, "report only the groups that match `PATTERN`; may be repeated")
+	flags.StringArrayVarP(&topics, "topic", "t", nil, "report only the topics that match `PATTERN`; may be repeated")
+	flags.Var(&o.classify, "classify", "search at most N offsets per partition for a deliverable record")
+	flags.BoolVar(&o.byTopic, "no-partition-labels", false, "export one series per topic")
+	flags.BoolVar(&o.assumeIDsVisible, "assume-all-ids-visible", false,
+		"trust that you may describe every transactional ID; if not, running transactions look hanging")
+	return cmd
+}
+
+// listenAddress completes a bare port.
+func listenAddress(address string) (string, error) {
+	host, port, err := net.SplitHostPort(address)
+	if err != nil {
+		host, port = "127.0.0.1", address
+	}
+	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
+		return "", &cli.UsageError{Err: fmt.Errorf("--listen %q: want HOST:PORT, :PORT or PORT", address)}
+	}
+	return net.JoinHostPort(host, port), nil
+}
+
+func run(ctx context.Context, a *cli.App, o options) error {
+	address, err := listenAddress(o.listen)
+	if err != nil {
+		return err
+	}
+	if err := a.LoadConfig(); err != nil {
+		return err
+	}
+	seeds, err := a.Seeds()
+	if err != nil {
+		return err
+	}
+	if err := cli.ValidateSeeds(seeds); err != nil {
+		return err
+	}
+	e, err := newExporter(a, o)
+	if err != nil {
+		return err
+	}
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
+	if err != nil {
+		return err
+	}
+	a.Announce("serving http://%s/metrics", listener.Addr())
+
+	server := &http.Server{Handler: e.handler(), ReadTimeout: httpTimeout, WriteTimeout: httpTimeout}
+	running, stop := context.WithCancelCause(ctx)
+	go func() { stop(server.Serve(listener)) }()
+	err = e.run(running, seeds)
+	if err == nil && ctx.Err() == nil {
+		err = context.Cause(running)
+	}
+	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
+	defer cancel()
+	if server.Shutdown(closing) != nil {
+		err = errors.Join(err, server.Close())
+	}
+	return err
+}
