@@ -63,6 +63,7 @@ func TestRealTxnVerdictsAndRepairs(t *testing.T) {
 	c.Produce(t, topic, 2, kafkatest.Values("plain"))
 
 	require.Equal(t, []string{"0 running", "1 late", "2 hanging"}, rcc.rows(t, 3, "blocked", "findings", "partition verdict"))
+	require.Equal(t, []string{"2 hanging"}, rcc.rows(t, 3, "blocked --min-age 1h", "findings", "partition verdict"))
 	requireTransactionsCommandAgrees(t, c, rcc, topic)
 	require.Contains(t, rcc.run(t, 0, "hanging -J"), `"findings":[],"omitted":1`, "younger than 15 minutes")
 
@@ -205,4 +206,5 @@ func TestBlockedListsLaterTransactionsAndOmitsYoungOnes(t *testing.T) {
 
 	c.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.ListTransactions}, TopLevel: true, Err: kerr.UnknownServerError, Count: -1})
 	rcc.run(t, 4, "blocked --min-age 1h") // a producer that keeps writing has young records
+	rcc.run(t, 4, "blocked --min-age 1s") // and a young transaction may have old timestamps
 }

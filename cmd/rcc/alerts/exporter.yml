@@ -26,6 +26,7 @@ groups:
       - alert: KafkaExporterBlind
         expr: |
           rcc_exporter_unknown_rows > 0
+          or rcc_exporter_acl_warnings > 0
           or time() - rcc_exporter_last_collection_timestamp_seconds > 300
           or rcc_exporter_collections_total == 0
           or absent(rcc_exporter_collections_total)

@@ -51,6 +51,7 @@ tests:
       - {series: 'rcc_exporter_unknown_rows{instance="well"}', values: 0+0x8 7 7 7}
       - {series: 'rcc_exporter_unknown_rows{instance="denied"}', values: 3+0x11}
       - {series: 'rcc_exporter_last_collection_timestamp_seconds{instance="frozen"}', values: 0+0x11}
+      - {series: 'rcc_exporter_acl_warnings{instance="hidden"}', values: 1+0x11}
       - {series: 'rcc_exporter_collections_total{instance="new"}', values: 0+0x11}
     alert_rule_test:
       - alertname: KafkaExporterBlind
@@ -59,6 +60,7 @@ tests:
           - exp_labels: {severity: warning, instance: denied}
             exp_annotations: &blind {summary: rcc exporter cannot tell the lag of some groups. See its log.}
           - {exp_labels: {severity: warning, instance: frozen}, exp_annotations: *blind}
+          - {exp_labels: {severity: warning, instance: hidden}, exp_annotations: *blind}
           - {exp_labels: {severity: warning, instance: new}, exp_annotations: *blind}
 
   - name: a missing exporter fires

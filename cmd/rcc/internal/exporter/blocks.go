@@ -34,11 +34,12 @@ type blockTracker struct {
 	firstSeen map[block]time.Time
 }
 
-// update returns the state of all partitions, ordered by topic and partition.
-func (b *blockTracker) update(ctx context.Context, topics leader.Topics) (states []partitionState, err error) {
+// update returns the state of all partitions, ordered by topic and partition. incomplete means
+// that topics may be missing because requests failed.
+func (b *blockTracker) update(ctx context.Context, topics leader.Topics, incomplete bool) (states []partitionState, err error) {
 	now, firstSeen := time.Now(), map[block]time.Time{}
 	for bl, since := range b.firstSeen {
-		if p := topics[bl.Topic].Partition(bl.Partition); p != nil && p.Err != nil { // an outage must not restart the age
+		if p := topics[bl.Topic].Partition(bl.Partition); incomplete && (p == nil || p.Err != nil) { // an outage must not restart the age
 			firstSeen[bl] = since
 		}
 	}

@@ -26,7 +26,7 @@ not known is absent. rcc keeps running through an outage, which shows in
 rcc_exporter_unknown_rows, and exits with 0 on SIGTERM.
 
 A pattern is a regular expression for a whole name. A group or topic that is
-named without special characters counts as unknown while it is missing.`
+named with only letters, digits and ._- counts as unknown while it is missing.`
 
 const (
 	defaultAddress = "127.0.0.1:9476"

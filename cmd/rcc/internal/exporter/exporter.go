@@ -53,8 +53,6 @@ type collection struct {
 	partitions []partitionState
 	// failures lists the rows, topics and partitions that are unknown.
 	failures []string
-	// warnings says where ACLs may hide groups or topics.
-	warnings []string
 	// inspectionErr is why blocking transactions have no verdict.
 	inspectionErr error
 	began, ended  time.Time
@@ -135,10 +133,10 @@ func (e *exporter) collect(ctx context.Context, c *collection) {
 			}
 		}
 	}
-	for _, r := range c.Hidden {
-		c.warnings = append(c.warnings, r.Describe())
+	if e.topics.onlyNames() && !slices.ContainsFunc(watched, func(name string) bool { return c.Topics[name].Err != nil }) {
+		c.Hidden = slices.DeleteFunc(c.Hidden, func(r *lag.Row) bool { return r.Group != "" }) // no selected topic is hidden
 	}
-	c.partitions, c.inspectionErr = e.blocks.update(ctx, c.Topics)
+	c.partitions, c.inspectionErr = e.blocks.update(ctx, c.Topics, len(c.failures) > 0)
 }
 
 // watchedTopics returns the topics to check for blocking transactions, besides those of
@@ -182,8 +180,8 @@ func (e *exporter) logProblem(c *collection) {
 		problem = fmt.Sprintf("%s, such as %s", cli.Plural(int64(len(c.failures)), "unknown row"), slices.Min(c.failures))
 	case c.inspectionErr != nil:
 		problem = "inspecting transactions: " + c.inspectionErr.Error()
-	case len(c.warnings) > 0:
-		problem = slices.Min(c.warnings)
+	case len(c.Hidden) > 0:
+		problem = slices.MinFunc(c.Hidden, func(a, b *lag.Row) int { return cmp.Compare(a.Group, b.Group) }).Describe()
 	}
 	if problem != e.logged {
 		e.app.Warnf("%s %s", c.ended.UTC().Format(time.RFC3339), cmp.Or(cli.OneLine(problem), "everything is known again"))

@@ -166,6 +166,10 @@ func TestBlockingTransaction(t *testing.T) {
 		s := f.next()
 		require.Contains(t, s, "partition_blocked audit 1 unknown")
 		require.InDelta(t, 60, s["partition_held_back_seconds audit 1"], 5, "as observed, not by the record's timestamp")
+		f.down.Store(true)
+		f.next()
+		f.down.Store(false)
+		require.Greater(t, f.next()["partition_held_back_seconds audit 1"], 60.0, "an outage does not restart it")
 		f.blocks.firstSeen = nil
 		require.NotContains(t, f.next(), "partition_held_back_seconds audit 1")
 
@@ -220,7 +224,7 @@ func TestSelection(t *testing.T) {
 		"whole names":        {[]string{"bill|billing-.*"}, nil, "[billing-eu] [orders] 0"},
 		"a missing group":    {[]string{"b.*g", "missing"}, nil, "[billing missing] [orders] 1"},
 		"a topic":            {nil, []string{"a.*"}, "[] [audit] 0"},
-		"a missing topic":    {nil, []string{"orders", "missing"}, "[billing billing-eu] [orders] 1"},
+		"a missing topic":    {nil, []string{"orders", "missing.v1"}, "[billing billing-eu] [orders] 1"},
 		"group on no topics": {[]string{"billing"}, []string{"audit"}, "[] [audit] 0"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -258,5 +262,29 @@ func TestListenAddress(t *testing.T) {
 		got, err := listenAddress(address)
 		require.Equal(t, want, got)
 		require.Equal(t, want == "", err != nil, address)
+	}
+}
+
+func TestGroupThatAListingOmitsStays(t *testing.T) {
+	withFixture(t, options{}, func(t *testing.T, f *fixture) {
+		before := f.next().with("lag_records")
+		f.cluster.Fake().ControlKey(kmsg.ListGroups.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			return req.ResponseKind(), nil, true
+		})
+		require.Equal(t, before, f.next().with("lag_records"))
+	})
+}
+
+// Kafka omits an idle group's commits on topics that the user may not describe.
+func TestHiddenTopicMakesAnIdleGroupUnknown(t *testing.T) {
+	for selected, want := range map[string]float64{".*": 1, "orders hidden": 1, "orders": 0} {
+		topics, _ := parsePatterns("", strings.Fields(selected))
+		withFixture(t, options{topics: topics}, func(t *testing.T, f *fixture) {
+			for _, topic := range []string{"<any>", "hidden"} {
+				f.cluster.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: topic, Err: kerr.TopicAuthorizationFailed, Count: -1})
+			}
+			s := f.next()
+			require.Equal(t, []float64{want, want}, []float64{s["group_unknown_rows billing"], s["exporter_acl_warnings"]}, selected)
+		})
 	}
 }

@@ -179,7 +179,7 @@ func (c *collection) families(byTopic bool) (all []family) {
 
 func (c *collection) groupFamilies() []family {
 	var states, members, unknownRows merger
-	for _, r := range c.Rows {
+	for _, r := range slices.Concat(c.Rows, c.Hidden) {
 		if r.Group != "" && r.Err() != nil {
 			unknownRows.add(labels{r.Group}, reading{value: 1}, sum)
 		} else if r.Group != "" {
@@ -229,6 +229,6 @@ func (c *collection) ownFamilies() []family {
 		single("rcc_exporter_last_collection_timestamp_seconds", "When the latest collection began.", float64(c.began.UnixMilli())/1000),
 		single("rcc_exporter_last_collection_duration_seconds", "How long the latest collection took.", c.ended.Sub(c.began).Seconds()),
 		single("rcc_exporter_unknown_rows", "Partitions, topics, groups or listings that the latest collection could not read.", float64(len(c.failures))),
-		single("rcc_exporter_acl_warnings", "Lists of groups or topics that ACLs may have shortened.", float64(len(c.warnings))),
+		single("rcc_exporter_acl_warnings", "Lists of groups or topics that ACLs may have shortened.", float64(len(c.Hidden))),
 	}
 }

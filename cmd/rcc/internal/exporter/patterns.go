@@ -9,6 +9,9 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 )
 
+// plainName matches a pattern whose dots are meant as dots.
+var plainName = regexp.MustCompile(`^[\w.-]+$`)
+
 // patterns selects names. The zero value selects all.
 type patterns struct {
 	names   []string // the patterns that match one name
@@ -24,7 +27,11 @@ func parsePatterns(flag string, texts []string) (p patterns, err error) {
 		if err != nil {
 			return p, &cli.UsageError{Err: fmt.Errorf("%s: %w", flag, err), Hint: "a pattern is a regular expression, in which .* matches anything"}
 		}
-		if name, literal := re.LiteralPrefix(); literal && name != "" {
+		name, literal := re.LiteralPrefix()
+		if plainName.MatchString(text) {
+			name, literal = text, true
+		}
+		if literal && name != "" {
 			p.names = append(p.names, name)
 			continue
 		}

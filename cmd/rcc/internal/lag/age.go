@@ -8,7 +8,11 @@ import (
 	"example.com/readcommitted/internal/pass"
 )
 
-const maxDecodeBytes = 16 << 20
+const (
+	maxDecodeBytes = 16 << 20
+	// maxClockSkew is how far in the future a timestamp still counts as now.
+	maxClockSkew = time.Minute
+)
 
 // firstRecord returns the timestamp of a batch's first record from k.From on, which is
 // negative if it is unknown. ok is false if compaction has removed all those records.
@@ -31,7 +35,7 @@ func firstRecord(k pass.Kept) (timestamp int64, ok bool) {
 
 // ageOf returns the seconds since a timestamp, or nil if it is unknown.
 func ageOf(timestamp int64, now time.Time) *float64 {
-	if timestamp < 0 {
+	if timestamp < 0 || timestamp > now.Add(maxClockSkew).UnixMilli() {
 		return nil
 	}
 	return new(float64(max(0, now.UnixMilli()-timestamp)) / 1000)

@@ -93,3 +93,9 @@ func TestCollectorReadsOnlyAfterAChange(t *testing.T) {
 		require.Len(t, collector.searches, 1)
 	})
 }
+
+func TestFutureTimestampHasNoAge(t *testing.T) {
+	now := time.Now()
+	require.Zero(t, *ageOf(now.Add(time.Second).UnixMilli(), now))
+	require.Nil(t, ageOf(now.Add(time.Hour).UnixMilli(), now))
+}

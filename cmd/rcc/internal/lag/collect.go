@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"time"
@@ -66,6 +67,7 @@ type Collector struct {
 	Leaders *leader.Client
 
 	searches searchCache
+	known    []string // the groups that existed in the previous snapshot
 }
 
 // NewCollector returns a collector. client needs [ClientOptions].
@@ -108,7 +110,7 @@ func shouldRetry(rows []*Row) bool {
 // collectOnce fetches commits before end offsets, so a commit above the end is not a race.
 func (c *Collector) collectOnce(ctx context.Context, watched []string) (s Snapshot) {
 	leaders, sel := c.Leaders, c.Selection
-	groups, err := findGroups(ctx, leaders, sel)
+	groups, err := findGroups(ctx, leaders, sel, c.known)
 	if err != nil {
 		s.Rows = append(s.Rows, failedRow("", "", err))
 	}
@@ -143,6 +145,7 @@ func (c *Collector) collectOnce(ctx context.Context, watched []string) (s Snapsh
 		}
 		s.Rows = append(s.Rows, g.rows(topics)...)
 	}
+	c.known = slices.Collect(maps.Keys(s.Groups))
 	s.Rows = sel.keepPartitions(s.Rows, topics)
 	if sel.Classify > 0 {
 		c.searches = classifyAll(ctx, leaders, topics, s.Rows, int64(sel.Classify), c.searches)

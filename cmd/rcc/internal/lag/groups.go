@@ -3,6 +3,7 @@ package lag
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -36,13 +37,13 @@ type group struct {
 	err       error // why topics may be incomplete
 }
 
-// findGroups loads the selected groups. On error, the result may be incomplete.
-func findGroups(ctx context.Context, leaders *leader.Client, sel Selection) (groups []*group, err error) {
+// findGroups loads the selected groups, and the known ones in case a listing omits them. On error, the result may be incomplete.
+func findGroups(ctx context.Context, leaders *leader.Client, sel Selection, known []string) (groups []*group, err error) {
 	var listed []string
 	if sel.listsGroups() {
 		listed, err = listGroups(ctx, leaders)
 	}
-	names := cli.Unique(slices.Concat(sel.Groups, keep(listed, sel.MatchGroup)))
+	names := cli.Unique(slices.Concat(sel.Groups, known, keep(listed, sel.MatchGroup)))
 	for _, name := range names {
 		groups = append(groups, &group{name: name, commits: map[string]map[int32]commit{}})
 	}
@@ -71,22 +72,42 @@ func keep(names []string, match func(string) bool) []string {
 	return slices.DeleteFunc(names, func(name string) bool { return match != nil && !match(name) })
 }
 
+// listGroups lists again if a coordinator moves meanwhile. Neither broker then lists its groups,
+// and neither returns an error. Nor does any broker list the groups of an offline coordinator.
 func listGroups(ctx context.Context, leaders *leader.Client) (names []string, err error) {
-	listCtx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
+	coordinators := leaders.Describe(ctx, leader.OffsetsTopic)[leader.OffsetsTopic].Partitions
+	epochs := func() (all []int32) {
+		leaders.ConfirmLeaders(ctx, coordinators)
+		for _, p := range coordinators {
+			all, err = append(all, p.LeaderEpoch), cmp.Or(err, cli.WrapRequestError(p.String(), p.Err))
+		}
+		return all
+	}
+	before := epochs()
+	for range maxAttempts {
+		listed, listErr := listOnce(ctx, leaders.Kgo)
+		if names, err = append(names, listed...), cmp.Or(listErr, err); err != nil {
+			return names, cli.WrapRequestError("listing groups", err)
+		}
+		after := epochs()
+		if slices.Equal(before, after) {
+			return names, cli.WrapRequestError("listing groups", err)
+		}
+		before = after
+	}
+	return names, errors.New("listing groups: coordinators keep moving")
+}
+
+func listOnce(ctx context.Context, client *kgo.Client) (names []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
 	defer cancel()
-	listed, err := kadm.NewClient(leaders.Kgo).ListGroups(listCtx)
+	listed, err := kadm.NewClient(client).ListGroups(ctx)
 	for name, g := range listed {
 		if name != "" && g.ProtocolType != "share" { // share groups have no committed offsets
 			names = append(names, name)
 		}
 	}
-	// No broker lists the groups of an offline coordinator.
-	for _, p := range leaders.Describe(ctx, leader.OffsetsTopic)[leader.OffsetsTopic].Partitions {
-		if p.Leader < 0 {
-			err = cmp.Or(err, cli.WrapRequestError(p.String(), leader.ErrNoLeader))
-		}
-	}
-	return names, cli.WrapRequestError("listing groups", err)
+	return names, err
 }
 
 // groupRequest is a kind of request that takes many groups.

@@ -27,10 +27,13 @@ var (
 // do not say that they omitted something.
 func findHidden(ctx context.Context, leaders *leader.Client, sel Selection, groups []*group) (hidden []*Row) {
 	if sel.listsGroups() && mayHideGroups(ctx, leaders.Kgo) {
-		return []*Row{failedRow("", "", errHiddenGroups)}
+		hidden = append(hidden, failedRow("", "", errHiddenGroups))
 	}
 	// An assignment names every topic that the group consumes, or fails for lack of an ACL.
-	idle := slices.DeleteFunc(slices.Clone(groups), func(g *group) bool { return len(g.assignedTopics) > 0 || len(g.topics) == 0 })
+	idle := slices.DeleteFunc(slices.Clone(groups), func(g *group) bool {
+		missing := len(g.topics) == 0 && !g.filtered && slices.Contains(sel.Groups, g.name) // it is unknown anyway
+		return len(g.assignedTopics) > 0 || g.err != nil || missing
+	})
 	if len(sel.Topics) == 0 && len(idle) > 0 && errors.Is(leaders.Describe(ctx, anyName)[anyName].Err, kerr.TopicAuthorizationFailed) {
 		for _, g := range idle {
 			hidden = append(hidden, failedRow(g.name, "", errHiddenTopics))

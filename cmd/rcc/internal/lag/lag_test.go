@@ -264,3 +264,22 @@ func TestCommitAtLogStartAboveLSOIsHeldBack(t *testing.T) {
 	g := group{name: "g", commits: map[string]map[int32]commit{"t": {0: {offset: 3}}}}
 	require.Equal(t, heldBack, g.row(&leader.Partition{Topic: "t", LogStart: 3, LSO: 2, HW: 5}).Status)
 }
+
+func TestGroupsAreListedAgainIfACoordinatorMoves(t *testing.T) {
+	config := kafkatest.Config{Nodes: 2, Fake: []kfake.Opt{kfake.SeedTopics(1, leader.OffsetsTopic)}}
+	kafkatest.Virtual(t, config, func(t *testing.T, c *kafkatest.Cluster) {
+		behind(t, c, 1)
+		fake, requests := c.Fake(), 0
+		to := 1 - fake.LeaderFor(leader.OffsetsTopic, 0)
+		fake.ControlKey(kmsg.ListGroups.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			fake.KeepControl()
+			if requests++; requests == 1 {
+				fake.SleepControl(func() { _ = fake.MoveTopicPartition(leader.OffsetsTopic, 0, to) })
+				fake.KeepControl()
+				return req.ResponseKind(), nil, true
+			}
+			return req.ResponseKind(), nil, requests == 2
+		})
+		require.Len(t, measure(t.Context(), c.Client(t), options{limits: noLimits}).Groups, 1)
+	})
+}

@@ -158,7 +158,7 @@ func unknownAges(rows []*Row) (unknown []*Row) {
 		if _, known := r.oldestUnread(); !known && r.err == nil && !seen[r.Group] {
 			seen[r.Group] = true
 			unknown = append(unknown, failedRow(r.Group, r.Topic, fmt.Errorf(
-				"cannot check --max-age: the oldest unread record of partition %d was not read, or has no timestamp", *r.Partition)))
+				"cannot check --max-age: the oldest unread record of partition %d was not read, or has no usable timestamp", *r.Partition)))
 		}
 	}
 	return unknown

@@ -23,7 +23,7 @@ then the open transactions behind it. For __consumer_offsets, name the groups
 that it blocks. The default is every topic that you may describe.
 
 The exit code is 3 if a partition is blocked, or else 4 if one could not be read,
-you may describe none, or an age is too uncertain for --min-age.`,
+you may describe none, or --min-age meets a transaction without a verdict.`,
 		Example: `  rcc txn blocked orders -b kafka-1:9092
   rcc txn blocked --min-age 5m -b kafka-1:9092`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -36,11 +36,11 @@ you may describe none, or an age is too uncertain for --min-age.`,
 				s.loadGroups(ctx, found)
 				return found, err
 			}, func(f txns.Finding) bool {
-				return f.LastStableOffset >= 0 && (minAge == 0 || f.Age >= minAge || isHanging(f))
+				return f.LastStableOffset >= 0 && (minAge == 0 || f.Verdict != txns.Unknown)
 			})
 		},
 	}
-	cmd.Flags().DurationVar(&minAge, "min-age", 0, "omit a partition if its blocking transaction is younger than `DURATION`")
+	cmd.Flags().DurationVar(&minAge, "min-age", 0, "omit a partition if its blocking transaction is younger than `DURATION` and not hanging")
 	s.registerAssume(cmd)
 	return cmd
 }
@@ -57,10 +57,13 @@ func nest(open []finding) (found []finding) {
 	return found
 }
 
-// keepOld keeps a finding without a verdict, because its age is only that of its last record.
+// keepOld also keeps the findings that no coordinator tracks. Their age is only that of the last
+// record's timestamp.
 func (s *session) keepOld(found []finding, minAge time.Duration) []finding {
 	all := len(found)
-	found = slices.DeleteFunc(found, func(f finding) bool { return f.Verdict != txns.Unknown && f.source.Age >= 0 && f.source.Age < minAge })
+	found = slices.DeleteFunc(found, func(f finding) bool {
+		return f.Verdict != txns.Unknown && !isHanging(f.source) && f.source.Age >= 0 && f.source.Age < minAge
+	})
 	if s.tooYoung = all - len(found); s.tooYoung > 0 {
 		s.Infof("not listed: %s blocked for less than %s", cli.Plural(int64(s.tooYoung), "partition"), minAge)
 	}
