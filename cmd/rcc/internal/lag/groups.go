@@ -3,12 +3,10 @@ package lag
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"sync"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -70,44 +68,6 @@ func findGroups(ctx context.Context, leaders *leader.Client, sel Selection, know
 // keep removes the names that match rejects. match may be nil.
 func keep(names []string, match func(string) bool) []string {
 	return slices.DeleteFunc(names, func(name string) bool { return match != nil && !match(name) })
-}
-
-// listGroups lists again if a coordinator moves meanwhile. Neither broker then lists its groups,
-// and neither returns an error. Nor does any broker list the groups of an offline coordinator.
-func listGroups(ctx context.Context, leaders *leader.Client) (names []string, err error) {
-	coordinators := leaders.Describe(ctx, leader.OffsetsTopic)[leader.OffsetsTopic].Partitions
-	epochs := func() (all []int32) {
-		leaders.ConfirmLeaders(ctx, coordinators)
-		for _, p := range coordinators {
-			all, err = append(all, p.LeaderEpoch), cmp.Or(err, cli.WrapRequestError(p.String(), p.Err))
-		}
-		return all
-	}
-	before := epochs()
-	for range maxAttempts {
-		listed, listErr := listOnce(ctx, leaders.Kgo)
-		if names, err = append(names, listed...), cmp.Or(listErr, err); err != nil {
-			return names, cli.WrapRequestError("listing groups", err)
-		}
-		after := epochs()
-		if slices.Equal(before, after) {
-			return names, cli.WrapRequestError("listing groups", err)
-		}
-		before = after
-	}
-	return names, errors.New("listing groups: coordinators keep moving")
-}
-
-func listOnce(ctx context.Context, client *kgo.Client) (names []string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
-	defer cancel()
-	listed, err := kadm.NewClient(client).ListGroups(ctx)
-	for name, g := range listed {
-		if name != "" && g.ProtocolType != "share" { // share groups have no committed offsets
-			names = append(names, name)
-		}
-	}
-	return names, err
 }
 
 // groupRequest is a kind of request that takes many groups.

@@ -47,16 +47,20 @@ func findHidden(ctx context.Context, leaders *leader.Client, sel Selection, grou
 func mayHideGroups(ctx context.Context, client *kgo.Client) bool {
 	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
 	defer cancel()
+	if mayDescribeAllGroups(ctx, client) {
+		return false
+	}
+	cluster, err := (&kmsg.DescribeClusterRequest{IncludeClusterAuthorizedOperations: true, EndpointType: 1}).RequestWith(ctx, client)
+	return err != nil || !slices.Contains(kadm.DecodeACLOperations(cluster.ClusterAuthorizedOperations), kadm.OpDescribe)
+}
+
+func mayDescribeAllGroups(ctx context.Context, client *kgo.Client) bool {
 	// Any broker checks the ACL first. Looking up the coordinator would create its topic.
 	req := &kmsg.DescribeGroupsRequest{Groups: []string{anyName}}
 	for _, broker := range client.DiscoveredBrokers() {
 		if resp, err := req.RequestWith(ctx, broker); err == nil && len(resp.Groups) == 1 {
-			if resp.Groups[0].ErrorCode != kerr.GroupAuthorizationFailed.Code {
-				return false
-			}
-			break
+			return resp.Groups[0].ErrorCode != kerr.GroupAuthorizationFailed.Code
 		}
 	}
-	cluster, err := (&kmsg.DescribeClusterRequest{IncludeClusterAuthorizedOperations: true, EndpointType: 1}).RequestWith(ctx, client)
-	return err != nil || !slices.Contains(kadm.DecodeACLOperations(cluster.ClusterAuthorizedOperations), kadm.OpDescribe)
+	return false
 }

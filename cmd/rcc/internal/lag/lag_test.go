@@ -265,21 +265,23 @@ func TestCommitAtLogStartAboveLSOIsHeldBack(t *testing.T) {
 	require.Equal(t, heldBack, g.row(&leader.Partition{Topic: "t", LogStart: 3, LSO: 2, HW: 5}).Status)
 }
 
-func TestGroupsAreListedAgainIfACoordinatorMoves(t *testing.T) {
-	config := kafkatest.Config{Nodes: 2, Fake: []kfake.Opt{kfake.SeedTopics(1, leader.OffsetsTopic)}}
-	kafkatest.Virtual(t, config, func(t *testing.T, c *kafkatest.Cluster) {
-		behind(t, c, 1)
-		fake, requests := c.Fake(), 0
-		to := 1 - fake.LeaderFor(leader.OffsetsTopic, 0)
-		fake.ControlKey(kmsg.ListGroups.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
-			fake.KeepControl()
-			if requests++; requests == 1 {
-				fake.SleepControl(func() { _ = fake.MoveTopicPartition(leader.OffsetsTopic, 0, to) })
-				fake.KeepControl()
-				return req.ResponseKind(), nil, true
-			}
-			return req.ResponseKind(), nil, requests == 2
+func TestListingWaitsForAMovingCoordinator(t *testing.T) {
+	for moving, want := range map[time.Duration]int{time.Second: cli.ExitOK, time.Hour: cli.ExitUndecided} {
+		config := kafkatest.Config{Nodes: 2, Fake: []kfake.Opt{kfake.SeedTopics(3, leader.OffsetsTopic)}}
+		kafkatest.Virtual(t, config, func(t *testing.T, c *kafkatest.Cluster) {
+			behind(t, c, 1)
+			until := time.Now().Add(moving)
+			c.Fake().Fault(kfake.Fault{
+				Keys: []kmsg.Key{kmsg.DescribeGroups}, Err: kerr.NotCoordinator, Count: -1,
+				When: func(kmsg.Request) bool { return time.Now().Before(until) },
+			})
+			c.Fake().ControlKey(kmsg.ListGroups.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+				c.Fake().KeepControl()
+				return req.ResponseKind(), nil, time.Now().Before(until)
+			})
+			r := measure(t.Context(), c.Client(t), options{limits: noLimits})
+			require.Equal(t, want, r.exitCode())
+			require.Len(t, r.Rows, 1, "the group's, or an unknown one")
 		})
-		require.Len(t, measure(t.Context(), c.Client(t), options{limits: noLimits}).Groups, 1)
-	})
+	}
 }

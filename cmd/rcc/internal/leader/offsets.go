@@ -49,13 +49,6 @@ func (c *Client) LoadOffsets(ctx context.Context, partitions []*Partition) {
 	}
 }
 
-// ConfirmLeaders makes the leader of each partition confirm its leader epoch, or sets the
-// partition's error. It first follows any change of leader.
-func (c *Client) ConfirmLeaders(ctx context.Context, partitions []*Partition) {
-	q := offsetQuery{"log start offset", earliest, ReadUncommitted, func(*Partition, int64) {}}
-	c.retry(ctx, partitions, func(broker int32, led []*Partition) { c.listOffsets(ctx, broker, led, q) })
-}
-
 // OffsetsAt returns each partition's first offset at or after the time of a bound, or
 // -1 if there is none. It returns nil for other kinds of bound.
 func (c *Client) OffsetsAt(ctx context.Context, partitions []*Partition, b cli.Bound) map[*Partition]int64 {
