@@ -167,6 +167,14 @@ linters:
             - $gostd
             - example.com/readcommitted/rcconsumer$
             - github.com/prometheus/client_golang/prometheus$
+        rckafkago:
+          list-mode: strict
+          files: ["**/rckafkago/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/rcconsumer$
+            - github.com/segmentio/kafka-go
+            - github.com/twmb/franz-go/pkg/
         rckgo-generate:
           list-mode: strict
           files: ["**/rckgo/internal/generate/*.go", "!$test"]

@@ -67,11 +67,13 @@ func TestInstallByVersion(t *testing.T) {
 		require.Equal(t, cobra+" v1.8.1\n"+aws+" v1.36.3\n", r.run(t, dir, "go", "list", "-m", cobra, aws))
 	})
 
-	t.Run("rcprom alone", func(t *testing.T) {
-		dir := newProgram(t, library+"/rcprom")
-		r.run(t, dir, "go", "get", library+"/rcprom@"+r.version)
-		r.run(t, dir, "go", "run", ".")
-	})
+	for _, module := range []string{"/rcprom", "/rckafkago"} {
+		t.Run(module[1:]+" alone", func(t *testing.T) {
+			dir := newProgram(t, library+module)
+			r.run(t, dir, "go", "get", library+module+"@"+r.version)
+			r.run(t, dir, "go", "run", ".")
+		})
+	}
 
 	t.Run("rcc", func(t *testing.T) {
 		dir := t.TempDir()

@@ -1,0 +1,115 @@
+package rckafkago
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/segmentio/kafka-go"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer"
+)
+
+// defaultMaxBytes is kafka-go's default of MaxBytes.
+const defaultMaxBytes = 1e6
+
+// Limits of kgo, to which the configured values are rounded.
+const (
+	minMaxWait     = 10 * time.Millisecond
+	maxMaxWait     = time.Minute
+	minGroupTimer  = 100 * time.Millisecond
+	minMetadataAge = 10 * time.Millisecond
+	maxMetadataAge = time.Hour
+)
+
+// withDefaults validates c, and applies kafka-go's defaults. The second result is zero without
+// a GroupID.
+func withDefaults(c kafka.ReaderConfig) (kafka.ReaderConfig, kafka.ConsumerGroupConfig, error) {
+	var g kafka.ConsumerGroupConfig
+	if err := c.Validate(); err != nil {
+		return c, g, err
+	}
+	c.Dialer = cmp.Or(c.Dialer, kafka.DefaultDialer)
+	c.MinBytes, c.MaxBytes = cmp.Or(c.MinBytes, 1), cmp.Or(c.MaxBytes, defaultMaxBytes)
+	c.MaxWait, c.ReadBatchTimeout = cmp.Or(c.MaxWait, 10*time.Second), cmp.Or(c.ReadBatchTimeout, 10*time.Second)
+	c.ReadBackoffMin, c.ReadBackoffMax = cmp.Or(c.ReadBackoffMin, 100*time.Millisecond), cmp.Or(c.ReadBackoffMax, time.Second)
+	c.ReadLagInterval, c.QueueCapacity, c.MaxAttempts = cmp.Or(c.ReadLagInterval, time.Minute), cmp.Or(c.QueueCapacity, 100), cmp.Or(c.MaxAttempts, 3)
+	switch {
+	case c.ReadBackoffMax < c.ReadBackoffMin:
+		return c, g, fmt.Errorf("ReadBackoffMax %v is below ReadBackoffMin %v", c.ReadBackoffMax, c.ReadBackoffMin)
+	case c.GroupID == "":
+		return c, g, nil
+	case c.CommitInterval < 0:
+		return c, g, fmt.Errorf("CommitInterval %v is negative", c.CommitInterval)
+	}
+	g = kafka.ConsumerGroupConfig{
+		ID: c.GroupID, Brokers: c.Brokers, Topics: c.GroupTopics, GroupBalancers: c.GroupBalancers, StartOffset: c.StartOffset,
+		HeartbeatInterval: c.HeartbeatInterval, SessionTimeout: c.SessionTimeout, RebalanceTimeout: c.RebalanceTimeout,
+		PartitionWatchInterval: c.PartitionWatchInterval, JoinGroupBackoff: c.JoinGroupBackoff, RetentionTime: c.RetentionTime,
+	}
+	if len(g.Topics) == 0 {
+		g.Topics = []string{c.Topic}
+	}
+	err := g.Validate() // it applies the defaults
+	c.GroupBalancers = g.GroupBalancers
+	return c, g, err
+}
+
+// clientOptions returns the options that do not concern groups.
+func clientOptions(c *kafka.ReaderConfig) []kgo.Opt {
+	opts := []kgo.Opt{
+		kgo.SeedBrokers(c.Brokers...),
+		kgo.ClientID(cmp.Or(c.Dialer.ClientID, kafka.DefaultClientID)),
+		kgo.Dialer(dialer{c.Dialer}.dial),
+		kgo.WithLogger(logger{c.Logger, c.ErrorLogger}),
+		kgo.DisableClientMetrics(),
+		kgo.FetchMinBytes(int32(min(c.MinBytes, math.MaxInt32))),
+		kgo.FetchMaxWait(min(max(c.MaxWait, minMaxWait), maxMaxWait)),
+		rcconsumer.ReuseRecords(), // messages are copies
+	}
+	if c.MaxBytes != defaultMaxBytes { // otherwise requests grow with a backlog
+		opts = append(opts, kgo.FetchMaxPartitionBytes(int32(min(c.MaxBytes, math.MaxInt32))))
+	}
+	if c.Dialer.SASLMechanism != nil {
+		opts = append(opts, kgo.SASL(mechanism{c.Dialer.SASLMechanism}))
+	}
+	return opts
+}
+
+// options returns the options of a group member.
+func (g *group) options(c *kafka.ReaderConfig, config *kafka.ConsumerGroupConfig) []kgo.Opt {
+	var balancers []kgo.GroupBalancer
+	for _, b := range config.GroupBalancers {
+		balancers = append(balancers, balancer{b, g.monitor})
+	}
+	session := max(config.SessionTimeout, minGroupTimer)
+	opts := []kgo.Opt{
+		kgo.ConsumerGroup(config.ID), kgo.ConsumeTopics(config.Topics...), kgo.Balancers(balancers...),
+		kgo.SessionTimeout(session), kgo.HeartbeatInterval(min(config.HeartbeatInterval, session)),
+		kgo.RebalanceTimeout(max(config.RebalanceTimeout, minGroupTimer)),
+		kgo.ConsumeStartOffset(kgoOffset(config.StartOffset)), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+		rcconsumer.OnPartitionsAssigned(g.onAssigned), rcconsumer.OnPartitionsRevoked(g.onRevoked), rcconsumer.OnPartitionsLost(g.onLost),
+	}
+	if c.WatchPartitionChanges {
+		age := min(max(config.PartitionWatchInterval, minMetadataAge), maxMetadataAge)
+		opts = append(opts, kgo.MetadataMinAge(min(age, 5*time.Second)), kgo.MetadataMaxAge(age))
+	}
+	if c.CommitInterval == 0 {
+		return append(opts, kgo.DisableAutoCommit())
+	}
+	return append(opts, kgo.AutoCommitMarks(), kgo.AutoCommitInterval(max(c.CommitInterval, minGroupTimer)))
+}
+
+// kgoOffset converts an offset, which may be kafka.FirstOffset or kafka.LastOffset.
+func kgoOffset(offset int64) kgo.Offset {
+	switch {
+	case offset == kafka.LastOffset:
+		return kgo.NewOffset().AtEnd()
+	case offset < 0:
+		return kgo.NewOffset().AtStart()
+	default:
+		return kgo.NewOffset().At(offset)
+	}
+}

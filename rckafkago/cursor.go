@@ -1,0 +1,178 @@
+package rckafkago
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/segmentio/kafka-go"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer"
+)
+
+// missingTopicTimeout is how long FetchMessage waits for a topic or partition to appear.
+const missingTopicTimeout = 10 * time.Second
+
+var errHasGroup = errors.New("unavailable when GroupID is set")
+
+// cursor is the position of a reader without a group. Only the holder of the turn changes it.
+type cursor struct {
+	offset  atomic.Int64 // may be kafka.FirstOffset or kafka.LastOffset
+	started bool
+	// floor is an offset that the log has yet to reach. The consumer starts at the end of the
+	// log instead, and kafka-go waits.
+	floor int64
+}
+
+func newCursor() *cursor {
+	c := new(cursor)
+	c.offset.Store(kafka.FirstOffset)
+	return c
+}
+
+// start begins to fetch, unless it has.
+func (c *cursor) start(r *Reader) {
+	if c.started {
+		return
+	}
+	c.started, c.floor = true, c.offset.Load()
+	r.consumer.AddConsumePartitions(map[string]map[int32]kgo.Offset{r.config.Topic: {int32(r.config.Partition): kgoOffset(c.floor)}})
+}
+
+// accept reports whether to return the message at an offset.
+func (c *cursor) accept(offset int64) bool {
+	if offset < c.floor {
+		return false
+	}
+	c.floor = 0
+	c.offset.Store(offset + 1)
+	return true
+}
+
+// outOfRange returns the error for a floor beyond the end of the log.
+func (*cursor) outOfRange(r *Reader) error {
+	if r.config.OffsetOutOfRangeError {
+		return kafka.OffsetOutOfRange
+	}
+	return nil
+}
+
+// failure returns why no message can arrive, or nil.
+func (c *cursor) failure(r *Reader) error {
+	switch pos := r.position(); {
+	case pos.HighWatermark >= c.floor && pos.Next >= c.floor:
+		c.floor = 0
+	case pos.HighWatermark >= 0 && pos.HighWatermark < c.floor:
+		return c.outOfRange(r)
+	}
+	if slices.ContainsFunc(r.consumer.Health().Details, func(reason rcconsumer.Reason) bool {
+		return reason.Cause == rcconsumer.CauseTopic && reason.Age >= missingTopicTimeout
+	}) {
+		return kafka.UnknownTopicOrPartition
+	}
+	return nil
+}
+
+func (r *Reader) position() rcconsumer.Position {
+	pos, _ := r.consumer.Position(r.config.Topic, int32(r.config.Partition))
+	return pos
+}
+
+// Offset returns the offset after the last message, or the one that was set, initially
+// kafka.FirstOffset. It returns -1 in a group.
+func (r *Reader) Offset() int64 {
+	if r.cursor == nil {
+		return -1
+	}
+	return r.cursor.offset.Load()
+}
+
+// Lag returns the number of offsets up to the last stable offset, as far as it is known. It is 0
+// once only markers and aborted records remain, and -1 in a group.
+func (r *Reader) Lag() int64 {
+	if r.cursor == nil {
+		return -1
+	}
+	if pos := r.position(); pos.Next >= 0 {
+		return pos.ReadableLag()
+	}
+	return 0
+}
+
+// ReadLag is like Lag, but requests the last stable offset. It fails in a group.
+func (r *Reader) ReadLag(ctx context.Context) (lag int64, err error) {
+	if r.cursor == nil {
+		return 0, errHasGroup
+	}
+	first, err := r.listOffset(ctx, kafka.FirstOffset)
+	if err != nil {
+		return 0, err
+	}
+	last, err := r.listOffset(ctx, kafka.LastOffset)
+	pos, offset := r.position(), r.Offset()
+	if err != nil || offset == kafka.LastOffset && pos.Next < 0 || pos.CaughtUp() && pos.LastStableOffset >= last {
+		return 0, err
+	}
+	return max(0, last-max(first, offset, pos.Next)), nil
+}
+
+// SetOffset sets the offset of the next message. kafka.LastOffset stands for the last stable
+// offset. It fails in a group, and returns io.ErrClosedPipe after Close.
+func (r *Reader) SetOffset(offset int64) error {
+	if r.cursor == nil {
+		return errHasGroup
+	}
+	r.turn.enterSoon()
+	defer r.turn.leave()
+	if r.open.Err() != nil {
+		return io.ErrClosedPipe
+	}
+	if c := r.cursor; c.offset.Swap(offset) != offset && c.started {
+		r.consumer.RemoveConsumePartitions(map[string][]int32{r.config.Topic: {int32(r.config.Partition)}})
+		c.started = false
+		c.start(r)
+	}
+	return nil
+}
+
+// SetOffsetAt is like SetOffset, for the first message at or after t.
+func (r *Reader) SetOffsetAt(ctx context.Context, t time.Time) error {
+	if r.cursor == nil {
+		return errHasGroup
+	}
+	offset, err := r.listOffset(ctx, max(0, t.UnixMilli()))
+	if err != nil {
+		return err
+	}
+	return r.SetOffset(offset) // -1, for no such message, is kafka.LastOffset
+}
+
+// listOffset returns the offset for a timestamp, kafka.FirstOffset or kafka.LastOffset.
+func (r *Reader) listOffset(ctx context.Context, timestamp int64) (int64, error) {
+	if r.open.Err() != nil {
+		return 0, io.ErrClosedPipe
+	}
+	p := kmsg.NewListOffsetsRequestTopicPartition()
+	p.Partition, p.Timestamp = int32(r.config.Partition), timestamp
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: r.config.Topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}}}
+	if timestamp == kafka.LastOffset { // a search by time must also see open transactions
+		req.IsolationLevel = 1
+	}
+	resp, err := req.RequestWith(ctx, r.consumer.Kgo())
+	if err != nil {
+		return 0, toKafkaError(err)
+	}
+	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
+		return 0, fmt.Errorf("the ListOffsets response lacks %s/%d", r.config.Topic, r.config.Partition)
+	}
+	found := resp.Topics[0].Partitions[0]
+	return found.Offset, toKafkaError(kerr.ErrorForCode(found.ErrorCode))
+}

@@ -1,0 +1,219 @@
+// Package rckafkago is a drop-in for the Reader of github.com/segmentio/kafka-go that
+// reads at read_committed. It returns no aborted records and no transaction markers, and
+// commits past both.
+//
+// Replace kafka.NewReader with [NewReader], and *kafka.Reader with [*Reader]. Messages,
+// configs, dialers and errors remain kafka-go's. Old and new members can share a group.
+// docs/switching.md lists every difference.
+package rckafkago
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/segmentio/kafka-go"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer"
+)
+
+// checkInterval is how often a waiting FetchMessage looks for failures that polls do not return.
+const checkInterval = 250 * time.Millisecond
+
+// Reader has the methods of kafka.Reader. It is safe for concurrent use.
+type Reader struct {
+	config   kafka.ReaderConfig
+	consumer *rcconsumer.Consumer
+	monitor  *monitor
+	group    *group    // nil without a GroupID
+	cursor   *cursor   // nil with a GroupID
+	turn     turnstile // held while polling and seeking
+
+	closing sync.RWMutex    // orders the last marks before Close
+	open    context.Context // ends when Close is called
+	close   context.CancelFunc
+}
+
+// NewReader returns a reader. Like kafka.NewReader, it panics if config is invalid.
+func NewReader(config kafka.ReaderConfig) *Reader {
+	config, groupConfig, err := withDefaults(config)
+	if err != nil {
+		panic(err)
+	}
+	r := &Reader{config: config, turn: newTurnstile(), monitor: newMonitor(&config, &groupConfig)}
+	r.open, r.close = context.WithCancel(context.Background())
+	opts := append(clientOptions(&config), kgo.WithHooks(r.monitor))
+	if config.GroupID == "" {
+		r.cursor = newCursor()
+	} else {
+		r.group = &group{monitor: r.monitor, topics: groupConfig.Topics}
+		opts = append(opts, r.group.options(&config, &groupConfig)...)
+	}
+	if r.consumer, err = rcconsumer.New(opts...); err != nil {
+		panic(fmt.Errorf("cannot create a kafka reader: %w", err))
+	}
+	return r
+}
+
+// Config returns the configuration, with kafka-go's defaults.
+func (r *Reader) Config() kafka.ReaderConfig { return r.config }
+
+// Consumer returns the underlying consumer, for Health, Blocked, Lag and rcprom. Do not use it
+// to poll, seek, commit or close.
+func (r *Reader) Consumer() *rcconsumer.Consumer { return r.consumer }
+
+// Close commits the acknowledged messages, leaves the group and closes the connections.
+func (r *Reader) Close() error {
+	r.closing.Lock()
+	r.close()
+	r.closing.Unlock()
+	r.consumer.Close()
+	return nil
+}
+
+// ReadMessage returns the next message and, in a group, commits it. A message whose commit
+// fails is returned again by the next call. After Close, the error wraps io.EOF.
+func (r *Reader) ReadMessage(ctx context.Context) (kafka.Message, error) {
+	m, err := r.FetchMessage(ctx)
+	if err != nil {
+		return kafka.Message{}, fmt.Errorf("fetching message: %w", err)
+	}
+	if r.group == nil {
+		return m, nil
+	}
+	// An interrupted commit may have succeeded, so the caller must get the message.
+	if err := r.CommitMessages(ctx, m); err != nil && ctx.Err() == nil && r.open.Err() == nil {
+		r.group.putBack(m)
+		return kafka.Message{}, fmt.Errorf("committing message: %w", err)
+	}
+	return m, nil
+}
+
+// FetchMessage waits for the next committed message, and does not commit it. It returns io.EOF
+// after Close.
+func (r *Reader) FetchMessage(ctx context.Context) (kafka.Message, error) {
+	for {
+		if r.open.Err() != nil {
+			return kafka.Message{}, io.EOF
+		}
+		if err := r.turn.enter(ctx); err != nil {
+			return kafka.Message{}, err
+		}
+		m, ok, err := r.poll(ctx)
+		r.turn.leave()
+		if ok || err != nil {
+			return m, err
+		}
+	}
+}
+
+// poll waits for a message for at most checkInterval. The caller has the turn.
+func (r *Reader) poll(ctx context.Context) (m kafka.Message, ok bool, err error) {
+	if r.group != nil {
+		m, ok = r.group.takeBack()
+	} else {
+		r.cursor.start(r)
+	}
+	if ok {
+		return m, true, nil
+	}
+	if err := r.monitor.takeReset(); err != nil {
+		return m, false, err
+	}
+	fetches := r.consumer.PollRecords(nil, 1) //nolint:staticcheck // a nil context does not block
+	if len(fetches) == 0 {
+		if err := r.failure(); err != nil {
+			return m, false, err
+		}
+		waiting, cancel := r.turn.interruptible(ctx, checkInterval)
+		fetches = r.consumer.PollRecords(waiting, 1)
+		cancel()
+	}
+	return r.take(fetches)
+}
+
+// take returns the record of a poll, or else its first error that kafka-go would return. Errors
+// that matter repeat.
+func (r *Reader) take(fetches kgo.Fetches) (m kafka.Message, ok bool, err error) {
+	for _, f := range fetches {
+		for _, t := range f.Topics {
+			for i := range t.Partitions {
+				p := &t.Partitions[i]
+				if p.Err != nil && err == nil {
+					err = r.pollError(p.Err)
+				}
+				if len(p.Records) > 0 {
+					m, ok = newMessage(p.Records[0], p.HighWatermark), true
+				}
+			}
+		}
+	}
+	if !ok {
+		return m, false, err
+	}
+	if r.cursor != nil && !r.cursor.accept(m.Offset) {
+		return kafka.Message{}, false, r.cursor.outOfRange(r)
+	}
+	r.monitor.delivered(&m)
+	return m, true, nil
+}
+
+// pollError returns nil for an error that kafka-go would only log.
+func (r *Reader) pollError(err error) error {
+	if session, ok := errors.AsType[*kgo.ErrGroupSession](err); ok {
+		r.monitor.joinFailed(session.Err)
+		return nil
+	}
+	_, dataLoss := errors.AsType[*kgo.ErrDataLoss](err)
+	if errors.Is(err, kgo.ErrClientClosed) || err == context.Canceled || err == context.DeadlineExceeded { //nolint:errorlint // the poll's own
+		return nil
+	}
+	if r.monitor.failed(err); dataLoss {
+		return nil
+	}
+	return toKafkaError(err)
+}
+
+// failure returns an error that has outlasted the configured attempts, or nil.
+func (r *Reader) failure() error {
+	if err := r.monitor.takeFailure(); err != nil || r.cursor == nil {
+		return toKafkaError(err)
+	}
+	return r.cursor.failure(r)
+}
+
+// newMessage copies a record, as kafka-go does, so that a message keeps no response alive. As
+// there, an empty key or value is nil.
+func newMessage(record *kgo.Record, highWatermark int64) kafka.Message {
+	size := len(record.Key) + len(record.Value)
+	for _, h := range record.Headers {
+		size += len(h.Value)
+	}
+	buffer := make([]byte, 0, size)
+	clone := func(b []byte) []byte {
+		if len(b) == 0 {
+			return nil
+		}
+		buffer = append(buffer, b...)
+		return buffer[len(buffer)-len(b) : len(buffer) : len(buffer)]
+	}
+	m := kafka.Message{
+		Topic:     record.Topic, // its address tells a recreated topic from the old one
+		Partition: int(record.Partition), Offset: record.Offset, HighWaterMark: highWatermark,
+		Key: clone(record.Key), Value: clone(record.Value),
+	}
+	if record.Timestamp.UnixMilli() > 0 {
+		m.Time = record.Timestamp.UTC()
+	}
+	if len(record.Headers) > 0 {
+		m.Headers = make([]kafka.Header, len(record.Headers))
+	}
+	for i, h := range record.Headers {
+		m.Headers[i] = kafka.Header{Key: h.Key, Value: clone(h.Value)}
+	}
+	return m
+}

@@ -1,0 +1,263 @@
+package rckafkago_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"reflect"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/segmentio/kafka-go"
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rckafkago"
+)
+
+// fixture is a kfake cluster on virtual time. Its topic starts with the committed offsets 0
+// and 1, the aborted offsets 3 and 4, and the committed offset 6, each followed by a marker.
+type fixture struct {
+	*kafkatest.Cluster
+	t     *testing.T
+	topic string
+	down  atomic.Bool
+}
+
+func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
+	t.Helper()
+	t.Parallel()
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		f := &fixture{Cluster: c, t: t, topic: c.Topic(t, kafkatest.TopicConfig{})}
+		p := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: "tx"})
+		p.Produce(t, f.topic, 0, kafkatest.Values("0", "1"))
+		p.Commit(t)
+		p.Produce(t, f.topic, 0, kafkatest.Values("3", "4"))
+		p.Abort(t)
+		p.Produce(t, f.topic, 0, kafkatest.Values("6"))
+		p.Commit(t)
+		test(t, f)
+	})
+}
+
+var errDown = errors.New("the network is down")
+
+func (f *fixture) reader(config kafka.ReaderConfig) *rckafkago.Reader {
+	if config.Brokers = f.Addrs(); config.Topic == "" {
+		config.Topic = f.topic
+	}
+	config.Dialer = &kafka.Dialer{DialFunc: func(ctx context.Context, network, address string) (net.Conn, error) {
+		if f.down.Load() {
+			return nil, errDown
+		}
+		return f.Dial(ctx, network, address)
+	}}
+	r := rckafkago.NewReader(config)
+	f.t.Cleanup(func() { require.NoError(f.t, r.Close()) })
+	return r
+}
+
+func (f *fixture) within(d time.Duration) context.Context {
+	ctx, cancel := context.WithTimeout(f.t.Context(), d)
+	f.t.Cleanup(cancel)
+	return ctx
+}
+
+// fetch requires messages at the given offsets.
+func (f *fixture) fetch(r *rckafkago.Reader, offsets ...int64) (all []kafka.Message) {
+	f.t.Helper()
+	for _, offset := range offsets {
+		m, err := r.FetchMessage(f.within(time.Minute))
+		require.NoError(f.t, err)
+		require.Equal(f.t, offset, m.Offset)
+		all = append(all, m)
+	}
+	return all
+}
+
+func (f *fixture) fetchError(r *rckafkago.Reader) error {
+	_, err := r.FetchMessage(f.within(time.Minute))
+	return err
+}
+
+// committed returns the offset of the group g, or -1.
+func (f *fixture) committed() int64 {
+	offsets, _ := f.Admin().FetchOffsets(f.t.Context(), "g") // the group may not exist
+	if o, ok := offsets.Lookup(f.topic, 0); ok {
+		return o.At
+	}
+	return -1
+}
+
+func TestReaderHasEveryMethod(t *testing.T) {
+	ours, theirs := reflect.ValueOf(new(rckafkago.Reader)), reflect.ValueOf(new(kafka.Reader))
+	for i := range theirs.NumMethod() {
+		name := theirs.Type().Method(i).Name
+		require.True(t, ours.MethodByName(name).IsValid(), name)
+		require.Equal(t, theirs.Method(i).Type(), ours.MethodByName(name).Type(), name)
+	}
+}
+
+func TestPartitionReader(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		r := f.reader(kafka.ReaderConfig{})
+		require.Equal(t, kafka.FirstOffset, r.Offset())
+		lag, err := r.ReadLag(t.Context())
+		require.NoError(t, err)
+		require.EqualValues(t, 8, lag)
+
+		messages := f.fetch(r, 0, 1, 6)
+		lag, err = r.ReadLag(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, []int64{7, 0, 0, 8}, []int64{r.Offset(), r.Lag(), lag, messages[2].HighWaterMark})
+		require.ErrorIs(t, f.fetchError(r), context.DeadlineExceeded)
+		require.Equal(t, "0", string(messages[0].Value), "a message outlasts later polls")
+		require.EqualValues(t, 3, r.Stats().Messages)
+		require.Zero(t, r.Stats().Messages)
+
+		require.NoError(t, r.SetOffset(3))
+		f.fetch(r, 6)
+		require.NoError(t, r.SetOffsetAt(t.Context(), time.Time{}))
+		f.fetch(r, 0)
+		require.Error(t, r.CommitMessages(t.Context(), messages...))
+
+		require.NoError(t, r.Close())
+		require.Equal(t, io.EOF, f.fetchError(r))
+		require.Equal(t, io.ErrClosedPipe, r.SetOffset(0))
+	})
+}
+
+func TestLastOffsetIncludesAnOpenTransaction(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		open := f.Producer(t, kafkatest.ProducerConfig{TransactionalID: "open", Timeout: 15 * time.Minute})
+		open.Produce(t, f.topic, 0, kafkatest.Values("8"))
+		direct, member := f.reader(kafka.ReaderConfig{}), f.reader(kafka.ReaderConfig{GroupID: "g", StartOffset: kafka.LastOffset})
+		require.NoError(t, direct.SetOffset(kafka.LastOffset))
+		require.ErrorIs(t, f.fetchError(direct), context.DeadlineExceeded)
+		open.Commit(t)
+		f.fetch(direct, 8)
+		f.fetch(member, 8)
+	})
+}
+
+func TestOffsetBeyondTheEnd(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		waits, fails := f.reader(kafka.ReaderConfig{}), f.reader(kafka.ReaderConfig{OffsetOutOfRangeError: true})
+		require.NoError(t, errors.Join(waits.SetOffset(10), fails.SetOffset(10)))
+		require.ErrorIs(t, f.fetchError(waits), context.DeadlineExceeded)
+		require.Equal(t, kafka.OffsetOutOfRange, f.fetchError(fails))
+		f.Produce(t, f.topic, 0, kafkatest.Values("8", "9", "10"))
+		f.fetch(waits, 10)
+	})
+}
+
+func TestSetOffsetEndsAWait(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		r := f.reader(kafka.ReaderConfig{})
+		f.fetch(r, 0, 1, 6)
+		defer time.AfterFunc(time.Second+time.Millisecond, func() { _ = r.SetOffset(1) }).Stop()
+		began := time.Now()
+		f.fetch(r, 1)
+		require.Less(t, time.Since(began), 1200*time.Millisecond)
+	})
+}
+
+func TestCommitsPassMarkersButNoUnacknowledgedMessage(t *testing.T) {
+	t.Parallel()
+	for _, interval := range []time.Duration{0, time.Millisecond, time.Second} {
+		t.Run(fmt.Sprint(interval), func(t *testing.T) {
+			withFixture(t, func(t *testing.T, f *fixture) {
+				r := f.reader(kafka.ReaderConfig{GroupID: "g", CommitInterval: interval})
+				messages := f.fetch(r, 0, 1, 6)
+				for _, step := range [][2]int64{{0, 1}, {1, 6}, {0, 6}} {
+					require.NoError(t, r.CommitMessages(t.Context(), messages[step[0]]))
+					require.ErrorIs(t, f.fetchError(r), context.DeadlineExceeded)
+					require.Equal(t, step[1], f.committed())
+				}
+				require.NoError(t, r.CommitMessages(t.Context(), messages[2]))
+				require.NoError(t, r.Close())
+				require.EqualValues(t, 8, f.committed())
+				require.Equal(t, io.ErrClosedPipe, r.CommitMessages(t.Context(), messages[2]))
+			})
+		})
+	}
+}
+
+func TestCommitBeforeTheFirstFetch(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		r := f.reader(kafka.ReaderConfig{GroupID: "g"})
+		require.NoError(t, r.CommitMessages(f.within(time.Minute), kafka.Message{Topic: f.topic, Offset: 0}))
+		require.EqualValues(t, 1, f.committed())
+	})
+}
+
+func TestReadMessageKeepsAMessageWhoseCommitFailed(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		r := f.reader(kafka.ReaderConfig{GroupID: "g"})
+		f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.GroupAuthorizationFailed})
+		_, err := r.ReadMessage(t.Context())
+		require.ErrorIs(t, err, kafka.GroupAuthorizationFailed)
+		f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.RebalanceInProgress})
+		m, err := r.ReadMessage(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, []int64{0, 1}, []int64{m.Offset, f.committed()})
+	})
+}
+
+func TestWorkersGetEachMessageOnce(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.Produce(t, f.topic, 0, kafkatest.Values(make([]string, 100)...))
+		r := f.reader(kafka.ReaderConfig{GroupID: "g", CommitInterval: time.Second})
+		var seen [108]atomic.Int32
+		var workers sync.WaitGroup
+		ctx := f.within(time.Minute)
+		for range 8 {
+			workers.Go(func() {
+				for m, err := r.ReadMessage(ctx); err == nil; m, err = r.ReadMessage(ctx) {
+					seen[m.Offset].Add(1)
+				}
+			})
+		}
+		workers.Wait()
+		for offset := 8; offset < len(seen); offset++ {
+			require.EqualValues(t, 1, seen[offset].Load(), offset)
+		}
+		require.EqualValues(t, len(seen), f.committed())
+	})
+}
+
+func TestLastingFailuresAreErrors(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		require.Equal(t, kafka.UnknownTopicOrPartition, f.fetchError(f.reader(kafka.ReaderConfig{Topic: "missing"})))
+		require.Equal(t, kafka.UnknownTopicOrPartition, f.fetchError(f.reader(kafka.ReaderConfig{Partition: 1})))
+
+		f.down.Store(true)
+		direct, member := f.reader(kafka.ReaderConfig{}), f.reader(kafka.ReaderConfig{GroupID: "g"})
+		require.ErrorIs(t, f.fetchError(direct), errDown)
+		require.ErrorIs(t, f.fetchError(member), errDown)
+		f.down.Store(false)
+		time.Sleep(time.Minute)
+		f.fetch(direct, 0)
+		f.fetch(member, 0)
+
+		f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup}, Err: kerr.GroupAuthorizationFailed, Count: -1})
+		require.Equal(t, kafka.GroupAuthorizationFailed, f.fetchError(f.reader(kafka.ReaderConfig{GroupID: "denied"})))
+	})
+}
+
+func TestInvalidConfigPanicsAsInKafkaGo(t *testing.T) {
+	for _, config := range []kafka.ReaderConfig{
+		{Topic: "t", MinBytes: 2}, {Topic: "t", ReadBackoffMin: time.Hour}, {GroupID: "g"}, {GroupID: "g", Topic: "t", StartOffset: 5},
+	} {
+		config.Brokers = []string{"never-dialled.invalid"}
+		require.Panics(t, func() { kafka.NewReader(config) })
+		require.Panics(t, func() { rckafkago.NewReader(config) })
+	}
+}
