@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -16,9 +15,6 @@ import (
 
 	"example.com/readcommitted/rcconsumer"
 )
-
-// missingTopicTimeout is how long FetchMessage waits for a topic or partition to appear.
-const missingTopicTimeout = 10 * time.Second
 
 var errHasGroup = errors.New("unavailable when GroupID is set")
 
@@ -56,28 +52,11 @@ func (c *cursor) accept(offset int64) bool {
 	return true
 }
 
-// outOfRange returns the error for a floor beyond the end of the log.
-func (*cursor) outOfRange(r *Reader) error {
-	if r.config.OffsetOutOfRangeError {
-		return kafka.OffsetOutOfRange
-	}
-	return nil
-}
-
-// failure returns why no message can arrive, or nil.
-func (c *cursor) failure(r *Reader) error {
-	switch pos := r.position(); {
-	case pos.HighWatermark >= c.floor && pos.Next >= c.floor:
+// checkFloor drops a floor that the consumer has reached, because a reset may go below it.
+func (c *cursor) checkFloor(pos rcconsumer.Position) {
+	if min(pos.Next, pos.HighWatermark) >= c.floor {
 		c.floor = 0
-	case pos.HighWatermark >= 0 && pos.HighWatermark < c.floor:
-		return c.outOfRange(r)
 	}
-	if slices.ContainsFunc(r.consumer.Health().Details, func(reason rcconsumer.Reason) bool {
-		return reason.Cause == rcconsumer.CauseTopic && reason.Age >= missingTopicTimeout
-	}) {
-		return kafka.UnknownTopicOrPartition
-	}
-	return nil
 }
 
 func (r *Reader) position() rcconsumer.Position {
@@ -136,6 +115,7 @@ func (r *Reader) SetOffset(offset int64) error {
 	}
 	if c := r.cursor; c.offset.Swap(offset) != offset && c.started {
 		r.consumer.RemoveConsumePartitions(map[string][]int32{r.config.Topic: {int32(r.config.Partition)}})
+		r.monitor.reset.Store(false)
 		c.started = false
 		c.start(r)
 	}

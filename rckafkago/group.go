@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"slices"
 	"sync"
 	"time"
@@ -16,8 +17,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// rebalanceRetry is the pause between the attempts of a commit during a rebalance.
-const rebalanceRetry = 50 * time.Millisecond
+// commitRetry is the pause between the attempts of a commit.
+const commitRetry = 50 * time.Millisecond
 
 var errNeedsGroup = errors.New("unavailable when GroupID is not set")
 
@@ -33,7 +34,7 @@ type group struct {
 }
 
 func (g *group) onAssigned(_ context.Context, _ *rcconsumer.Consumer, assigned map[string][]int32) {
-	g.monitor.joined()
+	g.monitor.update(func() { g.monitor.stats.Rebalances++ })
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.assigned = map[string][]int32{}
@@ -81,8 +82,9 @@ func (g *group) takeBack() (m kafka.Message, ok bool) {
 // CommitMessages commits the messages and all earlier ones of their partitions, together with the
 // markers and aborted records that follow. With a CommitInterval it returns at once.
 //
-// A commit never goes back. It waits for the end of a rebalance, and skips a partition that another
-// member has taken over, which reads the message again. It returns io.ErrClosedPipe after Close.
+// A commit never goes back. It waits for the end of a rebalance or an outage, and skips a partition
+// that another member has taken over, which reads the message again. It returns io.ErrClosedPipe
+// after Close.
 func (r *Reader) CommitMessages(ctx context.Context, msgs ...kafka.Message) error {
 	if r.group == nil {
 		return errNeedsGroup
@@ -113,26 +115,38 @@ func (r *Reader) commit(ctx context.Context, records []*kgo.Record) error {
 			}
 			return moved
 		})
-		if len(records) == 0 {
-			return nil
-		}
-		switch err := r.consumer.CommitRecords(ctx, records...); {
-		case err == nil:
-			return nil
-		case ctx.Err() != nil:
-			return ctx.Err()
-		case r.open.Err() == nil && !isRebalance(err):
-			r.monitor.failed(fmt.Errorf("committing: %w", err))
-			return toKafkaError(err)
+		if !slices.ContainsFunc(records, r.awaitsOffset) {
+			switch err := r.consumer.CommitRecords(ctx, records...); {
+			case err == nil:
+				return nil
+			case ctx.Err() != nil:
+				return ctx.Err()
+			case r.open.Err() == nil && !isRebalance(err):
+				if r.monitor.failed(fmt.Errorf("committing: %w", err)); !isOutage(err) {
+					return toKafkaError(err)
+				}
+			}
 		}
 		select {
-		case <-time.After(rebalanceRetry):
+		case <-time.After(commitRetry):
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-r.open.Done():
 		}
 	}
 	return io.ErrClosedPipe
+}
+
+// awaitsOffset reports whether the group's offset for a record's partition is still unknown.
+// Until it is known, a commit could move it back.
+func (r *Reader) awaitsOffset(record *kgo.Record) bool {
+	pos, _ := r.consumer.Position(record.Topic, record.Partition)
+	return pos.Committed < 0 && pos.Next < 0 && slices.Contains(r.group.topics, record.Topic)
+}
+
+func isOutage(err error) bool {
+	_, network := errors.AsType[net.Error](err)
+	return network || kgo.IsRetryableBrokerErr(err) || kerr.IsRetriable(err) && !isMissingTopic(toKafkaError(err))
 }
 
 func isRebalance(err error) bool {

@@ -1,6 +1,7 @@
 package rckafkago
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -16,46 +17,58 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
+// electionTime is how long a cluster may take to replace a dead leader.
+const electionTime = 30 * time.Second
+
 // monitor counts events for Stats, and decides when a retried failure becomes an error.
 type monitor struct {
 	logger logger
-	// patience is how long kafka-go's MaxAttempts would take.
-	patience time.Duration
-	// reportResets is set if a group's offset beyond the end of the log is an error.
+	// reportResets is set if an offset beyond the end of the log is an error.
 	reportResets bool
 
 	messages, bytes, offset atomic.Int64
 	reset                   atomic.Bool // such an offset was reset
 
-	mu            sync.Mutex
-	stats         kafka.ReaderStats // since the last call of Stats
-	connect, join streak
+	mu      sync.Mutex
+	stats   kafka.ReaderStats // since the last call of Stats
+	connect streak            // ends with a response from any broker
+	fetch   streak            // ends with a Fetch response
+	join    streak            // ends with a Heartbeat response
 }
 
-// streak is a series of failures. The zero value has none.
+// streak is a series of failures. It becomes an error when it has both enough failures and
+// enough time between its first and last.
 type streak struct {
+	minCount int
+	patience time.Duration
+
+	count int // 0 ends the streak
 	since time.Time
-	err   error // the latest
+	err   error // the latest failure if the streak has become an error, otherwise nil
 }
 
 func (s *streak) fail(err error) {
-	if s.err == nil {
-		s.since = time.Now()
+	if s.count++; s.count == 1 {
+		s.since, s.err = time.Now(), nil
 	}
-	s.err = err
+	if s.count >= s.minCount && time.Since(s.since) >= s.patience {
+		s.err = err
+	}
 }
 
 func newMonitor(c *kafka.ReaderConfig, g *kafka.ConsumerGroupConfig) *monitor {
-	m := &monitor{logger: logger{c.Logger, c.ErrorLogger}, reportResets: c.OffsetOutOfRangeError && c.GroupID != ""}
-	const maxAttempts = 1 << 16 // keeps the sum from overflowing
-	for attempt := 1; attempt <= min(c.MaxAttempts, maxAttempts); attempt++ {
-		if c.GroupID == "" {
-			m.patience += min(time.Duration(attempt*attempt)*c.ReadBackoffMin, c.ReadBackoffMax)
-		} else if attempt > 1 {
-			m.patience += g.JoinGroupBackoff
-		}
+	backoff := c.ReadBackoffMax
+	if c.GroupID != "" {
+		backoff = g.JoinGroupBackoff
 	}
-	return m
+	// This is about as long as kafka-go's attempts take. The limits prevent an overflow.
+	patience := time.Duration(min(max(c.MaxAttempts, 1), 1<<20)-1) * min(backoff, time.Hour)
+	return &monitor{
+		logger: logger{c.Logger, c.ErrorLogger}, reportResets: c.OffsetOutOfRangeError,
+		connect: streak{minCount: 2 * len(c.Brokers), patience: patience}, // kgo and the consumer each try the seeds
+		fetch:   streak{patience: max(patience, electionTime)},
+		join:    streak{minCount: 2, patience: patience}, // the first failure may only have ended a session
+	}
 }
 
 func (m *monitor) update(change func()) {
@@ -70,29 +83,20 @@ func (m *monitor) failed(err error) {
 	m.logger.Log(kgo.LogLevelError, err.Error())
 }
 
-func (m *monitor) joinFailed(err error) {
-	m.failed(err)
-	m.update(func() { m.join.fail(err) })
-}
-
-func (m *monitor) joined() {
-	m.update(func() { m.stats.Rebalances, m.join = m.stats.Rebalances+1, streak{} })
-}
-
 func (m *monitor) delivered(message *kafka.Message) {
 	m.messages.Add(1)
 	m.bytes.Add(int64(len(message.Key) + len(message.Value)))
 	m.offset.Store(message.Offset + 1)
 }
 
-// takeFailure returns the error of a streak that has outlasted the patience, and ends the streak.
-func (m *monitor) takeFailure() (err error) {
+// takeFailure returns the error of a streak that has become one, and ends the streak.
+func (m *monitor) takeFailure() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, s := range []*streak{&m.connect, &m.join} {
-		if s.err != nil && time.Since(s.since) >= m.patience {
-			err, *s = s.err, streak{}
-			return err
+	for _, s := range []*streak{&m.connect, &m.fetch, &m.join} {
+		if s.count > 0 && s.err != nil {
+			s.count = 0
+			return s.err
 		}
 	}
 	return nil
@@ -121,6 +125,18 @@ func (m *monitor) OnFetchError(_ string, _ int32, err error) {
 		} else {
 			m.stats.Errors++
 		}
+		if _, answered := errors.AsType[*kerr.Error](err); !answered {
+			m.fetch.fail(err)
+		}
+	})
+}
+
+// OnGroupManageError implements kgo.HookGroupManageError. kgo logs the error itself.
+func (m *monitor) OnGroupManageError(err error) {
+	m.update(func() {
+		if m.stats.Errors++; !isRebalance(err) {
+			m.join.fail(err)
+		}
 	})
 }
 
@@ -128,20 +144,23 @@ func (m *monitor) OnFetchError(_ string, _ int32, err error) {
 func (m *monitor) OnBrokerConnect(_ kgo.BrokerMetadata, took time.Duration, _ net.Conn, err error) {
 	m.update(func() {
 		m.stats.Dials++
-		if observe(&m.stats.DialTime, took); err != nil {
+		if observe(&m.stats.DialTime, took); err != nil && !errors.Is(err, context.Canceled) {
 			m.connect.fail(err)
 		}
 	})
 }
 
-// OnBrokerE2E implements kgo.HookBrokerE2E. A response from any broker ends an outage.
+// OnBrokerE2E implements kgo.HookBrokerE2E.
 func (m *monitor) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, e kgo.BrokerE2E) {
 	k := kmsg.Key(key)
 	if e.Err() != nil || k == kmsg.ApiVersions || k == kmsg.SASLHandshake || k == kmsg.SASLAuthenticate {
 		return
 	}
 	m.update(func() {
-		if m.connect = (streak{}); k == kmsg.Fetch {
+		if m.connect.count = 0; k == kmsg.Heartbeat {
+			m.join.count = 0
+		} else if k == kmsg.Fetch {
+			m.fetch.count = 0
 			m.stats.Fetches++
 			observe(&m.stats.WaitTime, e.DurationE2E())
 		}

@@ -21,8 +21,12 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// checkInterval is how often a waiting FetchMessage looks for failures that polls do not return.
-const checkInterval = 250 * time.Millisecond
+const (
+	// checkInterval is how often a waiting FetchMessage looks for failures that polls do not return.
+	checkInterval = 250 * time.Millisecond
+	// closeTimeout is how long Close waits for the coordinator.
+	closeTimeout = 15 * time.Second
+)
 
 // Reader has the methods of kafka.Reader. It is safe for concurrent use.
 type Reader struct {
@@ -36,6 +40,7 @@ type Reader struct {
 	closing sync.RWMutex    // orders the last marks before Close
 	open    context.Context // ends when Close is called
 	close   context.CancelFunc
+	abort   context.CancelFunc // ends the consumer's requests
 }
 
 // NewReader returns a reader. Like kafka.NewReader, it panics if config is invalid.
@@ -46,7 +51,9 @@ func NewReader(config kafka.ReaderConfig) *Reader {
 	}
 	r := &Reader{config: config, turn: newTurnstile(), monitor: newMonitor(&config, &groupConfig)}
 	r.open, r.close = context.WithCancel(context.Background())
-	opts := append(clientOptions(&config), kgo.WithHooks(r.monitor))
+	running, abort := context.WithCancel(context.Background())
+	r.abort = abort
+	opts := append(clientOptions(&config), kgo.WithContext(running), kgo.WithHooks(r.monitor))
 	if config.GroupID == "" {
 		r.cursor = newCursor()
 	} else {
@@ -66,11 +73,13 @@ func (r *Reader) Config() kafka.ReaderConfig { return r.config }
 // to poll, seek, commit or close.
 func (r *Reader) Consumer() *rcconsumer.Consumer { return r.consumer }
 
-// Close commits the acknowledged messages, leaves the group and closes the connections.
+// Close commits the acknowledged messages, leaves the group and closes the connections. It waits
+// at most 15 seconds for the coordinator.
 func (r *Reader) Close() error {
 	r.closing.Lock()
 	r.close()
 	r.closing.Unlock()
+	defer time.AfterFunc(closeTimeout, r.abort).Stop()
 	r.consumer.Close()
 	return nil
 }
@@ -85,8 +94,9 @@ func (r *Reader) ReadMessage(ctx context.Context) (kafka.Message, error) {
 	if r.group == nil {
 		return m, nil
 	}
-	// An interrupted commit may have succeeded, so the caller must get the message.
-	if err := r.CommitMessages(ctx, m); err != nil && ctx.Err() == nil && r.open.Err() == nil {
+	// An interrupted commit may have succeeded, and one for a deleted topic never will. In both
+	// cases the caller must get the message.
+	if err := r.CommitMessages(ctx, m); err != nil && ctx.Err() == nil && r.open.Err() == nil && !isMissingTopic(err) {
 		r.group.putBack(m)
 		return kafka.Message{}, fmt.Errorf("committing message: %w", err)
 	}
@@ -126,8 +136,11 @@ func (r *Reader) poll(ctx context.Context) (m kafka.Message, ok bool, err error)
 	}
 	fetches := r.consumer.PollRecords(nil, 1) //nolint:staticcheck // a nil context does not block
 	if len(fetches) == 0 {
-		if err := r.failure(); err != nil {
-			return m, false, err
+		if err := r.monitor.takeFailure(); err != nil {
+			return m, false, toKafkaError(err)
+		}
+		if r.cursor != nil {
+			r.cursor.checkFloor(r.position())
 		}
 		waiting, cancel := r.turn.interruptible(ctx, checkInterval)
 		fetches = r.consumer.PollRecords(waiting, 1)
@@ -156,7 +169,7 @@ func (r *Reader) take(fetches kgo.Fetches) (m kafka.Message, ok bool, err error)
 		return m, false, err
 	}
 	if r.cursor != nil && !r.cursor.accept(m.Offset) {
-		return kafka.Message{}, false, r.cursor.outOfRange(r)
+		return kafka.Message{}, false, err
 	}
 	r.monitor.delivered(&m)
 	return m, true, nil
@@ -164,26 +177,20 @@ func (r *Reader) take(fetches kgo.Fetches) (m kafka.Message, ok bool, err error)
 
 // pollError returns nil for an error that kafka-go would only log.
 func (r *Reader) pollError(err error) error {
-	if session, ok := errors.AsType[*kgo.ErrGroupSession](err); ok {
-		r.monitor.joinFailed(session.Err)
+	_, session := errors.AsType[*kgo.ErrGroupSession](err)                                                            // the monitor has seen it
+	if session || errors.Is(err, kgo.ErrClientClosed) || err == context.Canceled || err == context.DeadlineExceeded { //nolint:errorlint // the poll's own
 		return nil
 	}
+	r.monitor.failed(err)
 	_, dataLoss := errors.AsType[*kgo.ErrDataLoss](err)
-	if errors.Is(err, kgo.ErrClientClosed) || err == context.Canceled || err == context.DeadlineExceeded { //nolint:errorlint // the poll's own
+	if err = toKafkaError(err); dataLoss || isMissingTopic(err) {
 		return nil
 	}
-	if r.monitor.failed(err); dataLoss {
-		return nil
-	}
-	return toKafkaError(err)
+	return err
 }
 
-// failure returns an error that has outlasted the configured attempts, or nil.
-func (r *Reader) failure() error {
-	if err := r.monitor.takeFailure(); err != nil || r.cursor == nil {
-		return toKafkaError(err)
-	}
-	return r.cursor.failure(r)
+func isMissingTopic(err error) bool {
+	return errors.Is(err, kafka.UnknownTopicID) || errors.Is(err, kafka.UnknownTopicOrPartition)
 }
 
 // newMessage copies a record, as kafka-go does, so that a message keeps no response alive. As

@@ -1,15 +1,20 @@
 package rckafkago_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"reflect"
+	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/segmentio/kafka-go"
@@ -28,7 +33,8 @@ type fixture struct {
 	*kafkatest.Cluster
 	t     *testing.T
 	topic string
-	down  atomic.Bool
+	down  atomic.Bool // dials fail
+	conns sync.Map
 }
 
 func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
@@ -47,18 +53,40 @@ func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
 	})
 }
 
-var errDown = errors.New("the network is down")
+var errDown = &net.OpError{Op: "dial", Net: "tcp", Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
+
+func (f *fixture) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	if f.down.Load() || strings.Contains(address, ".invalid") {
+		return nil, errDown
+	}
+	conn, err := f.Dial(ctx, network, address)
+	if err == nil {
+		f.conns.Store(conn, nil)
+	}
+	return conn, err
+}
+
+// cut closes the readers' connections, and fails their dials.
+func (f *fixture) cut() {
+	f.down.Store(true)
+	for conn := range f.conns.Range {
+		_ = conn.(net.Conn).Close() // it may be closed already
+	}
+}
+
+// recreate replaces the topic with an empty one.
+func (f *fixture) recreate() {
+	_, err := f.Admin().DeleteTopic(f.t.Context(), f.topic)
+	require.NoError(f.t, err)
+	_, err = f.Admin().CreateTopic(f.t.Context(), 1, 1, nil, f.topic)
+	require.NoError(f.t, err)
+}
 
 func (f *fixture) reader(config kafka.ReaderConfig) *rckafkago.Reader {
-	if config.Brokers = f.Addrs(); config.Topic == "" {
-		config.Topic = f.topic
+	if config.Topic = cmp.Or(config.Topic, f.topic); config.Brokers == nil {
+		config.Brokers = f.Addrs()
 	}
-	config.Dialer = &kafka.Dialer{DialFunc: func(ctx context.Context, network, address string) (net.Conn, error) {
-		if f.down.Load() {
-			return nil, errDown
-		}
-		return f.Dial(ctx, network, address)
-	}}
+	config.Dialer = cmp.Or(config.Dialer, &kafka.Dialer{DialFunc: f.dial})
 	r := rckafkago.NewReader(config)
 	f.t.Cleanup(func() { require.NoError(f.t, r.Close()) })
 	return r
@@ -153,6 +181,7 @@ func TestOffsetBeyondTheEnd(t *testing.T) {
 		require.NoError(t, errors.Join(waits.SetOffset(10), fails.SetOffset(10)))
 		require.ErrorIs(t, f.fetchError(waits), context.DeadlineExceeded)
 		require.Equal(t, kafka.OffsetOutOfRange, f.fetchError(fails))
+		require.ErrorIs(t, f.fetchError(fails), context.DeadlineExceeded, "a program that goes on must not spin")
 		f.Produce(t, f.topic, 0, kafkatest.Values("8", "9", "10"))
 		f.fetch(waits, 10)
 	})
@@ -235,9 +264,6 @@ func TestWorkersGetEachMessageOnce(t *testing.T) {
 
 func TestLastingFailuresAreErrors(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
-		require.Equal(t, kafka.UnknownTopicOrPartition, f.fetchError(f.reader(kafka.ReaderConfig{Topic: "missing"})))
-		require.Equal(t, kafka.UnknownTopicOrPartition, f.fetchError(f.reader(kafka.ReaderConfig{Partition: 1})))
-
 		f.down.Store(true)
 		direct, member := f.reader(kafka.ReaderConfig{}), f.reader(kafka.ReaderConfig{GroupID: "g"})
 		require.ErrorIs(t, f.fetchError(direct), errDown)
@@ -247,8 +273,10 @@ func TestLastingFailuresAreErrors(t *testing.T) {
 		f.fetch(direct, 0)
 		f.fetch(member, 0)
 
-		f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup}, Err: kerr.GroupAuthorizationFailed, Count: -1})
-		require.Equal(t, kafka.GroupAuthorizationFailed, f.fetchError(f.reader(kafka.ReaderConfig{GroupID: "denied"})))
+		for _, key := range []kmsg.Key{kmsg.OffsetFetch, kmsg.JoinGroup} {
+			f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{key}, Err: kerr.GroupAuthorizationFailed, Count: -1})
+			require.Equal(t, kafka.GroupAuthorizationFailed, f.fetchError(f.reader(kafka.ReaderConfig{GroupID: key.Name()})), key.Name())
+		}
 	})
 }
 
@@ -260,4 +288,143 @@ func TestInvalidConfigPanicsAsInKafkaGo(t *testing.T) {
 		require.Panics(t, func() { kafka.NewReader(config) })
 		require.Panics(t, func() { rckafkago.NewReader(config) })
 	}
+}
+
+func TestSetOffsetOvertakesWaitingFetches(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		r := f.reader(kafka.ReaderConfig{})
+		f.fetch(r, 0, 1, 6)
+		ctx, offsets := f.within(time.Second), make(chan int64, 8)
+		for range cap(offsets) {
+			go func() {
+				m, _ := r.FetchMessage(ctx)
+				offsets <- m.Offset
+			}()
+		}
+		synctest.Wait()
+		require.NoError(t, r.SetOffset(6))
+		require.EqualValues(t, 6, <-offsets)
+	})
+}
+
+func TestRecreatedTopicIsOutOfRange(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		r := f.reader(kafka.ReaderConfig{OffsetOutOfRangeError: true})
+		f.fetch(r, 0, 1, 6)
+		f.recreate()
+		require.Equal(t, kafka.OffsetOutOfRange, f.fetchError(r))
+		f.Produce(t, f.topic, 0, kafkatest.Values("new"))
+		f.fetch(r, 0)
+
+		require.NoError(t, r.SetOffset(100))
+		time.Sleep(time.Second)
+		require.NoError(t, r.SetOffset(0))
+		f.fetch(r, 0)
+		require.ErrorIs(t, f.fetchError(r), context.DeadlineExceeded, "the offset is in range again")
+	})
+}
+
+func TestReadMessageGetsPastADeletedTopic(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		r := f.reader(kafka.ReaderConfig{GroupID: "g"})
+		f.fetch(r, 0)
+		f.recreate()
+		f.Produce(t, f.topic, 0, kafkatest.Values("new"))
+		for m := (kafka.Message{}); string(m.Value) != "new"; {
+			var err error
+			m, err = r.ReadMessage(f.within(time.Minute))
+			require.NoError(t, err)
+		}
+	})
+}
+
+func TestLostSessionIsNoError(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		r := f.reader(kafka.ReaderConfig{GroupID: "g", MaxAttempts: 1})
+		require.NoError(t, r.CommitMessages(t.Context(), f.fetch(r, 0, 1, 6)...))
+		for _, err := range []*kerr.Error{kerr.UnknownMemberID, kerr.UnknownServerError, kerr.UnknownServerError} {
+			f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat}, Err: err})
+			time.Sleep(time.Minute) // it rejoins while the program is busy
+		}
+		require.ErrorIs(t, f.fetchError(r), context.DeadlineExceeded)
+	})
+}
+
+func TestCommitDuringARebalanceDoesNotGoBack(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		r := f.reader(kafka.ReaderConfig{GroupID: "g"})
+		messages := f.fetch(r, 0, 1, 6)
+		require.NoError(t, r.CommitMessages(t.Context(), messages[2]))
+		assigned := make(chan struct{})
+		f.Fake().ControlKey(kmsg.OffsetFetch.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+			f.Fake().DropControl()
+			close(assigned)
+			f.Fake().SleepControl(func() { time.Sleep(time.Second) })
+			return nil, nil, false
+		})
+		r.Consumer().ForceRebalance()
+		<-assigned
+		require.NoError(t, r.CommitMessages(t.Context(), messages[0]))
+		require.EqualValues(t, 8, f.committed())
+	})
+}
+
+func TestCommitOutlastsARestart(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		r := f.reader(kafka.ReaderConfig{GroupID: "g"})
+		messages := f.fetch(r, 0)
+		f.cut()
+		time.AfterFunc(2*time.Second, func() { f.down.Store(false) })
+		require.NoError(t, r.CommitMessages(t.Context(), messages...))
+		require.EqualValues(t, 1, f.committed())
+	})
+}
+
+func TestMissingTopicIsAwaited(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		direct, member := f.reader(kafka.ReaderConfig{}), f.reader(kafka.ReaderConfig{GroupID: "g"})
+		f.fetch(direct, 0, 1, 6)
+		f.fetch(member, 0, 1, 6)
+		_, err := f.Admin().DeleteTopic(t.Context(), f.topic)
+		require.NoError(t, err)
+		for _, r := range []*rckafkago.Reader{direct, member, f.reader(kafka.ReaderConfig{})} {
+			_, err := r.FetchMessage(f.within(15 * time.Second))
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+		}
+	})
+}
+
+func TestDeadSeedsAreNoError(t *testing.T) {
+	withFixture(t, func(_ *testing.T, f *fixture) {
+		seeds := append([]string{"a.invalid:1", "b.invalid:1"}, f.Addrs()...)
+		f.fetch(f.reader(kafka.ReaderConfig{Brokers: seeds, MaxAttempts: 1}), 0)
+		f.fetch(f.reader(kafka.ReaderConfig{Brokers: seeds, MaxAttempts: 1, GroupID: "g"}), 0)
+	})
+}
+
+func TestUnreachableLeaderIsAnError(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		onlySeed := func(ctx context.Context, network, address string) (net.Conn, error) {
+			if address != "seed.invalid:1" {
+				return nil, errDown
+			}
+			return f.dial(ctx, network, f.Addrs()[0])
+		}
+		r := f.reader(kafka.ReaderConfig{Brokers: []string{"seed.invalid:1"}, Dialer: &kafka.Dialer{DialFunc: onlySeed}})
+		require.ErrorIs(t, f.fetchError(r), errDown)
+	})
+}
+
+func TestCloseGivesUpOnASilentCoordinator(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		r := f.reader(kafka.ReaderConfig{GroupID: "g", CommitInterval: time.Hour})
+		require.NoError(t, r.CommitMessages(t.Context(), f.fetch(r, 0)...))
+		f.Fake().ControlKey(kmsg.OffsetCommit.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+			f.Fake().KeepControl()
+			return nil, nil, true
+		})
+		began := time.Now()
+		require.NoError(t, r.Close())
+		require.Less(t, time.Since(began), 20*time.Second)
+	})
 }

@@ -32,15 +32,21 @@ func (t turnstile) enter(ctx context.Context) error {
 	}
 }
 
-// enterSoon ends the waits of those who are ahead.
+// enterSoon ends the waits of those who are ahead. It does not select on both channels, because
+// each round would lose its place in the queue.
 func (t turnstile) enterSoon() {
-	for {
-		select {
-		case t.taken <- struct{}{}:
-			return
-		case t.urgent <- struct{}{}:
+	entered := make(chan struct{})
+	defer close(entered)
+	go func() {
+		for {
+			select {
+			case t.urgent <- struct{}{}:
+			case <-entered:
+				return
+			}
 		}
-	}
+	}()
+	t.taken <- struct{}{}
 }
 
 func (t turnstile) leave() { <-t.taken }
