@@ -153,6 +153,9 @@ func (m *monitor) OnBrokerConnect(_ kgo.BrokerMetadata, took time.Duration, _ ne
 // OnBrokerE2E implements kgo.HookBrokerE2E.
 func (m *monitor) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, e kgo.BrokerE2E) {
 	k := kmsg.Key(key)
+	if err := e.Err(); err != nil && k == kmsg.Metadata && !errors.Is(err, context.Canceled) {
+		m.update(func() { m.connect.fail(err) }) // a broker that requires SASL closes the connection here
+	}
 	if e.Err() != nil || k == kmsg.ApiVersions || k == kmsg.SASLHandshake || k == kmsg.SASLAuthenticate {
 		return
 	}

@@ -428,3 +428,15 @@ func TestCloseGivesUpOnASilentCoordinator(t *testing.T) {
 		require.Less(t, time.Since(began), 20*time.Second)
 	})
 }
+
+func TestMissingCredentialsAreAnError(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.Fake().ControlKey(kmsg.Metadata.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+			f.Fake().KeepControl()
+			return nil, errors.New("closing the connection"), true
+		})
+		_, err := f.reader(kafka.ReaderConfig{}).FetchMessage(f.within(10 * time.Second))
+		require.ErrorIs(t, err, io.ErrUnexpectedEOF)
+		require.NotErrorIs(t, err, io.EOF)
+	})
+}
