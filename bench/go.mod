@@ -3,9 +3,11 @@ module example.com/readcommitted/bench
 go 1.26.0
 
 require (
-	example.com/readcommitted v0.0.0
+	example.com/readcommitted v0.2.0
+	example.com/readcommitted/rckafkago v0.0.0
 	github.com/IBM/sarama v1.62.0
 	github.com/confluentinc/confluent-kafka-go/v2 v2.14.1
+	github.com/segmentio/kafka-go v0.4.51
 	github.com/stretchr/testify v1.12.1
 	github.com/twmb/franz-go v1.22.4
 	github.com/twmb/franz-go/pkg/kadm v1.20.0
@@ -43,3 +45,5 @@ require (
 )
 
 replace example.com/readcommitted => ../
+
+replace example.com/readcommitted/rckafkago => ../rckafkago

@@ -1,0 +1,132 @@
+package bench
+
+import (
+	"context"
+	"runtime"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/segmentio/kafka-go"
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/bench/internal/checksum"
+	"example.com/readcommitted/bench/internal/dataset"
+	"example.com/readcommitted/bench/internal/fill"
+	"example.com/readcommitted/bench/internal/stats"
+	"example.com/readcommitted/bench/internal/usage"
+	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rckafkago"
+)
+
+// BenchmarkKafkaGo reads a topic on a real broker with both readers in each iteration, in
+// alternating order. It reports the medians of the CPU time per message, from the constructor
+// to the last message, and of ours over kafka-go's. The topics have no transactions, so both
+// readers must return the same messages.
+func BenchmarkKafkaGo(b *testing.B) {
+	if usage.CPU() == 0 {
+		b.Skip("this platform does not report CPU time")
+	}
+	c := kafkatest.Real(b, kafkatest.Config{})
+	writer, err := fill.NewWriter(strings.Join(c.Addrs(), ","))
+	require.NoError(b, err)
+	defer writer.Close()
+	var closing sync.WaitGroup
+	defer closing.Wait()
+
+	for _, row := range readerRows() {
+		b.Run(row.name, func(b *testing.B) {
+			require.NoError(b, writer.Backlog(b.Context(), row.shape))
+			job := readerJob{readerRow: row, brokers: c.Addrs(), closing: &closing}
+			job.want, _ = row.shape.Sums()
+			var ourCPU, theirCPU, ratio []float64
+			for oursFirst := false; b.Loop(); oursFirst = !oursFirst {
+				theirs, ours := job.run(b, oursFirst), job.run(b, !oursFirst)
+				if oursFirst {
+					theirs, ours = ours, theirs
+				}
+				ourCPU, theirCPU, ratio = append(ourCPU, ours), append(theirCPU, theirs), append(ratio, ours/theirs)
+			}
+			b.ReportMetric(0, "ns/op")
+			b.ReportMetric(stats.Percentile(ourCPU, 50), "cpu-ns/msg")
+			b.ReportMetric(stats.Percentile(theirCPU, 50), "kafka-go-cpu-ns/msg")
+			b.ReportMetric(stats.Percentile(ratio, 50), "cpu/kafka-go")
+		})
+	}
+}
+
+type readerRow struct {
+	name           string
+	shape          dataset.Shape
+	group          bool
+	commitInterval time.Duration
+}
+
+func readerRows() (rows []readerRow) {
+	for _, values := range []struct {
+		name  string
+		shape dataset.Shape
+	}{
+		{"100B", dataset.Shape{Records: 300_000, BatchRecords: 100, ValueBytes: 100, Codec: "none"}},
+		{"100B-lz4", dataset.Shape{Records: 300_000, BatchRecords: 100, ValueBytes: 100, Codec: "lz4"}},
+		{"1kB", dataset.Shape{Records: 100_000, BatchRecords: 16, ValueBytes: 1000, Codec: "none"}},
+	} {
+		one, four := values.shape, values.shape
+		one.Partitions, four.Partitions = 1, 4
+		rows = append(rows,
+			readerRow{name: "partition/" + values.name, shape: one},
+			readerRow{name: "group/" + values.name, shape: four, group: true, commitInterval: time.Second},
+		)
+	}
+	short := dataset.Shape{Partitions: 4, Records: 2000, BatchRecords: 100, ValueBytes: 100, Codec: "none"}
+	return append(rows, readerRow{name: "sync-commit/100B", shape: short, group: true})
+}
+
+type messageReader interface {
+	FetchMessage(context.Context) (kafka.Message, error)
+	ReadMessage(context.Context) (kafka.Message, error)
+	Close() error
+}
+
+type readerJob struct {
+	readerRow
+	brokers []string
+	want    checksum.Sum
+	closing *sync.WaitGroup
+}
+
+// run reads the topic, and returns the CPU time per message in nanoseconds.
+func (j readerJob) run(b *testing.B, ours bool) float64 {
+	config := kafka.ReaderConfig{Brokers: j.brokers, Topic: j.shape.Topic(), CommitInterval: j.commitInterval}
+	if j.group {
+		config.GroupID = kafkatest.Name(b)
+	}
+	ctx, cancel := context.WithTimeout(b.Context(), kafkatest.Timeout)
+	defer cancel()
+	runtime.GC() // neither reader pays for the other's garbage
+	before := usage.CPU()
+
+	var reader messageReader
+	if ours {
+		reader = rckafkago.NewReader(config)
+	} else {
+		reader = kafka.NewReader(config)
+	}
+	defer j.closing.Go(func() { _ = reader.Close() }) // kafka-go waits up to 10 s for its last fetch
+	next := reader.FetchMessage
+	if j.group {
+		next = reader.ReadMessage
+	}
+	var sum checksum.Sum
+	for sum.Records < j.want.Records {
+		m, err := next(ctx)
+		if err != nil {
+			b.Fatal(err)
+		}
+		sum.Add(int32(m.Partition), m.Offset, checksum.Of(m.Key, m.Value))
+	}
+	cpu := usage.CPU() - before
+	require.NoError(b, sum.Verify(j.want))
+	return float64(cpu) / float64(sum.Records)
+}
