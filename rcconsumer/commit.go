@@ -39,11 +39,12 @@ func (c *Consumer) CommitMarkedOffsets(ctx context.Context) error {
 // markers and aborted data that follow the last record. Records below the
 // committed offset have no effect.
 //
-// A partition that this member no longer owns is rejected with
-// REBALANCE_IN_PROGRESS. Records of a topic that has since been recreated are
-// rejected with UNKNOWN_TOPIC_ID, and records lost to a log truncation commit
-// the truncation offset. These two checks need the original Topic string of the
-// polled record. A record built with another string is treated like an offset in
+// A partition that this member no longer owns, or whose committed offset it has
+// not fetched since the assignment, is rejected with REBALANCE_IN_PROGRESS.
+// Records of a topic that has since been recreated are rejected with
+// UNKNOWN_TOPIC_ID, and records lost to a log truncation commit the truncation
+// offset. These two checks need the original Topic string of the polled record.
+// A record built with another string is treated like an offset in
 // [Consumer.CommitOffsetsSync].
 func (c *Consumer) CommitRecords(ctx context.Context, rs ...*kgo.Record) error {
 	if c.group == nil {

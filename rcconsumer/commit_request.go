@@ -8,6 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/cursor"
 )
 
 // commitRequest is one commit in progress. kgo may delay a commit until after a
@@ -102,7 +104,7 @@ type commitAction uint8
 
 const (
 	actionSend      commitAction = iota
-	actionReject                 // the partition was reassigned
+	actionReject                 // the partition was reassigned, or its assignment is not complete
 	actionRejectOld              // the offset belongs to a deleted topic
 	actionSkip                   // a later commit or a seek superseded the offset
 )
@@ -177,6 +179,8 @@ func (p *partition) commitActionLocked(po pendingOffset, auto bool) commitAction
 	switch {
 	case p.lost, p.closed:
 		return actionReject
+	case !po.exact && p.cursor.State() == cursor.Initializing && p.pendingSeek == nil:
+		return actionReject // the group's offset is unknown, so the commit could rewind it
 	case moved && auto, !moved && !po.exact && p.tracker.WouldRewind(po.at):
 		return actionSkip
 	default:

@@ -1,6 +1,7 @@
 package rcconsumer_test
 
 import (
+	"context"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -78,6 +79,27 @@ func TestRecordPolledBeforeRebalanceCommitsOnlyItself(t *testing.T) {
 		read(t, c, 50)
 		require.NoError(t, ack(c, held[9]))
 		require.EqualValues(t, 10, env.committed(0))
+	})
+}
+
+// Until the group's offset is known, the consumer cannot tell whether a record is below it.
+func TestRecordCommittedBeforeOffsetFetchDoesNotRewind(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.produce(topic, 0, values(100)...)
+		var old atomic.Pointer[kgo.Record]
+		result := make(chan error, 1)
+		c := env.consumer(inGroup(manualCommit, kgo.Balancers(kgo.RangeBalancer()),
+			rcconsumer.OnPartitionsAssigned(func(ctx context.Context, c *rcconsumer.Consumer, _ map[string][]int32) {
+				if r := old.Swap(nil); r != nil {
+					result <- c.CommitRecords(ctx, r)
+				}
+			}))...)
+		held := read(t, c, 100)
+		require.NoError(t, c.CommitRecords(t.Context(), held[99]))
+		old.Store(held[9])
+		c.ForceRebalance()
+		require.ErrorIs(t, <-result, kerr.RebalanceInProgress)
+		require.EqualValues(t, 100, env.committed(0))
 	})
 }
 

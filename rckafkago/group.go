@@ -115,16 +115,14 @@ func (r *Reader) commit(ctx context.Context, records []*kgo.Record) error {
 			}
 			return moved
 		})
-		if !slices.ContainsFunc(records, r.awaitsOffset) {
-			switch err := r.consumer.CommitRecords(ctx, records...); {
-			case err == nil:
-				return nil
-			case ctx.Err() != nil:
-				return ctx.Err()
-			case r.open.Err() == nil && !isRebalance(err):
-				if r.monitor.failed(fmt.Errorf("committing: %w", err)); !isOutage(err) {
-					return toKafkaError(err)
-				}
+		switch err := r.consumer.CommitRecords(ctx, records...); {
+		case err == nil:
+			return nil
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case r.open.Err() == nil && !isRebalance(err):
+			if r.monitor.failed(fmt.Errorf("committing: %w", err)); !isOutage(err) {
+				return toKafkaError(err)
 			}
 		}
 		select {
@@ -135,13 +133,6 @@ func (r *Reader) commit(ctx context.Context, records []*kgo.Record) error {
 		}
 	}
 	return io.ErrClosedPipe
-}
-
-// awaitsOffset reports whether the group's offset for a record's partition is still unknown.
-// Until it is known, a commit could move it back.
-func (r *Reader) awaitsOffset(record *kgo.Record) bool {
-	pos, _ := r.consumer.Position(record.Topic, record.Partition)
-	return pos.Committed < 0 && pos.Next < 0 && slices.Contains(r.group.topics, record.Topic)
 }
 
 func isOutage(err error) bool {
