@@ -71,7 +71,7 @@ func TestRealConformance(t *testing.T) {
 		require.Equal(t, conformance.Pass, r.Outcome, "%s %+v", r.Why(), r.Findings)
 	}
 	checks := map[string]func(*testing.T, conformance.Result){
-		"C-01": differsOnlyInEmptyFields, "C-03": passes, "C-04": passes, "C-05": passes, "C-06": passes, "C-08": passesAtReadCommitted,
+		"C-01": passes, "C-03": passes, "C-04": passes, "C-05": passes, "C-06": passes, "C-08": passesAtReadCommitted,
 	}
 	inapplicable := map[string]string{
 		"C-02": "it reads at read_uncommitted",
@@ -95,17 +95,6 @@ func TestRealConformance(t *testing.T) {
 	}
 	for id, reason := range inapplicable {
 		t.Run(id, func(t *testing.T) { t.Skip(reason) })
-	}
-}
-
-// differsOnlyInEmptyFields accepts one finding for each transaction version. Like kafka-go, the
-// reader returns nil for the empty key at offset 1 of the log with null and empty fields.
-func differsOnlyInEmptyFields(t *testing.T, r conformance.Result) {
-	require.Equal(t, conformance.Fail, r.Outcome, r.Why())
-	require.Len(t, r.Findings, len(r.Levels))
-	for _, f := range r.Findings {
-		require.Equal(t, "offset 1 has a different key or value; consumers returned rckafkago: 0..3 10..13 15", f.Observed, f.Expected)
-		require.Zero(t, f.Repeated)
 	}
 }
 

@@ -193,8 +193,8 @@ func isMissingTopic(err error) bool {
 	return errors.Is(err, kafka.UnknownTopicID) || errors.Is(err, kafka.UnknownTopicOrPartition)
 }
 
-// newMessage copies a record, as kafka-go does, so that a message keeps no response alive. As
-// there, an empty key or value is nil.
+// newMessage copies a record, as kafka-go does, so that a message keeps no response alive. Only
+// a null key or value is nil; in kafka-go, an empty value looks like a tombstone.
 func newMessage(record *kgo.Record, highWatermark int64) kafka.Message {
 	size := len(record.Key) + len(record.Value)
 	for _, h := range record.Headers {
@@ -202,7 +202,7 @@ func newMessage(record *kgo.Record, highWatermark int64) kafka.Message {
 	}
 	buffer := make([]byte, 0, size)
 	clone := func(b []byte) []byte {
-		if len(b) == 0 {
+		if b == nil {
 			return nil
 		}
 		buffer = append(buffer, b...)

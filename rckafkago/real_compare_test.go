@@ -54,7 +54,7 @@ func TestRealPrograms(t *testing.T) {
 				slices.SortStableFunc(messages, func(a, b kafka.Message) int { return a.Partition - b.Partition })
 				return messages
 			}
-			require.Equal(t, run(oldReader, plain), run(newReader, plain))
+			require.Equal(t, run(oldReader, plain), emptyAsNil(run(newReader, plain)))
 			require.Equal(t, java, consoleLines(run(newReader, transactional)))
 		})
 	}
@@ -81,7 +81,11 @@ func TestRealPrograms(t *testing.T) {
 		}
 		want := run(oldReader, plain, 1)
 		require.Len(t, want[0].Messages, int(plain.ends[1]))
-		require.Equal(t, want, run(newReader, plain, 1))
+		got := run(newReader, plain, 1)
+		for _, replay := range got {
+			emptyAsNil(replay.Messages)
+		}
+		require.Equal(t, want, got)
 
 		for partition := range programPartitions {
 			for i, got := range run(newReader, transactional, partition) {
@@ -91,6 +95,23 @@ func TestRealPrograms(t *testing.T) {
 			}
 		}
 	})
+}
+
+// emptyAsNil changes messages in place to kafka-go's form, in which an empty field is nil.
+func emptyAsNil(messages []kafka.Message) []kafka.Message {
+	for i := range messages {
+		m := &messages[i]
+		fields := []*[]byte{&m.Key, &m.Value}
+		for j := range m.Headers {
+			fields = append(fields, &m.Headers[j].Value)
+		}
+		for _, field := range fields {
+			if len(*field) == 0 {
+				*field = nil
+			}
+		}
+	}
+	return messages
 }
 
 // secure makes a config connect over TLS, as a new user who may read only its topic and group.
