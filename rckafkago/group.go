@@ -89,24 +89,31 @@ func (r *Reader) CommitMessages(ctx context.Context, msgs ...kafka.Message) erro
 	if r.group == nil {
 		return errNeedsGroup
 	}
-	records, backing := make([]*kgo.Record, len(msgs)), make([]kgo.Record, len(msgs))
-	for i := range msgs {
-		backing[i] = kgo.Record{Topic: msgs[i].Topic, Partition: int32(msgs[i].Partition), Offset: msgs[i].Offset, LeaderEpoch: -1}
-		records[i] = &backing[i]
-	}
 	if r.config.CommitInterval == 0 {
-		return r.commit(ctx, records)
+		return r.commit(ctx, msgs)
 	}
-	r.closing.RLock()
-	defer r.closing.RUnlock()
+	r.marking.Lock()
+	defer r.marking.Unlock()
 	if r.open.Err() != nil {
 		return io.ErrClosedPipe
 	}
-	r.consumer.MarkCommitRecords(records...)
+	for i := range msgs {
+		r.mark = recordOf(&msgs[i])
+		r.consumer.MarkCommitRecords(&r.mark)
+	}
 	return nil
 }
 
-func (r *Reader) commit(ctx context.Context, records []*kgo.Record) error {
+// recordOf returns a record with the fields that a commit needs.
+func recordOf(m *kafka.Message) kgo.Record {
+	return kgo.Record{Topic: m.Topic, Partition: int32(m.Partition), Offset: m.Offset, LeaderEpoch: -1}
+}
+
+func (r *Reader) commit(ctx context.Context, msgs []kafka.Message) error {
+	records := make([]*kgo.Record, len(msgs))
+	for i := range msgs {
+		records[i] = new(recordOf(&msgs[i]))
+	}
 	for r.open.Err() == nil {
 		records = slices.DeleteFunc(records, func(record *kgo.Record) bool {
 			moved := r.group.moved(record.Topic, record.Partition)

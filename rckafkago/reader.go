@@ -37,10 +37,12 @@ type Reader struct {
 	cursor   *cursor   // nil with a GroupID
 	turn     turnstile // held while polling and seeking
 
-	closing sync.RWMutex    // orders the last marks before Close
-	open    context.Context // ends when Close is called
-	close   context.CancelFunc
-	abort   context.CancelFunc // ends the consumer's requests
+	marking sync.Mutex // orders the last marks before Close
+	mark    kgo.Record // guarded by marking; saves an allocation for each message
+
+	open  context.Context // ends when Close is called
+	close context.CancelFunc
+	abort context.CancelFunc // ends the consumer's requests
 }
 
 // NewReader returns a reader. Like kafka.NewReader, it panics if config is invalid.
@@ -76,9 +78,9 @@ func (r *Reader) Consumer() *rcconsumer.Consumer { return r.consumer }
 // Close commits the acknowledged messages, leaves the group and closes the connections. It waits
 // at most 15 seconds for the coordinator.
 func (r *Reader) Close() error {
-	r.closing.Lock()
+	r.marking.Lock()
 	r.close()
-	r.closing.Unlock()
+	r.marking.Unlock()
 	defer time.AfterFunc(closeTimeout, r.abort).Stop()
 	r.consumer.Close()
 	return nil
