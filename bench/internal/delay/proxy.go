@@ -162,7 +162,7 @@ func forward(ctx context.Context, broker io.Writer, waiting <-chan request, sent
 	}
 }
 
-// respond relies on the broker to answer in order.
+// respond relies on the broker to send responses in order.
 func (p *Proxy) respond(ctx context.Context, client io.Writer, broker io.Reader, sent <-chan request) error {
 	for {
 		var length [lengthBytes]byte
