@@ -33,7 +33,7 @@ type liveTopic struct {
 // openTopic finds the selected partitions and samples their offsets.
 func (t *target) openTopic(ctx context.Context, client *kgo.Client) (*liveTopic, error) {
 	lt := &liveTopic{app: t.app, problems: &t.problems, client: &leader.Client{
-		Kgo: client, RetryTimeout: stallTimeout, Throttle: t.throttle, MaxPartitionBytes: t.maxPartitionBytes,
+		Kgo: client, RetryTimeout: stallTimeout, Throttle: t.throttle, MaxPartitionBytes: t.app.Config.MaxPartitionBytes,
 		OnStall: func(p *leader.Partition) { t.app.Infof("%s: retrying: %v", p, p.Err) },
 	}}
 	lt.atTime = map[time.Time]map[*leader.Partition]int64{}

@@ -38,8 +38,6 @@ type target struct {
 	path, topic string // one is set
 	partition   int32
 	problems    cli.LogProblems
-
-	maxPartitionBytes int32 // of the client config; set by dial
 }
 
 // newTarget adds the common flags, help and argument check to cmd.
@@ -129,7 +127,6 @@ func (t *target) dial(ctx context.Context) (*kgo.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	t.maxPartitionBytes = t.app.Config.MaxPartitionBytes
 	client, err := t.app.Dial(ctx, seeds, t.app.ClientOptions(t.cmd.Name(), seeds))
 	if err == nil {
 		t.app.Announce("reading topic %s at read_uncommitted", t.topic)
