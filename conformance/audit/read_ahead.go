@@ -3,7 +3,6 @@ package audit
 import (
 	"context"
 	"encoding/binary"
-	"math"
 	"slices"
 	"sync"
 	"time"
@@ -38,8 +37,7 @@ func (a *readAhead) estimateBacklog(chunk *response, until int64) {
 	for i := range chunk.Batches {
 		bytes += len(chunk.Batches[i].Raw)
 	}
-	bytesPerOffset := float64(bytes) / float64(max(1, chunk.end-chunk.FetchOffset))
-	a.backlog = int64(min(math.MaxInt32, bytesPerOffset*float64(max(0, until-chunk.end))))
+	a.backlog = fetchsize.EstimateBacklog(bytes, chunk.FetchOffset, chunk.end, until)
 }
 
 // takeOrFetch returns the response to a request, and the bytes that it had to receive.

@@ -69,6 +69,13 @@ type Response struct {
 	Throttled bool
 }
 
+// EstimateBacklog returns the bytes in the offsets [next, end), assuming that they are as
+// dense as the bytes that were just read from [from, next).
+func EstimateBacklog(bytes int, from, next, end int64) int64 {
+	bytesPerOffset := float64(bytes) / float64(max(1, next-from))
+	return int64(min(math.MaxInt32, bytesPerOffset*float64(max(0, end-next))))
+}
+
 // Controller is the state of the link to one broker. The zero value changes no limit. It
 // is not safe for concurrent use.
 type Controller struct {

@@ -4,9 +4,10 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"math"
 	"sync"
 	"time"
+
+	"example.com/readcommitted/internal/fetchsize"
 )
 
 const (
@@ -187,8 +188,7 @@ func (cur *Cursor) apply(f *Fetched, shared bool) error {
 		return errNoAdvance
 	}
 	cur.stalled, cur.tail = 0, tailState{}
-	bytesPerOffset := float64(len(f.RecordBatches)) / float64(max(1, cur.Next-from))
-	cur.backlog = int64(min(math.MaxInt32, bytesPerOffset*float64(max(0, cur.Needed-cur.Next))))
+	cur.backlog = fetchsize.EstimateBacklog(len(f.RecordBatches), from, cur.Next, cur.Needed)
 	return nil
 }
 
