@@ -76,10 +76,10 @@ func (e *OffsetOutOfRangeError) Error() string {
 func (*OffsetOutOfRangeError) Unwrap() error { return kerr.OffsetOutOfRange }
 
 // LogTruncationError reports that the log was truncated at an unknown point
-// before the fetch offset and kgo.NoResetOffset forbids a reset. A poll returns
-// it once, and the partition stops until SetOffsets is called. It wraps
-// kerr.OffsetOutOfRange, because other reset policies treat the offset as out of
-// range.
+// before the fetch offset and kgo.NoResetOffset forbids a reset: the leader's epoch
+// is lower than that of the last returned record. A poll returns it once, and the
+// partition stops until SetOffsets is called. It wraps kerr.OffsetOutOfRange,
+// because other reset policies treat the offset as out of range.
 //
 // A truncation at a known offset is reported as a *kgo.ErrDataLoss instead.
 type LogTruncationError struct {

@@ -43,43 +43,60 @@ func firstFetchOffset(t *testing.T, useKgo bool, opts ...kgo.Opt) (offset int64)
 func TestStartOffsets(t *testing.T) {
 	o := kgo.NewOffset
 	tests := []struct {
-		name    string
-		offset  kgo.Offset
-		want    int64
-		differs string // how kgo differs, if it does
+		name   string
+		offset kgo.Offset
+		want   int64
 	}{
-		{"start", o().AtStart(), 10, ""},
-		{"end is the last stable offset", o().AtEnd(), 40, ""}, // confluentinc/librdkafka#3423
-		{"exact", o().At(20), 20, ""},
-		{"exact between last stable offset and high watermark", o().At(45), 45, ""},
-		{"exact and relative", o().At(20).Relative(5), 25, ""},
-		{"exact below the start", o().At(5), 10, ""},
-		{"exact beyond the end", o().At(60), 40, "kgo resets to the log start offset, although it documents the nearest bound"},
-		{"exact and relative below zero", o().At(5).Relative(-20), 10, ""},
-		{"start and relative", o().AtStart().Relative(3), 13, ""},
-		{"start and relative beyond the end", o().AtStart().Relative(100), 40, ""},
-		{"end and relative", o().AtEnd().Relative(-5), 35, ""},
-		{"end and relative below the start", o().AtEnd().Relative(-100), 10, ""},
-		{"end and relative beyond the end", o().AtEnd().Relative(5), 40, ""},
-		{"after a time", o().AfterMilli(batchtest.Timestamp(25)), 25, ""},
-		{"after a time before the log", o().AfterMilli(batchtest.Timestamp(0)), 10, ""},
-		{"after a time beyond the log", o().AfterMilli(batchtest.Timestamp(1000)), 40, ""},
-		{"look back", kgo.LookbackOffset(10 * time.Millisecond), 29, ""},
-		{"look back beyond the start", kgo.LookbackOffset(time.Hour), 10, ""},
-		{"no reset", kgo.NoResetOffset(), 40, ""},
+		{"start", o().AtStart(), 10},
+		{"end is the last stable offset", o().AtEnd(), 40}, // confluentinc/librdkafka#3423
+		{"exact", o().At(20), 20},
+		{"exact between last stable offset and high watermark", o().At(45), 45},
+		{"exact and relative", o().At(20).Relative(5), 25},
+		{"exact below the start", o().At(5), 10},
+		{"exact beyond the end", o().At(60), 10},
+		{"exact and relative below zero", o().At(5).Relative(-20), 10},
+		{"start and relative", o().AtStart().Relative(3), 13},
+		{"start and relative beyond the end", o().AtStart().Relative(100), 40},
+		{"end and relative", o().AtEnd().Relative(-5), 35},
+		{"end and relative below the start", o().AtEnd().Relative(-100), 10},
+		{"end and relative beyond the end", o().AtEnd().Relative(5), 40},
+		{"after a time", o().AfterMilli(batchtest.Timestamp(25)), 25},
+		{"after a time before the log", o().AfterMilli(batchtest.Timestamp(0)), 10},
+		{"after a time beyond the log", o().AfterMilli(batchtest.Timestamp(1000)), 40},
+		{"look back", kgo.LookbackOffset(10 * time.Millisecond), 29},
+		{"look back beyond the start", kgo.LookbackOffset(time.Hour), 10},
+		{"no reset", kgo.NoResetOffset(), 40},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			require.Equal(t, test.want, firstFetchOffset(t, false, startFrom(test.offset)))
-			ref := firstFetchOffset(t, true, startFrom(test.offset))
-			if test.differs != "" {
-				require.NotEqual(t, test.want, ref, "this difference from kgo no longer exists: %s", test.differs)
-				return
-			}
-			require.Equal(t, test.want, ref, "kgo")
+			require.Equal(t, test.want, firstFetchOffset(t, true, startFrom(test.offset)), "kgo")
 		})
 	}
+}
+
+func TestConsumeStartOffsetBeyondTheEndMovesToTheEnd(t *testing.T) {
+	t.Parallel()
+	opts := []kgo.Opt{kgo.ConsumeTopics(topic), kgo.ConsumeStartOffset(exactly(60))}
+	require.EqualValues(t, 40, firstFetchOffset(t, false, opts...))
+	require.EqualValues(t, 10, firstFetchOffset(t, true, opts...), "kgo documents the nearest bound, but resets")
+}
+
+// A program stores its own offsets, and the log was lost.
+func TestAssignedOffsetBeyondTheEndFollowsTheResetPolicy(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.produce(topic, 0, values(10)...)
+		added := env.consumer()
+		added.AddConsumePartitions(partition0At(exactly(500)))
+		for name, c := range map[string]poller{
+			"kgo":                  env.kgoClient(startAt(500)),
+			"ConsumePartitions":    env.consumer(startAt(500)),
+			"AddConsumePartitions": added,
+		} {
+			require.Equal(t, offsetRange(0, 9), offsets(poll(c, testTimeout)), name)
+		}
+	})
 }
 
 func TestStartOptionPrecedenceMatchesKgo(t *testing.T) {
@@ -313,7 +330,7 @@ func TestRelativeOffsetDoesNotOverflow(t *testing.T) {
 						resp.Topics[0].Partitions[0].Offset = test.end
 					}
 				}
-				c := env.consumer(startFrom(test.offset))
+				c := env.consumer(kgo.ConsumeTopics(topic), kgo.ConsumeStartOffset(test.offset))
 				eventually(t, "the start offset", func() bool { return position(c).Next == test.want })
 			})
 		})

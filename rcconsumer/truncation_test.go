@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -143,22 +144,50 @@ func TestUnknownEpochFollowsResetPolicy(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			ours, resets, _ := runTruncation(t, false, epochEnd(-1, -1), opts...)
-			if name == "none" { // kgo instead keeps consuming the diverged log
-				require.Nil(t, ours.lost)
-				var e *rcconsumer.LogTruncationError
-				require.ErrorAs(t, ours.err, &e)
-				require.Equal(t, rcconsumer.LogTruncationError{Topic: topic, Offset: 100, Epoch: 7}, *e)
-				require.Empty(t, ours.got)
+			ref, _, _ := runTruncation(t, true, epochEnd(-1, -1), opts...)
+			if name == "none" {
+				require.Equal(t, truncationResult{resumedAt: 100, got: offsetRange(100, 109)}, ref, "kgo")
+				require.Equal(t, ref, ours)
 				require.Empty(t, resets)
 				return
 			}
-			ref, _, _ := runTruncation(t, true, epochEnd(-1, -1), opts...)
 			require.NotNil(t, ref.lost)
 			require.Equal(t, ref.lost, ours.lost)
 			require.Equal(t, [2]any{ref.resumedAt, ref.got}, [2]any{ours.resumedAt, ours.got})
 			require.Equal(t, [][2]int64{{100, ours.lost.ResetTo}}, resets)
 		})
 	}
+}
+
+// A leader whose epoch is lower than that of a returned record has another log.
+func TestNoResetOffsetStopsInAReplacedLog(t *testing.T) {
+	t.Parallel()
+	run := func(useKgo bool) (r truncationResult) {
+		withSerialEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+			stub := env.stub(0)
+			env.replaceLog(stub, 7, epochLog(7, 0, 99))
+			setLeaders := env.stubLeaders([2]int32{0, 7})
+			env.stubEpochEnds(epochEnds{7: epochEnd(-1, -1)})
+			opts := append(resetPolicies()["none"], startAt(0), kgo.FetchMaxWait(500*time.Millisecond))
+			c := env.newPoller(useKgo, append(opts, fastMetadata...), new(resetHook))
+			collectRecords(t, c, 100)
+			env.update(func() {
+				stub.log = epochLog(2, 0, 109)
+				stub.lso, stub.hw = 110, 110
+				stub.handler = func(q partitionFetch) *kmsg.FetchResponseTopicPartition {
+					if q.epoch > 2 {
+						return errorPartition(kerr.UnknownLeaderEpoch)
+					}
+					return nil
+				}
+			})
+			setLeaders([2]int32{0, 2})
+			r.read(t, c, time.Minute)
+		})
+		return r
+	}
+	require.Equal(t, truncationResult{got: offsetRange(100, 109)}, run(true), "kgo skips the first 100 records of the new log")
+	require.Equal(t, truncationResult{err: &rcconsumer.LogTruncationError{Topic: topic, Offset: 100, Epoch: 7}}, run(false))
 }
 
 // startWithEpoch starts a client at offset 100 with leader epoch 4. The current

@@ -30,7 +30,8 @@ type Offset struct {
 	ByTime   bool  // At is in milliseconds since the Unix epoch
 	NoReset  bool  // an offset out of range is fatal for the partition
 	Lookback time.Duration
-	Stored   bool // from a commit or seek, not a start option; by default it resets to the log start
+	Stored   bool // from a commit or seek
+	Assigned bool // from kgo.ConsumePartitions or AddConsumePartitions
 }
 
 // Exact returns the offset, if it is known without a ListOffsets request.
@@ -40,6 +41,10 @@ func (s Offset) Exact() (int64, bool) {
 	}
 	return max(0, SaturatingAdd(s.At, s.Relative)), true
 }
+
+// IsStartOption reports whether the offset comes from kgo.ConsumeStartOffset, and so is
+// not specific to its partition.
+func (s Offset) IsStartOption() bool { return !s.Stored && !s.Assigned }
 
 // SaturatingAdd returns offset + distance, capped at math.MaxInt64.
 func SaturatingAdd(offset, distance int64) int64 {

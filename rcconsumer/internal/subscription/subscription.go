@@ -99,6 +99,7 @@ func (s *State) AddTopic(topic string) {
 // whole topic.
 func (s *State) AddPartition(topic string, id int32, start kgoopt.Offset) {
 	s.AddTopic(topic)
+	start.Assigned = true
 	s.partitions[topic][id] = start
 }
 

@@ -15,7 +15,7 @@ func TestExplicitPartitionsReplaceWholeTopic(t *testing.T) {
 	require.Equal(t, map[int32]kgoopt.Offset{0: start, 1: start}, s.StartOffsets("t", existing))
 
 	s.AddPartition("t", 1, kgoopt.Offset{At: 5})
-	require.Equal(t, map[int32]kgoopt.Offset{1: {At: 5}}, s.StartOffsets("t", existing))
+	require.Equal(t, map[int32]kgoopt.Offset{1: {At: 5, Assigned: true}}, s.StartOffsets("t", existing))
 
 	s.RemovePartition("t", 1)
 	require.Empty(t, s.StartOffsets("t", existing))
