@@ -75,6 +75,7 @@ type Config struct {
 
 	// Latency is the one-way network delay for [Virtual]. The default is 1 ms. A
 	// higher value saves CPU time in tests that send requests for a fixed duration.
+	// A negative value stands for no delay.
 	Latency time.Duration
 
 	listeners map[string]string // set by [Secured]
@@ -89,6 +90,7 @@ type Cluster struct {
 	fake    *kfake.Cluster
 	network *virtualNetwork // set by [Virtual]
 	opts    []kgo.Opt       // applied to every client
+	ownOpts []kgo.Opt       // applied after opts to the clients of this package
 	client  *kgo.Client     // for setup, waits and non-transactional writes
 	admin   *kadm.Client
 }
@@ -153,11 +155,16 @@ func Each(t *testing.T, config Config, test func(*testing.T, *Cluster)) {
 }
 
 // Addrs returns the brokers' host:port addresses.
-func (c *Cluster) Addrs() []string { return c.addrs }
+func (c *Cluster) Addrs() []string {
+	if c.network != nil {
+		return c.network.brokerAddrs()
+	}
+	return c.addrs
+}
 
 // Options returns the options that connect a kgo client to the cluster.
 func (c *Cluster) Options() []kgo.Opt {
-	return slices.Concat([]kgo.Opt{kgo.SeedBrokers(c.addrs...)}, c.opts)
+	return slices.Concat([]kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, c.opts)
 }
 
 // Dial connects to an address on the network of a [Virtual] cluster, or otherwise
@@ -194,6 +201,11 @@ func (c *Cluster) Client(t testing.TB, opts ...kgo.Opt) *kgo.Client {
 	return client
 }
 
+func (c *Cluster) ownClient(t testing.TB, opts ...kgo.Opt) *kgo.Client {
+	t.Helper()
+	return c.Client(t, slices.Concat(c.ownOpts, opts)...)
+}
+
 // Admin returns the cluster's admin client, which is closed when the test ends.
 func (c *Cluster) Admin() *kadm.Client { return c.admin }
 
@@ -210,7 +222,7 @@ func LeakOptions() []goleak.Option {
 // connect creates c.client and c.admin.
 func (c *Cluster) connect(t testing.TB) {
 	t.Helper()
-	c.client = c.Client(t, kgo.MetadataMinAge(10*time.Millisecond), kgo.MaxVersions(producerVersions(2)))
+	c.client = c.ownClient(t, kgo.MetadataMinAge(10*time.Millisecond), kgo.MaxVersions(producerVersions(2)))
 	c.admin = kadm.NewClient(c.client)
 }
 

@@ -61,7 +61,7 @@ func (c *Cluster) Producer(t testing.TB, config ProducerConfig) *Producer {
 		config.TransactionVersion = c.transactionVersion(t)
 	}
 	p := c.newProducer(config)
-	p.client = c.Client(t, kgo.MaxVersions(producerVersions(config.TransactionVersion)))
+	p.client = c.ownClient(t, kgo.MaxVersions(producerVersions(config.TransactionVersion)))
 	if config.Idempotent || config.TransactionalID != "" {
 		p.id, p.epoch = p.init(t)
 	}

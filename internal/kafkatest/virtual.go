@@ -26,10 +26,14 @@ func Virtual(t *testing.T, config Config, test func(*testing.T, *Cluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		// The clock stops when the test ends, so let sleeping goroutines finish first.
 		t.Cleanup(func() { time.Sleep(time.Hour) })
-		network := &virtualNetwork{latency: cmp.Or(config.Latency, time.Millisecond), listeners: map[string]*virtualListener{}}
-		config.Fake = append(slices.Clone(config.Fake), kfake.ListenFn(network.listen))
-		c := Attach(t, startFake(t, config), kgo.Dialer(network.dial))
-		c.network = network
+		network := newVirtualNetwork(cmp.Or(config.Latency, time.Millisecond))
+		config.Fake = append(slices.Clone(config.Fake), kfake.ListenFn(network.listenAsBroker))
+		fake := startFake(t, config)
+		c := &Cluster{
+			fake: fake, network: network,
+			opts: []kgo.Opt{kgo.Dialer(network.dial)}, ownOpts: []kgo.Opt{kgo.Dialer(network.dialAroundFaults)},
+		}
+		c.connect(t)
 		test(t, c)
 	})
 }

@@ -21,9 +21,33 @@ type virtualNetwork struct {
 	// in a loop that sends requests until a deadline.
 	latency time.Duration
 
-	mu        sync.Mutex
-	listeners map[string]*virtualListener // by address
-	lastPort  uint16
+	mu          sync.Mutex
+	listeners   map[string]*virtualListener // by current address
+	owners      map[string]*virtualListener // by every address that a listener has had
+	unreachable map[string]bool             // addresses at which a dial times out
+	brokers     []*virtualListener          // by node ID
+	lastPort    uint16
+}
+
+func newVirtualNetwork(latency time.Duration) *virtualNetwork {
+	return &virtualNetwork{
+		latency:     latency,
+		listeners:   make(map[string]*virtualListener),
+		owners:      make(map[string]*virtualListener),
+		unreachable: make(map[string]bool),
+	}
+}
+
+// listenAsBroker is listen for kfake, which starts its brokers in order.
+func (n *virtualNetwork) listenAsBroker(network, address string) (net.Listener, error) {
+	l, err := n.listen(network, address)
+	if err != nil {
+		return nil, err
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.brokers = append(n.brokers, l.(*virtualListener))
+	return l, nil
 }
 
 func (n *virtualNetwork) listen(network, address string) (net.Listener, error) {
@@ -42,18 +66,64 @@ func (n *virtualNetwork) listen(network, address string) (net.Listener, error) {
 		return nil, &net.OpError{Op: "listen", Net: network, Addr: l.addr, Err: syscall.EADDRINUSE}
 	}
 	n.listeners[addr.String()] = l
+	n.owners[addr.String()] = l
 	return l, nil
 }
 
+// dial returns a connection that is exposed to the faults of its broker.
 func (n *virtualNetwork) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	if err := n.reach(ctx, network, address); err != nil {
+		return nil, err
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	l := n.listeners[address]
+	conn, err := n.connectLocked(network, l)
+	if err != nil {
+		return nil, err
+	}
+	l.exposed = append(l.exposed, conn)
+	if l.silent {
+		conn.mute()
+	}
+	return conn, nil
+}
+
+// reach waits as long as a dial takes.
+func (n *virtualNetwork) reach(ctx context.Context, network, address string) error {
+	time.Sleep(n.latency)
+	n.mu.Lock()
+	unreachable := n.unreachable[address]
+	n.mu.Unlock()
+	if !unreachable {
+		return ctx.Err()
+	}
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(DialTimeout):
+		return &net.OpError{Op: "dial", Net: network, Err: os.ErrDeadlineExceeded}
+	}
+}
+
+// dialAroundFaults is like dial, but reaches a broker that is silent or has moved.
+func (n *virtualNetwork) dialAroundFaults(ctx context.Context, network, address string) (net.Conn, error) {
 	time.Sleep(n.latency)
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	l := n.listeners[address]
-	if l == nil || len(l.backlog) == acceptBacklog {
+	conn, err := n.connectLocked(network, n.owners[address])
+	if err != nil {
+		return nil, err
+	}
+	return conn, nil
+}
+
+// connectLocked returns the client's end of a new connection. l may be nil.
+func (n *virtualNetwork) connectLocked(network string, l *virtualListener) (*virtualConn, error) {
+	if l == nil || l.closed || len(l.backlog) == acceptBacklog {
 		return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
 	}
 	client, server := n.newConn(&net.TCPAddr{IP: l.addr.IP}), n.newConn(l.addr)
@@ -64,11 +134,20 @@ func (n *virtualNetwork) dial(ctx context.Context, network, address string) (net
 
 type virtualListener struct {
 	network *virtualNetwork
-	addr    *net.TCPAddr
 	backlog chan net.Conn // sends and close require network.mu
+
+	// Guarded by network.mu:
+	addr    *net.TCPAddr
+	closed  bool
+	silent  bool
+	exposed []*virtualConn // the clients' ends of the connections that faults affect
 }
 
-func (l *virtualListener) Addr() net.Addr { return l.addr }
+func (l *virtualListener) Addr() net.Addr {
+	l.network.mu.Lock()
+	defer l.network.mu.Unlock()
+	return l.addr
+}
 
 func (l *virtualListener) Accept() (net.Conn, error) {
 	conn, ok := <-l.backlog
@@ -81,9 +160,10 @@ func (l *virtualListener) Accept() (net.Conn, error) {
 func (l *virtualListener) Close() error {
 	l.network.mu.Lock()
 	defer l.network.mu.Unlock()
-	if l.network.listeners[l.addr.String()] != l {
+	if l.closed {
 		return net.ErrClosed
 	}
+	l.closed = true
 	delete(l.network.listeners, l.addr.String())
 	close(l.backlog)
 	for conn := range l.backlog {
@@ -103,6 +183,7 @@ type virtualConn struct {
 	changed                     sync.Cond
 	incoming                    []segment
 	closed, peerClosed          bool
+	muted                       bool // writes are lost
 	readDeadline, writeDeadline time.Time
 }
 
@@ -164,14 +245,14 @@ func (c *virtualConn) update(change func()) {
 
 func (c *virtualConn) Write(p []byte) (int, error) {
 	c.mu.Lock()
-	closed, deadline := c.closed, c.writeDeadline
+	closed, muted, deadline := c.closed, c.muted, c.writeDeadline
 	c.mu.Unlock()
 	switch {
 	case closed:
 		return 0, net.ErrClosed
 	case timeReached(deadline):
 		return 0, os.ErrDeadlineExceeded
-	case len(p) > 0:
+	case len(p) > 0 && !muted:
 		s := segment{bytes.Clone(p), time.Now().Add(c.latency)}
 		c.peer.update(func() { c.peer.incoming = append(c.peer.incoming, s) })
 	}

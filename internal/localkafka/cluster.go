@@ -210,7 +210,7 @@ func (c *Cluster) createNodes(listeners int) error {
 }
 
 // Addrs returns the brokers' plaintext host:port addresses in node order. They
-// do not change on restart.
+// change only with [Node.Move].
 func (c *Cluster) Addrs() []string {
 	addrs := make([]string, len(c.nodes))
 	for i, n := range c.nodes {

@@ -22,7 +22,6 @@ var errNodeRunning = errors.New("localkafka: node is already running")
 type Node struct {
 	cluster        *Cluster
 	index          int
-	port           int
 	controllerPort int
 	listenerAddrs  map[string]string // listener name to host:port
 	dir            string            // settings, log and data of this node
@@ -30,6 +29,7 @@ type Node struct {
 	lifecycleMu sync.Mutex // serializes Start, Stop, Kill, Pause and Continue
 
 	mu     sync.Mutex
+	port   int
 	proc   *process // nil before the first start
 	paused bool
 }
@@ -49,7 +49,11 @@ func newNode(c *Cluster, index, port, controllerPort int) *Node {
 func (n *Node) ID() int32 { return int32(n.index + 1) }
 
 // Addr returns the plaintext host:port address.
-func (n *Node) Addr() string { return loopback(n.port) }
+func (n *Node) Addr() string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return loopback(n.port)
+}
 
 // PartitionDir returns the node's log directory for a partition. The directory
 // exists once the node hosts a replica.
@@ -93,6 +97,23 @@ func (n *Node) Start(ctx context.Context) error {
 		return err
 	}
 	return n.waitReady(ctx, []*Node{n})
+}
+
+// Move gives a stopped broker a new plaintext address. It fails if the broker is running.
+func (n *Node) Move() error {
+	n.lifecycleMu.Lock()
+	defer n.lifecycleMu.Unlock()
+	if n.Running() {
+		return errNodeRunning
+	}
+	port, err := n.cluster.ports.extend()
+	if err != nil {
+		return err
+	}
+	n.mu.Lock()
+	n.port = port
+	n.mu.Unlock()
+	return n.writeFiles()
 }
 
 // Stop sends SIGTERM and waits for a controlled shutdown, which transfers

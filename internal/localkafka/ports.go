@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"sync"
 )
 
 // Broker ports lie below the ephemeral ranges of Linux (from 32768) and macOS
@@ -25,7 +26,9 @@ var errNoPorts = errors.New("localkafka: no free loopback ports")
 // locks stop other localkafka processes from taking a port while its broker is
 // down.
 type reservation struct {
-	ports   []int
+	ports []int
+
+	mu      sync.Mutex
 	unlocks []func()
 }
 
@@ -61,11 +64,25 @@ func reservePorts(n int) (*reservation, error) {
 	return r, nil
 }
 
+// extend reserves one more port.
+func (r *reservation) extend() (int, error) {
+	more, err := reservePorts(1)
+	if err != nil {
+		return 0, err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.unlocks = append(r.unlocks, more.release)
+	return more.ports[0], nil
+}
+
 // release unlocks the ports. It does nothing on a nil reservation.
 func (r *reservation) release() {
 	if r == nil {
 		return
 	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	for _, unlock := range r.unlocks {
 		unlock()
 	}
