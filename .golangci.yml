@@ -89,7 +89,7 @@ linters:
             - github.com/twmb/franz-go/pkg/kmsg
         rcconsumer-notify:
           list-mode: strict
-          files: ["**/rcconsumer/internal/notify/*.go", "!$test"]
+          files: ["**/rcconsumer/internal/notify/*.go", "**/rcconsumer/internal/hedge/*.go", "!$test"]
           allow: [$gostd]
         rcconsumer-backoff:
           list-mode: strict
@@ -145,6 +145,7 @@ linters:
           files: ["**/rcconsumer/internal/txncommit/*.go", "!$test"]
           allow:
             - $gostd
+            - example.com/readcommitted/rcconsumer/internal/hedge
             - example.com/readcommitted/rcconsumer/internal/kgoopt
             - example.com/readcommitted/rcconsumer/internal/monitor
             - example.com/readcommitted/rcconsumer/internal/notify

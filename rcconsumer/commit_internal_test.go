@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -71,7 +72,8 @@ func TestRejectedPartitionsAppearInResponse(t *testing.T) {
 	resp := kmsg.NewOffsetCommitResponseTopic()
 	resp.Topic = "t"
 	resp.Partitions = append(resp.Partitions, kmsg.NewOffsetCommitResponseTopicPartition())
-	results := (&commitRequest{rejected: rejected.Topics}).appendRejections([]kmsg.OffsetCommitResponseTopic{resp})
+	cr := commitRequest{rejected: rejected.Topics, rejections: map[partitionKey]*kerr.Error{{topic: "t", partition: 3}: kerr.RebalanceInProgress}}
+	results := cr.appendRejections([]kmsg.OffsetCommitResponseTopic{resp})
 	require.Len(t, results, 1)
 	require.EqualValues(t, 3, results[0].Partitions[1].Partition)
 	require.Error(t, firstCommitError(&kmsg.OffsetCommitResponse{Topics: results}))

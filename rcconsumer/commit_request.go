@@ -19,12 +19,15 @@ type commitRequest struct {
 	committer *committer
 	offsets   pendingOffsets
 	auto      bool // a periodic commit
-	rejected  []kmsg.OffsetCommitRequestTopic
-	recreated map[partitionKey]bool // the rejected offsets that belong to a deleted topic
 
+	// Set by preCommit:
+	verdicts   topicVerdicts // see commitVerifier
+	rejected   []kmsg.OffsetCommitRequestTopic
+	rejections map[partitionKey]*kerr.Error         // has an entry for each partition in rejected
+	unverified error                                // why an offset was rejected for lack of a verdict
 	restored   map[string]map[int32]kgo.EpochOffset // see restoreTopics
 	sent       []kmsg.OffsetCommitRequestTopic
-	currentIDs topicIDs // see commitVerifier
+	stopTimer  func() // see refreshIfOverdue; nil before preCommit
 }
 
 // onResponse returns the kgo callback that records the accepted offsets and then
@@ -32,8 +35,11 @@ type commitRequest struct {
 // rejected partitions.
 func (cr *commitRequest) onResponse(done commitFunc) func(*kgo.Client, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {
 	return func(_ *kgo.Client, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
+		if cr.stopTimer != nil {
+			cr.stopTimer()
+		}
 		cr.dropKgoRejections(req, resp)
-		cr.committer.recordResult(req, resp, err)
+		cr.committer.recordResult(req, resp, cmp.Or(err, cr.unverified))
 		if resp != nil {
 			if len(req.Topics) > 0 {
 				cr.committer.verifier.recordVersion(resp.Version)
@@ -112,22 +118,27 @@ const (
 // keepOwned removes rejected and superseded offsets from req.
 func (cr *commitRequest) keepOwned(req *kmsg.OffsetCommitRequest) {
 	var kept []kmsg.OffsetCommitRequestTopic
-	cr.recreated = make(map[partitionKey]bool)
+	cr.rejections = make(map[partitionKey]*kerr.Error)
 	for _, t := range req.Topics {
 		all, out := t.Partitions, t
 		t.Partitions, out.Partitions = nil, nil
 		for _, p := range all {
 			k := partitionKey{topic: t.Topic, partition: p.Partition}
-			switch cr.actionFor(k, p.Offset) {
-			case actionSend:
+			switch unknown, action := cr.verdicts[t.Topic].err, cr.actionFor(k, p.Offset); {
+			case action == actionSkip: // not an error: a higher offset is committed, or this is an auto-commit
+				continue
+			case action == actionRejectOld:
+				cr.rejections[k] = kerr.UnknownTopicID
+			case action == actionReject:
+				cr.rejections[k] = kerr.RebalanceInProgress
+			case unknown != nil: // by name, the offset could reach a recreated topic
+				cr.rejections[k] = unknown
+				cr.unverified = unknown
+			default:
 				t.Partitions = append(t.Partitions, p)
-			case actionRejectOld:
-				cr.recreated[k] = true
-				fallthrough
-			case actionReject:
-				out.Partitions = append(out.Partitions, p)
-			case actionSkip: // not an error: a higher offset is committed, or this is an auto-commit
+				continue
 			}
+			out.Partitions = append(out.Partitions, p)
 		}
 		if len(t.Partitions) > 0 {
 			kept = append(kept, t)
@@ -147,7 +158,7 @@ func (cr *commitRequest) actionFor(k partitionKey, offset int64) commitAction {
 	po, requested := cr.offsets[k]
 	p := c.partition(k.topic, k.partition)
 	switch {
-	case cr.currentIDs.deleted(k.topic, po.topicID), p.isOldOffset(offset):
+	case cr.verdicts.deleted(k.topic, po.topicID), p.isOldOffset(offset):
 		return actionRejectOld
 	case !requested: // added by the application's kgo.PreCommitFnContext
 		return actionSend
@@ -237,8 +248,9 @@ func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRe
 			return err
 		}
 	}
+	cr.stopTimer = cr.committer.c.addresses.refreshIfOverdue()
 	var err error
-	if cr.currentIDs, err = cr.committer.verifier.verify(ctx, cr.offsets); err != nil {
+	if cr.verdicts, err = cr.committer.verifier.verify(ctx, cr.offsets); err != nil {
 		return err
 	}
 	cr.keepOwned(req)
@@ -327,8 +339,7 @@ func mergeRejected(topics, rejected []kmsg.OffsetCommitRequestTopic) []kmsg.Offs
 	return topics
 }
 
-// appendRejections adds the locally rejected partitions to a response, with the
-// error code REBALANCE_IN_PROGRESS, or UNKNOWN_TOPIC_ID for a deleted topic.
+// appendRejections adds the locally rejected partitions to a response.
 func (cr *commitRequest) appendRejections(topics []kmsg.OffsetCommitResponseTopic) []kmsg.OffsetCommitResponseTopic {
 	for _, r := range cr.rejected {
 		i := slices.IndexFunc(topics, func(t kmsg.OffsetCommitResponseTopic) bool { return t.Topic == r.Topic })
@@ -340,10 +351,8 @@ func (cr *commitRequest) appendRejections(topics []kmsg.OffsetCommitResponseTopi
 		}
 		for _, rp := range r.Partitions {
 			p := kmsg.NewOffsetCommitResponseTopicPartition()
-			p.Partition, p.ErrorCode = rp.Partition, kerr.RebalanceInProgress.Code
-			if cr.recreated[partitionKey{topic: r.Topic, partition: rp.Partition}] {
-				p.ErrorCode = kerr.UnknownTopicID.Code
-			}
+			p.Partition = rp.Partition
+			p.ErrorCode = cr.rejections[partitionKey{topic: r.Topic, partition: rp.Partition}].Code
 			topics[i].Partitions = append(topics[i].Partitions, p)
 		}
 	}

@@ -7,10 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/rcconsumer/internal/hedge"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
@@ -38,31 +37,31 @@ func (v *commitVerifier) recordVersion(version int16) {
 
 // verify returns the current IDs of the topics of an OffsetCommit that may have been
 // recreated, unless the coordinator checks them.
-func (v *commitVerifier) verify(ctx context.Context, pending pendingOffsets) (topicIDs, error) {
+func (v *commitVerifier) verify(ctx context.Context, pending pendingOffsets) (topicVerdicts, error) {
 	topics := v.unconfirmed(pending)
 	if len(topics) == 0 {
-		return topicIDs{}, nil
+		return topicVerdicts{}, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, v.c.cfg.requestTimeout)
 	defer cancel()
 	if v.sendsIDs(ctx, pending) {
-		return topicIDs{}, nil
+		return topicVerdicts{}, nil
 	}
-	ids, err := v.currentIDs(ctx, topics)
-	if err == nil && slices.ContainsFunc(topics, ids.missing) { // one response may be stale
+	verdicts, err := v.currentIDs(ctx, topics)
+	if err == nil && slices.ContainsFunc(topics, verdicts.missing) { // one response may be stale
 		return v.currentIDs(ctx, topics)
 	}
-	return ids, err
+	return verdicts, err
 }
 
 // currentIDs requests the IDs from the coordinator, whose view decides the commit.
-func (v *commitVerifier) currentIDs(ctx context.Context, topics []string) (topicIDs, error) {
+func (v *commitVerifier) currentIDs(ctx context.Context, topics []string) (topicVerdicts, error) {
 	v.verifiedAt.Set(v.c.monitor.Start, time.Now())
-	ids, err := v.c.verifyTopicIDs(ctx, v.c.monitor.Coordinator(), topics)
+	verdicts, err := v.c.verifyTopicIDs(ctx, v.c.monitor.Coordinator(), topics)
 	if err != nil {
 		return nil, fmt.Errorf("verifying topic IDs before the commit: %w", err)
 	}
-	return ids, nil
+	return verdicts, nil
 }
 
 // unconfirmed returns the topics whose IDs have not been confirmed just now.
@@ -95,12 +94,8 @@ func (v *commitVerifier) sendsIDs(ctx context.Context, pending pendingOffsets) b
 	if byID := v.byID.Load(); byID != nil {
 		return *byID
 	}
-	ctx, cancel := context.WithTimeout(ctx, metadataHedgeDelay)
+	ctx, cancel := context.WithTimeout(ctx, hedge.Delay)
 	defer cancel()
-	req := kmsg.NewPtrApiVersionsRequest()
-	software := v.c.cl.OptValues(kgo.SoftwareNameAndVersion) // brokers reject a request without them
-	req.ClientSoftwareName, _ = software[0].(string)
-	req.ClientSoftwareVersion, _ = software[1].(string)
-	resp, err := req.RequestWith(ctx, v.c.cl.Broker(int(v.c.monitor.Coordinator())))
-	return err == nil && kerr.ErrorForCode(resp.ErrorCode) == nil && kgoopt.Supports(v.c.cl, resp, kmsg.OffsetCommit, minOffsetCommitByID)
+	resp, err := kgoopt.RequestVersions(ctx, v.c.cl, v.c.cl.Broker(int(v.c.monitor.Coordinator())))
+	return err == nil && kgoopt.Supports(v.c.cl, resp, kmsg.OffsetCommit, minOffsetCommitByID)
 }

@@ -204,11 +204,32 @@ func (pending pendingOffsets) offsets() map[string]map[int32]kgo.EpochOffset {
 
 func (cm *committer) commitAndWait(ctx context.Context, pending pendingOffsets) (err error) {
 	cm.commitSync(ctx, pending, func(_ *Consumer, _ *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, commitErr error) {
-		if err = commitErr; err == nil {
-			err = firstCommitError(resp)
+		err = commitErr
+		if err == nil {
+			err = pending.firstError(resp)
 		}
 	})
 	return err
+}
+
+// firstError is like firstCommitError, but ignores a failing topic whose offsets are
+// optional. kgo would not have committed them, and so would have succeeded.
+func (pending pendingOffsets) firstError(resp *kmsg.OffsetCommitResponse) error {
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			err := kerr.ErrorForCode(p.ErrorCode)
+			optional := pending[partitionKey{topic: t.Topic, partition: p.Partition}].optional
+			if err != nil && (!optional || !isTopicError(err)) {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// isTopicError reports whether a topic is forbidden, deleted or leaderless.
+func isTopicError(err error) bool {
+	return hasErrorCode(err, kerr.TopicAuthorizationFailed, kerr.UnknownTopicOrPartition, kerr.UnknownTopicID, kerr.LeaderNotAvailable)
 }
 
 func (pending pendingOffsets) orNil() map[string]map[int32]kgo.EpochOffset {

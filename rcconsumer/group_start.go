@@ -30,7 +30,8 @@ const minOffsetFetchByID = 10
 func (g *group) onOffsetFetch(ctx context.Context, _ *kgo.Client, resp *kmsg.OffsetFetchResponse) error {
 	<-g.ready
 	g.endOffsetFetch() // the callbacks that follow may be slow
-	g.fetchedCommits, g.rejectedTopics = make(map[partitionKey]fetchedCommit), nil
+	g.fetchedCommits = make(map[partitionKey]fetchedCommit)
+	g.rejectedTopics = nil
 	for _, rg := range resp.Groups {
 		for _, t := range rg.Topics {
 			if resp.Version < minOffsetFetchByID {
@@ -54,6 +55,12 @@ func (g *group) onOffsetFetch(ctx context.Context, _ *kgo.Client, resp *kmsg.Off
 
 func rejectsTopicID(p kmsg.OffsetFetchResponseGroupTopicPartition) bool {
 	return p.ErrorCode == kerr.UnknownTopicID.Code
+}
+
+// rejectedTopicID reports whether the coordinator does not know kgo's ID of a topic, of which
+// kgo got the given number of offsets. The response may have no name for an unknown ID.
+func (g *group) rejectedTopicID(topic string, offsets int) bool {
+	return slices.Contains(g.rejectedTopics, topic) || offsets == 0 && slices.Contains(g.rejectedTopics, "")
 }
 
 // groupStart describes where the group says that a partition starts.
@@ -82,7 +89,11 @@ func (g *group) startOf(k partitionKey, fetched kgo.Offset) groupStart {
 // reassigned and restarts. It returns no offsets, so that kgo consumes nothing.
 func (g *group) startFetching(ctx context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 	starts := make(map[partitionKey]groupStart)
+	var rejected []string
 	for topic, ps := range offsets {
+		if g.rejectedTopicID(topic, len(ps)) {
+			rejected = append(rejected, topic)
+		}
 		for id, o := range ps {
 			k := partitionKey{topic: topic, partition: id}
 			starts[k] = g.startOf(k, o)
@@ -110,9 +121,7 @@ func (g *group) startFetching(ctx context.Context, offsets map[string]map[int32]
 		}
 	}
 	g.stopUninitialized(starts)
-	for _, topic := range g.rejectedTopics {
-		g.resubscribe(topic)
-	}
+	g.markRejected(rejected)
 	g.c.monitor.SessionStarted()
 	g.c.meta.refreshNow()
 	return nil, nil //nolint:nilnil // an empty map: kgo has nothing to consume

@@ -27,6 +27,7 @@ type groupTopic struct {
 	recreated    bool       // the member knew another ID, so the start option no longer applies
 	size         int32      // partitions of the recreated topic when it was first seen; 0 if unknown
 	resubscribed bool       // purged from kgo by resubscribe, so kgo may lack it
+	rejected     bool       // OffsetFetch has rejected kgo's ID, and resubscribe has not run since
 	purged       bool       // purged by the application and not added again
 }
 
@@ -105,6 +106,14 @@ func (gt *groupTopics) markPurged(topics []string) {
 	}
 }
 
+// markRejected leaves it to the next Metadata response to resubscribe. That costs a
+// rebalance, which is of no use while a topic does not exist.
+func (gt *groupTopics) markRejected(topics []string) {
+	for _, topic := range topics {
+		gt.update(topic, func(t *groupTopic) { t.rejected = true })
+	}
+}
+
 func (gt *groupTopics) isWanted(topic string) bool { return !gt.get(topic).purged }
 
 func (gt *groupTopics) names() []string {
@@ -137,7 +146,10 @@ func (g *group) restore(topics ...string) {
 // resubscribe purges a topic whose ID has changed and adds it again. Records of the old
 // topic are no longer returned or committed.
 func (g *group) resubscribe(topic string) {
-	g.update(topic, func(t *groupTopic) { t.resubscribed = true })
+	g.update(topic, func(t *groupTopic) {
+		t.resubscribed = true
+		t.rejected = false
+	})
 	c := g.c
 	c.report.log(kgo.LogLevelWarn, "topic was recreated; resubscribing", "topic", topic)
 	g.resubscribedAt.Set(c.monitor.Start, time.Now())

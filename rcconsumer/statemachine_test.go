@@ -37,7 +37,8 @@ const (
 //     that polls returned, the consumer reaches the LSO and can commit it;
 //   - truth: positions and lag agree with the model, a stalled consumer has a
 //     Health reason, and a caught-up one has none;
-//   - economy: the rate of requests and connections is bounded, and so is Close.
+//   - economy: the rate of requests and connections is bounded, and so is Close;
+//   - isolation: a failing topic or broker holds up only the work that needs it.
 //
 // kgo's synctests build tag lets faults reach the group protocol as well; see
 // smConfig.sparesGroupProtocol. For a longer run:
@@ -54,6 +55,7 @@ func TestStateMachine(t *testing.T) {
 			return smDrawConfig(t, smDrawGroup(t, groups), false)
 		})
 	})
+	t.Run("isolation", isoCheck)
 	// These cases cover what allowsTwoMembers rules out on the fake clock. They
 	// mostly wait, so they run concurrently regardless of -parallel.
 	t.Run("real clock", func(t *testing.T) {

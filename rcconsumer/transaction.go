@@ -99,6 +99,7 @@ func (t *transaction) commitIdle(ctx context.Context) (tried bool, err error) {
 	// kgo repeats EndTxn in silence, and the application's records wait meanwhile.
 	overdue := time.AfterFunc(t.c.cfg.requestTimeout, func() { t.s.recordResult(fmt.Errorf("idle commit: %w", monitor.ErrNoResponse)) })
 	defer overdue.Stop()
+	defer t.c.addresses.refreshIfOverdue()()
 	t.s.producer.CommitIdle(ctx, t.toCommit(), func(result error) {
 		if tried, err = true, result; err == nil {
 			t.recordCommit()
@@ -144,16 +145,6 @@ func (t *transaction) toCommit() txncommit.Offsets {
 	return txncommit.Offsets{Request: t.req, Optional: t.optional, Verify: t.verifyTopics, Unconfirmed: len(t.c.group.committer.verifier.unconfirmed(t.offsets)) > 0}
 }
 
-// checkRecreated returns an error if an offset belongs to another ID of its topic.
-func (t *transaction) checkRecreated(currentIDs topicIDs) error {
-	for k, po := range t.offsets {
-		if topicid.Differ(currentIDs[k.topic], po.topicID) {
-			return k.recreatedError()
-		}
-	}
-	return nil
-}
-
 // checkEditedOffsets returns an error if the application has put an offset of a deleted
 // topic into the request.
 func (t *transaction) checkEditedOffsets() error {
@@ -167,24 +158,50 @@ func (t *transaction) checkEditedOffsets() error {
 	return nil
 }
 
-// verifyTopics returns an error unless the consumed topics exist with the same IDs.
-func (t *transaction) verifyTopics(ctx context.Context) error {
+// verifyTopics checks that the consumed topics exist with the same IDs. It returns an error
+// for each topic that does not, or for which it cannot tell.
+func (t *transaction) verifyTopics(ctx context.Context) (map[string]error, error) {
 	var topics []string
 	for _, rt := range t.req.Topics {
 		if rt.TopicID != topicid.None {
 			topics = append(topics, rt.Topic)
 		}
 	}
-	currentIDs, err := t.c.group.committer.verifier.currentIDs(ctx, topics)
+	verdicts, err := t.c.group.committer.verifier.currentIDs(ctx, topics)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	for _, topic := range topics {
-		if currentIDs.missing(topic) && !t.optional[topic] { // the coordinator rejects an optional one
-			return fmt.Errorf("topic %s: %w", topic, kerr.UnknownTopicOrPartition)
+	failures := make(map[string]error)
+	for k, po := range t.offsets {
+		switch verdict := verdicts[k.topic]; {
+		case failures[k.topic] != nil:
+		case verdict.err != nil && verdict.err.Retriable:
+			failures[k.topic] = fmt.Errorf("%w: verifying the ID of topic %s: %w", txncommit.ErrAborted, k.topic, verdict.err)
+		case verdict.err != nil:
+			failures[k.topic] = fmt.Errorf("verifying the ID of topic %s: %w", k.topic, verdict.err)
+		case verdicts.missing(k.topic):
+			failures[k.topic] = t.missingTopicError(ctx, po.p)
+		case topicid.Differ(verdict.id, po.topicID):
+			failures[k.topic] = k.recreatedError()
 		}
 	}
-	return t.checkRecreated(currentIDs)
+	return failures, nil
+}
+
+// missingTopicError describes a topic that the coordinator does not know. It may learn of a
+// new topic late, but a leader that has served the topic and no longer knows it proves a
+// deletion. Retries would then only hold up the other topics.
+func (t *transaction) missingTopicError(ctx context.Context, p *partition) error {
+	var err error = kerr.UnknownTopicOrPartition
+	if !t.optional[p.topic] {
+		p.mu.LockPassive()
+		leader := p.leader
+		p.mu.Unlock()
+		if verdicts, _ := t.c.verifyTopicIDs(ctx, leader, []string{p.topic}); verdicts.missing(p.topic) {
+			err = txncommit.ErrDeleted
+		}
+	}
+	return fmt.Errorf("topic %s: %w", p.topic, err)
 }
 
 // recordCommit records the offsets in the request, which the application may have edited.

@@ -5,6 +5,7 @@ package monitor
 import (
 	"errors"
 	"net"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -30,6 +31,7 @@ const (
 type Monitor struct {
 	Start                time.Time // creation time, and the base for AtomicTime values
 	onDialFailure        func()
+	onLostBroker         func()
 	lastResponse         AtomicTime // from any broker
 	firstResponse        AtomicTime
 	lastHeartbeat        AtomicTime // see LastHeartbeat
@@ -84,8 +86,16 @@ func (t *AtomicTime) Get(base time.Time) time.Time {
 
 // New returns a monitor that calls onDialFailure after each failed connection.
 func New(onDialFailure func()) *Monitor {
-	return &Monitor{Start: time.Now(), onDialFailure: onDialFailure, dialFailures: make(map[int32]DialFailure), cutFetches: make(map[int32]time.Time)}
+	return &Monitor{
+		Start: time.Now(), onDialFailure: onDialFailure, onLostBroker: func() {},
+		dialFailures: make(map[int32]DialFailure), cutFetches: make(map[int32]time.Time),
+	}
 }
+
+// OnLostBroker sets a function to call at each sign that a broker may have another address:
+// a connection fails, a request times out, or a member looks for its coordinator again.
+// It must be set before the monitor is passed to a client.
+func (m *Monitor) OnLostBroker(fn func()) { m.onLostBroker = fn }
 
 // OnBrokerConnect records the result of a connection attempt, including
 // authentication.
@@ -98,6 +108,7 @@ func (m *Monitor) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _ ne
 	case !IsCancelled(err):
 		m.dialFailed(meta, err)
 		m.onDialFailure()
+		m.onLostBroker()
 	}
 }
 
@@ -127,6 +138,9 @@ func (m *Monitor) OnBrokerWrite(meta kgo.BrokerMetadata, k int16, _ int, _, _ ti
 		m.groupContacted.Store(true)
 	case kmsg.FindCoordinator:
 		m.coordinatorRequested.Store(true)
+		if m.groupContacted.Load() {
+			m.onLostBroker()
+		}
 	default:
 	}
 }
@@ -138,6 +152,9 @@ func (m *Monitor) OnBrokerRead(meta kgo.BrokerMetadata, k int16, bytesRead int, 
 		m.joinSent.Clear()
 	}
 	if err != nil {
+		if errors.Is(err, os.ErrDeadlineExceeded) {
+			m.onLostBroker()
+		}
 		if kmsg.Key(k) == kmsg.Fetch && bytesRead > 0 {
 			m.mu.Lock()
 			m.cutFetches[meta.NodeID] = time.Now()

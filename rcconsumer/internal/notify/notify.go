@@ -30,6 +30,27 @@ func Sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
 	}
 }
 
+// Repeat calls fn after first and then every interval, until stop is called. It needs no
+// goroutine before the first call.
+func Repeat(first, interval time.Duration, fn func()) (stop func()) {
+	stopped := make(chan struct{})
+	t := time.AfterFunc(first, func() {
+		for {
+			fn()
+			select {
+			case <-stopped:
+				return
+			case <-time.After(interval):
+			}
+		}
+	})
+	return func() {
+		if !t.Stop() {
+			close(stopped)
+		}
+	}
+}
+
 // Broadcaster wakes all goroutines that wait for an event. The zero value is
 // ready and safe for concurrent use.
 type Broadcaster struct {

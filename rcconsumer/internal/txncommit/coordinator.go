@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/rcconsumer/internal/hedge"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
@@ -30,73 +32,143 @@ type coordinator struct {
 	cl    *kgo.Client
 	group string
 
-	groupBroker *kgo.Broker     // nil if unknown
-	inFlight    <-chan struct{} // closed when the last TxnOffsetCommit has ended
-	negotiated  bool
-	byID        bool // TxnOffsetCommit can carry topic IDs
-	implicitAdd bool // transaction.version 2 (KIP-890)
+	supported bool // a broker has shown support for KIP-447
+	protocol  protocol
+
+	// The group coordinator and its versions; both are nil if unknown.
+	groupBroker   *kgo.Broker
+	groupVersions *kmsg.ApiVersionsResponse
+
+	inFlight   <-chan struct{} // closed when the last TxnOffsetCommit has ended
+	background sync.WaitGroup  // ends when the client is closed
 }
 
-// negotiate selects the protocol by kgo's rules, unless it is already known.
+// protocol is the transaction protocol that kgo uses.
+type protocol uint8
+
+const (
+	protocolUnknown  protocol = iota
+	protocolExplicit          // partitions and offsets are added by requests of their own
+	protocolImplicit          // transaction.version 2 (KIP-890)
+)
+
+// negotiate checks that the cluster supports sessions, and predicts kgo's protocol by kgo's
+// rules. It sends no request once it has succeeded.
 func (c *coordinator) negotiate(ctx context.Context) error {
-	if c.negotiated {
+	if c.supported {
 		return nil
 	}
-	resp, err := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, c.cl)
-	if err == nil {
-		err = kerr.ErrorForCode(resp.ErrorCode)
-	}
+	resp, err := hedge.Request(ctx, func(ctx context.Context) (*kmsg.ApiVersionsResponse, error) {
+		return kgoopt.RequestVersions(ctx, c.cl, c.cl)
+	})
 	if err != nil {
-		return fmt.Errorf("ApiVersions: %w", err)
+		return err
 	}
 	supports := func(key kmsg.Key, version int16) bool { return kgoopt.Supports(c.cl, resp, key, version) }
 	if !supports(kmsg.TxnOffsetCommit, 3) || !supports(kmsg.OffsetFetch, 7) {
 		return ErrUnsupported
 	}
-	c.negotiated = true
-	c.implicitAdd = supports(kmsg.Produce, 12) && supports(kmsg.EndTxn, lastSameEpoch+1) && supports(kmsg.TxnOffsetCommit, lastExplicitAdd+1) &&
-		slices.ContainsFunc(resp.FinalizedFeatures, func(f kmsg.ApiVersionsResponseFinalizedFeature) bool {
-			return f.Name == "transaction.version" && f.MaxVersionLevel >= 2
-		})
-	c.byID = c.implicitAdd && supports(kmsg.TxnOffsetCommit, lastByName+1)
+	c.supported = true
+	if c.protocol != protocolUnknown {
+		return nil
+	}
+	enabled := slices.ContainsFunc(resp.FinalizedFeatures, func(f kmsg.ApiVersionsResponseFinalizedFeature) bool {
+		return f.Name == "transaction.version" && f.MaxVersionLevel >= 2
+	})
+	c.protocol = protocolExplicit
+	if enabled && supports(kmsg.Produce, 12) && supports(kmsg.EndTxn, lastSameEpoch+1) && supports(kmsg.TxnOffsetCommit, lastExplicitAdd+1) {
+		c.protocol = protocolImplicit
+	}
 	return nil
+}
+
+// follow adopts the protocol of a transaction to which kgo has added partitions or offsets,
+// with the given number of requests. kgo switches when a new connection shows it a raised
+// transaction.version, so only its requests tell when it has.
+func (c *coordinator) follow(addRequests int32) {
+	used := protocolExplicit
+	if addRequests == 0 {
+		used = protocolImplicit
+	}
+	if used != c.protocol {
+		c.protocol = used
+		c.forgetGroupBroker() // it may have been upgraded
+	}
+}
+
+func (c *coordinator) forgetGroupBroker() { c.groupBroker, c.groupVersions = nil, nil }
+
+// findGroupBroker finds the group coordinator, unless it is known.
+func (c *coordinator) findGroupBroker(ctx context.Context) error {
+	if c.groupBroker != nil {
+		return nil
+	}
+	broker, err := c.find(ctx, groupKey, c.group)
+	if err != nil {
+		return err
+	}
+	versions, err := kgoopt.RequestVersions(ctx, c.cl, broker)
+	if err != nil {
+		return err
+	}
+	c.groupBroker, c.groupVersions = broker, versions
+	c.background.Go(c.primeClient)
+	return nil
+}
+
+// primeClient makes kgo find the group coordinator as well, with the cheapest request that
+// it routes there. kgo needs it for the first transaction without output, and would then
+// wait for a timeout if it chose a broker that has begun to hang.
+func (c *coordinator) primeClient() {
+	group := kmsg.NewOffsetFetchRequestGroup()
+	group.Group = c.group
+	group.Topics = []kmsg.OffsetFetchRequestGroupTopic{} // kgo requests all topics before v8
+	req := kmsg.NewPtrOffsetFetchRequest()
+	req.Groups = append(req.Groups, group)
+	_, _ = req.RequestWith(c.cl.Context(), c.cl) // after a failure, kgo finds it on demand
 }
 
 // commitOffsets adds the offsets to the transaction. They take effect when it commits.
 func (c *coordinator) commitOffsets(ctx context.Context, offsets Offsets) error {
-	req, suspect := offsets.Request, false
-	if len(req.Topics) == 0 {
-		return nil
-	}
-	return c.retry(ctx, kmsg.TxnOffsetCommit, func() (err error) {
-		if err := c.negotiate(ctx); err != nil {
-			return err
-		}
-		if suspect || offsets.Unconfirmed && c.version(req) <= lastByName { // by name, the request would reach a recreated topic
-			if err := offsets.Verify(ctx); err != nil {
-				return err
-			}
-		}
-		if err := c.addOffsets(ctx, req); err != nil {
-			return fmt.Errorf("AddOffsetsToTxn: %w", err)
-		}
-		if c.groupBroker == nil {
-			if c.groupBroker, err = c.find(ctx, groupKey, c.group); err != nil {
-				return err
-			}
-		}
-		err = c.sendRequired(ctx, offsets)
+	suspect := false // a broker did not know a topic
+	return c.retry(ctx, kmsg.TxnOffsetCommit, func() error {
+		err := c.tryCommitOffsets(ctx, offsets, suspect)
 		if isUnavailable(err) {
-			c.groupBroker, c.negotiated = nil, false
+			c.forgetGroupBroker()
 		}
 		suspect = suspect || isUnknownTopic(err)
 		return err
 	})
 }
 
+func (c *coordinator) tryCommitOffsets(ctx context.Context, offsets Offsets, suspect bool) error {
+	req := offsets.Request
+	if len(req.Topics) == 0 {
+		return nil
+	}
+	if err := c.negotiate(ctx); err != nil {
+		return err
+	}
+	if err := c.findGroupBroker(ctx); err != nil {
+		return err
+	}
+	byName := c.version(req) <= lastByName // such a request would reach a recreated topic
+	if suspect || byName && offsets.Unconfirmed {
+		if err := offsets.verify(ctx); err != nil || len(req.Topics) == 0 {
+			return err
+		}
+	}
+	if c.version(req) <= lastExplicitAdd {
+		if err := c.addOffsets(ctx, req); err != nil {
+			return fmt.Errorf("AddOffsetsToTxn: %w", err)
+		}
+	}
+	return c.sendRequired(ctx, offsets)
+}
+
 // isUnknownTopic reports whether a broker does not know a topic, perhaps not yet.
 func isUnknownTopic(err error) bool {
-	return isOneOf(err, kerr.UnknownTopicOrPartition, kerr.UnknownTopicID) && !errors.Is(err, ErrRecreated)
+	return isOneOf(err, kerr.UnknownTopicOrPartition, kerr.UnknownTopicID) && !isOneOf(err, ErrRecreated, ErrDeleted)
 }
 
 // abort aborts the open transaction, if there is one, without a new producer epoch.
@@ -158,9 +230,6 @@ func retryTimeout(cl *kgo.Client, key kmsg.Key) time.Duration {
 }
 
 func (c *coordinator) addOffsets(ctx context.Context, commit *kmsg.TxnOffsetCommitRequest) error {
-	if c.implicitAdd {
-		return nil
-	}
 	req := kmsg.NewPtrAddOffsetsToTxnRequest()
 	req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Group = commit.TransactionalID, commit.ProducerID, commit.ProducerEpoch, c.group
 	resp, err := req.RequestWith(ctx, c.cl)
@@ -171,9 +240,11 @@ func (c *coordinator) addOffsets(ctx context.Context, commit *kmsg.TxnOffsetComm
 }
 
 func (c *coordinator) find(ctx context.Context, kind int8, key string) (*kgo.Broker, error) {
-	req := kmsg.NewPtrFindCoordinatorRequest()
-	req.CoordinatorType, req.CoordinatorKey = kind, key
-	resp, err := req.RequestWith(ctx, c.cl)
+	resp, err := hedge.Request(ctx, func(ctx context.Context) (*kmsg.FindCoordinatorResponse, error) {
+		req := kmsg.NewPtrFindCoordinatorRequest()
+		req.CoordinatorType, req.CoordinatorKey = kind, key
+		return req.RequestWith(ctx, c.cl)
+	})
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
@@ -198,18 +269,19 @@ func (c *coordinator) sendRequired(ctx context.Context, offsets Offsets) error {
 		if !offsets.Optional[topic] || !isUnknownTopic(err) && !errors.Is(err, kerr.TopicAuthorizationFailed) {
 			return err
 		}
-		req.Topics = slices.DeleteFunc(req.Topics, func(t kmsg.TxnOffsetCommitRequestTopic) bool { return t.Topic == topic })
-		delete(offsets.Optional, topic)
+		offsets.omit(topic)
 	}
 	return nil
 }
 
-// version returns the highest version that req can be sent with.
+// version returns the highest version that req can be sent with. The group coordinator
+// must be known.
 func (c *coordinator) version(req *kmsg.TxnOffsetCommitRequest) int16 {
+	supports := func(version int16) bool { return kgoopt.Supports(c.cl, c.groupVersions, kmsg.TxnOffsetCommit, version) }
 	switch {
-	case !c.implicitAdd:
+	case c.protocol != protocolImplicit, !supports(lastExplicitAdd + 1):
 		return lastExplicitAdd
-	case !c.byID, slices.ContainsFunc(req.Topics, func(t kmsg.TxnOffsetCommitRequestTopic) bool { return t.TopicID == [16]byte{} }):
+	case !supports(lastByName + 1), slices.ContainsFunc(req.Topics, func(t kmsg.TxnOffsetCommitRequestTopic) bool { return t.TopicID == [16]byte{} }):
 		return lastByName
 	default:
 		return req.MaxVersion()

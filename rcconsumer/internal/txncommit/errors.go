@@ -17,6 +17,9 @@ var (
 	ErrOutcomeUnknown = errors.New("the outcome of the transaction is unknown")
 	// ErrRecreated means that offsets belong to a topic that no longer exists.
 	ErrRecreated = fmt.Errorf("topic was deleted and recreated: %w", kerr.UnknownTopicID)
+	// ErrDeleted means that offsets belong to a topic that was deleted. It wraps the errors of
+	// commits by name and by ID.
+	ErrDeleted = fmt.Errorf("topic was deleted: %w (%w)", kerr.UnknownTopicOrPartition, kerr.UnknownTopicID)
 	// ErrAborted means that a transaction did not commit, for a transient reason.
 	ErrAborted = errors.New("the transaction was aborted")
 )

@@ -45,27 +45,22 @@ type Producer struct {
 	history  history
 }
 
-// Offsets are the consumed offsets of a transaction.
-type Offsets struct {
-	Request *kmsg.TxnOffsetCommitRequest
-	// Optional has the topics whose offsets pass only markers and aborted data. One that
-	// the coordinator rejects is removed from Request, so that it cannot stop the others.
-	Optional map[string]bool
-	// Verify is called before a request is repeated for an unknown topic. It returns
-	// an error unless the topics exist and are the ones that were consumed.
-	Verify func(context.Context) error
-	// Unconfirmed is set if a request by name must be preceded by Verify.
-	Unconfirmed bool
-}
-
 // requestCounts is a kgo hook that counts a transaction's requests, including those
 // that kgo repeats.
-type requestCounts struct{ endTxnSent, offsetResponses atomic.Int32 }
+type requestCounts struct {
+	endTxnSent      atomic.Int32
+	addsSent        atomic.Int32 // AddPartitionsToTxn and AddOffsetsToTxn
+	offsetResponses atomic.Int32
+}
 
 // OnBrokerWrite implements kgo.HookBrokerWrite. A failed write may still arrive.
 func (c *requestCounts) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
-	if key == kmsg.EndTxn.Int16() {
+	switch kmsg.Key(key) {
+	case kmsg.EndTxn:
 		c.endTxnSent.Add(1)
+	case kmsg.AddPartitionsToTxn, kmsg.AddOffsetsToTxn:
+		c.addsSent.Add(1)
+	default:
 	}
 }
 
@@ -96,6 +91,12 @@ func NewProducer(group string, ownHooks kgo.Opt, opts ...kgo.Opt) (p *Producer, 
 
 // Client returns the kgo client.
 func (p *Producer) Client() *kgo.Client { return p.cl }
+
+// Close closes the client.
+func (p *Producer) Close() {
+	p.cl.Close()
+	p.coordinator.background.Wait()
+}
 
 // Limit returns how long a step of a transaction may take if its context has no
 // deadline. By then the broker has aborted a transaction that made no progress.
@@ -137,6 +138,7 @@ func (p *Producer) begin(ctx context.Context) error {
 	}
 	p.begun, p.ending = true, false
 	p.requests.endTxnSent.Store(0)
+	p.requests.addsSent.Store(0)
 	return nil
 }
 
@@ -177,12 +179,19 @@ func (p *Producer) drain(ctx context.Context, flush func(context.Context) error)
 	if err := p.output.wait(ctx); err != nil {
 		return err
 	}
-	if p.results = p.output.take(); !p.coordinator.implicitAdd {
+	p.results = p.output.take()
+	if len(p.results.written) > 0 {
+		p.coordinator.follow(p.requests.addsSent.Load())
+	}
+	explicit := p.coordinator.protocol != protocolImplicit
+	if explicit {
 		p.results.loss = cmp.Or(p.results.loss, p.history.add(ctx, p.cl, p.results))
 	}
 	// Without KIP-890, kgo adds a partition before it writes. With it, kgo itself
 	// aborts after failed writes.
-	p.touched = p.touched || len(p.results.written) > 0 || p.results.failure != nil && !p.coordinator.implicitAdd
+	if len(p.results.written) > 0 || explicit && p.results.failure != nil {
+		p.touched = true
+	}
 	return nil
 }
 
@@ -258,12 +267,16 @@ func (p *Producer) commitThroughSession(ctx context.Context, offsets Offsets) er
 		}
 		added = refusal == nil
 		p.requests.offsetResponses.Store(0)
+		p.requests.addsSent.Store(0)
 		return nil
 	}
 	// A session fails for good after an unconfirmed EndTxn, although its client can
 	// still confirm it. Each commit therefore uses a copy of the unused original.
 	committed, err := shallowCopy(p.session).End(kgo.PreTxnCommitFnContext(sessionCtx, addOffsets), kgo.TryCommit)
 	triedCommit := added && p.requests.offsetResponses.Load() > 0
+	if committed {
+		p.coordinator.follow(p.requests.addsSent.Load())
+	}
 	if committed || triedCommit && err != nil {
 		return p.confirm(ctx, err)
 	}

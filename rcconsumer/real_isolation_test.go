@@ -1,0 +1,181 @@
+package rcconsumer_test
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+
+	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer"
+)
+
+// committingClient is implemented by kgo.Client and Consumer.
+type committingClient interface {
+	poller
+	CommitUncommittedOffsets(context.Context) error
+}
+
+func TestRealForbiddenTopicDoesNotStopCommitsByName(t *testing.T) {
+	t.Parallel()
+	c := kafkatest.Secured(t, kafkatest.Config{})
+	run := func(t *testing.T, connect func([]kgo.Opt) committingClient) {
+		allowed, forbidden := c.Topic(t, kafkatest.TopicConfig{}), c.Topic(t, kafkatest.TopicConfig{})
+		user, group := c.User(t), kafkatest.Name(t)
+		c.Grant(t, user.Name, topicRead(allowed, group), topicRead(forbidden, group), groupRead("", group))
+		c.Produce(t, forbidden, 0, kafkatest.Values("uncommitted"))
+		client := connect(listenerOpts(c, kafkatest.SASL, kgo.SASL(user.SHA256()), kgo.MaxVersions(kversion.V3_9_0()),
+			kgo.ConsumerGroup(group), kgo.ConsumeTopics(allowed, forbidden), kgo.DisableAutoCommit()))
+		collectRecords(t, client, 1)
+
+		c.Revoke(t, user.Name, topicRead(forbidden, group))
+		eventually(t, "the error", func() bool { return len(formatPollErrors(poll(client, time.Second), forbidden)) > 0 })
+		c.Produce(t, allowed, 0, kafkatest.Values(values(100)...))
+		collectRecords(t, client, 100)
+		eventually(t, "a failed Metadata check", func() bool {
+			consumer, ok := client.(*rcconsumer.Consumer)
+			return !ok || time.Since(consumer.Positions()[forbidden][0].UpdatedAt) > time.Second // the ID is trusted for a moment
+		})
+		require.ErrorIs(t, client.CommitUncommittedOffsets(t.Context()), kerr.TopicAuthorizationFailed)
+
+		committed, err := c.Admin().FetchOffsets(t.Context(), group)
+		require.NoError(t, err)
+		require.Len(t, committed, 1)
+		require.EqualValues(t, 100, committed[allowed][0].At)
+		if consumer, ok := client.(*rcconsumer.Consumer); ok {
+			require.Subset(t, causes(consumer.Health()), []rcconsumer.Cause{rcconsumer.CauseCommit, rcconsumer.CauseMissingRight})
+		}
+	}
+	runConcurrently(t, map[string]func(*testing.T){
+		"kgo": func(t *testing.T) {
+			run(t, func(opts []kgo.Opt) committingClient { return c.Client(t, opts...) })
+		},
+		"rcconsumer": func(t *testing.T) {
+			run(t, func(opts []kgo.Opt) committingClient { return newConsumer(t, c.Cluster, opts...) })
+		},
+	})
+}
+
+// nameCoordinatedBy returns a group or transactional ID whose coordinator is the broker.
+func nameCoordinatedBy(t *testing.T, broker int32, find func(context.Context, ...string) kadm.FindCoordinatorResponses) (name string) {
+	t.Helper()
+	kafkatest.Wait(t, fmt.Sprint("a name at coordinator ", broker), func(ctx context.Context) (string, bool) {
+		name = kafkatest.Name(t)
+		found := find(ctx, name)[name]
+		return fmt.Sprint(found), found.Err == nil && found.NodeID == broker
+	})
+	return name
+}
+
+// The moved broker leads no partition of the session, so no Fetch or Produce fails.
+func TestRealTransactSessionFollowsAMovedGroupCoordinator(t *testing.T) {
+	c := kafkatest.Real(t, kafkatest.Config{Nodes: 3, Control: true, Private: true, Settings: map[string]string{
+		"offsets.topic.replication.factor": "1", "transaction.state.log.replication.factor": "1", "transaction.state.log.min.isr": "1",
+	}})
+	in, out := c.Topic(t, kafkatest.TopicConfig{}), c.Topic(t, kafkatest.TopicConfig{})
+	leaders := []int32{c.Partition(t, in, 0).Leader, c.Partition(t, out, 0).Leader}
+	moved := c.Local().Node(slices.IndexFunc([]int32{1, 2, 3}, func(id int32) bool { return !slices.Contains(leaders, id) }))
+	e := &etl{t: t, cluster: c, in: in, out: out, group: nameCoordinatedBy(t, moved.ID(), c.Admin().FindGroupCoordinators)}
+	e.start(kgo.TransactionalID(nameCoordinatedBy(t, leaders[1], c.Admin().FindTxnCoordinators)))
+	c.Produce(t, in, 0, kafkatest.Values("a", "b", "c"))
+	e.copy("a")
+	e.commit()
+
+	require.NoError(t, moved.Stop(t.Context()))
+	require.NoError(t, moved.Move())
+	require.NoError(t, moved.Start(t.Context()))
+	restarted := time.Now()
+	e.copy("b")
+	e.commit() // without the new address, the retries end in an abort
+	t.Logf("committed %v after the restart", time.Since(restarted))
+	e.read("c")
+	e.commit()
+}
+
+// txnRequests records the transactional requests on a wire as "name vN".
+type txnRequests struct {
+	mu   sync.Mutex
+	sent []string
+}
+
+func (r *txnRequests) record(req wireRequest) (lose bool) {
+	if key := req.key(); key == kmsg.AddOffsetsToTxn || key == kmsg.EndTxn {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.sent = append(r.sent, fmt.Sprintf("%s v%d", key.Name(), binary.BigEndian.Uint16(req.Frame[6:])))
+	}
+	return false
+}
+
+// take returns the distinct requests since the previous call.
+func (r *txnRequests) take() []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	sent := slices.Compact(slices.Sorted(slices.Values(r.sent)))
+	r.sent = nil
+	return sent
+}
+
+func setTransactionVersion(t *testing.T, c *kafkatest.Cluster, level int16) {
+	t.Helper()
+	const feature, safeDowngrade = "transaction.version", 2
+	update := kmsg.UpdateFeaturesRequestFeatureUpdate{Feature: feature, MaxVersionLevel: level, UpgradeType: 1}
+	if level < 2 {
+		update.UpgradeType = safeDowngrade
+	}
+	req := kmsg.NewPtrUpdateFeaturesRequest()
+	req.FeatureUpdates = append(req.FeatureUpdates, update)
+	client := c.Client(t)
+	resp, err := req.RequestWith(t.Context(), client)
+	require.NoError(t, err)
+	require.NoError(t, kerr.ErrorForCode(resp.ErrorCode))
+	kafkatest.Wait(t, fmt.Sprint(feature, level), func(ctx context.Context) (string, bool) {
+		versions, err := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, client)
+		return fmt.Sprint(err), err == nil && slices.ContainsFunc(versions.FinalizedFeatures, func(f kmsg.ApiVersionsResponseFinalizedFeature) bool {
+			return f.Name == feature && f.MaxVersionLevel == level
+		})
+	})
+}
+
+func TestRealTransactSessionFollowsARaisedTransactionVersion(t *testing.T) {
+	t.Parallel()
+	kafkatest.EachVirtual(t, kafkatest.Config{Private: true, Version: "4.4.0"}, func(t *testing.T, c *kafkatest.Cluster) {
+		setTransactionVersion(t, c, 1)
+		withOutput, without := newETL(t, c, kgo.AutoCommitInterval(time.Hour)), newETL(t, c, kgo.AutoCommitInterval(time.Hour))
+		steps := map[*etl]func(string){withOutput: withOutput.copy, without: without.read}
+		var requests txnRequests
+		for e, step := range steps {
+			e.wire.set(requests.record)
+			step("a")
+			e.commit()
+			require.Equal(t, []string{"AddOffsetsToTxn v4", "EndTxn v4"}, requests.take())
+		}
+
+		setTransactionVersion(t, c, 2)
+		for e, step := range steps {
+			e.wire.lose(1, kmsg.Metadata) // kgo learns of the feature on a new connection
+			_, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), e.Client().Kgo())
+			require.NoError(t, err)
+			e.wire.set(requests.record)
+			step("b")
+			e.commit()
+			if sent := requests.take(); e == withOutput {
+				require.Equal(t, []string{"EndTxn v5"}, sent)
+			}
+			step("c")
+			e.commit()
+			require.Equal(t, []string{"EndTxn v5"}, requests.take())
+		}
+		withOutput.requireOutput("abc")
+	})
+}
