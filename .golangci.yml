@@ -146,6 +146,7 @@ linters:
           allow:
             - $gostd
             - example.com/readcommitted/rcconsumer/internal/hedge
+            - example.com/readcommitted/rcconsumer/internal/topicid
             - example.com/readcommitted/rcconsumer/internal/kgoopt
             - example.com/readcommitted/rcconsumer/internal/monitor
             - example.com/readcommitted/rcconsumer/internal/notify

@@ -15,6 +15,7 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/hedge"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/notify"
+	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
 const (
@@ -197,7 +198,9 @@ func (c *coordinator) abort(ctx context.Context) (err error) {
 // retry repeats a request within kgo.RetryTimeout and kgo.RequestRetries. Waiting
 // for a transaction's markers does not count as a retry.
 func (c *coordinator) retry(ctx context.Context, key kmsg.Key, attempt func() error) error {
-	for began, failures := time.Now(), 0; ; {
+	began := time.Now()
+	failures := 0
+	for {
 		err := attempt()
 		var delay time.Duration
 		switch {
@@ -281,7 +284,7 @@ func (c *coordinator) version(req *kmsg.TxnOffsetCommitRequest) int16 {
 	switch {
 	case c.protocol != protocolImplicit, !supports(lastExplicitAdd + 1):
 		return lastExplicitAdd
-	case !supports(lastByName + 1), slices.ContainsFunc(req.Topics, func(t kmsg.TxnOffsetCommitRequestTopic) bool { return t.TopicID == [16]byte{} }):
+	case !supports(lastByName + 1), slices.ContainsFunc(req.Topics, func(t kmsg.TxnOffsetCommitRequestTopic) bool { return t.TopicID == topicid.None }):
 		return lastByName
 	default:
 		return req.MaxVersion()
@@ -290,9 +293,9 @@ func (c *coordinator) version(req *kmsg.TxnOffsetCommitRequest) int16 {
 
 // send returns the first error, and its topic if it has one.
 func (c *coordinator) send(ctx context.Context, req *kmsg.TxnOffsetCommitRequest) (topic string, err error) {
-	unanswered := 0
+	omitted := 0
 	for _, t := range req.Topics {
-		unanswered += len(t.Partitions)
+		omitted += len(t.Partitions)
 	}
 	resp, err := c.request(ctx, pinned{req, c.version(req)})
 	if err != nil {
@@ -300,13 +303,13 @@ func (c *coordinator) send(ctx context.Context, req *kmsg.TxnOffsetCommitRequest
 	}
 	for _, t := range resp.(*kmsg.TxnOffsetCommitResponse).Topics {
 		for _, p := range t.Partitions {
-			if unanswered--; p.ErrorCode != 0 {
+			if omitted--; p.ErrorCode != 0 {
 				topic = topicName(req, t)
 				return topic, fmt.Errorf("TxnOffsetCommit: topic %s partition %d: %w", topic, p.Partition, kerr.ErrorForCode(p.ErrorCode))
 			}
 		}
 	}
-	if unanswered > 0 {
+	if omitted > 0 {
 		return "", errors.New("TxnOffsetCommit: the response omits a partition")
 	}
 	return "", nil

@@ -3,6 +3,7 @@ package txncommit
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -12,25 +13,38 @@ import (
 )
 
 // Gate shares one transactional producer between the application and idle commits.
-// An idle commit borrows the producer while the application's transaction has no
-// records, of which the broker knows nothing yet. Records that arrive meanwhile
-// wait, so that they cannot join the idle commit's transaction.
+// An idle commit may use the producer while the application's transaction has no
+// records, because the broker does not know of that transaction yet. Records that arrive
+// meanwhile wait, so that they cannot join the idle commit's transaction.
 //
 // Gate has kgo's methods for producing, and is safe for concurrent use.
 type Gate struct {
 	cl     *kgo.Client
 	output output
 
-	passing  atomic.Bool                // used, and neither lent nor stopped
-	dequeued atomic.Pointer[kgo.Record] // passes although the producer is lent
+	// direct lets records skip mu. It always equals used && idleCommit == nil && err == nil,
+	// so whoever changes one of those calls updateDirectLocked.
+	direct atomic.Bool
+	// dequeued is queue[0] while endIdleCommit passes it to kgo, and otherwise nil. It is
+	// the only record that may reach kgo while idleCommit is set.
+	dequeued atomic.Pointer[kgo.Record]
 
-	mu          sync.Mutex
-	open        bool          // the application is between Begin and End
-	used        bool          // it has produced since the last End
-	held        bool          // Begin or End is running, or End has left an abort to do
-	lent        chan struct{} // nil unless an idle commit is running; closed when it ends
-	err         error         // why the producer has stopped for good
-	queue       []queuedRecord
+	mu sync.Mutex
+	// open is set between the application's Begin and End.
+	open bool
+	// used is set from the application's first record until End. No idle commit begins
+	// while it is set.
+	used bool
+	// reserved is set while Begin or End runs, and after an End whose abort the broker has
+	// not confirmed. No idle commit begins while it is set.
+	reserved bool
+	// idleCommit is nil unless an idle commit is running, and is closed when that ends.
+	idleCommit chan struct{}
+	// err is why the producer has stopped. Once set, it is never cleared.
+	err error
+	// queue holds the records of TryProduce, in order. It is empty unless idleCommit is set.
+	queue []queuedRecord
+	// queuedBytes is the sum of the sizes in queue.
 	queuedBytes int64
 }
 
@@ -70,7 +84,7 @@ func (g *Gate) ProduceSync(ctx context.Context, rs ...*kgo.Record) (results kgo.
 // TryProduce is like kgo.Client.TryProduce. During an idle commit it queues the
 // record, within kgo's buffer limits.
 func (g *Gate) TryProduce(ctx context.Context, r *kgo.Record, promise func(*kgo.Record, error)) {
-	if !g.passing.Load() {
+	if !g.direct.Load() {
 		switch queued, err := g.enqueue(queuedRecord{ctx, r, promise, recordSize(r)}); {
 		case err != nil:
 			g.reject(ctx, r, promise, err)
@@ -93,25 +107,39 @@ func recordSize(r *kgo.Record) int64 {
 func (g *Gate) enqueue(q queuedRecord) (queued bool, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.useLocked(); g.lent == nil || g.err != nil {
+	g.markUsedLocked()
+	if g.idleCommit == nil || g.err != nil {
 		return false, g.err
 	}
-	maxBytes := kgoopt.Value[int64](g.cl, kgo.MaxBufferedBytes)
-	tooLarge := maxBytes > 0 && q.size > maxBytes // kgo fails it for good
-	if int64(len(g.queue)) >= kgoopt.Value[int64](g.cl, kgo.MaxBufferedRecords) || maxBytes > 0 && !tooLarge && g.queuedBytes+q.size > maxBytes {
+	if g.exceedsLimitsLocked(q.size) {
 		return false, kgo.ErrMaxBuffered
 	}
-	g.queue, g.queuedBytes = append(g.queue, q), g.queuedBytes+q.size
+	g.queue = append(g.queue, q)
+	g.queuedBytes += q.size
 	return true, nil
+}
+
+// exceedsLimitsLocked reports whether kgo's buffer limits leave no room for a record. One
+// that could never fit is admitted, so that kgo fails it with the right error.
+func (g *Gate) exceedsLimitsLocked(size int64) bool {
+	if int64(len(g.queue)) >= kgoopt.Value[int64](g.cl, kgo.MaxBufferedRecords) {
+		return true
+	}
+	maxBytes := kgoopt.Value[int64](g.cl, kgo.MaxBufferedBytes)
+	if maxBytes <= 0 || size > maxBytes {
+		return false
+	}
+	return g.queuedBytes+size > maxBytes
 }
 
 // Flush is like kgo.Client.Flush, and includes the queued records.
 func (g *Gate) Flush(ctx context.Context) error {
 	g.mu.Lock()
-	lent, queued := g.lent, len(g.queue) > 0
+	idleCommit := g.idleCommit
+	queued := len(g.queue) > 0
 	g.mu.Unlock()
 	if queued {
-		if err := await(ctx, lent); err != nil {
+		if err := await(ctx, idleCommit); err != nil {
 			return err
 		}
 	}
@@ -134,16 +162,17 @@ func (g *Gate) UnsafeAbortBufferedRecords() {
 
 func (g *Gate) abortQueue() {
 	g.mu.Lock()
-	queue := g.queue
+	kept := 0
 	if g.dequeued.Load() != nil {
-		queue = queue[1:] // giveBack is passing the first to kgo
+		kept = 1 // kgo is getting it
 	}
-	g.queue = g.queue[: len(g.queue)-len(queue) : len(g.queue)-len(queue)]
-	for _, q := range queue {
+	aborted := g.queue[kept:]
+	g.queue = slices.Clip(g.queue[:kept])
+	for _, q := range aborted {
 		g.queuedBytes -= q.size
 	}
 	g.mu.Unlock()
-	for _, q := range queue {
+	for _, q := range aborted {
 		g.reject(q.ctx, q.record, q.promise, kgo.ErrAborting)
 	}
 }
@@ -164,10 +193,9 @@ func (g *Gate) BufferedProduceBytes() int64 {
 	return g.queuedBytes + g.cl.BufferedProduceBytes()
 }
 
-// reject fails a record with err. It goes through kgo, which calls the hooks and runs
-// promises one at a time.
+// reject fails a record with err, through kgo; see rejections.
 func (g *Gate) reject(ctx context.Context, r *kgo.Record, promise func(*kgo.Record, error), err error) {
-	g.output.reject(r, err)
+	g.output.rejected.add(r, err)
 	g.cl.TryProduce(ctx, r, func(*kgo.Record, error) {
 		if promise != nil {
 			promise(r, err)
@@ -181,36 +209,39 @@ type gateHook struct{ g *Gate }
 
 // OnProduceRecordBuffered implements kgo.HookProduceRecordBuffered.
 func (h gateHook) OnProduceRecordBuffered(r *kgo.Record) {
-	if !h.g.output.disguise(r) && !h.g.passing.Load() && h.g.dequeued.Load() != r {
-		_ = h.g.enter(r.Context) // kgo fails the record for either cause
+	if h.g.output.rejected.blankTopic(r) || h.g.dequeued.Load() == r {
+		return
 	}
+	_ = h.g.enter(r.Context) // kgo fails the record for either cause
 }
 
 // enter records that the application is producing, and waits for an idle commit.
 func (g *Gate) enter(ctx context.Context) error {
-	if g.passing.Load() {
+	if g.direct.Load() {
 		return nil
 	}
 	g.mu.Lock()
-	g.useLocked()
+	g.markUsedLocked()
 	g.mu.Unlock()
-	return g.awaitReturn(ctx)
+	return g.awaitIdleCommit(ctx)
 }
 
-func (g *Gate) useLocked() {
+func (g *Gate) markUsedLocked() {
 	g.used = true
-	g.updateLocked()
+	g.updateDirectLocked()
 }
 
-func (g *Gate) updateLocked() { g.passing.Store(g.used && g.lent == nil && g.err == nil) }
+func (g *Gate) updateDirectLocked() {
+	g.direct.Store(g.used && g.idleCommit == nil && g.err == nil)
+}
 
-// awaitReturn waits for a running idle commit. The caller has set used or held, so
+// awaitIdleCommit waits for a running idle commit. The caller has set used or reserved, so
 // no other can begin.
-func (g *Gate) awaitReturn(ctx context.Context) error {
+func (g *Gate) awaitIdleCommit(ctx context.Context) error {
 	g.mu.Lock()
-	lent := g.lent
+	idleCommit := g.idleCommit
 	g.mu.Unlock()
-	if err := await(ctx, lent); err != nil {
+	if err := await(ctx, idleCommit); err != nil {
 		return err
 	}
 	return g.Err()
@@ -251,7 +282,7 @@ func (g *Gate) stop(err error) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.err = err
-	g.updateLocked()
+	g.updateDirectLocked()
 	return err
 }
 
@@ -260,11 +291,12 @@ type beginAction uint8
 
 const (
 	beginNothing    beginAction = iota // the idle commit begins the transaction when it ends
-	beginNow                           // then call release
-	beginAfterAbort                    // then call release
+	beginNow                           // then call endBegin
+	beginAfterAbort                    // then call endBegin
 )
 
-func (g *Gate) holdForBegin() (beginAction, error) {
+// reserveForBegin excludes idle commits, unless one is running.
+func (g *Gate) reserveForBegin() (beginAction, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
@@ -272,58 +304,63 @@ func (g *Gate) holdForBegin() (beginAction, error) {
 		return beginNothing, g.err
 	case g.open:
 		return beginNothing, errors.New("invalid attempt to begin a transaction while already in a transaction")
-	case g.held:
+	case g.reserved:
 		return beginAfterAbort, nil
-	case g.lent != nil:
+	case g.idleCommit != nil:
 		g.open = true
 		return beginNothing, nil
 	}
-	g.held = true
+	g.reserved = true
 	return beginNow, nil
 }
 
-// holdForEnd excludes further idle commits. It reports whether a transaction is open,
+// reserveForEnd excludes further idle commits. It reports whether a transaction is open,
 // and if not, whether the previous one is still to be aborted.
-func (g *Gate) holdForEnd() (open, aborting bool) {
+func (g *Gate) reserveForEnd() (open, aborting bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	aborting, g.held = g.held, true
+	aborting = g.reserved
+	g.reserved = true
 	return g.open, aborting
 }
 
-// release ends a hold by Begin.
-func (g *Gate) release(open bool) {
+// endBegin ends the reservation of Begin.
+func (g *Gate) endBegin(open bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.open, g.held = open, false
+	g.open = open
+	g.reserved = false
 }
 
 // closeTransaction records that the application's transaction is over. If the broker
-// has not confirmed that, the hold remains.
+// has not confirmed that, the producer stays reserved.
 func (g *Gate) closeTransaction(confirmed bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.open, g.used, g.held = false, false, !confirmed
-	g.updateLocked()
+	g.open = false
+	g.used = false
+	g.reserved = !confirmed
+	g.updateDirectLocked()
 }
 
-// borrow lends the producer to an idle commit, unless the application needs it.
-func (g *Gate) borrow() bool {
+// beginIdleCommit reserves the producer for an idle commit, unless the application needs it.
+func (g *Gate) beginIdleCommit() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.used || g.held || g.err != nil {
+	if g.used || g.reserved || g.err != nil {
 		return false
 	}
-	g.lent = make(chan struct{})
+	g.idleCommit = make(chan struct{})
 	return true
 }
 
-// giveBack ends an idle commit. It calls begin if the application's transaction is
+// endIdleCommit ends an idle commit. It calls begin if the application's transaction is
 // open, and then produces the queued records.
-func (g *Gate) giveBack(begin func()) {
+func (g *Gate) endIdleCommit(begin func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for begun := false; ; {
+	begun := false
+	for {
 		switch {
 		case g.open && !begun && g.err == nil:
 			g.mu.Unlock()
@@ -333,9 +370,10 @@ func (g *Gate) giveBack(begin func()) {
 		case len(g.queue) > 0:
 			g.produceFirstLocked()
 		default:
-			close(g.lent)
-			g.lent, g.queue = nil, nil
-			g.updateLocked()
+			close(g.idleCommit)
+			g.idleCommit = nil
+			g.queue = nil
+			g.updateDirectLocked()
 			return
 		}
 	}
@@ -344,7 +382,8 @@ func (g *Gate) giveBack(begin func()) {
 // produceFirstLocked releases the lock while it calls kgo. The record stays queued
 // until kgo has it, so that Flush and BufferedProduceRecords never miss it.
 func (g *Gate) produceFirstLocked() {
-	q, err := g.queue[0], g.err
+	q := g.queue[0]
+	err := g.err
 	g.dequeued.Store(q.record)
 	g.mu.Unlock()
 	if err != nil {
@@ -354,5 +393,6 @@ func (g *Gate) produceFirstLocked() {
 	}
 	g.mu.Lock()
 	g.dequeued.Store(nil)
-	g.queue, g.queuedBytes = g.queue[1:], g.queuedBytes-q.size
+	g.queue = g.queue[1:]
+	g.queuedBytes -= q.size
 }

@@ -7,6 +7,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
 // history holds the last offsets that one producer epoch wrote. Without KIP-890 an epoch
@@ -19,7 +21,7 @@ type history struct {
 }
 
 type topicHistory struct {
-	id      [16]byte // zero if unknown
+	id      topicid.ID // None if unknown
 	last    map[int32]int64
 	written time.Time
 }
@@ -34,7 +36,8 @@ func (h *history) add(ctx context.Context, cl *kgo.Client, r results) (err error
 	}
 	now := time.Now()
 	if h.topics == nil || h.producer != r.producer {
-		h.producer, h.topics = r.producer, make(map[string]*topicHistory)
+		h.producer = r.producer
+		h.topics = make(map[string]*topicHistory)
 	}
 	if now.Sub(h.pruned) > time.Hour {
 		maps.DeleteFunc(h.topics, func(_ string, t *topicHistory) bool { return now.Sub(t.written) > producerRetention })
@@ -43,8 +46,8 @@ func (h *history) add(ctx context.Context, cl *kgo.Client, r results) (err error
 	for p, offsets := range r.written {
 		t := h.topics[p.topic]
 		if t == nil || t.repeats(p.id, offsets.first) {
-			// The offsets of a recreated topic start over.
-			if id := cachedTopicID(ctx, cl, p.topic); t == nil || id != t.id && id != [16]byte{} && t.id != [16]byte{} {
+			id := cachedTopicID(ctx, cl, p.topic)
+			if t == nil || topicid.Differ(id, t.id) { // the offsets of a recreated topic start over
 				t = &topicHistory{id: id, last: make(map[int32]int64)}
 				h.topics[p.topic] = t
 			}
@@ -52,7 +55,8 @@ func (h *history) add(ctx context.Context, cl *kgo.Client, r results) (err error
 		if t.repeats(p.id, offsets.first) {
 			err = errDiscarded(p, offsets.first)
 		}
-		t.last[p.id], t.written = max(t.last[p.id], offsets.last), now
+		t.last[p.id] = max(t.last[p.id], offsets.last)
+		t.written = now
 	}
 	return err
 }
@@ -62,8 +66,8 @@ func (t *topicHistory) repeats(partition int32, offset int64) bool {
 	return ok && offset >= 0 && offset <= last
 }
 
-// cachedTopicID returns the ID under which kgo produces to the topic, or zero.
-func cachedTopicID(ctx context.Context, cl *kgo.Client, topic string) (id [16]byte) {
+// cachedTopicID returns the ID under which kgo produces to the topic, or None.
+func cachedTopicID(ctx context.Context, cl *kgo.Client, topic string) (id topicid.ID) {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
 	if resp, err := cl.RequestCachedMetadata(ctx, req, time.Minute); err == nil && len(resp.Topics) == 1 {

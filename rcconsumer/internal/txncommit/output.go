@@ -65,22 +65,14 @@ func (r results) purged(cl *kgo.Client) bool {
 	return len(r.written) > 0
 }
 
-// rejection is why kgo must fail a record, and the topic to restore afterwards.
-type rejection struct {
-	err   error
-	topic string
-}
-
 // output is a kgo hook that tracks the records produced in a transaction.
 type output struct {
-	pending atomic.Int64
-	drained notify.Broadcaster
+	pending  atomic.Int64       // records that kgo has and whose result is not in current
+	drained  notify.Broadcaster // when pending reaches 0
+	rejected rejections
 
-	rejecting atomic.Bool // rejected is not empty
-
-	mu       sync.Mutex
-	current  results
-	rejected map[*kgo.Record]rejection
+	mu      sync.Mutex
+	current results // since the last take
 }
 
 // OnProduceRecordBuffered implements kgo.HookProduceRecordBuffered.
@@ -91,7 +83,7 @@ func (o *output) OnProduceRecordUnbuffered(r *kgo.Record, err error) {
 	if err == nil {
 		o.acknowledge(r)
 	} else {
-		o.fail(r, cmp.Or(o.restore(r), err))
+		o.fail(r, cmp.Or(o.rejected.restoreTopic(r), err))
 	}
 	if o.pending.Add(-1) == 0 {
 		o.drained.Broadcast()
@@ -101,9 +93,11 @@ func (o *output) OnProduceRecordUnbuffered(r *kgo.Record, err error) {
 func (o *output) acknowledge(r *kgo.Record) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	p, producer := partition{r.Topic, r.Partition}, identity{r.ProducerID, r.ProducerEpoch}
+	p := partition{r.Topic, r.Partition}
+	producer := identity{r.ProducerID, r.ProducerEpoch}
 	if o.current.written == nil {
-		o.current.written, o.current.producer = make(map[partition]offsetRange), producer
+		o.current.written = make(map[partition]offsetRange)
+		o.current.producer = producer
 	}
 	switch offsets, ok := o.current.written[p]; {
 	case producer != o.current.producer:
@@ -123,45 +117,6 @@ func (o *output) fail(r *kgo.Record, err error) {
 	if o.current.failure == nil && !errors.Is(err, kgo.ErrMaxBuffered) { // a full buffer is backpressure
 		o.current.failure = fmt.Errorf("producing to topic %s: %w", r.Topic, err)
 	}
-}
-
-// reject marks a record before it is passed to kgo.
-func (o *output) reject(r *kgo.Record, err error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.rejected == nil {
-		o.rejected = make(map[*kgo.Record]rejection)
-	}
-	o.rejected[r] = rejection{err: err}
-	o.rejecting.Store(true)
-}
-
-// disguise removes the topic of a rejected record, and reports whether r is one. kgo has
-// applied the default topic by now, and fails such a record without buffering it.
-func (o *output) disguise(r *kgo.Record) bool {
-	if !o.rejecting.Load() {
-		return false
-	}
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	found, ok := o.rejected[r]
-	if ok {
-		o.rejected[r], r.Topic = rejection{found.err, r.Topic}, ""
-	}
-	return ok
-}
-
-// restore undoes disguise and returns the cause, or nil if r was not rejected.
-func (o *output) restore(r *kgo.Record) error {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	found, ok := o.rejected[r]
-	if ok {
-		r.Topic = found.topic
-		delete(o.rejected, r)
-		o.rejecting.Store(len(o.rejected) > 0)
-	}
-	return found.err
 }
 
 // wait blocks until every record has a result. kgo's Flush does not wait for

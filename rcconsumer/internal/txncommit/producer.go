@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -21,69 +20,57 @@ import (
 
 // Producer owns a session's transactional ID.
 //
-// kgo sends EndTxn only for a transaction in which it wrote a record or its own
-// session committed offsets, and the producer epoch is right only if kgo sends it.
-// The client therefore belongs to a kgo session. That session hides revocations, so
-// it is a second client, which names the group but has no topics and never joins.
+// Only kgo may commit, because under KIP-890 the EndTxn response has the next producer
+// epoch. But kgo sends EndTxn only for a transaction in which it wrote a record, or in
+// which a kgo.GroupTransactSession committed offsets. The client therefore belongs to such a
+// session; see commitThroughSession. That session would hide revocations from the
+// consumer, so this is a second client, which names the group but never joins it.
 //
 // A transaction is Begin, Seal, and then Flush and Commit, or Abort. Abort must also
 // follow an error from Flush or Commit. Only CommitIdle and the methods of Gate may
 // run concurrently with these.
 type Producer struct {
 	Gate
-	session     *kgo.GroupTransactSession // only copied; see commitThroughSession
+	// session is never used itself, so it stays as kgo created it; see freshSession.
+	session     *kgo.GroupTransactSession
 	coordinator *coordinator
 	requests    requestCounts
-	limit       time.Duration
+	limit       time.Duration // see Limit
 
-	// The fields below belong to whoever holds or has borrowed the gate.
-	begun    bool // kgo has an open transaction
-	ending   bool // the session may have sent EndTxn for it
-	touched  bool // the broker may have one
-	orphaned bool // kgo has ended its own without telling the broker
-	results  results
-	history  history
-}
+	// The rest belongs to the idle commit while Gate.idleCommit is set, and otherwise to the
+	// caller that has set Gate.reserved.
 
-// requestCounts is a kgo hook that counts a transaction's requests, including those
-// that kgo repeats.
-type requestCounts struct {
-	endTxnSent      atomic.Int32
-	addsSent        atomic.Int32 // AddPartitionsToTxn and AddOffsetsToTxn
-	offsetResponses atomic.Int32
-}
-
-// OnBrokerWrite implements kgo.HookBrokerWrite. A failed write may still arrive.
-func (c *requestCounts) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
-	switch kmsg.Key(key) {
-	case kmsg.EndTxn:
-		c.endTxnSent.Add(1)
-	case kmsg.AddPartitionsToTxn, kmsg.AddOffsetsToTxn:
-		c.addsSent.Add(1)
-	default:
-	}
-}
-
-// OnBrokerRead implements kgo.HookBrokerRead.
-func (c *requestCounts) OnBrokerRead(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, err error) {
-	if key == kmsg.TxnOffsetCommit.Int16() && err == nil {
-		c.offsetResponses.Add(1)
-	}
+	// begun is set from kgo's BeginTransaction until the outcome is confirmed.
+	begun bool
+	// ending is set once End has begun for that transaction. An EndTxn request before then
+	// was sent by the application, through the client.
+	ending bool
+	// openAtBroker is set from the first request that may have opened the transaction at
+	// the broker, until its outcome is confirmed.
+	openAtBroker bool
+	// abortSkipped is set if kgo ended such a transaction without an EndTxn request, until
+	// the coordinator has confirmed the abort. It implies openAtBroker.
+	abortSkipped bool
+	// results describes the records of the transaction, from Flush on.
+	results results
+	history history
 }
 
 // NewProducer creates the client. opts are the application's, and must subscribe to no
 // topic.
 func NewProducer(group string, ownHooks kgo.Opt, opts ...kgo.Opt) (p *Producer, err error) {
 	p = new(Producer)
-	// The application's hooks come between the two that disguise and restore a rejected record.
-	first, last := kgo.WithHooks(&p.output, &p.requests), kgo.WithHooks(gateHook{&p.Gate})
-	if p.session, err = kgo.NewGroupTransactSession(slices.Concat([]kgo.Opt{first, ownHooks}, opts, []kgo.Opt{last, kgo.ConsumerGroup(group)})...); err != nil {
+	// kgo calls hooks in order, and the application's must not see a blank topic; see rejections.
+	before := []kgo.Opt{kgo.WithHooks(&p.output, &p.requests), ownHooks}
+	after := []kgo.Opt{kgo.WithHooks(gateHook{&p.Gate}), kgo.ConsumerGroup(group)}
+	p.session, err = kgo.NewGroupTransactSession(slices.Concat(before, opts, after)...)
+	if err != nil {
 		return nil, err
 	}
 	p.cl = p.session.Client()
 	all := p.cl.Opts()
-	kgoopt.Hide(all[:2])
-	kgoopt.Hide(all[2+len(opts):])
+	kgoopt.Hide(all[:len(before)])
+	kgoopt.Hide(all[len(before)+len(opts):])
 	p.coordinator = &coordinator{cl: p.cl, group: group}
 	p.limit = max(kgoopt.Value[time.Duration](p.cl, kgo.TransactionTimeout), retryTimeout(p.cl, kmsg.EndTxn))
 	return p, nil
@@ -112,7 +99,7 @@ func (p *Producer) limited(ctx context.Context) (context.Context, context.Cancel
 // Begin begins the application's transaction. It first completes the abort of the
 // previous one, if necessary.
 func (p *Producer) Begin(ctx context.Context) error {
-	action, err := p.holdForBegin()
+	action, err := p.reserveForBegin()
 	if action == beginNothing {
 		return err
 	}
@@ -122,7 +109,7 @@ func (p *Producer) Begin(ctx context.Context) error {
 		}
 	}
 	err = p.begin(ctx)
-	p.release(err == nil)
+	p.endBegin(err == nil)
 	return err
 }
 
@@ -136,16 +123,16 @@ func (p *Producer) begin(ctx context.Context) error {
 	if err := p.cl.BeginTransaction(); err != nil {
 		return err
 	}
-	p.begun, p.ending = true, false
-	p.requests.endTxnSent.Store(0)
-	p.requests.addsSent.Store(0)
+	p.begun = true
+	p.ending = false
+	p.requests.beginTransaction()
 	return nil
 }
 
 // Seal starts to end the application's transaction. It returns an error if the
 // transaction cannot commit: [ErrAborted] if an earlier attempt gave up on it.
 func (p *Producer) Seal() error {
-	switch open, aborting := p.holdForEnd(); {
+	switch open, aborting := p.reserveForEnd(); {
 	case open:
 		return nil
 	case aborting:
@@ -166,7 +153,7 @@ func (p *Producer) Flush(ctx context.Context) (failure, err error) {
 
 // drain waits until kgo has no records, and takes their results.
 func (p *Producer) drain(ctx context.Context, flush func(context.Context) error) error {
-	if err := p.awaitReturn(ctx); err != nil {
+	if err := p.awaitIdleCommit(ctx); err != nil {
 		return err
 	}
 	if p.begun && !p.ending && p.requests.endTxnSent.Load() > 0 {
@@ -190,7 +177,7 @@ func (p *Producer) drain(ctx context.Context, flush func(context.Context) error)
 	// Without KIP-890, kgo adds a partition before it writes. With it, kgo itself
 	// aborts after failed writes.
 	if len(p.results.written) > 0 || explicit && p.results.failure != nil {
-		p.touched = true
+		p.openAtBroker = true
 	}
 	return nil
 }
@@ -218,7 +205,8 @@ func (p *Producer) Commit(ctx context.Context, offsets Offsets) error {
 }
 
 func (p *Producer) commit(ctx context.Context, offsets Offsets) error {
-	req, out := offsets.Request, p.results
+	req := offsets.Request
+	out := p.results
 	if err := out.check(identity{req.ProducerID, req.ProducerEpoch}); err != nil {
 		return err
 	}
@@ -243,41 +231,38 @@ func (p *Producer) commit(ctx context.Context, offsets Offsets) error {
 	return err
 }
 
-// commitThroughSession commits a transaction that kgo may take for empty. kgo's session
-// neither retries a refused TxnOffsetCommit nor reports it, so the offsets are sent
-// separately. The session's own request has no partitions, and only makes it send EndTxn.
+// commitThroughSession commits a transaction that kgo may take for empty, and would end
+// without an EndTxn request.
+//
+// kgo's session sends EndTxn once it has sent a TxnOffsetCommit of its own. It neither
+// retries nor reports a refusal of that request, so it cannot be given the offsets. Instead,
+// its pre-commit function sends them through the coordinator, and leaves the session a
+// TxnOffsetCommit for one topic without partitions, which commits nothing.
 func (p *Producer) commitThroughSession(ctx context.Context, offsets Offsets) error {
 	sessionCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var (
-		added   bool
-		refusal error
+		added   bool  // the coordinator has accepted the offsets
+		refusal error // or why not
 	)
 	// This runs inside End so that, with KIP-890, kgo aborts after any failure.
-	addOffsets := func(own *kmsg.TxnOffsetCommitRequest) error {
-		req := offsets.Request
-		own.MemberID, own.Generation, own.InstanceID = req.MemberID, req.Generation, req.InstanceID
-		own.Topics = []kmsg.TxnOffsetCommitRequestTopic{p.emptyTopic(req)}
-		p.touched = true
-		if refusal = p.coordinator.commitOffsets(ctx, offsets); refusal == nil && len(req.Topics) == 0 && len(p.results.written) == 0 {
-			refusal = errEmpty // with KIP-890, the broker has no transaction to commit
-		}
-		if refusal != nil {
+	preCommit := func(kgoRequest *kmsg.TxnOffsetCommitRequest) error {
+		p.fillEmptyCommit(kgoRequest, offsets.Request)
+		refusal = p.addOffsets(ctx, offsets)
+		added = refusal == nil
+		if !added {
 			cancel() // kgo sends nothing more
 		}
-		added = refusal == nil
-		p.requests.offsetResponses.Store(0)
-		p.requests.addsSent.Store(0)
+		p.requests.forgetOwnRequests()
 		return nil
 	}
-	// A session fails for good after an unconfirmed EndTxn, although its client can
-	// still confirm it. Each commit therefore uses a copy of the unused original.
-	committed, err := shallowCopy(p.session).End(kgo.PreTxnCommitFnContext(sessionCtx, addOffsets), kgo.TryCommit)
-	triedCommit := added && p.requests.offsetResponses.Load() > 0
+	committed, err := freshSession(p.session).End(kgo.PreTxnCommitFnContext(sessionCtx, preCommit), kgo.TryCommit)
 	if committed {
 		p.coordinator.follow(p.requests.addsSent.Load())
+		return p.confirm(ctx, err)
 	}
-	if committed || triedCommit && err != nil {
+	triedCommit := added && p.requests.offsetResponses.Load() > 0
+	if triedCommit && err != nil {
 		return p.confirm(ctx, err)
 	}
 	if errors.Is(refusal, errEmpty) {
@@ -286,19 +271,44 @@ func (p *Producer) commitThroughSession(ctx context.Context, offsets Offsets) er
 	return cmp.Or(refusal, err, ErrAborted)
 }
 
+// freshSession returns a copy of a session that was never used.
+//
+// After an EndTxn request without a definite response, a kgo session fails for good,
+// although its client can repeat the request and continue. Only a new client comes with a
+// new session, so each commit uses a copy. The copied mutex is unlocked, because the
+// original is never used and has no group callbacks that could run. The type parameter keeps
+// go vet from reporting it.
+func freshSession[S any](unused *S) *S { return new(*unused) }
+
+// fillEmptyCommit makes kgo's request one that the group accepts, but that has no offsets. It
+// needs a topic, or kgo would not send it.
+func (p *Producer) fillEmptyCommit(empty, offsets *kmsg.TxnOffsetCommitRequest) {
+	empty.MemberID = offsets.MemberID
+	empty.Generation = offsets.Generation
+	empty.InstanceID = offsets.InstanceID
+	var topic kmsg.TxnOffsetCommitRequestTopic
+	for written := range p.results.written {
+		topic.Topic = written.topic
+	}
+	for _, consumed := range offsets.Topics {
+		topic.Topic, topic.TopicID = consumed.Topic, consumed.TopicID
+	}
+	empty.Topics = []kmsg.TxnOffsetCommitRequestTopic{topic}
+}
+
+// errEmpty means that every offset was optional and failed, and there are no records. With
+// KIP-890, the broker then has no transaction to commit.
 var errEmpty = errors.New("the transaction is empty")
 
-func shallowCopy[T any](v *T) *T { return new(*v) }
-
-// emptyTopic returns a topic of the transaction, without partitions.
-func (p *Producer) emptyTopic(req *kmsg.TxnOffsetCommitRequest) (t kmsg.TxnOffsetCommitRequestTopic) {
-	for written := range p.results.written {
-		t.Topic = written.topic
+func (p *Producer) addOffsets(ctx context.Context, offsets Offsets) error {
+	p.openAtBroker = true
+	if err := p.coordinator.commitOffsets(ctx, offsets); err != nil {
+		return err
 	}
-	for _, consumed := range req.Topics {
-		t.Topic, t.TopicID = consumed.Topic, consumed.TopicID
+	if len(offsets.Request.Topics) == 0 && len(p.results.written) == 0 {
+		return errEmpty
 	}
-	return t
+	return nil
 }
 
 // confirm turns kgo's result of a commit into the outcome of the transaction.
@@ -311,7 +321,8 @@ func (p *Producer) confirm(ctx context.Context, err error) error {
 	case err == nil && sent() == 0:
 		return errors.New("kgo ended the transaction without an EndTxn request")
 	case err == nil:
-		p.begun, p.touched = false, false
+		p.begun = false
+		p.openAtBroker = false
 		return nil
 	case isRefusal(err) && sent() <= 1:
 		return err
@@ -362,12 +373,17 @@ func (p *Producer) abort(ctx context.Context) error {
 	}
 	// Without KIP-890, kgo misses a transaction that has only offsets or purged topics.
 	// The next one would join and commit it.
-	if p.orphaned = p.orphaned || p.touched && p.requests.endTxnSent.Load() == 0; p.orphaned {
+	if p.openAtBroker && p.requests.endTxnSent.Load() == 0 {
+		p.abortSkipped = true
+	}
+	if p.abortSkipped {
 		if err := p.coordinator.abort(ctx); err != nil {
 			return err
 		}
 	}
-	p.begun, p.touched, p.orphaned = false, false, false
+	p.begun = false
+	p.openAtBroker = false
+	p.abortSkipped = false
 	return nil
 }
 
@@ -376,11 +392,11 @@ func (p *Producer) abort(ctx context.Context) error {
 // application continues. It has no time limit, because the producer is unusable until
 // the transaction has ended. If that fails, the producer stops.
 func (p *Producer) CommitIdle(ctx context.Context, offsets Offsets, done func(error)) {
-	if !p.borrow() {
+	if !p.beginIdleCommit() {
 		return
 	}
 	done(p.commitIdle(ctx, offsets))
-	p.giveBack(func() {
+	p.endIdleCommit(func() {
 		if err := p.beginIdle(ctx); err != nil {
 			_ = p.stop(fmt.Errorf("beginning a transaction after an idle commit: %w", err))
 		}
@@ -404,8 +420,9 @@ func (p *Producer) commitIdle(ctx context.Context, offsets Offsets) (err error) 
 		return p.stop(fmt.Errorf("an idle commit ended the session: %w", unconfirmed.cause))
 	}
 	failure := p.abort(ctx)
-	for ; isUnavailable(failure) && ctx.Err() == nil; failure = p.abort(ctx) {
+	for isUnavailable(failure) && ctx.Err() == nil {
 		notify.Sleep(ctx, time.Second, nil)
+		failure = p.abort(ctx)
 	}
 	if failure != nil {
 		return p.stop(fmt.Errorf("an idle commit ended the session: %w", Join(err, failure)))
@@ -415,7 +432,8 @@ func (p *Producer) commitIdle(ctx context.Context, offsets Offsets) (err error) 
 
 // beginIdle is like begin, but kgo does not load a producer ID once ctx is done.
 func (p *Producer) beginIdle(ctx context.Context) error {
-	if _, _, _ = p.cl.ProducerID(ctx); ctx.Err() != nil { // begin reports other errors
+	_, _, _ = p.cl.ProducerID(ctx) // begin reports other errors
+	if ctx.Err() != nil {
 		return kgo.ErrClientClosed
 	}
 	return p.begin(ctx)
