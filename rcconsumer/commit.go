@@ -150,7 +150,7 @@ func (c *Consumer) MarkCommitOffsets(offsets map[string]map[int32]kgo.EpochOffse
 // markRecord marks the offset after r, unless it is ahead of the position. It returns
 // false if r belongs to a deleted topic.
 func (p *partition) markRecord(r *kgo.Record) bool {
-	p.mu.Lock()
+	p.mu.LockAndUnpark()
 	defer p.mu.Unlock()
 	at, ok := p.commitOffsetLocked(r)
 	if ok {
@@ -161,7 +161,7 @@ func (p *partition) markRecord(r *kgo.Record) bool {
 
 // markOffset is like markRecord, but the offset may be ahead of the position.
 func (p *partition) markOffset(at kgo.EpochOffset) bool {
-	p.mu.Lock()
+	p.mu.LockAndUnpark()
 	defer p.mu.Unlock()
 	old := p.isOldOffsetLocked(at.Offset)
 	if !old && p.tracker.CanMark(p.pos.Next) {

@@ -76,7 +76,7 @@ func (cm *committer) explicitOffsets(offsets map[string]map[int32]kgo.EpochOffse
 		for id, at := range ps {
 			po := pendingOffset{p: cm.c.partition(topic, id), at: at, exact: true}
 			if po.p != nil {
-				po.p.mu.Lock()
+				po.p.mu.LockAndUnpark()
 				po.moves, po.topicID = po.p.tracker.Moves(), po.p.commitTopicIDLocked()
 				po.p.mu.Unlock()
 			} else {
@@ -111,7 +111,7 @@ func (cm *committer) offsetForRecord(r *kgo.Record) (pendingOffset, error) {
 		id = cmp.Or(id, cm.c.origins.explain(partitionKey{topic: r.Topic, partition: r.Partition}, at.Offset))
 		return pendingOffset{at: at, exact: true, topicID: id}, nil
 	}
-	p.mu.Lock()
+	p.mu.LockAndUnpark()
 	defer p.mu.Unlock()
 	at, ok := p.commitOffsetLocked(r)
 	if !ok {

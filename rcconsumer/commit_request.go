@@ -95,7 +95,7 @@ func (cr *commitRequest) recordAccepted(req *kmsg.OffsetCommitRequest, resp *kms
 }
 
 func (p *partition) recordCommit(at kgo.EpochOffset, metadata *string, moves int) {
-	p.mu.Lock()
+	p.mu.LockAndUnpark()
 	defer p.mu.Unlock()
 	p.tracker.RecordCommit(at, moves)
 	p.ownCommit = newGroupCommit(at, metadata)
@@ -163,7 +163,7 @@ func (cr *commitRequest) actionFor(k partitionKey, offset int64) commitAction {
 	case !requested: // added by the application's kgo.PreCommitFnContext
 		return actionSend
 	case p != nil && p == po.p:
-		p.mu.Lock()
+		p.mu.LockAndUnpark()
 		defer p.mu.Unlock()
 		return p.commitActionLocked(po, cr.auto)
 	case c.cl.Context().Err() != nil:
@@ -180,7 +180,7 @@ func (p *partition) isOldOffset(offset int64) bool {
 	if p == nil {
 		return false
 	}
-	p.mu.Lock()
+	p.mu.LockAndUnpark()
 	defer p.mu.Unlock()
 	return p.isOldOffsetLocked(offset)
 }
@@ -304,7 +304,7 @@ func (cr *commitRequest) dropKgoRejections(req *kmsg.OffsetCommitRequest, resp *
 // advances past markers and aborted data. kgo would not send such a commit, so
 // applications do not expect the metadata to change.
 func (p *partition) metadataToKeep(offset int64) *string {
-	p.mu.Lock()
+	p.mu.LockAndUnpark()
 	defer p.mu.Unlock()
 	committed := p.tracker.Committed()
 	if committed.Offset >= 0 && offset >= committed.Offset && offset <= p.extendCommitLocked(committed).Offset {

@@ -245,7 +245,7 @@ func (c *Consumer) applyEndOffsets(target refreshTarget, sentAt time.Time, lso, 
 	}
 	p := target.p
 	var ev pendingEvents
-	p.mu.Lock()
+	p.mu.LockAndUnpark()
 	if p.logVersion == target.logVersion {
 		before := p.positionLocked().CaughtUp()
 		ev.lsoChanged = p.updateEndOffsetsLocked(target.epoch, -1, lso.offset, hwm.offset, time.Now())

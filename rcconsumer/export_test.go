@@ -3,7 +3,7 @@ package rcconsumer
 // Evict drops a partition's buffered records, as memory pressure does.
 func Evict(c *Consumer, topic string, id int32) {
 	p := c.partition(topic, id)
-	p.mu.Lock()
+	p.mu.LockAndUnpark()
 	defer p.mu.Unlock()
 	p.evictLocked()
 }

@@ -10,30 +10,47 @@ import (
 // partitions that change.
 //
 // A parked partition misses one effect of the responses that omit it, their time, and gets
-// it when it is next locked. Locking also unparks it, so that no change of its state can go
-// unnoticed by the fetcher.
+// it when it is next locked. Code that may change it must also unpark it, so that the fetcher
+// cannot miss the change.
 
-// partitionMutex guards a partition's state.
+// partitionMutex guards a partition's state. It has no plain Lock, so that each caller
+// decides whether the partition stays parked.
 type partitionMutex struct {
-	sync.Mutex
-	parked *parkedPartition // nil unless the partition is parked
+	mu     sync.Mutex
+	parked *parkedPartition // nil unless the partition is parked; guarded by mu
 }
 
-// Lock locks the partition and returns it to its fetcher's plans.
-func (m *partitionMutex) Lock() {
-	if m.LockPassive(); m.parked != nil {
+// LockAndUnpark locks the partition and returns it to its fetcher's plans. It is always
+// correct. For a parked partition, it also takes fetcher.mu.
+func (m *partitionMutex) LockAndUnpark() {
+	m.LockPassive()
+	m.unparkLocked()
+}
+
+// LockPassive locks the partition and leaves it parked. It is for a caller that visits many
+// partitions, and changes nothing that affects the fetching of an idle one. For a parked
+// partition, it also takes fetcher.mu.
+func (m *partitionMutex) LockPassive() {
+	m.mu.Lock()
+	if m.parked != nil {
+		m.parked.catchUpLocked()
+	}
+}
+
+// Unlock unlocks the partition.
+func (m *partitionMutex) Unlock() { m.mu.Unlock() }
+
+func (m *partitionMutex) unparkLocked() {
+	if m.parked != nil {
 		m.parked.f.unpark(m.parked)
 		m.parked = nil
 	}
 }
 
-// LockPassive is like Lock, but leaves the partition parked. It is for a caller that visits
-// many partitions, and changes nothing that affects the fetching of an idle one.
-func (m *partitionMutex) LockPassive() {
-	if m.Mutex.Lock(); m.parked != nil {
-		m.parked.catchUpLocked()
-	}
-}
+// unparkingLocker is the sync.Locker of a partition, for sync.Cond.
+type unparkingLocker struct{ *partitionMutex }
+
+func (l unparkingLocker) Lock() { l.LockAndUnpark() }
 
 // parkedPartition is a partition that its fetcher skips.
 type parkedPartition struct {
@@ -117,8 +134,9 @@ func (f *fetcher) unpark(pp *parkedPartition) {
 
 // unpark makes the next plan visit the partition.
 func (p *partition) unpark() {
-	p.mu.Lock()
+	p.mu.LockPassive()
 	defer p.mu.Unlock()
+	p.mu.unparkLocked()
 }
 
 func (f *fetcher) unparkAll() {

@@ -29,31 +29,53 @@ type fetcher struct {
 	stop context.CancelFunc // ends the goroutine
 	wake chan struct{}      // capacity 1
 
-	mu     sync.Mutex
-	parts  partitionList
-	active partitionList // the parts that are not parked, in fetch order
+	mu sync.Mutex
+	// parts holds exactly the partitions whose fetcher field is this one.
+	parts partitionList
+	// active holds the parts that are not parked, in fetch order.
+	active partitionList
+	// parked holds the others. It is empty unless the fetch session has them.
 	parked parkedSet
-	sentAt time.Time // when the Fetch in flight was sent; zero if none is
-	dueAt  time.Time // when its response becomes overdue
+	// sentAt is when the Fetch in flight was sent, or zero if none is. Its response is overdue
+	// after dueAt.
+	sentAt, dueAt time.Time
 
-	failures  monitor.SharedStreak // failed requests, for Health
+	// failures holds the failed requests since the last response, for Health. It is reset when
+	// the last partition leaves.
+	failures  monitor.SharedStreak
 	longPolls interrupter
 
-	buffered, bufferedGrown bufferedResponses // the second for requests that have grown
+	// Each response is counted in one of these from its arrival until its lease is released;
+	// in the second if its request had grown.
+	buffered, bufferedGrown bufferedResponses
 
-	// Used only by the run goroutine:
-	session            fetchsession.Session
-	size               fetchSizer
-	planParts          []*partition  // scratch memory
-	planTargets        []fetchTarget // scratch memory
-	retries            int           // consecutive failed requests
-	fastEmptyResponses int           // consecutive empty responses that returned early
-	notBefore          time.Time     // earliest next request, after a throttle, failure or fast empty response
-	pacedUntil         time.Time     // earliest next request while a partition's buffer is full
-	logLimiter         backoff.LogLimiter
-	expectedBytes      int64 // size of the last response if it was oversized, otherwise 0
-	discarded          bool  // the last response did not fit the buffer
-	interrupted        bool  // the last request was cancelled
+	// The rest is used only by the run goroutine.
+
+	session fetchsession.Session
+	size    fetchSizer
+	// planParts and planTargets are scratch memory, so a plan is valid only until the next.
+	planParts   []*partition
+	planTargets []fetchTarget
+	// retries counts the failed requests since the last response.
+	retries int
+	// fastEmptyResponses counts consecutive responses that returned early without progress.
+	fastEmptyResponses int
+	// notBefore only grows. No request is sent before it, after a throttle, a failure or a fast
+	// empty response.
+	notBefore time.Time
+	// pacedUntil is like notBefore, but applies only while a partition is skipped for its full
+	// buffer, and not after a seek or a new partition.
+	pacedUntil time.Time
+	logLimiter backoff.LogLimiter
+	// expectedBytes is the size of the last response if it exceeded its request, otherwise 0.
+	// The next request reserves at least that.
+	expectedBytes int64
+	// discarded is set if the last response did not fit the budget. The next is then admitted
+	// in any case, so that a large batch cannot starve.
+	discarded bool
+	// interrupted is set if the last request was cancelled. If the next one fails, the cause
+	// may be the closed connection, so it does not count.
+	interrupted bool
 }
 
 // bufferedResponses counts the buffered responses of a broker.

@@ -169,7 +169,7 @@ func (g *group) addPartition(topic string, id int32) *partition {
 // initialize sets the start offset of a newly assigned partition. A pending seek
 // takes precedence. It returns false if the partition is already initialized.
 func (p *partition) initialize(start kgoopt.Offset, s groupStart) bool {
-	p.mu.Lock()
+	p.mu.LockAndUnpark()
 	defer p.mu.Unlock()
 	if p.cursor.State() != cursor.Initializing {
 		return false
@@ -203,7 +203,7 @@ func (p *partition) initialize(start kgoopt.Offset, s groupStart) bool {
 // recordMissingGroupOffset records, for Health, that OffsetFetch failed for the
 // partition.
 func (p *partition) recordMissingGroupOffset() {
-	p.mu.Lock()
+	p.mu.LockAndUnpark()
 	defer p.mu.Unlock()
 	if p.cursor.State() == cursor.Initializing && p.pendingSeek == nil {
 		p.failures.stopped.Fail(errNoGroupOffset, time.Now())

@@ -17,7 +17,7 @@ import (
 
 func findingsOf(p *partition) findings {
 	fs := make(findings)
-	p.mu.Lock()
+	p.mu.LockAndUnpark()
 	defer p.mu.Unlock()
 	p.checkHealthLocked(time.Now(), false, time.Time{}, fs)
 	return fs
@@ -26,11 +26,11 @@ func findingsOf(p *partition) findings {
 // An incremental response omits a partition only if it has no error.
 func TestUnchangedPartitionClearsFetchFailure(t *testing.T) {
 	p := newPartition(&partitionDeps{cfg: &config{ownOptions: ownOptions{stableInterval: time.Second}}}, "t", 0, kgoopt.Offset{At: 0, Epoch: -1})
-	p.mu.Lock()
+	p.mu.LockAndUnpark()
 	p.retryLocked(errPartitionOmitted, &pendingEvents{})
 	p.mu.Unlock()
 	require.True(t, findingsOf(p).has(CauseFetch))
-	p.mu.Lock()
+	p.mu.LockAndUnpark()
 	p.handleResponseLocked(omittedResponse(p, 0, 0), nil, &pendingEvents{})
 	p.mu.Unlock()
 	require.Empty(t, findingsOf(p))
@@ -38,7 +38,7 @@ func TestUnchangedPartitionClearsFetchFailure(t *testing.T) {
 
 func TestRevokedPartitionHasNoFindings(t *testing.T) {
 	p := newPartition(&partitionDeps{cfg: &config{ownOptions: ownOptions{stableInterval: time.Second}}}, "t", 0, kgoopt.Offset{At: 0, Epoch: -1})
-	p.mu.Lock()
+	p.mu.LockAndUnpark()
 	p.retryLocked(errPartitionOmitted, &pendingEvents{})
 	p.stopWithErrorLocked(errPartitionOmitted)
 	p.mu.Unlock()

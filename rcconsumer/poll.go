@@ -220,7 +220,7 @@ func (c *Consumer) endProcessing() {
 	c.pollQueue.processing = nil
 	c.pollQueue.mu.Unlock()
 	for _, p := range taken {
-		p.mu.Lock()
+		p.mu.LockAndUnpark()
 		p.tracker.EndProcessing()
 		p.mu.Unlock()
 	}
