@@ -198,6 +198,7 @@ func (t *pollTimer) expire(since time.Time, ps []*partition) {
 	t.mu.Unlock()
 	if t.leavesGroup() {
 		t.g.recordLeaving()
+		t.g.beginLeave()
 	}
 	c.report.log(kgo.LogLevelError, "MaxPollInterval exceeded; giving up assigned partitions",
 		"group", c.cfg.group, "last_poll", since, "allowed", t.limit)

@@ -28,7 +28,6 @@ type rebalanceGate struct {
 	held    bool // a poll returned records since AllowRebalance
 
 	joining bool // an assignment that must not wait may be next
-	leaving bool
 	local   chan struct{} // closed by AllowRebalance; nil unless the gate is held locally
 }
 
@@ -72,7 +71,8 @@ func (g *rebalanceGate) leave(keep bool) {
 	if g.entered > 0 {
 		return
 	}
-	if g.held && g.joining && !g.leaving && g.local == nil {
+	holdLocally := g.held && g.joining && !g.c.group.isLeaving()
+	if holdLocally && g.local == nil {
 		g.local = make(chan struct{})
 	}
 	if !g.held || g.local != nil {
@@ -96,12 +96,12 @@ func (g *rebalanceGate) beginRevoke() {
 	<-local
 }
 
-// beginLeave returns the local gate if it is held, or nil. The caller must wait for it,
-// because kgo stops heartbeating once its own gate lets it leave.
-func (g *rebalanceGate) beginLeave() <-chan struct{} {
+// heldLocally returns the local gate, or nil. Once the member is leaving, no new one is
+// held. It must wait for this one, because kgo stops heartbeating once its own gate lets it
+// leave.
+func (g *rebalanceGate) heldLocally() <-chan struct{} {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.leaving = true
 	return g.local
 }
 
