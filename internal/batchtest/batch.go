@@ -170,11 +170,18 @@ func (b Batch) Bytes() []byte {
 		Records:              b.section(baseTimestamp),
 	}
 	b.overrides.apply(&rb)
-	rb.Length = int32(len(rb.Records) + headerLen - 12)
-	raw := FixCRC(rb.AppendTo(nil))
+	raw := Seal(rb)
 	for _, mutate := range b.mutations {
 		raw = mutate(raw)
 	}
+	return raw
+}
+
+// Seal encodes a v2 batch with its true length and CRC.
+func Seal(rb kmsg.RecordBatch) []byte {
+	rb.Length = int32(len(rb.Records) + headerLen - 12)
+	raw := rb.AppendTo(nil)
+	setCRC(raw)
 	return raw
 }
 

@@ -161,10 +161,14 @@ func setLength(raw []byte, n int32) []byte {
 // starting at the magic byte. FixCRC panics if the header is too short.
 func FixCRC(raw []byte) []byte {
 	raw = slices.Clone(raw)
+	setCRC(raw)
+	return raw
+}
+
+func setCRC(raw []byte) {
 	if raw[16] < 2 {
 		binary.BigEndian.PutUint32(raw[12:], crc32.ChecksumIEEE(raw[16:]))
-		return raw
+		return
 	}
 	binary.BigEndian.PutUint32(raw[17:], crc32.Checksum(raw[21:], castagnoli))
-	return raw
 }

@@ -37,15 +37,19 @@ func At(offset int64) Record {
 
 // encode encodes r relative to a batch's base offset and base timestamp.
 func (r Record) encode(baseOffset, baseTimestamp int64) []byte {
-	rec := kmsg.Record{
+	return EncodeRecord(kmsg.Record{
 		TimestampDelta64: r.Timestamp - baseTimestamp,
 		OffsetDelta:      int32(r.Offset - baseOffset),
 		Key:              r.Key,
 		Value:            r.Value,
 		Headers:          r.Headers,
-	}
-	// Strip the zero length prefix, which takes one byte.
-	body := rec.AppendTo(nil)[1:]
+	})
+}
+
+// EncodeRecord encodes a record with its true length.
+func EncodeRecord(r kmsg.Record) []byte {
+	r.Length = 0
+	body := r.AppendTo(nil)[1:] // a zero length takes one byte
 	return prefixed(int32(len(body)), body)
 }
 

@@ -2,20 +2,17 @@ package kafkatest
 
 import (
 	"bytes"
-	"encoding/binary"
 	"fmt"
-	"hash/crc32"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/batchtest"
 )
 
 // transactionalBit marks a batch as part of a transaction (KIP-98).
 const transactionalBit = 1 << 4
-
-// crcStart is the position of the first byte that a batch's CRC covers.
-const crcStart = 21
 
 // Record is one record to produce.
 type Record struct {
@@ -82,29 +79,13 @@ func (b Batch) encode(producer producerFields) ([]byte, error) {
 		rb.Attributes |= int16(codec)
 	}
 	rb.Records = bytes.Clone(records)
-	return seal(rb), nil
+	return batchtest.Seal(rb), nil
 }
 
-// seal serializes rb and fills in its length and CRC.
-func seal(rb kmsg.RecordBatch) []byte {
-	raw := rb.AppendTo(nil)
-	binary.BigEndian.PutUint32(raw[8:], uint32(len(raw)-12)) // bytes after the length field
-	crc := crc32.Checksum(raw[crcStart:], crc32.MakeTable(crc32.Castagnoli))
-	binary.BigEndian.PutUint32(raw[crcStart-4:], crc)
-	return raw
-}
-
-func (b Batch) encodeRecords() []byte {
-	var out []byte
+func (b Batch) encodeRecords() (out []byte) {
 	for i, r := range b.Records {
-		kr := kmsg.NewRecord()
-		kr.TimestampDelta64 = int64(i)
-		kr.OffsetDelta = int32(i)
-		kr.Key, kr.Value, kr.Headers = r.Key, r.Value, r.Headers
-		// Encode once to measure the record, excluding the one-byte zero length,
-		// then again with the real length.
-		kr.Length = int32(len(kr.AppendTo(nil)) - 1)
-		out = kr.AppendTo(out)
+		record := kmsg.Record{TimestampDelta64: int64(i), OffsetDelta: int32(i), Key: r.Key, Value: r.Value, Headers: r.Headers}
+		out = append(out, batchtest.EncodeRecord(record)...)
 	}
 	return out
 }

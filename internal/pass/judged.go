@@ -21,10 +21,8 @@ func shouldKeep(o *Options, b *scanned, v abortset.Verdict) bool {
 
 // count sets the statistics of r and returns the number of batches to keep.
 func (j *judged) count(o *Options, r *Result) (kept int) {
-	size := int64(0)
 	for i, v := range j.verdicts {
 		b := &j.batches[i]
-		size += int64(b.size)
 		switch v {
 		case abortset.Drop:
 			r.Counts.AbortedBatches++
@@ -42,7 +40,6 @@ func (j *judged) count(o *Options, r *Result) (kept int) {
 			}
 		}
 	}
-	r.Counts.ScannedBytes = size
 	return kept
 }
 

@@ -81,7 +81,6 @@ func (k *Kept) First() int64 {
 type Counts struct {
 	AbortedBatches, AbortedRecords, AbortedBytes int64
 	ControlBatches                               int64
-	ScannedBytes                                 int64
 }
 
 // Markers counts the transaction markers among the control batches. It is zero
@@ -106,7 +105,6 @@ type Result struct {
 
 	CompressedBytes int // size of the kept v2 batches that are compressed
 
-	Complete  int   // number of complete batches
 	Next      int64 // next fetch offset, never below Options.Offset
 	NextEpoch int32 // partition leader epoch of the last complete batch; -1 if unknown or none
 	Counts    Counts
@@ -187,7 +185,6 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	res := Result{Next: o.Offset, NextEpoch: -1}
 	s.batches, s.headers = s.batches[:0], s.headers[:0]
 	res.Err = s.readHeaders(&o, records)
-	res.Complete = len(s.batches)
 
 	verdicts, anomalies := s.verdicts(&o, list)
 	first := 0 // earlier batches end below the fetch offset

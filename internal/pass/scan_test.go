@@ -22,11 +22,10 @@ func TestScanPositionsAndCounts(t *testing.T) {
 		list []int64
 		o    pass.Options
 
-		kept     []int64 // base offsets
-		next     int64
-		epoch    int32
-		complete int
-		counts   pass.Counts
+		kept   []int64 // base offsets
+		next   int64
+		epoch  int32
+		counts pass.Counts
 	}{
 		{
 			name: "empty response keeps the position",
@@ -37,10 +36,9 @@ func TestScanPositionsAndCounts(t *testing.T) {
 			name: "delivered, aborted and control batches",
 			log:  batchtest.Log{plain(0, 1), txn(2, 4), batchtest.Abort(5, 7), txn(6, 6), batchtest.Commit(7, 7)},
 			list: []int64{7, 2},
-			kept: []int64{0, 6}, next: 8, complete: 5,
+			kept: []int64{0, 6}, next: 8,
 			counts: pass.Counts{
 				AbortedBatches: 1, AbortedRecords: 3, AbortedBytes: size(txn(2, 4)), ControlBatches: 2,
-				ScannedBytes: size(plain(0, 1), txn(2, 4), batchtest.Abort(5, 7), txn(6, 6), batchtest.Commit(7, 7)),
 			},
 		},
 		{
@@ -48,53 +46,50 @@ func TestScanPositionsAndCounts(t *testing.T) {
 			log:  batchtest.Log{txn(0, 1), batchtest.Abort(2, 7)},
 			list: []int64{7, 0},
 			o:    pass.Options{ReadUncommitted: true},
-			kept: []int64{0}, next: 3, complete: 2,
-			counts: pass.Counts{ControlBatches: 1, ScannedBytes: size(txn(0, 1), batchtest.Abort(2, 7))},
+			kept: []int64{0}, next: 3,
+			counts: pass.Counts{ControlBatches: 1},
 		},
 		{
 			name: "KeepControl keeps control batches",
 			log:  batchtest.Log{txn(0, 1), batchtest.Abort(2, 7)},
 			list: []int64{7, 0},
 			o:    pass.Options{KeepControl: true},
-			kept: []int64{2}, next: 3, complete: 2,
+			kept: []int64{2}, next: 3,
 			counts: pass.Counts{
 				AbortedBatches: 1, AbortedRecords: 2, AbortedBytes: size(txn(0, 1)), ControlBatches: 1,
-				ScannedBytes: size(txn(0, 1), batchtest.Abort(2, 7)),
 			},
 		},
 		{
 			name: "KeepControl with read_uncommitted",
 			log:  batchtest.Log{txn(0, 1), batchtest.Commit(2, 7)},
 			o:    pass.Options{KeepControl: true, ReadUncommitted: true},
-			kept: []int64{0, 2}, next: 3, complete: 2,
-			counts: pass.Counts{ControlBatches: 1, ScannedBytes: size(txn(0, 1), batchtest.Commit(2, 7))},
+			kept: []int64{0, 2}, next: 3,
+			counts: pass.Counts{ControlBatches: 1},
 		},
 		{
 			name: "batches below the fetch offset are filtered but not counted",
 			log:  batchtest.Log{txn(0, 1), batchtest.Abort(2, 7), txn(3, 3), batchtest.Commit(4, 7)},
 			list: []int64{7, 0},
 			o:    pass.Options{Offset: 3},
-			kept: []int64{3}, next: 5, complete: 4,
-			counts: pass.Counts{ControlBatches: 1, ScannedBytes: size(txn(3, 3), batchtest.Commit(4, 7))},
+			kept: []int64{3}, next: 5,
+			counts: pass.Counts{ControlBatches: 1},
 		},
 		{
 			name: "batch containing the fetch offset is counted in full",
 			log:  batchtest.Log{plain(0, 9)},
 			o:    pass.Options{Offset: 9},
-			kept: []int64{0}, next: 10, complete: 1,
-			counts: pass.Counts{ScannedBytes: size(plain(0, 9))},
+			kept: []int64{0}, next: 10,
 		},
 		{
 			name: "fetch offset after all batches is unchanged",
 			log:  batchtest.Log{plain(0, 9)},
 			o:    pass.Options{Offset: 10},
-			next: 10, epoch: -1, complete: 1,
+			next: 10, epoch: -1,
 		},
 		{
 			name: "truncated batch ends the scan",
 			log:  batchtest.Log{plain(0, 1).LeaderEpoch(3), plain(2, 3).LeaderEpoch(4).Cut(1)},
-			kept: []int64{0}, next: 2, epoch: 3, complete: 1,
-			counts: pass.Counts{ScannedBytes: size(plain(0, 1))},
+			kept: []int64{0}, next: 2, epoch: 3,
 		},
 		{
 			name: "single truncated batch keeps the position",
@@ -104,38 +99,34 @@ func TestScanPositionsAndCounts(t *testing.T) {
 		{
 			name: "empty batches advance the position but are not kept",
 			log:  batchtest.Log{batchtest.Empty(0, 4).LeaderEpoch(1), plain(5, 5).LeaderEpoch(2), batchtest.Empty(6, 9).LeaderEpoch(5)},
-			kept: []int64{5}, next: 10, epoch: 5, complete: 3,
-			counts: pass.Counts{ScannedBytes: size(batchtest.Empty(0, 4), plain(5, 5), batchtest.Empty(6, 9))},
+			kept: []int64{5}, next: 10, epoch: 5,
 		},
 		{
 			name: "empty aborted batch is dropped",
 			log:  batchtest.Log{batchtest.Empty(0, 4).Txn(7), batchtest.Abort(5, 7)},
 			list: []int64{7, 0},
-			next: 6, complete: 2,
+			next: 6,
 			counts: pass.Counts{
 				AbortedBatches: 1, AbortedBytes: size(batchtest.Empty(0, 4)), ControlBatches: 1,
-				ScannedBytes: size(batchtest.Empty(0, 4), batchtest.Abort(5, 7)),
 			},
 		},
 		{
 			name: "empty control batch advances the position but is not kept",
 			log:  batchtest.Log{plain(0, 0), batchtest.EmptyControl(1, 7)},
 			o:    pass.Options{KeepControl: true},
-			kept: []int64{0}, next: 2, complete: 2,
-			counts: pass.Counts{ControlBatches: 1, ScannedBytes: size(plain(0, 0), batchtest.EmptyControl(1, 7))},
+			kept: []int64{0}, next: 2,
+			counts: pass.Counts{ControlBatches: 1},
 		},
 		{
 			name: "offset gaps are skipped",
 			log:  batchtest.Log{plain(3, 4), plain(10, 12).Keep(11)},
 			o:    pass.Options{Offset: 1},
-			kept: []int64{3, 10}, next: 13, complete: 2,
-			counts: pass.Counts{ScannedBytes: size(plain(3, 4), plain(10, 12).Keep(11))},
+			kept: []int64{3, 10}, next: 13,
 		},
 		{
 			name: "legacy messages are kept",
 			log:  batchtest.Log{batchtest.MessageV0(0, 0), batchtest.MessageV1(1, 3).Codec(batchtest.Gzip)},
-			kept: []int64{0, 3}, next: 4, epoch: -1, complete: 2,
-			counts: pass.Counts{AbortedRecords: 0, ScannedBytes: size(batchtest.MessageV0(0, 0), batchtest.MessageV1(1, 3).Codec(batchtest.Gzip))},
+			kept: []int64{0, 3}, next: 4, epoch: -1,
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -144,7 +135,6 @@ func TestScanPositionsAndCounts(t *testing.T) {
 			require.Equal(t, tt.kept, bases(res))
 			require.Equal(t, tt.next, res.Next)
 			require.Equal(t, tt.epoch, res.NextEpoch)
-			require.Equal(t, tt.complete, res.Complete)
 			require.Equal(t, tt.counts, res.Counts)
 			require.Empty(t, res.Anomalies)
 			for _, k := range res.Kept {
@@ -184,8 +174,6 @@ func TestScanStopsAtInvalidBatch(t *testing.T) {
 			require.Equal(t, []int64{0}, bases(res))
 			require.EqualValues(t, 2, res.Next)
 			require.EqualValues(t, 4, res.NextEpoch)
-			require.Equal(t, 1, res.Complete)
-			require.EqualValues(t, len(first.Bytes()), res.Counts.ScannedBytes)
 		})
 	}
 }

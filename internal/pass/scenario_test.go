@@ -154,7 +154,6 @@ func TestCaptures(t *testing.T) {
 			res := scanner.Scan(o, c.Bytes, batchtest.Aborted(list...))
 			require.NoError(t, res.Err)
 			require.Empty(t, res.Anomalies)
-			require.Equal(t, len(c.Batches), res.Complete)
 			require.Equal(t, end, res.Next)
 			require.Equal(t, epoch, res.NextEpoch)
 			got, err := decode(&pass.Decoder{}, res)

@@ -2,24 +2,17 @@ package fill
 
 import (
 	"bytes"
-	"encoding/binary"
-	"hash/crc32"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/bench/internal/dataset"
+	"example.com/readcommitted/internal/batchtest"
 )
 
-// Positions in a record batch, and its attribute bit for transactions.
-const (
-	lengthAt      = 8
-	crcAt         = 17
-	transactional = 0x10
-)
-
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+// transactional is a batch's attribute bit for transactions.
+const transactional = 0x10
 
 var codecs = map[string]kgo.CompressionCodec{
 	"none":   kgo.NoCompression(),
@@ -52,8 +45,7 @@ func encode(records ...kmsg.Record) kmsg.RecordBatch {
 	b := kmsg.RecordBatch{Magic: 2, NumRecords: n, LastOffsetDelta: n - 1, ProducerID: -1, ProducerEpoch: -1, FirstSequence: -1}
 	for i, r := range records {
 		r.OffsetDelta = int32(i)
-		r.Length = int32(len(r.AppendTo(nil)) - 1) // a length of 0 takes one byte
-		b.Records = r.AppendTo(b.Records)
+		b.Records = append(b.Records, batchtest.EncodeRecord(r)...)
 	}
 	return b
 }
@@ -62,8 +54,5 @@ func encode(records ...kmsg.Record) kmsg.RecordBatch {
 func seal(partition int32, b kmsg.RecordBatch) kmsg.ProduceRequestTopicPartition {
 	b.FirstTimestamp = time.Now().UnixMilli()
 	b.MaxTimestamp = b.FirstTimestamp
-	raw := b.AppendTo(nil)
-	binary.BigEndian.PutUint32(raw[lengthAt:], uint32(len(raw[lengthAt+4:])))
-	binary.BigEndian.PutUint32(raw[crcAt:], crc32.Checksum(raw[crcAt+4:], castagnoli))
-	return kmsg.ProduceRequestTopicPartition{Partition: partition, Records: raw}
+	return kmsg.ProduceRequestTopicPartition{Partition: partition, Records: batchtest.Seal(b)}
 }

@@ -10,15 +10,14 @@ import (
 // Reader tracks the records seen by a read_committed consumer or by the log
 // reader, which reads at read_uncommitted.
 type Reader struct {
-	c        *Checker
-	name     string
-	isLog    bool
-	closed   bool
-	next     []int64 // next expected offset, by partition
-	last     map[streamKey]uint64
-	open     []map[int64][]*part // log reader only: parts without a marker, by partition and producer ID
-	digests  []Digests           // ordered by partition
-	received int
+	c       *Checker
+	name    string
+	isLog   bool
+	closed  bool
+	next    []int64 // next expected offset, by partition
+	last    map[streamKey]uint64
+	open    []map[int64][]*part // log reader only: parts without a marker, by partition and producer ID
+	digests []Digests           // ordered by partition
 }
 
 // NewReader registers a read_committed consumer that reads every partition from the
@@ -45,13 +44,6 @@ func (r *Reader) Close() {
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()
 	r.closed = true
-}
-
-// Received returns the number of records that the reader has received.
-func (r *Reader) Received() int {
-	r.c.mu.Lock()
-	defer r.c.mu.Unlock()
-	return r.received
 }
 
 // Digests returns the digests of the records received from partition. The reader
@@ -87,7 +79,6 @@ func (r *Reader) locate(partition int, record Record) (p *part, v Value) {
 	}
 	r.next[partition] = record.Offset + 1
 	r.digests[partition].Add(record.Offset, record.Value)
-	r.received++
 	v, err := Parse(record.Value)
 	key := streamKey{v.Producer, partition}
 	st := c.streams[key]
@@ -263,12 +254,4 @@ func (r *Reader) ReadMarker(partition int, producerID, offset int64, outcome Txn
 		c.checkPart(p)
 	}
 	delete(r.open[partition], producerID)
-}
-
-// HasOpenTxn reports whether the log reader has seen transactional records in
-// partition that have no marker yet.
-func (r *Reader) HasOpenTxn(partition int) bool {
-	r.c.mu.Lock()
-	defer r.c.mu.Unlock()
-	return len(r.open[partition]) > 0
 }

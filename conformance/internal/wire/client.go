@@ -2,7 +2,6 @@ package wire
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"sync"
@@ -183,10 +182,4 @@ func (c *Client) setNegotiatedVersion(version int16) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.negotiated = version
-}
-
-// IsIndeterminate reports whether the broker may have applied a request that failed
-// with err.
-func IsIndeterminate(err error) bool {
-	return errors.Is(err, ErrDisconnected) || errors.Is(err, ErrTimeout) || errors.Is(err, ErrMalformed)
 }

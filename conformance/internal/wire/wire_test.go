@@ -57,7 +57,7 @@ func TestExchangeErrors(t *testing.T) {
 					return
 				}
 				require.ErrorIs(t, e.Err, c.want)
-				require.True(t, wire.IsIndeterminate(e.Err))
+				require.True(t, mayBeApplied(e.Err))
 				require.Nil(t, e.Response)
 				if c.bytes != "" {
 					require.Equal(t, c.bytes, string(e.Bytes))
@@ -174,7 +174,7 @@ func TestSeedsAreTriedInOrder(t *testing.T) {
 	c = client(t, wire.Config{Seeds: []string{closedAddr}})
 	err = c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err
 	require.ErrorIs(t, err, wire.ErrUnreachable)
-	require.False(t, wire.IsIndeterminate(err))
+	require.False(t, mayBeApplied(err))
 	require.ErrorIs(t, c.Do(t.Context(), 7, "a", metadataRequest()).Err, wire.ErrUnreachable, "unknown broker ID")
 }
 
@@ -187,7 +187,7 @@ func TestContextInterruptsRequest(t *testing.T) {
 		go func() { <-received; cancel() }()
 		err := c.Do(ctx, wire.Bootstrap, "a", metadataRequest()).Err
 		require.ErrorIs(t, err, context.Canceled)
-		require.True(t, wire.IsIndeterminate(err), "the broker received the request")
+		require.True(t, mayBeApplied(err), "the broker received the request")
 	})
 	t.Run("deadline expires in flight", func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -202,7 +202,7 @@ func TestContextInterruptsRequest(t *testing.T) {
 		cancel()
 		err = conn.Do(ctx, metadataRequest()).Err
 		require.ErrorIs(t, err, context.Canceled)
-		require.False(t, wire.IsIndeterminate(err), "nothing was sent")
+		require.False(t, mayBeApplied(err), "nothing was sent")
 		again, err := c.Conn(t.Context(), wire.Bootstrap, "b")
 		require.NoError(t, err)
 		require.Same(t, conn, again, "the connection is still usable")
@@ -248,7 +248,7 @@ func TestClose(t *testing.T) {
 		conn.Close()
 		err = conn.Do(t.Context(), metadataRequest()).Err
 		require.ErrorIs(t, err, wire.ErrUnreachable)
-		require.False(t, wire.IsIndeterminate(err), "nothing was sent")
+		require.False(t, mayBeApplied(err), "nothing was sent")
 		require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err)
 		require.EqualValues(t, 2, s.dials.Load())
 	})
@@ -413,4 +413,9 @@ func TestVersions(t *testing.T) {
 
 	require.EqualValues(t, 1, have(4, 12).TransactionVersion())
 	require.EqualValues(t, 2, wire.Versions{Features: map[string]int16{"transaction.version": 2}}.TransactionVersion())
+}
+
+// mayBeApplied reports whether the broker may have applied a request that failed with err.
+func mayBeApplied(err error) bool {
+	return errors.Is(err, wire.ErrDisconnected) || errors.Is(err, wire.ErrTimeout) || errors.Is(err, wire.ErrMalformed)
 }
