@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // withoutTopicIDs caps Fetch at the given version, and commits and offset fetches at
@@ -246,11 +247,11 @@ func TestCommitFailureOfOldTopicLeavesHealth(t *testing.T) {
 func TestOwnCommitOfOldTopicIsIgnored(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		env.produce(topic, 0, values(10)...)
-		w := &wire{dial: env.net.DialContext}
-		c := env.consumer(inGroup(manualCommit, w.option())...)
+		link := env.newLink()
+		c := env.consumer(inGroup(manualCommit, link.Option())...)
 		old := read(t, c, 10)
-		w.set(func(r wireRequest) bool {
-			if r.key() == kmsg.OffsetCommit {
+		link.SetRule(func(r rctest.Request) bool {
+			if r.Key() == kmsg.OffsetCommit {
 				env.recreateTopic()
 			}
 			return false
@@ -259,7 +260,7 @@ func TestOwnCommitOfOldTopicIsIgnored(t *testing.T) {
 		env.sleep(time.Second)
 		require.NoError(t, c.CommitRecords(t.Context(), old...))
 		require.EqualValues(t, 10, env.committed(0))
-		w.set(nil)
+		link.SetRule(nil)
 		env.produce(topic, 0, values(15)...)
 		c.ResumeFetchTopics(topic)
 		require.Equal(t, offsetRange(0, 14), offsetsOf(collectRecords(t, c, 15)))

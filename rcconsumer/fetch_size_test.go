@@ -1,11 +1,7 @@
 package rcconsumer_test
 
 import (
-	"context"
-	"net"
-	"os"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,46 +11,15 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
-
-// slowLink limits each connection to a rate in bytes per second.
-func (env *testEnv) slowLink(rate *atomic.Int64) kgo.Opt {
-	return kgo.Dialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := env.net.DialContext(ctx, network, addr)
-		if err != nil {
-			return nil, err
-		}
-		return &rateLimitedConn{Conn: conn, rate: rate}, nil
-	})
-}
-
-type rateLimitedConn struct {
-	net.Conn
-	rate     *atomic.Int64
-	deadline atomic.Pointer[time.Time]
-}
-
-func (c *rateLimitedConn) SetReadDeadline(at time.Time) error {
-	c.deadline.Store(&at)
-	return c.Conn.SetReadDeadline(at)
-}
-
-func (c *rateLimitedConn) Read(p []byte) (int, error) {
-	rate := c.rate.Load()
-	n, err := c.Conn.Read(p[:min(int64(len(p)), rate/10)])
-	time.Sleep(time.Duration(n) * time.Second / time.Duration(rate))
-	if at := c.deadline.Load(); at != nil && !at.IsZero() && time.Now().After(*at) {
-		return n, os.ErrDeadlineExceeded
-	}
-	return n, err
-}
 
 func TestSlowLinkDeliversEveryRecord(t *testing.T) {
 	t.Parallel()
 	const megabyte = 1_000_000
 	for name, test := range map[string]struct {
 		partitions int32 // each has one batch of a megabyte
-		rate       int64
+		rate       int
 		opts       []kgo.Opt
 		within     time.Duration
 	}{
@@ -69,9 +34,9 @@ func TestSlowLinkDeliversEveryRecord(t *testing.T) {
 				for p := range test.partitions {
 					env.stub(p, batchesOf(1, 10, megabyte/10, batchtest.None)...)
 				}
-				var rate atomic.Int64
-				rate.Store(test.rate)
-				c := env.consumer(append(test.opts, kgo.ConsumeTopics(topic), env.slowLink(&rate))...)
+				link := env.newLink()
+				link.SetShape(rctest.Shape{Bandwidth: test.rate})
+				c := env.consumer(append(test.opts, kgo.ConsumeTopics(topic), link.Option())...)
 				began := time.Now()
 				read(t, c, 10*int(test.partitions))
 				require.Less(t, time.Since(began), test.within)

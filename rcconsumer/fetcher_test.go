@@ -1,10 +1,6 @@
 package rcconsumer_test
 
 import (
-	"context"
-	"errors"
-	"net"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -66,52 +62,20 @@ func TestSteadyStatesDoNotBusyLoop(t *testing.T) {
 func TestDialFailuresBackOff(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		stubDefaultLog(env)
-		var reject atomic.Bool
-		var dials atomic.Int64
-		c := env.consumer(startAt(10), kgo.Dialer(func(ctx context.Context, network, host string) (net.Conn, error) {
-			dials.Add(1)
-			if reject.Load() {
-				return nil, &net.OpError{Op: "dial", Err: errors.New("connection refused")}
-			}
-			conn, err := env.net.DialContext(ctx, network, host)
-			if err != nil {
-				return nil, err
-			}
-			return &killableConn{Conn: conn, dead: &reject}, nil
-		}))
+		link := env.newLink()
+		c := env.consumer(startAt(10), link.Option())
 		readOffsets(t, c, 30)
-		reject.Store(true)
+		link.Disconnect()
 		time.Sleep(10 * time.Second)
-		before := dials.Load()
+		before := link.Traffic().Dials
 		requireEmptyPoll(t, c, 30*time.Second)
-		require.LessOrEqual(t, dials.Load()-before, int64(120))
-		reject.Store(false)
+		require.LessOrEqual(t, link.Traffic().Dials-before, 120)
+		link.Restore()
 		env.update(func() {
 			env.stubs[0].log, env.stubs[0].lso = append(env.stubs[0].log, singleRecordBatches(40, 49)...), 50
 		})
 		require.Equal(t, offsetRange(40, 49), readOffsets(t, c, 10))
 	})
-}
-
-// killableConn is a connection that fails while dead is set.
-type killableConn struct {
-	net.Conn
-	dead *atomic.Bool
-}
-
-func (m *killableConn) Read(b []byte) (int, error) {
-	n, err := m.Conn.Read(b)
-	if m.dead.Load() {
-		return 0, net.ErrClosed
-	}
-	return n, err
-}
-
-func (m *killableConn) Write(b []byte) (int, error) {
-	if m.dead.Load() {
-		return 0, net.ErrClosed
-	}
-	return m.Conn.Write(b)
 }
 
 func TestFullPartitionBufferDoesNotBusyLoop(t *testing.T) {
@@ -257,8 +221,8 @@ func TestChangesDoNotWaitForAnIdleLongPoll(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
 				env.produce(topic, 0, "a")
-				dialer := &faultyDialer{env: env}
-				c := env.consumer(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(5*time.Second), kgo.Dialer(dialer.dial))
+				link := env.newLink()
+				c := env.consumer(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(5*time.Second), link.Option())
 				read(t, c, 1)
 				for range 100 {
 					requireEmptyPoll(t, c, 33*time.Millisecond)
@@ -270,9 +234,7 @@ func TestChangesDoNotWaitForAnIdleLongPoll(t *testing.T) {
 				require.Empty(t, c.Health().Reasons)
 				requireEmptyPoll(t, c, 2*time.Second)
 				require.LessOrEqual(t, env.fetchesDuring(10*time.Second), 5, "long polling must resume")
-				dialer.mu.Lock()
-				defer dialer.mu.Unlock()
-				require.LessOrEqual(t, len(dialer.conns), 7)
+				require.LessOrEqual(t, link.Traffic().Connections, 7)
 			})
 		})
 	}

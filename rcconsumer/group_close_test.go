@@ -20,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // logLines is a slog handler that records messages.
@@ -68,31 +69,31 @@ func TestCloseWithoutAllowRebalanceTimesOut(t *testing.T) {
 
 func TestGroupCloseReturnsInEveryState(t *testing.T) {
 	slow := func(context.Context, *rcconsumer.Consumer, map[string][]int32) { time.Sleep(5 * time.Second) }
-	joining := func(*testing.T, *testEnv, *rcconsumer.Consumer, *killableNet) {}
+	joining := func(*testing.T, *testEnv, *rcconsumer.Consumer, *rctest.Link) {}
 	for name, tt := range map[string]struct {
 		opts   []kgo.Opt
-		before func(*testing.T, *testEnv, *rcconsumer.Consumer, *killableNet)
+		before func(*testing.T, *testEnv, *rcconsumer.Consumer, *rctest.Link)
 		limit  time.Duration
 	}{
-		"reading":              {before: func(t *testing.T, _ *testEnv, c *rcconsumer.Consumer, _ *killableNet) { readOffsets(t, c, 1) }, limit: time.Second},
+		"reading":              {before: func(t *testing.T, _ *testEnv, c *rcconsumer.Consumer, _ *rctest.Link) { readOffsets(t, c, 1) }, limit: time.Second},
 		"during the join":      {before: joining, limit: 10 * time.Second},
 		"during an assignment": {opts: []kgo.Opt{rcconsumer.OnPartitionsAssigned(slow)}, before: waitForAssignment, limit: 10 * time.Second},
-		"during a revocation": {opts: []kgo.Opt{rcconsumer.OnPartitionsRevoked(slow)}, limit: 15 * time.Second, before: func(t *testing.T, env *testEnv, c *rcconsumer.Consumer, _ *killableNet) {
+		"during a revocation": {opts: []kgo.Opt{rcconsumer.OnPartitionsRevoked(slow)}, limit: 15 * time.Second, before: func(t *testing.T, env *testEnv, c *rcconsumer.Consumer, _ *rctest.Link) {
 			readOffsets(t, c, 1)
 			env.join(nil)
 			time.Sleep(4 * time.Second)
 		}},
-		"connection lost": {limit: time.Minute, before: func(t *testing.T, _ *testEnv, c *rcconsumer.Consumer, net *killableNet) {
+		"connection lost": {limit: time.Minute, before: func(t *testing.T, _ *testEnv, c *rcconsumer.Consumer, link *rctest.Link) {
 			readOffsets(t, c, 1)
-			net.kill()
+			link.Disconnect()
 			time.Sleep(time.Second)
 		}},
 		"never connected": {limit: 10 * time.Second, opts: []kgo.Opt{kgo.Dialer(func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("refused") })}, before: joining},
-		"already left": {limit: time.Second, before: func(t *testing.T, _ *testEnv, c *rcconsumer.Consumer, _ *killableNet) {
+		"already left": {limit: time.Second, before: func(t *testing.T, _ *testEnv, c *rcconsumer.Consumer, _ *rctest.Link) {
 			readOffsets(t, c, 1)
 			c.LeaveGroup()
 		}},
-		"leaving": {limit: 5 * time.Second, before: func(t *testing.T, _ *testEnv, c *rcconsumer.Consumer, _ *killableNet) {
+		"leaving": {limit: 5 * time.Second, before: func(t *testing.T, _ *testEnv, c *rcconsumer.Consumer, _ *rctest.Link) {
 			readOffsets(t, c, 1)
 			require.NoError(t, c.LeaveGroupContext(noWait))
 		}},
@@ -100,9 +101,9 @@ func TestGroupCloseReturnsInEveryState(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
 				env.produce(topic, 0, "a")
-				net := &killableNet{dial: env.net.DialContext}
-				c := env.consumer(inGroup(append(append(opts, kgo.Dialer(net.DialContext), kgo.RetryTimeout(20*time.Second)), tt.opts...)...)...)
-				tt.before(t, env, c, net)
+				link := env.newLink()
+				c := env.consumer(inGroup(append(append(opts, link.Option(), kgo.RetryTimeout(20*time.Second)), tt.opts...)...)...)
+				tt.before(t, env, c, link)
 				poll := make(chan kgo.Fetches)
 				go func() {
 					for {
@@ -126,7 +127,7 @@ func TestGroupCloseReturnsInEveryState(t *testing.T) {
 	}
 }
 
-func waitForAssignment(t *testing.T, _ *testEnv, c *rcconsumer.Consumer, _ *killableNet) {
+func waitForAssignment(t *testing.T, _ *testEnv, c *rcconsumer.Consumer, _ *rctest.Link) {
 	eventually(t, "the assignment", func() bool { return len(assignment(c)) == 1 })
 }
 

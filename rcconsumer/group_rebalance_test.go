@@ -2,10 +2,8 @@ package rcconsumer_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"sync"
 	"testing"
 	"time"
@@ -88,8 +86,8 @@ func TestMemberCrashRedeliversOnlyUncommittedRecords(t *testing.T) {
 	forEachBalancer(t, 3, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
 		opts = append(opts, kgo.SessionTimeout(6*time.Second), kgo.RebalanceTimeout(3*time.Second))
 		env.SetGroupConfigs("g", map[string]string{"consumer.session.timeout.ms": "6000"})
-		net := &killableNet{dial: env.net.DialContext}
-		a := env.join(nil, append(opts, kgo.Dialer(net.DialContext), kgo.RetryTimeout(time.Second))...)
+		link := env.newLink()
+		a := env.join(nil, append(opts, link.Option(), kgo.RetryTimeout(time.Second))...)
 		env.produceNumbers(3, 1, 30)
 		requireConsumed(t, numbers(1, 30), a)
 		time.Sleep(11 * time.Second) // two auto-commits
@@ -100,7 +98,7 @@ func TestMemberCrashRedeliversOnlyUncommittedRecords(t *testing.T) {
 		}
 		env.produceNumbers(3, 31, 45)
 		requireConsumed(t, numbers(1, 45), a)
-		net.kill()
+		link.Disconnect()
 		a.stopPolling()
 		b := env.join(nil, opts...)
 		requireConsumed(t, numbers(31, 45), b)
@@ -108,37 +106,6 @@ func TestMemberCrashRedeliversOnlyUncommittedRecords(t *testing.T) {
 			require.GreaterOrEqual(t, r.offset, at[r.key])
 		}
 	}, "range", "sticky", "KIP-848")
-}
-
-// killableNet is a dialer whose connections can be permanently closed.
-type killableNet struct {
-	dial func(context.Context, string, string) (net.Conn, error)
-
-	mu    sync.Mutex
-	dead  bool
-	conns []net.Conn
-}
-
-func (n *killableNet) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.dead {
-		return nil, &net.OpError{Op: "dial", Err: errors.New("cut")}
-	}
-	conn, err := n.dial(ctx, network, addr)
-	if err == nil {
-		n.conns = append(n.conns, conn)
-	}
-	return conn, err
-}
-
-func (n *killableNet) kill() {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.dead = true
-	for _, c := range n.conns {
-		_ = c.Close()
-	}
 }
 
 func TestRegexGroupConsumesNewTopic(t *testing.T) {

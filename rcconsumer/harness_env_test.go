@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // testEnv is a kfake cluster, usually in a synctest bubble, that records the
@@ -112,6 +113,9 @@ func newTestEnv(t *testing.T, brokers int, partitions int32, settle func(), opts
 	cluster.ControlKey(int16(kmsg.OffsetForLeaderEpoch), env.onOffsetForLeaderEpoch)
 	return env
 }
+
+// newLink returns a link to the cluster.
+func (env *testEnv) newLink() *rctest.Link { return rctest.NewLink(env.net.DialContext) }
 
 // stub serves a partition from the given log. The LSO and high watermark start
 // at the log end offset.

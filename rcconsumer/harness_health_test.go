@@ -3,7 +3,6 @@ package rcconsumer_test
 import (
 	"context"
 	"errors"
-	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -14,64 +13,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
-// faultyDialer dials the test brokers and can simulate a network outage.
-type faultyDialer struct {
-	env *testEnv
-
-	mu    sync.Mutex
-	err   error  // if set, dials fail with this error
-	addr  string // if set, err applies only to this address
-	conns []net.Conn
-}
-
-func (d *faultyDialer) dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.err != nil && (d.addr == "" || d.addr == addr) {
-		return nil, d.err
-	}
-	conn, err := d.env.net.DialContext(ctx, network, addr)
-	if err == nil {
-		d.conns = append(d.conns, conn)
-	}
-	return conn, err
-}
-
-// disconnect closes all connections and makes new dials fail with err.
-func (d *faultyDialer) disconnect(err error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.err = err
-	for _, conn := range d.conns {
-		_ = conn.Close()
-	}
-	d.conns = nil
-}
-
-func (d *faultyDialer) restore() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.err = nil
-}
-
-// connRefused returns an error like that of dialling a closed port.
-func connRefused() error {
-	return &net.OpError{Op: "dial", Net: "tcp", Addr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 9092}, Err: refusedError{}}
-}
-
-type refusedError struct{}
-
-func (refusedError) Error() string   { return "refused" }
-func (refusedError) Timeout() bool   { return false }
-func (refusedError) Temporary() bool { return false }
-
-// healthConsumer is a consumer with a background poll loop and a faultyDialer.
+// healthConsumer is a consumer with a background poll loop and its own link.
 type healthConsumer struct {
 	*rcconsumer.Consumer
-	env    *testEnv
-	dialer *faultyDialer
+	link *rctest.Link
 
 	mu   sync.Mutex
 	stop func()  // stops the poll loop
@@ -86,8 +34,8 @@ func (hc *healthConsumer) pollErrors() []error {
 
 func (env *testEnv) healthConsumer(opts ...kgo.Opt) *healthConsumer {
 	env.t.Helper()
-	hc := &healthConsumer{env: env, dialer: &faultyDialer{env: env}}
-	hc.Consumer = env.consumer(append(opts, kgo.Dialer(hc.dialer.dial))...)
+	hc := &healthConsumer{link: env.newLink()}
+	hc.Consumer = env.consumer(append(opts, hc.link.Option())...)
 	hc.startPolling()
 	env.t.Cleanup(hc.stopPolling)
 	return hc

@@ -2,6 +2,7 @@ package rcconsumer_test
 
 import (
 	"context"
+	"regexp"
 	"testing"
 	"time"
 
@@ -51,8 +52,8 @@ func persistentFault(stub kfake.Fault) (begin, end func(*testEnv, *healthConsume
 
 var fetchFaults = []healthFault{
 	{
-		name: "all brokers unreachable", cause: rcconsumer.CauseUnreachable, text: "dial 127.0.0.1:9092", unready: true,
-		inject: func(_ *testEnv, hc *healthConsumer) { hc.dialer.disconnect(connRefused()) }, repair: func(_ *testEnv, hc *healthConsumer) { hc.dialer.restore() },
+		name: "all brokers unreachable", cause: rcconsumer.CauseUnreachable, text: "dial localhost:909", unready: true,
+		inject: func(_ *testEnv, hc *healthConsumer) { hc.link.Disconnect() }, repair: func(_ *testEnv, hc *healthConsumer) { hc.link.Restore() },
 	},
 	{
 		name: "one broker disconnects", cause: rcconsumer.CauseBroker, text: "broker 1 (connection closed immediately",
@@ -169,7 +170,7 @@ func testFaultAndRecovery(t *testing.T, env *testEnv, fault healthFault, hc *hea
 		time.Sleep(20 * time.Second)
 		h, r := hc.waitForCause(t, fault.cause)
 		require.Equal(t, first.Since, r.Since, "%q", h.Reasons)
-		require.Equal(t, first.Text, r.Text)
+		require.Equal(t, withoutPorts(first.Text), withoutPorts(r.Text))
 		require.Equal(t, time.Since(r.Since), r.Age)
 		require.Equal(t, !fault.unready, h.Ready, "%q", h.Reasons)
 		require.True(t, h.Live)
@@ -186,6 +187,11 @@ func testFaultAndRecovery(t *testing.T, env *testEnv, fault healthFault, hc *hea
 	require.False(t, r.Since.Before(again), "%q", h.Reasons)
 	fault.repair(env, hc)
 	hc.waitHealthy(t)
+}
+
+// withoutPorts hides which broker a text names. In an outage, it is the one that failed last.
+func withoutPorts(text string) string {
+	return regexp.MustCompile(`localhost:\d+`).ReplaceAllString(text, "localhost")
 }
 
 // Health gives the offset of the batch, so that an operator can seek past it.
@@ -462,11 +468,11 @@ func TestUnassignmentClearsCommitFailure(t *testing.T) {
 // expires.
 func TestIdleClientFailureExpires(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		dialer := &faultyDialer{env: env}
-		c := env.consumer(kgo.Dialer(dialer.dial))
+		link := env.newLink()
+		c := env.consumer(link.Option())
 		require.NoError(t, c.Ping(t.Context()))
 		time.Sleep(time.Minute)
-		dialer.disconnect(connRefused())
+		link.Disconnect()
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		require.Error(t, c.Ping(ctx))

@@ -343,10 +343,7 @@ func TestUnreachableCoordinatorIsNotClusterOutage(t *testing.T) {
 		require.NoError(t, err)
 		hc := env.healthConsumer(inGroup(opts...)...)
 		hc.waitHealthy(t)
-		hc.dialer.mu.Lock()
-		hc.dialer.addr = env.ListenAddrs()[env.CoordinatorFor("g")]
-		hc.dialer.mu.Unlock()
-		hc.dialer.disconnect(connRefused())
+		hc.link.Disconnect(env.ListenAddrs()[env.CoordinatorFor("g")])
 		for range 300 {
 			time.Sleep(time.Second)
 			h := hc.Health()
@@ -354,7 +351,7 @@ func TestUnreachableCoordinatorIsNotClusterOutage(t *testing.T) {
 		}
 		_, r := hc.waitForCause(t, rcconsumer.CauseGroup)
 		require.Greater(t, r.Age, 4*time.Minute)
-		hc.dialer.restore()
+		hc.link.Restore()
 		hc.waitHealthy(t)
 	}, "range", "KIP-848")
 }
@@ -368,10 +365,10 @@ func TestGroupRecoveryResetsFailureAge(t *testing.T) {
 			hc.waitHealthy(t)
 			time.Sleep(20 * time.Second) // some heartbeats
 			began := time.Now()
-			hc.dialer.disconnect(connRefused())
+			hc.link.Disconnect()
 			_, r := hc.waitForCause(t, rcconsumer.CauseGroup)
 			require.WithinDuration(t, began, r.Since, 6*time.Second, "the failure may date from the last successful heartbeat")
-			hc.dialer.restore()
+			hc.link.Restore()
 		}
 	}, "range", "cooperative", "KIP-848")
 }
@@ -382,7 +379,7 @@ func TestHealthReportsWaitForDeadMember(t *testing.T) {
 	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
 		killed := env.healthConsumer(inGroup(opts...)...)
 		killed.waitHealthy(t)
-		killed.dialer.disconnect(connRefused())
+		killed.link.Disconnect()
 		hc := env.healthConsumer(inGroup(opts...)...)
 		h, r := hc.waitForCause(t, rcconsumer.CauseStarting, "the member has not joined group g yet: the coordinator is waiting for other members")
 		require.False(t, h.Ready)

@@ -46,8 +46,9 @@ func TestHealthOfIdleConsumer(t *testing.T) {
 func TestHealthWithUnreachableCluster(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		env.stub(0)
-		dialer := &faultyDialer{env: env, err: connRefused()}
-		c := env.consumer(kgo.ConsumeTopics(topic), kgo.Dialer(dialer.dial))
+		link := env.newLink()
+		link.Disconnect()
+		c := env.consumer(kgo.ConsumeTopics(topic), link.Option())
 		h := c.Health()
 		require.False(t, h.Ready)
 		require.True(t, h.Live)
@@ -60,7 +61,7 @@ func TestHealthWithUnreachableCluster(t *testing.T) {
 			rcconsumer.CauseUnreachable, rcconsumer.CauseStarting, rcconsumer.CauseBroker, rcconsumer.CauseMetadata,
 		}, causes(h))
 		require.InDelta(t, longIdle, h.Details[0].Age, float64(time.Second))
-		dialer.restore()
+		link.Restore()
 		eventually(t, "a response", func() bool { h := c.Health(); return h.Ready && len(h.Reasons) == 0 })
 	})
 }
@@ -303,8 +304,8 @@ func bodyOf(t *testing.T, r *http.Response) string {
 func TestHealthzProbes(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		env.stub(0)
-		dialer := &faultyDialer{env: env}
-		c := env.consumer(kgo.ConsumeTopics(topic), kgo.Dialer(dialer.dial))
+		link := env.newLink()
+		c := env.consumer(kgo.ConsumeTopics(topic), link.Option())
 		for _, target := range []string{"", "?live", "?live=1", "?live=true", "?live=0"} {
 			eventually(t, "status 200", func() bool { return probeHealthz(c, http.MethodGet, target).StatusCode == http.StatusOK })
 		}
@@ -313,7 +314,7 @@ func TestHealthzProbes(t *testing.T) {
 		require.Equal(t, "no-store", r.Header.Get("Cache-Control"))
 		require.Equal(t, `{"schema":"readcommitted.health/1","ready":true,"live":true,"reasons":[]}`+"\n", bodyOf(t, r))
 
-		dialer.disconnect(connRefused())
+		link.Disconnect()
 		eventually(t, "status 503", func() bool { return probeHealthz(c, http.MethodGet, "").StatusCode == http.StatusServiceUnavailable })
 		require.Equal(t, http.StatusServiceUnavailable, probeHealthz(c, http.MethodGet, "?live=0").StatusCode)
 		require.Equal(t, http.StatusOK, probeHealthz(c, http.MethodGet, "?live=1").StatusCode, "an outage must not fail liveness")

@@ -13,6 +13,7 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // The tests in this file measure the process heap, so they must not run in
@@ -22,8 +23,9 @@ const mib = 1 << 20
 
 // heapMeter measures the live heap that a client adds to a testEnv.
 type heapMeter struct {
-	dialer faultyDialer
-	base   int64
+	env  *testEnv
+	link *rctest.Link
+	base int64
 }
 
 // stubAll stubs each partition with a log, and returns a heapMeter that excludes
@@ -37,22 +39,22 @@ func (env *testEnv) stubAll(partitions int32, log func(partition int32) batchtes
 			f.fetch(partitionFetch{}, 1, true) // encodes the log
 		}
 	})
-	meter := &heapMeter{dialer: faultyDialer{env: env}}
+	meter := &heapMeter{env: env, link: env.newLink()}
 	meter.base = meter.live()
 	return meter
 }
 
 func (meter *heapMeter) opts(more ...kgo.Opt) []kgo.Opt {
-	return append(more, kgo.ConsumeTopics(topic), kgo.Dialer(meter.dialer.dial))
+	return append(more, kgo.ConsumeTopics(topic), meter.link.Option())
 }
 
 // live lets the client fill its buffer and returns the live bytes. It
 // disconnects while measuring, because kfake keeps a write buffer per connection.
 func (meter *heapMeter) live() int64 {
-	meter.dialer.env.sleep(10 * time.Second)
-	meter.dialer.disconnect(connRefused())
-	defer meter.dialer.restore()
-	meter.dialer.env.sleep(time.Second)
+	meter.env.sleep(10 * time.Second)
+	meter.link.Disconnect()
+	defer meter.link.Restore()
+	meter.env.sleep(time.Second)
 	runtime.GC()
 	runtime.GC() // empties the sync.Pools
 	var m runtime.MemStats

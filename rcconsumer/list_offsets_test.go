@@ -2,10 +2,8 @@ package rcconsumer_test
 
 import (
 	"bytes"
-	"context"
 	"encoding/binary"
 	"errors"
-	"net"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -18,6 +16,7 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // Sources: KAFKA-2334 and redpanda#11130, OFFSET_NOT_AVAILABLE right after an
@@ -191,43 +190,19 @@ func TestFailingListOffsetsDelaysNoOtherPartition(t *testing.T) {
 	})
 }
 
-// slowConn delays each response by a duration that depends on the request.
-type slowConn struct {
-	net.Conn
-	delay func(request []byte) time.Duration
-	due   atomic.Int64 // the delay of the next read
-	done  <-chan struct{}
-}
-
-func (c *slowConn) Write(b []byte) (int, error) {
-	c.due.Add(int64(c.delay(b)))
-	return c.Conn.Write(b)
-}
-
-func (c *slowConn) Read(b []byte) (int, error) {
-	select {
-	case <-time.After(time.Duration(c.due.Swap(0))):
-	case <-c.done:
-	}
-	return c.Conn.Read(b)
-}
-
 func TestSlowTimestampLookupDoesNotDelayOthers(t *testing.T) {
 	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
 		env.stub(0, singleRecordBatches(0, 9)...)
 		env.stub(1, singleRecordBatches(0, 2)...)
 		at := batchtest.Timestamp(5)
-		delay := func(request []byte) time.Duration {
-			if bytes.Contains(request, binary.BigEndian.AppendUint64(nil, uint64(at))) {
+		link := env.newLink()
+		link.SetDelay(func(r rctest.Request) time.Duration {
+			if bytes.Contains(r.Frame, binary.BigEndian.AppendUint64(nil, uint64(at))) {
 				return 16 * time.Second
 			}
 			return 0
-		}
-		c := env.consumer(
-			kgo.Dialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
-				conn, err := env.net.DialContext(ctx, network, addr)
-				return &slowConn{Conn: conn, delay: delay, done: env.done}, err
-			}),
+		})
+		c := env.consumer(link.Option(),
 			kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AfterMilli(at), 1: kgo.NewOffset().AtStart()}}))
 		require.Equal(t, offsetRange(0, 2), offsets(poll(c, time.Second)))
 		require.Equal(t, offsetRange(5, 9), offsets(poll(c, 17*time.Second)))

@@ -2,7 +2,6 @@ package rcconsumer_test
 
 import (
 	"context"
-	"net"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -14,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // commitError commits an offset for partition 0 and returns the request or
@@ -131,16 +131,14 @@ func TestMaxPollIntervalRejoinsAfterADelayedPurge(t *testing.T) {
 	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
 		env.produce(topic, 0, "a")
 		var delay atomic.Int64
-		slowMetadata := kgo.Dialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
-			conn, err := env.net.DialContext(ctx, network, addr)
-			return &slowConn{Conn: conn, done: env.done, delay: func(frame []byte) time.Duration {
-				if (wireRequest{Frame: frame}).key() != kmsg.Metadata {
-					return 0
-				}
-				return time.Duration(delay.Swap(0))
-			}}, err
+		link := env.newLink()
+		link.SetDelay(func(r rctest.Request) time.Duration {
+			if r.Key() != kmsg.Metadata {
+				return 0
+			}
+			return time.Duration(delay.Swap(0))
 		})
-		c := env.consumer(inGroup(append(opts, manualCommit, rcconsumer.MaxPollInterval(2*time.Second), slowMetadata)...)...)
+		c := env.consumer(inGroup(append(opts, manualCommit, rcconsumer.MaxPollInterval(2*time.Second), link.Option())...)...)
 		read(t, c, 1)
 		env.sleep(1500 * time.Millisecond)
 		delay.Store(int64(4 * time.Second))

@@ -2,7 +2,6 @@ package rcconsumer_test
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
@@ -18,6 +17,7 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // newConsumer returns a Consumer with ReturnOnProgress that is closed when the
@@ -231,78 +231,37 @@ func (r *requestCounter) total() int {
 	return n
 }
 
-// fetchSniffer decodes the Fetch requests that a client writes to its
-// connections.
+// fetchSniffer keeps the Fetch requests that a client sends.
 type fetchSniffer struct {
-	mu       sync.Mutex
-	fetches  []*kmsg.FetchRequest
-	parseErr error
+	mu   sync.Mutex
+	sent []rctest.Request
 }
 
 // dialer returns an option that attaches the sniffer to a client.
 func (sniffer *fetchSniffer) dialer() kgo.Opt {
-	return kgo.Dialer(func(ctx context.Context, network, host string) (net.Conn, error) {
-		var d net.Dialer
-		conn, err := d.DialContext(ctx, network, host)
-		if err != nil {
-			return nil, err
+	link := rctest.NewLink(new(net.Dialer).DialContext)
+	link.SetRule(func(r rctest.Request) (lose bool) {
+		if r.Key() == kmsg.Fetch {
+			sniffer.mu.Lock()
+			defer sniffer.mu.Unlock()
+			sniffer.sent = append(sniffer.sent, r)
 		}
-		return &sniffedConn{Conn: conn, sniffer: sniffer}, nil
+		return false
 	})
+	return link.Option()
 }
 
 // seen returns the Fetch requests so far.
-func (sniffer *fetchSniffer) seen(t *testing.T) []*kmsg.FetchRequest {
+func (sniffer *fetchSniffer) seen(t *testing.T) (fetches []*kmsg.FetchRequest) {
 	t.Helper()
 	sniffer.mu.Lock()
 	defer sniffer.mu.Unlock()
-	require.NoError(t, sniffer.parseErr)
-	return sniffer.fetches
-}
-
-type sniffedConn struct {
-	net.Conn
-	sniffer *fetchSniffer
-	pending []byte
-}
-
-func (c *sniffedConn) Write(b []byte) (int, error) {
-	n, err := c.Conn.Write(b)
-	c.pending = append(c.pending, b[:n]...)
-	for len(c.pending) >= 4 {
-		size := 4 + int(binary.BigEndian.Uint32(c.pending))
-		if len(c.pending) < size {
-			break
-		}
-		c.sniffer.parseFrame(c.pending[4:size])
-		c.pending = c.pending[size:]
+	for _, r := range sniffer.sent {
+		req, err := r.Decode()
+		require.NoError(t, err)
+		fetches = append(fetches, req.(*kmsg.FetchRequest))
 	}
-	return n, err
-}
-
-// parseFrame records a Fetch request. A frame holds the API key, version,
-// correlation ID, client ID, tagged fields (flexible versions only) and body.
-func (sniffer *fetchSniffer) parseFrame(b []byte) {
-	if int16(binary.BigEndian.Uint16(b)) != keyFetch {
-		return
-	}
-	req := kmsg.NewPtrFetchRequest()
-	req.Version = int16(binary.BigEndian.Uint16(b[2:]))
-	body := b[8:]
-	if n := int16(binary.BigEndian.Uint16(body)); n > 0 {
-		body = body[n:]
-	}
-	body = body[2:]
-	if req.IsFlexible() {
-		body = body[1:] // kgo sends no tags
-	}
-	err := req.ReadFrom(append([]byte(nil), body...))
-	sniffer.mu.Lock()
-	defer sniffer.mu.Unlock()
-	if err != nil {
-		sniffer.parseErr = err
-	}
-	sniffer.fetches = append(sniffer.fetches, req)
+	return fetches
 }
 
 // fetchVersion limits the version of Fetch requests.

@@ -2,7 +2,6 @@ package rcconsumer_test
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
 	"slices"
 	"sync"
@@ -18,6 +17,7 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // committingClient is implemented by kgo.Client and Consumer.
@@ -102,17 +102,17 @@ func TestRealTransactSessionFollowsAMovedGroupCoordinator(t *testing.T) {
 	e.commit()
 }
 
-// txnRequests records the transactional requests on a wire as "name vN".
+// txnRequests records the transactional requests on a link as "name vN".
 type txnRequests struct {
 	mu   sync.Mutex
 	sent []string
 }
 
-func (r *txnRequests) record(req wireRequest) (lose bool) {
-	if key := req.key(); key == kmsg.AddOffsetsToTxn || key == kmsg.EndTxn {
+func (r *txnRequests) record(req rctest.Request) (lose bool) {
+	if key := req.Key(); key == kmsg.AddOffsetsToTxn || key == kmsg.EndTxn {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.sent = append(r.sent, fmt.Sprintf("%s v%d", key.Name(), binary.BigEndian.Uint16(req.Frame[6:])))
+		r.sent = append(r.sent, fmt.Sprintf("%s v%d", key.Name(), req.Version()))
 	}
 	return false
 }
@@ -155,7 +155,7 @@ func TestRealTransactSessionFollowsARaisedTransactionVersion(t *testing.T) {
 		steps := map[*etl]func(string){withOutput: withOutput.copy, without: without.read}
 		var requests txnRequests
 		for e, step := range steps {
-			e.wire.set(requests.record)
+			e.link.SetRule(requests.record)
 			step("a")
 			e.commit()
 			require.Equal(t, []string{"AddOffsetsToTxn v4", "EndTxn v4"}, requests.take())
@@ -163,10 +163,10 @@ func TestRealTransactSessionFollowsARaisedTransactionVersion(t *testing.T) {
 
 		setTransactionVersion(t, c, 2)
 		for e, step := range steps {
-			e.wire.lose(1, kmsg.Metadata) // kgo learns of the feature on a new connection
+			e.link.Lose(1, kmsg.Metadata) // kgo learns of the feature on a new connection
 			_, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), e.Client().Kgo())
 			require.NoError(t, err)
-			e.wire.set(requests.record)
+			e.link.SetRule(requests.record)
 			step("b")
 			e.commit()
 			if sent := requests.take(); e == withOutput {

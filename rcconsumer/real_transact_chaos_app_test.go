@@ -23,6 +23,7 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 const (
@@ -89,7 +90,7 @@ type txnReport struct {
 type copierEvent struct {
 	Partitions *int       // the new size of the assignment
 	Producing  *txnReport // before the transaction has any effect
-	Delayed    *wireRequest
+	Delayed    *rctest.Request
 	Held       bool
 	Ended      *txnReport
 }
@@ -174,15 +175,15 @@ func (a *copierApp) newSession(opts ...kgo.Opt) {
 	if a.Static {
 		opts = append(opts, kgo.InstanceID(a.ID))
 	}
-	w := &wire{dial: new(net.Dialer).DialContext}
-	w.set(a.onRequest)
+	link := rctest.NewLink(new(net.Dialer).DialContext)
+	link.SetRule(a.onRequest)
 	opts = append(opts, groupProtocols[a.Protocol]...)
 	a.session = must(rcconsumer.NewGroupTransactSession(append(opts,
 		kgo.SeedBrokers(a.Brokers...), kgo.ConsumeTopics(a.In), kgo.ConsumerGroup(a.Group), kgo.TransactionalID(a.ID), kgo.ClientID(a.ID),
 		kgo.DefaultProduceTopic(a.Out), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(100*time.Millisecond),
 		kgo.SessionTimeout(copierSessionTimeout), kgo.HeartbeatInterval(copierHeartbeat), kgo.AutoCommitInterval(500*time.Millisecond),
 		kgo.ProducerBatchMaxBytes(2*oversizedKey), kgo.ProducerBatchCompression(kgo.NoCompression()),
-		w.option(), rcconsumer.WithSlog(slog.Default()),
+		link.Option(), rcconsumer.WithSlog(slog.Default()),
 		rcconsumer.OnPartitionsAssigned(a.onRebalance(true)), rcconsumer.OnPartitionsRevoked(a.onRebalance(false)),
 	)...))
 }
@@ -314,20 +315,20 @@ func (a *copierApp) hold(at holdPoint) {
 // commitKeys include OffsetCommit, which a session must never send.
 var commitKeys = []kmsg.Key{kmsg.TxnOffsetCommit, kmsg.OffsetCommit, kmsg.EndTxn}
 
-// onRequest is the copier's wireRule.
-func (a *copierApp) onRequest(r wireRequest) (lose bool) {
+// onRequest is the copier's rctest.Rule.
+func (a *copierApp) onRequest(r rctest.Request) (lose bool) {
 	script, dial := a.script.Load(), new(net.Dialer).DialContext
-	if !slices.Contains(commitKeys, r.key()) {
+	if !slices.Contains(commitKeys, r.Key()) {
 		return false
 	}
 	if a.Replay && rand.IntN(10) == 0 {
-		time.AfterFunc(rand.N(time.Second), func() { _ = r.deliver(dial) }) // the broker may be down
+		time.AfterFunc(rand.N(time.Second), func() { _ = r.Deliver(dial) }) // the broker may be down
 	}
-	if script.Delay && a.firstOfType(r.key()) {
+	if script.Delay && a.firstOfType(r.Key()) {
 		copierEvent{Delayed: &r}.send()
 		return true
 	}
-	if r.key() != kmsg.EndTxn {
+	if r.Key() != kmsg.EndTxn {
 		return false
 	}
 	a.hold(beforeEndTxn)
@@ -336,7 +337,7 @@ func (a *copierApp) onRequest(r wireRequest) (lose bool) {
 		a.lost.Store(true)
 		return true
 	case script.LoseResponse && !a.lost.Swap(true):
-		return r.deliver(dial) == nil
+		return r.Deliver(dial) == nil
 	}
 	return script.LoseResponse && script.ShortDeadline // the outcome stays unknown
 }

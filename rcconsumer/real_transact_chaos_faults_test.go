@@ -167,7 +167,7 @@ func (p *pipeline) delayCommit(i int, f fault, kill bool) bool {
 	held := c.begin(txnScript{Hold: hold})
 	if held {
 		for _, r := range delayed {
-			require.NoError(p.t, r.deliver(new(net.Dialer).DialContext))
+			require.NoError(p.t, r.Deliver(new(net.Dialer).DialContext))
 		}
 	}
 	if kill {

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // recoveryLimit exceeds the transaction timeouts, which may block the input.
@@ -36,8 +38,8 @@ type copierProcess struct {
 type copierState struct {
 	partitions, commits int
 	held                bool
-	scripted            txnReport     // zero until the last script has ended
-	delayed             []wireRequest // by the last script
+	scripted            txnReport        // zero until the last script has ended
+	delayed             []rctest.Request // by the last script
 }
 
 func (x *chaos) startCopier(config copierConfig) *copierProcess {

@@ -14,6 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 const (
@@ -115,7 +117,7 @@ func (l *smLink) option() kgo.Opt {
 		client, server := net.Pipe()
 		c := &smConn{
 			link: l, broker: int32(slices.Index(addresses, address)), client: server, upstream: upstream,
-			requests: make(chan wireRequest, 64), closed: make(chan struct{}),
+			requests: make(chan rctest.Request, 64), closed: make(chan struct{}),
 		}
 		l.conns.Go(c.read)
 		l.conns.Go(c.serve)
@@ -154,7 +156,7 @@ type smConn struct {
 	link             *smLink
 	broker           int32
 	client, upstream net.Conn
-	requests         chan wireRequest
+	requests         chan rctest.Request
 	closed           chan struct{}
 
 	// Guarded by link.mu:
@@ -181,8 +183,8 @@ func (c *smConn) read() {
 		if err != nil {
 			return
 		}
-		r := wireRequest{Frame: frame}
-		if c.receive(r.key()) {
+		r := rctest.Request{Frame: frame}
+		if c.receive(r.Key()) {
 			time.Sleep(time.Millisecond) // lets the clock advance
 		}
 		c.requests <- r
@@ -221,8 +223,8 @@ func (c *smConn) serve() {
 	}
 }
 
-func (c *smConn) respond(r wireRequest) (response []byte, err error) {
-	l, key, faults := c.link, r.key(), c.link.currentFaults()
+func (c *smConn) respond(r rctest.Request) (response []byte, err error) {
+	l, key, faults := c.link, r.Key(), c.link.currentFaults()
 	var metadataDue time.Time
 	if key == kmsg.Metadata && time.Now().Before(faults.slowMetadataUntil) {
 		metadataDue = time.Now().Add(smMetadataDelay)
@@ -286,7 +288,7 @@ func (c *smConn) waitUntil(due func(smFaults) time.Time) bool {
 }
 
 // fetch serves a Fetch request. All versions in use are flexible.
-func (c *smConn) fetch(r wireRequest) ([]byte, error) {
+func (c *smConn) fetch(r rctest.Request) ([]byte, error) {
 	header := kbin.Reader{Src: r.Frame[6:]}
 	req := kmsg.NewPtrFetchRequest()
 	req.Version = header.Int16()

@@ -341,14 +341,14 @@ func TestRegexGroupDoesNotRecreateADeletedTopic(t *testing.T) {
 func TestRecreationBeforeTheFirstFetchFollowsResetPolicy(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		env.produce(topic, 0, values(6)...)
-		w := &wire{dial: env.net.DialContext}
-		first := w.lose(-1, kmsg.Fetch)
-		c := env.consumer(w.option(), kgo.ConsumeTopics(topic), kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+		link := env.newLink()
+		first := link.Lose(-1, kmsg.Fetch)
+		c := env.consumer(link.Option(), kgo.ConsumeTopics(topic), kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 		<-first
-		w.lose(-1, kmsg.Fetch, kmsg.Metadata)
+		link.Lose(-1, kmsg.Fetch, kmsg.Metadata)
 		env.recreateTopic()
 		end := env.beginTxn(topic, 0, values(8)...)
-		w.set(nil)
+		link.SetRule(nil)
 		env.sleep(10 * time.Second)
 		end(true)
 		require.Equal(t, offsetRange(0, 7), offsetsOf(collectRecords(t, c, 8)))

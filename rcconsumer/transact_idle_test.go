@@ -41,10 +41,10 @@ func (e *etl) stallIdleCommit(key kmsg.Key, open bool) (resume func()) {
 	if open {
 		require.NoError(e.t, e.Begin())
 	}
-	lost := e.wire.lose(-1, key)
+	lost := e.link.Lose(-1, key)
 	e.abortUpstream()
 	<-lost
-	return func() { e.wire.set(nil) }
+	return func() { e.link.SetRule(nil) }
 }
 
 // eachIdleStall runs test during idle commits that borrow an open transaction or

@@ -19,6 +19,7 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // commitStep is the nth request with a key that End sends.
@@ -116,15 +117,15 @@ func testOutcome(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt, kind stri
 	defer cancel()
 	var seen atomic.Int32
 	struck := *e
-	e.wire.set(func(r wireRequest) bool {
-		if r.key() != step.key {
+	e.link.SetRule(func(r rctest.Request) bool {
+		if r.Key() != step.key {
 			return false
 		}
 		if n := seen.Add(1); n != step.nth {
 			return n > step.nth && fault.lasting
 		}
 		if fault.delivered {
-			assert.NoError(t, r.deliver(c.Dial))
+			assert.NoError(t, r.Deliver(c.Dial))
 		}
 		if fault.action != nil {
 			fault.action(&struck, cancel)
@@ -141,7 +142,7 @@ func testOutcome(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt, kind stri
 	require.False(t, committed && err != nil, err)
 	require.True(t, committed || !fault.mustCommit, err)
 	unknown := errors.Is(err, rcconsumer.ErrTransactionOutcomeUnknown)
-	e.wire.set(nil)
+	e.link.SetRule(nil)
 
 	repeated := e.finishInUpperCase(opts)
 	if repeated {
@@ -180,11 +181,11 @@ func (e *etl) finishInUpperCase(opts []kgo.Opt) (repeated bool) {
 func TestTransactSessionStopsIfOutcomeStaysUnknown(t *testing.T) {
 	withETL(t, func(t *testing.T, e *etl) {
 		e.copy("a")
-		e.wire.lose(-1, kmsg.EndTxn)
+		e.link.Lose(-1, kmsg.EndTxn)
 		began := time.Now()
 		e.end(kgo.TryCommit, false, rcconsumer.ErrTransactionOutcomeUnknown)
 		require.InDelta(t, time.Minute, time.Since(began), float64(time.Second))
-		e.wire.set(nil)
+		e.link.SetRule(nil)
 		require.ErrorIs(t, e.Begin(), rcconsumer.ErrTransactionOutcomeUnknown)
 		e.end(kgo.TryAbort, false, rcconsumer.ErrTransactionOutcomeUnknown)
 	}, kgo.TransactionTimeout(time.Minute))
@@ -198,7 +199,7 @@ func TestTransactSessionEndIsBounded(t *testing.T) {
 				t.Run(fmt.Sprintf("%s commit=%t deadline=%v", key.Name(), try, deadline), func(t *testing.T) {
 					withETL(t, func(t *testing.T, e *etl) {
 						e.read("a")
-						lost := e.wire.lose(-1, key)
+						lost := e.link.Lose(-1, key)
 						e.Produce(t.Context(), kgo.StringRecord("a"), nil)
 						if key == kmsg.Produce {
 							<-lost
@@ -226,14 +227,14 @@ func TestTransactSessionEndIsBounded(t *testing.T) {
 func TestTransactSessionNeverCommitsAfterPlainError(t *testing.T) {
 	withETL(t, func(t *testing.T, e *etl) {
 		e.read("a")
-		e.wire.lose(-1, kmsg.Produce)
+		e.link.Lose(-1, kmsg.Produce)
 		e.Produce(t.Context(), kgo.StringRecord("lost"), nil)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := e.End(ctx, kgo.TryCommit)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.NotErrorIs(t, err, rcconsumer.ErrTransactionOutcomeUnknown)
-		e.wire.set(nil)
+		e.link.SetRule(nil)
 		require.NoError(t, e.Client().Flush(t.Context()))
 		e.end(kgo.TryCommit, false, nil)
 		e.copy("abc")
@@ -255,9 +256,9 @@ func TestTransactSessionAbortsAfterAbandonedOffsetCommit(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		var delayed atomic.Bool
-		e.wire.set(func(r wireRequest) bool {
-			assert.False(t, r.key() == kmsg.EndTxn && delayed.Load(), "the abort overtook the offsets")
-			if r.key() == kmsg.TxnOffsetCommit && ctx.Err() == nil {
+		e.link.SetRule(func(r rctest.Request) bool {
+			assert.False(t, r.Key() == kmsg.EndTxn && delayed.Load(), "the abort overtook the offsets")
+			if r.Key() == kmsg.TxnOffsetCommit && ctx.Err() == nil {
 				delayed.Store(true)
 				cancel()
 				time.Sleep(time.Second)
@@ -309,14 +310,14 @@ func TestRealTransactSessionIgnoresDelayedCommit(t *testing.T) {
 				e := newETL(t, c, protocol, kgo.InstanceID("copier"))
 				e.copy("abc")
 				e.commit()
-				delayed := e.wire.lose(1, kmsg.TxnOffsetCommit, kmsg.OffsetCommit)
+				delayed := e.link.Lose(1, kmsg.TxnOffsetCommit, kmsg.OffsetCommit)
 				commit(e)
 				c.Produce(t, e.in, 0, kafkatest.Values("d", "z"))
 				e.copy("d")
 				e.commit()
 				e.waitCommitted(e.Client().CommittedOffsets()[e.in][0].Offset)
-				e.wire.set(func(r wireRequest) bool { return r.key() != kmsg.Heartbeat && r.key() != kmsg.ApiVersions })
-				require.NoError(t, (<-delayed).deliver(c.Dial))
+				e.link.SetRule(func(r rctest.Request) bool { return r.Key() != kmsg.Heartbeat && r.Key() != kmsg.ApiVersions })
+				require.NoError(t, (<-delayed).Deliver(c.Dial))
 
 				e.start(protocol, kgo.InstanceID("copier"))
 				e.copy("z")

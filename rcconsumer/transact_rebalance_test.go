@@ -15,6 +15,7 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestTransactSessionAbortsAfterRevocation(t *testing.T) {
@@ -94,10 +95,10 @@ var expiringMember = []kgo.Opt{
 // missRebalance delays c's JoinGroup until c has been removed from the group and another
 // member has copied the input. It calls commit once c has rejoined, or, if the other
 // member stays, before c's SyncGroup.
-func (e *etl) missRebalance(c *rcconsumer.Consumer, w *wire, otherStays bool, commit func()) {
+func (e *etl) missRebalance(c *rcconsumer.Consumer, link *rctest.Link, otherStays bool, commit func()) {
 	join, sync := newBarrier(e.t), newBarrier(e.t)
-	w.set(func(r wireRequest) bool {
-		switch key := r.key(); {
+	link.SetRule(func(r rctest.Request) bool {
+		switch key := r.Key(); {
 		case key == kmsg.JoinGroup:
 			join.wait()
 		case key == kmsg.SyncGroup && otherStays:
@@ -161,7 +162,7 @@ func eachMissedRebalance(t *testing.T, test func(t *testing.T, e *etl, otherStay
 func TestRealTransactSessionAbortsAfterMissedRebalance(t *testing.T) {
 	eachMissedRebalance(t, func(_ *testing.T, e *etl, otherStays bool) {
 		e.copy("ab")
-		e.missRebalance(e.Client(), e.wire, otherStays, func() { e.end(kgo.TryCommit, false, nil) })
+		e.missRebalance(e.Client(), e.link, otherStays, func() { e.end(kgo.TryCommit, false, nil) })
 		e.requireOutput("abc")
 	})
 }
@@ -169,14 +170,14 @@ func TestRealTransactSessionAbortsAfterMissedRebalance(t *testing.T) {
 func TestRealGroupCommitsNothingAfterMissedRebalance(t *testing.T) {
 	eachMissedRebalance(t, func(t *testing.T, e *etl, otherStays bool) {
 		e.Close()
-		w, lost := &wire{dial: e.cluster.Dial}, new(callbackLog)
-		c, err := rcconsumer.New(append(append(e.cluster.Options(), expiringMember...), w.option(), kgo.ConsumerGroup(e.group),
+		link, lost := rctest.NewLink(e.cluster.Dial), new(callbackLog)
+		c, err := rcconsumer.New(append(append(e.cluster.Options(), expiringMember...), link.Option(), kgo.ConsumerGroup(e.group),
 			kgo.ConsumeTopics(e.in), kgo.DisableAutoCommit(), rcconsumer.OnPartitionsLost(lost.callback("lost")))...)
 		require.NoError(t, err)
 		t.Cleanup(c.Close)
 		stale := c.PollRecords(t.Context(), 1).Records()
 		require.Len(t, stale, 1)
-		e.missRebalance(c, w, otherStays, func() { require.NoError(t, c.CommitUncommittedOffsets(t.Context())) })
+		e.missRebalance(c, link, otherStays, func() { require.NoError(t, c.CommitUncommittedOffsets(t.Context())) })
 		require.Equal(t, []int32{0}, lost.partitions("lost"))
 		if !otherStays { // kgo would block the commit until SyncGroup has completed
 			if err := c.CommitRecords(t.Context(), stale...); err != nil {

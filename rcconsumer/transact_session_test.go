@@ -18,6 +18,7 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // etl is a session that copies a topic with the records a, b, c and a marker.
@@ -27,7 +28,7 @@ type etl struct {
 	cluster        *kafkatest.Cluster
 	in, out, group string
 	upstream       *kafkatest.Producer
-	wire           *wire
+	link           *rctest.Link
 }
 
 func newETL(t *testing.T, c *kafkatest.Cluster, opts ...kgo.Opt) *etl {
@@ -42,10 +43,10 @@ func newETL(t *testing.T, c *kafkatest.Cluster, opts ...kgo.Opt) *etl {
 
 // start replaces the session without closing it.
 func (e *etl) start(opts ...kgo.Opt) {
-	e.wire = &wire{dial: e.cluster.Dial}
+	e.link = rctest.NewLink(e.cluster.Dial)
 	s, err := rcconsumer.NewGroupTransactSession(slices.Concat(e.cluster.Options(), []kgo.Opt{
 		kgo.ConsumerGroup(e.group), kgo.TransactionalID(e.group), kgo.ConsumeTopics(e.in), kgo.DefaultProduceTopic(e.out),
-		kgo.AutoCommitInterval(time.Second), e.wire.option(),
+		kgo.AutoCommitInterval(time.Second), e.link.Option(),
 	}, opts)...)
 	require.NoError(e.t, err)
 	e.t.Cleanup(s.Close)

@@ -1,0 +1,2 @@
+// Package rctest is the test kit of package rcconsumer.
+package rctest
