@@ -191,8 +191,8 @@ func TestCommitWithoutGroupMatchesKgo(t *testing.T) {
 		cl, err := kgo.NewClient(opts...)
 		require.NoError(t, err)
 		defer cl.Close()
-		ref := &driver{groupClient: cl, t: t, env: env, transcript: new(transcript)}
-		ours := &driver{groupClient: env.consumer(kgo.ConsumeTopics(topic)), t: t, env: env, isConsumer: true, transcript: new(transcript)}
+		ref := env.newDriver(cl)
+		ours := env.newDriver(env.consumer(kgo.ConsumeTopics(topic)))
 		for _, d := range []*driver{ref, ours} {
 			d.poll(1)
 			d.commitUncommitted()
@@ -205,7 +205,7 @@ func TestCommitWithoutGroupMatchesKgo(t *testing.T) {
 			d.MarkCommitOffsets(epochOffsets(1, 1))
 			d.logState("nothing")
 		}
-		require.Empty(t, firstDifference(ref.lines, ours.lines))
+		require.Empty(t, firstDifference(ref.read(), ours.read()))
 	})
 }
 

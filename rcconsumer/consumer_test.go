@@ -122,12 +122,12 @@ func TestUnsubscribedConsumerSendsNoExtraRequests(t *testing.T) {
 		return []kgo.Opt{kgo.TransactionalID("x"), kgo.DefaultProduceTopic(topic), kgo.WithHooks(h)}
 	}
 	withSerialEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		hook := &countingHook{written: make(map[int16]int)}
+		hook := &countingHook{}
 		produceThenIdle(t, env.kgoClient(opts(hook)...))
 		ref = hook.written
 	})
 	withSerialEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		hook := &countingHook{written: make(map[int16]int)}
+		hook := &countingHook{}
 		produceThenIdle(t, env.consumer(opts(hook)...))
 		ours = hook.written
 	})

@@ -24,7 +24,7 @@ func TestTinyBufferReadsEverything(t *testing.T) {
 				}
 				c := env.consumer(kgo.ConsumeTopics(topic), rcconsumer.BufferBytes(1))
 				require.Len(t, read(t, c, 6*20), 6*20)
-				require.Less(t, time.Since(env.createdAt), testTimeout)
+				require.Less(t, env.elapsed(), testTimeout)
 			})
 		})
 	}
@@ -44,12 +44,12 @@ func TestBufferIsBoundedBetweenPolls(t *testing.T) {
 		polled, count := 0, 0
 		for count < 800 {
 			time.Sleep(5 * time.Second)
-			env.mu.Lock()
+			env.Lock()
 			fetched := 0
 			for _, f := range env.fetches {
 				fetched += f.bytes
 			}
-			env.mu.Unlock()
+			env.Unlock()
 			require.LessOrEqual(t, fetched-polled, limit+perFetch)
 			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			fs := c.PollRecords(ctx, 20)

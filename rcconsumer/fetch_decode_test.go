@@ -60,7 +60,7 @@ func TestCompressedBatchesAreDecodedAheadWithinBudget(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		const limit = 8 * mib
 		env.stub(0, batchesOf(400, 10, 1000, batchtest.Snappy)...)
-		hook := countingHook{written: map[int16]int{}}
+		hook := countingHook{}
 		c := env.consumer(startAt(0), rcconsumer.BufferBytes(limit), kgo.WithHooks(&hook))
 		env.sleep(time.Second)
 		decoded := c.BufferedFetchBytes() - c.Stats()[topic][0].FetchedBytes
@@ -113,7 +113,7 @@ func TestRecordsStayIntactUntilNextPoll(t *testing.T) {
 			for p, codec := range codecs {
 				env.stub(int32(p), noiseLog(end, codec)...)
 			}
-			hook := countingHook{written: map[int16]int{}}
+			hook := countingHook{}
 			c := env.consumer(mode, kgo.ConsumeTopics(topic), kgo.FetchMaxPartitionBytes(100_000), rcconsumer.BufferBytes(2*mib), kgo.WithHooks(&hook))
 			env.sleep(time.Second)
 			random := rand.New(rand.NewPCG(1, 2))

@@ -72,9 +72,7 @@ func TestRepeatedErrorIsReportedOncePerSecond(t *testing.T) {
 		env.consumer(startAt(0), rcconsumer.WithHooks(&hook))
 		time.Sleep(900 * time.Millisecond)
 		require.Greater(t, len(env.fetchesOf(stub)), 3)
-		hook.mu.Lock()
-		defer hook.mu.Unlock()
-		require.Len(t, hook.all, 1)
+		require.Len(t, hook.errors(), 1)
 	})
 }
 
@@ -252,7 +250,7 @@ func TestLeaderChangeDoesNotWaitForInFlightFetch(t *testing.T) {
 		eventually(t, "a fetch in flight", func() bool { return env.fetchCount() == 1 })
 		require.NoError(t, env.MoveTopicPartition(topic, 0, 1-old))
 		eventually(t, "a fetch from the new leader", func() bool { return env.fetchCount() == 2 })
-		require.Less(t, time.Since(env.createdAt), 5*time.Second)
+		require.Less(t, env.elapsed(), 5*time.Second)
 		env.update(func() { stub.log, stub.lso = batchtest.Log{batchtest.Data(0, 4)}, 5 }) // both brokers respond
 		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
 		requireEmptyPoll(t, c, 10*time.Second)

@@ -76,8 +76,8 @@ func TestTopicsWithoutIDAreFetchedByName(t *testing.T) {
 		env.stubAPIVersions(map[kmsg.Key][2]int16{kmsg.Metadata: {0, 9}})
 		c := env.consumer(startAt(0))
 		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
-		env.mu.Lock()
-		defer env.mu.Unlock()
+		env.Lock()
+		defer env.Unlock()
 		for _, f := range env.fetches {
 			require.Equal(t, int16(12), f.req.Version)
 		}
@@ -91,8 +91,8 @@ func TestFetchRequestDefaults(t *testing.T) {
 		c := env.consumer(startAt(0))
 		readOffsets(t, c, 10)
 		eventually(t, "the next fetch", func() bool { return env.fetchCount() > 2 })
-		env.mu.Lock()
-		defer env.mu.Unlock()
+		env.Lock()
+		defer env.Unlock()
 		for _, f := range env.fetches {
 			require.Equal(t, int8(1), f.req.IsolationLevel)
 			require.Equal(t, int32(-1), f.req.SessionEpoch)
@@ -129,8 +129,8 @@ func TestUpdateFetchMaxBytes(t *testing.T) {
 	forBothClients(t, func(t *testing.T, env *testEnv, start func(...kgo.Opt) directClient) {
 		c := start(kgo.ConsumePartitions(partition0At(exactly(4))), kgo.FetchMaxBytes(5000), kgo.FetchMaxPartitionBytes(4000), kgo.DisableFetchSessions())
 		sizes := func() [2]int32 {
-			env.mu.Lock()
-			defer env.mu.Unlock()
+			env.Lock()
+			defer env.Unlock()
 			if len(env.fetches) == 0 || len(env.fetches[len(env.fetches)-1].req.Topics) == 0 {
 				return [2]int32{}
 			}

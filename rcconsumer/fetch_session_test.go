@@ -28,8 +28,8 @@ func partitionsIn(req *kmsg.FetchRequest) (n int) {
 
 // fetchesSince returns the Fetch requests after the first n.
 func (env *testEnv) fetchesSince(n int) []*recordedFetch {
-	env.mu.Lock()
-	defer env.mu.Unlock()
+	env.Lock()
+	defer env.Unlock()
 	return slices.Clone(env.fetches[n:])
 }
 

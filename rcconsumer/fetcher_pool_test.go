@@ -154,7 +154,7 @@ func TestFailoverFromUnresponsiveLeader(t *testing.T) {
 					if !hangMetadata || !stopped.Load() || env.CurrentNode() != 0 {
 						return nil, nil, false
 					}
-					env.SleepControl(func() { <-env.done })
+					env.SleepControl(func() { <-env.ended() })
 					return nil, errors.New("test finished"), true
 				})
 				f := env.stub(0, singleRecordBatches(0, 4)...)

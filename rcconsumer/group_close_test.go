@@ -211,7 +211,7 @@ func (env *testEnv) hangRequests(keys ...kmsg.Key) {
 	for _, key := range keys {
 		env.ControlKey(int16(key), func(kmsg.Request) (kmsg.Response, error, bool) {
 			env.KeepControl()
-			env.SleepControl(func() { <-env.done })
+			env.SleepControl(func() { <-env.ended() })
 			return nil, errors.New("test finished"), true
 		})
 	}

@@ -162,7 +162,7 @@ func newRandomGroups(kinds map[string]func(...kgo.Opt) memberAPI) map[string]*ra
 // extra ListOffsets requests. Neither may happen, even across rebalances.
 func TestUnderlyingClientDoesNotFetchInGroup(t *testing.T) {
 	forEachBalancer(t, 2, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-		hook := &countingHook{written: make(map[int16]int)}
+		hook := &countingHook{}
 		c := env.consumer(inGroup(append(opts, kgo.WithHooks(hook), kgo.ClientID("member"))...)...)
 		env.produceNumbers(2, 1, 8)
 		require.Len(t, read(t, c, 8), 8)
@@ -178,8 +178,8 @@ func TestUnderlyingClientDoesNotFetchInGroup(t *testing.T) {
 			require.LessOrEqual(t, hook.written[int16(kmsg.OffsetForLeaderEpoch)], 4, "at most one offset validation per assigned partition")
 			require.LessOrEqual(t, hook.written[int16(kmsg.ListOffsets)], 4, "at most one start and end lookup per partition")
 		})
-		env.mu.Lock()
-		defer env.mu.Unlock()
+		env.Lock()
+		defer env.Unlock()
 		require.NotZero(t, hook.written[int16(kmsg.Fetch)])
 		for _, f := range env.fetches {
 			if f.req.IsolationLevel == 1 { // excludes the other member, which is read_uncommitted

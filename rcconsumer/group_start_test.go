@@ -26,7 +26,7 @@ func (env *testEnv) delayOffsetFetch(d time.Duration) {
 		env.SleepControl(func() {
 			select {
 			case <-time.After(d):
-			case <-env.done:
+			case <-env.ended():
 			}
 		})
 		return nil, nil, false

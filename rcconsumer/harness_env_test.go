@@ -1,7 +1,9 @@
 package rcconsumer_test
 
 import (
+	"context"
 	"errors"
+	"net"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -115,7 +117,26 @@ func newTestEnv(t *testing.T, brokers int, partitions int32, settle func(), opts
 }
 
 // newLink returns a link to the cluster.
-func (env *testEnv) newLink() *rctest.Link { return rctest.NewLink(env.net.DialContext) }
+func (env *testEnv) newLink() *rctest.Link { return rctest.NewLink(env.dial) }
+
+// dial connects to a broker of the cluster.
+func (env *testEnv) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	return env.net.DialContext(ctx, network, address)
+}
+
+// ended returns a channel that is closed when the test ends. A request handler that
+// blocks must return then.
+func (env *testEnv) ended() <-chan struct{} { return env.done }
+
+// elapsed returns the time since the cluster started.
+func (env *testEnv) elapsed() time.Duration { return time.Since(env.createdAt) }
+
+// Lock takes the lock that guards the Env's fields and its stubs, and so holds up the
+// requests that the Env records. Virtual time stands still while one waits.
+func (env *testEnv) Lock() { env.mu.Lock() }
+
+// Unlock releases the lock.
+func (env *testEnv) Unlock() { env.mu.Unlock() }
 
 // stub serves a partition from the given log. The LSO and high watermark start
 // at the log end offset.
@@ -137,14 +158,41 @@ func (env *testEnv) stubFunc(partition int32, fn func(partitionFetch) *kmsg.Fetc
 // update runs fn under the lock and wakes waiting fetches. Use it to modify
 // stubs.
 func (env *testEnv) update(fn func()) {
+	env.updateOffsets(func() {
+		fn()
+		for _, stub := range env.stubs {
+			stub.encoded = nil
+		}
+	})
+}
+
+// updateOffsets is like [Env.Update] for an fn that changes no log. It keeps the
+// encoded logs, which a test of the heap has measured.
+func (env *testEnv) updateOffsets(fn func()) {
 	env.mu.Lock()
 	defer env.mu.Unlock()
 	fn()
-	for _, f := range env.stubs {
-		f.encoded = nil
-	}
 	close(env.changed)
 	env.changed = make(chan struct{})
+}
+
+// encodeLogs encodes the stubs' logs now instead of at their first Fetch.
+func (env *testEnv) encodeLogs() {
+	env.mu.Lock()
+	defer env.mu.Unlock()
+	for _, stub := range env.stubs {
+		stub.encode()
+	}
+}
+
+// forgetFetches discards the record of Fetch requests.
+func (env *testEnv) forgetFetches() {
+	env.mu.Lock()
+	defer env.mu.Unlock()
+	env.fetches = nil
+	for _, stub := range env.stubs {
+		stub.fetches = nil
+	}
 }
 
 // locked runs fn under the lock, and releases the lock even if fn fails the test.

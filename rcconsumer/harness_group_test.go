@@ -71,7 +71,10 @@ func forEachBalancerWithCommits(t *testing.T, partitions int32, test func(*testi
 }
 
 // sleep waits for d on the fake clock, or d/speedup on the real clock.
-func (env *testEnv) sleep(d time.Duration) { time.Sleep(d / max(1, env.speedup)) }
+func (env *testEnv) sleep(d time.Duration) { time.Sleep(env.scaled(d)) }
+
+// scaled returns how long [Env.Sleep] waits for d.
+func (env *testEnv) scaled(d time.Duration) time.Duration { return d / max(1, env.speedup) }
 
 type consumedRecord struct {
 	key    string // topic and partition

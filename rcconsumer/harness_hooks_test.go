@@ -22,6 +22,13 @@ func (h *errorHook) OnFetchError(_ string, _ int32, err error) {
 	h.all = append(h.all, err)
 }
 
+// errors returns the errors so far.
+func (h *errorHook) errors() []error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Clone(h.all)
+}
+
 func (h *errorHook) saw(target error) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -97,7 +104,12 @@ func (h *countingHook) OnClientClosed(cl *kgo.Client) {
 }
 
 func (h *countingHook) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
-	h.locked(func() { h.written[key]++ })
+	h.locked(func() {
+		if h.written == nil {
+			h.written = make(map[int16]int)
+		}
+		h.written[key]++
+	})
 }
 
 // warningLog is a kgo.Logger that keeps the messages of warnings and errors.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -158,18 +157,19 @@ type driver struct {
 	group      string
 	isConsumer bool
 	polled     []*kgo.Record
-	*transcript
+	*eventLog  // the transcript
 }
 
-type transcript struct {
-	mu    sync.Mutex
-	lines []string
+// newDriver returns a driver for cl, which is a kgo.Client or a Consumer without a group.
+func (env *testEnv) newDriver(cl groupClient) *driver {
+	_, isConsumer := cl.(*rcconsumer.Consumer)
+	return &driver{groupClient: cl, t: env.t, env: env, isConsumer: isConsumer, eventLog: new(eventLog)}
 }
 
 // withClient returns a driver for use in a callback. It calls cl and shares the
 // transcript of d.
 func (d *driver) withClient(cl groupClient) *driver {
-	return &driver{groupClient: cl, t: d.t, env: d.env, group: d.group, isConsumer: d.isConsumer, transcript: d.transcript}
+	return &driver{groupClient: cl, t: d.t, env: d.env, group: d.group, isConsumer: d.isConsumer, eventLog: d.eventLog}
 }
 
 // commitInterval is the auto-commit interval of the commit tests.
@@ -194,7 +194,7 @@ func requireSameAsKgo(t *testing.T, env *testEnv, program func(*driver), opts ..
 // already exists, the program starts from its committed offsets.
 func (env *testEnv) runDriver(group string, ours bool, program func(*driver), opts ...kgo.Opt) []string {
 	env.t.Helper()
-	d := &driver{t: env.t, env: env, group: group, isConsumer: ours, transcript: new(transcript)}
+	d := &driver{t: env.t, env: env, group: group, isConsumer: ours, eventLog: new(eventLog)}
 	all := append(env.opts(), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(100*time.Millisecond))
 	all = append(all, d.options(opts)...)
 	if ours {
@@ -209,21 +209,23 @@ func (env *testEnv) runDriver(group string, ours bool, program func(*driver), op
 	defer d.Close()
 	time.Sleep(5*commitInterval + settleTime) // let the client join and fetch
 	program(d)
-	return d.lines
+	return d.read()
 }
 
 // Placeholder options that driver.options converts to the callbacks of either
 // client.
 type (
-	logAutoCommitsOpt  struct{ kgo.Opt }
-	rebalanceCallbacks struct {
-		assigned, revoked, lost func(*driver, map[string][]int32)
-	}
-	callbacksOpt struct {
+	logAutoCommitsOpt struct{ kgo.Opt }
+	callbacksOpt      struct {
 		kgo.Opt
 		rebalanceCallbacks
 	}
 )
+
+// rebalanceCallbacks holds the callbacks for [WithCallbacks]. Each may be nil.
+type rebalanceCallbacks struct {
+	assigned, revoked, lost func(*driver, map[string][]int32)
+}
 
 // logAutoCommits logs each auto-commit result to the transcript.
 func logAutoCommits() kgo.Opt { return logAutoCommitsOpt{kgo.WithHooks()} }
@@ -280,12 +282,6 @@ func (d *driver) partitionOptions(fns rebalanceCallbacks) (all []kgo.Opt) {
 
 var manualCommit = kgo.DisableAutoCommit()
 
-func (tr *transcript) logf(format string, args ...any) {
-	tr.mu.Lock()
-	defer tr.mu.Unlock()
-	tr.lines = append(tr.lines, fmt.Sprintf(format, args...))
-}
-
 // logState logs the client's uncommitted, marked and committed offsets, and the
 // offsets on the broker.
 func (d *driver) logState(when string) {
@@ -327,7 +323,7 @@ func (d *driver) poll(n int) []*kgo.Record {
 // which of them are in the first Fetch, so only the total is logged.
 func (d *driver) pollAll() {
 	unlogged := d.withClient(d.groupClient)
-	unlogged.transcript = &transcript{}
+	unlogged.eventLog = new(eventLog)
 	for len(unlogged.poll(100)) > 0 {
 		continue
 	}

@@ -76,11 +76,7 @@ func (stub *stubPartition) fetch(pf partitionFetch, remaining int, first bool) (
 	sp = batchtest.Log{}.Partition(stub.aborted)
 	sp.LogStartOffset, sp.LastStableOffset, sp.HighWatermark = stub.start, lso, hw
 	taken := 0
-	if stub.encoded == nil {
-		for _, e := range stub.log {
-			stub.encoded = append(stub.encoded, encodedEntry{e.Bytes(), batchtest.Log{e}.End()})
-		}
-	}
+	stub.encode()
 	for _, e := range stub.encoded {
 		if e.end <= pf.offset && e.end > 0 {
 			continue
@@ -93,6 +89,16 @@ func (stub *stubPartition) fetch(pf partitionFetch, remaining int, first bool) (
 		taken++
 	}
 	return sp, taken > 0
+}
+
+// encode fills the cache of encoded entries, if it is empty.
+func (stub *stubPartition) encode() {
+	if stub.encoded != nil {
+		return
+	}
+	for _, e := range stub.log {
+		stub.encoded = append(stub.encoded, encodedEntry{e.Bytes(), batchtest.Log{e}.End()})
+	}
 }
 
 // listOffset returns the ListOffsets result. It assumes batchtest's default

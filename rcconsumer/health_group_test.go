@@ -93,7 +93,7 @@ func TestHealthReportsUnresponsiveCoordinator(t *testing.T) {
 			env.SleepControl(func() {
 				select {
 				case <-time.After(time.Minute):
-				case <-env.done:
+				case <-env.ended():
 				}
 			})
 			return nil, errors.New("injected disconnect"), true

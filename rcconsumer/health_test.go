@@ -198,7 +198,7 @@ func TestHealthIgnoresUnusedBroker(t *testing.T) {
 		require.NoError(t, env.MoveTopicPartition(topic, 1, 0))
 		time.Sleep(5 * time.Second)
 		hc.waitHealthy(t)
-		require.Less(t, time.Since(env.createdAt), time.Minute)
+		require.Less(t, env.elapsed(), time.Minute)
 		time.Sleep(longIdle)
 		hc.waitHealthy(t)
 	})

@@ -34,11 +34,7 @@ func (env *testEnv) stubAll(partitions int32, log func(partition int32) batchtes
 	for p := range partitions {
 		env.stub(p, log(p)...)
 	}
-	env.locked(func() {
-		for _, f := range env.stubs {
-			f.fetch(partitionFetch{}, 1, true) // encodes the log
-		}
-	})
+	env.encodeLogs()
 	meter := &heapMeter{env: env, link: env.newLink()}
 	meter.base = meter.live()
 	return meter
@@ -252,13 +248,11 @@ func TestHeapBoundWithOccasionalLargeBatches(t *testing.T) {
 				return log
 			})
 			show := func(n int64) {
-				env.locked(func() {
+				env.forgetFetches()
+				env.updateOffsets(func() {
 					for _, s := range env.stubs {
-						s.lso, s.hw, s.fetches = n, n, nil
+						s.lso, s.hw = n, n
 					}
-					env.fetches = nil
-					close(env.changed)
-					env.changed = make(chan struct{})
 				})
 			}
 			show(0)

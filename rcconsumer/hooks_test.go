@@ -227,8 +227,8 @@ func TestGroupPollStartHookFiresOncePerPoll(t *testing.T) {
 	for name, opts := range map[string][]kgo.Opt{"default": nil, "BlockRebalanceOnPoll": {kgo.BlockRebalanceOnPoll()}} {
 		t.Run(name, func(t *testing.T) {
 			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				first, second := &pollHook{countingHook: countingHook{written: map[int16]int{}}}, &pollHook{countingHook: countingHook{written: map[int16]int{}}}
-				plain := &countingHook{written: map[int16]int{}}
+				first, second := &pollHook{}, &pollHook{}
+				plain := &countingHook{}
 				c := env.consumer(inGroup(append(opts, kgo.WithHooks(first, plain), kgo.ClientID("x"), kgo.WithHooks(second))...)...)
 				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second) // spans many internal polls of kgo for group errors
 				defer cancel()
@@ -261,7 +261,7 @@ func TestGroupPollStartHookFiresOncePerPoll(t *testing.T) {
 func TestBufferedAndUnbufferedHooksBalance(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		env.stub(0, batchtest.Data(0, 9), batchtest.Data(10, 19).Txn(1), batchtest.Abort(20, 1), batchtest.Data(21, 29)).aborted = batchtest.Aborted(1, 10)
-		hook := countingHook{written: make(map[int16]int)}
+		hook := countingHook{}
 		c := env.consumer(startAt(0), kgo.WithHooks(&hook))
 		require.Len(t, offsets(c.PollRecords(t.Context(), 3)), 3)
 		seek(c, 0) // discards seven decoded records
@@ -329,7 +329,7 @@ func TestBatchReadHookGetsTheBrokerAddress(t *testing.T) {
 func TestKgoHooksFireOnceForUnderlyingClient(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		env.stub(0, batchtest.Data(0, 4))
-		hook := countingHook{written: make(map[int16]int)}
+		hook := countingHook{}
 		c := env.consumer(startAt(0), kgo.WithHooks(&hook))
 		readOffsets(t, c, 5)
 		inner := c.Kgo()
@@ -355,7 +355,7 @@ type bothHooks struct {
 func TestKgoWithHooksRegistersConsumerHooks(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		stub := stubDefaultLog(env)
-		hook := bothHooks{countingHook: countingHook{written: make(map[int16]int)}}
+		hook := bothHooks{}
 		c := env.consumer(startAt(5), kgo.WithHooks(&hook))
 		readOffsets(t, c, 30)
 		require.Equal(t, [][2]int64{{5, stub.start}}, hook.all())

@@ -39,8 +39,8 @@ func TestListOffsetsRetriesWithIsolationLevel(t *testing.T) {
 				c := env.consumer(opts...)
 				waitForPosition(t, c, want)
 				require.Empty(t, c.PollFetches(noWait))
-				env.mu.Lock()
-				defer env.mu.Unlock()
+				env.Lock()
+				defer env.Unlock()
 				for _, l := range env.listOffsets {
 					require.Equal(t, level, l.IsolationLevel)
 				}
@@ -86,10 +86,10 @@ func TestSeekOverridesInFlightListOffsets(t *testing.T) {
 				c = nil
 			}
 		}
-		env.mu.Lock() // blocks the response until c is set
+		env.Lock() // blocks the response until c is set
 		cons := env.consumer(startFrom(kgo.NewOffset().AtStart()))
 		c = cons
-		env.mu.Unlock()
+		env.Unlock()
 		require.Equal(t, offsetRange(38, 39), readOffsets(t, cons, 2))
 		requireEmptyPoll(t, cons, 5*time.Second)
 	})
@@ -109,7 +109,7 @@ func (env *testEnv) blockFirst(key kmsg.Key) (requested <-chan struct{}, release
 		env.SleepControl(func() {
 			select {
 			case <-held:
-			case <-env.done:
+			case <-env.ended():
 			}
 		})
 		env.KeepControl()

@@ -178,7 +178,7 @@ func TestMetadataRefreshSkipsUnresponsiveBrokers(t *testing.T) {
 			if env.CurrentNode() == next || !suspended.Load() {
 				return nil, nil, false
 			}
-			env.SleepControl(func() { <-env.done })
+			env.SleepControl(func() { <-env.ended() })
 			return nil, errors.New("test finished"), true
 		})
 		stub := env.stubFunc(0, func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
@@ -259,7 +259,7 @@ func TestInFlightMetadataDoesNotRestorePurgedTopic(t *testing.T) {
 					env.SleepControl(func() {
 						select {
 						case <-hold:
-						case <-env.done:
+						case <-env.ended():
 						}
 					})
 					env.KeepControl()

@@ -102,9 +102,7 @@ func TestValidationRetriesOmittedPartition(t *testing.T) {
 		var hook errorHook
 		c := env.consumer(atEpoch(0, 0), rcconsumer.WithHooks(&hook))
 		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
-		hook.mu.Lock()
-		defer hook.mu.Unlock()
-		require.ErrorContains(t, errors.Join(hook.all...), "partition missing from the response")
+		require.ErrorContains(t, errors.Join(hook.errors()...), "partition missing from the response")
 		require.Len(t, env.epochQueries(), 3)
 	})
 }
@@ -441,9 +439,7 @@ func TestHangingValidationDoesNotDelayOtherBrokers(t *testing.T) {
 			require.LessOrEqual(t, env.epochs.requests, 6, "partitions must be batched into one request per leader")
 			require.GreaterOrEqual(t, env.epochs.requests, 3)
 		})
-		hook.mu.Lock()
-		hookErr := errors.Join(hook.all...)
-		hook.mu.Unlock()
+		hookErr := errors.Join(hook.errors()...)
 		require.ErrorContains(t, hookErr, "offset for leader epoch 0")
 		release()
 		for _, r := range read(t, c, 10) {

@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"regexp"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -90,8 +91,8 @@ func TestFetchOptionsOverrideDefaults(t *testing.T) {
 			kgo.FetchMaxBytes(77777), kgo.FetchMaxPartitionBytes(777))
 		readOffsets(t, c, 5)
 		require.Equal(t, int32(1700), env.fetchesOf(stub)[0].maxWait)
-		env.mu.Lock()
-		defer env.mu.Unlock()
+		env.Lock()
+		defer env.Unlock()
 		req := env.fetches[0].req
 		require.Equal(t, []int32{3, 77777, 777}, []int32{req.MinBytes, req.MaxBytes, req.Topics[0].Partitions[0].PartitionMaxBytes})
 	})
@@ -113,15 +114,15 @@ func TestUnderlyingClientDoesNotFetch(t *testing.T) {
 	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
 		stubDefaultLog(env)
 		env.stub(1, batchtest.Data(0, 4))
-		hook := countingHook{written: make(map[int16]int)}
+		hook := countingHook{}
 		c := env.consumer(kgo.ConsumeTopics(topic), kgo.WithHooks(&hook))
 		require.Len(t, read(t, c, 35), 35)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		fs := c.Kgo().PollFetches(ctx) // polling the client directly must not start a fetch
 		require.Zero(t, fs.NumRecords())
-		env.mu.Lock()
-		defer env.mu.Unlock()
+		env.Lock()
+		defer env.Unlock()
 		require.Equal(t, 1, env.maxInFlight)
 		for _, f := range env.fetches {
 			require.Equal(t, []int32{0, -1}, []int32{f.req.SessionID, f.req.SessionEpoch})
@@ -177,18 +178,20 @@ func (d *countingDecompressor) Decompress(src []byte, codec kgo.CompressionCodec
 
 // lockedBuilder is a strings.Builder that is safe for concurrent use.
 type lockedBuilder struct {
-	countingHook
-	b strings.Builder
+	mu sync.Mutex
+	b  strings.Builder
 }
 
 func (l *lockedBuilder) Write(p []byte) (n int, err error) {
-	l.locked(func() { n, err = l.b.Write(p) })
-	return n, err
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.b.Write(p)
 }
 
-func (l *lockedBuilder) String() (s string) {
-	l.locked(func() { s = l.b.String() })
-	return s
+func (l *lockedBuilder) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.b.String()
 }
 
 // partitionsFunc is the type of the rebalance callbacks.
@@ -199,7 +202,7 @@ type partitionsFunc = func(context.Context, *rcconsumer.Consumer, map[string][]i
 func TestOptValueReturnsCallerValues(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		var assigned atomic.Int64 // also incremented when the member joins
-		hook := &countingHook{written: make(map[int16]int)}
+		hook := &countingHook{}
 		ours := &resetHook{}
 		logger := slog.New(slog.DiscardHandler)
 		opts := inGroup(

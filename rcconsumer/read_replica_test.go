@@ -79,8 +79,8 @@ func (h *sourceHook) take() []int32 {
 // fetchInFlight reports whether a stubbed Fetch is awaiting its response.
 func (env *testEnv) fetchInFlight() bool {
 	synctest.Wait()
-	env.mu.Lock()
-	defer env.mu.Unlock()
+	env.Lock()
+	defer env.Unlock()
 	return env.inFlight > 0
 }
 

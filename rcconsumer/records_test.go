@@ -248,7 +248,7 @@ func TestConcurrentRecordsAndPolls(t *testing.T) {
 			}
 			env.stub(p, log...)
 		}
-		hook := countingHook{written: make(map[int16]int)}
+		hook := countingHook{}
 		c := env.consumer(kgo.ConsumeTopics(topic), rcconsumer.BufferBytes(20_000), kgo.WithHooks(&hook))
 		var mu sync.Mutex
 		got := make(map[int32][]int64)

@@ -104,7 +104,7 @@ func (l *smLink) sawBusyLoop() bool {
 func (l *smLink) option() kgo.Opt {
 	addresses := l.env.ListenAddrs()
 	return kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
-		upstream, err := l.env.net.DialContext(ctx, network, address)
+		upstream, err := l.env.dial(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}

@@ -95,7 +95,7 @@ func (m *smMachine) createTopic(name string, partitions int32) {
 
 func (m *smMachine) addTrace(line string) {
 	if m.violation == "" && line != m.traced {
-		m.trace = append(m.trace, fmt.Sprintf("%6.2fs %s", time.Since(m.env.createdAt).Seconds(), line))
+		m.trace = append(m.trace, fmt.Sprintf("%6.2fs %s", m.env.elapsed().Seconds(), line))
 		m.traced = line
 	}
 }
@@ -116,7 +116,7 @@ func (m *smMachine) member(s smStep) *smMember  { return m.members[s.actor%len(m
 func (m *smMachine) grouped() bool              { return m.config.group != smNoGroup }
 
 // scaled shortens a duration on the real clock.
-func (m *smMachine) scaled(d time.Duration) time.Duration { return d / max(1, m.env.speedup) }
+func (m *smMachine) scaled(d time.Duration) time.Duration { return m.env.scaled(d) }
 
 func (m *smMachine) locate(r *kgo.Record) (*smLog, smLocation) {
 	var l smLocation

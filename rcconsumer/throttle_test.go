@@ -29,8 +29,8 @@ func TestThrottleTimeIsAppliedOnce(t *testing.T) {
 		stubThrottled(env, 2000)
 		c := env.consumer(startAt(0))
 		require.Equal(t, offsetRange(0, 9), readOffsets(t, c, 10))
-		env.mu.Lock()
-		defer env.mu.Unlock()
+		env.Lock()
+		defer env.Unlock()
 		for i := 1; i < 10; i++ {
 			require.InDelta(t, 2, (env.fetches[i].at - env.fetches[i-1].at).Seconds(), 0.1)
 		}
@@ -95,8 +95,8 @@ func TestFetchHonoursThrottleTime(t *testing.T) {
 			require.NoError(t, err)
 			require.Less(t, time.Since(began), time.Second)
 		}
-		env.mu.Lock()
-		defer env.mu.Unlock()
+		env.Lock()
+		defer env.Unlock()
 		for i := 1; i < 10; i++ {
 			require.GreaterOrEqual(t, env.fetches[i].at-env.fetches[i-1].at, 2*time.Second)
 		}
