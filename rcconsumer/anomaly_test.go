@@ -274,3 +274,11 @@ func TestAnomalyFailOutlastsAnAbortedTransaction(t *testing.T) {
 		require.ErrorAs(t, pollError(t, s.Client()).Err, &e)
 	})
 }
+
+// pollToPosition polls and discards records until the position reaches next.
+func pollToPosition(t *testing.T, c *rcconsumer.Consumer, next int64) {
+	t.Helper()
+	for position(c).Next < next {
+		require.NoError(t, poll(c, testTimeout).Err())
+	}
+}

@@ -97,10 +97,10 @@ func (m *assignmentModel) write(p topicPartition) {
 	rs := records(p.topic, p.id, values)
 	commit := true
 	if m.rnd.IntN(2) == 0 {
-		m.env.produceRecords(rs)
+		produceRecords(m.env, rs)
 	} else {
 		commit = m.rnd.IntN(2) == 0
-		m.env.produceTxn(fmt.Sprintf("txn-%d", m.rnd.IntN(3)), commit, rs)
+		produceTxn(m.env, fmt.Sprintf("txn-%d", m.rnd.IntN(3)), commit, rs)
 	}
 	for _, r := range rs {
 		if commit {
@@ -110,7 +110,7 @@ func (m *assignmentModel) write(p topicPartition) {
 }
 
 // produceRecords produces rs without a transaction and sets their offsets.
-func (env *testEnv) produceRecords(rs []*kgo.Record) {
+func produceRecords(env *testEnv, rs []*kgo.Record) {
 	env.t.Helper()
 	cl := env.kgoClient(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DisableIdempotentWrite())
 	defer cl.Close()
@@ -118,7 +118,7 @@ func (env *testEnv) produceRecords(rs []*kgo.Record) {
 }
 
 // produceTxn produces rs in one transaction, and commits or aborts it.
-func (env *testEnv) produceTxn(id string, commit bool, rs []*kgo.Record) {
+func produceTxn(env *testEnv, id string, commit bool, rs []*kgo.Record) {
 	env.t.Helper()
 	cl := env.kgoClient(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.TransactionalID(id))
 	defer cl.Close()
@@ -420,7 +420,7 @@ func TestCloseDuringConcurrentCalls(t *testing.T) {
 				for i, name := range modelTopics {
 					require.NoError(t, env.CreateTopic(name, int32(i+1), nil))
 					env.produceLabelled(name, 0, 0, 9)
-					env.produceTxn(name, false, records(name, int32(i), []string{"x", "y"}))
+					produceTxn(env, name, false, records(name, int32(i), []string{"x", "y"}))
 				}
 				hook := &reentrantHook{}
 				c := env.consumer(kgo.WithHooks(hook), kgo.MetadataMaxAge(100*time.Millisecond),

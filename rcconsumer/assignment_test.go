@@ -247,25 +247,9 @@ func TestAtCommittedWithoutGroupFails(t *testing.T) {
 	})
 }
 
-// remove unassigns partition 0 of [topic].
-func remove(c directClient) { c.RemoveConsumePartitions(map[string][]int32{topic: {0}}) }
-
-// purge stops consuming [topic].
-func purge(c directClient) { c.PurgeTopicsFromConsuming(topic) }
-
 // addAt returns a function that assigns partition 0 of [topic] at offset.
 func addAt(offset int64) func(directClient) {
 	return func(c directClient) { c.AddConsumePartitions(partition0At(exactly(offset))) }
-}
-
-// requireUnassigned requires that c has no partitions or buffered data, and
-// sends no fetches.
-func (env *testEnv) requireUnassigned(t *testing.T, c *rcconsumer.Consumer) {
-	t.Helper()
-	requireEmptyPoll(t, c, 5*time.Second)
-	require.Zero(t, env.fetchesDuring(10*time.Second), "fetches")
-	require.Empty(t, c.Positions())
-	require.Zero(t, c.BufferedFetchBytes())
 }
 
 func TestRemovePartitionDiscardsInFlightResponse(t *testing.T) {

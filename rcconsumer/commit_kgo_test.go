@@ -374,7 +374,7 @@ func TestTransactionalMemberCommitsMarksOnlyManually(t *testing.T) {
 
 // produceMixed produces a random mix of non-transactional, committed and aborted
 // batches.
-func (env *testEnv) produceMixed(r *rand.Rand, batches int) {
+func produceMixed(env *testEnv, r *rand.Rand, batches int) {
 	env.t.Helper()
 	for range batches {
 		switch vs := values(1 + r.IntN(4)); r.IntN(4) {
@@ -398,7 +398,7 @@ func TestCommitThroughMarkersFalseMatchesKgo(t *testing.T) {
 				seed := rand.Uint64()
 				t.Log("seed", seed)
 				r := rand.New(rand.NewPCG(seed, 1))
-				env.produceMixed(r, 15)
+				produceMixed(env, r, 15)
 				all := append([]kgo.Opt{rcconsumer.CommitThroughMarkers(false)}, opts...)
 				for range 4 {
 					requireSameAsKgo(t, env, randomProgram(r.Uint64(), 25), all...)

@@ -52,41 +52,20 @@ func forEachCommitMethod(t *testing.T, test func(*testing.T, *testEnv, commitMet
 	}
 }
 
-// joinedConsumer returns a consumer that has joined the test group and buffered
-// the available records.
-func (env *testEnv) joinedConsumer(opts ...kgo.Opt) *rcconsumer.Consumer {
-	env.t.Helper()
-	c := env.consumer(append(inGroup(kgo.AutoCommitInterval(commitInterval), kgo.FetchMaxWait(100*time.Millisecond)), opts...)...)
-	time.Sleep(5*commitInterval + settleTime)
-	return c
-}
-
-// pollBuffered returns up to n buffered records, or all of them if n is 0.
-func pollBuffered(t *testing.T, c *rcconsumer.Consumer, n int) []*kgo.Record {
-	t.Helper()
-	time.Sleep(settleTime)
-	fs := c.PollRecords(noWait, n)
-	require.NoError(t, fs.Err())
-	return fs.Records()
-}
-
-// produceAborted writes an aborted transaction to partition 0.
-func (env *testEnv) produceAborted(values ...string) { env.beginTxn(topic, 0, values...)(false) }
-
 // produceCommitted writes a committed transaction to partition 0.
-func (env *testEnv) produceCommitted(values ...string) { env.beginTxn(topic, 0, values...)(true) }
+func produceCommitted(env *testEnv, values ...string) { env.beginTxn(topic, 0, values...)(true) }
 
 // Sources: confluentinc/librdkafka#2539 and #3917, where the lag stayed at 1.
 func TestCommitsPassTrailingMarkers(t *testing.T) {
 	forEachCommitMethod(t, func(t *testing.T, env *testEnv, s commitMethod) {
-		env.produceCommitted("a", "b", "c", "d", "e")
+		produceCommitted(env, "a", "b", "c", "d", "e")
 		c := env.joinedConsumer(s.opts...)
 		s.commit(t, c, pollBuffered(t, c, 0))
 		require.EqualValues(t, 6, env.committed(0))
 		require.Nil(t, c.UncommittedOffsets())
 		require.Nil(t, c.MarkedOffsets())
 		require.Equal(t, epochOffsets(1, 6), c.CommittedOffsets())
-		env.produceCommitted("f")
+		produceCommitted(env, "f")
 		env.produceAborted("g", "h")
 		s.commit(t, c, pollBuffered(t, c, 0))
 		require.EqualValues(t, 11, env.committed(0))
@@ -95,7 +74,7 @@ func TestCommitsPassTrailingMarkers(t *testing.T) {
 
 func TestLateAbortedTailIsCommittedInBackground(t *testing.T) {
 	forEachCommitMethod(t, func(t *testing.T, env *testEnv, s commitMethod) {
-		env.produceCommitted("a", "b")
+		produceCommitted(env, "a", "b")
 		c := env.joinedConsumer(s.opts...)
 		s.commit(t, c, pollBuffered(t, c, 0))
 		env.produceAborted("c", "d")
@@ -114,10 +93,10 @@ func TestLateAbortedTailIsCommittedInBackground(t *testing.T) {
 // KAFKA-17600.
 func TestSingleRecordPollsCommitUpToNextRecord(t *testing.T) {
 	forEachCommitMethod(t, func(t *testing.T, env *testEnv, s commitMethod) {
-		env.produceCommitted("a", "b", "c") // 0-2, marker 3
-		env.produceAborted("d")             // 4, marker 5
-		env.produce(topic, 0, "e")          // 6
-		env.produceAborted("f")             // 7, marker 8
+		produceCommitted(env, "a", "b", "c") // 0-2, marker 3
+		env.produceAborted("d")              // 4, marker 5
+		env.produce(topic, 0, "e")           // 6
+		env.produceAborted("f")              // 7, marker 8
 		c := env.joinedConsumer(s.opts...)
 		for i, want := range []int64{1, 2, 6, 9} {
 			rs := pollBuffered(t, c, 1)
@@ -132,9 +111,9 @@ func TestSingleRecordPollsCommitUpToNextRecord(t *testing.T) {
 // instead of on delivery.
 func TestCommitsDoNotPassBufferedRecords(t *testing.T) {
 	forEachCommitMethod(t, func(t *testing.T, env *testEnv, s commitMethod) {
-		env.produceCommitted("a", "b", "c", "d") // 0-3, marker 4
-		env.produceCommitted("e", "f")           // 5-6, marker 7
-		env.produceCommitted("g")                // 8, marker 9
+		produceCommitted(env, "a", "b", "c", "d") // 0-3, marker 4
+		produceCommitted(env, "e", "f")           // 5-6, marker 7
+		produceCommitted(env, "g")                // 8, marker 9
 		c := env.joinedConsumer(s.opts...)
 		s.commit(t, c, pollBuffered(t, c, 2))
 		require.EqualValues(t, 2, env.committed(0), "must not pass decoded records that no poll returned")
@@ -154,9 +133,9 @@ func TestCommitsDoNotPassBufferedRecords(t *testing.T) {
 
 func TestCloseCommitsEarlierPolls(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.produceCommitted("a", "b") // marker 2
-		env.produceAborted("c")        // 3, marker 4
-		env.produceCommitted("d")      // 5, marker 6
+		produceCommitted(env, "a", "b") // marker 2
+		env.produceAborted("c")         // 3, marker 4
+		produceCommitted(env, "d")      // 5, marker 6
 		c := env.joinedConsumer()
 		pollBuffered(t, c, 2)
 		pollBuffered(t, c, 1)
@@ -170,7 +149,7 @@ func TestNoBackgroundCommitBeforeFirstCommit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 				env.produceAborted("a")
-				env.produceCommitted("b")
+				produceCommitted(env, "b")
 				env.produceAborted("c")
 				c := env.joinedConsumer(opt)
 				time.Sleep(2 * commitInterval)
@@ -214,11 +193,11 @@ func TestManualCommitDoesNotAdvanceAfterSeek(t *testing.T) {
 
 func TestMarkAdvancesToNextVisibleRecord(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.produceCommitted("a", "b") // 0-1, marker 2
-		env.produce(topic, 0, "c")     // 3
-		env.produceAborted("d")        // 4, marker 5
-		env.produce(topic, 0, "e")     // 6
-		env.produceAborted("f")        // 7, marker 8
+		produceCommitted(env, "a", "b") // 0-1, marker 2
+		env.produce(topic, 0, "c")      // 3
+		env.produceAborted("d")         // 4, marker 5
+		env.produce(topic, 0, "e")      // 6
+		env.produceAborted("f")         // 7, marker 8
 		c := env.joinedConsumer(kgo.AutoCommitMarks())
 		rs := pollBuffered(t, c, 0)
 		require.Len(t, rs, 4)
@@ -292,7 +271,7 @@ func TestCommitUsesEpochOfLastBatch(t *testing.T) {
 
 func TestCommitThroughMarkersFalseStopsAfterRecord(t *testing.T) {
 	forEachCommitMethod(t, func(t *testing.T, env *testEnv, s commitMethod) {
-		env.produceCommitted("a", "b")
+		produceCommitted(env, "a", "b")
 		c := env.joinedConsumer(append([]kgo.Opt{rcconsumer.CommitThroughMarkers(false)}, s.opts...)...)
 		s.commit(t, c, pollBuffered(t, c, 0))
 		env.produceAborted("c")
@@ -305,9 +284,9 @@ func TestCommitThroughMarkersFalseStopsAfterRecord(t *testing.T) {
 
 func TestCommitsPassReturnedControlRecords(t *testing.T) {
 	forEachCommitMethod(t, func(t *testing.T, env *testEnv, s commitMethod) {
-		env.produceCommitted("a", "b") // marker 2
-		env.produceAborted("c")        // 3, marker 4
-		env.produceCommitted("d")      // 5, marker 6
+		produceCommitted(env, "a", "b") // marker 2
+		env.produceAborted("c")         // 3, marker 4
+		produceCommitted(env, "d")      // 5, marker 6
 		c := env.joinedConsumer(append([]kgo.Opt{kgo.KeepControlRecords()}, s.opts...)...)
 		rs := pollBuffered(t, c, 2)
 		s.commit(t, c, rs)
@@ -329,7 +308,7 @@ func TestCommitsPassReturnedControlRecords(t *testing.T) {
 
 func TestControlRecordCanBeMarked(t *testing.T) {
 	forEachCommitMethod(t, func(t *testing.T, env *testEnv, s commitMethod) {
-		env.produceCommitted("a", "b") // marker 2
+		produceCommitted(env, "a", "b") // marker 2
 		c := env.joinedConsumer(append([]kgo.Opt{kgo.KeepControlRecords()}, s.opts...)...)
 		rs := pollBuffered(t, c, 0)
 		require.Equal(t, []int64{0, 1, 2}, offsetsOf(rs))
@@ -338,7 +317,7 @@ func TestControlRecordCanBeMarked(t *testing.T) {
 	})
 }
 
-func (env *testEnv) commitMetadata() string {
+func commitMetadata(env *testEnv) string {
 	env.t.Helper()
 	all, err := kadm.NewClient(env.kgoClient()).FetchOffsets(env.t.Context(), "g")
 	require.NoError(env.t, err)
@@ -354,7 +333,7 @@ func TestCommitOverAbortedDataKeepsTheMetadata(t *testing.T) {
 				c := env.joinedConsumer(opts...)
 				env.produceAborted("x")
 				eventually(t, "the commit", func() bool { return position(c).Committed == 3 })
-				require.Equal(t, "fetched", env.commitMetadata())
+				require.Equal(t, "fetched", commitMetadata(env))
 
 				env.produce(topic, 0, "b")
 				ctx := beforeCommit(t.Context(), func(req *kmsg.OffsetCommitRequest) { req.Topics[0].Partitions[0].Metadata = new("own") })
@@ -362,7 +341,7 @@ func TestCommitOverAbortedDataKeepsTheMetadata(t *testing.T) {
 				env.produceAborted("y")
 				requireEmptyPoll(t, c, 3*commitInterval)
 				require.EqualValues(t, 6, env.committed(0))
-				require.Equal(t, "own", env.commitMetadata())
+				require.Equal(t, "own", commitMetadata(env))
 			})
 		})
 	}

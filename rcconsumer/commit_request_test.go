@@ -17,18 +17,9 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// beforeCommit returns a context that makes kgo call fn before it sends an
-// OffsetCommit.
-func beforeCommit(ctx context.Context, fn func(*kmsg.OffsetCommitRequest)) context.Context {
-	return kgo.PreCommitFnContext(ctx, func(req *kmsg.OffsetCommitRequest) error {
-		fn(req)
-		return nil
-	})
-}
-
 // failCommits fails OffsetCommit for the given partitions of [topic] until end
 // is called.
-func (env *testEnv) failCommits(err *kerr.Error, partitions ...int32) (end func()) {
+func failCommits(env *testEnv, err *kerr.Error, partitions ...int32) (end func()) {
 	return env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Topic: topic, Partitions: partitions, Err: err, Count: -1}).Remove
 }
 
@@ -41,7 +32,7 @@ func TestCommitResultsMatchKgo(t *testing.T) {
 	}{
 		{"one partition is rejected", 2, []kgo.Opt{manualCommit}, func(d *driver) {
 			d.poll(100)
-			end := d.env.failCommits(kerr.TopicAuthorizationFailed, 1)
+			end := failCommits(d.env, kerr.TopicAuthorizationFailed, 1)
 			d.commitUncommitted()
 			d.logState("one of two committed")
 			d.commitSync(d.t.Context(), epochOffsets(1, 2, 2), d.logResult("sync"))
@@ -53,7 +44,7 @@ func TestCommitResultsMatchKgo(t *testing.T) {
 		{"auto-commit is rejected", 2, []kgo.Opt{logAutoCommits()}, func(d *driver) {
 			d.poll(100)
 			d.poll(100)
-			end := d.env.failCommits(kerr.GroupAuthorizationFailed, 0, 1)
+			end := failCommits(d.env, kerr.GroupAuthorizationFailed, 0, 1)
 			d.awaitAutoCommit()
 			d.logState("rejected")
 			end()
@@ -62,7 +53,7 @@ func TestCommitResultsMatchKgo(t *testing.T) {
 		}},
 		{"rebalance in progress", 2, []kgo.Opt{manualCommit}, func(d *driver) {
 			d.poll(100)
-			end := d.env.failCommits(kerr.RebalanceInProgress, 0, 1)
+			end := failCommits(d.env, kerr.RebalanceInProgress, 0, 1)
 			d.commitUncommitted()
 			end()
 			d.logState("rejected")
@@ -270,27 +261,6 @@ func TestCommitAcceptsNilContext(t *testing.T) {
 				require.EqualValues(t, 3, env.committed(0))
 			})
 		})
-	}
-}
-
-// commitResult holds the arguments of a commit callback.
-type commitResult struct {
-	requested, results []string
-	err                error
-}
-
-// startBlockedCommit starts a commit and blocks it just before it is sent.
-// release unblocks it and returns the result.
-func startBlockedCommit(c *rcconsumer.Consumer, offsets map[string]map[int32]kgo.EpochOffset) (release func() commitResult) {
-	hold, done := make(chan struct{}), make(chan commitResult, 1)
-	ctx := beforeCommit(context.Background(), func(*kmsg.OffsetCommitRequest) { <-hold })
-	go c.CommitOffsetsSync(ctx, offsets, func(_ *rcconsumer.Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
-		done <- commitResult{formatCommitRequest(req), formatCommitResponse(resp), err}
-	})
-	time.Sleep(settleTime)
-	return func() commitResult {
-		close(hold)
-		return <-done
 	}
 }
 

@@ -7,42 +7,12 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
 )
-
-// storeCommit commits an offset for the test group without joining it.
-func (env *testEnv) storeCommit(at int64, metadata string) {
-	env.t.Helper()
-	var all kadm.Offsets
-	all.Add(kadm.Offset{Topic: topic, At: at, LeaderEpoch: -1, Metadata: metadata})
-	require.NoError(env.t, kadm.NewClient(env.kgoClient()).CommitAllOffsets(env.t.Context(), "g", all))
-}
-
-// ackFunc commits one record.
-type ackFunc func(*rcconsumer.Consumer, *kgo.Record) error
-
-// withAcks runs a test with CommitRecords and with marks.
-func withAcks(t *testing.T, test func(t *testing.T, env *testEnv, opts []kgo.Opt, ack ackFunc)) {
-	t.Helper()
-	t.Run("CommitRecords", func(t *testing.T) {
-		withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-			test(t, env, inGroup(manualCommit), func(c *rcconsumer.Consumer, r *kgo.Record) error { return c.CommitRecords(t.Context(), r) })
-		})
-	})
-	t.Run("marks", func(t *testing.T) {
-		withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-			test(t, env, inGroup(kgo.AutoCommitMarks(), kgo.AutoCommitInterval(time.Hour)), func(c *rcconsumer.Consumer, r *kgo.Record) error {
-				c.MarkCommitRecords(r)
-				return c.CommitMarkedOffsets(t.Context())
-			})
-		})
-	})
-}
 
 func TestRecordPolledBeforeSeekCommitsOnlyItself(t *testing.T) {
 	withAcks(t, func(t *testing.T, env *testEnv, opts []kgo.Opt, ack ackFunc) {

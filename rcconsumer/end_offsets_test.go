@@ -24,12 +24,6 @@ func requireFreshEndOffsets(t *testing.T, c *rcconsumer.Consumer, partition int3
 	}
 }
 
-// listOffsetsCount returns the number of ListOffsets requests received so far.
-func (env *testEnv) listOffsetsCount() (n int) {
-	env.locked(func() { n = len(env.listOffsets) })
-	return n
-}
-
 // A consumer that is not fetching must still report its lag and LSO. Sources:
 // KAFKA-7535, Karafka's page on stable offsets.
 func TestEndOffsetsStayFreshWithoutFetches(t *testing.T) {

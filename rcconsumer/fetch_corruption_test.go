@@ -15,18 +15,6 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// logWithMiddleBatch returns a log with second between valid batches at offsets
-// 0-9 and 20-29.
-func logWithMiddleBatch(second batchtest.Batch) []batchtest.Entry {
-	return []batchtest.Entry{batchtest.Data(0, 9), second, batchtest.Data(20, 29)}
-}
-
-// undecodableBatch returns a batch with a valid header and CRC whose records
-// cannot be decompressed.
-func undecodableBatch() batchtest.Batch {
-	return batchtest.Data(10, 19).Codec(batchtest.Zstd).Payload([]byte("these are not zstd frames"))
-}
-
 func requireMiddleBatchError(t *testing.T, err error) {
 	t.Helper()
 	var e *rcconsumer.BatchError

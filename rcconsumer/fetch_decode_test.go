@@ -19,13 +19,6 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// inBothModes runs a test with and without ReuseRecords.
-func inBothModes(t *testing.T, test func(t *testing.T, mode kgo.Opt)) {
-	t.Helper()
-	t.Run("default", func(t *testing.T) { test(t, kgo.WithHooks()) })
-	t.Run("ReuseRecords", func(t *testing.T) { test(t, rcconsumer.ReuseRecords()) })
-}
-
 // noise is incompressible data.
 var noise = func() []byte {
 	b := make([]byte, 64<<10)

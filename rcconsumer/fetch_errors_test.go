@@ -15,7 +15,7 @@ import (
 
 // failFetches stubs partition 0 to fail n fetches and then return records. The
 // first failure stores the Metadata request count in *metadata.
-func (env *testEnv) failFetches(code *kerr.Error, n int) (stub *stubPartition, metadata *int) {
+func failFetches(env *testEnv, code *kerr.Error, n int) (stub *stubPartition, metadata *int) {
 	metadata = new(int)
 	stub = env.stub(0, batchtest.Data(0, 4))
 	stub.handler = func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
@@ -50,7 +50,7 @@ func TestRetriableFetchErrorsAreNotReturned(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.code.Message, func(t *testing.T) {
 			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				stub, metadata := env.failFetches(test.code, 4)
+				stub, metadata := failFetches(env, test.code, 4)
 				var hook errorHook
 				c := env.consumer(startAt(0), rcconsumer.WithHooks(&hook))
 				require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
@@ -83,7 +83,7 @@ func TestNonRetriableFetchErrorsAreReturnedAndRetried(t *testing.T) {
 	} {
 		t.Run(code.Message, func(t *testing.T) {
 			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				env.failFetches(code, 3)
+				failFetches(env, code, 3)
 				c := env.consumer(startAt(0))
 				var last time.Time
 				for i := range 3 {
@@ -110,7 +110,7 @@ func TestKeepRetryableFetchErrors(t *testing.T) {
 	} {
 		t.Run(code.Message, func(t *testing.T) {
 			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				env.failFetches(code, 3)
+				failFetches(env, code, 3)
 				c := env.consumer(startAt(0), kgo.KeepRetryableFetchErrors())
 				failures := 0
 				var got []int64
@@ -136,7 +136,7 @@ func TestSixthConsecutiveUnknownTopicIDIsReturned(t *testing.T) {
 	for n, fails := range map[int]bool{5: false, 6: true} {
 		t.Run(map[bool]string{false: "five", true: "six"}[fails], func(t *testing.T) {
 			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				stub, _ := env.failFetches(kerr.UnknownTopicID, n)
+				stub, _ := failFetches(env, kerr.UnknownTopicID, n)
 				c := env.consumer(startAt(0))
 				if fails {
 					require.ErrorIs(t, pollError(t, c).Err, kerr.UnknownTopicID)

@@ -15,7 +15,7 @@ import (
 
 // stubAPIVersions makes ApiVersions advertise the given version ranges. The
 // other APIs that a consumer needs keep ranges that kfake supports.
-func (env *testEnv) stubAPIVersions(ranges map[kmsg.Key][2]int16) {
+func stubAPIVersions(env *testEnv, ranges map[kmsg.Key][2]int16) {
 	known := map[kmsg.Key][2]int16{
 		kmsg.Fetch: {4, 18}, kmsg.ListOffsets: {0, 10}, kmsg.Metadata: {0, 12}, kmsg.ApiVersions: {0, 4},
 		kmsg.OffsetForLeaderEpoch: {3, 4},
@@ -52,7 +52,7 @@ func TestVersionsWithoutIsolationLevelAreRejected(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 				env.stub(0, batchtest.Data(0, 4))
-				env.stubAPIVersions(map[kmsg.Key][2]int16{test.key: {0, test.max}})
+				stubAPIVersions(env, map[kmsg.Key][2]int16{test.key: {0, test.max}})
 				c := env.consumer(startFrom(test.start))
 				for range 3 {
 					e := pollError(t, c)
@@ -73,7 +73,7 @@ func TestVersionsWithoutIsolationLevelAreRejected(t *testing.T) {
 func TestTopicsWithoutIDAreFetchedByName(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		env.stub(0, batchtest.Data(0, 4))
-		env.stubAPIVersions(map[kmsg.Key][2]int16{kmsg.Metadata: {0, 9}})
+		stubAPIVersions(env, map[kmsg.Key][2]int16{kmsg.Metadata: {0, 9}})
 		c := env.consumer(startAt(0))
 		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
 		env.Lock()

@@ -14,28 +14,9 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// sessionPartitions is a partition count at which the consumer uses a fetch
-// session.
-const sessionPartitions = 120
-
-// partitionsIn returns the number of partitions in req.
-func partitionsIn(req *kmsg.FetchRequest) (n int) {
-	for _, t := range req.Topics {
-		n += len(t.Partitions)
-	}
-	return n
-}
-
-// fetchesSince returns the Fetch requests after the first n.
-func (env *testEnv) fetchesSince(n int) []*recordedFetch {
-	env.Lock()
-	defer env.Unlock()
-	return slices.Clone(env.fetches[n:])
-}
-
 // sessionStarts is like fetchesSince, but returns only requests that open a
 // session.
-func (env *testEnv) sessionStarts(n int) (all []*recordedFetch) {
+func sessionStarts(env *testEnv, n int) (all []*recordedFetch) {
 	for _, f := range env.fetchesSince(n) {
 		if f.req.SessionEpoch == 0 {
 			all = append(all, f)
@@ -122,26 +103,6 @@ func TestSessionFollowsPausesAndSeeks(t *testing.T) {
 	})
 }
 
-// failSession fails the next incremental Fetch with a top-level error, or closes
-// the connection if err is nil.
-func (env *testEnv) failSession(err *kerr.Error) {
-	done := false
-	env.ControlKey(int16(kmsg.Fetch), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
-		env.KeepControl()
-		req := kreq.(*kmsg.FetchRequest)
-		if done || req.SessionEpoch <= 0 {
-			return nil, nil, false
-		}
-		done = true
-		if err == nil {
-			return nil, kerr.UnknownServerError, true // kfake then closes the connection
-		}
-		resp := req.ResponseKind().(*kmsg.FetchResponse)
-		resp.ErrorCode = err.Code
-		return resp, nil, true
-	})
-}
-
 // The consumer opens exactly one new session and reports no error. Source:
 // KAFKA-8052.
 func TestLostSessionIsReopened(t *testing.T) {
@@ -156,7 +117,7 @@ func TestLostSessionIsReopened(t *testing.T) {
 				env.produce(topic, 3, "a")
 				require.Equal(t, []int64{0}, readOffsets(t, c, 1))
 				requireEmptyPoll(t, c, 5*time.Second)
-				starts := env.sessionStarts(before)
+				starts := sessionStarts(env, before)
 				require.Len(t, starts, 1)
 				require.Equal(t, sessionPartitions, partitionsIn(&starts[0].req), "a full fetch lists every partition")
 				require.Equal(t, lost == kerr.FetchSessionIDNotFound, starts[0].req.SessionID == 0, "the old session must be closed if it may still exist")
@@ -175,7 +136,7 @@ func TestSessionIsReopenedAfterDisconnect(t *testing.T) {
 		env.produce(topic, 3, "a")
 		require.Equal(t, []int64{0}, readOffsets(t, c, 1))
 		requireEmptyPoll(t, c, 5*time.Second)
-		require.Len(t, env.sessionStarts(before), 1)
+		require.Len(t, sessionStarts(env, before), 1)
 	})
 }
 
@@ -188,9 +149,9 @@ func TestDeclinedSessionBacksOff(t *testing.T) {
 		}
 		c := env.consumer(kgo.ConsumeTopics(topic))
 		requireEmptyPoll(t, c, 30*time.Second)
-		require.Len(t, env.sessionStarts(0), 1)
+		require.Len(t, sessionStarts(env, 0), 1)
 		requireEmptyPoll(t, c, time.Minute)
-		require.Len(t, env.sessionStarts(0), 2)
+		require.Len(t, sessionStarts(env, 0), 2)
 	})
 }
 
@@ -214,7 +175,7 @@ func TestIncompleteFullFetchResponse(t *testing.T) {
 		c := env.consumer(kgo.ConsumeTopics(topic))
 		require.Equal(t, []int64{0}, readOffsets(t, c, 1)) // may arrive before a session is opened
 		requireEmptyPoll(t, c, 2*time.Second)
-		require.NotEmpty(t, env.sessionStarts(0))
+		require.NotEmpty(t, sessionStarts(env, 0))
 		env.produce(topic, 9, "b")
 		require.Equal(t, []int64{1}, readOffsets(t, c, 1))
 	})
@@ -234,18 +195,6 @@ func TestCloseEndsTheFetchSession(t *testing.T) {
 	})
 }
 
-// stubSessions makes the stubs accept fetch sessions. An incremental response has only
-// the partitions in its request, as if the others never changed.
-func (env *testEnv) stubSessions() {
-	env.update(func() {
-		env.editFetch = func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
-			if req.SessionEpoch >= 0 {
-				resp.SessionID = 1
-			}
-		}
-	})
-}
-
 func TestOmittedPartitionIsNotCaughtUpWithoutEvidence(t *testing.T) {
 	for name, test := range map[string]struct {
 		opts   []kgo.Opt
@@ -260,7 +209,7 @@ func TestOmittedPartitionIsNotCaughtUpWithoutEvidence(t *testing.T) {
 				env.stubSessions()
 				c := env.consumer(append(test.opts, kgo.ConsumeTopics(topic))...)
 				requireEmptyPoll(t, c, 10*time.Second)
-				require.NotEmpty(t, env.sessionStarts(0))
+				require.NotEmpty(t, sessionStarts(env, 0))
 				require.True(t, position(c).CaughtUp())
 				env.update(func() { test.freeze(env, stub) })
 				env.appendLog(stub, batchtest.Data(0, 49))

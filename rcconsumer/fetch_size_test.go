@@ -61,29 +61,15 @@ const (
 )
 
 // stubBacklog stubs partition 0 with one record per batch, behind a link with backlogLatency.
-func (env *testEnv) stubBacklog(batches int64) {
+func stubBacklog(env *testEnv, batches int64) {
 	env.update(func() { env.fetchDelay = backlogLatency })
 	env.stub(0, batchesOf(batches, 1, backlogBatchBytes, batchtest.None)...)
-}
-
-// partitionLimits returns the limits of partition 0 in the requests after the first n.
-func (env *testEnv) partitionLimits(n int) (limits []int32) {
-	for _, f := range env.fetchesSince(n) {
-		for _, t := range f.req.Topics {
-			for _, p := range t.Partitions {
-				if p.Partition == 0 {
-					limits = append(limits, p.PartitionMaxBytes)
-				}
-			}
-		}
-	}
-	return limits
 }
 
 func TestCatchingUpNeedsFewerRoundTripsThanKgo(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		const batches = 160
-		env.stubBacklog(batches)
+		stubBacklog(env, batches)
 		took := func(c directClient) time.Duration {
 			defer c.Close()
 			began := time.Now()
@@ -119,7 +105,7 @@ func TestGrowthStaysWithinLimits(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 				const batches = 20
-				env.stubBacklog(batches)
+				stubBacklog(env, batches)
 				c := env.consumer(append(test.opts, startAt(0))...)
 				for o := new(orderCheck); o.total < batches; {
 					if o.poll(t, c, 0); test.handle != nil {
@@ -140,7 +126,7 @@ func TestGrowthStaysWithinLimits(t *testing.T) {
 
 func TestGrowthDoesNotStarveOtherPartitions(t *testing.T) {
 	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
-		env.stubBacklog(240)
+		stubBacklog(env, 240)
 		quiet := env.stub(1)
 		c := env.consumer(kgo.ConsumeTopics(topic))
 		var o orderCheck
@@ -157,7 +143,7 @@ func TestGrowthDoesNotStarveOtherPartitions(t *testing.T) {
 func TestGrowthRetreatsFromEmptyResponses(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		const batches = 60
-		env.stubBacklog(batches)
+		stubBacklog(env, batches)
 		empty := 0
 		env.update(func() {
 			env.editFetch = func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
@@ -178,7 +164,7 @@ func TestGrowthRetreatsFromEmptyResponses(t *testing.T) {
 func TestHandlerThatSlowsDownAfterGrowth(t *testing.T) {
 	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
 		const perRecord = time.Second
-		env.stubBacklog(200)
+		stubBacklog(env, 200)
 		quiet := env.stub(1)
 		c := env.consumer(kgo.ConsumeTopics(topic))
 		var o orderCheck

@@ -34,28 +34,7 @@ func fetcherCount() (n int) {
 	return n
 }
 
-// topology controls Metadata responses. It holds the leader and leader epoch of
-// partition 0, and the ID of a broker to omit.
-type topology struct{ leader, epoch, removed atomic.Int32 }
-
-func (env *testEnv) stubTopology() *topology {
-	var c topology
-	c.epoch.Store(3)
-	c.removed.Store(-1)
-	env.stubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
-		resp := env.metadataResponse(req, env.topicID, [2]int32{c.leader.Load(), c.epoch.Load()})
-		for i, b := range resp.Brokers {
-			if b.NodeID == c.removed.Load() {
-				resp.Brokers = append(resp.Brokers[:i], resp.Brokers[i+1:]...)
-				break
-			}
-		}
-		return resp
-	})
-	return &c
-}
-
-func (c *topology) moveLeader(leader int32) {
+func moveLeader(c *topology, leader int32) {
 	c.epoch.Add(1)
 	c.leader.Store(leader)
 }
@@ -68,7 +47,7 @@ func TestFetcherStopsWhenBrokerIsRemoved(t *testing.T) {
 		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
 		require.Equal(t, 1, fetcherCount())
 
-		topo.moveLeader(1)
+		moveLeader(topo, 1)
 		eventually(t, "the new leader", func() bool { return len(env.fetchesAt(stub, 1)) > 0 })
 		require.Equal(t, 2, fetcherCount(), "the old leader keeps its fetcher while it is in the cluster")
 		topo.removed.Store(0)
@@ -78,7 +57,7 @@ func TestFetcherStopsWhenBrokerIsRemoved(t *testing.T) {
 
 		before := len(env.fetchesAt(stub, 0))
 		topo.removed.Store(-1)
-		topo.moveLeader(0)
+		moveLeader(topo, 0)
 		eventually(t, "a fetch from the old leader", func() bool { return len(env.fetchesAt(stub, 0)) > before })
 		require.Equal(t, 2, fetcherCount())
 		env.appendLog(stub, singleRecordBatches(10, 14)...)
@@ -110,7 +89,7 @@ func TestFetchersDoNotLeakDuringLeaderChanges(t *testing.T) {
 		for o := range int64(60) {
 			switch topo.removed.Store(int32(o+1) % 3); {
 			case o%2 == 0:
-				topo.moveLeader(int32(o) % 3)
+				moveLeader(topo, int32(o)%3)
 			case o%5 == 0:
 				topo.removed.Store(-1)
 			}
@@ -133,7 +112,7 @@ func TestResponseFromRemovedBrokerIsIgnored(t *testing.T) {
 		env.update(func() { env.hangFetch[0] = true })
 		env.appendLog(stub, singleRecordBatches(5, 9)...)
 		eventually(t, "a hanging fetch", env.fetchInFlight)
-		topo.moveLeader(1)
+		moveLeader(topo, 1)
 		topo.removed.Store(0)
 		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
 		eventuallyWithin(t, testTimeout, "the old leader's fetcher to stop", func() bool { return fetcherCount() == 1 })

@@ -193,7 +193,7 @@ func TestCloseIsFastAfterCancelledLeave(t *testing.T) {
 				env.produce(topic, 0, "a")
 				c := env.consumer(inGroup(opts...)...)
 				readOffsets(t, c, 1)
-				env.hangRequests(kmsg.LeaveGroup, kmsg.ConsumerGroupHeartbeat)
+				hangRequests(env, kmsg.LeaveGroup, kmsg.ConsumerGroupHeartbeat)
 				ctx, cancel := context.WithCancel(t.Context())
 				cancel()
 				require.ErrorIs(t, c.LeaveGroupContext(ctx), context.Canceled)
@@ -207,7 +207,7 @@ func TestCloseIsFastAfterCancelledLeave(t *testing.T) {
 }
 
 // hangRequests makes the brokers never respond to the given APIs.
-func (env *testEnv) hangRequests(keys ...kmsg.Key) {
+func hangRequests(env *testEnv, keys ...kmsg.Key) {
 	for _, key := range keys {
 		env.ControlKey(int16(key), func(kmsg.Request) (kmsg.Response, error, bool) {
 			env.KeepControl()
@@ -302,13 +302,6 @@ func TestGroupMethodsMatchKgoBeforeJoinAndAfterClose(t *testing.T) {
 			})
 		})
 	}
-}
-
-func errorsOf(fs kgo.Fetches) (all []string) {
-	for _, e := range fs.Errors() {
-		all = append(all, e.Topic+" "+e.Err.Error())
-	}
-	return all
 }
 
 // kgo has nothing to commit here, and a static member sends no LeaveGroup.

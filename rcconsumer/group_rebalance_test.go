@@ -15,24 +15,6 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// produceNumbers produces the values first to last round-robin to n partitions.
-// Every fourth value is transactional. It also produces aborted records,
-// prefixed with "x".
-func (env *testEnv) produceNumbers(n int32, first, last int) {
-	for i := first; i <= last; i++ {
-		p, v := int32(i)%n, fmt.Sprint(i)
-		switch i % 4 {
-		case 0:
-			env.beginTxn(topic, p, v)(true)
-		case 1:
-			env.beginTxn(topic, p, "x"+v)(false)
-			env.produce(topic, p, v)
-		default:
-			env.produce(topic, p, v)
-		}
-	}
-}
-
 // commitPolled commits the polled records, like a poll loop with manual commits.
 func commitPolled(m *member, _ kgo.Fetches) { _ = m.CommitUncommittedOffsets(m.t.Context()) }
 

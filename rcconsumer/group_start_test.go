@@ -13,14 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// failOffsetFetch fails the next count OffsetFetch requests for the given
-// partitions of [topic]. A count of -1 fails all of them.
-func (env *testEnv) failOffsetFetch(err *kerr.Error, count int, partitions ...int32) {
-	env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Topic: topic, Partitions: partitions, Err: err, Count: count})
-}
-
 // delayOffsetFetch delays every OffsetFetch response by d.
-func (env *testEnv) delayOffsetFetch(d time.Duration) {
+func delayOffsetFetch(env *testEnv, d time.Duration) {
 	env.ControlKey(int16(kmsg.OffsetFetch), func(kmsg.Request) (kmsg.Response, error, bool) {
 		env.KeepControl()
 		env.SleepControl(func() {
@@ -49,13 +43,6 @@ func pollAndCommit(d *driver) {
 	d.poll(100)
 	d.awaitAutoCommit()
 	d.logState("read")
-}
-
-func adjustOffsets(fn func(map[string]map[int32]kgo.Offset)) kgo.Opt {
-	return kgo.AdjustFetchOffsetsFn(func(_ context.Context, all map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
-		fn(all)
-		return all, nil
-	})
 }
 
 func TestGroupStartOffsetMatchesKgo(t *testing.T) {
@@ -157,7 +144,7 @@ func TestSeekOverridesInFlightOffsetFetch(t *testing.T) {
 				if before != nil {
 					requireSameAsKgo(t, env, commitProgram(before...), manualCommit)
 				}
-				env.delayOffsetFetch(8 * commitInterval)
+				delayOffsetFetch(env, 8*commitInterval)
 				requireSameAsKgo(t, env, func(d *driver) {
 					d.SetOffsets(epochOffsets(-1, 6))
 					time.Sleep(8 * commitInterval)

@@ -52,7 +52,7 @@ func TestRecordsAutoCommitsPerRecord(t *testing.T) {
 
 // storeCommits commits offsets[i] for partition i. The test group must have no
 // members.
-func (env *testEnv) storeCommits(offsets ...int64) {
+func storeCommits(env *testEnv, offsets ...int64) {
 	env.t.Helper()
 	req := kmsg.NewPtrOffsetCommitRequest()
 	req.Group, req.Generation = "g", -1
@@ -74,7 +74,7 @@ func (env *testEnv) storeCommits(offsets ...int64) {
 // Source: Kafka's FetcherTest testStaleOutOfRangeError, in a group.
 func TestGroupSeekDiscardsInFlightError(t *testing.T) {
 	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-		env.storeCommits(10)
+		storeCommits(env, 10)
 		stub := env.stub(0, batchtest.Data(0, 9))
 		var resets resetHook
 		c := env.consumer(inGroup(append(opts, rcconsumer.WithHooks(&resets))...)...)
@@ -96,7 +96,7 @@ func TestGroupSeekDiscardsInFlightError(t *testing.T) {
 // Source: Kafka's FetcherTest testFetchOffsetOutOfRange, in a group.
 func TestOutOfRangeCommitFollowsResetPolicy(t *testing.T) {
 	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-		env.storeCommits(100)
+		storeCommits(env, 100)
 		env.stub(0, batchtest.Data(0, 9))
 		var resets resetHook
 		c := env.consumer(inGroup(append(opts, kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), rcconsumer.WithHooks(&resets))...)...)
@@ -104,7 +104,7 @@ func TestOutOfRangeCommitFollowsResetPolicy(t *testing.T) {
 		require.Equal(t, [][2]int64{{100, 0}}, resets.all())
 		c.Close()
 
-		env.storeCommits(100)
+		storeCommits(env, 100)
 		c = env.consumer(inGroup(append(opts, kgo.ConsumeResetOffset(kgo.NoResetOffset()))...)...)
 		e := pollError(t, c)
 		var out *rcconsumer.OffsetOutOfRangeError
@@ -119,7 +119,7 @@ func TestOutOfRangeCommitFollowsResetPolicy(t *testing.T) {
 // Source: Kafka's FetcherTest testFetchPositionAfterException, in a group.
 func TestGroupPartitionErrorKeepsOtherRecords(t *testing.T) {
 	forEachBalancer(t, 2, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-		env.storeCommits(1, 1)
+		storeCommits(env, 1, 1)
 		env.stubFunc(0, func(partitionFetch) *kmsg.FetchResponseTopicPartition {
 			return errorPartition(kerr.TopicAuthorizationFailed)
 		})
@@ -225,7 +225,7 @@ func TestJoinErrorIsReturnedUntilResolved(t *testing.T) {
 // Source: Kafka's FetcherTest testCompletedFetchRemoval, in a group.
 func TestGroupPartitionErrorsDoNotBlockOthers(t *testing.T) {
 	forEachBalancer(t, 4, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-		env.storeCommits(7, 0, 0, 0)
+		storeCommits(env, 7, 0, 0, 0)
 		env.stub(0, batchtest.Data(0, 2)) // the commit is out of range
 		env.stub(1, batchtest.Data(0, 2))
 		env.stub(2, batchtest.Data(0, 1))

@@ -2,7 +2,6 @@ package rcconsumer_test
 
 import (
 	"context"
-	"errors"
 	"net"
 	"sync"
 	"testing"
@@ -10,13 +9,16 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
+
+// topic is the default test topic.
+const topic = "t"
 
 // testEnv is a kfake cluster, usually in a synctest bubble, that records the
 // consumer's requests. Once a partition of [topic] is stubbed, the stubs serve
@@ -49,14 +51,6 @@ type testEnv struct {
 	disconnectMetadata bool // close the connection on a Metadata request
 	inFlight           int  // stubbed fetches in flight
 	maxInFlight        int
-}
-
-// recordedFetch is a Fetch request that a broker received.
-type recordedFetch struct {
-	req   kmsg.FetchRequest
-	node  int32
-	at    time.Duration // time since the testEnv was created
-	bytes int           // record bytes in the stubbed response
 }
 
 // withEnv is like withSerialEnv, but marks the test as parallel.
@@ -116,6 +110,31 @@ func newTestEnv(t *testing.T, brokers int, partitions int32, settle func(), opts
 	return env
 }
 
+func (env *testEnv) opts() []kgo.Opt {
+	return []kgo.Opt{
+		kgo.SeedBrokers(env.ListenAddrs()...), kgo.Dialer(env.net.DialContext), kgo.MetadataMinAge(100 * time.Millisecond),
+		kgo.DisableClientMetrics(), // the KIP-714 compressors take longer to create than most tests take to run
+	}
+}
+
+// consumer returns a Consumer that is closed when the test ends.
+func (env *testEnv) consumer(opts ...kgo.Opt) *rcconsumer.Consumer {
+	env.t.Helper()
+	c, err := rcconsumer.New(append(env.opts(), opts...)...)
+	require.NoError(env.t, err)
+	env.t.Cleanup(c.Close)
+	return c
+}
+
+// kgoClient returns a kgo.Client that is closed when the test ends.
+func (env *testEnv) kgoClient(opts ...kgo.Opt) *kgo.Client {
+	env.t.Helper()
+	cl, err := kgo.NewClient(append(env.opts(), opts...)...)
+	require.NoError(env.t, err)
+	env.t.Cleanup(cl.Close)
+	return cl
+}
+
 // newLink returns a link to the cluster.
 func (env *testEnv) newLink() *rctest.Link { return rctest.NewLink(env.dial) }
 
@@ -131,29 +150,11 @@ func (env *testEnv) ended() <-chan struct{} { return env.done }
 // elapsed returns the time since the cluster started.
 func (env *testEnv) elapsed() time.Duration { return time.Since(env.createdAt) }
 
-// Lock takes the lock that guards the Env's fields and its stubs, and so holds up the
-// requests that the Env records. Virtual time stands still while one waits.
-func (env *testEnv) Lock() { env.mu.Lock() }
+// sleep waits for d on the fake clock, or d/speedup on the real clock.
+func (env *testEnv) sleep(d time.Duration) { time.Sleep(env.scaled(d)) }
 
-// Unlock releases the lock.
-func (env *testEnv) Unlock() { env.mu.Unlock() }
-
-// stub serves a partition from the given log. The LSO and high watermark start
-// at the log end offset.
-func (env *testEnv) stub(partition int32, entries ...batchtest.Entry) *stubPartition {
-	stub := &stubPartition{log: entries}
-	stub.lso = stub.log.End()
-	stub.hw = stub.lso
-	env.update(func() { env.stubs[partition] = stub })
-	return stub
-}
-
-// stubFunc serves a partition from a handler function.
-func (env *testEnv) stubFunc(partition int32, fn func(partitionFetch) *kmsg.FetchResponseTopicPartition) *stubPartition {
-	stub := env.stub(partition)
-	env.update(func() { stub.handler = fn })
-	return stub
-}
+// scaled returns how long [Env.Sleep] waits for d.
+func (env *testEnv) scaled(d time.Duration) time.Duration { return d / max(1, env.speedup) }
 
 // update runs fn under the lock and wakes waiting fetches. Use it to modify
 // stubs.
@@ -176,25 +177,6 @@ func (env *testEnv) updateOffsets(fn func()) {
 	env.changed = make(chan struct{})
 }
 
-// encodeLogs encodes the stubs' logs now instead of at their first Fetch.
-func (env *testEnv) encodeLogs() {
-	env.mu.Lock()
-	defer env.mu.Unlock()
-	for _, stub := range env.stubs {
-		stub.encode()
-	}
-}
-
-// forgetFetches discards the record of Fetch requests.
-func (env *testEnv) forgetFetches() {
-	env.mu.Lock()
-	defer env.mu.Unlock()
-	env.fetches = nil
-	for _, stub := range env.stubs {
-		stub.fetches = nil
-	}
-}
-
 // locked runs fn under the lock, and releases the lock even if fn fails the test.
 func (env *testEnv) locked(fn func()) {
 	env.mu.Lock()
@@ -202,173 +184,9 @@ func (env *testEnv) locked(fn func()) {
 	fn()
 }
 
-func (env *testEnv) onMetadata(kmsg.Request) (kmsg.Response, error, bool) {
-	env.KeepControl()
-	env.mu.Lock()
-	defer env.mu.Unlock()
-	env.metadataRequests++
-	if env.disconnectMetadata {
-		return nil, errors.New("injected disconnect"), true
-	}
-	return nil, nil, false
-}
+// Lock takes the lock that guards the Env's fields and its stubs, and so holds up the
+// requests that the Env records. Virtual time stands still while one waits.
+func (env *testEnv) Lock() { env.mu.Lock() }
 
-func (env *testEnv) onFetch(kreq kmsg.Request) (kmsg.Response, error, bool) {
-	env.KeepControl()
-	req := kreq.(*kmsg.FetchRequest)
-	env.mu.Lock()
-	fetch := &recordedFetch{req: *req, node: env.CurrentNode(), at: time.Since(env.createdAt)}
-	env.fetches = append(env.fetches, fetch)
-	stubbed := len(env.stubs) > 0
-	if stubbed {
-		env.inFlight++
-		env.maxInFlight = max(env.maxInFlight, env.inFlight)
-	}
-	env.mu.Unlock()
-	if !stubbed {
-		return nil, nil, false
-	}
-	defer env.finishFetch()
-	deadline := time.Now().Add(time.Duration(req.MaxWaitMillis) * time.Millisecond)
-	pending := env.tryFetch(req, fetch, deadline, true)
-	if pending.resp == nil && pending.err == nil || pending.delay > 0 {
-		// Sleep only once per request, because a second sleep causes a data race in
-		// kfake.
-		env.SleepControl(func() { pending = env.awaitFetch(pending, req, fetch, deadline) })
-		env.KeepControl()
-	}
-	if pending.err != nil {
-		return nil, pending.err, true
-	}
-	return pending.resp, nil, true
-}
-
-// pendingFetch is the state of a stubbed Fetch before its response is sent.
-type pendingFetch struct {
-	resp    *kmsg.FetchResponse // nil until the response is ready
-	err     error
-	delay   time.Duration // latency to add before sending
-	changed chan struct{}
-	wait    time.Duration // remaining MaxWait
-}
-
-func (env *testEnv) tryFetch(req *kmsg.FetchRequest, fetch *recordedFetch, deadline time.Time, first bool) pendingFetch {
-	env.mu.Lock()
-	defer env.mu.Unlock()
-	resp, ready := env.fetchResponse(req, fetch.node, first)
-	p := pendingFetch{changed: env.changed, wait: time.Until(deadline)}
-	switch {
-	case env.disconnectFetch[fetch.node]:
-		p.err = errors.New("injected disconnect")
-	case env.hangFetch[fetch.node]:
-		p.wait = time.Hour
-	case ready || p.wait <= 0:
-		fetch.bytes = recordBytes(resp)
-		p.resp, p.delay = resp, env.fetchDelay
-	}
-	return p
-}
-
-// awaitFetch waits until the response is ready or the test ends.
-func (env *testEnv) awaitFetch(p pendingFetch, req *kmsg.FetchRequest, fetch *recordedFetch, deadline time.Time) pendingFetch {
-	for p.resp == nil && p.err == nil {
-		select {
-		case <-p.changed:
-		case <-time.After(p.wait):
-		case <-env.done:
-			return pendingFetch{err: errors.New("test finished")}
-		}
-		p = env.tryFetch(req, fetch, deadline, false)
-	}
-	if p.delay > 0 {
-		select {
-		case <-time.After(p.delay):
-		case <-env.done:
-		}
-	}
-	return p
-}
-
-func (env *testEnv) finishFetch() {
-	env.mu.Lock()
-	defer env.mu.Unlock()
-	env.inFlight--
-}
-
-// fetchResponse builds a response from the stubs and reports whether it can be
-// sent immediately.
-func (env *testEnv) fetchResponse(req *kmsg.FetchRequest, node int32, first bool) (*kmsg.FetchResponse, bool) {
-	resp := req.ResponseKind().(*kmsg.FetchResponse)
-	resp.ThrottleMillis = env.throttle[node]
-	ready, remaining := false, int(req.MaxBytes)
-	for _, rt := range req.Topics {
-		st := kmsg.NewFetchResponseTopic()
-		st.Topic, st.TopicID = rt.Topic, rt.TopicID
-		for _, rp := range rt.Partitions {
-			stub := env.stubs[rp.Partition]
-			if stub == nil || rt.Topic != topic && rt.TopicID != env.topicID {
-				continue
-			}
-			pf := partitionFetch{
-				partition: rp.Partition, offset: rp.FetchOffset, epoch: rp.CurrentLeaderEpoch, node: node,
-				version: req.Version, maxWait: req.MaxWaitMillis, isolation: req.IsolationLevel,
-				nth: len(stub.fetches), alone: len(req.Topics) == 1 && len(rt.Partitions) == 1,
-				rack: req.Rack, at: time.Since(env.createdAt),
-			}
-			if first {
-				stub.fetches = append(stub.fetches, pf)
-			} else {
-				pf.nth--
-			}
-			sp, immediate := stub.fetch(pf, min(remaining, int(rp.PartitionMaxBytes)), remaining == int(req.MaxBytes))
-			sp.Partition = rp.Partition
-			remaining -= len(sp.RecordBatches)
-			ready = ready || immediate
-			st.Partitions = append(st.Partitions, *sp)
-		}
-		resp.Topics = append(resp.Topics, st)
-	}
-	if env.editFetch != nil {
-		env.editFetch(req, resp)
-	}
-	return resp, ready || resp.ErrorCode != 0
-}
-
-func (env *testEnv) onListOffsets(kreq kmsg.Request) (kmsg.Response, error, bool) {
-	env.KeepControl()
-	req := kreq.(*kmsg.ListOffsetsRequest)
-	node := env.CurrentNode()
-	env.mu.Lock()
-	env.listOffsets, env.listOffsetsNodes = append(env.listOffsets, *req), append(env.listOffsetsNodes, node)
-	hang := env.hangListOffsets[node]
-	env.mu.Unlock()
-	if hang {
-		env.SleepControl(func() { <-env.done })
-		return nil, errors.New("test finished"), true
-	}
-	env.mu.Lock()
-	defer env.mu.Unlock()
-	if len(env.stubs) == 0 {
-		return nil, nil, false
-	}
-	resp := req.ResponseKind().(*kmsg.ListOffsetsResponse)
-	for _, rt := range req.Topics {
-		st := kmsg.NewListOffsetsResponseTopic()
-		st.Topic = rt.Topic
-		for _, rp := range rt.Partitions {
-			sp := kmsg.NewListOffsetsResponseTopicPartition()
-			sp.Partition = rp.Partition
-			if stub := env.stubs[rp.Partition]; stub != nil {
-				sp.Offset, sp.Timestamp = stub.listOffset(rp.Timestamp, req.IsolationLevel)
-			} else {
-				sp.ErrorCode = kerr.UnknownTopicOrPartition.Code
-			}
-			st.Partitions = append(st.Partitions, sp)
-		}
-		resp.Topics = append(resp.Topics, st)
-	}
-	if env.editListOffsets != nil {
-		env.editListOffsets(req, resp)
-	}
-	return resp, nil, true
-}
+// Unlock releases the lock.
+func (env *testEnv) Unlock() { env.mu.Unlock() }

@@ -3,6 +3,9 @@ package rcconsumer_test
 import (
 	"context"
 	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
@@ -26,12 +29,6 @@ type healthConsumer struct {
 	errs []error // returned by polls
 }
 
-func (hc *healthConsumer) pollErrors() []error {
-	hc.mu.Lock()
-	defer hc.mu.Unlock()
-	return slices.Clone(hc.errs)
-}
-
 func (env *testEnv) healthConsumer(opts ...kgo.Opt) *healthConsumer {
 	env.t.Helper()
 	hc := &healthConsumer{link: env.newLink()}
@@ -39,6 +36,12 @@ func (env *testEnv) healthConsumer(opts ...kgo.Opt) *healthConsumer {
 	hc.startPolling()
 	env.t.Cleanup(hc.stopPolling)
 	return hc
+}
+
+func (hc *healthConsumer) pollErrors() []error {
+	hc.mu.Lock()
+	defer hc.mu.Unlock()
+	return slices.Clone(hc.errs)
 }
 
 // startPolling polls in the background until stopPolling is called.
@@ -77,15 +80,6 @@ func (hc *healthConsumer) stopPolling() {
 	stop()
 }
 
-// findReason returns the first reason with the given cause.
-func findReason(h rcconsumer.Health, cause rcconsumer.Cause) (r rcconsumer.Reason, ok bool) {
-	i := slices.IndexFunc(h.Details, func(r rcconsumer.Reason) bool { return r.Cause == cause })
-	if i < 0 {
-		return r, false
-	}
-	return h.Details[i], true
-}
-
 // waitForCause waits until Health reports a reason that has the given cause and
 // contains the optional text.
 func (hc *healthConsumer) waitForCause(t *testing.T, cause rcconsumer.Cause, text ...string) (h rcconsumer.Health, r rcconsumer.Reason) {
@@ -113,6 +107,15 @@ func (hc *healthConsumer) waitHealthy(t *testing.T) {
 	}
 }
 
+// findReason returns the first reason with the given cause.
+func findReason(h rcconsumer.Health, cause rcconsumer.Cause) (r rcconsumer.Reason, ok bool) {
+	i := slices.IndexFunc(h.Details, func(r rcconsumer.Reason) bool { return r.Cause == cause })
+	if i < 0 {
+		return r, false
+	}
+	return h.Details[i], true
+}
+
 // checkHealth verifies the invariants of a Health value.
 func checkHealth(t *testing.T, h rcconsumer.Health) {
 	t.Helper()
@@ -132,4 +135,20 @@ func causes(h rcconsumer.Health) (all []rcconsumer.Cause) {
 		all = append(all, d.Cause)
 	}
 	return all
+}
+
+// probeHealthz sends a request to the Healthz handler and returns the response.
+func probeHealthz(c *rcconsumer.Consumer, method, target string) *http.Response {
+	mux := http.NewServeMux()
+	mux.Handle("/some/where/", c.Healthz())
+	r := httptest.NewRecorder()
+	mux.ServeHTTP(r, httptest.NewRequest(method, "/some/where/"+target, nil))
+	return r.Result()
+}
+
+func bodyOf(t *testing.T, r *http.Response) string {
+	t.Helper()
+	body, err := io.ReadAll(r.Body)
+	require.NoError(t, err)
+	return string(body)
 }

@@ -3,6 +3,7 @@ package rcconsumer_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -110,6 +111,24 @@ func (h *countingHook) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, 
 		}
 		h.written[key]++
 	})
+}
+
+// eventLog records events in order.
+type eventLog struct {
+	mu    sync.Mutex
+	lines []string
+}
+
+func (events *eventLog) logf(format string, args ...any) {
+	events.mu.Lock()
+	defer events.mu.Unlock()
+	events.lines = append(events.lines, fmt.Sprintf(format, args...))
+}
+
+func (events *eventLog) read() []string {
+	events.mu.Lock()
+	defer events.mu.Unlock()
+	return slices.Clone(events.lines)
 }
 
 // warningLog is a kgo.Logger that keeps the messages of warnings and errors.

@@ -1,34 +1,13 @@
 package rcconsumer_test
 
 import (
-	"errors"
-	"math"
-	"net"
 	"slices"
-	"strconv"
-	"sync/atomic"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/batchtest"
 )
-
-// partitionFetch is one partition of a Fetch request.
-type partitionFetch struct {
-	partition int32
-	offset    int64
-	epoch     int32
-	node      int32
-	version   int16
-	maxWait   int32 // milliseconds
-	isolation int8
-	nth       int  // number of earlier fetches of this partition
-	alone     bool // whether the request has no other partition
-	rack      string
-	at        time.Duration // time since the testEnv was created
-}
 
 // stubPartition is a partition whose Fetch and ListOffsets responses the test
 // controls.
@@ -51,6 +30,63 @@ type stubPartition struct {
 type encodedEntry struct {
 	raw []byte
 	end int64
+}
+
+// stub serves a partition from the given log. The LSO and high watermark start
+// at the log end offset.
+func (env *testEnv) stub(partition int32, entries ...batchtest.Entry) *stubPartition {
+	stub := &stubPartition{log: entries}
+	stub.lso = stub.log.End()
+	stub.hw = stub.lso
+	env.update(func() { env.stubs[partition] = stub })
+	return stub
+}
+
+// stubFunc serves a partition from a handler function.
+func (env *testEnv) stubFunc(partition int32, fn func(partitionFetch) *kmsg.FetchResponseTopicPartition) *stubPartition {
+	stub := env.stub(partition)
+	env.update(func() { stub.handler = fn })
+	return stub
+}
+
+// stubDefaultLog stubs partition 0 with log start offset 10, LSO 40 and high
+// watermark 50.
+func stubDefaultLog(env *testEnv) *stubPartition {
+	stub := env.stub(0, singleRecordBatches(10, 39)...)
+	env.update(func() { stub.start, stub.lso, stub.hw = 10, 40, 50 })
+	return stub
+}
+
+// appendLog appends to a stub partition and advances its LSO and high watermark.
+func (env *testEnv) appendLog(stub *stubPartition, entries ...batchtest.Entry) {
+	env.update(func() {
+		stub.log = append(slices.Clone(stub.log), entries...)
+		stub.lso, stub.hw = stub.log.End(), stub.log.End()
+	})
+}
+
+// replaceLog replaces a stub partition's log and sets its leader epoch. A Fetch
+// with an older epoch then fails with NOT_LEADER_OR_FOLLOWER.
+func (env *testEnv) replaceLog(stub *stubPartition, leaderEpoch int32, logs ...batchtest.Log) {
+	env.update(func() {
+		stub.log = slices.Concat(logs...)
+		stub.lso, stub.hw = stub.log.End(), stub.log.End()
+		stub.handler = func(q partitionFetch) *kmsg.FetchResponseTopicPartition {
+			if q.epoch >= 0 && q.epoch < leaderEpoch {
+				return errorPartition(kerr.NotLeaderForPartition)
+			}
+			return nil
+		}
+	})
+}
+
+// encodeLogs encodes the stubs' logs now instead of at their first Fetch.
+func (env *testEnv) encodeLogs() {
+	env.mu.Lock()
+	defer env.mu.Unlock()
+	for _, stub := range env.stubs {
+		stub.encode()
+	}
 }
 
 // fetch builds the partition's response and reports whether it can be sent
@@ -123,15 +159,6 @@ func (stub *stubPartition) listOffset(timestamp int64, isolation int8) (offset, 
 	return -1, -1
 }
 
-func recordBytes(resp *kmsg.FetchResponse) (n int) {
-	for _, t := range resp.Topics {
-		for _, p := range t.Partitions {
-			n += len(p.RecordBatches)
-		}
-	}
-	return n
-}
-
 // errorPartition returns a failed partition response. As on a real broker, its
 // offsets are -1.
 func errorPartition(err *kerr.Error) *kmsg.FetchResponseTopicPartition {
@@ -153,232 +180,4 @@ func always(sp *kmsg.FetchResponseTopicPartition) func(partitionFetch) *kmsg.Fet
 		again := *sp
 		return &again
 	}
-}
-
-// singleRecordBatches returns a log with one batch per offset, so that a
-// response can start at any offset.
-func singleRecordBatches(first, last int64) batchtest.Log {
-	var log batchtest.Log
-	for o := first; o <= last; o++ {
-		log = append(log, batchtest.Data(o, o))
-	}
-	return log
-}
-
-// stubDefaultLog stubs partition 0 with log start offset 10, LSO 40 and high
-// watermark 50.
-func stubDefaultLog(env *testEnv) *stubPartition {
-	stub := env.stub(0, singleRecordBatches(10, 39)...)
-	env.update(func() { stub.start, stub.lso, stub.hw = 10, 40, 50 })
-	return stub
-}
-
-// appendLog appends to a stub partition and advances its LSO and high watermark.
-func (env *testEnv) appendLog(stub *stubPartition, entries ...batchtest.Entry) {
-	env.update(func() {
-		stub.log = append(slices.Clone(stub.log), entries...)
-		stub.lso, stub.hw = stub.log.End(), stub.log.End()
-	})
-}
-
-// metadataResponse builds a response for [topic] with one {leader, leader epoch}
-// pair per partition. It omits the topic if leaders is empty.
-func (env *testEnv) metadataResponse(kreq kmsg.Request, id [16]byte, leaders ...[2]int32) *kmsg.MetadataResponse {
-	resp := kreq.ResponseKind().(*kmsg.MetadataResponse)
-	resp.ClusterID = kmsg.StringPtr("kfake")
-	for i, addr := range env.ListenAddrs() {
-		host, port, _ := net.SplitHostPort(addr)
-		b := kmsg.NewMetadataResponseBroker()
-		n, _ := strconv.Atoi(port)
-		b.NodeID, b.Host, b.Port = int32(i), host, int32(n)
-		resp.Brokers = append(resp.Brokers, b)
-	}
-	if len(leaders) == 0 {
-		return resp
-	}
-	t := kmsg.NewMetadataResponseTopic()
-	t.Topic, t.TopicID = kmsg.StringPtr(topic), id
-	for i, l := range leaders {
-		p := kmsg.NewMetadataResponseTopicPartition()
-		p.Partition, p.Leader, p.LeaderEpoch = int32(i), l[0], l[1]
-		if l[0] < 0 {
-			p.ErrorCode = kerr.LeaderNotAvailable.Code
-		}
-		t.Partitions = append(t.Partitions, p)
-	}
-	resp.Topics = append(resp.Topics, t)
-	return resp
-}
-
-// stubMetadata handles all Metadata requests with fn. nth is the number of
-// earlier requests.
-func (env *testEnv) stubMetadata(fn func(kreq *kmsg.MetadataRequest, nth int) *kmsg.MetadataResponse) {
-	var nth atomic.Int32
-	env.ControlKey(int16(kmsg.Metadata), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
-		env.KeepControl()
-		return fn(kreq.(*kmsg.MetadataRequest), int(nth.Add(1)-1)), nil, true
-	})
-}
-
-// epochQuery is one partition of an OffsetForLeaderEpoch request.
-type epochQuery struct {
-	partition, node int32
-	current, epoch  int32 // CurrentLeaderEpoch and LeaderEpoch
-	replica         int32
-	version         int16
-	nth             int // number of earlier queries
-}
-
-// epochStub controls and records OffsetForLeaderEpoch requests. It is guarded by
-// testEnv.mu.
-type epochStub struct {
-	// handler overrides the response. If it is nil or returns nil, the response
-	// reports no truncation.
-	handler func(epochQuery) *kmsg.OffsetForLeaderEpochResponseTopicPartition
-	blocked map[int32]chan struct{} // by broker; responses wait until the channel is closed
-	// omit is the number of initial queries to omit from the responses.
-	omit     int
-	queries  []epochQuery
-	requests int
-}
-
-func (env *testEnv) onOffsetForLeaderEpoch(kreq kmsg.Request) (kmsg.Response, error, bool) {
-	env.KeepControl()
-	req := kreq.(*kmsg.OffsetForLeaderEpochRequest)
-	node := env.CurrentNode()
-	env.mu.Lock()
-	env.epochs.requests++
-	hold := env.epochs.blocked[node]
-	resp := env.epochResponse(req, node)
-	env.mu.Unlock()
-	if hold != nil {
-		done := false
-		env.SleepControl(func() {
-			select {
-			case <-hold:
-			case <-env.done:
-				done = true
-			}
-		})
-		if done {
-			return nil, errors.New("test finished"), true
-		}
-		env.KeepControl()
-	}
-	return resp, nil, true
-}
-
-func (env *testEnv) epochResponse(req *kmsg.OffsetForLeaderEpochRequest, node int32) *kmsg.OffsetForLeaderEpochResponse {
-	resp := req.ResponseKind().(*kmsg.OffsetForLeaderEpochResponse)
-	for _, rt := range req.Topics {
-		st := kmsg.NewOffsetForLeaderEpochResponseTopic()
-		st.Topic = rt.Topic
-		for _, rp := range rt.Partitions {
-			q := epochQuery{
-				partition: rp.Partition, node: node, current: rp.CurrentLeaderEpoch, epoch: rp.LeaderEpoch,
-				replica: req.ReplicaID, version: req.Version, nth: len(env.epochs.queries),
-			}
-			env.epochs.queries = append(env.epochs.queries, q)
-			if q.nth < env.epochs.omit {
-				continue
-			}
-			sp := epochEnd(rp.LeaderEpoch, math.MaxInt64)
-			if env.epochs.handler != nil {
-				if own := env.epochs.handler(q); own != nil {
-					sp = own
-				}
-			}
-			sp.Partition = rp.Partition
-			st.Partitions = append(st.Partitions, *sp)
-		}
-		resp.Topics = append(resp.Topics, st)
-	}
-	return resp
-}
-
-// epochEnd returns an OffsetForLeaderEpoch result with the given epoch and end
-// offset.
-func epochEnd(epoch int32, end int64) *kmsg.OffsetForLeaderEpochResponseTopicPartition {
-	p := kmsg.NewOffsetForLeaderEpochResponseTopicPartition()
-	p.LeaderEpoch, p.EndOffset = epoch, end
-	return &p
-}
-
-// epochError returns a failed OffsetForLeaderEpoch result.
-func epochError(err *kerr.Error) *kmsg.OffsetForLeaderEpochResponseTopicPartition {
-	p := epochEnd(-1, -1)
-	p.ErrorCode = err.Code
-	return p
-}
-
-// stubEpochEnds sets the result for each requested epoch. Other epochs are
-// reported as unknown.
-func (env *testEnv) stubEpochEnds(byEpoch map[int32]*kmsg.OffsetForLeaderEpochResponseTopicPartition) {
-	env.update(func() {
-		env.epochs.handler = func(q epochQuery) *kmsg.OffsetForLeaderEpochResponseTopicPartition {
-			if p := byEpoch[q.epoch]; p != nil {
-				return p
-			}
-			return epochEnd(-1, -1)
-		}
-	})
-}
-
-// epochQueries returns the OffsetForLeaderEpoch queries received so far.
-func (env *testEnv) epochQueries() []epochQuery {
-	env.mu.Lock()
-	defer env.mu.Unlock()
-	return slices.Clone(env.epochs.queries)
-}
-
-// blockEpochResponses delays a broker's OffsetForLeaderEpoch responses until
-// release is called.
-func (env *testEnv) blockEpochResponses(node int32) (release func()) {
-	ch := make(chan struct{})
-	env.update(func() {
-		if env.epochs.blocked == nil {
-			env.epochs.blocked = make(map[int32]chan struct{})
-		}
-		env.epochs.blocked[node] = ch
-	})
-	return func() {
-		env.update(func() { delete(env.epochs.blocked, node) })
-		close(ch)
-	}
-}
-
-// stubLeaders makes Metadata return one {leader, leader epoch} pair per
-// partition. The returned function replaces the pairs.
-func (env *testEnv) stubLeaders(first ...[2]int32) (change func(...[2]int32)) {
-	var now atomic.Pointer[[][2]int32]
-	now.Store(&first)
-	env.stubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
-		return env.metadataResponse(req, env.topicID, *now.Load()...)
-	})
-	return func(leaders ...[2]int32) { now.Store(&leaders) }
-}
-
-// epochLog returns single-record batches from first to last with the given
-// leader epoch.
-func epochLog(epoch int32, first, last int64) batchtest.Log {
-	var log batchtest.Log
-	for o := first; o <= last; o++ {
-		log = append(log, batchtest.Data(o, o).LeaderEpoch(epoch))
-	}
-	return log
-}
-
-// replaceLog replaces a stub partition's log and sets its leader epoch. A Fetch
-// with an older epoch then fails with NOT_LEADER_OR_FOLLOWER.
-func (env *testEnv) replaceLog(stub *stubPartition, leaderEpoch int32, logs ...batchtest.Log) {
-	env.update(func() {
-		stub.log = slices.Concat(logs...)
-		stub.lso, stub.hw = stub.log.End(), stub.log.End()
-		stub.handler = func(q partitionFetch) *kmsg.FetchResponseTopicPartition {
-			if q.epoch >= 0 && q.epoch < leaderEpoch {
-				return errorPartition(kerr.NotLeaderForPartition)
-			}
-			return nil
-		}
-	})
 }

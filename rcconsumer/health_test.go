@@ -3,9 +3,7 @@ package rcconsumer_test
 import (
 	"context"
 	"encoding/json"
-	"io"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -283,22 +281,6 @@ func TestErrorResponsesAreNotReportedAsLate(t *testing.T) {
 			})
 		})
 	}
-}
-
-// probeHealthz sends a request to the Healthz handler and returns the response.
-func probeHealthz(c *rcconsumer.Consumer, method, target string) *http.Response {
-	mux := http.NewServeMux()
-	mux.Handle("/some/where/", c.Healthz())
-	r := httptest.NewRecorder()
-	mux.ServeHTTP(r, httptest.NewRequest(method, "/some/where/"+target, nil))
-	return r.Result()
-}
-
-func bodyOf(t *testing.T, r *http.Response) string {
-	t.Helper()
-	body, err := io.ReadAll(r.Body)
-	require.NoError(t, err)
-	return string(body)
 }
 
 func TestHealthzProbes(t *testing.T) {

@@ -1,7 +1,6 @@
 package rcconsumer_test
 
 import (
-	"context"
 	"math/rand/v2"
 	"runtime"
 	"testing"
@@ -19,8 +18,6 @@ import (
 // The tests in this file measure the process heap, so they must not run in
 // parallel.
 
-const mib = 1 << 20
-
 // heapMeter measures the live heap that a client adds to a testEnv.
 type heapMeter struct {
 	env  *testEnv
@@ -30,7 +27,7 @@ type heapMeter struct {
 
 // stubAll stubs each partition with a log, and returns a heapMeter that excludes
 // the logs.
-func (env *testEnv) stubAll(partitions int32, log func(partition int32) batchtest.Log) *heapMeter {
+func stubAll(env *testEnv, partitions int32, log func(partition int32) batchtest.Log) *heapMeter {
 	for p := range partitions {
 		env.stub(p, log(p)...)
 	}
@@ -58,55 +55,11 @@ func (meter *heapMeter) live() int64 {
 	return int64(m.HeapAlloc) - meter.base
 }
 
-// batchesOf returns a log of n batches with the given record count and value
-// size.
-func batchesOf(n, records int64, size int, codec batchtest.Codec) (log batchtest.Log) {
-	value := make([]byte, size)
-	for i := range n {
-		log = append(log, batchtest.Data(i*records, (i+1)*records-1).Codec(codec).Each(func(r batchtest.Record) batchtest.Record {
-			r.Value = value
-			return r
-		}))
-	}
-	return log
-}
-
-// orderCheck checks that each partition's offsets arrive without gaps or repeats.
-type orderCheck struct {
-	next  map[int32]int64
-	total int
-}
-
-func (o *orderCheck) poll(t *testing.T, c directClient, n int) (last int32) {
-	t.Helper()
-	if o.next == nil {
-		o.next = make(map[int32]int64)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
-	defer cancel()
-	fs := c.PollRecords(ctx, n)
-	require.NoError(t, fs.Err())
-	for r := range fs.RecordsAll() {
-		require.Equal(t, o.next[r.Partition], r.Offset)
-		o.next[r.Partition]++
-		o.total++
-		last = r.Partition
-	}
-	return last
-}
-
-func (o *orderCheck) readTo(t *testing.T, c directClient, total int) {
-	t.Helper()
-	for o.total < total {
-		o.poll(t, c, 0)
-	}
-}
-
 func TestReturnedResponsesAreNotRetained(t *testing.T) { inBothModes(t, testResponsesAreNotRetained) }
 
 func testResponsesAreNotRetained(t *testing.T, mode kgo.Opt) {
 	withSerialEnv(t, 1, 10, func(t *testing.T, env *testEnv) {
-		meter := env.stubAll(10, func(p int32) batchtest.Log { return batchesOf(int64(p)+1, 6, 100_000, batchtest.None) })
+		meter := stubAll(env, 10, func(p int32) batchtest.Log { return batchesOf(int64(p)+1, 6, 100_000, batchtest.None) })
 		c := env.consumer(meter.opts(mode)...)
 		for o := new(orderCheck); o.total < 55*6; env.sleep(time.Second) {
 			o.poll(t, c, 20)
@@ -141,7 +94,7 @@ func testLiveHeapBound(t *testing.T, mode kgo.Opt) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withSerialEnv(t, test.brokers, test.partitions, func(t *testing.T, env *testEnv) {
-				meter := env.stubAll(test.partitions, func(int32) batchtest.Log { return batchesOf(test.batches, test.records, test.size, test.codec) })
+				meter := stubAll(env, test.partitions, func(int32) batchtest.Log { return batchesOf(test.batches, test.records, test.size, test.codec) })
 				c := env.consumer(meter.opts(mode, rcconsumer.BufferBytes(limit))...)
 				var o orderCheck
 				for range 35 {
@@ -165,7 +118,7 @@ func TestFetchLimitsBoundTheLiveHeapAsInKgo(t *testing.T) {
 	for name, concurrent := range map[string]int{"one fetch": 1, "unlimited": -1} {
 		t.Run(name, func(t *testing.T) {
 			withSerialEnv(t, 1, 10, func(t *testing.T, env *testEnv) {
-				meter := env.stubAll(10, func(int32) batchtest.Log { return batchesOf(20, 10, 10_000, batchtest.None) })
+				meter := stubAll(env, 10, func(int32) batchtest.Log { return batchesOf(20, 10, 10_000, batchtest.None) })
 				opts := meter.opts(kgo.FetchMaxBytes(mib), kgo.MaxConcurrentFetches(concurrent))
 				measure := func(c directClient) int64 {
 					new(orderCheck).poll(t, c, 1)
@@ -194,7 +147,7 @@ func TestHeapBoundWithUnevenBatchSizes(t *testing.T) {
 	inBothModes(t, func(t *testing.T, mode kgo.Opt) {
 		withSerialEnv(t, 4, 4, func(t *testing.T, env *testEnv) {
 			const limit = 4 * mib
-			meter := env.stubAll(4, func(int32) batchtest.Log {
+			meter := stubAll(env, 4, func(int32) batchtest.Log {
 				log := batchesOf(14000, 1, 0, batchtest.None)
 				log[0] = batchWithValue(0, 1, noise[:10000], batchtest.None)
 				return log
@@ -212,7 +165,7 @@ func TestHeapBoundWhileResponsesAreReplaced(t *testing.T) {
 	inBothModes(t, func(t *testing.T, mode kgo.Opt) {
 		withSerialEnv(t, 3, 3, func(t *testing.T, env *testEnv) {
 			const limit = 16 * mib
-			meter := env.stubAll(3, func(int32) (log batchtest.Log) {
+			meter := stubAll(env, 3, func(int32) (log batchtest.Log) {
 				for i := range int64(400) {
 					log = append(log, batchWithValue(i, 1, noise[:40000], batchtest.Snappy))
 				}
@@ -237,7 +190,7 @@ func TestHeapBoundWithOccasionalLargeBatches(t *testing.T) {
 		const limit, parts, rounds = 4 * mib, 200, 100
 		withSerialEnv(t, 1, parts, func(t *testing.T, env *testEnv) {
 			rnd, big := rand.New(rand.NewPCG(1, 1)), make([]byte, 200_000)
-			meter := env.stubAll(parts, func(int32) (log batchtest.Log) {
+			meter := stubAll(env, parts, func(int32) (log batchtest.Log) {
 				for i := range int64(rounds) {
 					v := big[:10]
 					if rnd.IntN(parts) < 2 {
@@ -276,7 +229,7 @@ func TestHeapBoundWithLegacyMessageSets(t *testing.T) {
 		withSerialEnv(t, 4, 4, func(t *testing.T, env *testEnv) {
 			const limit = 4 * mib
 			v := make([]byte, 7000)
-			meter := env.stubAll(4, func(int32) (log batchtest.Log) {
+			meter := stubAll(env, 4, func(int32) (log batchtest.Log) {
 				for i := int64(0); i < 4900; i += 7 {
 					var rs []batchtest.Record
 					for j := range int64(7) {

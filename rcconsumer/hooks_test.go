@@ -2,7 +2,6 @@ package rcconsumer_test
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -16,24 +15,6 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
 )
-
-// eventLog records events in order.
-type eventLog struct {
-	mu    sync.Mutex
-	lines []string
-}
-
-func (events *eventLog) logf(format string, args ...any) {
-	events.mu.Lock()
-	defer events.mu.Unlock()
-	events.lines = append(events.lines, fmt.Sprintf(format, args...))
-}
-
-func (events *eventLog) read() []string {
-	events.mu.Lock()
-	defer events.mu.Unlock()
-	return slices.Clone(events.lines)
-}
 
 // These hooks log their calls. They implement kgo's interfaces, rcconsumer's, or
 // both.

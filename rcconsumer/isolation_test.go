@@ -31,7 +31,7 @@ func withTwoTopics(t *testing.T, test func(*testing.T, *testEnv, *rcconsumer.Con
 }
 
 // forbid withdraws all ACLs on otherTopic, and waits until the consumer has noticed.
-func (env *testEnv) forbid(c *rcconsumer.Consumer) {
+func forbid(env *testEnv, c *rcconsumer.Consumer) {
 	env.Fault(kfake.Fault{Topic: otherTopic, Err: kerr.TopicAuthorizationFailed, Count: -1})
 	require.ErrorIs(env.t, pollError(env.t, c).Err, kerr.TopicAuthorizationFailed)
 }
@@ -41,7 +41,7 @@ func TestForbiddenTopicFailsOnlyItsOwnOffsets(t *testing.T) {
 		env.produce(topic, 0, "a", "b")
 		env.produce(otherTopic, 0, "x")
 		collectRecords(t, c, 3)
-		env.forbid(c)
+		forbid(env, c)
 		env.sleep(time.Second) // a confirmed ID is trusted for a moment
 
 		codes := make(map[string]int16)
@@ -62,7 +62,7 @@ func TestCloseCommitsBesideAForbiddenTopic(t *testing.T) {
 		env.produce(topic, 0, "a", "b")
 		env.produce(otherTopic, 0, "x")
 		collectRecords(t, c, 3)
-		env.forbid(c)
+		forbid(env, c)
 		env.sleep(time.Second)
 		c.Close()
 		require.EqualValues(t, 2, env.committed(0))
@@ -76,7 +76,7 @@ func TestAbortedTailOfAForbiddenTopicDoesNotFailACommit(t *testing.T) {
 		env.beginTxn(otherTopic, 0, "x")(false)
 		collectRecords(t, c, 1)
 		eventually(t, "the tail", func() bool { return c.UncommittedOffsets()[otherTopic][0].Offset == 2 })
-		env.forbid(c)
+		forbid(env, c)
 		require.NoError(t, c.CommitUncommittedOffsets(t.Context()))
 		require.EqualValues(t, 1, env.committed(0))
 	}, kgo.DisableAutoCommit(), kgo.AutoCommitInterval(time.Hour))

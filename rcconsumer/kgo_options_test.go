@@ -88,7 +88,7 @@ func TestAssignmentWithoutCallbackIgnoresPollGate(t *testing.T) {
 				env.sleep(20 * time.Second)
 				env.produce(topic, 0, "a")
 				env.produce(topic, 1, "b")
-				env.duringSync(other.Close)
+				duringSync(env, other.Close)
 				require.Len(t, poll(c, 500*time.Millisecond).Records(), 1, "a cooperative member polls during the rejoin")
 				env.sleep(10 * time.Second)
 				require.Zero(t, blocked.Load())
@@ -109,7 +109,7 @@ func TestAssignmentWithoutCallbackIgnoresPollGate(t *testing.T) {
 }
 
 // duringSync starts a rebalance and returns while a SyncGroup request is delayed.
-func (env *testEnv) duringSync(rebalance func()) {
+func duringSync(env *testEnv, rebalance func()) {
 	syncing := make(chan struct{})
 	env.ControlKey(int16(kmsg.SyncGroup), func(kmsg.Request) (kmsg.Response, error, bool) {
 		env.DropControl()
@@ -133,7 +133,7 @@ func TestLeavingWaitsForRecordsPolledDuringARejoin(t *testing.T) {
 				defer c.AllowRebalance()
 				env.produce(topic, 0, "a")
 				env.sleep(5 * time.Second)
-				env.duringSync(c.ForceRebalance)
+				duringSync(env, c.ForceRebalance)
 				records := read(t, c, 1)
 				env.sleep(2 * time.Second)
 				go leave(c)

@@ -26,9 +26,6 @@ func withAge(b batchtest.Batch, age time.Duration) batchtest.Batch {
 	})
 }
 
-// lagOf returns the lag of the first assigned partition.
-func lagOf(c *rcconsumer.Consumer) rcconsumer.PartitionLag { return c.Lag()[0] }
-
 func TestLagListsAllPartitionsInOrder(t *testing.T) {
 	withEnv(t, 2, 12, func(t *testing.T, env *testEnv) {
 		require.NoError(t, env.CreateTopic("s", 2, nil))

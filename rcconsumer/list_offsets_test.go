@@ -97,7 +97,7 @@ func TestSeekOverridesInFlightListOffsets(t *testing.T) {
 
 // blockFirst delays kfake's first response for an API until release is called.
 // The channel is closed when the request arrives.
-func (env *testEnv) blockFirst(key kmsg.Key) (requested <-chan struct{}, release func()) {
+func blockFirst(env *testEnv, key kmsg.Key) (requested <-chan struct{}, release func()) {
 	began, held := make(chan struct{}), make(chan struct{})
 	var nth atomic.Int32
 	env.ControlKey(int16(key), func(kmsg.Request) (kmsg.Response, error, bool) {
@@ -118,16 +118,6 @@ func (env *testEnv) blockFirst(key kmsg.Key) (requested <-chan struct{}, release
 	return began, func() { close(held) }
 }
 
-// waitForSignal waits up to testTimeout to receive from signal.
-func waitForSignal(t *testing.T, desc string, signal <-chan struct{}) {
-	t.Helper()
-	select {
-	case <-signal:
-	case <-time.After(testTimeout):
-		require.Fail(t, "timed out", desc)
-	}
-}
-
 // Source: KAFKA-7703, where a stale ListOffsets response overwrote a newer
 // position.
 func TestLatestOffsetLookupWins(t *testing.T) {
@@ -135,7 +125,7 @@ func TestLatestOffsetLookupWins(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withEnv(t, 2, 1, func(t *testing.T, env *testEnv) {
 				env.produceLabelled(topic, 0, 0, 4)
-				requested, release := env.blockFirst(kmsg.ListOffsets)
+				requested, release := blockFirst(env, kmsg.ListOffsets)
 				c := env.consumer(startFrom(kgo.NewOffset().AtStart()), kgo.MetadataMaxAge(time.Second))
 				waitForSignal(t, "the first ListOffsets request", requested)
 				// A broker handles these requests in order, so the second must go to a
@@ -162,7 +152,7 @@ func TestLatestOffsetLookupWins(t *testing.T) {
 func TestOffsetLookupForRemovedPartitionIsIgnored(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		env.produceLabelled(topic, 0, 0, 4)
-		requested, release := env.blockFirst(kmsg.ListOffsets)
+		requested, release := blockFirst(env, kmsg.ListOffsets)
 		var resets resetHook
 		c := env.consumer(startAt(7), rcconsumer.WithHooks(&resets))
 		waitForSignal(t, "the ListOffsets request for the reset", requested)

@@ -17,24 +17,6 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// atEpoch assigns partition 0 at an offset with a leader epoch.
-func atEpoch(offset int64, epoch int32) kgo.Opt {
-	return startFrom(kgo.NewOffset().At(offset).WithEpoch(epoch))
-}
-
-// failEpochQueries fails the first n OffsetForLeaderEpoch queries. Later ones
-// report no truncation.
-func (env *testEnv) failEpochQueries(code *kerr.Error, n int) {
-	env.update(func() {
-		env.epochs.handler = func(q epochQuery) *kmsg.OffsetForLeaderEpochResponseTopicPartition {
-			if q.nth < n {
-				return epochError(code)
-			}
-			return nil
-		}
-	})
-}
-
 // Source: Kafka's OffsetsForLeaderEpochUtils, handleResponse.
 func TestRetriableValidationErrorsAreNotReturned(t *testing.T) {
 	for _, code := range []*kerr.Error{
@@ -130,7 +112,7 @@ func TestValidationIsSkippedForOldVersions(t *testing.T) {
 	t.Run("broker limited to v2", func(t *testing.T) {
 		withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 			env.stub(0, batchtest.Data(0, 4))
-			env.capVersion(t, int16(kmsg.OffsetForLeaderEpoch), 2)
+			advertiseMaxVersion(env, t, int16(kmsg.OffsetForLeaderEpoch), 2)
 			env.failEpochQueries(kerr.ClusterAuthorizationFailed, 1<<30)
 			c := env.consumer(atEpoch(0, 0))
 			require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
@@ -140,8 +122,8 @@ func TestValidationIsSkippedForOldVersions(t *testing.T) {
 	})
 }
 
-// capVersion makes the brokers advertise a lower maximum version of an API.
-func (env *testEnv) capVersion(t *testing.T, key, limit int16) {
+// advertiseMaxVersion makes the brokers advertise a lower maximum version of an API.
+func advertiseMaxVersion(env *testEnv, t *testing.T, key, limit int16) {
 	t.Helper()
 	cl := env.kgoClient()
 	kresp, err := cl.Request(t.Context(), kmsg.NewPtrApiVersionsRequest())

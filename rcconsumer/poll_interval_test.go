@@ -16,18 +16,6 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
-// commitError commits an offset for partition 0 and returns the request or
-// partition error.
-func commitError(c *rcconsumer.Consumer, offset int64) (err error) {
-	c.CommitOffsetsSync(context.Background(), map[string]map[int32]kgo.EpochOffset{topic: {0: {Epoch: -1, Offset: offset}}},
-		func(_ *rcconsumer.Consumer, _ *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, failed error) {
-			if err = failed; err == nil {
-				err = kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
-			}
-		})
-	return err
-}
-
 // kgo keeps heartbeating when the application stops polling. Source: KIP-62
 // (max.poll.interval.ms).
 func TestMaxPollIntervalReleasesPartitionsUntilNextPoll(t *testing.T) {

@@ -27,16 +27,11 @@ const (
 	txnTimeout txnOutcome = "timeout" // aborted by the coordinator
 )
 
-type logRecord struct {
-	Offset int64
-	Value  string // producer/transaction/index/outcome
-}
-
-func (l logRecord) committed() bool {
+func isCommitted(l logRecord) bool {
 	return strings.HasSuffix(l.Value, "/"+string(nonTxn)) || strings.HasSuffix(l.Value, "/"+string(commit))
 }
 
-func (l logRecord) transaction() string {
+func transactionOf(l logRecord) string {
 	parts := strings.SplitN(l.Value, "/", 3)
 	return parts[0] + "/" + parts[1]
 }
@@ -121,7 +116,7 @@ func (l *expectedLog) visible(partition int32, uncommitted bool, from, end int64
 	defer l.mu.Unlock()
 	var seen []logRecord
 	for _, n := range l.records[partition] {
-		if n.Offset >= from && n.Offset < end && (uncommitted || n.committed() && !l.abandoned[n.transaction()]) {
+		if n.Offset >= from && n.Offset < end && (uncommitted || isCommitted(n) && !l.abandoned[transactionOf(n)]) {
 			seen = append(seen, n)
 		}
 	}

@@ -79,7 +79,7 @@ func consumeDuringFault(t *testing.T, cluster *kafkatest.Cluster, disturb func(*
 	for p := range int32(loadedPartitions + 1) {
 		l.waitStableAfterFaults(t, p)
 	}
-	col.drain(t, l, loadedPartitions+1)
+	drainLog(col, t, l, loadedPartitions+1)
 	for p := range int32(loadedPartitions + 1) {
 		end := l.end(p)
 		want := l.visible(p, false, 0, end)
@@ -161,7 +161,7 @@ func testSuspendedLeader(t *testing.T, cluster *kafkatest.Cluster) {
 		w.writeTxn(t, p, commit, 5)
 		w.writeTxn(t, p, abort, 3)
 	}
-	col.drain(t, l, loadedPartitions)
+	drainLog(col, t, l, loadedPartitions)
 	suspendLeader(t, l, col)
 	after := l.nonTxnWriter(t, "after")
 	for p := range int32(loadedPartitions) {
@@ -171,7 +171,7 @@ func testSuspendedLeader(t *testing.T, cluster *kafkatest.Cluster) {
 	for p := range int32(loadedPartitions + 1) {
 		l.waitStableAfterFaults(t, p)
 	}
-	col.drain(t, l, loadedPartitions+1)
+	drainLog(col, t, l, loadedPartitions+1)
 	for p := range int32(loadedPartitions + 1) {
 		require.Equal(t, l.visible(p, false, 0, l.end(p)), col.records[l.topic][p], "partition %d", p)
 	}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -64,17 +63,6 @@ func TestRealForbiddenTopicDoesNotStopCommitsByName(t *testing.T) {
 			run(t, func(opts []kgo.Opt) committingClient { return newConsumer(t, c.Cluster, opts...) })
 		},
 	})
-}
-
-// nameCoordinatedBy returns a group or transactional ID whose coordinator is the broker.
-func nameCoordinatedBy(t *testing.T, broker int32, find func(context.Context, ...string) kadm.FindCoordinatorResponses) (name string) {
-	t.Helper()
-	kafkatest.Wait(t, fmt.Sprint("a name at coordinator ", broker), func(ctx context.Context) (string, bool) {
-		name = kafkatest.Name(t)
-		found := find(ctx, name)[name]
-		return fmt.Sprint(found), found.Err == nil && found.NodeID == broker
-	})
-	return name
 }
 
 // The moved broker leads no partition of the session, so no Fetch or Produce fails.

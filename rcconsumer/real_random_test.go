@@ -126,8 +126,8 @@ func TestRealRandomLoadMatchesExpectedLog(t *testing.T) {
 	for p := range int32(partitions) {
 		l.waitStable(t, p)
 	}
-	live.drain(t, l, partitions)
-	small.drain(t, l, partitions)
+	drainLog(live, t, l, partitions)
+	drainLog(small, t, l, partitions)
 
 	var committed, all int
 	var stats rcconsumer.PartitionStats

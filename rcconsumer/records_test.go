@@ -16,24 +16,6 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// iterate ranges over Records and returns the first n offsets. An error fails
-// the test.
-func iterate(t *testing.T, c *rcconsumer.Consumer, n int) (got []int64) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
-	defer cancel()
-	if n == 0 {
-		return nil
-	}
-	for r, err := range c.Records(ctx) {
-		require.NoError(t, err, "after %v", got)
-		if got = append(got, r.Offset); len(got) == n {
-			break
-		}
-	}
-	return got
-}
-
 // Sources: KAFKA-6607, confluentinc/librdkafka#3400.
 func TestRecordsAdvancesPositionPerRecord(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {

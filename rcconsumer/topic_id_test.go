@@ -183,7 +183,7 @@ type commitRecorder struct {
 	ids     [][16]byte
 }
 
-func (env *testEnv) recordCommits() *commitRecorder {
+func recordCommits(env *testEnv) *commitRecorder {
 	s := new(commitRecorder)
 	env.ControlKey(int16(kmsg.OffsetCommit), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
 		env.KeepControl()
@@ -197,12 +197,6 @@ func (env *testEnv) recordCommits() *commitRecorder {
 		return nil, nil, false
 	})
 	return s
-}
-
-func (env *testEnv) recreateTopic() {
-	env.t.Helper()
-	require.NoError(env.t, env.DeleteTopic(topic))
-	require.NoError(env.t, env.CreateTopic(topic, 1, nil))
 }
 
 // Offsets of a deleted topic are invalid in a new topic with the same name. From
@@ -243,7 +237,7 @@ func testCommitAfterRecreation(t *testing.T, env *testEnv, hold bool, opts []kgo
 	}
 	env.recreateTopic()
 	env.produce(topic, 0, values(3)...)
-	seen := env.recordCommits()
+	seen := recordCommits(env)
 	id := env.TopicInfo(topic).TopicID
 	time.Sleep(10 * commitInterval)
 	require.NotContains(t, release().results, "t/0 <nil>", "the commit for the old topic must fail")

@@ -27,15 +27,9 @@ func TestTransactSessionIdleCommitSkipsPolledRecords(t *testing.T) {
 	})
 }
 
-// abortUpstream appends an aborted record and its marker to the input.
-func (e *etl) abortUpstream() {
-	e.upstream.Produce(e.t, e.in, 0, kafkatest.Values("x"))
-	e.upstream.Abort(e.t)
-}
-
 // stallIdleCommit copies the input, and then keeps an idle commit waiting for the
 // response to a request until resume is called.
-func (e *etl) stallIdleCommit(key kmsg.Key, open bool) (resume func()) {
+func stallIdleCommit(e *etl, key kmsg.Key, open bool) (resume func()) {
 	e.copy("abc")
 	e.commit()
 	if open {
@@ -54,7 +48,7 @@ func eachIdleStall(t *testing.T, test func(t *testing.T, e *etl, resume func()),
 		for _, open := range []bool{true, false} {
 			t.Run(fmt.Sprintf("%s open=%t", key.Name(), open), func(t *testing.T) {
 				withETL(t, func(t *testing.T, e *etl) {
-					resume := e.stallIdleCommit(key, open)
+					resume := stallIdleCommit(e, key, open)
 					if !open {
 						require.NoError(t, e.Begin())
 					}

@@ -144,7 +144,7 @@ func testOutcome(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt, kind stri
 	unknown := errors.Is(err, rcconsumer.ErrTransactionOutcomeUnknown)
 	e.link.SetRule(nil)
 
-	repeated := e.finishInUpperCase(opts)
+	repeated := finishInUpperCase(e, opts)
 	if repeated {
 		e.requireOutput("ABC")
 	} else {
@@ -157,7 +157,7 @@ func testOutcome(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt, kind stri
 
 // finishInUpperCase copies the rest of the input, and reports whether that includes the
 // first record. It keeps the session for as long as it works, even after an error.
-func (e *etl) finishInUpperCase(opts []kgo.Opt) (repeated bool) {
+func finishInUpperCase(e *etl, opts []kgo.Opt) (repeated bool) {
 	for range 5 {
 		committed, err := false, e.Begin()
 		if err == nil && e.Client().Context().Err() == nil {

@@ -95,7 +95,7 @@ var expiringMember = []kgo.Opt{
 // missRebalance delays c's JoinGroup until c has been removed from the group and another
 // member has copied the input. It calls commit once c has rejoined, or, if the other
 // member stays, before c's SyncGroup.
-func (e *etl) missRebalance(c *rcconsumer.Consumer, link *rctest.Link, otherStays bool, commit func()) {
+func missRebalance(e *etl, c *rcconsumer.Consumer, link *rctest.Link, otherStays bool, commit func()) {
 	join, sync := newBarrier(e.t), newBarrier(e.t)
 	link.SetRule(func(r rctest.Request) bool {
 		switch key := r.Key(); {
@@ -162,7 +162,7 @@ func eachMissedRebalance(t *testing.T, test func(t *testing.T, e *etl, otherStay
 func TestRealTransactSessionAbortsAfterMissedRebalance(t *testing.T) {
 	eachMissedRebalance(t, func(_ *testing.T, e *etl, otherStays bool) {
 		e.copy("ab")
-		e.missRebalance(e.Client(), e.link, otherStays, func() { e.end(kgo.TryCommit, false, nil) })
+		missRebalance(e, e.Client(), e.link, otherStays, func() { e.end(kgo.TryCommit, false, nil) })
 		e.requireOutput("abc")
 	})
 }
@@ -177,7 +177,7 @@ func TestRealGroupCommitsNothingAfterMissedRebalance(t *testing.T) {
 		t.Cleanup(c.Close)
 		stale := c.PollRecords(t.Context(), 1).Records()
 		require.Len(t, stale, 1)
-		e.missRebalance(c, link, otherStays, func() { require.NoError(t, c.CommitUncommittedOffsets(t.Context())) })
+		missRebalance(e, c, link, otherStays, func() { require.NoError(t, c.CommitUncommittedOffsets(t.Context())) })
 		require.Equal(t, []int32{0}, lost.partitions("lost"))
 		if !otherStays { // kgo would block the commit until SyncGroup has completed
 			if err := c.CommitRecords(t.Context(), stale...); err != nil {

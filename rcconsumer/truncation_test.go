@@ -15,8 +15,6 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-type epochEnds = map[int32]*kmsg.OffsetForLeaderEpochResponseTopicPartition
-
 // truncationResult describes how a client handled a log truncation.
 type truncationResult struct {
 	lost      *kgo.ErrDataLoss
@@ -36,7 +34,7 @@ func runTruncation(t *testing.T, useKgo bool, end *kmsg.OffsetForLeaderEpochResp
 		setLeaders := env.stubLeaders([2]int32{0, 7})
 		env.stubEpochEnds(epochEnds{7: end})
 		var hook resetHook
-		c := env.newPoller(useKgo, append(append(opts, fastMetadata...), startAt(0), kgo.FetchMaxWait(500*time.Millisecond)), &hook)
+		c := newPoller(env, useKgo, append(append(opts, fastMetadata...), startAt(0), kgo.FetchMaxWait(500*time.Millisecond)), &hook)
 		for next := int64(0); next < 100; {
 			fs := c.PollFetches(t.Context())
 			require.NoError(t, fs.Err())
@@ -64,7 +62,7 @@ func runTruncation(t *testing.T, useKgo bool, end *kmsg.OffsetForLeaderEpochResp
 }
 
 // newPoller returns a Consumer, or a kgo.Client if useKgo is set.
-func (env *testEnv) newPoller(useKgo bool, opts []kgo.Opt, hook *resetHook) poller {
+func newPoller(env *testEnv, useKgo bool, opts []kgo.Opt, hook *resetHook) poller {
 	if useKgo {
 		return env.kgoClient(append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()))...)
 	}
@@ -169,7 +167,7 @@ func TestNoResetOffsetStopsInAReplacedLog(t *testing.T) {
 			setLeaders := env.stubLeaders([2]int32{0, 7})
 			env.stubEpochEnds(epochEnds{7: epochEnd(-1, -1)})
 			opts := append(resetPolicies()["none"], startAt(0), kgo.FetchMaxWait(500*time.Millisecond))
-			c := env.newPoller(useKgo, append(opts, fastMetadata...), new(resetHook))
+			c := newPoller(env, useKgo, append(opts, fastMetadata...), new(resetHook))
 			collectRecords(t, c, 100)
 			env.update(func() {
 				stub.log = epochLog(2, 0, 109)
@@ -200,7 +198,7 @@ func startWithEpoch(t *testing.T, useKgo bool, end *kmsg.OffsetForLeaderEpochRes
 		env.stubLeaders([2]int32{0, 5})
 		env.stubEpochEnds(epochEnds{4: end})
 		var hook resetHook
-		c := env.newPoller(useKgo, append(opts, startFrom(kgo.NewOffset().At(100).WithEpoch(4)), kgo.FetchMaxWait(500*time.Millisecond)), &hook)
+		c := newPoller(env, useKgo, append(opts, startFrom(kgo.NewOffset().At(100).WithEpoch(4)), kgo.FetchMaxWait(500*time.Millisecond)), &hook)
 		r.read(t, c, 20*time.Second)
 		r.resumedAt = env.fetchesOf(stub)[0].offset
 		resets, reqs = hook.all(), env.epochQueries()

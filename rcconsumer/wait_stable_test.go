@@ -16,41 +16,6 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// targets returns a WaitStable target for partition 0 of [topic].
-func targets(target int64) map[string]map[int32]int64 {
-	return map[string]map[int32]int64{topic: {0: target}}
-}
-
-// startWaitStable calls WaitStable in a goroutine and returns a channel for the
-// result.
-func startWaitStable(c *rcconsumer.Consumer, ctx context.Context, want map[string]map[int32]int64) <-chan error { //nolint:revive // mirrors c.WaitStable(ctx, ...)
-	done := make(chan error, 1)
-	go func() { done <- c.WaitStable(ctx, want) }()
-	return done
-}
-
-// requireStillWaiting requires that WaitStable does not return within d.
-func requireStillWaiting(t *testing.T, done <-chan error, d time.Duration) {
-	t.Helper()
-	select {
-	case err := <-done:
-		require.Fail(t, "WaitStable returned early", "%v", err)
-	case <-time.After(d):
-	}
-}
-
-// waitResult waits for WaitStable to return, and returns its error.
-func waitResult(t *testing.T, done <-chan error, within time.Duration) error {
-	t.Helper()
-	select {
-	case err := <-done:
-		return err
-	case <-time.After(within):
-		require.Fail(t, "WaitStable did not return")
-		return nil
-	}
-}
-
 func TestWaitStableReturnsAtTarget(t *testing.T) {
 	tests := []struct {
 		name  string

@@ -9,121 +9,11 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer"
 )
-
-// directClient is the direct assignment API shared by kgo.Client and Consumer.
-type directClient interface {
-	poller
-	AddConsumeTopics(topics ...string)
-	AddConsumePartitions(partitions map[string]map[int32]kgo.Offset)
-	RemoveConsumePartitions(partitions map[string][]int32)
-	PurgeTopicsFromConsuming(topics ...string)
-	PurgeTopicsFromClient(topics ...string)
-	GetConsumeTopics() []string
-	SetOffsets(offsets map[string]map[int32]kgo.EpochOffset)
-	PauseFetchPartitions(partitions map[string][]int32) map[string][]int32
-	ResumeFetchPartitions(partitions map[string][]int32)
-	PauseFetchTopics(topics ...string) []string
-	ResumeFetchTopics(topics ...string)
-	UpdateFetchMaxBytes(maxBytes, maxPartBytes int32)
-	PollRecords(ctx context.Context, n int) kgo.Fetches
-	BufferedFetchRecords() int64
-	BufferedFetchBytes() int64
-	Close()
-}
-
-var (
-	_ directClient = (*kgo.Client)(nil)
-	_ directClient = (*rcconsumer.Consumer)(nil)
-)
-
-// forBothClients runs script once with a kgo.Client and once with a Consumer.
-// The cluster has [topic] with 3 partitions and "other" with 2. Each partition
-// has 4 records with values "topic/partition/offset".
-func forBothClients(t *testing.T, script func(t *testing.T, env *testEnv, start func(...kgo.Opt) directClient)) {
-	t.Helper()
-	t.Parallel()
-	for _, kind := range []string{"kgo", "rcconsumer"} {
-		t.Run(kind, func(t *testing.T) {
-			withEnv(t, 2, 3, func(t *testing.T, env *testEnv) {
-				require.NoError(t, env.CreateTopic("other", 2, nil))
-				for p := range int32(3) {
-					env.produceLabelled(topic, p, 0, 4)
-				}
-				for p := range int32(2) {
-					env.produceLabelled("other", p, 0, 4)
-				}
-				script(t, env, func(opts ...kgo.Opt) directClient {
-					opts = append([]kgo.Opt{kgo.MetadataMaxAge(time.Second)}, opts...)
-					if kind == "rcconsumer" {
-						return env.consumer(opts...)
-					}
-					return env.kgoClient(append([]kgo.Opt{
-						kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(500 * time.Millisecond),
-					}, opts...)...)
-				})
-			})
-		})
-	}
-}
-
-// produceLabelled produces the values "topic/partition/offset" for offsets in
-// [from, end).
-func (env *testEnv) produceLabelled(to string, partition int32, from, end int) {
-	env.t.Helper()
-	var values []string
-	for o := from; o < end; o++ {
-		values = append(values, fmt.Sprintf("%s/%d/%d", to, partition, o))
-	}
-	env.produce(to, partition, values...)
-}
-
-// addPartitions increases a topic's partition count to count.
-func (env *testEnv) addPartitions(of string, count int) {
-	env.t.Helper()
-	cl := env.kgoClient()
-	defer cl.Close()
-	_, err := kadm.NewClient(cl).UpdatePartitions(env.t.Context(), count, of)
-	require.NoError(env.t, err)
-}
-
-// labels returns the values of a forBothClients partition, starting at offset
-// first.
-func labels(in string, partition int32, first int) (all []string) {
-	for o := first; o < 4; o++ {
-		all = append(all, fmt.Sprintf("%s/%d/%d", in, partition, o))
-	}
-	return all
-}
-
-// drain polls until a poll times out. It returns the record values and error
-// messages, sorted.
-func drain(c poller) []string {
-	var got []string
-	for {
-		fs := poll(c, 5*time.Second)
-		if timedOut(fs) {
-			slices.Sort(got)
-			return got
-		}
-		fs.EachRecord(func(r *kgo.Record) { got = append(got, string(r.Value)) })
-		fs.EachError(func(topic string, partition int32, err error) {
-			got = append(got, fmt.Sprintf("%s %d: %v", topic, partition, err))
-		})
-	}
-}
-
-func sorted(lists ...[]string) []string {
-	all := slices.Concat(lists...)
-	slices.Sort(all)
-	return all
-}
 
 // groupClient is the commit API shared by kgo.Client and Consumer.
 type groupClient interface {
@@ -160,26 +50,6 @@ type driver struct {
 	*eventLog  // the transcript
 }
 
-// newDriver returns a driver for cl, which is a kgo.Client or a Consumer without a group.
-func (env *testEnv) newDriver(cl groupClient) *driver {
-	_, isConsumer := cl.(*rcconsumer.Consumer)
-	return &driver{groupClient: cl, t: env.t, env: env, isConsumer: isConsumer, eventLog: new(eventLog)}
-}
-
-// withClient returns a driver for use in a callback. It calls cl and shares the
-// transcript of d.
-func (d *driver) withClient(cl groupClient) *driver {
-	return &driver{groupClient: cl, t: d.t, env: d.env, group: d.group, isConsumer: d.isConsumer, eventLog: d.eventLog}
-}
-
-// commitInterval is the auto-commit interval of the commit tests.
-const commitInterval = time.Second
-
-// settleTime is long enough for background work to finish. Its small multiples
-// never coincide with an auto-commit, because simultaneous timers fire in an
-// unspecified order.
-const settleTime = commitInterval/5 + time.Millisecond + time.Nanosecond
-
 // requireSameAsKgo runs program on a kgo.Client and a Consumer with the same
 // options, and requires identical transcripts.
 func requireSameAsKgo(t *testing.T, env *testEnv, program func(*driver), opts ...kgo.Opt) {
@@ -212,6 +82,12 @@ func (env *testEnv) runDriver(group string, ours bool, program func(*driver), op
 	return d.read()
 }
 
+// newDriver returns a driver for cl, which is a kgo.Client or a Consumer without a group.
+func (env *testEnv) newDriver(cl groupClient) *driver {
+	_, isConsumer := cl.(*rcconsumer.Consumer)
+	return &driver{groupClient: cl, t: env.t, env: env, isConsumer: isConsumer, eventLog: new(eventLog)}
+}
+
 // Placeholder options that driver.options converts to the callbacks of either
 // client.
 type (
@@ -232,6 +108,12 @@ func logAutoCommits() kgo.Opt { return logAutoCommitsOpt{kgo.WithHooks()} }
 
 // withCallbacks sets the rebalance callbacks of either client.
 func withCallbacks(fns rebalanceCallbacks) kgo.Opt { return callbacksOpt{kgo.WithHooks(), fns} }
+
+// withClient returns a driver for use in a callback. It calls cl and shares the
+// transcript of d.
+func (d *driver) withClient(cl groupClient) *driver {
+	return &driver{groupClient: cl, t: d.t, env: d.env, group: d.group, isConsumer: d.isConsumer, eventLog: d.eventLog}
+}
 
 func (d *driver) options(opts []kgo.Opt) []kgo.Opt {
 	all := []kgo.Opt{kgo.AutoCommitInterval(commitInterval)}
@@ -279,8 +161,6 @@ func (d *driver) partitionOptions(fns rebalanceCallbacks) (all []kgo.Opt) {
 	add(fns.lost, kgo.OnPartitionsLost, rcconsumer.OnPartitionsLost)
 	return all
 }
-
-var manualCommit = kgo.DisableAutoCommit()
 
 // logState logs the client's uncommitted, marked and committed offsets, and the
 // offsets on the broker.
@@ -372,41 +252,6 @@ func (d *driver) commitAsync(ctx context.Context, offsets map[string]map[int32]k
 	d.groupClient.(*kgo.Client).CommitOffsets(ctx, offsets, func(_ *kgo.Client, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 		done(req, resp, err)
 	})
-}
-
-// formatCommitRequest returns the offset and leader epoch of each partition, as
-// sorted strings.
-func formatCommitRequest(req *kmsg.OffsetCommitRequest) (all []string) {
-	for _, t := range req.Topics {
-		for _, p := range t.Partitions {
-			all = append(all, fmt.Sprintf("%s/%d@%d e%d", t.Topic, p.Partition, p.Offset, p.LeaderEpoch))
-		}
-	}
-	slices.Sort(all)
-	return all
-}
-
-// formatCommitResponse returns the error of each partition, as sorted strings.
-func formatCommitResponse(resp *kmsg.OffsetCommitResponse) (all []string) {
-	if resp == nil {
-		return []string{"none"}
-	}
-	for _, t := range resp.Topics {
-		for _, p := range t.Partitions {
-			all = append(all, fmt.Sprintf("%s/%d %v", t.Topic, p.Partition, kerr.ErrorForCode(p.ErrorCode)))
-		}
-	}
-	slices.Sort(all)
-	return all
-}
-
-// epochOffsets maps partition i of [topic] to all[i] with the given leader epoch.
-func epochOffsets(epoch int32, all ...int64) map[string]map[int32]kgo.EpochOffset {
-	ps := make(map[int32]kgo.EpochOffset)
-	for id, o := range all {
-		ps[int32(id)] = kgo.EpochOffset{Epoch: epoch, Offset: o}
-	}
-	return map[string]map[int32]kgo.EpochOffset{topic: ps}
 }
 
 // firstDifference describes where two transcripts diverge. It returns "" if they

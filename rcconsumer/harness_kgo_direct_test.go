@@ -1,0 +1,68 @@
+package rcconsumer_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer"
+)
+
+// directClient is the direct assignment API shared by kgo.Client and Consumer.
+type directClient interface {
+	poller
+	AddConsumeTopics(topics ...string)
+	AddConsumePartitions(partitions map[string]map[int32]kgo.Offset)
+	RemoveConsumePartitions(partitions map[string][]int32)
+	PurgeTopicsFromConsuming(topics ...string)
+	PurgeTopicsFromClient(topics ...string)
+	GetConsumeTopics() []string
+	SetOffsets(offsets map[string]map[int32]kgo.EpochOffset)
+	PauseFetchPartitions(partitions map[string][]int32) map[string][]int32
+	ResumeFetchPartitions(partitions map[string][]int32)
+	PauseFetchTopics(topics ...string) []string
+	ResumeFetchTopics(topics ...string)
+	UpdateFetchMaxBytes(maxBytes, maxPartBytes int32)
+	PollRecords(ctx context.Context, n int) kgo.Fetches
+	BufferedFetchRecords() int64
+	BufferedFetchBytes() int64
+	Close()
+}
+
+var (
+	_ directClient = (*kgo.Client)(nil)
+	_ directClient = (*rcconsumer.Consumer)(nil)
+)
+
+// forBothClients runs script once with a kgo.Client and once with a Consumer.
+// The cluster has [topic] with 3 partitions and "other" with 2. Each partition
+// has 4 records with values "topic/partition/offset".
+func forBothClients(t *testing.T, script func(t *testing.T, env *testEnv, start func(...kgo.Opt) directClient)) {
+	t.Helper()
+	t.Parallel()
+	for _, kind := range []string{"kgo", "rcconsumer"} {
+		t.Run(kind, func(t *testing.T) {
+			withEnv(t, 2, 3, func(t *testing.T, env *testEnv) {
+				require.NoError(t, env.CreateTopic("other", 2, nil))
+				for p := range int32(3) {
+					env.produceLabelled(topic, p, 0, 4)
+				}
+				for p := range int32(2) {
+					env.produceLabelled("other", p, 0, 4)
+				}
+				script(t, env, func(opts ...kgo.Opt) directClient {
+					opts = append([]kgo.Opt{kgo.MetadataMaxAge(time.Second)}, opts...)
+					if kind == "rcconsumer" {
+						return env.consumer(opts...)
+					}
+					return env.kgoClient(append([]kgo.Opt{
+						kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(500 * time.Millisecond),
+					}, opts...)...)
+				})
+			})
+		})
+	}
+}
