@@ -55,7 +55,7 @@ type anomalyCase struct {
 // transactions), KAFKA-7866 and linkedin/kafka#267 (stale and duplicate ones).
 func anomalyCases() []anomalyCase {
 	entry := func(kind string) rcconsumer.Anomaly {
-		return rcconsumer.Anomaly{Kind: kind, Topic: topic, Offset: 2, ProducerID: 1}
+		return rcconsumer.Anomaly{Kind: kind, Topic: Topic, Offset: 2, ProducerID: 1}
 	}
 	return []anomalyCase{
 		{
@@ -96,19 +96,19 @@ func anomalyCases() []anomalyCase {
 func TestAnomalyIsReportedAndMarkersWin(t *testing.T) {
 	for _, test := range anomalyCases() {
 		t.Run(test.name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				stub := env.stub(0, test.log...)
-				stub.aborted, stub.maxBatches = test.aborted, test.maxBatches
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				stub := env.Stub(0, test.log...)
+				stub.Aborted, stub.MaxBatches = test.aborted, test.maxBatches
 				var hook anomalyHook
-				c := env.consumer(startAt(0), rcconsumer.WithHooks(&hook))
-				require.Equal(t, test.want, readOffsets(t, c, len(test.want)))
-				waitForPosition(t, c, test.next)
+				c := env.Consumer(StartAt(0), rcconsumer.WithHooks(&hook))
+				require.Equal(t, test.want, ReadOffsets(t, c, len(test.want)))
+				WaitForPosition(t, c, test.next)
 				all := hook.seen()
 				require.Len(t, all, 1)
 				require.NotEmpty(t, all[0].Detail)
 				all[0].Detail = ""
 				require.Equal(t, test.anomaly, all[0])
-				require.Equal(t, int64(1), c.Stats()[topic][0].Anomalies)
+				require.Equal(t, int64(1), c.Stats()[Topic][0].Anomalies)
 			})
 		})
 	}
@@ -120,40 +120,40 @@ func TestAnomalyFailStopsPartition(t *testing.T) {
 			continue // see TestAnomalyFailIgnoresDuplicateAbortedTxn
 		}
 		t.Run(test.name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				stub := env.stub(0, test.log...)
-				stub.aborted, stub.maxBatches = test.aborted, test.maxBatches
-				c := env.consumer(startAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				stub := env.Stub(0, test.log...)
+				stub.Aborted, stub.MaxBatches = test.aborted, test.maxBatches
+				c := env.Consumer(StartAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
 				var got []int64
 				var e *rcconsumer.AnomalyError
 				for e == nil {
-					fs := poll(c, testTimeout)
-					require.False(t, timedOut(fs))
-					got = append(got, offsets(fs)...)
+					fs := Poll(c, Timeout)
+					require.False(t, TimedOut(fs))
+					got = append(got, Offsets(fs)...)
 					if err := fs.Err(); err != nil {
 						require.ErrorAs(t, err, &e)
 					}
 				}
 				require.Equal(t, test.wantBeforeFailure, got)
 				require.Equal(t, test.anomaly.Kind, e.Anomaly.Kind)
-				next := position(c).Next
-				requireEmptyPoll(t, c, 10*time.Second)
-				require.Equal(t, next, position(c).Next)
+				next := Position(c).Next
+				RequireEmptyPoll(t, c, 10*time.Second)
+				require.Equal(t, next, Position(c).Next)
 				require.LessOrEqual(t, next, int64(4), "the position must not pass the anomaly")
-				seek(c, 5)
-				require.Equal(t, []int64{5}, readOffsets(t, c, 1))
+				Seek(c, 5)
+				require.Equal(t, []int64{5}, ReadOffsets(t, c, 1))
 			})
 		})
 	}
 }
 
 func TestAnomalyFailIgnoresDuplicateAbortedTxn(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1), batchtest.Data(5, 5)).aborted = batchtest.Aborted(1, 2, 1, 2)
-		c := env.consumer(startAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
-		require.Equal(t, []int64{0, 1, 5}, readOffsets(t, c, 3))
-		requireEmptyPoll(t, c, 10*time.Second)
-		require.Equal(t, int64(1), c.Stats()[topic][0].Anomalies)
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1), batchtest.Data(5, 5)).Aborted = batchtest.Aborted(1, 2, 1, 2)
+		c := env.Consumer(StartAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
+		require.Equal(t, []int64{0, 1, 5}, ReadOffsets(t, c, 3))
+		RequireEmptyPoll(t, c, 10*time.Second)
+		require.Equal(t, int64(1), c.Stats()[Topic][0].Anomalies)
 	})
 }
 
@@ -164,15 +164,15 @@ func TestReadUncommittedReadsToHighWatermark(t *testing.T) {
 		"rcconsumer option": rcconsumer.ReadUncommitted(), "kgo option": kgo.FetchIsolationLevel(kgo.ReadUncommitted()),
 	} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				stub := env.stub(0, batchtest.Data(0, 1).Txn(1), batchtest.Abort(2, 1), batchtest.Data(3, 4).Txn(2))
-				stub.aborted, stub.lso = batchtest.Aborted(1, 0, 1, 0, 2, 3), 3
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				stub := env.Stub(0, batchtest.Data(0, 1).Txn(1), batchtest.Abort(2, 1), batchtest.Data(3, 4).Txn(2))
+				stub.Aborted, stub.LSO = batchtest.Aborted(1, 0, 1, 0, 2, 3), 3
 				var hook anomalyHook
-				c := env.consumer(startAt(0), opt, rcconsumer.WithHooks(&hook))
-				require.Equal(t, []int64{0, 1, 3, 4}, readOffsets(t, c, 4))
-				require.Equal(t, int8(0), env.fetchesOf(stub)[0].isolation)
+				c := env.Consumer(StartAt(0), opt, rcconsumer.WithHooks(&hook))
+				require.Equal(t, []int64{0, 1, 3, 4}, ReadOffsets(t, c, 4))
+				require.Equal(t, int8(0), env.FetchesOf(stub)[0].Isolation)
 				require.Empty(t, hook.seen())
-				p := position(c)
+				p := Position(c)
 				require.Equal(t, []int64{5, 3, 5, 0}, []int64{p.Next, p.LastStableOffset, p.HighWatermark, p.ReadableLag()})
 				require.True(t, p.CaughtUp())
 			})
@@ -187,16 +187,16 @@ func TestKeepControlRecords(t *testing.T) {
 	}
 	for _, uncommitted := range []bool{false, true} {
 		t.Run(map[bool]string{false: "read_committed", true: "read_uncommitted"}[uncommitted], func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				env.stub(0, log...).aborted = batchtest.Aborted(1, 3)
-				opts := []kgo.Opt{startAt(0)}
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				env.Stub(0, log...).Aborted = batchtest.Aborted(1, 3)
+				opts := []kgo.Opt{StartAt(0)}
 				want := []int64{0, 1, 2, 4, 6}
 				if uncommitted {
 					opts, want = append(opts, rcconsumer.ReadUncommitted()), []int64{0, 1, 2, 3, 4, 6}
 				}
-				c := env.consumer(append(opts, kgo.KeepControlRecords())...)
+				c := env.Consumer(append(opts, kgo.KeepControlRecords())...)
 				var got, control []int64
-				for _, r := range read(t, c, len(want)) {
+				for _, r := range Read(t, c, len(want)) {
 					got = append(got, r.Offset)
 					if r.Attrs.IsControl() {
 						control = append(control, r.Offset)
@@ -204,7 +204,7 @@ func TestKeepControlRecords(t *testing.T) {
 				}
 				require.Equal(t, want, got)
 				require.Equal(t, []int64{2, 4}, control)
-				stats := c.Stats()[topic][0]
+				stats := c.Stats()[Topic][0]
 				require.Equal(t, int64(len(want)-2), stats.DeliveredRecords, "DeliveredRecords excludes control records")
 			})
 		})
@@ -212,11 +212,11 @@ func TestKeepControlRecords(t *testing.T) {
 }
 
 func TestAbortedBatchHookReceivesHeaderFields(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
 		dropped := batchtest.Data(1, 3).Txn(7).Epoch(4)
-		env.stub(0, batchtest.Data(0, 0), dropped, batchtest.Abort(4, 7)).aborted = batchtest.Aborted(7, 1)
+		env.Stub(0, batchtest.Data(0, 0), dropped, batchtest.Abort(4, 7)).Aborted = batchtest.Aborted(7, 1)
 		var hook anomalyHook
-		c := env.consumer(startAt(0), rcconsumer.WithHooks(&hook))
+		c := env.Consumer(StartAt(0), rcconsumer.WithHooks(&hook))
 		pollToPosition(t, c, 5)
 		hook.mu.Lock()
 		defer hook.mu.Unlock()
@@ -233,52 +233,52 @@ func TestAnomalyFailOutlastsEviction(t *testing.T) {
 			continue
 		}
 		t.Run(test.name, func(t *testing.T) {
-			withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
-				stub, other := env.stub(0, test.log...), env.stub(1)
-				stub.aborted, stub.maxBatches = test.aborted, test.maxBatches
-				c := env.consumer(firstPartitions(2), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail), rcconsumer.BufferBytes(100_000))
-				eventually(t, "the anomaly", func() bool { return c.Stats()[topic][0].Anomalies == 1 })
-				first := map[string][]int32{topic: {0}}
+			WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+				stub, other := env.Stub(0, test.log...), env.Stub(1)
+				stub.Aborted, stub.MaxBatches = test.aborted, test.maxBatches
+				c := env.Consumer(FirstPartitions(2), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail), rcconsumer.BufferBytes(100_000))
+				Eventually(t, "the anomaly", func() bool { return c.Stats()[Topic][0].Anomalies == 1 })
+				first := map[string][]int32{Topic: {0}}
 				c.PauseFetchPartitions(first)
-				env.appendLog(other, batchesOf(1, 1, 200_000, batchtest.None)...)
-				read(t, c, 1)
+				env.AppendLog(other, BatchesOf(1, 1, 200_000, batchtest.None)...)
+				Read(t, c, 1)
 				require.Zero(t, c.BufferedFetchRecords(), "the paused records must be evicted")
-				env.update(func() { stub.log, stub.aborted = singleRecordBatches(0, 5), nil })
-				require.Contains(t, causes(c.Health()), rcconsumer.CauseStopped)
+				env.Update(func() { stub.Log, stub.Aborted = SingleRecordBatches(0, 5), nil })
+				require.Contains(t, Causes(c.Health()), rcconsumer.CauseStopped)
 
 				c.ResumeFetchPartitions(first)
-				require.Equal(t, test.wantBeforeFailure, readOffsets(t, c, len(test.wantBeforeFailure)))
+				require.Equal(t, test.wantBeforeFailure, ReadOffsets(t, c, len(test.wantBeforeFailure)))
 				var e *rcconsumer.AnomalyError
-				require.ErrorAs(t, pollError(t, c).Err, &e)
-				requireEmptyPoll(t, c, 10*time.Second)
-				seek(c, 5)
-				require.Equal(t, []int64{5}, readOffsets(t, c, 1))
+				require.ErrorAs(t, PollError(t, c).Err, &e)
+				RequireEmptyPoll(t, c, 10*time.Second)
+				Seek(c, 5)
+				require.Equal(t, []int64{5}, ReadOffsets(t, c, 1))
 			})
 		})
 	}
 }
 
 func TestAnomalyFailOutlastsAnAbortedTransaction(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := env.stub(0, anomalyCases()[0].log...)
-		s, err := rcconsumer.NewGroupTransactSession(append(env.opts(), inGroup(kgo.TransactionalID("x"), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))...)...)
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := env.Stub(0, anomalyCases()[0].log...)
+		s, err := rcconsumer.NewGroupTransactSession(append(env.Options(), InGroup(kgo.TransactionalID("x"), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))...)...)
 		require.NoError(t, err)
 		defer s.Close()
 		require.NoError(t, s.Begin())
-		read(t, s.Client(), 2)
-		env.update(func() { stub.log = singleRecordBatches(0, 5) })
+		Read(t, s.Client(), 2)
+		env.Update(func() { stub.Log = SingleRecordBatches(0, 5) })
 		_, err = s.End(t.Context(), kgo.TryAbort)
 		require.NoError(t, err)
-		read(t, s.Client(), 2)
+		Read(t, s.Client(), 2)
 		var e *rcconsumer.AnomalyError
-		require.ErrorAs(t, pollError(t, s.Client()).Err, &e)
+		require.ErrorAs(t, PollError(t, s.Client()).Err, &e)
 	})
 }
 
 // pollToPosition polls and discards records until the position reaches next.
 func pollToPosition(t *testing.T, c *rcconsumer.Consumer, next int64) {
 	t.Helper()
-	for position(c).Next < next {
-		require.NoError(t, poll(c, testTimeout).Err())
+	for Position(c).Next < next {
+		require.NoError(t, Poll(c, Timeout).Err())
 	}
 }

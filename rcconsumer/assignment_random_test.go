@@ -29,13 +29,13 @@ type cursor struct {
 // records that polls return.
 type assignmentModel struct {
 	t   *testing.T
-	env *testEnv
+	env *Env
 	c   *rcconsumer.Consumer
 	rnd *rand.Rand
 	txn int
 
 	partitionCounts map[string]int32               // by topic
-	visible         map[topicPartition][]logRecord // committed records
+	visible         map[topicPartition][]LogRecord // committed records
 	startOffsets    map[string]map[int32]int64     // by subscribed topic; empty for a whole-topic subscription
 	cursors         map[topicPartition]*cursor
 
@@ -45,10 +45,10 @@ type assignmentModel struct {
 
 var modelTopics = []string{"a", "b", "c"}
 
-func newAssignmentModel(t *testing.T, env *testEnv, seed uint64) *assignmentModel {
+func newAssignmentModel(t *testing.T, env *Env, seed uint64) *assignmentModel {
 	m := &assignmentModel{
 		t: t, env: env, rnd: rand.New(rand.NewPCG(seed, 7)),
-		partitionCounts: map[string]int32{}, visible: map[topicPartition][]logRecord{},
+		partitionCounts: map[string]int32{}, visible: map[topicPartition][]LogRecord{},
 		startOffsets: map[string]map[int32]int64{}, cursors: map[topicPartition]*cursor{},
 		pausedTopics: map[string]bool{}, paused: map[topicPartition]bool{},
 	}
@@ -59,7 +59,7 @@ func newAssignmentModel(t *testing.T, env *testEnv, seed uint64) *assignmentMode
 			m.write(topicPartition{name, id})
 		}
 	}
-	m.c = env.consumer(
+	m.c = env.Consumer(
 		kgo.MetadataMaxAge(300*time.Millisecond), kgo.FetchMaxWait(100*time.Millisecond), kgo.FetchMaxPartitionBytes(300),
 	)
 	return m
@@ -94,7 +94,7 @@ func (m *assignmentModel) write(p topicPartition) {
 		values[i] = fmt.Sprintf("%s/%d %d.%d", p.topic, p.id, m.txn, i)
 	}
 	m.txn++
-	rs := records(p.topic, p.id, values)
+	rs := Records(p.topic, p.id, values)
 	commit := true
 	if m.rnd.IntN(2) == 0 {
 		produceRecords(m.env, rs)
@@ -104,27 +104,27 @@ func (m *assignmentModel) write(p topicPartition) {
 	}
 	for _, r := range rs {
 		if commit {
-			m.visible[p] = append(m.visible[p], logRecord{r.Offset, string(r.Value)})
+			m.visible[p] = append(m.visible[p], LogRecord{r.Offset, string(r.Value)})
 		}
 	}
 }
 
 // produceRecords produces rs without a transaction and sets their offsets.
-func produceRecords(env *testEnv, rs []*kgo.Record) {
-	env.t.Helper()
-	cl := env.kgoClient(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DisableIdempotentWrite())
+func produceRecords(env *Env, rs []*kgo.Record) {
+	env.T.Helper()
+	cl := env.KgoClient(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DisableIdempotentWrite())
 	defer cl.Close()
-	require.NoError(env.t, cl.ProduceSync(env.t.Context(), rs...).FirstErr())
+	require.NoError(env.T, cl.ProduceSync(env.T.Context(), rs...).FirstErr())
 }
 
 // produceTxn produces rs in one transaction, and commits or aborts it.
-func produceTxn(env *testEnv, id string, commit bool, rs []*kgo.Record) {
-	env.t.Helper()
-	cl := env.kgoClient(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.TransactionalID(id))
+func produceTxn(env *Env, id string, commit bool, rs []*kgo.Record) {
+	env.T.Helper()
+	cl := env.KgoClient(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.TransactionalID(id))
 	defer cl.Close()
-	require.NoError(env.t, cl.BeginTransaction())
-	require.NoError(env.t, cl.ProduceSync(env.t.Context(), rs...).FirstErr())
-	require.NoError(env.t, cl.EndTransaction(env.t.Context(), kgo.TransactionEndTry(commit)))
+	require.NoError(env.T, cl.BeginTransaction())
+	require.NoError(env.T, cl.ProduceSync(env.T.Context(), rs...).FirstErr())
+	require.NoError(env.T, cl.EndTransaction(env.T.Context(), kgo.TransactionEndTry(commit)))
 }
 
 // assign creates a cursor for each existing, subscribed partition of topic that
@@ -151,7 +151,7 @@ func (m *assignmentModel) assign(topic string) {
 func (m *assignmentModel) waitAssigned(topic string) {
 	for p, cur := range m.cursors {
 		if p.topic == topic && !cur.started {
-			eventually(m.t, fmt.Sprint(p), func() bool { _, ok := m.c.Position(p.topic, p.id); return ok })
+			Eventually(m.t, fmt.Sprint(p), func() bool { _, ok := m.c.Position(p.topic, p.id); return ok })
 			cur.started = true
 		}
 	}
@@ -168,7 +168,7 @@ func (m *assignmentModel) addTopic(topic string) {
 func (m *assignmentModel) addPartition(p topicPartition) {
 	m.waitAssigned(p.topic) // otherwise the two start offsets would race
 	start := m.rnd.Int64N(m.end(p) + 1)
-	m.c.AddConsumePartitions(map[string]map[int32]kgo.Offset{p.topic: {p.id: exactly(start)}})
+	m.c.AddConsumePartitions(map[string]map[int32]kgo.Offset{p.topic: {p.id: Exactly(start)}})
 	if m.startOffsets[p.topic] == nil {
 		m.startOffsets[p.topic] = map[int32]int64{}
 	}
@@ -236,16 +236,16 @@ func (m *assignmentModel) grow(topic string) {
 		return
 	}
 	m.partitionCounts[topic]++
-	m.env.addPartitions(topic, int(m.partitionCounts[topic]))
+	m.env.AddPartitions(topic, int(m.partitionCounts[topic]))
 	m.assign(topic)
 }
 
 // poll polls once and requires each record to be the next visible record of an
 // assigned, unpaused partition.
 func (m *assignmentModel) poll(d time.Duration) (n int) {
-	fs := poll(m.c, d)
+	fs := Poll(m.c, d)
 	fs.EachError(func(topic string, partition int32, err error) {
-		require.True(m.t, topic == "" && timedOut(fs), "%s %d: %v", topic, partition, err)
+		require.True(m.t, topic == "" && TimedOut(fs), "%s %d: %v", topic, partition, err)
 	})
 	fs.EachRecord(func(r *kgo.Record) {
 		p := topicPartition{r.Topic, r.Partition}
@@ -254,7 +254,7 @@ func (m *assignmentModel) poll(d time.Duration) (n int) {
 		require.False(m.t, m.paused[p] || m.pausedTopics[p.topic], "%v is paused", p)
 		want, ok := m.nextVisible(p, cur.next)
 		require.True(m.t, ok, "%v: want no record from offset %d, got %d %s", p, cur.next, r.Offset, r.Value)
-		require.Equal(m.t, want, logRecord{r.Offset, string(r.Value)}, "%v", p)
+		require.Equal(m.t, want, LogRecord{r.Offset, string(r.Value)}, "%v", p)
 		cur.next, cur.started = r.Offset+1, true
 		n++
 	})
@@ -262,10 +262,10 @@ func (m *assignmentModel) poll(d time.Duration) (n int) {
 }
 
 // nextVisible returns the first visible record at or after offset.
-func (m *assignmentModel) nextVisible(p topicPartition, offset int64) (logRecord, bool) {
-	i := slices.IndexFunc(m.visible[p], func(l logRecord) bool { return l.Offset >= offset })
+func (m *assignmentModel) nextVisible(p topicPartition, offset int64) (LogRecord, bool) {
+	i := slices.IndexFunc(m.visible[p], func(l LogRecord) bool { return l.Offset >= offset })
 	if i < 0 {
-		return logRecord{}, false
+		return LogRecord{}, false
 	}
 	return m.visible[p][i], true
 }
@@ -313,7 +313,7 @@ func (m *assignmentModel) finish() {
 		m.c.ResumeFetchPartitions(map[string][]int32{p.topic: {p.id}})
 	}
 	clear(m.paused)
-	for deadline := time.Now().Add(testTimeout); ; {
+	for deadline := time.Now().Add(Timeout); ; {
 		left := ""
 		for p, cur := range m.cursors {
 			if want, more := m.nextVisible(p, cur.next); more {
@@ -350,7 +350,7 @@ func TestRandomAssignmentChangesMatchModel(t *testing.T) {
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			withEnv(t, 2, 1, func(t *testing.T, env *testEnv) {
+			WithEnv(t, 2, 1, func(t *testing.T, env *Env) {
 				m := newAssignmentModel(t, env, seed)
 				for range 150 {
 					m.step()
@@ -387,7 +387,7 @@ func callRandomMethod(c *rcconsumer.Consumer, rnd *rand.Rand) {
 		func() {
 			c.AddConsumePartitions(map[string]map[int32]kgo.Offset{name: {id: kgo.NewOffset().AtStart().Relative(rnd.Int64N(3))}})
 		},
-		func() { c.AddConsumePartitions(map[string]map[int32]kgo.Offset{name: {id: exactly(rnd.Int64N(9))}}) },
+		func() { c.AddConsumePartitions(map[string]map[int32]kgo.Offset{name: {id: Exactly(rnd.Int64N(9))}}) },
 		func() { c.RemoveConsumePartitions(list) },
 		func() { c.PurgeTopicsFromConsuming(name) },
 		func() { c.PurgeTopicsFromClient(name) },
@@ -404,8 +404,8 @@ func callRandomMethod(c *rcconsumer.Consumer, rnd *rand.Rand) {
 		func() { c.BufferedFetchBytes() },
 		func() { c.Positions() },
 		func() { c.Stats() },
-		func() { poll(c, time.Millisecond) },
-		func() { c.PollRecords(noWait, 1+rnd.IntN(5)) },
+		func() { Poll(c, time.Millisecond) },
+		func() { c.PollRecords(NoWait, 1+rnd.IntN(5)) },
 	}
 	calls[rnd.IntN(len(calls))]()
 }
@@ -416,14 +416,14 @@ func callRandomMethod(c *rcconsumer.Consumer, rnd *rand.Rand) {
 func TestCloseDuringConcurrentCalls(t *testing.T) {
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			withEnv(t, 2, 1, func(t *testing.T, env *testEnv) {
+			WithEnv(t, 2, 1, func(t *testing.T, env *Env) {
 				for i, name := range modelTopics {
 					require.NoError(t, env.CreateTopic(name, int32(i+1), nil))
-					env.produceLabelled(name, 0, 0, 9)
-					produceTxn(env, name, false, records(name, int32(i), []string{"x", "y"}))
+					env.ProduceLabelled(name, 0, 0, 9)
+					produceTxn(env, name, false, Records(name, int32(i), []string{"x", "y"}))
 				}
 				hook := &reentrantHook{}
-				c := env.consumer(kgo.WithHooks(hook), kgo.MetadataMaxAge(100*time.Millisecond),
+				c := env.Consumer(kgo.WithHooks(hook), kgo.MetadataMaxAge(100*time.Millisecond),
 					kgo.FetchMaxWait(20*time.Millisecond), rcconsumer.BufferBytes(2000))
 				hook.c = c
 				var workers sync.WaitGroup
@@ -447,7 +447,7 @@ func TestCloseDuringConcurrentCalls(t *testing.T) {
 				workers.Wait()
 				require.Zero(t, c.BufferedFetchRecords())
 				require.Zero(t, c.BufferedFetchBytes())
-				require.Zero(t, env.fetchesDuring(time.Minute), "fetches after Close")
+				require.Zero(t, env.FetchesDuring(time.Minute), "fetches after Close")
 			})
 		})
 	}

@@ -17,7 +17,7 @@ import (
 // it may commit.
 type commitModel struct {
 	t    *testing.T
-	env  *testEnv
+	env  *Env
 	c    *rcconsumer.Consumer
 	r    *rand.Rand
 	mode string
@@ -57,11 +57,11 @@ func (m *commitModel) write() string {
 	m.end += int64(n)
 	switch kind {
 	case 0:
-		m.env.produce(topic, 0, values(n)...)
+		m.env.Produce(Topic, 0, Values(n)...)
 		return fmt.Sprintf("%d non-transactional", n)
 	default:
 		m.end++ // the marker
-		m.env.beginTxn(topic, 0, values(n)...)(kind == 1)
+		m.env.BeginTxn(Topic, 0, Values(n)...)(kind == 1)
 		return fmt.Sprintf("transaction of %d committed: %v", n, kind == 1)
 	}
 }
@@ -70,8 +70,8 @@ func (m *commitModel) poll() string {
 	if m.mode == "auto" {
 		m.processed = max(m.processed, m.returned)
 	}
-	time.Sleep(settleTime)
-	rs := m.c.PollRecords(noWait, 1+m.r.IntN(5)).Records()
+	time.Sleep(SettleTime)
+	rs := m.c.PollRecords(NoWait, 1+m.r.IntN(5)).Records()
 	for _, r := range rs {
 		require.Equal(m.t, m.commitLimit(m.returned), r.Offset, "%s", m.trace)
 		m.returned = r.Offset + 1
@@ -123,7 +123,7 @@ func (m *commitModel) commitRecord() string {
 
 func (m *commitModel) seek() string {
 	to := m.r.Int64N(m.end + 1)
-	seek(m.c, to)
+	Seek(m.c, to)
 	m.start, m.returned, m.processed, m.polled = to, to, to, nil
 	m.seeked, m.committedManually = true, false
 	return fmt.Sprintf("seek to %d", to)
@@ -147,7 +147,7 @@ func (m *commitModel) step() {
 			desc = m.seek()
 		}
 	case 10:
-		time.Sleep(commitInterval)
+		time.Sleep(CommitInterval)
 		desc = "waited"
 	}
 	if desc != "" {
@@ -158,7 +158,7 @@ func (m *commitModel) step() {
 
 // check verifies the group's committed offset against the model.
 func (m *commitModel) check() {
-	committed := m.env.committed(0)
+	committed := m.env.Committed(0)
 	if committed == m.committed {
 		return
 	}
@@ -171,7 +171,7 @@ func (m *commitModel) check() {
 	if m.mode == "manual" && committed > m.commitLimit(m.start) {
 		require.True(m.t, m.committedManually, "committed a record without a manual commit: %s", m.trace)
 	}
-	require.Equal(m.t, committed, position(m.c).Committed)
+	require.Equal(m.t, committed, Position(m.c).Committed)
 	m.committed, m.seeked = committed, false
 }
 
@@ -185,29 +185,29 @@ func (m *commitModel) finish() {
 	if m.mode == "manual" || m.mode == "marks" {
 		m.commitAll()
 	}
-	m.env.produceAborted("the last")
+	m.env.ProduceAborted("the last")
 	m.end += 2
-	time.Sleep(2*commitInterval + settleTime)
-	require.EqualValues(m.t, m.end, m.env.committed(0), "%s", m.trace)
-	require.True(m.t, position(m.c).CaughtUp())
+	time.Sleep(2*CommitInterval + SettleTime)
+	require.EqualValues(m.t, m.end, m.env.Committed(0), "%s", m.trace)
+	require.True(m.t, Position(m.c).CaughtUp())
 }
 
 func TestRandomCommitsMatchModel(t *testing.T) {
 	t.Parallel()
 	modes := map[string][]kgo.Opt{
-		"auto": nil, "greedy": {kgo.GreedyAutoCommit()}, "marks": {kgo.AutoCommitMarks()}, "manual": {manualCommit},
+		"auto": nil, "greedy": {kgo.GreedyAutoCommit()}, "marks": {kgo.AutoCommitMarks()}, "manual": {ManualCommit},
 	}
 	for mode, opts := range modes {
 		for i := range 5 {
 			t.Run(fmt.Sprint(mode, " ", i), func(t *testing.T) {
-				withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
 					seed := rand.Uint64()
 					t.Log("seed", seed)
 					m := &commitModel{t: t, env: env, r: rand.New(rand.NewPCG(seed, 3)), mode: mode, committed: -1}
 					for range 5 {
 						m.trace = append(m.trace, m.write())
 					}
-					m.c = env.joinedConsumer(opts...)
+					m.c = env.JoinedConsumer(opts...)
 					for range 60 {
 						m.step()
 					}

@@ -16,13 +16,13 @@ import (
 )
 
 func TestTransactionalReadsMatchKgo(t *testing.T) {
-	withEnv(t, 2, 3, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 2, 3, func(t *testing.T, env *Env) {
 		for i := range 12 {
-			end := env.beginTxn(topic, int32(i%3), fmt.Sprintf("%d-0", i), fmt.Sprintf("%d-1", i))
-			env.produce(topic, int32(i%3), fmt.Sprintf("%d-plain", i))
+			end := env.BeginTxn(Topic, int32(i%3), fmt.Sprintf("%d-0", i), fmt.Sprintf("%d-1", i))
+			env.Produce(Topic, int32(i%3), fmt.Sprintf("%d-plain", i))
 			end(i%2 == 0)
 		}
-		values := func(c poller) map[int32][]string {
+		values := func(c Poller) map[int32][]string {
 			got := make(map[int32][]string)
 			for total := 0; total < 24; {
 				fs := c.PollFetches(t.Context())
@@ -34,14 +34,14 @@ func TestTransactionalReadsMatchKgo(t *testing.T) {
 			}
 			return got
 		}
-		ref := values(env.kgoClient(kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted())))
-		c := env.consumer(kgo.ConsumeTopics(topic))
+		ref := values(env.KgoClient(kgo.ConsumeTopics(Topic), kgo.FetchIsolationLevel(kgo.ReadCommitted())))
+		c := env.Consumer(kgo.ConsumeTopics(Topic))
 		require.Equal(t, ref, values(c))
 		for p := range int32(3) {
 			var pos rcconsumer.Position
-			eventually(t, "the consumer to catch up", func() bool { pos, _ = c.Position(topic, p); return pos.CaughtUp() })
+			Eventually(t, "the consumer to catch up", func() bool { pos, _ = c.Position(Topic, p); return pos.CaughtUp() })
 			require.Equal(t, int64(16), pos.Next, "the position must pass the markers")
-			stats := c.Stats()[topic][p]
+			stats := c.Stats()[Topic][p]
 			require.Equal(t, []int64{8, 2, 4, 4, 0}, []int64{
 				stats.DeliveredRecords, stats.AbortedBatches, stats.AbortedRecords, stats.ControlBatches, stats.Anomalies,
 			})
@@ -50,14 +50,14 @@ func TestTransactionalReadsMatchKgo(t *testing.T) {
 }
 
 func TestConsumerCanProduceAndSendRequests(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		c := env.consumer(kgo.ConsumeTopics(topic), kgo.DefaultProduceTopic(topic))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.DefaultProduceTopic(Topic))
 		require.NoError(t, c.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr())
 		failed := make(chan error, 1)
 		c.Produce(t.Context(), kgo.StringRecord("b"), func(_ *kgo.Record, err error) { failed <- err })
 		require.NoError(t, c.Flush(t.Context()))
 		require.NoError(t, <-failed)
-		require.Equal(t, []int64{0, 1}, readOffsets(t, c, 2))
+		require.Equal(t, []int64{0, 1}, ReadOffsets(t, c, 2))
 		resp, err := c.Request(t.Context(), kmsg.NewPtrMetadataRequest())
 		require.NoError(t, err)
 		require.Len(t, resp.(*kmsg.MetadataResponse).Topics, 1)
@@ -65,24 +65,24 @@ func TestConsumerCanProduceAndSendRequests(t *testing.T) {
 }
 
 func TestPartitionLeader(t *testing.T) {
-	withEnv(t, 2, 2, func(t *testing.T, env *testEnv) {
-		c := env.consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {1: kgo.NewOffset().AtStart()}}), kgo.DefaultProduceTopic(topic))
-		env.produce(topic, 1, "a")
-		read(t, c, 1)
-		leader, epoch, err := c.PartitionLeader(topic, 1)
+	WithEnv(t, 2, 2, func(t *testing.T, env *Env) {
+		c := env.Consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{Topic: {1: kgo.NewOffset().AtStart()}}), kgo.DefaultProduceTopic(Topic))
+		env.Produce(Topic, 1, "a")
+		Read(t, c, 1)
+		leader, epoch, err := c.PartitionLeader(Topic, 1)
 		require.NoError(t, err)
 		require.Equal(t, int32(1), leader)
-		require.NoError(t, env.MoveTopicPartition(topic, 1, 0))
+		require.NoError(t, env.MoveTopicPartition(Topic, 1, 0))
 		c.ForceMetadataRefresh()
-		eventually(t, "the new leader", func() bool {
-			newLeader, newer, err := c.PartitionLeader(topic, 1)
+		Eventually(t, "the new leader", func() bool {
+			newLeader, newer, err := c.PartitionLeader(Topic, 1)
 			return err == nil && newLeader == 0 && newer > epoch
 		})
-		leader, epoch, err = c.PartitionLeader(topic, 0)
+		leader, epoch, err = c.PartitionLeader(Topic, 0)
 		require.NoError(t, err)
 		require.Equal(t, []int32{-1, -1}, []int32{leader, epoch}, "the leader of an unused partition is unknown")
 		require.NoError(t, c.ProduceSync(t.Context(), kgo.StringRecord("b")).FirstErr())
-		leader, _, err = c.PartitionLeader(topic, 0)
+		leader, _, err = c.PartitionLeader(Topic, 0)
 		require.NoError(t, err)
 		require.Zero(t, leader, "producing makes the leader known")
 	})
@@ -118,18 +118,18 @@ func produceThenIdle(t *testing.T, cl producerAPI) {
 func TestUnsubscribedConsumerSendsNoExtraRequests(t *testing.T) {
 	t.Parallel()
 	var ref, ours map[int16]int
-	opts := func(h *countingHook) []kgo.Opt {
-		return []kgo.Opt{kgo.TransactionalID("x"), kgo.DefaultProduceTopic(topic), kgo.WithHooks(h)}
+	opts := func(h *CountingHook) []kgo.Opt {
+		return []kgo.Opt{kgo.TransactionalID("x"), kgo.DefaultProduceTopic(Topic), kgo.WithHooks(h)}
 	}
-	withSerialEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		hook := &countingHook{}
-		produceThenIdle(t, env.kgoClient(opts(hook)...))
-		ref = hook.written
+	WithSerialEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		hook := &CountingHook{}
+		produceThenIdle(t, env.KgoClient(opts(hook)...))
+		ref = hook.Written
 	})
-	withSerialEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		hook := &countingHook{}
-		produceThenIdle(t, env.consumer(opts(hook)...))
-		ours = hook.written
+	WithSerialEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		hook := &CountingHook{}
+		produceThenIdle(t, env.Consumer(opts(hook)...))
+		ours = hook.Written
 	})
 	require.NotZero(t, ref[int16(kmsg.Metadata)])
 	require.NotZero(t, ref[int16(kmsg.EndTxn)])
@@ -138,53 +138,53 @@ func TestUnsubscribedConsumerSendsNoExtraRequests(t *testing.T) {
 
 func TestPollsWaitForTheFirstSubscription(t *testing.T) {
 	for name, add := range map[string]func(*rcconsumer.Consumer){
-		"topics": func(c *rcconsumer.Consumer) { c.AddConsumeTopics(topic) },
+		"topics": func(c *rcconsumer.Consumer) { c.AddConsumeTopics(Topic) },
 		"partitions": func(c *rcconsumer.Consumer) {
-			c.AddConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}})
+			c.AddConsumePartitions(map[string]map[int32]kgo.Offset{Topic: {0: kgo.NewOffset().AtStart()}})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				env.produce(topic, 0, "a")
-				c := env.consumer()
-				require.Empty(t, c.PollFetches(noWait))
-				requireEmptyPoll(t, c, time.Minute)
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				env.Produce(Topic, 0, "a")
+				c := env.Consumer()
+				require.Empty(t, c.PollFetches(NoWait))
+				RequireEmptyPoll(t, c, time.Minute)
 				c.ForceMetadataRefresh()
-				c.RemoveConsumePartitions(map[string][]int32{topic: {0}})
-				c.PurgeTopicsFromConsuming(topic)
+				c.RemoveConsumePartitions(map[string][]int32{Topic: {0}})
+				c.PurgeTopicsFromConsuming(Topic)
 				c.PauseFetchTopics("other")
 				c.AddConsumeTopics()
 				c.AddConsumePartitions(nil)
 				c.UpdateFetchMaxBytes(1000, 1000)
-				require.Zero(t, env.fetchCount()+env.listOffsetsCount())
+				require.Zero(t, env.FetchCount()+env.ListOffsetsCount())
 				got := make(chan []int64)
-				go func() { got <- offsets(poll(c, testTimeout)) }()
+				go func() { got <- Offsets(Poll(c, Timeout)) }()
 				synctest.Wait() // until the poll blocks
 				add(c)
 				require.Equal(t, []int64{0}, <-got)
-				require.NotZero(t, env.fetchCount())
+				require.NotZero(t, env.FetchCount())
 			})
 		})
 	}
 }
 
 func TestConcurrentSubscribeAndClose(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.produce(topic, 0, "a")
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Produce(Topic, 0, "a")
 		for range 50 {
-			c := env.consumer()
+			c := env.Consumer()
 			var wg sync.WaitGroup
 			for range 3 {
-				wg.Go(func() { c.AddConsumeTopics(topic) })
+				wg.Go(func() { c.AddConsumeTopics(Topic) })
 				wg.Go(func() {
-					c.AddConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}})
+					c.AddConsumePartitions(map[string]map[int32]kgo.Offset{Topic: {0: kgo.NewOffset().AtStart()}})
 				})
 			}
-			wg.Go(func() { poll(c, time.Second) })
+			wg.Go(func() { Poll(c, time.Second) })
 			wg.Go(c.Close)
 			wg.Wait()
-			require.True(t, c.PollFetches(noWait).IsClientClosed())
-			c.AddConsumeTopics(topic)
+			require.True(t, c.PollFetches(NoWait).IsClientClosed())
+			c.AddConsumeTopics(Topic)
 		}
 	})
 }

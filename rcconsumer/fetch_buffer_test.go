@@ -18,13 +18,13 @@ import (
 func TestTinyBufferReadsEverything(t *testing.T) {
 	for _, brokers := range []int{1, 3} {
 		t.Run(map[int]string{1: "one broker", 3: "three brokers"}[brokers], func(t *testing.T) {
-			withEnv(t, brokers, 6, func(t *testing.T, env *testEnv) {
+			WithEnv(t, brokers, 6, func(t *testing.T, env *Env) {
 				for p := range int32(6) {
-					env.stub(p, batchtest.Data(0, 9).Size(1000), batchtest.Data(10, 19).Size(1000))
+					env.Stub(p, batchtest.Data(0, 9).Size(1000), batchtest.Data(10, 19).Size(1000))
 				}
-				c := env.consumer(kgo.ConsumeTopics(topic), rcconsumer.BufferBytes(1))
-				require.Len(t, read(t, c, 6*20), 6*20)
-				require.Less(t, env.elapsed(), testTimeout)
+				c := env.Consumer(kgo.ConsumeTopics(Topic), rcconsumer.BufferBytes(1))
+				require.Len(t, Read(t, c, 6*20), 6*20)
+				require.Less(t, env.Elapsed(), Timeout)
 			})
 		})
 	}
@@ -32,55 +32,55 @@ func TestTinyBufferReadsEverything(t *testing.T) {
 
 func TestBufferIsBoundedBetweenPolls(t *testing.T) {
 	const limit, perFetch = 100_000, 20_000
-	withEnv(t, 2, 8, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 2, 8, func(t *testing.T, env *Env) {
 		for p := range int32(8) {
 			var log batchtest.Log
 			for o := range int64(100) {
 				log = append(log, batchtest.Data(o, o).Size(1000))
 			}
-			env.stub(p, log...)
+			env.Stub(p, log...)
 		}
-		c := env.consumer(kgo.ConsumeTopics(topic), rcconsumer.BufferBytes(limit), kgo.FetchMaxBytes(perFetch))
+		c := env.Consumer(kgo.ConsumeTopics(Topic), rcconsumer.BufferBytes(limit), kgo.FetchMaxBytes(perFetch))
 		polled, count := 0, 0
 		for count < 800 {
 			time.Sleep(5 * time.Second)
 			env.Lock()
 			fetched := 0
-			for _, f := range env.fetches {
-				fetched += f.bytes
+			for _, f := range env.Fetches {
+				fetched += f.Bytes
 			}
 			env.Unlock()
 			require.LessOrEqual(t, fetched-polled, limit+perFetch)
-			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+			ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 			fs := c.PollRecords(ctx, 20)
 			cancel()
 			require.NoError(t, fs.Err())
 			fs.EachRecord(func(r *kgo.Record) { polled += len(batchtest.Data(r.Offset, r.Offset).Size(1000).Bytes()); count++ })
 		}
-		require.Less(t, env.fetchesDuring(10*time.Second), 60)
+		require.Less(t, env.FetchesDuring(10*time.Second), 60)
 	})
 }
 
 func TestBufferedRecordsAreDownloadedOnce(t *testing.T) {
-	for name, between := range map[string]func(*testEnv, *rcconsumer.Consumer){
-		"pause and resume": func(env *testEnv, c *rcconsumer.Consumer) {
-			c.PauseFetchTopics(topic)
-			env.sleep(10 * time.Millisecond)
-			require.Empty(env.t, c.PollFetches(noWait))
-			c.ResumeFetchTopics(topic)
+	for name, between := range map[string]func(*Env, *rcconsumer.Consumer){
+		"pause and resume": func(env *Env, c *rcconsumer.Consumer) {
+			c.PauseFetchTopics(Topic)
+			env.Sleep(10 * time.Millisecond)
+			require.Empty(env.T, c.PollFetches(NoWait))
+			c.ResumeFetchTopics(Topic)
 		},
-		"seek to the position": func(_ *testEnv, c *rcconsumer.Consumer) {
-			c.SetOffsets(epochOffsets(position(c).NextEpoch, position(c).Next))
+		"seek to the position": func(_ *Env, c *rcconsumer.Consumer) {
+			c.SetOffsets(EpochOffsets(Position(c).NextEpoch, Position(c).Next))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				env.stub(0, batchesOf(32, 250, 500, batchtest.None)...)
-				c := env.consumer(startAt(0))
-				for o := new(orderCheck); o.total < 8000; between(env, c) {
-					o.poll(t, c, 100)
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				env.Stub(0, BatchesOf(32, 250, 500, batchtest.None)...)
+				c := env.Consumer(StartAt(0))
+				for o := new(OrderCheck); o.Total < 8000; between(env, c) {
+					o.Poll(t, c, 100)
 				}
-				stats := c.Stats()[topic][0]
+				stats := c.Stats()[Topic][0]
 				require.Equal(t, stats.DeliveredBytes, stats.FetchedBytes)
 			})
 		})
@@ -89,23 +89,23 @@ func TestBufferedRecordsAreDownloadedOnce(t *testing.T) {
 
 func TestPausedDataIsEvictedForOtherPartitions(t *testing.T) {
 	for name, limit := range map[string]kgo.Opt{
-		"BufferBytes": rcconsumer.BufferBytes(1), "FetchMaxBytes": kgo.FetchMaxBytes(mib),
+		"BufferBytes": rcconsumer.BufferBytes(1), "FetchMaxBytes": kgo.FetchMaxBytes(MiB),
 		"one fetch": kgo.MaxConcurrentFetches(1), "on demand": kgo.MaxConcurrentFetches(0),
 	} {
 		for brokers := 1; brokers <= 2; brokers++ {
 			t.Run(fmt.Sprint(name, " ", brokers), func(t *testing.T) {
-				withEnv(t, brokers, 2, func(t *testing.T, env *testEnv) {
+				WithEnv(t, brokers, 2, func(t *testing.T, env *Env) {
 					for p := range int32(2) {
-						env.stub(p, batchesOf(10, 10, 30_000, batchtest.None)...)
+						env.Stub(p, BatchesOf(10, 10, 30_000, batchtest.None)...)
 					}
-					c := env.consumer(kgo.ConsumeTopics(topic), limit)
-					var o orderCheck
-					paused := map[string][]int32{topic: {o.poll(t, c, 1)}}
-					env.sleep(time.Second)
+					c := env.Consumer(kgo.ConsumeTopics(Topic), limit)
+					var o OrderCheck
+					paused := map[string][]int32{Topic: {o.Poll(t, c, 1)}}
+					env.Sleep(time.Second)
 					c.PauseFetchPartitions(paused)
-					o.readTo(t, c, 101)
+					o.ReadTo(t, c, 101)
 					c.ResumeFetchPartitions(paused)
-					o.readTo(t, c, 200)
+					o.ReadTo(t, c, 200)
 				})
 			})
 		}
@@ -113,89 +113,89 @@ func TestPausedDataIsEvictedForOtherPartitions(t *testing.T) {
 }
 
 func TestPausedDataIsEvictedOnlyWhenNeeded(t *testing.T) {
-	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchesOf(10, 100, 100, batchtest.None)...)
-		env.stub(1)
-		c := env.consumer(kgo.ConsumeTopics(topic), kgo.MaxConcurrentFetches(1))
-		for o := new(orderCheck); o.total < 1000; {
-			paused := c.PauseFetchPartitions(map[string][]int32{topic: {o.poll(t, c, 50)}})
-			env.sleep(time.Second)
+	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+		env.Stub(0, BatchesOf(10, 100, 100, batchtest.None)...)
+		env.Stub(1)
+		c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.MaxConcurrentFetches(1))
+		for o := new(OrderCheck); o.Total < 1000; {
+			paused := c.PauseFetchPartitions(map[string][]int32{Topic: {o.Poll(t, c, 50)}})
+			env.Sleep(time.Second)
 			c.ResumeFetchPartitions(paused)
 		}
-		stats := c.Stats()[topic][0]
+		stats := c.Stats()[Topic][0]
 		require.Equal(t, stats.DeliveredBytes, stats.FetchedBytes)
 	})
 }
 
 func TestBufferedFetchRecordsAndBytes(t *testing.T) {
-	forBothClients(t, func(t *testing.T, env *testEnv, start func(...kgo.Opt) directClient) {
-		c := start(kgo.ConsumeTopics(topic))
+	ForBothClients(t, func(t *testing.T, env *Env, start func(...kgo.Opt) DirectClient) {
+		c := start(kgo.ConsumeTopics(Topic))
 		// kgo buffers one response and fetches no more until it is polled.
-		eventually(t, "some records", func() bool { return c.BufferedFetchRecords() > 0 && c.BufferedFetchBytes() > 0 })
-		c.RemoveConsumePartitions(map[string][]int32{topic: {1}})
-		eventually(t, "the removed partition's records to be dropped", func() bool { n := c.BufferedFetchRecords(); return n == 0 || n == 4 || n == 8 })
-		require.Len(t, drain(c), 8)
+		Eventually(t, "some records", func() bool { return c.BufferedFetchRecords() > 0 && c.BufferedFetchBytes() > 0 })
+		c.RemoveConsumePartitions(map[string][]int32{Topic: {1}})
+		Eventually(t, "the removed partition's records to be dropped", func() bool { n := c.BufferedFetchRecords(); return n == 0 || n == 4 || n == 8 })
+		require.Len(t, Drain(c), 8)
 		require.Zero(t, c.BufferedFetchRecords())
 		require.Zero(t, c.BufferedFetchBytes())
 	})
 }
 
 func TestBufferedFetchRecordsIncludesLegacyMessages(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.MessageV1(0, 0), batchtest.MessageV1(1, 1), batchtest.Data(2, 4))
-		c := env.consumer(startAt(0))
-		eventually(t, "the fetch", func() bool { return c.BufferedFetchRecords() == 2+3 })
-		require.Equal(t, offsetRange(0, 0), offsets(c.PollRecords(t.Context(), 1)))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.MessageV1(0, 0), batchtest.MessageV1(1, 1), batchtest.Data(2, 4))
+		c := env.Consumer(StartAt(0))
+		Eventually(t, "the fetch", func() bool { return c.BufferedFetchRecords() == 2+3 })
+		require.Equal(t, OffsetRange(0, 0), Offsets(c.PollRecords(t.Context(), 1)))
 		require.Equal(t, int64(4), c.BufferedFetchRecords())
-		require.Equal(t, offsetRange(1, 2), offsets(c.PollRecords(t.Context(), 2)))
+		require.Equal(t, OffsetRange(1, 2), Offsets(c.PollRecords(t.Context(), 2)))
 		require.Equal(t, int64(2), c.BufferedFetchRecords(), "the remainder of the decoded batch")
 		held := c.BufferedFetchBytes()
 		require.Positive(t, held)
-		require.Equal(t, offsetRange(3, 4), readOffsets(t, c, 2))
+		require.Equal(t, OffsetRange(3, 4), ReadOffsets(t, c, 2))
 		require.Zero(t, c.BufferedFetchBytes())
 	})
 }
 
 func TestBufferedFetchRecordsExcludesAbortedData(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 4).Txn(1), batchtest.Abort(5, 1)).aborted = batchtest.Aborted(1, 0)
-		c := env.consumer(startAt(0))
-		eventually(t, "the fetch", func() bool { return position(c).CaughtUp() })
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 4).Txn(1), batchtest.Abort(5, 1)).Aborted = batchtest.Aborted(1, 0)
+		c := env.Consumer(StartAt(0))
+		Eventually(t, "the fetch", func() bool { return Position(c).CaughtUp() })
 		require.Zero(t, c.BufferedFetchRecords())
 		require.Zero(t, c.BufferedFetchBytes())
 	})
 }
 
 func TestPausedStoppedPartitionReleasesBuffer(t *testing.T) {
-	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
-		env.stubFunc(0, func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
-			if pf.offset > 0 {
-				return emptyPartition(pf.offset, pf.offset)
+	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+		env.StubFunc(0, func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+			if pf.Offset > 0 {
+				return EmptyPartition(pf.Offset, pf.Offset)
 			}
 			p := batchtest.Log{batchtest.Data(0, 0).Size(6000), batchtest.Data(1, 1).Txn(7), batchtest.Abort(2, 7)}.Partition(nil)
 			p.HighWatermark, p.LastStableOffset = 3, 3
 			return p
 		})
-		stub := env.stub(1)
-		c := env.consumer(firstPartitions(2), rcconsumer.BufferBytes(6600), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
-		eventually(t, "the first response", func() bool { return position(c).HighWatermark == 3 })
-		c.PauseFetchPartitions(map[string][]int32{topic: {0}})
-		env.update(func() { stub.log, stub.hw, stub.lso = batchtest.Log{batchtest.Data(0, 4)}, 5, 5 })
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
-		c.ResumeFetchPartitions(map[string][]int32{topic: {0}})
-		require.Equal(t, []int64{0}, readOffsets(t, c, 1))
+		stub := env.Stub(1)
+		c := env.Consumer(FirstPartitions(2), rcconsumer.BufferBytes(6600), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
+		Eventually(t, "the first response", func() bool { return Position(c).HighWatermark == 3 })
+		c.PauseFetchPartitions(map[string][]int32{Topic: {0}})
+		env.Update(func() { stub.Log, stub.HW, stub.LSO = batchtest.Log{batchtest.Data(0, 4)}, 5, 5 })
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		c.ResumeFetchPartitions(map[string][]int32{Topic: {0}})
+		require.Equal(t, []int64{0}, ReadOffsets(t, c, 1))
 		var anomaly *rcconsumer.AnomalyError
-		require.ErrorAs(t, pollError(t, c).Err, &anomaly)
+		require.ErrorAs(t, PollError(t, c).Err, &anomaly)
 	})
 }
 
 func TestIdleBrokerKeepsNoLargeReservation(t *testing.T) {
-	withEnv(t, 2, 2, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchesOf(10, 1, 90_000, batchtest.None)...)
-		env.stub(1, batchesOf(1, 1, 90_000, batchtest.None)...)
-		c, began := env.consumer(kgo.ConsumeTopics(topic), rcconsumer.BufferBytes(50_000)), time.Now()
-		for o := new(orderCheck); o.total < 11; env.sleep(time.Millisecond) {
-			o.poll(t, c, 1)
+	WithEnv(t, 2, 2, func(t *testing.T, env *Env) {
+		env.Stub(0, BatchesOf(10, 1, 90_000, batchtest.None)...)
+		env.Stub(1, BatchesOf(1, 1, 90_000, batchtest.None)...)
+		c, began := env.Consumer(kgo.ConsumeTopics(Topic), rcconsumer.BufferBytes(50_000)), time.Now()
+		for o := new(OrderCheck); o.Total < 11; env.Sleep(time.Millisecond) {
+			o.Poll(t, c, 1)
 		}
 		require.Less(t, time.Since(began), 100*time.Millisecond)
 	})
@@ -204,28 +204,28 @@ func TestIdleBrokerKeepsNoLargeReservation(t *testing.T) {
 func TestLargeResponseDelaysNextFetchUntilPolledOrPaused(t *testing.T) {
 	for name, release := range map[string]func(*rcconsumer.Consumer){
 		"poll":  func(c *rcconsumer.Consumer) { c.PollRecords(context.Background(), 1) },
-		"pause": func(c *rcconsumer.Consumer) { c.PauseFetchPartitions(map[string][]int32{topic: {1}}) },
+		"pause": func(c *rcconsumer.Consumer) { c.PauseFetchPartitions(map[string][]int32{Topic: {1}}) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
-				log := batchesOf(25, 1, 100_000, batchtest.None)
-				env.stub(0, log...)
-				env.stub(1, log...)
-				c := env.consumer(kgo.ConsumeTopics(topic))
-				env.sleep(time.Second)
-				require.Equal(t, 1, env.fetchCount())
+			WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+				log := BatchesOf(25, 1, 100_000, batchtest.None)
+				env.Stub(0, log...)
+				env.Stub(1, log...)
+				c := env.Consumer(kgo.ConsumeTopics(Topic))
+				env.Sleep(time.Second)
+				require.Equal(t, 1, env.FetchCount())
 				release(c)
-				env.sleep(time.Second)
-				require.Equal(t, 2, env.fetchCount())
+				env.Sleep(time.Second)
+				require.Equal(t, 2, env.FetchCount())
 			})
 		})
 	}
 }
 
 func TestPollFetchesLimitsTheRecordCount(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchesOf(25, 1000, 0, batchtest.None)...)
-		c := env.consumer(startAt(0))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, BatchesOf(25, 1000, 0, batchtest.None)...)
+		c := env.Consumer(StartAt(0))
 		require.Equal(t, 10_000, c.PollFetches(t.Context()).NumRecords())
 		require.Equal(t, 15_000, c.PollRecords(t.Context(), 20_000).NumRecords())
 	})

@@ -50,49 +50,49 @@ func isNoiseRecord(r *kgo.Record, offset int64) bool {
 }
 
 func TestCompressedBatchesAreDecodedAheadWithinBudget(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		const limit = 8 * mib
-		env.stub(0, batchesOf(400, 10, 1000, batchtest.Snappy)...)
-		hook := countingHook{}
-		c := env.consumer(startAt(0), rcconsumer.BufferBytes(limit), kgo.WithHooks(&hook))
-		env.sleep(time.Second)
-		decoded := c.BufferedFetchBytes() - c.Stats()[topic][0].FetchedBytes
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		const limit = 8 * MiB
+		env.Stub(0, BatchesOf(400, 10, 1000, batchtest.Snappy)...)
+		hook := CountingHook{}
+		c := env.Consumer(StartAt(0), rcconsumer.BufferBytes(limit), kgo.WithHooks(&hook))
+		env.Sleep(time.Second)
+		decoded := c.BufferedFetchBytes() - c.Stats()[Topic][0].FetchedBytes
 		require.Greater(t, decoded, int64(limit/20))
 		require.Less(t, decoded, int64(limit/10))
 		require.EqualValues(t, 4000, c.BufferedFetchRecords())
-		require.Zero(t, position(c).Next)
-		hook.locked(func() { require.Zero(t, hook.buffered, "hooks run in polls") })
-		require.Equal(t, offsetRange(0, 3999), readOffsets(t, c, 4000))
+		require.Zero(t, Position(c).Next)
+		hook.Locked(func() { require.Zero(t, hook.Buffered, "hooks run in polls") })
+		require.Equal(t, OffsetRange(0, 3999), ReadOffsets(t, c, 4000))
 	})
 }
 
 func TestDecodingAheadStopsAtCorruptBatch(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, append(noiseLog(1000, batchtest.Snappy), noiseBatch(1000, 1009, batchtest.Snappy).Trailing(1), batchtest.Data(1010, 1019))...)
-		c := env.consumer(startAt(0))
-		env.sleep(time.Second)
-		require.Equal(t, offsetRange(0, 999), readOffsets(t, c, 1000))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, append(noiseLog(1000, batchtest.Snappy), noiseBatch(1000, 1009, batchtest.Snappy).Trailing(1), batchtest.Data(1010, 1019))...)
+		c := env.Consumer(StartAt(0))
+		env.Sleep(time.Second)
+		require.Equal(t, OffsetRange(0, 999), ReadOffsets(t, c, 1000))
 		var corrupt *rcconsumer.BatchError
-		require.ErrorAs(t, poll(c, testTimeout).Err(), &corrupt)
+		require.ErrorAs(t, Poll(c, Timeout).Err(), &corrupt)
 		require.EqualValues(t, 1000, corrupt.BaseOffset)
-		require.EqualValues(t, 1000, position(c).Next)
+		require.EqualValues(t, 1000, Position(c).Next)
 	})
 }
 
 func TestRecordsDecodedAheadOfTruncationErrorCanBeCommitted(t *testing.T) {
-	withAcks(t, func(t *testing.T, env *testEnv, opts []kgo.Opt, ack ackFunc) {
-		stub := env.stub(0)
-		env.replaceLog(stub, 0, epochLog(4, 0, 99))
-		setLeaders := env.stubLeaders([2]int32{0, 4})
-		env.stubEpochEnds(epochEnds{4: epochEnd(4, 60)})
-		c := env.consumer(append(opts, fastMetadata...)...)
-		read(t, c, 100)
-		env.replaceLog(stub, 5, epochLog(4, 0, 59), batchtest.Log{noiseBatch(60, 119, batchtest.Snappy).LeaderEpoch(5)})
+	WithAcks(t, func(t *testing.T, env *Env, opts []kgo.Opt, ack AckFunc) {
+		stub := env.Stub(0)
+		env.ReplaceLog(stub, 0, EpochLog(4, 0, 99))
+		setLeaders := env.StubLeaders([2]int32{0, 4})
+		env.StubEpochEnds(EpochEnds{4: EpochEnd(4, 60)})
+		c := env.Consumer(append(opts, FastMetadata...)...)
+		Read(t, c, 100)
+		env.ReplaceLog(stub, 5, EpochLog(4, 0, 59), batchtest.Log{noiseBatch(60, 119, batchtest.Snappy).LeaderEpoch(5)})
 		setLeaders([2]int32{0, 5})
-		eventually(t, "the replacement records", func() bool { return c.BufferedFetchRecords() == 60 })
+		Eventually(t, "the replacement records", func() bool { return c.BufferedFetchRecords() == 60 })
 		synctest.Wait()
-		require.NoError(t, ack(c, collectRecords(t, c, 60)[39]))
-		require.EqualValues(t, 100, env.committed(0))
+		require.NoError(t, ack(c, CollectRecords(t, c, 60)[39]))
+		require.EqualValues(t, 100, env.Committed(0))
 	})
 }
 
@@ -101,18 +101,18 @@ func TestRecordsDecodedAheadOfTruncationErrorCanBeCommitted(t *testing.T) {
 func TestRecordsStayIntactUntilNextPoll(t *testing.T) {
 	const end = 3000
 	codecs := []batchtest.Codec{batchtest.None, batchtest.Snappy, batchtest.Zstd}
-	inBothModes(t, func(t *testing.T, mode kgo.Opt) {
-		withEnv(t, 2, 3, func(t *testing.T, env *testEnv) {
+	InBothModes(t, func(t *testing.T, mode kgo.Opt) {
+		WithEnv(t, 2, 3, func(t *testing.T, env *Env) {
 			for p, codec := range codecs {
-				env.stub(int32(p), noiseLog(end, codec)...)
+				env.Stub(int32(p), noiseLog(end, codec)...)
 			}
-			hook := countingHook{}
-			c := env.consumer(mode, kgo.ConsumeTopics(topic), kgo.FetchMaxPartitionBytes(100_000), rcconsumer.BufferBytes(2*mib), kgo.WithHooks(&hook))
-			env.sleep(time.Second)
+			hook := CountingHook{}
+			c := env.Consumer(mode, kgo.ConsumeTopics(Topic), kgo.FetchMaxPartitionBytes(100_000), rcconsumer.BufferBytes(2*MiB), kgo.WithHooks(&hook))
+			env.Sleep(time.Second)
 			random := rand.New(rand.NewPCG(1, 2))
 			var next [3]int64
 			for range 400 {
-				ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+				ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 				fetches := c.PollRecords(ctx, []int{0, 1, 7, 95}[random.IntN(4)])
 				cancel()
 				require.NoError(t, fetches.Err())
@@ -123,12 +123,12 @@ func TestRecordsStayIntactUntilNextPoll(t *testing.T) {
 				}
 				switch action {
 				case 0:
-					c.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {p: {Epoch: -1, Offset: to}}})
+					c.SetOffsets(map[string]map[int32]kgo.EpochOffset{Topic: {p: {Epoch: -1, Offset: to}}})
 				case 1:
-					rcconsumer.Evict(c, topic, p)
+					rcconsumer.Evict(c, Topic, p)
 				}
 				if random.IntN(2) == 0 {
-					env.sleep(50 * time.Millisecond)
+					env.Sleep(50 * time.Millisecond)
 				}
 				for r := range fetches.RecordsAll() {
 					require.True(t, isNoiseRecord(r, next[r.Partition]), "partition %d, offset %d", r.Partition, next[r.Partition])
@@ -140,7 +140,7 @@ func TestRecordsStayIntactUntilNextPoll(t *testing.T) {
 				}
 			}
 			c.Close()
-			require.Equal(t, hook.buffered, hook.unbuffered)
+			require.Equal(t, hook.Buffered, hook.Unbuffered)
 			require.Zero(t, c.BufferedFetchBytes())
 		})
 	})
@@ -150,16 +150,16 @@ func TestNextPollReleasesReusedRecords(t *testing.T) {
 	for _, codec := range []batchtest.Codec{batchtest.None, batchtest.Snappy} {
 		t.Run(codec.String(), func(t *testing.T) {
 			defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a collection empties the free lists
-			withSerialEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				stub := env.stub(0, noiseBatch(0, 99, codec))
-				c := env.consumer(startAt(0), rcconsumer.ReuseRecords())
-				read(t, c, 100) // sizes the arena
-				requireEmptyPoll(t, c, time.Second)
-				env.appendLog(stub, noiseBatch(100, 199, codec))
-				r := read(t, c, 100)[0]
+			WithSerialEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				stub := env.Stub(0, noiseBatch(0, 99, codec))
+				c := env.Consumer(StartAt(0), rcconsumer.ReuseRecords())
+				Read(t, c, 100) // sizes the arena
+				RequireEmptyPoll(t, c, time.Second)
+				env.AppendLog(stub, noiseBatch(100, 199, codec))
+				r := Read(t, c, 100)[0]
 				value := r.Value
 				require.True(t, isNoiseRecord(r, 100))
-				requireEmptyPoll(t, c, time.Second)
+				RequireEmptyPoll(t, c, time.Second)
 				require.Zero(t, *r)
 				require.Equal(t, recycle.Poisoning, bytes.Count(value, []byte{recycle.PoisonByte}) == len(value))
 			})
@@ -175,15 +175,15 @@ func TestAllocationsPerBatch(t *testing.T) {
 	const records, batches = 20_000, 2_000
 	for _, codec := range []batchtest.Codec{batchtest.None, batchtest.Snappy} {
 		log := noiseLog(records, codec)
-		inBothModes(t, func(t *testing.T, mode kgo.Opt) {
+		InBothModes(t, func(t *testing.T, mode kgo.Opt) {
 			defer debug.SetGCPercent(debug.SetGCPercent(-1)) // kfake's garbage would empty the free lists
-			withSerialEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				env.stub(0, log...)
-				c := env.consumer(mode, startAt(0), kgo.FetchMaxPartitionBytes(8*mib), rcconsumer.BufferBytes(32*mib))
+			WithSerialEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				env.Stub(0, log...)
+				c := env.Consumer(mode, StartAt(0), kgo.FetchMaxPartitionBytes(8*MiB), rcconsumer.BufferBytes(32*MiB))
 				var before, after runtime.MemStats
 				for range 3 {
-					seek(c, 0)
-					env.sleep(time.Second)
+					Seek(c, 0)
+					env.Sleep(time.Second)
 					runtime.ReadMemStats(&before)
 					for n := 0; n < records; {
 						n += c.PollFetches(t.Context()).NumRecords()
@@ -205,12 +205,12 @@ func TestAllocationsPerBatch(t *testing.T) {
 // Compaction left only records below the fetch offset in the first batch, and
 // decoding it exceeds the byte limit of a chunk.
 func TestLargeBatchWithNothingToReturnIsPassed(t *testing.T) {
-	inBothModes(t, func(t *testing.T, mode kgo.Opt) {
-		withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-			env.stub(0, batchtest.Data(0, 9).With(batchtest.Record{Value: make([]byte, 2*mib)}).Codec(batchtest.Zstd), batchtest.Data(10, 10))
-			opts := []kgo.Opt{mode, startAt(5), rcconsumer.BufferBytes(mib)}
-			require.Equal(t, []int64{10}, readOffsets(t, env.consumer(opts...), 1))
-			for r, err := range env.consumer(opts...).Records(t.Context()) {
+	InBothModes(t, func(t *testing.T, mode kgo.Opt) {
+		WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			env.Stub(0, batchtest.Data(0, 9).With(batchtest.Record{Value: make([]byte, 2*MiB)}).Codec(batchtest.Zstd), batchtest.Data(10, 10))
+			opts := []kgo.Opt{mode, StartAt(5), rcconsumer.BufferBytes(MiB)}
+			require.Equal(t, []int64{10}, ReadOffsets(t, env.Consumer(opts...), 1))
+			for r, err := range env.Consumer(opts...).Records(t.Context()) {
 				require.NoError(t, err)
 				require.EqualValues(t, 10, r.Offset)
 				break

@@ -15,15 +15,15 @@ import (
 
 // failFetches stubs partition 0 to fail n fetches and then return records. The
 // first failure stores the Metadata request count in *metadata.
-func failFetches(env *testEnv, code *kerr.Error, n int) (stub *stubPartition, metadata *int) {
+func failFetches(env *Env, code *kerr.Error, n int) (stub *StubPartition, metadata *int) {
 	metadata = new(int)
-	stub = env.stub(0, batchtest.Data(0, 4))
-	stub.handler = func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
-		if pf.nth == 0 {
-			*metadata = env.metadataRequests
+	stub = env.Stub(0, batchtest.Data(0, 4))
+	stub.Handler = func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+		if pf.Nth == 0 {
+			*metadata = env.MetadataRequests
 		}
-		if pf.nth < n {
-			return errorPartition(code)
+		if pf.Nth < n {
+			return ErrorPartition(code)
 		}
 		return nil
 	}
@@ -49,30 +49,30 @@ func TestRetriableFetchErrorsAreNotReturned(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.code.Message, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
 				stub, metadata := failFetches(env, test.code, 4)
-				var hook errorHook
-				c := env.consumer(startAt(0), rcconsumer.WithHooks(&hook))
-				require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
-				require.Len(t, env.fetchesOf(stub)[:5], 5)
-				env.locked(func() {
-					require.Equal(t, test.refresh, env.metadataRequests > *metadata)
-					require.LessOrEqual(t, env.metadataRequests-*metadata, 5)
+				var hook ErrorHook
+				c := env.Consumer(StartAt(0), rcconsumer.WithHooks(&hook))
+				require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+				require.Len(t, env.FetchesOf(stub)[:5], 5)
+				env.Locked(func() {
+					require.Equal(t, test.refresh, env.MetadataRequests > *metadata)
+					require.LessOrEqual(t, env.MetadataRequests-*metadata, 5)
 				})
-				require.True(t, hook.saw(test.code))
+				require.True(t, hook.Saw(test.code))
 			})
 		})
 	}
 }
 
 func TestRepeatedErrorIsReportedOncePerSecond(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := env.stubFunc(0, always(errorPartition(kerr.KafkaStorageError)))
-		var hook errorHook
-		env.consumer(startAt(0), rcconsumer.WithHooks(&hook))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := env.StubFunc(0, Always(ErrorPartition(kerr.KafkaStorageError)))
+		var hook ErrorHook
+		env.Consumer(StartAt(0), rcconsumer.WithHooks(&hook))
 		time.Sleep(900 * time.Millisecond)
-		require.Greater(t, len(env.fetchesOf(stub)), 3)
-		require.Len(t, hook.errors(), 1)
+		require.Greater(t, len(env.FetchesOf(stub)), 3)
+		require.Len(t, hook.Errors(), 1)
 	})
 }
 
@@ -82,22 +82,22 @@ func TestNonRetriableFetchErrorsAreReturnedAndRetried(t *testing.T) {
 		kerr.UnknownServerError,
 	} {
 		t.Run(code.Message, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
 				failFetches(env, code, 3)
-				c := env.consumer(startAt(0))
+				c := env.Consumer(StartAt(0))
 				var last time.Time
 				for i := range 3 {
-					e := pollError(t, c)
+					e := PollError(t, c)
 					require.ErrorIs(t, e.Err, code)
-					require.Equal(t, topic, e.Topic)
+					require.Equal(t, Topic, e.Topic)
 					require.Contains(t, e.Err.Error(), "offset 0")
 					if i > 0 {
 						require.GreaterOrEqual(t, time.Since(last), 200*time.Millisecond)
 					}
 					last = time.Now()
-					require.Equal(t, int64(0), position(c).Next)
+					require.Equal(t, int64(0), Position(c).Next)
 				}
-				require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+				require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
 			})
 		})
 	}
@@ -109,21 +109,21 @@ func TestKeepRetryableFetchErrors(t *testing.T) {
 		kerr.FencedLeaderEpoch: false, // as in kgo
 	} {
 		t.Run(code.Message, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
 				failFetches(env, code, 3)
-				c := env.consumer(startAt(0), kgo.KeepRetryableFetchErrors())
+				c := env.Consumer(StartAt(0), kgo.KeepRetryableFetchErrors())
 				failures := 0
 				var got []int64
 				for len(got) < 5 {
-					fs := poll(c, testTimeout)
-					require.False(t, timedOut(fs))
-					got = append(got, offsets(fs)...)
+					fs := Poll(c, Timeout)
+					require.False(t, TimedOut(fs))
+					got = append(got, Offsets(fs)...)
 					fs.EachError(func(_ string, _ int32, err error) {
 						require.ErrorIs(t, err, code)
 						failures++
 					})
 				}
-				require.Equal(t, offsetRange(0, 4), got)
+				require.Equal(t, OffsetRange(0, 4), got)
 				require.Equal(t, kept, failures > 0)
 				require.LessOrEqual(t, failures, 3)
 			})
@@ -135,14 +135,14 @@ func TestKeepRetryableFetchErrors(t *testing.T) {
 func TestSixthConsecutiveUnknownTopicIDIsReturned(t *testing.T) {
 	for n, fails := range map[int]bool{5: false, 6: true} {
 		t.Run(map[bool]string{false: "five", true: "six"}[fails], func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
 				stub, _ := failFetches(env, kerr.UnknownTopicID, n)
-				c := env.consumer(startAt(0))
+				c := env.Consumer(StartAt(0))
 				if fails {
-					require.ErrorIs(t, pollError(t, c).Err, kerr.UnknownTopicID)
-					require.Len(t, env.fetchesOf(stub), 6)
+					require.ErrorIs(t, PollError(t, c).Err, kerr.UnknownTopicID)
+					require.Len(t, env.FetchesOf(stub), 6)
 				}
-				require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+				require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
 			})
 		})
 	}
@@ -154,40 +154,40 @@ func TestLeaderHintRequiresNewerEpoch(t *testing.T) {
 	for _, code := range []*kerr.Error{kerr.NotLeaderForPartition, kerr.FencedLeaderEpoch} {
 		for _, newer := range []bool{true, false} {
 			t.Run(code.Message+map[bool]string{true: " newer", false: " stale"}[newer], func(t *testing.T) {
-				withEnv(t, 2, 1, func(t *testing.T, env *testEnv) {
-					old := env.LeaderFor(topic, 0)
-					stub := env.stub(0, batchtest.Data(0, 4))
+				WithEnv(t, 2, 1, func(t *testing.T, env *Env) {
+					old := env.LeaderFor(Topic, 0)
+					stub := env.Stub(0, batchtest.Data(0, 4))
 					metadata, between := 0, 0
-					stub.handler = func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
-						switch pf.nth {
+					stub.Handler = func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+						switch pf.Nth {
 						case 0:
-							metadata = env.metadataRequests
-							sp := errorPartition(code)
-							sp.CurrentLeader.LeaderID, sp.CurrentLeader.LeaderEpoch = 1-old, pf.epoch
+							metadata = env.MetadataRequests
+							sp := ErrorPartition(code)
+							sp.CurrentLeader.LeaderID, sp.CurrentLeader.LeaderEpoch = 1-old, pf.Epoch
 							if newer {
 								sp.CurrentLeader.LeaderEpoch++
 							}
 							return sp
 						case 1:
-							between = env.metadataRequests - metadata
+							between = env.MetadataRequests - metadata
 						}
 						return nil
 					}
-					c := env.consumer(startAt(0))
-					require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+					c := env.Consumer(StartAt(0))
+					require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
 					want := old
 					if newer {
 						want = 1 - old
 					}
-					reqs := env.fetchesOf(stub)
-					require.Equal(t, want, reqs[1].node)
+					reqs := env.FetchesOf(stub)
+					require.Equal(t, want, reqs[1].Node)
 					if newer {
 						require.Zero(t, between, "following a hint needs no Metadata request")
 					}
-					require.Equal(t, newer, reqs[1].epoch > reqs[0].epoch)
+					require.Equal(t, newer, reqs[1].Epoch > reqs[0].Epoch)
 					time.Sleep(5 * time.Second) // stale metadata must not override the hint
-					reqs = env.fetchesOf(stub)
-					require.Equal(t, want, reqs[len(reqs)-1].node)
+					reqs = env.FetchesOf(stub)
+					require.Equal(t, want, reqs[len(reqs)-1].Node)
 				})
 			})
 		}
@@ -201,84 +201,84 @@ func TestTopLevelFetchErrorIsRetried(t *testing.T) {
 		kerr.FetchSessionIDNotFound, kerr.InvalidFetchSessionEpoch, kerr.FetchSessionTopicIDError, kerr.UnknownServerError,
 	} {
 		t.Run(code.Message, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				env.stub(0, batchtest.Data(0, 4))
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				env.Stub(0, batchtest.Data(0, 4))
 				n, metadata := 3, 0
-				env.editFetch = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+				env.EditFetch = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 					if n == 3 {
-						metadata = env.metadataRequests
+						metadata = env.MetadataRequests
 					}
 					if n--; n >= 0 {
 						resp.ErrorCode, resp.Topics = code.Code, nil
 					}
 				}
-				var hook errorHook
-				c := env.consumer(startAt(0), rcconsumer.WithHooks(&hook))
-				require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
-				require.True(t, hook.saw(code))
-				require.LessOrEqual(t, env.fetchCount(), 5)
-				env.locked(func() { require.Greater(t, env.metadataRequests, metadata) })
+				var hook ErrorHook
+				c := env.Consumer(StartAt(0), rcconsumer.WithHooks(&hook))
+				require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+				require.True(t, hook.Saw(code))
+				require.LessOrEqual(t, env.FetchCount(), 5)
+				env.Locked(func() { require.Greater(t, env.MetadataRequests, metadata) })
 			})
 		})
 	}
 }
 
 func TestConsumerFollowsLeaderChanges(t *testing.T) {
-	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-		c := env.consumer(kgo.ConsumeTopics(topic))
+	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+		c := env.Consumer(kgo.ConsumeTopics(Topic))
 		next := int64(0)
 		for round := range 6 {
-			env.produce(topic, 0, "a", "b")
-			require.Equal(t, offsetRange(next, next+1), readOffsets(t, c, 2))
-			end := env.beginTxn(topic, 0, "dropped")
-			require.NoError(t, env.MoveTopicPartition(topic, 0, int32(round%3)))
+			env.Produce(Topic, 0, "a", "b")
+			require.Equal(t, OffsetRange(next, next+1), ReadOffsets(t, c, 2))
+			end := env.BeginTxn(Topic, 0, "dropped")
+			require.NoError(t, env.MoveTopicPartition(Topic, 0, int32(round%3)))
 			end(false)
 			next += 4
 		}
-		waitForPosition(t, c, next)
+		WaitForPosition(t, c, next)
 	})
 }
 
 // A dead leader never responds, so waiting for its in-flight Fetch would stall
 // the partition.
 func TestLeaderChangeDoesNotWaitForInFlightFetch(t *testing.T) {
-	withEnv(t, 2, 1, func(t *testing.T, env *testEnv) {
-		old := env.LeaderFor(topic, 0)
-		stub := env.stub(0)
-		stub.hw = 5
-		c := env.consumer(startAt(0), kgo.FetchMaxWait(time.Hour), kgo.MetadataMaxAge(time.Second))
-		eventually(t, "a fetch in flight", func() bool { return env.fetchCount() == 1 })
-		require.NoError(t, env.MoveTopicPartition(topic, 0, 1-old))
-		eventually(t, "a fetch from the new leader", func() bool { return env.fetchCount() == 2 })
-		require.Less(t, env.elapsed(), 5*time.Second)
-		env.update(func() { stub.log, stub.lso = batchtest.Log{batchtest.Data(0, 4)}, 5 }) // both brokers respond
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
-		requireEmptyPoll(t, c, 10*time.Second)
-		require.Equal(t, 1-old, env.fetchesOf(stub)[1].node)
+	WithEnv(t, 2, 1, func(t *testing.T, env *Env) {
+		old := env.LeaderFor(Topic, 0)
+		stub := env.Stub(0)
+		stub.HW = 5
+		c := env.Consumer(StartAt(0), kgo.FetchMaxWait(time.Hour), kgo.MetadataMaxAge(time.Second))
+		Eventually(t, "a fetch in flight", func() bool { return env.FetchCount() == 1 })
+		require.NoError(t, env.MoveTopicPartition(Topic, 0, 1-old))
+		Eventually(t, "a fetch from the new leader", func() bool { return env.FetchCount() == 2 })
+		require.Less(t, env.Elapsed(), 5*time.Second)
+		env.Update(func() { stub.Log, stub.LSO = batchtest.Log{batchtest.Data(0, 4)}, 5 }) // both brokers respond
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		RequireEmptyPoll(t, c, 10*time.Second)
+		require.Equal(t, 1-old, env.FetchesOf(stub)[1].Node)
 	})
 }
 
 // A leader election takes time, so it usually completes while the consumer is
 // backing off from the dead broker.
 func TestNewLeaderIsFoundDuringBackoff(t *testing.T) {
-	withEnv(t, 2, 1, func(t *testing.T, env *testEnv) {
-		old := env.LeaderFor(topic, 0)
-		env.stub(0, batchtest.Data(0, 4))
-		env.update(func() { env.disconnectFetch[old] = true })
-		c := env.consumer(startAt(0), kgo.RetryBackoffFn(func(int) time.Duration { return testTimeout / 2 }))
-		eventually(t, "a failed fetch", func() bool { return env.fetchCount() == 1 })
-		requireEmptyPoll(t, c, 6*time.Second)
-		require.NoError(t, env.MoveTopicPartition(topic, 0, 1-old))
+	WithEnv(t, 2, 1, func(t *testing.T, env *Env) {
+		old := env.LeaderFor(Topic, 0)
+		env.Stub(0, batchtest.Data(0, 4))
+		env.Update(func() { env.DisconnectFetch[old] = true })
+		c := env.Consumer(StartAt(0), kgo.RetryBackoffFn(func(int) time.Duration { return Timeout / 2 }))
+		Eventually(t, "a failed fetch", func() bool { return env.FetchCount() == 1 })
+		RequireEmptyPoll(t, c, 6*time.Second)
+		require.NoError(t, env.MoveTopicPartition(Topic, 0, 1-old))
 		movedAt := time.Now()
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
 		require.Less(t, time.Since(movedAt), 2*time.Second)
 	})
 }
 
 func TestOversizedFetchRequestIsReturnedToPolls(t *testing.T) {
-	withEnv(t, 1, 90, func(t *testing.T, env *testEnv) {
-		opts := []kgo.Opt{kgo.ConsumeTopics(topic), kgo.ConsumeStartOffset(kgo.NewOffset().At(0)), kgo.BrokerMaxWriteBytes(2048), kgo.ProducerBatchMaxBytes(512)}
-		require.ErrorContains(t, poll(env.kgoClient(opts...), time.Minute).Err(), "BrokerMaxWriteBytes", "kgo")
-		require.ErrorContains(t, poll(env.consumer(opts...), time.Minute).Err(), "BrokerMaxWriteBytes")
+	WithEnv(t, 1, 90, func(t *testing.T, env *Env) {
+		opts := []kgo.Opt{kgo.ConsumeTopics(Topic), kgo.ConsumeStartOffset(kgo.NewOffset().At(0)), kgo.BrokerMaxWriteBytes(2048), kgo.ProducerBatchMaxBytes(512)}
+		require.ErrorContains(t, Poll(env.KgoClient(opts...), time.Minute).Err(), "BrokerMaxWriteBytes", "kgo")
+		require.ErrorContains(t, Poll(env.Consumer(opts...), time.Minute).Err(), "BrokerMaxWriteBytes")
 	})
 }

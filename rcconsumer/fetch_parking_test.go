@@ -12,12 +12,12 @@ import (
 
 // withParked runs test when all partitions are parked. Partition 0 has three records, which
 // were returned.
-func withParked(t *testing.T, test func(*testing.T, *testEnv, *rcconsumer.Consumer)) {
+func withParked(t *testing.T, test func(*testing.T, *Env, *rcconsumer.Consumer)) {
 	t.Helper()
-	withEnv(t, 2, 2*sessionPartitions, func(t *testing.T, env *testEnv) {
-		env.produce(topic, 0, "a", "b", "c")
-		c := env.consumer(kgo.ConsumeTopics(topic))
-		read(t, c, 3)
+	WithEnv(t, 2, 2*SessionPartitions, func(t *testing.T, env *Env) {
+		env.Produce(Topic, 0, "a", "b", "c")
+		c := env.Consumer(kgo.ConsumeTopics(Topic))
+		Read(t, c, 3)
 		requireParked(t, c)
 		test(t, env, c)
 	})
@@ -25,16 +25,16 @@ func withParked(t *testing.T, test func(*testing.T, *testEnv, *rcconsumer.Consum
 
 func requireParked(t *testing.T, c *rcconsumer.Consumer) {
 	t.Helper()
-	requireEmptyPoll(t, c, 3*time.Second)
-	require.Equal(t, 2*sessionPartitions, rcconsumer.Parked(c))
+	RequireEmptyPoll(t, c, 3*time.Second)
+	require.Equal(t, 2*SessionPartitions, rcconsumer.Parked(c))
 }
 
 func TestParkedPartitionsStayFreshWithoutListOffsets(t *testing.T) {
-	withParked(t, func(t *testing.T, env *testEnv, c *rcconsumer.Consumer) {
-		env.beginTxn(topic, 2, "open")
+	withParked(t, func(t *testing.T, env *Env, c *rcconsumer.Consumer) {
+		env.BeginTxn(Topic, 2, "open")
 		requireParked(t, c)
 		var before int
-		env.locked(func() { before = len(env.listOffsets) })
+		env.Locked(func() { before = len(env.ListOffsets) })
 		for range 5 {
 			requireParked(t, c)
 			for _, l := range c.Lag() {
@@ -43,50 +43,50 @@ func TestParkedPartitionsStayFreshWithoutListOffsets(t *testing.T) {
 			}
 			c.Health()
 			c.Metrics()
-			require.Equal(t, 2*sessionPartitions, rcconsumer.Parked(c), "reports leave partitions parked")
+			require.Equal(t, 2*SessionPartitions, rcconsumer.Parked(c), "reports leave partitions parked")
 		}
-		env.locked(func() { require.Len(t, env.listOffsets, before) })
+		env.Locked(func() { require.Len(t, env.ListOffsets, before) })
 	})
 }
 
 func TestParkedPartitionAgesWhileItsBrokerIsSilent(t *testing.T) {
-	withParked(t, func(t *testing.T, env *testEnv, c *rcconsumer.Consumer) {
-		env.stub(0)
-		env.update(func() { env.hangFetch[0], env.hangListOffsets = true, map[int32]bool{0: true} })
-		requireEmptyPoll(t, c, 10*time.Second)
-		require.Greater(t, time.Since(position(c).UpdatedAt), 9*time.Second)
+	withParked(t, func(t *testing.T, env *Env, c *rcconsumer.Consumer) {
+		env.Stub(0)
+		env.Update(func() { env.HangFetch[0], env.HangListOffsets = true, map[int32]bool{0: true} })
+		RequireEmptyPoll(t, c, 10*time.Second)
+		require.Greater(t, time.Since(Position(c).UpdatedAt), 9*time.Second)
 	})
 }
 
 func TestParkedPartitionFollowsChanges(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
-		change func(*testEnv, *rcconsumer.Consumer)
+		change func(*Env, *rcconsumer.Consumer)
 		want   []int64
 	}{
-		"none":         {func(*testEnv, *rcconsumer.Consumer) {}, []int64{3}},
-		"seek":         {func(_ *testEnv, c *rcconsumer.Consumer) { seek(c, 1) }, []int64{1, 2, 3}},
-		"lost session": {func(env *testEnv, _ *rcconsumer.Consumer) { env.failSession(nil) }, []int64{3}},
-		"new leader": {func(env *testEnv, _ *rcconsumer.Consumer) {
-			require.NoError(env.t, env.MoveTopicPartition(topic, 0, 1))
+		"none":         {func(*Env, *rcconsumer.Consumer) {}, []int64{3}},
+		"seek":         {func(_ *Env, c *rcconsumer.Consumer) { Seek(c, 1) }, []int64{1, 2, 3}},
+		"lost session": {func(env *Env, _ *rcconsumer.Consumer) { env.FailSession(nil) }, []int64{3}},
+		"new leader": {func(env *Env, _ *rcconsumer.Consumer) {
+			require.NoError(env.T, env.MoveTopicPartition(Topic, 0, 1))
 		}, []int64{3}},
-		"pause": {func(env *testEnv, c *rcconsumer.Consumer) {
-			c.PauseFetchTopics(topic)
-			require.Zero(env.t, rcconsumer.Parked(c))
-			requireEmptyPoll(env.t, c, time.Second)
-			c.ResumeFetchTopics(topic)
+		"pause": {func(env *Env, c *rcconsumer.Consumer) {
+			c.PauseFetchTopics(Topic)
+			require.Zero(env.T, rcconsumer.Parked(c))
+			RequireEmptyPoll(env.T, c, time.Second)
+			c.ResumeFetchTopics(Topic)
 		}, []int64{3}},
-		"new assignment": {func(_ *testEnv, c *rcconsumer.Consumer) {
-			c.RemoveConsumePartitions(map[string][]int32{topic: {0}})
-			c.AddConsumePartitions(partition0At(exactly(2)))
+		"new assignment": {func(_ *Env, c *rcconsumer.Consumer) {
+			c.RemoveConsumePartitions(map[string][]int32{Topic: {0}})
+			c.AddConsumePartitions(Partition0At(Exactly(2)))
 		}, []int64{2, 3}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withParked(t, func(t *testing.T, env *testEnv, c *rcconsumer.Consumer) {
+			withParked(t, func(t *testing.T, env *Env, c *rcconsumer.Consumer) {
 				test.change(env, c)
-				env.sleep(3 * time.Second)
-				env.produce(topic, 0, "d")
-				require.Equal(t, test.want, readOffsets(t, c, len(test.want)))
+				env.Sleep(3 * time.Second)
+				env.Produce(Topic, 0, "d")
+				require.Equal(t, test.want, ReadOffsets(t, c, len(test.want)))
 				requireParked(t, c)
 			})
 		})
@@ -94,24 +94,24 @@ func TestParkedPartitionFollowsChanges(t *testing.T) {
 }
 
 func TestParkedPartitionsGetANewLimit(t *testing.T) {
-	withParked(t, func(t *testing.T, env *testEnv, c *rcconsumer.Consumer) {
-		before := env.fetchCount()
+	withParked(t, func(t *testing.T, env *Env, c *rcconsumer.Consumer) {
+		before := env.FetchCount()
 		c.UpdateFetchMaxBytes(1000, 100)
 		requireParked(t, c)
-		require.Equal(t, []int32{100}, env.partitionLimits(before))
+		require.Equal(t, []int32{100}, env.PartitionLimits(before))
 	})
 }
 
 func TestParkedPartitionsReturnFromAnExpiredFollower(t *testing.T) {
-	withEnv(t, 2, sessionPartitions, func(t *testing.T, env *testEnv) {
-		env.stubQuietPartitions(sessionPartitions)
-		env.stubSessions()
-		c := env.consumer(kgo.ConsumeTopics(topic), kgo.Rack(rack), kgo.RecheckPreferredReplicaInterval(10*time.Second),
+	WithEnv(t, 2, SessionPartitions, func(t *testing.T, env *Env) {
+		env.StubQuietPartitions(SessionPartitions)
+		env.StubSessions()
+		c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.Rack(Rack), kgo.RecheckPreferredReplicaInterval(10*time.Second),
 			rcconsumer.StableOffsetInterval(time.Hour)) // a refresh would unpark them too
-		requireEmptyPoll(t, c, 5*time.Second)
-		require.Equal(t, sessionPartitions, rcconsumer.Parked(c))
-		require.EqualValues(t, follower, env.fetchesSince(env.fetchCount() - 1)[0].node)
-		requireEmptyPoll(t, c, 7*time.Second)
-		require.EqualValues(t, leader, env.fetchesSince(env.fetchCount() - 1)[0].node)
+		RequireEmptyPoll(t, c, 5*time.Second)
+		require.Equal(t, SessionPartitions, rcconsumer.Parked(c))
+		require.EqualValues(t, Follower, env.FetchesSince(env.FetchCount() - 1)[0].Node)
+		RequireEmptyPoll(t, c, 7*time.Second)
+		require.EqualValues(t, Leader, env.FetchesSince(env.FetchCount() - 1)[0].Node)
 	})
 }

@@ -15,7 +15,7 @@ import (
 
 // stubAPIVersions makes ApiVersions advertise the given version ranges. The
 // other APIs that a consumer needs keep ranges that kfake supports.
-func stubAPIVersions(env *testEnv, ranges map[kmsg.Key][2]int16) {
+func stubAPIVersions(env *Env, ranges map[kmsg.Key][2]int16) {
 	known := map[kmsg.Key][2]int16{
 		kmsg.Fetch: {4, 18}, kmsg.ListOffsets: {0, 10}, kmsg.Metadata: {0, 12}, kmsg.ApiVersions: {0, 4},
 		kmsg.OffsetForLeaderEpoch: {3, 4},
@@ -50,19 +50,19 @@ func TestVersionsWithoutIsolationLevelAreRejected(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				env.stub(0, batchtest.Data(0, 4))
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				env.Stub(0, batchtest.Data(0, 4))
 				stubAPIVersions(env, map[kmsg.Key][2]int16{test.key: {0, test.max}})
-				c := env.consumer(startFrom(test.start))
+				c := env.Consumer(StartFrom(test.start))
 				for range 3 {
-					e := pollError(t, c)
+					e := PollError(t, c)
 					var version *rcconsumer.VersionError
 					require.ErrorAs(t, e.Err, &version)
 					require.Equal(t, rcconsumer.VersionError{Request: test.name, Got: test.max, Need: test.need}, *version)
-					require.Equal(t, topic, e.Topic)
+					require.Equal(t, Topic, e.Topic)
 				}
-				require.Less(t, env.fetchesDuring(10*time.Second), 10)
-				require.LessOrEqual(t, position(c).Next, int64(0))
+				require.Less(t, env.FetchesDuring(10*time.Second), 10)
+				require.LessOrEqual(t, Position(c).Next, int64(0))
 			})
 		})
 	}
@@ -71,53 +71,53 @@ func TestVersionsWithoutIsolationLevelAreRejected(t *testing.T) {
 // Fetch v13 and later identify topics only by ID (KIP-516). Metadata returns
 // topic IDs from v10.
 func TestTopicsWithoutIDAreFetchedByName(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 4))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 4))
 		stubAPIVersions(env, map[kmsg.Key][2]int16{kmsg.Metadata: {0, 9}})
-		c := env.consumer(startAt(0))
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+		c := env.Consumer(StartAt(0))
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
 		env.Lock()
 		defer env.Unlock()
-		for _, f := range env.fetches {
-			require.Equal(t, int16(12), f.req.Version)
+		for _, f := range env.Fetches {
+			require.Equal(t, int16(12), f.Req.Version)
 		}
 	})
 }
 
 // Without a fetch session (KIP-227), even an empty response carries the LSO.
 func TestFetchRequestDefaults(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 4), batchtest.Data(5, 9)).maxBatches = 1
-		c := env.consumer(startAt(0))
-		readOffsets(t, c, 10)
-		eventually(t, "the next fetch", func() bool { return env.fetchCount() > 2 })
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 4), batchtest.Data(5, 9)).MaxBatches = 1
+		c := env.Consumer(StartAt(0))
+		ReadOffsets(t, c, 10)
+		Eventually(t, "the next fetch", func() bool { return env.FetchCount() > 2 })
 		env.Lock()
 		defer env.Unlock()
-		for _, f := range env.fetches {
-			require.Equal(t, int8(1), f.req.IsolationLevel)
-			require.Equal(t, int32(-1), f.req.SessionEpoch)
-			require.Equal(t, int32(-1), f.req.ReplicaID)
-			require.Equal(t, int32(500), f.req.MaxWaitMillis)
+		for _, f := range env.Fetches {
+			require.Equal(t, int8(1), f.Req.IsolationLevel)
+			require.Equal(t, int32(-1), f.Req.SessionEpoch)
+			require.Equal(t, int32(-1), f.Req.ReplicaID)
+			require.Equal(t, int32(500), f.Req.MaxWaitMillis)
 		}
 	})
 }
 
 func TestPreferLagFnOrdersTheRequest(t *testing.T) {
-	forBothClients(t, func(t *testing.T, env *testEnv, start func(...kgo.Opt) directClient) {
-		env.stub(0, singleRecordBatches(0, 9)...).maxBatches = 1
-		env.stub(2, singleRecordBatches(0, 99)...).maxBatches = 1
+	ForBothClients(t, func(t *testing.T, env *Env, start func(...kgo.Opt) DirectClient) {
+		env.Stub(0, SingleRecordBatches(0, 9)...).MaxBatches = 1
+		env.Stub(2, SingleRecordBatches(0, 99)...).MaxBatches = 1
 		var sawLag atomic.Bool
 		prefer := func(lag map[string]map[int32]int64, _ []string, _ map[string][]int32) ([]string, map[string][]int32) {
-			sawLag.CompareAndSwap(false, lag[topic][2] == 99)
-			return []string{"unknown", topic}, map[string][]int32{topic: {7, 2, 2}}
+			sawLag.CompareAndSwap(false, lag[Topic][2] == 99)
+			return []string{"unknown", Topic}, map[string][]int32{Topic: {7, 2, 2}}
 		}
 		c := start(kgo.ConsumePreferringLagFn(prefer), kgo.DisableFetchSessions(),
-			kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: exactly(0), 2: exactly(0)}}))
-		collectRecords(t, c, 110)
+			kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{Topic: {0: Exactly(0), 2: Exactly(0)}}))
+		CollectRecords(t, c, 110)
 		require.True(t, sawLag.Load())
-		env.locked(func() {
-			for _, f := range env.fetches[len(env.fetches)-5:] {
-				ps := f.req.Topics[0].Partitions
+		env.Locked(func() {
+			for _, f := range env.Fetches[len(env.Fetches)-5:] {
+				ps := f.Req.Topics[0].Partitions
 				require.Len(t, ps, 2)
 				require.EqualValues(t, 2, ps[0].Partition)
 			}
@@ -126,48 +126,48 @@ func TestPreferLagFnOrdersTheRequest(t *testing.T) {
 }
 
 func TestUpdateFetchMaxBytes(t *testing.T) {
-	forBothClients(t, func(t *testing.T, env *testEnv, start func(...kgo.Opt) directClient) {
-		c := start(kgo.ConsumePartitions(partition0At(exactly(4))), kgo.FetchMaxBytes(5000), kgo.FetchMaxPartitionBytes(4000), kgo.DisableFetchSessions())
+	ForBothClients(t, func(t *testing.T, env *Env, start func(...kgo.Opt) DirectClient) {
+		c := start(kgo.ConsumePartitions(Partition0At(Exactly(4))), kgo.FetchMaxBytes(5000), kgo.FetchMaxPartitionBytes(4000), kgo.DisableFetchSessions())
 		sizes := func() [2]int32 {
 			env.Lock()
 			defer env.Unlock()
-			if len(env.fetches) == 0 || len(env.fetches[len(env.fetches)-1].req.Topics) == 0 {
+			if len(env.Fetches) == 0 || len(env.Fetches[len(env.Fetches)-1].Req.Topics) == 0 {
 				return [2]int32{}
 			}
-			req := env.fetches[len(env.fetches)-1].req
+			req := env.Fetches[len(env.Fetches)-1].Req
 			return [2]int32{req.MaxBytes, req.Topics[0].Partitions[0].PartitionMaxBytes}
 		}
-		eventually(t, "the configured sizes", func() bool { return sizes() == [2]int32{5000, 4000} })
+		Eventually(t, "the configured sizes", func() bool { return sizes() == [2]int32{5000, 4000} })
 		c.UpdateFetchMaxBytes(700, 600)
-		env.produceLabelled(topic, 0, 4, 6)
-		require.Equal(t, []string{"t/0/4", "t/0/5"}, drain(c))
-		eventually(t, "the new sizes", func() bool { return sizes() == [2]int32{700, 600} })
+		env.ProduceLabelled(Topic, 0, 4, 6)
+		require.Equal(t, []string{"t/0/4", "t/0/5"}, Drain(c))
+		Eventually(t, "the new sizes", func() bool { return sizes() == [2]int32{700, 600} })
 	})
 }
 
 func TestNonPositiveFetchSizesAreClampedToOne(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 4), batchtest.Data(5, 9))
-		c := env.consumer()
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 4), batchtest.Data(5, 9))
+		c := env.Consumer()
 		c.UpdateFetchMaxBytes(0, -5)
-		c.AddConsumePartitions(partition0At(exactly(0)))
-		require.Equal(t, offsetRange(0, 9), readOffsets(t, c, 10))
-		env.locked(func() {
-			for _, f := range env.fetches {
-				require.Equal(t, int32(1), f.req.MaxBytes)
-				require.Equal(t, int32(1), f.req.Topics[0].Partitions[0].PartitionMaxBytes)
+		c.AddConsumePartitions(Partition0At(Exactly(0)))
+		require.Equal(t, OffsetRange(0, 9), ReadOffsets(t, c, 10))
+		env.Locked(func() {
+			for _, f := range env.Fetches {
+				require.Equal(t, int32(1), f.Req.MaxBytes)
+				require.Equal(t, int32(1), f.Req.Topics[0].Partitions[0].PartitionMaxBytes)
 			}
 		})
 	})
 }
 
 func TestRaisedFetchLimitsApplyImmediately(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, singleRecordBatches(0, 99)...).maxBatches = 1
-		c := env.consumer(startAt(0), kgo.FetchMaxPartitionBytes(1))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, SingleRecordBatches(0, 99)...).MaxBatches = 1
+		c := env.Consumer(StartAt(0), kgo.FetchMaxPartitionBytes(1))
 		time.Sleep(time.Minute)
 		require.Less(t, c.BufferedFetchRecords(), int64(5), "the application is not polling")
 		c.UpdateFetchMaxBytes(1<<20, 1<<20)
-		eventually(t, "the remaining records", func() bool { return c.BufferedFetchRecords() == 100 })
+		Eventually(t, "the remaining records", func() bool { return c.BufferedFetchRecords() == 100 })
 	})
 }

@@ -53,18 +53,18 @@ func (b *faultyBroker) abortedFor(offset int64, first int) (aborted []kmsg.Fetch
 	return aborted
 }
 
-func (b *faultyBroker) fetchPartition(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
-	first := b.indexAfter(pf.offset)
+func (b *faultyBroker) fetchPartition(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+	first := b.indexAfter(pf.Offset)
 	if b.IntN(8) == 0 {
 		first = b.IntN(first + 1) // resend consumed batches
 	}
 	some := batchtest.Log(b.log[first:min(first+b.IntN(5), len(b.log))])
-	sp := some.Partition(b.abortedFor(pf.offset, first))
+	sp := some.Partition(b.abortedFor(pf.Offset, first))
 	switch b.IntN(12) {
 	case 0:
-		sp = errorPartition(kerr.OffsetOutOfRange)
+		sp = ErrorPartition(kerr.OffsetOutOfRange)
 	case 1:
-		sp = errorPartition(kerr.UnknownServerError)
+		sp = ErrorPartition(kerr.UnknownServerError)
 		sp.ErrorCode = int16(b.IntN(140) - 2)
 		if b.IntN(8) == 0 {
 			sp.CurrentLeader.LeaderID, sp.CurrentLeader.LeaderEpoch = int32(b.IntN(4)-1), int32(b.IntN(9)-1)
@@ -85,7 +85,7 @@ func (b *faultyBroker) fetchPartition(pf partitionFetch) *kmsg.FetchResponseTopi
 	case 6:
 		sp.PreferredReadReplica = int32(b.IntN(4))
 	case 7:
-		if end := b.extremeOffset(); end < 0 || end >= pf.offset { // a lower end offset would signal a real truncation
+		if end := b.extremeOffset(); end < 0 || end >= pf.Offset { // a lower end offset would signal a real truncation
 			sp.DivergingEpoch.Epoch, sp.DivergingEpoch.EndOffset = int32(b.IntN(9)), end
 		}
 		sp.SnapshotID.EndOffset = b.extremeOffset()
@@ -133,7 +133,7 @@ func (b *faultyBroker) mutateResponse(_ *kmsg.FetchRequest, resp *kmsg.FetchResp
 // variedLog returns 100 batches of all kinds, their aborted transactions, and
 // the offsets that the consumer must deliver.
 func variedLog(uncommitted bool) (log []batchtest.Entry, aborted []int64, visible []int64) {
-	deliver := func(first, last int64) { visible = append(visible, offsetRange(first, last)...) }
+	deliver := func(first, last int64) { visible = append(visible, OffsetRange(first, last)...) }
 	for base := int64(0); base < 400; base += 40 {
 		log = append(log,
 			batchtest.Data(base, base+4),
@@ -168,7 +168,7 @@ func TestFaultyResponsesCauseNoLossOrDuplicates(t *testing.T) {
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+			WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
 				readFromFaultyBroker(t, env, seed, false)
 				readFromFaultyBroker(t, env, seed, true, rcconsumer.ReadUncommitted())
 			})
@@ -176,24 +176,24 @@ func TestFaultyResponsesCauseNoLossOrDuplicates(t *testing.T) {
 	}
 }
 
-func readFromFaultyBroker(t *testing.T, env *testEnv, seed uint64, uncommitted bool, opts ...kgo.Opt) {
+func readFromFaultyBroker(t *testing.T, env *Env, seed uint64, uncommitted bool, opts ...kgo.Opt) {
 	log, aborted, visible := variedLog(uncommitted)
 	b := &faultyBroker{rand.New(rand.NewPCG(seed, 1)), log, batchtest.Aborted(aborted...)}
-	env.stub(1)
-	stub := env.stub(0, log...)
-	stub.aborted, stub.handler = b.aborted, b.fetchPartition
-	env.update(func() { env.editFetch = b.mutateResponse })
-	c := env.consumer(append(opts, startAt(0))...)
+	env.Stub(1)
+	stub := env.Stub(0, log...)
+	stub.Aborted, stub.Handler = b.aborted, b.fetchPartition
+	env.Update(func() { env.EditFetch = b.mutateResponse })
+	c := env.Consumer(append(opts, StartAt(0))...)
 	defer c.Close()
 	rng := rand.New(rand.NewPCG(seed, 2)) // separate from the broker's generator, which is used concurrently
 	var got []int64
 	next := int64(0)
 	for deadline := time.Now().Add(time.Hour); len(got) < len(visible) && time.Now().Before(deadline); {
-		fs := c.PollRecords(oneSecondContext(t), 1+rng.IntN(9))
-		got = append(got, offsets(fs)...)
+		fs := c.PollRecords(OneSecondContext(t), 1+rng.IntN(9))
+		got = append(got, Offsets(fs)...)
 		require.LessOrEqual(t, len(got), len(visible))
 		require.Equal(t, append([]int64(nil), visible[:len(got)]...), got)
-		at := position(c).Next
+		at := Position(c).Next
 		require.GreaterOrEqual(t, at, next)
 		next = at
 		if len(got) > 0 {
@@ -204,12 +204,12 @@ func readFromFaultyBroker(t *testing.T, env *testEnv, seed uint64, uncommitted b
 		}
 		switch rng.IntN(12) {
 		case 0:
-			c.PauseFetchTopics(topic)
-			c.ResumeFetchTopics(topic)
+			c.PauseFetchTopics(Topic)
+			c.ResumeFetchTopics(Topic)
 		case 1:
-			seek(c, next)
+			Seek(c, next)
 		}
 	}
 	require.Equal(t, visible, got)
-	require.Zero(t, c.Stats()[topic][0].Anomalies, "the aborted transactions were always correct")
+	require.Zero(t, c.Stats()[Topic][0].Anomalies, "the aborted transactions were always correct")
 }

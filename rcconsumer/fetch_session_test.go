@@ -14,11 +14,11 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// sessionStarts is like fetchesSince, but returns only requests that open a
+// sessionStarts is like FetchesSince, but returns only requests that open a
 // session.
-func sessionStarts(env *testEnv, n int) (all []*recordedFetch) {
-	for _, f := range env.fetchesSince(n) {
-		if f.req.SessionEpoch == 0 {
+func sessionStarts(env *Env, n int) (all []*RecordedFetch) {
+	for _, f := range env.FetchesSince(n) {
+		if f.Req.SessionEpoch == 0 {
 			all = append(all, f)
 		}
 	}
@@ -26,31 +26,31 @@ func sessionStarts(env *testEnv, n int) (all []*recordedFetch) {
 }
 
 func TestManyPartitionsUseFetchSession(t *testing.T) {
-	withEnv(t, 1, sessionPartitions, func(t *testing.T, env *testEnv) {
-		c := env.consumer(kgo.ConsumeTopics(topic))
-		requireEmptyPoll(t, c, 5*time.Second)
-		idle := env.fetchCount()
-		requireEmptyPoll(t, c, 5*time.Second)
-		for _, f := range env.fetchesSince(idle) {
-			require.NotZero(t, f.req.SessionID)
-			require.Positive(t, f.req.SessionEpoch)
-			require.Zero(t, partitionsIn(&f.req), "an idle incremental fetch lists no partitions")
+	WithEnv(t, 1, SessionPartitions, func(t *testing.T, env *Env) {
+		c := env.Consumer(kgo.ConsumeTopics(Topic))
+		RequireEmptyPoll(t, c, 5*time.Second)
+		idle := env.FetchCount()
+		RequireEmptyPoll(t, c, 5*time.Second)
+		for _, f := range env.FetchesSince(idle) {
+			require.NotZero(t, f.Req.SessionID)
+			require.Positive(t, f.Req.SessionEpoch)
+			require.Zero(t, PartitionsIn(&f.Req), "an idle incremental fetch lists no partitions")
 		}
-		env.produce(topic, 7, "a", "b")
-		require.Equal(t, []int64{0, 1}, readOffsets(t, c, 2))
-		requireEmptyPoll(t, c, 2*time.Second)
-		before := env.fetchCount()
-		env.produce(topic, 7, "c")
-		require.Equal(t, []int64{2}, readOffsets(t, c, 1))
-		requireEmptyPoll(t, c, 2*time.Second)
+		env.Produce(Topic, 7, "a", "b")
+		require.Equal(t, []int64{0, 1}, ReadOffsets(t, c, 2))
+		RequireEmptyPoll(t, c, 2*time.Second)
+		before := env.FetchCount()
+		env.Produce(Topic, 7, "c")
+		require.Equal(t, []int64{2}, ReadOffsets(t, c, 1))
+		RequireEmptyPoll(t, c, 2*time.Second)
 		total := 0
-		for _, f := range env.fetchesSince(before) {
-			total += partitionsIn(&f.req)
+		for _, f := range env.FetchesSince(before) {
+			total += PartitionsIn(&f.Req)
 		}
 		require.Equal(t, 1, total, "only the changed partition is listed, once")
-		stats := c.Stats()[topic][7]
+		stats := c.Stats()[Topic][7]
 		require.Equal(t, stats.DeliveredBytes, stats.FetchedBytes, "no batch is fetched twice")
-		pos, _ := c.Position(topic, 100)
+		pos, _ := c.Position(Topic, 100)
 		require.Less(t, time.Since(pos.UpdatedAt), time.Second, "an incremental response confirms the end offsets of omitted partitions")
 		require.True(t, pos.CaughtUp())
 	})
@@ -61,18 +61,18 @@ func TestFewPartitionsUseNoSession(t *testing.T) {
 }
 
 func TestDisableFetchSessions(t *testing.T) {
-	testNoSession(t, sessionPartitions, kgo.DisableFetchSessions())
+	testNoSession(t, SessionPartitions, kgo.DisableFetchSessions())
 }
 
 func testNoSession(t *testing.T, partitions int32, opts ...kgo.Opt) {
 	t.Helper()
-	withEnv(t, 1, partitions, func(t *testing.T, env *testEnv) {
-		c := env.consumer(append(opts, kgo.ConsumeTopics(topic))...)
-		requireEmptyPoll(t, c, 3*time.Second)
-		require.Positive(t, env.fetchCount())
-		for _, f := range env.fetchesSince(0) {
-			require.Zero(t, f.req.SessionID)
-			require.EqualValues(t, -1, f.req.SessionEpoch)
+	WithEnv(t, 1, partitions, func(t *testing.T, env *Env) {
+		c := env.Consumer(append(opts, kgo.ConsumeTopics(Topic))...)
+		RequireEmptyPoll(t, c, 3*time.Second)
+		require.Positive(t, env.FetchCount())
+		for _, f := range env.FetchesSince(0) {
+			require.Zero(t, f.Req.SessionID)
+			require.EqualValues(t, -1, f.Req.SessionEpoch)
 		}
 	})
 }
@@ -80,26 +80,26 @@ func testNoSession(t *testing.T, partitions int32, opts ...kgo.Opt) {
 // A pause removes the partition from the session, and a seek updates its fetch
 // offset. Sources: platformatic/kafka#321, dpkp/kafka-python#2575.
 func TestSessionFollowsPausesAndSeeks(t *testing.T) {
-	withEnv(t, 1, sessionPartitions, func(t *testing.T, env *testEnv) {
-		env.produce(topic, 0, "a", "b", "c")
-		c := env.consumer(kgo.ConsumeTopics(topic))
-		readOffsets(t, c, 3)
-		requireEmptyPoll(t, c, 2*time.Second)
-		before := env.fetchCount()
-		c.PauseFetchPartitions(map[string][]int32{topic: {0, 5}})
-		env.produce(topic, 0, "d")
-		requireEmptyPoll(t, c, 5*time.Second)
+	WithEnv(t, 1, SessionPartitions, func(t *testing.T, env *Env) {
+		env.Produce(Topic, 0, "a", "b", "c")
+		c := env.Consumer(kgo.ConsumeTopics(Topic))
+		ReadOffsets(t, c, 3)
+		RequireEmptyPoll(t, c, 2*time.Second)
+		before := env.FetchCount()
+		c.PauseFetchPartitions(map[string][]int32{Topic: {0, 5}})
+		env.Produce(Topic, 0, "d")
+		RequireEmptyPoll(t, c, 5*time.Second)
 		var forgotten []int32
-		for _, f := range env.fetchesSince(before) {
-			for _, ft := range f.req.ForgottenTopics {
+		for _, f := range env.FetchesSince(before) {
+			for _, ft := range f.Req.ForgottenTopics {
 				forgotten = append(forgotten, ft.Partitions...)
 			}
 		}
 		slices.Sort(forgotten)
 		require.Equal(t, []int32{0, 5}, forgotten)
-		seek(c, 1)
-		c.ResumeFetchPartitions(map[string][]int32{topic: {0}})
-		require.Equal(t, []int64{1, 2, 3}, readOffsets(t, c, 3))
+		Seek(c, 1)
+		c.ResumeFetchPartitions(map[string][]int32{Topic: {0}})
+		require.Equal(t, []int64{1, 2, 3}, ReadOffsets(t, c, 3))
 	})
 }
 
@@ -108,34 +108,34 @@ func TestSessionFollowsPausesAndSeeks(t *testing.T) {
 func TestLostSessionIsReopened(t *testing.T) {
 	for _, lost := range []*kerr.Error{kerr.FetchSessionIDNotFound, kerr.InvalidFetchSessionEpoch, kerr.FetchSessionTopicIDError} {
 		t.Run(lost.Message, func(t *testing.T) {
-			withEnv(t, 1, sessionPartitions, func(t *testing.T, env *testEnv) {
-				var errHook errorHook
-				c := env.consumer(kgo.ConsumeTopics(topic), rcconsumer.WithHooks(&errHook))
-				requireEmptyPoll(t, c, 2*time.Second)
-				before := env.fetchCount()
-				env.failSession(lost)
-				env.produce(topic, 3, "a")
-				require.Equal(t, []int64{0}, readOffsets(t, c, 1))
-				requireEmptyPoll(t, c, 5*time.Second)
+			WithEnv(t, 1, SessionPartitions, func(t *testing.T, env *Env) {
+				var errHook ErrorHook
+				c := env.Consumer(kgo.ConsumeTopics(Topic), rcconsumer.WithHooks(&errHook))
+				RequireEmptyPoll(t, c, 2*time.Second)
+				before := env.FetchCount()
+				env.FailSession(lost)
+				env.Produce(Topic, 3, "a")
+				require.Equal(t, []int64{0}, ReadOffsets(t, c, 1))
+				RequireEmptyPoll(t, c, 5*time.Second)
 				starts := sessionStarts(env, before)
 				require.Len(t, starts, 1)
-				require.Equal(t, sessionPartitions, partitionsIn(&starts[0].req), "a full fetch lists every partition")
-				require.Equal(t, lost == kerr.FetchSessionIDNotFound, starts[0].req.SessionID == 0, "the old session must be closed if it may still exist")
-				require.False(t, errHook.saw(lost))
+				require.Equal(t, SessionPartitions, PartitionsIn(&starts[0].Req), "a full fetch lists every partition")
+				require.Equal(t, lost == kerr.FetchSessionIDNotFound, starts[0].Req.SessionID == 0, "the old session must be closed if it may still exist")
+				require.False(t, errHook.Saw(lost))
 			})
 		})
 	}
 }
 
 func TestSessionIsReopenedAfterDisconnect(t *testing.T) {
-	withEnv(t, 1, sessionPartitions, func(t *testing.T, env *testEnv) {
-		c := env.consumer(kgo.ConsumeTopics(topic))
-		requireEmptyPoll(t, c, 2*time.Second)
-		before := env.fetchCount()
-		env.failSession(nil)
-		env.produce(topic, 3, "a")
-		require.Equal(t, []int64{0}, readOffsets(t, c, 1))
-		requireEmptyPoll(t, c, 5*time.Second)
+	WithEnv(t, 1, SessionPartitions, func(t *testing.T, env *Env) {
+		c := env.Consumer(kgo.ConsumeTopics(Topic))
+		RequireEmptyPoll(t, c, 2*time.Second)
+		before := env.FetchCount()
+		env.FailSession(nil)
+		env.Produce(Topic, 3, "a")
+		require.Equal(t, []int64{0}, ReadOffsets(t, c, 1))
+		RequireEmptyPoll(t, c, 5*time.Second)
 		require.Len(t, sessionStarts(env, before), 1)
 	})
 }
@@ -143,14 +143,14 @@ func TestSessionIsReopenedAfterDisconnect(t *testing.T) {
 // If the broker's session cache is full, the consumer does not request a session
 // on every Fetch.
 func TestDeclinedSessionBacksOff(t *testing.T) {
-	withEnv(t, 1, sessionPartitions, func(t *testing.T, env *testEnv) {
-		for p := range int32(sessionPartitions) {
-			env.stub(p) // stub responses have no session ID
+	WithEnv(t, 1, SessionPartitions, func(t *testing.T, env *Env) {
+		for p := range int32(SessionPartitions) {
+			env.Stub(p) // stub responses have no session ID
 		}
-		c := env.consumer(kgo.ConsumeTopics(topic))
-		requireEmptyPoll(t, c, 30*time.Second)
+		c := env.Consumer(kgo.ConsumeTopics(Topic))
+		RequireEmptyPoll(t, c, 30*time.Second)
 		require.Len(t, sessionStarts(env, 0), 1)
-		requireEmptyPoll(t, c, time.Minute)
+		RequireEmptyPoll(t, c, time.Minute)
 		require.Len(t, sessionStarts(env, 0), 2)
 	})
 }
@@ -158,7 +158,7 @@ func TestDeclinedSessionBacksOff(t *testing.T) {
 // The first response of a session must list every partition, so an omitted
 // partition does not mean "unchanged".
 func TestIncompleteFullFetchResponse(t *testing.T) {
-	withEnv(t, 1, sessionPartitions, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 1, SessionPartitions, func(t *testing.T, env *Env) {
 		cut := 2
 		env.ControlKey(int16(kmsg.Fetch), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
 			env.KeepControl()
@@ -171,24 +171,24 @@ func TestIncompleteFullFetchResponse(t *testing.T) {
 			resp.SessionID = 7
 			return resp, nil, true
 		})
-		env.produce(topic, 9, "a")
-		c := env.consumer(kgo.ConsumeTopics(topic))
-		require.Equal(t, []int64{0}, readOffsets(t, c, 1)) // may arrive before a session is opened
-		requireEmptyPoll(t, c, 2*time.Second)
+		env.Produce(Topic, 9, "a")
+		c := env.Consumer(kgo.ConsumeTopics(Topic))
+		require.Equal(t, []int64{0}, ReadOffsets(t, c, 1)) // may arrive before a session is opened
+		RequireEmptyPoll(t, c, 2*time.Second)
 		require.NotEmpty(t, sessionStarts(env, 0))
-		env.produce(topic, 9, "b")
-		require.Equal(t, []int64{1}, readOffsets(t, c, 1))
+		env.Produce(Topic, 9, "b")
+		require.Equal(t, []int64{1}, ReadOffsets(t, c, 1))
 	})
 }
 
 func TestCloseEndsTheFetchSession(t *testing.T) {
-	forBothClients(t, func(t *testing.T, env *testEnv, start func(...kgo.Opt) directClient) {
+	ForBothClients(t, func(t *testing.T, env *Env, start func(...kgo.Opt) DirectClient) {
 		require.NoError(t, env.CreateTopic("wide", 300, nil))
 		c := start(kgo.ConsumeTopics("wide"))
-		drain(c)
+		Drain(c)
 		c.Close()
-		env.locked(func() {
-			last := env.fetches[len(env.fetches)-1].req
+		env.Locked(func() {
+			last := env.Fetches[len(env.Fetches)-1].Req
 			require.NotZero(t, last.SessionID)
 			require.EqualValues(t, -1, last.SessionEpoch)
 		})
@@ -198,23 +198,23 @@ func TestCloseEndsTheFetchSession(t *testing.T) {
 func TestOmittedPartitionIsNotCaughtUpWithoutEvidence(t *testing.T) {
 	for name, test := range map[string]struct {
 		opts   []kgo.Opt
-		freeze func(*testEnv, *stubPartition)
+		freeze func(*Env, *StubPartition)
 	}{
-		"follower out of sync": {[]kgo.Opt{kgo.Rack(rack)}, func(_ *testEnv, stub *stubPartition) { stub.replicaEnds = map[int32]int64{follower: 0} }},
-		"throttled":            {nil, func(env *testEnv, _ *stubPartition) { env.throttle[leader] = 100 }},
+		"follower out of sync": {[]kgo.Opt{kgo.Rack(Rack)}, func(_ *Env, stub *StubPartition) { stub.ReplicaEnds = map[int32]int64{Follower: 0} }},
+		"throttled":            {nil, func(env *Env, _ *StubPartition) { env.ThrottleMillis[Leader] = 100 }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 2, sessionPartitions, func(t *testing.T, env *testEnv) {
-				stub := env.stubQuietPartitions(sessionPartitions)[0]
-				env.stubSessions()
-				c := env.consumer(append(test.opts, kgo.ConsumeTopics(topic))...)
-				requireEmptyPoll(t, c, 10*time.Second)
+			WithEnv(t, 2, SessionPartitions, func(t *testing.T, env *Env) {
+				stub := env.StubQuietPartitions(SessionPartitions)[0]
+				env.StubSessions()
+				c := env.Consumer(append(test.opts, kgo.ConsumeTopics(Topic))...)
+				RequireEmptyPoll(t, c, 10*time.Second)
 				require.NotEmpty(t, sessionStarts(env, 0))
-				require.True(t, position(c).CaughtUp())
-				env.update(func() { test.freeze(env, stub) })
-				env.appendLog(stub, batchtest.Data(0, 49))
-				requireEmptyPoll(t, c, rcconsumer.DefaultStableOffsetInterval)
-				require.EqualValues(t, 50, position(c).ReadableLag())
+				require.True(t, Position(c).CaughtUp())
+				env.Update(func() { test.freeze(env, stub) })
+				env.AppendLog(stub, batchtest.Data(0, 49))
+				RequireEmptyPoll(t, c, rcconsumer.DefaultStableOffsetInterval)
+				require.EqualValues(t, 50, Position(c).ReadableLag())
 			})
 		})
 	}
@@ -222,15 +222,15 @@ func TestOmittedPartitionIsNotCaughtUpWithoutEvidence(t *testing.T) {
 
 // The broker does not repeat an end offset, even if a seek made its response stale.
 func TestOmittedPartitionKeepsTheOffsetsOfAStaleResponse(t *testing.T) {
-	withEnv(t, 1, sessionPartitions, func(t *testing.T, env *testEnv) {
-		c := env.consumer(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(10*time.Millisecond)) // too short to be interrupted
-		requireEmptyPoll(t, c, 2*time.Second)
-		env.beginTxn(topic, 0, "open")
+	WithEnv(t, 1, SessionPartitions, func(t *testing.T, env *Env) {
+		c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.FetchMaxWait(10*time.Millisecond)) // too short to be interrupted
+		RequireEmptyPoll(t, c, 2*time.Second)
+		env.BeginTxn(Topic, 0, "open")
 		for range 100 {
-			seek(c, 0)
-			env.sleep(time.Millisecond)
+			Seek(c, 0)
+			env.Sleep(time.Millisecond)
 		}
-		env.sleep(rcconsumer.DefaultStableOffsetInterval)
-		require.EqualValues(t, 1, position(c).HeldBack())
+		env.Sleep(rcconsumer.DefaultStableOffsetInterval)
+		require.EqualValues(t, 1, Position(c).HeldBack())
 	})
 }

@@ -34,67 +34,67 @@ func fetcherCount() (n int) {
 	return n
 }
 
-func moveLeader(c *topology, leader int32) {
-	c.epoch.Add(1)
-	c.leader.Store(leader)
+func moveLeader(c *Topology, leader int32) {
+	c.Epoch.Add(1)
+	c.Leader.Store(leader)
 }
 
 func TestFetcherStopsWhenBrokerIsRemoved(t *testing.T) {
-	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-		topo := env.stubTopology()
-		stub := env.stub(0, singleRecordBatches(0, 4)...)
-		c := env.consumer(append(fastMetadata, startAt(0))...)
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+		topo := env.StubTopology()
+		stub := env.Stub(0, SingleRecordBatches(0, 4)...)
+		c := env.Consumer(append(FastMetadata, StartAt(0))...)
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
 		require.Equal(t, 1, fetcherCount())
 
 		moveLeader(topo, 1)
-		eventually(t, "the new leader", func() bool { return len(env.fetchesAt(stub, 1)) > 0 })
+		Eventually(t, "the new leader", func() bool { return len(env.FetchesAt(stub, 1)) > 0 })
 		require.Equal(t, 2, fetcherCount(), "the old leader keeps its fetcher while it is in the cluster")
-		topo.removed.Store(0)
-		require.Eventually(t, func() bool { return fetcherCount() == 1 }, testTimeout, 5*time.Second, "the old leader's fetcher must stop")
-		env.appendLog(stub, singleRecordBatches(5, 9)...)
-		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
+		topo.Removed.Store(0)
+		require.Eventually(t, func() bool { return fetcherCount() == 1 }, Timeout, 5*time.Second, "the old leader's fetcher must stop")
+		env.AppendLog(stub, SingleRecordBatches(5, 9)...)
+		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
 
-		before := len(env.fetchesAt(stub, 0))
-		topo.removed.Store(-1)
+		before := len(env.FetchesAt(stub, 0))
+		topo.Removed.Store(-1)
 		moveLeader(topo, 0)
-		eventually(t, "a fetch from the old leader", func() bool { return len(env.fetchesAt(stub, 0)) > before })
+		Eventually(t, "a fetch from the old leader", func() bool { return len(env.FetchesAt(stub, 0)) > before })
 		require.Equal(t, 2, fetcherCount())
-		env.appendLog(stub, singleRecordBatches(10, 14)...)
-		require.Equal(t, offsetRange(10, 14), readOffsets(t, c, 5))
+		env.AppendLog(stub, SingleRecordBatches(10, 14)...)
+		require.Equal(t, OffsetRange(10, 14), ReadOffsets(t, c, 5))
 	})
 }
 
 // Stale metadata can omit a live broker.
 func TestFetcherSurvivesLeaderMissingFromMetadata(t *testing.T) {
-	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-		topo := env.stubTopology()
-		stub := env.stub(0, singleRecordBatches(0, 4)...)
-		c := env.consumer(append(fastMetadata, startAt(0))...)
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
-		topo.removed.Store(0)
+	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+		topo := env.StubTopology()
+		stub := env.Stub(0, SingleRecordBatches(0, 4)...)
+		c := env.Consumer(append(FastMetadata, StartAt(0))...)
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		topo.Removed.Store(0)
 		time.Sleep(10 * time.Second)
 		require.Equal(t, 1, fetcherCount())
-		topo.removed.Store(-1)
-		env.appendLog(stub, singleRecordBatches(5, 9)...)
-		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
+		topo.Removed.Store(-1)
+		env.AppendLog(stub, SingleRecordBatches(5, 9)...)
+		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
 	})
 }
 
 func TestFetchersDoNotLeakDuringLeaderChanges(t *testing.T) {
-	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-		topo := env.stubTopology()
-		stub := env.stub(0)
-		c := env.consumer(append(fastMetadata, startAt(0))...)
+	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+		topo := env.StubTopology()
+		stub := env.Stub(0)
+		c := env.Consumer(append(FastMetadata, StartAt(0))...)
 		for o := range int64(60) {
-			switch topo.removed.Store(int32(o+1) % 3); {
+			switch topo.Removed.Store(int32(o+1) % 3); {
 			case o%2 == 0:
 				moveLeader(topo, int32(o)%3)
 			case o%5 == 0:
-				topo.removed.Store(-1)
+				topo.Removed.Store(-1)
 			}
-			env.appendLog(stub, singleRecordBatches(o, o)...)
-			require.Equal(t, offsetRange(o, o), readIgnoringErrors(t, c, 1))
+			env.AppendLog(stub, SingleRecordBatches(o, o)...)
+			require.Equal(t, OffsetRange(o, o), ReadIgnoringErrors(t, c, 1))
 			time.Sleep(time.Duration(o) * 50 * time.Millisecond)
 			if o%7 == 3 { // the count dumps every goroutine of the process
 				require.LessOrEqual(t, fetcherCount(), 3)
@@ -104,21 +104,21 @@ func TestFetchersDoNotLeakDuringLeaderChanges(t *testing.T) {
 }
 
 func TestResponseFromRemovedBrokerIsIgnored(t *testing.T) {
-	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-		topo := env.stubTopology()
-		stub := env.stub(0, singleRecordBatches(0, 4)...)
-		c := env.consumer(append(fastMetadata, startAt(0))...)
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
-		env.update(func() { env.hangFetch[0] = true })
-		env.appendLog(stub, singleRecordBatches(5, 9)...)
-		eventually(t, "a hanging fetch", env.fetchInFlight)
+	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+		topo := env.StubTopology()
+		stub := env.Stub(0, SingleRecordBatches(0, 4)...)
+		c := env.Consumer(append(FastMetadata, StartAt(0))...)
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		env.Update(func() { env.HangFetch[0] = true })
+		env.AppendLog(stub, SingleRecordBatches(5, 9)...)
+		Eventually(t, "a hanging fetch", env.FetchInFlight)
 		moveLeader(topo, 1)
-		topo.removed.Store(0)
-		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
-		eventuallyWithin(t, testTimeout, "the old leader's fetcher to stop", func() bool { return fetcherCount() == 1 })
-		env.update(func() { env.hangFetch[0] = false })
-		requireEmptyPoll(t, c, 20*time.Second)
-		require.Equal(t, int64(10), position(c).Next)
+		topo.Removed.Store(0)
+		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
+		EventuallyWithin(t, Timeout, "the old leader's fetcher to stop", func() bool { return fetcherCount() == 1 })
+		env.Update(func() { env.HangFetch[0] = false })
+		RequireEmptyPoll(t, c, 20*time.Second)
+		require.Equal(t, int64(10), Position(c).Next)
 	})
 }
 
@@ -126,25 +126,25 @@ func TestResponseFromRemovedBrokerIsIgnored(t *testing.T) {
 func TestFailoverFromUnresponsiveLeader(t *testing.T) {
 	for name, hangMetadata := range map[string]bool{"Fetch hangs": false, "Fetch and Metadata hang": true} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+			WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
 				var stopped atomic.Bool
 				env.ControlKey(int16(kmsg.Metadata), func(kmsg.Request) (kmsg.Response, error, bool) {
 					env.KeepControl()
 					if !hangMetadata || !stopped.Load() || env.CurrentNode() != 0 {
 						return nil, nil, false
 					}
-					env.SleepControl(func() { <-env.ended() })
+					env.SleepControl(func() { <-env.Done() })
 					return nil, errors.New("test finished"), true
 				})
-				f := env.stub(0, singleRecordBatches(0, 4)...)
-				c := env.consumer(startAt(0))
-				require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
-				env.update(func() { env.hangFetch[0] = true })
+				f := env.Stub(0, SingleRecordBatches(0, 4)...)
+				c := env.Consumer(StartAt(0))
+				require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+				env.Update(func() { env.HangFetch[0] = true })
 				stopped.Store(true)
-				require.NoError(t, env.MoveTopicPartition(topic, 0, 1))
-				env.appendLog(f, singleRecordBatches(5, 9)...)
+				require.NoError(t, env.MoveTopicPartition(Topic, 0, 1))
+				env.AppendLog(f, SingleRecordBatches(5, 9)...)
 				began := time.Now()
-				require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
+				require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
 				limit := 2 * time.Second
 				if hangMetadata { // the Metadata request may go to the suspended broker
 					limit += 2100 * time.Millisecond

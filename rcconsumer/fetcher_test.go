@@ -19,108 +19,108 @@ func TestSteadyStatesDoNotBusyLoop(t *testing.T) {
 	tests := []struct {
 		name   string
 		start  int64
-		script func(partitionFetch) *kmsg.FetchResponseTopicPartition
+		script func(PartitionFetch) *kmsg.FetchResponseTopicPartition
 		most   int // fetches in 10 s
 	}{
 		{"idle at the end", 40, nil, 21},
 		{"blocked by an open transaction", 40, nil, 21},
-		{"immediate empty response above the LSO", 45, always(emptyPartition(40, 50)), 25},
-		{"immediate empty response at the end", 40, always(emptyPartition(40, 40)), 25},
-		{"immediate empty response below the end", 20, always(emptyPartition(40, 40)), 25},
-		{"immediate empty response without end offsets", 20, always(emptyPartition(-1, -1)), 25},
-		{"out of range", 20, always(errorPartition(kerr.OffsetOutOfRange)), 10},
-		{"not the leader", 20, always(errorPartition(kerr.NotLeaderForPartition)), 10},
-		{"unknown leader epoch", 20, always(errorPartition(kerr.UnknownLeaderEpoch)), 10},
-		{"unknown topic ID", 20, always(errorPartition(kerr.UnknownTopicID)), 10},
-		{"storage error", 20, always(errorPartition(kerr.KafkaStorageError)), 10},
-		{"not authorized", 20, always(errorPartition(kerr.TopicAuthorizationFailed)), 10},
-		{"corrupt", 20, always(errorPartition(kerr.CorruptMessage)), 10},
-		{"only a truncated batch", 20, always(batchtest.Log{batchtest.Data(20, 29).Cut(1)}.Partition(nil)), 10},
-		{"only batches below the fetch offset", 20, always(batchtest.Log{batchtest.Data(0, 9)}.Partition(nil)), 10},
+		{"immediate empty response above the LSO", 45, Always(EmptyPartition(40, 50)), 25},
+		{"immediate empty response at the end", 40, Always(EmptyPartition(40, 40)), 25},
+		{"immediate empty response below the end", 20, Always(EmptyPartition(40, 40)), 25},
+		{"immediate empty response without end offsets", 20, Always(EmptyPartition(-1, -1)), 25},
+		{"out of range", 20, Always(ErrorPartition(kerr.OffsetOutOfRange)), 10},
+		{"not the leader", 20, Always(ErrorPartition(kerr.NotLeaderForPartition)), 10},
+		{"unknown leader epoch", 20, Always(ErrorPartition(kerr.UnknownLeaderEpoch)), 10},
+		{"unknown topic ID", 20, Always(ErrorPartition(kerr.UnknownTopicID)), 10},
+		{"storage error", 20, Always(ErrorPartition(kerr.KafkaStorageError)), 10},
+		{"not authorized", 20, Always(ErrorPartition(kerr.TopicAuthorizationFailed)), 10},
+		{"corrupt", 20, Always(ErrorPartition(kerr.CorruptMessage)), 10},
+		{"only a truncated batch", 20, Always(batchtest.Log{batchtest.Data(20, 29).Cut(1)}.Partition(nil)), 10},
+		{"only batches below the fetch offset", 20, Always(batchtest.Log{batchtest.Data(0, 9)}.Partition(nil)), 10},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				stub := stubDefaultLog(env)
-				stub.handler = test.script
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				stub := StubDefaultLog(env)
+				stub.Handler = test.script
 				if test.name == "idle at the end" {
-					stub.hw = stub.lso
+					stub.HW = stub.LSO
 				}
-				env.consumer(startAt(test.start))
+				env.Consumer(StartAt(test.start))
 				time.Sleep(10 * time.Second)
-				require.LessOrEqual(t, env.fetchesDuring(10*time.Second), test.most)
-				require.Positive(t, env.fetchesDuring(20*time.Second), "the consumer must keep fetching")
+				require.LessOrEqual(t, env.FetchesDuring(10*time.Second), test.most)
+				require.Positive(t, env.FetchesDuring(20*time.Second), "the consumer must keep fetching")
 				env.Lock()
 				defer env.Unlock()
-				require.LessOrEqual(t, env.metadataRequests, 60, "Metadata requests in 40 s")
-				require.LessOrEqual(t, len(env.listOffsets), 90+20, "ListOffsets requests in 40 s: three per reset attempt, plus end offset refreshes")
+				require.LessOrEqual(t, env.MetadataRequests, 60, "Metadata requests in 40 s")
+				require.LessOrEqual(t, len(env.ListOffsets), 90+20, "ListOffsets requests in 40 s: three per reset attempt, plus end offset refreshes")
 			})
 		})
 	}
 }
 
 func TestDialFailuresBackOff(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stubDefaultLog(env)
-		link := env.newLink()
-		c := env.consumer(startAt(10), link.Option())
-		readOffsets(t, c, 30)
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		StubDefaultLog(env)
+		link := env.NewLink()
+		c := env.Consumer(StartAt(10), link.Option())
+		ReadOffsets(t, c, 30)
 		link.Disconnect()
 		time.Sleep(10 * time.Second)
 		before := link.Traffic().Dials
-		requireEmptyPoll(t, c, 30*time.Second)
+		RequireEmptyPoll(t, c, 30*time.Second)
 		require.LessOrEqual(t, link.Traffic().Dials-before, 120)
 		link.Restore()
-		env.update(func() {
-			env.stubs[0].log, env.stubs[0].lso = append(env.stubs[0].log, singleRecordBatches(40, 49)...), 50
+		env.Update(func() {
+			env.Stubs[0].Log, env.Stubs[0].LSO = append(env.Stubs[0].Log, SingleRecordBatches(40, 49)...), 50
 		})
-		require.Equal(t, offsetRange(40, 49), readOffsets(t, c, 10))
+		require.Equal(t, OffsetRange(40, 49), ReadOffsets(t, c, 10))
 	})
 }
 
 func TestFullPartitionBufferDoesNotBusyLoop(t *testing.T) {
-	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 9).Size(1000), batchtest.Data(10, 19).Size(1000), batchtest.Data(20, 29).Size(1000)).maxBatches = 1
-		env.stub(1)
-		c := env.consumer(kgo.ConsumeTopics(topic), kgo.FetchMaxPartitionBytes(5000))
+	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 9).Size(1000), batchtest.Data(10, 19).Size(1000), batchtest.Data(20, 29).Size(1000)).MaxBatches = 1
+		env.Stub(1)
+		c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.FetchMaxPartitionBytes(5000))
 		time.Sleep(10 * time.Second)
-		require.LessOrEqual(t, env.fetchesDuring(10*time.Second), 25)
-		require.Equal(t, offsetRange(0, 29), readOffsets(t, c, 30))
+		require.LessOrEqual(t, env.FetchesDuring(10*time.Second), 25)
+		require.Equal(t, OffsetRange(0, 29), ReadOffsets(t, c, 30))
 	})
 }
 
 func TestFailingPartitionDoesNotSlowOthers(t *testing.T) {
-	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
-		env.stubFunc(0, always(errorPartition(kerr.KafkaStorageError)))
-		env.stub(1, singleRecordBatches(0, 199)...).maxBatches = 1
-		c := env.consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {
+	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+		env.StubFunc(0, Always(ErrorPartition(kerr.KafkaStorageError)))
+		env.Stub(1, SingleRecordBatches(0, 199)...).MaxBatches = 1
+		c := env.Consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{Topic: {
 			0: kgo.NewOffset().At(0), 1: kgo.NewOffset().At(0),
 		}}))
 		began := time.Now()
-		require.Equal(t, offsetRange(0, 199), readOffsets(t, c, 200))
+		require.Equal(t, OffsetRange(0, 199), ReadOffsets(t, c, 200))
 		require.Less(t, time.Since(began), 2*time.Second)
 	})
 }
 
 func TestIdlePartitionDoesNotSlowOthers(t *testing.T) {
 	for name, idle := range map[string]*kmsg.FetchResponseTopicPartition{
-		"idle": nil, "above the last stable offset": emptyPartition(-1, 5), "at a compacted tail": emptyPartition(10, 10),
+		"idle": nil, "above the last stable offset": EmptyPartition(-1, 5), "at a compacted tail": EmptyPartition(10, 10),
 	} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
-				stub := env.stub(0)
+			WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+				stub := env.Stub(0)
 				if idle != nil {
-					stub.handler = func(partitionFetch) *kmsg.FetchResponseTopicPartition { again := *idle; return &again }
+					stub.Handler = func(PartitionFetch) *kmsg.FetchResponseTopicPartition { again := *idle; return &again }
 				}
-				env.stub(1, singleRecordBatches(0, 499)...).maxBatches = 1
-				c := env.consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {
+				env.Stub(1, SingleRecordBatches(0, 499)...).MaxBatches = 1
+				c := env.Consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{Topic: {
 					0: kgo.NewOffset().At(0), 1: kgo.NewOffset().At(0),
 				}}), kgo.FetchMaxPartitionBytes(300))
 				began := time.Now()
 				for next := int64(0); next < 500; { // one batch per poll keeps the buffer nearly full
 					fs := c.PollRecords(t.Context(), 1)
 					require.NoError(t, fs.Err())
-					require.Equal(t, []int64{next}, offsets(fs))
+					require.Equal(t, []int64{next}, Offsets(fs))
 					next++
 				}
 				require.Less(t, time.Since(began), 3*time.Second, "the idle partition delayed the busy one")
@@ -131,20 +131,20 @@ func TestIdlePartitionDoesNotSlowOthers(t *testing.T) {
 
 func TestNoPartitionStarves(t *testing.T) {
 	const partitions, each = 50, 20
-	withEnv(t, 1, partitions, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 1, partitions, func(t *testing.T, env *Env) {
 		for p := range int32(partitions) {
 			var log batchtest.Log
 			for o := range int64(each) {
 				log = append(log, batchtest.Data(o, o).Size(1000))
 			}
-			env.stub(p, log...)
+			env.Stub(p, log...)
 		}
-		c := env.consumer(kgo.ConsumeTopics(topic), kgo.FetchMaxBytes(4000))
+		c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.FetchMaxBytes(4000))
 		// Partitions whose start offset resolves first get a head start. Without
 		// polls their buffers fill, and the others are fetched.
-		eventually(t, "every partition to be fetched", func() bool {
+		Eventually(t, "every partition to be fetched", func() bool {
 			n := 0
-			for _, s := range c.Stats()[topic] {
+			for _, s := range c.Stats()[Topic] {
 				if s.FetchedBytes > 0 {
 					n++
 				}
@@ -153,7 +153,7 @@ func TestNoPartitionStarves(t *testing.T) {
 		})
 		got := make(map[int32]int)
 		for total := 0; total < partitions*each; {
-			fs := poll(c, testTimeout)
+			fs := Poll(c, Timeout)
 			require.NoError(t, fs.Err())
 			fs.EachRecord(func(r *kgo.Record) { got[r.Partition]++; total++ })
 			if total > partitions*each/4 {
@@ -174,16 +174,16 @@ func TestMaxConcurrentFetches(t *testing.T) {
 		"one per broker": {nil, 3}, "two": {[]kgo.Opt{kgo.MaxConcurrentFetches(2)}, 2}, "one": {[]kgo.Opt{kgo.MaxConcurrentFetches(1)}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 3, 6, func(t *testing.T, env *testEnv) {
+			WithEnv(t, 3, 6, func(t *testing.T, env *Env) {
 				for p := range int32(6) {
-					env.stub(p, singleRecordBatches(0, 9)...).maxBatches = 1
+					env.Stub(p, SingleRecordBatches(0, 9)...).MaxBatches = 1
 				}
-				c := env.consumer(append(test.opts, kgo.ConsumeTopics(topic))...)
-				require.Len(t, read(t, c, 60), 60)
+				c := env.Consumer(append(test.opts, kgo.ConsumeTopics(Topic))...)
+				require.Len(t, Read(t, c, 60), 60)
 				time.Sleep(5 * time.Second)
 				env.Lock()
 				defer env.Unlock()
-				require.Equal(t, test.most, env.maxInFlight)
+				require.Equal(t, test.most, env.MaxInFlight)
 			})
 		})
 	}
@@ -192,48 +192,48 @@ func TestMaxConcurrentFetches(t *testing.T) {
 // A broker serves one request at a time per connection. A seek must not wait out
 // the FetchMaxWait of an idle in-flight Fetch.
 func TestSeekDoesNotWaitForALongPoll(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 9))
-		c := env.consumer(startAt(0), kgo.FetchMaxWait(time.Hour))
-		readOffsets(t, c, 10)
-		requireEmptyPoll(t, c, time.Minute)
-		seek(c, 5)
-		require.Equal(t, offsetRange(5, 9), offsets(poll(c, 5100*time.Millisecond)))
-		require.LessOrEqual(t, env.fetchesDuring(time.Minute), 13)
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 9))
+		c := env.Consumer(StartAt(0), kgo.FetchMaxWait(time.Hour))
+		ReadOffsets(t, c, 10)
+		RequireEmptyPoll(t, c, time.Minute)
+		Seek(c, 5)
+		require.Equal(t, OffsetRange(5, 9), Offsets(Poll(c, 5100*time.Millisecond)))
+		require.LessOrEqual(t, env.FetchesDuring(time.Minute), 13)
 	})
 }
 
 // Durations are measured on the synctest clock.
 func TestChangesDoNotWaitForAnIdleLongPoll(t *testing.T) {
-	first := map[string][]int32{topic: {0}}
-	for name, change := range map[string]func(*testEnv, *rcconsumer.Consumer){
-		"seek": func(_ *testEnv, c *rcconsumer.Consumer) { seek(c, 0) },
-		"swap": func(_ *testEnv, c *rcconsumer.Consumer) {
+	first := map[string][]int32{Topic: {0}}
+	for name, change := range map[string]func(*Env, *rcconsumer.Consumer){
+		"seek": func(_ *Env, c *rcconsumer.Consumer) { Seek(c, 0) },
+		"swap": func(_ *Env, c *rcconsumer.Consumer) {
 			c.RemoveConsumePartitions(first)
-			c.AddConsumePartitions(partition0At(kgo.NewOffset().AtStart()))
+			c.AddConsumePartitions(Partition0At(kgo.NewOffset().AtStart()))
 		},
-		"resume": func(_ *testEnv, c *rcconsumer.Consumer) {
+		"resume": func(_ *Env, c *rcconsumer.Consumer) {
 			c.PauseFetchPartitions(first)
-			seek(c, 0)
+			Seek(c, 0)
 			c.ResumeFetchPartitions(first)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
-				env.produce(topic, 0, "a")
-				link := env.newLink()
-				c := env.consumer(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(5*time.Second), link.Option())
-				read(t, c, 1)
+			WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+				env.Produce(Topic, 0, "a")
+				link := env.NewLink()
+				c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.FetchMaxWait(5*time.Second), link.Option())
+				Read(t, c, 1)
 				for range 100 {
-					requireEmptyPoll(t, c, 33*time.Millisecond)
+					RequireEmptyPoll(t, c, 33*time.Millisecond)
 					began := time.Now()
 					change(env, c)
-					read(t, c, 1)
+					Read(t, c, 1)
 					require.Less(t, time.Since(began), 30*time.Millisecond)
 				}
 				require.Empty(t, c.Health().Reasons)
-				requireEmptyPoll(t, c, 2*time.Second)
-				require.LessOrEqual(t, env.fetchesDuring(10*time.Second), 5, "long polling must resume")
+				RequireEmptyPoll(t, c, 2*time.Second)
+				require.LessOrEqual(t, env.FetchesDuring(10*time.Second), 5, "long polling must resume")
 				require.LessOrEqual(t, link.Traffic().Connections, 7)
 			})
 		})
@@ -241,35 +241,35 @@ func TestChangesDoNotWaitForAnIdleLongPoll(t *testing.T) {
 }
 
 func TestZeroConcurrentFetchesFetchOnlyForAPoll(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, singleRecordBatches(0, 9)...).maxBatches = 1
-		c := env.consumer(startAt(0), kgo.MaxConcurrentFetches(0))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, SingleRecordBatches(0, 9)...).MaxBatches = 1
+		c := env.Consumer(StartAt(0), kgo.MaxConcurrentFetches(0))
 		for i := range 3 {
-			env.sleep(time.Second)
-			require.Equal(t, i, env.fetchCount())
-			read(t, c, 1)
+			env.Sleep(time.Second)
+			require.Equal(t, i, env.FetchCount())
+			Read(t, c, 1)
 		}
-		eventually(t, "a non-blocking poll to return a record", func() bool { return c.PollFetches(noWait).NumRecords() == 1 })
+		Eventually(t, "a non-blocking poll to return a record", func() bool { return c.PollFetches(NoWait).NumRecords() == 1 })
 		for r, err := range c.Records(t.Context()) {
 			require.NoError(t, err)
 			if r.Offset == 6 {
 				break
 			}
 		}
-		env.sleep(time.Second)
-		require.Equal(t, 7, env.fetchCount())
+		env.Sleep(time.Second)
+		require.Equal(t, 7, env.FetchCount())
 	})
 }
 
 func TestSeekDoesNotWaitForTheSlotOfAnIdleBroker(t *testing.T) {
-	withEnv(t, 3, 3, func(t *testing.T, env *testEnv) {
-		env.produce(topic, 0, "a")
-		c := env.consumer(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(5*time.Second), kgo.MaxConcurrentFetches(1))
-		read(t, c, 1)
+	WithEnv(t, 3, 3, func(t *testing.T, env *Env) {
+		env.Produce(Topic, 0, "a")
+		c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.FetchMaxWait(5*time.Second), kgo.MaxConcurrentFetches(1))
+		Read(t, c, 1)
 		for range 5 {
-			requireEmptyPoll(t, c, 7*time.Second)
-			seek(c, 0)
-			require.Len(t, offsets(poll(c, 100*time.Millisecond)), 1)
+			RequireEmptyPoll(t, c, 7*time.Second)
+			Seek(c, 0)
+			require.Len(t, Offsets(Poll(c, 100*time.Millisecond)), 1)
 		}
 	})
 }
@@ -277,13 +277,13 @@ func TestSeekDoesNotWaitForTheSlotOfAnIdleBroker(t *testing.T) {
 // A broker responds slowly if it must scan many segments for aborted
 // transactions. The consumer must not fail or retry. Source: KAFKA-16780.
 func TestSlowResponseIsNotRetried(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 4))
-		env.update(func() { env.fetchDelay = 9 * time.Second })
-		var hook errorHook
-		c := env.consumer(startAt(0), rcconsumer.WithHooks(&hook))
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
-		require.LessOrEqual(t, env.fetchCount(), 2)
-		require.Empty(t, hook.errors())
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 4))
+		env.Update(func() { env.FetchDelay = 9 * time.Second })
+		var hook ErrorHook
+		c := env.Consumer(StartAt(0), rcconsumer.WithHooks(&hook))
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		require.LessOrEqual(t, env.FetchCount(), 2)
+		require.Empty(t, hook.Errors())
 	})
 }

@@ -46,19 +46,19 @@ func (l *logLines) contains(part string) bool {
 }
 
 func TestCloseWithoutAllowRebalanceTimesOut(t *testing.T) {
-	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
 		lines := &logLines{}
-		env.produce(topic, 0, "a")
+		env.Produce(Topic, 0, "a")
 		opts = append(opts, kgo.BlockRebalanceOnPoll(), kgo.RebalanceTimeout(7*time.Second))
-		c := env.consumer(inGroup(append(opts, rcconsumer.WithSlog(slog.New(lines)))...)...)
+		c := env.Consumer(InGroup(append(opts, rcconsumer.WithSlog(slog.New(lines)))...)...)
 		require.Len(t, c.PollFetches(t.Context()).Records(), 1)
 		began := time.Now()
 		c.Close()
 		require.InDelta(t, 7, time.Since(began).Seconds(), 0.5)
 		require.True(t, lines.contains("Close timed out waiting for AllowRebalance"))
-		require.EqualValues(t, -1, env.committed(0), "the record was never acknowledged")
+		require.EqualValues(t, -1, env.Committed(0), "the record was never acknowledged")
 
-		d := env.consumer(inGroup(opts...)...)
+		d := env.Consumer(InGroup(opts...)...)
 		require.Len(t, d.PollFetches(t.Context()).Records(), 1)
 		began = time.Now()
 		d.CloseAllowingRebalance()
@@ -69,40 +69,40 @@ func TestCloseWithoutAllowRebalanceTimesOut(t *testing.T) {
 
 func TestGroupCloseReturnsInEveryState(t *testing.T) {
 	slow := func(context.Context, *rcconsumer.Consumer, map[string][]int32) { time.Sleep(5 * time.Second) }
-	joining := func(*testing.T, *testEnv, *rcconsumer.Consumer, *rctest.Link) {}
+	joining := func(*testing.T, *Env, *rcconsumer.Consumer, *rctest.Link) {}
 	for name, tt := range map[string]struct {
 		opts   []kgo.Opt
-		before func(*testing.T, *testEnv, *rcconsumer.Consumer, *rctest.Link)
+		before func(*testing.T, *Env, *rcconsumer.Consumer, *rctest.Link)
 		limit  time.Duration
 	}{
-		"reading":              {before: func(t *testing.T, _ *testEnv, c *rcconsumer.Consumer, _ *rctest.Link) { readOffsets(t, c, 1) }, limit: time.Second},
+		"reading":              {before: func(t *testing.T, _ *Env, c *rcconsumer.Consumer, _ *rctest.Link) { ReadOffsets(t, c, 1) }, limit: time.Second},
 		"during the join":      {before: joining, limit: 10 * time.Second},
 		"during an assignment": {opts: []kgo.Opt{rcconsumer.OnPartitionsAssigned(slow)}, before: waitForAssignment, limit: 10 * time.Second},
-		"during a revocation": {opts: []kgo.Opt{rcconsumer.OnPartitionsRevoked(slow)}, limit: 15 * time.Second, before: func(t *testing.T, env *testEnv, c *rcconsumer.Consumer, _ *rctest.Link) {
-			readOffsets(t, c, 1)
-			env.join(nil)
+		"during a revocation": {opts: []kgo.Opt{rcconsumer.OnPartitionsRevoked(slow)}, limit: 15 * time.Second, before: func(t *testing.T, env *Env, c *rcconsumer.Consumer, _ *rctest.Link) {
+			ReadOffsets(t, c, 1)
+			env.Join(nil)
 			time.Sleep(4 * time.Second)
 		}},
-		"connection lost": {limit: time.Minute, before: func(t *testing.T, _ *testEnv, c *rcconsumer.Consumer, link *rctest.Link) {
-			readOffsets(t, c, 1)
+		"connection lost": {limit: time.Minute, before: func(t *testing.T, _ *Env, c *rcconsumer.Consumer, link *rctest.Link) {
+			ReadOffsets(t, c, 1)
 			link.Disconnect()
 			time.Sleep(time.Second)
 		}},
 		"never connected": {limit: 10 * time.Second, opts: []kgo.Opt{kgo.Dialer(func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("refused") })}, before: joining},
-		"already left": {limit: time.Second, before: func(t *testing.T, _ *testEnv, c *rcconsumer.Consumer, _ *rctest.Link) {
-			readOffsets(t, c, 1)
+		"already left": {limit: time.Second, before: func(t *testing.T, _ *Env, c *rcconsumer.Consumer, _ *rctest.Link) {
+			ReadOffsets(t, c, 1)
 			c.LeaveGroup()
 		}},
-		"leaving": {limit: 5 * time.Second, before: func(t *testing.T, _ *testEnv, c *rcconsumer.Consumer, _ *rctest.Link) {
-			readOffsets(t, c, 1)
-			require.NoError(t, c.LeaveGroupContext(noWait))
+		"leaving": {limit: 5 * time.Second, before: func(t *testing.T, _ *Env, c *rcconsumer.Consumer, _ *rctest.Link) {
+			ReadOffsets(t, c, 1)
+			require.NoError(t, c.LeaveGroupContext(NoWait))
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-				env.produce(topic, 0, "a")
-				link := env.newLink()
-				c := env.consumer(inGroup(append(append(opts, link.Option(), kgo.RetryTimeout(20*time.Second)), tt.opts...)...)...)
+			ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
+				env.Produce(Topic, 0, "a")
+				link := env.NewLink()
+				c := env.Consumer(InGroup(append(append(opts, link.Option(), kgo.RetryTimeout(20*time.Second)), tt.opts...)...)...)
 				tt.before(t, env, c, link)
 				poll := make(chan kgo.Fetches)
 				go func() {
@@ -127,15 +127,15 @@ func TestGroupCloseReturnsInEveryState(t *testing.T) {
 	}
 }
 
-func waitForAssignment(t *testing.T, _ *testEnv, c *rcconsumer.Consumer, _ *rctest.Link) {
-	eventually(t, "the assignment", func() bool { return len(assignment(c)) == 1 })
+func waitForAssignment(t *testing.T, _ *Env, c *rcconsumer.Consumer, _ *rctest.Link) {
+	Eventually(t, "the assignment", func() bool { return len(Assignment(c)) == 1 })
 }
 
 func TestParentContextCancellationClosesMember(t *testing.T) {
-	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-		env.produce(topic, 0, "a")
+	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
+		env.Produce(Topic, 0, "a")
 		ctx, cancel := context.WithCancel(t.Context())
-		c := env.consumer(inGroup(append(opts, kgo.WithContext(ctx), kgo.BlockRebalanceOnPoll())...)...)
+		c := env.Consumer(InGroup(append(opts, kgo.WithContext(ctx), kgo.BlockRebalanceOnPoll())...)...)
 		require.Len(t, c.PollFetches(t.Context()).Records(), 1)
 		cancel()
 		require.True(t, c.PollFetches(t.Context()).IsClientClosed())
@@ -146,10 +146,10 @@ func TestParentContextCancellationClosesMember(t *testing.T) {
 }
 
 func TestCloseAfterCancelWithoutAllowRebalanceTimesOut(t *testing.T) {
-	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-		env.produce(topic, 0, "a")
+	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
+		env.Produce(Topic, 0, "a")
 		ctx, cancel := context.WithCancel(t.Context())
-		c := env.consumer(inGroup(append(opts, kgo.WithContext(ctx), kgo.BlockRebalanceOnPoll(), kgo.RebalanceTimeout(20*time.Second))...)...)
+		c := env.Consumer(InGroup(append(opts, kgo.WithContext(ctx), kgo.BlockRebalanceOnPoll(), kgo.RebalanceTimeout(20*time.Second))...)...)
 		require.Len(t, c.PollFetches(t.Context()).Records(), 1)
 		cancel()
 		began := time.Now()
@@ -166,21 +166,21 @@ func TestCloseAfterCancelWithoutAllowRebalanceTimesOut(t *testing.T) {
 }
 
 func TestLeaveGroup(t *testing.T) {
-	forEachBalancer(t, 2, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-		var log callbackLog
-		env.produce(topic, 0, "a")
-		c := env.consumer(inGroup(append(append(opts, log.options()...), kgo.DisableAutoCommit())...)...)
-		readOffsets(t, c, 1)
-		require.NoError(t, c.LeaveGroupContext(noWait))
-		eventually(t, "the member to leave", func() bool { return len(env.GroupInfo("g").Members) == 0 })
+	ForEachBalancer(t, 2, func(t *testing.T, env *Env, opts []kgo.Opt) {
+		var log CallbackLog
+		env.Produce(Topic, 0, "a")
+		c := env.Consumer(InGroup(append(append(opts, log.Options()...), kgo.DisableAutoCommit())...)...)
+		ReadOffsets(t, c, 1)
+		require.NoError(t, c.LeaveGroupContext(NoWait))
+		Eventually(t, "the member to leave", func() bool { return len(env.GroupInfo("g").Members) == 0 })
 		c.LeaveGroup()
 		require.NoError(t, c.LeaveGroupContext(t.Context()))
-		require.Equal(t, []string{"assigned", "revoked"}, log.kinds())
-		require.Empty(t, assignment(c))
-		env.produce(topic, 0, "b")
-		requireEmptyPoll(t, c, 10*time.Second) // polls still block after leaving
+		require.Equal(t, []string{"assigned", "revoked"}, log.Kinds())
+		require.Empty(t, Assignment(c))
+		env.Produce(Topic, 0, "b")
+		RequireEmptyPoll(t, c, 10*time.Second) // polls still block after leaving
 		c.ForceRebalance()
-		requireEmptyPoll(t, c, 10*time.Second)
+		RequireEmptyPoll(t, c, 10*time.Second)
 		require.Empty(t, env.GroupInfo("g").Members)
 	})
 }
@@ -189,10 +189,10 @@ func TestLeaveGroup(t *testing.T) {
 func TestCloseIsFastAfterCancelledLeave(t *testing.T) {
 	for name, between := range map[string]time.Duration{"immediately": 0, "later": 5 * time.Second} {
 		t.Run(name, func(t *testing.T) {
-			forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-				env.produce(topic, 0, "a")
-				c := env.consumer(inGroup(opts...)...)
-				readOffsets(t, c, 1)
+			ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
+				env.Produce(Topic, 0, "a")
+				c := env.Consumer(InGroup(opts...)...)
+				ReadOffsets(t, c, 1)
 				hangRequests(env, kmsg.LeaveGroup, kmsg.ConsumerGroupHeartbeat)
 				ctx, cancel := context.WithCancel(t.Context())
 				cancel()
@@ -207,11 +207,11 @@ func TestCloseIsFastAfterCancelledLeave(t *testing.T) {
 }
 
 // hangRequests makes the brokers never respond to the given APIs.
-func hangRequests(env *testEnv, keys ...kmsg.Key) {
+func hangRequests(env *Env, keys ...kmsg.Key) {
 	for _, key := range keys {
 		env.ControlKey(int16(key), func(kmsg.Request) (kmsg.Response, error, bool) {
 			env.KeepControl()
-			env.SleepControl(func() { <-env.ended() })
+			env.SleepControl(func() { <-env.Done() })
 			return nil, errors.New("test finished"), true
 		})
 	}
@@ -220,21 +220,21 @@ func hangRequests(env *testEnv, keys ...kmsg.Key) {
 // If a member leaves during a revocation, the final callback lists only the
 // remaining partitions. The member must still stop consuming all of them.
 func TestLeaveDuringRebalanceStopsConsuming(t *testing.T) {
-	forEachBalancer(t, 4, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+	ForEachBalancer(t, 4, func(t *testing.T, env *Env, opts []kgo.Opt) {
 		var busy atomic.Bool
-		c := env.consumer(inGroup(append(opts, rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
+		c := env.Consumer(InGroup(append(opts, rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
 			busy.Store(true)
 			time.Sleep(3 * time.Second)
 		}))...)...)
-		eventually(t, "the assignment", func() bool { return len(assignment(c)) == 4 })
-		other := env.join(nil, opts...)
-		eventually(t, "the callback", busy.Load)
+		Eventually(t, "the assignment", func() bool { return len(Assignment(c)) == 4 })
+		other := env.Join(nil, opts...)
+		Eventually(t, "the callback", busy.Load)
 		require.NoError(t, c.LeaveGroupContext(t.Context()))
-		eventually(t, "the member to leave", func() bool { return len(assignment(c)) == 0 })
-		waitForBalance(t, 4, other.Consumer)
-		env.produceNumbers(4, 1, 8)
-		requireEmptyPoll(t, c, 5*time.Second)
-		requireConsumed(t, numbers(1, 8), other)
+		Eventually(t, "the member to leave", func() bool { return len(Assignment(c)) == 0 })
+		WaitForBalance(t, 4, other.Consumer)
+		env.ProduceNumbers(4, 1, 8)
+		RequireEmptyPoll(t, c, 5*time.Second)
+		RequireConsumed(t, Numbers(1, 8), other)
 	})
 }
 
@@ -244,20 +244,20 @@ func nonBlockingResults(c memberAPI) []any {
 	id, gen := c.GroupMetadata()
 	c.AllowRebalance()
 	c.ForceRebalance()
-	c.ResumeFetchTopics(topic)
-	c.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {0: {Offset: 1}}})
-	c.MarkCommitRecords(&kgo.Record{Topic: topic})
+	c.ResumeFetchTopics(Topic)
+	c.SetOffsets(map[string]map[int32]kgo.EpochOffset{Topic: {0: {Offset: 1}}})
+	c.MarkCommitRecords(&kgo.Record{Topic: Topic})
 	return []any{
-		id, gen, c.CommittedOffsets(), c.UncommittedOffsets(), c.MarkedOffsets(), c.PauseFetchTopics(topic),
+		id, gen, c.CommittedOffsets(), c.UncommittedOffsets(), c.MarkedOffsets(), c.PauseFetchTopics(Topic),
 		c.CommitUncommittedOffsets(context.Background()) == nil, c.CommitMarkedOffsets(context.Background()) == nil,
 		c.CommitRecords(context.Background()) == nil,
-		c.LeaveGroupContext(noWait),
+		c.LeaveGroupContext(NoWait),
 	}
 }
 
 // memberAPI is the group API shared by kgo.Client and Consumer.
 type memberAPI interface {
-	poller
+	Poller
 	GroupMetadata() (string, int32)
 	AllowRebalance()
 	ForceRebalance()
@@ -283,22 +283,22 @@ func TestGroupMethodsMatchKgoBeforeJoinAndAfterClose(t *testing.T) {
 		"auto": nil, "marks": {kgo.AutoCommitMarks()}, "manual": {kgo.DisableAutoCommit()},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
 				env.ControlKey(int16(kmsg.JoinGroup), func(kmsg.Request) (kmsg.Response, error, bool) {
 					env.KeepControl()
 					return nil, errors.New("injected failure"), true
 				})
-				opts := inGroup(opts...)
-				ours, ref := env.consumer(opts...), env.kgoClient(opts...)
+				opts := InGroup(opts...)
+				ours, ref := env.Consumer(opts...), env.KgoClient(opts...)
 				for range 2 {
 					require.Equal(t, nonBlockingResults(ref), nonBlockingResults(ours))
-					require.Empty(t, ours.PollFetches(noWait).Records())
+					require.Empty(t, ours.PollFetches(NoWait).Records())
 					time.Sleep(time.Second)
 				}
 				ours.Close()
 				ref.Close()
 				require.Equal(t, nonBlockingResults(ref), nonBlockingResults(ours))
-				require.Equal(t, errorsOf(ref.PollFetches(t.Context())), errorsOf(ours.PollFetches(t.Context())))
+				require.Equal(t, ErrorsOf(ref.PollFetches(t.Context())), ErrorsOf(ours.PollFetches(t.Context())))
 			})
 		})
 	}
@@ -308,15 +308,15 @@ func TestGroupMethodsMatchKgoBeforeJoinAndAfterClose(t *testing.T) {
 func TestCloseDoesNotWaitForACommitOfAbortedData(t *testing.T) {
 	for name, silentFor := range map[string]time.Duration{"final commit": 0, "periodic commit in flight": 6 * time.Second} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				env.beginTxn(topic, 0, "aborted")(false)
-				c := env.consumer(inGroup(kgo.InstanceID("static"))...)
-				waitForPosition(t, c, 2)
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				env.BeginTxn(Topic, 0, "aborted")(false)
+				c := env.Consumer(InGroup(kgo.InstanceID("static"))...)
+				WaitForPosition(t, c, 2)
 				env.Control(func(kmsg.Request) (kmsg.Response, error, bool) {
 					env.KeepControl()
 					return nil, nil, true // no response
 				})
-				env.sleep(silentFor)
+				env.Sleep(silentFor)
 				began := time.Now()
 				c.Close()
 				require.LessOrEqual(t, time.Since(began), 2*time.Second)
@@ -326,18 +326,18 @@ func TestCloseDoesNotWaitForACommitOfAbortedData(t *testing.T) {
 }
 
 func TestCloseLogsARefusedLeave(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		var log warningLog
-		env.produce(topic, 0, "a")
-		c := env.consumer(inGroup(kgo.WithLogger(&log))...)
-		read(t, c, 1)
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		var log WarningLog
+		env.Produce(Topic, 0, "a")
+		c := env.Consumer(InGroup(kgo.WithLogger(&log))...)
+		Read(t, c, 1)
 		env.ControlKey(int16(kmsg.LeaveGroup), func(req kmsg.Request) (kmsg.Response, error, bool) {
 			resp := req.ResponseKind().(*kmsg.LeaveGroupResponse)
 			resp.ErrorCode = kerr.InvalidRequest.Code
 			return resp, nil, true
 		})
 		c.Close()
-		require.Contains(t, log.read(), "leaving the group failed; its partitions may stay assigned until the session timeout")
+		require.Contains(t, log.Lines(), "leaving the group failed; its partitions may stay assigned until the session timeout")
 	})
 }
 
@@ -346,18 +346,18 @@ func TestCloseLogsARefusedLeave(t *testing.T) {
 func BenchmarkGroupMember(b *testing.B) {
 	for _, n := range []int32{10_000, 40_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(n, topic))
+			cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(n, Topic))
 			require.NoError(b, err)
 			defer cluster.Close()
 			var closing time.Duration
 			for b.Loop() {
-				c, err := rcconsumer.New(inGroup(kgo.SeedBrokers(cluster.ListenAddrs()...))...)
+				c, err := rcconsumer.New(InGroup(kgo.SeedBrokers(cluster.ListenAddrs()...))...)
 				require.NoError(b, err)
 				for id := int32(0); id < n; {
-					if p, _ := c.Position(topic, id); p.CaughtUp() {
+					if p, _ := c.Position(Topic, id); p.CaughtUp() {
 						id++
 					} else {
-						poll(c, 10*time.Millisecond)
+						Poll(c, 10*time.Millisecond)
 					}
 				}
 				began := time.Now()

@@ -14,20 +14,20 @@ import (
 )
 
 func TestRebalanceCallbacksMatchKgo(t *testing.T) {
-	forEachBalancer(t, 4, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-		opts = append(opts, kgo.DisableAutoCommit(), kgo.ConsumeTopics(topic))
-		var ours, ref callbackLog
-		c := env.consumer(append(append(opts, ours.options()...), kgo.ConsumerGroup("rcconsumer"))...)
-		cl := env.kgoClient(append(append(opts, ref.kgoOptions()...), kgo.ConsumerGroup("kgo"))...)
+	ForEachBalancer(t, 4, func(t *testing.T, env *Env, opts []kgo.Opt) {
+		opts = append(opts, kgo.DisableAutoCommit(), kgo.ConsumeTopics(Topic))
+		var ours, ref CallbackLog
+		c := env.Consumer(append(append(opts, ours.Options()...), kgo.ConsumerGroup("rcconsumer"))...)
+		cl := env.KgoClient(append(append(opts, ref.KgoOptions()...), kgo.ConsumerGroup("kgo"))...)
 		same := func(calls int) {
-			eventually(t, "the callbacks", func() bool { return len(ours.all()) >= calls && len(ref.all()) >= calls })
+			Eventually(t, "the callbacks", func() bool { return len(ours.All()) >= calls && len(ref.All()) >= calls })
 			time.Sleep(10 * time.Second)
-			require.Equal(t, ref.summary(), ours.summary())
+			require.Equal(t, ref.Summary(), ours.Summary())
 		}
 		same(1)
 		others := make([]*kgo.Client, 0, 2)
 		for _, g := range []string{"rcconsumer", "kgo"} {
-			others = append(others, env.kgoClient(append(opts, kgo.ConsumerGroup(g))...))
+			others = append(others, env.KgoClient(append(opts, kgo.ConsumerGroup(g))...))
 		}
 		same(2)
 		for _, o := range others {
@@ -74,17 +74,17 @@ func (g *randomGroup) run(ctx context.Context, m *randomMember, rng *rand.Rand) 
 			defer g.mu.Unlock()
 			g.seen[string(r.Value)] = true
 		})
-		at := map[string][]int32{topic: {int32(rng.IntN(3))}}
+		at := map[string][]int32{Topic: {int32(rng.IntN(3))}}
 		switch rng.IntN(6) {
 		case 0:
 			m.PauseFetchPartitions(at)
 		case 1, 2:
-			m.ResumeFetchPartitions(map[string][]int32{topic: {0, 1, 2}})
+			m.ResumeFetchPartitions(map[string][]int32{Topic: {0, 1, 2}})
 		case 3:
 			fs.EachPartition(func(p kgo.FetchTopicPartition) {
 				if n := len(p.Records); n > 0 {
 					back := p.Records[rng.IntN(n)]
-					m.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {p.Partition: {Epoch: back.LeaderEpoch, Offset: max(0, back.Offset-int64(rng.IntN(4)))}}})
+					m.SetOffsets(map[string]map[int32]kgo.EpochOffset{Topic: {p.Partition: {Epoch: back.LeaderEpoch, Offset: max(0, back.Offset-int64(rng.IntN(4)))}}})
 				}
 			})
 		}
@@ -92,7 +92,7 @@ func (g *randomGroup) run(ctx context.Context, m *randomMember, rng *rand.Rand) 
 		_ = m.CommitUncommittedOffsets(context.WithoutCancel(ctx))
 		m.AllowRebalance()
 	}
-	m.ResumeFetchPartitions(map[string][]int32{topic: {0, 1, 2}})
+	m.ResumeFetchPartitions(map[string][]int32{Topic: {0, 1, 2}})
 }
 
 func (m *randomMember) leave() {
@@ -113,12 +113,12 @@ func (g *randomGroup) values() (all []string) {
 }
 
 func TestRandomGroupActivityMatchesKgo(t *testing.T) {
-	forEachBalancerWithCommits(t, 3, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-		opts = append(opts, kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll())
+	ForEachBalancerWithCommits(t, 3, func(t *testing.T, env *Env, opts []kgo.Opt) {
+		opts = append(opts, kgo.ConsumeTopics(Topic), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll())
 		kinds := map[string]func(...kgo.Opt) memberAPI{
-			"rcconsumer": func(o ...kgo.Opt) memberAPI { return env.consumer(o...) },
+			"rcconsumer": func(o ...kgo.Opt) memberAPI { return env.Consumer(o...) },
 			"kgo": func(o ...kgo.Opt) memberAPI {
-				return env.kgoClient(append(o, kgo.FetchIsolationLevel(kgo.ReadCommitted()))...)
+				return env.KgoClient(append(o, kgo.FetchIsolationLevel(kgo.ReadCommitted()))...)
 			},
 		}
 		groups := newRandomGroups(kinds)
@@ -133,12 +133,12 @@ func TestRandomGroupActivityMatchesKgo(t *testing.T) {
 					g.join(kinds[group](append(opts, kgo.ConsumerGroup(group))...), uint64(round))
 				}
 			}
-			env.produceNumbers(3, 8*round+1, 8*round+8)
-			env.sleep(2 * time.Second)
+			env.ProduceNumbers(3, 8*round+1, 8*round+8)
+			env.Sleep(2 * time.Second)
 		}
-		want := numbers(1, 80)
+		want := Numbers(1, 80)
 		slices.Sort(want)
-		for deadline := time.Now().Add(testTimeout); len(groups["rcconsumer"].values())+len(groups["kgo"].values()) < 160 && time.Now().Before(deadline); {
+		for deadline := time.Now().Add(Timeout); len(groups["rcconsumer"].values())+len(groups["kgo"].values()) < 160 && time.Now().Before(deadline); {
 			time.Sleep(10 * time.Millisecond)
 		}
 		for group, g := range groups {
@@ -161,29 +161,29 @@ func newRandomGroups(kinds map[string]func(...kgo.Opt) memberAPI) map[string]*ra
 // If the underlying kgo client consumed, it would open fetch sessions and send
 // extra ListOffsets requests. Neither may happen, even across rebalances.
 func TestUnderlyingClientDoesNotFetchInGroup(t *testing.T) {
-	forEachBalancer(t, 2, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-		hook := &countingHook{}
-		c := env.consumer(inGroup(append(opts, kgo.WithHooks(hook), kgo.ClientID("member"))...)...)
-		env.produceNumbers(2, 1, 8)
-		require.Len(t, read(t, c, 8), 8)
-		other := env.kgoClient(inGroup(append(opts, kgo.DisableAutoCommit())...)...)
-		shared := func() bool { return len(assignment(c)) == 1 }
-		eventually(t, "the other member to join", func() bool { poll(c, 100*time.Millisecond); return shared() })
+	ForEachBalancer(t, 2, func(t *testing.T, env *Env, opts []kgo.Opt) {
+		hook := &CountingHook{}
+		c := env.Consumer(InGroup(append(opts, kgo.WithHooks(hook), kgo.ClientID("member"))...)...)
+		env.ProduceNumbers(2, 1, 8)
+		require.Len(t, Read(t, c, 8), 8)
+		other := env.KgoClient(InGroup(append(opts, kgo.DisableAutoCommit())...)...)
+		shared := func() bool { return len(Assignment(c)) == 1 }
+		Eventually(t, "the other member to join", func() bool { Poll(c, 100*time.Millisecond); return shared() })
 		other.Close()
-		eventually(t, "the other member to leave", func() bool { poll(c, 100*time.Millisecond); return len(assignment(c)) == 2 })
+		Eventually(t, "the other member to leave", func() bool { Poll(c, 100*time.Millisecond); return len(Assignment(c)) == 2 })
 		time.Sleep(10 * time.Second)
 		stats := c.Stats()
 		require.NotEmpty(t, stats)
-		hook.locked(func() {
-			require.LessOrEqual(t, hook.written[int16(kmsg.OffsetForLeaderEpoch)], 4, "at most one offset validation per assigned partition")
-			require.LessOrEqual(t, hook.written[int16(kmsg.ListOffsets)], 4, "at most one start and end lookup per partition")
+		hook.Locked(func() {
+			require.LessOrEqual(t, hook.Written[int16(kmsg.OffsetForLeaderEpoch)], 4, "at most one offset validation per assigned partition")
+			require.LessOrEqual(t, hook.Written[int16(kmsg.ListOffsets)], 4, "at most one start and end lookup per partition")
 		})
 		env.Lock()
 		defer env.Unlock()
-		require.NotZero(t, hook.written[int16(kmsg.Fetch)])
-		for _, f := range env.fetches {
-			if f.req.IsolationLevel == 1 { // excludes the other member, which is read_uncommitted
-				require.Equal(t, []int32{0, -1}, []int32{f.req.SessionID, f.req.SessionEpoch})
+		require.NotZero(t, hook.Written[int16(kmsg.Fetch)])
+		for _, f := range env.Fetches {
+			if f.Req.IsolationLevel == 1 { // excludes the other member, which is read_uncommitted
+				require.Equal(t, []int32{0, -1}, []int32{f.Req.SessionID, f.Req.SessionEpoch})
 			}
 		}
 	}, "range", "KIP-848")

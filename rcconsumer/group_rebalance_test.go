@@ -16,16 +16,16 @@ import (
 )
 
 // commitPolled commits the polled records, like a poll loop with manual commits.
-func commitPolled(m *member, _ kgo.Fetches) { _ = m.CommitUncommittedOffsets(m.t.Context()) }
+func commitPolled(m *Member, _ kgo.Fetches) { _ = m.CommitUncommittedOffsets(m.T.Context()) }
 
 // requireNoDuplicates requires that no record was consumed twice. This holds for
 // members that commit before they allow a rebalance.
-func requireNoDuplicates(t *testing.T, members ...*member) {
+func requireNoDuplicates(t *testing.T, members ...*Member) {
 	t.Helper()
 	seen := make(map[string]bool)
 	for i, m := range members {
-		for _, r := range m.consumed() {
-			at := fmt.Sprintf("%s@%d", r.key, r.offset)
+		for _, r := range m.Consumed() {
+			at := fmt.Sprintf("%s@%d", r.Key, r.Offset)
 			require.False(t, seen[at], "member %d read %s again", i, at)
 			seen[at] = true
 		}
@@ -33,31 +33,31 @@ func requireNoDuplicates(t *testing.T, members ...*member) {
 }
 
 func TestRebalancesDeliverEachRecordOnce(t *testing.T) {
-	forEachBalancerWithCommits(t, 4, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+	ForEachBalancerWithCommits(t, 4, func(t *testing.T, env *Env, opts []kgo.Opt) {
 		opts = append(opts, kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll())
-		a := env.join(commitPolled, opts...)
-		env.produceNumbers(4, 1, 40)
-		requireConsumed(t, numbers(1, 40), a)
-		b := env.join(commitPolled, opts...)
-		waitForBalance(t, 4, a.Consumer, b.Consumer)
-		env.produceNumbers(4, 41, 60)
-		c := env.join(commitPolled, opts...)
-		env.produceNumbers(4, 61, 80)
-		requireConsumed(t, numbers(1, 80), a, b, c)
-		waitForBalance(t, 4, a.Consumer, b.Consumer, c.Consumer)
-		a.leave()
-		env.produceNumbers(4, 81, 100)
-		requireConsumed(t, numbers(1, 100), a, b, c)
-		waitForBalance(t, 4, b.Consumer, c.Consumer)
-		b.leave()
-		env.produceNumbers(4, 101, 110)
-		requireConsumed(t, numbers(1, 110), a, b, c)
+		a := env.Join(commitPolled, opts...)
+		env.ProduceNumbers(4, 1, 40)
+		RequireConsumed(t, Numbers(1, 40), a)
+		b := env.Join(commitPolled, opts...)
+		WaitForBalance(t, 4, a.Consumer, b.Consumer)
+		env.ProduceNumbers(4, 41, 60)
+		c := env.Join(commitPolled, opts...)
+		env.ProduceNumbers(4, 61, 80)
+		RequireConsumed(t, Numbers(1, 80), a, b, c)
+		WaitForBalance(t, 4, a.Consumer, b.Consumer, c.Consumer)
+		a.Leave()
+		env.ProduceNumbers(4, 81, 100)
+		RequireConsumed(t, Numbers(1, 100), a, b, c)
+		WaitForBalance(t, 4, b.Consumer, c.Consumer)
+		b.Leave()
+		env.ProduceNumbers(4, 101, 110)
+		RequireConsumed(t, Numbers(1, 110), a, b, c)
 		requireNoDuplicates(t, a, b, c)
 		for p := range int32(4) {
-			eventually(t, "the commits", func() bool { return env.committed(p) == env.PartitionInfo(topic, p).HighWatermark })
+			Eventually(t, "the commits", func() bool { return env.Committed(p) == env.PartitionInfo(Topic, p).HighWatermark })
 		}
-		for _, m := range []*member{a, b, c} {
-			require.Empty(t, m.pollErrors())
+		for _, m := range []*Member{a, b, c} {
+			require.Empty(t, m.PollErrors())
 		}
 	})
 }
@@ -65,69 +65,69 @@ func TestRebalancesDeliverEachRecordOnce(t *testing.T) {
 // With auto-commit and without BlockRebalanceOnPoll, a crash still loses no
 // records.
 func TestMemberCrashRedeliversOnlyUncommittedRecords(t *testing.T) {
-	forEachBalancer(t, 3, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+	ForEachBalancer(t, 3, func(t *testing.T, env *Env, opts []kgo.Opt) {
 		opts = append(opts, kgo.SessionTimeout(6*time.Second), kgo.RebalanceTimeout(3*time.Second))
 		env.SetGroupConfigs("g", map[string]string{"consumer.session.timeout.ms": "6000"})
-		link := env.newLink()
-		a := env.join(nil, append(opts, link.Option(), kgo.RetryTimeout(time.Second))...)
-		env.produceNumbers(3, 1, 30)
-		requireConsumed(t, numbers(1, 30), a)
+		link := env.NewLink()
+		a := env.Join(nil, append(opts, link.Option(), kgo.RetryTimeout(time.Second))...)
+		env.ProduceNumbers(3, 1, 30)
+		RequireConsumed(t, Numbers(1, 30), a)
 		time.Sleep(11 * time.Second) // two auto-commits
 		at := make(map[string]int64)
 		for p := range int32(3) {
-			at[fmt.Sprintf("%s/%d", topic, p)] = env.committed(p)
-			require.Equal(t, env.PartitionInfo(topic, p).HighWatermark, env.committed(p))
+			at[fmt.Sprintf("%s/%d", Topic, p)] = env.Committed(p)
+			require.Equal(t, env.PartitionInfo(Topic, p).HighWatermark, env.Committed(p))
 		}
-		env.produceNumbers(3, 31, 45)
-		requireConsumed(t, numbers(1, 45), a)
+		env.ProduceNumbers(3, 31, 45)
+		RequireConsumed(t, Numbers(1, 45), a)
 		link.Disconnect()
-		a.stopPolling()
-		b := env.join(nil, opts...)
-		requireConsumed(t, numbers(31, 45), b)
-		for _, r := range b.consumed() {
-			require.GreaterOrEqual(t, r.offset, at[r.key])
+		a.StopPolling()
+		b := env.Join(nil, opts...)
+		RequireConsumed(t, Numbers(31, 45), b)
+		for _, r := range b.Consumed() {
+			require.GreaterOrEqual(t, r.Offset, at[r.Key])
 		}
 	}, "range", "sticky", "KIP-848")
 }
 
 func TestRegexGroupConsumesNewTopic(t *testing.T) {
-	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
 		opts = append(opts, kgo.ConsumeRegex(), kgo.ConsumeTopics("^t.*"), kgo.ConsumeExcludeTopics("^t-no"), kgo.MetadataMaxAge(2*time.Second))
-		a, b := env.join(nil, opts...), env.join(nil, opts...)
-		env.produce(topic, 0, "1")
-		requireConsumed(t, []string{"1"}, a, b)
+		a, b := env.Join(nil, opts...), env.Join(nil, opts...)
+		env.Produce(Topic, 0, "1")
+		RequireConsumed(t, []string{"1"}, a, b)
 		require.NoError(t, env.CreateTopic("t-later", 2, nil))
 		require.NoError(t, env.CreateTopic("t-no", 1, nil))
-		env.produce("t-no", 0, "never")
-		env.beginTxn("t-later", 0, "2")(true)
-		env.produce("t-later", 1, "3")
-		requireConsumed(t, numbers(1, 3), a, b)
-		waitForBalance(t, 3, a.Consumer, b.Consumer)
+		env.Produce("t-no", 0, "never")
+		env.BeginTxn("t-later", 0, "2")(true)
+		env.Produce("t-later", 1, "3")
+		RequireConsumed(t, Numbers(1, 3), a, b)
+		WaitForBalance(t, 3, a.Consumer, b.Consumer)
 	})
 }
 
 // Source: KIP-345.
 func TestStaticMemberRejoinsWithoutRebalance(t *testing.T) {
-	forEachBalancer(t, 4, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-		var log callbackLog
-		other := env.join(nil, append(append(opts, log.options()...), kgo.InstanceID("stays"))...)
-		waitForBalance(t, 4, other.Consumer)
+	ForEachBalancer(t, 4, func(t *testing.T, env *Env, opts []kgo.Opt) {
+		var log CallbackLog
+		other := env.Join(nil, append(append(opts, log.Options()...), kgo.InstanceID("stays"))...)
+		WaitForBalance(t, 4, other.Consumer)
 		restartOpts := append(opts, kgo.InstanceID("returns")) // joins only once, so its metadata is the same after the restart
-		before := env.join(nil, restartOpts...)
-		waitForBalance(t, 4, other.Consumer, before.Consumer)
-		env.produceNumbers(4, 1, 20)
-		requireConsumed(t, numbers(1, 20), other, before)
-		own := assignment(before.Consumer)
+		before := env.Join(nil, restartOpts...)
+		WaitForBalance(t, 4, other.Consumer, before.Consumer)
+		env.ProduceNumbers(4, 1, 20)
+		RequireConsumed(t, Numbers(1, 20), other, before)
+		own := Assignment(before.Consumer)
 		time.Sleep(11 * time.Second) // wait for auto-commit
-		calls := len(log.all())
-		before.leave()
-		after := env.join(nil, restartOpts...)
-		eventually(t, "the static member to rejoin", func() bool { return len(assignment(after.Consumer)) > 0 })
-		require.Equal(t, own, assignment(after.Consumer))
-		env.produceNumbers(4, 21, 40)
-		requireConsumed(t, numbers(1, 40), other, before, after)
+		calls := len(log.All())
+		before.Leave()
+		after := env.Join(nil, restartOpts...)
+		Eventually(t, "the static member to rejoin", func() bool { return len(Assignment(after.Consumer)) > 0 })
+		require.Equal(t, own, Assignment(after.Consumer))
+		env.ProduceNumbers(4, 21, 40)
+		RequireConsumed(t, Numbers(1, 40), other, before, after)
 		requireNoDuplicates(t, other, before, after)
-		require.Len(t, log.all(), calls)
+		require.Len(t, log.All(), calls)
 	})
 }
 
@@ -171,40 +171,40 @@ func (o *ownershipTracker) callback(name string, assigned bool) func(context.Con
 }
 
 func TestPartitionHasOneOwnerAtATime(t *testing.T) {
-	forEachBalancerWithCommits(t, 5, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+	ForEachBalancerWithCommits(t, 5, func(t *testing.T, env *Env, opts []kgo.Opt) {
 		tracker := &ownershipTracker{owners: make(map[string]string)}
 		opts = append(opts, kgo.DisableAutoCommit())
 		rng := rand.New(rand.NewPCG(7, 7))
-		work := func(m *member, fs kgo.Fetches) {
+		work := func(m *Member, fs kgo.Fetches) {
 			fs.EachRecord(func(r *kgo.Record) {
 				// With kgo.BlockRebalanceOnPoll, the member still owns every polled
 				// partition.
 				tracker.mu.Lock()
 				defer tracker.mu.Unlock()
-				if k := fmt.Sprintf("%s/%d", r.Topic, r.Partition); tracker.owners[k] != m.name {
-					tracker.violations = append(tracker.violations, fmt.Sprintf("%s consumed %s, which %q owns", m.name, k, tracker.owners[k]))
+				if k := fmt.Sprintf("%s/%d", r.Topic, r.Partition); tracker.owners[k] != m.Name {
+					tracker.violations = append(tracker.violations, fmt.Sprintf("%s consumed %s, which %q owns", m.Name, k, tracker.owners[k]))
 				}
 			})
 		}
-		var all, active []*member
+		var all, active []*Member
 		join := func(i int) {
 			name := fmt.Sprint("m", i)
-			m := env.joinAs(name, work, append(append(opts, kgo.BlockRebalanceOnPoll()), tracker.options(name)...)...)
+			m := env.JoinAs(name, work, append(append(opts, kgo.BlockRebalanceOnPoll()), tracker.options(name)...)...)
 			all, active = append(all, m), append(active, m)
 		}
 		join(0)
 		for i := 1; i <= 8; i++ {
 			if len(active) > 1 && rng.IntN(2) == 0 {
 				k := rng.IntN(len(active))
-				active[k].leave()
+				active[k].Leave()
 				active = append(active[:k], active[k+1:]...)
 			} else {
 				join(i)
 			}
-			env.produceNumbers(5, 5*i-4, 5*i)
-			env.sleep(time.Duration(rng.IntN(3000)) * time.Millisecond)
+			env.ProduceNumbers(5, 5*i-4, 5*i)
+			env.Sleep(time.Duration(rng.IntN(3000)) * time.Millisecond)
 		}
-		requireConsumed(t, numbers(1, 40), all...)
+		RequireConsumed(t, Numbers(1, 40), all...)
 		tracker.mu.Lock()
 		defer tracker.mu.Unlock()
 		require.Empty(t, tracker.violations)
@@ -213,8 +213,8 @@ func TestPartitionHasOneOwnerAtATime(t *testing.T) {
 
 // memberCalls returns a call of each method that is safe to use at any time.
 func memberCalls(ctx context.Context, c *rcconsumer.Consumer) []func() {
-	at := map[string]map[int32]kgo.EpochOffset{topic: {0: {Epoch: -1, Offset: 1}, 9: {Offset: 1}}}
-	ids := map[string][]int32{topic: {0, 1}}
+	at := map[string]map[int32]kgo.EpochOffset{Topic: {0: {Epoch: -1, Offset: 1}, 9: {Offset: 1}}}
+	ids := map[string][]int32{Topic: {0, 1}}
 	ignore := func(*rcconsumer.Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {}
 	var mu sync.Mutex
 	var last []*kgo.Record
@@ -235,10 +235,10 @@ func memberCalls(ctx context.Context, c *rcconsumer.Consumer) []func() {
 	}
 	return []func(){
 		func() { keep(c.PollFetches(soon())) },
-		func() { keep(c.PollRecords(noWait, 3)) },
+		func() { keep(c.PollRecords(NoWait, 3)) },
 		c.AllowRebalance, c.ForceRebalance,
 		func() { c.SetOffsets(at) },
-		func() { c.PauseFetchTopics(topic); c.ResumeFetchTopics(topic) },
+		func() { c.PauseFetchTopics(Topic); c.ResumeFetchTopics(Topic) },
 		func() { c.PauseFetchPartitions(ids); c.ResumeFetchPartitions(ids) },
 		func() { c.MarkCommitRecords(kept()...) },
 		func() { c.MarkCommitOffsets(at) },
@@ -248,7 +248,7 @@ func memberCalls(ctx context.Context, c *rcconsumer.Consumer) []func() {
 		func() { c.CommitOffsets(ctx, at, ignore) },
 		func() { c.CommitOffsetsSync(ctx, at, ignore) },
 		func() { c.UncommittedOffsets(); c.CommittedOffsets(); c.MarkedOffsets() },
-		func() { c.Position(topic, 0); c.Positions(); c.Stats(); c.GroupMetadata() },
+		func() { c.Position(Topic, 0); c.Positions(); c.Stats(); c.GroupMetadata() },
 		func() { c.UpdateFetchMaxBytes(1<<20, 1<<20) },
 	}
 }
@@ -263,10 +263,10 @@ func TestConcurrentCallsDuringRebalances(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			env := newTestEnv(t, 1, 3, func() {})
+			env := NewEnv(t, 1, 3, func() {})
 			opts := append(opts, kgo.HeartbeatInterval(50*time.Millisecond), kgo.AutoCommitInterval(100*time.Millisecond), kgo.RebalanceTimeout(2*time.Second))
-			env.produceNumbers(3, 1, 20)
-			c := env.consumer(inGroup(opts...)...)
+			env.ProduceNumbers(3, 1, 20)
+			c := env.Consumer(InGroup(opts...)...)
 			ctx, cancel := context.WithCancel(t.Context())
 			var busy sync.WaitGroup
 			for _, fn := range memberCalls(ctx, c) {
@@ -278,10 +278,10 @@ func TestConcurrentCallsDuringRebalances(t *testing.T) {
 				})
 			}
 			for i := range 4 {
-				m := env.join(nil, opts...)
-				env.produceNumbers(3, 21+i, 21+i)
+				m := env.Join(nil, opts...)
+				env.ProduceNumbers(3, 21+i, 21+i)
 				time.Sleep(200 * time.Millisecond)
-				m.leave()
+				m.Leave()
 			}
 			c.CloseAllowingRebalance()
 			time.Sleep(100 * time.Millisecond)
@@ -295,15 +295,15 @@ func TestConcurrentCallsDuringRebalances(t *testing.T) {
 // To a group leader without an assignment, a topic recreated with more
 // partitions looks like added partitions.
 func TestIdleGroupLeaderSeesNewPartitionsOnRebalance(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		var members []*member
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		var members []*Member
 		for _, id := range []string{"z", "a"} { // z leads, a gets the only partition
-			members = append(members, env.join(nil, kgo.ClientID(id), kgo.Balancers(kgo.RangeBalancer()), manualCommit))
-			env.sleep(20 * time.Second)
+			members = append(members, env.Join(nil, kgo.ClientID(id), kgo.Balancers(kgo.RangeBalancer()), ManualCommit))
+			env.Sleep(20 * time.Second)
 		}
-		require.Empty(t, assignment(members[0].Consumer))
-		env.addPartitions(topic, 4)
+		require.Empty(t, Assignment(members[0].Consumer))
+		env.AddPartitions(Topic, 4)
 		members[1].ForceRebalance()
-		waitForBalance(t, 4, members[0].Consumer, members[1].Consumer)
+		WaitForBalance(t, 4, members[0].Consumer, members[1].Consumer)
 	})
 }

@@ -12,58 +12,58 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// startFrom assigns partition 0 of [topic], starting at o.
-func startFrom(o kgo.Offset) kgo.Opt {
-	return kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: o}})
+// StartFrom assigns partition 0 of [Topic], starting at o.
+func StartFrom(o kgo.Offset) kgo.Opt {
+	return kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{Topic: {0: o}})
 }
 
-// startAt is startFrom with an exact offset.
-func startAt(offset int64) kgo.Opt { return startFrom(kgo.NewOffset().At(offset)) }
+// StartAt is StartFrom with an exact offset.
+func StartAt(offset int64) kgo.Opt { return StartFrom(kgo.NewOffset().At(offset)) }
 
-// atEpoch assigns partition 0 at an offset with a leader epoch.
-func atEpoch(offset int64, epoch int32) kgo.Opt {
-	return startFrom(kgo.NewOffset().At(offset).WithEpoch(epoch))
+// AtEpoch assigns partition 0 at an offset with a leader epoch.
+func AtEpoch(offset int64, epoch int32) kgo.Opt {
+	return StartFrom(kgo.NewOffset().At(offset).WithEpoch(epoch))
 }
 
-// firstPartitions assigns the first n partitions of [topic] at offset 0.
-func firstPartitions(n int32) kgo.Opt {
+// FirstPartitions assigns the first n partitions of [Topic] at offset 0.
+func FirstPartitions(n int32) kgo.Opt {
 	from := make(map[int32]kgo.Offset)
 	for i := range n {
 		from[i] = kgo.NewOffset().At(0)
 	}
-	return kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: from})
+	return kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{Topic: from})
 }
 
-func partition0At(o kgo.Offset) map[string]map[int32]kgo.Offset {
-	return map[string]map[int32]kgo.Offset{topic: {0: o}}
+func Partition0At(o kgo.Offset) map[string]map[int32]kgo.Offset {
+	return map[string]map[int32]kgo.Offset{Topic: {0: o}}
 }
 
-func exactly(offset int64) kgo.Offset { return kgo.NewOffset().At(offset) }
+func Exactly(offset int64) kgo.Offset { return kgo.NewOffset().At(offset) }
 
-var fastMetadata = []kgo.Opt{kgo.MetadataMaxAge(2 * time.Second), kgo.MetadataMinAge(time.Second)}
+var FastMetadata = []kgo.Opt{kgo.MetadataMaxAge(2 * time.Second), kgo.MetadataMinAge(time.Second)}
 
-// seek sets the position of partition 0 of [topic].
-func seek(c *rcconsumer.Consumer, offset int64) {
-	c.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {0: {Epoch: -1, Offset: offset}}})
+// Seek sets the position of partition 0 of [Topic].
+func Seek(c *rcconsumer.Consumer, offset int64) {
+	c.SetOffsets(map[string]map[int32]kgo.EpochOffset{Topic: {0: {Epoch: -1, Offset: offset}}})
 }
 
-// remove unassigns partition 0 of [topic].
-func remove(c directClient) { c.RemoveConsumePartitions(map[string][]int32{topic: {0}}) }
+// Remove unassigns partition 0 of [Topic].
+func Remove(c DirectClient) { c.RemoveConsumePartitions(map[string][]int32{Topic: {0}}) }
 
-// purge stops consuming [topic].
-func purge(c directClient) { c.PurgeTopicsFromConsuming(topic) }
+// Purge stops consuming [Topic].
+func Purge(c DirectClient) { c.PurgeTopicsFromConsuming(Topic) }
 
-// position returns the position of partition 0 of [topic].
-func position(c *rcconsumer.Consumer) rcconsumer.Position {
-	p, _ := c.Position(topic, 0)
+// Position returns the position of partition 0 of [Topic].
+func Position(c *rcconsumer.Consumer) rcconsumer.Position {
+	p, _ := c.Position(Topic, 0)
 	return p
 }
 
-// lagOf returns the lag of the first assigned partition.
-func lagOf(c *rcconsumer.Consumer) rcconsumer.PartitionLag { return c.Lag()[0] }
+// LagOf returns the lag of the first assigned partition.
+func LagOf(c *rcconsumer.Consumer) rcconsumer.PartitionLag { return c.Lag()[0] }
 
-// assignment returns the partitions of c as sorted "topic/partition" strings.
-func assignment(c *rcconsumer.Consumer) (all []string) {
+// Assignment returns the partitions of c as sorted "topic/partition" strings.
+func Assignment(c *rcconsumer.Consumer) (all []string) {
 	for topic, ps := range c.Positions() {
 		for id := range ps {
 			all = append(all, fmt.Sprintf("%s/%d", topic, id))
@@ -73,12 +73,12 @@ func assignment(c *rcconsumer.Consumer) (all []string) {
 	return all
 }
 
-// requireUnassigned requires that c has no partitions or buffered data, and
+// RequireUnassigned requires that c has no partitions or buffered data, and
 // sends no fetches.
-func (env *testEnv) requireUnassigned(t *testing.T, c *rcconsumer.Consumer) {
+func (env *Env) RequireUnassigned(t *testing.T, c *rcconsumer.Consumer) {
 	t.Helper()
-	requireEmptyPoll(t, c, 5*time.Second)
-	require.Zero(t, env.fetchesDuring(10*time.Second), "fetches")
+	RequireEmptyPoll(t, c, 5*time.Second)
+	require.Zero(t, env.FetchesDuring(10*time.Second), "fetches")
 	require.Empty(t, c.Positions())
 	require.Zero(t, c.BufferedFetchBytes())
 }

@@ -12,47 +12,47 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// callbackLog records rebalance callbacks.
-type callbackLog struct {
+// CallbackLog records rebalance callbacks.
+type CallbackLog struct {
 	mu    sync.Mutex
-	calls []callbackCall
+	calls []CallbackCall
 }
 
-type callbackCall struct {
-	kind string
-	ids  map[string][]int32
+type CallbackCall struct {
+	Kind       string
+	Partitions map[string][]int32
 }
 
-func (l *callbackLog) callback(kind string) func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
-	return func(_ context.Context, _ *rcconsumer.Consumer, ids map[string][]int32) { l.add(kind, ids) }
+func (l *CallbackLog) Callback(kind string) func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
+	return func(_ context.Context, _ *rcconsumer.Consumer, ids map[string][]int32) { l.Add(kind, ids) }
 }
 
-func (l *callbackLog) add(kind string, ids map[string][]int32) {
+func (l *CallbackLog) Add(kind string, ids map[string][]int32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, ps := range ids {
 		slices.Sort(ps)
 	}
-	l.calls = append(l.calls, callbackCall{kind, ids})
+	l.calls = append(l.calls, CallbackCall{kind, ids})
 }
 
-// all returns the calls that had partitions.
-func (l *callbackLog) all() (named []callbackCall) {
+// All returns the calls that had partitions.
+func (l *CallbackLog) All() (named []CallbackCall) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, c := range l.calls {
-		if len(c.ids) > 0 {
+		if len(c.Partitions) > 0 {
 			named = append(named, c)
 		}
 	}
 	return named
 }
 
-// partitions returns the partitions passed to callbacks of one kind.
-func (l *callbackLog) partitions(kind string) (ids []int32) {
-	for _, c := range l.all() {
-		if c.kind == kind {
-			for _, ps := range c.ids {
+// Partitions returns the partitions passed to callbacks of one kind.
+func (l *CallbackLog) Partitions(kind string) (ids []int32) {
+	for _, c := range l.All() {
+		if c.Kind == kind {
+			for _, ps := range c.Partitions {
 				ids = append(ids, ps...)
 			}
 		}
@@ -60,38 +60,38 @@ func (l *callbackLog) partitions(kind string) (ids []int32) {
 	return ids
 }
 
-func (l *callbackLog) options() []kgo.Opt {
+func (l *CallbackLog) Options() []kgo.Opt {
 	return []kgo.Opt{
-		rcconsumer.OnPartitionsAssigned(l.callback("assigned")),
-		rcconsumer.OnPartitionsRevoked(l.callback("revoked")),
-		rcconsumer.OnPartitionsLost(l.callback("lost")),
+		rcconsumer.OnPartitionsAssigned(l.Callback("assigned")),
+		rcconsumer.OnPartitionsRevoked(l.Callback("revoked")),
+		rcconsumer.OnPartitionsLost(l.Callback("lost")),
 	}
 }
 
-// kinds returns the kind of each call that had partitions.
-func (l *callbackLog) kinds() (kinds []string) {
-	for _, c := range l.all() {
-		kinds = append(kinds, c.kind)
+// Kinds returns the kind of each call that had partitions.
+func (l *CallbackLog) Kinds() (kinds []string) {
+	for _, c := range l.All() {
+		kinds = append(kinds, c.Kind)
 	}
 	return kinds
 }
 
-// kgoOptions is the equivalent of options for a kgo.Client.
-func (l *callbackLog) kgoOptions() []kgo.Opt {
+// KgoOptions is the equivalent of options for a kgo.Client.
+func (l *CallbackLog) KgoOptions() []kgo.Opt {
 	note := func(kind string) func(context.Context, *kgo.Client, map[string][]int32) {
-		return func(_ context.Context, _ *kgo.Client, ids map[string][]int32) { l.add(kind, ids) }
+		return func(_ context.Context, _ *kgo.Client, ids map[string][]int32) { l.Add(kind, ids) }
 	}
 	return []kgo.Opt{
 		kgo.OnPartitionsAssigned(note("assigned")), kgo.OnPartitionsRevoked(note("revoked")), kgo.OnPartitionsLost(note("lost")),
 	}
 }
 
-// summary lists the kind and partition count of each call. It omits the
+// Summary lists the kind and partition count of each call. It omits the
 // partition IDs, which depend on random member IDs.
-func (l *callbackLog) summary() string {
+func (l *CallbackLog) Summary() string {
 	var b strings.Builder
-	for _, c := range l.all() {
-		fmt.Fprintf(&b, "%s %d; ", c.kind, len(c.ids[topic]))
+	for _, c := range l.All() {
+		fmt.Fprintf(&b, "%s %d; ", c.Kind, len(c.Partitions[Topic]))
 	}
 	return b.String()
 }

@@ -15,9 +15,9 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// newConsumer returns a Consumer with ReturnOnProgress that is closed when the
+// NewConsumer returns a Consumer with ReturnOnProgress that is closed when the
 // test ends.
-func newConsumer(t *testing.T, c *kafkatest.Cluster, opts ...kgo.Opt) *rcconsumer.Consumer {
+func NewConsumer(t *testing.T, c *kafkatest.Cluster, opts ...kgo.Opt) *rcconsumer.Consumer {
 	t.Helper()
 	base := []kgo.Opt{kgo.SeedBrokers(c.Addrs()...), rcconsumer.ReturnOnProgress(), kgo.MetadataMinAge(50 * time.Millisecond)}
 	consumer, err := rcconsumer.New(append(base, opts...)...)
@@ -26,8 +26,8 @@ func newConsumer(t *testing.T, c *kafkatest.Cluster, opts ...kgo.Opt) *rcconsume
 	return consumer
 }
 
-// nameCoordinatedBy returns a group or transactional ID whose coordinator is the broker.
-func nameCoordinatedBy(t *testing.T, broker int32, find func(context.Context, ...string) kadm.FindCoordinatorResponses) (name string) {
+// NameCoordinatedBy returns a group or transactional ID whose coordinator is the broker.
+func NameCoordinatedBy(t *testing.T, broker int32, find func(context.Context, ...string) kadm.FindCoordinatorResponses) (name string) {
 	t.Helper()
 	kafkatest.Wait(t, fmt.Sprint("a name at coordinator ", broker), func(ctx context.Context) (string, bool) {
 		name = kafkatest.Name(t)
@@ -37,99 +37,99 @@ func nameCoordinatedBy(t *testing.T, broker int32, find func(context.Context, ..
 	return name
 }
 
-type logRecord struct {
+type LogRecord struct {
 	Offset int64
 	Value  string // producer/transaction/index/outcome
 }
 
-// collector accumulates the records and errors that a consumer returns.
-type collector struct {
-	c       *rcconsumer.Consumer
-	records map[string]map[int32][]logRecord
-	errs    []error
-	timeout time.Duration
+// Collector accumulates the records and errors that a consumer returns.
+type Collector struct {
+	Consumer *rcconsumer.Consumer
+	Records  map[string]map[int32][]LogRecord
+	Errors   []error
+	Timeout  time.Duration
 }
 
-func newCollector(c *rcconsumer.Consumer) *collector {
-	return &collector{c: c, records: map[string]map[int32][]logRecord{}, timeout: kafkatest.Timeout}
+func NewCollector(c *rcconsumer.Consumer) *Collector {
+	return &Collector{Consumer: c, Records: map[string]map[int32][]LogRecord{}, Timeout: kafkatest.Timeout}
 }
 
-// poll polls once and requires increasing offsets. It returns a context error
+// Poll polls once and requires increasing offsets. It returns a context error
 // and stores other errors in errs.
-func (col *collector) poll(ctx context.Context, t *testing.T, maxRecords int) error {
+func (col *Collector) Poll(ctx context.Context, t *testing.T, maxRecords int) error {
 	t.Helper()
-	fetches := col.c.PollRecords(ctx, maxRecords)
+	fetches := col.Consumer.PollRecords(ctx, maxRecords)
 	var ctxErr error
 	fetches.EachError(func(_ string, partition int32, err error) {
 		if partition == -1 && ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 			ctxErr = err
 		} else {
-			col.errs = append(col.errs, err)
+			col.Errors = append(col.Errors, err)
 		}
 	})
 	fetches.EachRecord(func(r *kgo.Record) {
-		if col.records[r.Topic] == nil {
-			col.records[r.Topic] = map[int32][]logRecord{}
+		if col.Records[r.Topic] == nil {
+			col.Records[r.Topic] = map[int32][]LogRecord{}
 		}
-		seen := col.records[r.Topic][r.Partition]
+		seen := col.Records[r.Topic][r.Partition]
 		if n := len(seen); n > 0 {
 			require.Greater(t, r.Offset, seen[n-1].Offset, "%s/%d: offsets must increase", r.Topic, r.Partition)
 		}
-		col.records[r.Topic][r.Partition] = append(seen, logRecord{r.Offset, string(r.Value)})
+		col.Records[r.Topic][r.Partition] = append(seen, LogRecord{r.Offset, string(r.Value)})
 	})
 	return ctxErr
 }
 
-// pollFor polls once for up to d. A timeout is not a failure.
-func (col *collector) pollFor(t *testing.T, d time.Duration) {
+// PollFor polls once for up to d. A timeout is not a failure.
+func (col *Collector) PollFor(t *testing.T, d time.Duration) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()
-	_ = col.poll(ctx, t, 0)
+	_ = col.Poll(ctx, t, 0)
 }
 
-// pollUntil polls until done returns true.
-func (col *collector) pollUntil(t *testing.T, desc string, done func() bool) {
+// PollUntil polls until done returns true.
+func (col *Collector) PollUntil(t *testing.T, desc string, done func() bool) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), col.timeout)
+	ctx, cancel := context.WithTimeout(t.Context(), col.Timeout)
 	defer cancel()
 	for !done() {
 		pollCtx, stop := context.WithTimeout(ctx, time.Second) // done may become true while the poll blocks
-		err := col.poll(pollCtx, t, 0)
+		err := col.Poll(pollCtx, t, 0)
 		stop()
 		if ctx.Err() != nil {
-			require.NoError(t, err, "%s; positions %+v, errors %v", desc, col.c.Positions(), col.errs)
+			require.NoError(t, err, "%s; positions %+v, errors %v", desc, col.Consumer.Positions(), col.Errors)
 		}
 	}
 }
 
-// pollTo polls until a partition's position reaches end, and returns its
+// PollTo polls until a partition's position reaches end, and returns its
 // records. Poll errors fail the test.
-func (col *collector) pollTo(t *testing.T, topic string, partition int32, end int64) []logRecord {
+func (col *Collector) PollTo(t *testing.T, topic string, partition int32, end int64) []LogRecord {
 	t.Helper()
-	col.pollUntil(t, fmt.Sprintf("%s/%d: position %d", topic, partition, end), func() bool {
-		require.Empty(t, col.errs)
-		pos, ok := col.c.Position(topic, partition)
+	col.PollUntil(t, fmt.Sprintf("%s/%d: position %d", topic, partition, end), func() bool {
+		require.Empty(t, col.Errors)
+		pos, ok := col.Consumer.Position(topic, partition)
 		return ok && pos.Next >= end
 	})
-	return col.records[topic][partition]
+	return col.Records[topic][partition]
 }
 
-// requireNoRecords polls for d and requires that no records or errors arrive.
-func (col *collector) requireNoRecords(t *testing.T, d time.Duration) {
+// RequireNoRecords polls for d and requires that no records or errors arrive.
+func (col *Collector) RequireNoRecords(t *testing.T, d time.Duration) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()
-	before := col.total()
-	for col.poll(ctx, t, 0) == nil {
-		require.Empty(t, col.errs)
-		require.Equal(t, before, col.total(), "unexpected records")
+	before := col.Total()
+	for col.Poll(ctx, t, 0) == nil {
+		require.Empty(t, col.Errors)
+		require.Equal(t, before, col.Total(), "unexpected records")
 	}
 }
 
-func (col *collector) total() int {
+func (col *Collector) Total() int {
 	n := 0
-	for _, ps := range col.records {
+	for _, ps := range col.Records {
 		for _, lines := range ps {
 			n += len(lines)
 		}

@@ -14,14 +14,14 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// inGroup returns the options to consume [topic] in the test group, followed by
+// InGroup returns the options to consume [Topic] in the test group, followed by
 // opts.
-func inGroup(opts ...kgo.Opt) []kgo.Opt {
-	return append([]kgo.Opt{kgo.ConsumerGroup("g"), kgo.ConsumeTopics(topic)}, opts...)
+func InGroup(opts ...kgo.Opt) []kgo.Opt {
+	return append([]kgo.Opt{kgo.ConsumerGroup("g"), kgo.ConsumeTopics(Topic)}, opts...)
 }
 
-// balancerOpts maps each partition assignment strategy to its options.
-var balancerOpts = map[string][]kgo.Opt{
+// BalancerOpts maps each partition assignment strategy to its options.
+var BalancerOpts = map[string][]kgo.Opt{
 	"range":       {kgo.Balancers(kgo.RangeBalancer())},
 	"round-robin": {kgo.Balancers(kgo.RoundRobinBalancer())},
 	"sticky":      {kgo.Balancers(kgo.StickyBalancer())},
@@ -29,53 +29,53 @@ var balancerOpts = map[string][]kgo.Opt{
 	"KIP-848":     {kgo.ServerSideBalancer()},
 }
 
-// forEachBalancer runs test for the named entries of balancerOpts, or for all
+// ForEachBalancer runs test for the named entries of BalancerOpts, or for all
 // entries if names is empty.
-func forEachBalancer(t *testing.T, partitions int32, test func(*testing.T, *testEnv, []kgo.Opt), names ...string) {
+func ForEachBalancer(t *testing.T, partitions int32, test func(*testing.T, *Env, []kgo.Opt), names ...string) {
 	t.Helper()
 	t.Parallel()
-	for name, opts := range balancerOpts {
+	for name, opts := range BalancerOpts {
 		if len(names) > 0 && !slices.Contains(names, name) {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, partitions, func(t *testing.T, env *testEnv) { test(t, env, opts) })
+			WithEnv(t, 1, partitions, func(t *testing.T, env *Env) { test(t, env, opts) })
 		})
 	}
 }
 
-// forEachBalancerWithCommits is like forEachBalancer, for members that may
+// ForEachBalancerWithCommits is like ForEachBalancer, for members that may
 // commit during a rebalance. The cooperative case uses the real clock, because
 // kgo blocks commits on a mutex during a cooperative join, which stops a
 // synctest clock.
-func forEachBalancerWithCommits(t *testing.T, partitions int32, test func(*testing.T, *testEnv, []kgo.Opt)) {
+func ForEachBalancerWithCommits(t *testing.T, partitions int32, test func(*testing.T, *Env, []kgo.Opt)) {
 	t.Helper()
-	forEachBalancer(t, partitions, test, "range", "round-robin", "sticky", "KIP-848")
+	ForEachBalancer(t, partitions, test, "range", "round-robin", "sticky", "KIP-848")
 	t.Run("cooperative", func(t *testing.T) {
 		t.Parallel()
-		env := newTestEnv(t, 1, partitions, func() {})
-		env.speedup = 10
-		test(t, env, append(balancerOpts["cooperative"], kgo.HeartbeatInterval(100*time.Millisecond), kgo.AutoCommitInterval(500*time.Millisecond)))
+		env := NewEnv(t, 1, partitions, func() {})
+		env.Speedup = 10
+		test(t, env, append(BalancerOpts["cooperative"], kgo.HeartbeatInterval(100*time.Millisecond), kgo.AutoCommitInterval(500*time.Millisecond)))
 	})
 }
 
-// joinedConsumer returns a consumer that has joined the test group and buffered
+// JoinedConsumer returns a consumer that has joined the test group and buffered
 // the available records.
-func (env *testEnv) joinedConsumer(opts ...kgo.Opt) *rcconsumer.Consumer {
-	env.t.Helper()
-	c := env.consumer(append(inGroup(kgo.AutoCommitInterval(commitInterval), kgo.FetchMaxWait(100*time.Millisecond)), opts...)...)
-	time.Sleep(5*commitInterval + settleTime)
+func (env *Env) JoinedConsumer(opts ...kgo.Opt) *rcconsumer.Consumer {
+	env.T.Helper()
+	c := env.Consumer(append(InGroup(kgo.AutoCommitInterval(CommitInterval), kgo.FetchMaxWait(100*time.Millisecond)), opts...)...)
+	time.Sleep(5*CommitInterval + SettleTime)
 	return c
 }
 
-// waitForBalance waits until each of n partitions has exactly one owner and
+// WaitForBalance waits until each of n partitions has exactly one owner and
 // every member owns at least one.
-func waitForBalance(t *testing.T, n int, members ...*rcconsumer.Consumer) {
+func WaitForBalance(t *testing.T, n int, members ...*rcconsumer.Consumer) {
 	t.Helper()
-	eventually(t, "a balanced assignment", func() bool {
+	Eventually(t, "a balanced assignment", func() bool {
 		seen := make(map[string]bool)
 		for _, m := range members {
-			own := assignment(m)
+			own := Assignment(m)
 			for _, p := range own {
 				if seen[p] {
 					return false
@@ -90,15 +90,15 @@ func waitForBalance(t *testing.T, n int, members ...*rcconsumer.Consumer) {
 	})
 }
 
-func adjustOffsets(fn func(map[string]map[int32]kgo.Offset)) kgo.Opt {
+func AdjustOffsets(fn func(map[string]map[int32]kgo.Offset)) kgo.Opt {
 	return kgo.AdjustFetchOffsetsFn(func(_ context.Context, all map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 		fn(all)
 		return all, nil
 	})
 }
 
-// failOffsetFetch fails the next count OffsetFetch requests for the given
-// partitions of [topic]. A count of -1 fails all of them.
-func (env *testEnv) failOffsetFetch(err *kerr.Error, count int, partitions ...int32) {
-	env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Topic: topic, Partitions: partitions, Err: err, Count: count})
+// FailOffsetFetch fails the next count OffsetFetch requests for the given
+// partitions of [Topic]. A count of -1 fails all of them.
+func (env *Env) FailOffsetFetch(err *kerr.Error, count int, partitions ...int32) {
+	env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Topic: Topic, Partitions: partitions, Err: err, Count: count})
 }

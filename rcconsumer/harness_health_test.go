@@ -19,33 +19,33 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
-// healthConsumer is a consumer with a background poll loop and its own link.
-type healthConsumer struct {
+// HealthConsumer is a consumer with a background poll loop and its own link.
+type HealthConsumer struct {
 	*rcconsumer.Consumer
-	link *rctest.Link
+	Link *rctest.Link
 
 	mu   sync.Mutex
 	stop func()  // stops the poll loop
 	errs []error // returned by polls
 }
 
-func (env *testEnv) healthConsumer(opts ...kgo.Opt) *healthConsumer {
-	env.t.Helper()
-	hc := &healthConsumer{link: env.newLink()}
-	hc.Consumer = env.consumer(append(opts, hc.link.Option())...)
-	hc.startPolling()
-	env.t.Cleanup(hc.stopPolling)
+func (env *Env) NewHealthConsumer(opts ...kgo.Opt) *HealthConsumer {
+	env.T.Helper()
+	hc := &HealthConsumer{Link: env.NewLink()}
+	hc.Consumer = env.Consumer(append(opts, hc.Link.Option())...)
+	hc.StartPolling()
+	env.T.Cleanup(hc.StopPolling)
 	return hc
 }
 
-func (hc *healthConsumer) pollErrors() []error {
+func (hc *HealthConsumer) PollErrors() []error {
 	hc.mu.Lock()
 	defer hc.mu.Unlock()
 	return slices.Clone(hc.errs)
 }
 
-// startPolling polls in the background until stopPolling is called.
-func (hc *healthConsumer) startPolling() {
+// StartPolling polls in the background until StopPolling is called.
+func (hc *HealthConsumer) StartPolling() {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {
@@ -67,38 +67,38 @@ func (hc *healthConsumer) startPolling() {
 	hc.stop = func() { cancel(); <-done }
 }
 
-func (hc *healthConsumer) recordErrors(fs kgo.Fetches) {
+func (hc *HealthConsumer) recordErrors(fs kgo.Fetches) {
 	hc.mu.Lock()
 	defer hc.mu.Unlock()
 	fs.EachError(func(_ string, _ int32, err error) { hc.errs = append(hc.errs, err) })
 }
 
-func (hc *healthConsumer) stopPolling() {
+func (hc *HealthConsumer) StopPolling() {
 	hc.mu.Lock()
 	stop := hc.stop
 	hc.mu.Unlock()
 	stop()
 }
 
-// waitForCause waits until Health reports a reason that has the given cause and
+// WaitForCause waits until Health reports a reason that has the given cause and
 // contains the optional text.
-func (hc *healthConsumer) waitForCause(t *testing.T, cause rcconsumer.Cause, text ...string) (h rcconsumer.Health, r rcconsumer.Reason) {
+func (hc *HealthConsumer) WaitForCause(t *testing.T, cause rcconsumer.Cause, text ...string) (h rcconsumer.Health, r rcconsumer.Reason) {
 	t.Helper()
-	for deadline := time.Now().Add(5 * testTimeout); ; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(5 * Timeout); ; time.Sleep(10 * time.Millisecond) {
 		h = hc.Health()
-		checkHealth(t, h)
-		if found, ok := findReason(h, cause); ok && strings.Contains(found.Text, strings.Join(text, "")) {
+		CheckHealth(t, h)
+		if found, ok := FindReason(h, cause); ok && strings.Contains(found.Text, strings.Join(text, "")) {
 			return h, found
 		}
 		require.True(t, time.Now().Before(deadline), "timed out waiting for cause %s: %q", cause, h.Reasons)
 	}
 }
 
-// waitHealthy waits until the consumer is ready and reports no reasons.
-func (hc *healthConsumer) waitHealthy(t *testing.T) {
+// WaitHealthy waits until the consumer is ready and reports no reasons.
+func (hc *HealthConsumer) WaitHealthy(t *testing.T) {
 	t.Helper()
 	var h rcconsumer.Health
-	for deadline := time.Now().Add(5 * testTimeout); ; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(5 * Timeout); ; time.Sleep(10 * time.Millisecond) {
 		if h = hc.Health(); h.Ready && len(h.Details) == 0 {
 			require.True(t, h.Live)
 			return
@@ -107,8 +107,8 @@ func (hc *healthConsumer) waitHealthy(t *testing.T) {
 	}
 }
 
-// findReason returns the first reason with the given cause.
-func findReason(h rcconsumer.Health, cause rcconsumer.Cause) (r rcconsumer.Reason, ok bool) {
+// FindReason returns the first reason with the given cause.
+func FindReason(h rcconsumer.Health, cause rcconsumer.Cause) (r rcconsumer.Reason, ok bool) {
 	i := slices.IndexFunc(h.Details, func(r rcconsumer.Reason) bool { return r.Cause == cause })
 	if i < 0 {
 		return r, false
@@ -116,8 +116,8 @@ func findReason(h rcconsumer.Health, cause rcconsumer.Cause) (r rcconsumer.Reaso
 	return h.Details[i], true
 }
 
-// checkHealth verifies the invariants of a Health value.
-func checkHealth(t *testing.T, h rcconsumer.Health) {
+// CheckHealth verifies the invariants of a Health value.
+func CheckHealth(t *testing.T, h rcconsumer.Health) {
 	t.Helper()
 	require.Len(t, h.Reasons, len(h.Details))
 	require.True(t, h.Live || !h.Ready, "Ready implies Live")
@@ -130,15 +130,15 @@ func checkHealth(t *testing.T, h rcconsumer.Health) {
 	}
 }
 
-func causes(h rcconsumer.Health) (all []rcconsumer.Cause) {
+func Causes(h rcconsumer.Health) (all []rcconsumer.Cause) {
 	for _, d := range h.Details {
 		all = append(all, d.Cause)
 	}
 	return all
 }
 
-// probeHealthz sends a request to the Healthz handler and returns the response.
-func probeHealthz(c *rcconsumer.Consumer, method, target string) *http.Response {
+// ProbeHealthz sends a request to the Healthz handler and returns the response.
+func ProbeHealthz(c *rcconsumer.Consumer, method, target string) *http.Response {
 	mux := http.NewServeMux()
 	mux.Handle("/some/where/", c.Healthz())
 	r := httptest.NewRecorder()
@@ -146,7 +146,7 @@ func probeHealthz(c *rcconsumer.Consumer, method, target string) *http.Response 
 	return r.Result()
 }
 
-func bodyOf(t *testing.T, r *http.Response) string {
+func BodyOf(t *testing.T, r *http.Response) string {
 	t.Helper()
 	body, err := io.ReadAll(r.Body)
 	require.NoError(t, err)

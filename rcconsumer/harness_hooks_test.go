@@ -11,129 +11,129 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// errorHook records the errors passed to OnFetchError.
-type errorHook struct {
+// ErrorHook records the errors passed to OnFetchError.
+type ErrorHook struct {
 	mu  sync.Mutex
-	all []error
+	All []error
 }
 
-func (h *errorHook) OnFetchError(_ string, _ int32, err error) {
+func (h *ErrorHook) OnFetchError(_ string, _ int32, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.all = append(h.all, err)
+	h.All = append(h.All, err)
 }
 
-// errors returns the errors so far.
-func (h *errorHook) errors() []error {
+// Errors returns the errors so far.
+func (h *ErrorHook) Errors() []error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return slices.Clone(h.all)
+	return slices.Clone(h.All)
 }
 
-func (h *errorHook) saw(target error) bool {
+func (h *ErrorHook) Saw(target error) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return slices.ContainsFunc(h.all, func(err error) bool { return errors.Is(err, target) })
+	return slices.ContainsFunc(h.All, func(err error) bool { return errors.Is(err, target) })
 }
 
-func (h *errorHook) first() error {
+func (h *ErrorHook) First() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if len(h.all) == 0 {
+	if len(h.All) == 0 {
 		return nil
 	}
-	return h.all[0]
+	return h.All[0]
 }
 
-func (h *errorHook) count() int {
+func (h *ErrorHook) Count() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return len(h.all)
+	return len(h.All)
 }
 
-// resetHook records offset resets as {from, to} pairs.
-type resetHook struct {
+// ResetHook records offset resets as {from, to} pairs.
+type ResetHook struct {
 	mu     sync.Mutex
 	resets [][2]int64
 }
 
-func (h *resetHook) OnOffsetReset(_ string, _ int32, from, to int64) {
+func (h *ResetHook) OnOffsetReset(_ string, _ int32, from, to int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.resets = append(h.resets, [2]int64{from, to})
 }
 
-func (h *resetHook) all() [][2]int64 {
+func (h *ResetHook) All() [][2]int64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return slices.Clone(h.resets)
 }
 
-// countingHook tallies calls of kgo's hooks.
-type countingHook struct {
-	mu                                    sync.Mutex
-	buffered, unbuffered, polled, started int
-	created, closed                       []*kgo.Client
-	written                               map[int16]int
+// CountingHook tallies calls of kgo's hooks.
+type CountingHook struct {
+	Mu                                    sync.Mutex
+	Buffered, Unbuffered, Polled, Started int
+	Created, Closed                       []*kgo.Client
+	Written                               map[int16]int
 }
 
-func (h *countingHook) locked(fn func()) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+func (h *CountingHook) Locked(fn func()) {
+	h.Mu.Lock()
+	defer h.Mu.Unlock()
 	fn()
 }
 
-func (h *countingHook) OnFetchRecordBuffered(*kgo.Record) { h.locked(func() { h.buffered++ }) }
+func (h *CountingHook) OnFetchRecordBuffered(*kgo.Record) { h.Locked(func() { h.Buffered++ }) }
 
-func (h *countingHook) OnFetchRecordUnbuffered(_ *kgo.Record, polled bool) {
-	h.locked(func() {
-		h.unbuffered++
+func (h *CountingHook) OnFetchRecordUnbuffered(_ *kgo.Record, polled bool) {
+	h.Locked(func() {
+		h.Unbuffered++
 		if polled {
-			h.polled++
+			h.Polled++
 		}
 	})
 }
 
-func (h *countingHook) OnPollStart(context.Context) { h.locked(func() { h.started++ }) }
+func (h *CountingHook) OnPollStart(context.Context) { h.Locked(func() { h.Started++ }) }
 
-func (h *countingHook) OnNewClient(cl *kgo.Client) {
-	h.locked(func() { h.created = append(h.created, cl) })
+func (h *CountingHook) OnNewClient(cl *kgo.Client) {
+	h.Locked(func() { h.Created = append(h.Created, cl) })
 }
 
-func (h *countingHook) OnClientClosed(cl *kgo.Client) {
-	h.locked(func() { h.closed = append(h.closed, cl) })
+func (h *CountingHook) OnClientClosed(cl *kgo.Client) {
+	h.Locked(func() { h.Closed = append(h.Closed, cl) })
 }
 
-func (h *countingHook) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
-	h.locked(func() {
-		if h.written == nil {
-			h.written = make(map[int16]int)
+func (h *CountingHook) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
+	h.Locked(func() {
+		if h.Written == nil {
+			h.Written = make(map[int16]int)
 		}
-		h.written[key]++
+		h.Written[key]++
 	})
 }
 
-// eventLog records events in order.
-type eventLog struct {
+// EventLog records events in order.
+type EventLog struct {
 	mu    sync.Mutex
 	lines []string
 }
 
-func (events *eventLog) logf(format string, args ...any) {
+func (events *EventLog) Logf(format string, args ...any) {
 	events.mu.Lock()
 	defer events.mu.Unlock()
 	events.lines = append(events.lines, fmt.Sprintf(format, args...))
 }
 
-func (events *eventLog) read() []string {
+func (events *EventLog) Lines() []string {
 	events.mu.Lock()
 	defer events.mu.Unlock()
 	return slices.Clone(events.lines)
 }
 
-// warningLog is a kgo.Logger that keeps the messages of warnings and errors.
-type warningLog struct{ eventLog }
+// WarningLog is a kgo.Logger that keeps the messages of warnings and errors.
+type WarningLog struct{ EventLog }
 
-func (*warningLog) Level() kgo.LogLevel { return kgo.LogLevelWarn }
+func (*WarningLog) Level() kgo.LogLevel { return kgo.LogLevelWarn }
 
-func (l *warningLog) Log(_ kgo.LogLevel, msg string, _ ...any) { l.logf("%s", msg) }
+func (l *WarningLog) Log(_ kgo.LogLevel, msg string, _ ...any) { l.Logf("%s", msg) }

@@ -11,9 +11,9 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// directClient is the direct assignment API shared by kgo.Client and Consumer.
-type directClient interface {
-	poller
+// DirectClient is the direct assignment API shared by kgo.Client and Consumer.
+type DirectClient interface {
+	Poller
 	AddConsumeTopics(topics ...string)
 	AddConsumePartitions(partitions map[string]map[int32]kgo.Offset)
 	RemoveConsumePartitions(partitions map[string][]int32)
@@ -33,32 +33,32 @@ type directClient interface {
 }
 
 var (
-	_ directClient = (*kgo.Client)(nil)
-	_ directClient = (*rcconsumer.Consumer)(nil)
+	_ DirectClient = (*kgo.Client)(nil)
+	_ DirectClient = (*rcconsumer.Consumer)(nil)
 )
 
-// forBothClients runs script once with a kgo.Client and once with a Consumer.
-// The cluster has [topic] with 3 partitions and "other" with 2. Each partition
+// ForBothClients runs script once with a kgo.Client and once with a Consumer.
+// The cluster has [Topic] with 3 partitions and "other" with 2. Each partition
 // has 4 records with values "topic/partition/offset".
-func forBothClients(t *testing.T, script func(t *testing.T, env *testEnv, start func(...kgo.Opt) directClient)) {
+func ForBothClients(t *testing.T, script func(t *testing.T, env *Env, start func(...kgo.Opt) DirectClient)) {
 	t.Helper()
 	t.Parallel()
 	for _, kind := range []string{"kgo", "rcconsumer"} {
 		t.Run(kind, func(t *testing.T) {
-			withEnv(t, 2, 3, func(t *testing.T, env *testEnv) {
+			WithEnv(t, 2, 3, func(t *testing.T, env *Env) {
 				require.NoError(t, env.CreateTopic("other", 2, nil))
 				for p := range int32(3) {
-					env.produceLabelled(topic, p, 0, 4)
+					env.ProduceLabelled(Topic, p, 0, 4)
 				}
 				for p := range int32(2) {
-					env.produceLabelled("other", p, 0, 4)
+					env.ProduceLabelled("other", p, 0, 4)
 				}
-				script(t, env, func(opts ...kgo.Opt) directClient {
+				script(t, env, func(opts ...kgo.Opt) DirectClient {
 					opts = append([]kgo.Opt{kgo.MetadataMaxAge(time.Second)}, opts...)
 					if kind == "rcconsumer" {
-						return env.consumer(opts...)
+						return env.Consumer(opts...)
 					}
-					return env.kgoClient(append([]kgo.Opt{
+					return env.KgoClient(append([]kgo.Opt{
 						kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(500 * time.Millisecond),
 					}, opts...)...)
 				})

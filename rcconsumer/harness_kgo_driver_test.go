@@ -15,8 +15,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// groupClient is the commit API shared by kgo.Client and Consumer.
-type groupClient interface {
+// GroupClient is the commit API shared by kgo.Client and Consumer.
+type GroupClient interface {
 	PollRecords(context.Context, int) kgo.Fetches
 	SetOffsets(map[string]map[int32]kgo.EpochOffset)
 	MarkCommitRecords(...*kgo.Record)
@@ -33,59 +33,59 @@ type groupClient interface {
 	Close()
 }
 
-// doneFunc is a commit callback without the client parameter, whose type differs
+// DoneFunc is a commit callback without the client parameter, whose type differs
 // between kgo.Client and Consumer.
-type doneFunc = func(*kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error)
+type DoneFunc = func(*kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error)
 
-// driver runs a test program on a kgo.Client or a Consumer, as the only member
+// Driver runs a test program on a kgo.Client or a Consumer, as the only member
 // of a group. It logs each result to a transcript so that the two clients can be
 // compared.
-type driver struct {
-	groupClient
-	t          *testing.T
-	env        *testEnv
+type Driver struct {
+	GroupClient
+	T          *testing.T
+	Env        *Env
 	group      string
 	isConsumer bool
-	polled     []*kgo.Record
-	*eventLog  // the transcript
+	Polled     []*kgo.Record
+	*EventLog  // the transcript
 }
 
-// requireSameAsKgo runs program on a kgo.Client and a Consumer with the same
+// RequireSameAsKgo runs program on a kgo.Client and a Consumer with the same
 // options, and requires identical transcripts.
-func requireSameAsKgo(t *testing.T, env *testEnv, program func(*driver), opts ...kgo.Opt) {
+func RequireSameAsKgo(t *testing.T, env *Env, program func(*Driver), opts ...kgo.Opt) {
 	t.Helper()
 	ref := env.runDriver("kgo", false, program, opts...)
 	ours := env.runDriver("ours", true, program, opts...)
 	require.NotEmpty(t, ref)
-	require.Empty(t, firstDifference(ref, ours))
+	require.Empty(t, FirstDifference(ref, ours))
 }
 
 // runDriver runs program on one client and returns the transcript. If the group
 // already exists, the program starts from its committed offsets.
-func (env *testEnv) runDriver(group string, ours bool, program func(*driver), opts ...kgo.Opt) []string {
-	env.t.Helper()
-	d := &driver{t: env.t, env: env, group: group, isConsumer: ours, eventLog: new(eventLog)}
-	all := append(env.opts(), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(100*time.Millisecond))
+func (env *Env) runDriver(group string, ours bool, program func(*Driver), opts ...kgo.Opt) []string {
+	env.T.Helper()
+	d := &Driver{T: env.T, Env: env, group: group, isConsumer: ours, EventLog: new(EventLog)}
+	all := append(env.Options(), kgo.ConsumerGroup(group), kgo.ConsumeTopics(Topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(100*time.Millisecond))
 	all = append(all, d.options(opts)...)
 	if ours {
 		c, err := rcconsumer.New(all...)
-		require.NoError(env.t, err)
-		d.groupClient = c
+		require.NoError(env.T, err)
+		d.GroupClient = c
 	} else {
 		cl, err := kgo.NewClient(all...)
-		require.NoError(env.t, err)
-		d.groupClient = cl
+		require.NoError(env.T, err)
+		d.GroupClient = cl
 	}
 	defer d.Close()
-	time.Sleep(5*commitInterval + settleTime) // let the client join and fetch
+	time.Sleep(5*CommitInterval + SettleTime) // let the client join and fetch
 	program(d)
-	return d.read()
+	return d.Lines()
 }
 
-// newDriver returns a driver for cl, which is a kgo.Client or a Consumer without a group.
-func (env *testEnv) newDriver(cl groupClient) *driver {
+// NewDriver returns a driver for cl, which is a kgo.Client or a Consumer without a group.
+func (env *Env) NewDriver(cl GroupClient) *Driver {
 	_, isConsumer := cl.(*rcconsumer.Consumer)
-	return &driver{groupClient: cl, t: env.t, env: env, isConsumer: isConsumer, eventLog: new(eventLog)}
+	return &Driver{GroupClient: cl, T: env.T, Env: env, isConsumer: isConsumer, EventLog: new(EventLog)}
 }
 
 // Placeholder options that driver.options converts to the callbacks of either
@@ -94,43 +94,43 @@ type (
 	logAutoCommitsOpt struct{ kgo.Opt }
 	callbacksOpt      struct {
 		kgo.Opt
-		rebalanceCallbacks
+		RebalanceCallbacks
 	}
 )
 
-// rebalanceCallbacks holds the callbacks for [WithCallbacks]. Each may be nil.
-type rebalanceCallbacks struct {
-	assigned, revoked, lost func(*driver, map[string][]int32)
+// RebalanceCallbacks holds the callbacks for [WithCallbacks]. Each may be nil.
+type RebalanceCallbacks struct {
+	Assigned, Revoked, Lost func(*Driver, map[string][]int32)
 }
 
-// logAutoCommits logs each auto-commit result to the transcript.
-func logAutoCommits() kgo.Opt { return logAutoCommitsOpt{kgo.WithHooks()} }
+// LogAutoCommits logs each auto-commit result to the transcript.
+func LogAutoCommits() kgo.Opt { return logAutoCommitsOpt{kgo.WithHooks()} }
 
-// withCallbacks sets the rebalance callbacks of either client.
-func withCallbacks(fns rebalanceCallbacks) kgo.Opt { return callbacksOpt{kgo.WithHooks(), fns} }
+// WithCallbacks sets the rebalance callbacks of either client.
+func WithCallbacks(fns RebalanceCallbacks) kgo.Opt { return callbacksOpt{kgo.WithHooks(), fns} }
 
 // withClient returns a driver for use in a callback. It calls cl and shares the
 // transcript of d.
-func (d *driver) withClient(cl groupClient) *driver {
-	return &driver{groupClient: cl, t: d.t, env: d.env, group: d.group, isConsumer: d.isConsumer, eventLog: d.eventLog}
+func (d *Driver) withClient(cl GroupClient) *Driver {
+	return &Driver{GroupClient: cl, T: d.T, Env: d.Env, group: d.group, isConsumer: d.isConsumer, EventLog: d.EventLog}
 }
 
-func (d *driver) options(opts []kgo.Opt) []kgo.Opt {
-	all := []kgo.Opt{kgo.AutoCommitInterval(commitInterval)}
+func (d *Driver) options(opts []kgo.Opt) []kgo.Opt {
+	all := []kgo.Opt{kgo.AutoCommitInterval(CommitInterval)}
 	for _, o := range opts {
 		switch o := o.(type) {
 		case logAutoCommitsOpt:
 			if d.isConsumer {
 				all = append(all, rcconsumer.AutoCommitCallback(func(_ *rcconsumer.Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
-					d.logResult("auto")(req, resp, err)
+					d.LogResult("auto")(req, resp, err)
 				}))
 			} else {
 				all = append(all, kgo.AutoCommitCallback(func(_ *kgo.Client, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
-					d.logResult("auto")(req, resp, err)
+					d.LogResult("auto")(req, resp, err)
 				}))
 			}
 		case callbacksOpt:
-			all = append(all, d.partitionOptions(o.rebalanceCallbacks)...)
+			all = append(all, d.partitionOptions(o.RebalanceCallbacks)...)
 		default:
 			all = append(all, o)
 		}
@@ -138,9 +138,9 @@ func (d *driver) options(opts []kgo.Opt) []kgo.Opt {
 	return all
 }
 
-func (d *driver) partitionOptions(fns rebalanceCallbacks) (all []kgo.Opt) {
+func (d *Driver) partitionOptions(fns RebalanceCallbacks) (all []kgo.Opt) {
 	add := func(
-		fn func(*driver, map[string][]int32),
+		fn func(*Driver, map[string][]int32),
 		ref func(func(context.Context, *kgo.Client, map[string][]int32)) kgo.GroupOpt,
 		ours func(func(context.Context, *rcconsumer.Consumer, map[string][]int32)) kgo.GroupOpt,
 	) {
@@ -156,24 +156,24 @@ func (d *driver) partitionOptions(fns rebalanceCallbacks) (all []kgo.Opt) {
 			}))
 		}
 	}
-	add(fns.assigned, kgo.OnPartitionsAssigned, rcconsumer.OnPartitionsAssigned)
-	add(fns.revoked, kgo.OnPartitionsRevoked, rcconsumer.OnPartitionsRevoked)
-	add(fns.lost, kgo.OnPartitionsLost, rcconsumer.OnPartitionsLost)
+	add(fns.Assigned, kgo.OnPartitionsAssigned, rcconsumer.OnPartitionsAssigned)
+	add(fns.Revoked, kgo.OnPartitionsRevoked, rcconsumer.OnPartitionsRevoked)
+	add(fns.Lost, kgo.OnPartitionsLost, rcconsumer.OnPartitionsLost)
 	return all
 }
 
-// logState logs the client's uncommitted, marked and committed offsets, and the
+// LogState logs the client's uncommitted, marked and committed offsets, and the
 // offsets on the broker.
-func (d *driver) logState(when string) {
-	d.logf("%s: uncommitted %v marked %v committed %v, broker offsets %v",
-		when, d.UncommittedOffsets(), d.MarkedOffsets(), d.CommittedOffsets(), d.brokerOffsets())
+func (d *Driver) LogState(when string) {
+	d.Logf("%s: uncommitted %v marked %v committed %v, broker offsets %v",
+		when, d.UncommittedOffsets(), d.MarkedOffsets(), d.CommittedOffsets(), d.BrokerOffsets())
 }
 
-// brokerOffsets returns the group's committed offsets as stored by the
+// BrokerOffsets returns the group's committed offsets as stored by the
 // coordinator.
-func (d *driver) brokerOffsets() map[string]map[int32]kgo.EpochOffset {
+func (d *Driver) BrokerOffsets() map[string]map[int32]kgo.EpochOffset {
 	all := make(map[string]map[int32]kgo.EpochOffset)
-	if g := d.env.GroupInfo(d.group); g != nil {
+	if g := d.Env.GroupInfo(d.group); g != nil {
 		for topic, ps := range g.Commits {
 			all[topic] = make(map[int32]kgo.EpochOffset)
 			for id, c := range ps {
@@ -184,79 +184,79 @@ func (d *driver) brokerOffsets() map[string]map[int32]kgo.EpochOffset {
 	return all
 }
 
-// poll logs and returns up to n buffered records.
-func (d *driver) poll(n int) []*kgo.Record {
-	time.Sleep(settleTime) // let the in-flight Fetch complete
-	fs := d.PollRecords(noWait, n)
+// Poll logs and returns up to n buffered records.
+func (d *Driver) Poll(n int) []*kgo.Record {
+	time.Sleep(SettleTime) // let the in-flight Fetch complete
+	fs := d.PollRecords(NoWait, n)
 	var got []int64
 	rs := fs.Records()
 	for _, r := range rs {
 		got = append(got, r.Offset)
 	}
 	slices.Sort(got) // partition order is unspecified
-	d.logf("polled %v, errors %v", got, fs.Errors())
-	d.polled = append(d.polled, rs...)
+	d.Logf("polled %v, errors %v", got, fs.Errors())
+	d.Polled = append(d.Polled, rs...)
 	return rs
 }
 
-// pollAll polls until a poll is empty. With several partitions, scheduling decides
+// PollAll polls until a poll is empty. With several partitions, scheduling decides
 // which of them are in the first Fetch, so only the total is logged.
-func (d *driver) pollAll() {
-	unlogged := d.withClient(d.groupClient)
-	unlogged.eventLog = new(eventLog)
-	for len(unlogged.poll(100)) > 0 {
+func (d *Driver) PollAll() {
+	unlogged := d.withClient(d.GroupClient)
+	unlogged.EventLog = new(EventLog)
+	for len(unlogged.Poll(100)) > 0 {
 		continue
 	}
-	d.polled = append(d.polled, unlogged.polled...)
-	d.logf("polled %d records", len(unlogged.polled))
+	d.Polled = append(d.Polled, unlogged.Polled...)
+	d.Logf("polled %d records", len(unlogged.Polled))
 }
 
-func (d *driver) awaitAutoCommit() { time.Sleep(commitInterval + settleTime) }
+func (d *Driver) AwaitAutoCommit() { time.Sleep(CommitInterval + SettleTime) }
 
-func (d *driver) commitUncommitted() {
-	d.logf("commit uncommitted: %v", d.CommitUncommittedOffsets(d.t.Context()))
+func (d *Driver) LogCommitUncommitted() {
+	d.Logf("commit uncommitted: %v", d.CommitUncommittedOffsets(d.T.Context()))
 }
 
-func (d *driver) commitMarked() { d.logf("commit marked: %v", d.CommitMarkedOffsets(d.t.Context())) }
+func (d *Driver) LogCommitMarked() { d.Logf("commit marked: %v", d.CommitMarkedOffsets(d.T.Context())) }
 
-func (d *driver) commitRecords(rs ...*kgo.Record) {
-	d.logf("commit records: %v", d.CommitRecords(d.t.Context(), rs...))
+func (d *Driver) LogCommitRecords(rs ...*kgo.Record) {
+	d.Logf("commit records: %v", d.CommitRecords(d.T.Context(), rs...))
 }
 
-// logResult returns a commit callback that logs its arguments.
-func (d *driver) logResult(desc string) doneFunc {
+// LogResult returns a commit callback that logs its arguments.
+func (d *Driver) LogResult(desc string) DoneFunc {
 	return func(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
-		d.logf("%s: request %v response %v error %v", desc, formatCommitRequest(req), formatCommitResponse(resp), err)
+		d.Logf("%s: request %v response %v error %v", desc, FormatCommitRequest(req), formatCommitResponse(resp), err)
 	}
 }
 
-func (d *driver) commitSync(ctx context.Context, offsets map[string]map[int32]kgo.EpochOffset, done doneFunc) {
+func (d *Driver) CommitSync(ctx context.Context, offsets map[string]map[int32]kgo.EpochOffset, done DoneFunc) {
 	if d.isConsumer {
-		d.groupClient.(*rcconsumer.Consumer).CommitOffsetsSync(ctx, offsets, func(_ *rcconsumer.Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
+		d.GroupClient.(*rcconsumer.Consumer).CommitOffsetsSync(ctx, offsets, func(_ *rcconsumer.Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 			done(req, resp, err)
 		})
 		return
 	}
-	d.groupClient.(*kgo.Client).CommitOffsetsSync(ctx, offsets, func(_ *kgo.Client, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
+	d.GroupClient.(*kgo.Client).CommitOffsetsSync(ctx, offsets, func(_ *kgo.Client, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 		done(req, resp, err)
 	})
 }
 
-func (d *driver) commitAsync(ctx context.Context, offsets map[string]map[int32]kgo.EpochOffset, done doneFunc) {
+func (d *Driver) CommitAsync(ctx context.Context, offsets map[string]map[int32]kgo.EpochOffset, done DoneFunc) {
 	if d.isConsumer {
-		d.groupClient.(*rcconsumer.Consumer).CommitOffsets(ctx, offsets, func(_ *rcconsumer.Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
+		d.GroupClient.(*rcconsumer.Consumer).CommitOffsets(ctx, offsets, func(_ *rcconsumer.Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 			done(req, resp, err)
 		})
 		return
 	}
-	d.groupClient.(*kgo.Client).CommitOffsets(ctx, offsets, func(_ *kgo.Client, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
+	d.GroupClient.(*kgo.Client).CommitOffsets(ctx, offsets, func(_ *kgo.Client, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 		done(req, resp, err)
 	})
 }
 
-// firstDifference describes where two transcripts diverge. It returns "" if they
+// FirstDifference describes where two transcripts diverge. It returns "" if they
 // are equal.
-func firstDifference(ref, ours []string) string {
+func FirstDifference(ref, ours []string) string {
 	for i := range max(len(ref), len(ours)) {
 		a, b := "nothing", "nothing"
 		if i < len(ref) {

@@ -4,11 +4,11 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-const mib = 1 << 20
+const MiB = 1 << 20
 
-// singleRecordBatches returns a log with one batch per offset, so that a
+// SingleRecordBatches returns a log with one batch per offset, so that a
 // response can start at any offset.
-func singleRecordBatches(first, last int64) batchtest.Log {
+func SingleRecordBatches(first, last int64) batchtest.Log {
 	var log batchtest.Log
 	for o := first; o <= last; o++ {
 		log = append(log, batchtest.Data(o, o))
@@ -16,9 +16,9 @@ func singleRecordBatches(first, last int64) batchtest.Log {
 	return log
 }
 
-// epochLog returns single-record batches from first to last with the given
+// EpochLog returns single-record batches from first to last with the given
 // leader epoch.
-func epochLog(epoch int32, first, last int64) batchtest.Log {
+func EpochLog(epoch int32, first, last int64) batchtest.Log {
 	var log batchtest.Log
 	for o := first; o <= last; o++ {
 		log = append(log, batchtest.Data(o, o).LeaderEpoch(epoch))
@@ -26,9 +26,9 @@ func epochLog(epoch int32, first, last int64) batchtest.Log {
 	return log
 }
 
-// batchesOf returns a log of n batches with the given record count and value
+// BatchesOf returns a log of n batches with the given record count and value
 // size.
-func batchesOf(n, records int64, size int, codec batchtest.Codec) (log batchtest.Log) {
+func BatchesOf(n, records int64, size int, codec batchtest.Codec) (log batchtest.Log) {
 	value := make([]byte, size)
 	for i := range n {
 		log = append(log, batchtest.Data(i*records, (i+1)*records-1).Codec(codec).Each(func(r batchtest.Record) batchtest.Record {
@@ -39,14 +39,14 @@ func batchesOf(n, records int64, size int, codec batchtest.Codec) (log batchtest
 	return log
 }
 
-// logWithMiddleBatch returns a log with second between valid batches at offsets
+// LogWithMiddleBatch returns a log with second between valid batches at offsets
 // 0-9 and 20-29.
-func logWithMiddleBatch(second batchtest.Batch) []batchtest.Entry {
+func LogWithMiddleBatch(second batchtest.Batch) []batchtest.Entry {
 	return []batchtest.Entry{batchtest.Data(0, 9), second, batchtest.Data(20, 29)}
 }
 
-// undecodableBatch returns a batch with a valid header and CRC whose records
+// UndecodableBatch returns a batch with a valid header and CRC whose records
 // cannot be decompressed.
-func undecodableBatch() batchtest.Batch {
+func UndecodableBatch() batchtest.Batch {
 	return batchtest.Data(10, 19).Codec(batchtest.Zstd).Payload([]byte("these are not zstd frames"))
 }

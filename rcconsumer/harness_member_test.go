@@ -14,41 +14,41 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-type consumedRecord struct {
-	key    string // topic and partition
-	offset int64
-	value  string
+type ConsumedRecord struct {
+	Key    string // topic and partition
+	Offset int64
+	Value  string
 }
 
-// member is a group consumer with a background poll loop.
-type member struct {
+// Member is a group consumer with a background poll loop.
+type Member struct {
 	*rcconsumer.Consumer
-	name   string
-	t      *testing.T
+	Name   string
+	T      *testing.T
 	cancel context.CancelFunc
 	done   chan struct{}
 
 	mu   sync.Mutex
-	got  []consumedRecord
+	got  []ConsumedRecord
 	errs []error
 }
 
-// join starts a member. If work is not nil, the member calls it after each poll.
-func (env *testEnv) join(work func(*member, kgo.Fetches), opts ...kgo.Opt) *member {
-	env.t.Helper()
-	return env.joinAs("", work, opts...)
+// Join starts a member. If work is not nil, the member calls it after each poll.
+func (env *Env) Join(work func(*Member, kgo.Fetches), opts ...kgo.Opt) *Member {
+	env.T.Helper()
+	return env.JoinAs("", work, opts...)
 }
 
-func (env *testEnv) joinAs(name string, work func(*member, kgo.Fetches), opts ...kgo.Opt) *member {
-	env.t.Helper()
-	ctx, cancel := context.WithCancel(env.t.Context())
-	m := &member{name: name, Consumer: env.consumer(inGroup(opts...)...), t: env.t, cancel: cancel, done: make(chan struct{})}
+func (env *Env) JoinAs(name string, work func(*Member, kgo.Fetches), opts ...kgo.Opt) *Member {
+	env.T.Helper()
+	ctx, cancel := context.WithCancel(env.T.Context())
+	m := &Member{Name: name, Consumer: env.Consumer(InGroup(opts...)...), T: env.T, cancel: cancel, done: make(chan struct{})}
 	go m.run(ctx, work)
-	env.t.Cleanup(m.stopPolling)
+	env.T.Cleanup(m.StopPolling)
 	return m
 }
 
-func (m *member) run(ctx context.Context, work func(*member, kgo.Fetches)) {
+func (m *Member) run(ctx context.Context, work func(*Member, kgo.Fetches)) {
 	defer close(m.done)
 	for {
 		fs := m.PollRecords(ctx, 10)
@@ -63,35 +63,35 @@ func (m *member) run(ctx context.Context, work func(*member, kgo.Fetches)) {
 	}
 }
 
-func (m *member) record(fs kgo.Fetches) {
+func (m *Member) record(fs kgo.Fetches) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	fs.EachRecord(func(r *kgo.Record) {
-		m.got = append(m.got, consumedRecord{fmt.Sprintf("%s/%d", r.Topic, r.Partition), r.Offset, string(r.Value)})
+		m.got = append(m.got, ConsumedRecord{fmt.Sprintf("%s/%d", r.Topic, r.Partition), r.Offset, string(r.Value)})
 	})
 	fs.EachError(func(_ string, _ int32, err error) { m.errs = append(m.errs, err) })
 }
 
-// stopPolling stops the poll loop. The member stays in the group.
-func (m *member) stopPolling() {
+// StopPolling stops the poll loop. The member stays in the group.
+func (m *Member) StopPolling() {
 	m.cancel()
 	<-m.done
 }
 
-// leave stops the poll loop and closes the consumer.
-func (m *member) leave() {
-	m.stopPolling()
+// Leave stops the poll loop and closes the consumer.
+func (m *Member) Leave() {
+	m.StopPolling()
 	m.Close()
 }
 
-// consumed returns the records polled so far.
-func (m *member) consumed() []consumedRecord {
+// Consumed returns the records polled so far.
+func (m *Member) Consumed() []ConsumedRecord {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Clone(m.got)
 }
 
-func (m *member) pollErrors() []error {
+func (m *Member) PollErrors() []error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Clone(m.errs)
@@ -99,11 +99,11 @@ func (m *member) pollErrors() []error {
 
 // consumedValues returns the distinct values that the members consumed, in
 // numeric order.
-func consumedValues(members ...*member) []string {
+func consumedValues(members ...*Member) []string {
 	seen := make(map[string]bool)
 	for _, m := range members {
-		for _, r := range m.consumed() {
-			seen[r.value] = true
+		for _, r := range m.Consumed() {
+			seen[r.Value] = true
 		}
 	}
 	all := make([]string, 0, len(seen))
@@ -119,11 +119,11 @@ func consumedValues(members ...*member) []string {
 	return all
 }
 
-// requireConsumed waits until the members together have consumed exactly the
+// RequireConsumed waits until the members together have consumed exactly the
 // values in want.
-func requireConsumed(t *testing.T, want []string, members ...*member) {
+func RequireConsumed(t *testing.T, want []string, members ...*Member) {
 	t.Helper()
-	for deadline := time.Now().Add(testTimeout); len(consumedValues(members...)) < len(want) && time.Now().Before(deadline); {
+	for deadline := time.Now().Add(Timeout); len(consumedValues(members...)) < len(want) && time.Now().Before(deadline); {
 		time.Sleep(10 * time.Millisecond)
 	}
 	require.Equal(t, want, consumedValues(members...))

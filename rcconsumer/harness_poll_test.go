@@ -14,32 +14,32 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// poller is implemented by kgo.Client and Consumer.
-type poller interface {
+// Poller is implemented by kgo.Client and Consumer.
+type Poller interface {
 	PollFetches(context.Context) kgo.Fetches
 }
 
-// noWait is the nil context, which makes a poll non-blocking.
-var noWait context.Context
+// NoWait is the nil context, which makes a poll non-blocking.
+var NoWait context.Context
 
-// poll polls once, for at most d.
-func poll(c poller, d time.Duration) kgo.Fetches {
+// Poll polls once, for at most d.
+func Poll(c Poller, d time.Duration) kgo.Fetches {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
 	return c.PollFetches(ctx)
 }
 
-// timedOut reports whether a poll returned only context.DeadlineExceeded.
-func timedOut(fs kgo.Fetches) bool {
+// TimedOut reports whether a poll returned only context.DeadlineExceeded.
+func TimedOut(fs kgo.Fetches) bool {
 	return len(fs.Records()) == 0 && len(fs.Errors()) == 1 && errors.Is(fs.Err0(), context.DeadlineExceeded)
 }
 
-// read polls until it has n records, and fails on errors.
-func read(t *testing.T, c *rcconsumer.Consumer, n int) []*kgo.Record {
+// Read polls until it has n records, and fails on errors.
+func Read(t *testing.T, c *rcconsumer.Consumer, n int) []*kgo.Record {
 	t.Helper()
 	var all []*kgo.Record
 	for len(all) < n {
-		fs := poll(c, testTimeout)
+		fs := Poll(c, Timeout)
 		require.NoError(t, fs.Err(), "after %d records", len(all))
 		all = append(all, fs.Records()...)
 	}
@@ -47,51 +47,51 @@ func read(t *testing.T, c *rcconsumer.Consumer, n int) []*kgo.Record {
 	return all
 }
 
-// readOffsets is like read, but returns the offsets.
-func readOffsets(t *testing.T, c *rcconsumer.Consumer, n int) []int64 {
+// ReadOffsets is like read, but returns the offsets.
+func ReadOffsets(t *testing.T, c *rcconsumer.Consumer, n int) []int64 {
 	t.Helper()
 	var all []int64
-	for _, r := range read(t, c, n) {
+	for _, r := range Read(t, c, n) {
 		all = append(all, r.Offset)
 	}
 	return all
 }
 
-// readIgnoringErrors is like readOffsets, but ignores poll errors.
-func readIgnoringErrors(t *testing.T, c *rcconsumer.Consumer, n int) (got []int64) {
+// ReadIgnoringErrors is like ReadOffsets, but ignores poll errors.
+func ReadIgnoringErrors(t *testing.T, c *rcconsumer.Consumer, n int) (got []int64) {
 	t.Helper()
-	for deadline := time.Now().Add(10 * testTimeout); len(got) < n; {
+	for deadline := time.Now().Add(10 * Timeout); len(got) < n; {
 		require.True(t, time.Now().Before(deadline), "after %v", got)
-		got = append(got, offsets(poll(c, testTimeout))...)
+		got = append(got, Offsets(Poll(c, Timeout))...)
 	}
 	return got
 }
 
-// collectRecords polls until it has n records, and ignores errors.
-func collectRecords(t *testing.T, c poller, n int) (rs []*kgo.Record) {
+// CollectRecords polls until it has n records, and ignores errors.
+func CollectRecords(t *testing.T, c Poller, n int) (rs []*kgo.Record) {
 	t.Helper()
-	eventually(t, "the records", func() bool {
-		rs = append(rs, poll(c, time.Second).Records()...)
+	Eventually(t, "the records", func() bool {
+		rs = append(rs, Poll(c, time.Second).Records()...)
 		return len(rs) >= n
 	})
 	require.Len(t, rs, n)
 	return rs
 }
 
-// pollBuffered returns up to n buffered records, or all of them if n is 0.
-func pollBuffered(t *testing.T, c *rcconsumer.Consumer, n int) []*kgo.Record {
+// PollBuffered returns up to n buffered records, or all of them if n is 0.
+func PollBuffered(t *testing.T, c *rcconsumer.Consumer, n int) []*kgo.Record {
 	t.Helper()
-	time.Sleep(settleTime)
-	fs := c.PollRecords(noWait, n)
+	time.Sleep(SettleTime)
+	fs := c.PollRecords(NoWait, n)
 	require.NoError(t, fs.Err())
 	return fs.Records()
 }
 
-// iterate ranges over Records and returns the first n offsets. An error fails
+// Iterate ranges over Records and returns the first n offsets. An error fails
 // the test.
-func iterate(t *testing.T, c *rcconsumer.Consumer, n int) (got []int64) {
+func Iterate(t *testing.T, c *rcconsumer.Consumer, n int) (got []int64) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 	defer cancel()
 	if n == 0 {
 		return nil
@@ -105,13 +105,13 @@ func iterate(t *testing.T, c *rcconsumer.Consumer, n int) (got []int64) {
 	return got
 }
 
-// drain polls until a poll times out. It returns the record values and error
+// Drain polls until a poll times out. It returns the record values and error
 // messages, sorted.
-func drain(c poller) []string {
+func Drain(c Poller) []string {
 	var got []string
 	for {
-		fs := poll(c, 5*time.Second)
-		if timedOut(fs) {
+		fs := Poll(c, 5*time.Second)
+		if TimedOut(fs) {
 			slices.Sort(got)
 			return got
 		}
@@ -122,39 +122,39 @@ func drain(c poller) []string {
 	}
 }
 
-// requireEmptyPoll requires that a poll times out after d without records or
+// RequireEmptyPoll requires that a poll times out after d without records or
 // other errors.
-func requireEmptyPoll(t *testing.T, c *rcconsumer.Consumer, d time.Duration) {
+func RequireEmptyPoll(t *testing.T, c *rcconsumer.Consumer, d time.Duration) {
 	t.Helper()
-	fs := poll(c, d)
-	require.True(t, timedOut(fs), "offsets %v, errors %v", offsets(fs), fs.Errors())
+	fs := Poll(c, d)
+	require.True(t, TimedOut(fs), "offsets %v, errors %v", Offsets(fs), fs.Errors())
 }
 
-// pollError requires that the next poll returns one error and no records, and
+// PollError requires that the next poll returns one error and no records, and
 // returns the error.
-func pollError(t *testing.T, c *rcconsumer.Consumer) kgo.FetchError {
+func PollError(t *testing.T, c *rcconsumer.Consumer) kgo.FetchError {
 	t.Helper()
-	fs := poll(c, testTimeout)
-	require.Empty(t, offsets(fs))
+	fs := Poll(c, Timeout)
+	require.Empty(t, Offsets(fs))
 	require.Len(t, fs.Errors(), 1)
 	return fs.Errors()[0]
 }
 
-func errorsOf(fs kgo.Fetches) (all []string) {
+func ErrorsOf(fs kgo.Fetches) (all []string) {
 	for _, e := range fs.Errors() {
 		all = append(all, e.Topic+" "+e.Err.Error())
 	}
 	return all
 }
 
-// offsets returns the offsets of the polled records, in order.
-func offsets(fs kgo.Fetches) []int64 {
+// Offsets returns the offsets of the polled records, in order.
+func Offsets(fs kgo.Fetches) []int64 {
 	var all []int64
 	fs.EachRecord(func(r *kgo.Record) { all = append(all, r.Offset) })
 	return all
 }
 
-func offsetsOf(records []*kgo.Record) []int64 {
+func OffsetsOf(records []*kgo.Record) []int64 {
 	var out []int64
 	for _, r := range records {
 		out = append(out, r.Offset)
@@ -162,8 +162,8 @@ func offsetsOf(records []*kgo.Record) []int64 {
 	return out
 }
 
-// offsetRange returns the offsets from first to last, inclusive.
-func offsetRange(first, last int64) []int64 {
+// OffsetRange returns the offsets from first to last, inclusive.
+func OffsetRange(first, last int64) []int64 {
 	var all []int64
 	for o := first; o <= last; o++ {
 		all = append(all, o)
@@ -171,45 +171,45 @@ func offsetRange(first, last int64) []int64 {
 	return all
 }
 
-func sorted(lists ...[]string) []string {
+func Sorted(lists ...[]string) []string {
 	all := slices.Concat(lists...)
 	slices.Sort(all)
 	return all
 }
 
-// orderCheck checks that each partition's offsets arrive without gaps or repeats.
-type orderCheck struct {
-	next  map[int32]int64
-	total int
+// OrderCheck checks that each partition's offsets arrive without gaps or repeats.
+type OrderCheck struct {
+	Next  map[int32]int64
+	Total int
 }
 
-func (o *orderCheck) poll(t *testing.T, c directClient, n int) (last int32) {
+func (o *OrderCheck) Poll(t *testing.T, c DirectClient, n int) (last int32) {
 	t.Helper()
-	if o.next == nil {
-		o.next = make(map[int32]int64)
+	if o.Next == nil {
+		o.Next = make(map[int32]int64)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 	defer cancel()
 	fs := c.PollRecords(ctx, n)
 	require.NoError(t, fs.Err())
 	for r := range fs.RecordsAll() {
-		require.Equal(t, o.next[r.Partition], r.Offset)
-		o.next[r.Partition]++
-		o.total++
+		require.Equal(t, o.Next[r.Partition], r.Offset)
+		o.Next[r.Partition]++
+		o.Total++
 		last = r.Partition
 	}
 	return last
 }
 
-func (o *orderCheck) readTo(t *testing.T, c directClient, total int) {
+func (o *OrderCheck) ReadTo(t *testing.T, c DirectClient, total int) {
 	t.Helper()
-	for o.total < total {
-		o.poll(t, c, 0)
+	for o.Total < total {
+		o.Poll(t, c, 0)
 	}
 }
 
-// inBothModes runs a test with and without ReuseRecords.
-func inBothModes(t *testing.T, test func(t *testing.T, mode kgo.Opt)) {
+// InBothModes runs a test with and without ReuseRecords.
+func InBothModes(t *testing.T, test func(t *testing.T, mode kgo.Opt)) {
 	t.Helper()
 	t.Run("default", func(t *testing.T) { test(t, kgo.WithHooks()) })
 	t.Run("ReuseRecords", func(t *testing.T) { test(t, rcconsumer.ReuseRecords()) })

@@ -8,75 +8,75 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// recordedFetch is a Fetch request that a broker received.
-type recordedFetch struct {
-	req   kmsg.FetchRequest
-	node  int32
-	at    time.Duration // time since the testEnv was created
-	bytes int           // record bytes in the stubbed response
+// RecordedFetch is a Fetch request that a broker received.
+type RecordedFetch struct {
+	Req   kmsg.FetchRequest
+	Node  int32
+	At    time.Duration // time since the Env was created
+	Bytes int           // record bytes in the stubbed response
 }
 
-// partitionFetch is one partition of a Fetch request.
-type partitionFetch struct {
-	partition int32
-	offset    int64
-	epoch     int32
-	node      int32
-	version   int16
-	maxWait   int32 // milliseconds
-	isolation int8
-	nth       int  // number of earlier fetches of this partition
-	alone     bool // whether the request has no other partition
-	rack      string
-	at        time.Duration // time since the testEnv was created
+// PartitionFetch is one partition of a Fetch request.
+type PartitionFetch struct {
+	Partition int32
+	Offset    int64
+	Epoch     int32
+	Node      int32
+	Version   int16
+	MaxWait   int32 // milliseconds
+	Isolation int8
+	Nth       int  // number of earlier fetches of this partition
+	Alone     bool // whether the request has no other partition
+	Rack      string
+	At        time.Duration // time since the Env was created
 }
 
-// fetchCount returns the number of Fetch requests received so far.
-func (env *testEnv) fetchCount() int {
+// FetchCount returns the number of Fetch requests received so far.
+func (env *Env) FetchCount() int {
 	env.mu.Lock()
 	defer env.mu.Unlock()
-	return len(env.fetches)
+	return len(env.Fetches)
 }
 
-// fetchesSince returns the Fetch requests after the first n.
-func (env *testEnv) fetchesSince(n int) []*recordedFetch {
+// FetchesSince returns the Fetch requests after the first n.
+func (env *Env) FetchesSince(n int) []*RecordedFetch {
 	env.Lock()
 	defer env.Unlock()
-	return slices.Clone(env.fetches[n:])
+	return slices.Clone(env.Fetches[n:])
 }
 
-// fetchesDuring waits for d and returns the number of Fetch requests received in
+// FetchesDuring waits for d and returns the number of Fetch requests received in
 // that time.
-func (env *testEnv) fetchesDuring(d time.Duration) int {
-	before := env.fetchCount()
+func (env *Env) FetchesDuring(d time.Duration) int {
+	before := env.FetchCount()
 	time.Sleep(d)
-	return env.fetchCount() - before
+	return env.FetchCount() - before
 }
 
-// fetchesOf returns the fetches of a stub partition so far.
-func (env *testEnv) fetchesOf(stub *stubPartition) []partitionFetch {
+// FetchesOf returns the fetches of a stub partition so far.
+func (env *Env) FetchesOf(stub *StubPartition) []PartitionFetch {
 	env.mu.Lock()
 	defer env.mu.Unlock()
 	return slices.Clone(stub.fetches)
 }
 
-// fetchesAt returns the fetches of a stub partition that one broker received.
-func (env *testEnv) fetchesAt(stub *stubPartition, node int32) []partitionFetch {
-	return slices.DeleteFunc(env.fetchesOf(stub), func(pf partitionFetch) bool { return pf.node != node })
+// FetchesAt returns the fetches of a stub partition that one broker received.
+func (env *Env) FetchesAt(stub *StubPartition, node int32) []PartitionFetch {
+	return slices.DeleteFunc(env.FetchesOf(stub), func(pf PartitionFetch) bool { return pf.Node != node })
 }
 
-// fetchInFlight reports whether a stubbed Fetch is awaiting its response.
-func (env *testEnv) fetchInFlight() bool {
+// FetchInFlight reports whether a stubbed Fetch is awaiting its response.
+func (env *Env) FetchInFlight() bool {
 	synctest.Wait()
 	env.Lock()
 	defer env.Unlock()
 	return env.inFlight > 0
 }
 
-// partitionLimits returns the limits of partition 0 in the requests after the first n.
-func (env *testEnv) partitionLimits(n int) (limits []int32) {
-	for _, f := range env.fetchesSince(n) {
-		for _, t := range f.req.Topics {
+// PartitionLimits returns the limits of partition 0 in the requests after the first n.
+func (env *Env) PartitionLimits(n int) (limits []int32) {
+	for _, f := range env.FetchesSince(n) {
+		for _, t := range f.Req.Topics {
 			for _, p := range t.Partitions {
 				if p.Partition == 0 {
 					limits = append(limits, p.PartitionMaxBytes)
@@ -87,31 +87,31 @@ func (env *testEnv) partitionLimits(n int) (limits []int32) {
 	return limits
 }
 
-// forgetFetches discards the record of Fetch requests.
-func (env *testEnv) forgetFetches() {
+// ForgetFetches discards the record of Fetch requests.
+func (env *Env) ForgetFetches() {
 	env.mu.Lock()
 	defer env.mu.Unlock()
-	env.fetches = nil
-	for _, stub := range env.stubs {
+	env.Fetches = nil
+	for _, stub := range env.Stubs {
 		stub.fetches = nil
 	}
 }
 
-// listOffsetsCount returns the number of ListOffsets requests received so far.
-func (env *testEnv) listOffsetsCount() (n int) {
-	env.locked(func() { n = len(env.listOffsets) })
+// ListOffsetsCount returns the number of ListOffsets requests received so far.
+func (env *Env) ListOffsetsCount() (n int) {
+	env.Locked(func() { n = len(env.ListOffsets) })
 	return n
 }
 
-// partitionsIn returns the number of partitions in req.
-func partitionsIn(req *kmsg.FetchRequest) (n int) {
+// PartitionsIn returns the number of partitions in req.
+func PartitionsIn(req *kmsg.FetchRequest) (n int) {
 	for _, t := range req.Topics {
 		n += len(t.Partitions)
 	}
 	return n
 }
 
-func recordBytes(resp *kmsg.FetchResponse) (n int) {
+func RecordBytes(resp *kmsg.FetchResponse) (n int) {
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
 			n += len(p.RecordBatches)

@@ -9,37 +9,37 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// epochQuery is one partition of an OffsetForLeaderEpoch request.
-type epochQuery struct {
-	partition, node int32
-	current, epoch  int32 // CurrentLeaderEpoch and LeaderEpoch
-	replica         int32
-	version         int16
-	nth             int // number of earlier queries
+// EpochQuery is one partition of an OffsetForLeaderEpoch request.
+type EpochQuery struct {
+	Partition, Node int32
+	Current, Epoch  int32 // CurrentLeaderEpoch and LeaderEpoch
+	Replica         int32
+	Version         int16
+	Nth             int // number of earlier queries
 }
 
-// epochStub controls and records OffsetForLeaderEpoch requests. It is guarded by
-// testEnv.mu.
-type epochStub struct {
+// EpochStub controls and records OffsetForLeaderEpoch requests. It is guarded by
+// Env.mu.
+type EpochStub struct {
 	// handler overrides the response. If it is nil or returns nil, the response
 	// reports no truncation.
-	handler func(epochQuery) *kmsg.OffsetForLeaderEpochResponseTopicPartition
+	Handler func(EpochQuery) *kmsg.OffsetForLeaderEpochResponseTopicPartition
 	blocked map[int32]chan struct{} // by broker; responses wait until the channel is closed
 	// omit is the number of initial queries to omit from the responses.
-	omit     int
-	queries  []epochQuery
-	requests int
+	Omit     int
+	queries  []EpochQuery
+	Requests int
 }
 
-type epochEnds = map[int32]*kmsg.OffsetForLeaderEpochResponseTopicPartition
+type EpochEnds = map[int32]*kmsg.OffsetForLeaderEpochResponseTopicPartition
 
-func (env *testEnv) onOffsetForLeaderEpoch(kreq kmsg.Request) (kmsg.Response, error, bool) {
+func (env *Env) onOffsetForLeaderEpoch(kreq kmsg.Request) (kmsg.Response, error, bool) {
 	env.KeepControl()
 	req := kreq.(*kmsg.OffsetForLeaderEpochRequest)
 	node := env.CurrentNode()
 	env.mu.Lock()
-	env.epochs.requests++
-	hold := env.epochs.blocked[node]
+	env.Epochs.Requests++
+	hold := env.Epochs.blocked[node]
 	resp := env.epochResponse(req, node)
 	env.mu.Unlock()
 	if hold != nil {
@@ -59,23 +59,23 @@ func (env *testEnv) onOffsetForLeaderEpoch(kreq kmsg.Request) (kmsg.Response, er
 	return resp, nil, true
 }
 
-func (env *testEnv) epochResponse(req *kmsg.OffsetForLeaderEpochRequest, node int32) *kmsg.OffsetForLeaderEpochResponse {
+func (env *Env) epochResponse(req *kmsg.OffsetForLeaderEpochRequest, node int32) *kmsg.OffsetForLeaderEpochResponse {
 	resp := req.ResponseKind().(*kmsg.OffsetForLeaderEpochResponse)
 	for _, rt := range req.Topics {
 		st := kmsg.NewOffsetForLeaderEpochResponseTopic()
 		st.Topic = rt.Topic
 		for _, rp := range rt.Partitions {
-			q := epochQuery{
-				partition: rp.Partition, node: node, current: rp.CurrentLeaderEpoch, epoch: rp.LeaderEpoch,
-				replica: req.ReplicaID, version: req.Version, nth: len(env.epochs.queries),
+			q := EpochQuery{
+				Partition: rp.Partition, Node: node, Current: rp.CurrentLeaderEpoch, Epoch: rp.LeaderEpoch,
+				Replica: req.ReplicaID, Version: req.Version, Nth: len(env.Epochs.queries),
 			}
-			env.epochs.queries = append(env.epochs.queries, q)
-			if q.nth < env.epochs.omit {
+			env.Epochs.queries = append(env.Epochs.queries, q)
+			if q.Nth < env.Epochs.Omit {
 				continue
 			}
-			sp := epochEnd(rp.LeaderEpoch, math.MaxInt64)
-			if env.epochs.handler != nil {
-				if own := env.epochs.handler(q); own != nil {
+			sp := EpochEnd(rp.LeaderEpoch, math.MaxInt64)
+			if env.Epochs.Handler != nil {
+				if own := env.Epochs.Handler(q); own != nil {
 					sp = own
 				}
 			}
@@ -87,9 +87,9 @@ func (env *testEnv) epochResponse(req *kmsg.OffsetForLeaderEpochRequest, node in
 	return resp
 }
 
-// epochEnd returns an OffsetForLeaderEpoch result with the given epoch and end
+// EpochEnd returns an OffsetForLeaderEpoch result with the given epoch and end
 // offset.
-func epochEnd(epoch int32, end int64) *kmsg.OffsetForLeaderEpochResponseTopicPartition {
+func EpochEnd(epoch int32, end int64) *kmsg.OffsetForLeaderEpochResponseTopicPartition {
 	p := kmsg.NewOffsetForLeaderEpochResponseTopicPartition()
 	p.LeaderEpoch, p.EndOffset = epoch, end
 	return &p
@@ -97,30 +97,30 @@ func epochEnd(epoch int32, end int64) *kmsg.OffsetForLeaderEpochResponseTopicPar
 
 // epochError returns a failed OffsetForLeaderEpoch result.
 func epochError(err *kerr.Error) *kmsg.OffsetForLeaderEpochResponseTopicPartition {
-	p := epochEnd(-1, -1)
+	p := EpochEnd(-1, -1)
 	p.ErrorCode = err.Code
 	return p
 }
 
-// stubEpochEnds sets the result for each requested epoch. Other epochs are
+// StubEpochEnds sets the result for each requested epoch. Other epochs are
 // reported as unknown.
-func (env *testEnv) stubEpochEnds(byEpoch map[int32]*kmsg.OffsetForLeaderEpochResponseTopicPartition) {
-	env.update(func() {
-		env.epochs.handler = func(q epochQuery) *kmsg.OffsetForLeaderEpochResponseTopicPartition {
-			if p := byEpoch[q.epoch]; p != nil {
+func (env *Env) StubEpochEnds(byEpoch map[int32]*kmsg.OffsetForLeaderEpochResponseTopicPartition) {
+	env.Update(func() {
+		env.Epochs.Handler = func(q EpochQuery) *kmsg.OffsetForLeaderEpochResponseTopicPartition {
+			if p := byEpoch[q.Epoch]; p != nil {
 				return p
 			}
-			return epochEnd(-1, -1)
+			return EpochEnd(-1, -1)
 		}
 	})
 }
 
-// failEpochQueries fails the first n OffsetForLeaderEpoch queries. Later ones
+// FailEpochQueries fails the first n OffsetForLeaderEpoch queries. Later ones
 // report no truncation.
-func (env *testEnv) failEpochQueries(code *kerr.Error, n int) {
-	env.update(func() {
-		env.epochs.handler = func(q epochQuery) *kmsg.OffsetForLeaderEpochResponseTopicPartition {
-			if q.nth < n {
+func (env *Env) FailEpochQueries(code *kerr.Error, n int) {
+	env.Update(func() {
+		env.Epochs.Handler = func(q EpochQuery) *kmsg.OffsetForLeaderEpochResponseTopicPartition {
+			if q.Nth < n {
 				return epochError(code)
 			}
 			return nil
@@ -128,25 +128,25 @@ func (env *testEnv) failEpochQueries(code *kerr.Error, n int) {
 	})
 }
 
-// epochQueries returns the OffsetForLeaderEpoch queries received so far.
-func (env *testEnv) epochQueries() []epochQuery {
+// EpochQueries returns the OffsetForLeaderEpoch queries received so far.
+func (env *Env) EpochQueries() []EpochQuery {
 	env.mu.Lock()
 	defer env.mu.Unlock()
-	return slices.Clone(env.epochs.queries)
+	return slices.Clone(env.Epochs.queries)
 }
 
-// blockEpochResponses delays a broker's OffsetForLeaderEpoch responses until
+// BlockEpochResponses delays a broker's OffsetForLeaderEpoch responses until
 // release is called.
-func (env *testEnv) blockEpochResponses(node int32) (release func()) {
+func (env *Env) BlockEpochResponses(node int32) (release func()) {
 	ch := make(chan struct{})
-	env.update(func() {
-		if env.epochs.blocked == nil {
-			env.epochs.blocked = make(map[int32]chan struct{})
+	env.Update(func() {
+		if env.Epochs.blocked == nil {
+			env.Epochs.blocked = make(map[int32]chan struct{})
 		}
-		env.epochs.blocked[node] = ch
+		env.Epochs.blocked[node] = ch
 	})
 	return func() {
-		env.update(func() { delete(env.epochs.blocked, node) })
+		env.Update(func() { delete(env.Epochs.blocked, node) })
 		close(ch)
 	}
 }

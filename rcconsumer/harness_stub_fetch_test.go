@@ -8,16 +8,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-func (env *testEnv) onFetch(kreq kmsg.Request) (kmsg.Response, error, bool) {
+func (env *Env) onFetch(kreq kmsg.Request) (kmsg.Response, error, bool) {
 	env.KeepControl()
 	req := kreq.(*kmsg.FetchRequest)
 	env.mu.Lock()
-	fetch := &recordedFetch{req: *req, node: env.CurrentNode(), at: time.Since(env.createdAt)}
-	env.fetches = append(env.fetches, fetch)
-	stubbed := len(env.stubs) > 0
+	fetch := &RecordedFetch{Req: *req, Node: env.CurrentNode(), At: time.Since(env.createdAt)}
+	env.Fetches = append(env.Fetches, fetch)
+	stubbed := len(env.Stubs) > 0
 	if stubbed {
 		env.inFlight++
-		env.maxInFlight = max(env.maxInFlight, env.inFlight)
+		env.MaxInFlight = max(env.MaxInFlight, env.inFlight)
 	}
 	env.mu.Unlock()
 	if !stubbed {
@@ -47,25 +47,25 @@ type pendingFetch struct {
 	wait    time.Duration // remaining MaxWait
 }
 
-func (env *testEnv) tryFetch(req *kmsg.FetchRequest, fetch *recordedFetch, deadline time.Time, first bool) pendingFetch {
+func (env *Env) tryFetch(req *kmsg.FetchRequest, fetch *RecordedFetch, deadline time.Time, first bool) pendingFetch {
 	env.mu.Lock()
 	defer env.mu.Unlock()
-	resp, ready := env.fetchResponse(req, fetch.node, first)
+	resp, ready := env.fetchResponse(req, fetch.Node, first)
 	p := pendingFetch{changed: env.changed, wait: time.Until(deadline)}
 	switch {
-	case env.disconnectFetch[fetch.node]:
+	case env.DisconnectFetch[fetch.Node]:
 		p.err = errors.New("injected disconnect")
-	case env.hangFetch[fetch.node]:
+	case env.HangFetch[fetch.Node]:
 		p.wait = time.Hour
 	case ready || p.wait <= 0:
-		fetch.bytes = recordBytes(resp)
-		p.resp, p.delay = resp, env.fetchDelay
+		fetch.Bytes = RecordBytes(resp)
+		p.resp, p.delay = resp, env.FetchDelay
 	}
 	return p
 }
 
 // awaitFetch waits until the response is ready or the test ends.
-func (env *testEnv) awaitFetch(p pendingFetch, req *kmsg.FetchRequest, fetch *recordedFetch, deadline time.Time) pendingFetch {
+func (env *Env) awaitFetch(p pendingFetch, req *kmsg.FetchRequest, fetch *RecordedFetch, deadline time.Time) pendingFetch {
 	for p.resp == nil && p.err == nil {
 		select {
 		case <-p.changed:
@@ -84,7 +84,7 @@ func (env *testEnv) awaitFetch(p pendingFetch, req *kmsg.FetchRequest, fetch *re
 	return p
 }
 
-func (env *testEnv) finishFetch() {
+func (env *Env) finishFetch() {
 	env.mu.Lock()
 	defer env.mu.Unlock()
 	env.inFlight--
@@ -92,28 +92,28 @@ func (env *testEnv) finishFetch() {
 
 // fetchResponse builds a response from the stubs and reports whether it can be
 // sent immediately.
-func (env *testEnv) fetchResponse(req *kmsg.FetchRequest, node int32, first bool) (*kmsg.FetchResponse, bool) {
+func (env *Env) fetchResponse(req *kmsg.FetchRequest, node int32, first bool) (*kmsg.FetchResponse, bool) {
 	resp := req.ResponseKind().(*kmsg.FetchResponse)
-	resp.ThrottleMillis = env.throttle[node]
+	resp.ThrottleMillis = env.ThrottleMillis[node]
 	ready, remaining := false, int(req.MaxBytes)
 	for _, rt := range req.Topics {
 		st := kmsg.NewFetchResponseTopic()
 		st.Topic, st.TopicID = rt.Topic, rt.TopicID
 		for _, rp := range rt.Partitions {
-			stub := env.stubs[rp.Partition]
-			if stub == nil || rt.Topic != topic && rt.TopicID != env.topicID {
+			stub := env.Stubs[rp.Partition]
+			if stub == nil || rt.Topic != Topic && rt.TopicID != env.TopicID {
 				continue
 			}
-			pf := partitionFetch{
-				partition: rp.Partition, offset: rp.FetchOffset, epoch: rp.CurrentLeaderEpoch, node: node,
-				version: req.Version, maxWait: req.MaxWaitMillis, isolation: req.IsolationLevel,
-				nth: len(stub.fetches), alone: len(req.Topics) == 1 && len(rt.Partitions) == 1,
-				rack: req.Rack, at: time.Since(env.createdAt),
+			pf := PartitionFetch{
+				Partition: rp.Partition, Offset: rp.FetchOffset, Epoch: rp.CurrentLeaderEpoch, Node: node,
+				Version: req.Version, MaxWait: req.MaxWaitMillis, Isolation: req.IsolationLevel,
+				Nth: len(stub.fetches), Alone: len(req.Topics) == 1 && len(rt.Partitions) == 1,
+				Rack: req.Rack, At: time.Since(env.createdAt),
 			}
 			if first {
 				stub.fetches = append(stub.fetches, pf)
 			} else {
-				pf.nth--
+				pf.Nth--
 			}
 			sp, immediate := stub.fetch(pf, min(remaining, int(rp.PartitionMaxBytes)), remaining == int(req.MaxBytes))
 			sp.Partition = rp.Partition
@@ -123,19 +123,19 @@ func (env *testEnv) fetchResponse(req *kmsg.FetchRequest, node int32, first bool
 		}
 		resp.Topics = append(resp.Topics, st)
 	}
-	if env.editFetch != nil {
-		env.editFetch(req, resp)
+	if env.EditFetch != nil {
+		env.EditFetch(req, resp)
 	}
 	return resp, ready || resp.ErrorCode != 0
 }
 
-func (env *testEnv) onListOffsets(kreq kmsg.Request) (kmsg.Response, error, bool) {
+func (env *Env) onListOffsets(kreq kmsg.Request) (kmsg.Response, error, bool) {
 	env.KeepControl()
 	req := kreq.(*kmsg.ListOffsetsRequest)
 	node := env.CurrentNode()
 	env.mu.Lock()
-	env.listOffsets, env.listOffsetsNodes = append(env.listOffsets, *req), append(env.listOffsetsNodes, node)
-	hang := env.hangListOffsets[node]
+	env.ListOffsets, env.ListOffsetsNodes = append(env.ListOffsets, *req), append(env.ListOffsetsNodes, node)
+	hang := env.HangListOffsets[node]
 	env.mu.Unlock()
 	if hang {
 		env.SleepControl(func() { <-env.done })
@@ -143,7 +143,7 @@ func (env *testEnv) onListOffsets(kreq kmsg.Request) (kmsg.Response, error, bool
 	}
 	env.mu.Lock()
 	defer env.mu.Unlock()
-	if len(env.stubs) == 0 {
+	if len(env.Stubs) == 0 {
 		return nil, nil, false
 	}
 	resp := req.ResponseKind().(*kmsg.ListOffsetsResponse)
@@ -153,7 +153,7 @@ func (env *testEnv) onListOffsets(kreq kmsg.Request) (kmsg.Response, error, bool
 		for _, rp := range rt.Partitions {
 			sp := kmsg.NewListOffsetsResponseTopicPartition()
 			sp.Partition = rp.Partition
-			if stub := env.stubs[rp.Partition]; stub != nil {
+			if stub := env.Stubs[rp.Partition]; stub != nil {
 				sp.Offset, sp.Timestamp = stub.listOffset(rp.Timestamp, req.IsolationLevel)
 			} else {
 				sp.ErrorCode = kerr.UnknownTopicOrPartition.Code
@@ -162,8 +162,8 @@ func (env *testEnv) onListOffsets(kreq kmsg.Request) (kmsg.Response, error, bool
 		}
 		resp.Topics = append(resp.Topics, st)
 	}
-	if env.editListOffsets != nil {
-		env.editListOffsets(req, resp)
+	if env.EditListOffsets != nil {
+		env.EditListOffsets(req, resp)
 	}
 	return resp, nil, true
 }

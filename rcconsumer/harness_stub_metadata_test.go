@@ -10,20 +10,20 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-func (env *testEnv) onMetadata(kmsg.Request) (kmsg.Response, error, bool) {
+func (env *Env) onMetadata(kmsg.Request) (kmsg.Response, error, bool) {
 	env.KeepControl()
 	env.mu.Lock()
 	defer env.mu.Unlock()
-	env.metadataRequests++
-	if env.disconnectMetadata {
+	env.MetadataRequests++
+	if env.DisconnectMetadata {
 		return nil, errors.New("injected disconnect"), true
 	}
 	return nil, nil, false
 }
 
-// metadataResponse builds a response for [topic] with one {leader, leader epoch}
+// MetadataResponse builds a response for [Topic] with one {leader, leader epoch}
 // pair per partition. It omits the topic if leaders is empty.
-func (env *testEnv) metadataResponse(kreq kmsg.Request, id [16]byte, leaders ...[2]int32) *kmsg.MetadataResponse {
+func (env *Env) MetadataResponse(kreq kmsg.Request, id [16]byte, leaders ...[2]int32) *kmsg.MetadataResponse {
 	resp := kreq.ResponseKind().(*kmsg.MetadataResponse)
 	resp.ClusterID = kmsg.StringPtr("kfake")
 	for i, addr := range env.ListenAddrs() {
@@ -37,7 +37,7 @@ func (env *testEnv) metadataResponse(kreq kmsg.Request, id [16]byte, leaders ...
 		return resp
 	}
 	t := kmsg.NewMetadataResponseTopic()
-	t.Topic, t.TopicID = kmsg.StringPtr(topic), id
+	t.Topic, t.TopicID = kmsg.StringPtr(Topic), id
 	for i, l := range leaders {
 		p := kmsg.NewMetadataResponseTopicPartition()
 		p.Partition, p.Leader, p.LeaderEpoch = int32(i), l[0], l[1]
@@ -50,9 +50,9 @@ func (env *testEnv) metadataResponse(kreq kmsg.Request, id [16]byte, leaders ...
 	return resp
 }
 
-// stubMetadata handles all Metadata requests with fn. nth is the number of
+// StubMetadata handles all Metadata requests with fn. nth is the number of
 // earlier requests.
-func (env *testEnv) stubMetadata(fn func(kreq *kmsg.MetadataRequest, nth int) *kmsg.MetadataResponse) {
+func (env *Env) StubMetadata(fn func(kreq *kmsg.MetadataRequest, nth int) *kmsg.MetadataResponse) {
 	var nth atomic.Int32
 	env.ControlKey(int16(kmsg.Metadata), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
 		env.KeepControl()
@@ -60,29 +60,29 @@ func (env *testEnv) stubMetadata(fn func(kreq *kmsg.MetadataRequest, nth int) *k
 	})
 }
 
-// stubLeaders makes Metadata return one {leader, leader epoch} pair per
+// StubLeaders makes Metadata return one {leader, leader epoch} pair per
 // partition. The returned function replaces the pairs.
-func (env *testEnv) stubLeaders(first ...[2]int32) (change func(...[2]int32)) {
+func (env *Env) StubLeaders(first ...[2]int32) (change func(...[2]int32)) {
 	var now atomic.Pointer[[][2]int32]
 	now.Store(&first)
-	env.stubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
-		return env.metadataResponse(req, env.topicID, *now.Load()...)
+	env.StubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
+		return env.MetadataResponse(req, env.TopicID, *now.Load()...)
 	})
 	return func(leaders ...[2]int32) { now.Store(&leaders) }
 }
 
-// topology controls Metadata responses. It holds the leader and leader epoch of
+// Topology controls Metadata responses. It holds the leader and leader epoch of
 // partition 0, and the ID of a broker to omit.
-type topology struct{ leader, epoch, removed atomic.Int32 }
+type Topology struct{ Leader, Epoch, Removed atomic.Int32 }
 
-func (env *testEnv) stubTopology() *topology {
-	var c topology
-	c.epoch.Store(3)
-	c.removed.Store(-1)
-	env.stubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
-		resp := env.metadataResponse(req, env.topicID, [2]int32{c.leader.Load(), c.epoch.Load()})
+func (env *Env) StubTopology() *Topology {
+	var c Topology
+	c.Epoch.Store(3)
+	c.Removed.Store(-1)
+	env.StubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
+		resp := env.MetadataResponse(req, env.TopicID, [2]int32{c.Leader.Load(), c.Epoch.Load()})
 		for i, b := range resp.Brokers {
-			if b.NodeID == c.removed.Load() {
+			if b.NodeID == c.Removed.Load() {
 				resp.Brokers = append(resp.Brokers[:i], resp.Brokers[i+1:]...)
 				break
 			}

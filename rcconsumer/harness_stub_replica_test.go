@@ -14,30 +14,30 @@ import (
 // In the read replica tests, broker 0 leads partition 0 and redirects to broker
 // 1, a follower in the consumer's rack.
 const (
-	leader, follower = int32(0), int32(1)
-	rack             = "near"
+	Leader, Follower = int32(0), int32(1)
+	Rack             = "near"
 )
 
-// redirectTo returns a leader's empty response with the given preferred read
+// RedirectTo returns a leader's empty response with the given preferred read
 // replica and end offset.
-func redirectTo(replica int32, end int64) *kmsg.FetchResponseTopicPartition {
-	p := emptyPartition(end, end)
+func RedirectTo(replica int32, end int64) *kmsg.FetchResponseTopicPartition {
+	p := EmptyPartition(end, end)
 	p.PreferredReadReplica = replica
 	return p
 }
 
-// stubPreferredReplica stubs partition 0 so that the leader redirects fetches
+// StubPreferredReplica stubs partition 0 so that the leader redirects fetches
 // with a rack ID to replica. The follower responds through handler, or from the
 // log if handler is nil.
-func stubPreferredReplica(env *testEnv, replica int32, log batchtest.Log, handler func(partitionFetch) *kmsg.FetchResponseTopicPartition) *stubPartition {
-	stub := env.stub(0, log...)
-	env.update(func() {
-		stub.handler = func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
+func StubPreferredReplica(env *Env, replica int32, log batchtest.Log, handler func(PartitionFetch) *kmsg.FetchResponseTopicPartition) *StubPartition {
+	stub := env.Stub(0, log...)
+	env.Update(func() {
+		stub.Handler = func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
 			switch {
-			case pf.node == follower && handler != nil:
+			case pf.Node == Follower && handler != nil:
 				return handler(pf)
-			case pf.node != follower && pf.rack == rack && pf.offset <= stub.hw:
-				return redirectTo(replica, stub.hw)
+			case pf.Node != Follower && pf.Rack == Rack && pf.Offset <= stub.HW:
+				return RedirectTo(replica, stub.HW)
 			}
 			return nil
 		}
@@ -45,14 +45,14 @@ func stubPreferredReplica(env *testEnv, replica int32, log batchtest.Log, handle
 	return stub
 }
 
-// stubQuietPartitions stubs n empty partitions whose leader redirects fetches with a rack
+// StubQuietPartitions stubs n empty partitions whose leader redirects fetches with a rack
 // to the follower.
-func (env *testEnv) stubQuietPartitions(n int32) (stubs []*stubPartition) {
+func (env *Env) StubQuietPartitions(n int32) (stubs []*StubPartition) {
 	for p := range n {
-		require.NoError(env.t, env.MoveTopicPartition(topic, p, leader))
-		stubs = append(stubs, env.stubFunc(p, func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
-			if pf.node == leader && pf.rack == rack {
-				return redirectTo(follower, pf.offset)
+		require.NoError(env.T, env.MoveTopicPartition(Topic, p, Leader))
+		stubs = append(stubs, env.StubFunc(p, func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+			if pf.Node == Leader && pf.Rack == Rack {
+				return RedirectTo(Follower, pf.Offset)
 			}
 			return nil
 		}))
@@ -60,19 +60,19 @@ func (env *testEnv) stubQuietPartitions(n int32) (stubs []*stubPartition) {
 	return stubs
 }
 
-// sourceHook records the source broker of each record.
-type sourceHook struct {
+// SourceHook records the source broker of each record.
+type SourceHook struct {
 	mu  sync.Mutex
 	all []int32
 }
 
-func (h *sourceHook) OnFetchBatchRead(b kgo.BrokerMetadata, _ string, _ int32, m kgo.FetchBatchMetrics) {
+func (h *SourceHook) OnFetchBatchRead(b kgo.BrokerMetadata, _ string, _ int32, m kgo.FetchBatchMetrics) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.all = append(h.all, slices.Repeat([]int32{b.NodeID}, m.NumRecords)...)
 }
 
-func (h *sourceHook) take() []int32 {
+func (h *SourceHook) Take() []int32 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	all := h.all
@@ -80,5 +80,5 @@ func (h *sourceHook) take() []int32 {
 	return all
 }
 
-// sentBy returns the expected sourceHook entries for n records from one broker.
-func sentBy(node int32, n int) []int32 { return slices.Repeat([]int32{node}, n) }
+// SentBy returns the expected SourceHook entries for n records from one broker.
+func SentBy(node int32, n int) []int32 { return slices.Repeat([]int32{node}, n) }

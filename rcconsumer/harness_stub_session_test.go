@@ -5,15 +5,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// sessionPartitions is a partition count at which the consumer uses a fetch
+// SessionPartitions is a partition count at which the consumer uses a fetch
 // session.
-const sessionPartitions = 120
+const SessionPartitions = 120
 
-// stubSessions makes the stubs accept fetch sessions. An incremental response has only
+// StubSessions makes the stubs accept fetch sessions. An incremental response has only
 // the partitions in its request, as if the others never changed.
-func (env *testEnv) stubSessions() {
-	env.update(func() {
-		env.editFetch = func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+func (env *Env) StubSessions() {
+	env.Update(func() {
+		env.EditFetch = func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 			if req.SessionEpoch >= 0 {
 				resp.SessionID = 1
 			}
@@ -21,9 +21,9 @@ func (env *testEnv) stubSessions() {
 	})
 }
 
-// failSession fails the next incremental Fetch with a top-level error, or closes
+// FailSession fails the next incremental Fetch with a top-level error, or closes
 // the connection if err is nil.
-func (env *testEnv) failSession(err *kerr.Error) {
+func (env *Env) FailSession(err *kerr.Error) {
 	done := false
 	env.ControlKey(int16(kmsg.Fetch), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
 		env.KeepControl()

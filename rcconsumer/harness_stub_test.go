@@ -9,20 +9,20 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-// stubPartition is a partition whose Fetch and ListOffsets responses the test
+// StubPartition is a partition whose Fetch and ListOffsets responses the test
 // controls.
-type stubPartition struct {
-	log            batchtest.Log
-	aborted        []kmsg.FetchResponseTopicPartitionAbortedTransaction
-	start, lso, hw int64
-	maxBatches     int             // per response; 0 means unlimited
-	replicaEnds    map[int32]int64 // log end offsets of lagging followers
+type StubPartition struct {
+	Log            batchtest.Log
+	Aborted        []kmsg.FetchResponseTopicPartitionAbortedTransaction
+	Start, LSO, HW int64
+	MaxBatches     int             // per response; 0 means unlimited
+	ReplicaEnds    map[int32]int64 // log end offsets of lagging followers
 
 	// handler overrides the fields above. A non-nil result is sent immediately,
 	// and a nil result falls back to the log.
-	handler func(partitionFetch) *kmsg.FetchResponseTopicPartition
+	Handler func(PartitionFetch) *kmsg.FetchResponseTopicPartition
 
-	fetches []partitionFetch
+	fetches []PartitionFetch
 	encoded []encodedEntry // cached encoding of log; nil after an update
 }
 
@@ -32,59 +32,59 @@ type encodedEntry struct {
 	end int64
 }
 
-// stub serves a partition from the given log. The LSO and high watermark start
+// Stub serves a partition from the given log. The LSO and high watermark start
 // at the log end offset.
-func (env *testEnv) stub(partition int32, entries ...batchtest.Entry) *stubPartition {
-	stub := &stubPartition{log: entries}
-	stub.lso = stub.log.End()
-	stub.hw = stub.lso
-	env.update(func() { env.stubs[partition] = stub })
+func (env *Env) Stub(partition int32, entries ...batchtest.Entry) *StubPartition {
+	stub := &StubPartition{Log: entries}
+	stub.LSO = stub.Log.End()
+	stub.HW = stub.LSO
+	env.Update(func() { env.Stubs[partition] = stub })
 	return stub
 }
 
-// stubFunc serves a partition from a handler function.
-func (env *testEnv) stubFunc(partition int32, fn func(partitionFetch) *kmsg.FetchResponseTopicPartition) *stubPartition {
-	stub := env.stub(partition)
-	env.update(func() { stub.handler = fn })
+// StubFunc serves a partition from a handler function.
+func (env *Env) StubFunc(partition int32, fn func(PartitionFetch) *kmsg.FetchResponseTopicPartition) *StubPartition {
+	stub := env.Stub(partition)
+	env.Update(func() { stub.Handler = fn })
 	return stub
 }
 
-// stubDefaultLog stubs partition 0 with log start offset 10, LSO 40 and high
+// StubDefaultLog stubs partition 0 with log start offset 10, LSO 40 and high
 // watermark 50.
-func stubDefaultLog(env *testEnv) *stubPartition {
-	stub := env.stub(0, singleRecordBatches(10, 39)...)
-	env.update(func() { stub.start, stub.lso, stub.hw = 10, 40, 50 })
+func StubDefaultLog(env *Env) *StubPartition {
+	stub := env.Stub(0, SingleRecordBatches(10, 39)...)
+	env.Update(func() { stub.Start, stub.LSO, stub.HW = 10, 40, 50 })
 	return stub
 }
 
-// appendLog appends to a stub partition and advances its LSO and high watermark.
-func (env *testEnv) appendLog(stub *stubPartition, entries ...batchtest.Entry) {
-	env.update(func() {
-		stub.log = append(slices.Clone(stub.log), entries...)
-		stub.lso, stub.hw = stub.log.End(), stub.log.End()
+// AppendLog appends to a stub partition and advances its LSO and high watermark.
+func (env *Env) AppendLog(stub *StubPartition, entries ...batchtest.Entry) {
+	env.Update(func() {
+		stub.Log = append(slices.Clone(stub.Log), entries...)
+		stub.LSO, stub.HW = stub.Log.End(), stub.Log.End()
 	})
 }
 
-// replaceLog replaces a stub partition's log and sets its leader epoch. A Fetch
+// ReplaceLog replaces a stub partition's log and sets its leader epoch. A Fetch
 // with an older epoch then fails with NOT_LEADER_OR_FOLLOWER.
-func (env *testEnv) replaceLog(stub *stubPartition, leaderEpoch int32, logs ...batchtest.Log) {
-	env.update(func() {
-		stub.log = slices.Concat(logs...)
-		stub.lso, stub.hw = stub.log.End(), stub.log.End()
-		stub.handler = func(q partitionFetch) *kmsg.FetchResponseTopicPartition {
-			if q.epoch >= 0 && q.epoch < leaderEpoch {
-				return errorPartition(kerr.NotLeaderForPartition)
+func (env *Env) ReplaceLog(stub *StubPartition, leaderEpoch int32, logs ...batchtest.Log) {
+	env.Update(func() {
+		stub.Log = slices.Concat(logs...)
+		stub.LSO, stub.HW = stub.Log.End(), stub.Log.End()
+		stub.Handler = func(q PartitionFetch) *kmsg.FetchResponseTopicPartition {
+			if q.Epoch >= 0 && q.Epoch < leaderEpoch {
+				return ErrorPartition(kerr.NotLeaderForPartition)
 			}
 			return nil
 		}
 	})
 }
 
-// encodeLogs encodes the stubs' logs now instead of at their first Fetch.
-func (env *testEnv) encodeLogs() {
+// EncodeLogs encodes the stubs' logs now instead of at their first Fetch.
+func (env *Env) EncodeLogs() {
 	env.mu.Lock()
 	defer env.mu.Unlock()
-	for _, stub := range env.stubs {
+	for _, stub := range env.Stubs {
 		stub.encode()
 	}
 }
@@ -92,33 +92,33 @@ func (env *testEnv) encodeLogs() {
 // fetch builds the partition's response and reports whether it can be sent
 // immediately. It includes whole batches up to remaining bytes. If first is set,
 // it includes one batch regardless of size.
-func (stub *stubPartition) fetch(pf partitionFetch, remaining int, first bool) (sp *kmsg.FetchResponseTopicPartition, ready bool) {
-	if stub.handler != nil {
-		if sp := stub.handler(pf); sp != nil {
+func (stub *StubPartition) fetch(pf PartitionFetch, remaining int, first bool) (sp *kmsg.FetchResponseTopicPartition, ready bool) {
+	if stub.Handler != nil {
+		if sp := stub.Handler(pf); sp != nil {
 			return sp, true
 		}
 	}
-	lso, hw := stub.lso, stub.hw
-	if end, ok := stub.replicaEnds[pf.node]; ok {
+	lso, hw := stub.LSO, stub.HW
+	if end, ok := stub.ReplicaEnds[pf.Node]; ok {
 		lso, hw = min(lso, end), min(hw, end)
 	}
-	if pf.offset < stub.start || pf.offset > hw {
-		return errorPartition(kerr.OffsetOutOfRange), true
+	if pf.Offset < stub.Start || pf.Offset > hw {
+		return ErrorPartition(kerr.OffsetOutOfRange), true
 	}
 	bound := hw
-	if pf.isolation == 1 {
+	if pf.Isolation == 1 {
 		bound = lso
 	}
-	sp = batchtest.Log{}.Partition(stub.aborted)
-	sp.LogStartOffset, sp.LastStableOffset, sp.HighWatermark = stub.start, lso, hw
+	sp = batchtest.Log{}.Partition(stub.Aborted)
+	sp.LogStartOffset, sp.LastStableOffset, sp.HighWatermark = stub.Start, lso, hw
 	taken := 0
 	stub.encode()
 	for _, e := range stub.encoded {
-		if e.end <= pf.offset && e.end > 0 {
+		if e.end <= pf.Offset && e.end > 0 {
 			continue
 		}
 		full := len(sp.RecordBatches)+len(e.raw) > remaining && (taken > 0 || !first)
-		if e.end > bound || full || stub.maxBatches > 0 && taken >= stub.maxBatches {
+		if e.end > bound || full || stub.MaxBatches > 0 && taken >= stub.MaxBatches {
 			break
 		}
 		sp.RecordBatches = append(sp.RecordBatches, e.raw...)
@@ -128,55 +128,55 @@ func (stub *stubPartition) fetch(pf partitionFetch, remaining int, first bool) (
 }
 
 // encode fills the cache of encoded entries, if it is empty.
-func (stub *stubPartition) encode() {
+func (stub *StubPartition) encode() {
 	if stub.encoded != nil {
 		return
 	}
-	for _, e := range stub.log {
+	for _, e := range stub.Log {
 		stub.encoded = append(stub.encoded, encodedEntry{e.Bytes(), batchtest.Log{e}.End()})
 	}
 }
 
 // listOffset returns the ListOffsets result. It assumes batchtest's default
 // timestamps, which increase by one millisecond per offset.
-func (stub *stubPartition) listOffset(timestamp int64, isolation int8) (offset, ts int64) {
-	end := stub.hw
+func (stub *StubPartition) listOffset(timestamp int64, isolation int8) (offset, ts int64) {
+	end := stub.HW
 	if isolation == 1 {
-		end = stub.lso
+		end = stub.LSO
 	}
 	switch {
 	case timestamp == -1:
 		return end, -1
 	case timestamp == -2:
-		return stub.start, -1
-	case timestamp == -3 && end > stub.start:
+		return stub.Start, -1
+	case timestamp == -3 && end > stub.Start:
 		return end - 1, batchtest.Timestamp(end - 1)
 	case timestamp >= 0:
-		if at := max(stub.start, timestamp-batchtest.BaseTime); at < end {
+		if at := max(stub.Start, timestamp-batchtest.BaseTime); at < end {
 			return at, batchtest.Timestamp(at)
 		}
 	}
 	return -1, -1
 }
 
-// errorPartition returns a failed partition response. As on a real broker, its
+// ErrorPartition returns a failed partition response. As on a real broker, its
 // offsets are -1.
-func errorPartition(err *kerr.Error) *kmsg.FetchResponseTopicPartition {
+func ErrorPartition(err *kerr.Error) *kmsg.FetchResponseTopicPartition {
 	p := kmsg.NewFetchResponseTopicPartition()
 	p.ErrorCode, p.HighWatermark, p.LastStableOffset, p.LogStartOffset = err.Code, -1, -1, -1
 	return &p
 }
 
-// emptyPartition returns a partition response without records.
-func emptyPartition(lso, hw int64) *kmsg.FetchResponseTopicPartition {
+// EmptyPartition returns a partition response without records.
+func EmptyPartition(lso, hw int64) *kmsg.FetchResponseTopicPartition {
 	p := batchtest.Log{}.Partition(nil)
 	p.LastStableOffset, p.HighWatermark = lso, hw
 	return p
 }
 
-// always returns a handler that responds to every fetch with a copy of sp.
-func always(sp *kmsg.FetchResponseTopicPartition) func(partitionFetch) *kmsg.FetchResponseTopicPartition {
-	return func(partitionFetch) *kmsg.FetchResponseTopicPartition {
+// Always returns a handler that responds to every fetch with a copy of sp.
+func Always(sp *kmsg.FetchResponseTopicPartition) func(PartitionFetch) *kmsg.FetchResponseTopicPartition {
+	return func(PartitionFetch) *kmsg.FetchResponseTopicPartition {
 		again := *sp
 		return &again
 	}

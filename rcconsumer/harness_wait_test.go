@@ -10,73 +10,73 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// testTimeout limits waits for an expected event. In a synctest bubble it takes
+// Timeout limits waits for an expected event. In a synctest bubble it takes
 // no real time and is unaffected by machine load.
-const testTimeout = time.Minute
+const Timeout = time.Minute
 
-// longIdle outlasts two periods of the longest timers, such as MetadataMaxAge and
+// LongIdle outlasts two periods of the longest timers, such as MetadataMaxAge and
 // BlockedAfter. Idle virtual time is not free, because Fetch requests continue.
-const longIdle = 11 * time.Minute
+const LongIdle = 11 * time.Minute
 
-// eventually waits until a condition holds.
-func eventually(t *testing.T, desc string, condition func() bool) {
+// Eventually waits until a condition holds.
+func Eventually(t *testing.T, desc string, condition func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(testTimeout); !condition(); time.Sleep(time.Millisecond) {
-		require.True(t, time.Now().Before(deadline), "timed out after %v waiting for %s", testTimeout, desc)
+	for deadline := time.Now().Add(Timeout); !condition(); time.Sleep(time.Millisecond) {
+		require.True(t, time.Now().Before(deadline), "timed out after %v waiting for %s", Timeout, desc)
 	}
 }
 
-// eventuallyWithin is like eventually, with a custom timeout.
-func eventuallyWithin(t *testing.T, limit time.Duration, desc string, condition func() bool) {
+// EventuallyWithin is like eventually, with a custom timeout.
+func EventuallyWithin(t *testing.T, limit time.Duration, desc string, condition func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(limit); !condition(); time.Sleep(10 * time.Millisecond) {
 		require.True(t, time.Now().Before(deadline), "timed out after %v waiting for %s", limit, desc)
 	}
 }
 
-// waitForPosition waits, without polling, until the position equals next.
-func waitForPosition(t *testing.T, c *rcconsumer.Consumer, next int64) {
+// WaitForPosition waits, without polling, until the position equals next.
+func WaitForPosition(t *testing.T, c *rcconsumer.Consumer, next int64) {
 	t.Helper()
-	eventually(t, "the position", func() bool { return position(c).Next == next })
+	Eventually(t, "the position", func() bool { return Position(c).Next == next })
 }
 
-// waitForSignal waits up to testTimeout to receive from signal.
-func waitForSignal(t *testing.T, desc string, signal <-chan struct{}) {
+// WaitForSignal waits up to Timeout to receive from signal.
+func WaitForSignal(t *testing.T, desc string, signal <-chan struct{}) {
 	t.Helper()
 	select {
 	case <-signal:
-	case <-time.After(testTimeout):
+	case <-time.After(Timeout):
 		require.Fail(t, "timed out", desc)
 	}
 }
 
-func cancelledContext() context.Context {
+func CancelledContext() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
 }
 
-func oneSecondContext(t *testing.T) context.Context {
+func OneSecondContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// targets returns a WaitStable target for partition 0 of [topic].
-func targets(target int64) map[string]map[int32]int64 {
-	return map[string]map[int32]int64{topic: {0: target}}
+// Targets returns a WaitStable target for partition 0 of [Topic].
+func Targets(target int64) map[string]map[int32]int64 {
+	return map[string]map[int32]int64{Topic: {0: target}}
 }
 
-// startWaitStable calls WaitStable in a goroutine and returns a channel for the
+// StartWaitStable calls WaitStable in a goroutine and returns a channel for the
 // result.
-func startWaitStable(c *rcconsumer.Consumer, ctx context.Context, want map[string]map[int32]int64) <-chan error { //nolint:revive // mirrors c.WaitStable(ctx, ...)
+func StartWaitStable(c *rcconsumer.Consumer, ctx context.Context, want map[string]map[int32]int64) <-chan error { //nolint:revive // mirrors c.WaitStable(ctx, ...)
 	done := make(chan error, 1)
 	go func() { done <- c.WaitStable(ctx, want) }()
 	return done
 }
 
-// requireStillWaiting requires that WaitStable does not return within d.
-func requireStillWaiting(t *testing.T, done <-chan error, d time.Duration) {
+// RequireStillWaiting requires that WaitStable does not return within d.
+func RequireStillWaiting(t *testing.T, done <-chan error, d time.Duration) {
 	t.Helper()
 	select {
 	case err := <-done:
@@ -85,8 +85,8 @@ func requireStillWaiting(t *testing.T, done <-chan error, d time.Duration) {
 	}
 }
 
-// waitResult waits for WaitStable to return, and returns its error.
-func waitResult(t *testing.T, done <-chan error, within time.Duration) error {
+// WaitResult waits for WaitStable to return, and returns its error.
+func WaitResult(t *testing.T, done <-chan error, within time.Duration) error {
 	t.Helper()
 	select {
 	case err := <-done:

@@ -25,61 +25,61 @@ type healthFault struct {
 	text    string // substring of the reason
 	unready bool
 	opts    []kgo.Opt
-	inject  func(*testEnv, *healthConsumer)
-	repair  func(*testEnv, *healthConsumer)
+	inject  func(*Env, *HealthConsumer)
+	repair  func(*Env, *HealthConsumer)
 }
 
 // injectFetchError returns a function that makes fetches of partition 0 fail
 // with err.
-func injectFetchError(err *kerr.Error) func(*testEnv, *healthConsumer) {
-	return func(env *testEnv, _ *healthConsumer) {
-		env.update(func() {
-			env.stubs[0].handler = func(partitionFetch) *kmsg.FetchResponseTopicPartition { return errorPartition(err) }
+func injectFetchError(err *kerr.Error) func(*Env, *HealthConsumer) {
+	return func(env *Env, _ *HealthConsumer) {
+		env.Update(func() {
+			env.Stubs[0].Handler = func(PartitionFetch) *kmsg.FetchResponseTopicPartition { return ErrorPartition(err) }
 		})
 	}
 }
 
-func clearFetchError(env *testEnv, _ *healthConsumer) {
-	env.update(func() { env.stubs[0].handler = nil })
+func clearFetchError(env *Env, _ *HealthConsumer) {
+	env.Update(func() { env.Stubs[0].Handler = nil })
 }
 
 // persistentFault returns functions that install and remove f.
-func persistentFault(stub kfake.Fault) (begin, end func(*testEnv, *healthConsumer)) {
+func persistentFault(stub kfake.Fault) (begin, end func(*Env, *HealthConsumer)) {
 	stub.Count = -1
 	var remove func()
-	return func(env *testEnv, _ *healthConsumer) { remove = env.Fault(stub).Remove }, func(*testEnv, *healthConsumer) { remove() }
+	return func(env *Env, _ *HealthConsumer) { remove = env.Fault(stub).Remove }, func(*Env, *HealthConsumer) { remove() }
 }
 
 var fetchFaults = []healthFault{
 	{
 		name: "all brokers unreachable", cause: rcconsumer.CauseUnreachable, text: "dial localhost:909", unready: true,
-		inject: func(_ *testEnv, hc *healthConsumer) { hc.link.Disconnect() }, repair: func(_ *testEnv, hc *healthConsumer) { hc.link.Restore() },
+		inject: func(_ *Env, hc *HealthConsumer) { hc.Link.Disconnect() }, repair: func(_ *Env, hc *HealthConsumer) { hc.Link.Restore() },
 	},
 	{
 		name: "one broker disconnects", cause: rcconsumer.CauseBroker, text: "broker 1 (connection closed immediately",
-		inject: func(env *testEnv, _ *healthConsumer) { env.update(func() { env.disconnectFetch[1] = true }) },
-		repair: func(env *testEnv, _ *healthConsumer) { env.update(func() { env.disconnectFetch[1] = false }) },
+		inject: func(env *Env, _ *HealthConsumer) { env.Update(func() { env.DisconnectFetch[1] = true }) },
+		repair: func(env *Env, _ *HealthConsumer) { env.Update(func() { env.DisconnectFetch[1] = false }) },
 	},
 	{
 		name: "one broker times out", cause: rcconsumer.CauseBroker, text: "broker 1 (timeout)",
-		inject: func(env *testEnv, _ *healthConsumer) { env.update(func() { env.hangFetch[1] = true }) },
-		repair: func(env *testEnv, _ *healthConsumer) { env.update(func() { env.hangFetch[1] = false }) },
+		inject: func(env *Env, _ *HealthConsumer) { env.Update(func() { env.HangFetch[1] = true }) },
+		repair: func(env *Env, _ *HealthConsumer) { env.Update(func() { env.HangFetch[1] = false }) },
 	},
 	{
 		name: "Metadata fails", cause: rcconsumer.CauseMetadata, text: "metadata refresh failed",
-		inject: func(env *testEnv, hc *healthConsumer) {
-			env.locked(func() { env.disconnectMetadata = true })
+		inject: func(env *Env, hc *HealthConsumer) {
+			env.Locked(func() { env.DisconnectMetadata = true })
 			hc.AddConsumeTopics("new")
 		},
-		repair: func(env *testEnv, hc *healthConsumer) {
-			env.locked(func() { env.disconnectMetadata = false })
+		repair: func(env *Env, hc *HealthConsumer) {
+			env.Locked(func() { env.DisconnectMetadata = false })
 			hc.PurgeTopicsFromConsuming("new")
 		},
 	},
 	{
 		name: "unknown topic", cause: rcconsumer.CauseTopic, text: "later (UNKNOWN_TOPIC_OR_PARTITION)",
-		inject: func(_ *testEnv, hc *healthConsumer) { hc.AddConsumeTopics("later") },
-		repair: func(_ *testEnv, hc *healthConsumer) { hc.PurgeTopicsFromConsuming("later") },
+		inject: func(_ *Env, hc *HealthConsumer) { hc.AddConsumeTopics("later") },
+		repair: func(_ *Env, hc *HealthConsumer) { hc.PurgeTopicsFromConsuming("later") },
 	},
 	{
 		name: "unknown leader", cause: rcconsumer.CauseLeader, text: "t/0 (NOT_LEADER_FOR_PARTITION)",
@@ -100,19 +100,19 @@ var fetchFaults = []healthFault{
 	{
 		name: "an open transaction", cause: rcconsumer.CauseBlocked, text: "t/0 (last stable offset 5, high watermark 8)",
 		opts: []kgo.Opt{rcconsumer.BlockedAfter(20 * time.Second)},
-		inject: func(env *testEnv, _ *healthConsumer) {
-			env.update(func() {
-				f := env.stubs[0]
-				f.log, f.hw = append(f.log, batchtest.Data(f.hw, f.hw+2)), f.hw+3
+		inject: func(env *Env, _ *HealthConsumer) {
+			env.Update(func() {
+				f := env.Stubs[0]
+				f.Log, f.HW = append(f.Log, batchtest.Data(f.HW, f.HW+2)), f.HW+3
 			})
 		},
-		repair: func(env *testEnv, _ *healthConsumer) { env.update(func() { env.stubs[0].lso = env.stubs[0].hw }) },
+		repair: func(env *Env, _ *HealthConsumer) { env.Update(func() { env.Stubs[0].LSO = env.Stubs[0].HW }) },
 	},
 	{
 		name: "ListOffsets fails", cause: rcconsumer.CauseListOffsets, text: "t/2 (UNKNOWN_SERVER_ERROR)",
-		inject: func(env *testEnv, hc *healthConsumer) {
-			env.locked(func() {
-				env.editListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+		inject: func(env *Env, hc *HealthConsumer) {
+			env.Locked(func() {
+				env.EditListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 					for i := range resp.Topics {
 						for k := range resp.Topics[i].Partitions {
 							resp.Topics[i].Partitions[k].ErrorCode = kerr.UnknownServerError.Code
@@ -120,22 +120,22 @@ var fetchFaults = []healthFault{
 					}
 				}
 			})
-			third := map[string]map[int32]kgo.Offset{topic: {2: kgo.NewOffset().AtEnd()}}
-			hc.RemoveConsumePartitions(map[string][]int32{topic: {2}})
+			third := map[string]map[int32]kgo.Offset{Topic: {2: kgo.NewOffset().AtEnd()}}
+			hc.RemoveConsumePartitions(map[string][]int32{Topic: {2}})
 			hc.AddConsumePartitions(third)
 		},
-		repair: func(env *testEnv, _ *healthConsumer) { env.locked(func() { env.editListOffsets = nil }) },
+		repair: func(env *Env, _ *HealthConsumer) { env.Locked(func() { env.EditListOffsets = nil }) },
 	},
 	{
 		name: "out of range without a reset policy", cause: rcconsumer.CauseStopped, text: "t/0 (OFFSET_OUT_OF_RANGE)",
 		opts:   []kgo.Opt{kgo.ConsumeResetOffset(kgo.NoResetOffset())},
-		inject: func(_ *testEnv, hc *healthConsumer) { seek(hc.Consumer, 99) },
-		repair: func(_ *testEnv, hc *healthConsumer) { seek(hc.Consumer, 5) },
+		inject: func(_ *Env, hc *HealthConsumer) { Seek(hc.Consumer, 99) },
+		repair: func(_ *Env, hc *HealthConsumer) { Seek(hc.Consumer, 5) },
 	},
 	{
 		name: "the application is not polling", cause: rcconsumer.CauseNotPolled, text: "buffered records are not being polled: t/0",
-		inject: func(_ *testEnv, hc *healthConsumer) { hc.stopPolling(); seek(hc.Consumer, 0) },
-		repair: func(_ *testEnv, hc *healthConsumer) { hc.startPolling() },
+		inject: func(_ *Env, hc *HealthConsumer) { hc.StopPolling(); Seek(hc.Consumer, 0) },
+		repair: func(_ *Env, hc *HealthConsumer) { hc.StartPolling() },
 	},
 }
 
@@ -145,12 +145,12 @@ func TestHealthReportsFaultsWithAge(t *testing.T) {
 	t.Parallel()
 	for _, fault := range fetchFaults {
 		t.Run(fault.name, func(t *testing.T) {
-			withEnv(t, 2, 3, func(t *testing.T, env *testEnv) {
+			WithEnv(t, 2, 3, func(t *testing.T, env *Env) {
 				for p := range int32(3) {
-					env.stub(p, batchtest.Data(0, 4))
+					env.Stub(p, batchtest.Data(0, 4))
 				}
-				starts := map[string]map[int32]kgo.Offset{topic: {0: offset5, 1: offset5, 2: offset5}}
-				testFaultAndRecovery(t, env, fault, env.healthConsumer(append(fault.opts, kgo.ConsumePartitions(starts))...))
+				starts := map[string]map[int32]kgo.Offset{Topic: {0: offset5, 1: offset5, 2: offset5}}
+				testFaultAndRecovery(t, env, fault, env.NewHealthConsumer(append(fault.opts, kgo.ConsumePartitions(starts))...))
 			})
 		})
 	}
@@ -158,17 +158,17 @@ func TestHealthReportsFaultsWithAge(t *testing.T) {
 
 var offset5 = kgo.NewOffset().At(5)
 
-func testFaultAndRecovery(t *testing.T, env *testEnv, fault healthFault, hc *healthConsumer) {
+func testFaultAndRecovery(t *testing.T, env *Env, fault healthFault, hc *HealthConsumer) {
 	t.Helper()
-	hc.waitHealthy(t)
+	hc.WaitHealthy(t)
 	began := time.Now()
 	fault.inject(env, hc)
-	h, first := hc.waitForCause(t, fault.cause, fault.text)
+	h, first := hc.WaitForCause(t, fault.cause, fault.text)
 	require.Equal(t, !fault.unready, h.Ready, "%q", h.Reasons)
 	require.True(t, h.Live)
 	for range 3 {
 		time.Sleep(20 * time.Second)
-		h, r := hc.waitForCause(t, fault.cause)
+		h, r := hc.WaitForCause(t, fault.cause)
 		require.Equal(t, first.Since, r.Since, "%q", h.Reasons)
 		require.Equal(t, withoutPorts(first.Text), withoutPorts(r.Text))
 		require.Equal(t, time.Since(r.Since), r.Age)
@@ -177,16 +177,16 @@ func testFaultAndRecovery(t *testing.T, env *testEnv, fault healthFault, hc *hea
 	}
 	require.WithinDuration(t, began, first.Since, time.Minute)
 	fault.repair(env, hc)
-	hc.waitHealthy(t)
+	hc.WaitHealthy(t)
 	time.Sleep(time.Minute)
-	hc.waitHealthy(t)
+	hc.WaitHealthy(t)
 
 	again := time.Now()
 	fault.inject(env, hc)
-	h, r := hc.waitForCause(t, fault.cause)
+	h, r := hc.WaitForCause(t, fault.cause)
 	require.False(t, r.Since.Before(again), "%q", h.Reasons)
 	fault.repair(env, hc)
-	hc.waitHealthy(t)
+	hc.WaitHealthy(t)
 }
 
 // withoutPorts hides which broker a text names. In an outage, it is the one that failed last.
@@ -205,30 +205,30 @@ func TestHealthReportsUnreadableBatch(t *testing.T) {
 		log   []batchtest.Entry
 		opts  []kgo.Opt
 	}{
-		{"corrupt", unreadable, "t/0 (batch at offset 10 is corrupt or unsupported)", logWithMiddleBatch(batchtest.Data(10, 19).Flip(-3)), nil},
-		{"undecodable", unreadable, "t/0 (batch at offset 10 is corrupt or unsupported)", logWithMiddleBatch(undecodableBatch()), nil},
+		{"corrupt", unreadable, "t/0 (batch at offset 10 is corrupt or unsupported)", LogWithMiddleBatch(batchtest.Data(10, 19).Flip(-3)), nil},
+		{"undecodable", unreadable, "t/0 (batch at offset 10 is corrupt or unsupported)", LogWithMiddleBatch(UndecodableBatch()), nil},
 		{
 			"too large", stopped, "t/0 (batch at offset 10 is too large)",
-			logWithMiddleBatch(batchtest.Data(10, 19).Size(1000).Codec(batchtest.Gzip)),
+			LogWithMiddleBatch(batchtest.Data(10, 19).Size(1000).Codec(batchtest.Gzip)),
 			[]kgo.Opt{kgo.MaxDecompressBatchBytes(5000)},
 		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				stub := env.stub(0, test.log...)
-				hc := env.healthConsumer(append(test.opts, startAt(0))...)
-				h, first := hc.waitForCause(t, test.cause)
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				stub := env.Stub(0, test.log...)
+				hc := env.NewHealthConsumer(append(test.opts, StartAt(0))...)
+				h, first := hc.WaitForCause(t, test.cause)
 				require.Contains(t, first.Text, test.text)
 				require.True(t, h.Ready && h.Live)
 				for range 200 {
 					time.Sleep(300 * time.Millisecond)
-					_, r := hc.waitForCause(t, test.cause)
+					_, r := hc.WaitForCause(t, test.cause)
 					require.Equal(t, first.Since, r.Since, "refetching the batch must not reset the age of the failure")
 				}
-				seek(hc.Consumer, 20)
-				hc.waitHealthy(t)
-				env.update(func() { stub.log = batchtest.Log{batchtest.Data(0, 29)} })
-				seek(hc.Consumer, 0)
+				Seek(hc.Consumer, 20)
+				hc.WaitHealthy(t)
+				env.Update(func() { stub.Log = batchtest.Log{batchtest.Data(0, 29)} })
+				Seek(hc.Consumer, 0)
 				for range 1000 {
 					require.Empty(t, hc.Health().Reasons, "the failure must not reappear after a seek")
 					time.Sleep(time.Millisecond)
@@ -240,49 +240,49 @@ func TestHealthReportsUnreadableBatch(t *testing.T) {
 
 func TestHealthReportsAnomalyStop(t *testing.T) {
 	test := anomalyCases()[0]
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := env.stub(0, test.log...)
-		stub.aborted, stub.maxBatches = test.aborted, test.maxBatches
-		hc := env.healthConsumer(startAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
-		_, r := hc.waitForCause(t, rcconsumer.CauseStopped)
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := env.Stub(0, test.log...)
+		stub.Aborted, stub.MaxBatches = test.aborted, test.maxBatches
+		hc := env.NewHealthConsumer(StartAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
+		_, r := hc.WaitForCause(t, rcconsumer.CauseStopped)
 		require.Contains(t, r.Text, "aborted transaction anomaly")
-		seek(hc.Consumer, 5)
-		hc.waitHealthy(t)
+		Seek(hc.Consumer, 5)
+		hc.WaitHealthy(t)
 	})
 }
 
 func TestHealthReportsRecreatedTopicWithoutReset(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		hc := env.healthConsumer(kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NoResetOffset()), kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()))
-		hc.waitHealthy(t)
-		require.NoError(t, env.DeleteTopic(topic))
-		require.NoError(t, env.CreateTopic(topic, 1, nil))
-		hc.waitForCause(t, rcconsumer.CauseStopped, "t/0 (UNKNOWN_TOPIC_ID)")
-		seek(hc.Consumer, 0)
-		hc.waitHealthy(t)
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		hc := env.NewHealthConsumer(kgo.ConsumeTopics(Topic), kgo.ConsumeResetOffset(kgo.NoResetOffset()), kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()))
+		hc.WaitHealthy(t)
+		require.NoError(t, env.DeleteTopic(Topic))
+		require.NoError(t, env.CreateTopic(Topic, 1, nil))
+		hc.WaitForCause(t, rcconsumer.CauseStopped, "t/0 (UNKNOWN_TOPIC_ID)")
+		Seek(hc.Consumer, 0)
+		hc.WaitHealthy(t)
 	})
 }
 
 func TestHealthReportsMissingCommittedOffset(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.produce(topic, 0, values(3)...)
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Produce(Topic, 0, Values(3)...)
 		committed := kgo.ConsumeStartOffset(kgo.NewOffset().AtCommitted())
-		for _, opts := range [][]kgo.Opt{{startFrom(kgo.NewOffset().AtCommitted())}, inGroup(committed)} {
-			hc := env.healthConsumer(opts...)
-			hc.waitForCause(t, rcconsumer.CauseStopped, "t/0 (partition has no prior committed offset)")
-			seek(hc.Consumer, 1)
-			hc.waitHealthy(t)
+		for _, opts := range [][]kgo.Opt{{StartFrom(kgo.NewOffset().AtCommitted())}, InGroup(committed)} {
+			hc := env.NewHealthConsumer(opts...)
+			hc.WaitForCause(t, rcconsumer.CauseStopped, "t/0 (partition has no prior committed offset)")
+			Seek(hc.Consumer, 1)
+			hc.WaitHealthy(t)
 		}
 	})
 }
 
 func TestHealthReportsValidationFailure(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 4))
-		env.failEpochQueries(kerr.KafkaStorageError, 5)
-		hc := env.healthConsumer(atEpoch(0, 0))
-		hc.waitForCause(t, rcconsumer.CauseListOffsets, "t/0 (KAFKA_STORAGE_ERROR)")
-		hc.waitHealthy(t)
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 4))
+		env.FailEpochQueries(kerr.KafkaStorageError, 5)
+		hc := env.NewHealthConsumer(AtEpoch(0, 0))
+		hc.WaitForCause(t, rcconsumer.CauseListOffsets, "t/0 (KAFKA_STORAGE_ERROR)")
+		hc.WaitHealthy(t)
 	})
 }
 
@@ -291,31 +291,31 @@ func TestHealthReportsInvalidResponses(t *testing.T) {
 	for name, test := range map[string]struct {
 		cause  rcconsumer.Cause
 		text   string
-		script func(partitionFetch) *kmsg.FetchResponseTopicPartition
+		script func(PartitionFetch) *kmsg.FetchResponseTopicPartition
 	}{
 		"batches below the fetch offset": {
 			rcconsumer.CauseUnreadable, "t/0 (no complete batch at offset 5)",
-			func(partitionFetch) *kmsg.FetchResponseTopicPartition {
+			func(PartitionFetch) *kmsg.FetchResponseTopicPartition {
 				return batchtest.Log{batchtest.Data(0, 4)}.Partition(nil)
 			},
 		},
 		"spurious OFFSET_OUT_OF_RANGE": {
 			rcconsumer.CauseFetch, "t/0 (OFFSET_OUT_OF_RANGE)",
-			func(partitionFetch) *kmsg.FetchResponseTopicPartition { return errorPartition(kerr.OffsetOutOfRange) },
+			func(PartitionFetch) *kmsg.FetchResponseTopicPartition { return ErrorPartition(kerr.OffsetOutOfRange) },
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				stub := env.stub(0, batchtest.Data(0, 4))
-				hc := env.healthConsumer(startAt(5))
-				hc.waitHealthy(t)
-				env.update(func() { stub.handler = test.script })
-				_, first := hc.waitForCause(t, test.cause, test.text)
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				stub := env.Stub(0, batchtest.Data(0, 4))
+				hc := env.NewHealthConsumer(StartAt(5))
+				hc.WaitHealthy(t)
+				env.Update(func() { stub.Handler = test.script })
+				_, first := hc.WaitForCause(t, test.cause, test.text)
 				time.Sleep(time.Minute)
-				_, r := hc.waitForCause(t, test.cause)
+				_, r := hc.WaitForCause(t, test.cause)
 				require.Equal(t, first.Since, r.Since)
 				clearFetchError(env, hc)
-				hc.waitHealthy(t)
+				hc.WaitHealthy(t)
 			})
 		})
 	}
@@ -323,25 +323,25 @@ func TestHealthReportsInvalidResponses(t *testing.T) {
 
 // A response with records clears a failure, just as an empty response does.
 func TestFetchedRecordsClearFetchFailure(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := env.stub(0)
-		hc := env.healthConsumer(startAt(0))
-		hc.waitHealthy(t)
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := env.Stub(0)
+		hc := env.NewHealthConsumer(StartAt(0))
+		hc.WaitHealthy(t)
 		injectFetchError(kerr.KafkaStorageError)(env, hc)
-		hc.waitForCause(t, rcconsumer.CauseFetch)
-		env.update(func() {
-			env.fetchDelay = 100 * time.Millisecond
-			stub.handler = func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
-				return batchtest.Log{batchtest.Data(pf.offset, pf.offset)}.Partition(nil)
+		hc.WaitForCause(t, rcconsumer.CauseFetch)
+		env.Update(func() {
+			env.FetchDelay = 100 * time.Millisecond
+			stub.Handler = func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+				return batchtest.Log{batchtest.Data(pf.Offset, pf.Offset)}.Partition(nil)
 			}
 		})
-		hc.waitHealthy(t)
+		hc.WaitHealthy(t)
 	})
 }
 
 func TestSeekClearsListOffsetsFailure(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 4))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 4))
 		failListOffsets := func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 			for i := range resp.Topics {
 				for k := range resp.Topics[i].Partitions {
@@ -349,26 +349,26 @@ func TestSeekClearsListOffsetsFailure(t *testing.T) {
 				}
 			}
 		}
-		env.locked(func() { env.editListOffsets = failListOffsets })
-		hc := env.healthConsumer(startFrom(kgo.NewOffset().AtEnd()))
-		hc.waitForCause(t, rcconsumer.CauseListOffsets, "t/0 (UNKNOWN_SERVER_ERROR)")
-		seek(hc.Consumer, 0)
-		hc.waitHealthy(t)
+		env.Locked(func() { env.EditListOffsets = failListOffsets })
+		hc := env.NewHealthConsumer(StartFrom(kgo.NewOffset().AtEnd()))
+		hc.WaitForCause(t, rcconsumer.CauseListOffsets, "t/0 (UNKNOWN_SERVER_ERROR)")
+		Seek(hc.Consumer, 0)
+		hc.WaitHealthy(t)
 
-		env.failEpochQueries(kerr.KafkaStorageError, 1000)
-		hc.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {0: {Epoch: 1, Offset: 5}}})
-		hc.waitForCause(t, rcconsumer.CauseListOffsets, "t/0 (KAFKA_STORAGE_ERROR)")
-		seek(hc.Consumer, 5)
-		hc.waitHealthy(t)
+		env.FailEpochQueries(kerr.KafkaStorageError, 1000)
+		hc.SetOffsets(map[string]map[int32]kgo.EpochOffset{Topic: {0: {Epoch: 1, Offset: 5}}})
+		hc.WaitForCause(t, rcconsumer.CauseListOffsets, "t/0 (KAFKA_STORAGE_ERROR)")
+		Seek(hc.Consumer, 5)
+		hc.WaitHealthy(t)
 	})
 }
 
 // A slow loop over Records is healthy, no matter how rarely Health is called.
 func TestSlowRecordsLoopIsHealthy(t *testing.T) {
 	kafkatest.LocalTier(t, "fetches for 40 minutes of virtual time")
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 99))
-		c := env.consumer(startAt(0))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 99))
+		c := env.Consumer(StartAt(0))
 		n := 0
 		for _, err := range c.Records(t.Context()) {
 			require.NoError(t, err)
@@ -383,7 +383,7 @@ func TestSlowRecordsLoopIsHealthy(t *testing.T) {
 		left := time.Now()
 		time.Sleep(10 * time.Minute)
 		h := c.Health()
-		r, ok := findReason(h, rcconsumer.CauseNotPolled)
+		r, ok := FindReason(h, rcconsumer.CauseNotPolled)
 		require.True(t, ok, "%q", h.Reasons)
 		require.WithinDuration(t, left, r.Since, 31*time.Second, "activity is sampled every 10 s, and the last record took 20 s")
 	})
@@ -391,18 +391,18 @@ func TestSlowRecordsLoopIsHealthy(t *testing.T) {
 
 // If records arrive after the last poll, the age is measured from their arrival.
 func TestNotPolledAgeStartsWhenRecordsArrive(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := env.stub(0)
-		c := env.consumer(startAt(0))
-		time.Sleep(longIdle)
-		env.update(func() { stub.log, stub.lso, stub.hw = append(stub.log, batchtest.Data(0, 4)), 5, 5 })
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := env.Stub(0)
+		c := env.Consumer(StartAt(0))
+		time.Sleep(LongIdle)
+		env.Update(func() { stub.Log, stub.LSO, stub.HW = append(stub.Log, batchtest.Data(0, 4)), 5, 5 })
 		time.Sleep(50 * time.Second)
 		require.Empty(t, c.Health().Reasons)
 		time.Sleep(20 * time.Second)
-		r, ok := findReason(c.Health(), rcconsumer.CauseNotPolled)
+		r, ok := FindReason(c.Health(), rcconsumer.CauseNotPolled)
 		require.True(t, ok)
 		require.InDelta(t, 70*time.Second, r.Age, float64(time.Second))
-		readOffsets(t, c, 5)
+		ReadOffsets(t, c, 5)
 		require.Empty(t, c.Health().Reasons)
 	})
 }
@@ -410,14 +410,14 @@ func TestNotPolledAgeStartsWhenRecordsArrive(t *testing.T) {
 // Overlapping transactions keep the LSO below the high watermark, but no record
 // waits long.
 func TestAdvancingLSOIsNotBlocked(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := env.stub(0, batchtest.Data(0, 4))
-		hc := env.healthConsumer(kgo.ConsumeTopics(topic))
-		hc.waitHealthy(t)
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := env.Stub(0, batchtest.Data(0, 4))
+		hc := env.NewHealthConsumer(kgo.ConsumeTopics(Topic))
+		hc.WaitHealthy(t)
 		for range 30 {
-			env.update(func() {
-				stub.lso = stub.hw
-				stub.log, stub.hw = append(stub.log, batchtest.Data(stub.hw, stub.hw+2)), stub.hw+3
+			env.Update(func() {
+				stub.LSO = stub.HW
+				stub.Log, stub.HW = append(stub.Log, batchtest.Data(stub.HW, stub.HW+2)), stub.HW+3
 			})
 			time.Sleep(20 * time.Second)
 			require.Empty(t, hc.Health().Reasons)
@@ -425,24 +425,24 @@ func TestAdvancingLSOIsNotBlocked(t *testing.T) {
 	})
 }
 
-func manualCommitConsumer(env *testEnv) *healthConsumer {
-	return env.healthConsumer(inGroup(kgo.DisableAutoCommit(), kgo.AutoCommitInterval(time.Hour))...)
+func manualCommitConsumer(env *Env) *HealthConsumer {
+	return env.NewHealthConsumer(InGroup(kgo.DisableAutoCommit(), kgo.AutoCommitInterval(time.Hour))...)
 }
 
-func commitNow(hc *healthConsumer) { _ = hc.CommitUncommittedOffsets(context.Background()) }
+func commitNow(hc *HealthConsumer) { _ = hc.CommitUncommittedOffsets(context.Background()) }
 
 // Any successful commit, manual or automatic, clears the failure.
 func TestSuccessfulCommitClearsCommitFailure(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
 		hc := manualCommitConsumer(env)
-		env.produce(topic, 0, "x")
-		eventually(t, "a record", func() bool { return position(hc.Consumer).Next == 1 })
+		env.Produce(Topic, 0, "x")
+		Eventually(t, "a record", func() bool { return Position(hc.Consumer).Next == 1 })
 		rejected := env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.OffsetMetadataTooLarge, Count: -1})
 		commitNow(hc)
-		_, first := hc.waitForCause(t, rcconsumer.CauseCommit)
+		_, first := hc.WaitForCause(t, rcconsumer.CauseCommit)
 		time.Sleep(10 * time.Minute)
 		commitNow(hc)
-		_, r := hc.waitForCause(t, rcconsumer.CauseCommit)
+		_, r := hc.WaitForCause(t, rcconsumer.CauseCommit)
 		require.Equal(t, first.Since, r.Since)
 		rejected.Remove()
 		commitNow(hc)
@@ -452,14 +452,14 @@ func TestSuccessfulCommitClearsCommitFailure(t *testing.T) {
 
 // A commit failure is irrelevant once the member no longer owns the partition.
 func TestUnassignmentClearsCommitFailure(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		hc := env.healthConsumer(inGroup(kgo.AutoCommitInterval(time.Second), kgo.Balancers(kgo.RangeBalancer()))...)
-		env.produce(topic, 0, "x")
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		hc := env.NewHealthConsumer(InGroup(kgo.AutoCommitInterval(time.Second), kgo.Balancers(kgo.RangeBalancer()))...)
+		env.Produce(Topic, 0, "x")
 		rejected := env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.OffsetMetadataTooLarge, Count: -1})
-		hc.waitForCause(t, rcconsumer.CauseCommit)
-		hc.PurgeTopicsFromConsuming(topic)
-		eventually(t, "an empty assignment", func() bool { return len(assignment(hc.Consumer)) == 0 })
-		hc.waitHealthy(t)
+		hc.WaitForCause(t, rcconsumer.CauseCommit)
+		hc.PurgeTopicsFromConsuming(Topic)
+		Eventually(t, "an empty assignment", func() bool { return len(Assignment(hc.Consumer)) == 0 })
+		hc.WaitHealthy(t)
 		rejected.Remove()
 	})
 }
@@ -467,9 +467,9 @@ func TestUnassignmentClearsCommitFailure(t *testing.T) {
 // An idle client sends no request that could clear a failure, so the failure
 // expires.
 func TestIdleClientFailureExpires(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		link := env.newLink()
-		c := env.consumer(link.Option())
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		link := env.NewLink()
+		c := env.Consumer(link.Option())
 		require.NoError(t, c.Ping(t.Context()))
 		time.Sleep(time.Minute)
 		link.Disconnect()
@@ -485,8 +485,8 @@ func TestIdleClientFailureExpires(t *testing.T) {
 }
 
 func TestPartitionMissingFromFetchResponsesIsReported(t *testing.T) {
-	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
-		env.stub(0) // the response omits partitions without a stub
-		env.healthConsumer(firstPartitions(2)).waitForCause(t, rcconsumer.CauseFetch, "t/1")
+	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+		env.Stub(0) // the response omits partitions without a stub
+		env.NewHealthConsumer(FirstPartitions(2)).WaitForCause(t, rcconsumer.CauseFetch, "t/1")
 	})
 }

@@ -27,9 +27,9 @@ func requestFault(name string, cause rcconsumer.Cause, text string, f kfake.Faul
 // offset to commit.
 func (fault healthFault) thenProduce() healthFault {
 	begin := fault.inject
-	fault.inject = func(env *testEnv, hc *healthConsumer) {
+	fault.inject = func(env *Env, hc *HealthConsumer) {
 		begin(env, hc)
-		env.produce(topic, 0, "x")
+		env.Produce(Topic, 0, "x")
 	}
 	return fault
 }
@@ -37,7 +37,7 @@ func (fault healthFault) thenProduce() healthFault {
 // thenRejoin also fences the member on injection, so that it must rejoin.
 func (fault healthFault) thenRejoin() healthFault {
 	begin := fault.inject
-	fault.inject = func(env *testEnv, hc *healthConsumer) {
+	fault.inject = func(env *Env, hc *HealthConsumer) {
 		begin(env, hc)
 		env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat, kmsg.ConsumerGroupHeartbeat}, Err: kerr.UnknownMemberID, TopLevel: true, Count: 1})
 	}
@@ -63,12 +63,12 @@ func groupFaults() []healthFault {
 
 func TestHealthReportsGroupFaults(t *testing.T) {
 	t.Parallel()
-	for name, opts := range map[string][]kgo.Opt{"classic": balancerOpts["range"], "KIP-848": balancerOpts["KIP-848"]} {
+	for name, opts := range map[string][]kgo.Opt{"classic": BalancerOpts["range"], "KIP-848": BalancerOpts["KIP-848"]} {
 		for _, fault := range groupFaults() {
 			t.Run(fmt.Sprintf("%s, %s", name, fault.name), func(t *testing.T) {
-				withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
-					hc := env.healthConsumer(inGroup(append(opts, kgo.AutoCommitInterval(time.Second))...)...)
-					eventually(t, "partitions", func() bool { return len(assignment(hc.Consumer)) == 2 })
+				WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+					hc := env.NewHealthConsumer(InGroup(append(opts, kgo.AutoCommitInterval(time.Second))...)...)
+					Eventually(t, "partitions", func() bool { return len(Assignment(hc.Consumer)) == 2 })
 					testFaultAndRecovery(t, env, fault, hc)
 				})
 			})
@@ -79,10 +79,10 @@ func TestHealthReportsGroupFaults(t *testing.T) {
 // kgo does not report an unresponsive coordinator until its retries are
 // exhausted.
 func TestHealthReportsUnresponsiveCoordinator(t *testing.T) {
-	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-		hc := env.healthConsumer(inGroup(opts...)...)
-		eventually(t, "a partition", func() bool { return len(assignment(hc.Consumer)) == 1 })
-		hc.waitHealthy(t)
+	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
+		hc := env.NewHealthConsumer(InGroup(opts...)...)
+		Eventually(t, "a partition", func() bool { return len(Assignment(hc.Consumer)) == 1 })
+		hc.WaitHealthy(t)
 		began := time.Now()
 		hang := true
 		env.ControlKey(int16(heartbeatKey(opts)), func(kmsg.Request) (kmsg.Response, error, bool) {
@@ -93,96 +93,96 @@ func TestHealthReportsUnresponsiveCoordinator(t *testing.T) {
 			env.SleepControl(func() {
 				select {
 				case <-time.After(time.Minute):
-				case <-env.ended():
+				case <-env.Done():
 				}
 			})
 			return nil, errors.New("injected disconnect"), true
 		})
-		h, r := hc.waitForCause(t, rcconsumer.CauseGroup)
+		h, r := hc.WaitForCause(t, rcconsumer.CauseGroup)
 		require.Contains(t, r.Text, "group g (no heartbeat response)")
 		require.WithinDuration(t, began, r.Since, 6*time.Second)
 		require.True(t, h.Ready && h.Live)
-		env.locked(func() { hang = false })
-		hc.waitHealthy(t)
+		env.Locked(func() { hang = false })
+		hc.WaitHealthy(t)
 	}, "range", "KIP-848")
 }
 
 func heartbeatKey(opts []kgo.Opt) kmsg.Key {
-	if len(opts) == 1 && fmt.Sprintf("%p", opts[0]) == fmt.Sprintf("%p", balancerOpts["KIP-848"][0]) {
+	if len(opts) == 1 && fmt.Sprintf("%p", opts[0]) == fmt.Sprintf("%p", BalancerOpts["KIP-848"][0]) {
 		return kmsg.ConsumerGroupHeartbeat
 	}
 	return kmsg.Heartbeat
 }
 
 func TestMemberWithEmptyAssignmentIsHealthy(t *testing.T) {
-	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-		first, second := env.healthConsumer(inGroup(opts...)...), env.healthConsumer(inGroup(opts...)...)
+	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
+		first, second := env.NewHealthConsumer(InGroup(opts...)...), env.NewHealthConsumer(InGroup(opts...)...)
 		require.False(t, second.Health().Ready)
-		first.waitHealthy(t)
-		second.waitHealthy(t)
-		time.Sleep(longIdle)
-		first.waitHealthy(t)
-		second.waitHealthy(t)
-		require.Len(t, append(assignment(first.Consumer), assignment(second.Consumer)...), 1)
+		first.WaitHealthy(t)
+		second.WaitHealthy(t)
+		time.Sleep(LongIdle)
+		first.WaitHealthy(t)
+		second.WaitHealthy(t)
+		require.Len(t, append(Assignment(first.Consumer), Assignment(second.Consumer)...), 1)
 	}, "range", "KIP-848")
 }
 
 func TestMemberIsNotReadyBeforeJoin(t *testing.T) {
-	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
 		reject := env.Fault(kfake.Fault{Keys: membershipKeys, Err: kerr.GroupAuthorizationFailed, TopLevel: true, Count: -1})
-		hc := env.healthConsumer(inGroup(opts...)...)
-		hc.waitForCause(t, rcconsumer.CauseMissingRight)
+		hc := env.NewHealthConsumer(InGroup(opts...)...)
+		hc.WaitForCause(t, rcconsumer.CauseMissingRight)
 		for range 10 {
-			h, _ := hc.waitForCause(t, rcconsumer.CauseStarting)
+			h, _ := hc.WaitForCause(t, rcconsumer.CauseStarting)
 			require.False(t, h.Ready)
 			require.True(t, h.Live)
 			time.Sleep(time.Minute)
 		}
-		_, r := hc.waitForCause(t, rcconsumer.CauseStarting)
+		_, r := hc.WaitForCause(t, rcconsumer.CauseStarting)
 		require.Equal(t, "starting: the member has not joined group g yet; since 2000-01-01T00:00:00Z", r.Text)
 		reject.Remove()
-		hc.waitHealthy(t)
+		hc.WaitHealthy(t)
 	}, "range", "KIP-848")
 }
 
 // The transactional producer also sends FindCoordinator, which must not be
 // mistaken for a pending join.
 func TestTransactionalMemberWithoutTopicsIsReady(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		hc := env.healthConsumer(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("later"), kgo.TransactionalID("x"))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		hc := env.NewHealthConsumer(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("later"), kgo.TransactionalID("x"))
 		require.NoError(t, hc.BeginTransaction())
-		require.NoError(t, hc.ProduceSync(t.Context(), &kgo.Record{Topic: topic}).FirstErr())
+		require.NoError(t, hc.ProduceSync(t.Context(), &kgo.Record{Topic: Topic}).FirstErr())
 		require.NoError(t, hc.EndTransaction(t.Context(), kgo.TryCommit))
-		eventually(t, "the member to be ready without joining", func() bool { return hc.Health().Ready })
-		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseTopic}, causes(hc.Health()))
-		hc.AddConsumeTopics(topic)
+		Eventually(t, "the member to be ready without joining", func() bool { return hc.Health().Ready })
+		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseTopic}, Causes(hc.Health()))
+		hc.AddConsumeTopics(Topic)
 		hc.PurgeTopicsFromConsuming("later")
-		hc.waitHealthy(t)
-		require.Equal(t, []string{"t/0"}, assignment(hc.Consumer))
+		hc.WaitHealthy(t)
+		require.Equal(t, []string{"t/0"}, Assignment(hc.Consumer))
 
-		hc = env.healthConsumer(kgo.ConsumerGroup("h"), kgo.ConsumeRegex(), kgo.ConsumeTopics("^later"), kgo.TransactionalID("y"), kgo.MetadataMaxAge(10*time.Second))
+		hc = env.NewHealthConsumer(kgo.ConsumerGroup("h"), kgo.ConsumeRegex(), kgo.ConsumeTopics("^later"), kgo.TransactionalID("y"), kgo.MetadataMaxAge(10*time.Second))
 		_, _, err := hc.ProducerID(t.Context())
 		require.NoError(t, err)
-		hc.waitHealthy(t)
+		hc.WaitHealthy(t)
 		time.Sleep(time.Minute)
-		hc.waitHealthy(t)
+		hc.WaitHealthy(t)
 		require.NoError(t, env.CreateTopic("later", 1, nil))
-		eventually(t, "the topic", func() bool { return len(assignment(hc.Consumer)) == 1 })
-		hc.waitHealthy(t)
+		Eventually(t, "the topic", func() bool { return len(Assignment(hc.Consumer)) == 1 })
+		hc.WaitHealthy(t)
 	})
 }
 
 func TestMemberWithoutCoordinatorIsNotReady(t *testing.T) {
 	pattern := []kgo.Opt{kgo.ConsumerGroup("g"), kgo.ConsumeRegex(), kgo.ConsumeTopics("^t$")}
 	for name, opts := range map[string][]kgo.Opt{
-		"classic": inGroup(), "KIP-848": inGroup(balancerOpts["KIP-848"]...), "pattern": pattern, "pattern, KIP-848": append(pattern, balancerOpts["KIP-848"]...),
+		"classic": InGroup(), "KIP-848": InGroup(BalancerOpts["KIP-848"]...), "pattern": pattern, "pattern, KIP-848": append(pattern, BalancerOpts["KIP-848"]...),
 	} {
 		t.Run(name, func(t *testing.T) { testNotReadyWithoutCoordinator(t, opts) })
 	}
 }
 
 func testNotReadyWithoutCoordinator(t *testing.T, opts []kgo.Opt) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
 		reject := true
 		env.ControlKey(int16(kmsg.FindCoordinator), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
 			env.KeepControl()
@@ -191,69 +191,69 @@ func testNotReadyWithoutCoordinator(t *testing.T, opts []kgo.Opt) {
 				resp.Coordinators = append(resp.Coordinators, kmsg.FindCoordinatorResponseCoordinator{Key: k, ErrorCode: kerr.CoordinatorNotAvailable.Code})
 			}
 			var handled bool
-			env.locked(func() { handled = reject })
+			env.Locked(func() { handled = reject })
 			return resp, nil, handled
 		})
-		hc := env.healthConsumer(opts...)
+		hc := env.NewHealthConsumer(opts...)
 		for range 20 {
 			time.Sleep(time.Second)
 			require.False(t, hc.Health().Ready)
 		}
-		env.locked(func() { reject = false })
-		hc.waitHealthy(t)
+		env.Locked(func() { reject = false })
+		hc.WaitHealthy(t)
 	})
 }
 
 func TestHealthAfterLeaveGroup(t *testing.T) {
-	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-		hc := env.healthConsumer(inGroup(opts...)...)
-		hc.waitHealthy(t)
+	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
+		hc := env.NewHealthConsumer(InGroup(opts...)...)
+		hc.WaitHealthy(t)
 		hc.LeaveGroup()
-		eventually(t, "the member to leave the group", func() bool { return !hc.Health().Live })
+		Eventually(t, "the member to leave the group", func() bool { return !hc.Health().Live })
 		h := hc.Health()
 		require.False(t, h.Ready)
-		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseLeftGroup}, causes(h))
+		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseLeftGroup}, Causes(h))
 	}, "range", "KIP-848")
 }
 
 // A member that exceeds MaxPollInterval recovers at its next poll, unless it
 // subscribes by regex.
 func TestHealthReportsMaxPollInterval(t *testing.T) {
-	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-		hc := env.healthConsumer(inGroup(append(opts, rcconsumer.MaxPollInterval(30*time.Second))...)...)
-		eventually(t, "a partition", func() bool { return len(assignment(hc.Consumer)) == 1 })
-		hc.waitHealthy(t)
-		hc.stopPolling()
+	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
+		hc := env.NewHealthConsumer(InGroup(append(opts, rcconsumer.MaxPollInterval(30*time.Second))...)...)
+		Eventually(t, "a partition", func() bool { return len(Assignment(hc.Consumer)) == 1 })
+		hc.WaitHealthy(t)
+		hc.StopPolling()
 		stopped := time.Now()
-		h, r := hc.waitForCause(t, rcconsumer.CausePollInterval)
+		h, r := hc.WaitForCause(t, rcconsumer.CausePollInterval)
 		require.False(t, h.Ready)
 		require.True(t, h.Live)
 		require.WithinDuration(t, stopped, r.Since, time.Second)
 		require.Contains(t, r.Text, "MaxPollInterval exceeded: group g (no poll for 30s)")
-		time.Sleep(longIdle)
+		time.Sleep(LongIdle)
 		require.Equal(t, time.Since(r.Since), hc.Health().Details[0].Age)
-		hc.startPolling()
-		hc.waitHealthy(t)
+		hc.StartPolling()
+		hc.WaitHealthy(t)
 
-		regexMember := env.healthConsumer(append(opts, kgo.ConsumerGroup("r"), kgo.ConsumeRegex(), kgo.ConsumeTopics("^t$"), rcconsumer.MaxPollInterval(30*time.Second))...)
-		eventually(t, "a partition", func() bool { return len(assignment(regexMember.Consumer)) == 1 })
-		regexMember.stopPolling()
-		h, r = regexMember.waitForCause(t, rcconsumer.CauseLeftGroup)
+		regexMember := env.NewHealthConsumer(append(opts, kgo.ConsumerGroup("r"), kgo.ConsumeRegex(), kgo.ConsumeTopics("^t$"), rcconsumer.MaxPollInterval(30*time.Second))...)
+		Eventually(t, "a partition", func() bool { return len(Assignment(regexMember.Consumer)) == 1 })
+		regexMember.StopPolling()
+		h, r = regexMember.WaitForCause(t, rcconsumer.CauseLeftGroup)
 		require.Contains(t, r.Text, "the member has left its group: group r (no poll for 30s)")
 		require.False(t, h.Ready)
-		eventually(t, "the member to leave the group", func() bool { return !regexMember.Health().Live })
-		regexMember.startPolling()
-		time.Sleep(longIdle)
+		Eventually(t, "the member to leave the group", func() bool { return !regexMember.Health().Live })
+		regexMember.StartPolling()
+		time.Sleep(LongIdle)
 		require.False(t, regexMember.Health().Ready || regexMember.Health().Live)
 	}, "range", "KIP-848")
 }
 
 // Time spent in application callbacks is not a group failure.
 func TestHealthIgnoresSlowCallbacks(t *testing.T) {
-	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
 		calls := 0
 		slowCallback := func() { calls++; time.Sleep(30 * time.Second) }
-		hc := env.healthConsumer(inGroup(append(opts,
+		hc := env.NewHealthConsumer(InGroup(append(opts,
 			rcconsumer.OnPartitionsAssigned(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { slowCallback() }),
 			rcconsumer.OnOffsetsFetched(func(context.Context, *rcconsumer.Consumer, *kmsg.OffsetFetchResponse) error {
 				slowCallback()
@@ -264,49 +264,49 @@ func TestHealthIgnoresSlowCallbacks(t *testing.T) {
 				return m, nil
 			}),
 		)...)...)
-		hc.waitHealthy(t)
+		hc.WaitHealthy(t)
 		for deadline := time.Now().Add(100 * time.Second); time.Now().Before(deadline); time.Sleep(time.Second) {
 			require.Empty(t, hc.Health().Reasons)
 		}
 		require.Equal(t, 3, calls)
-		require.Equal(t, []string{"t/0"}, assignment(hc.Consumer))
+		require.Equal(t, []string{"t/0"}, Assignment(hc.Consumer))
 	}, "range", "KIP-848")
 }
 
 // Health reports a partition whose OffsetFetch failed, but not one that
 // AdjustFetchOffsetsFn removed.
 func TestHealthOfPartitionWithoutStartOffset(t *testing.T) {
-	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
 		leaveOut := func(_ context.Context, m map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
-			delete(m[topic], 1)
+			delete(m[Topic], 1)
 			return m, nil
 		}
-		hc := env.healthConsumer(inGroup(kgo.AdjustFetchOffsetsFn(leaveOut))...)
-		eventually(t, "partitions", func() bool { return len(assignment(hc.Consumer)) == 2 })
-		hc.waitHealthy(t)
+		hc := env.NewHealthConsumer(InGroup(kgo.AdjustFetchOffsetsFn(leaveOut))...)
+		Eventually(t, "partitions", func() bool { return len(Assignment(hc.Consumer)) == 2 })
+		hc.WaitHealthy(t)
 		hc.Close()
 
-		env.failOffsetFetch(kerr.TopicAuthorizationFailed, -1, 0)
-		hc = env.healthConsumer(inGroup()...)
-		h, r := hc.waitForCause(t, rcconsumer.CauseStopped)
+		env.FailOffsetFetch(kerr.TopicAuthorizationFailed, -1, 0)
+		hc = env.NewHealthConsumer(InGroup()...)
+		h, r := hc.WaitForCause(t, rcconsumer.CauseStopped)
 		require.True(t, h.Ready)
 		require.Contains(t, r.Text, "t/0 (OffsetFetch failed for the partition)")
-		seek(hc.Consumer, 0)
-		hc.waitHealthy(t)
+		Seek(hc.Consumer, 0)
+		hc.WaitHealthy(t)
 	})
 }
 
 // A member does not join until its topic exists. If the topic appears shortly
 // after startup, the member must not be ready before it joins.
 func TestMemberIsNotReadyBetweenMetadataAndJoin(t *testing.T) {
-	forEachBalancer(t, 0, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-		hc := env.healthConsumer(inGroup(append(opts, kgo.MetadataMinAge(100*time.Millisecond), kgo.MetadataMaxAge(time.Second))...)...)
+	ForEachBalancer(t, 0, func(t *testing.T, env *Env, opts []kgo.Opt) {
+		hc := env.NewHealthConsumer(InGroup(append(opts, kgo.MetadataMinAge(100*time.Millisecond), kgo.MetadataMaxAge(time.Second))...)...)
 		for range 20 {
 			time.Sleep(100 * time.Millisecond)
 			require.False(t, hc.Health().Ready)
 		}
-		require.NoError(t, env.CreateTopic(topic, 1, nil))
-		hc.waitHealthy(t)
+		require.NoError(t, env.CreateTopic(Topic, 1, nil))
+		hc.WaitHealthy(t)
 		_, generation := hc.GroupMetadata()
 		require.Positive(t, generation)
 	}, "range", "KIP-848")
@@ -315,60 +315,60 @@ func TestMemberIsNotReadyBetweenMetadataAndJoin(t *testing.T) {
 // Waiting for other members to rejoin must not be reported as an unresponsive
 // coordinator.
 func TestHealthIgnoresSlowRebalance(t *testing.T) {
-	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
 		eager := kgo.Balancers(kgo.RangeBalancer())
 		held := make(chan struct{})
-		slow := env.healthConsumer(inGroup(eager, rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { <-held }))...)
+		slow := env.NewHealthConsumer(InGroup(eager, rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { <-held }))...)
 		defer func() { close(held) }()
-		slow.waitHealthy(t)
-		second := env.healthConsumer(inGroup(eager)...)
+		slow.WaitHealthy(t)
+		second := env.NewHealthConsumer(InGroup(eager)...)
 		time.Sleep(50 * time.Second)
 		held <- struct{}{}
-		second.waitHealthy(t)
-		third := env.healthConsumer(inGroup(eager)...)
+		second.WaitHealthy(t)
+		third := env.NewHealthConsumer(InGroup(eager)...)
 		for range 50 {
 			time.Sleep(time.Second)
 			require.Empty(t, second.Health().Reasons)
 		}
 		held <- struct{}{}
-		third.waitHealthy(t)
+		third.WaitHealthy(t)
 	})
 }
 
 // A member that has lost its partitions contacts only its coordinator. If that
 // broker is down, every request fails although the cluster is up.
 func TestUnreachableCoordinatorIsNotClusterOutage(t *testing.T) {
-	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
 		_, _, err := env.AddNode(-1, 9093)
 		require.NoError(t, err)
-		hc := env.healthConsumer(inGroup(opts...)...)
-		hc.waitHealthy(t)
-		hc.link.Disconnect(env.ListenAddrs()[env.CoordinatorFor("g")])
+		hc := env.NewHealthConsumer(InGroup(opts...)...)
+		hc.WaitHealthy(t)
+		hc.Link.Disconnect(env.ListenAddrs()[env.CoordinatorFor("g")])
 		for range 300 {
 			time.Sleep(time.Second)
 			h := hc.Health()
 			require.True(t, h.Ready && h.Live, "%q", h.Reasons)
 		}
-		_, r := hc.waitForCause(t, rcconsumer.CauseGroup)
+		_, r := hc.WaitForCause(t, rcconsumer.CauseGroup)
 		require.Greater(t, r.Age, 4*time.Minute)
-		hc.link.Restore()
-		hc.waitHealthy(t)
+		hc.Link.Restore()
+		hc.WaitHealthy(t)
 	}, "range", "KIP-848")
 }
 
 // Even a short successful session clears earlier group failures.
 func TestGroupRecoveryResetsFailureAge(t *testing.T) {
-	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-		hc := env.healthConsumer(inGroup(opts...)...)
-		eventually(t, "a partition", func() bool { return len(assignment(hc.Consumer)) == 1 })
+	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
+		hc := env.NewHealthConsumer(InGroup(opts...)...)
+		Eventually(t, "a partition", func() bool { return len(Assignment(hc.Consumer)) == 1 })
 		for range 3 {
-			hc.waitHealthy(t)
+			hc.WaitHealthy(t)
 			time.Sleep(20 * time.Second) // some heartbeats
 			began := time.Now()
-			hc.link.Disconnect()
-			_, r := hc.waitForCause(t, rcconsumer.CauseGroup)
+			hc.Link.Disconnect()
+			_, r := hc.WaitForCause(t, rcconsumer.CauseGroup)
 			require.WithinDuration(t, began, r.Since, 6*time.Second, "the failure may date from the last successful heartbeat")
-			hc.link.Restore()
+			hc.Link.Restore()
 		}
 	}, "range", "cooperative", "KIP-848")
 }
@@ -376,14 +376,14 @@ func TestGroupRecoveryResetsFailureAge(t *testing.T) {
 // A killed member stays in the group until its session times out. Health must
 // explain why its replacement cannot join yet.
 func TestHealthReportsWaitForDeadMember(t *testing.T) {
-	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-		killed := env.healthConsumer(inGroup(opts...)...)
-		killed.waitHealthy(t)
-		killed.link.Disconnect()
-		hc := env.healthConsumer(inGroup(opts...)...)
-		h, r := hc.waitForCause(t, rcconsumer.CauseStarting, "the member has not joined group g yet: the coordinator is waiting for other members")
+	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
+		killed := env.NewHealthConsumer(InGroup(opts...)...)
+		killed.WaitHealthy(t)
+		killed.Link.Disconnect()
+		hc := env.NewHealthConsumer(InGroup(opts...)...)
+		h, r := hc.WaitForCause(t, rcconsumer.CauseStarting, "the member has not joined group g yet: the coordinator is waiting for other members")
 		require.False(t, h.Ready)
 		require.GreaterOrEqual(t, r.Age, 3*time.Second)
-		hc.waitHealthy(t)
+		hc.WaitHealthy(t)
 	}, "range")
 }

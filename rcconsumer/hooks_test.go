@@ -20,7 +20,7 @@ import (
 // both.
 type (
 	namedHook struct {
-		*eventLog
+		*EventLog
 		name string
 	}
 	kgoOnlyHook  struct{ namedHook }
@@ -28,14 +28,14 @@ type (
 	dualHook     struct{ consumerHook }
 )
 
-func (h kgoOnlyHook) OnNewClient(*kgo.Client)              { h.logf("%s new", h.name) }
-func (h kgoOnlyHook) OnClientClosed(*kgo.Client)           { h.logf("%s closed", h.name) }
-func (h consumerHook) OnNewClient(*rcconsumer.Consumer)    { h.logf("%s new", h.name) }
-func (h consumerHook) OnClientClosed(*rcconsumer.Consumer) { h.logf("%s closed", h.name) }
+func (h kgoOnlyHook) OnNewClient(*kgo.Client)              { h.Logf("%s new", h.name) }
+func (h kgoOnlyHook) OnClientClosed(*kgo.Client)           { h.Logf("%s closed", h.name) }
+func (h consumerHook) OnNewClient(*rcconsumer.Consumer)    { h.Logf("%s new", h.name) }
+func (h consumerHook) OnClientClosed(*rcconsumer.Consumer) { h.Logf("%s closed", h.name) }
 func (h consumerHook) OnOffsetReset(string, int32, int64, int64) {
-	h.logf("%s reset", h.name)
+	h.Logf("%s reset", h.name)
 }
-func (h dualHook) OnFetchRecordBuffered(*kgo.Record) { h.logf("%s buffered", h.name) }
+func (h dualHook) OnFetchRecordBuffered(*kgo.Record) { h.Logf("%s buffered", h.name) }
 
 func TestHooksFireOnceInOrder(t *testing.T) {
 	for name, toOpts := range map[string]func(...rcconsumer.Hook) []kgo.Opt{
@@ -52,18 +52,18 @@ func TestHooksFireOnceInOrder(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				stub := stubDefaultLog(env) // starting below its log start offset causes a reset
-				var events eventLog
-				c := env.consumer(append(toOpts(
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				stub := StubDefaultLog(env) // starting below its log start offset causes a reset
+				var events EventLog
+				c := env.Consumer(append(toOpts(
 					kgoOnlyHook{namedHook{&events, "kgo 1"}}, consumerHook{namedHook{&events, "our 1"}}, dualHook{consumerHook{namedHook{&events, "both"}}},
 					kgoOnlyHook{namedHook{&events, "kgo 2"}}, consumerHook{namedHook{&events, "our 2"}},
-				), startAt(stub.start-1))...)
-				readOffsets(t, c, 30)
+				), StartAt(stub.Start-1))...)
+				ReadOffsets(t, c, 30)
 				c.Close()
 				c.Close()
-				lines := slices.DeleteFunc(events.read(), func(line string) bool { return line == "both buffered" })
-				require.Equal(t, 30, len(events.read())-len(lines))
+				lines := slices.DeleteFunc(events.Lines(), func(line string) bool { return line == "both buffered" })
+				require.Equal(t, 30, len(events.Lines())-len(lines))
 				require.Equal(t, []string{
 					"kgo 1 new", "kgo 2 new", // the underlying client is created first
 					"our 1 new", "both new", "our 2 new",
@@ -100,52 +100,52 @@ func (h hookFuncs) OnClientClosed(c *rcconsumer.Consumer) { h.closed(c) }
 func noHook(*rcconsumer.Consumer) {}
 
 func TestNewClientHookRunsBeforeFirstFetch(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 4))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 4))
 		var given *rcconsumer.Consumer
-		c := env.consumer(rcconsumer.WithHooks(hookFuncs{func(c *rcconsumer.Consumer) {
+		c := env.Consumer(rcconsumer.WithHooks(hookFuncs{func(c *rcconsumer.Consumer) {
 			given = c
-			c.AddConsumeTopics(topic)
+			c.AddConsumeTopics(Topic)
 			require.NoError(t, c.Ping(t.Context()))
-			require.Empty(t, c.PollFetches(noWait))
+			require.Empty(t, c.PollFetches(NoWait))
 			time.Sleep(10 * time.Second)
-			require.Zero(t, env.fetchCount())
-			require.Zero(t, env.metadataRequests-1, "only Ping may send a Metadata request")
+			require.Zero(t, env.FetchCount())
+			require.Zero(t, env.MetadataRequests-1, "only Ping may send a Metadata request")
 		}, noHook}))
 		require.Same(t, c, given)
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
 	})
 }
 
 func TestGroupCallbacksWaitForTheNewClientHook(t *testing.T) {
-	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-		env.stub(0, batchtest.Data(0, 4))
-		var events eventLog
-		c := env.consumer(inGroup(append(opts, logFirstAssignment(&events), rcconsumer.WithHooks(hookFuncs{func(*rcconsumer.Consumer) {
+	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
+		env.Stub(0, batchtest.Data(0, 4))
+		var events EventLog
+		c := env.Consumer(InGroup(append(opts, logFirstAssignment(&events), rcconsumer.WithHooks(hookFuncs{func(*rcconsumer.Consumer) {
 			time.Sleep(30 * time.Second)
-			events.logf("created")
+			events.Logf("created")
 		}, func(c *rcconsumer.Consumer) {
-			events.logf("closed: %v", c.PollFetches(noWait).IsClientClosed())
+			events.Logf("closed: %v", c.PollFetches(NoWait).IsClientClosed())
 		}}))...)...)
-		readOffsets(t, c, 5)
+		ReadOffsets(t, c, 5)
 		c.Close()
-		require.Equal(t, []string{"created", "assigned", "closed: true"}, events.read())
+		require.Equal(t, []string{"created", "assigned", "closed: true"}, events.Lines())
 	}, "range", "KIP-848")
 }
 
 // Callbacks wait for the hook, and with kgo.BlockRebalanceOnPoll polls wait for
 // callbacks. A poll inside the hook could therefore deadlock.
 func TestPollInNewClientHookDoesNotDeadlock(t *testing.T) {
-	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
-		env.stub(0, batchtest.Data(0, 4))
+	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
+		env.Stub(0, batchtest.Data(0, 4))
 		polled := make(chan struct{})
 		created := make(chan *rcconsumer.Consumer, 1)
 		go func() {
-			created <- env.consumer(inGroup(append(opts, kgo.BlockRebalanceOnPoll(), rcconsumer.WithHooks(hookFuncs{func(c *rcconsumer.Consumer) {
+			created <- env.Consumer(InGroup(append(opts, kgo.BlockRebalanceOnPoll(), rcconsumer.WithHooks(hookFuncs{func(c *rcconsumer.Consumer) {
 				time.Sleep(20 * time.Second) // wait for the assignment
-				c.PollFetches(noWait)
-				poll(c, 5*time.Second)
-				for _, err := range c.Records(noWait) {
+				c.PollFetches(NoWait)
+				Poll(c, 5*time.Second)
+				for _, err := range c.Records(NoWait) {
 					_ = err // only termination matters
 				}
 				close(polled)
@@ -156,38 +156,38 @@ func TestPollInNewClientHookDoesNotDeadlock(t *testing.T) {
 		case <-time.After(time.Hour):
 			require.FailNow(t, "a poll in the hook blocked New")
 		}
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, <-created, 5))
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, <-created, 5))
 	}, "range", "KIP-848")
 }
 
-func logFirstAssignment(events *eventLog) kgo.Opt {
+func logFirstAssignment(events *EventLog) kgo.Opt {
 	var once sync.Once
 	return rcconsumer.OnPartitionsAssigned(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
-		once.Do(func() { events.logf("assigned") })
+		once.Do(func() { events.Logf("assigned") })
 	})
 }
 
 func TestClosedHookFiresOnceForConcurrentClose(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		var events eventLog
-		c := env.consumer(startAt(0), rcconsumer.WithHooks(hookFuncs{noHook, func(*rcconsumer.Consumer) {
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		var events EventLog
+		c := env.Consumer(StartAt(0), rcconsumer.WithHooks(hookFuncs{noHook, func(*rcconsumer.Consumer) {
 			time.Sleep(time.Second)
-			events.logf("closed")
+			events.Logf("closed")
 		}}))
 		var wg sync.WaitGroup
 		for range 3 {
 			wg.Go(func() {
 				c.Close()
-				require.Equal(t, []string{"closed"}, events.read(), "Close must wait for the hook")
+				require.Equal(t, []string{"closed"}, events.Lines(), "Close must wait for the hook")
 			})
 		}
 		wg.Wait()
 	})
 }
 
-// pollHook is a countingHook that also records the context of each poll.
+// pollHook is a CountingHook that also records the context of each poll.
 type pollHook struct {
-	countingHook
+	CountingHook
 	mu    sync.Mutex
 	polls []context.Context
 }
@@ -207,31 +207,31 @@ func (h *pollHook) seen() []context.Context {
 func TestGroupPollStartHookFiresOncePerPoll(t *testing.T) {
 	for name, opts := range map[string][]kgo.Opt{"default": nil, "BlockRebalanceOnPoll": {kgo.BlockRebalanceOnPoll()}} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
 				first, second := &pollHook{}, &pollHook{}
-				plain := &countingHook{}
-				c := env.consumer(inGroup(append(opts, kgo.WithHooks(first, plain), kgo.ClientID("x"), kgo.WithHooks(second))...)...)
+				plain := &CountingHook{}
+				c := env.Consumer(InGroup(append(opts, kgo.WithHooks(first, plain), kgo.ClientID("x"), kgo.WithHooks(second))...)...)
 				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second) // spans many internal polls of kgo for group errors
 				defer cancel()
 				c.PollFetches(ctx)
-				env.produce(topic, 0, "a")
+				env.Produce(Topic, 0, "a")
 				c.PollFetches(t.Context())
-				c.PollFetches(noWait)
+				c.PollFetches(NoWait)
 				c.AllowRebalance()
-				want := []context.Context{ctx, t.Context(), noWait}
+				want := []context.Context{ctx, t.Context(), NoWait}
 				require.Equal(t, want, first.seen())
 				require.Equal(t, want, second.seen())
-				plain.locked(func() { require.Equal(t, len(want), plain.started) })
+				plain.Locked(func() { require.Equal(t, len(want), plain.Started) })
 				c.Close()
 				inner := c.Kgo()
-				for _, h := range []*countingHook{&first.countingHook, plain, &second.countingHook} {
-					h.locked(func() {
-						require.Equal(t, []*kgo.Client{inner}, h.created, "other hooks must still fire once")
-						require.Equal(t, []*kgo.Client{inner}, h.closed)
-						require.Equal(t, 1, h.buffered)
-						require.NotZero(t, h.written[int16(kmsg.Fetch)])
-						require.NotZero(t, h.written[int16(kmsg.OffsetCommit)])
-						require.Equal(t, plain.written[int16(kmsg.Fetch)], h.written[int16(kmsg.Fetch)])
+				for _, h := range []*CountingHook{&first.CountingHook, plain, &second.CountingHook} {
+					h.Locked(func() {
+						require.Equal(t, []*kgo.Client{inner}, h.Created, "other hooks must still fire once")
+						require.Equal(t, []*kgo.Client{inner}, h.Closed)
+						require.Equal(t, 1, h.Buffered)
+						require.NotZero(t, h.Written[int16(kmsg.Fetch)])
+						require.NotZero(t, h.Written[int16(kmsg.OffsetCommit)])
+						require.Equal(t, plain.Written[int16(kmsg.Fetch)], h.Written[int16(kmsg.Fetch)])
 					})
 				}
 			})
@@ -240,29 +240,29 @@ func TestGroupPollStartHookFiresOncePerPoll(t *testing.T) {
 }
 
 func TestBufferedAndUnbufferedHooksBalance(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 9), batchtest.Data(10, 19).Txn(1), batchtest.Abort(20, 1), batchtest.Data(21, 29)).aborted = batchtest.Aborted(1, 10)
-		hook := countingHook{}
-		c := env.consumer(startAt(0), kgo.WithHooks(&hook))
-		require.Len(t, offsets(c.PollRecords(t.Context(), 3)), 3)
-		seek(c, 0) // discards seven decoded records
-		require.Len(t, read(t, c, 19), 19)
-		require.Len(t, offsets(poll(c, time.Second)), 0)
-		seek(c, 0)
-		require.Len(t, offsets(c.PollRecords(t.Context(), 4)), 4)
-		c.PauseFetchTopics(topic) // keeps the decoded records
-		c.ResumeFetchTopics(topic)
-		require.Len(t, offsets(c.PollRecords(t.Context(), 1)), 1)
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 9), batchtest.Data(10, 19).Txn(1), batchtest.Abort(20, 1), batchtest.Data(21, 29)).Aborted = batchtest.Aborted(1, 10)
+		hook := CountingHook{}
+		c := env.Consumer(StartAt(0), kgo.WithHooks(&hook))
+		require.Len(t, Offsets(c.PollRecords(t.Context(), 3)), 3)
+		Seek(c, 0) // discards seven decoded records
+		require.Len(t, Read(t, c, 19), 19)
+		require.Len(t, Offsets(Poll(c, time.Second)), 0)
+		Seek(c, 0)
+		require.Len(t, Offsets(c.PollRecords(t.Context(), 4)), 4)
+		c.PauseFetchTopics(Topic) // keeps the decoded records
+		c.ResumeFetchTopics(Topic)
+		require.Len(t, Offsets(c.PollRecords(t.Context(), 1)), 1)
 		c.Close()
-		eventually(t, "every buffered record to be unbuffered", func() bool {
-			hook.mu.Lock()
-			defer hook.mu.Unlock()
-			return hook.buffered == hook.unbuffered
+		Eventually(t, "every buffered record to be unbuffered", func() bool {
+			hook.Mu.Lock()
+			defer hook.Mu.Unlock()
+			return hook.Buffered == hook.Unbuffered
 		})
-		hook.mu.Lock()
-		defer hook.mu.Unlock()
-		require.Equal(t, 3+19+4+1, hook.polled)
-		require.Equal(t, hook.buffered, hook.polled+7+5)
+		hook.Mu.Lock()
+		defer hook.Mu.Unlock()
+		require.Equal(t, 3+19+4+1, hook.Polled)
+		require.Equal(t, hook.Buffered, hook.Polled+7+5)
 	})
 }
 
@@ -279,15 +279,15 @@ func (h *batchReads) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32, m
 }
 
 func TestBatchReadHookMatchesKgo(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := env.stub(0, batchtest.Data(0, 4), batchtest.Data(5, 9).Txn(1), batchtest.Abort(10, 1), batchtest.Data(11, 19).Codec(batchtest.Gzip))
-		stub.aborted = batchtest.Aborted(1, 5)
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := env.Stub(0, batchtest.Data(0, 4), batchtest.Data(5, 9).Txn(1), batchtest.Abort(10, 1), batchtest.Data(11, 19).Codec(batchtest.Gzip))
+		stub.Aborted = batchtest.Aborted(1, 5)
 		var hook batchReads
-		c := env.consumer(startAt(0), kgo.WithHooks(&hook))
-		require.Len(t, read(t, c, 14), 14)
+		c := env.Consumer(StartAt(0), kgo.WithHooks(&hook))
+		require.Len(t, Read(t, c, 14), 14)
 		var ref []kgo.FetchBatchMetrics
 		part := batchtest.Log{batchtest.Data(0, 4), batchtest.Data(11, 19).Codec(batchtest.Gzip)}.Partition(nil)
-		kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Topic: topic}, part, kgo.DefaultDecompressor(),
+		kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Topic: Topic}, part, kgo.DefaultDecompressor(),
 			func(m kgo.FetchBatchMetrics) { ref = append(ref, m) })
 		require.Equal(t, ref, hook.all)
 	})
@@ -300,46 +300,46 @@ func (h *batchSource) OnFetchBatchRead(meta kgo.BrokerMetadata, _ string, _ int3
 }
 
 func TestBatchReadHookGetsTheBrokerAddress(t *testing.T) {
-	forBothClients(t, func(t *testing.T, _ *testEnv, start func(...kgo.Opt) directClient) {
+	ForBothClients(t, func(t *testing.T, _ *Env, start func(...kgo.Opt) DirectClient) {
 		var hook batchSource
-		drain(start(startAt(0), kgo.WithHooks(&hook)))
+		Drain(start(StartAt(0), kgo.WithHooks(&hook)))
 		require.EqualValues(t, 9092, hook.port.Load())
 	})
 }
 
 func TestKgoHooksFireOnceForUnderlyingClient(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 4))
-		hook := countingHook{}
-		c := env.consumer(startAt(0), kgo.WithHooks(&hook))
-		readOffsets(t, c, 5)
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 4))
+		hook := CountingHook{}
+		c := env.Consumer(StartAt(0), kgo.WithHooks(&hook))
+		ReadOffsets(t, c, 5)
 		inner := c.Kgo()
-		hook.locked(func() { require.Equal(t, 1, hook.started) }) // kgo's Close polls once more
+		hook.Locked(func() { require.Equal(t, 1, hook.Started) }) // kgo's Close polls once more
 		c.Close()
 		c.Close()
-		hook.mu.Lock()
-		defer hook.mu.Unlock()
-		require.Equal(t, []*kgo.Client{inner}, hook.created)
-		require.Equal(t, []*kgo.Client{inner}, hook.closed)
-		require.Equal(t, 5, hook.buffered)
-		written := hook.written[int16(kmsg.Fetch)]
-		require.Contains(t, []int{env.fetchCount(), env.fetchCount() + 1}, written, "Close may cancel one Fetch before the broker receives it")
+		hook.Mu.Lock()
+		defer hook.Mu.Unlock()
+		require.Equal(t, []*kgo.Client{inner}, hook.Created)
+		require.Equal(t, []*kgo.Client{inner}, hook.Closed)
+		require.Equal(t, 5, hook.Buffered)
+		written := hook.Written[int16(kmsg.Fetch)]
+		require.Contains(t, []int{env.FetchCount(), env.FetchCount() + 1}, written, "Close may cancel one Fetch before the broker receives it")
 	})
 }
 
 // bothHooks implements hooks of both kgo and rcconsumer.
 type bothHooks struct {
-	countingHook
-	resetHook
+	CountingHook
+	ResetHook
 }
 
 func TestKgoWithHooksRegistersConsumerHooks(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := stubDefaultLog(env)
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := StubDefaultLog(env)
 		hook := bothHooks{}
-		c := env.consumer(startAt(5), kgo.WithHooks(&hook))
-		readOffsets(t, c, 30)
-		require.Equal(t, [][2]int64{{5, stub.start}}, hook.all())
-		require.Len(t, hook.created, 1)
+		c := env.Consumer(StartAt(5), kgo.WithHooks(&hook))
+		ReadOffsets(t, c, 30)
+		require.Equal(t, [][2]int64{{5, stub.Start}}, hook.All())
+		require.Len(t, hook.Created, 1)
 	})
 }

@@ -22,14 +22,14 @@ func TestPositionStaysBeforeUnreturnedMessageSet(t *testing.T) {
 		"v0": batchtest.MessageV0(0, 9).Codec(batchtest.Gzip), "v1": batchtest.MessageV1(0, 9).Codec(batchtest.Gzip),
 	} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				env.stub(0, set, batchtest.Data(10, 19))
-				c := env.consumer(startAt(0))
-				eventually(t, "a response", func() bool { return position(c).LastStableOffset == 20 })
-				require.Zero(t, position(c).Next)
-				c.PauseFetchTopics(topic)
-				c.ResumeFetchTopics(topic)
-				require.Equal(t, offsetRange(0, 19), readOffsets(t, c, 20), "pausing must not lose records")
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				env.Stub(0, set, batchtest.Data(10, 19))
+				c := env.Consumer(StartAt(0))
+				Eventually(t, "a response", func() bool { return Position(c).LastStableOffset == 20 })
+				require.Zero(t, Position(c).Next)
+				c.PauseFetchTopics(Topic)
+				c.ResumeFetchTopics(Topic)
+				require.Equal(t, OffsetRange(0, 19), ReadOffsets(t, c, 20), "pausing must not lose records")
 			})
 		})
 	}
@@ -42,14 +42,14 @@ func TestCorruptMessageSetIsNotSkipped(t *testing.T) {
 		"codec":   batchtest.MessageV1(10, 19).Codec(batchtest.Gzip).Flip(attributes), // looks like a single message
 	} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				stub := env.stub(0, batchtest.Data(0, 9), corrupt, batchtest.Data(20, 29))
-				c := env.consumer(startAt(0))
-				require.Equal(t, offsetRange(0, 9), readOffsets(t, c, 10))
-				require.ErrorIs(t, pollError(t, c).Err, batchdecode.ErrCorrupt)
-				require.EqualValues(t, 10, position(c).Next)
-				env.update(func() { stub.log[1] = batchtest.MessageV1(10, 19).Codec(batchtest.Gzip) })
-				require.Equal(t, offsetRange(10, 29), readOffsets(t, c, 20))
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				stub := env.Stub(0, batchtest.Data(0, 9), corrupt, batchtest.Data(20, 29))
+				c := env.Consumer(StartAt(0))
+				require.Equal(t, OffsetRange(0, 9), ReadOffsets(t, c, 10))
+				require.ErrorIs(t, PollError(t, c).Err, batchdecode.ErrCorrupt)
+				require.EqualValues(t, 10, Position(c).Next)
+				env.Update(func() { stub.Log[1] = batchtest.MessageV1(10, 19).Codec(batchtest.Gzip) })
+				require.Equal(t, OffsetRange(10, 29), ReadOffsets(t, c, 20))
 			})
 		})
 	}

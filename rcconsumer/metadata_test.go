@@ -23,67 +23,67 @@ import (
 )
 
 func TestNewPartitionsAreConsumed(t *testing.T) {
-	withEnv(t, 2, 1, func(t *testing.T, env *testEnv) {
-		c := env.consumer(kgo.ConsumeTopics(topic), kgo.MetadataMaxAge(time.Second))
-		env.produce(topic, 0, "a")
-		read(t, c, 1)
-		_, err := kadm.NewClient(env.kgoClient()).CreatePartitions(t.Context(), 2, topic)
+	WithEnv(t, 2, 1, func(t *testing.T, env *Env) {
+		c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.MetadataMaxAge(time.Second))
+		env.Produce(Topic, 0, "a")
+		Read(t, c, 1)
+		_, err := kadm.NewClient(env.KgoClient()).CreatePartitions(t.Context(), 2, Topic)
 		require.NoError(t, err)
-		env.produce(topic, 1, "b")
-		env.produce(topic, 2, "c")
-		read(t, c, 2)
-		require.Len(t, c.Positions()[topic], 3)
+		env.Produce(Topic, 1, "b")
+		env.Produce(Topic, 2, "c")
+		Read(t, c, 2)
+		require.Len(t, c.Positions()[Topic], 3)
 	})
 }
 
 func TestAssignedPartitionIsConsumedOnceCreated(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		c := env.consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {2: kgo.NewOffset().AtStart()}}))
-		requireEmptyPoll(t, c, 10*time.Second)
-		_, err := kadm.NewClient(env.kgoClient()).CreatePartitions(t.Context(), 2, topic)
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		c := env.Consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{Topic: {2: kgo.NewOffset().AtStart()}}))
+		RequireEmptyPoll(t, c, 10*time.Second)
+		_, err := kadm.NewClient(env.KgoClient()).CreatePartitions(t.Context(), 2, Topic)
 		require.NoError(t, err)
-		env.produce(topic, 2, "c")
-		require.Equal(t, int32(2), read(t, c, 1)[0].Partition)
-		require.Len(t, c.Positions()[topic], 1)
+		env.Produce(Topic, 2, "c")
+		require.Equal(t, int32(2), Read(t, c, 1)[0].Partition)
+		require.Len(t, c.Positions()[Topic], 1)
 	})
 }
 
 func TestRegexMatchesNewTopicsAndHonoursExclusions(t *testing.T) {
-	withEnv(t, 1, 0, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 1, 0, func(t *testing.T, env *Env) {
 		for _, name := range []string{"a-1", "a-x", "b-1"} {
 			require.NoError(t, env.CreateTopic(name, 1, nil))
 		}
-		c := env.consumer(kgo.ConsumeTopics("^a-"), kgo.ConsumeRegex(), kgo.ConsumeExcludeTopics("-x$"), kgo.MetadataMaxAge(time.Second))
+		c := env.Consumer(kgo.ConsumeTopics("^a-"), kgo.ConsumeRegex(), kgo.ConsumeExcludeTopics("-x$"), kgo.MetadataMaxAge(time.Second))
 		require.NoError(t, env.CreateTopic("a-2", 1, nil))
 		for _, name := range []string{"a-1", "a-2", "a-x", "b-1"} {
-			env.produce(name, 0, name)
+			env.Produce(name, 0, name)
 		}
 		var got []string
-		for _, r := range read(t, c, 2) {
+		for _, r := range Read(t, c, 2) {
 			got = append(got, string(r.Value))
 		}
 		slices.Sort(got)
 		require.Equal(t, []string{"a-1", "a-2"}, got)
-		requireEmptyPoll(t, c, 5*time.Second)
+		RequireEmptyPoll(t, c, 5*time.Second)
 		require.NoError(t, env.DeleteTopic("a-1"))
-		eventually(t, "the deleted topic to be unassigned", func() bool { return len(c.Positions()) == 1 })
+		Eventually(t, "the deleted topic to be unassigned", func() bool { return len(c.Positions()) == 1 })
 		require.NoError(t, env.CreateTopic("a-1", 1, nil))
-		env.produce("a-1", 0, "again")
-		require.Equal(t, "again", string(read(t, c, 1)[0].Value))
+		env.Produce("a-1", 0, "again")
+		require.Equal(t, "again", string(Read(t, c, 1)[0].Value))
 	})
 }
 
 func TestMissingTopicIsAwaitedWithoutPollError(t *testing.T) {
-	withEnv(t, 1, 0, func(t *testing.T, env *testEnv) {
-		var hook errorHook
-		c := env.consumer(kgo.ConsumeTopics(topic), rcconsumer.WithHooks(&hook))
-		requireEmptyPoll(t, c, 20*time.Second)
-		require.True(t, hook.saw(kerr.UnknownTopicOrPartition))
-		env.locked(func() { require.LessOrEqual(t, env.metadataRequests, 20) })
-		require.Nil(t, env.TopicInfo(topic), "Metadata requests must not create the topic")
-		require.NoError(t, env.CreateTopic(topic, 1, nil))
-		env.produce(topic, 0, "a")
-		require.Equal(t, []int64{0}, readOffsets(t, c, 1))
+	WithEnv(t, 1, 0, func(t *testing.T, env *Env) {
+		var hook ErrorHook
+		c := env.Consumer(kgo.ConsumeTopics(Topic), rcconsumer.WithHooks(&hook))
+		RequireEmptyPoll(t, c, 20*time.Second)
+		require.True(t, hook.Saw(kerr.UnknownTopicOrPartition))
+		env.Locked(func() { require.LessOrEqual(t, env.MetadataRequests, 20) })
+		require.Nil(t, env.TopicInfo(Topic), "Metadata requests must not create the topic")
+		require.NoError(t, env.CreateTopic(Topic, 1, nil))
+		env.Produce(Topic, 0, "a")
+		require.Equal(t, []int64{0}, ReadOffsets(t, c, 1))
 	})
 }
 
@@ -96,81 +96,81 @@ func TestBrieflyMissingRegexTopicKeepsPosition(t *testing.T) {
 }
 
 func testBrieflyMissingTopic(t *testing.T, start kgo.Offset) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := env.stub(0, batchtest.Data(0, 2))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := env.Stub(0, batchtest.Data(0, 2))
 		var drop atomic.Int32
-		env.stubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
+		env.StubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
 			if req.Topics == nil && drop.Add(-1) >= 0 {
-				return env.metadataResponse(req, env.topicID)
+				return env.MetadataResponse(req, env.TopicID)
 			}
-			return env.metadataResponse(req, env.topicID, [2]int32{0, 0})
+			return env.MetadataResponse(req, env.TopicID, [2]int32{0, 0})
 		})
-		c := env.consumer(append(fastMetadata, kgo.ConsumeRegex(), kgo.ConsumeTopics("^t$"), kgo.ConsumeStartOffset(start))...)
+		c := env.Consumer(append(FastMetadata, kgo.ConsumeRegex(), kgo.ConsumeTopics("^t$"), kgo.ConsumeStartOffset(start))...)
 		if start == kgo.NewOffset().AtStart() {
-			require.Equal(t, offsetRange(0, 2), readOffsets(t, c, 3))
+			require.Equal(t, OffsetRange(0, 2), ReadOffsets(t, c, 3))
 		} else {
-			eventually(t, "the start offset", func() bool { return position(c).Next == 3 })
+			Eventually(t, "the start offset", func() bool { return Position(c).Next == 3 })
 		}
 		drop.Store(2)
-		eventually(t, "a response without the topic", func() bool { return drop.Load() < 0 })
-		env.update(func() { stub.log, stub.lso, stub.hw = batchtest.Log{batchtest.Data(0, 2), batchtest.Data(3, 5)}, 6, 6 })
-		require.Equal(t, offsetRange(3, 5), readOffsets(t, c, 3))
-		requireEmptyPoll(t, c, 10*time.Second)
+		Eventually(t, "a response without the topic", func() bool { return drop.Load() < 0 })
+		env.Update(func() { stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 2), batchtest.Data(3, 5)}, 6, 6 })
+		require.Equal(t, OffsetRange(3, 5), ReadOffsets(t, c, 3))
+		RequireEmptyPoll(t, c, 10*time.Second)
 	})
 }
 
 func TestMissingRegexTopicIsEventuallyRemoved(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 2))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 2))
 		var missing atomic.Bool
-		env.stubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
+		env.StubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
 			if missing.Load() {
-				return env.metadataResponse(req, env.topicID)
+				return env.MetadataResponse(req, env.TopicID)
 			}
-			return env.metadataResponse(req, env.topicID, [2]int32{0, 0})
+			return env.MetadataResponse(req, env.TopicID, [2]int32{0, 0})
 		})
-		c := env.consumer(append(fastMetadata, kgo.ConsumeRegex(), kgo.ConsumeTopics("^t$"), kgo.ConsiderMissingTopicDeletedAfter(10*time.Second))...)
-		require.Equal(t, offsetRange(0, 2), readOffsets(t, c, 3))
+		c := env.Consumer(append(FastMetadata, kgo.ConsumeRegex(), kgo.ConsumeTopics("^t$"), kgo.ConsiderMissingTopicDeletedAfter(10*time.Second))...)
+		require.Equal(t, OffsetRange(0, 2), ReadOffsets(t, c, 3))
 		missing.Store(true)
-		eventually(t, "the topic to be removed", func() bool { return len(c.Positions()) == 0 })
+		Eventually(t, "the topic to be removed", func() bool { return len(c.Positions()) == 0 })
 	})
 }
 
 // A cluster can permanently lose its leader epochs. Source: twmb/franz-go#119.
 func TestPersistentlyLowerLeaderEpochIsAccepted(t *testing.T) {
-	withEnv(t, 2, 1, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 2, 1, func(t *testing.T, env *Env) {
 		var back atomic.Bool
-		env.stubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
+		env.StubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
 			if back.Load() {
-				return env.metadataResponse(req, env.topicID, [2]int32{1, 3})
+				return env.MetadataResponse(req, env.TopicID, [2]int32{1, 3})
 			}
-			return env.metadataResponse(req, env.topicID, [2]int32{0, 7})
+			return env.MetadataResponse(req, env.TopicID, [2]int32{0, 7})
 		})
-		stub := env.stubFunc(0, func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
+		stub := env.StubFunc(0, func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
 			switch {
 			case !back.Load():
 				return nil
-			case pf.node == 0:
-				return errorPartition(kerr.NotLeaderForPartition)
-			case pf.epoch != 3 && pf.epoch != -1:
-				return errorPartition(kerr.UnknownLeaderEpoch)
+			case pf.Node == 0:
+				return ErrorPartition(kerr.NotLeaderForPartition)
+			case pf.Epoch != 3 && pf.Epoch != -1:
+				return ErrorPartition(kerr.UnknownLeaderEpoch)
 			}
 			return nil
 		})
-		env.update(func() { stub.log, stub.lso, stub.hw = batchtest.Log{batchtest.Data(0, 2)}, 3, 3 })
-		c := env.consumer(startAt(0))
-		require.Equal(t, offsetRange(0, 2), readOffsets(t, c, 3))
+		env.Update(func() { stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 2)}, 3, 3 })
+		c := env.Consumer(StartAt(0))
+		require.Equal(t, OffsetRange(0, 2), ReadOffsets(t, c, 3))
 		back.Store(true)
-		env.update(func() { stub.log, stub.lso, stub.hw = batchtest.Log{batchtest.Data(0, 2), batchtest.Data(3, 5)}, 6, 6 })
-		require.Equal(t, offsetRange(3, 5), readOffsets(t, c, 3))
+		env.Update(func() { stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 2), batchtest.Data(3, 5)}, 6, 6 })
+		require.Equal(t, OffsetRange(3, 5), ReadOffsets(t, c, 3))
 	}, kfake.Ports(9092, 9093))
 }
 
 // A suspended broker accepts requests but never responds, and kgo may pick it
 // several times in a row. Each such broker may add about a second.
 func TestMetadataRefreshSkipsUnresponsiveBrokers(t *testing.T) {
-	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-		old := env.LeaderFor(topic, 0)
+	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+		old := env.LeaderFor(Topic, 0)
 		next := (old + 1) % 3
 		var suspended atomic.Bool
 		env.ControlKey(int16(kmsg.Metadata), func(kmsg.Request) (kmsg.Response, error, bool) {
@@ -178,32 +178,32 @@ func TestMetadataRefreshSkipsUnresponsiveBrokers(t *testing.T) {
 			if env.CurrentNode() == next || !suspended.Load() {
 				return nil, nil, false
 			}
-			env.SleepControl(func() { <-env.ended() })
+			env.SleepControl(func() { <-env.Done() })
 			return nil, errors.New("test finished"), true
 		})
-		stub := env.stubFunc(0, func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
-			if pf.node == old && suspended.Load() {
-				return errorPartition(kerr.NotLeaderForPartition)
+		stub := env.StubFunc(0, func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+			if pf.Node == old && suspended.Load() {
+				return ErrorPartition(kerr.NotLeaderForPartition)
 			}
 			return nil
 		})
-		env.update(func() { stub.log, stub.lso, stub.hw = batchtest.Log{batchtest.Data(0, 4)}, 5, 5 })
+		env.Update(func() { stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 4)}, 5, 5 })
 		readers := make([]*rcconsumer.Consumer, 15)
 		for i := range readers {
-			readers[i] = env.consumer(startAt(0))
-			require.Equal(t, offsetRange(0, 4), readOffsets(t, readers[i], 5))
+			readers[i] = env.Consumer(StartAt(0))
+			require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, readers[i], 5))
 			for range i { // varies the position in kgo's rotation of brokers and seeds
 				require.NoError(t, readers[i].Ping(t.Context()))
 			}
 		}
 		suspended.Store(true)
-		env.update(func() {
-			stub.log, stub.lso, stub.hw = batchtest.Log{batchtest.Data(0, 4), batchtest.Data(5, 9)}, 10, 10
+		env.Update(func() {
+			stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 4), batchtest.Data(5, 9)}, 10, 10
 		})
-		require.NoError(t, env.MoveTopicPartition(topic, 0, next))
+		require.NoError(t, env.MoveTopicPartition(Topic, 0, next))
 		began := time.Now()
 		for _, c := range readers {
-			require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
+			require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
 		}
 		require.Less(t, time.Since(began), 4*time.Second)
 	})
@@ -228,25 +228,25 @@ func (h *partitionErrors) of(partition int32) error {
 }
 
 func TestLeaderlessPartitionsAreReported(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
-			return env.metadataResponse(req, env.topicID, [2]int32{-1, 4})
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.StubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
+			return env.MetadataResponse(req, env.TopicID, [2]int32{-1, 4})
 		})
 		errHook := &partitionErrors{all: make(map[int32]error)}
-		c := env.consumer(rcconsumer.WithHooks(errHook), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
-			topic: {0: kgo.NewOffset().At(0), 77: kgo.NewOffset().At(0)},
+		c := env.Consumer(rcconsumer.WithHooks(errHook), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
+			Topic: {0: kgo.NewOffset().At(0), 77: kgo.NewOffset().At(0)},
 		}))
-		eventually(t, "both partitions", func() bool { return errHook.of(0) != nil && errHook.of(77) != nil })
+		Eventually(t, "both partitions", func() bool { return errHook.of(0) != nil && errHook.of(77) != nil })
 		require.ErrorIs(t, errHook.of(0), kerr.LeaderNotAvailable)
 		require.ErrorIs(t, errHook.of(77), kerr.UnknownTopicOrPartition)
-		requireEmptyPoll(t, c, 10*time.Second)
+		RequireEmptyPoll(t, c, 10*time.Second)
 	})
 }
 
 func TestInFlightMetadataDoesNotRestorePurgedTopic(t *testing.T) {
 	for name, code := range map[string]int16{"success": 0, "error": kerr.TopicAuthorizationFailed.Code} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
 				requested, hold := make(chan struct{}), make(chan struct{})
 				var named atomic.Int32
 				env.ControlKey(int16(kmsg.Metadata), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
@@ -259,19 +259,19 @@ func TestInFlightMetadataDoesNotRestorePurgedTopic(t *testing.T) {
 					env.SleepControl(func() {
 						select {
 						case <-hold:
-						case <-env.ended():
+						case <-env.Done():
 						}
 					})
 					env.KeepControl()
-					resp := env.metadataResponse(kreq, env.topicID, [2]int32{0, 0})
+					resp := env.MetadataResponse(kreq, env.TopicID, [2]int32{0, 0})
 					resp.Topics[0].ErrorCode = code
 					return resp, nil, true
 				})
-				c := env.consumer(kgo.ConsumeTopics(topic), kgo.MetadataMaxAge(time.Second))
-				waitForSignal(t, "the request", requested)
-				purge(c)
+				c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.MetadataMaxAge(time.Second))
+				WaitForSignal(t, "the request", requested)
+				Purge(c)
 				close(hold)
-				env.requireUnassigned(t, c)
+				env.RequireUnassigned(t, c)
 				require.Equal(t, int32(1), named.Load(), "the purged topic must not be requested again")
 			})
 		})
@@ -281,99 +281,99 @@ func TestInFlightMetadataDoesNotRestorePurgedTopic(t *testing.T) {
 // An unauthorized topic must not look empty. Polls return the error at the same
 // rate as kgo until access is granted.
 func TestPersistentTopicErrorIsReturnedPeriodically(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 4))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 4))
 		var allowed atomic.Bool
-		env.stubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
-			resp := env.metadataResponse(req, env.topicID, [2]int32{0, 0})
+		env.StubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
+			resp := env.MetadataResponse(req, env.TopicID, [2]int32{0, 0})
 			if !allowed.Load() {
 				resp.Topics[0].ErrorCode = kerr.TopicAuthorizationFailed.Code
 			}
 			return resp
 		})
-		c := env.consumer(kgo.ConsumeTopics(topic))
+		c := env.Consumer(kgo.ConsumeTopics(Topic))
 		began := time.Now()
 		for range 10 {
-			require.ErrorIs(t, pollError(t, c).Err, kerr.TopicAuthorizationFailed)
+			require.ErrorIs(t, PollError(t, c).Err, kerr.TopicAuthorizationFailed)
 		}
 		per := time.Since(began) / 9
 		require.GreaterOrEqual(t, per, 5*time.Second)
 		require.LessOrEqual(t, per, 10*time.Second)
 
 		allowed.Store(true)
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
-		requireEmptyPoll(t, c, time.Minute)
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		RequireEmptyPoll(t, c, time.Minute)
 	})
 }
 
 // Purging a topic clears its pending error and the rate limit on its errors.
 func TestTopicErrorIsReturnedAgainAfterReAdd(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
 		var requested atomic.Int32
-		env.stubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
-			resp := env.metadataResponse(req, env.topicID, [2]int32{0, 0})
+		env.StubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
+			resp := env.MetadataResponse(req, env.TopicID, [2]int32{0, 0})
 			if len(req.Topics) > 0 {
 				requested.Add(1)
 			}
 			resp.Topics[0].ErrorCode = kerr.TopicAuthorizationFailed.Code
 			return resp
 		})
-		c := env.consumer(kgo.ConsumeTopics(topic))
-		require.ErrorIs(t, pollError(t, c).Err, kerr.TopicAuthorizationFailed)
-		requireEmptyPoll(t, c, 4*time.Second)
-		purge(c)
-		c.AddConsumeTopics(topic)
-		require.ErrorIs(t, pollError(t, c).Err, kerr.TopicAuthorizationFailed)
-		requireEmptyPoll(t, c, 4*time.Second)
+		c := env.Consumer(kgo.ConsumeTopics(Topic))
+		require.ErrorIs(t, PollError(t, c).Err, kerr.TopicAuthorizationFailed)
+		RequireEmptyPoll(t, c, 4*time.Second)
+		Purge(c)
+		c.AddConsumeTopics(Topic)
+		require.ErrorIs(t, PollError(t, c).Err, kerr.TopicAuthorizationFailed)
+		RequireEmptyPoll(t, c, 4*time.Second)
 
-		purge(c)
+		Purge(c)
 		before := requested.Load()
-		c.AddConsumeTopics(topic)
-		eventually(t, "the error", func() bool { return requested.Load() > before })
+		c.AddConsumeTopics(Topic)
+		Eventually(t, "the error", func() bool { return requested.Load() > before })
 		time.Sleep(time.Second)
-		purge(c) // discards the pending error
-		requireEmptyPoll(t, c, time.Minute)
+		Purge(c) // discards the pending error
+		RequireEmptyPoll(t, c, time.Minute)
 	})
 }
 
 // A broker that has just started may have incomplete metadata. The consumer
 // reports the missing partition to hooks and keeps fetching it.
 func TestPartitionMissingFromMetadataIsStillFetched(t *testing.T) {
-	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
-		stub := env.stub(1, batchtest.Data(0, 4))
-		env.stub(0)
+	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+		stub := env.Stub(1, batchtest.Data(0, 4))
+		env.Stub(0)
 		var omitPartition atomic.Bool
-		env.stubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
+		env.StubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
 			if omitPartition.Load() {
-				return env.metadataResponse(req, env.topicID, [2]int32{0, 0})
+				return env.MetadataResponse(req, env.TopicID, [2]int32{0, 0})
 			}
-			return env.metadataResponse(req, env.topicID, [2]int32{0, 0}, [2]int32{0, 0})
+			return env.MetadataResponse(req, env.TopicID, [2]int32{0, 0}, [2]int32{0, 0})
 		})
-		var errHook errorHook
-		c := env.consumer(kgo.ConsumeTopics(topic), kgo.MetadataMaxAge(time.Second), rcconsumer.WithHooks(&errHook))
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+		var errHook ErrorHook
+		c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.MetadataMaxAge(time.Second), rcconsumer.WithHooks(&errHook))
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
 		omitPartition.Store(true)
-		eventually(t, "the error", func() bool { return errHook.count() == 1 })
-		require.True(t, errHook.saw(kerr.UnknownTopicOrPartition))
-		env.update(func() { stub.log = append(stub.log, batchtest.Data(5, 9)); stub.lso, stub.hw = 10, 10 })
-		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
-		requireEmptyPoll(t, c, time.Minute)
-		require.Equal(t, 1, errHook.count())
+		Eventually(t, "the error", func() bool { return errHook.Count() == 1 })
+		require.True(t, errHook.Saw(kerr.UnknownTopicOrPartition))
+		env.Update(func() { stub.Log = append(stub.Log, batchtest.Data(5, 9)); stub.LSO, stub.HW = 10, 10 })
+		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
+		RequireEmptyPoll(t, c, time.Minute)
+		require.Equal(t, 1, errHook.Count())
 	})
 }
 
 func TestWrongPasswordReachesPolls(t *testing.T) {
 	for name, opts := range map[string][]kgo.Opt{
-		"direct": {kgo.ConsumeTopics(topic)}, "regex": {kgo.ConsumeTopics(topic), kgo.ConsumeRegex()},
-		"group": inGroup(), "regex group": inGroup(kgo.ConsumeRegex()),
+		"direct": {kgo.ConsumeTopics(Topic)}, "regex": {kgo.ConsumeTopics(Topic), kgo.ConsumeRegex()},
+		"group": InGroup(), "regex group": InGroup(kgo.ConsumeRegex()),
 	} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
 				env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.SASLAuthenticate}, Err: kerr.SaslAuthenticationFailed, TopLevel: true, Count: -1})
-				c := env.consumer(append(opts, kgo.SASL(saslplain.Auth{User: "user", Pass: "wrong"}.AsMechanism()))...)
+				c := env.Consumer(append(opts, kgo.SASL(saslplain.Auth{User: "user", Pass: "wrong"}.AsMechanism()))...)
 				for range 3 {
-					require.ErrorIs(t, poll(c, 10*time.Second).Err(), kerr.SaslAuthenticationFailed)
-					requireEmptyPoll(t, c, time.Second)
+					require.ErrorIs(t, Poll(c, 10*time.Second).Err(), kerr.SaslAuthenticationFailed)
+					RequireEmptyPoll(t, c, time.Second)
 				}
 			}, kfake.EnableSASL(), kfake.Superuser("PLAIN", "user", "right"))
 		})
@@ -385,12 +385,12 @@ func TestWrongPasswordReachesPolls(t *testing.T) {
 func TestLeaderEpochIsUsedFromMetadataV9(t *testing.T) {
 	for version, used := range map[int16]bool{7: false, 8: false, 9: true, 10: true} {
 		t.Run(fmt.Sprint("v", version), func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				env.produce(topic, 0, "a")
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				env.Produce(Topic, 0, "a")
 				versions := kversion.Stable()
 				versions.SetMaxKeyVersion(kmsg.Metadata.Int16(), version)
-				require.Len(t, poll(env.consumer(kgo.ConsumeTopics(topic), kgo.MaxVersions(versions)), time.Minute).Records(), 1)
-				env.locked(func() { require.Equal(t, used, env.fetches[0].req.Topics[0].Partitions[0].CurrentLeaderEpoch >= 0) })
+				require.Len(t, Poll(env.Consumer(kgo.ConsumeTopics(Topic), kgo.MaxVersions(versions)), time.Minute).Records(), 1)
+				env.Locked(func() { require.Equal(t, used, env.Fetches[0].Req.Topics[0].Partitions[0].CurrentLeaderEpoch >= 0) })
 			})
 		})
 	}

@@ -20,18 +20,18 @@ import (
 // a kgo.Client if useKgo is set.
 func firstFetchOffset(t *testing.T, useKgo bool, opts ...kgo.Opt) (offset int64) {
 	t.Helper()
-	withSerialEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := stubDefaultLog(env)
+	WithSerialEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := StubDefaultLog(env)
 		if useKgo {
-			env.kgoClient(append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()))...)
+			env.KgoClient(append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()))...)
 		} else {
-			env.consumer(opts...)
+			env.Consumer(opts...)
 		}
 		offset = -1
-		eventually(t, "a fetch within the log", func() bool {
-			for _, pf := range env.fetchesOf(stub) {
-				if offset < 0 && pf.offset >= stub.start && pf.offset <= stub.hw {
-					offset = pf.offset
+		Eventually(t, "a fetch within the log", func() bool {
+			for _, pf := range env.FetchesOf(stub) {
+				if offset < 0 && pf.Offset >= stub.Start && pf.Offset <= stub.HW {
+					offset = pf.Offset
 				}
 			}
 			return offset >= 0
@@ -70,31 +70,31 @@ func TestStartOffsets(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			require.Equal(t, test.want, firstFetchOffset(t, false, startFrom(test.offset)))
-			require.Equal(t, test.want, firstFetchOffset(t, true, startFrom(test.offset)), "kgo")
+			require.Equal(t, test.want, firstFetchOffset(t, false, StartFrom(test.offset)))
+			require.Equal(t, test.want, firstFetchOffset(t, true, StartFrom(test.offset)), "kgo")
 		})
 	}
 }
 
 func TestConsumeStartOffsetBeyondTheEndMovesToTheEnd(t *testing.T) {
 	t.Parallel()
-	opts := []kgo.Opt{kgo.ConsumeTopics(topic), kgo.ConsumeStartOffset(exactly(60))}
+	opts := []kgo.Opt{kgo.ConsumeTopics(Topic), kgo.ConsumeStartOffset(Exactly(60))}
 	require.EqualValues(t, 40, firstFetchOffset(t, false, opts...))
 	require.EqualValues(t, 10, firstFetchOffset(t, true, opts...), "kgo documents the nearest bound, but resets")
 }
 
 // A program stores its own offsets, and the log was lost.
 func TestAssignedOffsetBeyondTheEndFollowsTheResetPolicy(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.produce(topic, 0, values(10)...)
-		added := env.consumer()
-		added.AddConsumePartitions(partition0At(exactly(500)))
-		for name, c := range map[string]poller{
-			"kgo":                  env.kgoClient(startAt(500)),
-			"ConsumePartitions":    env.consumer(startAt(500)),
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Produce(Topic, 0, Values(10)...)
+		added := env.Consumer()
+		added.AddConsumePartitions(Partition0At(Exactly(500)))
+		for name, c := range map[string]Poller{
+			"kgo":                  env.KgoClient(StartAt(500)),
+			"ConsumePartitions":    env.Consumer(StartAt(500)),
 			"AddConsumePartitions": added,
 		} {
-			require.Equal(t, offsetRange(0, 9), offsets(poll(c, testTimeout)), name)
+			require.Equal(t, OffsetRange(0, 9), Offsets(Poll(c, Timeout)), name)
 		}
 	})
 }
@@ -115,7 +115,7 @@ func TestStartOptionPrecedenceMatchesKgo(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			opts := append([]kgo.Opt{kgo.ConsumeTopics(topic)}, test.opts...)
+			opts := append([]kgo.Opt{kgo.ConsumeTopics(Topic)}, test.opts...)
 			t.Parallel()
 			require.Equal(t, test.want, firstFetchOffset(t, false, opts...))
 			require.Equal(t, test.want, firstFetchOffset(t, true, opts...), "kgo")
@@ -134,24 +134,24 @@ type resetResult struct {
 // end), and returns the client's reaction.
 func runOutOfRange(t *testing.T, useKgo bool, start, end int64, opts ...kgo.Opt) (l resetResult, resets [][2]int64) {
 	t.Helper()
-	withSerialEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := env.stub(0, singleRecordBatches(10, 39)...)
-		stub.start = 10
-		opts = append(opts, startAt(10))
-		var c poller
-		var hook resetHook
+	WithSerialEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := env.Stub(0, SingleRecordBatches(10, 39)...)
+		stub.Start = 10
+		opts = append(opts, StartAt(10))
+		var c Poller
+		var hook ResetHook
 		if useKgo {
-			c = env.kgoClient(append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(500*time.Millisecond))...)
+			c = env.KgoClient(append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(500*time.Millisecond))...)
 		} else {
-			c = env.consumer(append(opts, rcconsumer.WithHooks(&hook))...)
+			c = env.Consumer(append(opts, rcconsumer.WithHooks(&hook))...)
 		}
 		for next := int64(10); next < 40; {
 			c.PollFetches(t.Context()).EachRecord(func(r *kgo.Record) { next = r.Offset + 1 })
 		}
-		before := len(env.fetchesOf(stub))
-		env.update(func() {
-			stub.start, stub.lso, stub.hw = start, end, end
-			stub.log = singleRecordBatches(start, end-1)
+		before := len(env.FetchesOf(stub))
+		env.Update(func() {
+			stub.Start, stub.LSO, stub.HW = start, end, end
+			stub.Log = SingleRecordBatches(start, end-1)
 		})
 		l.resumedAt = -1
 		deadline := time.Now().Add(10 * time.Second)
@@ -164,16 +164,16 @@ func runOutOfRange(t *testing.T, useKgo bool, start, end int64, opts ...kgo.Opt)
 				}
 			}
 			cancel()
-			for _, pf := range env.fetchesOf(stub)[before:] {
-				if l.resumedAt < 0 && pf.offset >= start && pf.offset <= end {
-					l.resumedAt = pf.offset
+			for _, pf := range env.FetchesOf(stub)[before:] {
+				if l.resumedAt < 0 && pf.Offset >= start && pf.Offset <= end {
+					l.resumedAt = pf.Offset
 				}
 			}
 		}
-		resets = hook.all()
+		resets = hook.All()
 		if c, ok := c.(*rcconsumer.Consumer); ok && l.resumedAt >= 0 {
-			eventually(t, "the new end offsets", func() bool {
-				return position(c).HighWatermark == end && position(c).LastStableOffset == end
+			Eventually(t, "the new end offsets", func() bool {
+				return Position(c).HighWatermark == end && Position(c).LastStableOffset == end
 			})
 		}
 	})
@@ -228,28 +228,28 @@ func TestNoResetOffsetFailsOnceAndStops(t *testing.T) {
 		start, end int64
 	}{{"beyond the end", 10, 30}, {"below the start", 45, 50}} {
 		t.Run(test.name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				stub := env.stub(0, singleRecordBatches(10, 39)...)
-				stub.start = 10
-				c := env.consumer(startAt(10), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
-				readOffsets(t, c, 30)
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				stub := env.Stub(0, SingleRecordBatches(10, 39)...)
+				stub.Start = 10
+				c := env.Consumer(StartAt(10), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
+				ReadOffsets(t, c, 30)
 				change := func(start, end int64) {
-					env.update(func() { stub.start, stub.lso, stub.hw, stub.log = start, end, end, singleRecordBatches(start, end-1) })
+					env.Update(func() { stub.Start, stub.LSO, stub.HW, stub.Log = start, end, end, SingleRecordBatches(start, end-1) })
 				}
 				change(test.start, test.end)
 				for range 2 { // the second time after SetOffsets
-					e := pollError(t, c)
+					e := PollError(t, c)
 					require.ErrorIs(t, e.Err, kerr.OffsetOutOfRange)
 					var out *rcconsumer.OffsetOutOfRangeError
 					require.ErrorAs(t, e.Err, &out)
-					require.Equal(t, rcconsumer.OffsetOutOfRangeError{Topic: topic, Offset: 40, Start: test.start, End: test.end}, *out)
-					requireEmptyPoll(t, c, 10*time.Second)
-					require.Zero(t, env.fetchesDuring(time.Minute))
-					seek(c, 40)
+					require.Equal(t, rcconsumer.OffsetOutOfRangeError{Topic: Topic, Offset: 40, Start: test.start, End: test.end}, *out)
+					RequireEmptyPoll(t, c, 10*time.Second)
+					require.Zero(t, env.FetchesDuring(time.Minute))
+					Seek(c, 40)
 				}
-				require.ErrorIs(t, pollError(t, c).Err, kerr.OffsetOutOfRange)
-				seek(c, test.start)
-				require.Equal(t, offsetRange(test.start, test.end-1), readOffsets(t, c, int(test.end-test.start)))
+				require.ErrorIs(t, PollError(t, c).Err, kerr.OffsetOutOfRange)
+				Seek(c, test.start)
+				require.Equal(t, OffsetRange(test.start, test.end-1), ReadOffsets(t, c, int(test.end-test.start)))
 			})
 		})
 	}
@@ -258,53 +258,53 @@ func TestNoResetOffsetFailsOnceAndStops(t *testing.T) {
 // A reset would skip or repeat records. Source: redpanda#1574, where the broker
 // checked the range against the LSO.
 func TestSpuriousOutOfRangeDoesNotReset(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := stubDefaultLog(env)
-		var hook resetHook
-		c := env.consumer(startAt(10), rcconsumer.WithHooks(&hook), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
-		require.Equal(t, offsetRange(10, 39), readOffsets(t, c, 30))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := StubDefaultLog(env)
+		var hook ResetHook
+		c := env.Consumer(StartAt(10), rcconsumer.WithHooks(&hook), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+		require.Equal(t, OffsetRange(10, 39), ReadOffsets(t, c, 30))
 		rejected := 0
-		env.update(func() {
-			stub.handler = func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
-				if pf.offset != 40 || rejected == 6 {
+		env.Update(func() {
+			stub.Handler = func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+				if pf.Offset != 40 || rejected == 6 {
 					return nil
 				}
 				rejected++
-				return errorPartition(kerr.OffsetOutOfRange)
+				return ErrorPartition(kerr.OffsetOutOfRange)
 			}
 		})
-		requireEmptyPoll(t, c, 20*time.Second)
-		env.update(func() { stub.log, stub.lso = append(stub.log, singleRecordBatches(40, 49)...), 50 })
-		require.Equal(t, offsetRange(40, 49), readOffsets(t, c, 10))
-		require.Empty(t, hook.all())
+		RequireEmptyPoll(t, c, 20*time.Second)
+		env.Update(func() { stub.Log, stub.LSO = append(stub.Log, SingleRecordBatches(40, 49)...), 50 })
+		require.Equal(t, OffsetRange(40, 49), ReadOffsets(t, c, 10))
+		require.Empty(t, hook.All())
 		require.Equal(t, 6, rejected)
 	})
 }
 
 func TestSpuriousOutOfRangeBacksOff(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := stubDefaultLog(env)
-		stub.handler = func(partitionFetch) *kmsg.FetchResponseTopicPartition { return errorPartition(kerr.OffsetOutOfRange) }
-		c := env.consumer(startAt(20))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := StubDefaultLog(env)
+		stub.Handler = func(PartitionFetch) *kmsg.FetchResponseTopicPartition { return ErrorPartition(kerr.OffsetOutOfRange) }
+		c := env.Consumer(StartAt(20))
 		time.Sleep(10 * time.Second)
-		require.LessOrEqual(t, env.fetchesDuring(10*time.Second), 6)
-		require.Equal(t, int64(20), position(c).Next)
+		require.LessOrEqual(t, env.FetchesDuring(10*time.Second), 6)
+		require.Equal(t, int64(20), Position(c).Next)
 	})
 }
 
 func TestSetOffsetsIgnoresInvalidTargets(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stubDefaultLog(env)
-		c := env.consumer(startAt(20))
-		readOffsets(t, c, 20)
-		seek(c, -1)
-		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {7: {Offset: 1}}, "other": {0: {Offset: 1}}})
-		requireEmptyPoll(t, c, 5*time.Second)
-		require.Equal(t, int64(40), position(c).Next)
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		StubDefaultLog(env)
+		c := env.Consumer(StartAt(20))
+		ReadOffsets(t, c, 20)
+		Seek(c, -1)
+		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{Topic: {7: {Offset: 1}}, "other": {0: {Offset: 1}}})
+		RequireEmptyPoll(t, c, 5*time.Second)
+		require.Equal(t, int64(40), Position(c).Next)
 		require.Len(t, c.Positions(), 1)
-		seek(c, 10)
-		require.Equal(t, int64(10), position(c).Next)
-		require.Equal(t, offsetRange(10, 39), readOffsets(t, c, 30))
+		Seek(c, 10)
+		require.Equal(t, int64(10), Position(c).Next)
+		require.Equal(t, OffsetRange(10, 39), ReadOffsets(t, c, 30))
 	})
 }
 
@@ -323,64 +323,64 @@ func TestRelativeOffsetDoesNotOverflow(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				stubDefaultLog(env)
-				env.editListOffsets = func(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				StubDefaultLog(env)
+				env.EditListOffsets = func(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 					if req.Topics[0].Partitions[0].Timestamp == -1 {
 						resp.Topics[0].Partitions[0].Offset = test.end
 					}
 				}
-				c := env.consumer(kgo.ConsumeTopics(topic), kgo.ConsumeStartOffset(test.offset))
-				eventually(t, "the start offset", func() bool { return position(c).Next == test.want })
+				c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.ConsumeStartOffset(test.offset))
+				Eventually(t, "the start offset", func() bool { return Position(c).Next == test.want })
 			})
 		})
 	}
 }
 
 func TestRewindBeforeFirstPollUsesBufferedRecords(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := env.stub(0, batchtest.Data(0, 49), batchtest.Data(50, 99), batchtest.Data(100, 104))
-		var hook resetHook
-		c := env.consumer(startAt(100), kgo.ConsumeResetOffset(kgo.RewindOffset(0)), rcconsumer.WithHooks(&hook))
-		eventually(t, "the first response", func() bool { return position(c).HighWatermark == 105 })
-		env.update(func() { stub.log, stub.lso, stub.hw = stub.log[:2], 100, 100 })
-		eventually(t, "the reset", func() bool { return len(hook.all()) > 0 })
-		require.Equal(t, offsetRange(100, 104), readOffsets(t, c, 5))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := env.Stub(0, batchtest.Data(0, 49), batchtest.Data(50, 99), batchtest.Data(100, 104))
+		var hook ResetHook
+		c := env.Consumer(StartAt(100), kgo.ConsumeResetOffset(kgo.RewindOffset(0)), rcconsumer.WithHooks(&hook))
+		Eventually(t, "the first response", func() bool { return Position(c).HighWatermark == 105 })
+		env.Update(func() { stub.Log, stub.LSO, stub.HW = stub.Log[:2], 100, 100 })
+		Eventually(t, "the reset", func() bool { return len(hook.All()) > 0 })
+		require.Equal(t, OffsetRange(100, 104), ReadOffsets(t, c, 5))
 		var lost *kgo.ErrDataLoss
-		require.ErrorAs(t, pollError(t, c).Err, &lost)
+		require.ErrorAs(t, PollError(t, c).Err, &lost)
 		require.Equal(t, int64(100), lost.ResetTo, "must rewind from the buffered records, not to the log start offset")
 	})
 }
 
 func TestStoredOffsetBeyondEndResetsToLogStart(t *testing.T) {
-	all := sorted(labels(topic, 0, 0), labels(topic, 1, 0), labels(topic, 2, 0))
+	all := Sorted(Labels(Topic, 0, 0), Labels(Topic, 1, 0), Labels(Topic, 2, 0))
 	for name, opts := range map[string][]kgo.Opt{
 		"committed":           nil,
 		"with a start offset": {kgo.ConsumeStartOffset(kgo.NewOffset().AtStart())},
-		"adjusted":            {adjustOffsets(func(m map[string]map[int32]kgo.Offset) { m[topic][1] = exactly(700) })},
+		"adjusted":            {AdjustOffsets(func(m map[string]map[int32]kgo.Offset) { m[Topic][1] = Exactly(700) })},
 	} {
 		t.Run(name, func(t *testing.T) {
-			forBothClients(t, func(t *testing.T, env *testEnv, start func(...kgo.Opt) directClient) {
-				env.storeCommit(500, "")
-				require.Equal(t, all, drain(start(inGroup(opts...)...)))
+			ForBothClients(t, func(t *testing.T, env *Env, start func(...kgo.Opt) DirectClient) {
+				env.StoreCommit(500, "")
+				require.Equal(t, all, Drain(start(InGroup(opts...)...)))
 			})
 		})
 	}
 	t.Run("after seek", func(t *testing.T) {
-		forBothClients(t, func(t *testing.T, _ *testEnv, start func(...kgo.Opt) directClient) {
-			c := start(startAt(0))
-			drain(c)
-			c.SetOffsets(epochOffsets(-1, 500))
-			require.Equal(t, labels(topic, 0, 0), drain(c))
+		ForBothClients(t, func(t *testing.T, _ *Env, start func(...kgo.Opt) DirectClient) {
+			c := start(StartAt(0))
+			Drain(c)
+			c.SetOffsets(EpochOffsets(-1, 500))
+			require.Equal(t, Labels(Topic, 0, 0), Drain(c))
 		})
 	})
 	t.Run("reported", func(t *testing.T) {
-		withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-			env.produce(topic, 0, values(10)...)
-			env.storeCommit(500, "")
-			var hook resetHook
-			read(t, env.consumer(inGroup(rcconsumer.WithHooks(&hook))...), 10)
-			require.Equal(t, [][2]int64{{500, 0}}, hook.all())
+		WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			env.Produce(Topic, 0, Values(10)...)
+			env.StoreCommit(500, "")
+			var hook ResetHook
+			Read(t, env.Consumer(InGroup(rcconsumer.WithHooks(&hook))...), 10)
+			require.Equal(t, [][2]int64{{500, 0}}, hook.All())
 		})
 	})
 }

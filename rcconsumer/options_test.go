@@ -64,17 +64,17 @@ func TestNewRejectsUnsupportedOptions(t *testing.T) {
 			require.Nil(t, c)
 		})
 	}
-	_, err := rcconsumer.New(kgo.ShareGroup("s"), kgo.ConsumeTopics(topic), kgo.ShareMaxRecords(5))
+	_, err := rcconsumer.New(kgo.ShareGroup("s"), kgo.ConsumeTopics(Topic), kgo.ShareMaxRecords(5))
 	require.ErrorContains(t, err, "ShareGroup")
 	require.ErrorContains(t, err, "ShareMaxRecords", "the error must list every unsupported option")
 }
 
 func TestConsumerOptionsAreNoOpsForKgo(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 4))
-		plain := env.kgoClient()
-		ours := env.kgoClient(
-			rcconsumer.BufferBytes(1), rcconsumer.ReturnOnProgress(), rcconsumer.WithHooks(&resetHook{}),
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 4))
+		plain := env.KgoClient()
+		ours := env.KgoClient(
+			rcconsumer.BufferBytes(1), rcconsumer.ReturnOnProgress(), rcconsumer.WithHooks(&ResetHook{}),
 			rcconsumer.WithSlog(slog.New(slog.DiscardHandler)), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail),
 			rcconsumer.CommitThroughMarkers(false), rcconsumer.OnPartitionsLost(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {}),
 		)
@@ -85,15 +85,15 @@ func TestConsumerOptionsAreNoOpsForKgo(t *testing.T) {
 }
 
 func TestFetchOptionsOverrideDefaults(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := env.stub(0, batchtest.Data(0, 4))
-		c := env.consumer(startAt(0), kgo.FetchMaxWait(1700*time.Millisecond), kgo.FetchMinBytes(3),
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := env.Stub(0, batchtest.Data(0, 4))
+		c := env.Consumer(StartAt(0), kgo.FetchMaxWait(1700*time.Millisecond), kgo.FetchMinBytes(3),
 			kgo.FetchMaxBytes(77777), kgo.FetchMaxPartitionBytes(777))
-		readOffsets(t, c, 5)
-		require.Equal(t, int32(1700), env.fetchesOf(stub)[0].maxWait)
+		ReadOffsets(t, c, 5)
+		require.Equal(t, int32(1700), env.FetchesOf(stub)[0].MaxWait)
 		env.Lock()
 		defer env.Unlock()
-		req := env.fetches[0].req
+		req := env.Fetches[0].Req
 		require.Equal(t, []int32{3, 77777, 777}, []int32{req.MinBytes, req.MaxBytes, req.Topics[0].Partitions[0].PartitionMaxBytes})
 	})
 }
@@ -102,7 +102,7 @@ func TestFetchOptionsOverrideDefaults(t *testing.T) {
 func TestOptionParsingLeaksNoGoroutines(t *testing.T) {
 	before := goleak.IgnoreCurrent()
 	for range 3 {
-		_, err := rcconsumer.New(kgo.ShareGroup("s"), kgo.ConsumeTopics(topic), kgo.SeedBrokers("127.0.0.1:1"))
+		_, err := rcconsumer.New(kgo.ShareGroup("s"), kgo.ConsumeTopics(Topic), kgo.SeedBrokers("127.0.0.1:1"))
 		require.Error(t, err)
 	}
 	require.NoError(t, goleak.Find(before))
@@ -111,27 +111,27 @@ func TestOptionParsingLeaksNoGoroutines(t *testing.T) {
 // If the underlying kgo client consumed, the broker would see fetch sessions,
 // concurrent Fetch requests and extra ListOffsets requests.
 func TestUnderlyingClientDoesNotFetch(t *testing.T) {
-	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
-		stubDefaultLog(env)
-		env.stub(1, batchtest.Data(0, 4))
-		hook := countingHook{}
-		c := env.consumer(kgo.ConsumeTopics(topic), kgo.WithHooks(&hook))
-		require.Len(t, read(t, c, 35), 35)
+	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+		StubDefaultLog(env)
+		env.Stub(1, batchtest.Data(0, 4))
+		hook := CountingHook{}
+		c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.WithHooks(&hook))
+		require.Len(t, Read(t, c, 35), 35)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		fs := c.Kgo().PollFetches(ctx) // polling the client directly must not start a fetch
 		require.Zero(t, fs.NumRecords())
 		env.Lock()
 		defer env.Unlock()
-		require.Equal(t, 1, env.maxInFlight)
-		for _, f := range env.fetches {
-			require.Equal(t, []int32{0, -1}, []int32{f.req.SessionID, f.req.SessionEpoch})
-			require.Equal(t, int8(1), f.req.IsolationLevel)
+		require.Equal(t, 1, env.MaxInFlight)
+		for _, f := range env.Fetches {
+			require.Equal(t, []int32{0, -1}, []int32{f.Req.SessionID, f.Req.SessionEpoch})
+			require.Equal(t, int8(1), f.Req.IsolationLevel)
 		}
-		require.LessOrEqual(t, len(env.listOffsets), 4, "at most one start and end lookup per partition")
-		hook.locked(func() {
-			require.Equal(t, len(env.listOffsets), hook.written[int16(kmsg.ListOffsets)])
-			require.Zero(t, hook.written[int16(kmsg.OffsetForLeaderEpoch)])
+		require.LessOrEqual(t, len(env.ListOffsets), 4, "at most one start and end lookup per partition")
+		hook.Locked(func() {
+			require.Equal(t, len(env.ListOffsets), hook.Written[int16(kmsg.ListOffsets)])
+			require.Zero(t, hook.Written[int16(kmsg.OffsetForLeaderEpoch)])
 		})
 	})
 }
@@ -139,17 +139,17 @@ func TestUnderlyingClientDoesNotFetch(t *testing.T) {
 func TestLogsGoToSlogOrKgoLogger(t *testing.T) {
 	for _, name := range []string{"slog", "kgo"} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				stubDefaultLog(env)
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				StubDefaultLog(env)
 				var out lockedBuilder
-				opts := []kgo.Opt{startAt(5)}
+				opts := []kgo.Opt{StartAt(5)}
 				if name == "slog" {
 					opts = append(opts, rcconsumer.WithSlog(slog.New(slog.NewTextHandler(&out, nil))))
 				} else {
 					opts = append(opts, kgo.WithLogger(kgo.BasicLogger(&out, kgo.LogLevelWarn, nil)))
 				}
-				c := env.consumer(opts...)
-				readOffsets(t, c, 30)
+				c := env.Consumer(opts...)
+				ReadOffsets(t, c, 30)
 				require.Contains(t, out.String(), "partition offset was reset")
 			})
 		})
@@ -157,11 +157,11 @@ func TestLogsGoToSlogOrKgoLogger(t *testing.T) {
 }
 
 func TestCustomDecompressor(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 4).Codec(batchtest.Gzip))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 4).Codec(batchtest.Gzip))
 		d := &countingDecompressor{inner: kgo.DefaultDecompressor()}
-		c := env.consumer(startAt(0), kgo.WithDecompressor(d))
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+		c := env.Consumer(StartAt(0), kgo.WithDecompressor(d))
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
 		require.Equal(t, 1, d.calls)
 	})
 }
@@ -200,24 +200,24 @@ type partitionsFunc = func(context.Context, *rcconsumer.Consumer, map[string][]i
 // The consumer overrides some options of the underlying kgo client. OptValue
 // must still return the caller's values.
 func TestOptValueReturnsCallerValues(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
 		var assigned atomic.Int64 // also incremented when the member joins
-		hook := &countingHook{}
-		ours := &resetHook{}
+		hook := &CountingHook{}
+		ours := &ResetHook{}
 		logger := slog.New(slog.DiscardHandler)
-		opts := inGroup(
+		opts := InGroup(
 			kgo.ConsumeStartOffset(kgo.NewOffset().At(7)), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()),
 			kgo.WithHooks(hook), rcconsumer.WithHooks(ours), rcconsumer.BufferBytes(7), rcconsumer.WithSlog(logger),
 			rcconsumer.OnPartitionsAssigned(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { assigned.Add(1) }),
 			rcconsumer.MaxPollInterval(time.Minute),
 		)
-		c := env.consumer(opts...)
+		c := env.Consumer(opts...)
 		for _, test := range []struct {
 			option any
 			want   any
 		}{
-			{kgo.ConsumeTopics, []string{topic}},
-			{"ConsumeTopics", []string{topic}},
+			{kgo.ConsumeTopics, []string{Topic}},
+			{"ConsumeTopics", []string{Topic}},
 			{kgo.ConsumeStartOffset, kgo.NewOffset().At(7)},
 			{kgo.ConsumeResetOffset, kgo.NewOffset().AtEnd()},
 			{kgo.ConsumerGroup, "g"},
@@ -251,7 +251,7 @@ func TestOptValueReturnsCallerValues(t *testing.T) {
 			c.OptValue(option).(partitionsFunc)(t.Context(), c, nil)
 			require.Greater(t, assigned.Load(), before, "OptValue must return the caller's function")
 		}
-		require.Len(t, c.Opts(), len(env.opts())+len(opts))
+		require.Len(t, c.Opts(), len(env.Options())+len(opts))
 		again, err := rcconsumer.New(append(c.Opts(), kgo.ConsumeTopics())...)
 		require.NoError(t, err)
 		defer again.Close()
@@ -298,17 +298,17 @@ func TestOptValueOfUnsetCallbackIsTypedNil(t *testing.T) {
 func TestCheckKgoOptionsListsIgnoredOptions(t *testing.T) {
 	require.NoError(t, rcconsumer.CheckKgoOptions())
 	require.NoError(t, rcconsumer.CheckKgoOptions(
-		kgo.ConsumerGroup("g"), rcconsumer.ReadUncommitted(), rcconsumer.WithHooks(), rcconsumer.WithHooks(&countingHook{}, []kgo.Hook{&countingHook{}}),
+		kgo.ConsumerGroup("g"), rcconsumer.ReadUncommitted(), rcconsumer.WithHooks(), rcconsumer.WithHooks(&CountingHook{}, []kgo.Hook{&CountingHook{}}),
 	))
 	err := rcconsumer.CheckKgoOptions(
-		kgo.ConsumerGroup("g"), rcconsumer.BufferBytes(1), rcconsumer.ReturnOnProgress(), rcconsumer.WithHooks(&countingHook{}, &resetHook{}, &bothHooks{}),
+		kgo.ConsumerGroup("g"), rcconsumer.BufferBytes(1), rcconsumer.ReturnOnProgress(), rcconsumer.WithHooks(&CountingHook{}, &ResetHook{}, &bothHooks{}),
 		rcconsumer.WithSlog(nil), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail), rcconsumer.CommitThroughMarkers(false),
 		rcconsumer.StableOffsetInterval(time.Second), rcconsumer.MaxPollInterval(time.Minute), rcconsumer.BlockedAfter(time.Minute),
 		rcconsumer.OnPartitionsAssigned(nil), rcconsumer.OnPartitionsRevoked(nil), rcconsumer.OnPartitionsLost(nil),
 		rcconsumer.OnPartitionsCallbackBlocked(nil), rcconsumer.OnOffsetsFetched(nil), rcconsumer.AutoCommitCallback(nil),
 	)
 	require.EqualError(t, err, "these options require a Consumer and are ignored by kgo.Client: BufferBytes, ReturnOnProgress, "+
-		"WithHooks(*rcconsumer_test.resetHook), WithHooks(*rcconsumer_test.bothHooks), WithSlog, OnAnomalyDo, "+
+		"WithHooks(*rcconsumer_test.ResetHook), WithHooks(*rcconsumer_test.bothHooks), WithSlog, OnAnomalyDo, "+
 		"CommitThroughMarkers, StableOffsetInterval, MaxPollInterval, BlockedAfter, OnPartitionsAssigned, "+
 		"OnPartitionsRevoked, OnPartitionsLost, OnPartitionsCallbackBlocked, OnOffsetsFetched, AutoCommitCallback")
 	require.ErrorContains(t, rcconsumer.CheckKgoOptions(rcconsumer.BufferBytes(0)), "at least 1", "an invalid value is reported first")

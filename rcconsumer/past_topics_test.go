@@ -13,13 +13,13 @@ import (
 
 func TestStateOfDeletedTopicsIsBounded(t *testing.T) {
 	const rounds, perRound = 3, 100
-	for name, opts := range map[string][]kgo.Opt{"direct": nil, "group": {kgo.ConsumerGroup("g"), manualCommit}} {
+	for name, opts := range map[string][]kgo.Opt{"direct": nil, "group": {kgo.ConsumerGroup("g"), ManualCommit}} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				env.produce(topic, 0, "a")
-				c := env.consumer(append(opts, kgo.ConsumeRegex(), kgo.ConsumeTopics("^t"), kgo.MetadataMaxAge(10*time.Second))...)
-				collectRecords(t, c, 1)
-				producer := env.kgoClient()
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				env.Produce(Topic, 0, "a")
+				c := env.Consumer(append(opts, kgo.ConsumeRegex(), kgo.ConsumeTopics("^t"), kgo.MetadataMaxAge(10*time.Second))...)
+				CollectRecords(t, c, 1)
+				producer := env.KgoClient()
 				for round := range rounds {
 					var records []*kgo.Record
 					for i := range perRound {
@@ -27,21 +27,21 @@ func TestStateOfDeletedTopicsIsBounded(t *testing.T) {
 						require.NoError(t, env.CreateTopic(records[i].Topic, 1, nil))
 					}
 					require.NoError(t, producer.ProduceSync(t.Context(), records...).FirstErr())
-					collectRecords(t, c, perRound)
+					CollectRecords(t, c, perRound)
 					for _, r := range records {
 						producer.PurgeTopicsFromClient(r.Topic)
 						require.NoError(t, env.DeleteTopic(r.Topic))
 					}
-					env.sleep(time.Minute)
+					env.Sleep(time.Minute)
 				}
-				env.sleep(2 * time.Minute)
+				env.Sleep(2 * time.Minute)
 
 				topics, delivered := c.Metrics().Topics, int64(0)
 				for _, totals := range topics {
 					delivered += totals.DeliveredRecords
 				}
 				require.EqualValues(t, 1+rounds*perRound, delivered)
-				require.EqualValues(t, 1, topics[topic].DeliveredRecords, "a consumed topic keeps its counters")
+				require.EqualValues(t, 1, topics[Topic].DeliveredRecords, "a consumed topic keeps its counters")
 				require.EqualValues(t, 1, topics["t-2-0"].DeliveredRecords, "so do the latest deleted ones")
 				require.Len(t, topics, perRound+2)
 				require.LessOrEqual(t, rcconsumer.TopicsWithHistory(c), perRound+1)

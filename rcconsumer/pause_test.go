@@ -57,86 +57,86 @@ func TestPauseResultsMatchKgo(t *testing.T) {
 func TestPauseAndResume(t *testing.T) {
 	pauses := map[string][2]func(*rcconsumer.Consumer){
 		"topic": {
-			func(c *rcconsumer.Consumer) { c.PauseFetchTopics(topic) },
-			func(c *rcconsumer.Consumer) { c.ResumeFetchTopics(topic) },
+			func(c *rcconsumer.Consumer) { c.PauseFetchTopics(Topic) },
+			func(c *rcconsumer.Consumer) { c.ResumeFetchTopics(Topic) },
 		},
 		"partition": {
-			func(c *rcconsumer.Consumer) { c.PauseFetchPartitions(map[string][]int32{topic: {0}}) },
-			func(c *rcconsumer.Consumer) { c.ResumeFetchPartitions(map[string][]int32{topic: {0}}) },
+			func(c *rcconsumer.Consumer) { c.PauseFetchPartitions(map[string][]int32{Topic: {0}}) },
+			func(c *rcconsumer.Consumer) { c.ResumeFetchPartitions(map[string][]int32{Topic: {0}}) },
 		},
 	}
 	for name, p := range pauses {
 		pause, resume := p[0], p[1]
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				env.stub(0, batchtest.Data(0, 9), batchtest.Data(10, 19))
-				c := env.consumer(startAt(0))
-				require.Equal(t, offsetRange(0, 2), offsets(c.PollRecords(t.Context(), 3)))
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				env.Stub(0, batchtest.Data(0, 9), batchtest.Data(10, 19))
+				c := env.Consumer(StartAt(0))
+				require.Equal(t, OffsetRange(0, 2), Offsets(c.PollRecords(t.Context(), 3)))
 				pause(c)
-				requireEmptyPoll(t, c, 10*time.Second)
-				require.Zero(t, env.fetchesDuring(10*time.Second))
+				RequireEmptyPoll(t, c, 10*time.Second)
+				require.Zero(t, env.FetchesDuring(10*time.Second))
 				resume(c)
-				require.Equal(t, offsetRange(3, 19), readOffsets(t, c, 17))
+				require.Equal(t, OffsetRange(3, 19), ReadOffsets(t, c, 17))
 				pause(c)
-				seek(c, 15)
-				requireEmptyPoll(t, c, 5*time.Second)
+				Seek(c, 15)
+				RequireEmptyPoll(t, c, 5*time.Second)
 				resume(c)
-				require.Equal(t, offsetRange(15, 19), readOffsets(t, c, 5))
+				require.Equal(t, OffsetRange(15, 19), ReadOffsets(t, c, 5))
 			})
 		})
 	}
 }
 
 func TestTopicAndPartitionPausesAreIndependent(t *testing.T) {
-	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 9))
-		env.stub(1, batchtest.Data(0, 4))
-		c := env.consumer(kgo.ConsumeTopics(topic))
-		require.Equal(t, []string{"later", topic}, c.PauseFetchTopics(topic, "later"))
-		require.Equal(t, map[string][]int32{topic: {0}, "later": {}}, c.PauseFetchPartitions(map[string][]int32{topic: {0}}))
-		requireEmptyPoll(t, c, 5*time.Second)
-		c.ResumeFetchTopics(topic)
+	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 9))
+		env.Stub(1, batchtest.Data(0, 4))
+		c := env.Consumer(kgo.ConsumeTopics(Topic))
+		require.Equal(t, []string{"later", Topic}, c.PauseFetchTopics(Topic, "later"))
+		require.Equal(t, map[string][]int32{Topic: {0}, "later": {}}, c.PauseFetchPartitions(map[string][]int32{Topic: {0}}))
+		RequireEmptyPoll(t, c, 5*time.Second)
+		c.ResumeFetchTopics(Topic)
 		require.Equal(t, []string{"later"}, c.PauseFetchTopics())
-		for _, r := range read(t, c, 5) {
+		for _, r := range Read(t, c, 5) {
 			require.Equal(t, int32(1), r.Partition)
 		}
-		requireEmptyPoll(t, c, 5*time.Second)
-		c.ResumeFetchPartitions(map[string][]int32{topic: {0}})
-		require.Equal(t, offsetRange(0, 9), readOffsets(t, c, 10))
+		RequireEmptyPoll(t, c, 5*time.Second)
+		c.ResumeFetchPartitions(map[string][]int32{Topic: {0}})
+		require.Equal(t, OffsetRange(0, 9), ReadOffsets(t, c, 10))
 		require.Equal(t, map[string][]int32{"later": {}}, c.PauseFetchPartitions(nil))
 	})
 }
 
 func TestPausedPartitionErrorIsReturnedAfterResume(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := env.stub(0, singleRecordBatches(0, 9)...)
-		c := env.consumer(startAt(0), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
-		readOffsets(t, c, 10)
-		env.update(func() { stub.lso, stub.hw, stub.log = 5, 5, stub.log[:5] })
-		eventually(t, "the loss to be detected", func() bool { return position(c).HighWatermark == 5 })
-		c.PauseFetchTopics(topic)
-		requireEmptyPoll(t, c, 5*time.Second)
-		c.ResumeFetchTopics(topic)
-		require.ErrorIs(t, pollError(t, c).Err, kerr.OffsetOutOfRange)
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := env.Stub(0, SingleRecordBatches(0, 9)...)
+		c := env.Consumer(StartAt(0), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
+		ReadOffsets(t, c, 10)
+		env.Update(func() { stub.LSO, stub.HW, stub.Log = 5, 5, stub.Log[:5] })
+		Eventually(t, "the loss to be detected", func() bool { return Position(c).HighWatermark == 5 })
+		c.PauseFetchTopics(Topic)
+		RequireEmptyPoll(t, c, 5*time.Second)
+		c.ResumeFetchTopics(Topic)
+		require.ErrorIs(t, PollError(t, c).Err, kerr.OffsetOutOfRange)
 	})
 }
 
 func TestPauseKeepsPendingDataLossError(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := env.stub(0, batchtest.Data(0, 9))
-		var hook resetHook
-		c := env.consumer(startAt(0), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()), rcconsumer.WithHooks(&hook))
-		require.Equal(t, offsetRange(0, 9), readOffsets(t, c, 10))
-		env.update(func() { stub.log, stub.lso, stub.hw = batchtest.Log{batchtest.Data(0, 4)}, 5, 5 })
-		eventually(t, "the reset", func() bool { return len(hook.all()) > 0 })
-		c.PauseFetchTopics(topic)
-		env.update(func() {
-			stub.log, stub.lso, stub.hw = batchtest.Log{batchtest.Data(0, 4), batchtest.Data(5, 14)}, 15, 15
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := env.Stub(0, batchtest.Data(0, 9))
+		var hook ResetHook
+		c := env.Consumer(StartAt(0), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()), rcconsumer.WithHooks(&hook))
+		require.Equal(t, OffsetRange(0, 9), ReadOffsets(t, c, 10))
+		env.Update(func() { stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 4)}, 5, 5 })
+		Eventually(t, "the reset", func() bool { return len(hook.All()) > 0 })
+		c.PauseFetchTopics(Topic)
+		env.Update(func() {
+			stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 4), batchtest.Data(5, 14)}, 15, 15
 		})
-		c.ResumeFetchTopics(topic)
+		c.ResumeFetchTopics(Topic)
 		var lost *kgo.ErrDataLoss
-		require.ErrorAs(t, pollError(t, c).Err, &lost)
+		require.ErrorAs(t, PollError(t, c).Err, &lost)
 		require.Equal(t, int64(5), lost.ResetTo)
-		require.Equal(t, offsetRange(5, 14), readOffsets(t, c, 10))
+		require.Equal(t, OffsetRange(5, 14), ReadOffsets(t, c, 10))
 	})
 }

@@ -51,17 +51,17 @@ func TestPoolCallsMatchKgo(t *testing.T) {
 		"default": func(p kgo.Pool) kgo.Decompressor { return kgo.DefaultDecompressor(p) },
 		"custom":  func(p kgo.Pool) kgo.Decompressor { return struct{ kgo.Decompressor }{kgo.DefaultDecompressor(p)} },
 	} {
-		for client, open := range map[string]func(*testEnv, ...kgo.Opt) poller{
-			"kgo":        func(env *testEnv, opts ...kgo.Opt) poller { return env.kgoClient(opts...) },
-			"rcconsumer": func(env *testEnv, opts ...kgo.Opt) poller { return env.consumer(opts...) },
+		for client, open := range map[string]func(*Env, ...kgo.Opt) Poller{
+			"kgo":        func(env *Env, opts ...kgo.Opt) Poller { return env.KgoClient(opts...) },
+			"rcconsumer": func(env *Env, opts ...kgo.Opt) Poller { return env.Consumer(opts...) },
 		} {
 			t.Run(name+"/"+client, func(t *testing.T) {
-				withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-					env.stub(0, log...)
+				WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+					env.Stub(0, log...)
 					p := new(allKindsPool)
-					c := open(env, startAt(0), kgo.WithPools(p), kgo.WithDecompressor(decompressor(p)))
+					c := open(env, StartAt(0), kgo.WithPools(p), kgo.WithDecompressor(decompressor(p)))
 					for next := int64(0); next < 2*batches; {
-						fs := poll(c, testTimeout)
+						fs := Poll(c, Timeout)
 						require.NoError(t, fs.Err())
 						for _, r := range fs.Records() {
 							require.Equal(t, batchtest.Value(next), r.Value)
@@ -85,13 +85,13 @@ func (p *recordPool) GetRecords(n int) []kgo.Record { p.out.Add(1); return make(
 func (p *recordPool) PutRecords([]kgo.Record) { p.out.Add(-1) }
 
 func TestDiscardedRecordsReturnToTheirPool(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 9))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 9))
 		var pool recordPool
-		c := env.consumer(startAt(0), kgo.WithPools(&pool))
+		c := env.Consumer(StartAt(0), kgo.WithPools(&pool))
 		c.PollRecords(t.Context(), 3).EachRecord((*kgo.Record).Recycle)
 		require.EqualValues(t, 1, pool.out.Load())
-		seek(c, 10)
+		Seek(c, 10)
 		require.Zero(t, pool.out.Load())
 	})
 }

@@ -40,19 +40,19 @@ func TestPositionSkipsInvisibleOffsets(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				env.stub(0, test.log...).aborted = test.list
-				c := env.consumer(startAt(test.start))
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				env.Stub(0, test.log...).Aborted = test.list
+				c := env.Consumer(StartAt(test.start))
 				if len(test.want) > 0 {
-					require.Equal(t, test.want, readOffsets(t, c, len(test.want)))
+					require.Equal(t, test.want, ReadOffsets(t, c, len(test.want)))
 				}
-				eventually(t, "the position", func() bool { // only decoding reveals that a batch has no records left
-					require.Empty(t, c.PollFetches(noWait))
-					return position(c).Next == test.next
+				Eventually(t, "the position", func() bool { // only decoding reveals that a batch has no records left
+					require.Empty(t, c.PollFetches(NoWait))
+					return Position(c).Next == test.next
 				})
-				require.True(t, position(c).CaughtUp())
-				require.LessOrEqual(t, env.fetchCount(), 2)
-				requireEmptyPoll(t, c, 2*time.Second)
+				require.True(t, Position(c).CaughtUp())
+				require.LessOrEqual(t, env.FetchCount(), 2)
+				RequireEmptyPoll(t, c, 2*time.Second)
 			})
 		})
 	}
@@ -60,17 +60,17 @@ func TestPositionSkipsInvisibleOffsets(t *testing.T) {
 
 // The aborted transaction spans several responses. Source: tulios/kafkajs#1257.
 func TestProgressThroughAbortedDataIsReported(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := env.stub(0, batchtest.Data(0, 1).Txn(1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1))
-		stub.maxBatches, stub.aborted = 1, batchtest.Aborted(1, 0)
-		c := env.consumer(startAt(0), rcconsumer.ReturnOnProgress())
-		eventually(t, "the whole log to be consumed", func() bool {
-			require.Empty(t, poll(c, testTimeout))
-			return position(c).Next == 5
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := env.Stub(0, batchtest.Data(0, 1).Txn(1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1))
+		stub.MaxBatches, stub.Aborted = 1, batchtest.Aborted(1, 0)
+		c := env.Consumer(StartAt(0), rcconsumer.ReturnOnProgress())
+		Eventually(t, "the whole log to be consumed", func() bool {
+			require.Empty(t, Poll(c, Timeout))
+			return Position(c).Next == 5
 		})
 		var requested []int64
-		for _, pf := range env.fetchesOf(stub) {
-			requested = append(requested, pf.offset)
+		for _, pf := range env.FetchesOf(stub) {
+			requested = append(requested, pf.Offset)
 		}
 		require.Equal(t, []int64{0, 2, 4}, requested[:3])
 	})
@@ -78,110 +78,110 @@ func TestProgressThroughAbortedDataIsReported(t *testing.T) {
 
 // Sources: confluentinc/librdkafka#2993 and #2460.
 func TestAbortedBatchesWithTruncatedTailAreNotAnError(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := env.stub(0, batchtest.Data(0, 4).Txn(1), batchtest.Data(5, 9).Txn(1), batchtest.Abort(10, 1), batchtest.Data(11, 11))
-		stub.aborted = batchtest.Aborted(1, 0)
-		stub.handler = func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
-			if pf.offset != 0 {
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := env.Stub(0, batchtest.Data(0, 4).Txn(1), batchtest.Data(5, 9).Txn(1), batchtest.Abort(10, 1), batchtest.Data(11, 11))
+		stub.Aborted = batchtest.Aborted(1, 0)
+		stub.Handler = func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+			if pf.Offset != 0 {
 				return nil
 			}
-			sp := batchtest.Log{batchtest.Data(0, 4).Txn(1), batchtest.Data(5, 9).Txn(1).Cut(7)}.Partition(stub.aborted)
+			sp := batchtest.Log{batchtest.Data(0, 4).Txn(1), batchtest.Data(5, 9).Txn(1).Cut(7)}.Partition(stub.Aborted)
 			sp.LastStableOffset, sp.HighWatermark = 12, 12
 			return sp
 		}
-		c := env.consumer(startAt(0))
-		require.Equal(t, []int64{11}, readOffsets(t, c, 1))
-		require.Equal(t, int64(5), env.fetchesOf(stub)[1].offset)
-		require.Equal(t, time.Duration(0), env.fetches[1].at-env.fetches[0].at, "the second fetch must not back off")
+		c := env.Consumer(StartAt(0))
+		require.Equal(t, []int64{11}, ReadOffsets(t, c, 1))
+		require.Equal(t, int64(5), env.FetchesOf(stub)[1].Offset)
+		require.Equal(t, time.Duration(0), env.Fetches[1].At-env.Fetches[0].At, "the second fetch must not back off")
 	})
 }
 
 func TestReturnOnProgress(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := env.stub(0, batchtest.Data(0, 4))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := env.Stub(0, batchtest.Data(0, 4))
 		grow := func(entries ...batchtest.Entry) {
-			env.update(func() { stub.log = append(stub.log, entries...); stub.lso = stub.log.End(); stub.hw = stub.lso })
+			env.Update(func() { stub.Log = append(stub.Log, entries...); stub.LSO = stub.Log.End(); stub.HW = stub.LSO })
 		}
-		c := env.consumer(startAt(0), rcconsumer.ReturnOnProgress())
-		plain := env.consumer(startAt(0))
+		c := env.Consumer(StartAt(0), rcconsumer.ReturnOnProgress())
+		plain := env.Consumer(StartAt(0))
 		for _, c := range []*rcconsumer.Consumer{c, plain} {
-			require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
-			requireEmptyPoll(t, c, 5*time.Second) // returned records cause no extra empty poll
+			require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+			RequireEmptyPoll(t, c, 5*time.Second) // returned records cause no extra empty poll
 		}
 		grow(batchtest.Data(5, 5).Txn(1), batchtest.Abort(6, 1))
-		fs := poll(c, testTimeout)
+		fs := Poll(c, Timeout)
 		require.Empty(t, fs)
-		require.Equal(t, int64(7), position(c).Next)
-		requireEmptyPoll(t, c, 5*time.Second)
-		requireEmptyPoll(t, plain, 5*time.Second)
-		require.Equal(t, int64(7), position(plain).Next)
+		require.Equal(t, int64(7), Position(c).Next)
+		RequireEmptyPoll(t, c, 5*time.Second)
+		RequireEmptyPoll(t, plain, 5*time.Second)
+		require.Equal(t, int64(7), Position(plain).Next)
 		grow(batchtest.Data(7, 7))
-		require.Equal(t, []int64{7}, readOffsets(t, c, 1))
-		require.Equal(t, []int64{7}, readOffsets(t, plain, 1))
+		require.Equal(t, []int64{7}, ReadOffsets(t, c, 1))
+		require.Equal(t, []int64{7}, ReadOffsets(t, plain, 1))
 		grow(batchtest.Data(8, 9).Keep()) // the header shows that the batch is empty
-		require.Empty(t, poll(c, testTimeout))
-		require.Equal(t, int64(10), position(c).Next)
-		seek(c, 12)
+		require.Empty(t, Poll(c, Timeout))
+		require.Equal(t, int64(10), Position(c).Next)
+		Seek(c, 12)
 		grow(batchtest.Data(10, 14).Keep(10)) // only decoding shows that no record is left
-		require.Empty(t, poll(c, testTimeout))
-		require.Equal(t, int64(15), position(c).Next)
+		require.Empty(t, Poll(c, Timeout))
+		require.Equal(t, int64(15), Position(c).Next)
 	})
 }
 
 // Sources: KAFKA-6607, spring-kafka#1587, zio/zio-kafka#1778,
 // confluentinc/librdkafka#3400.
 func TestPositionDoesNotPassUnreturnedRecords(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 2).Txn(1), batchtest.Commit(3, 1), batchtest.Abort(4, 2), batchtest.Data(5, 5),
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 2).Txn(1), batchtest.Commit(3, 1), batchtest.Abort(4, 2), batchtest.Data(5, 5),
 			batchtest.Data(6, 6).Txn(3), batchtest.Commit(7, 3))
-		c := env.consumer(startAt(0))
-		eventually(t, "the fetch", func() bool { return position(c).LastStableOffset == 8 })
-		require.Equal(t, int64(0), position(c).Next)
+		c := env.Consumer(StartAt(0))
+		Eventually(t, "the fetch", func() bool { return Position(c).LastStableOffset == 8 })
+		require.Equal(t, int64(0), Position(c).Next)
 		for _, step := range []struct{ offset, next int64 }{{0, 1}, {1, 2}, {2, 5}, {5, 6}, {6, 8}} {
 			fs := c.PollRecords(t.Context(), 1)
-			require.Equal(t, []int64{step.offset}, offsets(fs))
-			require.Equal(t, step.next, position(c).Next)
+			require.Equal(t, []int64{step.offset}, Offsets(fs))
+			require.Equal(t, step.next, Position(c).Next)
 		}
 	})
 }
 
 func TestPositionReportsEndOffsetsAndEpoch(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := env.stub(0, batchtest.Data(3, 4).LeaderEpoch(2), batchtest.Data(5, 6).Txn(1).LeaderEpoch(3), batchtest.Abort(7, 1).LeaderEpoch(4))
-		stub.start, stub.hw, stub.aborted = 3, 12, batchtest.Aborted(1, 5)
-		c := env.consumer(startAt(3))
-		_, ok := c.Position(topic, 1)
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := env.Stub(0, batchtest.Data(3, 4).LeaderEpoch(2), batchtest.Data(5, 6).Txn(1).LeaderEpoch(3), batchtest.Abort(7, 1).LeaderEpoch(4))
+		stub.Start, stub.HW, stub.Aborted = 3, 12, batchtest.Aborted(1, 5)
+		c := env.Consumer(StartAt(3))
+		_, ok := c.Position(Topic, 1)
 		require.False(t, ok, "an unassigned partition has no position")
-		readOffsets(t, c, 2)
-		p := position(c)
+		ReadOffsets(t, c, 2)
+		p := Position(c)
 		require.Equal(t, []int64{8, 4, 3, 8, 12, -1},
 			[]int64{p.Next, int64(p.NextEpoch), p.LogStartOffset, p.LastStableOffset, p.HighWatermark, p.Committed})
 		since := p.StableSince
 		time.Sleep(time.Minute)
-		p = position(c)
+		p = Position(c)
 		require.Equal(t, since, p.StableSince)
 		require.Less(t, time.Since(p.UpdatedAt), time.Second)
-		env.update(func() { stub.lso = 12 })
-		eventually(t, "the new end offset", func() bool { return position(c).LastStableOffset == 12 })
-		require.True(t, position(c).StableSince.After(since))
-		require.Equal(t, c.Positions()[topic][0].Next, position(c).Next)
+		env.Update(func() { stub.LSO = 12 })
+		Eventually(t, "the new end offset", func() bool { return Position(c).LastStableOffset == 12 })
+		require.True(t, Position(c).StableSince.After(since))
+		require.Equal(t, c.Positions()[Topic][0].Next, Position(c).Next)
 	})
 }
 
 // Sources: redpanda#7544, redpanda#11130, KAFKA-2334 (KIP-207).
 func TestEndOffsetsAreMonotonicWithinEpoch(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
 		ends := [][2]int64{{100, 110}, {0, 0}, {90, 120}, {120, 90}}
 		want := [][2]int64{{100, 110}, {100, 110}, {100, 120}, {120, 120}}
 		at := 0
-		env.stubFunc(0, func(partitionFetch) *kmsg.FetchResponseTopicPartition {
-			return emptyPartition(ends[at][0], ends[at][1])
+		env.StubFunc(0, func(PartitionFetch) *kmsg.FetchResponseTopicPartition {
+			return EmptyPartition(ends[at][0], ends[at][1])
 		})
-		c := env.consumer(startAt(0))
+		c := env.Consumer(StartAt(0))
 		for i := range ends {
-			env.update(func() { at = i })
+			env.Update(func() { at = i })
 			time.Sleep(2 * time.Second)
-			p := position(c)
+			p := Position(c)
 			require.Equal(t, want[i], [2]int64{p.LastStableOffset, p.HighWatermark}, "step %d", i)
 			require.Equal(t, int64(0), p.Next)
 		}
@@ -189,20 +189,20 @@ func TestEndOffsetsAreMonotonicWithinEpoch(t *testing.T) {
 }
 
 func TestPartitionStats(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
 		kept := []batchtest.Batch{batchtest.Data(0, 2), batchtest.Data(8, 9).Codec(batchtest.Zstd)}
 		aborted := []batchtest.Batch{batchtest.Data(3, 3).Txn(1), batchtest.Data(4, 6).Txn(1)}
 		log := batchtest.Log{kept[0], aborted[0], aborted[1], batchtest.Abort(7, 1), kept[1], batchtest.Data(10, 19).Cut(1)}
-		stub := env.stub(0, log[:5]...)
-		stub.aborted = batchtest.Aborted(1, 3)
-		stub.handler = func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
-			if pf.nth > 0 {
+		stub := env.Stub(0, log[:5]...)
+		stub.Aborted = batchtest.Aborted(1, 3)
+		stub.Handler = func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+			if pf.Nth > 0 {
 				return nil
 			}
-			return log.Partition(stub.aborted)
+			return log.Partition(stub.Aborted)
 		}
-		c := env.consumer(startAt(1))
-		eventually(t, "the fetch", func() bool { return c.Stats()[topic][0].FetchedBytes > 0 })
+		c := env.Consumer(StartAt(1))
+		Eventually(t, "the fetch", func() bool { return c.Stats()[Topic][0].FetchedBytes > 0 })
 		size := func(bs ...batchtest.Batch) (n int64) {
 			for _, b := range bs {
 				n += int64(len(b.Bytes()))
@@ -213,39 +213,39 @@ func TestPartitionStats(t *testing.T) {
 			AbortedBatches: 2, AbortedRecords: 4, AbortedBytes: size(aborted...), ControlBatches: 1,
 			FetchedBytes: int64(len(log.Bytes())),
 		}
-		require.Equal(t, want, c.Stats()[topic][0])
+		require.Equal(t, want, c.Stats()[Topic][0])
 		fs := c.PollRecords(t.Context(), 1)
-		require.Equal(t, []int64{1}, offsets(fs))
+		require.Equal(t, []int64{1}, Offsets(fs))
 		want.DeliveredBatches, want.DeliveredRecords, want.DeliveredBytes = 1, 1, size(kept[0])
-		require.Equal(t, want, c.Stats()[topic][0])
-		require.Equal(t, []int64{2, 8, 9}, readOffsets(t, c, 3))
+		require.Equal(t, want, c.Stats()[Topic][0])
+		require.Equal(t, []int64{2, 8, 9}, ReadOffsets(t, c, 3))
 		want.DeliveredBatches, want.DeliveredRecords, want.DeliveredBytes = 2, 4, size(kept...)
-		require.Equal(t, want, c.Stats()[topic][0])
+		require.Equal(t, want, c.Stats()[Topic][0])
 	})
 }
 
 // Sources: zendesk/ruby-kafka#635, thomhurst/Dekaf#2074.
 func TestRecordsBelowFetchOffsetAreDropped(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 9).Txn(1), batchtest.Commit(10, 1))
-		c := env.consumer(startAt(3))
-		require.Equal(t, offsetRange(3, 9), readOffsets(t, c, 7))
-		seek(c, 8)
-		require.Equal(t, offsetRange(8, 9), readOffsets(t, c, 2))
-		waitForPosition(t, c, 11)
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 9).Txn(1), batchtest.Commit(10, 1))
+		c := env.Consumer(StartAt(3))
+		require.Equal(t, OffsetRange(3, 9), ReadOffsets(t, c, 7))
+		Seek(c, 8)
+		require.Equal(t, OffsetRange(8, 9), ReadOffsets(t, c, 2))
+		WaitForPosition(t, c, 11)
 	})
 }
 
-// readTo polls one record at a time until the position reaches end, like a batch
+// ReadTo polls one record at a time until the position reaches end, like a batch
 // job, and returns the offsets.
 func readTo(t *testing.T, c *rcconsumer.Consumer, end int64) (got []int64) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 	defer cancel()
-	for position(c).Next < end {
+	for Position(c).Next < end {
 		fs := c.PollRecords(ctx, 1)
-		require.NoError(t, fs.Err(), "at %d of %d", position(c).Next, end)
-		got = append(got, offsets(fs)...)
+		require.NoError(t, fs.Err(), "at %d of %d", Position(c).Next, end)
+		got = append(got, Offsets(fs)...)
 	}
 	return got
 }
@@ -263,25 +263,25 @@ func TestBoundedReadEndsAtInvisibleOffset(t *testing.T) {
 		want []int64
 		next int64
 	}{
-		{"after a commit marker", batchtest.Log{batchtest.Data(0, 99).Txn(1), batchtest.Commit(100, 1)}, nil, 101, offsetRange(0, 99), 101},
-		{"a short range", batchtest.Log{batchtest.Data(0, 4).Txn(1), batchtest.Commit(5, 1)}, nil, 6, offsetRange(0, 4), 6},
+		{"after a commit marker", batchtest.Log{batchtest.Data(0, 99).Txn(1), batchtest.Commit(100, 1)}, nil, 101, OffsetRange(0, 99), 101},
+		{"a short range", batchtest.Log{batchtest.Data(0, 4).Txn(1), batchtest.Commit(5, 1)}, nil, 6, OffsetRange(0, 4), 6},
 		{"inside an aborted transaction", batchtest.Log{
 			batchtest.Data(0, 4), batchtest.Data(5, 9).Txn(1), batchtest.Data(10, 14).Txn(1), batchtest.Abort(15, 1), batchtest.Data(16, 16),
-		}, batchtest.Aborted(1, 5), 12, offsetRange(0, 4), 16},
+		}, batchtest.Aborted(1, 5), 12, OffsetRange(0, 4), 16},
 		{"after an aborted transaction", batchtest.Log{
 			batchtest.Data(0, 4), batchtest.Data(5, 9).Txn(1), batchtest.Abort(10, 1),
-		}, batchtest.Aborted(1, 5), 11, offsetRange(0, 4), 11},
+		}, batchtest.Aborted(1, 5), 11, OffsetRange(0, 4), 11},
 		{"only markers", batchtest.Log{batchtest.Commit(0, 1), batchtest.Abort(1, 2)}, nil, 2, nil, 2},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				env.stub(0, test.log...).aborted = test.list
-				c := env.consumer(startAt(0), rcconsumer.ReturnOnProgress())
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				env.Stub(0, test.log...).Aborted = test.list
+				c := env.Consumer(StartAt(0), rcconsumer.ReturnOnProgress())
 				began := time.Now()
 				require.Equal(t, test.want, readTo(t, c, test.end))
 				require.Less(t, time.Since(began), time.Second)
-				require.Equal(t, test.next, position(c).Next)
+				require.Equal(t, test.next, Position(c).Next)
 			})
 		})
 	}
@@ -292,26 +292,26 @@ func TestBoundedReadEndsAtInvisibleOffset(t *testing.T) {
 // without records. Sources: apache/pinot#12318 and #18337.
 func TestSeekToPositionProgressesThroughAbortedRange(t *testing.T) {
 	const transactions = 5000
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
 		log := make(batchtest.Log, 0, 2*transactions+1)
 		for o := int64(0); o < 2*transactions; o += 2 {
 			log = append(log, batchtest.Data(o, o).Txn(1), batchtest.Abort(o+1, 1))
 		}
-		stub := env.stub(0, append(log, batchtest.Data(2*transactions, 2*transactions))...)
-		env.update(func() {
-			stub.maxBatches = 500
-			stub.aborted = nil // each response contains the abort markers
+		stub := env.Stub(0, append(log, batchtest.Data(2*transactions, 2*transactions))...)
+		env.Update(func() {
+			stub.MaxBatches = 500
+			stub.Aborted = nil // each response contains the abort markers
 		})
-		c := env.consumer(startAt(0), rcconsumer.ReturnOnProgress(), kgo.FetchMaxPartitionBytes(50_000))
+		c := env.Consumer(StartAt(0), rcconsumer.ReturnOnProgress(), kgo.FetchMaxPartitionBytes(50_000))
 		var got []int64
 		for calls := 0; len(got) == 0; calls++ {
-			before := position(c).Next
-			fs := poll(c, testTimeout)
+			before := Position(c).Next
+			fs := Poll(c, Timeout)
 			require.NoError(t, fs.Err())
-			got = offsets(fs)
-			require.GreaterOrEqual(t, position(c).Next, before)
+			got = Offsets(fs)
+			require.GreaterOrEqual(t, Position(c).Next, before)
 			require.Less(t, calls, 200, "the position must advance between polls")
-			seek(c, position(c).Next)
+			Seek(c, Position(c).Next)
 		}
 		require.Equal(t, []int64{2 * transactions}, got)
 	})
@@ -322,18 +322,18 @@ func TestSeekToPositionProgressesThroughAbortedRange(t *testing.T) {
 func TestMarkerAtStartOffsetIsNotDataLoss(t *testing.T) {
 	for name, start := range map[string]int64{"a marker": 0, "deleted": 7} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				stub := env.stub(0, batchtest.Abort(5, 1), batchtest.Data(6, 6), batchtest.Data(7, 9))
-				env.update(func() { stub.start = start })
-				var hook resetHook
-				c := env.consumer(startAt(5), rcconsumer.WithHooks(&hook))
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				stub := env.Stub(0, batchtest.Abort(5, 1), batchtest.Data(6, 6), batchtest.Data(7, 9))
+				env.Update(func() { stub.Start = start })
+				var hook ResetHook
+				c := env.Consumer(StartAt(5), rcconsumer.WithHooks(&hook))
 				if start == 0 {
-					require.Equal(t, offsetRange(6, 9), readOffsets(t, c, 4))
-					require.Empty(t, hook.all())
+					require.Equal(t, OffsetRange(6, 9), ReadOffsets(t, c, 4))
+					require.Empty(t, hook.All())
 					return
 				}
-				require.Equal(t, offsetRange(7, 9), readOffsets(t, c, 3))
-				require.Equal(t, [][2]int64{{5, 7}}, hook.all())
+				require.Equal(t, OffsetRange(7, 9), ReadOffsets(t, c, 3))
+				require.Equal(t, [][2]int64{{5, 7}}, hook.All())
 			})
 		})
 	}
@@ -343,22 +343,22 @@ func TestMarkerAtStartOffsetIsNotDataLoss(t *testing.T) {
 // looks like data loss. Resuming from Position does not. Source:
 // confluentinc/librdkafka#3171.
 func TestPositionAfterMarkerSurvivesRetention(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := env.stub(0, batchtest.Data(0, 100).Txn(1), batchtest.Commit(101, 1))
-		c := env.consumer(startAt(0))
-		readOffsets(t, c, 101)
-		next := position(c).Next
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := env.Stub(0, batchtest.Data(0, 100).Txn(1), batchtest.Commit(101, 1))
+		c := env.Consumer(StartAt(0))
+		ReadOffsets(t, c, 101)
+		next := Position(c).Next
 		require.Equal(t, int64(102), next)
 		c.Close()
-		env.update(func() {
-			stub.log, stub.start = batchtest.Log{batchtest.Data(102, 104)}, 102
-			stub.lso, stub.hw = 105, 105
+		env.Update(func() {
+			stub.Log, stub.Start = batchtest.Log{batchtest.Data(102, 104)}, 102
+			stub.LSO, stub.HW = 105, 105
 		})
-		var hook resetHook
-		require.Equal(t, offsetRange(102, 104), readOffsets(t, env.consumer(startAt(next), rcconsumer.WithHooks(&hook)), 3))
-		require.Empty(t, hook.all())
-		require.Equal(t, offsetRange(102, 104), readOffsets(t, env.consumer(startAt(101), rcconsumer.WithHooks(&hook)), 3))
-		require.Equal(t, [][2]int64{{101, 102}}, hook.all(), "resuming from the last record + 1 causes a reset")
+		var hook ResetHook
+		require.Equal(t, OffsetRange(102, 104), ReadOffsets(t, env.Consumer(StartAt(next), rcconsumer.WithHooks(&hook)), 3))
+		require.Empty(t, hook.All())
+		require.Equal(t, OffsetRange(102, 104), ReadOffsets(t, env.Consumer(StartAt(101), rcconsumer.WithHooks(&hook)), 3))
+		require.Equal(t, [][2]int64{{101, 102}}, hook.All(), "resuming from the last record + 1 causes a reset")
 	})
 }
 
@@ -366,21 +366,21 @@ func TestPositionAfterMarkerSurvivesRetention(t *testing.T) {
 // close hang with one of the poll APIs.
 func TestEveryPollAPIHidesMarkersAndCloses(t *testing.T) {
 	strategies := map[string]func(*testing.T, *rcconsumer.Consumer) []int64{
-		"PollFetches": func(_ *testing.T, c *rcconsumer.Consumer) []int64 { return offsets(poll(c, testTimeout)) },
-		"PollRecords": func(t *testing.T, c *rcconsumer.Consumer) []int64 { return offsets(c.PollRecords(t.Context(), 10)) },
-		"Records":     func(t *testing.T, c *rcconsumer.Consumer) []int64 { return iterate(t, c, 1) },
+		"PollFetches": func(_ *testing.T, c *rcconsumer.Consumer) []int64 { return Offsets(Poll(c, Timeout)) },
+		"PollRecords": func(t *testing.T, c *rcconsumer.Consumer) []int64 { return Offsets(c.PollRecords(t.Context(), 10)) },
+		"Records":     func(t *testing.T, c *rcconsumer.Consumer) []int64 { return Iterate(t, c, 1) },
 		"nothing":     func(*testing.T, *rcconsumer.Consumer) []int64 { return []int64{0} },
 	}
 	for name, strategy := range strategies {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				env.stub(0, batchtest.Data(0, 0).Txn(1), batchtest.Commit(1, 1))
-				c := env.consumer(startAt(0))
-				eventually(t, "the fetch", func() bool { return position(c).LastStableOffset == 2 })
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				env.Stub(0, batchtest.Data(0, 0).Txn(1), batchtest.Commit(1, 1))
+				c := env.Consumer(StartAt(0))
+				Eventually(t, "the fetch", func() bool { return Position(c).LastStableOffset == 2 })
 				require.Equal(t, []int64{0}, strategy(t, c))
 				if name != "nothing" {
-					require.Equal(t, int64(2), position(c).Next)
-					requireEmptyPoll(t, c, time.Second)
+					require.Equal(t, int64(2), Position(c).Next)
+					RequireEmptyPoll(t, c, time.Second)
 				}
 				began := time.Now()
 				c.Close()
@@ -391,11 +391,11 @@ func TestEveryPollAPIHidesMarkersAndCloses(t *testing.T) {
 }
 
 func TestPositionOutsideTheLogIsNotCaughtUp(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 9))
-		c := env.consumer(startAt(0))
-		read(t, c, 10)
-		seek(c, 500)
-		require.False(t, position(c).CaughtUp())
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 9))
+		c := env.Consumer(StartAt(0))
+		Read(t, c, 10)
+		Seek(c, 500)
+		require.False(t, Position(c).CaughtUp())
 	})
 }

@@ -344,8 +344,8 @@ func TestKnownDifferencesFromKgoExist(t *testing.T) {
 			rp := tt.log.Partition(batchtest.Aborted(tt.list...))
 			cmp := processWithBoth(rcconsumer.PassOptions{Topic: "t", Offset: tt.offset, MaxDecompressBatchBytes: fuzzLimit}, rp)
 			require.Equal(t, []string{name}, cmp.allowed())
-			same := slices.Equal(offsetsOf(cmp.ours.fp.Records), offsetsOf(cmp.kgo.fp.Records)) && cmp.ours.next == cmp.kgo.next
-			require.False(t, same, "both returned offsets %v, next %d", offsetsOf(cmp.ours.fp.Records), cmp.ours.next)
+			same := slices.Equal(OffsetsOf(cmp.ours.fp.Records), OffsetsOf(cmp.kgo.fp.Records)) && cmp.ours.next == cmp.kgo.next
+			require.False(t, same, "both returned offsets %v, next %d", OffsetsOf(cmp.ours.fp.Records), cmp.ours.next)
 		})
 	}
 	require.Len(t, differences, 7, "every difference needs an example")

@@ -28,25 +28,25 @@ func TestFollowerErrorFallsBackToLeader(t *testing.T) {
 		kerr.FencedLeaderEpoch, kerr.UnknownLeaderEpoch, kerr.UnknownServerError, kerr.CorruptMessage, kerr.TopicAuthorizationFailed,
 	} {
 		t.Run(code.Message, func(t *testing.T) {
-			withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-				stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 4), always(errorPartition(code)))
-				var resets resetHook
-				var errHook errorHook
-				c := env.consumer(startAt(0), kgo.Rack(rack), rcconsumer.WithHooks(&resets, &errHook))
+			WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+				stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), Always(ErrorPartition(code)))
+				var resets ResetHook
+				var errHook ErrorHook
+				c := env.Consumer(StartAt(0), kgo.Rack(Rack), rcconsumer.WithHooks(&resets, &errHook))
 				began := time.Now()
-				require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5), "polls must not return the follower's error")
+				require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5), "polls must not return the follower's error")
 				require.Less(t, time.Since(began), time.Second)
-				require.ErrorIs(t, errHook.first(), code)
-				before := env.fetchesAt(stub, follower)
-				requireEmptyPoll(t, c, 10*time.Minute)
-				require.Empty(t, resets.all())
-				again := len(env.fetchesAt(stub, follower)) - len(before)
+				require.ErrorIs(t, errHook.First(), code)
+				before := env.FetchesAt(stub, Follower)
+				RequireEmptyPoll(t, c, 10*time.Minute)
+				require.Empty(t, resets.All())
+				again := len(env.FetchesAt(stub, Follower)) - len(before)
 				require.Positive(t, again, "the follower must be retried")
 				require.LessOrEqual(t, again, 5*16, "follower retries must back off")
-				require.LessOrEqual(t, env.fetchesDuring(time.Minute), 130)
+				require.LessOrEqual(t, env.FetchesDuring(time.Minute), 130)
 				env.Lock()
 				defer env.Unlock()
-				require.Empty(t, env.listOffsets)
+				require.Empty(t, env.ListOffsets)
 			})
 		})
 	}
@@ -55,116 +55,116 @@ func TestFollowerErrorFallsBackToLeader(t *testing.T) {
 func TestKeepRetryableFetchErrorsFromFollower(t *testing.T) {
 	for code, returned := range map[*kerr.Error]bool{kerr.KafkaStorageError: true, kerr.OffsetOutOfRange: false, kerr.FencedLeaderEpoch: false} {
 		t.Run(code.Message, func(t *testing.T) {
-			withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-				stubPreferredReplica(env, follower, singleRecordBatches(0, 4), always(errorPartition(code)))
-				c := env.consumer(startAt(0), kgo.Rack(rack), kgo.KeepRetryableFetchErrors())
+			WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+				StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), Always(ErrorPartition(code)))
+				c := env.Consumer(StartAt(0), kgo.Rack(Rack), kgo.KeepRetryableFetchErrors())
 				if returned {
-					require.ErrorIs(t, pollError(t, c).Err, code)
+					require.ErrorIs(t, PollError(t, c).Err, code)
 				}
-				require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+				require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
 			})
 		})
 	}
 }
 
 func TestFollowerIsRetriedOnUnknownLeaderEpoch(t *testing.T) {
-	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
 		var late atomic.Int32
 		late.Store(3)
-		stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 4), func(partitionFetch) *kmsg.FetchResponseTopicPartition {
+		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), func(PartitionFetch) *kmsg.FetchResponseTopicPartition {
 			if late.Add(-1) >= 0 {
-				return errorPartition(kerr.UnknownLeaderEpoch)
+				return ErrorPartition(kerr.UnknownLeaderEpoch)
 			}
 			return nil
 		})
-		var hook sourceHook
-		c := env.consumer(startAt(0), kgo.Rack(rack), kgo.WithHooks(&hook))
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
-		require.Equal(t, sentBy(follower, 5), hook.take())
-		require.Len(t, env.fetchesAt(stub, leader), 1)
+		var hook SourceHook
+		c := env.Consumer(StartAt(0), kgo.Rack(Rack), kgo.WithHooks(&hook))
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		require.Equal(t, SentBy(Follower, 5), hook.Take())
+		require.Len(t, env.FetchesAt(stub, Leader), 1)
 	})
 }
 
 // The consumer resets only if the leader also returns OFFSET_OUT_OF_RANGE, and
 // sends ListOffsets only to the leader.
 func TestFollowerOutOfRangeIsConfirmedByLeader(t *testing.T) {
-	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-		stub := stubPreferredReplica(env, follower, singleRecordBatches(10, 14), always(errorPartition(kerr.OffsetOutOfRange)))
-		base := stub.handler
-		env.update(func() {
-			stub.start = 10
-			stub.handler = func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
-				if pf.node == leader && pf.offset < 10 && pf.rack == "" {
-					return errorPartition(kerr.OffsetOutOfRange)
+	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(10, 14), Always(ErrorPartition(kerr.OffsetOutOfRange)))
+		base := stub.Handler
+		env.Update(func() {
+			stub.Start = 10
+			stub.Handler = func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+				if pf.Node == Leader && pf.Offset < 10 && pf.Rack == "" {
+					return ErrorPartition(kerr.OffsetOutOfRange)
 				}
 				return base(pf)
 			}
-			env.editListOffsets = func(*kmsg.ListOffsetsRequest, *kmsg.ListOffsetsResponse) {
-				if node := env.CurrentNode(); node != leader {
+			env.EditListOffsets = func(*kmsg.ListOffsetsRequest, *kmsg.ListOffsetsResponse) {
+				if node := env.CurrentNode(); node != Leader {
 					t.Errorf("ListOffsets was sent to broker %d, want the leader", node)
 				}
 			}
 		})
-		var resets resetHook
-		c := env.consumer(startAt(3), kgo.Rack(rack), rcconsumer.WithHooks(&resets))
-		require.Equal(t, offsetRange(10, 14), readOffsets(t, c, 5))
-		require.Equal(t, [][2]int64{{3, 10}}, resets.all())
+		var resets ResetHook
+		c := env.Consumer(StartAt(3), kgo.Rack(Rack), rcconsumer.WithHooks(&resets))
+		require.Equal(t, OffsetRange(10, 14), ReadOffsets(t, c, 5))
+		require.Equal(t, [][2]int64{{3, 10}}, resets.All())
 	})
 }
 
 func TestFollowerDisconnectFallsBackToLeader(t *testing.T) {
-	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-		stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 4), nil)
-		c := env.consumer(startAt(0), kgo.Rack(rack))
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
-		env.update(func() { env.disconnectFetch[follower] = true })
-		env.appendLog(stub, singleRecordBatches(5, 9)...)
+	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), nil)
+		c := env.Consumer(StartAt(0), kgo.Rack(Rack))
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		env.Update(func() { env.DisconnectFetch[Follower] = true })
+		env.AppendLog(stub, SingleRecordBatches(5, 9)...)
 		began := time.Now()
-		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
+		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
 		require.Less(t, time.Since(began), time.Second)
 		time.Sleep(10 * time.Minute)
-		require.LessOrEqual(t, env.fetchesDuring(time.Minute), 130)
-		env.update(func() { env.disconnectFetch[follower] = false })
-		eventuallyWithin(t, 3*time.Minute, "fetches to return to the follower", func() bool {
-			all := env.fetchesOf(stub)
-			return all[len(all)-1].node == follower
+		require.LessOrEqual(t, env.FetchesDuring(time.Minute), 130)
+		env.Update(func() { env.DisconnectFetch[Follower] = false })
+		EventuallyWithin(t, 3*time.Minute, "fetches to return to the follower", func() bool {
+			all := env.FetchesOf(stub)
+			return all[len(all)-1].Node == Follower
 		})
-		before := len(env.fetchesAt(stub, leader))
+		before := len(env.FetchesAt(stub, Leader))
 		time.Sleep(20 * time.Second)
-		require.Len(t, env.fetchesAt(stub, leader), before)
+		require.Len(t, env.FetchesAt(stub, Leader), before)
 	})
 }
 
 func TestFollowerTimeoutFallsBackToLeader(t *testing.T) {
-	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-		stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 4), nil)
-		c := env.consumer(startAt(0), kgo.Rack(rack))
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
-		env.update(func() { env.hangFetch[follower] = true })
-		env.appendLog(stub, singleRecordBatches(5, 9)...)
+	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), nil)
+		c := env.Consumer(StartAt(0), kgo.Rack(Rack))
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		env.Update(func() { env.HangFetch[Follower] = true })
+		env.AppendLog(stub, SingleRecordBatches(5, 9)...)
 		began := time.Now()
-		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
+		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
 		require.Less(t, time.Since(began), 16*time.Second, "kgo's read timeout is 10 s plus its default FetchMaxWait")
 	})
 }
 
 func TestInvalidPreferredReplicaIsIgnored(t *testing.T) {
-	for name, replica := range map[string]int32{"unknown broker": 77, "the leader itself": leader} {
+	for name, replica := range map[string]int32{"unknown broker": 77, "the leader itself": Leader} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-				stub := stubPreferredReplica(env, replica, singleRecordBatches(0, 4), nil)
-				var errHook errorHook
-				c := env.consumer(startAt(0), kgo.Rack(rack), rcconsumer.WithHooks(&errHook))
+			WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+				stub := StubPreferredReplica(env, replica, SingleRecordBatches(0, 4), nil)
+				var errHook ErrorHook
+				c := env.Consumer(StartAt(0), kgo.Rack(Rack), rcconsumer.WithHooks(&errHook))
 				began := time.Now()
-				require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+				require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
 				require.Less(t, time.Since(began), time.Second)
-				require.ErrorContains(t, errHook.first(), "preferred read replica")
-				require.Empty(t, env.fetchesAt(stub, follower))
+				require.ErrorContains(t, errHook.First(), "preferred read replica")
+				require.Empty(t, env.FetchesAt(stub, Follower))
 				time.Sleep(10 * time.Minute)
-				require.LessOrEqual(t, env.fetchesDuring(time.Minute), 130)
+				require.LessOrEqual(t, env.FetchesDuring(time.Minute), 130)
 				env.Lock()
 				defer env.Unlock()
-				require.LessOrEqual(t, env.metadataRequests, 40, "Metadata requests in 11 minutes")
+				require.LessOrEqual(t, env.MetadataRequests, 40, "Metadata requests in 11 minutes")
 			})
 		})
 	}
@@ -173,103 +173,103 @@ func TestInvalidPreferredReplicaIsIgnored(t *testing.T) {
 // Source: KAFKA-14379, where consumers hung after a follower left and rejoined
 // the cluster.
 func TestFollowerIsReusedAfterRejoiningCluster(t *testing.T) {
-	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
 		var removed atomic.Bool
-		env.stubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
-			resp := env.metadataResponse(req, env.topicID, [2]int32{leader, 3})
+		env.StubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
+			resp := env.MetadataResponse(req, env.TopicID, [2]int32{Leader, 3})
 			if removed.Load() {
-				resp.Brokers = slices.DeleteFunc(resp.Brokers, func(b kmsg.MetadataResponseBroker) bool { return b.NodeID == follower })
+				resp.Brokers = slices.DeleteFunc(resp.Brokers, func(b kmsg.MetadataResponseBroker) bool { return b.NodeID == Follower })
 			}
 			return resp
 		})
-		stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 4), nil)
-		var hook sourceHook
-		c := env.consumer(append(fastMetadata, startAt(0), kgo.Rack(rack), kgo.WithHooks(&hook))...)
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
-		require.Equal(t, sentBy(follower, 5), hook.take())
+		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), nil)
+		var hook SourceHook
+		c := env.Consumer(append(FastMetadata, StartAt(0), kgo.Rack(Rack), kgo.WithHooks(&hook))...)
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		require.Equal(t, SentBy(Follower, 5), hook.Take())
 		removed.Store(true)
-		eventually(t, "a fetch from the leader", func() bool { return len(env.fetchesAt(stub, leader)) > 1 })
-		env.appendLog(stub, singleRecordBatches(5, 9)...)
-		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
-		require.Equal(t, sentBy(leader, 5), hook.take())
+		Eventually(t, "a fetch from the leader", func() bool { return len(env.FetchesAt(stub, Leader)) > 1 })
+		env.AppendLog(stub, SingleRecordBatches(5, 9)...)
+		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
+		require.Equal(t, SentBy(Leader, 5), hook.Take())
 		removed.Store(false)
-		eventuallyWithin(t, 3*time.Minute, "fetches to return to the follower", func() bool {
-			all := env.fetchesOf(stub)
-			return all[len(all)-1].node == follower
+		EventuallyWithin(t, 3*time.Minute, "fetches to return to the follower", func() bool {
+			all := env.FetchesOf(stub)
+			return all[len(all)-1].Node == Follower
 		})
-		env.appendLog(stub, singleRecordBatches(10, 14)...)
-		require.Equal(t, offsetRange(10, 14), readOffsets(t, c, 5))
-		require.Equal(t, sentBy(follower, 5), hook.take())
+		env.AppendLog(stub, SingleRecordBatches(10, 14)...)
+		require.Equal(t, OffsetRange(10, 14), ReadOffsets(t, c, 5))
+		require.Equal(t, SentBy(Follower, 5), hook.Take())
 	}, kfake.Ports(9092, 9093, 9094))
 }
 
 func TestFollowerRemovedWhileThrottledFallsBackToLeader(t *testing.T) {
-	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-		topo := env.stubTopology()
-		stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 4), nil)
-		env.update(func() { env.throttle[follower] = 30_000 })
-		c := env.consumer(append(fastMetadata, startAt(0), kgo.Rack(rack))...)
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
-		topo.removed.Store(follower)
-		env.appendLog(stub, singleRecordBatches(5, 9)...)
+	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+		topo := env.StubTopology()
+		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), nil)
+		env.Update(func() { env.ThrottleMillis[Follower] = 30_000 })
+		c := env.Consumer(append(FastMetadata, StartAt(0), kgo.Rack(Rack))...)
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		topo.Removed.Store(Follower)
+		env.AppendLog(stub, SingleRecordBatches(5, 9)...)
 		began := time.Now()
-		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
+		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
 		require.Less(t, time.Since(began), 3*time.Second)
 	})
 }
 
 // The leader always redirects to a follower that cannot serve the partition.
 func TestReplicaRedirectsDoNotBusyLoop(t *testing.T) {
-	for name, handler := range map[string]func(partitionFetch) *kmsg.FetchResponseTopicPartition{
-		"error":                   always(errorPartition(kerr.NotLeaderForPartition)),
-		"out of range":            always(errorPartition(kerr.OffsetOutOfRange)),
-		"redirects to itself":     always(redirectTo(follower, 5)),
-		"redirects to the leader": always(redirectTo(leader, 5)),
-		"lags":                    always(emptyPartition(0, 0)),
+	for name, handler := range map[string]func(PartitionFetch) *kmsg.FetchResponseTopicPartition{
+		"error":                   Always(ErrorPartition(kerr.NotLeaderForPartition)),
+		"out of range":            Always(ErrorPartition(kerr.OffsetOutOfRange)),
+		"redirects to itself":     Always(RedirectTo(Follower, 5)),
+		"redirects to the leader": Always(RedirectTo(Leader, 5)),
+		"lags":                    Always(EmptyPartition(0, 0)),
 	} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-				env.stubFunc(0, func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
-					if pf.node == follower {
+			WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+				env.StubFunc(0, func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+					if pf.Node == Follower {
 						return handler(pf)
 					}
-					return redirectTo(follower, 5) // even without a rack
+					return RedirectTo(Follower, 5) // even without a rack
 				})
-				env.consumer(startAt(3), kgo.Rack(rack))
+				env.Consumer(StartAt(3), kgo.Rack(Rack))
 				for range 20 {
-					require.LessOrEqual(t, env.fetchesDuring(10*time.Second), 50)
+					require.LessOrEqual(t, env.FetchesDuring(10*time.Second), 50)
 				}
-				require.Positive(t, env.fetchesDuring(time.Minute), "the consumer must keep fetching")
+				require.Positive(t, env.FetchesDuring(time.Minute), "the consumer must keep fetching")
 			})
 		})
 	}
 }
 
 func TestConsumerWaitsForLaggingFollower(t *testing.T) {
-	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
 		var lags atomic.Bool
 		lags.Store(true)
-		stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 9), func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
+		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 9), func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
 			if !lags.Load() {
 				return nil
 			}
-			return emptyPartition(4, 6)
+			return EmptyPartition(4, 6)
 		})
-		var resets resetHook
-		var hook sourceHook
-		c := env.consumer(startAt(6), kgo.Rack(rack), rcconsumer.WithHooks(&resets), kgo.WithHooks(&hook))
-		eventually(t, "fetches from the follower", func() bool { return len(env.fetchesAt(stub, follower)) > 2 })
+		var resets ResetHook
+		var hook SourceHook
+		c := env.Consumer(StartAt(6), kgo.Rack(Rack), rcconsumer.WithHooks(&resets), kgo.WithHooks(&hook))
+		Eventually(t, "fetches from the follower", func() bool { return len(env.FetchesAt(stub, Follower)) > 2 })
 		for range 2 { // shorter than the timeout for an idle follower
-			require.LessOrEqual(t, env.fetchesDuring(10*time.Second), 25)
+			require.LessOrEqual(t, env.FetchesDuring(10*time.Second), 25)
 		}
-		pos := position(c)
+		pos := Position(c)
 		require.Equal(t, []int64{10, 10}, []int64{pos.LastStableOffset, pos.HighWatermark}, "end offsets must be the leader's")
 		require.False(t, pos.CaughtUp())
 		lags.Store(false)
-		require.Equal(t, offsetRange(6, 9), readOffsets(t, c, 4))
-		require.Equal(t, sentBy(follower, 4), hook.take())
-		require.Len(t, env.fetchesAt(stub, leader), 1)
-		require.Empty(t, resets.all())
+		require.Equal(t, OffsetRange(6, 9), ReadOffsets(t, c, 4))
+		require.Equal(t, SentBy(Follower, 4), hook.Take())
+		require.Len(t, env.FetchesAt(stub, Leader), 1)
+		require.Empty(t, resets.All())
 	})
 }
 
@@ -280,11 +280,11 @@ func TestCorruptFollowerBatchFallsBackToLeader(t *testing.T) {
 		"truncated": {batchtest.Data(0, 2).Cut(1)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-				stubPreferredReplica(env, follower, intact, always(log.Partition(nil)))
-				c := env.consumer(startAt(0), kgo.Rack(rack))
+			WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+				StubPreferredReplica(env, Follower, intact, Always(log.Partition(nil)))
+				c := env.Consumer(StartAt(0), kgo.Rack(Rack))
 				began := time.Now()
-				require.Equal(t, offsetRange(0, 8), readOffsets(t, c, 9), "polls must not return the follower's error")
+				require.Equal(t, OffsetRange(0, 8), ReadOffsets(t, c, 9), "polls must not return the follower's error")
 				require.Less(t, time.Since(began), time.Second)
 			})
 		})
@@ -293,39 +293,39 @@ func TestCorruptFollowerBatchFallsBackToLeader(t *testing.T) {
 
 // A late response from the former follower must not cause duplicates.
 func TestLateFollowerResponseIsIgnored(t *testing.T) {
-	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-		stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 4), nil)
-		c := env.consumer(append(fastMetadata, startAt(0), kgo.Rack(rack))...)
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
-		env.update(func() { env.hangFetch[follower] = true })
-		env.appendLog(stub, singleRecordBatches(5, 9)...)
-		eventually(t, "a hanging fetch", env.fetchInFlight)
-		require.NoError(t, env.MoveTopicPartition(topic, 0, 2))
-		env.update(func() {
-			stub.handler = func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
-				if pf.node == follower {
-					return errorPartition(kerr.OffsetOutOfRange)
+	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), nil)
+		c := env.Consumer(append(FastMetadata, StartAt(0), kgo.Rack(Rack))...)
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		env.Update(func() { env.HangFetch[Follower] = true })
+		env.AppendLog(stub, SingleRecordBatches(5, 9)...)
+		Eventually(t, "a hanging fetch", env.FetchInFlight)
+		require.NoError(t, env.MoveTopicPartition(Topic, 0, 2))
+		env.Update(func() {
+			stub.Handler = func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+				if pf.Node == Follower {
+					return ErrorPartition(kerr.OffsetOutOfRange)
 				}
 				return nil
 			}
 		})
-		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
-		env.update(func() { env.hangFetch[follower] = false })
-		requireEmptyPoll(t, c, 20*time.Second)
-		env.locked(func() { require.Empty(t, env.listOffsets) })
-		env.appendLog(stub, singleRecordBatches(10, 14)...)
-		require.Equal(t, offsetRange(10, 14), readOffsets(t, c, 5))
+		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
+		env.Update(func() { env.HangFetch[Follower] = false })
+		RequireEmptyPoll(t, c, 20*time.Second)
+		env.Locked(func() { require.Empty(t, env.ListOffsets) })
+		env.AppendLog(stub, SingleRecordBatches(10, 14)...)
+		require.Equal(t, OffsetRange(10, 14), ReadOffsets(t, c, 5))
 	})
 }
 
 func TestSeekKeepsPreferredReplica(t *testing.T) {
-	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-		stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 9), nil)
-		c := env.consumer(startAt(5), kgo.Rack(rack))
-		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
-		seek(c, 0)
-		require.Equal(t, offsetRange(0, 9), readOffsets(t, c, 10))
-		require.Len(t, env.fetchesAt(stub, leader), 1)
+	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 9), nil)
+		c := env.Consumer(StartAt(5), kgo.Rack(Rack))
+		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
+		Seek(c, 0)
+		require.Equal(t, OffsetRange(0, 9), ReadOffsets(t, c, 10))
+		require.Len(t, env.FetchesAt(stub, Leader), 1)
 	})
 }
 
@@ -334,33 +334,33 @@ func TestSeekKeepsPreferredReplica(t *testing.T) {
 func TestFailingFollowersDoNotDisableRackForOthers(t *testing.T) {
 	kafkatest.LocalTier(t, "fetches for 20 minutes of virtual time")
 	const partitions, fails = 30, 20 * time.Minute
-	withEnv(t, 3, partitions, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 3, partitions, func(t *testing.T, env *Env) {
 		from := map[int32]kgo.Offset{0: kgo.NewOffset().At(0)}
 		var failed atomic.Bool
-		good := env.stubFunc(0, func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
+		good := env.StubFunc(0, func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
 			switch {
-			case pf.node == leader && pf.rack != "":
-				return redirectTo(follower, 0)
-			case pf.node == follower && pf.at > fails && failed.CompareAndSwap(false, true):
-				return errorPartition(kerr.KafkaStorageError)
+			case pf.Node == Leader && pf.Rack != "":
+				return RedirectTo(Follower, 0)
+			case pf.Node == Follower && pf.At > fails && failed.CompareAndSwap(false, true):
+				return ErrorPartition(kerr.KafkaStorageError)
 			}
 			return nil
 		})
 		for p := int32(3); p < partitions; p += 3 { // led by the same broker
 			from[p] = kgo.NewOffset().At(0)
-			env.stubFunc(p, func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
+			env.StubFunc(p, func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
 				switch {
-				case pf.node == leader && pf.rack != "":
-					return redirectTo(follower, 0)
-				case pf.node == follower && pf.at > time.Duration(p)*20*time.Second: // staggered failures
-					return errorPartition(kerr.KafkaStorageError)
+				case pf.Node == Leader && pf.Rack != "":
+					return RedirectTo(Follower, 0)
+				case pf.Node == Follower && pf.At > time.Duration(p)*20*time.Second: // staggered failures
+					return ErrorPartition(kerr.KafkaStorageError)
 				}
 				return nil
 			})
 		}
-		env.consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: from}), kgo.Rack(rack))
-		eventuallyWithin(t, fails+time.Minute, "the failure", failed.Load)
-		before := len(env.fetchesAt(good, follower))
-		eventuallyWithin(t, 70*time.Second, "fetches to return to the follower", func() bool { return len(env.fetchesAt(good, follower)) > before })
+		env.Consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{Topic: from}), kgo.Rack(Rack))
+		EventuallyWithin(t, fails+time.Minute, "the failure", failed.Load)
+		before := len(env.FetchesAt(good, Follower))
+		EventuallyWithin(t, 70*time.Second, "fetches to return to the follower", func() bool { return len(env.FetchesAt(good, Follower)) > before })
 	})
 }

@@ -16,86 +16,86 @@ import (
 
 // Source: KIP-392; Kafka's FetcherTest, testPreferredReadReplica.
 func TestFetchFromPreferredReplica(t *testing.T) {
-	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-		stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 4), nil)
-		stub.maxBatches = 1
-		var hook sourceHook
-		c := env.consumer(startAt(0), kgo.Rack(rack), kgo.WithHooks(&hook))
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
-		require.Equal(t, sentBy(follower, 5), hook.take())
+	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), nil)
+		stub.MaxBatches = 1
+		var hook SourceHook
+		c := env.Consumer(StartAt(0), kgo.Rack(Rack), kgo.WithHooks(&hook))
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		require.Equal(t, SentBy(Follower, 5), hook.Take())
 		for o := int64(5); o < 20; o++ {
 			time.Sleep(9 * time.Second)
-			env.appendLog(stub, batchtest.Data(o, o))
-			require.Equal(t, offsetRange(o, o), readOffsets(t, c, 1))
+			env.AppendLog(stub, batchtest.Data(o, o))
+			require.Equal(t, OffsetRange(o, o), ReadOffsets(t, c, 1))
 		}
-		require.Equal(t, sentBy(follower, 15), hook.take())
-		fetches := env.fetchesAt(stub, leader)
+		require.Equal(t, SentBy(Follower, 15), hook.Take())
+		fetches := env.FetchesAt(stub, Leader)
 		require.Len(t, fetches, 1, "the leader is not rechecked while the follower returns records")
-		require.GreaterOrEqual(t, fetches[0].version, int16(11))
-		require.Less(t, env.fetchesAt(stub, follower)[0].at-fetches[0].at, 10*time.Millisecond)
-		for _, pf := range env.fetchesAt(stub, follower) {
-			require.Equal(t, fetches[0].epoch, pf.epoch)
-			require.Equal(t, rack, pf.rack)
+		require.GreaterOrEqual(t, fetches[0].Version, int16(11))
+		require.Less(t, env.FetchesAt(stub, Follower)[0].At-fetches[0].At, 10*time.Millisecond)
+		for _, pf := range env.FetchesAt(stub, Follower) {
+			require.Equal(t, fetches[0].Epoch, pf.Epoch)
+			require.Equal(t, Rack, pf.Rack)
 		}
 	})
 }
 
 func TestFetchFromLeaderWithoutRack(t *testing.T) {
-	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-		stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 4), nil)
-		c := env.consumer(startAt(0))
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
-		require.Empty(t, env.fetchesAt(stub, follower))
+	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), nil)
+		c := env.Consumer(StartAt(0))
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		require.Empty(t, env.FetchesAt(stub, Follower))
 	})
 }
 
 // A broker's replica selector need not depend on the rack ID.
 func TestPreferredReplicaIsUsedWithoutRack(t *testing.T) {
-	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-		stub := env.stubFunc(0, func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
-			if pf.node == leader {
-				return redirectTo(follower, 5)
+	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+		stub := env.StubFunc(0, func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+			if pf.Node == Leader {
+				return RedirectTo(Follower, 5)
 			}
 			return nil
 		})
-		env.appendLog(stub, singleRecordBatches(0, 4)...)
-		c := env.consumer(startAt(0))
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+		env.AppendLog(stub, SingleRecordBatches(0, 4)...)
+		c := env.Consumer(StartAt(0))
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
 	})
 }
 
 func TestRecordsInRedirectResponseAreDelivered(t *testing.T) {
-	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-		log := singleRecordBatches(0, 9)
-		stub := stubPreferredReplica(env, follower, log, nil)
-		base := stub.handler
-		env.update(func() {
-			stub.handler = func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
+	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+		log := SingleRecordBatches(0, 9)
+		stub := StubPreferredReplica(env, Follower, log, nil)
+		base := stub.Handler
+		env.Update(func() {
+			stub.Handler = func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
 				sp := base(pf)
-				if sp != nil && pf.node == leader {
+				if sp != nil && pf.Node == Leader {
 					sp.RecordBatches = log[:5].Partition(nil).RecordBatches
 				}
 				return sp
 			}
 		})
-		var hook sourceHook
-		c := env.consumer(startAt(0), kgo.Rack(rack), kgo.WithHooks(&hook))
-		require.Equal(t, offsetRange(0, 9), readOffsets(t, c, 10))
-		require.Equal(t, append(sentBy(leader, 5), sentBy(follower, 5)...), hook.take())
+		var hook SourceHook
+		c := env.Consumer(StartAt(0), kgo.Rack(Rack), kgo.WithHooks(&hook))
+		require.Equal(t, OffsetRange(0, 9), ReadOffsets(t, c, 10))
+		require.Equal(t, append(SentBy(Leader, 5), SentBy(Follower, 5)...), hook.Take())
 	})
 }
 
 func TestRecheckPreferredReplicaInterval(t *testing.T) {
-	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-		stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 4), nil)
-		c := env.consumer(startAt(0), kgo.Rack(rack), kgo.RecheckPreferredReplicaInterval(10*time.Second))
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), nil)
+		c := env.Consumer(StartAt(0), kgo.Rack(Rack), kgo.RecheckPreferredReplicaInterval(10*time.Second))
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
 		time.Sleep(65 * time.Second)
-		fetches := env.fetchesAt(stub, leader)
+		fetches := env.FetchesAt(stub, Leader)
 		require.Len(t, fetches, 7)
 		for i := 1; i < len(fetches); i++ {
-			require.InDelta(t, 10, (fetches[i].at - fetches[i-1].at).Seconds(), 1)
-			require.Equal(t, rack, fetches[i].rack)
+			require.InDelta(t, 10, (fetches[i].At - fetches[i-1].At).Seconds(), 1)
+			require.Equal(t, Rack, fetches[i].Rack)
 		}
 	})
 }
@@ -105,42 +105,42 @@ func TestRecheckPreferredReplicaInterval(t *testing.T) {
 func TestIdleFollowerFallsBackToLeader(t *testing.T) {
 	for name, wait := range map[string]time.Duration{"short polls": 500 * time.Millisecond, "long polls": time.Hour} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 3, 1, func(t *testing.T, env *testEnv) { testStalledFollower(t, env, kgo.FetchMaxWait(wait)) })
+			WithEnv(t, 3, 1, func(t *testing.T, env *Env) { testStalledFollower(t, env, kgo.FetchMaxWait(wait)) })
 		})
 	}
 }
 
-func testStalledFollower(t *testing.T, env *testEnv, opts ...kgo.Opt) {
-	stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 4), nil)
-	c := env.consumer(append(opts, startAt(0), kgo.Rack(rack))...)
-	require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
-	env.update(func() {
-		stub.handler = nil // the leader does not redirect to an out-of-sync replica
-		stub.replicaEnds = map[int32]int64{follower: 5}
+func testStalledFollower(t *testing.T, env *Env, opts ...kgo.Opt) {
+	stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), nil)
+	c := env.Consumer(append(opts, StartAt(0), kgo.Rack(Rack))...)
+	require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+	env.Update(func() {
+		stub.Handler = nil // the leader does not redirect to an out-of-sync replica
+		stub.ReplicaEnds = map[int32]int64{Follower: 5}
 	})
-	env.appendLog(stub, singleRecordBatches(5, 9)...)
-	requireEmptyPoll(t, c, 5*time.Second)
-	require.EqualValues(t, 10, position(c).LastStableOffset, "end offsets must still be refreshed from the leader")
-	require.Equal(t, offsetRange(5, 9), offsets(poll(c, 122*time.Second)))
+	env.AppendLog(stub, SingleRecordBatches(5, 9)...)
+	RequireEmptyPoll(t, c, 5*time.Second)
+	require.EqualValues(t, 10, Position(c).LastStableOffset, "end offsets must still be refreshed from the leader")
+	require.Equal(t, OffsetRange(5, 9), Offsets(Poll(c, 122*time.Second)))
 }
 
 func TestLeaderChangeClearsPreferredReplica(t *testing.T) {
-	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-		stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 4), nil)
-		c := env.consumer(append(fastMetadata, startAt(0), kgo.Rack(rack))...)
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
-		old := env.fetchesAt(stub, follower)[0].epoch
-		require.NoError(t, env.MoveTopicPartition(topic, 0, 2))
-		eventually(t, "a follower fetch with the new epoch", func() bool {
-			all := env.fetchesAt(stub, follower)
-			return all[len(all)-1].epoch > old
+	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), nil)
+		c := env.Consumer(append(FastMetadata, StartAt(0), kgo.Rack(Rack))...)
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		old := env.FetchesAt(stub, Follower)[0].Epoch
+		require.NoError(t, env.MoveTopicPartition(Topic, 0, 2))
+		Eventually(t, "a follower fetch with the new epoch", func() bool {
+			all := env.FetchesAt(stub, Follower)
+			return all[len(all)-1].Epoch > old
 		})
-		fetches := env.fetchesAt(stub, 2)
+		fetches := env.FetchesAt(stub, 2)
 		require.Len(t, fetches, 1)
-		require.Equal(t, rack, fetches[0].rack)
-		require.Len(t, env.fetchesAt(stub, leader), 1)
-		env.appendLog(stub, singleRecordBatches(5, 9)...)
-		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
+		require.Equal(t, Rack, fetches[0].Rack)
+		require.Len(t, env.FetchesAt(stub, Leader), 1)
+		env.AppendLog(stub, SingleRecordBatches(5, 9)...)
+		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
 	})
 }
 
@@ -153,19 +153,19 @@ func TestQuietPartitionsStayAtTheirFollower(t *testing.T) {
 		"frequent recheck": {[]kgo.Opt{kgo.RecheckPreferredReplicaInterval(10 * time.Second)}, 110},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 2, 60, func(t *testing.T, env *testEnv) {
-				stubs := env.stubQuietPartitions(60)
+			WithEnv(t, 2, 60, func(t *testing.T, env *Env) {
+				stubs := env.StubQuietPartitions(60)
 				var connects connectCounter
-				c := env.consumer(append(test.opts, kgo.Rack(rack), kgo.WithHooks(&connects))...)
+				c := env.Consumer(append(test.opts, kgo.Rack(Rack), kgo.WithHooks(&connects))...)
 				for p, stub := range stubs { // the partitions move and become idle one by one
-					c.AddConsumePartitions(map[string]map[int32]kgo.Offset{topic: {int32(p): exactly(0)}})
-					env.appendLog(stub, batchtest.Data(0, 0))
-					read(t, c, 1)
-					env.sleep(400 * time.Millisecond)
+					c.AddConsumePartitions(map[string]map[int32]kgo.Offset{Topic: {int32(p): Exactly(0)}})
+					env.AppendLog(stub, batchtest.Data(0, 0))
+					Read(t, c, 1)
+					env.Sleep(400 * time.Millisecond)
 				}
-				env.sleep(36 * time.Second)
+				env.Sleep(36 * time.Second)
 				before := connects.Load()
-				require.LessOrEqual(t, env.fetchesDuring(25*time.Second), test.maxFetches)
+				require.LessOrEqual(t, env.FetchesDuring(25*time.Second), test.maxFetches)
 				require.LessOrEqual(t, connects.Load()-before, int32(1))
 			})
 		})
@@ -179,14 +179,14 @@ func (c *connectCounter) OnBrokerConnect(kgo.BrokerMetadata, time.Duration, net.
 }
 
 func TestFollowerBehindLeaderHasAHealthReason(t *testing.T) {
-	withEnv(t, 2, 1, func(t *testing.T, env *testEnv) {
-		stub := env.stubQuietPartitions(1)[0]
-		c := env.healthConsumer(startAt(0), kgo.Rack(rack))
-		c.waitHealthy(t)
-		env.update(func() { stub.replicaEnds = map[int32]int64{follower: 0} })
-		env.appendLog(stub, batchtest.Data(0, 4))
-		c.waitForCause(t, rcconsumer.CauseNoData, "follower 1 is behind the leader")
-		env.update(func() { stub.replicaEnds = nil })
-		c.waitHealthy(t)
+	WithEnv(t, 2, 1, func(t *testing.T, env *Env) {
+		stub := env.StubQuietPartitions(1)[0]
+		c := env.NewHealthConsumer(StartAt(0), kgo.Rack(Rack))
+		c.WaitHealthy(t)
+		env.Update(func() { stub.ReplicaEnds = map[int32]int64{Follower: 0} })
+		env.AppendLog(stub, batchtest.Data(0, 4))
+		c.WaitForCause(t, rcconsumer.CauseNoData, "follower 1 is behind the leader")
+		env.Update(func() { stub.ReplicaEnds = nil })
+		c.WaitHealthy(t)
 	})
 }

@@ -103,13 +103,13 @@ func TestRealChaosCopierOutputIsReadExactlyOnce(t *testing.T) {
 	defer cancel()
 	go func() { done <- c.copyAll(ctx, rand.New(rand.NewPCG(seed, 0)), kills) }()
 
-	live := newCollector(newConsumer(t, cluster, kgo.ConsumeTopics(c.out)))
+	live := NewCollector(NewConsumer(t, cluster, kgo.ConsumeTopics(c.out)))
 	require.NoError(t, pollUntilDone(t, live, done))
 	l := expectedLogOf(cluster, c.out)
 	end := l.waitStableAfterFaults(t, 0)
-	require.Equal(t, want, valuesOf(live.pollTo(t, c.out, 0, end)), "while the copier runs")
+	require.Equal(t, want, valuesOf(live.PollTo(t, c.out, 0, end)), "while the copier runs")
 	require.Equal(t, want, valuesOf(l.read(t, 0, 0, end)), "afterwards")
-	s := live.c.Stats()[c.out][0]
+	s := live.Consumer.Stats()[c.out][0]
 	require.Zero(t, s.Anomalies)
 	require.NotZero(t, s.AbortedRecords, "the copier aborts about a third of its transactions")
 	t.Logf("%d records copied in transactions of %d by a copier killed %d times: %d delivered once each, in order; %d aborted dropped, %d markers; seed %d",
@@ -131,7 +131,7 @@ func fillInput(t *testing.T, cluster *kafkatest.Cluster, topic string, n int) (v
 }
 
 // pollUntilDone polls until it receives from done, and returns that error.
-func pollUntilDone(t *testing.T, col *collector, done <-chan error) error {
+func pollUntilDone(t *testing.T, col *Collector, done <-chan error) error {
 	t.Helper()
 	for {
 		select {
@@ -140,13 +140,13 @@ func pollUntilDone(t *testing.T, col *collector, done <-chan error) error {
 		default:
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-		_ = col.poll(ctx, t, 0)
+		_ = col.Poll(ctx, t, 0)
 		cancel()
-		require.Empty(t, col.errs)
+		require.Empty(t, col.Errors)
 	}
 }
 
-func valuesOf(lines []logRecord) []string {
+func valuesOf(lines []LogRecord) []string {
 	values := make([]string, 0, len(lines))
 	for _, l := range lines {
 		values = append(values, l.Value)

@@ -27,11 +27,11 @@ const (
 	txnTimeout txnOutcome = "timeout" // aborted by the coordinator
 )
 
-func isCommitted(l logRecord) bool {
+func isCommitted(l LogRecord) bool {
 	return strings.HasSuffix(l.Value, "/"+string(nonTxn)) || strings.HasSuffix(l.Value, "/"+string(commit))
 }
 
-func transactionOf(l logRecord) string {
+func transactionOf(l LogRecord) string {
 	parts := strings.SplitN(l.Value, "/", 3)
 	return parts[0] + "/" + parts[1]
 }
@@ -43,7 +43,7 @@ type expectedLog struct {
 	topic string
 
 	mu        sync.Mutex
-	records   map[int32][]logRecord
+	records   map[int32][]LogRecord
 	ends      map[int32]int64
 	abandoned map[string]bool // "producer/transaction" keys aborted regardless of their intended outcome
 }
@@ -54,14 +54,14 @@ func newExpectedLog(t *testing.T, c *kafkatest.Cluster, config kafkatest.TopicCo
 }
 
 func expectedLogOf(c *kafkatest.Cluster, topic string) *expectedLog {
-	return &expectedLog{c: c, topic: topic, records: map[int32][]logRecord{}, ends: map[int32]int64{}, abandoned: map[string]bool{}}
+	return &expectedLog{c: c, topic: topic, records: map[int32][]LogRecord{}, ends: map[int32]int64{}, abandoned: map[string]bool{}}
 }
 
 func (l *expectedLog) addRecords(partition int32, base int64, values []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i, v := range values {
-		l.records[partition] = append(l.records[partition], logRecord{base + int64(i), v})
+		l.records[partition] = append(l.records[partition], LogRecord{base + int64(i), v})
 	}
 	l.ends[partition] += int64(len(values))
 }
@@ -111,16 +111,16 @@ func (l *expectedLog) waitStableAfterFaults(t *testing.T, partition int32) int64
 }
 
 // visible returns the records in [from, end) that a consumer must receive.
-func (l *expectedLog) visible(partition int32, uncommitted bool, from, end int64) []logRecord {
+func (l *expectedLog) visible(partition int32, uncommitted bool, from, end int64) []LogRecord {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	var seen []logRecord
+	var seen []LogRecord
 	for _, n := range l.records[partition] {
 		if n.Offset >= from && n.Offset < end && (uncommitted || isCommitted(n) && !l.abandoned[transactionOf(n)]) {
 			seen = append(seen, n)
 		}
 	}
-	slices.SortFunc(seen, func(a, b logRecord) int { return cmp.Compare(a.Offset, b.Offset) })
+	slices.SortFunc(seen, func(a, b LogRecord) int { return cmp.Compare(a.Offset, b.Offset) })
 	return seen
 }
 

@@ -28,14 +28,14 @@ func TestRealConsumerResumesAfterBrokerRestart(t *testing.T) {
 	l.waitStable(t, 0)
 	w.begin(commit).batch(t, 0, 3) // stays open across the restart
 
-	consumer := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(0)))
-	col := newCollector(consumer)
-	for col.total() < 12 {
-		require.NoError(t, col.poll(t.Context(), t, 4))
+	consumer := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(0)))
+	col := NewCollector(consumer)
+	for col.Total() < 12 {
+		require.NoError(t, col.Poll(t.Context(), t, 4))
 	}
 	require.NoError(t, node.Kill())
 	for range 3 {
-		require.NoError(t, col.poll(t.Context(), t, 4), "buffered records must still be returned")
+		require.NoError(t, col.Poll(t.Context(), t, 4), "buffered records must still be returned")
 	}
 	require.NoError(t, node.Start(t.Context()))
 
@@ -44,14 +44,14 @@ func TestRealConsumerResumesAfterBrokerRestart(t *testing.T) {
 	w.writeTxn(t, 0, abort, 4)
 	w.writeTxn(t, 0, commit, 4)
 	end := l.waitStable(t, 0)
-	require.Equal(t, l.visible(0, false, 0, end), col.pollTo(t, l.topic, 0, end))
+	require.Equal(t, l.visible(0, false, 0, end), col.PollTo(t, l.topic, 0, end))
 
 	// Restart again while the consumer is idle at the end of the log.
 	require.NoError(t, node.Kill())
 	require.NoError(t, node.Start(t.Context()))
 	c.batch(t, 0, 3)
 	end = l.waitStable(t, 0)
-	require.Equal(t, l.visible(0, false, 0, end), col.pollTo(t, l.topic, 0, end))
+	require.Equal(t, l.visible(0, false, 0, end), col.PollTo(t, l.topic, 0, end))
 	l.verify(t, 0, 0, end)
 }
 
@@ -61,7 +61,7 @@ const loadedPartitions = 3
 
 // consumeDuringFault calls disturb while producers and a consumer are running,
 // and then compares the consumed records with the produced ones.
-func consumeDuringFault(t *testing.T, cluster *kafkatest.Cluster, disturb func(*testing.T, *expectedLog, *collector), opts ...kgo.Opt) {
+func consumeDuringFault(t *testing.T, cluster *kafkatest.Cluster, disturb func(*testing.T, *expectedLog, *Collector), opts ...kgo.Opt) {
 	t.Helper()
 	l := newExpectedLog(t, cluster, kafkatest.TopicConfig{
 		Partitions: loadedPartitions + 1, Replication: 3, Config: map[string]string{"min.insync.replicas": "2"},
@@ -69,12 +69,12 @@ func consumeDuringFault(t *testing.T, cluster *kafkatest.Cluster, disturb func(*
 	load := randomLoad{l: l, partitions: loadedPartitions, brokerFaults: true}
 	load.run(t, 1, 4, 0)
 	t.Cleanup(load.stop) // in case the test fails early
-	col := newCollector(newConsumer(t, cluster, append(opts, kgo.ConsumeTopics(l.topic))...))
-	col.timeout = 3 * time.Minute // ending a dead broker's transactions can take over a minute
-	col.pollUntil(t, "records before the fault", func() bool { return col.total() > 300 })
+	col := NewCollector(NewConsumer(t, cluster, append(opts, kgo.ConsumeTopics(l.topic))...))
+	col.Timeout = 3 * time.Minute // ending a dead broker's transactions can take over a minute
+	col.PollUntil(t, "records before the fault", func() bool { return col.Total() > 300 })
 	disturb(t, l, col)
-	seen := col.total()
-	col.pollUntil(t, "records after the fault", func() bool { return col.total() > seen+300 })
+	seen := col.Total()
+	col.PollUntil(t, "records after the fault", func() bool { return col.Total() > seen+300 })
 	load.stop()
 	for p := range int32(loadedPartitions + 1) {
 		l.waitStableAfterFaults(t, p)
@@ -83,14 +83,14 @@ func consumeDuringFault(t *testing.T, cluster *kafkatest.Cluster, disturb func(*
 	for p := range int32(loadedPartitions + 1) {
 		end := l.end(p)
 		want := l.visible(p, false, 0, end)
-		require.Equal(t, want, col.records[l.topic][p], "partition %d", p)
+		require.Equal(t, want, col.Records[l.topic][p], "partition %d", p)
 		if len(want) == 0 {
 			continue
 		}
 		require.Equal(t, want, l.kgoRead(t, p, 0, want[len(want)-1].Offset, kgo.ReadCommitted()), "partition %d, kgo", p)
-		require.Zero(t, col.c.Stats()[l.topic][p].Anomalies)
+		require.Zero(t, col.Consumer.Stats()[l.topic][p].Anomalies)
 	}
-	t.Logf("%d records delivered", col.total())
+	t.Logf("%d records delivered", col.Total())
 }
 
 func leaderNode(t *testing.T, l *expectedLog, partition int32) *localkafka.Node {
@@ -105,14 +105,14 @@ func TestRealLeaderChanges(t *testing.T) {
 		consumeDuringFault(t, cluster, moveLeaders)
 	})
 	t.Run("leader killed", func(t *testing.T) {
-		consumeDuringFault(t, cluster, func(t *testing.T, l *expectedLog, col *collector) {
+		consumeDuringFault(t, cluster, func(t *testing.T, l *expectedLog, col *Collector) {
 			node := leaderNode(t, l, 0)
 			require.NoError(t, node.Kill())
-			killed, seen := time.Now(), len(col.records[l.topic][0])
-			led := func() bool { return len(col.records[l.topic][0]) > seen+100 }
+			killed, seen := time.Now(), len(col.Records[l.topic][0])
+			led := func() bool { return len(col.Records[l.topic][0]) > seen+100 }
 			// A dead coordinator's transactions block the LSO until the cluster
 			// recovers them. That delay is not a consumer failure.
-			col.pollUntil(t, "the new leader", func() bool { return led() || time.Since(killed) > 30*time.Second })
+			col.PollUntil(t, "the new leader", func() bool { return led() || time.Since(killed) > 30*time.Second })
 			t.Logf("consumed from the new leader before the restart: %v, %v after the kill", led(), time.Since(killed))
 			require.NoError(t, node.Start(t.Context()))
 		})
@@ -125,7 +125,7 @@ func TestRealLeaderChanges(t *testing.T) {
 
 // moveLeaders elects the next replica of each loaded partition. For the last
 // partition it also removes the old leader's replica.
-func moveLeaders(t *testing.T, l *expectedLog, _ *collector) {
+func moveLeaders(t *testing.T, l *expectedLog, _ *Collector) {
 	for p := range int32(loadedPartitions) {
 		old := l.c.Partition(t, l.topic, p)
 		replicas := old.Replicas[1:]
@@ -155,8 +155,8 @@ func testSuspendedLeader(t *testing.T, cluster *kafkatest.Cluster) {
 		Partitions: loadedPartitions + 1, Replication: 3, Config: map[string]string{"min.insync.replicas": "2"},
 	})
 	w := l.writer(t, "w", kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
-	col := newCollector(newConsumer(t, cluster, kgo.ConsumeTopics(l.topic)))
-	col.timeout = 3 * time.Minute
+	col := NewCollector(NewConsumer(t, cluster, kgo.ConsumeTopics(l.topic)))
+	col.Timeout = 3 * time.Minute
 	for p := range int32(loadedPartitions) {
 		w.writeTxn(t, p, commit, 5)
 		w.writeTxn(t, p, abort, 3)
@@ -173,14 +173,14 @@ func testSuspendedLeader(t *testing.T, cluster *kafkatest.Cluster) {
 	}
 	drainLog(col, t, l, loadedPartitions+1)
 	for p := range int32(loadedPartitions + 1) {
-		require.Equal(t, l.visible(p, false, 0, l.end(p)), col.records[l.topic][p], "partition %d", p)
+		require.Equal(t, l.visible(p, false, 0, l.end(p)), col.Records[l.topic][p], "partition %d", p)
 	}
 }
 
 // suspendLeader sends SIGSTOP to the leader of the idle partition, which has no
 // open transactions. The consumer must read from the new leader while its
 // connections to the old one are still open.
-func suspendLeader(t *testing.T, l *expectedLog, col *collector) {
+func suspendLeader(t *testing.T, l *expectedLog, col *Collector) {
 	node := leaderNode(t, l, loadedPartitions)
 	var others []string
 	for _, n := range l.c.Local().Nodes() {
@@ -200,7 +200,7 @@ func suspendLeader(t *testing.T, l *expectedLog, col *collector) {
 		done <- kgo.ProduceResult{Record: r, Err: err}
 	})
 	var written time.Time
-	col.pollUntil(t, "the new leader's record", func() bool {
+	col.PollUntil(t, "the new leader's record", func() bool {
 		select {
 		case r := <-done:
 			require.NoError(t, r.Err)
@@ -208,12 +208,12 @@ func suspendLeader(t *testing.T, l *expectedLog, col *collector) {
 			l.addRecords(loadedPartitions, r.Record.Offset, []string{value})
 		default:
 		}
-		return !written.IsZero() && len(col.records[l.topic][loadedPartitions]) > 0
+		return !written.IsZero() && len(col.Records[l.topic][loadedPartitions]) > 0
 	})
 	require.True(t, node.Paused())
 	t.Logf("the new leader accepted a record %v after SIGSTOP; it was consumed %v later", written.Sub(stopped), time.Since(written))
 	require.Less(t, time.Since(written), 5*time.Second)
-	col.pollUntil(t, "12 s after SIGSTOP", func() bool { return time.Since(stopped) > 12*time.Second })
+	col.PollUntil(t, "12 s after SIGSTOP", func() bool { return time.Since(stopped) > 12*time.Second })
 	require.NoError(t, node.Continue())
 }
 
@@ -232,16 +232,16 @@ func testStartWithSuspendedBroker(t *testing.T, cluster *kafkatest.Cluster) {
 	require.NotSame(t, node, leaderNode(t, l, 2))
 	require.NoError(t, node.Pause())
 	stopped := time.Now()
-	col := newCollector(newConsumer(t, cluster, kgo.ConsumeTopics(l.topic)))
+	col := NewCollector(NewConsumer(t, cluster, kgo.ConsumeTopics(l.topic)))
 	for p := range int32(2) {
-		require.Equal(t, l.visible(p+1, false, 0, l.end(p+1)), col.pollTo(t, l.topic, p+1, l.end(p+1)))
+		require.Equal(t, l.visible(p+1, false, 0, l.end(p+1)), col.PollTo(t, l.topic, p+1, l.end(p+1)))
 	}
 	require.True(t, node.Paused())
 	took := time.Since(stopped)
 	t.Logf("consumed %v after SIGSTOP", took)
 	require.Less(t, took, 10*time.Second, "must not wait for kgo's request timeout")
 	require.NoError(t, node.Continue())
-	require.Equal(t, l.visible(0, false, 0, l.end(0)), col.pollTo(t, l.topic, 0, l.end(0)))
+	require.Equal(t, l.visible(0, false, 0, l.end(0)), col.PollTo(t, l.topic, 0, l.end(0)))
 }
 
 // An out-of-sync replica becomes leader. Records that were already consumed are
@@ -260,9 +260,9 @@ func TestRealUncleanElectionReportsDataLoss(t *testing.T) {
 	cluster.WaitISR(t, topic, 0, leader, stale)
 	require.Zero(t, write("kept", 10))
 
-	var hook resetHook
-	c := newConsumer(t, cluster, consumeFrom(topic, 0, exactly(0)), rcconsumer.WithHooks(&hook), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))
-	kgoClient := cluster.Client(t, consumeFrom(topic, 0, exactly(0)), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.MetadataMinAge(50*time.Millisecond))
+	var hook ResetHook
+	c := NewConsumer(t, cluster, consumeFrom(topic, 0, Exactly(0)), rcconsumer.WithHooks(&hook), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))
+	kgoClient := cluster.Client(t, consumeFrom(topic, 0, Exactly(0)), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.MetadataMinAge(50*time.Millisecond))
 	readNamed(t, c, "kept", 0, 10)
 	readNamed(t, kgoClient, "kept", 0, 10)
 
@@ -284,11 +284,11 @@ func TestRealUncleanElectionReportsDataLoss(t *testing.T) {
 	}, lost)
 	require.LessOrEqual(t, lost.ResetToEpoch, last.LeaderEpoch)
 	require.Equal(t, lost, readAfterDataLoss(t, kgoClient, "new", 10, 15))
-	require.Equal(t, [][2]int64{{20, 10}}, hook.all())
+	require.Equal(t, [][2]int64{{20, 10}}, hook.All())
 
 	// A consumer that starts at a lost offset with its leader epoch also detects
 	// the loss.
-	late := newConsumer(t, cluster, consumeFrom(topic, 0, exactly(20).WithEpoch(last.LeaderEpoch)))
+	late := NewConsumer(t, cluster, consumeFrom(topic, 0, Exactly(20).WithEpoch(last.LeaderEpoch)))
 	require.Equal(t, lost, readAfterDataLoss(t, late, "new", 10, 15))
 
 	// The old leader rejoins and truncates its divergent records.
@@ -318,7 +318,7 @@ func namedValues(name string, n int) []string {
 
 // readNamed requires namedValues(name, n) starting at offset first, and returns
 // the last record.
-func readNamed(t *testing.T, c poller, name string, first int64, n int) *kgo.Record {
+func readNamed(t *testing.T, c Poller, name string, first int64, n int) *kgo.Record {
 	t.Helper()
 	last, lost := readAll(t, c, name, first, n)
 	require.Nil(t, lost)
@@ -327,19 +327,19 @@ func readNamed(t *testing.T, c poller, name string, first int64, n int) *kgo.Rec
 
 // readAfterDataLoss is like readNamed, but requires and returns an ErrDataLoss
 // that arrives no later than the first record.
-func readAfterDataLoss(t *testing.T, c poller, name string, first int64, n int) *kgo.ErrDataLoss {
+func readAfterDataLoss(t *testing.T, c Poller, name string, first int64, n int) *kgo.ErrDataLoss {
 	t.Helper()
 	_, lost := readAll(t, c, name, first, n)
 	require.NotNil(t, lost)
 	return lost
 }
 
-func readAll(t *testing.T, c poller, name string, first int64, n int) (last *kgo.Record, lost *kgo.ErrDataLoss) {
+func readAll(t *testing.T, c Poller, name string, first int64, n int) (last *kgo.Record, lost *kgo.ErrDataLoss) {
 	t.Helper()
 	var got []string
 	for deadline := time.Now().Add(kafkatest.Timeout); len(got) < n; {
 		require.True(t, time.Now().Before(deadline), "%d of %d %s", len(got), n, name)
-		fetches := c.PollFetches(oneSecondContext(t))
+		fetches := c.PollFetches(OneSecondContext(t))
 		for _, e := range fetches.Errors() {
 			if e.Partition >= 0 { // -1 is the poll timeout
 				require.Empty(t, got)

@@ -146,16 +146,16 @@ func TestRealStaticMemberIsReplacedAtOnce(t *testing.T) {
 	l.c.Produce(t, l.topic, 0, kafkatest.Values("a"))
 	for name, opts := range protocols(l.c) {
 		t.Run(name, func(t *testing.T) {
-			var log warningLog
-			opts = append(opts, kgo.ConsumerGroup(kafkatest.Name(t)), kgo.ConsumeTopics(l.topic), kgo.InstanceID("static"), manualCommit, kgo.WithLogger(&log))
+			var log WarningLog
+			opts = append(opts, kgo.ConsumerGroup(kafkatest.Name(t)), kgo.ConsumeTopics(l.topic), kgo.InstanceID("static"), ManualCommit, kgo.WithLogger(&log))
 			for range 2 {
-				c := newConsumer(t, l.c, opts...)
+				c := NewConsumer(t, l.c, opts...)
 				began := time.Now()
-				require.Len(t, newCollector(c).pollTo(t, l.topic, 0, 1), 1)
+				require.Len(t, NewCollector(c).PollTo(t, l.topic, 0, 1), 1)
 				require.Less(t, time.Since(began), 30*time.Second, "the session timeout is 45 s")
 				c.Close()
 			}
-			require.Empty(t, log.read())
+			require.Empty(t, log.Lines())
 		})
 	}
 }

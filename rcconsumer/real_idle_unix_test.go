@@ -64,8 +64,8 @@ func TestRealIdleGroupResourceUsage(t *testing.T) {
 		plain.batch(t, p, 5) // beyond the LSO
 	}
 	var w writeCounter
-	c := newConsumer(t, l.c, kgo.ConsumerGroup(kafkatest.Name(t)), kgo.ConsumeTopics(l.topic), kgo.WithHooks(&w))
-	newCollector(c).pollUntil(t, "all positions", func() bool {
+	c := NewConsumer(t, l.c, kgo.ConsumerGroup(kafkatest.Name(t)), kgo.ConsumeTopics(l.topic), kgo.WithHooks(&w))
+	NewCollector(c).PollUntil(t, "all positions", func() bool {
 		known := 0
 		for _, pos := range c.Positions()[l.topic] {
 			if pos.CaughtUp() {

@@ -21,7 +21,7 @@ import (
 
 // committingClient is implemented by kgo.Client and Consumer.
 type committingClient interface {
-	poller
+	Poller
 	CommitUncommittedOffsets(context.Context) error
 }
 
@@ -35,13 +35,13 @@ func TestRealForbiddenTopicDoesNotStopCommitsByName(t *testing.T) {
 		c.Produce(t, forbidden, 0, kafkatest.Values("uncommitted"))
 		client := connect(listenerOpts(c, kafkatest.SASL, kgo.SASL(user.SHA256()), kgo.MaxVersions(kversion.V3_9_0()),
 			kgo.ConsumerGroup(group), kgo.ConsumeTopics(allowed, forbidden), kgo.DisableAutoCommit()))
-		collectRecords(t, client, 1)
+		CollectRecords(t, client, 1)
 
 		c.Revoke(t, user.Name, topicRead(forbidden, group))
-		eventually(t, "the error", func() bool { return len(formatPollErrors(poll(client, time.Second), forbidden)) > 0 })
-		c.Produce(t, allowed, 0, kafkatest.Values(values(100)...))
-		collectRecords(t, client, 100)
-		eventually(t, "a failed Metadata check", func() bool {
+		Eventually(t, "the error", func() bool { return len(formatPollErrors(Poll(client, time.Second), forbidden)) > 0 })
+		c.Produce(t, allowed, 0, kafkatest.Values(Values(100)...))
+		CollectRecords(t, client, 100)
+		Eventually(t, "a failed Metadata check", func() bool {
 			consumer, ok := client.(*rcconsumer.Consumer)
 			return !ok || time.Since(consumer.Positions()[forbidden][0].UpdatedAt) > time.Second // the ID is trusted for a moment
 		})
@@ -52,7 +52,7 @@ func TestRealForbiddenTopicDoesNotStopCommitsByName(t *testing.T) {
 		require.Len(t, committed, 1)
 		require.EqualValues(t, 100, committed[allowed][0].At)
 		if consumer, ok := client.(*rcconsumer.Consumer); ok {
-			require.Subset(t, causes(consumer.Health()), []rcconsumer.Cause{rcconsumer.CauseCommit, rcconsumer.CauseMissingRight})
+			require.Subset(t, Causes(consumer.Health()), []rcconsumer.Cause{rcconsumer.CauseCommit, rcconsumer.CauseMissingRight})
 		}
 	}
 	runConcurrently(t, map[string]func(*testing.T){
@@ -60,7 +60,7 @@ func TestRealForbiddenTopicDoesNotStopCommitsByName(t *testing.T) {
 			run(t, func(opts []kgo.Opt) committingClient { return c.Client(t, opts...) })
 		},
 		"rcconsumer": func(t *testing.T) {
-			run(t, func(opts []kgo.Opt) committingClient { return newConsumer(t, c.Cluster, opts...) })
+			run(t, func(opts []kgo.Opt) committingClient { return NewConsumer(t, c.Cluster, opts...) })
 		},
 	})
 }
@@ -73,21 +73,21 @@ func TestRealTransactSessionFollowsAMovedGroupCoordinator(t *testing.T) {
 	in, out := c.Topic(t, kafkatest.TopicConfig{}), c.Topic(t, kafkatest.TopicConfig{})
 	leaders := []int32{c.Partition(t, in, 0).Leader, c.Partition(t, out, 0).Leader}
 	moved := c.Local().Node(slices.IndexFunc([]int32{1, 2, 3}, func(id int32) bool { return !slices.Contains(leaders, id) }))
-	e := &etl{t: t, cluster: c, in: in, out: out, group: nameCoordinatedBy(t, moved.ID(), c.Admin().FindGroupCoordinators)}
-	e.start(kgo.TransactionalID(nameCoordinatedBy(t, leaders[1], c.Admin().FindTxnCoordinators)))
+	e := &ETL{T: t, Cluster: c, In: in, Out: out, Group: NameCoordinatedBy(t, moved.ID(), c.Admin().FindGroupCoordinators)}
+	e.Start(kgo.TransactionalID(NameCoordinatedBy(t, leaders[1], c.Admin().FindTxnCoordinators)))
 	c.Produce(t, in, 0, kafkatest.Values("a", "b", "c"))
-	e.copy("a")
-	e.commit()
+	e.Copy("a")
+	e.RequireCommit()
 
 	require.NoError(t, moved.Stop(t.Context()))
 	require.NoError(t, moved.Move())
 	require.NoError(t, moved.Start(t.Context()))
 	restarted := time.Now()
-	e.copy("b")
-	e.commit() // without the new address, the retries end in an abort
+	e.Copy("b")
+	e.RequireCommit() // without the new address, the retries end in an abort
 	t.Logf("committed %v after the restart", time.Since(restarted))
-	e.read("c")
-	e.commit()
+	e.Read("c")
+	e.RequireCommit()
 }
 
 // txnRequests records the transactional requests on a link as "name vN".
@@ -139,31 +139,31 @@ func TestRealTransactSessionFollowsARaisedTransactionVersion(t *testing.T) {
 	t.Parallel()
 	kafkatest.EachVirtual(t, kafkatest.Config{Private: true, Version: "4.4.0"}, func(t *testing.T, c *kafkatest.Cluster) {
 		setTransactionVersion(t, c, 1)
-		withOutput, without := newETL(t, c, kgo.AutoCommitInterval(time.Hour)), newETL(t, c, kgo.AutoCommitInterval(time.Hour))
-		steps := map[*etl]func(string){withOutput: withOutput.copy, without: without.read}
+		withOutput, without := NewETL(t, c, kgo.AutoCommitInterval(time.Hour)), NewETL(t, c, kgo.AutoCommitInterval(time.Hour))
+		steps := map[*ETL]func(string){withOutput: withOutput.Copy, without: without.Read}
 		var requests txnRequests
 		for e, step := range steps {
-			e.link.SetRule(requests.record)
+			e.Link.SetRule(requests.record)
 			step("a")
-			e.commit()
+			e.RequireCommit()
 			require.Equal(t, []string{"AddOffsetsToTxn v4", "EndTxn v4"}, requests.take())
 		}
 
 		setTransactionVersion(t, c, 2)
 		for e, step := range steps {
-			e.link.Lose(1, kmsg.Metadata) // kgo learns of the feature on a new connection
+			e.Link.Lose(1, kmsg.Metadata) // kgo learns of the feature on a new connection
 			_, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), e.Client().Kgo())
 			require.NoError(t, err)
-			e.link.SetRule(requests.record)
+			e.Link.SetRule(requests.record)
 			step("b")
-			e.commit()
+			e.RequireCommit()
 			if sent := requests.take(); e == withOutput {
 				require.Equal(t, []string{"EndTxn v5"}, sent)
 			}
 			step("c")
-			e.commit()
+			e.RequireCommit()
 			require.Equal(t, []string{"EndTxn v5"}, requests.take())
 		}
-		withOutput.requireOutput("abc")
+		withOutput.RequireOutput("abc")
 	})
 }

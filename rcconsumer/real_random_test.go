@@ -113,13 +113,13 @@ func TestRealRandomLoadMatchesExpectedLog(t *testing.T) {
 	load.run(t, seed, transactional, nonTransactional)
 	t.Cleanup(load.stop) // in case the test fails early
 
-	live := newCollector(newConsumer(t, l.c, kgo.ConsumeTopics(l.topic)))
-	small := newCollector(newConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.FetchMaxPartitionBytes(20_000), rcconsumer.BufferBytes(100_000)))
+	live := NewCollector(NewConsumer(t, l.c, kgo.ConsumeTopics(l.topic)))
+	small := NewCollector(NewConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.FetchMaxPartitionBytes(20_000), rcconsumer.BufferBytes(100_000)))
 	started := time.Now()
 	for time.Since(started) < *randomFor { // both read while the log is being written
-		_ = live.poll(t.Context(), t, 0)
-		_ = small.poll(t.Context(), t, 100)
-		require.Empty(t, append(live.errs, small.errs...))
+		_ = live.Poll(t.Context(), t, 0)
+		_ = small.Poll(t.Context(), t, 100)
+		require.Empty(t, append(live.Errors, small.Errors...))
 	}
 	load.stop()
 	took := time.Since(started)
@@ -134,12 +134,12 @@ func TestRealRandomLoadMatchesExpectedLog(t *testing.T) {
 	for p := range int32(partitions) {
 		end := l.end(p)
 		want := l.visible(p, false, 0, end)
-		require.Equal(t, want, live.records[l.topic][p], "partition %d, live consumer", p)
-		require.Equal(t, want, small.records[l.topic][p], "partition %d, consumer with a small buffer", p)
+		require.Equal(t, want, live.Records[l.topic][p], "partition %d, live consumer", p)
+		require.Equal(t, want, small.Records[l.topic][p], "partition %d, consumer with a small buffer", p)
 		require.Equal(t, want, l.kgoRead(t, p, 0, want[len(want)-1].Offset, kgo.ReadCommitted()), "partition %d, kgo", p)
 		allRecords := l.visible(p, true, 0, end)
 		require.Equal(t, allRecords, l.read(t, p, 0, end, rcconsumer.ReadUncommitted()), "partition %d at read_uncommitted", p)
-		s := live.c.Stats()[l.topic][p]
+		s := live.Consumer.Stats()[l.topic][p]
 		require.EqualValues(t, len(want), s.DeliveredRecords)
 		require.EqualValues(t, len(allRecords)-len(want), s.AbortedRecords)
 		require.Zero(t, s.Anomalies)

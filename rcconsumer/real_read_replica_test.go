@@ -78,9 +78,9 @@ func TestRealFetchFromFollowerInRack(t *testing.T) {
 	cluster := kafkatest.Real(t, kafkatest.Config{Nodes: 3, Racks: []string{"a", "b", "c"}, Control: true, Private: true})
 	sameRack := cluster.Local().Node(1) // leads a third of the partitions
 	var traffic brokerTraffic
-	consumeDuringFault(t, cluster, func(t *testing.T, l *expectedLog, col *collector) {
+	consumeDuringFault(t, cluster, func(t *testing.T, l *expectedLog, col *Collector) {
 		traffic.reset()
-		col.pollUntil(t, "records from the same-rack broker", func() bool { from, _ := traffic.recordsFrom(sameRack.ID()); return from > 500 })
+		col.PollUntil(t, "records from the same-rack broker", func() bool { from, _ := traffic.recordsFrom(sameRack.ID()); return from > 500 })
 		bytes, records := traffic.reset()
 		t.Logf("all brokers up: bytes %v, records %v by broker", bytes, records)
 		require.Greater(t, records[sameRack.ID()], 9*(records[1]+records[3]), "over 90 percent of the records must come from the same rack")
@@ -93,20 +93,20 @@ func TestRealFetchFromFollowerInRack(t *testing.T) {
 		require.NoError(t, sameRack.Kill())
 		killed := time.Now()
 		traffic.reset()
-		before := col.total()
-		col.pollUntil(t, "records from the leaders", func() bool { _, others := traffic.recordsFrom(sameRack.ID()); return others > 100 })
+		before := col.Total()
+		col.PollUntil(t, "records from the leaders", func() bool { _, others := traffic.recordsFrom(sameRack.ID()); return others > 100 })
 		var respondedAt time.Time
 		traffic.locked(func() { respondedAt = traffic.first[leader] })
 		t.Logf("broker %d responded %v after the follower was killed", leader, respondedAt.Sub(killed))
 		require.WithinRange(t, respondedAt, killed, killed.Add(5*time.Second))
-		t.Logf("100 records from the leaders %v after the follower was killed, %d read", time.Since(killed), col.total()-before)
+		t.Logf("100 records from the leaders %v after the follower was killed, %d read", time.Since(killed), col.Total()-before)
 		require.NoError(t, sameRack.Start(t.Context()))
 		for p := range int32(loadedPartitions + 1) {
 			l.c.WaitISR(t, l.topic, p, 1, 2, 3)
 		}
 		traffic.reset()
 		started := time.Now()
-		col.pollUntil(t, fmt.Sprintf("records from restarted broker %d", sameRack.ID()), func() bool { from, _ := traffic.recordsFrom(sameRack.ID()); return from > 300 })
+		col.PollUntil(t, fmt.Sprintf("records from restarted broker %d", sameRack.ID()), func() bool { from, _ := traffic.recordsFrom(sameRack.ID()); return from > 300 })
 		bytes, records = traffic.reset()
 		t.Logf("%v after the restart: bytes %v, records %v by broker", time.Since(started), bytes, records)
 	}, kgo.Rack("b"), kgo.WithHooks(&traffic))

@@ -68,10 +68,10 @@ func formatPollErrors(fs kgo.Fetches, topic string) (all []string) {
 }
 
 // countPollErrors polls for deniedWindow and tallies the formatted errors.
-func countPollErrors(p poller, topic string) map[string]int {
+func countPollErrors(p Poller, topic string) map[string]int {
 	counts := make(map[string]int)
 	for deadline := time.Now().Add(deniedWindow); time.Now().Before(deadline); {
-		for _, text := range formatPollErrors(poll(p, time.Until(deadline)), topic) {
+		for _, text := range formatPollErrors(Poll(p, time.Until(deadline)), topic) {
 			counts[text]++
 		}
 	}
@@ -113,9 +113,9 @@ func (m missingACL) check(t *testing.T, c *kafkatest.SecuredCluster, opts []kgo.
 	require.LessOrEqual(t, rec.connections(), 8)
 
 	m.grant(t, c, user, l.topic, group, kadm.OpRead, kadm.OpRead)
-	col := newCollector(consumer)
-	col.pollUntil(t, "the records after the grant", func() bool { pos, ok := consumer.Position(l.topic, 0); return ok && pos.Next >= end })
-	require.Equal(t, l.visible(0, false, 0, end), col.records[l.topic][0])
+	col := NewCollector(consumer)
+	col.PollUntil(t, "the records after the grant", func() bool { pos, ok := consumer.Position(l.topic, 0); return ok && pos.Next >= end })
+	require.Equal(t, l.visible(0, false, 0, end), col.Records[l.topic][0])
 	rec.requireNoSecrets(t, []string{user.Password}, fmt.Sprint(pollErrs))
 }
 
@@ -132,7 +132,7 @@ func (m missingACL) grant(t *testing.T, c *kafkatest.SecuredCluster, u kafkatest
 
 func (m missingACL) consumeOpts(group, topic string) []kgo.Opt {
 	if !m.grouped {
-		return []kgo.Opt{consumeFrom(topic, 0, exactly(0))}
+		return []kgo.Opt{consumeFrom(topic, 0, Exactly(0))}
 	}
 	return []kgo.Opt{kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic)}
 }
@@ -171,34 +171,34 @@ func (r revocation) check(t *testing.T, c *kafkatest.SecuredCluster, opts []kgo.
 	if r.grouped {
 		opts = append(opts, kgo.ConsumerGroup(group), kgo.ConsumeTopics(l.topic), kgo.DisableAutoCommit(), kgo.HeartbeatInterval(500*time.Millisecond))
 	} else {
-		opts = append(opts, consumeFrom(l.topic, 0, exactly(0)))
+		opts = append(opts, consumeFrom(l.topic, 0, Exactly(0)))
 	}
 	consumer, rec := newRecordedConsumer(t, c, opts...)
-	col, w := newCollector(consumer), l.writer(t, "w", kafkatest.ProducerConfig{})
+	col, w := NewCollector(consumer), l.writer(t, "w", kafkatest.ProducerConfig{})
 	writeTxnPairs(t, w, 5, 0)
-	col.pollTo(t, l.topic, 0, l.waitStable(t, 0))
+	col.PollTo(t, l.topic, 0, l.waitStable(t, 0))
 	if r.grouped {
 		require.NoError(t, consumer.CommitUncommittedOffsets(t.Context()))
 	}
 
 	c.Revoke(t, user.Name, r.acl(l.topic, group))
-	col.pollUntil(t, "the error", func() bool { return len(col.errs) > 0 })
+	col.PollUntil(t, "the error", func() bool { return len(col.Errors) > 0 })
 	writeTxnPairs(t, w, 5, 0) // only after the error, because uncommitted records would be redelivered, as in kgo
 	before := rec.sent()
-	col.pollFor(t, time.Second)
-	col.pollFor(t, 2*time.Second)
-	for _, err := range col.errs {
+	col.PollFor(t, time.Second)
+	col.PollFor(t, 2*time.Second)
+	for _, err := range col.Errors {
 		require.ErrorIs(t, err, r.wantErr)
 		var session *kgo.ErrGroupSession
 		require.Equal(t, errors.Is(r.wantErr, kerr.GroupAuthorizationFailed), errors.As(err, &session))
 	}
-	t.Logf("%d requests in 3 s without the ACL: %s; %d errors, the first: %v", rec.sent()-before, rec.requestSummary(), len(col.errs), col.errs[0])
+	t.Logf("%d requests in 3 s without the ACL: %s; %d errors, the first: %v", rec.sent()-before, rec.requestSummary(), len(col.Errors), col.Errors[0])
 	require.LessOrEqual(t, rec.sent()-before, 3*maxDeniedRequestRate)
 
 	c.Grant(t, user.Name, r.acl(l.topic, group))
 	writeTxnPairs(t, w, 1, 0)
 	end := l.waitStable(t, 0)
-	col.pollUntil(t, "the remaining records", func() bool { pos, ok := consumer.Position(l.topic, 0); return ok && pos.Next >= end })
-	require.Equal(t, l.visible(0, false, 0, end), col.records[l.topic][0], "no record may be lost or duplicated")
-	rec.requireNoSecrets(t, []string{user.Password}, fmt.Sprint(col.errs))
+	col.PollUntil(t, "the remaining records", func() bool { pos, ok := consumer.Position(l.topic, 0); return ok && pos.Next >= end })
+	require.Equal(t, l.visible(0, false, 0, end), col.Records[l.topic][0], "no record may be lost or duplicated")
+	rec.requireNoSecrets(t, []string{user.Password}, fmt.Sprint(col.Errors))
 }

@@ -40,17 +40,17 @@ func TestRealConsumeWithEachAuthMethod(t *testing.T) {
 			if auth.principal != "" {
 				c.Grant(t, auth.principal, kafkatest.OnTopic(kadm.OpRead, l.topic), kafkatest.OnGroup(kadm.OpRead, group))
 			}
-			direct, rec := newRecordedConsumer(t, c, append(auth.opts, consumeFrom(l.topic, 0, exactly(0)))...)
+			direct, rec := newRecordedConsumer(t, c, append(auth.opts, consumeFrom(l.topic, 0, Exactly(0)))...)
 			require.NoError(t, direct.Ping(t.Context()))
-			require.Equal(t, want, newCollector(direct).pollTo(t, l.topic, 0, end))
+			require.Equal(t, want, NewCollector(direct).PollTo(t, l.topic, 0, end))
 			require.Zero(t, direct.Stats()[l.topic][0].Anomalies)
 			rec.requireNoSecrets(t, auth.secrets)
 
-			reusing, _ := newRecordedConsumer(t, c, append(auth.opts, consumeFrom(l.topic, 0, exactly(0)), rcconsumer.ReuseRecords())...)
-			require.Equal(t, want, newCollector(reusing).pollTo(t, l.topic, 0, end))
+			reusing, _ := newRecordedConsumer(t, c, append(auth.opts, consumeFrom(l.topic, 0, Exactly(0)), rcconsumer.ReuseRecords())...)
+			require.Equal(t, want, NewCollector(reusing).PollTo(t, l.topic, 0, end))
 
 			member, rec := newRecordedConsumer(t, c, append(auth.opts, kgo.ConsumerGroup(group), kgo.ConsumeTopics(l.topic), kgo.DisableAutoCommit())...)
-			require.Equal(t, want, newCollector(member).pollTo(t, l.topic, 0, end))
+			require.Equal(t, want, NewCollector(member).PollTo(t, l.topic, 0, end))
 			require.NoError(t, member.CommitUncommittedOffsets(t.Context()))
 			waitForGroupCommits(t, l, []string{group}, end)
 			rec.requireNoSecrets(t, auth.secrets)
@@ -136,7 +136,7 @@ const (
 // direct checks that a direct consumer keeps retrying, and that polls, Ping and
 // OnFetchError report the error.
 func (r badLogin) direct(t *testing.T, c *kafkatest.SecuredCluster, topic string, secrets []string) {
-	consumer, rec := newRecordedConsumer(t, c, append(r.opts, consumeFrom(topic, 0, exactly(0)))...)
+	consumer, rec := newRecordedConsumer(t, c, append(r.opts, consumeFrom(topic, 0, Exactly(0)))...)
 	pollErrs := countPollErrors(consumer, topic)
 	require.LessOrEqual(t, rec.connections(), maxDials)
 	r.checkPolls(t, consumer, pollErrs)
@@ -150,7 +150,7 @@ func (r badLogin) direct(t *testing.T, c *kafkatest.SecuredCluster, topic string
 	t.Logf("%d connections in %v; %v", rec.connections(), deniedWindow, err)
 }
 
-// inGroup checks a group member. kgo does not join without metadata, so the
+// InGroup checks a group member. kgo does not join without metadata, so the
 // error must come from the consumer's Metadata request.
 func (r badLogin) inGroup(t *testing.T, c *kafkatest.SecuredCluster, topic string, secrets []string) {
 	join := append(r.opts, kgo.ConsumerGroup(kafkatest.Name(t)), kgo.ConsumeTopics(topic))
@@ -169,13 +169,13 @@ func (r badLogin) inGroup(t *testing.T, c *kafkatest.SecuredCluster, topic strin
 }
 
 // checkPolls verifies the errors that polls have returned, or waits for the first.
-func (r badLogin) checkPolls(t *testing.T, c poller, pollErrs map[string]int) {
+func (r badLogin) checkPolls(t *testing.T, c Poller, pollErrs map[string]int) {
 	t.Helper()
 	switch {
 	case !r.polled:
 		require.Empty(t, pollErrs)
 	case len(pollErrs) == 0:
-		err := poll(c, testTimeout).Err()
+		err := Poll(c, Timeout).Err()
 		require.True(t, r.is(err), "%v", err)
 	}
 }
@@ -206,23 +206,23 @@ func TestRealSASLReauthentication(t *testing.T) {
 	user, group := c.User(t), kafkatest.Name(t)
 	c.Grant(t, user.Name, kafkatest.OnTopic(kadm.OpRead, l.topic), kafkatest.OnGroup(kadm.OpRead, group))
 	login := listenerOpts(c, kafkatest.Expiring, kgo.SASL(user.SHA512()))
-	direct, directRec := newRecordedConsumer(t, c, append(login, consumeFrom(l.topic, 0, exactly(0)))...)
+	direct, directRec := newRecordedConsumer(t, c, append(login, consumeFrom(l.topic, 0, Exactly(0)))...)
 	var callbacks rebalances
 	join := append(callbacks.opts(), kgo.ConsumerGroup(group), kgo.ConsumeTopics(l.topic), kgo.AutoCommitInterval(100*time.Millisecond))
 	member, memberRec := newRecordedConsumer(t, c, append(join, login...)...)
 
-	w, directCol, groupCol := l.writer(t, "w", kafkatest.ProducerConfig{}), newCollector(direct), newCollector(member)
+	w, directCol, groupCol := l.writer(t, "w", kafkatest.ProducerConfig{}), NewCollector(direct), NewCollector(member)
 	for deadline := time.Now().Add(5 * kafkatest.SessionLifetime); time.Now().Before(deadline); {
 		w.writeTxn(t, 0, commit, 20)
 		w.writeTxn(t, 0, abort, 10)
-		directCol.pollFor(t, 20*time.Millisecond)
-		groupCol.pollFor(t, 20*time.Millisecond)
+		directCol.PollFor(t, 20*time.Millisecond)
+		groupCol.PollFor(t, 20*time.Millisecond)
 	}
 	end := l.waitStable(t, 0)
 	want := l.visible(0, false, 0, end)
-	require.Equal(t, want, directCol.pollTo(t, l.topic, 0, end))
-	require.Equal(t, want, groupCol.pollTo(t, l.topic, 0, end))
-	groupCol.pollFor(t, 100*time.Millisecond) // makes the previous poll's records committable
+	require.Equal(t, want, directCol.PollTo(t, l.topic, 0, end))
+	require.Equal(t, want, groupCol.PollTo(t, l.topic, 0, end))
+	groupCol.PollFor(t, 100*time.Millisecond) // makes the previous poll's records committable
 	waitForGroupCommits(t, l, []string{group}, end)
 
 	require.EqualValues(t, []int32{1, 0, 0}, []int32{callbacks.assigned.Load(), callbacks.revoked.Load(), callbacks.lost.Load()}, "re-authentication must not cause a rebalance")
@@ -260,33 +260,33 @@ func TestRealConsumerResumesAfterLockout(t *testing.T) {
 func testDirectLockout(t *testing.T, c *kafkatest.SecuredCluster, deny func(*testing.T, kafkatest.User)) {
 	l, user := newExpectedLog(t, c.Cluster, kafkatest.TopicConfig{}), c.User(t)
 	c.Grant(t, user.Name, kafkatest.OnTopic(kadm.OpRead, l.topic))
-	consumer, rec := newRecordedConsumer(t, c, append(listenerOpts(c, kafkatest.Expiring, kgo.SASL(user.SHA256())), consumeFrom(l.topic, 0, exactly(0)))...)
-	col, w := newCollector(consumer), l.writer(t, "w", kafkatest.ProducerConfig{})
+	consumer, rec := newRecordedConsumer(t, c, append(listenerOpts(c, kafkatest.Expiring, kgo.SASL(user.SHA256())), consumeFrom(l.topic, 0, Exactly(0)))...)
+	col, w := NewCollector(consumer), l.writer(t, "w", kafkatest.ProducerConfig{})
 	writeTxnPairs(t, w, 3, 0)
-	col.pollTo(t, l.topic, 0, l.waitStable(t, 0))
+	col.PollTo(t, l.topic, 0, l.waitStable(t, 0))
 
 	deny(t, user)
 	for deadline := time.Now().Add(2 * kafkatest.SessionLifetime); time.Now().Before(deadline); { // until the SASL session has expired
 		writeTxnPairs(t, w, 1, 0)
-		col.pollFor(t, 100*time.Millisecond)
+		col.PollFor(t, 100*time.Millisecond)
 	}
 	require.True(t, rec.sawError(isA(kerr.SaslAuthenticationFailed)), "%v", rec.failures())
-	before, records := rec.connections(), col.total()
-	col.pollFor(t, 3*time.Second)
-	require.Equal(t, records, col.total())
+	before, records := rec.connections(), col.Total()
+	col.PollFor(t, 3*time.Second)
+	require.Equal(t, records, col.Total())
 	t.Logf("denied: %d connections in 3 s", rec.connections()-before)
 	require.LessOrEqual(t, rec.connections()-before, 12)
 
 	c.SetPassword(t, user)
 	writeTxnPairs(t, w, 1, 0)
 	end := l.waitStable(t, 0)
-	col.pollUntil(t, "the remaining records", func() bool { pos, ok := consumer.Position(l.topic, 0); return ok && pos.Next >= end })
-	require.Equal(t, l.visible(0, false, 0, end), col.records[l.topic][0], "no record may be lost or duplicated")
-	require.NotEmpty(t, col.errs)
-	for _, err := range col.errs {
+	col.PollUntil(t, "the remaining records", func() bool { pos, ok := consumer.Position(l.topic, 0); return ok && pos.Next >= end })
+	require.Equal(t, l.visible(0, false, 0, end), col.Records[l.topic][0], "no record may be lost or duplicated")
+	require.NotEmpty(t, col.Errors)
+	for _, err := range col.Errors {
 		require.ErrorIs(t, err, kerr.SaslAuthenticationFailed)
 	}
-	rec.requireNoSecrets(t, []string{user.Password}, fmt.Sprint(col.errs))
+	rec.requireNoSecrets(t, []string{user.Password}, fmt.Sprint(col.Errors))
 }
 
 func testGroupLockout(t *testing.T, c *kafkatest.SecuredCluster, deny func(*testing.T, kafkatest.User)) {
@@ -295,26 +295,26 @@ func testGroupLockout(t *testing.T, c *kafkatest.SecuredCluster, deny func(*test
 	join := append(listenerOpts(c, kafkatest.Expiring, kgo.SASL(user.SHA256())), kgo.ConsumerGroup(group), kgo.ConsumeTopics(l.topic),
 		kgo.DisableAutoCommit(), kgo.HeartbeatInterval(500*time.Millisecond))
 	consumer, rec := newRecordedConsumer(t, c, join...)
-	col, w := newCollector(consumer), l.writer(t, "w", kafkatest.ProducerConfig{})
+	col, w := NewCollector(consumer), l.writer(t, "w", kafkatest.ProducerConfig{})
 	writeTxnPairs(t, w, 3, 0)
-	col.pollTo(t, l.topic, 0, l.waitStable(t, 0))
+	col.PollTo(t, l.topic, 0, l.waitStable(t, 0))
 	require.NoError(t, consumer.CommitUncommittedOffsets(t.Context()))
 
 	deny(t, user)
 	var session *kgo.ErrGroupSession
-	col.pollUntil(t, "a group session error", func() bool { return errors.As(errors.Join(col.errs...), &session) })
+	col.PollUntil(t, "a group session error", func() bool { return errors.As(errors.Join(col.Errors...), &session) })
 	require.ErrorIs(t, session, kerr.SaslAuthenticationFailed)
 	writeTxnPairs(t, w, 1, 0)
 	before := rec.connections()
-	col.pollFor(t, 3*time.Second)
-	t.Logf("denied: %d connections in 3 s, errors %v", rec.connections()-before, col.errs)
+	col.PollFor(t, 3*time.Second)
+	t.Logf("denied: %d connections in 3 s, errors %v", rec.connections()-before, col.Errors)
 	require.LessOrEqual(t, rec.connections()-before, 12)
 	require.Empty(t, consumer.Positions(), "the member must lose its partitions")
 
 	c.SetPassword(t, user)
 	writeTxnPairs(t, w, 1, 0)
 	end := l.waitStable(t, 0)
-	col.pollUntil(t, "the remaining records", func() bool { pos, ok := consumer.Position(l.topic, 0); return ok && pos.Next >= end })
-	require.Equal(t, l.visible(0, false, 0, end), col.records[l.topic][0], "no record may be lost, and no committed record redelivered")
+	col.PollUntil(t, "the remaining records", func() bool { pos, ok := consumer.Position(l.topic, 0); return ok && pos.Next >= end })
+	require.Equal(t, l.visible(0, false, 0, end), col.Records[l.topic][0], "no record may be lost, and no committed record redelivered")
 	rec.requireNoSecrets(t, []string{user.Password})
 }

@@ -216,5 +216,5 @@ func addConsumerTests(
 func newRecordedConsumer(t *testing.T, c *kafkatest.SecuredCluster, opts ...kgo.Opt) (*rcconsumer.Consumer, *clientRecorder) {
 	t.Helper()
 	r := newClientRecorder()
-	return newConsumer(t, c.Cluster, append(r.opts(), opts...)...), r
+	return NewConsumer(t, c.Cluster, append(r.opts(), opts...)...), r
 }

@@ -53,11 +53,11 @@ func TestRealConsumeFromEveryOffset(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			c := newConsumer(t, l.c, append(test.opts, consumeFrom(l.topic, 0, exactly(end)), kgo.FetchMaxWait(10*time.Millisecond))...)
-			newCollector(c).pollTo(t, l.topic, 0, end)
+			c := NewConsumer(t, l.c, append(test.opts, consumeFrom(l.topic, 0, Exactly(end)), kgo.FetchMaxWait(10*time.Millisecond))...)
+			NewCollector(c).PollTo(t, l.topic, 0, end)
 			for start := range end {
 				c.SetOffsets(map[string]map[int32]kgo.EpochOffset{l.topic: {0: {Offset: start, Epoch: -1}}})
-				require.Equal(t, l.visible(0, test.uncommitted, start, end), newCollector(c).pollTo(t, l.topic, 0, end), "from %d", start)
+				require.Equal(t, l.visible(0, test.uncommitted, start, end), NewCollector(c).PollTo(t, l.topic, 0, end), "from %d", start)
 			}
 			for start := int64(0); start <= end; start += 50 { // with a new consumer instead of a seek
 				require.Equal(t, l.visible(0, test.uncommitted, start, end), l.read(t, 0, start, end, test.opts...), "from %d", start)
@@ -105,7 +105,7 @@ func TestRealStartOffsetsAreBoundedByLSO(t *testing.T) {
 		{"timestamp of the second record", kgo.NewOffset().AfterMilli(early + 1), 1},
 		{"timestamp in the open transaction", kgo.NewOffset().AfterMilli(middle), 5},
 		{"timestamp after the last record", kgo.NewOffset().AfterMilli(late + time.Hour.Milliseconds()), 5},
-		{"exactly the last stable offset", exactly(5), 5},
+		{"exactly the last stable offset", Exactly(5), 5},
 	}
 	for _, test := range tests {
 		for _, f := range []txnOutcome{commit, abort} {
@@ -113,17 +113,17 @@ func TestRealStartOffsetsAreBoundedByLSO(t *testing.T) {
 				t.Parallel()
 				l := newExpectedLog(t, cluster, kafkatest.TopicConfig{})
 				w := writeOpenTxnLog(t, l, f)
-				c := newConsumer(t, cluster, consumeFrom(l.topic, 0, test.start), kgo.FetchMaxWait(100*time.Millisecond))
-				col := newCollector(c)
-				col.pollUntil(t, "the start offset", func() bool {
+				c := NewConsumer(t, cluster, consumeFrom(l.topic, 0, test.start), kgo.FetchMaxWait(100*time.Millisecond))
+				col := NewCollector(c)
+				col.PollUntil(t, "the start offset", func() bool {
 					pos, ok := c.Position(l.topic, 0)
 					return ok && pos.CaughtUp()
 				})
-				require.Equal(t, l.visible(0, false, test.next, 5), col.records[l.topic][0])
+				require.Equal(t, l.visible(0, false, test.next, 5), col.Records[l.topic][0])
 				w.end(t)
 				end := l.waitStable(t, 0)
 				want := l.visible(0, false, test.next, end)
-				require.Equal(t, want, col.pollTo(t, l.topic, 0, end))
+				require.Equal(t, want, col.PollTo(t, l.topic, 0, end))
 				require.Equal(t, l.kgoRead(t, 0, test.next, want[len(want)-1].Offset, kgo.ReadCommitted()), want)
 			})
 		}
@@ -134,18 +134,18 @@ func TestRealReadUncommittedReachesTheHighWatermark(t *testing.T) {
 	t.Parallel() // twmb/franz-go#758: read_uncommitted must not filter aborted transactions
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := writeOpenTxnLog(t, l, abort)
-	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(0)), rcconsumer.ReadUncommitted())
-	col := newCollector(c)
-	require.Equal(t, l.visible(0, true, 0, 12), col.pollTo(t, l.topic, 0, 12))
+	c := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(0)), rcconsumer.ReadUncommitted())
+	col := NewCollector(c)
+	require.Equal(t, l.visible(0, true, 0, 12), col.PollTo(t, l.topic, 0, 12))
 	pos, _ := c.Position(l.topic, 0)
 	require.True(t, pos.CaughtUp())
 	w.end(t)
 	l.nonTxnWriter(t, "later").batch(t, 0, 1)
 	end := l.waitStable(t, 0)
-	require.Equal(t, l.visible(0, true, 0, end), col.pollTo(t, l.topic, 0, end))
+	require.Equal(t, l.visible(0, true, 0, end), col.PollTo(t, l.topic, 0, end))
 
-	late := newConsumer(t, l.c, consumeFrom(l.topic, 0, kgo.NewOffset().AtEnd()), rcconsumer.ReadUncommitted())
-	newCollector(late).pollUntil(t, "the consumer to catch up", func() bool { pos, _ := late.Position(l.topic, 0); return pos.Next == end })
+	late := NewConsumer(t, l.c, consumeFrom(l.topic, 0, kgo.NewOffset().AtEnd()), rcconsumer.ReadUncommitted())
+	NewCollector(late).PollUntil(t, "the consumer to catch up", func() bool { pos, _ := late.Position(l.topic, 0); return pos.Next == end })
 }
 
 func TestRealStartAboveLSODoesNotBusyLoop(t *testing.T) {
@@ -153,14 +153,14 @@ func TestRealStartAboveLSODoesNotBusyLoop(t *testing.T) {
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := writeOpenTxnLog(t, l, commit)
 	var sent requestCounter
-	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(7)), kgo.WithHooks(&sent))
-	col := newCollector(c)
-	col.pollUntil(t, "the end offsets", func() bool {
+	c := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(7)), kgo.WithHooks(&sent))
+	col := NewCollector(c)
+	col.PollUntil(t, "the end offsets", func() bool {
 		pos, ok := c.Position(l.topic, 0)
 		return ok && pos.LastStableOffset >= 0
 	})
 	before := sent.fetches()
-	col.requireNoRecords(t, 2*time.Second)
+	col.RequireNoRecords(t, 2*time.Second)
 	require.LessOrEqual(t, sent.fetches()-before, 12, "fetches in 2 s")
 	pos, _ := c.Position(l.topic, 0)
 	require.EqualValues(t, 7, pos.Next)
@@ -168,7 +168,7 @@ func TestRealStartAboveLSODoesNotBusyLoop(t *testing.T) {
 
 	w.end(t)
 	end := l.waitStable(t, 0)
-	require.Equal(t, l.visible(0, false, 7, end), col.pollTo(t, l.topic, 0, end))
+	require.Equal(t, l.visible(0, false, 7, end), col.PollTo(t, l.topic, 0, end))
 }
 
 func TestRealIdleTopicIsFetchedOncePerMaxWait(t *testing.T) {
@@ -176,9 +176,9 @@ func TestRealIdleTopicIsFetchedOncePerMaxWait(t *testing.T) {
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Partitions: 10})
 	var sent requestCounter
 	var sniffer fetchSniffer
-	c := newConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.FetchMaxWait(400*time.Millisecond), kgo.WithHooks(&sent), sniffer.dialer())
-	col := newCollector(c)
-	col.pollUntil(t, "all partitions to catch up", func() bool {
+	c := NewConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.FetchMaxWait(400*time.Millisecond), kgo.WithHooks(&sent), sniffer.dialer())
+	col := NewCollector(c)
+	col.PollUntil(t, "all partitions to catch up", func() bool {
 		caught := 0
 		for _, pos := range c.Positions()[l.topic] {
 			if pos.CaughtUp() {
@@ -188,13 +188,13 @@ func TestRealIdleTopicIsFetchedOncePerMaxWait(t *testing.T) {
 		return caught == 10
 	})
 	// Partitions that start one by one are followed by a second of short polls.
-	col.pollUntil(t, "a long poll for all partitions", func() bool {
+	col.PollUntil(t, "a long poll for all partitions", func() bool {
 		all := sniffer.seen(t)
-		return len(all) > 0 && all[len(all)-1].MaxWaitMillis == 400 && partitionsIn(all[len(all)-1]) == 10
+		return len(all) > 0 && all[len(all)-1].MaxWaitMillis == 400 && PartitionsIn(all[len(all)-1]) == 10
 	})
 	before := sent.total()
-	col.requireNoRecords(t, 2*time.Second)
+	col.RequireNoRecords(t, 2*time.Second)
 	require.LessOrEqual(t, sent.total()-before, 8, "requests of any kind in 2 s")
 	l.nonTxnWriter(t, "plain").batch(t, 7, 1)
-	require.Equal(t, l.visible(7, false, 0, 1), col.pollTo(t, l.topic, 7, 1))
+	require.Equal(t, l.visible(7, false, 0, 1), col.PollTo(t, l.topic, 7, 1))
 }

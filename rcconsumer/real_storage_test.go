@@ -61,10 +61,10 @@ func TestRealDeleteRecordsInsideAbortedTransaction(t *testing.T) {
 	l.c.DeleteRecords(t, l.topic, 0, logStart)
 
 	l.verify(t, 0, logStart, end)
-	var hook resetHook
-	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(0)), rcconsumer.WithHooks(&hook))
-	require.Equal(t, l.visible(0, false, logStart, end), newCollector(c).pollTo(t, l.topic, 0, end))
-	require.Equal(t, [][2]int64{{0, logStart}}, hook.all())
+	var hook ResetHook
+	c := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(0)), rcconsumer.WithHooks(&hook))
+	require.Equal(t, l.visible(0, false, logStart, end), NewCollector(c).PollTo(t, l.topic, 0, end))
+	require.Equal(t, [][2]int64{{0, logStart}}, hook.All())
 
 	l.c.DeleteRecords(t, l.topic, 0, end-4) // inside a committed batch
 	l.verify(t, 0, end-4, end)
@@ -79,16 +79,16 @@ func TestRealDeleteRecordsResetsToLogStart(t *testing.T) {
 		w.writeTxn(t, 0, abort, 2)
 	}
 	end := l.waitStable(t, 0)
-	var hook resetHook
-	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(0)), rcconsumer.WithHooks(&hook),
+	var hook ResetHook
+	c := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(0)), rcconsumer.WithHooks(&hook),
 		rcconsumer.BufferBytes(1), kgo.FetchMaxPartitionBytes(1))
-	col := newCollector(c)
-	col.pollUntil(t, "some records", func() bool { return col.total() >= 6 })
+	col := NewCollector(c)
+	col.PollUntil(t, "some records", func() bool { return col.Total() >= 6 })
 	const logStart = 100
 	l.c.DeleteRecords(t, l.topic, 0, logStart)
 
-	got := col.pollTo(t, l.topic, 0, end)
-	resets := hook.all()
+	got := col.PollTo(t, l.topic, 0, end)
+	resets := hook.All()
 	require.Len(t, resets, 1)
 	require.EqualValues(t, logStart, resets[0][1])
 	want := append(l.visible(0, false, 0, resets[0][0]), l.visible(0, false, logStart, end)...)
@@ -104,24 +104,24 @@ func TestRealNoResetOffsetFailsOnceAndStops(t *testing.T) {
 	w.batch(t, 0, 10)
 	end := l.waitStable(t, 0)
 	l.c.DeleteRecords(t, l.topic, 0, 10)
-	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(4)), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
-	col := newCollector(c)
-	col.pollUntil(t, "the error", func() bool { return len(col.errs) > 0 })
+	c := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(4)), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
+	col := NewCollector(c)
+	col.PollUntil(t, "the error", func() bool { return len(col.Errors) > 0 })
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	for col.poll(ctx, t, 0) == nil {
+	for col.Poll(ctx, t, 0) == nil {
 		continue
 	}
-	require.Len(t, col.errs, 1, "the error must be returned once")
+	require.Len(t, col.Errors, 1, "the error must be returned once")
 	var outOfRange *rcconsumer.OffsetOutOfRangeError
-	require.ErrorAs(t, col.errs[0], &outOfRange)
-	require.ErrorIs(t, col.errs[0], kerr.OffsetOutOfRange)
+	require.ErrorAs(t, col.Errors[0], &outOfRange)
+	require.ErrorIs(t, col.Errors[0], kerr.OffsetOutOfRange)
 	require.Equal(t, rcconsumer.OffsetOutOfRangeError{Topic: l.topic, Offset: 4, Start: 10, End: end}, *outOfRange)
-	require.Zero(t, col.total())
+	require.Zero(t, col.Total())
 
-	col.errs = nil
+	col.Errors = nil
 	c.SetOffsets(map[string]map[int32]kgo.EpochOffset{l.topic: {0: {Offset: 12, Epoch: -1}}})
-	require.Equal(t, l.visible(0, false, 12, end), col.pollTo(t, l.topic, 0, end))
+	require.Equal(t, l.visible(0, false, 12, end), col.PollTo(t, l.topic, 0, end))
 }
 
 func TestRealCompactedTopicWithAbortedValues(t *testing.T) {
@@ -182,22 +182,22 @@ func TestRealOversizedBatchStopsPartition(t *testing.T) {
 		w.writeTxn(t, 0, commit, 2)
 		end := l.waitStable(t, 0)
 
-		c := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(start)), kgo.MaxDecompressBatchBytes(100_000))
-		col := newCollector(c)
-		col.pollUntil(t, "the error", func() bool { return len(col.errs) > 0 })
-		require.Equal(t, l.visible(0, false, start, big), col.records[l.topic][0], name)
+		c := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(start)), kgo.MaxDecompressBatchBytes(100_000))
+		col := NewCollector(c)
+		col.PollUntil(t, "the error", func() bool { return len(col.Errors) > 0 })
+		require.Equal(t, l.visible(0, false, start, big), col.Records[l.topic][0], name)
 		var batch *rcconsumer.BatchError
-		require.ErrorAs(t, col.errs[0], &batch)
+		require.ErrorAs(t, col.Errors[0], &batch)
 		require.Equal(t, [2]int64{big, big + 1}, [2]int64{batch.BaseOffset, batch.LastOffset})
 		var tooLarge *kgo.ErrDecompressTooLarge
-		require.True(t, errors.As(col.errs[0], &tooLarge))
+		require.True(t, errors.As(col.Errors[0], &tooLarge))
 		pos, _ := c.Position(l.topic, 0)
 		require.Equal(t, big, pos.Next, "the position must not pass the batch")
 
-		col.errs = nil
+		col.Errors = nil
 		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{l.topic: {0: {Offset: batch.LastOffset + 1, Epoch: -1}}})
-		col.pollTo(t, l.topic, 0, end)
-		require.Equal(t, append(l.visible(0, false, start, big), l.visible(0, false, big+2, end)...), col.records[l.topic][0])
+		col.PollTo(t, l.topic, 0, end)
+		require.Equal(t, append(l.visible(0, false, start, big), l.visible(0, false, big+2, end)...), col.Records[l.topic][0])
 		c.Close()
 	}
 }
@@ -209,12 +209,12 @@ func TestRealTieredTopicIsNotCaughtUpEarly(t *testing.T) {
 	cluster := kafkatest.Tiered(t)
 	tiered, want := cluster.TieredTopic(t, 3, 12)
 	require.NoError(t, cluster.Local().SetRemoteReadDelay(tiered, kafkatest.SlowRemoteRead))
-	c := newConsumer(t, cluster, kgo.ConsumeTopics(tiered))
+	c := NewConsumer(t, cluster, kgo.ConsumeTopics(tiered))
 
 	delivered := make(map[int32][]int64)
 	pollOnce := func() (caughtUp int) {
-		fetches := poll(c, 100*time.Millisecond)
-		if !timedOut(fetches) {
+		fetches := Poll(c, 100*time.Millisecond)
+		if !TimedOut(fetches) {
 			require.NoError(t, fetches.Err())
 		}
 		fetches.EachRecord(func(r *kgo.Record) { delivered[r.Partition] = append(delivered[r.Partition], r.Offset) })

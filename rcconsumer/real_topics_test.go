@@ -51,10 +51,10 @@ func TestRealRecreatedTopicIsReadFromItsStart(t *testing.T) {
 	createTopic(t, cluster, topic, 1)
 	before := expectedLogOf(cluster, topic)
 	before.writer(t, "before", kafkatest.ProducerConfig{}).writeTxn(t, 0, commit, 20)
-	var hook resetHook
-	c := newConsumer(t, cluster, kgo.ConsumeTopics(topic), kgo.MetadataMaxAge(500*time.Millisecond), rcconsumer.WithHooks(&hook))
-	col := newCollector(c)
-	require.Equal(t, before.visible(0, false, 0, 20), col.pollTo(t, topic, 0, before.waitStable(t, 0)))
+	var hook ResetHook
+	c := NewConsumer(t, cluster, kgo.ConsumeTopics(topic), kgo.MetadataMaxAge(500*time.Millisecond), rcconsumer.WithHooks(&hook))
+	col := NewCollector(c)
+	require.Equal(t, before.visible(0, false, 0, 20), col.PollTo(t, topic, 0, before.waitStable(t, 0)))
 
 	deleteTopic(t, cluster, topic)
 	createTopic(t, cluster, topic, 1)
@@ -64,16 +64,16 @@ func TestRealRecreatedTopicIsReadFromItsStart(t *testing.T) {
 	w.writeTxn(t, 0, commit, 3) // the new log is shorter than the position in the old one
 	end := after.waitStable(t, 0)
 
-	fresh := newCollector(c) // offsets restart at 0
-	fresh.pollUntil(t, "the new topic's records", func() bool {
-		for _, err := range fresh.errs { // between deletion and creation
+	fresh := NewCollector(c) // offsets restart at 0
+	fresh.PollUntil(t, "the new topic's records", func() bool {
+		for _, err := range fresh.Errors { // between deletion and creation
 			require.True(t, errors.Is(err, kerr.UnknownTopicID) || errors.Is(err, kerr.UnknownTopicOrPartition), "%v", err)
 		}
 		pos, ok := c.Position(topic, 0)
-		return ok && pos.Next == end && fresh.total() > 0
+		return ok && pos.Next == end && fresh.Total() > 0
 	})
-	require.Equal(t, after.visible(0, false, 0, end), fresh.records[topic][0])
-	require.Equal(t, [][2]int64{{21, 0}}, hook.all())
+	require.Equal(t, after.visible(0, false, 0, end), fresh.Records[topic][0])
+	require.Equal(t, [][2]int64{{21, 0}}, hook.All())
 	after.verify(t, 0, 0, end)
 }
 
@@ -82,19 +82,19 @@ func TestRealRecreatedTopicIsReadFromItsStart(t *testing.T) {
 func TestRealRecreatedTopicIsReadByName(t *testing.T) {
 	t.Parallel()
 	cluster, topic := kafkatest.Real(t, kafkatest.Config{}), kafkatest.Name(t)
-	c := newConsumer(t, cluster, kgo.ConsumeTopics(topic), fetchVersion(12))
+	c := NewConsumer(t, cluster, kgo.ConsumeTopics(topic), fetchVersion(12))
 	for _, value := range []string{"old", "new"} {
-		createTopic(t, cluster, topic, sessionPartitions)
-		for p := range int32(sessionPartitions) {
+		createTopic(t, cluster, topic, SessionPartitions)
+		for p := range int32(SessionPartitions) {
 			cluster.Produce(t, topic, p, kafkatest.Values(value))
 		}
 		seen := make(map[int32]bool)
-		eventually(t, "a record of each partition", func() bool {
-			poll(c, time.Second).EachRecord(func(r *kgo.Record) {
+		Eventually(t, "a record of each partition", func() bool {
+			Poll(c, time.Second).EachRecord(func(r *kgo.Record) {
 				require.Equal(t, value, string(r.Value))
 				seen[r.Partition] = true
 			})
-			return len(seen) == sessionPartitions
+			return len(seen) == SessionPartitions
 		})
 		if value == "old" {
 			deleteTopic(t, cluster, topic)
@@ -107,9 +107,9 @@ func TestRealNewPartitionsAreConsumed(t *testing.T) {
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := l.writer(t, "w", kafkatest.ProducerConfig{})
 	w.writeTxn(t, 0, commit, 3)
-	c := newConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.MetadataMaxAge(300*time.Millisecond))
-	col := newCollector(c)
-	col.pollTo(t, l.topic, 0, l.waitStable(t, 0))
+	c := NewConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.MetadataMaxAge(300*time.Millisecond))
+	col := NewCollector(c)
+	col.PollTo(t, l.topic, 0, l.waitStable(t, 0))
 
 	_, err := l.c.Admin().UpdatePartitions(t.Context(), 4, l.topic)
 	require.NoError(t, err)
@@ -120,7 +120,7 @@ func TestRealNewPartitionsAreConsumed(t *testing.T) {
 	}
 	for p := range int32(4) {
 		end := l.waitStable(t, p)
-		require.Equal(t, l.visible(p, false, 0, end), col.pollTo(t, l.topic, p, end))
+		require.Equal(t, l.visible(p, false, 0, end), col.PollTo(t, l.topic, p, end))
 	}
 }
 
@@ -140,17 +140,17 @@ func TestRealRegexMatchesExistingAndNewTopics(t *testing.T) {
 	}
 	add(".a")
 	add(".not")
-	c := newConsumer(t, cluster, kgo.ConsumeRegex(), kgo.ConsumeTopics("^"+prefix+`\.`), kgo.ConsumeExcludeTopics(`\.not$`),
+	c := NewConsumer(t, cluster, kgo.ConsumeRegex(), kgo.ConsumeTopics("^"+prefix+`\.`), kgo.ConsumeExcludeTopics(`\.not$`),
 		kgo.MetadataMaxAge(300*time.Millisecond))
-	col := newCollector(c)
-	col.pollTo(t, prefix+".a", 0, logs[".a"].end(0))
+	col := NewCollector(c)
+	col.PollTo(t, prefix+".a", 0, logs[".a"].end(0))
 	add(".b")
-	col.pollTo(t, prefix+".b", 0, logs[".b"].end(0))
+	col.PollTo(t, prefix+".b", 0, logs[".b"].end(0))
 	for _, suffix := range []string{".a", ".b"} {
 		l := logs[suffix]
-		require.Equal(t, l.visible(0, false, 0, l.end(0)), col.records[l.topic][0])
+		require.Equal(t, l.visible(0, false, 0, l.end(0)), col.Records[l.topic][0])
 	}
-	require.Len(t, col.records, 2)
+	require.Len(t, col.Records, 2)
 	_, read := c.Position(prefix+".not", 0)
 	require.False(t, read)
 }
@@ -172,12 +172,12 @@ func TestRealPartitionsAreFetchedFairly(t *testing.T) {
 			c.batch(t, p, 10)
 		}
 	}
-	consumer := newConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.FetchMaxBytes(4000), kgo.FetchMaxPartitionBytes(2000),
+	consumer := NewConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.FetchMaxBytes(4000), kgo.FetchMaxPartitionBytes(2000),
 		rcconsumer.BufferBytes(8000))
-	col := newCollector(consumer)
+	col := NewCollector(consumer)
 	started := false
-	col.pollUntil(t, "the end of all partitions", func() bool {
-		require.Empty(t, col.errs)
+	col.PollUntil(t, "the end of all partitions", func() bool {
+		require.Empty(t, col.Errors)
 		done := 0
 		for p := range int32(partitions) {
 			if pos, ok := consumer.Position(l.topic, p); ok && pos.Next == l.end(p) {
@@ -186,12 +186,12 @@ func TestRealPartitionsAreFetchedFairly(t *testing.T) {
 		}
 		if done > 0 && !started {
 			started = true
-			require.Len(t, col.records[l.topic], partitions, "every partition must start before any finishes")
+			require.Len(t, col.Records[l.topic], partitions, "every partition must start before any finishes")
 		}
 		return done == partitions
 	})
 	for p := range int32(partitions) {
-		require.Equal(t, l.visible(p, false, 0, l.waitStable(t, p)), col.records[l.topic][p])
+		require.Equal(t, l.visible(p, false, 0, l.waitStable(t, p)), col.Records[l.topic][p])
 	}
 }
 
@@ -223,29 +223,29 @@ func TestRealPartitionsAreAddedAndRemoved(t *testing.T) {
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Partitions: 3})
 	w := l.writer(t, "w", kafkatest.ProducerConfig{})
 	writeTxnPairs(t, w, 5, 0, 1, 2)
-	c := newConsumer(t, l.c, kgo.MetadataMaxAge(300*time.Millisecond))
-	newCollector(c).requireNoRecords(t, time.Second)
+	c := NewConsumer(t, l.c, kgo.MetadataMaxAge(300*time.Millisecond))
+	NewCollector(c).RequireNoRecords(t, time.Second)
 
-	c.AddConsumePartitions(map[string]map[int32]kgo.Offset{l.topic: {0: exactly(10), 1: kgo.NewOffset().AtStart()}})
-	col := newCollector(c)
+	c.AddConsumePartitions(map[string]map[int32]kgo.Offset{l.topic: {0: Exactly(10), 1: kgo.NewOffset().AtStart()}})
+	col := NewCollector(c)
 	for p, start := range []int64{10, 0} {
 		end := l.waitStable(t, int32(p))
-		require.Equal(t, l.visible(int32(p), false, start, end), col.pollTo(t, l.topic, int32(p), end))
+		require.Equal(t, l.visible(int32(p), false, start, end), col.PollTo(t, l.topic, int32(p), end))
 	}
 
 	c.RemoveConsumePartitions(map[string][]int32{l.topic: {0}})
 	writeTxnPairs(t, w, 2, 0, 1, 2)
 	ends := []int64{l.waitStable(t, 0), l.waitStable(t, 1), l.waitStable(t, 2)}
-	require.Equal(t, l.visible(1, false, 0, ends[1]), col.pollTo(t, l.topic, 1, ends[1]), "the remaining partition must still be consumed")
-	col.requireNoRecords(t, time.Second)
+	require.Equal(t, l.visible(1, false, 0, ends[1]), col.PollTo(t, l.topic, 1, ends[1]), "the remaining partition must still be consumed")
+	col.RequireNoRecords(t, time.Second)
 	_, read := c.Position(l.topic, 0)
 	require.False(t, read)
 
-	c.AddConsumePartitions(map[string]map[int32]kgo.Offset{l.topic: {0: exactly(3), 2: exactly(ends[2] - 8)}})
-	again := newCollector(c)
-	require.Equal(t, l.visible(0, false, 3, ends[0]), again.pollTo(t, l.topic, 0, ends[0]))
-	require.Equal(t, l.visible(2, false, ends[2]-8, ends[2]), again.pollTo(t, l.topic, 2, ends[2]))
-	again.requireNoRecords(t, time.Second)
+	c.AddConsumePartitions(map[string]map[int32]kgo.Offset{l.topic: {0: Exactly(3), 2: Exactly(ends[2] - 8)}})
+	again := NewCollector(c)
+	require.Equal(t, l.visible(0, false, 3, ends[0]), again.PollTo(t, l.topic, 0, ends[0]))
+	require.Equal(t, l.visible(2, false, ends[2]-8, ends[2]), again.PollTo(t, l.topic, 2, ends[2]))
+	again.RequireNoRecords(t, time.Second)
 }
 
 func TestRealAddAndPurgeTopics(t *testing.T) {
@@ -253,40 +253,40 @@ func TestRealAddAndPurgeTopics(t *testing.T) {
 	cluster := kafkatest.Real(t, kafkatest.Config{})
 	first := newExpectedLog(t, cluster, kafkatest.TopicConfig{})
 	writeTxnPairs(t, first.writer(t, "first", kafkatest.ProducerConfig{}), 5, 0)
-	c := newConsumer(t, cluster, kgo.ConsumeTopics(first.topic), kgo.MetadataMaxAge(300*time.Millisecond))
-	col := newCollector(c)
+	c := NewConsumer(t, cluster, kgo.ConsumeTopics(first.topic), kgo.MetadataMaxAge(300*time.Millisecond))
+	col := NewCollector(c)
 	end := first.waitStable(t, 0)
-	require.Equal(t, first.visible(0, false, 0, end), col.pollTo(t, first.topic, 0, end))
+	require.Equal(t, first.visible(0, false, 0, end), col.PollTo(t, first.topic, 0, end))
 
 	later := expectedLogOf(cluster, kafkatest.Name(t))
 	c.AddConsumeTopics(later.topic)
-	col.requireNoRecords(t, time.Second)
+	col.RequireNoRecords(t, time.Second)
 	createTopic(t, cluster, later.topic, 1)
 	w := later.writer(t, "later", kafkatest.ProducerConfig{})
 	writeTxnPairs(t, w, 3, 0)
-	col.pollTo(t, later.topic, 0, later.waitStable(t, 0))
+	col.PollTo(t, later.topic, 0, later.waitStable(t, 0))
 	_, err := cluster.Admin().UpdatePartitions(t.Context(), 2, later.topic)
 	require.NoError(t, err)
 	cluster.WaitLeader(t, later.topic, 1, kafkatest.AnyLeader)
 	writeTxnPairs(t, w, 2, 0, 1)
 	for p := range int32(2) {
 		end := later.waitStable(t, p)
-		require.Equal(t, later.visible(p, false, 0, end), col.pollTo(t, later.topic, p, end))
+		require.Equal(t, later.visible(p, false, 0, end), col.PollTo(t, later.topic, p, end))
 	}
 
 	c.PurgeTopicsFromClient(later.topic, first.topic)
 	require.Empty(t, c.GetConsumeTopics())
 	writeTxnPairs(t, w, 1, 0, 1)
-	col.requireNoRecords(t, time.Second)
+	col.RequireNoRecords(t, time.Second)
 	require.Empty(t, c.Positions())
 
 	c.AddConsumeTopics(later.topic)
-	fresh := newCollector(c)
+	fresh := NewCollector(c)
 	for p := range int32(2) {
 		end := later.waitStable(t, p)
-		require.Equal(t, later.visible(p, false, 0, end), fresh.pollTo(t, later.topic, p, end))
+		require.Equal(t, later.visible(p, false, 0, end), fresh.PollTo(t, later.topic, p, end))
 	}
-	require.Len(t, fresh.records, 1)
+	require.Len(t, fresh.Records, 1)
 }
 
 // kgo users purge and re-add a topic to consume it after recreation. Sources:
@@ -298,10 +298,10 @@ func TestRealPurgeAndAddConsumesRecreatedTopic(t *testing.T) {
 	createTopic(t, cluster, topic, 2)
 	before := expectedLogOf(cluster, topic)
 	writeTxnPairs(t, before.writer(t, "before", kafkatest.ProducerConfig{}), 5, 0, 1)
-	c := newConsumer(t, cluster, kgo.ConsumeTopics(topic))
-	col := newCollector(c)
+	c := NewConsumer(t, cluster, kgo.ConsumeTopics(topic))
+	col := NewCollector(c)
 	for p := range int32(2) {
-		col.pollTo(t, topic, p, before.waitStable(t, p))
+		col.PollTo(t, topic, p, before.waitStable(t, p))
 	}
 	c.PurgeTopicsFromClient(topic)
 	deleteTopic(t, cluster, topic)
@@ -310,9 +310,9 @@ func TestRealPurgeAndAddConsumesRecreatedTopic(t *testing.T) {
 	writeTxnPairs(t, after.writer(t, "after", kafkatest.ProducerConfig{}), 1, 0)
 	end := after.waitStable(t, 0)
 	c.AddConsumeTopics(topic)
-	fresh := newCollector(c)
-	require.Equal(t, after.visible(0, false, 0, end), fresh.pollTo(t, topic, 0, end))
-	fresh.requireNoRecords(t, time.Second)
+	fresh := NewCollector(c)
+	require.Equal(t, after.visible(0, false, 0, end), fresh.PollTo(t, topic, 0, end))
+	fresh.RequireNoRecords(t, time.Second)
 	_, second := c.Position(topic, 1)
 	require.False(t, second)
 }

@@ -73,16 +73,16 @@ func TestRealOpenTransactionBlocksUntilItEnds(t *testing.T) {
 			c.batch(t, 0, 3)
 
 			var sent requestCounter
-			consumer := newConsumer(t, cluster, consumeFrom(l.topic, 0, exactly(0)), kgo.WithHooks(&sent))
-			col := newCollector(consumer)
-			col.pollTo(t, l.topic, 0, 5)
-			col.pollUntil(t, "the high watermark", func() bool {
+			consumer := NewConsumer(t, cluster, consumeFrom(l.topic, 0, Exactly(0)), kgo.WithHooks(&sent))
+			col := NewCollector(consumer)
+			col.PollTo(t, l.topic, 0, 5)
+			col.PollUntil(t, "the high watermark", func() bool {
 				pos, _ := consumer.Position(l.topic, 0)
 				return pos.HighWatermark >= 12
 			})
 			if test.timeout == 0 {
 				before := sent.fetches()
-				col.requireNoRecords(t, time.Second) // an empty response must not move the position (kafka4beam/brod#326)
+				col.RequireNoRecords(t, time.Second) // an empty response must not move the position (kafka4beam/brod#326)
 				require.LessOrEqual(t, sent.fetches()-before, 4, "the consumer must long-poll at the LSO")
 				pos, _ := consumer.Position(l.topic, 0)
 				require.EqualValues(t, 5, pos.Next)
@@ -91,11 +91,11 @@ func TestRealOpenTransactionBlocksUntilItEnds(t *testing.T) {
 				require.True(t, pos.CaughtUp(), "all readable records are consumed")
 				require.Zero(t, pos.ReadableLag())
 			}
-			require.Equal(t, l.visible(0, false, 0, 5), col.records[l.topic][0])
+			require.Equal(t, l.visible(0, false, 0, 5), col.Records[l.topic][0])
 
 			test.release(t, w, id)
 			end := l.waitStable(t, 0)
-			require.Equal(t, l.visible(0, false, 0, end), col.pollTo(t, l.topic, 0, end))
+			require.Equal(t, l.visible(0, false, 0, end), col.PollTo(t, l.topic, 0, end))
 			pos, _ := consumer.Position(l.topic, 0)
 			require.Zero(t, pos.HeldBack())
 			l.verify(t, 0, 0, end)
@@ -153,9 +153,9 @@ func TestRealPositionPassesTrailingMarkers(t *testing.T) {
 		require.Equal(t, l.visible(0, false, start, end), l.read(t, 0, start, end), "from %d", start)
 	}
 
-	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(0)))
-	col := newCollector(c)
-	require.Len(t, col.pollTo(t, l.topic, 0, end), 5)
+	c := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(0)))
+	col := NewCollector(c)
+	require.Len(t, col.PollTo(t, l.topic, 0, end), 5)
 	pos, ok := c.Position(l.topic, 0)
 	require.True(t, ok)
 	require.True(t, pos.CaughtUp())
@@ -178,10 +178,10 @@ func TestRealLSOIsTrackedWithAndWithoutFetching(t *testing.T) {
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := l.writer(t, "w", kafkatest.ProducerConfig{})
 	w.begin(commit).batch(t, 0, 3)
-	reader := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(0)))
-	paused := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(0)), rcconsumer.StableOffsetInterval(500*time.Millisecond))
+	reader := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(0)))
+	paused := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(0)), rcconsumer.StableOffsetInterval(500*time.Millisecond))
 	paused.PauseFetchTopics(l.topic)
-	waiter := newConsumer(t, l.c)
+	waiter := NewConsumer(t, l.c)
 	for name, c := range map[string]*rcconsumer.Consumer{"fetching": reader, "paused": paused} {
 		kafkatest.Wait(t, name, func(context.Context) (string, bool) {
 			p, _ := c.Position(l.topic, 0)
@@ -200,13 +200,13 @@ func TestRealLSOIsTrackedWithAndWithoutFetching(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), kafkatest.Timeout)
 	defer cancel()
-	all := []<-chan error{startWaitStable(waiter, ctx, target), startWaitStable(reader, ctx, target), startWaitStable(paused, ctx, target)}
-	requireStillWaiting(t, all[0], time.Second)
+	all := []<-chan error{StartWaitStable(waiter, ctx, target), StartWaitStable(reader, ctx, target), StartWaitStable(paused, ctx, target)}
+	RequireStillWaiting(t, all[0], time.Second)
 	w.end(t)
 	for _, done := range all {
 		require.NoError(t, <-done)
 	}
-	require.Equal(t, l.visible(0, false, 0, 4), newCollector(reader).pollTo(t, l.topic, 0, 4))
+	require.Equal(t, l.visible(0, false, 0, 4), NewCollector(reader).PollTo(t, l.topic, 0, 4))
 	kafkatest.Wait(t, "the paused consumer", func(context.Context) (string, bool) {
 		p, _ := paused.Position(l.topic, 0)
 		return "the LSO has not advanced", p.ReadableLag() == 4 && p.HeldBack() == 0
@@ -218,9 +218,9 @@ func TestRealLSOIsTrackedWithAndWithoutFetching(t *testing.T) {
 func TestRealDelayedFetchIncludesAbortedTransactions(t *testing.T) {
 	t.Parallel()
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
-	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(0)), kgo.FetchMinBytes(1<<20), kgo.FetchMaxWait(3*time.Second))
-	col := newCollector(c)
-	col.requireNoRecords(t, 500*time.Millisecond) // a Fetch is in flight
+	c := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(0)), kgo.FetchMinBytes(1<<20), kgo.FetchMaxWait(3*time.Second))
+	col := NewCollector(c)
+	col.RequireNoRecords(t, 500*time.Millisecond) // a Fetch is in flight
 	a, b := l.writer(t, "a", kafkatest.ProducerConfig{}), l.writer(t, "b", kafkatest.ProducerConfig{})
 	a.begin(commit).batch(t, 0, 1)
 	b.begin(abort).batch(t, 0, 1)
@@ -229,7 +229,7 @@ func TestRealDelayedFetchIncludesAbortedTransactions(t *testing.T) {
 	b.end(t)
 	a.end(t)
 	end := l.waitStable(t, 0)
-	got := col.pollTo(t, l.topic, 0, end)
+	got := col.PollTo(t, l.topic, 0, end)
 	require.Equal(t, l.visible(0, false, 0, end), got)
 	require.Len(t, got, 2)
 	stats := c.Stats()[l.topic][0]
@@ -254,7 +254,7 @@ func TestRealAtEndDependsOnIsolationLevel(t *testing.T) {
 		"earliest committed":   {kgo.NewOffset().AtStart(), kgo.ReadCommitted(), 0},
 		"earliest uncommitted": {kgo.NewOffset().AtStart(), kgo.ReadUncommitted(), 0},
 	} {
-		c := newConsumer(t, l.c, consumeFrom(l.topic, 0, test.start), kgo.FetchIsolationLevel(test.level))
+		c := NewConsumer(t, l.c, consumeFrom(l.topic, 0, test.start), kgo.FetchIsolationLevel(test.level))
 		kafkatest.Wait(t, name, func(context.Context) (string, bool) {
 			p, _ := c.Position(l.topic, 0)
 			return "the start offset is unknown", p.Next >= 0
@@ -269,11 +269,11 @@ func TestRealRecordsIterator(t *testing.T) {
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	end := writeMixedLog(t, l)
 	want := l.visible(0, false, 0, end)
-	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(0)))
-	var got []logRecord
+	c := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(0)))
+	var got []LogRecord
 	for r, err := range c.Records(t.Context()) {
 		require.NoError(t, err)
-		got = append(got, logRecord{r.Offset, string(r.Value)})
+		got = append(got, LogRecord{r.Offset, string(r.Value)})
 		p, _ := c.Position(l.topic, 0)
 		require.Greater(t, p.Next, r.Offset)
 		if len(got) == len(want) {
@@ -296,14 +296,14 @@ func TestRealPositionShowsHangingTransaction(t *testing.T) {
 	cluster.WaitHW(t, l.topic, 0, 10)
 	cluster.WaitLSO(t, l.topic, 0, 5)
 
-	consumer := newConsumer(t, cluster, consumeFrom(l.topic, 0, exactly(0)))
-	col := newCollector(consumer)
-	col.pollTo(t, l.topic, 0, 5)
-	col.pollUntil(t, "the end offsets", func() bool { pos, _ := consumer.Position(l.topic, 0); return pos.HighWatermark == 10 })
+	consumer := NewConsumer(t, cluster, consumeFrom(l.topic, 0, Exactly(0)))
+	col := NewCollector(consumer)
+	col.PollTo(t, l.topic, 0, 5)
+	col.PollUntil(t, "the end offsets", func() bool { pos, _ := consumer.Position(l.topic, 0); return pos.HighWatermark == 10 })
 	first, _ := consumer.Position(l.topic, 0)
-	col.requireNoRecords(t, time.Second)
+	col.RequireNoRecords(t, time.Second)
 	var pos rcconsumer.Position
-	col.pollUntil(t, "another response", func() bool {
+	col.PollUntil(t, "another response", func() bool {
 		pos, _ = consumer.Position(l.topic, 0)
 		return pos.UpdatedAt.After(first.UpdatedAt)
 	})
@@ -318,6 +318,6 @@ func TestRealPositionShowsHangingTransaction(t *testing.T) {
 	cluster.WriteMarker(t, l.topic, 0, producerID, epoch, false)
 	l.addMarker(0)
 	end := l.waitStable(t, 0)
-	require.Equal(t, l.visible(0, false, 0, end), col.pollTo(t, l.topic, 0, end))
+	require.Equal(t, l.visible(0, false, 0, end), col.PollTo(t, l.topic, 0, end))
 	l.verify(t, 0, 0, end)
 }

@@ -111,7 +111,7 @@ func (l *smLink) redirectsLocked(f *smFetch, k smFetchKey) bool {
 func (l *smLink) beginFetch(broker int32, req *kmsg.FetchRequest) *smFetch {
 	f := &smFetch{broker: broker, req: req, session: new(smSession), resp: req.ResponseKind().(*kmsg.FetchResponse)}
 	for p := range f.leaders {
-		f.leaders[p] = l.env.LeaderFor(topic, int32(p))
+		f.leaders[p] = l.env.LeaderFor(Topic, int32(p))
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

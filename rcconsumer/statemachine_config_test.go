@@ -12,7 +12,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// Group kinds that need special handling; the others are keys of balancerOpts.
+// Group kinds that need special handling; the others are keys of BalancerOpts.
 const (
 	smNoGroup = "none"
 	smKIP848  = "KIP-848"
@@ -147,13 +147,13 @@ func (c smConfig) clusterOptions() []kfake.Opt {
 
 // consumerOptions returns the options that need no state of a member.
 func (c smConfig) consumerOptions(name string) []kgo.Opt {
-	opts := []kgo.Opt{kgo.ConsumeTopics(topic), kgo.MaxDecompressBatchBytes(smMaxBatchBytes)}
+	opts := []kgo.Opt{kgo.ConsumeTopics(Topic), kgo.MaxDecompressBatchBytes(smMaxBatchBytes)}
 	add := func(condition bool, more ...kgo.Opt) {
 		if condition {
 			opts = append(opts, more...)
 		}
 	}
-	add(c.padding > 0, kgo.ConsumeTopics(topic, smPaddingTopic))
+	add(c.padding > 0, kgo.ConsumeTopics(Topic, smPaddingTopic))
 	add(c.bufferBytes > 0, rcconsumer.BufferBytes(c.bufferBytes))
 	add(c.reuse, rcconsumer.ReuseRecords())
 	add(c.maxFetches >= 0, kgo.MaxConcurrentFetches(c.maxFetches))
@@ -166,7 +166,7 @@ func (c smConfig) consumerOptions(name string) []kgo.Opt {
 		return opts
 	}
 	add(true, kgo.ConsumerGroup("g"))
-	add(true, balancerOpts[c.group]...)
+	add(true, BalancerOpts[c.group]...)
 	add(c.commitMode == smManual, kgo.DisableAutoCommit())
 	add(c.commitMode == smMarks, kgo.AutoCommitMarks())
 	add(c.commitMode == smGreedy, kgo.GreedyAutoCommit())

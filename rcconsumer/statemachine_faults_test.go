@@ -108,7 +108,7 @@ func (m *smMachine) compact(s smStep) {
 	if s.n%4 == 0 && log.lso() == log.end() {
 		batch, base := m.appendBatch(s, smVisible, "producer")
 		m.removeByCompaction(s.partition, smRange{base, log.end()})
-		require.Equal(m.env.t, base, m.cluster.Produce(m.env.t, topic, s.partition, batch))
+		require.Equal(m.env.T, base, m.cluster.Produce(m.env.T, Topic, s.partition, batch))
 		return
 	}
 	if len(log.boundaries) == 0 {
@@ -147,7 +147,7 @@ func (m *smMachine) produceUndecodable(s smStep) {
 		batch.Records[0].Headers = []kmsg.Header{{Key: "padding", Value: make([]byte, smMaxBatchBytes)}}
 		batch = batch.With(kgo.SnappyCompression())
 	}
-	require.Equal(m.env.t, base, m.cluster.Produce(m.env.t, topic, s.partition, batch))
+	require.Equal(m.env.T, base, m.cluster.Produce(m.env.T, Topic, s.partition, batch))
 }
 
 // produceUnlistedAbort aborts a transaction that the next response does not list,

@@ -59,7 +59,7 @@ func (m *smMachine) check() {
 
 func (m *smMachine) checkCommits() {
 	for p := range int32(smPartitions) {
-		if committed, limit := m.env.committed(p), m.log(p).commitLimit(); committed > limit {
+		if committed, limit := m.env.Committed(p), m.log(p).commitLimit(); committed > limit {
 			m.fail("a commit passed an unacknowledged record", fmt.Sprintf("p%d is committed at %d, the limit is %d", p, committed, limit))
 		}
 	}
@@ -70,7 +70,7 @@ func (m *smMachine) checkPosition(c *smMember, p int32) {
 	if pos := c.takeRevoked(p); pos != nil && c.incarnation == m.incarnation() && m.omitsRecords(p, *pos) {
 		m.fail("truth: the lag omits unread records", fmt.Sprintf("p%d in OnPartitionsRevoked: %+v", p, *pos))
 	}
-	pos, assigned := c.Position(topic, p)
+	pos, assigned := c.Position(Topic, p)
 	informed := !m.link.currentFaults().slowLink && time.Since(m.obscuredUntil) >= smRecoveryTime
 	expired := m.config.maxPollInterval && time.Since(c.polledAt) >= smMaxPollInterval
 	if !assigned || pos.Next < 0 || c.incarnation < m.incarnation() && (!informed || expired) {
@@ -102,7 +102,7 @@ func (m *smMachine) checkStalls() {
 		}
 		for p := range int32(smPartitions) {
 			state, log := &c.partitions[p], m.log(p)
-			pos, assigned := c.Position(topic, p)
+			pos, assigned := c.Position(Topic, p)
 			switch {
 			case !assigned || state.paused || log.records(pos.Next, log.lso()) == 0 || len(c.Health().Reasons) > 0:
 				state.waitingSince = time.Time{}
@@ -149,7 +149,7 @@ func (m *smMachine) checkIdle() {
 func (m *smMachine) flows() bool {
 	for p := range int32(smPartitions) {
 		for _, c := range m.members {
-			pos, _ := c.Position(topic, p)
+			pos, _ := c.Position(Topic, p)
 			undecodable := m.log(p).first(pos.Next, func(e smEntry) bool { return e.undecodable }) < m.log(p).end()
 			if undecodable || c.partitions[p].resumeAt != nil || c.anomaly(p) != nil || m.link.replicas[p].follower != nil {
 				return false
@@ -163,7 +163,7 @@ func (m *smMachine) checkHealthy(invariant string) {
 	// A failed connection is reported for a minute if the member has no use for the broker.
 	mayIgnoreBroker := m.linkFailed && time.Since(m.disturbedUntil) < time.Minute
 	for _, c := range m.members {
-		usesBoth := len(m.members) == 1 && !m.config.followers && m.env.LeaderFor(topic, 0) != m.env.LeaderFor(topic, 1)
+		usesBoth := len(m.members) == 1 && !m.config.followers && m.env.LeaderFor(Topic, 0) != m.env.LeaderFor(Topic, 1)
 		unfounded := func(r rcconsumer.Reason) bool {
 			return r.Cause != rcconsumer.CauseBlocked && (r.Cause != rcconsumer.CauseBroker || !mayIgnoreBroker || usesBoth) &&
 				(r.Cause != rcconsumer.CauseCommit || c.UncommittedOffsets() == nil) // lasts until a commit succeeds
@@ -217,7 +217,7 @@ func (m *smMachine) needsCoordinator(c *smMember) bool {
 	}
 	uncommitted := func(r *kgo.Record) bool {
 		_, l := m.locate(r)
-		return l.incarnation < m.incarnation() || r.Offset >= m.env.committed(r.Partition)
+		return l.incarnation < m.incarnation() || r.Offset >= m.env.Committed(r.Partition)
 	}
 	sought := func(p smPartition) bool { return p.sought }
 	return m.config.commitMode != smManual && (slices.ContainsFunc(c.held, uncommitted) || slices.ContainsFunc(c.partitions[:], sought))

@@ -102,7 +102,7 @@ func (c isoConfig) options(member int) []kgo.Opt {
 		return opts
 	}
 	opts = append(opts, kgo.ConsumerGroup(c.group), kgo.AutoCommitInterval(time.Second), kgo.HeartbeatInterval(time.Second))
-	opts = append(opts, balancerOpts[c.balancer]...)
+	opts = append(opts, BalancerOpts[c.balancer]...)
 	switch c.style {
 	case isoAuto:
 		return opts
@@ -176,7 +176,7 @@ func (a *isoApp) note(err error) {
 }
 
 // work polls once and returns the records when they are processed.
-func (a *isoApp) work(ctx context.Context, p poller) []*kgo.Record {
+func (a *isoApp) work(ctx context.Context, p Poller) []*kgo.Record {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	records := p.PollFetches(ctx).Records()

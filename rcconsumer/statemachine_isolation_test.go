@@ -94,7 +94,7 @@ var isoActions = []func(*isoMachine, int){
 
 func isoCheck(t *testing.T) {
 	smSetFlag(t, "rapid.checks", strconv.Itoa(max(1, *smCases/2)))
-	groups := slices.Sorted(maps.Keys(balancerOpts))
+	groups := slices.Sorted(maps.Keys(BalancerOpts))
 	failures := make(map[string]*isoMachine) // as in smCheck
 	rapid.Check(t, func(rt *rapid.T) {
 		config := isoDrawConfig(rt, groups)

@@ -35,7 +35,7 @@ const (
 // responses. A request always reaches kfake, unless it waits behind a delayed
 // response on its connection.
 type smLink struct {
-	env       *testEnv
+	env       *Env
 	config    smConfig
 	paddingID [16]byte
 	conns     sync.WaitGroup
@@ -104,7 +104,7 @@ func (l *smLink) sawBusyLoop() bool {
 func (l *smLink) option() kgo.Opt {
 	addresses := l.env.ListenAddrs()
 	return kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
-		upstream, err := l.env.dial(ctx, network, address)
+		upstream, err := l.env.Dial(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}
@@ -134,7 +134,7 @@ func (l *smLink) close() {
 
 // context returns the context for members and their commits.
 func (l *smLink) context() context.Context {
-	return kgo.PreCommitFnContext(l.env.t.Context(), func(*kmsg.OffsetCommitRequest) error {
+	return kgo.PreCommitFnContext(l.env.T.Context(), func(*kmsg.OffsetCommitRequest) error {
 		l.update(func() { l.lockedAt = time.Now() })
 		return nil
 	})
@@ -319,9 +319,9 @@ func (c *smConn) fetch(r rctest.Request) ([]byte, error) {
 		}
 		f.upstream.MaxWaitMillis = 0
 	}
-	received := time.Now().Add(time.Duration(recordBytes(f.resp)) * smSlowScale * time.Second / smSlowBytesPerSecond)
+	received := time.Now().Add(time.Duration(RecordBytes(f.resp)) * smSlowScale * time.Second / smSlowBytesPerSecond)
 	var arrived time.Time
-	if c.link.config.growing && recordBytes(f.resp) > 0 {
+	if c.link.config.growing && RecordBytes(f.resp) > 0 {
 		arrived = time.Now().Add(smLatency)
 	}
 	c.waitUntil(func(f smFaults) time.Time {

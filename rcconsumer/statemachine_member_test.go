@@ -64,7 +64,7 @@ func (m *smMachine) newMember(name string) *smMember {
 		assigned := func(_ context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			for p, o := range offsets[topic] {
+			for p, o := range offsets[Topic] {
 				c.assignments[p] = append(c.assignments[p], smLocation{m.incarnation(), o.EpochOffset().Offset})
 				c.anomalies[p] = nil
 			}
@@ -77,7 +77,7 @@ func (m *smMachine) newMember(name string) *smMember {
 			c.partitions[p].cursor = smCursor{m.config.start.in(m.incarnation())}
 		}
 	}
-	if c.Consumer = m.env.consumer(opts...); m.config.growing {
+	if c.Consumer = m.env.Consumer(opts...); m.config.growing {
 		rcconsumer.GrowFromOneBatch(c.Consumer)
 	}
 	m.disturb(0)
@@ -85,8 +85,8 @@ func (m *smMachine) newMember(name string) *smMember {
 }
 
 func (c *smMember) onRevoked(_ context.Context, consumer *rcconsumer.Consumer, revoked map[string][]int32) {
-	for _, p := range revoked[topic] {
-		pos, _ := consumer.Position(topic, p)
+	for _, p := range revoked[Topic] {
+		pos, _ := consumer.Position(Topic, p)
 		c.mu.Lock()
 		c.revoked[p] = &pos
 		c.mu.Unlock()
@@ -129,7 +129,7 @@ func (c *smMember) expectRecreation(config smConfig, incarnation int) {
 		if len(state.cursor) == 0 {
 			continue
 		}
-		pos, _ := c.Position(topic, p)
+		pos, _ := c.Position(Topic, p)
 		if state.mustReset = pos.Next >= 0 && pos.LogStartOffset >= 0; !state.mustReset {
 			state.cursor = append(state.cursor, config.start.in(incarnation))
 		}
@@ -225,7 +225,7 @@ func (m *smMachine) pollMember(c *smMember, n int) {
 	if m.config.maxPollInterval && time.Since(c.polledAt) >= smMaxPollInterval {
 		m.disturb(0) // the member rejoins
 	}
-	ctx, cancel := context.WithTimeout(m.env.t.Context(), m.scaled(600*time.Millisecond))
+	ctx, cancel := context.WithTimeout(m.env.T.Context(), m.scaled(600*time.Millisecond))
 	defer cancel()
 	m.applyAssignments(c, false)
 	fetches := c.PollRecords(ctx, n)
@@ -242,7 +242,7 @@ func (m *smMachine) pollMember(c *smMember, n int) {
 		m.fail("a poll exceeded its limit", line)
 	}
 	fetches.EachRecord(func(r *kgo.Record) { m.checkDelivery(c, r) })
-	if !timedOut(fetches) {
+	if !TimedOut(fetches) {
 		fetches.EachError(func(_ string, p int32, err error) { m.checkError(c, p, err) })
 	}
 	for r := range fetches.RecordsAll() {
@@ -285,7 +285,7 @@ func (m *smMachine) checkError(c *smMember, p int32, err error) {
 	case errors.As(err, &batch) && m.wasUndecodable(p, batch.BaseOffset):
 		c.partitions[p].resumeAt = new(batch.LastOffset + 1)
 	case errors.As(err, &anomaly) && m.config.anomalyFail:
-		pos, _ := c.Position(topic, p)
+		pos, _ := c.Position(Topic, p)
 		c.partitions[p].resumeAt = &pos.Next
 	case errors.As(err, new(*rcconsumer.PollIntervalError)) && m.config.maxPollInterval:
 	case errors.As(err, new(*kgo.ErrGroupSession)) && m.sessionMayFail(err):

@@ -16,7 +16,7 @@ import (
 
 // smMachine runs one sequence against the cluster and the model.
 type smMachine struct {
-	env       *testEnv
+	env       *Env
 	cluster   *kafkatest.Cluster
 	link      *smLink
 	config    smConfig
@@ -38,18 +38,18 @@ type smMachine struct {
 }
 
 // smRun runs the steps up to the first violation.
-func smRun(env *testEnv, config smConfig, steps []smStep, settle func()) *smMachine {
+func smRun(env *Env, config smConfig, steps []smStep, settle func()) *smMachine {
 	m := &smMachine{
 		env: env, config: config, settle: settle, logs: []*[smPartitions]smLog{{}},
-		cluster: kafkatest.Attach(env.t, env.Cluster, env.opts()...),
+		cluster: kafkatest.Attach(env.T, env.Cluster, env.Options()...),
 		link: &smLink{
 			env: env, config: config, changed: make(chan struct{}),
 			sessions: make(map[int32]*smSession), traffic: smTraffic{requests: make(map[string]int)},
 		},
 	}
-	env.t.Cleanup(m.link.close)
-	require.NoError(env.t, env.DeleteTopic(topic)) // it lacks the drawn settings
-	m.createTopic(topic, smPartitions)
+	env.T.Cleanup(m.link.close)
+	require.NoError(env.T, env.DeleteTopic(Topic)) // it lacks the drawn settings
+	m.createTopic(Topic, smPartitions)
 	if config.padding > 0 {
 		m.createTopic(smPaddingTopic, config.padding)
 		m.link.paddingID = env.TopicInfo(smPaddingTopic).TopicID
@@ -84,9 +84,9 @@ func (m *smMachine) createTopic(name string, partitions int32) {
 	if m.config.compacted {
 		configs = map[string]string{"cleanup.policy": "compact"}
 	}
-	require.NoError(m.env.t, m.env.CreateTopic(name, partitions, configs))
+	require.NoError(m.env.T, m.env.CreateTopic(name, partitions, configs))
 	for p := range partitions { // kfake picks leaders at random
-		require.NoError(m.env.t, m.env.MoveTopicPartition(name, p, p%smBrokers))
+		require.NoError(m.env.T, m.env.MoveTopicPartition(name, p, p%smBrokers))
 		if m.config.followers {
 			m.env.SetFollowers(name, p, []int32{smNearBroker})
 		}
@@ -95,7 +95,7 @@ func (m *smMachine) createTopic(name string, partitions int32) {
 
 func (m *smMachine) addTrace(line string) {
 	if m.violation == "" && line != m.traced {
-		m.trace = append(m.trace, fmt.Sprintf("%6.2fs %s", m.env.elapsed().Seconds(), line))
+		m.trace = append(m.trace, fmt.Sprintf("%6.2fs %s", m.env.Elapsed().Seconds(), line))
 		m.traced = line
 	}
 }
@@ -116,12 +116,12 @@ func (m *smMachine) member(s smStep) *smMember  { return m.members[s.actor%len(m
 func (m *smMachine) grouped() bool              { return m.config.group != smNoGroup }
 
 // scaled shortens a duration on the real clock.
-func (m *smMachine) scaled(d time.Duration) time.Duration { return m.env.scaled(d) }
+func (m *smMachine) scaled(d time.Duration) time.Duration { return m.env.Scaled(d) }
 
 func (m *smMachine) locate(r *kgo.Record) (*smLog, smLocation) {
 	var l smLocation
 	_, err := fmt.Sscanf(string(r.Value), smLocationFormat, &l.incarnation, &l.offset)
-	require.NoError(m.env.t, err)
+	require.NoError(m.env.T, err)
 	return &m.logs[l.incarnation][r.Partition], l
 }
 
@@ -133,7 +133,7 @@ func (m *smMachine) observe() {
 	}
 }
 
-// pollAll polls each member once and checks the invariants.
+// PollAll polls each member once and checks the invariants.
 func (m *smMachine) pollAll() {
 	began := time.Now()
 	for _, c := range m.members {
@@ -200,7 +200,7 @@ func (m *smMachine) finish() {
 	}
 	m.pollUntil("progress: the group did not commit the LSO", func(p int32) bool {
 		m.commitEverything()
-		return m.env.committed(p) == m.log(p).lso()
+		return m.env.Committed(p) == m.log(p).lso()
 	})
 }
 
@@ -215,7 +215,7 @@ func (m *smMachine) commitEverything() {
 func (m *smMachine) reachedLSO(p int32) bool {
 	log := m.log(p)
 	for _, c := range m.members {
-		pos, ok := c.Position(topic, p)
+		pos, ok := c.Position(Topic, p)
 		passedMarkers := pos.Next >= log.lso() || m.config.compacted && log.records(pos.Next, log.lso()) == 0
 		if ok && pos.CaughtUp() && pos.LastStableOffset == log.lso() && passedMarkers {
 			return log.firstUndelivered() >= log.lso()
@@ -228,12 +228,12 @@ func (m *smMachine) reachedLSO(p int32) bool {
 // session timeout, and several read timeouts on a slow link.
 const smProgressTimeout = 3 * time.Minute
 
-// pollUntil polls all members and handles their errors, until done has held for
+// PollUntil polls all members and handles their errors, until done has held for
 // each partition.
 func (m *smMachine) pollUntil(invariant string, done func(partition int32) bool) {
 	timeout := smProgressTimeout
 	if m.config.realClock {
-		timeout = testTimeout
+		timeout = Timeout
 	}
 	for p := range int32(smPartitions) {
 		deadline, undelivered := time.Now().Add(timeout), m.log(p).firstUndelivered()
@@ -255,9 +255,9 @@ func (m *smMachine) pollUntil(invariant string, done func(partition int32) bool)
 }
 
 func (m *smMachine) describe(p int32) string {
-	text := fmt.Sprintf("p%d: LSO %d, first undelivered %d, committed %d", p, m.log(p).lso(), m.log(p).firstUndelivered(), m.env.committed(p))
+	text := fmt.Sprintf("p%d: LSO %d, first undelivered %d, committed %d", p, m.log(p).lso(), m.log(p).firstUndelivered(), m.env.Committed(p))
 	for _, c := range m.members {
-		pos, assigned := c.Position(topic, p)
+		pos, assigned := c.Position(Topic, p)
 		text += fmt.Sprintf("; %s: assigned %t, next %d, LSO %d, lag %d, caught up %t, health %q",
 			c.name, assigned, pos.Next, pos.LastStableOffset, pos.ReadableLag(), pos.CaughtUp(), c.Health().Reasons)
 	}

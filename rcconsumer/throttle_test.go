@@ -15,34 +15,34 @@ import (
 
 // stubThrottled stubs partition 0 to return one batch per response, with the
 // given throttle time.
-func stubThrottled(env *testEnv, millis int32) {
-	stub := env.stub(0, singleRecordBatches(0, 9)...)
-	env.update(func() {
-		stub.maxBatches = 1
-		env.throttle[0] = millis
+func stubThrottled(env *Env, millis int32) {
+	stub := env.Stub(0, SingleRecordBatches(0, 9)...)
+	env.Update(func() {
+		stub.MaxBatches = 1
+		env.ThrottleMillis[0] = millis
 	})
 }
 
 // Source: KIP-219.
 func TestThrottleTimeIsAppliedOnce(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
 		stubThrottled(env, 2000)
-		c := env.consumer(startAt(0))
-		require.Equal(t, offsetRange(0, 9), readOffsets(t, c, 10))
+		c := env.Consumer(StartAt(0))
+		require.Equal(t, OffsetRange(0, 9), ReadOffsets(t, c, 10))
 		env.Lock()
 		defer env.Unlock()
 		for i := 1; i < 10; i++ {
-			require.InDelta(t, 2, (env.fetches[i].at - env.fetches[i-1].at).Seconds(), 0.1)
+			require.InDelta(t, 2, (env.Fetches[i].At - env.Fetches[i-1].At).Seconds(), 0.1)
 		}
 	})
 }
 
 func TestNegativeThrottleIsIgnored(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
 		stubThrottled(env, math.MinInt32)
-		c := env.consumer(startAt(0))
+		c := env.Consumer(StartAt(0))
 		began := time.Now()
-		require.Equal(t, offsetRange(0, 9), readOffsets(t, c, 10))
+		require.Equal(t, OffsetRange(0, 9), ReadOffsets(t, c, 10))
 		require.Less(t, time.Since(began), time.Second)
 	})
 }
@@ -50,11 +50,11 @@ func TestNegativeThrottleIsIgnored(t *testing.T) {
 // Like kgo, the consumer honours a throttle of weeks. It must not queue a Fetch
 // that blocks heartbeats, and Close must not wait for the throttle.
 func TestLongThrottleDoesNotBlockHeartbeatsOrClose(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
 		stubThrottled(env, math.MaxInt32)
-		c := env.consumer(startAt(0))
-		require.Equal(t, offsetRange(0, 0), readOffsets(t, c, 1))
-		require.Zero(t, env.fetchesDuring(time.Hour))
+		c := env.Consumer(StartAt(0))
+		require.Equal(t, OffsetRange(0, 0), ReadOffsets(t, c, 1))
+		require.Zero(t, env.FetchesDuring(time.Hour))
 		began := time.Now()
 		for range 10 {
 			_, err := kmsg.NewPtrHeartbeatRequest().RequestWith(t.Context(), c.Kgo().Broker(0))
@@ -66,30 +66,30 @@ func TestLongThrottleDoesNotBlockHeartbeatsOrClose(t *testing.T) {
 }
 
 func TestThrottledFollowerFallsBackToLeader(t *testing.T) {
-	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
-		stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 4), nil)
-		env.update(func() {
-			stub.maxBatches = 1
-			env.throttle[follower] = 3_600_000
+	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), nil)
+		env.Update(func() {
+			stub.MaxBatches = 1
+			env.ThrottleMillis[Follower] = 3_600_000
 		})
-		var hook sourceHook
-		c := env.consumer(startAt(0), kgo.Rack(rack), kgo.WithHooks(&hook))
+		var hook SourceHook
+		c := env.Consumer(StartAt(0), kgo.Rack(Rack), kgo.WithHooks(&hook))
 		began := time.Now()
-		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
 		require.Less(t, time.Since(began), time.Second)
-		require.Equal(t, append(sentBy(follower, 1), sentBy(leader, 4)...), hook.take())
+		require.Equal(t, append(SentBy(Follower, 1), SentBy(Leader, 4)...), hook.Take())
 	})
 }
 
 // A Fetch sent during the throttle time would wait inside kgo and block all
 // other requests to that broker. Source: KIP-219.
 func TestFetchHonoursThrottleTime(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, singleRecordBatches(0, 9)...).maxBatches = 1
-		env.editFetch = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) { resp.ThrottleMillis = 2000 }
-		c := env.consumer(startAt(0))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		env.Stub(0, SingleRecordBatches(0, 9)...).MaxBatches = 1
+		env.EditFetch = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) { resp.ThrottleMillis = 2000 }
+		c := env.Consumer(StartAt(0))
 		for range 10 {
-			readOffsets(t, c, 1)
+			ReadOffsets(t, c, 1)
 			began := time.Now()
 			_, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), c.Kgo())
 			require.NoError(t, err)
@@ -98,7 +98,7 @@ func TestFetchHonoursThrottleTime(t *testing.T) {
 		env.Lock()
 		defer env.Unlock()
 		for i := 1; i < 10; i++ {
-			require.GreaterOrEqual(t, env.fetches[i].at-env.fetches[i-1].at, 2*time.Second)
+			require.GreaterOrEqual(t, env.Fetches[i].At-env.Fetches[i-1].At, 2*time.Second)
 		}
 	})
 }
@@ -106,10 +106,10 @@ func TestFetchHonoursThrottleTime(t *testing.T) {
 // KIP-219 sets no upper bound on the throttle time, and kgo honours any value. A
 // throttle of several weeks must affect only the broker that sent it.
 func TestMaxThrottleDelaysOnlyItsBroker(t *testing.T) {
-	withEnv(t, 2, 2, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 9)).maxBatches = 1
-		stub := env.stub(1, batchtest.Data(0, 9))
-		env.editFetch = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+	WithEnv(t, 2, 2, func(t *testing.T, env *Env) {
+		env.Stub(0, batchtest.Data(0, 9)).MaxBatches = 1
+		stub := env.Stub(1, batchtest.Data(0, 9))
+		env.EditFetch = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 			resp.ThrottleMillis = math.MinInt32
 			for _, topic := range resp.Topics {
 				for _, p := range topic.Partitions {
@@ -119,16 +119,16 @@ func TestMaxThrottleDelaysOnlyItsBroker(t *testing.T) {
 				}
 			}
 		}
-		c, err := rcconsumer.New(append(env.opts(), kgo.ConsumeTopics(topic))...)
+		c, err := rcconsumer.New(append(env.Options(), kgo.ConsumeTopics(Topic))...)
 		require.NoError(t, err)
-		read(t, c, 20)
-		before := env.fetchCount()
-		env.update(func() { stub.log, stub.lso, stub.hw = append(stub.log, batchtest.Data(10, 19)), 20, 20 })
-		require.Equal(t, offsetRange(10, 19), readOffsets(t, c, 10))
-		time.Sleep(longIdle)
-		env.locked(func() {
-			for _, fetched := range env.fetches[before:] {
-				require.EqualValues(t, 1, fetched.node)
+		Read(t, c, 20)
+		before := env.FetchCount()
+		env.Update(func() { stub.Log, stub.LSO, stub.HW = append(stub.Log, batchtest.Data(10, 19)), 20, 20 })
+		require.Equal(t, OffsetRange(10, 19), ReadOffsets(t, c, 10))
+		time.Sleep(LongIdle)
+		env.Locked(func() {
+			for _, fetched := range env.Fetches[before:] {
+				require.EqualValues(t, 1, fetched.Node)
 			}
 		})
 		began := time.Now()
@@ -140,39 +140,39 @@ func TestMaxThrottleDelaysOnlyItsBroker(t *testing.T) {
 // A request to a throttled broker waits inside kgo and blocks all others,
 // including fetches. Source: KIP-219.
 func TestEndOffsetRefreshHonoursThrottleTime(t *testing.T) {
-	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
-		stubDefaultLog(env)
-		stub := env.stub(1)
-		env.editListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) { resp.ThrottleMillis = 20_000 }
-		c := env.consumer(firstPartitions(2))
-		c.PauseFetchPartitions(map[string][]int32{topic: {0}})
+	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+		StubDefaultLog(env)
+		stub := env.Stub(1)
+		env.EditListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) { resp.ThrottleMillis = 20_000 }
+		c := env.Consumer(FirstPartitions(2))
+		c.PauseFetchPartitions(map[string][]int32{Topic: {0}})
 		for o := range int64(120) {
-			env.update(func() { stub.log, stub.lso, stub.hw = append(stub.log, batchtest.Data(o, o)), o+1, o+1 })
+			env.Update(func() { stub.Log, stub.LSO, stub.HW = append(stub.Log, batchtest.Data(o, o)), o+1, o+1 })
 			sent := time.Now()
-			require.Equal(t, []int64{o}, readOffsets(t, c, 1))
+			require.Equal(t, []int64{o}, ReadOffsets(t, c, 1))
 			require.Less(t, time.Since(sent), time.Second)
 			time.Sleep(time.Second)
 		}
-		require.Equal(t, int64(50), position(c).HighWatermark)
-		require.LessOrEqual(t, env.listOffsetsCount(), 7)
-		require.GreaterOrEqual(t, env.listOffsetsCount(), 4)
+		require.Equal(t, int64(50), Position(c).HighWatermark)
+		require.LessOrEqual(t, env.ListOffsetsCount(), 7)
+		require.GreaterOrEqual(t, env.ListOffsetsCount(), 4)
 	})
 }
 
 // The broker's other partitions are still fetched while the reset waits for the
 // throttle time.
 func TestOffsetResetHonoursThrottleTime(t *testing.T) {
-	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
-		stubDefaultLog(env)
-		stub := env.stub(1)
-		env.editListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) { resp.ThrottleMillis = 20_000 }
-		c := env.consumer(firstPartitions(2))
+	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+		StubDefaultLog(env)
+		stub := env.Stub(1)
+		env.EditListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) { resp.ThrottleMillis = 20_000 }
+		c := env.Consumer(FirstPartitions(2))
 		var reset []int64
 		for o := range int64(120) {
-			env.update(func() { stub.log, stub.lso, stub.hw = append(stub.log, batchtest.Data(o, o)), o+1, o+1 })
+			env.Update(func() { stub.Log, stub.LSO, stub.HW = append(stub.Log, batchtest.Data(o, o)), o+1, o+1 })
 			sent, got := time.Now(), false
 			for !got {
-				poll(c, testTimeout).EachRecord(func(r *kgo.Record) {
+				Poll(c, Timeout).EachRecord(func(r *kgo.Record) {
 					if r.Partition == 1 {
 						require.Equal(t, o, r.Offset)
 						got = true
@@ -186,6 +186,6 @@ func TestOffsetResetHonoursThrottleTime(t *testing.T) {
 		}
 		require.Len(t, reset, 30)
 		require.Equal(t, int64(10), reset[0], "the log start offset")
-		require.LessOrEqual(t, env.listOffsetsCount(), 7)
+		require.LessOrEqual(t, env.ListOffsetsCount(), 7)
 	})
 }

@@ -45,9 +45,9 @@ func (p *sessionPlugin) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, _ kgo.Broke
 
 func TestTransactSessionLooksLikeOneClientToPlugins(t *testing.T) {
 	plugin := new(sessionPlugin)
-	withETL(t, func(t *testing.T, e *etl) {
-		e.read("abc")
-		e.commit()
+	WithETL(t, func(t *testing.T, e *ETL) {
+		e.Read("abc")
+		e.RequireCommit()
 		require.Same(t, e.Client().Kgo(), plugin.client.Load())
 		e.Close()
 		for name, count := range map[string]*atomic.Int32{
@@ -62,8 +62,8 @@ func TestTransactSessionLooksLikeOneClientToPlugins(t *testing.T) {
 
 func TestTransactSessionClosesSASLMechanismOnce(t *testing.T) {
 	plugin := &sessionPlugin{Mechanism: plain.Auth{User: "user", Pass: "pass"}.AsMechanism()}
-	withETL(t, func(t *testing.T, e *etl) {
-		e.start(kgo.SASL(plugin))
+	WithETL(t, func(t *testing.T, e *ETL) {
+		e.Start(kgo.SASL(plugin))
 		e.Close()
 		require.EqualValues(t, 1, plugin.mechanismClosed.Load())
 	})
@@ -78,14 +78,14 @@ func TestTransactSessionHasOneGroupMember(t *testing.T) {
 		"small reads": {kgo.FetchMaxBytes(1 << 20), kgo.BrokerMaxReadBytes(2 << 20)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withETL(t, func(t *testing.T, e *etl) {
-				e.read("a")
-				e.commit()
-				e.copy("bc")
-				e.commit()
-				e.abortUpstream()
-				e.requireOutput("bc")
-				require.Len(t, e.cluster.Fake().GroupInfo(e.group).Members, 1)
+			WithETL(t, func(t *testing.T, e *ETL) {
+				e.Read("a")
+				e.RequireCommit()
+				e.Copy("bc")
+				e.RequireCommit()
+				e.AbortUpstream()
+				e.RequireOutput("bc")
+				require.Len(t, e.Cluster.Fake().GroupInfo(e.Group).Members, 1)
 				member, _ := e.Client().Kgo().GroupMetadata()
 				require.Empty(t, member)
 			}, opts...)
@@ -95,26 +95,26 @@ func TestTransactSessionHasOneGroupMember(t *testing.T) {
 
 // kadm.Client.Close closes the kgo client that it was given.
 func TestClosingKgoClosesTransactSession(t *testing.T) {
-	withETL(t, func(t *testing.T, e *etl) {
-		e.read("abc")
+	WithETL(t, func(t *testing.T, e *ETL) {
+		e.Read("abc")
 		e.Client().Kgo().Close()
 		require.True(t, e.PollFetches(t.Context()).IsClientClosed())
-		require.Empty(t, e.cluster.Fake().GroupInfo(e.group).Members)
+		require.Empty(t, e.Cluster.Fake().GroupInfo(e.Group).Members)
 	})
 }
 
 func TestTransactSessionForwardsToBothClients(t *testing.T) {
-	withETL(t, func(t *testing.T, e *etl) {
+	WithETL(t, func(t *testing.T, e *ETL) {
 		c := e.Client()
-		e.copy("abc")
-		e.commit()
-		leader, _, _ := c.PartitionLeader(e.out, 0)
+		e.Copy("abc")
+		e.RequireCommit()
+		leader, _, _ := c.PartitionLeader(e.Out, 0)
 		require.Zero(t, leader)
-		c.PurgeTopicsFromClient(e.in, e.out)
-		leader, _, _ = c.PartitionLeader(e.out, 0)
+		c.PurgeTopicsFromClient(e.In, e.Out)
+		leader, _, _ = c.PartitionLeader(e.Out, 0)
 		require.EqualValues(t, -1, leader)
 		require.Empty(t, c.GetConsumeTopics())
-		require.NoError(t, c.UpdateSeedBrokers(e.cluster.Addrs()[0], e.cluster.Addrs()[0]))
+		require.NoError(t, c.UpdateSeedBrokers(e.Cluster.Addrs()[0], e.Cluster.Addrs()[0]))
 		require.Len(t, c.SeedBrokers(), 2)
 		require.Len(t, c.Kgo().SeedBrokers(), 2)
 	})
@@ -123,25 +123,25 @@ func TestTransactSessionForwardsToBothClients(t *testing.T) {
 func TestRealTransactSessionNeedsOnlyLiteralACLs(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Secured(t, kafkatest.Config{})
-	user, e := c.User(t), newETL(t, c.Cluster, kgo.ConsumeTopics())
+	user, e := c.User(t), NewETL(t, c.Cluster, kgo.ConsumeTopics())
 	e.Close()
-	c.Grant(t, user.Name, kafkatest.OnTopic(kadm.OpRead, e.in), kafkatest.OnTopic(kadm.OpWrite, e.out),
-		kafkatest.OnGroup(kadm.OpRead, e.group), kafkatest.OnTransactionalID(kadm.OpWrite, e.group))
+	c.Grant(t, user.Name, kafkatest.OnTopic(kadm.OpRead, e.In), kafkatest.OnTopic(kadm.OpWrite, e.Out),
+		kafkatest.OnGroup(kadm.OpRead, e.Group), kafkatest.OnTransactionalID(kadm.OpWrite, e.Group))
 	for _, versions := range []*kversion.Versions{kversion.Stable(), kversion.V3_9_0()} {
-		e.start(kgo.SeedBrokers(c.ListenerAddrs(kafkatest.SASL)...), kgo.SASL(user.SHA256()), kgo.MaxVersions(versions))
-		e.read("a")
-		e.commit()
-		e.copy("bc")
-		e.commit()
-		e.abortUpstream()
-		e.waitCommitted(c.WaitEndOffsets(t, e.in, 1)[0])
+		e.Start(kgo.SeedBrokers(c.ListenerAddrs(kafkatest.SASL)...), kgo.SASL(user.SHA256()), kgo.MaxVersions(versions))
+		e.Read("a")
+		e.RequireCommit()
+		e.Copy("bc")
+		e.RequireCommit()
+		e.AbortUpstream()
+		e.WaitCommitted(c.WaitEndOffsets(t, e.In, 1)[0])
 		e.Close()
-		c.Produce(t, e.in, 0, kafkatest.Values("a", "b", "c"))
+		c.Produce(t, e.In, 0, kafkatest.Values("a", "b", "c"))
 	}
 }
 
 // The session of commit b127afe wrote this fixture on Kafka 4.4.0, for the input of
-// newETL. Do not regenerate it.
+// NewETL. Do not regenerate it.
 func TestTransactSessionResumesFromReleasedOffsets(t *testing.T) {
 	data, err := os.ReadFile("testdata/released-offsets.json")
 	require.NoError(t, err)
@@ -150,20 +150,20 @@ func TestTransactSessionResumesFromReleasedOffsets(t *testing.T) {
 	require.Len(t, released, 3)
 	for name, stored := range released {
 		t.Run(name, func(t *testing.T) {
-			withETL(t, func(t *testing.T, e *etl) {
-				e.abortUpstream()
-				e.abortUpstream()
+			WithETL(t, func(t *testing.T, e *ETL) {
+				e.AbortUpstream()
+				e.AbortUpstream()
 				var offsets kadm.Offsets
-				stored.Topic, stored.TopicID = e.in, e.cluster.TopicID(t, e.in)
+				stored.Topic, stored.TopicID = e.In, e.Cluster.TopicID(t, e.In)
 				offsets.Add(stored)
-				require.NoError(t, e.cluster.Admin().CommitAllOffsets(t.Context(), e.group, offsets))
-				e.Client().AddConsumeTopics(e.in)
+				require.NoError(t, e.Cluster.Admin().CommitAllOffsets(t.Context(), e.Group, offsets))
+				e.Client().AddConsumeTopics(e.In)
 				if rest := "abc"[min(stored.At, 3):]; rest != "" {
-					e.copy(rest)
-					e.commit()
+					e.Copy(rest)
+					e.RequireCommit()
 					stored.Metadata, _ = e.Client().GroupMetadata()
 				}
-				require.Equal(t, stored.Metadata, e.waitCommitted(8))
+				require.Equal(t, stored.Metadata, e.WaitCommitted(8))
 			}, kgo.ConsumeTopics())
 		})
 	}

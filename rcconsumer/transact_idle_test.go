@@ -18,36 +18,36 @@ import (
 )
 
 func TestTransactSessionIdleCommitSkipsPolledRecords(t *testing.T) {
-	withETL(t, func(t *testing.T, e *etl) {
-		e.copy("a")
-		e.commit()
-		e.copy("bc")
+	WithETL(t, func(t *testing.T, e *ETL) {
+		e.Copy("a")
+		e.RequireCommit()
+		e.Copy("bc")
 		time.Sleep(10 * time.Second)
-		require.EqualValues(t, 1, e.cluster.Fake().GroupInfo(e.group).Commits[e.in][0].Offset)
+		require.EqualValues(t, 1, e.Cluster.Fake().GroupInfo(e.Group).Commits[e.In][0].Offset)
 	})
 }
 
 // stallIdleCommit copies the input, and then keeps an idle commit waiting for the
 // response to a request until resume is called.
-func stallIdleCommit(e *etl, key kmsg.Key, open bool) (resume func()) {
-	e.copy("abc")
-	e.commit()
+func stallIdleCommit(e *ETL, key kmsg.Key, open bool) (resume func()) {
+	e.Copy("abc")
+	e.RequireCommit()
 	if open {
-		require.NoError(e.t, e.Begin())
+		require.NoError(e.T, e.Begin())
 	}
-	lost := e.link.Lose(-1, key)
-	e.abortUpstream()
+	lost := e.Link.Lose(-1, key)
+	e.AbortUpstream()
 	<-lost
-	return func() { e.link.SetRule(nil) }
+	return func() { e.Link.SetRule(nil) }
 }
 
 // eachIdleStall runs test during idle commits that borrow an open transaction or
 // precede Begin.
-func eachIdleStall(t *testing.T, test func(t *testing.T, e *etl, resume func()), opts ...kgo.Opt) {
+func eachIdleStall(t *testing.T, test func(t *testing.T, e *ETL, resume func()), opts ...kgo.Opt) {
 	for _, key := range []kmsg.Key{kmsg.TxnOffsetCommit, kmsg.EndTxn} {
 		for _, open := range []bool{true, false} {
 			t.Run(fmt.Sprintf("%s open=%t", key.Name(), open), func(t *testing.T) {
-				withETL(t, func(t *testing.T, e *etl) {
+				WithETL(t, func(t *testing.T, e *ETL) {
 					resume := stallIdleCommit(e, key, open)
 					if !open {
 						require.NoError(t, e.Begin())
@@ -62,13 +62,13 @@ func eachIdleStall(t *testing.T, test func(t *testing.T, e *etl, resume func()),
 func TestIdleCommitExcludesOutput(t *testing.T) {
 	t.Parallel()
 	for try, want := range map[kgo.TransactionEndTry]string{kgo.TryCommit: "abc1234", kgo.TryAbort: "abc"} {
-		for name, produce := range map[string]func(*etl, *kgo.Record){
-			"Produce":     func(e *etl, r *kgo.Record) { e.Produce(e.t.Context(), r, nil) },
-			"ProduceSync": func(e *etl, r *kgo.Record) { require.NoError(e.t, e.ProduceSync(e.t.Context(), r).FirstErr()) },
-			"Kgo":         func(e *etl, r *kgo.Record) { e.Client().Kgo().Produce(e.t.Context(), r, nil) },
+		for name, produce := range map[string]func(*ETL, *kgo.Record){
+			"Produce":     func(e *ETL, r *kgo.Record) { e.Produce(e.T.Context(), r, nil) },
+			"ProduceSync": func(e *ETL, r *kgo.Record) { require.NoError(e.T, e.ProduceSync(e.T.Context(), r).FirstErr()) },
+			"Kgo":         func(e *ETL, r *kgo.Record) { e.Client().Kgo().Produce(e.T.Context(), r, nil) },
 		} {
 			t.Run(fmt.Sprintf("%s commit=%t", name, try), func(t *testing.T) {
-				eachIdleStall(t, func(t *testing.T, e *etl, resume func()) {
+				eachIdleStall(t, func(t *testing.T, e *ETL, resume func()) {
 					began := time.Now()
 					e.TryProduce(t.Context(), kgo.StringRecord("1"), nil)
 					e.TryProduce(t.Context(), kgo.StringRecord("2"), nil)
@@ -78,8 +78,8 @@ func TestIdleCommitExcludesOutput(t *testing.T) {
 					produce(e, kgo.StringRecord("3"))
 					e.TryProduce(t.Context(), kgo.StringRecord("4"), nil)
 					require.NoError(t, e.Client().Flush(t.Context()))
-					e.end(try, bool(try), nil)
-					e.requireOutput(want)
+					e.RequireEnd(try, bool(try), nil)
+					e.RequireOutput(want)
 				})
 			})
 		}
@@ -93,24 +93,24 @@ func TestIdleCommitDoesNotOutlastContexts(t *testing.T) {
 		produce(ctx, kgo.StringRecord("late"), func(_ *kgo.Record, err error) { result <- err })
 		return <-result
 	}
-	for name, wait := range map[string]func(context.Context, *etl) error{
-		"Produce": func(ctx context.Context, e *etl) error { return async(ctx, e.Produce) },
-		"Kgo":     func(ctx context.Context, e *etl) error { return async(ctx, e.Client().Kgo().Produce) },
-		"ProduceSync": func(ctx context.Context, e *etl) error {
+	for name, wait := range map[string]func(context.Context, *ETL) error{
+		"Produce": func(ctx context.Context, e *ETL) error { return async(ctx, e.Produce) },
+		"Kgo":     func(ctx context.Context, e *ETL) error { return async(ctx, e.Client().Kgo().Produce) },
+		"ProduceSync": func(ctx context.Context, e *ETL) error {
 			return e.ProduceSync(ctx, kgo.StringRecord("late")).FirstErr()
 		},
-		"Flush": func(ctx context.Context, e *etl) error {
+		"Flush": func(ctx context.Context, e *ETL) error {
 			e.TryProduce(ctx, kgo.StringRecord("late"), nil)
 			return e.Client().Flush(ctx)
 		},
-		"End": func(ctx context.Context, e *etl) error {
-			e.TryProduce(e.t.Context(), kgo.StringRecord("late"), nil)
+		"End": func(ctx context.Context, e *ETL) error {
+			e.TryProduce(e.T.Context(), kgo.StringRecord("late"), nil)
 			_, err := e.End(ctx, kgo.TryCommit)
 			return err
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachIdleStall(t, func(t *testing.T, e *etl, resume func()) {
+			eachIdleStall(t, func(t *testing.T, e *ETL, resume func()) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()
 				began := time.Now()
@@ -122,9 +122,9 @@ func TestIdleCommitDoesNotOutlastContexts(t *testing.T) {
 				resume()
 				committed, _ := e.End(t.Context(), kgo.TryCommit)
 				require.False(t, committed)
-				e.copy("")
-				e.commit()
-				e.requireOutput("abc")
+				e.Copy("")
+				e.RequireCommit()
+				e.RequireOutput("abc")
 			})
 		})
 	}
@@ -133,11 +133,11 @@ func TestIdleCommitDoesNotOutlastContexts(t *testing.T) {
 func TestIdleCommitKeepsBufferLimits(t *testing.T) {
 	for name, limit := range map[string]kgo.Opt{"records": kgo.MaxBufferedRecords(1), "bytes": kgo.MaxBufferedBytes(3)} {
 		t.Run(name, func(t *testing.T) {
-			eachIdleStall(t, func(t *testing.T, e *etl, resume func()) {
+			eachIdleStall(t, func(t *testing.T, e *ETL, resume func()) {
 				results := make(chan error, 1)
 				for _, value := range []string{"123", "4"} {
 					e.TryProduce(t.Context(), kgo.StringRecord(value), func(r *kgo.Record, err error) {
-						assert.Equal(t, e.out, r.Topic)
+						assert.Equal(t, e.Out, r.Topic)
 						assert.Equal(t, t.Context(), r.Context)
 						results <- err
 					})
@@ -145,53 +145,53 @@ func TestIdleCommitKeepsBufferLimits(t *testing.T) {
 				require.ErrorIs(t, <-results, kgo.ErrMaxBuffered)
 				require.EqualValues(t, 3, e.Client().BufferedProduceBytes())
 				resume()
-				e.commit()
+				e.RequireCommit()
 				require.NoError(t, <-results)
-				e.requireOutput("abc123")
+				e.RequireOutput("abc123")
 			}, limit, kgo.DefaultProduceTopicAlways())
 		})
 	}
 }
 
 func TestAbortBufferedRecordsDuringIdleCommit(t *testing.T) {
-	eachIdleStall(t, func(t *testing.T, e *etl, resume func()) {
+	eachIdleStall(t, func(t *testing.T, e *ETL, resume func()) {
 		result := make(chan error, 1)
 		e.TryProduce(t.Context(), kgo.StringRecord("1"), func(_ *kgo.Record, err error) { result <- err })
 		require.NoError(t, e.Client().AbortBufferedRecords(t.Context()))
 		require.ErrorIs(t, <-result, kgo.ErrAborting)
 		require.Zero(t, e.Client().BufferedProduceBytes())
 		resume()
-		e.end(kgo.TryCommit, false, kgo.ErrAborting)
-		e.requireOutput("abc")
+		e.RequireEnd(kgo.TryCommit, false, kgo.ErrAborting)
+		e.RequireOutput("abc")
 	})
 }
 
 func TestIdleCommitIsReportedAndSurvivesOutage(t *testing.T) {
-	eachIdleStall(t, func(t *testing.T, e *etl, resume func()) {
+	eachIdleStall(t, func(t *testing.T, e *ETL, resume func()) {
 		time.Sleep(35 * time.Second)
-		require.Contains(t, causes(e.Client().Health()), rcconsumer.CauseCommit)
+		require.Contains(t, Causes(e.Client().Health()), rcconsumer.CauseCommit)
 		resume()
-		e.waitCommitted(6)
-		e.cluster.Produce(t, e.in, 0, kafkatest.Values("d"))
-		require.NoError(t, e.ProduceSync(t.Context(), kgo.StringRecord(e.poll(1))).FirstErr())
-		e.commit()
+		e.WaitCommitted(6)
+		e.Cluster.Produce(t, e.In, 0, kafkatest.Values("d"))
+		require.NoError(t, e.ProduceSync(t.Context(), kgo.StringRecord(e.Poll(1))).FirstErr())
+		e.RequireCommit()
 		require.Empty(t, e.Client().Health().Reasons)
-		e.requireOutput("abcd")
+		e.RequireOutput("abcd")
 	})
 }
 
 func TestIdleCommitKeepsCauseOfItsFailure(t *testing.T) {
 	t.Parallel()
-	eachIdleStall(t, func(t *testing.T, e *etl, resume func()) {
+	eachIdleStall(t, func(t *testing.T, e *ETL, resume func()) {
 		queued := make(chan error, 1)
 		e.TryProduce(t.Context(), kgo.StringRecord("1"), func(_ *kgo.Record, err error) { queued <- err })
 		for range 2 { // the broker takes the previous epoch for a retry
-			e.cluster.Fence(t, e.group)
+			e.Cluster.Fence(t, e.Group)
 		}
 		resume()
 		require.ErrorIs(t, <-queued, kerr.ProducerFenced)
 		require.ErrorIs(t, e.ProduceSync(t.Context(), kgo.StringRecord("2")).FirstErr(), kerr.ProducerFenced)
-		e.end(kgo.TryCommit, false, kerr.ProducerFenced)
+		e.RequireEnd(kgo.TryCommit, false, kerr.ProducerFenced)
 		require.ErrorIs(t, e.Begin(), kerr.ProducerFenced)
 		require.NotErrorIs(t, e.Begin(), rcconsumer.ErrTransactionOutcomeUnknown, "only markers were at stake")
 		time.Sleep(10 * time.Minute)
@@ -200,7 +200,7 @@ func TestIdleCommitKeepsCauseOfItsFailure(t *testing.T) {
 }
 
 func TestIdleCommitDelaysCloseBriefly(t *testing.T) {
-	eachIdleStall(t, func(t *testing.T, e *etl, _ func()) {
+	eachIdleStall(t, func(t *testing.T, e *ETL, _ func()) {
 		began := time.Now()
 		e.Close()
 		require.Less(t, time.Since(began), 5*time.Second)
@@ -214,38 +214,38 @@ func TestIdleCommitCallsAutoCommitCallback(t *testing.T) {
 	}
 	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		calls := make(chan call, 2)
-		e := newETL(t, c, rcconsumer.AutoCommitCallback(func(_ *rcconsumer.Consumer, req *kmsg.OffsetCommitRequest, _ *kmsg.OffsetCommitResponse, err error) {
+		e := NewETL(t, c, rcconsumer.AutoCommitCallback(func(_ *rcconsumer.Consumer, req *kmsg.OffsetCommitRequest, _ *kmsg.OffsetCommitResponse, err error) {
 			calls <- call{req.Topics[0].Partitions[0].Offset, err}
 		}))
-		e.copy("abc")
-		e.commit()
-		e.fail(kmsg.TxnOffsetCommit, kerr.GroupAuthorizationFailed, 1)
-		e.abortUpstream()
+		e.Copy("abc")
+		e.RequireCommit()
+		e.Fail(kmsg.TxnOffsetCommit, kerr.GroupAuthorizationFailed, 1)
+		e.AbortUpstream()
 		require.ErrorIs(t, (<-calls).err, kerr.GroupAuthorizationFailed)
 		require.Equal(t, call{6, nil}, <-calls)
 	})
 }
 
 func TestIdleCommitFollowsEmptyProduceSync(t *testing.T) {
-	withETL(t, func(t *testing.T, e *etl) {
-		e.copy("abc")
-		e.commit()
-		e.read("")
+	WithETL(t, func(t *testing.T, e *ETL) {
+		e.Copy("abc")
+		e.RequireCommit()
+		e.Read("")
 		require.Empty(t, e.ProduceSync(t.Context()))
-		e.abortUpstream()
-		e.waitCommitted(6)
+		e.AbortUpstream()
+		e.WaitCommitted(6)
 	})
 }
 
 // kgo would have nothing to commit for a topic with only markers and aborted data.
 func TestRealTransactSessionOmitsMarkersOfDeletedTopic(t *testing.T) {
 	t.Parallel()
-	eachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
-		e := newETL(t, c, protocol, kgo.AutoCommitInterval(time.Hour), kgo.RetryTimeout(5*time.Second))
+	EachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
+		e := NewETL(t, c, protocol, kgo.AutoCommitInterval(time.Hour), kgo.RetryTimeout(5*time.Second))
 		deleted := c.Topic(t, kafkatest.TopicConfig{})
 		e.Client().AddConsumeTopics(deleted)
-		e.upstream.Produce(t, deleted, 0, kafkatest.Values("x"))
-		e.upstream.Abort(t)
+		e.Upstream.Produce(t, deleted, 0, kafkatest.Values("x"))
+		e.Upstream.Abort(t)
 		kafkatest.Wait(t, "the position after the marker", func(context.Context) (string, bool) {
 			position, _ := e.Client().Position(deleted, 0)
 			return fmt.Sprint(position), position.Next == 2
@@ -257,26 +257,26 @@ func TestRealTransactSessionOmitsMarkersOfDeletedTopic(t *testing.T) {
 			resp, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, e.Client())
 			return fmt.Sprint(err), err == nil && !slices.ContainsFunc(resp.Topics, func(t kmsg.MetadataResponseTopic) bool { return *t.Topic == deleted })
 		})
-		e.read("")
-		e.commit()
-		e.read("a")
-		e.commit()
-		e.copy("bc")
-		e.commit()
-		e.requireOutput("bc")
+		e.Read("")
+		e.RequireCommit()
+		e.Read("a")
+		e.RequireCommit()
+		e.Copy("bc")
+		e.RequireCommit()
+		e.RequireOutput("bc")
 	})
 }
 
 func TestTransactSessionOmitsMarkersOfForbiddenTopic(t *testing.T) {
-	withETL(t, func(t *testing.T, e *etl) {
-		e.copy("abc")
-		e.commit()
-		fault := e.fail(kmsg.TxnOffsetCommit, kerr.TopicAuthorizationFailed, -1)
-		e.abortUpstream()
+	WithETL(t, func(t *testing.T, e *ETL) {
+		e.Copy("abc")
+		e.RequireCommit()
+		fault := e.Fail(kmsg.TxnOffsetCommit, kerr.TopicAuthorizationFailed, -1)
+		e.AbortUpstream()
 		require.NoError(t, fault.Wait(t.Context(), 2))
-		e.copy("")
-		e.commit()
+		e.Copy("")
+		e.RequireCommit()
 		fault.Remove()
-		e.requireOutput("abc")
+		e.RequireOutput("abc")
 	})
 }

@@ -38,7 +38,7 @@ type commitFault struct {
 	delivered bool // the request takes effect, but its response is lost
 	lasting   bool // later requests with its key are lost too
 	late      bool // it takes effect only after the action and a delay
-	action    func(e *etl, cancel func())
+	action    func(e *ETL, cancel func())
 
 	mustCommit bool
 	slow       bool // waits for a timeout, so it needs virtual time
@@ -49,29 +49,29 @@ var commitFaults = map[string]commitFault{
 	"response lost":           {delivered: true, mustCommit: true},
 	"outage":                  {lasting: true, slow: true},
 	"outage after the effect": {delivered: true, lasting: true, slow: true},
-	"cancelled":               {action: func(_ *etl, cancel func()) { cancel() }},
-	"cancelled in response":   {delivered: true, action: func(_ *etl, cancel func()) { cancel() }},
-	"cancelled in the write":  {late: true, slow: true, action: func(_ *etl, cancel func()) { cancel() }},
-	"fenced":                  {action: func(e *etl, _ func()) { e.cluster.Fence(e.t, e.group) }},
-	"fenced in response":      {delivered: true, action: func(e *etl, _ func()) { e.cluster.Fence(e.t, e.group) }},
-	"closed":                  {lasting: true, slow: true, action: func(e *etl, _ func()) { go e.Close() }},
-	"closed in response":      {delivered: true, lasting: true, slow: true, action: func(e *etl, _ func()) { go e.Close() }},
-	"rebalance":               {action: func(e *etl, _ func()) { e.Client().ForceRebalance() }},
-	"purged":                  {action: func(e *etl, _ func()) { e.Client().PurgeTopicsFromProducing(e.out) }},
-	"timed out":               {slow: true, action: func(*etl, func()) { time.Sleep(45 * time.Second) }},
-	"server error":            {delivered: true, slow: true, action: func(e *etl, _ func()) { e.fail(kmsg.EndTxn, kerr.UnknownServerError, 2) }},
+	"cancelled":               {action: func(_ *ETL, cancel func()) { cancel() }},
+	"cancelled in response":   {delivered: true, action: func(_ *ETL, cancel func()) { cancel() }},
+	"cancelled in the write":  {late: true, slow: true, action: func(_ *ETL, cancel func()) { cancel() }},
+	"fenced":                  {action: func(e *ETL, _ func()) { e.Cluster.Fence(e.T, e.Group) }},
+	"fenced in response":      {delivered: true, action: func(e *ETL, _ func()) { e.Cluster.Fence(e.T, e.Group) }},
+	"closed":                  {lasting: true, slow: true, action: func(e *ETL, _ func()) { go e.Close() }},
+	"closed in response":      {delivered: true, lasting: true, slow: true, action: func(e *ETL, _ func()) { go e.Close() }},
+	"rebalance":               {action: func(e *ETL, _ func()) { e.Client().ForceRebalance() }},
+	"purged":                  {action: func(e *ETL, _ func()) { e.Client().PurgeTopicsFromProducing(e.Out) }},
+	"timed out":               {slow: true, action: func(*ETL, func()) { time.Sleep(45 * time.Second) }},
+	"server error":            {delivered: true, slow: true, action: func(e *ETL, _ func()) { e.Fail(kmsg.EndTxn, kerr.UnknownServerError, 2) }},
 }
 
 // The transaction under test consumes "a".
 var transactionKinds = map[string]struct {
 	output  string
-	process func(*etl)
+	process func(*ETL)
 }{
-	"output":    {"a", func(e *etl) { e.copy("a") }},
-	"no output": {"", func(e *etl) { e.read("a") }},
-	"failed record": {"a", func(e *etl) {
-		e.copy("a")
-		e.Produce(e.t.Context(), kgo.SliceRecord(make([]byte, 2000)), nil)
+	"output":    {"a", func(e *ETL) { e.Copy("a") }},
+	"no output": {"", func(e *ETL) { e.Read("a") }},
+	"failed record": {"a", func(e *ETL) {
+		e.Copy("a")
+		e.Produce(e.T.Context(), kgo.SliceRecord(make([]byte, 2000)), nil)
 	}},
 }
 
@@ -110,14 +110,14 @@ func testOutcome(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt, kind stri
 		protocol, kgo.Balancers(kgo.RangeBalancer()), kgo.MaxBufferedBytes(1000), rcconsumer.CommitDespiteProduceErrors(),
 		kgo.AutoCommitInterval(time.Hour), kgo.RetryBackoffFn(func(n int) time.Duration { return time.Duration(n*n) * 5 * time.Millisecond }),
 	}
-	e := newETL(t, c, opts...)
+	e := NewETL(t, c, opts...)
 	transactionKinds[kind].process(e)
 
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var seen atomic.Int32
 	struck := *e
-	e.link.SetRule(func(r rctest.Request) bool {
+	e.Link.SetRule(func(r rctest.Request) bool {
 		if r.Key() != step.key {
 			return false
 		}
@@ -142,13 +142,13 @@ func testOutcome(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt, kind stri
 	require.False(t, committed && err != nil, err)
 	require.True(t, committed || !fault.mustCommit, err)
 	unknown := errors.Is(err, rcconsumer.ErrTransactionOutcomeUnknown)
-	e.link.SetRule(nil)
+	e.Link.SetRule(nil)
 
 	repeated := finishInUpperCase(e, opts)
 	if repeated {
-		e.requireOutput("ABC")
+		e.RequireOutput("ABC")
 	} else {
-		e.requireOutput(transactionKinds[kind].output + "BC")
+		e.RequireOutput(transactionKinds[kind].output + "BC")
 	}
 	if !unknown {
 		require.Equal(t, committed, !repeated, err)
@@ -157,37 +157,37 @@ func testOutcome(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt, kind stri
 
 // finishInUpperCase copies the rest of the input, and reports whether that includes the
 // first record. It keeps the session for as long as it works, even after an error.
-func finishInUpperCase(e *etl, opts []kgo.Opt) (repeated bool) {
+func finishInUpperCase(e *ETL, opts []kgo.Opt) (repeated bool) {
 	for range 5 {
 		committed, err := false, e.Begin()
 		if err == nil && e.Client().Context().Err() == nil {
-			values := e.poll(1)
+			values := e.Poll(1)
 			repeated = values == "a"
-			values += e.poll(int('c' - values[0]))
-			e.Produce(e.t.Context(), kgo.StringRecord(strings.ToUpper(values)), nil)
-			if committed, err = e.End(e.t.Context(), kgo.TryCommit); committed {
+			values += e.Poll(int('c' - values[0]))
+			e.Produce(e.T.Context(), kgo.StringRecord(strings.ToUpper(values)), nil)
+			if committed, err = e.End(e.T.Context(), kgo.TryCommit); committed {
 				return repeated
 			} else if err == nil {
 				continue
 			}
 		}
 		e.Close()
-		e.start(opts...)
+		e.Start(opts...)
 	}
-	require.FailNow(e.t, "the pipeline does not recover")
+	require.FailNow(e.T, "the pipeline does not recover")
 	return false
 }
 
 func TestTransactSessionStopsIfOutcomeStaysUnknown(t *testing.T) {
-	withETL(t, func(t *testing.T, e *etl) {
-		e.copy("a")
-		e.link.Lose(-1, kmsg.EndTxn)
+	WithETL(t, func(t *testing.T, e *ETL) {
+		e.Copy("a")
+		e.Link.Lose(-1, kmsg.EndTxn)
 		began := time.Now()
-		e.end(kgo.TryCommit, false, rcconsumer.ErrTransactionOutcomeUnknown)
+		e.RequireEnd(kgo.TryCommit, false, rcconsumer.ErrTransactionOutcomeUnknown)
 		require.InDelta(t, time.Minute, time.Since(began), float64(time.Second))
-		e.link.SetRule(nil)
+		e.Link.SetRule(nil)
 		require.ErrorIs(t, e.Begin(), rcconsumer.ErrTransactionOutcomeUnknown)
-		e.end(kgo.TryAbort, false, rcconsumer.ErrTransactionOutcomeUnknown)
+		e.RequireEnd(kgo.TryAbort, false, rcconsumer.ErrTransactionOutcomeUnknown)
 	}, kgo.TransactionTimeout(time.Minute))
 }
 
@@ -197,9 +197,9 @@ func TestTransactSessionEndIsBounded(t *testing.T) {
 		for _, try := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort} {
 			for _, deadline := range []time.Duration{0, time.Second, 10 * time.Minute} {
 				t.Run(fmt.Sprintf("%s commit=%t deadline=%v", key.Name(), try, deadline), func(t *testing.T) {
-					withETL(t, func(t *testing.T, e *etl) {
-						e.read("a")
-						lost := e.link.Lose(-1, key)
+					WithETL(t, func(t *testing.T, e *ETL) {
+						e.Read("a")
+						lost := e.Link.Lose(-1, key)
 						e.Produce(t.Context(), kgo.StringRecord("a"), nil)
 						if key == kmsg.Produce {
 							<-lost
@@ -225,38 +225,38 @@ func TestTransactSessionEndIsBounded(t *testing.T) {
 
 // A plain error is final, even if End could not abort.
 func TestTransactSessionNeverCommitsAfterPlainError(t *testing.T) {
-	withETL(t, func(t *testing.T, e *etl) {
-		e.read("a")
-		e.link.Lose(-1, kmsg.Produce)
+	WithETL(t, func(t *testing.T, e *ETL) {
+		e.Read("a")
+		e.Link.Lose(-1, kmsg.Produce)
 		e.Produce(t.Context(), kgo.StringRecord("lost"), nil)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := e.End(ctx, kgo.TryCommit)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.NotErrorIs(t, err, rcconsumer.ErrTransactionOutcomeUnknown)
-		e.link.SetRule(nil)
+		e.Link.SetRule(nil)
 		require.NoError(t, e.Client().Flush(t.Context()))
-		e.end(kgo.TryCommit, false, nil)
-		e.copy("abc")
-		e.commit()
-		e.requireOutput("abc")
+		e.RequireEnd(kgo.TryCommit, false, nil)
+		e.Copy("abc")
+		e.RequireCommit()
+		e.RequireOutput("abc")
 	})
 }
 
 // Without KIP-890, offsets that arrive after the abort would join the next transaction.
 func TestTransactSessionAbortsAfterAbandonedOffsetCommit(t *testing.T) {
 	kafkatest.Virtual(t, kafkatest.Config{Nodes: 2}, func(t *testing.T, c *kafkatest.Cluster) {
-		e, id := newETL(t, c), "id"
-		for c.Fake().CoordinatorFor(id) == c.Fake().CoordinatorFor(e.group) { // so that the requests can overtake
+		e, id := NewETL(t, c), "id"
+		for c.Fake().CoordinatorFor(id) == c.Fake().CoordinatorFor(e.Group) { // so that the requests can overtake
 			id += "1"
 		}
 		e.Close()
-		e.start(kgo.TransactionalID(id), kgo.MaxVersions(kversion.V3_9_0()))
-		e.copy("abc")
+		e.Start(kgo.TransactionalID(id), kgo.MaxVersions(kversion.V3_9_0()))
+		e.Copy("abc")
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		var delayed atomic.Bool
-		e.link.SetRule(func(r rctest.Request) bool {
+		e.Link.SetRule(func(r rctest.Request) bool {
 			assert.False(t, r.Key() == kmsg.EndTxn && delayed.Load(), "the abort overtook the offsets")
 			if r.Key() == kmsg.TxnOffsetCommit && ctx.Err() == nil {
 				delayed.Store(true)
@@ -268,30 +268,30 @@ func TestTransactSessionAbortsAfterAbandonedOffsetCommit(t *testing.T) {
 		})
 		_, err := e.End(ctx, kgo.TryCommit)
 		require.ErrorIs(t, err, context.Canceled)
-		e.copy("abc")
-		e.commit()
-		e.requireOutput("abc")
+		e.Copy("abc")
+		e.RequireCommit()
+		e.RequireOutput("abc")
 	})
 }
 
 func TestTransactSessionNoticesEndThroughClient(t *testing.T) {
 	for _, try := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort} {
-		withETL(t, func(t *testing.T, e *etl) {
-			e.copy("a")
+		WithETL(t, func(t *testing.T, e *ETL) {
+			e.Copy("a")
 			require.NoError(t, e.Client().EndTransaction(t.Context(), !try))
 			require.NoError(t, e.Client().BeginTransaction())
-			e.end(try, false, rcconsumer.ErrTransactionOutcomeUnknown)
+			e.RequireEnd(try, false, rcconsumer.ErrTransactionOutcomeUnknown)
 		})
 	}
 }
 
 func TestTransactSessionCloseInterruptsEnd(t *testing.T) {
-	withETL(t, func(t *testing.T, e *etl) {
-		e.copy("a")
-		e.fail(kmsg.TxnOffsetCommit, kerr.CoordinatorLoadInProgress, -1)
+	WithETL(t, func(t *testing.T, e *ETL) {
+		e.Copy("a")
+		e.Fail(kmsg.TxnOffsetCommit, kerr.CoordinatorLoadInProgress, -1)
 		began := time.Now()
 		time.AfterFunc(time.Second, e.Close)
-		e.end(kgo.TryCommit, false, kgo.ErrClientClosed)
+		e.RequireEnd(kgo.TryCommit, false, kgo.ErrClientClosed)
 		require.Less(t, time.Since(began), 5*time.Second)
 	})
 }
@@ -300,29 +300,29 @@ func TestTransactSessionCloseInterruptsEnd(t *testing.T) {
 // and the process crashes.
 func TestRealTransactSessionIgnoresDelayedCommit(t *testing.T) {
 	t.Parallel()
-	for name, commit := range map[string]func(*etl){
-		"End":  func(e *etl) { e.cluster.Produce(e.t, e.in, 0, kafkatest.Values("x")); e.read("x"); e.commit() },
-		"idle": func(e *etl) { e.abortUpstream(); e.waitCommitted(6) },
+	for name, commit := range map[string]func(*ETL){
+		"End":  func(e *ETL) { e.Cluster.Produce(e.T, e.In, 0, kafkatest.Values("x")); e.Read("x"); e.RequireCommit() },
+		"idle": func(e *ETL) { e.AbortUpstream(); e.WaitCommitted(6) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			eachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
-				e := newETL(t, c, protocol, kgo.InstanceID("copier"))
-				e.copy("abc")
-				e.commit()
-				delayed := e.link.Lose(1, kmsg.TxnOffsetCommit, kmsg.OffsetCommit)
+			EachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
+				e := NewETL(t, c, protocol, kgo.InstanceID("copier"))
+				e.Copy("abc")
+				e.RequireCommit()
+				delayed := e.Link.Lose(1, kmsg.TxnOffsetCommit, kmsg.OffsetCommit)
 				commit(e)
-				c.Produce(t, e.in, 0, kafkatest.Values("d", "z"))
-				e.copy("d")
-				e.commit()
-				e.waitCommitted(e.Client().CommittedOffsets()[e.in][0].Offset)
-				e.link.SetRule(func(r rctest.Request) bool { return r.Key() != kmsg.Heartbeat && r.Key() != kmsg.ApiVersions })
+				c.Produce(t, e.In, 0, kafkatest.Values("d", "z"))
+				e.Copy("d")
+				e.RequireCommit()
+				e.WaitCommitted(e.Client().CommittedOffsets()[e.In][0].Offset)
+				e.Link.SetRule(func(r rctest.Request) bool { return r.Key() != kmsg.Heartbeat && r.Key() != kmsg.ApiVersions })
 				require.NoError(t, (<-delayed).Deliver(c.Dial))
 
-				e.start(protocol, kgo.InstanceID("copier"))
-				e.copy("z")
-				e.commit()
-				e.requireOutput("abcdz")
+				e.Start(protocol, kgo.InstanceID("copier"))
+				e.Copy("z")
+				e.RequireCommit()
+				e.RequireOutput("abcdz")
 			})
 		})
 	}

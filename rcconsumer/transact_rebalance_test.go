@@ -21,31 +21,31 @@ import (
 func TestTransactSessionAbortsAfterRevocation(t *testing.T) {
 	var revocations atomic.Int32
 	count := rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { revocations.Add(1) })
-	withETL(t, func(t *testing.T, e *etl) {
-		e.copy("abc")
+	WithETL(t, func(t *testing.T, e *ETL) {
+		e.Copy("abc")
 		for range 2 {
 			e.Client().ForceRebalance()
 			time.Sleep(10 * time.Second)
 		}
 		require.EqualValues(t, 2, revocations.Load())
-		e.end(kgo.TryCommit, false, nil)
-		e.copy("abc")
-		e.commit()
-		e.requireOutput("abc")
+		e.RequireEnd(kgo.TryCommit, false, nil)
+		e.Copy("abc")
+		e.RequireCommit()
+		e.RequireOutput("abc")
 	}, kgo.Balancers(kgo.RangeBalancer()), count)
 }
 
 func TestTransactSessionAbortsAfterLocalUnassignment(t *testing.T) {
-	for name, unassign := range map[string]func(*etl){
-		"MaxPollInterval": func(*etl) { time.Sleep(20 * time.Second) },
-		"purge":           func(e *etl) { e.Client().PurgeTopicsFromConsuming(e.in) },
-		"LeaveGroup":      func(e *etl) { e.Client().LeaveGroup() },
+	for name, unassign := range map[string]func(*ETL){
+		"MaxPollInterval": func(*ETL) { time.Sleep(20 * time.Second) },
+		"purge":           func(e *ETL) { e.Client().PurgeTopicsFromConsuming(e.In) },
+		"LeaveGroup":      func(e *ETL) { e.Client().LeaveGroup() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			withETL(t, func(_ *testing.T, e *etl) {
-				e.copy("abc")
+			WithETL(t, func(_ *testing.T, e *ETL) {
+				e.Copy("abc")
 				unassign(e)
-				e.end(kgo.TryCommit, false, nil)
+				e.RequireEnd(kgo.TryCommit, false, nil)
 			}, rcconsumer.MaxPollInterval(10*time.Second))
 		})
 	}
@@ -53,34 +53,34 @@ func TestTransactSessionAbortsAfterLocalUnassignment(t *testing.T) {
 
 func TestTransactSessionAbortsOnlyIfRevocationMatters(t *testing.T) {
 	for name, tt := range map[string]struct {
-		before    func(*etl)
+		before    func(*ETL)
 		committed bool
 	}{
-		"between transactions":      {func(*etl) {}, true},
-		"after Begin":               {func(e *etl) { e.read("") }, true},
-		"after an abort":            {func(e *etl) { e.copy("b"); e.end(kgo.TryAbort, false, nil) }, true},
-		"after a poll":              {func(e *etl) { e.read("b") }, false},
-		"after a poll before Begin": {func(e *etl) { e.PollRecords(e.t.Context(), 1) }, false},
-		"after output":              {func(e *etl) { e.copy("") }, false},
+		"between transactions":      {func(*ETL) {}, true},
+		"after Begin":               {func(e *ETL) { e.Read("") }, true},
+		"after an abort":            {func(e *ETL) { e.Copy("b"); e.RequireEnd(kgo.TryAbort, false, nil) }, true},
+		"after a poll":              {func(e *ETL) { e.Read("b") }, false},
+		"after a poll before Begin": {func(e *ETL) { e.PollRecords(e.T.Context(), 1) }, false},
+		"after output":              {func(e *ETL) { e.Copy("") }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 				revoked := make(chan struct{}, 2)
-				e := newETL(t, c, kgo.Balancers(kgo.RangeBalancer()),
+				e := NewETL(t, c, kgo.Balancers(kgo.RangeBalancer()),
 					rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { revoked <- struct{}{} }))
-				e.copy("a")
-				e.commit()
+				e.Copy("a")
+				e.RequireCommit()
 				tt.before(e)
 				e.Client().ForceRebalance()
 				<-revoked
 				_ = e.Begin() // some cases have begun
-				require.Equal(t, "bc", e.poll(2))
+				require.Equal(t, "bc", e.Poll(2))
 				require.NoError(t, e.ProduceSync(t.Context(), kgo.StringRecord("bc")).FirstErr())
-				if e.end(kgo.TryCommit, tt.committed, nil); !tt.committed {
-					e.copy("bc")
-					e.commit()
+				if e.RequireEnd(kgo.TryCommit, tt.committed, nil); !tt.committed {
+					e.Copy("bc")
+					e.RequireCommit()
 				}
-				e.requireOutput("abc")
+				e.RequireOutput("abc")
 			})
 		})
 	}
@@ -95,8 +95,8 @@ var expiringMember = []kgo.Opt{
 // missRebalance delays c's JoinGroup until c has been removed from the group and another
 // member has copied the input. It calls commit once c has rejoined, or, if the other
 // member stays, before c's SyncGroup.
-func missRebalance(e *etl, c *rcconsumer.Consumer, link *rctest.Link, otherStays bool, commit func()) {
-	join, sync := newBarrier(e.t), newBarrier(e.t)
+func missRebalance(e *ETL, c *rcconsumer.Consumer, link *rctest.Link, otherStays bool, commit func()) {
+	join, sync := newBarrier(e.T), newBarrier(e.T)
 	link.SetRule(func(r rctest.Request) bool {
 		switch key := r.Key(); {
 		case key == kmsg.JoinGroup:
@@ -110,9 +110,9 @@ func missRebalance(e *etl, c *rcconsumer.Consumer, link *rctest.Link, otherStays
 	<-join.reached
 
 	other := *e
-	other.start(append([]kgo.Opt{kgo.TransactionalID(e.group + "-other")}, expiringMember...)...)
-	other.copy("abc")
-	other.commit()
+	other.Start(append([]kgo.Opt{kgo.TransactionalID(e.Group + "-other")}, expiringMember...)...)
+	other.Copy("abc")
+	other.RequireCommit()
 	_, generation := other.Client().GroupMetadata()
 	if !otherStays {
 		other.Close()
@@ -121,9 +121,9 @@ func missRebalance(e *etl, c *rcconsumer.Consumer, link *rctest.Link, otherStays
 	if otherStays {
 		<-sync.reached
 	} else {
-		kafkatest.Wait(e.t, "the assignment", func(context.Context) (string, bool) {
+		kafkatest.Wait(e.T, "the assignment", func(context.Context) (string, bool) {
 			_, current := c.GroupMetadata()
-			position, _ := c.Position(e.in, 0)
+			position, _ := c.Position(e.In, 0)
 			return fmt.Sprint(current, position), current > generation && position.Committed == 4
 		})
 	}
@@ -149,42 +149,42 @@ func (b *barrier) wait() {
 	<-b.opened
 }
 
-func eachMissedRebalance(t *testing.T, test func(t *testing.T, e *etl, otherStays bool)) {
+func eachMissedRebalance(t *testing.T, test func(t *testing.T, e *ETL, otherStays bool)) {
 	t.Parallel()
 	for _, otherStays := range []bool{false, true} {
 		t.Run(fmt.Sprint("otherStays=", otherStays), func(t *testing.T) {
 			t.Parallel()
-			kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) { test(t, newETL(t, c, expiringMember...), otherStays) })
+			kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) { test(t, NewETL(t, c, expiringMember...), otherStays) })
 		})
 	}
 }
 
 func TestRealTransactSessionAbortsAfterMissedRebalance(t *testing.T) {
-	eachMissedRebalance(t, func(_ *testing.T, e *etl, otherStays bool) {
-		e.copy("ab")
-		missRebalance(e, e.Client(), e.link, otherStays, func() { e.end(kgo.TryCommit, false, nil) })
-		e.requireOutput("abc")
+	eachMissedRebalance(t, func(_ *testing.T, e *ETL, otherStays bool) {
+		e.Copy("ab")
+		missRebalance(e, e.Client(), e.Link, otherStays, func() { e.RequireEnd(kgo.TryCommit, false, nil) })
+		e.RequireOutput("abc")
 	})
 }
 
 func TestRealGroupCommitsNothingAfterMissedRebalance(t *testing.T) {
-	eachMissedRebalance(t, func(t *testing.T, e *etl, otherStays bool) {
+	eachMissedRebalance(t, func(t *testing.T, e *ETL, otherStays bool) {
 		e.Close()
-		link, lost := rctest.NewLink(e.cluster.Dial), new(callbackLog)
-		c, err := rcconsumer.New(append(append(e.cluster.Options(), expiringMember...), link.Option(), kgo.ConsumerGroup(e.group),
-			kgo.ConsumeTopics(e.in), kgo.DisableAutoCommit(), rcconsumer.OnPartitionsLost(lost.callback("lost")))...)
+		link, lost := rctest.NewLink(e.Cluster.Dial), new(CallbackLog)
+		c, err := rcconsumer.New(append(append(e.Cluster.Options(), expiringMember...), link.Option(), kgo.ConsumerGroup(e.Group),
+			kgo.ConsumeTopics(e.In), kgo.DisableAutoCommit(), rcconsumer.OnPartitionsLost(lost.Callback("lost")))...)
 		require.NoError(t, err)
 		t.Cleanup(c.Close)
 		stale := c.PollRecords(t.Context(), 1).Records()
 		require.Len(t, stale, 1)
 		missRebalance(e, c, link, otherStays, func() { require.NoError(t, c.CommitUncommittedOffsets(t.Context())) })
-		require.Equal(t, []int32{0}, lost.partitions("lost"))
+		require.Equal(t, []int32{0}, lost.Partitions("lost"))
 		if !otherStays { // kgo would block the commit until SyncGroup has completed
 			if err := c.CommitRecords(t.Context(), stale...); err != nil {
 				require.ErrorIs(t, err, kerr.RebalanceInProgress)
 			}
 		}
 		require.Zero(t, c.PollFetches(nil).NumRecords(), "buffered records of the lost assignment") //nolint:staticcheck // nil does not wait
-		e.requireOutput("abc")
+		e.RequireOutput("abc")
 	})
 }

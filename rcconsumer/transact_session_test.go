@@ -20,67 +20,67 @@ import (
 
 func TestRealTransactSessionCommitsRewindsAndReachesZeroLag(t *testing.T) {
 	t.Parallel()
-	eachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
-		e := newETL(t, c, protocol)
-		e.copy("ab")
-		e.end(kgo.TryAbort, false, nil)
-		e.copy("a")
-		e.commit()
-		require.EqualValues(t, 1, e.Client().CommittedOffsets()[e.in][0].Offset)
-		e.read("b") // filtered out
-		e.commit()
-		e.waitCommitted(2)
-		e.copy("c")
-		e.end(kgo.TryAbort, false, nil)
-		e.copy("c")
-		e.commit()
+	EachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
+		e := NewETL(t, c, protocol)
+		e.Copy("ab")
+		e.RequireEnd(kgo.TryAbort, false, nil)
+		e.Copy("a")
+		e.RequireCommit()
+		require.EqualValues(t, 1, e.Client().CommittedOffsets()[e.In][0].Offset)
+		e.Read("b") // filtered out
+		e.RequireCommit()
+		e.WaitCommitted(2)
+		e.Copy("c")
+		e.RequireEnd(kgo.TryAbort, false, nil)
+		e.Copy("c")
+		e.RequireCommit()
 		require.Nil(t, e.Client().UncommittedOffsets())
-		e.upstream.Produce(t, e.in, 0, kafkatest.Values("x", "y"))
-		e.upstream.Abort(t)
-		e.requireOutput("ac")
+		e.Upstream.Produce(t, e.In, 0, kafkatest.Values("x", "y"))
+		e.Upstream.Abort(t)
+		e.RequireOutput("ac")
 	})
 }
 
 func TestRealTransactSessionNeverCommitsWhenFencedOrTimedOut(t *testing.T) {
 	t.Parallel()
-	eachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
-		e := newETL(t, c, protocol, kgo.TransactionTimeout(3*time.Second))
-		for _, fault := range []func(){func() { c.WaitLSO(t, e.out, 0, 2) }, func() { c.Fence(t, e.group) }} {
-			e.copy("abc")
+	EachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
+		e := NewETL(t, c, protocol, kgo.TransactionTimeout(3*time.Second))
+		for _, fault := range []func(){func() { c.WaitLSO(t, e.Out, 0, 2) }, func() { c.Fence(t, e.Group) }} {
+			e.Copy("abc")
 			fault()
 			committed, err := e.End(t.Context(), kgo.TryCommit)
 			require.False(t, committed)
 			require.Error(t, err)
 			e.Close()
-			e.start(protocol)
+			e.Start(protocol)
 		}
-		e.copy("abc")
-		e.commit()
-		e.requireOutput("abc")
+		e.Copy("abc")
+		e.RequireCommit()
+		e.RequireOutput("abc")
 	})
 }
 
 func TestTransactSessionAbortAfterSeek(t *testing.T) {
-	withETL(t, func(_ *testing.T, e *etl) {
+	WithETL(t, func(_ *testing.T, e *ETL) {
 		seek := func(to int64) {
-			e.Client().SetOffsets(map[string]map[int32]kgo.EpochOffset{e.in: {0: {Epoch: -1, Offset: to}}})
+			e.Client().SetOffsets(map[string]map[int32]kgo.EpochOffset{e.In: {0: {Epoch: -1, Offset: to}}})
 		}
-		e.read("b")
+		e.Read("b")
 		seek(3)
-		e.end(kgo.TryAbort, false, nil)
-		e.read("b")
+		e.RequireEnd(kgo.TryAbort, false, nil)
+		e.Read("b")
 		seek(0)
-		e.end(kgo.TryAbort, false, nil)
+		e.RequireEnd(kgo.TryAbort, false, nil)
 		seek(2)
-		e.end(kgo.TryAbort, false, nil)
-		e.read("b")
-		e.commit()
+		e.RequireEnd(kgo.TryAbort, false, nil)
+		e.Read("b")
+		e.RequireCommit()
 		seek(0)
-		e.read("ab") // ends at the committed offset
-		e.commit()
-		e.read("c")
-		e.end(kgo.TryAbort, false, nil)
-		e.read("c")
+		e.Read("ab") // ends at the committed offset
+		e.RequireCommit()
+		e.Read("c")
+		e.RequireEnd(kgo.TryAbort, false, nil)
+		e.Read("c")
 	}, kgo.ConsumeStartOffset(kgo.NewOffset().At(1)))
 }
 
@@ -103,22 +103,22 @@ func TestTransactSessionErrorResponses(t *testing.T) {
 		{kmsg.EndTxn, kerr.UnknownServerError, true, nil},
 		{kmsg.EndTxn, kerr.TransactionAbortable, false, nil},
 	} {
-		for output, process := range map[string]func(*etl, string){"a": (*etl).copy, "": (*etl).read} {
+		for output, process := range map[string]func(*ETL, string){"a": (*ETL).Copy, "": (*ETL).Read} {
 			t.Run(fmt.Sprintf("%s %s output=%q", tt.key.Name(), tt.err.Message, output), func(t *testing.T) {
-				withETL(t, func(t *testing.T, e *etl) {
+				WithETL(t, func(t *testing.T, e *ETL) {
 					process(e, "a")
-					fault := e.fail(tt.key, tt.err, 1)
-					e.end(kgo.TryCommit, tt.committed, tt.want)
+					fault := e.Fail(tt.key, tt.err, 1)
+					e.RequireEnd(kgo.TryCommit, tt.committed, tt.want)
 					require.Equal(t, 1, fault.Hits())
 					if !tt.committed {
 						process(e, "a")
-						e.commit()
+						e.RequireCommit()
 					}
-					e.read("b")
-					e.commit()
-					e.copy("c")
-					e.commit()
-					e.requireOutput(output + "c")
+					e.Read("b")
+					e.RequireCommit()
+					e.Copy("c")
+					e.RequireCommit()
+					e.RequireOutput(output + "c")
 				}, kgo.MaxVersions(kversion.V3_9_0()))
 			})
 		}
@@ -128,65 +128,65 @@ func TestTransactSessionErrorResponses(t *testing.T) {
 // Without output, a commit follows the previous one so closely that it often meets
 // that transaction's markers.
 func TestTransactSessionWaitsBrieflyForMarkers(t *testing.T) {
-	withETL(t, func(t *testing.T, e *etl) {
-		e.read("a")
-		e.fail(kmsg.TxnOffsetCommit, kerr.ConcurrentTransactions, 1)
+	WithETL(t, func(t *testing.T, e *ETL) {
+		e.Read("a")
+		e.Fail(kmsg.TxnOffsetCommit, kerr.ConcurrentTransactions, 1)
 		began := time.Now()
-		e.commit()
+		e.RequireCommit()
 		require.Less(t, time.Since(began), time.Second)
 	}, kgo.ConcurrentTransactionsBackoff(time.Second))
 }
 
 // A request that names its topic would commit the old offset in the new topic.
 func TestTransactSessionDoesNotRetryIntoRecreatedTopic(t *testing.T) {
-	withETL(t, func(t *testing.T, e *etl) {
-		e.copy("abc")
-		e.Client().PauseFetchTopics(e.in) // so that only the commit notices
-		_, err := e.cluster.Admin().DeleteTopic(t.Context(), e.in)
+	WithETL(t, func(t *testing.T, e *ETL) {
+		e.Copy("abc")
+		e.Client().PauseFetchTopics(e.In) // so that only the commit notices
+		_, err := e.Cluster.Admin().DeleteTopic(t.Context(), e.In)
 		require.NoError(t, err)
 		recreated := make(chan error, 1)
 		time.AfterFunc(100*time.Millisecond, func() {
-			_, err := e.cluster.Admin().CreateTopic(t.Context(), 1, 1, nil, e.in)
+			_, err := e.Cluster.Admin().CreateTopic(t.Context(), 1, 1, nil, e.In)
 			recreated <- err
 		})
-		e.fail(kmsg.TxnOffsetCommit, kerr.UnknownTopicOrPartition, 1)
-		e.end(kgo.TryCommit, false, kerr.UnknownTopicID)
+		e.Fail(kmsg.TxnOffsetCommit, kerr.UnknownTopicOrPartition, 1)
+		e.RequireEnd(kgo.TryCommit, false, kerr.UnknownTopicID)
 		require.NoError(t, <-recreated)
-		require.Empty(t, e.cluster.Fake().GroupInfo(e.group).Commits[e.in])
+		require.Empty(t, e.Cluster.Fake().GroupInfo(e.Group).Commits[e.In])
 	}, kgo.MaxVersions(kversion.V3_9_0()))
 }
 
 func TestTransactSessionPinsTxnOffsetCommitVersion(t *testing.T) {
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(kmsg.EndTxn.Int16(), 4) // disables KIP-890 in kgo
-	withETL(t, func(_ *testing.T, e *etl) {
-		e.cluster.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.TxnOffsetCommit}, When: func(r kmsg.Request) bool { return r.GetVersion() != 4 }})
-		e.copy("abc")
-		e.commit()
+	WithETL(t, func(_ *testing.T, e *ETL) {
+		e.Cluster.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.TxnOffsetCommit}, When: func(r kmsg.Request) bool { return r.GetVersion() != 4 }})
+		e.Copy("abc")
+		e.RequireCommit()
 	}, kgo.MaxVersions(versions))
 }
 
 func TestTransactSessionAfterFailedRecord(t *testing.T) {
-	copyWithFailure := func(e *etl) {
-		e.copy("abc")
-		e.Produce(e.t.Context(), kgo.SliceRecord(make([]byte, 2000)), nil)
+	copyWithFailure := func(e *ETL) {
+		e.Copy("abc")
+		e.Produce(e.T.Context(), kgo.SliceRecord(make([]byte, 2000)), nil)
 	}
-	withETL(t, func(_ *testing.T, e *etl) {
+	WithETL(t, func(_ *testing.T, e *ETL) {
 		copyWithFailure(e)
-		e.end(kgo.TryCommit, false, kerr.MessageTooLarge)
-		e.copy("abc")
-		e.commit()
-		e.requireOutput("abc")
+		e.RequireEnd(kgo.TryCommit, false, kerr.MessageTooLarge)
+		e.Copy("abc")
+		e.RequireCommit()
+		e.RequireOutput("abc")
 	}, kgo.MaxBufferedBytes(1000))
-	withETL(t, func(_ *testing.T, e *etl) {
+	WithETL(t, func(_ *testing.T, e *ETL) {
 		copyWithFailure(e)
-		e.commit()
-		e.requireOutput("abc")
+		e.RequireCommit()
+		e.RequireOutput("abc")
 	}, kgo.MaxBufferedBytes(1000), rcconsumer.CommitDespiteProduceErrors())
 }
 
 func TestTransactSessionAppliesPreTxnCommitFn(t *testing.T) {
-	withETL(t, func(t *testing.T, e *etl) {
+	WithETL(t, func(t *testing.T, e *ETL) {
 		end := func(metadata string, veto error) {
 			committed, err := e.End(kgo.PreTxnCommitFnContext(t.Context(), func(req *kmsg.TxnOffsetCommitRequest) error {
 				req.Topics[0].Partitions[0].Metadata = &metadata
@@ -195,31 +195,31 @@ func TestTransactSessionAppliesPreTxnCommitFn(t *testing.T) {
 			require.ErrorIs(t, err, veto)
 			require.Equal(t, veto == nil, committed)
 		}
-		e.copy("a")
+		e.Copy("a")
 		end("", errors.New("veto"))
-		e.copy("a")
+		e.Copy("a")
 		end("", context.DeadlineExceeded)
-		e.copy("a")
+		e.Copy("a")
 		end("with output", nil)
-		require.Equal(t, "with output", e.waitCommitted(1))
-		e.read("b")
+		require.Equal(t, "with output", e.WaitCommitted(1))
+		e.Read("b")
 		end("without", nil)
-		require.Equal(t, "without", e.waitCommitted(2))
+		require.Equal(t, "without", e.WaitCommitted(2))
 	})
 }
 
 func TestRealTransactSessionAbortsAfterPurge(t *testing.T) {
 	t.Parallel()
-	eachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
-		e := newETL(t, c, protocol)
-		e.copy("abc")
-		e.Client().Kgo().PurgeTopicsFromProducing(e.out)
+	EachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
+		e := NewETL(t, c, protocol)
+		e.Copy("abc")
+		e.Client().Kgo().PurgeTopicsFromProducing(e.Out)
 		committed, err := e.End(t.Context(), kgo.TryCommit)
 		require.ErrorContains(t, err, "purged")
 		require.False(t, committed)
-		e.read("abc") // must not commit the record of the previous transaction
-		e.commit()
-		e.requireOutput("")
+		e.Read("abc") // must not commit the record of the previous transaction
+		e.RequireCommit()
+		e.RequireOutput("")
 	})
 }
 
@@ -227,10 +227,10 @@ func TestRealTransactSessionAbortsAfterPurge(t *testing.T) {
 // broker acknowledges it without writing it.
 func TestRealTransactSessionAbortsAfterDiscardedRecord(t *testing.T) {
 	t.Parallel()
-	eachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
-		e := newETL(t, c, protocol, rcconsumer.CommitDespiteProduceErrors())
-		e.copy("ab")
-		e.Client().PurgeTopicsFromProducing(e.out)
+	EachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
+		e := NewETL(t, c, protocol, rcconsumer.CommitDespiteProduceErrors())
+		e.Copy("ab")
+		e.Client().PurgeTopicsFromProducing(e.Out)
 		require.NoError(t, e.ProduceSync(t.Context(), kgo.StringRecord("lost")).FirstErr())
 		committed, err := e.End(t.Context(), kgo.TryCommit)
 		require.ErrorContains(t, err, "a record is missing")
@@ -240,46 +240,46 @@ func TestRealTransactSessionAbortsAfterDiscardedRecord(t *testing.T) {
 
 func TestRealTransactSessionLosesNothingAfterPurgeBetweenTransactions(t *testing.T) {
 	t.Parallel()
-	eachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
-		e := newETL(t, c, protocol)
+	EachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
+		e := NewETL(t, c, protocol)
 		for _, letter := range []string{"a", "b", "c"} {
-			e.copy(letter)
+			e.Copy(letter)
 			for committed, _ := e.End(t.Context(), kgo.TryCommit); !committed; committed, _ = e.End(t.Context(), kgo.TryCommit) {
-				e.copy(letter)
+				e.Copy(letter)
 			}
-			e.Client().PurgeTopicsFromProducing(e.out)
+			e.Client().PurgeTopicsFromProducing(e.Out)
 		}
-		e.requireOutput("abc")
+		e.RequireOutput("abc")
 	})
 }
 
 func TestTransactSessionProducesToRecreatedTopicAfterPurge(t *testing.T) {
-	withETL(t, func(t *testing.T, e *etl) {
-		e.copy("a")
-		e.commit()
-		_, err := e.cluster.Admin().DeleteTopic(t.Context(), e.out)
+	WithETL(t, func(t *testing.T, e *ETL) {
+		e.Copy("a")
+		e.RequireCommit()
+		_, err := e.Cluster.Admin().DeleteTopic(t.Context(), e.Out)
 		require.NoError(t, err)
-		_, err = e.cluster.Admin().CreateTopic(t.Context(), 1, 1, nil, e.out)
+		_, err = e.Cluster.Admin().CreateTopic(t.Context(), 1, 1, nil, e.Out)
 		require.NoError(t, err)
-		e.Client().PurgeTopicsFromProducing(e.out)
-		e.copy("bc")
-		e.commit()
-		e.requireOutput("bc")
+		e.Client().PurgeTopicsFromProducing(e.Out)
+		e.Copy("bc")
+		e.RequireCommit()
+		e.RequireOutput("bc")
 	}, kgo.MaxVersions(kversion.V3_9_0()))
 }
 
 func TestTransactSessionProtectsReusedRecords(t *testing.T) {
 	const letters = "abcdefgh"
 	for _, whilePolling := range []bool{true, false} {
-		withETL(t, func(t *testing.T, e *etl) {
-			e.read("abc")
-			e.commit()
+		WithETL(t, func(t *testing.T, e *ETL) {
+			e.Read("abc")
+			e.RequireCommit()
 			require.NoError(t, e.Begin())
 			var kept []*kgo.Record
 			for _, letter := range letters {
-				e.cluster.Produce(t, e.in, 0, kafkatest.Values(string(letter)).With(kgo.GzipCompression()))
+				e.Cluster.Produce(t, e.In, 0, kafkatest.Values(string(letter)).With(kgo.GzipCompression()))
 				polled := e.PollFetches(t.Context()).Records()[0]
-				if polled.Topic = e.out; whilePolling {
+				if polled.Topic = e.Out; whilePolling {
 					e.Produce(t.Context(), polled, nil)
 				} else {
 					kept = append(kept, polled)
@@ -288,30 +288,30 @@ func TestTransactSessionProtectsReusedRecords(t *testing.T) {
 			for _, r := range kept {
 				e.Produce(t.Context(), kgo.SliceRecord(r.Value), nil)
 			}
-			e.commit()
-			e.requireOutput(letters)
+			e.RequireCommit()
+			e.RequireOutput(letters)
 		}, rcconsumer.ReuseRecords(), kgo.ManualFlushing())
 	}
 }
 
 func TestBufferedOutputProtectsReusedRecords(t *testing.T) {
-	withETL(t, func(t *testing.T, e *etl) {
-		e.read("abc")
-		e.commit()
-		c, err := rcconsumer.New(append(e.cluster.Options(), kgo.ConsumeTopics(e.in), kgo.ConsumeStartOffset(kgo.NewOffset().At(4)),
-			kgo.DefaultProduceTopic(e.out), kgo.ManualFlushing(), rcconsumer.ReuseRecords())...)
+	WithETL(t, func(t *testing.T, e *ETL) {
+		e.Read("abc")
+		e.RequireCommit()
+		c, err := rcconsumer.New(append(e.Cluster.Options(), kgo.ConsumeTopics(e.In), kgo.ConsumeStartOffset(kgo.NewOffset().At(4)),
+			kgo.DefaultProduceTopic(e.Out), kgo.ManualFlushing(), rcconsumer.ReuseRecords())...)
 		require.NoError(t, err)
 		defer c.Close()
 		for _, letter := range "defg" {
-			e.cluster.Produce(t, e.in, 0, kafkatest.Values(string(letter)))
+			e.Cluster.Produce(t, e.In, 0, kafkatest.Values(string(letter)))
 			polled := c.PollFetches(t.Context()).Records()[0]
-			polled.Topic = e.out
+			polled.Topic = e.Out
 			c.Produce(t.Context(), polled, nil)
 		}
 		require.NoError(t, c.Flush(t.Context()))
-		e.read("defg")
-		e.commit()
-		e.requireOutput("defg")
+		e.Read("defg")
+		e.RequireCommit()
+		e.RequireOutput("defg")
 	})
 }
 
@@ -320,7 +320,7 @@ func TestTransactSessionRejectsMisuse(t *testing.T) {
 		_, err := rcconsumer.NewGroupTransactSession(opt)
 		require.ErrorContains(t, err, "requires")
 	}
-	withETL(t, func(t *testing.T, e *etl) {
+	WithETL(t, func(t *testing.T, e *ETL) {
 		require.ErrorContains(t, e.Begin(), "KIP-447")
 		_, err := e.End(t.Context(), kgo.TryCommit)
 		require.ErrorContains(t, err, "Begin was not called")

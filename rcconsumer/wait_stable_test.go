@@ -24,119 +24,119 @@ func TestWaitStableReturnsAtTarget(t *testing.T) {
 		lists bool // ListOffsets is needed
 		after time.Duration
 	}{
-		{"fetched", []kgo.Opt{startAt(40)}, nil, false, 10 * time.Millisecond},
-		{"fetched with lag", []kgo.Opt{startAt(10)}, nil, false, time.Second},
-		{"fetched at read_uncommitted", []kgo.Opt{startAt(50), rcconsumer.ReadUncommitted()}, nil, false, time.Second},
+		{"fetched", []kgo.Opt{StartAt(40)}, nil, false, 10 * time.Millisecond},
+		{"fetched with lag", []kgo.Opt{StartAt(10)}, nil, false, time.Second},
+		{"fetched at read_uncommitted", []kgo.Opt{StartAt(50), rcconsumer.ReadUncommitted()}, nil, false, time.Second},
 		{"unassigned", nil, nil, true, time.Second},
-		{"paused", []kgo.Opt{startAt(40)}, func(c *rcconsumer.Consumer) { c.PauseFetchTopics(topic) }, true, 1100 * time.Millisecond},
-		{"idle with a long FetchMaxWait", []kgo.Opt{startAt(50), kgo.FetchMaxWait(time.Hour)}, nil, true, 1100 * time.Millisecond},
+		{"paused", []kgo.Opt{StartAt(40)}, func(c *rcconsumer.Consumer) { c.PauseFetchTopics(Topic) }, true, 1100 * time.Millisecond},
+		{"idle with a long FetchMaxWait", []kgo.Opt{StartAt(50), kgo.FetchMaxWait(time.Hour)}, nil, true, 1100 * time.Millisecond},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				stub := stubDefaultLog(env)
-				c := env.consumer(test.opts...)
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				stub := StubDefaultLog(env)
+				c := env.Consumer(test.opts...)
 				if len(test.opts) > 0 {
-					eventually(t, "the end offsets", func() bool { return position(c).LastStableOffset == 40 })
+					Eventually(t, "the end offsets", func() bool { return Position(c).LastStableOffset == 40 })
 				}
 				if test.then != nil {
 					test.then(c)
 				}
-				require.NoError(t, c.WaitStable(t.Context(), targets(40)), "the target is already reached")
-				done := startWaitStable(c, t.Context(), targets(45))
-				requireStillWaiting(t, done, 20*time.Second)
-				env.update(func() { stub.log, stub.lso = append(stub.log, batchtest.Data(40, 43)), 44 })
-				requireStillWaiting(t, done, 20*time.Second)
-				before := env.listOffsetsCount()
-				requireStillWaiting(t, done, 20*time.Second)
-				require.LessOrEqual(t, env.listOffsetsCount()-before, 20+2*6, "one request per second, plus end offset refreshes")
-				env.update(func() { stub.log, stub.lso = append(stub.log, batchtest.Data(44, 44)), 45 })
-				require.NoError(t, waitResult(t, done, test.after))
-				require.Equal(t, test.lists, env.listOffsetsCount() > 0)
+				require.NoError(t, c.WaitStable(t.Context(), Targets(40)), "the target is already reached")
+				done := StartWaitStable(c, t.Context(), Targets(45))
+				RequireStillWaiting(t, done, 20*time.Second)
+				env.Update(func() { stub.Log, stub.LSO = append(stub.Log, batchtest.Data(40, 43)), 44 })
+				RequireStillWaiting(t, done, 20*time.Second)
+				before := env.ListOffsetsCount()
+				RequireStillWaiting(t, done, 20*time.Second)
+				require.LessOrEqual(t, env.ListOffsetsCount()-before, 20+2*6, "one request per second, plus end offset refreshes")
+				env.Update(func() { stub.Log, stub.LSO = append(stub.Log, batchtest.Data(44, 44)), 45 })
+				require.NoError(t, WaitResult(t, done, test.after))
+				require.Equal(t, test.lists, env.ListOffsetsCount() > 0)
 			})
 		})
 	}
 }
 
 func TestWaitStableWithoutTargetsReturnsImmediately(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		c := env.consumer()
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		c := env.Consumer()
 		cancelled, cancel := context.WithCancel(t.Context())
 		cancel()
-		for _, want := range []map[string]map[int32]int64{nil, {}, {"none": nil}, targets(0), targets(-5)} {
+		for _, want := range []map[string]map[int32]int64{nil, {}, {"none": nil}, Targets(0), Targets(-5)} {
 			require.NoError(t, c.WaitStable(cancelled, want))
 		}
-		require.Zero(t, env.listOffsetsCount())
+		require.Zero(t, env.ListOffsetsCount())
 	})
 }
 
 func TestWaitStableTimeoutListsPendingPartitions(t *testing.T) {
-	withEnv(t, 2, 3, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 2, 3, func(t *testing.T, env *Env) {
 		for p := range int32(3) {
-			stub := env.stub(p, batchtest.Data(0, 9))
-			env.update(func() { stub.lso, stub.hw = int64(5+p), 10 })
+			stub := env.Stub(p, batchtest.Data(0, 9))
+			env.Update(func() { stub.LSO, stub.HW = int64(5+p), 10 })
 		}
-		env.update(func() { env.hangListOffsets = map[int32]bool{1: true} }) // leads partition 1
-		c := env.consumer()
+		env.Update(func() { env.HangListOffsets = map[int32]bool{1: true} }) // leads partition 1
+		c := env.Consumer()
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		err := c.WaitStable(ctx, map[string]map[int32]int64{topic: {0: 5, 1: 1, 2: 9}})
+		err := c.WaitStable(ctx, map[string]map[int32]int64{Topic: {0: 5, 1: 1, 2: 9}})
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.NotContains(t, err.Error(), "partition 0", "reached")
 		require.ErrorContains(t, err, "topic t partition 1: last stable offset -1, target 1", "unresponsive broker")
 		require.ErrorContains(t, err, "topic t partition 2: last stable offset 7, target 9")
-		env.update(func() { env.hangListOffsets = nil })
-		require.NoError(t, c.WaitStable(t.Context(), map[string]map[int32]int64{topic: {0: 5, 1: 1}}))
+		env.Update(func() { env.HangListOffsets = nil })
+		require.NoError(t, c.WaitStable(t.Context(), map[string]map[int32]int64{Topic: {0: 5, 1: 1}}))
 	})
 }
 
 func TestWaitStableErrorListsAtMostTwentyPartitions(t *testing.T) {
-	withEnv(t, 1, 30, func(t *testing.T, env *testEnv) {
+	WithEnv(t, 1, 30, func(t *testing.T, env *Env) {
 		want := make(map[int32]int64)
 		for p := range int32(30) {
-			env.stub(p)
+			env.Stub(p)
 			want[p] = 1
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		err := env.consumer().WaitStable(ctx, map[string]map[int32]int64{topic: want})
+		err := env.Consumer().WaitStable(ctx, map[string]map[int32]int64{Topic: want})
 		require.ErrorContains(t, err, "partition 0: last stable offset 0, target 1, topic t partition 1: ")
 		require.ErrorContains(t, err, "partition 19: last stable offset 0, target 1, and 10 more: context deadline exceeded")
 	})
 }
 
 func TestWaitStableReturnsOnClose(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stubDefaultLog(env)
-		for name, c := range map[string]*rcconsumer.Consumer{"reading": env.consumer(startAt(40)), "not reading": env.consumer()} {
-			done := startWaitStable(c, t.Context(), targets(45))
-			requireStillWaiting(t, done, time.Second)
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		StubDefaultLog(env)
+		for name, c := range map[string]*rcconsumer.Consumer{"reading": env.Consumer(StartAt(40)), "not reading": env.Consumer()} {
+			done := StartWaitStable(c, t.Context(), Targets(45))
+			RequireStillWaiting(t, done, time.Second)
 			c.Close()
-			require.ErrorIs(t, waitResult(t, done, time.Second), kgo.ErrClientClosed, name)
-			require.ErrorIs(t, c.WaitStable(t.Context(), targets(45)), kgo.ErrClientClosed, name)
+			require.ErrorIs(t, WaitResult(t, done, time.Second), kgo.ErrClientClosed, name)
+			require.ErrorIs(t, c.WaitStable(t.Context(), Targets(45)), kgo.ErrClientClosed, name)
 		}
 	})
 }
 
 func TestWaitStableReturnsPermanentErrors(t *testing.T) {
 	t.Run("denied", func(t *testing.T) {
-		withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-			stubDefaultLog(env)
-			env.editListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+		WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			StubDefaultLog(env)
+			env.EditListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 				resp.Topics[0].Partitions[0].ErrorCode = kerr.TopicAuthorizationFailed.Code
 			}
-			err := env.consumer().WaitStable(t.Context(), targets(45))
+			err := env.Consumer().WaitStable(t.Context(), Targets(45))
 			require.ErrorIs(t, err, kerr.TopicAuthorizationFailed)
 			require.ErrorContains(t, err, "topic t partition 0")
 		})
 	})
 	for name, want := range map[string]map[string]map[int32]int64{
-		"no such topic": {"nowhere": {3: 1}}, "no such partition": {topic: {3: 1}},
+		"no such topic": {"nowhere": {3: 1}}, "no such partition": {Topic: {3: 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
 				began := time.Now()
-				err := env.consumer().WaitStable(t.Context(), want)
+				err := env.Consumer().WaitStable(t.Context(), want)
 				require.ErrorIs(t, err, kerr.UnknownTopicOrPartition)
 				require.ErrorContains(t, err, "partition 3")
 				require.InDelta(t, 3.5, time.Since(began).Seconds(), 0.6, "must retry briefly in case the topic is new")
@@ -149,42 +149,42 @@ func TestWaitStableReturnsPermanentErrors(t *testing.T) {
 func TestWaitStableRetriesTransientErrors(t *testing.T) {
 	for _, code := range []*kerr.Error{kerr.NotLeaderForPartition, kerr.OffsetNotAvailable, kerr.UnknownTopicOrPartition, kerr.KafkaStorageError} {
 		t.Run(code.Message, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				stubDefaultLog(env)
+			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				StubDefaultLog(env)
 				n := 0
-				env.editListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+				env.EditListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 					if n++; n <= 4 {
 						resp.Topics[0].Partitions[0].ErrorCode = code.Code
 					}
 				}
-				require.NoError(t, env.consumer().WaitStable(t.Context(), targets(40)))
+				require.NoError(t, env.Consumer().WaitStable(t.Context(), Targets(40)))
 				require.Equal(t, 5, n)
 			})
 		})
 	}
 	t.Run("intermittently unknown topic", func(t *testing.T) {
-		withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-			stub := stubDefaultLog(env)
+		WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			stub := StubDefaultLog(env)
 			n := 0
-			env.editListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+			env.EditListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 				if n++; n%3 != 0 {
 					resp.Topics[0].Partitions[0].ErrorCode = kerr.UnknownTopicOrPartition.Code
 				}
 			}
-			done := startWaitStable(env.consumer(), t.Context(), targets(45))
-			requireStillWaiting(t, done, 30*time.Second)
-			env.update(func() { stub.lso = 45 })
-			require.NoError(t, waitResult(t, done, 4*time.Second))
+			done := StartWaitStable(env.Consumer(), t.Context(), Targets(45))
+			RequireStillWaiting(t, done, 30*time.Second)
+			env.Update(func() { stub.LSO = 45 })
+			require.NoError(t, WaitResult(t, done, 4*time.Second))
 		})
 	})
 	t.Run("topic created later", func(t *testing.T) {
-		withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-			done := startWaitStable(env.consumer(), t.Context(), map[string]map[int32]int64{"late": {0: 1}})
-			requireStillWaiting(t, done, time.Second)
-			_, err := env.kgoClient(kgo.AllowAutoTopicCreation()).Request(t.Context(), newTopic("late"))
+		WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			done := StartWaitStable(env.Consumer(), t.Context(), map[string]map[int32]int64{"late": {0: 1}})
+			RequireStillWaiting(t, done, time.Second)
+			_, err := env.KgoClient(kgo.AllowAutoTopicCreation()).Request(t.Context(), newTopic("late"))
 			require.NoError(t, err)
-			env.produce("late", 0, "x")
-			require.NoError(t, waitResult(t, done, 2*time.Second))
+			env.Produce("late", 0, "x")
+			require.NoError(t, WaitResult(t, done, 2*time.Second))
 		})
 	})
 }
@@ -199,36 +199,36 @@ func newTopic(name string) *kmsg.CreateTopicsRequest {
 
 // This test uses a real kfake transaction instead of a stub partition.
 func TestWaitStableWaitsForOpenTransaction(t *testing.T) {
-	withEnv(t, 3, 2, func(t *testing.T, env *testEnv) {
-		c := env.consumer(startAt(0))
-		env.produce(topic, 1, "a", "b")
-		finish := env.beginTxn(topic, 1, "c", "d")
-		one := map[string]map[int32]int64{topic: {1: 4}}
-		require.NoError(t, c.WaitStable(t.Context(), map[string]map[int32]int64{topic: {1: 2}}))
-		done := startWaitStable(c, t.Context(), one)
-		requireStillWaiting(t, done, 10*time.Second)
-		require.NoError(t, env.MoveTopicPartition(topic, 1, 2))
-		requireStillWaiting(t, done, 10*time.Second)
+	WithEnv(t, 3, 2, func(t *testing.T, env *Env) {
+		c := env.Consumer(StartAt(0))
+		env.Produce(Topic, 1, "a", "b")
+		finish := env.BeginTxn(Topic, 1, "c", "d")
+		one := map[string]map[int32]int64{Topic: {1: 4}}
+		require.NoError(t, c.WaitStable(t.Context(), map[string]map[int32]int64{Topic: {1: 2}}))
+		done := StartWaitStable(c, t.Context(), one)
+		RequireStillWaiting(t, done, 10*time.Second)
+		require.NoError(t, env.MoveTopicPartition(Topic, 1, 2))
+		RequireStillWaiting(t, done, 10*time.Second)
 		finish(false)
-		require.NoError(t, waitResult(t, done, 2*time.Second))
+		require.NoError(t, WaitResult(t, done, 2*time.Second))
 	}, kfake.DefaultNumPartitions(1))
 }
 
 func TestConcurrentWaitStable(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := stubDefaultLog(env)
-		c := env.consumer(startAt(40))
+	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		stub := StubDefaultLog(env)
+		c := env.Consumer(StartAt(40))
 		var wg sync.WaitGroup
 		for i := range 50 {
-			wg.Go(func() { require.NoError(t, c.WaitStable(t.Context(), targets(int64(41+i)))) })
+			wg.Go(func() { require.NoError(t, c.WaitStable(t.Context(), Targets(int64(41+i)))) })
 		}
 		for lso := int64(41); lso <= 90; lso++ {
-			env.update(func() {
-				stub.log, stub.lso, stub.hw = append(stub.log, batchtest.Data(lso-1, lso-1)), lso, max(stub.hw, lso)
+			env.Update(func() {
+				stub.Log, stub.LSO, stub.HW = append(stub.Log, batchtest.Data(lso-1, lso-1)), lso, max(stub.HW, lso)
 			})
 			time.Sleep(20 * time.Millisecond)
 		}
 		wg.Wait()
-		require.Equal(t, offsetRange(40, 89), readOffsets(t, c, 50), "WaitStable must not consume records")
+		require.Equal(t, OffsetRange(40, 89), ReadOffsets(t, c, 50), "WaitStable must not consume records")
 	})
 }
