@@ -12,6 +12,7 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // anomalyHook records anomalies and aborted batches.
@@ -55,7 +56,7 @@ type anomalyCase struct {
 // transactions), KAFKA-7866 and linkedin/kafka#267 (stale and duplicate ones).
 func anomalyCases() []anomalyCase {
 	entry := func(kind string) rcconsumer.Anomaly {
-		return rcconsumer.Anomaly{Kind: kind, Topic: Topic, Offset: 2, ProducerID: 1}
+		return rcconsumer.Anomaly{Kind: kind, Topic: rctest.Topic, Offset: 2, ProducerID: 1}
 	}
 	return []anomalyCase{
 		{
@@ -96,19 +97,19 @@ func anomalyCases() []anomalyCase {
 func TestAnomalyIsReportedAndMarkersWin(t *testing.T) {
 	for _, test := range anomalyCases() {
 		t.Run(test.name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				stub := env.Stub(0, test.log...)
 				stub.Aborted, stub.MaxBatches = test.aborted, test.maxBatches
 				var hook anomalyHook
-				c := env.Consumer(StartAt(0), rcconsumer.WithHooks(&hook))
-				require.Equal(t, test.want, ReadOffsets(t, c, len(test.want)))
-				WaitForPosition(t, c, test.next)
+				c := env.Consumer(rctest.StartAt(0), rcconsumer.WithHooks(&hook))
+				require.Equal(t, test.want, rctest.ReadOffsets(t, c, len(test.want)))
+				rctest.WaitForPosition(t, c, test.next)
 				all := hook.seen()
 				require.Len(t, all, 1)
 				require.NotEmpty(t, all[0].Detail)
 				all[0].Detail = ""
 				require.Equal(t, test.anomaly, all[0])
-				require.Equal(t, int64(1), c.Stats()[Topic][0].Anomalies)
+				require.Equal(t, int64(1), c.Stats()[rctest.Topic][0].Anomalies)
 			})
 		})
 	}
@@ -120,40 +121,40 @@ func TestAnomalyFailStopsPartition(t *testing.T) {
 			continue // see TestAnomalyFailIgnoresDuplicateAbortedTxn
 		}
 		t.Run(test.name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				stub := env.Stub(0, test.log...)
 				stub.Aborted, stub.MaxBatches = test.aborted, test.maxBatches
-				c := env.Consumer(StartAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
+				c := env.Consumer(rctest.StartAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
 				var got []int64
 				var e *rcconsumer.AnomalyError
 				for e == nil {
-					fs := Poll(c, Timeout)
-					require.False(t, TimedOut(fs))
-					got = append(got, Offsets(fs)...)
+					fs := rctest.Poll(c, rctest.Timeout)
+					require.False(t, rctest.TimedOut(fs))
+					got = append(got, rctest.Offsets(fs)...)
 					if err := fs.Err(); err != nil {
 						require.ErrorAs(t, err, &e)
 					}
 				}
 				require.Equal(t, test.wantBeforeFailure, got)
 				require.Equal(t, test.anomaly.Kind, e.Anomaly.Kind)
-				next := Position(c).Next
-				RequireEmptyPoll(t, c, 10*time.Second)
-				require.Equal(t, next, Position(c).Next)
+				next := rctest.Position(c).Next
+				rctest.RequireEmptyPoll(t, c, 10*time.Second)
+				require.Equal(t, next, rctest.Position(c).Next)
 				require.LessOrEqual(t, next, int64(4), "the position must not pass the anomaly")
-				Seek(c, 5)
-				require.Equal(t, []int64{5}, ReadOffsets(t, c, 1))
+				rctest.Seek(c, 5)
+				require.Equal(t, []int64{5}, rctest.ReadOffsets(t, c, 1))
 			})
 		})
 	}
 }
 
 func TestAnomalyFailIgnoresDuplicateAbortedTxn(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1), batchtest.Data(5, 5)).Aborted = batchtest.Aborted(1, 2, 1, 2)
-		c := env.Consumer(StartAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
-		require.Equal(t, []int64{0, 1, 5}, ReadOffsets(t, c, 3))
-		RequireEmptyPoll(t, c, 10*time.Second)
-		require.Equal(t, int64(1), c.Stats()[Topic][0].Anomalies)
+		c := env.Consumer(rctest.StartAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
+		require.Equal(t, []int64{0, 1, 5}, rctest.ReadOffsets(t, c, 3))
+		rctest.RequireEmptyPoll(t, c, 10*time.Second)
+		require.Equal(t, int64(1), c.Stats()[rctest.Topic][0].Anomalies)
 	})
 }
 
@@ -164,15 +165,15 @@ func TestReadUncommittedReadsToHighWatermark(t *testing.T) {
 		"rcconsumer option": rcconsumer.ReadUncommitted(), "kgo option": kgo.FetchIsolationLevel(kgo.ReadUncommitted()),
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				stub := env.Stub(0, batchtest.Data(0, 1).Txn(1), batchtest.Abort(2, 1), batchtest.Data(3, 4).Txn(2))
 				stub.Aborted, stub.LSO = batchtest.Aborted(1, 0, 1, 0, 2, 3), 3
 				var hook anomalyHook
-				c := env.Consumer(StartAt(0), opt, rcconsumer.WithHooks(&hook))
-				require.Equal(t, []int64{0, 1, 3, 4}, ReadOffsets(t, c, 4))
+				c := env.Consumer(rctest.StartAt(0), opt, rcconsumer.WithHooks(&hook))
+				require.Equal(t, []int64{0, 1, 3, 4}, rctest.ReadOffsets(t, c, 4))
 				require.Equal(t, int8(0), env.FetchesOf(stub)[0].Isolation)
 				require.Empty(t, hook.seen())
-				p := Position(c)
+				p := rctest.Position(c)
 				require.Equal(t, []int64{5, 3, 5, 0}, []int64{p.Next, p.LastStableOffset, p.HighWatermark, p.ReadableLag()})
 				require.True(t, p.CaughtUp())
 			})
@@ -187,16 +188,16 @@ func TestKeepControlRecords(t *testing.T) {
 	}
 	for _, uncommitted := range []bool{false, true} {
 		t.Run(map[bool]string{false: "read_committed", true: "read_uncommitted"}[uncommitted], func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				env.Stub(0, log...).Aborted = batchtest.Aborted(1, 3)
-				opts := []kgo.Opt{StartAt(0)}
+				opts := []kgo.Opt{rctest.StartAt(0)}
 				want := []int64{0, 1, 2, 4, 6}
 				if uncommitted {
 					opts, want = append(opts, rcconsumer.ReadUncommitted()), []int64{0, 1, 2, 3, 4, 6}
 				}
 				c := env.Consumer(append(opts, kgo.KeepControlRecords())...)
 				var got, control []int64
-				for _, r := range Read(t, c, len(want)) {
+				for _, r := range rctest.Read(t, c, len(want)) {
 					got = append(got, r.Offset)
 					if r.Attrs.IsControl() {
 						control = append(control, r.Offset)
@@ -204,7 +205,7 @@ func TestKeepControlRecords(t *testing.T) {
 				}
 				require.Equal(t, want, got)
 				require.Equal(t, []int64{2, 4}, control)
-				stats := c.Stats()[Topic][0]
+				stats := c.Stats()[rctest.Topic][0]
 				require.Equal(t, int64(len(want)-2), stats.DeliveredRecords, "DeliveredRecords excludes control records")
 			})
 		})
@@ -212,11 +213,11 @@ func TestKeepControlRecords(t *testing.T) {
 }
 
 func TestAbortedBatchHookReceivesHeaderFields(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		dropped := batchtest.Data(1, 3).Txn(7).Epoch(4)
 		env.Stub(0, batchtest.Data(0, 0), dropped, batchtest.Abort(4, 7)).Aborted = batchtest.Aborted(7, 1)
 		var hook anomalyHook
-		c := env.Consumer(StartAt(0), rcconsumer.WithHooks(&hook))
+		c := env.Consumer(rctest.StartAt(0), rcconsumer.WithHooks(&hook))
 		pollToPosition(t, c, 5)
 		hook.mu.Lock()
 		defer hook.mu.Unlock()
@@ -233,52 +234,52 @@ func TestAnomalyFailOutlastsEviction(t *testing.T) {
 			continue
 		}
 		t.Run(test.name, func(t *testing.T) {
-			WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 				stub, other := env.Stub(0, test.log...), env.Stub(1)
 				stub.Aborted, stub.MaxBatches = test.aborted, test.maxBatches
-				c := env.Consumer(FirstPartitions(2), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail), rcconsumer.BufferBytes(100_000))
-				Eventually(t, "the anomaly", func() bool { return c.Stats()[Topic][0].Anomalies == 1 })
-				first := map[string][]int32{Topic: {0}}
+				c := env.Consumer(rctest.FirstPartitions(2), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail), rcconsumer.BufferBytes(100_000))
+				rctest.Eventually(t, "the anomaly", func() bool { return c.Stats()[rctest.Topic][0].Anomalies == 1 })
+				first := map[string][]int32{rctest.Topic: {0}}
 				c.PauseFetchPartitions(first)
-				env.AppendLog(other, BatchesOf(1, 1, 200_000, batchtest.None)...)
-				Read(t, c, 1)
+				env.AppendLog(other, rctest.BatchesOf(1, 1, 200_000, batchtest.None)...)
+				rctest.Read(t, c, 1)
 				require.Zero(t, c.BufferedFetchRecords(), "the paused records must be evicted")
-				env.Update(func() { stub.Log, stub.Aborted = SingleRecordBatches(0, 5), nil })
-				require.Contains(t, Causes(c.Health()), rcconsumer.CauseStopped)
+				env.Update(func() { stub.Log, stub.Aborted = rctest.SingleRecordBatches(0, 5), nil })
+				require.Contains(t, rctest.Causes(c.Health()), rcconsumer.CauseStopped)
 
 				c.ResumeFetchPartitions(first)
-				require.Equal(t, test.wantBeforeFailure, ReadOffsets(t, c, len(test.wantBeforeFailure)))
+				require.Equal(t, test.wantBeforeFailure, rctest.ReadOffsets(t, c, len(test.wantBeforeFailure)))
 				var e *rcconsumer.AnomalyError
-				require.ErrorAs(t, PollError(t, c).Err, &e)
-				RequireEmptyPoll(t, c, 10*time.Second)
-				Seek(c, 5)
-				require.Equal(t, []int64{5}, ReadOffsets(t, c, 1))
+				require.ErrorAs(t, rctest.PollError(t, c).Err, &e)
+				rctest.RequireEmptyPoll(t, c, 10*time.Second)
+				rctest.Seek(c, 5)
+				require.Equal(t, []int64{5}, rctest.ReadOffsets(t, c, 1))
 			})
 		})
 	}
 }
 
 func TestAnomalyFailOutlastsAnAbortedTransaction(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, anomalyCases()[0].log...)
-		s, err := rcconsumer.NewGroupTransactSession(append(env.Options(), InGroup(kgo.TransactionalID("x"), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))...)...)
+		s, err := rcconsumer.NewGroupTransactSession(append(env.Options(), rctest.InGroup(kgo.TransactionalID("x"), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))...)...)
 		require.NoError(t, err)
 		defer s.Close()
 		require.NoError(t, s.Begin())
-		Read(t, s.Client(), 2)
-		env.Update(func() { stub.Log = SingleRecordBatches(0, 5) })
+		rctest.Read(t, s.Client(), 2)
+		env.Update(func() { stub.Log = rctest.SingleRecordBatches(0, 5) })
 		_, err = s.End(t.Context(), kgo.TryAbort)
 		require.NoError(t, err)
-		Read(t, s.Client(), 2)
+		rctest.Read(t, s.Client(), 2)
 		var e *rcconsumer.AnomalyError
-		require.ErrorAs(t, PollError(t, s.Client()).Err, &e)
+		require.ErrorAs(t, rctest.PollError(t, s.Client()).Err, &e)
 	})
 }
 
 // pollToPosition polls and discards records until the position reaches next.
 func pollToPosition(t *testing.T, c *rcconsumer.Consumer, next int64) {
 	t.Helper()
-	for Position(c).Next < next {
-		require.NoError(t, Poll(c, Timeout).Err())
+	for rctest.Position(c).Next < next {
+		require.NoError(t, rctest.Poll(c, rctest.Timeout).Err())
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 type topicPartition struct {
@@ -29,14 +30,14 @@ type cursor struct {
 // records that polls return.
 type assignmentModel struct {
 	t   *testing.T
-	env *Env
+	env *rctest.Env
 	c   *rcconsumer.Consumer
 	rnd *rand.Rand
 	txn int
 
-	partitionCounts map[string]int32               // by topic
-	visible         map[topicPartition][]LogRecord // committed records
-	startOffsets    map[string]map[int32]int64     // by subscribed topic; empty for a whole-topic subscription
+	partitionCounts map[string]int32                      // by topic
+	visible         map[topicPartition][]rctest.LogRecord // committed records
+	startOffsets    map[string]map[int32]int64            // by subscribed topic; empty for a whole-topic subscription
 	cursors         map[topicPartition]*cursor
 
 	pausedTopics map[string]bool
@@ -45,10 +46,10 @@ type assignmentModel struct {
 
 var modelTopics = []string{"a", "b", "c"}
 
-func newAssignmentModel(t *testing.T, env *Env, seed uint64) *assignmentModel {
+func newAssignmentModel(t *testing.T, env *rctest.Env, seed uint64) *assignmentModel {
 	m := &assignmentModel{
 		t: t, env: env, rnd: rand.New(rand.NewPCG(seed, 7)),
-		partitionCounts: map[string]int32{}, visible: map[topicPartition][]LogRecord{},
+		partitionCounts: map[string]int32{}, visible: map[topicPartition][]rctest.LogRecord{},
 		startOffsets: map[string]map[int32]int64{}, cursors: map[topicPartition]*cursor{},
 		pausedTopics: map[string]bool{}, paused: map[topicPartition]bool{},
 	}
@@ -94,7 +95,7 @@ func (m *assignmentModel) write(p topicPartition) {
 		values[i] = fmt.Sprintf("%s/%d %d.%d", p.topic, p.id, m.txn, i)
 	}
 	m.txn++
-	rs := Records(p.topic, p.id, values)
+	rs := rctest.Records(p.topic, p.id, values)
 	commit := true
 	if m.rnd.IntN(2) == 0 {
 		produceRecords(m.env, rs)
@@ -104,13 +105,13 @@ func (m *assignmentModel) write(p topicPartition) {
 	}
 	for _, r := range rs {
 		if commit {
-			m.visible[p] = append(m.visible[p], LogRecord{r.Offset, string(r.Value)})
+			m.visible[p] = append(m.visible[p], rctest.LogRecord{Offset: r.Offset, Value: string(r.Value)})
 		}
 	}
 }
 
 // produceRecords produces rs without a transaction and sets their offsets.
-func produceRecords(env *Env, rs []*kgo.Record) {
+func produceRecords(env *rctest.Env, rs []*kgo.Record) {
 	env.T.Helper()
 	cl := env.KgoClient(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DisableIdempotentWrite())
 	defer cl.Close()
@@ -118,7 +119,7 @@ func produceRecords(env *Env, rs []*kgo.Record) {
 }
 
 // produceTxn produces rs in one transaction, and commits or aborts it.
-func produceTxn(env *Env, id string, commit bool, rs []*kgo.Record) {
+func produceTxn(env *rctest.Env, id string, commit bool, rs []*kgo.Record) {
 	env.T.Helper()
 	cl := env.KgoClient(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.TransactionalID(id))
 	defer cl.Close()
@@ -151,7 +152,7 @@ func (m *assignmentModel) assign(topic string) {
 func (m *assignmentModel) waitAssigned(topic string) {
 	for p, cur := range m.cursors {
 		if p.topic == topic && !cur.started {
-			Eventually(m.t, fmt.Sprint(p), func() bool { _, ok := m.c.Position(p.topic, p.id); return ok })
+			rctest.Eventually(m.t, fmt.Sprint(p), func() bool { _, ok := m.c.Position(p.topic, p.id); return ok })
 			cur.started = true
 		}
 	}
@@ -168,7 +169,7 @@ func (m *assignmentModel) addTopic(topic string) {
 func (m *assignmentModel) addPartition(p topicPartition) {
 	m.waitAssigned(p.topic) // otherwise the two start offsets would race
 	start := m.rnd.Int64N(m.end(p) + 1)
-	m.c.AddConsumePartitions(map[string]map[int32]kgo.Offset{p.topic: {p.id: Exactly(start)}})
+	m.c.AddConsumePartitions(map[string]map[int32]kgo.Offset{p.topic: {p.id: rctest.Exactly(start)}})
 	if m.startOffsets[p.topic] == nil {
 		m.startOffsets[p.topic] = map[int32]int64{}
 	}
@@ -243,9 +244,9 @@ func (m *assignmentModel) grow(topic string) {
 // poll polls once and requires each record to be the next visible record of an
 // assigned, unpaused partition.
 func (m *assignmentModel) poll(d time.Duration) (n int) {
-	fs := Poll(m.c, d)
+	fs := rctest.Poll(m.c, d)
 	fs.EachError(func(topic string, partition int32, err error) {
-		require.True(m.t, topic == "" && TimedOut(fs), "%s %d: %v", topic, partition, err)
+		require.True(m.t, topic == "" && rctest.TimedOut(fs), "%s %d: %v", topic, partition, err)
 	})
 	fs.EachRecord(func(r *kgo.Record) {
 		p := topicPartition{r.Topic, r.Partition}
@@ -254,7 +255,7 @@ func (m *assignmentModel) poll(d time.Duration) (n int) {
 		require.False(m.t, m.paused[p] || m.pausedTopics[p.topic], "%v is paused", p)
 		want, ok := m.nextVisible(p, cur.next)
 		require.True(m.t, ok, "%v: want no record from offset %d, got %d %s", p, cur.next, r.Offset, r.Value)
-		require.Equal(m.t, want, LogRecord{r.Offset, string(r.Value)}, "%v", p)
+		require.Equal(m.t, want, rctest.LogRecord{Offset: r.Offset, Value: string(r.Value)}, "%v", p)
 		cur.next, cur.started = r.Offset+1, true
 		n++
 	})
@@ -262,10 +263,10 @@ func (m *assignmentModel) poll(d time.Duration) (n int) {
 }
 
 // nextVisible returns the first visible record at or after offset.
-func (m *assignmentModel) nextVisible(p topicPartition, offset int64) (LogRecord, bool) {
-	i := slices.IndexFunc(m.visible[p], func(l LogRecord) bool { return l.Offset >= offset })
+func (m *assignmentModel) nextVisible(p topicPartition, offset int64) (rctest.LogRecord, bool) {
+	i := slices.IndexFunc(m.visible[p], func(l rctest.LogRecord) bool { return l.Offset >= offset })
 	if i < 0 {
-		return LogRecord{}, false
+		return rctest.LogRecord{}, false
 	}
 	return m.visible[p][i], true
 }
@@ -313,7 +314,7 @@ func (m *assignmentModel) finish() {
 		m.c.ResumeFetchPartitions(map[string][]int32{p.topic: {p.id}})
 	}
 	clear(m.paused)
-	for deadline := time.Now().Add(Timeout); ; {
+	for deadline := time.Now().Add(rctest.Timeout); ; {
 		left := ""
 		for p, cur := range m.cursors {
 			if want, more := m.nextVisible(p, cur.next); more {
@@ -350,7 +351,7 @@ func TestRandomAssignmentChangesMatchModel(t *testing.T) {
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			WithEnv(t, 2, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 2, 1, func(t *testing.T, env *rctest.Env) {
 				m := newAssignmentModel(t, env, seed)
 				for range 150 {
 					m.step()
@@ -387,7 +388,9 @@ func callRandomMethod(c *rcconsumer.Consumer, rnd *rand.Rand) {
 		func() {
 			c.AddConsumePartitions(map[string]map[int32]kgo.Offset{name: {id: kgo.NewOffset().AtStart().Relative(rnd.Int64N(3))}})
 		},
-		func() { c.AddConsumePartitions(map[string]map[int32]kgo.Offset{name: {id: Exactly(rnd.Int64N(9))}}) },
+		func() {
+			c.AddConsumePartitions(map[string]map[int32]kgo.Offset{name: {id: rctest.Exactly(rnd.Int64N(9))}})
+		},
 		func() { c.RemoveConsumePartitions(list) },
 		func() { c.PurgeTopicsFromConsuming(name) },
 		func() { c.PurgeTopicsFromClient(name) },
@@ -404,8 +407,8 @@ func callRandomMethod(c *rcconsumer.Consumer, rnd *rand.Rand) {
 		func() { c.BufferedFetchBytes() },
 		func() { c.Positions() },
 		func() { c.Stats() },
-		func() { Poll(c, time.Millisecond) },
-		func() { c.PollRecords(NoWait, 1+rnd.IntN(5)) },
+		func() { rctest.Poll(c, time.Millisecond) },
+		func() { c.PollRecords(rctest.NoWait, 1+rnd.IntN(5)) },
 	}
 	calls[rnd.IntN(len(calls))]()
 }
@@ -416,11 +419,11 @@ func callRandomMethod(c *rcconsumer.Consumer, rnd *rand.Rand) {
 func TestCloseDuringConcurrentCalls(t *testing.T) {
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			WithEnv(t, 2, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 2, 1, func(t *testing.T, env *rctest.Env) {
 				for i, name := range modelTopics {
 					require.NoError(t, env.CreateTopic(name, int32(i+1), nil))
 					env.ProduceLabelled(name, 0, 0, 9)
-					produceTxn(env, name, false, Records(name, int32(i), []string{"x", "y"}))
+					produceTxn(env, name, false, rctest.Records(name, int32(i), []string{"x", "y"}))
 				}
 				hook := &reentrantHook{}
 				c := env.Consumer(kgo.WithHooks(hook), kgo.MetadataMaxAge(100*time.Millisecond),

@@ -9,6 +9,7 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestBlockedCoversConsumedPartitions(t *testing.T) {
@@ -18,7 +19,7 @@ func TestBlockedCoversConsumedPartitions(t *testing.T) {
 		p := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: "app 1"})
 		p.Produce(t, topic, 0, kafkatest.Values("a", "b"))
 		p.Produce(t, topic, 1, kafkatest.Values("c"))
-		consumer := NewConsumer(t, c, c.Options()...)
+		consumer := rctest.NewConsumer(t, c, c.Options()...)
 		blocked := func() []rcconsumer.BlockedPartition {
 			found, err := consumer.Blocked(t.Context())
 			require.NoError(t, err)
@@ -26,8 +27,8 @@ func TestBlockedCoversConsumedPartitions(t *testing.T) {
 		}
 		require.Empty(t, blocked())
 
-		consumer.AddConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: Exactly(0)}})
-		NewCollector(consumer).PollTo(t, topic, 0, 1)
+		consumer.AddConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: rctest.Exactly(0)}})
+		rctest.NewCollector(consumer).PollTo(t, topic, 0, 1)
 		found := blocked()
 		require.Len(t, found, 1)
 		b := found[0]

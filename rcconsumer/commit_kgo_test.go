@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // A non-transactional topic has no markers or aborted records to commit past, so
@@ -18,9 +19,9 @@ func TestNonTransactionalCommitsMatchKgo(t *testing.T) {
 	tests := []struct {
 		name    string
 		opts    []kgo.Opt
-		program func(*Driver)
+		program func(*rctest.Driver)
 	}{
-		{"auto-commit covers earlier polls", []kgo.Opt{LogAutoCommits()}, func(d *Driver) {
+		{"auto-commit covers earlier polls", []kgo.Opt{rctest.LogAutoCommits()}, func(d *rctest.Driver) {
 			d.AwaitAutoCommit()
 			d.LogState("before any poll")
 			d.Poll(4)
@@ -36,19 +37,19 @@ func TestNonTransactionalCommitsMatchKgo(t *testing.T) {
 			d.Logf("leave: %v", d.LeaveGroupContext(d.T.Context()))
 			d.LogState("left")
 		}},
-		{"commit on close excludes the latest poll", []kgo.Opt{LogAutoCommits()}, func(d *Driver) {
+		{"commit on close excludes the latest poll", []kgo.Opt{rctest.LogAutoCommits()}, func(d *rctest.Driver) {
 			d.Poll(3)
 			d.Poll(3)
 			d.Close()
 			d.LogState("closed")
 		}},
-		{"cancelled poll acknowledges the previous one", nil, func(d *Driver) {
+		{"cancelled poll acknowledges the previous one", nil, func(d *rctest.Driver) {
 			d.Poll(3)
-			d.PollRecords(CancelledContext(), 1)
+			d.PollRecords(rctest.CancelledContext(), 1)
 			d.AwaitAutoCommit()
 			d.LogState("after the cancelled poll")
 		}},
-		{"greedy auto-commit commits the latest poll", []kgo.Opt{kgo.GreedyAutoCommit(), LogAutoCommits()}, func(d *Driver) {
+		{"greedy auto-commit commits the latest poll", []kgo.Opt{kgo.GreedyAutoCommit(), rctest.LogAutoCommits()}, func(d *rctest.Driver) {
 			d.Poll(4)
 			d.AwaitAutoCommit()
 			d.LogState("after one poll")
@@ -56,7 +57,7 @@ func TestNonTransactionalCommitsMatchKgo(t *testing.T) {
 			d.Close()
 			d.LogState("closed")
 		}},
-		{"manual commit ahead of auto-commit", nil, func(d *Driver) {
+		{"manual commit ahead of auto-commit", nil, func(d *rctest.Driver) {
 			d.Poll(5)
 			d.LogState("polled")
 			d.LogCommitUncommitted()
@@ -68,7 +69,7 @@ func TestNonTransactionalCommitsMatchKgo(t *testing.T) {
 			d.AwaitAutoCommit()
 			d.LogState("another poll")
 		}},
-		{"auto-commit disabled", []kgo.Opt{ManualCommit}, func(d *Driver) {
+		{"auto-commit disabled", []kgo.Opt{rctest.ManualCommit}, func(d *rctest.Driver) {
 			d.Poll(3)
 			d.Poll(3)
 			d.AwaitAutoCommit()
@@ -76,7 +77,7 @@ func TestNonTransactionalCommitsMatchKgo(t *testing.T) {
 			d.Close()
 			d.LogState("closed")
 		}},
-		{"manual commits", []kgo.Opt{ManualCommit}, func(d *Driver) {
+		{"manual commits", []kgo.Opt{rctest.ManualCommit}, func(d *rctest.Driver) {
 			d.LogCommitUncommitted()
 			d.LogState("nothing to commit")
 			d.Poll(6)
@@ -88,9 +89,9 @@ func TestNonTransactionalCommitsMatchKgo(t *testing.T) {
 			d.LogState("everything")
 			d.LogCommitMarked()
 			d.CommitSync(d.T.Context(), nil, d.LogResult("sync with nil offsets"))
-			d.CommitSync(d.T.Context(), map[string]map[int32]kgo.EpochOffset{Topic: {}}, d.LogResult("sync with no partitions"))
+			d.CommitSync(d.T.Context(), map[string]map[int32]kgo.EpochOffset{rctest.Topic: {}}, d.LogResult("sync with no partitions"))
 		}},
-		{"records of several partitions", []kgo.Opt{ManualCommit}, func(d *Driver) {
+		{"records of several partitions", []kgo.Opt{rctest.ManualCommit}, func(d *rctest.Driver) {
 			d.PollAll()
 			var rs []*kgo.Record
 			for _, r := range d.Polled {
@@ -103,15 +104,15 @@ func TestNonTransactionalCommitsMatchKgo(t *testing.T) {
 			d.LogCommitUncommitted()
 			d.LogState("all")
 		}},
-		{"same offset with a different epoch", []kgo.Opt{ManualCommit}, func(d *Driver) {
+		{"same offset with a different epoch", []kgo.Opt{rctest.ManualCommit}, func(d *rctest.Driver) {
 			d.Poll(3)
-			d.CommitSync(d.T.Context(), EpochOffsets(-1, 3), d.LogResult("sync"))
+			d.CommitSync(d.T.Context(), rctest.EpochOffsets(-1, 3), d.LogResult("sync"))
 			d.LogState("without an epoch")
 			d.LogCommitUncommitted()
 			d.LogState("with the epoch")
 		}},
-		{"marks", []kgo.Opt{kgo.AutoCommitMarks(), LogAutoCommits()}, func(d *Driver) {
-			d.MarkCommitOffsets(EpochOffsets(1, 3))
+		{"marks", []kgo.Opt{kgo.AutoCommitMarks(), rctest.LogAutoCommits()}, func(d *rctest.Driver) {
+			d.MarkCommitOffsets(rctest.EpochOffsets(1, 3))
 			d.LogState("mark before the first poll is ignored")
 			d.Poll(8)
 			d.AwaitAutoCommit()
@@ -125,29 +126,29 @@ func TestNonTransactionalCommitsMatchKgo(t *testing.T) {
 			d.MarkCommitRecords(d.Polled[5])
 			d.LogCommitMarked()
 			d.LogState("marks committed manually")
-			d.MarkCommitOffsets(EpochOffsets(1, 7))
-			d.MarkCommitOffsets(EpochOffsets(1, 1))
+			d.MarkCommitOffsets(rctest.EpochOffsets(1, 7))
+			d.MarkCommitOffsets(rctest.EpochOffsets(1, 1))
 			d.LogState("offsets")
-			d.MarkCommitOffsets(EpochOffsets(1, 11))
+			d.MarkCommitOffsets(rctest.EpochOffsets(1, 11))
 			d.LogState("marked beyond the position")
 			d.AwaitAutoCommit()
 			d.Logf("committed ahead: %v", d.BrokerOffsets())
 			d.Close()
 			d.LogState("closed")
 		}},
-		{"mark at the start offset", []kgo.Opt{kgo.AutoCommitMarks()}, func(d *Driver) {
+		{"mark at the start offset", []kgo.Opt{kgo.AutoCommitMarks()}, func(d *rctest.Driver) {
 			d.Poll(3)
-			d.MarkCommitOffsets(EpochOffsets(1, 0))
+			d.MarkCommitOffsets(rctest.EpochOffsets(1, 0))
 			d.LogState("marked")
 			d.AwaitAutoCommit()
 			d.LogState("committed")
 		}},
-		{"marks after a seek", []kgo.Opt{kgo.AutoCommitMarks()}, func(d *Driver) {
+		{"marks after a seek", []kgo.Opt{kgo.AutoCommitMarks()}, func(d *rctest.Driver) {
 			d.Poll(8)
 			d.MarkCommitRecords(d.Polled[7])
 			d.AwaitAutoCommit()
 			d.LogState("marked")
-			d.SetOffsets(EpochOffsets(-1, 3))
+			d.SetOffsets(rctest.EpochOffsets(-1, 3))
 			d.LogState("after seek")
 			d.AwaitAutoCommit()
 			d.LogState("seek target committed")
@@ -157,7 +158,7 @@ func TestNonTransactionalCommitsMatchKgo(t *testing.T) {
 			d.LogCommitMarked()
 			d.LogState("committed")
 		}},
-		{"transactional member does not auto-commit", []kgo.Opt{kgo.TransactionalID("p"), LogAutoCommits()}, func(d *Driver) {
+		{"transactional member does not auto-commit", []kgo.Opt{kgo.TransactionalID("p"), rctest.LogAutoCommits()}, func(d *rctest.Driver) {
 			d.Poll(3)
 			d.Poll(3)
 			d.AwaitAutoCommit()
@@ -169,14 +170,14 @@ func TestNonTransactionalCommitsMatchKgo(t *testing.T) {
 			d.Close()
 			d.LogState("closed")
 		}},
-		{"transactional member ignores GreedyAutoCommit", []kgo.Opt{kgo.TransactionalID("g"), kgo.GreedyAutoCommit(), LogAutoCommits()}, func(d *Driver) {
+		{"transactional member ignores GreedyAutoCommit", []kgo.Opt{kgo.TransactionalID("g"), kgo.GreedyAutoCommit(), rctest.LogAutoCommits()}, func(d *rctest.Driver) {
 			d.Poll(3)
 			d.AwaitAutoCommit()
 			d.LogState("polled")
 			d.Close()
 			d.LogState("closed")
 		}},
-		{"CommitUncommittedOffsets ahead of marks", []kgo.Opt{kgo.AutoCommitMarks()}, func(d *Driver) {
+		{"CommitUncommittedOffsets ahead of marks", []kgo.Opt{kgo.AutoCommitMarks()}, func(d *rctest.Driver) {
 			d.Poll(5)
 			d.MarkCommitRecords(d.Polled[1])
 			d.LogCommitUncommitted()
@@ -185,8 +186,8 @@ func TestNonTransactionalCommitsMatchKgo(t *testing.T) {
 			d.AwaitAutoCommit()
 			d.LogState("the mark does not rewind the commit")
 		}},
-		{"seek before any commit", nil, func(d *Driver) {
-			d.SetOffsets(EpochOffsets(-1, 5))
+		{"seek before any commit", nil, func(d *rctest.Driver) {
+			d.SetOffsets(rctest.EpochOffsets(-1, 5))
 			d.LogState("after seek")
 			d.AwaitAutoCommit()
 			d.LogState("seek target committed")
@@ -195,17 +196,17 @@ func TestNonTransactionalCommitsMatchKgo(t *testing.T) {
 			d.AwaitAutoCommit()
 			d.LogState("polled after the seek")
 		}},
-		{"seek to an uncommitted start offset", []kgo.Opt{ManualCommit}, func(d *Driver) {
+		{"seek to an uncommitted start offset", []kgo.Opt{rctest.ManualCommit}, func(d *rctest.Driver) {
 			d.Poll(4)
-			d.SetOffsets(EpochOffsets(-1, 0))
+			d.SetOffsets(rctest.EpochOffsets(-1, 0))
 			d.LogState("after seek")
 			d.LogCommitUncommitted()
 			d.LogState("committed")
 		}},
-		{"backward seek", nil, func(d *Driver) {
+		{"backward seek", nil, func(d *rctest.Driver) {
 			d.Poll(8)
 			d.LogCommitUncommitted()
-			d.SetOffsets(EpochOffsets(-1, 2))
+			d.SetOffsets(rctest.EpochOffsets(-1, 2))
 			d.LogState("after seek")
 			d.Poll(3)
 			d.AwaitAutoCommit()
@@ -214,66 +215,66 @@ func TestNonTransactionalCommitsMatchKgo(t *testing.T) {
 			d.AwaitAutoCommit()
 			d.LogState("polled after the seek")
 		}},
-		{"seek to the committed offset", []kgo.Opt{ManualCommit}, func(d *Driver) {
+		{"seek to the committed offset", []kgo.Opt{rctest.ManualCommit}, func(d *rctest.Driver) {
 			d.Poll(4)
 			d.LogCommitUncommitted()
 			d.Poll(4)
 			d.SetOffsets(d.CommittedOffsets())
 			d.LogState("after seek")
 		}},
-		{"recommit records after a seek", nil, func(d *Driver) {
+		{"recommit records after a seek", nil, func(d *rctest.Driver) {
 			d.Poll(8)
 			d.LogCommitUncommitted()
-			d.SetOffsets(EpochOffsets(-1, d.Polled[len(d.Polled)-1].Offset))
+			d.SetOffsets(rctest.EpochOffsets(-1, d.Polled[len(d.Polled)-1].Offset))
 			d.LogCommitRecords(d.Poll(1)...)
 			d.LogState("polled again")
 			d.AwaitAutoCommit()
 			d.LogState("auto-commit does not rewind")
 		}},
-		{"manual commit of a lower offset", []kgo.Opt{LogAutoCommits()}, func(d *Driver) {
+		{"manual commit of a lower offset", []kgo.Opt{rctest.LogAutoCommits()}, func(d *rctest.Driver) {
 			d.Poll(5)
 			d.LogCommitUncommitted()
-			d.CommitSync(d.T.Context(), EpochOffsets(1, 2), d.LogResult("sync"))
+			d.CommitSync(d.T.Context(), rctest.EpochOffsets(1, 2), d.LogResult("sync"))
 			d.LogState("rewound")
 			d.AwaitAutoCommit()
 			d.LogState("auto-commit restores its offset")
 		}},
-		{"manual commit of a lower offset with marks", []kgo.Opt{kgo.AutoCommitMarks(), LogAutoCommits()}, func(d *Driver) {
+		{"manual commit of a lower offset with marks", []kgo.Opt{kgo.AutoCommitMarks(), rctest.LogAutoCommits()}, func(d *rctest.Driver) {
 			d.Poll(5)
 			d.MarkCommitRecords(d.Polled[0])
 			d.LogCommitUncommitted()
-			d.CommitSync(d.T.Context(), EpochOffsets(1, 2), d.LogResult("sync"))
+			d.CommitSync(d.T.Context(), rctest.EpochOffsets(1, 2), d.LogResult("sync"))
 			d.LogState("rewound")
 			d.AwaitAutoCommit()
 			d.LogState("auto-commit restores its offset")
 		}},
-		{"pause", nil, func(d *Driver) {
+		{"pause", nil, func(d *rctest.Driver) {
 			d.Poll(3)
-			d.PauseFetchPartitions(map[string][]int32{Topic: {0, 1}})
+			d.PauseFetchPartitions(map[string][]int32{rctest.Topic: {0, 1}})
 			d.Poll(3)
 			d.AwaitAutoCommit()
 			d.LogState("paused")
-			d.ResumeFetchPartitions(map[string][]int32{Topic: {0, 1}})
+			d.ResumeFetchPartitions(map[string][]int32{rctest.Topic: {0, 1}})
 			d.Poll(3)
 			d.AwaitAutoCommit()
 			d.LogState("resumed")
 		}},
-		{"invalid seeks", []kgo.Opt{ManualCommit}, func(d *Driver) {
+		{"invalid seeks", []kgo.Opt{rctest.ManualCommit}, func(d *rctest.Driver) {
 			d.Poll(3)
-			d.SetOffsets(map[string]map[int32]kgo.EpochOffset{Topic: {0: {Offset: -2}, 7: {Offset: 1}}, "other": {0: {Offset: 1}}})
+			d.SetOffsets(map[string]map[int32]kgo.EpochOffset{rctest.Topic: {0: {Offset: -2}, 7: {Offset: 1}}, "other": {0: {Offset: 1}}})
 			d.LogState("no such partition")
 		}},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
-				env.Produce(Topic, 0, Values(12)...)
+			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+				env.Produce(rctest.Topic, 0, rctest.Values(12)...)
 				if test.name == "records of several partitions" {
-					env.Produce(Topic, 1, Values(12)...)
+					env.Produce(rctest.Topic, 1, rctest.Values(12)...)
 				}
-				RequireSameAsKgo(t, env, test.program, test.opts...)
-				env.Produce(Topic, 0, Values(12)...)
-				RequireSameAsKgo(t, env, func(d *Driver) { // reuses the groups and their commits
+				rctest.RequireSameAsKgo(t, env, test.program, test.opts...)
+				env.Produce(rctest.Topic, 0, rctest.Values(12)...)
+				rctest.RequireSameAsKgo(t, env, func(d *rctest.Driver) { // reuses the groups and their commits
 					d.LogState("again")
 					test.program(d)
 				}, test.opts...)
@@ -283,8 +284,8 @@ func TestNonTransactionalCommitsMatchKgo(t *testing.T) {
 }
 
 // randomProgram returns a program of random polls, marks, commits and seeks.
-func randomProgram(seed uint64, steps int) func(*Driver) {
-	return func(d *Driver) {
+func randomProgram(seed uint64, steps int) func(*rctest.Driver) {
+	return func(d *rctest.Driver) {
 		r := rand.New(rand.NewPCG(seed, 0)) // same sequence for both clients
 		for range steps {
 			switch r.IntN(9) {
@@ -301,8 +302,8 @@ func randomProgram(seed uint64, steps int) func(*Driver) {
 					d.MarkCommitRecords(d.Polled[len(d.Polled)-1-k])
 				}
 			case 7:
-				d.SetOffsets(EpochOffsets(-1, r.Int64N(30)))
-				time.Sleep(SettleTime) // after back-to-back seeks, kgo can fetch too late for the next poll
+				d.SetOffsets(rctest.EpochOffsets(-1, r.Int64N(30)))
+				time.Sleep(rctest.SettleTime) // after back-to-back seeks, kgo can fetch too late for the next poll
 				d.Polled = nil
 			case 8:
 				d.LogCommitRecords(d.Polled...)
@@ -316,16 +317,16 @@ func randomProgram(seed uint64, steps int) func(*Driver) {
 
 func TestRandomNonTransactionalCommitsMatchKgo(t *testing.T) {
 	modes := map[string][]kgo.Opt{
-		"auto": nil, "greedy": {kgo.GreedyAutoCommit()}, "marks": {kgo.AutoCommitMarks()}, "manual": {ManualCommit},
+		"auto": nil, "greedy": {kgo.GreedyAutoCommit()}, "marks": {kgo.AutoCommitMarks()}, "manual": {rctest.ManualCommit},
 	}
 	for name, opts := range modes {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-				env.Produce(Topic, 0, Values(40)...)
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				env.Produce(rctest.Topic, 0, rctest.Values(40)...)
 				for range 4 {
 					seed := rand.Uint64()
 					t.Log("seed", seed)
-					RequireSameAsKgo(t, env, randomProgram(seed, 25), opts...)
+					rctest.RequireSameAsKgo(t, env, randomProgram(seed, 25), opts...)
 				}
 			})
 		})
@@ -336,20 +337,20 @@ func TestRandomNonTransactionalCommitsMatchKgo(t *testing.T) {
 // transactional member therefore never commits in the background, even past
 // markers.
 func TestTransactionalMemberDoesNotAutoCommitMarkers(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		env.BeginTxn(Topic, 0, "a", "b")(true)
-		before := env.KgoClient(InGroup(kgo.DisableAutoCommit())...)
-		before.CommitOffsetsSync(t.Context(), map[string]map[int32]kgo.EpochOffset{Topic: {0: {Epoch: -1, Offset: 2}}}, nil)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.BeginTxn(rctest.Topic, 0, "a", "b")(true)
+		before := env.KgoClient(rctest.InGroup(kgo.DisableAutoCommit())...)
+		before.CommitOffsetsSync(t.Context(), map[string]map[int32]kgo.EpochOffset{rctest.Topic: {0: {Epoch: -1, Offset: 2}}}, nil)
 		before.Close()
 		require.Equal(t, int64(2), env.Committed(0))
-		c := env.Consumer(InGroup(kgo.TransactionalID("m"), kgo.AutoCommitInterval(time.Second))...)
-		Eventually(t, "the marker", func() bool { return Position(c).Next == 3 })
+		c := env.Consumer(rctest.InGroup(kgo.TransactionalID("m"), kgo.AutoCommitInterval(time.Second))...)
+		rctest.Eventually(t, "the marker", func() bool { return rctest.Position(c).Next == 3 })
 		time.Sleep(10 * time.Second)
 		require.Equal(t, int64(2), env.Committed(0))
 		require.NoError(t, c.CommitUncommittedOffsets(t.Context()))
 		require.Equal(t, int64(3), env.Committed(0), "a manual commit passes the marker")
-		env.BeginTxn(Topic, 0, "c")(false)
-		Eventually(t, "the position to pass the aborted transaction", func() bool { return Position(c).Next == 5 })
+		env.BeginTxn(rctest.Topic, 0, "c")(false)
+		rctest.Eventually(t, "the position to pass the aborted transaction", func() bool { return rctest.Position(c).Next == 5 })
 		time.Sleep(10 * time.Second)
 		c.Close()
 		require.Equal(t, int64(3), env.Committed(0))
@@ -359,10 +360,10 @@ func TestTransactionalMemberDoesNotAutoCommitMarkers(t *testing.T) {
 // In this configuration, kgo instead treats every polled record as marked and
 // commits it.
 func TestTransactionalMemberCommitsMarksOnlyManually(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		env.Produce(Topic, 0, Numbers(1, 6)...)
-		c := env.Consumer(InGroup(kgo.TransactionalID("m"), kgo.AutoCommitMarks(), kgo.AutoCommitInterval(time.Second))...)
-		c.MarkCommitRecords(Read(t, c, 6)[1])
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, rctest.Numbers(1, 6)...)
+		c := env.Consumer(rctest.InGroup(kgo.TransactionalID("m"), kgo.AutoCommitMarks(), kgo.AutoCommitInterval(time.Second))...)
+		c.MarkCommitRecords(rctest.Read(t, c, 6)[1])
 		time.Sleep(5 * time.Second)
 		require.Equal(t, int64(-1), env.Committed(0))
 		require.NoError(t, c.CommitMarkedOffsets(t.Context()))
@@ -374,34 +375,34 @@ func TestTransactionalMemberCommitsMarksOnlyManually(t *testing.T) {
 
 // produceMixed produces a random mix of non-transactional, committed and aborted
 // batches.
-func produceMixed(env *Env, r *rand.Rand, batches int) {
+func produceMixed(env *rctest.Env, r *rand.Rand, batches int) {
 	env.T.Helper()
 	for range batches {
-		switch vs := Values(1 + r.IntN(4)); r.IntN(4) {
+		switch vs := rctest.Values(1 + r.IntN(4)); r.IntN(4) {
 		case 0:
-			env.Produce(Topic, 0, vs...)
+			env.Produce(rctest.Topic, 0, vs...)
 		case 1:
-			env.BeginTxn(Topic, 0, vs...)(false)
+			env.BeginTxn(rctest.Topic, 0, vs...)(false)
 		default:
-			env.BeginTxn(Topic, 0, vs...)(true)
+			env.BeginTxn(rctest.Topic, 0, vs...)(true)
 		}
 	}
 }
 
 func TestCommitThroughMarkersFalseMatchesKgo(t *testing.T) {
 	modes := map[string][]kgo.Opt{
-		"auto": nil, "greedy": {kgo.GreedyAutoCommit()}, "marks": {kgo.AutoCommitMarks()}, "manual": {ManualCommit},
+		"auto": nil, "greedy": {kgo.GreedyAutoCommit()}, "marks": {kgo.AutoCommitMarks()}, "manual": {rctest.ManualCommit},
 	}
 	for name, opts := range modes {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				seed := rand.Uint64()
 				t.Log("seed", seed)
 				r := rand.New(rand.NewPCG(seed, 1))
 				produceMixed(env, r, 15)
 				all := append([]kgo.Opt{rcconsumer.CommitThroughMarkers(false)}, opts...)
 				for range 4 {
-					RequireSameAsKgo(t, env, randomProgram(r.Uint64(), 25), all...)
+					rctest.RequireSameAsKgo(t, env, randomProgram(r.Uint64(), 25), all...)
 				}
 			})
 		})
@@ -411,14 +412,16 @@ func TestCommitThroughMarkersFalseMatchesKgo(t *testing.T) {
 // A committed offset beyond the log end causes a reset. kgo then commits nothing
 // until a poll returns records.
 func TestResetAloneDoesNotCommit(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		env.Produce(Topic, 0, Values(10)...)
-		commit := func(offset int64) func(*Driver) {
-			return func(d *Driver) { d.CommitSync(t.Context(), EpochOffsets(-1, offset), d.LogResult("sync")) }
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, rctest.Values(10)...)
+		commit := func(offset int64) func(*rctest.Driver) {
+			return func(d *rctest.Driver) {
+				d.CommitSync(t.Context(), rctest.EpochOffsets(-1, offset), d.LogResult("sync"))
+			}
 		}
 		opts := []kgo.Opt{rcconsumer.CommitThroughMarkers(false), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())}
-		RequireSameAsKgo(t, env, commit(100), opts...)
-		RequireSameAsKgo(t, env, func(d *Driver) {
+		rctest.RequireSameAsKgo(t, env, commit(100), opts...)
+		rctest.RequireSameAsKgo(t, env, func(d *rctest.Driver) {
 			d.AwaitAutoCommit()
 			d.LogState("beyond the end")
 			d.Poll(3)

@@ -11,13 +11,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // commitModel drives a group member with random actions and tracks which offsets
 // it may commit.
 type commitModel struct {
 	t    *testing.T
-	env  *Env
+	env  *rctest.Env
 	c    *rcconsumer.Consumer
 	r    *rand.Rand
 	mode string
@@ -57,11 +58,11 @@ func (m *commitModel) write() string {
 	m.end += int64(n)
 	switch kind {
 	case 0:
-		m.env.Produce(Topic, 0, Values(n)...)
+		m.env.Produce(rctest.Topic, 0, rctest.Values(n)...)
 		return fmt.Sprintf("%d non-transactional", n)
 	default:
 		m.end++ // the marker
-		m.env.BeginTxn(Topic, 0, Values(n)...)(kind == 1)
+		m.env.BeginTxn(rctest.Topic, 0, rctest.Values(n)...)(kind == 1)
 		return fmt.Sprintf("transaction of %d committed: %v", n, kind == 1)
 	}
 }
@@ -70,8 +71,8 @@ func (m *commitModel) poll() string {
 	if m.mode == "auto" {
 		m.processed = max(m.processed, m.returned)
 	}
-	time.Sleep(SettleTime)
-	rs := m.c.PollRecords(NoWait, 1+m.r.IntN(5)).Records()
+	time.Sleep(rctest.SettleTime)
+	rs := m.c.PollRecords(rctest.NoWait, 1+m.r.IntN(5)).Records()
 	for _, r := range rs {
 		require.Equal(m.t, m.commitLimit(m.returned), r.Offset, "%s", m.trace)
 		m.returned = r.Offset + 1
@@ -123,7 +124,7 @@ func (m *commitModel) commitRecord() string {
 
 func (m *commitModel) seek() string {
 	to := m.r.Int64N(m.end + 1)
-	Seek(m.c, to)
+	rctest.Seek(m.c, to)
 	m.start, m.returned, m.processed, m.polled = to, to, to, nil
 	m.seeked, m.committedManually = true, false
 	return fmt.Sprintf("seek to %d", to)
@@ -147,7 +148,7 @@ func (m *commitModel) step() {
 			desc = m.seek()
 		}
 	case 10:
-		time.Sleep(CommitInterval)
+		time.Sleep(rctest.CommitInterval)
 		desc = "waited"
 	}
 	if desc != "" {
@@ -171,7 +172,7 @@ func (m *commitModel) check() {
 	if m.mode == "manual" && committed > m.commitLimit(m.start) {
 		require.True(m.t, m.committedManually, "committed a record without a manual commit: %s", m.trace)
 	}
-	require.Equal(m.t, committed, Position(m.c).Committed)
+	require.Equal(m.t, committed, rctest.Position(m.c).Committed)
 	m.committed, m.seeked = committed, false
 }
 
@@ -187,20 +188,20 @@ func (m *commitModel) finish() {
 	}
 	m.env.ProduceAborted("the last")
 	m.end += 2
-	time.Sleep(2*CommitInterval + SettleTime)
+	time.Sleep(2*rctest.CommitInterval + rctest.SettleTime)
 	require.EqualValues(m.t, m.end, m.env.Committed(0), "%s", m.trace)
-	require.True(m.t, Position(m.c).CaughtUp())
+	require.True(m.t, rctest.Position(m.c).CaughtUp())
 }
 
 func TestRandomCommitsMatchModel(t *testing.T) {
 	t.Parallel()
 	modes := map[string][]kgo.Opt{
-		"auto": nil, "greedy": {kgo.GreedyAutoCommit()}, "marks": {kgo.AutoCommitMarks()}, "manual": {ManualCommit},
+		"auto": nil, "greedy": {kgo.GreedyAutoCommit()}, "marks": {kgo.AutoCommitMarks()}, "manual": {rctest.ManualCommit},
 	}
 	for mode, opts := range modes {
 		for i := range 5 {
 			t.Run(fmt.Sprint(mode, " ", i), func(t *testing.T) {
-				WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 					seed := rand.Uint64()
 					t.Log("seed", seed)
 					m := &commitModel{t: t, env: env, r: rand.New(rand.NewPCG(seed, 3)), mode: mode, committed: -1}

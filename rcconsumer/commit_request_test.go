@@ -15,12 +15,13 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
-// failCommits fails OffsetCommit for the given partitions of [Topic] until end
+// failCommits fails OffsetCommit for the given partitions of [rctest.Topic] until end
 // is called.
-func failCommits(env *Env, err *kerr.Error, partitions ...int32) (end func()) {
-	return env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Topic: Topic, Partitions: partitions, Err: err, Count: -1}).Remove
+func failCommits(env *rctest.Env, err *kerr.Error, partitions ...int32) (end func()) {
+	return env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Topic: rctest.Topic, Partitions: partitions, Err: err, Count: -1}).Remove
 }
 
 func TestCommitResultsMatchKgo(t *testing.T) {
@@ -28,20 +29,20 @@ func TestCommitResultsMatchKgo(t *testing.T) {
 		name    string
 		filled  int32 // partitions with records
 		opts    []kgo.Opt
-		program func(*Driver)
+		program func(*rctest.Driver)
 	}{
-		{"one partition is rejected", 2, []kgo.Opt{ManualCommit}, func(d *Driver) {
+		{"one partition is rejected", 2, []kgo.Opt{rctest.ManualCommit}, func(d *rctest.Driver) {
 			d.Poll(100)
 			end := failCommits(d.Env, kerr.TopicAuthorizationFailed, 1)
 			d.LogCommitUncommitted()
 			d.LogState("one of two committed")
-			d.CommitSync(d.T.Context(), EpochOffsets(1, 2, 2), d.LogResult("sync"))
+			d.CommitSync(d.T.Context(), rctest.EpochOffsets(1, 2, 2), d.LogResult("sync"))
 			d.LogCommitRecords(d.Polled...)
 			end()
 			d.LogCommitUncommitted()
 			d.LogState("both")
 		}},
-		{"auto-commit is rejected", 2, []kgo.Opt{LogAutoCommits()}, func(d *Driver) {
+		{"auto-commit is rejected", 2, []kgo.Opt{rctest.LogAutoCommits()}, func(d *rctest.Driver) {
 			d.Poll(100)
 			d.Poll(100)
 			end := failCommits(d.Env, kerr.GroupAuthorizationFailed, 0, 1)
@@ -51,26 +52,26 @@ func TestCommitResultsMatchKgo(t *testing.T) {
 			d.AwaitAutoCommit()
 			d.LogState("retried")
 		}},
-		{"rebalance in progress", 2, []kgo.Opt{ManualCommit}, func(d *Driver) {
+		{"rebalance in progress", 2, []kgo.Opt{rctest.ManualCommit}, func(d *rctest.Driver) {
 			d.Poll(100)
 			end := failCommits(d.Env, kerr.RebalanceInProgress, 0, 1)
 			d.LogCommitUncommitted()
 			end()
 			d.LogState("rejected")
 		}},
-		{"async commits are sent in order", 2, []kgo.Opt{ManualCommit}, func(d *Driver) {
+		{"async commits are sent in order", 2, []kgo.Opt{rctest.ManualCommit}, func(d *rctest.Driver) {
 			d.Poll(100)
-			d.CommitAsync(d.T.Context(), EpochOffsets(1, 2), d.LogResult("first"))
-			d.CommitAsync(d.T.Context(), EpochOffsets(1, 5), d.LogResult("second"))
-			d.CommitAsync(d.T.Context(), EpochOffsets(1, 4), d.LogResult("third"))
-			d.CommitSync(d.T.Context(), EpochOffsets(-1, 4, 1), d.LogResult("last"))
+			d.CommitAsync(d.T.Context(), rctest.EpochOffsets(1, 2), d.LogResult("first"))
+			d.CommitAsync(d.T.Context(), rctest.EpochOffsets(1, 5), d.LogResult("second"))
+			d.CommitAsync(d.T.Context(), rctest.EpochOffsets(1, 4), d.LogResult("third"))
+			d.CommitSync(d.T.Context(), rctest.EpochOffsets(-1, 4, 1), d.LogResult("last"))
 			d.CommitAsync(d.T.Context(), nil, d.LogResult("nothing"))
 			d.Logf("broker offsets %v", d.BrokerOffsets())
 		}},
-		{"pre-commit function edits the request", 2, []kgo.Opt{ManualCommit}, func(d *Driver) {
+		{"pre-commit function edits the request", 2, []kgo.Opt{rctest.ManualCommit}, func(d *rctest.Driver) {
 			d.Poll(100)
-			d.Logf("%v", d.CommitUncommittedOffsets(BeforeCommit(d.T.Context(), func(req *kmsg.OffsetCommitRequest) {
-				d.Logf("request %v", FormatCommitRequest(req))
+			d.Logf("%v", d.CommitUncommittedOffsets(rctest.BeforeCommit(d.T.Context(), func(req *kmsg.OffsetCommitRequest) {
+				d.Logf("request %v", rctest.FormatCommitRequest(req))
 				ps := req.Topics[0].Partitions
 				for i := range ps {
 					if ps[i].Partition == 0 {
@@ -81,25 +82,25 @@ func TestCommitResultsMatchKgo(t *testing.T) {
 				}
 			})))
 			d.LogState("one removed, one changed")
-			d.CommitSync(BeforeCommit(d.T.Context(), func(req *kmsg.OffsetCommitRequest) {
+			d.CommitSync(rctest.BeforeCommit(d.T.Context(), func(req *kmsg.OffsetCommitRequest) {
 				rp := kmsg.NewOffsetCommitRequestTopicPartition()
 				rp.Partition, rp.Offset, rp.LeaderEpoch = 1, 4, 1
 				req.Topics[0].Partitions = append(req.Topics[0].Partitions, rp)
-			}), EpochOffsets(1, 4), d.LogResult("one added"))
+			}), rctest.EpochOffsets(1, 4), d.LogResult("one added"))
 			d.LogState("one added")
 			d.Logf("%v", d.CommitUncommittedOffsets(kgo.PreCommitFnContext(d.T.Context(), func(*kmsg.OffsetCommitRequest) error { return errors.New("no") })))
-			d.CommitSync(BeforeCommit(d.T.Context(), func(req *kmsg.OffsetCommitRequest) { req.Topics = nil }), EpochOffsets(1, 1), d.LogResult("emptied"))
+			d.CommitSync(rctest.BeforeCommit(d.T.Context(), func(req *kmsg.OffsetCommitRequest) { req.Topics = nil }), rctest.EpochOffsets(1, 1), d.LogResult("emptied"))
 			d.LogState("none sent")
 		}},
-		{"seek with a commit in flight", 1, nil, func(d *Driver) {
+		{"seek with a commit in flight", 1, nil, func(d *rctest.Driver) {
 			d.Poll(8)
 			hold, done := make(chan struct{}), make(chan struct{})
 			go func() {
 				defer close(done)
-				d.Logf("%v", d.CommitUncommittedOffsets(BeforeCommit(d.T.Context(), func(*kmsg.OffsetCommitRequest) { <-hold })))
+				d.Logf("%v", d.CommitUncommittedOffsets(rctest.BeforeCommit(d.T.Context(), func(*kmsg.OffsetCommitRequest) { <-hold })))
 			}()
-			time.Sleep(SettleTime)
-			d.SetOffsets(EpochOffsets(-1, 2))
+			time.Sleep(rctest.SettleTime)
+			d.SetOffsets(rctest.EpochOffsets(-1, 2))
 			d.LogState("after seek")
 			close(hold)
 			<-done
@@ -107,113 +108,113 @@ func TestCommitResultsMatchKgo(t *testing.T) {
 			d.AwaitAutoCommit()
 			d.LogState("seek target committed")
 		}},
-		{"auto-commit with a commit in flight", 1, []kgo.Opt{LogAutoCommits()}, func(d *Driver) {
+		{"auto-commit with a commit in flight", 1, []kgo.Opt{rctest.LogAutoCommits()}, func(d *rctest.Driver) {
 			d.Poll(4)
 			hold := make(chan struct{})
-			d.CommitAsync(BeforeCommit(d.T.Context(), func(*kmsg.OffsetCommitRequest) { <-hold }), EpochOffsets(1, 2), d.LogResult("blocked"))
+			d.CommitAsync(rctest.BeforeCommit(d.T.Context(), func(*kmsg.OffsetCommitRequest) { <-hold }), rctest.EpochOffsets(1, 2), d.LogResult("blocked"))
 			d.Poll(4)
 			d.AwaitAutoCommit()
 			d.LogState("nothing is sent")
 			close(hold)
-			time.Sleep(SettleTime / 2)
+			time.Sleep(rctest.SettleTime / 2)
 			d.LogState("only the blocked commit is sent")
 			d.AwaitAutoCommit()
 			d.LogState("auto-commit resumes")
 		}},
-		{"cancelled context", 1, []kgo.Opt{ManualCommit}, func(d *Driver) {
+		{"cancelled context", 1, []kgo.Opt{rctest.ManualCommit}, func(d *rctest.Driver) {
 			d.Poll(4)
-			d.Logf("%v", d.CommitUncommittedOffsets(CancelledContext()))
-			d.CommitSync(CancelledContext(), EpochOffsets(1, 2), d.LogResult("sync"))
+			d.Logf("%v", d.CommitUncommittedOffsets(rctest.CancelledContext()))
+			d.CommitSync(rctest.CancelledContext(), rctest.EpochOffsets(1, 2), d.LogResult("sync"))
 			d.LogState("nothing is sent")
 		}},
-		{"commit in the final revoke callback", 1, []kgo.Opt{WithCallbacks(RebalanceCallbacks{
-			Revoked: func(d *Driver, revoked map[string][]int32) {
+		{"commit in the final revoke callback", 1, []kgo.Opt{rctest.WithCallbacks(rctest.RebalanceCallbacks{
+			Revoked: func(d *rctest.Driver, revoked map[string][]int32) {
 				d.Logf("revoked %v", revoked)
 				d.LogState("in the callback")
 				d.CommitSync(d.T.Context(), d.UncommittedOffsets(), d.LogResult("sync"))
 				d.LogState("committed")
 			},
-		})}, func(d *Driver) {
+		})}, func(d *rctest.Driver) {
 			d.Poll(4)
 			d.Close()
 			d.Logf("broker offsets %v", d.BrokerOffsets())
 		}},
-		{"seek in the final revoke callback", 1, []kgo.Opt{WithCallbacks(RebalanceCallbacks{
-			Revoked: func(d *Driver, _ map[string][]int32) {
-				d.SetOffsets(EpochOffsets(-1, 2))
+		{"seek in the final revoke callback", 1, []kgo.Opt{rctest.WithCallbacks(rctest.RebalanceCallbacks{
+			Revoked: func(d *rctest.Driver, _ map[string][]int32) {
+				d.SetOffsets(rctest.EpochOffsets(-1, 2))
 				d.LogState("after seek")
 				d.LogCommitUncommitted()
 			},
-		})}, func(d *Driver) {
+		})}, func(d *rctest.Driver) {
 			d.Poll(4)
 			d.Close()
 			d.Logf("broker offsets %v", d.BrokerOffsets())
 		}},
-		{"after close", 1, []kgo.Opt{kgo.AutoCommitMarks()}, func(d *Driver) {
+		{"after close", 1, []kgo.Opt{kgo.AutoCommitMarks()}, func(d *rctest.Driver) {
 			d.Poll(100)
 			d.MarkCommitRecords(d.Polled[0])
 			d.Close()
 			d.LogState("closed")
 			d.MarkCommitRecords(d.Polled...)
-			d.SetOffsets(EpochOffsets(-1, 2))
+			d.SetOffsets(rctest.EpochOffsets(-1, 2))
 			d.LogCommitUncommitted()
 			d.LogCommitMarked()
 			d.LogCommitRecords(d.Polled[0])
-			d.CommitSync(d.T.Context(), EpochOffsets(1, 2), d.LogResult("sync"))
+			d.CommitSync(d.T.Context(), rctest.EpochOffsets(1, 2), d.LogResult("sync"))
 			d.LogState("after calls on the closed client")
 		}},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 				for id := range test.filled {
-					env.Produce(Topic, id, Values(9)...)
+					env.Produce(rctest.Topic, id, rctest.Values(9)...)
 				}
-				RequireSameAsKgo(t, env, test.program, test.opts...)
+				rctest.RequireSameAsKgo(t, env, test.program, test.opts...)
 			})
 		})
 	}
 }
 
 func TestCommitWithoutGroupMatchesKgo(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		env.Produce(Topic, 0, "a")
-		opts := append(env.Options(), kgo.ConsumeTopics(Topic))
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, "a")
+		opts := append(env.Options(), kgo.ConsumeTopics(rctest.Topic))
 		cl, err := kgo.NewClient(opts...)
 		require.NoError(t, err)
 		defer cl.Close()
 		ref := env.NewDriver(cl)
-		ours := env.NewDriver(env.Consumer(kgo.ConsumeTopics(Topic)))
-		for _, d := range []*Driver{ref, ours} {
+		ours := env.NewDriver(env.Consumer(kgo.ConsumeTopics(rctest.Topic)))
+		for _, d := range []*rctest.Driver{ref, ours} {
 			d.Poll(1)
 			d.LogCommitUncommitted()
 			d.LogCommitMarked()
 			d.LogCommitRecords(d.Polled...)
-			d.CommitSync(t.Context(), EpochOffsets(1, 1), d.LogResult("sync"))
-			d.CommitAsync(t.Context(), EpochOffsets(1, 1), d.LogResult("async"))
+			d.CommitSync(t.Context(), rctest.EpochOffsets(1, 1), d.LogResult("sync"))
+			d.CommitAsync(t.Context(), rctest.EpochOffsets(1, 1), d.LogResult("async"))
 			d.CommitSync(t.Context(), nil, d.LogResult("nothing"))
 			d.MarkCommitRecords(d.Polled...)
-			d.MarkCommitOffsets(EpochOffsets(1, 1))
+			d.MarkCommitOffsets(rctest.EpochOffsets(1, 1))
 			d.LogState("nothing")
 		}
-		require.Empty(t, FirstDifference(ref.Lines(), ours.Lines()))
+		require.Empty(t, rctest.FirstDifference(ref.Lines(), ours.Lines()))
 	})
 }
 
 // As in kgo, CommitOffsets returns without waiting for a response.
 func TestAsyncCommitDoesNotWaitForAutoCommit(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		env.Produce(Topic, 0, Values(9)...)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, rctest.Values(9)...)
 		hold := make(chan struct{})
 		var held atomic.Bool
-		ctx := BeforeCommit(t.Context(), func(*kmsg.OffsetCommitRequest) { held.Store(true); <-hold })
-		c := env.Consumer(InGroup(kgo.WithContext(ctx), kgo.GreedyAutoCommit(), kgo.AutoCommitInterval(CommitInterval))...)
-		ReadOffsets(t, c, 9)
-		time.Sleep(2 * CommitInterval)
+		ctx := rctest.BeforeCommit(t.Context(), func(*kmsg.OffsetCommitRequest) { held.Store(true); <-hold })
+		c := env.Consumer(rctest.InGroup(kgo.WithContext(ctx), kgo.GreedyAutoCommit(), kgo.AutoCommitInterval(rctest.CommitInterval))...)
+		rctest.ReadOffsets(t, c, 9)
+		time.Sleep(2 * rctest.CommitInterval)
 		require.True(t, held.Load())
 		began := time.Now()
 		done := make(chan error, 1)
-		c.CommitOffsets(t.Context(), EpochOffsets(1, 7), func(_ *rcconsumer.Consumer, _ *kmsg.OffsetCommitRequest, _ *kmsg.OffsetCommitResponse, err error) {
+		c.CommitOffsets(t.Context(), rctest.EpochOffsets(1, 7), func(_ *rcconsumer.Consumer, _ *kmsg.OffsetCommitRequest, _ *kmsg.OffsetCommitResponse, err error) {
 			done <- err
 		})
 		require.Zero(t, time.Since(began))
@@ -227,29 +228,29 @@ func TestAsyncCommitDoesNotWaitForAutoCommit(t *testing.T) {
 // from joining or leaving.
 func TestCommitAcceptsNilContext(t *testing.T) {
 	for name, commit := range map[string]func(*rcconsumer.Consumer, []*kgo.Record) error{
-		"CommitUncommittedOffsets": func(c *rcconsumer.Consumer, _ []*kgo.Record) error { return c.CommitUncommittedOffsets(NoWait) },
-		"CommitRecords":            func(c *rcconsumer.Consumer, rs []*kgo.Record) error { return c.CommitRecords(NoWait, rs...) },
+		"CommitUncommittedOffsets": func(c *rcconsumer.Consumer, _ []*kgo.Record) error { return c.CommitUncommittedOffsets(rctest.NoWait) },
+		"CommitRecords":            func(c *rcconsumer.Consumer, rs []*kgo.Record) error { return c.CommitRecords(rctest.NoWait, rs...) },
 		"CommitMarkedOffsets": func(c *rcconsumer.Consumer, rs []*kgo.Record) error {
 			c.MarkCommitRecords(rs...)
-			return c.CommitMarkedOffsets(NoWait)
+			return c.CommitMarkedOffsets(rctest.NoWait)
 		},
 		"CommitOffsetsSync": func(c *rcconsumer.Consumer, _ []*kgo.Record) error {
-			c.CommitOffsetsSync(NoWait, EpochOffsets(-1, 3), nil)
+			c.CommitOffsetsSync(rctest.NoWait, rctest.EpochOffsets(-1, 3), nil)
 			return nil
 		},
 		"CommitOffsets": func(c *rcconsumer.Consumer, _ []*kgo.Record) error {
 			result := make(chan error, 1)
-			c.CommitOffsets(NoWait, EpochOffsets(-1, 3), func(_ *rcconsumer.Consumer, _ *kmsg.OffsetCommitRequest, _ *kmsg.OffsetCommitResponse, err error) {
+			c.CommitOffsets(rctest.NoWait, rctest.EpochOffsets(-1, 3), func(_ *rcconsumer.Consumer, _ *kmsg.OffsetCommitRequest, _ *kmsg.OffsetCommitResponse, err error) {
 				result <- err
 			})
 			return <-result
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-				env.Produce(Topic, 0, Values(3)...)
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				env.Produce(rctest.Topic, 0, rctest.Values(3)...)
 				c := env.JoinedConsumer(kgo.AutoCommitMarks(), kgo.AutoCommitInterval(time.Hour))
-				rs := PollBuffered(t, c, 3)
+				rs := rctest.PollBuffered(t, c, 3)
 				done := make(chan error, 1)
 				go func() { done <- commit(c, rs) }()
 				select {
@@ -268,8 +269,8 @@ func TestCommitAcceptsNilContext(t *testing.T) {
 // returns it.
 func waitForSinglePartition(t *testing.T, c *rcconsumer.Consumer) (id int32) {
 	t.Helper()
-	Eventually(t, "one partition", func() bool {
-		ps := c.Positions()[Topic]
+	rctest.Eventually(t, "one partition", func() bool {
+		ps := c.Positions()[rctest.Topic]
 		for id = range ps {
 		}
 		return len(ps) == 1
@@ -280,16 +281,16 @@ func waitForSinglePartition(t *testing.T, c *rcconsumer.Consumer) (id int32) {
 // A classic rebalance waits for in-flight commits, but a KIP-848 rebalance does
 // not.
 func TestDelayedCommitSkipsRevokedPartition(t *testing.T) {
-	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
-		env.Produce(Topic, 0, Values(9)...)
-		env.Produce(Topic, 1, Values(9)...)
-		one := env.JoinedConsumer(kgo.ServerSideBalancer(), ManualCommit)
-		rs := PollBuffered(t, one, 0)
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, rctest.Values(9)...)
+		env.Produce(rctest.Topic, 1, rctest.Values(9)...)
+		one := env.JoinedConsumer(kgo.ServerSideBalancer(), rctest.ManualCommit)
+		rs := rctest.PollBuffered(t, one, 0)
 		require.Len(t, rs, 18)
-		release := StartBlockedCommit(one, EpochOffsets(1, 3, 4))
-		two := env.JoinedConsumer(kgo.ServerSideBalancer(), ManualCommit)
+		release := rctest.StartBlockedCommit(one, rctest.EpochOffsets(1, 3, 4))
+		two := env.JoinedConsumer(kgo.ServerSideBalancer(), rctest.ManualCommit)
 		revoked := waitForSinglePartition(t, two)
-		require.Len(t, PollBuffered(t, two, 0), 9)
+		require.Len(t, rctest.PollBuffered(t, two, 0), 9)
 		require.NoError(t, two.CommitUncommittedOffsets(t.Context()))
 		require.Equal(t, 1-revoked, waitForSinglePartition(t, one))
 
@@ -313,18 +314,18 @@ func TestDelayedCommitSkipsRevokedPartition(t *testing.T) {
 }
 
 func TestDelayedCommitSkipsReassignedPartition(t *testing.T) {
-	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
-		env.Produce(Topic, 0, Values(9)...)
-		env.Produce(Topic, 1, Values(9)...)
-		one := env.JoinedConsumer(kgo.ServerSideBalancer(), ManualCommit)
-		PollBuffered(t, one, 0)
-		release := StartBlockedCommit(one, EpochOffsets(1, 3, 3))
-		two := env.JoinedConsumer(kgo.ServerSideBalancer(), ManualCommit)
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, rctest.Values(9)...)
+		env.Produce(rctest.Topic, 1, rctest.Values(9)...)
+		one := env.JoinedConsumer(kgo.ServerSideBalancer(), rctest.ManualCommit)
+		rctest.PollBuffered(t, one, 0)
+		release := rctest.StartBlockedCommit(one, rctest.EpochOffsets(1, 3, 3))
+		two := env.JoinedConsumer(kgo.ServerSideBalancer(), rctest.ManualCommit)
 		revoked := waitForSinglePartition(t, two)
-		require.Len(t, PollBuffered(t, two, 0), 9)
+		require.Len(t, rctest.PollBuffered(t, two, 0), 9)
 		require.NoError(t, two.CommitUncommittedOffsets(t.Context()))
 		two.Close()
-		Eventually(t, "both partitions", func() bool { return len(one.Positions()[Topic]) == 2 })
+		rctest.Eventually(t, "both partitions", func() bool { return len(one.Positions()[rctest.Topic]) == 2 })
 		release()
 		require.EqualValues(t, 9, env.Committed(revoked), "the interim owner's commit must survive")
 		require.EqualValues(t, 3, env.Committed(1-revoked))
@@ -332,28 +333,28 @@ func TestDelayedCommitSkipsReassignedPartition(t *testing.T) {
 }
 
 func TestCommitOfLostPartitionFails(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		env.Produce(Topic, 0, Values(9)...)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, rctest.Values(9)...)
 		lost := make(chan error, 1)
-		c := env.JoinedConsumer(ManualCommit, rcconsumer.OnPartitionsLost(func(ctx context.Context, c *rcconsumer.Consumer, _ map[string][]int32) {
+		c := env.JoinedConsumer(rctest.ManualCommit, rcconsumer.OnPartitionsLost(func(ctx context.Context, c *rcconsumer.Consumer, _ map[string][]int32) {
 			if len(c.UncommittedOffsets()) > 0 {
 				lost <- c.CommitUncommittedOffsets(context.WithoutCancel(ctx))
 			}
 		}))
-		PollBuffered(t, c, 0)
+		rctest.PollBuffered(t, c, 0)
 		env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat}, Err: kerr.UnknownMemberID, TopLevel: true})
 		require.ErrorIs(t, <-lost, kerr.RebalanceInProgress)
 		require.EqualValues(t, -1, env.Committed(0))
-		require.Equal(t, OffsetRange(0, 8), ReadIgnoringErrors(t, c, 9), "records must be redelivered after the session error")
+		require.Equal(t, rctest.OffsetRange(0, 8), rctest.ReadIgnoringErrors(t, c, 9), "records must be redelivered after the session error")
 		require.NoError(t, c.CommitUncommittedOffsets(t.Context()))
 		require.EqualValues(t, 9, env.Committed(0))
 	})
 }
 
 func TestCommitOfUnconsumedTopicIsAllowed(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		require.NoError(t, env.CreateTopic("other", 1, nil))
-		c := env.JoinedConsumer(ManualCommit)
+		c := env.JoinedConsumer(rctest.ManualCommit)
 		var err error
 		c.CommitOffsetsSync(t.Context(), map[string]map[int32]kgo.EpochOffset{"other": {0: {Epoch: -1, Offset: 7}}},
 			func(_ *rcconsumer.Consumer, _ *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, failed error) {
@@ -367,19 +368,19 @@ func TestCommitOfUnconsumedTopicIsAllowed(t *testing.T) {
 }
 
 func TestCommitRewindsAfterDataLoss(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(0, 49), batchtest.Data(50, 99))
 		c := env.JoinedConsumer(kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))
-		require.Len(t, PollBuffered(t, c, 0), 100)
-		c.PollFetches(CancelledContext())
-		time.Sleep(CommitInterval + SettleTime)
+		require.Len(t, rctest.PollBuffered(t, c, 0), 100)
+		c.PollFetches(rctest.CancelledContext())
+		time.Sleep(rctest.CommitInterval + rctest.SettleTime)
 		require.EqualValues(t, 100, env.Committed(0))
 		env.Update(func() { stub.Log, stub.LSO, stub.HW = stub.Log[:1], 50, 50 })
 		var loss *kgo.ErrDataLoss
-		require.ErrorAs(t, PollError(t, c).Err, &loss)
+		require.ErrorAs(t, rctest.PollError(t, c).Err, &loss)
 		require.EqualValues(t, 50, loss.ResetTo)
-		require.EqualValues(t, 50, Position(c).Next)
-		time.Sleep(CommitInterval + SettleTime)
+		require.EqualValues(t, 50, rctest.Position(c).Next)
+		time.Sleep(rctest.CommitInterval + rctest.SettleTime)
 		require.EqualValues(t, 50, env.Committed(0))
 	})
 }

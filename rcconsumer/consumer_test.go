@@ -13,16 +13,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestTransactionalReadsMatchKgo(t *testing.T) {
-	WithEnv(t, 2, 3, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 2, 3, func(t *testing.T, env *rctest.Env) {
 		for i := range 12 {
-			end := env.BeginTxn(Topic, int32(i%3), fmt.Sprintf("%d-0", i), fmt.Sprintf("%d-1", i))
-			env.Produce(Topic, int32(i%3), fmt.Sprintf("%d-plain", i))
+			end := env.BeginTxn(rctest.Topic, int32(i%3), fmt.Sprintf("%d-0", i), fmt.Sprintf("%d-1", i))
+			env.Produce(rctest.Topic, int32(i%3), fmt.Sprintf("%d-plain", i))
 			end(i%2 == 0)
 		}
-		values := func(c Poller) map[int32][]string {
+		values := func(c rctest.Poller) map[int32][]string {
 			got := make(map[int32][]string)
 			for total := 0; total < 24; {
 				fs := c.PollFetches(t.Context())
@@ -34,14 +35,14 @@ func TestTransactionalReadsMatchKgo(t *testing.T) {
 			}
 			return got
 		}
-		ref := values(env.KgoClient(kgo.ConsumeTopics(Topic), kgo.FetchIsolationLevel(kgo.ReadCommitted())))
-		c := env.Consumer(kgo.ConsumeTopics(Topic))
+		ref := values(env.KgoClient(kgo.ConsumeTopics(rctest.Topic), kgo.FetchIsolationLevel(kgo.ReadCommitted())))
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic))
 		require.Equal(t, ref, values(c))
 		for p := range int32(3) {
 			var pos rcconsumer.Position
-			Eventually(t, "the consumer to catch up", func() bool { pos, _ = c.Position(Topic, p); return pos.CaughtUp() })
+			rctest.Eventually(t, "the consumer to catch up", func() bool { pos, _ = c.Position(rctest.Topic, p); return pos.CaughtUp() })
 			require.Equal(t, int64(16), pos.Next, "the position must pass the markers")
-			stats := c.Stats()[Topic][p]
+			stats := c.Stats()[rctest.Topic][p]
 			require.Equal(t, []int64{8, 2, 4, 4, 0}, []int64{
 				stats.DeliveredRecords, stats.AbortedBatches, stats.AbortedRecords, stats.ControlBatches, stats.Anomalies,
 			})
@@ -50,14 +51,14 @@ func TestTransactionalReadsMatchKgo(t *testing.T) {
 }
 
 func TestConsumerCanProduceAndSendRequests(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.DefaultProduceTopic(Topic))
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), kgo.DefaultProduceTopic(rctest.Topic))
 		require.NoError(t, c.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr())
 		failed := make(chan error, 1)
 		c.Produce(t.Context(), kgo.StringRecord("b"), func(_ *kgo.Record, err error) { failed <- err })
 		require.NoError(t, c.Flush(t.Context()))
 		require.NoError(t, <-failed)
-		require.Equal(t, []int64{0, 1}, ReadOffsets(t, c, 2))
+		require.Equal(t, []int64{0, 1}, rctest.ReadOffsets(t, c, 2))
 		resp, err := c.Request(t.Context(), kmsg.NewPtrMetadataRequest())
 		require.NoError(t, err)
 		require.Len(t, resp.(*kmsg.MetadataResponse).Topics, 1)
@@ -65,24 +66,24 @@ func TestConsumerCanProduceAndSendRequests(t *testing.T) {
 }
 
 func TestPartitionLeader(t *testing.T) {
-	WithEnv(t, 2, 2, func(t *testing.T, env *Env) {
-		c := env.Consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{Topic: {1: kgo.NewOffset().AtStart()}}), kgo.DefaultProduceTopic(Topic))
-		env.Produce(Topic, 1, "a")
-		Read(t, c, 1)
-		leader, epoch, err := c.PartitionLeader(Topic, 1)
+	rctest.WithEnv(t, 2, 2, func(t *testing.T, env *rctest.Env) {
+		c := env.Consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{rctest.Topic: {1: kgo.NewOffset().AtStart()}}), kgo.DefaultProduceTopic(rctest.Topic))
+		env.Produce(rctest.Topic, 1, "a")
+		rctest.Read(t, c, 1)
+		leader, epoch, err := c.PartitionLeader(rctest.Topic, 1)
 		require.NoError(t, err)
 		require.Equal(t, int32(1), leader)
-		require.NoError(t, env.MoveTopicPartition(Topic, 1, 0))
+		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 1, 0))
 		c.ForceMetadataRefresh()
-		Eventually(t, "the new leader", func() bool {
-			newLeader, newer, err := c.PartitionLeader(Topic, 1)
+		rctest.Eventually(t, "the new leader", func() bool {
+			newLeader, newer, err := c.PartitionLeader(rctest.Topic, 1)
 			return err == nil && newLeader == 0 && newer > epoch
 		})
-		leader, epoch, err = c.PartitionLeader(Topic, 0)
+		leader, epoch, err = c.PartitionLeader(rctest.Topic, 0)
 		require.NoError(t, err)
 		require.Equal(t, []int32{-1, -1}, []int32{leader, epoch}, "the leader of an unused partition is unknown")
 		require.NoError(t, c.ProduceSync(t.Context(), kgo.StringRecord("b")).FirstErr())
-		leader, _, err = c.PartitionLeader(Topic, 0)
+		leader, _, err = c.PartitionLeader(rctest.Topic, 0)
 		require.NoError(t, err)
 		require.Zero(t, leader, "producing makes the leader known")
 	})
@@ -118,16 +119,16 @@ func produceThenIdle(t *testing.T, cl producerAPI) {
 func TestUnsubscribedConsumerSendsNoExtraRequests(t *testing.T) {
 	t.Parallel()
 	var ref, ours map[int16]int
-	opts := func(h *CountingHook) []kgo.Opt {
-		return []kgo.Opt{kgo.TransactionalID("x"), kgo.DefaultProduceTopic(Topic), kgo.WithHooks(h)}
+	opts := func(h *rctest.CountingHook) []kgo.Opt {
+		return []kgo.Opt{kgo.TransactionalID("x"), kgo.DefaultProduceTopic(rctest.Topic), kgo.WithHooks(h)}
 	}
-	WithSerialEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		hook := &CountingHook{}
+	rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		hook := &rctest.CountingHook{}
 		produceThenIdle(t, env.KgoClient(opts(hook)...))
 		ref = hook.Written
 	})
-	WithSerialEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		hook := &CountingHook{}
+	rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		hook := &rctest.CountingHook{}
 		produceThenIdle(t, env.Consumer(opts(hook)...))
 		ours = hook.Written
 	})
@@ -138,27 +139,27 @@ func TestUnsubscribedConsumerSendsNoExtraRequests(t *testing.T) {
 
 func TestPollsWaitForTheFirstSubscription(t *testing.T) {
 	for name, add := range map[string]func(*rcconsumer.Consumer){
-		"topics": func(c *rcconsumer.Consumer) { c.AddConsumeTopics(Topic) },
+		"topics": func(c *rcconsumer.Consumer) { c.AddConsumeTopics(rctest.Topic) },
 		"partitions": func(c *rcconsumer.Consumer) {
-			c.AddConsumePartitions(map[string]map[int32]kgo.Offset{Topic: {0: kgo.NewOffset().AtStart()}})
+			c.AddConsumePartitions(map[string]map[int32]kgo.Offset{rctest.Topic: {0: kgo.NewOffset().AtStart()}})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-				env.Produce(Topic, 0, "a")
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				env.Produce(rctest.Topic, 0, "a")
 				c := env.Consumer()
-				require.Empty(t, c.PollFetches(NoWait))
-				RequireEmptyPoll(t, c, time.Minute)
+				require.Empty(t, c.PollFetches(rctest.NoWait))
+				rctest.RequireEmptyPoll(t, c, time.Minute)
 				c.ForceMetadataRefresh()
-				c.RemoveConsumePartitions(map[string][]int32{Topic: {0}})
-				c.PurgeTopicsFromConsuming(Topic)
+				c.RemoveConsumePartitions(map[string][]int32{rctest.Topic: {0}})
+				c.PurgeTopicsFromConsuming(rctest.Topic)
 				c.PauseFetchTopics("other")
 				c.AddConsumeTopics()
 				c.AddConsumePartitions(nil)
 				c.UpdateFetchMaxBytes(1000, 1000)
 				require.Zero(t, env.FetchCount()+env.ListOffsetsCount())
 				got := make(chan []int64)
-				go func() { got <- Offsets(Poll(c, Timeout)) }()
+				go func() { got <- rctest.Offsets(rctest.Poll(c, rctest.Timeout)) }()
 				synctest.Wait() // until the poll blocks
 				add(c)
 				require.Equal(t, []int64{0}, <-got)
@@ -169,22 +170,22 @@ func TestPollsWaitForTheFirstSubscription(t *testing.T) {
 }
 
 func TestConcurrentSubscribeAndClose(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		env.Produce(Topic, 0, "a")
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, "a")
 		for range 50 {
 			c := env.Consumer()
 			var wg sync.WaitGroup
 			for range 3 {
-				wg.Go(func() { c.AddConsumeTopics(Topic) })
+				wg.Go(func() { c.AddConsumeTopics(rctest.Topic) })
 				wg.Go(func() {
-					c.AddConsumePartitions(map[string]map[int32]kgo.Offset{Topic: {0: kgo.NewOffset().AtStart()}})
+					c.AddConsumePartitions(map[string]map[int32]kgo.Offset{rctest.Topic: {0: kgo.NewOffset().AtStart()}})
 				})
 			}
-			wg.Go(func() { Poll(c, time.Second) })
+			wg.Go(func() { rctest.Poll(c, time.Second) })
 			wg.Go(c.Close)
 			wg.Wait()
-			require.True(t, c.PollFetches(NoWait).IsClientClosed())
-			c.AddConsumeTopics(Topic)
+			require.True(t, c.PollFetches(rctest.NoWait).IsClientClosed())
+			c.AddConsumeTopics(rctest.Topic)
 		}
 	})
 }

@@ -17,6 +17,7 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/recycle"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // noise is incompressible data.
@@ -50,48 +51,48 @@ func isNoiseRecord(r *kgo.Record, offset int64) bool {
 }
 
 func TestCompressedBatchesAreDecodedAheadWithinBudget(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		const limit = 8 * MiB
-		env.Stub(0, BatchesOf(400, 10, 1000, batchtest.Snappy)...)
-		hook := CountingHook{}
-		c := env.Consumer(StartAt(0), rcconsumer.BufferBytes(limit), kgo.WithHooks(&hook))
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		const limit = 8 * rctest.MiB
+		env.Stub(0, rctest.BatchesOf(400, 10, 1000, batchtest.Snappy)...)
+		hook := rctest.CountingHook{}
+		c := env.Consumer(rctest.StartAt(0), rcconsumer.BufferBytes(limit), kgo.WithHooks(&hook))
 		env.Sleep(time.Second)
-		decoded := c.BufferedFetchBytes() - c.Stats()[Topic][0].FetchedBytes
+		decoded := c.BufferedFetchBytes() - c.Stats()[rctest.Topic][0].FetchedBytes
 		require.Greater(t, decoded, int64(limit/20))
 		require.Less(t, decoded, int64(limit/10))
 		require.EqualValues(t, 4000, c.BufferedFetchRecords())
-		require.Zero(t, Position(c).Next)
+		require.Zero(t, rctest.Position(c).Next)
 		hook.Locked(func() { require.Zero(t, hook.Buffered, "hooks run in polls") })
-		require.Equal(t, OffsetRange(0, 3999), ReadOffsets(t, c, 4000))
+		require.Equal(t, rctest.OffsetRange(0, 3999), rctest.ReadOffsets(t, c, 4000))
 	})
 }
 
 func TestDecodingAheadStopsAtCorruptBatch(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, append(noiseLog(1000, batchtest.Snappy), noiseBatch(1000, 1009, batchtest.Snappy).Trailing(1), batchtest.Data(1010, 1019))...)
-		c := env.Consumer(StartAt(0))
+		c := env.Consumer(rctest.StartAt(0))
 		env.Sleep(time.Second)
-		require.Equal(t, OffsetRange(0, 999), ReadOffsets(t, c, 1000))
+		require.Equal(t, rctest.OffsetRange(0, 999), rctest.ReadOffsets(t, c, 1000))
 		var corrupt *rcconsumer.BatchError
-		require.ErrorAs(t, Poll(c, Timeout).Err(), &corrupt)
+		require.ErrorAs(t, rctest.Poll(c, rctest.Timeout).Err(), &corrupt)
 		require.EqualValues(t, 1000, corrupt.BaseOffset)
-		require.EqualValues(t, 1000, Position(c).Next)
+		require.EqualValues(t, 1000, rctest.Position(c).Next)
 	})
 }
 
 func TestRecordsDecodedAheadOfTruncationErrorCanBeCommitted(t *testing.T) {
-	WithAcks(t, func(t *testing.T, env *Env, opts []kgo.Opt, ack AckFunc) {
+	rctest.WithAcks(t, func(t *testing.T, env *rctest.Env, opts []kgo.Opt, ack rctest.AckFunc) {
 		stub := env.Stub(0)
-		env.ReplaceLog(stub, 0, EpochLog(4, 0, 99))
+		env.ReplaceLog(stub, 0, rctest.EpochLog(4, 0, 99))
 		setLeaders := env.StubLeaders([2]int32{0, 4})
-		env.StubEpochEnds(EpochEnds{4: EpochEnd(4, 60)})
-		c := env.Consumer(append(opts, FastMetadata...)...)
-		Read(t, c, 100)
-		env.ReplaceLog(stub, 5, EpochLog(4, 0, 59), batchtest.Log{noiseBatch(60, 119, batchtest.Snappy).LeaderEpoch(5)})
+		env.StubEpochEnds(rctest.EpochEnds{4: rctest.EpochEnd(4, 60)})
+		c := env.Consumer(append(opts, rctest.FastMetadata...)...)
+		rctest.Read(t, c, 100)
+		env.ReplaceLog(stub, 5, rctest.EpochLog(4, 0, 59), batchtest.Log{noiseBatch(60, 119, batchtest.Snappy).LeaderEpoch(5)})
 		setLeaders([2]int32{0, 5})
-		Eventually(t, "the replacement records", func() bool { return c.BufferedFetchRecords() == 60 })
+		rctest.Eventually(t, "the replacement records", func() bool { return c.BufferedFetchRecords() == 60 })
 		synctest.Wait()
-		require.NoError(t, ack(c, CollectRecords(t, c, 60)[39]))
+		require.NoError(t, ack(c, rctest.CollectRecords(t, c, 60)[39]))
 		require.EqualValues(t, 100, env.Committed(0))
 	})
 }
@@ -101,18 +102,18 @@ func TestRecordsDecodedAheadOfTruncationErrorCanBeCommitted(t *testing.T) {
 func TestRecordsStayIntactUntilNextPoll(t *testing.T) {
 	const end = 3000
 	codecs := []batchtest.Codec{batchtest.None, batchtest.Snappy, batchtest.Zstd}
-	InBothModes(t, func(t *testing.T, mode kgo.Opt) {
-		WithEnv(t, 2, 3, func(t *testing.T, env *Env) {
+	rctest.InBothModes(t, func(t *testing.T, mode kgo.Opt) {
+		rctest.WithEnv(t, 2, 3, func(t *testing.T, env *rctest.Env) {
 			for p, codec := range codecs {
 				env.Stub(int32(p), noiseLog(end, codec)...)
 			}
-			hook := CountingHook{}
-			c := env.Consumer(mode, kgo.ConsumeTopics(Topic), kgo.FetchMaxPartitionBytes(100_000), rcconsumer.BufferBytes(2*MiB), kgo.WithHooks(&hook))
+			hook := rctest.CountingHook{}
+			c := env.Consumer(mode, kgo.ConsumeTopics(rctest.Topic), kgo.FetchMaxPartitionBytes(100_000), rcconsumer.BufferBytes(2*rctest.MiB), kgo.WithHooks(&hook))
 			env.Sleep(time.Second)
 			random := rand.New(rand.NewPCG(1, 2))
 			var next [3]int64
 			for range 400 {
-				ctx, cancel := context.WithTimeout(t.Context(), Timeout)
+				ctx, cancel := context.WithTimeout(t.Context(), rctest.Timeout)
 				fetches := c.PollRecords(ctx, []int{0, 1, 7, 95}[random.IntN(4)])
 				cancel()
 				require.NoError(t, fetches.Err())
@@ -123,9 +124,9 @@ func TestRecordsStayIntactUntilNextPoll(t *testing.T) {
 				}
 				switch action {
 				case 0:
-					c.SetOffsets(map[string]map[int32]kgo.EpochOffset{Topic: {p: {Epoch: -1, Offset: to}}})
+					c.SetOffsets(map[string]map[int32]kgo.EpochOffset{rctest.Topic: {p: {Epoch: -1, Offset: to}}})
 				case 1:
-					rcconsumer.Evict(c, Topic, p)
+					rcconsumer.Evict(c, rctest.Topic, p)
 				}
 				if random.IntN(2) == 0 {
 					env.Sleep(50 * time.Millisecond)
@@ -150,16 +151,16 @@ func TestNextPollReleasesReusedRecords(t *testing.T) {
 	for _, codec := range []batchtest.Codec{batchtest.None, batchtest.Snappy} {
 		t.Run(codec.String(), func(t *testing.T) {
 			defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a collection empties the free lists
-			WithSerialEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				stub := env.Stub(0, noiseBatch(0, 99, codec))
-				c := env.Consumer(StartAt(0), rcconsumer.ReuseRecords())
-				Read(t, c, 100) // sizes the arena
-				RequireEmptyPoll(t, c, time.Second)
+				c := env.Consumer(rctest.StartAt(0), rcconsumer.ReuseRecords())
+				rctest.Read(t, c, 100) // sizes the arena
+				rctest.RequireEmptyPoll(t, c, time.Second)
 				env.AppendLog(stub, noiseBatch(100, 199, codec))
-				r := Read(t, c, 100)[0]
+				r := rctest.Read(t, c, 100)[0]
 				value := r.Value
 				require.True(t, isNoiseRecord(r, 100))
-				RequireEmptyPoll(t, c, time.Second)
+				rctest.RequireEmptyPoll(t, c, time.Second)
 				require.Zero(t, *r)
 				require.Equal(t, recycle.Poisoning, bytes.Count(value, []byte{recycle.PoisonByte}) == len(value))
 			})
@@ -175,14 +176,14 @@ func TestAllocationsPerBatch(t *testing.T) {
 	const records, batches = 20_000, 2_000
 	for _, codec := range []batchtest.Codec{batchtest.None, batchtest.Snappy} {
 		log := noiseLog(records, codec)
-		InBothModes(t, func(t *testing.T, mode kgo.Opt) {
+		rctest.InBothModes(t, func(t *testing.T, mode kgo.Opt) {
 			defer debug.SetGCPercent(debug.SetGCPercent(-1)) // kfake's garbage would empty the free lists
-			WithSerialEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				env.Stub(0, log...)
-				c := env.Consumer(mode, StartAt(0), kgo.FetchMaxPartitionBytes(8*MiB), rcconsumer.BufferBytes(32*MiB))
+				c := env.Consumer(mode, rctest.StartAt(0), kgo.FetchMaxPartitionBytes(8*rctest.MiB), rcconsumer.BufferBytes(32*rctest.MiB))
 				var before, after runtime.MemStats
 				for range 3 {
-					Seek(c, 0)
+					rctest.Seek(c, 0)
 					env.Sleep(time.Second)
 					runtime.ReadMemStats(&before)
 					for n := 0; n < records; {
@@ -205,11 +206,11 @@ func TestAllocationsPerBatch(t *testing.T) {
 // Compaction left only records below the fetch offset in the first batch, and
 // decoding it exceeds the byte limit of a chunk.
 func TestLargeBatchWithNothingToReturnIsPassed(t *testing.T) {
-	InBothModes(t, func(t *testing.T, mode kgo.Opt) {
-		WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-			env.Stub(0, batchtest.Data(0, 9).With(batchtest.Record{Value: make([]byte, 2*MiB)}).Codec(batchtest.Zstd), batchtest.Data(10, 10))
-			opts := []kgo.Opt{mode, StartAt(5), rcconsumer.BufferBytes(MiB)}
-			require.Equal(t, []int64{10}, ReadOffsets(t, env.Consumer(opts...), 1))
+	rctest.InBothModes(t, func(t *testing.T, mode kgo.Opt) {
+		rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+			env.Stub(0, batchtest.Data(0, 9).With(batchtest.Record{Value: make([]byte, 2*rctest.MiB)}).Codec(batchtest.Zstd), batchtest.Data(10, 10))
+			opts := []kgo.Opt{mode, rctest.StartAt(5), rcconsumer.BufferBytes(rctest.MiB)}
+			require.Equal(t, []int64{10}, rctest.ReadOffsets(t, env.Consumer(opts...), 1))
 			for r, err := range env.Consumer(opts...).Records(t.Context()) {
 				require.NoError(t, err)
 				require.EqualValues(t, 10, r.Offset)

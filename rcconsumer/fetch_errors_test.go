@@ -11,19 +11,20 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // failFetches stubs partition 0 to fail n fetches and then return records. The
 // first failure stores the Metadata request count in *metadata.
-func failFetches(env *Env, code *kerr.Error, n int) (stub *StubPartition, metadata *int) {
+func failFetches(env *rctest.Env, code *kerr.Error, n int) (stub *rctest.StubPartition, metadata *int) {
 	metadata = new(int)
 	stub = env.Stub(0, batchtest.Data(0, 4))
-	stub.Handler = func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+	stub.Handler = func(pf rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 		if pf.Nth == 0 {
 			*metadata = env.MetadataRequests
 		}
 		if pf.Nth < n {
-			return ErrorPartition(code)
+			return rctest.ErrorPartition(code)
 		}
 		return nil
 	}
@@ -49,11 +50,11 @@ func TestRetriableFetchErrorsAreNotReturned(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.code.Message, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				stub, metadata := failFetches(env, test.code, 4)
-				var hook ErrorHook
-				c := env.Consumer(StartAt(0), rcconsumer.WithHooks(&hook))
-				require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+				var hook rctest.ErrorHook
+				c := env.Consumer(rctest.StartAt(0), rcconsumer.WithHooks(&hook))
+				require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 				require.Len(t, env.FetchesOf(stub)[:5], 5)
 				env.Locked(func() {
 					require.Equal(t, test.refresh, env.MetadataRequests > *metadata)
@@ -66,10 +67,10 @@ func TestRetriableFetchErrorsAreNotReturned(t *testing.T) {
 }
 
 func TestRepeatedErrorIsReportedOncePerSecond(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		stub := env.StubFunc(0, Always(ErrorPartition(kerr.KafkaStorageError)))
-		var hook ErrorHook
-		env.Consumer(StartAt(0), rcconsumer.WithHooks(&hook))
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		stub := env.StubFunc(0, rctest.Always(rctest.ErrorPartition(kerr.KafkaStorageError)))
+		var hook rctest.ErrorHook
+		env.Consumer(rctest.StartAt(0), rcconsumer.WithHooks(&hook))
 		time.Sleep(900 * time.Millisecond)
 		require.Greater(t, len(env.FetchesOf(stub)), 3)
 		require.Len(t, hook.Errors(), 1)
@@ -82,22 +83,22 @@ func TestNonRetriableFetchErrorsAreReturnedAndRetried(t *testing.T) {
 		kerr.UnknownServerError,
 	} {
 		t.Run(code.Message, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				failFetches(env, code, 3)
-				c := env.Consumer(StartAt(0))
+				c := env.Consumer(rctest.StartAt(0))
 				var last time.Time
 				for i := range 3 {
-					e := PollError(t, c)
+					e := rctest.PollError(t, c)
 					require.ErrorIs(t, e.Err, code)
-					require.Equal(t, Topic, e.Topic)
+					require.Equal(t, rctest.Topic, e.Topic)
 					require.Contains(t, e.Err.Error(), "offset 0")
 					if i > 0 {
 						require.GreaterOrEqual(t, time.Since(last), 200*time.Millisecond)
 					}
 					last = time.Now()
-					require.Equal(t, int64(0), Position(c).Next)
+					require.Equal(t, int64(0), rctest.Position(c).Next)
 				}
-				require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+				require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 			})
 		})
 	}
@@ -109,21 +110,21 @@ func TestKeepRetryableFetchErrors(t *testing.T) {
 		kerr.FencedLeaderEpoch: false, // as in kgo
 	} {
 		t.Run(code.Message, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				failFetches(env, code, 3)
-				c := env.Consumer(StartAt(0), kgo.KeepRetryableFetchErrors())
+				c := env.Consumer(rctest.StartAt(0), kgo.KeepRetryableFetchErrors())
 				failures := 0
 				var got []int64
 				for len(got) < 5 {
-					fs := Poll(c, Timeout)
-					require.False(t, TimedOut(fs))
-					got = append(got, Offsets(fs)...)
+					fs := rctest.Poll(c, rctest.Timeout)
+					require.False(t, rctest.TimedOut(fs))
+					got = append(got, rctest.Offsets(fs)...)
 					fs.EachError(func(_ string, _ int32, err error) {
 						require.ErrorIs(t, err, code)
 						failures++
 					})
 				}
-				require.Equal(t, OffsetRange(0, 4), got)
+				require.Equal(t, rctest.OffsetRange(0, 4), got)
 				require.Equal(t, kept, failures > 0)
 				require.LessOrEqual(t, failures, 3)
 			})
@@ -135,14 +136,14 @@ func TestKeepRetryableFetchErrors(t *testing.T) {
 func TestSixthConsecutiveUnknownTopicIDIsReturned(t *testing.T) {
 	for n, fails := range map[int]bool{5: false, 6: true} {
 		t.Run(map[bool]string{false: "five", true: "six"}[fails], func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				stub, _ := failFetches(env, kerr.UnknownTopicID, n)
-				c := env.Consumer(StartAt(0))
+				c := env.Consumer(rctest.StartAt(0))
 				if fails {
-					require.ErrorIs(t, PollError(t, c).Err, kerr.UnknownTopicID)
+					require.ErrorIs(t, rctest.PollError(t, c).Err, kerr.UnknownTopicID)
 					require.Len(t, env.FetchesOf(stub), 6)
 				}
-				require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+				require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 			})
 		})
 	}
@@ -154,15 +155,15 @@ func TestLeaderHintRequiresNewerEpoch(t *testing.T) {
 	for _, code := range []*kerr.Error{kerr.NotLeaderForPartition, kerr.FencedLeaderEpoch} {
 		for _, newer := range []bool{true, false} {
 			t.Run(code.Message+map[bool]string{true: " newer", false: " stale"}[newer], func(t *testing.T) {
-				WithEnv(t, 2, 1, func(t *testing.T, env *Env) {
-					old := env.LeaderFor(Topic, 0)
+				rctest.WithEnv(t, 2, 1, func(t *testing.T, env *rctest.Env) {
+					old := env.LeaderFor(rctest.Topic, 0)
 					stub := env.Stub(0, batchtest.Data(0, 4))
 					metadata, between := 0, 0
-					stub.Handler = func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+					stub.Handler = func(pf rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 						switch pf.Nth {
 						case 0:
 							metadata = env.MetadataRequests
-							sp := ErrorPartition(code)
+							sp := rctest.ErrorPartition(code)
 							sp.CurrentLeader.LeaderID, sp.CurrentLeader.LeaderEpoch = 1-old, pf.Epoch
 							if newer {
 								sp.CurrentLeader.LeaderEpoch++
@@ -173,8 +174,8 @@ func TestLeaderHintRequiresNewerEpoch(t *testing.T) {
 						}
 						return nil
 					}
-					c := env.Consumer(StartAt(0))
-					require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+					c := env.Consumer(rctest.StartAt(0))
+					require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 					want := old
 					if newer {
 						want = 1 - old
@@ -201,7 +202,7 @@ func TestTopLevelFetchErrorIsRetried(t *testing.T) {
 		kerr.FetchSessionIDNotFound, kerr.InvalidFetchSessionEpoch, kerr.FetchSessionTopicIDError, kerr.UnknownServerError,
 	} {
 		t.Run(code.Message, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				env.Stub(0, batchtest.Data(0, 4))
 				n, metadata := 3, 0
 				env.EditFetch = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
@@ -212,9 +213,9 @@ func TestTopLevelFetchErrorIsRetried(t *testing.T) {
 						resp.ErrorCode, resp.Topics = code.Code, nil
 					}
 				}
-				var hook ErrorHook
-				c := env.Consumer(StartAt(0), rcconsumer.WithHooks(&hook))
-				require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+				var hook rctest.ErrorHook
+				c := env.Consumer(rctest.StartAt(0), rcconsumer.WithHooks(&hook))
+				require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 				require.True(t, hook.Saw(code))
 				require.LessOrEqual(t, env.FetchCount(), 5)
 				env.Locked(func() { require.Greater(t, env.MetadataRequests, metadata) })
@@ -224,36 +225,36 @@ func TestTopLevelFetchErrorIsRetried(t *testing.T) {
 }
 
 func TestConsumerFollowsLeaderChanges(t *testing.T) {
-	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
-		c := env.Consumer(kgo.ConsumeTopics(Topic))
+	rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic))
 		next := int64(0)
 		for round := range 6 {
-			env.Produce(Topic, 0, "a", "b")
-			require.Equal(t, OffsetRange(next, next+1), ReadOffsets(t, c, 2))
-			end := env.BeginTxn(Topic, 0, "dropped")
-			require.NoError(t, env.MoveTopicPartition(Topic, 0, int32(round%3)))
+			env.Produce(rctest.Topic, 0, "a", "b")
+			require.Equal(t, rctest.OffsetRange(next, next+1), rctest.ReadOffsets(t, c, 2))
+			end := env.BeginTxn(rctest.Topic, 0, "dropped")
+			require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, int32(round%3)))
 			end(false)
 			next += 4
 		}
-		WaitForPosition(t, c, next)
+		rctest.WaitForPosition(t, c, next)
 	})
 }
 
 // A dead leader never responds, so waiting for its in-flight Fetch would stall
 // the partition.
 func TestLeaderChangeDoesNotWaitForInFlightFetch(t *testing.T) {
-	WithEnv(t, 2, 1, func(t *testing.T, env *Env) {
-		old := env.LeaderFor(Topic, 0)
+	rctest.WithEnv(t, 2, 1, func(t *testing.T, env *rctest.Env) {
+		old := env.LeaderFor(rctest.Topic, 0)
 		stub := env.Stub(0)
 		stub.HW = 5
-		c := env.Consumer(StartAt(0), kgo.FetchMaxWait(time.Hour), kgo.MetadataMaxAge(time.Second))
-		Eventually(t, "a fetch in flight", func() bool { return env.FetchCount() == 1 })
-		require.NoError(t, env.MoveTopicPartition(Topic, 0, 1-old))
-		Eventually(t, "a fetch from the new leader", func() bool { return env.FetchCount() == 2 })
+		c := env.Consumer(rctest.StartAt(0), kgo.FetchMaxWait(time.Hour), kgo.MetadataMaxAge(time.Second))
+		rctest.Eventually(t, "a fetch in flight", func() bool { return env.FetchCount() == 1 })
+		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, 1-old))
+		rctest.Eventually(t, "a fetch from the new leader", func() bool { return env.FetchCount() == 2 })
 		require.Less(t, env.Elapsed(), 5*time.Second)
 		env.Update(func() { stub.Log, stub.LSO = batchtest.Log{batchtest.Data(0, 4)}, 5 }) // both brokers respond
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
-		RequireEmptyPoll(t, c, 10*time.Second)
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
+		rctest.RequireEmptyPoll(t, c, 10*time.Second)
 		require.Equal(t, 1-old, env.FetchesOf(stub)[1].Node)
 	})
 }
@@ -261,24 +262,24 @@ func TestLeaderChangeDoesNotWaitForInFlightFetch(t *testing.T) {
 // A leader election takes time, so it usually completes while the consumer is
 // backing off from the dead broker.
 func TestNewLeaderIsFoundDuringBackoff(t *testing.T) {
-	WithEnv(t, 2, 1, func(t *testing.T, env *Env) {
-		old := env.LeaderFor(Topic, 0)
+	rctest.WithEnv(t, 2, 1, func(t *testing.T, env *rctest.Env) {
+		old := env.LeaderFor(rctest.Topic, 0)
 		env.Stub(0, batchtest.Data(0, 4))
 		env.Update(func() { env.DisconnectFetch[old] = true })
-		c := env.Consumer(StartAt(0), kgo.RetryBackoffFn(func(int) time.Duration { return Timeout / 2 }))
-		Eventually(t, "a failed fetch", func() bool { return env.FetchCount() == 1 })
-		RequireEmptyPoll(t, c, 6*time.Second)
-		require.NoError(t, env.MoveTopicPartition(Topic, 0, 1-old))
+		c := env.Consumer(rctest.StartAt(0), kgo.RetryBackoffFn(func(int) time.Duration { return rctest.Timeout / 2 }))
+		rctest.Eventually(t, "a failed fetch", func() bool { return env.FetchCount() == 1 })
+		rctest.RequireEmptyPoll(t, c, 6*time.Second)
+		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, 1-old))
 		movedAt := time.Now()
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 		require.Less(t, time.Since(movedAt), 2*time.Second)
 	})
 }
 
 func TestOversizedFetchRequestIsReturnedToPolls(t *testing.T) {
-	WithEnv(t, 1, 90, func(t *testing.T, env *Env) {
-		opts := []kgo.Opt{kgo.ConsumeTopics(Topic), kgo.ConsumeStartOffset(kgo.NewOffset().At(0)), kgo.BrokerMaxWriteBytes(2048), kgo.ProducerBatchMaxBytes(512)}
-		require.ErrorContains(t, Poll(env.KgoClient(opts...), time.Minute).Err(), "BrokerMaxWriteBytes", "kgo")
-		require.ErrorContains(t, Poll(env.Consumer(opts...), time.Minute).Err(), "BrokerMaxWriteBytes")
+	rctest.WithEnv(t, 1, 90, func(t *testing.T, env *rctest.Env) {
+		opts := []kgo.Opt{kgo.ConsumeTopics(rctest.Topic), kgo.ConsumeStartOffset(kgo.NewOffset().At(0)), kgo.BrokerMaxWriteBytes(2048), kgo.ProducerBatchMaxBytes(512)}
+		require.ErrorContains(t, rctest.Poll(env.KgoClient(opts...), time.Minute).Err(), "BrokerMaxWriteBytes", "kgo")
+		require.ErrorContains(t, rctest.Poll(env.Consumer(opts...), time.Minute).Err(), "BrokerMaxWriteBytes")
 	})
 }

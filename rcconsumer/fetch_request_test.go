@@ -11,11 +11,12 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // stubAPIVersions makes ApiVersions advertise the given version ranges. The
 // other APIs that a consumer needs keep ranges that kfake supports.
-func stubAPIVersions(env *Env, ranges map[kmsg.Key][2]int16) {
+func stubAPIVersions(env *rctest.Env, ranges map[kmsg.Key][2]int16) {
 	known := map[kmsg.Key][2]int16{
 		kmsg.Fetch: {4, 18}, kmsg.ListOffsets: {0, 10}, kmsg.Metadata: {0, 12}, kmsg.ApiVersions: {0, 4},
 		kmsg.OffsetForLeaderEpoch: {3, 4},
@@ -50,19 +51,19 @@ func TestVersionsWithoutIsolationLevelAreRejected(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				env.Stub(0, batchtest.Data(0, 4))
 				stubAPIVersions(env, map[kmsg.Key][2]int16{test.key: {0, test.max}})
-				c := env.Consumer(StartFrom(test.start))
+				c := env.Consumer(rctest.StartFrom(test.start))
 				for range 3 {
-					e := PollError(t, c)
+					e := rctest.PollError(t, c)
 					var version *rcconsumer.VersionError
 					require.ErrorAs(t, e.Err, &version)
 					require.Equal(t, rcconsumer.VersionError{Request: test.name, Got: test.max, Need: test.need}, *version)
-					require.Equal(t, Topic, e.Topic)
+					require.Equal(t, rctest.Topic, e.Topic)
 				}
 				require.Less(t, env.FetchesDuring(10*time.Second), 10)
-				require.LessOrEqual(t, Position(c).Next, int64(0))
+				require.LessOrEqual(t, rctest.Position(c).Next, int64(0))
 			})
 		})
 	}
@@ -71,11 +72,11 @@ func TestVersionsWithoutIsolationLevelAreRejected(t *testing.T) {
 // Fetch v13 and later identify topics only by ID (KIP-516). Metadata returns
 // topic IDs from v10.
 func TestTopicsWithoutIDAreFetchedByName(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 4))
 		stubAPIVersions(env, map[kmsg.Key][2]int16{kmsg.Metadata: {0, 9}})
-		c := env.Consumer(StartAt(0))
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		c := env.Consumer(rctest.StartAt(0))
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 		env.Lock()
 		defer env.Unlock()
 		for _, f := range env.Fetches {
@@ -86,11 +87,11 @@ func TestTopicsWithoutIDAreFetchedByName(t *testing.T) {
 
 // Without a fetch session (KIP-227), even an empty response carries the LSO.
 func TestFetchRequestDefaults(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 4), batchtest.Data(5, 9)).MaxBatches = 1
-		c := env.Consumer(StartAt(0))
-		ReadOffsets(t, c, 10)
-		Eventually(t, "the next fetch", func() bool { return env.FetchCount() > 2 })
+		c := env.Consumer(rctest.StartAt(0))
+		rctest.ReadOffsets(t, c, 10)
+		rctest.Eventually(t, "the next fetch", func() bool { return env.FetchCount() > 2 })
 		env.Lock()
 		defer env.Unlock()
 		for _, f := range env.Fetches {
@@ -103,17 +104,17 @@ func TestFetchRequestDefaults(t *testing.T) {
 }
 
 func TestPreferLagFnOrdersTheRequest(t *testing.T) {
-	ForBothClients(t, func(t *testing.T, env *Env, start func(...kgo.Opt) DirectClient) {
-		env.Stub(0, SingleRecordBatches(0, 9)...).MaxBatches = 1
-		env.Stub(2, SingleRecordBatches(0, 99)...).MaxBatches = 1
+	rctest.ForBothClients(t, func(t *testing.T, env *rctest.Env, start func(...kgo.Opt) rctest.DirectClient) {
+		env.Stub(0, rctest.SingleRecordBatches(0, 9)...).MaxBatches = 1
+		env.Stub(2, rctest.SingleRecordBatches(0, 99)...).MaxBatches = 1
 		var sawLag atomic.Bool
 		prefer := func(lag map[string]map[int32]int64, _ []string, _ map[string][]int32) ([]string, map[string][]int32) {
-			sawLag.CompareAndSwap(false, lag[Topic][2] == 99)
-			return []string{"unknown", Topic}, map[string][]int32{Topic: {7, 2, 2}}
+			sawLag.CompareAndSwap(false, lag[rctest.Topic][2] == 99)
+			return []string{"unknown", rctest.Topic}, map[string][]int32{rctest.Topic: {7, 2, 2}}
 		}
 		c := start(kgo.ConsumePreferringLagFn(prefer), kgo.DisableFetchSessions(),
-			kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{Topic: {0: Exactly(0), 2: Exactly(0)}}))
-		CollectRecords(t, c, 110)
+			kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{rctest.Topic: {0: rctest.Exactly(0), 2: rctest.Exactly(0)}}))
+		rctest.CollectRecords(t, c, 110)
 		require.True(t, sawLag.Load())
 		env.Locked(func() {
 			for _, f := range env.Fetches[len(env.Fetches)-5:] {
@@ -126,8 +127,8 @@ func TestPreferLagFnOrdersTheRequest(t *testing.T) {
 }
 
 func TestUpdateFetchMaxBytes(t *testing.T) {
-	ForBothClients(t, func(t *testing.T, env *Env, start func(...kgo.Opt) DirectClient) {
-		c := start(kgo.ConsumePartitions(Partition0At(Exactly(4))), kgo.FetchMaxBytes(5000), kgo.FetchMaxPartitionBytes(4000), kgo.DisableFetchSessions())
+	rctest.ForBothClients(t, func(t *testing.T, env *rctest.Env, start func(...kgo.Opt) rctest.DirectClient) {
+		c := start(kgo.ConsumePartitions(rctest.Partition0At(rctest.Exactly(4))), kgo.FetchMaxBytes(5000), kgo.FetchMaxPartitionBytes(4000), kgo.DisableFetchSessions())
 		sizes := func() [2]int32 {
 			env.Lock()
 			defer env.Unlock()
@@ -137,21 +138,21 @@ func TestUpdateFetchMaxBytes(t *testing.T) {
 			req := env.Fetches[len(env.Fetches)-1].Req
 			return [2]int32{req.MaxBytes, req.Topics[0].Partitions[0].PartitionMaxBytes}
 		}
-		Eventually(t, "the configured sizes", func() bool { return sizes() == [2]int32{5000, 4000} })
+		rctest.Eventually(t, "the configured sizes", func() bool { return sizes() == [2]int32{5000, 4000} })
 		c.UpdateFetchMaxBytes(700, 600)
-		env.ProduceLabelled(Topic, 0, 4, 6)
-		require.Equal(t, []string{"t/0/4", "t/0/5"}, Drain(c))
-		Eventually(t, "the new sizes", func() bool { return sizes() == [2]int32{700, 600} })
+		env.ProduceLabelled(rctest.Topic, 0, 4, 6)
+		require.Equal(t, []string{"t/0/4", "t/0/5"}, rctest.Drain(c))
+		rctest.Eventually(t, "the new sizes", func() bool { return sizes() == [2]int32{700, 600} })
 	})
 }
 
 func TestNonPositiveFetchSizesAreClampedToOne(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 4), batchtest.Data(5, 9))
 		c := env.Consumer()
 		c.UpdateFetchMaxBytes(0, -5)
-		c.AddConsumePartitions(Partition0At(Exactly(0)))
-		require.Equal(t, OffsetRange(0, 9), ReadOffsets(t, c, 10))
+		c.AddConsumePartitions(rctest.Partition0At(rctest.Exactly(0)))
+		require.Equal(t, rctest.OffsetRange(0, 9), rctest.ReadOffsets(t, c, 10))
 		env.Locked(func() {
 			for _, f := range env.Fetches {
 				require.Equal(t, int32(1), f.Req.MaxBytes)
@@ -162,12 +163,12 @@ func TestNonPositiveFetchSizesAreClampedToOne(t *testing.T) {
 }
 
 func TestRaisedFetchLimitsApplyImmediately(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		env.Stub(0, SingleRecordBatches(0, 99)...).MaxBatches = 1
-		c := env.Consumer(StartAt(0), kgo.FetchMaxPartitionBytes(1))
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Stub(0, rctest.SingleRecordBatches(0, 99)...).MaxBatches = 1
+		c := env.Consumer(rctest.StartAt(0), kgo.FetchMaxPartitionBytes(1))
 		time.Sleep(time.Minute)
 		require.Less(t, c.BufferedFetchRecords(), int64(5), "the application is not polling")
 		c.UpdateFetchMaxBytes(1<<20, 1<<20)
-		Eventually(t, "the remaining records", func() bool { return c.BufferedFetchRecords() == 100 })
+		rctest.Eventually(t, "the remaining records", func() bool { return c.BufferedFetchRecords() == 100 })
 	})
 }

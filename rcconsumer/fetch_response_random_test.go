@@ -14,6 +14,7 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // faultyBroker generates random faulty Fetch responses: repeated, corrupt or
@@ -53,7 +54,7 @@ func (b *faultyBroker) abortedFor(offset int64, first int) (aborted []kmsg.Fetch
 	return aborted
 }
 
-func (b *faultyBroker) fetchPartition(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+func (b *faultyBroker) fetchPartition(pf rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 	first := b.indexAfter(pf.Offset)
 	if b.IntN(8) == 0 {
 		first = b.IntN(first + 1) // resend consumed batches
@@ -62,9 +63,9 @@ func (b *faultyBroker) fetchPartition(pf PartitionFetch) *kmsg.FetchResponseTopi
 	sp := some.Partition(b.abortedFor(pf.Offset, first))
 	switch b.IntN(12) {
 	case 0:
-		sp = ErrorPartition(kerr.OffsetOutOfRange)
+		sp = rctest.ErrorPartition(kerr.OffsetOutOfRange)
 	case 1:
-		sp = ErrorPartition(kerr.UnknownServerError)
+		sp = rctest.ErrorPartition(kerr.UnknownServerError)
 		sp.ErrorCode = int16(b.IntN(140) - 2)
 		if b.IntN(8) == 0 {
 			sp.CurrentLeader.LeaderID, sp.CurrentLeader.LeaderEpoch = int32(b.IntN(4)-1), int32(b.IntN(9)-1)
@@ -133,7 +134,7 @@ func (b *faultyBroker) mutateResponse(_ *kmsg.FetchRequest, resp *kmsg.FetchResp
 // variedLog returns 100 batches of all kinds, their aborted transactions, and
 // the offsets that the consumer must deliver.
 func variedLog(uncommitted bool) (log []batchtest.Entry, aborted []int64, visible []int64) {
-	deliver := func(first, last int64) { visible = append(visible, OffsetRange(first, last)...) }
+	deliver := func(first, last int64) { visible = append(visible, rctest.OffsetRange(first, last)...) }
 	for base := int64(0); base < 400; base += 40 {
 		log = append(log,
 			batchtest.Data(base, base+4),
@@ -168,7 +169,7 @@ func TestFaultyResponsesCauseNoLossOrDuplicates(t *testing.T) {
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 				readFromFaultyBroker(t, env, seed, false)
 				readFromFaultyBroker(t, env, seed, true, rcconsumer.ReadUncommitted())
 			})
@@ -176,24 +177,24 @@ func TestFaultyResponsesCauseNoLossOrDuplicates(t *testing.T) {
 	}
 }
 
-func readFromFaultyBroker(t *testing.T, env *Env, seed uint64, uncommitted bool, opts ...kgo.Opt) {
+func readFromFaultyBroker(t *testing.T, env *rctest.Env, seed uint64, uncommitted bool, opts ...kgo.Opt) {
 	log, aborted, visible := variedLog(uncommitted)
 	b := &faultyBroker{rand.New(rand.NewPCG(seed, 1)), log, batchtest.Aborted(aborted...)}
 	env.Stub(1)
 	stub := env.Stub(0, log...)
 	stub.Aborted, stub.Handler = b.aborted, b.fetchPartition
 	env.Update(func() { env.EditFetch = b.mutateResponse })
-	c := env.Consumer(append(opts, StartAt(0))...)
+	c := env.Consumer(append(opts, rctest.StartAt(0))...)
 	defer c.Close()
 	rng := rand.New(rand.NewPCG(seed, 2)) // separate from the broker's generator, which is used concurrently
 	var got []int64
 	next := int64(0)
 	for deadline := time.Now().Add(time.Hour); len(got) < len(visible) && time.Now().Before(deadline); {
-		fs := c.PollRecords(OneSecondContext(t), 1+rng.IntN(9))
-		got = append(got, Offsets(fs)...)
+		fs := c.PollRecords(rctest.OneSecondContext(t), 1+rng.IntN(9))
+		got = append(got, rctest.Offsets(fs)...)
 		require.LessOrEqual(t, len(got), len(visible))
 		require.Equal(t, append([]int64(nil), visible[:len(got)]...), got)
-		at := Position(c).Next
+		at := rctest.Position(c).Next
 		require.GreaterOrEqual(t, at, next)
 		next = at
 		if len(got) > 0 {
@@ -204,12 +205,12 @@ func readFromFaultyBroker(t *testing.T, env *Env, seed uint64, uncommitted bool,
 		}
 		switch rng.IntN(12) {
 		case 0:
-			c.PauseFetchTopics(Topic)
-			c.ResumeFetchTopics(Topic)
+			c.PauseFetchTopics(rctest.Topic)
+			c.ResumeFetchTopics(rctest.Topic)
 		case 1:
-			Seek(c, next)
+			rctest.Seek(c, next)
 		}
 	}
 	require.Equal(t, visible, got)
-	require.Zero(t, c.Stats()[Topic][0].Anomalies, "the aborted transactions were always correct")
+	require.Zero(t, c.Stats()[rctest.Topic][0].Anomalies, "the aborted transactions were always correct")
 }

@@ -12,11 +12,12 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // sessionStarts is like FetchesSince, but returns only requests that open a
 // session.
-func sessionStarts(env *Env, n int) (all []*RecordedFetch) {
+func sessionStarts(env *rctest.Env, n int) (all []*rctest.RecordedFetch) {
 	for _, f := range env.FetchesSince(n) {
 		if f.Req.SessionEpoch == 0 {
 			all = append(all, f)
@@ -26,31 +27,31 @@ func sessionStarts(env *Env, n int) (all []*RecordedFetch) {
 }
 
 func TestManyPartitionsUseFetchSession(t *testing.T) {
-	WithEnv(t, 1, SessionPartitions, func(t *testing.T, env *Env) {
-		c := env.Consumer(kgo.ConsumeTopics(Topic))
-		RequireEmptyPoll(t, c, 5*time.Second)
+	rctest.WithEnv(t, 1, rctest.SessionPartitions, func(t *testing.T, env *rctest.Env) {
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic))
+		rctest.RequireEmptyPoll(t, c, 5*time.Second)
 		idle := env.FetchCount()
-		RequireEmptyPoll(t, c, 5*time.Second)
+		rctest.RequireEmptyPoll(t, c, 5*time.Second)
 		for _, f := range env.FetchesSince(idle) {
 			require.NotZero(t, f.Req.SessionID)
 			require.Positive(t, f.Req.SessionEpoch)
-			require.Zero(t, PartitionsIn(&f.Req), "an idle incremental fetch lists no partitions")
+			require.Zero(t, rctest.PartitionsIn(&f.Req), "an idle incremental fetch lists no partitions")
 		}
-		env.Produce(Topic, 7, "a", "b")
-		require.Equal(t, []int64{0, 1}, ReadOffsets(t, c, 2))
-		RequireEmptyPoll(t, c, 2*time.Second)
+		env.Produce(rctest.Topic, 7, "a", "b")
+		require.Equal(t, []int64{0, 1}, rctest.ReadOffsets(t, c, 2))
+		rctest.RequireEmptyPoll(t, c, 2*time.Second)
 		before := env.FetchCount()
-		env.Produce(Topic, 7, "c")
-		require.Equal(t, []int64{2}, ReadOffsets(t, c, 1))
-		RequireEmptyPoll(t, c, 2*time.Second)
+		env.Produce(rctest.Topic, 7, "c")
+		require.Equal(t, []int64{2}, rctest.ReadOffsets(t, c, 1))
+		rctest.RequireEmptyPoll(t, c, 2*time.Second)
 		total := 0
 		for _, f := range env.FetchesSince(before) {
-			total += PartitionsIn(&f.Req)
+			total += rctest.PartitionsIn(&f.Req)
 		}
 		require.Equal(t, 1, total, "only the changed partition is listed, once")
-		stats := c.Stats()[Topic][7]
+		stats := c.Stats()[rctest.Topic][7]
 		require.Equal(t, stats.DeliveredBytes, stats.FetchedBytes, "no batch is fetched twice")
-		pos, _ := c.Position(Topic, 100)
+		pos, _ := c.Position(rctest.Topic, 100)
 		require.Less(t, time.Since(pos.UpdatedAt), time.Second, "an incremental response confirms the end offsets of omitted partitions")
 		require.True(t, pos.CaughtUp())
 	})
@@ -61,14 +62,14 @@ func TestFewPartitionsUseNoSession(t *testing.T) {
 }
 
 func TestDisableFetchSessions(t *testing.T) {
-	testNoSession(t, SessionPartitions, kgo.DisableFetchSessions())
+	testNoSession(t, rctest.SessionPartitions, kgo.DisableFetchSessions())
 }
 
 func testNoSession(t *testing.T, partitions int32, opts ...kgo.Opt) {
 	t.Helper()
-	WithEnv(t, 1, partitions, func(t *testing.T, env *Env) {
-		c := env.Consumer(append(opts, kgo.ConsumeTopics(Topic))...)
-		RequireEmptyPoll(t, c, 3*time.Second)
+	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
+		c := env.Consumer(append(opts, kgo.ConsumeTopics(rctest.Topic))...)
+		rctest.RequireEmptyPoll(t, c, 3*time.Second)
 		require.Positive(t, env.FetchCount())
 		for _, f := range env.FetchesSince(0) {
 			require.Zero(t, f.Req.SessionID)
@@ -80,15 +81,15 @@ func testNoSession(t *testing.T, partitions int32, opts ...kgo.Opt) {
 // A pause removes the partition from the session, and a seek updates its fetch
 // offset. Sources: platformatic/kafka#321, dpkp/kafka-python#2575.
 func TestSessionFollowsPausesAndSeeks(t *testing.T) {
-	WithEnv(t, 1, SessionPartitions, func(t *testing.T, env *Env) {
-		env.Produce(Topic, 0, "a", "b", "c")
-		c := env.Consumer(kgo.ConsumeTopics(Topic))
-		ReadOffsets(t, c, 3)
-		RequireEmptyPoll(t, c, 2*time.Second)
+	rctest.WithEnv(t, 1, rctest.SessionPartitions, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, "a", "b", "c")
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic))
+		rctest.ReadOffsets(t, c, 3)
+		rctest.RequireEmptyPoll(t, c, 2*time.Second)
 		before := env.FetchCount()
-		c.PauseFetchPartitions(map[string][]int32{Topic: {0, 5}})
-		env.Produce(Topic, 0, "d")
-		RequireEmptyPoll(t, c, 5*time.Second)
+		c.PauseFetchPartitions(map[string][]int32{rctest.Topic: {0, 5}})
+		env.Produce(rctest.Topic, 0, "d")
+		rctest.RequireEmptyPoll(t, c, 5*time.Second)
 		var forgotten []int32
 		for _, f := range env.FetchesSince(before) {
 			for _, ft := range f.Req.ForgottenTopics {
@@ -97,9 +98,9 @@ func TestSessionFollowsPausesAndSeeks(t *testing.T) {
 		}
 		slices.Sort(forgotten)
 		require.Equal(t, []int32{0, 5}, forgotten)
-		Seek(c, 1)
-		c.ResumeFetchPartitions(map[string][]int32{Topic: {0}})
-		require.Equal(t, []int64{1, 2, 3}, ReadOffsets(t, c, 3))
+		rctest.Seek(c, 1)
+		c.ResumeFetchPartitions(map[string][]int32{rctest.Topic: {0}})
+		require.Equal(t, []int64{1, 2, 3}, rctest.ReadOffsets(t, c, 3))
 	})
 }
 
@@ -108,18 +109,18 @@ func TestSessionFollowsPausesAndSeeks(t *testing.T) {
 func TestLostSessionIsReopened(t *testing.T) {
 	for _, lost := range []*kerr.Error{kerr.FetchSessionIDNotFound, kerr.InvalidFetchSessionEpoch, kerr.FetchSessionTopicIDError} {
 		t.Run(lost.Message, func(t *testing.T) {
-			WithEnv(t, 1, SessionPartitions, func(t *testing.T, env *Env) {
-				var errHook ErrorHook
-				c := env.Consumer(kgo.ConsumeTopics(Topic), rcconsumer.WithHooks(&errHook))
-				RequireEmptyPoll(t, c, 2*time.Second)
+			rctest.WithEnv(t, 1, rctest.SessionPartitions, func(t *testing.T, env *rctest.Env) {
+				var errHook rctest.ErrorHook
+				c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), rcconsumer.WithHooks(&errHook))
+				rctest.RequireEmptyPoll(t, c, 2*time.Second)
 				before := env.FetchCount()
 				env.FailSession(lost)
-				env.Produce(Topic, 3, "a")
-				require.Equal(t, []int64{0}, ReadOffsets(t, c, 1))
-				RequireEmptyPoll(t, c, 5*time.Second)
+				env.Produce(rctest.Topic, 3, "a")
+				require.Equal(t, []int64{0}, rctest.ReadOffsets(t, c, 1))
+				rctest.RequireEmptyPoll(t, c, 5*time.Second)
 				starts := sessionStarts(env, before)
 				require.Len(t, starts, 1)
-				require.Equal(t, SessionPartitions, PartitionsIn(&starts[0].Req), "a full fetch lists every partition")
+				require.Equal(t, rctest.SessionPartitions, rctest.PartitionsIn(&starts[0].Req), "a full fetch lists every partition")
 				require.Equal(t, lost == kerr.FetchSessionIDNotFound, starts[0].Req.SessionID == 0, "the old session must be closed if it may still exist")
 				require.False(t, errHook.Saw(lost))
 			})
@@ -128,14 +129,14 @@ func TestLostSessionIsReopened(t *testing.T) {
 }
 
 func TestSessionIsReopenedAfterDisconnect(t *testing.T) {
-	WithEnv(t, 1, SessionPartitions, func(t *testing.T, env *Env) {
-		c := env.Consumer(kgo.ConsumeTopics(Topic))
-		RequireEmptyPoll(t, c, 2*time.Second)
+	rctest.WithEnv(t, 1, rctest.SessionPartitions, func(t *testing.T, env *rctest.Env) {
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic))
+		rctest.RequireEmptyPoll(t, c, 2*time.Second)
 		before := env.FetchCount()
 		env.FailSession(nil)
-		env.Produce(Topic, 3, "a")
-		require.Equal(t, []int64{0}, ReadOffsets(t, c, 1))
-		RequireEmptyPoll(t, c, 5*time.Second)
+		env.Produce(rctest.Topic, 3, "a")
+		require.Equal(t, []int64{0}, rctest.ReadOffsets(t, c, 1))
+		rctest.RequireEmptyPoll(t, c, 5*time.Second)
 		require.Len(t, sessionStarts(env, before), 1)
 	})
 }
@@ -143,14 +144,14 @@ func TestSessionIsReopenedAfterDisconnect(t *testing.T) {
 // If the broker's session cache is full, the consumer does not request a session
 // on every Fetch.
 func TestDeclinedSessionBacksOff(t *testing.T) {
-	WithEnv(t, 1, SessionPartitions, func(t *testing.T, env *Env) {
-		for p := range int32(SessionPartitions) {
+	rctest.WithEnv(t, 1, rctest.SessionPartitions, func(t *testing.T, env *rctest.Env) {
+		for p := range int32(rctest.SessionPartitions) {
 			env.Stub(p) // stub responses have no session ID
 		}
-		c := env.Consumer(kgo.ConsumeTopics(Topic))
-		RequireEmptyPoll(t, c, 30*time.Second)
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic))
+		rctest.RequireEmptyPoll(t, c, 30*time.Second)
 		require.Len(t, sessionStarts(env, 0), 1)
-		RequireEmptyPoll(t, c, time.Minute)
+		rctest.RequireEmptyPoll(t, c, time.Minute)
 		require.Len(t, sessionStarts(env, 0), 2)
 	})
 }
@@ -158,7 +159,7 @@ func TestDeclinedSessionBacksOff(t *testing.T) {
 // The first response of a session must list every partition, so an omitted
 // partition does not mean "unchanged".
 func TestIncompleteFullFetchResponse(t *testing.T) {
-	WithEnv(t, 1, SessionPartitions, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, rctest.SessionPartitions, func(t *testing.T, env *rctest.Env) {
 		cut := 2
 		env.ControlKey(int16(kmsg.Fetch), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
 			env.KeepControl()
@@ -171,21 +172,21 @@ func TestIncompleteFullFetchResponse(t *testing.T) {
 			resp.SessionID = 7
 			return resp, nil, true
 		})
-		env.Produce(Topic, 9, "a")
-		c := env.Consumer(kgo.ConsumeTopics(Topic))
-		require.Equal(t, []int64{0}, ReadOffsets(t, c, 1)) // may arrive before a session is opened
-		RequireEmptyPoll(t, c, 2*time.Second)
+		env.Produce(rctest.Topic, 9, "a")
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic))
+		require.Equal(t, []int64{0}, rctest.ReadOffsets(t, c, 1)) // may arrive before a session is opened
+		rctest.RequireEmptyPoll(t, c, 2*time.Second)
 		require.NotEmpty(t, sessionStarts(env, 0))
-		env.Produce(Topic, 9, "b")
-		require.Equal(t, []int64{1}, ReadOffsets(t, c, 1))
+		env.Produce(rctest.Topic, 9, "b")
+		require.Equal(t, []int64{1}, rctest.ReadOffsets(t, c, 1))
 	})
 }
 
 func TestCloseEndsTheFetchSession(t *testing.T) {
-	ForBothClients(t, func(t *testing.T, env *Env, start func(...kgo.Opt) DirectClient) {
+	rctest.ForBothClients(t, func(t *testing.T, env *rctest.Env, start func(...kgo.Opt) rctest.DirectClient) {
 		require.NoError(t, env.CreateTopic("wide", 300, nil))
 		c := start(kgo.ConsumeTopics("wide"))
-		Drain(c)
+		rctest.Drain(c)
 		c.Close()
 		env.Locked(func() {
 			last := env.Fetches[len(env.Fetches)-1].Req
@@ -198,23 +199,25 @@ func TestCloseEndsTheFetchSession(t *testing.T) {
 func TestOmittedPartitionIsNotCaughtUpWithoutEvidence(t *testing.T) {
 	for name, test := range map[string]struct {
 		opts   []kgo.Opt
-		freeze func(*Env, *StubPartition)
+		freeze func(*rctest.Env, *rctest.StubPartition)
 	}{
-		"follower out of sync": {[]kgo.Opt{kgo.Rack(Rack)}, func(_ *Env, stub *StubPartition) { stub.ReplicaEnds = map[int32]int64{Follower: 0} }},
-		"throttled":            {nil, func(env *Env, _ *StubPartition) { env.ThrottleMillis[Leader] = 100 }},
+		"follower out of sync": {[]kgo.Opt{kgo.Rack(rctest.Rack)}, func(_ *rctest.Env, stub *rctest.StubPartition) {
+			stub.ReplicaEnds = map[int32]int64{rctest.Follower: 0}
+		}},
+		"throttled": {nil, func(env *rctest.Env, _ *rctest.StubPartition) { env.ThrottleMillis[rctest.Leader] = 100 }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 2, SessionPartitions, func(t *testing.T, env *Env) {
-				stub := env.StubQuietPartitions(SessionPartitions)[0]
+			rctest.WithEnv(t, 2, rctest.SessionPartitions, func(t *testing.T, env *rctest.Env) {
+				stub := env.StubQuietPartitions(rctest.SessionPartitions)[0]
 				env.StubSessions()
-				c := env.Consumer(append(test.opts, kgo.ConsumeTopics(Topic))...)
-				RequireEmptyPoll(t, c, 10*time.Second)
+				c := env.Consumer(append(test.opts, kgo.ConsumeTopics(rctest.Topic))...)
+				rctest.RequireEmptyPoll(t, c, 10*time.Second)
 				require.NotEmpty(t, sessionStarts(env, 0))
-				require.True(t, Position(c).CaughtUp())
+				require.True(t, rctest.Position(c).CaughtUp())
 				env.Update(func() { test.freeze(env, stub) })
 				env.AppendLog(stub, batchtest.Data(0, 49))
-				RequireEmptyPoll(t, c, rcconsumer.DefaultStableOffsetInterval)
-				require.EqualValues(t, 50, Position(c).ReadableLag())
+				rctest.RequireEmptyPoll(t, c, rcconsumer.DefaultStableOffsetInterval)
+				require.EqualValues(t, 50, rctest.Position(c).ReadableLag())
 			})
 		})
 	}
@@ -222,15 +225,15 @@ func TestOmittedPartitionIsNotCaughtUpWithoutEvidence(t *testing.T) {
 
 // The broker does not repeat an end offset, even if a seek made its response stale.
 func TestOmittedPartitionKeepsTheOffsetsOfAStaleResponse(t *testing.T) {
-	WithEnv(t, 1, SessionPartitions, func(t *testing.T, env *Env) {
-		c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.FetchMaxWait(10*time.Millisecond)) // too short to be interrupted
-		RequireEmptyPoll(t, c, 2*time.Second)
-		env.BeginTxn(Topic, 0, "open")
+	rctest.WithEnv(t, 1, rctest.SessionPartitions, func(t *testing.T, env *rctest.Env) {
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), kgo.FetchMaxWait(10*time.Millisecond)) // too short to be interrupted
+		rctest.RequireEmptyPoll(t, c, 2*time.Second)
+		env.BeginTxn(rctest.Topic, 0, "open")
 		for range 100 {
-			Seek(c, 0)
+			rctest.Seek(c, 0)
 			env.Sleep(time.Millisecond)
 		}
 		env.Sleep(rcconsumer.DefaultStableOffsetInterval)
-		require.EqualValues(t, 1, Position(c).HeldBack())
+		require.EqualValues(t, 1, rctest.Position(c).HeldBack())
 	})
 }

@@ -30,15 +30,15 @@ func TestSlowLinkDeliversEveryRecord(t *testing.T) {
 		"with ReuseRecords":            {1, megabyte / 20, []kgo.Opt{rcconsumer.ReuseRecords()}, time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, test.partitions, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, test.partitions, func(t *testing.T, env *rctest.Env) {
 				for p := range test.partitions {
-					env.Stub(p, BatchesOf(1, 10, megabyte/10, batchtest.None)...)
+					env.Stub(p, rctest.BatchesOf(1, 10, megabyte/10, batchtest.None)...)
 				}
 				link := env.NewLink()
 				link.SetShape(rctest.Shape{Bandwidth: test.rate})
-				c := env.Consumer(append(test.opts, kgo.ConsumeTopics(Topic), link.Option())...)
+				c := env.Consumer(append(test.opts, kgo.ConsumeTopics(rctest.Topic), link.Option())...)
 				began := time.Now()
-				Read(t, c, 10*int(test.partitions))
+				rctest.Read(t, c, 10*int(test.partitions))
 				require.Less(t, time.Since(began), test.within)
 			})
 		})
@@ -46,10 +46,10 @@ func TestSlowLinkDeliversEveryRecord(t *testing.T) {
 }
 
 func TestSilentBrokerDoesNotProlongTheFetchTimeout(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		StubDefaultLog(env)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		rctest.StubDefaultLog(env)
 		env.Update(func() { env.HangFetch[0] = true })
-		env.Consumer(StartAt(10))
+		env.Consumer(rctest.StartAt(10))
 		env.Sleep(5 * time.Minute)
 		require.GreaterOrEqual(t, env.FetchesDuring(time.Minute), 3)
 	})
@@ -61,24 +61,24 @@ const (
 )
 
 // stubBacklog stubs partition 0 with one record per batch, behind a link with backlogLatency.
-func stubBacklog(env *Env, batches int64) {
+func stubBacklog(env *rctest.Env, batches int64) {
 	env.Update(func() { env.FetchDelay = backlogLatency })
-	env.Stub(0, BatchesOf(batches, 1, backlogBatchBytes, batchtest.None)...)
+	env.Stub(0, rctest.BatchesOf(batches, 1, backlogBatchBytes, batchtest.None)...)
 }
 
 func TestCatchingUpNeedsFewerRoundTripsThanKgo(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		const batches = 160
 		stubBacklog(env, batches)
-		took := func(c DirectClient) time.Duration {
+		took := func(c rctest.DirectClient) time.Duration {
 			defer c.Close()
 			began := time.Now()
-			new(OrderCheck).ReadTo(t, c, batches)
+			new(rctest.OrderCheck).ReadTo(t, c, batches)
 			return time.Since(began)
 		}
-		require.Less(t, 5*took(env.Consumer(StartAt(0))), took(env.KgoClient(StartAt(0))))
+		require.Less(t, 5*took(env.Consumer(rctest.StartAt(0))), took(env.KgoClient(rctest.StartAt(0))))
 		for _, f := range env.FetchesSince(0) {
-			require.Less(t, f.Bytes, 16*MiB)
+			require.Less(t, f.Bytes, 16*rctest.MiB)
 		}
 	})
 }
@@ -87,51 +87,51 @@ func TestGrowthStaysWithinLimits(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		opts   []kgo.Opt
-		handle func(*Env, *rcconsumer.Consumer) // after each poll
+		handle func(*rctest.Env, *rcconsumer.Consumer) // after each poll
 		want   int32
 	}{
 		"defaults":                      {want: 8 * 4 * backlogBatchBytes},
-		"kgo's default, set explicitly": {opts: []kgo.Opt{kgo.FetchMaxPartitionBytes(MiB)}, want: MiB},
-		"FetchMaxBytes":                 {opts: []kgo.Opt{kgo.FetchMaxBytes(4 * MiB), kgo.BrokerMaxReadBytes(4 * MiB), kgo.ProducerBatchMaxBytes(MiB)}, want: 2 * MiB},
-		"BufferBytes":                   {opts: []kgo.Opt{rcconsumer.BufferBytes(8 * MiB)}, want: 2 * MiB},
-		"UpdateFetchMaxBytes":           {handle: func(_ *Env, c *rcconsumer.Consumer) { c.UpdateFetchMaxBytes(50*MiB, MiB) }, want: MiB},
-		"slow handler":                  {handle: func(env *Env, _ *rcconsumer.Consumer) { env.Sleep(2 * backlogLatency) }, want: MiB},
-		"slow worker and a pause": {want: MiB, handle: func(env *Env, c *rcconsumer.Consumer) {
-			c.PauseFetchTopics(Topic)
-			RequireEmptyPoll(env.T, c, 2*backlogLatency)
-			c.ResumeFetchTopics(Topic)
+		"kgo's default, set explicitly": {opts: []kgo.Opt{kgo.FetchMaxPartitionBytes(rctest.MiB)}, want: rctest.MiB},
+		"FetchMaxBytes":                 {opts: []kgo.Opt{kgo.FetchMaxBytes(4 * rctest.MiB), kgo.BrokerMaxReadBytes(4 * rctest.MiB), kgo.ProducerBatchMaxBytes(rctest.MiB)}, want: 2 * rctest.MiB},
+		"BufferBytes":                   {opts: []kgo.Opt{rcconsumer.BufferBytes(8 * rctest.MiB)}, want: 2 * rctest.MiB},
+		"UpdateFetchMaxBytes":           {handle: func(_ *rctest.Env, c *rcconsumer.Consumer) { c.UpdateFetchMaxBytes(50*rctest.MiB, rctest.MiB) }, want: rctest.MiB},
+		"slow handler":                  {handle: func(env *rctest.Env, _ *rcconsumer.Consumer) { env.Sleep(2 * backlogLatency) }, want: rctest.MiB},
+		"slow worker and a pause": {want: rctest.MiB, handle: func(env *rctest.Env, c *rcconsumer.Consumer) {
+			c.PauseFetchTopics(rctest.Topic)
+			rctest.RequireEmptyPoll(env.T, c, 2*backlogLatency)
+			c.ResumeFetchTopics(rctest.Topic)
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				const batches = 20
 				stubBacklog(env, batches)
-				c := env.Consumer(append(test.opts, StartAt(0))...)
-				for o := new(OrderCheck); o.Total < batches; {
+				c := env.Consumer(append(test.opts, rctest.StartAt(0))...)
+				for o := new(rctest.OrderCheck); o.Total < batches; {
 					if o.Poll(t, c, 0); test.handle != nil {
 						test.handle(env, c)
 					}
 				}
 				require.InEpsilon(t, test.want, slices.Max(env.PartitionLimits(0)), 0.001)
-				require.EqualValues(t, MiB, c.OptValue(kgo.FetchMaxPartitionBytes))
+				require.EqualValues(t, rctest.MiB, c.OptValue(kgo.FetchMaxPartitionBytes))
 
-				RequireEmptyPoll(t, c, time.Second)
+				rctest.RequireEmptyPoll(t, c, time.Second)
 				idle := env.FetchCount()
-				RequireEmptyPoll(t, c, time.Second)
-				require.EqualValues(t, MiB, slices.Max(env.PartitionLimits(idle)), "without a backlog")
+				rctest.RequireEmptyPoll(t, c, time.Second)
+				require.EqualValues(t, rctest.MiB, slices.Max(env.PartitionLimits(idle)), "without a backlog")
 			})
 		})
 	}
 }
 
 func TestGrowthDoesNotStarveOtherPartitions(t *testing.T) {
-	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		stubBacklog(env, 240)
 		quiet := env.Stub(1)
-		c := env.Consumer(kgo.ConsumeTopics(Topic))
-		var o OrderCheck
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic))
+		var o rctest.OrderCheck
 		o.ReadTo(t, c, 40)
-		env.AppendLog(quiet, BatchesOf(1, 1, 1_000_000, batchtest.None)...)
+		env.AppendLog(quiet, rctest.BatchesOf(1, 1, 1_000_000, batchtest.None)...)
 		for appended := time.Now(); o.Next[1] == 0; o.Poll(t, c, 0) {
 			require.LessOrEqual(t, time.Since(appended), 2*backlogLatency)
 		}
@@ -141,33 +141,33 @@ func TestGrowthDoesNotStarveOtherPartitions(t *testing.T) {
 
 // Tiered storage returns no records and no error if a read exceeds remote.fetch.max.wait.ms.
 func TestGrowthRetreatsFromEmptyResponses(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		const batches = 60
 		stubBacklog(env, batches)
 		empty := 0
 		env.Update(func() {
 			env.EditFetch = func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
-				if req.Topics[0].Partitions[0].PartitionMaxBytes > 5*MiB {
+				if req.Topics[0].Partitions[0].PartitionMaxBytes > 5*rctest.MiB {
 					resp.Topics[0].Partitions[0].RecordBatches = nil
 					empty++
 				}
 			}
 		})
-		c := env.Consumer(StartAt(0))
-		for o := new(OrderCheck); o.Total < batches; o.Poll(t, c, 0) {
-			require.False(t, Position(c).CaughtUp())
+		c := env.Consumer(rctest.StartAt(0))
+		for o := new(rctest.OrderCheck); o.Total < batches; o.Poll(t, c, 0) {
+			require.False(t, rctest.Position(c).CaughtUp())
 		}
 		env.Locked(func() { require.Equal(t, 1, empty) })
 	})
 }
 
 func TestHandlerThatSlowsDownAfterGrowth(t *testing.T) {
-	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		const perRecord = time.Second
 		stubBacklog(env, 200)
 		quiet := env.Stub(1)
-		c := env.Consumer(kgo.ConsumeTopics(Topic))
-		var o OrderCheck
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic))
+		var o rctest.OrderCheck
 		slowPoll := func() {
 			before := o.Total
 			o.Poll(t, c, 0)
@@ -176,7 +176,7 @@ func TestHandlerThatSlowsDownAfterGrowth(t *testing.T) {
 		}
 		o.ReadTo(t, c, 44)
 		slowPoll()
-		require.Greater(t, c.BufferedFetchBytes(), int64(20*MiB))
+		require.Greater(t, c.BufferedFetchBytes(), int64(20*rctest.MiB))
 		env.AppendLog(quiet, batchtest.Data(0, 0))
 		for appended := time.Now(); o.Next[1] == 0; slowPoll() {
 			require.LessOrEqual(t, time.Since(appended), 8*perRecord)

@@ -12,6 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // fetcherCount returns the number of fetcher goroutines in the current synctest
@@ -34,58 +36,58 @@ func fetcherCount() (n int) {
 	return n
 }
 
-func moveLeader(c *Topology, leader int32) {
+func moveLeader(c *rctest.Topology, leader int32) {
 	c.Epoch.Add(1)
 	c.Leader.Store(leader)
 }
 
 func TestFetcherStopsWhenBrokerIsRemoved(t *testing.T) {
-	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
 		topo := env.StubTopology()
-		stub := env.Stub(0, SingleRecordBatches(0, 4)...)
-		c := env.Consumer(append(FastMetadata, StartAt(0))...)
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		stub := env.Stub(0, rctest.SingleRecordBatches(0, 4)...)
+		c := env.Consumer(append(rctest.FastMetadata, rctest.StartAt(0))...)
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 		require.Equal(t, 1, fetcherCount())
 
 		moveLeader(topo, 1)
-		Eventually(t, "the new leader", func() bool { return len(env.FetchesAt(stub, 1)) > 0 })
+		rctest.Eventually(t, "the new leader", func() bool { return len(env.FetchesAt(stub, 1)) > 0 })
 		require.Equal(t, 2, fetcherCount(), "the old leader keeps its fetcher while it is in the cluster")
 		topo.Removed.Store(0)
-		require.Eventually(t, func() bool { return fetcherCount() == 1 }, Timeout, 5*time.Second, "the old leader's fetcher must stop")
-		env.AppendLog(stub, SingleRecordBatches(5, 9)...)
-		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
+		require.Eventually(t, func() bool { return fetcherCount() == 1 }, rctest.Timeout, 5*time.Second, "the old leader's fetcher must stop")
+		env.AppendLog(stub, rctest.SingleRecordBatches(5, 9)...)
+		require.Equal(t, rctest.OffsetRange(5, 9), rctest.ReadOffsets(t, c, 5))
 
 		before := len(env.FetchesAt(stub, 0))
 		topo.Removed.Store(-1)
 		moveLeader(topo, 0)
-		Eventually(t, "a fetch from the old leader", func() bool { return len(env.FetchesAt(stub, 0)) > before })
+		rctest.Eventually(t, "a fetch from the old leader", func() bool { return len(env.FetchesAt(stub, 0)) > before })
 		require.Equal(t, 2, fetcherCount())
-		env.AppendLog(stub, SingleRecordBatches(10, 14)...)
-		require.Equal(t, OffsetRange(10, 14), ReadOffsets(t, c, 5))
+		env.AppendLog(stub, rctest.SingleRecordBatches(10, 14)...)
+		require.Equal(t, rctest.OffsetRange(10, 14), rctest.ReadOffsets(t, c, 5))
 	})
 }
 
 // Stale metadata can omit a live broker.
 func TestFetcherSurvivesLeaderMissingFromMetadata(t *testing.T) {
-	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
 		topo := env.StubTopology()
-		stub := env.Stub(0, SingleRecordBatches(0, 4)...)
-		c := env.Consumer(append(FastMetadata, StartAt(0))...)
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		stub := env.Stub(0, rctest.SingleRecordBatches(0, 4)...)
+		c := env.Consumer(append(rctest.FastMetadata, rctest.StartAt(0))...)
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 		topo.Removed.Store(0)
 		time.Sleep(10 * time.Second)
 		require.Equal(t, 1, fetcherCount())
 		topo.Removed.Store(-1)
-		env.AppendLog(stub, SingleRecordBatches(5, 9)...)
-		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
+		env.AppendLog(stub, rctest.SingleRecordBatches(5, 9)...)
+		require.Equal(t, rctest.OffsetRange(5, 9), rctest.ReadOffsets(t, c, 5))
 	})
 }
 
 func TestFetchersDoNotLeakDuringLeaderChanges(t *testing.T) {
-	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
 		topo := env.StubTopology()
 		stub := env.Stub(0)
-		c := env.Consumer(append(FastMetadata, StartAt(0))...)
+		c := env.Consumer(append(rctest.FastMetadata, rctest.StartAt(0))...)
 		for o := range int64(60) {
 			switch topo.Removed.Store(int32(o+1) % 3); {
 			case o%2 == 0:
@@ -93,8 +95,8 @@ func TestFetchersDoNotLeakDuringLeaderChanges(t *testing.T) {
 			case o%5 == 0:
 				topo.Removed.Store(-1)
 			}
-			env.AppendLog(stub, SingleRecordBatches(o, o)...)
-			require.Equal(t, OffsetRange(o, o), ReadIgnoringErrors(t, c, 1))
+			env.AppendLog(stub, rctest.SingleRecordBatches(o, o)...)
+			require.Equal(t, rctest.OffsetRange(o, o), rctest.ReadIgnoringErrors(t, c, 1))
 			time.Sleep(time.Duration(o) * 50 * time.Millisecond)
 			if o%7 == 3 { // the count dumps every goroutine of the process
 				require.LessOrEqual(t, fetcherCount(), 3)
@@ -104,21 +106,21 @@ func TestFetchersDoNotLeakDuringLeaderChanges(t *testing.T) {
 }
 
 func TestResponseFromRemovedBrokerIsIgnored(t *testing.T) {
-	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
 		topo := env.StubTopology()
-		stub := env.Stub(0, SingleRecordBatches(0, 4)...)
-		c := env.Consumer(append(FastMetadata, StartAt(0))...)
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		stub := env.Stub(0, rctest.SingleRecordBatches(0, 4)...)
+		c := env.Consumer(append(rctest.FastMetadata, rctest.StartAt(0))...)
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 		env.Update(func() { env.HangFetch[0] = true })
-		env.AppendLog(stub, SingleRecordBatches(5, 9)...)
-		Eventually(t, "a hanging fetch", env.FetchInFlight)
+		env.AppendLog(stub, rctest.SingleRecordBatches(5, 9)...)
+		rctest.Eventually(t, "a hanging fetch", env.FetchInFlight)
 		moveLeader(topo, 1)
 		topo.Removed.Store(0)
-		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
-		EventuallyWithin(t, Timeout, "the old leader's fetcher to stop", func() bool { return fetcherCount() == 1 })
+		require.Equal(t, rctest.OffsetRange(5, 9), rctest.ReadOffsets(t, c, 5))
+		rctest.EventuallyWithin(t, rctest.Timeout, "the old leader's fetcher to stop", func() bool { return fetcherCount() == 1 })
 		env.Update(func() { env.HangFetch[0] = false })
-		RequireEmptyPoll(t, c, 20*time.Second)
-		require.Equal(t, int64(10), Position(c).Next)
+		rctest.RequireEmptyPoll(t, c, 20*time.Second)
+		require.Equal(t, int64(10), rctest.Position(c).Next)
 	})
 }
 
@@ -126,7 +128,7 @@ func TestResponseFromRemovedBrokerIsIgnored(t *testing.T) {
 func TestFailoverFromUnresponsiveLeader(t *testing.T) {
 	for name, hangMetadata := range map[string]bool{"Fetch hangs": false, "Fetch and Metadata hang": true} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
 				var stopped atomic.Bool
 				env.ControlKey(int16(kmsg.Metadata), func(kmsg.Request) (kmsg.Response, error, bool) {
 					env.KeepControl()
@@ -136,15 +138,15 @@ func TestFailoverFromUnresponsiveLeader(t *testing.T) {
 					env.SleepControl(func() { <-env.Done() })
 					return nil, errors.New("test finished"), true
 				})
-				f := env.Stub(0, SingleRecordBatches(0, 4)...)
-				c := env.Consumer(StartAt(0))
-				require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+				f := env.Stub(0, rctest.SingleRecordBatches(0, 4)...)
+				c := env.Consumer(rctest.StartAt(0))
+				require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 				env.Update(func() { env.HangFetch[0] = true })
 				stopped.Store(true)
-				require.NoError(t, env.MoveTopicPartition(Topic, 0, 1))
-				env.AppendLog(f, SingleRecordBatches(5, 9)...)
+				require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, 1))
+				env.AppendLog(f, rctest.SingleRecordBatches(5, 9)...)
 				began := time.Now()
-				require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
+				require.Equal(t, rctest.OffsetRange(5, 9), rctest.ReadOffsets(t, c, 5))
 				limit := 2 * time.Second
 				if hangMetadata { // the Metadata request may go to the suspended broker
 					limit += 2100 * time.Millisecond

@@ -11,6 +11,7 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // With the default FetchMaxWait of 500 ms, no steady state causes more than a
@@ -19,34 +20,34 @@ func TestSteadyStatesDoNotBusyLoop(t *testing.T) {
 	tests := []struct {
 		name   string
 		start  int64
-		script func(PartitionFetch) *kmsg.FetchResponseTopicPartition
+		script func(rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition
 		most   int // fetches in 10 s
 	}{
 		{"idle at the end", 40, nil, 21},
 		{"blocked by an open transaction", 40, nil, 21},
-		{"immediate empty response above the LSO", 45, Always(EmptyPartition(40, 50)), 25},
-		{"immediate empty response at the end", 40, Always(EmptyPartition(40, 40)), 25},
-		{"immediate empty response below the end", 20, Always(EmptyPartition(40, 40)), 25},
-		{"immediate empty response without end offsets", 20, Always(EmptyPartition(-1, -1)), 25},
-		{"out of range", 20, Always(ErrorPartition(kerr.OffsetOutOfRange)), 10},
-		{"not the leader", 20, Always(ErrorPartition(kerr.NotLeaderForPartition)), 10},
-		{"unknown leader epoch", 20, Always(ErrorPartition(kerr.UnknownLeaderEpoch)), 10},
-		{"unknown topic ID", 20, Always(ErrorPartition(kerr.UnknownTopicID)), 10},
-		{"storage error", 20, Always(ErrorPartition(kerr.KafkaStorageError)), 10},
-		{"not authorized", 20, Always(ErrorPartition(kerr.TopicAuthorizationFailed)), 10},
-		{"corrupt", 20, Always(ErrorPartition(kerr.CorruptMessage)), 10},
-		{"only a truncated batch", 20, Always(batchtest.Log{batchtest.Data(20, 29).Cut(1)}.Partition(nil)), 10},
-		{"only batches below the fetch offset", 20, Always(batchtest.Log{batchtest.Data(0, 9)}.Partition(nil)), 10},
+		{"immediate empty response above the LSO", 45, rctest.Always(rctest.EmptyPartition(40, 50)), 25},
+		{"immediate empty response at the end", 40, rctest.Always(rctest.EmptyPartition(40, 40)), 25},
+		{"immediate empty response below the end", 20, rctest.Always(rctest.EmptyPartition(40, 40)), 25},
+		{"immediate empty response without end offsets", 20, rctest.Always(rctest.EmptyPartition(-1, -1)), 25},
+		{"out of range", 20, rctest.Always(rctest.ErrorPartition(kerr.OffsetOutOfRange)), 10},
+		{"not the leader", 20, rctest.Always(rctest.ErrorPartition(kerr.NotLeaderForPartition)), 10},
+		{"unknown leader epoch", 20, rctest.Always(rctest.ErrorPartition(kerr.UnknownLeaderEpoch)), 10},
+		{"unknown topic ID", 20, rctest.Always(rctest.ErrorPartition(kerr.UnknownTopicID)), 10},
+		{"storage error", 20, rctest.Always(rctest.ErrorPartition(kerr.KafkaStorageError)), 10},
+		{"not authorized", 20, rctest.Always(rctest.ErrorPartition(kerr.TopicAuthorizationFailed)), 10},
+		{"corrupt", 20, rctest.Always(rctest.ErrorPartition(kerr.CorruptMessage)), 10},
+		{"only a truncated batch", 20, rctest.Always(batchtest.Log{batchtest.Data(20, 29).Cut(1)}.Partition(nil)), 10},
+		{"only batches below the fetch offset", 20, rctest.Always(batchtest.Log{batchtest.Data(0, 9)}.Partition(nil)), 10},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-				stub := StubDefaultLog(env)
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				stub := rctest.StubDefaultLog(env)
 				stub.Handler = test.script
 				if test.name == "idle at the end" {
 					stub.HW = stub.LSO
 				}
-				env.Consumer(StartAt(test.start))
+				env.Consumer(rctest.StartAt(test.start))
 				time.Sleep(10 * time.Second)
 				require.LessOrEqual(t, env.FetchesDuring(10*time.Second), test.most)
 				require.Positive(t, env.FetchesDuring(20*time.Second), "the consumer must keep fetching")
@@ -60,67 +61,67 @@ func TestSteadyStatesDoNotBusyLoop(t *testing.T) {
 }
 
 func TestDialFailuresBackOff(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		StubDefaultLog(env)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		rctest.StubDefaultLog(env)
 		link := env.NewLink()
-		c := env.Consumer(StartAt(10), link.Option())
-		ReadOffsets(t, c, 30)
+		c := env.Consumer(rctest.StartAt(10), link.Option())
+		rctest.ReadOffsets(t, c, 30)
 		link.Disconnect()
 		time.Sleep(10 * time.Second)
 		before := link.Traffic().Dials
-		RequireEmptyPoll(t, c, 30*time.Second)
+		rctest.RequireEmptyPoll(t, c, 30*time.Second)
 		require.LessOrEqual(t, link.Traffic().Dials-before, 120)
 		link.Restore()
 		env.Update(func() {
-			env.Stubs[0].Log, env.Stubs[0].LSO = append(env.Stubs[0].Log, SingleRecordBatches(40, 49)...), 50
+			env.Stubs[0].Log, env.Stubs[0].LSO = append(env.Stubs[0].Log, rctest.SingleRecordBatches(40, 49)...), 50
 		})
-		require.Equal(t, OffsetRange(40, 49), ReadOffsets(t, c, 10))
+		require.Equal(t, rctest.OffsetRange(40, 49), rctest.ReadOffsets(t, c, 10))
 	})
 }
 
 func TestFullPartitionBufferDoesNotBusyLoop(t *testing.T) {
-	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 9).Size(1000), batchtest.Data(10, 19).Size(1000), batchtest.Data(20, 29).Size(1000)).MaxBatches = 1
 		env.Stub(1)
-		c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.FetchMaxPartitionBytes(5000))
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), kgo.FetchMaxPartitionBytes(5000))
 		time.Sleep(10 * time.Second)
 		require.LessOrEqual(t, env.FetchesDuring(10*time.Second), 25)
-		require.Equal(t, OffsetRange(0, 29), ReadOffsets(t, c, 30))
+		require.Equal(t, rctest.OffsetRange(0, 29), rctest.ReadOffsets(t, c, 30))
 	})
 }
 
 func TestFailingPartitionDoesNotSlowOthers(t *testing.T) {
-	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
-		env.StubFunc(0, Always(ErrorPartition(kerr.KafkaStorageError)))
-		env.Stub(1, SingleRecordBatches(0, 199)...).MaxBatches = 1
-		c := env.Consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{Topic: {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		env.StubFunc(0, rctest.Always(rctest.ErrorPartition(kerr.KafkaStorageError)))
+		env.Stub(1, rctest.SingleRecordBatches(0, 199)...).MaxBatches = 1
+		c := env.Consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{rctest.Topic: {
 			0: kgo.NewOffset().At(0), 1: kgo.NewOffset().At(0),
 		}}))
 		began := time.Now()
-		require.Equal(t, OffsetRange(0, 199), ReadOffsets(t, c, 200))
+		require.Equal(t, rctest.OffsetRange(0, 199), rctest.ReadOffsets(t, c, 200))
 		require.Less(t, time.Since(began), 2*time.Second)
 	})
 }
 
 func TestIdlePartitionDoesNotSlowOthers(t *testing.T) {
 	for name, idle := range map[string]*kmsg.FetchResponseTopicPartition{
-		"idle": nil, "above the last stable offset": EmptyPartition(-1, 5), "at a compacted tail": EmptyPartition(10, 10),
+		"idle": nil, "above the last stable offset": rctest.EmptyPartition(-1, 5), "at a compacted tail": rctest.EmptyPartition(10, 10),
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 				stub := env.Stub(0)
 				if idle != nil {
-					stub.Handler = func(PartitionFetch) *kmsg.FetchResponseTopicPartition { again := *idle; return &again }
+					stub.Handler = func(rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition { again := *idle; return &again }
 				}
-				env.Stub(1, SingleRecordBatches(0, 499)...).MaxBatches = 1
-				c := env.Consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{Topic: {
+				env.Stub(1, rctest.SingleRecordBatches(0, 499)...).MaxBatches = 1
+				c := env.Consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{rctest.Topic: {
 					0: kgo.NewOffset().At(0), 1: kgo.NewOffset().At(0),
 				}}), kgo.FetchMaxPartitionBytes(300))
 				began := time.Now()
 				for next := int64(0); next < 500; { // one batch per poll keeps the buffer nearly full
 					fs := c.PollRecords(t.Context(), 1)
 					require.NoError(t, fs.Err())
-					require.Equal(t, []int64{next}, Offsets(fs))
+					require.Equal(t, []int64{next}, rctest.Offsets(fs))
 					next++
 				}
 				require.Less(t, time.Since(began), 3*time.Second, "the idle partition delayed the busy one")
@@ -131,7 +132,7 @@ func TestIdlePartitionDoesNotSlowOthers(t *testing.T) {
 
 func TestNoPartitionStarves(t *testing.T) {
 	const partitions, each = 50, 20
-	WithEnv(t, 1, partitions, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
 		for p := range int32(partitions) {
 			var log batchtest.Log
 			for o := range int64(each) {
@@ -139,12 +140,12 @@ func TestNoPartitionStarves(t *testing.T) {
 			}
 			env.Stub(p, log...)
 		}
-		c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.FetchMaxBytes(4000))
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), kgo.FetchMaxBytes(4000))
 		// Partitions whose start offset resolves first get a head start. Without
 		// polls their buffers fill, and the others are fetched.
-		Eventually(t, "every partition to be fetched", func() bool {
+		rctest.Eventually(t, "every partition to be fetched", func() bool {
 			n := 0
-			for _, s := range c.Stats()[Topic] {
+			for _, s := range c.Stats()[rctest.Topic] {
 				if s.FetchedBytes > 0 {
 					n++
 				}
@@ -153,7 +154,7 @@ func TestNoPartitionStarves(t *testing.T) {
 		})
 		got := make(map[int32]int)
 		for total := 0; total < partitions*each; {
-			fs := Poll(c, Timeout)
+			fs := rctest.Poll(c, rctest.Timeout)
 			require.NoError(t, fs.Err())
 			fs.EachRecord(func(r *kgo.Record) { got[r.Partition]++; total++ })
 			if total > partitions*each/4 {
@@ -174,12 +175,12 @@ func TestMaxConcurrentFetches(t *testing.T) {
 		"one per broker": {nil, 3}, "two": {[]kgo.Opt{kgo.MaxConcurrentFetches(2)}, 2}, "one": {[]kgo.Opt{kgo.MaxConcurrentFetches(1)}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 3, 6, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 3, 6, func(t *testing.T, env *rctest.Env) {
 				for p := range int32(6) {
-					env.Stub(p, SingleRecordBatches(0, 9)...).MaxBatches = 1
+					env.Stub(p, rctest.SingleRecordBatches(0, 9)...).MaxBatches = 1
 				}
-				c := env.Consumer(append(test.opts, kgo.ConsumeTopics(Topic))...)
-				require.Len(t, Read(t, c, 60), 60)
+				c := env.Consumer(append(test.opts, kgo.ConsumeTopics(rctest.Topic))...)
+				require.Len(t, rctest.Read(t, c, 60), 60)
 				time.Sleep(5 * time.Second)
 				env.Lock()
 				defer env.Unlock()
@@ -192,47 +193,47 @@ func TestMaxConcurrentFetches(t *testing.T) {
 // A broker serves one request at a time per connection. A seek must not wait out
 // the FetchMaxWait of an idle in-flight Fetch.
 func TestSeekDoesNotWaitForALongPoll(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 9))
-		c := env.Consumer(StartAt(0), kgo.FetchMaxWait(time.Hour))
-		ReadOffsets(t, c, 10)
-		RequireEmptyPoll(t, c, time.Minute)
-		Seek(c, 5)
-		require.Equal(t, OffsetRange(5, 9), Offsets(Poll(c, 5100*time.Millisecond)))
+		c := env.Consumer(rctest.StartAt(0), kgo.FetchMaxWait(time.Hour))
+		rctest.ReadOffsets(t, c, 10)
+		rctest.RequireEmptyPoll(t, c, time.Minute)
+		rctest.Seek(c, 5)
+		require.Equal(t, rctest.OffsetRange(5, 9), rctest.Offsets(rctest.Poll(c, 5100*time.Millisecond)))
 		require.LessOrEqual(t, env.FetchesDuring(time.Minute), 13)
 	})
 }
 
 // Durations are measured on the synctest clock.
 func TestChangesDoNotWaitForAnIdleLongPoll(t *testing.T) {
-	first := map[string][]int32{Topic: {0}}
-	for name, change := range map[string]func(*Env, *rcconsumer.Consumer){
-		"seek": func(_ *Env, c *rcconsumer.Consumer) { Seek(c, 0) },
-		"swap": func(_ *Env, c *rcconsumer.Consumer) {
+	first := map[string][]int32{rctest.Topic: {0}}
+	for name, change := range map[string]func(*rctest.Env, *rcconsumer.Consumer){
+		"seek": func(_ *rctest.Env, c *rcconsumer.Consumer) { rctest.Seek(c, 0) },
+		"swap": func(_ *rctest.Env, c *rcconsumer.Consumer) {
 			c.RemoveConsumePartitions(first)
-			c.AddConsumePartitions(Partition0At(kgo.NewOffset().AtStart()))
+			c.AddConsumePartitions(rctest.Partition0At(kgo.NewOffset().AtStart()))
 		},
-		"resume": func(_ *Env, c *rcconsumer.Consumer) {
+		"resume": func(_ *rctest.Env, c *rcconsumer.Consumer) {
 			c.PauseFetchPartitions(first)
-			Seek(c, 0)
+			rctest.Seek(c, 0)
 			c.ResumeFetchPartitions(first)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
-				env.Produce(Topic, 0, "a")
+			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+				env.Produce(rctest.Topic, 0, "a")
 				link := env.NewLink()
-				c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.FetchMaxWait(5*time.Second), link.Option())
-				Read(t, c, 1)
+				c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), kgo.FetchMaxWait(5*time.Second), link.Option())
+				rctest.Read(t, c, 1)
 				for range 100 {
-					RequireEmptyPoll(t, c, 33*time.Millisecond)
+					rctest.RequireEmptyPoll(t, c, 33*time.Millisecond)
 					began := time.Now()
 					change(env, c)
-					Read(t, c, 1)
+					rctest.Read(t, c, 1)
 					require.Less(t, time.Since(began), 30*time.Millisecond)
 				}
 				require.Empty(t, c.Health().Reasons)
-				RequireEmptyPoll(t, c, 2*time.Second)
+				rctest.RequireEmptyPoll(t, c, 2*time.Second)
 				require.LessOrEqual(t, env.FetchesDuring(10*time.Second), 5, "long polling must resume")
 				require.LessOrEqual(t, link.Traffic().Connections, 7)
 			})
@@ -241,15 +242,15 @@ func TestChangesDoNotWaitForAnIdleLongPoll(t *testing.T) {
 }
 
 func TestZeroConcurrentFetchesFetchOnlyForAPoll(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		env.Stub(0, SingleRecordBatches(0, 9)...).MaxBatches = 1
-		c := env.Consumer(StartAt(0), kgo.MaxConcurrentFetches(0))
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Stub(0, rctest.SingleRecordBatches(0, 9)...).MaxBatches = 1
+		c := env.Consumer(rctest.StartAt(0), kgo.MaxConcurrentFetches(0))
 		for i := range 3 {
 			env.Sleep(time.Second)
 			require.Equal(t, i, env.FetchCount())
-			Read(t, c, 1)
+			rctest.Read(t, c, 1)
 		}
-		Eventually(t, "a non-blocking poll to return a record", func() bool { return c.PollFetches(NoWait).NumRecords() == 1 })
+		rctest.Eventually(t, "a non-blocking poll to return a record", func() bool { return c.PollFetches(rctest.NoWait).NumRecords() == 1 })
 		for r, err := range c.Records(t.Context()) {
 			require.NoError(t, err)
 			if r.Offset == 6 {
@@ -262,14 +263,14 @@ func TestZeroConcurrentFetchesFetchOnlyForAPoll(t *testing.T) {
 }
 
 func TestSeekDoesNotWaitForTheSlotOfAnIdleBroker(t *testing.T) {
-	WithEnv(t, 3, 3, func(t *testing.T, env *Env) {
-		env.Produce(Topic, 0, "a")
-		c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.FetchMaxWait(5*time.Second), kgo.MaxConcurrentFetches(1))
-		Read(t, c, 1)
+	rctest.WithEnv(t, 3, 3, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, "a")
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), kgo.FetchMaxWait(5*time.Second), kgo.MaxConcurrentFetches(1))
+		rctest.Read(t, c, 1)
 		for range 5 {
-			RequireEmptyPoll(t, c, 7*time.Second)
-			Seek(c, 0)
-			require.Len(t, Offsets(Poll(c, 100*time.Millisecond)), 1)
+			rctest.RequireEmptyPoll(t, c, 7*time.Second)
+			rctest.Seek(c, 0)
+			require.Len(t, rctest.Offsets(rctest.Poll(c, 100*time.Millisecond)), 1)
 		}
 	})
 }
@@ -277,12 +278,12 @@ func TestSeekDoesNotWaitForTheSlotOfAnIdleBroker(t *testing.T) {
 // A broker responds slowly if it must scan many segments for aborted
 // transactions. The consumer must not fail or retry. Source: KAFKA-16780.
 func TestSlowResponseIsNotRetried(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 4))
 		env.Update(func() { env.FetchDelay = 9 * time.Second })
-		var hook ErrorHook
-		c := env.Consumer(StartAt(0), rcconsumer.WithHooks(&hook))
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		var hook rctest.ErrorHook
+		c := env.Consumer(rctest.StartAt(0), rcconsumer.WithHooks(&hook))
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 		require.LessOrEqual(t, env.FetchCount(), 2)
 		require.Empty(t, hook.Errors())
 	})

@@ -46,11 +46,11 @@ func (l *logLines) contains(part string) bool {
 }
 
 func TestCloseWithoutAllowRebalanceTimesOut(t *testing.T) {
-	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		lines := &logLines{}
-		env.Produce(Topic, 0, "a")
+		env.Produce(rctest.Topic, 0, "a")
 		opts = append(opts, kgo.BlockRebalanceOnPoll(), kgo.RebalanceTimeout(7*time.Second))
-		c := env.Consumer(InGroup(append(opts, rcconsumer.WithSlog(slog.New(lines)))...)...)
+		c := env.Consumer(rctest.InGroup(append(opts, rcconsumer.WithSlog(slog.New(lines)))...)...)
 		require.Len(t, c.PollFetches(t.Context()).Records(), 1)
 		began := time.Now()
 		c.Close()
@@ -58,7 +58,7 @@ func TestCloseWithoutAllowRebalanceTimesOut(t *testing.T) {
 		require.True(t, lines.contains("Close timed out waiting for AllowRebalance"))
 		require.EqualValues(t, -1, env.Committed(0), "the record was never acknowledged")
 
-		d := env.Consumer(InGroup(opts...)...)
+		d := env.Consumer(rctest.InGroup(opts...)...)
 		require.Len(t, d.PollFetches(t.Context()).Records(), 1)
 		began = time.Now()
 		d.CloseAllowingRebalance()
@@ -69,40 +69,40 @@ func TestCloseWithoutAllowRebalanceTimesOut(t *testing.T) {
 
 func TestGroupCloseReturnsInEveryState(t *testing.T) {
 	slow := func(context.Context, *rcconsumer.Consumer, map[string][]int32) { time.Sleep(5 * time.Second) }
-	joining := func(*testing.T, *Env, *rcconsumer.Consumer, *rctest.Link) {}
+	joining := func(*testing.T, *rctest.Env, *rcconsumer.Consumer, *rctest.Link) {}
 	for name, tt := range map[string]struct {
 		opts   []kgo.Opt
-		before func(*testing.T, *Env, *rcconsumer.Consumer, *rctest.Link)
+		before func(*testing.T, *rctest.Env, *rcconsumer.Consumer, *rctest.Link)
 		limit  time.Duration
 	}{
-		"reading":              {before: func(t *testing.T, _ *Env, c *rcconsumer.Consumer, _ *rctest.Link) { ReadOffsets(t, c, 1) }, limit: time.Second},
+		"reading":              {before: func(t *testing.T, _ *rctest.Env, c *rcconsumer.Consumer, _ *rctest.Link) { rctest.ReadOffsets(t, c, 1) }, limit: time.Second},
 		"during the join":      {before: joining, limit: 10 * time.Second},
 		"during an assignment": {opts: []kgo.Opt{rcconsumer.OnPartitionsAssigned(slow)}, before: waitForAssignment, limit: 10 * time.Second},
-		"during a revocation": {opts: []kgo.Opt{rcconsumer.OnPartitionsRevoked(slow)}, limit: 15 * time.Second, before: func(t *testing.T, env *Env, c *rcconsumer.Consumer, _ *rctest.Link) {
-			ReadOffsets(t, c, 1)
+		"during a revocation": {opts: []kgo.Opt{rcconsumer.OnPartitionsRevoked(slow)}, limit: 15 * time.Second, before: func(t *testing.T, env *rctest.Env, c *rcconsumer.Consumer, _ *rctest.Link) {
+			rctest.ReadOffsets(t, c, 1)
 			env.Join(nil)
 			time.Sleep(4 * time.Second)
 		}},
-		"connection lost": {limit: time.Minute, before: func(t *testing.T, _ *Env, c *rcconsumer.Consumer, link *rctest.Link) {
-			ReadOffsets(t, c, 1)
+		"connection lost": {limit: time.Minute, before: func(t *testing.T, _ *rctest.Env, c *rcconsumer.Consumer, link *rctest.Link) {
+			rctest.ReadOffsets(t, c, 1)
 			link.Disconnect()
 			time.Sleep(time.Second)
 		}},
 		"never connected": {limit: 10 * time.Second, opts: []kgo.Opt{kgo.Dialer(func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("refused") })}, before: joining},
-		"already left": {limit: time.Second, before: func(t *testing.T, _ *Env, c *rcconsumer.Consumer, _ *rctest.Link) {
-			ReadOffsets(t, c, 1)
+		"already left": {limit: time.Second, before: func(t *testing.T, _ *rctest.Env, c *rcconsumer.Consumer, _ *rctest.Link) {
+			rctest.ReadOffsets(t, c, 1)
 			c.LeaveGroup()
 		}},
-		"leaving": {limit: 5 * time.Second, before: func(t *testing.T, _ *Env, c *rcconsumer.Consumer, _ *rctest.Link) {
-			ReadOffsets(t, c, 1)
-			require.NoError(t, c.LeaveGroupContext(NoWait))
+		"leaving": {limit: 5 * time.Second, before: func(t *testing.T, _ *rctest.Env, c *rcconsumer.Consumer, _ *rctest.Link) {
+			rctest.ReadOffsets(t, c, 1)
+			require.NoError(t, c.LeaveGroupContext(rctest.NoWait))
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
-				env.Produce(Topic, 0, "a")
+			rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+				env.Produce(rctest.Topic, 0, "a")
 				link := env.NewLink()
-				c := env.Consumer(InGroup(append(append(opts, link.Option(), kgo.RetryTimeout(20*time.Second)), tt.opts...)...)...)
+				c := env.Consumer(rctest.InGroup(append(append(opts, link.Option(), kgo.RetryTimeout(20*time.Second)), tt.opts...)...)...)
 				tt.before(t, env, c, link)
 				poll := make(chan kgo.Fetches)
 				go func() {
@@ -127,15 +127,15 @@ func TestGroupCloseReturnsInEveryState(t *testing.T) {
 	}
 }
 
-func waitForAssignment(t *testing.T, _ *Env, c *rcconsumer.Consumer, _ *rctest.Link) {
-	Eventually(t, "the assignment", func() bool { return len(Assignment(c)) == 1 })
+func waitForAssignment(t *testing.T, _ *rctest.Env, c *rcconsumer.Consumer, _ *rctest.Link) {
+	rctest.Eventually(t, "the assignment", func() bool { return len(rctest.Assignment(c)) == 1 })
 }
 
 func TestParentContextCancellationClosesMember(t *testing.T) {
-	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
-		env.Produce(Topic, 0, "a")
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		env.Produce(rctest.Topic, 0, "a")
 		ctx, cancel := context.WithCancel(t.Context())
-		c := env.Consumer(InGroup(append(opts, kgo.WithContext(ctx), kgo.BlockRebalanceOnPoll())...)...)
+		c := env.Consumer(rctest.InGroup(append(opts, kgo.WithContext(ctx), kgo.BlockRebalanceOnPoll())...)...)
 		require.Len(t, c.PollFetches(t.Context()).Records(), 1)
 		cancel()
 		require.True(t, c.PollFetches(t.Context()).IsClientClosed())
@@ -146,10 +146,10 @@ func TestParentContextCancellationClosesMember(t *testing.T) {
 }
 
 func TestCloseAfterCancelWithoutAllowRebalanceTimesOut(t *testing.T) {
-	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
-		env.Produce(Topic, 0, "a")
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		env.Produce(rctest.Topic, 0, "a")
 		ctx, cancel := context.WithCancel(t.Context())
-		c := env.Consumer(InGroup(append(opts, kgo.WithContext(ctx), kgo.BlockRebalanceOnPoll(), kgo.RebalanceTimeout(20*time.Second))...)...)
+		c := env.Consumer(rctest.InGroup(append(opts, kgo.WithContext(ctx), kgo.BlockRebalanceOnPoll(), kgo.RebalanceTimeout(20*time.Second))...)...)
 		require.Len(t, c.PollFetches(t.Context()).Records(), 1)
 		cancel()
 		began := time.Now()
@@ -166,21 +166,21 @@ func TestCloseAfterCancelWithoutAllowRebalanceTimesOut(t *testing.T) {
 }
 
 func TestLeaveGroup(t *testing.T) {
-	ForEachBalancer(t, 2, func(t *testing.T, env *Env, opts []kgo.Opt) {
-		var log CallbackLog
-		env.Produce(Topic, 0, "a")
-		c := env.Consumer(InGroup(append(append(opts, log.Options()...), kgo.DisableAutoCommit())...)...)
-		ReadOffsets(t, c, 1)
-		require.NoError(t, c.LeaveGroupContext(NoWait))
-		Eventually(t, "the member to leave", func() bool { return len(env.GroupInfo("g").Members) == 0 })
+	rctest.ForEachBalancer(t, 2, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		var log rctest.CallbackLog
+		env.Produce(rctest.Topic, 0, "a")
+		c := env.Consumer(rctest.InGroup(append(append(opts, log.Options()...), kgo.DisableAutoCommit())...)...)
+		rctest.ReadOffsets(t, c, 1)
+		require.NoError(t, c.LeaveGroupContext(rctest.NoWait))
+		rctest.Eventually(t, "the member to leave", func() bool { return len(env.GroupInfo("g").Members) == 0 })
 		c.LeaveGroup()
 		require.NoError(t, c.LeaveGroupContext(t.Context()))
 		require.Equal(t, []string{"assigned", "revoked"}, log.Kinds())
-		require.Empty(t, Assignment(c))
-		env.Produce(Topic, 0, "b")
-		RequireEmptyPoll(t, c, 10*time.Second) // polls still block after leaving
+		require.Empty(t, rctest.Assignment(c))
+		env.Produce(rctest.Topic, 0, "b")
+		rctest.RequireEmptyPoll(t, c, 10*time.Second) // polls still block after leaving
 		c.ForceRebalance()
-		RequireEmptyPoll(t, c, 10*time.Second)
+		rctest.RequireEmptyPoll(t, c, 10*time.Second)
 		require.Empty(t, env.GroupInfo("g").Members)
 	})
 }
@@ -189,10 +189,10 @@ func TestLeaveGroup(t *testing.T) {
 func TestCloseIsFastAfterCancelledLeave(t *testing.T) {
 	for name, between := range map[string]time.Duration{"immediately": 0, "later": 5 * time.Second} {
 		t.Run(name, func(t *testing.T) {
-			ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
-				env.Produce(Topic, 0, "a")
-				c := env.Consumer(InGroup(opts...)...)
-				ReadOffsets(t, c, 1)
+			rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+				env.Produce(rctest.Topic, 0, "a")
+				c := env.Consumer(rctest.InGroup(opts...)...)
+				rctest.ReadOffsets(t, c, 1)
 				hangRequests(env, kmsg.LeaveGroup, kmsg.ConsumerGroupHeartbeat)
 				ctx, cancel := context.WithCancel(t.Context())
 				cancel()
@@ -207,7 +207,7 @@ func TestCloseIsFastAfterCancelledLeave(t *testing.T) {
 }
 
 // hangRequests makes the brokers never respond to the given APIs.
-func hangRequests(env *Env, keys ...kmsg.Key) {
+func hangRequests(env *rctest.Env, keys ...kmsg.Key) {
 	for _, key := range keys {
 		env.ControlKey(int16(key), func(kmsg.Request) (kmsg.Response, error, bool) {
 			env.KeepControl()
@@ -220,21 +220,21 @@ func hangRequests(env *Env, keys ...kmsg.Key) {
 // If a member leaves during a revocation, the final callback lists only the
 // remaining partitions. The member must still stop consuming all of them.
 func TestLeaveDuringRebalanceStopsConsuming(t *testing.T) {
-	ForEachBalancer(t, 4, func(t *testing.T, env *Env, opts []kgo.Opt) {
+	rctest.ForEachBalancer(t, 4, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		var busy atomic.Bool
-		c := env.Consumer(InGroup(append(opts, rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
+		c := env.Consumer(rctest.InGroup(append(opts, rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
 			busy.Store(true)
 			time.Sleep(3 * time.Second)
 		}))...)...)
-		Eventually(t, "the assignment", func() bool { return len(Assignment(c)) == 4 })
+		rctest.Eventually(t, "the assignment", func() bool { return len(rctest.Assignment(c)) == 4 })
 		other := env.Join(nil, opts...)
-		Eventually(t, "the callback", busy.Load)
+		rctest.Eventually(t, "the callback", busy.Load)
 		require.NoError(t, c.LeaveGroupContext(t.Context()))
-		Eventually(t, "the member to leave", func() bool { return len(Assignment(c)) == 0 })
-		WaitForBalance(t, 4, other.Consumer)
+		rctest.Eventually(t, "the member to leave", func() bool { return len(rctest.Assignment(c)) == 0 })
+		rctest.WaitForBalance(t, 4, other.Consumer)
 		env.ProduceNumbers(4, 1, 8)
-		RequireEmptyPoll(t, c, 5*time.Second)
-		RequireConsumed(t, Numbers(1, 8), other)
+		rctest.RequireEmptyPoll(t, c, 5*time.Second)
+		rctest.RequireConsumed(t, rctest.Numbers(1, 8), other)
 	})
 }
 
@@ -244,20 +244,20 @@ func nonBlockingResults(c memberAPI) []any {
 	id, gen := c.GroupMetadata()
 	c.AllowRebalance()
 	c.ForceRebalance()
-	c.ResumeFetchTopics(Topic)
-	c.SetOffsets(map[string]map[int32]kgo.EpochOffset{Topic: {0: {Offset: 1}}})
-	c.MarkCommitRecords(&kgo.Record{Topic: Topic})
+	c.ResumeFetchTopics(rctest.Topic)
+	c.SetOffsets(map[string]map[int32]kgo.EpochOffset{rctest.Topic: {0: {Offset: 1}}})
+	c.MarkCommitRecords(&kgo.Record{Topic: rctest.Topic})
 	return []any{
-		id, gen, c.CommittedOffsets(), c.UncommittedOffsets(), c.MarkedOffsets(), c.PauseFetchTopics(Topic),
+		id, gen, c.CommittedOffsets(), c.UncommittedOffsets(), c.MarkedOffsets(), c.PauseFetchTopics(rctest.Topic),
 		c.CommitUncommittedOffsets(context.Background()) == nil, c.CommitMarkedOffsets(context.Background()) == nil,
 		c.CommitRecords(context.Background()) == nil,
-		c.LeaveGroupContext(NoWait),
+		c.LeaveGroupContext(rctest.NoWait),
 	}
 }
 
 // memberAPI is the group API shared by kgo.Client and Consumer.
 type memberAPI interface {
-	Poller
+	rctest.Poller
 	GroupMetadata() (string, int32)
 	AllowRebalance()
 	ForceRebalance()
@@ -283,22 +283,22 @@ func TestGroupMethodsMatchKgoBeforeJoinAndAfterClose(t *testing.T) {
 		"auto": nil, "marks": {kgo.AutoCommitMarks()}, "manual": {kgo.DisableAutoCommit()},
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				env.ControlKey(int16(kmsg.JoinGroup), func(kmsg.Request) (kmsg.Response, error, bool) {
 					env.KeepControl()
 					return nil, errors.New("injected failure"), true
 				})
-				opts := InGroup(opts...)
+				opts := rctest.InGroup(opts...)
 				ours, ref := env.Consumer(opts...), env.KgoClient(opts...)
 				for range 2 {
 					require.Equal(t, nonBlockingResults(ref), nonBlockingResults(ours))
-					require.Empty(t, ours.PollFetches(NoWait).Records())
+					require.Empty(t, ours.PollFetches(rctest.NoWait).Records())
 					time.Sleep(time.Second)
 				}
 				ours.Close()
 				ref.Close()
 				require.Equal(t, nonBlockingResults(ref), nonBlockingResults(ours))
-				require.Equal(t, ErrorsOf(ref.PollFetches(t.Context())), ErrorsOf(ours.PollFetches(t.Context())))
+				require.Equal(t, rctest.ErrorsOf(ref.PollFetches(t.Context())), rctest.ErrorsOf(ours.PollFetches(t.Context())))
 			})
 		})
 	}
@@ -308,10 +308,10 @@ func TestGroupMethodsMatchKgoBeforeJoinAndAfterClose(t *testing.T) {
 func TestCloseDoesNotWaitForACommitOfAbortedData(t *testing.T) {
 	for name, silentFor := range map[string]time.Duration{"final commit": 0, "periodic commit in flight": 6 * time.Second} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-				env.BeginTxn(Topic, 0, "aborted")(false)
-				c := env.Consumer(InGroup(kgo.InstanceID("static"))...)
-				WaitForPosition(t, c, 2)
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				env.BeginTxn(rctest.Topic, 0, "aborted")(false)
+				c := env.Consumer(rctest.InGroup(kgo.InstanceID("static"))...)
+				rctest.WaitForPosition(t, c, 2)
 				env.Control(func(kmsg.Request) (kmsg.Response, error, bool) {
 					env.KeepControl()
 					return nil, nil, true // no response
@@ -326,11 +326,11 @@ func TestCloseDoesNotWaitForACommitOfAbortedData(t *testing.T) {
 }
 
 func TestCloseLogsARefusedLeave(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		var log WarningLog
-		env.Produce(Topic, 0, "a")
-		c := env.Consumer(InGroup(kgo.WithLogger(&log))...)
-		Read(t, c, 1)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		var log rctest.WarningLog
+		env.Produce(rctest.Topic, 0, "a")
+		c := env.Consumer(rctest.InGroup(kgo.WithLogger(&log))...)
+		rctest.Read(t, c, 1)
 		env.ControlKey(int16(kmsg.LeaveGroup), func(req kmsg.Request) (kmsg.Response, error, bool) {
 			resp := req.ResponseKind().(*kmsg.LeaveGroupResponse)
 			resp.ErrorCode = kerr.InvalidRequest.Code
@@ -346,18 +346,18 @@ func TestCloseLogsARefusedLeave(t *testing.T) {
 func BenchmarkGroupMember(b *testing.B) {
 	for _, n := range []int32{10_000, 40_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(n, Topic))
+			cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(n, rctest.Topic))
 			require.NoError(b, err)
 			defer cluster.Close()
 			var closing time.Duration
 			for b.Loop() {
-				c, err := rcconsumer.New(InGroup(kgo.SeedBrokers(cluster.ListenAddrs()...))...)
+				c, err := rcconsumer.New(rctest.InGroup(kgo.SeedBrokers(cluster.ListenAddrs()...))...)
 				require.NoError(b, err)
 				for id := int32(0); id < n; {
-					if p, _ := c.Position(Topic, id); p.CaughtUp() {
+					if p, _ := c.Position(rctest.Topic, id); p.CaughtUp() {
 						id++
 					} else {
-						Poll(c, 10*time.Millisecond)
+						rctest.Poll(c, 10*time.Millisecond)
 					}
 				}
 				began := time.Now()

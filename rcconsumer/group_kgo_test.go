@@ -11,16 +11,18 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestRebalanceCallbacksMatchKgo(t *testing.T) {
-	ForEachBalancer(t, 4, func(t *testing.T, env *Env, opts []kgo.Opt) {
-		opts = append(opts, kgo.DisableAutoCommit(), kgo.ConsumeTopics(Topic))
-		var ours, ref CallbackLog
+	rctest.ForEachBalancer(t, 4, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		opts = append(opts, kgo.DisableAutoCommit(), kgo.ConsumeTopics(rctest.Topic))
+		var ours, ref rctest.CallbackLog
 		c := env.Consumer(append(append(opts, ours.Options()...), kgo.ConsumerGroup("rcconsumer"))...)
 		cl := env.KgoClient(append(append(opts, ref.KgoOptions()...), kgo.ConsumerGroup("kgo"))...)
 		same := func(calls int) {
-			Eventually(t, "the callbacks", func() bool { return len(ours.All()) >= calls && len(ref.All()) >= calls })
+			rctest.Eventually(t, "the callbacks", func() bool { return len(ours.All()) >= calls && len(ref.All()) >= calls })
 			time.Sleep(10 * time.Second)
 			require.Equal(t, ref.Summary(), ours.Summary())
 		}
@@ -74,17 +76,17 @@ func (g *randomGroup) run(ctx context.Context, m *randomMember, rng *rand.Rand) 
 			defer g.mu.Unlock()
 			g.seen[string(r.Value)] = true
 		})
-		at := map[string][]int32{Topic: {int32(rng.IntN(3))}}
+		at := map[string][]int32{rctest.Topic: {int32(rng.IntN(3))}}
 		switch rng.IntN(6) {
 		case 0:
 			m.PauseFetchPartitions(at)
 		case 1, 2:
-			m.ResumeFetchPartitions(map[string][]int32{Topic: {0, 1, 2}})
+			m.ResumeFetchPartitions(map[string][]int32{rctest.Topic: {0, 1, 2}})
 		case 3:
 			fs.EachPartition(func(p kgo.FetchTopicPartition) {
 				if n := len(p.Records); n > 0 {
 					back := p.Records[rng.IntN(n)]
-					m.SetOffsets(map[string]map[int32]kgo.EpochOffset{Topic: {p.Partition: {Epoch: back.LeaderEpoch, Offset: max(0, back.Offset-int64(rng.IntN(4)))}}})
+					m.SetOffsets(map[string]map[int32]kgo.EpochOffset{rctest.Topic: {p.Partition: {Epoch: back.LeaderEpoch, Offset: max(0, back.Offset-int64(rng.IntN(4)))}}})
 				}
 			})
 		}
@@ -92,7 +94,7 @@ func (g *randomGroup) run(ctx context.Context, m *randomMember, rng *rand.Rand) 
 		_ = m.CommitUncommittedOffsets(context.WithoutCancel(ctx))
 		m.AllowRebalance()
 	}
-	m.ResumeFetchPartitions(map[string][]int32{Topic: {0, 1, 2}})
+	m.ResumeFetchPartitions(map[string][]int32{rctest.Topic: {0, 1, 2}})
 }
 
 func (m *randomMember) leave() {
@@ -113,8 +115,8 @@ func (g *randomGroup) values() (all []string) {
 }
 
 func TestRandomGroupActivityMatchesKgo(t *testing.T) {
-	ForEachBalancerWithCommits(t, 3, func(t *testing.T, env *Env, opts []kgo.Opt) {
-		opts = append(opts, kgo.ConsumeTopics(Topic), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll())
+	rctest.ForEachBalancerWithCommits(t, 3, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		opts = append(opts, kgo.ConsumeTopics(rctest.Topic), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll())
 		kinds := map[string]func(...kgo.Opt) memberAPI{
 			"rcconsumer": func(o ...kgo.Opt) memberAPI { return env.Consumer(o...) },
 			"kgo": func(o ...kgo.Opt) memberAPI {
@@ -136,9 +138,9 @@ func TestRandomGroupActivityMatchesKgo(t *testing.T) {
 			env.ProduceNumbers(3, 8*round+1, 8*round+8)
 			env.Sleep(2 * time.Second)
 		}
-		want := Numbers(1, 80)
+		want := rctest.Numbers(1, 80)
 		slices.Sort(want)
-		for deadline := time.Now().Add(Timeout); len(groups["rcconsumer"].values())+len(groups["kgo"].values()) < 160 && time.Now().Before(deadline); {
+		for deadline := time.Now().Add(rctest.Timeout); len(groups["rcconsumer"].values())+len(groups["kgo"].values()) < 160 && time.Now().Before(deadline); {
 			time.Sleep(10 * time.Millisecond)
 		}
 		for group, g := range groups {
@@ -161,16 +163,16 @@ func newRandomGroups(kinds map[string]func(...kgo.Opt) memberAPI) map[string]*ra
 // If the underlying kgo client consumed, it would open fetch sessions and send
 // extra ListOffsets requests. Neither may happen, even across rebalances.
 func TestUnderlyingClientDoesNotFetchInGroup(t *testing.T) {
-	ForEachBalancer(t, 2, func(t *testing.T, env *Env, opts []kgo.Opt) {
-		hook := &CountingHook{}
-		c := env.Consumer(InGroup(append(opts, kgo.WithHooks(hook), kgo.ClientID("member"))...)...)
+	rctest.ForEachBalancer(t, 2, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		hook := &rctest.CountingHook{}
+		c := env.Consumer(rctest.InGroup(append(opts, kgo.WithHooks(hook), kgo.ClientID("member"))...)...)
 		env.ProduceNumbers(2, 1, 8)
-		require.Len(t, Read(t, c, 8), 8)
-		other := env.KgoClient(InGroup(append(opts, kgo.DisableAutoCommit())...)...)
-		shared := func() bool { return len(Assignment(c)) == 1 }
-		Eventually(t, "the other member to join", func() bool { Poll(c, 100*time.Millisecond); return shared() })
+		require.Len(t, rctest.Read(t, c, 8), 8)
+		other := env.KgoClient(rctest.InGroup(append(opts, kgo.DisableAutoCommit())...)...)
+		shared := func() bool { return len(rctest.Assignment(c)) == 1 }
+		rctest.Eventually(t, "the other member to join", func() bool { rctest.Poll(c, 100*time.Millisecond); return shared() })
 		other.Close()
-		Eventually(t, "the other member to leave", func() bool { Poll(c, 100*time.Millisecond); return len(Assignment(c)) == 2 })
+		rctest.Eventually(t, "the other member to leave", func() bool { rctest.Poll(c, 100*time.Millisecond); return len(rctest.Assignment(c)) == 2 })
 		time.Sleep(10 * time.Second)
 		stats := c.Stats()
 		require.NotEmpty(t, stats)

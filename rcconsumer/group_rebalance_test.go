@@ -13,14 +13,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // commitPolled commits the polled records, like a poll loop with manual commits.
-func commitPolled(m *Member, _ kgo.Fetches) { _ = m.CommitUncommittedOffsets(m.T.Context()) }
+func commitPolled(m *rctest.Member, _ kgo.Fetches) { _ = m.CommitUncommittedOffsets(m.T.Context()) }
 
 // requireNoDuplicates requires that no record was consumed twice. This holds for
 // members that commit before they allow a rebalance.
-func requireNoDuplicates(t *testing.T, members ...*Member) {
+func requireNoDuplicates(t *testing.T, members ...*rctest.Member) {
 	t.Helper()
 	seen := make(map[string]bool)
 	for i, m := range members {
@@ -33,30 +34,30 @@ func requireNoDuplicates(t *testing.T, members ...*Member) {
 }
 
 func TestRebalancesDeliverEachRecordOnce(t *testing.T) {
-	ForEachBalancerWithCommits(t, 4, func(t *testing.T, env *Env, opts []kgo.Opt) {
+	rctest.ForEachBalancerWithCommits(t, 4, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		opts = append(opts, kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll())
 		a := env.Join(commitPolled, opts...)
 		env.ProduceNumbers(4, 1, 40)
-		RequireConsumed(t, Numbers(1, 40), a)
+		rctest.RequireConsumed(t, rctest.Numbers(1, 40), a)
 		b := env.Join(commitPolled, opts...)
-		WaitForBalance(t, 4, a.Consumer, b.Consumer)
+		rctest.WaitForBalance(t, 4, a.Consumer, b.Consumer)
 		env.ProduceNumbers(4, 41, 60)
 		c := env.Join(commitPolled, opts...)
 		env.ProduceNumbers(4, 61, 80)
-		RequireConsumed(t, Numbers(1, 80), a, b, c)
-		WaitForBalance(t, 4, a.Consumer, b.Consumer, c.Consumer)
+		rctest.RequireConsumed(t, rctest.Numbers(1, 80), a, b, c)
+		rctest.WaitForBalance(t, 4, a.Consumer, b.Consumer, c.Consumer)
 		a.Leave()
 		env.ProduceNumbers(4, 81, 100)
-		RequireConsumed(t, Numbers(1, 100), a, b, c)
-		WaitForBalance(t, 4, b.Consumer, c.Consumer)
+		rctest.RequireConsumed(t, rctest.Numbers(1, 100), a, b, c)
+		rctest.WaitForBalance(t, 4, b.Consumer, c.Consumer)
 		b.Leave()
 		env.ProduceNumbers(4, 101, 110)
-		RequireConsumed(t, Numbers(1, 110), a, b, c)
+		rctest.RequireConsumed(t, rctest.Numbers(1, 110), a, b, c)
 		requireNoDuplicates(t, a, b, c)
 		for p := range int32(4) {
-			Eventually(t, "the commits", func() bool { return env.Committed(p) == env.PartitionInfo(Topic, p).HighWatermark })
+			rctest.Eventually(t, "the commits", func() bool { return env.Committed(p) == env.PartitionInfo(rctest.Topic, p).HighWatermark })
 		}
-		for _, m := range []*Member{a, b, c} {
+		for _, m := range []*rctest.Member{a, b, c} {
 			require.Empty(t, m.PollErrors())
 		}
 	})
@@ -65,25 +66,25 @@ func TestRebalancesDeliverEachRecordOnce(t *testing.T) {
 // With auto-commit and without BlockRebalanceOnPoll, a crash still loses no
 // records.
 func TestMemberCrashRedeliversOnlyUncommittedRecords(t *testing.T) {
-	ForEachBalancer(t, 3, func(t *testing.T, env *Env, opts []kgo.Opt) {
+	rctest.ForEachBalancer(t, 3, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		opts = append(opts, kgo.SessionTimeout(6*time.Second), kgo.RebalanceTimeout(3*time.Second))
 		env.SetGroupConfigs("g", map[string]string{"consumer.session.timeout.ms": "6000"})
 		link := env.NewLink()
 		a := env.Join(nil, append(opts, link.Option(), kgo.RetryTimeout(time.Second))...)
 		env.ProduceNumbers(3, 1, 30)
-		RequireConsumed(t, Numbers(1, 30), a)
+		rctest.RequireConsumed(t, rctest.Numbers(1, 30), a)
 		time.Sleep(11 * time.Second) // two auto-commits
 		at := make(map[string]int64)
 		for p := range int32(3) {
-			at[fmt.Sprintf("%s/%d", Topic, p)] = env.Committed(p)
-			require.Equal(t, env.PartitionInfo(Topic, p).HighWatermark, env.Committed(p))
+			at[fmt.Sprintf("%s/%d", rctest.Topic, p)] = env.Committed(p)
+			require.Equal(t, env.PartitionInfo(rctest.Topic, p).HighWatermark, env.Committed(p))
 		}
 		env.ProduceNumbers(3, 31, 45)
-		RequireConsumed(t, Numbers(1, 45), a)
+		rctest.RequireConsumed(t, rctest.Numbers(1, 45), a)
 		link.Disconnect()
 		a.StopPolling()
 		b := env.Join(nil, opts...)
-		RequireConsumed(t, Numbers(31, 45), b)
+		rctest.RequireConsumed(t, rctest.Numbers(31, 45), b)
 		for _, r := range b.Consumed() {
 			require.GreaterOrEqual(t, r.Offset, at[r.Key])
 		}
@@ -91,41 +92,41 @@ func TestMemberCrashRedeliversOnlyUncommittedRecords(t *testing.T) {
 }
 
 func TestRegexGroupConsumesNewTopic(t *testing.T) {
-	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		opts = append(opts, kgo.ConsumeRegex(), kgo.ConsumeTopics("^t.*"), kgo.ConsumeExcludeTopics("^t-no"), kgo.MetadataMaxAge(2*time.Second))
 		a, b := env.Join(nil, opts...), env.Join(nil, opts...)
-		env.Produce(Topic, 0, "1")
-		RequireConsumed(t, []string{"1"}, a, b)
+		env.Produce(rctest.Topic, 0, "1")
+		rctest.RequireConsumed(t, []string{"1"}, a, b)
 		require.NoError(t, env.CreateTopic("t-later", 2, nil))
 		require.NoError(t, env.CreateTopic("t-no", 1, nil))
 		env.Produce("t-no", 0, "never")
 		env.BeginTxn("t-later", 0, "2")(true)
 		env.Produce("t-later", 1, "3")
-		RequireConsumed(t, Numbers(1, 3), a, b)
-		WaitForBalance(t, 3, a.Consumer, b.Consumer)
+		rctest.RequireConsumed(t, rctest.Numbers(1, 3), a, b)
+		rctest.WaitForBalance(t, 3, a.Consumer, b.Consumer)
 	})
 }
 
 // Source: KIP-345.
 func TestStaticMemberRejoinsWithoutRebalance(t *testing.T) {
-	ForEachBalancer(t, 4, func(t *testing.T, env *Env, opts []kgo.Opt) {
-		var log CallbackLog
+	rctest.ForEachBalancer(t, 4, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		var log rctest.CallbackLog
 		other := env.Join(nil, append(append(opts, log.Options()...), kgo.InstanceID("stays"))...)
-		WaitForBalance(t, 4, other.Consumer)
+		rctest.WaitForBalance(t, 4, other.Consumer)
 		restartOpts := append(opts, kgo.InstanceID("returns")) // joins only once, so its metadata is the same after the restart
 		before := env.Join(nil, restartOpts...)
-		WaitForBalance(t, 4, other.Consumer, before.Consumer)
+		rctest.WaitForBalance(t, 4, other.Consumer, before.Consumer)
 		env.ProduceNumbers(4, 1, 20)
-		RequireConsumed(t, Numbers(1, 20), other, before)
-		own := Assignment(before.Consumer)
+		rctest.RequireConsumed(t, rctest.Numbers(1, 20), other, before)
+		own := rctest.Assignment(before.Consumer)
 		time.Sleep(11 * time.Second) // wait for auto-commit
 		calls := len(log.All())
 		before.Leave()
 		after := env.Join(nil, restartOpts...)
-		Eventually(t, "the static member to rejoin", func() bool { return len(Assignment(after.Consumer)) > 0 })
-		require.Equal(t, own, Assignment(after.Consumer))
+		rctest.Eventually(t, "the static member to rejoin", func() bool { return len(rctest.Assignment(after.Consumer)) > 0 })
+		require.Equal(t, own, rctest.Assignment(after.Consumer))
 		env.ProduceNumbers(4, 21, 40)
-		RequireConsumed(t, Numbers(1, 40), other, before, after)
+		rctest.RequireConsumed(t, rctest.Numbers(1, 40), other, before, after)
 		requireNoDuplicates(t, other, before, after)
 		require.Len(t, log.All(), calls)
 	})
@@ -171,11 +172,11 @@ func (o *ownershipTracker) callback(name string, assigned bool) func(context.Con
 }
 
 func TestPartitionHasOneOwnerAtATime(t *testing.T) {
-	ForEachBalancerWithCommits(t, 5, func(t *testing.T, env *Env, opts []kgo.Opt) {
+	rctest.ForEachBalancerWithCommits(t, 5, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		tracker := &ownershipTracker{owners: make(map[string]string)}
 		opts = append(opts, kgo.DisableAutoCommit())
 		rng := rand.New(rand.NewPCG(7, 7))
-		work := func(m *Member, fs kgo.Fetches) {
+		work := func(m *rctest.Member, fs kgo.Fetches) {
 			fs.EachRecord(func(r *kgo.Record) {
 				// With kgo.BlockRebalanceOnPoll, the member still owns every polled
 				// partition.
@@ -186,7 +187,7 @@ func TestPartitionHasOneOwnerAtATime(t *testing.T) {
 				}
 			})
 		}
-		var all, active []*Member
+		var all, active []*rctest.Member
 		join := func(i int) {
 			name := fmt.Sprint("m", i)
 			m := env.JoinAs(name, work, append(append(opts, kgo.BlockRebalanceOnPoll()), tracker.options(name)...)...)
@@ -204,7 +205,7 @@ func TestPartitionHasOneOwnerAtATime(t *testing.T) {
 			env.ProduceNumbers(5, 5*i-4, 5*i)
 			env.Sleep(time.Duration(rng.IntN(3000)) * time.Millisecond)
 		}
-		RequireConsumed(t, Numbers(1, 40), all...)
+		rctest.RequireConsumed(t, rctest.Numbers(1, 40), all...)
 		tracker.mu.Lock()
 		defer tracker.mu.Unlock()
 		require.Empty(t, tracker.violations)
@@ -213,8 +214,8 @@ func TestPartitionHasOneOwnerAtATime(t *testing.T) {
 
 // memberCalls returns a call of each method that is safe to use at any time.
 func memberCalls(ctx context.Context, c *rcconsumer.Consumer) []func() {
-	at := map[string]map[int32]kgo.EpochOffset{Topic: {0: {Epoch: -1, Offset: 1}, 9: {Offset: 1}}}
-	ids := map[string][]int32{Topic: {0, 1}}
+	at := map[string]map[int32]kgo.EpochOffset{rctest.Topic: {0: {Epoch: -1, Offset: 1}, 9: {Offset: 1}}}
+	ids := map[string][]int32{rctest.Topic: {0, 1}}
 	ignore := func(*rcconsumer.Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {}
 	var mu sync.Mutex
 	var last []*kgo.Record
@@ -235,10 +236,10 @@ func memberCalls(ctx context.Context, c *rcconsumer.Consumer) []func() {
 	}
 	return []func(){
 		func() { keep(c.PollFetches(soon())) },
-		func() { keep(c.PollRecords(NoWait, 3)) },
+		func() { keep(c.PollRecords(rctest.NoWait, 3)) },
 		c.AllowRebalance, c.ForceRebalance,
 		func() { c.SetOffsets(at) },
-		func() { c.PauseFetchTopics(Topic); c.ResumeFetchTopics(Topic) },
+		func() { c.PauseFetchTopics(rctest.Topic); c.ResumeFetchTopics(rctest.Topic) },
 		func() { c.PauseFetchPartitions(ids); c.ResumeFetchPartitions(ids) },
 		func() { c.MarkCommitRecords(kept()...) },
 		func() { c.MarkCommitOffsets(at) },
@@ -248,7 +249,7 @@ func memberCalls(ctx context.Context, c *rcconsumer.Consumer) []func() {
 		func() { c.CommitOffsets(ctx, at, ignore) },
 		func() { c.CommitOffsetsSync(ctx, at, ignore) },
 		func() { c.UncommittedOffsets(); c.CommittedOffsets(); c.MarkedOffsets() },
-		func() { c.Position(Topic, 0); c.Positions(); c.Stats(); c.GroupMetadata() },
+		func() { c.Position(rctest.Topic, 0); c.Positions(); c.Stats(); c.GroupMetadata() },
 		func() { c.UpdateFetchMaxBytes(1<<20, 1<<20) },
 	}
 }
@@ -263,10 +264,10 @@ func TestConcurrentCallsDuringRebalances(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			env := NewEnv(t, 1, 3, func() {})
+			env := rctest.NewEnv(t, 1, 3, func() {})
 			opts := append(opts, kgo.HeartbeatInterval(50*time.Millisecond), kgo.AutoCommitInterval(100*time.Millisecond), kgo.RebalanceTimeout(2*time.Second))
 			env.ProduceNumbers(3, 1, 20)
-			c := env.Consumer(InGroup(opts...)...)
+			c := env.Consumer(rctest.InGroup(opts...)...)
 			ctx, cancel := context.WithCancel(t.Context())
 			var busy sync.WaitGroup
 			for _, fn := range memberCalls(ctx, c) {
@@ -295,15 +296,15 @@ func TestConcurrentCallsDuringRebalances(t *testing.T) {
 // To a group leader without an assignment, a topic recreated with more
 // partitions looks like added partitions.
 func TestIdleGroupLeaderSeesNewPartitionsOnRebalance(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		var members []*Member
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		var members []*rctest.Member
 		for _, id := range []string{"z", "a"} { // z leads, a gets the only partition
-			members = append(members, env.Join(nil, kgo.ClientID(id), kgo.Balancers(kgo.RangeBalancer()), ManualCommit))
+			members = append(members, env.Join(nil, kgo.ClientID(id), kgo.Balancers(kgo.RangeBalancer()), rctest.ManualCommit))
 			env.Sleep(20 * time.Second)
 		}
-		require.Empty(t, Assignment(members[0].Consumer))
-		env.AddPartitions(Topic, 4)
+		require.Empty(t, rctest.Assignment(members[0].Consumer))
+		env.AddPartitions(rctest.Topic, 4)
 		members[1].ForceRebalance()
-		WaitForBalance(t, 4, members[0].Consumer, members[1].Consumer)
+		rctest.WaitForBalance(t, 4, members[0].Consumer, members[1].Consumer)
 	})
 }

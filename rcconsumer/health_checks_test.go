@@ -15,6 +15,7 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // healthFault is a reversible fault and the reason that Health must report for
@@ -25,61 +26,61 @@ type healthFault struct {
 	text    string // substring of the reason
 	unready bool
 	opts    []kgo.Opt
-	inject  func(*Env, *HealthConsumer)
-	repair  func(*Env, *HealthConsumer)
+	inject  func(*rctest.Env, *rctest.HealthConsumer)
+	repair  func(*rctest.Env, *rctest.HealthConsumer)
 }
 
 // injectFetchError returns a function that makes fetches of partition 0 fail
 // with err.
-func injectFetchError(err *kerr.Error) func(*Env, *HealthConsumer) {
-	return func(env *Env, _ *HealthConsumer) {
+func injectFetchError(err *kerr.Error) func(*rctest.Env, *rctest.HealthConsumer) {
+	return func(env *rctest.Env, _ *rctest.HealthConsumer) {
 		env.Update(func() {
-			env.Stubs[0].Handler = func(PartitionFetch) *kmsg.FetchResponseTopicPartition { return ErrorPartition(err) }
+			env.Stubs[0].Handler = func(rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition { return rctest.ErrorPartition(err) }
 		})
 	}
 }
 
-func clearFetchError(env *Env, _ *HealthConsumer) {
+func clearFetchError(env *rctest.Env, _ *rctest.HealthConsumer) {
 	env.Update(func() { env.Stubs[0].Handler = nil })
 }
 
 // persistentFault returns functions that install and remove f.
-func persistentFault(stub kfake.Fault) (begin, end func(*Env, *HealthConsumer)) {
+func persistentFault(stub kfake.Fault) (begin, end func(*rctest.Env, *rctest.HealthConsumer)) {
 	stub.Count = -1
 	var remove func()
-	return func(env *Env, _ *HealthConsumer) { remove = env.Fault(stub).Remove }, func(*Env, *HealthConsumer) { remove() }
+	return func(env *rctest.Env, _ *rctest.HealthConsumer) { remove = env.Fault(stub).Remove }, func(*rctest.Env, *rctest.HealthConsumer) { remove() }
 }
 
 var fetchFaults = []healthFault{
 	{
 		name: "all brokers unreachable", cause: rcconsumer.CauseUnreachable, text: "dial localhost:909", unready: true,
-		inject: func(_ *Env, hc *HealthConsumer) { hc.Link.Disconnect() }, repair: func(_ *Env, hc *HealthConsumer) { hc.Link.Restore() },
+		inject: func(_ *rctest.Env, hc *rctest.HealthConsumer) { hc.Link.Disconnect() }, repair: func(_ *rctest.Env, hc *rctest.HealthConsumer) { hc.Link.Restore() },
 	},
 	{
 		name: "one broker disconnects", cause: rcconsumer.CauseBroker, text: "broker 1 (connection closed immediately",
-		inject: func(env *Env, _ *HealthConsumer) { env.Update(func() { env.DisconnectFetch[1] = true }) },
-		repair: func(env *Env, _ *HealthConsumer) { env.Update(func() { env.DisconnectFetch[1] = false }) },
+		inject: func(env *rctest.Env, _ *rctest.HealthConsumer) { env.Update(func() { env.DisconnectFetch[1] = true }) },
+		repair: func(env *rctest.Env, _ *rctest.HealthConsumer) { env.Update(func() { env.DisconnectFetch[1] = false }) },
 	},
 	{
 		name: "one broker times out", cause: rcconsumer.CauseBroker, text: "broker 1 (timeout)",
-		inject: func(env *Env, _ *HealthConsumer) { env.Update(func() { env.HangFetch[1] = true }) },
-		repair: func(env *Env, _ *HealthConsumer) { env.Update(func() { env.HangFetch[1] = false }) },
+		inject: func(env *rctest.Env, _ *rctest.HealthConsumer) { env.Update(func() { env.HangFetch[1] = true }) },
+		repair: func(env *rctest.Env, _ *rctest.HealthConsumer) { env.Update(func() { env.HangFetch[1] = false }) },
 	},
 	{
 		name: "Metadata fails", cause: rcconsumer.CauseMetadata, text: "metadata refresh failed",
-		inject: func(env *Env, hc *HealthConsumer) {
+		inject: func(env *rctest.Env, hc *rctest.HealthConsumer) {
 			env.Locked(func() { env.DisconnectMetadata = true })
 			hc.AddConsumeTopics("new")
 		},
-		repair: func(env *Env, hc *HealthConsumer) {
+		repair: func(env *rctest.Env, hc *rctest.HealthConsumer) {
 			env.Locked(func() { env.DisconnectMetadata = false })
 			hc.PurgeTopicsFromConsuming("new")
 		},
 	},
 	{
 		name: "unknown topic", cause: rcconsumer.CauseTopic, text: "later (UNKNOWN_TOPIC_OR_PARTITION)",
-		inject: func(_ *Env, hc *HealthConsumer) { hc.AddConsumeTopics("later") },
-		repair: func(_ *Env, hc *HealthConsumer) { hc.PurgeTopicsFromConsuming("later") },
+		inject: func(_ *rctest.Env, hc *rctest.HealthConsumer) { hc.AddConsumeTopics("later") },
+		repair: func(_ *rctest.Env, hc *rctest.HealthConsumer) { hc.PurgeTopicsFromConsuming("later") },
 	},
 	{
 		name: "unknown leader", cause: rcconsumer.CauseLeader, text: "t/0 (NOT_LEADER_FOR_PARTITION)",
@@ -100,17 +101,19 @@ var fetchFaults = []healthFault{
 	{
 		name: "an open transaction", cause: rcconsumer.CauseBlocked, text: "t/0 (last stable offset 5, high watermark 8)",
 		opts: []kgo.Opt{rcconsumer.BlockedAfter(20 * time.Second)},
-		inject: func(env *Env, _ *HealthConsumer) {
+		inject: func(env *rctest.Env, _ *rctest.HealthConsumer) {
 			env.Update(func() {
 				f := env.Stubs[0]
 				f.Log, f.HW = append(f.Log, batchtest.Data(f.HW, f.HW+2)), f.HW+3
 			})
 		},
-		repair: func(env *Env, _ *HealthConsumer) { env.Update(func() { env.Stubs[0].LSO = env.Stubs[0].HW }) },
+		repair: func(env *rctest.Env, _ *rctest.HealthConsumer) {
+			env.Update(func() { env.Stubs[0].LSO = env.Stubs[0].HW })
+		},
 	},
 	{
 		name: "ListOffsets fails", cause: rcconsumer.CauseListOffsets, text: "t/2 (UNKNOWN_SERVER_ERROR)",
-		inject: func(env *Env, hc *HealthConsumer) {
+		inject: func(env *rctest.Env, hc *rctest.HealthConsumer) {
 			env.Locked(func() {
 				env.EditListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 					for i := range resp.Topics {
@@ -120,22 +123,22 @@ var fetchFaults = []healthFault{
 					}
 				}
 			})
-			third := map[string]map[int32]kgo.Offset{Topic: {2: kgo.NewOffset().AtEnd()}}
-			hc.RemoveConsumePartitions(map[string][]int32{Topic: {2}})
+			third := map[string]map[int32]kgo.Offset{rctest.Topic: {2: kgo.NewOffset().AtEnd()}}
+			hc.RemoveConsumePartitions(map[string][]int32{rctest.Topic: {2}})
 			hc.AddConsumePartitions(third)
 		},
-		repair: func(env *Env, _ *HealthConsumer) { env.Locked(func() { env.EditListOffsets = nil }) },
+		repair: func(env *rctest.Env, _ *rctest.HealthConsumer) { env.Locked(func() { env.EditListOffsets = nil }) },
 	},
 	{
 		name: "out of range without a reset policy", cause: rcconsumer.CauseStopped, text: "t/0 (OFFSET_OUT_OF_RANGE)",
 		opts:   []kgo.Opt{kgo.ConsumeResetOffset(kgo.NoResetOffset())},
-		inject: func(_ *Env, hc *HealthConsumer) { Seek(hc.Consumer, 99) },
-		repair: func(_ *Env, hc *HealthConsumer) { Seek(hc.Consumer, 5) },
+		inject: func(_ *rctest.Env, hc *rctest.HealthConsumer) { rctest.Seek(hc.Consumer, 99) },
+		repair: func(_ *rctest.Env, hc *rctest.HealthConsumer) { rctest.Seek(hc.Consumer, 5) },
 	},
 	{
 		name: "the application is not polling", cause: rcconsumer.CauseNotPolled, text: "buffered records are not being polled: t/0",
-		inject: func(_ *Env, hc *HealthConsumer) { hc.StopPolling(); Seek(hc.Consumer, 0) },
-		repair: func(_ *Env, hc *HealthConsumer) { hc.StartPolling() },
+		inject: func(_ *rctest.Env, hc *rctest.HealthConsumer) { hc.StopPolling(); rctest.Seek(hc.Consumer, 0) },
+		repair: func(_ *rctest.Env, hc *rctest.HealthConsumer) { hc.StartPolling() },
 	},
 }
 
@@ -145,11 +148,11 @@ func TestHealthReportsFaultsWithAge(t *testing.T) {
 	t.Parallel()
 	for _, fault := range fetchFaults {
 		t.Run(fault.name, func(t *testing.T) {
-			WithEnv(t, 2, 3, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 2, 3, func(t *testing.T, env *rctest.Env) {
 				for p := range int32(3) {
 					env.Stub(p, batchtest.Data(0, 4))
 				}
-				starts := map[string]map[int32]kgo.Offset{Topic: {0: offset5, 1: offset5, 2: offset5}}
+				starts := map[string]map[int32]kgo.Offset{rctest.Topic: {0: offset5, 1: offset5, 2: offset5}}
 				testFaultAndRecovery(t, env, fault, env.NewHealthConsumer(append(fault.opts, kgo.ConsumePartitions(starts))...))
 			})
 		})
@@ -158,7 +161,7 @@ func TestHealthReportsFaultsWithAge(t *testing.T) {
 
 var offset5 = kgo.NewOffset().At(5)
 
-func testFaultAndRecovery(t *testing.T, env *Env, fault healthFault, hc *HealthConsumer) {
+func testFaultAndRecovery(t *testing.T, env *rctest.Env, fault healthFault, hc *rctest.HealthConsumer) {
 	t.Helper()
 	hc.WaitHealthy(t)
 	began := time.Now()
@@ -205,18 +208,18 @@ func TestHealthReportsUnreadableBatch(t *testing.T) {
 		log   []batchtest.Entry
 		opts  []kgo.Opt
 	}{
-		{"corrupt", unreadable, "t/0 (batch at offset 10 is corrupt or unsupported)", LogWithMiddleBatch(batchtest.Data(10, 19).Flip(-3)), nil},
-		{"undecodable", unreadable, "t/0 (batch at offset 10 is corrupt or unsupported)", LogWithMiddleBatch(UndecodableBatch()), nil},
+		{"corrupt", unreadable, "t/0 (batch at offset 10 is corrupt or unsupported)", rctest.LogWithMiddleBatch(batchtest.Data(10, 19).Flip(-3)), nil},
+		{"undecodable", unreadable, "t/0 (batch at offset 10 is corrupt or unsupported)", rctest.LogWithMiddleBatch(rctest.UndecodableBatch()), nil},
 		{
 			"too large", stopped, "t/0 (batch at offset 10 is too large)",
-			LogWithMiddleBatch(batchtest.Data(10, 19).Size(1000).Codec(batchtest.Gzip)),
+			rctest.LogWithMiddleBatch(batchtest.Data(10, 19).Size(1000).Codec(batchtest.Gzip)),
 			[]kgo.Opt{kgo.MaxDecompressBatchBytes(5000)},
 		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				stub := env.Stub(0, test.log...)
-				hc := env.NewHealthConsumer(append(test.opts, StartAt(0))...)
+				hc := env.NewHealthConsumer(append(test.opts, rctest.StartAt(0))...)
 				h, first := hc.WaitForCause(t, test.cause)
 				require.Contains(t, first.Text, test.text)
 				require.True(t, h.Ready && h.Live)
@@ -225,10 +228,10 @@ func TestHealthReportsUnreadableBatch(t *testing.T) {
 					_, r := hc.WaitForCause(t, test.cause)
 					require.Equal(t, first.Since, r.Since, "refetching the batch must not reset the age of the failure")
 				}
-				Seek(hc.Consumer, 20)
+				rctest.Seek(hc.Consumer, 20)
 				hc.WaitHealthy(t)
 				env.Update(func() { stub.Log = batchtest.Log{batchtest.Data(0, 29)} })
-				Seek(hc.Consumer, 0)
+				rctest.Seek(hc.Consumer, 0)
 				for range 1000 {
 					require.Empty(t, hc.Health().Reasons, "the failure must not reappear after a seek")
 					time.Sleep(time.Millisecond)
@@ -240,47 +243,47 @@ func TestHealthReportsUnreadableBatch(t *testing.T) {
 
 func TestHealthReportsAnomalyStop(t *testing.T) {
 	test := anomalyCases()[0]
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, test.log...)
 		stub.Aborted, stub.MaxBatches = test.aborted, test.maxBatches
-		hc := env.NewHealthConsumer(StartAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
+		hc := env.NewHealthConsumer(rctest.StartAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
 		_, r := hc.WaitForCause(t, rcconsumer.CauseStopped)
 		require.Contains(t, r.Text, "aborted transaction anomaly")
-		Seek(hc.Consumer, 5)
+		rctest.Seek(hc.Consumer, 5)
 		hc.WaitHealthy(t)
 	})
 }
 
 func TestHealthReportsRecreatedTopicWithoutReset(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		hc := env.NewHealthConsumer(kgo.ConsumeTopics(Topic), kgo.ConsumeResetOffset(kgo.NoResetOffset()), kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()))
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		hc := env.NewHealthConsumer(kgo.ConsumeTopics(rctest.Topic), kgo.ConsumeResetOffset(kgo.NoResetOffset()), kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()))
 		hc.WaitHealthy(t)
-		require.NoError(t, env.DeleteTopic(Topic))
-		require.NoError(t, env.CreateTopic(Topic, 1, nil))
+		require.NoError(t, env.DeleteTopic(rctest.Topic))
+		require.NoError(t, env.CreateTopic(rctest.Topic, 1, nil))
 		hc.WaitForCause(t, rcconsumer.CauseStopped, "t/0 (UNKNOWN_TOPIC_ID)")
-		Seek(hc.Consumer, 0)
+		rctest.Seek(hc.Consumer, 0)
 		hc.WaitHealthy(t)
 	})
 }
 
 func TestHealthReportsMissingCommittedOffset(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		env.Produce(Topic, 0, Values(3)...)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, rctest.Values(3)...)
 		committed := kgo.ConsumeStartOffset(kgo.NewOffset().AtCommitted())
-		for _, opts := range [][]kgo.Opt{{StartFrom(kgo.NewOffset().AtCommitted())}, InGroup(committed)} {
+		for _, opts := range [][]kgo.Opt{{rctest.StartFrom(kgo.NewOffset().AtCommitted())}, rctest.InGroup(committed)} {
 			hc := env.NewHealthConsumer(opts...)
 			hc.WaitForCause(t, rcconsumer.CauseStopped, "t/0 (partition has no prior committed offset)")
-			Seek(hc.Consumer, 1)
+			rctest.Seek(hc.Consumer, 1)
 			hc.WaitHealthy(t)
 		}
 	})
 }
 
 func TestHealthReportsValidationFailure(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 4))
 		env.FailEpochQueries(kerr.KafkaStorageError, 5)
-		hc := env.NewHealthConsumer(AtEpoch(0, 0))
+		hc := env.NewHealthConsumer(rctest.AtEpoch(0, 0))
 		hc.WaitForCause(t, rcconsumer.CauseListOffsets, "t/0 (KAFKA_STORAGE_ERROR)")
 		hc.WaitHealthy(t)
 	})
@@ -291,23 +294,25 @@ func TestHealthReportsInvalidResponses(t *testing.T) {
 	for name, test := range map[string]struct {
 		cause  rcconsumer.Cause
 		text   string
-		script func(PartitionFetch) *kmsg.FetchResponseTopicPartition
+		script func(rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition
 	}{
 		"batches below the fetch offset": {
 			rcconsumer.CauseUnreadable, "t/0 (no complete batch at offset 5)",
-			func(PartitionFetch) *kmsg.FetchResponseTopicPartition {
+			func(rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 				return batchtest.Log{batchtest.Data(0, 4)}.Partition(nil)
 			},
 		},
 		"spurious OFFSET_OUT_OF_RANGE": {
 			rcconsumer.CauseFetch, "t/0 (OFFSET_OUT_OF_RANGE)",
-			func(PartitionFetch) *kmsg.FetchResponseTopicPartition { return ErrorPartition(kerr.OffsetOutOfRange) },
+			func(rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
+				return rctest.ErrorPartition(kerr.OffsetOutOfRange)
+			},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				stub := env.Stub(0, batchtest.Data(0, 4))
-				hc := env.NewHealthConsumer(StartAt(5))
+				hc := env.NewHealthConsumer(rctest.StartAt(5))
 				hc.WaitHealthy(t)
 				env.Update(func() { stub.Handler = test.script })
 				_, first := hc.WaitForCause(t, test.cause, test.text)
@@ -323,15 +328,15 @@ func TestHealthReportsInvalidResponses(t *testing.T) {
 
 // A response with records clears a failure, just as an empty response does.
 func TestFetchedRecordsClearFetchFailure(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0)
-		hc := env.NewHealthConsumer(StartAt(0))
+		hc := env.NewHealthConsumer(rctest.StartAt(0))
 		hc.WaitHealthy(t)
 		injectFetchError(kerr.KafkaStorageError)(env, hc)
 		hc.WaitForCause(t, rcconsumer.CauseFetch)
 		env.Update(func() {
 			env.FetchDelay = 100 * time.Millisecond
-			stub.Handler = func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+			stub.Handler = func(pf rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 				return batchtest.Log{batchtest.Data(pf.Offset, pf.Offset)}.Partition(nil)
 			}
 		})
@@ -340,7 +345,7 @@ func TestFetchedRecordsClearFetchFailure(t *testing.T) {
 }
 
 func TestSeekClearsListOffsetsFailure(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 4))
 		failListOffsets := func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 			for i := range resp.Topics {
@@ -350,15 +355,15 @@ func TestSeekClearsListOffsetsFailure(t *testing.T) {
 			}
 		}
 		env.Locked(func() { env.EditListOffsets = failListOffsets })
-		hc := env.NewHealthConsumer(StartFrom(kgo.NewOffset().AtEnd()))
+		hc := env.NewHealthConsumer(rctest.StartFrom(kgo.NewOffset().AtEnd()))
 		hc.WaitForCause(t, rcconsumer.CauseListOffsets, "t/0 (UNKNOWN_SERVER_ERROR)")
-		Seek(hc.Consumer, 0)
+		rctest.Seek(hc.Consumer, 0)
 		hc.WaitHealthy(t)
 
 		env.FailEpochQueries(kerr.KafkaStorageError, 1000)
-		hc.SetOffsets(map[string]map[int32]kgo.EpochOffset{Topic: {0: {Epoch: 1, Offset: 5}}})
+		hc.SetOffsets(map[string]map[int32]kgo.EpochOffset{rctest.Topic: {0: {Epoch: 1, Offset: 5}}})
 		hc.WaitForCause(t, rcconsumer.CauseListOffsets, "t/0 (KAFKA_STORAGE_ERROR)")
-		Seek(hc.Consumer, 5)
+		rctest.Seek(hc.Consumer, 5)
 		hc.WaitHealthy(t)
 	})
 }
@@ -366,9 +371,9 @@ func TestSeekClearsListOffsetsFailure(t *testing.T) {
 // A slow loop over Records is healthy, no matter how rarely Health is called.
 func TestSlowRecordsLoopIsHealthy(t *testing.T) {
 	kafkatest.LocalTier(t, "fetches for 40 minutes of virtual time")
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 99))
-		c := env.Consumer(StartAt(0))
+		c := env.Consumer(rctest.StartAt(0))
 		n := 0
 		for _, err := range c.Records(t.Context()) {
 			require.NoError(t, err)
@@ -383,7 +388,7 @@ func TestSlowRecordsLoopIsHealthy(t *testing.T) {
 		left := time.Now()
 		time.Sleep(10 * time.Minute)
 		h := c.Health()
-		r, ok := FindReason(h, rcconsumer.CauseNotPolled)
+		r, ok := rctest.FindReason(h, rcconsumer.CauseNotPolled)
 		require.True(t, ok, "%q", h.Reasons)
 		require.WithinDuration(t, left, r.Since, 31*time.Second, "activity is sampled every 10 s, and the last record took 20 s")
 	})
@@ -391,18 +396,18 @@ func TestSlowRecordsLoopIsHealthy(t *testing.T) {
 
 // If records arrive after the last poll, the age is measured from their arrival.
 func TestNotPolledAgeStartsWhenRecordsArrive(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0)
-		c := env.Consumer(StartAt(0))
-		time.Sleep(LongIdle)
+		c := env.Consumer(rctest.StartAt(0))
+		time.Sleep(rctest.LongIdle)
 		env.Update(func() { stub.Log, stub.LSO, stub.HW = append(stub.Log, batchtest.Data(0, 4)), 5, 5 })
 		time.Sleep(50 * time.Second)
 		require.Empty(t, c.Health().Reasons)
 		time.Sleep(20 * time.Second)
-		r, ok := FindReason(c.Health(), rcconsumer.CauseNotPolled)
+		r, ok := rctest.FindReason(c.Health(), rcconsumer.CauseNotPolled)
 		require.True(t, ok)
 		require.InDelta(t, 70*time.Second, r.Age, float64(time.Second))
-		ReadOffsets(t, c, 5)
+		rctest.ReadOffsets(t, c, 5)
 		require.Empty(t, c.Health().Reasons)
 	})
 }
@@ -410,9 +415,9 @@ func TestNotPolledAgeStartsWhenRecordsArrive(t *testing.T) {
 // Overlapping transactions keep the LSO below the high watermark, but no record
 // waits long.
 func TestAdvancingLSOIsNotBlocked(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(0, 4))
-		hc := env.NewHealthConsumer(kgo.ConsumeTopics(Topic))
+		hc := env.NewHealthConsumer(kgo.ConsumeTopics(rctest.Topic))
 		hc.WaitHealthy(t)
 		for range 30 {
 			env.Update(func() {
@@ -425,18 +430,18 @@ func TestAdvancingLSOIsNotBlocked(t *testing.T) {
 	})
 }
 
-func manualCommitConsumer(env *Env) *HealthConsumer {
-	return env.NewHealthConsumer(InGroup(kgo.DisableAutoCommit(), kgo.AutoCommitInterval(time.Hour))...)
+func manualCommitConsumer(env *rctest.Env) *rctest.HealthConsumer {
+	return env.NewHealthConsumer(rctest.InGroup(kgo.DisableAutoCommit(), kgo.AutoCommitInterval(time.Hour))...)
 }
 
-func commitNow(hc *HealthConsumer) { _ = hc.CommitUncommittedOffsets(context.Background()) }
+func commitNow(hc *rctest.HealthConsumer) { _ = hc.CommitUncommittedOffsets(context.Background()) }
 
 // Any successful commit, manual or automatic, clears the failure.
 func TestSuccessfulCommitClearsCommitFailure(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		hc := manualCommitConsumer(env)
-		env.Produce(Topic, 0, "x")
-		Eventually(t, "a record", func() bool { return Position(hc.Consumer).Next == 1 })
+		env.Produce(rctest.Topic, 0, "x")
+		rctest.Eventually(t, "a record", func() bool { return rctest.Position(hc.Consumer).Next == 1 })
 		rejected := env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.OffsetMetadataTooLarge, Count: -1})
 		commitNow(hc)
 		_, first := hc.WaitForCause(t, rcconsumer.CauseCommit)
@@ -452,13 +457,13 @@ func TestSuccessfulCommitClearsCommitFailure(t *testing.T) {
 
 // A commit failure is irrelevant once the member no longer owns the partition.
 func TestUnassignmentClearsCommitFailure(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		hc := env.NewHealthConsumer(InGroup(kgo.AutoCommitInterval(time.Second), kgo.Balancers(kgo.RangeBalancer()))...)
-		env.Produce(Topic, 0, "x")
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		hc := env.NewHealthConsumer(rctest.InGroup(kgo.AutoCommitInterval(time.Second), kgo.Balancers(kgo.RangeBalancer()))...)
+		env.Produce(rctest.Topic, 0, "x")
 		rejected := env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.OffsetMetadataTooLarge, Count: -1})
 		hc.WaitForCause(t, rcconsumer.CauseCommit)
-		hc.PurgeTopicsFromConsuming(Topic)
-		Eventually(t, "an empty assignment", func() bool { return len(Assignment(hc.Consumer)) == 0 })
+		hc.PurgeTopicsFromConsuming(rctest.Topic)
+		rctest.Eventually(t, "an empty assignment", func() bool { return len(rctest.Assignment(hc.Consumer)) == 0 })
 		hc.WaitHealthy(t)
 		rejected.Remove()
 	})
@@ -467,7 +472,7 @@ func TestUnassignmentClearsCommitFailure(t *testing.T) {
 // An idle client sends no request that could clear a failure, so the failure
 // expires.
 func TestIdleClientFailureExpires(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		link := env.NewLink()
 		c := env.Consumer(link.Option())
 		require.NoError(t, c.Ping(t.Context()))
@@ -485,8 +490,8 @@ func TestIdleClientFailureExpires(t *testing.T) {
 }
 
 func TestPartitionMissingFromFetchResponsesIsReported(t *testing.T) {
-	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0) // the response omits partitions without a stub
-		env.NewHealthConsumer(FirstPartitions(2)).WaitForCause(t, rcconsumer.CauseFetch, "t/1")
+		env.NewHealthConsumer(rctest.FirstPartitions(2)).WaitForCause(t, rcconsumer.CauseFetch, "t/1")
 	})
 }

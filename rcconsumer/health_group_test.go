@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // requestFault returns a healthFault that fails requests as f specifies.
@@ -27,9 +28,9 @@ func requestFault(name string, cause rcconsumer.Cause, text string, f kfake.Faul
 // offset to commit.
 func (fault healthFault) thenProduce() healthFault {
 	begin := fault.inject
-	fault.inject = func(env *Env, hc *HealthConsumer) {
+	fault.inject = func(env *rctest.Env, hc *rctest.HealthConsumer) {
 		begin(env, hc)
-		env.Produce(Topic, 0, "x")
+		env.Produce(rctest.Topic, 0, "x")
 	}
 	return fault
 }
@@ -37,7 +38,7 @@ func (fault healthFault) thenProduce() healthFault {
 // thenRejoin also fences the member on injection, so that it must rejoin.
 func (fault healthFault) thenRejoin() healthFault {
 	begin := fault.inject
-	fault.inject = func(env *Env, hc *HealthConsumer) {
+	fault.inject = func(env *rctest.Env, hc *rctest.HealthConsumer) {
 		begin(env, hc)
 		env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat, kmsg.ConsumerGroupHeartbeat}, Err: kerr.UnknownMemberID, TopLevel: true, Count: 1})
 	}
@@ -63,12 +64,12 @@ func groupFaults() []healthFault {
 
 func TestHealthReportsGroupFaults(t *testing.T) {
 	t.Parallel()
-	for name, opts := range map[string][]kgo.Opt{"classic": BalancerOpts["range"], "KIP-848": BalancerOpts["KIP-848"]} {
+	for name, opts := range map[string][]kgo.Opt{"classic": rctest.BalancerOpts["range"], "KIP-848": rctest.BalancerOpts["KIP-848"]} {
 		for _, fault := range groupFaults() {
 			t.Run(fmt.Sprintf("%s, %s", name, fault.name), func(t *testing.T) {
-				WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
-					hc := env.NewHealthConsumer(InGroup(append(opts, kgo.AutoCommitInterval(time.Second))...)...)
-					Eventually(t, "partitions", func() bool { return len(Assignment(hc.Consumer)) == 2 })
+				rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+					hc := env.NewHealthConsumer(rctest.InGroup(append(opts, kgo.AutoCommitInterval(time.Second))...)...)
+					rctest.Eventually(t, "partitions", func() bool { return len(rctest.Assignment(hc.Consumer)) == 2 })
 					testFaultAndRecovery(t, env, fault, hc)
 				})
 			})
@@ -79,9 +80,9 @@ func TestHealthReportsGroupFaults(t *testing.T) {
 // kgo does not report an unresponsive coordinator until its retries are
 // exhausted.
 func TestHealthReportsUnresponsiveCoordinator(t *testing.T) {
-	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
-		hc := env.NewHealthConsumer(InGroup(opts...)...)
-		Eventually(t, "a partition", func() bool { return len(Assignment(hc.Consumer)) == 1 })
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		hc := env.NewHealthConsumer(rctest.InGroup(opts...)...)
+		rctest.Eventually(t, "a partition", func() bool { return len(rctest.Assignment(hc.Consumer)) == 1 })
 		hc.WaitHealthy(t)
 		began := time.Now()
 		hang := true
@@ -108,29 +109,29 @@ func TestHealthReportsUnresponsiveCoordinator(t *testing.T) {
 }
 
 func heartbeatKey(opts []kgo.Opt) kmsg.Key {
-	if len(opts) == 1 && fmt.Sprintf("%p", opts[0]) == fmt.Sprintf("%p", BalancerOpts["KIP-848"][0]) {
+	if len(opts) == 1 && fmt.Sprintf("%p", opts[0]) == fmt.Sprintf("%p", rctest.BalancerOpts["KIP-848"][0]) {
 		return kmsg.ConsumerGroupHeartbeat
 	}
 	return kmsg.Heartbeat
 }
 
 func TestMemberWithEmptyAssignmentIsHealthy(t *testing.T) {
-	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
-		first, second := env.NewHealthConsumer(InGroup(opts...)...), env.NewHealthConsumer(InGroup(opts...)...)
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		first, second := env.NewHealthConsumer(rctest.InGroup(opts...)...), env.NewHealthConsumer(rctest.InGroup(opts...)...)
 		require.False(t, second.Health().Ready)
 		first.WaitHealthy(t)
 		second.WaitHealthy(t)
-		time.Sleep(LongIdle)
+		time.Sleep(rctest.LongIdle)
 		first.WaitHealthy(t)
 		second.WaitHealthy(t)
-		require.Len(t, append(Assignment(first.Consumer), Assignment(second.Consumer)...), 1)
+		require.Len(t, append(rctest.Assignment(first.Consumer), rctest.Assignment(second.Consumer)...), 1)
 	}, "range", "KIP-848")
 }
 
 func TestMemberIsNotReadyBeforeJoin(t *testing.T) {
-	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		reject := env.Fault(kfake.Fault{Keys: membershipKeys, Err: kerr.GroupAuthorizationFailed, TopLevel: true, Count: -1})
-		hc := env.NewHealthConsumer(InGroup(opts...)...)
+		hc := env.NewHealthConsumer(rctest.InGroup(opts...)...)
 		hc.WaitForCause(t, rcconsumer.CauseMissingRight)
 		for range 10 {
 			h, _ := hc.WaitForCause(t, rcconsumer.CauseStarting)
@@ -148,17 +149,17 @@ func TestMemberIsNotReadyBeforeJoin(t *testing.T) {
 // The transactional producer also sends FindCoordinator, which must not be
 // mistaken for a pending join.
 func TestTransactionalMemberWithoutTopicsIsReady(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		hc := env.NewHealthConsumer(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("later"), kgo.TransactionalID("x"))
 		require.NoError(t, hc.BeginTransaction())
-		require.NoError(t, hc.ProduceSync(t.Context(), &kgo.Record{Topic: Topic}).FirstErr())
+		require.NoError(t, hc.ProduceSync(t.Context(), &kgo.Record{Topic: rctest.Topic}).FirstErr())
 		require.NoError(t, hc.EndTransaction(t.Context(), kgo.TryCommit))
-		Eventually(t, "the member to be ready without joining", func() bool { return hc.Health().Ready })
-		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseTopic}, Causes(hc.Health()))
-		hc.AddConsumeTopics(Topic)
+		rctest.Eventually(t, "the member to be ready without joining", func() bool { return hc.Health().Ready })
+		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseTopic}, rctest.Causes(hc.Health()))
+		hc.AddConsumeTopics(rctest.Topic)
 		hc.PurgeTopicsFromConsuming("later")
 		hc.WaitHealthy(t)
-		require.Equal(t, []string{"t/0"}, Assignment(hc.Consumer))
+		require.Equal(t, []string{"t/0"}, rctest.Assignment(hc.Consumer))
 
 		hc = env.NewHealthConsumer(kgo.ConsumerGroup("h"), kgo.ConsumeRegex(), kgo.ConsumeTopics("^later"), kgo.TransactionalID("y"), kgo.MetadataMaxAge(10*time.Second))
 		_, _, err := hc.ProducerID(t.Context())
@@ -167,7 +168,7 @@ func TestTransactionalMemberWithoutTopicsIsReady(t *testing.T) {
 		time.Sleep(time.Minute)
 		hc.WaitHealthy(t)
 		require.NoError(t, env.CreateTopic("later", 1, nil))
-		Eventually(t, "the topic", func() bool { return len(Assignment(hc.Consumer)) == 1 })
+		rctest.Eventually(t, "the topic", func() bool { return len(rctest.Assignment(hc.Consumer)) == 1 })
 		hc.WaitHealthy(t)
 	})
 }
@@ -175,14 +176,14 @@ func TestTransactionalMemberWithoutTopicsIsReady(t *testing.T) {
 func TestMemberWithoutCoordinatorIsNotReady(t *testing.T) {
 	pattern := []kgo.Opt{kgo.ConsumerGroup("g"), kgo.ConsumeRegex(), kgo.ConsumeTopics("^t$")}
 	for name, opts := range map[string][]kgo.Opt{
-		"classic": InGroup(), "KIP-848": InGroup(BalancerOpts["KIP-848"]...), "pattern": pattern, "pattern, KIP-848": append(pattern, BalancerOpts["KIP-848"]...),
+		"classic": rctest.InGroup(), "KIP-848": rctest.InGroup(rctest.BalancerOpts["KIP-848"]...), "pattern": pattern, "pattern, KIP-848": append(pattern, rctest.BalancerOpts["KIP-848"]...),
 	} {
 		t.Run(name, func(t *testing.T) { testNotReadyWithoutCoordinator(t, opts) })
 	}
 }
 
 func testNotReadyWithoutCoordinator(t *testing.T, opts []kgo.Opt) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		reject := true
 		env.ControlKey(int16(kmsg.FindCoordinator), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
 			env.KeepControl()
@@ -205,23 +206,23 @@ func testNotReadyWithoutCoordinator(t *testing.T, opts []kgo.Opt) {
 }
 
 func TestHealthAfterLeaveGroup(t *testing.T) {
-	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
-		hc := env.NewHealthConsumer(InGroup(opts...)...)
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		hc := env.NewHealthConsumer(rctest.InGroup(opts...)...)
 		hc.WaitHealthy(t)
 		hc.LeaveGroup()
-		Eventually(t, "the member to leave the group", func() bool { return !hc.Health().Live })
+		rctest.Eventually(t, "the member to leave the group", func() bool { return !hc.Health().Live })
 		h := hc.Health()
 		require.False(t, h.Ready)
-		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseLeftGroup}, Causes(h))
+		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseLeftGroup}, rctest.Causes(h))
 	}, "range", "KIP-848")
 }
 
 // A member that exceeds MaxPollInterval recovers at its next poll, unless it
 // subscribes by regex.
 func TestHealthReportsMaxPollInterval(t *testing.T) {
-	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
-		hc := env.NewHealthConsumer(InGroup(append(opts, rcconsumer.MaxPollInterval(30*time.Second))...)...)
-		Eventually(t, "a partition", func() bool { return len(Assignment(hc.Consumer)) == 1 })
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		hc := env.NewHealthConsumer(rctest.InGroup(append(opts, rcconsumer.MaxPollInterval(30*time.Second))...)...)
+		rctest.Eventually(t, "a partition", func() bool { return len(rctest.Assignment(hc.Consumer)) == 1 })
 		hc.WaitHealthy(t)
 		hc.StopPolling()
 		stopped := time.Now()
@@ -230,30 +231,30 @@ func TestHealthReportsMaxPollInterval(t *testing.T) {
 		require.True(t, h.Live)
 		require.WithinDuration(t, stopped, r.Since, time.Second)
 		require.Contains(t, r.Text, "MaxPollInterval exceeded: group g (no poll for 30s)")
-		time.Sleep(LongIdle)
+		time.Sleep(rctest.LongIdle)
 		require.Equal(t, time.Since(r.Since), hc.Health().Details[0].Age)
 		hc.StartPolling()
 		hc.WaitHealthy(t)
 
 		regexMember := env.NewHealthConsumer(append(opts, kgo.ConsumerGroup("r"), kgo.ConsumeRegex(), kgo.ConsumeTopics("^t$"), rcconsumer.MaxPollInterval(30*time.Second))...)
-		Eventually(t, "a partition", func() bool { return len(Assignment(regexMember.Consumer)) == 1 })
+		rctest.Eventually(t, "a partition", func() bool { return len(rctest.Assignment(regexMember.Consumer)) == 1 })
 		regexMember.StopPolling()
 		h, r = regexMember.WaitForCause(t, rcconsumer.CauseLeftGroup)
 		require.Contains(t, r.Text, "the member has left its group: group r (no poll for 30s)")
 		require.False(t, h.Ready)
-		Eventually(t, "the member to leave the group", func() bool { return !regexMember.Health().Live })
+		rctest.Eventually(t, "the member to leave the group", func() bool { return !regexMember.Health().Live })
 		regexMember.StartPolling()
-		time.Sleep(LongIdle)
+		time.Sleep(rctest.LongIdle)
 		require.False(t, regexMember.Health().Ready || regexMember.Health().Live)
 	}, "range", "KIP-848")
 }
 
 // Time spent in application callbacks is not a group failure.
 func TestHealthIgnoresSlowCallbacks(t *testing.T) {
-	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		calls := 0
 		slowCallback := func() { calls++; time.Sleep(30 * time.Second) }
-		hc := env.NewHealthConsumer(InGroup(append(opts,
+		hc := env.NewHealthConsumer(rctest.InGroup(append(opts,
 			rcconsumer.OnPartitionsAssigned(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { slowCallback() }),
 			rcconsumer.OnOffsetsFetched(func(context.Context, *rcconsumer.Consumer, *kmsg.OffsetFetchResponse) error {
 				slowCallback()
@@ -269,29 +270,29 @@ func TestHealthIgnoresSlowCallbacks(t *testing.T) {
 			require.Empty(t, hc.Health().Reasons)
 		}
 		require.Equal(t, 3, calls)
-		require.Equal(t, []string{"t/0"}, Assignment(hc.Consumer))
+		require.Equal(t, []string{"t/0"}, rctest.Assignment(hc.Consumer))
 	}, "range", "KIP-848")
 }
 
 // Health reports a partition whose OffsetFetch failed, but not one that
 // AdjustFetchOffsetsFn removed.
 func TestHealthOfPartitionWithoutStartOffset(t *testing.T) {
-	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		leaveOut := func(_ context.Context, m map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
-			delete(m[Topic], 1)
+			delete(m[rctest.Topic], 1)
 			return m, nil
 		}
-		hc := env.NewHealthConsumer(InGroup(kgo.AdjustFetchOffsetsFn(leaveOut))...)
-		Eventually(t, "partitions", func() bool { return len(Assignment(hc.Consumer)) == 2 })
+		hc := env.NewHealthConsumer(rctest.InGroup(kgo.AdjustFetchOffsetsFn(leaveOut))...)
+		rctest.Eventually(t, "partitions", func() bool { return len(rctest.Assignment(hc.Consumer)) == 2 })
 		hc.WaitHealthy(t)
 		hc.Close()
 
 		env.FailOffsetFetch(kerr.TopicAuthorizationFailed, -1, 0)
-		hc = env.NewHealthConsumer(InGroup()...)
+		hc = env.NewHealthConsumer(rctest.InGroup()...)
 		h, r := hc.WaitForCause(t, rcconsumer.CauseStopped)
 		require.True(t, h.Ready)
 		require.Contains(t, r.Text, "t/0 (OffsetFetch failed for the partition)")
-		Seek(hc.Consumer, 0)
+		rctest.Seek(hc.Consumer, 0)
 		hc.WaitHealthy(t)
 	})
 }
@@ -299,13 +300,13 @@ func TestHealthOfPartitionWithoutStartOffset(t *testing.T) {
 // A member does not join until its topic exists. If the topic appears shortly
 // after startup, the member must not be ready before it joins.
 func TestMemberIsNotReadyBetweenMetadataAndJoin(t *testing.T) {
-	ForEachBalancer(t, 0, func(t *testing.T, env *Env, opts []kgo.Opt) {
-		hc := env.NewHealthConsumer(InGroup(append(opts, kgo.MetadataMinAge(100*time.Millisecond), kgo.MetadataMaxAge(time.Second))...)...)
+	rctest.ForEachBalancer(t, 0, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		hc := env.NewHealthConsumer(rctest.InGroup(append(opts, kgo.MetadataMinAge(100*time.Millisecond), kgo.MetadataMaxAge(time.Second))...)...)
 		for range 20 {
 			time.Sleep(100 * time.Millisecond)
 			require.False(t, hc.Health().Ready)
 		}
-		require.NoError(t, env.CreateTopic(Topic, 1, nil))
+		require.NoError(t, env.CreateTopic(rctest.Topic, 1, nil))
 		hc.WaitHealthy(t)
 		_, generation := hc.GroupMetadata()
 		require.Positive(t, generation)
@@ -315,17 +316,17 @@ func TestMemberIsNotReadyBetweenMetadataAndJoin(t *testing.T) {
 // Waiting for other members to rejoin must not be reported as an unresponsive
 // coordinator.
 func TestHealthIgnoresSlowRebalance(t *testing.T) {
-	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		eager := kgo.Balancers(kgo.RangeBalancer())
 		held := make(chan struct{})
-		slow := env.NewHealthConsumer(InGroup(eager, rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { <-held }))...)
+		slow := env.NewHealthConsumer(rctest.InGroup(eager, rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { <-held }))...)
 		defer func() { close(held) }()
 		slow.WaitHealthy(t)
-		second := env.NewHealthConsumer(InGroup(eager)...)
+		second := env.NewHealthConsumer(rctest.InGroup(eager)...)
 		time.Sleep(50 * time.Second)
 		held <- struct{}{}
 		second.WaitHealthy(t)
-		third := env.NewHealthConsumer(InGroup(eager)...)
+		third := env.NewHealthConsumer(rctest.InGroup(eager)...)
 		for range 50 {
 			time.Sleep(time.Second)
 			require.Empty(t, second.Health().Reasons)
@@ -338,10 +339,10 @@ func TestHealthIgnoresSlowRebalance(t *testing.T) {
 // A member that has lost its partitions contacts only its coordinator. If that
 // broker is down, every request fails although the cluster is up.
 func TestUnreachableCoordinatorIsNotClusterOutage(t *testing.T) {
-	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		_, _, err := env.AddNode(-1, 9093)
 		require.NoError(t, err)
-		hc := env.NewHealthConsumer(InGroup(opts...)...)
+		hc := env.NewHealthConsumer(rctest.InGroup(opts...)...)
 		hc.WaitHealthy(t)
 		hc.Link.Disconnect(env.ListenAddrs()[env.CoordinatorFor("g")])
 		for range 300 {
@@ -358,9 +359,9 @@ func TestUnreachableCoordinatorIsNotClusterOutage(t *testing.T) {
 
 // Even a short successful session clears earlier group failures.
 func TestGroupRecoveryResetsFailureAge(t *testing.T) {
-	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
-		hc := env.NewHealthConsumer(InGroup(opts...)...)
-		Eventually(t, "a partition", func() bool { return len(Assignment(hc.Consumer)) == 1 })
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		hc := env.NewHealthConsumer(rctest.InGroup(opts...)...)
+		rctest.Eventually(t, "a partition", func() bool { return len(rctest.Assignment(hc.Consumer)) == 1 })
 		for range 3 {
 			hc.WaitHealthy(t)
 			time.Sleep(20 * time.Second) // some heartbeats
@@ -376,11 +377,11 @@ func TestGroupRecoveryResetsFailureAge(t *testing.T) {
 // A killed member stays in the group until its session times out. Health must
 // explain why its replacement cannot join yet.
 func TestHealthReportsWaitForDeadMember(t *testing.T) {
-	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
-		killed := env.NewHealthConsumer(InGroup(opts...)...)
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		killed := env.NewHealthConsumer(rctest.InGroup(opts...)...)
 		killed.WaitHealthy(t)
 		killed.Link.Disconnect()
-		hc := env.NewHealthConsumer(InGroup(opts...)...)
+		hc := env.NewHealthConsumer(rctest.InGroup(opts...)...)
 		h, r := hc.WaitForCause(t, rcconsumer.CauseStarting, "the member has not joined group g yet: the coordinator is waiting for other members")
 		require.False(t, h.Ready)
 		require.GreaterOrEqual(t, r.Age, 3*time.Second)

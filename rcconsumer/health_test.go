@@ -17,23 +17,24 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestHealthOfIdleConsumer(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 4))
 		c := env.Consumer()
 		require.Equal(t, rcconsumer.Health{Ready: true, Live: true}, c.Health(), "a consumer without a subscription is healthy")
 		time.Sleep(10 * time.Minute)
 		require.Equal(t, rcconsumer.Health{Ready: true, Live: true}, c.Health())
 		c.AddConsumeTopics("missing")
-		Eventually(t, "Health to report a reason", func() bool { return len(c.Health().Reasons) == 1 })
+		rctest.Eventually(t, "Health to report a reason", func() bool { return len(c.Health().Reasons) == 1 })
 		c.PurgeTopicsFromConsuming("missing")
-		Eventually(t, "the reason to clear", func() bool { return len(c.Health().Reasons) == 0 })
-		c.AddConsumeTopics(Topic)
-		Eventually(t, "a partition", func() bool { return len(Assignment(c)) == 1 })
+		rctest.Eventually(t, "the reason to clear", func() bool { return len(c.Health().Reasons) == 0 })
+		c.AddConsumeTopics(rctest.Topic)
+		rctest.Eventually(t, "a partition", func() bool { return len(rctest.Assignment(c)) == 1 })
 		require.Equal(t, rcconsumer.Health{Ready: true, Live: true}, c.Health())
-		c.PauseFetchTopics(Topic)
+		c.PauseFetchTopics(rctest.Topic)
 		time.Sleep(10 * time.Minute)
 		require.Equal(t, rcconsumer.Health{Ready: true, Live: true}, c.Health(), "a paused consumer is healthy")
 	})
@@ -42,45 +43,45 @@ func TestHealthOfIdleConsumer(t *testing.T) {
 // The consumer is unready until a broker responds. It stays live, because a
 // restart would not help.
 func TestHealthWithUnreachableCluster(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0)
 		link := env.NewLink()
 		link.Disconnect()
-		c := env.Consumer(kgo.ConsumeTopics(Topic), link.Option())
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), link.Option())
 		h := c.Health()
 		require.False(t, h.Ready)
 		require.True(t, h.Live)
 		require.Contains(t, h.Reasons, "starting: no broker has responded yet; since 2000-01-01T00:00:00Z")
-		time.Sleep(LongIdle)
+		time.Sleep(rctest.LongIdle)
 		h = c.Health()
 		require.False(t, h.Ready)
 		require.True(t, h.Live, "an outage must not fail liveness")
 		require.Equal(t, []rcconsumer.Cause{
 			rcconsumer.CauseUnreachable, rcconsumer.CauseStarting, rcconsumer.CauseBroker, rcconsumer.CauseMetadata,
-		}, Causes(h))
-		require.InDelta(t, LongIdle, h.Details[0].Age, float64(time.Second))
+		}, rctest.Causes(h))
+		require.InDelta(t, rctest.LongIdle, h.Details[0].Age, float64(time.Second))
 		link.Restore()
-		Eventually(t, "a response", func() bool { h := c.Health(); return h.Ready && len(h.Reasons) == 0 })
+		rctest.Eventually(t, "a response", func() bool { h := c.Health(); return h.Ready && len(h.Reasons) == 0 })
 	})
 }
 
 func TestHealthAfterClose(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0)
-		c := env.Consumer(kgo.ConsumeTopics(Topic))
-		Eventually(t, "the first response", func() bool { return c.Health().Ready })
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic))
+		rctest.Eventually(t, "the first response", func() bool { return c.Health().Ready })
 		c.Close()
 		for range 2 {
 			h := c.Health()
 			require.False(t, h.Ready || h.Live)
-			require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseClosed}, Causes(h))
+			require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseClosed}, rctest.Causes(h))
 			time.Sleep(time.Minute)
 		}
 		require.Equal(t, 2*time.Minute, c.Health().Details[0].Age)
 
 		ctx, cancel := context.WithCancel(t.Context())
-		c = env.Consumer(kgo.ConsumeTopics(Topic), kgo.WithContext(ctx))
-		Eventually(t, "the first response", func() bool { return c.Health().Ready })
+		c = env.Consumer(kgo.ConsumeTopics(rctest.Topic), kgo.WithContext(ctx))
+		rctest.Eventually(t, "the first response", func() bool { return c.Health().Ready })
 		cancel()
 		time.Sleep(time.Minute)
 		h := c.Health()
@@ -92,18 +93,18 @@ func TestHealthAfterClose(t *testing.T) {
 
 // A slow Close must not fail the liveness probe, which would kill the process.
 func TestHealthWhileClosing(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0)
 		held := make(chan struct{})
-		hc := env.NewHealthConsumer(InGroup(rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { <-held }))...)
-		Eventually(t, "an assignment", func() bool { return len(Assignment(hc.Consumer)) == 1 })
+		hc := env.NewHealthConsumer(rctest.InGroup(rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { <-held }))...)
+		rctest.Eventually(t, "an assignment", func() bool { return len(rctest.Assignment(hc.Consumer)) == 1 })
 		closed := make(chan struct{})
 		go func() { defer close(closed); hc.Close() }()
 		time.Sleep(10 * time.Second)
 		h := hc.Health()
 		require.False(t, h.Ready)
 		require.True(t, h.Live)
-		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseClosed}, Causes(h))
+		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseClosed}, rctest.Causes(h))
 		close(held)
 		<-closed
 		require.False(t, hc.Health().Live)
@@ -112,17 +113,17 @@ func TestHealthWhileClosing(t *testing.T) {
 
 // Health reports an overdue response before the request times out.
 func TestHealthReportsLateResponse(t *testing.T) {
-	WithEnv(t, 2, 2, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 2, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0)
 		env.Stub(1)
-		hc := env.NewHealthConsumer(kgo.ConsumeTopics(Topic))
+		hc := env.NewHealthConsumer(kgo.ConsumeTopics(rctest.Topic))
 		hc.WaitHealthy(t)
 		env.Update(func() { env.HangFetch[1] = true })
 		_, r := hc.WaitForCause(t, rcconsumer.CauseLate)
 		require.Contains(t, r.Text, "responses are overdue: broker 1 (Fetch)")
 		require.Less(t, r.Age, 7*time.Second)
 		h, _ := hc.WaitForCause(t, rcconsumer.CauseBroker)
-		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseBroker}, Causes(h), "the failure must be reported under one cause")
+		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseBroker}, rctest.Causes(h), "the failure must be reported under one cause")
 		require.True(t, h.Ready)
 		env.Update(func() { env.HangFetch[1] = false })
 		hc.WaitHealthy(t)
@@ -131,11 +132,11 @@ func TestHealthReportsLateResponse(t *testing.T) {
 
 // The LSO may have been constant long before the transaction began.
 func TestBlockedAgeStartsWithTransaction(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(0, 4))
-		hc := env.NewHealthConsumer(kgo.ConsumeTopics(Topic))
+		hc := env.NewHealthConsumer(kgo.ConsumeTopics(rctest.Topic))
 		hc.WaitHealthy(t)
-		time.Sleep(LongIdle)
+		time.Sleep(rctest.LongIdle)
 		opened := time.Now()
 		env.Update(func() { stub.Log, stub.HW = append(stub.Log, batchtest.Data(5, 7)), 8 })
 		h, r := hc.WaitForCause(t, rcconsumer.CauseBlocked)
@@ -144,20 +145,20 @@ func TestBlockedAgeStartsWithTransaction(t *testing.T) {
 		require.GreaterOrEqual(t, r.Age, rcconsumer.DefaultBlockedAfter)
 		require.WithinDuration(t, opened.Add(rcconsumer.DefaultBlockedAfter), time.Now(), 2*time.Second)
 
-		hc.PauseFetchTopics(Topic)
+		hc.PauseFetchTopics(rctest.Topic)
 		require.Empty(t, hc.Health().Reasons, "a paused partition is not blocked")
-		hc.ResumeFetchTopics(Topic)
+		hc.ResumeFetchTopics(rctest.Topic)
 		hc.WaitForCause(t, rcconsumer.CauseBlocked)
 	})
 }
 
 func TestReadUncommittedIsNeverBlocked(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(0, 4))
 		env.Update(func() { stub.LSO = 2 })
-		hc := env.NewHealthConsumer(kgo.ConsumeTopics(Topic), rcconsumer.ReadUncommitted(), rcconsumer.BlockedAfter(0))
+		hc := env.NewHealthConsumer(kgo.ConsumeTopics(rctest.Topic), rcconsumer.ReadUncommitted(), rcconsumer.BlockedAfter(0))
 		hc.WaitHealthy(t)
-		time.Sleep(LongIdle)
+		time.Sleep(rctest.LongIdle)
 		require.Empty(t, hc.Health().Reasons)
 	})
 }
@@ -165,16 +166,16 @@ func TestReadUncommittedIsNeverBlocked(t *testing.T) {
 // The reason must not contain the user name or the password.
 func TestHealthReportsAuthenticationFailure(t *testing.T) {
 	for _, group := range [][]kgo.Opt{nil, {kgo.ConsumerGroup("g")}} {
-		WithSerialEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 			env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.SASLAuthenticate}, Err: kerr.SaslAuthenticationFailed, TopLevel: true, Count: -1})
 			login := saslplain.Auth{User: "alice", Pass: "hunter2"}.AsMechanism()
-			c := env.Consumer(append(group, kgo.ConsumeTopics(Topic), kgo.SASL(login))...)
+			c := env.Consumer(append(group, kgo.ConsumeTopics(rctest.Topic), kgo.SASL(login))...)
 			time.Sleep(time.Minute)
 			h := c.Health()
-			CheckHealth(t, h)
+			rctest.CheckHealth(t, h)
 			require.False(t, h.Ready)
 			require.True(t, h.Live)
-			r, ok := FindReason(h, rcconsumer.CauseAuthentication)
+			r, ok := rctest.FindReason(h, rcconsumer.CauseAuthentication)
 			require.True(t, ok, "%q", h.Reasons)
 			require.Contains(t, r.Text, "(SASL_AUTHENTICATION_FAILED)")
 			require.NotContains(t, strings.Join(h.Reasons, " "), "hunter2")
@@ -186,41 +187,41 @@ func TestHealthReportsAuthenticationFailure(t *testing.T) {
 
 // A broker failure clears once its partitions have moved to healthy brokers.
 func TestHealthIgnoresUnusedBroker(t *testing.T) {
-	WithEnv(t, 2, 2, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 2, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0)
 		env.Stub(1)
-		hc := env.NewHealthConsumer(kgo.ConsumeTopics(Topic))
+		hc := env.NewHealthConsumer(kgo.ConsumeTopics(rctest.Topic))
 		hc.WaitHealthy(t)
 		env.Update(func() { env.DisconnectFetch[1] = true })
 		hc.WaitForCause(t, rcconsumer.CauseBroker)
-		require.NoError(t, env.MoveTopicPartition(Topic, 1, 0))
+		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 1, 0))
 		time.Sleep(5 * time.Second)
 		hc.WaitHealthy(t)
 		require.Less(t, env.Elapsed(), time.Minute)
-		time.Sleep(LongIdle)
+		time.Sleep(rctest.LongIdle)
 		hc.WaitHealthy(t)
 	})
 }
 
 // A paused partition is not fetched, so its last failure may be out of date.
 func TestHealthIgnoresPausedPartitions(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0)
-		hc := env.NewHealthConsumer(kgo.ConsumeTopics(Topic))
+		hc := env.NewHealthConsumer(kgo.ConsumeTopics(rctest.Topic))
 		hc.WaitHealthy(t)
 		injectFetchError(kerr.KafkaStorageError)(env, hc)
 		_, first := hc.WaitForCause(t, rcconsumer.CauseFetch)
-		hc.PauseFetchTopics(Topic)
+		hc.PauseFetchTopics(rctest.Topic)
 		hc.WaitHealthy(t)
 		time.Sleep(time.Minute)
-		hc.ResumeFetchTopics(Topic)
+		hc.ResumeFetchTopics(rctest.Topic)
 		_, r := hc.WaitForCause(t, rcconsumer.CauseFetch)
 		require.Equal(t, first.Since, r.Since, "pausing must not reset the age of the failure")
 		clearFetchError(env, hc)
 		hc.WaitHealthy(t)
 		env.Update(func() { env.DisconnectFetch[0] = true })
 		hc.WaitForCause(t, rcconsumer.CauseBroker)
-		hc.PauseFetchTopics(Topic)
+		hc.PauseFetchTopics(rctest.Topic)
 		hc.WaitHealthy(t)
 	})
 }
@@ -233,16 +234,16 @@ func TestBlockedAfterValidation(t *testing.T) {
 // Metadata requests include the subscribed topics even when no partition is
 // assigned.
 func TestHealthReportsGroupTopicErrors(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		remove := env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: Topic, Err: kerr.TopicAuthorizationFailed, Count: -1}).Remove
-		hc := env.NewHealthConsumer(kgo.ConsumerGroup("g"), kgo.ConsumeTopics(Topic))
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		remove := env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: rctest.Topic, Err: kerr.TopicAuthorizationFailed, Count: -1}).Remove
+		hc := env.NewHealthConsumer(kgo.ConsumerGroup("g"), kgo.ConsumeTopics(rctest.Topic))
 		_, r := hc.WaitForCause(t, rcconsumer.CauseMissingRight)
 		require.Contains(t, r.Text, "missing ACL: t (TOPIC_AUTHORIZATION_FAILED)")
-		Eventually(t, "the member to be ready without joining", func() bool { return hc.Health().Ready })
-		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseMissingRight}, Causes(hc.Health()))
+		rctest.Eventually(t, "the member to be ready without joining", func() bool { return hc.Health().Ready })
+		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseMissingRight}, rctest.Causes(hc.Health()))
 		remove()
 		hc.WaitHealthy(t)
-		require.Equal(t, []string{"t/0"}, Assignment(hc.Consumer))
+		require.Equal(t, []string{"t/0"}, rctest.Assignment(hc.Consumer))
 		for _, err := range hc.PollErrors() {
 			require.NotContains(t, err.Error(), "metadata: TOPIC_AUTHORIZATION_FAILED", "must not duplicate the error that kgo returns")
 		}
@@ -259,9 +260,9 @@ func TestErrorResponsesAreNotReportedAsLate(t *testing.T) {
 	t.Parallel()
 	for _, err := range []*kerr.Error{kerr.TopicAuthorizationFailed, kerr.UnknownTopicOrPartition, kerr.KafkaStorageError} {
 		t.Run(err.Message, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				env.Stub(0, batchtest.Data(0, 4))
-				hc := env.NewHealthConsumer(kgo.ConsumeTopics(Topic))
+				hc := env.NewHealthConsumer(kgo.ConsumeTopics(rctest.Topic))
 				hc.WaitHealthy(t)
 				injectFetchError(err)(env, hc)
 				env.Locked(func() {
@@ -284,22 +285,24 @@ func TestErrorResponsesAreNotReportedAsLate(t *testing.T) {
 }
 
 func TestHealthzProbes(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0)
 		link := env.NewLink()
-		c := env.Consumer(kgo.ConsumeTopics(Topic), link.Option())
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), link.Option())
 		for _, target := range []string{"", "?live", "?live=1", "?live=true", "?live=0"} {
-			Eventually(t, "status 200", func() bool { return ProbeHealthz(c, http.MethodGet, target).StatusCode == http.StatusOK })
+			rctest.Eventually(t, "status 200", func() bool { return rctest.ProbeHealthz(c, http.MethodGet, target).StatusCode == http.StatusOK })
 		}
-		r := ProbeHealthz(c, http.MethodGet, "")
+		r := rctest.ProbeHealthz(c, http.MethodGet, "")
 		require.Equal(t, "application/json", r.Header.Get("Content-Type"))
 		require.Equal(t, "no-store", r.Header.Get("Cache-Control"))
-		require.Equal(t, `{"schema":"readcommitted.health/1","ready":true,"live":true,"reasons":[]}`+"\n", BodyOf(t, r))
+		require.Equal(t, `{"schema":"readcommitted.health/1","ready":true,"live":true,"reasons":[]}`+"\n", rctest.BodyOf(t, r))
 
 		link.Disconnect()
-		Eventually(t, "status 503", func() bool { return ProbeHealthz(c, http.MethodGet, "").StatusCode == http.StatusServiceUnavailable })
-		require.Equal(t, http.StatusServiceUnavailable, ProbeHealthz(c, http.MethodGet, "?live=0").StatusCode)
-		require.Equal(t, http.StatusOK, ProbeHealthz(c, http.MethodGet, "?live=1").StatusCode, "an outage must not fail liveness")
+		rctest.Eventually(t, "status 503", func() bool {
+			return rctest.ProbeHealthz(c, http.MethodGet, "").StatusCode == http.StatusServiceUnavailable
+		})
+		require.Equal(t, http.StatusServiceUnavailable, rctest.ProbeHealthz(c, http.MethodGet, "?live=0").StatusCode)
+		require.Equal(t, http.StatusOK, rctest.ProbeHealthz(c, http.MethodGet, "?live=1").StatusCode, "an outage must not fail liveness")
 		var got struct {
 			Schema      string
 			Ready, Live bool
@@ -310,7 +313,7 @@ func TestHealthzProbes(t *testing.T) {
 				Count       int
 			}
 		}
-		require.NoError(t, json.Unmarshal([]byte(BodyOf(t, ProbeHealthz(c, http.MethodGet, ""))), &got))
+		require.NoError(t, json.Unmarshal([]byte(rctest.BodyOf(t, rctest.ProbeHealthz(c, http.MethodGet, ""))), &got))
 		require.Equal(t, "readcommitted.health/1", got.Schema)
 		require.False(t, got.Ready)
 		require.True(t, got.Live)
@@ -323,10 +326,10 @@ func TestHealthzProbes(t *testing.T) {
 			require.WithinDuration(t, d.Since, got.Reasons[i].Since, time.Millisecond)
 			require.InDelta(t, d.Age.Seconds(), got.Reasons[i].Age, 0.001)
 		}
-		require.Regexp(t, `"age_seconds":[0-9]+(\.[0-9]{1,3})?,`, BodyOf(t, ProbeHealthz(c, http.MethodGet, "")))
+		require.Regexp(t, `"age_seconds":[0-9]+(\.[0-9]{1,3})?,`, rctest.BodyOf(t, rctest.ProbeHealthz(c, http.MethodGet, "")))
 		c.Close()
-		require.Equal(t, http.StatusServiceUnavailable, ProbeHealthz(c, http.MethodGet, "?live").StatusCode)
-		require.Equal(t, http.StatusServiceUnavailable, ProbeHealthz(c, http.MethodGet, "").StatusCode)
+		require.Equal(t, http.StatusServiceUnavailable, rctest.ProbeHealthz(c, http.MethodGet, "?live").StatusCode)
+		require.Equal(t, http.StatusServiceUnavailable, rctest.ProbeHealthz(c, http.MethodGet, "").StatusCode)
 	})
 }
 
@@ -335,18 +338,18 @@ func TestHealthzRejectsInvalidRequests(t *testing.T) {
 	require.NoError(t, err)
 	defer c.Close()
 	for _, method := range []string{http.MethodPost, http.MethodPut, http.MethodDelete, http.MethodOptions} {
-		r := ProbeHealthz(c, method, "")
+		r := rctest.ProbeHealthz(c, method, "")
 		require.Equal(t, http.StatusMethodNotAllowed, r.StatusCode)
 		require.Equal(t, "GET, HEAD", r.Header.Get("Allow"))
 		require.Equal(t, "no-store", r.Header.Get("Cache-Control"))
 	}
-	r := ProbeHealthz(c, http.MethodGet, "?live=perhaps")
+	r := rctest.ProbeHealthz(c, http.MethodGet, "?live=perhaps")
 	require.Equal(t, http.StatusBadRequest, r.StatusCode)
-	require.Equal(t, "live=\"perhaps\": must be a boolean\n", BodyOf(t, r))
+	require.Equal(t, "live=\"perhaps\": must be a boolean\n", rctest.BodyOf(t, r))
 
-	get, head := ProbeHealthz(c, http.MethodGet, ""), ProbeHealthz(c, http.MethodHead, "")
+	get, head := rctest.ProbeHealthz(c, http.MethodGet, ""), rctest.ProbeHealthz(c, http.MethodHead, "")
 	require.Equal(t, get.StatusCode, head.StatusCode)
 	require.Equal(t, get.Header.Get("Content-Type"), head.Header.Get("Content-Type"))
-	require.Positive(t, len(BodyOf(t, get)))
-	require.Empty(t, BodyOf(t, head))
+	require.Positive(t, len(rctest.BodyOf(t, get)))
+	require.Empty(t, rctest.BodyOf(t, head))
 }

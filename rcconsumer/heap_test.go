@@ -20,14 +20,14 @@ import (
 
 // heapMeter measures the live heap that a client adds to a Env.
 type heapMeter struct {
-	env  *Env
+	env  *rctest.Env
 	link *rctest.Link
 	base int64
 }
 
 // stubAll stubs each partition with a log, and returns a heapMeter that excludes
 // the logs.
-func stubAll(env *Env, partitions int32, log func(partition int32) batchtest.Log) *heapMeter {
+func stubAll(env *rctest.Env, partitions int32, log func(partition int32) batchtest.Log) *heapMeter {
 	for p := range partitions {
 		env.Stub(p, log(p)...)
 	}
@@ -38,7 +38,7 @@ func stubAll(env *Env, partitions int32, log func(partition int32) batchtest.Log
 }
 
 func (meter *heapMeter) opts(more ...kgo.Opt) []kgo.Opt {
-	return append(more, kgo.ConsumeTopics(Topic), meter.link.Option())
+	return append(more, kgo.ConsumeTopics(rctest.Topic), meter.link.Option())
 }
 
 // live lets the client fill its buffer and returns the live bytes. It
@@ -55,29 +55,31 @@ func (meter *heapMeter) live() int64 {
 	return int64(m.HeapAlloc) - meter.base
 }
 
-func TestReturnedResponsesAreNotRetained(t *testing.T) { InBothModes(t, testResponsesAreNotRetained) }
+func TestReturnedResponsesAreNotRetained(t *testing.T) {
+	rctest.InBothModes(t, testResponsesAreNotRetained)
+}
 
 func testResponsesAreNotRetained(t *testing.T, mode kgo.Opt) {
-	WithSerialEnv(t, 1, 10, func(t *testing.T, env *Env) {
-		meter := stubAll(env, 10, func(p int32) batchtest.Log { return BatchesOf(int64(p)+1, 6, 100_000, batchtest.None) })
+	rctest.WithSerialEnv(t, 1, 10, func(t *testing.T, env *rctest.Env) {
+		meter := stubAll(env, 10, func(p int32) batchtest.Log { return rctest.BatchesOf(int64(p)+1, 6, 100_000, batchtest.None) })
 		c := env.Consumer(meter.opts(mode)...)
-		for o := new(OrderCheck); o.Total < 55*6; env.Sleep(time.Second) {
+		for o := new(rctest.OrderCheck); o.Total < 55*6; env.Sleep(time.Second) {
 			o.Poll(t, c, 20)
 		}
 		if c.OptValue(rcconsumer.ReuseRecords) == true {
-			RequireEmptyPoll(t, c, time.Second)
+			rctest.RequireEmptyPoll(t, c, time.Second)
 		}
-		require.Less(t, meter.live(), int64(MiB))
+		require.Less(t, meter.live(), int64(rctest.MiB))
 	})
 }
 
 func TestBufferBytesBoundsTheLiveHeap(t *testing.T) {
 	kafkatest.LocalTier(t, "reads large logs, and cannot run in parallel")
-	InBothModes(t, testLiveHeapBound)
+	rctest.InBothModes(t, testLiveHeapBound)
 }
 
 func testLiveHeapBound(t *testing.T, mode kgo.Opt) {
-	const limit = 4 * MiB
+	const limit = 4 * rctest.MiB
 	for name, test := range map[string]struct {
 		brokers          int
 		partitions       int32
@@ -93,21 +95,21 @@ func testLiveHeapBound(t *testing.T, mode kgo.Opt) {
 		"large batches, many brokers": {8, 8, 2, 200, 7000, batchtest.None, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithSerialEnv(t, test.brokers, test.partitions, func(t *testing.T, env *Env) {
-				meter := stubAll(env, test.partitions, func(int32) batchtest.Log { return BatchesOf(test.batches, test.records, test.size, test.codec) })
+			rctest.WithSerialEnv(t, test.brokers, test.partitions, func(t *testing.T, env *rctest.Env) {
+				meter := stubAll(env, test.partitions, func(int32) batchtest.Log { return rctest.BatchesOf(test.batches, test.records, test.size, test.codec) })
 				c := env.Consumer(meter.opts(mode, rcconsumer.BufferBytes(limit))...)
-				var o OrderCheck
+				var o rctest.OrderCheck
 				for range 35 {
 					if p := o.Poll(t, c, 10); test.pause {
-						c.PauseFetchPartitions(map[string][]int32{Topic: {p}})
+						c.PauseFetchPartitions(map[string][]int32{rctest.Topic: {p}})
 					}
 				}
 				live := meter.live()
-				t.Logf("%.1f MiB live", float64(live)/MiB)
+				t.Logf("%.1f MiB live", float64(live)/rctest.MiB)
 				require.Less(t, live, limit*12/10+test.records*int64(test.size))
 				c.ResumeFetchPartitions(c.PauseFetchPartitions(nil))
 				o.ReadTo(t, c, int(int64(test.partitions)*test.batches*test.records))
-				require.Equal(t, test.batches, c.Stats()[Topic][0].DeliveredBatches)
+				require.Equal(t, test.batches, c.Stats()[rctest.Topic][0].DeliveredBatches)
 				require.Zero(t, c.BufferedFetchBytes())
 			})
 		})
@@ -117,22 +119,22 @@ func testLiveHeapBound(t *testing.T, mode kgo.Opt) {
 func TestFetchLimitsBoundTheLiveHeapAsInKgo(t *testing.T) {
 	for name, concurrent := range map[string]int{"one fetch": 1, "unlimited": -1} {
 		t.Run(name, func(t *testing.T) {
-			WithSerialEnv(t, 1, 10, func(t *testing.T, env *Env) {
-				meter := stubAll(env, 10, func(int32) batchtest.Log { return BatchesOf(20, 10, 10_000, batchtest.None) })
-				opts := meter.opts(kgo.FetchMaxBytes(MiB), kgo.MaxConcurrentFetches(concurrent))
-				measure := func(c DirectClient) int64 {
-					new(OrderCheck).Poll(t, c, 1)
+			rctest.WithSerialEnv(t, 1, 10, func(t *testing.T, env *rctest.Env) {
+				meter := stubAll(env, 10, func(int32) batchtest.Log { return rctest.BatchesOf(20, 10, 10_000, batchtest.None) })
+				opts := meter.opts(kgo.FetchMaxBytes(rctest.MiB), kgo.MaxConcurrentFetches(concurrent))
+				measure := func(c rctest.DirectClient) int64 {
+					new(rctest.OrderCheck).Poll(t, c, 1)
 					live := meter.live()
 					c.Close()
 					meter.base += meter.live()
 					return live
 				}
 				ref, ours := measure(env.KgoClient(opts...)), measure(env.Consumer(opts...))
-				t.Logf("kgo %.1f MiB, ours %.1f MiB", float64(ref)/MiB, float64(ours)/MiB)
+				t.Logf("kgo %.1f MiB, ours %.1f MiB", float64(ref)/rctest.MiB, float64(ours)/rctest.MiB)
 				if concurrent < 0 {
-					ref += MiB // the Consumer prefetches one more response
+					ref += rctest.MiB // the Consumer prefetches one more response
 				}
-				require.Less(t, ours, ref+MiB/2)
+				require.Less(t, ours, ref+rctest.MiB/2)
 			})
 		})
 	}
@@ -144,11 +146,11 @@ func batchWithValue(first, n int64, v []byte, c batchtest.Codec) batchtest.Batch
 
 func TestHeapBoundWithUnevenBatchSizes(t *testing.T) {
 	kafkatest.LocalTier(t, "moves a lot of data")
-	InBothModes(t, func(t *testing.T, mode kgo.Opt) {
-		WithSerialEnv(t, 4, 4, func(t *testing.T, env *Env) {
-			const limit = 4 * MiB
+	rctest.InBothModes(t, func(t *testing.T, mode kgo.Opt) {
+		rctest.WithSerialEnv(t, 4, 4, func(t *testing.T, env *rctest.Env) {
+			const limit = 4 * rctest.MiB
 			meter := stubAll(env, 4, func(int32) batchtest.Log {
-				log := BatchesOf(14000, 1, 0, batchtest.None)
+				log := rctest.BatchesOf(14000, 1, 0, batchtest.None)
 				log[0] = batchWithValue(0, 1, noise[:10000], batchtest.None)
 				return log
 			})
@@ -162,17 +164,17 @@ func TestHeapBoundWithUnevenBatchSizes(t *testing.T) {
 
 func TestHeapBoundWhileResponsesAreReplaced(t *testing.T) {
 	kafkatest.LocalTier(t, "moves a lot of data")
-	InBothModes(t, func(t *testing.T, mode kgo.Opt) {
-		WithSerialEnv(t, 3, 3, func(t *testing.T, env *Env) {
-			const limit = 16 * MiB
+	rctest.InBothModes(t, func(t *testing.T, mode kgo.Opt) {
+		rctest.WithSerialEnv(t, 3, 3, func(t *testing.T, env *rctest.Env) {
+			const limit = 16 * rctest.MiB
 			meter := stubAll(env, 3, func(int32) (log batchtest.Log) {
 				for i := range int64(400) {
 					log = append(log, batchWithValue(i, 1, noise[:40000], batchtest.Snappy))
 				}
 				return log
 			})
-			c := env.Consumer(meter.opts(mode, rcconsumer.BufferBytes(limit), kgo.FetchMaxPartitionBytes(4*MiB))...)
-			var o OrderCheck
+			c := env.Consumer(meter.opts(mode, rcconsumer.BufferBytes(limit), kgo.FetchMaxPartitionBytes(4*rctest.MiB))...)
+			var o rctest.OrderCheck
 			var worst int64
 			for o.Total < 700 {
 				o.Poll(t, c, 25)
@@ -186,9 +188,9 @@ func TestHeapBoundWhileResponsesAreReplaced(t *testing.T) {
 // Each round, every partition gets one small record, and about two get 200 kB instead.
 func TestHeapBoundWithOccasionalLargeBatches(t *testing.T) {
 	kafkatest.LocalTier(t, "moves a lot of data")
-	InBothModes(t, func(t *testing.T, mode kgo.Opt) {
-		const limit, parts, rounds = 4 * MiB, 200, 100
-		WithSerialEnv(t, 1, parts, func(t *testing.T, env *Env) {
+	rctest.InBothModes(t, func(t *testing.T, mode kgo.Opt) {
+		const limit, parts, rounds = 4 * rctest.MiB, 200, 100
+		rctest.WithSerialEnv(t, 1, parts, func(t *testing.T, env *rctest.Env) {
 			rnd, big := rand.New(rand.NewPCG(1, 1)), make([]byte, 200_000)
 			meter := stubAll(env, parts, func(int32) (log batchtest.Log) {
 				for i := range int64(rounds) {
@@ -210,7 +212,7 @@ func TestHeapBoundWithOccasionalLargeBatches(t *testing.T) {
 			}
 			show(0)
 			c := env.Consumer(meter.opts(mode, rcconsumer.BufferBytes(limit))...)
-			var o OrderCheck
+			var o rctest.OrderCheck
 			for i := 1; i <= rounds; i++ {
 				show(int64(i))
 				env.Sleep(time.Second)
@@ -225,9 +227,9 @@ func TestHeapBoundWithOccasionalLargeBatches(t *testing.T) {
 
 func TestHeapBoundWithLegacyMessageSets(t *testing.T) {
 	kafkatest.LocalTier(t, "moves a lot of data")
-	InBothModes(t, func(t *testing.T, mode kgo.Opt) {
-		WithSerialEnv(t, 4, 4, func(t *testing.T, env *Env) {
-			const limit = 4 * MiB
+	rctest.InBothModes(t, func(t *testing.T, mode kgo.Opt) {
+		rctest.WithSerialEnv(t, 4, 4, func(t *testing.T, env *rctest.Env) {
+			const limit = 4 * rctest.MiB
 			v := make([]byte, 7000)
 			meter := stubAll(env, 4, func(int32) (log batchtest.Log) {
 				for i := int64(0); i < 4900; i += 7 {
@@ -243,7 +245,7 @@ func TestHeapBoundWithLegacyMessageSets(t *testing.T) {
 			})
 			c := env.Consumer(meter.opts(mode, rcconsumer.BufferBytes(limit))...)
 			env.Sleep(time.Second)
-			new(OrderCheck).Poll(t, c, 500)
+			new(rctest.OrderCheck).Poll(t, c, 500)
 			live := meter.live()
 			require.Less(t, live, int64(limit*12/10+50000))
 		})

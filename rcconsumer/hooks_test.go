@@ -14,13 +14,14 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // These hooks log their calls. They implement kgo's interfaces, rcconsumer's, or
 // both.
 type (
 	namedHook struct {
-		*EventLog
+		*rctest.EventLog
 		name string
 	}
 	kgoOnlyHook  struct{ namedHook }
@@ -52,14 +53,14 @@ func TestHooksFireOnceInOrder(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-				stub := StubDefaultLog(env) // starting below its log start offset causes a reset
-				var events EventLog
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				stub := rctest.StubDefaultLog(env) // starting below its log start offset causes a reset
+				var events rctest.EventLog
 				c := env.Consumer(append(toOpts(
 					kgoOnlyHook{namedHook{&events, "kgo 1"}}, consumerHook{namedHook{&events, "our 1"}}, dualHook{consumerHook{namedHook{&events, "both"}}},
 					kgoOnlyHook{namedHook{&events, "kgo 2"}}, consumerHook{namedHook{&events, "our 2"}},
-				), StartAt(stub.Start-1))...)
-				ReadOffsets(t, c, 30)
+				), rctest.StartAt(stub.Start-1))...)
+				rctest.ReadOffsets(t, c, 30)
 				c.Close()
 				c.Close()
 				lines := slices.DeleteFunc(events.Lines(), func(line string) bool { return line == "both buffered" })
@@ -100,34 +101,34 @@ func (h hookFuncs) OnClientClosed(c *rcconsumer.Consumer) { h.closed(c) }
 func noHook(*rcconsumer.Consumer) {}
 
 func TestNewClientHookRunsBeforeFirstFetch(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 4))
 		var given *rcconsumer.Consumer
 		c := env.Consumer(rcconsumer.WithHooks(hookFuncs{func(c *rcconsumer.Consumer) {
 			given = c
-			c.AddConsumeTopics(Topic)
+			c.AddConsumeTopics(rctest.Topic)
 			require.NoError(t, c.Ping(t.Context()))
-			require.Empty(t, c.PollFetches(NoWait))
+			require.Empty(t, c.PollFetches(rctest.NoWait))
 			time.Sleep(10 * time.Second)
 			require.Zero(t, env.FetchCount())
 			require.Zero(t, env.MetadataRequests-1, "only Ping may send a Metadata request")
 		}, noHook}))
 		require.Same(t, c, given)
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 	})
 }
 
 func TestGroupCallbacksWaitForTheNewClientHook(t *testing.T) {
-	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		env.Stub(0, batchtest.Data(0, 4))
-		var events EventLog
-		c := env.Consumer(InGroup(append(opts, logFirstAssignment(&events), rcconsumer.WithHooks(hookFuncs{func(*rcconsumer.Consumer) {
+		var events rctest.EventLog
+		c := env.Consumer(rctest.InGroup(append(opts, logFirstAssignment(&events), rcconsumer.WithHooks(hookFuncs{func(*rcconsumer.Consumer) {
 			time.Sleep(30 * time.Second)
 			events.Logf("created")
 		}, func(c *rcconsumer.Consumer) {
-			events.Logf("closed: %v", c.PollFetches(NoWait).IsClientClosed())
+			events.Logf("closed: %v", c.PollFetches(rctest.NoWait).IsClientClosed())
 		}}))...)...)
-		ReadOffsets(t, c, 5)
+		rctest.ReadOffsets(t, c, 5)
 		c.Close()
 		require.Equal(t, []string{"created", "assigned", "closed: true"}, events.Lines())
 	}, "range", "KIP-848")
@@ -136,16 +137,16 @@ func TestGroupCallbacksWaitForTheNewClientHook(t *testing.T) {
 // Callbacks wait for the hook, and with kgo.BlockRebalanceOnPoll polls wait for
 // callbacks. A poll inside the hook could therefore deadlock.
 func TestPollInNewClientHookDoesNotDeadlock(t *testing.T) {
-	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		env.Stub(0, batchtest.Data(0, 4))
 		polled := make(chan struct{})
 		created := make(chan *rcconsumer.Consumer, 1)
 		go func() {
-			created <- env.Consumer(InGroup(append(opts, kgo.BlockRebalanceOnPoll(), rcconsumer.WithHooks(hookFuncs{func(c *rcconsumer.Consumer) {
+			created <- env.Consumer(rctest.InGroup(append(opts, kgo.BlockRebalanceOnPoll(), rcconsumer.WithHooks(hookFuncs{func(c *rcconsumer.Consumer) {
 				time.Sleep(20 * time.Second) // wait for the assignment
-				c.PollFetches(NoWait)
-				Poll(c, 5*time.Second)
-				for _, err := range c.Records(NoWait) {
+				c.PollFetches(rctest.NoWait)
+				rctest.Poll(c, 5*time.Second)
+				for _, err := range c.Records(rctest.NoWait) {
 					_ = err // only termination matters
 				}
 				close(polled)
@@ -156,11 +157,11 @@ func TestPollInNewClientHookDoesNotDeadlock(t *testing.T) {
 		case <-time.After(time.Hour):
 			require.FailNow(t, "a poll in the hook blocked New")
 		}
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, <-created, 5))
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, <-created, 5))
 	}, "range", "KIP-848")
 }
 
-func logFirstAssignment(events *EventLog) kgo.Opt {
+func logFirstAssignment(events *rctest.EventLog) kgo.Opt {
 	var once sync.Once
 	return rcconsumer.OnPartitionsAssigned(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
 		once.Do(func() { events.Logf("assigned") })
@@ -168,9 +169,9 @@ func logFirstAssignment(events *EventLog) kgo.Opt {
 }
 
 func TestClosedHookFiresOnceForConcurrentClose(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		var events EventLog
-		c := env.Consumer(StartAt(0), rcconsumer.WithHooks(hookFuncs{noHook, func(*rcconsumer.Consumer) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		var events rctest.EventLog
+		c := env.Consumer(rctest.StartAt(0), rcconsumer.WithHooks(hookFuncs{noHook, func(*rcconsumer.Consumer) {
 			time.Sleep(time.Second)
 			events.Logf("closed")
 		}}))
@@ -187,7 +188,7 @@ func TestClosedHookFiresOnceForConcurrentClose(t *testing.T) {
 
 // pollHook is a CountingHook that also records the context of each poll.
 type pollHook struct {
-	CountingHook
+	rctest.CountingHook
 	mu    sync.Mutex
 	polls []context.Context
 }
@@ -207,24 +208,24 @@ func (h *pollHook) seen() []context.Context {
 func TestGroupPollStartHookFiresOncePerPoll(t *testing.T) {
 	for name, opts := range map[string][]kgo.Opt{"default": nil, "BlockRebalanceOnPoll": {kgo.BlockRebalanceOnPoll()}} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				first, second := &pollHook{}, &pollHook{}
-				plain := &CountingHook{}
-				c := env.Consumer(InGroup(append(opts, kgo.WithHooks(first, plain), kgo.ClientID("x"), kgo.WithHooks(second))...)...)
+				plain := &rctest.CountingHook{}
+				c := env.Consumer(rctest.InGroup(append(opts, kgo.WithHooks(first, plain), kgo.ClientID("x"), kgo.WithHooks(second))...)...)
 				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second) // spans many internal polls of kgo for group errors
 				defer cancel()
 				c.PollFetches(ctx)
-				env.Produce(Topic, 0, "a")
+				env.Produce(rctest.Topic, 0, "a")
 				c.PollFetches(t.Context())
-				c.PollFetches(NoWait)
+				c.PollFetches(rctest.NoWait)
 				c.AllowRebalance()
-				want := []context.Context{ctx, t.Context(), NoWait}
+				want := []context.Context{ctx, t.Context(), rctest.NoWait}
 				require.Equal(t, want, first.seen())
 				require.Equal(t, want, second.seen())
 				plain.Locked(func() { require.Equal(t, len(want), plain.Started) })
 				c.Close()
 				inner := c.Kgo()
-				for _, h := range []*CountingHook{&first.CountingHook, plain, &second.CountingHook} {
+				for _, h := range []*rctest.CountingHook{&first.CountingHook, plain, &second.CountingHook} {
 					h.Locked(func() {
 						require.Equal(t, []*kgo.Client{inner}, h.Created, "other hooks must still fire once")
 						require.Equal(t, []*kgo.Client{inner}, h.Closed)
@@ -240,21 +241,21 @@ func TestGroupPollStartHookFiresOncePerPoll(t *testing.T) {
 }
 
 func TestBufferedAndUnbufferedHooksBalance(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 9), batchtest.Data(10, 19).Txn(1), batchtest.Abort(20, 1), batchtest.Data(21, 29)).Aborted = batchtest.Aborted(1, 10)
-		hook := CountingHook{}
-		c := env.Consumer(StartAt(0), kgo.WithHooks(&hook))
-		require.Len(t, Offsets(c.PollRecords(t.Context(), 3)), 3)
-		Seek(c, 0) // discards seven decoded records
-		require.Len(t, Read(t, c, 19), 19)
-		require.Len(t, Offsets(Poll(c, time.Second)), 0)
-		Seek(c, 0)
-		require.Len(t, Offsets(c.PollRecords(t.Context(), 4)), 4)
-		c.PauseFetchTopics(Topic) // keeps the decoded records
-		c.ResumeFetchTopics(Topic)
-		require.Len(t, Offsets(c.PollRecords(t.Context(), 1)), 1)
+		hook := rctest.CountingHook{}
+		c := env.Consumer(rctest.StartAt(0), kgo.WithHooks(&hook))
+		require.Len(t, rctest.Offsets(c.PollRecords(t.Context(), 3)), 3)
+		rctest.Seek(c, 0) // discards seven decoded records
+		require.Len(t, rctest.Read(t, c, 19), 19)
+		require.Len(t, rctest.Offsets(rctest.Poll(c, time.Second)), 0)
+		rctest.Seek(c, 0)
+		require.Len(t, rctest.Offsets(c.PollRecords(t.Context(), 4)), 4)
+		c.PauseFetchTopics(rctest.Topic) // keeps the decoded records
+		c.ResumeFetchTopics(rctest.Topic)
+		require.Len(t, rctest.Offsets(c.PollRecords(t.Context(), 1)), 1)
 		c.Close()
-		Eventually(t, "every buffered record to be unbuffered", func() bool {
+		rctest.Eventually(t, "every buffered record to be unbuffered", func() bool {
 			hook.Mu.Lock()
 			defer hook.Mu.Unlock()
 			return hook.Buffered == hook.Unbuffered
@@ -279,15 +280,15 @@ func (h *batchReads) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32, m
 }
 
 func TestBatchReadHookMatchesKgo(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(0, 4), batchtest.Data(5, 9).Txn(1), batchtest.Abort(10, 1), batchtest.Data(11, 19).Codec(batchtest.Gzip))
 		stub.Aborted = batchtest.Aborted(1, 5)
 		var hook batchReads
-		c := env.Consumer(StartAt(0), kgo.WithHooks(&hook))
-		require.Len(t, Read(t, c, 14), 14)
+		c := env.Consumer(rctest.StartAt(0), kgo.WithHooks(&hook))
+		require.Len(t, rctest.Read(t, c, 14), 14)
 		var ref []kgo.FetchBatchMetrics
 		part := batchtest.Log{batchtest.Data(0, 4), batchtest.Data(11, 19).Codec(batchtest.Gzip)}.Partition(nil)
-		kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Topic: Topic}, part, kgo.DefaultDecompressor(),
+		kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Topic: rctest.Topic}, part, kgo.DefaultDecompressor(),
 			func(m kgo.FetchBatchMetrics) { ref = append(ref, m) })
 		require.Equal(t, ref, hook.all)
 	})
@@ -300,19 +301,19 @@ func (h *batchSource) OnFetchBatchRead(meta kgo.BrokerMetadata, _ string, _ int3
 }
 
 func TestBatchReadHookGetsTheBrokerAddress(t *testing.T) {
-	ForBothClients(t, func(t *testing.T, _ *Env, start func(...kgo.Opt) DirectClient) {
+	rctest.ForBothClients(t, func(t *testing.T, _ *rctest.Env, start func(...kgo.Opt) rctest.DirectClient) {
 		var hook batchSource
-		Drain(start(StartAt(0), kgo.WithHooks(&hook)))
+		rctest.Drain(start(rctest.StartAt(0), kgo.WithHooks(&hook)))
 		require.EqualValues(t, 9092, hook.port.Load())
 	})
 }
 
 func TestKgoHooksFireOnceForUnderlyingClient(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 4))
-		hook := CountingHook{}
-		c := env.Consumer(StartAt(0), kgo.WithHooks(&hook))
-		ReadOffsets(t, c, 5)
+		hook := rctest.CountingHook{}
+		c := env.Consumer(rctest.StartAt(0), kgo.WithHooks(&hook))
+		rctest.ReadOffsets(t, c, 5)
 		inner := c.Kgo()
 		hook.Locked(func() { require.Equal(t, 1, hook.Started) }) // kgo's Close polls once more
 		c.Close()
@@ -329,16 +330,16 @@ func TestKgoHooksFireOnceForUnderlyingClient(t *testing.T) {
 
 // bothHooks implements hooks of both kgo and rcconsumer.
 type bothHooks struct {
-	CountingHook
-	ResetHook
+	rctest.CountingHook
+	rctest.ResetHook
 }
 
 func TestKgoWithHooksRegistersConsumerHooks(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		stub := StubDefaultLog(env)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		stub := rctest.StubDefaultLog(env)
 		hook := bothHooks{}
-		c := env.Consumer(StartAt(5), kgo.WithHooks(&hook))
-		ReadOffsets(t, c, 30)
+		c := env.Consumer(rctest.StartAt(5), kgo.WithHooks(&hook))
+		rctest.ReadOffsets(t, c, 30)
 		require.Equal(t, [][2]int64{{5, stub.Start}}, hook.All())
 		require.Len(t, hook.Created, 1)
 	})

@@ -16,31 +16,32 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // These are fixed cases of the isolation machine's invariant.
 
 const otherTopic = "other"
 
-// withTwoTopics starts a member of [Topic] and otherTopic that commits by name.
-func withTwoTopics(t *testing.T, test func(*testing.T, *Env, *rcconsumer.Consumer), opts ...kgo.Opt) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+// withTwoTopics starts a member of [rctest.Topic] and otherTopic that commits by name.
+func withTwoTopics(t *testing.T, test func(*testing.T, *rctest.Env, *rcconsumer.Consumer), opts ...kgo.Opt) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		require.NoError(t, env.CreateTopic(otherTopic, 1, nil))
-		test(t, env, env.Consumer(InGroup(append(opts, kgo.ConsumeTopics(Topic, otherTopic))...)...))
+		test(t, env, env.Consumer(rctest.InGroup(append(opts, kgo.ConsumeTopics(rctest.Topic, otherTopic))...)...))
 	}, kfake.MaxVersions(kversion.V3_9_0()))
 }
 
 // forbid withdraws all ACLs on otherTopic, and waits until the consumer has noticed.
-func forbid(env *Env, c *rcconsumer.Consumer) {
+func forbid(env *rctest.Env, c *rcconsumer.Consumer) {
 	env.Fault(kfake.Fault{Topic: otherTopic, Err: kerr.TopicAuthorizationFailed, Count: -1})
-	require.ErrorIs(env.T, PollError(env.T, c).Err, kerr.TopicAuthorizationFailed)
+	require.ErrorIs(env.T, rctest.PollError(env.T, c).Err, kerr.TopicAuthorizationFailed)
 }
 
 func TestForbiddenTopicFailsOnlyItsOwnOffsets(t *testing.T) {
-	withTwoTopics(t, func(t *testing.T, env *Env, c *rcconsumer.Consumer) {
-		env.Produce(Topic, 0, "a", "b")
+	withTwoTopics(t, func(t *testing.T, env *rctest.Env, c *rcconsumer.Consumer) {
+		env.Produce(rctest.Topic, 0, "a", "b")
 		env.Produce(otherTopic, 0, "x")
-		CollectRecords(t, c, 3)
+		rctest.CollectRecords(t, c, 3)
 		forbid(env, c)
 		env.Sleep(time.Second) // a confirmed ID is trusted for a moment
 
@@ -51,17 +52,17 @@ func TestForbiddenTopicFailsOnlyItsOwnOffsets(t *testing.T) {
 				codes[rt.Topic] = rt.Partitions[0].ErrorCode
 			}
 		})
-		require.Equal(t, map[string]int16{Topic: 0, otherTopic: kerr.TopicAuthorizationFailed.Code}, codes)
+		require.Equal(t, map[string]int16{rctest.Topic: 0, otherTopic: kerr.TopicAuthorizationFailed.Code}, codes)
 		require.EqualValues(t, 2, env.Committed(0))
-		require.Subset(t, Causes(c.Health()), []rcconsumer.Cause{rcconsumer.CauseCommit, rcconsumer.CauseMissingRight})
+		require.Subset(t, rctest.Causes(c.Health()), []rcconsumer.Cause{rcconsumer.CauseCommit, rcconsumer.CauseMissingRight})
 	}, kgo.DisableAutoCommit())
 }
 
 func TestCloseCommitsBesideAForbiddenTopic(t *testing.T) {
-	withTwoTopics(t, func(t *testing.T, env *Env, c *rcconsumer.Consumer) {
-		env.Produce(Topic, 0, "a", "b")
+	withTwoTopics(t, func(t *testing.T, env *rctest.Env, c *rcconsumer.Consumer) {
+		env.Produce(rctest.Topic, 0, "a", "b")
 		env.Produce(otherTopic, 0, "x")
-		CollectRecords(t, c, 3)
+		rctest.CollectRecords(t, c, 3)
 		forbid(env, c)
 		env.Sleep(time.Second)
 		c.Close()
@@ -71,11 +72,11 @@ func TestCloseCommitsBesideAForbiddenTopic(t *testing.T) {
 
 // kgo has nothing to commit for such a topic, and succeeds.
 func TestAbortedTailOfAForbiddenTopicDoesNotFailACommit(t *testing.T) {
-	withTwoTopics(t, func(t *testing.T, env *Env, c *rcconsumer.Consumer) {
-		env.Produce(Topic, 0, "a")
+	withTwoTopics(t, func(t *testing.T, env *rctest.Env, c *rcconsumer.Consumer) {
+		env.Produce(rctest.Topic, 0, "a")
 		env.BeginTxn(otherTopic, 0, "x")(false)
-		CollectRecords(t, c, 1)
-		Eventually(t, "the tail", func() bool { return c.UncommittedOffsets()[otherTopic][0].Offset == 2 })
+		rctest.CollectRecords(t, c, 1)
+		rctest.Eventually(t, "the tail", func() bool { return c.UncommittedOffsets()[otherTopic][0].Offset == 2 })
 		forbid(env, c)
 		require.NoError(t, c.CommitUncommittedOffsets(t.Context()))
 		require.EqualValues(t, 1, env.Committed(0))
@@ -84,17 +85,17 @@ func TestAbortedTailOfAForbiddenTopicDoesNotFailACommit(t *testing.T) {
 
 // A Fetch by name needs a check of the topic ID before a reset.
 func TestForbiddenTopicDoesNotStopTheResetOfAnother(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		require.NoError(t, env.CreateTopic(otherTopic, 1, nil))
-		env.Produce(Topic, 0, "a")
+		env.Produce(rctest.Topic, 0, "a")
 		env.Produce(otherTopic, 0, "x")
-		c := env.Consumer(kgo.ConsumeTopics(Topic, otherTopic))
-		CollectRecords(t, c, 2)
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic, otherTopic))
+		rctest.CollectRecords(t, c, 2)
 		env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: otherTopic, Err: kerr.TopicAuthorizationFailed, Count: -1})
 		beyondEnd := map[int32]kgo.EpochOffset{0: {Epoch: -1, Offset: 50}}
-		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{Topic: beyondEnd, otherTopic: beyondEnd})
+		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{rctest.Topic: beyondEnd, otherTopic: beyondEnd})
 		for {
-			fs := Poll(c, Timeout)
+			fs := rctest.Poll(c, rctest.Timeout)
 			fs.EachError(func(at string, _ int32, err error) { require.Equal(t, otherTopic, at, err) })
 			if fs.NumRecords() > 0 {
 				require.Equal(t, "a", string(fs.Records()[0].Value))
@@ -105,12 +106,12 @@ func TestForbiddenTopicDoesNotStopTheResetOfAnother(t *testing.T) {
 }
 
 func TestDeletedTopicCausesNoRebalanceUntilItReturns(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		require.NoError(t, env.CreateTopic(otherTopic, 1, nil))
 		var assignments atomic.Int32
 		count := func(context.Context, *rcconsumer.Consumer, map[string][]int32) { assignments.Add(1) }
-		c := env.Consumer(InGroup(kgo.ConsumeTopics(Topic, otherTopic), kgo.Balancers(kgo.RangeBalancer()), rcconsumer.OnPartitionsAssigned(count))...)
-		Eventually(t, "the assignment", func() bool { return len(c.Positions()) == 2 })
+		c := env.Consumer(rctest.InGroup(kgo.ConsumeTopics(rctest.Topic, otherTopic), kgo.Balancers(kgo.RangeBalancer()), rcconsumer.OnPartitionsAssigned(count))...)
+		rctest.Eventually(t, "the assignment", func() bool { return len(c.Positions()) == 2 })
 		env.Sleep(time.Second)
 		deletion := env.Fault( // as Kafka reports it
 			kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: otherTopic, Err: kerr.UnknownTopicOrPartition, Count: -1},
@@ -121,7 +122,7 @@ func TestDeletedTopicCausesNoRebalanceUntilItReturns(t *testing.T) {
 
 		deletion.Remove()
 		env.Produce(otherTopic, 0, "new")
-		require.Equal(t, "new", string(CollectRecords(t, c, 1)[0].Value))
+		require.Equal(t, "new", string(rctest.CollectRecords(t, c, 1)[0].Value))
 	})
 }
 
@@ -133,13 +134,13 @@ func TestTransactSessionFollowsAMovedCoordinator(t *testing.T) {
 		for role, moved := range map[string]int32{"group": groupCoordinator, "transaction": txnCoordinator} {
 			t.Run(fmt.Sprint(role, ", ", old), func(t *testing.T) {
 				kafkatest.Virtual(t, kafkatest.Config{Nodes: 3}, func(t *testing.T, c *kafkatest.Cluster) {
-					e := &ETL{T: t, Cluster: c, In: "in", Out: "out", Group: NameCoordinatedBy(t, groupCoordinator, c.Admin().FindGroupCoordinators)}
+					e := &rctest.ETL{T: t, Cluster: c, In: "in", Out: "out", Group: rctest.NameCoordinatedBy(t, groupCoordinator, c.Admin().FindGroupCoordinators)}
 					for _, name := range []string{e.In, e.Out} {
 						require.NoError(t, c.Fake().CreateTopic(name, 1, nil))
 						require.NoError(t, c.Fake().MoveTopicPartition(name, 0, leader))
 					}
 					c.Produce(t, e.In, 0, kafkatest.Values("a", "b"))
-					id := NameCoordinatedBy(t, txnCoordinator, c.Admin().FindTxnCoordinators)
+					id := rctest.NameCoordinatedBy(t, txnCoordinator, c.Admin().FindTxnCoordinators)
 					e.Start(kgo.TransactionalID(id), kgo.MaxVersions(kversion.V3_9_0())) // later brokers reject a misrouted connection
 					e.Copy("a")
 					e.RequireCommit()
@@ -155,7 +156,7 @@ func TestTransactSessionFollowsAMovedCoordinator(t *testing.T) {
 }
 
 func TestTransactSessionFailsAtOnceForADeletedInputTopic(t *testing.T) {
-	WithETL(t, func(t *testing.T, e *ETL) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 		e.Copy("a")
 		require.NoError(t, e.Cluster.Fake().DeleteTopic(e.In))
 		deleted := time.Now()

@@ -10,6 +10,7 @@ import (
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // A compressed v0 or v1 message set carries the offset of its last message, so
@@ -22,14 +23,14 @@ func TestPositionStaysBeforeUnreturnedMessageSet(t *testing.T) {
 		"v0": batchtest.MessageV0(0, 9).Codec(batchtest.Gzip), "v1": batchtest.MessageV1(0, 9).Codec(batchtest.Gzip),
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				env.Stub(0, set, batchtest.Data(10, 19))
-				c := env.Consumer(StartAt(0))
-				Eventually(t, "a response", func() bool { return Position(c).LastStableOffset == 20 })
-				require.Zero(t, Position(c).Next)
-				c.PauseFetchTopics(Topic)
-				c.ResumeFetchTopics(Topic)
-				require.Equal(t, OffsetRange(0, 19), ReadOffsets(t, c, 20), "pausing must not lose records")
+				c := env.Consumer(rctest.StartAt(0))
+				rctest.Eventually(t, "a response", func() bool { return rctest.Position(c).LastStableOffset == 20 })
+				require.Zero(t, rctest.Position(c).Next)
+				c.PauseFetchTopics(rctest.Topic)
+				c.ResumeFetchTopics(rctest.Topic)
+				require.Equal(t, rctest.OffsetRange(0, 19), rctest.ReadOffsets(t, c, 20), "pausing must not lose records")
 			})
 		})
 	}
@@ -42,14 +43,14 @@ func TestCorruptMessageSetIsNotSkipped(t *testing.T) {
 		"codec":   batchtest.MessageV1(10, 19).Codec(batchtest.Gzip).Flip(attributes), // looks like a single message
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				stub := env.Stub(0, batchtest.Data(0, 9), corrupt, batchtest.Data(20, 29))
-				c := env.Consumer(StartAt(0))
-				require.Equal(t, OffsetRange(0, 9), ReadOffsets(t, c, 10))
-				require.ErrorIs(t, PollError(t, c).Err, batchdecode.ErrCorrupt)
-				require.EqualValues(t, 10, Position(c).Next)
+				c := env.Consumer(rctest.StartAt(0))
+				require.Equal(t, rctest.OffsetRange(0, 9), rctest.ReadOffsets(t, c, 10))
+				require.ErrorIs(t, rctest.PollError(t, c).Err, batchdecode.ErrCorrupt)
+				require.EqualValues(t, 10, rctest.Position(c).Next)
 				env.Update(func() { stub.Log[1] = batchtest.MessageV1(10, 19).Codec(batchtest.Gzip) })
-				require.Equal(t, OffsetRange(10, 29), ReadOffsets(t, c, 20))
+				require.Equal(t, rctest.OffsetRange(10, 29), rctest.ReadOffsets(t, c, 20))
 			})
 		})
 	}

@@ -20,36 +20,37 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestNewPartitionsAreConsumed(t *testing.T) {
-	WithEnv(t, 2, 1, func(t *testing.T, env *Env) {
-		c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.MetadataMaxAge(time.Second))
-		env.Produce(Topic, 0, "a")
-		Read(t, c, 1)
-		_, err := kadm.NewClient(env.KgoClient()).CreatePartitions(t.Context(), 2, Topic)
+	rctest.WithEnv(t, 2, 1, func(t *testing.T, env *rctest.Env) {
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), kgo.MetadataMaxAge(time.Second))
+		env.Produce(rctest.Topic, 0, "a")
+		rctest.Read(t, c, 1)
+		_, err := kadm.NewClient(env.KgoClient()).CreatePartitions(t.Context(), 2, rctest.Topic)
 		require.NoError(t, err)
-		env.Produce(Topic, 1, "b")
-		env.Produce(Topic, 2, "c")
-		Read(t, c, 2)
-		require.Len(t, c.Positions()[Topic], 3)
+		env.Produce(rctest.Topic, 1, "b")
+		env.Produce(rctest.Topic, 2, "c")
+		rctest.Read(t, c, 2)
+		require.Len(t, c.Positions()[rctest.Topic], 3)
 	})
 }
 
 func TestAssignedPartitionIsConsumedOnceCreated(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		c := env.Consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{Topic: {2: kgo.NewOffset().AtStart()}}))
-		RequireEmptyPoll(t, c, 10*time.Second)
-		_, err := kadm.NewClient(env.KgoClient()).CreatePartitions(t.Context(), 2, Topic)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		c := env.Consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{rctest.Topic: {2: kgo.NewOffset().AtStart()}}))
+		rctest.RequireEmptyPoll(t, c, 10*time.Second)
+		_, err := kadm.NewClient(env.KgoClient()).CreatePartitions(t.Context(), 2, rctest.Topic)
 		require.NoError(t, err)
-		env.Produce(Topic, 2, "c")
-		require.Equal(t, int32(2), Read(t, c, 1)[0].Partition)
-		require.Len(t, c.Positions()[Topic], 1)
+		env.Produce(rctest.Topic, 2, "c")
+		require.Equal(t, int32(2), rctest.Read(t, c, 1)[0].Partition)
+		require.Len(t, c.Positions()[rctest.Topic], 1)
 	})
 }
 
 func TestRegexMatchesNewTopicsAndHonoursExclusions(t *testing.T) {
-	WithEnv(t, 1, 0, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 0, func(t *testing.T, env *rctest.Env) {
 		for _, name := range []string{"a-1", "a-x", "b-1"} {
 			require.NoError(t, env.CreateTopic(name, 1, nil))
 		}
@@ -59,31 +60,31 @@ func TestRegexMatchesNewTopicsAndHonoursExclusions(t *testing.T) {
 			env.Produce(name, 0, name)
 		}
 		var got []string
-		for _, r := range Read(t, c, 2) {
+		for _, r := range rctest.Read(t, c, 2) {
 			got = append(got, string(r.Value))
 		}
 		slices.Sort(got)
 		require.Equal(t, []string{"a-1", "a-2"}, got)
-		RequireEmptyPoll(t, c, 5*time.Second)
+		rctest.RequireEmptyPoll(t, c, 5*time.Second)
 		require.NoError(t, env.DeleteTopic("a-1"))
-		Eventually(t, "the deleted topic to be unassigned", func() bool { return len(c.Positions()) == 1 })
+		rctest.Eventually(t, "the deleted topic to be unassigned", func() bool { return len(c.Positions()) == 1 })
 		require.NoError(t, env.CreateTopic("a-1", 1, nil))
 		env.Produce("a-1", 0, "again")
-		require.Equal(t, "again", string(Read(t, c, 1)[0].Value))
+		require.Equal(t, "again", string(rctest.Read(t, c, 1)[0].Value))
 	})
 }
 
 func TestMissingTopicIsAwaitedWithoutPollError(t *testing.T) {
-	WithEnv(t, 1, 0, func(t *testing.T, env *Env) {
-		var hook ErrorHook
-		c := env.Consumer(kgo.ConsumeTopics(Topic), rcconsumer.WithHooks(&hook))
-		RequireEmptyPoll(t, c, 20*time.Second)
+	rctest.WithEnv(t, 1, 0, func(t *testing.T, env *rctest.Env) {
+		var hook rctest.ErrorHook
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), rcconsumer.WithHooks(&hook))
+		rctest.RequireEmptyPoll(t, c, 20*time.Second)
 		require.True(t, hook.Saw(kerr.UnknownTopicOrPartition))
 		env.Locked(func() { require.LessOrEqual(t, env.MetadataRequests, 20) })
-		require.Nil(t, env.TopicInfo(Topic), "Metadata requests must not create the topic")
-		require.NoError(t, env.CreateTopic(Topic, 1, nil))
-		env.Produce(Topic, 0, "a")
-		require.Equal(t, []int64{0}, ReadOffsets(t, c, 1))
+		require.Nil(t, env.TopicInfo(rctest.Topic), "Metadata requests must not create the topic")
+		require.NoError(t, env.CreateTopic(rctest.Topic, 1, nil))
+		env.Produce(rctest.Topic, 0, "a")
+		require.Equal(t, []int64{0}, rctest.ReadOffsets(t, c, 1))
 	})
 }
 
@@ -96,7 +97,7 @@ func TestBrieflyMissingRegexTopicKeepsPosition(t *testing.T) {
 }
 
 func testBrieflyMissingTopic(t *testing.T, start kgo.Offset) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(0, 2))
 		var drop atomic.Int32
 		env.StubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
@@ -105,22 +106,22 @@ func testBrieflyMissingTopic(t *testing.T, start kgo.Offset) {
 			}
 			return env.MetadataResponse(req, env.TopicID, [2]int32{0, 0})
 		})
-		c := env.Consumer(append(FastMetadata, kgo.ConsumeRegex(), kgo.ConsumeTopics("^t$"), kgo.ConsumeStartOffset(start))...)
+		c := env.Consumer(append(rctest.FastMetadata, kgo.ConsumeRegex(), kgo.ConsumeTopics("^t$"), kgo.ConsumeStartOffset(start))...)
 		if start == kgo.NewOffset().AtStart() {
-			require.Equal(t, OffsetRange(0, 2), ReadOffsets(t, c, 3))
+			require.Equal(t, rctest.OffsetRange(0, 2), rctest.ReadOffsets(t, c, 3))
 		} else {
-			Eventually(t, "the start offset", func() bool { return Position(c).Next == 3 })
+			rctest.Eventually(t, "the start offset", func() bool { return rctest.Position(c).Next == 3 })
 		}
 		drop.Store(2)
-		Eventually(t, "a response without the topic", func() bool { return drop.Load() < 0 })
+		rctest.Eventually(t, "a response without the topic", func() bool { return drop.Load() < 0 })
 		env.Update(func() { stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 2), batchtest.Data(3, 5)}, 6, 6 })
-		require.Equal(t, OffsetRange(3, 5), ReadOffsets(t, c, 3))
-		RequireEmptyPoll(t, c, 10*time.Second)
+		require.Equal(t, rctest.OffsetRange(3, 5), rctest.ReadOffsets(t, c, 3))
+		rctest.RequireEmptyPoll(t, c, 10*time.Second)
 	})
 }
 
 func TestMissingRegexTopicIsEventuallyRemoved(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 2))
 		var missing atomic.Bool
 		env.StubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
@@ -129,16 +130,16 @@ func TestMissingRegexTopicIsEventuallyRemoved(t *testing.T) {
 			}
 			return env.MetadataResponse(req, env.TopicID, [2]int32{0, 0})
 		})
-		c := env.Consumer(append(FastMetadata, kgo.ConsumeRegex(), kgo.ConsumeTopics("^t$"), kgo.ConsiderMissingTopicDeletedAfter(10*time.Second))...)
-		require.Equal(t, OffsetRange(0, 2), ReadOffsets(t, c, 3))
+		c := env.Consumer(append(rctest.FastMetadata, kgo.ConsumeRegex(), kgo.ConsumeTopics("^t$"), kgo.ConsiderMissingTopicDeletedAfter(10*time.Second))...)
+		require.Equal(t, rctest.OffsetRange(0, 2), rctest.ReadOffsets(t, c, 3))
 		missing.Store(true)
-		Eventually(t, "the topic to be removed", func() bool { return len(c.Positions()) == 0 })
+		rctest.Eventually(t, "the topic to be removed", func() bool { return len(c.Positions()) == 0 })
 	})
 }
 
 // A cluster can permanently lose its leader epochs. Source: twmb/franz-go#119.
 func TestPersistentlyLowerLeaderEpochIsAccepted(t *testing.T) {
-	WithEnv(t, 2, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 2, 1, func(t *testing.T, env *rctest.Env) {
 		var back atomic.Bool
 		env.StubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
 			if back.Load() {
@@ -146,31 +147,31 @@ func TestPersistentlyLowerLeaderEpochIsAccepted(t *testing.T) {
 			}
 			return env.MetadataResponse(req, env.TopicID, [2]int32{0, 7})
 		})
-		stub := env.StubFunc(0, func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+		stub := env.StubFunc(0, func(pf rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 			switch {
 			case !back.Load():
 				return nil
 			case pf.Node == 0:
-				return ErrorPartition(kerr.NotLeaderForPartition)
+				return rctest.ErrorPartition(kerr.NotLeaderForPartition)
 			case pf.Epoch != 3 && pf.Epoch != -1:
-				return ErrorPartition(kerr.UnknownLeaderEpoch)
+				return rctest.ErrorPartition(kerr.UnknownLeaderEpoch)
 			}
 			return nil
 		})
 		env.Update(func() { stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 2)}, 3, 3 })
-		c := env.Consumer(StartAt(0))
-		require.Equal(t, OffsetRange(0, 2), ReadOffsets(t, c, 3))
+		c := env.Consumer(rctest.StartAt(0))
+		require.Equal(t, rctest.OffsetRange(0, 2), rctest.ReadOffsets(t, c, 3))
 		back.Store(true)
 		env.Update(func() { stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 2), batchtest.Data(3, 5)}, 6, 6 })
-		require.Equal(t, OffsetRange(3, 5), ReadOffsets(t, c, 3))
+		require.Equal(t, rctest.OffsetRange(3, 5), rctest.ReadOffsets(t, c, 3))
 	}, kfake.Ports(9092, 9093))
 }
 
 // A suspended broker accepts requests but never responds, and kgo may pick it
 // several times in a row. Each such broker may add about a second.
 func TestMetadataRefreshSkipsUnresponsiveBrokers(t *testing.T) {
-	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
-		old := env.LeaderFor(Topic, 0)
+	rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
+		old := env.LeaderFor(rctest.Topic, 0)
 		next := (old + 1) % 3
 		var suspended atomic.Bool
 		env.ControlKey(int16(kmsg.Metadata), func(kmsg.Request) (kmsg.Response, error, bool) {
@@ -181,17 +182,17 @@ func TestMetadataRefreshSkipsUnresponsiveBrokers(t *testing.T) {
 			env.SleepControl(func() { <-env.Done() })
 			return nil, errors.New("test finished"), true
 		})
-		stub := env.StubFunc(0, func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+		stub := env.StubFunc(0, func(pf rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 			if pf.Node == old && suspended.Load() {
-				return ErrorPartition(kerr.NotLeaderForPartition)
+				return rctest.ErrorPartition(kerr.NotLeaderForPartition)
 			}
 			return nil
 		})
 		env.Update(func() { stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 4)}, 5, 5 })
 		readers := make([]*rcconsumer.Consumer, 15)
 		for i := range readers {
-			readers[i] = env.Consumer(StartAt(0))
-			require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, readers[i], 5))
+			readers[i] = env.Consumer(rctest.StartAt(0))
+			require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, readers[i], 5))
 			for range i { // varies the position in kgo's rotation of brokers and seeds
 				require.NoError(t, readers[i].Ping(t.Context()))
 			}
@@ -200,10 +201,10 @@ func TestMetadataRefreshSkipsUnresponsiveBrokers(t *testing.T) {
 		env.Update(func() {
 			stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 4), batchtest.Data(5, 9)}, 10, 10
 		})
-		require.NoError(t, env.MoveTopicPartition(Topic, 0, next))
+		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, next))
 		began := time.Now()
 		for _, c := range readers {
-			require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
+			require.Equal(t, rctest.OffsetRange(5, 9), rctest.ReadOffsets(t, c, 5))
 		}
 		require.Less(t, time.Since(began), 4*time.Second)
 	})
@@ -228,25 +229,25 @@ func (h *partitionErrors) of(partition int32) error {
 }
 
 func TestLeaderlessPartitionsAreReported(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.StubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
 			return env.MetadataResponse(req, env.TopicID, [2]int32{-1, 4})
 		})
 		errHook := &partitionErrors{all: make(map[int32]error)}
 		c := env.Consumer(rcconsumer.WithHooks(errHook), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
-			Topic: {0: kgo.NewOffset().At(0), 77: kgo.NewOffset().At(0)},
+			rctest.Topic: {0: kgo.NewOffset().At(0), 77: kgo.NewOffset().At(0)},
 		}))
-		Eventually(t, "both partitions", func() bool { return errHook.of(0) != nil && errHook.of(77) != nil })
+		rctest.Eventually(t, "both partitions", func() bool { return errHook.of(0) != nil && errHook.of(77) != nil })
 		require.ErrorIs(t, errHook.of(0), kerr.LeaderNotAvailable)
 		require.ErrorIs(t, errHook.of(77), kerr.UnknownTopicOrPartition)
-		RequireEmptyPoll(t, c, 10*time.Second)
+		rctest.RequireEmptyPoll(t, c, 10*time.Second)
 	})
 }
 
 func TestInFlightMetadataDoesNotRestorePurgedTopic(t *testing.T) {
 	for name, code := range map[string]int16{"success": 0, "error": kerr.TopicAuthorizationFailed.Code} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				requested, hold := make(chan struct{}), make(chan struct{})
 				var named atomic.Int32
 				env.ControlKey(int16(kmsg.Metadata), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
@@ -267,9 +268,9 @@ func TestInFlightMetadataDoesNotRestorePurgedTopic(t *testing.T) {
 					resp.Topics[0].ErrorCode = code
 					return resp, nil, true
 				})
-				c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.MetadataMaxAge(time.Second))
-				WaitForSignal(t, "the request", requested)
-				Purge(c)
+				c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), kgo.MetadataMaxAge(time.Second))
+				rctest.WaitForSignal(t, "the request", requested)
+				rctest.Purge(c)
 				close(hold)
 				env.RequireUnassigned(t, c)
 				require.Equal(t, int32(1), named.Load(), "the purged topic must not be requested again")
@@ -281,7 +282,7 @@ func TestInFlightMetadataDoesNotRestorePurgedTopic(t *testing.T) {
 // An unauthorized topic must not look empty. Polls return the error at the same
 // rate as kgo until access is granted.
 func TestPersistentTopicErrorIsReturnedPeriodically(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 4))
 		var allowed atomic.Bool
 		env.StubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
@@ -291,24 +292,24 @@ func TestPersistentTopicErrorIsReturnedPeriodically(t *testing.T) {
 			}
 			return resp
 		})
-		c := env.Consumer(kgo.ConsumeTopics(Topic))
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic))
 		began := time.Now()
 		for range 10 {
-			require.ErrorIs(t, PollError(t, c).Err, kerr.TopicAuthorizationFailed)
+			require.ErrorIs(t, rctest.PollError(t, c).Err, kerr.TopicAuthorizationFailed)
 		}
 		per := time.Since(began) / 9
 		require.GreaterOrEqual(t, per, 5*time.Second)
 		require.LessOrEqual(t, per, 10*time.Second)
 
 		allowed.Store(true)
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
-		RequireEmptyPoll(t, c, time.Minute)
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
+		rctest.RequireEmptyPoll(t, c, time.Minute)
 	})
 }
 
 // Purging a topic clears its pending error and the rate limit on its errors.
 func TestTopicErrorIsReturnedAgainAfterReAdd(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		var requested atomic.Int32
 		env.StubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
 			resp := env.MetadataResponse(req, env.TopicID, [2]int32{0, 0})
@@ -318,28 +319,28 @@ func TestTopicErrorIsReturnedAgainAfterReAdd(t *testing.T) {
 			resp.Topics[0].ErrorCode = kerr.TopicAuthorizationFailed.Code
 			return resp
 		})
-		c := env.Consumer(kgo.ConsumeTopics(Topic))
-		require.ErrorIs(t, PollError(t, c).Err, kerr.TopicAuthorizationFailed)
-		RequireEmptyPoll(t, c, 4*time.Second)
-		Purge(c)
-		c.AddConsumeTopics(Topic)
-		require.ErrorIs(t, PollError(t, c).Err, kerr.TopicAuthorizationFailed)
-		RequireEmptyPoll(t, c, 4*time.Second)
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic))
+		require.ErrorIs(t, rctest.PollError(t, c).Err, kerr.TopicAuthorizationFailed)
+		rctest.RequireEmptyPoll(t, c, 4*time.Second)
+		rctest.Purge(c)
+		c.AddConsumeTopics(rctest.Topic)
+		require.ErrorIs(t, rctest.PollError(t, c).Err, kerr.TopicAuthorizationFailed)
+		rctest.RequireEmptyPoll(t, c, 4*time.Second)
 
-		Purge(c)
+		rctest.Purge(c)
 		before := requested.Load()
-		c.AddConsumeTopics(Topic)
-		Eventually(t, "the error", func() bool { return requested.Load() > before })
+		c.AddConsumeTopics(rctest.Topic)
+		rctest.Eventually(t, "the error", func() bool { return requested.Load() > before })
 		time.Sleep(time.Second)
-		Purge(c) // discards the pending error
-		RequireEmptyPoll(t, c, time.Minute)
+		rctest.Purge(c) // discards the pending error
+		rctest.RequireEmptyPoll(t, c, time.Minute)
 	})
 }
 
 // A broker that has just started may have incomplete metadata. The consumer
 // reports the missing partition to hooks and keeps fetching it.
 func TestPartitionMissingFromMetadataIsStillFetched(t *testing.T) {
-	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(1, batchtest.Data(0, 4))
 		env.Stub(0)
 		var omitPartition atomic.Bool
@@ -349,31 +350,31 @@ func TestPartitionMissingFromMetadataIsStillFetched(t *testing.T) {
 			}
 			return env.MetadataResponse(req, env.TopicID, [2]int32{0, 0}, [2]int32{0, 0})
 		})
-		var errHook ErrorHook
-		c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.MetadataMaxAge(time.Second), rcconsumer.WithHooks(&errHook))
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		var errHook rctest.ErrorHook
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), kgo.MetadataMaxAge(time.Second), rcconsumer.WithHooks(&errHook))
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 		omitPartition.Store(true)
-		Eventually(t, "the error", func() bool { return errHook.Count() == 1 })
+		rctest.Eventually(t, "the error", func() bool { return errHook.Count() == 1 })
 		require.True(t, errHook.Saw(kerr.UnknownTopicOrPartition))
 		env.Update(func() { stub.Log = append(stub.Log, batchtest.Data(5, 9)); stub.LSO, stub.HW = 10, 10 })
-		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
-		RequireEmptyPoll(t, c, time.Minute)
+		require.Equal(t, rctest.OffsetRange(5, 9), rctest.ReadOffsets(t, c, 5))
+		rctest.RequireEmptyPoll(t, c, time.Minute)
 		require.Equal(t, 1, errHook.Count())
 	})
 }
 
 func TestWrongPasswordReachesPolls(t *testing.T) {
 	for name, opts := range map[string][]kgo.Opt{
-		"direct": {kgo.ConsumeTopics(Topic)}, "regex": {kgo.ConsumeTopics(Topic), kgo.ConsumeRegex()},
-		"group": InGroup(), "regex group": InGroup(kgo.ConsumeRegex()),
+		"direct": {kgo.ConsumeTopics(rctest.Topic)}, "regex": {kgo.ConsumeTopics(rctest.Topic), kgo.ConsumeRegex()},
+		"group": rctest.InGroup(), "regex group": rctest.InGroup(kgo.ConsumeRegex()),
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.SASLAuthenticate}, Err: kerr.SaslAuthenticationFailed, TopLevel: true, Count: -1})
 				c := env.Consumer(append(opts, kgo.SASL(saslplain.Auth{User: "user", Pass: "wrong"}.AsMechanism()))...)
 				for range 3 {
-					require.ErrorIs(t, Poll(c, 10*time.Second).Err(), kerr.SaslAuthenticationFailed)
-					RequireEmptyPoll(t, c, time.Second)
+					require.ErrorIs(t, rctest.Poll(c, 10*time.Second).Err(), kerr.SaslAuthenticationFailed)
+					rctest.RequireEmptyPoll(t, c, time.Second)
 				}
 			}, kfake.EnableSASL(), kfake.Superuser("PLAIN", "user", "right"))
 		})
@@ -385,11 +386,11 @@ func TestWrongPasswordReachesPolls(t *testing.T) {
 func TestLeaderEpochIsUsedFromMetadataV9(t *testing.T) {
 	for version, used := range map[int16]bool{7: false, 8: false, 9: true, 10: true} {
 		t.Run(fmt.Sprint("v", version), func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-				env.Produce(Topic, 0, "a")
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				env.Produce(rctest.Topic, 0, "a")
 				versions := kversion.Stable()
 				versions.SetMaxKeyVersion(kmsg.Metadata.Int16(), version)
-				require.Len(t, Poll(env.Consumer(kgo.ConsumeTopics(Topic), kgo.MaxVersions(versions)), time.Minute).Records(), 1)
+				require.Len(t, rctest.Poll(env.Consumer(kgo.ConsumeTopics(rctest.Topic), kgo.MaxVersions(versions)), time.Minute).Records(), 1)
 				env.Locked(func() { require.Equal(t, used, env.Fetches[0].Req.Topics[0].Partitions[0].CurrentLeaderEpoch >= 0) })
 			})
 		})

@@ -10,22 +10,23 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestMetricsCountAnomaliesByKind(t *testing.T) {
 	for _, test := range anomalyCases() {
 		t.Run(test.name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				stub := env.Stub(0, test.log...)
 				stub.Aborted, stub.MaxBatches = test.aborted, test.maxBatches
 				c := env.Consumer()
 				want := c.Metrics().Anomalies
 				require.Contains(t, want, test.anomaly.Kind)
 				want[test.anomaly.Kind] = 1
-				c.AddConsumePartitions(Partition0At(Exactly(0)))
-				Read(t, c, len(test.want))
-				WaitForPosition(t, c, test.next)
-				c.PurgeTopicsFromConsuming(Topic)
+				c.AddConsumePartitions(rctest.Partition0At(rctest.Exactly(0)))
+				rctest.Read(t, c, len(test.want))
+				rctest.WaitForPosition(t, c, test.next)
+				c.PurgeTopicsFromConsuming(rctest.Topic)
 				require.Equal(t, want, c.Metrics().Anomalies)
 			})
 		})
@@ -33,18 +34,18 @@ func TestMetricsCountAnomaliesByKind(t *testing.T) {
 }
 
 func TestTotalsRaceWithPartitionRemoval(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		env.Produce(Topic, 0, "a", "b", "c")
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, "a", "b", "c")
 		c := env.Consumer()
-		delivered := func() int64 { return c.Metrics().Topics[Topic].DeliveredRecords }
+		delivered := func() int64 { return c.Metrics().Topics[rctest.Topic].DeliveredRecords }
 		for round := range int64(20) {
-			c.AddConsumePartitions(Partition0At(Exactly(0)))
-			Read(t, c, 3)
+			c.AddConsumePartitions(rctest.Partition0At(rctest.Exactly(0)))
+			rctest.Read(t, c, 3)
 			var wg sync.WaitGroup
 			for range round % 3 {
 				wg.Go(func() { assert.IsNonDecreasing(t, []int64{3 * round, delivered(), delivered()}) })
 			}
-			wg.Go(func() { c.PurgeTopicsFromConsuming(Topic) })
+			wg.Go(func() { c.PurgeTopicsFromConsuming(rctest.Topic) })
 			wg.Wait()
 			require.Equal(t, 3*(round+1), delivered())
 		}
@@ -53,17 +54,17 @@ func TestTotalsRaceWithPartitionRemoval(t *testing.T) {
 
 func TestLastDeliveryIgnoresEmptyPolls(t *testing.T) {
 	for name, pollOnce := range map[string]func(*testing.T, *rcconsumer.Consumer){
-		"PollFetches": func(t *testing.T, c *rcconsumer.Consumer) { c.PollFetches(OneSecondContext(t)) },
+		"PollFetches": func(t *testing.T, c *rcconsumer.Consumer) { c.PollFetches(rctest.OneSecondContext(t)) },
 		"Records": func(t *testing.T, c *rcconsumer.Consumer) {
-			c.Records(OneSecondContext(t))(func(*kgo.Record, error) bool { return false })
+			c.Records(rctest.OneSecondContext(t))(func(*kgo.Record, error) bool { return false })
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-				c := env.Consumer(StartAt(0))
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				c := env.Consumer(rctest.StartAt(0))
 				pollOnce(t, c)
 				require.Zero(t, c.Metrics().LastDelivery)
-				env.Produce(Topic, 0, "a")
+				env.Produce(rctest.Topic, 0, "a")
 				pollOnce(t, c)
 				returned := time.Now()
 				pollOnce(t, c)

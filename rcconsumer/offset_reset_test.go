@@ -14,21 +14,22 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // firstFetchOffset returns the first in-range fetch offset of a Consumer, or of
 // a kgo.Client if useKgo is set.
 func firstFetchOffset(t *testing.T, useKgo bool, opts ...kgo.Opt) (offset int64) {
 	t.Helper()
-	WithSerialEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		stub := StubDefaultLog(env)
+	rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		stub := rctest.StubDefaultLog(env)
 		if useKgo {
 			env.KgoClient(append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()))...)
 		} else {
 			env.Consumer(opts...)
 		}
 		offset = -1
-		Eventually(t, "a fetch within the log", func() bool {
+		rctest.Eventually(t, "a fetch within the log", func() bool {
 			for _, pf := range env.FetchesOf(stub) {
 				if offset < 0 && pf.Offset >= stub.Start && pf.Offset <= stub.HW {
 					offset = pf.Offset
@@ -70,31 +71,31 @@ func TestStartOffsets(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			require.Equal(t, test.want, firstFetchOffset(t, false, StartFrom(test.offset)))
-			require.Equal(t, test.want, firstFetchOffset(t, true, StartFrom(test.offset)), "kgo")
+			require.Equal(t, test.want, firstFetchOffset(t, false, rctest.StartFrom(test.offset)))
+			require.Equal(t, test.want, firstFetchOffset(t, true, rctest.StartFrom(test.offset)), "kgo")
 		})
 	}
 }
 
 func TestConsumeStartOffsetBeyondTheEndMovesToTheEnd(t *testing.T) {
 	t.Parallel()
-	opts := []kgo.Opt{kgo.ConsumeTopics(Topic), kgo.ConsumeStartOffset(Exactly(60))}
+	opts := []kgo.Opt{kgo.ConsumeTopics(rctest.Topic), kgo.ConsumeStartOffset(rctest.Exactly(60))}
 	require.EqualValues(t, 40, firstFetchOffset(t, false, opts...))
 	require.EqualValues(t, 10, firstFetchOffset(t, true, opts...), "kgo documents the nearest bound, but resets")
 }
 
 // A program stores its own offsets, and the log was lost.
 func TestAssignedOffsetBeyondTheEndFollowsTheResetPolicy(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		env.Produce(Topic, 0, Values(10)...)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, rctest.Values(10)...)
 		added := env.Consumer()
-		added.AddConsumePartitions(Partition0At(Exactly(500)))
-		for name, c := range map[string]Poller{
-			"kgo":                  env.KgoClient(StartAt(500)),
-			"ConsumePartitions":    env.Consumer(StartAt(500)),
+		added.AddConsumePartitions(rctest.Partition0At(rctest.Exactly(500)))
+		for name, c := range map[string]rctest.Poller{
+			"kgo":                  env.KgoClient(rctest.StartAt(500)),
+			"ConsumePartitions":    env.Consumer(rctest.StartAt(500)),
 			"AddConsumePartitions": added,
 		} {
-			require.Equal(t, OffsetRange(0, 9), Offsets(Poll(c, Timeout)), name)
+			require.Equal(t, rctest.OffsetRange(0, 9), rctest.Offsets(rctest.Poll(c, rctest.Timeout)), name)
 		}
 	})
 }
@@ -115,7 +116,7 @@ func TestStartOptionPrecedenceMatchesKgo(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			opts := append([]kgo.Opt{kgo.ConsumeTopics(Topic)}, test.opts...)
+			opts := append([]kgo.Opt{kgo.ConsumeTopics(rctest.Topic)}, test.opts...)
 			t.Parallel()
 			require.Equal(t, test.want, firstFetchOffset(t, false, opts...))
 			require.Equal(t, test.want, firstFetchOffset(t, true, opts...), "kgo")
@@ -134,12 +135,12 @@ type resetResult struct {
 // end), and returns the client's reaction.
 func runOutOfRange(t *testing.T, useKgo bool, start, end int64, opts ...kgo.Opt) (l resetResult, resets [][2]int64) {
 	t.Helper()
-	WithSerialEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		stub := env.Stub(0, SingleRecordBatches(10, 39)...)
+	rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		stub := env.Stub(0, rctest.SingleRecordBatches(10, 39)...)
 		stub.Start = 10
-		opts = append(opts, StartAt(10))
-		var c Poller
-		var hook ResetHook
+		opts = append(opts, rctest.StartAt(10))
+		var c rctest.Poller
+		var hook rctest.ResetHook
 		if useKgo {
 			c = env.KgoClient(append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(500*time.Millisecond))...)
 		} else {
@@ -151,7 +152,7 @@ func runOutOfRange(t *testing.T, useKgo bool, start, end int64, opts ...kgo.Opt)
 		before := len(env.FetchesOf(stub))
 		env.Update(func() {
 			stub.Start, stub.LSO, stub.HW = start, end, end
-			stub.Log = SingleRecordBatches(start, end-1)
+			stub.Log = rctest.SingleRecordBatches(start, end-1)
 		})
 		l.resumedAt = -1
 		deadline := time.Now().Add(10 * time.Second)
@@ -172,8 +173,8 @@ func runOutOfRange(t *testing.T, useKgo bool, start, end int64, opts ...kgo.Opt)
 		}
 		resets = hook.All()
 		if c, ok := c.(*rcconsumer.Consumer); ok && l.resumedAt >= 0 {
-			Eventually(t, "the new end offsets", func() bool {
-				return Position(c).HighWatermark == end && Position(c).LastStableOffset == end
+			rctest.Eventually(t, "the new end offsets", func() bool {
+				return rctest.Position(c).HighWatermark == end && rctest.Position(c).LastStableOffset == end
 			})
 		}
 	})
@@ -228,28 +229,30 @@ func TestNoResetOffsetFailsOnceAndStops(t *testing.T) {
 		start, end int64
 	}{{"beyond the end", 10, 30}, {"below the start", 45, 50}} {
 		t.Run(test.name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-				stub := env.Stub(0, SingleRecordBatches(10, 39)...)
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				stub := env.Stub(0, rctest.SingleRecordBatches(10, 39)...)
 				stub.Start = 10
-				c := env.Consumer(StartAt(10), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
-				ReadOffsets(t, c, 30)
+				c := env.Consumer(rctest.StartAt(10), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
+				rctest.ReadOffsets(t, c, 30)
 				change := func(start, end int64) {
-					env.Update(func() { stub.Start, stub.LSO, stub.HW, stub.Log = start, end, end, SingleRecordBatches(start, end-1) })
+					env.Update(func() {
+						stub.Start, stub.LSO, stub.HW, stub.Log = start, end, end, rctest.SingleRecordBatches(start, end-1)
+					})
 				}
 				change(test.start, test.end)
 				for range 2 { // the second time after SetOffsets
-					e := PollError(t, c)
+					e := rctest.PollError(t, c)
 					require.ErrorIs(t, e.Err, kerr.OffsetOutOfRange)
 					var out *rcconsumer.OffsetOutOfRangeError
 					require.ErrorAs(t, e.Err, &out)
-					require.Equal(t, rcconsumer.OffsetOutOfRangeError{Topic: Topic, Offset: 40, Start: test.start, End: test.end}, *out)
-					RequireEmptyPoll(t, c, 10*time.Second)
+					require.Equal(t, rcconsumer.OffsetOutOfRangeError{Topic: rctest.Topic, Offset: 40, Start: test.start, End: test.end}, *out)
+					rctest.RequireEmptyPoll(t, c, 10*time.Second)
 					require.Zero(t, env.FetchesDuring(time.Minute))
-					Seek(c, 40)
+					rctest.Seek(c, 40)
 				}
-				require.ErrorIs(t, PollError(t, c).Err, kerr.OffsetOutOfRange)
-				Seek(c, test.start)
-				require.Equal(t, OffsetRange(test.start, test.end-1), ReadOffsets(t, c, int(test.end-test.start)))
+				require.ErrorIs(t, rctest.PollError(t, c).Err, kerr.OffsetOutOfRange)
+				rctest.Seek(c, test.start)
+				require.Equal(t, rctest.OffsetRange(test.start, test.end-1), rctest.ReadOffsets(t, c, int(test.end-test.start)))
 			})
 		})
 	}
@@ -258,53 +261,55 @@ func TestNoResetOffsetFailsOnceAndStops(t *testing.T) {
 // A reset would skip or repeat records. Source: redpanda#1574, where the broker
 // checked the range against the LSO.
 func TestSpuriousOutOfRangeDoesNotReset(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		stub := StubDefaultLog(env)
-		var hook ResetHook
-		c := env.Consumer(StartAt(10), rcconsumer.WithHooks(&hook), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
-		require.Equal(t, OffsetRange(10, 39), ReadOffsets(t, c, 30))
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		stub := rctest.StubDefaultLog(env)
+		var hook rctest.ResetHook
+		c := env.Consumer(rctest.StartAt(10), rcconsumer.WithHooks(&hook), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+		require.Equal(t, rctest.OffsetRange(10, 39), rctest.ReadOffsets(t, c, 30))
 		rejected := 0
 		env.Update(func() {
-			stub.Handler = func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+			stub.Handler = func(pf rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 				if pf.Offset != 40 || rejected == 6 {
 					return nil
 				}
 				rejected++
-				return ErrorPartition(kerr.OffsetOutOfRange)
+				return rctest.ErrorPartition(kerr.OffsetOutOfRange)
 			}
 		})
-		RequireEmptyPoll(t, c, 20*time.Second)
-		env.Update(func() { stub.Log, stub.LSO = append(stub.Log, SingleRecordBatches(40, 49)...), 50 })
-		require.Equal(t, OffsetRange(40, 49), ReadOffsets(t, c, 10))
+		rctest.RequireEmptyPoll(t, c, 20*time.Second)
+		env.Update(func() { stub.Log, stub.LSO = append(stub.Log, rctest.SingleRecordBatches(40, 49)...), 50 })
+		require.Equal(t, rctest.OffsetRange(40, 49), rctest.ReadOffsets(t, c, 10))
 		require.Empty(t, hook.All())
 		require.Equal(t, 6, rejected)
 	})
 }
 
 func TestSpuriousOutOfRangeBacksOff(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		stub := StubDefaultLog(env)
-		stub.Handler = func(PartitionFetch) *kmsg.FetchResponseTopicPartition { return ErrorPartition(kerr.OffsetOutOfRange) }
-		c := env.Consumer(StartAt(20))
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		stub := rctest.StubDefaultLog(env)
+		stub.Handler = func(rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
+			return rctest.ErrorPartition(kerr.OffsetOutOfRange)
+		}
+		c := env.Consumer(rctest.StartAt(20))
 		time.Sleep(10 * time.Second)
 		require.LessOrEqual(t, env.FetchesDuring(10*time.Second), 6)
-		require.Equal(t, int64(20), Position(c).Next)
+		require.Equal(t, int64(20), rctest.Position(c).Next)
 	})
 }
 
 func TestSetOffsetsIgnoresInvalidTargets(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		StubDefaultLog(env)
-		c := env.Consumer(StartAt(20))
-		ReadOffsets(t, c, 20)
-		Seek(c, -1)
-		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{Topic: {7: {Offset: 1}}, "other": {0: {Offset: 1}}})
-		RequireEmptyPoll(t, c, 5*time.Second)
-		require.Equal(t, int64(40), Position(c).Next)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		rctest.StubDefaultLog(env)
+		c := env.Consumer(rctest.StartAt(20))
+		rctest.ReadOffsets(t, c, 20)
+		rctest.Seek(c, -1)
+		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{rctest.Topic: {7: {Offset: 1}}, "other": {0: {Offset: 1}}})
+		rctest.RequireEmptyPoll(t, c, 5*time.Second)
+		require.Equal(t, int64(40), rctest.Position(c).Next)
 		require.Len(t, c.Positions(), 1)
-		Seek(c, 10)
-		require.Equal(t, int64(10), Position(c).Next)
-		require.Equal(t, OffsetRange(10, 39), ReadOffsets(t, c, 30))
+		rctest.Seek(c, 10)
+		require.Equal(t, int64(10), rctest.Position(c).Next)
+		require.Equal(t, rctest.OffsetRange(10, 39), rctest.ReadOffsets(t, c, 30))
 	})
 }
 
@@ -323,63 +328,63 @@ func TestRelativeOffsetDoesNotOverflow(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-				StubDefaultLog(env)
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				rctest.StubDefaultLog(env)
 				env.EditListOffsets = func(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 					if req.Topics[0].Partitions[0].Timestamp == -1 {
 						resp.Topics[0].Partitions[0].Offset = test.end
 					}
 				}
-				c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.ConsumeStartOffset(test.offset))
-				Eventually(t, "the start offset", func() bool { return Position(c).Next == test.want })
+				c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), kgo.ConsumeStartOffset(test.offset))
+				rctest.Eventually(t, "the start offset", func() bool { return rctest.Position(c).Next == test.want })
 			})
 		})
 	}
 }
 
 func TestRewindBeforeFirstPollUsesBufferedRecords(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(0, 49), batchtest.Data(50, 99), batchtest.Data(100, 104))
-		var hook ResetHook
-		c := env.Consumer(StartAt(100), kgo.ConsumeResetOffset(kgo.RewindOffset(0)), rcconsumer.WithHooks(&hook))
-		Eventually(t, "the first response", func() bool { return Position(c).HighWatermark == 105 })
+		var hook rctest.ResetHook
+		c := env.Consumer(rctest.StartAt(100), kgo.ConsumeResetOffset(kgo.RewindOffset(0)), rcconsumer.WithHooks(&hook))
+		rctest.Eventually(t, "the first response", func() bool { return rctest.Position(c).HighWatermark == 105 })
 		env.Update(func() { stub.Log, stub.LSO, stub.HW = stub.Log[:2], 100, 100 })
-		Eventually(t, "the reset", func() bool { return len(hook.All()) > 0 })
-		require.Equal(t, OffsetRange(100, 104), ReadOffsets(t, c, 5))
+		rctest.Eventually(t, "the reset", func() bool { return len(hook.All()) > 0 })
+		require.Equal(t, rctest.OffsetRange(100, 104), rctest.ReadOffsets(t, c, 5))
 		var lost *kgo.ErrDataLoss
-		require.ErrorAs(t, PollError(t, c).Err, &lost)
+		require.ErrorAs(t, rctest.PollError(t, c).Err, &lost)
 		require.Equal(t, int64(100), lost.ResetTo, "must rewind from the buffered records, not to the log start offset")
 	})
 }
 
 func TestStoredOffsetBeyondEndResetsToLogStart(t *testing.T) {
-	all := Sorted(Labels(Topic, 0, 0), Labels(Topic, 1, 0), Labels(Topic, 2, 0))
+	all := rctest.Sorted(rctest.Labels(rctest.Topic, 0, 0), rctest.Labels(rctest.Topic, 1, 0), rctest.Labels(rctest.Topic, 2, 0))
 	for name, opts := range map[string][]kgo.Opt{
 		"committed":           nil,
 		"with a start offset": {kgo.ConsumeStartOffset(kgo.NewOffset().AtStart())},
-		"adjusted":            {AdjustOffsets(func(m map[string]map[int32]kgo.Offset) { m[Topic][1] = Exactly(700) })},
+		"adjusted":            {rctest.AdjustOffsets(func(m map[string]map[int32]kgo.Offset) { m[rctest.Topic][1] = rctest.Exactly(700) })},
 	} {
 		t.Run(name, func(t *testing.T) {
-			ForBothClients(t, func(t *testing.T, env *Env, start func(...kgo.Opt) DirectClient) {
+			rctest.ForBothClients(t, func(t *testing.T, env *rctest.Env, start func(...kgo.Opt) rctest.DirectClient) {
 				env.StoreCommit(500, "")
-				require.Equal(t, all, Drain(start(InGroup(opts...)...)))
+				require.Equal(t, all, rctest.Drain(start(rctest.InGroup(opts...)...)))
 			})
 		})
 	}
 	t.Run("after seek", func(t *testing.T) {
-		ForBothClients(t, func(t *testing.T, _ *Env, start func(...kgo.Opt) DirectClient) {
-			c := start(StartAt(0))
-			Drain(c)
-			c.SetOffsets(EpochOffsets(-1, 500))
-			require.Equal(t, Labels(Topic, 0, 0), Drain(c))
+		rctest.ForBothClients(t, func(t *testing.T, _ *rctest.Env, start func(...kgo.Opt) rctest.DirectClient) {
+			c := start(rctest.StartAt(0))
+			rctest.Drain(c)
+			c.SetOffsets(rctest.EpochOffsets(-1, 500))
+			require.Equal(t, rctest.Labels(rctest.Topic, 0, 0), rctest.Drain(c))
 		})
 	})
 	t.Run("reported", func(t *testing.T) {
-		WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-			env.Produce(Topic, 0, Values(10)...)
+		rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+			env.Produce(rctest.Topic, 0, rctest.Values(10)...)
 			env.StoreCommit(500, "")
-			var hook ResetHook
-			Read(t, env.Consumer(InGroup(rcconsumer.WithHooks(&hook))...), 10)
+			var hook rctest.ResetHook
+			rctest.Read(t, env.Consumer(rctest.InGroup(rcconsumer.WithHooks(&hook))...), 10)
 			require.Equal(t, [][2]int64{{500, 0}}, hook.All())
 		})
 	})

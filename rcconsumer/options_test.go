@@ -20,6 +20,7 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func groupOpts(opts ...kgo.Opt) []kgo.Opt {
@@ -64,17 +65,17 @@ func TestNewRejectsUnsupportedOptions(t *testing.T) {
 			require.Nil(t, c)
 		})
 	}
-	_, err := rcconsumer.New(kgo.ShareGroup("s"), kgo.ConsumeTopics(Topic), kgo.ShareMaxRecords(5))
+	_, err := rcconsumer.New(kgo.ShareGroup("s"), kgo.ConsumeTopics(rctest.Topic), kgo.ShareMaxRecords(5))
 	require.ErrorContains(t, err, "ShareGroup")
 	require.ErrorContains(t, err, "ShareMaxRecords", "the error must list every unsupported option")
 }
 
 func TestConsumerOptionsAreNoOpsForKgo(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 4))
 		plain := env.KgoClient()
 		ours := env.KgoClient(
-			rcconsumer.BufferBytes(1), rcconsumer.ReturnOnProgress(), rcconsumer.WithHooks(&ResetHook{}),
+			rcconsumer.BufferBytes(1), rcconsumer.ReturnOnProgress(), rcconsumer.WithHooks(&rctest.ResetHook{}),
 			rcconsumer.WithSlog(slog.New(slog.DiscardHandler)), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail),
 			rcconsumer.CommitThroughMarkers(false), rcconsumer.OnPartitionsLost(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {}),
 		)
@@ -85,11 +86,11 @@ func TestConsumerOptionsAreNoOpsForKgo(t *testing.T) {
 }
 
 func TestFetchOptionsOverrideDefaults(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(0, 4))
-		c := env.Consumer(StartAt(0), kgo.FetchMaxWait(1700*time.Millisecond), kgo.FetchMinBytes(3),
+		c := env.Consumer(rctest.StartAt(0), kgo.FetchMaxWait(1700*time.Millisecond), kgo.FetchMinBytes(3),
 			kgo.FetchMaxBytes(77777), kgo.FetchMaxPartitionBytes(777))
-		ReadOffsets(t, c, 5)
+		rctest.ReadOffsets(t, c, 5)
 		require.Equal(t, int32(1700), env.FetchesOf(stub)[0].MaxWait)
 		env.Lock()
 		defer env.Unlock()
@@ -102,7 +103,7 @@ func TestFetchOptionsOverrideDefaults(t *testing.T) {
 func TestOptionParsingLeaksNoGoroutines(t *testing.T) {
 	before := goleak.IgnoreCurrent()
 	for range 3 {
-		_, err := rcconsumer.New(kgo.ShareGroup("s"), kgo.ConsumeTopics(Topic), kgo.SeedBrokers("127.0.0.1:1"))
+		_, err := rcconsumer.New(kgo.ShareGroup("s"), kgo.ConsumeTopics(rctest.Topic), kgo.SeedBrokers("127.0.0.1:1"))
 		require.Error(t, err)
 	}
 	require.NoError(t, goleak.Find(before))
@@ -111,12 +112,12 @@ func TestOptionParsingLeaksNoGoroutines(t *testing.T) {
 // If the underlying kgo client consumed, the broker would see fetch sessions,
 // concurrent Fetch requests and extra ListOffsets requests.
 func TestUnderlyingClientDoesNotFetch(t *testing.T) {
-	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
-		StubDefaultLog(env)
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		rctest.StubDefaultLog(env)
 		env.Stub(1, batchtest.Data(0, 4))
-		hook := CountingHook{}
-		c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.WithHooks(&hook))
-		require.Len(t, Read(t, c, 35), 35)
+		hook := rctest.CountingHook{}
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), kgo.WithHooks(&hook))
+		require.Len(t, rctest.Read(t, c, 35), 35)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		fs := c.Kgo().PollFetches(ctx) // polling the client directly must not start a fetch
@@ -139,17 +140,17 @@ func TestUnderlyingClientDoesNotFetch(t *testing.T) {
 func TestLogsGoToSlogOrKgoLogger(t *testing.T) {
 	for _, name := range []string{"slog", "kgo"} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-				StubDefaultLog(env)
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				rctest.StubDefaultLog(env)
 				var out lockedBuilder
-				opts := []kgo.Opt{StartAt(5)}
+				opts := []kgo.Opt{rctest.StartAt(5)}
 				if name == "slog" {
 					opts = append(opts, rcconsumer.WithSlog(slog.New(slog.NewTextHandler(&out, nil))))
 				} else {
 					opts = append(opts, kgo.WithLogger(kgo.BasicLogger(&out, kgo.LogLevelWarn, nil)))
 				}
 				c := env.Consumer(opts...)
-				ReadOffsets(t, c, 30)
+				rctest.ReadOffsets(t, c, 30)
 				require.Contains(t, out.String(), "partition offset was reset")
 			})
 		})
@@ -157,11 +158,11 @@ func TestLogsGoToSlogOrKgoLogger(t *testing.T) {
 }
 
 func TestCustomDecompressor(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 4).Codec(batchtest.Gzip))
 		d := &countingDecompressor{inner: kgo.DefaultDecompressor()}
-		c := env.Consumer(StartAt(0), kgo.WithDecompressor(d))
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		c := env.Consumer(rctest.StartAt(0), kgo.WithDecompressor(d))
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 		require.Equal(t, 1, d.calls)
 	})
 }
@@ -200,12 +201,12 @@ type partitionsFunc = func(context.Context, *rcconsumer.Consumer, map[string][]i
 // The consumer overrides some options of the underlying kgo client. OptValue
 // must still return the caller's values.
 func TestOptValueReturnsCallerValues(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		var assigned atomic.Int64 // also incremented when the member joins
-		hook := &CountingHook{}
-		ours := &ResetHook{}
+		hook := &rctest.CountingHook{}
+		ours := &rctest.ResetHook{}
 		logger := slog.New(slog.DiscardHandler)
-		opts := InGroup(
+		opts := rctest.InGroup(
 			kgo.ConsumeStartOffset(kgo.NewOffset().At(7)), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()),
 			kgo.WithHooks(hook), rcconsumer.WithHooks(ours), rcconsumer.BufferBytes(7), rcconsumer.WithSlog(logger),
 			rcconsumer.OnPartitionsAssigned(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { assigned.Add(1) }),
@@ -216,8 +217,8 @@ func TestOptValueReturnsCallerValues(t *testing.T) {
 			option any
 			want   any
 		}{
-			{kgo.ConsumeTopics, []string{Topic}},
-			{"ConsumeTopics", []string{Topic}},
+			{kgo.ConsumeTopics, []string{rctest.Topic}},
+			{"ConsumeTopics", []string{rctest.Topic}},
 			{kgo.ConsumeStartOffset, kgo.NewOffset().At(7)},
 			{kgo.ConsumeResetOffset, kgo.NewOffset().AtEnd()},
 			{kgo.ConsumerGroup, "g"},
@@ -298,17 +299,17 @@ func TestOptValueOfUnsetCallbackIsTypedNil(t *testing.T) {
 func TestCheckKgoOptionsListsIgnoredOptions(t *testing.T) {
 	require.NoError(t, rcconsumer.CheckKgoOptions())
 	require.NoError(t, rcconsumer.CheckKgoOptions(
-		kgo.ConsumerGroup("g"), rcconsumer.ReadUncommitted(), rcconsumer.WithHooks(), rcconsumer.WithHooks(&CountingHook{}, []kgo.Hook{&CountingHook{}}),
+		kgo.ConsumerGroup("g"), rcconsumer.ReadUncommitted(), rcconsumer.WithHooks(), rcconsumer.WithHooks(&rctest.CountingHook{}, []kgo.Hook{&rctest.CountingHook{}}),
 	))
 	err := rcconsumer.CheckKgoOptions(
-		kgo.ConsumerGroup("g"), rcconsumer.BufferBytes(1), rcconsumer.ReturnOnProgress(), rcconsumer.WithHooks(&CountingHook{}, &ResetHook{}, &bothHooks{}),
+		kgo.ConsumerGroup("g"), rcconsumer.BufferBytes(1), rcconsumer.ReturnOnProgress(), rcconsumer.WithHooks(&rctest.CountingHook{}, &rctest.ResetHook{}, &bothHooks{}),
 		rcconsumer.WithSlog(nil), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail), rcconsumer.CommitThroughMarkers(false),
 		rcconsumer.StableOffsetInterval(time.Second), rcconsumer.MaxPollInterval(time.Minute), rcconsumer.BlockedAfter(time.Minute),
 		rcconsumer.OnPartitionsAssigned(nil), rcconsumer.OnPartitionsRevoked(nil), rcconsumer.OnPartitionsLost(nil),
 		rcconsumer.OnPartitionsCallbackBlocked(nil), rcconsumer.OnOffsetsFetched(nil), rcconsumer.AutoCommitCallback(nil),
 	)
 	require.EqualError(t, err, "these options require a Consumer and are ignored by kgo.Client: BufferBytes, ReturnOnProgress, "+
-		"WithHooks(*rcconsumer_test.ResetHook), WithHooks(*rcconsumer_test.bothHooks), WithSlog, OnAnomalyDo, "+
+		"WithHooks(*rctest.ResetHook), WithHooks(*rcconsumer_test.bothHooks), WithSlog, OnAnomalyDo, "+
 		"CommitThroughMarkers, StableOffsetInterval, MaxPollInterval, BlockedAfter, OnPartitionsAssigned, "+
 		"OnPartitionsRevoked, OnPartitionsLost, OnPartitionsCallbackBlocked, OnOffsetsFetched, AutoCommitCallback")
 	require.ErrorContains(t, rcconsumer.CheckKgoOptions(rcconsumer.BufferBytes(0)), "at least 1", "an invalid value is reported first")

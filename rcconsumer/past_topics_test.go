@@ -9,16 +9,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestStateOfDeletedTopicsIsBounded(t *testing.T) {
 	const rounds, perRound = 3, 100
-	for name, opts := range map[string][]kgo.Opt{"direct": nil, "group": {kgo.ConsumerGroup("g"), ManualCommit}} {
+	for name, opts := range map[string][]kgo.Opt{"direct": nil, "group": {kgo.ConsumerGroup("g"), rctest.ManualCommit}} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-				env.Produce(Topic, 0, "a")
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				env.Produce(rctest.Topic, 0, "a")
 				c := env.Consumer(append(opts, kgo.ConsumeRegex(), kgo.ConsumeTopics("^t"), kgo.MetadataMaxAge(10*time.Second))...)
-				CollectRecords(t, c, 1)
+				rctest.CollectRecords(t, c, 1)
 				producer := env.KgoClient()
 				for round := range rounds {
 					var records []*kgo.Record
@@ -27,7 +28,7 @@ func TestStateOfDeletedTopicsIsBounded(t *testing.T) {
 						require.NoError(t, env.CreateTopic(records[i].Topic, 1, nil))
 					}
 					require.NoError(t, producer.ProduceSync(t.Context(), records...).FirstErr())
-					CollectRecords(t, c, perRound)
+					rctest.CollectRecords(t, c, perRound)
 					for _, r := range records {
 						producer.PurgeTopicsFromClient(r.Topic)
 						require.NoError(t, env.DeleteTopic(r.Topic))
@@ -41,7 +42,7 @@ func TestStateOfDeletedTopicsIsBounded(t *testing.T) {
 					delivered += totals.DeliveredRecords
 				}
 				require.EqualValues(t, 1+rounds*perRound, delivered)
-				require.EqualValues(t, 1, topics[Topic].DeliveredRecords, "a consumed topic keeps its counters")
+				require.EqualValues(t, 1, topics[rctest.Topic].DeliveredRecords, "a consumed topic keeps its counters")
 				require.EqualValues(t, 1, topics["t-2-0"].DeliveredRecords, "so do the latest deleted ones")
 				require.Len(t, topics, perRound+2)
 				require.LessOrEqual(t, rcconsumer.TopicsWithHistory(c), perRound+1)

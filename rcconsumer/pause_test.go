@@ -11,6 +11,7 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestPauseResultsMatchKgo(t *testing.T) {
@@ -57,86 +58,86 @@ func TestPauseResultsMatchKgo(t *testing.T) {
 func TestPauseAndResume(t *testing.T) {
 	pauses := map[string][2]func(*rcconsumer.Consumer){
 		"topic": {
-			func(c *rcconsumer.Consumer) { c.PauseFetchTopics(Topic) },
-			func(c *rcconsumer.Consumer) { c.ResumeFetchTopics(Topic) },
+			func(c *rcconsumer.Consumer) { c.PauseFetchTopics(rctest.Topic) },
+			func(c *rcconsumer.Consumer) { c.ResumeFetchTopics(rctest.Topic) },
 		},
 		"partition": {
-			func(c *rcconsumer.Consumer) { c.PauseFetchPartitions(map[string][]int32{Topic: {0}}) },
-			func(c *rcconsumer.Consumer) { c.ResumeFetchPartitions(map[string][]int32{Topic: {0}}) },
+			func(c *rcconsumer.Consumer) { c.PauseFetchPartitions(map[string][]int32{rctest.Topic: {0}}) },
+			func(c *rcconsumer.Consumer) { c.ResumeFetchPartitions(map[string][]int32{rctest.Topic: {0}}) },
 		},
 	}
 	for name, p := range pauses {
 		pause, resume := p[0], p[1]
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				env.Stub(0, batchtest.Data(0, 9), batchtest.Data(10, 19))
-				c := env.Consumer(StartAt(0))
-				require.Equal(t, OffsetRange(0, 2), Offsets(c.PollRecords(t.Context(), 3)))
+				c := env.Consumer(rctest.StartAt(0))
+				require.Equal(t, rctest.OffsetRange(0, 2), rctest.Offsets(c.PollRecords(t.Context(), 3)))
 				pause(c)
-				RequireEmptyPoll(t, c, 10*time.Second)
+				rctest.RequireEmptyPoll(t, c, 10*time.Second)
 				require.Zero(t, env.FetchesDuring(10*time.Second))
 				resume(c)
-				require.Equal(t, OffsetRange(3, 19), ReadOffsets(t, c, 17))
+				require.Equal(t, rctest.OffsetRange(3, 19), rctest.ReadOffsets(t, c, 17))
 				pause(c)
-				Seek(c, 15)
-				RequireEmptyPoll(t, c, 5*time.Second)
+				rctest.Seek(c, 15)
+				rctest.RequireEmptyPoll(t, c, 5*time.Second)
 				resume(c)
-				require.Equal(t, OffsetRange(15, 19), ReadOffsets(t, c, 5))
+				require.Equal(t, rctest.OffsetRange(15, 19), rctest.ReadOffsets(t, c, 5))
 			})
 		})
 	}
 }
 
 func TestTopicAndPartitionPausesAreIndependent(t *testing.T) {
-	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 9))
 		env.Stub(1, batchtest.Data(0, 4))
-		c := env.Consumer(kgo.ConsumeTopics(Topic))
-		require.Equal(t, []string{"later", Topic}, c.PauseFetchTopics(Topic, "later"))
-		require.Equal(t, map[string][]int32{Topic: {0}, "later": {}}, c.PauseFetchPartitions(map[string][]int32{Topic: {0}}))
-		RequireEmptyPoll(t, c, 5*time.Second)
-		c.ResumeFetchTopics(Topic)
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic))
+		require.Equal(t, []string{"later", rctest.Topic}, c.PauseFetchTopics(rctest.Topic, "later"))
+		require.Equal(t, map[string][]int32{rctest.Topic: {0}, "later": {}}, c.PauseFetchPartitions(map[string][]int32{rctest.Topic: {0}}))
+		rctest.RequireEmptyPoll(t, c, 5*time.Second)
+		c.ResumeFetchTopics(rctest.Topic)
 		require.Equal(t, []string{"later"}, c.PauseFetchTopics())
-		for _, r := range Read(t, c, 5) {
+		for _, r := range rctest.Read(t, c, 5) {
 			require.Equal(t, int32(1), r.Partition)
 		}
-		RequireEmptyPoll(t, c, 5*time.Second)
-		c.ResumeFetchPartitions(map[string][]int32{Topic: {0}})
-		require.Equal(t, OffsetRange(0, 9), ReadOffsets(t, c, 10))
+		rctest.RequireEmptyPoll(t, c, 5*time.Second)
+		c.ResumeFetchPartitions(map[string][]int32{rctest.Topic: {0}})
+		require.Equal(t, rctest.OffsetRange(0, 9), rctest.ReadOffsets(t, c, 10))
 		require.Equal(t, map[string][]int32{"later": {}}, c.PauseFetchPartitions(nil))
 	})
 }
 
 func TestPausedPartitionErrorIsReturnedAfterResume(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		stub := env.Stub(0, SingleRecordBatches(0, 9)...)
-		c := env.Consumer(StartAt(0), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
-		ReadOffsets(t, c, 10)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		stub := env.Stub(0, rctest.SingleRecordBatches(0, 9)...)
+		c := env.Consumer(rctest.StartAt(0), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
+		rctest.ReadOffsets(t, c, 10)
 		env.Update(func() { stub.LSO, stub.HW, stub.Log = 5, 5, stub.Log[:5] })
-		Eventually(t, "the loss to be detected", func() bool { return Position(c).HighWatermark == 5 })
-		c.PauseFetchTopics(Topic)
-		RequireEmptyPoll(t, c, 5*time.Second)
-		c.ResumeFetchTopics(Topic)
-		require.ErrorIs(t, PollError(t, c).Err, kerr.OffsetOutOfRange)
+		rctest.Eventually(t, "the loss to be detected", func() bool { return rctest.Position(c).HighWatermark == 5 })
+		c.PauseFetchTopics(rctest.Topic)
+		rctest.RequireEmptyPoll(t, c, 5*time.Second)
+		c.ResumeFetchTopics(rctest.Topic)
+		require.ErrorIs(t, rctest.PollError(t, c).Err, kerr.OffsetOutOfRange)
 	})
 }
 
 func TestPauseKeepsPendingDataLossError(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(0, 9))
-		var hook ResetHook
-		c := env.Consumer(StartAt(0), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()), rcconsumer.WithHooks(&hook))
-		require.Equal(t, OffsetRange(0, 9), ReadOffsets(t, c, 10))
+		var hook rctest.ResetHook
+		c := env.Consumer(rctest.StartAt(0), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()), rcconsumer.WithHooks(&hook))
+		require.Equal(t, rctest.OffsetRange(0, 9), rctest.ReadOffsets(t, c, 10))
 		env.Update(func() { stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 4)}, 5, 5 })
-		Eventually(t, "the reset", func() bool { return len(hook.All()) > 0 })
-		c.PauseFetchTopics(Topic)
+		rctest.Eventually(t, "the reset", func() bool { return len(hook.All()) > 0 })
+		c.PauseFetchTopics(rctest.Topic)
 		env.Update(func() {
 			stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 4), batchtest.Data(5, 14)}, 15, 15
 		})
-		c.ResumeFetchTopics(Topic)
+		c.ResumeFetchTopics(rctest.Topic)
 		var lost *kgo.ErrDataLoss
-		require.ErrorAs(t, PollError(t, c).Err, &lost)
+		require.ErrorAs(t, rctest.PollError(t, c).Err, &lost)
 		require.Equal(t, int64(5), lost.ResetTo)
-		require.Equal(t, OffsetRange(5, 14), ReadOffsets(t, c, 10))
+		require.Equal(t, rctest.OffsetRange(5, 14), rctest.ReadOffsets(t, c, 10))
 	})
 }

@@ -19,12 +19,12 @@ import (
 // kgo keeps heartbeating when the application stops polling. Source: KIP-62
 // (max.poll.interval.ms).
 func TestMaxPollIntervalReleasesPartitionsUntilNextPoll(t *testing.T) {
-	ForEachBalancer(t, 2, func(t *testing.T, env *Env, opts []kgo.Opt) {
+	rctest.ForEachBalancer(t, 2, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		for p := range int32(2) {
-			env.Produce(Topic, p, "a", "b", "c", "d")
+			env.Produce(rctest.Topic, p, "a", "b", "c", "d")
 		}
-		var log CallbackLog
-		stuck := env.Consumer(InGroup(append(append(opts, log.Options()...),
+		var log rctest.CallbackLog
+		stuck := env.Consumer(rctest.InGroup(append(append(opts, log.Options()...),
 			rcconsumer.MaxPollInterval(10*time.Second), kgo.BlockRebalanceOnPoll())...)...)
 		require.Len(t, stuck.PollRecords(t.Context(), 3).Records(), 3)
 		require.NoError(t, stuck.CommitUncommittedOffsets(t.Context()))
@@ -35,73 +35,73 @@ func TestMaxPollIntervalReleasesPartitionsUntilNextPoll(t *testing.T) {
 		other := env.Join(nil, opts...)
 		time.Sleep(9 * time.Second)
 		require.Empty(t, other.Consumed(), "partitions must not move before MaxPollInterval expires")
-		RequireConsumed(t, []string{"a", "b", "c", "d"}, other)
-		Eventually(t, "the whole log to be consumed", func() bool { return len(other.Consumed()) >= 5 })
+		rctest.RequireConsumed(t, []string{"a", "b", "c", "d"}, other)
+		rctest.Eventually(t, "the whole log to be consumed", func() bool { return len(other.Consumed()) >= 5 })
 		require.Len(t, other.Consumed(), 8-3, "the new owner must start at the committed offset")
 		require.Less(t, time.Since(hung), 30*time.Second)
-		require.Empty(t, Assignment(stuck))
+		require.Empty(t, rctest.Assignment(stuck))
 		require.ElementsMatch(t, []int32{0, 1}, log.Partitions("lost"))
 		require.Empty(t, log.Partitions("revoked"))
-		require.ErrorIs(t, CommitError(stuck, 1), kerr.RebalanceInProgress, "a stale commit must not rewind the new owner's offset")
+		require.ErrorIs(t, rctest.CommitError(stuck, 1), kerr.RebalanceInProgress, "a stale commit must not rewind the new owner's offset")
 		time.Sleep(time.Minute)
-		require.Empty(t, Assignment(stuck))
+		require.Empty(t, rctest.Assignment(stuck))
 
 		var late *rcconsumer.PollIntervalError
-		e := PollError(t, stuck)
+		e := rctest.PollError(t, stuck)
 		require.ErrorAs(t, e.Err, &late)
 		require.Equal(t, []any{"", int32(-1)}, []any{e.Topic, e.Partition})
 		require.Equal(t, rcconsumer.PollIntervalError{Interval: 10 * time.Second, Since: hung}, *late)
-		go Poll(stuck, Timeout)
-		WaitForBalance(t, 2, stuck, other.Consumer)
+		go rctest.Poll(stuck, rctest.Timeout)
+		rctest.WaitForBalance(t, 2, stuck, other.Consumer)
 		require.Empty(t, other.PollErrors())
 	})
 }
 
 func TestPollDuringLostCallbackRejoins(t *testing.T) {
-	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
-		env.Produce(Topic, 0, "a")
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		env.Produce(rctest.Topic, 0, "a")
 		var losing atomic.Bool
-		c := env.Consumer(InGroup(append(opts, rcconsumer.MaxPollInterval(2*time.Second),
+		c := env.Consumer(rctest.InGroup(append(opts, rcconsumer.MaxPollInterval(2*time.Second),
 			rcconsumer.OnPartitionsLost(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
 				losing.Store(true)
 				time.Sleep(5 * time.Second)
 			}))...)...)
-		ReadOffsets(t, c, 1)
-		Eventually(t, "the loss to be detected", losing.Load)
+		rctest.ReadOffsets(t, c, 1)
+		rctest.Eventually(t, "the loss to be detected", losing.Load)
 		var late *rcconsumer.PollIntervalError
-		require.ErrorAs(t, PollError(t, c).Err, &late)
-		require.Equal(t, []int64{0}, ReadOffsets(t, c, 1), "the uncommitted record must be redelivered")
+		require.ErrorAs(t, rctest.PollError(t, c).Err, &late)
+		require.Equal(t, []int64{0}, rctest.ReadOffsets(t, c, 1), "the uncommitted record must be redelivered")
 	})
 }
 
 func TestPollsWithinMaxPollIntervalKeepPartitions(t *testing.T) {
-	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
-		var log CallbackLog
-		c := env.Consumer(InGroup(append(append(opts, log.Options()...), rcconsumer.MaxPollInterval(2*time.Second))...)...)
-		RequireEmptyPoll(t, c, 10*time.Second) // time spent inside a poll is excluded
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		var log rctest.CallbackLog
+		c := env.Consumer(rctest.InGroup(append(append(opts, log.Options()...), rcconsumer.MaxPollInterval(2*time.Second))...)...)
+		rctest.RequireEmptyPoll(t, c, 10*time.Second) // time spent inside a poll is excluded
 		for range 5 {
 			time.Sleep(1900 * time.Millisecond)
-			require.NoError(t, c.PollFetches(NoWait).Err())
+			require.NoError(t, c.PollFetches(rctest.NoWait).Err())
 		}
-		require.Equal(t, []CallbackCall{{"assigned", map[string][]int32{Topic: {0}}}}, log.All())
+		require.Equal(t, []rctest.CallbackCall{{Kind: "assigned", Partitions: map[string][]int32{rctest.Topic: {0}}}}, log.All())
 	}, "cooperative", "KIP-848")
 }
 
 func TestMaxPollIntervalIsFatalForRegexMember(t *testing.T) {
-	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
-		env.Produce(Topic, 0, "a", "b")
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		env.Produce(rctest.Topic, 0, "a", "b")
 		opts = append(opts, kgo.ConsumeRegex(), kgo.ConsumeTopics("^t$"))
-		stuck := env.Consumer(InGroup(append(opts, rcconsumer.MaxPollInterval(2*time.Second))...)...)
-		ReadOffsets(t, stuck, 2)
+		stuck := env.Consumer(rctest.InGroup(append(opts, rcconsumer.MaxPollInterval(2*time.Second))...)...)
+		rctest.ReadOffsets(t, stuck, 2)
 		other := env.Join(nil, opts...)
-		RequireConsumed(t, []string{"a", "b"}, other)
+		rctest.RequireConsumed(t, []string{"a", "b"}, other)
 		for range 2 {
 			var late *rcconsumer.PollIntervalError
-			require.ErrorAs(t, PollError(t, stuck).Err, &late)
+			require.ErrorAs(t, rctest.PollError(t, stuck).Err, &late)
 			require.True(t, late.Left)
 			require.ErrorContains(t, late, "has left its group permanently")
 		}
-		require.Error(t, CommitError(stuck, 1))
+		require.Error(t, rctest.CommitError(stuck, 1))
 		require.EqualValues(t, 1, len(env.GroupInfo("g").Members))
 	}, "range", "cooperative", "KIP-848")
 }
@@ -116,8 +116,8 @@ func TestMaxPollIntervalValidation(t *testing.T) {
 // kgo applies a purge only between its Metadata requests, so a rebalance and a poll can
 // both come first.
 func TestMaxPollIntervalRejoinsAfterADelayedPurge(t *testing.T) {
-	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
-		env.Produce(Topic, 0, "a")
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		env.Produce(rctest.Topic, 0, "a")
 		var delay atomic.Int64
 		link := env.NewLink()
 		link.SetDelay(func(r rctest.Request) time.Duration {
@@ -126,8 +126,8 @@ func TestMaxPollIntervalRejoinsAfterADelayedPurge(t *testing.T) {
 			}
 			return time.Duration(delay.Swap(0))
 		})
-		c := env.Consumer(InGroup(append(opts, ManualCommit, rcconsumer.MaxPollInterval(2*time.Second), link.Option())...)...)
-		Read(t, c, 1)
+		c := env.Consumer(rctest.InGroup(append(opts, rctest.ManualCommit, rcconsumer.MaxPollInterval(2*time.Second), link.Option())...)...)
+		rctest.Read(t, c, 1)
 		env.Sleep(1500 * time.Millisecond)
 		delay.Store(int64(4 * time.Second))
 		c.Kgo().ForceMetadataRefresh()
@@ -135,31 +135,31 @@ func TestMaxPollIntervalRejoinsAfterADelayedPurge(t *testing.T) {
 		c.ForceRebalance()
 		env.Sleep(time.Second)
 		var late *rcconsumer.PollIntervalError
-		require.ErrorAs(t, PollError(t, c).Err, &late)
-		Drain(c)
-		Poll(c, 20*time.Second)
-		env.Produce(Topic, 0, "b")
-		Eventually(t, "the next record", func() bool { return slices.Contains(Drain(c), "b") })
+		require.ErrorAs(t, rctest.PollError(t, c).Err, &late)
+		rctest.Drain(c)
+		rctest.Poll(c, 20*time.Second)
+		env.Produce(rctest.Topic, 0, "b")
+		rctest.Eventually(t, "the next record", func() bool { return slices.Contains(rctest.Drain(c), "b") })
 		require.Empty(t, c.Health().Reasons)
 	})
 }
 
 func TestSubscriptionChangesWaitForTheRejoin(t *testing.T) {
-	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		for _, name := range []string{"added", "purged"} {
 			require.NoError(t, env.CreateTopic(name, 1, nil))
 		}
-		env.Produce(Topic, 0, "a")
-		c := env.Consumer(InGroup(append(opts, ManualCommit, kgo.ConsumeTopics(Topic, "purged"), rcconsumer.MaxPollInterval(5*time.Second))...)...)
-		Read(t, c, 1)
+		env.Produce(rctest.Topic, 0, "a")
+		c := env.Consumer(rctest.InGroup(append(opts, rctest.ManualCommit, kgo.ConsumeTopics(rctest.Topic, "purged"), rcconsumer.MaxPollInterval(5*time.Second))...)...)
+		rctest.Read(t, c, 1)
 		env.Sleep(20 * time.Second)
-		c.AddConsumeTopics(Topic, "added")
+		c.AddConsumeTopics(rctest.Topic, "added")
 		c.PurgeTopicsFromConsuming("purged")
 		env.Sleep(20 * time.Second)
-		require.Empty(t, Assignment(c))
+		require.Empty(t, rctest.Assignment(c))
 		env.Produce("added", 0, "b")
-		CollectRecords(t, c, 2)
-		require.Equal(t, []string{"added", Topic}, c.GetConsumeTopics())
+		rctest.CollectRecords(t, c, 2)
+		require.Equal(t, []string{"added", rctest.Topic}, c.GetConsumeTopics())
 		require.Empty(t, c.Health().Reasons)
 	})
 }

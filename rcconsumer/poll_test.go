@@ -17,17 +17,18 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestPollCancellationMatchesKgo(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0)
 		cancelled, cancel := context.WithCancel(t.Context())
 		cancel()
-		ours, ref := env.Consumer(StartAt(0)), env.KgoClient(StartAt(0))
-		for _, c := range []Poller{ours, ref} {
-			require.Empty(t, c.PollFetches(NoWait).Records())
-			require.NoError(t, c.PollFetches(NoWait).Err())
+		ours, ref := env.Consumer(rctest.StartAt(0)), env.KgoClient(rctest.StartAt(0))
+		for _, c := range []rctest.Poller{ours, ref} {
+			require.Empty(t, c.PollFetches(rctest.NoWait).Records())
+			require.NoError(t, c.PollFetches(rctest.NoWait).Err())
 			fs := c.PollFetches(cancelled)
 			require.Len(t, fs.Errors(), 1)
 			require.Equal(t, kgo.FetchError{Topic: "", Partition: -1, Err: context.Canceled}, fs.Errors()[0])
@@ -38,34 +39,34 @@ func TestPollCancellationMatchesKgo(t *testing.T) {
 		}
 		ours.Close()
 		ref.Close()
-		for _, c := range []Poller{ours, ref} {
+		for _, c := range []rctest.Poller{ours, ref} {
 			fs := c.PollFetches(t.Context())
 			require.True(t, fs.IsClientClosed())
 			require.Equal(t, kgo.FetchError{Topic: "", Partition: -1, Err: kgo.ErrClientClosed}, fs.Errors()[0])
 		}
-		require.True(t, ours.PollFetches(NoWait).IsClientClosed())
+		require.True(t, ours.PollFetches(rctest.NoWait).IsClientClosed())
 	})
 }
 
 func TestCancelledPollKeepsRecords(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 4))
-		c := env.Consumer(StartAt(0))
-		Eventually(t, "the fetch", func() bool { return Position(c).LastStableOffset == 5 })
+		c := env.Consumer(rctest.StartAt(0))
+		rctest.Eventually(t, "the fetch", func() bool { return rctest.Position(c).LastStableOffset == 5 })
 		cancelled, cancel := context.WithCancel(t.Context())
 		cancel()
-		require.Empty(t, Offsets(c.PollFetches(cancelled)))
-		require.Equal(t, OffsetRange(0, 4), Offsets(c.PollFetches(NoWait)))
+		require.Empty(t, rctest.Offsets(c.PollFetches(cancelled)))
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.Offsets(c.PollFetches(rctest.NoWait)))
 	})
 }
 
 func TestCloseIsPromptAndIdempotent(t *testing.T) {
-	WithEnv(t, 2, 4, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 2, 4, func(t *testing.T, env *rctest.Env) {
 		for p := range int32(4) {
 			env.Stub(p)
 		}
-		c := env.Consumer(kgo.ConsumeTopics(Topic), kgo.FetchMaxWait(time.Hour))
-		Eventually(t, "fetches in flight", func() bool { return env.FetchCount() == 2 })
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), kgo.FetchMaxWait(time.Hour))
+		rctest.Eventually(t, "fetches in flight", func() bool { return env.FetchCount() == 2 })
 		var wg sync.WaitGroup
 		for range 3 {
 			wg.Go(func() {
@@ -84,30 +85,30 @@ func TestCloseIsPromptAndIdempotent(t *testing.T) {
 		before := env.FetchCount()
 		time.Sleep(10 * time.Second)
 		require.Equal(t, before, env.FetchCount())
-		Seek(c, 1)
-		c.PauseFetchTopics(Topic)
-		c.ResumeFetchTopics(Topic)
+		rctest.Seek(c, 1)
+		c.PauseFetchTopics(rctest.Topic)
+		c.ResumeFetchTopics(rctest.Topic)
 		require.Zero(t, env.FetchesDuring(10*time.Second))
 	})
 }
 
 func TestCloseDiscardsBufferedRecords(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 9))
-		c := env.Consumer(StartAt(0))
-		require.Equal(t, []int64{0}, Offsets(c.PollRecords(t.Context(), 1)))
+		c := env.Consumer(rctest.StartAt(0))
+		require.Equal(t, []int64{0}, rctest.Offsets(c.PollRecords(t.Context(), 1)))
 		c.Close()
 		require.True(t, c.PollFetches(t.Context()).IsClientClosed())
-		require.Equal(t, int64(1), Position(c).Next)
+		require.Equal(t, int64(1), rctest.Position(c).Next)
 	})
 }
 
 func TestParentContextCancellationClosesConsumer(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0)
 		ctx, cancel := context.WithCancel(t.Context())
-		c := env.Consumer(StartAt(0), kgo.WithContext(ctx))
-		RequireEmptyPoll(t, c, 5*time.Second)
+		c := env.Consumer(rctest.StartAt(0), kgo.WithContext(ctx))
+		rctest.RequireEmptyPoll(t, c, 5*time.Second)
 		require.NoError(t, ctx.Err(), "New must not cancel the parent context")
 		cancel()
 		require.True(t, c.PollFetches(t.Context()).IsClientClosed())
@@ -117,11 +118,11 @@ func TestParentContextCancellationClosesConsumer(t *testing.T) {
 
 func TestConcurrentPollsReturnDistinctRecords(t *testing.T) {
 	const partitions, each = 4, 200
-	WithEnv(t, 1, partitions, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
 		for p := range int32(partitions) {
-			env.Stub(p, SingleRecordBatches(0, each-1)...).MaxBatches = 7
+			env.Stub(p, rctest.SingleRecordBatches(0, each-1)...).MaxBatches = 7
 		}
-		c := env.Consumer(kgo.ConsumeTopics(Topic))
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic))
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		var mu sync.Mutex
@@ -134,7 +135,7 @@ func TestConcurrentPollsReturnDistinctRecords(t *testing.T) {
 					fs := c.PollRecords(ctx, 5)
 					mu.Lock()
 					fs.EachPartition(func(p kgo.FetchTopicPartition) {
-						offs := OffsetsOf(p.Records)
+						offs := rctest.OffsetsOf(p.Records)
 						require.True(t, slices.IsSorted(offs))
 						got[p.Partition] = append(got[p.Partition], offs...)
 						total += len(offs)
@@ -149,17 +150,17 @@ func TestConcurrentPollsReturnDistinctRecords(t *testing.T) {
 		wg.Wait()
 		for p := range int32(partitions) { // skips partition -1, which cancelled polls add
 			slices.Sort(got[p])
-			require.True(t, slices.Equal(OffsetRange(0, each-1), got[p]), "partition %d: %v", p, got[p])
+			require.True(t, slices.Equal(rctest.OffsetRange(0, each-1), got[p]), "partition %d: %v", p, got[p])
 		}
 	})
 }
 
 func TestPollRecordsHonoursLimitAndOrder(t *testing.T) {
-	WithEnv(t, 1, 3, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 3, func(t *testing.T, env *rctest.Env) {
 		for p := range int32(3) {
 			env.Stub(p, batchtest.Data(0, 9), batchtest.Data(10, 19))
 		}
-		c := env.Consumer(kgo.ConsumeTopics(Topic))
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic))
 		next := make(map[int32]int64)
 		for total := 0; total < 60; {
 			fs := c.PollRecords(t.Context(), 7)
@@ -168,7 +169,7 @@ func TestPollRecordsHonoursLimitAndOrder(t *testing.T) {
 			require.LessOrEqual(t, fs.NumRecords(), 7)
 			require.Equal(t, env.TopicID, fs[0].Topics[0].TopicID)
 			fs.EachPartition(func(p kgo.FetchTopicPartition) {
-				require.Equal(t, Topic, p.Topic)
+				require.Equal(t, rctest.Topic, p.Topic)
 				for _, r := range p.Records {
 					require.Equal(t, next[p.Partition], r.Offset)
 					next[p.Partition]++
@@ -182,28 +183,28 @@ func TestPollRecordsHonoursLimitAndOrder(t *testing.T) {
 
 // Source: Kafka's FetcherTest testFetchPositionAfterException.
 func TestErrorIsReturnedAfterPrecedingRecords(t *testing.T) {
-	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 2), batchtest.Data(3, 5).Flip(-1))
 		env.Stub(1, batchtest.Data(0, 2))
-		c := env.Consumer(kgo.ConsumeTopics(Topic))
-		Eventually(t, "both partitions", func() bool {
-			one, _ := c.Position(Topic, 1)
-			return Position(c).LastStableOffset == 6 && one.LastStableOffset == 3
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic))
+		rctest.Eventually(t, "both partitions", func() bool {
+			one, _ := c.Position(rctest.Topic, 1)
+			return rctest.Position(c).LastStableOffset == 6 && one.LastStableOffset == 3
 		})
 		fs := c.PollFetches(t.Context())
 		require.NoError(t, fs.Err())
 		require.Equal(t, 6, fs.NumRecords())
-		e := PollError(t, c)
+		e := rctest.PollError(t, c)
 		require.Equal(t, int32(0), e.Partition)
-		one, _ := c.Position(Topic, 1)
-		require.Equal(t, []int64{3, 3}, []int64{Position(c).Next, one.Next})
+		one, _ := c.Position(rctest.Topic, 1)
+		require.Equal(t, []int64{3, 3}, []int64{rctest.Position(c).Next, one.Next})
 	})
 }
 
 func TestTopicErrorsDoNotAccumulate(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		denied := kmsg.NewMetadataResponseTopic()
-		denied.Topic, denied.ErrorCode = kmsg.StringPtr(Topic), kerr.TopicAuthorizationFailed.Code
+		denied.Topic, denied.ErrorCode = kmsg.StringPtr(rctest.Topic), kerr.TopicAuthorizationFailed.Code
 		env.ControlKey(int16(kmsg.Metadata), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
 			req := kreq.(*kmsg.MetadataRequest)
 			env.KeepControl()
@@ -217,24 +218,24 @@ func TestTopicErrorsDoNotAccumulate(t *testing.T) {
 			resp.Topics = append(resp.Topics, denied)
 			return resp, nil, true
 		})
-		c := env.Consumer(kgo.ConsumeTopics(Topic))
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic))
 		time.Sleep(time.Minute)
-		fs := Poll(c, Timeout)
+		fs := rctest.Poll(c, rctest.Timeout)
 		require.Len(t, fs.Errors(), 1, "a repeated error must be returned once")
 		require.True(t, errors.Is(fs.Err(), kerr.TopicAuthorizationFailed))
-		require.Equal(t, Topic, fs.Errors()[0].Topic)
+		require.Equal(t, rctest.Topic, fs.Errors()[0].Topic)
 		require.Equal(t, int32(-1), fs.Errors()[0].Partition)
-		require.True(t, TimedOut(Poll(c, time.Second)))
+		require.True(t, rctest.TimedOut(rctest.Poll(c, time.Second)))
 	})
 }
 
 func TestPollLimitsDecodedBytes(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		const large = 9 << 20
 		env.Stub(0, batchtest.Data(0, 0).Size(large), batchtest.Data(1, 1).Size(large), batchtest.Data(2, 2).Size(large), batchtest.Data(3, 3).Size(large))
-		c := env.Consumer(StartAt(0), kgo.FetchMaxPartitionBytes(5*large))
-		require.Equal(t, []int64{0, 1}, Offsets(Poll(c, Timeout)))
-		require.Equal(t, []int64{2, 3}, Offsets(Poll(c, Timeout)))
+		c := env.Consumer(rctest.StartAt(0), kgo.FetchMaxPartitionBytes(5*large))
+		require.Equal(t, []int64{0, 1}, rctest.Offsets(rctest.Poll(c, rctest.Timeout)))
+		require.Equal(t, []int64{2, 3}, rctest.Offsets(rctest.Poll(c, rctest.Timeout)))
 	})
 }
 
@@ -247,13 +248,13 @@ func (slowCodec) Decompress(b []byte, c kgo.CompressionCodecType) ([]byte, error
 }
 
 func TestPollDoesNotMixPartitionRecordsAndError(t *testing.T) {
-	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(0, 2).Codec(batchtest.Gzip), batchtest.Data(3, 5).Flip(30))
 		stub.MaxBatches = 1
 		env.Stub(1, batchtest.Data(0, 2).Codec(batchtest.Gzip))
-		c := env.Consumer(FirstPartitions(2), kgo.WithDecompressor(slowCodec{}))
+		c := env.Consumer(rctest.FirstPartitions(2), kgo.WithDecompressor(slowCodec{}))
 		for failures := 0; failures == 0; {
-			for _, fetch := range Poll(c, Timeout) {
+			for _, fetch := range rctest.Poll(c, rctest.Timeout) {
 				seen := make(map[int32]int)
 				for _, p := range fetch.Topics[0].Partitions {
 					seen[p.Partition]++
@@ -275,24 +276,24 @@ func TestPollDoesNotMixPartitionRecordsAndError(t *testing.T) {
 func BenchmarkPollOneRecord(b *testing.B) {
 	const records = 200_000
 	for _, partitions := range []int32{10, 2000} {
-		cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(partitions, Topic))
+		cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(partitions, rctest.Topic))
 		require.NoError(b, err)
 		b.Cleanup(cluster.Close)
 		seeds := kgo.SeedBrokers(cluster.ListenAddrs()...)
 		producer, err := kgo.NewClient(seeds, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 		require.NoError(b, err)
 		for i := range int32(records) {
-			producer.Produce(b.Context(), &kgo.Record{Topic: Topic, Partition: i / (records / partitions)}, nil)
+			producer.Produce(b.Context(), &kgo.Record{Topic: rctest.Topic, Partition: i / (records / partitions)}, nil)
 		}
 		require.NoError(b, producer.Flush(b.Context()))
 		producer.Close()
-		for name, open := range map[string]func(...kgo.Opt) (DirectClient, error){
-			"kgo":  func(opts ...kgo.Opt) (DirectClient, error) { return kgo.NewClient(opts...) },
-			"ours": func(opts ...kgo.Opt) (DirectClient, error) { return rcconsumer.New(opts...) },
+		for name, open := range map[string]func(...kgo.Opt) (rctest.DirectClient, error){
+			"kgo":  func(opts ...kgo.Opt) (rctest.DirectClient, error) { return kgo.NewClient(opts...) },
+			"ours": func(opts ...kgo.Opt) (rctest.DirectClient, error) { return rcconsumer.New(opts...) },
 		} {
 			b.Run(fmt.Sprintf("partitions=%d/client=%s", partitions, name), func(b *testing.B) {
 				for b.Loop() {
-					c, err := open(seeds, kgo.ConsumeTopics(Topic))
+					c, err := open(seeds, kgo.ConsumeTopics(rctest.Topic))
 					require.NoError(b, err)
 					for n := 0; n < records; {
 						n += c.PollRecords(b.Context(), 1).NumRecords()

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // allKindsPool implements every pool interface of kgo and counts the calls.
@@ -51,17 +52,17 @@ func TestPoolCallsMatchKgo(t *testing.T) {
 		"default": func(p kgo.Pool) kgo.Decompressor { return kgo.DefaultDecompressor(p) },
 		"custom":  func(p kgo.Pool) kgo.Decompressor { return struct{ kgo.Decompressor }{kgo.DefaultDecompressor(p)} },
 	} {
-		for client, open := range map[string]func(*Env, ...kgo.Opt) Poller{
-			"kgo":        func(env *Env, opts ...kgo.Opt) Poller { return env.KgoClient(opts...) },
-			"rcconsumer": func(env *Env, opts ...kgo.Opt) Poller { return env.Consumer(opts...) },
+		for client, open := range map[string]func(*rctest.Env, ...kgo.Opt) rctest.Poller{
+			"kgo":        func(env *rctest.Env, opts ...kgo.Opt) rctest.Poller { return env.KgoClient(opts...) },
+			"rcconsumer": func(env *rctest.Env, opts ...kgo.Opt) rctest.Poller { return env.Consumer(opts...) },
 		} {
 			t.Run(name+"/"+client, func(t *testing.T) {
-				WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+				rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 					env.Stub(0, log...)
 					p := new(allKindsPool)
-					c := open(env, StartAt(0), kgo.WithPools(p), kgo.WithDecompressor(decompressor(p)))
+					c := open(env, rctest.StartAt(0), kgo.WithPools(p), kgo.WithDecompressor(decompressor(p)))
 					for next := int64(0); next < 2*batches; {
-						fs := Poll(c, Timeout)
+						fs := rctest.Poll(c, rctest.Timeout)
 						require.NoError(t, fs.Err())
 						for _, r := range fs.Records() {
 							require.Equal(t, batchtest.Value(next), r.Value)
@@ -85,13 +86,13 @@ func (p *recordPool) GetRecords(n int) []kgo.Record { p.out.Add(1); return make(
 func (p *recordPool) PutRecords([]kgo.Record) { p.out.Add(-1) }
 
 func TestDiscardedRecordsReturnToTheirPool(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 9))
 		var pool recordPool
-		c := env.Consumer(StartAt(0), kgo.WithPools(&pool))
+		c := env.Consumer(rctest.StartAt(0), kgo.WithPools(&pool))
 		c.PollRecords(t.Context(), 3).EachRecord((*kgo.Record).Recycle)
 		require.EqualValues(t, 1, pool.out.Load())
-		Seek(c, 10)
+		rctest.Seek(c, 10)
 		require.Zero(t, pool.out.Load())
 	})
 }

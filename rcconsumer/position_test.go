@@ -11,6 +11,7 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // Sources: tulios/kafkajs#403 (single marker), confluentinc/librdkafka#2993
@@ -40,19 +41,19 @@ func TestPositionSkipsInvisibleOffsets(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				env.Stub(0, test.log...).Aborted = test.list
-				c := env.Consumer(StartAt(test.start))
+				c := env.Consumer(rctest.StartAt(test.start))
 				if len(test.want) > 0 {
-					require.Equal(t, test.want, ReadOffsets(t, c, len(test.want)))
+					require.Equal(t, test.want, rctest.ReadOffsets(t, c, len(test.want)))
 				}
-				Eventually(t, "the position", func() bool { // only decoding reveals that a batch has no records left
-					require.Empty(t, c.PollFetches(NoWait))
-					return Position(c).Next == test.next
+				rctest.Eventually(t, "the position", func() bool { // only decoding reveals that a batch has no records left
+					require.Empty(t, c.PollFetches(rctest.NoWait))
+					return rctest.Position(c).Next == test.next
 				})
-				require.True(t, Position(c).CaughtUp())
+				require.True(t, rctest.Position(c).CaughtUp())
 				require.LessOrEqual(t, env.FetchCount(), 2)
-				RequireEmptyPoll(t, c, 2*time.Second)
+				rctest.RequireEmptyPoll(t, c, 2*time.Second)
 			})
 		})
 	}
@@ -60,13 +61,13 @@ func TestPositionSkipsInvisibleOffsets(t *testing.T) {
 
 // The aborted transaction spans several responses. Source: tulios/kafkajs#1257.
 func TestProgressThroughAbortedDataIsReported(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(0, 1).Txn(1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1))
 		stub.MaxBatches, stub.Aborted = 1, batchtest.Aborted(1, 0)
-		c := env.Consumer(StartAt(0), rcconsumer.ReturnOnProgress())
-		Eventually(t, "the whole log to be consumed", func() bool {
-			require.Empty(t, Poll(c, Timeout))
-			return Position(c).Next == 5
+		c := env.Consumer(rctest.StartAt(0), rcconsumer.ReturnOnProgress())
+		rctest.Eventually(t, "the whole log to be consumed", func() bool {
+			require.Empty(t, rctest.Poll(c, rctest.Timeout))
+			return rctest.Position(c).Next == 5
 		})
 		var requested []int64
 		for _, pf := range env.FetchesOf(stub) {
@@ -78,10 +79,10 @@ func TestProgressThroughAbortedDataIsReported(t *testing.T) {
 
 // Sources: confluentinc/librdkafka#2993 and #2460.
 func TestAbortedBatchesWithTruncatedTailAreNotAnError(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(0, 4).Txn(1), batchtest.Data(5, 9).Txn(1), batchtest.Abort(10, 1), batchtest.Data(11, 11))
 		stub.Aborted = batchtest.Aborted(1, 0)
-		stub.Handler = func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+		stub.Handler = func(pf rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 			if pf.Offset != 0 {
 				return nil
 			}
@@ -89,99 +90,99 @@ func TestAbortedBatchesWithTruncatedTailAreNotAnError(t *testing.T) {
 			sp.LastStableOffset, sp.HighWatermark = 12, 12
 			return sp
 		}
-		c := env.Consumer(StartAt(0))
-		require.Equal(t, []int64{11}, ReadOffsets(t, c, 1))
+		c := env.Consumer(rctest.StartAt(0))
+		require.Equal(t, []int64{11}, rctest.ReadOffsets(t, c, 1))
 		require.Equal(t, int64(5), env.FetchesOf(stub)[1].Offset)
 		require.Equal(t, time.Duration(0), env.Fetches[1].At-env.Fetches[0].At, "the second fetch must not back off")
 	})
 }
 
 func TestReturnOnProgress(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(0, 4))
 		grow := func(entries ...batchtest.Entry) {
 			env.Update(func() { stub.Log = append(stub.Log, entries...); stub.LSO = stub.Log.End(); stub.HW = stub.LSO })
 		}
-		c := env.Consumer(StartAt(0), rcconsumer.ReturnOnProgress())
-		plain := env.Consumer(StartAt(0))
+		c := env.Consumer(rctest.StartAt(0), rcconsumer.ReturnOnProgress())
+		plain := env.Consumer(rctest.StartAt(0))
 		for _, c := range []*rcconsumer.Consumer{c, plain} {
-			require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
-			RequireEmptyPoll(t, c, 5*time.Second) // returned records cause no extra empty poll
+			require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
+			rctest.RequireEmptyPoll(t, c, 5*time.Second) // returned records cause no extra empty poll
 		}
 		grow(batchtest.Data(5, 5).Txn(1), batchtest.Abort(6, 1))
-		fs := Poll(c, Timeout)
+		fs := rctest.Poll(c, rctest.Timeout)
 		require.Empty(t, fs)
-		require.Equal(t, int64(7), Position(c).Next)
-		RequireEmptyPoll(t, c, 5*time.Second)
-		RequireEmptyPoll(t, plain, 5*time.Second)
-		require.Equal(t, int64(7), Position(plain).Next)
+		require.Equal(t, int64(7), rctest.Position(c).Next)
+		rctest.RequireEmptyPoll(t, c, 5*time.Second)
+		rctest.RequireEmptyPoll(t, plain, 5*time.Second)
+		require.Equal(t, int64(7), rctest.Position(plain).Next)
 		grow(batchtest.Data(7, 7))
-		require.Equal(t, []int64{7}, ReadOffsets(t, c, 1))
-		require.Equal(t, []int64{7}, ReadOffsets(t, plain, 1))
+		require.Equal(t, []int64{7}, rctest.ReadOffsets(t, c, 1))
+		require.Equal(t, []int64{7}, rctest.ReadOffsets(t, plain, 1))
 		grow(batchtest.Data(8, 9).Keep()) // the header shows that the batch is empty
-		require.Empty(t, Poll(c, Timeout))
-		require.Equal(t, int64(10), Position(c).Next)
-		Seek(c, 12)
+		require.Empty(t, rctest.Poll(c, rctest.Timeout))
+		require.Equal(t, int64(10), rctest.Position(c).Next)
+		rctest.Seek(c, 12)
 		grow(batchtest.Data(10, 14).Keep(10)) // only decoding shows that no record is left
-		require.Empty(t, Poll(c, Timeout))
-		require.Equal(t, int64(15), Position(c).Next)
+		require.Empty(t, rctest.Poll(c, rctest.Timeout))
+		require.Equal(t, int64(15), rctest.Position(c).Next)
 	})
 }
 
 // Sources: KAFKA-6607, spring-kafka#1587, zio/zio-kafka#1778,
 // confluentinc/librdkafka#3400.
 func TestPositionDoesNotPassUnreturnedRecords(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 2).Txn(1), batchtest.Commit(3, 1), batchtest.Abort(4, 2), batchtest.Data(5, 5),
 			batchtest.Data(6, 6).Txn(3), batchtest.Commit(7, 3))
-		c := env.Consumer(StartAt(0))
-		Eventually(t, "the fetch", func() bool { return Position(c).LastStableOffset == 8 })
-		require.Equal(t, int64(0), Position(c).Next)
+		c := env.Consumer(rctest.StartAt(0))
+		rctest.Eventually(t, "the fetch", func() bool { return rctest.Position(c).LastStableOffset == 8 })
+		require.Equal(t, int64(0), rctest.Position(c).Next)
 		for _, step := range []struct{ offset, next int64 }{{0, 1}, {1, 2}, {2, 5}, {5, 6}, {6, 8}} {
 			fs := c.PollRecords(t.Context(), 1)
-			require.Equal(t, []int64{step.offset}, Offsets(fs))
-			require.Equal(t, step.next, Position(c).Next)
+			require.Equal(t, []int64{step.offset}, rctest.Offsets(fs))
+			require.Equal(t, step.next, rctest.Position(c).Next)
 		}
 	})
 }
 
 func TestPositionReportsEndOffsetsAndEpoch(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(3, 4).LeaderEpoch(2), batchtest.Data(5, 6).Txn(1).LeaderEpoch(3), batchtest.Abort(7, 1).LeaderEpoch(4))
 		stub.Start, stub.HW, stub.Aborted = 3, 12, batchtest.Aborted(1, 5)
-		c := env.Consumer(StartAt(3))
-		_, ok := c.Position(Topic, 1)
+		c := env.Consumer(rctest.StartAt(3))
+		_, ok := c.Position(rctest.Topic, 1)
 		require.False(t, ok, "an unassigned partition has no position")
-		ReadOffsets(t, c, 2)
-		p := Position(c)
+		rctest.ReadOffsets(t, c, 2)
+		p := rctest.Position(c)
 		require.Equal(t, []int64{8, 4, 3, 8, 12, -1},
 			[]int64{p.Next, int64(p.NextEpoch), p.LogStartOffset, p.LastStableOffset, p.HighWatermark, p.Committed})
 		since := p.StableSince
 		time.Sleep(time.Minute)
-		p = Position(c)
+		p = rctest.Position(c)
 		require.Equal(t, since, p.StableSince)
 		require.Less(t, time.Since(p.UpdatedAt), time.Second)
 		env.Update(func() { stub.LSO = 12 })
-		Eventually(t, "the new end offset", func() bool { return Position(c).LastStableOffset == 12 })
-		require.True(t, Position(c).StableSince.After(since))
-		require.Equal(t, c.Positions()[Topic][0].Next, Position(c).Next)
+		rctest.Eventually(t, "the new end offset", func() bool { return rctest.Position(c).LastStableOffset == 12 })
+		require.True(t, rctest.Position(c).StableSince.After(since))
+		require.Equal(t, c.Positions()[rctest.Topic][0].Next, rctest.Position(c).Next)
 	})
 }
 
 // Sources: redpanda#7544, redpanda#11130, KAFKA-2334 (KIP-207).
 func TestEndOffsetsAreMonotonicWithinEpoch(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		ends := [][2]int64{{100, 110}, {0, 0}, {90, 120}, {120, 90}}
 		want := [][2]int64{{100, 110}, {100, 110}, {100, 120}, {120, 120}}
 		at := 0
-		env.StubFunc(0, func(PartitionFetch) *kmsg.FetchResponseTopicPartition {
-			return EmptyPartition(ends[at][0], ends[at][1])
+		env.StubFunc(0, func(rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
+			return rctest.EmptyPartition(ends[at][0], ends[at][1])
 		})
-		c := env.Consumer(StartAt(0))
+		c := env.Consumer(rctest.StartAt(0))
 		for i := range ends {
 			env.Update(func() { at = i })
 			time.Sleep(2 * time.Second)
-			p := Position(c)
+			p := rctest.Position(c)
 			require.Equal(t, want[i], [2]int64{p.LastStableOffset, p.HighWatermark}, "step %d", i)
 			require.Equal(t, int64(0), p.Next)
 		}
@@ -189,20 +190,20 @@ func TestEndOffsetsAreMonotonicWithinEpoch(t *testing.T) {
 }
 
 func TestPartitionStats(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		kept := []batchtest.Batch{batchtest.Data(0, 2), batchtest.Data(8, 9).Codec(batchtest.Zstd)}
 		aborted := []batchtest.Batch{batchtest.Data(3, 3).Txn(1), batchtest.Data(4, 6).Txn(1)}
 		log := batchtest.Log{kept[0], aborted[0], aborted[1], batchtest.Abort(7, 1), kept[1], batchtest.Data(10, 19).Cut(1)}
 		stub := env.Stub(0, log[:5]...)
 		stub.Aborted = batchtest.Aborted(1, 3)
-		stub.Handler = func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+		stub.Handler = func(pf rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 			if pf.Nth > 0 {
 				return nil
 			}
 			return log.Partition(stub.Aborted)
 		}
-		c := env.Consumer(StartAt(1))
-		Eventually(t, "the fetch", func() bool { return c.Stats()[Topic][0].FetchedBytes > 0 })
+		c := env.Consumer(rctest.StartAt(1))
+		rctest.Eventually(t, "the fetch", func() bool { return c.Stats()[rctest.Topic][0].FetchedBytes > 0 })
 		size := func(bs ...batchtest.Batch) (n int64) {
 			for _, b := range bs {
 				n += int64(len(b.Bytes()))
@@ -213,26 +214,26 @@ func TestPartitionStats(t *testing.T) {
 			AbortedBatches: 2, AbortedRecords: 4, AbortedBytes: size(aborted...), ControlBatches: 1,
 			FetchedBytes: int64(len(log.Bytes())),
 		}
-		require.Equal(t, want, c.Stats()[Topic][0])
+		require.Equal(t, want, c.Stats()[rctest.Topic][0])
 		fs := c.PollRecords(t.Context(), 1)
-		require.Equal(t, []int64{1}, Offsets(fs))
+		require.Equal(t, []int64{1}, rctest.Offsets(fs))
 		want.DeliveredBatches, want.DeliveredRecords, want.DeliveredBytes = 1, 1, size(kept[0])
-		require.Equal(t, want, c.Stats()[Topic][0])
-		require.Equal(t, []int64{2, 8, 9}, ReadOffsets(t, c, 3))
+		require.Equal(t, want, c.Stats()[rctest.Topic][0])
+		require.Equal(t, []int64{2, 8, 9}, rctest.ReadOffsets(t, c, 3))
 		want.DeliveredBatches, want.DeliveredRecords, want.DeliveredBytes = 2, 4, size(kept...)
-		require.Equal(t, want, c.Stats()[Topic][0])
+		require.Equal(t, want, c.Stats()[rctest.Topic][0])
 	})
 }
 
 // Sources: zendesk/ruby-kafka#635, thomhurst/Dekaf#2074.
 func TestRecordsBelowFetchOffsetAreDropped(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 9).Txn(1), batchtest.Commit(10, 1))
-		c := env.Consumer(StartAt(3))
-		require.Equal(t, OffsetRange(3, 9), ReadOffsets(t, c, 7))
-		Seek(c, 8)
-		require.Equal(t, OffsetRange(8, 9), ReadOffsets(t, c, 2))
-		WaitForPosition(t, c, 11)
+		c := env.Consumer(rctest.StartAt(3))
+		require.Equal(t, rctest.OffsetRange(3, 9), rctest.ReadOffsets(t, c, 7))
+		rctest.Seek(c, 8)
+		require.Equal(t, rctest.OffsetRange(8, 9), rctest.ReadOffsets(t, c, 2))
+		rctest.WaitForPosition(t, c, 11)
 	})
 }
 
@@ -240,12 +241,12 @@ func TestRecordsBelowFetchOffsetAreDropped(t *testing.T) {
 // job, and returns the offsets.
 func readTo(t *testing.T, c *rcconsumer.Consumer, end int64) (got []int64) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
+	ctx, cancel := context.WithTimeout(t.Context(), rctest.Timeout)
 	defer cancel()
-	for Position(c).Next < end {
+	for rctest.Position(c).Next < end {
 		fs := c.PollRecords(ctx, 1)
-		require.NoError(t, fs.Err(), "at %d of %d", Position(c).Next, end)
-		got = append(got, Offsets(fs)...)
+		require.NoError(t, fs.Err(), "at %d of %d", rctest.Position(c).Next, end)
+		got = append(got, rctest.Offsets(fs)...)
 	}
 	return got
 }
@@ -263,25 +264,25 @@ func TestBoundedReadEndsAtInvisibleOffset(t *testing.T) {
 		want []int64
 		next int64
 	}{
-		{"after a commit marker", batchtest.Log{batchtest.Data(0, 99).Txn(1), batchtest.Commit(100, 1)}, nil, 101, OffsetRange(0, 99), 101},
-		{"a short range", batchtest.Log{batchtest.Data(0, 4).Txn(1), batchtest.Commit(5, 1)}, nil, 6, OffsetRange(0, 4), 6},
+		{"after a commit marker", batchtest.Log{batchtest.Data(0, 99).Txn(1), batchtest.Commit(100, 1)}, nil, 101, rctest.OffsetRange(0, 99), 101},
+		{"a short range", batchtest.Log{batchtest.Data(0, 4).Txn(1), batchtest.Commit(5, 1)}, nil, 6, rctest.OffsetRange(0, 4), 6},
 		{"inside an aborted transaction", batchtest.Log{
 			batchtest.Data(0, 4), batchtest.Data(5, 9).Txn(1), batchtest.Data(10, 14).Txn(1), batchtest.Abort(15, 1), batchtest.Data(16, 16),
-		}, batchtest.Aborted(1, 5), 12, OffsetRange(0, 4), 16},
+		}, batchtest.Aborted(1, 5), 12, rctest.OffsetRange(0, 4), 16},
 		{"after an aborted transaction", batchtest.Log{
 			batchtest.Data(0, 4), batchtest.Data(5, 9).Txn(1), batchtest.Abort(10, 1),
-		}, batchtest.Aborted(1, 5), 11, OffsetRange(0, 4), 11},
+		}, batchtest.Aborted(1, 5), 11, rctest.OffsetRange(0, 4), 11},
 		{"only markers", batchtest.Log{batchtest.Commit(0, 1), batchtest.Abort(1, 2)}, nil, 2, nil, 2},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				env.Stub(0, test.log...).Aborted = test.list
-				c := env.Consumer(StartAt(0), rcconsumer.ReturnOnProgress())
+				c := env.Consumer(rctest.StartAt(0), rcconsumer.ReturnOnProgress())
 				began := time.Now()
 				require.Equal(t, test.want, readTo(t, c, test.end))
 				require.Less(t, time.Since(began), time.Second)
-				require.Equal(t, test.next, Position(c).Next)
+				require.Equal(t, test.next, rctest.Position(c).Next)
 			})
 		})
 	}
@@ -292,7 +293,7 @@ func TestBoundedReadEndsAtInvisibleOffset(t *testing.T) {
 // without records. Sources: apache/pinot#12318 and #18337.
 func TestSeekToPositionProgressesThroughAbortedRange(t *testing.T) {
 	const transactions = 5000
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		log := make(batchtest.Log, 0, 2*transactions+1)
 		for o := int64(0); o < 2*transactions; o += 2 {
 			log = append(log, batchtest.Data(o, o).Txn(1), batchtest.Abort(o+1, 1))
@@ -302,16 +303,16 @@ func TestSeekToPositionProgressesThroughAbortedRange(t *testing.T) {
 			stub.MaxBatches = 500
 			stub.Aborted = nil // each response contains the abort markers
 		})
-		c := env.Consumer(StartAt(0), rcconsumer.ReturnOnProgress(), kgo.FetchMaxPartitionBytes(50_000))
+		c := env.Consumer(rctest.StartAt(0), rcconsumer.ReturnOnProgress(), kgo.FetchMaxPartitionBytes(50_000))
 		var got []int64
 		for calls := 0; len(got) == 0; calls++ {
-			before := Position(c).Next
-			fs := Poll(c, Timeout)
+			before := rctest.Position(c).Next
+			fs := rctest.Poll(c, rctest.Timeout)
 			require.NoError(t, fs.Err())
-			got = Offsets(fs)
-			require.GreaterOrEqual(t, Position(c).Next, before)
+			got = rctest.Offsets(fs)
+			require.GreaterOrEqual(t, rctest.Position(c).Next, before)
 			require.Less(t, calls, 200, "the position must advance between polls")
-			Seek(c, Position(c).Next)
+			rctest.Seek(c, rctest.Position(c).Next)
 		}
 		require.Equal(t, []int64{2 * transactions}, got)
 	})
@@ -322,17 +323,17 @@ func TestSeekToPositionProgressesThroughAbortedRange(t *testing.T) {
 func TestMarkerAtStartOffsetIsNotDataLoss(t *testing.T) {
 	for name, start := range map[string]int64{"a marker": 0, "deleted": 7} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				stub := env.Stub(0, batchtest.Abort(5, 1), batchtest.Data(6, 6), batchtest.Data(7, 9))
 				env.Update(func() { stub.Start = start })
-				var hook ResetHook
-				c := env.Consumer(StartAt(5), rcconsumer.WithHooks(&hook))
+				var hook rctest.ResetHook
+				c := env.Consumer(rctest.StartAt(5), rcconsumer.WithHooks(&hook))
 				if start == 0 {
-					require.Equal(t, OffsetRange(6, 9), ReadOffsets(t, c, 4))
+					require.Equal(t, rctest.OffsetRange(6, 9), rctest.ReadOffsets(t, c, 4))
 					require.Empty(t, hook.All())
 					return
 				}
-				require.Equal(t, OffsetRange(7, 9), ReadOffsets(t, c, 3))
+				require.Equal(t, rctest.OffsetRange(7, 9), rctest.ReadOffsets(t, c, 3))
 				require.Equal(t, [][2]int64{{5, 7}}, hook.All())
 			})
 		})
@@ -343,21 +344,21 @@ func TestMarkerAtStartOffsetIsNotDataLoss(t *testing.T) {
 // looks like data loss. Resuming from Position does not. Source:
 // confluentinc/librdkafka#3171.
 func TestPositionAfterMarkerSurvivesRetention(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(0, 100).Txn(1), batchtest.Commit(101, 1))
-		c := env.Consumer(StartAt(0))
-		ReadOffsets(t, c, 101)
-		next := Position(c).Next
+		c := env.Consumer(rctest.StartAt(0))
+		rctest.ReadOffsets(t, c, 101)
+		next := rctest.Position(c).Next
 		require.Equal(t, int64(102), next)
 		c.Close()
 		env.Update(func() {
 			stub.Log, stub.Start = batchtest.Log{batchtest.Data(102, 104)}, 102
 			stub.LSO, stub.HW = 105, 105
 		})
-		var hook ResetHook
-		require.Equal(t, OffsetRange(102, 104), ReadOffsets(t, env.Consumer(StartAt(next), rcconsumer.WithHooks(&hook)), 3))
+		var hook rctest.ResetHook
+		require.Equal(t, rctest.OffsetRange(102, 104), rctest.ReadOffsets(t, env.Consumer(rctest.StartAt(next), rcconsumer.WithHooks(&hook)), 3))
 		require.Empty(t, hook.All())
-		require.Equal(t, OffsetRange(102, 104), ReadOffsets(t, env.Consumer(StartAt(101), rcconsumer.WithHooks(&hook)), 3))
+		require.Equal(t, rctest.OffsetRange(102, 104), rctest.ReadOffsets(t, env.Consumer(rctest.StartAt(101), rcconsumer.WithHooks(&hook)), 3))
 		require.Equal(t, [][2]int64{{101, 102}}, hook.All(), "resuming from the last record + 1 causes a reset")
 	})
 }
@@ -366,21 +367,25 @@ func TestPositionAfterMarkerSurvivesRetention(t *testing.T) {
 // close hang with one of the poll APIs.
 func TestEveryPollAPIHidesMarkersAndCloses(t *testing.T) {
 	strategies := map[string]func(*testing.T, *rcconsumer.Consumer) []int64{
-		"PollFetches": func(_ *testing.T, c *rcconsumer.Consumer) []int64 { return Offsets(Poll(c, Timeout)) },
-		"PollRecords": func(t *testing.T, c *rcconsumer.Consumer) []int64 { return Offsets(c.PollRecords(t.Context(), 10)) },
-		"Records":     func(t *testing.T, c *rcconsumer.Consumer) []int64 { return Iterate(t, c, 1) },
-		"nothing":     func(*testing.T, *rcconsumer.Consumer) []int64 { return []int64{0} },
+		"PollFetches": func(_ *testing.T, c *rcconsumer.Consumer) []int64 {
+			return rctest.Offsets(rctest.Poll(c, rctest.Timeout))
+		},
+		"PollRecords": func(t *testing.T, c *rcconsumer.Consumer) []int64 {
+			return rctest.Offsets(c.PollRecords(t.Context(), 10))
+		},
+		"Records": func(t *testing.T, c *rcconsumer.Consumer) []int64 { return rctest.Iterate(t, c, 1) },
+		"nothing": func(*testing.T, *rcconsumer.Consumer) []int64 { return []int64{0} },
 	}
 	for name, strategy := range strategies {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				env.Stub(0, batchtest.Data(0, 0).Txn(1), batchtest.Commit(1, 1))
-				c := env.Consumer(StartAt(0))
-				Eventually(t, "the fetch", func() bool { return Position(c).LastStableOffset == 2 })
+				c := env.Consumer(rctest.StartAt(0))
+				rctest.Eventually(t, "the fetch", func() bool { return rctest.Position(c).LastStableOffset == 2 })
 				require.Equal(t, []int64{0}, strategy(t, c))
 				if name != "nothing" {
-					require.Equal(t, int64(2), Position(c).Next)
-					RequireEmptyPoll(t, c, time.Second)
+					require.Equal(t, int64(2), rctest.Position(c).Next)
+					rctest.RequireEmptyPoll(t, c, time.Second)
 				}
 				began := time.Now()
 				c.Close()
@@ -391,11 +396,11 @@ func TestEveryPollAPIHidesMarkersAndCloses(t *testing.T) {
 }
 
 func TestPositionOutsideTheLogIsNotCaughtUp(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 9))
-		c := env.Consumer(StartAt(0))
-		Read(t, c, 10)
-		Seek(c, 500)
-		require.False(t, Position(c).CaughtUp())
+		c := env.Consumer(rctest.StartAt(0))
+		rctest.Read(t, c, 10)
+		rctest.Seek(c, 500)
+		require.False(t, rctest.Position(c).CaughtUp())
 	})
 }

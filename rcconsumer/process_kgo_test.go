@@ -16,6 +16,7 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/codec"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // processResult holds the return values of ProcessFetchPartition.
@@ -344,8 +345,8 @@ func TestKnownDifferencesFromKgoExist(t *testing.T) {
 			rp := tt.log.Partition(batchtest.Aborted(tt.list...))
 			cmp := processWithBoth(rcconsumer.PassOptions{Topic: "t", Offset: tt.offset, MaxDecompressBatchBytes: fuzzLimit}, rp)
 			require.Equal(t, []string{name}, cmp.allowed())
-			same := slices.Equal(OffsetsOf(cmp.ours.fp.Records), OffsetsOf(cmp.kgo.fp.Records)) && cmp.ours.next == cmp.kgo.next
-			require.False(t, same, "both returned offsets %v, next %d", OffsetsOf(cmp.ours.fp.Records), cmp.ours.next)
+			same := slices.Equal(rctest.OffsetsOf(cmp.ours.fp.Records), rctest.OffsetsOf(cmp.kgo.fp.Records)) && cmp.ours.next == cmp.kgo.next
+			require.False(t, same, "both returned offsets %v, next %d", rctest.OffsetsOf(cmp.ours.fp.Records), cmp.ours.next)
 		})
 	}
 	require.Len(t, differences, 7, "every difference needs an example")

@@ -13,6 +13,7 @@ import (
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func loadScenarios(t testing.TB) []batchtest.Scenario {
@@ -46,7 +47,7 @@ func requireOutcome(
 	t.Helper()
 	rp := s.Partition()
 	fp, gotNext, stats := rcconsumer.ProcessFetchPartition(o, rp)
-	require.Equal(t, visible, OffsetsOf(fp.Records), s.Doc)
+	require.Equal(t, visible, rctest.OffsetsOf(fp.Records), s.Doc)
 	require.Equal(t, next, gotNext, s.Doc)
 	require.EqualValues(t, o.Partition, fp.Partition)
 	require.Equal(t, rp.HighWatermark, fp.HighWatermark)
@@ -120,7 +121,7 @@ func TestProcessFetchPartitionKeepControlRecords(t *testing.T) {
 	}.Partition(batchtest.Aborted(7, 0))
 	fp, next, stats := rcconsumer.ProcessFetchPartition(rcconsumer.PassOptions{KeepControlRecords: true}, rp)
 	require.NoError(t, fp.Err)
-	require.Equal(t, []int64{2, 3, 4}, OffsetsOf(fp.Records))
+	require.Equal(t, []int64{2, 3, 4}, rctest.OffsetsOf(fp.Records))
 	require.EqualValues(t, 5, next)
 	require.Equal(t, rcconsumer.PartitionStats{
 		DeliveredBatches: 1, DeliveredRecords: 1, DeliveredBytes: int64(len(batchtest.Data(3, 3).Txn(7).Bytes())),

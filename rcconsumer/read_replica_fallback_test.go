@@ -15,6 +15,7 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // Source: Kafka's FetcherTest, testPreferredReadReplicaOffsetError,
@@ -28,19 +29,19 @@ func TestFollowerErrorFallsBackToLeader(t *testing.T) {
 		kerr.FencedLeaderEpoch, kerr.UnknownLeaderEpoch, kerr.UnknownServerError, kerr.CorruptMessage, kerr.TopicAuthorizationFailed,
 	} {
 		t.Run(code.Message, func(t *testing.T) {
-			WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
-				stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), Always(ErrorPartition(code)))
-				var resets ResetHook
-				var errHook ErrorHook
-				c := env.Consumer(StartAt(0), kgo.Rack(Rack), rcconsumer.WithHooks(&resets, &errHook))
+			rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
+				stub := rctest.StubPreferredReplica(env, rctest.Follower, rctest.SingleRecordBatches(0, 4), rctest.Always(rctest.ErrorPartition(code)))
+				var resets rctest.ResetHook
+				var errHook rctest.ErrorHook
+				c := env.Consumer(rctest.StartAt(0), kgo.Rack(rctest.Rack), rcconsumer.WithHooks(&resets, &errHook))
 				began := time.Now()
-				require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5), "polls must not return the follower's error")
+				require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5), "polls must not return the follower's error")
 				require.Less(t, time.Since(began), time.Second)
 				require.ErrorIs(t, errHook.First(), code)
-				before := env.FetchesAt(stub, Follower)
-				RequireEmptyPoll(t, c, 10*time.Minute)
+				before := env.FetchesAt(stub, rctest.Follower)
+				rctest.RequireEmptyPoll(t, c, 10*time.Minute)
 				require.Empty(t, resets.All())
-				again := len(env.FetchesAt(stub, Follower)) - len(before)
+				again := len(env.FetchesAt(stub, rctest.Follower)) - len(before)
 				require.Positive(t, again, "the follower must be retried")
 				require.LessOrEqual(t, again, 5*16, "follower retries must back off")
 				require.LessOrEqual(t, env.FetchesDuring(time.Minute), 130)
@@ -55,111 +56,111 @@ func TestFollowerErrorFallsBackToLeader(t *testing.T) {
 func TestKeepRetryableFetchErrorsFromFollower(t *testing.T) {
 	for code, returned := range map[*kerr.Error]bool{kerr.KafkaStorageError: true, kerr.OffsetOutOfRange: false, kerr.FencedLeaderEpoch: false} {
 		t.Run(code.Message, func(t *testing.T) {
-			WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
-				StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), Always(ErrorPartition(code)))
-				c := env.Consumer(StartAt(0), kgo.Rack(Rack), kgo.KeepRetryableFetchErrors())
+			rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
+				rctest.StubPreferredReplica(env, rctest.Follower, rctest.SingleRecordBatches(0, 4), rctest.Always(rctest.ErrorPartition(code)))
+				c := env.Consumer(rctest.StartAt(0), kgo.Rack(rctest.Rack), kgo.KeepRetryableFetchErrors())
 				if returned {
-					require.ErrorIs(t, PollError(t, c).Err, code)
+					require.ErrorIs(t, rctest.PollError(t, c).Err, code)
 				}
-				require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+				require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 			})
 		})
 	}
 }
 
 func TestFollowerIsRetriedOnUnknownLeaderEpoch(t *testing.T) {
-	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
 		var late atomic.Int32
 		late.Store(3)
-		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), func(PartitionFetch) *kmsg.FetchResponseTopicPartition {
+		stub := rctest.StubPreferredReplica(env, rctest.Follower, rctest.SingleRecordBatches(0, 4), func(rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 			if late.Add(-1) >= 0 {
-				return ErrorPartition(kerr.UnknownLeaderEpoch)
+				return rctest.ErrorPartition(kerr.UnknownLeaderEpoch)
 			}
 			return nil
 		})
-		var hook SourceHook
-		c := env.Consumer(StartAt(0), kgo.Rack(Rack), kgo.WithHooks(&hook))
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
-		require.Equal(t, SentBy(Follower, 5), hook.Take())
-		require.Len(t, env.FetchesAt(stub, Leader), 1)
+		var hook rctest.SourceHook
+		c := env.Consumer(rctest.StartAt(0), kgo.Rack(rctest.Rack), kgo.WithHooks(&hook))
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
+		require.Equal(t, rctest.SentBy(rctest.Follower, 5), hook.Take())
+		require.Len(t, env.FetchesAt(stub, rctest.Leader), 1)
 	})
 }
 
 // The consumer resets only if the leader also returns OFFSET_OUT_OF_RANGE, and
 // sends ListOffsets only to the leader.
 func TestFollowerOutOfRangeIsConfirmedByLeader(t *testing.T) {
-	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
-		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(10, 14), Always(ErrorPartition(kerr.OffsetOutOfRange)))
+	rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
+		stub := rctest.StubPreferredReplica(env, rctest.Follower, rctest.SingleRecordBatches(10, 14), rctest.Always(rctest.ErrorPartition(kerr.OffsetOutOfRange)))
 		base := stub.Handler
 		env.Update(func() {
 			stub.Start = 10
-			stub.Handler = func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
-				if pf.Node == Leader && pf.Offset < 10 && pf.Rack == "" {
-					return ErrorPartition(kerr.OffsetOutOfRange)
+			stub.Handler = func(pf rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
+				if pf.Node == rctest.Leader && pf.Offset < 10 && pf.Rack == "" {
+					return rctest.ErrorPartition(kerr.OffsetOutOfRange)
 				}
 				return base(pf)
 			}
 			env.EditListOffsets = func(*kmsg.ListOffsetsRequest, *kmsg.ListOffsetsResponse) {
-				if node := env.CurrentNode(); node != Leader {
+				if node := env.CurrentNode(); node != rctest.Leader {
 					t.Errorf("ListOffsets was sent to broker %d, want the leader", node)
 				}
 			}
 		})
-		var resets ResetHook
-		c := env.Consumer(StartAt(3), kgo.Rack(Rack), rcconsumer.WithHooks(&resets))
-		require.Equal(t, OffsetRange(10, 14), ReadOffsets(t, c, 5))
+		var resets rctest.ResetHook
+		c := env.Consumer(rctest.StartAt(3), kgo.Rack(rctest.Rack), rcconsumer.WithHooks(&resets))
+		require.Equal(t, rctest.OffsetRange(10, 14), rctest.ReadOffsets(t, c, 5))
 		require.Equal(t, [][2]int64{{3, 10}}, resets.All())
 	})
 }
 
 func TestFollowerDisconnectFallsBackToLeader(t *testing.T) {
-	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
-		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), nil)
-		c := env.Consumer(StartAt(0), kgo.Rack(Rack))
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
-		env.Update(func() { env.DisconnectFetch[Follower] = true })
-		env.AppendLog(stub, SingleRecordBatches(5, 9)...)
+	rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
+		stub := rctest.StubPreferredReplica(env, rctest.Follower, rctest.SingleRecordBatches(0, 4), nil)
+		c := env.Consumer(rctest.StartAt(0), kgo.Rack(rctest.Rack))
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
+		env.Update(func() { env.DisconnectFetch[rctest.Follower] = true })
+		env.AppendLog(stub, rctest.SingleRecordBatches(5, 9)...)
 		began := time.Now()
-		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
+		require.Equal(t, rctest.OffsetRange(5, 9), rctest.ReadOffsets(t, c, 5))
 		require.Less(t, time.Since(began), time.Second)
 		time.Sleep(10 * time.Minute)
 		require.LessOrEqual(t, env.FetchesDuring(time.Minute), 130)
-		env.Update(func() { env.DisconnectFetch[Follower] = false })
-		EventuallyWithin(t, 3*time.Minute, "fetches to return to the follower", func() bool {
+		env.Update(func() { env.DisconnectFetch[rctest.Follower] = false })
+		rctest.EventuallyWithin(t, 3*time.Minute, "fetches to return to the follower", func() bool {
 			all := env.FetchesOf(stub)
-			return all[len(all)-1].Node == Follower
+			return all[len(all)-1].Node == rctest.Follower
 		})
-		before := len(env.FetchesAt(stub, Leader))
+		before := len(env.FetchesAt(stub, rctest.Leader))
 		time.Sleep(20 * time.Second)
-		require.Len(t, env.FetchesAt(stub, Leader), before)
+		require.Len(t, env.FetchesAt(stub, rctest.Leader), before)
 	})
 }
 
 func TestFollowerTimeoutFallsBackToLeader(t *testing.T) {
-	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
-		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), nil)
-		c := env.Consumer(StartAt(0), kgo.Rack(Rack))
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
-		env.Update(func() { env.HangFetch[Follower] = true })
-		env.AppendLog(stub, SingleRecordBatches(5, 9)...)
+	rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
+		stub := rctest.StubPreferredReplica(env, rctest.Follower, rctest.SingleRecordBatches(0, 4), nil)
+		c := env.Consumer(rctest.StartAt(0), kgo.Rack(rctest.Rack))
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
+		env.Update(func() { env.HangFetch[rctest.Follower] = true })
+		env.AppendLog(stub, rctest.SingleRecordBatches(5, 9)...)
 		began := time.Now()
-		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
+		require.Equal(t, rctest.OffsetRange(5, 9), rctest.ReadOffsets(t, c, 5))
 		require.Less(t, time.Since(began), 16*time.Second, "kgo's read timeout is 10 s plus its default FetchMaxWait")
 	})
 }
 
 func TestInvalidPreferredReplicaIsIgnored(t *testing.T) {
-	for name, replica := range map[string]int32{"unknown broker": 77, "the leader itself": Leader} {
+	for name, replica := range map[string]int32{"unknown broker": 77, "the leader itself": rctest.Leader} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
-				stub := StubPreferredReplica(env, replica, SingleRecordBatches(0, 4), nil)
-				var errHook ErrorHook
-				c := env.Consumer(StartAt(0), kgo.Rack(Rack), rcconsumer.WithHooks(&errHook))
+			rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
+				stub := rctest.StubPreferredReplica(env, replica, rctest.SingleRecordBatches(0, 4), nil)
+				var errHook rctest.ErrorHook
+				c := env.Consumer(rctest.StartAt(0), kgo.Rack(rctest.Rack), rcconsumer.WithHooks(&errHook))
 				began := time.Now()
-				require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+				require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 				require.Less(t, time.Since(began), time.Second)
 				require.ErrorContains(t, errHook.First(), "preferred read replica")
-				require.Empty(t, env.FetchesAt(stub, Follower))
+				require.Empty(t, env.FetchesAt(stub, rctest.Follower))
 				time.Sleep(10 * time.Minute)
 				require.LessOrEqual(t, env.FetchesDuring(time.Minute), 130)
 				env.Lock()
@@ -173,69 +174,69 @@ func TestInvalidPreferredReplicaIsIgnored(t *testing.T) {
 // Source: KAFKA-14379, where consumers hung after a follower left and rejoined
 // the cluster.
 func TestFollowerIsReusedAfterRejoiningCluster(t *testing.T) {
-	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
 		var removed atomic.Bool
 		env.StubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
-			resp := env.MetadataResponse(req, env.TopicID, [2]int32{Leader, 3})
+			resp := env.MetadataResponse(req, env.TopicID, [2]int32{rctest.Leader, 3})
 			if removed.Load() {
-				resp.Brokers = slices.DeleteFunc(resp.Brokers, func(b kmsg.MetadataResponseBroker) bool { return b.NodeID == Follower })
+				resp.Brokers = slices.DeleteFunc(resp.Brokers, func(b kmsg.MetadataResponseBroker) bool { return b.NodeID == rctest.Follower })
 			}
 			return resp
 		})
-		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), nil)
-		var hook SourceHook
-		c := env.Consumer(append(FastMetadata, StartAt(0), kgo.Rack(Rack), kgo.WithHooks(&hook))...)
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
-		require.Equal(t, SentBy(Follower, 5), hook.Take())
+		stub := rctest.StubPreferredReplica(env, rctest.Follower, rctest.SingleRecordBatches(0, 4), nil)
+		var hook rctest.SourceHook
+		c := env.Consumer(append(rctest.FastMetadata, rctest.StartAt(0), kgo.Rack(rctest.Rack), kgo.WithHooks(&hook))...)
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
+		require.Equal(t, rctest.SentBy(rctest.Follower, 5), hook.Take())
 		removed.Store(true)
-		Eventually(t, "a fetch from the leader", func() bool { return len(env.FetchesAt(stub, Leader)) > 1 })
-		env.AppendLog(stub, SingleRecordBatches(5, 9)...)
-		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
-		require.Equal(t, SentBy(Leader, 5), hook.Take())
+		rctest.Eventually(t, "a fetch from the leader", func() bool { return len(env.FetchesAt(stub, rctest.Leader)) > 1 })
+		env.AppendLog(stub, rctest.SingleRecordBatches(5, 9)...)
+		require.Equal(t, rctest.OffsetRange(5, 9), rctest.ReadOffsets(t, c, 5))
+		require.Equal(t, rctest.SentBy(rctest.Leader, 5), hook.Take())
 		removed.Store(false)
-		EventuallyWithin(t, 3*time.Minute, "fetches to return to the follower", func() bool {
+		rctest.EventuallyWithin(t, 3*time.Minute, "fetches to return to the follower", func() bool {
 			all := env.FetchesOf(stub)
-			return all[len(all)-1].Node == Follower
+			return all[len(all)-1].Node == rctest.Follower
 		})
-		env.AppendLog(stub, SingleRecordBatches(10, 14)...)
-		require.Equal(t, OffsetRange(10, 14), ReadOffsets(t, c, 5))
-		require.Equal(t, SentBy(Follower, 5), hook.Take())
+		env.AppendLog(stub, rctest.SingleRecordBatches(10, 14)...)
+		require.Equal(t, rctest.OffsetRange(10, 14), rctest.ReadOffsets(t, c, 5))
+		require.Equal(t, rctest.SentBy(rctest.Follower, 5), hook.Take())
 	}, kfake.Ports(9092, 9093, 9094))
 }
 
 func TestFollowerRemovedWhileThrottledFallsBackToLeader(t *testing.T) {
-	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
 		topo := env.StubTopology()
-		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), nil)
-		env.Update(func() { env.ThrottleMillis[Follower] = 30_000 })
-		c := env.Consumer(append(FastMetadata, StartAt(0), kgo.Rack(Rack))...)
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
-		topo.Removed.Store(Follower)
-		env.AppendLog(stub, SingleRecordBatches(5, 9)...)
+		stub := rctest.StubPreferredReplica(env, rctest.Follower, rctest.SingleRecordBatches(0, 4), nil)
+		env.Update(func() { env.ThrottleMillis[rctest.Follower] = 30_000 })
+		c := env.Consumer(append(rctest.FastMetadata, rctest.StartAt(0), kgo.Rack(rctest.Rack))...)
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
+		topo.Removed.Store(rctest.Follower)
+		env.AppendLog(stub, rctest.SingleRecordBatches(5, 9)...)
 		began := time.Now()
-		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
+		require.Equal(t, rctest.OffsetRange(5, 9), rctest.ReadOffsets(t, c, 5))
 		require.Less(t, time.Since(began), 3*time.Second)
 	})
 }
 
 // The leader always redirects to a follower that cannot serve the partition.
 func TestReplicaRedirectsDoNotBusyLoop(t *testing.T) {
-	for name, handler := range map[string]func(PartitionFetch) *kmsg.FetchResponseTopicPartition{
-		"error":                   Always(ErrorPartition(kerr.NotLeaderForPartition)),
-		"out of range":            Always(ErrorPartition(kerr.OffsetOutOfRange)),
-		"redirects to itself":     Always(RedirectTo(Follower, 5)),
-		"redirects to the leader": Always(RedirectTo(Leader, 5)),
-		"lags":                    Always(EmptyPartition(0, 0)),
+	for name, handler := range map[string]func(rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition{
+		"error":                   rctest.Always(rctest.ErrorPartition(kerr.NotLeaderForPartition)),
+		"out of range":            rctest.Always(rctest.ErrorPartition(kerr.OffsetOutOfRange)),
+		"redirects to itself":     rctest.Always(rctest.RedirectTo(rctest.Follower, 5)),
+		"redirects to the leader": rctest.Always(rctest.RedirectTo(rctest.Leader, 5)),
+		"lags":                    rctest.Always(rctest.EmptyPartition(0, 0)),
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
-				env.StubFunc(0, func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
-					if pf.Node == Follower {
+			rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
+				env.StubFunc(0, func(pf rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
+					if pf.Node == rctest.Follower {
 						return handler(pf)
 					}
-					return RedirectTo(Follower, 5) // even without a rack
+					return rctest.RedirectTo(rctest.Follower, 5) // even without a rack
 				})
-				env.Consumer(StartAt(3), kgo.Rack(Rack))
+				env.Consumer(rctest.StartAt(3), kgo.Rack(rctest.Rack))
 				for range 20 {
 					require.LessOrEqual(t, env.FetchesDuring(10*time.Second), 50)
 				}
@@ -246,29 +247,29 @@ func TestReplicaRedirectsDoNotBusyLoop(t *testing.T) {
 }
 
 func TestConsumerWaitsForLaggingFollower(t *testing.T) {
-	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
 		var lags atomic.Bool
 		lags.Store(true)
-		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 9), func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+		stub := rctest.StubPreferredReplica(env, rctest.Follower, rctest.SingleRecordBatches(0, 9), func(pf rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 			if !lags.Load() {
 				return nil
 			}
-			return EmptyPartition(4, 6)
+			return rctest.EmptyPartition(4, 6)
 		})
-		var resets ResetHook
-		var hook SourceHook
-		c := env.Consumer(StartAt(6), kgo.Rack(Rack), rcconsumer.WithHooks(&resets), kgo.WithHooks(&hook))
-		Eventually(t, "fetches from the follower", func() bool { return len(env.FetchesAt(stub, Follower)) > 2 })
+		var resets rctest.ResetHook
+		var hook rctest.SourceHook
+		c := env.Consumer(rctest.StartAt(6), kgo.Rack(rctest.Rack), rcconsumer.WithHooks(&resets), kgo.WithHooks(&hook))
+		rctest.Eventually(t, "fetches from the follower", func() bool { return len(env.FetchesAt(stub, rctest.Follower)) > 2 })
 		for range 2 { // shorter than the timeout for an idle follower
 			require.LessOrEqual(t, env.FetchesDuring(10*time.Second), 25)
 		}
-		pos := Position(c)
+		pos := rctest.Position(c)
 		require.Equal(t, []int64{10, 10}, []int64{pos.LastStableOffset, pos.HighWatermark}, "end offsets must be the leader's")
 		require.False(t, pos.CaughtUp())
 		lags.Store(false)
-		require.Equal(t, OffsetRange(6, 9), ReadOffsets(t, c, 4))
-		require.Equal(t, SentBy(Follower, 4), hook.Take())
-		require.Len(t, env.FetchesAt(stub, Leader), 1)
+		require.Equal(t, rctest.OffsetRange(6, 9), rctest.ReadOffsets(t, c, 4))
+		require.Equal(t, rctest.SentBy(rctest.Follower, 4), hook.Take())
+		require.Len(t, env.FetchesAt(stub, rctest.Leader), 1)
 		require.Empty(t, resets.All())
 	})
 }
@@ -280,11 +281,11 @@ func TestCorruptFollowerBatchFallsBackToLeader(t *testing.T) {
 		"truncated": {batchtest.Data(0, 2).Cut(1)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
-				StubPreferredReplica(env, Follower, intact, Always(log.Partition(nil)))
-				c := env.Consumer(StartAt(0), kgo.Rack(Rack))
+			rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
+				rctest.StubPreferredReplica(env, rctest.Follower, intact, rctest.Always(log.Partition(nil)))
+				c := env.Consumer(rctest.StartAt(0), kgo.Rack(rctest.Rack))
 				began := time.Now()
-				require.Equal(t, OffsetRange(0, 8), ReadOffsets(t, c, 9), "polls must not return the follower's error")
+				require.Equal(t, rctest.OffsetRange(0, 8), rctest.ReadOffsets(t, c, 9), "polls must not return the follower's error")
 				require.Less(t, time.Since(began), time.Second)
 			})
 		})
@@ -293,39 +294,39 @@ func TestCorruptFollowerBatchFallsBackToLeader(t *testing.T) {
 
 // A late response from the former follower must not cause duplicates.
 func TestLateFollowerResponseIsIgnored(t *testing.T) {
-	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
-		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), nil)
-		c := env.Consumer(append(FastMetadata, StartAt(0), kgo.Rack(Rack))...)
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
-		env.Update(func() { env.HangFetch[Follower] = true })
-		env.AppendLog(stub, SingleRecordBatches(5, 9)...)
-		Eventually(t, "a hanging fetch", env.FetchInFlight)
-		require.NoError(t, env.MoveTopicPartition(Topic, 0, 2))
+	rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
+		stub := rctest.StubPreferredReplica(env, rctest.Follower, rctest.SingleRecordBatches(0, 4), nil)
+		c := env.Consumer(append(rctest.FastMetadata, rctest.StartAt(0), kgo.Rack(rctest.Rack))...)
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
+		env.Update(func() { env.HangFetch[rctest.Follower] = true })
+		env.AppendLog(stub, rctest.SingleRecordBatches(5, 9)...)
+		rctest.Eventually(t, "a hanging fetch", env.FetchInFlight)
+		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, 2))
 		env.Update(func() {
-			stub.Handler = func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
-				if pf.Node == Follower {
-					return ErrorPartition(kerr.OffsetOutOfRange)
+			stub.Handler = func(pf rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
+				if pf.Node == rctest.Follower {
+					return rctest.ErrorPartition(kerr.OffsetOutOfRange)
 				}
 				return nil
 			}
 		})
-		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
-		env.Update(func() { env.HangFetch[Follower] = false })
-		RequireEmptyPoll(t, c, 20*time.Second)
+		require.Equal(t, rctest.OffsetRange(5, 9), rctest.ReadOffsets(t, c, 5))
+		env.Update(func() { env.HangFetch[rctest.Follower] = false })
+		rctest.RequireEmptyPoll(t, c, 20*time.Second)
 		env.Locked(func() { require.Empty(t, env.ListOffsets) })
-		env.AppendLog(stub, SingleRecordBatches(10, 14)...)
-		require.Equal(t, OffsetRange(10, 14), ReadOffsets(t, c, 5))
+		env.AppendLog(stub, rctest.SingleRecordBatches(10, 14)...)
+		require.Equal(t, rctest.OffsetRange(10, 14), rctest.ReadOffsets(t, c, 5))
 	})
 }
 
 func TestSeekKeepsPreferredReplica(t *testing.T) {
-	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
-		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 9), nil)
-		c := env.Consumer(StartAt(5), kgo.Rack(Rack))
-		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
-		Seek(c, 0)
-		require.Equal(t, OffsetRange(0, 9), ReadOffsets(t, c, 10))
-		require.Len(t, env.FetchesAt(stub, Leader), 1)
+	rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
+		stub := rctest.StubPreferredReplica(env, rctest.Follower, rctest.SingleRecordBatches(0, 9), nil)
+		c := env.Consumer(rctest.StartAt(5), kgo.Rack(rctest.Rack))
+		require.Equal(t, rctest.OffsetRange(5, 9), rctest.ReadOffsets(t, c, 5))
+		rctest.Seek(c, 0)
+		require.Equal(t, rctest.OffsetRange(0, 9), rctest.ReadOffsets(t, c, 10))
+		require.Len(t, env.FetchesAt(stub, rctest.Leader), 1)
 	})
 }
 
@@ -334,33 +335,33 @@ func TestSeekKeepsPreferredReplica(t *testing.T) {
 func TestFailingFollowersDoNotDisableRackForOthers(t *testing.T) {
 	kafkatest.LocalTier(t, "fetches for 20 minutes of virtual time")
 	const partitions, fails = 30, 20 * time.Minute
-	WithEnv(t, 3, partitions, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 3, partitions, func(t *testing.T, env *rctest.Env) {
 		from := map[int32]kgo.Offset{0: kgo.NewOffset().At(0)}
 		var failed atomic.Bool
-		good := env.StubFunc(0, func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+		good := env.StubFunc(0, func(pf rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 			switch {
-			case pf.Node == Leader && pf.Rack != "":
-				return RedirectTo(Follower, 0)
-			case pf.Node == Follower && pf.At > fails && failed.CompareAndSwap(false, true):
-				return ErrorPartition(kerr.KafkaStorageError)
+			case pf.Node == rctest.Leader && pf.Rack != "":
+				return rctest.RedirectTo(rctest.Follower, 0)
+			case pf.Node == rctest.Follower && pf.At > fails && failed.CompareAndSwap(false, true):
+				return rctest.ErrorPartition(kerr.KafkaStorageError)
 			}
 			return nil
 		})
 		for p := int32(3); p < partitions; p += 3 { // led by the same broker
 			from[p] = kgo.NewOffset().At(0)
-			env.StubFunc(p, func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+			env.StubFunc(p, func(pf rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 				switch {
-				case pf.Node == Leader && pf.Rack != "":
-					return RedirectTo(Follower, 0)
-				case pf.Node == Follower && pf.At > time.Duration(p)*20*time.Second: // staggered failures
-					return ErrorPartition(kerr.KafkaStorageError)
+				case pf.Node == rctest.Leader && pf.Rack != "":
+					return rctest.RedirectTo(rctest.Follower, 0)
+				case pf.Node == rctest.Follower && pf.At > time.Duration(p)*20*time.Second: // staggered failures
+					return rctest.ErrorPartition(kerr.KafkaStorageError)
 				}
 				return nil
 			})
 		}
-		env.Consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{Topic: from}), kgo.Rack(Rack))
-		EventuallyWithin(t, fails+time.Minute, "the failure", failed.Load)
-		before := len(env.FetchesAt(good, Follower))
-		EventuallyWithin(t, 70*time.Second, "fetches to return to the follower", func() bool { return len(env.FetchesAt(good, Follower)) > before })
+		env.Consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{rctest.Topic: from}), kgo.Rack(rctest.Rack))
+		rctest.EventuallyWithin(t, fails+time.Minute, "the failure", failed.Load)
+		before := len(env.FetchesAt(good, rctest.Follower))
+		rctest.EventuallyWithin(t, 70*time.Second, "fetches to return to the follower", func() bool { return len(env.FetchesAt(good, rctest.Follower)) > before })
 	})
 }

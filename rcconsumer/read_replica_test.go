@@ -12,90 +12,91 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // Source: KIP-392; Kafka's FetcherTest, testPreferredReadReplica.
 func TestFetchFromPreferredReplica(t *testing.T) {
-	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
-		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), nil)
+	rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
+		stub := rctest.StubPreferredReplica(env, rctest.Follower, rctest.SingleRecordBatches(0, 4), nil)
 		stub.MaxBatches = 1
-		var hook SourceHook
-		c := env.Consumer(StartAt(0), kgo.Rack(Rack), kgo.WithHooks(&hook))
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
-		require.Equal(t, SentBy(Follower, 5), hook.Take())
+		var hook rctest.SourceHook
+		c := env.Consumer(rctest.StartAt(0), kgo.Rack(rctest.Rack), kgo.WithHooks(&hook))
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
+		require.Equal(t, rctest.SentBy(rctest.Follower, 5), hook.Take())
 		for o := int64(5); o < 20; o++ {
 			time.Sleep(9 * time.Second)
 			env.AppendLog(stub, batchtest.Data(o, o))
-			require.Equal(t, OffsetRange(o, o), ReadOffsets(t, c, 1))
+			require.Equal(t, rctest.OffsetRange(o, o), rctest.ReadOffsets(t, c, 1))
 		}
-		require.Equal(t, SentBy(Follower, 15), hook.Take())
-		fetches := env.FetchesAt(stub, Leader)
+		require.Equal(t, rctest.SentBy(rctest.Follower, 15), hook.Take())
+		fetches := env.FetchesAt(stub, rctest.Leader)
 		require.Len(t, fetches, 1, "the leader is not rechecked while the follower returns records")
 		require.GreaterOrEqual(t, fetches[0].Version, int16(11))
-		require.Less(t, env.FetchesAt(stub, Follower)[0].At-fetches[0].At, 10*time.Millisecond)
-		for _, pf := range env.FetchesAt(stub, Follower) {
+		require.Less(t, env.FetchesAt(stub, rctest.Follower)[0].At-fetches[0].At, 10*time.Millisecond)
+		for _, pf := range env.FetchesAt(stub, rctest.Follower) {
 			require.Equal(t, fetches[0].Epoch, pf.Epoch)
-			require.Equal(t, Rack, pf.Rack)
+			require.Equal(t, rctest.Rack, pf.Rack)
 		}
 	})
 }
 
 func TestFetchFromLeaderWithoutRack(t *testing.T) {
-	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
-		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), nil)
-		c := env.Consumer(StartAt(0))
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
-		require.Empty(t, env.FetchesAt(stub, Follower))
+	rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
+		stub := rctest.StubPreferredReplica(env, rctest.Follower, rctest.SingleRecordBatches(0, 4), nil)
+		c := env.Consumer(rctest.StartAt(0))
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
+		require.Empty(t, env.FetchesAt(stub, rctest.Follower))
 	})
 }
 
 // A broker's replica selector need not depend on the rack ID.
 func TestPreferredReplicaIsUsedWithoutRack(t *testing.T) {
-	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
-		stub := env.StubFunc(0, func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
-			if pf.Node == Leader {
-				return RedirectTo(Follower, 5)
+	rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
+		stub := env.StubFunc(0, func(pf rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
+			if pf.Node == rctest.Leader {
+				return rctest.RedirectTo(rctest.Follower, 5)
 			}
 			return nil
 		})
-		env.AppendLog(stub, SingleRecordBatches(0, 4)...)
-		c := env.Consumer(StartAt(0))
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		env.AppendLog(stub, rctest.SingleRecordBatches(0, 4)...)
+		c := env.Consumer(rctest.StartAt(0))
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 	})
 }
 
 func TestRecordsInRedirectResponseAreDelivered(t *testing.T) {
-	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
-		log := SingleRecordBatches(0, 9)
-		stub := StubPreferredReplica(env, Follower, log, nil)
+	rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
+		log := rctest.SingleRecordBatches(0, 9)
+		stub := rctest.StubPreferredReplica(env, rctest.Follower, log, nil)
 		base := stub.Handler
 		env.Update(func() {
-			stub.Handler = func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+			stub.Handler = func(pf rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 				sp := base(pf)
-				if sp != nil && pf.Node == Leader {
+				if sp != nil && pf.Node == rctest.Leader {
 					sp.RecordBatches = log[:5].Partition(nil).RecordBatches
 				}
 				return sp
 			}
 		})
-		var hook SourceHook
-		c := env.Consumer(StartAt(0), kgo.Rack(Rack), kgo.WithHooks(&hook))
-		require.Equal(t, OffsetRange(0, 9), ReadOffsets(t, c, 10))
-		require.Equal(t, append(SentBy(Leader, 5), SentBy(Follower, 5)...), hook.Take())
+		var hook rctest.SourceHook
+		c := env.Consumer(rctest.StartAt(0), kgo.Rack(rctest.Rack), kgo.WithHooks(&hook))
+		require.Equal(t, rctest.OffsetRange(0, 9), rctest.ReadOffsets(t, c, 10))
+		require.Equal(t, append(rctest.SentBy(rctest.Leader, 5), rctest.SentBy(rctest.Follower, 5)...), hook.Take())
 	})
 }
 
 func TestRecheckPreferredReplicaInterval(t *testing.T) {
-	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
-		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), nil)
-		c := env.Consumer(StartAt(0), kgo.Rack(Rack), kgo.RecheckPreferredReplicaInterval(10*time.Second))
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+	rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
+		stub := rctest.StubPreferredReplica(env, rctest.Follower, rctest.SingleRecordBatches(0, 4), nil)
+		c := env.Consumer(rctest.StartAt(0), kgo.Rack(rctest.Rack), kgo.RecheckPreferredReplicaInterval(10*time.Second))
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 		time.Sleep(65 * time.Second)
-		fetches := env.FetchesAt(stub, Leader)
+		fetches := env.FetchesAt(stub, rctest.Leader)
 		require.Len(t, fetches, 7)
 		for i := 1; i < len(fetches); i++ {
 			require.InDelta(t, 10, (fetches[i].At - fetches[i-1].At).Seconds(), 1)
-			require.Equal(t, Rack, fetches[i].Rack)
+			require.Equal(t, rctest.Rack, fetches[i].Rack)
 		}
 	})
 }
@@ -105,42 +106,42 @@ func TestRecheckPreferredReplicaInterval(t *testing.T) {
 func TestIdleFollowerFallsBackToLeader(t *testing.T) {
 	for name, wait := range map[string]time.Duration{"short polls": 500 * time.Millisecond, "long polls": time.Hour} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 3, 1, func(t *testing.T, env *Env) { testStalledFollower(t, env, kgo.FetchMaxWait(wait)) })
+			rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) { testStalledFollower(t, env, kgo.FetchMaxWait(wait)) })
 		})
 	}
 }
 
-func testStalledFollower(t *testing.T, env *Env, opts ...kgo.Opt) {
-	stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), nil)
-	c := env.Consumer(append(opts, StartAt(0), kgo.Rack(Rack))...)
-	require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+func testStalledFollower(t *testing.T, env *rctest.Env, opts ...kgo.Opt) {
+	stub := rctest.StubPreferredReplica(env, rctest.Follower, rctest.SingleRecordBatches(0, 4), nil)
+	c := env.Consumer(append(opts, rctest.StartAt(0), kgo.Rack(rctest.Rack))...)
+	require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 	env.Update(func() {
 		stub.Handler = nil // the leader does not redirect to an out-of-sync replica
-		stub.ReplicaEnds = map[int32]int64{Follower: 5}
+		stub.ReplicaEnds = map[int32]int64{rctest.Follower: 5}
 	})
-	env.AppendLog(stub, SingleRecordBatches(5, 9)...)
-	RequireEmptyPoll(t, c, 5*time.Second)
-	require.EqualValues(t, 10, Position(c).LastStableOffset, "end offsets must still be refreshed from the leader")
-	require.Equal(t, OffsetRange(5, 9), Offsets(Poll(c, 122*time.Second)))
+	env.AppendLog(stub, rctest.SingleRecordBatches(5, 9)...)
+	rctest.RequireEmptyPoll(t, c, 5*time.Second)
+	require.EqualValues(t, 10, rctest.Position(c).LastStableOffset, "end offsets must still be refreshed from the leader")
+	require.Equal(t, rctest.OffsetRange(5, 9), rctest.Offsets(rctest.Poll(c, 122*time.Second)))
 }
 
 func TestLeaderChangeClearsPreferredReplica(t *testing.T) {
-	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
-		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), nil)
-		c := env.Consumer(append(FastMetadata, StartAt(0), kgo.Rack(Rack))...)
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
-		old := env.FetchesAt(stub, Follower)[0].Epoch
-		require.NoError(t, env.MoveTopicPartition(Topic, 0, 2))
-		Eventually(t, "a follower fetch with the new epoch", func() bool {
-			all := env.FetchesAt(stub, Follower)
+	rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
+		stub := rctest.StubPreferredReplica(env, rctest.Follower, rctest.SingleRecordBatches(0, 4), nil)
+		c := env.Consumer(append(rctest.FastMetadata, rctest.StartAt(0), kgo.Rack(rctest.Rack))...)
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
+		old := env.FetchesAt(stub, rctest.Follower)[0].Epoch
+		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, 2))
+		rctest.Eventually(t, "a follower fetch with the new epoch", func() bool {
+			all := env.FetchesAt(stub, rctest.Follower)
 			return all[len(all)-1].Epoch > old
 		})
 		fetches := env.FetchesAt(stub, 2)
 		require.Len(t, fetches, 1)
-		require.Equal(t, Rack, fetches[0].Rack)
-		require.Len(t, env.FetchesAt(stub, Leader), 1)
-		env.AppendLog(stub, SingleRecordBatches(5, 9)...)
-		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
+		require.Equal(t, rctest.Rack, fetches[0].Rack)
+		require.Len(t, env.FetchesAt(stub, rctest.Leader), 1)
+		env.AppendLog(stub, rctest.SingleRecordBatches(5, 9)...)
+		require.Equal(t, rctest.OffsetRange(5, 9), rctest.ReadOffsets(t, c, 5))
 	})
 }
 
@@ -153,14 +154,14 @@ func TestQuietPartitionsStayAtTheirFollower(t *testing.T) {
 		"frequent recheck": {[]kgo.Opt{kgo.RecheckPreferredReplicaInterval(10 * time.Second)}, 110},
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 2, 60, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 2, 60, func(t *testing.T, env *rctest.Env) {
 				stubs := env.StubQuietPartitions(60)
 				var connects connectCounter
-				c := env.Consumer(append(test.opts, kgo.Rack(Rack), kgo.WithHooks(&connects))...)
+				c := env.Consumer(append(test.opts, kgo.Rack(rctest.Rack), kgo.WithHooks(&connects))...)
 				for p, stub := range stubs { // the partitions move and become idle one by one
-					c.AddConsumePartitions(map[string]map[int32]kgo.Offset{Topic: {int32(p): Exactly(0)}})
+					c.AddConsumePartitions(map[string]map[int32]kgo.Offset{rctest.Topic: {int32(p): rctest.Exactly(0)}})
 					env.AppendLog(stub, batchtest.Data(0, 0))
-					Read(t, c, 1)
+					rctest.Read(t, c, 1)
 					env.Sleep(400 * time.Millisecond)
 				}
 				env.Sleep(36 * time.Second)
@@ -179,11 +180,11 @@ func (c *connectCounter) OnBrokerConnect(kgo.BrokerMetadata, time.Duration, net.
 }
 
 func TestFollowerBehindLeaderHasAHealthReason(t *testing.T) {
-	WithEnv(t, 2, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 2, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.StubQuietPartitions(1)[0]
-		c := env.NewHealthConsumer(StartAt(0), kgo.Rack(Rack))
+		c := env.NewHealthConsumer(rctest.StartAt(0), kgo.Rack(rctest.Rack))
 		c.WaitHealthy(t)
-		env.Update(func() { stub.ReplicaEnds = map[int32]int64{Follower: 0} })
+		env.Update(func() { stub.ReplicaEnds = map[int32]int64{rctest.Follower: 0} })
 		env.AppendLog(stub, batchtest.Data(0, 4))
 		c.WaitForCause(t, rcconsumer.CauseNoData, "follower 1 is behind the leader")
 		env.Update(func() { stub.ReplicaEnds = nil })

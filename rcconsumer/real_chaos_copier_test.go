@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // copier runs TransactionalMessageCopier from Kafka's exactly-once system test.
@@ -103,7 +104,7 @@ func TestRealChaosCopierOutputIsReadExactlyOnce(t *testing.T) {
 	defer cancel()
 	go func() { done <- c.copyAll(ctx, rand.New(rand.NewPCG(seed, 0)), kills) }()
 
-	live := NewCollector(NewConsumer(t, cluster, kgo.ConsumeTopics(c.out)))
+	live := rctest.NewCollector(rctest.NewConsumer(t, cluster, kgo.ConsumeTopics(c.out)))
 	require.NoError(t, pollUntilDone(t, live, done))
 	l := expectedLogOf(cluster, c.out)
 	end := l.waitStableAfterFaults(t, 0)
@@ -131,7 +132,7 @@ func fillInput(t *testing.T, cluster *kafkatest.Cluster, topic string, n int) (v
 }
 
 // pollUntilDone polls until it receives from done, and returns that error.
-func pollUntilDone(t *testing.T, col *Collector, done <-chan error) error {
+func pollUntilDone(t *testing.T, col *rctest.Collector, done <-chan error) error {
 	t.Helper()
 	for {
 		select {
@@ -146,7 +147,7 @@ func pollUntilDone(t *testing.T, col *Collector, done <-chan error) error {
 	}
 }
 
-func valuesOf(lines []LogRecord) []string {
+func valuesOf(lines []rctest.LogRecord) []string {
 	values := make([]string, 0, len(lines))
 	for _, l := range lines {
 		values = append(values, l.Value)

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // txnOutcome is the intended outcome of a record's transaction. It is part of
@@ -27,11 +28,11 @@ const (
 	txnTimeout txnOutcome = "timeout" // aborted by the coordinator
 )
 
-func isCommitted(l LogRecord) bool {
+func isCommitted(l rctest.LogRecord) bool {
 	return strings.HasSuffix(l.Value, "/"+string(nonTxn)) || strings.HasSuffix(l.Value, "/"+string(commit))
 }
 
-func transactionOf(l LogRecord) string {
+func transactionOf(l rctest.LogRecord) string {
 	parts := strings.SplitN(l.Value, "/", 3)
 	return parts[0] + "/" + parts[1]
 }
@@ -43,7 +44,7 @@ type expectedLog struct {
 	topic string
 
 	mu        sync.Mutex
-	records   map[int32][]LogRecord
+	records   map[int32][]rctest.LogRecord
 	ends      map[int32]int64
 	abandoned map[string]bool // "producer/transaction" keys aborted regardless of their intended outcome
 }
@@ -54,14 +55,14 @@ func newExpectedLog(t *testing.T, c *kafkatest.Cluster, config kafkatest.TopicCo
 }
 
 func expectedLogOf(c *kafkatest.Cluster, topic string) *expectedLog {
-	return &expectedLog{c: c, topic: topic, records: map[int32][]LogRecord{}, ends: map[int32]int64{}, abandoned: map[string]bool{}}
+	return &expectedLog{c: c, topic: topic, records: map[int32][]rctest.LogRecord{}, ends: map[int32]int64{}, abandoned: map[string]bool{}}
 }
 
 func (l *expectedLog) addRecords(partition int32, base int64, values []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i, v := range values {
-		l.records[partition] = append(l.records[partition], LogRecord{base + int64(i), v})
+		l.records[partition] = append(l.records[partition], rctest.LogRecord{Offset: base + int64(i), Value: v})
 	}
 	l.ends[partition] += int64(len(values))
 }
@@ -111,16 +112,16 @@ func (l *expectedLog) waitStableAfterFaults(t *testing.T, partition int32) int64
 }
 
 // visible returns the records in [from, end) that a consumer must receive.
-func (l *expectedLog) visible(partition int32, uncommitted bool, from, end int64) []LogRecord {
+func (l *expectedLog) visible(partition int32, uncommitted bool, from, end int64) []rctest.LogRecord {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	var seen []LogRecord
+	var seen []rctest.LogRecord
 	for _, n := range l.records[partition] {
 		if n.Offset >= from && n.Offset < end && (uncommitted || isCommitted(n) && !l.abandoned[transactionOf(n)]) {
 			seen = append(seen, n)
 		}
 	}
-	slices.SortFunc(seen, func(a, b LogRecord) int { return cmp.Compare(a.Offset, b.Offset) })
+	slices.SortFunc(seen, func(a, b rctest.LogRecord) int { return cmp.Compare(a.Offset, b.Offset) })
 	return seen
 }
 

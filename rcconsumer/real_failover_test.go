@@ -13,6 +13,7 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/internal/localkafka"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestRealConsumerResumesAfterBrokerRestart(t *testing.T) {
@@ -28,8 +29,8 @@ func TestRealConsumerResumesAfterBrokerRestart(t *testing.T) {
 	l.waitStable(t, 0)
 	w.begin(commit).batch(t, 0, 3) // stays open across the restart
 
-	consumer := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(0)))
-	col := NewCollector(consumer)
+	consumer := rctest.NewConsumer(t, l.c, consumeFrom(l.topic, 0, rctest.Exactly(0)))
+	col := rctest.NewCollector(consumer)
 	for col.Total() < 12 {
 		require.NoError(t, col.Poll(t.Context(), t, 4))
 	}
@@ -61,7 +62,7 @@ const loadedPartitions = 3
 
 // consumeDuringFault calls disturb while producers and a consumer are running,
 // and then compares the consumed records with the produced ones.
-func consumeDuringFault(t *testing.T, cluster *kafkatest.Cluster, disturb func(*testing.T, *expectedLog, *Collector), opts ...kgo.Opt) {
+func consumeDuringFault(t *testing.T, cluster *kafkatest.Cluster, disturb func(*testing.T, *expectedLog, *rctest.Collector), opts ...kgo.Opt) {
 	t.Helper()
 	l := newExpectedLog(t, cluster, kafkatest.TopicConfig{
 		Partitions: loadedPartitions + 1, Replication: 3, Config: map[string]string{"min.insync.replicas": "2"},
@@ -69,7 +70,7 @@ func consumeDuringFault(t *testing.T, cluster *kafkatest.Cluster, disturb func(*
 	load := randomLoad{l: l, partitions: loadedPartitions, brokerFaults: true}
 	load.run(t, 1, 4, 0)
 	t.Cleanup(load.stop) // in case the test fails early
-	col := NewCollector(NewConsumer(t, cluster, append(opts, kgo.ConsumeTopics(l.topic))...))
+	col := rctest.NewCollector(rctest.NewConsumer(t, cluster, append(opts, kgo.ConsumeTopics(l.topic))...))
 	col.Timeout = 3 * time.Minute // ending a dead broker's transactions can take over a minute
 	col.PollUntil(t, "records before the fault", func() bool { return col.Total() > 300 })
 	disturb(t, l, col)
@@ -105,7 +106,7 @@ func TestRealLeaderChanges(t *testing.T) {
 		consumeDuringFault(t, cluster, moveLeaders)
 	})
 	t.Run("leader killed", func(t *testing.T) {
-		consumeDuringFault(t, cluster, func(t *testing.T, l *expectedLog, col *Collector) {
+		consumeDuringFault(t, cluster, func(t *testing.T, l *expectedLog, col *rctest.Collector) {
 			node := leaderNode(t, l, 0)
 			require.NoError(t, node.Kill())
 			killed, seen := time.Now(), len(col.Records[l.topic][0])
@@ -125,7 +126,7 @@ func TestRealLeaderChanges(t *testing.T) {
 
 // moveLeaders elects the next replica of each loaded partition. For the last
 // partition it also removes the old leader's replica.
-func moveLeaders(t *testing.T, l *expectedLog, _ *Collector) {
+func moveLeaders(t *testing.T, l *expectedLog, _ *rctest.Collector) {
 	for p := range int32(loadedPartitions) {
 		old := l.c.Partition(t, l.topic, p)
 		replicas := old.Replicas[1:]
@@ -155,7 +156,7 @@ func testSuspendedLeader(t *testing.T, cluster *kafkatest.Cluster) {
 		Partitions: loadedPartitions + 1, Replication: 3, Config: map[string]string{"min.insync.replicas": "2"},
 	})
 	w := l.writer(t, "w", kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
-	col := NewCollector(NewConsumer(t, cluster, kgo.ConsumeTopics(l.topic)))
+	col := rctest.NewCollector(rctest.NewConsumer(t, cluster, kgo.ConsumeTopics(l.topic)))
 	col.Timeout = 3 * time.Minute
 	for p := range int32(loadedPartitions) {
 		w.writeTxn(t, p, commit, 5)
@@ -180,7 +181,7 @@ func testSuspendedLeader(t *testing.T, cluster *kafkatest.Cluster) {
 // suspendLeader sends SIGSTOP to the leader of the idle partition, which has no
 // open transactions. The consumer must read from the new leader while its
 // connections to the old one are still open.
-func suspendLeader(t *testing.T, l *expectedLog, col *Collector) {
+func suspendLeader(t *testing.T, l *expectedLog, col *rctest.Collector) {
 	node := leaderNode(t, l, loadedPartitions)
 	var others []string
 	for _, n := range l.c.Local().Nodes() {
@@ -232,7 +233,7 @@ func testStartWithSuspendedBroker(t *testing.T, cluster *kafkatest.Cluster) {
 	require.NotSame(t, node, leaderNode(t, l, 2))
 	require.NoError(t, node.Pause())
 	stopped := time.Now()
-	col := NewCollector(NewConsumer(t, cluster, kgo.ConsumeTopics(l.topic)))
+	col := rctest.NewCollector(rctest.NewConsumer(t, cluster, kgo.ConsumeTopics(l.topic)))
 	for p := range int32(2) {
 		require.Equal(t, l.visible(p+1, false, 0, l.end(p+1)), col.PollTo(t, l.topic, p+1, l.end(p+1)))
 	}
@@ -260,9 +261,9 @@ func TestRealUncleanElectionReportsDataLoss(t *testing.T) {
 	cluster.WaitISR(t, topic, 0, leader, stale)
 	require.Zero(t, write("kept", 10))
 
-	var hook ResetHook
-	c := NewConsumer(t, cluster, consumeFrom(topic, 0, Exactly(0)), rcconsumer.WithHooks(&hook), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))
-	kgoClient := cluster.Client(t, consumeFrom(topic, 0, Exactly(0)), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.MetadataMinAge(50*time.Millisecond))
+	var hook rctest.ResetHook
+	c := rctest.NewConsumer(t, cluster, consumeFrom(topic, 0, rctest.Exactly(0)), rcconsumer.WithHooks(&hook), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))
+	kgoClient := cluster.Client(t, consumeFrom(topic, 0, rctest.Exactly(0)), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.MetadataMinAge(50*time.Millisecond))
 	readNamed(t, c, "kept", 0, 10)
 	readNamed(t, kgoClient, "kept", 0, 10)
 
@@ -288,7 +289,7 @@ func TestRealUncleanElectionReportsDataLoss(t *testing.T) {
 
 	// A consumer that starts at a lost offset with its leader epoch also detects
 	// the loss.
-	late := NewConsumer(t, cluster, consumeFrom(topic, 0, Exactly(20).WithEpoch(last.LeaderEpoch)))
+	late := rctest.NewConsumer(t, cluster, consumeFrom(topic, 0, rctest.Exactly(20).WithEpoch(last.LeaderEpoch)))
 	require.Equal(t, lost, readAfterDataLoss(t, late, "new", 10, 15))
 
 	// The old leader rejoins and truncates its divergent records.
@@ -318,7 +319,7 @@ func namedValues(name string, n int) []string {
 
 // readNamed requires namedValues(name, n) starting at offset first, and returns
 // the last record.
-func readNamed(t *testing.T, c Poller, name string, first int64, n int) *kgo.Record {
+func readNamed(t *testing.T, c rctest.Poller, name string, first int64, n int) *kgo.Record {
 	t.Helper()
 	last, lost := readAll(t, c, name, first, n)
 	require.Nil(t, lost)
@@ -327,19 +328,19 @@ func readNamed(t *testing.T, c Poller, name string, first int64, n int) *kgo.Rec
 
 // readAfterDataLoss is like readNamed, but requires and returns an ErrDataLoss
 // that arrives no later than the first record.
-func readAfterDataLoss(t *testing.T, c Poller, name string, first int64, n int) *kgo.ErrDataLoss {
+func readAfterDataLoss(t *testing.T, c rctest.Poller, name string, first int64, n int) *kgo.ErrDataLoss {
 	t.Helper()
 	_, lost := readAll(t, c, name, first, n)
 	require.NotNil(t, lost)
 	return lost
 }
 
-func readAll(t *testing.T, c Poller, name string, first int64, n int) (last *kgo.Record, lost *kgo.ErrDataLoss) {
+func readAll(t *testing.T, c rctest.Poller, name string, first int64, n int) (last *kgo.Record, lost *kgo.ErrDataLoss) {
 	t.Helper()
 	var got []string
 	for deadline := time.Now().Add(kafkatest.Timeout); len(got) < n; {
 		require.True(t, time.Now().Before(deadline), "%d of %d %s", len(got), n, name)
-		fetches := c.PollFetches(OneSecondContext(t))
+		fetches := c.PollFetches(rctest.OneSecondContext(t))
 		for _, e := range fetches.Errors() {
 			if e.Partition >= 0 { // -1 is the poll timeout
 				require.Empty(t, got)

@@ -17,6 +17,7 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // commitStrategy is a commit mode with the function that each client calls after
@@ -146,12 +147,12 @@ func TestRealStaticMemberIsReplacedAtOnce(t *testing.T) {
 	l.c.Produce(t, l.topic, 0, kafkatest.Values("a"))
 	for name, opts := range protocols(l.c) {
 		t.Run(name, func(t *testing.T) {
-			var log WarningLog
-			opts = append(opts, kgo.ConsumerGroup(kafkatest.Name(t)), kgo.ConsumeTopics(l.topic), kgo.InstanceID("static"), ManualCommit, kgo.WithLogger(&log))
+			var log rctest.WarningLog
+			opts = append(opts, kgo.ConsumerGroup(kafkatest.Name(t)), kgo.ConsumeTopics(l.topic), kgo.InstanceID("static"), rctest.ManualCommit, kgo.WithLogger(&log))
 			for range 2 {
-				c := NewConsumer(t, l.c, opts...)
+				c := rctest.NewConsumer(t, l.c, opts...)
 				began := time.Now()
-				require.Len(t, NewCollector(c).PollTo(t, l.topic, 0, 1), 1)
+				require.Len(t, rctest.NewCollector(c).PollTo(t, l.topic, 0, 1), 1)
 				require.Less(t, time.Since(began), 30*time.Second, "the session timeout is 45 s")
 				c.Close()
 			}

@@ -23,11 +23,11 @@ func consumeFrom(topic string, partition int32, o kgo.Offset) kgo.Opt {
 }
 
 // read reads [start, end) of a partition with a new Consumer.
-func (l *expectedLog) read(t *testing.T, partition int32, start, end int64, opts ...kgo.Opt) []LogRecord {
+func (l *expectedLog) read(t *testing.T, partition int32, start, end int64, opts ...kgo.Opt) []rctest.LogRecord {
 	t.Helper()
-	c := NewConsumer(t, l.c, append([]kgo.Opt{consumeFrom(l.topic, partition, Exactly(start))}, opts...)...)
+	c := rctest.NewConsumer(t, l.c, append([]kgo.Opt{consumeFrom(l.topic, partition, rctest.Exactly(start))}, opts...)...)
 	defer c.Close()
-	got := NewCollector(c).PollTo(t, l.topic, partition, end)
+	got := rctest.NewCollector(c).PollTo(t, l.topic, partition, end)
 	pos, _ := c.Position(l.topic, partition)
 	require.Equal(t, end, pos.Next, "position at the end")
 	require.Zero(t, c.Stats()[l.topic][partition].Anomalies, "a correct broker causes no anomalies")
@@ -35,17 +35,17 @@ func (l *expectedLog) read(t *testing.T, partition int32, start, end int64, opts
 }
 
 // kgoRead reads a partition with a kgo.Client, from start through last.
-func (l *expectedLog) kgoRead(t *testing.T, partition int32, start, last int64, isolation kgo.IsolationLevel) []LogRecord {
+func (l *expectedLog) kgoRead(t *testing.T, partition int32, start, last int64, isolation kgo.IsolationLevel) []rctest.LogRecord {
 	t.Helper()
-	cl := l.c.Client(t, consumeFrom(l.topic, partition, Exactly(start)), kgo.FetchIsolationLevel(isolation), kgo.FetchMaxWait(200*time.Millisecond))
+	cl := l.c.Client(t, consumeFrom(l.topic, partition, rctest.Exactly(start)), kgo.FetchIsolationLevel(isolation), kgo.FetchMaxWait(200*time.Millisecond))
 	defer cl.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), kafkatest.Timeout)
 	defer cancel()
-	var got []LogRecord
+	var got []rctest.LogRecord
 	for len(got) == 0 || got[len(got)-1].Offset < last {
 		fetches := cl.PollFetches(ctx)
 		require.NoError(t, fetches.Err(), "kgo, after %v", got)
-		fetches.EachRecord(func(r *kgo.Record) { got = append(got, LogRecord{r.Offset, string(r.Value)}) })
+		fetches.EachRecord(func(r *kgo.Record) { got = append(got, rctest.LogRecord{Offset: r.Offset, Value: string(r.Value)}) })
 	}
 	return got
 }
@@ -77,7 +77,7 @@ func checkGoroutineLeaks(t *testing.T) {
 }
 
 // drainLog polls until every partition reaches its expected end offset.
-func drainLog(col *Collector, t *testing.T, l *expectedLog, partitions int32) {
+func drainLog(col *rctest.Collector, t *testing.T, l *expectedLog, partitions int32) {
 	t.Helper()
 	for p := range partitions {
 		col.PollTo(t, l.topic, p, l.end(p))

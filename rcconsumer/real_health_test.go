@@ -12,12 +12,13 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // polledConsumer returns a consumer with a background poll loop.
 func polledConsumer(t *testing.T, c *kafkatest.Cluster, opts ...kgo.Opt) *rcconsumer.Consumer {
 	t.Helper()
-	consumer := NewConsumer(t, c, opts...)
+	consumer := rctest.NewConsumer(t, c, opts...)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {
@@ -35,7 +36,7 @@ func waitForHealth(t *testing.T, c *rcconsumer.Consumer, desc string, wanted fun
 	t.Helper()
 	kafkatest.Wait(t, desc, func(context.Context) (string, bool) {
 		h = c.Health()
-		CheckHealth(t, h)
+		rctest.CheckHealth(t, h)
 		return fmt.Sprintf("%+v", h), wanted(h)
 	})
 	return h
@@ -46,8 +47,8 @@ func isHealthy(h rcconsumer.Health) bool { return h.Ready && h.Live && len(h.Rea
 // logHealthz logs the response to a readiness probe.
 func logHealthz(t *testing.T, c *rcconsumer.Consumer, desc string) {
 	t.Helper()
-	r := ProbeHealthz(c, http.MethodGet, "")
-	t.Logf("%s: %d %s", desc, r.StatusCode, BodyOf(t, r))
+	r := rctest.ProbeHealthz(c, http.MethodGet, "")
+	t.Logf("%s: %d %s", desc, r.StatusCode, rctest.BodyOf(t, r))
 }
 
 // A cluster outage fails readiness but not liveness.
@@ -60,7 +61,7 @@ func TestRealHealthDuringClusterOutage(t *testing.T) {
 	node := cluster.Local().Node(0)
 	unreachable := func(h rcconsumer.Health) bool {
 		require.True(t, h.Live)
-		_, ok := FindReason(h, rcconsumer.CauseUnreachable)
+		_, ok := rctest.FindReason(h, rcconsumer.CauseUnreachable)
 		return ok
 	}
 	for _, strategy := range []struct {
@@ -96,10 +97,10 @@ func TestRealHealthWithOpenTransaction(t *testing.T) {
 	cluster.Produce(t, topic, 0, kafkatest.Values("withheld"))
 	h := waitForHealth(t, c, "a blocked partition", func(h rcconsumer.Health) bool {
 		require.True(t, h.Ready && h.Live)
-		_, ok := FindReason(h, rcconsumer.CauseBlocked)
+		_, ok := rctest.FindReason(h, rcconsumer.CauseBlocked)
 		return ok
 	})
-	r, _ := FindReason(h, rcconsumer.CauseBlocked)
+	r, _ := rctest.FindReason(h, rcconsumer.CauseBlocked)
 	require.GreaterOrEqual(t, r.Age, 3*time.Second)
 	require.WithinDuration(t, opened, r.Since, 3*time.Second)
 	require.Contains(t, r.Text, fmt.Sprintf("blocked by an open transaction: %s/0 (last stable offset 0, high watermark 2); since ", topic))
@@ -123,10 +124,10 @@ func TestRealHealthDuringCoordinatorOutage(t *testing.T) {
 	require.NoError(t, node.Kill())
 	h := waitForHealth(t, c, "Health to report a reason", func(h rcconsumer.Health) bool {
 		require.True(t, h.Ready && h.Live, "%q", h.Reasons)
-		r, ok := FindReason(h, rcconsumer.CauseBroker)
+		r, ok := rctest.FindReason(h, rcconsumer.CauseBroker)
 		return ok && r.Age > time.Second
 	})
-	r, _ := FindReason(h, rcconsumer.CauseBroker)
+	r, _ := rctest.FindReason(h, rcconsumer.CauseBroker)
 	require.Contains(t, r.Text, fmt.Sprintf("broker %d", id))
 	logHealthz(t, c, "the coordinator was killed")
 	waitForHealth(t, c, "failover to the other brokers", func(h rcconsumer.Health) bool {

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 var idleFor = flag.Duration("idle-for", 5*time.Second, "how long to measure an idle group on a real cluster; 1m or more also checks CPU usage")
@@ -64,8 +65,8 @@ func TestRealIdleGroupResourceUsage(t *testing.T) {
 		plain.batch(t, p, 5) // beyond the LSO
 	}
 	var w writeCounter
-	c := NewConsumer(t, l.c, kgo.ConsumerGroup(kafkatest.Name(t)), kgo.ConsumeTopics(l.topic), kgo.WithHooks(&w))
-	NewCollector(c).PollUntil(t, "all positions", func() bool {
+	c := rctest.NewConsumer(t, l.c, kgo.ConsumerGroup(kafkatest.Name(t)), kgo.ConsumeTopics(l.topic), kgo.WithHooks(&w))
+	rctest.NewCollector(c).PollUntil(t, "all positions", func() bool {
 		known := 0
 		for _, pos := range c.Positions()[l.topic] {
 			if pos.CaughtUp() {

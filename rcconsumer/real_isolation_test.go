@@ -21,7 +21,7 @@ import (
 
 // committingClient is implemented by kgo.Client and Consumer.
 type committingClient interface {
-	Poller
+	rctest.Poller
 	CommitUncommittedOffsets(context.Context) error
 }
 
@@ -35,13 +35,13 @@ func TestRealForbiddenTopicDoesNotStopCommitsByName(t *testing.T) {
 		c.Produce(t, forbidden, 0, kafkatest.Values("uncommitted"))
 		client := connect(listenerOpts(c, kafkatest.SASL, kgo.SASL(user.SHA256()), kgo.MaxVersions(kversion.V3_9_0()),
 			kgo.ConsumerGroup(group), kgo.ConsumeTopics(allowed, forbidden), kgo.DisableAutoCommit()))
-		CollectRecords(t, client, 1)
+		rctest.CollectRecords(t, client, 1)
 
 		c.Revoke(t, user.Name, topicRead(forbidden, group))
-		Eventually(t, "the error", func() bool { return len(formatPollErrors(Poll(client, time.Second), forbidden)) > 0 })
-		c.Produce(t, allowed, 0, kafkatest.Values(Values(100)...))
-		CollectRecords(t, client, 100)
-		Eventually(t, "a failed Metadata check", func() bool {
+		rctest.Eventually(t, "the error", func() bool { return len(formatPollErrors(rctest.Poll(client, time.Second), forbidden)) > 0 })
+		c.Produce(t, allowed, 0, kafkatest.Values(rctest.Values(100)...))
+		rctest.CollectRecords(t, client, 100)
+		rctest.Eventually(t, "a failed Metadata check", func() bool {
 			consumer, ok := client.(*rcconsumer.Consumer)
 			return !ok || time.Since(consumer.Positions()[forbidden][0].UpdatedAt) > time.Second // the ID is trusted for a moment
 		})
@@ -52,7 +52,7 @@ func TestRealForbiddenTopicDoesNotStopCommitsByName(t *testing.T) {
 		require.Len(t, committed, 1)
 		require.EqualValues(t, 100, committed[allowed][0].At)
 		if consumer, ok := client.(*rcconsumer.Consumer); ok {
-			require.Subset(t, Causes(consumer.Health()), []rcconsumer.Cause{rcconsumer.CauseCommit, rcconsumer.CauseMissingRight})
+			require.Subset(t, rctest.Causes(consumer.Health()), []rcconsumer.Cause{rcconsumer.CauseCommit, rcconsumer.CauseMissingRight})
 		}
 	}
 	runConcurrently(t, map[string]func(*testing.T){
@@ -60,7 +60,7 @@ func TestRealForbiddenTopicDoesNotStopCommitsByName(t *testing.T) {
 			run(t, func(opts []kgo.Opt) committingClient { return c.Client(t, opts...) })
 		},
 		"rcconsumer": func(t *testing.T) {
-			run(t, func(opts []kgo.Opt) committingClient { return NewConsumer(t, c.Cluster, opts...) })
+			run(t, func(opts []kgo.Opt) committingClient { return rctest.NewConsumer(t, c.Cluster, opts...) })
 		},
 	})
 }
@@ -73,8 +73,8 @@ func TestRealTransactSessionFollowsAMovedGroupCoordinator(t *testing.T) {
 	in, out := c.Topic(t, kafkatest.TopicConfig{}), c.Topic(t, kafkatest.TopicConfig{})
 	leaders := []int32{c.Partition(t, in, 0).Leader, c.Partition(t, out, 0).Leader}
 	moved := c.Local().Node(slices.IndexFunc([]int32{1, 2, 3}, func(id int32) bool { return !slices.Contains(leaders, id) }))
-	e := &ETL{T: t, Cluster: c, In: in, Out: out, Group: NameCoordinatedBy(t, moved.ID(), c.Admin().FindGroupCoordinators)}
-	e.Start(kgo.TransactionalID(NameCoordinatedBy(t, leaders[1], c.Admin().FindTxnCoordinators)))
+	e := &rctest.ETL{T: t, Cluster: c, In: in, Out: out, Group: rctest.NameCoordinatedBy(t, moved.ID(), c.Admin().FindGroupCoordinators)}
+	e.Start(kgo.TransactionalID(rctest.NameCoordinatedBy(t, leaders[1], c.Admin().FindTxnCoordinators)))
 	c.Produce(t, in, 0, kafkatest.Values("a", "b", "c"))
 	e.Copy("a")
 	e.RequireCommit()
@@ -139,8 +139,8 @@ func TestRealTransactSessionFollowsARaisedTransactionVersion(t *testing.T) {
 	t.Parallel()
 	kafkatest.EachVirtual(t, kafkatest.Config{Private: true, Version: "4.4.0"}, func(t *testing.T, c *kafkatest.Cluster) {
 		setTransactionVersion(t, c, 1)
-		withOutput, without := NewETL(t, c, kgo.AutoCommitInterval(time.Hour)), NewETL(t, c, kgo.AutoCommitInterval(time.Hour))
-		steps := map[*ETL]func(string){withOutput: withOutput.Copy, without: without.Read}
+		withOutput, without := rctest.NewETL(t, c, kgo.AutoCommitInterval(time.Hour)), rctest.NewETL(t, c, kgo.AutoCommitInterval(time.Hour))
+		steps := map[*rctest.ETL]func(string){withOutput: withOutput.Copy, without: without.Read}
 		var requests txnRequests
 		for e, step := range steps {
 			e.Link.SetRule(requests.record)

@@ -13,6 +13,7 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 var (
@@ -113,8 +114,8 @@ func TestRealRandomLoadMatchesExpectedLog(t *testing.T) {
 	load.run(t, seed, transactional, nonTransactional)
 	t.Cleanup(load.stop) // in case the test fails early
 
-	live := NewCollector(NewConsumer(t, l.c, kgo.ConsumeTopics(l.topic)))
-	small := NewCollector(NewConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.FetchMaxPartitionBytes(20_000), rcconsumer.BufferBytes(100_000)))
+	live := rctest.NewCollector(rctest.NewConsumer(t, l.c, kgo.ConsumeTopics(l.topic)))
+	small := rctest.NewCollector(rctest.NewConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.FetchMaxPartitionBytes(20_000), rcconsumer.BufferBytes(100_000)))
 	started := time.Now()
 	for time.Since(started) < *randomFor { // both read while the log is being written
 		_ = live.Poll(t.Context(), t, 0)

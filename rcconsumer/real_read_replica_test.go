@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // brokerTraffic tallies Fetch response bytes and records per broker.
@@ -78,7 +79,7 @@ func TestRealFetchFromFollowerInRack(t *testing.T) {
 	cluster := kafkatest.Real(t, kafkatest.Config{Nodes: 3, Racks: []string{"a", "b", "c"}, Control: true, Private: true})
 	sameRack := cluster.Local().Node(1) // leads a third of the partitions
 	var traffic brokerTraffic
-	consumeDuringFault(t, cluster, func(t *testing.T, l *expectedLog, col *Collector) {
+	consumeDuringFault(t, cluster, func(t *testing.T, l *expectedLog, col *rctest.Collector) {
 		traffic.reset()
 		col.PollUntil(t, "records from the same-rack broker", func() bool { from, _ := traffic.recordsFrom(sameRack.ID()); return from > 500 })
 		bytes, records := traffic.reset()

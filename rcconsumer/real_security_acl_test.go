@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // missingACL is a test case in which the consumer lacks one ACL. READ implies
@@ -68,10 +69,10 @@ func formatPollErrors(fs kgo.Fetches, topic string) (all []string) {
 }
 
 // countPollErrors polls for deniedWindow and tallies the formatted errors.
-func countPollErrors(p Poller, topic string) map[string]int {
+func countPollErrors(p rctest.Poller, topic string) map[string]int {
 	counts := make(map[string]int)
 	for deadline := time.Now().Add(deniedWindow); time.Now().Before(deadline); {
-		for _, text := range formatPollErrors(Poll(p, time.Until(deadline)), topic) {
+		for _, text := range formatPollErrors(rctest.Poll(p, time.Until(deadline)), topic) {
 			counts[text]++
 		}
 	}
@@ -113,7 +114,7 @@ func (m missingACL) check(t *testing.T, c *kafkatest.SecuredCluster, opts []kgo.
 	require.LessOrEqual(t, rec.connections(), 8)
 
 	m.grant(t, c, user, l.topic, group, kadm.OpRead, kadm.OpRead)
-	col := NewCollector(consumer)
+	col := rctest.NewCollector(consumer)
 	col.PollUntil(t, "the records after the grant", func() bool { pos, ok := consumer.Position(l.topic, 0); return ok && pos.Next >= end })
 	require.Equal(t, l.visible(0, false, 0, end), col.Records[l.topic][0])
 	rec.requireNoSecrets(t, []string{user.Password}, fmt.Sprint(pollErrs))
@@ -132,7 +133,7 @@ func (m missingACL) grant(t *testing.T, c *kafkatest.SecuredCluster, u kafkatest
 
 func (m missingACL) consumeOpts(group, topic string) []kgo.Opt {
 	if !m.grouped {
-		return []kgo.Opt{consumeFrom(topic, 0, Exactly(0))}
+		return []kgo.Opt{consumeFrom(topic, 0, rctest.Exactly(0))}
 	}
 	return []kgo.Opt{kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic)}
 }
@@ -171,10 +172,10 @@ func (r revocation) check(t *testing.T, c *kafkatest.SecuredCluster, opts []kgo.
 	if r.grouped {
 		opts = append(opts, kgo.ConsumerGroup(group), kgo.ConsumeTopics(l.topic), kgo.DisableAutoCommit(), kgo.HeartbeatInterval(500*time.Millisecond))
 	} else {
-		opts = append(opts, consumeFrom(l.topic, 0, Exactly(0)))
+		opts = append(opts, consumeFrom(l.topic, 0, rctest.Exactly(0)))
 	}
 	consumer, rec := newRecordedConsumer(t, c, opts...)
-	col, w := NewCollector(consumer), l.writer(t, "w", kafkatest.ProducerConfig{})
+	col, w := rctest.NewCollector(consumer), l.writer(t, "w", kafkatest.ProducerConfig{})
 	writeTxnPairs(t, w, 5, 0)
 	col.PollTo(t, l.topic, 0, l.waitStable(t, 0))
 	if r.grouped {

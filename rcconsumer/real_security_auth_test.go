@@ -18,6 +18,7 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestRealConsumeWithEachAuthMethod(t *testing.T) {
@@ -40,17 +41,17 @@ func TestRealConsumeWithEachAuthMethod(t *testing.T) {
 			if auth.principal != "" {
 				c.Grant(t, auth.principal, kafkatest.OnTopic(kadm.OpRead, l.topic), kafkatest.OnGroup(kadm.OpRead, group))
 			}
-			direct, rec := newRecordedConsumer(t, c, append(auth.opts, consumeFrom(l.topic, 0, Exactly(0)))...)
+			direct, rec := newRecordedConsumer(t, c, append(auth.opts, consumeFrom(l.topic, 0, rctest.Exactly(0)))...)
 			require.NoError(t, direct.Ping(t.Context()))
-			require.Equal(t, want, NewCollector(direct).PollTo(t, l.topic, 0, end))
+			require.Equal(t, want, rctest.NewCollector(direct).PollTo(t, l.topic, 0, end))
 			require.Zero(t, direct.Stats()[l.topic][0].Anomalies)
 			rec.requireNoSecrets(t, auth.secrets)
 
-			reusing, _ := newRecordedConsumer(t, c, append(auth.opts, consumeFrom(l.topic, 0, Exactly(0)), rcconsumer.ReuseRecords())...)
-			require.Equal(t, want, NewCollector(reusing).PollTo(t, l.topic, 0, end))
+			reusing, _ := newRecordedConsumer(t, c, append(auth.opts, consumeFrom(l.topic, 0, rctest.Exactly(0)), rcconsumer.ReuseRecords())...)
+			require.Equal(t, want, rctest.NewCollector(reusing).PollTo(t, l.topic, 0, end))
 
 			member, rec := newRecordedConsumer(t, c, append(auth.opts, kgo.ConsumerGroup(group), kgo.ConsumeTopics(l.topic), kgo.DisableAutoCommit())...)
-			require.Equal(t, want, NewCollector(member).PollTo(t, l.topic, 0, end))
+			require.Equal(t, want, rctest.NewCollector(member).PollTo(t, l.topic, 0, end))
 			require.NoError(t, member.CommitUncommittedOffsets(t.Context()))
 			waitForGroupCommits(t, l, []string{group}, end)
 			rec.requireNoSecrets(t, auth.secrets)
@@ -136,7 +137,7 @@ const (
 // direct checks that a direct consumer keeps retrying, and that polls, Ping and
 // OnFetchError report the error.
 func (r badLogin) direct(t *testing.T, c *kafkatest.SecuredCluster, topic string, secrets []string) {
-	consumer, rec := newRecordedConsumer(t, c, append(r.opts, consumeFrom(topic, 0, Exactly(0)))...)
+	consumer, rec := newRecordedConsumer(t, c, append(r.opts, consumeFrom(topic, 0, rctest.Exactly(0)))...)
 	pollErrs := countPollErrors(consumer, topic)
 	require.LessOrEqual(t, rec.connections(), maxDials)
 	r.checkPolls(t, consumer, pollErrs)
@@ -169,13 +170,13 @@ func (r badLogin) inGroup(t *testing.T, c *kafkatest.SecuredCluster, topic strin
 }
 
 // checkPolls verifies the errors that polls have returned, or waits for the first.
-func (r badLogin) checkPolls(t *testing.T, c Poller, pollErrs map[string]int) {
+func (r badLogin) checkPolls(t *testing.T, c rctest.Poller, pollErrs map[string]int) {
 	t.Helper()
 	switch {
 	case !r.polled:
 		require.Empty(t, pollErrs)
 	case len(pollErrs) == 0:
-		err := Poll(c, Timeout).Err()
+		err := rctest.Poll(c, rctest.Timeout).Err()
 		require.True(t, r.is(err), "%v", err)
 	}
 }
@@ -206,12 +207,12 @@ func TestRealSASLReauthentication(t *testing.T) {
 	user, group := c.User(t), kafkatest.Name(t)
 	c.Grant(t, user.Name, kafkatest.OnTopic(kadm.OpRead, l.topic), kafkatest.OnGroup(kadm.OpRead, group))
 	login := listenerOpts(c, kafkatest.Expiring, kgo.SASL(user.SHA512()))
-	direct, directRec := newRecordedConsumer(t, c, append(login, consumeFrom(l.topic, 0, Exactly(0)))...)
+	direct, directRec := newRecordedConsumer(t, c, append(login, consumeFrom(l.topic, 0, rctest.Exactly(0)))...)
 	var callbacks rebalances
 	join := append(callbacks.opts(), kgo.ConsumerGroup(group), kgo.ConsumeTopics(l.topic), kgo.AutoCommitInterval(100*time.Millisecond))
 	member, memberRec := newRecordedConsumer(t, c, append(join, login...)...)
 
-	w, directCol, groupCol := l.writer(t, "w", kafkatest.ProducerConfig{}), NewCollector(direct), NewCollector(member)
+	w, directCol, groupCol := l.writer(t, "w", kafkatest.ProducerConfig{}), rctest.NewCollector(direct), rctest.NewCollector(member)
 	for deadline := time.Now().Add(5 * kafkatest.SessionLifetime); time.Now().Before(deadline); {
 		w.writeTxn(t, 0, commit, 20)
 		w.writeTxn(t, 0, abort, 10)
@@ -260,8 +261,8 @@ func TestRealConsumerResumesAfterLockout(t *testing.T) {
 func testDirectLockout(t *testing.T, c *kafkatest.SecuredCluster, deny func(*testing.T, kafkatest.User)) {
 	l, user := newExpectedLog(t, c.Cluster, kafkatest.TopicConfig{}), c.User(t)
 	c.Grant(t, user.Name, kafkatest.OnTopic(kadm.OpRead, l.topic))
-	consumer, rec := newRecordedConsumer(t, c, append(listenerOpts(c, kafkatest.Expiring, kgo.SASL(user.SHA256())), consumeFrom(l.topic, 0, Exactly(0)))...)
-	col, w := NewCollector(consumer), l.writer(t, "w", kafkatest.ProducerConfig{})
+	consumer, rec := newRecordedConsumer(t, c, append(listenerOpts(c, kafkatest.Expiring, kgo.SASL(user.SHA256())), consumeFrom(l.topic, 0, rctest.Exactly(0)))...)
+	col, w := rctest.NewCollector(consumer), l.writer(t, "w", kafkatest.ProducerConfig{})
 	writeTxnPairs(t, w, 3, 0)
 	col.PollTo(t, l.topic, 0, l.waitStable(t, 0))
 
@@ -295,7 +296,7 @@ func testGroupLockout(t *testing.T, c *kafkatest.SecuredCluster, deny func(*test
 	join := append(listenerOpts(c, kafkatest.Expiring, kgo.SASL(user.SHA256())), kgo.ConsumerGroup(group), kgo.ConsumeTopics(l.topic),
 		kgo.DisableAutoCommit(), kgo.HeartbeatInterval(500*time.Millisecond))
 	consumer, rec := newRecordedConsumer(t, c, join...)
-	col, w := NewCollector(consumer), l.writer(t, "w", kafkatest.ProducerConfig{})
+	col, w := rctest.NewCollector(consumer), l.writer(t, "w", kafkatest.ProducerConfig{})
 	writeTxnPairs(t, w, 3, 0)
 	col.PollTo(t, l.topic, 0, l.waitStable(t, 0))
 	require.NoError(t, consumer.CommitUncommittedOffsets(t.Context()))

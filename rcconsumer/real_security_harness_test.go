@@ -21,6 +21,7 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // clientRecorder records a client's connections, requests, errors and log output.
@@ -216,5 +217,5 @@ func addConsumerTests(
 func newRecordedConsumer(t *testing.T, c *kafkatest.SecuredCluster, opts ...kgo.Opt) (*rcconsumer.Consumer, *clientRecorder) {
 	t.Helper()
 	r := newClientRecorder()
-	return NewConsumer(t, c.Cluster, append(r.opts(), opts...)...), r
+	return rctest.NewConsumer(t, c.Cluster, append(r.opts(), opts...)...), r
 }

@@ -9,6 +9,7 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // writeMixedLog writes 300 offsets of interleaved committed and aborted
@@ -53,11 +54,11 @@ func TestRealConsumeFromEveryOffset(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			c := NewConsumer(t, l.c, append(test.opts, consumeFrom(l.topic, 0, Exactly(end)), kgo.FetchMaxWait(10*time.Millisecond))...)
-			NewCollector(c).PollTo(t, l.topic, 0, end)
+			c := rctest.NewConsumer(t, l.c, append(test.opts, consumeFrom(l.topic, 0, rctest.Exactly(end)), kgo.FetchMaxWait(10*time.Millisecond))...)
+			rctest.NewCollector(c).PollTo(t, l.topic, 0, end)
 			for start := range end {
 				c.SetOffsets(map[string]map[int32]kgo.EpochOffset{l.topic: {0: {Offset: start, Epoch: -1}}})
-				require.Equal(t, l.visible(0, test.uncommitted, start, end), NewCollector(c).PollTo(t, l.topic, 0, end), "from %d", start)
+				require.Equal(t, l.visible(0, test.uncommitted, start, end), rctest.NewCollector(c).PollTo(t, l.topic, 0, end), "from %d", start)
 			}
 			for start := int64(0); start <= end; start += 50 { // with a new consumer instead of a seek
 				require.Equal(t, l.visible(0, test.uncommitted, start, end), l.read(t, 0, start, end, test.opts...), "from %d", start)
@@ -105,7 +106,7 @@ func TestRealStartOffsetsAreBoundedByLSO(t *testing.T) {
 		{"timestamp of the second record", kgo.NewOffset().AfterMilli(early + 1), 1},
 		{"timestamp in the open transaction", kgo.NewOffset().AfterMilli(middle), 5},
 		{"timestamp after the last record", kgo.NewOffset().AfterMilli(late + time.Hour.Milliseconds()), 5},
-		{"exactly the last stable offset", Exactly(5), 5},
+		{"exactly the last stable offset", rctest.Exactly(5), 5},
 	}
 	for _, test := range tests {
 		for _, f := range []txnOutcome{commit, abort} {
@@ -113,8 +114,8 @@ func TestRealStartOffsetsAreBoundedByLSO(t *testing.T) {
 				t.Parallel()
 				l := newExpectedLog(t, cluster, kafkatest.TopicConfig{})
 				w := writeOpenTxnLog(t, l, f)
-				c := NewConsumer(t, cluster, consumeFrom(l.topic, 0, test.start), kgo.FetchMaxWait(100*time.Millisecond))
-				col := NewCollector(c)
+				c := rctest.NewConsumer(t, cluster, consumeFrom(l.topic, 0, test.start), kgo.FetchMaxWait(100*time.Millisecond))
+				col := rctest.NewCollector(c)
 				col.PollUntil(t, "the start offset", func() bool {
 					pos, ok := c.Position(l.topic, 0)
 					return ok && pos.CaughtUp()
@@ -134,8 +135,8 @@ func TestRealReadUncommittedReachesTheHighWatermark(t *testing.T) {
 	t.Parallel() // twmb/franz-go#758: read_uncommitted must not filter aborted transactions
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := writeOpenTxnLog(t, l, abort)
-	c := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(0)), rcconsumer.ReadUncommitted())
-	col := NewCollector(c)
+	c := rctest.NewConsumer(t, l.c, consumeFrom(l.topic, 0, rctest.Exactly(0)), rcconsumer.ReadUncommitted())
+	col := rctest.NewCollector(c)
 	require.Equal(t, l.visible(0, true, 0, 12), col.PollTo(t, l.topic, 0, 12))
 	pos, _ := c.Position(l.topic, 0)
 	require.True(t, pos.CaughtUp())
@@ -144,8 +145,8 @@ func TestRealReadUncommittedReachesTheHighWatermark(t *testing.T) {
 	end := l.waitStable(t, 0)
 	require.Equal(t, l.visible(0, true, 0, end), col.PollTo(t, l.topic, 0, end))
 
-	late := NewConsumer(t, l.c, consumeFrom(l.topic, 0, kgo.NewOffset().AtEnd()), rcconsumer.ReadUncommitted())
-	NewCollector(late).PollUntil(t, "the consumer to catch up", func() bool { pos, _ := late.Position(l.topic, 0); return pos.Next == end })
+	late := rctest.NewConsumer(t, l.c, consumeFrom(l.topic, 0, kgo.NewOffset().AtEnd()), rcconsumer.ReadUncommitted())
+	rctest.NewCollector(late).PollUntil(t, "the consumer to catch up", func() bool { pos, _ := late.Position(l.topic, 0); return pos.Next == end })
 }
 
 func TestRealStartAboveLSODoesNotBusyLoop(t *testing.T) {
@@ -153,8 +154,8 @@ func TestRealStartAboveLSODoesNotBusyLoop(t *testing.T) {
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := writeOpenTxnLog(t, l, commit)
 	var sent requestCounter
-	c := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(7)), kgo.WithHooks(&sent))
-	col := NewCollector(c)
+	c := rctest.NewConsumer(t, l.c, consumeFrom(l.topic, 0, rctest.Exactly(7)), kgo.WithHooks(&sent))
+	col := rctest.NewCollector(c)
 	col.PollUntil(t, "the end offsets", func() bool {
 		pos, ok := c.Position(l.topic, 0)
 		return ok && pos.LastStableOffset >= 0
@@ -176,8 +177,8 @@ func TestRealIdleTopicIsFetchedOncePerMaxWait(t *testing.T) {
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Partitions: 10})
 	var sent requestCounter
 	var sniffer fetchSniffer
-	c := NewConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.FetchMaxWait(400*time.Millisecond), kgo.WithHooks(&sent), sniffer.dialer())
-	col := NewCollector(c)
+	c := rctest.NewConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.FetchMaxWait(400*time.Millisecond), kgo.WithHooks(&sent), sniffer.dialer())
+	col := rctest.NewCollector(c)
 	col.PollUntil(t, "all partitions to catch up", func() bool {
 		caught := 0
 		for _, pos := range c.Positions()[l.topic] {
@@ -190,7 +191,7 @@ func TestRealIdleTopicIsFetchedOncePerMaxWait(t *testing.T) {
 	// Partitions that start one by one are followed by a second of short polls.
 	col.PollUntil(t, "a long poll for all partitions", func() bool {
 		all := sniffer.seen(t)
-		return len(all) > 0 && all[len(all)-1].MaxWaitMillis == 400 && PartitionsIn(all[len(all)-1]) == 10
+		return len(all) > 0 && all[len(all)-1].MaxWaitMillis == 400 && rctest.PartitionsIn(all[len(all)-1]) == 10
 	})
 	before := sent.total()
 	col.RequireNoRecords(t, 2*time.Second)

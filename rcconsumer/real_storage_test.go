@@ -15,6 +15,7 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestRealTransactionsSpanSegments(t *testing.T) {
@@ -61,9 +62,9 @@ func TestRealDeleteRecordsInsideAbortedTransaction(t *testing.T) {
 	l.c.DeleteRecords(t, l.topic, 0, logStart)
 
 	l.verify(t, 0, logStart, end)
-	var hook ResetHook
-	c := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(0)), rcconsumer.WithHooks(&hook))
-	require.Equal(t, l.visible(0, false, logStart, end), NewCollector(c).PollTo(t, l.topic, 0, end))
+	var hook rctest.ResetHook
+	c := rctest.NewConsumer(t, l.c, consumeFrom(l.topic, 0, rctest.Exactly(0)), rcconsumer.WithHooks(&hook))
+	require.Equal(t, l.visible(0, false, logStart, end), rctest.NewCollector(c).PollTo(t, l.topic, 0, end))
 	require.Equal(t, [][2]int64{{0, logStart}}, hook.All())
 
 	l.c.DeleteRecords(t, l.topic, 0, end-4) // inside a committed batch
@@ -79,10 +80,10 @@ func TestRealDeleteRecordsResetsToLogStart(t *testing.T) {
 		w.writeTxn(t, 0, abort, 2)
 	}
 	end := l.waitStable(t, 0)
-	var hook ResetHook
-	c := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(0)), rcconsumer.WithHooks(&hook),
+	var hook rctest.ResetHook
+	c := rctest.NewConsumer(t, l.c, consumeFrom(l.topic, 0, rctest.Exactly(0)), rcconsumer.WithHooks(&hook),
 		rcconsumer.BufferBytes(1), kgo.FetchMaxPartitionBytes(1))
-	col := NewCollector(c)
+	col := rctest.NewCollector(c)
 	col.PollUntil(t, "some records", func() bool { return col.Total() >= 6 })
 	const logStart = 100
 	l.c.DeleteRecords(t, l.topic, 0, logStart)
@@ -104,8 +105,8 @@ func TestRealNoResetOffsetFailsOnceAndStops(t *testing.T) {
 	w.batch(t, 0, 10)
 	end := l.waitStable(t, 0)
 	l.c.DeleteRecords(t, l.topic, 0, 10)
-	c := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(4)), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
-	col := NewCollector(c)
+	c := rctest.NewConsumer(t, l.c, consumeFrom(l.topic, 0, rctest.Exactly(4)), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
+	col := rctest.NewCollector(c)
 	col.PollUntil(t, "the error", func() bool { return len(col.Errors) > 0 })
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
@@ -182,8 +183,8 @@ func TestRealOversizedBatchStopsPartition(t *testing.T) {
 		w.writeTxn(t, 0, commit, 2)
 		end := l.waitStable(t, 0)
 
-		c := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(start)), kgo.MaxDecompressBatchBytes(100_000))
-		col := NewCollector(c)
+		c := rctest.NewConsumer(t, l.c, consumeFrom(l.topic, 0, rctest.Exactly(start)), kgo.MaxDecompressBatchBytes(100_000))
+		col := rctest.NewCollector(c)
 		col.PollUntil(t, "the error", func() bool { return len(col.Errors) > 0 })
 		require.Equal(t, l.visible(0, false, start, big), col.Records[l.topic][0], name)
 		var batch *rcconsumer.BatchError
@@ -209,12 +210,12 @@ func TestRealTieredTopicIsNotCaughtUpEarly(t *testing.T) {
 	cluster := kafkatest.Tiered(t)
 	tiered, want := cluster.TieredTopic(t, 3, 12)
 	require.NoError(t, cluster.Local().SetRemoteReadDelay(tiered, kafkatest.SlowRemoteRead))
-	c := NewConsumer(t, cluster, kgo.ConsumeTopics(tiered))
+	c := rctest.NewConsumer(t, cluster, kgo.ConsumeTopics(tiered))
 
 	delivered := make(map[int32][]int64)
 	pollOnce := func() (caughtUp int) {
-		fetches := Poll(c, 100*time.Millisecond)
-		if !TimedOut(fetches) {
+		fetches := rctest.Poll(c, 100*time.Millisecond)
+		if !rctest.TimedOut(fetches) {
 			require.NoError(t, fetches.Err())
 		}
 		fetches.EachRecord(func(r *kgo.Record) { delivered[r.Partition] = append(delivered[r.Partition], r.Offset) })

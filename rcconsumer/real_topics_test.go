@@ -14,6 +14,7 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // createTopic creates a topic, retrying until the cluster accepts it, and waits
@@ -51,9 +52,9 @@ func TestRealRecreatedTopicIsReadFromItsStart(t *testing.T) {
 	createTopic(t, cluster, topic, 1)
 	before := expectedLogOf(cluster, topic)
 	before.writer(t, "before", kafkatest.ProducerConfig{}).writeTxn(t, 0, commit, 20)
-	var hook ResetHook
-	c := NewConsumer(t, cluster, kgo.ConsumeTopics(topic), kgo.MetadataMaxAge(500*time.Millisecond), rcconsumer.WithHooks(&hook))
-	col := NewCollector(c)
+	var hook rctest.ResetHook
+	c := rctest.NewConsumer(t, cluster, kgo.ConsumeTopics(topic), kgo.MetadataMaxAge(500*time.Millisecond), rcconsumer.WithHooks(&hook))
+	col := rctest.NewCollector(c)
 	require.Equal(t, before.visible(0, false, 0, 20), col.PollTo(t, topic, 0, before.waitStable(t, 0)))
 
 	deleteTopic(t, cluster, topic)
@@ -64,7 +65,7 @@ func TestRealRecreatedTopicIsReadFromItsStart(t *testing.T) {
 	w.writeTxn(t, 0, commit, 3) // the new log is shorter than the position in the old one
 	end := after.waitStable(t, 0)
 
-	fresh := NewCollector(c) // offsets restart at 0
+	fresh := rctest.NewCollector(c) // offsets restart at 0
 	fresh.PollUntil(t, "the new topic's records", func() bool {
 		for _, err := range fresh.Errors { // between deletion and creation
 			require.True(t, errors.Is(err, kerr.UnknownTopicID) || errors.Is(err, kerr.UnknownTopicOrPartition), "%v", err)
@@ -82,19 +83,19 @@ func TestRealRecreatedTopicIsReadFromItsStart(t *testing.T) {
 func TestRealRecreatedTopicIsReadByName(t *testing.T) {
 	t.Parallel()
 	cluster, topic := kafkatest.Real(t, kafkatest.Config{}), kafkatest.Name(t)
-	c := NewConsumer(t, cluster, kgo.ConsumeTopics(topic), fetchVersion(12))
+	c := rctest.NewConsumer(t, cluster, kgo.ConsumeTopics(topic), fetchVersion(12))
 	for _, value := range []string{"old", "new"} {
-		createTopic(t, cluster, topic, SessionPartitions)
-		for p := range int32(SessionPartitions) {
+		createTopic(t, cluster, topic, rctest.SessionPartitions)
+		for p := range int32(rctest.SessionPartitions) {
 			cluster.Produce(t, topic, p, kafkatest.Values(value))
 		}
 		seen := make(map[int32]bool)
-		Eventually(t, "a record of each partition", func() bool {
-			Poll(c, time.Second).EachRecord(func(r *kgo.Record) {
+		rctest.Eventually(t, "a record of each partition", func() bool {
+			rctest.Poll(c, time.Second).EachRecord(func(r *kgo.Record) {
 				require.Equal(t, value, string(r.Value))
 				seen[r.Partition] = true
 			})
-			return len(seen) == SessionPartitions
+			return len(seen) == rctest.SessionPartitions
 		})
 		if value == "old" {
 			deleteTopic(t, cluster, topic)
@@ -107,8 +108,8 @@ func TestRealNewPartitionsAreConsumed(t *testing.T) {
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := l.writer(t, "w", kafkatest.ProducerConfig{})
 	w.writeTxn(t, 0, commit, 3)
-	c := NewConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.MetadataMaxAge(300*time.Millisecond))
-	col := NewCollector(c)
+	c := rctest.NewConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.MetadataMaxAge(300*time.Millisecond))
+	col := rctest.NewCollector(c)
 	col.PollTo(t, l.topic, 0, l.waitStable(t, 0))
 
 	_, err := l.c.Admin().UpdatePartitions(t.Context(), 4, l.topic)
@@ -140,9 +141,9 @@ func TestRealRegexMatchesExistingAndNewTopics(t *testing.T) {
 	}
 	add(".a")
 	add(".not")
-	c := NewConsumer(t, cluster, kgo.ConsumeRegex(), kgo.ConsumeTopics("^"+prefix+`\.`), kgo.ConsumeExcludeTopics(`\.not$`),
+	c := rctest.NewConsumer(t, cluster, kgo.ConsumeRegex(), kgo.ConsumeTopics("^"+prefix+`\.`), kgo.ConsumeExcludeTopics(`\.not$`),
 		kgo.MetadataMaxAge(300*time.Millisecond))
-	col := NewCollector(c)
+	col := rctest.NewCollector(c)
 	col.PollTo(t, prefix+".a", 0, logs[".a"].end(0))
 	add(".b")
 	col.PollTo(t, prefix+".b", 0, logs[".b"].end(0))
@@ -172,9 +173,9 @@ func TestRealPartitionsAreFetchedFairly(t *testing.T) {
 			c.batch(t, p, 10)
 		}
 	}
-	consumer := NewConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.FetchMaxBytes(4000), kgo.FetchMaxPartitionBytes(2000),
+	consumer := rctest.NewConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.FetchMaxBytes(4000), kgo.FetchMaxPartitionBytes(2000),
 		rcconsumer.BufferBytes(8000))
-	col := NewCollector(consumer)
+	col := rctest.NewCollector(consumer)
 	started := false
 	col.PollUntil(t, "the end of all partitions", func() bool {
 		require.Empty(t, col.Errors)
@@ -223,11 +224,11 @@ func TestRealPartitionsAreAddedAndRemoved(t *testing.T) {
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Partitions: 3})
 	w := l.writer(t, "w", kafkatest.ProducerConfig{})
 	writeTxnPairs(t, w, 5, 0, 1, 2)
-	c := NewConsumer(t, l.c, kgo.MetadataMaxAge(300*time.Millisecond))
-	NewCollector(c).RequireNoRecords(t, time.Second)
+	c := rctest.NewConsumer(t, l.c, kgo.MetadataMaxAge(300*time.Millisecond))
+	rctest.NewCollector(c).RequireNoRecords(t, time.Second)
 
-	c.AddConsumePartitions(map[string]map[int32]kgo.Offset{l.topic: {0: Exactly(10), 1: kgo.NewOffset().AtStart()}})
-	col := NewCollector(c)
+	c.AddConsumePartitions(map[string]map[int32]kgo.Offset{l.topic: {0: rctest.Exactly(10), 1: kgo.NewOffset().AtStart()}})
+	col := rctest.NewCollector(c)
 	for p, start := range []int64{10, 0} {
 		end := l.waitStable(t, int32(p))
 		require.Equal(t, l.visible(int32(p), false, start, end), col.PollTo(t, l.topic, int32(p), end))
@@ -241,8 +242,8 @@ func TestRealPartitionsAreAddedAndRemoved(t *testing.T) {
 	_, read := c.Position(l.topic, 0)
 	require.False(t, read)
 
-	c.AddConsumePartitions(map[string]map[int32]kgo.Offset{l.topic: {0: Exactly(3), 2: Exactly(ends[2] - 8)}})
-	again := NewCollector(c)
+	c.AddConsumePartitions(map[string]map[int32]kgo.Offset{l.topic: {0: rctest.Exactly(3), 2: rctest.Exactly(ends[2] - 8)}})
+	again := rctest.NewCollector(c)
 	require.Equal(t, l.visible(0, false, 3, ends[0]), again.PollTo(t, l.topic, 0, ends[0]))
 	require.Equal(t, l.visible(2, false, ends[2]-8, ends[2]), again.PollTo(t, l.topic, 2, ends[2]))
 	again.RequireNoRecords(t, time.Second)
@@ -253,8 +254,8 @@ func TestRealAddAndPurgeTopics(t *testing.T) {
 	cluster := kafkatest.Real(t, kafkatest.Config{})
 	first := newExpectedLog(t, cluster, kafkatest.TopicConfig{})
 	writeTxnPairs(t, first.writer(t, "first", kafkatest.ProducerConfig{}), 5, 0)
-	c := NewConsumer(t, cluster, kgo.ConsumeTopics(first.topic), kgo.MetadataMaxAge(300*time.Millisecond))
-	col := NewCollector(c)
+	c := rctest.NewConsumer(t, cluster, kgo.ConsumeTopics(first.topic), kgo.MetadataMaxAge(300*time.Millisecond))
+	col := rctest.NewCollector(c)
 	end := first.waitStable(t, 0)
 	require.Equal(t, first.visible(0, false, 0, end), col.PollTo(t, first.topic, 0, end))
 
@@ -281,7 +282,7 @@ func TestRealAddAndPurgeTopics(t *testing.T) {
 	require.Empty(t, c.Positions())
 
 	c.AddConsumeTopics(later.topic)
-	fresh := NewCollector(c)
+	fresh := rctest.NewCollector(c)
 	for p := range int32(2) {
 		end := later.waitStable(t, p)
 		require.Equal(t, later.visible(p, false, 0, end), fresh.PollTo(t, later.topic, p, end))
@@ -298,8 +299,8 @@ func TestRealPurgeAndAddConsumesRecreatedTopic(t *testing.T) {
 	createTopic(t, cluster, topic, 2)
 	before := expectedLogOf(cluster, topic)
 	writeTxnPairs(t, before.writer(t, "before", kafkatest.ProducerConfig{}), 5, 0, 1)
-	c := NewConsumer(t, cluster, kgo.ConsumeTopics(topic))
-	col := NewCollector(c)
+	c := rctest.NewConsumer(t, cluster, kgo.ConsumeTopics(topic))
+	col := rctest.NewCollector(c)
 	for p := range int32(2) {
 		col.PollTo(t, topic, p, before.waitStable(t, p))
 	}
@@ -310,7 +311,7 @@ func TestRealPurgeAndAddConsumesRecreatedTopic(t *testing.T) {
 	writeTxnPairs(t, after.writer(t, "after", kafkatest.ProducerConfig{}), 1, 0)
 	end := after.waitStable(t, 0)
 	c.AddConsumeTopics(topic)
-	fresh := NewCollector(c)
+	fresh := rctest.NewCollector(c)
 	require.Equal(t, after.visible(0, false, 0, end), fresh.PollTo(t, topic, 0, end))
 	fresh.RequireNoRecords(t, time.Second)
 	_, second := c.Position(topic, 1)

@@ -10,6 +10,7 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestRealTransactionsAreDeliveredOnlyIfCommitted(t *testing.T) {
@@ -73,8 +74,8 @@ func TestRealOpenTransactionBlocksUntilItEnds(t *testing.T) {
 			c.batch(t, 0, 3)
 
 			var sent requestCounter
-			consumer := NewConsumer(t, cluster, consumeFrom(l.topic, 0, Exactly(0)), kgo.WithHooks(&sent))
-			col := NewCollector(consumer)
+			consumer := rctest.NewConsumer(t, cluster, consumeFrom(l.topic, 0, rctest.Exactly(0)), kgo.WithHooks(&sent))
+			col := rctest.NewCollector(consumer)
 			col.PollTo(t, l.topic, 0, 5)
 			col.PollUntil(t, "the high watermark", func() bool {
 				pos, _ := consumer.Position(l.topic, 0)
@@ -153,8 +154,8 @@ func TestRealPositionPassesTrailingMarkers(t *testing.T) {
 		require.Equal(t, l.visible(0, false, start, end), l.read(t, 0, start, end), "from %d", start)
 	}
 
-	c := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(0)))
-	col := NewCollector(c)
+	c := rctest.NewConsumer(t, l.c, consumeFrom(l.topic, 0, rctest.Exactly(0)))
+	col := rctest.NewCollector(c)
 	require.Len(t, col.PollTo(t, l.topic, 0, end), 5)
 	pos, ok := c.Position(l.topic, 0)
 	require.True(t, ok)
@@ -178,10 +179,10 @@ func TestRealLSOIsTrackedWithAndWithoutFetching(t *testing.T) {
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := l.writer(t, "w", kafkatest.ProducerConfig{})
 	w.begin(commit).batch(t, 0, 3)
-	reader := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(0)))
-	paused := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(0)), rcconsumer.StableOffsetInterval(500*time.Millisecond))
+	reader := rctest.NewConsumer(t, l.c, consumeFrom(l.topic, 0, rctest.Exactly(0)))
+	paused := rctest.NewConsumer(t, l.c, consumeFrom(l.topic, 0, rctest.Exactly(0)), rcconsumer.StableOffsetInterval(500*time.Millisecond))
 	paused.PauseFetchTopics(l.topic)
-	waiter := NewConsumer(t, l.c)
+	waiter := rctest.NewConsumer(t, l.c)
 	for name, c := range map[string]*rcconsumer.Consumer{"fetching": reader, "paused": paused} {
 		kafkatest.Wait(t, name, func(context.Context) (string, bool) {
 			p, _ := c.Position(l.topic, 0)
@@ -200,13 +201,13 @@ func TestRealLSOIsTrackedWithAndWithoutFetching(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), kafkatest.Timeout)
 	defer cancel()
-	all := []<-chan error{StartWaitStable(waiter, ctx, target), StartWaitStable(reader, ctx, target), StartWaitStable(paused, ctx, target)}
-	RequireStillWaiting(t, all[0], time.Second)
+	all := []<-chan error{rctest.StartWaitStable(waiter, ctx, target), rctest.StartWaitStable(reader, ctx, target), rctest.StartWaitStable(paused, ctx, target)}
+	rctest.RequireStillWaiting(t, all[0], time.Second)
 	w.end(t)
 	for _, done := range all {
 		require.NoError(t, <-done)
 	}
-	require.Equal(t, l.visible(0, false, 0, 4), NewCollector(reader).PollTo(t, l.topic, 0, 4))
+	require.Equal(t, l.visible(0, false, 0, 4), rctest.NewCollector(reader).PollTo(t, l.topic, 0, 4))
 	kafkatest.Wait(t, "the paused consumer", func(context.Context) (string, bool) {
 		p, _ := paused.Position(l.topic, 0)
 		return "the LSO has not advanced", p.ReadableLag() == 4 && p.HeldBack() == 0
@@ -218,8 +219,8 @@ func TestRealLSOIsTrackedWithAndWithoutFetching(t *testing.T) {
 func TestRealDelayedFetchIncludesAbortedTransactions(t *testing.T) {
 	t.Parallel()
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
-	c := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(0)), kgo.FetchMinBytes(1<<20), kgo.FetchMaxWait(3*time.Second))
-	col := NewCollector(c)
+	c := rctest.NewConsumer(t, l.c, consumeFrom(l.topic, 0, rctest.Exactly(0)), kgo.FetchMinBytes(1<<20), kgo.FetchMaxWait(3*time.Second))
+	col := rctest.NewCollector(c)
 	col.RequireNoRecords(t, 500*time.Millisecond) // a Fetch is in flight
 	a, b := l.writer(t, "a", kafkatest.ProducerConfig{}), l.writer(t, "b", kafkatest.ProducerConfig{})
 	a.begin(commit).batch(t, 0, 1)
@@ -254,7 +255,7 @@ func TestRealAtEndDependsOnIsolationLevel(t *testing.T) {
 		"earliest committed":   {kgo.NewOffset().AtStart(), kgo.ReadCommitted(), 0},
 		"earliest uncommitted": {kgo.NewOffset().AtStart(), kgo.ReadUncommitted(), 0},
 	} {
-		c := NewConsumer(t, l.c, consumeFrom(l.topic, 0, test.start), kgo.FetchIsolationLevel(test.level))
+		c := rctest.NewConsumer(t, l.c, consumeFrom(l.topic, 0, test.start), kgo.FetchIsolationLevel(test.level))
 		kafkatest.Wait(t, name, func(context.Context) (string, bool) {
 			p, _ := c.Position(l.topic, 0)
 			return "the start offset is unknown", p.Next >= 0
@@ -269,11 +270,11 @@ func TestRealRecordsIterator(t *testing.T) {
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	end := writeMixedLog(t, l)
 	want := l.visible(0, false, 0, end)
-	c := NewConsumer(t, l.c, consumeFrom(l.topic, 0, Exactly(0)))
-	var got []LogRecord
+	c := rctest.NewConsumer(t, l.c, consumeFrom(l.topic, 0, rctest.Exactly(0)))
+	var got []rctest.LogRecord
 	for r, err := range c.Records(t.Context()) {
 		require.NoError(t, err)
-		got = append(got, LogRecord{r.Offset, string(r.Value)})
+		got = append(got, rctest.LogRecord{Offset: r.Offset, Value: string(r.Value)})
 		p, _ := c.Position(l.topic, 0)
 		require.Greater(t, p.Next, r.Offset)
 		if len(got) == len(want) {
@@ -296,8 +297,8 @@ func TestRealPositionShowsHangingTransaction(t *testing.T) {
 	cluster.WaitHW(t, l.topic, 0, 10)
 	cluster.WaitLSO(t, l.topic, 0, 5)
 
-	consumer := NewConsumer(t, cluster, consumeFrom(l.topic, 0, Exactly(0)))
-	col := NewCollector(consumer)
+	consumer := rctest.NewConsumer(t, cluster, consumeFrom(l.topic, 0, rctest.Exactly(0)))
+	col := rctest.NewCollector(consumer)
 	col.PollTo(t, l.topic, 0, 5)
 	col.PollUntil(t, "the end offsets", func() bool { pos, _ := consumer.Position(l.topic, 0); return pos.HighWatermark == 10 })
 	first, _ := consumer.Position(l.topic, 0)

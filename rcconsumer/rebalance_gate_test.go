@@ -13,19 +13,20 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // blockRebalanceOpts returns options for a member that uses
 // kgo.BlockRebalanceOnPoll and records its callbacks in log.
-func blockRebalanceOpts(log *CallbackLog, opts ...kgo.Opt) []kgo.Opt {
-	return InGroup(append(append(opts, log.Options()...), kgo.BlockRebalanceOnPoll(),
+func blockRebalanceOpts(log *rctest.CallbackLog, opts ...kgo.Opt) []kgo.Opt {
+	return rctest.InGroup(append(append(opts, log.Options()...), kgo.BlockRebalanceOnPoll(),
 		rcconsumer.OnPartitionsCallbackBlocked(func(context.Context, *rcconsumer.Consumer) { log.Add("blocked", map[string][]int32{"": {0}}) }))...)
 }
 
 func TestCallbacksWaitForAllowRebalance(t *testing.T) {
-	ForEachBalancer(t, 2, func(t *testing.T, env *Env, opts []kgo.Opt) {
-		var log CallbackLog
-		env.Produce(Topic, 0, "a")
+	rctest.ForEachBalancer(t, 2, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		var log rctest.CallbackLog
+		env.Produce(rctest.Topic, 0, "a")
 		c := env.Consumer(blockRebalanceOpts(&log, opts...)...)
 		require.Len(t, c.PollFetches(t.Context()).Records(), 1)
 		require.Equal(t, []string{"assigned"}, log.Kinds())
@@ -34,62 +35,62 @@ func TestCallbacksWaitForAllowRebalance(t *testing.T) {
 		require.Equal(t, []string{"assigned", "blocked"}, log.Kinds(), "the rebalance must be blocked")
 		require.Empty(t, other.Consumed())
 		c.AllowRebalance()
-		Eventually(t, "the rebalance", func() bool { return len(log.Partitions("revoked")) > 0 })
+		rctest.Eventually(t, "the rebalance", func() bool { return len(log.Partitions("revoked")) > 0 })
 		go func() {
 			for !c.PollFetches(context.Background()).IsClientClosed() {
 				c.AllowRebalance()
 			}
 		}()
-		WaitForBalance(t, 2, c, other.Consumer)
+		rctest.WaitForBalance(t, 2, c, other.Consumer)
 	})
 }
 
 func TestEmptyPollsDoNotBlockRebalance(t *testing.T) {
-	ForEachBalancer(t, 2, func(t *testing.T, env *Env, opts []kgo.Opt) {
-		var log CallbackLog
+	rctest.ForEachBalancer(t, 2, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		var log rctest.CallbackLog
 		c := env.Consumer(blockRebalanceOpts(&log, opts...)...)
-		Eventually(t, "the assignment", func() bool { return len(Assignment(c)) == 2 })
-		RequireEmptyPoll(t, c, time.Second)     // a poll that times out
-		require.Empty(t, c.PollFetches(NoWait)) // a non-blocking poll
-		env.Produce(Topic, 0, "a")              // for a poll that finds only paused records
-		c.PauseFetchPartitions(map[string][]int32{Topic: {0}})
-		RequireEmptyPoll(t, c, time.Second)
+		rctest.Eventually(t, "the assignment", func() bool { return len(rctest.Assignment(c)) == 2 })
+		rctest.RequireEmptyPoll(t, c, time.Second)     // a poll that times out
+		require.Empty(t, c.PollFetches(rctest.NoWait)) // a non-blocking poll
+		env.Produce(rctest.Topic, 0, "a")              // for a poll that finds only paused records
+		c.PauseFetchPartitions(map[string][]int32{rctest.Topic: {0}})
+		rctest.RequireEmptyPoll(t, c, time.Second)
 		other := env.Join(nil, opts...)
-		WaitForBalance(t, 2, c, other.Consumer) // without a poll or AllowRebalance
+		rctest.WaitForBalance(t, 2, c, other.Consumer) // without a poll or AllowRebalance
 		require.NotContains(t, log.Kinds(), "blocked")
 	})
 }
 
 func TestGroupErrorDoesNotBlockRebalance(t *testing.T) {
-	ForEachBalancer(t, 2, func(t *testing.T, env *Env, opts []kgo.Opt) {
-		var log CallbackLog
+	rctest.ForEachBalancer(t, 2, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		var log rctest.CallbackLog
 		c := env.Consumer(blockRebalanceOpts(&log, opts...)...)
-		Eventually(t, "the assignment", func() bool { return len(Assignment(c)) == 2 })
+		rctest.Eventually(t, "the assignment", func() bool { return len(rctest.Assignment(c)) == 2 })
 		env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat, kmsg.ConsumerGroupHeartbeat}, Err: kerr.GroupAuthorizationFailed, TopLevel: true})
 		var session *kgo.ErrGroupSession
-		e := PollError(t, c)
+		e := rctest.PollError(t, c)
 		require.ErrorAs(t, e.Err, &session)
 		require.ErrorIs(t, e.Err, kerr.GroupAuthorizationFailed)
 		require.Equal(t, []any{"", int32(0)}, []any{e.Topic, e.Partition})
 		require.Equal(t, []int32{0, 1}, log.Partitions("lost"))
-		RequireEmptyPoll(t, c, 20*time.Second) // the error is returned only once
+		rctest.RequireEmptyPoll(t, c, 20*time.Second) // the error is returned only once
 		other := env.Join(nil, opts...)
-		WaitForBalance(t, 2, c, other.Consumer)
+		rctest.WaitForBalance(t, 2, c, other.Consumer)
 		require.NotContains(t, log.Kinds(), "blocked")
 	})
 }
 
 func TestRevokeDiscardsBufferedRecords(t *testing.T) {
-	ForEachBalancer(t, 2, func(t *testing.T, env *Env, opts []kgo.Opt) {
+	rctest.ForEachBalancer(t, 2, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		var revoking atomic.Bool
 		late := make(chan int, 1)
-		env.Produce(Topic, 0, "a", "b")
-		env.Produce(Topic, 1, "c", "d")
-		c := env.Consumer(InGroup(append(opts, rcconsumer.OnPartitionsRevoked(func(_ context.Context, c *rcconsumer.Consumer, revoked map[string][]int32) {
+		env.Produce(rctest.Topic, 0, "a", "b")
+		env.Produce(rctest.Topic, 1, "c", "d")
+		c := env.Consumer(rctest.InGroup(append(opts, rcconsumer.OnPartitionsRevoked(func(_ context.Context, c *rcconsumer.Consumer, revoked map[string][]int32) {
 			if len(revoked) > 0 && revoking.CompareAndSwap(false, true) {
 				n := 0
 				for range 20 {
-					c.PollFetches(NoWait).EachRecord(func(r *kgo.Record) {
+					c.PollFetches(rctest.NoWait).EachRecord(func(r *kgo.Record) {
 						for _, p := range revoked[r.Topic] {
 							if p == r.Partition {
 								n++
@@ -101,22 +102,22 @@ func TestRevokeDiscardsBufferedRecords(t *testing.T) {
 				late <- n
 			}
 		}))...)...)
-		Eventually(t, "records", func() bool {
-			ps := c.Positions()[Topic]
+		rctest.Eventually(t, "records", func() bool {
+			ps := c.Positions()[rctest.Topic]
 			return ps[0].HighWatermark == 2 && ps[1].HighWatermark == 2
 		})
 		other := env.Join(nil, opts...)
 		require.Zero(t, <-late)
-		Eventually(t, "the other member to consume", func() bool { return len(other.Consumed()) > 0 })
+		rctest.Eventually(t, "the other member to consume", func() bool { return len(other.Consumed()) > 0 })
 	})
 }
 
 // OnPartitionsRevoked may commit the records that a poll has collected. The
 // callback must therefore wait until a slowly decoding poll has returned them.
 func TestRevokeWaitsForActivePoll(t *testing.T) {
-	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		var revoked time.Time
-		c := env.Consumer(InGroup(kgo.Balancers(kgo.RangeBalancer()), kgo.DisableAutoCommit(), kgo.WithDecompressor(slowCodec{}),
+		c := env.Consumer(rctest.InGroup(kgo.Balancers(kgo.RangeBalancer()), kgo.DisableAutoCommit(), kgo.WithDecompressor(slowCodec{}),
 			rcconsumer.OnPartitionsRevoked(func(ctx context.Context, c *rcconsumer.Consumer, _ map[string][]int32) {
 				revoked = time.Now()
 				_ = c.CommitUncommittedOffsets(ctx)
@@ -126,14 +127,14 @@ func TestRevokeWaitsForActivePoll(t *testing.T) {
 			values[i] = "the same again and again"
 		}
 		for p := range int32(2) {
-			env.Produce(Topic, p, values...)
-			Eventually(t, "the records", func() bool { return c.BufferedFetchRecords() == int64(p+1)*100 })
+			env.Produce(rctest.Topic, p, values...)
+			rctest.Eventually(t, "the records", func() bool { return c.BufferedFetchRecords() == int64(p+1)*100 })
 		}
 		time.AfterFunc(3*time.Second, c.ForceRebalance) // while the second batch is decoded
 		fs := c.PollFetches(t.Context())
 		returned := time.Now()
 		require.NotEmpty(t, fs.Records())
-		Eventually(t, "the rebalance", func() bool { return env.Committed(0) >= 0 })
+		rctest.Eventually(t, "the rebalance", func() bool { return env.Committed(0) >= 0 })
 		require.False(t, revoked.Before(returned), "the callback ran %v before the poll returned", returned.Sub(revoked))
 	})
 }
@@ -141,21 +142,21 @@ func TestRevokeWaitsForActivePoll(t *testing.T) {
 // With BlockRebalanceOnPoll, each record that Records yields blocks rebalances
 // until the next AllowRebalance.
 func TestRecordsBlocksRebalance(t *testing.T) {
-	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
-		env.Produce(Topic, 0, "a", "b", "c")
-		env.Produce(Topic, 1, "a", "b", "c")
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, "a", "b", "c")
+		env.Produce(rctest.Topic, 1, "a", "b", "c")
 		var revoked atomic.Int32
-		c := env.Consumer(InGroup(kgo.BlockRebalanceOnPoll(), rcconsumer.OnPartitionsRevoked(
+		c := env.Consumer(rctest.InGroup(kgo.BlockRebalanceOnPoll(), rcconsumer.OnPartitionsRevoked(
 			func(context.Context, *rcconsumer.Consumer, map[string][]int32) { revoked.Add(1) }))...)
 		n := 0
 		for _, err := range c.Records(t.Context()) {
 			require.NoError(t, err)
 			if n++; n == 1 {
-				env.Consumer(InGroup()...) // triggers a rebalance
+				env.Consumer(rctest.InGroup()...) // triggers a rebalance
 				time.Sleep(10 * time.Second)
 				require.Zero(t, revoked.Load())
 				c.AllowRebalance()
-				Eventually(t, "the rebalance", func() bool { return revoked.Load() > 0 })
+				rctest.Eventually(t, "the rebalance", func() bool { return revoked.Load() > 0 })
 				continue
 			}
 			before := revoked.Load()

@@ -7,6 +7,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // This file adds to kfake's Fetch what it lacks: preferred read replicas, a
@@ -111,7 +113,7 @@ func (l *smLink) redirectsLocked(f *smFetch, k smFetchKey) bool {
 func (l *smLink) beginFetch(broker int32, req *kmsg.FetchRequest) *smFetch {
 	f := &smFetch{broker: broker, req: req, session: new(smSession), resp: req.ResponseKind().(*kmsg.FetchResponse)}
 	for p := range f.leaders {
-		f.leaders[p] = l.env.LeaderFor(Topic, int32(p))
+		f.leaders[p] = l.env.LeaderFor(rctest.Topic, int32(p))
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // Group kinds that need special handling; the others are keys of BalancerOpts.
@@ -147,13 +148,13 @@ func (c smConfig) clusterOptions() []kfake.Opt {
 
 // consumerOptions returns the options that need no state of a member.
 func (c smConfig) consumerOptions(name string) []kgo.Opt {
-	opts := []kgo.Opt{kgo.ConsumeTopics(Topic), kgo.MaxDecompressBatchBytes(smMaxBatchBytes)}
+	opts := []kgo.Opt{kgo.ConsumeTopics(rctest.Topic), kgo.MaxDecompressBatchBytes(smMaxBatchBytes)}
 	add := func(condition bool, more ...kgo.Opt) {
 		if condition {
 			opts = append(opts, more...)
 		}
 	}
-	add(c.padding > 0, kgo.ConsumeTopics(Topic, smPaddingTopic))
+	add(c.padding > 0, kgo.ConsumeTopics(rctest.Topic, smPaddingTopic))
 	add(c.bufferBytes > 0, rcconsumer.BufferBytes(c.bufferBytes))
 	add(c.reuse, rcconsumer.ReuseRecords())
 	add(c.maxFetches >= 0, kgo.MaxConcurrentFetches(c.maxFetches))
@@ -166,7 +167,7 @@ func (c smConfig) consumerOptions(name string) []kgo.Opt {
 		return opts
 	}
 	add(true, kgo.ConsumerGroup("g"))
-	add(true, BalancerOpts[c.group]...)
+	add(true, rctest.BalancerOpts[c.group]...)
 	add(c.commitMode == smManual, kgo.DisableAutoCommit())
 	add(c.commitMode == smMarks, kgo.AutoCommitMarks())
 	add(c.commitMode == smGreedy, kgo.GreedyAutoCommit())

@@ -8,6 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // disturb records an event, lasting d, from which the consumer may need
@@ -108,7 +110,7 @@ func (m *smMachine) compact(s smStep) {
 	if s.n%4 == 0 && log.lso() == log.end() {
 		batch, base := m.appendBatch(s, smVisible, "producer")
 		m.removeByCompaction(s.partition, smRange{base, log.end()})
-		require.Equal(m.env.T, base, m.cluster.Produce(m.env.T, Topic, s.partition, batch))
+		require.Equal(m.env.T, base, m.cluster.Produce(m.env.T, rctest.Topic, s.partition, batch))
 		return
 	}
 	if len(log.boundaries) == 0 {
@@ -147,7 +149,7 @@ func (m *smMachine) produceUndecodable(s smStep) {
 		batch.Records[0].Headers = []kmsg.Header{{Key: "padding", Value: make([]byte, smMaxBatchBytes)}}
 		batch = batch.With(kgo.SnappyCompression())
 	}
-	require.Equal(m.env.T, base, m.cluster.Produce(m.env.T, Topic, s.partition, batch))
+	require.Equal(m.env.T, base, m.cluster.Produce(m.env.T, rctest.Topic, s.partition, batch))
 }
 
 // produceUnlistedAbort aborts a transaction that the next response does not list,

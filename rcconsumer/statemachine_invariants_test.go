@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 const (
@@ -70,7 +71,7 @@ func (m *smMachine) checkPosition(c *smMember, p int32) {
 	if pos := c.takeRevoked(p); pos != nil && c.incarnation == m.incarnation() && m.omitsRecords(p, *pos) {
 		m.fail("truth: the lag omits unread records", fmt.Sprintf("p%d in OnPartitionsRevoked: %+v", p, *pos))
 	}
-	pos, assigned := c.Position(Topic, p)
+	pos, assigned := c.Position(rctest.Topic, p)
 	informed := !m.link.currentFaults().slowLink && time.Since(m.obscuredUntil) >= smRecoveryTime
 	expired := m.config.maxPollInterval && time.Since(c.polledAt) >= smMaxPollInterval
 	if !assigned || pos.Next < 0 || c.incarnation < m.incarnation() && (!informed || expired) {
@@ -102,7 +103,7 @@ func (m *smMachine) checkStalls() {
 		}
 		for p := range int32(smPartitions) {
 			state, log := &c.partitions[p], m.log(p)
-			pos, assigned := c.Position(Topic, p)
+			pos, assigned := c.Position(rctest.Topic, p)
 			switch {
 			case !assigned || state.paused || log.records(pos.Next, log.lso()) == 0 || len(c.Health().Reasons) > 0:
 				state.waitingSince = time.Time{}
@@ -149,7 +150,7 @@ func (m *smMachine) checkIdle() {
 func (m *smMachine) flows() bool {
 	for p := range int32(smPartitions) {
 		for _, c := range m.members {
-			pos, _ := c.Position(Topic, p)
+			pos, _ := c.Position(rctest.Topic, p)
 			undecodable := m.log(p).first(pos.Next, func(e smEntry) bool { return e.undecodable }) < m.log(p).end()
 			if undecodable || c.partitions[p].resumeAt != nil || c.anomaly(p) != nil || m.link.replicas[p].follower != nil {
 				return false
@@ -163,7 +164,7 @@ func (m *smMachine) checkHealthy(invariant string) {
 	// A failed connection is reported for a minute if the member has no use for the broker.
 	mayIgnoreBroker := m.linkFailed && time.Since(m.disturbedUntil) < time.Minute
 	for _, c := range m.members {
-		usesBoth := len(m.members) == 1 && !m.config.followers && m.env.LeaderFor(Topic, 0) != m.env.LeaderFor(Topic, 1)
+		usesBoth := len(m.members) == 1 && !m.config.followers && m.env.LeaderFor(rctest.Topic, 0) != m.env.LeaderFor(rctest.Topic, 1)
 		unfounded := func(r rcconsumer.Reason) bool {
 			return r.Cause != rcconsumer.CauseBlocked && (r.Cause != rcconsumer.CauseBroker || !mayIgnoreBroker || usesBoth) &&
 				(r.Cause != rcconsumer.CauseCommit || c.UncommittedOffsets() == nil) // lasts until a commit succeeds

@@ -17,6 +17,7 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // isoStyle is how the application commits.
@@ -102,7 +103,7 @@ func (c isoConfig) options(member int) []kgo.Opt {
 		return opts
 	}
 	opts = append(opts, kgo.ConsumerGroup(c.group), kgo.AutoCommitInterval(time.Second), kgo.HeartbeatInterval(time.Second))
-	opts = append(opts, BalancerOpts[c.balancer]...)
+	opts = append(opts, rctest.BalancerOpts[c.balancer]...)
 	switch c.style {
 	case isoAuto:
 		return opts
@@ -176,7 +177,7 @@ func (a *isoApp) note(err error) {
 }
 
 // work polls once and returns the records when they are processed.
-func (a *isoApp) work(ctx context.Context, p Poller) []*kgo.Record {
+func (a *isoApp) work(ctx context.Context, p rctest.Poller) []*kgo.Record {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	records := p.PollFetches(ctx).Records()

@@ -16,6 +16,7 @@ import (
 	"pgregory.net/rapid"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // The isolation machine checks one invariant: while one topic is forbidden, deleted or
@@ -94,7 +95,7 @@ var isoActions = []func(*isoMachine, int){
 
 func isoCheck(t *testing.T) {
 	smSetFlag(t, "rapid.checks", strconv.Itoa(max(1, *smCases/2)))
-	groups := slices.Sorted(maps.Keys(BalancerOpts))
+	groups := slices.Sorted(maps.Keys(rctest.BalancerOpts))
 	failures := make(map[string]*isoMachine) // as in smCheck
 	rapid.Check(t, func(rt *rapid.T) {
 		config := isoDrawConfig(rt, groups)

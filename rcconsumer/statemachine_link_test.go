@@ -35,7 +35,7 @@ const (
 // responses. A request always reaches kfake, unless it waits behind a delayed
 // response on its connection.
 type smLink struct {
-	env       *Env
+	env       *rctest.Env
 	config    smConfig
 	paddingID [16]byte
 	conns     sync.WaitGroup
@@ -319,9 +319,9 @@ func (c *smConn) fetch(r rctest.Request) ([]byte, error) {
 		}
 		f.upstream.MaxWaitMillis = 0
 	}
-	received := time.Now().Add(time.Duration(RecordBytes(f.resp)) * smSlowScale * time.Second / smSlowBytesPerSecond)
+	received := time.Now().Add(time.Duration(rctest.RecordBytes(f.resp)) * smSlowScale * time.Second / smSlowBytesPerSecond)
 	var arrived time.Time
-	if c.link.config.growing && RecordBytes(f.resp) > 0 {
+	if c.link.config.growing && rctest.RecordBytes(f.resp) > 0 {
 		arrived = time.Now().Add(smLatency)
 	}
 	c.waitUntil(func(f smFaults) time.Time {

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // smMember is a consumer and the state of the application that uses it.
@@ -64,7 +65,7 @@ func (m *smMachine) newMember(name string) *smMember {
 		assigned := func(_ context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			for p, o := range offsets[Topic] {
+			for p, o := range offsets[rctest.Topic] {
 				c.assignments[p] = append(c.assignments[p], smLocation{m.incarnation(), o.EpochOffset().Offset})
 				c.anomalies[p] = nil
 			}
@@ -85,8 +86,8 @@ func (m *smMachine) newMember(name string) *smMember {
 }
 
 func (c *smMember) onRevoked(_ context.Context, consumer *rcconsumer.Consumer, revoked map[string][]int32) {
-	for _, p := range revoked[Topic] {
-		pos, _ := consumer.Position(Topic, p)
+	for _, p := range revoked[rctest.Topic] {
+		pos, _ := consumer.Position(rctest.Topic, p)
 		c.mu.Lock()
 		c.revoked[p] = &pos
 		c.mu.Unlock()
@@ -129,7 +130,7 @@ func (c *smMember) expectRecreation(config smConfig, incarnation int) {
 		if len(state.cursor) == 0 {
 			continue
 		}
-		pos, _ := c.Position(Topic, p)
+		pos, _ := c.Position(rctest.Topic, p)
 		if state.mustReset = pos.Next >= 0 && pos.LogStartOffset >= 0; !state.mustReset {
 			state.cursor = append(state.cursor, config.start.in(incarnation))
 		}
@@ -242,7 +243,7 @@ func (m *smMachine) pollMember(c *smMember, n int) {
 		m.fail("a poll exceeded its limit", line)
 	}
 	fetches.EachRecord(func(r *kgo.Record) { m.checkDelivery(c, r) })
-	if !TimedOut(fetches) {
+	if !rctest.TimedOut(fetches) {
 		fetches.EachError(func(_ string, p int32, err error) { m.checkError(c, p, err) })
 	}
 	for r := range fetches.RecordsAll() {
@@ -285,7 +286,7 @@ func (m *smMachine) checkError(c *smMember, p int32, err error) {
 	case errors.As(err, &batch) && m.wasUndecodable(p, batch.BaseOffset):
 		c.partitions[p].resumeAt = new(batch.LastOffset + 1)
 	case errors.As(err, &anomaly) && m.config.anomalyFail:
-		pos, _ := c.Position(Topic, p)
+		pos, _ := c.Position(rctest.Topic, p)
 		c.partitions[p].resumeAt = &pos.Next
 	case errors.As(err, new(*rcconsumer.PollIntervalError)) && m.config.maxPollInterval:
 	case errors.As(err, new(*kgo.ErrGroupSession)) && m.sessionMayFail(err):

@@ -12,11 +12,12 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // smMachine runs one sequence against the cluster and the model.
 type smMachine struct {
-	env       *Env
+	env       *rctest.Env
 	cluster   *kafkatest.Cluster
 	link      *smLink
 	config    smConfig
@@ -38,7 +39,7 @@ type smMachine struct {
 }
 
 // smRun runs the steps up to the first violation.
-func smRun(env *Env, config smConfig, steps []smStep, settle func()) *smMachine {
+func smRun(env *rctest.Env, config smConfig, steps []smStep, settle func()) *smMachine {
 	m := &smMachine{
 		env: env, config: config, settle: settle, logs: []*[smPartitions]smLog{{}},
 		cluster: kafkatest.Attach(env.T, env.Cluster, env.Options()...),
@@ -48,8 +49,8 @@ func smRun(env *Env, config smConfig, steps []smStep, settle func()) *smMachine 
 		},
 	}
 	env.T.Cleanup(m.link.close)
-	require.NoError(env.T, env.DeleteTopic(Topic)) // it lacks the drawn settings
-	m.createTopic(Topic, smPartitions)
+	require.NoError(env.T, env.DeleteTopic(rctest.Topic)) // it lacks the drawn settings
+	m.createTopic(rctest.Topic, smPartitions)
 	if config.padding > 0 {
 		m.createTopic(smPaddingTopic, config.padding)
 		m.link.paddingID = env.TopicInfo(smPaddingTopic).TopicID
@@ -215,7 +216,7 @@ func (m *smMachine) commitEverything() {
 func (m *smMachine) reachedLSO(p int32) bool {
 	log := m.log(p)
 	for _, c := range m.members {
-		pos, ok := c.Position(Topic, p)
+		pos, ok := c.Position(rctest.Topic, p)
 		passedMarkers := pos.Next >= log.lso() || m.config.compacted && log.records(pos.Next, log.lso()) == 0
 		if ok && pos.CaughtUp() && pos.LastStableOffset == log.lso() && passedMarkers {
 			return log.firstUndelivered() >= log.lso()
@@ -233,7 +234,7 @@ const smProgressTimeout = 3 * time.Minute
 func (m *smMachine) pollUntil(invariant string, done func(partition int32) bool) {
 	timeout := smProgressTimeout
 	if m.config.realClock {
-		timeout = Timeout
+		timeout = rctest.Timeout
 	}
 	for p := range int32(smPartitions) {
 		deadline, undelivered := time.Now().Add(timeout), m.log(p).firstUndelivered()
@@ -257,7 +258,7 @@ func (m *smMachine) pollUntil(invariant string, done func(partition int32) bool)
 func (m *smMachine) describe(p int32) string {
 	text := fmt.Sprintf("p%d: LSO %d, first undelivered %d, committed %d", p, m.log(p).lso(), m.log(p).firstUndelivered(), m.env.Committed(p))
 	for _, c := range m.members {
-		pos, assigned := c.Position(Topic, p)
+		pos, assigned := c.Position(rctest.Topic, p)
 		text += fmt.Sprintf("; %s: assigned %t, next %d, LSO %d, lag %d, caught up %t, health %q",
 			c.name, assigned, pos.Next, pos.LastStableOffset, pos.ReadableLag(), pos.CaughtUp(), c.Health().Reasons)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // appendBatch adds one to six records to the model and returns them as a batch.
@@ -28,7 +29,7 @@ func (m *smMachine) appendBatch(s smStep, visibility smVisibility, writer string
 
 func (m *smMachine) produce(s smStep) {
 	batch, base := m.appendBatch(s, smVisible, "producer")
-	require.Equal(m.env.T, base, m.cluster.Produce(m.env.T, Topic, s.partition, batch))
+	require.Equal(m.env.T, base, m.cluster.Produce(m.env.T, rctest.Topic, s.partition, batch))
 }
 
 func (m *smMachine) produceInTxn(s smStep) {
@@ -39,7 +40,7 @@ func (m *smMachine) produceInTxn(s smStep) {
 		})
 	}
 	batch, base := m.appendBatch(s, smUndecided, name)
-	require.Equal(m.env.T, base, m.producers[s.actor].Produce(m.env.T, Topic, s.partition, batch))
+	require.Equal(m.env.T, base, m.producers[s.actor].Produce(m.env.T, rctest.Topic, s.partition, batch))
 }
 
 func (m *smMachine) endTxn(s smStep) {
@@ -68,8 +69,8 @@ func (m *smMachine) endAllTxns() {
 func (m *smMachine) moveLeader(s smStep) {
 	m.addTrace(fmt.Sprintf("leader of p%d moves", s.partition))
 	m.obscure(0)
-	next := (m.env.LeaderFor(Topic, s.partition) + 1) % smBrokers
-	require.NoError(m.env.T, m.env.MoveTopicPartition(Topic, s.partition, next))
+	next := (m.env.LeaderFor(rctest.Topic, s.partition) + 1) % smBrokers
+	require.NoError(m.env.T, m.env.MoveTopicPartition(rctest.Topic, s.partition, next))
 }
 
 func (m *smMachine) deleteRecords(s smStep) {
@@ -80,7 +81,7 @@ func (m *smMachine) deleteRecords(s smStep) {
 	if m.config.reset == smAtEnd {
 		m.disturb(0) // a reset may follow
 	}
-	require.NoError(m.env.T, m.env.DeleteRecords(Topic, s.partition, log.start))
+	require.NoError(m.env.T, m.env.DeleteRecords(rctest.Topic, s.partition, log.start))
 }
 
 func (m *smMachine) recreateTopic(smStep) {
@@ -99,7 +100,7 @@ func (m *smMachine) recreateTopic(smStep) {
 	for _, c := range m.members {
 		c.expectRecreation(m.config, m.incarnation()+1)
 	}
-	require.NoError(m.env.T, m.env.DeleteTopic(Topic))
+	require.NoError(m.env.T, m.env.DeleteTopic(rctest.Topic))
 	m.settle()
 	m.logs = append(m.logs, &[smPartitions]smLog{})
 	m.recreations.Add(1)
@@ -107,7 +108,7 @@ func (m *smMachine) recreateTopic(smStep) {
 	if m.config.byName { // the consumer trusts a confirmed topic ID for a moment
 		time.Sleep(300 * time.Millisecond)
 	}
-	m.createTopic(Topic, smPartitions)
+	m.createTopic(rctest.Topic, smPartitions)
 	m.obscure(0)
 }
 
@@ -161,8 +162,8 @@ func (m *smMachine) acknowledgeByOffset(s smStep) {
 		return
 	}
 	m.log(r.Partition).acknowledgeReturned(r.Offset) // in a new topic too, if that explains the offset
-	offsets := map[string]map[int32]kgo.EpochOffset{Topic: {r.Partition: {Epoch: r.LeaderEpoch, Offset: r.Offset + 1}}}
-	rebuilt := &kgo.Record{Topic: strings.Clone(Topic), Partition: r.Partition, Offset: r.Offset, LeaderEpoch: r.LeaderEpoch}
+	offsets := map[string]map[int32]kgo.EpochOffset{rctest.Topic: {r.Partition: {Epoch: r.LeaderEpoch, Offset: r.Offset + 1}}}
+	rebuilt := &kgo.Record{Topic: strings.Clone(rctest.Topic), Partition: r.Partition, Offset: r.Offset, LeaderEpoch: r.LeaderEpoch}
 	var how string
 	switch byRecord, marks := s.partition == 0, m.config.commitMode == smMarks && s.n%3 > 0; {
 	case marks && byRecord:
@@ -199,13 +200,13 @@ func (m *smMachine) seek(s smStep) {
 func (m *smMachine) seekTo(c *smMember, p int32, to int64) {
 	m.observe()
 	log, state := m.log(p), &c.partitions[p]
-	if _, assigned := c.Position(Topic, p); !assigned || len(state.cursor) == 0 {
+	if _, assigned := c.Position(rctest.Topic, p); !assigned || len(state.cursor) == 0 {
 		return
 	}
 	m.addTrace(fmt.Sprintf("%s seeks p%d to %d", c.name, p, to))
 	c.setAnomaly(p, nil)
 	state.resumeAt, state.sought, state.waitingSince = nil, true, time.Time{}
-	c.SetOffsets(map[string]map[int32]kgo.EpochOffset{Topic: {p: {Epoch: -1, Offset: to}}})
+	c.SetOffsets(map[string]map[int32]kgo.EpochOffset{rctest.Topic: {p: {Epoch: -1, Offset: to}}})
 
 	// The consumer may not have detected the latest incarnations yet.
 	targets := smCursor{smStartAt(state.cursor[0].incarnation, to)}
@@ -213,7 +214,7 @@ func (m *smMachine) seekTo(c *smMember, p int32, to int64) {
 		targets = append(targets, m.config.reset.in(i), smStartAt(i, to))
 	}
 	state.deferredSeek = nil
-	if pos, _ := c.Position(Topic, p); pos.Next < 0 {
+	if pos, _ := c.Position(rctest.Topic, p); pos.Next < 0 {
 		state.deferredSeek = slices.Clone(targets)
 		log.skip(0, to)
 	}
@@ -251,13 +252,13 @@ func (m *smMachine) acknowledgeAcrossSeek(s smStep) {
 func (m *smMachine) pause(s smStep) {
 	m.addTrace(fmt.Sprintf("%s pauses p%d", m.member(s).name, s.partition))
 	m.member(s).partitions[s.partition].paused = true
-	m.member(s).PauseFetchPartitions(map[string][]int32{Topic: {s.partition}})
+	m.member(s).PauseFetchPartitions(map[string][]int32{rctest.Topic: {s.partition}})
 }
 
 func (m *smMachine) resume(s smStep) {
 	m.addTrace(fmt.Sprintf("%s resumes p%d", m.member(s).name, s.partition))
 	m.member(s).partitions[s.partition].paused = false
-	m.member(s).ResumeFetchPartitions(map[string][]int32{Topic: {s.partition}})
+	m.member(s).ResumeFetchPartitions(map[string][]int32{rctest.Topic: {s.partition}})
 }
 
 // rebalance forces a rejoin, or adds or removes the second member.

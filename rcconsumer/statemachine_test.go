@@ -13,6 +13,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 var (
@@ -48,7 +50,7 @@ func TestStateMachine(t *testing.T) {
 	if flag.Lookup("rapid.seed").Value.String() == "0" {
 		smSetFlag(t, "rapid.seed", strconv.FormatUint(*smSeed, 10))
 	}
-	groups := slices.Sorted(maps.Keys(BalancerOpts))
+	groups := slices.Sorted(maps.Keys(rctest.BalancerOpts))
 	t.Run("fake clock", func(t *testing.T) {
 		smSetFlag(t, "rapid.checks", strconv.Itoa(*smCases))
 		smCheck(t, func(t *rapid.T) smConfig {
@@ -97,12 +99,12 @@ func smCheck(t *testing.T, drawConfig func(*rapid.T) smConfig) {
 // itself failed the test.
 func smRunInEnv(t *testing.T, config smConfig, steps []smStep) (m *smMachine) {
 	if !config.realClock {
-		run := func(_ *testing.T, env *Env) { m = smRun(env, config, steps, synctest.Wait) }
-		WithSerialEnv(t, smBrokers, smPartitions, run, config.clusterOptions()...)
+		run := func(_ *testing.T, env *rctest.Env) { m = smRun(env, config, steps, synctest.Wait) }
+		rctest.WithSerialEnv(t, smBrokers, smPartitions, run, config.clusterOptions()...)
 		return m
 	}
 	t.Run("case", func(t *testing.T) {
-		env := NewEnv(t, smBrokers, smPartitions, func() {}, config.clusterOptions()...)
+		env := rctest.NewEnv(t, smBrokers, smPartitions, func() {}, config.clusterOptions()...)
 		env.Speedup = 20
 		m = smRun(env, config, steps, func() {})
 	})

@@ -11,12 +11,13 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // stubThrottled stubs partition 0 to return one batch per response, with the
 // given throttle time.
-func stubThrottled(env *Env, millis int32) {
-	stub := env.Stub(0, SingleRecordBatches(0, 9)...)
+func stubThrottled(env *rctest.Env, millis int32) {
+	stub := env.Stub(0, rctest.SingleRecordBatches(0, 9)...)
 	env.Update(func() {
 		stub.MaxBatches = 1
 		env.ThrottleMillis[0] = millis
@@ -25,10 +26,10 @@ func stubThrottled(env *Env, millis int32) {
 
 // Source: KIP-219.
 func TestThrottleTimeIsAppliedOnce(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stubThrottled(env, 2000)
-		c := env.Consumer(StartAt(0))
-		require.Equal(t, OffsetRange(0, 9), ReadOffsets(t, c, 10))
+		c := env.Consumer(rctest.StartAt(0))
+		require.Equal(t, rctest.OffsetRange(0, 9), rctest.ReadOffsets(t, c, 10))
 		env.Lock()
 		defer env.Unlock()
 		for i := 1; i < 10; i++ {
@@ -38,11 +39,11 @@ func TestThrottleTimeIsAppliedOnce(t *testing.T) {
 }
 
 func TestNegativeThrottleIsIgnored(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stubThrottled(env, math.MinInt32)
-		c := env.Consumer(StartAt(0))
+		c := env.Consumer(rctest.StartAt(0))
 		began := time.Now()
-		require.Equal(t, OffsetRange(0, 9), ReadOffsets(t, c, 10))
+		require.Equal(t, rctest.OffsetRange(0, 9), rctest.ReadOffsets(t, c, 10))
 		require.Less(t, time.Since(began), time.Second)
 	})
 }
@@ -50,10 +51,10 @@ func TestNegativeThrottleIsIgnored(t *testing.T) {
 // Like kgo, the consumer honours a throttle of weeks. It must not queue a Fetch
 // that blocks heartbeats, and Close must not wait for the throttle.
 func TestLongThrottleDoesNotBlockHeartbeatsOrClose(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stubThrottled(env, math.MaxInt32)
-		c := env.Consumer(StartAt(0))
-		require.Equal(t, OffsetRange(0, 0), ReadOffsets(t, c, 1))
+		c := env.Consumer(rctest.StartAt(0))
+		require.Equal(t, rctest.OffsetRange(0, 0), rctest.ReadOffsets(t, c, 1))
 		require.Zero(t, env.FetchesDuring(time.Hour))
 		began := time.Now()
 		for range 10 {
@@ -66,30 +67,30 @@ func TestLongThrottleDoesNotBlockHeartbeatsOrClose(t *testing.T) {
 }
 
 func TestThrottledFollowerFallsBackToLeader(t *testing.T) {
-	WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
-		stub := StubPreferredReplica(env, Follower, SingleRecordBatches(0, 4), nil)
+	rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
+		stub := rctest.StubPreferredReplica(env, rctest.Follower, rctest.SingleRecordBatches(0, 4), nil)
 		env.Update(func() {
 			stub.MaxBatches = 1
-			env.ThrottleMillis[Follower] = 3_600_000
+			env.ThrottleMillis[rctest.Follower] = 3_600_000
 		})
-		var hook SourceHook
-		c := env.Consumer(StartAt(0), kgo.Rack(Rack), kgo.WithHooks(&hook))
+		var hook rctest.SourceHook
+		c := env.Consumer(rctest.StartAt(0), kgo.Rack(rctest.Rack), kgo.WithHooks(&hook))
 		began := time.Now()
-		require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 		require.Less(t, time.Since(began), time.Second)
-		require.Equal(t, append(SentBy(Follower, 1), SentBy(Leader, 4)...), hook.Take())
+		require.Equal(t, append(rctest.SentBy(rctest.Follower, 1), rctest.SentBy(rctest.Leader, 4)...), hook.Take())
 	})
 }
 
 // A Fetch sent during the throttle time would wait inside kgo and block all
 // other requests to that broker. Source: KIP-219.
 func TestFetchHonoursThrottleTime(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		env.Stub(0, SingleRecordBatches(0, 9)...).MaxBatches = 1
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Stub(0, rctest.SingleRecordBatches(0, 9)...).MaxBatches = 1
 		env.EditFetch = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) { resp.ThrottleMillis = 2000 }
-		c := env.Consumer(StartAt(0))
+		c := env.Consumer(rctest.StartAt(0))
 		for range 10 {
-			ReadOffsets(t, c, 1)
+			rctest.ReadOffsets(t, c, 1)
 			began := time.Now()
 			_, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), c.Kgo())
 			require.NoError(t, err)
@@ -106,7 +107,7 @@ func TestFetchHonoursThrottleTime(t *testing.T) {
 // KIP-219 sets no upper bound on the throttle time, and kgo honours any value. A
 // throttle of several weeks must affect only the broker that sent it.
 func TestMaxThrottleDelaysOnlyItsBroker(t *testing.T) {
-	WithEnv(t, 2, 2, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 2, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 9)).MaxBatches = 1
 		stub := env.Stub(1, batchtest.Data(0, 9))
 		env.EditFetch = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
@@ -119,13 +120,13 @@ func TestMaxThrottleDelaysOnlyItsBroker(t *testing.T) {
 				}
 			}
 		}
-		c, err := rcconsumer.New(append(env.Options(), kgo.ConsumeTopics(Topic))...)
+		c, err := rcconsumer.New(append(env.Options(), kgo.ConsumeTopics(rctest.Topic))...)
 		require.NoError(t, err)
-		Read(t, c, 20)
+		rctest.Read(t, c, 20)
 		before := env.FetchCount()
 		env.Update(func() { stub.Log, stub.LSO, stub.HW = append(stub.Log, batchtest.Data(10, 19)), 20, 20 })
-		require.Equal(t, OffsetRange(10, 19), ReadOffsets(t, c, 10))
-		time.Sleep(LongIdle)
+		require.Equal(t, rctest.OffsetRange(10, 19), rctest.ReadOffsets(t, c, 10))
+		time.Sleep(rctest.LongIdle)
 		env.Locked(func() {
 			for _, fetched := range env.Fetches[before:] {
 				require.EqualValues(t, 1, fetched.Node)
@@ -140,20 +141,20 @@ func TestMaxThrottleDelaysOnlyItsBroker(t *testing.T) {
 // A request to a throttled broker waits inside kgo and blocks all others,
 // including fetches. Source: KIP-219.
 func TestEndOffsetRefreshHonoursThrottleTime(t *testing.T) {
-	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
-		StubDefaultLog(env)
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		rctest.StubDefaultLog(env)
 		stub := env.Stub(1)
 		env.EditListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) { resp.ThrottleMillis = 20_000 }
-		c := env.Consumer(FirstPartitions(2))
-		c.PauseFetchPartitions(map[string][]int32{Topic: {0}})
+		c := env.Consumer(rctest.FirstPartitions(2))
+		c.PauseFetchPartitions(map[string][]int32{rctest.Topic: {0}})
 		for o := range int64(120) {
 			env.Update(func() { stub.Log, stub.LSO, stub.HW = append(stub.Log, batchtest.Data(o, o)), o+1, o+1 })
 			sent := time.Now()
-			require.Equal(t, []int64{o}, ReadOffsets(t, c, 1))
+			require.Equal(t, []int64{o}, rctest.ReadOffsets(t, c, 1))
 			require.Less(t, time.Since(sent), time.Second)
 			time.Sleep(time.Second)
 		}
-		require.Equal(t, int64(50), Position(c).HighWatermark)
+		require.Equal(t, int64(50), rctest.Position(c).HighWatermark)
 		require.LessOrEqual(t, env.ListOffsetsCount(), 7)
 		require.GreaterOrEqual(t, env.ListOffsetsCount(), 4)
 	})
@@ -162,17 +163,17 @@ func TestEndOffsetRefreshHonoursThrottleTime(t *testing.T) {
 // The broker's other partitions are still fetched while the reset waits for the
 // throttle time.
 func TestOffsetResetHonoursThrottleTime(t *testing.T) {
-	WithEnv(t, 1, 2, func(t *testing.T, env *Env) {
-		StubDefaultLog(env)
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		rctest.StubDefaultLog(env)
 		stub := env.Stub(1)
 		env.EditListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) { resp.ThrottleMillis = 20_000 }
-		c := env.Consumer(FirstPartitions(2))
+		c := env.Consumer(rctest.FirstPartitions(2))
 		var reset []int64
 		for o := range int64(120) {
 			env.Update(func() { stub.Log, stub.LSO, stub.HW = append(stub.Log, batchtest.Data(o, o)), o+1, o+1 })
 			sent, got := time.Now(), false
 			for !got {
-				Poll(c, Timeout).EachRecord(func(r *kgo.Record) {
+				rctest.Poll(c, rctest.Timeout).EachRecord(func(r *kgo.Record) {
 					if r.Partition == 1 {
 						require.Equal(t, o, r.Offset)
 						got = true

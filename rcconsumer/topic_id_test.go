@@ -16,6 +16,7 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // Offsets of the old topic are invalid in the new one. Sources: KAFKA-12257,
@@ -32,40 +33,40 @@ func TestRecreatedTopicFollowsResetPolicy(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-				env.Produce(Topic, 0, "old 0", "old 1")
-				var hook ResetHook
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				env.Produce(rctest.Topic, 0, "old 0", "old 1")
+				var hook rctest.ResetHook
 				opts := append([]kgo.Opt{
-					kgo.ConsumeTopics(Topic), kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()), rcconsumer.WithHooks(&hook),
+					kgo.ConsumeTopics(rctest.Topic), kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()), rcconsumer.WithHooks(&hook),
 				}, test.opts...)
 				c := env.Consumer(opts...)
-				ReadOffsets(t, c, 2)
-				require.NoError(t, env.DeleteTopic(Topic))
-				require.NoError(t, env.CreateTopic(Topic, 1, nil))
-				env.Produce(Topic, 0, "new 0", "new 1", "new 2")
+				rctest.ReadOffsets(t, c, 2)
+				require.NoError(t, env.DeleteTopic(rctest.Topic))
+				require.NoError(t, env.CreateTopic(rctest.Topic, 1, nil))
+				env.Produce(rctest.Topic, 0, "new 0", "new 1", "new 2")
 				if test.want == nil {
-					require.ErrorIs(t, PollError(t, c).Err, kerr.UnknownTopicID)
-					RequireEmptyPoll(t, c, 10*time.Second)
-					Seek(c, 1)
-					require.Equal(t, OffsetRange(1, 2), ReadOffsets(t, c, 2))
+					require.ErrorIs(t, rctest.PollError(t, c).Err, kerr.UnknownTopicID)
+					rctest.RequireEmptyPoll(t, c, 10*time.Second)
+					rctest.Seek(c, 1)
+					require.Equal(t, rctest.OffsetRange(1, 2), rctest.ReadOffsets(t, c, 2))
 					return
 				}
-				Eventually(t, "the reset", func() bool { return len(hook.All()) == 1 && Position(c).Next >= 0 })
-				env.Produce(Topic, 0, "new 3")
+				rctest.Eventually(t, "the reset", func() bool { return len(hook.All()) == 1 && rctest.Position(c).Next >= 0 })
+				env.Produce(rctest.Topic, 0, "new 3")
 				var got []string
-				for _, r := range Read(t, c, len(test.want)) {
+				for _, r := range rctest.Read(t, c, len(test.want)) {
 					got = append(got, string(r.Value))
 				}
 				require.Equal(t, test.want, got)
-				require.Equal(t, int64(4), Position(c).Next)
-				require.Equal(t, int64(4), Position(c).HighWatermark)
+				require.Equal(t, int64(4), rctest.Position(c).Next)
+				require.Equal(t, int64(4), rctest.Position(c).HighWatermark)
 			})
 		})
 	}
 }
 
 func TestPreviousTopicIDIsNotTreatedAsRecreation(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 2))
 		old := env.TopicID
 		env.Update(func() { env.TopicID[3] ^= 0x55 })
@@ -80,27 +81,27 @@ func TestPreviousTopicIDIsNotTreatedAsRecreation(t *testing.T) {
 			}
 			return env.MetadataResponse(req, env.TopicID, [2]int32{0, 0})
 		})
-		var hook ResetHook
-		c := env.Consumer(append(FastMetadata, StartAt(0), rcconsumer.WithHooks(&hook))...)
-		Eventually(t, "the old topic", func() bool { return env.FetchCount() > 0 })
+		var hook rctest.ResetHook
+		c := env.Consumer(append(rctest.FastMetadata, rctest.StartAt(0), rcconsumer.WithHooks(&hook))...)
+		rctest.Eventually(t, "the old topic", func() bool { return env.FetchCount() > 0 })
 		state.Store(1)
-		require.Equal(t, OffsetRange(0, 2), ReadOffsets(t, c, 3))
+		require.Equal(t, rctest.OffsetRange(0, 2), rctest.ReadOffsets(t, c, 3))
 		require.Len(t, hook.All(), 1)
 		state.Store(2)
-		Eventually(t, "stale Metadata responses", func() bool { return stale.Load() >= 2 })
+		rctest.Eventually(t, "stale Metadata responses", func() bool { return stale.Load() >= 2 })
 		state.Store(1)
-		RequireEmptyPoll(t, c, 20*time.Second)
+		rctest.RequireEmptyPoll(t, c, 20*time.Second)
 		require.Len(t, hook.All(), 1)
-		require.Equal(t, int64(3), Position(c).Next)
+		require.Equal(t, int64(3), rctest.Position(c).Next)
 	})
 }
 
 func TestStaleTopicIDDoesNotMoveThePartition(t *testing.T) {
 	for name, opts := range map[string][]kgo.Opt{
-		"direct": {kgo.ConsumeTopics(Topic)}, "classic": InGroup(ManualCommit), "KIP-848": InGroup(ManualCommit, kgo.ServerSideBalancer()),
+		"direct": {kgo.ConsumeTopics(rctest.Topic)}, "classic": rctest.InGroup(rctest.ManualCommit), "KIP-848": rctest.InGroup(rctest.ManualCommit, kgo.ServerSideBalancer()),
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				stub := env.Stub(0, batchtest.Data(0, 4))
 				var stale atomic.Int32
 				env.StubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
@@ -110,12 +111,12 @@ func TestStaleTopicIDDoesNotMoveThePartition(t *testing.T) {
 					return env.MetadataResponse(req, env.TopicID, [2]int32{0, 0})
 				})
 				c := env.Consumer(opts...)
-				Read(t, c, 5)
+				rctest.Read(t, c, 5)
 				stale.Store(2) // one response for the consumer and one for kgo
 				c.ForceMetadataRefresh()
-				RequireEmptyPoll(t, c, 10*time.Second)
+				rctest.RequireEmptyPoll(t, c, 10*time.Second)
 				env.Update(func() { stub.Log, stub.LSO, stub.HW = append(stub.Log, batchtest.Data(5, 6)), 7, 7 })
-				require.Equal(t, OffsetRange(5, 6), ReadOffsets(t, c, 2))
+				require.Equal(t, rctest.OffsetRange(5, 6), rctest.ReadOffsets(t, c, 2))
 				if name != "direct" {
 					require.NoError(t, c.CommitUncommittedOffsets(t.Context()))
 					require.EqualValues(t, 7, env.Committed(0))
@@ -126,15 +127,15 @@ func TestStaleTopicIDDoesNotMoveThePartition(t *testing.T) {
 }
 
 func TestStaleFirstTopicIDKeepsTheStartOffset(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		env.Produce(Topic, 0, Values(10)...)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, rctest.Values(10)...)
 		env.StubMetadata(func(req *kmsg.MetadataRequest, nth int) *kmsg.MetadataResponse {
 			if nth == 0 {
 				return env.MetadataResponse(req, [16]byte{1}, [2]int32{0, -1})
 			}
 			return env.MetadataResponse(req, env.TopicID, [2]int32{0, -1})
 		})
-		require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, env.Consumer(StartAt(5)), 5))
+		require.Equal(t, rctest.OffsetRange(5, 9), rctest.ReadOffsets(t, env.Consumer(rctest.StartAt(5)), 5))
 	})
 }
 
@@ -142,18 +143,18 @@ func TestStaleFirstTopicIDKeepsTheStartOffset(t *testing.T) {
 func TestEveryMemberCommitsInARecreatedTopic(t *testing.T) {
 	for name, subscription := range map[string][]kgo.Opt{"named": nil, "regex": {kgo.ConsumeRegex()}} {
 		t.Run(name, func(t *testing.T) {
-			ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
-				opts = slices.Concat(opts, subscription, []kgo.Opt{ManualCommit})
-				members := []*Member{env.Join(nil, opts...), env.Join(nil, opts...)}
-				env.Produce(Topic, 0, "0")
+			rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+				opts = slices.Concat(opts, subscription, []kgo.Opt{rctest.ManualCommit})
+				members := []*rctest.Member{env.Join(nil, opts...), env.Join(nil, opts...)}
+				env.Produce(rctest.Topic, 0, "0")
 				env.Sleep(20 * time.Second)
-				require.NoError(t, env.DeleteTopic(Topic))
-				require.NoError(t, env.CreateTopic(Topic, 2, nil))
-				env.Produce(Topic, 0, "1", "2")
-				env.Produce(Topic, 1, "3", "4")
-				RequireConsumed(t, Numbers(0, 4), members...)
+				require.NoError(t, env.DeleteTopic(rctest.Topic))
+				require.NoError(t, env.CreateTopic(rctest.Topic, 2, nil))
+				env.Produce(rctest.Topic, 0, "1", "2")
+				env.Produce(rctest.Topic, 1, "3", "4")
+				rctest.RequireConsumed(t, rctest.Numbers(0, 4), members...)
 				env.Sleep(20 * time.Second)
-				WaitForBalance(t, 2, members[0].Consumer, members[1].Consumer)
+				rctest.WaitForBalance(t, 2, members[0].Consumer, members[1].Consumer)
 				for _, m := range members {
 					require.NoError(t, m.CommitUncommittedOffsets(t.Context()))
 				}
@@ -164,15 +165,15 @@ func TestEveryMemberCommitsInARecreatedTopic(t *testing.T) {
 }
 
 func TestRegexGroupFindsATopicThatWasBrieflyMissing(t *testing.T) {
-	ForEachBalancer(t, 1, func(t *testing.T, env *Env, opts []kgo.Opt) {
-		m := env.Join(nil, slices.Concat(opts, []kgo.Opt{kgo.ConsumeRegex(), ManualCommit})...)
-		env.Produce(Topic, 0, "0")
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		m := env.Join(nil, slices.Concat(opts, []kgo.Opt{kgo.ConsumeRegex(), rctest.ManualCommit})...)
+		env.Produce(rctest.Topic, 0, "0")
 		env.Sleep(20 * time.Second)
-		require.NoError(t, env.DeleteTopic(Topic))
+		require.NoError(t, env.DeleteTopic(rctest.Topic))
 		env.Sleep(10 * time.Second)
-		require.NoError(t, env.CreateTopic(Topic, 1, nil))
-		env.Produce(Topic, 0, "1")
-		RequireConsumed(t, Numbers(0, 1), m)
+		require.NoError(t, env.CreateTopic(rctest.Topic, 1, nil))
+		env.Produce(rctest.Topic, 0, "1")
+		rctest.RequireConsumed(t, rctest.Numbers(0, 1), m)
 	})
 }
 
@@ -183,7 +184,7 @@ type commitRecorder struct {
 	ids     [][16]byte
 }
 
-func recordCommits(env *Env) *commitRecorder {
+func recordCommits(env *rctest.Env) *commitRecorder {
 	s := new(commitRecorder)
 	env.ControlKey(int16(kmsg.OffsetCommit), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
 		env.KeepControl()
@@ -208,15 +209,15 @@ func TestOldOffsetsAreNotCommittedToRecreatedTopic(t *testing.T) {
 	clusters := map[string][]kfake.Opt{"by ID": nil, "by name": {kfake.MaxVersions(byName)}}
 	protocols := map[string][]kgo.Opt{"classic": nil, "KIP-848": {kgo.ServerSideBalancer()}}
 	subscriptions := map[string][]kgo.Opt{
-		"named": {kgo.ConsumeTopics(Topic)}, "regex": {kgo.ConsumeRegex(), kgo.ConsumeTopics("^" + Topic + "$")},
+		"named": {kgo.ConsumeTopics(rctest.Topic)}, "regex": {kgo.ConsumeRegex(), kgo.ConsumeTopics("^" + rctest.Topic + "$")},
 	}
 	for cluster, fakes := range clusters {
 		for protocol, opts := range protocols {
 			for subscription, topics := range subscriptions {
 				t.Run(cluster+" "+protocol+" "+subscription, func(t *testing.T) {
-					WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+					rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 						// A blocked commit would also block a classic rebalance.
-						testCommitAfterRecreation(t, env, protocol == "KIP-848", append(append([]kgo.Opt{kgo.MetadataMaxAge(2 * CommitInterval)}, opts...), topics...))
+						testCommitAfterRecreation(t, env, protocol == "KIP-848", append(append([]kgo.Opt{kgo.MetadataMaxAge(2 * rctest.CommitInterval)}, opts...), topics...))
 					}, fakes...)
 				})
 			}
@@ -224,26 +225,26 @@ func TestOldOffsetsAreNotCommittedToRecreatedTopic(t *testing.T) {
 	}
 }
 
-func testCommitAfterRecreation(t *testing.T, env *Env, hold bool, opts []kgo.Opt) {
-	env.Produce(Topic, 0, Values(9)...)
-	all := append([]kgo.Opt{kgo.ConsumerGroup("g"), kgo.AutoCommitInterval(CommitInterval), kgo.GreedyAutoCommit()}, opts...)
+func testCommitAfterRecreation(t *testing.T, env *rctest.Env, hold bool, opts []kgo.Opt) {
+	env.Produce(rctest.Topic, 0, rctest.Values(9)...)
+	all := append([]kgo.Opt{kgo.ConsumerGroup("g"), kgo.AutoCommitInterval(rctest.CommitInterval), kgo.GreedyAutoCommit()}, opts...)
 	c := env.Consumer(all...)
-	ReadOffsets(t, c, 9)
-	Eventually(t, "the first commit", func() bool { return env.Committed(0) == 9 })
+	rctest.ReadOffsets(t, c, 9)
+	rctest.Eventually(t, "the first commit", func() bool { return env.Committed(0) == 9 })
 
-	release := func() CommitResult { return CommitResult{} }
+	release := func() rctest.CommitResult { return rctest.CommitResult{} }
 	if hold {
-		release = StartBlockedCommit(c, EpochOffsets(1, 8))
+		release = rctest.StartBlockedCommit(c, rctest.EpochOffsets(1, 8))
 	}
 	env.RecreateTopic()
-	env.Produce(Topic, 0, Values(3)...)
+	env.Produce(rctest.Topic, 0, rctest.Values(3)...)
 	seen := recordCommits(env)
-	id := env.TopicInfo(Topic).TopicID
-	time.Sleep(10 * CommitInterval)
+	id := env.TopicInfo(rctest.Topic).TopicID
+	time.Sleep(10 * rctest.CommitInterval)
 	require.NotContains(t, release().Results, "t/0 <nil>", "the commit for the old topic must fail")
-	require.Equal(t, []int64{0, 1, 2}, ReadIgnoringErrors(t, c, 3))
-	Eventually(t, "the commit in the new topic", func() bool { return env.Committed(0) == 3 })
-	time.Sleep(5 * CommitInterval)
+	require.Equal(t, []int64{0, 1, 2}, rctest.ReadIgnoringErrors(t, c, 3))
+	rctest.Eventually(t, "the commit in the new topic", func() bool { return env.Committed(0) == 3 })
+	time.Sleep(5 * rctest.CommitInterval)
 	require.EqualValues(t, 3, env.Committed(0))
 	seen.mu.Lock()
 	defer seen.mu.Unlock()
@@ -262,97 +263,97 @@ func capVersion(key kmsg.Key, version int16) kfake.Opt {
 }
 
 func TestCommitByNameDetectsRecreatedTopic(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		env.Produce(Topic, 0, Values(10)...)
-		c := env.Consumer(InGroup(ManualCommit)...)
-		old := Read(t, c, 10)
-		require.NoError(t, env.DeleteTopic(Topic))
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, rctest.Values(10)...)
+		c := env.Consumer(rctest.InGroup(rctest.ManualCommit)...)
+		old := rctest.Read(t, c, 10)
+		require.NoError(t, env.DeleteTopic(rctest.Topic))
 		env.Sleep(10 * time.Second)
-		require.NoError(t, env.CreateTopic(Topic, 1, nil))
+		require.NoError(t, env.CreateTopic(rctest.Topic, 1, nil))
 		require.Error(t, c.CommitRecords(t.Context(), old...))
 		require.EqualValues(t, -1, env.Committed(0))
 	}, capVersion(kmsg.OffsetCommit, 9))
 }
 
 func TestFetchByNameWaitsForTopicIDConfirmation(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		env.Produce(Topic, 0, Values(10)...)
-		c := env.Consumer(StartAt(0))
-		Read(t, c, 10)
-		c.PauseFetchTopics(Topic)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, rctest.Values(10)...)
+		c := env.Consumer(rctest.StartAt(0))
+		rctest.Read(t, c, 10)
+		c.PauseFetchTopics(rctest.Topic)
 		env.Sleep(time.Second)
 		env.RecreateTopic()
-		require.NoError(t, env.MoveTopicPartition(Topic, 0, 0)) // the same leader epoch as before
-		env.Produce(Topic, 0, Values(15)...)
+		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, 0)) // the same leader epoch as before
+		env.Produce(rctest.Topic, 0, rctest.Values(15)...)
 		c.ForceMetadataRefresh()
 		env.Sleep(time.Millisecond)
-		c.ResumeFetchTopics(Topic)
-		require.Equal(t, OffsetRange(0, 14), ReadOffsets(t, c, 15))
+		c.ResumeFetchTopics(rctest.Topic)
+		require.Equal(t, rctest.OffsetRange(0, 14), rctest.ReadOffsets(t, c, 15))
 	}, capVersion(kmsg.Fetch, 12))
 }
 
 func TestFetchedCommitIsNotAppliedToARecreatedTopic(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		env.Produce(Topic, 0, Values(10)...)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, rctest.Values(10)...)
 		env.StoreCommit(10, "")
 		recreate := sync.OnceFunc(func() {
 			env.RecreateTopic()
-			env.Produce(Topic, 0, Values(15)...)
+			env.Produce(rctest.Topic, 0, rctest.Values(15)...)
 		})
-		c := env.Consumer(InGroup(ManualCommit, AdjustOffsets(func(map[string]map[int32]kgo.Offset) { recreate() }))...)
-		require.Equal(t, OffsetRange(0, 14), OffsetsOf(CollectRecords(t, c, 15)))
+		c := env.Consumer(rctest.InGroup(rctest.ManualCommit, rctest.AdjustOffsets(func(map[string]map[int32]kgo.Offset) { recreate() }))...)
+		require.Equal(t, rctest.OffsetRange(0, 14), rctest.OffsetsOf(rctest.CollectRecords(t, c, 15)))
 	})
 }
 
 func TestSeekDoesNotCarryOverIntoARecreatedTopic(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		env.Produce(Topic, 0, Values(4)...)
-		c := env.Consumer(StartAt(0))
-		c.PauseFetchTopics(Topic)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, rctest.Values(4)...)
+		c := env.Consumer(rctest.StartAt(0))
+		c.PauseFetchTopics(rctest.Topic)
 		env.Sleep(time.Second)
-		Seek(c, 2)
+		rctest.Seek(c, 2)
 		env.RecreateTopic()
-		env.Produce(Topic, 0, Values(4)...)
-		c.ResumeFetchTopics(Topic)
-		require.Equal(t, OffsetRange(0, 3), ReadOffsets(t, c, 4))
+		env.Produce(rctest.Topic, 0, rctest.Values(4)...)
+		c.ResumeFetchTopics(rctest.Topic)
+		require.Equal(t, rctest.OffsetRange(0, 3), rctest.ReadOffsets(t, c, 4))
 	})
 }
 
 func TestRegexGroupDoesNotRecreateADeletedTopic(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		env.Produce(Topic, 0, "a")
-		c := env.Consumer(InGroup(kgo.ConsumeRegex(), kgo.AllowAutoTopicCreation(), ManualCommit)...)
-		Read(t, c, 1)
-		require.NoError(t, env.DeleteTopic(Topic))
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, "a")
+		c := env.Consumer(rctest.InGroup(kgo.ConsumeRegex(), kgo.AllowAutoTopicCreation(), rctest.ManualCommit)...)
+		rctest.Read(t, c, 1)
+		require.NoError(t, env.DeleteTopic(rctest.Topic))
 		env.Sleep(time.Minute)
-		require.Nil(t, env.TopicInfo(Topic))
-		require.Empty(t, Assignment(c))
+		require.Nil(t, env.TopicInfo(rctest.Topic))
+		require.Empty(t, rctest.Assignment(c))
 	}, kfake.AllowAutoTopicCreation())
 }
 
 // Until a Fetch succeeds, a new topic ID may only correct stale metadata. A lower end offset
 // rules that out.
 func TestRecreationBeforeTheFirstFetchFollowsResetPolicy(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		env.Produce(Topic, 0, Values(6)...)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, rctest.Values(6)...)
 		link := env.NewLink()
 		first := link.Lose(-1, kmsg.Fetch)
-		c := env.Consumer(link.Option(), kgo.ConsumeTopics(Topic), kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+		c := env.Consumer(link.Option(), kgo.ConsumeTopics(rctest.Topic), kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 		<-first
 		link.Lose(-1, kmsg.Fetch, kmsg.Metadata)
 		env.RecreateTopic()
-		end := env.BeginTxn(Topic, 0, Values(8)...)
+		end := env.BeginTxn(rctest.Topic, 0, rctest.Values(8)...)
 		link.SetRule(nil)
 		env.Sleep(10 * time.Second)
 		end(true)
-		require.Equal(t, OffsetRange(0, 7), OffsetsOf(CollectRecords(t, c, 8)))
+		require.Equal(t, rctest.OffsetRange(0, 7), rctest.OffsetsOf(rctest.CollectRecords(t, c, 8)))
 	})
 }
 
 func TestStartOffsetIsConfirmedWithoutALongPoll(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		stub := StubDefaultLog(env)
-		RequireEmptyPoll(t, env.Consumer(StartFrom(kgo.NewOffset().AtEnd())), 2*time.Second)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		stub := rctest.StubDefaultLog(env)
+		rctest.RequireEmptyPoll(t, env.Consumer(rctest.StartFrom(kgo.NewOffset().AtEnd())), 2*time.Second)
 		fetches := env.FetchesOf(stub)
 		require.Zero(t, fetches[0].MaxWait)
 		require.Positive(t, fetches[1].MaxWait)
@@ -361,12 +362,12 @@ func TestStartOffsetIsConfirmedWithoutALongPoll(t *testing.T) {
 
 // kgo keeps using an ID that the coordinator has rejected.
 func TestGroupResubscribesIfOffsetFetchRejectsTheTopicID(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		env.Produce(Topic, 0, "a")
-		fault := env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Topic: Topic, Err: kerr.UnknownTopicID, Count: -1})
-		c := env.Consumer(InGroup()...)
-		require.ErrorIs(t, PollError(t, c).Err, kerr.UnknownTopicID)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, "a")
+		fault := env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Topic: rctest.Topic, Err: kerr.UnknownTopicID, Count: -1})
+		c := env.Consumer(rctest.InGroup()...)
+		require.ErrorIs(t, rctest.PollError(t, c).Err, kerr.UnknownTopicID)
 		fault.Remove()
-		CollectRecords(t, c, 1)
+		rctest.CollectRecords(t, c, 1)
 	})
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // sessionPlugin initializes itself in OnNewClient, as kprom does.
@@ -45,7 +46,7 @@ func (p *sessionPlugin) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, _ kgo.Broke
 
 func TestTransactSessionLooksLikeOneClientToPlugins(t *testing.T) {
 	plugin := new(sessionPlugin)
-	WithETL(t, func(t *testing.T, e *ETL) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 		e.Read("abc")
 		e.RequireCommit()
 		require.Same(t, e.Client().Kgo(), plugin.client.Load())
@@ -62,7 +63,7 @@ func TestTransactSessionLooksLikeOneClientToPlugins(t *testing.T) {
 
 func TestTransactSessionClosesSASLMechanismOnce(t *testing.T) {
 	plugin := &sessionPlugin{Mechanism: plain.Auth{User: "user", Pass: "pass"}.AsMechanism()}
-	WithETL(t, func(t *testing.T, e *ETL) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 		e.Start(kgo.SASL(plugin))
 		e.Close()
 		require.EqualValues(t, 1, plugin.mechanismClosed.Load())
@@ -78,7 +79,7 @@ func TestTransactSessionHasOneGroupMember(t *testing.T) {
 		"small reads": {kgo.FetchMaxBytes(1 << 20), kgo.BrokerMaxReadBytes(2 << 20)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithETL(t, func(t *testing.T, e *ETL) {
+			rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 				e.Read("a")
 				e.RequireCommit()
 				e.Copy("bc")
@@ -95,7 +96,7 @@ func TestTransactSessionHasOneGroupMember(t *testing.T) {
 
 // kadm.Client.Close closes the kgo client that it was given.
 func TestClosingKgoClosesTransactSession(t *testing.T) {
-	WithETL(t, func(t *testing.T, e *ETL) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 		e.Read("abc")
 		e.Client().Kgo().Close()
 		require.True(t, e.PollFetches(t.Context()).IsClientClosed())
@@ -104,7 +105,7 @@ func TestClosingKgoClosesTransactSession(t *testing.T) {
 }
 
 func TestTransactSessionForwardsToBothClients(t *testing.T) {
-	WithETL(t, func(t *testing.T, e *ETL) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 		c := e.Client()
 		e.Copy("abc")
 		e.RequireCommit()
@@ -123,7 +124,7 @@ func TestTransactSessionForwardsToBothClients(t *testing.T) {
 func TestRealTransactSessionNeedsOnlyLiteralACLs(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Secured(t, kafkatest.Config{})
-	user, e := c.User(t), NewETL(t, c.Cluster, kgo.ConsumeTopics())
+	user, e := c.User(t), rctest.NewETL(t, c.Cluster, kgo.ConsumeTopics())
 	e.Close()
 	c.Grant(t, user.Name, kafkatest.OnTopic(kadm.OpRead, e.In), kafkatest.OnTopic(kadm.OpWrite, e.Out),
 		kafkatest.OnGroup(kadm.OpRead, e.Group), kafkatest.OnTransactionalID(kadm.OpWrite, e.Group))
@@ -150,7 +151,7 @@ func TestTransactSessionResumesFromReleasedOffsets(t *testing.T) {
 	require.Len(t, released, 3)
 	for name, stored := range released {
 		t.Run(name, func(t *testing.T) {
-			WithETL(t, func(t *testing.T, e *ETL) {
+			rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 				e.AbortUpstream()
 				e.AbortUpstream()
 				var offsets kadm.Offsets

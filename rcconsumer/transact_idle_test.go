@@ -15,10 +15,11 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestTransactSessionIdleCommitSkipsPolledRecords(t *testing.T) {
-	WithETL(t, func(t *testing.T, e *ETL) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 		e.Copy("a")
 		e.RequireCommit()
 		e.Copy("bc")
@@ -29,7 +30,7 @@ func TestTransactSessionIdleCommitSkipsPolledRecords(t *testing.T) {
 
 // stallIdleCommit copies the input, and then keeps an idle commit waiting for the
 // response to a request until resume is called.
-func stallIdleCommit(e *ETL, key kmsg.Key, open bool) (resume func()) {
+func stallIdleCommit(e *rctest.ETL, key kmsg.Key, open bool) (resume func()) {
 	e.Copy("abc")
 	e.RequireCommit()
 	if open {
@@ -43,11 +44,11 @@ func stallIdleCommit(e *ETL, key kmsg.Key, open bool) (resume func()) {
 
 // eachIdleStall runs test during idle commits that borrow an open transaction or
 // precede Begin.
-func eachIdleStall(t *testing.T, test func(t *testing.T, e *ETL, resume func()), opts ...kgo.Opt) {
+func eachIdleStall(t *testing.T, test func(t *testing.T, e *rctest.ETL, resume func()), opts ...kgo.Opt) {
 	for _, key := range []kmsg.Key{kmsg.TxnOffsetCommit, kmsg.EndTxn} {
 		for _, open := range []bool{true, false} {
 			t.Run(fmt.Sprintf("%s open=%t", key.Name(), open), func(t *testing.T) {
-				WithETL(t, func(t *testing.T, e *ETL) {
+				rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 					resume := stallIdleCommit(e, key, open)
 					if !open {
 						require.NoError(t, e.Begin())
@@ -62,13 +63,13 @@ func eachIdleStall(t *testing.T, test func(t *testing.T, e *ETL, resume func()),
 func TestIdleCommitExcludesOutput(t *testing.T) {
 	t.Parallel()
 	for try, want := range map[kgo.TransactionEndTry]string{kgo.TryCommit: "abc1234", kgo.TryAbort: "abc"} {
-		for name, produce := range map[string]func(*ETL, *kgo.Record){
-			"Produce":     func(e *ETL, r *kgo.Record) { e.Produce(e.T.Context(), r, nil) },
-			"ProduceSync": func(e *ETL, r *kgo.Record) { require.NoError(e.T, e.ProduceSync(e.T.Context(), r).FirstErr()) },
-			"Kgo":         func(e *ETL, r *kgo.Record) { e.Client().Kgo().Produce(e.T.Context(), r, nil) },
+		for name, produce := range map[string]func(*rctest.ETL, *kgo.Record){
+			"Produce":     func(e *rctest.ETL, r *kgo.Record) { e.Produce(e.T.Context(), r, nil) },
+			"ProduceSync": func(e *rctest.ETL, r *kgo.Record) { require.NoError(e.T, e.ProduceSync(e.T.Context(), r).FirstErr()) },
+			"Kgo":         func(e *rctest.ETL, r *kgo.Record) { e.Client().Kgo().Produce(e.T.Context(), r, nil) },
 		} {
 			t.Run(fmt.Sprintf("%s commit=%t", name, try), func(t *testing.T) {
-				eachIdleStall(t, func(t *testing.T, e *ETL, resume func()) {
+				eachIdleStall(t, func(t *testing.T, e *rctest.ETL, resume func()) {
 					began := time.Now()
 					e.TryProduce(t.Context(), kgo.StringRecord("1"), nil)
 					e.TryProduce(t.Context(), kgo.StringRecord("2"), nil)
@@ -93,24 +94,24 @@ func TestIdleCommitDoesNotOutlastContexts(t *testing.T) {
 		produce(ctx, kgo.StringRecord("late"), func(_ *kgo.Record, err error) { result <- err })
 		return <-result
 	}
-	for name, wait := range map[string]func(context.Context, *ETL) error{
-		"Produce": func(ctx context.Context, e *ETL) error { return async(ctx, e.Produce) },
-		"Kgo":     func(ctx context.Context, e *ETL) error { return async(ctx, e.Client().Kgo().Produce) },
-		"ProduceSync": func(ctx context.Context, e *ETL) error {
+	for name, wait := range map[string]func(context.Context, *rctest.ETL) error{
+		"Produce": func(ctx context.Context, e *rctest.ETL) error { return async(ctx, e.Produce) },
+		"Kgo":     func(ctx context.Context, e *rctest.ETL) error { return async(ctx, e.Client().Kgo().Produce) },
+		"ProduceSync": func(ctx context.Context, e *rctest.ETL) error {
 			return e.ProduceSync(ctx, kgo.StringRecord("late")).FirstErr()
 		},
-		"Flush": func(ctx context.Context, e *ETL) error {
+		"Flush": func(ctx context.Context, e *rctest.ETL) error {
 			e.TryProduce(ctx, kgo.StringRecord("late"), nil)
 			return e.Client().Flush(ctx)
 		},
-		"End": func(ctx context.Context, e *ETL) error {
+		"End": func(ctx context.Context, e *rctest.ETL) error {
 			e.TryProduce(e.T.Context(), kgo.StringRecord("late"), nil)
 			_, err := e.End(ctx, kgo.TryCommit)
 			return err
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachIdleStall(t, func(t *testing.T, e *ETL, resume func()) {
+			eachIdleStall(t, func(t *testing.T, e *rctest.ETL, resume func()) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()
 				began := time.Now()
@@ -133,7 +134,7 @@ func TestIdleCommitDoesNotOutlastContexts(t *testing.T) {
 func TestIdleCommitKeepsBufferLimits(t *testing.T) {
 	for name, limit := range map[string]kgo.Opt{"records": kgo.MaxBufferedRecords(1), "bytes": kgo.MaxBufferedBytes(3)} {
 		t.Run(name, func(t *testing.T) {
-			eachIdleStall(t, func(t *testing.T, e *ETL, resume func()) {
+			eachIdleStall(t, func(t *testing.T, e *rctest.ETL, resume func()) {
 				results := make(chan error, 1)
 				for _, value := range []string{"123", "4"} {
 					e.TryProduce(t.Context(), kgo.StringRecord(value), func(r *kgo.Record, err error) {
@@ -154,7 +155,7 @@ func TestIdleCommitKeepsBufferLimits(t *testing.T) {
 }
 
 func TestAbortBufferedRecordsDuringIdleCommit(t *testing.T) {
-	eachIdleStall(t, func(t *testing.T, e *ETL, resume func()) {
+	eachIdleStall(t, func(t *testing.T, e *rctest.ETL, resume func()) {
 		result := make(chan error, 1)
 		e.TryProduce(t.Context(), kgo.StringRecord("1"), func(_ *kgo.Record, err error) { result <- err })
 		require.NoError(t, e.Client().AbortBufferedRecords(t.Context()))
@@ -167,9 +168,9 @@ func TestAbortBufferedRecordsDuringIdleCommit(t *testing.T) {
 }
 
 func TestIdleCommitIsReportedAndSurvivesOutage(t *testing.T) {
-	eachIdleStall(t, func(t *testing.T, e *ETL, resume func()) {
+	eachIdleStall(t, func(t *testing.T, e *rctest.ETL, resume func()) {
 		time.Sleep(35 * time.Second)
-		require.Contains(t, Causes(e.Client().Health()), rcconsumer.CauseCommit)
+		require.Contains(t, rctest.Causes(e.Client().Health()), rcconsumer.CauseCommit)
 		resume()
 		e.WaitCommitted(6)
 		e.Cluster.Produce(t, e.In, 0, kafkatest.Values("d"))
@@ -182,7 +183,7 @@ func TestIdleCommitIsReportedAndSurvivesOutage(t *testing.T) {
 
 func TestIdleCommitKeepsCauseOfItsFailure(t *testing.T) {
 	t.Parallel()
-	eachIdleStall(t, func(t *testing.T, e *ETL, resume func()) {
+	eachIdleStall(t, func(t *testing.T, e *rctest.ETL, resume func()) {
 		queued := make(chan error, 1)
 		e.TryProduce(t.Context(), kgo.StringRecord("1"), func(_ *kgo.Record, err error) { queued <- err })
 		for range 2 { // the broker takes the previous epoch for a retry
@@ -200,7 +201,7 @@ func TestIdleCommitKeepsCauseOfItsFailure(t *testing.T) {
 }
 
 func TestIdleCommitDelaysCloseBriefly(t *testing.T) {
-	eachIdleStall(t, func(t *testing.T, e *ETL, _ func()) {
+	eachIdleStall(t, func(t *testing.T, e *rctest.ETL, _ func()) {
 		began := time.Now()
 		e.Close()
 		require.Less(t, time.Since(began), 5*time.Second)
@@ -214,7 +215,7 @@ func TestIdleCommitCallsAutoCommitCallback(t *testing.T) {
 	}
 	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		calls := make(chan call, 2)
-		e := NewETL(t, c, rcconsumer.AutoCommitCallback(func(_ *rcconsumer.Consumer, req *kmsg.OffsetCommitRequest, _ *kmsg.OffsetCommitResponse, err error) {
+		e := rctest.NewETL(t, c, rcconsumer.AutoCommitCallback(func(_ *rcconsumer.Consumer, req *kmsg.OffsetCommitRequest, _ *kmsg.OffsetCommitResponse, err error) {
 			calls <- call{req.Topics[0].Partitions[0].Offset, err}
 		}))
 		e.Copy("abc")
@@ -227,7 +228,7 @@ func TestIdleCommitCallsAutoCommitCallback(t *testing.T) {
 }
 
 func TestIdleCommitFollowsEmptyProduceSync(t *testing.T) {
-	WithETL(t, func(t *testing.T, e *ETL) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 		e.Copy("abc")
 		e.RequireCommit()
 		e.Read("")
@@ -240,8 +241,8 @@ func TestIdleCommitFollowsEmptyProduceSync(t *testing.T) {
 // kgo would have nothing to commit for a topic with only markers and aborted data.
 func TestRealTransactSessionOmitsMarkersOfDeletedTopic(t *testing.T) {
 	t.Parallel()
-	EachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
-		e := NewETL(t, c, protocol, kgo.AutoCommitInterval(time.Hour), kgo.RetryTimeout(5*time.Second))
+	rctest.EachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
+		e := rctest.NewETL(t, c, protocol, kgo.AutoCommitInterval(time.Hour), kgo.RetryTimeout(5*time.Second))
 		deleted := c.Topic(t, kafkatest.TopicConfig{})
 		e.Client().AddConsumeTopics(deleted)
 		e.Upstream.Produce(t, deleted, 0, kafkatest.Values("x"))
@@ -268,7 +269,7 @@ func TestRealTransactSessionOmitsMarkersOfDeletedTopic(t *testing.T) {
 }
 
 func TestTransactSessionOmitsMarkersOfForbiddenTopic(t *testing.T) {
-	WithETL(t, func(t *testing.T, e *ETL) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 		e.Copy("abc")
 		e.RequireCommit()
 		fault := e.Fail(kmsg.TxnOffsetCommit, kerr.TopicAuthorizationFailed, -1)

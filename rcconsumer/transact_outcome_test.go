@@ -38,7 +38,7 @@ type commitFault struct {
 	delivered bool // the request takes effect, but its response is lost
 	lasting   bool // later requests with its key are lost too
 	late      bool // it takes effect only after the action and a delay
-	action    func(e *ETL, cancel func())
+	action    func(e *rctest.ETL, cancel func())
 
 	mustCommit bool
 	slow       bool // waits for a timeout, so it needs virtual time
@@ -49,27 +49,27 @@ var commitFaults = map[string]commitFault{
 	"response lost":           {delivered: true, mustCommit: true},
 	"outage":                  {lasting: true, slow: true},
 	"outage after the effect": {delivered: true, lasting: true, slow: true},
-	"cancelled":               {action: func(_ *ETL, cancel func()) { cancel() }},
-	"cancelled in response":   {delivered: true, action: func(_ *ETL, cancel func()) { cancel() }},
-	"cancelled in the write":  {late: true, slow: true, action: func(_ *ETL, cancel func()) { cancel() }},
-	"fenced":                  {action: func(e *ETL, _ func()) { e.Cluster.Fence(e.T, e.Group) }},
-	"fenced in response":      {delivered: true, action: func(e *ETL, _ func()) { e.Cluster.Fence(e.T, e.Group) }},
-	"closed":                  {lasting: true, slow: true, action: func(e *ETL, _ func()) { go e.Close() }},
-	"closed in response":      {delivered: true, lasting: true, slow: true, action: func(e *ETL, _ func()) { go e.Close() }},
-	"rebalance":               {action: func(e *ETL, _ func()) { e.Client().ForceRebalance() }},
-	"purged":                  {action: func(e *ETL, _ func()) { e.Client().PurgeTopicsFromProducing(e.Out) }},
-	"timed out":               {slow: true, action: func(*ETL, func()) { time.Sleep(45 * time.Second) }},
-	"server error":            {delivered: true, slow: true, action: func(e *ETL, _ func()) { e.Fail(kmsg.EndTxn, kerr.UnknownServerError, 2) }},
+	"cancelled":               {action: func(_ *rctest.ETL, cancel func()) { cancel() }},
+	"cancelled in response":   {delivered: true, action: func(_ *rctest.ETL, cancel func()) { cancel() }},
+	"cancelled in the write":  {late: true, slow: true, action: func(_ *rctest.ETL, cancel func()) { cancel() }},
+	"fenced":                  {action: func(e *rctest.ETL, _ func()) { e.Cluster.Fence(e.T, e.Group) }},
+	"fenced in response":      {delivered: true, action: func(e *rctest.ETL, _ func()) { e.Cluster.Fence(e.T, e.Group) }},
+	"closed":                  {lasting: true, slow: true, action: func(e *rctest.ETL, _ func()) { go e.Close() }},
+	"closed in response":      {delivered: true, lasting: true, slow: true, action: func(e *rctest.ETL, _ func()) { go e.Close() }},
+	"rebalance":               {action: func(e *rctest.ETL, _ func()) { e.Client().ForceRebalance() }},
+	"purged":                  {action: func(e *rctest.ETL, _ func()) { e.Client().PurgeTopicsFromProducing(e.Out) }},
+	"timed out":               {slow: true, action: func(*rctest.ETL, func()) { time.Sleep(45 * time.Second) }},
+	"server error":            {delivered: true, slow: true, action: func(e *rctest.ETL, _ func()) { e.Fail(kmsg.EndTxn, kerr.UnknownServerError, 2) }},
 }
 
 // The transaction under test consumes "a".
 var transactionKinds = map[string]struct {
 	output  string
-	process func(*ETL)
+	process func(*rctest.ETL)
 }{
-	"output":    {"a", func(e *ETL) { e.Copy("a") }},
-	"no output": {"", func(e *ETL) { e.Read("a") }},
-	"failed record": {"a", func(e *ETL) {
+	"output":    {"a", func(e *rctest.ETL) { e.Copy("a") }},
+	"no output": {"", func(e *rctest.ETL) { e.Read("a") }},
+	"failed record": {"a", func(e *rctest.ETL) {
 		e.Copy("a")
 		e.Produce(e.T.Context(), kgo.SliceRecord(make([]byte, 2000)), nil)
 	}},
@@ -110,7 +110,7 @@ func testOutcome(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt, kind stri
 		protocol, kgo.Balancers(kgo.RangeBalancer()), kgo.MaxBufferedBytes(1000), rcconsumer.CommitDespiteProduceErrors(),
 		kgo.AutoCommitInterval(time.Hour), kgo.RetryBackoffFn(func(n int) time.Duration { return time.Duration(n*n) * 5 * time.Millisecond }),
 	}
-	e := NewETL(t, c, opts...)
+	e := rctest.NewETL(t, c, opts...)
 	transactionKinds[kind].process(e)
 
 	ctx, cancel := context.WithCancel(t.Context())
@@ -157,7 +157,7 @@ func testOutcome(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt, kind stri
 
 // finishInUpperCase copies the rest of the input, and reports whether that includes the
 // first record. It keeps the session for as long as it works, even after an error.
-func finishInUpperCase(e *ETL, opts []kgo.Opt) (repeated bool) {
+func finishInUpperCase(e *rctest.ETL, opts []kgo.Opt) (repeated bool) {
 	for range 5 {
 		committed, err := false, e.Begin()
 		if err == nil && e.Client().Context().Err() == nil {
@@ -179,7 +179,7 @@ func finishInUpperCase(e *ETL, opts []kgo.Opt) (repeated bool) {
 }
 
 func TestTransactSessionStopsIfOutcomeStaysUnknown(t *testing.T) {
-	WithETL(t, func(t *testing.T, e *ETL) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 		e.Copy("a")
 		e.Link.Lose(-1, kmsg.EndTxn)
 		began := time.Now()
@@ -197,7 +197,7 @@ func TestTransactSessionEndIsBounded(t *testing.T) {
 		for _, try := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort} {
 			for _, deadline := range []time.Duration{0, time.Second, 10 * time.Minute} {
 				t.Run(fmt.Sprintf("%s commit=%t deadline=%v", key.Name(), try, deadline), func(t *testing.T) {
-					WithETL(t, func(t *testing.T, e *ETL) {
+					rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 						e.Read("a")
 						lost := e.Link.Lose(-1, key)
 						e.Produce(t.Context(), kgo.StringRecord("a"), nil)
@@ -225,7 +225,7 @@ func TestTransactSessionEndIsBounded(t *testing.T) {
 
 // A plain error is final, even if End could not abort.
 func TestTransactSessionNeverCommitsAfterPlainError(t *testing.T) {
-	WithETL(t, func(t *testing.T, e *ETL) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 		e.Read("a")
 		e.Link.Lose(-1, kmsg.Produce)
 		e.Produce(t.Context(), kgo.StringRecord("lost"), nil)
@@ -246,7 +246,7 @@ func TestTransactSessionNeverCommitsAfterPlainError(t *testing.T) {
 // Without KIP-890, offsets that arrive after the abort would join the next transaction.
 func TestTransactSessionAbortsAfterAbandonedOffsetCommit(t *testing.T) {
 	kafkatest.Virtual(t, kafkatest.Config{Nodes: 2}, func(t *testing.T, c *kafkatest.Cluster) {
-		e, id := NewETL(t, c), "id"
+		e, id := rctest.NewETL(t, c), "id"
 		for c.Fake().CoordinatorFor(id) == c.Fake().CoordinatorFor(e.Group) { // so that the requests can overtake
 			id += "1"
 		}
@@ -276,7 +276,7 @@ func TestTransactSessionAbortsAfterAbandonedOffsetCommit(t *testing.T) {
 
 func TestTransactSessionNoticesEndThroughClient(t *testing.T) {
 	for _, try := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort} {
-		WithETL(t, func(t *testing.T, e *ETL) {
+		rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 			e.Copy("a")
 			require.NoError(t, e.Client().EndTransaction(t.Context(), !try))
 			require.NoError(t, e.Client().BeginTransaction())
@@ -286,7 +286,7 @@ func TestTransactSessionNoticesEndThroughClient(t *testing.T) {
 }
 
 func TestTransactSessionCloseInterruptsEnd(t *testing.T) {
-	WithETL(t, func(t *testing.T, e *ETL) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 		e.Copy("a")
 		e.Fail(kmsg.TxnOffsetCommit, kerr.CoordinatorLoadInProgress, -1)
 		began := time.Now()
@@ -300,14 +300,18 @@ func TestTransactSessionCloseInterruptsEnd(t *testing.T) {
 // and the process crashes.
 func TestRealTransactSessionIgnoresDelayedCommit(t *testing.T) {
 	t.Parallel()
-	for name, commit := range map[string]func(*ETL){
-		"End":  func(e *ETL) { e.Cluster.Produce(e.T, e.In, 0, kafkatest.Values("x")); e.Read("x"); e.RequireCommit() },
-		"idle": func(e *ETL) { e.AbortUpstream(); e.WaitCommitted(6) },
+	for name, commit := range map[string]func(*rctest.ETL){
+		"End": func(e *rctest.ETL) {
+			e.Cluster.Produce(e.T, e.In, 0, kafkatest.Values("x"))
+			e.Read("x")
+			e.RequireCommit()
+		},
+		"idle": func(e *rctest.ETL) { e.AbortUpstream(); e.WaitCommitted(6) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			EachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
-				e := NewETL(t, c, protocol, kgo.InstanceID("copier"))
+			rctest.EachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
+				e := rctest.NewETL(t, c, protocol, kgo.InstanceID("copier"))
 				e.Copy("abc")
 				e.RequireCommit()
 				delayed := e.Link.Lose(1, kmsg.TxnOffsetCommit, kmsg.OffsetCommit)

@@ -21,7 +21,7 @@ import (
 func TestTransactSessionAbortsAfterRevocation(t *testing.T) {
 	var revocations atomic.Int32
 	count := rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { revocations.Add(1) })
-	WithETL(t, func(t *testing.T, e *ETL) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 		e.Copy("abc")
 		for range 2 {
 			e.Client().ForceRebalance()
@@ -36,13 +36,13 @@ func TestTransactSessionAbortsAfterRevocation(t *testing.T) {
 }
 
 func TestTransactSessionAbortsAfterLocalUnassignment(t *testing.T) {
-	for name, unassign := range map[string]func(*ETL){
-		"MaxPollInterval": func(*ETL) { time.Sleep(20 * time.Second) },
-		"purge":           func(e *ETL) { e.Client().PurgeTopicsFromConsuming(e.In) },
-		"LeaveGroup":      func(e *ETL) { e.Client().LeaveGroup() },
+	for name, unassign := range map[string]func(*rctest.ETL){
+		"MaxPollInterval": func(*rctest.ETL) { time.Sleep(20 * time.Second) },
+		"purge":           func(e *rctest.ETL) { e.Client().PurgeTopicsFromConsuming(e.In) },
+		"LeaveGroup":      func(e *rctest.ETL) { e.Client().LeaveGroup() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithETL(t, func(_ *testing.T, e *ETL) {
+			rctest.WithETL(t, func(_ *testing.T, e *rctest.ETL) {
 				e.Copy("abc")
 				unassign(e)
 				e.RequireEnd(kgo.TryCommit, false, nil)
@@ -53,20 +53,20 @@ func TestTransactSessionAbortsAfterLocalUnassignment(t *testing.T) {
 
 func TestTransactSessionAbortsOnlyIfRevocationMatters(t *testing.T) {
 	for name, tt := range map[string]struct {
-		before    func(*ETL)
+		before    func(*rctest.ETL)
 		committed bool
 	}{
-		"between transactions":      {func(*ETL) {}, true},
-		"after Begin":               {func(e *ETL) { e.Read("") }, true},
-		"after an abort":            {func(e *ETL) { e.Copy("b"); e.RequireEnd(kgo.TryAbort, false, nil) }, true},
-		"after a poll":              {func(e *ETL) { e.Read("b") }, false},
-		"after a poll before Begin": {func(e *ETL) { e.PollRecords(e.T.Context(), 1) }, false},
-		"after output":              {func(e *ETL) { e.Copy("") }, false},
+		"between transactions":      {func(*rctest.ETL) {}, true},
+		"after Begin":               {func(e *rctest.ETL) { e.Read("") }, true},
+		"after an abort":            {func(e *rctest.ETL) { e.Copy("b"); e.RequireEnd(kgo.TryAbort, false, nil) }, true},
+		"after a poll":              {func(e *rctest.ETL) { e.Read("b") }, false},
+		"after a poll before Begin": {func(e *rctest.ETL) { e.PollRecords(e.T.Context(), 1) }, false},
+		"after output":              {func(e *rctest.ETL) { e.Copy("") }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 				revoked := make(chan struct{}, 2)
-				e := NewETL(t, c, kgo.Balancers(kgo.RangeBalancer()),
+				e := rctest.NewETL(t, c, kgo.Balancers(kgo.RangeBalancer()),
 					rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { revoked <- struct{}{} }))
 				e.Copy("a")
 				e.RequireCommit()
@@ -95,7 +95,7 @@ var expiringMember = []kgo.Opt{
 // missRebalance delays c's JoinGroup until c has been removed from the group and another
 // member has copied the input. It calls commit once c has rejoined, or, if the other
 // member stays, before c's SyncGroup.
-func missRebalance(e *ETL, c *rcconsumer.Consumer, link *rctest.Link, otherStays bool, commit func()) {
+func missRebalance(e *rctest.ETL, c *rcconsumer.Consumer, link *rctest.Link, otherStays bool, commit func()) {
 	join, sync := newBarrier(e.T), newBarrier(e.T)
 	link.SetRule(func(r rctest.Request) bool {
 		switch key := r.Key(); {
@@ -149,18 +149,18 @@ func (b *barrier) wait() {
 	<-b.opened
 }
 
-func eachMissedRebalance(t *testing.T, test func(t *testing.T, e *ETL, otherStays bool)) {
+func eachMissedRebalance(t *testing.T, test func(t *testing.T, e *rctest.ETL, otherStays bool)) {
 	t.Parallel()
 	for _, otherStays := range []bool{false, true} {
 		t.Run(fmt.Sprint("otherStays=", otherStays), func(t *testing.T) {
 			t.Parallel()
-			kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) { test(t, NewETL(t, c, expiringMember...), otherStays) })
+			kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) { test(t, rctest.NewETL(t, c, expiringMember...), otherStays) })
 		})
 	}
 }
 
 func TestRealTransactSessionAbortsAfterMissedRebalance(t *testing.T) {
-	eachMissedRebalance(t, func(_ *testing.T, e *ETL, otherStays bool) {
+	eachMissedRebalance(t, func(_ *testing.T, e *rctest.ETL, otherStays bool) {
 		e.Copy("ab")
 		missRebalance(e, e.Client(), e.Link, otherStays, func() { e.RequireEnd(kgo.TryCommit, false, nil) })
 		e.RequireOutput("abc")
@@ -168,9 +168,9 @@ func TestRealTransactSessionAbortsAfterMissedRebalance(t *testing.T) {
 }
 
 func TestRealGroupCommitsNothingAfterMissedRebalance(t *testing.T) {
-	eachMissedRebalance(t, func(t *testing.T, e *ETL, otherStays bool) {
+	eachMissedRebalance(t, func(t *testing.T, e *rctest.ETL, otherStays bool) {
 		e.Close()
-		link, lost := rctest.NewLink(e.Cluster.Dial), new(CallbackLog)
+		link, lost := rctest.NewLink(e.Cluster.Dial), new(rctest.CallbackLog)
 		c, err := rcconsumer.New(append(append(e.Cluster.Options(), expiringMember...), link.Option(), kgo.ConsumerGroup(e.Group),
 			kgo.ConsumeTopics(e.In), kgo.DisableAutoCommit(), rcconsumer.OnPartitionsLost(lost.Callback("lost")))...)
 		require.NoError(t, err)

@@ -16,12 +16,13 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestRealTransactSessionCommitsRewindsAndReachesZeroLag(t *testing.T) {
 	t.Parallel()
-	EachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
-		e := NewETL(t, c, protocol)
+	rctest.EachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
+		e := rctest.NewETL(t, c, protocol)
 		e.Copy("ab")
 		e.RequireEnd(kgo.TryAbort, false, nil)
 		e.Copy("a")
@@ -43,8 +44,8 @@ func TestRealTransactSessionCommitsRewindsAndReachesZeroLag(t *testing.T) {
 
 func TestRealTransactSessionNeverCommitsWhenFencedOrTimedOut(t *testing.T) {
 	t.Parallel()
-	EachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
-		e := NewETL(t, c, protocol, kgo.TransactionTimeout(3*time.Second))
+	rctest.EachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
+		e := rctest.NewETL(t, c, protocol, kgo.TransactionTimeout(3*time.Second))
 		for _, fault := range []func(){func() { c.WaitLSO(t, e.Out, 0, 2) }, func() { c.Fence(t, e.Group) }} {
 			e.Copy("abc")
 			fault()
@@ -61,7 +62,7 @@ func TestRealTransactSessionNeverCommitsWhenFencedOrTimedOut(t *testing.T) {
 }
 
 func TestTransactSessionAbortAfterSeek(t *testing.T) {
-	WithETL(t, func(_ *testing.T, e *ETL) {
+	rctest.WithETL(t, func(_ *testing.T, e *rctest.ETL) {
 		seek := func(to int64) {
 			e.Client().SetOffsets(map[string]map[int32]kgo.EpochOffset{e.In: {0: {Epoch: -1, Offset: to}}})
 		}
@@ -103,9 +104,9 @@ func TestTransactSessionErrorResponses(t *testing.T) {
 		{kmsg.EndTxn, kerr.UnknownServerError, true, nil},
 		{kmsg.EndTxn, kerr.TransactionAbortable, false, nil},
 	} {
-		for output, process := range map[string]func(*ETL, string){"a": (*ETL).Copy, "": (*ETL).Read} {
+		for output, process := range map[string]func(*rctest.ETL, string){"a": (*rctest.ETL).Copy, "": (*rctest.ETL).Read} {
 			t.Run(fmt.Sprintf("%s %s output=%q", tt.key.Name(), tt.err.Message, output), func(t *testing.T) {
-				WithETL(t, func(t *testing.T, e *ETL) {
+				rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 					process(e, "a")
 					fault := e.Fail(tt.key, tt.err, 1)
 					e.RequireEnd(kgo.TryCommit, tt.committed, tt.want)
@@ -128,7 +129,7 @@ func TestTransactSessionErrorResponses(t *testing.T) {
 // Without output, a commit follows the previous one so closely that it often meets
 // that transaction's markers.
 func TestTransactSessionWaitsBrieflyForMarkers(t *testing.T) {
-	WithETL(t, func(t *testing.T, e *ETL) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 		e.Read("a")
 		e.Fail(kmsg.TxnOffsetCommit, kerr.ConcurrentTransactions, 1)
 		began := time.Now()
@@ -139,7 +140,7 @@ func TestTransactSessionWaitsBrieflyForMarkers(t *testing.T) {
 
 // A request that names its topic would commit the old offset in the new topic.
 func TestTransactSessionDoesNotRetryIntoRecreatedTopic(t *testing.T) {
-	WithETL(t, func(t *testing.T, e *ETL) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 		e.Copy("abc")
 		e.Client().PauseFetchTopics(e.In) // so that only the commit notices
 		_, err := e.Cluster.Admin().DeleteTopic(t.Context(), e.In)
@@ -159,7 +160,7 @@ func TestTransactSessionDoesNotRetryIntoRecreatedTopic(t *testing.T) {
 func TestTransactSessionPinsTxnOffsetCommitVersion(t *testing.T) {
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(kmsg.EndTxn.Int16(), 4) // disables KIP-890 in kgo
-	WithETL(t, func(_ *testing.T, e *ETL) {
+	rctest.WithETL(t, func(_ *testing.T, e *rctest.ETL) {
 		e.Cluster.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.TxnOffsetCommit}, When: func(r kmsg.Request) bool { return r.GetVersion() != 4 }})
 		e.Copy("abc")
 		e.RequireCommit()
@@ -167,18 +168,18 @@ func TestTransactSessionPinsTxnOffsetCommitVersion(t *testing.T) {
 }
 
 func TestTransactSessionAfterFailedRecord(t *testing.T) {
-	copyWithFailure := func(e *ETL) {
+	copyWithFailure := func(e *rctest.ETL) {
 		e.Copy("abc")
 		e.Produce(e.T.Context(), kgo.SliceRecord(make([]byte, 2000)), nil)
 	}
-	WithETL(t, func(_ *testing.T, e *ETL) {
+	rctest.WithETL(t, func(_ *testing.T, e *rctest.ETL) {
 		copyWithFailure(e)
 		e.RequireEnd(kgo.TryCommit, false, kerr.MessageTooLarge)
 		e.Copy("abc")
 		e.RequireCommit()
 		e.RequireOutput("abc")
 	}, kgo.MaxBufferedBytes(1000))
-	WithETL(t, func(_ *testing.T, e *ETL) {
+	rctest.WithETL(t, func(_ *testing.T, e *rctest.ETL) {
 		copyWithFailure(e)
 		e.RequireCommit()
 		e.RequireOutput("abc")
@@ -186,7 +187,7 @@ func TestTransactSessionAfterFailedRecord(t *testing.T) {
 }
 
 func TestTransactSessionAppliesPreTxnCommitFn(t *testing.T) {
-	WithETL(t, func(t *testing.T, e *ETL) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 		end := func(metadata string, veto error) {
 			committed, err := e.End(kgo.PreTxnCommitFnContext(t.Context(), func(req *kmsg.TxnOffsetCommitRequest) error {
 				req.Topics[0].Partitions[0].Metadata = &metadata
@@ -210,8 +211,8 @@ func TestTransactSessionAppliesPreTxnCommitFn(t *testing.T) {
 
 func TestRealTransactSessionAbortsAfterPurge(t *testing.T) {
 	t.Parallel()
-	EachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
-		e := NewETL(t, c, protocol)
+	rctest.EachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
+		e := rctest.NewETL(t, c, protocol)
 		e.Copy("abc")
 		e.Client().Kgo().PurgeTopicsFromProducing(e.Out)
 		committed, err := e.End(t.Context(), kgo.TryCommit)
@@ -227,8 +228,8 @@ func TestRealTransactSessionAbortsAfterPurge(t *testing.T) {
 // broker acknowledges it without writing it.
 func TestRealTransactSessionAbortsAfterDiscardedRecord(t *testing.T) {
 	t.Parallel()
-	EachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
-		e := NewETL(t, c, protocol, rcconsumer.CommitDespiteProduceErrors())
+	rctest.EachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
+		e := rctest.NewETL(t, c, protocol, rcconsumer.CommitDespiteProduceErrors())
 		e.Copy("ab")
 		e.Client().PurgeTopicsFromProducing(e.Out)
 		require.NoError(t, e.ProduceSync(t.Context(), kgo.StringRecord("lost")).FirstErr())
@@ -240,8 +241,8 @@ func TestRealTransactSessionAbortsAfterDiscardedRecord(t *testing.T) {
 
 func TestRealTransactSessionLosesNothingAfterPurgeBetweenTransactions(t *testing.T) {
 	t.Parallel()
-	EachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
-		e := NewETL(t, c, protocol)
+	rctest.EachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
+		e := rctest.NewETL(t, c, protocol)
 		for _, letter := range []string{"a", "b", "c"} {
 			e.Copy(letter)
 			for committed, _ := e.End(t.Context(), kgo.TryCommit); !committed; committed, _ = e.End(t.Context(), kgo.TryCommit) {
@@ -254,7 +255,7 @@ func TestRealTransactSessionLosesNothingAfterPurgeBetweenTransactions(t *testing
 }
 
 func TestTransactSessionProducesToRecreatedTopicAfterPurge(t *testing.T) {
-	WithETL(t, func(t *testing.T, e *ETL) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 		e.Copy("a")
 		e.RequireCommit()
 		_, err := e.Cluster.Admin().DeleteTopic(t.Context(), e.Out)
@@ -271,7 +272,7 @@ func TestTransactSessionProducesToRecreatedTopicAfterPurge(t *testing.T) {
 func TestTransactSessionProtectsReusedRecords(t *testing.T) {
 	const letters = "abcdefgh"
 	for _, whilePolling := range []bool{true, false} {
-		WithETL(t, func(t *testing.T, e *ETL) {
+		rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 			e.Read("abc")
 			e.RequireCommit()
 			require.NoError(t, e.Begin())
@@ -295,7 +296,7 @@ func TestTransactSessionProtectsReusedRecords(t *testing.T) {
 }
 
 func TestBufferedOutputProtectsReusedRecords(t *testing.T) {
-	WithETL(t, func(t *testing.T, e *ETL) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 		e.Read("abc")
 		e.RequireCommit()
 		c, err := rcconsumer.New(append(e.Cluster.Options(), kgo.ConsumeTopics(e.In), kgo.ConsumeStartOffset(kgo.NewOffset().At(4)),
@@ -320,7 +321,7 @@ func TestTransactSessionRejectsMisuse(t *testing.T) {
 		_, err := rcconsumer.NewGroupTransactSession(opt)
 		require.ErrorContains(t, err, "requires")
 	}
-	WithETL(t, func(t *testing.T, e *ETL) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 		require.ErrorContains(t, e.Begin(), "KIP-447")
 		_, err := e.End(t.Context(), kgo.TryCommit)
 		require.ErrorContains(t, err, "Begin was not called")

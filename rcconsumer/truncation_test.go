@@ -13,6 +13,7 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // truncationResult describes how a client handled a log truncation.
@@ -26,15 +27,15 @@ type truncationResult struct {
 // runTruncation consumes offsets 0-99 of leader epoch 7 and then truncates the
 // log to 60. Epoch 8 writes 60-109, so offset 100 is in range again. In between,
 // several Metadata responses have no leader or epoch.
-func runTruncation(t *testing.T, useKgo bool, end *kmsg.OffsetForLeaderEpochResponseTopicPartition, opts ...kgo.Opt) (r truncationResult, resets [][2]int64, reqs []EpochQuery) {
+func runTruncation(t *testing.T, useKgo bool, end *kmsg.OffsetForLeaderEpochResponseTopicPartition, opts ...kgo.Opt) (r truncationResult, resets [][2]int64, reqs []rctest.EpochQuery) {
 	t.Helper()
-	WithSerialEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0)
-		env.ReplaceLog(stub, 7, EpochLog(7, 0, 99))
+		env.ReplaceLog(stub, 7, rctest.EpochLog(7, 0, 99))
 		setLeaders := env.StubLeaders([2]int32{0, 7})
-		env.StubEpochEnds(EpochEnds{7: end})
-		var hook ResetHook
-		c := newPoller(env, useKgo, append(append(opts, FastMetadata...), StartAt(0), kgo.FetchMaxWait(500*time.Millisecond)), &hook)
+		env.StubEpochEnds(rctest.EpochEnds{7: end})
+		var hook rctest.ResetHook
+		c := newPoller(env, useKgo, append(append(opts, rctest.FastMetadata...), rctest.StartAt(0), kgo.FetchMaxWait(500*time.Millisecond)), &hook)
 		for next := int64(0); next < 100; {
 			fs := c.PollFetches(t.Context())
 			require.NoError(t, fs.Err())
@@ -43,11 +44,11 @@ func runTruncation(t *testing.T, useKgo bool, end *kmsg.OffsetForLeaderEpochResp
 		before := 0
 		env.Locked(func() { before = env.MetadataRequests })
 		setLeaders([2]int32{-1, -1})
-		Eventually(t, "six Metadata responses without a leader", func() (done bool) {
+		rctest.Eventually(t, "six Metadata responses without a leader", func() (done bool) {
 			env.Locked(func() { done = env.MetadataRequests >= before+7 })
 			return done
 		})
-		env.ReplaceLog(stub, 8, EpochLog(7, 0, 59), EpochLog(8, 60, 109))
+		env.ReplaceLog(stub, 8, rctest.EpochLog(7, 0, 59), rctest.EpochLog(8, 60, 109))
 		setLeaders([2]int32{0, 8})
 		r.read(t, c, 20*time.Second)
 		r.resumedAt = -1
@@ -62,7 +63,7 @@ func runTruncation(t *testing.T, useKgo bool, end *kmsg.OffsetForLeaderEpochResp
 }
 
 // newPoller returns a Consumer, or a kgo.Client if useKgo is set.
-func newPoller(env *Env, useKgo bool, opts []kgo.Opt, hook *ResetHook) Poller {
+func newPoller(env *rctest.Env, useKgo bool, opts []kgo.Opt, hook *rctest.ResetHook) rctest.Poller {
 	if useKgo {
 		return env.KgoClient(append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()))...)
 	}
@@ -70,12 +71,12 @@ func newPoller(env *Env, useKgo bool, opts []kgo.Opt, hook *ResetHook) Poller {
 }
 
 // read polls for d and stores the offsets and errors.
-func (r *truncationResult) read(t *testing.T, c Poller, d time.Duration) {
+func (r *truncationResult) read(t *testing.T, c rctest.Poller, d time.Duration) {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()
 	for ctx.Err() == nil {
 		fs := c.PollFetches(ctx)
-		r.got = append(r.got, Offsets(fs)...)
+		r.got = append(r.got, rctest.Offsets(fs)...)
 		for _, e := range fs.Errors() {
 			if !errors.As(e.Err, &r.lost) && !errors.Is(e.Err, context.DeadlineExceeded) {
 				r.err = e.Err
@@ -101,18 +102,18 @@ func TestTruncationBelowPositionIsDataLoss(t *testing.T) {
 	for name, opts := range resetPolicies() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			ours, resets, reqs := runTruncation(t, false, EpochEnd(7, 60), opts...)
+			ours, resets, reqs := runTruncation(t, false, rctest.EpochEnd(7, 60), opts...)
 			require.Equal(t, &kgo.ErrDataLoss{
-				Topic: Topic, ConsumedTo: 100, ConsumedToEpoch: 7, ResetTo: 60, ResetToEpoch: 7,
+				Topic: rctest.Topic, ConsumedTo: 100, ConsumedToEpoch: 7, ResetTo: 60, ResetToEpoch: 7,
 			}, ours.lost)
 			require.NoError(t, ours.err)
-			require.Equal(t, OffsetRange(60, 109), ours.got)
+			require.Equal(t, rctest.OffsetRange(60, 109), ours.got)
 			require.Equal(t, int64(60), ours.resumedAt, "no Fetch may precede the validation")
 			require.Equal(t, [][2]int64{{100, 60}}, resets)
 			require.Len(t, reqs, 1)
-			require.Equal(t, EpochQuery{Current: 8, Epoch: 7, Replica: -1, Version: 4}, reqs[0])
+			require.Equal(t, rctest.EpochQuery{Current: 8, Epoch: 7, Replica: -1, Version: 4}, reqs[0])
 
-			ref, _, _ := runTruncation(t, true, EpochEnd(7, 60), opts...)
+			ref, _, _ := runTruncation(t, true, rctest.EpochEnd(7, 60), opts...)
 			require.Equal(t, ref.lost, ours.lost)
 			require.Equal(t, [2]any{ref.resumedAt, ref.got}, [2]any{ours.resumedAt, ours.got})
 		})
@@ -123,13 +124,13 @@ func TestTruncationBelowPositionIsDataLoss(t *testing.T) {
 // OffsetFetcherTest testOffsetValidation.
 func TestValidPositionIsKept(t *testing.T) {
 	for name, end := range map[string]*kmsg.OffsetForLeaderEpochResponseTopicPartition{
-		"at the end": EpochEnd(7, 100), "before the end": EpochEnd(7, 105), "an earlier epoch": EpochEnd(5, 103),
+		"at the end": rctest.EpochEnd(7, 100), "before the end": rctest.EpochEnd(7, 105), "an earlier epoch": rctest.EpochEnd(5, 103),
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			for _, useKgo := range []bool{false, true} {
 				r, resets, reqs := runTruncation(t, useKgo, end)
-				require.Equal(t, truncationResult{resumedAt: 100, got: OffsetRange(100, 109)}, r)
+				require.Equal(t, truncationResult{resumedAt: 100, got: rctest.OffsetRange(100, 109)}, r)
 				require.Empty(t, resets)
 				require.Len(t, reqs, 1)
 			}
@@ -141,10 +142,10 @@ func TestUnknownEpochFollowsResetPolicy(t *testing.T) {
 	for name, opts := range resetPolicies() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			ours, resets, _ := runTruncation(t, false, EpochEnd(-1, -1), opts...)
-			ref, _, _ := runTruncation(t, true, EpochEnd(-1, -1), opts...)
+			ours, resets, _ := runTruncation(t, false, rctest.EpochEnd(-1, -1), opts...)
+			ref, _, _ := runTruncation(t, true, rctest.EpochEnd(-1, -1), opts...)
 			if name == "none" {
-				require.Equal(t, truncationResult{resumedAt: 100, got: OffsetRange(100, 109)}, ref, "kgo")
+				require.Equal(t, truncationResult{resumedAt: 100, got: rctest.OffsetRange(100, 109)}, ref, "kgo")
 				require.Equal(t, ref, ours)
 				require.Empty(t, resets)
 				return
@@ -161,20 +162,20 @@ func TestUnknownEpochFollowsResetPolicy(t *testing.T) {
 func TestNoResetOffsetStopsInAReplacedLog(t *testing.T) {
 	t.Parallel()
 	run := func(useKgo bool) (r truncationResult) {
-		WithSerialEnv(t, 1, 1, func(t *testing.T, env *Env) {
+		rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 			stub := env.Stub(0)
-			env.ReplaceLog(stub, 7, EpochLog(7, 0, 99))
+			env.ReplaceLog(stub, 7, rctest.EpochLog(7, 0, 99))
 			setLeaders := env.StubLeaders([2]int32{0, 7})
-			env.StubEpochEnds(EpochEnds{7: EpochEnd(-1, -1)})
-			opts := append(resetPolicies()["none"], StartAt(0), kgo.FetchMaxWait(500*time.Millisecond))
-			c := newPoller(env, useKgo, append(opts, FastMetadata...), new(ResetHook))
-			CollectRecords(t, c, 100)
+			env.StubEpochEnds(rctest.EpochEnds{7: rctest.EpochEnd(-1, -1)})
+			opts := append(resetPolicies()["none"], rctest.StartAt(0), kgo.FetchMaxWait(500*time.Millisecond))
+			c := newPoller(env, useKgo, append(opts, rctest.FastMetadata...), new(rctest.ResetHook))
+			rctest.CollectRecords(t, c, 100)
 			env.Update(func() {
-				stub.Log = EpochLog(2, 0, 109)
+				stub.Log = rctest.EpochLog(2, 0, 109)
 				stub.LSO, stub.HW = 110, 110
-				stub.Handler = func(q PartitionFetch) *kmsg.FetchResponseTopicPartition {
+				stub.Handler = func(q rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 					if q.Epoch > 2 {
-						return ErrorPartition(kerr.UnknownLeaderEpoch)
+						return rctest.ErrorPartition(kerr.UnknownLeaderEpoch)
 					}
 					return nil
 				}
@@ -184,21 +185,21 @@ func TestNoResetOffsetStopsInAReplacedLog(t *testing.T) {
 		})
 		return r
 	}
-	require.Equal(t, truncationResult{got: OffsetRange(100, 109)}, run(true), "kgo skips the first 100 records of the new log")
-	require.Equal(t, truncationResult{err: &rcconsumer.LogTruncationError{Topic: Topic, Offset: 100, Epoch: 7}}, run(false))
+	require.Equal(t, truncationResult{got: rctest.OffsetRange(100, 109)}, run(true), "kgo skips the first 100 records of the new log")
+	require.Equal(t, truncationResult{err: &rcconsumer.LogTruncationError{Topic: rctest.Topic, Offset: 100, Epoch: 7}}, run(false))
 }
 
 // startWithEpoch starts a client at offset 100 with leader epoch 4. The current
 // leader epoch is 5.
-func startWithEpoch(t *testing.T, useKgo bool, end *kmsg.OffsetForLeaderEpochResponseTopicPartition, opts ...kgo.Opt) (r truncationResult, resets [][2]int64, reqs []EpochQuery) {
+func startWithEpoch(t *testing.T, useKgo bool, end *kmsg.OffsetForLeaderEpochResponseTopicPartition, opts ...kgo.Opt) (r truncationResult, resets [][2]int64, reqs []rctest.EpochQuery) {
 	t.Helper()
-	WithSerialEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0)
-		env.ReplaceLog(stub, 5, EpochLog(4, 0, 79), EpochLog(5, 80, 119))
+		env.ReplaceLog(stub, 5, rctest.EpochLog(4, 0, 79), rctest.EpochLog(5, 80, 119))
 		env.StubLeaders([2]int32{0, 5})
-		env.StubEpochEnds(EpochEnds{4: end})
-		var hook ResetHook
-		c := newPoller(env, useKgo, append(opts, StartFrom(kgo.NewOffset().At(100).WithEpoch(4)), kgo.FetchMaxWait(500*time.Millisecond)), &hook)
+		env.StubEpochEnds(rctest.EpochEnds{4: end})
+		var hook rctest.ResetHook
+		c := newPoller(env, useKgo, append(opts, rctest.StartFrom(kgo.NewOffset().At(100).WithEpoch(4)), kgo.FetchMaxWait(500*time.Millisecond)), &hook)
 		r.read(t, c, 20*time.Second)
 		r.resumedAt = env.FetchesOf(stub)[0].Offset
 		resets, reqs = hook.All(), env.EpochQueries()
@@ -212,12 +213,12 @@ func TestStartWithAnEpochIsValidated(t *testing.T) {
 	for name, opts := range resetPolicies() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			ours, resets, reqs := startWithEpoch(t, false, EpochEnd(4, 80), opts...)
-			require.Equal(t, &kgo.ErrDataLoss{Topic: Topic, ConsumedTo: 100, ConsumedToEpoch: 4, ResetTo: 80, ResetToEpoch: 4}, ours.lost)
-			require.Equal(t, OffsetRange(80, 119), ours.got)
+			ours, resets, reqs := startWithEpoch(t, false, rctest.EpochEnd(4, 80), opts...)
+			require.Equal(t, &kgo.ErrDataLoss{Topic: rctest.Topic, ConsumedTo: 100, ConsumedToEpoch: 4, ResetTo: 80, ResetToEpoch: 4}, ours.lost)
+			require.Equal(t, rctest.OffsetRange(80, 119), ours.got)
 			require.Equal(t, [][2]int64{{100, 80}}, resets)
-			require.Equal(t, []EpochQuery{{Current: 5, Epoch: 4, Replica: -1, Version: 4}}, reqs)
-			ref, _, _ := startWithEpoch(t, true, EpochEnd(4, 80), opts...)
+			require.Equal(t, []rctest.EpochQuery{{Current: 5, Epoch: 4, Replica: -1, Version: 4}}, reqs)
+			ref, _, _ := startWithEpoch(t, true, rctest.EpochEnd(4, 80), opts...)
 			require.Equal(t, ref, ours)
 		})
 	}
@@ -227,124 +228,124 @@ func TestStartWithUnknownEpochIsKept(t *testing.T) {
 	for name, opts := range resetPolicies() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			ours, resets, reqs := startWithEpoch(t, false, EpochEnd(-1, -1), opts...)
-			require.Equal(t, truncationResult{resumedAt: 100, got: OffsetRange(100, 119)}, ours)
+			ours, resets, reqs := startWithEpoch(t, false, rctest.EpochEnd(-1, -1), opts...)
+			require.Equal(t, truncationResult{resumedAt: 100, got: rctest.OffsetRange(100, 119)}, ours)
 			require.Empty(t, resets)
 			require.Len(t, reqs, 1)
-			ref, _, _ := startWithEpoch(t, true, EpochEnd(-1, -1), opts...)
+			ref, _, _ := startWithEpoch(t, true, rctest.EpochEnd(-1, -1), opts...)
 			require.Equal(t, ref, ours)
 		})
 	}
 }
 
 func TestSetOffsetsWithAnEpochIsValidated(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0)
-		env.ReplaceLog(stub, 5, EpochLog(4, 0, 79), EpochLog(5, 80, 119))
+		env.ReplaceLog(stub, 5, rctest.EpochLog(4, 0, 79), rctest.EpochLog(5, 80, 119))
 		env.StubLeaders([2]int32{0, 5})
-		env.StubEpochEnds(EpochEnds{4: EpochEnd(4, 80)})
-		c := env.Consumer(StartAt(0))
-		require.Equal(t, OffsetRange(0, 119), ReadOffsets(t, c, 120))
-		Seek(c, 90) // a seek without an epoch is not validated
-		require.Equal(t, OffsetRange(90, 119), ReadOffsets(t, c, 30))
+		env.StubEpochEnds(rctest.EpochEnds{4: rctest.EpochEnd(4, 80)})
+		c := env.Consumer(rctest.StartAt(0))
+		require.Equal(t, rctest.OffsetRange(0, 119), rctest.ReadOffsets(t, c, 120))
+		rctest.Seek(c, 90) // a seek without an epoch is not validated
+		require.Equal(t, rctest.OffsetRange(90, 119), rctest.ReadOffsets(t, c, 30))
 		require.Empty(t, env.EpochQueries())
 		before := len(env.FetchesOf(stub))
-		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{Topic: {0: {Epoch: 4, Offset: 90}}})
+		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{rctest.Topic: {0: {Epoch: 4, Offset: 90}}})
 		var lost *kgo.ErrDataLoss
-		require.ErrorAs(t, PollError(t, c).Err, &lost)
-		require.Equal(t, kgo.ErrDataLoss{Topic: Topic, ConsumedTo: 90, ConsumedToEpoch: 4, ResetTo: 80, ResetToEpoch: 4}, *lost)
-		require.Equal(t, [2]int64{80, 4}, [2]int64{Position(c).Next, int64(Position(c).NextEpoch)})
-		require.Equal(t, OffsetRange(80, 119), ReadOffsets(t, c, 40))
+		require.ErrorAs(t, rctest.PollError(t, c).Err, &lost)
+		require.Equal(t, kgo.ErrDataLoss{Topic: rctest.Topic, ConsumedTo: 90, ConsumedToEpoch: 4, ResetTo: 80, ResetToEpoch: 4}, *lost)
+		require.Equal(t, [2]int64{80, 4}, [2]int64{rctest.Position(c).Next, int64(rctest.Position(c).NextEpoch)})
+		require.Equal(t, rctest.OffsetRange(80, 119), rctest.ReadOffsets(t, c, 40))
 		for _, pf := range env.FetchesOf(stub)[before:] {
 			require.NotEqual(t, int64(90), pf.Offset, "no Fetch may precede the validation")
 		}
 		require.Len(t, env.EpochQueries(), 1)
-		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{Topic: {0: {Epoch: 4, Offset: 80}}})
-		require.Equal(t, OffsetRange(80, 119), ReadOffsets(t, c, 40))
+		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{rctest.Topic: {0: {Epoch: 4, Offset: 80}}})
+		require.Equal(t, rctest.OffsetRange(80, 119), rctest.ReadOffsets(t, c, 40))
 		require.Len(t, env.EpochQueries(), 2)
 	})
 }
 
 // An offset from the current leader's ListOffsets response needs no validation.
 func TestListedOffsetIsValidatedOnlyAfterLeaderChange(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0)
-		env.ReplaceLog(stub, 4, EpochLog(4, 0, 9))
+		env.ReplaceLog(stub, 4, rctest.EpochLog(4, 0, 9))
 		setLeaders := env.StubLeaders([2]int32{0, 4})
 		env.EditListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 			resp.Topics[0].Partitions[0].LeaderEpoch = 4
 		}
-		env.StubEpochEnds(EpochEnds{4: EpochEnd(4, 6)})
-		c := env.Consumer(append(FastMetadata, StartFrom(kgo.NewOffset().AtEnd()))...)
-		WaitForPosition(t, c, 10)
-		require.Equal(t, int32(4), Position(c).NextEpoch)
-		RequireEmptyPoll(t, c, 5*time.Second)
+		env.StubEpochEnds(rctest.EpochEnds{4: rctest.EpochEnd(4, 6)})
+		c := env.Consumer(append(rctest.FastMetadata, rctest.StartFrom(kgo.NewOffset().AtEnd()))...)
+		rctest.WaitForPosition(t, c, 10)
+		require.Equal(t, int32(4), rctest.Position(c).NextEpoch)
+		rctest.RequireEmptyPoll(t, c, 5*time.Second)
 		require.Empty(t, env.EpochQueries())
-		env.ReplaceLog(stub, 5, EpochLog(4, 0, 5), EpochLog(5, 6, 14)) // offset 10 is in range, but the log has diverged
+		env.ReplaceLog(stub, 5, rctest.EpochLog(4, 0, 5), rctest.EpochLog(5, 6, 14)) // offset 10 is in range, but the log has diverged
 		setLeaders([2]int32{0, 5})
 		var lost *kgo.ErrDataLoss
-		require.ErrorAs(t, PollError(t, c).Err, &lost)
-		require.Equal(t, OffsetRange(6, 14), ReadOffsets(t, c, 9))
+		require.ErrorAs(t, rctest.PollError(t, c).Err, &lost)
+		require.Equal(t, rctest.OffsetRange(6, 14), rctest.ReadOffsets(t, c, 9))
 	})
 }
 
 // Truncation is data loss only if a poll has returned the truncated records.
 func TestTruncatedBufferIsRefetchedWithoutError(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0)
-		env.ReplaceLog(stub, 7, EpochLog(7, 0, 99))
+		env.ReplaceLog(stub, 7, rctest.EpochLog(7, 0, 99))
 		setLeaders := env.StubLeaders([2]int32{0, 7})
-		env.StubEpochEnds(EpochEnds{7: EpochEnd(7, 60)})
-		var hook ResetHook
-		c := env.Consumer(append(FastMetadata, StartAt(0), rcconsumer.WithHooks(&hook))...)
-		require.Equal(t, OffsetRange(0, 9), Offsets(c.PollRecords(t.Context(), 10)))
-		env.ReplaceLog(stub, 8, EpochLog(7, 0, 59), EpochLog(8, 60, 109))
+		env.StubEpochEnds(rctest.EpochEnds{7: rctest.EpochEnd(7, 60)})
+		var hook rctest.ResetHook
+		c := env.Consumer(append(rctest.FastMetadata, rctest.StartAt(0), rcconsumer.WithHooks(&hook))...)
+		require.Equal(t, rctest.OffsetRange(0, 9), rctest.Offsets(c.PollRecords(t.Context(), 10)))
+		env.ReplaceLog(stub, 8, rctest.EpochLog(7, 0, 59), rctest.EpochLog(8, 60, 109))
 		setLeaders([2]int32{0, 8})
-		Eventually(t, "both OffsetForLeaderEpoch requests", func() bool { return len(env.EpochQueries()) == 2 })
-		Eventually(t, "the new end offset", func() bool { return Position(c).HighWatermark == 110 })
-		for i, r := range Read(t, c, 100) {
+		rctest.Eventually(t, "both OffsetForLeaderEpoch requests", func() bool { return len(env.EpochQueries()) == 2 })
+		rctest.Eventually(t, "the new end offset", func() bool { return rctest.Position(c).HighWatermark == 110 })
+		for i, r := range rctest.Read(t, c, 100) {
 			require.Equal(t, int64(10+i), r.Offset)
 			require.Equal(t, r.Offset >= 60, r.LeaderEpoch == 8, "offset %d", r.Offset)
 		}
 		require.Empty(t, hook.All())
-		RequireEmptyPoll(t, c, 5*time.Second)
+		rctest.RequireEmptyPoll(t, c, 5*time.Second)
 		require.Len(t, env.EpochQueries(), 2)
 	})
 }
 
 // Returned records and buffered records may have different leader epochs.
 func TestPositionIsValidatedWithItsEpoch(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0)
-		env.ReplaceLog(stub, 7, EpochLog(3, 0, 49), EpochLog(7, 50, 99))
+		env.ReplaceLog(stub, 7, rctest.EpochLog(3, 0, 49), rctest.EpochLog(7, 50, 99))
 		setLeaders := env.StubLeaders([2]int32{0, 7})
-		env.StubEpochEnds(EpochEnds{7: EpochEnd(5, 40), 3: EpochEnd(3, 20)})
-		c := env.Consumer(append(FastMetadata, StartAt(0))...)
-		require.Equal(t, OffsetRange(0, 29), Offsets(c.PollRecords(t.Context(), 30)))
-		env.ReplaceLog(stub, 8, EpochLog(3, 0, 19), EpochLog(5, 20, 39), EpochLog(8, 40, 59))
+		env.StubEpochEnds(rctest.EpochEnds{7: rctest.EpochEnd(5, 40), 3: rctest.EpochEnd(3, 20)})
+		c := env.Consumer(append(rctest.FastMetadata, rctest.StartAt(0))...)
+		require.Equal(t, rctest.OffsetRange(0, 29), rctest.Offsets(c.PollRecords(t.Context(), 30)))
+		env.ReplaceLog(stub, 8, rctest.EpochLog(3, 0, 19), rctest.EpochLog(5, 20, 39), rctest.EpochLog(8, 40, 59))
 		setLeaders([2]int32{0, 8})
-		Eventually(t, "both OffsetForLeaderEpoch requests", func() bool { return len(env.EpochQueries()) == 2 })
+		rctest.Eventually(t, "both OffsetForLeaderEpoch requests", func() bool { return len(env.EpochQueries()) == 2 })
 		var lost *kgo.ErrDataLoss
-		require.ErrorAs(t, PollError(t, c).Err, &lost)
-		require.Equal(t, kgo.ErrDataLoss{Topic: Topic, ConsumedTo: 30, ConsumedToEpoch: 3, ResetTo: 20, ResetToEpoch: 3}, *lost)
-		require.Equal(t, OffsetRange(20, 59), ReadOffsets(t, c, 40))
-		require.Equal(t, int32(8), Position(c).NextEpoch)
+		require.ErrorAs(t, rctest.PollError(t, c).Err, &lost)
+		require.Equal(t, kgo.ErrDataLoss{Topic: rctest.Topic, ConsumedTo: 30, ConsumedToEpoch: 3, ResetTo: 20, ResetToEpoch: 3}, *lost)
+		require.Equal(t, rctest.OffsetRange(20, 59), rctest.ReadOffsets(t, c, 40))
+		require.Equal(t, int32(8), rctest.Position(c).NextEpoch)
 	})
 }
 
 func TestBufferedRecordsWithUnknownEpochAreRefetched(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0)
-		env.ReplaceLog(stub, 7, EpochLog(3, 0, 49), EpochLog(7, 50, 99))
+		env.ReplaceLog(stub, 7, rctest.EpochLog(3, 0, 49), rctest.EpochLog(7, 50, 99))
 		setLeaders := env.StubLeaders([2]int32{0, 7})
-		env.StubEpochEnds(EpochEnds{3: EpochEnd(3, 50)})
-		c := env.Consumer(append(FastMetadata, StartAt(0))...)
-		require.Equal(t, OffsetRange(0, 29), Offsets(c.PollRecords(t.Context(), 30)))
-		env.ReplaceLog(stub, 8, EpochLog(3, 0, 49), EpochLog(8, 50, 69))
+		env.StubEpochEnds(rctest.EpochEnds{3: rctest.EpochEnd(3, 50)})
+		c := env.Consumer(append(rctest.FastMetadata, rctest.StartAt(0))...)
+		require.Equal(t, rctest.OffsetRange(0, 29), rctest.Offsets(c.PollRecords(t.Context(), 30)))
+		env.ReplaceLog(stub, 8, rctest.EpochLog(3, 0, 49), rctest.EpochLog(8, 50, 69))
 		setLeaders([2]int32{0, 8})
-		Eventually(t, "both OffsetForLeaderEpoch requests", func() bool { return len(env.EpochQueries()) == 2 })
-		Eventually(t, "the new end offset", func() bool { return Position(c).HighWatermark == 70 })
-		for i, r := range Read(t, c, 40) {
+		rctest.Eventually(t, "both OffsetForLeaderEpoch requests", func() bool { return len(env.EpochQueries()) == 2 })
+		rctest.Eventually(t, "the new end offset", func() bool { return rctest.Position(c).HighWatermark == 70 })
+		for i, r := range rctest.Read(t, c, 40) {
 			require.Equal(t, int64(30+i), r.Offset)
 			require.Equal(t, r.Offset >= 50, r.LeaderEpoch == 8)
 		}
@@ -352,43 +353,43 @@ func TestBufferedRecordsWithUnknownEpochAreRefetched(t *testing.T) {
 }
 
 func TestBufferedRecordsAreReturnedDuringValidation(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0)
-		env.ReplaceLog(stub, 7, EpochLog(7, 0, 99))
+		env.ReplaceLog(stub, 7, rctest.EpochLog(7, 0, 99))
 		setLeaders := env.StubLeaders([2]int32{0, 7})
-		env.StubEpochEnds(EpochEnds{7: EpochEnd(7, 60)})
+		env.StubEpochEnds(rctest.EpochEnds{7: rctest.EpochEnd(7, 60)})
 		release := env.BlockEpochResponses(0)
-		var hook ResetHook
-		c := env.Consumer(append(FastMetadata, StartAt(0), rcconsumer.WithHooks(&hook))...)
-		require.Equal(t, OffsetRange(0, 9), Offsets(c.PollRecords(t.Context(), 10)))
-		env.ReplaceLog(stub, 8, EpochLog(7, 0, 59), EpochLog(8, 60, 109))
+		var hook rctest.ResetHook
+		c := env.Consumer(append(rctest.FastMetadata, rctest.StartAt(0), rcconsumer.WithHooks(&hook))...)
+		require.Equal(t, rctest.OffsetRange(0, 9), rctest.Offsets(c.PollRecords(t.Context(), 10)))
+		env.ReplaceLog(stub, 8, rctest.EpochLog(7, 0, 59), rctest.EpochLog(8, 60, 109))
 		setLeaders([2]int32{0, 8})
-		Eventually(t, "the request", func() bool { return len(env.EpochQueries()) == 1 })
+		rctest.Eventually(t, "the request", func() bool { return len(env.EpochQueries()) == 1 })
 		fetches := len(env.FetchesOf(stub))
-		require.Equal(t, OffsetRange(10, 79), Offsets(c.PollRecords(t.Context(), 70)), "records from the previous leader stay available")
+		require.Equal(t, rctest.OffsetRange(10, 79), rctest.Offsets(c.PollRecords(t.Context(), 70)), "records from the previous leader stay available")
 		release()
-		Eventually(t, "the loss to be detected", func() bool { return len(hook.All()) == 1 })
+		rctest.Eventually(t, "the loss to be detected", func() bool { return len(hook.All()) == 1 })
 		var lost *kgo.ErrDataLoss
-		require.ErrorAs(t, PollError(t, c).Err, &lost)
+		require.ErrorAs(t, rctest.PollError(t, c).Err, &lost)
 		require.Equal(t, [2]int64{80, 60}, [2]int64{lost.ConsumedTo, lost.ResetTo})
-		require.Equal(t, OffsetRange(60, 109), ReadOffsets(t, c, 50))
+		require.Equal(t, rctest.OffsetRange(60, 109), rctest.ReadOffsets(t, c, 50))
 		require.Equal(t, int64(60), env.FetchesOf(stub)[fetches].Offset, "no Fetch may be sent during the validation")
 	})
 }
 
 func TestEndOffsetsDecreaseAfterTruncation(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0)
-		env.ReplaceLog(stub, 4, EpochLog(4, 0, 99))
+		env.ReplaceLog(stub, 4, rctest.EpochLog(4, 0, 99))
 		env.StubLeaders([2]int32{0, 5})
-		env.StubEpochEnds(EpochEnds{4: EpochEnd(4, 60)})
-		c := env.Consumer(append(FastMetadata, StartAt(0))...)
-		require.Equal(t, OffsetRange(0, 99), ReadOffsets(t, c, 100))
-		env.ReplaceLog(stub, 5, EpochLog(4, 0, 59))
-		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{Topic: {0: {Epoch: 4, Offset: 100}}})
-		PollError(t, c)
-		Eventually(t, "the new end offsets", func() bool {
-			p := Position(c)
+		env.StubEpochEnds(rctest.EpochEnds{4: rctest.EpochEnd(4, 60)})
+		c := env.Consumer(append(rctest.FastMetadata, rctest.StartAt(0))...)
+		require.Equal(t, rctest.OffsetRange(0, 99), rctest.ReadOffsets(t, c, 100))
+		env.ReplaceLog(stub, 5, rctest.EpochLog(4, 0, 59))
+		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{rctest.Topic: {0: {Epoch: 4, Offset: 100}}})
+		rctest.PollError(t, c)
+		rctest.Eventually(t, "the new end offsets", func() bool {
+			p := rctest.Position(c)
 			return p.HighWatermark == 60 && p.LastStableOffset == 60 && p.CaughtUp()
 		})
 	})
@@ -398,26 +399,26 @@ func TestEndOffsetsDecreaseAfterTruncation(t *testing.T) {
 func TestFollowerDivergingEpochIsConfirmedByLeader(t *testing.T) {
 	for name, end := range map[string]int64{"not confirmed": 10, "confirmed": 3} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 3, 1, func(t *testing.T, env *Env) {
-				stub := StubPreferredReplica(env, Follower, EpochLog(0, 0, 4), func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+			rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
+				stub := rctest.StubPreferredReplica(env, rctest.Follower, rctest.EpochLog(0, 0, 4), func(pf rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 					if pf.Offset < 5 {
 						return nil
 					}
-					sp := EmptyPartition(5, 5)
+					sp := rctest.EmptyPartition(5, 5)
 					sp.DivergingEpoch.Epoch, sp.DivergingEpoch.EndOffset = 0, 2
 					return sp
 				})
-				env.StubEpochEnds(EpochEnds{0: EpochEnd(0, end)})
-				c := env.Consumer(StartAt(0), kgo.Rack(Rack))
-				require.Equal(t, OffsetRange(0, 4), ReadOffsets(t, c, 5))
+				env.StubEpochEnds(rctest.EpochEnds{0: rctest.EpochEnd(0, end)})
+				c := env.Consumer(rctest.StartAt(0), kgo.Rack(rctest.Rack))
+				require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 				if end == 3 {
 					var lost *kgo.ErrDataLoss
-					require.ErrorAs(t, PollError(t, c).Err, &lost)
+					require.ErrorAs(t, rctest.PollError(t, c).Err, &lost)
 					require.EqualValues(t, 3, lost.ResetTo)
 					return
 				}
-				env.AppendLog(stub, EpochLog(0, 5, 9)...)
-				require.Equal(t, OffsetRange(5, 9), ReadOffsets(t, c, 5))
+				env.AppendLog(stub, rctest.EpochLog(0, 5, 9)...)
+				require.Equal(t, rctest.OffsetRange(5, 9), rctest.ReadOffsets(t, c, 5))
 				require.Len(t, env.EpochQueries(), 1)
 			})
 		})
@@ -432,22 +433,22 @@ func TestDivergingEpochIsTruncation(t *testing.T) {
 		sp.DivergingEpoch.Epoch, sp.DivergingEpoch.EndOffset = epoch, end
 		return sp
 	}
-	run := func(name string, test func(*testing.T, *Env, *rcconsumer.Consumer, *StubPartition)) {
+	run := func(name string, test func(*testing.T, *rctest.Env, *rcconsumer.Consumer, *rctest.StubPartition)) {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				stub := env.Stub(0)
-				env.ReplaceLog(stub, 0, EpochLog(0, 0, 99))
-				test(t, env, env.Consumer(StartAt(0)), stub)
+				env.ReplaceLog(stub, 0, rctest.EpochLog(0, 0, 99))
+				test(t, env, env.Consumer(rctest.StartAt(0)), stub)
 			})
 		})
 	}
 	// diverge replaces the log and returns sp for fetches at offset 100. Both
 	// change atomically, because a fetch in between would be out of range.
-	diverge := func(env *Env, stub *StubPartition, sp *kmsg.FetchResponseTopicPartition, first, last int64) {
+	diverge := func(env *rctest.Env, stub *rctest.StubPartition, sp *kmsg.FetchResponseTopicPartition, first, last int64) {
 		env.Update(func() {
-			stub.Log = EpochLog(0, first, last)
+			stub.Log = rctest.EpochLog(0, first, last)
 			stub.LSO, stub.HW = stub.Log.End(), stub.Log.End()
-			stub.Handler = func(pf PartitionFetch) *kmsg.FetchResponseTopicPartition {
+			stub.Handler = func(pf rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 				if pf.Offset == 100 {
 					return sp
 				}
@@ -455,33 +456,33 @@ func TestDivergingEpochIsTruncation(t *testing.T) {
 			}
 		})
 	}
-	run("already returned", func(t *testing.T, env *Env, c *rcconsumer.Consumer, stub *StubPartition) {
-		require.Equal(t, OffsetRange(0, 99), ReadOffsets(t, c, 100))
+	run("already returned", func(t *testing.T, env *rctest.Env, c *rcconsumer.Consumer, stub *rctest.StubPartition) {
+		require.Equal(t, rctest.OffsetRange(0, 99), rctest.ReadOffsets(t, c, 100))
 		diverge(env, stub, diverging(0, 60), 0, 59)
 		var lost *kgo.ErrDataLoss
-		require.ErrorAs(t, PollError(t, c).Err, &lost)
-		require.Equal(t, kgo.ErrDataLoss{Topic: Topic, ConsumedTo: 100, ResetTo: 60}, *lost)
-		RequireEmptyPoll(t, c, 5*time.Second)
-		require.Equal(t, int64(60), Position(c).Next)
+		require.ErrorAs(t, rctest.PollError(t, c).Err, &lost)
+		require.Equal(t, kgo.ErrDataLoss{Topic: rctest.Topic, ConsumedTo: 100, ResetTo: 60}, *lost)
+		rctest.RequireEmptyPoll(t, c, 5*time.Second)
+		require.Equal(t, int64(60), rctest.Position(c).Next)
 	})
-	run("only buffered", func(t *testing.T, env *Env, c *rcconsumer.Consumer, stub *StubPartition) {
-		Eventually(t, "the whole log to be fetched", func() bool { return len(env.FetchesOf(stub)) == 2 })
-		require.Equal(t, OffsetRange(0, 9), Offsets(c.PollRecords(t.Context(), 10)))
+	run("only buffered", func(t *testing.T, env *rctest.Env, c *rcconsumer.Consumer, stub *rctest.StubPartition) {
+		rctest.Eventually(t, "the whole log to be fetched", func() bool { return len(env.FetchesOf(stub)) == 2 })
+		require.Equal(t, rctest.OffsetRange(0, 9), rctest.Offsets(c.PollRecords(t.Context(), 10)))
 		diverge(env, stub, diverging(0, 60), 0, 69)
-		Eventually(t, "validation of the position", func() bool { return len(env.EpochQueries()) == 1 })
-		require.Equal(t, OffsetRange(10, 69), ReadOffsets(t, c, 60))
+		rctest.Eventually(t, "validation of the position", func() bool { return len(env.EpochQueries()) == 1 })
+		require.Equal(t, rctest.OffsetRange(10, 69), rctest.ReadOffsets(t, c, 60))
 	})
-	run("end offset above the position", func(t *testing.T, env *Env, c *rcconsumer.Consumer, stub *StubPartition) {
+	run("end offset above the position", func(t *testing.T, env *rctest.Env, c *rcconsumer.Consumer, stub *rctest.StubPartition) {
 		diverge(env, stub, diverging(0, 150), 0, 99)
-		require.Equal(t, OffsetRange(0, 99), ReadOffsets(t, c, 100))
-		RequireEmptyPoll(t, c, 10*time.Second)
+		require.Equal(t, rctest.OffsetRange(0, 99), rctest.ReadOffsets(t, c, 100))
+		rctest.RequireEmptyPoll(t, c, 10*time.Second)
 		require.LessOrEqual(t, env.FetchesDuring(10*time.Second), 6)
-		require.Equal(t, int64(100), Position(c).Next)
+		require.Equal(t, int64(100), rctest.Position(c).Next)
 	})
-	run("epoch without an end offset", func(t *testing.T, env *Env, c *rcconsumer.Consumer, stub *StubPartition) {
+	run("epoch without an end offset", func(t *testing.T, env *rctest.Env, c *rcconsumer.Consumer, stub *rctest.StubPartition) {
 		diverge(env, stub, diverging(3, -1), 0, 99)
-		require.Equal(t, OffsetRange(0, 99), ReadOffsets(t, c, 100))
-		RequireEmptyPoll(t, c, 10*time.Second)
+		require.Equal(t, rctest.OffsetRange(0, 99), rctest.ReadOffsets(t, c, 100))
+		rctest.RequireEmptyPoll(t, c, 10*time.Second)
 		require.LessOrEqual(t, env.FetchesDuring(10*time.Second), 6)
 	})
 }
@@ -495,14 +496,14 @@ func TestTruncationReleasesBuffer(t *testing.T) {
 	}
 	for name, opt := range map[string]kgo.Opt{"consumer limit": rcconsumer.BufferBytes(15000), "partition limit": kgo.FetchMaxPartitionBytes(12000)} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				stub := env.Stub(0)
 				stub.MaxBatches = 1
 				env.ReplaceLog(stub, 7, big(7, 0, 19))
 				setLeaders := env.StubLeaders([2]int32{0, 7})
-				env.StubEpochEnds(EpochEnds{7: EpochEnd(7, 1)})
-				c := env.Consumer(append(FastMetadata, StartAt(0), opt)...)
-				require.Equal(t, OffsetRange(0, 0), Offsets(c.PollRecords(t.Context(), 1)))
+				env.StubEpochEnds(rctest.EpochEnds{7: rctest.EpochEnd(7, 1)})
+				c := env.Consumer(append(rctest.FastMetadata, rctest.StartAt(0), opt)...)
+				require.Equal(t, rctest.OffsetRange(0, 0), rctest.Offsets(c.PollRecords(t.Context(), 1)))
 				furthest := func(epoch int32) (offset int64) {
 					for _, pf := range env.FetchesOf(stub) {
 						if pf.Epoch == epoch {
@@ -511,34 +512,34 @@ func TestTruncationReleasesBuffer(t *testing.T) {
 					}
 					return offset
 				}
-				Eventually(t, "a full buffer", func() bool { return env.FetchesDuring(time.Second) == 0 })
+				rctest.Eventually(t, "a full buffer", func() bool { return env.FetchesDuring(time.Second) == 0 })
 				full := furthest(7)
 				require.Less(t, full, int64(19))
 				require.Greater(t, full, int64(4))
 				env.ReplaceLog(stub, 8, big(7, 0, 0), big(8, 1, 19))
 				setLeaders([2]int32{0, 8})
-				c.PollRecords(OneSecondContext(t), 1) // frees space for one more fetch, which detects the leader change
-				Eventually(t, "a full buffer again", func() bool { return furthest(8) >= full })
+				c.PollRecords(rctest.OneSecondContext(t), 1) // frees space for one more fetch, which detects the leader change
+				rctest.Eventually(t, "a full buffer again", func() bool { return furthest(8) >= full })
 			})
 		})
 	}
 }
 
 func TestTruncationDiscardsBatchBeingDecoded(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0)
-		env.ReplaceLog(stub, 7, EpochLog(7, 0, 9), batchtest.Log{batchtest.Data(10, 19).LeaderEpoch(7).Codec(batchtest.Gzip)})
+		env.ReplaceLog(stub, 7, rctest.EpochLog(7, 0, 9), batchtest.Log{batchtest.Data(10, 19).LeaderEpoch(7).Codec(batchtest.Gzip)})
 		setLeaders := env.StubLeaders([2]int32{0, 7})
-		env.StubEpochEnds(EpochEnds{7: EpochEnd(7, 10)})
-		c := env.Consumer(append(FastMetadata, StartAt(0), kgo.WithDecompressor(slowCodec{}))...)
-		require.Equal(t, OffsetRange(0, 9), Offsets(c.PollRecords(t.Context(), 10)))
-		Eventually(t, "a full buffer", func() bool { return Position(c).HighWatermark == 20 })
+		env.StubEpochEnds(rctest.EpochEnds{7: rctest.EpochEnd(7, 10)})
+		c := env.Consumer(append(rctest.FastMetadata, rctest.StartAt(0), kgo.WithDecompressor(slowCodec{}))...)
+		require.Equal(t, rctest.OffsetRange(0, 9), rctest.Offsets(c.PollRecords(t.Context(), 10)))
+		rctest.Eventually(t, "a full buffer", func() bool { return rctest.Position(c).HighWatermark == 20 })
 		release := env.BlockEpochResponses(0)
-		env.ReplaceLog(stub, 8, EpochLog(7, 0, 9), EpochLog(8, 10, 14))
+		env.ReplaceLog(stub, 8, rctest.EpochLog(7, 0, 9), rctest.EpochLog(8, 10, 14))
 		setLeaders([2]int32{0, 8})
-		Eventually(t, "the request", func() bool { return len(env.EpochQueries()) == 1 })
+		rctest.Eventually(t, "the request", func() bool { return len(env.EpochQueries()) == 1 })
 		time.AfterFunc(time.Second, release) // halfway through decoding
-		for _, r := range Read(t, c, 5) {
+		for _, r := range rctest.Read(t, c, 5) {
 			require.Equal(t, int32(8), r.LeaderEpoch, "offset %d", r.Offset)
 		}
 	})

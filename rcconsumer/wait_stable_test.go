@@ -14,6 +14,7 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestWaitStableReturnsAtTarget(t *testing.T) {
@@ -24,34 +25,34 @@ func TestWaitStableReturnsAtTarget(t *testing.T) {
 		lists bool // ListOffsets is needed
 		after time.Duration
 	}{
-		{"fetched", []kgo.Opt{StartAt(40)}, nil, false, 10 * time.Millisecond},
-		{"fetched with lag", []kgo.Opt{StartAt(10)}, nil, false, time.Second},
-		{"fetched at read_uncommitted", []kgo.Opt{StartAt(50), rcconsumer.ReadUncommitted()}, nil, false, time.Second},
+		{"fetched", []kgo.Opt{rctest.StartAt(40)}, nil, false, 10 * time.Millisecond},
+		{"fetched with lag", []kgo.Opt{rctest.StartAt(10)}, nil, false, time.Second},
+		{"fetched at read_uncommitted", []kgo.Opt{rctest.StartAt(50), rcconsumer.ReadUncommitted()}, nil, false, time.Second},
 		{"unassigned", nil, nil, true, time.Second},
-		{"paused", []kgo.Opt{StartAt(40)}, func(c *rcconsumer.Consumer) { c.PauseFetchTopics(Topic) }, true, 1100 * time.Millisecond},
-		{"idle with a long FetchMaxWait", []kgo.Opt{StartAt(50), kgo.FetchMaxWait(time.Hour)}, nil, true, 1100 * time.Millisecond},
+		{"paused", []kgo.Opt{rctest.StartAt(40)}, func(c *rcconsumer.Consumer) { c.PauseFetchTopics(rctest.Topic) }, true, 1100 * time.Millisecond},
+		{"idle with a long FetchMaxWait", []kgo.Opt{rctest.StartAt(50), kgo.FetchMaxWait(time.Hour)}, nil, true, 1100 * time.Millisecond},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-				stub := StubDefaultLog(env)
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				stub := rctest.StubDefaultLog(env)
 				c := env.Consumer(test.opts...)
 				if len(test.opts) > 0 {
-					Eventually(t, "the end offsets", func() bool { return Position(c).LastStableOffset == 40 })
+					rctest.Eventually(t, "the end offsets", func() bool { return rctest.Position(c).LastStableOffset == 40 })
 				}
 				if test.then != nil {
 					test.then(c)
 				}
-				require.NoError(t, c.WaitStable(t.Context(), Targets(40)), "the target is already reached")
-				done := StartWaitStable(c, t.Context(), Targets(45))
-				RequireStillWaiting(t, done, 20*time.Second)
+				require.NoError(t, c.WaitStable(t.Context(), rctest.Targets(40)), "the target is already reached")
+				done := rctest.StartWaitStable(c, t.Context(), rctest.Targets(45))
+				rctest.RequireStillWaiting(t, done, 20*time.Second)
 				env.Update(func() { stub.Log, stub.LSO = append(stub.Log, batchtest.Data(40, 43)), 44 })
-				RequireStillWaiting(t, done, 20*time.Second)
+				rctest.RequireStillWaiting(t, done, 20*time.Second)
 				before := env.ListOffsetsCount()
-				RequireStillWaiting(t, done, 20*time.Second)
+				rctest.RequireStillWaiting(t, done, 20*time.Second)
 				require.LessOrEqual(t, env.ListOffsetsCount()-before, 20+2*6, "one request per second, plus end offset refreshes")
 				env.Update(func() { stub.Log, stub.LSO = append(stub.Log, batchtest.Data(44, 44)), 45 })
-				require.NoError(t, WaitResult(t, done, test.after))
+				require.NoError(t, rctest.WaitResult(t, done, test.after))
 				require.Equal(t, test.lists, env.ListOffsetsCount() > 0)
 			})
 		})
@@ -59,11 +60,11 @@ func TestWaitStableReturnsAtTarget(t *testing.T) {
 }
 
 func TestWaitStableWithoutTargetsReturnsImmediately(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		c := env.Consumer()
 		cancelled, cancel := context.WithCancel(t.Context())
 		cancel()
-		for _, want := range []map[string]map[int32]int64{nil, {}, {"none": nil}, Targets(0), Targets(-5)} {
+		for _, want := range []map[string]map[int32]int64{nil, {}, {"none": nil}, rctest.Targets(0), rctest.Targets(-5)} {
 			require.NoError(t, c.WaitStable(cancelled, want))
 		}
 		require.Zero(t, env.ListOffsetsCount())
@@ -71,7 +72,7 @@ func TestWaitStableWithoutTargetsReturnsImmediately(t *testing.T) {
 }
 
 func TestWaitStableTimeoutListsPendingPartitions(t *testing.T) {
-	WithEnv(t, 2, 3, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 2, 3, func(t *testing.T, env *rctest.Env) {
 		for p := range int32(3) {
 			stub := env.Stub(p, batchtest.Data(0, 9))
 			env.Update(func() { stub.LSO, stub.HW = int64(5+p), 10 })
@@ -80,18 +81,18 @@ func TestWaitStableTimeoutListsPendingPartitions(t *testing.T) {
 		c := env.Consumer()
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		err := c.WaitStable(ctx, map[string]map[int32]int64{Topic: {0: 5, 1: 1, 2: 9}})
+		err := c.WaitStable(ctx, map[string]map[int32]int64{rctest.Topic: {0: 5, 1: 1, 2: 9}})
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.NotContains(t, err.Error(), "partition 0", "reached")
 		require.ErrorContains(t, err, "topic t partition 1: last stable offset -1, target 1", "unresponsive broker")
 		require.ErrorContains(t, err, "topic t partition 2: last stable offset 7, target 9")
 		env.Update(func() { env.HangListOffsets = nil })
-		require.NoError(t, c.WaitStable(t.Context(), map[string]map[int32]int64{Topic: {0: 5, 1: 1}}))
+		require.NoError(t, c.WaitStable(t.Context(), map[string]map[int32]int64{rctest.Topic: {0: 5, 1: 1}}))
 	})
 }
 
 func TestWaitStableErrorListsAtMostTwentyPartitions(t *testing.T) {
-	WithEnv(t, 1, 30, func(t *testing.T, env *Env) {
+	rctest.WithEnv(t, 1, 30, func(t *testing.T, env *rctest.Env) {
 		want := make(map[int32]int64)
 		for p := range int32(30) {
 			env.Stub(p)
@@ -99,42 +100,42 @@ func TestWaitStableErrorListsAtMostTwentyPartitions(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		err := env.Consumer().WaitStable(ctx, map[string]map[int32]int64{Topic: want})
+		err := env.Consumer().WaitStable(ctx, map[string]map[int32]int64{rctest.Topic: want})
 		require.ErrorContains(t, err, "partition 0: last stable offset 0, target 1, topic t partition 1: ")
 		require.ErrorContains(t, err, "partition 19: last stable offset 0, target 1, and 10 more: context deadline exceeded")
 	})
 }
 
 func TestWaitStableReturnsOnClose(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		StubDefaultLog(env)
-		for name, c := range map[string]*rcconsumer.Consumer{"reading": env.Consumer(StartAt(40)), "not reading": env.Consumer()} {
-			done := StartWaitStable(c, t.Context(), Targets(45))
-			RequireStillWaiting(t, done, time.Second)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		rctest.StubDefaultLog(env)
+		for name, c := range map[string]*rcconsumer.Consumer{"reading": env.Consumer(rctest.StartAt(40)), "not reading": env.Consumer()} {
+			done := rctest.StartWaitStable(c, t.Context(), rctest.Targets(45))
+			rctest.RequireStillWaiting(t, done, time.Second)
 			c.Close()
-			require.ErrorIs(t, WaitResult(t, done, time.Second), kgo.ErrClientClosed, name)
-			require.ErrorIs(t, c.WaitStable(t.Context(), Targets(45)), kgo.ErrClientClosed, name)
+			require.ErrorIs(t, rctest.WaitResult(t, done, time.Second), kgo.ErrClientClosed, name)
+			require.ErrorIs(t, c.WaitStable(t.Context(), rctest.Targets(45)), kgo.ErrClientClosed, name)
 		}
 	})
 }
 
 func TestWaitStableReturnsPermanentErrors(t *testing.T) {
 	t.Run("denied", func(t *testing.T) {
-		WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-			StubDefaultLog(env)
+		rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+			rctest.StubDefaultLog(env)
 			env.EditListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 				resp.Topics[0].Partitions[0].ErrorCode = kerr.TopicAuthorizationFailed.Code
 			}
-			err := env.Consumer().WaitStable(t.Context(), Targets(45))
+			err := env.Consumer().WaitStable(t.Context(), rctest.Targets(45))
 			require.ErrorIs(t, err, kerr.TopicAuthorizationFailed)
 			require.ErrorContains(t, err, "topic t partition 0")
 		})
 	})
 	for name, want := range map[string]map[string]map[int32]int64{
-		"no such topic": {"nowhere": {3: 1}}, "no such partition": {Topic: {3: 1}},
+		"no such topic": {"nowhere": {3: 1}}, "no such partition": {rctest.Topic: {3: 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				began := time.Now()
 				err := env.Consumer().WaitStable(t.Context(), want)
 				require.ErrorIs(t, err, kerr.UnknownTopicOrPartition)
@@ -149,42 +150,42 @@ func TestWaitStableReturnsPermanentErrors(t *testing.T) {
 func TestWaitStableRetriesTransientErrors(t *testing.T) {
 	for _, code := range []*kerr.Error{kerr.NotLeaderForPartition, kerr.OffsetNotAvailable, kerr.UnknownTopicOrPartition, kerr.KafkaStorageError} {
 		t.Run(code.Message, func(t *testing.T) {
-			WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-				StubDefaultLog(env)
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				rctest.StubDefaultLog(env)
 				n := 0
 				env.EditListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 					if n++; n <= 4 {
 						resp.Topics[0].Partitions[0].ErrorCode = code.Code
 					}
 				}
-				require.NoError(t, env.Consumer().WaitStable(t.Context(), Targets(40)))
+				require.NoError(t, env.Consumer().WaitStable(t.Context(), rctest.Targets(40)))
 				require.Equal(t, 5, n)
 			})
 		})
 	}
 	t.Run("intermittently unknown topic", func(t *testing.T) {
-		WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-			stub := StubDefaultLog(env)
+		rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+			stub := rctest.StubDefaultLog(env)
 			n := 0
 			env.EditListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 				if n++; n%3 != 0 {
 					resp.Topics[0].Partitions[0].ErrorCode = kerr.UnknownTopicOrPartition.Code
 				}
 			}
-			done := StartWaitStable(env.Consumer(), t.Context(), Targets(45))
-			RequireStillWaiting(t, done, 30*time.Second)
+			done := rctest.StartWaitStable(env.Consumer(), t.Context(), rctest.Targets(45))
+			rctest.RequireStillWaiting(t, done, 30*time.Second)
 			env.Update(func() { stub.LSO = 45 })
-			require.NoError(t, WaitResult(t, done, 4*time.Second))
+			require.NoError(t, rctest.WaitResult(t, done, 4*time.Second))
 		})
 	})
 	t.Run("topic created later", func(t *testing.T) {
-		WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-			done := StartWaitStable(env.Consumer(), t.Context(), map[string]map[int32]int64{"late": {0: 1}})
-			RequireStillWaiting(t, done, time.Second)
+		rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+			done := rctest.StartWaitStable(env.Consumer(), t.Context(), map[string]map[int32]int64{"late": {0: 1}})
+			rctest.RequireStillWaiting(t, done, time.Second)
 			_, err := env.KgoClient(kgo.AllowAutoTopicCreation()).Request(t.Context(), newTopic("late"))
 			require.NoError(t, err)
 			env.Produce("late", 0, "x")
-			require.NoError(t, WaitResult(t, done, 2*time.Second))
+			require.NoError(t, rctest.WaitResult(t, done, 2*time.Second))
 		})
 	})
 }
@@ -199,28 +200,28 @@ func newTopic(name string) *kmsg.CreateTopicsRequest {
 
 // This test uses a real kfake transaction instead of a stub partition.
 func TestWaitStableWaitsForOpenTransaction(t *testing.T) {
-	WithEnv(t, 3, 2, func(t *testing.T, env *Env) {
-		c := env.Consumer(StartAt(0))
-		env.Produce(Topic, 1, "a", "b")
-		finish := env.BeginTxn(Topic, 1, "c", "d")
-		one := map[string]map[int32]int64{Topic: {1: 4}}
-		require.NoError(t, c.WaitStable(t.Context(), map[string]map[int32]int64{Topic: {1: 2}}))
-		done := StartWaitStable(c, t.Context(), one)
-		RequireStillWaiting(t, done, 10*time.Second)
-		require.NoError(t, env.MoveTopicPartition(Topic, 1, 2))
-		RequireStillWaiting(t, done, 10*time.Second)
+	rctest.WithEnv(t, 3, 2, func(t *testing.T, env *rctest.Env) {
+		c := env.Consumer(rctest.StartAt(0))
+		env.Produce(rctest.Topic, 1, "a", "b")
+		finish := env.BeginTxn(rctest.Topic, 1, "c", "d")
+		one := map[string]map[int32]int64{rctest.Topic: {1: 4}}
+		require.NoError(t, c.WaitStable(t.Context(), map[string]map[int32]int64{rctest.Topic: {1: 2}}))
+		done := rctest.StartWaitStable(c, t.Context(), one)
+		rctest.RequireStillWaiting(t, done, 10*time.Second)
+		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 1, 2))
+		rctest.RequireStillWaiting(t, done, 10*time.Second)
 		finish(false)
-		require.NoError(t, WaitResult(t, done, 2*time.Second))
+		require.NoError(t, rctest.WaitResult(t, done, 2*time.Second))
 	}, kfake.DefaultNumPartitions(1))
 }
 
 func TestConcurrentWaitStable(t *testing.T) {
-	WithEnv(t, 1, 1, func(t *testing.T, env *Env) {
-		stub := StubDefaultLog(env)
-		c := env.Consumer(StartAt(40))
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		stub := rctest.StubDefaultLog(env)
+		c := env.Consumer(rctest.StartAt(40))
 		var wg sync.WaitGroup
 		for i := range 50 {
-			wg.Go(func() { require.NoError(t, c.WaitStable(t.Context(), Targets(int64(41+i)))) })
+			wg.Go(func() { require.NoError(t, c.WaitStable(t.Context(), rctest.Targets(int64(41+i)))) })
 		}
 		for lso := int64(41); lso <= 90; lso++ {
 			env.Update(func() {
@@ -229,6 +230,6 @@ func TestConcurrentWaitStable(t *testing.T) {
 			time.Sleep(20 * time.Millisecond)
 		}
 		wg.Wait()
-		require.Equal(t, OffsetRange(40, 89), ReadOffsets(t, c, 50), "WaitStable must not consume records")
+		require.Equal(t, rctest.OffsetRange(40, 89), rctest.ReadOffsets(t, c, 50), "WaitStable must not consume records")
 	})
 }

@@ -1,4 +1,4 @@
-package rcconsumer_test
+package rctest
 
 import (
 	"context"
@@ -14,7 +14,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer"
-	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // Topic is the default test topic.
@@ -136,7 +135,7 @@ func (env *Env) KgoClient(opts ...kgo.Opt) *kgo.Client {
 }
 
 // NewLink returns a link to the cluster.
-func (env *Env) NewLink() *rctest.Link { return rctest.NewLink(env.Dial) }
+func (env *Env) NewLink() *Link { return NewLink(env.Dial) }
 
 // Dial connects to a broker of the cluster.
 func (env *Env) Dial(ctx context.Context, network, address string) (net.Conn, error) {

@@ -1,4 +1,4 @@
-package rcconsumer_test
+package rctest
 
 import (
 	"context"
@@ -16,13 +16,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer"
-	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // HealthConsumer is a consumer with a background poll loop and its own link.
 type HealthConsumer struct {
 	*rcconsumer.Consumer
-	Link *rctest.Link
+	Link *Link
 
 	mu   sync.Mutex
 	stop func()  // stops the poll loop

@@ -1,4 +1,4 @@
-package rcconsumer_test
+package rctest
 
 import (
 	"github.com/twmb/franz-go/pkg/kerr"

@@ -1,4 +1,4 @@
-package rcconsumer_test
+package rctest
 
 import (
 	"context"
@@ -17,7 +17,6 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
-	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // ETL is a session that copies a topic with the records a, b, c and a marker.
@@ -27,7 +26,7 @@ type ETL struct {
 	Cluster        *kafkatest.Cluster
 	In, Out, Group string
 	Upstream       *kafkatest.Producer
-	Link           *rctest.Link
+	Link           *Link
 }
 
 func NewETL(t *testing.T, c *kafkatest.Cluster, opts ...kgo.Opt) *ETL {
@@ -56,7 +55,7 @@ func EachProtocol(t *testing.T, test func(*testing.T, *kafkatest.Cluster, kgo.Op
 
 // Start replaces the session without closing it.
 func (e *ETL) Start(opts ...kgo.Opt) {
-	e.Link = rctest.NewLink(e.Cluster.Dial)
+	e.Link = NewLink(e.Cluster.Dial)
 	s, err := rcconsumer.NewGroupTransactSession(slices.Concat(e.Cluster.Options(), []kgo.Opt{
 		kgo.ConsumerGroup(e.Group), kgo.TransactionalID(e.Group), kgo.ConsumeTopics(e.In), kgo.DefaultProduceTopic(e.Out),
 		kgo.AutoCommitInterval(time.Second), e.Link.Option(),
