@@ -483,7 +483,7 @@ linters:
           allow: [$gostd]
         library:
           list-mode: lax
-          files: ["!$test", "!**/internal/kafkatest/*.go", "!**/internal/batchtest/*.go", "!**/internal/tlstest/*.go", "!**/clitest/*.go", "!**/harnesstest/*.go"]
+          files: ["!$test", "!**/internal/kafkatest/*.go", "!**/internal/batchtest/*.go", "!**/internal/tlstest/*.go", "!**/clitest/*.go", "!**/harnesstest/*.go", "!**/rctest/*.go"]
           deny:
             - pkg: example.com/readcommitted/cmd/rcc/internal/clitest
               desc: test helpers are for tests
@@ -494,6 +494,8 @@ linters:
             - pkg: example.com/readcommitted/internal/kafkatest
               desc: test helpers are for tests
             - pkg: example.com/readcommitted/internal/tlstest
+              desc: test helpers are for tests
+            - pkg: example.com/readcommitted/rcconsumer/internal/rctest
               desc: test helpers are for tests
             - pkg: testing$
               desc: only tests and test helpers

@@ -1,6 +1,6 @@
 //go:build unix
 
-package rcconsumer_test
+package systemtest
 
 import (
 	"bufio"

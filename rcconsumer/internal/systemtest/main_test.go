@@ -1,0 +1,14 @@
+package systemtest
+
+import (
+	"testing"
+
+	"example.com/readcommitted/rcconsumer/internal/rctest"
+)
+
+func TestMain(m *testing.M) {
+	if runKilledApp() || runCopierApp() { // tests start this binary as their child processes
+		return
+	}
+	rctest.Main(m)
+}
