@@ -256,12 +256,12 @@ func TestBufferedAndUnbufferedHooksBalance(t *testing.T) {
 		require.Len(t, rctest.Offsets(c.PollRecords(t.Context(), 1)), 1)
 		c.Close()
 		rctest.Eventually(t, "every buffered record to be unbuffered", func() bool {
-			hook.Mu.Lock()
-			defer hook.Mu.Unlock()
+			hook.Lock()
+			defer hook.Unlock()
 			return hook.Buffered == hook.Unbuffered
 		})
-		hook.Mu.Lock()
-		defer hook.Mu.Unlock()
+		hook.Lock()
+		defer hook.Unlock()
 		require.Equal(t, 3+19+4+1, hook.Polled)
 		require.Equal(t, hook.Buffered, hook.Polled+7+5)
 	})
@@ -318,8 +318,8 @@ func TestKgoHooksFireOnceForUnderlyingClient(t *testing.T) {
 		hook.Locked(func() { require.Equal(t, 1, hook.Started) }) // kgo's Close polls once more
 		c.Close()
 		c.Close()
-		hook.Mu.Lock()
-		defer hook.Mu.Unlock()
+		hook.Lock()
+		defer hook.Unlock()
 		require.Equal(t, []*kgo.Client{inner}, hook.Created)
 		require.Equal(t, []*kgo.Client{inner}, hook.Closed)
 		require.Equal(t, 5, hook.Buffered)

@@ -106,7 +106,7 @@ func TestValidationIsSkippedForOldVersions(t *testing.T) {
 				c := env.Consumer(rctest.AtEpoch(0, 0), opt, rcconsumer.WithHooks(&hook))
 				require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 				require.Empty(t, env.EpochQueries())
-				require.Empty(t, hook.All)
+				require.Empty(t, hook.Errors())
 			})
 		})
 	}

@@ -34,12 +34,15 @@ func FirstPartitions(n int32) kgo.Opt {
 	return kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{Topic: from})
 }
 
+// Partition0At maps partition 0 of [Topic] to o.
 func Partition0At(o kgo.Offset) map[string]map[int32]kgo.Offset {
 	return map[string]map[int32]kgo.Offset{Topic: {0: o}}
 }
 
+// Exactly returns an exact offset without a leader epoch.
 func Exactly(offset int64) kgo.Offset { return kgo.NewOffset().At(offset) }
 
+// FastMetadata makes a client refresh its metadata every two seconds.
 var FastMetadata = []kgo.Opt{kgo.MetadataMaxAge(2 * time.Second), kgo.MetadataMinAge(time.Second)}
 
 // Seek sets the position of partition 0 of [Topic].

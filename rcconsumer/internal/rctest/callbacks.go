@@ -18,15 +18,18 @@ type CallbackLog struct {
 	calls []CallbackCall
 }
 
+// CallbackCall is one call of a rebalance callback. Kind is "assigned", "revoked" or "lost".
 type CallbackCall struct {
 	Kind       string
 	Partitions map[string][]int32
 }
 
+// Callback returns a callback that records its calls under kind.
 func (l *CallbackLog) Callback(kind string) func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
 	return func(_ context.Context, _ *rcconsumer.Consumer, ids map[string][]int32) { l.Add(kind, ids) }
 }
 
+// Add records a call.
 func (l *CallbackLog) Add(kind string, ids map[string][]int32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -60,6 +63,7 @@ func (l *CallbackLog) Partitions(kind string) (ids []int32) {
 	return ids
 }
 
+// Options returns the options that record all of a Consumer's rebalance callbacks.
 func (l *CallbackLog) Options() []kgo.Opt {
 	return []kgo.Opt{
 		rcconsumer.OnPartitionsAssigned(l.Callback("assigned")),
@@ -76,7 +80,7 @@ func (l *CallbackLog) Kinds() (kinds []string) {
 	return kinds
 }
 
-// KgoOptions is the equivalent of options for a kgo.Client.
+// KgoOptions is the equivalent of [CallbackLog.Options] for a kgo.Client.
 func (l *CallbackLog) KgoOptions() []kgo.Opt {
 	note := func(kind string) func(context.Context, *kgo.Client, map[string][]int32) {
 		return func(_ context.Context, _ *kgo.Client, ids map[string][]int32) { l.Add(kind, ids) }

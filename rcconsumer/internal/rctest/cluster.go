@@ -37,9 +37,10 @@ func NameCoordinatedBy(t *testing.T, broker int32, find func(context.Context, ..
 	return name
 }
 
+// LogRecord is the offset and value of a record.
 type LogRecord struct {
 	Offset int64
-	Value  string // producer/transaction/index/outcome
+	Value  string
 }
 
 // Collector accumulates the records and errors that a consumer returns.
@@ -50,12 +51,13 @@ type Collector struct {
 	Timeout  time.Duration
 }
 
+// NewCollector returns a Collector for c.
 func NewCollector(c *rcconsumer.Consumer) *Collector {
 	return &Collector{Consumer: c, Records: map[string]map[int32][]LogRecord{}, Timeout: kafkatest.Timeout}
 }
 
 // Poll polls once and requires increasing offsets. It returns a context error
-// and stores other errors in errs.
+// and stores other errors in Errors.
 func (col *Collector) Poll(ctx context.Context, t *testing.T, maxRecords int) error {
 	t.Helper()
 	fetches := col.Consumer.PollRecords(ctx, maxRecords)
@@ -127,6 +129,7 @@ func (col *Collector) RequireNoRecords(t *testing.T, d time.Duration) {
 	}
 }
 
+// Total returns the number of records so far.
 func (col *Collector) Total() int {
 	n := 0
 	for _, ps := range col.Records {

@@ -24,6 +24,7 @@ const CommitInterval = time.Second
 // unspecified order.
 const SettleTime = CommitInterval/5 + time.Millisecond + time.Nanosecond
 
+// ManualCommit disables auto-commit.
 var ManualCommit = kgo.DisableAutoCommit()
 
 // Committed returns the test group's committed offset, or -1 if there is none.

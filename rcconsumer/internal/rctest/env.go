@@ -25,42 +25,47 @@ const Topic = "t"
 // knows only epochs that have data. kfake handles all other requests.
 type Env struct {
 	*kfake.Cluster
-	T         *testing.T
-	net       kfake.VirtualNetwork
-	createdAt time.Time
-	TopicID   [16]byte
-	done      chan struct{} // closed when the test ends
-	Speedup   time.Duration // divisor for waits on the real clock
+	T       *testing.T
+	TopicID [16]byte      // of [Topic] when the cluster started
+	Speedup time.Duration // divides the waits of [Env.Sleep] in a test on the real clock
 
-	mu                 sync.Mutex
-	Stubs              map[int32]*StubPartition
+	// Stubs and faults. Change them inside [Env.Update]. Maps of faults are by broker.
+	Stubs              map[int32]*StubPartition // by partition of [Topic]
+	Epochs             EpochStub
 	EditFetch          func(*kmsg.FetchRequest, *kmsg.FetchResponse) // modifies a stubbed response before it is sent
 	EditListOffsets    func(*kmsg.ListOffsetsRequest, *kmsg.ListOffsetsResponse)
-	DisconnectFetch    map[int32]bool  // brokers that close the connection on a stubbed Fetch
-	HangFetch          map[int32]bool  // brokers that do not respond to a stubbed Fetch
-	ThrottleMillis     map[int32]int32 // milliseconds, by broker
-	changed            chan struct{}
-	Fetches            []*RecordedFetch
-	ListOffsets        []kmsg.ListOffsetsRequest
-	Epochs             EpochStub
-	ListOffsetsNodes   []int32        // receiving broker of each request in listOffsets
-	HangListOffsets    map[int32]bool // brokers that do not respond to ListOffsets
-	FetchDelay         time.Duration  // extra latency of a stubbed Fetch
-	MetadataRequests   int
-	DisconnectMetadata bool // close the connection on a Metadata request
-	inFlight           int  // stubbed fetches in flight
-	MaxInFlight        int
+	FetchDelay         time.Duration   // extra latency of a stubbed Fetch
+	ThrottleMillis     map[int32]int32 // the throttle time of a stubbed Fetch
+	DisconnectFetch    map[int32]bool  // close the connection on a stubbed Fetch
+	HangFetch          map[int32]bool  // do not respond to a stubbed Fetch
+	HangListOffsets    map[int32]bool  // do not respond to ListOffsets
+	DisconnectMetadata bool            // close the connection on a Metadata request
+
+	// What the brokers have received. Read it inside [Env.Locked].
+	Fetches          []*RecordedFetch
+	ListOffsets      []kmsg.ListOffsetsRequest
+	ListOffsetsNodes []int32 // the broker that received each request in ListOffsets
+	MetadataRequests int
+	MaxInFlight      int // the most stubbed fetches in flight at once
+
+	net       kfake.VirtualNetwork
+	createdAt time.Time
+	done      chan struct{} // closed when the test ends
+
+	mu       sync.Mutex    // guards the stubs, faults and requests above, and the fields below
+	changed  chan struct{} // closed and replaced by each update
+	inFlight int           // stubbed fetches without a response
 }
 
-// WithEnv is like WithSerialEnv, but marks the test as parallel.
+// WithEnv runs test in parallel with other tests, on virtual time, with a new cluster.
+// It creates [Topic] unless partitions is 0.
 func WithEnv(t *testing.T, brokers int, partitions int32, test func(*testing.T, *Env), opts ...kfake.Opt) {
 	t.Helper()
 	t.Parallel()
 	WithSerialEnv(t, brokers, partitions, test, opts...)
 }
 
-// WithSerialEnv runs test in a synctest bubble with a new cluster. It creates
-// [Topic] unless partitions is 0.
+// WithSerialEnv is like [WithEnv], but does not mark the test as parallel.
 func WithSerialEnv(t *testing.T, brokers int, partitions int32, test func(*testing.T, *Env), opts ...kfake.Opt) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -109,6 +114,7 @@ func NewEnv(t *testing.T, brokers int, partitions int32, settle func(), opts ...
 	return env
 }
 
+// Options returns the options that connect a client to the cluster.
 func (env *Env) Options() []kgo.Opt {
 	return []kgo.Opt{
 		kgo.SeedBrokers(env.ListenAddrs()...), kgo.Dialer(env.net.DialContext), kgo.MetadataMinAge(100 * time.Millisecond),
@@ -149,7 +155,7 @@ func (env *Env) Done() <-chan struct{} { return env.done }
 // Elapsed returns the time since the cluster started.
 func (env *Env) Elapsed() time.Duration { return time.Since(env.createdAt) }
 
-// Sleep waits for d on the fake clock, or d/speedup on the real clock.
+// Sleep waits for d on virtual time, or d/Speedup on the real clock.
 func (env *Env) Sleep(d time.Duration) { time.Sleep(env.Scaled(d)) }
 
 // Scaled returns how long [Env.Sleep] waits for d.

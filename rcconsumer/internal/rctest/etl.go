@@ -29,6 +29,7 @@ type ETL struct {
 	Link           *Link
 }
 
+// NewETL creates the topics, writes the input and starts a session.
 func NewETL(t *testing.T, c *kafkatest.Cluster, opts ...kgo.Opt) *ETL {
 	e := &ETL{T: t, Cluster: c, In: c.Topic(t, kafkatest.TopicConfig{}), Out: c.Topic(t, kafkatest.TopicConfig{}), Group: kafkatest.Name(t)}
 	e.Upstream = c.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
@@ -39,6 +40,7 @@ func NewETL(t *testing.T, c *kafkatest.Cluster, opts ...kgo.Opt) *ETL {
 	return e
 }
 
+// WithETL runs test on virtual time with a new [ETL].
 func WithETL(t *testing.T, test func(*testing.T, *ETL), opts ...kgo.Opt) {
 	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) { test(t, NewETL(t, c, opts...)) })
 }
@@ -82,12 +84,14 @@ func (e *ETL) Poll(n int) (got string) {
 	return got
 }
 
+// Copy is like [ETL.Read], and also produces want as one record.
 func (e *ETL) Copy(want string) {
 	e.T.Helper()
 	e.Read(want)
 	require.NoError(e.T, e.ProduceSync(e.T.Context(), kgo.StringRecord(want)).FirstErr())
 }
 
+// RequireEnd ends the transaction and requires the results of End.
 func (e *ETL) RequireEnd(try kgo.TransactionEndTry, want bool, wantErr error) {
 	e.T.Helper()
 	committed, err := e.End(e.T.Context(), try)
@@ -95,8 +99,10 @@ func (e *ETL) RequireEnd(try kgo.TransactionEndTry, want bool, wantErr error) {
 	require.Equal(e.T, want, committed)
 }
 
+// RequireCommit requires that the transaction commits.
 func (e *ETL) RequireCommit() { e.T.Helper(); e.RequireEnd(kgo.TryCommit, true, nil) }
 
+// WaitCommitted waits until the group's offset is want, and returns its metadata.
 func (e *ETL) WaitCommitted(want int64) (metadata string) {
 	e.T.Helper()
 	kafkatest.Wait(e.T, fmt.Sprint("committed offset ", want), func(ctx context.Context) (string, bool) {
@@ -122,6 +128,7 @@ func (e *ETL) RequireOutput(want string) {
 	require.Equal(e.T, want+".", got)
 }
 
+// Fail makes kfake fail the next count requests with the key, or all if count is -1.
 func (e *ETL) Fail(key kmsg.Key, err *kerr.Error, count int) *kfake.FaultHandle {
 	return e.Cluster.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{key}, Err: err, Count: count})
 }

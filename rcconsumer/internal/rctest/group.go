@@ -90,6 +90,7 @@ func WaitForBalance(t *testing.T, n int, members ...*rcconsumer.Consumer) {
 	})
 }
 
+// AdjustOffsets returns an option that lets fn change the offsets that a group has fetched.
 func AdjustOffsets(fn func(map[string]map[int32]kgo.Offset)) kgo.Opt {
 	return kgo.AdjustFetchOffsetsFn(func(_ context.Context, all map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 		fn(all)

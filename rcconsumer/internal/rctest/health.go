@@ -28,6 +28,7 @@ type HealthConsumer struct {
 	errs []error // returned by polls
 }
 
+// NewHealthConsumer starts a consumer that polls until the test ends.
 func (env *Env) NewHealthConsumer(opts ...kgo.Opt) *HealthConsumer {
 	env.T.Helper()
 	hc := &HealthConsumer{Link: env.NewLink()}
@@ -37,6 +38,7 @@ func (env *Env) NewHealthConsumer(opts ...kgo.Opt) *HealthConsumer {
 	return hc
 }
 
+// PollErrors returns the errors that polls have returned so far.
 func (hc *HealthConsumer) PollErrors() []error {
 	hc.mu.Lock()
 	defer hc.mu.Unlock()
@@ -72,6 +74,7 @@ func (hc *HealthConsumer) recordErrors(fs kgo.Fetches) {
 	fs.EachError(func(_ string, _ int32, err error) { hc.errs = append(hc.errs, err) })
 }
 
+// StopPolling stops the poll loop and waits for it.
 func (hc *HealthConsumer) StopPolling() {
 	hc.mu.Lock()
 	stop := hc.stop
@@ -129,6 +132,7 @@ func CheckHealth(t *testing.T, h rcconsumer.Health) {
 	}
 }
 
+// Causes returns the cause of each reason, in order.
 func Causes(h rcconsumer.Health) (all []rcconsumer.Cause) {
 	for _, d := range h.Details {
 		all = append(all, d.Cause)
@@ -145,6 +149,7 @@ func ProbeHealthz(c *rcconsumer.Consumer, method, target string) *http.Response 
 	return r.Result()
 }
 
+// BodyOf returns the body of a response.
 func BodyOf(t *testing.T, r *http.Response) string {
 	t.Helper()
 	body, err := io.ReadAll(r.Body)

@@ -88,7 +88,7 @@ func (env *Env) NewDriver(cl GroupClient) *Driver {
 	return &Driver{GroupClient: cl, T: env.T, Env: env, isConsumer: isConsumer, EventLog: new(EventLog)}
 }
 
-// Placeholder options that driver.options converts to the callbacks of either
+// Placeholder options that Driver.options converts to the callbacks of either
 // client.
 type (
 	logAutoCommitsOpt struct{ kgo.Opt }
@@ -211,14 +211,18 @@ func (d *Driver) PollAll() {
 	d.Logf("polled %d records", len(unlogged.Polled))
 }
 
+// AwaitAutoCommit waits until the next auto-commit has finished.
 func (d *Driver) AwaitAutoCommit() { time.Sleep(CommitInterval + SettleTime) }
 
+// LogCommitUncommitted calls CommitUncommittedOffsets and logs the result.
 func (d *Driver) LogCommitUncommitted() {
 	d.Logf("commit uncommitted: %v", d.CommitUncommittedOffsets(d.T.Context()))
 }
 
+// LogCommitMarked calls CommitMarkedOffsets and logs the result.
 func (d *Driver) LogCommitMarked() { d.Logf("commit marked: %v", d.CommitMarkedOffsets(d.T.Context())) }
 
+// LogCommitRecords calls CommitRecords and logs the result.
 func (d *Driver) LogCommitRecords(rs ...*kgo.Record) {
 	d.Logf("commit records: %v", d.CommitRecords(d.T.Context(), rs...))
 }
@@ -230,6 +234,7 @@ func (d *Driver) LogResult(desc string) DoneFunc {
 	}
 }
 
+// CommitSync calls CommitOffsetsSync on either client.
 func (d *Driver) CommitSync(ctx context.Context, offsets map[string]map[int32]kgo.EpochOffset, done DoneFunc) {
 	if d.isConsumer {
 		d.GroupClient.(*rcconsumer.Consumer).CommitOffsetsSync(ctx, offsets, func(_ *rcconsumer.Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
@@ -242,6 +247,7 @@ func (d *Driver) CommitSync(ctx context.Context, offsets map[string]map[int32]kg
 	})
 }
 
+// CommitAsync calls CommitOffsets on either client.
 func (d *Driver) CommitAsync(ctx context.Context, offsets map[string]map[int32]kgo.EpochOffset, done DoneFunc) {
 	if d.isConsumer {
 		d.GroupClient.(*rcconsumer.Consumer).CommitOffsets(ctx, offsets, func(_ *rcconsumer.Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {

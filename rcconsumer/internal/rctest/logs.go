@@ -4,6 +4,7 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
+// MiB is a mebibyte.
 const MiB = 1 << 20
 
 // SingleRecordBatches returns a log with one batch per offset, so that a

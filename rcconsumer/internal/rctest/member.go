@@ -14,6 +14,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
+// ConsumedRecord is a record that a [Member] has polled.
 type ConsumedRecord struct {
 	Key    string // topic and partition
 	Offset int64
@@ -39,6 +40,7 @@ func (env *Env) Join(work func(*Member, kgo.Fetches), opts ...kgo.Opt) *Member {
 	return env.JoinAs("", work, opts...)
 }
 
+// JoinAs is like [Env.Join], and sets the member's Name.
 func (env *Env) JoinAs(name string, work func(*Member, kgo.Fetches), opts ...kgo.Opt) *Member {
 	env.T.Helper()
 	ctx, cancel := context.WithCancel(env.T.Context())
@@ -91,6 +93,7 @@ func (m *Member) Consumed() []ConsumedRecord {
 	return slices.Clone(m.got)
 }
 
+// PollErrors returns the errors that polls have returned so far.
 func (m *Member) PollErrors() []error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

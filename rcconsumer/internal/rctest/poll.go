@@ -47,7 +47,7 @@ func Read(t *testing.T, c *rcconsumer.Consumer, n int) []*kgo.Record {
 	return all
 }
 
-// ReadOffsets is like read, but returns the offsets.
+// ReadOffsets is like [Read], but returns the offsets.
 func ReadOffsets(t *testing.T, c *rcconsumer.Consumer, n int) []int64 {
 	t.Helper()
 	var all []int64
@@ -140,6 +140,7 @@ func PollError(t *testing.T, c *rcconsumer.Consumer) kgo.FetchError {
 	return fs.Errors()[0]
 }
 
+// ErrorsOf returns the errors of a poll as "topic message".
 func ErrorsOf(fs kgo.Fetches) (all []string) {
 	for _, e := range fs.Errors() {
 		all = append(all, e.Topic+" "+e.Err.Error())
@@ -154,6 +155,7 @@ func Offsets(fs kgo.Fetches) []int64 {
 	return all
 }
 
+// OffsetsOf returns the offsets of the records, in order.
 func OffsetsOf(records []*kgo.Record) []int64 {
 	var out []int64
 	for _, r := range records {
@@ -171,6 +173,7 @@ func OffsetRange(first, last int64) []int64 {
 	return all
 }
 
+// Sorted joins the lists and sorts the result.
 func Sorted(lists ...[]string) []string {
 	all := slices.Concat(lists...)
 	slices.Sort(all)
@@ -183,6 +186,8 @@ type OrderCheck struct {
 	Total int
 }
 
+// Poll polls for up to n records, or any number if n is 0, and returns the
+// partition of the last.
 func (o *OrderCheck) Poll(t *testing.T, c DirectClient, n int) (last int32) {
 	t.Helper()
 	if o.Next == nil {
@@ -201,6 +206,7 @@ func (o *OrderCheck) Poll(t *testing.T, c DirectClient, n int) (last int32) {
 	return last
 }
 
+// ReadTo polls until total records have arrived.
 func (o *OrderCheck) ReadTo(t *testing.T, c DirectClient, total int) {
 	t.Helper()
 	for o.Total < total {

@@ -16,6 +16,7 @@ func (env *Env) Produce(to string, partition int32, values ...string) {
 	require.NoError(env.T, cl.ProduceSync(env.T.Context(), Records(to, partition, values)...).FirstErr())
 }
 
+// Records returns one record per value.
 func Records(to string, partition int32, values []string) []*kgo.Record {
 	rs := make([]*kgo.Record, 0, len(values))
 	for _, v := range values {
@@ -112,6 +113,7 @@ func (env *Env) AddPartitions(of string, count int) {
 	require.NoError(env.T, err)
 }
 
+// RecreateTopic deletes [Topic] and creates it again, with one partition and a new ID.
 func (env *Env) RecreateTopic() {
 	env.T.Helper()
 	require.NoError(env.T, env.DeleteTopic(Topic))

@@ -111,6 +111,7 @@ func PartitionsIn(req *kmsg.FetchRequest) (n int) {
 	return n
 }
 
+// RecordBytes returns the size of the record batches in resp.
 func RecordBytes(resp *kmsg.FetchResponse) (n int) {
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {

@@ -18,7 +18,7 @@ type StubPartition struct {
 	MaxBatches     int             // per response; 0 means unlimited
 	ReplicaEnds    map[int32]int64 // log end offsets of lagging followers
 
-	// handler overrides the fields above. A non-nil result is sent immediately,
+	// Handler overrides the fields above. A non-nil result is sent immediately,
 	// and a nil result falls back to the log.
 	Handler func(PartitionFetch) *kmsg.FetchResponseTopicPartition
 

@@ -19,18 +19,19 @@ type EpochQuery struct {
 }
 
 // EpochStub controls and records OffsetForLeaderEpoch requests. It is guarded by
-// Env.mu.
+// the lock of its [Env].
 type EpochStub struct {
-	// handler overrides the response. If it is nil or returns nil, the response
+	// Handler overrides the response. If it is nil or returns nil, the response
 	// reports no truncation.
 	Handler func(EpochQuery) *kmsg.OffsetForLeaderEpochResponseTopicPartition
 	blocked map[int32]chan struct{} // by broker; responses wait until the channel is closed
-	// omit is the number of initial queries to omit from the responses.
+	// Omit is the number of initial queries to omit from the responses.
 	Omit     int
 	queries  []EpochQuery
 	Requests int
 }
 
+// EpochEnds holds an OffsetForLeaderEpoch result for each requested epoch.
 type EpochEnds = map[int32]*kmsg.OffsetForLeaderEpochResponseTopicPartition
 
 func (env *Env) onOffsetForLeaderEpoch(kreq kmsg.Request) (kmsg.Response, error, bool) {

@@ -75,6 +75,7 @@ func (env *Env) StubLeaders(first ...[2]int32) (change func(...[2]int32)) {
 // partition 0, and the ID of a broker to omit.
 type Topology struct{ Leader, Epoch, Removed atomic.Int32 }
 
+// StubTopology makes Metadata follow the result. At first, broker 0 leads in epoch 3.
 func (env *Env) StubTopology() *Topology {
 	var c Topology
 	c.Epoch.Store(3)

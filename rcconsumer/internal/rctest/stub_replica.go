@@ -14,8 +14,9 @@ import (
 // In the read replica tests, broker 0 leads partition 0 and redirects to broker
 // 1, a follower in the consumer's rack.
 const (
-	Leader, Follower = int32(0), int32(1)
-	Rack             = "near"
+	Leader   = int32(0)
+	Follower = int32(1)
+	Rack     = "near"
 )
 
 // RedirectTo returns a leader's empty response with the given preferred read
@@ -66,12 +67,14 @@ type SourceHook struct {
 	all []int32
 }
 
+// OnFetchBatchRead records the broker once per record.
 func (h *SourceHook) OnFetchBatchRead(b kgo.BrokerMetadata, _ string, _ int32, m kgo.FetchBatchMetrics) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.all = append(h.all, slices.Repeat([]int32{b.NodeID}, m.NumRecords)...)
 }
 
+// Take returns the source of each record since the previous call.
 func (h *SourceHook) Take() []int32 {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -26,7 +26,7 @@ func Eventually(t *testing.T, desc string, condition func() bool) {
 	}
 }
 
-// EventuallyWithin is like eventually, with a custom timeout.
+// EventuallyWithin is like [Eventually], with a custom timeout.
 func EventuallyWithin(t *testing.T, limit time.Duration, desc string, condition func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(limit); !condition(); time.Sleep(10 * time.Millisecond) {
@@ -50,12 +50,14 @@ func WaitForSignal(t *testing.T, desc string, signal <-chan struct{}) {
 	}
 }
 
+// CancelledContext returns a context that is already cancelled.
 func CancelledContext() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
 }
 
+// OneSecondContext returns a context that expires in one second.
 func OneSecondContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	t.Cleanup(cancel)
