@@ -61,11 +61,20 @@ linters:
             - example.com/readcommitted/batchdecode
             - example.com/readcommitted/internal/pass
             - github.com/twmb/franz-go/pkg/kgo
+        broker:
+          list-mode: strict
+          files: ["**/internal/broker/*.go", "!$test"]
+          allow:
+            - $gostd
+            - github.com/twmb/franz-go/pkg/kerr
+            - github.com/twmb/franz-go/pkg/kgo
+            - github.com/twmb/franz-go/pkg/kmsg
         txns:
           list-mode: strict
           files: ["**/internal/txns/*.go", "!$test"]
           allow:
             - $gostd
+            - example.com/readcommitted/internal/broker
             - example.com/readcommitted/internal/escape
             - github.com/twmb/franz-go/pkg/kerr
             - github.com/twmb/franz-go/pkg/kgo
@@ -79,6 +88,7 @@ linters:
           files: ["**/rcconsumer/*.go", "!$test"]
           allow:
             - $gostd
+            - example.com/readcommitted/internal/broker
             - example.com/readcommitted/internal/fetchsize
             - example.com/readcommitted/internal/pass
             - example.com/readcommitted/internal/recycle
@@ -102,6 +112,7 @@ linters:
           files: ["**/rcconsumer/internal/cursor/*.go", "**/rcconsumer/internal/readreplica/*.go", "**/rcconsumer/internal/topicid/*.go", "!$test"]
           allow:
             - $gostd
+            - example.com/readcommitted/internal/broker
             - example.com/readcommitted/internal/pass
             - example.com/readcommitted/rcconsumer/internal/backoff
         rcconsumer-leaves:
@@ -109,6 +120,7 @@ linters:
           files: ["**/rcconsumer/internal/committrack/*.go", "**/rcconsumer/internal/fetchsession/*.go", "**/rcconsumer/internal/kgoopt/*.go", "**/rcconsumer/internal/monitor/*.go", "!$test"]
           allow:
             - $gostd
+            - example.com/readcommitted/internal/broker
             - github.com/twmb/franz-go/pkg/kerr
             - github.com/twmb/franz-go/pkg/kgo
             - github.com/twmb/franz-go/pkg/kmsg
@@ -174,6 +186,7 @@ linters:
           files: ["**/rckafkago/*.go", "!$test"]
           allow:
             - $gostd
+            - example.com/readcommitted/internal/broker
             - example.com/readcommitted/rcconsumer$
             - github.com/segmentio/kafka-go
             - github.com/twmb/franz-go/pkg/
@@ -199,6 +212,7 @@ linters:
           files: ["**/conformance/audit/*.go", "!$test"]
           allow:
             - $gostd
+            - example.com/readcommitted/internal/broker
             - example.com/readcommitted/conformance/internal/model
             - example.com/readcommitted/internal/fetchsize # sizes requests; decides nothing about their content
             - github.com/twmb/franz-go/pkg/kerr
@@ -332,6 +346,7 @@ linters:
           files: ["**/cmd/rcc/internal/consume/*.go", "**/cmd/rcc/internal/demo/*.go", "**/cmd/rcc/internal/txn/*.go", "!$test"]
           allow:
             - $gostd
+            - example.com/readcommitted/internal/broker
             - example.com/readcommitted/cmd/rcc/internal/recordfmt
             - example.com/readcommitted/cmd/rcc/internal/cli$
             - example.com/readcommitted/cmd/rcc/internal/leader
@@ -347,6 +362,7 @@ linters:
           files: ["**/cmd/rcc/internal/leader/*.go", "!$test"]
           allow:
             - $gostd
+            - example.com/readcommitted/internal/broker
             - example.com/readcommitted/cmd/rcc/internal/cli$
             - example.com/readcommitted/internal/fetchsize
             - github.com/twmb/franz-go/pkg/
@@ -355,6 +371,7 @@ linters:
           files: ["**/cmd/rcc/internal/inspect/*.go", "!$test"]
           allow:
             - $gostd
+            - example.com/readcommitted/internal/broker
             - example.com/readcommitted/cmd/rcc/internal/cli$
             - example.com/readcommitted/cmd/rcc/internal/leader
             - example.com/readcommitted/batchdecode
@@ -368,6 +385,7 @@ linters:
           files: ["**/cmd/rcc/internal/lag/*.go", "!$test"]
           allow:
             - $gostd
+            - example.com/readcommitted/internal/broker
             - example.com/readcommitted/cmd/rcc/internal/cli$
             - example.com/readcommitted/cmd/rcc/internal/leader
             - example.com/readcommitted/internal/escape
@@ -403,6 +421,7 @@ linters:
           files: ["**/cmd/rcc/internal/cli/*.go", "!$test"]
           allow:
             - $gostd
+            - example.com/readcommitted/internal/broker
             - example.com/readcommitted/batchdecode
             - example.com/readcommitted/cmd/rcc/internal/clientconf
             - example.com/readcommitted/internal/escape

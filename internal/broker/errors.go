@@ -1,0 +1,89 @@
+package broker
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// ErrOmitted is retriable, because a broker may omit a partition that it has just lost.
+var ErrOmitted = errors.New("missing from the response")
+
+// VersionError means that the negotiated version of a request has no isolation level.
+type VersionError struct {
+	Request   string
+	Got, Need int16
+}
+
+func (e *VersionError) Error() string {
+	return fmt.Sprintf("the broker is too old to support isolation levels: it has %s v%d, and they need v%d", e.Request, e.Got, e.Need)
+}
+
+// IsRetriable reports whether err is known to be temporary.
+//
+// Some errors, such as a malformed response, are neither retriable nor [IsPermanent]. A
+// library returns those to its application; a command retries them until its timeout.
+func IsRetriable(err error) bool {
+	if err == nil || IsPermanent(err) {
+		return false
+	}
+	_, network := errors.AsType[net.Error](err)
+	return network || kerr.IsRetriable(err) || kgo.IsRetryableBrokerErr(err) || IsUnknownBroker(err) ||
+		isOneOf(err, ErrOmitted, context.DeadlineExceeded)
+}
+
+// IsPermanent reports whether it is known that repeating the request would not help.
+// Repeating a rejected login could also lock the account.
+func IsPermanent(err error) bool {
+	if code, ok := errors.AsType[*kerr.Error](err); ok {
+		return !code.Retriable
+	}
+	return IsTLS(err) || IsUnsupported(err) || errors.Is(err, ErrQuotaTooLow)
+}
+
+// IsAuthorization reports whether an ACL is missing.
+func IsAuthorization(err error) bool {
+	return isOneOf(err, kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed,
+		kerr.ClusterAuthorizationFailed, kerr.TransactionalIDAuthorizationFailed)
+}
+
+// IsSASL reports whether a broker rejected SASL authentication.
+func IsSASL(err error) bool {
+	return isOneOf(err, kerr.SaslAuthenticationFailed, kerr.UnsupportedSaslMechanism, kerr.IllegalSaslState)
+}
+
+// IsTLS reports whether either side rejected the TLS handshake, or the server does not
+// use TLS.
+func IsTLS(err error) bool {
+	_, unverified := errors.AsType[*tls.CertificateVerificationError](err)
+	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
+	_, alert := errors.AsType[tls.AlertError](err)
+	op, isOp := errors.AsType[*net.OpError](err)
+	received := isOp && op.Op == "remote error" // how crypto/tls wraps the server's alert
+	return unverified || notTLS || alert || received || hasText(err, "tls: failed to parse certificate from server")
+}
+
+// IsUnsupported reports whether the broker or kgo.MaxVersions lacks a request, or the
+// version of it that is needed.
+func IsUnsupported(err error) bool {
+	_, version := errors.AsType[*VersionError](err)
+	return version || hasText(err, "broker is too old") || hasText(err, "request key is unknown")
+}
+
+// IsUnknownBroker reports whether a request failed because its broker is missing from
+// kgo's metadata.
+func IsUnknownBroker(err error) bool { return hasText(err, "unknown broker") }
+
+// hasText recognizes the errors that have no exported type or value.
+func hasText(err error, text string) bool { return err != nil && strings.Contains(err.Error(), text) }
+
+func isOneOf(err error, targets ...error) bool {
+	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+}
