@@ -9,6 +9,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/broker"
 )
 
 // gather queries all coordinators about the producers of the open transactions.
@@ -43,25 +45,25 @@ func (in *Inspector) gather(ctx context.Context, open []*Finding) *evidence {
 }
 
 // transactions returns one broker's transactions of the producers.
-func (in *Inspector) transactions(ctx context.Context, broker int32, producers []int64) (described []Transaction, err error) {
+func (in *Inspector) transactions(ctx context.Context, node int32, producers []int64) (described []Transaction, err error) {
 	req := kmsg.NewPtrListTransactionsRequest()
 	req.ProducerIDFilters = producers
-	resp, err := req.RequestWith(ctx, in.broker(broker))
+	resp, err := req.RequestWith(ctx, in.node(node))
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
 	if err != nil {
-		return nil, wrap(kmsg.ListTransactions, broker, err)
+		return nil, wrap(kmsg.ListTransactions, node, err)
 	}
 	var ids []string
 	for _, t := range resp.TransactionStates {
 		ids = append(ids, t.TransactionalID)
 	}
-	states, err := describe(ctx, in.broker(broker), ids)
+	states, err := describe(ctx, in.node(node), ids)
 	for _, s := range states {
-		described = append(described, newTransaction(s, broker))
+		described = append(described, newTransaction(s, node))
 	}
-	return described, wrap(kmsg.DescribeTransactions, broker, err)
+	return described, wrap(kmsg.DescribeTransactions, node, err)
 }
 
 type describedState = kmsg.DescribeTransactionsResponseTransactionState
@@ -73,7 +75,7 @@ func describe(ctx context.Context, to kmsg.Requestor, ids []string) (states []de
 		req.TransactionalIDs = batch
 		resp, err := req.RequestWith(ctx, to)
 		if err != nil || len(resp.TransactionStates) != len(batch) {
-			return nil, cmp.Or(err, errOmitted)
+			return nil, cmp.Or(err, broker.ErrOmitted)
 		}
 		states = append(states, resp.TransactionStates...)
 	}

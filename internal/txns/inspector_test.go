@@ -197,3 +197,25 @@ func TestAbortSendsOneMarker(t *testing.T) {
 		require.Equal(t, 1, f.markers.Hits())
 	})
 }
+
+// Without the epoch, a former leader that is cut off would report a stale LSO.
+func TestListOffsetsCarriesTheLeaderEpoch(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		withoutEpoch := f.fail(kmsg.ListOffsets, kfake.Fault{Observe: true, When: func(req kmsg.Request) bool {
+			return req.(*kmsg.ListOffsetsRequest).Topics[0].Partitions[0].CurrentLeaderEpoch < 0
+		}})
+		f.blocked(t, Running)
+		require.Zero(t, withoutEpoch.Hits())
+	})
+}
+
+func TestAfterAbortFollowsTheLeader(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		found := f.blocked(t, Running)[0]
+		f.producer.Abort(t)
+		require.NoError(t, f.Fake().MoveTopicPartition("orders", 0, 1))
+		lso, _, err := f.in.AfterAbort(t.Context(), found)
+		require.NoError(t, err)
+		require.EqualValues(t, 4, lso)
+	})
+}

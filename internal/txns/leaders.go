@@ -10,10 +10,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
-)
 
-// The isolation levels of ListOffsets.
-const readUncommitted, readCommitted = 0, 1
+	"example.com/readcommitted/internal/broker"
+)
 
 // query selects open transactions.
 type query struct {
@@ -26,7 +25,7 @@ type query struct {
 // observe returns the leaders' open transactions, sorted and without verdicts.
 func (in *Inspector) observe(ctx context.Context, q query) ([]Finding, error) {
 	found, err := in.observeOnce(ctx, q)
-	retriable := func(f Finding) bool { return kerr.IsRetriable(f.err) }
+	retriable := func(f Finding) bool { return broker.IsRetriable(f.err) }
 	for range maxAttempts - 1 {
 		q.scope, q.progress = partitionsOf(found, retriable), nil
 		if len(q.scope) == 0 || !sleep(ctx, retryBackoff) {
@@ -61,7 +60,7 @@ func (in *Inspector) observeOnce(ctx context.Context, q query) ([]Finding, error
 		total += len(partitions)
 	}
 	found, err := eachBroker(slices.Collect(maps.Keys(led)), func(id int32) (found []Finding, _ error) {
-		l := &leader{id: id, send: in.broker(id)}
+		l := &leader{id: id, send: in.node(id)}
 		for batch := range slices.Chunk(led[id], batchSize) {
 			found = append(found, l.openTransactions(ctx, batch, q)...)
 			mu.Lock()
@@ -78,7 +77,7 @@ func (in *Inspector) observeOnce(ctx context.Context, q query) ([]Finding, error
 // leader queries one broker about its partitions.
 type leader struct {
 	id   int32
-	send bounded
+	send kmsg.Requestor
 	down error // fails later requests, so that a dead broker costs one timeout
 }
 
@@ -95,17 +94,19 @@ func (l *leader) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 
 // openTransactions always sends ListOffsets, which only the leader serves. A
 // lagging follower would serve DescribeProducers.
-func (l *leader) openTransactions(ctx context.Context, batch []TopicPartition, q query) (found []Finding) {
+func (l *leader) openTransactions(ctx context.Context, batch []ledPartition, q query) (found []Finding) {
 	// In this order, a write between the requests cannot look like held-back data.
-	highWatermarks, lsos := l.endOffsets(ctx, batch, readUncommitted), l.endOffsets(ctx, batch, readCommitted)
+	highWatermarks := l.endOffsets(ctx, batch, broker.ReadUncommitted)
+	lsos := l.endOffsets(ctx, batch, broker.ReadCommitted)
 	var candidates []Finding
-	for _, tp := range batch {
-		f, hw, lso := newFinding(tp, l.id), highWatermarks.get(tp), lsos.get(tp)
-		if err := cmp.Or(hw.err, lso.err); err != nil {
+	for i, p := range batch {
+		f := newFinding(p.TopicPartition, l.id)
+		if err := cmp.Or(highWatermarks[i].Err, lsos[i].Err); err != nil {
 			found = append(found, f.failed(wrap(kmsg.ListOffsets, l.id, err)))
 			continue
 		}
-		f.LastStableOffset, f.HighWatermark = lso.value, max(hw.value, lso.value)
+		f.LastStableOffset = lsos[i].Offset
+		f.HighWatermark = max(highWatermarks[i].Offset, f.LastStableOffset)
 		if q.all || f.HeldBack() > 0 {
 			candidates = append(candidates, f)
 		}
@@ -113,23 +114,31 @@ func (l *leader) openTransactions(ctx context.Context, batch []TopicPartition, q
 	if len(candidates) == 0 {
 		return found
 	}
-	described := l.producers(ctx, candidates)
+	described, err := l.producers(ctx, candidates)
 	for _, f := range candidates {
-		found = appendOpen(found, f, described.get(f.TopicPartition), q.all || q.behind)
+		producers, ok := described[f.TopicPartition]
+		if !ok {
+			producers.err = cmp.Or(err, broker.ErrOmitted)
+		}
+		found = appendOpen(found, f, producers, q.all || q.behind)
 	}
 	return found
 }
 
-type activeProducers = []kmsg.DescribeProducersResponseTopicPartitionActiveProducer
+// partitionProducers is one partition of a DescribeProducers response.
+type partitionProducers struct {
+	active []kmsg.DescribeProducersResponseTopicPartitionActiveProducer // empty if err is set
+	err    error
+}
 
 // appendOpen appends the open transactions of a partition. A held-back partition
 // always gets a finding.
-func appendOpen(found []Finding, partition Finding, producers result[activeProducers], all bool) []Finding {
+func appendOpen(found []Finding, partition Finding, producers partitionProducers, all bool) []Finding {
 	explained := partition.HeldBack() == 0
-	slices.SortFunc(producers.value, func(a, b kmsg.DescribeProducersResponseTopicPartitionActiveProducer) int {
+	slices.SortFunc(producers.active, func(a, b kmsg.DescribeProducersResponseTopicPartitionActiveProducer) int {
 		return cmp.Compare(a.CurrentTxnStartOffset, b.CurrentTxnStartOffset)
 	})
-	for _, p := range producers.value {
+	for _, p := range producers.active {
 		f := partition
 		f.ProducerID, f.ProducerEpoch, f.StartOffset = p.ProducerID, int16(p.ProducerEpoch), p.CurrentTxnStartOffset
 		f.LastTimestamp, f.CoordinatorEpoch, f.lastSequence = p.LastTimestamp, p.CoordinatorEpoch, p.LastSequence
@@ -147,60 +156,42 @@ func appendOpen(found []Finding, partition Finding, producers result[activeProdu
 	return append(found, partition)
 }
 
-// result is one partition of a response.
-type result[T int64 | activeProducers] struct {
-	value T
-	err   error
+// endOffsets returns a result for each partition, in the same order.
+func (l *leader) endOffsets(ctx context.Context, batch []ledPartition, isolation int8) []broker.ListedOffset {
+	queries := make([]broker.OffsetQuery, len(batch))
+	for i, p := range batch {
+		queries[i] = broker.OffsetQuery{TopicPartition: broker.TopicPartition(p.TopicPartition), LeaderEpoch: p.leaderEpoch, Timestamp: broker.Latest}
+	}
+	listed, _, _ := broker.ListOffsets(ctx, l, isolation, queries) // each result has the request's error
+	return listed
 }
 
-// results is a response by partition.
-type results[T int64 | activeProducers] struct {
-	partitions map[TopicPartition]result[T]
-	err        error // of the whole request
-}
-
-func (r *results[T]) set(tp TopicPartition, value T, errorCode int16) {
-	if r.partitions == nil {
-		r.partitions = make(map[TopicPartition]result[T])
-	}
-	if r.partitions[tp] = (result[T]{value: value}); errorCode != 0 {
-		r.partitions[tp] = result[T]{err: kerr.ErrorForCode(errorCode)}
-	}
-}
-
-func (r *results[T]) get(tp TopicPartition) result[T] {
-	if found, ok := r.partitions[tp]; ok {
-		return found
-	}
-	return result[T]{err: cmp.Or(r.err, errOmitted)}
-}
-
-func (l *leader) endOffsets(ctx context.Context, batch []TopicPartition, isolation int8) (r results[int64]) {
-	req := kmsg.NewPtrListOffsetsRequest()
-	req.IsolationLevel = isolation
-	for i, tp := range batch {
-		if i == 0 || tp.Topic != batch[i-1].Topic {
-			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: tp.Topic})
-		}
-		t, p := &req.Topics[len(req.Topics)-1], kmsg.NewListOffsetsRequestTopicPartition()
-		p.Partition, p.Timestamp = tp.Partition, -1 // latest
-		t.Partitions = append(t.Partitions, p)
-	}
-	resp, err := req.RequestWith(ctx, l)
-	if err != nil || resp.Version < 2 { // v2 added the isolation level
-		return results[int64]{err: cmp.Or(err, errUnsupported)}
-	}
-	for _, t := range resp.Topics {
-		for _, p := range t.Partitions {
-			if p.Offset >= 0 || p.ErrorCode != 0 {
-				r.set(TopicPartition{t.Topic, p.Partition}, p.Offset, p.ErrorCode)
-			}
+// lastStableOffset returns the LSO of a partition, from its current leader.
+func (in *Inspector) lastStableOffset(ctx context.Context, tp TopicPartition) (int64, error) {
+	for attempt := 1; ; attempt++ {
+		lso, err := in.lastStableOffsetOnce(ctx, tp)
+		if !broker.IsRetriable(err) || attempt == maxAttempts || !sleep(ctx, retryBackoff) {
+			return lso, err
 		}
 	}
-	return r
 }
 
-func (l *leader) producers(ctx context.Context, batch []Finding) (r results[activeProducers]) {
+func (in *Inspector) lastStableOffsetOnce(ctx context.Context, tp TopicPartition) (int64, error) {
+	scope := []TopicPartition{tp}
+	cluster, err := in.metadata(ctx, scope)
+	if err != nil {
+		return -1, err
+	}
+	led, failed := groupByLeader(cluster, scope)
+	for id, batch := range led { // there is at most one
+		l := leader{id: id, send: in.node(id)}
+		lso := l.endOffsets(ctx, batch, broker.ReadCommitted)[0]
+		return lso.Offset, wrap(kmsg.ListOffsets, id, lso.Err)
+	}
+	return -1, failed[0].err
+}
+
+func (l *leader) producers(ctx context.Context, batch []Finding) (map[TopicPartition]partitionProducers, error) {
 	req := kmsg.NewPtrDescribeProducersRequest()
 	for i, f := range batch {
 		if i == 0 || f.Topic != batch[i-1].Topic {
@@ -211,12 +202,17 @@ func (l *leader) producers(ctx context.Context, batch []Finding) (r results[acti
 	}
 	resp, err := req.RequestWith(ctx, l)
 	if err != nil {
-		return results[activeProducers]{err: err}
+		return nil, err
 	}
+	described := make(map[TopicPartition]partitionProducers, len(batch))
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			r.set(TopicPartition{t.Topic, p.Partition}, p.ActiveProducers, p.ErrorCode)
+			producers := partitionProducers{err: kerr.ErrorForCode(p.ErrorCode)}
+			if producers.err == nil {
+				producers.active = p.ActiveProducers
+			}
+			described[TopicPartition{t.Topic, p.Partition}] = producers
 		}
 	}
-	return r
+	return described, nil
 }

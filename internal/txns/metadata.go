@@ -1,89 +1,89 @@
 package txns
 
 import (
-	"cmp"
 	"context"
-	"errors"
+	"fmt"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/broker"
 )
 
-// metadata bypasses kgo's cache. A nil scope requests all topics, and an empty one
+// metadata describes the topics of scope. A nil scope is all topics, and an empty one
 // only the brokers.
-func (in *Inspector) metadata(ctx context.Context, scope []TopicPartition) (resp *kmsg.MetadataResponse, err error) {
-	req := kmsg.NewPtrMetadataRequest()
-	if scope != nil {
-		req.Topics = []kmsg.MetadataRequestTopic{}
+func (in *Inspector) metadata(ctx context.Context, scope []TopicPartition) (cluster broker.Cluster, err error) {
+	topics := make([]string, len(scope))
+	for i, tp := range scope {
+		topics[i] = tp.Topic
 	}
-	seen := make(map[string]bool)
-	for _, tp := range scope {
-		if !seen[tp.Topic] {
-			seen[tp.Topic] = true
-			req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &tp.Topic})
-		}
+	if scope == nil {
+		cluster, err = broker.AllMetadata(ctx, bounded(in.Client.Request))
+	} else {
+		cluster, err = broker.AnyMetadata(ctx, bounded(in.Client.Request), topics...)
 	}
-	for range maxAttempts { // kgo picks another broker each time
-		if resp, err = req.RequestWith(ctx, bounded(in.Client.Request)); !errors.Is(err, errTimeout) {
-			break
-		}
+	if err == nil && len(cluster.Brokers) == 0 {
+		err = errNoBrokers
 	}
-	if err == nil && len(resp.Brokers) == 0 {
-		err = errOmitted
-	}
-	return resp, wrap(kmsg.Metadata, AnyBroker, err)
+	return cluster, wrap(kmsg.Metadata, AnyBroker, err)
 }
+
+var errNoBrokers = fmt.Errorf("the brokers are %w", broker.ErrOmitted)
 
 // brokers returns the IDs of the live brokers, at least one.
-func (in *Inspector) brokers(ctx context.Context) (ids []int32, err error) {
-	meta, err := in.metadata(ctx, []TopicPartition{})
-	if err != nil {
-		return nil, err
-	}
-	for _, b := range meta.Brokers {
-		ids = append(ids, b.NodeID)
-	}
-	return ids, nil
+func (in *Inspector) brokers(ctx context.Context) ([]int32, error) {
+	cluster, err := in.metadata(ctx, []TopicPartition{})
+	return cluster.Brokers, err
 }
 
-// groupByLeader returns the partitions of scope for each leader, grouped by topic,
-// and a finding for each that has no leader.
-func groupByLeader(resp *kmsg.MetadataResponse, scope []TopicPartition) (led map[int32][]TopicPartition, failed []Finding) {
-	led = make(map[int32][]TopicPartition)
-	fail := func(tp TopicPartition, err error) {
+// ledPartition is a partition and the epoch of its leader.
+type ledPartition struct {
+	TopicPartition
+	leaderEpoch int32
+}
+
+// groupByLeader returns the partitions of scope for each leader, in order, and a finding
+// for each that has no leader.
+func groupByLeader(cluster broker.Cluster, scope []TopicPartition) (led map[int32][]ledPartition, failed []Finding) {
+	led = make(map[int32][]ledPartition)
+	for _, tp := range expand(cluster, scope) {
+		var err error
+		switch topic := cluster.Topics[tp.Topic]; {
+		case topic.Err != nil:
+			err = topic.Err
+		case tp.Partition < 0 || int(tp.Partition) >= len(topic.Leaders):
+			err = kerr.UnknownTopicOrPartition
+		case topic.Leaders[tp.Partition].ID < 0:
+			err = kerr.LeaderNotAvailable
+		default:
+			leader := topic.Leaders[tp.Partition]
+			led[leader.ID] = append(led[leader.ID], ledPartition{tp, leader.Epoch})
+			continue
+		}
 		failed = append(failed, newFinding(tp, -1).failed(wrap(kmsg.Metadata, AnyBroker, err)))
 	}
-	wanted := make(map[TopicPartition]bool, len(scope))
-	for _, tp := range scope {
-		wanted[tp] = true
-	}
-	topicErrs := make(map[string]error)
-	for _, t := range resp.Topics {
-		if t.Topic == nil {
-			continue
-		}
-		topic := TopicPartition{*t.Topic, AllPartitions}
-		if scope == nil {
-			wanted[topic] = true
-		}
-		if topicErrs[topic.Topic] = kerr.ErrorForCode(t.ErrorCode); t.ErrorCode != 0 {
-			continue
-		}
-		for _, p := range t.Partitions {
-			tp := TopicPartition{topic.Topic, p.Partition}
-			switch {
-			case !wanted[topic] && !wanted[tp]:
-			case p.Leader < 0:
-				fail(tp, kerr.LeaderNotAvailable)
-			default:
-				led[p.Leader] = append(led[p.Leader], tp)
-			}
-			delete(wanted, tp)
-		}
-		delete(wanted, topic)
-	}
-	for tp := range wanted {
-		fail(tp, cmp.Or[error](topicErrs[tp.Topic], kerr.UnknownTopicOrPartition))
-	}
 	return led, failed
+}
+
+// expand returns the distinct partitions of scope, in order. A whole topic stays one entry
+// if its partitions are unknown.
+func expand(cluster broker.Cluster, scope []TopicPartition) (partitions []TopicPartition) {
+	if scope == nil {
+		for name := range cluster.Topics {
+			scope = append(scope, TopicPartition{name, AllPartitions})
+		}
+	}
+	for _, tp := range scope {
+		topic := cluster.Topics[tp.Topic]
+		if tp.Partition != AllPartitions || topic.Err != nil {
+			partitions = append(partitions, tp)
+			continue
+		}
+		for i := range topic.Leaders {
+			partitions = append(partitions, TopicPartition{tp.Topic, int32(i)})
+		}
+	}
+	slices.SortFunc(partitions, TopicPartition.Compare)
+	return slices.Compact(partitions)
 }

@@ -11,6 +11,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/broker"
 )
 
 // Abort rechecks a hanging transaction and writes its abort marker. It refuses any
@@ -92,7 +94,7 @@ func (in *Inspector) sendAbortMarker(ctx context.Context, f Finding) error {
 	req.Markers = append(req.Markers, marker)
 	resp, err := req.RequestWith(ctx, bounded(in.Client.Broker(int(f.Leader)).Request))
 	if err == nil {
-		err = errOmitted
+		err = broker.ErrOmitted
 		if m := resp.Markers; len(m) > 0 && len(m[0].Topics) > 0 && len(m[0].Topics[0].Partitions) > 0 {
 			err = kerr.ErrorForCode(m[0].Topics[0].Partitions[0].ErrorCode)
 		}
@@ -110,18 +112,15 @@ func (in *Inspector) AfterAbort(ctx context.Context, aborted Finding) (lso int64
 	if slices.ContainsFunc(next, func(f Finding) bool { return f.StartOffset == aborted.StartOffset }) {
 		return next[0].LastStableOffset, next, errors.New("the transaction is still open")
 	}
-	l := leader{id: aborted.Leader, send: in.broker(aborted.Leader)}
-	lsos := l.endOffsets(ctx, scope, readCommitted)
-	r := lsos.get(aborted.TopicPartition)
-	if r.err != nil {
-		return -1, next, wrap(kmsg.ListOffsets, l.id, r.err)
-	}
-	return r.value, next, nil
+	lso, err = in.lastStableOffset(ctx, aborted.TopicPartition)
+	return lso, next, err
 }
 
 // Describe returns the coordinator's state of a transactional ID.
 func (in *Inspector) Describe(ctx context.Context, id string) (Transaction, error) {
-	states, err := describe(ctx, bounded(in.Client.Request), []string{id})
+	states, err := broker.Hedge(ctx, func(ctx context.Context) ([]describedState, error) { // any broker finds the coordinator
+		return describe(ctx, bounded(in.Client.Request), []string{id})
+	})
 	if err == nil {
 		err = kerr.ErrorForCode(states[0].ErrorCode)
 	}

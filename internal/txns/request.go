@@ -4,12 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/broker"
 )
 
 const (
@@ -22,7 +23,6 @@ const (
 
 var (
 	errTimeout     = fmt.Errorf("no response within %s", requestTimeout)
-	errOmitted     = errors.New("incomplete response")
 	errUnsupported = errors.New("the broker does not support this API")
 )
 
@@ -38,14 +38,16 @@ func (send bounded) Request(ctx context.Context, req kmsg.Request) (kmsg.Respons
 		return resp, nil
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
-	case strings.HasPrefix(err.Error(), "broker is too old"): // kgo does not export this error
+	case broker.IsUnsupported(err):
 		return nil, errUnsupported
 	}
 	return nil, err
 }
 
-// broker sends requests to one broker, and retries connection errors.
-func (in *Inspector) broker(id int32) bounded { return in.Client.Broker(int(id)).RetriableRequest }
+// node sends requests to one broker, and retries connection errors.
+func (in *Inspector) node(id int32) kmsg.Requestor {
+	return bounded(in.Client.Broker(int(id)).RetriableRequest)
+}
 
 // requiredACLs lists the ACL that Kafka checks for each request.
 var requiredACLs = map[kmsg.Key]string{
@@ -78,18 +80,18 @@ func (e *RequestError) Error() string {
 	if code, ok := errors.AsType[*kerr.Error](e.Err); ok {
 		cause = code.Message
 	}
-	if acl := requiredACLs[e.Key]; acl != "" && strings.HasSuffix(cause, "_AUTHORIZATION_FAILED") {
+	if acl := requiredACLs[e.Key]; acl != "" && broker.IsAuthorization(e.Err) {
 		cause += ", missing ACL: " + acl
 	}
 	return request + ": " + cause
 }
 
 // wrap returns err as a RequestError, or nil.
-func wrap(key kmsg.Key, broker int32, err error) error {
+func wrap(key kmsg.Key, node int32, err error) error {
 	if err == nil {
 		return nil
 	}
-	return &RequestError{key, broker, err}
+	return &RequestError{key, node, err}
 }
 
 // eachBroker calls query for the brokers concurrently and concatenates the results.

@@ -112,20 +112,6 @@ func TestNextStepOfARunningTransactionIsToWait(t *testing.T) {
 	require.Equal(t, "wait for its producer, or 40m0s for its timeout; if the producer is gone for good: rcc txn terminate app", f.Next().String())
 }
 
-func TestCoordinatorProbesCoverTheTransactionLog(t *testing.T) {
-	for _, partitions := range []int32{1, 50, 64, 961} {
-		covered := make(map[int32]bool)
-		for _, id := range coordinatorProbes() {
-			var hash int32
-			for _, r := range id {
-				hash = 31*hash + r
-			}
-			covered[max(hash, -hash)%partitions] = true
-		}
-		require.Len(t, covered, int(partitions))
-	}
-}
-
 func TestACLProbesAvoidMoreSpecificACLs(t *testing.T) {
 	probes := aclProbes([]kmsg.DescribeACLsResponseResource{
 		{ResourceName: "pay", ResourcePatternType: kmsg.ACLResourcePatternTypePrefixed},

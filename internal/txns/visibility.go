@@ -9,6 +9,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/broker"
 )
 
 // Brokers silently omit the topics and transactional IDs that the caller may not
@@ -17,8 +19,8 @@ import (
 // CheckTopicsVisible returns nil if the caller may describe an unused topic name,
 // which takes a wildcard ACL or no authorizer.
 func (in *Inspector) CheckTopicsVisible(ctx context.Context) error {
-	meta, err := in.metadata(ctx, []TopicPartition{{probeName, AllPartitions}})
-	if err == nil && slices.ContainsFunc(meta.Topics, hasError(kerr.TopicAuthorizationFailed)) {
+	meta, err := in.metadata(ctx, []TopicPartition{{broker.ProbePrefix, AllPartitions}})
+	if errors.Is(meta.Topics[broker.ProbePrefix].Err, kerr.TopicAuthorizationFailed) {
 		return errors.New("missing ACL: DESCRIBE on all topics")
 	}
 	return err
@@ -43,11 +45,11 @@ var errIDsHidden = errors.New("missing ACL: DESCRIBE on all transactional IDs")
 // A client knows neither its principal nor the super users, so it cannot evaluate
 // ACLs. Instead it describes one ID from each class that the ACLs distinguish.
 // Any broker will do, because authorization precedes the coordinator check.
-func (in *Inspector) checkVisibility(ctx context.Context, broker int32) error {
+func (in *Inspector) checkVisibility(ctx context.Context, node int32) error {
 	req := kmsg.NewPtrDescribeACLsRequest()
 	req.ResourceType, req.ResourcePatternType = kmsg.ACLResourceTypeTransactionalId, kmsg.ACLResourcePatternTypeAny
 	req.Operation, req.PermissionType = kmsg.ACLOperationAny, kmsg.ACLPermissionTypeAny
-	resp, err := req.RequestWith(ctx, in.broker(broker))
+	resp, err := req.RequestWith(ctx, in.node(node))
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
@@ -55,9 +57,9 @@ func (in *Inspector) checkVisibility(ctx context.Context, broker int32) error {
 		return nil
 	}
 	if err != nil {
-		return wrap(kmsg.DescribeACLs, broker, err)
+		return wrap(kmsg.DescribeACLs, node, err)
 	}
-	states, err := describe(ctx, in.broker(broker), aclProbes(resp.Resources))
+	states, err := describe(ctx, in.node(node), aclProbes(resp.Resources))
 	for _, s := range states {
 		switch s.ErrorCode {
 		case 0, kerr.TransactionalIDNotFound.Code, kerr.NotCoordinator.Code:
@@ -67,10 +69,8 @@ func (in *Inspector) checkVisibility(ctx context.Context, broker int32) error {
 			err = kerr.ErrorForCode(s.ErrorCode)
 		}
 	}
-	return wrap(kmsg.DescribeTransactions, broker, err)
+	return wrap(kmsg.DescribeTransactions, node, err)
 }
-
-const probeName = "rcc-probe-"
 
 // aclProbes returns each literal name, an ID for each prefix that no more specific
 // ACL matches, and an ID that only the wildcard matches.
@@ -79,7 +79,7 @@ func aclProbes(resources []kmsg.DescribeACLsResponseResource) []string {
 	for slices.ContainsFunc(resources, func(r kmsg.DescribeACLsResponseResource) bool { return strings.ContainsRune(r.ResourceName, unused) }) {
 		unused++
 	}
-	suffix := string(unused) + probeName
+	suffix := string(unused) + broker.ProbePrefix
 	ids := []string{suffix}
 	for _, r := range resources {
 		if r.ResourcePatternType == kmsg.ACLResourcePatternTypePrefixed {
@@ -91,24 +91,32 @@ func aclProbes(resources []kmsg.DescribeACLsResponseResource) []string {
 	return slices.Compact(ids)
 }
 
+// maxLogPartitions is the size of the largest transaction log that checkCoordinators
+// covers. Kafka's default is 50, and the actual size may be hidden by ACLs.
+const maxLogPartitions = batchSize
+
 // checkCoordinators returns nil if every partition of the transaction log has a
-// coordinator. A stopped broker disappears from the metadata, so the remaining
-// brokers' lists can be free of errors and still incomplete.
+// coordinator.
 func (in *Inspector) checkCoordinators(ctx context.Context, brokers []int32) error {
-	probes := coordinatorProbes()
+	probes := broker.CoordinatorProbes(maxLogPartitions)
 	// One probe goes first, because the broker logs every denial.
-	if _, err := in.coordinated(ctx, brokers[0], probes[:1]); errors.Is(err, kerr.TransactionalIDAuthorizationFailed) {
+	_, failures := broker.Coordinators(ctx, brokers[:1], in.node, broker.TransactionKeys, probes[:1])
+	if broker.IsAuthorization(failures[brokers[0]]) {
 		return in.checkLogLeaders(ctx, brokers)
 	}
-	served, err := eachBroker(brokers, func(id int32) ([]string, error) { return in.coordinated(ctx, id, probes) })
+	served, failures := broker.Coordinators(ctx, brokers, in.node, broker.TransactionKeys, probes)
 	if len(served) == 0 && in.hasNoLog(ctx, brokers) {
 		return nil
 	}
-	slices.Sort(served)
-	if err == nil && !slices.Equal(slices.Compact(served), probes) {
+	for _, id := range brokers {
+		if err := failures[id]; err != nil {
+			return wrap(kmsg.DescribeTransactions, id, err)
+		}
+	}
+	if len(served) < len(probes) {
 		return errLogOffline
 	}
-	return err
+	return nil
 }
 
 const transactionLog = "__transaction_state"
@@ -120,44 +128,13 @@ var errLogOffline = errors.New("a partition of " + transactionLog + " is unavail
 // be stale.
 func (in *Inspector) hasNoLog(ctx context.Context, brokers []int32) bool {
 	_, err := eachBroker(brokers, func(id int32) ([]string, error) {
-		req := kmsg.NewPtrMetadataRequest()
-		req.Topics = []kmsg.MetadataRequestTopic{{Topic: new(transactionLog)}}
-		resp, err := req.RequestWith(ctx, in.broker(id))
-		if err == nil && !slices.ContainsFunc(resp.Topics, hasError(kerr.UnknownTopicOrPartition)) {
+		cluster, err := broker.Metadata(ctx, in.node(id), transactionLog)
+		if err == nil && !errors.Is(cluster.Topics[transactionLog].Err, kerr.UnknownTopicOrPartition) {
 			err = errLogOffline
 		}
 		return nil, err
 	})
 	return err == nil
-}
-
-func hasError(want *kerr.Error) func(kmsg.MetadataResponseTopic) bool {
-	return func(t kmsg.MetadataResponseTopic) bool { return t.ErrorCode == want.Code }
-}
-
-// coordinatorProbes returns 961 sorted IDs with consecutive Java hash codes. They
-// cover a transaction log of up to that many partitions; the default is 50.
-func coordinatorProbes() (ids []string) {
-	const base = 31
-	for i := range rune(base * base) {
-		ids = append(ids, probeName+string([]rune{'A' + i/base, 'A' + i%base}))
-	}
-	return ids
-}
-
-// coordinated returns the IDs for which the broker is the loaded coordinator.
-func (in *Inspector) coordinated(ctx context.Context, broker int32, ids []string) (served []string, err error) {
-	states, err := describe(ctx, in.broker(broker), ids)
-	for _, s := range states {
-		switch s.ErrorCode {
-		case 0, kerr.TransactionalIDNotFound.Code:
-			served = append(served, s.TransactionalID)
-		case kerr.NotCoordinator.Code:
-		default:
-			err = kerr.ErrorForCode(s.ErrorCode)
-		}
-	}
-	return served, wrap(kmsg.DescribeTransactions, broker, err)
 }
 
 // checkLogLeaders returns nil if the brokers lead the whole transaction log.
