@@ -42,7 +42,8 @@ const (
 type Options struct {
 	// Parallel is the number of partitions that are read at a time.
 	Parallel int
-	// Timeout limits the retries of one request.
+	// Timeout limits the retries of one request. The time that a quota makes it wait
+	// does not count.
 	Timeout time.Duration
 	// MaxPartitionBytes, unless 0, limits the bytes that a Fetch requests. So does the
 	// client's kgo.FetchMaxBytes, but not its kgo.FetchMaxPartitionBytes.
@@ -112,7 +113,7 @@ type Finding struct {
 // same order. Failed requests and the end of ctx make a result [Inconclusive].
 func Run(ctx context.Context, client *kgo.Client, windows []Window, options Options) []Result {
 	options.Timeout = cmp.Or(options.Timeout, DefaultTimeout)
-	shared := &cluster{client: client, options: options, unresponsive: map[int32]bool{}}
+	shared := &cluster{client: client, options: options, unresponsive: map[int32]bool{}, topics: map[string]describedTopic{}}
 	shared.allowed = limits{maxBytes: client.OptValue(kgo.FetchMaxBytes).(int32), partitionMaxBytes: math.MaxInt32}
 	if options.MaxPartitionBytes > 0 {
 		shared.allowed.partitionMaxBytes = options.MaxPartitionBytes

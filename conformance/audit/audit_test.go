@@ -128,7 +128,7 @@ func (b *broker) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
 
 func (b *broker) describeConfigs(req *kmsg.DescribeConfigsRequest) kmsg.Response {
 	resp := req.ResponseKind().(*kmsg.DescribeConfigsResponse)
-	resp.Resources = []kmsg.DescribeConfigsResponseResource{{Configs: []kmsg.DescribeConfigsResponseResourceConfig{
+	resp.Resources = []kmsg.DescribeConfigsResponseResource{{ResourceName: b.topic, Configs: []kmsg.DescribeConfigsResponseResourceConfig{
 		{Name: "cleanup.policy", Value: &b.policy}, {Name: "remote.storage.enable", Value: new(strconv.FormatBool(b.remoteUntil > 0))},
 	}}}
 	if b.policy == "denied" {

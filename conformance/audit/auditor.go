@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/internal/broker"
 )
 
 const (
@@ -156,11 +157,11 @@ func (a *auditor) read(ctx context.Context) error {
 
 // locate fits the window and the position to the log, and samples the LSO.
 func (a *auditor) locate(ctx context.Context) error {
-	start, err := a.listOffset(ctx, model.ReadUncommitted, earliestTimestamp)
+	start, err := a.listOffset(ctx, model.ReadUncommitted, broker.Earliest)
 	if err != nil {
 		return err
 	}
-	high, err := a.listOffset(ctx, model.ReadUncommitted, latestTimestamp)
+	high, err := a.listOffset(ctx, model.ReadUncommitted, broker.Latest)
 	if err != nil {
 		return err
 	}
@@ -178,7 +179,7 @@ func (a *auditor) locate(ctx context.Context) error {
 		return nil
 	}
 	for began := time.Now(); ; {
-		lso, err := a.listOffset(ctx, model.ReadCommitted, latestTimestamp)
+		lso, err := a.listOffset(ctx, model.ReadCommitted, broker.Latest)
 		if err != nil {
 			return err
 		}

@@ -30,7 +30,7 @@ func (a *auditor) report(ctx context.Context, v model.Violation) error {
 	if slices.ContainsFunc(a.result.Findings, func(f Finding) bool { return f.Rule == v.Invariant && f.Offset == v.Offset }) {
 		return nil
 	}
-	if err := a.findLeader(ctx, time.Nanosecond); err != nil {
+	if err := a.findLeader(ctx, 0); err != nil {
 		return err
 	}
 	a.result.Findings = append(a.result.Findings, Finding{

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/internal/broker"
 )
 
 // stuckLSOTimeout is how long the LSO may lag behind the markers.
@@ -30,7 +31,7 @@ func (a *auditor) claimStable(ctx context.Context, stable, lso int64, request st
 		return nil // nothing new, and U1 has been checked
 	}
 	// Unlike Fetch, ListOffsets fails while a new leader's high watermark lags (KIP-207).
-	high, err := a.listOffset(ctx, model.ReadUncommitted, latestTimestamp)
+	high, err := a.listOffset(ctx, model.ReadUncommitted, broker.Latest)
 	if err != nil {
 		return err
 	}

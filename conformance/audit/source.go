@@ -3,10 +3,8 @@ package audit
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"sync"
 	"time"
@@ -16,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/internal/broker"
 )
 
 const (
@@ -23,16 +22,12 @@ const (
 	stallWarning = 5 * time.Second
 	// fetchMaxWait limits only reads from tiered storage, because MinBytes is 0.
 	fetchMaxWait = 5 * time.Second
-
-	latestTimestamp, earliestTimestamp, earliestLocalTimestamp int64 = -1, -2, -4
 )
 
 var (
 	errLeaderChanged = errors.New("the leader changed")
 	errLogChanged    = errors.New("the log changed between reads")
 	errRecreated     = errors.New("the topic was recreated")
-	errNoIsolation   = errors.New("the broker does not support Fetch v4, the first version with an isolation level")
-	errOmitted       = errors.New("the partition is missing from the response")
 )
 
 // cluster is the state that the audits of all partitions share.
@@ -41,30 +36,63 @@ type cluster struct {
 	options Options
 	allowed limits // by the user
 
+	throttles broker.Throttles
+
 	mu sync.Mutex
 	// unresponsive holds the brokers that have served no chunk since a timeout. Their
 	// requests are retried only briefly, so that an outage does not cost a full timeout
 	// for each partition.
 	unresponsive map[int32]bool
+	// topics holds the latest metadata without an error, so that the partitions of a topic
+	// need not each request it.
+	topics map[string]describedTopic
 }
 
-func (c *cluster) retryTime(broker int32) time.Duration {
+type describedTopic struct {
+	broker.Topic
+	requestedAt time.Time
+}
+
+// describe returns metadata that is at most maxAge old.
+func (c *cluster) describe(ctx context.Context, name string, maxAge time.Duration) broker.Topic {
+	now := time.Now()
+	c.mu.Lock()
+	cached, ok := c.topics[name]
+	c.mu.Unlock()
+	if ok && now.Sub(cached.requestedAt) < maxAge {
+		return cached.Topic
+	}
+	described, err := broker.AnyMetadata(ctx, c.client, name)
+	if err != nil {
+		return broker.Topic{Err: err}
+	}
+	topic := described.Topics[name]
+	if topic.Err == nil {
+		c.mu.Lock()
+		c.topics[name] = describedTopic{topic, now}
+		c.mu.Unlock()
+	}
+	return topic
+}
+
+func (c *cluster) retryTime(node int32) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.unresponsive[broker] {
+	if c.unresponsive[node] {
 		return c.options.Timeout / 20
 	}
 	return c.options.Timeout
 }
 
-func (c *cluster) setUnresponsive(broker int32, unresponsive bool) {
+func (c *cluster) setUnresponsive(node int32, unresponsive bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.unresponsive[broker] = unresponsive
+	c.unresponsive[node] = unresponsive
 }
 
 // source sends requests to the leader of one partition. Every request carries the
-// leader epoch, so all responses between two errLeaderChanged come from one replica.
+// leader epoch, so all responses between two errLeaderChanged come from one replica. Before
+// Kafka 2.4 there is no reliable epoch, and only the leader's ID is compared.
 type source struct {
 	*cluster
 	window        Window
@@ -75,29 +103,30 @@ type source struct {
 	ahead         readAhead
 }
 
+func (s *source) key() broker.TopicPartition {
+	return broker.TopicPartition{Topic: s.window.Topic, Partition: s.window.Partition}
+}
+
+func (s *source) toLeader() kmsg.Requestor { return s.client.Broker(int(s.leader)) }
+
 // refresh looks up the leader in metadata that is at most maxAge old.
 func (s *source) refresh(ctx context.Context, maxAge time.Duration) error {
-	req := kmsg.NewPtrMetadataRequest()
-	req.Topics = []kmsg.MetadataRequestTopic{{Topic: &s.window.Topic}}
-	resp, err := s.client.RequestCachedMetadata(ctx, req, maxAge)
-	if err != nil || len(resp.Topics) != 1 {
-		return cmp.Or(err, errOmitted)
+	topic := s.describe(ctx, s.window.Topic, maxAge)
+	if s.window.Partition < 0 || int(s.window.Partition) >= len(topic.Leaders) {
+		return cmp.Or(topic.Err, fmt.Errorf("the partition is %w", broker.ErrOmitted))
 	}
-	topic := &resp.Topics[0]
-	i := slices.IndexFunc(topic.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return p.Partition == s.window.Partition })
-	if i < 0 {
-		return cmp.Or(kerr.ErrorForCode(topic.ErrorCode), errOmitted)
-	}
-	p, known := &topic.Partitions[i], s.leader >= 0
+	leader, known := topic.Leaders[s.window.Partition], s.leader >= 0
 	switch {
-	case known && topic.TopicID != s.topicID:
+	case known && topic.ID != s.topicID:
 		return errRecreated
-	case p.Leader < 0:
+	case leader.ID < 0:
 		return kerr.LeaderNotAvailable
-	case p.LeaderEpoch < s.epoch, p.Leader == s.leader && p.LeaderEpoch == s.epoch: // stale or unchanged
+	case leader.Epoch < s.epoch, leader.ID == s.leader && leader.Epoch == s.epoch: // stale or unchanged
 		return nil
 	}
-	s.topicID, s.leader, s.epoch = topic.TopicID, p.Leader, p.LeaderEpoch
+	s.topicID = topic.ID
+	s.leader = leader.ID
+	s.epoch = leader.Epoch
 	if known {
 		return errLeaderChanged
 	}
@@ -142,25 +171,13 @@ func (s *source) retry(parent context.Context, name string, request func(context
 	return fmt.Errorf("%s: no progress for %s: %w", name, time.Since(began).Round(time.Second), last)
 }
 
-// isRetriable includes unknown errors, because kgo does not export those for a lost
-// connection. Repeating a rejected login could lock the account.
+// isRetriable includes the errors of no known class. A throttled Fetch has not failed, so
+// [source.fetch] repeats it without a timeout.
 func (c *cluster) isRetriable(err error) bool {
-	if code, ok := errors.AsType[*kerr.Error](err); ok {
-		return code.Retriable
-	}
-	if slices.Contains([]error{nil, errLeaderChanged, errLogChanged, errRecreated, errNoIsolation}, err) {
+	if slices.Contains([]error{nil, errLeaderChanged, errLogChanged, errRecreated, broker.ErrThrottled}, err) {
 		return false
 	}
-	return !isTLSError(err) && (c.options.IsFatal == nil || !c.options.IsFatal(err))
-}
-
-// isTLSError reports whether either side rejected the handshake, or the server does not
-// use TLS. crypto/tls does not export the type of a received alert.
-func isTLSError(err error) bool {
-	_, unverified := errors.AsType[*tls.CertificateVerificationError](err)
-	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
-	op, isOp := errors.AsType[*net.OpError](err)
-	return unverified || notTLS || isOp && op.Op == "remote error"
+	return !broker.IsPermanent(err) && (kerr.IsRetriable(err) || c.options.IsFatal == nil || !c.options.IsFatal(err))
 }
 
 func sleep(ctx context.Context, d time.Duration) error {
@@ -175,27 +192,12 @@ func sleep(ctx context.Context, d time.Duration) error {
 // listOffset returns the earliest or the latest offset.
 func (s *source) listOffset(ctx context.Context, isolation int8, timestamp int64) (offset int64, err error) {
 	err = s.retry(ctx, "ListOffsets", func(ctx context.Context) error {
-		offset, err = s.listOffsetOnce(ctx, isolation, timestamp)
-		return err
+		query := broker.OffsetQuery{TopicPartition: s.key(), LeaderEpoch: s.epoch, Timestamp: timestamp}
+		listed, _, _ := broker.ListOffsets(ctx, s.toLeader(), isolation, []broker.OffsetQuery{query}) // the result has the request's error
+		offset = listed[0].Offset
+		return listed[0].Err
 	})
 	return offset, err
-}
-
-func (s *source) listOffsetOnce(ctx context.Context, isolation int8, timestamp int64) (int64, error) {
-	p := kmsg.NewListOffsetsRequestTopicPartition()
-	p.Partition, p.Timestamp, p.CurrentLeaderEpoch = s.window.Partition, timestamp, s.epoch
-	req := kmsg.NewPtrListOffsetsRequest()
-	req.IsolationLevel = isolation
-	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: s.window.Topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}}}
-	resp, err := req.RequestWith(ctx, s.client.Broker(int(s.leader)))
-	if err != nil || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return 0, cmp.Or(err, errOmitted)
-	}
-	listed := &resp.Topics[0].Partitions[0]
-	if listed.Offset < 0 || listed.ErrorCode != 0 {
-		return 0, cmp.Or(kerr.ErrorForCode(listed.ErrorCode), errOmitted)
-	}
-	return listed.Offset, nil
 }
 
 // fetchSpec describes a Fetch request.
@@ -257,8 +259,8 @@ func (r *response) contains(b *model.Batch) bool {
 // that ends at the high watermark.
 func (s *source) fetch(ctx context.Context, spec fetchSpec, heldBackAt int64) (r *response, err error) {
 	var size int
-	var series emptySeries
-	err = s.retry(ctx, fmt.Sprintf("Fetch at offset %d", spec.offset), func(ctx context.Context) error {
+	var series broker.EmptySeries
+	attempt := func(ctx context.Context) error {
 		p, received, err := s.takeOrFetch(ctx, spec)
 		if err != nil {
 			return err
@@ -268,7 +270,16 @@ func (s *source) fetch(ctx context.Context, spec fetchSpec, heldBackAt int64) (r
 			return s.explainEmpty(ctx, &series, r)
 		}
 		return nil
-	})
+	}
+	for {
+		err = s.throttles.Wait(ctx, s.leader)
+		if err == nil {
+			err = s.retry(ctx, fmt.Sprintf("Fetch at offset %d", spec.offset), attempt)
+		}
+		if !errors.Is(err, broker.ErrThrottled) {
+			break
+		}
+	}
 	s.account(ctx, size)
 	return r, err
 }
@@ -281,42 +292,32 @@ func (s *source) account(ctx context.Context, size int) {
 	}
 }
 
-// fetchByName is a Fetch request for a topic without an ID, which v13 requires.
-type fetchByName struct{ *kmsg.FetchRequest }
-
-func (fetchByName) MaxVersion() int16 { return 12 }
-
 // fetched is one partition of a Fetch response, as received.
 type fetched struct {
 	kmsg.FetchResponseTopicPartition
-	throttled bool // by a quota
+	throttled bool // the client has exceeded a quota
 }
 
 // fetchOnce sends one request. It does not change s.
 func (s *source) fetchOnce(ctx context.Context, spec fetchSpec) (*fetched, error) {
 	spec.limits = spec.limits.within(s.allowed)
-	p := kmsg.NewFetchRequestTopicPartition()
-	p.Partition, p.FetchOffset, p.PartitionMaxBytes, p.CurrentLeaderEpoch = s.window.Partition, spec.offset, spec.limits.partitionMaxBytes, s.epoch
-	req := kmsg.NewPtrFetchRequest()
-	req.IsolationLevel, req.MaxBytes, req.MaxWaitMillis = spec.isolation, spec.limits.maxBytes, int32(fetchMaxWait.Milliseconds())
-	req.Topics = []kmsg.FetchRequestTopic{{Topic: s.window.Topic, TopicID: s.topicID, Partitions: []kmsg.FetchRequestTopicPartition{p}}}
-	var sent kmsg.Request = req
-	if s.topicID == ([16]byte{}) {
-		sent = fetchByName{req}
-	}
-	raw, err := s.client.Broker(int(s.leader)).Request(ctx, sent)
+	result, err := broker.Fetch(ctx, s.toLeader(), broker.FetchRequest{
+		Isolation: spec.isolation, MaxBytes: spec.limits.maxBytes, MaxWait: fetchMaxWait,
+		Partitions: []broker.FetchQuery{{
+			TopicPartition: s.key(), TopicID: s.topicID, LeaderEpoch: s.epoch, Offset: spec.offset, MaxBytes: spec.limits.partitionMaxBytes,
+		}},
+	})
 	if err != nil {
 		return nil, err
 	}
-	resp := raw.(*kmsg.FetchResponse)
-	if resp.Version < 4 {
-		return nil, errNoIsolation
+	if err := s.throttles.Record(s.leader, result); err != nil {
+		return nil, err
 	}
-	found := model.FindPartition(resp, s.window.Partition)
-	if found == nil {
-		return nil, cmp.Or(kerr.ErrorForCode(resp.ErrorCode), errOmitted)
+	p, err := result.Partition(s.key())
+	if err != nil {
+		return nil, err
 	}
-	return &fetched{*found, resp.ThrottleMillis > 0}, kerr.ErrorForCode(found.ErrorCode)
+	return &fetched{*p, result.Throttle > 0}, nil
 }
 
 func (s *source) observe(spec fetchSpec, p *fetched) *response {
