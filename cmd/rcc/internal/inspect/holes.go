@@ -15,7 +15,7 @@ type cleanupPolicy struct{ known, compact bool }
 // lazyPolicy requests the policy when the first hole needs it.
 func lazyPolicy(ctx context.Context, client *leader.Client, topic string) func() cleanupPolicy {
 	return sync.OnceValue(func() cleanupPolicy {
-		storage, known := client.DescribeStorage(ctx, topic)[topic]
+		storage, known := client.DescribeStorage(ctx, topic)
 		return cleanupPolicy{known, storage.Compacted}
 	})
 }

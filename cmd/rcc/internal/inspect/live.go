@@ -11,6 +11,7 @@ import (
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/segment"
 )
 
@@ -43,7 +44,7 @@ func (l *live) run(ctx context.Context, spec scanSpec) (segment.Summary, error) 
 	s := l.newScan(spec, bar)
 	bar.ProgressBar = l.app.NewProgressBar(s.End-s.Next, "offsets")
 	defer bar.Close()
-	l.client.Read(ctx, leader.ReadUncommitted, []*leader.Cursor{&s.Cursor})
+	l.client.Read(ctx, broker.ReadUncommitted, []*leader.Cursor{&s.Cursor})
 	return s.finish()
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"example.com/readcommitted/cmd/rcc/internal/leader"
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/segment"
 )
 
@@ -40,7 +41,7 @@ func (lt *liveTopic) scanAll(ctx context.Context, plan scanPlan) []partitionScan
 		})
 	}
 	bar.ProgressBar = lt.app.NewProgressBar(offsets, "offsets")
-	lt.client.Read(ctx, leader.ReadUncommitted, cursors)
+	lt.client.Read(ctx, broker.ReadUncommitted, cursors)
 	bar.Close()
 	for i, p := range lt.partitions {
 		if scans[i] != nil {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"example.com/readcommitted/cmd/rcc/internal/leader"
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/pass"
 )
 
@@ -75,5 +76,5 @@ func loadHeldBackAges(ctx context.Context, leaders *leader.Client, topics leader
 		}
 		cursors = append(cursors, cur)
 	}
-	leaders.Read(ctx, leader.ReadUncommitted, cursors)
+	leaders.Read(ctx, broker.ReadUncommitted, cursors)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/cmd/rcc/internal/leader"
+	"example.com/readcommitted/internal/broker"
 )
 
 // Membership is the state of a group at its coordinator.
@@ -68,6 +69,11 @@ func loadAssignments(ctx context.Context, client *kgo.Client, groups []*group) {
 			}
 		},
 	}.send(ctx, client, notClassic)
+	for _, g := range notClassic {
+		if broker.IsUnsupported(g.err) { // the coordinator has only classic groups
+			g.err = nil
+		}
+	}
 }
 
 // assignedPartition has a topic's name, or else its ID.

@@ -12,6 +12,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/pass"
 )
 
@@ -60,7 +61,7 @@ func classifyAll(ctx context.Context, leaders *leader.Client, topics leader.Topi
 		}
 		tails[i], used[state][from] = t, t
 	}
-	leaders.Read(ctx, leader.ReadCommitted, cursors)
+	leaders.Read(ctx, broker.ReadCommitted, cursors)
 	for _, s := range searches {
 		s.finish()
 	}

@@ -11,6 +11,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
+	"example.com/readcommitted/internal/broker"
 )
 
 // commit is a group's committed offset on one partition.
@@ -21,7 +22,7 @@ type commit struct {
 	err         error
 }
 
-var errCommitOmitted = cli.WrapRequestError("OffsetFetch", leader.ErrOmitted)
+var errCommitOmitted = cli.WrapRequestError("OffsetFetch", broker.ErrOmitted)
 
 func (g *group) commit(topic string, partition int32) commit {
 	if c, ok := g.commits[topic][partition]; ok {

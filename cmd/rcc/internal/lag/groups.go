@@ -12,6 +12,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
+	"example.com/readcommitted/internal/broker"
 )
 
 const (
@@ -115,12 +116,12 @@ func (r groupRequest[Request, Response]) sendChunk(ctx context.Context, client *
 			r.apply(resp, update)
 		} else if req, ok := shard.Req.(Request); ok {
 			for _, name := range r.groups(req) {
-				update(name, func(*group) error { return cmp.Or(shard.Err, leader.ErrOmitted) })
+				update(name, func(*group) error { return cmp.Or(shard.Err, broker.ErrOmitted) })
 			}
 		}
 	}
 	for _, g := range waiting {
-		g.err = cli.WrapRequestError(r.name, cmp.Or(failure, leader.ErrOmitted))
+		g.err = cli.WrapRequestError(r.name, cmp.Or(failure, broker.ErrOmitted))
 	}
 }
 

@@ -57,8 +57,8 @@ func mayHideGroups(ctx context.Context, client *kgo.Client) bool {
 func mayDescribeAllGroups(ctx context.Context, client *kgo.Client) bool {
 	// Any broker checks the ACL first. Looking up the coordinator would create its topic.
 	req := &kmsg.DescribeGroupsRequest{Groups: []string{anyName}}
-	for _, broker := range client.DiscoveredBrokers() {
-		if resp, err := req.RequestWith(ctx, broker); err == nil && len(resp.Groups) == 1 {
+	for _, b := range client.DiscoveredBrokers() {
+		if resp, err := req.RequestWith(ctx, b); err == nil && len(resp.Groups) == 1 {
 			return resp.Groups[0].ErrorCode != kerr.GroupAuthorizationFailed.Code
 		}
 	}

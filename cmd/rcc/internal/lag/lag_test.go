@@ -285,3 +285,15 @@ func TestListingWaitsForAMovingCoordinator(t *testing.T) {
 		})
 	}
 }
+
+func TestQuotaDelaysRowsButLosesNone(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		behind(t, c, 30)
+		c.ThrottleFetches(2, 2*retryTimeout)
+		r := measure(t.Context(), c.Client(t), billing)
+		require.Len(t, r.Rows, 30)
+		for _, row := range r.Rows {
+			require.Equal(t, lagging, row.Status, row.Reason)
+		}
+	})
+}

@@ -5,18 +5,15 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"math"
-	"strconv"
-	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
+	"example.com/readcommitted/internal/broker"
 )
 
 const listBackoff = 250 * time.Millisecond
@@ -37,7 +34,7 @@ func listGroups(ctx context.Context, leaders *leader.Client) (names []string, er
 	defer cancel()
 	var probes []string
 	if len(partitions) > 0 && mayDescribeAllGroups(ctx, leaders.Kgo) {
-		probes = probeGroups(len(partitions))
+		probes = broker.CoordinatorProbes(len(partitions))
 	}
 	for began := time.Now(); ; {
 		before := coordinatorsOf(ctx, leaders.Kgo, probes)
@@ -56,48 +53,13 @@ func listGroups(ctx context.Context, leaders *leader.Client) (names []string, er
 	}
 }
 
-// probeGroups returns the name of an unused group for each of n partitions. Kafka assigns a group
-// by the Java hash code of its name.
-func probeGroups(n int) []string {
-	names := make([]string, n)
-	for i, missing := 0, n; missing > 0; i++ {
-		name := "rcc-probe-" + strconv.Itoa(i)
-		var hash int32
-		for _, c := range name {
-			hash = 31*hash + c
-		}
-		if p := int(max(hash, -hash)&math.MaxInt32) % n; names[p] == "" {
-			names[p], missing = name, missing-1
-		}
-	}
-	return names
-}
-
 // coordinatorsOf returns the broker that serves each group now. It omits a group that none serves.
 func coordinatorsOf(ctx context.Context, client *kgo.Client, groups []string) map[string]int32 {
 	if len(groups) == 0 {
 		return nil
 	}
-	brokers, _ := kadm.NewClient(client).ListBrokers(ctx) // without any, no group is served
-	coordinators := map[string]int32{}
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	for _, id := range brokers.NodeIDs() {
-		wg.Go(func() {
-			resp, err := (&kmsg.DescribeGroupsRequest{Groups: groups}).RequestWith(ctx, client.Broker(int(id)))
-			if err != nil {
-				return
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			for _, g := range resp.Groups {
-				served := g.ErrorCode == 0 || g.ErrorCode == kerr.GroupIDNotFound.Code
-				if other, ok := coordinators[g.Group]; served && (!ok || id < other) {
-					coordinators[g.Group] = id
-				}
-			}
-		})
-	}
-	wg.Wait()
-	return coordinators
+	cluster, _ := broker.AnyMetadata(ctx, client) // without brokers, no group is served
+	to := func(id int32) kmsg.Requestor { return client.Broker(int(id)) }
+	served, _ := broker.Coordinators(ctx, cluster.Brokers, to, broker.GroupKeys, groups)
+	return served
 }

@@ -1,5 +1,5 @@
-// Package leader sends Metadata, ListOffsets and Fetch requests for the commands of
-// rcc. It batches them per broker, and retries them at the current leader.
+// Package leader sends the requests of package broker for the commands of rcc. It batches
+// them per broker, retries them at the current leader, and waits for quotas.
 //
 // A failure is recorded in the Err field of each partition that it affects. Later
 // calls skip such partitions, so callers check once, after the last call.
@@ -13,10 +13,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/internal/broker"
 )
 
 const (
@@ -26,17 +26,15 @@ const (
 
 // Errors that have no Kafka error code.
 var (
-	ErrOmitted   = errors.New("missing from the response")
 	ErrNoLeader  = errors.New("partition has no leader")
 	ErrRecreated = errors.New("the topic was recreated")
-
-	errNoIsolation = errors.New("the broker is too old to support isolation levels")
 )
 
 // Client sends the requests. Concurrent calls must not share partitions.
 type Client struct {
 	Kgo *kgo.Client
-	// RetryTimeout is how long a partition is retried without progress.
+	// RetryTimeout is how long a partition is retried without progress. The time that a
+	// quota makes it wait does not count.
 	RetryTimeout time.Duration
 	// Throttle limits the rate of [Client.Read].
 	Throttle cli.Throttle
@@ -46,11 +44,13 @@ type Client struct {
 	// OnStall, if set, is called once per call, when a partition has been failing for
 	// five seconds.
 	OnStall func(*Partition)
+
+	throttles broker.Throttles
 }
 
 // retry calls send concurrently for each leader, with its partitions, and again for
 // those that send marks with a retriable error.
-func (c *Client) retry(ctx context.Context, partitions []*Partition, send func(broker int32, led []*Partition)) {
+func (c *Client) retry(ctx context.Context, partitions []*Partition, send func(node int32, led []*Partition)) {
 	pending := slices.DeleteFunc(slices.Clone(partitions), func(p *Partition) bool { return p.Err != nil })
 	for _, p := range pending {
 		p.stalled = 0
@@ -76,7 +76,7 @@ func (c *Client) retry(ctx context.Context, partitions []*Partition, send func(b
 	}
 }
 
-func sendToLeaders(partitions []*Partition, send func(broker int32, led []*Partition)) {
+func sendToLeaders(partitions []*Partition, send func(node int32, led []*Partition)) {
 	byLeader := map[int32][]*Partition{}
 	for _, p := range partitions {
 		if p.Leader < 0 {
@@ -86,8 +86,8 @@ func sendToLeaders(partitions []*Partition, send func(broker int32, led []*Parti
 		}
 	}
 	var wg sync.WaitGroup
-	for broker, led := range byLeader {
-		wg.Go(func() { send(broker, led) })
+	for node, led := range byLeader {
+		wg.Go(func() { send(node, led) })
 	}
 	wg.Wait()
 }
@@ -124,13 +124,8 @@ type finalError struct{ error }
 
 func (e finalError) Unwrap() error { return e.error }
 
-// isRetriable includes unknown errors, because kgo does not export those for a lost broker.
+// isRetriable includes the errors of no known class.
 func isRetriable(err error) bool {
-	if _, final := errors.AsType[finalError](err); final || err == nil || cli.IsSASLError(err) || cli.IsTLSError(err) {
-		return false
-	}
-	if code, ok := errors.AsType[*kerr.Error](err); ok {
-		return code.Retriable
-	}
-	return true
+	_, final := errors.AsType[finalError](err)
+	return err != nil && !final && !broker.IsPermanent(err) && !cli.IsSASLError(err)
 }

@@ -3,6 +3,7 @@ package leader
 import (
 	"context"
 	"crypto/tls"
+	"io"
 	"net"
 	"strings"
 	"testing"
@@ -16,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"example.com/readcommitted/batchdecode"
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/kafkatest"
 )
 
@@ -31,7 +33,7 @@ func open(t *testing.T, c *kafkatest.Cluster, topic string, opts ...kgo.Opt) (*C
 // readAll reads the partitions to their ends, starting with requests of 100 bytes.
 func readAll(t *testing.T, client *Client, partitions []*Partition) (cursors []*Cursor) {
 	for _, p := range partitions {
-		cur := &Cursor{Partition: p, End: p.HW, Size: 100}
+		cur := &Cursor{Partition: p, Next: p.LogStart, End: p.HW, Size: 100}
 		cur.Consume = func(f *Fetched) error {
 			b, _, err := batchdecode.Next(f.RecordBatches)
 			if err == nil {
@@ -42,15 +44,16 @@ func readAll(t *testing.T, client *Client, partitions []*Partition) (cursors []*
 		}
 		cursors = append(cursors, cur)
 	}
-	client.Read(t.Context(), ReadUncommitted, cursors)
+	client.Read(t.Context(), broker.ReadUncommitted, cursors)
 	return cursors
 }
 
-func requireRead(t *testing.T, cursors []*Cursor, end int64) {
+func requireRead(t *testing.T, cursors []*Cursor) {
 	t.Helper()
 	for _, cur := range cursors {
 		require.NoError(t, cur.Err, cur)
-		require.Equal(t, end, cur.Next, cur)
+		require.Equal(t, cur.End, cur.Next, cur)
+		require.Positive(t, cur.End)
 	}
 }
 
@@ -67,7 +70,7 @@ func filled(t *testing.T, c *kafkatest.Cluster, partitions int32, size int) stri
 func TestCrowdedOutIsNotACompactedTail(t *testing.T) {
 	kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		client, partitions := open(t, c, filled(t, c, 12, 20_000))
-		requireRead(t, readAll(t, client, partitions), 1)
+		requireRead(t, readAll(t, client, partitions))
 	})
 }
 
@@ -89,7 +92,7 @@ func TestCompactedTailsShareRequests(t *testing.T) {
 			require.True(t, cur.CompactedTail, cur.Err)
 			require.Zero(t, cur.Next)
 		}
-		require.Equal(t, 1+probesNeeded, fetches)
+		require.Equal(t, 1+broker.TailProbes, fetches)
 	})
 }
 
@@ -99,7 +102,7 @@ func TestTopicWithoutID(t *testing.T) {
 		versions.SetMaxKeyVersion(kmsg.Metadata.Int16(), 9)
 		client, partitions := open(t, c, filled(t, c, 2, 1), kgo.MaxVersions(versions))
 		require.Zero(t, partitions[0].TopicID)
-		requireRead(t, readAll(t, client, partitions), 1)
+		requireRead(t, readAll(t, client, partitions))
 	})
 }
 
@@ -120,7 +123,7 @@ func TestVersionsWithoutIsolationAreRefused(t *testing.T) {
 			})
 			c.Fake().ControlKey(key.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) { return req.ResponseKind(), nil, true })
 			client, partitions := open(t, c, topic)
-			require.ErrorIs(t, readAll(t, client, partitions)[0].Err, errNoIsolation, key.Name())
+			require.ErrorAs(t, readAll(t, client, partitions)[0].Err, new(*broker.VersionError), key.Name())
 		})
 	}
 }
@@ -136,7 +139,7 @@ func TestOnlyFailedPartitionsAreRetried(t *testing.T) {
 		c.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Topic: topic, Partitions: []int32{2}, Err: kerr.KafkaStorageError, Count: -1})
 		began := time.Now()
 		cursors := readAll(t, client, partitions)
-		requireRead(t, cursors[:2], 1)
+		requireRead(t, cursors[:2])
 		require.ErrorIs(t, cursors[2].Err, kerr.KafkaStorageError)
 		require.InDelta(t, client.RetryTimeout, time.Since(began), float64(time.Second))
 		require.Equal(t, 1, stalls)
@@ -154,7 +157,50 @@ func TestRejectedConnectionIsNotRetried(t *testing.T) {
 	})
 }
 
-func TestMetadataWithoutAPartition(t *testing.T) {
-	meta := kmsg.MetadataResponseTopic{Topic: new("t"), Partitions: []kmsg.MetadataResponseTopicPartition{{Partition: 0}, {Partition: 2}}}
-	require.ErrorIs(t, newTopic(meta, 12).Err, ErrOmitted)
+func TestWaitForAQuotaIsNoStall(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		client, partitions := open(t, c, filled(t, c, 3, 1))
+		client.RetryTimeout = 0
+		c.ThrottleFetches(2, 2*fetchTimeout)
+		client.SampleOffsets(t.Context(), partitions)
+		requireRead(t, readAll(t, client, partitions))
+	})
+}
+
+// A broker returns a batch above the quota only for the first partition, and then withholds
+// the whole response.
+func TestBatchAboveTheQuotaFailsOnlyItsPartition(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		topic := filled(t, c, 3, 1)
+		c.Produce(t, topic, 0, kafkatest.Batch{Records: []kafkatest.Record{{Key: []byte("k"), Value: make([]byte, 2*baseResponseBytes/10)}}})
+		c.DeleteRecords(t, topic, 0, 1)
+		client, partitions := open(t, c, topic, kgo.FetchMaxBytes(100_000))
+		c.Fake().ControlKey(kmsg.Fetch.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			c.Fake().KeepControl()
+			resp := req.ResponseKind().(*kmsg.FetchResponse)
+			resp.ThrottleMillis = 30_000
+			return resp, nil, req.(*kmsg.FetchRequest).Topics[0].Partitions[0].Partition == 0
+		})
+		cursors := readAll(t, client, partitions)
+		require.ErrorIs(t, cursors[0].Err, broker.ErrQuotaTooLow)
+		requireRead(t, cursors[1:])
+	})
+}
+
+func TestOneBrokerCannotFailMetadata(t *testing.T) {
+	for name, closes := range map[string]error{"silent": nil, "closes connections": io.EOF} {
+		kafkatest.Virtual(t, kafkatest.Config{Nodes: 2}, func(t *testing.T, c *kafkatest.Cluster) {
+			topic := filled(t, c, 1, 1)
+			c.Fake().Control(func(kmsg.Request) (kmsg.Response, error, bool) {
+				c.Fake().KeepControl()
+				return nil, closes, c.Fake().CurrentNode() == 1
+			})
+			client := Client{Kgo: c.Client(t, kgo.SeedBrokers(c.Addrs()[0]))}
+			for range 10 { // kgo takes the brokers in turn
+				began := time.Now()
+				require.NoError(t, client.Describe(t.Context(), topic)[topic].Err, name)
+				require.Less(t, time.Since(began), 4*time.Second, name)
+			}
+		})
+	}
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/fetchsize"
 )
 
@@ -59,10 +60,10 @@ func (l *link) failed(spec fetchSpec, batch []*Cursor, took time.Duration) {
 
 // received records a response after the cursors have consumed it. The reader sends one
 // request at a time, so it was busy from the previous response until sentAt.
-func (l *link) received(batch []*Cursor, resp fetchResponse, sentAt time.Time, took time.Duration) {
-	r := fetchsize.Response{Took: took, Timeout: l.timeout, Busy: sentAt.Sub(l.receivedAt), Throttled: resp.throttled}
+func (l *link) received(batch []*Cursor, result broker.FetchResult, sentAt time.Time, took time.Duration) {
+	r := fetchsize.Response{Took: took, Timeout: l.timeout, Busy: sentAt.Sub(l.receivedAt), Throttled: result.Throttle > 0}
 	for _, cur := range batch {
-		if f := resp.partitions[key{cur.Topic, cur.Index}]; f != nil {
+		if f, err := result.Partition(cur.key()); err == nil {
 			r.Bytes += int64(len(f.RecordBatches))
 			if cur.active() && cur.Next < cur.Needed {
 				r.Backlog += int64(len(f.RecordBatches))

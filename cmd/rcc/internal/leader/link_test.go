@@ -11,6 +11,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/kafkatest"
 )
 
@@ -61,7 +62,7 @@ func TestRequestSizes(t *testing.T) {
 					cur.Grow()
 					return nil
 				}
-				client.Read(t.Context(), ReadUncommitted, []*Cursor{cur})
+				client.Read(t.Context(), broker.ReadUncommitted, []*Cursor{cur})
 				require.NoError(t, cur.Err)
 				require.Equal(t, tt.largest, slices.Max(sizes), sizes)
 			})
@@ -80,7 +81,7 @@ func TestRequestShrinksAfterATimeout(t *testing.T) {
 		})
 		cur := &Cursor{Partition: partitions[0], End: 1, Size: 1 << 20}
 		cur.Consume = func(*Fetched) error { cur.Next++; return nil }
-		client.Read(t.Context(), ReadUncommitted, []*Cursor{cur})
+		client.Read(t.Context(), broker.ReadUncommitted, []*Cursor{cur})
 		require.NoError(t, cur.Err)
 		require.Equal(t, []int32{1 << 20, 1 << 18}, sizes)
 	})

@@ -5,13 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/internal/broker"
 )
 
 // OffsetsTopic holds the commits of consumer groups.
@@ -49,6 +50,10 @@ type Partition struct {
 
 func (p *Partition) String() string { return fmt.Sprintf("%s/%d", p.Topic, p.Index) }
 
+func (p *Partition) key() broker.TopicPartition {
+	return broker.TopicPartition{Topic: p.Topic, Partition: p.Index}
+}
+
 // fail records the error of a request that took some time.
 func (p *Partition) fail(err error, took time.Duration) {
 	p.Err = err
@@ -74,62 +79,27 @@ func (c *Client) Describe(ctx context.Context, names ...string) Topics {
 }
 
 // ListTopics returns the names of the topics that the user may describe.
-func (c *Client) ListTopics(ctx context.Context) (names []string, err error) {
+func (c *Client) ListTopics(ctx context.Context) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
 	defer cancel()
-	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, c.Kgo)
-	if err != nil {
-		return nil, cli.WrapRequestError("Metadata", err)
-	}
-	for _, t := range resp.Topics {
-		if t.Topic != nil {
-			names = append(names, *t.Topic)
-		}
-	}
-	return names, nil
+	cluster, err := broker.AllMetadata(ctx, c.Kgo)
+	return slices.Sorted(maps.Keys(cluster.Topics)), cli.WrapRequestError("Metadata", err)
 }
 
-// describeOnce needs at least one name, because an empty request selects all topics.
 func (c *Client) describeOnce(ctx context.Context, names []string) Topics {
 	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
 	defer cancel()
-	req := kmsg.NewPtrMetadataRequest()
-	for _, name := range names {
-		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
-	}
-	resp, err := req.RequestWith(ctx, c.Kgo)
+	cluster, err := broker.AnyMetadata(ctx, c.Kgo, names...)
 	described := Topics{}
 	for _, name := range names {
-		described[name] = Topic{Err: cli.WrapRequestError("Metadata", cmp.Or(err, ErrOmitted))}
-	}
-	if err != nil {
-		return described
-	}
-	for _, t := range resp.Topics {
-		if t.Topic != nil && described[*t.Topic].Err != nil && (t.ErrorCode != 0 || len(t.Partitions) > 0) {
-			described[*t.Topic] = newTopic(t, resp.Version)
+		meta := cluster.Topics[name]
+		topic := Topic{Err: cli.WrapRequestError("Metadata", cmp.Or(err, meta.Err))}
+		for i, l := range meta.Leaders {
+			topic.Partitions = append(topic.Partitions, &Partition{Topic: name, TopicID: meta.ID, Index: int32(i), Leader: l.ID, LeaderEpoch: l.Epoch})
 		}
+		described[name] = topic
 	}
 	return described
-}
-
-func newTopic(meta kmsg.MetadataResponseTopic, version int16) Topic {
-	if err := kerr.ErrorForCode(meta.ErrorCode); err != nil {
-		return Topic{Err: cli.WrapRequestError("Metadata", err)}
-	}
-	t := Topic{Partitions: make([]*Partition, len(meta.Partitions))}
-	for _, m := range meta.Partitions {
-		if version < 9 { // such brokers can report a stale epoch during a reassignment
-			m.LeaderEpoch = -1
-		}
-		if m.Partition >= 0 && int(m.Partition) < len(t.Partitions) {
-			t.Partitions[m.Partition] = &Partition{Topic: *meta.Topic, TopicID: meta.TopicID, Index: m.Partition, Leader: m.Leader, LeaderEpoch: m.LeaderEpoch}
-		}
-	}
-	if i := slices.Index(t.Partitions, nil); i >= 0 {
-		return Topic{Err: cli.WrapRequestError("Metadata", fmt.Errorf("partition %d is %w", i, ErrOmitted))}
-	}
-	return t
 }
 
 // Refresh looks up the leaders of partitions again, and clears their errors unless the
@@ -162,10 +132,4 @@ func topicNames(partitions []*Partition) []string {
 		names[i] = p.Topic
 	}
 	return cli.Unique(names)
-}
-
-// key identifies a partition in a response.
-type key struct {
-	topic string
-	index int32
 }

@@ -1,23 +1,12 @@
 package leader
 
 import (
-	"cmp"
 	"context"
 	"sync"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"example.com/readcommitted/cmd/rcc/internal/cli"
-)
-
-// Isolation levels and ListOffsets timestamps.
-const (
-	ReadUncommitted  int8  = 0
-	ReadCommitted    int8  = 1
-	latest, earliest int64 = -1, -2
-	earliestLocal    int64 = -4
+	"example.com/readcommitted/internal/broker"
 )
 
 // OffsetError is a failed ListOffsets request.
@@ -41,11 +30,11 @@ type offsetQuery struct {
 // LSO last, so that records written in between do not appear to be held back.
 func (c *Client) LoadOffsets(ctx context.Context, partitions []*Partition) {
 	for _, q := range []offsetQuery{
-		{"log start offset", earliest, ReadUncommitted, func(p *Partition, offset int64) { p.LogStart = offset }},
-		{"high watermark", latest, ReadUncommitted, func(p *Partition, offset int64) { p.HW = offset }},
-		{"last stable offset", latest, ReadCommitted, func(p *Partition, offset int64) { p.LSO, p.HW = offset, max(p.HW, offset) }},
+		{"log start offset", broker.Earliest, broker.ReadUncommitted, func(p *Partition, offset int64) { p.LogStart = offset }},
+		{"high watermark", broker.Latest, broker.ReadUncommitted, func(p *Partition, offset int64) { p.HW = offset }},
+		{"last stable offset", broker.Latest, broker.ReadCommitted, func(p *Partition, offset int64) { p.LSO, p.HW = offset, max(p.HW, offset) }},
 	} {
-		c.retry(ctx, partitions, func(broker int32, led []*Partition) { c.listOffsets(ctx, broker, led, q) })
+		c.retry(ctx, partitions, func(node int32, led []*Partition) { c.listOffsets(ctx, node, led, q) })
 	}
 }
 
@@ -58,59 +47,30 @@ func (c *Client) OffsetsAt(ctx context.Context, partitions []*Partition, b cli.B
 	var mu sync.Mutex
 	offsets := map[*Partition]int64{}
 	ms := max(0, b.When.UnixMilli()) // negative timestamps have special meanings
-	q := offsetQuery{"offset at " + b.Text, ms, ReadUncommitted, func(p *Partition, offset int64) {
+	q := offsetQuery{"offset at " + b.Text, ms, broker.ReadUncommitted, func(p *Partition, offset int64) {
 		mu.Lock()
 		defer mu.Unlock()
 		offsets[p] = offset
 	}}
-	c.retry(ctx, partitions, func(broker int32, led []*Partition) { c.listOffsets(ctx, broker, led, q) })
+	c.retry(ctx, partitions, func(node int32, led []*Partition) { c.listOffsets(ctx, node, led, q) })
 	return offsets
 }
 
 // listOffsets sends one request, and sets the error of each partition that gets no offset.
-func (c *Client) listOffsets(ctx context.Context, broker int32, partitions []*Partition, q offsetQuery) {
-	began := time.Now()
-	listed, failure := c.requestOffsets(ctx, broker, partitions, q)
-	for _, p := range partitions {
-		found, ok := listed[key{p.Topic, p.Index}]
-		err := cmp.Or(failure, kerr.ErrorForCode(found.ErrorCode))
-		if err == nil && (!ok || found.Offset < 0 && q.timestamp < 0) { // only a search by time can have no match
-			err = ErrOmitted
-		}
-		if err != nil {
-			p.fail(&OffsetError{q.name, err}, time.Since(began))
-		} else {
-			q.set(p, found.Offset)
-		}
-	}
-}
-
-func (c *Client) requestOffsets(ctx context.Context, broker int32, partitions []*Partition, q offsetQuery) (map[key]kmsg.ListOffsetsResponseTopicPartition, error) {
+func (c *Client) listOffsets(ctx context.Context, node int32, partitions []*Partition, q offsetQuery) {
 	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
 	defer cancel()
-	req := kmsg.NewPtrListOffsetsRequest()
-	req.IsolationLevel = q.isolation
-	byTopic := map[string][]kmsg.ListOffsetsRequestTopicPartition{}
-	for _, p := range partitions {
-		rp := kmsg.NewListOffsetsRequestTopicPartition()
-		rp.Partition, rp.Timestamp, rp.CurrentLeaderEpoch = p.Index, q.timestamp, p.LeaderEpoch
-		byTopic[p.Topic] = append(byTopic[p.Topic], rp)
+	queries := make([]broker.OffsetQuery, len(partitions))
+	for i, p := range partitions {
+		queries[i] = broker.OffsetQuery{TopicPartition: p.key(), LeaderEpoch: p.LeaderEpoch, Timestamp: q.timestamp}
 	}
-	for topic, requested := range byTopic {
-		req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: topic, Partitions: requested})
-	}
-	resp, err := req.RequestWith(ctx, c.Kgo.Broker(int(broker)))
-	if err != nil {
-		return nil, err
-	}
-	if resp.Version < 2 {
-		return nil, finalError{errNoIsolation}
-	}
-	listed := make(map[key]kmsg.ListOffsetsResponseTopicPartition, len(partitions))
-	for _, t := range resp.Topics {
-		for _, p := range t.Partitions {
-			listed[key{t.Topic, p.Partition}] = p
+	began := time.Now()
+	listed, _, _ := broker.ListOffsets(ctx, c.Kgo.Broker(int(node)), q.isolation, queries) // each result has the request's error
+	for i, p := range partitions {
+		if err := listed[i].Err; err != nil {
+			p.fail(&OffsetError{q.name, err}, time.Since(began))
+		} else {
+			q.set(p, listed[i].Offset)
 		}
 	}
-	return listed, nil
 }

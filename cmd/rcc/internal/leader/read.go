@@ -4,9 +4,11 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/fetchsize"
 )
 
@@ -35,9 +37,9 @@ type Cursor struct {
 	// from Next to End.
 	CompactedTail bool
 
-	skipped bool  // the last response had no batch
-	backlog int64 // the estimated bytes from Next to Needed
-	tail    tailState
+	skipped bool               // the last response had no batch
+	backlog int64              // the estimated bytes from Next to Needed
+	empties broker.EmptySeries // at Next
 }
 
 // Grow raises Size for a read that turns out to be long.
@@ -58,12 +60,12 @@ func (c *Client) Read(ctx context.Context, isolation int8, cursors []*Cursor) {
 			partitions, byPartition[cur.Partition] = append(partitions, cur.Partition), cur
 		}
 	}
-	c.retry(ctx, partitions, func(broker int32, led []*Partition) {
+	c.retry(ctx, partitions, func(node int32, led []*Partition) {
 		queue := make([]*Cursor, len(led))
 		for i, p := range led {
 			queue[i] = byPartition[p]
 		}
-		r.readBroker(ctx, broker, queue)
+		r.readBroker(ctx, node, queue)
 	})
 }
 
@@ -78,26 +80,32 @@ type reader struct {
 }
 
 // link returns the state of the link to a broker, which outlasts retries.
-func (r *reader) link(broker int32) *link {
+func (r *reader) link(node int32) *link {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.links[broker] == nil {
-		r.links[broker] = r.newLink()
+	if r.links[node] == nil {
+		r.links[node] = r.newLink()
 	}
-	return r.links[broker]
+	return r.links[node]
 }
 
 // readBroker reads until every cursor has ended or failed. It finishes the cursors in
 // order, so that each partition is read within a short time.
-func (r *reader) readBroker(ctx context.Context, broker int32, queue []*Cursor) {
-	link := r.link(broker)
+func (r *reader) readBroker(ctx context.Context, node int32, queue []*Cursor) {
+	link := r.link(node)
 	for len(queue) > 0 {
 		var batch []*Cursor
 		spec := fetchSpec{isolation: r.isolation, maxBytes: link.baseBytes(), maxWait: remoteReadWait, maxPartitionBytes: r.MaxPartitionBytes}
 		batch, queue = takeBatch(queue, spec)
-		if took, err := r.readBatch(ctx, broker, link, link.grow(spec, batch), batch); err != nil {
+		took, err := r.readBatch(ctx, node, link, link.grow(spec, batch), batch)
+		if errors.Is(err, broker.ErrThrottled) {
+			// The first cursor goes last, in case it has a batch that the quota never allows.
+			queue = slices.Concat(batch[1:], queue, batch[:1])
+			continue
+		}
+		if err != nil {
 			for _, cur := range append(batch, queue...) {
-				cur.fail(fetchError(nil, err), took)
+				cur.fail(fetchError(err), took)
 			}
 			return
 		}
@@ -134,45 +142,55 @@ func takeBatch(queue []*Cursor, spec fetchSpec) (batch, rest []*Cursor) {
 }
 
 // readBatch sends one request and applies the response. It returns an error only if the
-// whole request failed.
-func (r *reader) readBatch(ctx context.Context, broker int32, link *link, spec fetchSpec, batch []*Cursor) (took time.Duration, err error) {
+// whole request failed or was throttled.
+func (r *reader) readBatch(ctx context.Context, node int32, link *link, spec fetchSpec, batch []*Cursor) (took time.Duration, err error) {
+	if err := r.throttles.Wait(ctx, node); err != nil {
+		return 0, err
+	}
 	r.slots <- struct{}{}
 	defer func() { <-r.slots }()
 	began := time.Now()
-	resp, err := r.fetch(ctx, broker, spec, batch)
-	if took = time.Since(began); err != nil {
+	result, err := r.fetch(ctx, node, spec, batch)
+	took = time.Since(began)
+	if err != nil {
 		link.failed(spec, batch, took)
 		return took, err
 	}
-	fetched, bytes := resp.partitions, 0
-	for _, f := range fetched {
-		bytes += len(f.RecordBatches)
+	if result.Throttled() {
+		link.received(batch, result, began, took)
+		return took, broker.ErrThrottled
 	}
 	var empty []*Cursor
+	shared := result.Bytes > 0 && len(batch) > 1
 	for _, cur := range batch {
-		f := fetched[key{cur.Topic, cur.Index}]
-		if bytes == 0 && fetchError(f, nil) == nil {
+		f, err := result.Partition(cur.key())
+		switch {
+		case err == nil && result.Bytes == 0:
 			empty = append(empty, cur)
-		} else if err := cur.apply(f, bytes > 0 && len(batch) > 1); err != nil {
+		case err == nil:
+			err = cur.apply(f, shared)
+		case shared && errors.Is(err, broker.ErrOmitted):
+			err = cur.apply(&Fetched{}, shared)
+		default:
+			err = fetchError(err)
+		}
+		if err != nil {
 			cur.fail(err, took)
 		}
 	}
-	link.received(batch, resp, began, took)
-	r.explainEmpty(ctx, broker, empty, fetched, began)
-	if err := r.Throttle.Wait(ctx, bytes); err != nil {
+	link.received(batch, result, began, took)
+	r.explainEmpty(ctx, node, empty, result, began)
+	if err := r.Throttle.Wait(ctx, result.Bytes); err != nil {
 		return 0, finalError{err}
 	}
 	return took, nil
 }
 
-// apply passes a partition's response, which may be nil, to Consume. shared means that
-// other partitions may have taken its room.
+// apply passes a partition's response to Consume. shared means that other partitions may
+// have taken its room.
 func (cur *Cursor) apply(f *Fetched, shared bool) error {
-	err := fetchError(f, nil)
-	if f != nil && err != nil || f == nil && !shared {
-		return err
-	}
-	if cur.skipped = f == nil || !startsWithBatch(f.RecordBatches); cur.skipped {
+	cur.skipped = !startsWithBatch(f.RecordBatches)
+	if cur.skipped {
 		// A broker exceeds the size only for the first batch of a response.
 		if !shared && cur.Size == baseResponseBytes {
 			return errNoAdvance
@@ -187,7 +205,8 @@ func (cur *Cursor) apply(f *Fetched, shared bool) error {
 	if cur.Next <= from && cur.active() {
 		return errNoAdvance
 	}
-	cur.stalled, cur.tail = 0, tailState{}
+	cur.stalled = 0
+	cur.empties = broker.EmptySeries{}
 	cur.backlog = fetchsize.EstimateBacklog(len(f.RecordBatches), from, cur.Next, cur.Needed)
 	return nil
 }

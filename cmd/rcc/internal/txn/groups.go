@@ -11,6 +11,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/pass"
 )
 
@@ -39,10 +40,10 @@ func (s *session) loadGroups(ctx context.Context, found []finding) {
 	topic := leaders.Describe(ctx, leader.OffsetsTopic)[leader.OffsetsTopic]
 	var cursors []*leader.Cursor
 	for _, r := range readers {
-		r.Partition = cmp.Or(topic.Partition(r.index), &leader.Partition{Err: cmp.Or(topic.Err, leader.ErrOmitted)})
+		r.Partition = cmp.Or(topic.Partition(r.index), &leader.Partition{Err: cmp.Or(topic.Err, broker.ErrOmitted)})
 		cursors = append(cursors, &r.Cursor)
 	}
-	leaders.Read(ctx, leader.ReadUncommitted, cursors)
+	leaders.Read(ctx, broker.ReadUncommitted, cursors)
 	for _, r := range readers {
 		for _, f := range r.open {
 			if slices.Sort(f.Groups); r.Err != nil {
