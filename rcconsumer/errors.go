@@ -2,17 +2,15 @@ package rcconsumer
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
-	"net"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/pass"
-	"example.com/readcommitted/rcconsumer/internal/monitor"
 )
 
 // BatchError reports a batch that is corrupt, has an unsupported format or
@@ -134,11 +132,7 @@ func (e *AnomalyError) Error() string {
 
 // isRetriable reports whether err may be temporary. Such errors are retried
 // without being returned to the application.
-func isRetriable(err error) bool {
-	var netErr net.Error
-	return kerr.IsRetriable(err) || kgo.IsRetryableBrokerErr(err) || errors.As(err, &netErr) ||
-		errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errPartitionOmitted) || monitor.IsUnknownBroker(err)
-}
+func isRetriable(err error) bool { return broker.IsRetriable(err) || errors.Is(err, context.Canceled) }
 
 // isTooLarge reports whether a request exceeded kgo.BrokerMaxWriteBytes, or its response
 // kgo.BrokerMaxReadBytes. kgo does not export these errors.
@@ -155,21 +149,9 @@ func hasErrorCode(err error, codes ...*kerr.Error) bool {
 	return false
 }
 
-func isAuthorizationError(err error) bool {
-	return hasErrorCode(err, kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed, kerr.ClusterAuthorizationFailed, kerr.TransactionalIDAuthorizationFailed)
-}
-
 // isAuthenticationError reports whether err is a SASL or TLS handshake failure.
 func isAuthenticationError(err error) bool {
-	var (
-		alert  tls.AlertError
-		record tls.RecordHeaderError
-		cert   *tls.CertificateVerificationError
-		opErr  *net.OpError
-	)
-	return hasErrorCode(err, kerr.SaslAuthenticationFailed, kerr.UnsupportedSaslMechanism, kerr.IllegalSaslState, kerr.SecurityDisabled) ||
-		errors.As(err, &alert) || errors.As(err, &record) || errors.As(err, &cert) ||
-		errors.As(err, &opErr) && opErr.Op == "remote error" // how crypto/tls wraps an alert
+	return broker.IsSASL(err) || broker.IsTLS(err) || errors.Is(err, kerr.SecurityDisabled)
 }
 
 func isUnreadable(err error) bool {
@@ -183,12 +165,5 @@ func isUnreadable(err error) bool {
 		errors.Is(err, kerr.CorruptMessage)
 }
 
-// errPartitionOmitted is retriable, because a broker may omit a partition that
-// it has just lost.
-var errPartitionOmitted = errors.New("partition missing from the response")
-
-// isUnsupportedRequest reports whether the broker or kgo.MaxVersions does not
-// support a request. kgo does not export these errors.
-func isUnsupportedRequest(err error) bool {
-	return strings.Contains(err.Error(), "broker is too old") || strings.Contains(err.Error(), "request key is unknown")
-}
+// errPartitionOmitted is retriable.
+var errPartitionOmitted = fmt.Errorf("partition %w", broker.ErrOmitted)

@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
 )
@@ -194,7 +195,7 @@ var causeSummaries = []struct {
 // causeOf classifies err, and returns fallback if no specific cause matches.
 func causeOf(err error, fallback Cause) Cause {
 	switch {
-	case isAuthorizationError(err):
+	case broker.IsAuthorization(err):
 		return CauseMissingRight
 	case isAuthenticationError(err):
 		return CauseAuthentication
@@ -281,12 +282,12 @@ func summarizeKnown(err error) string {
 	switch {
 	case isTooLarge(err):
 		return "response exceeds BrokerMaxReadBytes"
-	case monitor.IsUnknownBroker(err):
+	case broker.IsUnknownBroker(err):
 		return "broker not in cluster metadata"
 	case strings.Contains(err.Error(), "connection has died"):
 		return "connection closed"
 	}
-	for _, known := range []error{errPartitionOmitted, errNegativeOffset, errDiverging, errNoCommittedOffset, errNoGroupOffset, monitor.ErrNoResponse} {
+	for _, known := range []error{errPartitionOmitted, broker.ErrOmitted, broker.ErrNegativeOffset, errDiverging, errNoCommittedOffset, errNoGroupOffset, monitor.ErrNoResponse} {
 		if errors.Is(err, known) {
 			return known.Error()
 		}

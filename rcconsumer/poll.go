@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
@@ -62,7 +63,7 @@ func (c *Consumer) injectError(topic string, partition int32, err error) {
 // reportAuthFailure queues an authentication or authorization error for polls,
 // at most once per repeatErrorAfter. It ignores other errors.
 func (c *Consumer) reportAuthFailure(err error) {
-	if !isAuthenticationError(err) && !isAuthorizationError(err) {
+	if !isAuthenticationError(err) && !broker.IsAuthorization(err) {
 		return
 	}
 	if now := time.Now(); now.Sub(c.authFailureReported.Get(c.monitor.Start)) >= repeatErrorAfter {

@@ -9,6 +9,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/broker"
 )
 
 // IsTransport reports whether a request failed without a response.
@@ -23,7 +25,7 @@ func IsTransport(err error) bool {
 		return false
 	}
 	return errors.As(err, &netErr) || errors.As(err, &errno) || errors.As(err, &firstRead) || kgo.IsRetryableBrokerErr(err) || errors.Is(err, context.DeadlineExceeded) ||
-		IsUnknownBroker(err)
+		broker.IsUnknownBroker(err)
 }
 
 // IsCancelled reports whether the client cancelled a request. Such an error does
@@ -31,7 +33,3 @@ func IsTransport(err error) bool {
 func IsCancelled(err error) bool {
 	return errors.Is(err, context.Canceled) || errors.Is(err, kgo.ErrClientClosed) || strings.Contains(err.Error(), "operation was canceled")
 }
-
-// IsUnknownBroker reports whether a request failed because its broker is missing
-// from kgo's metadata. kgo does not export this error.
-func IsUnknownBroker(err error) bool { return strings.Contains(err.Error(), "unknown broker") }
