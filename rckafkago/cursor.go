@@ -3,15 +3,12 @@ package rckafkago
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"sync/atomic"
 	"time"
 
 	"github.com/segmentio/kafka-go"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer"
 )
@@ -132,27 +129,4 @@ func (r *Reader) SetOffsetAt(ctx context.Context, t time.Time) error {
 		return err
 	}
 	return r.SetOffset(offset) // -1, for no such message, is kafka.LastOffset
-}
-
-// listOffset returns the offset for a timestamp, kafka.FirstOffset or kafka.LastOffset.
-func (r *Reader) listOffset(ctx context.Context, timestamp int64) (int64, error) {
-	if r.open.Err() != nil {
-		return 0, io.ErrClosedPipe
-	}
-	p := kmsg.NewListOffsetsRequestTopicPartition()
-	p.Partition, p.Timestamp = int32(r.config.Partition), timestamp
-	req := kmsg.NewPtrListOffsetsRequest()
-	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: r.config.Topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}}}
-	if timestamp == kafka.LastOffset { // a search by time must also see open transactions
-		req.IsolationLevel = 1
-	}
-	resp, err := req.RequestWith(ctx, r.consumer.Kgo())
-	if err != nil {
-		return 0, toKafkaError(err)
-	}
-	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return 0, fmt.Errorf("the ListOffsets response lacks %s/%d", r.config.Topic, r.config.Partition)
-	}
-	found := resp.Topics[0].Partitions[0]
-	return found.Offset, toKafkaError(kerr.ErrorForCode(found.ErrorCode))
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"slices"
 	"sync"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/rcconsumer"
 )
 
@@ -143,8 +143,7 @@ func (r *Reader) commit(ctx context.Context, msgs []kafka.Message) error {
 }
 
 func isOutage(err error) bool {
-	_, network := errors.AsType[net.Error](err)
-	return network || kgo.IsRetryableBrokerErr(err) || kerr.IsRetriable(err) && !isMissingTopic(toKafkaError(err))
+	return broker.IsRetriable(err) && !isMissingTopic(toKafkaError(err))
 }
 
 func isRebalance(err error) bool {
