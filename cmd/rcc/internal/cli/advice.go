@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/cmd/rcc/internal/clientconf"
+	"example.com/readcommitted/internal/broker"
 )
 
 // ConnectError wraps a connection failure with the stage that failed: SASL, TLS,
@@ -75,9 +76,9 @@ func (a *App) principal() string {
 func (a *App) aclAdvice(err error) string {
 	needs, demo := "", strings.HasSuffix(a.Command, " demo")
 	switch {
-	case strings.HasPrefix(a.Command, "rcc txn") && isAuthorizationError(err):
+	case strings.HasPrefix(a.Command, "rcc txn") && broker.IsAuthorization(err):
 		needs = "the ACL named above"
-	case strings.HasPrefix(a.Command, "rcc check") && isAuthorizationError(err):
+	case strings.HasPrefix(a.Command, "rcc check") && broker.IsAuthorization(err):
 		needs = "the ACLs that rcc check plan lists"
 	case errors.Is(err, kerr.TopicAuthorizationFailed) && demo:
 		needs = "CREATE, DESCRIBE, WRITE, READ and DELETE on topics prefixed with rcc-demo-"
@@ -95,11 +96,6 @@ func (a *App) aclAdvice(err error) string {
 		return ""
 	}
 	return fmt.Sprintf("check the ACLs: %s needs %s", a.principal(), needs)
-}
-
-func isAuthorizationError(err error) bool {
-	return errors.Is(err, kerr.TopicAuthorizationFailed) || errors.Is(err, kerr.GroupAuthorizationFailed) ||
-		errors.Is(err, kerr.TransactionalIDAuthorizationFailed) || errors.Is(err, kerr.ClusterAuthorizationFailed)
 }
 
 func (a *App) saslAdvice(err error) string {
@@ -228,7 +224,7 @@ func (a *App) disconnectAdvice(err error) string {
 // or AWS credentials for it are unavailable.
 func IsSASLError(err error) bool {
 	_, noCredentials := errors.AsType[*clientconf.LoginError](err)
-	return noCredentials || errors.Is(err, kerr.SaslAuthenticationFailed) || errors.Is(err, kerr.UnsupportedSaslMechanism) || errors.Is(err, kerr.IllegalSaslState)
+	return noCredentials || broker.IsSASL(err)
 }
 
 // IsTLSError reports whether either side rejected the TLS handshake, or the

@@ -29,6 +29,7 @@ type App struct {
 	RunID          string // random; part of every client.id and of the demo topic's name
 	Command        string // command path, such as "rcc consume"
 	connState      connState
+	quota          quotaWatcher
 
 	Brokers       []string
 	Properties    []string // -X
@@ -47,7 +48,7 @@ type App struct {
 func NewApp(stdin io.Reader, stdout, stderr io.Writer) *App {
 	var id [4]byte
 	_, _ = rand.Read(id[:]) // never fails; see crypto/rand
-	return &App{
+	a := &App{
 		Stdin: stdin, Stdout: stdout, Stderr: stderr,
 		getenv: os.Getenv,
 		RunID:  hex.EncodeToString(id[:]),
@@ -55,6 +56,8 @@ func NewApp(stdin io.Reader, stdout, stderr io.Writer) *App {
 		output: Choice{Allowed: []string{"text", "json"}, Value: "text"},
 		color:  Choice{Allowed: []string{"auto", "always", "never"}, Value: "auto"},
 	}
+	a.quota.app = a
+	return a
 }
 
 // RegisterFlags adds the global flags to a flag set.
@@ -217,7 +220,7 @@ func (a *App) Announce(format string, args ...any) {
 	a.FlushNotes()
 }
 
-// FlushNotes prints and clears the pending notes about the client properties.
+// FlushNotes prints and clears the pending notes about the client properties and quotas.
 func (a *App) FlushNotes() {
 	for _, n := range a.notes {
 		if n.always {
@@ -227,6 +230,7 @@ func (a *App) FlushNotes() {
 		}
 	}
 	a.notes = nil
+	a.quota.allowNote()
 }
 
 // maxProblems limits the property errors printed. A file in the wrong format has

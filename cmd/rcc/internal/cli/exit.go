@@ -113,10 +113,15 @@ func failureCode(err error) int {
 	if _, ok := errors.AsType[*UndecidedError](err); ok {
 		return ExitUndecided
 	}
-	if errors.Is(err, batchdecode.ErrCorrupt) || errors.Is(err, batchdecode.ErrUnsupported) || errors.Is(err, kerr.CorruptMessage) {
+	if IsCorrupt(err) {
 		return ExitFindings
 	}
 	return ExitError
+}
+
+// IsCorrupt reports whether err is a batch that cannot be decoded.
+func IsCorrupt(err error) bool {
+	return errors.Is(err, batchdecode.ErrCorrupt) || errors.Is(err, batchdecode.ErrUnsupported) || errors.Is(err, kerr.CorruptMessage)
 }
 
 // WrapRequestError names the operation that failed. It returns nil if err is nil.

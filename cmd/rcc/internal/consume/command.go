@@ -35,6 +35,9 @@ last offsets hold only transaction markers or aborted records. --until hw waits
 for open transactions below the high watermark. If a broker returns no data below
 the end, as with slow or throttled tiered storage, rcc reports this and waits.
 
+If a topic or partition fails, a read with --until finishes the others before it
+exits with the error. A read without an end, or with -g, exits at once.
+
 With -g, rcc joins a consumer group and starts at the committed offsets. --from
 applies only to partitions without a committed offset. Both bounds are resolved
 when a partition is first assigned. rcc exits when all currently assigned
@@ -183,12 +186,17 @@ func consumeRanges(ctx context.Context, a *cli.App, f *consumeFlags, format reco
 	}
 	defer client.Close()
 	blocked := newBlockedReporter(a, client, spec)
-	ranges, err := resolveRanges(ctx, newLeaders(client), spec)
+	var failed failures
+	ranges, err := resolveRanges(ctx, newLeaders(client), spec, &failed)
+	if err == nil && (len(ranges) == 0 || spec.until.Kind == cli.Never) {
+		err = failed.Err()
+	}
 	if err != nil {
 		return err
 	}
 	a.Announce("reading at %s: %s", f.isolation.Value, describeRanges(ranges))
 	a.NoteTimes(spec.from, spec.until)
+	failed.warn(a)
 	for _, rng := range ranges {
 		if rng.note != "" {
 			a.Warnf("%s", rng.note)
@@ -197,7 +205,7 @@ func consumeRanges(ctx context.Context, a *cli.App, f *consumeFlags, format reco
 	if !slices.ContainsFunc(ranges, func(rng offsetRange) bool { return !rng.empty() }) {
 		a.Infof("nothing to read")
 		blocked.reportEnd(ctx, ranges)
-		return nil
+		return failed.Err()
 	}
 	auth := &authWatcher{}
 	opts = append(opts, rcconsumer.WithHooks(auth))
@@ -207,7 +215,9 @@ func consumeRanges(ctx context.Context, a *cli.App, f *consumeFlags, format reco
 	}
 	defer consumer.Close()
 	r := newReader(consumer, ranges, format, a.Stdout, f.count)
-	r.uncommitted, r.auth = spec.uncommitted, auth
+	r.uncommitted = spec.uncommitted
+	r.auth = auth
+	r.failures = failed
 	return readAll(ctx, a, r, blocked)
 }
 
@@ -249,6 +259,7 @@ func commonOptions(spec readSpec, markers bool) []kgo.Opt {
 func readAll(ctx context.Context, a *cli.App, r *reader, blocked *blockedReporter) error {
 	r.onStall = func(p *partitionState, pos rcconsumer.Position) { logStall(a, p, pos) }
 	r.onNoData = func(reason rcconsumer.Reason) { a.Infof("waiting: %s [%s]", reason.Text, reason.Cause) }
+	r.onFailure = func() { r.failures.warn(a) }
 	progress := newProgressBar(a, r.partitions)
 	r.progress = progress
 	stop := blocked.watch(ctx, r.source)
@@ -261,6 +272,9 @@ func readAll(ctx context.Context, a *cli.App, r *reader, blocked *blockedReporte
 	printSummary(a, r)
 	if err == nil {
 		blocked.reportEnd(ctx, r.finishedRanges())
+	}
+	if err == nil || cli.IsClosedPipe(err) { // a closed pipe must not hide a failure
+		return cmp.Or(r.failures.Err(), err)
 	}
 	return err
 }
@@ -289,13 +303,14 @@ func runWhileOutputOpen(ctx context.Context, a *cli.App, r *reader) error {
 }
 
 // logStall explains why a partition is not advancing. For an unbounded read, it
-// reports only open transactions, because an idle partition is normal.
+// reports only open transactions, because an idle partition is normal. Waiting for
+// a quota is no stall.
 func logStall(a *cli.App, p *partitionState, pos rcconsumer.Position) {
 	if held := pos.HeldBack(); held > 0 && pos.CaughtUp() {
 		a.Infof("waiting: %s is at its last stable offset %d, %s held back by an open transaction", p.name(), pos.LastStableOffset, cli.Plural(held, "offset"))
 		return
 	}
-	if p.until == noEnd {
+	if p.until == noEnd || a.ThrottledWithin(stallAfter) {
 		return
 	}
 	a.Infof("waiting: %s is at offset %d, reading until %d", p.name(), pos.Next, p.until)
@@ -309,7 +324,7 @@ func consumeAsMember(ctx context.Context, a *cli.App, f *consumeFlags, format re
 	}
 	defer client.Close()
 	leaders := newLeaders(client)
-	if _, err := describeTopics(ctx, leaders, spec.topics); err != nil {
+	if _, err := describeEveryTopic(ctx, leaders, spec.topics); err != nil {
 		return err
 	}
 	if err := checkGroup(ctx, kadm.NewClient(client), f.group); err != nil {

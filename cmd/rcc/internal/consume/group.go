@@ -17,6 +17,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/rcconsumer"
 )
 
@@ -107,13 +108,17 @@ func (m *membership) adjustOffsets(ctx context.Context, offsets map[string]map[i
 
 // resolve converts the bounds to offsets for newly assigned partitions.
 func (m *membership) resolve(ctx context.Context, chosen []offsetRange) ([]offsetRange, error) {
-	topics, err := describeTopics(ctx, m.leaders, m.spec.topics)
-	if err == nil {
-		err = resolveOffsets(ctx, m.leaders, topics, m.spec, chosen)
+	topics, err := describeEveryTopic(ctx, m.leaders, m.spec.topics)
+	if err != nil {
+		return nil, err
 	}
-	if err == nil { // the topic may have been recreated before its offsets were listed
-		topics, err = describeTopics(ctx, m.leaders, m.spec.topics)
+	var failed failures
+	chosen, err = resolveOffsets(ctx, m.leaders, topics, m.spec, chosen, &failed)
+	if err := cmp.Or(err, failed.Err()); err != nil {
+		return nil, err
 	}
+	// The topic may have been recreated before its offsets were listed.
+	topics, err = describeEveryTopic(ctx, m.leaders, m.spec.topics)
 	if err != nil {
 		return nil, err
 	}
@@ -241,11 +246,8 @@ func isRetriableGroupError(err error) bool {
 	if _, ok := errors.AsType[*resolveError](err); ok {
 		return false
 	}
-	code, isKafkaError := errors.AsType[*kerr.Error](err)
-	if !isKafkaError || code.Retriable {
-		return true // network error or retriable error code
-	}
-	return slices.Contains([]*kerr.Error{
+	code, _ := errors.AsType[*kerr.Error](err)
+	return !broker.IsPermanent(err) || slices.Contains([]*kerr.Error{
 		kerr.RebalanceInProgress, kerr.IllegalGeneration, kerr.UnknownMemberID, kerr.MemberIDRequired,
 		kerr.FencedMemberEpoch, kerr.StaleMemberEpoch,
 	}, code)

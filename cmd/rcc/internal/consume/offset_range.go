@@ -1,12 +1,12 @@
 package consume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"strings"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -62,15 +62,19 @@ func newLeaders(client *kgo.Client) *leader.Client {
 	return &leader.Client{Kgo: client, RetryTimeout: cli.RequestTimeout}
 }
 
-// resolveRanges returns a range for each selected partition, in the order of the
-// topic arguments and then by partition.
-func resolveRanges(ctx context.Context, leaders *leader.Client, spec readSpec) ([]offsetRange, error) {
-	topics, err := describeTopics(ctx, leaders, spec.topics)
+// resolveRanges returns a range for each selected partition that does not fail, in the
+// order of the topic arguments and then by partition. A topic or partition that does not
+// exist is a mistake in the arguments, and fails the whole call.
+func resolveRanges(ctx context.Context, leaders *leader.Client, spec readSpec, failed *failures) ([]offsetRange, error) {
+	topics, err := describeTopics(ctx, leaders, spec.topics, failed)
 	if err != nil {
 		return nil, err
 	}
 	var chosen []offsetRange
 	for _, name := range spec.topics {
+		if topics[name].Err != nil {
+			continue
+		}
 		for _, index := range spec.partitions[name] {
 			chosen = append(chosen, offsetRange{topic: name, partition: index})
 		}
@@ -80,31 +84,41 @@ func resolveRanges(ctx context.Context, leaders *leader.Client, spec readSpec) (
 			}
 		}
 	}
-	return chosen, resolveOffsets(ctx, leaders, topics, spec, chosen)
+	return resolveOffsets(ctx, leaders, topics, spec, chosen, failed)
 }
 
-// resolveOffsets fills in the offsets of the chosen ranges.
-func resolveOffsets(ctx context.Context, leaders *leader.Client, topics leader.Topics, spec readSpec, chosen []offsetRange) error {
+// resolveOffsets returns the chosen ranges with their offsets, except those that fail.
+func resolveOffsets(
+	ctx context.Context, leaders *leader.Client, topics leader.Topics, spec readSpec, chosen []offsetRange, failed *failures,
+) (resolved []offsetRange, err error) {
 	partitions := make([]*leader.Partition, len(chosen))
 	for i, rng := range chosen {
 		topic := topics[rng.topic]
-		if partitions[i] = topic.Partition(rng.partition); partitions[i] == nil {
-			return fmt.Errorf("partition %s does not exist: the topic has partitions 0 to %d", rng.name(), len(topic.Partitions)-1)
+		partitions[i] = topic.Partition(rng.partition)
+		if partitions[i] == nil {
+			return nil, fmt.Errorf("partition %s does not exist: the topic has partitions 0 to %d", rng.name(), len(topic.Partitions)-1)
 		}
 	}
 	leaders.LoadOffsets(ctx, partitions)
 	fromTimes, untilTimes := leaders.OffsetsAt(ctx, partitions, spec.from), leaders.OffsetsAt(ctx, partitions, spec.until)
 	for i, p := range partitions {
-		if failed, ok := errors.AsType[*leader.OffsetError](p.Err); ok {
-			return fmt.Errorf("%s of %s: %w", failed.Offset, p, failed.Err)
-		} else if p.Err != nil {
-			return fmt.Errorf("offsets of %s: %w", p, p.Err)
+		if p.Err != nil {
+			failed.Add(offsetsError(p))
+			continue
 		}
-		rng := &chosen[i]
+		rng := chosen[i]
 		rng.logStart, rng.lastStable, rng.highWatermark = p.LogStart, p.LSO, p.HW
 		rng.resolve(spec, fromTimes[p], untilTimes[p])
+		resolved = append(resolved, rng)
 	}
-	return nil
+	return resolved, ctx.Err()
+}
+
+func offsetsError(p *leader.Partition) error {
+	if listing, ok := errors.AsType[*leader.OffsetError](p.Err); ok {
+		return fmt.Errorf("%s of %s: %w", listing.Offset, p, listing.Err)
+	}
+	return fmt.Errorf("offsets of %s: %w", p, p.Err)
 }
 
 // resolve converts the bounds to offsets. A start outside the log is clamped,
@@ -163,28 +177,32 @@ func describeRanges(ranges []offsetRange) string {
 	return fmt.Sprintf("%d partitions, %d offsets", len(ranges), offsets)
 }
 
-// describeTopics returns the topics' metadata, or an error for the first topic
-// that cannot be described.
-func describeTopics(ctx context.Context, leaders *leader.Client, names []string) (leader.Topics, error) {
+// describeTopics returns the topics' metadata, or an error if one does not exist.
+func describeTopics(ctx context.Context, leaders *leader.Client, names []string, failed *failures) (leader.Topics, error) {
 	topics := leaders.Describe(ctx, names...)
 	for _, name := range names {
 		switch err := topics[name].Err; {
 		case errors.Is(err, kerr.UnknownTopicOrPartition):
-			return nil, unknownTopic(ctx, kadm.NewClient(leaders.Kgo), name)
+			return nil, unknownTopic(ctx, leaders, name)
 		case err != nil:
-			return nil, fmt.Errorf("fetching metadata for topic %s: %w", name, errors.Unwrap(err)) // without the request's name
+			failed.Add(fmt.Errorf("fetching metadata for topic %s: %w", name, errors.Unwrap(err))) // without the request's name
 		}
 	}
 	return topics, nil
 }
 
+// describeEveryTopic is like describeTopics, but fails if any topic does.
+func describeEveryTopic(ctx context.Context, leaders *leader.Client, names []string) (leader.Topics, error) {
+	var failed failures
+	topics, err := describeTopics(ctx, leaders, names, &failed)
+	return topics, cmp.Or(err, failed.Err())
+}
+
 // unknownTopic returns the error for a missing topic and suggests a similar name.
-func unknownTopic(ctx context.Context, admin *kadm.Client, topic string) error {
-	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
-	defer cancel()
+func unknownTopic(ctx context.Context, leaders *leader.Client, topic string) error {
 	err := &cli.HintError{Err: fmt.Errorf("topic %s does not exist, or the user lacks DESCRIBE on it", topic)}
-	if all, listErr := admin.ListTopics(ctx); listErr == nil {
-		err.Hint = cli.DidYouMean(cli.Nearest(topic, all.Names()))
+	if all, listErr := leaders.ListTopics(ctx); listErr == nil {
+		err.Hint = cli.DidYouMean(cli.Nearest(topic, all))
 	}
 	return err
 }

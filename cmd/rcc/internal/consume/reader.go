@@ -37,7 +37,8 @@ type progress interface{ Set(offsets int64) }
 type partitionState struct {
 	offsetRange
 	printed, markers int64
-	done             bool
+	done             bool // the range has been read to its end
+	failed           bool // the range was left out after an error; excludes done
 
 	written   int64  // offset after the last record or marker written in this assignment
 	unwritten *int64 // first offset that a failed write left out
@@ -48,6 +49,8 @@ type partitionState struct {
 	unmarked bool // last is not yet marked for commit
 	assignmentState
 }
+
+func (p *partitionState) active() bool { return !p.done && !p.failed }
 
 // reader prints records until all ranges are finished, --count is reached, or an
 // error occurs.
@@ -65,6 +68,9 @@ type reader struct {
 	onStall       func(*partitionState, rcconsumer.Position)
 	stallAfter    time.Duration
 	stallReported bool // the current stall has been reported
+
+	failures  failures
+	onFailure func() // called after a failure, if other partitions remain; may be nil
 
 	// outputFailed means that positions may be past records that were not printed.
 	outputFailed bool
@@ -105,7 +111,7 @@ func (r *reader) add(rng offsetRange) *partitionState {
 
 // run reads until the reader is finished. If a poll returns records and an
 // error, run prints the records first. It returns [cli.ErrInterrupted] if ctx is
-// canceled.
+// canceled. The errors that end only some partitions are in r.failures.
 func (r *reader) run(ctx context.Context) error {
 	for !r.finished() {
 		fetches := r.poll(ctx)
@@ -118,13 +124,16 @@ func (r *reader) run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return cli.ErrInterrupted
 		}
-		if err := r.fetchError(fetches); err != nil {
+		if err := r.handleErrors(fetches); err != nil {
 			return err
 		}
 		if err := r.auth.err(); err != nil {
 			return err
 		}
 		r.updateProgress()
+		if r.onFailure != nil && len(r.failures.Failures) > 0 && !r.finished() {
+			r.onFailure()
+		}
 	}
 	return nil
 }
@@ -196,7 +205,7 @@ func (r *reader) reportStall() {
 		return
 	}
 	for _, p := range r.partitions {
-		if pos, ok := r.source.Position(p.topic, p.partition); ok && !p.done {
+		if pos, ok := r.source.Position(p.topic, p.partition); ok && p.active() {
 			r.onStall(p, pos)
 		}
 	}
@@ -206,7 +215,7 @@ func (r *reader) reportStall() {
 // print prints the partition's records, up to the end of its range or --count.
 func (r *reader) print(f kgo.FetchTopicPartition) error {
 	p := r.byName[f.Topic][f.Partition]
-	if p == nil {
+	if p == nil || p.failed {
 		return nil
 	}
 	for _, record := range f.Records {
@@ -223,25 +232,53 @@ func (r *reader) print(f kgo.FetchTopicPartition) error {
 	return nil
 }
 
-// fetchError returns the first fatal error in fetches, with its partition and
-// offset. It ignores the timeout or cancellation of the poll itself.
-func (r *reader) fetchError(fetches kgo.Fetches) error {
+// handleErrors returns the first error in fetches that ends the whole read. It ignores
+// the timeout or cancellation of the poll itself.
+func (r *reader) handleErrors(fetches kgo.Fetches) error {
 	for _, e := range fetches.Errors() {
 		if e.Partition < 0 && (errors.Is(e.Err, context.DeadlineExceeded) || errors.Is(e.Err, context.Canceled)) {
 			continue
 		}
-		if r.member.recovers(e.Err) {
-			continue
+		if !r.member.recovers(e.Err) && !r.leaveOut(e) {
+			return r.describeError(e)
 		}
-		if e.Topic == "" || strings.Contains(e.Err.Error(), e.Topic) {
-			return r.member.wrapError(e.Err) // the error has no partition or already names it
-		}
-		if pos, ok := r.source.Position(e.Topic, e.Partition); ok {
-			return fmt.Errorf("%s/%d at offset %d: %w", e.Topic, e.Partition, pos.Next, e.Err)
-		}
-		return fmt.Errorf("%s/%d: %w", e.Topic, e.Partition, e.Err)
 	}
 	return nil
+}
+
+// leaveOut ends the partitions that an error is about, and reports whether the others
+// can still be read. See [failures].
+func (r *reader) leaveOut(e kgo.FetchError) bool {
+	affected := r.byName[e.Topic]
+	if p := affected[e.Partition]; p != nil {
+		affected = map[int32]*partitionState{e.Partition: p}
+	}
+	var ended []int32
+	for _, p := range affected {
+		if r.member != nil || p.until == noEnd {
+			return false
+		}
+		if p.active() {
+			p.failed = true
+			ended = append(ended, p.partition)
+		}
+	}
+	if len(ended) > 0 {
+		r.failures.Add(r.describeError(e))
+		r.source.PauseFetchPartitions(map[string][]int32{e.Topic: ended})
+	}
+	return len(affected) > 0
+}
+
+// describeError adds the partition and its position to an error.
+func (r *reader) describeError(e kgo.FetchError) error {
+	if e.Topic == "" || strings.Contains(e.Err.Error(), e.Topic) {
+		return r.member.wrapError(e.Err) // the error has no partition or already names it
+	}
+	if pos, ok := r.source.Position(e.Topic, e.Partition); ok {
+		return fmt.Errorf("%s/%d at offset %d: %w", e.Topic, e.Partition, pos.Next, e.Err)
+	}
+	return fmt.Errorf("%s/%d: %w", e.Topic, e.Partition, e.Err)
 }
 
 // updateProgress pauses finished partitions and updates the progress bar. It
@@ -252,7 +289,7 @@ func (r *reader) updateProgress() {
 	var consumed int64
 	for _, p := range r.partitions {
 		pos, ok := r.source.Position(p.topic, p.partition)
-		if ok && !p.done && p.until != noEnd && !p.commitBeyond(max(p.highWatermark, pos.HighWatermark)) {
+		if ok && p.active() && p.until != noEnd && !p.commitBeyond(max(p.highWatermark, pos.HighWatermark)) {
 			p.done = pos.Next >= p.until || pos.CaughtUp() && r.endOffset(pos) >= p.until
 			if p.done {
 				pause[p.topic] = append(pause[p.topic], p.partition)
@@ -301,7 +338,7 @@ func (r *reader) finished() bool {
 		if p.unassigned {
 			continue
 		}
-		if !p.done {
+		if p.active() {
 			return false
 		}
 		assigned++

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -17,6 +18,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/clitest"
+	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 )
 
@@ -204,4 +206,32 @@ func TestGroupErrorHandling(t *testing.T) {
 		})
 	}
 	require.False(t, (&membership{}).recovers(refused), "only group session errors are recoverable")
+}
+
+func TestBoundedReadFinishesTheOtherPartitions(t *testing.T) {
+	src := &fakeSource{polls: []fakePoll{{offsets: []int64{0}, next: 1, stable: 5, err: kerr.CorruptMessage}, {next: 5, stable: 5}}}
+	r := newReader(src, []offsetRange{{topic: "orders", until: 5}, {topic: "orders", partition: 1, until: 5}}, byOffset, io.Discard, 0)
+	require.NoError(t, r.run(t.Context()))
+	require.ErrorIs(t, r.failures.Err(), kerr.CorruptMessage)
+	require.Equal(t, []offsetRange{{topic: "orders", partition: 1, until: 5}}, r.finishedRanges())
+	require.Equal(t, []string{"orders[0]", "orders[1]"}, src.paused)
+}
+
+func TestWaitForAQuotaIsNoStall(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		topic := c.Topic(t, kafkatest.TopicConfig{})
+		c.Produce(t, topic, 0, kafkatest.Values("a"))
+		c.ThrottleFetches(1, 3*stallAfter)
+		var stdout, stderr bytes.Buffer
+		a := cli.NewApp(nil, &stdout, &stderr)
+		a.FlushNotes()
+		ranges := []offsetRange{{topic: topic, until: 1}}
+		consumer, err := rcconsumer.New(slices.Concat(a.ClientOptions("consume", c.Addrs()), c.Options(), readerOptions(readSpec{}, ranges, false))...)
+		require.NoError(t, err)
+		defer consumer.Close()
+		require.NoError(t, readAll(t.Context(), a, newReader(consumer, ranges, byOffset, &stdout, 0), nil))
+		require.Equal(t, "0 ", stdout.String())
+		require.Contains(t, stderr.String(), "a quota slows")
+		require.NotContains(t, stderr.String(), "waiting")
+	})
 }

@@ -2,18 +2,17 @@ package inspect
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/batchdecode"
+	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/segment"
 )
 
 // countLive adds every partition that can be read, and returns the gravest failure.
-func (r *countReport) countLive(ctx context.Context, t *target, client *kgo.Client) (err error) {
+func (r *countReport) countLive(ctx context.Context, t *target, client *kgo.Client) error {
 	lt, err := t.openTopic(ctx, client)
 	if err != nil {
 		return err
@@ -31,6 +30,7 @@ func (r *countReport) countLive(ctx context.Context, t *target, client *kgo.Clie
 			return nil
 		}}}, nil
 	}
+	var failed cli.Failures
 	for i, result := range lt.scanAll(ctx, plan) {
 		p := lt.partitions[i]
 		if result.err == nil && *unmarked[p] > 0 { // a broker reads its HW and LSO one after the other
@@ -38,9 +38,7 @@ func (r *countReport) countLive(ctx context.Context, t *target, client *kgo.Clie
 			result = lt.finishScan(ctx, p, lt.scanAlone(ctx, p, plan), plan)
 		}
 		if result.err != nil {
-			if err == nil || errors.Is(result.err, batchdecode.ErrCorrupt) && !errors.Is(err, batchdecode.ErrCorrupt) {
-				err = fmt.Errorf("%s: %w", p, result.err)
-			}
+			failed.Add(fmt.Errorf("%s: %w", p, result.err))
 			continue
 		}
 		if n := *unmarked[p]; n > 0 {
@@ -51,5 +49,5 @@ func (r *countReport) countLive(ctx context.Context, t *target, client *kgo.Clie
 		}
 		r.add(origin{topic: p.Topic, partition: p.Index}, result.summary)
 	}
-	return err
+	return failed.Err()
 }

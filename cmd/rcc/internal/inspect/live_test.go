@@ -14,8 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
-	"example.com/readcommitted/cmd/rcc/internal/leader"
 	bt "example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/segment"
 )
@@ -41,7 +41,7 @@ func respond(c *kafkatest.Cluster, responses ...fetched) *atomic.Int32 {
 	var fetches atomic.Int32
 	c.Fake().ControlKey(kmsg.Fetch.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
 		c.Fake().KeepControl()
-		if req.(*kmsg.FetchRequest).IsolationLevel == leader.ReadCommitted {
+		if req.(*kmsg.FetchRequest).IsolationLevel == broker.ReadCommitted {
 			return nil, nil, false
 		}
 		resp := req.ResponseKind().(*kmsg.FetchResponse)

@@ -60,10 +60,11 @@ func NewTimelineCommand(a *cli.App) *cobra.Command {
 		if err := cmp.Or(tl.validate(), t.resolve(args[0])); err != nil {
 			return err
 		}
-		if err := tl.draw(cmd.Context(), t); err != nil {
+		err := tl.draw(cmd.Context(), t)
+		if err != nil && (len(tl.Charts) == 0 || cmd.Context().Err() != nil) {
 			return err
 		}
-		return report(t, tl)
+		return cmp.Or(err, report(t, tl))
 	}
 	return cmd
 }
@@ -123,7 +124,8 @@ func (tl *timeline) add(ctx context.Context, s source) error {
 	return ctx.Err()
 }
 
-// addLive is like add for all partitions, in shared requests.
+// addLive is like add for all partitions, in shared requests. It adds each one that can be
+// read, and returns the gravest failure.
 func (tl *timeline) addLive(ctx context.Context, lt *liveTopic) error {
 	folders := map[*leader.Partition]*picture.Folder{}
 	results := lt.scanAll(ctx, func(l *live) (scanSpec, error) {
@@ -131,16 +133,18 @@ func (tl *timeline) addLive(ctx context.Context, lt *liveTopic) error {
 		folders[l.at] = f
 		return scanSpec{from: frame.StartOffset, needed: frame.EndOffset, visitor: foldUntil(f, frame.EndOffset)}, err
 	})
+	var failed cli.Failures
 	var lanes []*picture.Lane
 	for i, p := range lt.partitions {
 		if err := results[i].err; err != nil && !errors.Is(err, errDone) {
-			return fmt.Errorf("%s: %w", p, err)
+			failed.Add(fmt.Errorf("%s: %w", p, err))
+			continue
 		}
 		chart := folders[p].Chart()
 		tl.Charts, lanes = append(tl.Charts, chart), append(lanes, chart.Lanes...)
 	}
 	nameLanes(ctx, lt.transactionalIDs, lanes)
-	return ctx.Err()
+	return cmp.Or(ctx.Err(), failed.Err())
 }
 
 func (tl *timeline) newFolder(ctx context.Context, s source) (*picture.Folder, picture.Chart, error) {

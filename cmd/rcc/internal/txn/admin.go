@@ -14,13 +14,12 @@ import (
 	"example.com/readcommitted/internal/txns"
 )
 
-// withAdmin calls run with an admin client and a timeout.
+// adminTimeout applies to each ID or topic, so that a slow one does not fail those after it.
+const adminTimeout = 3 * cli.RequestTimeout
+
+// withAdmin calls run with an admin client.
 func (s *session) withAdmin(ctx context.Context, run func(context.Context, *kadm.Client) error) error {
-	return s.connected(ctx, func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, 3*cli.RequestTimeout)
-		defer cancel()
-		return run(ctx, kadm.NewClient(s.inspector.Client))
-	})
+	return s.connected(ctx, func(ctx context.Context) error { return run(ctx, kadm.NewClient(s.inspector.Client)) })
 }
 
 // failures lists the requests that are missing from a report.

@@ -64,6 +64,8 @@ type describeReport struct {
 }
 
 func (r *describeReport) describe(ctx context.Context, admin *kadm.Client, id string) {
+	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	defer cancel()
 	described, err := admin.DescribeTransactions(ctx, id)
 	t, missing := described.On(id, nil)
 	if err := cmp.Or(err, missing, t.Err); err != nil {

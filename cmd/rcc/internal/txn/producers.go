@@ -7,9 +7,11 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/txns"
 )
 
@@ -25,10 +27,10 @@ func (s *session) producersCommand() *cobra.Command {
 			if len(scope) == 0 {
 				return cmp.Or(err, usage("no topic given"))
 			}
-			return s.withAdmin(cmd.Context(), func(ctx context.Context, admin *kadm.Client) error {
+			return s.connected(cmd.Context(), func(ctx context.Context) error {
 				r := producersReport{Schema: schema("producers"), Producers: []producer{}}
 				for _, tp := range scope { // kadm fails a whole call if one topic is not authorized
-					r.describe(ctx, admin, tp)
+					r.describe(ctx, s.inspector.Client, tp)
 				}
 				return s.finishPartial(ctx, r, r.failures)
 			})
@@ -54,8 +56,10 @@ type producersReport struct {
 	failures
 }
 
-func (r *producersReport) describe(ctx context.Context, admin *kadm.Client, tp txns.TopicPartition) {
-	meta, err := admin.Metadata(ctx, tp.Topic)
+func (r *producersReport) describe(ctx context.Context, client *kgo.Client, tp txns.TopicPartition) {
+	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	defer cancel()
+	meta, err := broker.AnyMetadata(ctx, client, tp.Topic)
 	if err := cmp.Or(err, meta.Topics[tp.Topic].Err); err != nil {
 		r.add(tp.Name(), kmsg.Metadata, err)
 		return
@@ -64,7 +68,7 @@ func (r *producersReport) describe(ctx context.Context, admin *kadm.Client, tp t
 	if set.Add(tp.Topic); tp.Partition != txns.AllPartitions {
 		set.Add(tp.Topic, tp.Partition)
 	}
-	described, err := admin.DescribeProducers(ctx, set)
+	described, err := kadm.NewClient(client).DescribeProducers(ctx, set)
 	r.add(tp.Name(), kmsg.DescribeProducers, err)
 	for _, d := range described.SortedPartitions() {
 		at := partition{d.Topic, d.Partition}
