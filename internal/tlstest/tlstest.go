@@ -2,6 +2,7 @@
 package tlstest
 
 import (
+	"bytes"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -43,6 +44,23 @@ func (c *Certificate) Constrained(t testing.TB, permitted, excluded string) *Cer
 	template.KeyUsage = x509.KeyUsageCertSign
 	template.PermittedDNSDomains, template.ExcludedDNSDomains = []string{permitted}, []string{excluded}
 	return sign(t, template, c)
+}
+
+// Reissue returns a certificate with c's key and, unless change modifies them, its
+// fields. It is self-signed if issuer is nil.
+func (c *Certificate) Reissue(t testing.TB, issuer *Certificate, change func(*x509.Certificate)) *Certificate {
+	t.Helper()
+	template := *c.Leaf
+	change(&template)
+	return signKey(t, &template, c.key, issuer)
+}
+
+// Unparsable returns c's certificate in PEM format, with its curve changed to one
+// that crypto/x509 rejects.
+func (c *Certificate) Unparsable() string {
+	const p256, prime239v1 = "\x2a\x86\x48\xce\x3d\x03\x01\x07", "\x2a\x86\x48\xce\x3d\x03\x01\x04"
+	der := bytes.Replace(c.Leaf.Raw, []byte(p256), []byte(prime239v1), 1)
+	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 }
 
 // Issue returns a new certificate signed by c. For a broker certificate, hosts
@@ -116,6 +134,11 @@ func sign(t testing.TB, template *x509.Certificate, issuer *Certificate) *Certif
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	require.NoError(t, err)
+	return signKey(t, template, key, issuer)
+}
+
+func signKey(t testing.TB, template *x509.Certificate, key *ecdsa.PrivateKey, issuer *Certificate) *Certificate {
+	t.Helper()
 	parent, signer := template, key
 	if issuer != nil {
 		parent, signer = issuer.Leaf, issuer.key

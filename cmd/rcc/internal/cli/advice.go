@@ -130,6 +130,12 @@ func (a *App) closedDuringSASL(err error) bool {
 }
 
 func (a *App) tlsAdvice(err error) string {
+	if chain, ok := errors.AsType[*clientconf.ChainError](err); ok {
+		return chain.Hint
+	}
+	if isUnparsableCertificate(err) {
+		return "the broker sent a certificate that rcc cannot parse: remove it from the broker's key store, or reissue it with an RSA, NIST curve or Ed25519 key"
+	}
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
 		if a.Config.CAProperty != "" {
 			return "check " + a.Config.CAProperty + ": the broker's certificate is signed by a different CA"
@@ -158,6 +164,8 @@ func (a *App) alertAdvice(alert string) string {
 		return "check ssl.enabled.protocols: the broker requires a different TLS version"
 	case strings.Contains(alert, "handshake failure") && a.Config.CipherSuites:
 		return "check ssl.cipher.suites and the client certificate: the broker may support none of the suites"
+	case a.Config.SkippedClientEntry != "":
+		return "check the client certificate: the broker may require the skipped " + a.Config.SkippedClientEntry
 	case a.Config.ClientCertificate:
 		return "check the client certificate: the broker rejected it"
 	}
@@ -236,7 +244,13 @@ func IsTLSError(err error) bool {
 	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
 		return true
 	}
-	return tlsAlert(err) != ""
+	return tlsAlert(err) != "" || isUnparsableCertificate(err)
+}
+
+// isUnparsableCertificate reports whether crypto/tls could not parse one of the
+// server's certificates. It matches the message because the error has no type.
+func isUnparsableCertificate(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "tls: failed to parse certificate from server")
 }
 
 // connState is a kgo hook that records how far connections got, so that timeout

@@ -40,7 +40,7 @@ func (l *loader) configureCipherSuites(config *tls.Config) {
 	case len(config.CipherSuites)+tls13 == 0, config.MaxVersion != 0 && config.MaxVersion < config.MinVersion:
 		l.addProblem(s, "add one, such as TLS_AES_256_GCM_SHA384 or TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384", "lists no supported cipher suite for the enabled TLS versions")
 	case tls13 > 0 && tls13 < tls13Suites && config.MaxVersion != tls.VersionTLS12:
-		l.config.warn("%s cannot restrict TLS 1.3: the broker may choose any AES-GCM or ChaCha20-Poly1305 suite", cipherSuites)
+		l.config.warn("%s cannot restrict TLS 1.3: the %s may choose any AES-GCM or ChaCha20-Poly1305 suite", cipherSuites, l.server)
 	}
 }
 

@@ -25,6 +25,9 @@ type Config struct {
 	CAProperty        string // property that supplied the CAs; "" for the system trust store
 	ClientCertificate bool   // whether a client certificate is configured
 	CipherSuites      bool   // whether ssl.cipher.suites is set
+	// SkippedClientEntry describes an unusable key or issuer in the key store,
+	// which a broker may have required. It is "" if there is none.
+	SkippedClientEntry string
 
 	// DialTimeout limits one connection attempt. It is 0 if unset.
 	DialTimeout time.Duration

@@ -8,6 +8,9 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"software.sslmate.com/src/go-pkcs12"
+
+	"example.com/readcommitted/internal/tlstest"
 )
 
 // fuzzSecret is the password that the fuzz targets embed in their input.
@@ -95,10 +98,44 @@ func FuzzEncryptedKey(f *testing.F) {
 		f.Add(block.Bytes)
 	}
 	f.Fuzz(func(t *testing.T, der []byte) {
-		if s, ok := parseScheme(der); ok && s.iterations > 10_000 {
-			t.Skip("iteration count is too high for fuzzing")
+		var key encryptedKey
+		if decodeAll(der, &key) {
+			plain, err := fuzzDecrypter(storePassword).decrypt(key.Algorithm, key.Data)
+			require.Equal(t, err == nil, plain != nil)
 		}
-		plain, problem := decryptKey(der, storePassword)
-		require.Equal(t, problem == nil, plain != nil)
+	})
+}
+
+// fuzzDecrypter returns a decrypter that rejects slow key derivations.
+func fuzzDecrypter(password string) *decrypter {
+	d := newDecrypter(password)
+	d.budget = 10_000
+	return d
+}
+
+// FuzzPKCS12 checks that arbitrary input is read or rejected in bounded time. The
+// first seed has no MAC, so that changes reach its bags.
+func FuzzPKCS12(f *testing.F) {
+	client := tlstest.NewAuthority(f, "client")
+	plain, err := pkcs12.Passwordless.Encode(client.PrivateKey, client.Leaf, nil, "")
+	require.NoError(f, err)
+	f.Add(plain)
+	for _, name := range []string{"openssl.p12", "openssl-legacy.p12"} {
+		data, err := os.ReadFile(storePath(name))
+		require.NoError(f, err)
+		f.Add(data)
+	}
+	f.Fuzz(func(_ *testing.T, data []byte) {
+		d := fuzzDecrypter(storePassword)
+		bags, _ := parsePKCS12(data, d)
+		var s store
+		for _, bag := range bags {
+			if der, ok := bag.certificate(); ok {
+				s.addCertificate(bag.alias(), der)
+			} else if der, err := bag.key(d); err == nil {
+				s.addKey(bag.alias(), der, nil)
+			}
+		}
+		s.explainEmpty("entry", "")
 	})
 }

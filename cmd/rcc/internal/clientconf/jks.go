@@ -1,9 +1,6 @@
 package clientconf
 
-import (
-	"crypto/x509"
-	"fmt"
-)
+import "fmt"
 
 // openJKS reads a JKS store. As in Java, its integrity is not checked if the
 // named password is unset.
@@ -20,62 +17,49 @@ func (l *loader) openJKS(path string, data []byte, passwordName string) ([]jksEn
 
 // jksTruststore returns the certificates that Java trusts in a JKS store: the
 // trusted entries and the certificate of each key.
-func (l *loader) jksTruststore(path string, data []byte) ([]*x509.Certificate, *storeError) {
+func (l *loader) jksTruststore(path string, data []byte) (store, *storeError) {
 	entries, problem := l.openJKS(path, data, truststorePassword)
 	if problem != nil {
-		return nil, problem
+		return store{}, problem
 	}
-	var trusted [][]byte
-	for _, entry := range entries {
+	var s store
+	for i, entry := range entries {
 		if len(entry.certificates) > 0 {
-			trusted = append(trusted, entry.certificates[0])
+			s.addCertificate(entryName(path, string(entry.alias), i), entry.certificates[0])
 		}
 	}
-	return jksCertificates(path, trusted)
+	if len(s.certificates) == 0 {
+		return store{}, &storeError{text: s.explainEmpty("certificate", path+": the store contains no certificates")}
+	}
+	return s, nil
 }
 
-// jksKeystore returns every key of a JKS store with its certificate chain.
-func (l *loader) jksKeystore(path string, data []byte) ([]identity, *storeError) {
+// jksKeystore returns the keys of a JKS store with their certificate chains.
+func (l *loader) jksKeystore(path string, data []byte) (store, *storeError) {
 	entries, problem := l.openJKS(path, data, keystorePassword)
 	if problem != nil {
-		return nil, problem
+		return store{}, problem
 	}
 	password, ok := l.first(keyPassword, keystorePassword)
 	if !ok {
-		return nil, &storeError{text: path + ": the store is encrypted", hint: "set " + keystorePassword}
+		return store{}, &storeError{text: path + ": the store is encrypted", hint: "set " + keystorePassword}
 	}
-	var identities []identity
-	for _, entry := range entries {
+	var s store
+	for i, entry := range entries {
 		if entry.key == nil {
 			continue
 		}
 		der, ok := decryptJKSKey(entry.key, password.value)
-		if !ok {
-			return nil, &storeError{text: fmt.Sprintf("%s: %s does not decrypt the key", path, password.key), hint: "set " + keyPassword + " to the key's password"}
+		if !ok { // Java, too, needs one password for all keys
+			return store{}, &storeError{text: fmt.Sprintf("%s: %s does not decrypt the key", path, password.key), hint: "set " + keyPassword + " to the key's password"}
 		}
-		key, err := x509.ParsePKCS8PrivateKey(der)
-		if err != nil {
-			return nil, &storeError{text: path + ": the key is corrupt or has an unsupported type"}
+		name := entryName(path, string(entry.alias), i)
+		var chain store
+		for _, certificate := range entry.certificates {
+			chain.addCertificate(name, certificate)
 		}
-		certificates, problem := jksCertificates(path, entry.certificates)
-		if problem != nil {
-			return nil, problem
-		}
-		identities = append(identities, identity{key, certificates})
+		s.skipped = append(s.skipped, chain.skipped...)
+		s.addKey(name, der, chain.certificates)
 	}
-	return identities, nil
-}
-
-func jksCertificates(path string, entries [][]byte) ([]*x509.Certificate, *storeError) {
-	if len(entries) == 0 {
-		return nil, &storeError{text: path + ": the store contains no certificates"}
-	}
-	certificates := make([]*x509.Certificate, len(entries))
-	for i, entry := range entries {
-		var err error
-		if certificates[i], err = x509.ParseCertificate(entry); err != nil {
-			return nil, &storeError{text: path + ": malformed certificate"}
-		}
-	}
-	return certificates, nil
+	return s, nil
 }

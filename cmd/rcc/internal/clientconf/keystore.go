@@ -8,12 +8,6 @@ import (
 	"strings"
 )
 
-// identity is a private key and the certificates that are stored with it.
-type identity struct {
-	key          crypto.PrivateKey
-	certificates []*x509.Certificate
-}
-
 // clientCertificates loads the certificates and keys for mutual TLS. Of several,
 // crypto/tls presents the first that the broker accepts.
 func (l *loader) clientCertificates() []tls.Certificate {
@@ -22,84 +16,98 @@ func (l *loader) clientCertificates() []tls.Certificate {
 	if !ok {
 		return nil
 	}
-	var identities []identity
+	var s store
 	if source.key == keystoreLocation {
 		var problem *storeError
-		if identities, problem = l.keystore(source.value); problem != nil {
+		s, problem = l.keystore(source.value)
+		if problem != nil {
 			l.addProblem(source, problem.hint, "%s", problem.text)
 			return nil
 		}
-		if len(identities) == 0 {
-			l.config.warn("%s contains no private key, so there is no client certificate", source.value)
-		}
-	} else if key, certificates, ok := l.keyPair(); ok {
-		identities = []identity{{key, certificates}}
+	} else if s, ok = l.keyPair(); !ok {
+		return nil
 	}
+	const mismatch = "the private key does not match the client certificate"
+	noKey := s.explainEmpty("key with a certificate", mismatch)
 	var all []tls.Certificate
-	for _, id := range identities {
-		certificate, ok := buildChain(id.key, id.certificates)
-		if !ok {
-			l.addProblem(source, "", "the private key does not match the client certificate")
-			return nil
+	usable := slices.Clone(s.certificates)
+	for _, k := range s.keys {
+		usable = append(usable, k.chain...)
+		if certificate, ok := buildChain(k.key, slices.Concat(k.chain, s.certificates)); ok {
+			all = append(all, certificate)
+		} else {
+			s.skip(entryKey, k.entry, "no usable certificate matches the key")
 		}
-		all = append(all, certificate)
 	}
+	skippedKey := slices.IndexFunc(s.skipped, func(e skippedEntry) bool { return e.kind == entryKey })
+	skippedIssuer := slices.IndexFunc(s.skipped, func(e skippedEntry) bool { return slices.ContainsFunc(usable, e.issued) })
+	switch {
+	case len(all) == 0 && skippedKey >= 0:
+		l.addProblem(source, "", "%s", noKey)
+		return nil
+	case len(all) == 0: // a trust store, which Java accepts here
+		l.config.warn("%s contains no private key, so there is no client certificate", source.value)
+		return nil
+	case skippedKey >= 0:
+		l.config.SkippedClientEntry = s.skipped[skippedKey].String()
+	case skippedIssuer >= 0:
+		l.config.SkippedClientEntry = s.skipped[skippedIssuer].String()
+	}
+	l.warnSkipped(s.skipped)
 	return all
 }
 
 // keystore reads the keys and certificates of a PEM, PKCS#12 or JKS file.
-func (l *loader) keystore(path string) ([]identity, *storeError) {
+func (l *loader) keystore(path string) (store, *storeError) {
 	text, problem := l.readStoreFile(path)
 	if problem != nil {
-		return nil, problem
+		return store{}, problem
 	}
-	var id identity
 	switch detectFormat(text) {
 	case storePEM:
-		if id.key, problem = pemKey(text, l.value(keyPassword)); problem == nil {
-			id.certificates, problem = pemCertificates(text)
+		key, problem := pemKey(text, l.value(keyPassword))
+		if problem != nil {
+			return store{}, problem
 		}
+		s, problem := pemStore(path, text)
+		s.keys = []storedKey{{entry: path, key: key}}
+		return s, problem
 	case storePKCS12:
-		if id.key, id.certificates, problem = decodeKeystore(path, text, l.value(keystorePassword), keystorePassword); problem != nil {
-			if _, other := decodeTruststore(path, text, l.value(keystorePassword), keystorePassword); other == nil {
-				return nil, nil // a trust store, which Java accepts here
-			}
-		}
+		return l.pkcs12Keystore(path, text)
 	case storeJKS:
 		return l.jksKeystore(path, text)
 	default:
-		problem = unsupportedFormat(path, text)
+		return store{}, unsupportedFormat(path, text)
 	}
-	return []identity{id}, problem
 }
 
 // keyPair reads the key and certificate chain from separate properties.
-func (l *loader) keyPair() (key any, certificates []*x509.Certificate, ok bool) {
+func (l *loader) keyPair() (store, bool) {
 	keySetting, hasKey := l.first(keystoreKey, keyLocation, keyPEM)
 	certificateSetting, hasCertificate := l.first(keystoreChain, certificateLocation, certificatePEM)
 	switch {
 	case !hasKey:
 		l.addProblem(certificateSetting, "set ssl.key.location, ssl.key.pem or ssl.keystore.key", "requires a private key")
-		return nil, nil, false
+		return store{}, false
 	case !hasCertificate:
 		l.addProblem(keySetting, "set ssl.certificate.location, ssl.certificate.pem or ssl.keystore.certificate.chain", "requires a client certificate")
-		return nil, nil, false
+		return store{}, false
 	}
 	keyText, keyOK := l.pemText(keySetting, keyLocation)
 	certificateText, certificateOK := l.pemText(certificateSetting, certificateLocation)
 	if !keyOK || !certificateOK {
-		return nil, nil, false
+		return store{}, false
 	}
-	var problem *storeError
-	if key, problem = pemKey(keyText, l.value(keyPassword)); problem != nil {
-		l.addProblem(keySetting, problem.hint, "%s", problem.text)
-		keyOK = false
+	key, keyProblem := pemKey(keyText, l.value(keyPassword))
+	if keyProblem != nil {
+		l.addProblem(keySetting, keyProblem.hint, "%s", keyProblem.text)
 	}
-	if certificates, problem = pemCertificates(certificateText); problem != nil {
+	s, problem := pemStore(certificateSetting.key, certificateText)
+	if problem != nil {
 		l.addProblem(certificateSetting, problem.hint, "%s", problem.text)
-		certificateOK = false
 	}
-	return key, certificates, keyOK && certificateOK
+	s.keys = []storedKey{{entry: keySetting.key, key: key}}
+	return s, keyProblem == nil && problem == nil
 }
 
 // pemText returns the PEM data of s. The value is a file path if the key equals
@@ -122,7 +130,7 @@ func (l *loader) pemText(s setting, location string) ([]byte, bool) {
 // buildChain returns a TLS certificate with the leaf that matches key and its
 // issuers. It omits other certificates, such as the trusted entries of a store
 // that is also a trust store. It reports false if no certificate matches.
-func buildChain(key any, certificates []*x509.Certificate) (tls.Certificate, bool) {
+func buildChain(key crypto.PrivateKey, certificates []*x509.Certificate) (tls.Certificate, bool) {
 	signer, ok := key.(crypto.Signer)
 	if !ok {
 		return tls.Certificate{}, false

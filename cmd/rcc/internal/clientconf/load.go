@@ -69,11 +69,12 @@ type loader struct {
 	config       *Config
 	settings     map[string]setting // effective settings by canonical name
 	numbers      map[string]int64   // values of the valid numeric settings
+	server       string             // what messages call the TLS server
 	otherDialect bool               // whether a file has a dialect left to try
 }
 
 func newLoader(sources Sources) *loader {
-	return &loader{Sources: sources, config: &Config{}, settings: make(map[string]setting), numbers: make(map[string]int64)}
+	return &loader{Sources: sources, config: &Config{}, server: "broker", settings: make(map[string]setting), numbers: make(map[string]int64)}
 }
 
 // loadFile returns the supported settings of a properties file and records the

@@ -163,6 +163,7 @@ func newTransport(endpoint *url.URL, c clientTLS) *http.Transport {
 // properties for brokers.
 func (l *loader) endpointTLS(options jaasOptions) clientTLS {
 	endpoint := newLoader(l.Sources)
+	endpoint.server = "token endpoint"
 	for option, value := range options {
 		if name := strings.TrimPrefix(option, "oauth."); strings.HasPrefix(name, "ssl.") {
 			s := l.settings[saslJaasConfig]
@@ -173,9 +174,7 @@ func (l *loader) endpointTLS(options jaasOptions) clientTLS {
 	endpoint.settings[caLocation], endpoint.settings[caPEM] = l.settings[httpsCALocation], l.settings[httpsCAPEM]
 	config := endpoint.tlsConfig()
 	l.problems = append(l.problems, endpoint.problems...)
-	for _, warning := range endpoint.config.Warnings {
-		l.config.warn("%s", strings.ReplaceAll(warning, "broker", "token endpoint"))
-	}
+	l.config.Warnings = append(l.config.Warnings, endpoint.config.Warnings...)
 	return config
 }
 
@@ -288,6 +287,9 @@ func (e *tokenEndpoint) explain(err error) *LoginError {
 		}
 		if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 			hint = "set the endpoint's CA with " + httpsCALocation + ", or with an ssl.truststore.location option in " + saslJaasConfig
+		}
+		if chain, ok := errors.AsType[*ChainError](err); ok {
+			hint = chain.Hint
 		}
 	}
 	if response, ok := errors.AsType[*oauth2.RetrieveError](err); ok {

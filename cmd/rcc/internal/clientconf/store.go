@@ -4,12 +4,9 @@ import (
 	"bytes"
 	"crypto/x509"
 	"encoding/pem"
-	"errors"
 	"fmt"
 	"regexp"
 	"strings"
-
-	"software.sslmate.com/src/go-pkcs12"
 
 	"example.com/readcommitted/cmd/rcc/internal/textfile"
 )
@@ -80,57 +77,6 @@ func checkPEM(path string, text []byte) *storeError {
 		return &storeError{text: path + ": not in PEM format", hint: "for a Java store, use " + keystoreLocation + " or " + truststoreLocation}
 	default:
 		return &storeError{text: path + ": not in PEM format"}
-	}
-}
-
-// decodeTruststore reads the certificates of a PKCS#12 store. If the store also
-// has a key, all its certificates are trusted, including the key's chain.
-func decodeTruststore(path string, text []byte, password, passwordName string) (certificates []*x509.Certificate, problem *storeError) {
-	defer recoverDecodePanic(path, &problem)
-	certificates, err := pkcs12.DecodeTrustStore(text, password)
-	if err != nil {
-		if _, all, problem := decodeKeystore(path, text, password, passwordName); problem == nil {
-			return all, nil
-		}
-		if all, err := pkcs12.DecodeTrustStore(text, ""); err == nil && len(all) > 0 {
-			return all, nil // a JDK's cacerts has no password, and Java accepts any
-		}
-		return nil, pkcs12Error(path, err, password, passwordName)
-	}
-	if len(certificates) == 0 {
-		return nil, &storeError{text: path + ": the store contains no certificates"}
-	}
-	return certificates, nil
-}
-
-// decodeKeystore reads the key and certificate chain of a single-key PKCS#12
-// store.
-func decodeKeystore(path string, text []byte, password, passwordName string) (key any, certificates []*x509.Certificate, problem *storeError) {
-	defer recoverDecodePanic(path, &problem)
-	key, first, more, err := pkcs12.DecodeChain(text, password)
-	if err != nil {
-		return nil, nil, pkcs12Error(path, err, password, passwordName)
-	}
-	return key, append([]*x509.Certificate{first}, more...), nil
-}
-
-// recoverDecodePanic converts a decoder panic on a malformed file into an error.
-func recoverDecodePanic(path string, problem **storeError) {
-	if recover() != nil {
-		*problem = &storeError{text: path + ": corrupt PKCS#12 store"}
-	}
-}
-
-func pkcs12Error(path string, err error, password, passwordName string) *storeError {
-	switch {
-	case errors.Is(err, pkcs12.ErrIncorrectPassword) && password == "":
-		return &storeError{text: path + ": the store is encrypted", hint: "set " + passwordName}
-	case errors.Is(err, pkcs12.ErrIncorrectPassword), errors.Is(err, pkcs12.ErrDecryption):
-		return &storeError{text: fmt.Sprintf("%s: %s does not decrypt the store", path, passwordName)}
-	}
-	return &storeError{
-		text: fmt.Sprintf("%s: cannot read PKCS#12 store: %v", path, err),
-		hint: fmt.Sprintf("convert it to PEM: openssl pkcs12 -in %s -out %s.pem, then use that file with store type PEM", path, path),
 	}
 }
 

@@ -48,9 +48,16 @@ func dialTLSConfig(t *testing.T, arguments ...string) *tls.Config {
 	return c.tls.forHost("broker")
 }
 
+// fixturePool returns a pool with only cert.pem.
+func fixturePool(t *testing.T) *x509.CertPool {
+	t.Helper()
+	pool := x509.NewCertPool()
+	require.True(t, pool.AppendCertsFromPEM([]byte(readStore(t, "cert.pem"))))
+	return pool
+}
+
 func TestTrustStoreFormats(t *testing.T) {
-	want := x509.NewCertPool()
-	require.True(t, want.AppendCertsFromPEM([]byte(readStore(t, "cert.pem"))))
+	want := fixturePool(t)
 	for name, arguments := range map[string][]string{
 		"ca":                     {"ssl.ca.location=" + storePath("cert.pem")},
 		"ca directory":           {"ssl.ca.location=testdata/stores"},
@@ -82,8 +89,8 @@ func TestOpenSSLTrustSettings(t *testing.T) {
 		"\x30\x0c\x30\x0a" + usage + "\x02": 0, // clientAuth only
 		"\x30\x0c\xa0\x0a" + usage + "\x01": 0, // serverAuth rejected
 	} {
-		certificates, _ := pemCertificates(pem.EncodeToMemory(&pem.Block{Type: "TRUSTED CERTIFICATE", Bytes: []byte(string(block.Bytes) + settings)}))
-		require.Len(t, certificates, want, "%x", settings)
+		s, _ := pemStore("ca", pem.EncodeToMemory(&pem.Block{Type: "TRUSTED CERTIFICATE", Bytes: []byte(string(block.Bytes) + settings)}))
+		require.Len(t, s.certificates, want, "%x", settings)
 	}
 }
 
@@ -138,7 +145,7 @@ func TestInvalidStores(t *testing.T) {
 		{"unknown format", []string{"ssl.truststore.location=" + storePath("README.md")}, "-X ssl.truststore.location: testdata/stores/README.md: not a PEM, PKCS#12 or JKS store"},
 		{"wrong truststore password", []string{"ssl.truststore.location=" + storePath("truststore.p12"), "ssl.truststore.password=hunter2"}, "-X ssl.truststore.location: testdata/stores/truststore.p12: ssl.truststore.password does not decrypt the store"},
 		{"no truststore password", []string{"ssl.truststore.location=" + storePath("truststore.p12")}, "-X ssl.truststore.location: testdata/stores/truststore.p12: the store is encrypted; set ssl.truststore.password"},
-		{"certificate not marked as trusted", []string{"ssl.truststore.location=" + storePath("untrusted.p12"), "ssl.truststore.password=" + storePassword}, "-X ssl.truststore.location: testdata/stores/untrusted.p12: cannot read PKCS#12 store: pkcs12: trust store contains a certificate that is not marked as trusted; convert it to PEM: openssl pkcs12 -in testdata/stores/untrusted.p12 -out testdata/stores/untrusted.p12.pem, then use that file with store type PEM"},
+		{"certificate not marked as trusted", []string{"ssl.truststore.location=" + storePath("untrusted.p12"), "ssl.truststore.password=" + storePassword}, "-X ssl.truststore.location: no usable certificate: skipped entry 1 of testdata/stores/untrusted.p12 (\"CN=fixture\"): it is not marked as trusted; convert it to PEM: openssl pkcs12 -in testdata/stores/untrusted.p12 -out testdata/stores/untrusted.p12.pem, then use that file with store type PEM"},
 		{"DER", []string{"ssl.ca.location=" + storePath("cert.der")}, "-X ssl.ca.location: testdata/stores/cert.der: the certificate is in DER format, want PEM; convert it: openssl x509 -inform DER -in testdata/stores/cert.der -out testdata/stores/cert.der.pem"},
 		{"PKCS#12 as ca", []string{"ssl.ca.location=" + storePath("truststore.p12")}, "-X ssl.ca.location: testdata/stores/truststore.p12: not in PEM format; for a PKCS#12 store, use ssl.keystore.location or ssl.truststore.location"},
 		{"a key as ca", []string{"ssl.ca.location=" + storePath("ec.pem")}, "-X ssl.ca.location: no PEM certificate found"},
@@ -199,10 +206,8 @@ func TestTruncatedStores(t *testing.T) {
 	for _, name := range []string{"openssl.p12", "keystore.p12", "truststore.p12"} {
 		whole := []byte(readStore(t, name))
 		for n := range whole {
-			_, _, problem := decodeKeystore(name, whole[:n], storePassword, keystorePassword)
-			require.NotNil(t, problem)
-			_, problem = decodeTruststore(name, whole[:n], storePassword, truststorePassword)
-			require.NotNil(t, problem)
+			_, err := parsePKCS12(whole[:n], newDecrypter(storePassword))
+			require.Error(t, err)
 		}
 	}
 	jks := []byte(readStore(t, "keystore.jks"))

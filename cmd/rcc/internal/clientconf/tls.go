@@ -3,11 +3,12 @@ package clientconf
 import "crypto/tls"
 
 func (l *loader) tlsConfig() clientTLS {
-	config := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: l.rootCAs(), Certificates: l.clientCertificates()}
+	trust := l.trustedCAs()
+	config := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: trust.pool(), Certificates: l.clientCertificates()}
 	l.config.ClientCertificate = len(config.Certificates) > 0
 	l.configureTLSVersions(config)
 	l.configureCipherSuites(config)
-	c := clientTLS{base: config}
+	c := clientTLS{base: config, trust: trust}
 	l.configureVerification(&c)
 	return c
 }
@@ -48,7 +49,7 @@ func (l *loader) configureTLSVersions(config *tls.Config) {
 func (l *loader) configureVerification(c *clientTLS) {
 	if s, ok := l.get(certificateVerification); ok && !l.boolean(s) {
 		c.skipChain = true
-		l.config.warn("broker certificates are not verified: %s is false", certificateVerification)
+		l.config.warn("%s certificates are not verified: %s is false", l.server, certificateVerification)
 		return
 	}
 	s, ok := l.settings[endpointIdentification] // not l.get: as in Java, an empty value means "none"
@@ -62,5 +63,5 @@ func (l *loader) configureVerification(c *clientTLS) {
 		}
 	}
 	c.skipHostname = true
-	l.config.warn("broker hostnames are not verified: %s is none or empty", endpointIdentification)
+	l.config.warn("%s hostnames are not verified: %s is none or empty", l.server, endpointIdentification)
 }

@@ -7,38 +7,48 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 )
 
-// rootCAs returns the CAs that verify broker certificates, or nil to use the
-// system trust store.
-func (l *loader) rootCAs() *x509.CertPool {
+// trustedCAs returns the CAs that verify a server's certificates. The store is empty
+// if the system trust store applies.
+func (l *loader) trustedCAs() store {
 	s, ok := l.first(caLocation, caPEM, truststoreLocation, truststoreCertificates)
 	if !ok {
 		l.checkStoreType(truststoreType)
-		return nil
+		return store{}
 	}
-	var certificates []*x509.Certificate
+	var trust store
 	var problem *storeError
 	switch s.key {
 	case caLocation, httpsCALocation:
 		if s.value == "probe" { // librdkafka's value for the system trust store
-			return nil
+			return store{}
 		}
-		certificates, problem = l.readCALocation(s.value)
+		trust, problem = l.readCALocation(s.value)
 	case truststoreLocation:
 		l.checkStoreType(truststoreType)
-		certificates, problem = l.truststore(s.value)
+		trust, problem = l.truststore(s.value)
 	default:
-		certificates, problem = pemCertificates(inlinePEM(s.value))
+		trust, problem = pemStore(s.key, inlinePEM(s.value))
 	}
 	if problem != nil {
 		l.addProblem(s, problem.hint, "%s", problem.text)
-		return nil
+		return store{}
 	}
 	l.config.CAProperty = s.key
+	l.warnSkipped(trust.skipped)
+	return trust
+}
+
+// pool returns the store's certificates, or nil if it has none.
+func (s *store) pool() *x509.CertPool {
+	if len(s.certificates) == 0 {
+		return nil
+	}
 	pool := x509.NewCertPool()
-	for _, c := range certificates {
+	for _, c := range s.certificates {
 		pool.AddCert(c)
 	}
 	return pool
@@ -46,7 +56,7 @@ func (l *loader) rootCAs() *x509.CertPool {
 
 // readCALocation reads CA certificates from a PEM file or a directory of PEM
 // files.
-func (l *loader) readCALocation(path string) ([]*x509.Certificate, *storeError) {
+func (l *loader) readCALocation(path string) (store, *storeError) {
 	if checkFileName(path) == nil {
 		if info, err := os.Stat(path); err == nil && info.IsDir() {
 			return l.readCADirectory(path)
@@ -54,49 +64,52 @@ func (l *loader) readCALocation(path string) ([]*x509.Certificate, *storeError) 
 	}
 	text, problem := l.readStoreFile(path)
 	if problem != nil {
-		return nil, problem
+		return store{}, problem
 	}
 	if problem := checkPEM(path, text); problem != nil {
-		return nil, problem
+		return store{}, problem
 	}
-	return pemCertificates(text)
+	return pemStore(path, text)
 }
 
-func (l *loader) readCADirectory(directory string) ([]*x509.Certificate, *storeError) {
+func (l *loader) readCADirectory(directory string) (store, *storeError) {
 	entries, err := os.ReadDir(directory)
 	if err != nil {
-		return nil, &storeError{text: fmt.Sprintf("%s: %v", directory, withoutPath(err))}
+		return store{}, &storeError{text: fmt.Sprintf("%s: %v", directory, withoutPath(err))}
 	}
-	var all []*x509.Certificate
+	var s store
 	for _, entry := range entries {
-		text, mode, err := l.read(filepath.Join(directory, entry.Name()))
-		if err != nil || !mode.IsRegular() {
-			continue // the directory may contain unrelated entries
+		path := filepath.Join(directory, entry.Name())
+		if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+			continue // opening a named pipe would block
 		}
-		if certificates, problem := pemCertificates(decodePEM(text)); problem == nil {
-			all = append(all, certificates...)
+		text, _, err := l.read(path)
+		if err != nil {
+			s.skip(entryCertificate, path, err.Error())
+			continue
 		}
+		s.addPEM(path, decodePEM(text))
 	}
-	if len(all) == 0 {
-		return nil, &storeError{text: directory + ": directory contains no PEM certificates"}
+	if len(s.certificates) == 0 {
+		return store{}, &storeError{text: s.explainEmpty("certificate", directory+": directory contains no PEM certificates")}
 	}
-	return all, nil
+	return s, nil
 }
 
-func (l *loader) truststore(path string) ([]*x509.Certificate, *storeError) {
+func (l *loader) truststore(path string) (store, *storeError) {
 	text, problem := l.readStoreFile(path)
 	if problem != nil {
-		return nil, problem
+		return store{}, problem
 	}
 	switch detectFormat(text) {
 	case storePEM:
-		return pemCertificates(text)
+		return pemStore(path, text)
 	case storePKCS12:
-		return decodeTruststore(path, text, l.value(truststorePassword), truststorePassword)
+		return l.pkcs12Truststore(path, text)
 	case storeJKS:
 		return l.jksTruststore(path, text)
 	default:
-		return nil, unsupportedFormat(path, text)
+		return store{}, unsupportedFormat(path, text)
 	}
 }
 
@@ -108,28 +121,40 @@ func (l *loader) checkStoreType(name string) {
 	}
 }
 
-// pemCertificates parses all certificates in PEM data and skips other content.
-func pemCertificates(text []byte) ([]*x509.Certificate, *storeError) {
-	var certificates []*x509.Certificate
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		if block.Type == "TRUSTED CERTIFICATE" {
-			var trusted bool
-			if block.Bytes, trusted = cutTrustSettings(block.Bytes); !trusted {
-				continue
+// pemStore reads the certificates in PEM data, of which one must be usable. The
+// source is a path or a property.
+func pemStore(source string, text []byte) (store, *storeError) {
+	var s store
+	s.addPEM(source, text)
+	if len(s.certificates) == 0 {
+		return store{}, &storeError{text: s.explainEmpty("certificate", "no PEM certificate found")}
+	}
+	return s, nil
+}
+
+var pemCertificateStart = regexp.MustCompile(`(?m)^-----BEGIN (TRUSTED )?CERTIFICATE-----`)
+
+// addPEM adds the certificates in PEM data and ignores other content. It finds the
+// blocks itself, because encoding/pem passes over a malformed one silently.
+func (s *store) addPEM(source string, text []byte) {
+	starts := pemCertificateStart.FindAllIndex(text, -1)
+	for i, start := range starts {
+		end := len(text)
+		if i+1 < len(starts) {
+			end = starts[i+1][0]
+		}
+		entry := fmt.Sprintf("certificate %d of %s", i+1, source)
+		switch block, _ := pem.Decode(text[start[0]:end]); {
+		case block != nil && block.Type == "CERTIFICATE":
+			s.addCertificate(entry, block.Bytes)
+		case block != nil && block.Type == "TRUSTED CERTIFICATE":
+			if der, trusted := cutTrustSettings(block.Bytes); trusted {
+				s.addCertificate(entry, der)
 			}
-		} else if block.Type != "CERTIFICATE" {
-			continue
+		default:
+			s.skip(entryCertificate, entry, "malformed PEM block")
 		}
-		c, err := x509.ParseCertificate(block.Bytes)
-		if err != nil {
-			return nil, &storeError{text: "malformed certificate"}
-		}
-		certificates = append(certificates, c)
 	}
-	if len(certificates) == 0 {
-		return nil, &storeError{text: "no PEM certificate found"}
-	}
-	return certificates, nil
 }
 
 // cutTrustSettings removes the settings that OpenSSL appends to a certificate, and

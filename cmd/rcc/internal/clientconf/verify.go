@@ -17,6 +17,7 @@ import (
 // ignores the common name and partial wildcards, which private CAs still issue.
 type clientTLS struct {
 	base                    *tls.Config
+	trust                   store // the source of base.RootCAs; empty for the system trust store
 	skipChain, skipHostname bool
 }
 
@@ -56,8 +57,11 @@ func (c clientTLS) verify(certificates []*x509.Certificate, host string) error {
 		options.Intermediates.AddCert(intermediate)
 	}
 	chains, err := leaf.Verify(options)
-	if err != nil || c.skipHostname || leaf.VerifyHostname(host) == nil {
-		return err
+	if err != nil {
+		return c.explainChain(err, certificates)
+	}
+	if c.skipHostname || leaf.VerifyHostname(host) == nil {
+		return nil
 	}
 	name := strings.ToLower(strings.TrimSuffix(host, "."))
 	if isIP(host) || !slices.ContainsFunc(hostnames(leaf), func(pattern string) bool { return matchHostname(pattern, name) }) {

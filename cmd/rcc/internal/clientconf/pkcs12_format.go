@@ -1,0 +1,222 @@
+package clientconf
+
+import (
+	"crypto/hmac"
+	"crypto/sha1"
+	"crypto/sha256"
+	"crypto/sha512"
+	"crypto/x509/pkix"
+	"encoding/asn1"
+	"errors"
+	"hash"
+)
+
+// The PKCS#12 format (RFC 7292) is decoded here, because go-pkcs12 rejects a whole
+// store for one entry that it cannot parse, and for a second key.
+
+// Object identifiers of content types, bags and attributes.
+const (
+	oidData          = "1.2.840.113549.1.7.1"
+	oidEncryptedData = "1.2.840.113549.1.7.6"
+
+	oidKeyBag          = "1.2.840.113549.1.12.10.1.1"
+	oidShroudedKeyBag  = "1.2.840.113549.1.12.10.1.2"
+	oidCertificateBag  = "1.2.840.113549.1.12.10.1.3"
+	oidSecretBag       = "1.2.840.113549.1.12.10.1.5"
+	oidX509Certificate = "1.2.840.113549.1.9.22.1"
+
+	oidFriendlyName = "1.2.840.113549.1.9.20"
+	oidJavaTrusted  = "2.16.840.1.113894.746875.1.1"
+
+	oidPBMAC1 = "1.2.840.113549.1.5.14"
+)
+
+var macHashes = map[string]func() hash.Hash{
+	"1.3.14.3.2.26":          sha1.New,
+	"2.16.840.1.101.3.4.2.1": sha256.New,
+	"2.16.840.1.101.3.4.2.2": sha512.New384,
+	"2.16.840.1.101.3.4.2.3": sha512.New,
+	"2.16.840.1.101.3.4.2.4": sha256.New224,
+}
+
+var (
+	errUnsupportedMAC     = errors.New("unsupported MAC")
+	errUnsupportedContent = errors.New("only password-protected contents are supported")
+)
+
+// typedValue is a value whose type an object identifier gives.
+type typedValue struct {
+	Type  asn1.ObjectIdentifier
+	Value asn1.RawValue `asn1:"tag:0,explicit"`
+}
+
+// pkcs12MAC protects the contents of a store. It is zero if the store has none.
+type pkcs12MAC struct {
+	Digest struct {
+		Algorithm pkix.AlgorithmIdentifier
+		Sum       []byte
+	}
+	Salt       []byte
+	Iterations int `asn1:"optional,default:1"`
+}
+
+// pkcs12Bag is one certificate, key or other item of a store.
+type pkcs12Bag struct {
+	Type       asn1.ObjectIdentifier
+	Value      asn1.RawValue `asn1:"tag:0,explicit"`
+	Attributes []struct {
+		Type   asn1.ObjectIdentifier
+		Values asn1.RawValue `asn1:"set"`
+	} `asn1:"set,optional"`
+}
+
+// attribute returns the encoded values of an attribute.
+func (b pkcs12Bag) attribute(oid string) ([]byte, bool) {
+	for _, a := range b.Attributes {
+		if a.Type.String() == oid {
+			return a.Values.Bytes, true
+		}
+	}
+	return nil, false
+}
+
+// alias returns the bag's name, or "" if it has none.
+func (b pkcs12Bag) alias() (name string) {
+	if der, ok := b.attribute(oidFriendlyName); !ok || !decodeAll(der, &name) {
+		return ""
+	}
+	return name
+}
+
+func (b pkcs12Bag) isKey() bool {
+	return b.Type.String() == oidKeyBag || b.Type.String() == oidShroudedKeyBag
+}
+
+// certificate returns the X.509 certificate in the bag, if it has one.
+func (b pkcs12Bag) certificate() (der []byte, ok bool) {
+	var c typedValue
+	ok = b.Type.String() == oidCertificateBag && decodeAll(b.Value.Bytes, &c) &&
+		c.Type.String() == oidX509Certificate && decodeAll(c.Value.Bytes, &der)
+	return der, ok
+}
+
+// key returns the PKCS#8 key in a key bag.
+func (b pkcs12Bag) key(d *decrypter) ([]byte, error) {
+	if b.Type.String() == oidKeyBag {
+		return b.Value.Bytes, nil
+	}
+	var key encryptedKey
+	if !decodeAll(b.Value.Bytes, &key) {
+		return nil, errCorrupt
+	}
+	plain, err := d.decrypt(key.Algorithm, key.Data)
+	if err == nil && !decodeAll(plain, new(asn1.RawValue)) {
+		return nil, errWrongPassword
+	}
+	return plain, err
+}
+
+// parsePKCS12 verifies a store's MAC and returns its bags. Keys stay encrypted.
+func parsePKCS12(data []byte, d *decrypter) ([]pkcs12Bag, error) {
+	var pfx struct {
+		Version int
+		Content typedValue
+		MAC     pkcs12MAC `asn1:"optional"`
+	}
+	if !decodeAll(data, &pfx) || pfx.Version != 3 {
+		return nil, errCorrupt
+	}
+	if pfx.Content.Type.String() != oidData {
+		return nil, errUnsupportedContent
+	}
+	var content []byte
+	var safes []typedValue
+	if !decodeAll(pfx.Content.Value.Bytes, &content) || !decodeAll(content, &safes) {
+		return nil, errCorrupt
+	}
+	err := pfx.MAC.verify(content, d)
+	if errors.Is(err, errWrongPassword) && d.password == "" {
+		d.wide = nil // some writers omit the terminator of an empty password
+		err = pfx.MAC.verify(content, d)
+	}
+	if err != nil {
+		return nil, err
+	}
+	var all []pkcs12Bag
+	for _, safe := range safes {
+		bags, err := parseSafe(safe, d)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, bags...)
+	}
+	return all, nil
+}
+
+// parseSafe returns the bags in one part of a store, which may be encrypted.
+func parseSafe(safe typedValue, d *decrypter) (bags []pkcs12Bag, err error) {
+	switch safe.Type.String() {
+	case oidData:
+		var plain []byte
+		if !decodeAll(safe.Value.Bytes, &plain) || !decodeAll(plain, &bags) {
+			return nil, errCorrupt
+		}
+		return bags, nil
+	case oidEncryptedData:
+		var encrypted struct {
+			Version int
+			Content struct {
+				Type      asn1.ObjectIdentifier
+				Algorithm pkix.AlgorithmIdentifier
+				Data      []byte `asn1:"tag:0,optional"`
+			}
+		}
+		if !decodeAll(safe.Value.Bytes, &encrypted) {
+			return nil, errCorrupt
+		}
+		plain, err := d.decrypt(encrypted.Content.Algorithm, encrypted.Content.Data)
+		if err == nil && !decodeAll(plain, &bags) {
+			return nil, errWrongPassword
+		}
+		return bags, err
+	}
+	return nil, errUnsupportedContent
+}
+
+// verify checks the contents of a store. As in Java, a store needs no MAC.
+func (m pkcs12MAC) verify(content []byte, d *decrypter) error {
+	if m.Digest.Algorithm.Algorithm == nil {
+		return nil
+	}
+	mac, err := m.newHMAC(d)
+	if err != nil {
+		return err
+	}
+	mac.Write(content)
+	if !hmac.Equal(mac.Sum(nil), m.Digest.Sum) {
+		return errWrongPassword
+	}
+	return nil
+}
+
+func (m pkcs12MAC) newHMAC(d *decrypter) (hash.Hash, error) {
+	algorithm := m.Digest.Algorithm
+	if newHash, ok := macHashes[algorithm.Algorithm.String()]; ok {
+		if err := d.spend(m.Iterations); err != nil {
+			return nil, err
+		}
+		kdf := derivation{Salt: m.Salt, Iterations: m.Iterations}
+		return hmac.New(newHash, d.pkcs12Derive(newHash, kdf, purposeMAC, newHash().Size())), nil
+	}
+	kdf, scheme, ok := parsePBES2(algorithm.Parameters.FullBytes)
+	newHash, known := hmacHashes[scheme.Algorithm.String()]
+	// A short key would make the MAC easy to forge (RFC 9579).
+	if algorithm.Algorithm.String() != oidPBMAC1 || !ok || !known || kdf.KeyLength < sha1.Size || kdf.KeyLength > sha512.Size {
+		return nil, errUnsupportedMAC
+	}
+	key, err := d.pbkdf2(kdf, kdf.KeyLength)
+	if err != nil {
+		return nil, err
+	}
+	return hmac.New(newHash, key), nil
+}
