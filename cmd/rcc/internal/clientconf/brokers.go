@@ -38,6 +38,9 @@ func SplitAddresses(lists ...string) []string {
 func (l *loader) configureBrokers() {
 	s, _ := l.get(bootstrapServers)
 	l.config.Brokers = SplitAddresses(s.value)
+	if s.file != "" && len(l.Brokers) > 0 {
+		return // overridden, so it may be a template's placeholder
+	}
 	for _, address := range l.config.Brokers {
 		if problem, hint := CheckAddress(address); problem != "" {
 			l.addProblem(s, hint, "%s", problem)

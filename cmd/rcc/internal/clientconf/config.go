@@ -97,6 +97,7 @@ func (c *Config) addOptions(opts ...kgo.Opt) { c.options = append(c.options, opt
 
 // build converts the merged settings into l.config.
 func (l *loader) build() {
+	l.rejectUnsupported()
 	malformed := len(l.problems)
 	if l.resolveReferences(); len(l.problems) > malformed {
 		return // an unresolved value would cause misleading problems

@@ -69,6 +69,7 @@ type loader struct {
 	config       *Config
 	settings     map[string]setting // effective settings by canonical name
 	numbers      map[string]int64   // values of the valid numeric settings
+	unsupported  []setting          // from files; an error unless security.protocol leaves them unused
 	server       string             // what messages call the TLS server
 	otherDialect bool               // whether a file has a dialect left to try
 }
@@ -93,7 +94,7 @@ func (l *loader) loadFile(name string, rank, attempt int) []setting {
 		if d == dialectJava {
 			s.value = strings.TrimSpace(s.value) // as Kafka's ConfigDef does
 		}
-		switch k, hint := l.categorize(s.key); {
+		switch k, _ := l.categorize(s.key); {
 		case k == categorySupported:
 			kept = append(kept, s)
 		case k == categoryIgnored:
@@ -101,7 +102,7 @@ func (l *loader) loadFile(name string, rank, attempt int) []setting {
 		case k == categoryUnknown:
 			unknown = append(unknown, s)
 		case s.value != "": // config templates often list unsupported properties with empty values
-			l.addProblem(s, hint, "not supported")
+			l.unsupported = append(l.unsupported, s)
 		}
 	}
 	for _, s := range unknown {
@@ -111,6 +112,18 @@ func (l *loader) loadFile(name string, rank, attempt int) []setting {
 		l.config.warn("%s contains secrets and is readable by other users (mode %04o); restrict it with chmod 600", name, mode.Perm())
 	}
 	return kept
+}
+
+// rejectUnsupported reports the unsupported properties of all files.
+func (l *loader) rejectUnsupported() {
+	for _, s := range l.unsupported {
+		if l.unusedByProtocol(s) {
+			l.ignore(s.file, s.key)
+			continue
+		}
+		_, _, hint := classify(s.key)
+		l.addProblem(s, hint, "not supported")
+	}
 }
 
 // loadArguments returns the supported settings of the arguments. A property that

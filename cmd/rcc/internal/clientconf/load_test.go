@@ -320,3 +320,31 @@ func TestRepeatedPropertyIsNotLostSilently(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []Ignored{{File: "base", Adjusted: []string{"client.id is overridden by site"}}}, c.Ignored)
 }
+
+func TestUnusedPropertyDoesNotFailAFile(t *testing.T) {
+	const provider = "config.providers=env\nconfig.providers.env.class=EnvVarConfigProvider\n"
+	t.Setenv("RCC_TEST_PROTOCOL", "PLAINTEXT")
+	for _, tt := range []struct{ line, unusedWith, usedWith string }{
+		{"sasl.jaas.config=${env:RCC_TEST_UNSET}", "SSL", "SASL_SSL"},
+		{"ssl.truststore.password=${env:RCC_TEST_UNSET}", "PLAINTEXT", "SSL"},
+		{"sasl.password=${env:RCC_TEST_UNSET}", "${env:RCC_TEST_PROTOCOL}", ""},
+		{"sasl.login.class=com.example.Login", "SSL", "SASL_SSL"},
+		{"ssl.crl.location=/etc/crl.pem", "PLAINTEXT", "SSL"},
+		{"ssl.crl.location=/etc/crl.pem", "PLAINTEXT", ""},
+	} {
+		_, err := load(provider + tt.line + "\nsecurity.protocol=" + tt.unusedWith)
+		require.NoError(t, err, tt)
+		key, _, _ := strings.Cut(tt.line, "=")
+		_, err = load(provider + tt.line + "\nsecurity.protocol=" + tt.usedWith)
+		require.ErrorContains(t, err, "f:3: "+key, tt)
+	}
+}
+
+func TestOverriddenBootstrapServersAreNotChecked(t *testing.T) {
+	sources := Sources{Files: []string{"f"}, read: mapReader(map[string]string{"f": "bootstrap.servers=<host>:<port>"})}
+	_, err := Load(sources)
+	require.ErrorContains(t, err, "want HOST:PORT")
+	sources.Brokers = []string{"kafka-1:9092"}
+	_, err = Load(sources)
+	require.NoError(t, err)
+}

@@ -16,29 +16,41 @@ var reference = regexp.MustCompile(`\$\{([^}:]*):(?:([^}:]*):)?([^}]*)\}`)
 // As in Java, a reference is literal text unless config.providers lists its
 // provider.
 func (l *loader) resolveReferences() {
-	declared := splitList(l.value(configProviders))
+	l.resolve(securityProtocol) // it decides which other values are needed
 	for _, name := range l.names() {
-		s := l.settings[name]
-		if strings.HasPrefix(name, configProviders) || !reference.MatchString(s.value) {
-			continue
+		if name != securityProtocol && !strings.HasPrefix(name, configProviders) {
+			l.resolve(name)
 		}
-		s.value = reference.ReplaceAllStringFunc(s.value, func(text string) string {
-			parts := reference.FindStringSubmatch(text)
-			if !slices.Contains(declared, parts[1]) {
-				s.caveat = "has a ${...} reference that is not replaced, because config.providers does not list its provider"
-				return text
-			}
-			value, err := l.provide(parts[1], parts[2], parts[3])
-			if err != nil {
-				l.addProblem(s, "", "%s: %v", text, err)
-			}
-			return value
-		})
-		if s.caveat == "" {
-			s.value = strings.TrimSpace(s.value)
-		}
-		l.settings[name] = s
 	}
+}
+
+// resolve replaces the references in the named setting. A failure is a problem,
+// unless the setting is unused.
+func (l *loader) resolve(name string) {
+	s := l.settings[name]
+	if !reference.MatchString(s.value) {
+		return
+	}
+	declared := splitList(l.value(configProviders))
+	s.value = reference.ReplaceAllStringFunc(s.value, func(text string) string {
+		parts := reference.FindStringSubmatch(text)
+		if !slices.Contains(declared, parts[1]) {
+			s.caveat = "has a ${...} reference that is not replaced, because config.providers does not list its provider"
+			return text
+		}
+		value, err := l.provide(parts[1], parts[2], parts[3])
+		if err != nil && l.unusedByProtocol(s) {
+			return text
+		}
+		if err != nil {
+			l.addProblem(s, "", "%s: %v", text, err)
+		}
+		return value
+	})
+	if s.caveat == "" {
+		s.value = strings.TrimSpace(s.value)
+	}
+	l.settings[name] = s
 }
 
 // provide looks up a value as Kafka's built-in config providers do.

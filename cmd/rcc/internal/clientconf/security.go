@@ -72,6 +72,17 @@ func (l *loader) checkUnusedSecurity() {
 	}
 }
 
+// unusedByProtocol reports whether s is a TLS or SASL property from a file, and an
+// explicit security.protocol has no use for it.
+func (l *loader) unusedByProtocol(s setting) bool {
+	protocol := normalize(l.value(securityProtocol))
+	if s.file == "" || !slices.Contains(protocols, protocol) {
+		return false
+	}
+	return strings.HasPrefix(s.key, "ssl.") && !strings.HasSuffix(protocol, "SSL") ||
+		strings.HasPrefix(s.key, "sasl.") && !strings.HasPrefix(protocol, "SASL_")
+}
+
 func (l *loader) configureSASL() {
 	mechanism := l.mechanism()
 	if mechanism == "" {
