@@ -283,9 +283,12 @@ func TestRealMissingACLFailsFast(t *testing.T) {
 // properties file.
 func TestRealPropertiesFileWorksWithJavaClient(t *testing.T) {
 	s := newSecureTopic(t)
+	unrelated, err := os.ReadFile("internal/clientconf/testdata/stores/brainpool.crt")
+	require.NoError(t, err)
+	mixedTrust := "ssl.truststore.location=" + writeTemp(t, append(unrelated, certificatePEM(t, s.Certificates.CA)...))
 	for name, l := range map[string]login{
-		"SCRAM over TLS": {listener: kafkatest.SASLOverTLS, lines: s.javaSCRAM()},
-		"mutual TLS":     {listener: kafkatest.MutualTLS, lines: s.javaMutualTLS(t)},
+		"SCRAM over TLS, with an unrelated root": {listener: kafkatest.SASLOverTLS, lines: append(s.javaSCRAM(), mixedTrust)},
+		"mutual TLS":                             {listener: kafkatest.MutualTLS, lines: s.javaMutualTLS(t)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
