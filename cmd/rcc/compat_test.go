@@ -48,6 +48,13 @@ const (
 	releasedAudit       = "testdata/compat/audit.json"
 )
 
+// rcc at commit fed9951 wrote these reports against Kafka 4.4.0, the audit with a
+// missing topic. Do not regenerate them.
+const (
+	thirdReleaseReport = "testdata/compat/report-fed9951.json"
+	thirdReleaseAudit  = "testdata/compat/audit-fed9951.json"
+)
+
 // requireExit runs rcc, requires the exit code, and returns stdout.
 func requireExit(t *testing.T, want int, args ...string) []byte {
 	t.Helper()
@@ -161,6 +168,7 @@ func TestOutputKeysAreStable(t *testing.T) {
 		"segment-verify": {"segment verify -J " + segments, 0},
 
 		"txn-blocked":   {"txn blocked -J" + brokers, 3},
+		"txn-hanging":   {"txn hanging -J" + brokers, 0},
 		"txn-list":      {"txn list -J" + brokers, 0},
 		"txn-describe":  {"txn describe open nobody -J" + brokers, 1},
 		"txn-producers": {"txn producers -J " + held + brokers, 0},
@@ -187,7 +195,7 @@ func TestOutputKeysAreStable(t *testing.T) {
 }
 
 func TestReleasedReportLoadsWithoutLoss(t *testing.T) {
-	for _, file := range []string{releasedReport, secondReleaseReport} {
+	for _, file := range []string{releasedReport, secondReleaseReport, thirdReleaseReport} {
 		want, err := os.ReadFile(file)
 		require.NoError(t, err)
 		report, err := checkreport.Read(file)
@@ -200,18 +208,20 @@ func TestReleasedReportLoadsWithoutLoss(t *testing.T) {
 }
 
 func TestReleasedAuditLoadsWithoutLoss(t *testing.T) {
-	want, err := os.ReadFile(releasedAudit)
-	require.NoError(t, err)
-	var report checkreport.Audit
-	require.NoError(t, json.Unmarshal(want, &report))
-	got, err := json.Marshal(report)
-	require.NoError(t, err)
-	require.JSONEq(t, string(want), string(got))
+	for _, file := range []string{releasedAudit, thirdReleaseAudit} {
+		want, err := os.ReadFile(file)
+		require.NoError(t, err)
+		var report checkreport.Audit
+		require.NoError(t, json.Unmarshal(want, &report))
+		got, err := json.Marshal(report)
+		require.NoError(t, err)
+		require.JSONEq(t, string(want), string(got))
 
-	again := checkreport.NewAudit(report.Partitions, report.Began, report.RCCVersion, false)
-	require.Equal(t, report.Schema, again.Schema)
-	require.Equal(t, report.Verdict, again.Verdict)
-	require.Equal(t, cli.ExitFindings, again.ExitCode)
+		again := checkreport.NewAudit(report.Partitions, report.Began, report.RCCVersion, false)
+		require.Equal(t, report.Schema, again.Schema)
+		require.Equal(t, report.Verdict, again.Verdict)
+		require.Equal(t, report.ExitCode, again.ExitCode)
+	}
 }
 
 func TestReleasedReportKeepsItsVerdicts(t *testing.T) {
