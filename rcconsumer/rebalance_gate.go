@@ -27,7 +27,7 @@ type rebalanceGate struct {
 	entered int  // polls between register and leave
 	held    bool // a poll returned records since AllowRebalance
 
-	joining bool // an assignment that must not wait may be next
+	joining bool          // an assignment that must not wait may be next
 	local   chan struct{} // closed by AllowRebalance; nil unless the gate is held locally
 }
 
