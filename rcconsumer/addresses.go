@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/rcconsumer/internal/hedge"
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
@@ -66,7 +66,7 @@ func refreshAddresses(ctx context.Context, cl *kgo.Client, wake <-chan struct{})
 			return
 		}
 		// The request that needs the address reports a failure.
-		_, _ = hedge.Request(ctx, func(ctx context.Context) (*kmsg.MetadataResponse, error) {
+		_, _ = broker.HedgeSlow(ctx, func(ctx context.Context) (*kmsg.MetadataResponse, error) {
 			return newMetadataRequest(nil).RequestWith(ctx, cl)
 		})
 		notify.Sleep(ctx, minAddressInterval, nil)

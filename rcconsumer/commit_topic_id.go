@@ -9,7 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/rcconsumer/internal/hedge"
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
@@ -94,7 +94,7 @@ func (v *commitVerifier) sendsIDs(ctx context.Context, pending pendingOffsets) b
 	if byID := v.byID.Load(); byID != nil {
 		return *byID
 	}
-	ctx, cancel := context.WithTimeout(ctx, hedge.Delay)
+	ctx, cancel := context.WithTimeout(ctx, broker.SlowAfter)
 	defer cancel()
 	resp, err := kgoopt.RequestVersions(ctx, v.c.cl, v.c.cl.Broker(int(v.c.monitor.Coordinator())))
 	return err == nil && kgoopt.Supports(v.c.cl, resp, kmsg.OffsetCommit, minOffsetCommitByID)

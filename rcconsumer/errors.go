@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -133,12 +132,6 @@ func (e *AnomalyError) Error() string {
 // isRetriable reports whether err may be temporary. Such errors are retried
 // without being returned to the application.
 func isRetriable(err error) bool { return broker.IsRetriable(err) || errors.Is(err, context.Canceled) }
-
-// isTooLarge reports whether a request exceeded kgo.BrokerMaxWriteBytes, or its response
-// kgo.BrokerMaxReadBytes. kgo does not export these errors.
-func isTooLarge(err error) bool {
-	return strings.Contains(err.Error(), "BrokerMaxWriteBytes") || strings.Contains(err.Error(), "BrokerMaxReadBytes")
-}
 
 func hasErrorCode(err error, codes ...*kerr.Error) bool {
 	for _, e := range codes {

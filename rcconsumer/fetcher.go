@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/recycle"
 	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
@@ -365,7 +366,7 @@ func (f *fetcher) handleFailure(ctx context.Context, err error) {
 		f.c.report.fetchError("", -1, err)
 	}
 	f.c.reportAuthFailure(err)
-	if isTooLarge(err) {
+	if broker.IsTooLarge(err) {
 		f.c.injectError("", -1, err) // a retry would fail in the same way
 	}
 }

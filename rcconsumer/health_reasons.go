@@ -280,11 +280,11 @@ func summarizeCause(err error) string {
 // errors.
 func summarizeKnown(err error) string {
 	switch {
-	case isTooLarge(err):
+	case broker.IsTooLarge(err):
 		return "response exceeds BrokerMaxReadBytes"
 	case broker.IsUnknownBroker(err):
 		return "broker not in cluster metadata"
-	case strings.Contains(err.Error(), "connection has died"):
+	case broker.IsConnectionDead(err):
 		return "connection closed"
 	}
 	for _, known := range []error{errPartitionOmitted, broker.ErrOmitted, broker.ErrNegativeOffset, errDiverging, errNoCommittedOffset, errNoGroupOffset, monitor.ErrNoResponse} {

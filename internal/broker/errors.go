@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -67,22 +66,15 @@ func IsTLS(err error) bool {
 	_, alert := errors.AsType[tls.AlertError](err)
 	op, isOp := errors.AsType[*net.OpError](err)
 	received := isOp && op.Op == "remote error" // how crypto/tls wraps the server's alert
-	return unverified || notTLS || alert || received || hasText(err, "tls: failed to parse certificate from server")
+	return unverified || notTLS || alert || received || IsUnparsableCertificate(err)
 }
 
 // IsUnsupported reports whether the broker or kgo.MaxVersions lacks a request, or the
 // version of it that is needed.
 func IsUnsupported(err error) bool {
 	_, version := errors.AsType[*VersionError](err)
-	return version || hasText(err, "broker is too old") || hasText(err, "request key is unknown")
+	return version || lacksRequest(err)
 }
-
-// IsUnknownBroker reports whether a request failed because its broker is missing from
-// kgo's metadata.
-func IsUnknownBroker(err error) bool { return hasText(err, "unknown broker") }
-
-// hasText recognizes the errors that have no exported type or value.
-func hasText(err error, text string) bool { return err != nil && strings.Contains(err.Error(), text) }
 
 func isOneOf(err error, targets ...error) bool {
 	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })

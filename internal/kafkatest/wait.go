@@ -18,6 +18,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/broker"
 )
 
 // Timeout is how long helpers wait for a response or condition before failing the
@@ -251,7 +253,7 @@ func retry(t testing.TB, description string, request func(context.Context) error
 // isRetriable reports whether err is transient, as during a leader election,
 // coordinator load, marker write or broker restart.
 func isRetriable(err error) bool {
-	if isTransport(err) || kgo.IsRetryableBrokerErr(err) || strings.HasSuffix(err.Error(), "unknown broker") {
+	if isTransport(err) || kgo.IsRetryableBrokerErr(err) || broker.IsUnknownBroker(err) {
 		return true // kgo reports "unknown broker" while a broker is missing from metadata
 	}
 	var broker *kerr.Error

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net"
-	"strings"
 	"syscall"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -31,5 +30,5 @@ func IsTransport(err error) bool {
 // IsCancelled reports whether the client cancelled a request. Such an error does
 // not indicate a broker problem.
 func IsCancelled(err error) bool {
-	return errors.Is(err, context.Canceled) || errors.Is(err, kgo.ErrClientClosed) || strings.Contains(err.Error(), "operation was canceled")
+	return errors.Is(err, context.Canceled) || errors.Is(err, kgo.ErrClientClosed) || broker.IsDialCancelled(err)
 }

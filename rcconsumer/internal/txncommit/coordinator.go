@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/rcconsumer/internal/hedge"
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
@@ -59,7 +59,7 @@ func (c *coordinator) negotiate(ctx context.Context) error {
 	if c.supported {
 		return nil
 	}
-	resp, err := hedge.Request(ctx, func(ctx context.Context) (*kmsg.ApiVersionsResponse, error) {
+	resp, err := broker.HedgeSlow(ctx, func(ctx context.Context) (*kmsg.ApiVersionsResponse, error) {
 		return kgoopt.RequestVersions(ctx, c.cl, c.cl)
 	})
 	if err != nil {
@@ -243,7 +243,7 @@ func (c *coordinator) addOffsets(ctx context.Context, commit *kmsg.TxnOffsetComm
 }
 
 func (c *coordinator) find(ctx context.Context, kind int8, key string) (*kgo.Broker, error) {
-	resp, err := hedge.Request(ctx, func(ctx context.Context) (*kmsg.FindCoordinatorResponse, error) {
+	resp, err := broker.HedgeSlow(ctx, func(ctx context.Context) (*kmsg.FindCoordinatorResponse, error) {
 		req := kmsg.NewPtrFindCoordinatorRequest()
 		req.CoordinatorType, req.CoordinatorKey = kind, key
 		return req.RequestWith(ctx, c.cl)

@@ -13,6 +13,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/conformance"
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/localkafka"
 )
 
@@ -77,7 +78,7 @@ func clusterError(ctx context.Context, a *cli.App, seeds []string, err error) er
 	case isBrokerError(err): // the error already names the unreachable broker
 	case conformance.IsUnreadable(err):
 		err = cli.NotKafkaError(seeds, err)
-	case conformance.IsUnreachable(err), cli.IsSASLError(err), cli.IsTLSError(err):
+	case conformance.IsUnreachable(err), cli.IsSASLError(err), broker.IsTLS(err):
 		err = a.ConnectError(seeds, err)
 	}
 	return &cli.UndecidedError{Err: err}

@@ -29,7 +29,7 @@ func (a *App) ConnectError(seeds []string, err error) error {
 	switch {
 	case IsSASLError(err), a.closedDuringSASL(err):
 		return fmt.Errorf("SASL authentication failed at %s: %w", at, err)
-	case IsTLSError(err):
+	case broker.IsTLS(err):
 		return fmt.Errorf("TLS connection to %s failed: %w", at, err)
 	case isOtherProtocol(err):
 		return NotKafkaError(seeds, err)
@@ -133,7 +133,7 @@ func (a *App) tlsAdvice(err error) string {
 	if chain, ok := errors.AsType[*clientconf.ChainError](err); ok {
 		return chain.Hint
 	}
-	if isUnparsableCertificate(err) {
+	if broker.IsUnparsableCertificate(err) {
 		return "the broker sent a certificate that rcc cannot parse: remove it from the broker's key store, or reissue it with an RSA, NIST curve or Ed25519 key"
 	}
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
@@ -193,7 +193,7 @@ func (a *App) networkAdvice(err error) string {
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return "check the host and port: nothing is listening there"
-	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), strings.Contains(err.Error(), "appear to be a tls alert"):
+	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), broker.IsPlaintextToTLS(err):
 		return a.disconnectAdvice(err)
 	case isTimeout(err) && a.connState.responded.Load() && !isDialError(err):
 		return "check the broker logs: the cluster stopped responding"
@@ -216,7 +216,7 @@ func isTimeout(err error) bool {
 func (a *App) disconnectAdvice(err error) string {
 	prefix := "check the port and security.protocol: "
 	switch {
-	case a.Config.TLS() && strings.Contains(err.Error(), "dial"): // kgo treats the TLS handshake as part of dialing
+	case a.Config.TLS() && broker.IsDial(err):
 		return prefix + "the listener may not use TLS, which " + a.Config.Protocol + " requires"
 	case a.Config.TLS() && !a.Config.SASL():
 		return prefix + "the listener may require SASL (SASL_SSL) or a client certificate"
@@ -233,24 +233,6 @@ func (a *App) disconnectAdvice(err error) string {
 func IsSASLError(err error) bool {
 	_, noCredentials := errors.AsType[*clientconf.LoginError](err)
 	return noCredentials || broker.IsSASL(err)
-}
-
-// IsTLSError reports whether either side rejected the TLS handshake, or the
-// server does not use TLS.
-func IsTLSError(err error) bool {
-	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		return true
-	}
-	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
-		return true
-	}
-	return tlsAlert(err) != "" || isUnparsableCertificate(err)
-}
-
-// isUnparsableCertificate reports whether crypto/tls could not parse one of the
-// server's certificates. It matches the message because the error has no type.
-func isUnparsableCertificate(err error) bool {
-	return err != nil && strings.Contains(err.Error(), "tls: failed to parse certificate from server")
 }
 
 // connState is a kgo hook that records how far connections got, so that timeout

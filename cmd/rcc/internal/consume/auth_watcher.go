@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/internal/broker"
 )
 
 // authWatcher is a consumer hook that records the first SASL or TLS failure,
@@ -19,7 +20,7 @@ type authWatcher struct {
 
 // OnFetchError implements [rcconsumer.HookFetchError].
 func (w *authWatcher) OnFetchError(_ string, _ int32, err error) {
-	if !cli.IsSASLError(err) && !cli.IsTLSError(err) {
+	if !cli.IsSASLError(err) && !broker.IsTLS(err) {
 		return
 	}
 	w.mu.Lock()

@@ -16,6 +16,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/lag"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/txns"
 )
 
@@ -91,7 +92,7 @@ func (e *exporter) run(ctx context.Context, seeds []string) error {
 
 func isPermanent(err error) bool {
 	_, usage := errors.AsType[*cli.UsageError](err)
-	return usage || cli.IsSASLError(err) || cli.IsTLSError(err)
+	return usage || cli.IsSASLError(err) || broker.IsTLS(err)
 }
 
 func (e *exporter) connect(client *kgo.Client) {

@@ -1,0 +1,42 @@
+package broker
+
+import "strings"
+
+// This file has every match on the text of an error from kgo or the standard library. These
+// errors have no exported type or value.
+
+// IsUnknownBroker reports whether a request failed because its broker is missing from
+// kgo's metadata.
+func IsUnknownBroker(err error) bool { return hasText(err, "unknown broker") }
+
+// IsTooLarge reports whether a request exceeded kgo.BrokerMaxWriteBytes, or its response
+// kgo.BrokerMaxReadBytes.
+func IsTooLarge(err error) bool {
+	return hasText(err, "BrokerMaxWriteBytes") || hasText(err, "BrokerMaxReadBytes")
+}
+
+// IsConnectionDead reports whether kgo closed a request's connection for another cause.
+func IsConnectionDead(err error) bool { return hasText(err, "connection has died") }
+
+// IsDialCancelled reports whether a dial ended because its context was cancelled.
+func IsDialCancelled(err error) bool { return hasText(err, "operation was canceled") }
+
+// IsDial reports whether a connection could not be established. kgo treats the TLS handshake
+// as part of the dial.
+func IsDial(err error) bool { return hasText(err, "dial") }
+
+// IsPlaintextToTLS reports whether kgo got a TLS alert in place of a response.
+func IsPlaintextToTLS(err error) bool { return hasText(err, "appear to be a tls alert") }
+
+// IsUnparsableCertificate reports whether crypto/tls could not parse one of the server's
+// certificates.
+func IsUnparsableCertificate(err error) bool {
+	return hasText(err, "tls: failed to parse certificate from server")
+}
+
+// lacksRequest reports whether the broker or kgo.MaxVersions has no usable version of a request.
+func lacksRequest(err error) bool {
+	return hasText(err, "broker is too old") || hasText(err, "request key is unknown")
+}
+
+func hasText(err error, text string) bool { return err != nil && strings.Contains(err.Error(), text) }
