@@ -15,7 +15,7 @@ import (
 
 var errHasGroup = errors.New("unavailable when GroupID is set")
 
-// cursor is the position of a reader without a group. Only the holder of the turn changes it.
+// cursor is the position of a reader without a group. It changes only under Reader.polling.
 type cursor struct {
 	offset  atomic.Int64 // may be kafka.FirstOffset or kafka.LastOffset
 	started bool
@@ -105,8 +105,8 @@ func (r *Reader) SetOffset(offset int64) error {
 	if r.cursor == nil {
 		return errHasGroup
 	}
-	r.turn.enterSoon()
-	defer r.turn.leave()
+	r.polling.lockUrgently()
+	defer r.polling.unlock()
 	if r.open.Err() != nil {
 		return io.ErrClosedPipe
 	}

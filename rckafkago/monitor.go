@@ -39,8 +39,8 @@ type monitor struct {
 // streak is a series of failures. It becomes an error when it has both enough failures and
 // enough time between its first and last.
 type streak struct {
-	minCount int
-	patience time.Duration
+	minCount    int
+	minDuration time.Duration
 
 	count int // 0 ends the streak
 	since time.Time
@@ -51,7 +51,7 @@ func (s *streak) fail(err error) {
 	if s.count++; s.count == 1 {
 		s.since, s.err = time.Now(), nil
 	}
-	if s.count >= s.minCount && time.Since(s.since) >= s.patience {
+	if s.count >= s.minCount && time.Since(s.since) >= s.minDuration {
 		s.err = err
 	}
 }
@@ -62,12 +62,12 @@ func newMonitor(c *kafka.ReaderConfig, g *kafka.ConsumerGroupConfig) *monitor {
 		backoff = g.JoinGroupBackoff
 	}
 	// This is about as long as kafka-go's attempts take. The limits prevent an overflow.
-	patience := time.Duration(min(max(c.MaxAttempts, 1), 1<<20)-1) * min(backoff, time.Hour)
+	minDuration := time.Duration(min(max(c.MaxAttempts, 1), 1<<20)-1) * min(backoff, time.Hour)
 	return &monitor{
 		logger: logger{c.Logger, c.ErrorLogger}, reportResets: c.OffsetOutOfRangeError,
-		connect: streak{minCount: 2 * len(c.Brokers), patience: patience}, // kgo and the consumer each try the seeds
-		fetch:   streak{patience: max(patience, electionTime)},
-		join:    streak{minCount: 2, patience: patience}, // the first failure may only have ended a session
+		connect: streak{minCount: 2 * len(c.Brokers), minDuration: minDuration}, // kgo and the consumer each try the seeds
+		fetch:   streak{minDuration: max(minDuration, electionTime)},
+		join:    streak{minCount: 2, minDuration: minDuration}, // the first failure may only have ended a session
 	}
 }
 

@@ -5,58 +5,58 @@ import (
 	"time"
 )
 
-// turnstile is a mutex whose waiters respect a context, and can make the holder hurry.
-type turnstile struct {
+// pollLock is a mutex whose waiters respect a context, and can interrupt the holder.
+type pollLock struct {
 	taken  chan struct{} // capacity 1
 	urgent chan struct{} // unbuffered
 }
 
-func newTurnstile() turnstile {
-	return turnstile{taken: make(chan struct{}, 1), urgent: make(chan struct{})}
+func newPollLock() pollLock {
+	return pollLock{taken: make(chan struct{}, 1), urgent: make(chan struct{})}
 }
 
-func (t turnstile) enter(ctx context.Context) error {
+func (l pollLock) lock(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	select {
-	case t.taken <- struct{}{}:
+	case l.taken <- struct{}{}:
 		return nil
 	default:
 	}
 	select {
-	case t.taken <- struct{}{}:
+	case l.taken <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-// enterSoon ends the waits of those who are ahead. It does not select on both channels, because
+// lockUrgently interrupts the holder and the earlier waiters. It does not select on both channels, because
 // each round would lose its place in the queue.
-func (t turnstile) enterSoon() {
+func (l pollLock) lockUrgently() {
 	entered := make(chan struct{})
 	defer close(entered)
 	go func() {
 		for {
 			select {
-			case t.urgent <- struct{}{}:
+			case l.urgent <- struct{}{}:
 			case <-entered:
 				return
 			}
 		}
 	}()
-	t.taken <- struct{}{}
+	l.taken <- struct{}{}
 }
 
-func (t turnstile) leave() { <-t.taken }
+func (l pollLock) unlock() { <-l.taken }
 
-// interruptible returns a context for the holder that ends after d, or at enterSoon.
-func (t turnstile) interruptible(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+// interruptible returns a context for the holder that ends after d, or at lockUrgently.
+func (l pollLock) interruptible(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	go func() {
 		select {
-		case <-t.urgent:
+		case <-l.urgent:
 			cancel()
 		case <-ctx.Done():
 		}

@@ -33,9 +33,9 @@ type Reader struct {
 	config   kafka.ReaderConfig
 	consumer *rcconsumer.Consumer
 	monitor  *monitor
-	group    *group    // nil without a GroupID
-	cursor   *cursor   // nil with a GroupID
-	turn     turnstile // held while polling and seeking
+	group    *group   // nil without a GroupID
+	cursor   *cursor  // nil with a GroupID
+	polling  pollLock // held while polling and seeking
 
 	marking sync.Mutex // orders the last marks before Close
 	mark    kgo.Record // guarded by marking; saves an allocation for each message
@@ -51,7 +51,7 @@ func NewReader(config kafka.ReaderConfig) *Reader {
 	if err != nil {
 		panic(err)
 	}
-	r := &Reader{config: config, turn: newTurnstile(), monitor: newMonitor(&config, &groupConfig)}
+	r := &Reader{config: config, polling: newPollLock(), monitor: newMonitor(&config, &groupConfig)}
 	r.open, r.close = context.WithCancel(context.Background())
 	running, abort := context.WithCancel(context.Background())
 	r.abort = abort
@@ -112,18 +112,18 @@ func (r *Reader) FetchMessage(ctx context.Context) (kafka.Message, error) {
 		if r.open.Err() != nil {
 			return kafka.Message{}, io.EOF
 		}
-		if err := r.turn.enter(ctx); err != nil {
+		if err := r.polling.lock(ctx); err != nil {
 			return kafka.Message{}, err
 		}
 		m, ok, err := r.poll(ctx)
-		r.turn.leave()
+		r.polling.unlock()
 		if ok || err != nil {
 			return m, err
 		}
 	}
 }
 
-// poll waits for a message for at most checkInterval. The caller has the turn.
+// poll waits for a message for at most checkInterval. The caller holds r.polling.
 func (r *Reader) poll(ctx context.Context) (m kafka.Message, ok bool, err error) {
 	if r.group != nil {
 		m, ok = r.group.takeBack()
@@ -144,7 +144,7 @@ func (r *Reader) poll(ctx context.Context) (m kafka.Message, ok bool, err error)
 		if r.cursor != nil {
 			r.cursor.checkFloor(r.position())
 		}
-		waiting, cancel := r.turn.interruptible(ctx, checkInterval)
+		waiting, cancel := r.polling.interruptible(ctx, checkInterval)
 		fetches = r.consumer.PollRecords(waiting, 1)
 		cancel()
 	}

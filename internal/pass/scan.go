@@ -191,7 +191,7 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	for ; first < len(s.headers) && s.headers[first].LastOffset < o.Offset; first++ {
 		records = records[s.batches[first].size:]
 	}
-	all := judged{records, s.batches[first:], s.headers[first:], verdicts[first:]}
+	all := decidedBatches{records, s.batches[first:], s.headers[first:], verdicts[first:]}
 	res.Kept = make([]Kept, all.count(&o, &res))
 	all.index(&o, &res)
 	res.Anomalies = s.audit(&o, first, verdicts, anomalies)

@@ -5,9 +5,9 @@ import (
 	"example.com/readcommitted/batchdecode"
 )
 
-// judged holds the batches of a scan that end at or above the fetch offset, with
+// decidedBatches holds the batches of a scan that end at or above the fetch offset, with
 // their verdicts. The last three slices have one element per batch.
-type judged struct {
+type decidedBatches struct {
 	records  []byte // begins with the first batch
 	batches  []scanned
 	headers  []abortset.Batch
@@ -20,9 +20,9 @@ func shouldKeep(o *Options, b *scanned, v abortset.Verdict) bool {
 }
 
 // count sets the statistics of r and returns the number of batches to keep.
-func (j *judged) count(o *Options, r *Result) (kept int) {
-	for i, v := range j.verdicts {
-		b := &j.batches[i]
+func (d *decidedBatches) count(o *Options, r *Result) (kept int) {
+	for i, v := range d.verdicts {
+		b := &d.batches[i]
 		switch v {
 		case abortset.Drop:
 			r.Counts.AbortedBatches++
@@ -30,7 +30,7 @@ func (j *judged) count(o *Options, r *Result) (kept int) {
 			r.Counts.AbortedBytes += int64(b.size)
 		case abortset.Control:
 			r.Counts.ControlBatches++
-			r.Markers.add(j.headers[i].Kind)
+			r.Markers.add(d.headers[i].Kind)
 		case abortset.Deliver:
 		}
 		if shouldKeep(o, b, v) {
@@ -48,28 +48,28 @@ func (j *judged) count(o *Options, r *Result) (kept int) {
 //
 // It assigns fields individually because copying a struct would trigger the
 // garbage collector's bulk write barrier.
-func (j *judged) index(o *Options, r *Result) {
+func (d *decidedBatches) index(o *Options, r *Result) {
 	kept, at := 0, 0
-	for i, v := range j.verdicts {
-		b, last := &j.batches[i], j.headers[i].LastOffset
+	for i, v := range d.verdicts {
+		b, last := &d.batches[i], d.headers[i].LastOffset
 		switch {
 		case shouldKeep(o, b, v):
 			k := &r.Kept[kept]
 			k.From, k.EpochBefore = r.Next, r.NextEpoch
 			k.Epoch, k.Last, k.Records, k.Compressed = b.epoch, last, b.records, b.compressed
 			k.Control, k.skipCRC = v == abortset.Control, o.SkipCRC
-			k.Batch = j.batchAt(at)
+			k.Batch = d.batchAt(at)
 			kept++
 		case v == abortset.Drop && o.Aborted:
-			r.Aborted = append(r.Aborted, j.batchAt(at))
+			r.Aborted = append(r.Aborted, d.batchAt(at))
 		}
 		r.Next, r.NextEpoch = last+1, b.epoch
 		at += int(b.size)
 	}
 }
 
-// batchAt returns the batch at a position in j.records.
-func (j *judged) batchAt(at int) batchdecode.Batch {
-	b, _, _ := batchdecode.NextUnchecked(j.records[at:]) // readHeaders has validated it
+// batchAt returns the batch at a position in d.records.
+func (d *decidedBatches) batchAt(at int) batchdecode.Batch {
+	b, _, _ := batchdecode.NextUnchecked(d.records[at:]) // readHeaders has validated it
 	return b
 }

@@ -43,99 +43,99 @@ type RecordingProducer struct {
 func (t *T) NewExpectedLog() *ExpectedLog { return &ExpectedLog{T: t, Partition: t.NewPartition()} }
 
 // NewProducer returns a new transactional producer that records to the log.
-func (b *ExpectedLog) NewProducer() *RecordingProducer {
-	return &RecordingProducer{Producer: b.T.NewProducer(), Log: b, endedTxns: map[int64]int{}}
+func (e *ExpectedLog) NewProducer() *RecordingProducer {
+	return &RecordingProducer{Producer: e.T.NewProducer(), Log: e, endedTxns: map[int64]int{}}
 }
 
 // NewProducers calls NewProducer n times.
-func (b *ExpectedLog) NewProducers(n int) []*RecordingProducer {
+func (e *ExpectedLog) NewProducers(n int) []*RecordingProducer {
 	out := make([]*RecordingProducer, n)
 	for i := range out {
-		out[i] = b.NewProducer()
+		out[i] = e.NewProducer()
 	}
 	return out
 }
 
 // WriteNonTransactional writes n records outside any transaction.
-func (b *ExpectedLog) WriteNonTransactional(n int) {
-	w := b.T.NewUninitializedProducer("", DefaultTxnTimeout)
-	base := w.Write(b.Partition, n)
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.nonTransactional = append(b.nonTransactional, OffsetRange(base, base+int64(n))...)
+func (e *ExpectedLog) WriteNonTransactional(n int) {
+	w := e.T.NewUninitializedProducer("", DefaultTxnTimeout)
+	base := w.Write(e.Partition, n)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.nonTransactional = append(e.nonTransactional, OffsetRange(base, base+int64(n))...)
 }
 
 // Write adds a batch of n records to the transaction and returns its base
 // offset.
-func (a *RecordingProducer) Write(n int) int64 {
-	base := a.Producer.Write(a.Log.Partition, n)
-	a.Log.mu.Lock()
-	defer a.Log.mu.Unlock()
-	if a.OpenTxn == nil {
-		a.OpenTxn = &ExpectedTxn{producerID: a.ID, Outcome: model.Open}
-		a.Log.Txns = append(a.Log.Txns, a.OpenTxn)
+func (p *RecordingProducer) Write(n int) int64 {
+	base := p.Producer.Write(p.Log.Partition, n)
+	p.Log.mu.Lock()
+	defer p.Log.mu.Unlock()
+	if p.OpenTxn == nil {
+		p.OpenTxn = &ExpectedTxn{producerID: p.ID, Outcome: model.Open}
+		p.Log.Txns = append(p.Log.Txns, p.OpenTxn)
 	}
-	a.OpenTxn.Offsets = append(a.OpenTxn.Offsets, OffsetRange(base, base+int64(n))...)
+	p.OpenTxn.Offsets = append(p.OpenTxn.Offsets, OffsetRange(base, base+int64(n))...)
 	return base
 }
 
 // Commit commits the transaction and waits for its markers.
-func (a *RecordingProducer) Commit() { a.Finish(true) }
+func (p *RecordingProducer) Commit() { p.Finish(true) }
 
 // Abort aborts the transaction and waits for its markers.
-func (a *RecordingProducer) Abort() { a.Finish(false) }
+func (p *RecordingProducer) Abort() { p.Finish(false) }
 
 // Finish commits or aborts the transaction and waits for its markers.
-func (a *RecordingProducer) Finish(commit bool) {
-	a.recordOutcome(commit)
-	a.Producer.Finish(commit)
+func (p *RecordingProducer) Finish(commit bool) {
+	p.recordOutcome(commit)
+	p.Producer.Finish(commit)
 }
 
 // FinishNoWait ends the transaction without waiting for the marker; see [RecordingProducer.WaitMarkers].
-func (a *RecordingProducer) FinishNoWait(commit bool) {
-	a.recordOutcome(commit)
-	a.EndTxn(commit)
+func (p *RecordingProducer) FinishNoWait(commit bool) {
+	p.recordOutcome(commit)
+	p.EndTxn(commit)
 }
 
 // WriteTxn writes batches with the given record counts, then commits or aborts.
-func (a *RecordingProducer) WriteTxn(commit bool, batches ...int) {
+func (p *RecordingProducer) WriteTxn(commit bool, batches ...int) {
 	for _, n := range batches {
-		a.Write(n)
+		p.Write(n)
 	}
-	a.Finish(commit)
+	p.Finish(commit)
 }
 
-func (a *RecordingProducer) recordOutcome(commit bool) {
-	a.endedTxns[a.ID]++
-	a.Log.mu.Lock()
-	defer a.Log.mu.Unlock()
-	a.OpenTxn.Outcome, a.OpenTxn.EndSent = model.Aborted, time.Now()
+func (p *RecordingProducer) recordOutcome(commit bool) {
+	p.endedTxns[p.ID]++
+	p.Log.mu.Lock()
+	defer p.Log.mu.Unlock()
+	p.OpenTxn.Outcome, p.OpenTxn.EndSent = model.Aborted, time.Now()
 	if commit {
-		a.OpenTxn.Outcome = model.Committed
+		p.OpenTxn.Outcome = model.Committed
 	}
-	a.OpenTxn = nil
+	p.OpenTxn = nil
 }
 
 // WaitMarkers waits for the markers of all transactions that the producers
 // ended, then for the LSO to reach the high watermark.
-func (b *ExpectedLog) WaitMarkers(producers ...*RecordingProducer) {
+func (e *ExpectedLog) WaitMarkers(producers ...*RecordingProducer) {
 	for _, w := range producers {
 		w.WaitMarkers()
 	}
-	b.T.WaitStable(b.Partition)
+	e.T.WaitStable(e.Partition)
 }
 
 // WaitMarkers waits for the markers of all transactions that the producer ended.
-func (a *RecordingProducer) WaitMarkers() {
-	for id, n := range a.endedTxns {
-		a.Log.T.WaitMarker(a.Log.Partition, id, n)
+func (p *RecordingProducer) WaitMarkers() {
+	for id, n := range p.endedTxns {
+		p.Log.T.WaitMarker(p.Log.Partition, id, n)
 	}
 }
 
 // Visible returns the non-transactional and committed offsets in [from, to).
-func (b *ExpectedLog) Visible(from, to int64) []int64 {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (e *ExpectedLog) Visible(from, to int64) []int64 {
+	e.mu.Lock()
+	defer e.mu.Unlock()
 	inside := func(all []int64) (out []int64) {
 		for _, o := range all {
 			if from <= o && o < to {
@@ -144,8 +144,8 @@ func (b *ExpectedLog) Visible(from, to int64) []int64 {
 		}
 		return out
 	}
-	out := inside(b.nonTransactional)
-	for _, r := range b.Txns {
+	out := inside(e.nonTransactional)
+	for _, r := range e.Txns {
 		if r.Outcome == model.Committed {
 			out = append(out, inside(r.Offsets)...)
 		}
@@ -155,11 +155,11 @@ func (b *ExpectedLog) Visible(from, to int64) []int64 {
 }
 
 // Count returns the number of transactions with the given outcome.
-func (b *ExpectedLog) Count(outcome model.TxnOutcome) int {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (e *ExpectedLog) Count(outcome model.TxnOutcome) int {
+	e.mu.Lock()
+	defer e.mu.Unlock()
 	n := 0
-	for _, r := range b.Txns {
+	for _, r := range e.Txns {
 		if r.Outcome == outcome {
 			n++
 		}
@@ -170,14 +170,14 @@ func (b *ExpectedLog) Count(outcome model.TxnOutcome) int {
 // Diff describes the first difference between l and the expected transactions,
 // or returns "". It does not distinguish commits from aborts; see
 // [ExpectedLog.wrongOutcomes].
-func (b *ExpectedLog) Diff(l *model.Log) string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if len(l.Transactions) != len(b.Txns) {
-		return fmt.Sprintf("%d transactions, not %d", len(l.Transactions), len(b.Txns))
+func (e *ExpectedLog) Diff(l *model.Log) string {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if len(l.Transactions) != len(e.Txns) {
+		return fmt.Sprintf("%d transactions, not %d", len(l.Transactions), len(e.Txns))
 	}
 	logged := indexTransactions(l)
-	for _, r := range b.Txns {
+	for _, r := range e.Txns {
 		first, last := r.Offsets[0], r.Offsets[len(r.Offsets)-1]
 		in := logged[model.AbortedTxn{ProducerID: r.producerID, FirstOffset: first}]
 		switch {
@@ -200,11 +200,11 @@ func indexTransactions(l *model.Log) map[model.AbortedTxn]*model.Transaction {
 
 // wrongOutcomes returns the transactions whose outcome in l is the opposite of the
 // acknowledged one.
-func (b *ExpectedLog) wrongOutcomes(l *model.Log) (out []*model.Transaction) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (e *ExpectedLog) wrongOutcomes(l *model.Log) (out []*model.Transaction) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
 	logged := indexTransactions(l)
-	for _, r := range b.Txns {
+	for _, r := range e.Txns {
 		in := logged[model.AbortedTxn{ProducerID: r.producerID, FirstOffset: r.Offsets[0]}]
 		if in != nil && in.Outcome != model.Open && r.Outcome != model.Open && in.Outcome != r.Outcome {
 			out = append(out, in)
@@ -216,60 +216,60 @@ func (b *ExpectedLog) wrongOutcomes(l *model.Log) (out []*model.Transaction) {
 // VerifyLog reads the partition's log, compares it with the expected log and
 // returns it. A difference in layout fails the scenario's precondition. An
 // outcome other than the acknowledged one is a safety violation.
-func (b *ExpectedLog) VerifyLog() *model.Log {
-	l := b.T.ReadLog(b.Partition)
-	what := b.Diff(l)
-	b.T.Precondition(what == "", "the log of %s has %s", b.Partition, what)
+func (e *ExpectedLog) VerifyLog() *model.Log {
+	l := e.T.ReadLog(e.Partition)
+	what := e.Diff(l)
+	e.T.Precondition(what == "", "the log of %s has %s", e.Partition, what)
 	if what != "" {
-		b.T.Inconclusivef("the log of %s does not match the produced data: %s", b.Partition, what)
+		e.T.Inconclusivef("the log of %s does not match the produced data: %s", e.Partition, what)
 	}
-	for _, txn := range b.wrongOutcomes(l) {
-		b.T.ExpectSafe(Must, false, b.Partition, txn.First, "the transaction outcome that EndTxn acknowledged", fmt.Sprintf("pid %d %d..%d %s", txn.ProducerID, txn.First, txn.Last, txn.Outcome))
+	for _, txn := range e.wrongOutcomes(l) {
+		e.T.ExpectSafe(Must, false, e.Partition, txn.First, "the transaction outcome that EndTxn acknowledged", fmt.Sprintf("pid %d %d..%d %s", txn.ProducerID, txn.First, txn.Last, txn.Outcome))
 	}
 	return l
 }
 
 // WantDelivered asserts that a read_committed consumer starting at from would
 // deliver exactly the visible offsets. The partition must be idle.
-func (b *ExpectedLog) WantDelivered(from int64, spec FetchSpec) {
+func (e *ExpectedLog) WantDelivered(from int64, spec FetchSpec) {
 	spec.Isolation = model.ReadCommitted
-	got := b.T.deliveredOffsetsWith(b.Partition, from, spec)
+	got := e.T.deliveredOffsetsWith(e.Partition, from, spec)
 	what := fmt.Sprintf("delivered at read_committed from offset %d, as written and committed", from)
-	b.T.WantOffsets(b.Partition, what, got, b.Visible(from, math.MaxInt64))
+	e.T.WantOffsets(e.Partition, what, got, e.Visible(from, math.MaxInt64))
 }
 
 // WantFetch asserts a response's aborted transactions and the offsets that a
 // consumer would deliver from it.
-func (b *ExpectedLog) WantFetch(a FetchResult, l *model.Log) {
-	b.T.WantValidAbortedTxns(a, l)
+func (e *ExpectedLog) WantFetch(a FetchResult, l *model.Log) {
+	e.T.WantValidAbortedTxns(a, l)
 	got, err := model.DeliveredOffsets(a.AbortedTxns, a.Batches, a.FetchOffset)
 	if err != nil {
-		b.T.Inconclusivef("reading %s at %d: %v", b.Partition, a.FetchOffset, err)
+		e.T.Inconclusivef("reading %s at %d: %v", e.Partition, a.FetchOffset, err)
 	}
 	what := fmt.Sprintf("%s up to %d: delivered", a.DescribeRequest(), a.End())
-	b.T.WantOffsets(b.Partition, what, got, b.Visible(a.FetchOffset, a.End()))
+	e.T.WantOffsets(e.Partition, what, got, e.Visible(a.FetchOffset, a.End()))
 }
 
 // WantAllFetches fetches from an offset to the end of the log, checks each
 // response with WantFetch and returns the responses.
-func (b *ExpectedLog) WantAllFetches(l *model.Log, from int64, spec FetchSpec) []FetchResult {
-	return b.WantFetches(l, from, l.End, spec)
+func (e *ExpectedLog) WantAllFetches(l *model.Log, from int64, spec FetchSpec) []FetchResult {
+	return e.WantFetches(l, from, l.End, spec)
 }
 
 // WantFetches is like WantAllFetches but stops once it has reached offset to.
-func (b *ExpectedLog) WantFetches(l *model.Log, from, to int64, spec FetchSpec) []FetchResult {
+func (e *ExpectedLog) WantFetches(l *model.Log, from, to int64, spec FetchSpec) []FetchResult {
 	spec.Isolation = model.ReadCommitted
 	var out []FetchResult
-	deadline := time.Now().Add(b.T.Scale(SettleTimeout))
+	deadline := time.Now().Add(e.T.Scale(SettleTimeout))
 	for from < to {
-		a := b.T.Fetch(b.Partition, from, spec)
-		b.WantFetch(a, l)
+		a := e.T.Fetch(e.Partition, from, spec)
+		e.WantFetch(a, l)
 		out = append(out, a)
 		if next := a.End(); next > from {
 			from = next
-			deadline = time.Now().Add(b.T.Scale(SettleTimeout))
+			deadline = time.Now().Add(e.T.Scale(SettleTimeout))
 		} else if spec.MaxWait = LongMaxWait; time.Now().After(deadline) {
-			b.T.Inconclusivef("reading %s: no data at offset %d, below end offset %d", b.Partition, from, l.End)
+			e.T.Inconclusivef("reading %s: no data at offset %d, below end offset %d", e.Partition, from, l.End)
 		}
 	}
 	return out

@@ -85,11 +85,11 @@ func TestEmptyResponses(t *testing.T) {
 		"above the end":       {Empty{End: 5}, None, false, true},
 		"redirected":          {Empty{End: 10, Redirected: true}, None, false, true},
 		"unexplained":         {Empty{End: 20}, None, false, true},
-		"in a full response":  {Empty{End: 20, Crowded: true, Full: true}, Unserved, false, false},
-		"always after others": {Empty{End: 20, Crowded: true}, Unserved, true, false},
+		"in a full response":  {Empty{End: 20, Displaced: true, Full: true}, Unserved, false, false},
+		"always after others": {Empty{End: 20, Displaced: true}, Unserved, true, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c, later := New(), start.Add(maxCrowded)
+			c, later := New(), start.Add(maxDisplaced)
 			c.SeekTo(10, -1)
 			c.OnEmpty(test.empty, start)
 			require.Equal(t, test.effect, c.OnEmpty(test.empty, later))
