@@ -81,7 +81,10 @@ func (v *commitVerifier) unconfirmed(pending pendingOffsets) (topics []string) {
 func (p *partition) confirms(id topicid.ID, since time.Time, justVerified bool) bool {
 	p.mu.LockPassive()
 	defer p.mu.Unlock()
-	return p.topicID.ID() == id && !p.topicID.Suspect() && !p.topicID.Unconfirmed(since) && (justVerified || !p.topicID.Unguarded())
+	if p.topicID.ID() != id || p.topicID.Suspect() || p.topicID.Unconfirmed(since) {
+		return false
+	}
+	return justVerified || !p.topicID.Unguarded()
 }
 
 // sendsIDs reports whether the request will carry topic IDs.

@@ -257,11 +257,16 @@ func (cm *committer) recordResult(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 // left to commit, for example after a revocation, or their topic was recreated.
 func (cm *committer) clearObsoleteFailure() {
 	streak := cm.failures.Load()
-	if !streak.Active() || cm.c.session != nil && time.Since(streak.Last) <= monitor.FailureTTL { // an abort also leaves nothing to commit
+	if !streak.Active() {
+		return
+	}
+	if cm.c.session != nil && time.Since(streak.Last) <= monitor.FailureTTL { // an abort also leaves nothing to commit
 		return
 	}
 	deleted := hasErrorCode(streak.Err, kerr.UnknownTopicID, kerr.UnknownTopicOrPartition)
-	if deleted && cm.c.group.resubscribedAt.Get(cm.c.monitor.Start).Add(cm.c.cfg.requestTimeout).After(streak.Last) || len(cm.uncommitted()) == 0 {
+	resubscribedAt := cm.c.group.resubscribedAt.Get(cm.c.monitor.Start)
+	recreated := deleted && resubscribedAt.Add(cm.c.cfg.requestTimeout).After(streak.Last)
+	if recreated || len(cm.uncommitted()) == 0 {
 		cm.failures.Reset()
 	}
 }

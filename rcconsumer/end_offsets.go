@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/notify"
@@ -199,12 +200,26 @@ func (r *endOffsetRefresher) verifyTopicIDs(ctx context.Context, leader int32, t
 	if !due {
 		return
 	}
-	if err := r.c.verifyTopicIDsAt(ctx, leader, topics); err != nil && ctx.Err() == nil {
+	_, err := r.c.verifyTopicIDsWith(topics, func(topics []string) (*kmsg.MetadataResponse, error) {
+		return r.requestMetadata(ctx, leader, topics)
+	})
+	if err != nil && ctx.Err() == nil {
 		r.c.meta.refresh()
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	l.verifying, l.verifyAt = false, began.Add(min(verifyPause*time.Since(began), r.c.cfg.metadataMaxAge))
+}
+
+// requestMetadata tries only the leader, and yields to offset resets if that throttles.
+func (r *endOffsetRefresher) requestMetadata(ctx context.Context, leader int32, topics []string) (*kmsg.MetadataResponse, error) {
+	defer r.c.listThrottles.Acquire(ctx, leader, false)()
+	resp, err := newMetadataRequest(topics).RequestWith(ctx, r.c.cl.Broker(int(leader)))
+	if err != nil {
+		return nil, err
+	}
+	r.c.listThrottles.Record(leader, time.Duration(resp.ThrottleMillis)*time.Millisecond)
+	return resp, nil
 }
 
 // listEndOffsets requests the LSO before the high watermark, so that the LSO is

@@ -149,7 +149,8 @@ func (f *fetcher) unparkAll() {
 // unparkIfOutdated unparks all partitions if the next request must differ for them.
 func (f *fetcher) unparkIfOutdated(now time.Time) {
 	s, limits := &f.parked, f.c.limits.get()
-	if !f.session.Established() || limits != s.limits || !s.expiresAt.IsZero() && !now.Before(s.expiresAt) {
+	replicaExpired := !s.expiresAt.IsZero() && !now.Before(s.expiresAt)
+	if !f.session.Established() || limits != s.limits || replicaExpired {
 		f.unparkAll()
 	}
 	s.limits = limits

@@ -216,9 +216,13 @@ func (f *fetcher) backlogged() bool {
 	case grown.unpolledBytes.Load() > 0:
 		f.size.Stalled()
 	}
-	ahead := unpolled >= minBacklog && f.c.pauses.Empty() || // polls never reach paused data
-		count >= 2 && bytes >= max(minBacklog, int64(f.c.limits.get().response))
-	return ahead && (f.c.pauses.Empty() || slices.ContainsFunc(f.partitions(), (*partition).pollable))
+	nonePaused := f.c.pauses.Empty()
+	awaitsPoll := unpolled >= minBacklog && nonePaused // polls never reach paused data
+	full := count >= 2 && bytes >= max(minBacklog, int64(f.c.limits.get().response))
+	if !awaitsPoll && !full {
+		return false
+	}
+	return nonePaused || slices.ContainsFunc(f.partitions(), (*partition).pollable)
 }
 
 // fetch sends one request for at most maxBytes and handles its response.

@@ -132,7 +132,8 @@ func (gt *groupTopics) forget(topics map[string]bool) {
 // it at the moment.
 func (g *group) isSubscribed(topic string) bool {
 	t := g.get(topic)
-	return t.resubscribed && !t.purged || g.pollTimer.dropped(topic) || slices.Contains(g.c.cl.GetConsumeTopics(), topic)
+	returning := t.resubscribed && !t.purged
+	return returning || g.pollTimer.dropped(topic) || slices.Contains(g.c.cl.GetConsumeTopics(), topic)
 }
 
 // restore adds topics that the consumer has purged from kgo again, unless the

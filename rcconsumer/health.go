@@ -194,7 +194,11 @@ func (c *Consumer) serveHealth(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	h := c.Health()
-	writeHealth(w, r, h, live && h.Live || !live && h.Ready)
+	healthy := h.Ready
+	if live {
+		healthy = h.Live
+	}
+	writeHealth(w, r, h, healthy)
 }
 
 // writeHealth writes h as JSON, with status 200 if healthy is set and 503

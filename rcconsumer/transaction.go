@@ -117,7 +117,12 @@ func (t *transaction) prepare(idle bool) error {
 	t.optional = make(map[string]bool)
 	t.offsets = t.c.group.committer.gather(func(p *partition) (kgo.EpochOffset, bool) {
 		at, settled := p.commitPositionLocked(), p.tracker.Settled()
-		if p.revoked || !p.needsCommitLocked(at) || idle && !settled || settled && p.topicID.Suspect() {
+		switch {
+		case p.revoked, !p.needsCommitLocked(at):
+			return at, false
+		case idle && !settled: // its records belong to the application's transaction
+			return at, false
+		case settled && p.topicID.Suspect(): // the offset is optional, and its topic may be gone
 			return at, false
 		}
 		optional, seen := t.optional[p.topic]

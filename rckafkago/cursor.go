@@ -93,7 +93,9 @@ func (r *Reader) ReadLag(ctx context.Context) (lag int64, err error) {
 	}
 	last, err := r.listOffset(ctx, kafka.LastOffset)
 	pos, offset := r.position(), r.Offset()
-	if err != nil || offset == kafka.LastOffset && pos.Next < 0 || pos.CaughtUp() && pos.LastStableOffset >= last {
+	startsAtEnd := offset == kafka.LastOffset && pos.Next < 0
+	caughtUp := pos.CaughtUp() && pos.LastStableOffset >= last
+	if err != nil || startsAtEnd || caughtUp {
 		return 0, err
 	}
 	return max(0, last-max(first, offset, pos.Next)), nil

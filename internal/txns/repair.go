@@ -55,7 +55,8 @@ func (in *Inspector) reconfirm(ctx context.Context, f Finding) (Finding, error) 
 
 // fenceOwner ends the epoch of a hanging transaction, and then rechecks it.
 func (in *Inspector) fenceOwner(ctx context.Context, f Finding) (Finding, error) {
-	// Fencing harms the application, so first try the marker on a partition that cannot exist.
+	// Fencing harms the application, and is in vain without the ACL to write the marker. Kafka
+	// checks that ACL first, so a marker for a nonexistent partition tests it and writes nothing.
 	probe := f
 	probe.Partition = math.MaxInt32
 	if err := in.sendAbortMarker(ctx, probe); errors.Is(err, kerr.ClusterAuthorizationFailed) {

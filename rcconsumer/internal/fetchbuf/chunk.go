@@ -85,7 +85,9 @@ func fit(batches []pass.Kept, limit Limit) (_ []pass.Kept, records int, bytes in
 	for i := range batches {
 		k := &batches[i]
 		room -= int64(len(k.Batch.Bytes()))
-		if i > 0 && (int(k.Records) > limit.Records || bytes >= limit.Bytes || room < 0 || k.Records < 0 || batches[0].Records < 0) {
+		exceeds := int(k.Records) > limit.Records || bytes >= limit.Bytes || room < 0
+		legacy := k.Records < 0 || batches[0].Records < 0
+		if i > 0 && (exceeds || legacy) {
 			return batches[:i], records, bytes
 		}
 		limit.Records -= max(0, int(k.Records))

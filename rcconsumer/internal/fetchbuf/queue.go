@@ -44,7 +44,8 @@ func (q *Queue) NextBatchBytes() int64 {
 // HasRoom reports whether the partition may be fetched. One response may be
 // prefetched while polls return the previous one.
 func (q *Queue) HasRoom(limit int) bool {
-	return len(q.fetches) == 0 || len(q.fetches) == 1 && !q.fetches[0].Extended || q.bytes < limit
+	oneResponse := len(q.fetches) == 1 && !q.fetches[0].Extended
+	return len(q.fetches) == 0 || oneResponse || q.bytes < limit
 }
 
 // Push appends cf, and returns false if it was merged into the last fetch.
