@@ -102,7 +102,8 @@ func (a *Audit) ObserveAll(dst []Anomaly, batches []Batch, verdicts []Verdict) [
 // change.
 func (a *Audit) Clear() {
 	if a.peak > maxRetained {
-		a.open, a.peak = nil, 0 // clear does not shrink a map
+		a.open = nil // clear does not shrink a map
+		a.peak = 0
 	}
 	clear(a.open)
 	a.hasNewest = false
@@ -128,7 +129,9 @@ func (a *Audit) track(b *Batch, v Verdict) {
 	if len(a.open) >= maxAuditedProducers {
 		a.Clear()
 	}
-	a.newest, a.newestProducer, a.hasNewest = noData, b.ProducerID, true
+	a.newest = noData
+	a.newestProducer = b.ProducerID
+	a.hasNewest = true
 	a.newest.add(b.BaseOffset, v)
 }
 

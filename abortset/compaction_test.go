@@ -165,7 +165,8 @@ func (c *compactor) read(m *modelLog, from, to int) {
 
 // fetch fills c.batches and c.want with a window of the compacted log.
 func (c *compactor) fetch(m *modelLog, from, to int) {
-	c.batches, c.want = c.batches[:0], c.want[:0]
+	c.batches = c.batches[:0]
+	c.want = c.want[:0]
 	for i := from; i < to; i++ {
 		if c.outcome[i] == removed {
 			continue
@@ -174,7 +175,8 @@ func (c *compactor) fetch(m *modelLog, from, to int) {
 		if c.outcome[i] == emptied {
 			b.Kind = abortset.EmptyControl
 		}
-		c.batches, c.want = append(c.batches, b), append(c.want, m.want[i])
+		c.batches = append(c.batches, b)
+		c.want = append(c.want, m.want[i])
 	}
 }
 

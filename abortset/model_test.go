@@ -122,7 +122,8 @@ func eachLog(length int, width int64, visit func(*modelLog)) {
 		visit(newModelLog(log, width))
 		i := 0
 		for ; i < length; i++ {
-			if log[i]++; log[i] < numEvents {
+			log[i]++
+			if log[i] < numEvents {
 				break
 			}
 			log[i] = 0

@@ -39,7 +39,8 @@ func parseBatches(t testing.TB, text string) []abortset.Batch {
 		if !ok {
 			to = from
 		}
-		b.BaseOffset, b.LastOffset = parseInt(t, from), parseInt(t, to)
+		b.BaseOffset = parseInt(t, from)
+		b.LastOffset = parseInt(t, to)
 		batches = append(batches, b)
 	}
 	return batches

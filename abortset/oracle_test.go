@@ -30,7 +30,8 @@ func oracleAborted(batches []abortset.Batch, list []abortset.AbortedTransaction,
 			return m.Kind == abortset.Abort && m.ProducerID == b.ProducerID && t.FirstOffset <= m.LastOffset
 		})
 		if !ended && (!aborted || t.FirstOffset < first) {
-			first, aborted = t.FirstOffset, true
+			first = t.FirstOffset
+			aborted = true
 		}
 	}
 	if !aborted {

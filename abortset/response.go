@@ -118,7 +118,8 @@ func (r *Response) findProducers(batches []Batch) {
 		r.index = make(map[int64]int32)
 	}
 	clear(r.index)
-	latest, latestID := int32(none), int64(none)
+	latest := int32(none)
+	latestID := int64(none)
 	for i := range batches {
 		b := &batches[i]
 		r.links[i] = batchLink{none, none}
@@ -126,7 +127,8 @@ func (r *Response) findProducers(batches []Batch) {
 			continue
 		}
 		if b.ProducerID != latestID {
-			latest, latestID = r.producerIndex(b.ProducerID), b.ProducerID
+			latest = r.producerIndex(b.ProducerID)
+			latestID = b.ProducerID
 		}
 		r.links[i].producer = latest
 	}
@@ -158,7 +160,8 @@ func (r *Response) findMarkers(batches []Batch) {
 		p := &r.producers[link.producer]
 		switch batches[i].Kind {
 		case Commit, Abort:
-			p.marker, p.span = int32(i), span
+			p.marker = int32(i)
+			p.span = span
 		case EmptyControl: // may have been a commit or an abort marker
 			p.span = none
 		case Transactional:
@@ -209,7 +212,8 @@ func (r *Response) decide(batches []Batch) {
 		b := &batches[i]
 		for len(pending) > 0 && pending[0].first <= b.LastOffset {
 			if p := &r.producers[pending[0].producer]; !p.aborted {
-				p.aborted, p.first = true, pending[0].first
+				p.aborted = true
+				p.first = pending[0].first
 			}
 			pending = pending[1:]
 		}
@@ -243,7 +247,8 @@ func (r *Response) decide(batches []Batch) {
 func (r *Response) report(p *producer, offset int64, i int) {
 	a := Anomaly{Missing, p.id, offset, none, i}
 	if p.aborted {
-		a.Kind, a.FirstOffset = Contradicted, p.first
+		a.Kind = Contradicted
+		a.FirstOffset = p.first
 	}
 	r.anomalies = append(r.anomalies, a)
 }
@@ -254,7 +259,8 @@ func (r *Response) release() {
 		r.entries = nil
 	}
 	if cap(r.producers) > maxRetained {
-		r.producers, r.index = nil, nil // clear does not shrink a map
+		r.producers = nil // clear does not shrink a map
+		r.index = nil
 	}
 }
 

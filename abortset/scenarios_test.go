@@ -54,7 +54,8 @@ func readScenario(s *batchtest.Scenario) (wire []batchdecode.Batch, batches []ab
 		batches = append(batches, abortset.Batch{
 			BaseOffset: b.BaseOffset(), LastOffset: b.LastOffset(), ProducerID: b.ProducerID(), Kind: kind,
 		})
-		last, rest = b.LastOffset(), after
+		last = b.LastOffset()
+		rest = after
 	}
 	return wire, batches
 }

@@ -26,7 +26,8 @@ func (s *Set) Reset(list []AbortedTransaction) {
 	s.pending = append(s.pending[:0], list...)
 	s.ordered = false
 	if s.peak > maxRetained {
-		s.aborted, s.peak = nil, 0 // clear does not shrink a map
+		s.aborted = nil // clear does not shrink a map
+		s.peak = 0
 	}
 	clear(s.aborted)
 }
@@ -72,7 +73,8 @@ func (s *Set) consumeUpTo(offset int64) {
 				pending = append(pending, t)
 			}
 		}
-		s.pending, s.ordered = pending, true
+		s.pending = pending
+		s.ordered = true
 		for i := len(pending)/2 - 1; i >= 0; i-- {
 			siftDown(pending, i)
 		}

@@ -138,7 +138,8 @@ func TestResetClearsSet(t *testing.T) {
 	s.Reset(list)
 	require.Equal(t, abortset.Drop, s.Judge(data))
 	s.Reset(nil)
-	data.BaseOffset, data.LastOffset = 9, 9
+	data.BaseOffset = 9
+	data.LastOffset = 9
 	require.Equal(t, abortset.Deliver, s.Judge(data), "Reset must clear aborted producers and pending entries")
 }
 

@@ -144,7 +144,8 @@ func frameError(b []byte, position int, field string, err error) *Error {
 // checkHeader validates the fields used in later arithmetic, and checks that the
 // offset after the batch does not overflow.
 func (b Batch) checkHeader() error {
-	base, delta := b.BaseOffset(), b.LastOffsetDelta()
+	base := b.BaseOffset()
+	delta := b.LastOffsetDelta()
 	switch {
 	case base < 0:
 		return b.errorAt(0, "base offset", corruptf("%d", base))
@@ -178,9 +179,11 @@ func (b Batch) CheckCRC() error {
 	case -1:
 		return nil
 	default:
-		at, table = legacyCRCAt, crc32.IEEETable
+		at = legacyCRCAt
+		table = crc32.IEEETable
 	}
-	stored, from := binary.BigEndian.Uint32(b.data[at:]), at+4
+	stored := binary.BigEndian.Uint32(b.data[at:])
+	from := at + 4
 	if at == crcAt {
 		from = attributesAt
 	}

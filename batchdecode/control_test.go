@@ -115,7 +115,8 @@ func TestControlEdgeCases(t *testing.T) {
 // This matches CompletedFetch.containsAbortMarker.
 func TestControlUsesFirstRecord(t *testing.T) {
 	abort, commit := batchtest.At(9), batchtest.At(10)
-	abort.Key, commit.Key = batchtest.ControlKey(0), batchtest.ControlKey(1)
+	abort.Key = batchtest.ControlKey(0)
+	commit.Key = batchtest.ControlKey(1)
 	c, ok, err := next(t, batchtest.Data(9, 10).Control().Txn(7).With(abort, commit).Bytes()).Control(nil, 0)
 	require.NoError(t, err)
 	require.True(t, ok)

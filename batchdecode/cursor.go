@@ -19,7 +19,9 @@ func (c *cursor) left() int { return len(c.b) - c.at }
 // fail records the first error and its position, and skips the remaining input.
 func (c *cursor) fail(at int, field string, err error) {
 	if c.err == nil {
-		c.failedAt, c.field, c.err = at, field, err
+		c.failedAt = at
+		c.field = field
+		c.err = err
 	}
 	c.at = len(c.b)
 }

@@ -101,7 +101,8 @@ func (it *Records) nextFast(r *Record) (key, value []byte, ok bool) {
 func skipHeaders(b []byte, at, count int) int {
 	for range count {
 		var n int
-		if n, at = fastVarint(b, at); at < 0 || n < 0 {
+		n, at = fastVarint(b, at)
+		if at < 0 || n < 0 {
 			return -1
 		}
 		n, at = fastVarint(b, at+n)
@@ -116,11 +117,14 @@ func nextHeader(b []byte, at int) (key, value []byte, next int) {
 	n, next := fastVarint(b, at)
 	key, next = fastBytes(b, next, n)
 	n, next = fastVarint(b, next)
-	if value, next = fastBytes(b, next, n); next >= 0 {
+	value, next = fastBytes(b, next, n)
+	if next >= 0 {
 		return key, value, next
 	}
 	c := cursor{b: b, at: at}
-	if key, value = c.bytes("header key length"), c.bytes("header value length"); c.err != nil {
+	key = c.bytes("header key length")
+	value = c.bytes("header value length")
+	if c.err != nil {
 		return nil, nil, -1
 	}
 	return key, value, c.at

@@ -80,7 +80,8 @@ func TestFastPathMatchesSlowPath(t *testing.T) {
 			want.headers = want.headers[:len(want.headers):len(want.headers)]
 			if want.headerCount == 0 {
 				require.Empty(t, want.headers)
-				want.headers, r.headers = nil, nil
+				want.headers = nil
+				r.headers = nil
 			}
 			require.Equal(t, want, r)
 			require.Equal(t, slow, fast)

@@ -183,7 +183,8 @@ func oracleRecords(b batchdecode.Batch) (all []kmsg.Record, err error) {
 		if r.OffsetDelta <= previous || r.OffsetDelta > b.LastOffsetDelta() {
 			return all, errInvalidRecord
 		}
-		section, previous = section[n+int(length):], r.OffsetDelta
+		section = section[n+int(length):]
+		previous = r.OffsetDelta
 		if i == b.RecordCount()-1 && len(section) > 0 {
 			return all, errInvalidRecord
 		}

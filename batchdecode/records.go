@@ -275,7 +275,8 @@ func (it *Records) decodeHeaders(r *Record, c *cursor) {
 			c.field = fmt.Sprintf("header %d: %s", i, c.field)
 		}
 	}
-	r.headerCount, r.headers = count, c.b[start:c.at:c.at]
+	r.headerCount = count
+	r.headers = c.b[start:c.at:c.at]
 }
 
 var errNullHeaderKey = corruptf("negative")

@@ -47,12 +47,14 @@ func (e exporterProcess) await(b *testing.B, n int, every time.Duration) (sums m
 		require.NoError(b, err)
 		resp, err := http.DefaultClient.Do(req)
 		require.NoError(b, err)
-		sums, counts = map[string]float64{}, map[string]int{}
+		sums = map[string]float64{}
+		counts = map[string]int{}
 		for lines := bufio.NewScanner(resp.Body); lines.Scan(); {
 			line := lines.Text()
 			name := line[:strings.IndexAny(line, "{ ")]
 			value, _ := strconv.ParseFloat(line[strings.LastIndexByte(line, ' ')+1:], 64) // a comment has none
-			sums[name], counts[name] = sums[name]+value, counts[name]+1
+			sums[name] = sums[name] + value
+			counts[name] = counts[name] + 1
 		}
 		require.NoError(b, resp.Body.Close())
 	}

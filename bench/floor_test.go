@@ -33,7 +33,10 @@ func floor(delivered, perBatch int) impl {
 			slab := make([]kgo.Record, perBatch)
 			for i := range slab {
 				r := &slab[i]
-				r.Key, r.Value, r.Timestamp, r.Topic = data, data, timestamp, "t"
+				r.Key = data
+				r.Value = data
+				r.Timestamp = timestamp
+				r.Topic = "t"
 				records = append(records, r)
 			}
 		}

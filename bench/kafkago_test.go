@@ -46,7 +46,9 @@ func BenchmarkKafkaGo(b *testing.B) {
 				if oursFirst {
 					theirs, ours = ours, theirs
 				}
-				ourCPU, theirCPU, ratio = append(ourCPU, ours), append(theirCPU, theirs), append(ratio, ours/theirs)
+				ourCPU = append(ourCPU, ours)
+				theirCPU = append(theirCPU, theirs)
+				ratio = append(ratio, ours/theirs)
 			}
 			b.ReportMetric(0, "ns/op")
 			b.ReportMetric(stats.Percentile(ourCPU, 50), "cpu-ns/msg")
@@ -73,7 +75,8 @@ func readerRows() (rows []readerRow) {
 		{"1kB", dataset.Shape{Records: 100_000, BatchRecords: 16, ValueBytes: 1000, Codec: "none"}},
 	} {
 		one, four := values.shape, values.shape
-		one.Partitions, four.Partitions = 1, 4
+		one.Partitions = 1
+		four.Partitions = 4
 		rows = append(rows,
 			readerRow{name: "partition/" + values.name, shape: one},
 			readerRow{name: "group/" + values.name, shape: four, group: true, commitInterval: time.Second},

@@ -51,7 +51,8 @@ func BenchmarkManyPartitions(b *testing.B) {
 			for b.Loop() {
 				run := runMeasured(b, rcc, command, topic, "-b", c.Addrs()[0])
 				check(b, run.output)
-				peak, cpu = max(peak, run.peakKiB), cpu+run.cpu
+				peak = max(peak, run.peakKiB)
+				cpu = cpu + run.cpu
 			}
 			b.ReportMetric(float64(peak)*1024/1e6, "peak-MB")
 			b.ReportMetric(cpu.Seconds()/float64(b.N), "cpu-s/op")

@@ -31,7 +31,8 @@ func runMeasured(b *testing.B, name string, args ...string) measuredRun {
 	var peakKiB int64
 	var text strings.Builder
 	cmd := exec.CommandContext(b.Context(), name, args...)
-	cmd.Stdout, cmd.Stderr = &text, &text
+	cmd.Stdout = &text
+	cmd.Stderr = &text
 	require.NoError(b, cmd.Start())
 	exited := make(chan struct{})
 	go func() {

@@ -44,7 +44,8 @@ func bareCRC(b *testing.B, records []byte) func() {
 	for len(records) > 0 {
 		batch, rest, err := batchdecode.Next(records)
 		require.NoError(b, err)
-		covered, records = append(covered, batch.Bytes()[uncovered:]), rest
+		covered = append(covered, batch.Bytes()[uncovered:])
+		records = rest
 	}
 	table := crc32.MakeTable(crc32.Castagnoli)
 	return func() {

@@ -40,7 +40,8 @@ func BenchmarkVerifySpeed(b *testing.B) {
 			var speedup, rate []float64
 			for b.Loop() {
 				ours := seconds(b, rcc, "segment", "verify", dir)
-				speedup, rate = append(speedup, (dump(b, files...)-dump(b, empty))/ours), append(rate, segments*segmentBytes/1e9/ours)
+				speedup = append(speedup, (dump(b, files...)-dump(b, empty))/ours)
+				rate = append(rate, segments*segmentBytes/1e9/ours)
 			}
 			b.ReportMetric(stats.Percentile(speedup, 50), "speedup")
 			b.ReportMetric(stats.Percentile(rate, 50), "GB/s")
@@ -87,7 +88,8 @@ func writeLog(b *testing.B, records, segments int) (dir string, files []string) 
 			for rest := template.RecordBatches; len(rest) > 0; {
 				batch, next, err := batchdecode.NextUnchecked(rest)
 				require.NoError(b, err)
-				log, rest = append(binary.BigEndian.AppendUint64(log, uint64(offset+batch.BaseOffset())), batch.Bytes()[8:]...), next
+				log = append(binary.BigEndian.AppendUint64(log, uint64(offset+batch.BaseOffset())), batch.Bytes()[8:]...)
+				rest = next
 			}
 			for _, t := range template.AbortedTransactions {
 				first := offset + t.FirstOffset

@@ -37,7 +37,9 @@ func BenchmarkTransact(b *testing.B) {
 					}
 					require.Zero(b, ours.aborts)
 					kgoAborts = append(kgoAborts, float64(theirs.aborts))
-					rate, rateRatio, cpuRatio = append(rate, ours.rate), append(rateRatio, ours.rate/theirs.rate), append(cpuRatio, ours.cpu/theirs.cpu)
+					rate = append(rate, ours.rate)
+					rateRatio = append(rateRatio, ours.rate/theirs.rate)
+					cpuRatio = append(cpuRatio, ours.cpu/theirs.cpu)
 				}
 				b.ReportMetric(stats.Percentile(rate, 50), "txn/s")
 				b.ReportMetric(stats.Percentile(rateRatio, 50), "rate/kgo")

@@ -63,7 +63,8 @@ func (c workload) response() *kmsg.FetchResponseTopicPartition {
 		size   int
 		offset int64
 	)
-	values.headers, values.size = c.headers, c.valueBytes
+	values.headers = c.headers
+	values.size = c.valueBytes
 	for size < responseBytes {
 		round := 0
 		for txn := range txnsPerRound {
@@ -75,13 +76,16 @@ func (c workload) response() *kmsg.FetchResponseTopicPartition {
 			for range batchesPerTxn {
 				b := values.batch(offset, c.records).Txn(producer).Codec(c.codec)
 				raw := batchtest.Raw(b.Bytes())
-				log, offset, round = append(log, raw), offset+int64(c.records), round+len(raw)
+				log = append(log, raw)
+				offset = offset + int64(c.records)
+				round = round + len(raw)
 			}
 			marker := batchtest.Commit(offset, producer)
 			if aborted {
 				marker = batchtest.Abort(offset, producer)
 			}
-			log, offset = append(log, marker), offset+1
+			log = append(log, marker)
+			offset = offset + 1
 		}
 		size += round
 		if size+round/2 > responseBytes {
@@ -174,7 +178,9 @@ func (c listWorkload) response() *kmsg.FetchResponseTopicPartition {
 	for size < responseBytes {
 		for _, producer := range []int64{aborted, committed} {
 			raw := batchtest.Raw(values.batch(offset, 100).Txn(producer).Bytes())
-			log, offset, size = append(log, raw), offset+100, size+len(raw)
+			log = append(log, raw)
+			offset = offset + 100
+			size = size + len(raw)
 		}
 	}
 	log = append(log, batchtest.Abort(offset, aborted), batchtest.Commit(offset+1, committed))

@@ -31,7 +31,8 @@ func slowStorage(wait time.Duration, other mutant.Fault) mutant.Fault {
 			switch {
 			case short(c):
 				eachPartition(c.Response.(*kmsg.FetchResponse), func(p *kmsg.FetchResponseTopicPartition) {
-					p.RecordBatches, p.AbortedTransactions = nil, nil
+					p.RecordBatches = nil
+					p.AbortedTransactions = nil
 				})
 			case other.Response != nil:
 				other.Response(c)

@@ -18,7 +18,9 @@ func failAPI(key kmsg.Key, code int16) mutant.Fault {
 	return mutant.Fault{Keys: []kmsg.Key{key}, Response: func(c *mutant.Call) {
 		switch resp := c.Response.(type) {
 		case *kmsg.InitProducerIDResponse:
-			resp.ErrorCode, resp.ProducerID, resp.ProducerEpoch = code, -1, -1
+			resp.ErrorCode = code
+			resp.ProducerID = -1
+			resp.ProducerEpoch = -1
 		case *kmsg.EndTxnResponse:
 			resp.ErrorCode = code
 		case *kmsg.AddPartitionsToTxnResponse:
@@ -31,13 +33,18 @@ func failAPI(key kmsg.Key, code int16) mutant.Fault {
 			resp.Topics[0].ErrorCode = code
 		case *kmsg.ProduceResponse:
 			p := &resp.Topics[0].Partitions[0]
-			p.ErrorCode, p.BaseOffset = code, -1
+			p.ErrorCode = code
+			p.BaseOffset = -1
 		case *kmsg.ListOffsetsResponse:
 			p := &resp.Topics[0].Partitions[0]
-			p.ErrorCode, p.Offset = code, -1
+			p.ErrorCode = code
+			p.Offset = -1
 		case *kmsg.FetchResponse:
 			p := &resp.Topics[0].Partitions[0]
-			p.ErrorCode, p.HighWatermark, p.LastStableOffset, p.RecordBatches = code, -1, -1, nil
+			p.ErrorCode = code
+			p.HighWatermark = -1
+			p.LastStableOffset = -1
+			p.RecordBatches = nil
 		}
 	}}
 }
@@ -123,7 +130,8 @@ func TestMaxTransactionTimeoutMayBeAllowed(t *testing.T) {
 	denied := mutant.Fault{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Response: func(c *mutant.Call) {
 		resp := c.Response.(*kmsg.DescribeConfigsResponse)
 		for i := range resp.Resources {
-			resp.Resources[i].ErrorCode, resp.Resources[i].Configs = kerr.ClusterAuthorizationFailed.Code, nil
+			resp.Resources[i].ErrorCode = kerr.ClusterAuthorizationFailed.Code
+			resp.Resources[i].Configs = nil
 		}
 	}}
 	for name, fault := range map[string]mutant.Fault{"DescribeConfigs allowed": {}, "DescribeConfigs denied": denied} {

@@ -131,8 +131,16 @@ func (a *Answer) decode(p model.Partition) (*model.FetchObservation, error) {
 		return nil, errPartitionNotFound
 	}
 	v := model.NewFetchObservation(p, rp)
-	v.Isolation, v.FetchOffset, v.Version, v.Conn, v.Broker, v.LeaderEpoch = a.Isolation, a.FetchOffset, a.Version, a.Conn, a.Broker, a.LeaderEpoch
-	v.Sent, v.Received, v.Quiescent, v.Body = a.Sent, a.Received, a.Quiet, body
+	v.Isolation = a.Isolation
+	v.FetchOffset = a.FetchOffset
+	v.Version = a.Version
+	v.Conn = a.Conn
+	v.Broker = a.Broker
+	v.LeaderEpoch = a.LeaderEpoch
+	v.Sent = a.Sent
+	v.Received = a.Received
+	v.Quiescent = a.Quiet
+	v.Body = body
 	for _, o := range a.Open {
 		v.OpenTxns = append(v.OpenTxns, model.OpenTxn{ProducerID: o.ProducerID, First: o.FirstOffset})
 	}

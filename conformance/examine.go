@@ -29,7 +29,8 @@ func Outline(config Config) (*Examination, error) {
 	if err := config.validateSelectors(); err != nil {
 		return nil, err
 	}
-	e, options := &Examination{config: config}, config.harnessOptions()
+	e := &Examination{config: config}
+	options := config.harnessOptions()
 	for _, s := range config.selected() {
 		e.Scenarios = append(e.Scenarios, Examined{Scenario: s, Skipped: s.impl.SkipReason(&options)})
 	}

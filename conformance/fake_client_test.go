@@ -124,15 +124,22 @@ func (s *fakeSession) Next(ctx context.Context) ([]Delivered, error) {
 
 func (s *fakeSession) request() *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
-	req.MaxWaitMillis, req.MinBytes, req.MaxBytes, req.SessionEpoch = 20, 1, 50<<20, -1
+	req.MaxWaitMillis = 20
+	req.MinBytes = 1
+	req.MaxBytes = 50 << 20
+	req.SessionEpoch = -1
 	if s.from.Committed {
 		req.IsolationLevel = model.ReadCommitted
 	}
 	partition := kmsg.NewFetchRequestTopicPartition()
-	partition.Partition, partition.FetchOffset, partition.PartitionMaxBytes = s.from.Partition, s.state.Position, 1<<20
-	partition.CurrentLeaderEpoch, partition.LogStartOffset = -1, -1
+	partition.Partition = s.from.Partition
+	partition.FetchOffset = s.state.Position
+	partition.PartitionMaxBytes = 1 << 20
+	partition.CurrentLeaderEpoch = -1
+	partition.LogStartOffset = -1
 	topic := kmsg.NewFetchRequestTopic()
-	topic.Topic, topic.TopicID = s.from.Topic, s.topicID
+	topic.Topic = s.from.Topic
+	topic.TopicID = s.topicID
 	topic.Partitions = append(topic.Partitions, partition)
 	req.Topics = append(req.Topics, topic)
 	return req
@@ -165,7 +172,8 @@ func (s *fakeSession) process(resp *kmsg.FetchResponseTopicPartition) ([]Deliver
 }
 
 func (s *fakeSession) updateState(v *model.FetchObservation) {
-	s.state.Position, s.state.End = v.End(), v.LastStableOffset
+	s.state.Position = v.End()
+	s.state.End = v.LastStableOffset
 	if !s.from.Committed || s.bug == wrongEndOffset {
 		s.state.End = v.HighWatermark
 	}

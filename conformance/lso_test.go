@@ -39,7 +39,8 @@ func throttling() mutant.Fault {
 	return mutant.Fault{
 		Keys: []kmsg.Key{kmsg.Fetch},
 		Request: func(c *mutant.Call) {
-			if fetches++; fetches%3 == 0 {
+			fetches++
+			if fetches%3 == 0 {
 				c.Response = harnesstest.ThrottledFetchResponse(50, c.Request.(*kmsg.FetchRequest))
 			}
 		},

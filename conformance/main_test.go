@@ -88,9 +88,12 @@ func runProxiedConsumer(t *testing.T, c *kafkatest.Cluster, fault mutant.Fault, 
 // for a correct consumer.
 func runWithOptions(t *testing.T, checker, consumer []kgo.Opt, config Config) *Report {
 	t.Helper()
-	config.Options, config.RunID = checker, harnesstest.RunID(t)
+	config.Options = checker
+	config.RunID = harnesstest.RunID(t)
 	config.Clients = []Client{&fakeConsumer{opts: consumer}}
-	config.assertionsOnly, config.failFast, config.AllowAdmin = true, true, true
+	config.assertionsOnly = true
+	config.failFast = true
+	config.AllowAdmin = true
 	report, err := Run(t.Context(), config)
 	require.NoError(t, err)
 	return report

@@ -30,7 +30,8 @@ func everyNth(n int, match func(*kmsg.FetchRequest) bool, edit fetchEditor) fetc
 		if !match(req) {
 			return
 		}
-		if count++; count%n == 0 {
+		count++
+		if count%n == 0 {
 			edit(req, resp)
 		}
 	}
@@ -82,12 +83,17 @@ func throttled(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 		resp.Topics = nil
 		return
 	}
-	eachPartition(resp, func(p *kmsg.FetchResponseTopicPartition) { p.RecordBatches, p.AbortedTransactions = nil, nil })
+	eachPartition(resp, func(p *kmsg.FetchResponseTopicPartition) {
+		p.RecordBatches = nil
+		p.AbortedTransactions = nil
+	})
 }
 
 // evictSession fails the response with FETCH_SESSION_ID_NOT_FOUND.
 func evictSession(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
-	resp.ErrorCode, resp.SessionID, resp.Topics = kerr.FetchSessionIDNotFound.Code, 0, nil
+	resp.ErrorCode = kerr.FetchSessionIDNotFound.Code
+	resp.SessionID = 0
+	resp.Topics = nil
 }
 
 // reorderAbortedTxns sorts abortedTransactions by descending producer ID, preserving the
@@ -131,7 +137,8 @@ func dropAbortedBatches(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 		if err != nil || len(list) == 0 {
 			return
 		}
-		p.RecordBatches, p.AbortedTransactions = nil, []kmsg.FetchResponseTopicPartitionAbortedTransaction{}
+		p.RecordBatches = nil
+		p.AbortedTransactions = []kmsg.FetchResponseTopicPartitionAbortedTransaction{}
 		for _, b := range batches {
 			if b.Control() || slices.Contains(delivered, b.Base) {
 				p.RecordBatches = append(p.RecordBatches, b.Raw...)
@@ -153,7 +160,9 @@ func fetchPartitionError(code *kerr.Error, match func(*kmsg.FetchRequest) bool) 
 	return fetchEditor(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 		if match(req) {
 			eachPartition(resp, func(p *kmsg.FetchResponseTopicPartition) {
-				p.ErrorCode, p.RecordBatches, p.AbortedTransactions = code.Code, nil, nil
+				p.ErrorCode = code.Code
+				p.RecordBatches = nil
+				p.AbortedTransactions = nil
 			})
 		}
 	}).fault()
@@ -163,7 +172,8 @@ func fetchPartitionError(code *kerr.Error, match func(*kmsg.FetchRequest) bool) 
 func fetchTopLevelError(code int16, match func(*kmsg.FetchRequest) bool) mutant.Fault {
 	return fetchEditor(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 		if match(req) {
-			resp.ErrorCode, resp.Topics = code, nil
+			resp.ErrorCode = code
+			resp.Topics = nil
 		}
 	}).fault()
 }
@@ -173,7 +183,8 @@ func listOffsetsError(code *kerr.Error, version int16) mutant.Fault {
 	return mutant.Fault{Keys: []kmsg.Key{kmsg.ListOffsets}, Response: func(c *mutant.Call) {
 		if resp := c.Response.(*kmsg.ListOffsetsResponse); resp.Version == version {
 			p := &resp.Topics[0].Partitions[0]
-			p.ErrorCode, p.Offset = code.Code, -1
+			p.ErrorCode = code.Code
+			p.Offset = -1
 		}
 	}}
 }

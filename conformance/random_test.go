@@ -25,7 +25,8 @@ func TestRandomHistoriesPass(t *testing.T) {
 			t.Parallel()
 			kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 				report := runScenario(t, c.Options(), func(config *Config) {
-					config.Clients, config.Seed = []Client{&fakeConsumer{opts: c.Options()}}, *historySeed
+					config.Clients = []Client{&fakeConsumer{opts: c.Options()}}
+					config.Seed = *historySeed
 				}, id)
 				r := report.Results[0]
 				t.Log(r.Duration, r.Facts, r.Judged)
@@ -135,7 +136,8 @@ func TestRandomHistoriesPassWithBrokerFaults(t *testing.T) {
 	kafkatest.Virtual(t, kafkatest.Config{Nodes: 3}, func(t *testing.T, c *kafkatest.Cluster) {
 		h := harnesstest.NewFakeHook(t, c)
 		report := runScenario(t, c.Options(), func(config *Config) {
-			config.Hook, config.Options = h.Do, append(config.Options, h.Dialer())
+			config.Hook = h.Do
+			config.Options = append(config.Options, h.Dialer())
 			config.Seed = *historySeed
 		}, "X-04")
 		r := report.Results[0]

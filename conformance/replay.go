@@ -39,12 +39,14 @@ func (r *Report) Replay() []Replayed {
 			replayed := Replayed{Result: result, Finding: f, Outcome: Pass}
 			violations, err := result.recheck(f)
 			if err != nil {
-				replayed.Outcome, replayed.Reason = Skip, err.Error()
+				replayed.Outcome = Skip
+				replayed.Reason = err.Error()
 			}
 			for _, b := range violations {
 				current := harness.Outcome(replayed.Outcome)
 				if outcome, bad := harness.OutcomeOf(b.Severity); bad && b.Invariant == f.Invariant && harness.Worse(current, outcome) != current {
-					replayed.Outcome, replayed.Observed = Outcome(outcome), b.Observed
+					replayed.Outcome = Outcome(outcome)
+					replayed.Observed = b.Observed
 				}
 			}
 			out = append(out, replayed)

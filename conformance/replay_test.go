@@ -76,7 +76,8 @@ func TestReplaySkipsFindingsWithoutEvidence(t *testing.T) {
 		"unknown invariant":  {Invariant: "U99", Answers: []Answer{encodeResponse(&model.FetchObservation{})}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f.Subject, f.Outcome = OfCluster, Fail
+			f.Subject = OfCluster
+			f.Outcome = Fail
 			report := &Report{Results: []Result{{Findings: []Finding{f}}}}
 			replayed := report.Replay()
 			require.Len(t, replayed, 1)
@@ -96,7 +97,8 @@ func TestReplayClearsFindingIfResponseIsValid(t *testing.T) {
 	partition := kmsg.NewFetchResponseTopicPartition()
 	for _, first := range []int64{3, 7, 7} {
 		entry := kmsg.NewFetchResponseTopicPartitionAbortedTransaction()
-		entry.ProducerID, entry.FirstOffset = 1, first
+		entry.ProducerID = 1
+		entry.FirstOffset = first
 		partition.AbortedTransactions = append(partition.AbortedTransactions, entry)
 	}
 	for name, tt := range map[string]struct {

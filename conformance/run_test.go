@@ -54,7 +54,11 @@ func TestReportRecordsConditions(t *testing.T) {
 	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		config := map[string]string{"retention.ms": "-1"}
 		report := runScenario(t, c.Options(), func(c *Config) {
-			c.Slow, c.Parallel, c.TopicConfig, c.ReuseTopics, c.MaxTime = 3, 2, config, true, time.Hour
+			c.Slow = 3
+			c.Parallel = 2
+			c.TopicConfig = config
+			c.ReuseTopics = true
+			c.MaxTime = time.Hour
 			c.Hook = func(context.Context, string, int32) error { return nil }
 		}, "P-01")
 		require.Equal(t, Conditions{Slow: 3, Parallel: 2, MaxTime: time.Hour, TopicConfig: config, ReuseTopics: true, Hook: true}, report.Under)
@@ -73,7 +77,8 @@ func TestRunEndsAfterClusterShutdown(t *testing.T) {
 			Select: []string{"L-01", "L-02", "A-01", "A-02"},
 			Observe: func(e Event) {
 				if e.Result != nil {
-					if ended++; ended == 2 {
+					ended++
+					if ended == 2 {
 						c.Fake().Close()
 					}
 				}

@@ -49,7 +49,8 @@ func TestLostTxnOffsetsAreDetected(t *testing.T) {
 // transaction's offset, or none.
 func staleOffsets(delay time.Duration) mutant.Fault {
 	return harnesstest.EditOffsetsAfterEndTxn(delay, func(_ bool, p *kmsg.OffsetFetchResponseGroupTopicPartition) {
-		if p.Offset--; p.Offset < firstOffset {
+		p.Offset--
+		if p.Offset < firstOffset {
 			p.Offset = wire.NoOffset
 		}
 	})
@@ -62,7 +63,8 @@ func intermittentOffsetErrors(code *kerr.Error) mutant.Fault {
 	return mutant.Fault{
 		Keys: []kmsg.Key{kmsg.AddOffsetsToTxn, kmsg.OffsetFetch},
 		Request: func(c *mutant.Call) {
-			if n++; n%3 != 0 {
+			n++
+			if n%3 != 0 {
 				return
 			}
 			switch req := c.Request.(type) {
@@ -74,7 +76,8 @@ func intermittentOffsetErrors(code *kerr.Error) mutant.Fault {
 				resp := req.ResponseKind().(*kmsg.OffsetFetchResponse)
 				for _, g := range req.Groups {
 					rg := kmsg.NewOffsetFetchResponseGroup()
-					rg.Group, rg.ErrorCode = g.Group, code.Code
+					rg.Group = g.Group
+					rg.ErrorCode = code.Code
 					resp.Groups = append(resp.Groups, rg)
 				}
 				c.Response = resp

@@ -99,7 +99,8 @@ func TestAnomalyIsReportedAndMarkersWin(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				stub := env.Stub(0, test.log...)
-				stub.Aborted, stub.MaxBatches = test.aborted, test.maxBatches
+				stub.Aborted = test.aborted
+				stub.MaxBatches = test.maxBatches
 				var hook anomalyHook
 				c := env.Consumer(rctest.StartAt(0), rcconsumer.WithHooks(&hook))
 				require.Equal(t, test.want, rctest.ReadOffsets(t, c, len(test.want)))
@@ -123,7 +124,8 @@ func TestAnomalyFailStopsPartition(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				stub := env.Stub(0, test.log...)
-				stub.Aborted, stub.MaxBatches = test.aborted, test.maxBatches
+				stub.Aborted = test.aborted
+				stub.MaxBatches = test.maxBatches
 				c := env.Consumer(rctest.StartAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
 				var got []int64
 				var e *rcconsumer.AnomalyError
@@ -167,7 +169,8 @@ func TestReadUncommittedReadsToHighWatermark(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				stub := env.Stub(0, batchtest.Data(0, 1).Txn(1), batchtest.Abort(2, 1), batchtest.Data(3, 4).Txn(2))
-				stub.Aborted, stub.LSO = batchtest.Aborted(1, 0, 1, 0, 2, 3), 3
+				stub.Aborted = batchtest.Aborted(1, 0, 1, 0, 2, 3)
+				stub.LSO = 3
 				var hook anomalyHook
 				c := env.Consumer(rctest.StartAt(0), opt, rcconsumer.WithHooks(&hook))
 				require.Equal(t, []int64{0, 1, 3, 4}, rctest.ReadOffsets(t, c, 4))
@@ -193,7 +196,8 @@ func TestKeepControlRecords(t *testing.T) {
 				opts := []kgo.Opt{rctest.StartAt(0)}
 				want := []int64{0, 1, 2, 4, 6}
 				if uncommitted {
-					opts, want = append(opts, rcconsumer.ReadUncommitted()), []int64{0, 1, 2, 3, 4, 6}
+					opts = append(opts, rcconsumer.ReadUncommitted())
+					want = []int64{0, 1, 2, 3, 4, 6}
 				}
 				c := env.Consumer(append(opts, kgo.KeepControlRecords())...)
 				var got, control []int64
@@ -236,7 +240,8 @@ func TestAnomalyFailOutlastsEviction(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 				stub, other := env.Stub(0, test.log...), env.Stub(1)
-				stub.Aborted, stub.MaxBatches = test.aborted, test.maxBatches
+				stub.Aborted = test.aborted
+				stub.MaxBatches = test.maxBatches
 				c := env.Consumer(rctest.FirstPartitions(2), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail), rcconsumer.BufferBytes(100_000))
 				rctest.Eventually(t, "the anomaly", func() bool { return c.Stats()[rctest.Topic][0].Anomalies == 1 })
 				first := map[string][]int32{rctest.Topic: {0}}
@@ -244,7 +249,10 @@ func TestAnomalyFailOutlastsEviction(t *testing.T) {
 				env.AppendLog(other, rctest.BatchesOf(1, 1, 200_000, batchtest.None)...)
 				rctest.Read(t, c, 1)
 				require.Zero(t, c.BufferedFetchRecords(), "the paused records must be evicted")
-				env.Update(func() { stub.Log, stub.Aborted = rctest.SingleRecordBatches(0, 5), nil })
+				env.Update(func() {
+					stub.Log = rctest.SingleRecordBatches(0, 5)
+					stub.Aborted = nil
+				})
 				require.Contains(t, rctest.Causes(c.Health()), rcconsumer.CauseStopped)
 
 				c.ResumeFetchPartitions(first)

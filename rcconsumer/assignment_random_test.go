@@ -256,7 +256,8 @@ func (m *assignmentModel) poll(d time.Duration) (n int) {
 		want, ok := m.nextVisible(p, cur.next)
 		require.True(m.t, ok, "%v: want no record from offset %d, got %d %s", p, cur.next, r.Offset, r.Value)
 		require.Equal(m.t, want, rctest.LogRecord{Offset: r.Offset, Value: string(r.Value)}, "%v", p)
-		cur.next, cur.started = r.Offset+1, true
+		cur.next = r.Offset + 1
+		cur.started = true
 		n++
 	})
 	return n

@@ -275,7 +275,10 @@ func TestRemovePartitionDiscardsInFlightResponse(t *testing.T) {
 				for _, do := range test.do {
 					do(c)
 				}
-				env.Update(func() { stub.Log, stub.LSO = rctest.SingleRecordBatches(0, 9), 10 })
+				env.Update(func() {
+					stub.Log = rctest.SingleRecordBatches(0, 9)
+					stub.LSO = 10
+				})
 				if test.want == nil {
 					time.Sleep(time.Second) // let the response arrive
 					env.RequireUnassigned(t, c)

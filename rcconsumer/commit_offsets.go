@@ -77,7 +77,8 @@ func (cm *committer) explicitOffsets(offsets map[string]map[int32]kgo.EpochOffse
 			po := pendingOffset{p: cm.c.partition(topic, id), at: at, exact: true}
 			if po.p != nil {
 				po.p.mu.LockAndUnpark()
-				po.moves, po.topicID = po.p.tracker.Moves(), po.p.commitTopicIDLocked()
+				po.moves = po.p.tracker.Moves()
+				po.topicID = po.p.commitTopicIDLocked()
 				po.p.mu.Unlock()
 			} else {
 				po.topicID = cm.c.origins.explain(partitionKey{topic: topic, partition: id}, at.Offset)

@@ -125,8 +125,12 @@ func (m *commitModel) commitRecord() string {
 func (m *commitModel) seek() string {
 	to := m.r.Int64N(m.end + 1)
 	rctest.Seek(m.c, to)
-	m.start, m.returned, m.processed, m.polled = to, to, to, nil
-	m.seeked, m.committedManually = true, false
+	m.start = to
+	m.returned = to
+	m.processed = to
+	m.polled = nil
+	m.seeked = true
+	m.committedManually = false
 	return fmt.Sprintf("seek to %d", to)
 }
 
@@ -173,7 +177,8 @@ func (m *commitModel) check() {
 		require.True(m.t, m.committedManually, "committed a record without a manual commit: %s", m.trace)
 	}
 	require.Equal(m.t, committed, rctest.Position(m.c).Committed)
-	m.committed, m.seeked = committed, false
+	m.committed = committed
+	m.seeked = false
 }
 
 // finish consumes and commits the whole log, and requires a lag of zero.

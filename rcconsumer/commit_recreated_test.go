@@ -343,7 +343,8 @@ func TestCommitsByNameShareMetadataFromTheCoordinator(t *testing.T) {
 		var requests, elsewhere atomic.Int32
 		coordinator := env.CoordinatorFor("g")
 		env.ControlKey(int16(kmsg.Metadata), func(kmsg.Request) (kmsg.Response, error, bool) {
-			if requests.Add(1); env.CurrentNode() != coordinator {
+			requests.Add(1)
+			if env.CurrentNode() != coordinator {
 				elsewhere.Add(1)
 			}
 			return nil, nil, false

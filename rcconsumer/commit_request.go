@@ -99,7 +99,8 @@ func (p *partition) recordCommit(at kgo.EpochOffset, metadata *string, moves int
 	defer p.mu.Unlock()
 	p.tracker.RecordCommit(at, moves)
 	p.ownCommit = newGroupCommit(at, metadata)
-	p.pos.Committed, p.commitMetadata = at.Offset, p.ownCommit.metadata
+	p.pos.Committed = at.Offset
+	p.commitMetadata = p.ownCommit.metadata
 	if p.closed {
 		p.recordOriginLocked()
 	}
@@ -121,7 +122,8 @@ func (cr *commitRequest) keepOwned(req *kmsg.OffsetCommitRequest) {
 	cr.rejections = make(map[partitionKey]*kerr.Error)
 	for _, t := range req.Topics {
 		all, out := t.Partitions, t
-		t.Partitions, out.Partitions = nil, nil
+		t.Partitions = nil
+		out.Partitions = nil
 		for _, p := range all {
 			k := partitionKey{topic: t.Topic, partition: p.Partition}
 			switch unknown, action := cr.verdicts[t.Topic].err, cr.actionFor(k, p.Offset); {
@@ -254,7 +256,8 @@ func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRe
 		return err
 	}
 	cr.keepOwned(req)
-	cr.restored, cr.sent = restored, slices.Clone(req.Topics)
+	cr.restored = restored
+	cr.sent = slices.Clone(req.Topics)
 	return nil
 }
 
@@ -272,7 +275,10 @@ func (cr *commitRequest) restoreTopics(req *kmsg.OffsetCommitRequest) map[string
 		t.Topic = topic
 		for id, at := range offsets {
 			rp := kmsg.NewOffsetCommitRequestTopicPartition()
-			rp.Partition, rp.Offset, rp.LeaderEpoch, rp.Metadata = id, at.Offset, at.Epoch, &req.MemberID
+			rp.Partition = id
+			rp.Offset = at.Offset
+			rp.LeaderEpoch = at.Epoch
+			rp.Metadata = &req.MemberID
 			t.Partitions = append(t.Partitions, rp)
 		}
 		req.Topics = append(req.Topics, t)
@@ -346,7 +352,8 @@ func (cr *commitRequest) appendRejections(topics []kmsg.OffsetCommitResponseTopi
 		if i < 0 {
 			i = len(topics)
 			t := kmsg.NewOffsetCommitResponseTopic()
-			t.Topic, t.TopicID = r.Topic, r.TopicID
+			t.Topic = r.Topic
+			t.TopicID = r.TopicID
 			topics = append(topics, t)
 		}
 		for _, rp := range r.Partitions {

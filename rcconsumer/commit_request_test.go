@@ -84,7 +84,9 @@ func TestCommitResultsMatchKgo(t *testing.T) {
 			d.LogState("one removed, one changed")
 			d.CommitSync(rctest.BeforeCommit(d.T.Context(), func(req *kmsg.OffsetCommitRequest) {
 				rp := kmsg.NewOffsetCommitRequestTopicPartition()
-				rp.Partition, rp.Offset, rp.LeaderEpoch = 1, 4, 1
+				rp.Partition = 1
+				rp.Offset = 4
+				rp.LeaderEpoch = 1
 				req.Topics[0].Partitions = append(req.Topics[0].Partitions, rp)
 			}), rctest.EpochOffsets(1, 4), d.LogResult("one added"))
 			d.LogState("one added")
@@ -375,7 +377,11 @@ func TestCommitRewindsAfterDataLoss(t *testing.T) {
 		c.PollFetches(rctest.CancelledContext())
 		time.Sleep(rctest.CommitInterval + rctest.SettleTime)
 		require.EqualValues(t, 100, env.Committed(0))
-		env.Update(func() { stub.Log, stub.LSO, stub.HW = stub.Log[:1], 50, 50 })
+		env.Update(func() {
+			stub.Log = stub.Log[:1]
+			stub.LSO = 50
+			stub.HW = 50
+		})
 		var loss *kgo.ErrDataLoss
 		require.ErrorAs(t, rctest.PollError(t, c).Err, &loss)
 		require.EqualValues(t, 50, loss.ResetTo)

@@ -32,7 +32,12 @@ func TestRecordPolledBeforeResetCommitsOnlyItself(t *testing.T) {
 		stub := env.Stub(0, batchtest.Data(0, 19))
 		c := env.Consumer(opts...)
 		held := rctest.Read(t, c, 20)
-		env.Update(func() { stub.Log, stub.Start, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(50, 59)}, 50, 60, 60 })
+		env.Update(func() {
+			stub.Log = batchtest.Log{batchtest.Data(50, 59)}
+			stub.Start = 50
+			stub.LSO = 60
+			stub.HW = 60
+		})
 		rctest.Read(t, c, 10)
 		require.NoError(t, ack(c, held[9]))
 		require.EqualValues(t, 10, env.Committed(0))
@@ -127,7 +132,9 @@ func TestResetDoesNotCommitUnprocessedRecords(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		env.Update(func() {
 			stub.Log = batchtest.Log{batchtest.Data(20, 24)}
-			stub.Start, stub.LSO, stub.HW = 20, 25, 25
+			stub.Start = 20
+			stub.LSO = 25
+			stub.HW = 25
 		})
 		rctest.Eventually(t, "the reset to the log start offset", func() bool { return rctest.Position(c).Next == 20 })
 		time.Sleep(5 * time.Second)

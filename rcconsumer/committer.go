@@ -130,7 +130,8 @@ func (cm *committer) commitSync(ctx context.Context, pending pendingOffsets, don
 // autoCommit sends the periodic commit and waits for the response. It uses kgo's
 // asynchronous commit so that it does not block the application's CommitOffsets.
 func (cm *committer) autoCommit(ctx context.Context) {
-	pending, done := cm.autoCommitOffsets(), cm.autoCommitCallback()
+	pending := cm.autoCommitOffsets()
+	done := cm.autoCommitCallback()
 	if len(pending) == 0 {
 		return
 	}
@@ -148,7 +149,8 @@ func (cm *committer) autoCommit(ctx context.Context) {
 // commitOnRevoke sends the final commit of an assignment. As in kgo, the
 // callback runs even if there is nothing to commit.
 func (cm *committer) commitOnRevoke(ctx context.Context) {
-	pending, done := cm.autoCommitOffsets(), cm.autoCommitCallback()
+	pending := cm.autoCommitOffsets()
+	done := cm.autoCommitCallback()
 	if len(pending) == 0 {
 		done(cm.c, kmsg.NewPtrOffsetCommitRequest(), kmsg.NewPtrOffsetCommitResponse(), nil)
 		return

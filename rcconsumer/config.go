@@ -133,7 +133,9 @@ func readConfig(opts []kgo.Opt) (cfg config, err error) {
 	if err := kgoopt.Inspect(read, slices.Concat(defaultOptions(), unset, kgoOpts)...); err != nil {
 		return cfg, err
 	}
-	cfg.ownOptions, cfg.kgoOpts, cfg.opts = own, kgoOpts, slices.Clone(opts)
+	cfg.ownOptions = own
+	cfg.kgoOpts = kgoOpts
+	cfg.opts = slices.Clone(opts)
 	cfg.classifyHooks()
 	return cfg, cfg.compile()
 }
@@ -181,7 +183,8 @@ func configOf(cl *kgo.Client) config {
 	if d := kgoopt.Value[kgo.Decompressor](cl, kgo.WithDecompressor); d != nil && reflect.TypeOf(d) != reflect.TypeOf(kgo.DefaultDecompressor()) {
 		c.decompressor = d
 	}
-	if c.rawRestart = kgoopt.Value[kgo.Offset](cl, kgo.ConsumeResetOffset); c.reset.At == kgoopt.AtRewind {
+	c.rawRestart = kgoopt.Value[kgo.Offset](cl, kgo.ConsumeResetOffset)
+	if c.reset.At == kgoopt.AtRewind {
 		c.rawRestart = kgo.NewOffset().AtStart() // there is no record to rewind from
 	}
 	c.unsupported = append(unsupportedOptions(cl), unsupportedCallbacks(cl)...)

@@ -107,7 +107,8 @@ func (r *endOffsetRefresher) byLeader(now time.Time) map[int32]*refreshCandidate
 	all := make(map[int32]*refreshCandidates)
 	for _, p := range r.c.allPartitions() {
 		p.mu.LockPassive()
-		leader, seen := p.leader, later(p.pos.UpdatedAt, p.startedAt)
+		leader := p.leader
+		seen := later(p.pos.UpdatedAt, p.startedAt)
 		target := refreshTarget{p: p, logVersion: p.logVersion, epoch: p.leaderEpoch}
 		if at := p.topicID.ConfirmedAt(); p.topicID.Unguarded() && at.Before(seen) {
 			seen = at
@@ -208,7 +209,8 @@ func (r *endOffsetRefresher) verifyTopicIDs(ctx context.Context, leader int32, t
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	l.verifying, l.verifyAt = false, began.Add(min(verifyPause*time.Since(began), r.c.cfg.metadataMaxAge))
+	l.verifying = false
+	l.verifyAt = began.Add(min(verifyPause*time.Since(began), r.c.cfg.metadataMaxAge))
 }
 
 // requestMetadata tries only the leader, and yields to offset resets if that throttles.
@@ -244,7 +246,8 @@ func (r *endOffsetRefresher) done(leader int32, sentAt time.Time, err error) {
 	l.failures++
 	pause := backoff.Exponential(l.failures, r.minAge(), r.period())
 	if err == nil {
-		l.failures, pause = 0, r.period()
+		l.failures = 0
+		pause = r.period()
 	}
 	l.notBefore = sentAt.Add(pause)
 	notify.Signal(r.wake)

@@ -61,7 +61,9 @@ func TestRefreshBatchesPartitionsByLeader(t *testing.T) {
 	now := time.Now()
 	for id, age := range []time.Duration{9 * time.Second, 2 * time.Second, 1 * time.Second} {
 		p := c.ensurePartition("t", int32(id), kgoopt.Offset{At: 0, Epoch: -1})
-		p.leader, p.startedAt, p.pos.UpdatedAt = 1, now.Add(-time.Hour), now.Add(-age)
+		p.leader = 1
+		p.startedAt = now.Add(-time.Hour)
+		p.pos.UpdatedAt = now.Add(-age)
 	}
 	due, _ := s.due(now)
 	require.Len(t, due[1], 2, "the freshest partition can wait another eight seconds")
@@ -111,7 +113,8 @@ func TestOmittedPartitionIsFreshOnlyIfLSOIsUnchanged(t *testing.T) {
 // omittedResponse returns an incremental response that omits p.
 func omittedResponse(p *partition, lso, hw int64) *partitionResponse {
 	part := kmsg.NewFetchResponseTopicPartition()
-	part.LastStableOffset, part.HighWatermark = lso, hw
+	part.LastStableOffset = lso
+	part.HighWatermark = hw
 	return &partitionResponse{
 		fetchResponse: &fetchResponse{FetchResponse: &kmsg.FetchResponse{Version: 13}, plan: new(fetchPlan), incremental: true, received: time.Now()},
 		target:        &fetchTarget{p: p, gen: p.cursor.Gen(), offset: p.cursor.Offset()}, part: &part, omitted: true,

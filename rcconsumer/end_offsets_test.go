@@ -109,7 +109,10 @@ func TestEndOffsetRefreshRequestRate(t *testing.T) {
 		rctest.Eventually(t, "all partitions", func() bool { return len(c.Positions()[rctest.Topic]) == partitions })
 		c.PauseFetchTopics(rctest.Topic)
 		time.Sleep(10 * time.Second)
-		env.Locked(func() { env.ListOffsets, env.ListOffsetsNodes = nil, nil })
+		env.Locked(func() {
+			env.ListOffsets = nil
+			env.ListOffsetsNodes = nil
+		})
 		fetches := env.FetchCount()
 		for range 60 * 10 {
 			for _, p := range c.Positions()[rctest.Topic] {

@@ -174,14 +174,19 @@ func TestPausedStoppedPartitionReleasesBuffer(t *testing.T) {
 				return rctest.EmptyPartition(pf.Offset, pf.Offset)
 			}
 			p := batchtest.Log{batchtest.Data(0, 0).Size(6000), batchtest.Data(1, 1).Txn(7), batchtest.Abort(2, 7)}.Partition(nil)
-			p.HighWatermark, p.LastStableOffset = 3, 3
+			p.HighWatermark = 3
+			p.LastStableOffset = 3
 			return p
 		})
 		stub := env.Stub(1)
 		c := env.Consumer(rctest.FirstPartitions(2), rcconsumer.BufferBytes(6600), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
 		rctest.Eventually(t, "the first response", func() bool { return rctest.Position(c).HighWatermark == 3 })
 		c.PauseFetchPartitions(map[string][]int32{rctest.Topic: {0}})
-		env.Update(func() { stub.Log, stub.HW, stub.LSO = batchtest.Log{batchtest.Data(0, 4)}, 5, 5 })
+		env.Update(func() {
+			stub.Log = batchtest.Log{batchtest.Data(0, 4)}
+			stub.HW = 5
+			stub.LSO = 5
+		})
 		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 		c.ResumeFetchPartitions(map[string][]int32{rctest.Topic: {0}})
 		require.Equal(t, []int64{0}, rctest.ReadOffsets(t, c, 1))

@@ -32,7 +32,8 @@ func noiseValue(offset int64) []byte { return noise[offset*401%60_000:][:400] }
 // noiseBatch returns records with a noiseValue and a header.
 func noiseBatch(first, last int64, codec batchtest.Codec) batchtest.Batch {
 	return batchtest.Data(first, last).Codec(codec).Each(func(r batchtest.Record) batchtest.Record {
-		r.Value, r.Headers = noiseValue(r.Offset), []kmsg.Header{{Key: "trace", Value: r.Key}}
+		r.Value = noiseValue(r.Offset)
+		r.Headers = []kmsg.Header{{Key: "trace", Value: r.Key}}
 		return r
 	})
 }

@@ -20,14 +20,18 @@ import (
 func TestEmptyResponseDoesNotMovePosition(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(0, 49), batchtest.Data(50, 79).Txn(4), batchtest.Commit(80, 4))
-		stub.LSO, stub.HW = 50, 80
+		stub.LSO = 50
+		stub.HW = 80
 		c := env.Consumer(rctest.StartAt(0))
 		require.Equal(t, rctest.OffsetRange(0, 49), rctest.ReadOffsets(t, c, 50))
 		rctest.RequireEmptyPoll(t, c, 30*time.Second)
 		p := rctest.Position(c)
 		require.Equal(t, []int64{50, 50, 80, 30}, []int64{p.Next, p.LastStableOffset, p.HighWatermark, p.HeldBack()})
 		require.True(t, p.CaughtUp())
-		env.Update(func() { stub.LSO, stub.HW = 81, 81 })
+		env.Update(func() {
+			stub.LSO = 81
+			stub.HW = 81
+		})
 		require.Equal(t, rctest.OffsetRange(50, 79), rctest.ReadOffsets(t, c, 30))
 		rctest.WaitForPosition(t, c, 81)
 	})
@@ -39,7 +43,8 @@ func TestCompactedTailIsCaughtUpWithoutMovingPosition(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.EnableCompaction()
 		stub := env.Stub(0, batchtest.Data(0, 9))
-		stub.LSO, stub.HW = 20, 20
+		stub.LSO = 20
+		stub.HW = 20
 		c := env.Consumer(rctest.StartAt(0))
 		require.Equal(t, rctest.OffsetRange(0, 9), rctest.ReadOffsets(t, c, 10))
 		rctest.Eventually(t, "the consumer to catch up", func() bool { return rctest.Position(c).CaughtUp() })
@@ -53,7 +58,11 @@ func TestCompactedTailIsCaughtUpWithoutMovingPosition(t *testing.T) {
 		}
 		require.Equal(t, 2, alone)
 		require.LessOrEqual(t, env.FetchesDuring(10*time.Second), 25)
-		env.Update(func() { stub.Log, stub.LSO, stub.HW = append(stub.Log, batchtest.Data(20, 24)), 25, 25 })
+		env.Update(func() {
+			stub.Log = append(stub.Log, batchtest.Data(20, 24))
+			stub.LSO = 25
+			stub.HW = 25
+		})
 		require.False(t, func() bool { time.Sleep(time.Second); return rctest.Position(c).Next != 20 }())
 		require.Equal(t, rctest.OffsetRange(20, 24), rctest.ReadOffsets(t, c, 5))
 		rctest.WaitForPosition(t, c, 25)
@@ -71,7 +80,11 @@ func TestFullResponseIsNotMistakenForCompactedTail(t *testing.T) {
 			}
 			return nil
 		})
-		env.Update(func() { stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 9)}, 10, 10 })
+		env.Update(func() {
+			stub.Log = batchtest.Log{batchtest.Data(0, 9)}
+			stub.LSO = 10
+			stub.HW = 10
+		})
 		env.Stub(1)
 		c := env.Consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{rctest.Topic: {
 			0: kgo.NewOffset().At(0), 1: kgo.NewOffset().At(0),
@@ -102,7 +115,8 @@ func TestUnusableBytesReturnNoProgressError(t *testing.T) {
 				stub := env.Stub(0, batchtest.Data(100, 199))
 				stub.Handler = func(rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 					sp := test.log.Partition(nil)
-					sp.LastStableOffset, sp.HighWatermark = 200, 200
+					sp.LastStableOffset = 200
+					sp.HighWatermark = 200
 					return sp
 				}
 				c := env.Consumer(rctest.StartAt(100))
@@ -132,7 +146,9 @@ func TestTailProbeStopsAtEndOffset(t *testing.T) {
 		c := env.Consumer(rctest.FirstPartitions(2))
 		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 		env.Update(func() {
-			stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 4), batchtest.Data(5, 9)}, 10, 10
+			stub.Log = batchtest.Log{batchtest.Data(0, 4), batchtest.Data(5, 9)}
+			stub.LSO = 10
+			stub.HW = 10
 		})
 		require.Equal(t, rctest.OffsetRange(5, 9), rctest.ReadOffsets(t, c, 5))
 	})
@@ -145,7 +161,8 @@ func TestCompactedTailIsDetectedAmongOtherPartitions(t *testing.T) {
 		env.StubFunc(1, func(rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition { return rctest.EmptyPartition(5, 5) })
 		env.StubFunc(2, func(pf rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 			p := batchtest.Log{batchtest.Data(pf.Offset, pf.Offset)}.Partition(nil)
-			p.HighWatermark, p.LastStableOffset = pf.Offset+1, pf.Offset+1
+			p.HighWatermark = pf.Offset + 1
+			p.LastStableOffset = pf.Offset + 1
 			return p
 		})
 		env.Update(func() { env.FetchDelay = 50 * time.Millisecond }) // lets the fake clock advance between fetches
@@ -179,7 +196,8 @@ func TestEmptyResponsesAloneDoNotImplyCaughtUp(t *testing.T) {
 				}
 				stub := env.Stub(0, batchtest.Data(0, 9))
 				env.Update(func() {
-					stub.LSO, stub.HW = 20, 20
+					stub.LSO = 20
+					stub.HW = 20
 					env.EditListOffsets = func(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 						if req.Topics[0].Partitions[0].Timestamp == -4 {
 							resp.Topics[0].Partitions[0].Offset = test.localStart
@@ -208,7 +226,10 @@ func TestCaughtUpWhenLastMarkerIsCompacted(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.EnableCompaction()
 		stub := env.Stub(0, batchtest.Data(0, 90))
-		env.Update(func() { stub.LSO, stub.HW = 92, 92 })
+		env.Update(func() {
+			stub.LSO = 92
+			stub.HW = 92
+		})
 		c := env.Consumer(rctest.StartAt(0), rcconsumer.ReturnOnProgress())
 		began, n := time.Now(), 0
 		for !rctest.Position(c).CaughtUp() {
@@ -261,7 +282,10 @@ func TestCompactedTailDoesNotHideDroppedRecords(t *testing.T) {
 	setUp := func(env *rctest.Env) {
 		env.EnableCompaction()
 		stub := env.Stub(0, batchtest.Data(0, 9), batchtest.Data(10, 19).Size(10_000).Codec(batchtest.Gzip), batchtest.Data(20, 29))
-		env.Update(func() { stub.LSO, stub.HW = 31, 31 })
+		env.Update(func() {
+			stub.LSO = 31
+			stub.HW = 31
+		})
 	}
 	requireLag := func(t *testing.T, p rcconsumer.Position) {
 		t.Helper()
@@ -301,10 +325,15 @@ func TestCompactedTailIsDetectedInABusySession(t *testing.T) {
 		env.StubSessions()
 		env.StubFunc(1, func(pf rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 			p := batchtest.Log{batchtest.Data(pf.Offset, pf.Offset)}.Partition(nil)
-			p.HighWatermark, p.LastStableOffset = pf.Offset+1, pf.Offset+1
+			p.HighWatermark = pf.Offset + 1
+			p.LastStableOffset = pf.Offset + 1
 			return p
 		})
-		env.Update(func() { stubs[7].LSO, stubs[7].HW, env.FetchDelay = 5, 5, 50*time.Millisecond })
+		env.Update(func() {
+			stubs[7].LSO = 5
+			stubs[7].HW = 5
+			env.FetchDelay = 50 * time.Millisecond
+		})
 		c := env.Consumer(rctest.FirstPartitions(rctest.SessionPartitions))
 		rctest.Eventually(t, "the compacted tail to be detected", func() bool {
 			rctest.Poll(c, 100*time.Millisecond)

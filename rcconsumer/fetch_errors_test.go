@@ -164,7 +164,8 @@ func TestLeaderHintRequiresNewerEpoch(t *testing.T) {
 						case 0:
 							metadata = env.MetadataRequests
 							sp := rctest.ErrorPartition(code)
-							sp.CurrentLeader.LeaderID, sp.CurrentLeader.LeaderEpoch = 1-old, pf.Epoch
+							sp.CurrentLeader.LeaderID = 1 - old
+							sp.CurrentLeader.LeaderEpoch = pf.Epoch
 							if newer {
 								sp.CurrentLeader.LeaderEpoch++
 							}
@@ -209,8 +210,10 @@ func TestTopLevelFetchErrorIsRetried(t *testing.T) {
 					if n == 3 {
 						metadata = env.MetadataRequests
 					}
-					if n--; n >= 0 {
-						resp.ErrorCode, resp.Topics = code.Code, nil
+					n--
+					if n >= 0 {
+						resp.ErrorCode = code.Code
+						resp.Topics = nil
 					}
 				}
 				var hook rctest.ErrorHook
@@ -252,7 +255,10 @@ func TestLeaderChangeDoesNotWaitForInFlightFetch(t *testing.T) {
 		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, 1-old))
 		rctest.Eventually(t, "a fetch from the new leader", func() bool { return env.FetchCount() == 2 })
 		require.Less(t, env.Elapsed(), 5*time.Second)
-		env.Update(func() { stub.Log, stub.LSO = batchtest.Log{batchtest.Data(0, 4)}, 5 }) // both brokers respond
+		env.Update(func() {
+			stub.Log = batchtest.Log{batchtest.Data(0, 4)}
+			stub.LSO = 5
+		}) // both brokers respond
 		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 		rctest.RequireEmptyPoll(t, c, 10*time.Second)
 		require.Equal(t, 1-old, env.FetchesOf(stub)[1].Node)

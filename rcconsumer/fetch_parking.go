@@ -148,7 +148,8 @@ func (f *fetcher) unparkAll() {
 
 // unparkIfOutdated unparks all partitions if the next request must differ for them.
 func (f *fetcher) unparkIfOutdated(now time.Time) {
-	s, limits := &f.parked, f.c.limits.get()
+	s := &f.parked
+	limits := f.c.limits.get()
 	replicaExpired := !s.expiresAt.IsZero() && !now.Before(s.expiresAt)
 	if !f.session.Established() || limits != s.limits || replicaExpired {
 		f.unparkAll()
@@ -190,7 +191,8 @@ func (f *fetcher) unparkListed(r *fetchResponse) {
 	if r.ThrottleMillis > 0 { // a broker that throttles omits every partition
 		return
 	}
-	if f.parked.omittedAt = r.received; r.totalBytes == 0 {
+	f.parked.omittedAt = r.received
+	if r.totalBytes == 0 {
 		f.parked.emptyAt = r.received
 	}
 }

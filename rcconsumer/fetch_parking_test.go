@@ -53,7 +53,10 @@ func TestParkedPartitionsStayFreshWithoutListOffsets(t *testing.T) {
 func TestParkedPartitionAgesWhileItsBrokerIsSilent(t *testing.T) {
 	withParked(t, func(t *testing.T, env *rctest.Env, c *rcconsumer.Consumer) {
 		env.Stub(0)
-		env.Update(func() { env.HangFetch[0], env.HangListOffsets = true, map[int32]bool{0: true} })
+		env.Update(func() {
+			env.HangFetch[0] = true
+			env.HangListOffsets = map[int32]bool{0: true}
+		})
 		rctest.RequireEmptyPoll(t, c, 10*time.Second)
 		require.Greater(t, time.Since(rctest.Position(c).UpdatedAt), 9*time.Second)
 	})

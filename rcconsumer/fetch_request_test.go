@@ -29,7 +29,9 @@ func stubAPIVersions(env *rctest.Env, ranges map[kmsg.Key][2]int16) {
 				r = override
 			}
 			key := kmsg.NewApiVersionsResponseApiKey()
-			key.ApiKey, key.MinVersion, key.MaxVersion = int16(k), r[0], r[1]
+			key.ApiKey = int16(k)
+			key.MinVersion = r[0]
+			key.MaxVersion = r[1]
 			resp.ApiKeys = append(resp.ApiKeys, key)
 		}
 		return resp, nil, true

@@ -68,7 +68,8 @@ func (b *faultyBroker) fetchPartition(pf rctest.PartitionFetch) *kmsg.FetchRespo
 		sp = rctest.ErrorPartition(kerr.UnknownServerError)
 		sp.ErrorCode = int16(b.IntN(140) - 2)
 		if b.IntN(8) == 0 {
-			sp.CurrentLeader.LeaderID, sp.CurrentLeader.LeaderEpoch = int32(b.IntN(4)-1), int32(b.IntN(9)-1)
+			sp.CurrentLeader.LeaderID = int32(b.IntN(4) - 1)
+			sp.CurrentLeader.LeaderEpoch = int32(b.IntN(9) - 1)
 		}
 	case 2:
 		if n := len(sp.RecordBatches); n > 0 {
@@ -87,12 +88,15 @@ func (b *faultyBroker) fetchPartition(pf rctest.PartitionFetch) *kmsg.FetchRespo
 		sp.PreferredReadReplica = int32(b.IntN(4))
 	case 7:
 		if end := b.extremeOffset(); end < 0 || end >= pf.Offset { // a lower end offset would signal a real truncation
-			sp.DivergingEpoch.Epoch, sp.DivergingEpoch.EndOffset = int32(b.IntN(9)), end
+			sp.DivergingEpoch.Epoch = int32(b.IntN(9))
+			sp.DivergingEpoch.EndOffset = end
 		}
 		sp.SnapshotID.EndOffset = b.extremeOffset()
 	}
 	if b.IntN(2) == 0 {
-		sp.HighWatermark, sp.LastStableOffset, sp.LogStartOffset = b.extremeOffset(), b.extremeOffset(), b.extremeOffset()
+		sp.HighWatermark = b.extremeOffset()
+		sp.LastStableOffset = b.extremeOffset()
+		sp.LogStartOffset = b.extremeOffset()
 	}
 	return sp
 }
@@ -114,7 +118,8 @@ func (b *faultyBroker) mutateResponse(_ *kmsg.FetchRequest, resp *kmsg.FetchResp
 		resp.Topics = append(resp.Topics, *t) // duplicate topic
 	case 1:
 		unknown := *t
-		unknown.Topic, unknown.TopicID = "", [16]byte{1, 2, 3}
+		unknown.Topic = ""
+		unknown.TopicID = [16]byte{1, 2, 3}
 		resp.Topics = append([]kmsg.FetchResponseTopic{unknown, {}}, *t)
 	case 2:
 		other := batchtest.Log{batchtest.Data(0, 99)}.Partition(nil)
@@ -182,7 +187,8 @@ func readFromFaultyBroker(t *testing.T, env *rctest.Env, seed uint64, uncommitte
 	b := &faultyBroker{rand.New(rand.NewPCG(seed, 1)), log, batchtest.Aborted(aborted...)}
 	env.Stub(1)
 	stub := env.Stub(0, log...)
-	stub.Aborted, stub.Handler = b.aborted, b.fetchPartition
+	stub.Aborted = b.aborted
+	stub.Handler = b.fetchPartition
 	env.Update(func() { env.EditFetch = b.mutateResponse })
 	c := env.Consumer(append(opts, rctest.StartAt(0))...)
 	defer c.Close()

@@ -46,7 +46,10 @@ func TestSeekDiscardsInFlightResponse(t *testing.T) {
 				for _, do := range test.do {
 					do(c)
 				}
-				env.Update(func() { stub.Log, stub.LSO = rctest.SingleRecordBatches(0, 9), 10 })
+				env.Update(func() {
+					stub.Log = rctest.SingleRecordBatches(0, 9)
+					stub.LSO = 10
+				})
 				require.Equal(t, test.want, rctest.ReadOffsets(t, c, len(test.want)))
 				rctest.RequireEmptyPoll(t, c, 5*time.Second)
 				require.Equal(t, int64(10), rctest.Position(c).Next)
@@ -129,7 +132,8 @@ func TestOmittedPartitionIsFetchedAgain(t *testing.T) {
 		env.Stub(0, batchtest.Data(0, 4))
 		left := 3
 		env.EditFetch = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
-			if left--; left >= 0 {
+			left--
+			if left >= 0 {
 				resp.Topics = nil
 			}
 		}
@@ -167,7 +171,8 @@ func TestPreferredReplicaResponseIsNotEndOfLog(t *testing.T) {
 		stub := env.Stub(0, batchtest.Data(0, 9))
 		stub.Handler = func(rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 			sp := rctest.EmptyPartition(10, 10)
-			sp.AbortedTransactions, sp.PreferredReadReplica = nil, 2
+			sp.AbortedTransactions = nil
+			sp.PreferredReadReplica = 2
 			return sp
 		}
 		c := env.Consumer(rctest.StartAt(0))
@@ -226,7 +231,9 @@ func TestInvalidEndOffsetsAreTolerated(t *testing.T) {
 						log = batchtest.Log{stub.Log[pf.Offset/5]}
 					}
 					sp := log.Partition(nil)
-					sp.LogStartOffset, sp.LastStableOffset, sp.HighWatermark = test.start, test.lso, test.hw
+					sp.LogStartOffset = test.start
+					sp.LastStableOffset = test.lso
+					sp.HighWatermark = test.hw
 					return sp
 				}
 				c := env.Consumer(rctest.StartAt(0))
@@ -246,7 +253,9 @@ func TestReadsUpToMaxOffset(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		const last = math.MaxInt64 - 1
 		stub := env.Stub(0, batchtest.Data(last-3, last-1).Txn(1), batchtest.Commit(last, 1))
-		stub.Start, stub.LSO, stub.HW = last-3, math.MaxInt64, math.MaxInt64
+		stub.Start = last - 3
+		stub.LSO = math.MaxInt64
+		stub.HW = math.MaxInt64
 		c := env.Consumer(rctest.StartAt(last - 3))
 		require.Equal(t, rctest.OffsetRange(last-3, last-1), rctest.ReadOffsets(t, c, 3))
 		rctest.WaitForPosition(t, c, math.MaxInt64)

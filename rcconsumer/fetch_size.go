@@ -45,7 +45,8 @@ func (s *sharedLimits) get() fetchLimits { return *s.current.Load() }
 // set stores the limits, raised to at least 1. A broker returns a whole batch
 // for any positive limit, but a limit of 0 would stall the consumer.
 func (s *sharedLimits) set(l fetchLimits) {
-	l.response, l.partition = max(1, l.response), max(1, l.partition)
+	l.response = max(1, l.response)
+	l.partition = max(1, l.partition)
 	s.current.Store(&l)
 }
 
@@ -53,7 +54,8 @@ func (s *sharedLimits) set(l fetchLimits) {
 func limitsOf(cl *kgo.Client) fetchLimits {
 	l := fetchLimits{response: kgoopt.Value[int32](cl, kgo.FetchMaxBytes), partition: kgoopt.Value[int32](cl, kgo.FetchMaxPartitionBytes)}
 	if l.partition == unsetPartitionBytes {
-		l.partition, l.growable = min(kgoPartitionBytes, l.response), true
+		l.partition = min(kgoPartitionBytes, l.response)
+		l.growable = true
 	}
 	return l
 }

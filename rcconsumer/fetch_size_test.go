@@ -108,7 +108,8 @@ func TestGrowthStaysWithinLimits(t *testing.T) {
 				stubBacklog(env, batches)
 				c := env.Consumer(append(test.opts, rctest.StartAt(0))...)
 				for o := new(rctest.OrderCheck); o.Total < batches; {
-					if o.Poll(t, c, 0); test.handle != nil {
+					o.Poll(t, c, 0)
+					if test.handle != nil {
 						test.handle(env, c)
 					}
 				}

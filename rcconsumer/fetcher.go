@@ -104,7 +104,8 @@ func (f *fetcher) add(p *partition) {
 func (f *fetcher) remove(p *partition) {
 	f.mu.Lock()
 	f.active.remove(p)
-	if f.parts.remove(p); f.parts.len() == 0 {
+	f.parts.remove(p)
+	if f.parts.len() == 0 {
 		f.failures.Reset() // an unused broker does not affect Health
 	}
 	f.mu.Unlock()
@@ -175,7 +176,8 @@ func (f *fetcher) step(ctx context.Context) time.Duration {
 	case wait > 0:
 		l.Cancel()
 	case l == nil:
-		if l = f.reserveEvicting(share); l == nil {
+		l = f.reserveEvicting(share)
+		if l == nil {
 			return maxStall
 		}
 		fallthrough
@@ -208,11 +210,15 @@ const minBacklog = 1 << 20
 // Grown responses hold it back only briefly. If the application has become slow, they
 // would starve the other partitions.
 func (f *fetcher) backlogged() bool {
-	count, bytes, unpolled := f.buffered.count.Load(), f.buffered.bytes.Load(), f.buffered.unpolledBytes.Load()
+	count := f.buffered.count.Load()
+	bytes := f.buffered.bytes.Load()
+	unpolled := f.buffered.unpolledBytes.Load()
 	switch grown := &f.bufferedGrown; {
 	case grown.count.Load() == 0:
 	case time.Since(f.size.grownAt) < maxStall:
-		count, bytes, unpolled = count+grown.count.Load(), bytes+grown.bytes.Load(), unpolled+grown.unpolledBytes.Load()
+		count = count + grown.count.Load()
+		bytes = bytes + grown.bytes.Load()
+		unpolled = unpolled + grown.unpolledBytes.Load()
 	case grown.unpolledBytes.Load() > 0:
 		f.size.Stalled()
 	}
@@ -241,7 +247,8 @@ func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, m
 	limits, partitionBytes := f.size.begin(pl, f.c.limits.get(), maxBytes, f.c.cfg.fetchTimeout(), f.c.budget.Starved())
 	req := pl.request(&f.c.cfg, session, limits, partitionBytes, wait)
 	resp, memory, err := f.roundTrip(ctx, timedFetch{req, pl.byName, f.size.timeout - f.c.cfg.requestTimeout}, wait)
-	received, starved := time.Now(), f.c.budget.Starved()
+	received := time.Now()
+	starved := f.c.budget.Starved()
 	reconnecting := f.interrupted // kgo may still have been closing the connection
 	f.interrupted = ctx.Err() != nil
 	if err != nil {
@@ -297,13 +304,15 @@ func (f *fetcher) buffer(resp *kmsg.FetchResponse, l *fetchbuf.Lease, requested 
 	if fetchbuf.Oversized(size, requested) {
 		f.expectedBytes = size
 	}
-	if f.discarded = !l.Fill(size, f.discarded); f.discarded {
+	f.discarded = !l.Fill(size, f.discarded)
+	if f.discarded {
 		memory.Release()
 		return false
 	}
 	buffered := &f.buffered
 	if f.size.grown {
-		buffered, f.size.grownAt = &f.bufferedGrown, time.Now()
+		buffered = &f.bufferedGrown
+		f.size.grownAt = time.Now()
 	}
 	buffered.count.Add(1)
 	buffered.bytes.Add(size)

@@ -89,7 +89,8 @@ func TestFetchersDoNotLeakDuringLeaderChanges(t *testing.T) {
 		stub := env.Stub(0)
 		c := env.Consumer(append(rctest.FastMetadata, rctest.StartAt(0))...)
 		for o := range int64(60) {
-			switch topo.Removed.Store(int32(o+1) % 3); {
+			topo.Removed.Store(int32(o+1) % 3)
+			switch {
 			case o%2 == 0:
 				moveLeader(topo, int32(o)%3)
 			case o%5 == 0:

@@ -73,7 +73,8 @@ func TestDialFailuresBackOff(t *testing.T) {
 		require.LessOrEqual(t, link.Traffic().Dials-before, 120)
 		link.Restore()
 		env.Update(func() {
-			env.Stubs[0].Log, env.Stubs[0].LSO = append(env.Stubs[0].Log, rctest.SingleRecordBatches(40, 49)...), 50
+			env.Stubs[0].Log = append(env.Stubs[0].Log, rctest.SingleRecordBatches(40, 49)...)
+			env.Stubs[0].LSO = 50
 		})
 		require.Equal(t, rctest.OffsetRange(40, 49), rctest.ReadOffsets(t, c, 10))
 	})

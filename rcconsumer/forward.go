@@ -158,7 +158,8 @@ func (c *Consumer) ForceMetadataRefresh() {
 func (c *Consumer) PartitionLeader(topic string, partition int32) (leader, leaderEpoch int32, err error) {
 	if p := c.partition(topic, partition); p != nil {
 		p.mu.LockPassive()
-		leader, leaderEpoch = p.leader, p.leaderEpoch
+		leader = p.leader
+		leaderEpoch = p.leaderEpoch
 		p.mu.Unlock()
 		if leader != noLeader {
 			return leader, leaderEpoch, nil

@@ -191,7 +191,8 @@ func TestPartitionHasOneOwnerAtATime(t *testing.T) {
 		join := func(i int) {
 			name := fmt.Sprint("m", i)
 			m := env.JoinAs(name, work, append(append(opts, kgo.BlockRebalanceOnPoll()), tracker.options(name)...)...)
-			all, active = append(all, m), append(active, m)
+			all = append(all, m)
+			active = append(active, m)
 		}
 		join(0)
 		for i := 1; i <= 8; i++ {

@@ -74,12 +74,16 @@ type groupStart struct {
 // startOf returns the committed offset, or else the start option. In a recreated topic
 // the reset policy replaces that option, as it does without a group.
 func (g *group) startOf(k partitionKey, fetched kgo.Offset) groupStart {
-	rest, t := g.fetchedCommits[k], g.get(k.topic)
+	rest := g.fetchedCommits[k]
+	t := g.get(k.topic)
 	s := groupStart{offset: fetched, commit: newGroupCommit(fetched.EpochOffset(), rest.metadata), topicID: rest.topicID}
 	if s.commit.at.Offset >= 0 && !g.c.origins.isOldCommit(k, t.id, s.commit) {
 		return s
 	}
-	if s.offset, s.commit.at, s.recreated = g.c.cfg.rawStart, committrack.NoOffset, t.wasRecreated(k.partition); s.recreated {
+	s.offset = g.c.cfg.rawStart
+	s.commit.at = committrack.NoOffset
+	s.recreated = t.wasRecreated(k.partition)
+	if s.recreated {
 		s.offset = g.c.cfg.rawRestart
 	}
 	return s
@@ -177,7 +181,8 @@ func (p *partition) initialize(start kgoopt.Offset, s groupStart) bool {
 	p.cursor.AwaitReset()
 	p.startedAt = time.Now()
 	committed := s.commit.at
-	p.pos.Committed, p.commitMetadata = committed.Offset, s.commit.metadata
+	p.pos.Committed = committed.Offset
+	p.commitMetadata = s.commit.metadata
 	if at, ok := start.Exact(); p.pendingSeek != nil || ok && at == committed.Offset {
 		// If kgo.AdjustFetchOffsetsFn chose another offset, the tracker does not get
 		// the committed one, so that the next commit may be lower.
@@ -195,7 +200,8 @@ func (p *partition) initialize(start kgoopt.Offset, s groupStart) bool {
 		p.cursor.Stop()
 	default:
 		p.startAtLocked(start)
-		p.reset.recreated, p.reset.from = s.recreated && !start.Stored, -1
+		p.reset.recreated = s.recreated && !start.Stored
+		p.reset.from = -1
 	}
 	return true
 }

@@ -198,7 +198,8 @@ func TestAdjustFetchOffsetsErrorIsReturnedAndRetried(t *testing.T) {
 		var seen []kgo.Offset
 		boom := errors.New("boom")
 		c := env.JoinedConsumer(kgo.ConsumeStartOffset(start), kgo.AdjustFetchOffsetsFn(func(_ context.Context, all map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
-			if seen = append(seen, all[rctest.Topic][0]); len(seen) < 3 {
+			seen = append(seen, all[rctest.Topic][0])
+			if len(seen) < 3 {
 				return nil, boom
 			}
 			return all, nil

@@ -56,12 +56,15 @@ func TestRecordsAutoCommitsPerRecord(t *testing.T) {
 func storeCommits(env *rctest.Env, offsets ...int64) {
 	env.T.Helper()
 	req := kmsg.NewPtrOffsetCommitRequest()
-	req.Group, req.Generation = "g", -1
+	req.Group = "g"
+	req.Generation = -1
 	rt := kmsg.NewOffsetCommitRequestTopic()
-	rt.Topic, rt.TopicID = rctest.Topic, env.TopicID
+	rt.Topic = rctest.Topic
+	rt.TopicID = env.TopicID
 	for p, o := range offsets {
 		rp := kmsg.NewOffsetCommitRequestTopicPartition()
-		rp.Partition, rp.Offset = int32(p), o
+		rp.Partition = int32(p)
+		rp.Offset = o
 		rt.Partitions = append(rt.Partitions, rp)
 	}
 	req.Topics = append(req.Topics, rt)
@@ -154,7 +157,10 @@ func TestGroupSeekDiscardsInFlightResponse(t *testing.T) {
 		c.PauseFetchTopics(rctest.Topic)
 		rctest.Seek(c, 3)
 		c.ResumeFetchTopics(rctest.Topic)
-		env.Update(func() { stub.Log, stub.LSO = rctest.SingleRecordBatches(0, 9), 10 })
+		env.Update(func() {
+			stub.Log = rctest.SingleRecordBatches(0, 9)
+			stub.LSO = 10
+		})
 		require.Equal(t, rctest.OffsetRange(3, 9), rctest.ReadOffsets(t, c, 7))
 		rctest.RequireEmptyPoll(t, c, 6*time.Second)
 		require.EqualValues(t, 10, env.Committed(0))

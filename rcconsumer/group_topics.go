@@ -63,7 +63,8 @@ func (gt *groupTopics) observe(topic string, id topicid.ID) (changed bool) {
 		if changed {
 			t.size = 0
 		}
-		t.id, t.recreated = id, t.recreated || changed && !time.Now().Before(t.settledAt)
+		t.id = id
+		t.recreated = t.recreated || changed && !time.Now().Before(t.settledAt)
 	})
 	return changed
 }

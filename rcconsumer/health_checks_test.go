@@ -104,7 +104,8 @@ var fetchFaults = []healthFault{
 		inject: func(env *rctest.Env, _ *rctest.HealthConsumer) {
 			env.Update(func() {
 				f := env.Stubs[0]
-				f.Log, f.HW = append(f.Log, batchtest.Data(f.HW, f.HW+2)), f.HW+3
+				f.Log = append(f.Log, batchtest.Data(f.HW, f.HW+2))
+				f.HW = f.HW + 3
 			})
 		},
 		repair: func(env *rctest.Env, _ *rctest.HealthConsumer) {
@@ -245,7 +246,8 @@ func TestHealthReportsAnomalyStop(t *testing.T) {
 	test := anomalyCases()[0]
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, test.log...)
-		stub.Aborted, stub.MaxBatches = test.aborted, test.maxBatches
+		stub.Aborted = test.aborted
+		stub.MaxBatches = test.maxBatches
 		hc := env.NewHealthConsumer(rctest.StartAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
 		_, r := hc.WaitForCause(t, rcconsumer.CauseStopped)
 		require.Contains(t, r.Text, "aborted transaction anomaly")
@@ -378,7 +380,8 @@ func TestSlowRecordsLoopIsHealthy(t *testing.T) {
 		for _, err := range c.Records(t.Context()) {
 			require.NoError(t, err)
 			time.Sleep(20 * time.Second)
-			if n++; n%30 == 0 { // every ten minutes
+			n++
+			if n%30 == 0 { // every ten minutes
 				require.Empty(t, c.Health().Reasons)
 			}
 			if n == 95 { // five records after the last Health call
@@ -400,7 +403,11 @@ func TestNotPolledAgeStartsWhenRecordsArrive(t *testing.T) {
 		stub := env.Stub(0)
 		c := env.Consumer(rctest.StartAt(0))
 		time.Sleep(rctest.LongIdle)
-		env.Update(func() { stub.Log, stub.LSO, stub.HW = append(stub.Log, batchtest.Data(0, 4)), 5, 5 })
+		env.Update(func() {
+			stub.Log = append(stub.Log, batchtest.Data(0, 4))
+			stub.LSO = 5
+			stub.HW = 5
+		})
 		time.Sleep(50 * time.Second)
 		require.Empty(t, c.Health().Reasons)
 		time.Sleep(20 * time.Second)
@@ -422,7 +429,8 @@ func TestAdvancingLSOIsNotBlocked(t *testing.T) {
 		for range 30 {
 			env.Update(func() {
 				stub.LSO = stub.HW
-				stub.Log, stub.HW = append(stub.Log, batchtest.Data(stub.HW, stub.HW+2)), stub.HW+3
+				stub.Log = append(stub.Log, batchtest.Data(stub.HW, stub.HW+2))
+				stub.HW = stub.HW + 3
 			})
 			time.Sleep(20 * time.Second)
 			require.Empty(t, hc.Health().Reasons)

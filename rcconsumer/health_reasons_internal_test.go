@@ -86,7 +86,8 @@ func TestCauseSummariesAreUnique(t *testing.T) {
 	seen := make(map[string]bool)
 	for _, c := range causeSummaries {
 		require.False(t, seen[c.summary] || seen[string(c.cause)], "%s", c.cause)
-		seen[c.summary], seen[string(c.cause)] = true, true
+		seen[c.summary] = true
+		seen[string(c.cause)] = true
 	}
 	require.Len(t, causeSummaries, 22)
 }

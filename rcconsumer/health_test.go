@@ -138,7 +138,10 @@ func TestBlockedAgeStartsWithTransaction(t *testing.T) {
 		hc.WaitHealthy(t)
 		time.Sleep(rctest.LongIdle)
 		opened := time.Now()
-		env.Update(func() { stub.Log, stub.HW = append(stub.Log, batchtest.Data(5, 7)), 8 })
+		env.Update(func() {
+			stub.Log = append(stub.Log, batchtest.Data(5, 7))
+			stub.HW = 8
+		})
 		h, r := hc.WaitForCause(t, rcconsumer.CauseBlocked)
 		require.True(t, h.Ready && h.Live)
 		require.WithinDuration(t, opened, r.Since, time.Second)

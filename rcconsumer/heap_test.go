@@ -206,7 +206,8 @@ func TestHeapBoundWithOccasionalLargeBatches(t *testing.T) {
 				env.ForgetFetches()
 				env.UpdateOffsets(func() {
 					for _, s := range env.Stubs {
-						s.LSO, s.HW = n, n
+						s.LSO = n
+						s.HW = n
 					}
 				})
 			}

@@ -32,7 +32,10 @@ func TestLagListsAllPartitionsInOrder(t *testing.T) {
 		require.NoError(t, env.CreateTopic("s", 2, nil))
 		for p := range int32(12) {
 			stub := env.Stub(p, batchtest.Data(0, 9))
-			env.Update(func() { stub.LSO, stub.HW = 10, 12+int64(p) })
+			env.Update(func() {
+				stub.LSO = 10
+				stub.HW = 12 + int64(p)
+			})
 		}
 		require.Empty(t, env.Consumer().Lag(), "no partition is assigned")
 		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic, "s"))
@@ -64,7 +67,10 @@ func TestOldestUnreadIsAgeOfNextRecord(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, withAge(batchtest.Data(0, 3), time.Hour), withAge(batchtest.Data(4, 4).Txn(1), 50*time.Minute), batchtest.Abort(5, 1),
 			withAge(batchtest.Data(6, 7), 40*time.Minute))
-		env.Update(func() { stub.Aborted, stub.HW = batchtest.Aborted(1, 4), 12 })
+		env.Update(func() {
+			stub.Aborted = batchtest.Aborted(1, 4)
+			stub.HW = 12
+		})
 		c := env.Consumer(rctest.StartAt(0))
 		rctest.Eventually(t, "the fetch", func() bool { return rctest.Position(c).LastStableOffset == 8 })
 		age := func() float64 { return rctest.LagOf(c).OldestUnread.Minutes() }
@@ -103,7 +109,10 @@ func TestOldestUnreadEdgeCases(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				stub := env.Stub(0, test.log...)
-				env.Update(func() { stub.LSO, stub.HW = 4, 4 })
+				env.Update(func() {
+					stub.LSO = 4
+					stub.HW = 4
+				})
 				c := env.Consumer(rctest.StartAt(0))
 				rctest.Eventually(t, "the partition", func() bool { return len(c.Lag()) == 1 })
 				rctest.Eventually(t, "the fetch", func() bool { return rctest.Position(c).LastStableOffset == 4 })
@@ -148,7 +157,11 @@ func TestReadableLagEndsAtLSO(t *testing.T) {
 				opts = append(opts, rcconsumer.ReadUncommitted())
 			}
 			c := env.Consumer(opts...)
-			env.Update(func() { stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 3)}, 4, 9 })
+			env.Update(func() {
+				stub.Log = batchtest.Log{batchtest.Data(0, 3)}
+				stub.LSO = 4
+				stub.HW = 9
+			})
 			require.Equal(t, rctest.OffsetRange(0, 3), rctest.ReadOffsets(t, c, 4))
 			env.Update(func() { stub.LSO = 7 })
 			rctest.Eventually(t, "the new end offset", func() bool { return rctest.Position(c).LastStableOffset == 7 })
@@ -195,7 +208,11 @@ func TestStuckLSOIsReportedWithAge(t *testing.T) {
 func TestHangingTransactionBlocksUntilAborted(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(0, 0).Txn(1), batchtest.Abort(1, 1), batchtest.Data(2, 2).Txn(1), batchtest.Data(3, 99), batchtest.Abort(100, 1))
-		env.Update(func() { stub.LSO, stub.HW, stub.Aborted = 2, 100, batchtest.Aborted(1, 0) })
+		env.Update(func() {
+			stub.LSO = 2
+			stub.HW = 100
+			stub.Aborted = batchtest.Aborted(1, 0)
+		})
 		c := env.Consumer(rctest.StartAt(0))
 		rctest.WaitForPosition(t, c, 2)
 		rctest.RequireEmptyPoll(t, c, 10*time.Minute)
@@ -203,7 +220,11 @@ func TestHangingTransactionBlocksUntilAborted(t *testing.T) {
 		since := rctest.Position(c).StableSince
 		require.Greater(t, time.Since(since), 9*time.Minute)
 		done := rctest.StartWaitStable(c, t.Context(), rctest.Targets(101))
-		env.Update(func() { stub.LSO, stub.HW, stub.Aborted = 101, 101, batchtest.Aborted(1, 2) })
+		env.Update(func() {
+			stub.LSO = 101
+			stub.HW = 101
+			stub.Aborted = batchtest.Aborted(1, 2)
+		})
 		require.Equal(t, rctest.OffsetRange(3, 99), rctest.ReadOffsets(t, c, 97))
 		require.NoError(t, rctest.WaitResult(t, done, time.Second))
 		rctest.WaitForPosition(t, c, 101)

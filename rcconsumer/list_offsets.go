@@ -27,7 +27,8 @@ type listedOffset struct {
 // plus adds n to the offset and clears the epoch, which no longer applies.
 func (l listedOffset) plus(n int64) listedOffset {
 	if n != 0 {
-		l.offset, l.epoch = kgoopt.SaturatingAdd(l.offset, n), -1
+		l.offset = kgoopt.SaturatingAdd(l.offset, n)
+		l.epoch = -1
 	}
 	return l
 }

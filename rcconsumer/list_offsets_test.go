@@ -28,13 +28,16 @@ func TestListOffsetsRetriesWithIsolationLevel(t *testing.T) {
 				rctest.StubDefaultLog(env)
 				reject := 5
 				env.EditListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
-					if reject--; reject >= 0 {
+					reject--
+					if reject >= 0 {
 						resp.Topics[0].Partitions[0].ErrorCode = kerr.OffsetNotAvailable.Code
 					}
 				}
 				opts, want, level := []kgo.Opt{rctest.StartFrom(kgo.NewOffset().AtEnd())}, int64(40), int8(1)
 				if uncommitted {
-					opts, want, level = append(opts, rcconsumer.ReadUncommitted()), 50, 0
+					opts = append(opts, rcconsumer.ReadUncommitted())
+					want = 50
+					level = 0
 				}
 				c := env.Consumer(opts...)
 				rctest.WaitForPosition(t, c, want)

@@ -114,7 +114,11 @@ func testBrieflyMissingTopic(t *testing.T, start kgo.Offset) {
 		}
 		drop.Store(2)
 		rctest.Eventually(t, "a response without the topic", func() bool { return drop.Load() < 0 })
-		env.Update(func() { stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 2), batchtest.Data(3, 5)}, 6, 6 })
+		env.Update(func() {
+			stub.Log = batchtest.Log{batchtest.Data(0, 2), batchtest.Data(3, 5)}
+			stub.LSO = 6
+			stub.HW = 6
+		})
 		require.Equal(t, rctest.OffsetRange(3, 5), rctest.ReadOffsets(t, c, 3))
 		rctest.RequireEmptyPoll(t, c, 10*time.Second)
 	})
@@ -158,11 +162,19 @@ func TestPersistentlyLowerLeaderEpochIsAccepted(t *testing.T) {
 			}
 			return nil
 		})
-		env.Update(func() { stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 2)}, 3, 3 })
+		env.Update(func() {
+			stub.Log = batchtest.Log{batchtest.Data(0, 2)}
+			stub.LSO = 3
+			stub.HW = 3
+		})
 		c := env.Consumer(rctest.StartAt(0))
 		require.Equal(t, rctest.OffsetRange(0, 2), rctest.ReadOffsets(t, c, 3))
 		back.Store(true)
-		env.Update(func() { stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 2), batchtest.Data(3, 5)}, 6, 6 })
+		env.Update(func() {
+			stub.Log = batchtest.Log{batchtest.Data(0, 2), batchtest.Data(3, 5)}
+			stub.LSO = 6
+			stub.HW = 6
+		})
 		require.Equal(t, rctest.OffsetRange(3, 5), rctest.ReadOffsets(t, c, 3))
 	}, kfake.Ports(9092, 9093))
 }
@@ -188,7 +200,11 @@ func TestMetadataRefreshSkipsUnresponsiveBrokers(t *testing.T) {
 			}
 			return nil
 		})
-		env.Update(func() { stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 4)}, 5, 5 })
+		env.Update(func() {
+			stub.Log = batchtest.Log{batchtest.Data(0, 4)}
+			stub.LSO = 5
+			stub.HW = 5
+		})
 		readers := make([]*rcconsumer.Consumer, 15)
 		for i := range readers {
 			readers[i] = env.Consumer(rctest.StartAt(0))
@@ -199,7 +215,9 @@ func TestMetadataRefreshSkipsUnresponsiveBrokers(t *testing.T) {
 		}
 		suspended.Store(true)
 		env.Update(func() {
-			stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 4), batchtest.Data(5, 9)}, 10, 10
+			stub.Log = batchtest.Log{batchtest.Data(0, 4), batchtest.Data(5, 9)}
+			stub.LSO = 10
+			stub.HW = 10
 		})
 		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, next))
 		began := time.Now()
@@ -356,7 +374,11 @@ func TestPartitionMissingFromMetadataIsStillFetched(t *testing.T) {
 		omitPartition.Store(true)
 		rctest.Eventually(t, "the error", func() bool { return errHook.Count() == 1 })
 		require.True(t, errHook.Saw(kerr.UnknownTopicOrPartition))
-		env.Update(func() { stub.Log = append(stub.Log, batchtest.Data(5, 9)); stub.LSO, stub.HW = 10, 10 })
+		env.Update(func() {
+			stub.Log = append(stub.Log, batchtest.Data(5, 9))
+			stub.LSO = 10
+			stub.HW = 10
+		})
 		require.Equal(t, rctest.OffsetRange(5, 9), rctest.ReadOffsets(t, c, 5))
 		rctest.RequireEmptyPoll(t, c, time.Minute)
 		require.Equal(t, 1, errHook.Count())

@@ -18,7 +18,8 @@ func TestMetricsCountAnomaliesByKind(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				stub := env.Stub(0, test.log...)
-				stub.Aborted, stub.MaxBatches = test.aborted, test.maxBatches
+				stub.Aborted = test.aborted
+				stub.MaxBatches = test.maxBatches
 				c := env.Consumer()
 				want := c.Metrics().Anomalies
 				require.Contains(t, want, test.anomaly.Kind)

@@ -151,7 +151,9 @@ func runOutOfRange(t *testing.T, useKgo bool, start, end int64, opts ...kgo.Opt)
 		}
 		before := len(env.FetchesOf(stub))
 		env.Update(func() {
-			stub.Start, stub.LSO, stub.HW = start, end, end
+			stub.Start = start
+			stub.LSO = end
+			stub.HW = end
 			stub.Log = rctest.SingleRecordBatches(start, end-1)
 		})
 		l.resumedAt = -1
@@ -236,7 +238,10 @@ func TestNoResetOffsetFailsOnceAndStops(t *testing.T) {
 				rctest.ReadOffsets(t, c, 30)
 				change := func(start, end int64) {
 					env.Update(func() {
-						stub.Start, stub.LSO, stub.HW, stub.Log = start, end, end, rctest.SingleRecordBatches(start, end-1)
+						stub.Start = start
+						stub.LSO = end
+						stub.HW = end
+						stub.Log = rctest.SingleRecordBatches(start, end-1)
 					})
 				}
 				change(test.start, test.end)
@@ -277,7 +282,10 @@ func TestSpuriousOutOfRangeDoesNotReset(t *testing.T) {
 			}
 		})
 		rctest.RequireEmptyPoll(t, c, 20*time.Second)
-		env.Update(func() { stub.Log, stub.LSO = append(stub.Log, rctest.SingleRecordBatches(40, 49)...), 50 })
+		env.Update(func() {
+			stub.Log = append(stub.Log, rctest.SingleRecordBatches(40, 49)...)
+			stub.LSO = 50
+		})
 		require.Equal(t, rctest.OffsetRange(40, 49), rctest.ReadOffsets(t, c, 10))
 		require.Empty(t, hook.All())
 		require.Equal(t, 6, rejected)
@@ -348,7 +356,11 @@ func TestRewindBeforeFirstPollUsesBufferedRecords(t *testing.T) {
 		var hook rctest.ResetHook
 		c := env.Consumer(rctest.StartAt(100), kgo.ConsumeResetOffset(kgo.RewindOffset(0)), rcconsumer.WithHooks(&hook))
 		rctest.Eventually(t, "the first response", func() bool { return rctest.Position(c).HighWatermark == 105 })
-		env.Update(func() { stub.Log, stub.LSO, stub.HW = stub.Log[:2], 100, 100 })
+		env.Update(func() {
+			stub.Log = stub.Log[:2]
+			stub.LSO = 100
+			stub.HW = 100
+		})
 		rctest.Eventually(t, "the reset", func() bool { return len(hook.All()) > 0 })
 		require.Equal(t, rctest.OffsetRange(100, 104), rctest.ReadOffsets(t, c, 5))
 		var lost *kgo.ErrDataLoss

@@ -133,7 +133,8 @@ func advertiseMaxVersion(env *rctest.Env, t *testing.T, key, limit int16) {
 	keys := kresp.(*kmsg.ApiVersionsResponse).ApiKeys
 	for i := range keys {
 		if keys[i].ApiKey == key {
-			keys[i].MinVersion, keys[i].MaxVersion = 0, limit
+			keys[i].MinVersion = 0
+			keys[i].MaxVersion = limit
 		}
 	}
 	env.ControlKey(int16(kmsg.ApiVersions), func(req kmsg.Request) (kmsg.Response, error, bool) {
@@ -448,7 +449,8 @@ func TestLeaderHintTriggersValidation(t *testing.T) {
 					return nil
 				}
 				sp := rctest.ErrorPartition(kerr.NotLeaderForPartition)
-				sp.CurrentLeader.LeaderID, sp.CurrentLeader.LeaderEpoch = 1, 5
+				sp.CurrentLeader.LeaderID = 1
+				sp.CurrentLeader.LeaderEpoch = 5
 				return sp
 			}
 		})

@@ -76,14 +76,16 @@ func (o *origins) currentLocked(k partitionKey, topicID topicid.ID) *origin {
 
 // recordOriginLocked records how far the assignment has read, and its latest commit.
 func (p *partition) recordOriginLocked() {
-	end, id := max(p.highestNext, p.pos.Next), p.topicID.ID()
+	end := max(p.highestNext, p.pos.Next)
+	id := p.topicID.ID()
 	if p.cfg.group == "" || id == topicid.None || end <= 0 {
 		return
 	}
 	p.origins.mu.Lock()
 	defer p.origins.mu.Unlock()
 	log := p.origins.currentLocked(p.key(), id)
-	log.end, log.commit = max(log.end, end), cmp.Or(p.ownCommit, log.commit)
+	log.end = max(log.end, end)
+	log.commit = cmp.Or(p.ownCommit, log.commit)
 }
 
 // isOldCommit reports whether the member made a commit for another ID of the topic. A

@@ -38,7 +38,8 @@ func (l *partitionList) remove(p *partition) {
 		return
 	}
 	l.member[p] = false
-	if l.members--; l.members <= len(l.order)/2 {
+	l.members--
+	if l.members <= len(l.order)/2 {
 		l.compact()
 	}
 }
@@ -48,8 +49,10 @@ func (l *partitionList) pop() *partition {
 	for len(l.order) > 0 {
 		p := l.order[0]
 		member := l.member[p]
-		l.order[0], l.order = nil, l.order[1:]
-		if delete(l.member, p); member {
+		l.order[0] = nil
+		l.order = l.order[1:]
+		delete(l.member, p)
+		if member {
 			l.members--
 			return p
 		}

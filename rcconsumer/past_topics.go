@@ -24,7 +24,8 @@ type pastTopics struct {
 func (pt *pastTopics) prune(c *Consumer, now time.Time) time.Duration {
 	pt.update(c, now)
 	oldest := slices.SortedFunc(maps.Keys(pt.since), func(a, b string) int { return pt.since[a].Compare(pt.since[b]) })
-	expired, next := make(map[string]bool), c.cfg.metadataMaxAge
+	expired := make(map[string]bool)
+	next := c.cfg.metadataMaxAge
 	for _, topic := range oldest[:max(0, len(oldest)-maxPastTopics)] {
 		if now.Sub(pt.since[topic]) < minPastTopicAge {
 			next = minPastTopicAge
@@ -44,7 +45,8 @@ func (pt *pastTopics) update(c *Consumer, now time.Time) {
 	previous := pt.since
 	pt.since = make(map[string]time.Time)
 	for _, topic := range slices.Concat(c.totals.names(), c.groupTopics.names()) { // totals includes the topics of origins
-		if pt.since[topic] = previous[topic]; pt.since[topic].IsZero() {
+		pt.since[topic] = previous[topic]
+		if pt.since[topic].IsZero() {
 			pt.since[topic] = now
 		}
 	}

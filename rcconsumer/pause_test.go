@@ -113,7 +113,11 @@ func TestPausedPartitionErrorIsReturnedAfterResume(t *testing.T) {
 		stub := env.Stub(0, rctest.SingleRecordBatches(0, 9)...)
 		c := env.Consumer(rctest.StartAt(0), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
 		rctest.ReadOffsets(t, c, 10)
-		env.Update(func() { stub.LSO, stub.HW, stub.Log = 5, 5, stub.Log[:5] })
+		env.Update(func() {
+			stub.LSO = 5
+			stub.HW = 5
+			stub.Log = stub.Log[:5]
+		})
 		rctest.Eventually(t, "the loss to be detected", func() bool { return rctest.Position(c).HighWatermark == 5 })
 		c.PauseFetchTopics(rctest.Topic)
 		rctest.RequireEmptyPoll(t, c, 5*time.Second)
@@ -128,11 +132,17 @@ func TestPauseKeepsPendingDataLossError(t *testing.T) {
 		var hook rctest.ResetHook
 		c := env.Consumer(rctest.StartAt(0), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()), rcconsumer.WithHooks(&hook))
 		require.Equal(t, rctest.OffsetRange(0, 9), rctest.ReadOffsets(t, c, 10))
-		env.Update(func() { stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 4)}, 5, 5 })
+		env.Update(func() {
+			stub.Log = batchtest.Log{batchtest.Data(0, 4)}
+			stub.LSO = 5
+			stub.HW = 5
+		})
 		rctest.Eventually(t, "the reset", func() bool { return len(hook.All()) > 0 })
 		c.PauseFetchTopics(rctest.Topic)
 		env.Update(func() {
-			stub.Log, stub.LSO, stub.HW = batchtest.Log{batchtest.Data(0, 4), batchtest.Data(5, 14)}, 15, 15
+			stub.Log = batchtest.Log{batchtest.Data(0, 4), batchtest.Data(5, 14)}
+			stub.LSO = 15
+			stub.HW = 15
 		})
 		c.ResumeFetchTopics(rctest.Topic)
 		var lost *kgo.ErrDataLoss

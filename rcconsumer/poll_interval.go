@@ -163,7 +163,8 @@ func (t *pollTimer) run(ctx context.Context) {
 // check.
 func (t *pollTimer) check(now time.Time) time.Duration {
 	t.mu.Lock()
-	since, due := t.lastPoll, t.lastPoll.Add(t.limit)
+	since := t.lastPoll
+	due := t.lastPoll.Add(t.limit)
 	running := !since.IsZero() && t.polls == 0 && t.droppedTopics == nil
 	t.mu.Unlock()
 	switch {
@@ -192,7 +193,8 @@ func (t *pollTimer) expire(since time.Time, ps []*partition) {
 	for _, topic := range topics {
 		t.droppedTopics[topic] = true
 	}
-	t.purged, t.resumed = false, false
+	t.purged = false
+	t.resumed = false
 	t.pendingErr = &PollIntervalError{Interval: t.limit, Since: since, Left: t.leavesGroup()}
 	t.overdue.Store(t.pendingErr)
 	t.mu.Unlock()
@@ -232,7 +234,8 @@ func (t *pollTimer) maybeRejoin() {
 		return
 	}
 	t.g.restore(slices.Collect(maps.Keys(t.droppedTopics))...)
-	t.droppedTopics, t.resumed = nil, false
+	t.droppedTopics = nil
+	t.resumed = false
 	t.overdue.Store(nil)
 }
 

@@ -204,7 +204,8 @@ func TestErrorIsReturnedAfterPrecedingRecords(t *testing.T) {
 func TestTopicErrorsDoNotAccumulate(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		denied := kmsg.NewMetadataResponseTopic()
-		denied.Topic, denied.ErrorCode = kmsg.StringPtr(rctest.Topic), kerr.TopicAuthorizationFailed.Code
+		denied.Topic = kmsg.StringPtr(rctest.Topic)
+		denied.ErrorCode = kerr.TopicAuthorizationFailed.Code
 		env.ControlKey(int16(kmsg.Metadata), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
 			req := kreq.(*kmsg.MetadataRequest)
 			env.KeepControl()
@@ -213,7 +214,9 @@ func TestTopicErrorsDoNotAccumulate(t *testing.T) {
 			}
 			resp := req.ResponseKind().(*kmsg.MetadataResponse)
 			b := kmsg.NewMetadataResponseBroker()
-			b.NodeID, b.Host, b.Port = 0, "127.0.0.1", 9092
+			b.NodeID = 0
+			b.Host = "127.0.0.1"
+			b.Port = 9092
 			resp.Brokers = append(resp.Brokers, b)
 			resp.Topics = append(resp.Topics, denied)
 			return resp, nil, true

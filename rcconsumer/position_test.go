@@ -63,7 +63,8 @@ func TestPositionSkipsInvisibleOffsets(t *testing.T) {
 func TestProgressThroughAbortedDataIsReported(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(0, 1).Txn(1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1))
-		stub.MaxBatches, stub.Aborted = 1, batchtest.Aborted(1, 0)
+		stub.MaxBatches = 1
+		stub.Aborted = batchtest.Aborted(1, 0)
 		c := env.Consumer(rctest.StartAt(0), rcconsumer.ReturnOnProgress())
 		rctest.Eventually(t, "the whole log to be consumed", func() bool {
 			require.Empty(t, rctest.Poll(c, rctest.Timeout))
@@ -87,7 +88,8 @@ func TestAbortedBatchesWithTruncatedTailAreNotAnError(t *testing.T) {
 				return nil
 			}
 			sp := batchtest.Log{batchtest.Data(0, 4).Txn(1), batchtest.Data(5, 9).Txn(1).Cut(7)}.Partition(stub.Aborted)
-			sp.LastStableOffset, sp.HighWatermark = 12, 12
+			sp.LastStableOffset = 12
+			sp.HighWatermark = 12
 			return sp
 		}
 		c := env.Consumer(rctest.StartAt(0))
@@ -149,7 +151,9 @@ func TestPositionDoesNotPassUnreturnedRecords(t *testing.T) {
 func TestPositionReportsEndOffsetsAndEpoch(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(3, 4).LeaderEpoch(2), batchtest.Data(5, 6).Txn(1).LeaderEpoch(3), batchtest.Abort(7, 1).LeaderEpoch(4))
-		stub.Start, stub.HW, stub.Aborted = 3, 12, batchtest.Aborted(1, 5)
+		stub.Start = 3
+		stub.HW = 12
+		stub.Aborted = batchtest.Aborted(1, 5)
 		c := env.Consumer(rctest.StartAt(3))
 		_, ok := c.Position(rctest.Topic, 1)
 		require.False(t, ok, "an unassigned partition has no position")
@@ -217,10 +221,14 @@ func TestPartitionStats(t *testing.T) {
 		require.Equal(t, want, c.Stats()[rctest.Topic][0])
 		fs := c.PollRecords(t.Context(), 1)
 		require.Equal(t, []int64{1}, rctest.Offsets(fs))
-		want.DeliveredBatches, want.DeliveredRecords, want.DeliveredBytes = 1, 1, size(kept[0])
+		want.DeliveredBatches = 1
+		want.DeliveredRecords = 1
+		want.DeliveredBytes = size(kept[0])
 		require.Equal(t, want, c.Stats()[rctest.Topic][0])
 		require.Equal(t, []int64{2, 8, 9}, rctest.ReadOffsets(t, c, 3))
-		want.DeliveredBatches, want.DeliveredRecords, want.DeliveredBytes = 2, 4, size(kept...)
+		want.DeliveredBatches = 2
+		want.DeliveredRecords = 4
+		want.DeliveredBytes = size(kept...)
 		require.Equal(t, want, c.Stats()[rctest.Topic][0])
 	})
 }
@@ -352,8 +360,10 @@ func TestPositionAfterMarkerSurvivesRetention(t *testing.T) {
 		require.Equal(t, int64(102), next)
 		c.Close()
 		env.Update(func() {
-			stub.Log, stub.Start = batchtest.Log{batchtest.Data(102, 104)}, 102
-			stub.LSO, stub.HW = 105, 105
+			stub.Log = batchtest.Log{batchtest.Data(102, 104)}
+			stub.Start = 102
+			stub.LSO = 105
+			stub.HW = 105
 		})
 		var hook rctest.ResetHook
 		require.Equal(t, rctest.OffsetRange(102, 104), rctest.ReadOffsets(t, env.Consumer(rctest.StartAt(next), rcconsumer.WithHooks(&hook)), 3))

@@ -71,7 +71,8 @@ func ProcessFetchPartition(o PassOptions, rp *kmsg.FetchResponseTopicPartition) 
 func decodeAll(o PassOptions, fp *kgo.FetchPartition, res pass.Result, stats *PartitionStats) (next int64, err error) {
 	d := pass.NewDecoder(o.Topic, o.Partition)
 	defer d.Release()
-	d.Custom, d.MaxBatchBytes = o.Decompressor, int(o.MaxDecompressBatchBytes)
+	d.Custom = o.Decompressor
+	d.MaxBatchBytes = int(o.MaxDecompressBatchBytes)
 	total := 0
 	for _, k := range res.Kept {
 		total += k.SizeHint()

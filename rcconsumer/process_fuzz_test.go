@@ -148,7 +148,8 @@ func requireAliases(t *testing.T, rp *kmsg.FetchResponseTopicPartition, records 
 	for i, r := range records {
 		aliased := r.Attrs.CompressionType() == 0
 		want[i] = *r
-		want[i].Key, want[i].Value = afterOverwrite(r.Key, aliased), afterOverwrite(r.Value, aliased)
+		want[i].Key = afterOverwrite(r.Key, aliased)
+		want[i].Value = afterOverwrite(r.Value, aliased)
 		want[i].Headers = nil
 		for _, h := range r.Headers {
 			want[i].Headers = append(want[i].Headers, kgo.RecordHeader{Key: string([]byte(h.Key)), Value: afterOverwrite(h.Value, aliased)})
@@ -235,7 +236,8 @@ func (g *responseGenerator) response() *kmsg.FetchResponseTopicPartition {
 		case 11:
 			e = g.legacyMessage(offset, last)
 		}
-		log, offset = append(log, e), last+1
+		log = append(log, e)
+		offset = last + 1
 	}
 	for p, first := range map[int64]int64{1: 0, 2: 1} { // transactions whose marker is beyond the response
 		if at, open := began[p]; open && g.rare() {
@@ -350,7 +352,8 @@ func decodeAborted(b []byte) []kmsg.FetchResponseTopicPartitionAbortedTransactio
 		if n <= 0 {
 			break
 		}
-		numbers, b = append(numbers, v), b[n:]
+		numbers = append(numbers, v)
+		b = b[n:]
 	}
 	return batchtest.Aborted(numbers[:len(numbers)&^1]...)
 }

@@ -51,7 +51,8 @@ func processWithBoth(o rcconsumer.PassOptions, rp *kmsg.FetchResponseTopicPartit
 			cmp.truncated = len(rest) < 18 || int64(len(rest)) < 12+int64(binary.BigEndian.Uint32(rest[8:]))
 			break
 		}
-		cmp.batches, rest = append(cmp.batches, b), after
+		cmp.batches = append(cmp.batches, b)
+		rest = after
 	}
 	cmp.ours.fp, cmp.ours.next, cmp.ours.stats = rcconsumer.ProcessFetchPartition(o, rp)
 	cmp.aborted = alignToBatches(cmp.batches, distinct(rp.AbortedTransactions))
@@ -303,7 +304,8 @@ func (cmp *comparison) masked(ref, ours *kgo.Record) kgo.Record {
 	r := *ref
 	for _, b := range cmp.batches {
 		if b.Attributes()&0x80 != 0 && b.Magic() == 2 && b.BaseOffset() <= r.Offset && r.Offset <= b.LastOffset() {
-			r.Timestamp, r.Attrs = asKgo(ours).Timestamp, ours.Attrs
+			r.Timestamp = asKgo(ours).Timestamp
+			r.Attrs = ours.Attrs
 		}
 	}
 	return masked(&r)

@@ -126,7 +126,8 @@ func (g *rebalanceGate) allow() {
 	if g.local != nil {
 		close(g.local)
 	}
-	g.held, g.local = false, nil
+	g.held = false
+	g.local = nil
 	g.c.cl.AllowRebalance()
 }
 
@@ -168,7 +169,8 @@ func (a *activePolls) begin() *pollGeneration {
 func (a *activePolls) end(r *pollGeneration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if r.polls--; r.polls == 0 && r != a.current {
+	r.polls--
+	if r.polls == 0 && r != a.current {
 		close(r.done)
 	}
 }

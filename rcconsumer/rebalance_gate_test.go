@@ -151,7 +151,8 @@ func TestRecordsBlocksRebalance(t *testing.T) {
 		n := 0
 		for _, err := range c.Records(t.Context()) {
 			require.NoError(t, err)
-			if n++; n == 1 {
+			n++
+			if n == 1 {
 				env.Consumer(rctest.InGroup()...) // triggers a rebalance
 				time.Sleep(10 * time.Second)
 				require.Zero(t, revoked.Load())

@@ -74,7 +74,8 @@ func TestRecordsContinuesAfterError(t *testing.T) {
 				env.Update(func() { stub.Log[1] = batchtest.Data(5, 9) })
 				continue
 			}
-			if got = append(got, r.Offset); r.Offset == 14 {
+			got = append(got, r.Offset)
+			if r.Offset == 14 {
 				break
 			}
 		}
@@ -162,7 +163,8 @@ func TestRecordsCancelKeepsRemainingRecords(t *testing.T) {
 				require.ErrorIs(t, err, context.Canceled)
 				continue
 			}
-			if got = append(got, r.Offset); r.Offset == 1 {
+			got = append(got, r.Offset)
+			if r.Offset == 1 {
 				cancel()
 			}
 		}
@@ -241,7 +243,8 @@ func TestConcurrentRecordsAndPolls(t *testing.T) {
 			mu.Lock()
 			defer mu.Unlock()
 			got[r.Partition] = append(got[r.Partition], r.Offset)
-			if total++; total == partitions*each {
+			total++
+			if total == partitions*each {
 				cancel()
 			}
 		}
@@ -289,9 +292,11 @@ func TestRecordsAlternatesPartitions(t *testing.T) {
 		for r, err := range c.Records(t.Context()) {
 			require.NoError(t, err)
 			if r.Partition != before {
-				turns, before = turns+1, r.Partition
+				turns = turns + 1
+				before = r.Partition
 			}
-			if got = append(got, r.Offset); len(got) == 200 {
+			got = append(got, r.Offset)
+			if len(got) == 200 {
 				break
 			}
 		}

@@ -126,8 +126,11 @@ func (l *smLink) beginFetch(broker int32, req *kmsg.FetchRequest) *smFetch {
 	// When kfake cuts a response at MaxBytes, it omits the last partition's aborted
 	// transactions, so the limit is divided among the partitions.
 	f.upstream = new(*req)
-	f.upstream.SessionID, f.upstream.SessionEpoch, f.upstream.MaxBytes = 0, -1, math.MaxInt32
-	f.upstream.Topics, f.upstream.ForgottenTopics = nil, nil
+	f.upstream.SessionID = 0
+	f.upstream.SessionEpoch = -1
+	f.upstream.MaxBytes = math.MaxInt32
+	f.upstream.Topics = nil
+	f.upstream.ForgottenTopics = nil
 	sharers := len(slices.DeleteFunc(slices.Clone(f.session.partitions), func(p *smFetched) bool { return l.isPadding(p.key) }))
 	for _, p := range f.session.partitions {
 		if l.redirectsLocked(f, p.key) {
@@ -167,7 +170,8 @@ func (l *smLink) findSessionLocked(f *smFetch) *kerr.Error {
 	case l.sessions[id].epoch != epoch:
 		return kerr.InvalidFetchSessionEpoch
 	}
-	f.session, f.resp.SessionID = l.sessions[id], id
+	f.session = l.sessions[id]
+	f.resp.SessionID = id
 	return nil
 }
 
@@ -195,7 +199,9 @@ func (l *smLink) finishFetch(f *smFetch, upstream *kmsg.FetchResponse, expired b
 		if smUrgent(rp) || rp.HighWatermark != p.highWatermark || rp.LogStartOffset != p.logStart {
 			smAddPartition(f.resp, p.key, rp)
 		}
-		if p.highWatermark, p.logStart = rp.HighWatermark, rp.LogStartOffset; rp.ErrorCode != 0 {
+		p.highWatermark = rp.HighWatermark
+		p.logStart = rp.LogStartOffset
+		if rp.ErrorCode != 0 {
 			p.highWatermark = -1
 		}
 		if len(rp.RecordBatches) > 0 {
@@ -211,14 +217,17 @@ func (l *smLink) finishFetch(f *smFetch, upstream *kmsg.FetchResponse, expired b
 func smAddPartition(resp *kmsg.FetchResponse, k smFetchKey, rp kmsg.FetchResponseTopicPartition) {
 	i := slices.IndexFunc(resp.Topics, func(t kmsg.FetchResponseTopic) bool { return t.Topic == k.topic && t.TopicID == k.topicID })
 	if i < 0 {
-		i, resp.Topics = len(resp.Topics), append(resp.Topics, kmsg.FetchResponseTopic{Topic: k.topic, TopicID: k.topicID})
+		i = len(resp.Topics)
+		resp.Topics = append(resp.Topics, kmsg.FetchResponseTopic{Topic: k.topic, TopicID: k.topicID})
 	}
 	resp.Topics[i].Partitions = append(resp.Topics[i].Partitions, rp)
 }
 
 func (l *smLink) partitionResponseLocked(f *smFetch, p *smFetched, upstream *kmsg.FetchResponse) kmsg.FetchResponseTopicPartition {
 	rp := kmsg.NewFetchResponseTopicPartition()
-	rp.Partition, rp.LastStableOffset, rp.LogStartOffset = p.key.partition, 0, 0
+	rp.Partition = p.key.partition
+	rp.LastStableOffset = 0
+	rp.LogStartOffset = 0
 	for _, t := range upstream.Topics {
 		for _, found := range t.Partitions {
 			if p.key == (smFetchKey{t.Topic, t.TopicID, found.Partition}) {
@@ -229,11 +238,14 @@ func (l *smLink) partitionResponseLocked(f *smFetch, p *smFetched, upstream *kms
 	switch {
 	case rp.ErrorCode != 0:
 	case l.redirectsLocked(f, p.key):
-		rp.PreferredReadReplica, rp.RecordBatches, rp.AbortedTransactions = smNearBroker, nil, nil
+		rp.PreferredReadReplica = smNearBroker
+		rp.RecordBatches = nil
+		rp.AbortedTransactions = nil
 	case !l.isPadding(p.key):
 		r := &l.replicas[rp.Partition]
 		if lagging := r.follower; lagging != nil && f.broker != f.leaders[rp.Partition] {
-			rp.LastStableOffset, rp.HighWatermark = lagging.lso, lagging.highWatermark
+			rp.LastStableOffset = lagging.lso
+			rp.HighWatermark = lagging.highWatermark
 			rp.LogStartOffset = min(rp.LogStartOffset, lagging.lso)
 			if p.request.FetchOffset > lagging.highWatermark {
 				rp.ErrorCode = kerr.OffsetOutOfRange.Code
@@ -261,7 +273,8 @@ func (r *smReplica) editBatches(rp *kmsg.FetchResponseTopicPartition, staleIndex
 		if b.ReadFrom(raw) != nil || b.FirstOffset >= rp.LastStableOffset || r.skipCompacted(b.FirstOffset) != b.FirstOffset {
 			continue
 		}
-		if kept = append(kept, raw...); slices.Contains(r.corrupt, b.FirstOffset) {
+		kept = append(kept, raw...)
+		if slices.Contains(r.corrupt, b.FirstOffset) {
 			kept[len(kept)-1]++
 		}
 		// A marker overrides the list only if nothing before it is unreadable.
@@ -269,7 +282,8 @@ func (r *smReplica) editBatches(rp *kmsg.FetchResponseTopicPartition, staleIndex
 			return a.ProducerID == b.ProducerID && a.FirstOffset < b.FirstOffset
 		})
 		if i >= 0 && staleIndex && b.Attributes&controlBit != 0 && len(r.corrupt) == 0 {
-			rp.AbortedTransactions, omitted = slices.Delete(rp.AbortedTransactions, i, i+1), true
+			rp.AbortedTransactions = slices.Delete(rp.AbortedTransactions, i, i+1)
+			omitted = true
 		}
 	}
 	rp.RecordBatches = kept

@@ -93,7 +93,8 @@ func (m *smMachine) lagFollower(s smStep) {
 // endFaults ends all faults. The slow link stays if keepSlowLink is set.
 func (m *smMachine) endFaults(keepSlowLink bool) {
 	if m.link.currentFaults().slowLink || m.disturbedUntil.After(time.Now()) {
-		m.disturbedUntil, m.obscuredUntil = time.Now(), time.Now()
+		m.disturbedUntil = time.Now()
+		m.obscuredUntil = time.Now()
 	}
 	m.link.update(func() {
 		m.link.faults = smFaults{slowLink: keepSlowLink && m.link.faults.slowLink}

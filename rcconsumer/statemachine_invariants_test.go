@@ -108,7 +108,8 @@ func (m *smMachine) checkStalls() {
 			case !assigned || state.paused || log.records(pos.Next, log.lso()) == 0 || len(c.Health().Reasons) > 0:
 				state.waitingSince = time.Time{}
 			case state.waitingSince.IsZero() || state.waitingAt != pos.Next:
-				state.waitingSince, state.waitingAt = time.Now(), pos.Next
+				state.waitingSince = time.Now()
+				state.waitingAt = pos.Next
 			case time.Since(state.waitingSince) >= smStallTime:
 				m.fail("truth: a stalled consumer has no Health reason", m.describe(p))
 			}

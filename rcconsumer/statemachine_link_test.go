@@ -196,7 +196,8 @@ func (c *smConn) receive(key kmsg.Key) (busyLoop bool) {
 	l.update(func() {
 		l.traffic.requests[key.Name()]++
 		if now := time.Now(); !now.Equal(l.instant) {
-			l.instant, l.atInstant = now, 0
+			l.instant = now
+			l.atInstant = 0
 		}
 		l.atInstant++
 		l.busyLoop = l.busyLoop || l.atInstant > smBusyLoop
@@ -204,7 +205,8 @@ func (c *smConn) receive(key kmsg.Key) (busyLoop bool) {
 		if key == kmsg.JoinGroup {
 			l.lockedAt = time.Now()
 		}
-		if c.received++; l.sparesLocked(key) {
+		c.received++
+		if l.sparesLocked(key) {
 			c.lastSpared = c.received
 		}
 	})

@@ -78,7 +78,8 @@ func (m *smMachine) newMember(name string) *smMember {
 			c.partitions[p].cursor = smCursor{m.config.start.in(m.incarnation())}
 		}
 	}
-	if c.Consumer = m.env.Consumer(opts...); m.config.growing {
+	c.Consumer = m.env.Consumer(opts...)
+	if m.config.growing {
 		rcconsumer.GrowFromOneBatch(c.Consumer)
 	}
 	m.disturb(0)
@@ -97,7 +98,8 @@ func (c *smMember) onRevoked(_ context.Context, consumer *rcconsumer.Consumer, r
 func (c *smMember) takeRevoked(p int32) (pos *rcconsumer.Position) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	pos, c.revoked[p] = c.revoked[p], nil
+	pos = c.revoked[p]
+	c.revoked[p] = nil
 	return pos
 }
 
@@ -126,12 +128,14 @@ func (c *smMember) anomaly(p int32) *smLocation {
 func (c *smMember) expectRecreation(config smConfig, incarnation int) {
 	for p := range int32(smPartitions) {
 		state := &c.partitions[p]
-		state.mayMisread, state.mayResetLate = config.byName, config.byName
+		state.mayMisread = config.byName
+		state.mayResetLate = config.byName
 		if len(state.cursor) == 0 {
 			continue
 		}
 		pos, _ := c.Position(rctest.Topic, p)
-		if state.mustReset = pos.Next >= 0 && pos.LogStartOffset >= 0; !state.mustReset {
+		state.mustReset = pos.Next >= 0 && pos.LogStartOffset >= 0
+		if !state.mustReset {
 			state.cursor = append(state.cursor, config.start.in(incarnation))
 		}
 		state.cursor = append(state.cursor, config.reset.in(incarnation))
@@ -166,7 +170,10 @@ func (m *smMachine) applyAssignments(c *smMember, concurrent bool) {
 		}
 		if len(assignments) > 0 {
 			state.cursor = append(state.cursor, state.deferredSeek...)
-			c.assignments[p], state.deferredSeek, state.resumeAt, state.waitingSince = nil, nil, nil, time.Time{}
+			c.assignments[p] = nil
+			state.deferredSeek = nil
+			state.resumeAt = nil
+			state.waitingSince = time.Time{}
 		}
 	}
 	m.followLookups(c)
@@ -183,7 +190,8 @@ func (m *smMachine) followLookups(c *smMember) {
 			s := &c.partitions[p].cursor[i]
 			log := &m.logs[s.incarnation][p]
 			outOfRange := m.config.reset == smAtEnd && max(s.offset, 0) < log.start
-			if s.lookingUp = s.lookingUp || outOfRange; s.lookingUp {
+			s.lookingUp = s.lookingUp || outOfRange
+			if s.lookingUp {
 				s.upTo = log.lso()
 				log.skip(0, s.upTo)
 			}
@@ -202,7 +210,8 @@ func (m *smMachine) endLookups(c *smMember) {
 		state.mayResetLate = false
 		for i := range state.cursor {
 			if s := &state.cursor[i]; s.lookingUp {
-				s.lookingUp, s.offset = false, max(s.offset, m.logs[s.incarnation][p].start)
+				s.lookingUp = false
+				s.offset = max(s.offset, m.logs[s.incarnation][p].start)
 			}
 		}
 	}
@@ -272,7 +281,9 @@ func (m *smMachine) checkDelivery(c *smMember, r *kgo.Record) {
 	case r.Offset != l.offset || !inOrder && !state.mayMisread:
 		m.fail("a record was delivered out of order", fmt.Sprintf("p%d:%v as offset %d, expected from %v", r.Partition, l, r.Offset, state.cursor))
 	}
-	entry.delivered, state.waitingSince, state.resumeAt = true, time.Time{}, nil
+	entry.delivered = true
+	state.waitingSince = time.Time{}
+	state.resumeAt = nil
 }
 
 // checkError checks that the model explains a poll error.

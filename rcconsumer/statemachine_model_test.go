@@ -128,7 +128,8 @@ func (l *smLog) skip(from, to int64) {
 func (l *smLog) endTxn(producer int, outcome smVisibility) (wasOpen bool) {
 	for o, e := range l.entries {
 		if e.visibility == smUndecided && e.producer == producer {
-			l.entries[o].visibility, wasOpen = outcome, true
+			l.entries[o].visibility = outcome
+			wasOpen = true
 		}
 	}
 	if wasOpen {

@@ -65,11 +65,13 @@ func smRun(env *rctest.Env, config smConfig, steps []smStep, settle func()) *smM
 		m.members = append(m.members, m.newMember("B"))
 	}
 	for _, step := range steps {
-		if m.check(); m.violation == "" {
+		m.check()
+		if m.violation == "" {
 			smActions[step.action].run(m, step)
 		}
 	}
-	if m.check(); m.violation == "" {
+	m.check()
+	if m.violation == "" {
 		m.finish()
 	}
 	m.endFaults(false)
@@ -240,7 +242,8 @@ func (m *smMachine) pollUntil(invariant string, done func(partition int32) bool)
 		deadline, undelivered := time.Now().Add(timeout), m.log(p).firstUndelivered()
 		for m.violation == "" && !done(p) {
 			if next := m.log(p).firstUndelivered(); next != undelivered {
-				deadline, undelivered = time.Now().Add(timeout), next
+				deadline = time.Now().Add(timeout)
+				undelivered = next
 			}
 			if time.Now().After(deadline) {
 				m.fail(invariant, m.describe(p))

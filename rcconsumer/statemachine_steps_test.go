@@ -46,7 +46,9 @@ func (m *smMachine) produceInTxn(s smStep) {
 func (m *smMachine) endTxn(s smStep) {
 	outcome, verb, end := smInvisible, "aborts", (*kafkatest.Producer).Abort
 	if s.n%2 == 1 {
-		outcome, verb, end = smVisible, "commits", (*kafkatest.Producer).Commit
+		outcome = smVisible
+		verb = "commits"
+		end = (*kafkatest.Producer).Commit
 	}
 	open := false
 	for p := range int32(smPartitions) {
@@ -205,7 +207,9 @@ func (m *smMachine) seekTo(c *smMember, p int32, to int64) {
 	}
 	m.addTrace(fmt.Sprintf("%s seeks p%d to %d", c.name, p, to))
 	c.setAnomaly(p, nil)
-	state.resumeAt, state.sought, state.waitingSince = nil, true, time.Time{}
+	state.resumeAt = nil
+	state.sought = true
+	state.waitingSince = time.Time{}
 	c.SetOffsets(map[string]map[int32]kgo.EpochOffset{rctest.Topic: {p: {Epoch: -1, Offset: to}}})
 
 	// The consumer may not have detected the latest incarnations yet.
@@ -239,7 +243,8 @@ func (m *smMachine) seekTo(c *smMember, p int32, to int64) {
 func (m *smMachine) acknowledgeAcrossSeek(s smStep) {
 	c := m.member(s)
 	first := len(c.held)
-	if m.pollMember(c, 0); len(c.held) == first {
+	m.pollMember(c, 0)
+	if len(c.held) == first {
 		return
 	}
 	r := c.held[first]

@@ -124,7 +124,11 @@ func TestMaxThrottleDelaysOnlyItsBroker(t *testing.T) {
 		require.NoError(t, err)
 		rctest.Read(t, c, 20)
 		before := env.FetchCount()
-		env.Update(func() { stub.Log, stub.LSO, stub.HW = append(stub.Log, batchtest.Data(10, 19)), 20, 20 })
+		env.Update(func() {
+			stub.Log = append(stub.Log, batchtest.Data(10, 19))
+			stub.LSO = 20
+			stub.HW = 20
+		})
 		require.Equal(t, rctest.OffsetRange(10, 19), rctest.ReadOffsets(t, c, 10))
 		time.Sleep(rctest.LongIdle)
 		env.Locked(func() {
@@ -148,7 +152,11 @@ func TestEndOffsetRefreshHonoursThrottleTime(t *testing.T) {
 		c := env.Consumer(rctest.FirstPartitions(2))
 		c.PauseFetchPartitions(map[string][]int32{rctest.Topic: {0}})
 		for o := range int64(120) {
-			env.Update(func() { stub.Log, stub.LSO, stub.HW = append(stub.Log, batchtest.Data(o, o)), o+1, o+1 })
+			env.Update(func() {
+				stub.Log = append(stub.Log, batchtest.Data(o, o))
+				stub.LSO = o + 1
+				stub.HW = o + 1
+			})
 			sent := time.Now()
 			require.Equal(t, []int64{o}, rctest.ReadOffsets(t, c, 1))
 			require.Less(t, time.Since(sent), time.Second)
@@ -170,7 +178,11 @@ func TestOffsetResetHonoursThrottleTime(t *testing.T) {
 		c := env.Consumer(rctest.FirstPartitions(2))
 		var reset []int64
 		for o := range int64(120) {
-			env.Update(func() { stub.Log, stub.LSO, stub.HW = append(stub.Log, batchtest.Data(o, o)), o+1, o+1 })
+			env.Update(func() {
+				stub.Log = append(stub.Log, batchtest.Data(o, o))
+				stub.LSO = o + 1
+				stub.HW = o + 1
+			})
 			sent, got := time.Now(), false
 			for !got {
 				rctest.Poll(c, rctest.Timeout).EachRecord(func(r *kgo.Record) {

@@ -115,7 +115,11 @@ func TestStaleTopicIDDoesNotMoveThePartition(t *testing.T) {
 				stale.Store(2) // one response for the consumer and one for kgo
 				c.ForceMetadataRefresh()
 				rctest.RequireEmptyPoll(t, c, 10*time.Second)
-				env.Update(func() { stub.Log, stub.LSO, stub.HW = append(stub.Log, batchtest.Data(5, 6)), 7, 7 })
+				env.Update(func() {
+					stub.Log = append(stub.Log, batchtest.Data(5, 6))
+					stub.LSO = 7
+					stub.HW = 7
+				})
 				require.Equal(t, rctest.OffsetRange(5, 6), rctest.ReadOffsets(t, c, 2))
 				if name != "direct" {
 					require.NoError(t, c.CommitUncommittedOffsets(t.Context()))
@@ -192,7 +196,8 @@ func recordCommits(env *rctest.Env) *commitRecorder {
 		defer s.mu.Unlock()
 		for _, rt := range kreq.(*kmsg.OffsetCommitRequest).Topics {
 			for _, rp := range rt.Partitions {
-				s.offsets, s.ids = append(s.offsets, rp.Offset), append(s.ids, rt.TopicID)
+				s.offsets = append(s.offsets, rp.Offset)
+				s.ids = append(s.ids, rt.TopicID)
 			}
 		}
 		return nil, nil, false

@@ -155,7 +155,8 @@ func TestTransactSessionResumesFromReleasedOffsets(t *testing.T) {
 				e.AbortUpstream()
 				e.AbortUpstream()
 				var offsets kadm.Offsets
-				stored.Topic, stored.TopicID = e.In, e.Cluster.TopicID(t, e.In)
+				stored.Topic = e.In
+				stored.TopicID = e.Cluster.TopicID(t, e.In)
 				offsets.Add(stored)
 				require.NoError(t, e.Cluster.Admin().CommitAllOffsets(t.Context(), e.Group, offsets))
 				e.Client().AddConsumeTopics(e.In)

@@ -117,7 +117,8 @@ func TestIdleCommitDoesNotOutlastContexts(t *testing.T) {
 				began := time.Now()
 				err := wait(ctx, e)
 				require.Less(t, time.Since(began), 1100*time.Millisecond)
-				if require.Error(t, err); name != "Kgo" { // kgo may report the lack of a transaction
+				require.Error(t, err)
+				if name != "Kgo" { // kgo may report the lack of a transaction
 					require.ErrorIs(t, err, context.DeadlineExceeded)
 				}
 				resume()

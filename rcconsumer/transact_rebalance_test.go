@@ -76,7 +76,8 @@ func TestTransactSessionAbortsOnlyIfRevocationMatters(t *testing.T) {
 				_ = e.Begin() // some cases have begun
 				require.Equal(t, "bc", e.Poll(2))
 				require.NoError(t, e.ProduceSync(t.Context(), kgo.StringRecord("bc")).FirstErr())
-				if e.RequireEnd(kgo.TryCommit, tt.committed, nil); !tt.committed {
+				e.RequireEnd(kgo.TryCommit, tt.committed, nil)
+				if !tt.committed {
 					e.Copy("bc")
 					e.RequireCommit()
 				}
@@ -139,7 +140,8 @@ type barrier struct {
 
 func newBarrier(t *testing.T) *barrier {
 	b := &barrier{reached: make(chan struct{}), opened: make(chan struct{})}
-	b.reach, b.open = sync.OnceFunc(func() { close(b.reached) }), sync.OnceFunc(func() { close(b.opened) })
+	b.reach = sync.OnceFunc(func() { close(b.reached) })
+	b.open = sync.OnceFunc(func() { close(b.opened) })
 	context.AfterFunc(t.Context(), b.open)
 	return b
 }

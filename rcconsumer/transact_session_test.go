@@ -280,7 +280,8 @@ func TestTransactSessionProtectsReusedRecords(t *testing.T) {
 			for _, letter := range letters {
 				e.Cluster.Produce(t, e.In, 0, kafkatest.Values(string(letter)).With(kgo.GzipCompression()))
 				polled := e.PollFetches(t.Context()).Records()[0]
-				if polled.Topic = e.Out; whilePolling {
+				polled.Topic = e.Out
+				if whilePolling {
 					e.Produce(t.Context(), polled, nil)
 				} else {
 					kept = append(kept, polled)

@@ -52,9 +52,11 @@ func (t *transaction) commit(ctx context.Context) error {
 	if t.s.revoked.Load() { // after prepare, so that the offsets belong to the assignment that was polled
 		return errRevoked
 	}
-	t.req.ProducerID, t.req.ProducerEpoch = id, epoch
+	t.req.ProducerID = id
+	t.req.ProducerEpoch = epoch
 	if fn, _ := ctx.Value(t.s.preCommitKey).(kgoopt.PreTxnCommitFn); fn != nil {
-		if t.veto = fn(t.req); t.veto != nil {
+		t.veto = fn(t.req)
+		if t.veto != nil {
 			return t.veto
 		}
 		if err := t.checkEditedOffsets(); err != nil {
@@ -101,7 +103,9 @@ func (t *transaction) commitIdle(ctx context.Context) (tried bool, err error) {
 	defer overdue.Stop()
 	defer t.c.addresses.refreshIfOverdue()()
 	t.s.producer.CommitIdle(ctx, t.toCommit(), func(result error) {
-		if tried, err = true, result; err == nil {
+		tried = true
+		err = result
+		if err == nil {
 			t.recordCommit()
 		}
 	})
@@ -112,11 +116,14 @@ func (t *transaction) commitIdle(ctx context.Context) (tried bool, err error) {
 // It reads the generation first, so that a later one fences the commit.
 func (t *transaction) prepare(idle bool) error {
 	t.req = kmsg.NewPtrTxnOffsetCommitRequest()
-	t.req.TransactionalID, t.req.Group, t.req.InstanceID = t.s.transactionalID, t.c.cfg.group, t.s.instanceID
+	t.req.TransactionalID = t.s.transactionalID
+	t.req.Group = t.c.cfg.group
+	t.req.InstanceID = t.s.instanceID
 	t.req.MemberID, t.req.Generation = t.c.cl.GroupMetadata()
 	t.optional = make(map[string]bool)
 	t.offsets = t.c.group.committer.gather(func(p *partition) (kgo.EpochOffset, bool) {
-		at, settled := p.commitPositionLocked(), p.tracker.Settled()
+		at := p.commitPositionLocked()
+		settled := p.tracker.Settled()
 		switch {
 		case p.revoked, !p.needsCommitLocked(at):
 			return at, false
@@ -137,9 +144,13 @@ func (t *transaction) prepare(idle bool) error {
 		for id, at := range offsets {
 			po := t.offsets[partitionKey{topic: topic, partition: id}]
 			rp := kmsg.NewTxnOffsetCommitRequestTopicPartition()
-			rp.Partition, rp.Offset, rp.LeaderEpoch = id, at.Offset, at.Epoch
+			rp.Partition = id
+			rp.Offset = at.Offset
+			rp.LeaderEpoch = at.Epoch
 			rp.Metadata = cmp.Or(po.p.metadataToKeep(at.Offset), &t.req.MemberID)
-			rt.Topic, rt.TopicID, rt.Partitions = topic, cmp.Or(po.topicID, rt.TopicID), append(rt.Partitions, rp)
+			rt.Topic = topic
+			rt.TopicID = cmp.Or(po.topicID, rt.TopicID)
+			rt.Partitions = append(rt.Partitions, rp)
 		}
 		t.req.Topics = append(t.req.Topics, rt)
 	}
@@ -227,17 +238,23 @@ func (t *transaction) recordCommit() {
 // asOffsetCommit describes an idle commit for AutoCommitCallback. There is no response
 // after an error.
 func asOffsetCommit(txn *kmsg.TxnOffsetCommitRequest, err error) (*kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse) {
-	req, resp := kmsg.NewPtrOffsetCommitRequest(), kmsg.NewPtrOffsetCommitResponse()
-	req.Group, req.Generation, req.MemberID, req.InstanceID = txn.Group, txn.Generation, txn.MemberID, txn.InstanceID
+	req := kmsg.NewPtrOffsetCommitRequest()
+	resp := kmsg.NewPtrOffsetCommitResponse()
+	req.Group = txn.Group
+	req.Generation = txn.Generation
+	req.MemberID = txn.MemberID
+	req.InstanceID = txn.InstanceID
 	for _, t := range txn.Topics {
-		requested, accepted := kmsg.OffsetCommitRequestTopic{Topic: t.Topic, TopicID: t.TopicID}, kmsg.OffsetCommitResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
+		requested := kmsg.OffsetCommitRequestTopic{Topic: t.Topic, TopicID: t.TopicID}
+		accepted := kmsg.OffsetCommitResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
 		for _, p := range t.Partitions {
 			requested.Partitions = append(requested.Partitions, kmsg.OffsetCommitRequestTopicPartition{
 				Partition: p.Partition, Offset: p.Offset, Timestamp: -1, LeaderEpoch: p.LeaderEpoch, Metadata: p.Metadata,
 			})
 			accepted.Partitions = append(accepted.Partitions, kmsg.OffsetCommitResponseTopicPartition{Partition: p.Partition})
 		}
-		req.Topics, resp.Topics = append(req.Topics, requested), append(resp.Topics, accepted)
+		req.Topics = append(req.Topics, requested)
+		resp.Topics = append(resp.Topics, accepted)
 	}
 	if err != nil {
 		return req, nil

@@ -57,7 +57,8 @@ func runTruncation(t *testing.T, useKgo bool, end *kmsg.OffsetForLeaderEpochResp
 				r.resumedAt = pf.Offset
 			}
 		}
-		resets, reqs = hook.All(), env.EpochQueries()
+		resets = hook.All()
+		reqs = env.EpochQueries()
 	})
 	return r, resets, reqs
 }
@@ -172,7 +173,8 @@ func TestNoResetOffsetStopsInAReplacedLog(t *testing.T) {
 			rctest.CollectRecords(t, c, 100)
 			env.Update(func() {
 				stub.Log = rctest.EpochLog(2, 0, 109)
-				stub.LSO, stub.HW = 110, 110
+				stub.LSO = 110
+				stub.HW = 110
 				stub.Handler = func(q rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 					if q.Epoch > 2 {
 						return rctest.ErrorPartition(kerr.UnknownLeaderEpoch)
@@ -202,7 +204,8 @@ func startWithEpoch(t *testing.T, useKgo bool, end *kmsg.OffsetForLeaderEpochRes
 		c := newPoller(env, useKgo, append(opts, rctest.StartFrom(kgo.NewOffset().At(100).WithEpoch(4)), kgo.FetchMaxWait(500*time.Millisecond)), &hook)
 		r.read(t, c, 20*time.Second)
 		r.resumedAt = env.FetchesOf(stub)[0].Offset
-		resets, reqs = hook.All(), env.EpochQueries()
+		resets = hook.All()
+		reqs = env.EpochQueries()
 	})
 	return r, resets, reqs
 }
@@ -405,7 +408,8 @@ func TestFollowerDivergingEpochIsConfirmedByLeader(t *testing.T) {
 						return nil
 					}
 					sp := rctest.EmptyPartition(5, 5)
-					sp.DivergingEpoch.Epoch, sp.DivergingEpoch.EndOffset = 0, 2
+					sp.DivergingEpoch.Epoch = 0
+					sp.DivergingEpoch.EndOffset = 2
 					return sp
 				})
 				env.StubEpochEnds(rctest.EpochEnds{0: rctest.EpochEnd(0, end)})
@@ -430,7 +434,8 @@ func TestFollowerDivergingEpochIsConfirmedByLeader(t *testing.T) {
 func TestDivergingEpochIsTruncation(t *testing.T) {
 	diverging := func(epoch int32, end int64) *kmsg.FetchResponseTopicPartition {
 		sp := batchtest.Log{batchtest.Data(100, 104)}.Partition(nil)
-		sp.DivergingEpoch.Epoch, sp.DivergingEpoch.EndOffset = epoch, end
+		sp.DivergingEpoch.Epoch = epoch
+		sp.DivergingEpoch.EndOffset = end
 		return sp
 	}
 	run := func(name string, test func(*testing.T, *rctest.Env, *rcconsumer.Consumer, *rctest.StubPartition)) {
@@ -447,7 +452,8 @@ func TestDivergingEpochIsTruncation(t *testing.T) {
 	diverge := func(env *rctest.Env, stub *rctest.StubPartition, sp *kmsg.FetchResponseTopicPartition, first, last int64) {
 		env.Update(func() {
 			stub.Log = rctest.EpochLog(0, first, last)
-			stub.LSO, stub.HW = stub.Log.End(), stub.Log.End()
+			stub.LSO = stub.Log.End()
+			stub.HW = stub.Log.End()
 			stub.Handler = func(pf rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 				if pf.Offset == 100 {
 					return sp

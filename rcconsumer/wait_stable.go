@@ -149,7 +149,8 @@ func (w *stableWait) update() (needsQuery bool) {
 			fresh = pos.LastStableOffset >= 0 && now.Sub(pos.UpdatedAt) < maxLSOAge
 		}
 		if l, ok := w.results[k]; ok {
-			t.lso, t.err = max(t.lso, l.offset), l.err
+			t.lso = max(t.lso, l.offset)
+			t.err = l.err
 		}
 		switch {
 		case t.lso >= t.target:

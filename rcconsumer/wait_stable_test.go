@@ -46,12 +46,18 @@ func TestWaitStableReturnsAtTarget(t *testing.T) {
 				require.NoError(t, c.WaitStable(t.Context(), rctest.Targets(40)), "the target is already reached")
 				done := rctest.StartWaitStable(c, t.Context(), rctest.Targets(45))
 				rctest.RequireStillWaiting(t, done, 20*time.Second)
-				env.Update(func() { stub.Log, stub.LSO = append(stub.Log, batchtest.Data(40, 43)), 44 })
+				env.Update(func() {
+					stub.Log = append(stub.Log, batchtest.Data(40, 43))
+					stub.LSO = 44
+				})
 				rctest.RequireStillWaiting(t, done, 20*time.Second)
 				before := env.ListOffsetsCount()
 				rctest.RequireStillWaiting(t, done, 20*time.Second)
 				require.LessOrEqual(t, env.ListOffsetsCount()-before, 20+2*6, "one request per second, plus end offset refreshes")
-				env.Update(func() { stub.Log, stub.LSO = append(stub.Log, batchtest.Data(44, 44)), 45 })
+				env.Update(func() {
+					stub.Log = append(stub.Log, batchtest.Data(44, 44))
+					stub.LSO = 45
+				})
 				require.NoError(t, rctest.WaitResult(t, done, test.after))
 				require.Equal(t, test.lists, env.ListOffsetsCount() > 0)
 			})
@@ -75,7 +81,10 @@ func TestWaitStableTimeoutListsPendingPartitions(t *testing.T) {
 	rctest.WithEnv(t, 2, 3, func(t *testing.T, env *rctest.Env) {
 		for p := range int32(3) {
 			stub := env.Stub(p, batchtest.Data(0, 9))
-			env.Update(func() { stub.LSO, stub.HW = int64(5+p), 10 })
+			env.Update(func() {
+				stub.LSO = int64(5 + p)
+				stub.HW = 10
+			})
 		}
 		env.Update(func() { env.HangListOffsets = map[int32]bool{1: true} }) // leads partition 1
 		c := env.Consumer()
@@ -154,7 +163,8 @@ func TestWaitStableRetriesTransientErrors(t *testing.T) {
 				rctest.StubDefaultLog(env)
 				n := 0
 				env.EditListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
-					if n++; n <= 4 {
+					n++
+					if n <= 4 {
 						resp.Topics[0].Partitions[0].ErrorCode = code.Code
 					}
 				}
@@ -168,7 +178,8 @@ func TestWaitStableRetriesTransientErrors(t *testing.T) {
 			stub := rctest.StubDefaultLog(env)
 			n := 0
 			env.EditListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
-				if n++; n%3 != 0 {
+				n++
+				if n%3 != 0 {
 					resp.Topics[0].Partitions[0].ErrorCode = kerr.UnknownTopicOrPartition.Code
 				}
 			}
@@ -193,7 +204,9 @@ func TestWaitStableRetriesTransientErrors(t *testing.T) {
 func newTopic(name string) *kmsg.CreateTopicsRequest {
 	req := kmsg.NewPtrCreateTopicsRequest()
 	rt := kmsg.NewCreateTopicsRequestTopic()
-	rt.Topic, rt.NumPartitions, rt.ReplicationFactor = name, 1, 1
+	rt.Topic = name
+	rt.NumPartitions = 1
+	rt.ReplicationFactor = 1
 	req.Topics = append(req.Topics, rt)
 	return req
 }
@@ -225,7 +238,9 @@ func TestConcurrentWaitStable(t *testing.T) {
 		}
 		for lso := int64(41); lso <= 90; lso++ {
 			env.Update(func() {
-				stub.Log, stub.LSO, stub.HW = append(stub.Log, batchtest.Data(lso-1, lso-1)), lso, max(stub.HW, lso)
+				stub.Log = append(stub.Log, batchtest.Data(lso-1, lso-1))
+				stub.LSO = lso
+				stub.HW = max(stub.HW, lso)
 			})
 			time.Sleep(20 * time.Millisecond)
 		}

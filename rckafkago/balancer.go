@@ -44,7 +44,8 @@ func (b balancer) Balance(group *kgo.ConsumerBalancer, partitionCounts map[strin
 	group.EachMember(func(member *kmsg.JoinGroupResponseMember, meta *kmsg.ConsumerMemberMetadata) {
 		members = append(members, kafka.GroupMember{ID: member.MemberID, Topics: meta.Topics, UserData: meta.UserData})
 	})
-	assignments, plan := b.AssignGroups(members, describePartitions(group.Info(), partitionCounts)), group.NewPlan()
+	assignments := b.AssignGroups(members, describePartitions(group.Info(), partitionCounts))
+	plan := group.NewPlan()
 	group.EachMember(func(member *kmsg.JoinGroupResponseMember, _ *kmsg.ConsumerMemberMetadata) {
 		for topic, partitions := range assignments[member.MemberID] {
 			for _, p := range partitions {
@@ -56,7 +57,8 @@ func (b balancer) Balance(group *kgo.ConsumerBalancer, partitionCounts map[strin
 }
 
 func describePartitions(info kgo.BalanceInfo, counts map[string]int32) (all []kafka.Partition) {
-	topics, known := info.Topics(), info.Brokers()
+	topics := info.Topics()
+	known := info.Brokers()
 	brokers := func(ids ...int32) (described []kafka.Broker) {
 		for _, id := range ids {
 			b := kafka.Broker{ID: int(id), Host: known[id].Host, Port: int(known[id].Port)}
@@ -75,7 +77,9 @@ func describePartitions(info kgo.BalanceInfo, counts map[string]int32) (all []ka
 		for _, meta := range topics[topic].Partitions {
 			if meta.Partition >= 0 && meta.Partition < counts[topic] {
 				p := &partitions[meta.Partition]
-				p.Leader, p.Replicas, p.Isr = brokers(meta.Leader)[0], brokers(meta.Replicas...), brokers(meta.ISR...)
+				p.Leader = brokers(meta.Leader)[0]
+				p.Replicas = brokers(meta.Replicas...)
+				p.Isr = brokers(meta.ISR...)
 			}
 		}
 		all = append(all, partitions...)

@@ -32,10 +32,15 @@ func withDefaults(c kafka.ReaderConfig) (kafka.ReaderConfig, kafka.ConsumerGroup
 		return c, g, err
 	}
 	c.Dialer = cmp.Or(c.Dialer, kafka.DefaultDialer)
-	c.MinBytes, c.MaxBytes = cmp.Or(c.MinBytes, 1), cmp.Or(c.MaxBytes, defaultMaxBytes)
-	c.MaxWait, c.ReadBatchTimeout = cmp.Or(c.MaxWait, 10*time.Second), cmp.Or(c.ReadBatchTimeout, 10*time.Second)
-	c.ReadBackoffMin, c.ReadBackoffMax = cmp.Or(c.ReadBackoffMin, 100*time.Millisecond), cmp.Or(c.ReadBackoffMax, time.Second)
-	c.ReadLagInterval, c.QueueCapacity, c.MaxAttempts = cmp.Or(c.ReadLagInterval, time.Minute), cmp.Or(c.QueueCapacity, 100), cmp.Or(c.MaxAttempts, 3)
+	c.MinBytes = cmp.Or(c.MinBytes, 1)
+	c.MaxBytes = cmp.Or(c.MaxBytes, defaultMaxBytes)
+	c.MaxWait = cmp.Or(c.MaxWait, 10*time.Second)
+	c.ReadBatchTimeout = cmp.Or(c.ReadBatchTimeout, 10*time.Second)
+	c.ReadBackoffMin = cmp.Or(c.ReadBackoffMin, 100*time.Millisecond)
+	c.ReadBackoffMax = cmp.Or(c.ReadBackoffMax, time.Second)
+	c.ReadLagInterval = cmp.Or(c.ReadLagInterval, time.Minute)
+	c.QueueCapacity = cmp.Or(c.QueueCapacity, 100)
+	c.MaxAttempts = cmp.Or(c.MaxAttempts, 3)
 	switch {
 	case c.ReadBackoffMax < c.ReadBackoffMin:
 		return c, g, fmt.Errorf("ReadBackoffMax %v is below ReadBackoffMin %v", c.ReadBackoffMax, c.ReadBackoffMin)

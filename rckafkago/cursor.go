@@ -35,7 +35,8 @@ func (c *cursor) start(r *Reader) {
 	if c.started {
 		return
 	}
-	c.started, c.floor = true, c.offset.Load()
+	c.floor = c.offset.Load()
+	c.started = true
 	r.consumer.AddConsumePartitions(map[string]map[int32]kgo.Offset{r.config.Topic: {int32(r.config.Partition): kgoOffset(c.floor)}})
 }
 
@@ -92,7 +93,8 @@ func (r *Reader) ReadLag(ctx context.Context) (lag int64, err error) {
 		return 0, err
 	}
 	last, err := r.listOffset(ctx, kafka.LastOffset)
-	pos, offset := r.position(), r.Offset()
+	pos := r.position()
+	offset := r.Offset()
 	startsAtEnd := offset == kafka.LastOffset && pos.Next < 0
 	caughtUp := pos.CaughtUp() && pos.LastStableOffset >= last
 	if err != nil || startsAtEnd || caughtUp {

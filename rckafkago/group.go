@@ -74,7 +74,8 @@ func (g *group) takeBack() (m kafka.Message, ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if ok = len(g.returned) > 0; ok {
-		m, g.returned = g.returned[0], g.returned[1:]
+		m = g.returned[0]
+		g.returned = g.returned[1:]
 	}
 	return m, ok
 }
@@ -128,7 +129,8 @@ func (r *Reader) commit(ctx context.Context, msgs []kafka.Message) error {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case r.open.Err() == nil && !isRebalance(err):
-			if r.monitor.failed(fmt.Errorf("committing: %w", err)); !isOutage(err) {
+			r.monitor.failed(fmt.Errorf("committing: %w", err))
+			if !isOutage(err) {
 				return toKafkaError(err)
 			}
 		}

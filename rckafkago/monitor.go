@@ -48,8 +48,10 @@ type streak struct {
 }
 
 func (s *streak) fail(err error) {
-	if s.count++; s.count == 1 {
-		s.since, s.err = time.Now(), nil
+	s.count++
+	if s.count == 1 {
+		s.since = time.Now()
+		s.err = nil
 	}
 	if s.count >= s.minCount && time.Since(s.since) >= s.minDuration {
 		s.err = err
@@ -134,7 +136,8 @@ func (m *monitor) OnFetchError(_ string, _ int32, err error) {
 // OnGroupManageError implements kgo.HookGroupManageError. kgo logs the error itself.
 func (m *monitor) OnGroupManageError(err error) {
 	m.update(func() {
-		if m.stats.Errors++; !isRebalance(err) {
+		m.stats.Errors++
+		if !isRebalance(err) {
 			m.join.fail(err)
 		}
 	})
@@ -144,7 +147,8 @@ func (m *monitor) OnGroupManageError(err error) {
 func (m *monitor) OnBrokerConnect(_ kgo.BrokerMetadata, took time.Duration, _ net.Conn, err error) {
 	m.update(func() {
 		m.stats.Dials++
-		if observe(&m.stats.DialTime, took); err != nil && !errors.Is(err, context.Canceled) {
+		observe(&m.stats.DialTime, took)
+		if err != nil && !errors.Is(err, context.Canceled) {
 			m.connect.fail(err)
 		}
 	})
@@ -160,7 +164,8 @@ func (m *monitor) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, e kgo.BrokerE2E) 
 		return
 	}
 	m.update(func() {
-		if m.connect.count = 0; k == kmsg.Heartbeat {
+		m.connect.count = 0
+		if k == kmsg.Heartbeat {
 			m.join.count = 0
 		} else if k == kmsg.Fetch {
 			m.fetch.count = 0

@@ -162,7 +162,8 @@ func (r *Reader) take(fetches kgo.Fetches) (m kafka.Message, ok bool, err error)
 					err = r.pollError(p.Err)
 				}
 				if len(p.Records) > 0 {
-					m, ok = newMessage(p.Records[0], p.HighWatermark), true
+					m = newMessage(p.Records[0], p.HighWatermark)
+					ok = true
 				}
 			}
 		}

@@ -83,7 +83,8 @@ func (f *fixture) recreate() {
 }
 
 func (f *fixture) reader(config kafka.ReaderConfig) *rckafkago.Reader {
-	if config.Topic = cmp.Or(config.Topic, f.topic); config.Brokers == nil {
+	config.Topic = cmp.Or(config.Topic, f.topic)
+	if config.Brokers == nil {
 		config.Brokers = f.Addrs()
 	}
 	config.Dialer = cmp.Or(config.Dialer, &kafka.Dialer{DialFunc: f.dial})

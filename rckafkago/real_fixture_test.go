@@ -82,7 +82,8 @@ func (p *programTopic) batch(partition int32, kind string, codec kgo.Compression
 		{Value: text},
 		{Key: text},
 	}, extra...)}
-	if p.ends[partition] += int64(len(b.Records)); kind != "aborted" {
+	p.ends[partition] += int64(len(b.Records))
+	if kind != "aborted" {
 		p.visible += len(b.Records)
 	}
 	return b

@@ -52,7 +52,8 @@ type witness struct {
 func (w witness) AssignGroups(members []kafka.GroupMember, partitions []kafka.Partition) kafka.GroupMemberAssignments {
 	w.group.mu.Lock()
 	defer w.group.mu.Unlock()
-	w.group.leader, w.group.size = w.member, len(members)
+	w.group.leader = w.member
+	w.group.size = len(members)
 	return w.GroupBalancer.AssignGroups(members, partitions)
 }
 
@@ -64,7 +65,8 @@ func (g *mixedGroup) join(name string, open constructor, balancer kafka.GroupBal
 		MaxWait:        readerMaxWait, HeartbeatInterval: 100 * time.Millisecond, SessionTimeout: 6 * time.Second, JoinGroupBackoff: 250 * time.Millisecond,
 	}
 	if g.cluster.Fake() != nil {
-		config.MaxWait, config.HeartbeatInterval = 100*time.Millisecond, 10*time.Millisecond
+		config.MaxWait = 100 * time.Millisecond
+		config.HeartbeatInterval = 10 * time.Millisecond
 	}
 	returned := map[location]bool{}
 	g.mu.Lock()

@@ -56,7 +56,8 @@ func commitInWorkers(ctx context.Context, r anyReader, n int) (messages []kafka.
 			for m := range queues[i] {
 				commitErr := r.CommitMessages(ctx, m)
 				mu.Lock()
-				messages, err = append(messages, m), errors.Join(err, commitErr)
+				messages = append(messages, m)
+				err = errors.Join(err, commitErr)
 				mu.Unlock()
 			}
 		})
@@ -64,7 +65,8 @@ func commitInWorkers(ctx context.Context, r anyReader, n int) (messages []kafka.
 	var fetchErr error
 	for range n {
 		var m kafka.Message
-		if m, fetchErr = r.FetchMessage(ctx); fetchErr != nil {
+		m, fetchErr = r.FetchMessage(ctx)
+		if fetchErr != nil {
 			break
 		}
 		queues[m.Partition] <- m

@@ -11,16 +11,28 @@ import (
 // all assigned partitions. ReadTime, FetchSize and FetchBytes are zero.
 func (r *Reader) Stats() (s kafka.ReaderStats) {
 	m, c := r.monitor, &r.config
-	m.update(func() { s, m.stats = m.stats, kafka.ReaderStats{} })
-	s.Messages, s.Bytes, s.Offset, s.DeprecatedFetchesWithTypo = m.messages.Swap(0), m.bytes.Swap(0), m.offset.Load(), s.Fetches
+	m.update(func() {
+		s = m.stats
+		m.stats = kafka.ReaderStats{}
+	})
+	s.Messages = m.messages.Swap(0)
+	s.Bytes = m.bytes.Swap(0)
+	s.Offset = m.offset.Load()
+	s.DeprecatedFetchesWithTypo = s.Fetches
 	for _, p := range r.consumer.Lag() {
 		if p.Next >= 0 {
 			s.Lag += p.ReadableLag()
 		}
 	}
-	s.MinBytes, s.MaxBytes, s.MaxWait = int64(c.MinBytes), int64(c.MaxBytes), c.MaxWait
-	s.QueueLength, s.QueueCapacity = min(r.consumer.BufferedFetchRecords(), int64(c.QueueCapacity)), int64(c.QueueCapacity)
-	if s.ClientID, s.Topic, s.Partition = c.Dialer.ClientID, c.Topic, strconv.Itoa(c.Partition); r.group != nil {
+	s.MinBytes = int64(c.MinBytes)
+	s.MaxBytes = int64(c.MaxBytes)
+	s.MaxWait = c.MaxWait
+	s.QueueLength = min(r.consumer.BufferedFetchRecords(), int64(c.QueueCapacity))
+	s.QueueCapacity = int64(c.QueueCapacity)
+	s.ClientID = c.Dialer.ClientID
+	s.Topic = c.Topic
+	s.Partition = strconv.Itoa(c.Partition)
+	if r.group != nil {
 		s.Partition = "-1"
 	}
 	return s
@@ -30,6 +42,8 @@ func observe(s *kafka.DurationStats, d time.Duration) {
 	if s.Count == 0 || d < s.Min {
 		s.Min = d
 	}
-	s.Count, s.Sum, s.Max = s.Count+1, s.Sum+d, max(s.Max, d)
+	s.Count = s.Count + 1
+	s.Sum = s.Sum + d
+	s.Max = max(s.Max, d)
 	s.Avg = s.Sum / time.Duration(s.Count)
 }

@@ -51,7 +51,8 @@ func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 }
 
 func (c *collector) Collect(ch chan<- prometheus.Metric) {
-	s, m := scrape{descs: c.descs, ch: ch}, c.consumer.Metrics()
+	s := scrape{descs: c.descs, ch: ch}
+	m := c.consumer.Metrics()
 	if c.byTopic {
 		s.sendByTopic(m.Partitions)
 	} else {

@@ -28,7 +28,8 @@ func NewBatch(raw batchdecode.Batch) (b Batch, err error) {
 		return b, err
 	}
 	records, err := b.Decode(0)
-	if b.Count = int64(len(records)); b.Count > 0 {
+	b.Count = int64(len(records))
+	if b.Count > 0 {
 		b.FirstOffset = records[0].Offset
 	}
 	return b, err

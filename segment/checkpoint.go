@@ -66,14 +66,18 @@ func readCheckpoint(path, key string) checkpoint {
 // parseCheckpoint returns the first entry that starts with key. The entries
 // follow a version line and a count line.
 func parseCheckpoint(r io.Reader, key string) (none checkpointEntry, _ error) {
-	lines, e, seen, count := bufio.NewScanner(r), none, 0, ""
+	lines := bufio.NewScanner(r)
+	e := none
+	seen := 0
+	count := ""
 	lines.Split(scanWholeLines)
 	for words := bytes.Fields([]byte(key)); lines.Scan(); {
 		line := bytes.TrimSpace(bytes.TrimPrefix(lines.Bytes(), []byte("\ufeff")))
 		if len(line) == 0 {
 			continue
 		}
-		switch seen++; {
+		seen++
+		switch {
 		case seen == 1 && string(line) != "0":
 			return none, errors.New("not a UTF-8 checkpoint file of version 0")
 		case seen == 2:
@@ -84,14 +88,16 @@ func parseCheckpoint(r io.Reader, key string) (none checkpointEntry, _ error) {
 				if err != nil || len(fields) < 2 {
 					return none, fmt.Errorf("invalid entry %.80q", line)
 				}
-				e.name, e.offset = fields[0], int64(offset)
+				e.name = fields[0]
+				e.offset = int64(offset)
 			}
 		}
 	}
 	if err := lines.Err(); err != nil {
 		return none, err
 	}
-	if e.entries = max(0, seen-2); count != strconv.Itoa(e.entries) {
+	e.entries = max(0, seen-2)
+	if count != strconv.Itoa(e.entries) {
 		return none, fmt.Errorf("the entry count is %.20q instead of %d", count, e.entries)
 	}
 	return e, nil

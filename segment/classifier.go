@@ -114,7 +114,8 @@ func (c *Classifier) Add(b *Batch) error {
 }
 
 func (c *Classifier) account(b *Batch) (t *Transaction) {
-	records, size := b.countFrom(c.summary.StartOffset), int64(0)
+	records := b.countFrom(c.summary.StartOffset)
+	size := int64(0)
 	if c.next > c.summary.StartOffset {
 		size = int64(len(b.Bytes()))
 		c.summary.Batches++
@@ -126,17 +127,22 @@ func (c *Classifier) account(b *Batch) (t *Transaction) {
 		c.summary.Markers += records
 		t = c.transactionOf(b.ProducerID(), b.ProducerEpoch(), b.FirstOffset)
 		c.remove(t)
-		t.Outcome, t.MarkerOffset, t.LastStableOffset = Committed, b.FirstOffset, c.stableOffset()
+		t.Outcome = Committed
+		t.MarkerOffset = b.FirstOffset
+		t.LastStableOffset = c.stableOffset()
 		if b.Kind == abortset.Abort {
 			t.Outcome = Aborted
 		}
 	case b.IsControl():
 		c.summary.Markers += records
 	case b.Kind == abortset.Transactional && b.ProducerID() >= 0:
-		if t = c.transactionOf(b.ProducerID(), b.ProducerEpoch(), b.FirstOffset); t.LastOffset < 0 {
+		t = c.transactionOf(b.ProducerID(), b.ProducerEpoch(), b.FirstOffset)
+		if t.LastOffset < 0 {
 			t.firstSeen = b.FirstOffset
 		}
-		t.LastOffset, t.Records, t.Bytes = b.LastOffset(), t.Records+records, t.Bytes+size
+		t.LastOffset = b.LastOffset()
+		t.Records = t.Records + records
+		t.Bytes = t.Bytes + size
 	default:
 		c.summary.NonTransactional += records
 	}
@@ -148,7 +154,8 @@ func (c *Classifier) account(b *Batch) (t *Transaction) {
 func (c *Classifier) Finish(endOffset int64) (Summary, error) {
 	s := &c.summary
 	c.next = max(c.next, endOffset, s.StartOffset)
-	s.EndOffset, s.LastStableOffset = c.next, max(c.stableOffset(), s.StartOffset)
+	s.EndOffset = c.next
+	s.LastStableOffset = max(c.stableOffset(), s.StartOffset)
 	for t := c.oldest; t != nil; t = t.newer {
 		if err := c.emit(t); err != nil {
 			return *s, err
@@ -184,7 +191,9 @@ func (c *Classifier) Skip(offset int64) error { return c.resume(offset, nil) }
 // snapshot at that offset confirms stay open, because pairing any other with its
 // producer's next marker could deliver aborted records.
 func (c *Classifier) resume(offset int64, s snapshot) error {
-	c.next, c.lastUnseen, c.inherited = offset, offset-1, len(s) > 0
+	c.next = offset
+	c.lastUnseen = offset - 1
+	c.inherited = len(s) > 0
 	for t := c.oldest; t != nil; {
 		lost := t
 		t = t.newer
@@ -200,7 +209,8 @@ func (c *Classifier) resume(offset int64, s snapshot) error {
 	for _, id := range slices.Sorted(maps.Keys(s)) {
 		c.transactionOf(id, s[id].epoch, s[id].firstOffset)
 	}
-	c.oldest, c.newest = nil, nil
+	c.oldest = nil
+	c.newest = nil
 	for _, t := range slices.SortedFunc(maps.Values(c.open), func(a, b *Transaction) int { return cmp.Compare(a.FirstOffset, b.FirstOffset) }) {
 		c.link(t)
 	}
@@ -221,7 +231,8 @@ func (c *Classifier) contradicts(s snapshot) bool {
 // compactedThrough drops the transactions without data. The cleaner stays below the
 // LSO, so they have ended, and it may have removed their markers.
 func (c *Classifier) compactedThrough(offset int64) {
-	if c.lastUnseen = offset; !c.inherited {
+	c.lastUnseen = offset
+	if !c.inherited {
 		return
 	}
 	c.inherited = false
@@ -254,7 +265,9 @@ func (c *Classifier) transactionOf(producerID int64, epoch int16, offset int64) 
 }
 
 func (c *Classifier) link(t *Transaction) {
-	if t.older, t.newer = c.newest, nil; t.older == nil {
+	t.older = c.newest
+	t.newer = nil
+	if t.older == nil {
 		c.oldest = t
 	} else {
 		t.older.newer = t
@@ -274,5 +287,6 @@ func (c *Classifier) remove(t *Transaction) {
 	} else {
 		t.newer.older = t.older
 	}
-	t.older, t.newer = nil, nil
+	t.older = nil
+	t.newer = nil
 }

@@ -23,7 +23,12 @@ func (l *Log) openDirectory() error {
 			return err
 		}
 		l.Close()
-		l.segments, l.bases, l.snapshotOffsets, l.deleted, l.missing, l.problems = nil, nil, nil, nil, nil, nil
+		l.segments = nil
+		l.bases = nil
+		l.snapshotOffsets = nil
+		l.deleted = nil
+		l.missing = nil
+		l.problems = nil
 		if err := l.openEntries(entries); err != nil {
 			return err
 		}
@@ -58,7 +63,8 @@ func (l *Log) openEntries(entries []os.DirEntry) error {
 		log, index := ".log", ".txnindex"
 		switch {
 		case has(".log.swap") && base < firstCleaned:
-			if log = ".log.swap"; has(".log") || has(".txnindex.swap") {
+			log = ".log.swap"
+			if has(".log") || has(".txnindex.swap") {
 				index = ".txnindex.swap"
 			}
 		case base < replacedTo:
@@ -73,7 +79,8 @@ func (l *Log) openEntries(entries []os.DirEntry) error {
 			index = ".txnindex.swap"
 		}
 		s := &logSegment{base: base, log: openFile(l.path(base, log)), index: openFile(l.path(base, index))}
-		l.segments, l.bases = append(l.segments, s), append(l.bases, base)
+		l.segments = append(l.segments, s)
+		l.bases = append(l.bases, base)
 		if err := errors.Join(s.log.err, s.index.err); errors.Is(err, syscall.EMFILE) {
 			return err
 		}
@@ -86,7 +93,8 @@ func (l *Log) openEntries(entries []os.DirEntry) error {
 }
 
 func (l *Log) groupByBase(entries []os.DirEntry) (suffixes map[int64][]string, firstCleaned int64) {
-	suffixes, firstCleaned = make(map[int64][]string), math.MaxInt64
+	suffixes = make(map[int64][]string)
+	firstCleaned = math.MaxInt64
 	for _, entry := range entries {
 		base, suffix, ok := parseName(entry.Name())
 		if ok {

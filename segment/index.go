@@ -85,7 +85,8 @@ func (s *logSegment) newIndexReader() *indexReader {
 
 // reopen continues in f, which has grown or appeared since the reader reached its end.
 func (r *indexReader) reopen(f file) {
-	r.file, r.in = f, bufio.NewReader(io.NewSectionReader(f.f, r.position, math.MaxInt64-r.position))
+	r.file = f
+	r.in = bufio.NewReader(io.NewSectionReader(f.f, r.position, math.MaxInt64-r.position))
 }
 
 func (r *indexReader) each(yield func(IndexEntry, *Problem) bool) bool {
@@ -101,16 +102,21 @@ func (r *indexReader) read() (e IndexEntry, problem *Problem, ok bool) {
 	if r.in == nil {
 		return e, nil, false
 	}
-	e.File, e.Position = r.path, r.position
+	e.File = r.path
+	e.Position = r.position
 	raw, err := r.in.Peek(indexEntryLen)
 	if err = cmp.Or(r.err, err); err != nil {
-		if r.in = nil; !errors.Is(err, io.EOF) {
+		r.in = nil
+		if !errors.Is(err, io.EOF) {
 			r.failed = true
 			return e, unreadable(r.path, -1, err), true
 		}
 		return e, e.problem(fmt.Sprintf("incomplete entry of %d bytes", len(raw)), "the broker ignores it"), len(raw) > 0
 	}
-	e.ProducerID, e.FirstOffset, e.LastOffset, e.LastStableOffset = int64At(raw, 2), int64At(raw, 10), int64At(raw, 18), int64At(raw, 26)
+	e.ProducerID = int64At(raw, 2)
+	e.FirstOffset = int64At(raw, 10)
+	e.LastOffset = int64At(raw, 18)
+	e.LastStableOffset = int64At(raw, 26)
 	if version := binary.BigEndian.Uint16(raw); version != 0 {
 		problem = e.problem(fmt.Sprint("unknown entry version ", version), "read_committed fetches may fail")
 	}

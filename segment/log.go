@@ -74,8 +74,10 @@ func openFile(path string) (f file) {
 	if err == nil {
 		info, err = f.f.Stat()
 	}
-	if f.err = err; err == nil {
-		f.size, f.modified = info.Size(), info.ModTime()
+	f.err = err
+	if err == nil {
+		f.size = info.Size()
+		f.modified = info.ModTime()
 	}
 	return f
 }
@@ -118,7 +120,8 @@ func Open(paths ...string) (*Log, error) {
 }
 
 func (l *Log) apply(c brokerCheckpoints) {
-	l.CleanedOffset, l.hasCleaner = c.cleaner.offset, c.cleaner.exists && c.cleaner.problem == nil
+	l.CleanedOffset = c.cleaner.offset
+	l.hasCleaner = c.cleaner.exists && c.cleaner.problem == nil
 	l.reached = l.findMilestone(c.start, c.recoveryPoint, c.highWatermark)
 	for _, p := range []*Problem{c.cleaner.problem, c.recoveryPoint.problem, c.highWatermark.problem} {
 		if p != nil {

@@ -33,7 +33,8 @@ func (l *Log) identify() brokerCheckpoints {
 		dir = target
 	}
 	name, ok := ParseDirectoryName(filepath.Base(dir))
-	l.Topic, l.Partition = name.Topic, name.Partition
+	l.Topic = name.Topic
+	l.Partition = name.Partition
 	if !ok || name.Suffix != "" || name.Topic == "__cluster_metadata" { // the checkpoints omit these
 		return brokerCheckpoints{}
 	}

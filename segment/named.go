@@ -12,7 +12,8 @@ import (
 // openFiles opens the named .log files.
 func (l *Log) openFiles(paths []string) error {
 	l.named = true
-	seen, inPlace := make(map[string]bool), true
+	seen := make(map[string]bool)
+	inPlace := true
 	for _, path := range paths {
 		if seen[filepath.Base(path)] {
 			continue
@@ -32,11 +33,14 @@ func (l *Log) openFiles(paths []string) error {
 				return &FormatError{path, cmp.Or(formatOfContent(s.log), "a file of unknown format")}
 			}
 		}
-		s.base, s.index = base, openFile(l.path(base, ".txnindex"+strings.TrimPrefix(suffix, ".log")))
-		l.bases, inPlace = append(l.bases, base), inPlace && suffix == ".log"
+		s.base = base
+		s.index = openFile(l.path(base, ".txnindex"+strings.TrimPrefix(suffix, ".log")))
+		l.bases = append(l.bases, base)
+		inPlace = inPlace && suffix == ".log"
 	}
 	slices.SortFunc(l.segments, func(a, b *logSegment) int { return cmp.Compare(a.base, b.base) })
-	if slices.Sort(l.bases); inPlace {
+	slices.Sort(l.bases)
+	if inPlace {
 		l.findUnnamed()
 	} else {
 		l.detached = true
@@ -48,7 +52,8 @@ func (l *Log) openFiles(paths []string) error {
 func (l *Log) findUnnamed() {
 	entries, err := os.ReadDir(l.dir)
 	if err != nil {
-		l.detached, l.problems = true, append(l.problems, *unreadable(l.dir, -1, err))
+		l.detached = true
+		l.problems = append(l.problems, *unreadable(l.dir, -1, err))
 		return
 	}
 	hasEpochs := false
@@ -66,7 +71,8 @@ func (l *Log) findUnnamed() {
 	l.detached = l.Partition < 0 && len(l.bases) == 1 && !hasEpochs
 	for i, s := range l.segments {
 		at, _ := slices.BinarySearch(l.bases, s.base)
-		if at++; at < len(l.bases) && (i+1 == len(l.segments) || l.bases[at] < l.segments[i+1].base) {
+		at++
+		if at < len(l.bases) && (i+1 == len(l.segments) || l.bases[at] < l.segments[i+1].base) {
 			s.unnamedNext = l.bases[at]
 		}
 	}
@@ -98,7 +104,8 @@ func (l *Log) replayUnnamed(ctx context.Context) snapshot {
 	defer earlier.Close()
 	earlier.CleanedOffset = l.CleanedOffset
 	earlier.SetStartOffset(0)
-	open, complete := make(snapshot), true
+	open := make(snapshot)
+	complete := true
 	replay := earlier.newScan(Visitor{Problem: func(p Problem) { complete = complete && !p.Corrupt && p.Doubt == 0 }})
 	if replay.readSegments(ctx) != nil || !complete {
 		return nil

@@ -75,15 +75,18 @@ func newOffsetIndexCheck(s *logSegment, v Visitor) *offsetIndexCheck {
 
 func (c *offsetIndexCheck) advance() {
 	entry, err := c.in.Peek(offsetEntryLen)
-	if c.read += offsetEntryLen; err != nil {
-		if c.in = nil; !errors.Is(err, io.EOF) {
+	c.read += offsetEntryLen
+	if err != nil {
+		c.in = nil
+		if !errors.Is(err, io.EOF) {
 			c.visitor.report(*unreadable(c.path, -1, err))
 		} else if len(entry) > 0 {
 			c.reject(fmt.Sprintf("incomplete entry of %d bytes", len(entry)))
 		}
 		return
 	}
-	offset, position := c.base+int64(int32(binary.BigEndian.Uint32(entry))), int64(binary.BigEndian.Uint32(entry[4:]))
+	offset := c.base + int64(int32(binary.BigEndian.Uint32(entry)))
+	position := int64(binary.BigEndian.Uint32(entry[4:]))
 	_, _ = c.in.Discard(offsetEntryLen) // it is buffered
 	switch {
 	case position == 0: // preallocated
@@ -91,7 +94,8 @@ func (c *offsetIndexCheck) advance() {
 	case offset <= c.offset || position < c.position:
 		c.reject(fmt.Sprintf("the entry for offset %d is out of order", offset))
 	default:
-		c.offset, c.position = offset, position
+		c.offset = offset
+		c.position = position
 	}
 }
 

@@ -46,7 +46,8 @@ func (p Problem) String() string {
 	if p.Position >= 0 {
 		text += fmt.Sprint(" at byte ", p.Position)
 	}
-	if text += ": " + p.Reason; p.Effect != "" {
+	text += ": " + p.Reason
+	if p.Effect != "" {
 		text += "; effect: " + p.Effect
 	}
 	return text

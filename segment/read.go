@@ -42,7 +42,8 @@ func (l *Log) Read(ctx context.Context, v Visitor, deliver func(*kgo.Record) err
 func (v Visitor) withTransaction(observe func(*Transaction)) Visitor {
 	next := v.Transaction
 	v.Transaction = func(t *Transaction) error {
-		if observe(t); next == nil {
+		observe(t)
+		if next == nil {
 			return nil
 		}
 		return next(t)

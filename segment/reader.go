@@ -74,7 +74,8 @@ func (r *batchReader) read() (*Batch, *Problem) {
 		return nil, r.recover(err)
 	}
 	b := &r.batch
-	b.File, b.Position = r.path, r.position
+	b.File = r.path
+	b.Position = r.position
 	r.compacted = r.compacted || b.FirstOffset > r.next || b.Compacted()
 	r.next = b.LastOffset() + 1
 	r.skip(int64(len(b.Bytes())))
@@ -84,7 +85,8 @@ func (r *batchReader) read() (*Batch, *Problem) {
 // peek returns the next n bytes, or fewer at the end of the file or after an error.
 func (r *batchReader) peek(n int64) []byte {
 	left := max(0, r.size-r.position)
-	if n = min(n, left); n > int64(len(r.window)) && r.err == nil {
+	n = min(n, left)
+	if n > int64(len(r.window)) && r.err == nil {
 		r.fill(min(max(n, readSize), left))
 	}
 	return r.window[:min(n, int64(len(r.window)))]
@@ -99,13 +101,17 @@ func (r *batchReader) fill(n int64) {
 	}
 	kept := copy(r.buf, r.window)
 	read, err := r.f.ReadAt(r.buf[kept:n], r.windowEnd())
-	if r.window, r.err = r.buf[:kept+read], err; errors.Is(err, io.EOF) { // a broker trims a preallocated segment
-		r.size, r.err = r.windowEnd(), nil
+	r.window = r.buf[:kept+read]
+	r.err = err
+	if errors.Is(err, io.EOF) { // a broker trims a preallocated segment
+		r.size = r.windowEnd()
+		r.err = nil
 	}
 }
 
 func (r *batchReader) skip(n int64) {
-	r.position, r.window = r.position+n, r.window[min(n, int64(len(r.window))):]
+	r.position = r.position + n
+	r.window = r.window[min(n, int64(len(r.window))):]
 }
 
 // atEnd reports whether no batch follows the last one read, which stays valid.
@@ -158,9 +164,11 @@ func (r *batchReader) crcMatches(size int64) bool {
 	if len(header) < batchdecode.HeaderLen {
 		return false
 	}
-	at, hash := int64(crcAt), crc32.New(castagnoli)
+	at := int64(crcAt)
+	hash := crc32.New(castagnoli)
 	if header[magicAt] < 2 {
-		at, hash = logOverhead, crc32.NewIEEE()
+		at = logOverhead
+		hash = crc32.NewIEEE()
 	}
 	_, err := io.Copy(hash, io.NewSectionReader(r.f, r.position+at+crc32.Size, size-at-crc32.Size))
 	return err == nil && hash.Sum32() == binary.BigEndian.Uint32(header[at:])
@@ -172,10 +180,12 @@ func (r *batchReader) crcMatches(size int64) bool {
 func (r *batchReader) recover(cause error) *Problem {
 	end := r.position
 	p := &Problem{File: r.path, Position: end}
-	size, left := r.declaredSize(), r.size-r.position
+	size := r.declaredSize()
+	left := r.size - r.position
 	switch {
 	case r.err != nil:
-		if p = unreadable(r.path, r.position, r.err); r.position == 0 {
+		p = unreadable(r.path, r.position, r.err)
+		if r.position == 0 {
 			p.Position = -1
 		}
 	case r.zerosFrom(r.position):
@@ -184,19 +194,26 @@ func (r *batchReader) recover(cause error) *Problem {
 	case r.active && r.isTorn(cause, size, left):
 		p.Reason = fmt.Sprintf("torn tail: the last batch is incomplete; %d bytes ignored", left)
 		if r.detached {
-			p.Doubt, p.Reason = MissingData, p.Reason+"; the file is truncated unless it was the active segment"
+			p.Doubt = MissingData
+			p.Reason = p.Reason + "; the file is truncated unless it was the active segment"
 		}
 	default:
 		if errors.Is(cause, batchdecode.ErrTruncated) {
 			cause = fmt.Errorf("truncated batch or corrupt length: %d bytes declared", size)
 		}
-		if r.skip(size); r.parse() == nil {
-			p.Corrupt, p.Reason, r.next = true, fmt.Sprintf("%v; %d bytes skipped", cause, size), r.batch.FirstOffset
+		r.skip(size)
+		if r.parse() == nil {
+			p.Corrupt = true
+			p.Reason = fmt.Sprintf("%v; %d bytes skipped", cause, size)
+			r.next = r.batch.FirstOffset
 			return p
 		}
-		p.Corrupt, p.Reason = true, fmt.Sprintf("%v; the last %d bytes of the file are skipped", cause, left)
+		p.Corrupt = true
+		p.Reason = fmt.Sprintf("%v; the last %d bytes of the file are skipped", cause, left)
 	}
-	r.size, r.position, r.err = end, end, nil
+	r.size = end
+	r.position = end
+	r.err = nil
 	return p
 }
 
@@ -223,7 +240,8 @@ func (r *batchReader) isTorn(cause error, size, left int64) bool {
 }
 
 func (r *batchReader) zerosFrom(position int64) bool {
-	buf, tail := make([]byte, 32<<10), io.NewSectionReader(r.f, position, max(0, r.size-position))
+	buf := make([]byte, 32<<10)
+	tail := io.NewSectionReader(r.f, position, max(0, r.size-position))
 	for {
 		n, err := tail.Read(buf)
 		if zeros := bytes.Count(buf[:n], []byte{0}) == n; !zeros || err != nil {

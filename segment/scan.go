@@ -58,8 +58,10 @@ func (s *scan) readSegments(ctx context.Context) error {
 		return err
 	}
 	for i, seg := range s.segments {
-		s.reader, s.lostTail = newBatchReader(seg.log, seg.base, s.limit(i), s.reader.buf), false
-		s.reader.active, s.reader.detached = i == len(s.segments)-1 && !s.Continues(), s.detached
+		s.reader = newBatchReader(seg.log, seg.base, s.limit(i), s.reader.buf)
+		s.lostTail = false
+		s.reader.active = i == len(s.segments)-1 && !s.Continues()
+		s.reader.detached = s.detached
 		s.index.begin(i)
 		if err := s.readSegment(ctx, seg); err != nil {
 			return err
@@ -77,7 +79,8 @@ func (s *scan) leave(i int) error {
 	if s.reader.active {
 		return nil
 	}
-	seg, next := s.segments[i], s.limit(i)
+	seg := s.segments[i]
+	next := s.limit(i)
 	broken := s.reader.next < next && (s.lostTail || s.checkGap(seg, next))
 	if i+1 == len(s.segments) { // the last of the named files
 		if broken {
@@ -86,7 +89,8 @@ func (s *scan) leave(i int) error {
 		return nil
 	}
 	if seg.unnamedNext > 0 {
-		broken, next = true, s.segments[i+1].base
+		broken = true
+		next = s.segments[i+1].base
 		s.visitor.report(Problem{
 			File: s.segments[i+1].log.path, Position: -1, Doubt: NotRead | s.lsoDoubt(next),
 			Reason: fmt.Sprintf("offsets %d to %d before it are in files that were not named", seg.unnamedNext, next-1),
@@ -116,7 +120,8 @@ func (s *scan) leaveUndecided() {
 func (s *scan) snapshot(offset int64) snapshot {
 	if _, loaded := s.snapshots[offset]; !loaded {
 		var problem *Problem
-		if s.snapshots[offset], problem = s.snapshotAt(offset); problem != nil {
+		s.snapshots[offset], problem = s.snapshotAt(offset)
+		if problem != nil {
 			s.visitor.report(*problem)
 		}
 	}
@@ -134,7 +139,8 @@ func (s *scan) readSegment(ctx context.Context, seg *logSegment) error {
 		b, problem := s.reader.read()
 		if problem != nil {
 			s.visitor.report(*problem)
-			if s.lostTail = problem.losesData(); s.lostTail {
+			s.lostTail = problem.losesData()
+			if s.lostTail {
 				offsets.stop()
 			}
 			continue

@@ -51,11 +51,13 @@ func (l *Log) firstSnapshot(ctx context.Context, v Visitor) snapshot {
 	switch {
 	case s != nil, base == 0:
 	case l.bases[0] < base:
-		if s = l.replayUnnamed(ctx); s == nil {
+		s = l.replayUnnamed(ctx)
+		if s == nil {
 			v.report(Problem{File: l.segments[0].log.path, Position: -1, Doubt: UnknownLSO, Reason: "no snapshot or earlier segment shows which transactions are open at its start"})
 		}
 	default:
-		if s = l.openSince(base); s == nil && problem != nil {
+		s = l.openSince(base)
+		if s == nil && problem != nil {
 			problem.Doubt |= UnknownLSO
 		}
 	}
@@ -88,7 +90,8 @@ func parseSnapshot(r io.Reader, offset int64) (snapshot, error) {
 	if version := binary.BigEndian.Uint16(header[:]); version != 1 {
 		return nil, fmt.Errorf("unknown version %d", version)
 	}
-	s, crc := make(snapshot), crc32.Checksum(header[6:], castagnoli)
+	s := make(snapshot)
+	crc := crc32.Checksum(header[6:], castagnoli)
 	var entry [46]byte
 	for i := range binary.BigEndian.Uint32(header[6:]) {
 		if _, err := io.ReadFull(r, entry[:]); err != nil {

@@ -26,7 +26,9 @@ func (l *Log) StartBounds() (lowest, highest int64) {
 // SetStartOffset overrides the checkpoints, and drops the problems with them.
 func (l *Log) SetStartOffset(offset int64) {
 	l.StartOffset = max(offset, l.BaseOffset())
-	l.start.lowest, l.start.highest, l.start.problems = max(offset, l.start.lowest), l.StartOffset, nil
+	l.start.lowest = max(offset, l.start.lowest)
+	l.start.highest = l.StartOffset
+	l.start.problems = nil
 	if offset >= l.BaseOffset() {
 		l.start.absent = nil
 	}
@@ -76,12 +78,14 @@ func (l *Log) startBefore(first int64, epochs, start checkpoint) {
 	if !tiered && len(l.deleted) > 0 && l.deleted[0] <= epochs.offset {
 		return // retention is ahead of the epoch file
 	}
-	if l.start.lowest = max(epochs.offset, start.offset); l.named {
+	l.start.lowest = max(epochs.offset, start.offset)
+	if l.named {
 		return
 	}
 	doubt, cause := MissingData, "a missing segment, or tiered storage"
 	if tiered {
-		doubt, cause = NotRead, "tiered storage, or a missing segment"
+		doubt = NotRead
+		cause = "tiered storage, or a missing segment"
 	}
 	l.start.absent = &Problem{
 		File: l.segments[0].log.path, Position: -1, Doubt: doubt,
@@ -117,7 +121,8 @@ func (l *Log) applyFirstEpoch(epochs, start checkpoint) {
 		l.start.highest = epochs.offset
 		l.noteStart(epochs, MissingData|UnknownStart, ", which the other files do not confirm"+included)
 	default:
-		l.start.lowest, l.start.highest = epochs.offset, epochs.offset
+		l.start.lowest = epochs.offset
+		l.start.highest = epochs.offset
 	}
 }
 
@@ -159,7 +164,8 @@ func (l *Log) locate(offset int64) location {
 	for r := newBatchReader(s.log, s.base, math.MaxInt64, nil); r.next < offset; {
 		b, problem := r.read()
 		if b == nil {
-			if at.unreached = i == len(l.bases); problem != nil && problem.losesData() {
+			at.unreached = i == len(l.bases)
+			if problem != nil && problem.losesData() {
 				at.problem = problem
 			}
 			break
@@ -168,7 +174,8 @@ func (l *Log) locate(offset int64) location {
 			at.startsSegment = at.startsSegment || b.Position == 0 && b.FirstOffset == offset
 			break
 		}
-		at.epochBefore, at.insideBatch = max(at.epochBefore, b.PartitionLeaderEpoch()), b.LastOffset() >= offset
+		at.epochBefore = max(at.epochBefore, b.PartitionLeaderEpoch())
+		at.insideBatch = b.LastOffset() >= offset
 	}
 	return at
 }

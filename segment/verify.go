@@ -18,7 +18,8 @@ func (l *Log) Verify(ctx context.Context, v Visitor) (Summary, error) {
 func (l *Log) newVerifyingScan(v Visitor, strict bool) *scan {
 	c := &indexCheck{strict: strict, committedTo: make(map[int64]int64)}
 	c.scan = l.newScan(v.withTransaction(c.check))
-	c.scan.index, c.scan.verifyOffsets = c, strict
+	c.scan.index = c
+	c.scan.verifyOffsets = strict
 	return c.scan
 }
 
@@ -38,7 +39,8 @@ type indexCheck struct {
 
 func (c *indexCheck) report(p *Problem) {
 	if !c.strict {
-		p.Corrupt, p.Doubt = false, 0
+		p.Corrupt = false
+		p.Doubt = 0
 	}
 	c.scan.visitor.report(*p)
 }
@@ -46,7 +48,9 @@ func (c *indexCheck) report(p *Problem) {
 func (c *indexCheck) begin(segment int) {
 	if c != nil {
 		s := c.scan.segments[segment]
-		c.reader, c.next, c.limit = s.newIndexReader(), s.base, c.scan.limit(segment)
+		c.reader = s.newIndexReader()
+		c.next = s.base
+		c.limit = c.scan.limit(segment)
 		c.advance()
 	}
 }
@@ -55,7 +59,8 @@ func (c *indexCheck) begin(segment int) {
 func (c *indexCheck) advance() {
 	for {
 		var problem *Problem
-		if c.entry, problem, c.pending = c.reader.read(); !c.pending {
+		c.entry, problem, c.pending = c.reader.read()
+		if !c.pending {
 			return
 		}
 		if problem == nil {
@@ -92,7 +97,8 @@ func (c *indexCheck) end() {
 		return
 	}
 	r := c.scan.reader
-	if c.rejectBelow(r.next); !r.active && !c.scan.lostTail {
+	c.rejectBelow(r.next)
+	if !r.active && !c.scan.lostTail {
 		c.rejectBelow(c.limit)
 	}
 	if c.pending && !c.scan.lostTail {
@@ -121,7 +127,8 @@ func (c *indexCheck) check(t *Transaction) {
 	if t.Outcome == Committed && t.Records > 0 {
 		c.committedTo[t.ProducerID] = t.LastOffset + 1
 	}
-	if c.rejectBelow(t.MarkerOffset); t.Outcome != Aborted || c.reader.failed {
+	c.rejectBelow(t.MarkerOffset)
+	if t.Outcome != Aborted || c.reader.failed {
 		return
 	}
 	if !c.pending && t.Records > 0 && c.scan.reader.active {
@@ -137,7 +144,8 @@ func (c *indexCheck) check(t *Transaction) {
 		}
 		reason := fmt.Sprint("no entry for the abort marker at offset ", t.MarkerOffset)
 		if c.reader.err != nil {
-			at.Position, reason = -1, "the file is missing, so there is "+reason
+			at.Position = -1
+			reason = "the file is missing, so there is " + reason
 		}
 		c.report(at.problem(reason, leakEffect(t, t.LastOffset)))
 	}
@@ -153,7 +161,8 @@ func (c *indexCheck) awaitEntry() {
 		info, err := log.f.Stat()
 		mayFollow := err == nil && max(time.Since(began), time.Since(info.ModTime())) < maxIndexDelay && log.atEnd()
 		c.close()
-		if c.reopened = openFile(c.reader.path); c.reopened.size >= c.reader.position+indexEntryLen {
+		c.reopened = openFile(c.reader.path)
+		if c.reopened.size >= c.reader.position+indexEntryLen {
 			c.reader.reopen(c.reopened)
 			c.advance()
 			return

@@ -68,7 +68,9 @@ type reader interface {
 func readerClient[R reader](newReader func(kafka.ReaderConfig) R, config kafka.ReaderConfig) client {
 	return func(ctx context.Context, m *member) error {
 		config := config
-		config.Brokers, config.GroupID, config.Topic = m.cluster.Addrs(), m.group, m.name
+		config.Brokers = m.cluster.Addrs()
+		config.GroupID = m.group
+		config.Topic = m.name
 		r := newReader(config)
 		defer r.Close()
 		for {

@@ -34,10 +34,13 @@ func TestComparison(t *testing.T) {
 func readCommittedClients(atEnd bool) map[string]client {
 	readerConfig := kafka.ReaderConfig{IsolationLevel: kafka.ReadCommitted, StartOffset: kafka.FirstOffset, MaxWait: 500 * time.Millisecond}
 	saramaConfig := sarama.NewConfig()
-	saramaConfig.Consumer.IsolationLevel, saramaConfig.Consumer.Offsets.Initial = sarama.ReadCommitted, sarama.OffsetOldest
+	saramaConfig.Consumer.IsolationLevel = sarama.ReadCommitted
+	saramaConfig.Consumer.Offsets.Initial = sarama.OffsetOldest
 	reset := "earliest"
 	if atEnd {
-		readerConfig.StartOffset, saramaConfig.Consumer.Offsets.Initial, reset = kafka.LastOffset, sarama.OffsetNewest, "latest"
+		readerConfig.StartOffset = kafka.LastOffset
+		saramaConfig.Consumer.Offsets.Initial = sarama.OffsetNewest
+		reset = "latest"
 	}
 	return map[string]client{
 		"kafka-go":               readerClient(kafka.NewReader, readerConfig),

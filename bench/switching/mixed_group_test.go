@@ -70,7 +70,8 @@ func (r replacement) run(t *testing.T, weLead bool) {
 
 	old, ours := first, second
 	if weLead {
-		old, ours = second, first
+		old = second
+		ours = first
 	}
 	lost := func(p position) bool { return old.count([]position{p})+ours.count([]position{p}) == 0 }
 	if r.stopWhenIdle {

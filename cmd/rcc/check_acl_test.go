@@ -57,7 +57,8 @@ func restrictedFakeUser(t *testing.T, permissions []conformance.Right) []string 
 		require.NotZero(t, acl.Resource, r.Resource)
 		require.NotZero(t, acl.Operation, r.Operation)
 		if r.Resource == "cluster" {
-			acl.Name, acl.Pattern = "kafka-cluster", kmsg.ACLResourcePatternTypeLiteral
+			acl.Name = "kafka-cluster"
+			acl.Pattern = kmsg.ACLResourcePatternTypeLiteral
 		}
 		acls = append(acls, acl)
 	}

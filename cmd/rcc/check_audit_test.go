@@ -154,7 +154,8 @@ func TestRealAuditUnderLoadWithReadACLOnly(t *testing.T) {
 	audits, compacted, began := 0, 0, time.Now()
 	kafkatest.WaitWithTimeout(t, *auditFor+2*kafkatest.Timeout, "audits of a compacted log", func(context.Context) (string, bool) {
 		p := auditJSON(t, cli.ExitOK, args...).Partitions[0]
-		if audits++; p.Aborted > 0 && p.Records < p.Until/3 {
+		audits++
+		if p.Aborted > 0 && p.Records < p.Until/3 {
 			compacted++
 		}
 		return fmt.Sprintf("%+v", p), compacted >= 10 && time.Since(began) > *auditFor

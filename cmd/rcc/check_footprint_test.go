@@ -86,7 +86,8 @@ func writeFootprints(t *testing.T, results []conformance.Result) {
 	for _, s := range conformance.Scenarios() {
 		f, ok := s.Footprint()
 		if made := measured[s.ID]; made != nil {
-			f, ok = *made, true
+			f = *made
+			ok = true
 		}
 		if ok && len(f.Requests) == 0 {
 			f.Requests = []string{"-"}

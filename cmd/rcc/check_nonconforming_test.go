@@ -38,7 +38,8 @@ func startTansu(t *testing.T) string {
 	var log bytes.Buffer
 	broker := exec.CommandContext(t.Context(), program, "broker", "--listener-url", "tcp://"+address,
 		"--advertised-listener-url", "tcp://"+address, "--storage-engine", "memory://tansu/")
-	broker.Stdout, broker.Stderr = &log, &log
+	broker.Stdout = &log
+	broker.Stderr = &log
 	require.NoError(t, broker.Start())
 	t.Cleanup(func() {
 		_ = broker.Process.Kill()

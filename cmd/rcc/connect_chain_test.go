@@ -34,8 +34,14 @@ func consumeOverTLS(t *testing.T, broker *tls.Config, settings ...string) (code 
 }
 
 func TestHintNamesTheFaultInACertificateChain(t *testing.T) {
-	expired := func(c *x509.Certificate) { c.NotBefore, c.NotAfter = time.Unix(0, 0), time.Unix(86400, 0) }
-	future := func(c *x509.Certificate) { c.NotBefore, c.NotAfter = time.Unix(1<<33, 0), time.Unix(1<<34, 0) }
+	expired := func(c *x509.Certificate) {
+		c.NotBefore = time.Unix(0, 0)
+		c.NotAfter = time.Unix(86400, 0)
+	}
+	future := func(c *x509.Certificate) {
+		c.NotBefore = time.Unix(1<<33, 0)
+		c.NotAfter = time.Unix(1<<34, 0)
+	}
 	sha1 := func(c *x509.Certificate) { c.SignatureAlgorithm = x509.ECDSAWithSHA1 }
 	notCA := func(c *x509.Certificate) { c.IsCA = false }
 	root := tlstest.NewAuthority(t, "root")

@@ -56,7 +56,8 @@ func fakeBroker(t *testing.T, opts ...kfake.Opt) *testServer {
 	cluster, err := kfake.NewCluster(opts...)
 	require.NoError(t, err)
 	t.Cleanup(cluster.Close)
-	p.cluster, p.address = cluster, cluster.ListenAddrs()[0]
+	p.cluster = cluster
+	p.address = cluster.ListenAddrs()[0]
 	return p
 }
 
@@ -90,9 +91,11 @@ func saslErrorBroker(t *testing.T, key kmsg.Key, code *kerr.Error) *testServer {
 		resp := req.ResponseKind()
 		switch resp := resp.(type) {
 		case *kmsg.SASLAuthenticateResponse:
-			resp.ErrorCode, resp.ErrorMessage = code.Code, kmsg.StringPtr("invalid credentials")
+			resp.ErrorCode = code.Code
+			resp.ErrorMessage = kmsg.StringPtr("invalid credentials")
 		case *kmsg.SASLHandshakeResponse:
-			resp.ErrorCode, resp.SupportedMechanisms = code.Code, []string{"SCRAM-SHA-512"}
+			resp.ErrorCode = code.Code
+			resp.SupportedMechanisms = []string{"SCRAM-SHA-512"}
 		}
 		return resp, nil, true
 	})
@@ -120,7 +123,8 @@ func TestConnectionErrors(t *testing.T) {
 	server := func(c *tlstest.Certificate, max uint16, mutual bool) kfake.Opt {
 		config := &tls.Config{Certificates: []tls.Certificate{c.Certificate}, MaxVersion: max}
 		if mutual {
-			config.ClientCAs, config.ClientAuth = ca.Pool(), tls.RequireAndVerifyClientCert
+			config.ClientCAs = ca.Pool()
+			config.ClientAuth = tls.RequireAndVerifyClientCert
 		}
 		return kfake.TLS(config)
 	}

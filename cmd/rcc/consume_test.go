@@ -117,7 +117,9 @@ func listOffsetsResponse(req *kmsg.ListOffsetsRequest, end int64) *kmsg.ListOffs
 		rt.Topic = topic.Topic
 		for _, p := range topic.Partitions {
 			rp := kmsg.NewListOffsetsResponseTopicPartition()
-			rp.Partition, rp.Offset, rp.LeaderEpoch = p.Partition, 0, 0
+			rp.Partition = p.Partition
+			rp.Offset = 0
+			rp.LeaderEpoch = 0
 			if p.Timestamp == -1 {
 				rp.Offset = end
 			}
@@ -133,9 +135,12 @@ func listOffsetsResponse(req *kmsg.ListOffsetsRequest, end int64) *kmsg.ListOffs
 func fetchResponse(req *kmsg.FetchRequest, log []byte, end int64) *kmsg.FetchResponse {
 	resp := req.ResponseKind().(*kmsg.FetchResponse)
 	rt := kmsg.NewFetchResponseTopic()
-	rt.Topic, rt.TopicID = req.Topics[0].Topic, req.Topics[0].TopicID
+	rt.Topic = req.Topics[0].Topic
+	rt.TopicID = req.Topics[0].TopicID
 	rp := kmsg.NewFetchResponseTopicPartition()
-	rp.LogStartOffset, rp.LastStableOffset, rp.HighWatermark = 0, end, end
+	rp.LogStartOffset = 0
+	rp.LastStableOffset = end
+	rp.HighWatermark = end
 	rp.RecordBatches = log
 	for len(rp.RecordBatches) > 0 && lastOffset(rp.RecordBatches) < req.Topics[0].Partitions[0].FetchOffset {
 		rp.RecordBatches = rp.RecordBatches[12+binary.BigEndian.Uint32(rp.RecordBatches[8:]):]

@@ -119,7 +119,10 @@ func serveBatch(c *kafkatest.Cluster, batch []byte) *kafkatest.Cluster {
 		resp := req.ResponseKind().(*kmsg.FetchResponse)
 		for _, topic := range req.(*kmsg.FetchRequest).Topics {
 			p := kmsg.NewFetchResponseTopicPartition()
-			p.HighWatermark, p.LastStableOffset, p.LogStartOffset, p.RecordBatches = 3, 3, 0, batch
+			p.HighWatermark = 3
+			p.LastStableOffset = 3
+			p.LogStartOffset = 0
+			p.RecordBatches = batch
 			resp.Topics = append(resp.Topics, kmsg.FetchResponseTopic{Topic: topic.Topic, TopicID: topic.TopicID, Partitions: []kmsg.FetchResponseTopicPartition{p}})
 		}
 		return resp, nil, true

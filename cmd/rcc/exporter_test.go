@@ -95,7 +95,8 @@ func startPrometheus(t *testing.T, program, exporter string) prometheus {
 	address := listener.Addr().String()
 	require.NoError(t, listener.Close())
 	cmd := exec.CommandContext(t.Context(), program, "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address="+address)
-	cmd.Dir, cmd.Stderr = dir, t.Output()
+	cmd.Dir = dir
+	cmd.Stderr = t.Output()
 	require.NoError(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() }) // the context has killed it
 	return prometheus(address)

@@ -113,7 +113,8 @@ func (l realLog) requireIndexRecomputed(t *testing.T, firstSegment int) {
 			return nil
 		}
 		if e, ok := txn.IndexEntry(); ok {
-			if recomputed[b.File] = e.AppendTo(recomputed[b.File]); e.FirstOffset < base {
+			recomputed[b.File] = e.AppendTo(recomputed[b.File])
+			if e.FirstOffset < base {
 				crossing++
 			}
 		}
@@ -204,7 +205,8 @@ var dumpFields = map[string]string{
 func requireDumpLogSegmentsAgrees(t *testing.T, logs ...realLog) {
 	files, args := []string{}, []string{"segment", "dump", "-J"}
 	for _, l := range logs {
-		files, args = append(append(files, l.files(t, "*.log")...), l.files(t, "*.txnindex")...), append(args, l.dir)
+		files = append(append(files, l.files(t, "*.log")...), l.files(t, "*.txnindex")...)
+		args = append(args, l.dir)
 	}
 	local := logs[0].Local()
 	out, err := local.Tool(t.Context(), localkafka.DumpLogSegments(local.Version()), "--deep-iteration", "--files", strings.Join(files, ","))

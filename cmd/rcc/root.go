@@ -68,7 +68,9 @@ func newRootCommand(a *cli.App) *cobra.Command {
     sasl.mechanism=SCRAM-SHA-256
     sasl.username=alice
     sasl.password=...`
-	root.Version, root.SilenceErrors, root.SilenceUsage = version(), true, true
+	root.Version = version()
+	root.SilenceErrors = true
+	root.SilenceUsage = true
 	root.SetIn(a.Stdin)
 	root.SetOut(a.Stdout)
 	root.SetErr(a.Stderr)

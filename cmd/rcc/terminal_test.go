@@ -31,7 +31,9 @@ func runInTerminal(command string, input []string) error {
 	}
 	defer controller.Close()
 	cmd := exec.Command("sh", "-c", command)
-	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = os.Stdout, os.Stderr, []*os.File{tty}
+	cmd.Stdout = os.Stdout
+	cmd.Stderr = os.Stderr
+	cmd.ExtraFiles = []*os.File{tty}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true, Ctty: 3}
 	for _, line := range input {
 		cmd.Stdin = tty

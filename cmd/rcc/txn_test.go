@@ -51,7 +51,8 @@ func TestRealTxnVerdictsAndRepairs(t *testing.T) {
 	t.Parallel()
 	settings := kafkatest.HangSettings()
 	settings["transaction.abort.timed.out.transaction.cleanup.interval.ms"] = "3600000"
-	settings["transaction.state.log.replication.factor"], settings["transaction.state.log.min.isr"] = "1", "1"
+	settings["transaction.state.log.replication.factor"] = "1"
+	settings["transaction.state.log.min.isr"] = "1"
 	c := kafkatest.Real(t, kafkatest.Config{Nodes: 3, Settings: settings, Private: true, Control: true})
 	rcc := txnCLI{"-b", strings.Join(c.Addrs(), ",")}
 	topic := c.Topic(t, kafkatest.TopicConfig{Partitions: 3, Replication: 3})

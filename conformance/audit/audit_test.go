@@ -78,10 +78,14 @@ func (b *broker) fetch(req *kmsg.FetchRequest) kmsg.Response {
 		b.before(b, committed, wanted.FetchOffset)
 	}
 	p := kmsg.NewFetchResponseTopicPartition()
-	p.Partition, p.LogStartOffset, p.LastStableOffset, p.HighWatermark = wanted.Partition, b.start, b.lso, b.hw
+	p.Partition = wanted.Partition
+	p.LogStartOffset = b.start
+	p.LastStableOffset = b.lso
+	p.HighWatermark = b.hw
 	end := b.hw
 	if committed {
-		end, p.AbortedTransactions = b.lso, abortedList{}
+		end = b.lso
+		p.AbortedTransactions = abortedList{}
 		for _, txn := range b.aborted {
 			if txn.marker >= wanted.FetchOffset {
 				p.AbortedTransactions = append(p.AbortedTransactions, batchtest.Aborted(txn.producerID, txn.first)...)
@@ -99,9 +103,11 @@ func (b *broker) fetch(req *kmsg.FetchRequest) kmsg.Response {
 		}
 	}
 	if wanted.FetchOffset < b.start {
-		p.ErrorCode, p.RecordBatches = kerr.OffsetOutOfRange.Code, nil
+		p.ErrorCode = kerr.OffsetOutOfRange.Code
+		p.RecordBatches = nil
 	} else if wanted.CurrentLeaderEpoch != b.epoch {
-		p.ErrorCode, p.RecordBatches = kerr.FencedLeaderEpoch.Code, nil
+		p.ErrorCode = kerr.FencedLeaderEpoch.Code
+		p.RecordBatches = nil
 	}
 	if b.after != nil {
 		b.after(committed, &p)
@@ -113,7 +119,9 @@ func (b *broker) fetch(req *kmsg.FetchRequest) kmsg.Response {
 
 func (b *broker) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
 	wanted, p := req.Topics[0].Partitions[0], kmsg.NewListOffsetsResponseTopicPartition()
-	switch p.Partition, p.Offset = wanted.Partition, b.hw; {
+	p.Partition = wanted.Partition
+	p.Offset = b.hw
+	switch {
 	case wanted.Timestamp == -2:
 		p.Offset = b.start
 	case wanted.Timestamp == -4:
@@ -188,7 +196,9 @@ func when(committed bool, offset int64, change func(*broker)) func(*broker, bool
 
 // compact removes the aborted transaction of longAbort, with its marker.
 func compact(b *broker) {
-	b.segments[0], b.segments[2], b.aborted = b.segments[0][:1], b.segments[2][1:], nil
+	b.segments[0] = b.segments[0][:1]
+	b.segments[2] = b.segments[2][1:]
+	b.aborted = nil
 }
 
 // onCommitted returns a hook that changes the first n read_committed responses.
@@ -203,7 +213,12 @@ func onCommitted(n int, change func(*partition)) func(bool, *partition) {
 
 // emptyTail returns a change that adds offsets 10 to 19, without records.
 func emptyTail(policy string, remoteUntil int64) func(*broker) {
-	return func(b *broker) { b.policy, b.remoteUntil, b.lso, b.hw = policy, remoteUntil, 20, 20 }
+	return func(b *broker) {
+		b.policy = policy
+		b.remoteUntil = remoteUntil
+		b.lso = 20
+		b.hw = 20
+	}
 }
 
 func duplicateList(p *partition) { p.AbortedTransactions = slices.Repeat(p.AbortedTransactions, 2) }
@@ -251,7 +266,8 @@ func TestVerdicts(t *testing.T) {
 		{name: "aborted batch omitted", change: func(b *broker) {
 			b.before = when(true, 0, func(b *broker) {
 				b.after = onCommitted(1, func(p *partition) {
-					p.RecordBatches, p.AbortedTransactions = slices.Concat(b.segments[0][:1], b.segments[1]).Bytes(), nil
+					p.RecordBatches = slices.Concat(b.segments[0][:1], b.segments[1]).Bytes()
+					p.AbortedTransactions = nil
 				})
 			})
 		}, want: audit.Pass},
@@ -263,37 +279,71 @@ func TestVerdicts(t *testing.T) {
 		}, want: audit.Fail, rule: "U7", offset: 0, undecided: "offsets 0 to 9: stopped at a corrupt batch"},
 		{name: "old message formats", change: func(b *broker) {
 			b.segments[0][0] = batchtest.MessageV1(0, 1).Codec(batchtest.Gzip)
-			b.segments, b.lso, b.hw = append(b.segments, log{batchtest.MessageV0(10, 10)}), 11, 11
+			b.segments = append(b.segments, log{batchtest.MessageV0(10, 10)})
+			b.lso = 11
+			b.hw = 11
 		}, want: audit.Pass},
 
 		{
-			name: "open transaction before most of the window", change: func(b *broker) { b.segments, b.aborted, b.lso, b.hw = b.segments[:2], nil, 2, 6 },
+			name: "open transaction before most of the window", change: func(b *broker) {
+				b.segments = b.segments[:2]
+				b.aborted = nil
+				b.lso = 2
+				b.hw = 6
+			},
 			want: audit.Inconclusive, undecided: "offsets 2 to 5: held back by the last stable offset",
 		},
 		{name: "open transaction before no other", change: func(b *broker) {
-			b.segments, b.aborted, b.lso, b.hw = []log{b.segments[0], {data(4, 9)}}, nil, 2, 10
+			b.segments = []log{b.segments[0], {data(4, 9)}}
+			b.aborted = nil
+			b.lso = 2
+			b.hw = 10
 		}, want: audit.Pass},
 		{name: "open transaction late in the window", change: func(b *broker) {
-			b.segments, b.lso, b.hw = append(b.segments, log{data(10, 10).Txn(9), data(11, 11).Txn(8), commit(12, 8)}), 10, 13
+			b.segments = append(b.segments, log{data(10, 10).Txn(9), data(11, 11).Txn(8), commit(12, 8)})
+			b.lso = 10
+			b.hw = 13
 		}, want: audit.Pass},
 		{
-			name: "open transaction before the window", change: func(b *broker) { b.segments, b.aborted, b.lso, b.hw = b.segments[:2], nil, 2, 6 },
+			name: "open transaction before the window", change: func(b *broker) {
+				b.segments = b.segments[:2]
+				b.aborted = nil
+				b.lso = 2
+				b.hw = 6
+			},
 			from: 4, want: audit.Inconclusive, undecided: "offsets 4 to 5: held back by the last stable offset",
 		},
 		{name: "open transaction at a log start inside its batch", change: func(b *broker) {
-			b.segments, b.aborted, b.start, b.lso, b.hw = b.segments[:2], nil, 3, 3, 6
+			b.segments = b.segments[:2]
+			b.aborted = nil
+			b.start = 3
+			b.lso = 3
+			b.hw = 6
 		}, want: audit.Inconclusive, undecided: "offsets 3 to 5: held back by the last stable offset"},
 		{
-			name: "LSO beyond an open transaction", change: func(b *broker) { b.segments, b.aborted, b.lso, b.hw = b.segments[:2], nil, 6, 6 },
+			name: "LSO beyond an open transaction", change: func(b *broker) {
+				b.segments = b.segments[:2]
+				b.aborted = nil
+				b.lso = 6
+				b.hw = 6
+			},
 			want: audit.Fail, rule: "U2b", offset: 2,
 		},
 		{name: "LSO beyond a transaction that aborts later", change: func(b *broker) {
-			b.lso, b.hw = 6, 6
-			b.before = when(false, 0, func(b *broker) { b.lso, b.hw = 10, 10 })
+			b.lso = 6
+			b.hw = 6
+			b.before = when(false, 0, func(b *broker) {
+				b.lso = 10
+				b.hw = 10
+			})
 		}, want: audit.Fail, rule: "U2b", offset: 2},
 		{name: "transaction ends during the audit", change: func(b *broker) {
-			b.lso, b.hw = 2, 6
-			b.before = when(false, 0, func(b *broker) { b.lso, b.hw = 10, 10 })
+			b.lso = 2
+			b.hw = 6
+			b.before = when(false, 0, func(b *broker) {
+				b.lso = 10
+				b.hw = 10
+			})
 		}, want: audit.Pass},
 		{name: "LSO above the high watermark", change: func(b *broker) { b.lso++ }, want: audit.Fail, rule: "U1", offset: 10},
 		{name: "stuck LSO", change: func(b *broker) { b.lso = 2 }, want: audit.Fail, rule: "L-02", offset: 2, undecided: "offsets 2 to 9: held back"},
@@ -302,7 +352,10 @@ func TestVerdicts(t *testing.T) {
 			b.before = when(true, 0, func(b *broker) { b.segments[0] = b.segments[0][1:] })
 		}, want: audit.Pass},
 		{name: "compaction before every read", change: func(b *broker) {
-			b.segments, b.aborted, b.lso, b.hw = []log{nil}, nil, 100, 100
+			b.segments = []log{nil}
+			b.aborted = nil
+			b.lso = 100
+			b.hw = 100
 			for o := range b.hw {
 				b.segments[0] = append(b.segments[0], data(o, o))
 			}
@@ -318,13 +371,16 @@ func TestVerdicts(t *testing.T) {
 			b.before = when(false, 4, compact)
 		}, want: audit.Pass},
 		{name: "emptied batches", change: func(b *broker) {
-			b.segments[0][1], b.segments[2][0], b.aborted = batchtest.Empty(2, 3).Txn(7), batchtest.EmptyControl(6, 7), nil
+			b.segments[0][1] = batchtest.Empty(2, 3).Txn(7)
+			b.segments[2][0] = batchtest.EmptyControl(6, 7)
+			b.aborted = nil
 		}, want: audit.Pass},
 		{name: "new leader has compacted less", change: func(b *broker) {
 			b.before = when(false, 4, func(b *broker) {
 				compact(b)
 				b.before = when(false, 3, func(b *broker) {
-					b.segments, b.aborted = longAbort().segments, longAbort().aborted
+					b.segments = longAbort().segments
+					b.aborted = longAbort().aborted
 					b.epoch++
 				})
 			})
@@ -346,10 +402,15 @@ func TestVerdicts(t *testing.T) {
 		{name: "remote tail of a compacted topic", change: emptyTail("compact", 11), want: audit.Inconclusive, undecided: "tiered storage may"},
 		{name: "lost tail", change: emptyTail("delete", 0), want: audit.Inconclusive, undecided: "is not tiered"},
 		{name: "tail compacted between the two reads", change: func(b *broker) {
-			b.policy, b.before = "compact", when(true, 6, func(b *broker) { b.segments, b.aborted = []log{b.segments[0][:1], b.segments[1]}, nil })
+			b.before = when(true, 6, func(b *broker) {
+				b.segments = []log{b.segments[0][:1], b.segments[1]}
+				b.aborted = nil
+			})
+			b.policy = "compact"
 		}, want: audit.Pass},
 		{name: "compacted topic withheld at read_committed", change: func(b *broker) {
-			b.policy, b.after = "compact", onCommitted(always, func(p *partition) { p.RecordBatches = nil })
+			b.policy = "compact"
+			b.after = onCommitted(always, func(p *partition) { p.RecordBatches = nil })
 		}, want: audit.Inconclusive, undecided: "the broker returns no data"},
 		{name: "missing ACL", change: func(b *broker) {
 			b.after = func(_ bool, p *partition) { p.ErrorCode = kerr.TopicAuthorizationFailed.Code }
@@ -389,7 +450,8 @@ func TestRereadCountsOnce(t *testing.T) {
 		b, failed := longAbort(), false
 		b.after = func(_ bool, p *partition) {
 			if batches, _, _ := model.Parse(p.RecordBatches); !failed && len(batches) > 0 && batches[0].Base == 6 {
-				failed, p.ErrorCode = true, kerr.OffsetOutOfRange.Code
+				failed = true
+				p.ErrorCode = kerr.OffsetOutOfRange.Code
 			}
 		}
 		b.serve(t, c, 1)
@@ -484,7 +546,8 @@ func TestHeapDoesNotGrowWithTheWindow(t *testing.T) {
 		}
 		b := broker{lso: 2 * chunks, hw: 2 * chunks}
 		b.before = func(b *broker, _ bool, offset int64) {
-			if b.segments = []log{markers}; offset < chunks {
+			b.segments = []log{markers}
+			if offset < chunks {
 				b.segments = []log{{data(offset, offset).Txn(offset).Size(chunkSize)}}
 			}
 		}
@@ -492,7 +555,8 @@ func TestHeapDoesNotGrowWithTheWindow(t *testing.T) {
 		var position int64
 		var live []int64
 		r := audit.Run(t.Context(), c.Client(t), whole(b.topic), audit.Options{OnProgress: func(n int64) {
-			if position += n; position == chunks/10 || position == chunks {
+			position += n
+			if position == chunks/10 || position == chunks {
 				var stats runtime.MemStats
 				runtime.GC()
 				runtime.ReadMemStats(&stats)

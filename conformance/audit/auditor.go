@@ -129,10 +129,12 @@ func (a *auditor) readWithRereads(ctx context.Context) error {
 		} else if !errors.Is(err, errLogChanged) && !errors.Is(err, kerr.OffsetOutOfRange) {
 			return err
 		}
-		a.position, a.open = a.settled(), nil
+		a.position = a.settled()
+		a.open = nil
 		clear(a.claims)
 		if a.position > from {
-			from, rereads = a.position, 0
+			from = a.position
+			rereads = 0
 		}
 		if rereads == maxRereads {
 			return fmt.Errorf("%d reads failed: %w", maxRereads+1, err)
@@ -227,7 +229,8 @@ func (a *auditor) checkChunk(ctx context.Context) error {
 	}
 	a.setUnresponsive(a.leader, false)
 	a.count(log, readable, end)
-	a.position, a.chunks = chunk.end, a.chunks+1
+	a.position = chunk.end
+	a.chunks = a.chunks + 1
 	return nil
 }
 

@@ -105,9 +105,11 @@ func (a *auditor) checkCommitted(ctx context.Context, log *model.Log, spec fetch
 	a.lso = r.LastStableOffset
 	// Kafka can report an LSO that skips a transaction if the high watermark advances
 	// during the request. Such an LSO exceeds the high watermark of the same response.
-	stable, evidence := min(r.LastStableOffset, r.HighWatermark), fmt.Sprintf("Fetch at %d", spec.offset)
+	stable := min(r.LastStableOffset, r.HighWatermark)
+	evidence := fmt.Sprintf("Fetch at %d", spec.offset)
 	if !r.isEmpty() && r.end > stable {
-		stable, evidence = r.end, fmt.Sprintf("%s returned offsets up to %d and", evidence, r.end-1)
+		stable = r.end
+		evidence = fmt.Sprintf("%s returned offsets up to %d and", evidence, r.end-1)
 	}
 	if err := a.claimStable(ctx, stable, r.LastStableOffset, evidence); err != nil {
 		return nil, err
@@ -181,9 +183,12 @@ func (a *auditor) claimDelivery(ctx context.Context, log *model.Log, r *response
 	if r.isEmpty() {
 		return nil
 	}
-	bySet, byQueue, k := model.Delivered(r.AbortedTxns, r.Batches), model.DeliveredByQueue(r.AbortedTxns, r.Batches), 0
+	bySet := model.Delivered(r.AbortedTxns, r.Batches)
+	byQueue := model.DeliveredByQueue(r.AbortedTxns, r.Batches)
+	k := 0
 	for i := log.Search(r.FetchOffset); i < len(log.Batches) && log.Batches[i].Base < min(r.end, a.result.Until); i++ {
-		b, outcome := &log.Batches[i], log.Outcome(i)
+		b := &log.Batches[i]
+		outcome := log.Outcome(i)
 		for k < len(r.Batches) && r.Batches[k].Last < b.Base {
 			k++
 		}

@@ -84,7 +84,8 @@ func (a *auditor) checkStable(ctx context.Context, txn *model.Transaction, first
 
 // checkLSOAdvances reports an LSO in the window that no open transaction explains.
 func (a *auditor) checkLSOAdvances(ctx context.Context) error {
-	lso, want := a.lso, min(a.settled(), a.result.Until)
+	lso := a.lso
+	want := min(a.settled(), a.result.Until)
 	if len(a.result.Findings) > 0 {
 		return nil // open may lack a transaction that was reported
 	}
@@ -103,7 +104,8 @@ func (a *auditor) checkLSOAdvances(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if a.lso = r.LastStableOffset; a.lso == lso {
+		a.lso = r.LastStableOffset
+		if a.lso == lso {
 			if err := sleep(ctx, retryBackoff); err != nil {
 				return err
 			}

@@ -42,7 +42,8 @@ func probes(log *model.Log, from, to int64, chunk int) []fetchSpec {
 			addLimited(firstBatchAlone, txn.First, oneBatch)
 			exact := limits{maxBytes: chunkLimits.maxBytes}
 			for i := txn.Batches[0]; i >= max(0, txn.Batches[0]-3) && txn.First < to; i-- {
-				if exact.partitionMaxBytes += int32(len(log.Batches[i].Raw)); i < txn.Batches[0] {
+				exact.partitionMaxBytes += int32(len(log.Batches[i].Raw))
+				if i < txn.Batches[0] {
 					addLimited(endsWithAborted, log.Batches[i].Base, exact)
 				}
 			}

@@ -29,7 +29,10 @@ type readAhead struct {
 }
 
 // discard drops the data that was read ahead, because the log may have changed.
-func (a *readAhead) discard() { a.rest, a.prefetched = fetched{}, nil }
+func (a *readAhead) discard() {
+	a.rest = fetched{}
+	a.prefetched = nil
+}
 
 // estimateBacklog assumes that the offsets up to until are as dense as those of a chunk.
 func (a *readAhead) estimateBacklog(chunk *response, until int64) {
@@ -60,7 +63,8 @@ func (s *source) takeOrFetch(ctx context.Context, spec fetchSpec) (p *fetched, r
 
 // nextChunk is takeOrFetch for the chunk that follows the latest one.
 func (s *source) nextChunk(ctx context.Context, spec fetchSpec) (p *fetched, received int, err error) {
-	a, base := &s.ahead, spec.limits.within(s.allowed)
+	a := &s.ahead
+	base := spec.limits.within(s.allowed)
 	chunkBytes := int64(min(base.maxBytes, base.partitionMaxBytes))
 	if a.holdsChunk(spec.offset, int(chunkBytes)) {
 		return a.cut(int(chunkBytes)), 0, nil
@@ -68,7 +72,8 @@ func (s *source) nextChunk(ctx context.Context, spec fetchSpec) (p *fetched, rec
 	a.discard()
 	grown := a.size.Grow(fetchsize.Limits{Response: int64(base.maxBytes), Partition: chunkBytes}, 1)
 	chunks := min(grown.Partition, a.backlog, int64(s.allowed.partitionMaxBytes)) / chunkBytes
-	if a.grown = chunks > 1; a.grown {
+	a.grown = chunks > 1
+	if a.grown {
 		spec.limits = limits{maxBytes: int32(grown.Response), partitionMaxBytes: int32(chunks * chunkBytes)}
 	}
 	sentAt := time.Now()
@@ -86,12 +91,14 @@ func (s *source) nextChunk(ctx context.Context, spec fetchSpec) (p *fetched, rec
 
 // record passes a response that has just arrived to the controller.
 func (a *readAhead) record(p *fetched, sentAt time.Time) {
-	now, bytes := time.Now(), int64(len(p.RecordBatches))
+	now := time.Now()
+	bytes := int64(len(p.RecordBatches))
 	r := fetchsize.Response{Bytes: bytes, Took: now.Sub(sentAt), Busy: sentAt.Sub(a.receivedAt) - a.waited, Empty: bytes == 0, Throttled: p.throttled}
 	if a.backlog > bytes {
 		r.Backlog = bytes
 	}
-	a.receivedAt, a.waited = now, 0
+	a.receivedAt = now
+	a.waited = 0
 	a.size.Received(r)
 }
 
@@ -134,7 +141,8 @@ func entrySize(raw []byte) int {
 func (s *source) prefetch(ctx context.Context, specs []fetchSpec) {
 	sending, cancel := context.WithTimeout(ctx, s.options.Timeout)
 	defer cancel()
-	began, responses := time.Now(), make([]*fetched, len(specs))
+	began := time.Now()
+	responses := make([]*fetched, len(specs))
 	var running sync.WaitGroup
 	for i, spec := range specs {
 		if slices.Index(specs, spec) < i {

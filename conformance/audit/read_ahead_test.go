@@ -46,11 +46,13 @@ func (a longAudit) run(t *testing.T) longAudit {
 		for offset := range int64(longLogEnd) {
 			entry := data(offset, offset).Txn(7).Size(150_000)
 			if offset%5 == 4 {
-				if entry = abort(offset, 7); a.unlisted == 0 || offset-4 != a.unlisted {
+				entry = abort(offset, 7)
+				if a.unlisted == 0 || offset-4 != a.unlisted {
 					b.aborted = append(b.aborted, abortedTxn{7, offset - 4, offset})
 				}
 			}
-			starts, raw = append(starts, len(raw)), append(raw, log{entry}.Bytes()...)
+			starts = append(starts, len(raw))
+			raw = append(raw, log{entry}.Bytes()...)
 		}
 		starts = append(starts, len(raw))
 		b.serve(t, c, 1)
@@ -65,7 +67,8 @@ func (a longAudit) run(t *testing.T) longAudit {
 				a.uncommitted = append(a.uncommitted, seen)
 			}
 			if now := time.Now(); now.After(last) {
-				a.roundTrips, last = a.roundTrips+1, now
+				a.roundTrips = a.roundTrips + 1
+				last = now
 			}
 			resp, from := b.fetch(req).(*kmsg.FetchResponse), starts[p.FetchOffset]
 			end := max(starts[p.FetchOffset+1], from+int(min(req.MaxBytes, p.PartitionMaxBytes)))

@@ -140,7 +140,9 @@ func (s *source) findLeader(ctx context.Context, maxAge time.Duration) error {
 
 // retry repeats a request until it succeeds, fails permanently or times out.
 func (s *source) retry(parent context.Context, name string, request func(context.Context) error) error {
-	began, retryTime, warned := time.Now(), s.retryTime(s.leader), false
+	began := time.Now()
+	retryTime := s.retryTime(s.leader)
+	warned := false
 	ctx, cancel := context.WithTimeout(parent, s.options.Timeout)
 	defer cancel()
 	var last error
@@ -216,7 +218,8 @@ type limits struct {
 
 // within returns the limits, lowered to those allowed.
 func (l limits) within(allowed limits) limits {
-	l.maxBytes, l.partitionMaxBytes = min(l.maxBytes, allowed.maxBytes), min(l.partitionMaxBytes, allowed.partitionMaxBytes)
+	l.maxBytes = min(l.maxBytes, allowed.maxBytes)
+	l.partitionMaxBytes = min(l.partitionMaxBytes, allowed.partitionMaxBytes)
 	return l
 }
 
@@ -265,7 +268,8 @@ func (s *source) fetch(ctx context.Context, spec fetchSpec, heldBackAt int64) (r
 		if err != nil {
 			return err
 		}
-		size, r = received, s.observe(spec, p)
+		size = received
+		r = s.observe(spec, p)
 		if r.isEmpty() && (r.LastStableOffset < 0 || r.LastStableOffset > heldBackAt) {
 			return s.explainEmpty(ctx, &series, r)
 		}
@@ -323,7 +327,8 @@ func (s *source) fetchOnce(ctx context.Context, spec fetchSpec) (*fetched, error
 func (s *source) observe(spec fetchSpec, p *fetched) *response {
 	spec.limits = spec.limits.within(s.allowed)
 	v := model.NewFetchObservation(model.Partition{Topic: s.window.Topic, Index: s.window.Partition}, &p.FetchResponseTopicPartition)
-	v.Isolation, v.FetchOffset = spec.isolation, spec.offset
+	v.Isolation = spec.isolation
+	v.FetchOffset = spec.offset
 	legacyEnd := int64(-1)
 	if v.ParseErr != nil {
 		var rest []byte

@@ -34,7 +34,8 @@ func (s *source) explainEmpty(ctx context.Context, series *broker.EmptySeries, r
 		return errLocal
 	}
 	if r.spec.isolation == model.ReadUncommitted {
-		r.end, r.compactedTail = r.HighWatermark, true
+		r.end = r.HighWatermark
+		r.compactedTail = true
 		return nil
 	}
 	// The chunk had data here. Either the cleaner has run since, or the broker withholds it.

@@ -187,10 +187,12 @@ func Seal(rb kmsg.RecordBatch) []byte {
 
 // timestamps returns the header's base and max timestamps.
 func (b Batch) timestamps() (base, maximum int64) {
-	base, maximum = -1, b.emptyMax
+	base = -1
+	maximum = b.emptyMax
 	for i, r := range b.records {
 		if i == 0 {
-			base, maximum = r.Timestamp, r.Timestamp
+			base = r.Timestamp
+			maximum = r.Timestamp
 		}
 		maximum = max(maximum, r.Timestamp)
 	}
@@ -261,7 +263,8 @@ func Marker(offset, producerID int64, controlType int16, coordinatorEpoch int32)
 // or value is encoded as null.
 func ControlBatch(offset, producerID int64, key, value []byte) Batch {
 	r := At(offset)
-	r.Key, r.Value = key, value
+	r.Key = key
+	r.Value = value
 	return Data(offset, offset).Control().Txn(producerID).With(r)
 }
 

@@ -205,12 +205,14 @@ func lz4LinkedBlock(before, block []byte) []byte {
 // lz4Match finds the longest prefix of block that occurs in before.
 func lz4Match(before, block []byte) (offset, length int) {
 	for o := min(len(before), 1<<16-1); o > length; o-- {
-		from, n := before[len(before)-o:], 0
+		from := before[len(before)-o:]
+		n := 0
 		for n < min(len(from), len(block)-12) && from[n] == block[n] {
 			n++
 		}
 		if n > length {
-			offset, length = o, n
+			offset = o
+			length = n
 		}
 	}
 	return offset, length

@@ -62,7 +62,8 @@ func Aborted(pairs ...int64) []kmsg.FetchResponseTopicPartitionAbortedTransactio
 	list := make([]kmsg.FetchResponseTopicPartitionAbortedTransaction, 0, len(pairs)/2)
 	for i := 0; i+1 < len(pairs); i += 2 {
 		e := kmsg.NewFetchResponseTopicPartitionAbortedTransaction()
-		e.ProducerID, e.FirstOffset = pairs[i], pairs[i+1]
+		e.ProducerID = pairs[i]
+		e.FirstOffset = pairs[i+1]
 		list = append(list, e)
 	}
 	return list

@@ -38,7 +38,8 @@ func parseControl(kind string, base, last int64, words []string) (Entry, error) 
 	b.attributes |= attrTransactional
 	types := map[string]int16{"abort": TypeAbort, "commit": TypeCommit}
 	b = b.Each(func(r Record) Record {
-		r.Key, r.Value = ControlKey(types[kind]), EndMarker(0)
+		r.Key = ControlKey(types[kind])
+		r.Value = EndMarker(0)
 		return r
 	})
 	b, err := parseBatch(b, controlAttributes, words)

@@ -159,7 +159,8 @@ func (p *parser) defaults() {
 		p.UncommittedNext = p.Next
 	}
 	if !p.seen["uncommitted-error"] {
-		p.UncommittedErrClass, p.UncommittedErrBase = p.ErrClass, p.ErrBase
+		p.UncommittedErrClass = p.ErrClass
+		p.UncommittedErrBase = p.ErrBase
 	}
 }
 
@@ -179,7 +180,8 @@ func (p *parser) result(key string, words []string, rest string) (err error) {
 	case "timestamps":
 		for _, w := range words {
 			t, parseErr := parseInt[int64](w, 64)
-			p.Timestamps, err = append(p.Timestamps, t), errors.Join(err, parseErr)
+			p.Timestamps = append(p.Timestamps, t)
+			err = errors.Join(err, parseErr)
 		}
 	case "error":
 		p.ErrClass, p.ErrBase, err = parseError(words)
@@ -221,7 +223,8 @@ func (p *parser) kgoLine(rest string) error {
 	}
 	switch strings.Join(strings.Fields(before), " ") {
 	case "differs":
-		p.KgoDiffers, p.KgoDiffersUncommitted = reason, reason
+		p.KgoDiffers = reason
+		p.KgoDiffersUncommitted = reason
 	case "differs committed":
 		p.KgoDiffers = reason
 	case "differs uncommitted":

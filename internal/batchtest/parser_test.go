@@ -83,7 +83,8 @@ func TestParseAllDirectives(t *testing.T) {
 	s, err := Parse("dir/a-name.txt", fullScenario)
 	require.NoError(t, err)
 	log := Log{Data(0, 3).Txn(7), Abort(4, 7), Data(5, 5).Txn(8)}
-	s.log, s.sent = nil, nil
+	s.log = nil
+	s.sent = nil
 	require.Equal(t, Scenario{
 		Name: "a-name", Doc: "a description and its source",
 		Fetch: 1, Limit: 500, Records: log.Bytes(), Aborted: Aborted(7, 0, 8, -1),

@@ -111,7 +111,8 @@ func (z *lz4Decoder) readUint32() (v uint32, ok bool) {
 	if len(z.src) < 4 {
 		return 0, false
 	}
-	v, z.src = binary.LittleEndian.Uint32(z.src), z.src[4:]
+	v = binary.LittleEndian.Uint32(z.src)
+	z.src = z.src[4:]
 	return v, true
 }
 
@@ -160,7 +161,8 @@ func (z *lz4Decoder) readDescriptor() (lz4Frame, error) {
 	f := lz4Frame{flags: z.src[0], start: z.size}
 	blockCode, length := z.src[1], 2
 	if f.flags&lz4ContentSize != 0 {
-		if length += 8; len(z.src) <= length {
+		length += 8
+		if len(z.src) <= length {
 			return f, io.ErrUnexpectedEOF
 		}
 		f.declared = binary.LittleEndian.Uint64(z.src[2:])
@@ -238,7 +240,8 @@ func measureLZ4Block(b []byte, history, maxSize int) (size int, ok bool) {
 		if length, b, ok = lz4Length(token>>4, b[1:]); !ok || length > len(b) {
 			return 0, false
 		}
-		size, b = size+length, b[length:]
+		size = size + length
+		b = b[length:]
 		if len(b) < 2 {
 			break
 		}
@@ -258,7 +261,8 @@ func lz4Length(short byte, b []byte) (length int, rest []byte, ok bool) {
 		return length, b, true
 	}
 	for i, c := range b {
-		if length += int(c); c < 0xff {
+		length += int(c)
+		if c < 0xff {
 			return length, b[i+1:], true
 		}
 	}

@@ -37,11 +37,20 @@ func xxStripes(b []byte) uint32 {
 	var seed uint32
 	w, x, y, z := seed+xxPrime1+xxPrime2, seed+xxPrime2, seed, seed-xxPrime1
 	for ; len(b) > 32; b = b[32:] {
-		w, x, y, z = xxRound(w, b), xxRound(x, b[4:]), xxRound(y, b[8:]), xxRound(z, b[12:])
-		w, x, y, z = xxRound(w, b[16:]), xxRound(x, b[20:]), xxRound(y, b[24:]), xxRound(z, b[28:])
+		w = xxRound(w, b)
+		x = xxRound(x, b[4:])
+		y = xxRound(y, b[8:])
+		z = xxRound(z, b[12:])
+		w = xxRound(w, b[16:])
+		x = xxRound(x, b[20:])
+		y = xxRound(y, b[24:])
+		z = xxRound(z, b[28:])
 	}
 	for ; len(b) >= 16; b = b[16:] {
-		w, x, y, z = xxRound(w, b), xxRound(x, b[4:]), xxRound(y, b[8:]), xxRound(z, b[12:])
+		w = xxRound(w, b)
+		x = xxRound(x, b[4:])
+		y = xxRound(y, b[8:])
+		z = xxRound(z, b[12:])
 	}
 	return bits.RotateLeft32(w, 1) + bits.RotateLeft32(x, 7) + bits.RotateLeft32(y, 12) + bits.RotateLeft32(z, 18)
 }

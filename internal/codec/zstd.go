@@ -199,7 +199,8 @@ func measureZstdBlocks(b []byte, h *zstd.Header) (bound uint64, rest []byte, err
 		}
 		header := int(b[0]) | int(b[1])<<8 | int(b[2])<<16
 		last = header&1 == 1
-		size, decoded := header>>3, uint64(header>>3)
+		size := header >> 3
+		decoded := uint64(header >> 3)
 		switch header >> 1 & 3 {
 		case zstdBlockRaw:
 		case zstdBlockRLE:
@@ -213,7 +214,8 @@ func measureZstdBlocks(b []byte, h *zstd.Header) (bound uint64, rest []byte, err
 		if size > len(b) {
 			return 0, nil, io.ErrUnexpectedEOF
 		}
-		b, bound = b[size:], bound+min(decoded, zstdMaxBlock)
+		b = b[size:]
+		bound = bound + min(decoded, zstdMaxBlock)
 	}
 	if h.HasCheckSum {
 		if len(b) < zstdChecksumLen {

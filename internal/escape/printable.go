@@ -17,7 +17,9 @@ func AppendPrintable(dst, s []byte, keep string) []byte {
 	for len(s) > 0 {
 		if isPrintableASCII(s[0]) {
 			n := PrintableASCIILen(s)
-			if dst, s = append(dst, s[:n]...), s[n:]; len(s) == 0 {
+			dst = append(dst, s[:n]...)
+			s = s[n:]
+			if len(s) == 0 {
 				break
 			}
 		}

@@ -136,8 +136,10 @@ func (c *Controller) follow(last, r Response) {
 	if r.Took < nearby && cmp.Or(c.ceiling, maxGrown) >= maxNearby {
 		c.retreat(maxNearby)
 	}
-	if c.held++; c.held >= holdResponses {
-		c.ceiling, c.held = min(2*c.ceiling, maxGrown), 0
+	c.held++
+	if c.held >= holdResponses {
+		c.ceiling = min(2*c.ceiling, maxGrown)
+		c.held = 0
 	}
 	wanted := scale(last.Backlog, headroom*r.Took, r.Busy)
 	if r.Busy >= r.Took {
@@ -155,7 +157,8 @@ func scale(size int64, a, b time.Duration) int64 {
 // retreat shrinks to size, and keeps growth from returning at once.
 func (c *Controller) retreat(size int64) {
 	c.grown = min(c.grown, size)
-	c.ceiling, c.held = max(size, maxGrown/16), 0
+	c.ceiling = max(size, maxGrown/16)
+	c.held = 0
 }
 
 // Stalled records that the application has stopped keeping up with the grown responses.
@@ -164,7 +167,8 @@ func (c *Controller) Stalled() { c.grown = 0 }
 // Failed records that the latest request got no response. Its size may be the cause, for
 // example at a proxy.
 func (c *Controller) Failed() {
-	if c.last = (Response{}); c.sent > 0 {
+	c.last = (Response{})
+	if c.sent > 0 {
 		c.retreat(c.sent / shrinkFactor)
 	}
 }
@@ -177,7 +181,8 @@ func (c *Controller) TimedOut(size int64, receiving bool) {
 	if receiving && c.maxBytes != 0 {
 		c.doublings = min(c.doublings+1, maxDoublings)
 	}
-	c.grown, c.maxBytes = 0, max(minBytes, size/shrinkFactor)
+	c.grown = 0
+	c.maxBytes = max(minBytes, size/shrinkFactor)
 }
 
 // recoverFromTimeout lets a fast response first shorten the timeout, and then raise the

@@ -50,7 +50,8 @@ func (l link) run(c *Controller, n int) (sizes []int64) {
 			Bytes: bytes, Backlog: bytes, Took: l.latency + l.transfer*time.Duration(bytes)/mib, Timeout: 15 * time.Second,
 			Busy: l.process * time.Duration(previous) / mib, Empty: bytes == 0, Throttled: l.throttled,
 		}
-		if previous = bytes; l.caughtUp {
+		previous = bytes
+		if l.caughtUp {
 			r.Backlog = 0
 		}
 		c.Received(r)

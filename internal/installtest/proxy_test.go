@@ -78,7 +78,8 @@ func pack(t *testing.T, dir, version, proxy string) *modfile.File {
 
 func (r *release) command(t *testing.T, dir, name string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(t.Context(), name, args...)
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), r.env...)
+	cmd.Dir = dir
+	cmd.Env = append(os.Environ(), r.env...)
 	return cmd
 }
 

@@ -64,7 +64,9 @@ func (b Batch) encode(producer producerFields) ([]byte, error) {
 	rb.LastOffsetDelta = int32(len(b.Records) - 1)
 	rb.FirstTimestamp = b.timestamp()
 	rb.MaxTimestamp = rb.FirstTimestamp + int64(rb.LastOffsetDelta)
-	rb.ProducerID, rb.ProducerEpoch, rb.FirstSequence = producer.id, producer.epoch, producer.sequence
+	rb.ProducerID = producer.id
+	rb.ProducerEpoch = producer.epoch
+	rb.FirstSequence = producer.sequence
 	rb.NumRecords = int32(len(b.Records))
 	if producer.transactional {
 		rb.Attributes |= transactionalBit

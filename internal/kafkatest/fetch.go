@@ -83,7 +83,8 @@ func (s FetchSpec) request(topicID [16]byte) *kmsg.FetchRequest {
 	partition.FetchOffset = s.Offset
 	partition.PartitionMaxBytes = orDefault(s.PartitionMaxBytes, 1<<20)
 	topic := kmsg.NewFetchRequestTopic()
-	topic.Topic, topic.TopicID = s.Topic, topicID // name up to v12, ID from v13
+	topic.Topic = s.Topic // name up to v12, ID from v13
+	topic.TopicID = topicID
 	topic.Partitions = append(topic.Partitions, partition)
 	req := kmsg.NewPtrFetchRequest()
 	req.MaxWaitMillis = int32(s.MaxWait.Milliseconds())

@@ -32,9 +32,12 @@ func (c *Cluster) Hang(t testing.TB, topic string, partition int32, b Batch) (pr
 func (c *Cluster) WriteMarker(t testing.TB, topic string, partition int32, producerID int64, epoch int16, commit bool) {
 	t.Helper()
 	reqTopic := kmsg.NewWriteTxnMarkersRequestMarkerTopic()
-	reqTopic.Topic, reqTopic.Partitions = topic, []int32{partition}
+	reqTopic.Topic = topic
+	reqTopic.Partitions = []int32{partition}
 	marker := kmsg.NewWriteTxnMarkersRequestMarker()
-	marker.ProducerID, marker.ProducerEpoch, marker.Committed = producerID, epoch, commit
+	marker.ProducerID = producerID
+	marker.ProducerEpoch = epoch
+	marker.Committed = commit
 	marker.Topics = append(marker.Topics, reqTopic)
 	req := kmsg.NewPtrWriteTxnMarkersRequest()
 	req.Markers = append(req.Markers, marker)

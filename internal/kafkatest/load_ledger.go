@@ -96,7 +96,8 @@ func (a *Comparison) addViolation(count *int, format string, args ...any) {
 // all partitions. The callback formats a record's write time for violation
 // messages.
 func (l *Ledger) Compare(logs map[int32]*PartitionLog, when func(partition int32, offset int64) string) *Comparison {
-	a, outcomes := &Comparison{when: when}, map[txnKey]TxnOutcome{}
+	a := &Comparison{when: when}
+	outcomes := map[txnKey]TxnOutcome{}
 	for p, log := range logs {
 		a.Markers += log.Markers
 		for _, e := range log.Records {

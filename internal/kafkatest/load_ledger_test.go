@@ -17,7 +17,10 @@ func TestLedgerCompare(t *testing.T) {
 		l := newLedger()
 		l.recordAck(0, Entry{0, Stamp{1, 0, 1}}, false)
 		l.recordAck(1, Entry{0, Stamp{1, 1, 1}}, false)
-		l.updateTxn(first, func(n *txnState) { n.CommitRequested, n.ConfirmedAt = true, time.Unix(100, 0) })
+		l.updateTxn(first, func(n *txnState) {
+			n.CommitRequested = true
+			n.ConfirmedAt = time.Unix(100, 0)
+		})
 		l.updateTxn(second, func(*txnState) {})
 		return l
 	}
@@ -48,7 +51,10 @@ func TestLedgerConfirmed(t *testing.T) {
 	l.recordAck(0, Entry{3, Stamp{Writer: 5}}, true)
 	l.recordAck(0, Entry{4, Stamp{Writer: 1, Txn: 1}}, false)
 	l.recordAck(0, Entry{6, Stamp{Writer: 1, Txn: 2}}, false)
-	l.updateTxn(txnKey{1, 1}, func(n *txnState) { n.CommitRequested, n.ConfirmedAt = true, time.Unix(100, 0) })
+	l.updateTxn(txnKey{1, 1}, func(n *txnState) {
+		n.CommitRequested = true
+		n.ConfirmedAt = time.Unix(100, 0)
+	})
 	l.updateTxn(txnKey{1, 2}, func(n *txnState) { n.CommitRequested = true })
 	confirmedAt := l.Confirmed(0)
 	require.Len(t, confirmedAt, 2)

@@ -25,9 +25,11 @@ type PartitionLog struct {
 // (exclusive). It uses kgo at read_uncommitted and keeps control records.
 func (c *Cluster) ReadLog(t testing.TB, topic string, ends map[int32]int64) map[int32]*PartitionLog {
 	t.Helper()
-	logs, start := map[int32]*PartitionLog{}, map[int32]kgo.Offset{}
+	logs := map[int32]*PartitionLog{}
+	start := map[int32]kgo.Offset{}
 	for p := range ends {
-		logs[p], start[p] = &PartitionLog{}, kgo.NewOffset().At(0)
+		logs[p] = &PartitionLog{}
+		start[p] = kgo.NewOffset().At(0)
 	}
 	client := c.Client(t, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: start}), kgo.KeepControlRecords(),
 		kgo.FetchIsolationLevel(kgo.ReadUncommitted()))

@@ -168,7 +168,8 @@ func (p *Producer) send(ctx context.Context, tp topicPartition, raw []byte) (bas
 		req.TransactionID = &p.config.TransactionalID
 	}
 	reqPartition := kmsg.NewProduceRequestTopicPartition()
-	reqPartition.Partition, reqPartition.Records = tp.partition, raw
+	reqPartition.Partition = tp.partition
+	reqPartition.Records = raw
 	reqTopic := kmsg.NewProduceRequestTopic()
 	reqTopic.Topic = tp.topic
 	reqTopic.Partitions = append(reqTopic.Partitions, reqPartition)
@@ -205,9 +206,12 @@ func (p *Producer) Add(t testing.TB, topic string, partition int32) {
 // TryAdd is like [Producer.Add] but makes one attempt and returns the error.
 func (p *Producer) TryAdd(ctx context.Context, topic string, partition int32) error {
 	req := kmsg.NewPtrAddPartitionsToTxnRequest()
-	req.TransactionalID, req.ProducerID, req.ProducerEpoch = p.config.TransactionalID, p.id, p.epoch
+	req.TransactionalID = p.config.TransactionalID
+	req.ProducerID = p.id
+	req.ProducerEpoch = p.epoch
 	reqTopic := kmsg.NewAddPartitionsToTxnRequestTopic()
-	reqTopic.Topic, reqTopic.Partitions = topic, []int32{partition}
+	reqTopic.Topic = topic
+	reqTopic.Partitions = []int32{partition}
 	req.Topics = append(req.Topics, reqTopic)
 	resp, err := req.RequestWith(ctx, p.client)
 	if err != nil {
@@ -242,7 +246,9 @@ func (p *Producer) end(t testing.TB, commit bool) {
 // TryEnd sends one EndTxn request and returns its error.
 func (p *Producer) TryEnd(ctx context.Context, commit bool) error {
 	req := kmsg.NewPtrEndTxnRequest()
-	req.TransactionalID, req.ProducerID, req.ProducerEpoch = p.config.TransactionalID, p.id, p.epoch
+	req.TransactionalID = p.config.TransactionalID
+	req.ProducerID = p.id
+	req.ProducerEpoch = p.epoch
 	req.Commit = commit
 	resp, err := req.RequestWith(ctx, p.client)
 	if err != nil {
@@ -253,7 +259,8 @@ func (p *Producer) TryEnd(ctx context.Context, commit bool) error {
 	}
 	clear(p.added)
 	if resp.Version >= 5 && resp.ProducerID >= 0 { // a new epoch starts at sequence 0
-		p.id, p.epoch = resp.ProducerID, resp.ProducerEpoch
+		p.id = resp.ProducerID
+		p.epoch = resp.ProducerEpoch
 		clear(p.sequence)
 	}
 	return nil
@@ -273,7 +280,8 @@ func (p *Producer) init(t testing.TB) (id int64, epoch int16) {
 		if err != nil {
 			return err
 		}
-		id, epoch = resp.ProducerID, resp.ProducerEpoch
+		id = resp.ProducerID
+		epoch = resp.ProducerEpoch
 		return kerr.ErrorForCode(resp.ErrorCode)
 	})
 	return id, epoch

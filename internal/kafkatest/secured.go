@@ -58,7 +58,8 @@ func Secured(t testing.TB, config Config) *SecuredCluster {
 	certs := certificates(t)
 	settings := securitySettings(t, certs)
 	maps.Copy(settings, config.Settings)
-	config.Settings, config.listeners = settings, make(map[string]string)
+	config.Settings = settings
+	config.listeners = make(map[string]string)
 	for l, protocol := range protocols {
 		config.listeners[string(l)] = protocol
 	}

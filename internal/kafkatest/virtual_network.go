@@ -127,7 +127,8 @@ func (n *virtualNetwork) connectLocked(network string, l *virtualListener) (*vir
 		return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
 	}
 	client, server := n.newConn(&net.TCPAddr{IP: l.addr.IP}), n.newConn(l.addr)
-	client.peer, server.peer = server, client
+	client.peer = server
+	server.peer = client
 	l.backlog <- server
 	return client, nil
 }
@@ -213,7 +214,8 @@ func (c *virtualConn) Read(p []byte) (int, error) {
 		case len(c.incoming) > 0 && timeReached(c.incoming[0].arrival):
 			first := &c.incoming[0]
 			n := copy(p, first.data)
-			if first.data = first.data[n:]; len(first.data) == 0 {
+			first.data = first.data[n:]
+			if len(first.data) == 0 {
 				c.incoming = c.incoming[1:]
 			}
 			return n, nil
@@ -270,7 +272,10 @@ func (c *virtualConn) LocalAddr() net.Addr { return c.addr }
 func (c *virtualConn) RemoteAddr() net.Addr { return c.peer.addr }
 
 func (c *virtualConn) SetDeadline(at time.Time) error {
-	c.update(func() { c.readDeadline, c.writeDeadline = at, at })
+	c.update(func() {
+		c.readDeadline = at
+		c.writeDeadline = at
+	})
 	return nil
 }
 

@@ -200,14 +200,16 @@ func (n *Node) launch() error {
 	}
 	cmd := exec.Command(n.cluster.java, append(args, "kafka.Kafka", n.settingsFile())...)
 	cmd.Dir = n.dir
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = log
+	cmd.Stderr = log
 	proc, err := n.cluster.supervisor.start(cmd)
 	if err != nil {
 		return fmt.Errorf("localkafka: node %d: %w", n.ID(), err)
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.proc, n.paused = proc, false
+	n.proc = proc
+	n.paused = false
 	return nil
 }
 

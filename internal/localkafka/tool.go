@@ -27,7 +27,9 @@ func (c *Cluster) RunTool(ctx context.Context, stdin io.Reader, stdout io.Writer
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, c.java, append(append(c.fastStartArgs(), "-Xmx256m", class), args...)...)
 	cmd.Dir = c.dir
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, stdout, &stderr
+	cmd.Stdin = stdin
+	cmd.Stdout = stdout
+	cmd.Stderr = &stderr
 	proc, err := c.supervisor.start(cmd)
 	if err == nil {
 		<-proc.done()

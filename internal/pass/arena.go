@@ -98,5 +98,6 @@ func (r *region[T]) reset() {
 	case r.demand > cap(r.buf):
 		r.buf = make([]T, r.demand+r.demand/4)
 	}
-	r.buf, r.demand = r.buf[:0], 0
+	r.buf = r.buf[:0]
+	r.demand = 0
 }

@@ -32,7 +32,8 @@ func TestAllocationsPerBatch(t *testing.T) {
 		fresh := records
 		require.Len(t, fresh, 100)
 
-		d.Arena, records = new(pass.Arena), nil
+		d.Arena = new(pass.Arena)
+		records = nil
 		decode()
 		require.Zero(t, testing.AllocsPerRun(20, func() { d.Arena.Reset(); decode() }), "%s with an arena", codec)
 		require.Equal(t, fresh, records)

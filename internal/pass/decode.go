@@ -51,13 +51,18 @@ func NewDecoder(topic string, partition int32) *Decoder {
 	if !ok {
 		d = new(Decoder)
 	}
-	d.Topic, d.Partition = topic, partition
+	d.Topic = topic
+	d.Partition = partition
 	return d
 }
 
 // Release makes d available to NewDecoder.
 func (d *Decoder) Release() {
-	d.Custom, d.MaxBatchBytes, d.Pools, d.Read, d.Arena = nil, 0, nil, nil, nil
+	d.Custom = nil
+	d.MaxBatchBytes = 0
+	d.Pools = nil
+	d.Read = nil
+	d.Arena = nil
 	decoders.Put(d)
 }
 
@@ -109,13 +114,17 @@ func (d *Decoder) Append(dst []*kgo.Record, k Kept) ([]*kgo.Record, error) {
 // garbage collector's bulk write barrier.
 func (d *Decoder) appendRecords(dst []*kgo.Record, records *batchdecode.Records, k *Kept) []*kgo.Record {
 	b := k.Batch
-	attrs, producerID, producerEpoch, leaderEpoch := attrsOf(b), b.ProducerID(), b.ProducerEpoch(), b.PartitionLeaderEpoch()
+	attrs := attrsOf(b)
+	producerID := b.ProducerID()
+	producerEpoch := b.ProducerEpoch()
+	leaderEpoch := b.PartitionLeaderEpoch()
 	var (
 		r       batchdecode.Record
 		slab    []kgo.Record
 		headers []kgo.RecordHeader
 	)
-	millis, timestamp := int64(0), time.UnixMilli(0)
+	millis := int64(0)
+	timestamp := time.UnixMilli(0)
 	for records.Next(&r) {
 		if r.Offset < k.From {
 			continue
@@ -125,21 +134,31 @@ func (d *Decoder) appendRecords(dst []*kgo.Record, records *batchdecode.Records,
 			d.size += int64(len(slab)) * RecordSize
 		}
 		if r.Timestamp != millis {
-			millis, timestamp = r.Timestamp, time.UnixMilli(r.Timestamp)
+			millis = r.Timestamp
+			timestamp = time.UnixMilli(r.Timestamp)
 		}
 		rec := &slab[0]
-		rec.Key, rec.Value, rec.Timestamp, rec.Topic = r.Key, r.Value, timestamp, d.Topic
-		rec.Partition, rec.Attrs, rec.Offset = d.Partition, attrs, r.Offset
-		rec.ProducerID, rec.ProducerEpoch, rec.LeaderEpoch = producerID, producerEpoch, leaderEpoch
+		rec.Key = r.Key
+		rec.Value = r.Value
+		rec.Timestamp = timestamp
+		rec.Topic = d.Topic
+		rec.Partition = d.Partition
+		rec.Attrs = attrs
+		rec.Offset = r.Offset
+		rec.ProducerID = producerID
+		rec.ProducerEpoch = producerEpoch
+		rec.LeaderEpoch = leaderEpoch
 		if n := r.HeaderCount(); n > 0 {
 			if n > len(headers) { // assume that the following records have as many
 				headers = d.Arena.newHeaders(n * max(1, min(len(slab), slabHeaders/n)))
 				d.size += int64(len(headers)) * headerSize
 			}
-			rec.Headers, headers = headers[:n:n], headers[n:]
+			rec.Headers = headers[:n:n]
+			headers = headers[n:]
 			d.fillHeaders(rec.Headers, &r)
 		}
-		slab, dst = slab[1:], append(dst, rec)
+		slab = slab[1:]
+		dst = append(dst, rec)
 	}
 	return dst
 }
@@ -147,7 +166,8 @@ func (d *Decoder) appendRecords(dst []*kgo.Record, records *batchdecode.Records,
 func (d *Decoder) fillHeaders(dst []kgo.RecordHeader, r *batchdecode.Record) {
 	i := 0
 	for key, value := range r.Headers() {
-		dst[i].Key, dst[i].Value = d.keys.intern(i, key), value
+		dst[i].Key = d.keys.intern(i, key)
+		dst[i].Value = value
 		i++
 	}
 }
@@ -164,7 +184,8 @@ func (d *Decoder) reportMetrics(k Kept, decompressed []byte) {
 		UncompressedBytes: len(k.Batch.Payload()),
 	}
 	if c, _ := k.Batch.Codec(); c != batchdecode.CodecNone {
-		m.CompressionType, m.UncompressedBytes = uint8(c), len(decompressed)
+		m.CompressionType = uint8(c)
+		m.UncompressedBytes = len(decompressed)
 	}
 	d.Read(m)
 }

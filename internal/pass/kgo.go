@@ -38,9 +38,11 @@ func (d *Decoder) appendLegacy(dst []*kgo.Record, k Kept) ([]*kgo.Record, error)
 	if k.Batch.IsLogAppendTime() {
 		// The broker stamps only the wrapper of a compressed message set. The
 		// Java client applies that time to the inner messages; kgo does not.
-		attrs, appended := attrsOf(k.Batch), time.UnixMilli(k.Batch.MaxTimestamp())
+		attrs := attrsOf(k.Batch)
+		appended := time.UnixMilli(k.Batch.MaxTimestamp())
 		for _, r := range out[len(dst):] {
-			r.Attrs, r.Timestamp = attrs, appended
+			r.Attrs = attrs
+			r.Timestamp = appended
 		}
 	}
 	return out, err

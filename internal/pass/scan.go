@@ -183,7 +183,8 @@ func (s *Scanner) Scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 
 func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) Result {
 	res := Result{Next: o.Offset, NextEpoch: -1}
-	s.batches, s.headers = s.batches[:0], s.headers[:0]
+	s.batches = s.batches[:0]
+	s.headers = s.headers[:0]
 	res.Err = s.readHeaders(&o, records)
 
 	verdicts, anomalies := s.verdicts(&o, list)
@@ -231,8 +232,10 @@ func (s *scratch) readHeaders(o *Options, records []byte) error {
 				return err
 			}
 		}
-		s.batches, s.headers = append(s.batches, e), append(s.headers, h)
-		last, records = h.LastOffset, rest
+		s.batches = append(s.batches, e)
+		s.headers = append(s.headers, h)
+		last = h.LastOffset
+		records = rest
 	}
 	return nil
 }

@@ -318,7 +318,8 @@ func TestReusedScannerMatchesNewScanner(t *testing.T) {
 		var fresh pass.Scanner
 		want := fresh.Scan(pass.Options{Offset: s.Fetch, Aborted: true}, p.RecordBatches, p.AbortedTransactions)
 		if len(want.Anomalies) == 0 {
-			want.Anomalies, got.Anomalies = nil, got.Anomalies[:len(got.Anomalies):len(got.Anomalies)]
+			want.Anomalies = nil
+			got.Anomalies = got.Anomalies[:len(got.Anomalies):len(got.Anomalies)]
 			require.Empty(t, got.Anomalies, s.Name)
 			got.Anomalies = nil
 		}

@@ -70,7 +70,8 @@ func TestTruncatedScenarios(t *testing.T) {
 				o := pass.Options{Offset: s.Fetch, ReadUncommitted: uncommitted}
 				want, wantNext := s.Visible, s.Next
 				if uncommitted {
-					want, wantNext = s.Uncommitted, s.UncommittedNext
+					want = s.Uncommitted
+					wantNext = s.UncommittedNext
 				}
 				step := truncationStep(len(s.Records))
 				last := s.Fetch
@@ -147,7 +148,8 @@ func TestCaptures(t *testing.T) {
 			}
 			end, epoch := c.FetchOffset, int32(-1)
 			for _, b := range c.Batches {
-				end, epoch = b.LastOffset+1, b.PartitionLeaderEpoch
+				end = b.LastOffset + 1
+				epoch = b.PartitionLeaderEpoch
 			}
 			scanner, audit := pass.Scanner{}, pass.Audit{}
 			o := pass.Options{Offset: c.FetchOffset, ReadUncommitted: c.IsolationLevel == 0, Audit: &audit}

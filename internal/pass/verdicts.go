@@ -55,15 +55,21 @@ func (d *decidedBatches) index(o *Options, r *Result) {
 		switch {
 		case shouldKeep(o, b, v):
 			k := &r.Kept[kept]
-			k.From, k.EpochBefore = r.Next, r.NextEpoch
-			k.Epoch, k.Last, k.Records, k.Compressed = b.epoch, last, b.records, b.compressed
-			k.Control, k.skipCRC = v == abortset.Control, o.SkipCRC
+			k.From = r.Next
+			k.EpochBefore = r.NextEpoch
+			k.Epoch = b.epoch
+			k.Last = last
+			k.Records = b.records
+			k.Compressed = b.compressed
+			k.Control = v == abortset.Control
+			k.skipCRC = o.SkipCRC
 			k.Batch = d.batchAt(at)
 			kept++
 		case v == abortset.Drop && o.Aborted:
 			r.Aborted = append(r.Aborted, d.batchAt(at))
 		}
-		r.Next, r.NextEpoch = last+1, b.epoch
+		r.Next = last + 1
+		r.NextEpoch = b.epoch
 		at += int(b.size)
 	}
 }

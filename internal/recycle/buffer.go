@@ -28,7 +28,8 @@ func (p *Buffers) Get(size int32) *Buffer {
 	list := &p.classes[shift<<classBits+int(size>>shift)]
 	b := list.Get()
 	if b.list == nil {
-		b.Bytes, b.list = make([]byte, size|(1<<shift-1)), list
+		b.Bytes = make([]byte, size|(1<<shift-1))
+		b.list = list
 	}
 	b.Bytes = b.Bytes[:size]
 	b.refs.Store(1)

@@ -30,7 +30,8 @@ type Certificate struct {
 func NewAuthority(t testing.TB, name string) *Certificate {
 	t.Helper()
 	template := newTemplate(name)
-	template.IsCA, template.BasicConstraintsValid = true, true
+	template.IsCA = true
+	template.BasicConstraintsValid = true
 	template.KeyUsage = x509.KeyUsageCertSign
 	return sign(t, template, nil)
 }
@@ -40,9 +41,11 @@ func NewAuthority(t testing.TB, name string) *Certificate {
 func (c *Certificate) Constrained(t testing.TB, permitted, excluded string) *Certificate {
 	t.Helper()
 	template := newTemplate("constrained")
-	template.IsCA, template.BasicConstraintsValid = true, true
+	template.IsCA = true
+	template.BasicConstraintsValid = true
 	template.KeyUsage = x509.KeyUsageCertSign
-	template.PermittedDNSDomains, template.ExcludedDNSDomains = []string{permitted}, []string{excluded}
+	template.PermittedDNSDomains = []string{permitted}
+	template.ExcludedDNSDomains = []string{excluded}
 	return sign(t, template, c)
 }
 
@@ -85,7 +88,8 @@ func (c *Certificate) Issue(t testing.TB, name string, hosts ...string) *Certifi
 func (c *Certificate) IssueExpired(t testing.TB, name string, host string) *Certificate {
 	t.Helper()
 	template := newTemplate(name)
-	template.NotBefore, template.NotAfter = time.Now().Add(-2*time.Hour), time.Now().Add(-time.Hour)
+	template.NotBefore = time.Now().Add(-2 * time.Hour)
+	template.NotAfter = time.Now().Add(-time.Hour)
 	template.IPAddresses = []net.IP{net.ParseIP(host)}
 	return sign(t, template, c)
 }
@@ -112,7 +116,8 @@ func (c *Certificate) Write(t testing.TB) (certificate, key string) {
 	t.Helper()
 	dir := t.TempDir()
 	certificateText, keyText := c.PEM(t)
-	certificate, key = filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
+	certificate = filepath.Join(dir, "cert.pem")
+	key = filepath.Join(dir, "key.pem")
 	require.NoError(t, os.WriteFile(certificate, []byte(certificateText), 0o600))
 	require.NoError(t, os.WriteFile(key, []byte(keyText), 0o600))
 	return certificate, key
@@ -141,7 +146,8 @@ func signKey(t testing.TB, template *x509.Certificate, key *ecdsa.PrivateKey, is
 	t.Helper()
 	parent, signer := template, key
 	if issuer != nil {
-		parent, signer = issuer.Leaf, issuer.key
+		parent = issuer.Leaf
+		signer = issuer.key
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), signer)
 	require.NoError(t, err)

@@ -29,7 +29,8 @@ func (in *Inspector) gather(ctx context.Context, open []*Finding) *evidence {
 	var untracked, unlisted bool
 	for _, f := range open {
 		t, tracked := e.lookup(f)
-		untracked, unlisted = untracked || !tracked, unlisted || t.ID == ""
+		untracked = untracked || !tracked
+		unlisted = unlisted || t.ID == ""
 	}
 	if untracked && e.incomplete == nil && !in.AssumeAllIDsVisible {
 		if err := in.checkVisibility(ctx, brokers[0]); err != nil {

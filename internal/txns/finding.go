@@ -70,7 +70,10 @@ func newFinding(tp TopicPartition, leader int32) Finding {
 }
 
 func (f Finding) failed(err error) Finding {
-	f.Verdict, f.Reason, f.err, f.untracked = Unknown, err.Error(), err, 0
+	f.Verdict = Unknown
+	f.Reason = err.Error()
+	f.err = err
+	f.untracked = 0
 	return f
 }
 

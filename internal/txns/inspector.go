@@ -80,7 +80,8 @@ func (in *Inspector) inspect(ctx context.Context, q query) ([]Finding, error) {
 		for _, f := range found {
 			delete(ended, f.TopicPartition)
 		}
-		if decided = append(decided, found...); len(ended) == 0 {
+		decided = append(decided, found...)
+		if len(ended) == 0 {
 			break
 		}
 		// A transaction that ended may have hidden another from the first observation.
@@ -172,8 +173,11 @@ func (f *Finding) update(current []Finding) bool {
 		case c.ProducerID == f.ProducerID && c.StartOffset == f.StartOffset:
 			// An offset commit has no sequence number, and a timestamp can repeat.
 			f.wrote = f.wrote || c.ProducerEpoch != f.ProducerEpoch || c.lastSequence != f.lastSequence || c.LastTimestamp != f.LastTimestamp
-			f.Leader, f.LastStableOffset, f.HighWatermark = c.Leader, c.LastStableOffset, c.HighWatermark
-			f.LastTimestamp, f.lastSequence = c.LastTimestamp, c.lastSequence
+			f.Leader = c.Leader
+			f.LastStableOffset = c.LastStableOffset
+			f.HighWatermark = c.HighWatermark
+			f.LastTimestamp = c.LastTimestamp
+			f.lastSequence = c.lastSequence
 			return true
 		}
 	}

@@ -39,7 +39,8 @@ func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
 }
 
 func (f *fixture) fail(key kmsg.Key, fault kfake.Fault) *kfake.FaultHandle {
-	fault.Keys, fault.Count = []kmsg.Key{key}, -1
+	fault.Keys = []kmsg.Key{key}
+	fault.Count = -1
 	return f.Fake().Fault(fault)
 }
 

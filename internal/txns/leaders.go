@@ -27,7 +27,8 @@ func (in *Inspector) observe(ctx context.Context, q query) ([]Finding, error) {
 	found, err := in.observeOnce(ctx, q)
 	retriable := func(f Finding) bool { return broker.IsRetriable(f.err) }
 	for range maxAttempts - 1 {
-		q.scope, q.progress = partitionsOf(found, retriable), nil
+		q.scope = partitionsOf(found, retriable)
+		q.progress = nil
 		if len(q.scope) == 0 || !sleep(ctx, retryBackoff) {
 			break
 		}
@@ -64,7 +65,8 @@ func (in *Inspector) observeOnce(ctx context.Context, q query) ([]Finding, error
 		for batch := range slices.Chunk(led[id], batchSize) {
 			found = append(found, l.openTransactions(ctx, batch, q)...)
 			mu.Lock()
-			if done += len(batch); q.progress != nil {
+			done += len(batch)
+			if q.progress != nil {
 				q.progress(done, total)
 			}
 			mu.Unlock()
@@ -140,10 +142,15 @@ func appendOpen(found []Finding, partition Finding, producers partitionProducers
 	})
 	for _, p := range producers.active {
 		f := partition
-		f.ProducerID, f.ProducerEpoch, f.StartOffset = p.ProducerID, int16(p.ProducerEpoch), p.CurrentTxnStartOffset
-		f.LastTimestamp, f.CoordinatorEpoch, f.lastSequence = p.LastTimestamp, p.CoordinatorEpoch, p.LastSequence
+		f.ProducerID = p.ProducerID
+		f.ProducerEpoch = int16(p.ProducerEpoch)
+		f.StartOffset = p.CurrentTxnStartOffset
+		f.LastTimestamp = p.LastTimestamp
+		f.CoordinatorEpoch = p.CoordinatorEpoch
+		f.lastSequence = p.LastSequence
 		if f.StartOffset >= 0 && (all || f.holdsLSO() && !explained) {
-			found, explained = append(found, f), explained || f.holdsLSO()
+			found = append(found, f)
+			explained = explained || f.holdsLSO()
 		}
 	}
 	switch {

@@ -88,7 +88,8 @@ func (in *Inspector) writeAbortMarker(ctx context.Context, f Finding) error {
 
 func (in *Inspector) sendAbortMarker(ctx context.Context, f Finding) error {
 	marker := kmsg.NewWriteTxnMarkersRequestMarker()
-	marker.ProducerID, marker.ProducerEpoch = f.ProducerID, f.ProducerEpoch
+	marker.ProducerID = f.ProducerID
+	marker.ProducerEpoch = f.ProducerEpoch
 	marker.CoordinatorEpoch = max(0, f.CoordinatorEpoch) // a higher epoch would fence the coordinator
 	marker.Topics = []kmsg.WriteTxnMarkersRequestMarkerTopic{{Topic: f.Topic, Partitions: []int32{f.Partition}}}
 	req := kmsg.NewPtrWriteTxnMarkersRequest()
@@ -161,7 +162,8 @@ func (in *Inspector) Terminate(ctx context.Context, t Transaction) (Transaction,
 
 func (in *Inspector) fence(ctx context.Context, t Transaction) error {
 	req := kmsg.NewPtrInitProducerIDRequest()
-	req.TransactionalID, req.TransactionTimeoutMillis = &t.ID, int32(min(t.Timeout, terminateTimeout).Milliseconds())
+	req.TransactionalID = &t.ID
+	req.TransactionTimeoutMillis = int32(min(t.Timeout, terminateTimeout).Milliseconds())
 	resp, err := req.RequestWith(ctx, bounded(in.Client.Request))
 	if err == nil && resp.ErrorCode != kerr.ConcurrentTransactions.Code { // the normal response once the abort has begun
 		err = kerr.ErrorForCode(resp.ErrorCode)

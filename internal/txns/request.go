@@ -73,7 +73,8 @@ const AnyBroker = -1
 func (e *RequestError) Unwrap() error { return e.Err }
 
 func (e *RequestError) Error() string {
-	request, cause := e.Key.Name(), e.Err.Error()
+	request := e.Key.Name()
+	cause := e.Err.Error()
 	if e.Broker >= 0 {
 		request += fmt.Sprint(" to broker ", e.Broker)
 	}
@@ -106,7 +107,8 @@ func eachBroker[T Finding | Transaction | string](brokers []int32, query func(in
 			<-slots
 			mu.Lock()
 			defer mu.Unlock()
-			if all = append(all, results...); first == nil {
+			all = append(all, results...)
+			if first == nil {
 				first = err
 			}
 		})

@@ -67,7 +67,8 @@ func newEvidence(listed []Transaction, err error) *evidence {
 	described := make(map[string]bool)
 	for _, t := range listed {
 		if t.err == nil {
-			e.byProducer[t.ProducerID], described[t.ID] = append(e.byProducer[t.ProducerID], t), true
+			e.byProducer[t.ProducerID] = append(e.byProducer[t.ProducerID], t)
+			described[t.ID] = true
 		}
 	}
 	for _, t := range listed {
@@ -101,9 +102,11 @@ func (e *evidence) lookup(f *Finding) (t Transaction, tracked bool) {
 func (e *evidence) classify(f *Finding, now time.Time) {
 	t, tracked := e.lookup(f)
 	if t.ID != "" {
-		f.TransactionalID, f.Coordinator = t.ID, t.Coordinator
+		f.TransactionalID = t.ID
+		f.Coordinator = t.Coordinator
 	}
-	f.Age, f.Timeout = -1, -1
+	f.Age = -1
+	f.Timeout = -1
 	if f.LastTimestamp >= 0 {
 		f.Age = max(-1, now.Sub(time.UnixMilli(f.LastTimestamp)))
 	}
@@ -123,10 +126,13 @@ func (e *evidence) classify(f *Finding, now time.Time) {
 		gap = cmp.Or(gap, e.offline)
 	}
 	if gap != nil {
-		f.Verdict, f.Reason, f.untracked = Unknown, gap.Error(), 0
+		f.Verdict = Unknown
+		f.Reason = gap.Error()
+		f.untracked = 0
 		return
 	}
-	f.Verdict, f.Reason = Unknown, "possibly hanging, but not yet confirmed"
+	f.Verdict = Unknown
+	f.Reason = "possibly hanging, but not yet confirmed"
 	f.onCoordinator(t, f.ProducerEpoch)
 	f.untracked++
 }

@@ -47,8 +47,10 @@ var errIDsHidden = errors.New("missing ACL: DESCRIBE on all transactional IDs")
 // Any broker will do, because authorization precedes the coordinator check.
 func (in *Inspector) checkVisibility(ctx context.Context, node int32) error {
 	req := kmsg.NewPtrDescribeACLsRequest()
-	req.ResourceType, req.ResourcePatternType = kmsg.ACLResourceTypeTransactionalId, kmsg.ACLResourcePatternTypeAny
-	req.Operation, req.PermissionType = kmsg.ACLOperationAny, kmsg.ACLPermissionTypeAny
+	req.ResourceType = kmsg.ACLResourceTypeTransactionalId
+	req.ResourcePatternType = kmsg.ACLResourcePatternTypeAny
+	req.Operation = kmsg.ACLOperationAny
+	req.PermissionType = kmsg.ACLPermissionTypeAny
 	resp, err := req.RequestWith(ctx, in.node(node))
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)

@@ -30,7 +30,8 @@ func (w *watch) onCoordinator(t Transaction, epoch int16) {
 		w.ended = w.ended || previous.Ongoing() && (another || !t.Ongoing()) || another && !t.Ongoing()
 		w.active = w.active || another
 	}
-	w.owner, w.active = t, t.ID != "" && (w.active || t.Ongoing())
+	w.owner = t
+	w.active = t.ID != "" && (w.active || t.Ongoing())
 }
 
 // doubt returns the reason why the transaction may yet be committed, if any.
@@ -51,7 +52,8 @@ func (f *Finding) conclude() {
 	case doubt != "":
 		f.Reason = doubt
 	case f.untracked >= 2:
-		f.Verdict, f.Reason = Hanging, "no coordinator will end it"
+		f.Verdict = Hanging
+		f.Reason = "no coordinator will end it"
 		if f.committed {
 			f.Reason += ", but its producer's last transaction committed: if these records belong to it, an abort tears it"
 		} else if f.forgotten {

@@ -33,7 +33,8 @@ func newFixture(t testing.TB, cluster *kafkatest.Cluster) *fixture {
 	for range topicCount {
 		topic := cluster.Topic(t, kafkatest.TopicConfig{Partitions: partitionCount})
 		f.topics = append(f.topics, topic)
-		f.endOffsets[topic], f.visible[topic] = map[int32]int64{}, map[int32][]string{}
+		f.endOffsets[topic] = map[int32]int64{}
+		f.visible[topic] = map[int32][]string{}
 	}
 	commits := cluster.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
 	aborts := cluster.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})

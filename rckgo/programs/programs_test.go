@@ -121,7 +121,8 @@ func TestProgramsRunUnchanged(t *testing.T) {
 // run runs both variants with separate groups and output topics, and requires
 // equal results.
 func (r *result) run(t *testing.T, data *fixture, built binaries) {
-	r.got, r.lag = map[variant]output{}, map[variant]int64{}
+	r.got = map[variant]output{}
+	r.lag = map[variant]int64{}
 	for _, v := range []variant{variantKgo, variantRckgo} {
 		group, target := kafkatest.Name(t), ""
 		if r.program.output {

@@ -38,7 +38,8 @@ func run(t testing.TB, binary string, args ...string) output {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), binary, args...)
 	var stdout, stderr bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	cmd.Stdout = &stdout
+	cmd.Stderr = &stderr
 	err := cmd.Run()
 	require.NoError(t, err, "%s: %s", cmd, stderr.String())
 	return parse(stdout.String())

@@ -37,7 +37,8 @@ const watchdogScript = `read -r _; kill -9 "$1" 2>/dev/null`
 func startInstance(t *testing.T, binary, name, dir string, args ...string) *instance {
 	t.Helper()
 	i := &instance{name: name, done: make(chan struct{})}
-	i.out.name, i.log.name = filepath.Join(dir, name+".jsonl"), filepath.Join(dir, name+".log")
+	i.out.name = filepath.Join(dir, name+".jsonl")
+	i.log.name = filepath.Join(dir, name+".log")
 	log, err := os.Create(i.log.name)
 	require.NoError(t, err)
 	defer log.Close() // the process has its own descriptor
@@ -53,7 +54,8 @@ func startInstance(t *testing.T, binary, name, dir string, args ...string) *inst
 		close(i.done)
 	}()
 	t.Cleanup(func() {
-		if i.kill(); t.Failed() {
+		i.kill()
+		if t.Failed() {
 			t.Logf("log tail of %s:\n%s", name, i.logTail())
 		}
 	})

@@ -63,7 +63,8 @@ func (g *serviceGroup) latencies(ledger *kafkatest.Ledger) latencies {
 			took := max(0, lines[offset].At.Sub(since)) // the acknowledgement can arrive after the output
 			w.all = append(w.all, took)
 			if took > longest {
-				longest, w.longest = took, lines[offset]
+				longest = took
+				w.longest = lines[offset]
 			}
 		}
 	}

@@ -76,7 +76,8 @@ func newSwapTest(t *testing.T, cluster *kafkatest.Cluster) *swapTest {
 	replicas, settings := int16(1), map[string]string{}
 	if cluster.Local() != nil {
 		x.sessionTimeout = 6 * time.Second // Kafka's default group.min.session.timeout.ms
-		replicas, settings["min.insync.replicas"] = serviceNodes, "2"
+		replicas = serviceNodes
+		settings["min.insync.replicas"] = "2"
 	}
 	x.topic = cluster.Topic(t, kafkatest.TopicConfig{Partitions: servicePartitions, Replication: replicas, Config: settings})
 	t.Logf("-service-for %v -service-seed %d", *serviceFor, x.seed)

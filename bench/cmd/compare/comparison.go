@@ -66,7 +66,8 @@ func (c *comparison) run(ctx context.Context, path string) error {
 	if err != nil {
 		return err
 	}
-	c.peers, c.file.Skipped = built, append(c.file.Skipped, skipped...)
+	c.peers = built
+	c.file.Skipped = append(c.file.Skipped, skipped...)
 	for _, p := range c.peers {
 		defer p.Stop()
 	}

@@ -57,7 +57,8 @@ func run() (err error) {
 			return startErr
 		}
 		defer func() { err = errors.Join(err, cluster.Close()) }()
-		c.brokers, c.file.Broker = cluster.Addrs()[0], "Apache Kafka "+cluster.Version()+" on the same machine"
+		c.brokers = cluster.Addrs()[0]
+		c.file.Broker = "Apache Kafka " + cluster.Version() + " on the same machine"
 	}
 	if c.writer, err = fill.NewWriter(c.brokers); err != nil {
 		return err

@@ -37,7 +37,8 @@ func parseOptions(args []string) (o options, err error) {
 			defaults = append(defaults, w.Name)
 		}
 	}
-	workloadNames, defaults = append(workloadNames, txnWorkload), append(defaults, txnWorkload)
+	workloadNames = append(workloadNames, txnWorkload)
+	defaults = append(defaults, txnWorkload)
 	for _, p := range peer.All() {
 		clientNames = append(clientNames, p.Name)
 	}
@@ -55,7 +56,9 @@ func parseOptions(args []string) (o options, err error) {
 	flags.StringVar(&o.render, "render", "", "only render the tables and chart of this result `FILE`")
 	_ = flags.Parse(args) // exits on error
 	if *quick {
-		o.rounds, o.scale, *heaps = 1, 0.5, "0"
+		o.rounds = 1
+		o.scale = 0.5
+		*heaps = "0"
 		_ = flags.Parse(args) // explicit flags take precedence
 	}
 	if flags.NArg() > 0 {

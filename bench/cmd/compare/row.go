@@ -101,7 +101,10 @@ func (c *comparison) measure(ctx context.Context, w workload.Workload, e entry, 
 		if err != nil {
 			return job.Report{}, err
 		}
-		r.Job.Topic, r.Job.Offset, r.Want, r.Send = feed.Topic.Name, feed.Offset, feed.Sum, feed.Send
+		r.Job.Topic = feed.Topic.Name
+		r.Job.Offset = feed.Offset
+		r.Want = feed.Sum
+		r.Send = feed.Send
 	}
 	r.Job.Records = r.Want.Records
 	report, err := measureDelayed(ctx, e.peer, r, w)

@@ -39,12 +39,15 @@ func setAddress(resp kmsg.Response, host string, port int32) {
 	switch resp := resp.(type) {
 	case *kmsg.MetadataResponse:
 		for i := range resp.Brokers {
-			resp.Brokers[i].Host, resp.Brokers[i].Port = host, port
+			resp.Brokers[i].Host = host
+			resp.Brokers[i].Port = port
 		}
 	case *kmsg.FindCoordinatorResponse:
-		resp.Host, resp.Port = host, port
+		resp.Host = host
+		resp.Port = port
 		for i := range resp.Coordinators {
-			resp.Coordinators[i].Host, resp.Coordinators[i].Port = host, port
+			resp.Coordinators[i].Host = host
+			resp.Coordinators[i].Port = port
 		}
 	}
 }

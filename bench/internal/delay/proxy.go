@@ -104,12 +104,14 @@ func (p *Proxy) serve(ctx context.Context, client net.Conn) {
 		return
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
-	waiting, sent := make(chan request, maxInFlight), make(chan request, maxInFlight)
+	waiting := make(chan request, maxInFlight)
+	sent := make(chan request, maxInFlight)
 	p.wg.Go(func() { cancel(p.receive(ctx, client, waiting)) })
 	p.wg.Go(func() { cancel(forward(ctx, broker, waiting, sent)) })
 	p.wg.Go(func() { cancel(p.respond(ctx, client, broker, sent)) })
 	<-ctx.Done()
-	_, _ = client.Close(), broker.Close()
+	_ = client.Close()
+	_ = broker.Close()
 }
 
 func (p *Proxy) receive(ctx context.Context, client io.Reader, waiting chan<- request) error {

@@ -68,7 +68,9 @@ func row(s dataset.Shape, pool []kmsg.RecordBatch, batch int, txn *transactor) [
 		b := pool[s.PoolIndex(p, batch)]
 		if txn != nil {
 			b.Attributes |= transactional
-			b.ProducerID, b.ProducerEpoch, b.FirstSequence = txn.producer, txn.epoch, int32(batch*s.BatchRecords)
+			b.ProducerID = txn.producer
+			b.ProducerEpoch = txn.epoch
+			b.FirstSequence = int32(batch * s.BatchRecords)
 		}
 		all = append(all, seal(p, b))
 	}

@@ -33,7 +33,8 @@ func encodePool(s dataset.Shape) ([]kmsg.RecordBatch, error) {
 		b := encode(records...)
 		if compressor != nil {
 			compressed, codec := compressor.Compress(new(bytes.Buffer), b.Records)
-			b.Records, b.Attributes = compressed, int16(codec)
+			b.Records = compressed
+			b.Attributes = int16(codec)
 		}
 		pool = append(pool, b)
 	}

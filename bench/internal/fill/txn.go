@@ -28,7 +28,8 @@ func newTransactor(ctx context.Context, client *kgo.Client, topic *Topic) (*tran
 		if err != nil {
 			return err
 		}
-		t.producer, t.epoch = resp.ProducerID, resp.ProducerEpoch
+		t.producer = resp.ProducerID
+		t.epoch = resp.ProducerEpoch
 		return kerr.ErrorForCode(resp.ErrorCode)
 	})
 }

@@ -32,7 +32,8 @@ func startMeter(j Job) *Meter {
 }
 
 func (m *Meter) restart() {
-	m.start, m.startCPU = time.Now(), usage.CPU()
+	m.start = time.Now()
+	m.startCPU = usage.CPU()
 	m.fetches.Store(0)
 }
 
@@ -71,8 +72,10 @@ func (m *Meter) tail(value []byte) {
 }
 
 func (m *Meter) stop() {
-	m.report.CPU, m.report.Wall = usage.CPU()-m.startCPU, time.Since(m.start)
+	m.report.CPU = usage.CPU() - m.startCPU
+	m.report.Wall = time.Since(m.start)
 	m.report.Fetches = m.fetches.Load()
 	m.report.PeakKiB = usage.PeakKiB(os.Getpid())
-	m.report.Median, m.report.P99 = stats.Percentile(m.latencies, 50), stats.Percentile(m.latencies, 99)
+	m.report.Median = stats.Percentile(m.latencies, 50)
+	m.report.P99 = stats.Percentile(m.latencies, 99)
 }

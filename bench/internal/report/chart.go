@@ -103,7 +103,10 @@ func Chart(f result.File, path string) error {
 
 func legend(clients []string) *plot.Legend {
 	l := plot.NewLegend()
-	l.Top, l.TextStyle.Font, l.Padding, l.YOffs = true, sans, 3, -rowHeight
+	l.Top = true
+	l.TextStyle.Font = sans
+	l.Padding = 3
+	l.YOffs = -rowHeight
 	for _, g := range glyphs {
 		if slices.Contains(clients, g.client) {
 			l.Add(g.client, &plotter.Scatter{GlyphStyle: g.style})
@@ -116,11 +119,16 @@ func (p panel) height() vg.Length { return vg.Length(frameHeight + rowHeight*len
 
 func (p panel) plot() (*plot.Plot, error) {
 	chart := plot.New()
-	chart.Title.Text, chart.X.Label.Text = p.title, p.axis
-	chart.Title.TextStyle.Font, chart.Title.Padding = font.From(sans, 13), 4
-	chart.X.Label.TextStyle.Font, chart.X.Tick.Label.Font, chart.Y.Tick.Label.Font = sans, sans, sans
+	chart.Title.Text = p.title
+	chart.X.Label.Text = p.axis
+	chart.Title.TextStyle.Font = font.From(sans, 13)
+	chart.Title.Padding = 4
+	chart.X.Label.TextStyle.Font = sans
+	chart.X.Tick.Label.Font = sans
+	chart.Y.Tick.Label.Font = sans
 	grid := plotter.NewGrid()
-	grid.Vertical.Color, grid.Horizontal.Color = color.Gray{0xd8}, color.Gray{0xd8}
+	grid.Vertical.Color = color.Gray{0xd8}
+	grid.Horizontal.Color = color.Gray{0xd8}
 	chart.Add(grid)
 	for _, g := range slices.Backward(glyphs) { // the first is on top
 		dots, err := plotter.NewScatter(p.points(g.client))
@@ -144,9 +152,13 @@ func (p panel) plot() (*plot.Plot, error) {
 		}
 		titles = append(titles, plot.Tick{Value: float64(-i), Label: title})
 	}
-	chart.X.Scale, chart.X.Tick.Marker, chart.Y.Tick.Marker = plot.LogScale{}, steps, titles
-	chart.X.Min, chart.X.Max = chart.X.Min/1.3, chart.X.Max*1.3
-	chart.Y.Min, chart.Y.Max = 0.5-float64(len(p.rows)), 0.5
+	chart.X.Scale = plot.LogScale{}
+	chart.X.Tick.Marker = steps
+	chart.Y.Tick.Marker = titles
+	chart.X.Min = chart.X.Min / 1.3
+	chart.X.Max = chart.X.Max * 1.3
+	chart.Y.Min = 0.5 - float64(len(p.rows))
+	chart.Y.Max = 0.5
 	return chart, nil
 }
 

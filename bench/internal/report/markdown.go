@@ -131,9 +131,11 @@ func txnTable(txns []result.Txn) string {
 				base = other
 			}
 		}
-		isolation, fromEnd := "read_uncommitted", []string{absent, absent}
+		isolation := "read_uncommitted"
+		fromEnd := []string{absent, absent}
 		if t.ReadCommitted {
-			isolation, fromEnd = "read_committed", percentiles(t.FromEnd, base.FromEnd)
+			isolation = "read_committed"
+			fromEnd = percentiles(t.FromEnd, base.FromEnd)
 		}
 		fromProduce := percentiles(t.FromProduce, base.FromProduce)
 		if fromProduce[0] == absent {

@@ -42,9 +42,11 @@ func backlogs() []Workload {
 	headers := shape("lz4", 200, 100, 240_000)
 	headers.Headers = true
 	half, most := shape("none", 100, 100, 960_000), shape("none", 100, 100, 1_080_000)
-	half.Aborted, most.Aborted = 50, 90
+	half.Aborted = 50
+	most.Aborted = 90
 	single, wide := lz4, lz4
-	single.Partitions, wide.Partitions = 1, 10*lz4.Partitions
+	single.Partitions = 1
+	wide.Partitions = 10 * lz4.Partitions
 	return []Workload{
 		{Name: "none", Title: "100 B, uncompressed", Mode: job.Backlog, Shape: shape("none", 100, 100, 840_000)},
 		{Name: "lz4", Title: "100 B, lz4", Mode: job.Backlog, Shape: lz4},
@@ -93,7 +95,10 @@ func tails() []Workload {
 	// to return one record at a time, and the base row needs the same pace to be comparable.
 	sparse := func(w Workload, base string) Workload {
 		w.Title += ", 10 records a second"
-		w.Interval, w.Shape.Records, w.Base, w.OptIn = 100*time.Millisecond, 50, base, true
+		w.Interval = 100 * time.Millisecond
+		w.Shape.Records = 50
+		w.Base = base
+		w.OptIn = true
 		return w
 	}
 	return []Workload{

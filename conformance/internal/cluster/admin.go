@@ -43,7 +43,8 @@ func (a *Admin) SendToCoordinator(ctx context.Context, key string, kind int8, re
 		if found.ErrorCode != 0 {
 			return found.ErrorCode, nil
 		}
-		if e = a.client.Do(ctx, found.NodeID, "cleanup", req); e.Err != nil {
+		e = a.client.Do(ctx, found.NodeID, "cleanup", req)
+		if e.Err != nil {
 			return 0, e.Err
 		}
 		return code(e.Response), nil

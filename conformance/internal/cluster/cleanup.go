@@ -111,7 +111,9 @@ func (a *Admin) waitReachable(ctx context.Context) error {
 func (a *Admin) fenceProducer(ctx context.Context, id string) error {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.Version = a.features.MaxVersion(kmsg.InitProducerID, 5)
-	req.TransactionalID, req.ProducerID, req.ProducerEpoch = &id, -1, -1
+	req.TransactionalID = &id
+	req.ProducerID = -1
+	req.ProducerEpoch = -1
 	for timeout := FallbackTxnTimeout; ; timeout /= 2 {
 		req.TransactionTimeoutMillis = int32(timeout.Milliseconds())
 		err := a.SendToCoordinator(ctx, id, wire.TxnCoordinator, req, func(resp kmsg.Response) int16 {
@@ -143,7 +145,8 @@ func (a *Admin) deleteAll(ctx context.Context, names []string, del deleteFunc) (
 		names = names[len(batch):]
 		pending, err := a.deleteBatch(ctx, batch, del, left)
 		if len(batch) > 1 && shouldSplitBatch(err) && ctx.Err() == nil {
-			names, size = slices.Concat(pending, names), max(1, len(batch)/4)
+			names = slices.Concat(pending, names)
+			size = max(1, len(batch)/4)
 		}
 	}
 	return left
@@ -193,7 +196,8 @@ func filterRetriable(names []string, codes map[string]int16, reqErr error, left 
 		}
 		// NON_EMPTY_GROUP clears when the session of a disconnected member expires.
 		if !hasCode || wire.IsRetriable(code) || code == kerr.NotController.Code || code == kerr.NonEmptyGroup.Code {
-			pending, err = append(pending, name), left[name]
+			pending = append(pending, name)
+			err = left[name]
 		}
 	}
 	return pending, err
@@ -222,7 +226,8 @@ func (a *Admin) deleteTopics() deleteFunc {
 				codes[*t.Topic] = 0
 			case kerr.NotController.Code:
 				controller, err := a.controller(ctx)
-				if broker = controller; err != nil {
+				broker = controller
+				if err != nil {
 					return codes, err
 				}
 			}
@@ -241,13 +246,15 @@ func (a *Admin) deleteGroups(ctx context.Context, names []string) (map[string]in
 	}
 	for broker, groups := range byBroker {
 		req := kmsg.NewPtrDeleteGroupsRequest()
-		req.Version, req.Groups = a.features.MaxVersion(kmsg.DeleteGroups, 2), groups
+		req.Version = a.features.MaxVersion(kmsg.DeleteGroups, 2)
+		req.Groups = groups
 		e := a.client.Do(ctx, broker, "cleanup", req)
 		if e.Err != nil {
 			return codes, e.Err
 		}
 		for _, g := range e.Response.(*kmsg.DeleteGroupsResponse).Groups {
-			switch codes[g.Group] = g.ErrorCode; g.ErrorCode {
+			codes[g.Group] = g.ErrorCode
+			switch g.ErrorCode {
 			case 0:
 				a.created.deleted(resource{kindGroup, g.Group})
 			case kerr.GroupIDNotFound.Code:

@@ -47,7 +47,8 @@ func TestDeleteAllBatchesRequests(t *testing.T) {
 		{"one unauthorized", func(d *fakeDeleter, names []string) (map[string]int16, error) {
 			codes := d.delete(names...)
 			if slices.Contains(names, "n-007") {
-				codes["n-007"], d.existing["n-007"] = kerr.TopicAuthorizationFailed.Code, true
+				codes["n-007"] = kerr.TopicAuthorizationFailed.Code
+				d.existing["n-007"] = true
 			}
 			return codes, nil
 		}, map[string]error{"n-007": kerr.TopicAuthorizationFailed}, 3},
@@ -55,14 +56,16 @@ func TestDeleteAllBatchesRequests(t *testing.T) {
 			first := slices.Contains(names, "n-006")
 			codes := d.delete(names...)
 			if first {
-				codes["n-007"], d.existing["n-007"] = kerr.NonEmptyGroup.Code, true
+				codes["n-007"] = kerr.NonEmptyGroup.Code
+				d.existing["n-007"] = true
 			}
 			return codes, nil
 		}, nil, 4},
 		{"one fails every retry", func(d *fakeDeleter, names []string) (map[string]int16, error) {
 			codes := d.delete(names...)
 			if slices.Contains(names, "n-007") {
-				codes["n-007"], d.existing["n-007"] = kerr.NonEmptyGroup.Code, true
+				codes["n-007"] = kerr.NonEmptyGroup.Code
+				d.existing["n-007"] = true
 			}
 			return codes, nil
 		}, map[string]error{"n-007": kerr.NonEmptyGroup}, 1000},

@@ -122,7 +122,8 @@ func intersect(a, b wire.Versions) wire.Versions {
 func (f *Features) FindCoordinatorRequest(key string, kind int8) *kmsg.FindCoordinatorRequest {
 	req := kmsg.NewPtrFindCoordinatorRequest()
 	req.Version = f.MaxVersion(kmsg.FindCoordinator, 3) // last version with a single key
-	req.CoordinatorKey, req.CoordinatorType = key, kind
+	req.CoordinatorKey = key
+	req.CoordinatorType = kind
 	return req
 }
 
@@ -131,7 +132,8 @@ func (f *Features) FindCoordinatorRequest(key string, kind int8) *kmsg.FindCoord
 func (f *Features) batchFindCoordinatorRequest(keys []string, kind int8) *kmsg.FindCoordinatorRequest {
 	req := kmsg.NewPtrFindCoordinatorRequest()
 	req.Version = f.MaxVersion(kmsg.FindCoordinator, 4)
-	req.CoordinatorKeys, req.CoordinatorType = keys, kind
+	req.CoordinatorKeys = keys
+	req.CoordinatorType = kind
 	return req
 }
 
@@ -139,7 +141,8 @@ func (f *Features) batchFindCoordinatorRequest(keys []string, kind int8) *kmsg.F
 func (f *Features) DeleteTopicsRequest(names ...string) *kmsg.DeleteTopicsRequest {
 	req := kmsg.NewPtrDeleteTopicsRequest()
 	req.Version = f.MaxVersion(kmsg.DeleteTopics, 5) // last version with TopicNames
-	req.TimeoutMillis, req.TopicNames = 10_000, names
+	req.TimeoutMillis = 10_000
+	req.TopicNames = names
 	return req
 }
 

@@ -22,9 +22,11 @@ func creatingExchanges(topic, id, group string, code int16, responded bool) []*w
 	metadataReq.Topics = append(metadataReq.Topics, kmsg.MetadataRequestTopic{Topic: &topic})
 	metadataResp.Topics = append(metadataResp.Topics, kmsg.MetadataResponseTopic{Topic: &topic, ErrorCode: code})
 	init, inited := kmsg.NewPtrInitProducerIDRequest(), kmsg.NewPtrInitProducerIDResponse()
-	init.TransactionalID, inited.ErrorCode = &id, code
+	init.TransactionalID = &id
+	inited.ErrorCode = code
 	join, joined := kmsg.NewPtrJoinGroupRequest(), kmsg.NewPtrJoinGroupResponse()
-	join.Group, joined.ErrorCode = group+"-joined", code
+	join.Group = group + "-joined"
+	joined.ErrorCode = code
 	commit, committed := kmsg.NewPtrOffsetCommitRequest(), kmsg.NewPtrOffsetCommitResponse()
 	commit.Group = group
 	committed.Topics = append(committed.Topics, kmsg.OffsetCommitResponseTopic{Partitions: []kmsg.OffsetCommitResponseTopicPartition{{ErrorCode: code}}})
@@ -42,7 +44,8 @@ func creatingExchanges(topic, id, group string, code int16, responded bool) []*w
 	for _, e := range all {
 		e.Sent = time.Now()
 		if !responded {
-			e.Response, e.Err = nil, wire.ErrTimeout
+			e.Response = nil
+			e.Err = wire.ErrTimeout
 		}
 	}
 	return all

@@ -79,7 +79,8 @@ func (t *T) finding(p model.Partition, offset int64, expected, observed string) 
 // depending on class.
 func (t *T) ReportFinding(class Class, f Finding) {
 	late := t.isLate()
-	f.fromAssertion, f.late = true, class == Live || late && f.explainedByDelay
+	f.fromAssertion = true
+	f.late = class == Live || late && f.explainedByDelay
 	f.afterTimeout = late && !f.late && !f.SafetyViolation
 	switch class {
 	case Must, Live:
@@ -127,7 +128,8 @@ func (t *T) WantNoError(a FetchResult) bool {
 // fetch offset to expect none. If the response ends earlier, it keeps fetching,
 // because brokers may return less data and storage may be slow.
 func (t *T) WantBatchesUpTo(a FetchResult, want int64) {
-	end, spec := a.End(), FetchSpec{Isolation: a.Isolation}
+	end := a.End()
+	spec := FetchSpec{Isolation: a.Isolation}
 	for deadline := time.Now().Add(t.Scale(SettleTimeout)); a.ErrorCode == 0 && end < want && time.Now().Before(deadline); {
 		more := t.Fetch(a.Partition, end, spec)
 		if more.ErrorCode != 0 {
@@ -191,7 +193,8 @@ func (t *T) WantOffsetsAs(class Class, p model.Partition, what string, got, want
 		return
 	}
 	extra, lost := model.Difference(got, want)
-	expected, observed := what+": offsets "+model.FormatOffsets(want), "offsets "+model.FormatOffsets(got)
+	expected := what + ": offsets " + model.FormatOffsets(want)
+	observed := "offsets " + model.FormatOffsets(got)
 	switch {
 	case len(extra) > 0:
 		t.ExpectSafe(class, false, p, extra[0], expected, observed)

@@ -39,7 +39,8 @@ func (t *T) WantValidAbortedTxnsAs(class Class, a FetchResult, l *model.Log) {
 type abortedTxnDiff struct{ wrong, twice, missing []model.AbortedTxn }
 
 func diffAbortedTxns(list, allowed, needed []model.AbortedTxn) (f abortedTxnDiff) {
-	known, seen := map[model.AbortedTxn]bool{}, map[model.AbortedTxn]bool{}
+	known := map[model.AbortedTxn]bool{}
+	seen := map[model.AbortedTxn]bool{}
 	for _, e := range allowed {
 		known[e] = true
 	}

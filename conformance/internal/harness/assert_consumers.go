@@ -33,7 +33,8 @@ func (t *T) reportConsumerFinding(subject Subject, class Class, p model.Partitio
 		Expected: expected, Observed: observed,
 	}
 	if t.Case.Family() != "C" || t.Case.Class != class {
-		f.Requirement, f.Consequence = ConsumerRequirement, consumerConsequence
+		f.Requirement = ConsumerRequirement
+		f.Consequence = consumerConsequence
 	}
 	t.ReportFinding(class, f)
 }
@@ -57,7 +58,8 @@ func (t *T) CompareConsumersWith(w ExpectedRecords) {
 	rs := t.OpenReaders(w.Assignment())
 	defer rs.Close()
 	rs.Each(t, func(r *Reader) {
-		if r.ReadAll(w); r.Failure == "" {
+		r.ReadAll(w)
+		if r.Failure == "" {
 			r.Poll(shortLingerTime) // catch a consumer that rewinds
 		}
 	})
@@ -95,7 +97,8 @@ type ConsumerCheck struct {
 // reports a cluster finding if any is incorrect.
 func (j *ConsumerCheck) ClusterAtFault(kind MismatchKind) bool {
 	if !j.clusterChecked {
-		j.clusterChecked, j.faults = true, j.T.fetchMismatches(j.Expected)
+		j.faults = j.T.fetchMismatches(j.Expected)
+		j.clusterChecked = true
 		if len(j.faults) > 0 {
 			first := j.faults[0]
 			j.report(SubjectCluster, Must, first.Offset, "Fetch responses consistent with the log", first.Description)
@@ -119,7 +122,8 @@ func (j *ConsumerCheck) CheckStopped(r *Reader) {
 		j.T.Notef("client %s, given incorrect Fetch responses: %s", r.Consumer.Name(), r.Failure)
 		return
 	}
-	class, at := Must, max(r.NextOffset(), j.Expected.Start)
+	class := Must
+	at := max(r.NextOffset(), j.Expected.Start)
 	switch {
 	case r.stalled && j.T.throttled() > 0: // the consumer may have been throttled too
 		j.T.markConsumerUnchecked("client %s only reached offset %d while the cluster was throttling", r.Consumer.Name(), at)
@@ -150,7 +154,8 @@ func (j *ConsumerCheck) CheckAnomalies(r *Reader) {
 			Expected: "no anomaly, because the checker found none in this partition", Observed: anomaly,
 		}
 		if j.ClusterAtFault(OtherMismatch) {
-			f.Subject, f.Expected = SubjectCluster, "no anomaly"
+			f.Subject = SubjectCluster
+			f.Expected = "no anomaly"
 		}
 		j.T.report(f)
 	}

@@ -35,7 +35,8 @@ func (t *T) WantLSOAtHighWatermark(p model.Partition) bool {
 	lso, high := int64(-1), int64(-1)
 	reached := t.WaitUntil(t.Scale(LSOTimeout), "the last stable offset of "+p.String(), func() bool {
 		a := t.FetchEndOffsets(p)
-		lso, high = a.LastStableOffset, a.HighWatermark
+		lso = a.LastStableOffset
+		high = a.HighWatermark
 		return lso >= high
 	})
 	observed := fmt.Sprintf("LSO %d", lso)
@@ -89,7 +90,8 @@ func (t *T) WantOpenTxnsHidden(a FetchResult) {
 // Stopwatch returns a function that reports the time elapsed since this call,
 // excluding broker throttle time.
 func (t *T) Stopwatch() func() time.Duration {
-	begin, before := time.Now(), t.throttled()
+	begin := time.Now()
+	before := t.throttled()
 	return func() time.Duration { return time.Since(begin) - (t.throttled() - before) }
 }
 

@@ -126,9 +126,12 @@ func sampleExpectedRecords(t *testing.T) ExpectedRecords {
 		parsed, _, problem := model.Parse(raw)
 		require.Nil(t, problem)
 		b := parsed[0]
-		b.Base, b.Last = offset, offset
+		b.Base = offset
+		b.Last = offset
 		if offset == 3 {
-			b.ProducerID, b.Attributes, b.Kind = 7, 1<<4|1<<5, model.AbortMarker
+			b.ProducerID = 7
+			b.Attributes = 1<<4 | 1<<5
+			b.Kind = model.AbortMarker
 		}
 		batches = append(batches, b)
 		offset++

@@ -88,7 +88,8 @@ func (t *T) restoreBrokers() {
 		if left[broker] == ActionPause {
 			undo = ActionResume
 		}
-		limit, err := hookTimeout, t.run.hook(ctx, undo, broker)
+		limit := hookTimeout
+		err := t.run.hook(ctx, undo, broker)
 		if err != nil {
 			limit = pingTimeout // the broker may never have gone down
 		}

@@ -85,7 +85,9 @@ func TestFetchIgnoresFormerLeader(t *testing.T) {
 	fault := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
 		if p := &c.Response.(*kmsg.FetchResponse).Topics[0].Partitions[0]; p.HighWatermark == 3 && !moved {
 			moved = true
-			p.HighWatermark, p.LastStableOffset, p.RecordBatches = 1, 1, nil
+			p.HighWatermark = 1
+			p.LastStableOffset = 1
+			p.RecordBatches = nil
 			tr.RotateLeader(tr.FirstPartition())
 		}
 	}}

@@ -187,7 +187,8 @@ func TestCleanupWithUnreachableCluster(t *testing.T) {
 			t.NewTopicName()
 			p, w := t.NewPartition(), t.NewProducer()
 			w.Write(p, 1)
-			topic, id = p.Topic, w.TransactionalID
+			topic = p.Topic
+			id = w.TransactionalID
 			proxy.Close()
 		}))
 		require.Len(t, report.Left, 2, "%v", report.Left)

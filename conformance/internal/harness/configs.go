@@ -55,7 +55,8 @@ func (s *topicSettings) configs() (out []kmsg.CreateTopicsRequestTopicConfig) {
 	maps.Copy(values, s.fixed)
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		c := kmsg.NewCreateTopicsRequestTopicConfig()
-		c.Name, c.Value = name, kmsg.StringPtr(values[name])
+		c.Name = name
+		c.Value = kmsg.StringPtr(values[name])
 		out = append(out, c)
 	}
 	return out
@@ -157,7 +158,9 @@ func (t *T) describeConfig(broker int32, kind kmsg.ConfigResourceType, resourceN
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	req.Version = t.APIVersion(kmsg.DescribeConfigs, 4)
 	resource := kmsg.NewDescribeConfigsRequestResource()
-	resource.ResourceType, resource.ResourceName, resource.ConfigNames = kind, resourceName, []string{name}
+	resource.ResourceType = kind
+	resource.ResourceName = resourceName
+	resource.ConfigNames = []string{name}
 	req.Resources = append(req.Resources, resource)
 	e = t.Do(broker, "admin", req)
 	if e.Err != nil {

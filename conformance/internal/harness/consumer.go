@@ -192,7 +192,8 @@ func (r *Reader) PollUntil(limit time.Duration, done func() bool) bool {
 		moved := r.Poll(wait)
 		stalledFor += min(time.Since(begin), 2*wait) // do not charge scheduling delays to the consumer
 		if moved {
-			stalledFor, wait = 0, PollInterval
+			stalledFor = 0
+			wait = PollInterval
 		}
 		switch {
 		case len(r.Records) > maxReaderRecords:
@@ -200,7 +201,8 @@ func (r *Reader) PollUntil(limit time.Duration, done func() bool) bool {
 		case r.lastErr != nil && stalledFor > r.t.Scale(min(limit, errorGracePeriod)):
 			r.Failure = r.lastErr.Error()
 		case stalledFor > r.t.Scale(limit):
-			r.stalled, r.Failure = true, fmt.Sprintf("no records were returned for %v", stalledFor.Round(time.Millisecond))
+			r.stalled = true
+			r.Failure = fmt.Sprintf("no records were returned for %v", stalledFor.Round(time.Millisecond))
 		}
 	}
 	return r.Failure == ""

@@ -20,10 +20,13 @@ func (w *Producer) AddPartitions(ps ...model.Partition) {
 func (w *Producer) TryAddPartitions(ps ...model.Partition) Response {
 	req := kmsg.NewPtrAddPartitionsToTxnRequest()
 	req.Version = w.T.APIVersion(kmsg.AddPartitionsToTxn, 3) // later versions are broker-only
-	req.TransactionalID, req.ProducerID, req.ProducerEpoch = w.TransactionalID, w.ID, w.Epoch
+	req.TransactionalID = w.TransactionalID
+	req.ProducerID = w.ID
+	req.ProducerEpoch = w.Epoch
 	for _, p := range ps {
 		topic := kmsg.NewAddPartitionsToTxnRequestTopic()
-		topic.Topic, topic.Partitions = p.Topic, []int32{p.Index}
+		topic.Topic = p.Topic
+		topic.Partitions = []int32{p.Index}
 		req.Topics = append(req.Topics, topic)
 	}
 	w.MarkTxnStarted()
@@ -60,7 +63,8 @@ func (w *Producer) Abort() { w.Finish(false) }
 
 // Finish commits or aborts the transaction and waits for its markers.
 func (w *Producer) Finish(commit bool) {
-	id, partitions := w.ID, w.TxnPartitions()
+	id := w.ID
+	partitions := w.TxnPartitions()
 	before := map[model.Partition]int{}
 	for _, p := range partitions {
 		before[p] = w.T.CountMarkers(p, id)
@@ -98,7 +102,10 @@ func (w *Producer) EndTxnRequest(commit bool) *kmsg.EndTxnRequest {
 	if w.TxnVersion >= TV2 {
 		req.Version = w.T.APIVersion(kmsg.EndTxn, 5)
 	}
-	req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Commit = w.TransactionalID, w.ID, w.Epoch, commit
+	req.TransactionalID = w.TransactionalID
+	req.ProducerID = w.ID
+	req.ProducerEpoch = w.Epoch
+	req.Commit = commit
 	return req
 }
 
@@ -188,7 +195,8 @@ func (t *T) waitLSOCaughtUp(p model.Partition) bool {
 func (t *T) lsoCaughtUp(p model.Partition) bool {
 	// Compute the target before reading the LSO, because other producers may be
 	// writing.
-	high, want := t.HighWatermark(p), t.expectedLSO(p)
+	high := t.HighWatermark(p)
+	want := t.expectedLSO(p)
 	lso := t.LSO(p)
 	return want < 0 && lso >= high || want >= 0 && lso >= want
 }
@@ -215,7 +223,8 @@ func (w *Producer) SendEndTxn(req *kmsg.EndTxnRequest) Response {
 
 // CommitAndDisconnect sends a commit on a dedicated connection and closes it.
 func (w *Producer) CommitAndDisconnect() {
-	t, req := w.T, w.EndTxnRequest(true)
+	t := w.T
+	req := w.EndTxnRequest(true)
 	broker := w.Coordinator()
 	t.MarkTxnEnding(w.TransactionalID)
 	e := t.SendAndDisconnect(broker, req)

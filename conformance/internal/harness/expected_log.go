@@ -109,7 +109,8 @@ func (p *RecordingProducer) recordOutcome(commit bool) {
 	p.endedTxns[p.ID]++
 	p.Log.mu.Lock()
 	defer p.Log.mu.Unlock()
-	p.OpenTxn.Outcome, p.OpenTxn.EndSent = model.Aborted, time.Now()
+	p.OpenTxn.Outcome = model.Aborted
+	p.OpenTxn.EndSent = time.Now()
 	if commit {
 		p.OpenTxn.Outcome = model.Committed
 	}
@@ -178,7 +179,8 @@ func (e *ExpectedLog) Diff(l *model.Log) string {
 	}
 	logged := indexTransactions(l)
 	for _, r := range e.Txns {
-		first, last := r.Offsets[0], r.Offsets[len(r.Offsets)-1]
+		first := r.Offsets[0]
+		last := r.Offsets[len(r.Offsets)-1]
 		in := logged[model.AbortedTxn{ProducerID: r.producerID, FirstOffset: first}]
 		switch {
 		case in == nil:
@@ -268,8 +270,11 @@ func (e *ExpectedLog) WantFetches(l *model.Log, from, to int64, spec FetchSpec) 
 		if next := a.End(); next > from {
 			from = next
 			deadline = time.Now().Add(e.T.Scale(SettleTimeout))
-		} else if spec.MaxWait = LongMaxWait; time.Now().After(deadline) {
-			e.T.Inconclusivef("reading %s: no data at offset %d, below end offset %d", e.Partition, from, l.End)
+		} else {
+			spec.MaxWait = LongMaxWait
+			if time.Now().After(deadline) {
+				e.T.Inconclusivef("reading %s: no data at offset %d, below end offset %d", e.Partition, from, l.End)
+			}
 		}
 	}
 	return out

@@ -28,7 +28,8 @@ func (t *T) ExpectedRecords(p model.Partition, isolation int8) ExpectedRecords {
 	w := ExpectedRecords{Log: l, isolation: isolation, Start: l.Start, End: l.End}
 	visible := l.DataOffsets
 	if isolation == model.ReadCommitted {
-		w.End, visible = l.LSO(), l.VisibleOffsets
+		w.End = l.LSO()
+		visible = l.VisibleOffsets
 		if !t.TryWaitLSO(p, w.End) {
 			t.Inconclusivef("the last stable offset of %s did not reach %d, the value derived from the log", p, w.End)
 		}
@@ -46,7 +47,8 @@ func (t *T) ExpectedRecords(p model.Partition, isolation int8) ExpectedRecords {
 // From returns the expected records for a consumer that starts at offset.
 func (w ExpectedRecords) From(offset int64) ExpectedRecords {
 	at, _ := slices.BinarySearchFunc(w.Records, offset, func(d Record, o int64) int { return int(d.Offset - o) })
-	w.Start, w.Records = offset, w.Records[at:]
+	w.Start = offset
+	w.Records = w.Records[at:]
 	return w
 }
 
@@ -190,7 +192,8 @@ func (t *T) fetchMismatchesWith(w ExpectedRecords, spec FetchSpec) (faults []Mis
 		}
 		got = append(got, records...)
 		if a.End() > from {
-			from, deadline = a.End(), time.Now().Add(t.Scale(SettleTimeout))
+			from = a.End()
+			deadline = time.Now().Add(t.Scale(SettleTimeout))
 		} else if time.Now().After(deadline) {
 			return append(faults, Mismatch{from, fmt.Sprintf("no data is returned at offset %d, below end offset %d", from, w.End), MissingRecord, true})
 		}

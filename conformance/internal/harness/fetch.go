@@ -160,11 +160,14 @@ func (t *T) FetchRequest(p model.Partition, offset int64, spec FetchSpec) *kmsg.
 	req.SessionEpoch = -1 // no fetch session
 	req.Rack = spec.Rack
 	partition := kmsg.NewFetchRequestTopicPartition()
-	partition.Partition, partition.FetchOffset = p.Index, offset
-	partition.CurrentLeaderEpoch, partition.LogStartOffset = t.LeaderEpoch(p), -1
+	partition.Partition = p.Index
+	partition.FetchOffset = offset
+	partition.CurrentLeaderEpoch = t.LeaderEpoch(p)
+	partition.LogStartOffset = -1
 	partition.PartitionMaxBytes = cmp.Or(spec.PartitionMaxBytes, defaultPartitionMaxBytes)
 	topic := kmsg.NewFetchRequestTopic()
-	topic.Topic, topic.TopicID = p.Topic, t.TopicID(p)
+	topic.Topic = p.Topic
+	topic.TopicID = t.TopicID(p)
 	topic.Partitions = append(topic.Partitions, partition)
 	req.Topics = append(req.Topics, topic)
 	return req
@@ -203,9 +206,17 @@ func (t *T) ObserveFetch(p model.Partition, offset int64, spec FetchSpec, e *wir
 	}
 	rp := &resp.Topics[0].Partitions[0]
 	v := model.NewFetchObservation(p, rp)
-	v.Isolation, v.FetchOffset, v.Version = spec.Isolation, offset, resp.Version
-	v.Conn, v.Sent, v.Received, v.Throttled, v.Quiescent = e.Conn, e.Sent, e.Received, e.Throttled(), idle
-	v.Broker, v.LeaderEpoch, v.Body = e.Broker, epochSent(e.Request.(*kmsg.FetchRequest), p.Index), e.Bytes
+	v.Isolation = spec.Isolation
+	v.FetchOffset = offset
+	v.Version = resp.Version
+	v.Conn = e.Conn
+	v.Sent = e.Sent
+	v.Received = e.Received
+	v.Throttled = e.Throttled()
+	v.Quiescent = idle
+	v.Broker = e.Broker
+	v.LeaderEpoch = epochSent(e.Request.(*kmsg.FetchRequest), p.Index)
+	v.Body = e.Bytes
 	v.OpenTxns = t.OpenTxnsDuring(p, e.Sent, e.Received)
 	v.NewLeader = t.IsNewLeaderEpoch(p, v.LeaderEpoch)
 	v.Follower = spec.Broker != 0 || !t.mayBeLeader(e.Broker, p)
@@ -242,7 +253,8 @@ func (t *T) FetchPartitions(ps []model.Partition, offsets []int64, spec FetchSpe
 	var why, cause string
 	if !t.WaitUntil(t.Scale(SettleTimeout), "a multi-partition Fetch response", func() bool {
 		req := t.multiFetchRequest(ps, offsets, spec)
-		idle, seen := t.WatchIdle(ps), t.knownEnds(ps)
+		idle := t.WatchIdle(ps)
+		seen := t.knownEnds(ps)
 		e := t.DoUnthrottled(t.Leader(ps[0]), "fetch", req)
 		out = out[:0]
 		for i, p := range ps {
@@ -254,11 +266,13 @@ func (t *T) FetchPartitions(ps []model.Partition, offsets []int64, spec FetchSpe
 			}
 			a := t.ObservePartition(p, offsets[i], rp, e, idle(p))
 			if a.Follower {
-				why, cause = "the partitions have different leaders", CauseStepFailed
+				why = "the partitions have different leaders"
+				cause = CauseStepFailed
 				return false
 			}
 			if t.leaderCatchingUp(a.FetchObservation, seen[i]) {
-				why, cause = "the new leader's high watermark did not catch up", CauseStepFailed
+				why = "the new leader's high watermark did not catch up"
+				cause = CauseStepFailed
 				return false
 			}
 			out = append(out, a)
@@ -302,7 +316,9 @@ func (t *T) multiFetchRequest(ps []model.Partition, offsets []int64, spec FetchS
 	topic := &req.Topics[0]
 	for i, p := range ps[1:] {
 		partition := topic.Partitions[0]
-		partition.Partition, partition.FetchOffset, partition.CurrentLeaderEpoch = p.Index, offsets[i+1], t.LeaderEpoch(p)
+		partition.Partition = p.Index
+		partition.FetchOffset = offsets[i+1]
+		partition.CurrentLeaderEpoch = t.LeaderEpoch(p)
 		topic.Partitions = append(topic.Partitions, partition)
 	}
 	return req

@@ -35,7 +35,8 @@ func (t *T) KeepsUpWithFetch(p model.Partition, offset int64, isolation int8, ad
 	for shown := 0; !advance(); {
 		switch wide := t.Fetch(p, offset, FetchSpec{Isolation: isolation, MaxWait: LongMaxWait}); {
 		case len(wide.Batches) > 0:
-			if shown++; shown == MaxLaggingFetches {
+			shown++
+			if shown == MaxLaggingFetches {
 				return false
 			}
 		case time.Now().After(deadline):

@@ -16,7 +16,9 @@ type InterleavedLog struct {
 // WriteInterleavedLog writes 0..1 p1 | 2 p2 | 3 plain | 4 abort p2 | 5 commit p1, and
 // waits until all of it is stable.
 func (t *T) WriteInterleavedLog() InterleavedLog {
-	p, w1, w2 := t.NewPartition(), t.NewProducer(), t.NewProducer()
+	p := t.NewPartition()
+	w1 := t.NewProducer()
+	w2 := t.NewProducer()
 	out := InterleavedLog{Partition: p, committedProducerID: w1.ID, AbortedProducerID: w2.ID}
 	w1.Write(p, 2)
 	w2.Write(p, 1)

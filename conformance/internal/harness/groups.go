@@ -48,7 +48,8 @@ func (g *Group) Commit(p model.Partition, offset int64) {
 	req.Version = g.T.APIVersion(kmsg.OffsetCommit, maxOffsetCommitVersion)
 	req.Group = g.Name
 	partition := kmsg.NewOffsetCommitRequestTopicPartition()
-	partition.Partition, partition.Offset = p.Index, offset
+	partition.Partition = p.Index
+	partition.Offset = offset
 	topic := kmsg.NewOffsetCommitRequestTopic()
 	topic.Topic = p.Topic
 	topic.Partitions = append(topic.Partitions, partition)
@@ -120,14 +121,16 @@ func (g *Group) offsetFetchRequest(stable bool, ps []model.Partition) *kmsg.Offs
 	if req.Version < 8 {
 		req.Group = g.Name
 		topic := kmsg.NewOffsetFetchRequestTopic()
-		topic.Topic, topic.Partitions = ps[0].Topic, indexes
+		topic.Topic = ps[0].Topic
+		topic.Partitions = indexes
 		req.Topics = append(req.Topics, topic)
 		return req
 	}
 	group := kmsg.NewOffsetFetchRequestGroup()
 	group.Group = g.Name
 	topic := kmsg.NewOffsetFetchRequestGroupTopic()
-	topic.Topic, topic.Partitions = ps[0].Topic, indexes
+	topic.Topic = ps[0].Topic
+	topic.Partitions = indexes
 	group.Topics = append(group.Topics, topic)
 	req.Groups = append(req.Groups, group)
 	return req
@@ -145,7 +148,9 @@ func (w *Producer) CommitOffset(g *Group, p model.Partition, offset int64) {
 func (w *Producer) TryCommitOffset(g *Group, p model.Partition, offset int64, member *Member) Response {
 	req := w.txnOffsetCommitRequest(g, p, offset)
 	if member != nil {
-		req.Generation, req.MemberID, req.InstanceID = member.Generation, member.ID, member.InstanceID
+		req.Generation = member.Generation
+		req.MemberID = member.ID
+		req.InstanceID = member.InstanceID
 	}
 	if req.Version <= maxTxnOffsetCommitTV1 && !w.groups[g] {
 		w.addOffsets(g)
@@ -172,10 +177,13 @@ func (w *Producer) txnOffsetCommitRequest(g *Group, p model.Partition, offset in
 	if w.TxnVersion >= TV2 {
 		req.Version = w.T.APIVersion(kmsg.TxnOffsetCommit, maxTxnOffsetCommitTV2)
 	}
-	req.TransactionalID, req.Group = w.TransactionalID, g.Name
-	req.ProducerID, req.ProducerEpoch = w.ID, w.Epoch
+	req.TransactionalID = w.TransactionalID
+	req.Group = g.Name
+	req.ProducerID = w.ID
+	req.ProducerEpoch = w.Epoch
 	partition := kmsg.NewTxnOffsetCommitRequestTopicPartition()
-	partition.Partition, partition.Offset = p.Index, offset
+	partition.Partition = p.Index
+	partition.Offset = offset
 	topic := kmsg.NewTxnOffsetCommitRequestTopic()
 	topic.Topic = p.Topic
 	topic.Partitions = append(topic.Partitions, partition)
@@ -187,8 +195,10 @@ func (w *Producer) txnOffsetCommitRequest(g *Group, p model.Partition, offset in
 func (w *Producer) addOffsets(g *Group) {
 	req := kmsg.NewPtrAddOffsetsToTxnRequest()
 	req.Version = w.T.APIVersion(kmsg.AddOffsetsToTxn, 4)
-	req.TransactionalID, req.Group = w.TransactionalID, g.Name
-	req.ProducerID, req.ProducerEpoch = w.ID, w.Epoch
+	req.TransactionalID = w.TransactionalID
+	req.Group = g.Name
+	req.ProducerID = w.ID
+	req.ProducerEpoch = w.Epoch
 	w.MarkTxnStarted()
 	r := w.T.Retry("AddOffsetsToTxn", func() Response {
 		e := w.T.Do(w.Coordinator(), w.lane(), req)
@@ -243,13 +253,16 @@ func (g *Group) JoinStatic(instance string, p model.Partition) *Member {
 func (g *Group) joinRequest(instance string, p model.Partition) *kmsg.JoinGroupRequest {
 	req := kmsg.NewPtrJoinGroupRequest()
 	req.Version = g.T.APIVersion(kmsg.JoinGroup, 9)
-	req.Group, req.InstanceID, req.ProtocolType = g.Name, &instance, "consumer"
+	req.Group = g.Name
+	req.InstanceID = &instance
+	req.ProtocolType = "consumer"
 	req.SessionTimeoutMillis = int32(sessionTimeout.Milliseconds())
 	req.RebalanceTimeoutMillis = req.SessionTimeoutMillis
 	subscription := kmsg.NewConsumerMemberMetadata()
 	subscription.Topics = []string{p.Topic}
 	protocol := kmsg.NewJoinGroupRequestProtocol()
-	protocol.Name, protocol.Metadata = "range", subscription.AppendTo(nil)
+	protocol.Name = "range"
+	protocol.Metadata = subscription.AppendTo(nil)
 	req.Protocols = append(req.Protocols, protocol)
 	return req
 }
@@ -259,16 +272,22 @@ func (g *Group) joinRequest(instance string, p model.Partition) *kmsg.JoinGroupR
 func (m *Member) sync(joined *kmsg.JoinGroupResponse, p model.Partition) {
 	req := kmsg.NewPtrSyncGroupRequest()
 	req.Version = m.Group.T.APIVersion(kmsg.SyncGroup, 5)
-	req.Group, req.Generation, req.MemberID, req.InstanceID = m.Group.Name, m.Generation, m.ID, m.InstanceID
+	req.Group = m.Group.Name
+	req.Generation = m.Generation
+	req.MemberID = m.ID
+	req.InstanceID = m.InstanceID
 	kind := "consumer"
-	req.ProtocolType, req.Protocol = &kind, joined.Protocol
+	req.ProtocolType = &kind
+	req.Protocol = joined.Protocol
 	if joined.LeaderID == m.ID {
 		assignment := kmsg.NewConsumerMemberAssignment()
 		topic := kmsg.NewConsumerMemberAssignmentTopic()
-		topic.Topic, topic.Partitions = p.Topic, []int32{p.Index}
+		topic.Topic = p.Topic
+		topic.Partitions = []int32{p.Index}
 		assignment.Topics = append(assignment.Topics, topic)
 		assigned := kmsg.NewSyncGroupRequestGroupAssignment()
-		assigned.MemberID, assigned.MemberAssignment = m.ID, assignment.AppendTo(nil)
+		assigned.MemberID = m.ID
+		assigned.MemberAssignment = assignment.AppendTo(nil)
 		req.GroupAssignment = append(req.GroupAssignment, assigned)
 	}
 	r := m.Group.T.Retry("SyncGroup", func() Response {
@@ -289,12 +308,15 @@ func (m *Member) sync(joined *kmsg.JoinGroupResponse, p model.Partition) {
 func (m *Member) Leave() {
 	t := m.Group.T
 	req := kmsg.NewPtrLeaveGroupRequest()
-	if req.Version = t.Features().MaxVersion(kmsg.LeaveGroup, 5); req.Version < 0 {
+	req.Version = t.Features().MaxVersion(kmsg.LeaveGroup, 5)
+	if req.Version < 0 {
 		return
 	}
-	req.Group, req.MemberID = m.Group.Name, m.ID
+	req.Group = m.Group.Name
+	req.MemberID = m.ID
 	leaving := kmsg.NewLeaveGroupRequestMember()
-	leaving.MemberID, leaving.InstanceID = m.ID, m.InstanceID
+	leaving.MemberID = m.ID
+	leaving.InstanceID = m.InstanceID
 	req.Members = append(req.Members, leaving)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), sessionTimeout)
 	defer cancel()

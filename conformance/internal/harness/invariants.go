@@ -25,7 +25,8 @@ func (t *T) checkInvariants() {
 		if end == nil {
 			logs[p] = l
 		} else {
-			unchecked, cause = cmp.Or(unchecked, end.Reason), cmp.Or(cause, end.Cause)
+			unchecked = cmp.Or(unchecked, end.Reason)
+			cause = cmp.Or(cause, end.Cause)
 			t.Try(func() { t.setLogStart(p, t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp)) })
 		}
 		t.checkRetention(p)
@@ -101,7 +102,8 @@ func (t *T) checkFetches(logs map[model.Partition]*model.Log) (unconfirmed strin
 		violations, compared := history.Check(v)
 		if len(violations) > 0 && !t.SameLeaderEpoch(before, v) {
 			unconfirmed = describeUnconfirmed(v.Partition, violations[0])
-			violations, compared = nil, false
+			violations = nil
+			compared = false
 		}
 		if compared {
 			t.countCheck("U10")
@@ -155,7 +157,8 @@ func (t *T) checkEndOffsets(p model.Partition) (unconfirmed string) {
 	before, idleBefore := t.idleState(p)
 	ends := model.EndOffsets{LatestUncommitted: t.HighWatermark(p), LatestCommitted: t.ListOffset(p, model.ReadCommitted, LatestTimestamp)}
 	a := t.Fetch(p, ends.LatestUncommitted, FetchSpec{Isolation: model.ReadCommitted, MaxWait: time.Millisecond})
-	ends.HighWatermark, ends.LastStableOffset = a.HighWatermark, a.LastStableOffset
+	ends.HighWatermark = a.HighWatermark
+	ends.LastStableOffset = a.LastStableOffset
 	if after, idle := t.idleState(p); !idleBefore || !idle || before != after || a.ErrorCode != 0 {
 		return ""
 	}

@@ -18,7 +18,8 @@ func fetchOfSize(t *testing.T, offset int64, size int) *model.FetchObservation {
 	require.NoError(t, err)
 	batches, _, problem := model.Parse(raw)
 	require.Nil(t, problem)
-	batches[0].Base, batches[0].Last = offset, offset
+	batches[0].Base = offset
+	batches[0].Last = offset
 	return &model.FetchObservation{
 		Partition: p0, Isolation: model.ReadCommitted, Version: 12, FetchOffset: offset, Body: raw, Batches: batches, Received: time.Now(),
 		LastStableOffset: offset + 1, HighWatermark: offset + 1, AbortedTxns: []model.AbortedTxn{},
@@ -65,7 +66,8 @@ func TestDiscardedFetchesAreStillChecked(t *testing.T) {
 	bad.Batches[0].CRCValid = false
 	tr.recordFetch(bad)
 	failed := fetchOfSize(t, 7, 10)
-	failed.ErrorCode, failed.Batches[0].CRCValid = 1, false
+	failed.ErrorCode = 1
+	failed.Batches[0].CRCValid = false
 	tr.recordFetch(failed)
 	tr.checkFetches(nil)
 	tr.attachLogs(nil)
@@ -114,7 +116,8 @@ func TestFetchPastLogEndIsNotCheckedAgainstLog(t *testing.T) {
 	l := model.NewLog(p0, 0, 1, batches) // the marker at offset 1 is not yet below the high watermark
 	v := &model.FetchObservation{Partition: p0, Isolation: model.ReadCommitted, LastStableOffset: 2, HighWatermark: 2, Batches: batches}
 	require.Empty(t, tr.applyRules(v, l))
-	v.LastStableOffset, v.HighWatermark = 1, 1
+	v.LastStableOffset = 1
+	v.HighWatermark = 1
 	require.NotEmpty(t, tr.applyRules(v, l))
 }
 

@@ -93,10 +93,13 @@ func parseListOffsets(resp *kmsg.ListOffsetsResponse) ListOffsetsResult {
 
 func listRequest(p model.Partition, isolation int8, timestamp int64, version int16) *kmsg.ListOffsetsRequest {
 	req := kmsg.NewPtrListOffsetsRequest()
-	req.Version, req.IsolationLevel, req.ReplicaID = version, isolation, -1
+	req.Version = version
+	req.IsolationLevel = isolation
+	req.ReplicaID = -1
 	req.TimeoutMillis = 10_000
 	partition := kmsg.NewListOffsetsRequestTopicPartition()
-	partition.Partition, partition.Timestamp = p.Index, timestamp
+	partition.Partition = p.Index
+	partition.Timestamp = timestamp
 	topic := kmsg.NewListOffsetsRequestTopic()
 	topic.Topic = p.Topic
 	topic.Partitions = append(topic.Partitions, partition)

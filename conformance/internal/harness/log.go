@@ -56,8 +56,11 @@ func (t *T) ReadBatches(p model.Partition, from, to int64) []model.Batch {
 		spec.MaxWait = 0
 		if from > before {
 			deadline = time.Now().Add(t.Scale(SettleTimeout))
-		} else if spec.MaxWait = retryMaxWait; time.Now().After(deadline) {
-			t.Inconclusivef("reading %s: no data at offset %d, below end offset %d", p, from, to)
+		} else {
+			spec.MaxWait = retryMaxWait
+			if time.Now().After(deadline) {
+				t.Inconclusivef("reading %s: no data at offset %d, below end offset %d", p, from, to)
+			}
 		}
 	}
 	return out
@@ -78,7 +81,8 @@ func (t *T) StopCorrupt(p model.Partition, a FetchResult) {
 // ReadLog reads the whole partition at read_uncommitted, up to the current high
 // watermark, and determines each transaction's outcome.
 func (t *T) ReadLog(p model.Partition) *model.Log {
-	start, end := t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp), t.HighWatermark(p)
+	start := t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp)
+	end := t.HighWatermark(p)
 	t.setLogStart(p, start)
 	l := model.NewLog(p, start, end, t.ReadBatches(p, start, end))
 	t.mu.Lock()
@@ -186,9 +190,12 @@ func (t *T) ForEachStableFetch(p model.Partition, from int64, spec FetchSpec, vi
 		if next := a.End(); next > from {
 			from = next
 			deadline = time.Now().Add(t.Scale(SettleTimeout))
-		} else if spec.MaxWait = max(spec.MaxWait, retryMaxWait); time.Now().After(deadline) {
-			t.ReportAs(Live, p, from, "data at every offset below the last stable offset", "no data at an offset below the LSO")
-			t.Stop(Inconclusive, "the consumer is stuck at an offset")
+		} else {
+			spec.MaxWait = max(spec.MaxWait, retryMaxWait)
+			if time.Now().After(deadline) {
+				t.ReportAs(Live, p, from, "data at every offset below the last stable offset", "no data at an offset below the LSO")
+				t.Stop(Inconclusive, "the consumer is stuck at an offset")
+			}
 		}
 	}
 }

@@ -148,7 +148,8 @@ func (p *partitionState) setLeader(leader, epoch int32, singleBroker bool) {
 	if p.firstEpoch < 0 {
 		p.firstEpoch = epoch
 	}
-	p.leader, p.leaderEpoch = leader, epoch
+	p.leader = leader
+	p.leaderEpoch = epoch
 }
 
 // advanceKnownEnd raises the partition's known end offset to at least end.
@@ -211,7 +212,8 @@ func (t *T) backOffForNewLeader(p model.Partition, deadline time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	at := t.stateLocked(p)
-	at.catchUpOffset, at.knownEnd = 0, 0
+	at.catchUpOffset = 0
+	at.knownEnd = 0
 	return false
 }
 

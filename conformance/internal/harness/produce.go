@@ -159,12 +159,14 @@ func (w *Producer) produce(p model.Partition, raw []byte) Response {
 func (w *Producer) ProduceRequest(p model.Partition, raw []byte) *kmsg.ProduceRequest {
 	req := kmsg.NewPtrProduceRequest()
 	req.Version = w.T.APIVersion(kmsg.Produce, w.MaxProduceVersion())
-	req.Acks, req.TimeoutMillis = -1, 10_000
+	req.Acks = -1
+	req.TimeoutMillis = 10_000
 	if w.Transactional() {
 		req.TransactionID = &w.TransactionalID
 	}
 	partition := kmsg.NewProduceRequestTopicPartition()
-	partition.Partition, partition.Records = p.Index, raw
+	partition.Partition = p.Index
+	partition.Records = raw
 	topic := kmsg.NewProduceRequestTopic()
 	topic.Topic = p.Topic
 	topic.Partitions = append(topic.Partitions, partition)
@@ -200,7 +202,9 @@ func (w *Producer) trackWrite(p model.Partition, base int64, sent time.Time) {
 	if txn == nil || !txn.empty {
 		txn = w.newOpenTxn(state)
 	}
-	txn.empty, txn.first, txn.acked = false, base, time.Now()
+	txn.empty = false
+	txn.first = base
+	txn.acked = time.Now()
 }
 
 // newOpenTxn tracks a transaction that has no records in the partition yet. Any

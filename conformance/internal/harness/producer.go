@@ -117,7 +117,8 @@ func (w *Producer) TryInitAs(id int64, epoch int16) Response {
 	w.capTxnTimeout()
 	r := w.initOnce(id, epoch)
 	for r.HasError(invalidTimeoutErrors) && w.reduceTxnTimeout() {
-		if r = w.initOnce(id, epoch); r.OK() {
+		r = w.initOnce(id, epoch)
+		if r.OK() {
 			w.T.run.maxTxnTimeout.Store(int64(w.TxnTimeout))
 		}
 	}
@@ -131,7 +132,8 @@ func (w *Producer) initOnce(id int64, epoch int16) Response {
 	if w.Transactional() {
 		req.TransactionalID = &w.TransactionalID
 	}
-	req.ProducerID, req.ProducerEpoch = id, epoch
+	req.ProducerID = id
+	req.ProducerEpoch = epoch
 	w.T.MarkTxnEnding(w.TransactionalID)
 	r := w.T.Retry("InitProducerId", func() Response {
 		return ResponseOf(w.T.Do(w.Coordinator(), w.lane(), req))
@@ -149,7 +151,9 @@ func (w *Producer) maxInitVersion() int16 { return 5 }
 // startEpoch adopts a new producer ID and epoch and resets the sequences and
 // transaction state.
 func (w *Producer) startEpoch(id int64, epoch int16) {
-	w.ID, w.Epoch, w.TxnStart = id, epoch, time.Time{}
+	w.ID = id
+	w.Epoch = epoch
+	w.TxnStart = time.Time{}
 	clear(w.Sequence)
 	clear(w.Added)
 	clear(w.Written)

@@ -103,7 +103,9 @@ func (t *T) RefreshLeader(p model.Partition) int32 {
 		}
 		for _, partition := range topic.Partitions {
 			if partition.Partition == p.Index && partition.ErrorCode == 0 {
-				leader, epoch, id = partition.Leader, partition.LeaderEpoch, topic.TopicID
+				leader = partition.Leader
+				epoch = partition.LeaderEpoch
+				id = topic.TopicID
 			}
 		}
 		return leader >= 0

@@ -36,7 +36,8 @@ func editFirstResponse(key kmsg.Key, do func(*mutant.Call)) mutant.Fault {
 func setProduceError(code int16) func(*mutant.Call) {
 	return func(c *mutant.Call) {
 		p := &c.Response.(*kmsg.ProduceResponse).Topics[0].Partitions[0]
-		p.ErrorCode, p.BaseOffset = code, -1
+		p.ErrorCode = code
+		p.BaseOffset = -1
 	}
 }
 
@@ -63,7 +64,8 @@ func TestProduceWithAmbiguousError(t *testing.T) {
 			rejected, listCalls := false, 0
 			fault := mutant.Fault{Keys: []kmsg.Key{kmsg.Produce, kmsg.ListOffsets}, Response: func(c *mutant.Call) {
 				if list, ok := c.Response.(*kmsg.ListOffsetsResponse); ok {
-					if listCalls++; listCalls <= 2 {
+					listCalls++
+					if listCalls <= 2 {
 						list.Topics[0].Partitions[0].Offset = 0
 					}
 				} else if !rejected {
@@ -98,7 +100,8 @@ func TestProduceWithAmbiguousError(t *testing.T) {
 			topic := kmsg.NewProduceResponseTopic()
 			topic.Topic = req.Topics[0].Topic
 			p := kmsg.NewProduceResponseTopicPartition()
-			p.ErrorCode, p.BaseOffset = kerr.NotLeaderForPartition.Code, -1
+			p.ErrorCode = kerr.NotLeaderForPartition.Code
+			p.BaseOffset = -1
 			topic.Partitions = append(topic.Partitions, p)
 			resp.Topics = append(resp.Topics, topic)
 			c.Response = resp
@@ -118,7 +121,8 @@ func TestProduceWithAmbiguousError(t *testing.T) {
 func TestThrottledFetchesAreNotChecked(t *testing.T) {
 	throttled := 0
 	fault := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
-		if throttled++; throttled%2 == 0 {
+		throttled++
+		if throttled%2 == 0 {
 			return
 		}
 		resp := c.Response.(*kmsg.FetchResponse)
@@ -126,7 +130,9 @@ func TestThrottledFetchesAreNotChecked(t *testing.T) {
 		for i := range resp.Topics {
 			for k := range resp.Topics[i].Partitions {
 				p := &resp.Topics[i].Partitions[k]
-				p.RecordBatches, p.HighWatermark, p.LastStableOffset = nil, 0, 9
+				p.RecordBatches = nil
+				p.HighWatermark = 0
+				p.LastStableOffset = 9
 			}
 		}
 	}}
@@ -154,7 +160,8 @@ func laggingLSO(lags ...time.Duration) mutant.Fault {
 				p := &resp.Topics[i].Partitions[k]
 				id := string(resp.Topics[i].TopicID[:])
 				if since[id].IsZero() && p.HighWatermark >= 4 {
-					since[id], lagOf[id] = time.Now(), lags[min(len(lagOf), len(lags)-1)]
+					since[id] = time.Now()
+					lagOf[id] = lags[min(len(lagOf), len(lags)-1)]
 				}
 				if time.Since(since[id]) < lagOf[id] {
 					p.LastStableOffset = min(p.LastStableOffset, 1)
@@ -229,7 +236,8 @@ func TestColdStartRetriesDisconnects(t *testing.T) {
 		disconnects := 0
 		c.Fake().ControlKey(int16(kmsg.FindCoordinator), func(kmsg.Request) (kmsg.Response, error, bool) {
 			c.Fake().KeepControl()
-			if disconnects++; disconnects == 5 {
+			disconnects++
+			if disconnects == 5 {
 				c.Fake().DropControl()
 			}
 			return nil, errors.New("the broker is not ready"), true
@@ -249,12 +257,16 @@ func TestNewLeaderErrorsAreRetried(t *testing.T) {
 		case *kmsg.FetchResponse:
 			if p := &resp.Topics[0].Partitions[0]; remaining > 0 && c.Request.(*kmsg.FetchRequest).IsolationLevel == model.ReadCommitted {
 				remaining--
-				p.ErrorCode, p.HighWatermark, p.LastStableOffset, p.RecordBatches = kerr.OffsetOutOfRange.Code, -1, -1, nil
+				p.ErrorCode = kerr.OffsetOutOfRange.Code
+				p.HighWatermark = -1
+				p.LastStableOffset = -1
+				p.RecordBatches = nil
 			}
 		case *kmsg.ListOffsetsResponse:
 			if p := &resp.Topics[0].Partitions[0]; remaining == 2 {
 				remaining--
-				p.ErrorCode, p.Offset = kerr.OffsetNotAvailable.Code, -1
+				p.ErrorCode = kerr.OffsetNotAvailable.Code
+				p.Offset = -1
 			}
 		}
 	}}

@@ -108,7 +108,8 @@ func ResponseOf(e *wire.Exchange) Response {
 	case *kmsg.ProduceResponse:
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
-				r.Code, r.BaseOffset = p.ErrorCode, p.BaseOffset
+				r.Code = p.ErrorCode
+				r.BaseOffset = p.BaseOffset
 			}
 		}
 	case *kmsg.AddPartitionsToTxnResponse:

@@ -86,7 +86,8 @@ func (r *Result) add(f Finding) {
 	for i := range r.Findings {
 		g := &r.Findings[i]
 		if g.Invariant == f.Invariant && g.Requirement == f.Requirement && g.Subject == f.Subject && g.Outcome == f.Outcome {
-			if same++; same == maxSimilarFindings {
+			same++
+			if same == maxSimilarFindings {
 				g.Repeated++
 				return
 			}
@@ -155,9 +156,14 @@ func (r *Result) merge(version TxnVersion, other Result) {
 	switch {
 	case len(r.TxnVersions) == 0, r.Outcome != other.Outcome && Worse(r.Outcome, other.Outcome) == other.Outcome:
 		r.noteSkipped(r.TxnVersions)
-		r.Outcome, r.Reason, r.Detail, r.Cause = other.Outcome, other.Reason, other.Detail, other.Cause
+		r.Outcome = other.Outcome
+		r.Reason = other.Reason
+		r.Detail = other.Detail
+		r.Cause = other.Cause
 	case r.Reason == "" && other.Outcome == r.Outcome:
-		r.Reason, r.Detail, r.Cause = other.Reason, other.Detail, other.Cause
+		r.Reason = other.Reason
+		r.Detail = other.Detail
+		r.Cause = other.Cause
 	case other.Outcome != r.Outcome:
 		other.noteSkipped([]string{version.String()})
 	}

@@ -59,9 +59,11 @@ func (t *T) DeleteRecords(p model.Partition, below int64) {
 	t.snapshotLog(p)
 	t.markDeletedBelow(p, below)
 	req := kmsg.NewPtrDeleteRecordsRequest()
-	req.Version, req.TimeoutMillis = t.APIVersion(kmsg.DeleteRecords, AnyVersion), 10_000
+	req.Version = t.APIVersion(kmsg.DeleteRecords, AnyVersion)
+	req.TimeoutMillis = 10_000
 	partition := kmsg.NewDeleteRecordsRequestTopicPartition()
-	partition.Partition, partition.Offset = p.Index, below
+	partition.Partition = p.Index
+	partition.Offset = below
 	topic := kmsg.NewDeleteRecordsRequestTopic()
 	topic.Topic = p.Topic
 	topic.Partitions = append(topic.Partitions, partition)

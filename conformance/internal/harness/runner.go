@@ -167,13 +167,18 @@ func (r *Runner) runCase(ctx context.Context, s *Case, begin time.Time) Result {
 	result := Result{ID: s.ID, Name: s.Name, Class: s.Class, Seed: r.options.Seed}
 	switch reason, detail := r.unmetPrerequisite(s); {
 	case reason != "":
-		result.Outcome, result.Reason, result.Detail = Skip, reason, detail
+		result.Outcome = Skip
+		result.Reason = reason
+		result.Detail = detail
 		return result
 	case ctx.Err() != nil:
-		result.Outcome, result.Reason, result.Cause = Inconclusive, interrupted, CauseInterrupted
+		result.Outcome = Inconclusive
+		result.Reason = interrupted
+		result.Cause = CauseInterrupted
 		return result
 	case r.outOfTime(begin):
-		result.Outcome, result.Reason = Skip, ReasonMaxTime
+		result.Outcome = Skip
+		result.Reason = ReasonMaxTime
 		return result
 	}
 	for _, version := range s.TxnVersions.resolve(NewestTxnVersion(r.Features)) {
@@ -187,7 +192,9 @@ func (r *Runner) runCase(ctx context.Context, s *Case, begin time.Time) Result {
 		}
 	}
 	if ctx.Err() != nil && result.Outcome == Inconclusive {
-		result.Reason, result.Detail, result.Cause = interrupted, "", CauseInterrupted
+		result.Reason = interrupted
+		result.Detail = ""
+		result.Cause = CauseInterrupted
 	}
 	return result
 }
@@ -198,8 +205,12 @@ func (r *Runner) runCase(ctx context.Context, s *Case, begin time.Time) Result {
 func (r *Runner) runRounds(ctx context.Context, s *Case, version TxnVersion, begin time.Time) (total Result) {
 	for n := 0; ; n++ {
 		round := *s.Repeats[n%len(s.Repeats)]
-		round.ID, round.round, round.DedicatedTopics = s.ID, n, true
-		total.TxnVersions, total.Notes, total.Footprint = nil, nil, nil
+		round.ID = s.ID
+		round.round = n
+		round.DedicatedTopics = true
+		total.TxnVersions = nil
+		total.Notes = nil
+		total.Footprint = nil
 		total.merge(version, r.runWithRetry(ctx, &round, version))
 		if total.Outcome != Pass || total.Duration >= r.options.SoakTime || r.outOfTime(begin) {
 			total.Notes = append(total.Notes, fmt.Sprintf("ended after round %d, which repeated %s", n+1, s.Repeats[n%len(s.Repeats)].ID))
@@ -235,14 +246,19 @@ func (r *Runner) runWithRetry(ctx context.Context, s *Case, version TxnVersion) 
 	case second.Outcome == Fail:
 		return second
 	case second.Outcome == Skip:
-		second.Outcome, second.Reason = Inconclusive, "timed out, and the retry was skipped: "+second.Reason
+		second.Outcome = Inconclusive
+		second.Reason = "timed out, and the retry was skipped: " + second.Reason
 		second.Cause = CauseUnconfirmed
 	case second.Outcome == Inconclusive:
 	case len(unconfirmed) > 0:
-		second.Outcome, second.Reason, second.Detail = Inconclusive, "an assertion failed after a timeout but passed with doubled timeouts", ""
+		second.Outcome = Inconclusive
+		second.Reason = "an assertion failed after a timeout but passed with doubled timeouts"
+		second.Detail = ""
 		second.Cause = CauseUnconfirmed
 	default:
-		second.Outcome, second.Reason, second.Detail = Warn, "flaky: passed with doubled timeouts", ""
+		second.Outcome = Warn
+		second.Reason = "flaky: passed with doubled timeouts"
+		second.Detail = ""
 	}
 	second.Findings = append(second.Findings, unconfirmed...)
 	return second

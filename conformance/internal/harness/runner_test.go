@@ -285,7 +285,10 @@ func TestReasonsForNotRunningScenario(t *testing.T) {
 	}
 	t.Run("MaxTime exceeded", func(t *testing.T) {
 		slow := harnesstest.NewCase(func(t *harness.T) { t.Sleep(2*time.Second, "MaxTime") })
-		r := harnesstest.RunOnFake(t, func(o *harness.Options) { o.MaxTime, o.Parallel = time.Second, 1 }, slow, harnesstest.NewCase(never)).Results[1]
+		r := harnesstest.RunOnFake(t, func(o *harness.Options) {
+			o.MaxTime = time.Second
+			o.Parallel = 1
+		}, slow, harnesstest.NewCase(never)).Results[1]
 		require.Equal(t, harness.Skip, r.Outcome)
 		require.Equal(t, harness.ReasonMaxTime, r.Reason)
 	})

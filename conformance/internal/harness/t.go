@@ -150,7 +150,8 @@ func (t *T) PreconditionCause(cause string, ok bool, format string, args ...any)
 	defer t.mu.Unlock()
 	t.preconditionChecked = true
 	if !ok && t.unmetPrecondition == "" {
-		t.unmetPrecondition, t.unmetCause = fmt.Sprintf(format, args...), cause
+		t.unmetPrecondition = fmt.Sprintf(format, args...)
+		t.unmetCause = cause
 	}
 }
 
@@ -276,20 +277,30 @@ func (t *T) conclude(end *Stop) {
 	r.Outcome = Pass
 	switch {
 	case end != nil:
-		r.Outcome, r.Reason, r.Detail, r.Cause = end.Outcome, end.Reason, end.Detail, end.Cause
+		r.Outcome = end.Outcome
+		r.Reason = end.Reason
+		r.Detail = end.Detail
+		r.Cause = end.Cause
 	case t.unmetPrecondition != "":
-		r.Outcome, r.Reason, r.Cause = Inconclusive, "precondition not met: "+t.unmetPrecondition, t.unmetCause
+		r.Outcome = Inconclusive
+		r.Reason = "precondition not met: " + t.unmetPrecondition
+		r.Cause = t.unmetCause
 	case !t.preconditionChecked:
-		r.Outcome, r.Reason, r.Cause = Inconclusive, "no precondition was checked", CausePrecondition
+		r.Outcome = Inconclusive
+		r.Reason = "no precondition was checked"
+		r.Cause = CausePrecondition
 	case t.uncheckedReason != "":
-		r.Outcome, r.Reason, r.Cause = Inconclusive, t.uncheckedReason, CauseClient
+		r.Outcome = Inconclusive
+		r.Reason = t.uncheckedReason
+		r.Cause = CauseClient
 	}
 	if t.unmetPrecondition != "" {
 		r.downgradeAssertions()
 		r.Cause = cmp.Or(r.Cause, t.unmetCause)
 	}
 	if r.Outcome == Inconclusive && errors.Is(t.ctx.Err(), context.DeadlineExceeded) {
-		r.Reason, r.Cause = "time limit exceeded: "+r.Reason, CauseTimeLimit
+		r.Reason = "time limit exceeded: " + r.Reason
+		r.Cause = CauseTimeLimit
 	}
 	r.updateOutcome()
 	if r.Outcome != Inconclusive {

@@ -72,7 +72,8 @@ func (t *T) CreateTopic(name string, partitions int32, configs []string, recreat
 	req.TimeoutMillis = 10_000
 	req.Version = t.APIVersion(kmsg.CreateTopics, 7)
 	topic := kmsg.NewCreateTopicsRequestTopic()
-	topic.Topic, topic.NumPartitions = name, partitions
+	topic.Topic = name
+	topic.NumPartitions = partitions
 	topic.ReplicationFactor = int16(min(3, len(t.Features().Brokers)))
 	settings := &topicSettings{fixed: map[string]string{}, rejected: t.run.refused.snapshot()}
 	maps.Copy(settings.fixed, t.Options().TopicConfig)
@@ -97,7 +98,9 @@ type createOptions struct {
 // createWithRetry sends CreateTopics to any broker, and to the controller after
 // NOT_CONTROLLER. If default configs are rejected, it retries without them.
 func (t *T) createWithRetry(req *kmsg.CreateTopicsRequest, settings *topicSettings, opts createOptions) {
-	broker, retried, code := wire.Bootstrap, false, int16(0)
+	broker := wire.Bootstrap
+	retried := false
+	code := int16(0)
 	if !t.WaitUntil(t.Scale(SettleTimeout), "topic creation", func() bool {
 		req.Topics[0].Configs = settings.configs()
 		e := t.Do(broker, "admin", req)
@@ -109,7 +112,8 @@ func (t *T) createWithRetry(req *kmsg.CreateTopicsRequest, settings *topicSettin
 			t.Inconclusivef("create topic: response has %d topics", len(resp.Topics))
 		}
 		result := &resp.Topics[0]
-		switch code = result.ErrorCode; {
+		code = result.ErrorCode
+		switch {
 		case code == 0, code == kerr.TopicAlreadyExists.Code && retried:
 			return true
 		case code == kerr.TopicAlreadyExists.Code && opts.recreate:
@@ -153,7 +157,8 @@ const maxBrokerMessage = 300
 // the explicit configs and the broker's message, which names the invalid one.
 // customConfigs is true if the scenario set any of them.
 func (t *T) stopTopicRejected(req *kmsg.CreateTopicsRequest, result *kmsg.CreateTopicsResponseTopic, settings *topicSettings, customConfigs bool) {
-	what, reason := "create topic "+req.Topics[0].Topic, skipReasonOf(result.ErrorCode)
+	what := "create topic " + req.Topics[0].Topic
+	reason := skipReasonOf(result.ErrorCode)
 	if reason == ReasonNotAuthorized {
 		t.StopRejected(what, req, result.ErrorCode)
 	}
@@ -224,7 +229,9 @@ func (t *T) sharedPartitions(n int32) []model.Partition {
 		s.topics++
 		s.size = 0 // if creation fails, the next caller retries
 		t.create(name, max(n, SharedPartitions), nil)
-		s.topic, s.next, s.size = name, 0, max(n, SharedPartitions)
+		s.topic = name
+		s.next = 0
+		s.size = max(n, SharedPartitions)
 	}
 	out := make([]model.Partition, n)
 	for i := range out {

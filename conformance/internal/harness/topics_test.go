@@ -24,13 +24,15 @@ const always = 1 << 30
 // requests with INVALID_REPLICATION_FACTOR, as if a broker were down or fenced.
 func brokerDown(times int) mutant.Fault {
 	return mutant.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Request: func(c *mutant.Call) {
-		if times--; times < 0 {
+		times--
+		if times < 0 {
 			return
 		}
 		req := c.Request.(*kmsg.CreateTopicsRequest)
 		resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
 		topic := kmsg.NewCreateTopicsResponseTopic()
-		topic.Topic, topic.ErrorCode = req.Topics[0].Topic, kerr.InvalidReplicationFactor.Code
+		topic.Topic = req.Topics[0].Topic
+		topic.ErrorCode = kerr.InvalidReplicationFactor.Code
 		resp.Topics = append(resp.Topics, topic)
 		c.Response = resp
 	}}
@@ -97,8 +99,12 @@ func TestSharedTopics(t *testing.T) {
 	configured := harnesstest.NewCase(use("retention.ms=7777777"))
 	configured.ID = "T-03"
 	dedicated := harnesstest.NewCase(use())
-	dedicated.ID, dedicated.DedicatedTopics = "T-02", true
-	report := harnesstest.RunOnFake(t, func(c *harness.Options) { c.ReuseTopics, c.Parallel = true, 1 },
+	dedicated.ID = "T-02"
+	dedicated.DedicatedTopics = true
+	report := harnesstest.RunOnFake(t, func(c *harness.Options) {
+		c.ReuseTopics = true
+		c.Parallel = 1
+	},
 		harnesstest.NewCase(use()), configured, dedicated)
 	for _, r := range report.Results {
 		require.Equal(t, harness.Pass, r.Outcome, r.Reason)
@@ -199,7 +205,9 @@ func rejectTopicConfig(bad string, message *string, seen *[]map[string]string) m
 		}
 		resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
 		topic := kmsg.NewCreateTopicsResponseTopic()
-		topic.Topic, topic.ErrorCode, topic.ErrorMessage = req.Topics[0].Topic, kerr.InvalidConfig.Code, message
+		topic.Topic = req.Topics[0].Topic
+		topic.ErrorCode = kerr.InvalidConfig.Code
+		topic.ErrorMessage = message
 		resp.Topics = append(resp.Topics, topic)
 		c.Response = resp
 	}}
@@ -261,7 +269,8 @@ func TestRejectedTopicSkipDetail(t *testing.T) {
 				c.Fake().KeepControl()
 				resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
 				topic := kmsg.NewCreateTopicsResponseTopic()
-				topic.Topic, topic.ErrorCode = req.(*kmsg.CreateTopicsRequest).Topics[0].Topic, k.err.Code
+				topic.Topic = req.(*kmsg.CreateTopicsRequest).Topics[0].Topic
+				topic.ErrorCode = k.err.Code
 				topic.ErrorMessage = kmsg.StringPtr("segment.bytes is too small")
 				resp.Topics = append(resp.Topics, topic)
 				return resp, nil, true
@@ -286,7 +295,8 @@ func TestTopicPolicyViolationSkipsScenario(t *testing.T) {
 		}
 		resp := kmsg.NewPtrCreateTopicsResponse()
 		topic := kmsg.NewCreateTopicsResponseTopic()
-		topic.Topic, topic.ErrorCode = req.Topics[0].Topic, kerr.PolicyViolation.Code
+		topic.Topic = req.Topics[0].Topic
+		topic.ErrorCode = kerr.PolicyViolation.Code
 		resp.Topics = append(resp.Topics, topic)
 		c.Response = resp
 	}}

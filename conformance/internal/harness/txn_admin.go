@@ -19,7 +19,8 @@ func (t *T) ActiveProducers(p model.Partition) []ActiveProducer {
 	req := kmsg.NewPtrDescribeProducersRequest()
 	req.Version = t.APIVersion(kmsg.DescribeProducers, 0)
 	topic := kmsg.NewDescribeProducersRequestTopic()
-	topic.Topic, topic.Partitions = p.Topic, []int32{p.Index}
+	topic.Topic = p.Topic
+	topic.Partitions = []int32{p.Index}
 	req.Topics = append(req.Topics, topic)
 	var out []ActiveProducer
 	r := t.Retry("DescribeProducers", func() Response {
@@ -73,9 +74,12 @@ func (t *T) TryAbortMarker(p model.Partition, m AdminMarker) Response {
 	req := kmsg.NewPtrWriteTxnMarkersRequest()
 	req.Version = t.APIVersion(kmsg.WriteTxnMarkers, markerVersion)
 	marker := kmsg.NewWriteTxnMarkersRequestMarker()
-	marker.ProducerID, marker.ProducerEpoch, marker.CoordinatorEpoch = m.ProducerID, m.Epoch, m.CoordinatorEpoch
+	marker.ProducerID = m.ProducerID
+	marker.ProducerEpoch = m.Epoch
+	marker.CoordinatorEpoch = m.CoordinatorEpoch
 	topic := kmsg.NewWriteTxnMarkersRequestMarkerTopic()
-	topic.Topic, topic.Partitions = p.Topic, []int32{p.Index}
+	topic.Topic = p.Topic
+	topic.Partitions = []int32{p.Index}
 	marker.Topics = append(marker.Topics, topic)
 	req.Markers = append(req.Markers, marker)
 	t.markEndingIn(p, m.ProducerID)

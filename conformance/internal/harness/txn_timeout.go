@@ -24,7 +24,8 @@ var invalidTimeoutErrors = []*kerr.Error{kerr.InvalidTransactionTimeout}
 // capTxnTimeout caps TxnTimeout at the cluster's maximum, if known.
 func (w *Producer) capTxnTimeout() {
 	if longest := time.Duration(w.T.run.maxTxnTimeout.Load()); longest > 0 && w.TxnTimeout > longest {
-		w.TxnTimeout, w.timeoutReduced = longest, true
+		w.TxnTimeout = longest
+		w.timeoutReduced = true
 	}
 }
 
@@ -51,7 +52,9 @@ func (w *Producer) reduceTxnTimeout() bool {
 // may have expired because its timeout had to be reduced.
 func (t *T) checkReducedTimeouts() {
 	t.mu.Lock()
-	found, now, name := len(t.result.Findings) > 0, time.Now(), ""
+	found := len(t.result.Findings) > 0
+	now := time.Now()
+	name := ""
 	for _, state := range t.partitionStates {
 		for _, txn := range state.openTxns {
 			if txn.timeoutReduced && txn.expires.Before(now) && (txn.ended.IsZero() || txn.expires.Before(txn.ended)) {

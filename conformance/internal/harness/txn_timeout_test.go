@@ -198,10 +198,12 @@ func reportAbortInterval(interval string) mutant.Fault {
 		req := c.Request.(*kmsg.DescribeConfigsRequest)
 		resp := req.ResponseKind().(*kmsg.DescribeConfigsResponse)
 		resource := kmsg.NewDescribeConfigsResponseResource()
-		resource.ResourceType, resource.ResourceName = req.Resources[0].ResourceType, req.Resources[0].ResourceName
+		resource.ResourceType = req.Resources[0].ResourceType
+		resource.ResourceName = req.Resources[0].ResourceName
 		if interval != "" {
 			config := kmsg.NewDescribeConfigsResponseResourceConfig()
-			config.Name, config.Value = harness.AbortIntervalConfig, &interval
+			config.Name = harness.AbortIntervalConfig
+			config.Value = &interval
 			resource.Configs = append(resource.Configs, config)
 		}
 		resp.Resources = append(resp.Resources, resource)

@@ -46,7 +46,8 @@ func (c *Checker) reportOnce(p *part, kind Kind, reader string, offset int64, ex
 
 func (c *Checker) report(a Anomaly) {
 	key := anomalyKey{a.Kind, a.Reader}
-	if c.counts[key]++; c.counts[key] <= maxAnomalies {
+	c.counts[key]++
+	if c.counts[key] <= maxAnomalies {
 		c.anomalies = append(c.anomalies, a)
 	}
 }

@@ -126,7 +126,8 @@ func (s PlanConfig) transaction(r *rand.Rand) Txn {
 		t.Writes = append(t.Writes, s.write(r))
 	}
 	if s.Faults && r.IntN(3) == 0 {
-		t.Fault, t.On = 1+Fault(r.IntN(int(numFaults-1))), Step(r.IntN(int(numSteps)))
+		t.Fault = 1 + Fault(r.IntN(int(numFaults-1)))
+		t.On = Step(r.IntN(int(numSteps)))
 		t.Wait = time.Duration(20+r.IntN(280)) * time.Millisecond
 		if t.On == OnInit && t.Fault == Late {
 			t.Fault = Drop // a late InitProducerId would legitimately abort the producer's next transaction

@@ -45,7 +45,8 @@ func TestPlansFollowConfig(t *testing.T) {
 	seen := map[string]bool{}
 	for _, a := range NewPlan(3, withFaults).Producers {
 		for _, txn := range a.Txns {
-			seen[txn.Fault.String()], seen[txn.On.String()] = true, true
+			seen[txn.Fault.String()] = true
+			seen[txn.On.String()] = true
 			require.False(t, txn.Fault == Late && txn.On == OnInit)
 		}
 	}

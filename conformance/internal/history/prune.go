@@ -59,10 +59,13 @@ func (p *part) mergeable(logged uint64) bool {
 
 // merge extends the aborted part p to cover the next aborted part q.
 func (p *part) merge(q *part) {
-	p.last, p.batches = q.last, nil
+	p.last = q.last
+	p.batches = nil
 	if q.outcome == Aborted {
 		p.outcome = Aborted
 	}
 	p.txn = &Transaction{c: p.txn.c, producer: p.txn.producer, number: p.txn.number, ending: Abort, state: aborting}
-	p.skips, p.deliveries, p.reported = nil, nil, nil
+	p.skips = nil
+	p.deliveries = nil
+	p.reported = nil
 }

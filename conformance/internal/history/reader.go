@@ -30,7 +30,9 @@ func (c *Checker) NewLogReader() *Reader { return c.add(&Reader{isLog: true}) }
 func (c *Checker) add(r *Reader) *Reader {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	r.c, r.next, r.last = c, make([]int64, c.partitions), map[streamKey]uint64{}
+	r.c = c
+	r.next = make([]int64, c.partitions)
+	r.last = map[streamKey]uint64{}
 	for range c.partitions {
 		r.digests = append(r.digests, Digests{})
 		r.open = append(r.open, map[int64][]*part{})
@@ -98,7 +100,8 @@ func (r *Reader) locate(partition int, record Record) (p *part, v Value) {
 	}
 	r.checkGap(st, r.last[key], v.Sequence, record.Offset)
 	r.last[key] = v.Sequence
-	if p = st.find(v.Sequence); p == nil {
+	p = st.find(v.Sequence)
+	if p == nil {
 		c.unchecked++
 		return nil, v
 	}
@@ -152,7 +155,8 @@ func (r *Reader) checkDelivery(p *part, v Value, offset int64, at time.Time) {
 func (r *Reader) checkGap(st *stream, last, seq uint64, offset int64) {
 	for i := st.search(last + 1); i < len(st.parts) && st.parts[i].first < seq; i++ {
 		p := st.parts[i]
-		from, to := max(p.first, last+1), min(p.last, seq-1)
+		from := max(p.first, last+1)
+		to := min(p.last, seq-1)
 		switch {
 		case from > to:
 		case r.isLog:

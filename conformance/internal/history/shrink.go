@@ -73,7 +73,9 @@ func reduce(n int, fails func(keep []bool) bool) []bool {
 
 func (p Plan) withoutFaults() Plan {
 	return p.filter(func(_ int, t Txn) (Txn, bool) {
-		t.Fault, t.On, t.Wait = NoFault, 0, 0
+		t.Fault = NoFault
+		t.On = 0
+		t.Wait = 0
 		return t, true
 	})
 }

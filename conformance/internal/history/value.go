@@ -55,7 +55,8 @@ func Parse(b []byte) (v Value, err error) {
 	if len(b) < minValueSize {
 		return v, fmt.Errorf("value has %d bytes, want at least %d", len(b), minValueSize)
 	}
-	body, sum := b[:len(b)-crc32.Size], binary.BigEndian.Uint32(b[len(b)-crc32.Size:])
+	body := b[:len(b)-crc32.Size]
+	sum := binary.BigEndian.Uint32(b[len(b)-crc32.Size:])
 	switch {
 	case binary.BigEndian.Uint16(b) != valueMagic:
 		return v, errors.New("value has the wrong magic number")

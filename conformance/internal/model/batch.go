@@ -160,7 +160,8 @@ func parseBatch(raw []byte) (b Batch, reason string) {
 		CRC: uint32(header.CRC), CRCValid: crc32.Checksum(raw[attributesPos:], castagnoli) == uint32(header.CRC),
 		Raw: raw,
 	}
-	if reason = b.validateHeader(header.LastOffsetDelta); reason == "" && b.Control() {
+	reason = b.validateHeader(header.LastOffsetDelta)
+	if reason == "" && b.Control() {
 		reason = b.parseMarker()
 	}
 	return b, reason
@@ -175,7 +176,8 @@ const minRecordSize = 7
 // code relies on its guarantees: Last+1 does not overflow, and Count does not
 // exceed the number of records that could fit in the batch.
 func (b *Batch) validateHeader(lastDelta int32) string {
-	offsets, capacity := b.Last-b.Base+1, len(b.Raw)-batchHeaderSize
+	offsets := b.Last - b.Base + 1
+	capacity := len(b.Raw) - batchHeaderSize
 	if b.Codec() != 0 {
 		capacity = maxDecompressed
 	}

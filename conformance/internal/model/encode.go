@@ -29,10 +29,15 @@ func (w ProduceBatch) Encode() ([]byte, error) {
 		w.Timestamp = time.Now()
 	}
 	b := kmsg.NewRecordBatch()
-	b.PartitionLeaderEpoch, b.Magic = -1, 2
-	b.LastOffsetDelta, b.NumRecords = int32(len(w.Values)-1), int32(len(w.Values))
-	b.FirstTimestamp, b.MaxTimestamp = w.Timestamp.UnixMilli(), w.Timestamp.UnixMilli()
-	b.ProducerID, b.ProducerEpoch, b.FirstSequence = w.ProducerID, w.Epoch, w.BaseSequence
+	b.PartitionLeaderEpoch = -1
+	b.Magic = 2
+	b.LastOffsetDelta = int32(len(w.Values) - 1)
+	b.NumRecords = int32(len(w.Values))
+	b.FirstTimestamp = w.Timestamp.UnixMilli()
+	b.MaxTimestamp = w.Timestamp.UnixMilli()
+	b.ProducerID = w.ProducerID
+	b.ProducerEpoch = w.Epoch
+	b.FirstSequence = w.BaseSequence
 	if w.Transactional {
 		b.Attributes |= transactionalBit
 	}
@@ -60,7 +65,8 @@ func Seal(raw []byte) {
 func (w ProduceBatch) encodeRecords() (out []byte) {
 	for i, value := range w.Values {
 		r := kmsg.NewRecord()
-		r.OffsetDelta, r.Value = int32(i), value
+		r.OffsetDelta = int32(i)
+		r.Value = value
 		if w.Keys != nil {
 			r.Key = w.Keys[i]
 		}

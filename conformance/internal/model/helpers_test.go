@@ -106,7 +106,8 @@ func (c ruleCase) observation(t testing.TB) *model.FetchObservation {
 		text = c.log
 	}
 	v := responseOf(t, text)
-	v.Quiescent, v.OpenTxns = c.quiescent, c.open
+	v.Quiescent = c.quiescent
+	v.OpenTxns = c.open
 	if c.uncommitted {
 		v.Isolation = model.ReadUncommitted
 	}

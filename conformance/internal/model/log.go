@@ -81,9 +81,11 @@ func (l *Log) extendTxn(i int, open map[int64]int) {
 		l.Transactions = append(l.Transactions, Transaction{ProducerID: b.ProducerID, Epoch: b.Epoch, First: b.Base, Marker: -1, Outcome: Open})
 	}
 	txn := &l.Transactions[index]
-	txn.Last, txn.Epoch = b.Last, max(txn.Epoch, b.Epoch)
+	txn.Last = b.Last
+	txn.Epoch = max(txn.Epoch, b.Epoch)
 	txn.Batches = append(txn.Batches, i)
-	l.outcomes[i], l.txnIndex[i] = Open, index
+	l.outcomes[i] = Open
+	l.txnIndex[i] = index
 }
 
 func (l *Log) endTxn(i int, open map[int64]int) {
@@ -98,7 +100,9 @@ func (l *Log) endTxn(i int, open map[int64]int) {
 	}
 	delete(open, b.ProducerID)
 	txn := &l.Transactions[index]
-	txn.Marker, txn.MarkerEpoch, txn.Outcome = b.Base, b.Epoch, Committed
+	txn.Marker = b.Base
+	txn.MarkerEpoch = b.Epoch
+	txn.Outcome = Committed
 	if b.Kind == AbortMarker {
 		txn.Outcome = Aborted
 	}

@@ -30,7 +30,8 @@ func (h *MonotonicityChecker) Previous(v *FetchObservation) *FetchObservation {
 // briefly lower a follower's LSO.
 func (h *MonotonicityChecker) Check(v *FetchObservation) (out []Violation, compared bool) {
 	if h.last == nil {
-		h.last, h.firstHW = map[streamKey]*FetchObservation{}, map[streamKey]int64{}
+		h.last = map[streamKey]*FetchObservation{}
+		h.firstHW = map[streamKey]int64{}
 	}
 	if v.Follower {
 		return nil, false

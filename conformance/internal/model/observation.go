@@ -74,7 +74,11 @@ func (v *FetchObservation) End() int64 {
 // and must not be passed to a [Rule].
 func (v *FetchObservation) Strip() *FetchObservation {
 	stripped := *v
-	stripped.Stripped, stripped.Body, stripped.AbortedTxns, stripped.Batches, stripped.ParseErr = true, nil, nil, nil, nil
+	stripped.Stripped = true
+	stripped.Body = nil
+	stripped.AbortedTxns = nil
+	stripped.Batches = nil
+	stripped.ParseErr = nil
 	if n := len(v.Batches); n > 0 {
 		last := v.Batches[n-1]
 		last.Raw = nil

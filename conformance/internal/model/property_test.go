@@ -108,7 +108,8 @@ func TestValidResponsesHaveNoViolations(t *testing.T) {
 				if from < after.Start {
 					continue
 				}
-				v.LogStartOffset, v.LastStableOffset = after.Start, after.LSO()
+				v.LogStartOffset = after.Start
+				v.LastStableOffset = after.LSO()
 				require.Empty(t, violatedRules(v, after), "fetch at %d of %s, log start %d: %s", from, l, after.Start, explain(v, after))
 			}
 		}
@@ -232,7 +233,8 @@ var faults = []struct {
 		return len(v.OpenTxns) > 0
 	}},
 	{"LSO below the log start offset", []string{"U1"}, func(_ *rapid.T, v *model.FetchObservation, _ *model.Log) bool {
-		v.LastStableOffset, v.Batches = v.LogStartOffset-1, nil
+		v.LastStableOffset = v.LogStartOffset - 1
+		v.Batches = nil
 		return true
 	}},
 	{"aborted transactions at read_uncommitted", []string{"U6"}, func(_ *rapid.T, v *model.FetchObservation, _ *model.Log) bool {
@@ -281,7 +283,8 @@ func addAbortedTxn(v *model.FetchObservation, producerID, first int64) bool {
 	if slices.Contains(v.AbortedTxns, e) {
 		return false
 	}
-	v.AbortedTxns, v.AbortedTxnsNull = append(v.AbortedTxns, e), false
+	v.AbortedTxns = append(v.AbortedTxns, e)
+	v.AbortedTxnsNull = false
 	return true
 }
 

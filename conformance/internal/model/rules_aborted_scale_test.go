@@ -17,7 +17,9 @@ type logBuilder struct {
 }
 
 func (s *logBuilder) add(b Batch, n int64) {
-	b.Base, b.Last, b.Count = s.next, s.next+n-1, int32(n)
+	b.Base = s.next
+	b.Last = s.next + n - 1
+	b.Count = int32(n)
 	s.next += n
 	s.batches = append(s.batches, b)
 }
@@ -167,7 +169,8 @@ func TestAbortedRulesAreSubquadratic(t *testing.T) {
 	}
 	few, many := time.Hour, time.Hour
 	for round := 0; round < 3 || many >= 32*few && round < 20; round++ { // retry on a loaded machine
-		few, many = min(few, measure(500)), min(many, measure(4000))
+		few = min(few, measure(500))
+		many = min(many, measure(4000))
 	}
 	require.Less(t, many, 32*few, "500 entries take %v", few)
 }

@@ -36,7 +36,8 @@ func U2(v *FetchObservation) []Violation {
 	}
 	limit, name := v.LastStableOffset, "LSO"
 	if v.Isolation == ReadUncommitted {
-		limit, name = v.HighWatermark, "HW"
+		limit = v.HighWatermark
+		name = "HW"
 	}
 	for i := range v.Batches {
 		if b := &v.Batches[i]; b.Last >= limit {

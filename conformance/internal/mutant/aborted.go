@@ -227,14 +227,16 @@ func dropCommitted(f fetchPartition, batches []model.Batch, l *model.Log) {
 // loseBatch hides each partition's first committed batch after offset 2, unless
 // it is the only batch in the response.
 func loseBatch() Fault {
-	seen, lost := firstSeenLogs{}, map[model.Partition]int64{}
+	seen := firstSeenLogs{}
+	lost := map[model.Partition]int64{}
 	return onFetch(func(f fetchPartition) {
 		batches := f.batches()
 		seen.observe(f.partition, batches)
 		l := seen.log(f.partition)
 		if _, chosen := lost[f.partition]; !chosen {
 			for i := l.Search(3); i < len(l.Batches) && !chosen; i++ {
-				if chosen = l.Outcome(i) == model.Committed; chosen {
+				chosen = l.Outcome(i) == model.Committed
+				if chosen {
 					lost[f.partition] = l.Batches[i].Base
 				}
 			}
@@ -283,7 +285,8 @@ var abortRaceMutants = []Mutant{
 				Keys: []kmsg.Key{kmsg.Fetch},
 				Request: func(c *Call) {
 					if req := c.Request.(*kmsg.FetchRequest); req.IsolationLevel == model.ReadCommitted {
-						if n++; n%5 == 0 {
+						n++
+						if n%5 == 0 {
 							req.IsolationLevel = model.ReadUncommitted
 						}
 					}

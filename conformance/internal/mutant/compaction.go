@@ -36,7 +36,8 @@ var compactionMutants = []Mutant{
 // onCompacted mutates responses for partitions that have been compacted. mutate
 // receives the log as it was before compaction.
 func onCompacted(mutate func(fetchPartition, []model.Batch, *model.Log)) Fault {
-	seen, compacted := firstSeenLogs{}, map[model.Partition]bool{}
+	seen := firstSeenLogs{}
+	compacted := map[model.Partition]bool{}
 	return onFetch(func(f fetchPartition) {
 		batches := f.batches()
 		compacted[f.partition] = compacted[f.partition] || seen.recordsRemoved(f, batches)

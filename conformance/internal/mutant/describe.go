@@ -15,7 +15,9 @@ var describeMutants = []Mutant{
 			return Fault{Keys: []kmsg.Key{kmsg.DescribeTransactions}, Response: func(c *Call) {
 				states := c.Response.(*kmsg.DescribeTransactionsResponse).TransactionStates
 				for i := range states {
-					states[i].State, states[i].Topics, states[i].StartTimestamp = "Empty", nil, -1
+					states[i].State = "Empty"
+					states[i].Topics = nil
+					states[i].StartTimestamp = -1
 				}
 			}}
 		},
@@ -25,7 +27,10 @@ var describeMutants = []Mutant{
 		NewFault: func() Fault {
 			return Fault{Keys: []kmsg.Key{kmsg.ListTransactions}, Request: func(c *Call) {
 				req := c.Request.(*kmsg.ListTransactionsRequest)
-				req.StateFilters, req.ProducerIDFilters, req.DurationFilterMillis, req.TransactionalIDPattern = nil, nil, -1, nil
+				req.StateFilters = nil
+				req.ProducerIDFilters = nil
+				req.DurationFilterMillis = -1
+				req.TransactionalIDPattern = nil
 			}}
 		},
 	},

@@ -66,7 +66,8 @@ var failoverMutants = []Mutant{
 // onOtherBroker is like onFetchWithLog but skips responses from the first broker
 // that served the partition.
 func onOtherBroker(mutate func(fetchPartition, *model.Log)) Fault {
-	seen, first := latestLogs{}, map[model.Partition]int32{}
+	seen := latestLogs{}
+	first := map[model.Partition]int32{}
 	return Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *Call) {
 		eachFetched(c.Request.(*kmsg.FetchRequest), c.Response.(*kmsg.FetchResponse), func(f fetchPartition) {
 			l := seen.observe(f)
@@ -89,7 +90,8 @@ func flipAfterLeaderChange() Fault {
 			since[f.partition] = f.HighWatermark
 		}
 	})
-	seen, moved := latestLogs{}, fault.Response
+	seen := latestLogs{}
+	moved := fault.Response
 	fault.Response = func(c *Call) {
 		moved(c)
 		eachFetched(c.Request.(*kmsg.FetchRequest), c.Response.(*kmsg.FetchResponse), func(f fetchPartition) {

@@ -23,7 +23,8 @@ var reinitMutants = []Mutant{
 	{Number: 184, Name: "re-init accepts any epoch", Kills: []string{"F-05"}, NewFault: func() Fault {
 		return Fault{Keys: []kmsg.Key{kmsg.InitProducerID}, Request: func(c *Call) {
 			req := c.Request.(*kmsg.InitProducerIDRequest)
-			req.ProducerID, req.ProducerEpoch = -1, -1
+			req.ProducerID = -1
+			req.ProducerEpoch = -1
 		}}
 	}},
 	{Number: 185, Name: "re-init fences other IDs too", Kills: []string{"F-09"}, NewFault: fenceOthers},
@@ -37,17 +38,20 @@ func visitProducer(req kmsg.Request, fn func(txnID *string, producer *producerID
 	case *kmsg.AddPartitionsToTxnRequest:
 		producer := producerIDAndEpoch{r.ProducerID, r.ProducerEpoch}
 		fn(&r.TransactionalID, &producer)
-		r.ProducerID, r.ProducerEpoch = producer.id, producer.epoch
+		r.ProducerID = producer.id
+		r.ProducerEpoch = producer.epoch
 	case *kmsg.EndTxnRequest:
 		producer := producerIDAndEpoch{r.ProducerID, r.ProducerEpoch}
 		fn(&r.TransactionalID, &producer)
-		r.ProducerID, r.ProducerEpoch = producer.id, producer.epoch
+		r.ProducerID = producer.id
+		r.ProducerEpoch = producer.epoch
 	case *kmsg.ProduceRequest:
 		if r.TransactionID == nil {
 			return
 		}
 		eachProduced(r, func(s producedBatch) {
-			txnID, producer := *r.TransactionID, s.producer()
+			txnID := *r.TransactionID
+			producer := s.producer()
 			fn(&txnID, &producer)
 			r.TransactionID = &txnID
 		})
@@ -59,8 +63,9 @@ var transactionKeys = []kmsg.Key{kmsg.InitProducerID, kmsg.AddPartitionsToTxn, k
 // neverFence maps each InitProducerId to a new transactional ID on the broker,
 // so the previous producer is never fenced.
 func neverFence() Fault {
-	generations, original := map[string]int{}, map[string]string{} // init count by transactional ID; transactional ID by alias
-	aliases := map[int64]string{}                                  // producer ID to alias
+	generations := map[string]int{} // init count by transactional ID
+	original := map[string]string{} // transactional ID by alias
+	aliases := map[int64]string{}   // producer ID to alias
 	return Fault{
 		Keys: transactionKeys,
 		Request: func(c *Call) {
@@ -68,7 +73,9 @@ func neverFence() Fault {
 				txnID := *req.TransactionalID
 				alias := fmt.Sprintf("%s-%d", txnID, generations[txnID])
 				original[alias] = txnID
-				req.TransactionalID, req.ProducerID, req.ProducerEpoch = &alias, -1, -1
+				req.TransactionalID = &alias
+				req.ProducerID = -1
+				req.ProducerEpoch = -1
 				return
 			}
 			visitProducer(c.Request, func(txnID *string, producer *producerIDAndEpoch) { *txnID = aliases[producer.id] })
@@ -91,7 +98,8 @@ func swallowCommits() Fault {
 			return
 		}
 		resp := req.ResponseKind().(*kmsg.EndTxnResponse)
-		resp.ProducerID, resp.ProducerEpoch = req.ProducerID, req.ProducerEpoch
+		resp.ProducerID = req.ProducerID
+		resp.ProducerEpoch = req.ProducerEpoch
 		c.Response = resp
 	}}
 }
@@ -133,7 +141,8 @@ func delayAbortMarkers() Fault {
 			if marker.Kind != model.AbortMarker || data.Kind != model.Data || data.ProducerID != marker.ProducerID {
 				continue
 			}
-			batches[i-1], batches[i] = withBaseOffset(data, marker.Base), withBaseOffset(marker, marker.Base+data.Last-data.Base+1)
+			batches[i-1] = withBaseOffset(data, marker.Base)
+			batches[i] = withBaseOffset(marker, marker.Base+data.Last-data.Base+1)
 		}
 		f.setBatches(batches)
 	})
@@ -141,7 +150,8 @@ func delayAbortMarkers() Fault {
 
 // fenceOthers makes a re-init also fence every other ID with an open transaction.
 func fenceOthers() Fault {
-	seen, open := map[string]bool{}, map[string]bool{}
+	seen := map[string]bool{}
+	open := map[string]bool{}
 	return Fault{
 		Keys: transactionKeys,
 		Request: func(c *Call) {
@@ -170,8 +180,10 @@ func fenceOthers() Fault {
 // fence sends InitProducerId for txnID and reports whether it succeeded.
 func fence(c *Call, txnID string) bool {
 	req := kmsg.NewPtrInitProducerIDRequest()
-	req.TransactionalID, req.TransactionTimeoutMillis = &txnID, 60_000
-	req.ProducerID, req.ProducerEpoch = -1, -1
+	req.TransactionalID = &txnID
+	req.TransactionTimeoutMillis = 60_000
+	req.ProducerID = -1
+	req.ProducerEpoch = -1
 	resp, ok := c.Forward(req).(*kmsg.InitProducerIDResponse)
 	return ok && resp.ErrorCode == 0 // the broker may return CONCURRENT_TRANSACTIONS
 }
@@ -213,7 +225,8 @@ type surrogate struct {
 
 // acceptZombies lets a fenced producer write and end transactions.
 func acceptZombies() Fault {
-	owners, surrogates := currentProducers{}, map[producerIDAndEpoch]*surrogate{}
+	owners := currentProducers{}
+	surrogates := map[producerIDAndEpoch]*surrogate{}
 	surrogateFor := func(c *Call, txnID string, producer producerIDAndEpoch) *surrogate {
 		if surrogates[producer] == nil {
 			surrogates[producer] = newSurrogate(c, txnID)
@@ -227,7 +240,8 @@ func acceptZombies() Fault {
 				if owners.isFenced(*txnID, *producer) {
 					g := surrogateFor(c, *txnID, *producer)
 					g.adopt(c.Request)
-					*txnID, *producer = g.txnID, g.producer
+					*txnID = g.txnID
+					*producer = g.producer
 				}
 			})
 		},
@@ -249,8 +263,10 @@ func (g *surrogate) adopt(req kmsg.Request) {
 func newSurrogate(c *Call, txnID string) *surrogate {
 	g := &surrogate{txnID: txnID + "-ghost", sequence: map[model.Partition]int32{}}
 	req := kmsg.NewPtrInitProducerIDRequest()
-	req.TransactionalID, req.TransactionTimeoutMillis = &g.txnID, 60_000
-	req.ProducerID, req.ProducerEpoch = -1, -1
+	req.TransactionalID = &g.txnID
+	req.TransactionTimeoutMillis = 60_000
+	req.ProducerID = -1
+	req.ProducerEpoch = -1
 	for range 10 {
 		if resp, ok := c.Forward(req).(*kmsg.InitProducerIDResponse); ok && resp.ErrorCode == 0 {
 			g.producer = producerIDAndEpoch{resp.ProducerID, resp.ProducerEpoch}
@@ -263,7 +279,8 @@ func newSurrogate(c *Call, txnID string) *surrogate {
 // writeRejectedBatches writes a zombie's batch but returns
 // INVALID_PRODUCER_EPOCH.
 func writeRejectedBatches() Fault {
-	owners, written := currentProducers{}, map[kmsg.Request]bool{}
+	owners := currentProducers{}
+	written := map[kmsg.Request]bool{}
 	return Fault{
 		Keys: transactionKeys,
 		Request: func(c *Call) {
@@ -275,7 +292,8 @@ func writeRejectedBatches() Fault {
 			eachProduced(req, func(s producedBatch) {
 				if owners.isFenced(txnID, s.producer()) {
 					s.clearProducer()
-					req.TransactionID, written[req] = nil, true
+					req.TransactionID = nil
+					written[req] = true
 				}
 			})
 		},
@@ -283,7 +301,8 @@ func writeRejectedBatches() Fault {
 			owners.observe(c)
 			if written[c.Request] {
 				eachProduceResult(c.Response.(*kmsg.ProduceResponse), func(p *kmsg.ProduceResponseTopicPartition) {
-					p.ErrorCode, p.BaseOffset = kerr.InvalidProducerEpoch.Code, -1
+					p.ErrorCode = kerr.InvalidProducerEpoch.Code
+					p.BaseOffset = -1
 				})
 			}
 		},
@@ -297,7 +316,8 @@ func ackRejectedBatches() Fault {
 		eachProduceResult(c.Response.(*kmsg.ProduceResponse), func(p *kmsg.ProduceResponseTopicPartition) {
 			switch p.ErrorCode {
 			case kerr.InvalidProducerEpoch.Code, kerr.ProducerFenced.Code, kerr.InvalidTxnState.Code, kerr.TransactionAbortable.Code:
-				p.ErrorCode, p.BaseOffset = 0, 0
+				p.ErrorCode = 0
+				p.BaseOffset = 0
 			}
 		})
 	}}

@@ -111,7 +111,8 @@ func (f fetchPartition) listsProducer(b *model.Batch) bool {
 
 func (f fetchPartition) addAborted(producerID, first int64) {
 	e := kmsg.NewFetchResponseTopicPartitionAbortedTransaction()
-	e.ProducerID, e.FirstOffset = producerID, first
+	e.ProducerID = producerID
+	e.FirstOffset = first
 	f.AbortedTransactions = append(f.AbortedTransactions, e)
 }
 
@@ -126,10 +127,12 @@ func (f fetchPartition) removeBatches(match func(model.Batch) bool) {
 // replaceBatches replaces each matching batch with the bytes that rewrite
 // returns.
 func (f fetchPartition) replaceBatches(match func(model.Batch) bool, rewrite func(model.Batch) []byte) {
-	all, changed := f.batches(), false
+	all := f.batches()
+	changed := false
 	for i := range all {
 		if match(all[i]) {
-			all[i].Raw, changed = rewrite(all[i]), true
+			all[i].Raw = rewrite(all[i])
+			changed = true
 		}
 	}
 	if changed {

@@ -60,7 +60,8 @@ var intermittentMutants = []Mutant{
 func oneIn(n int, mutate func(fetchPartition) bool) Fault {
 	since := 0
 	return onCommitted(func(f fetchPartition) {
-		if since++; since >= n && mutate(f) {
+		since++
+		if since >= n && mutate(f) {
 			since = 0
 		}
 	})
@@ -69,7 +70,8 @@ func oneIn(n int, mutate func(fetchPartition) bool) Fault {
 // commitSomeReinits commits every third transaction that InitProducerId should
 // abort.
 func commitSomeReinits() Fault {
-	openTxns, n := map[string]producerIDAndEpoch{}, 0
+	openTxns := map[string]producerIDAndEpoch{}
+	n := 0
 	return Fault{
 		Keys: transactionKeys,
 		Request: func(c *Call) {
@@ -86,9 +88,13 @@ func commitSomeReinits() Fault {
 				if !open {
 					return
 				}
-				if n++; n%3 == 0 {
+				n++
+				if n%3 == 0 {
 					end := kmsg.NewPtrEndTxnRequest()
-					end.TransactionalID, end.ProducerID, end.ProducerEpoch, end.Commit = txnID, producer.id, producer.epoch, true
+					end.TransactionalID = txnID
+					end.ProducerID = producer.id
+					end.ProducerEpoch = producer.epoch
+					end.Commit = true
 					_ = c.Forward(end)
 				}
 			default:

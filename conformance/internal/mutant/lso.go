@@ -65,7 +65,8 @@ var wrongLSOMutants = []Mutant{
 		NewFault: func() Fault {
 			responses := 0
 			return overrideLSO(func(l *model.Log) int64 {
-				if responses++; responses%10 == 0 {
+				responses++
+				if responses%10 == 0 {
 					return l.End
 				}
 				return l.LSO()
@@ -87,7 +88,8 @@ func newestOpen(l *model.Log) int64 {
 // overlapStart returns the first offset of the chain of overlapping transactions
 // that is still open, or l.End.
 func overlapStart(l *model.Log) int64 {
-	open, begin := map[int64]bool{}, int64(0)
+	open := map[int64]bool{}
+	begin := int64(0)
 	for i := range l.Batches {
 		switch b := &l.Batches[i]; {
 		case b.Control():
@@ -146,7 +148,8 @@ func staleEndOffsets() Fault {
 		seen[at] = append(seen[at], pair{f.LastStableOffset, f.HighWatermark})
 		if n := len(seen[at]); n%5 == 0 {
 			old := seen[at][n-5]
-			f.LastStableOffset, f.HighWatermark = old.lso, old.high
+			f.LastStableOffset = old.lso
+			f.HighWatermark = old.high
 		}
 	})
 }
@@ -182,7 +185,8 @@ var visibilityMutants = []Mutant{
 // leakOneBatch appends the batch at the LSO, or at the fetch offset if that is
 // higher.
 func leakOneBatch(c *Call, f fetchPartition) {
-	batches, next := f.batches(), f.fetchOffset
+	batches := f.batches()
+	next := f.fetchOffset
 	if n := len(batches); n > 0 {
 		next = batches[n-1].Last + 1
 	}
@@ -195,7 +199,8 @@ func leakOneBatch(c *Call, f fetchPartition) {
 }
 
 func leakNonTransactional(c *Call, f fetchPartition) {
-	batches, next := f.batches(), f.fetchOffset
+	batches := f.batches()
+	next := f.fetchOffset
 	if n := len(batches); n > 0 {
 		next = batches[n-1].Last + 1
 	}

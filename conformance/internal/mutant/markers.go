@@ -135,7 +135,8 @@ func isMarker(b model.Batch) bool {
 func acknowledgeEnd(c *Call) {
 	req := c.Request.(*kmsg.EndTxnRequest)
 	resp := req.ResponseKind().(*kmsg.EndTxnResponse)
-	resp.ProducerID, resp.ProducerEpoch = req.ProducerID, req.ProducerEpoch+1
+	resp.ProducerID = req.ProducerID
+	resp.ProducerEpoch = req.ProducerEpoch + 1
 	c.Response = resp
 }
 
@@ -194,7 +195,8 @@ func newEndTxnTracker() *endTxnTracker {
 
 // flipOnRetry makes a retried EndTxn flip the transaction's outcome.
 func flipOnRetry() Fault {
-	state, retried := newEndTxnTracker(), map[int64][]int{} // transaction indexes by producer ID
+	state := newEndTxnTracker()
+	retried := map[int64][]int{} // transaction indexes by producer ID
 	fault := flipMarkers(func(l *model.Log, marker int) bool {
 		id := l.Batches[marker].ProducerID
 		return slices.Contains(retried[id], slices.Index(l.Markers(id), marker))

@@ -55,7 +55,8 @@ var protocolMutants = []Mutant{
 		NewFault: func() Fault {
 			return onCommitted(func(f fetchPartition) {
 				if f.LastStableOffset < f.fetchOffset && f.fetchOffset <= f.HighWatermark {
-					f.ErrorCode, f.RecordBatches = kerr.OffsetOutOfRange.Code, nil
+					f.ErrorCode = kerr.OffsetOutOfRange.Code
+					f.RecordBatches = nil
 				}
 			})
 		},
@@ -150,7 +151,10 @@ func hideOutOfRange() Fault {
 				p := &resp.Topics[i].Partitions[k]
 				if p.ErrorCode == kerr.OffsetOutOfRange.Code {
 					b := last[partitionKey(&resp.Topics[i], p.Partition)]
-					p.ErrorCode, p.LogStartOffset, p.LastStableOffset, p.HighWatermark = 0, b.start, b.stable, b.high
+					p.ErrorCode = 0
+					p.LogStartOffset = b.start
+					p.LastStableOffset = b.stable
+					p.HighWatermark = b.high
 				}
 			}
 		}

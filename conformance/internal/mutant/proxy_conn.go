@@ -68,7 +68,8 @@ func (c *proxyConn) mutateRequest(call *Call, frame []byte) []byte {
 	if !ok || req.ReadFrom(body) != nil {
 		return frame
 	}
-	call.Request, call.pending.decoded = req, true
+	call.Request = req
+	call.pending.decoded = true
 	if c.proxy.fault.Request == nil || !slices.Contains(c.proxy.fault.Keys, kmsg.Key(call.pending.key)) {
 		return frame
 	}
@@ -176,7 +177,8 @@ func (p *Proxy) rewriteAddresses(resp kmsg.Response) {
 		}
 		h, s, _ := net.SplitHostPort(at.String())
 		n, _ := strconv.ParseInt(s, 10, 32)
-		*host, *port = h, int32(n)
+		*host = h
+		*port = int32(n)
 	}
 	switch r := resp.(type) {
 	case *kmsg.MetadataResponse:
@@ -215,7 +217,8 @@ func splitRequest(frame []byte, req kmsg.Request) (clientID *string, body []byte
 			return nil, nil, false
 		}
 		id := string(body[:n])
-		clientID, body = &id, body[n:]
+		clientID = &id
+		body = body[n:]
 	}
 	if req.IsFlexible() {
 		if len(body) == 0 || body[0] != 0 {

@@ -29,7 +29,8 @@ func (m firstSeenLogs) observe(p model.Partition, batches []model.Batch) {
 	for _, b := range batches {
 		k, known := slices.BinarySearchFunc(seen.batches, b.Base, func(x model.Batch, base int64) int { return cmp.Compare(x.Base, base) })
 		if !known {
-			seen.batches, seen.log = slices.Insert(seen.batches, k, b), nil
+			seen.batches = slices.Insert(seen.batches, k, b)
+			seen.log = nil
 		}
 	}
 }

@@ -62,7 +62,8 @@ func repairSequences(match func(sequence, next int32) bool) Fault {
 // ackDuplicatesAtEnd acknowledges a duplicate batch at the end of the log
 // instead of its original offset.
 func ackDuplicatesAtEnd() Fault {
-	next, repeated := nextSequences{}, map[*kmsg.ProduceRequest]int32{}
+	next := nextSequences{}
+	repeated := map[*kmsg.ProduceRequest]int32{}
 	return Fault{
 		Keys: []kmsg.Key{kmsg.Produce},
 		Request: func(c *Call) {

@@ -143,7 +143,8 @@ func inheritLSO() Fault {
 		id    [16]byte
 		first int64
 	}
-	names, openTxns := map[[16]byte]string{}, map[string]openTxn{}
+	names := map[[16]byte]string{}
+	openTxns := map[string]openTxn{}
 	fault := onCommitted(func(f fetchPartition) {
 		var id [16]byte
 		copy(id[:], f.partition.Topic)

@@ -49,7 +49,8 @@ func abortedTail(l *model.Log) int64 {
 // commitSomeTimeouts turns aborts into commits for every second producer with a
 // short transaction timeout. Those producers never send EndTxn.
 func commitSomeTimeouts() Fault {
-	n, flip := 0, map[int64]bool{}
+	n := 0
+	flip := map[int64]bool{}
 	match := func(producerID int64) bool { return flip[producerID] }
 	return Fault{Keys: []kmsg.Key{kmsg.InitProducerID, kmsg.Fetch}, Response: func(c *Call) {
 		switch req := c.Request.(type) {
@@ -91,7 +92,9 @@ func acceptLateCommits() Fault {
 					return
 				}
 				committed[req.ProducerID] = true
-				resp.ErrorCode, resp.ProducerID, resp.ProducerEpoch = 0, req.ProducerID, req.ProducerEpoch+1
+				resp.ErrorCode = 0
+				resp.ProducerID = req.ProducerID
+				resp.ProducerEpoch = req.ProducerEpoch + 1
 			case *kmsg.FetchRequest:
 				eachFetched(req, c.Response.(*kmsg.FetchResponse), func(f fetchPartition) {
 					f.flipAborts(func(b model.Batch) bool { return match(b.ProducerID) })

@@ -49,7 +49,8 @@ var txnOffsetMutants = []Mutant{
 		n := 0
 		return onOffsetFetch(func(tracker *offsetTracker, o fetchedOffset) {
 			if offset, ok := tracker.committed[o.key]; ok && !o.failed() {
-				if n++; n%2 == 0 {
+				n++
+				if n%2 == 0 {
 					o.set(offset)
 				}
 			}
@@ -205,7 +206,10 @@ type fetchedOffset struct {
 func (o fetchedOffset) failed() bool { return *o.code != 0 }
 
 // set sets the offset and clears the error code.
-func (o fetchedOffset) set(offset int64) { *o.offset, *o.code = offset, 0 }
+func (o fetchedOffset) set(offset int64) {
+	*o.offset = offset
+	*o.code = 0
+}
 
 // eachOffset calls fn for every partition of an OffsetFetch response.
 func eachOffset(c *Call, fn func(fetchedOffset)) {
@@ -238,7 +242,8 @@ func spreadUnstable() Fault {
 		eachOffset(c, func(o fetchedOffset) { unstable = unstable || *o.code == kerr.UnstableOffsetCommit.Code })
 		eachOffset(c, func(o fetchedOffset) {
 			if unstable {
-				*o.offset, *o.code = noOffset, kerr.UnstableOffsetCommit.Code
+				*o.offset = noOffset
+				*o.code = kerr.UnstableOffsetCommit.Code
 			}
 		})
 	}}

@@ -31,13 +31,15 @@ var txnV2EndMutants = []Mutant{
 // applyStaleEndTxn lets an EndTxn with a stale epoch end the current
 // transaction, and responds with the given error code.
 func applyStaleEndTxn(code int16) Fault {
-	owners, late := currentProducers{}, map[kmsg.Request]bool{}
+	owners := currentProducers{}
+	late := map[kmsg.Request]bool{}
 	return Fault{
 		Keys: []kmsg.Key{kmsg.InitProducerID, kmsg.EndTxn},
 		Request: func(c *Call) {
 			visitProducer(c.Request, func(txnID *string, producer *producerIDAndEpoch) {
 				if owners.isFenced(*txnID, *producer) {
-					*producer, late[c.Request] = owners[*txnID], true
+					*producer = owners[*txnID]
+					late[c.Request] = true
 				}
 			})
 		},
@@ -119,7 +121,8 @@ func (m addedPartitions) observe(req kmsg.Request) {
 // them: those with a stale epoch and, before Produce v12, those for a partition
 // that was not added.
 func acceptStrayWrites() Fault {
-	added, owners := addedPartitions{}, currentProducers{}
+	added := addedPartitions{}
+	owners := currentProducers{}
 	return Fault{
 		Keys: transactionKeys,
 		Request: func(c *Call) {
@@ -161,7 +164,9 @@ func requireAddPartitions() Fault {
 // produceError builds a Produce response with an error for one partition.
 func produceError(req *kmsg.ProduceRequest, to model.Partition, code int16) *kmsg.ProduceResponse {
 	p := kmsg.NewProduceResponseTopicPartition()
-	p.Partition, p.ErrorCode, p.BaseOffset = to.Index, code, -1
+	p.Partition = to.Index
+	p.ErrorCode = code
+	p.BaseOffset = -1
 	topic := kmsg.NewProduceResponseTopic()
 	topic.Topic = to.Topic
 	topic.Partitions = append(topic.Partitions, p)
@@ -179,8 +184,10 @@ func unknownProducerID() Fault {
 		if resp.ErrorCode != 0 || req.TransactionalID == nil {
 			return
 		}
-		if inits[*req.TransactionalID]++; inits[*req.TransactionalID] > 3 {
-			resp.ProducerID, resp.ProducerEpoch = resp.ProducerID+1<<40, 0
+		inits[*req.TransactionalID]++
+		if inits[*req.TransactionalID] > 3 {
+			resp.ProducerID = resp.ProducerID + 1<<40
+			resp.ProducerEpoch = 0
 		}
 	}}
 }

@@ -43,12 +43,20 @@ func (p cappedFetch) MaxVersion() int16 { return p.maxVersion }
 // read fetches the partition at offset. It returns nil if the request fails.
 func (s upstreamPartition) read(isolation int8, offset int64) *kmsg.FetchResponseTopicPartition {
 	req := kmsg.NewPtrFetchRequest()
-	req.MaxWaitMillis, req.MinBytes, req.MaxBytes, req.IsolationLevel, req.SessionEpoch = 1, 1, 50<<20, isolation, -1
+	req.MaxWaitMillis = 1
+	req.MinBytes = 1
+	req.MaxBytes = 50 << 20
+	req.IsolationLevel = isolation
+	req.SessionEpoch = -1
 	partition := kmsg.NewFetchRequestTopicPartition()
-	partition.Partition, partition.FetchOffset, partition.PartitionMaxBytes = s.index, offset, 50<<20
-	partition.CurrentLeaderEpoch, partition.LogStartOffset = -1, -1
+	partition.Partition = s.index
+	partition.FetchOffset = offset
+	partition.PartitionMaxBytes = 50 << 20
+	partition.CurrentLeaderEpoch = -1
+	partition.LogStartOffset = -1
 	topic := kmsg.NewFetchRequestTopic()
-	topic.Topic, topic.TopicID = s.topic, s.topicID
+	topic.Topic = s.topic
+	topic.TopicID = s.topicID
 	topic.Partitions = append(topic.Partitions, partition)
 	req.Topics = append(req.Topics, topic)
 	resp, ok := s.call.Forward(cappedFetch{req, s.version}).(*kmsg.FetchResponse)

@@ -123,7 +123,8 @@ func (n *Network) take(frame []byte) Fault {
 	f := n.takeArmed(key, frame)
 	for i := range n.periodic {
 		if t := &n.periodic[i]; f.Kind == None && t.key == key {
-			if t.seen++; t.seen%t.n == 0 {
+			t.seen++
+			if t.seen%t.n == 0 {
 				f = t.faults[t.seen/t.n%len(t.faults)]
 			}
 		}
@@ -175,7 +176,8 @@ func (c *conn) Write(p []byte) (int, error) {
 		_ = c.Conn.Close()
 		return len(p), err
 	case Late:
-		c.disconnected, c.late = true, true
+		c.disconnected = true
+		c.late = true
 		frame := bytes.Clone(p)
 		c.network.late.Go(func() { c.deliverLate(frame, f.Wait) })
 		return len(p), nil

@@ -104,7 +104,8 @@ func (t *Trace) Add(s Entry) {
 	s.seq = t.seq
 	if i := t.findDuplicate(&s); i >= 0 {
 		before := t.steps[i]
-		s.first, s.count = before.first, before.count+1
+		s.first = before.first
+		s.count = before.count + 1
 		t.steps = slices.Delete(t.steps, i, i+1)
 	}
 	t.steps = append(t.steps, s)
@@ -156,7 +157,8 @@ func (t *Trace) lastWrites(p model.Partition, until time.Time) []Entry {
 		ok = ok && !found.first.After(until)
 		for i := range t.steps {
 			if s := &t.steps[i]; s.writeKey == key && s.relevantTo(p) && !s.first.After(until) {
-				found, ok = *s, true
+				found = *s
+				ok = true
 			}
 		}
 		if ok {

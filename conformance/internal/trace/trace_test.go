@@ -39,24 +39,32 @@ func (c *clock) produce(t *testing.T, p model.Partition, sequence int32) Step {
 	raw, err := model.ProduceBatch{ProducerID: 7, Epoch: 2, BaseSequence: sequence, Transactional: true, Values: [][]byte{{1}, {2}}}.Encode()
 	require.NoError(t, err)
 	req := kmsg.NewPtrProduceRequest()
-	req.Version, req.TransactionID = 11, kmsg.StringPtr("id")
+	req.Version = 11
+	req.TransactionID = kmsg.StringPtr("id")
 	partition := kmsg.NewProduceRequestTopicPartition()
-	partition.Partition, partition.Records = p.Index, raw
+	partition.Partition = p.Index
+	partition.Records = raw
 	topic := kmsg.NewProduceRequestTopic()
-	topic.Topic, topic.Partitions = p.Topic, append(topic.Partitions, partition)
+	topic.Topic = p.Topic
+	topic.Partitions = append(topic.Partitions, partition)
 	req.Topics = append(req.Topics, topic)
 	return c.exchange(req, func(r kmsg.Response) {
 		respPartition := kmsg.NewProduceResponseTopicPartition()
-		respPartition.Partition, respPartition.BaseOffset = p.Index, 5
+		respPartition.Partition = p.Index
+		respPartition.BaseOffset = 5
 		respTopic := kmsg.NewProduceResponseTopic()
-		respTopic.Topic, respTopic.Partitions = p.Topic, append(respTopic.Partitions, respPartition)
+		respTopic.Topic = p.Topic
+		respTopic.Partitions = append(respTopic.Partitions, respPartition)
 		r.(*kmsg.ProduceResponse).Topics = append(r.(*kmsg.ProduceResponse).Topics, respTopic)
 	})
 }
 
 func (c *clock) add(p model.Partition, code int16) Step {
 	req := kmsg.NewPtrAddPartitionsToTxnRequest()
-	req.Version, req.TransactionalID, req.ProducerID, req.ProducerEpoch = 3, "id", 7, 2
+	req.Version = 3
+	req.TransactionalID = "id"
+	req.ProducerID = 7
+	req.ProducerEpoch = 2
 	req.Topics = append(req.Topics, kmsg.AddPartitionsToTxnRequestTopic{Topic: p.Topic, Partitions: []int32{p.Index}})
 	return c.exchange(req, func(r kmsg.Response) {
 		r.(*kmsg.AddPartitionsToTxnResponse).Topics = []kmsg.AddPartitionsToTxnResponseTopic{{
@@ -67,16 +75,24 @@ func (c *clock) add(p model.Partition, code int16) Step {
 
 func (c *clock) init(producerID int64) Step {
 	req := kmsg.NewPtrInitProducerIDRequest()
-	req.Version, req.TransactionalID, req.TransactionTimeoutMillis = 4, kmsg.StringPtr("id"), 60_000
-	req.ProducerID, req.ProducerEpoch = producerID, int16(min(producerID, 1))
+	req.Version = 4
+	req.TransactionalID = kmsg.StringPtr("id")
+	req.TransactionTimeoutMillis = 60_000
+	req.ProducerID = producerID
+	req.ProducerEpoch = int16(min(producerID, 1))
 	return c.exchange(req, func(r kmsg.Response) {
-		r.(*kmsg.InitProducerIDResponse).ProducerID, r.(*kmsg.InitProducerIDResponse).ProducerEpoch = 7, 2
+		r.(*kmsg.InitProducerIDResponse).ProducerID = 7
+		r.(*kmsg.InitProducerIDResponse).ProducerEpoch = 2
 	})
 }
 
 func (c *clock) end() Step {
 	req := kmsg.NewPtrEndTxnRequest()
-	req.Version, req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Commit = 3, "id", 7, 2, false
+	req.Version = 3
+	req.TransactionalID = "id"
+	req.ProducerID = 7
+	req.ProducerEpoch = 2
+	req.Commit = false
 	return c.exchange(req, func(r kmsg.Response) { r.(*kmsg.EndTxnResponse).ErrorCode = kerr.ConcurrentTransactions.Code })
 }
 

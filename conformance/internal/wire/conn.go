@@ -93,7 +93,8 @@ func (c *Conn) Do(ctx context.Context, req kmsg.Request) *Exchange {
 		ctx, cancel = withCancelGrace(ctx)
 		defer cancel()
 	}
-	if e.Err = c.send(ctx, e); e.Err != nil {
+	e.Err = c.send(ctx, e)
+	if e.Err != nil {
 		return e
 	}
 	c.receive(ctx, e)
@@ -107,7 +108,8 @@ func (c *Conn) SendAndClose(ctx context.Context, req kmsg.Request) *Exchange {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e := c.newExchange(req)
-	if e.Err = c.send(ctx, e); e.Err == nil {
+	e.Err = c.send(ctx, e)
+	if e.Err == nil {
 		e.Err = fmt.Errorf("%w: closed deliberately by the checker", ErrDisconnected)
 	}
 	c.fail(e.Err)

@@ -67,7 +67,8 @@ func negotiate(ctx context.Context, config *Config, broker int32, address string
 			if err != nil {
 				return nil, err
 			}
-			if c.versions, lastErr = c.requestVersions(ctx, version); lastErr == nil {
+			c.versions, lastErr = c.requestVersions(ctx, version)
+			if lastErr == nil {
 				return c, nil
 			}
 			c.Close()
@@ -109,7 +110,8 @@ func dial(ctx context.Context, config *Config, broker int32, address string, id 
 func (c *Conn) requestVersions(ctx context.Context, version int16) (Versions, error) {
 	req := kmsg.NewPtrApiVersionsRequest()
 	req.SetVersion(version)
-	req.ClientSoftwareName, req.ClientSoftwareVersion = "rcc-check", "1"
+	req.ClientSoftwareName = "rcc-check"
+	req.ClientSoftwareVersion = "1"
 	e := c.Do(ctx, req)
 	if e.Err != nil {
 		// A broker that does not support the version responds with v0.

@@ -99,7 +99,8 @@ func versions(frame []byte) []byte {
 	resp.SetVersion(versionOf(frame))
 	for _, key := range []kmsg.Key{kmsg.Metadata, kmsg.Fetch, kmsg.ApiVersions} {
 		k := kmsg.NewApiVersionsResponseApiKey()
-		k.ApiKey, k.MaxVersion = key.Int16(), 12
+		k.ApiKey = key.Int16()
+		k.MaxVersion = 12
 		resp.ApiKeys = append(resp.ApiKeys, k)
 	}
 	return framed(frame, resp.AppendTo(nil))

@@ -95,7 +95,8 @@ func TestApiVersionsFallsBack(t *testing.T) {
 			resp := kmsg.NewPtrApiVersionsResponse()
 			resp.ErrorCode = kerr.UnsupportedVersion.Code
 			k := kmsg.NewApiVersionsResponseApiKey()
-			k.ApiKey, k.MaxVersion = kmsg.ApiVersions.Int16(), newest
+			k.ApiKey = kmsg.ApiVersions.Int16()
+			k.MaxVersion = newest
 			resp.ApiKeys = append(resp.ApiKeys, k)
 			return framed(frame, resp.AppendTo(nil)), true
 		}
@@ -320,7 +321,8 @@ func TestTimeoutExcludesFetchMaxWait(t *testing.T) {
 		}))
 		config.Timeout = 300 * time.Millisecond
 		fetch := kmsg.NewPtrFetchRequest()
-		fetch.Version, fetch.MaxWaitMillis = 12, 5000
+		fetch.Version = 12
+		fetch.MaxWaitMillis = 5000
 		require.NoError(t, client(t, config).Do(t.Context(), wire.Bootstrap, "a", fetch).Err)
 	})
 }

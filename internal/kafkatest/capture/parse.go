@@ -21,7 +21,8 @@ func Parse(name string, text []byte) (Capture, error) {
 		var err error
 		switch {
 		case line == separator:
-			afterSeparator, c.Aborted = true, []AbortedTransaction{}
+			afterSeparator = true
+			c.Aborted = []AbortedTransaction{}
 		case afterSeparator:
 			err = c.parseResult(strings.Fields(line))
 		case strings.HasPrefix(line, "#"):

@@ -25,6 +25,7 @@ func (o *LogLimiter) Allow(err error, now time.Time) bool {
 	if text == o.text && now.Sub(o.at) < time.Second {
 		return false
 	}
-	o.text, o.at = text, now
+	o.text = text
+	o.at = now
 	return true
 }

@@ -86,7 +86,8 @@ func (t *Throttles) Acquire(ctx context.Context, broker int32, urgent bool) (rel
 func (t *Throttles) tryAcquire(e *throttle, urgent bool) (acquired bool, wait time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if wait = time.Until(e.until); wait > 0 {
+	wait = time.Until(e.until)
+	if wait > 0 {
 		return false, wait
 	}
 	if e.inFlight || e.urgent > 0 && !urgent {

@@ -59,9 +59,11 @@ func New(committed kgo.EpochOffset) Tracker {
 
 // Start sets the start offset. Unlike Move, it does not allow a commit to rewind.
 func (t *Tracker) Start(at kgo.EpochOffset) {
-	t.start, t.returned = at.Offset, at
+	t.start = at.Offset
+	t.returned = at
 	t.processing = false
-	t.ranges, t.trackedFrom = nil, at.Offset
+	t.ranges = nil
+	t.trackedFrom = at.Offset
 }
 
 // Move records a change of position and discards the mark. If byUser is set, the
@@ -76,13 +78,16 @@ func (t *Tracker) Move(at kgo.EpochOffset, byUser bool) {
 	case !byUser && at.Offset < t.rollback.Offset:
 		t.rollback = at
 	case byUser && !t.uncommitted && t.returned.Offset >= 0: // a seek before the start is the start
-		t.rollback, t.uncommitted = t.returned, true
+		t.rollback = t.returned
+		t.uncommitted = true
 	}
 	t.Start(at)
-	t.mark, t.marked = at, byUser
+	t.mark = at
+	t.marked = byUser
 	t.moves++
 	t.userSeek = byUser
-	t.mayRewind, t.confirmed = true, false
+	t.mayRewind = true
+	t.confirmed = false
 }
 
 // Reset records an automatic offset reset. After a forward reset, the records of
@@ -92,10 +97,13 @@ func (t *Tracker) Reset(from int64, to kgo.EpochOffset) {
 	mark, marked := t.mark, t.marked
 	t.Move(to, false)
 	if marked && mark.Offset <= to.Offset {
-		t.mark, t.marked = mark, true
+		t.mark = mark
+		t.marked = true
 	}
 	if to.Offset >= from {
-		t.beforePoll, t.processing, t.mayRewind = beforePoll, processing, mayRewind
+		t.beforePoll = beforePoll
+		t.processing = processing
+		t.mayRewind = mayRewind
 		t.rollback = to // the earlier records were deleted
 	}
 }
@@ -103,10 +111,12 @@ func (t *Tracker) Reset(from int64, to kgo.EpochOffset) {
 // BeginProcessing records that a poll is returning records from position next.
 func (t *Tracker) BeginProcessing(next kgo.EpochOffset) {
 	if !t.processing {
-		t.beforePoll, t.processing = next, true
+		t.beforePoll = next
+		t.processing = true
 	}
 	if !t.uncommitted {
-		t.rollback, t.uncommitted = next, true
+		t.rollback = next
+		t.uncommitted = true
 	}
 }
 
@@ -124,7 +134,8 @@ func (t *Tracker) AddReturned(first, last int64, epoch, epochBefore int32) {
 	if len(t.ranges) >= maxRanges {
 		// Merge the two oldest ranges. This is safe: Extend merely stops skipping
 		// the gap between them.
-		t.ranges[1].first, t.ranges[1].epochBefore = t.ranges[0].first, t.ranges[0].epochBefore
+		t.ranges[1].first = t.ranges[0].first
+		t.ranges[1].epochBefore = t.ranges[0].epochBefore
 		t.ranges = append(t.ranges[:0], t.ranges[1:]...)
 	}
 	t.ranges = append(t.ranges, offsetRange{first: first, last: last, epochBefore: epochBefore})
@@ -143,7 +154,9 @@ func (t *Tracker) SetMark(at kgo.EpochOffset, limit int64) {
 	if at.Offset < floor || at.Offset > limit {
 		return
 	}
-	t.mark, t.marked, t.provisional = at, true, false
+	t.mark = at
+	t.marked = true
+	t.provisional = false
 	t.pruneBelow(at.Offset)
 }
 
@@ -239,10 +252,13 @@ func (t *Tracker) RecordCommit(at kgo.EpochOffset, moves int) {
 	if moves != t.moves {
 		return
 	}
-	t.mayRewind, t.userSeek = false, false
-	t.rollback, t.uncommitted = at, at.Offset < t.returned.Offset
+	t.mayRewind = false
+	t.userSeek = false
+	t.rollback = at
+	t.uncommitted = at.Offset < t.returned.Offset
 	if t.marked && t.mark.Offset < at.Offset {
-		t.mark, t.provisional = at, false
+		t.mark = at
+		t.provisional = false
 	}
 	t.pruneBelow(at.Offset)
 	if t.processing && t.beforePoll.Offset < at.Offset {
@@ -253,7 +269,9 @@ func (t *Tracker) RecordCommit(at kgo.EpochOffset, moves int) {
 // Rollback forgets the uncommitted records and seeks, and returns the position before
 // them. ok is false if there are none.
 func (t *Tracker) Rollback() (to kgo.EpochOffset, ok bool) {
-	if ok, t.uncommitted = t.uncommitted, false; ok {
+	ok = t.uncommitted
+	t.uncommitted = false
+	if ok {
 		t.Start(t.rollback)
 		t.userSeek = false
 	}

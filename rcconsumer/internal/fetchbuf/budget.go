@@ -133,12 +133,14 @@ func (b *Budget) RecordEmptyPoll() {
 }
 
 func (b *Budget) setDemandLocked(waitingPolls int, emptyPoll bool) {
-	b.waitingPolls, b.emptyPoll = waitingPolls, emptyPoll
+	b.waitingPolls = waitingPolls
+	b.emptyPoll = emptyPoll
 	switch demand := waitingPolls > 0 || emptyPoll; {
 	case demand && b.starvedSince.IsZero():
 		b.starvedSince = time.Now()
 	case !demand:
-		b.starved, b.starvedSince = b.starvedLocked(), time.Time{}
+		b.starved = b.starvedLocked()
+		b.starvedSince = time.Time{}
 	}
 }
 

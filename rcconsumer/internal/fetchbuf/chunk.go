@@ -54,9 +54,12 @@ func (c *Chunk) Decode(d *pass.Decoder, batches []pass.Kept, limit Limit) (err e
 	batches, records, _ := fit(batches, limit)
 	m := c.memory
 	if m != nil {
-		d.Arena, c.Records, c.Counts = &m.arena, m.records[:0], m.counts[:0]
+		d.Arena = &m.arena
+		c.Records = m.records[:0]
+		c.Counts = m.counts[:0]
 	}
-	c.Records, c.Counts = slices.Grow(c.Records, records), slices.Grow(c.Counts, len(batches))
+	c.Records = slices.Grow(c.Records, records)
+	c.Counts = slices.Grow(c.Counts, len(batches))
 	for i := 0; i < len(batches) && (i == 0 || c.Size < limit.Bytes); i++ {
 		before := len(c.Records)
 		if c.Records, err = d.Append(c.Records, batches[i]); err != nil {
@@ -65,9 +68,11 @@ func (c *Chunk) Decode(d *pass.Decoder, batches []pass.Kept, limit Limit) (err e
 		c.Counts = append(c.Counts, len(c.Records)-before)
 		c.Size += d.Size()
 	}
-	c.Charged, c.total = c.Size, len(c.Records)
+	c.Charged = c.Size
+	c.total = len(c.Records)
 	if m != nil {
-		m.records, m.counts = c.Records, c.Counts
+		m.records = c.Records
+		m.counts = c.Counts
 		c.Charged += m.arena.Unused()
 		if d.Custom == nil && !slices.ContainsFunc(batches, func(k pass.Kept) bool { return !k.Compressed }) {
 			m.response.Release()
@@ -157,7 +162,8 @@ func (p *ChunkPool) Concat(parts [][]*kgo.Record) []*kgo.Record {
 func (p *ChunkPool) Abandon() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.retired, p.joined = nil, nil
+	p.retired = nil
+	p.joined = nil
 }
 
 // Recycle makes the memory of the retired chunks available again.
@@ -175,5 +181,6 @@ func (p *ChunkPool) Recycle() {
 	}
 	clear(p.retired)
 	clear(p.joined)
-	p.retired, p.joined = p.retired[:0], p.joined[:0]
+	p.retired = p.retired[:0]
+	p.joined = p.joined[:0]
 }

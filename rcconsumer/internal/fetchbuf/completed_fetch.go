@@ -59,7 +59,9 @@ func (cf *CompletedFetch) AddChunk(c *Chunk, b *Budget) {
 // RemoveBatch removes the first batch after its records were returned.
 func (cf *CompletedFetch) RemoveBatch() {
 	c := cf.Chunks[0]
-	cf.Batches, c.Counts, cf.Resumed = cf.Batches[1:], c.Counts[1:], false
+	cf.Batches = cf.Batches[1:]
+	c.Counts = c.Counts[1:]
+	cf.Resumed = false
 	cf.decoded--
 }
 
@@ -81,7 +83,8 @@ func (cf *CompletedFetch) DropChunks(b *Budget) (unbuffered []*kgo.Record) {
 	for len(cf.Chunks) > 0 {
 		cf.RemoveChunk(b)
 	}
-	cf.DecodeErr, cf.DecodeAhead = nil, false
+	cf.DecodeErr = nil
+	cf.DecodeAhead = false
 	cf.Drops++
 	return unbuffered
 }
@@ -104,7 +107,8 @@ func (l *Lease) RetainedSize(resp *kmsg.FetchResponse) int64 {
 	l.estimated = true
 	size := retainedSize(resp, sampledBatches)
 	if size*(1+maxIndexRatio) > l.bytes {
-		l.estimated, size = false, retainedSize(resp, math.MaxInt)
+		l.estimated = false
+		size = retainedSize(resp, math.MaxInt)
 	}
 	return size
 }
@@ -167,7 +171,8 @@ func (cf *CompletedFetch) FailAt(offset int64, err error) {
 	if i := slices.IndexFunc(cf.Batches, func(k pass.Kept) bool { return k.Batch.BaseOffset() >= offset }); i >= 0 {
 		cf.Batches = cf.Batches[:i]
 	}
-	cf.End, cf.Err = min(cf.End, offset), err
+	cf.End = min(cf.End, offset)
+	cf.Err = err
 }
 
 // HasRecords reports whether any batches remain.

@@ -61,13 +61,18 @@ func (q *Queue) Push(cf *CompletedFetch, now time.Time) bool {
 	case cf.OnlyError() && q.fetches[n-1].OnlyError(): // keep only the latest of consecutive unpolled errors
 		last := q.fetches[n-1]
 		if last.End > cf.End {
-			cf.End, cf.EndEpoch = last.End, last.EndEpoch
+			cf.End = last.End
+			cf.EndEpoch = last.EndEpoch
 		}
-		q.fetches[n-1], q.bytes = cf, q.bytes-last.Bytes
+		q.fetches[n-1] = cf
+		q.bytes = q.bytes - last.Bytes
 		return false
 	case cf.Empty() && !cf.Reset && q.fetches[n-1].Err == nil && !q.fetches[n-1].Reset: // markers and aborted data
 		last := q.fetches[n-1]
-		last.End, last.EndEpoch, last.Bytes, last.Extended = cf.End, cf.EndEpoch, last.Bytes+cf.Bytes, true
+		last.End = cf.End
+		last.EndEpoch = cf.EndEpoch
+		last.Bytes = last.Bytes + cf.Bytes
+		last.Extended = true
 		return false
 	}
 	q.fetches = append(q.fetches, cf)
@@ -77,7 +82,9 @@ func (q *Queue) Push(cf *CompletedFetch, now time.Time) bool {
 // Pop removes the first fetch.
 func (q *Queue) Pop() {
 	q.bytes -= q.fetches[0].Bytes
-	if q.fetches[0], q.fetches = nil, q.fetches[1:]; len(q.fetches) == 0 {
+	q.fetches[0] = nil
+	q.fetches = q.fetches[1:]
+	if len(q.fetches) == 0 {
 		q.fetches = nil
 	}
 }

@@ -66,14 +66,19 @@ type Partition struct {
 // ignores as stale, because the broker does not send them again. p may be nil.
 func (p *Partition) Record(resp *kmsg.FetchResponseTopicPartition) {
 	if p != nil {
-		p.recorded, p.logStart, p.lso, p.hw = resp.ErrorCode == 0, resp.LogStartOffset, resp.LastStableOffset, resp.HighWatermark
+		p.recorded = resp.ErrorCode == 0
+		p.logStart = resp.LogStartOffset
+		p.lso = resp.LastStableOffset
+		p.hw = resp.HighWatermark
 	}
 }
 
 // Restore sets the offsets of a partition that a response omits. It returns false if
 // the broker has sent none, in which case it had to include the partition.
 func (p *Partition) Restore(resp *kmsg.FetchResponseTopicPartition) bool {
-	resp.LogStartOffset, resp.LastStableOffset, resp.HighWatermark = p.logStart, p.lso, p.hw
+	resp.LogStartOffset = p.logStart
+	resp.LastStableOffset = p.lso
+	resp.HighWatermark = p.hw
 	return p.recorded
 }
 
@@ -101,9 +106,14 @@ func (s *Session) ShouldUse(n int, now time.Time) bool {
 
 // Begin sets the session ID and epoch of req.
 func (s *Session) Begin(req *kmsg.FetchRequest) {
-	req.SessionID, req.SessionEpoch = s.id, s.epoch
-	if s.full, s.last = s.epoch == 0, nil; s.full {
-		s.topics, s.latest, s.tracked = make(map[[16]byte]*cachedTopic), make(map[string]*cachedTopic), nil
+	req.SessionID = s.id
+	req.SessionEpoch = s.epoch
+	s.full = s.epoch == 0
+	s.last = nil
+	if s.full {
+		s.topics = make(map[[16]byte]*cachedTopic)
+		s.latest = make(map[string]*cachedTopic)
+		s.tracked = nil
 	}
 }
 
@@ -111,18 +121,23 @@ func (s *Session) Begin(req *kmsg.FetchRequest) {
 // list it.
 func (s *Session) Add(topic string, topicID [16]byte, p *kmsg.FetchRequestTopicPartition) (cached *Partition, changed bool) {
 	if s.last == nil || s.last.id != topicID {
-		if s.last = s.topics[topicID]; s.last == nil {
+		s.last = s.topics[topicID]
+		if s.last == nil {
 			s.last = &cachedTopic{name: topic, id: topicID, partitions: make(map[int32]*Partition)}
-			s.topics[topicID], s.latest[topic] = s.last, s.last
+			s.topics[topicID] = s.last
+			s.latest[topic] = s.last
 		}
 	}
 	params := fetchParams{p.FetchOffset, p.CurrentLeaderEpoch, p.PartitionMaxBytes}
-	if cached = s.last.partitions[p.Partition]; cached == nil {
-		cached, changed = &Partition{topic: s.last, id: p.Partition}, true
+	cached = s.last.partitions[p.Partition]
+	if cached == nil {
+		cached = &Partition{topic: s.last, id: p.Partition}
+		changed = true
 		s.last.partitions[p.Partition] = cached
 	}
 	changed = changed || cached.params != params
-	cached.params, cached.added = params, true
+	cached.params = params
+	cached.added = true
 	s.track(cached)
 	return cached, changed
 }
@@ -138,7 +153,8 @@ func (s *Session) Release(p *Partition) {
 
 func (s *Session) track(p *Partition) {
 	if !p.tracked {
-		p.tracked, s.tracked = true, append(s.tracked, p)
+		s.tracked = append(s.tracked, p)
+		p.tracked = true
 	}
 }
 
@@ -146,7 +162,8 @@ func (s *Session) track(p *Partition) {
 func (s *Session) Finish(req *kmsg.FetchRequest) {
 	var forgotten map[*cachedTopic][]int32
 	s.tracked = slices.DeleteFunc(s.tracked, func(p *Partition) bool {
-		if p.tracked = p.added; !p.added && !p.kept {
+		p.tracked = p.added
+		if !p.added && !p.kept {
 			if forgotten == nil {
 				forgotten = make(map[*cachedTopic][]int32)
 			}
@@ -164,7 +181,8 @@ func (s *Session) Finish(req *kmsg.FetchRequest) {
 // forget returns the request's entry for partitions that t has lost.
 func (s *Session) forget(t *cachedTopic, ids []int32) kmsg.FetchRequestForgottenTopic {
 	forgotten := kmsg.NewFetchRequestForgottenTopic()
-	forgotten.Topic, forgotten.TopicID = t.name, t.id
+	forgotten.Topic = t.name
+	forgotten.TopicID = t.id
 	latest := cmp.Or(s.latest[t.name], t)
 	for _, id := range ids {
 		// By name, the broker would also forget the partition of a recreated topic.
@@ -188,8 +206,10 @@ func (s *Session) HandleResponse(resp *kmsg.FetchResponse, now time.Time) {
 		*s = Session{disabledUntil: now.Add(retryAfterRefusal)}
 		return
 	}
-	s.id, s.byName = resp.SessionID, resp.Version < minVersionByID
-	if s.epoch++; s.epoch <= 0 { // the epoch wraps around to 1
+	s.id = resp.SessionID
+	s.byName = resp.Version < minVersionByID
+	s.epoch++
+	if s.epoch <= 0 { // the epoch wraps around to 1
 		s.epoch = 1
 	}
 }

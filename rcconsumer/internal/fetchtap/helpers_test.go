@@ -67,7 +67,8 @@ func (c client) requireTapped(t *testing.T) {
 
 func fetchOf(size int) *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
-	req.MaxBytes, req.MaxWaitMillis = int32(size), 5000
+	req.MaxBytes = int32(size)
+	req.MaxWaitMillis = 5000
 	return req
 }
 

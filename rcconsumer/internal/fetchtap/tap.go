@@ -105,7 +105,8 @@ func (t *Tap) bind(c *conn, frame []byte) {
 	for _, r := range t.inFlight {
 		if r.frame == &frame[0] {
 			r.frame = nil // kgo reuses the memory for other requests
-			r.conn, r.correlationID = c, binary.BigEndian.Uint32(frame[idOffset:])
+			r.conn = c
+			r.correlationID = binary.BigEndian.Uint32(frame[idOffset:])
 		}
 	}
 }
@@ -140,12 +141,14 @@ type request struct {
 var _ kmsg.TimeoutRequest = (*request)(nil)
 
 func (r *request) AppendTo(dst []byte) []byte {
-	if dst = r.Request.AppendTo(dst); dst == nil { // a field is too long, which kgo reports
+	dst = r.Request.AppendTo(dst)
+	if dst == nil { // a field is too long, which kgo reports
 		return nil
 	}
 	r.tap.mu.Lock()
 	defer r.tap.mu.Unlock()
-	r.frame, r.flexible = &dst[0], r.IsFlexible()
+	r.flexible = r.IsFlexible()
+	r.frame = &dst[0]
 	return dst
 }
 
@@ -177,7 +180,8 @@ type response struct {
 
 func (r *response) ReadFrom(src []byte) error {
 	if body := r.request.body.Swap(nil); body != nil && len(src) == 0 {
-		r.buffer, src = body, body.Bytes
+		r.buffer = body
+		src = body.Bytes
 	}
 	return r.FetchResponse.ReadFrom(src)
 }

@@ -47,7 +47,8 @@ func TestParseOffset(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			got := ParseOffset(test.offset)
 			if got.At == AtStart || got.At == AtEnd || got.At == 3 {
-				test.want.Lookback, got.Lookback = 0, 0 // unused for these kinds
+				test.want.Lookback = 0 // unused for these kinds
+				got.Lookback = 0
 			}
 			require.Equal(t, test.want, got, fmt.Sprint(test.offset))
 		})

@@ -16,7 +16,8 @@ func (s *Streak) Fail(err error, now time.Time) {
 	if !s.Active() {
 		s.Since = now
 	}
-	s.Last, s.Err = now, err
+	s.Last = now
+	s.Err = err
 }
 
 // Reset ends the streak.
@@ -105,7 +106,8 @@ func (r *Rounds[K]) Fail(k K, err error, now time.Time) {
 func (r *Rounds[K]) EndRound() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.last, r.next = r.next, nil
+	r.last = r.next
+	r.next = nil
 }
 
 // Failing reports whether k failed in the last completed round.

@@ -84,7 +84,8 @@ type CommitResult struct {
 // StartBlockedCommit starts a commit and blocks it just before it is sent.
 // release unblocks it and returns the result.
 func StartBlockedCommit(c *rcconsumer.Consumer, offsets map[string]map[int32]kgo.EpochOffset) (release func() CommitResult) {
-	hold, done := make(chan struct{}), make(chan CommitResult, 1)
+	hold := make(chan struct{})
+	done := make(chan CommitResult, 1)
 	ctx := BeforeCommit(context.Background(), func(*kmsg.OffsetCommitRequest) { <-hold })
 	go c.CommitOffsetsSync(ctx, offsets, func(_ *rcconsumer.Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 		done <- CommitResult{FormatCommitRequest(req), formatCommitResponse(resp), err}

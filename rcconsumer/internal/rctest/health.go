@@ -101,7 +101,8 @@ func (hc *HealthConsumer) WaitHealthy(t *testing.T) {
 	t.Helper()
 	var h rcconsumer.Health
 	for deadline := time.Now().Add(5 * Timeout); ; time.Sleep(10 * time.Millisecond) {
-		if h = hc.Health(); h.Ready && len(h.Details) == 0 {
+		h = hc.Health()
+		if h.Ready && len(h.Details) == 0 {
 			require.True(t, h.Live)
 			return
 		}

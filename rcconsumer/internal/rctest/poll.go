@@ -98,7 +98,8 @@ func Iterate(t *testing.T, c *rcconsumer.Consumer, n int) (got []int64) {
 	}
 	for r, err := range c.Records(ctx) {
 		require.NoError(t, err, "after %v", got)
-		if got = append(got, r.Offset); len(got) == n {
+		got = append(got, r.Offset)
+		if len(got) == n {
 			break
 		}
 	}

@@ -65,7 +65,8 @@ func Labels(in string, partition int32, first int) (all []string) {
 // prefixed with "x".
 func (env *Env) ProduceNumbers(n int32, first, last int) {
 	for i := first; i <= last; i++ {
-		p, v := int32(i)%n, fmt.Sprint(i)
+		p := int32(i) % n
+		v := fmt.Sprint(i)
 		switch i % 4 {
 		case 0:
 			env.BeginTxn(Topic, p, v)(true)

@@ -53,7 +53,11 @@ func (env *Env) StubFunc(partition int32, fn func(PartitionFetch) *kmsg.FetchRes
 // watermark 50.
 func StubDefaultLog(env *Env) *StubPartition {
 	stub := env.Stub(0, SingleRecordBatches(10, 39)...)
-	env.Update(func() { stub.Start, stub.LSO, stub.HW = 10, 40, 50 })
+	env.Update(func() {
+		stub.Start = 10
+		stub.LSO = 40
+		stub.HW = 50
+	})
 	return stub
 }
 
@@ -61,7 +65,8 @@ func StubDefaultLog(env *Env) *StubPartition {
 func (env *Env) AppendLog(stub *StubPartition, entries ...batchtest.Entry) {
 	env.Update(func() {
 		stub.Log = append(slices.Clone(stub.Log), entries...)
-		stub.LSO, stub.HW = stub.Log.End(), stub.Log.End()
+		stub.LSO = stub.Log.End()
+		stub.HW = stub.Log.End()
 	})
 }
 
@@ -70,7 +75,8 @@ func (env *Env) AppendLog(stub *StubPartition, entries ...batchtest.Entry) {
 func (env *Env) ReplaceLog(stub *StubPartition, leaderEpoch int32, logs ...batchtest.Log) {
 	env.Update(func() {
 		stub.Log = slices.Concat(logs...)
-		stub.LSO, stub.HW = stub.Log.End(), stub.Log.End()
+		stub.LSO = stub.Log.End()
+		stub.HW = stub.Log.End()
 		stub.Handler = func(q PartitionFetch) *kmsg.FetchResponseTopicPartition {
 			if q.Epoch >= 0 && q.Epoch < leaderEpoch {
 				return ErrorPartition(kerr.NotLeaderForPartition)
@@ -100,7 +106,8 @@ func (stub *StubPartition) fetch(pf PartitionFetch, remaining int, first bool) (
 	}
 	lso, hw := stub.LSO, stub.HW
 	if end, ok := stub.ReplicaEnds[pf.Node]; ok {
-		lso, hw = min(lso, end), min(hw, end)
+		lso = min(lso, end)
+		hw = min(hw, end)
 	}
 	if pf.Offset < stub.Start || pf.Offset > hw {
 		return ErrorPartition(kerr.OffsetOutOfRange), true
@@ -110,7 +117,9 @@ func (stub *StubPartition) fetch(pf PartitionFetch, remaining int, first bool) (
 		bound = lso
 	}
 	sp = batchtest.Log{}.Partition(stub.Aborted)
-	sp.LogStartOffset, sp.LastStableOffset, sp.HighWatermark = stub.Start, lso, hw
+	sp.LogStartOffset = stub.Start
+	sp.LastStableOffset = lso
+	sp.HighWatermark = hw
 	taken := 0
 	stub.encode()
 	for _, e := range stub.encoded {
@@ -163,14 +172,18 @@ func (stub *StubPartition) listOffset(timestamp int64, isolation int8) (offset, 
 // offsets are -1.
 func ErrorPartition(err *kerr.Error) *kmsg.FetchResponseTopicPartition {
 	p := kmsg.NewFetchResponseTopicPartition()
-	p.ErrorCode, p.HighWatermark, p.LastStableOffset, p.LogStartOffset = err.Code, -1, -1, -1
+	p.ErrorCode = err.Code
+	p.HighWatermark = -1
+	p.LastStableOffset = -1
+	p.LogStartOffset = -1
 	return &p
 }
 
 // EmptyPartition returns a partition response without records.
 func EmptyPartition(lso, hw int64) *kmsg.FetchResponseTopicPartition {
 	p := batchtest.Log{}.Partition(nil)
-	p.LastStableOffset, p.HighWatermark = lso, hw
+	p.LastStableOffset = lso
+	p.HighWatermark = hw
 	return p
 }
 

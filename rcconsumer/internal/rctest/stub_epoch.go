@@ -92,7 +92,8 @@ func (env *Env) epochResponse(req *kmsg.OffsetForLeaderEpochRequest, node int32)
 // offset.
 func EpochEnd(epoch int32, end int64) *kmsg.OffsetForLeaderEpochResponseTopicPartition {
 	p := kmsg.NewOffsetForLeaderEpochResponseTopicPartition()
-	p.LeaderEpoch, p.EndOffset = epoch, end
+	p.LeaderEpoch = epoch
+	p.EndOffset = end
 	return &p
 }
 

@@ -59,7 +59,8 @@ func (env *Env) tryFetch(req *kmsg.FetchRequest, fetch *RecordedFetch, deadline 
 		p.wait = time.Hour
 	case ready || p.wait <= 0:
 		fetch.Bytes = RecordBytes(resp)
-		p.resp, p.delay = resp, env.FetchDelay
+		p.resp = resp
+		p.delay = env.FetchDelay
 	}
 	return p
 }
@@ -95,10 +96,12 @@ func (env *Env) finishFetch() {
 func (env *Env) fetchResponse(req *kmsg.FetchRequest, node int32, first bool) (*kmsg.FetchResponse, bool) {
 	resp := req.ResponseKind().(*kmsg.FetchResponse)
 	resp.ThrottleMillis = env.ThrottleMillis[node]
-	ready, remaining := false, int(req.MaxBytes)
+	ready := false
+	remaining := int(req.MaxBytes)
 	for _, rt := range req.Topics {
 		st := kmsg.NewFetchResponseTopic()
-		st.Topic, st.TopicID = rt.Topic, rt.TopicID
+		st.Topic = rt.Topic
+		st.TopicID = rt.TopicID
 		for _, rp := range rt.Partitions {
 			stub := env.Stubs[rp.Partition]
 			if stub == nil || rt.Topic != Topic && rt.TopicID != env.TopicID {
@@ -134,7 +137,8 @@ func (env *Env) onListOffsets(kreq kmsg.Request) (kmsg.Response, error, bool) {
 	req := kreq.(*kmsg.ListOffsetsRequest)
 	node := env.CurrentNode()
 	env.mu.Lock()
-	env.ListOffsets, env.ListOffsetsNodes = append(env.ListOffsets, *req), append(env.ListOffsetsNodes, node)
+	env.ListOffsets = append(env.ListOffsets, *req)
+	env.ListOffsetsNodes = append(env.ListOffsetsNodes, node)
 	hang := env.HangListOffsets[node]
 	env.mu.Unlock()
 	if hang {

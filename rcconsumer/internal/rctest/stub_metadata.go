@@ -30,17 +30,22 @@ func (env *Env) MetadataResponse(kreq kmsg.Request, id [16]byte, leaders ...[2]i
 		host, port, _ := net.SplitHostPort(addr)
 		b := kmsg.NewMetadataResponseBroker()
 		n, _ := strconv.Atoi(port)
-		b.NodeID, b.Host, b.Port = int32(i), host, int32(n)
+		b.NodeID = int32(i)
+		b.Host = host
+		b.Port = int32(n)
 		resp.Brokers = append(resp.Brokers, b)
 	}
 	if len(leaders) == 0 {
 		return resp
 	}
 	t := kmsg.NewMetadataResponseTopic()
-	t.Topic, t.TopicID = kmsg.StringPtr(Topic), id
+	t.Topic = kmsg.StringPtr(Topic)
+	t.TopicID = id
 	for i, l := range leaders {
 		p := kmsg.NewMetadataResponseTopicPartition()
-		p.Partition, p.Leader, p.LeaderEpoch = int32(i), l[0], l[1]
+		p.Partition = int32(i)
+		p.Leader = l[0]
+		p.LeaderEpoch = l[1]
 		if l[0] < 0 {
 			p.ErrorCode = kerr.LeaderNotAvailable.Code
 		}

@@ -73,7 +73,8 @@ func (s *State) Suspended(now time.Time) bool { return s.suspendedUntil.After(no
 // Current records that the follower was not missing records at the given time: it
 // returned some, or the leader had none either.
 func (s *State) Current(at time.Time) {
-	if s.behindSince = (time.Time{}); at.After(s.currentAt) {
+	s.behindSince = (time.Time{})
+	if at.After(s.currentAt) {
 		s.currentAt = at
 	}
 }

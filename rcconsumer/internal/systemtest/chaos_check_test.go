@@ -101,10 +101,12 @@ func (c *partitionChecker) checkRun(run assignmentRun) {
 			c.add(&c.gaps, i-next, "gap", c.expected[next].Entry, "first of %d missing before offset %d, which was delivered to %s; the assignment started at %d",
 				i-next, e.Offset, run.member, run.start)
 		}
-		if c.seen[i]++; c.seen[i] > 1 {
+		c.seen[i]++
+		if c.seen[i] > 1 {
 			c.redeliveries++
 		}
-		next, last = i+1, e.Offset
+		next = i + 1
+		last = e.Offset
 	}
 }
 

@@ -34,7 +34,8 @@ func (c *copier) run(ctx context.Context, kill int) (killed bool, err error) {
 	defer cancel()
 	reports := &lineCounter{}
 	if kill > 0 {
-		reports.limit, reports.reached = kill, cancel
+		reports.limit = kill
+		reports.reached = cancel
 	}
 	err = c.c.Local().RunTool(ctx, nil, reports, "org.apache.kafka.tools.TransactionalMessageCopier",
 		"--input-topic", c.in, "--input-partition", "0", "--output-topic", c.out, "--broker-list", c.c.Addrs()[0],
@@ -86,7 +87,9 @@ func TestRealChaosCopierOutputIsReadExactlyOnce(t *testing.T) {
 	checkGoroutineLeaks(t)
 	records, size, kills := 2_000, 50, 2
 	if *chaosFor > 0 {
-		records, size, kills = 20_000, 200, 8
+		records = 20_000
+		size = 200
+		kills = 8
 	}
 	seed := *chaosSeed
 	if seed == 0 {

@@ -120,7 +120,8 @@ func TestChaosScheduleIsDeterministic(t *testing.T) {
 		s := newSchedule(seed, restartOne, killLeader, pauseLeader)
 		for range 9 {
 			f := s.next()
-			faults, kinds = append(faults, f), append(kinds, f.kind)
+			faults = append(faults, f)
+			kinds = append(kinds, f.kind)
 		}
 		return faults, kinds
 	}

@@ -304,7 +304,8 @@ func (x *chaos) errorf(format string, args ...any) {
 	during := x.faultContext()
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.problems++; x.problems <= maxProblems {
+	x.problems++
+	if x.problems <= maxProblems {
 		x.fail("%s (%s, seed %d)", fmt.Sprintf(format, args...), during, x.seed)
 	}
 }

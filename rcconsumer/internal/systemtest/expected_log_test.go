@@ -160,7 +160,8 @@ func (l *expectedLog) nonTxnWriter(t *testing.T, name string) *writer {
 // begin starts a transaction with the given intended outcome.
 func (w *writer) begin(f txnOutcome) *writer {
 	w.txn++
-	w.outcome, w.index = f, 0
+	w.outcome = f
+	w.index = 0
 	return w
 }
 

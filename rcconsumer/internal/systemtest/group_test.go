@@ -114,7 +114,8 @@ func TestRealGroupsReachLagZero(t *testing.T) {
 		for _, strategy := range commitStrategies {
 			all := slices.Concat(base, opts, strategy.opts)
 			name := fmt.Sprintf("%s-%s-%s", kafkatest.Name(t), protocol, strategy.name)
-			ours, ref = append(ours, name), append(ref, name+"-kgo")
+			ours = append(ours, name)
+			ref = append(ref, name+"-kgo")
 			startWorker(t, strategy, append(slices.Clone(all), kgo.ConsumerGroup(name)))
 			startKgoWorker(t, strategy, append(slices.Clone(all), kgo.ConsumerGroup(name+"-kgo")))
 		}
@@ -362,7 +363,8 @@ func (a *appProcess) run(t *testing.T, enough func(total int) bool) {
 func (a *appProcess) record(t *testing.T, offset, from int64) {
 	t.Helper()
 	require.GreaterOrEqual(t, offset, from, "a committed record was reprocessed")
-	if a.processed[offset]++; a.processed[offset] > 1 {
+	a.processed[offset]++
+	if a.processed[offset] > 1 {
 		a.reprocessed++
 	}
 }

@@ -43,7 +43,9 @@ func (bt *brokerTraffic) locked(fn func()) {
 	bt.mu.Lock()
 	defer bt.mu.Unlock()
 	if bt.bytes == nil {
-		bt.bytes, bt.records, bt.first = map[int32]int{}, map[int32]int{}, map[int32]time.Time{}
+		bt.bytes = map[int32]int{}
+		bt.records = map[int32]int{}
+		bt.first = map[int32]time.Time{}
 	}
 	fn()
 }
@@ -51,7 +53,8 @@ func (bt *brokerTraffic) locked(fn func()) {
 // reset returns and clears the totals.
 func (bt *brokerTraffic) reset() (bytes, records map[int32]int) {
 	bt.locked(func() {
-		bytes, records = maps.Clone(bt.bytes), maps.Clone(bt.records)
+		bytes = maps.Clone(bt.bytes)
+		records = maps.Clone(bt.records)
 		clear(bt.bytes)
 		clear(bt.records)
 		clear(bt.first)

@@ -80,7 +80,8 @@ const (
 func writeOpenTxnLog(t *testing.T, l *expectedLog, f txnOutcome) *writer {
 	t.Helper()
 	w, c := l.writer(t, "w", kafkatest.ProducerConfig{}), l.nonTxnWriter(t, "plain")
-	c.timestamp, w.timestamp = early, middle
+	c.timestamp = early
+	w.timestamp = middle
 	c.batch(t, 0, 5)
 	w.begin(f).batch(t, 0, 4)
 	c.timestamp = late

@@ -139,7 +139,8 @@ func TestRealCompactedTopicWithAbortedValues(t *testing.T) {
 		w.writeTxn(t, 0, abort, 4)
 		w.writeTxn(t, 0, commit, 1)
 	}
-	w.keys, w.paddingKey = nil, bytes.Repeat([]byte{'r'}, 700_000)
+	w.keys = nil
+	w.paddingKey = bytes.Repeat([]byte{'r'}, 700_000)
 	w.writeTxn(t, 0, commit, 1) // rolls the segment so that it can be compacted
 	w.writeTxn(t, 0, commit, 1)
 	w.writeTxn(t, 0, abort, 1)

@@ -161,7 +161,8 @@ func TestRealPartitionsAreFetchedFairly(t *testing.T) {
 	const partitions = 50
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Partitions: partitions})
 	w, c := l.writer(t, "w", kafkatest.ProducerConfig{}), l.nonTxnWriter(t, "plain")
-	w.paddingKey, c.paddingKey = make([]byte, 100), make([]byte, 100)
+	w.paddingKey = make([]byte, 100)
+	c.paddingKey = make([]byte, 100)
 	w.begin(abort)
 	for p := range int32(partitions) {
 		c.batch(t, p, 10)

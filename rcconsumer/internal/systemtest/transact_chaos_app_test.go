@@ -138,7 +138,8 @@ func (a *copierApp) readScripts() {
 	defer close(a.released)
 	for in := json.NewDecoder(os.Stdin); in.More(); {
 		var script txnScript
-		if must(0, in.Decode(&script)); script.Release {
+		must(0, in.Decode(&script))
+		if script.Release {
 			a.released <- struct{}{}
 		} else {
 			a.scripts <- script
@@ -193,7 +194,8 @@ func (a *copierApp) onRebalance(assigned bool) func(context.Context, *rcconsumer
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		for _, p := range changed[a.In] {
-			if a.assigned[p] = true; !assigned {
+			a.assigned[p] = true
+			if !assigned {
 				delete(a.assigned, p)
 				a.revoked.Store(true)
 			}
@@ -210,7 +212,8 @@ func (a *copierApp) transact(ctx context.Context, script txnScript) (err error) 
 	report.TryCommit = report.Scripted || a.r.IntN(5) > 0
 	defer func() {
 		if err != nil {
-			report.Err, report.Unknown = err.Error(), errors.Is(err, rcconsumer.ErrTransactionOutcomeUnknown)
+			report.Err = err.Error()
+			report.Unknown = errors.Is(err, rcconsumer.ErrTransactionOutcomeUnknown)
 		}
 		copierEvent{Ended: &report}.send()
 	}()
@@ -225,7 +228,8 @@ func (a *copierApp) transact(ctx context.Context, script txnScript) (err error) 
 	defer a.arm(txnScript{})
 	report.Records = len(records)
 	if script.NoOutput || !report.Scripted && a.r.IntN(5) == 0 {
-		report.Records, report.Skipped = 0, map[int32][]int64{}
+		report.Records = 0
+		report.Skipped = map[int32][]int64{}
 		for _, r := range records {
 			report.Skipped[r.Partition] = append(report.Skipped[r.Partition], r.Offset)
 		}
@@ -242,7 +246,8 @@ func (a *copierApp) transact(ctx context.Context, script txnScript) (err error) 
 		a.hold(beforeOffsets)
 		return nil
 	}), kgo.TransactionEndTry(report.TryCommit))
-	report.Revoked, report.EndTxnLost = a.revoked.Load(), a.lost.Load()
+	report.Revoked = a.revoked.Load()
+	report.EndTxnLost = a.lost.Load()
 	return err
 }
 

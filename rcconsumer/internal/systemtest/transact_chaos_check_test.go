@@ -55,12 +55,14 @@ func (p *pipeline) withoutSkipped(partition int32, input []kafkatest.LogRecord, 
 				if r.Committed && skipped[offset] {
 					p.errorf("partition %d offset %d was consumed again by transaction %s", partition, offset, r.Name)
 				}
-				skipped[offset], maybe[offset] = skipped[offset] || r.Committed, maybe[offset] || r.Unknown
+				skipped[offset] = skipped[offset] || r.Committed
+				maybe[offset] = maybe[offset] || r.Unknown
 			}
 		}
 	}
 	for _, e := range output {
-		if delete(maybe, e.Offset); skipped[e.Offset] {
+		delete(maybe, e.Offset)
+		if skipped[e.Offset] {
 			p.errorf("partition %d offset %d was both copied and consumed without output", partition, e.Offset)
 		}
 	}
@@ -123,7 +125,8 @@ func (p *pipeline) consumeOutput() (lines []string) {
 	}()
 	s := bufio.NewScanner(r)
 	for s.Scan() {
-		if delete(open, s.Text()); len(open) == 0 {
+		delete(open, s.Text())
+		if len(open) == 0 {
 			cancel()
 		}
 		if strings.HasPrefix(s.Text(), "Partition:") && !strings.HasSuffix(s.Text(), sentinel) { // the tool also prints warnings

@@ -113,7 +113,8 @@ func (p *pipeline) pause(f fault) bool {
 func (p *pipeline) fence(f fault) bool {
 	zombie := p.copiers[f.node]
 	script := heldScript(f)
-	if script.Last = true; !zombie.begin(script) {
+	script.Last = true
+	if !zombie.begin(script) {
 		zombie.stop()
 		p.startMember(f.node)
 		return false

@@ -47,7 +47,8 @@ func (x *chaos) startCopier(config copierConfig) *copierProcess {
 	c.cmd = exec.CommandContext(x.t.Context(), os.Args[0])
 	c.cmd.Env = append(os.Environ(), copierEnv+"="+string(must(json.Marshal(config))), "GORACE=halt_on_error=1 atexit_sleep_ms=0")
 	c.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // if the test dies, a paused copier gets SIGHUP
-	c.cmd.Stderr, c.stdin = &c.log, must(c.cmd.StdinPipe())
+	c.stdin = must(c.cmd.StdinPipe())
+	c.cmd.Stderr = &c.log
 	events := json.NewDecoder(must(c.cmd.StdoutPipe()))
 	require.NoError(x.t, c.cmd.Start())
 	go c.watch(events)
@@ -115,7 +116,9 @@ func (c *copierProcess) waitForCommit(partitions int) {
 // begin runs a script until it is held or has ended, and reports which.
 func (c *copierProcess) begin(script txnScript) (held bool) {
 	c.mu.Lock()
-	c.current.held, c.current.scripted, c.current.delayed = false, txnReport{}, nil
+	c.current.held = false
+	c.current.scripted = txnReport{}
+	c.current.delayed = nil
 	c.mu.Unlock()
 	require.NoError(c.x.t, json.NewEncoder(c.stdin).Encode(script))
 	return c.waitFor("run its script", func(s copierState) bool { return s.held || s.scripted.Scripted }).held

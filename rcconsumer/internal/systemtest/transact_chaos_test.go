@@ -85,7 +85,8 @@ func (p *pipeline) switchTo(protocol string) {
 		// A static member does not leave. If this fails, its session expires.
 		_, _ = p.admin.LeaveGroup(p.t.Context(), kadm.LeaveGroup(p.group).InstanceIDs(p.copiers[staticCopier].ID))
 	}
-	if p.protocol = protocol; protocol == "kip848" {
+	p.protocol = protocol
+	if protocol == "kip848" {
 		p.setGroupTimeouts()
 	}
 	for i := range p.copiers {

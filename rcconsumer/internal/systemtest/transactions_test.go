@@ -167,7 +167,9 @@ func TestRealPositionPassesTrailingMarkers(t *testing.T) {
 }
 
 func withoutBytes(s rcconsumer.PartitionStats) rcconsumer.PartitionStats {
-	s.DeliveredBytes, s.AbortedBytes, s.FetchedBytes = 0, 0, 0
+	s.DeliveredBytes = 0
+	s.AbortedBytes = 0
+	s.FetchedBytes = 0
 	return s
 }
 

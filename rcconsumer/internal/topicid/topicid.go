@@ -43,13 +43,16 @@ const (
 func (t *Tracker) Observe(id ID, now time.Time) Verdict {
 	switch {
 	case id == t.id, id == None:
-		t.mismatches, t.confirmedAt = 0, now
+		t.mismatches = 0
+		t.confirmedAt = now
 		return Same
 	case t.id == None:
-		t.id, t.confirmedAt = id, now
+		t.id = id
+		t.confirmedAt = now
 		return First
 	}
-	if t.mismatches++; !t.rejected && t.mismatches < maxMismatches {
+	t.mismatches++
+	if !t.rejected && t.mismatches < maxMismatches {
 		return Unsure
 	}
 	return Recreated
@@ -70,20 +73,29 @@ func (t *Tracker) Verify(id ID, now time.Time) bool {
 
 // Replace switches to the ID of the recreated topic.
 func (t *Tracker) Replace(id ID, now time.Time) {
-	t.id, t.confirmedAt, t.mismatches, t.rejected = id, now, 0, false
+	t.id = id
+	t.confirmedAt = now
+	t.mismatches = 0
+	t.rejected = false
 }
 
 // FetchSucceeded records a Fetch response without an error. One by name proves nothing
 // about the ID.
 func (t *Tracker) FetchSucceeded(byName bool, now time.Time) {
-	t.fetched, t.rejected, t.byName = true, false, byName
+	t.fetched = true
+	t.rejected = false
+	t.byName = byName
 	if !byName {
-		t.mismatches, t.confirmedAt = 0, now
+		t.mismatches = 0
+		t.confirmedAt = now
 	}
 }
 
 // FetchFailed records the leader's error. rejected is set if it does not know the topic.
-func (t *Tracker) FetchFailed(byName, rejected bool) { t.byName, t.rejected = byName, rejected }
+func (t *Tracker) FetchFailed(byName, rejected bool) {
+	t.byName = byName
+	t.rejected = rejected
+}
 
 // ID returns the topic ID, or None.
 func (t *Tracker) ID() ID { return t.id }

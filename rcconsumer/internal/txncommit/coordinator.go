@@ -97,7 +97,10 @@ func (c *coordinator) follow(addRequests int32) {
 	}
 }
 
-func (c *coordinator) forgetGroupBroker() { c.groupBroker, c.groupVersions = nil, nil }
+func (c *coordinator) forgetGroupBroker() {
+	c.groupBroker = nil
+	c.groupVersions = nil
+}
 
 // findGroupBroker finds the group coordinator, unless it is known.
 func (c *coordinator) findGroupBroker(ctx context.Context) error {
@@ -112,7 +115,8 @@ func (c *coordinator) findGroupBroker(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c.groupBroker, c.groupVersions = broker, versions
+	c.groupBroker = broker
+	c.groupVersions = versions
 	c.background.Go(c.primeClient)
 	return nil
 }
@@ -218,7 +222,8 @@ func (c *coordinator) retry(ctx context.Context, key kmsg.Key, attempt func() er
 		if limit := retryTimeout(c.cl, key); limit > 0 && time.Since(began) >= limit {
 			return err
 		}
-		if notify.Sleep(ctx, delay, c.cl.Context().Done()); ctx.Err() != nil {
+		notify.Sleep(ctx, delay, c.cl.Context().Done())
+		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}
@@ -234,7 +239,10 @@ func retryTimeout(cl *kgo.Client, key kmsg.Key) time.Duration {
 
 func (c *coordinator) addOffsets(ctx context.Context, commit *kmsg.TxnOffsetCommitRequest) error {
 	req := kmsg.NewPtrAddOffsetsToTxnRequest()
-	req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Group = commit.TransactionalID, commit.ProducerID, commit.ProducerEpoch, c.group
+	req.TransactionalID = commit.TransactionalID
+	req.ProducerID = commit.ProducerID
+	req.ProducerEpoch = commit.ProducerEpoch
+	req.Group = c.group
 	resp, err := req.RequestWith(ctx, c.cl)
 	if err != nil {
 		return err
@@ -245,7 +253,8 @@ func (c *coordinator) addOffsets(ctx context.Context, commit *kmsg.TxnOffsetComm
 func (c *coordinator) find(ctx context.Context, kind int8, key string) (*kgo.Broker, error) {
 	resp, err := broker.HedgeSlow(ctx, func(ctx context.Context) (*kmsg.FindCoordinatorResponse, error) {
 		req := kmsg.NewPtrFindCoordinatorRequest()
-		req.CoordinatorType, req.CoordinatorKey = kind, key
+		req.CoordinatorType = kind
+		req.CoordinatorKey = key
 		return req.RequestWith(ctx, c.cl)
 	})
 	if err == nil {
@@ -303,7 +312,8 @@ func (c *coordinator) send(ctx context.Context, req *kmsg.TxnOffsetCommitRequest
 	}
 	for _, t := range resp.(*kmsg.TxnOffsetCommitResponse).Topics {
 		for _, p := range t.Partitions {
-			if omitted--; p.ErrorCode != 0 {
+			omitted--
+			if p.ErrorCode != 0 {
 				topic = topicName(req, t)
 				return topic, fmt.Errorf("TxnOffsetCommit: topic %s partition %d: %w", topic, p.Partition, kerr.ErrorForCode(p.ErrorCode))
 			}
@@ -326,7 +336,8 @@ func (c *coordinator) request(ctx context.Context, req kmsg.Request) (kmsg.Respo
 		resp kmsg.Response
 		err  error
 	)
-	broker, done := c.groupBroker, make(chan struct{})
+	broker := c.groupBroker
+	done := make(chan struct{})
 	c.inFlight = done
 	go func() {
 		defer close(done)

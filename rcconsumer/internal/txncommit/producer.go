@@ -291,7 +291,8 @@ func (p *Producer) fillEmptyCommit(empty, offsets *kmsg.TxnOffsetCommitRequest) 
 		topic.Topic = written.topic
 	}
 	for _, consumed := range offsets.Topics {
-		topic.Topic, topic.TopicID = consumed.Topic, consumed.TopicID
+		topic.Topic = consumed.Topic
+		topic.TopicID = consumed.TopicID
 	}
 	empty.Topics = []kmsg.TxnOffsetCommitRequestTopic{topic}
 }
@@ -336,7 +337,8 @@ func (p *Producer) confirm(ctx context.Context, err error) error {
 // resend repeats EndTxn while err is one of codes. kgo repeats it after retriable errors.
 func (p *Producer) resend(ctx context.Context, try kgo.TransactionEndTry, err error, codes ...error) error {
 	for tries := 1; isOneOf(err, codes...); tries++ {
-		if notify.Sleep(ctx, retryBackoff(p.cl, tries), p.cl.Context().Done()); ctx.Err() != nil {
+		notify.Sleep(ctx, retryBackoff(p.cl, tries), p.cl.Context().Done())
+		if ctx.Err() != nil {
 			return fmt.Errorf("%w; the last response was %v", ctx.Err(), err) //nolint:errorlint // it is not a result
 		}
 		err = p.cl.EndTransaction(ctx, try)

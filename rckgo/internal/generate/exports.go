@@ -120,6 +120,7 @@ func (n *export) setTypeParams(obj *types.TypeName) error {
 		params = append(params, p.Obj().Name()+" "+types.TypeString(p.Constraint(), qualify))
 		args = append(args, p.Obj().Name())
 	}
-	n.params, n.args = "["+strings.Join(params, ", ")+"]", "["+strings.Join(args, ", ")+"]"
+	n.params = "[" + strings.Join(params, ", ") + "]"
+	n.args = "[" + strings.Join(args, ", ") + "]"
 	return foreign
 }

@@ -31,7 +31,8 @@ func main() {
 	}
 	defer session.Close()
 	for total := 0; ; {
-		wait, stop := ctx, context.CancelFunc(func() {})
+		wait := ctx
+		stop := context.CancelFunc(func() {})
 		if total >= job.Records {
 			wait, stop = context.WithTimeout(ctx, job.Quiet)
 		}

@@ -49,7 +49,8 @@ func newWorker(tp topicPartition, client fetchControl, dest *sink, limit int) *w
 func (w *worker) begin(session int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.session, w.seq = session, 0
+	w.session = session
+	w.seq = 0
 }
 
 // enqueue adds records without blocking and pauses the partition if the queue is
@@ -59,7 +60,8 @@ func (w *worker) enqueue(records []*kgo.Record) (paused bool) {
 	defer w.mu.Unlock()
 	w.queue = append(w.queue, records...)
 	if len(w.queue) >= w.limit && !w.paused {
-		w.paused, paused = true, true
+		w.paused = true
+		paused = true
 		w.client.PauseFetchPartitions(w.tp.set())
 	}
 	select {
@@ -77,7 +79,8 @@ func (w *worker) dequeue() (r *kgo.Record, session, seq int64) {
 	if len(w.queue) == 0 {
 		return nil, 0, 0
 	}
-	r, w.queue = w.queue[0], w.queue[1:]
+	r = w.queue[0]
+	w.queue = w.queue[1:]
 	if w.paused && len(w.queue) <= w.limit/2 {
 		w.paused = false
 		w.client.ResumeFetchPartitions(w.tp.set())

@@ -180,7 +180,8 @@ type failingWriter struct {
 var errFull = errors.New("disk full")
 
 func (l *failingWriter) Write(b []byte) (int, error) {
-	if l.writes--; l.writes < 0 {
+	l.writes--
+	if l.writes < 0 {
 		return 0, errFull
 	}
 	return l.Buffer.Write(b)

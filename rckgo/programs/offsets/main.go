@@ -34,7 +34,8 @@ func main() {
 	job := task.Parse()
 	ctx, cancel := job.Context()
 	defer cancel()
-	assignment, all := map[string]map[int32]kgo.Offset{}, offsets()
+	assignment := map[string]map[int32]kgo.Offset{}
+	all := offsets()
 	for i, offset := range all {
 		topic := job.Topics[i%len(job.Topics)]
 		if assignment[topic] == nil {

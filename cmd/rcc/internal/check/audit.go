@@ -54,7 +54,8 @@ type auditFlags struct {
 
 func newAuditCommand(a *cli.App) *cobra.Command {
 	f := &auditFlags{from: cli.FromFlag(), until: cli.UntilFlag()}
-	f.from.Until, f.until.Bound = f.until, cli.Bound{Kind: cli.AtHigh, Text: "hw"}
+	f.from.Until = f.until
+	f.until.Bound = cli.Bound{Kind: cli.AtHigh, Text: "hw"}
 	cmd := &cobra.Command{
 		Use:   "audit TOPIC[/PARTITION]...",
 		Short: "check existing topics, with read access only",

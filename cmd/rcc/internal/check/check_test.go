@@ -158,7 +158,9 @@ func TestRepeatCommandKeepsRunSettings(t *testing.T) {
 	f.slow = 1
 	require.Equal(t, "rcc check run A-02 -b kafka-1:9092 --seed 7 --yes", newReport(a, clitest.SampleReport(), f, false).Repeat["A-02"])
 
-	f.profile.Value, f.slow, f.topicConfig = string(conformance.Extended), 3, []string{"retention.ms=-1"}
+	f.profile.Value = string(conformance.Extended)
+	f.slow = 3
+	f.topicConfig = []string{"retention.ms=-1"}
 	require.Equal(t, "rcc check run A-02 --profile extended -b kafka-1:9092 --slow 3 --topic-config retention.ms=-1 --seed 7 --yes",
 		newReport(a, clitest.SampleReport(), f, false).Repeat["A-02"])
 }

@@ -96,7 +96,8 @@ func cleanup(ctx context.Context, a *cli.App, age time.Duration, yes bool) error
 // reportRecentLeftovers mentions resources that are too recent for --older-than,
 // or that there are no leftovers at all.
 func reportRecentLeftovers(a *cli.App, found *conformance.Leftovers, age time.Duration) {
-	runs, last := map[string]bool{}, time.Time{}
+	runs := map[string]bool{}
+	last := time.Time{}
 	for _, f := range found.Younger {
 		runs[f.RunID()] = true
 		if f.Began.After(last) {

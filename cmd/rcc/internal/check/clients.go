@@ -92,7 +92,8 @@ func (s *rcSession) SeekTo(offset int64) { s.consumer.SetOffsets(seekTo(s.from, 
 func (s *rcSession) State() conformance.State {
 	state := conformance.State{Position: -1, End: -1, Lag: -1}
 	if p, ok := s.consumer.Position(s.from.Topic, s.from.Partition); ok {
-		state.Position, state.End = p.Next, p.LastStableOffset
+		state.Position = p.Next
+		state.End = p.LastStableOffset
 		if !s.from.Committed {
 			state.End = p.HighWatermark
 		}

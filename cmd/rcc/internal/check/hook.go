@@ -67,7 +67,8 @@ func shellHook(command string) func(context.Context, string, int32) error {
 		cmd.WaitDelay = hookWaitDelay
 		setProcessGroup(cmd)
 		var out bytes.Buffer
-		cmd.Stdout, cmd.Stderr = &out, &out
+		cmd.Stdout = &out
+		cmd.Stderr = &out
 		err := cmd.Run()
 		switch {
 		case ctx.Err() != nil:

@@ -58,12 +58,15 @@ func newRunProgress(a *cli.App, outline *conformance.Examination, terms conforma
 	p := &runProgress{app: a, terms: terms, started: time.Now()}
 	switch {
 	case cli.IsTerminal(a.Stderr) && !a.Quiet:
-		p.mode, p.interval, p.update = treeProgress, redrawInterval, p.draw
+		p.mode = treeProgress
+		p.interval = redrawInterval
+		p.update = p.draw
 	case !a.WantJSON():
 		p.mode = lineProgress
 	}
 	if p.update == nil && !a.Quiet {
-		p.interval, p.update = logInterval, p.logStatus
+		p.interval = logInterval
+		p.update = p.logStatus
 	}
 	for _, scenario := range outline.Scenarios {
 		p.family(scenario.Family()).total++
@@ -115,7 +118,8 @@ func (p *runProgress) start() {
 	if p.update == nil {
 		return
 	}
-	p.stop, p.stopped = make(chan struct{}), make(chan struct{})
+	p.stop = make(chan struct{})
+	p.stopped = make(chan struct{})
 	if p.mode == treeProgress {
 		p.draw()
 	}
@@ -188,7 +192,8 @@ func (p *runProgress) logStatus() {
 func (p *runProgress) status() string {
 	ended, total := 0, 0
 	for _, f := range p.families {
-		ended, total = ended+f.ended, total+f.total
+		ended = ended + f.ended
+		total = total + f.total
 	}
 	label := "scenarios"
 	if ended == total || p.stopping {

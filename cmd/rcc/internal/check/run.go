@@ -71,7 +71,8 @@ func newRunCommand(a *cli.App) *cobra.Command {
     --known-failing known.txt --report check.xml
   rcc check run R --hook './broker.sh {action} {broker}' -b kafka-1:9092 --yes`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			f.seeded, f.version = cmd.Flags().Changed("seed"), cmd.Root().Version
+			f.seeded = cmd.Flags().Changed("seed")
+			f.version = cmd.Root().Version
 			if err := f.validate(args); err != nil {
 				return err
 			}

@@ -19,7 +19,8 @@ const (
 
 // writeFindings writes a scenario's findings, at most one of each kind.
 func (r *Report) writeFindings(b *strings.Builder, result *conformance.Result, style Style) {
-	shown, omitted := 0, omittedFindings{kinds: map[string]bool{}}
+	shown := 0
+	omitted := omittedFindings{kinds: map[string]bool{}}
 	seen := map[string]bool{}
 	for i := range result.Findings {
 		f := &result.Findings[i]
@@ -47,7 +48,8 @@ func (o *omittedFindings) add(kind string, stored, counted int) {
 	if stored+counted > 0 {
 		o.kinds[kind] = true
 	}
-	o.stored, o.counted = o.stored+stored, o.counted+counted
+	o.stored = o.stored + stored
+	o.counted = o.counted + counted
 }
 
 func (o *omittedFindings) text() string {

@@ -84,7 +84,8 @@ func (m *Matrix) add(file string, report *Report) {
 
 func (s *matrixScenario) grow(n int) {
 	for len(s.Outcomes) < n {
-		s.Outcomes, s.Known = append(s.Outcomes, ""), append(s.Known, false)
+		s.Outcomes = append(s.Outcomes, "")
+		s.Known = append(s.Known, false)
 	}
 }
 

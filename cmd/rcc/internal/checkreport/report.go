@@ -69,13 +69,17 @@ func New(report *conformance.Report, opts Options) *Report {
 func (r *Report) decide(interrupted bool) {
 	switch {
 	case interrupted:
-		r.Verdict, r.ExitCode = "interrupted", cli.ExitInterrupted
+		r.Verdict = "interrupted"
+		r.ExitCode = cli.ExitInterrupted
 	case r.Judgement.Findings():
-		r.Verdict, r.ExitCode = "failed", cli.ExitFindings
+		r.Verdict = "failed"
+		r.ExitCode = cli.ExitFindings
 	case !r.Judgement.Judged():
-		r.Verdict, r.ExitCode = "not judged", cli.ExitUndecided
+		r.Verdict = "not judged"
+		r.ExitCode = cli.ExitUndecided
 	default:
-		r.Verdict, r.ExitCode = "passed", cli.ExitOK
+		r.Verdict = "passed"
+		r.ExitCode = cli.ExitOK
 	}
 	r.Summary = r.summaryLine()
 }

@@ -68,7 +68,9 @@ func TestLongFindingIsTruncated(t *testing.T) {
 	result := &r.Results[3]
 	f := &result.Findings[0]
 	f.Observed = strings.Repeat("many words ", 500)
-	f.Requirement, f.Consequence, f.Expected = f.Observed, f.Observed, f.Observed
+	f.Requirement = f.Observed
+	f.Consequence = f.Observed
+	f.Expected = f.Observed
 	f.Bytes = bytes.Repeat([]byte{1}, 4096)
 	f.Exchanges = append(f.Exchanges, f.Exchanges...)
 	f.Exchanges = append(f.Exchanges, f.Exchanges...)
@@ -76,7 +78,8 @@ func TestLongFindingIsTruncated(t *testing.T) {
 	for i := range 200 {
 		batches = append(batches, fmt.Sprintf("%d committed pid 7/1", i))
 	}
-	f.Log, f.Offset = strings.Join(batches, " | "), 150
+	f.Log = strings.Join(batches, " | ")
+	f.Offset = 150
 	for _, width := range []int{60, 80, 100, DefaultWidth} {
 		text := r.findingText(result, f, Style{Width: width})
 		require.LessOrEqual(t, strings.Count(text, "\n"), maxFindingRows, "width %d", width)
@@ -104,12 +107,19 @@ func TestReportEscapesControlCharacters(t *testing.T) {
 func TestMarkdownKeepsClusterTextInCodeBlocks(t *testing.T) {
 	const text = "EVIL\n# EVIL\r```\n\n<img src=EVIL> | [EVIL](x) @EVIL \x1b[2J"
 	r := sampleWithTerms(conformance.Terms{KnownFailing: map[string]string{"A-02": text}})
-	r.Cluster.ID, r.Left, r.Repeat["A-02"] = text, []string{text}, text
+	r.Cluster.ID = text
+	r.Left = []string{text}
+	r.Repeat["A-02"] = text
 	for i := range r.Results {
-		r.Results[i].Reason, r.Results[i].Detail = text, text
+		r.Results[i].Reason = text
+		r.Results[i].Detail = text
 		for k := range r.Results[i].Findings {
 			f := &r.Results[i].Findings[k]
-			f.Expected, f.Observed, f.Topic, f.Log, f.Exchanges = text, text, text, text, []string{text}
+			f.Expected = text
+			f.Observed = text
+			f.Topic = text
+			f.Log = text
+			f.Exchanges = []string{text}
 		}
 	}
 	r.decide(false)
@@ -286,7 +296,8 @@ func TestOmittedFindingsAreCounted(t *testing.T) {
 
 func TestSummaryNamesExtendedProfileWithIDs(t *testing.T) {
 	r := sampleWithTerms(conformance.Terms{})
-	r.Selected, r.Profile = []string{"O-08"}, conformance.Extended
+	r.Selected = []string{"O-08"}
+	r.Profile = conformance.Extended
 	require.Contains(t, r.summaryLine(), ", O-08 --profile extended: ")
 }
 

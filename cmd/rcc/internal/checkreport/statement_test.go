@@ -17,7 +17,9 @@ import (
 // passedReport returns a report in which the whole standard profile passed.
 func passedReport(under conformance.Conditions, rate float64) *Report {
 	report := clitest.SampleReport()
-	report.Suite, report.Under, report.Results = conformance.SuiteVersion, under, nil
+	report.Suite = conformance.SuiteVersion
+	report.Under = under
+	report.Results = nil
 	for _, s := range conformance.OfProfile(conformance.Standard) {
 		report.Results = append(report.Results, conformance.Result{ID: s.ID, Name: s.Name, Class: s.Class, Outcome: conformance.Pass})
 	}
@@ -98,7 +100,8 @@ func TestStatementRequiresCompleteProfile(t *testing.T) {
 
 	for _, profile := range []conformance.Profile{conformance.Smoke, conformance.Destructive} {
 		part := whole()
-		part.Profile, part.Results = profile, nil
+		part.Profile = profile
+		part.Results = nil
 		for _, s := range conformance.OfProfile(profile) {
 			part.Results = append(part.Results, conformance.Result{ID: s.ID, Class: s.Class, Outcome: conformance.Pass})
 		}
@@ -107,11 +110,13 @@ func TestStatementRequiresCompleteProfile(t *testing.T) {
 		require.Contains(t, open[0], "profile standard is incomplete: ")
 	}
 	untiered := whole()
-	untiered.Profile, untiered.Results = conformance.Extended, nil
+	untiered.Profile = conformance.Extended
+	untiered.Results = nil
 	for _, s := range conformance.OfProfile(conformance.Extended) {
 		r := conformance.Result{ID: s.ID, Class: s.Class, Outcome: conformance.Pass}
 		if s.ID == "S-08" {
-			r.Outcome, r.Reason = conformance.Skip, conformance.ReasonNoTiering
+			r.Outcome = conformance.Skip
+			r.Reason = conformance.ReasonNoTiering
 		}
 		untiered.Results = append(untiered.Results, r)
 	}
@@ -129,7 +134,9 @@ func TestRunCutShortIsNotConformant(t *testing.T) {
 	r := passedReport(conformance.Conditions{Slow: 1}, 0)
 	require.Equal(t, "conformant", NewStatement(r, &Implementation{}).Result)
 	last := &r.Results[len(r.Results)-1]
-	last.Class, last.Outcome, last.Reason = conformance.Should, conformance.Skip, conformance.ReasonFailFast
+	last.Class = conformance.Should
+	last.Outcome = conformance.Skip
+	last.Reason = conformance.ReasonFailFast
 	s := NewStatement(r, &Implementation{})
 	require.False(t, s.Conformant)
 	require.Equal(t, "incomplete", s.Result)

@@ -74,7 +74,8 @@ func (a *App) principal() string {
 }
 
 func (a *App) aclAdvice(err error) string {
-	needs, demo := "", strings.HasSuffix(a.Command, " demo")
+	needs := ""
+	demo := strings.HasSuffix(a.Command, " demo")
 	switch {
 	case strings.HasPrefix(a.Command, "rcc txn") && broker.IsAuthorization(err):
 		needs = "the ACL named above"

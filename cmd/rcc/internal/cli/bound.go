@@ -148,7 +148,8 @@ func (v *BoundFlag) Set(s string) error {
 		}
 		return repeat
 	}
-	v.Bound, v.given = b, true
+	v.Bound = b
+	v.given = true
 	return nil
 }
 
@@ -160,7 +161,9 @@ var (
 func (v *BoundFlag) parse(s string, now time.Time) (Bound, error) {
 	keywords, kcatPrefix, want := fromKeywords, "s@", "start, end, OFFSET, -N or @TIME"
 	if v.isUntil {
-		keywords, kcatPrefix, want = untilKeywords, "e@", "stable, hw, OFFSET, @TIME or never"
+		keywords = untilKeywords
+		kcatPrefix = "e@"
+		want = "stable, hw, OFFSET, @TIME or never"
 	}
 	n, err := strconv.ParseInt(s, 10, 64)
 	kind, isKeyword := keywords[fold(s)]

@@ -20,9 +20,11 @@ func FormatBytes(n int64) string {
 	if n < 1000 {
 		return fmt.Sprintf("%d B", n)
 	}
-	value, unit := float64(n)/1000, 0
+	value := float64(n) / 1000
+	unit := 0
 	for value >= 999.5 && unit < 4 {
-		value, unit = value/1000, unit+1
+		value = value / 1000
+		unit = unit + 1
 	}
 	return fmt.Sprintf("%.3g %cB", value, "kMGTP"[unit])
 }

@@ -117,7 +117,8 @@ func reflow(text string) string {
 		if slices.ContainsFunc(prose, func(s string) bool { return utf8.RuneCountInString(s) > helpWidth }) {
 			prose = Wrap(strings.Fields(strings.Join(prose, " ")), " ", helpWidth)
 		}
-		lines, prose = append(append(lines, prose...), line), nil
+		lines = append(append(lines, prose...), line)
+		prose = nil
 	}
 	return strings.Join(lines[:len(lines)-1], "\n")
 }

@@ -71,9 +71,11 @@ func (ps *LogProblems) Report(p segment.Problem) {
 	ps.Doubts |= p.Doubt
 	count, label := &ps.Notes, "warning"
 	if p.Corrupt {
-		count, label = &ps.Corrupt, "corrupt"
+		count = &ps.Corrupt
+		label = "corrupt"
 	}
-	if *count++; *count <= maxProblems {
+	*count++
+	if *count <= maxProblems {
 		ps.App.Warnf("%s: %s", label, p)
 	} else if *count == maxProblems+1 {
 		ps.App.Warnf("%s: more are omitted; rcc segment verify lists them all", label)

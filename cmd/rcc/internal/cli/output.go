@@ -20,7 +20,8 @@ func WriteTable(w io.Writer, rows [][]string) error {
 	for _, row := range rows {
 		cells := make([]string, len(row))
 		for i, cell := range row {
-			if cells[i] = escape.Printable(cell); cell == "" {
+			cells[i] = escape.Printable(cell)
+			if cell == "" {
 				cells[i] = "-"
 			}
 		}

@@ -32,7 +32,8 @@ func ParseTopicPartition(arg string) (TopicPartition, error) {
 	topic, number, hasNumber := strings.Cut(arg, "/")
 	partition, err := strconv.ParseUint(number, 10, 31)
 	invalid := &UsageError{Err: fmt.Errorf("invalid argument %.300q, want TOPIC or TOPIC/PARTITION", arg)}
-	switch invalid.Hint = SpellingHint(arg); {
+	invalid.Hint = SpellingHint(arg)
+	switch {
 	case invalid.Hint != "":
 	case strings.Contains(arg, ","):
 		invalid.Hint = "separate topics and partitions with spaces, as in: orders/0 orders/1 payments"
@@ -84,11 +85,13 @@ func ParseSelection(args []string, flag []int32) (Selection, error) {
 		if tp.Partition != AllPartitions && len(flag) > 0 {
 			return Selection{}, &UsageError{Err: errors.New("--partitions and TOPIC/PARTITION are mutually exclusive")}
 		}
-		s.Topics, s.Partitions[tp.Topic] = append(s.Topics, tp.Topic), append(s.Partitions[tp.Topic], tp.Partition)
+		s.Topics = append(s.Topics, tp.Topic)
+		s.Partitions[tp.Topic] = append(s.Partitions[tp.Topic], tp.Partition)
 	}
 	s.Topics = Unique(s.Topics)
 	for topic, list := range s.Partitions {
-		switch slices.Sort(list); {
+		slices.Sort(list)
+		switch {
 		case len(flag) > 0:
 			s.Partitions[topic] = flag
 		case list[0] == AllPartitions:

@@ -104,7 +104,8 @@ func respellRate(s string) (string, error) {
 		if m[3] == "i" {
 			base = 1024
 		}
-		number, bytes = m[1], math.Pow(base, float64(1+strings.Index("KMG", strings.ToUpper(m[2]))))
+		number = m[1]
+		bytes = math.Pow(base, float64(1+strings.Index("KMG", strings.ToUpper(m[2]))))
 	}
 	n, err := strconv.ParseFloat(number, 64)
 	if err != nil || math.IsNaN(n) {

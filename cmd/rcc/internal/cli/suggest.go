@@ -148,10 +148,12 @@ func DidYouMean(word string) string {
 // distance may be at most max(2, len(s)/3) and must be less than the word's
 // length. If no word qualifies, Nearest returns the first one that starts with s.
 func Nearest(s string, words []string) string {
-	best, distance := "", max(2, len(s)/3)+1
+	best := ""
+	distance := max(2, len(s)/3) + 1
 	for _, word := range words {
 		if d := editDistance(strings.ToLower(s), word); d < min(distance, len(word)) {
-			best, distance = word, d
+			best = word
+			distance = d
 		}
 	}
 	if best == "" && len(s) >= 2 {
@@ -167,7 +169,8 @@ func Nearest(s string, words []string) string {
 // editDistance returns the number of insertions, deletions, substitutions and
 // adjacent transpositions that turn a into b.
 func editDistance(a, b string) int {
-	before, row := make([]int, len(b)+1), make([]int, len(b)+1)
+	before := make([]int, len(b)+1)
+	row := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j
 	}
@@ -184,7 +187,8 @@ func editDistance(a, b string) int {
 				next[j] = min(next[j], before[j-2]+1)
 			}
 		}
-		before, row = row, next
+		before = row
+		row = next
 	}
 	return row[len(b)]
 }

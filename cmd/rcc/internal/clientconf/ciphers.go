@@ -48,7 +48,8 @@ func (l *loader) configureCipherSuites(config *tls.Config) {
 // is a name or keywords joined by +. The prefix - removes suites, ! removes them
 // for good, and + only reorders them.
 func selects(terms []string, suite *tls.CipherSuite) bool {
-	names, selected := cipherNames(suite), false
+	names := cipherNames(suite)
+	selected := false
 	for _, term := range terms {
 		term, _, _ = strings.Cut(term, "@") // @STRENGTH or @SECLEVEL
 		words := strings.Split(strings.TrimLeft(term, "!-"), "+")

@@ -99,7 +99,8 @@ func (c *Config) addOptions(opts ...kgo.Opt) { c.options = append(c.options, opt
 func (l *loader) build() {
 	l.rejectUnsupported()
 	malformed := len(l.problems)
-	if l.resolveReferences(); len(l.problems) > malformed {
+	l.resolveReferences()
+	if len(l.problems) > malformed {
 		return // an unresolved value would cause misleading problems
 	}
 	l.configureBrokers()

@@ -38,7 +38,8 @@ func dialectsOf(text string) []dialect {
 	var hasLibrdkafkaKey, hasJavaKey bool
 	kcatReads := true
 	for line := range strings.SplitSeq(text, "\n") {
-		if line = strings.Trim(line, space); line == "" || line[0] == '#' {
+		line = strings.Trim(line, space)
+		if line == "" || line[0] == '#' {
 			continue
 		}
 		key, value, _ := cutKey(line)

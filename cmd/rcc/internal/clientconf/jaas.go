@@ -60,7 +60,8 @@ func checkModule(module token, mechanism string) string {
 	if module.kind != tokenWord {
 		return "want a login module, such as org.apache.kafka.common.security.plain.PlainLoginModule"
 	}
-	name, want := simpleName(module.text), loginModules[mechanism]
+	name := simpleName(module.text)
+	want := loginModules[mechanism]
 	passwordModules := []string{"PlainLoginModule", "ScramLoginModule"} // interchangeable in the Java client
 	switch {
 	case name == want, slices.Contains(passwordModules, name) && slices.Contains(passwordModules, want):

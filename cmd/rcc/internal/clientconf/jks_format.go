@@ -27,8 +27,10 @@ type jksReader struct {
 }
 
 func (r *jksReader) take(n uint64) (field []byte) {
-	if r.short = r.short || n > uint64(len(r.rest)); !r.short {
-		field, r.rest = r.rest[:n], r.rest[n:]
+	r.short = r.short || n > uint64(len(r.rest))
+	if !r.short {
+		field = r.rest[:n]
+		r.rest = r.rest[n:]
 	}
 	return field
 }
@@ -55,7 +57,8 @@ func parseJKS(data []byte) (entries []jksEntry, signed, digest []byte) {
 		if tag != keyTag && tag != certificateTag || version != 1 && version != 2 {
 			return nil, nil, nil
 		}
-		entry, chainLength := jksEntry{alias: r.sized(2)}, uint64(1)
+		entry := jksEntry{alias: r.sized(2)}
+		chainLength := uint64(1)
 		r.take(8) // the creation time
 		if tag == keyTag {
 			entry.key = r.sized(4)
@@ -99,7 +102,8 @@ func decryptJKSKey(encrypted []byte, password string) ([]byte, bool) {
 		return nil, false
 	}
 	end := len(info.Data) - sha1.Size
-	pad, key := info.Data[:sha1.Size], bytes.Clone(info.Data[sha1.Size:end])
+	pad := info.Data[:sha1.Size]
+	key := bytes.Clone(info.Data[sha1.Size:end])
 	for block := range slices.Chunk(key, sha1.Size) {
 		pad = jksDigest(password, pad)
 		subtle.XORBytes(block, block, pad)

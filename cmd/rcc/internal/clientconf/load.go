@@ -184,7 +184,8 @@ func (l *loader) categorize(key string) (k category, hint string) {
 func (l *loader) ignoredIn(file string) *Ignored {
 	i := slices.IndexFunc(l.config.Ignored, func(ignored Ignored) bool { return ignored.File == file })
 	if i < 0 {
-		i, l.config.Ignored = len(l.config.Ignored), append(l.config.Ignored, Ignored{File: file})
+		i = len(l.config.Ignored)
+		l.config.Ignored = append(l.config.Ignored, Ignored{File: file})
 	}
 	return &l.config.Ignored[i]
 }

@@ -95,7 +95,8 @@ func (l *loader) oauthExtensions(options jaasOptions) map[string]string {
 func tokenFile(path string) func(context.Context) (string, error) {
 	return func(context.Context) (string, error) {
 		text, _, err := readFunc(readFile).readText(path)
-		if text = strings.TrimSpace(text); err == nil && text == "" {
+		text = strings.TrimSpace(text)
+		if err == nil && text == "" {
 			err = errors.New("the file is empty")
 		}
 		if err != nil {
@@ -141,7 +142,8 @@ func (l *loader) tokenEndpoint(endpoint *url.URL, options jaasOptions) *tokenEnd
 	if host := endpoint.Hostname(); endpoint.Scheme == "http" && host != "localhost" && !net.ParseIP(host).IsLoopback() {
 		l.config.warn("the client secret is sent unencrypted: the token endpoint uses http")
 	}
-	e.backoff, e.retryFor = l.duration(loginBackoff, 100*time.Millisecond), l.duration(loginBackoffMax, 10*time.Second)
+	e.backoff = l.duration(loginBackoff, 100*time.Millisecond)
+	e.retryFor = l.duration(loginBackoffMax, 10*time.Second)
 	e.transport = newTransport(endpoint, l.endpointTLS(options))
 	return e
 }
@@ -167,11 +169,13 @@ func (l *loader) endpointTLS(options jaasOptions) clientTLS {
 	for option, value := range options {
 		if name := strings.TrimPrefix(option, "oauth."); strings.HasPrefix(name, "ssl.") {
 			s := l.settings[saslJaasConfig]
-			s.key, s.value = name, value
+			s.key = name
+			s.value = value
 			endpoint.settings[name] = s
 		}
 	}
-	endpoint.settings[caLocation], endpoint.settings[caPEM] = l.settings[httpsCALocation], l.settings[httpsCAPEM]
+	endpoint.settings[caLocation] = l.settings[httpsCALocation]
+	endpoint.settings[caPEM] = l.settings[httpsCAPEM]
 	config := endpoint.tlsConfig()
 	l.problems = append(l.problems, endpoint.problems...)
 	l.config.Warnings = append(l.config.Warnings, endpoint.config.Warnings...)
@@ -254,7 +258,8 @@ func (e *tokenEndpoint) token(ctx context.Context) (string, error) {
 	token, err := e.request(ctx)
 	switch {
 	case err == nil:
-		e.current, e.renewAt = token, token.Expiry.Add(-max(time.Until(token.Expiry)/5, minValidity))
+		e.current = token
+		e.renewAt = token.Expiry.Add(-max(time.Until(token.Expiry)/5, minValidity))
 		if token.Expiry.IsZero() {
 			e.renewAt = time.Now().Add(unknownLifetime)
 		}

@@ -157,7 +157,8 @@ func (s *statusSequence) RoundTrip(*http.Request) (*http.Response, error) {
 		return nil, io.ErrUnexpectedEOF
 	}
 	w := httptest.NewRecorder()
-	if w.WriteHeader(status); status == http.StatusOK {
+	w.WriteHeader(status)
+	if status == http.StatusOK {
 		fmt.Fprint(w, `{"access_token":"t","expires_in":1000}`)
 	}
 	return w.Result(), nil
@@ -190,7 +191,8 @@ func TestTokenRequestIsRetried(t *testing.T) {
 			}
 			require.NoError(t, err)
 
-			*server, e.renewAt = statusSequence{statuses: []int{503}}, time.Now()
+			*server = statusSequence{statuses: []int{503}}
+			e.renewAt = time.Now()
 			_, err = e.token(t.Context())
 			require.NoError(t, err)
 			require.Equal(t, 1, server.requests, "a valid token serves without waiting")

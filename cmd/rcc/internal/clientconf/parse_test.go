@@ -39,7 +39,8 @@ func TestParseFile(t *testing.T) {
 			var r problemList
 			got := parseFile("f", 0, tt.text, dialectMixed, &r)
 			for i := range tt.want {
-				tt.want[i].file, tt.want[i].ambiguity = "f", got[i].ambiguity
+				tt.want[i].file = "f"
+				tt.want[i].ambiguity = got[i].ambiguity
 			}
 			require.NoError(t, r.err())
 			require.Equal(t, tt.want, got)

@@ -27,7 +27,8 @@ func parseKey(block *pem.Block, password string) (any, *storeError) {
 		}
 	case encrypted:
 		var problem *storeError
-		if der, problem = decryptKey(der, password); problem != nil {
+		der, problem = decryptKey(der, password)
+		if problem != nil {
 			return nil, problem
 		}
 	}

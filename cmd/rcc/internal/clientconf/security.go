@@ -25,7 +25,8 @@ var (
 func (l *loader) configureSecurity() {
 	protocol := "PLAINTEXT"
 	if s, ok := l.get(securityProtocol); ok {
-		if protocol = l.oneOf(s, protocols...); protocol == "" {
+		protocol = l.oneOf(s, protocols...)
+		if protocol == "" {
 			return // the remaining checks need a valid protocol
 		}
 	}
@@ -93,7 +94,8 @@ func (l *loader) configureSASL() {
 	var options jaasOptions
 	if s, ok := l.get(saslJaasConfig); ok {
 		var problem string
-		if options, problem = parseJaas(s.value, mechanism); problem != "" {
+		options, problem = parseJaas(s.value, mechanism)
+		if problem != "" {
 			l.addProblem(s, "", "%s", problem)
 			return
 		}

@@ -41,7 +41,8 @@ func (l *loader) configureTLSVersions(config *tls.Config) {
 		l.addProblem(s, "", "want TLSv1.2, TLSv1.3 or both; older versions are not supported")
 		return
 	}
-	config.MinVersion, config.MaxVersion = low, high
+	config.MinVersion = low
+	config.MaxVersion = high
 }
 
 // configureVerification disables certificate or hostname verification if the

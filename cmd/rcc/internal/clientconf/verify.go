@@ -25,7 +25,8 @@ type clientTLS struct {
 // [tls.ConnectionState], which omits an IP address.
 func (c clientTLS) forHost(host string) *tls.Config {
 	config := c.base.Clone()
-	config.ServerName, config.InsecureSkipVerify = host, true
+	config.ServerName = host
+	config.InsecureSkipVerify = true
 	config.VerifyConnection = func(state tls.ConnectionState) error {
 		if err := c.verify(state.PeerCertificates, host); err != nil {
 			return &tls.CertificateVerificationError{UnverifiedCertificates: state.PeerCertificates, Err: err}
@@ -52,7 +53,8 @@ func (c clientTLS) verify(certificates []*x509.Certificate, host string) error {
 	if c.skipChain {
 		return nil
 	}
-	leaf, options := certificates[0], x509.VerifyOptions{Roots: c.base.RootCAs, Intermediates: x509.NewCertPool()}
+	leaf := certificates[0]
+	options := x509.VerifyOptions{Roots: c.base.RootCAs, Intermediates: x509.NewCertPool()}
 	for _, intermediate := range certificates[1:] {
 		options.Intermediates.AddCert(intermediate)
 	}
@@ -108,7 +110,8 @@ func matchHostname(pattern, host string) bool {
 // permits reports whether the name constraints of all the CAs allow a hostname.
 func permits(authorities []*x509.Certificate, host string) bool {
 	within := func(domain string) bool {
-		if domain = strings.ToLower(domain); domain == "" || domain[0] == '.' {
+		domain = strings.ToLower(domain)
+		if domain == "" || domain[0] == '.' {
 			return strings.HasSuffix(host, domain)
 		}
 		return strings.HasSuffix("."+host, "."+domain)

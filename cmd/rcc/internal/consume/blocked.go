@@ -46,7 +46,8 @@ func (b *blockedReporter) watch(ctx context.Context, src source) (stop func()) {
 				tp := txns.TopicPartition{Topic: l.Topic, Partition: l.Partition}
 				due := inspected[tp].Before(l.StableSince) || time.Since(inspected[tp]) >= reinspectAfter
 				if due && l.HeldBack() > 0 && l.CaughtUp() && time.Since(l.StableSince) >= stallAfter {
-					scope, inspected[tp] = append(scope, tp), time.Now()
+					scope = append(scope, tp)
+					inspected[tp] = time.Now()
 				}
 			}
 			b.report(ctx, scope)
@@ -86,7 +87,8 @@ func (b *blockedReporter) report(ctx context.Context, scope []txns.TopicPartitio
 			continue
 		}
 		b.reported[f.TopicPartition] = f
-		if changed++; changed <= maxSummaryLines {
+		changed++
+		if changed <= maxSummaryLines {
 			b.app.Infof("%s", f.Line(b.app.ConnectionFlags()...))
 		}
 	}

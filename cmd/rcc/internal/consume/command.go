@@ -341,7 +341,9 @@ func consumeAsMember(ctx context.Context, a *cli.App, f *consumeFlags, format re
 	}
 	defer m.consumer.CloseAllowingRebalance()
 	r := newReader(m.consumer, nil, format, a.Stdout, f.count)
-	r.uncommitted, r.member, r.auth = spec.uncommitted, m, auth
+	r.uncommitted = spec.uncommitted
+	r.member = m
+	r.auth = auth
 	return readAll(ctx, a, r, newBlockedReporter(a, client, spec))
 }
 

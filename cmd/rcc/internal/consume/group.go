@@ -292,7 +292,8 @@ func (s startOffsets) restore(rng *offsetRange, id kadm.TopicID) error {
 	case !assignedBefore:
 		first.offsets[rng.partition] = rng.from
 	case !rng.hasCommit:
-		rng.from, rng.note = from, ""
+		rng.from = from
+		rng.note = ""
 		rng.clampStart()
 	}
 	return nil

@@ -43,7 +43,8 @@ func (r *reader) applyGroupEvents() {
 			if m.joined {
 				m.rebalances++
 			}
-			m.joined, m.lastError = true, ""
+			m.joined = true
+			m.lastError = ""
 		}
 	}
 }
@@ -64,7 +65,10 @@ func (r *reader) addAssigned(ranges []offsetRange) {
 			p.done = p.empty()
 			resume[p.topic] = append(resume[p.topic], p.partition)
 		}
-		p.unassigned, p.marked, p.unmarked, p.written = false, false, false, 0
+		p.unassigned = false
+		p.marked = false
+		p.unmarked = false
+		p.written = 0
 		if rng.note != "" {
 			a.Warnf("%s", rng.note)
 		}
@@ -132,7 +136,8 @@ func (r *reader) markPrinted() {
 func (r *reader) mark(p *partitionState) {
 	if p.unmarked {
 		r.member.consumer.MarkCommitRecords(&p.last)
-		p.unmarked, p.marked = false, true
+		p.unmarked = false
+		p.marked = true
 		return
 	}
 	pos, ok := r.source.Position(p.topic, p.partition)

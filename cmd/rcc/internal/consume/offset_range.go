@@ -107,7 +107,9 @@ func resolveOffsets(
 			continue
 		}
 		rng := chosen[i]
-		rng.logStart, rng.lastStable, rng.highWatermark = p.LogStart, p.LSO, p.HW
+		rng.logStart = p.LogStart
+		rng.lastStable = p.LSO
+		rng.highWatermark = p.HW
 		rng.resolve(spec, fromTimes[p], untilTimes[p])
 		resolved = append(resolved, rng)
 	}
@@ -130,7 +132,8 @@ func (rng *offsetRange) resolve(spec readSpec, fromTime, untilTime int64) {
 	}
 	rng.from = rng.startOffset(spec.from, log, fromTime)
 	rng.clampStart()
-	if rng.until = noEnd; spec.until.Kind != cli.Never {
+	rng.until = noEnd
+	if spec.until.Kind != cli.Never {
 		rng.until = spec.until.Offset(log, untilTime)
 	}
 }

@@ -53,7 +53,8 @@ func (w *printer) flush() error {
 		}
 	}
 	clear(w.pending) // release the records for garbage collection
-	w.buf, w.pending = w.buf[:0], w.pending[:0]
+	w.buf = w.buf[:0]
+	w.pending = w.pending[:0]
 	if err != nil {
 		return &cli.OutputError{Err: err}
 	}
@@ -68,7 +69,9 @@ func (p *partitionState) recordPrinted(record *kgo.Record) {
 	}
 	p.printed++
 	// The consumer identifies a record's log by the address of its Topic string.
-	p.last.Topic, p.last.Partition = record.Topic, record.Partition
-	p.last.Offset, p.last.LeaderEpoch = record.Offset, record.LeaderEpoch
+	p.last.Topic = record.Topic
+	p.last.Partition = record.Partition
+	p.last.Offset = record.Offset
+	p.last.LeaderEpoch = record.LeaderEpoch
 	p.unmarked = true
 }

@@ -18,7 +18,8 @@ func sampleFetches(value string, count int, headers ...kgo.RecordHeader) kgo.Fet
 	p := kgo.FetchPartition{Partition: 3}
 	for i := range count {
 		r := clitest.Record([]byte("key-12345"), []byte(value), headers...)
-		r.Offset, r.Timestamp = int64(1_000_000+i), r.Timestamp.Add(time.Duration(i)*time.Millisecond)
+		r.Timestamp = r.Timestamp.Add(time.Duration(i) * time.Millisecond)
+		r.Offset = int64(1_000_000 + i)
 		p.Records = append(p.Records, r)
 	}
 	p.Records = append(p.Records, clitest.Marker([]byte{0, 0, 0, 1}))

@@ -50,7 +50,8 @@ func openCluster(ctx context.Context, a *cli.App, keep bool) (*cluster, error) {
 		if err != nil {
 			return nil, fmt.Errorf("starting in-process broker: %w", err)
 		}
-		c.fake, seeds = fake, fake.ListenAddrs()
+		c.fake = fake
+		seeds = fake.ListenAddrs()
 	} else {
 		c.topic = "rcc-demo-" + a.RunID
 		c.prefix = c.topic + "-"
@@ -85,7 +86,8 @@ func (c *cluster) createTopic(ctx context.Context) error {
 	createCtx, cancelCreate := context.WithTimeout(context.WithoutCancel(ctx), cli.RequestTimeout)
 	defer cancelCreate()
 	_, err := c.admin.CreateTopic(createCtx, 1, replication, nil, c.topic)
-	c.created, c.mayAppear = !creationRejected(err), createCtx.Err() != nil
+	c.created = !creationRejected(err)
+	c.mayAppear = createCtx.Err() != nil
 	if err != nil {
 		return fmt.Errorf("create topic %s: %w", c.topic, cli.UnwrapAuthError(err))
 	}

@@ -176,7 +176,8 @@ func (d *demo) readStages(ctx context.Context, report *Report) error {
 	if err := d.recordLag(ctx, "after loader committed"); err != nil {
 		return err
 	}
-	report.Stages, report.Groups = []Stage{before, after}, d.lags
+	report.Stages = []Stage{before, after}
+	report.Groups = d.lags
 	return nil
 }
 
@@ -193,7 +194,8 @@ func (d *demo) recordLag(ctx context.Context, title string) error {
 // stage advances the read_committed consumer to the LSO and the read_uncommitted
 // consumer to the high watermark.
 func (d *demo) stage(ctx context.Context, title string) (Stage, error) {
-	stable, high := d.script.lastStableOffset(), d.script.highWatermark
+	stable := d.script.lastStableOffset()
+	high := d.script.highWatermark
 	if _, err := d.uncommitted.readTo(ctx, d.cluster.topic, high, high); err != nil {
 		return Stage{}, err
 	}

@@ -79,7 +79,8 @@ func (g *groupPair) measureLag(ctx context.Context, title string, s *Script) (Gr
 	if row.Committed, err = g.committed(ctx, g.rccGroup); err == nil {
 		row.KgoCommitted, err = g.committed(ctx, g.kgoGroup)
 	}
-	row.Lag, row.KgoLag = row.HighWatermark-row.Committed, row.HighWatermark-row.KgoCommitted
+	row.Lag = row.HighWatermark - row.Committed
+	row.KgoLag = row.HighWatermark - row.KgoCommitted
 	return row, err
 }
 

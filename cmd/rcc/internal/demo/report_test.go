@@ -27,7 +27,9 @@ func TestReportDetectsDifferences(t *testing.T) {
 		return r
 	}
 	stage := Stage{Next: 8, HighWatermark: 8}
-	stage.stats.AbortedRecords, stage.stats.AbortedBatches, stage.stats.ControlBatches = 2, 1, 2
+	stage.stats.AbortedRecords = 2
+	stage.stats.AbortedBatches = 1
+	stage.stats.ControlBatches = 2
 	for name, tt := range map[string]struct {
 		committed *reader
 		lag       int64 // readable lag

@@ -80,7 +80,8 @@ func (s *Script) step(ctx context.Context, st Step) error {
 	}
 	end, outcome := kgo.TryCommit, "committed"
 	if st.Action == Abort {
-		end, outcome = kgo.TryAbort, "aborted"
+		end = kgo.TryAbort
+		outcome = "aborted"
 	}
 	if err := client.EndTransaction(ctx, end); err != nil {
 		return err

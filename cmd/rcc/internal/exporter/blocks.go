@@ -37,7 +37,8 @@ type blockTracker struct {
 // update returns the state of all partitions, ordered by topic and partition. incomplete means
 // that topics may be missing because requests failed.
 func (b *blockTracker) update(ctx context.Context, topics leader.Topics, incomplete bool) (states []partitionState, err error) {
-	now, firstSeen := time.Now(), map[block]time.Time{}
+	now := time.Now()
+	firstSeen := map[block]time.Time{}
 	for bl, since := range b.firstSeen {
 		if p := topics[bl.Topic].Partition(bl.Partition); incomplete && (p == nil || p.Err != nil) { // an outage must not restart the age
 			firstSeen[bl] = since
@@ -46,7 +47,8 @@ func (b *blockTracker) update(ctx context.Context, topics leader.Topics, incompl
 	var scope []txns.TopicPartition
 	for _, name := range slices.Sorted(maps.Keys(topics)) {
 		for _, p := range topics[name].Partitions {
-			if states = append(states, partitionState{Partition: p}); p.Err == nil && p.HW > p.LSO {
+			states = append(states, partitionState{Partition: p})
+			if p.Err == nil && p.HW > p.LSO {
 				scope = append(scope, blockOf(p).TopicPartition)
 			}
 		}
@@ -74,7 +76,8 @@ func (b *blockTracker) update(ctx context.Context, topics leader.Topics, incompl
 		if !seen {
 			since = now
 		}
-		firstSeen[bl], s.age = since, blockAge(s.blocker, now.Sub(since))
+		firstSeen[bl] = since
+		s.age = blockAge(s.blocker, now.Sub(since))
 	}
 	b.firstSeen = firstSeen
 	return states, err

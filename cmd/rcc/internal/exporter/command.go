@@ -90,7 +90,8 @@ func NewCommand(a *cli.App) *cobra.Command {
 func listenAddress(address string) (string, error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
-		host, port = "127.0.0.1", address
+		host = "127.0.0.1"
+		port = address
 	}
 	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
 		return "", &cli.UsageError{Err: fmt.Errorf("--listen %q: want HOST:PORT, :PORT or PORT", address)}

@@ -120,7 +120,8 @@ func (e *exporter) collect(ctx context.Context, c *collection) {
 	c.Snapshot = e.groupLag.Collect(ctx, watched...)
 	consumed := map[string]bool{}
 	for _, r := range c.Rows {
-		if consumed[r.Topic] = true; r.Err() != nil {
+		consumed[r.Topic] = true
+		if r.Err() != nil {
 			c.failures = append(c.failures, r.Describe())
 		}
 	}

@@ -53,7 +53,8 @@ func withFixture(t *testing.T, o options, test func(*testing.T, *fixture)) {
 			return nil, errors.New("broker is down"), f.down.Load()
 		})
 		var err error
-		o.timeout, o.classify = time.Minute, lag.DefaultClassify
+		o.timeout = time.Minute
+		o.classify = lag.DefaultClassify
 		f.exporter, err = newExporter(cli.NewApp(nil, nil, &f.log), o)
 		require.NoError(t, err)
 		f.connect(c.Client(t, kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {

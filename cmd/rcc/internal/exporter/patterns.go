@@ -29,7 +29,8 @@ func parsePatterns(flag string, texts []string) (p patterns, err error) {
 		}
 		name, literal := re.LiteralPrefix()
 		if plainName.MatchString(text) {
-			name, literal = text, true
+			name = text
+			literal = true
 		}
 		if literal && name != "" {
 			p.names = append(p.names, name)

@@ -110,7 +110,8 @@ func (r *countReport) add(o origin, summary segment.Summary) {
 	p := partitionCount{Partition: o.partition, Start: summary.StartOffset, LSO: summary.LastStableOffset, End: summary.EndOffset}
 	p.add(summary)
 	r.sum.add(summary)
-	r.Topic, r.Partitions = o.topic, append(r.Partitions, p)
+	r.Topic = o.topic
+	r.Partitions = append(r.Partitions, p)
 }
 
 func (r *countReport) text() string {

@@ -57,16 +57,19 @@ func newDamaged(r *rand.Rand) *damaged {
 	}
 	if d.kind == intact || d.kind == subset || len(paths) == 0 {
 		if len(d.named) == 0 {
-			d.kind, d.named = intact, nil
+			d.kind = intact
+			d.named = nil
 		}
 		return d
 	}
 	d.path = paths[r.IntN(len(paths))]
 	d.base, _ = strconv.ParseInt(strings.TrimSuffix(filepath.Base(d.path), suffix), 10, 64)
 	data := d.files[d.path]
-	if d.at = r.IntN(max(1, len(data))); suffix == ".log" && len(data) > 0 && r.IntN(2) == 0 {
+	d.at = r.IntN(max(1, len(data)))
+	if suffix == ".log" && len(data) > 0 && r.IntN(2) == 0 {
 		// A batch boundary, and the header fields that no CRC covers, are the hard cases.
-		if _, d.at = d.batchAt(d.at); d.kind == flipped {
+		_, d.at = d.batchAt(d.at)
+		if d.kind == flipped {
 			d.at += 6 + r.IntN(11)
 		}
 	}
@@ -79,7 +82,8 @@ func newDamaged(r *rand.Rand) *damaged {
 	case d.kind == flipped:
 		data[d.at] ^= 1 << r.IntN(8)
 	case d.kind == emptied:
-		d.at, d.files[d.path] = 0, nil
+		d.at = 0
+		d.files[d.path] = nil
 	default:
 		d.files[d.path] = data[:d.at]
 	}
@@ -130,7 +134,8 @@ func (d *damaged) lookalike() (_ *model, why string) {
 	switch {
 	case isLog && d.base == lastBase && (d.kind == emptied || d.kind == truncated):
 		if b, _ := d.batchAt(d.at); b.first >= d.durable {
-			if other.end = b.first; other.lsoAt(other.end) < d.cleaned {
+			other.end = b.first
+			if other.lsoAt(other.end) < d.cleaned {
 				return nil, unflushedTail // the compacted part reflects markers that are lost
 			}
 			return &other, unflushedTail
@@ -307,16 +312,20 @@ func (tr *trial) checkCount(path string) {
 	var r countReport
 	require.NoError(tr.t, json.Unmarshal([]byte(out), &r))
 	got, m := r.Partitions[0], tr.want
-	got.Bytes, got.AbortedBytes = 0, 0
+	got.Bytes = 0
+	got.AbortedBytes = 0
 	want := partitionCount{Start: m.start, End: m.end}
 	if tr.named != nil { // it ends with the file's last batch
-		want.Start, want.End = max(m.start, tr.named[0]), tr.named[0]
+		want.Start = max(m.start, tr.named[0])
+		want.End = tr.named[0]
 		if _, batches := m.segment(tr.named[0]); len(batches) > 0 {
 			want.End = batches[len(batches)-1].last + 1
 		}
 		want.End = max(want.Start, want.End)
 	}
-	if want.LSO, want.counts = max(want.Start, m.lsoAt(want.End)), m.count(want.Start, want.End); tr.named != nil && got.LSO <= max(want.Start, m.lsoAt(m.end)) {
+	want.LSO = max(want.Start, m.lsoAt(want.End))
+	want.counts = m.count(want.Start, want.End)
+	if tr.named != nil && got.LSO <= max(want.Start, m.lsoAt(m.end)) {
 		want.LSO = max(want.LSO, got.LSO) // compaction shows that a transaction ended in a later file
 	}
 	tr.wrong("count", fmt.Sprintf("%+v", got), fmt.Sprintf("%+v", want))
@@ -342,9 +351,11 @@ func TestDamageNeverGivesWrongAnswer(t *testing.T) {
 		d := newDamaged(rand.New(rand.NewPCG(seed, 0)))
 		want, why := d.lookalike()
 		if want != nil && want.startsAtRestart() && want.startsSegment() && d.mayHaveRestarted() && (d.copied || d.path == startFile || want.start != d.start) {
-			want, why = nil, cmp.Or(why, startAtRestart)
+			want = nil
+			why = cmp.Or(why, startAtRestart)
 		}
-		if tally[cmp.Or(why, "detectable")]++; want == nil {
+		tally[cmp.Or(why, "detectable")]++
+		if want == nil {
 			continue
 		}
 		d.write(t)

@@ -25,7 +25,8 @@ func (d *directory) info() origin {
 func (*directory) transactionalIDs(context.Context, []int64) map[int64]string { return nil }
 
 func (d *directory) offsetAt(ctx context.Context, when time.Time) (int64, error) {
-	offset, ms := int64(-1), when.UnixMilli()
+	offset := int64(-1)
+	ms := when.UnixMilli()
 	_, err := d.scan(ctx, 0, segment.Visitor{Batch: func(b *segment.Batch, _ *segment.Transaction) error {
 		if b.Magic() == 2 && b.MaxTimestamp() < ms {
 			return nil
@@ -50,12 +51,14 @@ func (d *directory) scan(ctx context.Context, _ int64, v segment.Visitor) (segme
 	_, size := d.log.Size()
 	bar := d.app.NewProgressBar(size/1e6, "MB")
 	defer bar.Close()
-	read, problems := int64(0), 0
+	read := int64(0)
+	problems := 0
 	summary, err := d.log.Scan(ctx, segment.Visitor{
 		Transaction: v.Transaction,
 		Batch: func(b *segment.Batch, t *segment.Transaction) error {
 			before := read
-			if read += int64(len(b.Bytes())); read/1e6 > before/1e6 {
+			read += int64(len(b.Bytes()))
+			if read/1e6 > before/1e6 {
 				bar.Set(read / 1e6)
 			}
 			if err := d.throttle.Wait(ctx, len(b.Bytes())); err != nil || v.Batch == nil {
@@ -64,7 +67,8 @@ func (d *directory) scan(ctx context.Context, _ int64, v segment.Visitor) (segme
 			return v.Batch(b, t)
 		},
 		Problem: func(p segment.Problem) {
-			if problems++; problems > d.reported {
+			problems++
+			if problems > d.reported {
 				d.reported = problems
 				bar.Close()
 				d.problems.Report(p)

@@ -37,7 +37,8 @@ func NewExplainCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			e.connectionFlags = a.ConnectionFlags()
-			t.problems.Undecided, t.problems.Harmless = e.Status == unknown, ^segment.Unreadable // the status reflects the other doubts
+			t.problems.Undecided = e.Status == unknown // the status reflects the other doubts
+			t.problems.Harmless = ^segment.Unreadable
 			return report(t, e)
 		})
 	}
@@ -77,7 +78,8 @@ func explain(ctx context.Context, src source, offset int64) (*explanation, error
 	}}
 	lowest, highest := o.start, o.start
 	if o.live {
-		s.LSO, s.End = &o.lso, &o.hw
+		s.LSO = &o.lso
+		s.End = &o.hw
 	} else {
 		lowest, highest = o.log.StartBounds()
 	}
@@ -87,7 +89,8 @@ func explain(ctx context.Context, src source, offset int64) (*explanation, error
 		return s.explanation, nil
 	}
 	if offset < highest {
-		s.Status, s.Reason = unknown, "it may be below the log start, or in a file that was not read"
+		s.Status = unknown
+		s.Reason = "it may be below the log start, or in a file that was not read"
 	}
 	if summary, err := src.scan(ctx, offset, segment.Visitor{Batch: s.batch, Transaction: s.transaction, Problem: s.problem}); err == nil {
 		s.reachedEnd(summary)
@@ -95,22 +98,26 @@ func explain(ctx context.Context, src source, offset int64) (*explanation, error
 		return nil, err
 	}
 	if s.lsoUnknown && s.Status.deliverable() {
-		s.Status, s.Reason = unknown, reasons[s.Status]+", but a transaction in an unread part of the log may hold it back"
+		s.Reason = reasons[s.Status] + ", but a transaction in an unread part of the log may hold it back"
+		s.Status = unknown
 	}
 	s.conclude()
 	return s.explanation, nil
 }
 
 func (s *search) problem(p segment.Problem) {
-	s.afterProblem, s.afterLoss = true, s.afterLoss || p.Corrupt || p.Doubt&(segment.MissingData|segment.Unreadable) != 0
+	s.afterProblem = true
+	s.afterLoss = s.afterLoss || p.Corrupt || p.Doubt&(segment.MissingData|segment.Unreadable) != 0
 	if p.Doubt&segment.UnknownLSO == 0 {
 		return
 	}
-	switch s.skipped = true; s.Status {
+	s.skipped = true
+	switch s.Status {
 	case "":
 		s.lsoUnknown = true
 	case open:
-		s.Status, s.txn = unknown, nil
+		s.Status = unknown
+		s.txn = nil
 	default:
 	}
 }
@@ -118,7 +125,8 @@ func (s *search) problem(p segment.Problem) {
 func (s *search) batch(b *segment.Batch, t *segment.Transaction) (err error) {
 	switch {
 	case b.LastOffset() < s.Offset:
-		s.afterProblem, s.afterLoss = false, false
+		s.afterProblem = false
+		s.afterLoss = false
 	case s.Status == "":
 		s.Status, err = s.classify(b, t)
 	case t != nil && t == s.txn && b.IsControl():
@@ -182,13 +190,15 @@ func (s *search) stopIfDecided() error {
 }
 
 func (s *search) reachedEnd(summary segment.Summary) {
-	s.LSO, s.End = &summary.LastStableOffset, &summary.EndOffset
+	s.LSO = &summary.LastStableOffset
+	s.End = &summary.EndOffset
 	switch {
 	case s.Status == open && s.Offset < *s.LSO: // the broker says that it has ended
 		s.Status = unknown
 	case s.Status != "":
 	case s.Offset >= *s.End && !s.live && s.log.Continues():
-		s.Status, s.Reason = unknown, "it is beyond the end of this file, and the directory has later segments"
+		s.Status = unknown
+		s.Reason = "it is beyond the end of this file, and the directory has later segments"
 	case s.Offset >= *s.End && (s.live || !s.afterLoss):
 		s.Status = beyondEnd
 	default:

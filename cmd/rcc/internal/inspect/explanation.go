@@ -65,7 +65,8 @@ type explanation struct {
 // conclude derives the verdict from the status and the LSO.
 func (e *explanation) conclude() {
 	e.HeldBack = e.Status == open || e.Status.deliverable() && e.LSO != nil && e.Offset >= *e.LSO
-	e.Delivered, e.Reason = e.Status.deliverable() && !e.HeldBack, cmp.Or(e.Reason, reasons[e.Status])
+	e.Delivered = e.Status.deliverable() && !e.HeldBack
+	e.Reason = cmp.Or(e.Reason, reasons[e.Status])
 	switch {
 	case e.HeldBack && e.Status != open:
 		e.Reason += fmt.Sprintf(", but an open transaction holds the LSO at %d", *e.LSO)
@@ -141,7 +142,8 @@ func newHeader(b *segment.Batch) *header {
 		BaseSequence: b.BaseSequence(), LeaderEpoch: b.PartitionLeaderEpoch(), MaxTimestamp: b.MaxTimestamp(),
 	}
 	if b.File != "" {
-		h.File, h.Position = b.File, new(b.Position)
+		h.File = b.File
+		h.Position = new(b.Position)
 	}
 	return h
 }

@@ -160,10 +160,13 @@ func explainAll(t *testing.T, c *kafkatest.Cluster, topic string) string {
 		}
 		for offset := range chart.EndOffset + 1 {
 			e := rccJSON[explanation](t, 0, "explain", fmt.Sprint(arg, "@", offset), brokers)
-			e.Reason, e.LSO, e.End = "", nil, nil
+			e.Reason = ""
+			e.LSO = nil
+			e.End = nil
 			for _, h := range []*header{e.Batch, e.Marker} {
 				if h != nil {
-					h.File, h.Position = "", nil
+					h.File = ""
+					h.Position = nil
 				}
 			}
 			all = append(all, e)
@@ -186,12 +189,14 @@ func explainAll(t *testing.T, c *kafkatest.Cluster, topic string) string {
 	n := map[status]int64{}
 	for _, e := range all {
 		n[e.Status]++
-		if words = append(words, string(e.Status)); e.Delivered {
+		words = append(words, string(e.Status))
+		if e.Delivered {
 			delivered = append(delivered, e.Offset)
 		}
 	}
 	c.RequireKgoReads(t, topic, map[int32][]int64{0: delivered})
-	count.Total.Bytes, count.Total.AbortedBytes = 0, 0
+	count.Total.Bytes = 0
+	count.Total.AbortedBytes = 0
 	require.Equal(t, &counts{
 		Offsets: chart.EndOffset - chart.StartOffset, Plain: n[nonTransactional], Committed: n[committed], Aborted: n[aborted], Open: n[open], Markers: n[marker], Gaps: n[compacted],
 	}, count.Total)

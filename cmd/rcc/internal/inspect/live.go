@@ -71,7 +71,8 @@ func (l *live) newScan(spec scanSpec, bar *progress) *liveScan {
 // finish returns the result of the read, and clears the partition's error.
 func (s *liveScan) finish() (summary segment.Summary, err error) {
 	if s.Err != nil {
-		err, s.Err = fmt.Errorf("reading offset %d: %w", s.Next, s.Err), nil
+		err = fmt.Errorf("reading offset %d: %w", s.Next, s.Err)
+		s.Err = nil
 	} else {
 		summary, err = s.holes.finish(s.End)
 	}

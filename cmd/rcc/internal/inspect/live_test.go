@@ -237,7 +237,8 @@ func TestCountDoubtsLostRecords(t *testing.T) {
 				tg := fourRecords(t, c, tt.policy)
 				respond(c, tt.responses...)
 				r, undecided := countTopic(t, c, tg)
-				r.sum.Offsets, r.sum.Bytes = 0, 0
+				r.sum.Offsets = 0
+				r.sum.Bytes = 0
 				require.Equal(t, tt.want, r.sum)
 				require.Equal(t, tt.undecided, undecided)
 			})

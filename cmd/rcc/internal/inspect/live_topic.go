@@ -42,7 +42,8 @@ func (t *target) openTopic(ctx context.Context, client *kgo.Client) (*liveTopic,
 	if topic.Err != nil {
 		return nil, fmt.Errorf("topic %s: %w", t.topic, topic.Err)
 	}
-	if lt.partitions = topic.Partitions; t.partition != allPartitions {
+	lt.partitions = topic.Partitions
+	if t.partition != allPartitions {
 		p := topic.Partition(t.partition)
 		if p == nil {
 			return nil, fmt.Errorf("topic %s has no partition %d; it has %s", t.topic, t.partition, cli.Plural(int64(len(topic.Partitions)), "partition"))

@@ -60,10 +60,13 @@ func newModel(r *rand.Rand) *model {
 	if r.IntN(3) == 0 { // retention
 		m.bases = m.bases[r.IntN(len(m.bases)):]
 	}
-	if m.retained, m.start = m.bases[0], m.bases[0]; r.IntN(3) == 0 { // DeleteRecords
+	m.retained = m.bases[0]
+	m.start = m.bases[0]
+	if r.IntN(3) == 0 { // DeleteRecords
 		m.start += r.Int64N((m.end-m.start)/2 + 1)
 	}
-	switch m.durable = m.bases[len(m.bases)-1]; {
+	m.durable = m.bases[len(m.bases)-1]
+	switch {
 	case m.stopped:
 		m.durable = m.end
 	case !m.copied:
@@ -79,18 +82,22 @@ func (m *model) produce(r *rand.Rand) {
 		b := &modelBatch{first: m.end, last: m.end + r.Int64N(3), epoch: epoch, txn: ongoing[producer]}
 		switch {
 		case b.txn != nil && r.IntN(3) > 0:
-			b.last, b.isMarker = b.first, true
-			b.txn.marker, b.txn.outcome = b.first, []status{committed, aborted}[r.IntN(2)]
+			b.last = b.first
+			b.isMarker = true
+			b.txn.marker = b.first
+			b.txn.outcome = []status{committed, aborted}[r.IntN(2)]
 			b.txn.lso = m.lsoAt(b.first + 1)
 			delete(ongoing, producer)
 		case b.txn == nil && producer > 0:
 			b.txn = &modelTxn{producer: producer, first: b.first, outcome: open}
-			ongoing[producer], m.txns = b.txn, append(m.txns, b.txn)
+			ongoing[producer] = b.txn
+			m.txns = append(m.txns, b.txn)
 		}
 		for ; m.end <= b.last; m.end++ {
 			b.kept = append(b.kept, m.end)
 		}
-		if m.batches = append(m.batches, b); r.IntN(5) == 0 {
+		m.batches = append(m.batches, b)
+		if r.IntN(5) == 0 {
 			m.bases = append(m.bases, m.end)
 		}
 		if r.IntN(12) == 0 {
@@ -193,7 +200,8 @@ func (m *model) files() map[string][]byte {
 		files[segmentPath(m.end, ".snapshot")] = m.snapshot(m.end)
 	}
 	checkpoint := func(path string, offset int64, listed bool) {
-		if files[path] = []byte("0\n1\nrefunds 0 7\n"); listed {
+		files[path] = []byte("0\n1\nrefunds 0 7\n")
+		if listed {
 			files[path] = fmt.Appendf(nil, "0\n2\nrefunds 0 7\norders 0 %d\n", offset)
 		}
 	}
@@ -217,7 +225,8 @@ func (m *model) segmentFiles(base int64) map[string][]byte {
 		if i%2 == 1 || i == len(batches)-1 && base < m.bases[len(m.bases)-1] {
 			timeIndex = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(timeIndex, uint64(bt.Timestamp(b.last))), relative)
 		}
-		if log = append(log, b.bytes()...); b.isMarker && b.txn.outcome == aborted {
+		log = append(log, b.bytes()...)
+		if b.isMarker && b.txn.outcome == aborted {
 			txnIndex = segment.IndexEntry{ProducerID: b.txn.producer, FirstOffset: b.txn.first, LastOffset: b.first, LastStableOffset: b.txn.lso}.AppendTo(txnIndex)
 		}
 	}
@@ -248,10 +257,13 @@ func (m *model) epochs() []byte {
 		if b.epoch == previous {
 			continue
 		}
-		if previous = b.epoch; b.first <= m.start {
-			text, count = nil, 0
+		previous = b.epoch
+		if b.first <= m.start {
+			text = nil
+			count = 0
 		}
-		text, count = fmt.Appendf(text, "%d %d\n", b.epoch, max(b.first, m.start)), count+1
+		text = fmt.Appendf(text, "%d %d\n", b.epoch, max(b.first, m.start))
+		count = count + 1
 	}
 	return fmt.Appendf(nil, "0\n%d\n%s", count, text)
 }

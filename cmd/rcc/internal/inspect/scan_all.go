@@ -26,7 +26,8 @@ type partitionScan struct {
 
 // scanAll returns a result for each partition. The scans share their requests.
 func (lt *liveTopic) scanAll(ctx context.Context, plan scanPlan) []partitionScan {
-	results, scans := make([]partitionScan, len(lt.partitions)), make([]*liveScan, len(lt.partitions))
+	results := make([]partitionScan, len(lt.partitions))
+	scans := make([]*liveScan, len(lt.partitions))
 	var cursors []*leader.Cursor
 	var offsets int64
 	bar := &progress{}
@@ -35,7 +36,8 @@ func (lt *liveTopic) scanAll(ctx context.Context, plan scanPlan) []partitionScan
 			spec, err := plan(l)
 			if err == nil {
 				scans[i] = l.newScan(spec, bar)
-				cursors, offsets = append(cursors, &scans[i].Cursor), offsets+scans[i].End-scans[i].Next
+				cursors = append(cursors, &scans[i].Cursor)
+				offsets = offsets + scans[i].End - scans[i].Next
 			}
 			return err
 		})

@@ -85,7 +85,8 @@ func (t *target) resolve(arg string) (err error) {
 	case noBrokers != nil && !t.live:
 		return usage("no path "+arg+", and no broker address", "for a topic, pass -b HOST:PORT or set RCC_BROKERS")
 	default:
-		t.topic, t.partition = tp.Topic, tp.Partition
+		t.topic = tp.Topic
+		t.partition = tp.Partition
 	}
 	return nil
 }

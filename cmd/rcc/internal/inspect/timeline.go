@@ -48,7 +48,9 @@ func NewTimelineCommand(a *cli.App) *cobra.Command {
 		Long:    timelineHelp,
 		Example: "  rcc timeline orders/0 --from -50\n  rcc timeline /var/lib/kafka/orders-0 --svg > orders.svg",
 	}
-	t, tl, flags := newTarget(a, cmd), &timeline{Schema: "readcommitted.chart/1", app: a, from: cli.FromFlag(), until: cli.UntilFlag()}, cmd.Flags()
+	t := newTarget(a, cmd)
+	tl := &timeline{Schema: "readcommitted.chart/1", app: a, from: cli.FromFlag(), until: cli.UntilFlag()}
+	flags := cmd.Flags()
 	tl.from.Until = tl.until
 	flags.VarP(tl.from, "from", "o", "start position; -N is N offsets before the end")
 	flags.VarP(tl.until, "until", "e", "end position, exclusive")
@@ -56,7 +58,8 @@ func NewTimelineCommand(a *cli.App) *cobra.Command {
 	flags.IntVar(&tl.width, "width", 0, "fit text and JSON to `N` characters (default: the terminal's width, or 80)")
 	flags.BoolVar(&tl.svg, "svg", false, "write an SVG image to stdout")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		tl.width, tl.color = cmp.Or(tl.width, min(max(cli.TerminalWidth(a.Stdout), minWidth), maxWidth)), a.UseColor(a.Stdout)
+		tl.width = cmp.Or(tl.width, min(max(cli.TerminalWidth(a.Stdout), minWidth), maxWidth))
+		tl.color = a.UseColor(a.Stdout)
 		if err := cmp.Or(tl.validate(), t.resolve(args[0])); err != nil {
 			return err
 		}
@@ -141,7 +144,8 @@ func (tl *timeline) addLive(ctx context.Context, lt *liveTopic) error {
 			continue
 		}
 		chart := folders[p].Chart()
-		tl.Charts, lanes = append(tl.Charts, chart), append(lanes, chart.Lanes...)
+		tl.Charts = append(tl.Charts, chart)
+		lanes = append(lanes, chart.Lanes...)
 	}
 	nameLanes(ctx, lt.transactionalIDs, lanes)
 	return cmp.Or(ctx.Err(), failed.Err())
@@ -168,7 +172,8 @@ func (tl *timeline) frame(ctx context.Context, s source) (picture.Chart, error) 
 		if err != nil {
 			return picture.Chart{}, err
 		}
-		o.lso, o.hw = summary.LastStableOffset, summary.EndOffset
+		o.lso = summary.LastStableOffset
+		o.hw = summary.EndOffset
 	}
 	from, fromErr := resolveBound(ctx, s, o, tl.from.Bound)
 	until, untilErr := resolveBound(ctx, s, o, tl.until.Bound)

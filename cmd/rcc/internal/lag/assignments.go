@@ -84,7 +84,8 @@ type assignedPartition struct {
 }
 
 func (g *group) setClassic(described kmsg.DescribeGroupsResponseGroup) {
-	g.membership, g.assigned = Membership{described.State, len(described.Members)}, map[assignedPartition]bool{}
+	g.membership = Membership{described.State, len(described.Members)}
+	g.assigned = map[assignedPartition]bool{}
 	known := len(described.Members) == 0 || described.State == "Stable" && described.ProtocolType == "consumer"
 	for _, m := range described.Members {
 		var assignment kmsg.ConsumerMemberAssignment
@@ -101,7 +102,8 @@ func (g *group) setClassic(described kmsg.DescribeGroupsResponseGroup) {
 }
 
 func (g *group) setConsumer(described kmsg.ConsumerGroupDescribeResponseGroup) {
-	g.membership, g.assigned = Membership{described.State, len(described.Members)}, map[assignedPartition]bool{}
+	g.membership = Membership{described.State, len(described.Members)}
+	g.assigned = map[assignedPartition]bool{}
 	for _, m := range described.Members {
 		for _, t := range m.Assignment.TopicPartitions {
 			if t.Topic != "" {

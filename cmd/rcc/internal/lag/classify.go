@@ -35,7 +35,8 @@ type searchCache map[logState]map[int64]*tail
 // classifyAll searches the readable offsets of each row for a deliverable record, unless
 // previous has the result. It returns the results that the rows have used.
 func classifyAll(ctx context.Context, leaders *leader.Client, topics leader.Topics, rows []*Row, maxOffsets int64, previous searchCache) searchCache {
-	used, searches := searchCache{}, map[*leader.Partition]*search{}
+	used := searchCache{}
+	searches := map[*leader.Partition]*search{}
 	var cursors []*leader.Cursor
 	tails := make([]*tail, len(rows))
 	for i, r := range rows {
@@ -43,7 +44,8 @@ func classifyAll(ctx context.Context, leaders *leader.Client, topics leader.Topi
 			continue
 		}
 		p := topics[r.Topic].Partition(*r.Partition)
-		state, from := logState{p.Topic, p.TopicID, p.Index, p.LeaderEpoch, p.LSO}, p.LSO-*r.Readable
+		state := logState{p.Topic, p.TopicID, p.Index, p.LeaderEpoch, p.LSO}
+		from := p.LSO - *r.Readable
 		if used[state] == nil {
 			used[state] = map[int64]*tail{}
 		}
@@ -59,7 +61,8 @@ func classifyAll(ctx context.Context, leaders *leader.Client, topics leader.Topi
 			t = &tail{next: from, end: from + min(*r.Readable, maxOffsets)}
 			searches[p].add(t)
 		}
-		tails[i], used[state][from] = t, t
+		tails[i] = t
+		used[state][from] = t
 	}
 	leaders.Read(ctx, broker.ReadCommitted, cursors)
 	for _, s := range searches {
@@ -90,7 +93,8 @@ func newSearch(p *leader.Partition) *search {
 }
 
 func (s *search) add(t *tail) {
-	s.tails, s.Next = append(s.tails, t), min(s.Next, t.next)
+	s.tails = append(s.tails, t)
+	s.Next = min(s.Next, t.next)
 }
 
 func (s *search) consume(fetched *leader.Fetched) error {
@@ -106,14 +110,17 @@ func (s *search) consume(fetched *leader.Fetched) error {
 		result := scanner.Scan(pass.Options{Offset: t.next, KeepControl: true, Aborted: true}, fetched.RecordBatches, fetched.AbortedTransactions)
 		covered = max(covered, result.Next)
 		t.bytes += int64(len(fetched.RecordBatches))
-		if t.err = t.account(result); t.err == nil && !t.found && t.next < t.end && t.bytes < maxTailBytes {
-			unfinished, long = append(unfinished, t), long || i == 0
+		t.err = t.account(result)
+		if t.err == nil && !t.found && t.next < t.end && t.bytes < maxTailBytes {
+			unfinished = append(unfinished, t)
+			long = long || i == 0
 		}
 	}
 	if long {
 		s.Grow()
 	}
-	s.tails, s.Next = nil, s.End
+	s.tails = nil
+	s.Next = s.End
 	for _, t := range unfinished {
 		s.add(t)
 	}
@@ -149,16 +156,21 @@ func (t *tail) updateRow(r *Row, now time.Time) {
 	case t.found:
 		r.Seconds = ageOf(t.timestamp, now)
 	case t.next < *r.LSO:
-		verdict, reason = unclassified, fmt.Sprintf("nothing deliverable below offset %d; stopped after %s", t.next, cli.FormatBytes(t.bytes))
+		verdict = unclassified
+		reason = fmt.Sprintf("nothing deliverable below offset %d; stopped after %s", t.next, cli.FormatBytes(t.bytes))
 		if t.next == t.end {
 			reason = fmt.Sprintf("nothing deliverable below offset %d; raise --classify", t.next)
 		}
 	default:
 		verdict = r.statusAtLSO()
-		*r.Readable, r.Seconds, r.Markers, r.Aborted = 0, new(0.0), t.markers, t.aborted
+		*r.Readable = 0
+		r.Seconds = new(0.0)
+		r.Markers = t.markers
+		r.Aborted = t.aborted
 	}
 	if r.Status == unclassified { // the other statuses say more
-		r.Status, r.Reason = verdict, reason
+		r.Status = verdict
+		r.Reason = reason
 	}
 }
 
@@ -173,7 +185,8 @@ func (t *tail) account(result pass.Result) error {
 		case k.Control:
 			t.markers++
 		default:
-			if t.timestamp, t.found = firstRecord(k); t.found {
+			t.timestamp, t.found = firstRecord(k)
+			if t.found {
 				return nil
 			}
 		}

@@ -126,13 +126,15 @@ func (c *Collector) collectOnce(ctx context.Context, watched []string) (s Snapsh
 		partitions = append(partitions, t.Partitions...)
 	}
 	leaders.LoadOffsets(ctx, partitions)
-	s.Topics, s.Groups = topics, make(map[string]Membership, len(groups))
+	s.Topics = topics
+	s.Groups = make(map[string]Membership, len(groups))
 
 	s.Hidden = findHidden(ctx, leaders, sel, groups)
 	if len(sel.Groups) == 0 {
 		nobody := &group{topics: unconsumed(sel.Topics, groups)}
 		if len(nobody.topics) > 0 { // "no group" needs a complete list
-			s.Rows, s.Hidden = append(s.Rows, s.Hidden...), nil
+			s.Rows = append(s.Rows, s.Hidden...)
+			s.Hidden = nil
 		}
 		s.Rows = append(s.Rows, nobody.rows(topics)...)
 	}
@@ -211,21 +213,28 @@ func (g *group) row(p *leader.Partition) *Row {
 	if err := cmp.Or(p.Err, c.err); err != nil {
 		return r.fail(err)
 	}
-	r.LogStart, r.LSO, r.HW, r.HeldBack = &p.LogStart, &p.LSO, &p.HW, new(p.HW-p.LSO)
+	r.LogStart = &p.LogStart
+	r.LSO = &p.LSO
+	r.HW = &p.HW
+	r.HeldBack = new(p.HW - p.LSO)
 	r.Readable = new(max(0, p.LSO-max(p.LogStart, c.offset)))
 	switch {
 	case g.name == "":
-		r.Status, r.Readable = noGroup, nil
+		r.Status = noGroup
+		r.Readable = nil
 	case r.Committed == nil:
-		r.Status, r.Reason = noCommit, "counted from the log start"
+		r.Status = noCommit
+		r.Reason = "counted from the log start"
 	case p.LeaderEpoch >= 0 && c.leaderEpoch > p.LeaderEpoch: // the leader has just confirmed its epoch
 		r.fail(errEarlierLog)
 	case c.offset < p.LogStart:
-		r.Status, r.Reason = belowLogStart, fmt.Sprintf("offsets below %d were deleted", p.LogStart)
+		r.Status = belowLogStart
+		r.Reason = fmt.Sprintf("offsets below %d were deleted", p.LogStart)
 	case c.offset > p.HW:
 		r.fail(errors.New("the commit is above the high watermark; the log may have been truncated or recreated"))
 	case c.offset > max(p.LSO, p.LogStart): // DeleteRecords inside a batch leaves the LSO below the log start
-		r.Status, r.Reason = aboveLSO, "the group uses read_uncommitted or was reset"
+		r.Status = aboveLSO
+		r.Reason = "the group uses read_uncommitted or was reset"
 	case c.offset >= p.LSO:
 		r.Status = r.statusAtLSO()
 	default:

@@ -99,7 +99,9 @@ func NewCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			o.Groups, o.Topics, o.partitions = cli.Unique(o.Groups), selected.Topics, selected.Partitions
+			o.Groups = cli.Unique(o.Groups)
+			o.Topics = selected.Topics
+			o.partitions = selected.Partitions
 			o.heldBackAge = cmd.Flags().Changed("max-age")
 			if err := o.validate(); err != nil {
 				return err

@@ -66,7 +66,8 @@ func loadStableCommits(ctx context.Context, client *kgo.Client, groups []*group,
 		for _, name := range g.topics {
 			t := kmsg.OffsetFetchRequestGroupTopic{Topic: name}
 			for _, p := range topics[name].Partitions {
-				t.TopicID, t.Partitions = p.TopicID, append(t.Partitions, p.Index)
+				t.TopicID = p.TopicID
+				t.Partitions = append(t.Partitions, p.Index)
 			}
 			if len(t.Partitions) > 0 {
 				list = append(list, t)
@@ -98,7 +99,8 @@ func (g *group) applyStable(topics leader.Topics, fetched []kmsg.OffsetFetchResp
 			c := newCommit(p)
 			if p.ErrorCode == kerr.UnstableOffsetCommit.Code {
 				c = g.commit(t.Topic, p.Partition)
-				c.pending, c.err = true, nil
+				c.pending = true
+				c.err = nil
 			}
 			g.setCommit(t.Topic, p.Partition, c)
 		}
@@ -126,8 +128,10 @@ func offsetFetch(
 			req := kmsg.NewPtrOffsetFetchRequest()
 			for _, g := range groups {
 				rg := kmsg.NewOffsetFetchRequestGroup()
-				if rg.Group = g.name; topics != nil {
-					req.RequireStable, rg.Topics = true, topics(g)
+				rg.Group = g.name
+				if topics != nil {
+					req.RequireStable = true
+					rg.Topics = topics(g)
 				}
 				req.Groups = append(req.Groups, rg)
 			}

@@ -52,7 +52,8 @@ func findGroups(ctx context.Context, leaders *leader.Client, sel Selection, know
 		g.topics = cli.Unique(slices.AppendSeq(slices.Clone(g.assignedTopics), maps.Keys(g.commits)))
 		switch {
 		case len(g.topics) == 0 && g.err == nil:
-			g.topics, g.tentative = sel.Topics, true
+			g.topics = sel.Topics
+			g.tentative = true
 		case len(sel.Topics) == 0:
 			consumed := len(g.topics)
 			g.topics = keep(g.topics, sel.MatchTopic)

@@ -240,7 +240,8 @@ func TestWatchOutlastsADeadBroker(t *testing.T) {
 		defer cancel()
 		var frames []string
 		a := cli.NewApp(nil, writerFunc(func(frame string) {
-			if frames = append(frames, frame); restarted.Swap(true) {
+			frames = append(frames, frame)
+			if restarted.Swap(true) {
 				cancel()
 			}
 		}), nil)

@@ -84,7 +84,11 @@ func (r *Row) oldestUnread() (seconds float64, known bool) {
 }
 
 func (r *Row) fail(err error) *Row {
-	r.Status, r.Reason, r.Readable, r.Seconds, r.err = unknown, cli.OneLine(err.Error()), nil, nil, err
+	r.Status = unknown
+	r.Reason = cli.OneLine(err.Error())
+	r.Readable = nil
+	r.Seconds = nil
+	r.err = err
 	return r
 }
 
@@ -167,7 +171,8 @@ func unknownAges(rows []*Row) (unknown []*Row) {
 func newTotal(group string, m Membership) total {
 	t := total{Group: group, Seconds: new(0.0)}
 	if m.State != "" {
-		t.State, t.Members = &m.State, &m.Members
+		t.State = &m.State
+		t.Members = &m.Members
 	}
 	return t
 }

@@ -152,7 +152,8 @@ func (t total) String() string {
 		text += "; exceeds --max-age"
 	}
 	name := "group " + escape.Printable(t.Group)
-	if text = name + ": " + text; t.State != nil {
+	text = name + ": " + text
+	if t.State != nil {
 		text += fmt.Sprintf("\n%s is %s, with %s", name, escape.Printable(*t.State), cli.Plural(int64(*t.Members), "member"))
 	}
 	return text

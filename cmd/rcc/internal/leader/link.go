@@ -33,14 +33,17 @@ func (l *link) baseBytes() int32 { return int32(min(l.limit(), baseResponseBytes
 
 // grow raises the limits of a request for the cursors that have a backlog.
 func (l *link) grow(spec fetchSpec, batch []*Cursor) fetchSpec {
-	base, backlogs := fetchsize.Limits{Response: l.limit()}, 0
+	base := fetchsize.Limits{Response: l.limit()}
+	backlogs := 0
 	for _, cur := range batch {
 		if cur.hasBacklog() {
-			base.Partition, backlogs = max(base.Partition, int64(cur.Size)), backlogs+1
+			base.Partition = max(base.Partition, int64(cur.Size))
+			backlogs = backlogs + 1
 		}
 	}
 	if grown := l.size.Grow(base, backlogs); grown != base {
-		spec.maxBytes, spec.grown = int32(grown.Response), int32(grown.Partition)
+		spec.maxBytes = int32(grown.Response)
+		spec.grown = int32(grown.Partition)
 	}
 	return spec
 }
@@ -70,6 +73,7 @@ func (l *link) received(batch []*Cursor, result broker.FetchResult, sentAt time.
 			}
 		}
 	}
-	r.Empty, l.receivedAt = r.Bytes == 0, sentAt.Add(took)
+	r.Empty = r.Bytes == 0
+	l.receivedAt = sentAt.Add(took)
 	l.size.Received(r)
 }

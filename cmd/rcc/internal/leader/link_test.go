@@ -49,7 +49,8 @@ func TestRequestSizes(t *testing.T) {
 					c.Fake().KeepControl()
 					req, resp := r.(*kmsg.FetchRequest), r.ResponseKind().(*kmsg.FetchResponse)
 					size := req.Topics[0].Partitions[0].PartitionMaxBytes
-					if sizes = append(sizes, size); size > req.MaxBytes || req.MaxBytes > 16*mib {
+					sizes = append(sizes, size)
+					if size > req.MaxBytes || req.MaxBytes > 16*mib {
 						t.Errorf("limits %d and %d", req.MaxBytes, size)
 					}
 					resp.Topics = []kmsg.FetchResponseTopic{{TopicID: req.Topics[0].TopicID, Partitions: []Fetched{{RecordBatches: raw[:size]}}}}

@@ -63,15 +63,18 @@ func (p *Partition) fail(err error, took time.Duration) {
 // Describe returns an entry for each name, without offsets. It never creates a topic,
 // and does not wait for a missing one.
 func (c *Client) Describe(ctx context.Context, names ...string) Topics {
-	described, began := Topics{}, time.Now()
+	described := Topics{}
+	began := time.Now()
 	for backoff := minBackoff; len(names) > 0; backoff = min(2*backoff, maxBackoff) {
 		var again []string
 		for name, t := range c.describeOnce(ctx, names) {
-			if described[name] = t; isRetriable(t.Err) && !errors.Is(t.Err, kerr.UnknownTopicOrPartition) {
+			described[name] = t
+			if isRetriable(t.Err) && !errors.Is(t.Err, kerr.UnknownTopicOrPartition) {
 				again = append(again, name)
 			}
 		}
-		if names = again; len(names) > 0 && (time.Since(began) >= c.RetryTimeout || !cli.Sleep(ctx, backoff)) {
+		names = again
+		if len(names) > 0 && (time.Since(began) >= c.RetryTimeout || !cli.Sleep(ctx, backoff)) {
 			break
 		}
 	}
@@ -121,7 +124,8 @@ func (c *Client) Refresh(ctx context.Context, partitions []*Partition) {
 		case topic.Partitions[0].TopicID != p.TopicID:
 			p.Err = ErrRecreated
 		case now != nil:
-			p.Leader, p.LeaderEpoch = now.Leader, now.LeaderEpoch
+			p.Leader = now.Leader
+			p.LeaderEpoch = now.LeaderEpoch
 		}
 	}
 }

@@ -32,7 +32,10 @@ func (c *Client) LoadOffsets(ctx context.Context, partitions []*Partition) {
 	for _, q := range []offsetQuery{
 		{"log start offset", broker.Earliest, broker.ReadUncommitted, func(p *Partition, offset int64) { p.LogStart = offset }},
 		{"high watermark", broker.Latest, broker.ReadUncommitted, func(p *Partition, offset int64) { p.HW = offset }},
-		{"last stable offset", broker.Latest, broker.ReadCommitted, func(p *Partition, offset int64) { p.LSO, p.HW = offset, max(p.HW, offset) }},
+		{"last stable offset", broker.Latest, broker.ReadCommitted, func(p *Partition, offset int64) {
+			p.LSO = offset
+			p.HW = max(p.HW, offset)
+		}},
 	} {
 		c.retry(ctx, partitions, func(node int32, led []*Partition) { c.listOffsets(ctx, node, led, q) })
 	}

@@ -57,7 +57,8 @@ func (c *Client) Read(ctx context.Context, isolation int8, cursors []*Cursor) {
 	byPartition := make(map[*Partition]*Cursor, len(cursors))
 	for _, cur := range cursors {
 		if cur.active() {
-			partitions, byPartition[cur.Partition] = append(partitions, cur.Partition), cur
+			partitions = append(partitions, cur.Partition)
+			byPartition[cur.Partition] = cur
 		}
 	}
 	c.retry(ctx, partitions, func(node int32, led []*Partition) {
@@ -135,7 +136,8 @@ func takeBatch(queue []*Cursor, spec fetchSpec) (batch, rest []*Cursor) {
 		case i > 0 && size > room:
 			return batch, append(rest, queue[i:]...)
 		default:
-			batch, room = append(batch, cur), room-size
+			batch = append(batch, cur)
+			room = room - size
 		}
 	}
 	return batch, rest

@@ -63,7 +63,8 @@ func (s *session) eachLog(ctx context.Context, args []string, j job) error {
 	if len(inputs) == 0 {
 		return &cli.UndecidedError{Err: errors.New("no partition was read")}
 	}
-	s.out, s.problems.Harmless = bufio.NewWriterSize(s.Stdout, 64<<10), j.harmless
+	s.out = bufio.NewWriterSize(s.Stdout, 64<<10)
+	s.problems.Harmless = j.harmless
 	for _, in := range inputs {
 		var err error
 		if j.index != nil && isIndex(in.paths[0]) {
@@ -89,7 +90,8 @@ func (s *session) eachLog(ctx context.Context, args []string, j job) error {
 // report prints err, if any, and records its exit code.
 func (s *session) report(ctx context.Context, err error) {
 	code := s.Exit(ctx, err)
-	s.problems.Undecided, s.failed = s.problems.Undecided || code == cli.ExitUndecided, s.failed || code != cli.ExitOK
+	s.problems.Undecided = s.problems.Undecided || code == cli.ExitUndecided
+	s.failed = s.failed || code != cli.ExitOK
 }
 
 func (s *session) process(ctx context.Context, in input, j job) error {

@@ -139,7 +139,8 @@ func newBatchLine(b *segment.Batch) batchLine {
 		l.DeleteHorizon = b.BaseTimestamp()
 	}
 	if c, ok, _ := b.Control(decompressor, 0); ok { // the scan has decoded it
-		l.Marker, l.CoordinatorEpoch = c.Type.String(), &c.CoordinatorEpoch
+		l.Marker = c.Type.String()
+		l.CoordinatorEpoch = &c.CoordinatorEpoch
 	}
 	return l
 }

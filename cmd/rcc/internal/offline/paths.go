@@ -27,7 +27,9 @@ type input struct {
 // whether it is given as DATA or as DATA/*. The .log files of one directory are joined,
 // because a transaction can span them.
 func (s *session) inputs(args []string, j job) (inputs []input) {
-	withLogs, withBrokerFiles, withPartitions := make(map[string]bool), make(map[string]bool), make(map[string]bool)
+	withLogs := make(map[string]bool)
+	withBrokerFiles := make(map[string]bool)
+	withPartitions := make(map[string]bool)
 	for _, path := range args {
 		parent := parentOf(path)
 		withLogs[parent] = withLogs[parent] || isLog(path)
@@ -46,7 +48,8 @@ func (s *session) inputs(args []string, j job) (inputs []input) {
 		case err == nil && withLogs[parent] && companionFile.MatchString(filepath.Base(path)) && (j.index == nil || !isIndex(path)):
 		case isLog(path):
 			if _, ok := byDirectory[parent]; !ok {
-				byDirectory[parent], inputs = len(inputs), append(inputs, input{})
+				byDirectory[parent] = len(inputs)
+				inputs = append(inputs, input{})
 			}
 			in := &inputs[byDirectory[parent]]
 			in.paths = append(in.paths, path)

@@ -99,7 +99,8 @@ func (w *recordWriter) write(offset int64, text []byte) error {
 
 // unwritten returns the records that are not yet written in full.
 func (w *recordWriter) unwritten() []pendingRecord {
-	written, n := w.accepted-int64(w.out.Buffered()), 0
+	written := w.accepted - int64(w.out.Buffered())
+	n := 0
 	for n < len(w.pending) && w.pending[n].end <= written {
 		n++
 	}

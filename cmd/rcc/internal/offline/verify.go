@@ -28,14 +28,17 @@ are not decompressed, and the time index is not checked.`,
 func (s *session) verify(ctx context.Context, l *segment.Log) (segment.Summary, error) {
 	r := verifyLine{lineType: typed("summary"), partition: partitionOf(l)}
 	r.Segments, r.Bytes = l.Size()
-	bar, scanned := s.NewProgressBar(r.Bytes/1e6, "MB"), int64(0)
+	bar := s.NewProgressBar(r.Bytes/1e6, "MB")
+	scanned := int64(0)
 	defer bar.Close()
 	summary, err := l.Verify(ctx, segment.Visitor{
 		Batch: func(b *segment.Batch, t *segment.Transaction) error {
-			if scanned += int64(len(b.Bytes())); r.Batches%256 == 0 {
+			scanned += int64(len(b.Bytes()))
+			if r.Batches%256 == 0 {
 				bar.Set(scanned / 1e6)
 			}
-			if r.Batches++; t != nil && t.Outcome == segment.Aborted {
+			r.Batches++
+			if t != nil && t.Outcome == segment.Aborted {
 				r.AbortMarkers++
 			}
 			return nil
@@ -43,17 +46,21 @@ func (s *session) verify(ctx context.Context, l *segment.Log) (segment.Summary, 
 		Problem: func(p segment.Problem) {
 			severity, count := "warning", &r.Warnings
 			if p.Corrupt {
-				severity, count = "corrupt", &r.Corrupt
+				severity = "corrupt"
+				count = &r.Corrupt
 			}
 			*count++
 			s.problems.Doubts |= p.Doubt
 			_ = s.print(problemLine{typed("problem"), location{p.File, p.Position}, severity, p.Reason, p.Effect, p.Doubt&^s.problems.Harmless != 0, p}) // the next write repeats the error
 		},
 	})
-	if s.problems.Corrupt += r.Corrupt; err != nil {
+	s.problems.Corrupt += r.Corrupt
+	if err != nil {
 		return summary, err
 	}
-	r.StartOffset, r.LastStableOffset, r.EndOffset = summary.StartOffset, summary.LastStableOffset, summary.EndOffset
+	r.StartOffset = summary.StartOffset
+	r.LastStableOffset = summary.LastStableOffset
+	r.EndOffset = summary.EndOffset
 	return segment.Summary{}, s.print(r) // it states no outcomes
 }
 

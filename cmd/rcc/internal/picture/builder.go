@@ -76,7 +76,8 @@ func (b *Builder) Marker(offset, producerID int64, controlType int16) {
 		row.Bars = append(row.Bars, Bar{State: state, MarkerOffset: offset})
 		return
 	}
-	row.Bars[i].State, row.Bars[i].MarkerOffset = state, offset
+	row.Bars[i].State = state
+	row.Bars[i].MarkerOffset = offset
 	delete(b.open, producerID)
 }
 

@@ -71,7 +71,9 @@ func (c *Cell) add(o Cell) {
 	for _, s := range dataStates {
 		*c.count(s) += *o.count(s)
 	}
-	c.Commits, c.Aborts, c.Control = c.Commits+o.Commits, c.Aborts+o.Aborts, c.Control+o.Control
+	c.Commits = c.Commits + o.Commits
+	c.Aborts = c.Aborts + o.Aborts
+	c.Control = c.Control + o.Control
 }
 
 func (c *Cell) records() int64 { return c.Plain + c.Committed + c.Aborted + c.Open + c.Unknown }
@@ -213,7 +215,8 @@ func wrap(text, separator string, width int) (lines []string) {
 		if i := strings.LastIndex(line, separator); i > 0 {
 			line = line[:i+len(separator)]
 		}
-		lines, text = append(lines, strings.TrimSpace(line)), strings.TrimSpace(text[len(line):])
+		lines = append(lines, strings.TrimSpace(line))
+		text = strings.TrimSpace(text[len(line):])
 	}
 	return append(lines, text)
 }

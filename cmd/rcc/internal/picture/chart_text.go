@@ -13,8 +13,10 @@ func TextColumns(width int) int {
 
 // Text draws a chart of at most [TextColumns] columns in the style of [Render].
 func (c *Chart) Text(width int, color bool) string {
-	p, lanes := c.page(), c.drawnLanes()
-	p.width, p.color = max(width, minWidth), color
+	p := c.page()
+	lanes := c.drawnLanes()
+	p.width = max(width, minWidth)
+	p.color = color
 	room := min(p.width/3, p.width-p.cols-gap-1)
 	for _, l := range lanes {
 		p.nameWidth = max(p.nameWidth, utf8.RuneCountInString(label(l.Name, room)))

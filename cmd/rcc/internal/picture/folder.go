@@ -28,7 +28,8 @@ type piece struct{ first, records int64 }
 // NewFolder returns a folder for a chart whose name, range and marks are set. The
 // result has at most cols columns, and rows for that many producers.
 func NewFolder(c Chart, cols, rows int) *Folder {
-	c.Scale, c.Lanes = 1, []*Lane{}
+	c.Scale = 1
+	c.Lanes = []*Lane{}
 	for unit := int64(1); columns(c.StartOffset, c.EndOffset, c.Scale) > int64(cols); c.Scale += max(1, unit/2) {
 		if c.Scale/10 == unit {
 			unit = c.Scale
@@ -55,7 +56,8 @@ func (f *Folder) column(offset int64) int {
 // records that wait for [Folder.End].
 func (f *Folder) Add(s Span, producerID int64, state State) {
 	for first, last := max(s.First, f.chart.StartOffset), min(s.Last, f.chart.EndOffset-1); first <= last; {
-		col, n := f.column(first), min(last-first+1, f.chart.Scale-first%f.chart.Scale)
+		col := f.column(first)
+		n := min(last-first+1, f.chart.Scale-first%f.chart.Scale)
 		switch pieces := f.pending[producerID]; {
 		case state != Open:
 			*f.plain.Cells[col].count(state) += n
@@ -74,7 +76,8 @@ func (f *Folder) Pending() bool { return len(f.pending) > 0 }
 // End sets the outcome of a producer's transaction. marker is an offset or -1. Open
 // transactions must be ended last, oldest first.
 func (f *Folder) End(producerID int64, outcome State, marker int64) {
-	pieces, end := f.pending[producerID], f.column(marker)
+	pieces := f.pending[producerID]
+	end := f.column(marker)
 	hasMarker := 0 <= end && end < f.page.cols
 	if len(pieces) == 0 && !hasMarker {
 		return
@@ -108,7 +111,8 @@ func (f *Folder) lane(producerID int64, outcome State) *Lane {
 	}
 	if f.byID[producerID] == nil && len(f.producers) < limit {
 		l := f.chart.newLane("producer "+strconv.FormatInt(producerID, 10), producerID)
-		f.byID[producerID], f.producers = l, append(f.producers, l)
+		f.byID[producerID] = l
+		f.producers = append(f.producers, l)
 	}
 	return cmp.Or(f.byID[producerID], f.others)
 }

@@ -163,7 +163,8 @@ func (p page) legend(b *strings.Builder, used map[byte]bool) {
 		if width > 0 {
 			p.line(b, "", line)
 		}
-		line, width = "", 0
+		line = ""
+		width = 0
 	}
 	for _, g := range glyphs {
 		if !used[g.char] {

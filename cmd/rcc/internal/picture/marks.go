@@ -41,9 +41,11 @@ func (p page) placeLabel(lines [][]rune, col int, label string) [][]rune {
 		runes = runes[:maxLen] // labels such as group IDs can be arbitrarily long
 	}
 	size := len(runes) + 2
-	at, text := col, "^ "+string(runes)
+	at := col
+	text := "^ " + string(runes)
 	if size > right {
-		at, text = col+1-size, string(runes)+" ^"
+		at = col + 1 - size
+		text = string(runes) + " ^"
 	}
 	for _, line := range lines {
 		if isBlank(line, at-2, at+size+2) {

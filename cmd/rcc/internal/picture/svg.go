@@ -91,7 +91,8 @@ func (s *canvas) chart(c *Chart) {
 }
 
 func (s *canvas) axis() {
-	p, step := s.page, int64(1)
+	p := s.page
+	step := int64(1)
 	width := charWidth * (len(strconv.FormatInt(p.end, 10)) + 1)
 	for i := 0; s.x(int(step))-plotLeft < width+3*charWidth; i++ {
 		step = nextScale(step, i)
@@ -106,7 +107,8 @@ func (s *canvas) axis() {
 }
 
 func (s *canvas) mark(m Mark, top int) {
-	x, text := s.x(s.page.column(m.Offset)), fmt.Sprintf("%s %d", m.Name, m.Offset)
+	x := s.x(s.page.column(m.Offset))
+	text := fmt.Sprintf("%s %d", m.Name, m.Offset)
 	fmt.Fprintf(&s.Builder, `<path d="M%d %dV%d" stroke="#1f2328" stroke-dasharray="4 2"/>`+"\n", x, top-2, s.y+lineHeight-2)
 	s.text(x-4, ` text-anchor="end" font-weight="bold"`, text)
 	s.y += lineHeight
@@ -166,7 +168,8 @@ func (s *canvas) legend() {
 		}
 		width := 34 + charWidth*len(g.label)
 		if x+width > svgWidth {
-			x, s.y = svgMargin, s.y+barHeight+6
+			x = svgMargin
+			s.y = s.y + barHeight + 6
 		}
 		s.bar(x, 16, shape{glyph: g.char})
 		s.text(x+22, "", g.label)

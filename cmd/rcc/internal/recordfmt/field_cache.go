@@ -19,7 +19,9 @@ type partitionCache struct {
 
 func (c *partitionCache) get(r *kgo.Record, format func([]byte, *kgo.Record) []byte) []byte {
 	if c.text == nil || r.Partition != c.partition || r.Topic != c.topic {
-		c.topic, c.partition, c.text = r.Topic, r.Partition, format(c.text[:0], r)
+		c.topic = r.Topic
+		c.partition = r.Partition
+		c.text = format(c.text[:0], r)
 	}
 	return c.text
 }
@@ -35,7 +37,8 @@ func (c *offsetCache) append(dst []byte, offset int64) []byte {
 		return strconv.AppendInt(dst, offset, 10)
 	}
 	if thousands := offset / 1000; thousands != c.thousands {
-		c.thousands, c.text = thousands, strconv.AppendInt(c.text[:0], thousands, 10)
+		c.thousands = thousands
+		c.text = strconv.AppendInt(c.text[:0], thousands, 10)
 	}
 	return appendThreeDigits(append(dst, c.text...), uint32(offset%1000))
 }
@@ -49,7 +52,8 @@ type timeCache struct {
 func (c *timeCache) append(dst []byte, t time.Time) []byte {
 	if second := t.Unix(); c.text == nil || second != c.second {
 		text := t.UTC().AppendFormat(c.text[:0], jsonTime)
-		c.second, c.text = second, text[:len(text)-len("000Z")]
+		c.second = second
+		c.text = text[:len(text)-len("000Z")]
 	}
 	return append(appendThreeDigits(append(dst, c.text...), uint32(t.Nanosecond())/1e6), 'Z')
 }

@@ -78,7 +78,8 @@ var kcatVerbs = map[string]string{
 // translate replaces kcat's %s with %v. It also returns the original verbs, each
 // with the opening brace of its modifier, if any.
 func translate(layout string) (translated string, verbs []string, err error) {
-	out, start := []byte(layout), 0
+	out := []byte(layout)
+	start := 0
 	for i := range len(out) - 1 {
 		if out[i] != '%' || !isComplete(string(out[start:i])) {
 			continue

@@ -83,7 +83,8 @@ func (f *jsonFormat) append(dst []byte, _ *kgo.FetchPartition, r *kgo.Record) []
 	dst = append(dst, ']')
 	producer := producerFields{id: r.ProducerID, leaderEpoch: r.LeaderEpoch, epoch: r.ProducerEpoch, transactional: r.Attrs.IsTransactional()}
 	if f.producerText == nil || producer != f.producer {
-		f.producer, f.producerText = producer, producer.appendJSON(f.producerText[:0])
+		f.producer = producer
+		f.producerText = producer.appendJSON(f.producerText[:0])
 	}
 	dst = append(dst, f.producerText...)
 	if marker {
@@ -141,7 +142,9 @@ func appendJSONString(dst []byte, s []byte) []byte {
 	for len(s) > 0 {
 		if s[0] < utf8.RuneSelf {
 			n := escape.PrintableASCIILen(s)
-			if dst, s = appendJSONASCII(dst, s[:n]), s[n:]; len(s) == 0 {
+			dst = appendJSONASCII(dst, s[:n])
+			s = s[n:]
+			if len(s) == 0 {
 				break
 			}
 		}

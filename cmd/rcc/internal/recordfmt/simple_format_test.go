@@ -202,12 +202,17 @@ func FuzzFormatsMatchSimple(f *testing.F) {
 				func() { r.ProducerID = offset },
 				func() { r.ProducerEpoch += step },
 				func() { r.LeaderEpoch += int32(step) },
-				func() { r.Key, r.Headers = []byte(name), []kgo.RecordHeader{{Key: name, Value: value}, {}} },
+				func() {
+					r.Key = []byte(name)
+					r.Headers = []kgo.RecordHeader{{Key: name, Value: value}, {}}
+				},
 				func() { r.Attrs = clitest.Marker(nil).Attrs },
 			} {
 				change()
-				want, got = pair[0](want, nil, r), pair[1](got, nil, r)
-				r.Offset, r.Timestamp = r.Offset+int64(step), r.Timestamp.Add(time.Duration(step)*time.Millisecond)
+				want = pair[0](want, nil, r)
+				got = pair[1](got, nil, r)
+				r.Timestamp = r.Timestamp.Add(time.Duration(step) * time.Millisecond)
+				r.Offset = r.Offset + int64(step)
 			}
 			require.Equal(t, string(want), string(got))
 		}

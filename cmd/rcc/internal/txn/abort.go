@@ -74,7 +74,8 @@ func (s *session) abort(ctx context.Context, tp txns.TopicPartition, start int64
 		return s.print(r)
 	}
 	s.inspector.OnFence = func(denied error) {
-		if r.ProducerFenced = denied == nil; r.ProducerFenced {
+		r.ProducerFenced = denied == nil
+		if r.ProducerFenced {
 			r.add("producer fenced")
 		} else {
 			s.Warnf("warning: the producer is not fenced, so it could yet commit a transaction without these records: %v", denied)
@@ -127,7 +128,8 @@ func (s *session) findOpen(ctx context.Context, tp txns.TopicPartition, start in
 // verifyAbort adds the effect of a written marker to r.
 func (s *session) verifyAbort(ctx context.Context, f txns.Finding, r *abortReport) error {
 	lso, next, err := s.inspector.AfterAbort(ctx, f)
-	r.MarkerWritten, r.LastStableOffset = true, lso
+	r.MarkerWritten = true
+	r.LastStableOffset = lso
 	switch {
 	case err != nil:
 		r.add("abort marker written")

@@ -64,7 +64,8 @@ func (s *session) keepOld(found []finding, minAge time.Duration) []finding {
 	found = slices.DeleteFunc(found, func(f finding) bool {
 		return f.Verdict != txns.Unknown && !isHanging(f.source) && f.source.Age >= 0 && f.source.Age < minAge
 	})
-	if s.tooYoung = all - len(found); s.tooYoung > 0 {
+	s.tooYoung = all - len(found)
+	if s.tooYoung > 0 {
 		s.Infof("not listed: %s blocked for less than %s", cli.Plural(int64(s.tooYoung), "partition"), minAge)
 	}
 	return found

@@ -46,7 +46,8 @@ func (s *session) loadGroups(ctx context.Context, found []finding) {
 	leaders.Read(ctx, broker.ReadUncommitted, cursors)
 	for _, r := range readers {
 		for _, f := range r.open {
-			if slices.Sort(f.Groups); r.Err != nil {
+			slices.Sort(f.Groups)
+			if r.Err != nil {
 				f.GroupsIncomplete = cli.OneLine(r.Err.Error())
 			}
 		}
@@ -86,8 +87,10 @@ func (r *commitReader) consume(fetched *leader.Fetched) error {
 			}
 		}
 	}
-	r.Next, r.bytes = result.Next, r.bytes+int64(len(fetched.RecordBatches))
-	if r.Grow(); err == nil && r.Next < r.End && r.bytes >= maxCommitBytes {
+	r.Next = result.Next
+	r.bytes = r.bytes + int64(len(fetched.RecordBatches))
+	r.Grow()
+	if err == nil && r.Next < r.End && r.bytes >= maxCommitBytes {
 		return fmt.Errorf("stopped at offset %d, after %s", r.Next, cli.FormatBytes(r.bytes))
 	}
 	return err

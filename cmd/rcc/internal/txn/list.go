@@ -93,7 +93,8 @@ func (s *session) list(ctx context.Context, admin *kadm.Client, f listFilter, pa
 	}
 	if len(r.Errors) == 0 {
 		if gap := s.inspector.CheckIDsListed(ctx); gap != nil && len(r.Transactions) == 0 {
-			r.Errors, r.undecided = []string{"transactional IDs may be hidden: " + gap.Error()}, true
+			r.Errors = []string{"transactional IDs may be hidden: " + gap.Error()}
+			r.undecided = true
 		} else if gap != nil {
 			r.Incomplete = gap.Error()
 			s.Warnf("other transactional IDs may be hidden: %v", gap)

@@ -65,7 +65,8 @@ func (r *producersReport) describe(ctx context.Context, client *kgo.Client, tp t
 		return
 	}
 	var set kadm.TopicsSet
-	if set.Add(tp.Topic); tp.Partition != txns.AllPartitions {
+	set.Add(tp.Topic)
+	if tp.Partition != txns.AllPartitions {
 		set.Add(tp.Topic, tp.Partition)
 	}
 	described, err := kadm.NewClient(client).DescribeProducers(ctx, set)

@@ -50,7 +50,8 @@ func (s *session) keepHanging(found []txns.Finding, minutes uint32) []txns.Findi
 	found = slices.DeleteFunc(found, func(f txns.Finding) bool { return !isHanging(f) && f.Verdict != txns.Unknown })
 	all := len(found)
 	found = slices.DeleteFunc(found, func(f txns.Finding) bool { return isHanging(f) && f.Age >= 0 && f.Age.Minutes() < float64(minutes) })
-	if s.tooYoung = all - len(found); s.tooYoung > 0 {
+	s.tooYoung = all - len(found)
+	if s.tooYoung > 0 {
 		s.Warnf("not listed: %s younger than %s; add --max-transaction-timeout 0",
 			cli.Plural(int64(s.tooYoung), "hanging transaction"), cli.Plural(int64(minutes), "minute"))
 	}
@@ -77,7 +78,8 @@ func (s *session) scan(cmd *cobra.Command, args []string, find finder, certain f
 	if err != nil && len(found) == 0 {
 		return &cli.UndecidedError{Err: err}
 	}
-	report.Findings, report.Omitted = append(report.Findings, found...), s.tooYoung
+	report.Findings = append(report.Findings, found...)
+	report.Omitted = s.tooYoung
 	var count int
 	for _, f := range found {
 		if certain(f.source) {
@@ -112,10 +114,12 @@ func (s *session) checkCoverage(ctx context.Context, r *scanReport, findings int
 func (s *session) progress(scanned *int) func(done, total int) {
 	var bar *cli.ProgressBar
 	return func(done, total int) {
-		if *scanned = done; bar == nil {
+		*scanned = done
+		if bar == nil {
 			bar = s.NewProgressBar(int64(total), "partitions")
 		}
-		if bar.Set(int64(done)); done == total {
+		bar.Set(int64(done))
+		if done == total {
 			bar.Close()
 		}
 	}

@@ -27,7 +27,8 @@ request fails, which most applications treat as fatal. An ID without an ongoing
 transaction is refused.`,
 		Example: "  rcc txn terminate checkout-7 -b kafka-1:9092 --yes",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if args = t.appendTo(args); len(args) > 1 {
+			args = t.appendTo(args)
+			if len(args) > 1 {
 				return usage("want one transactional ID")
 			}
 			if err := validateIDs(args); err != nil {
@@ -68,7 +69,8 @@ func newTerminateReport(t txns.Transaction, dryRun bool) *terminateReport {
 	}
 	var names []string
 	for _, tp := range slices.SortedFunc(maps.Keys(t.Partitions), txns.TopicPartition.Compare) {
-		r.Partitions, names = append(r.Partitions, partition(tp)), append(names, tp.Name())
+		r.Partitions = append(r.Partitions, partition(tp))
+		names = append(names, tp.Name())
 	}
 	if more := len(names) - maxRows; more > 0 {
 		names = append(names[:maxRows], fmt.Sprintf("and %d more", more))
@@ -97,7 +99,8 @@ func (s *session) terminate(ctx context.Context, id string, yes bool) error {
 		return s.print(r)
 	}
 	after, err := s.inspector.Terminate(ctx, t)
-	switch r.State = after.State; {
+	r.State = after.State
+	switch {
 	case err != nil:
 	case after.State == "CompleteAbort":
 		r.add("the transaction is aborted")

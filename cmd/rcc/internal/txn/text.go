@@ -149,7 +149,8 @@ func (f finding) row() string {
 }
 
 func (f finding) withoutNext() finding {
-	f.NextAdvice, f.NextCommand = "", ""
+	f.NextAdvice = ""
+	f.NextCommand = ""
 	return f
 }
 

@@ -26,7 +26,8 @@ func WithoutAPIs(keys ...kmsg.Key) mutant.Fault {
 func DelayedOffsetCommits(duration time.Duration) mutant.Fault {
 	return EditOffsetsAfterEndTxn(duration, func(stable bool, p *kmsg.OffsetFetchResponseGroupTopicPartition) {
 		if stable {
-			p.ErrorCode, p.Offset = kerr.UnstableOffsetCommit.Code, -1
+			p.ErrorCode = kerr.UnstableOffsetCommit.Code
+			p.Offset = -1
 		}
 	})
 }
@@ -36,7 +37,8 @@ func DelayedOffsetCommits(duration time.Duration) mutant.Fault {
 // group ends. It calls edit for each partition, with the request's RequireStable
 // flag.
 func EditOffsetsAfterEndTxn(duration time.Duration, edit func(stable bool, p *kmsg.OffsetFetchResponseGroupTopicPartition)) mutant.Fault {
-	groups, until := map[string]string{}, map[string]time.Time{} // group by transactional ID; deadline by group
+	groups := map[string]string{}   // by transactional ID
+	until := map[string]time.Time{} // by group
 	return mutant.Fault{Keys: []kmsg.Key{kmsg.TxnOffsetCommit, kmsg.EndTxn, kmsg.OffsetFetch}, Response: func(c *mutant.Call) {
 		switch req := c.Request.(type) {
 		case *kmsg.TxnOffsetCommitRequest:
@@ -65,10 +67,12 @@ func ThrottledFetchResponse(millis int32, req *kmsg.FetchRequest) *kmsg.FetchRes
 	resp.ThrottleMillis = millis
 	for _, topic := range req.Topics {
 		rt := kmsg.NewFetchResponseTopic()
-		rt.Topic, rt.TopicID = topic.Topic, topic.TopicID
+		rt.Topic = topic.Topic
+		rt.TopicID = topic.TopicID
 		for _, p := range topic.Partitions {
 			rp := kmsg.NewFetchResponseTopicPartition()
-			rp.Partition, rp.HighWatermark = p.Partition, -1
+			rp.Partition = p.Partition
+			rp.HighWatermark = -1
 			rt.Partitions = append(rt.Partitions, rp)
 		}
 		resp.Topics = append(resp.Topics, rt)

@@ -47,7 +47,8 @@ func NewFakeHook(t *testing.T, c *kafkatest.Cluster) *FakeHook {
 // connections open when it is removed, so the hook closes them on the client
 // side.
 func (h *FakeHook) Install(c *harness.Options) {
-	c.Hook, c.ClientOpts = h.Do, append(c.ClientOpts, h.Dialer())
+	c.Hook = h.Do
+	c.ClientOpts = append(c.ClientOpts, h.Dialer())
 }
 
 // Dialer returns an option that lets the hook close and pause the client's connections.
@@ -219,7 +220,8 @@ func (c *fakeConn) SetDeadline(at time.Time) error {
 func (c *fakeConn) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.closed = true; c.paused {
+	c.closed = true
+	if c.paused {
 		c.broadcastLocked()
 		return nil
 	}

@@ -27,7 +27,10 @@ func TestPausedReadWakesImmediately(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				inner, broker := net.Pipe()
-				defer func() { _, _ = inner.Close(), broker.Close() }()
+				defer func() {
+					_ = inner.Close()
+					_ = broker.Close()
+				}()
 				c := newFakeConn(inner, true)
 				_, err := c.Write([]byte{7})
 				require.NoError(t, err)
@@ -45,7 +48,10 @@ func TestPausedReadWakesImmediately(t *testing.T) {
 func TestPausedReadTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inner, broker := net.Pipe()
-		defer func() { _, _ = inner.Close(), broker.Close() }()
+		defer func() {
+			_ = inner.Close()
+			_ = broker.Close()
+		}()
 		c := newFakeConn(inner, true)
 		begin := time.Now()
 		require.NoError(t, c.SetDeadline(begin.Add(1003*time.Millisecond)))

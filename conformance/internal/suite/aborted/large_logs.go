@@ -23,7 +23,8 @@ func manyAborts(t *harness.T) {
 	b := t.NewExpectedLog()
 	each, limit := manyTxnsPerProducer, time.Minute
 	if t.Options().Profile == harness.Soak {
-		each, limit = manySoakTxnsPerProducer, 10*time.Minute
+		each = manySoakTxnsPerProducer
+		limit = 10 * time.Minute
 	}
 	deadline := time.Now().Add(t.Scale(limit))
 	var all []func()

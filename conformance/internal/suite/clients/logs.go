@@ -64,7 +64,8 @@ func everyCodec(t *harness.T, ps []model.Partition) func() {
 		kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression(), kgo.NoCompression(),
 	} {
 		for _, w := range []*harness.Producer{keep, drop} {
-			w.Codec, w.Padding = codec, 200
+			w.Codec = codec
+			w.Padding = 200
 			if w.TxnVersion < harness.TV2 && !w.Added[ps[0]] {
 				w.AddPartitions(ps[0])
 			}
@@ -126,7 +127,8 @@ func emptyTxns(t *harness.T, ps []model.Partition) func() {
 func endEmptyTxn(t *harness.T, p model.Partition, commits bool) {
 	w := t.NewProducer()
 	w.AddPartitions(p)
-	id, before := w.ID, t.CountMarkers(p, w.ID)
+	id := w.ID
+	before := t.CountMarkers(p, w.ID)
 	t.BeginWrite(p) // a marker may be in flight
 	defer t.EndWrite(p, nil)
 	w.EndTxn(commits)

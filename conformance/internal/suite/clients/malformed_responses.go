@@ -55,7 +55,9 @@ func describeReplay(r harness.Replayer, w harness.ExpectedRecords, resp *kmsg.Fe
 func rebuildResponse(v *model.FetchObservation) *kmsg.FetchResponseTopicPartition {
 	out := kmsg.NewFetchResponseTopicPartition()
 	out.Partition = v.Partition.Index
-	out.HighWatermark, out.LastStableOffset, out.LogStartOffset = v.HighWatermark, v.LastStableOffset, v.LogStartOffset
+	out.HighWatermark = v.HighWatermark
+	out.LastStableOffset = v.LastStableOffset
+	out.LogStartOffset = v.LogStartOffset
 	for _, e := range v.AbortedTxns {
 		out.AbortedTransactions = append(out.AbortedTransactions, abortedTxn(e.ProducerID, e.FirstOffset))
 	}
@@ -67,7 +69,8 @@ func rebuildResponse(v *model.FetchObservation) *kmsg.FetchResponseTopicPartitio
 
 func abortedTxn(producerID, first int64) kmsg.FetchResponseTopicPartitionAbortedTransaction {
 	e := kmsg.NewFetchResponseTopicPartitionAbortedTransaction()
-	e.ProducerID, e.FirstOffset = producerID, first
+	e.ProducerID = producerID
+	e.FirstOffset = first
 	return e
 }
 
@@ -131,7 +134,9 @@ func selfAudit(t *harness.T) {
 // auditWhileTailing has the consumers catch up after each round of transactions, so
 // that every fetch starts at a different offset.
 func auditWhileTailing(t *harness.T) {
-	p, w, other := t.NewPartition(), t.NewProducer(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
+	other := t.NewProducer()
 	t.WriteNonTransactional(p, 1)
 	begin := t.ExpectedRecords(p, model.ReadCommitted)
 	rs := t.OpenReaders(begin.Assignment())

@@ -50,7 +50,8 @@ func seekWith(t *harness.T, c harness.Consumer, expected harness.ExpectedRecords
 	wrong := 0
 	for _, k := range order {
 		w := expected.From(expected.Start + int64(k))
-		if r = seekOrReopen(t, r, c, w); r == nil {
+		r = seekOrReopen(t, r, c, w)
+		if r == nil {
 			return
 		}
 		r.ReadAll(w)
@@ -60,7 +61,8 @@ func seekWith(t *harness.T, c harness.Consumer, expected harness.ExpectedRecords
 		t.CheckReaders(w, harness.Readers{r})
 		r.Close()
 		r = nil
-		if wrong++; wrong == maxSeekFailures {
+		wrong++
+		if wrong == maxSeekFailures {
 			return
 		}
 	}

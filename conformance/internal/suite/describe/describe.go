@@ -62,7 +62,8 @@ func checkDescribeProducers(t *harness.T) {
 	p := t.NewPartition()
 	t.WriteNonTransactional(p, 7)
 	w := t.NewProducer()
-	first, id := w.Write(p, 2), w.ID
+	first := w.Write(p, 2)
+	id := w.ID
 	lso := t.FetchCommitted(p, 0).LastStableOffset
 	all := t.FetchUncommitted(p, 0)
 	t.Precondition(all.End() == first+2, "read_uncommitted of %s ends at %d", p, all.End())
@@ -76,7 +77,8 @@ func checkDescribeProducers(t *harness.T) {
 	}
 	w.Commit()
 	t.WantEventuallyStable(p)
-	if a = t.ActiveProducer(p, id); a != nil {
+	a = t.ActiveProducer(p, id)
+	if a != nil {
 		t.Expect(a.CurrentTxnStartOffset < 0, p, a.CurrentTxnStartOffset, "no open transaction after the commit",
 			fmt.Sprintf("an open transaction starting at %d", a.CurrentTxnStartOffset))
 	}
@@ -85,7 +87,8 @@ func checkDescribeProducers(t *harness.T) {
 // checkDescribeTransactions checks DescribeTransactions before and after a commit
 // and an abort.
 func checkDescribeTransactions(t *harness.T) {
-	ps, w := t.NewPartitions(4), t.NewProducer()
+	ps := t.NewPartitions(4)
+	w := t.NewProducer()
 	for _, commit := range []bool{true, false} {
 		for _, p := range ps[:3] {
 			w.Write(p, 1)
@@ -146,12 +149,14 @@ const unexplainedLSOTimeout = 45 * time.Second
 // checkBlockedLSO blocks the LSO twice, releasing it first with a commit and then
 // by fencing the producer.
 func checkBlockedLSO(t *harness.T) {
-	p, name := t.NewPartition(), t.NewTransactionalID()
+	p := t.NewPartition()
+	name := t.NewTransactionalID()
 	t.WriteNonTransactional(p, 1)
 	w := t.NewProducerWithID(name, harness.DefaultTxnTimeout)
 	for _, end := range []func(){w.Commit, func() { t.NewProducerWithID(name, harness.DefaultTxnTimeout) }} {
 		w.Write(p, 1)
-		lso, high := t.LSO(p), t.HighWatermark(p)
+		lso := t.LSO(p)
+		high := t.HighWatermark(p)
 		t.Precondition(lso < high, "the last stable offset of %s is at the high watermark %d", p, high)
 		wantLSOExplained(t, p, name)
 		end()
@@ -166,7 +171,8 @@ func checkBlockedLSO(t *harness.T) {
 func wantLSOExplained(t *harness.T, p model.Partition, name string) {
 	observed := ""
 	ok := t.WaitUntil(t.Scale(unexplainedLSOTimeout), "a transaction that accounts for the LSO of "+p.String(), func() bool {
-		lso, high := t.LSO(p), t.HighWatermark(p)
+		lso := t.LSO(p)
+		high := t.HighWatermark(p)
 		s := describeTransaction(t, name)
 		observed = fmt.Sprintf("LSO %d, HW %d, %s is %s with pid %d", lso, high, name, s.State, s.ProducerID)
 		return lso >= high || openTxnStartsAt(t, p, lso, s.ProducerID) && s.unfinished() || txnHasMarker(t, p, lso)

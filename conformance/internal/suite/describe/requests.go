@@ -65,7 +65,9 @@ type transactionFilter struct {
 func (f transactionFilter) request(version int16) *kmsg.ListTransactionsRequest {
 	req := kmsg.NewPtrListTransactionsRequest()
 	req.Version = version
-	req.StateFilters, req.ProducerIDFilters, req.DurationFilterMillis = f.states, f.ids, -1
+	req.StateFilters = f.states
+	req.ProducerIDFilters = f.ids
+	req.DurationFilterMillis = -1
 	if f.minDuration > 0 {
 		req.DurationFilterMillis = f.minDuration.Milliseconds()
 	}

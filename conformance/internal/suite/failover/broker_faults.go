@@ -66,7 +66,8 @@ func endTxnsDuringFailover(t *harness.T, ps []model.Partition, action string) []
 		finished = time.Now()
 	}}
 	for i, txn := range txns {
-		commit, delay := i%3 > 0, time.Duration(0) // half start with the hook, half after a random delay
+		commit := i%3 > 0
+		delay := time.Duration(0) // half start with the hook, half after a random delay
 		if i%2 > 0 {
 			delay = time.Duration(t.Rand.Int64N(int64(maxEndTxnDelay)))
 		}
@@ -105,7 +106,8 @@ func producersSharingCoordinator(t *harness.T, n int) (broker int32, producers [
 	for range maxIDAttempts {
 		name := t.NewTransactionalID()
 		broker := t.NewUninitializedProducer(name, longTxnTimeout).Coordinator()
-		if byBroker[broker] = append(byBroker[broker], name); len(byBroker[broker]) < n {
+		byBroker[broker] = append(byBroker[broker], name)
+		if len(byBroker[broker]) < n {
 			continue
 		}
 		for _, name := range byBroker[broker] {
@@ -123,7 +125,8 @@ const killRounds = 10
 // killAfterAck runs R-05. It kills a leader as soon as a commit is acknowledged.
 func killAfterAck(t *harness.T) {
 	t.TolerateBrokerFaults()
-	ps, name := t.NewPartitions(3), t.NewTransactionalID()
+	ps := t.NewPartitions(3)
+	name := t.NewTransactionalID()
 	for _, p := range ps {
 		if n := len(assignedReplicas(t, p)); n < 3 {
 			t.Notef("%s has %d replicas", p, n)
@@ -291,7 +294,8 @@ func restartEmptyOpen(t *harness.T) {
 		t.DisableBroker(harness.ActionStop, broker)
 		t.RestoreBroker(broker)
 	}
-	at, id := used.Write(p, 1), used.ID
+	at := used.Write(p, 1)
+	id := used.ID
 	used.EndTxn(true)
 	t.WaitMarker(p, id, 1)
 	unused.EndTxn(false)

@@ -58,7 +58,10 @@ func TestSlowFollowerIsInconclusive(t *testing.T) {
 		want   harness.Outcome
 	}{
 		{"follower in sync", func(*kmsg.FetchResponseTopicPartition) {}, harness.Pass},
-		{"follower lags", func(p *kmsg.FetchResponseTopicPartition) { p.HighWatermark, p.LastStableOffset = 2, 2 }, harness.Inconclusive},
+		{"follower lags", func(p *kmsg.FetchResponseTopicPartition) {
+			p.HighWatermark = 2
+			p.LastStableOffset = 2
+		}, harness.Inconclusive},
 		{"follower LSO stuck", func(p *kmsg.FetchResponseTopicPartition) { p.LastStableOffset = 2 }, harness.Fail},
 	} {
 		t.Run(test.name, func(t *testing.T) {

@@ -15,7 +15,8 @@ import (
 // leaderMoveWhileOpen runs R-01 with a commit or an abort. It moves the leader of one
 // of a transaction's two partitions between two writes, and again before EndTxn.
 func leaderMoveWhileOpen(t *harness.T, commit bool) {
-	ps, w := t.NewPartitions(2), t.NewProducer()
+	ps := t.NewPartitions(2)
+	w := t.NewProducer()
 	replicas := replicas(t, ps[0])
 	t.WriteNonTransactional(ps[0], 1)
 	txn := newTrackedTxn(w)
@@ -269,9 +270,11 @@ func setPreferredLeader(t *harness.T, p model.Partition, first int32) {
 		}
 	}
 	req := kmsg.NewPtrAlterPartitionAssignmentsRequest()
-	req.Version, req.TimeoutMillis = t.APIVersion(kmsg.AlterPartitionAssignments, harness.AnyVersion), adminTimeoutMillis
+	req.Version = t.APIVersion(kmsg.AlterPartitionAssignments, harness.AnyVersion)
+	req.TimeoutMillis = adminTimeoutMillis
 	partition := kmsg.NewAlterPartitionAssignmentsRequestTopicPartition()
-	partition.Partition, partition.Replicas = p.Index, order
+	partition.Partition = p.Index
+	partition.Replicas = order
 	topic := kmsg.NewAlterPartitionAssignmentsRequestTopic()
 	topic.Topic = p.Topic
 	topic.Partitions = append(topic.Partitions, partition)
@@ -296,9 +299,11 @@ func setPreferredLeader(t *harness.T, p model.Partition, first int32) {
 // ELECTION_NOT_NEEDED and PREFERRED_LEADER_NOT_AVAILABLE.
 func electPreferredLeader(t *harness.T, p model.Partition) {
 	req := kmsg.NewPtrElectLeadersRequest()
-	req.Version, req.TimeoutMillis = t.APIVersion(kmsg.ElectLeaders, harness.AnyVersion), adminTimeoutMillis
+	req.Version = t.APIVersion(kmsg.ElectLeaders, harness.AnyVersion)
+	req.TimeoutMillis = adminTimeoutMillis
 	topic := kmsg.NewElectLeadersRequestTopic()
-	topic.Topic, topic.Partitions = p.Topic, []int32{p.Index}
+	topic.Topic = p.Topic
+	topic.Partitions = []int32{p.Index}
 	req.Topics = append(req.Topics, topic)
 	r := sendToController(t, "ElectLeaders", req, func(resp kmsg.Response) int16 {
 		r := resp.(*kmsg.ElectLeadersResponse)
@@ -329,7 +334,8 @@ func sendToController(t *harness.T, op string, req kmsg.Request, code func(kmsg.
 		r := harness.Response{Exchange: e, Code: code(e.Response)}
 		switch r.Code {
 		case kerr.NotController.Code:
-			broker, r.Code = t.Controller(), kerr.RequestTimedOut.Code // retry on the controller
+			broker = t.Controller() // retry on the controller
+			r.Code = kerr.RequestTimedOut.Code
 		case kerr.ReassignmentInProgress.Code:
 			r.Code = kerr.RequestTimedOut.Code // retry after a backoff
 		}

@@ -53,13 +53,15 @@ func (w *trafficWriter) work(stop *atomic.Bool) {
 
 // transact runs the producer's nth transaction.
 func (w *trafficWriter) transact(n int) {
-	t, started := w.traffic.t, time.Now()
+	t := w.traffic.t
+	started := time.Now()
 	p := t.NewProducerWithID(w.name, longTxnTimeout)
 	txn := newTrackedTxn(p)
 	defer func() { // record the transaction even if it stops partway
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		w.txns, w.startTimes = append(w.txns, txn), append(w.startTimes, started)
+		w.txns = append(w.txns, txn)
+		w.startTimes = append(w.startTimes, started)
 	}()
 	for k := range 2 {
 		to := w.traffic.ps[(w.first+n+k)%len(w.traffic.ps)]

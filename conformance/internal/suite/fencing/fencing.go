@@ -23,7 +23,8 @@ var fencingCases = []*harness.Case{
 		Log:          "0 old generation | 1 abort | 2 new generation | 3 commit",
 		KnownBugs:    "librdkafka's mock cluster keeps the old transaction open; kfake until 2026 committed the old records with the new ones",
 		Run: func(t *harness.T) {
-			p, old := t.NewPartition(), t.NewProducer()
+			p := t.NewPartition()
+			old := t.NewProducer()
 			first := old.Write(p, 1)
 			successor := old.Fence()
 			written := successor.Write(p, 1)
@@ -56,7 +57,8 @@ var fencingCases = []*harness.Case{
 		Log:          "six partitions: 0 old generation | 1 abort | 2 new generation | 3 commit",
 		KnownBugs:    "kfake until 2026",
 		Run: func(t *harness.T) {
-			ps, old := t.NewPartitions(6), t.NewProducer()
+			ps := t.NewPartitions(6)
+			old := t.NewProducer()
 			for _, p := range ps {
 				old.Write(p, 1)
 			}
@@ -88,7 +90,8 @@ var fencingCases = []*harness.Case{
 }
 
 func zombieRejected(t *harness.T) {
-	p, zombie := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	zombie := t.NewProducer()
 	zombie.Write(p, 1)
 	successor := zombie.Fence()
 	t.WaitMarker(p, zombie.ID, 1)
@@ -112,7 +115,9 @@ func zombieRejected(t *harness.T) {
 }
 
 func independentIDs(t *harness.T) {
-	p, a, b := t.NewPartition(), t.NewProducer(), t.NewProducer()
+	p := t.NewPartition()
+	a := t.NewProducer()
+	b := t.NewProducer()
 	a.Write(p, 1)
 	first := b.Write(p, 1)
 	a.Fence()
@@ -155,7 +160,8 @@ func wantAbortedBefore(t *harness.T, l *model.Log, old, successor harness.Produc
 	if len(left) == 0 || len(written) == 0 {
 		t.Inconclusivef("the log of %s is missing records written by %s or %s: %s", l.Partition, old, successor, l)
 	}
-	txn, first := l.Transaction(left[0]), l.Batches[written[0]].Base
+	txn := l.Transaction(left[0])
+	first := l.Batches[written[0]].Base
 	ok := txn != nil && txn.Outcome == model.Aborted && txn.Marker < first
 	return t.Expect(ok, l.Partition, l.Batches[left[0]].Base,
 		fmt.Sprintf("an abort marker for %s before %d, the first record of %s", old, first, successor), l.String())

@@ -51,9 +51,12 @@ type round struct {
 }
 
 func reinitDuringEnd(t *harness.T) {
-	ps, w := t.NewPartitions(2), t.NewProducer()
+	ps := t.NewPartitions(2)
+	w := t.NewProducer()
 	var rounds []round
-	overlapped, acked, begin := 0, 0, time.Now()
+	overlapped := 0
+	acked := 0
+	begin := time.Now()
 	delays := raceDelays{raceDelay, raceDelay}
 	for range raceRounds {
 		r, successor, overlap := raceCommitWithInit(t, ps, w, len(rounds), delays)
@@ -161,7 +164,8 @@ func wantAtomic(t *harness.T, ps []model.Partition, logs [2]*model.Log, r round)
 
 // staleBump bumps the epoch twice, then attempts a bump from the original epoch.
 func staleBump(t *harness.T) {
-	p, w := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	w.Write(p, 1)
 	w.Commit()
 	oldest := w.Identity()
@@ -186,7 +190,8 @@ func staleBump(t *harness.T) {
 // bumpInTransaction bumps the epoch during a transaction. A broker may accept or
 // reject the request, but must not leave the transaction open.
 func bumpInTransaction(t *harness.T) {
-	p, old := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	old := t.NewProducer()
 	first := old.Write(p, 1)
 	successor := t.NewUninitializedProducer(old.TransactionalID, harness.DefaultTxnTimeout)
 	r := successor.TryInitAs(old.ID, old.Epoch)

@@ -55,7 +55,8 @@ func nonTransactionalClone(w *harness.Producer) *harness.Producer {
 }
 
 func nonTransactionalWriteInTxn(t *harness.T) {
-	p, w := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	w.Write(p, 1)
 	high := t.HighWatermark(p)
 	twin := nonTransactionalClone(w)
@@ -86,7 +87,8 @@ func duplicates(t *harness.T, w *harness.Producer) {
 	if w.Transactional() && w.TxnVersion < harness.TV2 {
 		w.AddPartitions(p)
 	}
-	batches, bases := make([]model.ProduceBatch, cachedBatches+1), make([]int64, cachedBatches+1)
+	batches := make([]model.ProduceBatch, cachedBatches+1)
+	bases := make([]int64, cachedBatches+1)
 	for i := range batches {
 		batches[i] = w.NextBatch(p, w.NewValues(1))
 		r := w.TrySend(p, batches[i])
@@ -129,7 +131,8 @@ func wantDeduplicated(t *harness.T, p model.Partition, i int, r harness.Response
 }
 
 func sequenceGap(t *harness.T) {
-	p, w := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	first := w.Write(p, 1)
 	high := t.HighWatermark(p)
 	t.Precondition(high == 1, "the log of %s ends at %d", p, high)

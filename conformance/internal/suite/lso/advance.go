@@ -64,7 +64,8 @@ var advanceCases = []*harness.Case{
 }
 
 func emptyRegistration(t *harness.T) {
-	p, w := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	t.WriteNonTransactional(p, 2)
 	w.AddPartitions(p)
 	t.Precondition(w.Added[p], "%s was not added to the transaction", p)
@@ -116,7 +117,8 @@ func endEmpty(t *harness.T, w *harness.Producer, p model.Partition, commit bool)
 }
 
 func allAbortedTail(t *harness.T) {
-	p, w := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	for range 10 {
 		w.Write(p, 100)
 	}
@@ -126,7 +128,8 @@ func allAbortedTail(t *harness.T) {
 	}
 	end := t.FetchEndOffsets(p).HighWatermark
 	limit := t.Scale(5 * time.Second)
-	took, position := t.Stopwatch(), int64(0)
+	took := t.Stopwatch()
+	position := int64(0)
 	for position < end && took() <= limit {
 		position = wantSkipped(t, t.FetchCommitted(p, position))
 	}
@@ -137,18 +140,23 @@ func allAbortedTail(t *harness.T) {
 }
 
 func endIsNotCompleteness(t *harness.T) {
-	p, t1, t2 := t.NewPartition(), t.NewProducer(), t.NewProducer()
+	p := t.NewPartition()
+	t1 := t.NewProducer()
+	t2 := t.NewProducer()
 	t1.Write(p, 1)
 	first := t2.Write(p, 2)
 	t2.Commit()
-	end, l := t.ListOffset(p, model.ReadCommitted, harness.LatestTimestamp), t.ReadLog(p)
+	end := t.ListOffset(p, model.ReadCommitted, harness.LatestTimestamp)
+	l := t.ReadLog(p)
 	t.Precondition(len(l.Transactions) == 2 && l.Transactions[0].Outcome == model.Open && l.Transactions[1].Outcome == model.Committed, "the log of %s is %s", p, l)
 	t.Notef("records %d..%d are committed but the latest offset at read_committed is %d, so it is not an upper bound on committed records", first, first+1, end)
 	t1.Commit()
 }
 
 func overlapEnded(t *harness.T) {
-	p, older, younger := t.NewPartition(), t.NewProducer(), t.NewProducer()
+	p := t.NewPartition()
+	older := t.NewProducer()
+	younger := t.NewProducer()
 	older.Write(p, 1)
 	t.WriteNonTransactional(p, 1)
 	younger.Write(p, 1)

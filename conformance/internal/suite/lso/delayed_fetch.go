@@ -50,7 +50,8 @@ func newDelayedFetch(t *harness.T, p model.Partition, offset int64, spec harness
 }
 
 func (f *delayedFetch) send() {
-	req, broker := f.t.FetchRequest(f.p, f.offset, f.spec), f.t.Leader(f.p)
+	req := f.t.FetchRequest(f.p, f.offset, f.spec)
+	broker := f.t.Leader(f.p)
 	if _, err := f.t.Client.Conn(f.ctx, broker, "parked"); err != nil { // connect first so that the request is sent immediately
 		f.t.InconclusiveCausef(harness.CauseOfError(err), "connecting to broker %d: %v", broker, err)
 	}

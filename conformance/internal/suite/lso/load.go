@@ -44,7 +44,8 @@ func lsoUnderLoad(t *harness.T) {
 	l := &load{t: t, p: t.NewPartition()}
 	functions := []func(){l.sample}
 	for range loadProducers {
-		w, random := t.NewProducer(), rand.New(rand.NewPCG(t.Rand.Uint64(), t.Rand.Uint64()))
+		w := t.NewProducer()
+		random := rand.New(rand.NewPCG(t.Rand.Uint64(), t.Rand.Uint64()))
 		functions = append(functions, func() { l.produce(w, random) })
 	}
 	l.begun = time.Now()

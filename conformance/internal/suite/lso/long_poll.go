@@ -66,7 +66,8 @@ func longPollMaxWait(t *harness.T) time.Duration {
 func earlyThreshold(maxWait time.Duration) time.Duration { return maxWait * 9 / 10 }
 
 func fetchAtLSOWaits(t *harness.T) {
-	p, w := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	t.WriteNonTransactional(p, 3)
 	w.Write(p, 2)
 	t.WaitHighWatermark(p, 5)
@@ -93,7 +94,8 @@ func wantFullWait(t *harness.T, p model.Partition, offset int64, spec harness.Fe
 	for range waitTries {
 		a := t.Fetch(p, offset, spec)
 		check(a)
-		if took = a.Latency; took >= earlyThreshold(spec.MaxWait) {
+		took = a.Latency
+		if took >= earlyThreshold(spec.MaxWait) {
 			return took
 		}
 	}
@@ -102,7 +104,8 @@ func wantFullWait(t *harness.T, p model.Partition, offset int64, spec harness.Fe
 }
 
 func minBytesCountsStable(t *harness.T) {
-	p, w := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	w.Padding = 1000
 	spec := harness.FetchSpec{Isolation: model.ReadCommitted, MaxWait: fetchWait, MinBytes: 500}
 	t.WriteNonTransactional(p, 1)
@@ -146,7 +149,8 @@ func wantNoWakeupOnOpenWrite(t *harness.T, p model.Partition, w *harness.Produce
 			t.InconclusiveCausef(harness.CauseUnavailable, "a Fetch of %s with MaxWait %s got no response within %s", p, spec.MaxWait, t.Scale(harness.SettleTimeout))
 		}
 		wantBelowLSO(t, 1)(a)
-		if took = a.Latency; took >= earlyThreshold(spec.MaxWait) {
+		took = a.Latency
+		if took >= earlyThreshold(spec.MaxWait) {
 			return
 		}
 	}
@@ -173,7 +177,9 @@ func retryUntilWoken(t *harness.T, attempt func(*harness.T) (waited bool)) {
 }
 
 func longPollWokenByEnd(t *harness.T) bool {
-	p, t1, t2 := t.NewPartition(), t.NewProducer(), t.NewProducer()
+	p := t.NewPartition()
+	t1 := t.NewProducer()
+	t2 := t.NewProducer()
 	t.WriteNonTransactional(p, 1)
 	t1.Write(p, 2)
 	t2.Write(p, 1)
@@ -232,7 +238,8 @@ func stopUndecodable(t *harness.T, a harness.FetchResult, err error) {
 }
 
 func longPollWokenByAbort(t *harness.T) bool {
-	p, w := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	t.WriteNonTransactional(p, 1)
 	w.Write(p, 2)
 	t.WaitHighWatermark(p, 3)
@@ -249,9 +256,11 @@ func longPollWokenByAbort(t *harness.T) bool {
 	}
 	took := t.Stopwatch()
 	a, ok := poll.await(t.Scale(wakeupTimeout))
-	waited, position := !ok || wasWoken(t, poll, a, ending), int64(1)
+	waited := !ok || wasWoken(t, poll, a, ending)
+	position := int64(1)
 	for ok {
-		if position = wantSkipped(t, a); position >= 4 || took() > t.Scale(wakeupTimeout) {
+		position = wantSkipped(t, a)
+		if position >= 4 || took() > t.Scale(wakeupTimeout) {
 			break
 		}
 		a = t.FetchCommitted(p, position)

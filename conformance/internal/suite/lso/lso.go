@@ -121,7 +121,8 @@ func oldestTxnBlocksLSO(t *harness.T) {
 }
 
 func nonTransactionalAfterOpenTxn(t *harness.T) {
-	p, w := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	w.Write(p, 1)
 	for range 20 {
 		t.WriteNonTransactional(p, 5)
@@ -141,11 +142,13 @@ func nonTransactionalAfterOpenTxn(t *harness.T) {
 }
 
 func advanceAfterEnd(t *harness.T) {
-	p, w := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	slowest := time.Duration(0)
 	for _, commit := range []bool{true, false} {
 		w.Write(p, 2)
-		id, before := w.ID, t.CountMarkers(p, w.ID)
+		id := w.ID
+		before := t.CountMarkers(p, w.ID)
 		w.EndTxn(commit)
 		took := t.Stopwatch()
 		if !t.TryWaitStable(p) {
@@ -198,7 +201,8 @@ func checkTimestampLookups(t *harness.T, p model.Partition) {
 		t.Notef("skipped timestamp lookups because the broker merged the batches")
 		return
 	}
-	before, open := raw[len(raw)-2], raw[len(raw)-1]
+	before := raw[len(raw)-2]
+	open := raw[len(raw)-1]
 	at := before.MaxTimestamp + 1
 	if found := t.ListOffset(p, model.ReadUncommitted, at); at > open.MaxTimestamp || found != open.Base {
 		t.Notef("a timestamp lookup at read_uncommitted returned offset %d, not the open transaction at %d; skipped the read_committed lookups", found, open.Base)

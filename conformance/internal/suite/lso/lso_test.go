@@ -43,7 +43,8 @@ func (m *electionFault) request(c *mutant.Call) {
 		if code := m.errorCode(p.CurrentLeaderEpoch, req.Version >= 9); code != 0 {
 			resp := req.ResponseKind().(*kmsg.FetchResponse)
 			topic := kmsg.NewFetchResponseTopic()
-			topic.Topic, topic.TopicID = req.Topics[0].Topic, req.Topics[0].TopicID
+			topic.Topic = req.Topics[0].Topic
+			topic.TopicID = req.Topics[0].TopicID
 			rp := kmsg.NewFetchResponseTopicPartition()
 			rp.ErrorCode = code
 			topic.Partitions = append(topic.Partitions, rp)
@@ -89,7 +90,8 @@ func (m *electionFault) response(c *mutant.Call) {
 	case *kmsg.MetadataResponse:
 		for i := range resp.Topics {
 			for k := range resp.Topics[i].Partitions {
-				if resp.Topics[i].Partitions[k].LeaderEpoch = m.epoch; m.noEpochs {
+				resp.Topics[i].Partitions[k].LeaderEpoch = m.epoch
+				if m.noEpochs {
 					resp.Topics[i].Partitions[k].LeaderEpoch = -1
 				}
 			}
@@ -108,7 +110,8 @@ func (m *electionFault) rewritePartition(p *kmsg.FetchResponseTopicPartition) {
 		p.HighWatermark = 3
 		p.LastStableOffset = min(p.LastStableOffset, p.HighWatermark)
 	case !m.moved && p.HighWatermark == 5:
-		if m.moved = true; !m.noElection {
+		m.moved = true
+		if !m.noElection {
 			m.epoch += 2
 		}
 	}

@@ -12,7 +12,8 @@ import (
 // raises the producer epoch above 0 so that a marker with too low an epoch is
 // detectable.
 func markerShape(t *harness.T) {
-	p, w := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	w.Init()
 	w.Write(p, 1)
 	w.Commit()
@@ -60,7 +61,8 @@ func wantMarkerShape(t *harness.T, l *model.Log, txn *model.Transaction) {
 // that only those partitions receive markers.
 func universalMarkers(t *harness.T) {
 	inside, outside := split(t.NewPartitions(12))
-	w, bases := t.NewProducer(), map[model.Partition][]int64{}
+	w := t.NewProducer()
+	bases := map[model.Partition][]int64{}
 	id := w.ID
 	for _, commit := range []bool{true, false, true} {
 		for _, p := range inside {
@@ -96,10 +98,12 @@ func split(ps []model.Partition) (inside, outside []model.Partition) {
 // tolerate a broker whose markers occupy no offset, so that is only a SHOULD
 // violation.
 func markerOffsets(t *harness.T) {
-	p, w := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	for _, commit := range []bool{true, false} {
 		w.Write(p, 2)
-		id, before := w.ID, t.CountMarkers(p, w.ID)
+		id := w.ID
+		before := t.CountMarkers(p, w.ID)
 		w.EndTxn(commit)
 		if !t.TryWaitStable(p) {
 			t.Inconclusivef("a transaction is still open in %s after EndTxn", p)

@@ -12,8 +12,10 @@ import (
 // endRetry ends a transaction, retries the EndTxn twice, then requests the
 // opposite outcome. Only the first request may take effect.
 func endRetry(t *harness.T, commit bool) {
-	p, w := t.NewPartition(), t.NewProducer()
-	first, id := w.Write(p, 2), w.ID
+	p := t.NewPartition()
+	w := t.NewProducer()
+	first := w.Write(p, 2)
+	id := w.ID
 	same, other := w.EndTxnRequest(commit), w.EndTxnRequest(!commit)
 	before := t.CountMarkers(p, id)
 	w.EndTxn(commit)
@@ -54,13 +56,18 @@ const disconnectRounds = 3
 // commitAndDisconnect sends commits and disconnects before each response. It then
 // fences the producer to resolve any transaction that is still open.
 func commitAndDisconnect(t *harness.T) {
-	ps, name := t.NewPartitions(4), t.NewTransactionalID()
-	visible, committed, atomic := map[model.Partition][]int64{}, 0, true
+	ps := t.NewPartitions(4)
+	name := t.NewTransactionalID()
+	visible := map[model.Partition][]int64{}
+	committed := 0
+	atomic := true
 	for n := range disconnectRounds {
 		w := t.NewProducerWithID(name, harness.DefaultTxnTimeout)
-		bases, before := map[model.Partition]int64{}, map[model.Partition]int{}
+		bases := map[model.Partition]int64{}
+		before := map[model.Partition]int{}
 		for _, p := range ps {
-			bases[p], before[p] = w.Write(p, 1), t.CountMarkers(p, w.ID)
+			bases[p] = w.Write(p, 1)
+			before[p] = t.CountMarkers(p, w.ID)
 		}
 		w.CommitAndDisconnect()
 		if n == disconnectRounds-1 && committed == 0 { // InitProducerId may have overtaken every commit so far
@@ -89,7 +96,8 @@ func commitAndDisconnect(t *harness.T) {
 // wantSameOutcome asserts that a transaction has the same outcome in all partitions,
 // and returns that outcome.
 func wantSameOutcome(t *harness.T, ps []model.Partition, bases map[model.Partition]int64) (outcome model.TxnOutcome, same bool) {
-	outcomes, lost := map[model.TxnOutcome]int{}, false
+	outcomes := map[model.TxnOutcome]int{}
+	lost := false
 	for _, p := range ps {
 		l := t.ReadLog(p)
 		i, ok := l.Find(bases[p])

@@ -27,9 +27,11 @@ func openForAdmin(t *harness.T, p model.Partition, w *harness.Producer, n int) (
 // adminAbort aborts a transaction with WriteTxnMarkers, as tools for hanging
 // transactions do, then aborts it again through the coordinator.
 func adminAbort(t *harness.T) {
-	p, w := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	first, m := openForAdmin(t, p, w, 2)
-	id, before := w.ID, t.CountMarkers(p, w.ID)
+	id := w.ID
+	before := t.CountMarkers(p, w.ID)
 	r := t.TryAbortMarker(p, m)
 	if !t.Expect(r.OK(), p, first, "WriteTxnMarkers with the epochs from DescribeProducers: NONE", r.String()) {
 		w.Abort()
@@ -63,7 +65,8 @@ func wantNothingOpen(t *harness.T, p model.Partition) {
 // staleMarkers tries to abort an open transaction with a stale producer epoch,
 // then with a stale coordinator epoch.
 func staleMarkers(t *harness.T) {
-	p, w := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	w.Init() // bump the epoch so that a lower one exists
 	first, m := openForAdmin(t, p, w, 1)
 	if m.Epoch == 0 {
@@ -98,7 +101,8 @@ const unknownProducerIDBase = int64(1) << 60
 
 // unknownProducerMarker writes a marker for an unallocated producer ID.
 func unknownProducerMarker(t *harness.T) {
-	p, w := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	w.Write(p, 1)
 	w.Commit()
 	t.TryWaitStable(p)

@@ -9,7 +9,8 @@ import (
 
 // multiPartitionAbortedTxns implements P-08.
 func multiPartitionAbortedTxns(t *harness.T) {
-	ps, w := sameLeader(t, 3), t.NewProducer()
+	ps := sameLeader(t, 3)
+	w := t.NewProducer()
 	w.Write(ps[1], 1)
 	w.Commit()
 	t.WriteNonTransactional(ps[0], 7)
@@ -113,7 +114,8 @@ func sameLeader(t *harness.T, n int) []model.Partition {
 	led := map[int32][]model.Partition{}
 	for _, p := range t.NewPartitions(int32(n * len(t.Features().Brokers))) {
 		leader := t.Leader(p)
-		if led[leader] = append(led[leader], p); len(led[leader]) == n {
+		led[leader] = append(led[leader], p)
+		if len(led[leader]) == n {
 			return led[leader]
 		}
 	}

@@ -38,7 +38,8 @@ func compressionMatrix(t *harness.T) {
 		for _, topicLevel := range []bool{false, true} {
 			setting, codec := "compression.type=producer", c.codec
 			if topicLevel {
-				setting, codec = "compression.type="+c.name, kgo.NoCompression()
+				setting = "compression.type=" + c.name
+				codec = kgo.NoCompression()
 			}
 			var p model.Partition
 			if end := t.Try(func() { p = t.NewPartition(setting) }); end != nil {
@@ -67,7 +68,8 @@ func compressedLog(t *harness.T, p model.Partition, c codecUnderTest, codec kgo.
 	w1, w2 := t.NewProducer(), t.NewProducer()
 	var sent []sentBatch
 	for i, w := range []*harness.Producer{w1, w2} {
-		w.Codec, w.Padding = codec, 300
+		w.Codec = codec
+		w.Padding = 300
 		b, r := tryProduce(w, p, 2-i)
 		if r.HasError([]*kerr.Error{kerr.UnsupportedCompressionType}) {
 			t.Notef("%s: %s", c.name, r)

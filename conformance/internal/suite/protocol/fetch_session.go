@@ -132,7 +132,8 @@ func openSession(t *harness.T, isolation int8, ps ...model.Partition) *session {
 func (s *session) request() *kmsg.FetchRequest {
 	base := s.partitions[0]
 	req := s.t.FetchRequest(base, 0, harness.FetchSpec{Isolation: s.isolation, MaxWait: harness.LongMaxWait})
-	req.SessionID, req.SessionEpoch = s.id, s.epoch
+	req.SessionID = s.id
+	req.SessionEpoch = s.epoch
 	topic := req.Topics[0]
 	blank := topic.Partitions[0]
 	topic.Partitions = nil
@@ -140,16 +141,20 @@ func (s *session) request() *kmsg.FetchRequest {
 		sent, ok := s.sentOffsets[p]
 		if epoch := s.t.LeaderEpoch(p); s.epoch == 0 || !ok || sent != s.position[p] || epoch != s.epochs[p] {
 			s.epochs[p] = epoch
-			blank.Partition, blank.FetchOffset, blank.CurrentLeaderEpoch = p.Index, s.position[p], epoch
+			blank.Partition = p.Index
+			blank.FetchOffset = s.position[p]
+			blank.CurrentLeaderEpoch = epoch
 			topic.Partitions = append(topic.Partitions, blank)
 		}
 	}
-	if req.Topics = nil; len(topic.Partitions) > 0 {
+	req.Topics = nil
+	if len(topic.Partitions) > 0 {
 		req.Topics = append(req.Topics, topic)
 	}
 	if len(s.forgotten) > 0 && s.epoch > 0 {
 		gone := kmsg.NewFetchRequestForgottenTopic()
-		gone.Topic, gone.TopicID = base.Topic, s.t.TopicID(base)
+		gone.Topic = base.Topic
+		gone.TopicID = s.t.TopicID(base)
 		for _, p := range s.forgotten {
 			gone.Partitions = append(gone.Partitions, p.Index)
 		}
@@ -204,7 +209,8 @@ func (s *session) advance(id int32) {
 		s.restart(0)
 		return
 	}
-	s.id, s.epoch = id, s.epoch+1
+	s.id = id
+	s.epoch = s.epoch + 1
 }
 
 // handleError restarts the session after a session error or a retriable error. Any
@@ -222,8 +228,10 @@ func (s *session) handleError(code int16) {
 }
 
 func (s *session) restart(id int32) {
-	s.id, s.epoch = id, 0
-	if s.restarts++; s.restarts > maxSessionRestarts {
+	s.id = id
+	s.epoch = 0
+	s.restarts++
+	if s.restarts > maxSessionRestarts {
 		s.t.Inconclusivef("the fetch session had to be restarted %d times", s.restarts)
 	}
 }

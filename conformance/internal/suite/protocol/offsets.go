@@ -38,7 +38,8 @@ func emptyList(t *harness.T) {
 
 // midBatchOffset implements P-04.
 func midBatchOffset(t *harness.T) {
-	p, w := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	for range 2 {
 		w.Write(p, 10)
 		w.Commit()
@@ -115,7 +116,8 @@ func wantOutOfRange(t *harness.T, a harness.FetchResult) {
 // uncommittedShowsAll implements P-12. It must not wait for the marker, which a
 // broker that filters at read_uncommitted would never return.
 func uncommittedShowsAll(t *harness.T) {
-	p, w := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	t.WriteNonTransactional(p, 1)
 	w.Write(p, 2)
 	id := w.ID
@@ -170,7 +172,8 @@ func smallLimit(t *harness.T) {
 
 // controlBatchCRC implements P-14.
 func controlBatchCRC(t *harness.T) {
-	p, w := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	w.Write(p, 1)
 	w.Commit()
 	w.Write(p, 1)

@@ -47,7 +47,8 @@ func noteBrokerConfigs(t *harness.T) {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	req.Version = t.APIVersion(kmsg.DescribeConfigs, harness.AnyVersion)
 	resource := kmsg.NewDescribeConfigsRequestResource()
-	resource.ResourceType, resource.ResourceName = kmsg.ConfigResourceTypeBroker, fmt.Sprint(broker)
+	resource.ResourceType = kmsg.ConfigResourceTypeBroker
+	resource.ResourceName = fmt.Sprint(broker)
 	req.Resources = append(req.Resources, resource)
 	e := t.Do(broker, "admin", req)
 	if e.Err != nil {
@@ -128,7 +129,8 @@ func sweepListOffsets(t *harness.T, p model.Partition, version int16) {
 func listOffsetWithRetry(t *harness.T, p model.Partition, isolation int8, timestamp int64, version int16) (a harness.ListOffsetsResult) {
 	lastErr := ""
 	for range harness.MaxLaggingFetches {
-		if a = t.TryListOffset(p, isolation, timestamp, version); a.OK() {
+		a = t.TryListOffset(p, isolation, timestamp, version)
+		if a.OK() {
 			break
 		}
 		lastErr = a.String()
@@ -166,7 +168,8 @@ func sweepFetch(t *harness.T, l harness.InterleavedLog, log *model.Log, version 
 			t.Expect(a.LogStartOffset == 0, l.Partition, a.LogStartOffset, how+": log start offset 0", fmt.Sprint(a.LogStartOffset))
 		}
 	}
-	want, got := []model.AbortedTxn{{ProducerID: l.AbortedProducerID, FirstOffset: 2}}, harness.AbortedTxnsOf(stable)
+	want := []model.AbortedTxn{{ProducerID: l.AbortedProducerID, FirstOffset: 2}}
+	got := harness.AbortedTxnsOf(stable)
 	if batchAt(harness.BatchesOf(stable), 2) == nil && len(got) == 0 {
 		want = nil // the broker filters out aborted batches
 	}

@@ -58,14 +58,16 @@ func (x *randomRun) produce(n int, plan history.Producer) {
 	}
 	a := &actor{Producer: x.initProducer(n), x: x, n: n}
 	for _, txn := range plan.Txns {
-		if x.waitForReaders(); !x.shouldContinue() {
+		x.waitForReaders()
+		if !x.shouldContinue() {
 			return
 		}
 		x.executed[n].Add(1)
 		if x.t.BrokerFaultsActive() {
 			txn = withoutDisconnects(txn)
 		}
-		if a.runTxn(txn); x.t.BrokerFaultsActive() && a.Transactional() {
+		a.runTxn(txn)
+		if x.t.BrokerFaultsActive() && a.Transactional() {
 			a.replace() // bump the epoch to fence retried requests that arrive late
 		}
 	}
@@ -232,7 +234,9 @@ func (a *actor) writeAsZombie(w history.Write, number int) {
 // cloneProducer returns an independent copy of w's state, for use as a zombie.
 func cloneProducer(w *harness.Producer) *harness.Producer {
 	other := *w
-	other.Sequence, other.Added, other.Written = maps.Clone(w.Sequence), maps.Clone(w.Added), maps.Clone(w.Written)
+	other.Sequence = maps.Clone(w.Sequence)
+	other.Added = maps.Clone(w.Added)
+	other.Written = maps.Clone(w.Written)
 	other.LaneSuffix = " zombie"
 	return &other
 }

@@ -99,7 +99,8 @@ func (x *randomRun) readCommitted(i int, random *rand.Rand) {
 		x.checkRecords(i, a)
 		x.captureEvidence(i)
 		if a.End() > next || !settled {
-			next, deadline = a.End(), time.Now().Add(x.t.Scale(harness.LongStallTimeout))
+			next = a.End()
+			deadline = time.Now().Add(x.t.Scale(harness.LongStallTimeout))
 		} else if time.Now().After(deadline) {
 			x.check.Report(history.Anomaly{
 				Kind: history.Stuck, Reader: fetchReader, Partition: i, Offset: next,

@@ -61,8 +61,11 @@ type randomRun struct {
 // checkRandomHistory generates a plan from s, executes it and reports any
 // anomalies.
 func checkRandomHistory(t *harness.T, s history.PlanConfig) {
-	s.Partitions, s.Producers, s.NonTransactional = historyPartitions, historyProducers, historyNonTransactional
-	s.Transactions, s.Pause = historyTransactions, cmp.Or(s.Pause, historyPause)
+	s.Partitions = historyPartitions
+	s.Producers = historyProducers
+	s.NonTransactional = historyNonTransactional
+	s.Transactions = historyTransactions
+	s.Pause = cmp.Or(s.Pause, historyPause)
 	plan := history.NewPlan(t.Rand.Uint64(), s)
 	t.Notef("seed %d generated plan %016x: %d producers, %d transactions and non-transactional batches, %d partitions",
 		t.Options().Seed, plan.Hash(), len(plan.Producers), plan.Transactions(), plan.Partitions)
@@ -100,7 +103,8 @@ func (x *randomRun) executedPlan() history.Plan {
 // checkPreconditions verifies that the run had enough activity to be conclusive.
 // A run that found a cluster anomaly is always conclusive.
 func (x *randomRun) checkPreconditions(s history.PlanConfig) {
-	t, broken := x.t, x.hasClusterAnomaly()
+	t := x.t
+	broken := x.hasClusterAnomaly()
 	t.Notef("%d transactions were committed, %d aborted, %d producers replaced; %d concurrent fetches returned records",
 		x.committed.Load(), x.aborted.Load(), x.replaced.Load(), x.fetches.Load())
 	want := func(what string, n, minimum int64) {
@@ -133,7 +137,8 @@ func newRandomRun(t *harness.T, plan history.Plan) *randomRun {
 		executed: make([]atomic.Int64, len(plan.Producers)), evidence: map[int][]string{},
 	}
 	x.check = history.NewChecker(x.runID(), plan.Partitions)
-	x.log, x.committedReader = x.check.NewLogReader(), x.check.NewReader(fetchReader)
+	x.log = x.check.NewLogReader()
+	x.committedReader = x.check.NewReader(fetchReader)
 	return x
 }
 
@@ -190,7 +195,8 @@ func (x *randomRun) settle() {
 // transaction, and stops the scenario.
 func (x *randomRun) stopStuckLSO(partition int) {
 	p := x.ps[partition]
-	high, lso := x.t.HighWatermark(p), x.t.LSO(p)
+	high := x.t.HighWatermark(p)
+	lso := x.t.LSO(p)
 	x.t.ReportAs(harness.Live, p, lso, fmt.Sprintf("LSO %d (the high watermark) within %s, because no transaction is open", high, x.t.Scale(harness.SettleTimeout)), fmt.Sprintf("LSO %d", lso))
 	x.t.Stop(harness.Inconclusive, "the LSO of "+p.String()+" is stuck")
 }

@@ -21,7 +21,10 @@ const (
 // compactionSafe runs S-03.
 func compactionSafe(t *harness.T) {
 	c := newCompacted(t, keepMarkers)
-	first, second, late, aborting := c.NewProducer(), c.NewProducer(), c.NewProducer(), c.NewProducers(5)
+	first := c.NewProducer()
+	second := c.NewProducer()
+	late := c.NewProducer()
+	aborting := c.NewProducers(5)
 	updateKeys(first, 1, 50)
 	first.Commit()
 	c.abortTogether(aborting)
@@ -72,7 +75,8 @@ const expiryRounds = 6
 // markersExpire runs S-04.
 func markersExpire(t *harness.T) {
 	c := newCompacted(t, dropMarkers)
-	w, aborting := c.NewProducer(), c.NewProducers(5)
+	w := c.NewProducer()
+	aborting := c.NewProducers(5)
 	removed := 0
 	for range expiryRounds {
 		updateKeys(w, 1, 50)
@@ -87,7 +91,8 @@ func markersExpire(t *harness.T) {
 		if cleaned, correct := c.wantCleaned(harness.Must, l); !cleaned || !correct {
 			return
 		}
-		if removed = c.wantMarkersLast(l); removed > 0 {
+		removed = c.wantMarkersLast(l)
+		if removed > 0 {
 			break
 		}
 	}
@@ -256,7 +261,8 @@ func (c *compacted) latestValues(l *model.Log) latestValues {
 		c.T.Inconclusivef("reading the log of %s: %v", c.Partition, err)
 	}
 	for _, d := range v.Records {
-		v.at[d.Offset], v.latest[string(d.Key)] = d, d.Offset
+		v.at[d.Offset] = d
+		v.latest[string(d.Key)] = d.Offset
 	}
 	return v
 }
@@ -325,7 +331,9 @@ func (c *compacted) visibleRecords() map[int64]harness.Record {
 // cleaner ran, which is the scenario's precondition, and whether the records
 // were correct.
 func (c *compacted) wantCleaned(class harness.Class, l *model.Log) (cleaned, correct bool) {
-	v, got, begun := c.latestValues(l), map[int64]harness.Record{}, time.Now()
+	v := c.latestValues(l)
+	got := map[int64]harness.Record{}
+	begun := time.Now()
 	for wait := 10 * harness.PollInterval; ; wait = min(2*wait, 5*time.Second) {
 		correct = c.wantNoMismatch(class, "only committed records at read_committed, including the last record of each key", func() []harness.Mismatch {
 			got = c.visibleRecords()

@@ -72,7 +72,8 @@ func wantAbortedTxnsMatchLog(t *harness.T, a harness.FetchResult, l *model.Log) 
 
 // deletePastOpen runs S-06 with a commit or an abort.
 func deletePastOpen(t *harness.T, commit bool) {
-	p, w := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	w.Write(p, 2)
 	t.WriteNonTransactional(p, 1)
 	third := w.Write(p, 2)
@@ -126,7 +127,8 @@ func emptiedLog(t *harness.T) {
 		l := deleteBelow(t, b.Partition, end)
 		responses = []harness.FetchResult{t.FetchCommitted(b.Partition, end), t.FetchUncommitted(b.Partition, end)}
 		high := max(l.End, responses[0].HighWatermark, responses[1].HighWatermark)
-		if again = t.OnlyDuplicateMarkers(b.Partition, end, high); again {
+		again = t.OnlyDuplicateMarkers(b.Partition, end, high)
+		if again {
 			end = high
 		}
 	}

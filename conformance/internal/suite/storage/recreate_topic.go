@@ -12,7 +12,8 @@ import (
 
 // recreateTopic runs S-09 with a commit or an abort of the old transaction.
 func recreateTopic(t *harness.T, commit bool) {
-	p, w := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	w.Write(p, 2)
 	t.WaitHighWatermark(p, 2)
 	held := t.FetchCommitted(p, 0)
@@ -25,7 +26,8 @@ func recreateTopic(t *harness.T, commit bool) {
 	if !t.WantEventualLSO(p, 1) {
 		return
 	}
-	id, r := w.ID, harness.Response{}
+	id := w.ID
+	r := harness.Response{}
 	t.WithPossibleMarker(p, id, func() { r = w.TryEndTxn(commit) })
 	if r.Err != nil {
 		r.Stop(t, "EndTxn")

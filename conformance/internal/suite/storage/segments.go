@@ -108,8 +108,10 @@ func fetchSpansSegments(t *harness.T) {
 func (s *segmented) offsetsEvery(apart int) (offsets []int64) {
 	n := 0
 	for i := range s.log.Batches {
-		if n += len(s.log.Batches[i].Raw); n >= apart {
-			offsets, n = append(offsets, s.log.Batches[i].Last), 0
+		n += len(s.log.Batches[i].Raw)
+		if n >= apart {
+			offsets = append(offsets, s.log.Batches[i].Last)
+			n = 0
 		}
 	}
 	return offsets

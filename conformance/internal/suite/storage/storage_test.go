@@ -30,7 +30,8 @@ func logOf(t *testing.T, batches ...batchtest.Batch) *model.Log {
 // keyed returns a batch with one record.
 func keyed(offset int64, key, value string) batchtest.Batch {
 	return batchtest.Data(offset, offset).Each(func(r batchtest.Record) batchtest.Record {
-		r.Key, r.Value = []byte(key), []byte(value)
+		r.Key = []byte(key)
+		r.Value = []byte(value)
 		return r
 	})
 }
@@ -161,10 +162,12 @@ func TestRecreateWaitsForSlowDeletion(t *testing.T) {
 	lingers := mutant.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Request: func(c *mutant.Call) {
 		req := c.Request.(*kmsg.CreateTopicsRequest)
 		name := req.Topics[0].Topic
-		if seen[name]++; seen[name] == 2 || seen[name] == 3 { // the first two attempts to recreate the topic
+		seen[name]++
+		if seen[name] == 2 || seen[name] == 3 { // the first two attempts to recreate the topic
 			resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
 			topic := kmsg.NewCreateTopicsResponseTopic()
-			topic.Topic, topic.ErrorCode = name, kerr.TopicAlreadyExists.Code
+			topic.Topic = name
+			topic.ErrorCode = kerr.TopicAlreadyExists.Code
 			resp.Topics = append(resp.Topics, topic)
 			c.Response = resp
 		}

@@ -60,7 +60,8 @@ var Cases = []*harness.Case{
 
 func timeoutAborts(t *harness.T) {
 	ps, w := openIdleTxn(t, 1, t.Scale(harness.ShortTxnTimeout))
-	p, first := ps[0], int64(0)
+	p := ps[0]
+	first := int64(0)
 	held := t.FetchCommitted(p, 0)
 	t.Precondition(held.LastStableOffset == first && held.HighWatermark > first, "%s: LSO %d, HW %d", held.DescribeRequest(), held.LastStableOffset, held.HighWatermark)
 	var a harness.FetchResult
@@ -90,7 +91,8 @@ func lateEndRejected(t *harness.T) {
 	p := ps[0]
 	t.WaitTimeoutAbort(w)
 	t.TryWaitStable(p)
-	high, late := t.HighWatermark(p), w.Identity()
+	high := t.HighWatermark(p)
+	late := w.Identity()
 	t.Precondition(high == 2, "the log of %s ends at %d", p, high)
 	if !t.WantRejected(p, "EndTxn for a timed-out transaction", w.TryEndTxn(true), harness.FencedEndTxnErrors) {
 		return
@@ -140,11 +142,14 @@ const (
 )
 
 func notTooEarly(t *harness.T) {
-	p, w := t.NewPartition(), t.NewProducerWithID(t.NewTransactionalID(), t.Scale(longTimeout))
-	first, gen := w.Write(p, 1), w.Identity()
+	p := t.NewPartition()
+	w := t.NewProducerWithID(t.NewTransactionalID(), t.Scale(longTimeout))
+	first := w.Write(p, 1)
+	gen := w.Identity()
 	for time.Since(w.TxnStart) < heldOpen {
 		t.Sleep(heldOpen/16, "the transaction to age")
-		marked, age := t.CountMarkers(p, w.ID) > 0, time.Since(w.TxnStart)
+		marked := t.CountMarkers(p, w.ID) > 0
+		age := time.Since(w.TxnStart)
 		if !withinTimeout(w, age) || !t.Expect(!marked, p, first, fmt.Sprintf("no marker before the timeout of %v", w.TxnTimeout),
 			fmt.Sprintf("a marker within %v", age.Round(time.Millisecond))) {
 			return
@@ -191,7 +196,8 @@ func timeoutAbortsAllPartitions(t *harness.T) {
 // machine, openIdleTxn starts over with a longer timeout.
 func openIdleTxn(t *harness.T, partitions int32, timeout time.Duration) ([]model.Partition, *harness.Producer) {
 	for {
-		ps, w := t.NewPartitions(partitions), t.NewProducerWithID(t.NewTransactionalID(), timeout)
+		ps := t.NewPartitions(partitions)
+		w := t.NewProducerWithID(t.NewTransactionalID(), timeout)
 		if writeToAll(w, ps) {
 			return ps, w
 		}

@@ -55,7 +55,8 @@ type copyJob struct {
 func readProcessWrite(t *harness.T) {
 	c := &copyJob{t: t, g: t.NewGroup(), txns: inputTxns, maxRecords: maxTxnRecords}
 	if t.Options().Profile.Includes(harness.Extended) {
-		c.txns, c.maxRecords = inputTxnsExtended, maxTxnRecordsExtended
+		c.txns = inputTxnsExtended
+		c.maxRecords = maxTxnRecordsExtended
 	}
 	for _, p := range t.NewPartitions(2) {
 		c.out = append(c.out, output{p: p})
@@ -133,7 +134,8 @@ func (c *copyJob) wantEachOnce(consumer string, want []string, read func(output)
 	seen := map[string]string{} // location of each copy's first occurrence
 	for _, o := range c.out {
 		for _, d := range read(o) {
-			value, location := string(d.Value), fmt.Sprintf("%s@%d", o.p, d.Offset)
+			value := string(d.Value)
+			location := fmt.Sprintf("%s@%d", o.p, d.Offset)
 			if first, twice := seen[value]; twice {
 				c.t.Expect(false, o.p, d.Offset, consumer+" receives each copied record once", fmt.Sprintf("the copy of %s is at %s and at %s", value, first, location))
 				continue
@@ -219,7 +221,8 @@ func (k *copier) copySome(how txnEnding) {
 	case thenCommit:
 		k.w.EndTxn(true)
 		k.commits.Add(1)
-		k.position, k.committed = next, next
+		k.position = next
+		k.committed = next
 		return
 	case thenAbort:
 		k.w.EndTxn(false)
@@ -329,7 +332,8 @@ func follow(t *harness.T, p model.Partition, written func() bool) (got []harness
 		got = append(got, records...)
 		switch {
 		case a.End() > from:
-			from, idle = a.End(), time.Now()
+			from = a.End()
+			idle = time.Now()
 		case all && from >= t.HighWatermark(p):
 			return got
 		case !all:

@@ -38,7 +38,9 @@ func firstPending(t *harness.T) {
 }
 
 func otherStable(t *harness.T) {
-	ps, g, w := t.NewPartitions(2), t.NewGroup(), t.NewProducer()
+	ps := t.NewPartitions(2)
+	g := t.NewGroup()
+	w := t.NewProducer()
 	g.Commit(ps[0], plainOffset)
 	g.Commit(ps[1], plainOffset+1)
 	w.CommitOffset(g, ps[0], pendingOffset)
@@ -104,7 +106,9 @@ func offsetsAfterEndTxn(t *harness.T) {
 const firstOffset int64 = 7
 
 func firstOffsets(t *harness.T) {
-	p, w, other := t.NewPartition(), t.NewProducer(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
+	other := t.NewProducer()
 	for i, setup := range []func(){
 		func() {},
 		func() { w.Write(p, 1) }, // with a record, as in a read-process-write loop
@@ -145,7 +149,9 @@ const (
 )
 
 func plainAfterPending(t *harness.T) {
-	g, p, w := t.NewGroup(), t.NewPartition(), t.NewProducer()
+	g := t.NewGroup()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	w.CommitOffset(g, p, orderPending)
 	g.Commit(p, orderPlain)
 	open := w.WithinTxnTimeout()
@@ -158,7 +164,8 @@ func plainAfterPending(t *harness.T) {
 	}
 	for range 3 {
 		for _, stable := range []bool{true, false} {
-			again, class := g.Offset(p, stable), harness.Must
+			again := g.Offset(p, stable)
+			class := harness.Must
 			if again.Code != 0 {
 				class = harness.Should
 			}
@@ -180,7 +187,9 @@ func describeOffset(offset int64) string {
 var staleMemberErrors = []*kerr.Error{kerr.IllegalGeneration, kerr.UnknownMemberID, kerr.FencedInstanceID}
 
 func staleMembers(t *harness.T) {
-	p, g, w := t.NewPartition(), t.NewGroup(), t.NewProducer()
+	p := t.NewPartition()
+	g := t.NewGroup()
+	w := t.NewProducer()
 	const instance = "a"
 	m := g.JoinStatic(instance, p)
 	defer func() { m.Leave() }()
@@ -267,7 +276,8 @@ func (o *pendingCommit) wantUnstable(got wire.GroupOffset) {
 func (o *pendingCommit) finish(commit bool) bool {
 	want, end := o.before.Offset, "an abort"
 	if commit {
-		want, end = o.value, "a commit"
+		want = o.value
+		end = "a commit"
 	}
 	open := o.WithinTxnTimeout()
 	o.EndTxn(commit)

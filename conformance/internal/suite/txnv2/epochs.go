@@ -21,7 +21,8 @@ const lastEpoch = math.MaxInt16 - 1
 func wantBump(w *harness.Producer, p model.Partition, before harness.ProducerIdentity, r harness.Response) bool {
 	t, resp := w.T, r.Exchange.Response.(*kmsg.EndTxnResponse)
 	next := harness.ProducerIdentity{ID: resp.ProducerID, Epoch: resp.ProducerEpoch}
-	expected, observed := fmt.Sprintf("EndTxn for %s: pid %d/%d", before, before.ID, before.Epoch+1), next.String()
+	expected := fmt.Sprintf("EndTxn for %s: pid %d/%d", before, before.ID, before.Epoch+1)
+	observed := next.String()
 	fresh := next.ID >= 0 && next.Epoch >= 0 && (next.ID != before.ID || next.Epoch > before.Epoch)
 	if !t.Expect(fresh, p, -1, expected, observed) {
 		return false
@@ -34,10 +35,13 @@ func wantBump(w *harness.Producer, p model.Partition, before harness.ProducerIde
 // epochBump runs consecutive transactions, each with the producer ID and epoch
 // returned by the previous EndTxn.
 func epochBump(t *harness.T) {
-	p, w := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	var visible []int64
 	for i := range 5 {
-		before, markersBefore, commit := w.Identity(), t.CountMarkers(p, w.ID), i%2 == 0
+		before := w.Identity()
+		markersBefore := t.CountMarkers(p, w.ID)
+		commit := i%2 == 0
 		r := w.TryWrite(p, 1)
 		if !t.WantAccepted(p, fmt.Sprintf("Produce with %s from the previous EndTxn response", before), r, harness.FencedProduceErrors) {
 			t.Precondition(true, "")
@@ -74,7 +78,8 @@ func wantEpochsGrow(t *harness.T, l *model.Log) {
 // implicitAdd aborts one transaction and commits another, both without
 // AddPartitionsToTxn.
 func implicitAdd(t *harness.T) {
-	ps, w := t.NewPartitions(5), t.NewProducer()
+	ps := t.NewPartitions(5)
+	w := t.NewProducer()
 	inside, outside, id := ps[:4], ps[4], w.ID
 	bases := map[model.Partition][]int64{}
 	for _, commit := range []bool{false, true} {
@@ -109,7 +114,8 @@ func implicitAdd(t *harness.T) {
 // after an abort.
 func emptyEnds(t *harness.T) {
 	for _, commit := range []bool{false, true} {
-		p, w := t.NewPartition(), t.NewProducer()
+		p := t.NewPartition()
+		w := t.NewProducer()
 		if !emptyEnd(w, p, commit, "after InitProducerId") {
 			return
 		}
@@ -133,7 +139,8 @@ func emptyEnds(t *harness.T) {
 
 // emptyEnd ends a transaction in which nothing was written.
 func emptyEnd(w *harness.Producer, p model.Partition, commit bool, which string) bool {
-	t, before := w.T, w.Identity()
+	t := w.T
+	before := w.Identity()
 	r := w.TryEndTxn(commit)
 	what := fmt.Sprintf("EndTxn (commit %v) for an empty transaction %s", commit, which)
 	switch {
@@ -155,7 +162,9 @@ func emptyEnd(w *harness.Producer, p model.Partition, commit bool, which string)
 // wantTxnAccepted runs a one-record transaction and asserts that the producer is not
 // fenced.
 func wantTxnAccepted(w *harness.Producer, p model.Partition, commit bool) (base int64, ok bool) {
-	t, before, markersBefore := w.T, w.Identity(), w.T.CountMarkers(p, w.ID)
+	t := w.T
+	before := w.Identity()
+	markersBefore := w.T.CountMarkers(p, w.ID)
 	r := w.TryWrite(p, 1)
 	if !t.WantAccepted(p, fmt.Sprintf("Produce for %s after an empty transaction", before), r, harness.FencedProduceErrors) {
 		return 0, false
@@ -185,14 +194,16 @@ const epochsLeft = 8
 // exhaustEpochs repeats InitProducerId until the epoch is nearly exhausted, then
 // runs one transaction per epoch across the overflow.
 func exhaustEpochs(t *harness.T) {
-	p, w := t.NewPartition(), t.NewProducer()
+	p := t.NewPartition()
+	w := t.NewProducer()
 	for old := w.Identity(); w.ID == old.ID && w.Epoch < lastEpoch-epochsLeft; old = w.Identity() {
 		if !wantInitBump(w, p, old) {
 			t.Precondition(true, "")
 			return
 		}
 	}
-	ids, offsets := []int64{w.ID}, []int64{}
+	ids := []int64{w.ID}
+	offsets := []int64{}
 	for range 2 * epochsLeft {
 		base, ok := commitAndBump(w, p)
 		if !ok {
@@ -225,7 +236,9 @@ func wantInitBump(w *harness.Producer, p model.Partition, old harness.ProducerId
 // commitAndBump commits a one-record transaction and bumps the epoch. ok is
 // false if the producer was fenced or the bump failed.
 func commitAndBump(w *harness.Producer, p model.Partition) (base int64, ok bool) {
-	t, before, markersBefore := w.T, w.Identity(), w.T.CountMarkers(p, w.ID)
+	t := w.T
+	before := w.Identity()
+	markersBefore := w.T.CountMarkers(p, w.ID)
 	if w.TxnVersion < harness.TV2 && !t.WantAccepted(p, "AddPartitionsToTxn for "+before.String(), w.TryAddPartitions(p), harness.FencedEndTxnErrors) {
 		return 0, false
 	}

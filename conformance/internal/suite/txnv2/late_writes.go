@@ -11,11 +11,13 @@ import (
 // unregisteredWrites writes without AddPartitionsToTxn, first with no open
 // transaction and then with a transaction open in another partition.
 func unregisteredWrites(t *harness.T) {
-	ps, w := t.NewPartitions(2), t.NewProducer()
+	ps := t.NewPartitions(2)
+	w := t.NewProducer()
 	if !wantUnregisteredRejected(w, ps[0], "with no transaction open") {
 		return
 	}
-	first, id := w.Write(ps[0], 1), w.ID
+	first := w.Write(ps[0], 1)
+	id := w.ID
 	if !wantUnregisteredRejected(w, ps[1], "with a transaction open in another partition") {
 		return
 	}
@@ -29,7 +31,8 @@ func unregisteredWrites(t *harness.T) {
 // is rejected. If the broker accepts the write, wantUnregisteredRejected aborts
 // it.
 func wantUnregisteredRejected(w *harness.Producer, p model.Partition, when string) bool {
-	t, high := w.T, w.T.HighWatermark(p)
+	t := w.T
+	high := w.T.HighWatermark(p)
 	what := fmt.Sprintf("Produce v%d to a partition that is not part of the transaction, %s", t.APIVersion(0, w.MaxProduceVersion()), when)
 	r := w.TryWrite(p, 1)
 	if !r.OK() {
@@ -52,7 +55,8 @@ func wantUnregisteredRejected(w *harness.Producer, p model.Partition, when strin
 // abortReaches aborts through the coordinator and reports whether a marker
 // reaches p.
 func abortReaches(w *harness.Producer, p model.Partition) bool {
-	t, before := w.T, w.T.CountMarkers(p, w.ID)
+	t := w.T
+	before := w.T.CountMarkers(p, w.ID)
 	id := w.ID
 	if r := w.TryEndTxn(false); !r.OK() {
 		return false
@@ -75,8 +79,10 @@ const lateTimeout = 10 * time.Second
 // lateProduce sends a batch after its transaction has ended, simulating a
 // network delay.
 func lateProduce(t *harness.T) {
-	p, w := t.NewPartition(), t.NewProducerWithID(t.NewTransactionalID(), t.Scale(lateTimeout))
-	first, late := w.Write(p, 1), w.NextBatch(p, w.NewValues(1))
+	p := t.NewPartition()
+	w := t.NewProducerWithID(t.NewTransactionalID(), t.Scale(lateTimeout))
+	first := w.Write(p, 1)
+	late := w.NextBatch(p, w.NewValues(1))
 	w.Commit()
 	high := t.HighWatermark(p)
 	r := w.TrySend(p, late)
@@ -118,8 +124,10 @@ func wantLateEnded(w *harness.Producer, p model.Partition, late harness.Response
 // delayedEnd resends a transaction's commit midway through the next transaction,
 // then aborts the second transaction.
 func delayedEnd(t *harness.T) {
-	ps, w := t.NewPartitions(2), t.NewProducer()
-	id, visible := w.ID, w.Write(ps[0], 1)
+	ps := t.NewPartitions(2)
+	w := t.NewProducer()
+	id := w.ID
+	visible := w.Write(ps[0], 1)
 	stale := w.EndTxnRequest(true)
 	w.Commit()
 	first := w.Write(ps[0], 1)
@@ -161,7 +169,8 @@ func delayedEnd(t *harness.T) {
 // delayedEndExposed finishes the scenario below transaction version 2, where the
 // protocol cannot detect a delayed EndTxn, and records the transaction's outcome.
 func delayedEndExposed(t *harness.T, ps []model.Partition, w *harness.Producer, id int64, r harness.Response) {
-	add, rest := w.TryAddPartitions(ps[1]), harness.Response{}
+	add := w.TryAddPartitions(ps[1])
+	rest := harness.Response{}
 	if add.OK() {
 		rest = w.TryWrite(ps[1], 1)
 	}

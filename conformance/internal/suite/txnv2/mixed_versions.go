@@ -9,8 +9,10 @@ import (
 
 // sameEpoch runs consecutive transactions with the same producer epoch.
 func sameEpoch(t *harness.T) {
-	p, w := t.NewPartition(), t.NewProducer()
-	gen, visible := w.Identity(), []int64{w.Write(p, 1)}
+	p := t.NewPartition()
+	w := t.NewProducer()
+	gen := w.Identity()
+	visible := []int64{w.Write(p, 1)}
 	w.Commit()
 	t.Precondition(t.CountMarkers(p, gen.ID) > 0, "no marker for the first transaction in %s", p)
 	for i, commit := range []bool{true, false, true} {
@@ -41,7 +43,8 @@ func sameEpoch(t *harness.T) {
 const takeovers = 4
 
 func mixedClients(t *harness.T) {
-	ps, old := t.NewPartitions(2), t.NewUninitializedProducer(t.NewTransactionalID(), harness.DefaultTxnTimeout)
+	ps := t.NewPartitions(2)
+	old := t.NewUninitializedProducer(t.NewTransactionalID(), harness.DefaultTxnTimeout)
 	old.TxnVersion = harness.TV1
 	old.Init()
 	visible := map[model.Partition][]int64{}
@@ -70,7 +73,8 @@ func mixedClients(t *harness.T) {
 // which w tries to write and commit. ok is false if a failed check prevents
 // further rounds.
 func fenceWithOtherVersion(w *harness.Producer, ps []model.Partition) (successor *harness.Producer, ok bool) {
-	t, markersBefore := w.T, markerCounts(w, ps)
+	t := w.T
+	markersBefore := markerCounts(w, ps)
 	for _, p := range ps {
 		w.Write(p, 1)
 	}
@@ -100,7 +104,8 @@ func markerCounts(w *harness.Producer, ps []model.Partition) []int {
 // finishAndAbort writes the rest of the transaction and aborts it, asserting that
 // the fenced producer has not ended it.
 func finishAndAbort(w *harness.Producer, ps []model.Partition, markersBefore []int) bool {
-	t, before := w.T, w.Identity()
+	t := w.T
+	before := w.Identity()
 	suffix := fmt.Sprintf(" for %s after the fenced producer's requests", before)
 	if w.TxnVersion < harness.TV2 && !t.WantAccepted(ps[1], "AddPartitionsToTxn"+suffix, w.TryAddPartitions(ps[1]), harness.FencedEndTxnErrors) {
 		return false
