@@ -240,7 +240,12 @@ func (m *smMachine) pollUntil(invariant string, done func(partition int32) bool)
 	}
 	for p := range int32(smPartitions) {
 		deadline, undelivered := time.Now().Add(timeout), m.log(p).firstUndelivered()
+		furthest := m.furthestPosition(p)
 		for m.violation == "" && !done(p) {
+			if next := m.furthestPosition(p); next > furthest { // records may be delivered again
+				deadline = time.Now().Add(timeout)
+				furthest = next
+			}
 			if next := m.log(p).firstUndelivered(); next != undelivered {
 				deadline = time.Now().Add(timeout)
 				undelivered = next
@@ -256,6 +261,14 @@ func (m *smMachine) pollUntil(invariant string, done func(partition int32) bool)
 			}
 		}
 	}
+}
+
+func (m *smMachine) furthestPosition(p int32) (furthest int64) {
+	for _, c := range m.members {
+		pos, _ := c.Position(rctest.Topic, p)
+		furthest = max(furthest, pos.Next)
+	}
+	return furthest
 }
 
 func (m *smMachine) describe(p int32) string {
