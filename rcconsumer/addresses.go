@@ -8,12 +8,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
 const (
-	// minAddressInterval is the shortest time between two refreshes of a client's addresses.
+	// The time between two refreshes of a client's addresses doubles within these bounds, for
+	// as long as there is a cause.
 	minAddressInterval = 500 * time.Millisecond
+	maxAddressInterval = 8 * time.Second
+	// addressTimeout ends kgo's retries of a refresh. It leaves time to try three brokers.
+	addressTimeout = 3 * broker.SlowAfter
 	// overdueAfter is how long a commit or a step of a transaction may take before the
 	// addresses are refreshed.
 	overdueAfter = time.Second
@@ -25,13 +30,14 @@ const (
 // Produce fails. Without help, a client would dial a coordinator at its old address until
 // kgo.MetadataMaxAge, unless it happens to use that broker as a leader too.
 type addressRefresher struct {
-	// Both have capacity 1:
+	// All have capacity 1. The last two have a receiver only in a session.
 	member   chan struct{}
-	producer chan struct{} // has a receiver only in a session
+	producer chan struct{}
+	changed  chan struct{} // ends the producer's backoff
 }
 
 func newAddressRefresher() addressRefresher {
-	return addressRefresher{member: make(chan struct{}, 1), producer: make(chan struct{}, 1)}
+	return addressRefresher{member: make(chan struct{}, 1), producer: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
 }
 
 // refresh schedules a refresh of all clients.
@@ -41,7 +47,10 @@ func (r addressRefresher) refresh() {
 }
 
 // refreshProducer passes on a change that the member has learned.
-func (r addressRefresher) refreshProducer() { notify.Signal(r.producer) }
+func (r addressRefresher) refreshProducer() {
+	notify.Signal(r.producer)
+	notify.Signal(r.changed)
+}
 
 // refreshIfOverdue refreshes the addresses while a step is overdue, until done is called.
 func (r addressRefresher) refreshIfOverdue() (done func()) {
@@ -50,25 +59,41 @@ func (r addressRefresher) refreshIfOverdue() (done func()) {
 
 // start starts a goroutine for each client, so that neither waits for the other.
 func (r addressRefresher) start(c *Consumer) {
-	c.spawn(func(ctx context.Context) { refreshAddresses(ctx, c.cl, r.member) })
+	c.spawn(func(ctx context.Context) { c.refreshAddresses(ctx, c.cl, r.member, nil) })
 	if c.session != nil {
-		c.spawn(func(ctx context.Context) { refreshAddresses(ctx, c.producerKgo, r.producer) })
+		c.spawn(func(ctx context.Context) { c.refreshAddresses(ctx, c.producerKgo, r.producer, r.changed) })
 	}
 }
 
-// refreshAddresses sends a Metadata request without topics for each signal. kgo applies
-// the response, and fails the requests in flight to an old address.
-func refreshAddresses(ctx context.Context, cl *kgo.Client, wake <-chan struct{}) {
+// refreshAddresses refreshes a client's addresses for each signal of wake, with a backoff that
+// a signal of urgent ends.
+func (c *Consumer) refreshAddresses(ctx context.Context, cl *kgo.Client, wake, urgent <-chan struct{}) {
+	refreshes := 0
 	for {
+		idleSince := time.Now()
 		select {
 		case <-wake:
 		case <-ctx.Done():
 			return
 		}
-		// The request that needs the address reports a failure.
-		_, _ = broker.HedgeSlow(ctx, func(ctx context.Context) (*kmsg.MetadataResponse, error) {
-			return newMetadataRequest(nil).RequestWith(ctx, cl)
-		})
-		notify.Sleep(ctx, minAddressInterval, nil)
+		if time.Since(idleSince) >= maxAddressInterval {
+			refreshes = 0
+		}
+		if !c.meta.failures.Load().Active() { // otherwise no broker responds, and metadata.run retries
+			requestAddresses(ctx, cl)
+		}
+		refreshes++
+		notify.Sleep(ctx, backoff.Exponential(refreshes, minAddressInterval, maxAddressInterval), urgent)
 	}
+}
+
+// requestAddresses sends a Metadata request without topics. kgo applies the response, and fails
+// the requests in flight to an old address. A failure is reported by the request that needs
+// the address.
+func requestAddresses(ctx context.Context, cl *kgo.Client) {
+	ctx, cancel := context.WithTimeout(ctx, addressTimeout)
+	defer cancel()
+	_, _ = broker.HedgeSlow(ctx, func(ctx context.Context) (*kmsg.MetadataResponse, error) {
+		return newMetadataRequest(nil).RequestWith(ctx, cl)
+	})
 }

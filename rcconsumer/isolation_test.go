@@ -164,3 +164,23 @@ func TestTransactSessionFailsAtOnceForADeletedInputTopic(t *testing.T) {
 		require.Less(t, time.Since(deleted), time.Second)
 	})
 }
+
+func TestSlowCommitsCauseFewMetadataRequests(t *testing.T) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
+		e.Copy("a")
+		e.RequireCommit()
+		requests := e.Cluster.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, TopLevel: true, Observe: true, Count: -1})
+		const commits, commitTime = 120, 2500 * time.Millisecond
+		slow := kgo.PreTxnCommitFnContext(t.Context(), func(*kmsg.TxnOffsetCommitRequest) error {
+			time.Sleep(commitTime)
+			return nil
+		})
+		for range commits {
+			require.NoError(t, e.Begin())
+			_, err := e.End(slow, kgo.TryCommit)
+			require.NoError(t, err)
+		}
+		require.Positive(t, requests.Hits())
+		require.Less(t, requests.Hits(), commits, "each of the two clients may send one every 8 s")
+	})
+}

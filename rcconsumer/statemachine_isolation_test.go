@@ -222,10 +222,12 @@ func (m *isoMachine) committed(p isoPartition) int64 {
 
 // recover waits for work that was rightly held up, or that waits for kgo's group protocol.
 func (m *isoMachine) recover() {
-	m.probe("progress: work did not resume", isoRecoveryTime, 0)
 	if m.config.members > 1 { // a cooperative rebalance has a second round
-		time.Sleep(isoUsualTime)
 		m.probe("progress: work did not resume", isoRecoveryTime, 0)
+		time.Sleep(isoUsualTime)
+	}
+	for n := range 2 { // a new session has yet to find the brokers for either kind of commit
+		m.probe("progress: work did not resume", isoRecoveryTime, n)
 	}
 }
 
@@ -347,7 +349,7 @@ func (m *isoMachine) moveBroker(n int) {
 	broker, old := int32(n%isoBrokers), kafkatest.OldAddress(n/isoBrokers%3)
 	m.addTrace("broker %d moves, and its old address is %v", broker, old)
 	m.cluster.MoveVirtual(broker, old)
-	if old == kafkatest.Unreachable { // a dial that has begun runs into its timeout
+	if old != kafkatest.Refused { // a dial that has begun, or the backoff after an earlier fault, runs out first
 		m.probe("isolation: the old address stays in use", isoUsualTime+kafkatest.DialTimeout, n)
 	}
 }

@@ -93,8 +93,8 @@ func New(onDialFailure func()) *Monitor {
 }
 
 // OnLostBroker sets a function to call at each sign that a broker may have another address:
-// a connection fails, a request times out, or a member looks for its coordinator again.
-// It must be set before the monitor is passed to a client.
+// a request times out, or a member looks for its coordinator again. It must be set before
+// the monitor is passed to a client.
 func (m *Monitor) OnLostBroker(fn func()) { m.onLostBroker = fn }
 
 // OnBrokerConnect records the result of a connection attempt, including
@@ -108,7 +108,6 @@ func (m *Monitor) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _ ne
 	case !IsCancelled(err):
 		m.dialFailed(meta, err)
 		m.onDialFailure()
-		m.onLostBroker()
 	}
 }
 
