@@ -3,6 +3,7 @@ package clientconf
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/asn1"
 	"os"
 	"path/filepath"
 	"strings"
@@ -134,7 +135,7 @@ func TestPKCS12Encodings(t *testing.T) {
 			location := "ssl.keystore.location=" + writeFile(t, string(data))
 			config := dialTLSConfig(t, location, "ssl.keystore.password="+password)
 			require.Equal(t, [][]byte{client.Leaf.Raw, ca.Leaf.Raw}, config.Certificates[0].Certificate, name)
-			if password != "" {
+			if name != "plain" {
 				_, err = loadTLS(location, "ssl.keystore.password=wrong")
 				require.ErrorContains(t, err, "does not decrypt the store", name)
 			}
@@ -157,6 +158,23 @@ func TestCorruptPKCS12(t *testing.T) {
 			data[i] ^= 0x10
 		}
 	}
+}
+
+func TestCorruptMACIsNotTakenForNone(t *testing.T) {
+	ca := tlstest.NewAuthority(t, "ca")
+	data, err := pkcs12.Passwordless.EncodeTrustStore([]*x509.Certificate{ca.Leaf}, "")
+	require.NoError(t, err)
+	var pfx struct {
+		Version int
+		Content asn1.RawValue
+		MAC     bool `asn1:"optional"`
+	}
+	require.True(t, decodeAll(data, &pfx))
+	pfx.MAC = true
+	data, err = asn1.Marshal(pfx)
+	require.NoError(t, err)
+	_, err = parsePKCS12(data, newDecrypter("any"))
+	require.ErrorIs(t, err, errCorrupt)
 }
 
 func TestPKCS12IterationsAreLimitedInSum(t *testing.T) {

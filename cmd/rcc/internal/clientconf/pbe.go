@@ -13,6 +13,7 @@ import (
 	"encoding/asn1"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"hash"
 	"math/big"
 	"slices"
@@ -26,11 +27,12 @@ var (
 	errWrongPassword     = errors.New("wrong password")
 	errCorrupt           = errors.New("corrupt data")
 	errUnsupportedScheme = errors.New("unsupported encryption scheme")
-	errIterations        = errors.New("the iteration count is out of range")
+	errIterations        = fmt.Errorf("the iteration count is out of range; the limit is %d in all", maxIterations)
 )
 
-// maxIterations limits the key derivations for one key or store to seconds.
-const maxIterations = 10_000_000
+// maxIterations limits the key derivations for one key or store to seconds. It
+// allows four of them at the highest count that Java accepts.
+const maxIterations = 20_000_000
 
 const (
 	oidPBES2  = "1.2.840.113549.1.5.13"

@@ -7,14 +7,9 @@ import (
 )
 
 // openPKCS12 returns the bags of a PKCS#12 store, and the decrypter for its keys.
-// A store without a password opens with any.
 func (l *loader) openPKCS12(path string, data []byte, passwordName string) ([]pkcs12Bag, *decrypter, *storeError) {
 	d := newDecrypter(l.value(passwordName))
 	bags, err := parsePKCS12(data, d)
-	if errors.Is(err, errWrongPassword) && d.password != "" {
-		d = newDecrypter("")
-		bags, err = parsePKCS12(data, d)
-	}
 	if err != nil {
 		return nil, nil, l.pkcs12Error(path, err, passwordName)
 	}
@@ -26,7 +21,12 @@ func (l *loader) openPKCS12(path string, data []byte, passwordName string) ([]pk
 func (l *loader) pkcs12Truststore(path string, data []byte) (store, *storeError) {
 	bags, _, problem := l.openPKCS12(path, data, truststorePassword)
 	if problem != nil {
-		return store{}, problem
+		// Certificates without a password, such as a JDK's cacerts, open with any.
+		var err error
+		bags, err = parsePKCS12(data, newDecrypter(""))
+		if err != nil || slices.ContainsFunc(bags, pkcs12Bag.isKey) {
+			return store{}, problem
+		}
 	}
 	hasKey := slices.ContainsFunc(bags, pkcs12Bag.isKey)
 	var s store

@@ -121,9 +121,13 @@ func parsePKCS12(data []byte, d *decrypter) ([]pkcs12Bag, error) {
 	var pfx struct {
 		Version int
 		Content typedValue
-		MAC     pkcs12MAC `asn1:"optional"`
+		MAC     asn1.RawValue `asn1:"optional"` // raw, or a corrupt one would pass for none
 	}
 	if !decodeAll(data, &pfx) || pfx.Version != 3 {
+		return nil, errCorrupt
+	}
+	var mac pkcs12MAC
+	if len(pfx.MAC.FullBytes) > 0 && !decodeAll(pfx.MAC.FullBytes, &mac) {
 		return nil, errCorrupt
 	}
 	if pfx.Content.Type.String() != oidData {
@@ -134,10 +138,10 @@ func parsePKCS12(data []byte, d *decrypter) ([]pkcs12Bag, error) {
 	if !decodeAll(pfx.Content.Value.Bytes, &content) || !decodeAll(content, &safes) {
 		return nil, errCorrupt
 	}
-	err := pfx.MAC.verify(content, d)
+	err := mac.verify(content, d)
 	if errors.Is(err, errWrongPassword) && d.password == "" {
 		d.wide = nil // some writers omit the terminator of an empty password
-		err = pfx.MAC.verify(content, d)
+		err = mac.verify(content, d)
 	}
 	if err != nil {
 		return nil, err
