@@ -32,6 +32,8 @@ type brokerCommand struct {
 	results map[part]string
 	// failCode is the exit code if a partition that it reads fails.
 	failCode int
+	// failMark is a pattern on stdout that says so; it may be empty.
+	failMark string
 	// onlyOffsets is set if the command needs no READ permission.
 	onlyOffsets bool
 	// oldCode is the exit code before Kafka 3.0, if the command needs that version.
@@ -59,6 +61,10 @@ var brokerCommands = []brokerCommand{
 	{args: "explain payments/0@0 -J", results: map[part]string{payments: `"status":"committed"`}, failCode: cli.ExitError},
 	{args: "count orders", results: map[part]string{orders0: `\n0 +0 +4 +5 +0 +1 +1 +1 +2 +0\n`, orders1: `\n1 +0 +2 +2 +0 +1 +0 +0 +1 +0\n`}, failCode: cli.ExitError},
 	{args: "timeline orders", results: map[part]string{orders0: `orders/0`, orders1: `orders/1`}, failCode: cli.ExitError},
+	{
+		args: "timeline orders -J", failCode: cli.ExitError, failMark: `"failed_partitions": ?\[\s*\d`,
+		results: map[part]string{orders0: `orders/0|"partition": ?0`, orders1: `orders/1|"partition": ?1`},
+	},
 	{args: "check audit payments orders -e stable -J", results: map[part]string{
 		orders0:  `"orders",\s*"partition": ?0,[^}]*"verdict": ?"pass"`,
 		orders1:  `"orders",\s*"partition": ?1,[^}]*"verdict": ?"pass"`,
@@ -139,6 +145,7 @@ func (c brokerCommand) check(t *testing.T, fault brokerFault) {
 	if failed {
 		require.Equal(t, c.failCode, code, output)
 		require.Contains(t, output, fault.err)
+		require.Regexp(t, c.failMark, stdout)
 	} else {
 		require.Equal(t, c.code, code, output)
 		require.NotRegexp(t, `retrying|waiting: orders|unknown row|unknown:`, output)

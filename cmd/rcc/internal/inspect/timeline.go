@@ -32,6 +32,7 @@ const minWidth, maxWidth = 40, 1000
 type timeline struct {
 	Schema string           `json:"schema"`
 	Charts []*picture.Chart `json:"partitions"`
+	Failed []int32          `json:"failed_partitions,omitempty"` // they have no chart
 
 	app         *cli.App
 	from, until *cli.BoundFlag
@@ -141,6 +142,7 @@ func (tl *timeline) addLive(ctx context.Context, lt *liveTopic) error {
 	for i, p := range lt.partitions {
 		if err := results[i].err; err != nil && !errors.Is(err, errDone) {
 			failed.Add(fmt.Errorf("%s: %w", p, err))
+			tl.Failed = append(tl.Failed, p.Index)
 			continue
 		}
 		chart := folders[p].Chart()
