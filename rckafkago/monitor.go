@@ -165,12 +165,14 @@ func (m *monitor) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, e kgo.BrokerE2E) 
 	}
 	m.update(func() {
 		m.connect.count = 0
-		if k == kmsg.Heartbeat {
+		switch k {
+		case kmsg.Heartbeat:
 			m.join.count = 0
-		} else if k == kmsg.Fetch {
+		case kmsg.Fetch:
 			m.fetch.count = 0
 			m.stats.Fetches++
 			observe(&m.stats.WaitTime, e.DurationE2E())
+		default:
 		}
 	})
 }
