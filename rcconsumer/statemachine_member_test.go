@@ -27,6 +27,7 @@ type smMember struct {
 
 	mu          sync.Mutex
 	assignments [smPartitions][]smLocation         // not yet in the cursors; the offset is negative without a commit
+	gotPadding  bool                               // partitions of smPaddingTopic were assigned; not yet applied
 	anomalies   [smPartitions]*smLocation          // where AnomalyFail has stopped a partition
 	revoked     [smPartitions]*rcconsumer.Position // as OnPartitionsRevoked saw it; not yet checked
 }
@@ -68,6 +69,9 @@ func (m *smMachine) newMember(name string) *smMember {
 			for p, o := range offsets[rctest.Topic] {
 				c.assignments[p] = append(c.assignments[p], smLocation{m.incarnation(), o.EpochOffset().Offset})
 				c.anomalies[p] = nil
+			}
+			if len(offsets[smPaddingTopic]) > 0 {
+				c.gotPadding = true
 			}
 			return offsets, nil
 		}
@@ -147,6 +151,10 @@ func (c *smMember) expectRecreation(config smConfig, incarnation int) {
 func (m *smMachine) applyAssignments(c *smMember, concurrent bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.gotPadding {
+		c.gotPadding = false
+		m.disturb(0) // the member may open connections to new leaders and followers
+	}
 	for p, assignments := range c.assignments {
 		state := &c.partitions[p]
 		for _, at := range assignments {
