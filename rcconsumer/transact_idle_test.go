@@ -42,7 +42,7 @@ func stallIdleCommit(e *rctest.ETL, key kmsg.Key, open bool) (resume func()) {
 	return func() { e.Link.SetRule(nil) }
 }
 
-// eachIdleStall runs test during idle commits that borrow an open transaction or
+// eachIdleStall runs test during idle commits that use an open transaction or
 // precede Begin.
 func eachIdleStall(t *testing.T, test func(t *testing.T, e *rctest.ETL, resume func()), opts ...kgo.Opt) {
 	for _, key := range []kmsg.Key{kmsg.TxnOffsetCommit, kmsg.EndTxn} {

@@ -20,7 +20,8 @@ func TestRealConsumerResumesAfterBrokerRestart(t *testing.T) {
 	checkGoroutineLeaks(t)
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{Control: true}), kafkatest.TopicConfig{})
 	node := l.c.Local().Node(0)
-	w, c := l.writer(t, "w", kafkatest.ProducerConfig{}), l.nonTxnWriter(t, "plain")
+	transactionalID := kafkatest.Name(t)
+	w, c := l.writer(t, "w", kafkatest.ProducerConfig{TransactionalID: transactionalID}), l.nonTxnWriter(t, "plain")
 	for range 10 {
 		w.writeTxn(t, 0, commit, 5)
 		w.writeTxn(t, 0, abort, 5, 5)
@@ -47,7 +48,13 @@ func TestRealConsumerResumesAfterBrokerRestart(t *testing.T) {
 	end := l.waitStable(t, 0)
 	require.Equal(t, l.visible(0, false, 0, end), col.PollTo(t, l.topic, 0, end))
 
-	// Restart again while the consumer is idle at the end of the log.
+	// Restart again while the consumer is idle at the end of the log. A coordinator that has
+	// not yet logged the end of a transaction would write its marker a second time.
+	kafkatest.Wait(t, "the coordinator to complete the commit", func(ctx context.Context) (string, bool) {
+		described, err := l.c.Admin().DescribeTransactions(ctx, transactionalID)
+		state := described[transactionalID].State
+		return fmt.Sprint(state, err), state == "CompleteCommit"
+	})
 	require.NoError(t, node.Kill())
 	require.NoError(t, node.Start(t.Context()))
 	c.batch(t, 0, 3)
