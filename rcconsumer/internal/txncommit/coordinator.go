@@ -36,9 +36,11 @@ type coordinator struct {
 	supported bool // a broker has shown support for KIP-447
 	protocol  protocol
 
-	// The group coordinator and its versions; both are nil if unknown.
-	groupBroker   *kgo.Broker
-	groupVersions *kmsg.ApiVersionsResponse
+	// groupBroker is the group coordinator, or nil if unknown. The flags describe its
+	// TxnOffsetCommit versions, and have a meaning only while it is known.
+	groupBroker    *kgo.Broker
+	addsImplicitly bool // it has a version after lastExplicitAdd
+	takesIDs       bool // it has a version after lastByName
 
 	inFlight   <-chan struct{} // closed when the last TxnOffsetCommit has ended
 	background sync.WaitGroup  // ends when the client is closed
@@ -97,10 +99,7 @@ func (c *coordinator) follow(addRequests int32) {
 	}
 }
 
-func (c *coordinator) forgetGroupBroker() {
-	c.groupBroker = nil
-	c.groupVersions = nil
-}
+func (c *coordinator) forgetGroupBroker() { c.groupBroker = nil }
 
 // findGroupBroker finds the group coordinator, unless it is known.
 func (c *coordinator) findGroupBroker(ctx context.Context) error {
@@ -116,7 +115,8 @@ func (c *coordinator) findGroupBroker(ctx context.Context) error {
 		return err
 	}
 	c.groupBroker = broker
-	c.groupVersions = versions
+	c.addsImplicitly = kgoopt.Supports(c.cl, versions, kmsg.TxnOffsetCommit, lastExplicitAdd+1)
+	c.takesIDs = kgoopt.Supports(c.cl, versions, kmsg.TxnOffsetCommit, lastByName+1)
 	c.background.Go(c.primeClient)
 	return nil
 }
@@ -289,11 +289,10 @@ func (c *coordinator) sendRequired(ctx context.Context, offsets Offsets) error {
 // version returns the highest version that req can be sent with. The group coordinator
 // must be known.
 func (c *coordinator) version(req *kmsg.TxnOffsetCommitRequest) int16 {
-	supports := func(version int16) bool { return kgoopt.Supports(c.cl, c.groupVersions, kmsg.TxnOffsetCommit, version) }
 	switch {
-	case c.protocol != protocolImplicit, !supports(lastExplicitAdd + 1):
+	case c.protocol != protocolImplicit, !c.addsImplicitly:
 		return lastExplicitAdd
-	case !supports(lastByName + 1), slices.ContainsFunc(req.Topics, func(t kmsg.TxnOffsetCommitRequestTopic) bool { return t.TopicID == topicid.None }):
+	case !c.takesIDs, slices.ContainsFunc(req.Topics, func(t kmsg.TxnOffsetCommitRequestTopic) bool { return t.TopicID == topicid.None }):
 		return lastByName
 	default:
 		return req.MaxVersion()
