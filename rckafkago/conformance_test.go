@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/conformance"
+	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rckafkago"
 )
 
@@ -66,7 +67,7 @@ func (s *checkedSession) Close() { _ = s.reader.Close() }
 
 func TestRealConformance(t *testing.T) {
 	t.Parallel()
-	c := realCluster(t)
+	c := kafkatest.Secured(t, kafkatest.Config{})
 	passes := func(t *testing.T, r conformance.Result) {
 		require.Equal(t, conformance.Pass, r.Outcome, "%s %+v", r.Why(), r.Findings)
 	}

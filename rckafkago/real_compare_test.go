@@ -20,7 +20,7 @@ const readerMaxWait = 500 * time.Millisecond
 // one, it gets the Java consumer's records from ours, and leaves no lag.
 func TestRealPrograms(t *testing.T) {
 	t.Parallel()
-	c := realCluster(t)
+	c := kafkatest.Secured(t, kafkatest.Config{})
 	plain, transactional := plainTopic(t, c.Cluster), transactionalTopic(t, c.Cluster)
 	java := transactional.readWithJava(t, c.Cluster)
 

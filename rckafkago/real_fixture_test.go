@@ -23,13 +23,6 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// realCluster returns the one broker that all tests share. A test that restarts it must not be
-// parallel.
-func realCluster(t *testing.T) *kafkatest.SecuredCluster {
-	t.Helper()
-	return kafkatest.Secured(t, kafkatest.Config{Control: true})
-}
-
 func withTimeout(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), kafkatest.Timeout)
 	t.Cleanup(cancel)

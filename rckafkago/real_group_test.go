@@ -142,7 +142,7 @@ func (g *mixedGroup) waitProgress() {
 // A rolling deployment under transactional load, with a broker restart in the middle.
 func TestRealMixedGroup(t *testing.T) {
 	const partitions = 6
-	c := realCluster(t).Cluster
+	c := kafkatest.Secured(t, kafkatest.Config{Control: true}).Cluster
 	g := newMixedGroup(t, c, partitions)
 	load := c.StartLoad(t, kafkatest.LoadConfig{Topic: g.topic, Partitions: partitions, Transactional: 2, Plain: 1, Padding: 10, Seed: 1})
 	balancer := kafka.RangeGroupBalancer{}

@@ -122,7 +122,7 @@ func TestRealPrometheusScrapesTheExporter(t *testing.T) {
 	if err != nil {
 		t.Skip("prometheus is not installed")
 	}
-	c := kafkatest.Real(t, kafkatest.Config{Settings: kafkatest.HangSettings(), Control: true})
+	c := kafkatest.Real(t, kafkatest.Config{Settings: kafkatest.HangSettings(), Control: true, Private: true})
 	topic, idle, slow := c.Topic(t, kafkatest.TopicConfig{}), kafkatest.Name(t), kafkatest.Name(t)
 	producer := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
 	for _, end := range []func(testing.TB){producer.Commit, producer.Abort} {

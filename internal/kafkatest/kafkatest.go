@@ -59,8 +59,8 @@ type Config struct {
 	Version string
 
 	// Control must be set by tests that kill, pause or restart brokers through
-	// [Cluster.Local]. Such tests never use an external cluster and must not run
-	// in parallel. Shared brokers are resumed or restarted during cleanup.
+	// [Cluster.Local]. Such tests never use an external cluster. A parallel test
+	// panics unless it also sets Private. Shared brokers are resumed or restarted during cleanup.
 	Control bool
 
 	// Private starts dedicated brokers that stop when the test ends.

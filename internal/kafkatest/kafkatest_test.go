@@ -171,3 +171,11 @@ func read(t *testing.T, c *kafkatest.Cluster, topic string, n int) []string {
 	}
 	return values
 }
+
+func TestParallelTestCannotControlSharedBrokers(t *testing.T) {
+	kafkatest.LocalTier(t, "needs local brokers")
+	t.Run("parallel", func(t *testing.T) {
+		t.Parallel()
+		require.Panics(t, func() { kafkatest.Real(t, kafkatest.Config{Control: true}) })
+	})
+}

@@ -36,6 +36,11 @@ func newLocal(t testing.TB, config Config) *Cluster {
 	local := config.local()
 	var cluster *localkafka.Cluster
 	var err error
+	if config.Control && !config.Private {
+		// A parallel test would stop the brokers of another. Setenv panics in a parallel
+		// test, and makes a later Parallel panic.
+		t.Setenv("KAFKA_TEST", "local")
+	}
 	if config.Private {
 		cluster, err = startLocal(local)
 	} else {
