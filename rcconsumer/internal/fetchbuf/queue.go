@@ -65,13 +65,13 @@ func (q *Queue) Push(cf *CompletedFetch, now time.Time) bool {
 			cf.EndEpoch = last.EndEpoch
 		}
 		q.fetches[n-1] = cf
-		q.bytes = q.bytes - last.Bytes
+		q.bytes -= last.Bytes
 		return false
 	case cf.Empty() && !cf.Reset && q.fetches[n-1].Err == nil && !q.fetches[n-1].Reset: // markers and aborted data
 		last := q.fetches[n-1]
 		last.End = cf.End
 		last.EndEpoch = cf.EndEpoch
-		last.Bytes = last.Bytes + cf.Bytes
+		last.Bytes += cf.Bytes
 		last.Extended = true
 		return false
 	}
