@@ -70,7 +70,8 @@ func (l *Log) openEntries(entries []os.DirEntry) error {
 		case base < replacedTo:
 			continue
 		case !has(".log"):
-			if !has(".log.deleted") && (has(".index") || has(".timeindex") || has(".txnindex")) {
+			hasIndex := has(".index") || has(".timeindex") || has(".txnindex")
+			if !has(".log.deleted") && hasIndex {
 				l.missing = append(l.missing, base)
 				l.problems = append(l.problems, Problem{File: l.path(base, log), Position: -1, Corrupt: true, Reason: "missing, although its index exists"})
 			}

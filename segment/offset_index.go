@@ -112,7 +112,11 @@ func (c *offsetIndexCheck) batch(position, next int64) {
 
 // end checks the remaining entries. Those of the active segment may be ahead of its log.
 func (c *offsetIndexCheck) end(r *batchReader) {
-	if c != nil && c.in != nil && (!r.active || c.position < r.position || c.offset < r.next) {
+	if c == nil || c.in == nil {
+		return
+	}
+	aheadOfLog := c.position >= r.position && c.offset >= r.next
+	if !r.active || !aheadOfLog {
 		c.rejectPosition()
 	}
 }

@@ -103,10 +103,12 @@ func (l *Log) applyFirstEpoch(epochs, start checkpoint) {
 	epoch, err := strconv.ParseInt(epochs.name, 10, 32)
 	at := l.locate(epochs.offset)
 	newEpoch := int64(at.epochBefore) < epoch
-	mayBeRebuilt := at.problem == nil && !at.insideBatch && !at.unreached && (at.startsSegment || newEpoch || slices.Contains(l.snapshotOffsets, epochs.offset))
+	atBatchBoundary := at.problem == nil && !at.insideBatch && !at.unreached
+	mayBeRebuilt := atBatchBoundary && (at.startsSegment || newEpoch || slices.Contains(l.snapshotOffsets, epochs.offset))
 	startIsNewer := start.valid && start.written.Sub(epochs.written) > time.Minute
+	leaderChanged := newEpoch || epochs.entries > 1
 	// Without snapshots, a change of leader is the only trace of a restart.
-	restarted := l.stoppedAfter(epochs.offset) || len(l.snapshotOffsets) == 0 && (newEpoch || epochs.entries > 1)
+	restarted := l.stoppedAfter(epochs.offset) || len(l.snapshotOffsets) == 0 && leaderChanged
 	switch {
 	case mayBeRebuilt && startIsNewer:
 	case at.problem != nil:

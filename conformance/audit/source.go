@@ -179,7 +179,10 @@ func (c *cluster) isRetriable(err error) bool {
 	if slices.Contains([]error{nil, errLeaderChanged, errLogChanged, errRecreated, broker.ErrThrottled}, err) {
 		return false
 	}
-	return !broker.IsPermanent(err) && (kerr.IsRetriable(err) || c.options.IsFatal == nil || !c.options.IsFatal(err))
+	if broker.IsPermanent(err) {
+		return false
+	}
+	return kerr.IsRetriable(err) || c.options.IsFatal == nil || !c.options.IsFatal(err)
 }
 
 func sleep(ctx context.Context, d time.Duration) error {

@@ -16,7 +16,8 @@ type decidedBatches struct {
 
 // shouldKeep reports whether the batch may hold records to deliver.
 func shouldKeep(o *Options, b *scanned, v abortset.Verdict) bool {
-	return b.records != 0 && (v == abortset.Deliver || v == abortset.Control && o.KeepControl)
+	keptMarker := v == abortset.Control && o.KeepControl
+	return b.records != 0 && (v == abortset.Deliver || keptMarker)
 }
 
 // count sets the statistics of r and returns the number of batches to keep.

@@ -148,7 +148,8 @@ func appendOpen(found []Finding, partition Finding, producers partitionProducers
 		f.LastTimestamp = p.LastTimestamp
 		f.CoordinatorEpoch = p.CoordinatorEpoch
 		f.lastSequence = p.LastSequence
-		if f.StartOffset >= 0 && (all || f.holdsLSO() && !explained) {
+		firstBlocker := f.holdsLSO() && !explained
+		if f.StartOffset >= 0 && (all || firstBlocker) {
 			found = append(found, f)
 			explained = explained || f.holdsLSO()
 		}

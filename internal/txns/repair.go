@@ -80,7 +80,9 @@ func (in *Inspector) fenceOwner(ctx context.Context, f Finding) (Finding, error)
 // producer's next transaction.
 func (in *Inspector) writeAbortMarker(ctx context.Context, f Finding) error {
 	err := in.sendAbortMarker(ctx, f)
-	if code, ok := errors.AsType[*kerr.Error](err); err == nil || ok && !code.Retriable || errors.Is(err, errUnsupported) {
+	code, ok := errors.AsType[*kerr.Error](err)
+	rejected := ok && !code.Retriable
+	if err == nil || rejected || errors.Is(err, errUnsupported) {
 		return err
 	}
 	return fmt.Errorf("the marker may or may not have been written: %w", err)

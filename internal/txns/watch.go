@@ -26,8 +26,10 @@ func (w *watch) onCoordinator(t Transaction, epoch int16) {
 	}
 	if previous := w.owner; previous.ID != "" && t.ID != "" {
 		another := !previous.Started.Equal(t.Started)
+		previousEnded := previous.Ongoing() && (another || !t.Ongoing())
 		// The first transaction to begin may be the one that the records belong to.
-		w.ended = w.ended || previous.Ongoing() && (another || !t.Ongoing()) || another && !t.Ongoing()
+		anotherEnded := another && !t.Ongoing()
+		w.ended = w.ended || previousEnded || anotherEnded
 		w.active = w.active || another
 	}
 	w.owner = t

@@ -123,12 +123,14 @@ func (m *Resources) Observe(e *wire.Exchange) {
 		m.observeMetadata(e, req)
 	case *kmsg.InitProducerIDRequest:
 		resp, ok := e.Response.(*kmsg.InitProducerIDResponse)
-		if id := req.TransactionalID; id != nil && m.owns(*id) && (!ok || !notCreated(resp.ErrorCode)) {
+		ruledOut := ok && notCreated(resp.ErrorCode)
+		if id := req.TransactionalID; id != nil && m.owns(*id) && !ruledOut {
 			m.AddTransactionalID(*id)
 		}
 	case *kmsg.JoinGroupRequest:
 		resp, ok := e.Response.(*kmsg.JoinGroupResponse)
-		if m.owns(req.Group) && (!ok || !notCreated(resp.ErrorCode)) {
+		ruledOut := ok && notCreated(resp.ErrorCode)
+		if m.owns(req.Group) && !ruledOut {
 			m.add(e, resource{kindGroup, req.Group})
 		}
 	case *kmsg.OffsetCommitRequest:

@@ -159,8 +159,8 @@ func (t *T) TolerateBrokerFaults() {
 
 // isExpectedOutage reports whether err is a transient transport error during broker faults.
 func (t *T) isExpectedOutage(err error) bool {
-	return t.BrokerFaultsActive() && t.ctx.Err() == nil &&
-		(errors.Is(err, wire.ErrDisconnected) || errors.Is(err, wire.ErrTimeout) || errors.Is(err, wire.ErrUnreachable))
+	transient := errors.Is(err, wire.ErrDisconnected) || errors.Is(err, wire.ErrTimeout) || errors.Is(err, wire.ErrUnreachable)
+	return transient && t.BrokerFaultsActive() && t.ctx.Err() == nil
 }
 
 // exchange sends one request on the connection named by lane.

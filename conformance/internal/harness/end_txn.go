@@ -198,7 +198,10 @@ func (t *T) lsoCaughtUp(p model.Partition) bool {
 	high := t.HighWatermark(p)
 	want := t.expectedLSO(p)
 	lso := t.LSO(p)
-	return want < 0 && lso >= high || want >= 0 && lso >= want
+	if want < 0 { // no transaction is open
+		return lso >= high
+	}
+	return lso >= want
 }
 
 // TrySendEndTxn sends an EndTxn request without updating the producer's state.

@@ -183,7 +183,7 @@ func describeUnconfirmed(p model.Partition, b model.Violation) string {
 func (t *T) applyRules(v *model.FetchObservation, l *model.Log) []model.Violation {
 	var out []model.Violation
 	for _, rule := range model.Rules {
-		if !rule.Applies(v) || rule.NeedsLog && (l == nil || t.compacted || reportedEnd(v) > l.End) {
+		if !rule.Applies(v) || rule.NeedsLog && !t.logCovers(v, l) {
 			continue
 		}
 		out = append(out, rule.Check(v, l)...)
@@ -201,11 +201,16 @@ func (t *T) countCheck(invariant string) {
 	t.result.InvariantChecks[invariant]++
 }
 
+func (t *T) logCovers(v *model.FetchObservation, l *model.Log) bool {
+	return l != nil && !t.compacted && reportedEnd(v) <= l.End
+}
+
 // reportViolation reports a violation as a finding. fetches are the evidence,
 // with the offending response last; there are none if the log itself is invalid.
 func (t *T) reportViolation(p model.Partition, b model.Violation, ends *model.EndOffsets, fetches ...*model.FetchObservation) {
 	outcome, bad := OutcomeOf(b.Severity)
-	if !bad || t.unorderedAllowed && b.Invariant == "U5" && outcome == Warn {
+	tolerated := t.unorderedAllowed && b.Invariant == "U5" && outcome == Warn
+	if !bad || tolerated {
 		t.NoteOnce(b.Invariant + ": " + b.Requirement + "; observed " + b.Observed)
 		return
 	}

@@ -54,7 +54,12 @@ type openTxn struct {
 // openDuring reports whether the transaction was certainly open for the whole
 // interval.
 func (p *openTxn) openDuring(from, to time.Time) bool {
-	return !p.empty && p.acked.Before(from) && (p.ended.IsZero() || p.ended.After(to)) && p.expires.After(to)
+	return !p.empty && p.acked.Before(from) && !p.endingAt(to) && p.expires.After(to)
+}
+
+// endingAt reports whether a request that may end the transaction had been sent by then.
+func (p *openTxn) endingAt(at time.Time) bool {
+	return !p.ended.IsZero() && !p.ended.After(at)
 }
 
 func (t *T) stateLocked(p model.Partition) *partitionState {
@@ -127,7 +132,7 @@ func (t *T) LeaderEpoch(p model.Partition) int32 {
 // time, or nil.
 func (p *partitionState) findOpenTxn(producerID int64, at time.Time) *openTxn {
 	for _, txn := range p.openTxns {
-		if txn.producerID == producerID && !txn.marked && (txn.ended.IsZero() || txn.ended.After(at)) {
+		if txn.producerID == producerID && !txn.marked && !txn.endingAt(at) {
 			return txn
 		}
 	}
@@ -141,7 +146,8 @@ func (p *partitionState) findOpenTxn(producerID int64, at time.Time) *openTxn {
 // setLeader records the leader and its epoch. Without an epoch it assumes a
 // leader change, unless the cluster has a single broker.
 func (p *partitionState) setLeader(leader, epoch int32, singleBroker bool) {
-	if leader != p.leader || epoch != p.leaderEpoch || epoch < 0 && !singleBroker {
+	assumeChange := epoch < 0 && !singleBroker
+	if leader != p.leader || epoch != p.leaderEpoch || assumeChange {
 		p.catchUpOffset = p.knownEnd
 		p.changes++
 	}

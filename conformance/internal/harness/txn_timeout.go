@@ -57,7 +57,7 @@ func (t *T) checkReducedTimeouts() {
 	name := ""
 	for _, state := range t.partitionStates {
 		for _, txn := range state.openTxns {
-			if txn.timeoutReduced && txn.expires.Before(now) && (txn.ended.IsZero() || txn.expires.Before(txn.ended)) {
+			if txn.timeoutReduced && txn.expires.Before(now) && !txn.endingAt(txn.expires) {
 				name = txn.transactionalID
 			}
 		}

@@ -18,7 +18,7 @@ func (c *Checker) prune(key streamKey, st *stream) {
 	kept := st.parts[:0]
 	for _, p := range st.parts {
 		switch {
-		case len(kept) == 0 && p.last <= slowest && (p.outcome != Undecided || p.txn.state == aborting):
+		case len(kept) == 0 && p.last <= slowest && p.decided():
 			st.pruned = p.last // every reader has received or skipped p
 		case len(kept) > 0 && p.mergeable(logged) && kept[len(kept)-1].mergeable(logged):
 			kept[len(kept)-1].merge(p)
@@ -51,10 +51,14 @@ func (c *Checker) progress(key streamKey) (slowest, logged uint64) {
 	return slowest, logged
 }
 
+// decided reports whether the outcome of p is known, or can only be an abort.
+func (p *part) decided() bool { return p.outcome != Undecided || p.txn.state == aborting }
+
 // mergeable reports whether p is aborted and the log reader has passed it. The
 // only remaining check is that no consumer receives its records.
 func (p *part) mergeable(logged uint64) bool {
-	return p.last <= logged && (p.outcome == Aborted || p.txn.state == aborting && p.inLog == 0)
+	neverWritten := p.txn.state == aborting && p.inLog == 0
+	return p.last <= logged && (p.outcome == Aborted || neverWritten)
 }
 
 // merge extends the aborted part p to cover the next aborted part q.

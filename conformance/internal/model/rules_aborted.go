@@ -135,7 +135,9 @@ func U4(v *FetchObservation, l *Log) []Violation {
 func validateAbortedTxn(v *FetchObservation, l *Log, e AbortedTxn) (want string, ok bool) {
 	none := fmt.Sprintf("no entry for pid %d", e.ProducerID)
 	startDeleted := e.FirstOffset < l.Start
-	if at, isBatch := l.Find(e.FirstOffset); startDeleted && l.Complete || isBatch && l.Batches[at].Control() {
+	at, isBatch := l.Find(e.FirstOffset)
+	startsAtMarker := isBatch && l.Batches[at].Control()
+	if startsAtMarker || startDeleted && l.Complete {
 		return none, false
 	}
 	if startDeleted && v.FetchOffset < l.Start {
@@ -146,7 +148,8 @@ func validateAbortedTxn(v *FetchObservation, l *Log, e AbortedTxn) (want string,
 		// The broker may have appended the marker above the high watermark of the
 		// log snapshot.
 		txn := l.openTxn(e.ProducerID)
-		return none, !v.Quiescent && txn != nil && (startDeleted || txn.First == e.FirstOffset)
+		matchesOpen := txn != nil && (startDeleted || txn.First == e.FirstOffset)
+		return none, !v.Quiescent && matchesOpen
 	}
 	if l.Batches[m].Kind != AbortMarker || l.Batches[m].Base < v.FetchOffset {
 		return none, false

@@ -11,7 +11,9 @@ func U1(v *FetchObservation) []Violation {
 		return nil
 	}
 	start, lso, high := v.LogStartOffset, v.LastStableOffset, v.HighWatermark
-	missing := high < 0 || v.Isolation == ReadCommitted && lso < 0 || v.Version >= 5 && start < 0
+	lsoMissing := v.Isolation == ReadCommitted && lso < 0
+	startMissing := v.Version >= 5 && start < 0
+	missing := high < 0 || lsoMissing || startMissing
 	stable := lso
 	if v.Isolation == ReadUncommitted {
 		stable = high // brokers differ in the LSO they report at read_uncommitted

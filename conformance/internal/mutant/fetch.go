@@ -233,8 +233,12 @@ func eachFetched(req *kmsg.FetchRequest, resp *kmsg.FetchResponse, fn func(fetch
 				f.partition.Topic = string(topic.TopicID[:])
 			}
 			for _, reqTopic := range req.Topics {
+				sameTopic := reqTopic.Topic == topic.Topic
+				if topic.Topic == "" {
+					sameTopic = reqTopic.TopicID == topic.TopicID
+				}
 				for _, reqPartition := range reqTopic.Partitions {
-					if reqPartition.Partition == p.Partition && (reqTopic.Topic == topic.Topic && topic.Topic != "" || reqTopic.TopicID == topic.TopicID && topic.Topic == "") {
+					if sameTopic && reqPartition.Partition == p.Partition {
 						f.fetchOffset = reqPartition.FetchOffset
 						f.limitedByMaxBytes = req.MaxBytes < reqPartition.PartitionMaxBytes
 					}

@@ -187,7 +187,8 @@ func (t *Trace) Last(n int, p model.Partition) []string {
 	}
 	for i := len(t.steps) - 1; i >= 0 && len(out) < n; i-- {
 		s := &t.steps[i]
-		if !s.relevantTo(p) || has(s) || s.writeKey == readOnly && readsLeft == 0 {
+		surplusRead := s.writeKey == readOnly && readsLeft == 0
+		if !s.relevantTo(p) || has(s) || surplusRead {
 			continue
 		}
 		if s.writeKey == readOnly {

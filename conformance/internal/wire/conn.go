@@ -49,7 +49,8 @@ func (c *Conn) usable() bool {
 	if c.err == nil && !c.closed.Load() && time.Since(c.lastUsed) > probeAfterIdle {
 		c.probe()
 	}
-	return c.err == nil && !c.closed.Load() && (c.expires.IsZero() || time.Now().Before(c.expires))
+	expiring := !c.expires.IsZero() && !time.Now().Before(c.expires)
+	return c.err == nil && !c.closed.Load() && !expiring
 }
 
 const (

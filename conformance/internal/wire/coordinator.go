@@ -37,7 +37,8 @@ func (o GroupOffset) String() string {
 // Is reports whether o has the given offset and no error. GROUP_ID_NOT_FOUND
 // matches [NoOffset].
 func (o GroupOffset) Is(offset int64) bool {
-	return o.Offset == offset && (o.Code == 0 || offset == NoOffset && o.Code == kerr.GroupIDNotFound.Code)
+	noGroup := offset == NoOffset && o.Code == kerr.GroupIDNotFound.Code
+	return o.Offset == offset && (o.Code == 0 || noGroup)
 }
 
 // Unstable reports whether a transactional offset commit is pending

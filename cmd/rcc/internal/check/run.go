@@ -100,6 +100,8 @@ func newRunCommand(a *cli.App) *cobra.Command {
 // validateRun checks the flags specific to rcc check run and loads the
 // known-failing file.
 func (f *runFlags) validateRun(nodesSet bool, a *cli.App) error {
+	localKafka := f.local != "" && f.local != inProcess
+	hasHook := f.hook != "" || localKafka
 	switch {
 	case f.local == "" && nodesSet:
 		return &cli.UsageError{Err: fmt.Errorf("--local-nodes requires --local")}
@@ -107,11 +109,11 @@ func (f *runFlags) validateRun(nodesSet bool, a *cli.App) error {
 		return &cli.UsageError{Err: fmt.Errorf("--brokers and --local are mutually exclusive"), Hint: "remove -b or --local"}
 	case f.local != "" && len(a.Properties)+len(a.PropertyFiles) > 0:
 		return &cli.UsageError{Err: fmt.Errorf("client properties and --local are mutually exclusive"), Hint: "remove -X and -F: local brokers use no authentication"}
-	case f.local != "" && f.local != inProcess && !versionPattern.MatchString(f.local):
+	case localKafka && !versionPattern.MatchString(f.local):
 		return &cli.UsageError{Err: fmt.Errorf("--local %q: want a version of Apache Kafka such as 4.4.0, or %s", f.local, inProcess)}
 	case f.localNodes < 1 || f.localNodes > 9:
 		return &cli.UsageError{Err: fmt.Errorf("--local-nodes %d: must be between 1 and 9", f.localNodes)}
-	case f.profile.Value == string(conformance.Destructive) && len(f.ids) == 0 && f.hook == "" && (f.local == "" || f.local == inProcess):
+	case f.profile.Value == string(conformance.Destructive) && len(f.ids) == 0 && !hasHook:
 		return &cli.UsageError{Err: fmt.Errorf("--profile destructive requires a hook"), Hint: "pass --hook 'COMMAND {action} {broker}' or --local VERSION"}
 	}
 	for _, file := range f.reports {

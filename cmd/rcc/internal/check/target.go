@@ -128,7 +128,9 @@ func startLocal(ctx context.Context, a *cli.App, version string, nodes int, tier
 // and this version of Apache Kafka has that feature.
 func needsTiering(config conformance.Config, version string) bool {
 	var major, minor int
-	if _, err := fmt.Sscanf(version, "%d.%d", &major, &minor); err != nil || major < 3 || major == 3 && minor < 6 {
+	_, err := fmt.Sscanf(version, "%d.%d", &major, &minor)
+	tooOld := major < 3 || major == 3 && minor < 6
+	if err != nil || tooOld {
 		return false
 	}
 	outline, err := conformance.Outline(config)

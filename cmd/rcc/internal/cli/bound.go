@@ -141,7 +141,8 @@ func (v *BoundFlag) Set(s string) error {
 	if err != nil {
 		return err
 	}
-	if v.given && b.Text != v.Text && (b.Kind != v.Kind || b.N != v.N || !b.When.Equal(v.When)) {
+	sameValue := b.Kind == v.Kind && b.N == v.N && b.When.Equal(v.When)
+	if v.given && b.Text != v.Text && !sameValue {
 		repeat := &repeatError{flag: "from", first: v.Text, second: b.Text}
 		if v.isUntil {
 			repeat.flag = "until"

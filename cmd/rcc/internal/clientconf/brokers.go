@@ -54,8 +54,10 @@ func (l *loader) configureBrokers() {
 func (l *loader) applySchemes() {
 	_, explicit := l.get(securityProtocol)
 	origin, ok := l.get(bootstrapServers)
+	override := strings.Join(l.Brokers, ",")
 	// Plain addresses that override bootstrap.servers keep the protocol of its scheme.
-	if override := strings.Join(l.Brokers, ","); !ok || explicit && override != "" || strings.Contains(override, "://") {
+	overridesScheme := strings.Contains(override, "://") || explicit && override != ""
+	if !ok || overridesScheme {
 		origin = setting{file: "broker address", value: cmp.Or(override, l.DefaultBrokers)}
 	}
 	var schemes []string

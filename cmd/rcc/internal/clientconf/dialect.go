@@ -46,7 +46,8 @@ func dialectsOf(text string) []dialect {
 		isJava := javaKey.MatchString(key)
 		hasJavaKey = hasJavaKey || isJava
 		hasLibrdkafkaKey = hasLibrdkafkaKey || librdkafkaKey.MatchString(key)
-		kcatReads = kcatReads && kcatLine.MatchString(line) && (!isJava || key == saslJaasConfig && kcatJaas.MatchString(value))
+		isKcatJaas := key == saslJaasConfig && kcatJaas.MatchString(value)
+		kcatReads = kcatReads && kcatLine.MatchString(line) && (!isJava || isKcatJaas)
 	}
 	switch {
 	case hasLibrdkafkaKey && kcatReads:

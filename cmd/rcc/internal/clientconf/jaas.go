@@ -30,7 +30,8 @@ func parseJaas(text, mechanism string) (options jaasOptions, problem string) {
 			break
 		}
 		equals, value := t.next(), t.next()
-		if name.kind != tokenWord || equals.kind != tokenEquals || value.kind != tokenWord && value.kind != tokenString {
+		hasValue := value.kind == tokenWord || value.kind == tokenString
+		if name.kind != tokenWord || equals.kind != tokenEquals || !hasValue {
 			return nil, `want options such as username="..." password="..." and a semicolon at the end`
 		}
 		options[name.text] = value.text

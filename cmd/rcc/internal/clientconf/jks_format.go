@@ -54,7 +54,9 @@ func parseJKS(data []byte) (entries []jksEntry, signed, digest []byte) {
 	version := r.number(4)
 	for range r.number(4) {
 		tag := r.number(4)
-		if tag != keyTag && tag != certificateTag || version != 1 && version != 2 {
+		knownTag := tag == keyTag || tag == certificateTag
+		knownVersion := version == 1 || version == 2
+		if !knownTag || !knownVersion {
 			return nil, nil, nil
 		}
 		entry := jksEntry{alias: r.sized(2)}

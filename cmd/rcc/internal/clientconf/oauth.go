@@ -239,8 +239,10 @@ func (e *tokenEndpoint) currentIsValid() bool {
 func isTransient(err error) bool {
 	if failure, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
 		status := failure.Response.StatusCode
-		return status == http.StatusRequestTimeout ||
-			status > http.StatusUnsupportedMediaType && status != http.StatusNotImplemented && status != http.StatusHTTPVersionNotSupported
+		if status == http.StatusNotImplemented || status == http.StatusHTTPVersionNotSupported {
+			return false
+		}
+		return status == http.StatusRequestTimeout || status > http.StatusUnsupportedMediaType
 	}
 	_, network := errors.AsType[*url.Error](err)
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)

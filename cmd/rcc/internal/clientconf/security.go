@@ -80,8 +80,9 @@ func (l *loader) unusedByProtocol(s setting) bool {
 	if s.file == "" || !slices.Contains(protocols, protocol) {
 		return false
 	}
-	return strings.HasPrefix(s.key, "ssl.") && !strings.HasSuffix(protocol, "SSL") ||
-		strings.HasPrefix(s.key, "sasl.") && !strings.HasPrefix(protocol, "SASL_")
+	unusedTLS := strings.HasPrefix(s.key, "ssl.") && !strings.HasSuffix(protocol, "SSL")
+	unusedSASL := strings.HasPrefix(s.key, "sasl.") && !strings.HasPrefix(protocol, "SASL_")
+	return unusedTLS || unusedSASL
 }
 
 func (l *loader) configureSASL() {

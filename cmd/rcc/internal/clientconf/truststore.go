@@ -173,6 +173,7 @@ func cutTrustSettings(der []byte) (certificate []byte, trusted bool) {
 	coversServers := func(usage asn1.ObjectIdentifier) bool {
 		return usage.String() == "1.3.6.1.5.5.7.3.1" || usage.String() == "2.5.29.37.0" // serverAuth, anyExtendedKeyUsage
 	}
-	return first.FullBytes, err == nil && !slices.ContainsFunc(settings.Reject, coversServers) &&
-		(len(settings.Trust) == 0 || slices.ContainsFunc(settings.Trust, coversServers))
+	rejected := slices.ContainsFunc(settings.Reject, coversServers)
+	allowed := len(settings.Trust) == 0 || slices.ContainsFunc(settings.Trust, coversServers)
+	return first.FullBytes, err == nil && allowed && !rejected
 }

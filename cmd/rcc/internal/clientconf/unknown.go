@@ -42,7 +42,9 @@ func (l *loader) ignoreUnknown(s setting, isClientFile bool) {
 		nearest = "" // another component's key, such as consumer.security.protocol
 	}
 	name := quotableKey(s.key)
-	if isSecurityKey(key) || isSecurityKey(nearest) || name == "" && !isClientFile {
+	concernsSecurity := isSecurityKey(key) || isSecurityKey(nearest)
+	notAProperty := name == "" && !isClientFile
+	if concernsSecurity || notAProperty {
 		l.rejectUnknown(s)
 		return
 	}

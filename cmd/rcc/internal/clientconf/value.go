@@ -83,7 +83,9 @@ func (l *loader) explainValues() {
 		}
 		for i, p := range l.problems {
 			own := p.Key == s.key && p.rank == s.rank && p.Line == s.line
-			if (caveat != "" || p.Hint == "") && (own || strings.HasSuffix(name, ".password") && strings.Contains(p.Text, s.key)) {
+			namesPassword := strings.HasSuffix(name, ".password") && strings.Contains(p.Text, s.key)
+			takesHint := caveat != "" || p.Hint == ""
+			if takesHint && (own || namesPassword) {
 				l.problems[i].Hint = hint
 			}
 		}

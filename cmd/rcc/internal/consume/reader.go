@@ -143,7 +143,11 @@ func (r *reader) recordOutputFailure(fetches kgo.Fetches) {
 	r.outputFailed = true
 	fetches.EachRecord(func(record *kgo.Record) {
 		p := r.byName[record.Topic][record.Partition]
-		if p != nil && p.unwritten == nil && record.Offset >= p.written && (p.until == noEnd || record.Offset < p.until) {
+		if p == nil || p.unwritten != nil {
+			return
+		}
+		beforeEnd := p.until == noEnd || record.Offset < p.until
+		if record.Offset >= p.written && beforeEnd {
 			p.unwritten = new(record.Offset)
 		}
 	})

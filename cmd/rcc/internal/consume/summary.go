@@ -82,7 +82,10 @@ func (p *partitionState) next(pos rcconsumer.Position) int64 {
 // fetchedPastEnd reports whether the statistics may include data past the end of
 // the read.
 func (r *reader) fetchedPastEnd(p *partitionState, pos rcconsumer.Position) bool {
-	return r.remaining == 0 || p.until != noEnd && (pos.Next > p.until || p.until < r.endOffset(pos))
+	if r.remaining == 0 {
+		return true
+	}
+	return p.until != noEnd && (pos.Next > p.until || p.until < r.endOffset(pos))
 }
 
 // formatOffset formats an offset, which is -1 until a broker has reported it.

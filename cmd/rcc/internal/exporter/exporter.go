@@ -148,8 +148,9 @@ func (e *exporter) watchedTopics(ctx context.Context) ([]string, error) {
 		return e.topics.names, nil
 	}
 	listed, err := e.groupLag.Leaders.ListTopics(ctx)
+	onlyGroups := e.topics.empty() && !e.groups.empty()
 	listed = slices.DeleteFunc(listed, func(name string) bool {
-		return !e.topics.match(name) || e.topics.empty() && !e.groups.empty() && name != leader.OffsetsTopic
+		return !e.topics.match(name) || onlyGroups && name != leader.OffsetsTopic
 	})
 	return append(listed, e.topics.names...), err
 }

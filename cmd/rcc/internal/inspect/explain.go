@@ -183,7 +183,8 @@ func (s *search) transaction(t *segment.Transaction) error {
 // stopIfDecided reads on in a directory while an earlier transaction may hold the
 // record back.
 func (s *search) stopIfDecided() error {
-	if s.Status == "" || s.Status == open || s.Status.deliverable() && !s.live && !s.stable {
+	mayBeHeldBack := s.Status.deliverable() && !s.live && !s.stable
+	if s.Status == "" || s.Status == open || mayBeHeldBack {
 		return nil
 	}
 	return errDone

@@ -64,7 +64,8 @@ type explanation struct {
 
 // conclude derives the verdict from the status and the LSO.
 func (e *explanation) conclude() {
-	e.HeldBack = e.Status == open || e.Status.deliverable() && e.LSO != nil && e.Offset >= *e.LSO
+	unstable := e.LSO != nil && e.Offset >= *e.LSO
+	e.HeldBack = e.Status == open || e.Status.deliverable() && unstable
 	e.Delivered = e.Status.deliverable() && !e.HeldBack
 	e.Reason = cmp.Or(e.Reason, reasons[e.Status])
 	switch {

@@ -66,7 +66,10 @@ func (t *target) resolve(arg string) (err error) {
 	tp, notTopic := cli.ParseTopicPartition(arg)
 	isTopic := notTopic == nil
 	_, statErr := os.Lstat(arg)
-	isPath := !t.live && (statErr == nil || !isTopic && (!errors.Is(statErr, os.ErrNotExist) || looksLikePath(arg)))
+	isPath := !t.live && statErr == nil
+	if !t.live && statErr != nil && !isTopic {
+		isPath = !errors.Is(statErr, os.ErrNotExist) || looksLikePath(arg)
+	}
 	if err := t.app.LoadConfigFor(cli.ConfigUse{IgnoreEnv: isPath}); err != nil {
 		return err
 	}
@@ -96,7 +99,8 @@ func (t *target) resolve(arg string) (err error) {
 func looksLikePath(arg string) bool {
 	parent := filepath.Dir(arg)
 	_, err := os.Stat(parent)
-	return filepath.IsAbs(arg) || strings.HasPrefix(arg, ".") || parent != "." && err == nil
+	parentExists := parent != "." && err == nil
+	return filepath.IsAbs(arg) || strings.HasPrefix(arg, ".") || parentExists
 }
 
 // each calls f for each source until it fails. If a live log changes under f, it

@@ -74,8 +74,9 @@ func NewTimelineCommand(a *cli.App) *cobra.Command {
 }
 
 func (tl *timeline) validate() error {
+	notAboveFrom := tl.from.Kind == cli.AtOffset && tl.until.N <= tl.from.N
 	switch {
-	case tl.until.Kind == cli.AtOffset && (tl.until.N == 0 || tl.from.Kind == cli.AtOffset && tl.until.N <= tl.from.N):
+	case tl.until.Kind == cli.AtOffset && (tl.until.N == 0 || notAboveFrom):
 		return usage("--until must be positive and above --from", "")
 	case tl.rows < 1 || tl.rows > picture.MaxRows:
 		return usage(fmt.Sprintf("--rows must be 1 to %d", picture.MaxRows), "")

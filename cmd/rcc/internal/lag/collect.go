@@ -101,7 +101,8 @@ func shouldRetry(rows []*Row) bool {
 			return true
 		}
 		_, isNetError := errors.AsType[net.Error](r.err)
-		network = network || r.Topic == "" && (isNetError || errors.Is(r.err, kerr.UnknownTopicID))
+		lookupFailed := r.Topic == "" && (isNetError || errors.Is(r.err, kerr.UnknownTopicID))
+		network = network || lookupFailed
 		known = known || r.Group != "" && r.LSO != nil
 	}
 	return network && !known

@@ -40,12 +40,13 @@ func (s *session) inputs(args []string, j job) (inputs []input) {
 	for _, path := range args {
 		parent := parentOf(path)
 		_, err := os.Lstat(path)
+		wantedIndex := j.index != nil && isIndex(path)
 		switch entries := logDirectoryEntries(path); {
 		case entries != nil:
 			inputs = append(inputs, s.partitionsAmong(entries, j)...)
 		case err == nil && withBrokerFiles[parent] && withPartitions[parent]:
 			inputs = append(inputs, s.partitionsAmong([]string{path}, j)...)
-		case err == nil && withLogs[parent] && companionFile.MatchString(filepath.Base(path)) && (j.index == nil || !isIndex(path)):
+		case err == nil && withLogs[parent] && companionFile.MatchString(filepath.Base(path)) && !wantedIndex:
 		case isLog(path):
 			if _, ok := byDirectory[parent]; !ok {
 				byDirectory[parent] = len(inputs)

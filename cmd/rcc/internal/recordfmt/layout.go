@@ -46,10 +46,12 @@ func Choose(a *cli.App, layout string, commits bool) (Append, error) {
 		return nil, err
 	}
 	format, err := formatAppender(translated, cli.IsTerminal(a.Stdout))
+	isName := formatName.MatchString(layout) && (commits || name == strings.ToLower(layout))
+	isForeignTemplate := commits && strings.ContainsAny(layout, "${")
 	switch {
 	case err != nil:
 		return nil, layoutError(layout, err.Error(), "")
-	case len(verbs) == 0 && (formatName.MatchString(layout) && (commits || name == strings.ToLower(layout)) || commits && strings.ContainsAny(layout, "${")): // a name or another tool's template
+	case len(verbs) == 0 && (isName || isForeignTemplate):
 		return nil, layoutError(layout, noVerb, `use json, text, or a format such as '%k %v\n'`)
 	case len(verbs) == 0:
 		a.Warnf("warning: --format %.40q: %s", layout, noVerb)

@@ -82,8 +82,9 @@ func wantConsistent(t *harness.T, r *harness.Reader, position, end int64) {
 		return r.State.End < 0 || r.State.End == end
 	})
 	s := r.State
-	ok := equalOrUnreported(s.Position, position) && (s.End < 0 || position <= s.End && s.End <= end) &&
-		(s.Lag < 0 || s.End < 0 || s.Lag == s.End-position)
+	endOK := s.End < 0 || position <= s.End && s.End <= end
+	lagOK := s.Lag < 0 || s.End < 0 || s.Lag == s.End-position
+	ok := equalOrUnreported(s.Position, position) && endOK && lagOK
 	t.ExpectConsumer(r.Consumer, ok, r.Partition, s.Position,
 		fmt.Sprintf("position %d, end offset between the position and %d, and lag equal to their difference", position, end), stateString(s))
 }

@@ -175,7 +175,11 @@ func wantLSOExplained(t *harness.T, p model.Partition, name string) {
 		high := t.HighWatermark(p)
 		s := describeTransaction(t, name)
 		observed = fmt.Sprintf("LSO %d, HW %d, %s is %s with pid %d", lso, high, name, s.State, s.ProducerID)
-		return lso >= high || openTxnStartsAt(t, p, lso, s.ProducerID) && s.unfinished() || txnHasMarker(t, p, lso)
+		if lso >= high {
+			return true
+		}
+		reportedOpen := openTxnStartsAt(t, p, lso, s.ProducerID) && s.unfinished()
+		return reportedOpen || txnHasMarker(t, p, lso)
 	})
 	if !t.Expect(ok, p, t.LSO(p), "a transaction that begins at the last stable offset", observed) {
 		t.Stop(harness.Fail, "the LSO does not advance, and no reported transaction accounts for it")

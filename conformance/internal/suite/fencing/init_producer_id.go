@@ -68,7 +68,11 @@ func reinitDuringEnd(t *harness.T) {
 			acked++
 		}
 		rarer := min(acked, len(rounds)-acked)
-		if ran := time.Since(begin); rarer >= raceTargetWins || rarer > 0 && ran > t.Scale(raceTime) || ran > 2*t.Scale(raceTime) {
+		limit := t.Scale(raceTime)
+		if rarer == 0 { // one side has not won yet
+			limit *= 2
+		}
+		if rarer >= raceTargetWins || time.Since(begin) > limit {
 			break
 		}
 		delays = delays.next(acked, len(rounds))

@@ -62,7 +62,10 @@ func (l *load) hasEnoughSamples() bool { return l.openSamples.Load() >= loadSamp
 
 func (l *load) running() bool {
 	ran := time.Since(l.begun)
-	return !l.stopped.Load() && (ran < loadTime || ran < maxLoadTime && !l.hasEnoughSamples())
+	if l.stopped.Load() {
+		return false
+	}
+	return ran < loadTime || ran < maxLoadTime && !l.hasEnoughSamples()
 }
 
 // stopOnPanic stops the other goroutines if the calling goroutine panics. It

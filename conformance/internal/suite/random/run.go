@@ -87,7 +87,8 @@ func (x *randomRun) shouldContinue() bool {
 	if x.t.BrokerFaultsActive() {
 		atLeast = x.outages.Load() < x.outagesWanted()
 	}
-	return !x.hasClusterAnomaly() && (atLeast || ran < x.t.Scale(maxHistoryTime) && !enough)
+	extended := !enough && ran < x.t.Scale(maxHistoryTime)
+	return !x.hasClusterAnomaly() && (atLeast || extended)
 }
 
 // executedPlan returns the part of the plan that was executed.

@@ -298,7 +298,8 @@ func wantOffset(g *harness.Group, p model.Partition, before, want int64, after s
 		return wrong || got.Is(want)
 	})
 	expected := fmt.Sprintf("OffsetFetch after %s: %s", after, wire.GroupOffset{Offset: want})
-	if wrong || got.Is(want) || got.Code == 0 && t.SupportsRequireStable() {
+	settled := wrong || got.Is(want)
+	if settled || got.Code == 0 && t.SupportsRequireStable() {
 		return t.Expect(got.Is(want), p, -1, expected, got.String())
 	}
 	t.ReportAs(t.LivenessClass(), p, -1, fmt.Sprintf("%s, within %v", expected, t.Scale(harness.SettleTimeout)), got.String())

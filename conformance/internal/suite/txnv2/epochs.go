@@ -23,7 +23,8 @@ func wantBump(w *harness.Producer, p model.Partition, before harness.ProducerIde
 	next := harness.ProducerIdentity{ID: resp.ProducerID, Epoch: resp.ProducerEpoch}
 	expected := fmt.Sprintf("EndTxn for %s: pid %d/%d", before, before.ID, before.Epoch+1)
 	observed := next.String()
-	fresh := next.ID >= 0 && next.Epoch >= 0 && (next.ID != before.ID || next.Epoch > before.Epoch)
+	valid := next.ID >= 0 && next.Epoch >= 0
+	fresh := valid && (next.ID != before.ID || next.Epoch > before.Epoch)
 	if !t.Expect(fresh, p, -1, expected, observed) {
 		return false
 	}
