@@ -365,15 +365,3 @@ func (cr *commitRequest) appendRejections(topics []kmsg.OffsetCommitResponseTopi
 	}
 	return topics
 }
-
-// firstCommitError returns the first partition error in resp.
-func firstCommitError(resp *kmsg.OffsetCommitResponse) error {
-	for i := range resp.Topics {
-		for _, p := range resp.Topics[i].Partitions {
-			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}

@@ -214,6 +214,12 @@ func (cm *committer) commitAndWait(ctx context.Context, pending pendingOffsets) 
 	return err
 }
 
+// firstCommitError returns the first partition error in resp.
+func firstCommitError(resp *kmsg.OffsetCommitResponse) error {
+	var noneOptional pendingOffsets
+	return noneOptional.firstError(resp)
+}
+
 // firstError is like firstCommitError, but ignores a failing topic whose offsets are
 // optional. kgo would not have committed them, and so would have succeeded.
 func (pending pendingOffsets) firstError(resp *kmsg.OffsetCommitResponse) error {
