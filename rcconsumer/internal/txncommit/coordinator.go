@@ -106,15 +106,15 @@ func (c *coordinator) findGroupBroker(ctx context.Context) error {
 	if c.groupBroker != nil {
 		return nil
 	}
-	broker, err := c.find(ctx, groupKey, c.group)
+	found, err := c.find(ctx, groupKey, c.group)
 	if err != nil {
 		return err
 	}
-	versions, err := kgoopt.RequestVersions(ctx, c.cl, broker)
+	versions, err := kgoopt.RequestVersions(ctx, c.cl, found)
 	if err != nil {
 		return err
 	}
-	c.groupBroker = broker
+	c.groupBroker = found
 	c.addsImplicitly = kgoopt.Supports(c.cl, versions, kmsg.TxnOffsetCommit, lastExplicitAdd+1)
 	c.takesIDs = kgoopt.Supports(c.cl, versions, kmsg.TxnOffsetCommit, lastByName+1)
 	c.background.Go(c.primeClient)
@@ -184,11 +184,11 @@ func (c *coordinator) abort(ctx context.Context) (err error) {
 		return err
 	}
 	return c.retry(ctx, kmsg.EndTxn, func() error {
-		broker, err := c.find(ctx, transactionKey, req.TransactionalID)
+		txnBroker, err := c.find(ctx, transactionKey, req.TransactionalID)
 		if err != nil {
 			return err
 		}
-		resp, err := broker.Request(ctx, pinned{req, lastSameEpoch})
+		resp, err := txnBroker.Request(ctx, pinned{req, lastSameEpoch})
 		if err == nil {
 			err = kerr.ErrorForCode(resp.(*kmsg.EndTxnResponse).ErrorCode)
 		}
@@ -335,12 +335,12 @@ func (c *coordinator) request(ctx context.Context, req kmsg.Request) (kmsg.Respo
 		resp kmsg.Response
 		err  error
 	)
-	broker := c.groupBroker
+	groupBroker := c.groupBroker
 	done := make(chan struct{})
 	c.inFlight = done
 	go func() {
 		defer close(done)
-		resp, err = broker.Request(context.WithoutCancel(ctx), req)
+		resp, err = groupBroker.Request(context.WithoutCancel(ctx), req)
 	}()
 	if err := await(ctx, done); err != nil {
 		return nil, err
