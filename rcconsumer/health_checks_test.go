@@ -105,7 +105,7 @@ var fetchFaults = []healthFault{
 			env.Update(func() {
 				f := env.Stubs[0]
 				f.Log = append(f.Log, batchtest.Data(f.HW, f.HW+2))
-				f.HW = f.HW + 3
+				f.HW += 3
 			})
 		},
 		repair: func(env *rctest.Env, _ *rctest.HealthConsumer) {
@@ -430,7 +430,7 @@ func TestAdvancingLSOIsNotBlocked(t *testing.T) {
 			env.Update(func() {
 				stub.LSO = stub.HW
 				stub.Log = append(stub.Log, batchtest.Data(stub.HW, stub.HW+2))
-				stub.HW = stub.HW + 3
+				stub.HW += 3
 			})
 			time.Sleep(20 * time.Second)
 			require.Empty(t, hc.Health().Reasons)

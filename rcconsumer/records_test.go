@@ -292,7 +292,7 @@ func TestRecordsAlternatesPartitions(t *testing.T) {
 		for r, err := range c.Records(t.Context()) {
 			require.NoError(t, err)
 			if r.Partition != before {
-				turns = turns + 1
+				turns++
 				before = r.Partition
 			}
 			got = append(got, r.Offset)

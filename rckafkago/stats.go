@@ -42,8 +42,8 @@ func observe(s *kafka.DurationStats, d time.Duration) {
 	if s.Count == 0 || d < s.Min {
 		s.Min = d
 	}
-	s.Count = s.Count + 1
-	s.Sum = s.Sum + d
+	s.Count++
+	s.Sum += d
 	s.Max = max(s.Max, d)
 	s.Avg = s.Sum / time.Duration(s.Count)
 }

@@ -141,8 +141,8 @@ func (c *Classifier) account(b *Batch) (t *Transaction) {
 			t.firstSeen = b.FirstOffset
 		}
 		t.LastOffset = b.LastOffset()
-		t.Records = t.Records + records
-		t.Bytes = t.Bytes + size
+		t.Records += records
+		t.Bytes += size
 	default:
 		c.summary.NonTransactional += records
 	}

@@ -110,7 +110,7 @@ func (r *batchReader) fill(n int64) {
 }
 
 func (r *batchReader) skip(n int64) {
-	r.position = r.position + n
+	r.position += n
 	r.window = r.window[min(n, int64(len(r.window))):]
 }
 
@@ -195,7 +195,7 @@ func (r *batchReader) recover(cause error) *Problem {
 		p.Reason = fmt.Sprintf("torn tail: the last batch is incomplete; %d bytes ignored", left)
 		if r.detached {
 			p.Doubt = MissingData
-			p.Reason = p.Reason + "; the file is truncated unless it was the active segment"
+			p.Reason += "; the file is truncated unless it was the active segment"
 		}
 	default:
 		if errors.Is(cause, batchdecode.ErrTruncated) {

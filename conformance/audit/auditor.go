@@ -230,7 +230,7 @@ func (a *auditor) checkChunk(ctx context.Context) error {
 	a.setUnresponsive(a.leader, false)
 	a.count(log, readable, end)
 	a.position = chunk.end
-	a.chunks = a.chunks + 1
+	a.chunks++
 	return nil
 }
 

@@ -67,7 +67,7 @@ func (a longAudit) run(t *testing.T) longAudit {
 				a.uncommitted = append(a.uncommitted, seen)
 			}
 			if now := time.Now(); now.After(last) {
-				a.roundTrips = a.roundTrips + 1
+				a.roundTrips++
 				last = now
 			}
 			resp, from := b.fetch(req).(*kmsg.FetchResponse), starts[p.FetchOffset]

@@ -240,7 +240,7 @@ func measureLZ4Block(b []byte, history, maxSize int) (size int, ok bool) {
 		if length, b, ok = lz4Length(token>>4, b[1:]); !ok || length > len(b) {
 			return 0, false
 		}
-		size = size + length
+		size += length
 		b = b[length:]
 		if len(b) < 2 {
 			break

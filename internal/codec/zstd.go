@@ -215,7 +215,7 @@ func measureZstdBlocks(b []byte, h *zstd.Header) (bound uint64, rest []byte, err
 			return 0, nil, io.ErrUnexpectedEOF
 		}
 		b = b[size:]
-		bound = bound + min(decoded, zstdMaxBlock)
+		bound += min(decoded, zstdMaxBlock)
 	}
 	if h.HasCheckSum {
 		if len(b) < zstdChecksumLen {

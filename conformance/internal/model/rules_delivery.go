@@ -51,8 +51,8 @@ func Difference(a, b []int64) (onlyA, onlyB []int64) {
 			onlyB = append(onlyB, b[k])
 			k++
 		default:
-			i = i + 1
-			k = k + 1
+			i++
+			k++
 		}
 	}
 	return onlyA, onlyB

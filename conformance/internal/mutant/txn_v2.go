@@ -186,7 +186,7 @@ func unknownProducerID() Fault {
 		}
 		inits[*req.TransactionalID]++
 		if inits[*req.TransactionalID] > 3 {
-			resp.ProducerID = resp.ProducerID + 1<<40
+			resp.ProducerID += 1 << 40
 			resp.ProducerEpoch = 0
 		}
 	}}

@@ -144,8 +144,8 @@ func TestRealRandomLoadMatchesExpectedLog(t *testing.T) {
 		require.EqualValues(t, len(want), s.DeliveredRecords)
 		require.EqualValues(t, len(allRecords)-len(want), s.AbortedRecords)
 		require.Zero(t, s.Anomalies)
-		committed = committed + len(want)
-		all = all + len(allRecords)
+		committed += len(want)
+		all += len(allRecords)
 		stats.AbortedBatches += s.AbortedBatches
 		stats.DeliveredBatches += s.DeliveredBatches
 		stats.ControlBatches += s.ControlBatches

@@ -192,8 +192,8 @@ func (p *runProgress) logStatus() {
 func (p *runProgress) status() string {
 	ended, total := 0, 0
 	for _, f := range p.families {
-		ended = ended + f.ended
-		total = total + f.total
+		ended += f.ended
+		total += f.total
 	}
 	label := "scenarios"
 	if ended == total || p.stopping {

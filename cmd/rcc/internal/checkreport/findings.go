@@ -48,8 +48,8 @@ func (o *omittedFindings) add(kind string, stored, counted int) {
 	if stored+counted > 0 {
 		o.kinds[kind] = true
 	}
-	o.stored = o.stored + stored
-	o.counted = o.counted + counted
+	o.stored += stored
+	o.counted += counted
 }
 
 func (o *omittedFindings) text() string {

@@ -24,7 +24,7 @@ func FormatBytes(n int64) string {
 	unit := 0
 	for value >= 999.5 && unit < 4 {
 		value = value / 1000
-		unit = unit + 1
+		unit++
 	}
 	return fmt.Sprintf("%.3g %cB", value, "kMGTP"[unit])
 }

@@ -263,7 +263,7 @@ func (m *model) epochs() []byte {
 			count = 0
 		}
 		text = fmt.Appendf(text, "%d %d\n", b.epoch, max(b.first, m.start))
-		count = count + 1
+		count++
 	}
 	return fmt.Appendf(nil, "0\n%d\n%s", count, text)
 }

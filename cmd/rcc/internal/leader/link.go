@@ -38,7 +38,7 @@ func (l *link) grow(spec fetchSpec, batch []*Cursor) fetchSpec {
 	for _, cur := range batch {
 		if cur.hasBacklog() {
 			base.Partition = max(base.Partition, int64(cur.Size))
-			backlogs = backlogs + 1
+			backlogs++
 		}
 	}
 	if grown := l.size.Grow(base, backlogs); grown != base {

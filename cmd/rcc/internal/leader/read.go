@@ -137,7 +137,7 @@ func takeBatch(queue []*Cursor, spec fetchSpec) (batch, rest []*Cursor) {
 			return batch, append(rest, queue[i:]...)
 		default:
 			batch = append(batch, cur)
-			room = room - size
+			room -= size
 		}
 	}
 	return batch, rest

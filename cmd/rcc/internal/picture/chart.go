@@ -71,9 +71,9 @@ func (c *Cell) add(o Cell) {
 	for _, s := range dataStates {
 		*c.count(s) += *o.count(s)
 	}
-	c.Commits = c.Commits + o.Commits
-	c.Aborts = c.Aborts + o.Aborts
-	c.Control = c.Control + o.Control
+	c.Commits += o.Commits
+	c.Aborts += o.Aborts
+	c.Control += o.Control
 }
 
 func (c *Cell) records() int64 { return c.Plain + c.Committed + c.Aborted + c.Open + c.Unknown }

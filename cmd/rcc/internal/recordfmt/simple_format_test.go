@@ -212,7 +212,7 @@ func FuzzFormatsMatchSimple(f *testing.F) {
 				want = pair[0](want, nil, r)
 				got = pair[1](got, nil, r)
 				r.Timestamp = r.Timestamp.Add(time.Duration(step) * time.Millisecond)
-				r.Offset = r.Offset + int64(step)
+				r.Offset += int64(step)
 			}
 			require.Equal(t, string(want), string(got))
 		}

@@ -88,7 +88,7 @@ func (r *commitReader) consume(fetched *leader.Fetched) error {
 		}
 	}
 	r.Next = result.Next
-	r.bytes = r.bytes + int64(len(fetched.RecordBatches))
+	r.bytes += int64(len(fetched.RecordBatches))
 	r.Grow()
 	if err == nil && r.Next < r.End && r.bytes >= maxCommitBytes {
 		return fmt.Errorf("stopped at offset %d, after %s", r.Next, cli.FormatBytes(r.bytes))

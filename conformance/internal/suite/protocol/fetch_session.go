@@ -210,7 +210,7 @@ func (s *session) advance(id int32) {
 		return
 	}
 	s.id = id
-	s.epoch = s.epoch + 1
+	s.epoch++
 }
 
 // handleError restarts the session after a session error or a retriable error. Any
