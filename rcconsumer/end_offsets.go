@@ -201,10 +201,7 @@ func (r *endOffsetRefresher) verifyTopicIDs(ctx context.Context, leader int32, t
 	if !due {
 		return
 	}
-	_, err := r.c.verifyTopicIDsWith(topics, func(topics []string) (*kmsg.MetadataResponse, error) {
-		return r.requestMetadata(ctx, leader, topics)
-	})
-	if err != nil && ctx.Err() == nil {
+	if err := r.verifyAtLeader(ctx, leader, topics); err != nil && ctx.Err() == nil {
 		r.c.meta.refresh()
 	}
 	r.mu.Lock()
@@ -213,15 +210,22 @@ func (r *endOffsetRefresher) verifyTopicIDs(ctx context.Context, leader int32, t
 	l.verifyAt = began.Add(min(verifyPause*time.Since(began), r.c.cfg.metadataMaxAge))
 }
 
-// requestMetadata tries only the leader, and yields to offset resets if that throttles.
-func (r *endOffsetRefresher) requestMetadata(ctx context.Context, leader int32, topics []string) (*kmsg.MetadataResponse, error) {
-	defer r.c.listThrottles.Acquire(ctx, leader, false)()
-	resp, err := newMetadataRequest(topics).RequestWith(ctx, r.c.cl.Broker(int(leader)))
-	if err != nil {
-		return nil, err
+// verifyAtLeader tries only the leader, and yields to offset resets if that throttles.
+func (r *endOffsetRefresher) verifyAtLeader(ctx context.Context, leader int32, topics []string) error {
+	if len(topics) == 0 {
+		return nil
 	}
-	r.c.listThrottles.Record(leader, time.Duration(resp.ThrottleMillis)*time.Millisecond)
-	return resp, nil
+	// Wait first, because a confirmation dates from the call of verifyTopicIDsWith.
+	defer r.c.listThrottles.Acquire(ctx, leader, false)()
+	_, err := r.c.verifyTopicIDsWith(topics, func(topics []string) (*kmsg.MetadataResponse, error) {
+		resp, err := newMetadataRequest(topics).RequestWith(ctx, r.c.cl.Broker(int(leader)))
+		if err != nil {
+			return nil, err
+		}
+		r.c.listThrottles.Record(leader, time.Duration(resp.ThrottleMillis)*time.Millisecond)
+		return resp, nil
+	})
+	return err
 }
 
 // listEndOffsets requests the LSO before the high watermark, so that the LSO is
