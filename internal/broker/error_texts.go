@@ -2,8 +2,8 @@ package broker
 
 import "strings"
 
-// This file has every match on the text of an error from kgo or the standard library. These
-// errors have no exported type or value.
+// This file has every match on the text of an error from kgo, and on some that it passes on
+// from the standard library. These errors have no exported type or value.
 
 // IsUnknownBroker reports whether a request failed because its broker is missing from
 // kgo's metadata.
@@ -27,6 +27,12 @@ func IsDial(err error) bool { return hasText(err, "dial") }
 
 // IsPlaintextToTLS reports whether kgo got a TLS alert in place of a response.
 func IsPlaintextToTLS(err error) bool { return hasText(err, "appear to be a tls alert") }
+
+// IsOtherProtocol reports whether kgo received bytes that are neither a Kafka response nor a
+// TLS alert.
+func IsOtherProtocol(err error) bool {
+	return hasText(err, "invalid large response size") && !hasText(err, "tls alert")
+}
 
 // IsUnparsableCertificate reports whether crypto/tls could not parse one of the server's
 // certificates.

@@ -31,7 +31,7 @@ func (a *App) ConnectError(seeds []string, err error) error {
 		return fmt.Errorf("SASL authentication failed at %s: %w", at, err)
 	case broker.IsTLS(err):
 		return fmt.Errorf("TLS connection to %s failed: %w", at, err)
-	case isOtherProtocol(err):
+	case broker.IsOtherProtocol(err):
 		return NotKafkaError(seeds, err)
 	case errors.Is(err, context.DeadlineExceeded):
 		err = fmt.Errorf("timed out: %w", err)
@@ -262,12 +262,4 @@ func (s *connState) wasConnected(err error) bool {
 func isDialError(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
 	return ok && op.Op == "dial"
-}
-
-// isOtherProtocol reports whether kgo received bytes that are neither a Kafka
-// response nor a TLS alert. It matches the message because kgo exports no error
-// for this case.
-func isOtherProtocol(err error) bool {
-	text := err.Error()
-	return strings.Contains(text, "invalid large response size") && !strings.Contains(text, "tls alert")
 }
