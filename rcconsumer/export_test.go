@@ -16,11 +16,6 @@ func TopicsWithHistory(c *Consumer) int {
 	return max(logs, len(c.groupTopics.names()))
 }
 
-// GrowFromOneBatch lowers the size from which requests grow, so that small logs suffice.
-func GrowFromOneBatch(c *Consumer) {
-	c.limits.set(fetchLimits{response: c.limits.get().response, partition: 1, growable: true})
-}
-
 // Parked returns the number of partitions that fetchers skip.
 func Parked(c *Consumer) (n int) {
 	for _, p := range c.allPartitions() {

@@ -47,8 +47,10 @@ type fetcher struct {
 	longPolls interrupter
 
 	// Each response is counted in one of these from its arrival until its lease is released;
-	// in the second if its request had grown.
-	buffered, bufferedGrown bufferedResponses
+	// in the second if its plan was liveOnly.
+	buffered, bufferedLive bufferedResponses
+
+	ahead readAhead
 
 	// The rest is used only by the run goroutine.
 
@@ -67,7 +69,9 @@ type fetcher struct {
 	// pacedUntil is like notBefore, but applies only while a partition is skipped for its full
 	// buffer, and not after a seek or a new partition.
 	pacedUntil time.Time
-	logLimiter backoff.LogLimiter
+	// backloggedSince is when backlogged became true, or zero if it is false.
+	backloggedSince time.Time
+	logLimiter      backoff.LogLimiter
 	// expectedBytes is the size of the last response if it exceeded its request, otherwise 0.
 	// The next request reserves at least that.
 	expectedBytes int64
@@ -86,12 +90,16 @@ type bufferedResponses struct {
 }
 
 func newFetcher(c *Consumer, id int32) *fetcher {
-	return &fetcher{c: c, id: id, wake: make(chan struct{}, 1), parked: parkedSet{byKey: make(map[partitionKey]*parkedPartition)}}
+	f := &fetcher{c: c, id: id, wake: make(chan struct{}, 1), parked: parkedSet{byKey: make(map[partitionKey]*parkedPartition)}}
+	f.ahead.f = f
+	f.ahead.wake = make(chan struct{}, 1)
+	return f
 }
 
-// wakeup makes the fetcher plan its next request.
+// wakeup makes the fetcher and its read-ahead plan their next requests.
 func (f *fetcher) wakeup() {
 	notify.Signal(f.wake)
+	f.ahead.wakeup()
 }
 
 func (f *fetcher) add(p *partition) {
@@ -146,6 +154,7 @@ func (f *fetcher) rotate(served map[*partition]bool) {
 func (f *fetcher) run(ctx context.Context) {
 	defer f.closeSession()
 	defer f.c.budget.Withdraw(f.wake)
+	defer f.ahead.stopTimer()
 	for ctx.Err() == nil {
 		f.waitBackoff(ctx, time.Until(f.notBefore))
 		if f.longPolls.takeUrgent() {
@@ -158,18 +167,22 @@ func (f *fetcher) run(ctx context.Context) {
 
 // step sends one Fetch if it can, and returns how long to wait for a wakeup.
 func (f *fetcher) step(ctx context.Context) time.Duration {
-	if f.backlogged() {
+	now := time.Now()
+	liveOnly, wait := f.checkBacklog(now)
+	if wait > 0 {
 		f.c.budget.Withdraw(f.wake)
-		return maxStall
+		return wait
 	}
 	share := f.maxRequestBytes()
+	if liveOnly {
+		share = min(share, minBacklog)
+	}
 	l, needsRoom := f.c.budget.Reserve(f.wake, share, f.expectedBytes)
 	if l == nil && (!needsRoom || !f.c.onlyPausedBuffered()) {
 		return maxStall
 	}
-	now := time.Now()
-	pl := f.plan(now)
-	wait := f.delay(&pl, now)
+	pl := f.plan(now, liveOnly)
+	wait = f.delay(&pl, now)
 	switch {
 	case wait > 0 && l == nil:
 		f.c.budget.Withdraw(f.wake)
@@ -190,9 +203,11 @@ func (f *fetcher) step(ctx context.Context) time.Duration {
 // delay returns how long a plan must wait, or 0 if it can be sent.
 func (f *fetcher) delay(pl *fetchPlan, now time.Time) time.Duration {
 	switch {
+	case len(pl.targets) == 0 && !pl.hasParked && pl.liveOnly:
+		return min(pl.idleTime(now), maxStall)
 	case len(pl.targets) == 0 && !pl.hasParked:
 		return pl.idleTime(now)
-	case pl.skippedFull:
+	case pl.skippedFull, pl.liveOnly:
 		return max(0, f.pacedUntil.Sub(now))
 	default:
 		return 0
@@ -206,22 +221,10 @@ const minBacklog = 1 << 20
 // backlogged reports whether the fetcher is far enough ahead of the application.
 // As in kgo, it waits until a poll reaches the buffered response. It also waits
 // while kgo.FetchMaxBytes are buffered in several partly polled responses.
-//
-// Grown responses hold it back only briefly. If the application has become slow, they
-// would starve the other partitions.
 func (f *fetcher) backlogged() bool {
 	count := f.buffered.count.Load()
 	bytes := f.buffered.bytes.Load()
 	unpolled := f.buffered.unpolledBytes.Load()
-	switch grown := &f.bufferedGrown; {
-	case grown.count.Load() == 0:
-	case time.Since(f.size.grownAt) < maxStall:
-		count = count + grown.count.Load()
-		bytes = bytes + grown.bytes.Load()
-		unpolled = unpolled + grown.unpolledBytes.Load()
-	case grown.unpolledBytes.Load() > 0:
-		f.size.Stalled()
-	}
 	nonePaused := f.c.pauses.Empty()
 	awaitsPoll := unpolled >= minBacklog && nonePaused // polls never reach paused data
 	full := count >= 2 && bytes >= max(minBacklog, int64(f.c.limits.get().response))
@@ -231,24 +234,58 @@ func (f *fetcher) backlogged() bool {
 	return nonePaused || slices.ContainsFunc(f.partitions(), (*partition).pollable)
 }
 
+// liveFetchDelay is how long a fetcher is backlogged before it fetches the partitions that are
+// caught up. A fast application ends the backlog sooner, and would wait for that request.
+const liveFetchDelay = 40 * time.Millisecond
+
+// checkBacklog returns how long the fetcher must wait for the application. If that is 0 and
+// liveOnly is set, it may fetch only the partitions that are caught up.
+func (f *fetcher) checkBacklog(now time.Time) (liveOnly bool, wait time.Duration) {
+	if !f.backlogged() {
+		f.backloggedSince = time.Time{}
+		return false, 0
+	}
+	if f.backloggedSince.IsZero() {
+		f.backloggedSince = now
+	}
+	if f.bufferedLive.bytes.Load() >= minBacklog {
+		return true, maxStall
+	}
+	return true, max(0, liveFetchDelay-now.Sub(f.backloggedSince))
+}
+
+// maxWait returns how long the broker may wait for the data of pl.
+func (f *fetcher) maxWait(pl *fetchPlan) time.Duration {
+	wait := pl.maxWait(f.c.cfg.maxWait)
+	if pl.backlogs == 0 && f.expectedBytes > 0 {
+		return 0 // a long poll would tie up the large reservation
+	}
+	if pl.liveOnly { // the skipped partitions have records for about as long again
+		wait = min(wait, time.Since(f.backloggedSince)/2, maxStall)
+	}
+	if f.ahead.running.Load() {
+		wait = min(wait, aheadLongPoll)
+	}
+	return wait
+}
+
 // fetch sends one request for at most maxBytes and handles its response.
 func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, maxBytes int64) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	pl.preferLag(f.c.cfg.preferLag)
-	wait := pl.maxWait(f.c.cfg.maxWait)
-	if pl.backlogs == 0 && f.expectedBytes > 0 {
-		wait = 0 // a long poll would tie up the large reservation
-	}
+	wait := f.maxWait(pl)
 	if pl.backlogs == 0 || f.c.cfg.minBytes > 1 {
 		wait = f.longPolls.begin(wait, cancel)
 	}
 	session := f.sessionFor(pl)
-	limits, partitionBytes := f.size.begin(pl, f.c.limits.get(), maxBytes, f.c.cfg.fetchTimeout(), f.c.budget.Starved())
-	req := pl.request(&f.c.cfg, session, limits, partitionBytes, wait)
+	aheadLimits := f.c.deps.aheadLimits()
+	responseBytes := min(maxBytes, f.ahead.responseLimit(pl, aheadLimits))
+	partitionBytes := min(int64(f.c.limits.get().partition), maxBytes)
+	f.size.begin(min(responseBytes, int64(max(1, len(pl.targets)))*partitionBytes), f.c.cfg.fetchTimeout())
+	req := pl.request(&f.c.cfg, session, responseBytes, partitionBytes, wait)
 	resp, memory, err := f.roundTrip(ctx, timedFetch{req, pl.byName, f.size.timeout - f.c.cfg.requestTimeout}, wait)
 	received := time.Now()
-	starved := f.c.budget.Starved()
 	reconnecting := f.interrupted // kgo may still have been closing the connection
 	f.interrupted = ctx.Err() != nil
 	if err != nil {
@@ -264,7 +301,7 @@ func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, m
 	}
 	f.retries = 0
 	defer f.applyThrottle(received, time.Duration(resp.ThrottleMillis)*time.Millisecond)
-	if !f.buffer(resp, l, maxBytes, memory) {
+	if !f.buffer(resp, l, maxBytes, memory, pl.liveOnly) {
 		f.session.Discard(resp)
 		return
 	}
@@ -277,15 +314,17 @@ func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, m
 	}
 	f.failures.Reset()
 	r := &fetchResponse{
-		FetchResponse: resp, plan: pl, broker: f.id, lease: l, maxBytes: limits.Response, received: received,
-		incremental: session != nil && !session.IsFull(),
+		FetchResponse: resp, plan: pl, broker: f.id, lease: l, maxBytes: responseBytes, received: received,
+		incremental: session != nil && !session.IsFull(), aheadLimits: aheadLimits,
 	}
+	f.ahead.startIfEarned()
 	progressed := f.handleResponse(r)
-	f.size.received(r, starved)
+	f.size.received(r)
+	f.ahead.observe(r, received.Sub(f.size.sentAt))
 	if session != nil {
 		f.updateSession(pl, resp)
 	}
-	f.pace(progressed, pl.skippedFull, wait, received.Sub(f.size.sentAt))
+	f.pace(progressed, pl.skippedFull || pl.liveOnly, wait, received.Sub(f.size.sentAt))
 }
 
 func (f *fetcher) roundTrip(ctx context.Context, req kmsg.Request, wait time.Duration) (*kmsg.FetchResponse, *recycle.Buffer, error) {
@@ -293,12 +332,12 @@ func (f *fetcher) roundTrip(ctx context.Context, req kmsg.Request, wait time.Dur
 	f.beginRequest(wait + lateResponseGrace)
 	defer f.endRequest()
 	defer f.c.meta.refreshAfter(wait + metadataRefreshGrace)() // the leader may have moved or died
-	return f.c.sendFetch(ctx, f.id, req)
+	return f.c.sendFetch(ctx, f.c.cl.Broker(int(f.id)), req)
 }
 
 // buffer charges a response to the budget. It returns false if the response does
 // not fit; the next request then reserves enough for it.
-func (f *fetcher) buffer(resp *kmsg.FetchResponse, l *fetchbuf.Lease, requested int64, memory *recycle.Buffer) bool {
+func (f *fetcher) buffer(resp *kmsg.FetchResponse, l *fetchbuf.Lease, requested int64, memory *recycle.Buffer, liveOnly bool) bool {
 	size := l.RetainedSize(resp)
 	f.expectedBytes = 0
 	if fetchbuf.Oversized(size, requested) {
@@ -310,16 +349,15 @@ func (f *fetcher) buffer(resp *kmsg.FetchResponse, l *fetchbuf.Lease, requested 
 		return false
 	}
 	buffered := &f.buffered
-	if f.size.grown {
-		buffered = &f.bufferedGrown
-		f.size.grownAt = time.Now()
+	if liveOnly {
+		buffered = &f.bufferedLive
 	}
 	buffered.count.Add(1)
 	buffered.bytes.Add(size)
 	buffered.unpolledBytes.Add(size)
 	l.Buffer = memory
 	l.OnPolled = func() {
-		if buffered.unpolledBytes.Add(-size)+size >= minBacklog || f.bufferedGrown.count.Load() > 0 {
+		if buffered.unpolledBytes.Add(-size)+size >= minBacklog {
 			f.wakeup()
 		}
 	}

@@ -18,6 +18,12 @@ import (
 // DefaultBufferBytes is the default of [BufferBytes].
 const DefaultBufferBytes = 128 << 20
 
+// DefaultReadAheadConnections is the default of [ReadAheadConnections].
+const DefaultReadAheadConnections = 8
+
+// maxReadAheadConnections is the most that the memory for read-ahead can keep busy.
+const maxReadAheadConnections = 32
+
 // ownOptions holds the values of this package's options.
 type ownOptions struct {
 	bufferBytes       int64
@@ -33,6 +39,9 @@ type ownOptions struct {
 	callbacks
 
 	commitDespiteProduceErrors bool
+
+	aheadConnections    int
+	aheadConnectionsSet bool // by the application
 }
 
 // adjustFunc is the argument of kgo.AdjustFetchOffsetsFn.
@@ -70,6 +79,28 @@ func BufferBytes(n int64) kgo.Opt {
 			return fmt.Errorf("BufferBytes(%d): must be at least 1", n)
 		}
 		o.bufferBytes = n
+		return nil
+	})
+}
+
+// ReadAheadConnections sets how many extra connections to each broker may fetch a
+// backlog in parallel. 0 turns read-ahead off, and n must be at most 32.
+//
+// The consumer opens them only while polls wait for the network and the
+// connections make it faster, and closes them when the backlog ends. Ranges of
+// about 2 MiB are cached within [BufferBytes], and within 64 MiB for all consumers
+// of the process. A broker that refuses the connections causes no error.
+//
+// The default is [DefaultReadAheadConnections], or 0 once kgo.FetchMaxPartitionBytes,
+// kgo.MaxConcurrentFetches or [Consumer.UpdateFetchMaxBytes] is used. With this option,
+// ranges keep to the size limits, and do not count as concurrent fetches.
+func ReadAheadConnections(n int) kgo.Opt {
+	return newOption("ReadAheadConnections", func(o *ownOptions) error {
+		if n < 0 || n > maxReadAheadConnections {
+			return fmt.Errorf("ReadAheadConnections(%d): must be between 0 and %d", n, maxReadAheadConnections)
+		}
+		o.aheadConnections = n
+		o.aheadConnectionsSet = true
 		return nil
 	})
 }
@@ -274,6 +305,8 @@ func (c *Consumer) OptValues(opt any) []any {
 		return []any{c.limits.get().response}
 	case "FetchMaxPartitionBytes":
 		return []any{c.limits.get().partition}
+	case "ReadAheadConnections": // the default depends on the limits
+		return []any{c.deps.aheadConnections()}
 	default:
 		return c.cfg.optionSource.OptValues(name)
 	}

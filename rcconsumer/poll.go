@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -16,26 +15,44 @@ import (
 // pollQueue holds the work for polls: partitions with buffered records or
 // errors, in FIFO order, and errors that are not tied to an offset.
 type pollQueue struct {
-	mu         sync.Mutex
-	ready      partitionList
+	mu    sync.Mutex
+	ready partitionList
+	// live holds partitions that had caught up and got a few new records. They precede ready,
+	// but only liveTurns of them in a row, so that a backlog cannot starve. liveTurns is -1
+	// after any other turn, until it is set to the length of live.
+	live       partitionList
+	liveTurns  int
 	injected   []kgo.Fetch
-	moved      bool                      // a position moved since the last takeMoved
-	processing []*partition              // group partitions with records in the latest poll
-	midChunk   atomic.Pointer[partition] // the latest poll ended inside one of its chunks
-	changed    notify.Broadcaster        // wakes blocked polls
+	moved      bool               // a position moved since the last takeMoved
+	processing []*partition       // group partitions with records in the latest poll
+	midChunk   *partition         // the latest poll ended inside one of its chunks
+	changed    notify.Broadcaster // wakes blocked polls
 }
 
 // notifyPolls queues a ready partition or records that its position moved, and
 // wakes blocked polls.
 func (c *Consumer) notifyPolls(p *partition, ready, moved bool) {
+	c.pollQueue.notify(p, ready, false, moved)
+}
+
+// maxLiveBytes is the size up to which a partition's new records precede backlogs.
+const maxLiveBytes = 64 << 10
+
+// notify is like notifyPolls, and queues a ready partition as live if that is set.
+func (q *pollQueue) notify(p *partition, ready, live, moved bool) {
 	if !ready && !moved {
 		return
 	}
-	c.pollQueue.mu.Lock()
-	defer c.pollQueue.mu.Unlock()
-	c.pollQueue.moved = c.pollQueue.moved || moved
-	if ready && c.pollQueue.ready.add(p) || moved {
-		c.pollQueue.changed.Broadcast()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.moved = q.moved || moved
+	list := &q.ready
+	if live {
+		list = &q.live
+	}
+	added := ready && list.add(p)
+	if added || moved {
+		q.changed.Broadcast()
 	}
 }
 
@@ -162,6 +179,7 @@ func (q *pollQueue) remove(p *partition) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.ready.remove(p)
+	q.live.remove(p)
 }
 
 // dropErrors removes the queued errors of the matching partitions.
@@ -193,7 +211,7 @@ func (q *pollQueue) finishTake(polled []polledPartition, inGroup bool) []kgo.Fet
 			q.changed.Broadcast()
 		}
 		if out.more && out.midChunk {
-			q.midChunk.Store(out.p)
+			q.midChunk = out.p
 		}
 		if inGroup && len(out.fetched.Records) > 0 {
 			q.processing = append(q.processing, out.p)
@@ -204,11 +222,48 @@ func (q *pollQueue) finishTake(polled []polledPartition, inGroup bool) []kgo.Fet
 	return injected
 }
 
-// next removes and returns the first ready partition, or nil.
+// next removes and returns the partition whose turn it is, or nil.
 func (q *pollQueue) next() *partition {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.ready.pop()
+	if p := q.nextLiveLocked(); p != nil {
+		return p
+	}
+	q.liveTurns = -1
+	if p := q.ready.pop(); p != nil {
+		return p
+	}
+	return q.nextLiveLocked()
+}
+
+// nextLive is like next, but returns nil unless it is the turn of a live partition.
+func (q *pollQueue) nextLive() *partition {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.nextLiveLocked()
+}
+
+func (q *pollQueue) nextLiveLocked() *partition {
+	if q.live.len() == 0 || q.liveTurns == 0 {
+		return nil
+	}
+	if q.liveTurns < 0 {
+		q.liveTurns = q.live.len()
+	}
+	q.liveTurns--
+	return q.live.pop()
+}
+
+// takeMidChunk returns the partition inside whose chunk the latest poll ended, or nil.
+func (q *pollQueue) takeMidChunk() *partition {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	p := q.midChunk
+	q.midChunk = nil
+	if p != nil {
+		q.liveTurns = -1
+	}
+	return p
 }
 
 // endProcessing makes the records of the previous poll eligible for auto-commit.
@@ -312,7 +367,7 @@ func (c *Consumer) takeGated(maxRecords int) kgo.Fetches {
 func (q *pollQueue) empty() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.ready.len() == 0 && len(q.injected) == 0
+	return q.ready.len() == 0 && q.live.len() == 0 && len(q.injected) == 0
 }
 
 // addProcessing records that a poll is returning records of a group partition.

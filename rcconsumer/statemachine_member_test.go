@@ -83,9 +83,6 @@ func (m *smMachine) newMember(name string) *smMember {
 		}
 	}
 	c.Consumer = m.env.Consumer(opts...)
-	if m.config.growing {
-		rcconsumer.GrowFromOneBatch(c.Consumer)
-	}
 	m.disturb(0)
 	return c
 }

@@ -74,7 +74,7 @@ func clientOptions(c *kafka.ReaderConfig) []kgo.Opt {
 		kgo.FetchMaxWait(min(max(c.MaxWait, minMaxWait), maxMaxWait)),
 		rcconsumer.ReuseRecords(), // messages are copies
 	}
-	if c.MaxBytes != defaultMaxBytes { // otherwise requests grow with a backlog
+	if c.MaxBytes != defaultMaxBytes { // a limit turns read-ahead off
 		opts = append(opts, kgo.FetchMaxPartitionBytes(int32(min(c.MaxBytes, math.MaxInt32))))
 	}
 	if c.Dialer.SASLMechanism != nil {

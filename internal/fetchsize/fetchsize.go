@@ -3,7 +3,8 @@
 //
 // A client gets one response per round trip, so a fixed partition limit caps the speed at
 // which it catches up. A response that times out is lost whole, so on a slow link a fixed
-// size would stall it forever.
+// size would stall it forever. The consumer uses only [Recovery], and reads ahead instead of
+// growing its requests.
 package fetchsize
 
 import (
@@ -34,18 +35,6 @@ const (
 	maxNearby = 8 << 20
 	// holdResponses is the number of responses after which a ceiling doubles.
 	holdResponses = 16
-)
-
-// Timeouts.
-const (
-	// shrinkFactor divides the size after a timeout.
-	shrinkFactor = 4
-	// minBytes is the lowest size limit. A broker exceeds it to return one batch.
-	minBytes = 16 << 10
-	// maxDoublings bounds the growth of the timeout.
-	maxDoublings = 6
-	// A response is fast if it takes less than the timeout divided by fastDivisor.
-	fastDivisor = 4
 )
 
 // Limits are the size limits of a request, in bytes.
@@ -79,21 +68,14 @@ func EstimateBacklog(bytes int, from, next, end int64) int64 {
 // Controller is the state of the link to one broker. The zero value changes no limit. It
 // is not safe for concurrent use.
 type Controller struct {
+	Recovery
+
 	grown   int64    // for all partitions with a backlog together
 	sent    int64    // the part of grown that the latest request used
 	ceiling int64    // for grown; 0 if there is none
 	held    int      // responses since the ceiling changed
 	last    Response // the previous response
-
-	maxBytes  int64 // after a timeout; 0 if there is no limit
-	doublings int   // of the timeout
 }
-
-// MaxBytes returns the response limit that timeouts have imposed.
-func (c *Controller) MaxBytes() int64 { return cmp.Or(c.maxBytes, math.MaxInt32) }
-
-// Timeout returns the timeout of the next request, which is at least base.
-func (c *Controller) Timeout(base time.Duration) time.Duration { return base << c.doublings }
 
 // Grow returns the limits for a request in which n partitions have a backlog. Only those
 // get the returned partition limit. They take at most half of base.Response, because the
@@ -110,7 +92,7 @@ func (c *Controller) Grow(base Limits, n int) Limits {
 
 // Received records the response to the latest request.
 func (c *Controller) Received(r Response) {
-	c.recoverFromTimeout(r)
+	c.Recovery.Received(r.Bytes, r.Took, r.Timeout)
 	last := c.last
 	c.last = r
 	switch {
@@ -161,38 +143,18 @@ func (c *Controller) retreat(size int64) {
 	c.held = 0
 }
 
-// Stalled records that the application has stopped keeping up with the grown responses.
-func (c *Controller) Stalled() { c.grown = 0 }
-
 // Failed records that the latest request got no response. Its size may be the cause, for
 // example at a proxy.
 func (c *Controller) Failed() {
-	c.last = (Response{})
+	c.last = Response{}
 	if c.sent > 0 {
 		c.retreat(c.sent / shrinkFactor)
 	}
 }
 
-// TimedOut is like Failed, for a request of size bytes. receiving is set if the response
-// had begun to arrive. From the second such timeout on, the timeout grows too, because a
-// single batch may be too large. A silent broker must not prolong it.
+// TimedOut is like Failed and [Recovery.TimedOut].
 func (c *Controller) TimedOut(size int64, receiving bool) {
 	c.Failed()
-	if receiving && c.maxBytes != 0 {
-		c.doublings = min(c.doublings+1, maxDoublings)
-	}
 	c.grown = 0
-	c.maxBytes = max(minBytes, size/shrinkFactor)
-}
-
-// recoverFromTimeout lets a fast response first shorten the timeout, and then raise the
-// size limit if it was large enough to be evidence.
-func (c *Controller) recoverFromTimeout(r Response) {
-	switch {
-	case c.maxBytes == 0, r.Took >= r.Timeout/fastDivisor:
-	case c.doublings > 0:
-		c.doublings--
-	case r.Bytes >= c.maxBytes/shrinkFactor:
-		c.maxBytes = min(2*c.maxBytes, math.MaxInt32)
-	}
+	c.Recovery.TimedOut(size, receiving)
 }

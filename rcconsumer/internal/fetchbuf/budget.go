@@ -84,11 +84,23 @@ func (b *Budget) Reserve(wake chan<- struct{}, want, expected int64) (l *Lease, 
 	if large {
 		b.largeSent = time.Now()
 	}
-	l = &Lease{budget: b, large: large, bytes: max(1, min(want, free), expected)}
+	l = &Lease{budget: b, slots: 1, large: large, bytes: max(1, min(want, free), expected)}
 	b.reserved += l.bytes
-	b.inFlight++
+	b.inFlight += l.slots
 	b.withdrawLocked(wake)
 	return l, false
+}
+
+// ReserveAhead admits a read-ahead request for want bytes, or returns nil. It takes no slot,
+// never waits, and leaves room for an ordinary request.
+func (b *Budget) ReserveAhead(want int64) *Lease {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.limit-b.held-b.reserved-want < b.minReservation() {
+		return nil
+	}
+	b.reserved += want
+	return &Lease{budget: b, bytes: want}
 }
 
 // minReservation returns the free bytes that a request needs, unless it wants
@@ -234,6 +246,7 @@ func (b *Budget) Buffered() int64 {
 type Lease struct {
 	budget    *Budget
 	bytes     int64
+	slots     int // 0 for read-ahead, otherwise 1
 	large     bool
 	estimated bool            // see RetainedSize
 	Buffer    *recycle.Buffer // the memory of the response if it is reusable, otherwise nil
@@ -256,7 +269,7 @@ func (l *Lease) Cancel() {
 func (l *Lease) unreserveLocked() {
 	b := l.budget
 	b.reserved -= l.bytes
-	b.inFlight--
+	b.inFlight -= l.slots
 	if l.large {
 		b.largeSent = time.Time{}
 	}
@@ -278,7 +291,7 @@ func (l *Lease) Fill(size int64, force bool) bool {
 	l.bytes = size
 	l.Retain()
 	b.held += size
-	b.responses++
+	b.responses += l.slots
 	b.setDemandLocked(b.waitingPolls, false)
 	return true
 }
@@ -304,7 +317,7 @@ func (l *Lease) Release() {
 	b := l.budget
 	b.mu.Lock()
 	b.held -= l.bytes
-	b.responses--
+	b.responses -= l.slots
 	b.wakeLocked()
 	b.mu.Unlock()
 	l.Buffer.Release()

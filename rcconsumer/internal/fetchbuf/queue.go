@@ -16,6 +16,9 @@ type Queue struct {
 // All returns the fetches. The caller must not modify the slice.
 func (q *Queue) All() []*CompletedFetch { return q.fetches }
 
+// Bytes returns the record bytes of the fetches.
+func (q *Queue) Bytes() int { return q.bytes }
+
 // Since returns when the queue became non-empty.
 func (q *Queue) Since() time.Time { return q.since }
 

@@ -27,9 +27,7 @@ func ProducerOptions(source *kgo.Client, opts []kgo.Opt) []kgo.Opt {
 func SecondClientOptions(source *kgo.Client, opts []kgo.Opt, hooks []kgo.Hook) []kgo.Opt {
 	mechanisms := func(cl *kgo.Client) []sasl.Mechanism { return Value[[]sasl.Mechanism](cl, kgo.SASL) }
 	opts = without(opts, func(cl *kgo.Client) bool { return len(mechanisms(cl)) > 0 })
-	for _, m := range mechanisms(source) {
-		opts = append(opts, kgo.SASL(struct{ sasl.Mechanism }{m})) // hides Close
-	}
+	opts = append(opts, sharedSASL(source)...)
 	return ReplaceHooks(opts, withoutLifecycle(hooks))
 }
 

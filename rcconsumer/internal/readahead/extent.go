@@ -1,0 +1,63 @@
+package readahead
+
+import (
+	"math"
+
+	"example.com/readcommitted/batchdecode"
+)
+
+// Extent describes the complete batches of one partition in a Fetch response.
+type Extent struct {
+	// The response is a valid one for every fetch offset in [First, End). First is the fetch
+	// offset, or the base offset of the batch that contains it: a broker returns whole batches,
+	// and no marker lies inside one, so both offsets get the same aborted transactions.
+	First, End int64
+	Bytes      int64
+	Batches    int // without control batches, unless there are no others
+}
+
+// Measure returns the extent of the records that were fetched at offset. It does not check
+// CRCs.
+func Measure(records []byte, offset int64) Extent {
+	e := Extent{First: offset, End: offset}
+	for b, rest, err := batchdecode.NextUnchecked(records); err == nil; b, rest, err = batchdecode.NextUnchecked(rest) {
+		if b.LastOffset() < e.End || b.LastOffset() == math.MaxInt64 {
+			continue
+		}
+		if e.Empty() {
+			e.First = max(0, min(offset, b.BaseOffset()))
+		}
+		e.End = b.LastOffset() + 1
+		e.Bytes += int64(len(b.Bytes()))
+		if !b.IsControl() {
+			e.Batches++
+		}
+	}
+	if !e.Empty() {
+		e.Batches = max(1, e.Batches)
+	}
+	return e
+}
+
+// Empty reports whether no complete batch reaches the fetch offset.
+func (e Extent) Empty() bool { return e.Bytes == 0 }
+
+// maxEstimate keeps sums of estimates from overflowing.
+const maxEstimate = 1 << 40
+
+// Estimate returns the bytes in a number of offsets, if they are as dense as e.
+func (e Extent) Estimate(offsets int64) int64 {
+	if e.Empty() || offsets <= 0 {
+		return 0
+	}
+	return int64(min(maxEstimate, math.Ceil(float64(offsets)*float64(e.Bytes)/float64(e.End-e.First))))
+}
+
+// BatchBytes returns the mean size of a batch.
+func (e Extent) BatchBytes() int64 { return max(1, e.Bytes/int64(max(1, e.Batches))) }
+
+// offsetsOf returns the offsets that n batches of the mean size span, at least 1.
+func (e Extent) offsetsOf(n int64) int64 {
+	offsets := float64(n) * float64(e.End-e.First) / float64(max(1, e.Batches))
+	return int64(max(1, min(maxEstimate, math.Round(offsets))))
+}

@@ -1,0 +1,172 @@
+package readahead
+
+import (
+	"math"
+	"time"
+
+	"example.com/readcommitted/rcconsumer/internal/backoff"
+)
+
+// Sample is a response with a backlog on the ordinary connection.
+type Sample struct {
+	Bytes int64
+	Took  time.Duration
+}
+
+// rate returns bytes per second.
+func (s Sample) rate() float64 { return float64(s.Bytes) / max(1e-9, s.Took.Seconds()) }
+
+// Demand describes the application since the latest Sample.
+type Demand struct {
+	Elapsed    time.Duration
+	Waited     time.Duration // the part of Elapsed in which it waited for records
+	Backlog    int64         // the bytes left in the partitions whose records it has consumed
+	BatchBytes int64         // their largest mean batch size
+}
+
+// Waits reports whether the network limits the application.
+func (d Demand) Waits() bool {
+	return d.Waited > 0 && d.Waited.Seconds() >= minWaitedShare*d.Elapsed.Seconds()
+}
+
+// Outcome says why a run has ended.
+type Outcome uint8
+
+// The outcomes.
+const (
+	Finished Outcome = iota // no partition is left
+	NoGain                  // the ordinary connection is about as fast, or cheaper
+	Failed                  // a response was late or lost
+	Refused                 // the broker refused a connection, throttled, or returned no data
+)
+
+func (o Outcome) String() string {
+	return [...]string{"finished", "no gain", "failed", "refused"}[o]
+}
+
+const (
+	// minWaitedShare is the share of its time that the application must wait.
+	minWaitedShare = 0.25
+	// minRemaining is the shortest time for the backlog that is worth a run.
+	minRemaining = 50 * time.Millisecond
+	// creditDivisor is the number of consumed bytes that earn one byte of credit.
+	creditDivisor = 12
+	// sustainedRanges is the size of a run after which earlier setbacks are forgotten.
+	sustainedRanges = 32
+
+	// The wait after a setback doubles from one of these to maxHold.
+	failedHold = 2 * time.Second
+	otherHold  = 10 * time.Second
+	maxHold    = 5 * time.Minute
+	// throttledHold exceeds the window over which a broker measures a quota.
+	throttledHold = 30 * time.Second
+)
+
+// Gate decides when to read ahead from one broker. The zero value is ready for use. It is
+// not safe for concurrent use.
+type Gate struct {
+	// recent holds the latest two samples since the previous run; the second is the newer.
+	recent [2]Sample
+	// measured counts the samples, up to 2, since the link was last in doubt.
+	measured int
+	// debt is the cached bytes that runs have dropped, less the credit earned since. A window
+	// shrinks by it, so the bytes dropped never exceed one window plus the credit.
+	debt int64
+
+	notBefore time.Time
+	setbacks  int // consecutive runs that did not finish
+	refusals  int // those of them that were Refused
+}
+
+// Observe records a response on the ordinary connection.
+func (g *Gate) Observe(s Sample) {
+	g.recent = [2]Sample{g.recent[1], s}
+	g.measured = min(2, g.measured+1)
+}
+
+// Baseline returns the speed of the ordinary connection. It takes the faster of two samples,
+// because one may include connecting and TCP's slow start.
+func (g *Gate) Baseline() Sample {
+	if g.recent[0].rate() > g.recent[1].rate() {
+		return g.recent[0]
+	}
+	return g.recent[1]
+}
+
+// FirstResponseBytes limits the ordinary responses for many partitions until the link is
+// measured. Otherwise a run could start only after two responses of many seconds each.
+func (g *Gate) FirstResponseBytes(l Limits) int64 {
+	if g.measured == 2 {
+		return math.MaxInt32
+	}
+	return max(l.Range, int64(min(math.MaxInt32, g.Baseline().rate())))
+}
+
+// Consumed earns credit.
+func (g *Gate) Consumed(bytes int64) { g.debt = max(0, g.debt-bytes/creditDivisor) }
+
+// Dropped records cached or requested bytes that a seek or a failure has made useless.
+func (g *Gate) Dropped(bytes int64) { g.debt += bytes }
+
+// Limit returns what earlier runs have left of l.
+func (g *Gate) Limit(l Limits) Limits {
+	l.Connections = max(min(2, l.Connections), l.Connections>>g.refusals)
+	return l.Within(max(0, l.Window-g.debt))
+}
+
+// Open reports whether a run may start.
+func (g *Gate) Open(l Limits, now time.Time) bool {
+	return !now.Before(g.notBefore) && g.debt <= l.Window*3/4
+}
+
+// Connections returns the connections with which to start a run, or 0.
+func (g *Gate) Connections(l Limits, d Demand, now time.Time) int {
+	base := g.Baseline()
+	worthwhile := d.Backlog >= l.minRun() && float64(d.Backlog) >= base.rate()*minRemaining.Seconds()
+	if !g.Open(l, now) || !d.Waits() || !worthwhile {
+		return 0
+	}
+	busy := max(time.Nanosecond, d.Elapsed-d.Waited)
+	demanded := max(2, math.Ceil(2*g.recent[1].Took.Seconds()/busy.Seconds()))
+	// On a full link, the first round must not delay records for much longer than maxRound.
+	affordable := math.Round(base.rate() * horizon(base).Seconds() / float64(max(l.MinRange(), d.BatchBytes)))
+	if affordable < 2 {
+		return 0
+	}
+	return int(min(demanded, affordable, float64(g.Limit(l).Connections)))
+}
+
+// Throttled records a throttled response on the ordinary connection. A quota covers all
+// connections of a client, so more of them cannot help.
+func (g *Gate) Throttled(now time.Time) { g.hold(now.Add(throttledHold)) }
+
+func (g *Gate) hold(until time.Time) {
+	if until.After(g.notBefore) {
+		g.notBefore = until
+	}
+}
+
+// End records a run that has delivered the given bytes.
+func (g *Gate) End(l Limits, o Outcome, delivered int64, now time.Time) {
+	g.recent = [2]Sample{}
+	if o == Finished && delivered < l.minRun()/2 {
+		o = NoGain
+	}
+	if o == Finished || delivered >= sustainedRanges*l.Range {
+		g.setbacks = 0
+	}
+	hold := otherHold
+	switch o {
+	case Finished:
+		g.refusals = 0
+		return
+	case Failed:
+		g.measured = 0
+		hold = failedHold
+	case Refused:
+		g.refusals = min(g.refusals+1, 8)
+	case NoGain:
+	}
+	g.setbacks++
+	g.hold(now.Add(backoff.Exponential(g.setbacks, hold, maxHold)))
+}

@@ -1,0 +1,160 @@
+package readahead
+
+import (
+	"math"
+	"time"
+)
+
+const (
+	// The bytes in flight are those that the measured rate carries in roundGrowth times the
+	// duration of an ordinary response, or in maxRound if that is less. This bounds the wait
+	// for records if the link turns out to be full.
+	roundGrowth = 4
+	maxRound    = 2 * time.Second
+
+	// minGain is the lowest speed, relative to the ordinary connection, at which a run goes on.
+	minGain = 1.2
+	// A run gets more connections if each one adds at least this much to the gain.
+	unsaturatedGain = 0.7
+	// A review of the connections uses the best of at least this many rounds and this much time.
+	reviewRounds   = 2
+	reviewInterval = 250 * time.Millisecond
+
+	// A response is late after lateFactor times its expected duration, plus lateGrace.
+	lateFactor = 1.25
+	lateGrace  = 750 * time.Millisecond
+
+	// A run ends if it has fetched over 1/maxOverlapDivisor of its bytes twice.
+	maxOverlapDivisor = 4
+)
+
+// horizon returns the time that a round may take.
+func horizon(base Sample) time.Duration { return min(maxRound, roundGrowth*base.Took) }
+
+// Pace adapts one run to the link and the application. It measures in rounds of one response
+// per connection. It is not safe for concurrent use.
+type Pace struct {
+	base        Sample
+	connections int     // wanted; at least 1
+	rate        float64 // bytes per second in the latest round; never below that of base
+	spent       bool    // see Spent; never cleared
+
+	inFlight  int
+	changedAt time.Time // of inFlight
+	round     round
+	review    review
+
+	delivered, overlap int64
+}
+
+// round holds the measurements since the previous round ended.
+type round struct {
+	began     time.Time
+	responses int
+	total     Sample        // of the responses
+	load      time.Duration // the requests in flight, integrated over time
+}
+
+// rate returns the speed of one request times the mean number in flight. Unlike the bytes
+// received per second, it does not depend on where the round cuts the responses.
+func (r *round) rate(now time.Time) float64 {
+	return r.total.rate() * r.load.Seconds() / max(1e-9, now.Sub(r.began).Seconds())
+}
+
+// review holds the rounds since the previous review.
+type review struct {
+	began    time.Time
+	rounds   int
+	bestGain float64
+}
+
+// NewPace starts a run. base is the speed of the ordinary connection.
+func NewPace(base Sample, connections int, now time.Time) *Pace {
+	return &Pace{
+		base: base, connections: connections, rate: base.rate(), changedAt: now,
+		round: round{began: now}, review: review{began: now},
+	}
+}
+
+// Allowance is what a run may use for now.
+type Allowance struct {
+	Connections int
+	Range       int64 // bytes per request
+	InFlight    int64 // no request is sent while this many bytes are in flight
+	Window      int64 // bytes in flight plus bytes cached
+}
+
+// Allow returns the allowance within l.
+func (p *Pace) Allow(l Limits) Allowance {
+	connections := max(1, min(p.connections, l.Connections))
+	carried := int64(min(maxEstimate, p.rate*horizon(p.base).Seconds()))
+	inFlight := min(carried, int64(connections)*l.Range, l.Window/2)
+	size := max(l.MinRange(), inFlight/int64(connections))
+	return Allowance{
+		Connections: connections, Range: size, InFlight: max(size, inFlight),
+		Window: min(l.Window, 2*inFlight+2*l.Range),
+	}
+}
+
+// Timeout returns the time after which a response of the given size is late.
+func (p *Pace) Timeout(a Allowance, size int64) time.Duration {
+	shared := float64(max(a.InFlight, size)) / p.rate
+	alone := float64(size) / p.base.rate()
+	return time.Duration(lateFactor*max(shared, alone)*float64(time.Second)) + lateGrace
+}
+
+// Sent records a request.
+func (p *Pace) Sent(now time.Time) {
+	p.integrate(now)
+	p.inFlight++
+}
+
+// Received records the response to a request.
+func (p *Pace) Received(l Limits, s Sample, now time.Time) {
+	p.integrate(now)
+	p.inFlight--
+	p.round.responses++
+	p.round.total.Bytes += s.Bytes
+	p.round.total.Took += s.Took
+	if p.round.responses >= min(p.connections, l.Connections) {
+		p.endRound(l, now)
+	}
+}
+
+func (p *Pace) integrate(now time.Time) {
+	p.round.load += time.Duration(p.inFlight) * now.Sub(p.changedAt)
+	p.changedAt = now
+}
+
+func (p *Pace) endRound(l Limits, now time.Time) {
+	rate := p.round.rate(now)
+	gain := rate / p.base.rate()
+	p.round = round{began: now}
+	p.rate = max(rate, p.base.rate())
+	if gain >= unsaturatedGain*float64(p.connections) {
+		p.connections = max(1, min(roundGrowth*p.connections, l.Connections))
+	}
+
+	p.review.rounds++
+	p.review.bestGain = max(p.review.bestGain, gain)
+	if p.review.rounds < reviewRounds || now.Sub(p.review.began) < reviewInterval {
+		return
+	}
+	useful := math.Ceil(1.25*p.review.bestGain) + 1 // the spare ones find a link that has become faster
+	p.connections = int(min(float64(p.connections), useful))
+	p.spent = p.spent || p.review.bestGain < minGain
+	p.review = review{began: now}
+}
+
+// Used records the bytes of a cached range that were new, and those that were not.
+func (p *Pace) Used(l Limits, fresh, overlap int64) {
+	p.delivered += fresh
+	p.overlap += overlap
+	p.spent = p.spent || p.overlap > l.Window/2+p.delivered/maxOverlapDivisor
+}
+
+// Delivered returns the new bytes of all ranges.
+func (p *Pace) Delivered() int64 { return p.delivered }
+
+// Spent reports whether the run costs more than it gains. It then only fills its gaps.
+func (p *Pace) Spent() bool { return p.spent }

@@ -1,0 +1,138 @@
+package readahead
+
+import (
+	"cmp"
+	"slices"
+)
+
+// Kind says why a range is needed. A lower kind is more urgent.
+type Kind uint8
+
+// The kinds.
+const (
+	Gap   Kind = iota // a later range is already in flight or cached
+	Exact             // it starts where the known data ends, so it overlaps nothing
+	Guess             // it starts where a range in flight is expected to end
+)
+
+// Range is one Fetch of a partition.
+type Range struct {
+	Kind     Kind
+	Offset   int64 // the fetch offset
+	MaxBytes int64
+
+	// extent has only the expected First and End until done is set.
+	extent Extent
+	done   bool
+}
+
+// Extent returns the extent of the response.
+func (r *Range) Extent() Extent { return r.extent }
+
+// Plan holds the ranges of one partition that are in flight or cached. Offsets do not tell
+// sizes, so ranges may turn out to overlap or to leave gaps. It is not safe for concurrent use.
+type Plan struct {
+	ranges []*Range // ordered by extent.First
+	sample Extent   // of the data just before the position; never empty
+}
+
+// NewPlan returns a plan for data that resembles sample, which must not be empty.
+func NewPlan(sample Extent) Plan { return Plan{sample: sample} }
+
+// Len returns the number of ranges.
+func (p *Plan) Len() int { return len(p.ranges) }
+
+// Estimate returns the bytes in a number of offsets near the position.
+func (p *Plan) Estimate(offsets int64) int64 { return p.sample.Estimate(offsets) }
+
+// Next returns the first missing range of about size bytes in [position, end), or nil. The
+// caller passes it to Add if it sends it.
+func (p *Plan) Next(position, end, size int64) *Range {
+	from, kind, sample := position, Exact, p.sample
+	for _, r := range p.ranges {
+		gap := r.extent.First - from
+		// A range in flight may start a batch earlier than expected.
+		if gap > 0 && (r.done && kind == Exact || gap > sample.offsetsOf(1)) {
+			next := cut(from, r.extent.First, size, kind, sample)
+			next.Kind = Gap
+			return next
+		}
+		if r.extent.End <= from {
+			continue
+		}
+		from = r.extent.End
+		kind = Guess
+		if r.done {
+			kind = Exact
+			sample = r.extent
+		}
+	}
+	if from >= end {
+		return nil
+	}
+	return cut(from, end, size, kind, sample)
+}
+
+// cut returns the first range in [from, limit). It spans a whole number of batches like those
+// in sample, so that ranges of equal batches neither overlap nor leave gaps.
+func cut(from, limit, size int64, kind Kind, sample Extent) *Range {
+	batchBytes := sample.BatchBytes()
+	span := sample.offsetsOf(max(1, size/batchBytes))
+	if limit-from <= span+span/8 { // the rest is not worth a request
+		span = limit - from
+	}
+	offset := from
+	if kind == Guess { // the middle of a batch tolerates an error in both directions
+		offset += min(sample.offsetsOf(1), span) / 2
+	}
+	// A range that falls short costs a round trip, so it asks for a little more.
+	expected := sample.Estimate(span)
+	margin := min(batchBytes, size/16) + expected/64
+	return &Range{Kind: kind, Offset: offset, MaxBytes: expected + margin, extent: Extent{First: from, End: from + span}}
+}
+
+// Add records that r is in flight.
+func (p *Plan) Add(r *Range) {
+	p.ranges = append(p.ranges, r)
+	p.sort()
+}
+
+// Complete records the response to r, which must not be empty.
+func (p *Plan) Complete(r *Range, e Extent) {
+	r.extent = e
+	r.done = true
+	p.sort()
+}
+
+func (p *Plan) sort() {
+	slices.SortStableFunc(p.ranges, func(a, b *Range) int { return cmp.Compare(a.extent.First, b.extent.First) })
+}
+
+// Take removes and returns a cached range that is a valid response at position, or nil. It
+// never returns one that starts above position.
+func (p *Plan) Take(position int64) *Range {
+	r := p.remove(func(e Extent) bool { return e.First <= position && position < e.End })
+	if r != nil {
+		p.sample = r.extent
+	}
+	return r
+}
+
+// TakeUseless removes and returns a cached range that the position has passed, or that lies
+// over distance bytes ahead of it because records have become larger. It returns nil if there
+// is none.
+func (p *Plan) TakeUseless(position, distance int64) *Range {
+	return p.remove(func(e Extent) bool {
+		return e.End <= position || p.sample.Estimate(e.First-position) > distance
+	})
+}
+
+func (p *Plan) remove(match func(Extent) bool) *Range {
+	i := slices.IndexFunc(p.ranges, func(r *Range) bool { return r.done && match(r.extent) })
+	if i < 0 {
+		return nil
+	}
+	r := p.ranges[i]
+	p.ranges = slices.Delete(p.ranges, i, i+1)
+	return r
+}

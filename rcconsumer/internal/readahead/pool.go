@@ -1,0 +1,59 @@
+package readahead
+
+import "sync"
+
+// Pool shares memory among runs. It is safe for concurrent use.
+type Pool struct {
+	limit int64
+
+	mu   sync.Mutex
+	runs int64
+	used int64 // at most limit
+}
+
+// NewPool returns a pool of limit bytes.
+func NewPool(limit int64) *Pool { return &Pool{limit: limit} }
+
+// Join admits a run, unless the share of each would fall below one range. The run must call
+// Leave when it ends.
+func (p *Pool) Join() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.limit/(p.runs+1) < RangeBytes {
+		return false
+	}
+	p.runs++
+	return true
+}
+
+// Leave undoes Join.
+func (p *Pool) Leave() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.runs--
+}
+
+// Share returns the window of each run.
+func (p *Pool) Share() int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.limit / max(1, p.runs)
+}
+
+// Acquire takes n bytes, if they are free.
+func (p *Pool) Acquire(n int64) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.used+n > p.limit {
+		return false
+	}
+	p.used += n
+	return true
+}
+
+// Release returns n bytes.
+func (p *Pool) Release(n int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.used -= n
+}

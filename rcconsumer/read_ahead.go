@@ -1,0 +1,307 @@
+package rcconsumer
+
+import (
+	"context"
+	"maps"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"example.com/readcommitted/rcconsumer/internal/notify"
+	"example.com/readcommitted/rcconsumer/internal/readahead"
+)
+
+// Read-ahead fetches the backlog of a broker's partitions over extra connections. Package
+// readahead has the policy.
+//
+// The fetcher measures its responses and starts an aheadRun. Once the run's connections are
+// open, the fetcher hands partitions over to it as aheadStreams, and leaves them out of its
+// own requests. A run is only a cache: at any doubt it drops a stream, and the fetcher
+// continues at the partition's fetch offset. So only the fetcher handles errors.
+
+// processAheadPool bounds the ranges of all consumers in the process.
+var processAheadPool = readahead.NewPool(64 << 20)
+
+const (
+	// aheadLongPoll is the max wait of a fetcher during a run, which may return a partition at
+	// any time. Interrupting a long poll instead would close the connection.
+	aheadLongPoll = 100 * time.Millisecond
+	// minDemandDelay is the shortest delay after a response for which a timer checks the demand.
+	minDemandDelay = 5 * time.Millisecond
+)
+
+// aheadConnections returns the value of ReadAheadConnections.
+func (d *partitionDeps) aheadConnections() int {
+	switch {
+	case d.cfg.aheadConnectionsSet:
+		return d.cfg.aheadConnections
+	case d.limits.get().partitionSet, d.cfg.maxConcurrent >= 0:
+		return 0
+	default:
+		return DefaultReadAheadConnections
+	}
+}
+
+// aheadLimits returns the limits of the read-ahead from one broker.
+func (d *partitionDeps) aheadLimits() readahead.Limits {
+	set := d.limits.get()
+	request := int64(set.response)
+	if set.partitionSet {
+		request = min(request, int64(set.partition))
+	}
+	return readahead.NewLimits(d.aheadConnections(), request, min(int64(set.response), d.cfg.bufferBytes/2))
+}
+
+// readAhead is a fetcher's side of read-ahead.
+type readAhead struct {
+	f    *fetcher
+	wake chan struct{} // of the run; capacity 1
+
+	// running is set from the start of a run until it has returned its partitions.
+	running atomic.Bool
+	// vacancies is the number of streams that the run still accepts. It changes only under mu.
+	vacancies atomic.Int32
+
+	mu   sync.Mutex
+	gate readahead.Gate
+	// sampledAt is when the latest response with a backlog arrived, and starved is
+	// Budget.Starved at that time. sampledAt is zero if a run has started since.
+	sampledAt time.Time
+	starved   time.Duration
+	timer     *time.Timer // calls startIfEarned; nil until first needed
+	// topicSamples has the latest sample of each topic, for partitions without one of their own.
+	// It is cleared when a run ends, and when no backlog is left.
+	topicSamples map[string]readahead.Extent
+	handedOver   []*aheadStream // not yet seen by the run
+}
+
+// partitionAhead is a partition's state of read-ahead. It is guarded by partition.mu.
+type partitionAhead struct {
+	// stream is the latest stream of the partition, or nil. It counts only while the cursor has
+	// the stream's generation.
+	stream *aheadStream
+	// sample is empty until a response has shown a backlog. It and scanned belong to cursor
+	// generation gen, so a seek starts over.
+	sample    readahead.Extent
+	scanned   int64 // record bytes
+	gen       uint64
+	notBefore time.Time // after a range that brought no records
+}
+
+// record adds a response of the given bytes that was scanned under generation gen.
+func (pa *partitionAhead) record(gen uint64, sample readahead.Extent, bytes int) {
+	if pa.gen != gen {
+		pa.gen = gen
+		pa.scanned = 0
+	}
+	pa.sample = sample
+	pa.scanned += int64(bytes)
+}
+
+// readsAheadLocked reports whether a run fetches the partition.
+func (p *partition) readsAheadLocked() bool {
+	return p.ahead.stream != nil && p.ahead.stream.gen == p.cursor.Gen()
+}
+
+// earnedAheadLocked reports whether the application has consumed a response since the last seek.
+func (p *partition) earnedAheadLocked() bool {
+	return p.ahead.gen == p.cursor.Gen() && p.ahead.scanned > int64(p.queue.Bytes())
+}
+
+// backlogLocked estimates the bytes below the end offset. It returns 0 for a partition that is
+// not to be read ahead.
+func (p *partition) backlogLocked(l readahead.Limits, sample readahead.Extent, now time.Time) int64 {
+	if !p.cursor.ExpectsData(p.pos.end()) || !p.fetchableLocked() || p.topicID.Suspect() || p.failures.fetch.Active() {
+		return 0
+	}
+	backlog := sample.Estimate(p.pos.end() - p.cursor.Offset())
+	if backlog < l.MinBacklog() || now.Before(p.ahead.notBefore) {
+		return 0
+	}
+	return backlog
+}
+
+// sampleLocked measures the records that the fetcher has just scanned.
+func (p *partition) sampleLocked(pr *partitionResponse) {
+	l, records := pr.aheadLimits, pr.part.RecordBatches
+	if !l.Enabled() || int64(len(records)) < l.MinRange() || !p.cursor.ExpectsData(p.pos.end()) {
+		return
+	}
+	sample := readahead.Measure(records, pr.target.offset)
+	if sample.Empty() {
+		return
+	}
+	p.ahead.record(p.cursor.Gen(), sample, len(records))
+	pr.backlogged = true
+	if p.backlogLocked(l, sample, pr.received) > 0 {
+		if pr.samples == nil {
+			pr.samples = make(map[string]readahead.Extent)
+		}
+		pr.samples[p.topic] = sample
+	}
+}
+
+// observe records a response of the fetcher after it was handled.
+func (a *readAhead) observe(r *fetchResponse, took time.Duration) {
+	if !r.aheadLimits.Enabled() || r.totalBytes == 0 && r.ThrottleMillis == 0 {
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.gate.Consumed(int64(r.totalBytes))
+	if r.ThrottleMillis > 0 {
+		a.gate.Throttled(r.received)
+	}
+	if r.backlogged {
+		a.gate.Observe(readahead.Sample{Bytes: int64(r.totalBytes), Took: took})
+	}
+	if len(r.samples) == 0 {
+		if !a.running.Load() {
+			a.sampledAt = time.Time{}
+			a.topicSamples = nil
+		}
+		return
+	}
+	if a.topicSamples == nil {
+		a.topicSamples = make(map[string]readahead.Extent)
+	}
+	maps.Copy(a.topicSamples, r.samples)
+	if a.running.Load() || !a.gate.Open(r.aheadLimits, r.received) {
+		return
+	}
+	a.sampledAt = time.Now()
+	a.starved = a.f.c.budget.Starved()
+	// A fast application shows its demand long before the next response.
+	switch delay := took / 8; {
+	case delay < minDemandDelay:
+	case a.timer == nil:
+		a.timer = time.AfterFunc(delay, a.startIfEarned)
+	default:
+		a.timer.Reset(delay)
+	}
+}
+
+// responseLimit returns the size limit of the fetcher's next request.
+func (a *readAhead) responseLimit(pl *fetchPlan, l readahead.Limits) int64 {
+	if !l.Enabled() || pl.backlogs+pl.unknownEnds <= 2 || a.f.c.limits.get().response != kgoResponseBytes {
+		return math.MaxInt32
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.gate.FirstResponseBytes(l)
+}
+
+// startIfEarned starts a run if the application has consumed the fetcher's latest backlog and
+// is waiting for more.
+func (a *readAhead) startIfEarned() {
+	c := a.f.c
+	a.mu.Lock()
+	sampledAt, starved := a.sampledAt, a.starved
+	a.mu.Unlock()
+	if sampledAt.IsZero() {
+		return
+	}
+	now := time.Now()
+	demand := readahead.Demand{Elapsed: now.Sub(sampledAt), Waited: c.budget.Starved() - starved}
+	if !demand.Waits() {
+		return
+	}
+	limits := c.deps.aheadLimits()
+	a.addBacklog(&demand, limits, now)
+
+	a.mu.Lock()
+	connections := 0
+	if a.sampledAt.Equal(sampledAt) {
+		connections = a.gate.Connections(limits, demand, now)
+	}
+	start := connections > 0 && c.aheadPool.Join()
+	if start {
+		a.sampledAt = time.Time{}
+		a.running.Store(true)
+	}
+	a.mu.Unlock()
+	if start && !c.spawnIfOpen(func(ctx context.Context) { newAheadRun(a, limits, connections).run(ctx) }) {
+		c.aheadPool.Leave()
+	}
+}
+
+// addBacklog adds the partitions whose records the application has consumed.
+func (a *readAhead) addBacklog(d *readahead.Demand, l readahead.Limits, now time.Time) {
+	for _, p := range a.f.partitions() {
+		p.mu.LockPassive()
+		backlog := p.backlogLocked(l, p.ahead.sample, now)
+		if backlog > 0 && p.earnedAheadLocked() && !p.queue.Deliverable() {
+			d.Backlog += backlog
+			d.BatchBytes = max(d.BatchBytes, p.ahead.sample.BatchBytes())
+		}
+		p.mu.Unlock()
+	}
+}
+
+// handOverLocked makes the run fetch p, if it has a backlog. The caller is the fetcher, which
+// has no request in flight, and holds p.mu.
+func (a *readAhead) handOverLocked(p *partition, now time.Time) {
+	if a.vacancies.Load() == 0 || p.readsAheadLocked() || p.fetcher != a.f || p.sourceLocked() != a.f.id {
+		return
+	}
+	sample := p.ahead.sample
+	if !sample.Empty() && p.ahead.gen != p.cursor.Gen() {
+		return // after a seek, the ordinary connection goes first
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if sample.Empty() {
+		sample = a.topicSamples[p.topic]
+	}
+	if a.vacancies.Load() == 0 || p.backlogLocked(p.aheadLimits(), sample, now) == 0 {
+		return
+	}
+	a.vacancies.Add(-1)
+	p.ahead.stream = newAheadStreamLocked(p, sample)
+	a.handedOver = append(a.handedOver, p.ahead.stream)
+	notify.Signal(a.wake)
+}
+
+// exchange returns the streams that were handed over since the previous call, and lets the run
+// grow to limit streams. held is the number that it has without the returned ones.
+func (a *readAhead) exchange(held, limit int) []*aheadStream {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	streams := a.handedOver
+	a.handedOver = nil
+	a.vacancies.Store(int32(max(0, limit-held-len(streams))))
+	return streams
+}
+
+// withGate calls fn with the gate locked.
+func (a *readAhead) withGate(fn func(*readahead.Gate)) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	fn(&a.gate)
+}
+
+// endRun lets the next run start. The run has returned all its partitions.
+func (a *readAhead) endRun(l readahead.Limits, outcome readahead.Outcome, delivered int64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.gate.End(l, outcome, delivered, time.Now())
+	a.topicSamples = nil
+	a.running.Store(false)
+}
+
+// wakeup makes the run, if any, look at its partitions.
+func (a *readAhead) wakeup() {
+	if a.running.Load() {
+		notify.Signal(a.wake)
+	}
+}
+
+// stopTimer is called when the fetcher ends.
+func (a *readAhead) stopTimer() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.timer != nil {
+		a.timer.Stop()
+	}
+}
