@@ -76,6 +76,7 @@ func splitOptions(opts []kgo.Opt) (o ownOptions, kgoOpts []kgo.Opt, err error) {
 	o.bufferBytes = DefaultBufferBytes
 	o.stableInterval = DefaultStableOffsetInterval
 	o.blockedAfter = DefaultBlockedAfter
+	o.aheadPool = processAheadPool
 	for i, opt := range opts {
 		if opt == nil {
 			return o, nil, fmt.Errorf("option %d of %d is nil", i+1, len(opts))

@@ -2,8 +2,8 @@ package rcconsumer
 
 import (
 	"errors"
+	"fmt"
 	"math"
-	"os"
 	"sync/atomic"
 	"time"
 
@@ -11,6 +11,7 @@ import (
 
 	"example.com/readcommitted/internal/fetchsize"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/monitor"
 )
 
 const (
@@ -98,11 +99,22 @@ func (s *fetchSizer) begin(largest int64, timeout time.Duration) {
 	s.largest = largest
 }
 
-// failed records a request without a response. receiving is set if one had begun to arrive.
-func (s *fetchSizer) failed(err error, receiving bool) {
-	if errors.Is(err, os.ErrDeadlineExceeded) {
-		s.TimedOut(s.largest, receiving)
+// errSlowResponse marks the timeout of a response that had begun to arrive.
+var errSlowResponse = errors.New("the response arrives too slowly")
+
+// handleTimeout shrinks the next requests, and returns the error to report.
+func (f *fetcher) handleTimeout(err error) error {
+	receiving := f.c.monitor.FetchInterruptedAt(f.id).After(f.size.sentAt)
+	f.size.TimedOut(f.size.largest, receiving)
+	if receiving {
+		return fmt.Errorf("%w: %w", errSlowResponse, err)
 	}
+	return err
+}
+
+// isUnreachable reports whether a Fetch failed without any sign of the broker.
+func isUnreachable(err error) bool {
+	return monitor.IsTransport(err) && !errors.Is(err, errSlowResponse)
 }
 
 // received records a response after it was handled.

@@ -14,7 +14,6 @@ import (
 
 func TestSlowLinkDeliversEveryRecord(t *testing.T) {
 	t.Parallel()
-	const megabyte = 1_000_000
 	for name, test := range map[string]struct {
 		partitions int32 // each has one batch of a megabyte
 		rate       int

@@ -2,7 +2,9 @@ package rcconsumer
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -291,8 +293,8 @@ func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, m
 	if err != nil {
 		l.Cancel()
 		f.session.Reset(err)
-		if ctx.Err() == nil {
-			f.size.failed(err, f.c.monitor.FetchInterruptedAt(f.id).After(f.size.sentAt))
+		if ctx.Err() == nil && errors.Is(err, os.ErrDeadlineExceeded) {
+			err = f.handleTimeout(err)
 		}
 		if !reconnecting {
 			f.handleFailure(ctx, err)
@@ -406,7 +408,7 @@ func (f *fetcher) handleFailure(ctx context.Context, err error) {
 	f.retries++
 	now := time.Now()
 	f.failures.Fail(err, now)
-	if monitor.IsTransport(err) {
+	if isUnreachable(err) {
 		f.c.monitor.RequestFailed(err)
 	}
 	f.notBefore = later(f.notBefore, now.Add(max(minBackoff, f.c.cfg.backoff(f.retries))))

@@ -224,6 +224,8 @@ func summarize(err error) string {
 		return kafka.Message
 	case isUnreadable(err):
 		return summarizeUnreadable(err)
+	case errors.Is(err, errSlowResponse):
+		return errSlowResponse.Error()
 	case errors.As(err, &dns):
 		return summarizeDNS(dns)
 	case errors.As(err, &opErr) && opErr.Op == "remote error":

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/readahead"
 )
 
 // DefaultBufferBytes is the default of [BufferBytes].
@@ -42,6 +43,7 @@ type ownOptions struct {
 
 	aheadConnections    int
 	aheadConnectionsSet bool // by the application
+	aheadPool           *readahead.Pool
 }
 
 // adjustFunc is the argument of kgo.AdjustFetchOffsetsFn.

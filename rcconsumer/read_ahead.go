@@ -21,7 +21,9 @@ import (
 // continues at the partition's fetch offset. So only the fetcher handles errors.
 
 // processAheadPool bounds the ranges of all consumers in the process.
-var processAheadPool = readahead.NewPool(64 << 20)
+var processAheadPool = readahead.NewPool(processAheadBytes)
+
+const processAheadBytes = 64 << 20
 
 const (
 	// aheadLongPoll is the max wait of a fetcher during a run, which may return a partition at
@@ -65,6 +67,8 @@ type readAhead struct {
 
 	mu   sync.Mutex
 	gate readahead.Gate
+	// opening is set from the start of a run until it accepts streams or ends.
+	opening bool
 	// sampledAt is when the latest response with a backlog arrived, and starved is
 	// Budget.Starved at that time. sampledAt is zero if a run has started since.
 	sampledAt time.Time
@@ -182,14 +186,18 @@ func (a *readAhead) observe(r *fetchResponse, took time.Duration) {
 	}
 }
 
-// responseLimit returns the size limit of the fetcher's next request.
+// responseLimit returns the size limit of the fetcher's next request. A limit of the
+// application's is never lowered.
 func (a *readAhead) responseLimit(pl *fetchPlan, l readahead.Limits) int64 {
 	if !l.Enabled() || pl.backlogs+pl.unknownEnds <= 2 || a.f.c.limits.get().response != kgoResponseBytes {
 		return math.MaxInt32
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.gate.FirstResponseBytes(l)
+	if a.gate.Measured() && !a.opening {
+		return math.MaxInt32
+	}
+	return a.gate.BriefResponseBytes(l)
 }
 
 // startIfEarned starts a run if the application has consumed the fetcher's latest backlog and
@@ -215,27 +223,50 @@ func (a *readAhead) startIfEarned() {
 	if a.sampledAt.Equal(sampledAt) {
 		connections = a.gate.Connections(limits, demand, now)
 	}
-	start := connections > 0 && c.aheadPool.Join()
+	start := connections > 0 && c.cfg.aheadPool.Join()
 	if start {
 		a.sampledAt = time.Time{}
+		a.opening = true
 		a.running.Store(true)
 	}
 	a.mu.Unlock()
 	if start && !c.spawnIfOpen(func(ctx context.Context) { newAheadRun(a, limits, connections).run(ctx) }) {
-		c.aheadPool.Leave()
+		c.cfg.aheadPool.Leave()
 	}
 }
 
-// addBacklog adds the partitions whose records the application has consumed.
+// addBacklog adds the partitions that have no records buffered, provided that the application
+// has consumed those of one.
 func (a *readAhead) addBacklog(d *readahead.Demand, l readahead.Limits, now time.Time) {
+	earned := false
 	for _, p := range a.f.partitions() {
 		p.mu.LockPassive()
-		backlog := p.backlogLocked(l, p.ahead.sample, now)
-		if backlog > 0 && p.earnedAheadLocked() && !p.queue.Deliverable() {
+		a.mu.Lock()
+		sample := a.sampleOfLocked(p)
+		a.mu.Unlock()
+		backlog := p.backlogLocked(l, sample, now)
+		if backlog > 0 && !p.queue.Deliverable() {
 			d.Backlog += backlog
-			d.BatchBytes = max(d.BatchBytes, p.ahead.sample.BatchBytes())
+			d.BatchBytes = max(d.BatchBytes, sample.BatchBytes())
+			earned = earned || p.earnedAheadLocked()
 		}
 		p.mu.Unlock()
+	}
+	if !earned {
+		d.Backlog = 0
+	}
+}
+
+// sampleOfLocked returns the extent of data like that of p, or an empty one. After a seek there
+// is none until the fetcher has a new response. The caller holds p.mu and a.mu.
+func (a *readAhead) sampleOfLocked(p *partition) readahead.Extent {
+	switch {
+	case p.ahead.sample.Empty():
+		return a.topicSamples[p.topic]
+	case p.ahead.gen != p.cursor.Gen():
+		return readahead.Extent{}
+	default:
+		return p.ahead.sample
 	}
 }
 
@@ -245,15 +276,9 @@ func (a *readAhead) handOverLocked(p *partition, now time.Time) {
 	if a.vacancies.Load() == 0 || p.readsAheadLocked() || p.fetcher != a.f || p.sourceLocked() != a.f.id {
 		return
 	}
-	sample := p.ahead.sample
-	if !sample.Empty() && p.ahead.gen != p.cursor.Gen() {
-		return // after a seek, the ordinary connection goes first
-	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if sample.Empty() {
-		sample = a.topicSamples[p.topic]
-	}
+	sample := a.sampleOfLocked(p)
 	if a.vacancies.Load() == 0 || p.backlogLocked(p.aheadLimits(), sample, now) == 0 {
 		return
 	}
@@ -270,6 +295,7 @@ func (a *readAhead) exchange(held, limit int) []*aheadStream {
 	defer a.mu.Unlock()
 	streams := a.handedOver
 	a.handedOver = nil
+	a.opening = a.opening && limit == 0
 	a.vacancies.Store(int32(max(0, limit-held-len(streams))))
 	return streams
 }
@@ -287,6 +313,7 @@ func (a *readAhead) endRun(l readahead.Limits, outcome readahead.Outcome, delive
 	defer a.mu.Unlock()
 	a.gate.End(l, outcome, delivered, time.Now())
 	a.topicSamples = nil
+	a.opening = false
 	a.running.Store(false)
 }
 

@@ -37,7 +37,7 @@ type aheadRun struct {
 	// held is the MaxBytes of all ranges in flight or cached, which the pool has granted.
 	// inFlight is the part in flight.
 	held, inFlight int64
-	// idleAt is when the run ends unless it makes progress.
+	// idleAt is when the run ends, unless it delivers a range before or has one in flight.
 	idleAt time.Time
 	// outcome applies if the last stream ends now.
 	outcome readahead.Outcome
@@ -50,7 +50,7 @@ func newAheadRun(a *readAhead, limits readahead.Limits, connections int) *aheadR
 func (r *aheadRun) run(ctx context.Context) {
 	r.c.aheadRuns.Add(1)
 	defer r.c.aheadRuns.Add(-1)
-	defer r.c.aheadPool.Leave()
+	defer r.c.cfg.aheadPool.Leave()
 	r.c.report.log(kgo.LogLevelDebug, "read-ahead started", "broker", r.a.f.id, "connections", r.initial)
 	err := r.loop(ctx)
 
@@ -98,7 +98,7 @@ func (r *aheadRun) step(ctx context.Context, now time.Time) bool {
 		r.outcome = readahead.Failed
 		return false
 	}
-	r.a.withGate(func(g *readahead.Gate) { r.limits = g.Limit(r.configured).Within(r.c.aheadPool.Share()) })
+	r.a.withGate(func(g *readahead.Gate) { r.limits = g.Limit(r.configured).Within(r.c.cfg.aheadPool.Share()) })
 	r.adopt(now)
 	if r.pace == nil {
 		r.conns.resize(ctx, max(1, min(r.initial, r.limits.Connections)))
@@ -160,7 +160,7 @@ func (r *aheadRun) goesOn(now time.Time) bool {
 	// Nothing could be requested. Only a poll would change that, if it had records to take.
 	unpaused := slices.ContainsFunc(r.streams, func(s *aheadStream) bool { return !s.paused() })
 	if unpaused && r.queued() == 0 && r.conns.allOpen() || !now.Before(r.idleAt) {
-		r.outcome = readahead.NoGain
+		r.outcome = readahead.Idle
 		return false
 	}
 	return true
@@ -218,21 +218,24 @@ func (r *aheadRun) discardUseless(s *aheadStream) {
 
 // request gives each idle connection the most urgent range.
 func (r *aheadRun) request(allowance readahead.Allowance, now time.Time) {
-	for r.conns.hasIdle() && r.inFlight < allowance.InFlight {
+	for r.conns.hasIdle() && r.inFlight < allowance.InFlight && !r.pace.AwaitsFirstRound() {
 		s, rng := r.mostUrgent(allowance.Range)
 		if rng == nil {
 			return
 		}
-		// A gap holds up the ranges after it, so it may exceed the window.
-		if rng.Kind != readahead.Gap && r.held > 0 && r.held+rng.MaxBytes > allowance.Window {
+		window := allowance.Window
+		if rng.Kind != readahead.Gap { // leave room for one
+			window -= allowance.Range
+		}
+		if r.held > 0 && r.held+rng.MaxBytes > window && !rng.Blocks(s.position) {
 			return
 		}
-		if !r.c.aheadPool.Acquire(rng.MaxBytes) {
+		if !r.c.cfg.aheadPool.Acquire(rng.MaxBytes) {
 			return
 		}
 		lease := r.c.budget.ReserveAhead(rng.MaxBytes)
 		if lease == nil {
-			r.c.aheadPool.Release(rng.MaxBytes)
+			r.c.cfg.aheadPool.Release(rng.MaxBytes)
 			return
 		}
 		rf := &rangeFetch{stream: s, rng: rng, lease: lease, timeout: r.pace.Timeout(allowance, rng.MaxBytes)}
@@ -242,7 +245,6 @@ func (r *aheadRun) request(allowance readahead.Allowance, now time.Time) {
 		s.requestedAt = now
 		r.held += rng.MaxBytes
 		r.inFlight += rng.MaxBytes
-		r.idleAt = now.Add(rf.timeout + aheadIdleTimeout)
 		r.pace.Sent(now)
 		r.conns.send(rf)
 	}
@@ -332,7 +334,7 @@ func (r *aheadRun) discard(rf *rangeFetch) {
 func (r *aheadRun) free(rf *rangeFetch) {
 	delete(rf.stream.fetches, rf.rng)
 	r.held -= rf.rng.MaxBytes
-	r.c.aheadPool.Release(rf.rng.MaxBytes)
+	r.c.cfg.aheadPool.Release(rf.rng.MaxBytes)
 	if rf.lease != nil {
 		rf.lease.Release()
 	}

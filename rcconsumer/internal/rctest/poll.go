@@ -74,7 +74,7 @@ func CollectRecords(t *testing.T, c Poller, n int) (rs []*kgo.Record) {
 		rs = append(rs, Poll(c, time.Second).Records()...)
 		return len(rs) >= n
 	})
-	require.Len(t, rs, n)
+	require.Len(t, OffsetsOf(rs), n)
 	return rs
 }
 

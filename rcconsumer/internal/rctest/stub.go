@@ -63,10 +63,11 @@ func StubDefaultLog(env *Env) *StubPartition {
 
 // AppendLog appends to a stub partition and advances its LSO and high watermark.
 func (env *Env) AppendLog(stub *StubPartition, entries ...batchtest.Entry) {
-	env.Update(func() {
+	env.UpdateOffsets(func() {
 		stub.Log = append(slices.Clone(stub.Log), entries...)
 		stub.LSO = stub.Log.End()
 		stub.HW = stub.Log.End()
+		stub.encoded = nil
 	})
 }
 

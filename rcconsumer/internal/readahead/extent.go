@@ -50,8 +50,11 @@ func (e Extent) Estimate(offsets int64) int64 {
 	if e.Empty() || offsets <= 0 {
 		return 0
 	}
-	return int64(min(maxEstimate, math.Ceil(float64(offsets)*float64(e.Bytes)/float64(e.End-e.First))))
+	return int64(min(maxEstimate, math.Ceil(float64(offsets)*e.density())))
 }
+
+// density returns the bytes per offset.
+func (e Extent) density() float64 { return float64(e.Bytes) / float64(max(1, e.End-e.First)) }
 
 // BatchBytes returns the mean size of a batch.
 func (e Extent) BatchBytes() int64 { return max(1, e.Bytes/int64(max(1, e.Batches))) }

@@ -20,7 +20,7 @@ func (s Sample) rate() float64 { return float64(s.Bytes) / max(1e-9, s.Took.Seco
 type Demand struct {
 	Elapsed    time.Duration
 	Waited     time.Duration // the part of Elapsed in which it waited for records
-	Backlog    int64         // the bytes left in the partitions whose records it has consumed
+	Backlog    int64         // the bytes left in the partitions that have no records buffered
 	BatchBytes int64         // their largest mean batch size
 }
 
@@ -36,12 +36,13 @@ type Outcome uint8
 const (
 	Finished Outcome = iota // no partition is left
 	NoGain                  // the ordinary connection is about as fast, or cheaper
+	Idle                    // the application has stopped polling, or memory has run out
 	Failed                  // a response was late or lost
 	Refused                 // the broker refused a connection, throttled, or returned no data
 )
 
 func (o Outcome) String() string {
-	return [...]string{"finished", "no gain", "failed", "refused"}[o]
+	return [...]string{"finished", "no gain", "idle", "failed", "refused"}[o]
 }
 
 const (
@@ -55,9 +56,9 @@ const (
 	sustainedRanges = 32
 
 	// The wait after a setback doubles from one of these to maxHold.
-	failedHold = 2 * time.Second
-	otherHold  = 10 * time.Second
-	maxHold    = 5 * time.Minute
+	briefHold = 2 * time.Second
+	otherHold = 10 * time.Second
+	maxHold   = 5 * time.Minute
 	// throttledHold exceeds the window over which a broker measures a quota.
 	throttledHold = 30 * time.Second
 )
@@ -70,7 +71,7 @@ type Gate struct {
 	// measured counts the samples, up to 2, since the link was last in doubt.
 	measured int
 	// debt is the cached bytes that runs have dropped, less the credit earned since. A window
-	// shrinks by it, so the bytes dropped never exceed one window plus the credit.
+	// is no larger than what is left of maxDebt, so that debt stays below it.
 	debt int64
 
 	notBefore time.Time
@@ -93,13 +94,13 @@ func (g *Gate) Baseline() Sample {
 	return g.recent[1]
 }
 
-// FirstResponseBytes limits the ordinary responses for many partitions until the link is
-// measured. Otherwise a run could start only after two responses of many seconds each.
-func (g *Gate) FirstResponseBytes(l Limits) int64 {
-	if g.measured == 2 {
-		return math.MaxInt32
-	}
-	return max(l.Range, int64(min(math.MaxInt32, g.Baseline().rate())))
+// Measured reports whether the baseline has had two samples since the link was last in doubt.
+func (g *Gate) Measured() bool { return g.measured == 2 }
+
+// BriefResponseBytes returns the size of an ordinary response that takes about a second. A run
+// can take over only between two responses, and one for many partitions can take much longer.
+func (g *Gate) BriefResponseBytes(l Limits) int64 {
+	return max(l.MinBacklog(), int64(min(math.MaxInt32, g.Baseline().rate())))
 }
 
 // Consumed earns credit.
@@ -111,13 +112,16 @@ func (g *Gate) Dropped(bytes int64) { g.debt += bytes }
 // Limit returns what earlier runs have left of l.
 func (g *Gate) Limit(l Limits) Limits {
 	l.Connections = max(min(2, l.Connections), l.Connections>>g.refusals)
-	return l.Within(max(0, l.Window-g.debt))
+	return l.Within(max(0, maxDebt(l)-g.debt))
 }
 
 // Open reports whether a run may start.
 func (g *Gate) Open(l Limits, now time.Time) bool {
-	return !now.Before(g.notBefore) && g.debt <= l.Window*3/4
+	return !now.Before(g.notBefore) && maxDebt(l)-g.debt >= l.Window/4
 }
+
+// maxDebt lets a run start again after a single seek has dropped a full window.
+func maxDebt(l Limits) int64 { return l.Window + l.Window/3 }
 
 // Connections returns the connections with which to start a run, or 0.
 func (g *Gate) Connections(l Limits, d Demand, now time.Time) int {
@@ -160,9 +164,11 @@ func (g *Gate) End(l Limits, o Outcome, delivered int64, now time.Time) {
 	case Finished:
 		g.refusals = 0
 		return
+	case Idle:
+		hold = briefHold
 	case Failed:
 		g.measured = 0
-		hold = failedHold
+		hold = briefHold
 	case Refused:
 		g.refusals = min(g.refusals+1, 8)
 	case NoGain:

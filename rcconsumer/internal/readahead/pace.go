@@ -39,6 +39,7 @@ type Pace struct {
 	rate        float64 // bytes per second in the latest round; never below that of base
 	spent       bool    // see Spent; never cleared
 
+	measured  bool // a round has ended
 	inFlight  int
 	changedAt time.Time // of inFlight
 	round     round
@@ -92,7 +93,7 @@ func (p *Pace) Allow(l Limits) Allowance {
 	size := max(l.MinRange(), inFlight/int64(connections))
 	return Allowance{
 		Connections: connections, Range: size, InFlight: max(size, inFlight),
-		Window: min(l.Window, 2*inFlight+2*l.Range),
+		Window: min(l.Window, 2*inFlight+3*l.Range),
 	}
 }
 
@@ -101,6 +102,12 @@ func (p *Pace) Timeout(a Allowance, size int64) time.Duration {
 	shared := float64(max(a.InFlight, size)) / p.rate
 	alone := float64(size) / p.base.rate()
 	return time.Duration(lateFactor*max(shared, alone)*float64(time.Second)) + lateGrace
+}
+
+// AwaitsFirstRound reports whether all requests of the first round have been sent. They are
+// small, so the next ones wait for the result.
+func (p *Pace) AwaitsFirstRound() bool {
+	return !p.measured && p.inFlight > 0 && p.inFlight+p.round.responses >= p.connections
 }
 
 // Sent records a request.
@@ -130,6 +137,7 @@ func (p *Pace) endRound(l Limits, now time.Time) {
 	rate := p.round.rate(now)
 	gain := rate / p.base.rate()
 	p.round = round{began: now}
+	p.measured = true
 	p.rate = max(rate, p.base.rate())
 	if gain >= unsaturatedGain*float64(p.connections) {
 		p.connections = max(1, min(roundGrowth*p.connections, l.Connections))

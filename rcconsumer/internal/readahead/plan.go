@@ -26,6 +26,9 @@ type Range struct {
 	done   bool
 }
 
+// Blocks reports whether later ranges cannot be used before r, which starts at position.
+func (r *Range) Blocks(position int64) bool { return r.Kind == Gap && r.extent.First == position }
+
 // Extent returns the extent of the response.
 func (r *Range) Extent() Extent { return r.extent }
 
@@ -34,10 +37,24 @@ func (r *Range) Extent() Extent { return r.extent }
 type Plan struct {
 	ranges []*Range // ordered by extent.First
 	sample Extent   // of the data just before the position; never empty
+
+	// sparsest has the fewest bytes per offset among the recent responses. Where records vary in
+	// size, guesses are spaced by it: one that falls short leaves a gap for another request, but
+	// one that overlaps is fetched twice.
+	sparsest Extent
+	// age is the bytes received since a response was about as sparse.
+	age int64
 }
 
+const (
+	// Data varies if it has this many times the bytes per offset of the sparsest.
+	varyingFactor = 2
+	// sparsestRanges is the age, in responses of the latest size, at which sparsest is forgotten.
+	sparsestRanges = 2 * windowRanges
+)
+
 // NewPlan returns a plan for data that resembles sample, which must not be empty.
-func NewPlan(sample Extent) Plan { return Plan{sample: sample} }
+func NewPlan(sample Extent) Plan { return Plan{sample: sample, sparsest: sample} }
 
 // Len returns the number of ranges.
 func (p *Plan) Len() int { return len(p.ranges) }
@@ -53,7 +70,7 @@ func (p *Plan) Next(position, end, size int64) *Range {
 		gap := r.extent.First - from
 		// A range in flight may start a batch earlier than expected.
 		if gap > 0 && (r.done && kind == Exact || gap > sample.offsetsOf(1)) {
-			next := cut(from, r.extent.First, size, kind, sample)
+			next := p.cut(from, r.extent.First, size, kind, sample)
 			next.Kind = Gap
 			return next
 		}
@@ -70,26 +87,34 @@ func (p *Plan) Next(position, end, size int64) *Range {
 	if from >= end {
 		return nil
 	}
-	return cut(from, end, size, kind, sample)
+	return p.cut(from, end, size, kind, sample)
 }
 
 // cut returns the first range in [from, limit). It spans a whole number of batches like those
 // in sample, so that ranges of equal batches neither overlap nor leave gaps.
-func cut(from, limit, size int64, kind Kind, sample Extent) *Range {
-	batchBytes := sample.BatchBytes()
-	span := sample.offsetsOf(max(1, size/batchBytes))
+func (p *Plan) cut(from, limit, size int64, kind Kind, sample Extent) *Range {
+	spacing := sample
+	if p.varies(sample) {
+		spacing = p.sparsest
+	}
+	span := spacing.offsetsOf(max(1, size/spacing.BatchBytes()))
 	if limit-from <= span+span/8 { // the rest is not worth a request
 		span = limit - from
 	}
 	offset := from
 	if kind == Guess { // the middle of a batch tolerates an error in both directions
-		offset += min(sample.offsetsOf(1), span) / 2
+		offset += min(spacing.offsetsOf(1), span) / 2
 	}
 	// A range that falls short costs a round trip, so it asks for a little more.
 	expected := sample.Estimate(span)
-	margin := min(batchBytes, size/16) + expected/64
+	if p.varies(sample) {
+		expected = min(expected, max(size, sample.BatchBytes()))
+	}
+	margin := min(sample.BatchBytes(), size/16) + expected/64
 	return &Range{Kind: kind, Offset: offset, MaxBytes: expected + margin, extent: Extent{First: from, End: from + span}}
 }
+
+func (p *Plan) varies(e Extent) bool { return e.density() > varyingFactor*p.sparsest.density() }
 
 // Add records that r is in flight.
 func (p *Plan) Add(r *Range) {
@@ -102,6 +127,15 @@ func (p *Plan) Complete(r *Range, e Extent) {
 	r.extent = e
 	r.done = true
 	p.sort()
+	p.age += e.Bytes
+	switch {
+	case e.Bytes < p.sparsest.Bytes/4: // too small to be evidence, like a few markers
+	case e.density() <= p.sparsest.density(), p.age > sparsestRanges*max(e.Bytes, p.sparsest.Bytes):
+		p.sparsest = e
+		p.age = 0
+	case !p.varies(e):
+		p.age = 0
+	}
 }
 
 func (p *Plan) sort() {
@@ -123,7 +157,7 @@ func (p *Plan) Take(position int64) *Range {
 // is none.
 func (p *Plan) TakeUseless(position, distance int64) *Range {
 	return p.remove(func(e Extent) bool {
-		return e.End <= position || p.sample.Estimate(e.First-position) > distance
+		return e.End <= position || p.sparsest.Estimate(e.First-position) > distance
 	})
 }
 

@@ -14,12 +14,12 @@ type Pool struct {
 // NewPool returns a pool of limit bytes.
 func NewPool(limit int64) *Pool { return &Pool{limit: limit} }
 
-// Join admits a run, unless the share of each would fall below one range. The run must call
-// Leave when it ends.
+// Join admits a run, unless its share or the free memory is too small to be of use. The run
+// must call Leave when it ends.
 func (p *Pool) Join() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.limit/(p.runs+1) < RangeBytes {
+	if p.limit/(p.runs+1) < RangeBytes || p.limit-p.used < 2*RangeBytes {
 		return false
 	}
 	p.runs++

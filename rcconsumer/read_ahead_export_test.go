@@ -1,0 +1,17 @@
+package rcconsumer
+
+import (
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/readahead"
+)
+
+// SeparateProcess returns an option for consumers that share their read-ahead memory only with
+// each other, and not with those of parallel tests.
+func SeparateProcess() kgo.Opt {
+	pool := readahead.NewPool(processAheadBytes)
+	return newOption("SeparateProcess", func(o *ownOptions) error {
+		o.aheadPool = pool
+		return nil
+	})
+}
