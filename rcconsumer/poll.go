@@ -302,6 +302,15 @@ func (c *Consumer) recordPollEnd(delivered bool) {
 	}
 }
 
+// timeWithoutPoll returns how long the application has not asked for records.
+func (c *Consumer) timeWithoutPoll(now time.Time) time.Duration {
+	c.flushActivity()
+	if c.polls.Load() > 0 {
+		return 0
+	}
+	return max(0, now.Sub(later(c.pollEnded.Get(c.monitor.Start), c.monitor.Start)))
+}
+
 func (c *Consumer) suspendPollTimer() {
 	if c.group != nil {
 		c.group.pollTimer.beginPoll()

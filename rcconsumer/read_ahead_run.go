@@ -16,6 +16,8 @@ const (
 	// aheadIdleTimeout is how long a run keeps its memory and connections while the application
 	// takes nothing, and how long it keeps the ranges of a paused partition.
 	aheadIdleTimeout = 5 * time.Second
+	// aheadYieldTimeout is the time without a poll after which a run yields to a new one.
+	aheadYieldTimeout = 250 * time.Millisecond
 	// aheadPartitionHold is how long the fetcher keeps a partition whose range was unusable.
 	aheadPartitionHold = 10 * time.Second
 )
@@ -39,6 +41,9 @@ type aheadRun struct {
 	held, inFlight int64
 	// idleAt is when the run ends, unless it delivers a range before or has one in flight.
 	idleAt time.Time
+	// joinAttempts is the pool's value at polledAt, the first step since the latest poll.
+	joinAttempts uint64
+	polledAt     time.Time
 	// outcome applies if the last stream ends now.
 	outcome readahead.Outcome
 }
@@ -72,7 +77,7 @@ func (r *aheadRun) run(ctx context.Context) {
 // loop returns once r.outcome is final. The error is the failure of a connection, if any.
 func (r *aheadRun) loop(ctx context.Context) error {
 	r.a.withGate(func(g *readahead.Gate) { r.idleAt = time.Now().Add(aheadIdleTimeout + 2*g.Baseline().Took) })
-	ticker := time.NewTicker(maxStall) // for timeouts, and for memory that others have freed
+	ticker := time.NewTicker(aheadYieldTimeout / 2) // for timeouts, and for memory that others have freed
 	defer ticker.Stop()
 	for r.step(ctx, time.Now()) {
 		select {
@@ -109,9 +114,19 @@ func (r *aheadRun) step(ctx context.Context, now time.Time) bool {
 	}
 
 	for _, s := range slices.Clone(r.streams) {
-		if !s.refresh(r.limits, now) || s.paused() && now.Sub(s.pausedSince) >= aheadIdleTimeout {
+		queued := s.queued
+		switch {
+		case !s.refresh(r.limits, now):
+			r.a.withGate(func(g *readahead.Gate) { g.Dropped(max(0, queued-s.queued)) }) // by a seek
+			r.drop(s, time.Time{})
+		case s.paused() && now.Sub(s.pausedSince) >= aheadIdleTimeout:
 			r.drop(s, time.Time{})
 		}
+	}
+	if r.abandoned(now) {
+		r.evict()
+		r.outcome = readahead.Idle
+		return false
 	}
 	r.deliver(now)
 	allowance := r.pace.Allow(r.limits)
@@ -124,6 +139,25 @@ func (r *aheadRun) step(ctx context.Context, now time.Time) bool {
 		r.conns.resize(ctx, 0)
 	}
 	return r.goesOn(now)
+}
+
+// abandoned reports whether the application has stopped polling: for aheadIdleTimeout, or
+// briefly while another run of the process wanted memory.
+func (r *aheadRun) abandoned(now time.Time) bool {
+	attempts := r.c.cfg.aheadPool.JoinAttempts()
+	unpolled := r.c.timeWithoutPoll(now)
+	if unpolled == 0 || r.polledAt.Before(now.Add(-unpolled)) {
+		r.polledAt = now
+		r.joinAttempts = attempts
+	}
+	return unpolled >= aheadIdleTimeout || unpolled >= aheadYieldTimeout && attempts != r.joinAttempts
+}
+
+// evict drops the delivered ranges too. The fetcher then buffers as little as without read-ahead.
+func (r *aheadRun) evict() {
+	for _, s := range r.streams {
+		s.evict(r.configured.MinBacklog())
+	}
 }
 
 // spent reports whether the run only finishes the ranges that it has begun.

@@ -141,6 +141,16 @@ func (s *aheadStream) scanLocked(pr *partitionResponse, extent readahead.Extent,
 	p.ahead.record(s.gen, extent, len(pr.part.RecordBatches))
 }
 
+// evict drops the partition's buffered records, to be fetched again, if they exceed limit bytes.
+func (s *aheadStream) evict(limit int64) {
+	p := s.p
+	p.mu.LockAndUnpark()
+	defer p.mu.Unlock()
+	if s.validLocked() && !p.polling && int64(p.queue.Bytes()) > limit {
+		p.evictLocked()
+	}
+}
+
 // release returns the partition to the fetcher, which does not hand it over again before
 // notBefore.
 func (s *aheadStream) release(notBefore time.Time) {

@@ -402,29 +402,53 @@ func TestReadAheadStartsOverAfterASeek(t *testing.T) {
 func TestConsumersShareTheReadAheadOfTheProcess(t *testing.T) {
 	skipLargeBacklog(t)
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		const count, queued = 6, 5 * rctest.MiB // two ranges wait for polls
+		stubBacklog(env, 1, 600)
+		process := rcconsumer.SeparateProcess()
+		var consumers []*rcconsumer.Consumer
+		for range count {
+			_, c := newBacklog(env, tcp(20*time.Millisecond), process)
+			consumers = append(consumers, c)
+		}
+		var peak int64
+		for range 40 {
+			for _, c := range consumers {
+				c.PollFetches(nil) //nolint:staticcheck // a nil context does not wait
+			}
+			env.Sleep(50 * time.Millisecond)
+			peak = max(peak, bufferedBytes(consumers))
+		}
+		require.Greater(t, peak, int64(40*rctest.MiB))
+		require.Less(t, peak, int64(64*rctest.MiB+count*queued))
+	})
+}
+
+func bufferedBytes(consumers []*rcconsumer.Consumer) (n int64) {
+	for _, c := range consumers {
+		n += c.BufferedFetchBytes()
+	}
+	return n
+}
+
+func TestConsumerThatStopsPollingGivesItsShareBack(t *testing.T) {
+	skipLargeBacklog(t)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		const count, ordinary = 5, 2 * rctest.MiB
 		stubBacklog(env, 1, 600)
 		process := rcconsumer.SeparateProcess()
 		var all []*backlog
 		var consumers []*rcconsumer.Consumer
-		buffered := func() (n int64) {
-			for _, c := range consumers {
-				n += c.BufferedFetchBytes()
-			}
-			return n
-		}
-		const count, ownBytes = 3, 5 * rctest.MiB // two responses wait for polls
-		for range count {
-			b, c := newBacklog(env, rctest.Shape{RoundTrip: 20 * time.Millisecond}, process)
+		for i := range count {
+			b, c := newBacklog(env, tcp(20*time.Millisecond), process)
 			b.readUntilAhead()
+			require.Less(t, bufferedBytes(consumers), int64(i*ordinary+1), "at once, if another needs it")
 			all = append(all, b)
 			consumers = append(consumers, c)
 		}
-		env.Sleep(time.Second)
-		require.Greater(t, buffered(), int64(48*rctest.MiB))
-		require.Less(t, buffered(), int64(64*rctest.MiB+count*ownBytes))
-
-		env.Sleep(10 * time.Second) // none of them polls
-		require.Less(t, buffered(), int64(count*ownBytes))
+		env.Sleep(4 * time.Second)
+		require.Greater(t, bufferedBytes(consumers), int64(24*rctest.MiB))
+		env.Sleep(2 * time.Second)
+		require.Less(t, bufferedBytes(consumers), int64(count*ordinary))
 		for _, b := range all {
 			require.LessOrEqual(t, b.extraConnections(), 0)
 		}

@@ -51,7 +51,7 @@ const (
 	// minRemaining is the shortest time for the backlog that is worth a run.
 	minRemaining = 50 * time.Millisecond
 	// creditDivisor is the number of consumed bytes that earn one byte of credit.
-	creditDivisor = 12
+	creditDivisor = 16
 	// sustainedRanges is the size of a run after which earlier setbacks are forgotten.
 	sustainedRanges = 32
 

@@ -97,7 +97,7 @@ func TestDroppedBytesShrinkTheWindow(t *testing.T) {
 	require.Equal(t, defaults.Window/3, left)
 	g.Dropped(left)
 	require.False(t, g.Open(defaults, start))
-	g.Consumed(12 * defaults.Window / 4)
+	g.Consumed(16 * defaults.Window / 4)
 	require.True(t, g.Open(defaults, start))
 }
 

@@ -6,9 +6,10 @@ import "sync"
 type Pool struct {
 	limit int64
 
-	mu   sync.Mutex
-	runs int64
-	used int64 // at most limit
+	mu           sync.Mutex
+	runs         int64
+	used         int64  // at most limit
+	joinAttempts uint64 // calls of Join
 }
 
 // NewPool returns a pool of limit bytes.
@@ -19,11 +20,19 @@ func NewPool(limit int64) *Pool { return &Pool{limit: limit} }
 func (p *Pool) Join() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.joinAttempts++
 	if p.limit/(p.runs+1) < RangeBytes || p.limit-p.used < 2*RangeBytes {
 		return false
 	}
 	p.runs++
 	return true
+}
+
+// JoinAttempts returns a number that grows whenever a run wants to start.
+func (p *Pool) JoinAttempts() uint64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.joinAttempts
 }
 
 // Leave undoes Join.
