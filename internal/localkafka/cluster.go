@@ -19,6 +19,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -72,6 +73,9 @@ type Config struct {
 	// and background intervals.
 	ProductionLike bool
 
+	// Network, if not nil, holds the brokers, the tools and their loopback addresses.
+	Network Network
+
 	// FormatArgs holds additional arguments for StorageTool's format command, such
 	// as "--add-scram" and its value.
 	FormatArgs []string
@@ -81,7 +85,27 @@ type Config struct {
 	Log io.Writer
 }
 
+// Network is a network namespace.
+type Network interface {
+	// Do calls f on the same goroutine, in the namespace.
+	Do(f func() error) error
+	// Dial connects from within the namespace.
+	Dial(ctx context.Context, network, addr string) (net.Conn, error)
+}
+
+// ownNetwork is the namespace of this process.
+type ownNetwork struct{}
+
+func (ownNetwork) Do(f func() error) error { return f() }
+
+func (ownNetwork) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, network, addr)
+}
+
 func (c Config) withDefaults() Config {
+	if c.Network == nil {
+		c.Network = ownNetwork{}
+	}
 	if c.Version == "" {
 		c.Version = DefaultVersion
 	}
@@ -154,7 +178,7 @@ func (c *Cluster) open(ctx context.Context) (err error) {
 	if c.dir, err = os.MkdirTemp("", "localkafka-"); err != nil {
 		return fmt.Errorf("localkafka: %w", err)
 	}
-	if c.supervisor, err = startSupervisor(c.dir); err != nil {
+	if c.supervisor, err = startSupervisor(c.dir, c.config.Network); err != nil {
 		return err
 	}
 	listeners := 2 + len(c.config.Listeners) // client, controller and additional listeners

@@ -223,7 +223,7 @@ func (n *Node) waitReady(ctx context.Context, want []*Node) error {
 	client, err := kgo.NewClient(
 		kgo.SeedBrokers(n.Addr()),
 		kgo.RequestRetries(0),
-		kgo.DialTimeout(5*time.Second),
+		kgo.Dialer(n.cluster.config.Network.Dial),
 	)
 	if err != nil {
 		return fmt.Errorf("localkafka: %w", err)

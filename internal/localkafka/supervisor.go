@@ -52,6 +52,7 @@ var errClusterClosed = errors.New("localkafka: cluster is closed")
 // that signal when the parent thread exits, so all children are started from one
 // thread that lives until close.
 type supervisor struct {
+	network  Network // of the children
 	watchdog *exec.Cmd
 	work     chan func()
 	stopped  chan struct{} // closed when serve returns
@@ -62,8 +63,8 @@ type supervisor struct {
 	procs  map[*process]struct{}
 }
 
-func startSupervisor(dir string) (*supervisor, error) {
-	s := &supervisor{work: make(chan func()), stopped: make(chan struct{}), procs: map[*process]struct{}{}}
+func startSupervisor(dir string, network Network) (*supervisor, error) {
+	s := &supervisor{network: network, work: make(chan func()), stopped: make(chan struct{}), procs: map[*process]struct{}{}}
 	s.watchdog = exec.Command("/bin/sh", "-c", watchdogScript, "sh", dir)
 	s.watchdog.SysProcAttr = newProcessGroup()
 	pipe, err := s.watchdog.StdinPipe()
@@ -99,7 +100,7 @@ func (s *supervisor) start(cmd *exec.Cmd) (*process, error) {
 		return nil, errClusterClosed
 	}
 	result := make(chan error)
-	s.work <- func() { result <- cmd.Start() }
+	s.work <- func() { result <- s.network.Do(cmd.Start) }
 	if err := <-result; err != nil {
 		return nil, err
 	}

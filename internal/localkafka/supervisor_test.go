@@ -36,7 +36,7 @@ func TestSupervisorCloseStopsProcessesAndGoroutines(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	dir := filepath.Join(t.TempDir(), "cluster")
 	require.NoError(t, os.Mkdir(dir, 0o700))
-	s, err := startSupervisor(dir)
+	s, err := startSupervisor(dir, ownNetwork{})
 	require.NoError(t, err)
 	running, err := s.start(exec.Command("sleep", "600"))
 	require.NoError(t, err)
