@@ -29,7 +29,7 @@ func BenchmarkKafkaGo(b *testing.B) {
 		b.Skip("this platform does not report CPU time")
 	}
 	c := kafkatest.Real(b, kafkatest.Config{})
-	writer, err := fill.NewWriter(strings.Join(c.Addrs(), ","))
+	writer, err := fill.NewWriter(strings.Join(c.Addrs(), ","), nil)
 	require.NoError(b, err)
 	defer writer.Close()
 	var closing sync.WaitGroup

@@ -24,6 +24,8 @@ func consume(j job.Job, m *job.Meter) error {
 	config.Consumer.MaxWaitTime = job.FetchWait
 	config.Consumer.MaxProcessingTime = 10 * time.Second // a slow handler must not suspend partitions
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
+	config.Net.Proxy.Enable = j.Mode == job.CatchUp
+	config.Net.Proxy.Dialer = &m.Traffic
 	brokers := strings.Split(j.Brokers, ",")
 	h := &handler{meter: m, done: make(chan error)}
 	if j.Mode == job.Group {

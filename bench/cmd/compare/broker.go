@@ -3,33 +3,59 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"slices"
 
+	"example.com/readcommitted/bench/internal/site"
 	"example.com/readcommitted/bench/internal/workload"
 	"example.com/readcommitted/internal/localkafka"
 )
 
 func isTiered(w workload.Workload) bool { return w.Shape.Tiered }
 
-// startBroker starts a broker, with slow tiered storage if a workload needs it.
-func startBroker(ctx context.Context, workloads []workload.Workload) (*localkafka.Cluster, error) {
-	config := localkafka.Config{ProductionLike: true, Log: os.Stderr}
+func (c *comparison) openSite(ctx context.Context, network workload.Network) (*site.Site, error) {
+	switch {
+	case network != workload.Loopback:
+		return site.StartLinked(ctx, network == workload.Autotuned)
+	case c.brokers != "":
+		return site.Connect(c.brokers)
+	}
+	return startLoopback(ctx, c.workloads)
+}
+
+// serveLoopback fills the broker for the workloads without a link, and keeps it until ctx is done.
+func (c *comparison) serveLoopback(ctx context.Context) (err error) {
+	if c.site, err = c.openSite(ctx, workload.Loopback); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, c.site.Close()) }()
+	if err := c.fill(ctx, workload.Loopback); err != nil {
+		return err
+	}
+	fmt.Printf("process %d is serving: -brokers %s\n", os.Getpid(), c.site.Brokers)
+	<-ctx.Done()
+	return nil
+}
+
+// startLoopback starts a broker, with slow tiered storage if a workload needs it.
+func startLoopback(ctx context.Context, workloads []workload.Workload) (*site.Site, error) {
+	var config localkafka.Config
 	tiered := slices.IndexFunc(workloads, isTiered)
 	if tiered < 0 {
-		return localkafka.Start(ctx, config)
+		return site.Start(ctx, config)
 	}
 	config.TieredStorage = true
 	// Each check visits all partitions, which would disturb the other workloads.
 	config.Settings = map[string]string{"log.retention.check.interval.ms": "10000"}
-	cluster, err := localkafka.Start(ctx, config)
+	s, err := site.Start(ctx, config)
 	if err != nil {
 		return nil, err
 	}
-	if err := cluster.SetRemoteReadDelay(workloads[tiered].Shape.Topic(), workload.RemoteRead); err != nil {
-		return nil, errors.Join(err, cluster.Close())
+	if err := s.Cluster.SetRemoteReadDelay(workloads[tiered].Shape.Topic(), workload.RemoteRead); err != nil {
+		return nil, errors.Join(err, s.Close())
 	}
-	return cluster, nil
+	return s, nil
 }
 
 // skipUnservedTiered drops the tiered workload unless -serve has created its topic. Only
@@ -40,9 +66,9 @@ func (c *comparison) skipUnservedTiered(ctx context.Context) error {
 		return nil
 	}
 	w := c.workloads[tiered]
-	exists, err := c.writer.Exists(ctx, w.Shape.Topic())
+	exists, err := c.site.Writer.Exists(ctx, w.Shape.Topic())
 	if err == nil && !exists {
-		c.file.Skipped = append(c.file.Skipped, w.Name+": -brokers needs a broker that -serve filled with this workload at this scale")
+		c.skip(w.Name + ": -brokers needs a broker that -serve filled with this workload at this scale")
 		c.workloads = slices.Delete(c.workloads, tiered, tiered+1)
 	}
 	return err

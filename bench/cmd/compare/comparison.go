@@ -3,18 +3,22 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"example.com/readcommitted/bench/internal/dataset"
-	"example.com/readcommitted/bench/internal/fill"
 	"example.com/readcommitted/bench/internal/job"
+	"example.com/readcommitted/bench/internal/link"
 	"example.com/readcommitted/bench/internal/peer"
 	"example.com/readcommitted/bench/internal/result"
+	"example.com/readcommitted/bench/internal/site"
 	"example.com/readcommitted/bench/internal/txnlatency"
+	"example.com/readcommitted/bench/internal/workload"
 )
 
 // txnTimePerRound gives five rounds 600 of the shortest transactions, enough for a p99.
@@ -22,16 +26,21 @@ const txnTimePerRound = 6 * time.Second
 
 type comparison struct {
 	options
-	writer *fill.Writer
-	file   result.File
+	site *site.Site // of the network being measured
+	file result.File
 }
 
 // fill writes the backlogs that the selected clients read.
-func (c *comparison) fill(ctx context.Context) error {
+func (c *comparison) fill(ctx context.Context, network workload.Network) error {
+	if c.brokers != "" && network == workload.Loopback {
+		if err := c.skipUnservedTiered(ctx); err != nil {
+			return err
+		}
+	}
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(4)
 	seen := map[dataset.Shape]bool{}
-	for _, w := range c.workloads {
+	for _, w := range c.workloadsOn(network) {
 		for _, p := range c.peers {
 			shape := p.Shape(w)
 			if seen[shape] || !p.Runs(w) || w.Mode == job.Tail {
@@ -39,7 +48,7 @@ func (c *comparison) fill(ctx context.Context) error {
 			}
 			seen[shape] = true
 			group.Go(func() error {
-				if err := c.writer.Backlog(ctx, shape); err != nil {
+				if err := c.site.Writer.Backlog(ctx, shape); err != nil {
 					return fmt.Errorf("fill %s: %w", w.Name, err)
 				}
 				progress(fmt.Sprintf("%s: %d records in %s", w.Name, shape.Records, shape.Topic()))
@@ -67,15 +76,42 @@ func (c *comparison) run(ctx context.Context, path string) error {
 		return err
 	}
 	c.peers = built
-	c.file.Skipped = append(c.file.Skipped, skipped...)
+	for _, reason := range skipped {
+		c.skip(reason)
+	}
+	for _, network := range []workload.Network{workload.TCP, workload.Autotuned, workload.Loopback} {
+		if err := c.runOn(ctx, network, path); err != nil {
+			return err
+		}
+	}
+	return c.file.Save(path)
+}
+
+// runOn measures the workloads of one network, if it has any.
+func (c *comparison) runOn(ctx context.Context, network workload.Network, path string) (err error) {
+	txn := c.txn && network == workload.Loopback
+	if len(c.workloadsOn(network)) == 0 && !txn {
+		return nil
+	}
+	c.site, err = c.openSite(ctx, network)
+	if errors.Is(err, link.ErrUnavailable) {
+		for _, w := range c.workloadsOn(network) {
+			c.skip(fmt.Sprintf("%s: %v", w.Name, err))
+		}
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, c.site.Close()) }()
 	for _, p := range c.peers {
-		defer p.Stop()
+		defer p.Stop() // a resident process cannot move to the next network
 	}
-	for _, reason := range c.file.Skipped {
-		progress("skipped " + reason)
+	if err := c.fill(ctx, network); err != nil {
+		return err
 	}
-	for i, w := range c.workloads {
-		progress(fmt.Sprintf("workload %d of %d: %s", i+1, len(c.workloads), w.Title))
+	for _, w := range c.workloadsOn(network) {
+		progress(fmt.Sprintf("workload %d of %d, %s: %s", len(c.file.Rows)+1, len(c.workloads), w.Name, w.Title))
 		row, err := c.measureRow(ctx, w)
 		if err != nil {
 			return fmt.Errorf("%s: %w", w.Name, err)
@@ -85,11 +121,20 @@ func (c *comparison) run(ctx context.Context, path string) error {
 			return err
 		}
 	}
-	if c.txn {
+	if txn {
 		progress("measuring the latency of transactions")
-		if c.file.Txns, err = txnlatency.Measure(ctx, c.writer, c.brokers, time.Duration(c.rounds)*txnTimePerRound); err != nil {
+		if c.file.Txns, err = txnlatency.Measure(ctx, c.site.Writer, c.site.Brokers, time.Duration(c.rounds)*txnTimePerRound); err != nil {
 			return fmt.Errorf("%s: %w", txnWorkload, err)
 		}
 	}
-	return c.file.Save(path)
+	return nil
+}
+
+func (c *comparison) workloadsOn(network workload.Network) []workload.Workload {
+	return slices.DeleteFunc(slices.Clone(c.workloads), func(w workload.Workload) bool { return w.Network != network })
+}
+
+func (c *comparison) skip(reason string) {
+	progress("skipped " + reason)
+	c.file.Skipped = append(c.file.Skipped, reason)
 }

@@ -13,10 +13,10 @@ import (
 	"syscall"
 	"time"
 
-	"example.com/readcommitted/bench/internal/fill"
 	"example.com/readcommitted/bench/internal/report"
 	"example.com/readcommitted/bench/internal/result"
 	"example.com/readcommitted/bench/internal/usage"
+	"example.com/readcommitted/internal/localkafka"
 )
 
 var started = time.Now()
@@ -28,7 +28,7 @@ func main() {
 	}
 }
 
-func run() (err error) {
+func run() error {
 	o, err := parseOptions(os.Args[1:])
 	if err != nil {
 		return err
@@ -49,33 +49,13 @@ func run() (err error) {
 		Command: strings.Join(append([]string{"go run ./cmd/compare"}, os.Args[1:]...), " "),
 		Date:    started.Format(time.DateOnly),
 		Machine: usage.Machine(),
-		Broker:  "a broker that was already running",
+		Broker:  "Apache Kafka " + localkafka.DefaultVersion + " on the same machine",
 	}}
-	if c.brokers == "" {
-		cluster, startErr := startBroker(ctx, c.workloads)
-		if startErr != nil {
-			return startErr
-		}
-		defer func() { err = errors.Join(err, cluster.Close()) }()
-		c.brokers = cluster.Addrs()[0]
-		c.file.Broker = "Apache Kafka " + cluster.Version() + " on the same machine"
-	}
-	if c.writer, err = fill.NewWriter(c.brokers); err != nil {
-		return err
-	}
-	defer c.writer.Close()
-	if o.brokers != "" {
-		if err := c.skipUnservedTiered(ctx); err != nil {
-			return err
-		}
-	}
-	if err := c.fill(ctx); err != nil {
-		return err
+	if c.brokers != "" {
+		c.file.Broker = "a broker that was already running, except over TCP links"
 	}
 	if c.serve {
-		fmt.Printf("process %d is serving: -brokers %s\n", os.Getpid(), c.brokers)
-		<-ctx.Done()
-		return nil
+		return c.serveLoopback(ctx)
 	}
 	path := filepath.Join(c.out, "compare.json")
 	if err := c.run(ctx, path); err != nil {

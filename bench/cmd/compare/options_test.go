@@ -49,3 +49,14 @@ func TestCatchUpParts(t *testing.T) {
 		require.Equal(t, want, got)
 	}
 }
+
+func TestLinkRowsReadWholeTopicsSizedForTheClient(t *testing.T) {
+	o, err := parseOptions(strings.Fields("-workloads tcp20x12,autotuned20 -clients rc,kgo,kgo-tuned"))
+	require.NoError(t, err)
+	for i, want := range [][]int{{240_000, 24_000, 24_000}, {480_000, 120_000, 480_000}} {
+		for j, p := range o.peers {
+			require.Equal(t, want[j], p.Shape(o.workloads[i]).Records)
+			require.Equal(t, p.Shape(o.workloads[i]), p.Reads(o.workloads[i]))
+		}
+	}
+}

@@ -10,7 +10,9 @@ import (
 
 	"example.com/readcommitted/bench/internal/checksum"
 	"example.com/readcommitted/bench/internal/delay"
+	"example.com/readcommitted/bench/internal/fill"
 	"example.com/readcommitted/bench/internal/job"
+	"example.com/readcommitted/bench/internal/link"
 	"example.com/readcommitted/bench/internal/peer"
 	"example.com/readcommitted/bench/internal/result"
 	"example.com/readcommitted/bench/internal/workload"
@@ -55,12 +57,15 @@ func (e entry) runs(w workload.Workload, round int, first bool) bool {
 	if round == warmUp {
 		return first || e.peer.Resident
 	}
+	if w.Network != workload.Loopback && !e.peer.Lead {
+		return round == 1
+	}
 	return round%2 == 1 || !e.peer.Minor && w.Part == 0
 }
 
 // measureRow runs the entries of each round in random order.
 func (c *comparison) measureRow(ctx context.Context, w workload.Workload) (result.Row, error) {
-	row := result.Row{Name: w.Name, Title: w.Title, Mode: w.Mode, Base: w.Base}
+	row := result.Row{Name: w.Name, Title: w.Title, Mode: w.Mode, Network: w.Network, Base: w.Base}
 	entries := c.entries(w)
 	for _, e := range entries {
 		row.Cells = append(row.Cells, result.Cell{Client: e.peer.Name, Baseline: e.peer.Baseline, HeapMiB: e.heap})
@@ -88,7 +93,7 @@ func (c *comparison) measureRow(ctx context.Context, w workload.Workload) (resul
 func (c *comparison) measure(ctx context.Context, w workload.Workload, e entry, round int) (job.Report, error) {
 	r := peer.Run{Want: e.want, HeapMiB: e.heap, Job: job.Job{
 		Mode:       w.Mode,
-		Brokers:    c.brokers,
+		Brokers:    c.site.Brokers,
 		Topic:      e.peer.Shape(w).Topic(),
 		Group:      fmt.Sprint("compare-", time.Now().UnixNano()),
 		Partitions: w.Shape.Partitions,
@@ -97,7 +102,7 @@ func (c *comparison) measure(ctx context.Context, w workload.Workload, e entry, 
 		r.Profile = filepath.Join(c.profiles, fmt.Sprintf("%s.%s.heap%d.%d.prof", w.Name, e.peer.Name, e.heap, round))
 	}
 	if w.Mode == job.Tail {
-		feed, err := c.writer.Feed(ctx, w.Shape, w.Interval)
+		feed, err := c.site.Writer.Feed(ctx, w.Shape, w.Interval)
 		if err != nil {
 			return job.Report{}, err
 		}
@@ -107,11 +112,37 @@ func (c *comparison) measure(ctx context.Context, w workload.Workload, e entry, 
 		r.Send = feed.Send
 	}
 	r.Job.Records = r.Want.Records
-	report, err := measureDelayed(ctx, e.peer, r, w)
-	report.Bytes = report.Records * int64(w.Shape.ValueBytes)
+	var report job.Report
+	var err error
+	switch {
+	case w.Network == workload.Loopback:
+		report, err = measureDelayed(ctx, e.peer, r, w)
+	case round == warmUp: // needs no delay
+		report, err = measureLinked(ctx, e.peer, r, c.site.Link, 0)
+	default:
+		report, err = measureLinked(ctx, e.peer, r, c.site.Link, w.Delay)
+	}
+	if err != nil {
+		return report, err
+	}
+	read := e.peer.Reads(w)
+	report.Bytes = int64(float64(report.Records) * read.MeanValueBytes())
+	if w.Mode == job.CatchUp {
+		report.LogBytes, err = fill.LogBytes(read)
+	}
 	if w.Mode == job.Tail {
 		report.Untimed = int64(w.Shape.Partitions) + job.Settling
 	}
+	return report, err
+}
+
+// measureLinked runs a job at the far end of a link, and excludes the round trips before
+// the first Fetch.
+func measureLinked(ctx context.Context, p *peer.Peer, r peer.Run, l *link.Link, rtt time.Duration) (job.Report, error) {
+	l.Set(link.Conditions{RTT: rtt})
+	r.In = l.Client
+	report, err := p.Measure(ctx, r)
+	report.Wall -= l.TakeStartup()
 	return report, err
 }
 

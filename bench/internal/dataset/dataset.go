@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"math/rand/v2"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -18,6 +19,12 @@ const TxnBatches = 10
 // poolBytes is the size of the distinct values that a topic repeats.
 const poolBytes = 2 << 20
 
+// A topic with varied sizes alternates between runs of large and small values.
+const (
+	runBytes  = 6_000_000 // of the values in each run
+	sizeRatio = 100
+)
+
 // Shape describes a topic.
 type Shape struct {
 	Partitions   int32
@@ -28,6 +35,7 @@ type Shape struct {
 	Codec        string
 	Aborted      int  // percentage of transactions; with 0 there are no transactions
 	Tiered       bool // all records are in remote storage only
+	Varied       bool // every second run has values of a hundredth of ValueBytes
 }
 
 // Scaled returns the shape with factor times as many records.
@@ -69,10 +77,14 @@ func (s Shape) Committed(batch int) bool {
 // Pool returns the distinct batches of the topic.
 func (s Shape) Pool() [][]kmsg.Record {
 	random := rand.New(rand.NewPCG(1, 2))
-	pool := make([][]kmsg.Record, s.poolSize())
-	for i := range pool {
+	sizes := slices.Repeat([]int{s.ValueBytes}, s.poolSize())
+	if s.Varied {
+		sizes = append(sizes, slices.Repeat([]int{s.ValueBytes / sizeRatio}, s.poolSize())...)
+	}
+	pool := make([][]kmsg.Record, len(sizes))
+	for i, size := range sizes {
 		for range s.BatchRecords {
-			r := kmsg.Record{Key: fmt.Appendf(nil, "%08x", random.Uint32()), Value: Value(random, s.ValueBytes)}
+			r := kmsg.Record{Key: fmt.Appendf(nil, "%08x", random.Uint32()), Value: Value(random, size)}
 			if s.Headers {
 				r.Headers = TracingHeaders(random)
 			}
@@ -86,7 +98,29 @@ func (s Shape) poolSize() int { return poolBytes/(s.BatchRecords*s.ValueBytes) +
 
 // PoolIndex returns the index in the pool of a partition's batch.
 func (s Shape) PoolIndex(partition int32, batch int) int {
-	return (int(partition)*s.Batches() + batch) % s.poolSize()
+	index := (int(partition)*s.Batches() + batch) % s.poolSize()
+	if s.isSmall(batch) {
+		return s.poolSize() + index
+	}
+	return index
+}
+
+func (s Shape) isSmall(batch int) bool {
+	large := max(1, runBytes/(s.BatchRecords*s.ValueBytes)) // batches in a run
+	return s.Varied && batch%(large+sizeRatio*large) >= large
+}
+
+// MeanValueBytes returns the mean size of a value.
+func (s Shape) MeanValueBytes() float64 {
+	total := 0
+	for batch := range s.Batches() {
+		if s.isSmall(batch) {
+			total += s.ValueBytes / sizeRatio
+		} else {
+			total += s.ValueBytes
+		}
+	}
+	return float64(total) / float64(s.Batches())
 }
 
 // Sums returns what a client must deliver and what a command-line tool must print.

@@ -15,3 +15,12 @@ func TestAbortedPercentageIsExactAndLastBatchCommits(t *testing.T) {
 		require.NotEqual(t, s.Topic(), s.Scaled(2).Topic())
 	}
 }
+
+func TestVariedSizesComeInRunsOfEqualBytes(t *testing.T) {
+	s := Shape{Partitions: 1, Records: 2 * (600 + 60_000), BatchRecords: 50, ValueBytes: 10_000, Varied: true}
+	pool := s.Pool()
+	for batch, want := range map[int]int{0: 10_000, 11: 10_000, 12: 100, 1211: 100, 1212: 10_000} {
+		require.Len(t, pool[s.PoolIndex(0, batch)][0].Value, want, "batch %d", batch)
+	}
+	require.InDelta(t, 4*runBytes, s.MeanValueBytes()*float64(s.Records), 1)
+}

@@ -11,8 +11,10 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-// transactional is a batch's attribute bit for transactions.
-const transactional = 0x10
+const (
+	transactional    = 0x10 // a batch's attribute bit for transactions
+	batchHeaderBytes = 61
+)
 
 var codecs = map[string]kgo.CompressionCodec{
 	"none":   kgo.NoCompression(),
@@ -39,6 +41,20 @@ func encodePool(s dataset.Shape) ([]kmsg.RecordBatch, error) {
 		pool = append(pool, b)
 	}
 	return pool, nil
+}
+
+// LogBytes returns the size of the topic's data batches.
+func LogBytes(s dataset.Shape) (total int64, err error) {
+	pool, err := encodePool(s)
+	if err != nil {
+		return 0, err
+	}
+	for batch := range s.Batches() {
+		for p := range s.Partitions {
+			total += batchHeaderBytes + int64(len(pool[s.PoolIndex(p, batch)].Records))
+		}
+	}
+	return total, nil
 }
 
 func encode(records ...kmsg.Record) kmsg.RecordBatch {

@@ -26,9 +26,12 @@ type Feed struct {
 	value    []byte
 }
 
+// TailTopic returns the name of the topic that a feed writes to.
+func TailTopic(s dataset.Shape) string { return fmt.Sprint("compare-tail-", s.Partitions) }
+
 // Feed brings all partitions of the tailed topic to the same end offset.
 func (w *Writer) Feed(ctx context.Context, s dataset.Shape, interval time.Duration) (*Feed, error) {
-	t, err := w.Open(ctx, fmt.Sprint("compare-tail-", s.Partitions), s.Partitions)
+	t, err := w.Open(ctx, TailTopic(s), s.Partitions)
 	if err != nil {
 		return nil, err
 	}

@@ -13,6 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
+
+	"example.com/readcommitted/bench/internal/link"
 )
 
 // Writer writes to one cluster. It is safe for concurrent use on distinct topics.
@@ -21,12 +23,13 @@ type Writer struct {
 	admin  *kadm.Client
 }
 
-// NewWriter returns a writer for a comma-separated list of brokers.
-func NewWriter(brokers string) (*Writer, error) {
+// NewWriter returns a writer for a comma-separated list of brokers in a namespace.
+func NewWriter(brokers string, in *link.Namespace) (*Writer, error) {
 	versions := kversion.V3_4_0()                          // topics by name, and one epoch for all transactions
 	versions.SetMaxKeyVersion(kmsg.ListOffsets.Int16(), 8) // the local log start offset
 	client, err := kgo.NewClient(
 		kgo.SeedBrokers(strings.Split(brokers, ",")...),
+		kgo.Dialer(in.Dial),
 		kgo.MaxVersions(versions),
 		kgo.MetadataMinAge(100*time.Millisecond),
 	)

@@ -82,9 +82,14 @@ type Report struct {
 	P99     time.Duration `json:"p99_ns,omitempty"`
 	Fetches int64         `json:"fetches,omitempty"` // requests in Tail mode, if the client counts them
 
+	// In CatchUp mode, if the client dials through [Traffic].
+	Received    int64 `json:"received,omitempty"`    // bytes
+	Connections int64 `json:"connections,omitempty"` // at the peak
+
 	// The benchmark adds these.
-	Untimed int64 `json:"untimed,omitempty"` // records before the clocks start
-	Bytes   int64 `json:"bytes,omitempty"`   // of all values
+	Untimed  int64 `json:"untimed,omitempty"`   // records before the clocks start
+	Bytes    int64 `json:"bytes,omitempty"`     // of all values
+	LogBytes int64 `json:"log_bytes,omitempty"` // of the batches that hold them, in CatchUp mode
 }
 
 // Timed returns the number of records that CPU and Wall cover.

@@ -12,9 +12,11 @@ import (
 	"example.com/readcommitted/bench/internal/usage"
 )
 
-// Meter is the record handler of the Go clients. Only CountFetch is safe for
+// Meter is the record handler of the Go clients. Only CountFetch and Traffic are safe for
 // concurrent use.
 type Meter struct {
+	Traffic Traffic
+
 	job       Job
 	tails     bool
 	wait      time.Duration // of the handler
@@ -75,6 +77,8 @@ func (m *Meter) stop() {
 	m.report.CPU = usage.CPU() - m.startCPU
 	m.report.Wall = time.Since(m.start)
 	m.report.Fetches = m.fetches.Load()
+	m.report.Received = m.Traffic.Received()
+	m.report.Connections = m.Traffic.PeakConnections()
 	m.report.PeakKiB = usage.PeakKiB(os.Getpid())
 	m.report.Median = stats.Percentile(m.latencies, 50)
 	m.report.P99 = stats.Percentile(m.latencies, 99)

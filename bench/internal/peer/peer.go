@@ -12,10 +12,12 @@ type Peer struct {
 	Name     string
 	Baseline string // the peer that its ratios refer to
 	GoHeap   bool   // can keep application data live
+	Lead     bool   // runs more than one round over a link
 	Minor    bool   // runs only every second round, and with the first heap size
 	Resident bool   // one process runs all jobs, after a warm-up for each workload
 
 	large    bool     // can fetch more than 1 MiB from a partition
+	parallel bool     // can fetch from a broker over several connections
 	tuned    bool     // runs only the catch-up rows
 	scales   bool     // runs the scaling rows
 	slow     bool     // reads smaller backlogs
@@ -30,9 +32,9 @@ type Peer struct {
 // All returns the peers, not yet built.
 func All() []*Peer {
 	return []*Peer{
-		{Name: "rc", Baseline: "kgo", GoHeap: true, large: true, scales: true, build: goProgram(".", "./clients/rc")},
-		{Name: "rc-reuse", Baseline: "kgo", GoHeap: true, large: true, scales: true, build: goProgram(".", "./clients/rc", "-reuse")},
-		{Name: "kgo", Baseline: "kgo", GoHeap: true, scales: true, build: goProgram(".", "./clients/kgo")},
+		{Name: "rc", Baseline: "kgo", GoHeap: true, Lead: true, large: true, parallel: true, scales: true, build: goProgram(".", "./clients/rc")},
+		{Name: "rc-reuse", Baseline: "kgo", GoHeap: true, large: true, parallel: true, scales: true, build: goProgram(".", "./clients/rc", "-reuse")},
+		{Name: "kgo", Baseline: "kgo", GoHeap: true, Lead: true, scales: true, build: goProgram(".", "./clients/kgo")},
 		{Name: "kgo-recycle", Baseline: "kgo", GoHeap: true, build: goProgram(".", "./clients/kgo", "-recycle")},
 		{Name: "kgo-tuned", Baseline: "kgo", GoHeap: true, large: true, tuned: true, build: goProgram(".", "./clients/kgo", "-tuned")},
 		{Name: "sarama", Baseline: "kgo", Minor: true, GoHeap: true, build: goProgram(".", "./clients/sarama")},
@@ -53,8 +55,14 @@ func (p *Peer) Runs(w workload.Workload) bool {
 
 // Shape returns the topic that the peer reads. A slow peer reads a quarter as many
 // small records, because it would otherwise take most of the benchmark's time.
+//
+// Over a link, a peer with one speed throughout reads a smaller topic. It could not stop
+// early, because clients read the partitions in different orders.
 func (p *Peer) Shape(w workload.Workload) dataset.Shape {
-	if p.slow && w.Mode != job.Tail && w.Shape.ValueBytes < 1000 && w.Shape.Aborted <= 50 {
+	switch {
+	case w.Network == workload.TCP && !p.parallel, w.Network == workload.Autotuned && !p.large:
+		return w.Shape.Scaled(w.Part)
+	case p.slow && w.Mode != job.Tail && w.Shape.ValueBytes < 1000 && w.Shape.Aborted <= 50:
 		return w.Shape.Scaled(0.25)
 	}
 	return w.Shape
@@ -65,7 +73,7 @@ func (p *Peer) Shape(w workload.Workload) dataset.Shape {
 // baseline reads more than the others, because every ratio depends on it.
 func (p *Peer) Reads(w workload.Workload) dataset.Shape {
 	switch {
-	case w.Part == 0, p.large && w.Mode == job.CatchUp:
+	case w.Part == 0, w.Network != workload.Loopback, p.large && w.Mode == job.CatchUp:
 		return p.Shape(w)
 	case p.Name == p.Baseline, w.Mode == job.Slow:
 		return w.Shape.Scaled(w.Part)

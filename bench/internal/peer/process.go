@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"example.com/readcommitted/bench/internal/job"
+	"example.com/readcommitted/bench/internal/link"
 )
 
 // process is a running client.
@@ -21,7 +22,7 @@ type process struct {
 	stderr bytes.Buffer
 }
 
-func start(command []string) (*process, error) {
+func start(command []string, in *link.Namespace) (*process, error) {
 	p := &process{cmd: exec.Command(command[0], command[1:]...)}
 	p.cmd.Stderr = &p.stderr
 	stdout, err := p.cmd.StdoutPipe()
@@ -33,7 +34,7 @@ func start(command []string) (*process, error) {
 	if p.stdin, err = p.cmd.StdinPipe(); err != nil {
 		return nil, err
 	}
-	return p, p.cmd.Start()
+	return p, in.Do(p.cmd.Start)
 }
 
 func (p *process) kill() { _ = p.cmd.Process.Kill() } // fails only if the process has exited

@@ -10,6 +10,7 @@ import (
 
 	"example.com/readcommitted/bench/internal/checksum"
 	"example.com/readcommitted/bench/internal/job"
+	"example.com/readcommitted/bench/internal/link"
 )
 
 const runTimeout = 2 * time.Minute
@@ -21,12 +22,13 @@ type Run struct {
 	Send    func(context.Context) error // produces the records of a tailing job
 	HeapMiB int                         // Go clients only
 	Profile string                      // file for a Go client's CPU profile, or empty
+	In      *link.Namespace             // where a new process starts
 }
 
 // Measure runs a job. It fails unless the count and checksum are as expected.
 func (p *Peer) Measure(ctx context.Context, r Run) (report job.Report, err error) {
 	if p.process == nil {
-		started, err := start(slices.Concat(p.command, p.args(r)))
+		started, err := start(slices.Concat(p.command, p.args(r)), r.In)
 		if err != nil {
 			return report, err
 		}

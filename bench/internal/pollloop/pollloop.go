@@ -36,12 +36,17 @@ func Options(j job.Job) []kgo.Opt {
 	return append(opts, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{j.Topic: offsets}))
 }
 
-// MeteredOptions is like Options, and lets m count the Fetch requests of a tailing client.
+// MeteredOptions is like Options, and lets m count the Fetch requests of a tailing client,
+// or the traffic of one that catches up.
 func MeteredOptions(j job.Job, m *job.Meter) []kgo.Opt {
-	if j.Mode != job.Tail {
+	switch j.Mode {
+	case job.Tail:
+		return append(Options(j), kgo.WithHooks(fetchCounter{m}))
+	case job.CatchUp:
+		return append(Options(j), kgo.Dialer(m.Traffic.DialContext))
+	default:
 		return Options(j)
 	}
-	return append(Options(j), kgo.WithHooks(fetchCounter{m}))
 }
 
 type fetchCounter struct{ meter *job.Meter }

@@ -17,6 +17,7 @@ import (
 
 	"example.com/readcommitted/bench/internal/job"
 	"example.com/readcommitted/bench/internal/result"
+	"example.com/readcommitted/bench/internal/workload"
 )
 
 // The layout, in points.
@@ -63,13 +64,14 @@ type panel struct {
 	heap        int
 }
 
-// Chart writes an SVG file with each library's catch-up speed, and its CPU time relative
-// to kgo's, at the first heap size. It omits a panel that has no figures.
+// Chart writes an SVG file with each library's catch-up speed over TCP to a default broker,
+// and its CPU time relative to kgo's, at the first heap size. It omits a panel that has no figures.
 func Chart(f result.File, path string) error {
-	rows := withMode(f.Rows, job.Backlog, job.Handler, job.Group, job.CatchUp, job.Slow, job.Tail)
-	clients, heaps := axes(rows)
+	tcp := filter(f.Rows, workload.TCP, job.CatchUp)
+	rows := filter(f.Rows, workload.Loopback, job.Backlog, job.Handler, job.Group, job.CatchUp, job.Slow, job.Tail)
+	clients, heaps := axes(slices.Concat(tcp, rows))
 	panels := slices.DeleteFunc([]panel{
-		{"Catching up on one partition", "MB/s (higher is better)", withMode(rows, job.CatchUp), speed, false, heaps[0]},
+		{"Catching up over TCP from a default broker, by round-trip time", "MB/s (higher is better)", tcp, speed, false, heaps[0]},
 		{"CPU time per delivered record, " + heapName(heaps[0]), "ratio to kgo (lower is better)", rows, cpu, true, heaps[0]},
 	}, func(p panel) bool {
 		return !slices.ContainsFunc(clients, func(client string) bool { return len(p.points(client)) > 0 })

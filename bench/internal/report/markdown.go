@@ -11,6 +11,7 @@ import (
 	"example.com/readcommitted/bench/internal/job"
 	"example.com/readcommitted/bench/internal/result"
 	"example.com/readcommitted/bench/internal/stats"
+	"example.com/readcommitted/bench/internal/workload"
 )
 
 const absent = "-"
@@ -18,22 +19,35 @@ const absent = "-"
 // section is a group of rows with a table for each metric and heap size.
 type section struct {
 	title   string
+	network workload.Network
 	modes   []job.Mode
 	metrics []metric
 	growth  metric // compares the scaling rows with their bases
 	note    string
 }
 
+var catchUpMetrics = []metric{speed, overhead, connections, cpu, memory, volume}
+
 var sections = []section{
+	{
+		title: "TCP, default broker", network: workload.TCP, modes: []job.Mode{job.CatchUp}, metrics: catchUpMetrics,
+		note: "A link delays each IP packet, so TCP windows and slow start apply. Values are uncompressed, and 1 kB unless the row says otherwise. " +
+			"The speed counts from the first Fetch request; CPU includes startup. Slow clients read a smaller topic: see the table of MB read. " +
+			"Bytes fetched are all that a Go client reads from its sockets, and bytes used are the batches that it delivers.",
+	},
+	{
+		title: "TCP, autotuned broker", network: workload.Autotuned, modes: []job.Mode{job.CatchUp}, metrics: catchUpMetrics,
+		note: "The same link, to a broker with `socket.send.buffer.bytes=-1`.",
+	},
 	{
 		title: "Backlog", modes: []job.Mode{job.Backlog, job.Handler, job.Group},
 		metrics: []metric{cpu, throughput, memory}, growth: cpu,
 		note: "Times cover client creation to the last record. `confluent` reads a quarter of the data in most rows with small records.",
 	},
 	{
-		title: "Catch-up", modes: []job.Mode{job.CatchUp},
-		metrics: []metric{speed, cpu, memory, volume},
-		note: "One partition of uncompressed 1 kB values. Only `kgo-tuned` sets a fetch size. With a delay, the speed counts from the first " +
+		title: "Catch-up", modes: []job.Mode{job.CatchUp}, metrics: catchUpMetrics,
+		note: "A proxy delays each request, so no TCP window applies. " +
+			"One partition of uncompressed 1 kB values. Only `kgo-tuned` sets a fetch size. With a delay, the speed counts from the first " +
 			"Fetch request; CPU includes startup. Slow clients read only a part: see the table of MB read.",
 	},
 	{
@@ -57,9 +71,9 @@ func Markdown(f result.File) string {
 		text += "\nSkipped " + reason + ".\n"
 	}
 	for _, s := range sections {
-		text += s.markdown(withMode(f.Rows, s.modes...))
+		text += s.markdown(filter(f.Rows, s.network, s.modes...))
 	}
-	for _, row := range withMode(f.Rows, job.Print) {
+	for _, row := range filter(f.Rows, workload.Loopback, job.Print) {
 		text += toolTable(row)
 	}
 	return text + txnTable(f.Txns)

@@ -9,6 +9,7 @@ import (
 	"example.com/readcommitted/bench/internal/job"
 	"example.com/readcommitted/bench/internal/result"
 	"example.com/readcommitted/bench/internal/stats"
+	"example.com/readcommitted/bench/internal/workload"
 )
 
 // metric is a figure derived from a run. Zero means that it does not apply.
@@ -24,6 +25,8 @@ var (
 	throughput    = metric{"thousand records a second", func(r job.Report) float64 { return float64(r.Records) / millis(r.Wall) }}
 	speed         = metric{"MB/s", func(r job.Report) float64 { return float64(r.Bytes) / 1e6 / r.Wall.Seconds() }}
 	volume        = metric{"MB read", func(r job.Report) float64 { return float64(r.Bytes) / 1e6 }}
+	overhead      = metric{"bytes fetched per byte used", func(r job.Report) float64 { return per(float64(r.Received), r.LogBytes) }}
+	connections   = metric{"peak connections", func(r job.Report) float64 { return float64(r.Connections) }}
 	memory        = metric{"peak resident memory in MiB", func(r job.Report) float64 { return float64(r.PeakKiB) / 1024 }}
 	medianLatency = metric{"median latency in ms", func(r job.Report) float64 { return supported(r.Median, 50, r.Timed()) }}
 	p99Latency    = metric{"p99 latency in ms", func(r job.Report) float64 { return supported(r.P99, 99, r.Timed()) }}
@@ -72,9 +75,9 @@ func axes(rows []result.Row) (clients []string, heaps []int) {
 	return clients, heaps
 }
 
-// withMode returns the rows that have one of the modes.
-func withMode(rows []result.Row, modes ...job.Mode) []result.Row {
-	return slices.DeleteFunc(slices.Clone(rows), func(r result.Row) bool { return !slices.Contains(modes, r.Mode) })
+// filter returns the rows on a network that have one of the modes.
+func filter(rows []result.Row, network workload.Network, modes ...job.Mode) []result.Row {
+	return slices.DeleteFunc(slices.Clone(rows), func(r result.Row) bool { return r.Network != network || !slices.Contains(modes, r.Mode) })
 }
 
 func heapName(mib int) string {

@@ -12,6 +12,7 @@ import (
 	"example.com/readcommitted/bench/internal/checksum"
 	"example.com/readcommitted/bench/internal/job"
 	"example.com/readcommitted/bench/internal/result"
+	"example.com/readcommitted/bench/internal/workload"
 )
 
 func cell(client string, heap int, seconds ...time.Duration) result.Cell {
@@ -55,6 +56,7 @@ func single(title string, mode job.Mode, rc, kgo job.Report) result.File {
 
 func TestCatchUpComparesSpeedsOfDifferentParts(t *testing.T) {
 	f := single("C", job.CatchUp, job.Report{Bytes: 200e6, Wall: 2 * time.Second}, job.Report{Bytes: 40e6, Wall: 4 * time.Second})
+	f.Rows[0].Network = workload.TCP
 	text := Markdown(f)
 	require.Contains(t, text, "| C | 100 (10.00) | 10.0 (1.00) |")
 	require.Contains(t, text, "| C | 200 (5.00) | 40.0 (1.00) |")
@@ -64,6 +66,14 @@ func TestCatchUpComparesSpeedsOfDifferentParts(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, string(svg), "rc: 10.0 x kgo")
 	require.NotContains(t, string(svg), "CPU")
+}
+
+func TestCatchUpReportsItsCost(t *testing.T) {
+	rc := job.Report{Wall: time.Second, Received: 120, LogBytes: 100, Connections: 10}
+	text := Markdown(single("C", job.CatchUp, rc, job.Report{Wall: time.Second}))
+	require.Contains(t, text, "per byte used, tiny heap\n\n| Workload | rc |\n|---|--:|\n| C | 1.20 |")
+	require.Contains(t, text, "peak connections, tiny heap\n\n| Workload | rc |\n|---|--:|\n| C | 10.0 |")
+	require.NotContains(t, text, "## TCP")
 }
 
 func TestTailingExcludesUntimedRecords(t *testing.T) {

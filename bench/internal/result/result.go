@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"example.com/readcommitted/bench/internal/job"
+	"example.com/readcommitted/bench/internal/workload"
 )
 
 // File holds every measurement of a comparison.
@@ -22,11 +23,12 @@ type File struct {
 
 // Row holds the measurements of a workload.
 type Row struct {
-	Name  string   `json:"name"`
-	Title string   `json:"title"`
-	Mode  job.Mode `json:"mode"`
-	Base  string   `json:"base,omitempty"` // the row that a scaling row enlarges
-	Cells []Cell   `json:"cells"`
+	Name    string           `json:"name"`
+	Title   string           `json:"title"`
+	Mode    job.Mode         `json:"mode"`
+	Network workload.Network `json:"network,omitempty"`
+	Base    string           `json:"base,omitempty"` // the row that a scaling row enlarges
+	Cells   []Cell           `json:"cells"`
 }
 
 // AnyHeap is the HeapMiB of a client to which the live heap does not apply.

@@ -13,17 +13,28 @@ import (
 // RemoteRead is the time that each read from tiered storage takes.
 const RemoteRead = 50 * time.Millisecond
 
+// Network is the path from the clients to a broker. Each has a broker of its own.
+type Network string
+
+// The networks.
+const (
+	Loopback  Network = ""
+	TCP       Network = "tcp"       // a link that delays packets, to a broker with the default send buffer
+	Autotuned Network = "autotuned" // the same with socket.send.buffer.bytes=-1
+)
+
 // Workload is a topic and a way to read it.
 type Workload struct {
 	Name     string
 	Title    string
 	Mode     job.Mode
 	Shape    dataset.Shape
-	Base     string        // for a scaling row, the workload that it enlarges
-	Delay    time.Duration // added to each request
+	Base     string // for a scaling row, the workload that it enlarges
+	Network  Network
+	Delay    time.Duration // added to each request on Loopback, otherwise the link's round-trip time
 	Interval time.Duration // between the records of a tailing row
-	// Part is set if waits, not the CPU, limit the speed. It is the fraction of the only
-	// partition that kgo reads.
+	// Part is set if waits, not the CPU, limit the speed. It is the fraction of the records
+	// that kgo reads.
 	Part  float64
 	OptIn bool // runs only if named
 }
@@ -34,7 +45,34 @@ func (w Workload) AllHeaps() bool {
 }
 
 // All returns the workloads.
-func All() []Workload { return slices.Concat(backlogs(), catchUps(), tails()) }
+func All() []Workload { return slices.Concat(links(), backlogs(), catchUps(), tails()) }
+
+// links are sized so that a client needs a few seconds, whether it reads all or a part.
+func links() []Workload {
+	row := func(network Network, ms int, partitions int32, megabytes int, part float64) Workload {
+		s := shape("none", 1000, 100, 1000*megabytes)
+		s.Partitions = partitions
+		w := Workload{
+			Name: fmt.Sprint(network, ms), Title: fmt.Sprintf("%d ms, one partition", ms),
+			Mode: job.CatchUp, Shape: s, Network: network, Delay: time.Duration(ms) * time.Millisecond, Part: part,
+		}
+		if partitions > 1 {
+			w.Name += fmt.Sprint("x", partitions)
+			w.Title = fmt.Sprintf("%d ms, %d partitions", ms, partitions)
+		}
+		return w
+	}
+	varied := row(TCP, 20, 1, 0, 0.125)
+	varied.Name += "-varied"
+	varied.Title = "20 ms, one partition, 100 B and 10 kB"
+	varied.Shape = dataset.Shape{Partitions: 1, Codec: "none", ValueBytes: 10_000, BatchRecords: 50, Records: 969_600, Varied: true} // 192 MB
+	return []Workload{
+		row(TCP, 2, 1, 480, 0.25), row(TCP, 20, 1, 240, 0.1), row(TCP, 100, 1, 96, 0.075),
+		row(TCP, 2, 12, 480, 0.25), row(TCP, 20, 12, 240, 0.1), row(TCP, 100, 12, 96, 0.075),
+		varied,
+		row(Autotuned, 20, 1, 480, 0.25), row(Autotuned, 100, 1, 240, 0.15), row(Autotuned, 100, 12, 240, 0.5),
+	}
+}
 
 // backlogs are sized so that kgo needs about 0.3 s of CPU for each.
 func backlogs() []Workload {
