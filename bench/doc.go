@@ -2,7 +2,8 @@
 // identical input. It is a separate module so that the clients it compares
 // against do not become dependencies of the library.
 //
-// The command in cmd/compare measures whole clients against a real broker.
+// The command in cmd/compare measures whole clients against a real broker, and the
+// one in cmd/cost what fast catch-up costs in memory, traffic and waits.
 //
 // See docs/performance.md in the repository for the method and results.
 package bench
