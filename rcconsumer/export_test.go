@@ -1,5 +1,15 @@
 package rcconsumer
 
+// HoldsRanges reports whether a consumer that shares c's read-ahead memory has a range in flight
+// or cached. Call it only while all of them are blocked.
+func HoldsRanges(c *Consumer) bool {
+	if !c.cfg.aheadPool.Acquire(processAheadBytes) {
+		return true
+	}
+	c.cfg.aheadPool.Release(processAheadBytes)
+	return false
+}
+
 // Evict drops a partition's buffered records, as memory pressure does.
 func Evict(c *Consumer, topic string, id int32) {
 	p := c.partition(topic, id)

@@ -253,6 +253,7 @@ func (l *smLink) partitionResponseLocked(f *smFetch, p *smFetched, upstream *kms
 		}
 		if r.editBatches(&rp, l.faults.staleIndex) {
 			l.faults.staleIndex = false
+			l.omittedAbort = true
 		}
 	}
 	return rp

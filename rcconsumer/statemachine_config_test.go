@@ -50,7 +50,6 @@ func (p smPolicy) in(incarnation int) smStart {
 const (
 	smMaxPollInterval = 3 * time.Second
 	smMaxBatchBytes   = 4096
-	smLatency         = 20 * time.Millisecond
 	// smSessionPadding gives each broker enough partitions for a fetch session.
 	smSessionPadding = 104 * smBrokers
 )
@@ -62,7 +61,6 @@ type smConfig struct {
 	bufferBytes int64 // 0: default
 	maxFetches  int   // -1: default
 	oneBatch    bool  // one batch per Fetch response
-	growing     bool  // requests grow from one batch, and responses with records take smLatency
 	startEmpty  bool  // no records before the first step
 	realClock   bool
 	reuse       bool // ReuseRecords
@@ -78,7 +76,22 @@ type smConfig struct {
 	maxPollInterval bool
 	blockRebalance  bool
 	anomalyFail     bool
+
+	latency time.Duration // of a response with records
+	ahead   smAheadConfig
 }
+
+// smAheadConfig is the read-ahead of one sequence. The zero value leaves the consumer's
+// defaults, for which the logs are too short.
+type smAheadConfig struct {
+	connections int
+	rangeBytes  int // all thresholds of read-ahead scale with it
+	// catchUp ends the sequence with checkCatchUp, in which the handler fails retries times.
+	catchUp bool
+	retries int
+}
+
+func (c smConfig) readsAhead() bool { return c.ahead.connections > 0 }
 
 // allowsTwoMembers reports whether a join may wait for another member. During a
 // classic join kgo blocks commits and its auto-commit loop on a mutex, which stops
@@ -129,10 +142,23 @@ func smDrawConfig(t *rapid.T, group string, realClock bool) smConfig {
 	if oneIn(5, "reset offset") {
 		c.reset = smAtEnd
 	}
-	c.growing = !c.oneBatch && rapid.Bool().Draw(t, "growing requests")
+	if !c.oneBatch && !oneIn(3, "no read-ahead") {
+		c.drawReadAhead(t)
+	}
 	c.static = group != smNoGroup && oneIn(3, "static membership")
 	c.maxPollInterval = group != smNoGroup && oneIn(4, "MaxPollInterval")
 	return c
+}
+
+func (c *smConfig) drawReadAhead(t *rapid.T) {
+	c.latency = rapid.SampledFrom([]time.Duration{20 * time.Millisecond, 100 * time.Millisecond}).Draw(t, "latency")
+	c.ahead = smAheadConfig{
+		connections: rapid.SampledFrom([]int{4, 8, 2}).Draw(t, "ReadAheadConnections"),
+		rangeBytes:  rapid.SampledFrom([]int{400, 300, 700}).Draw(t, "FetchMaxPartitionBytes"),
+		catchUp:     rapid.Bool().Draw(t, "measure a catch-up"),
+		retries:     rapid.SampledFrom([]int{10, 0, 3}).Draw(t, "retries"),
+	}
+	c.bufferBytes *= 8 // the smallest still has no room for a range
 }
 
 func (c smConfig) clusterOptions() []kfake.Opt {
@@ -159,6 +185,7 @@ func (c smConfig) consumerOptions(name string) []kgo.Opt {
 	add(c.reuse, rcconsumer.ReuseRecords())
 	add(c.maxFetches >= 0, kgo.MaxConcurrentFetches(c.maxFetches))
 	add(c.oneBatch, kgo.FetchMaxPartitionBytes(1))
+	add(c.readsAhead(), kgo.FetchMaxPartitionBytes(int32(c.ahead.rangeBytes)), rcconsumer.ReadAheadConnections(c.ahead.connections))
 	add(c.followers, kgo.Rack("near"))
 	add(c.replicaRecheck > 0, kgo.RecheckPreferredReplicaInterval(c.replicaRecheck))
 	add(c.start == smAtEnd || c.reset == smAtEnd, kgo.ConsumeStartOffset(c.start.offset()), kgo.ConsumeResetOffset(c.reset.offset()))

@@ -51,10 +51,21 @@ func (m *smMachine) check() {
 	if m.config.realClock {
 		return
 	}
+	m.checkAnomalies()
 	for _, c := range m.members {
+		m.checkConnections(c)
 		for p := range int32(smPartitions) {
 			m.checkPosition(c, p)
 		}
+	}
+}
+
+// checkAnomalies requires a cause for an anomaly. A consumer that misreads the aborted
+// transactions of a response would otherwise be saved by the markers.
+func (m *smMachine) checkAnomalies() {
+	mayMisread := m.config.byName && m.incarnation() > 0 // a transaction of the old topic may meet a marker of the new one
+	if a := m.lastAnomaly.Load(); a != nil && !mayMisread && !m.link.hasOmittedAbort() {
+		m.fail("truth: an anomaly has no cause", fmt.Sprintf("%+v", *a))
 	}
 }
 
@@ -142,6 +153,7 @@ func (m *smMachine) checkIdle() {
 	}
 	m.checkTraffic("economy: too much idle traffic", smIdleBudget, time.Since(began))
 	m.checkHealthy("truth: a caught-up consumer has a Health reason")
+	m.checkReadAheadEnded("cost: read-ahead outlasts the backlog")
 	for _, c := range m.members {
 		m.endLookups(c)
 	}

@@ -49,6 +49,11 @@ type smLink struct {
 	// lockedAt is when the latest join or commit began. kgo holds a mutex until it ends.
 	lockedAt time.Time
 
+	// batchBytes has the size of each batch that was served.
+	batchBytes map[smBatchKey]int
+	// omittedAbort is set once a stale index has had an effect.
+	omittedAbort bool
+
 	traffic   smTraffic
 	instant   time.Time // of the latest request
 	atInstant int       // requests at that instant
@@ -101,7 +106,14 @@ func (l *smLink) sawBusyLoop() bool {
 	return l.busyLoop
 }
 
-func (l *smLink) option() kgo.Opt {
+func (l *smLink) hasOmittedAbort() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.omittedAbort
+}
+
+// option connects a member, whose connections are counted in usage.
+func (l *smLink) option(usage *smUsage) kgo.Opt {
 	addresses := l.env.ListenAddrs()
 	return kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
 		upstream, err := l.env.Dial(ctx, network, address)
@@ -116,7 +128,7 @@ func (l *smLink) option() kgo.Opt {
 		l.traffic.dials++
 		client, server := net.Pipe()
 		c := &smConn{
-			link: l, broker: int32(slices.Index(addresses, address)), client: server, upstream: upstream,
+			link: l, usage: usage, broker: int32(slices.Index(addresses, address)), client: server, upstream: upstream,
 			requests: make(chan rctest.Request, 64), closed: make(chan struct{}),
 		}
 		l.conns.Go(c.read)
@@ -154,6 +166,7 @@ func (l *smLink) sparesLocked(key kmsg.Key) bool {
 // smConn serves the requests of one connection in order, as a broker does.
 type smConn struct {
 	link             *smLink
+	usage            *smUsage
 	broker           int32
 	client, upstream net.Conn
 	requests         chan rctest.Request
@@ -161,7 +174,8 @@ type smConn struct {
 
 	// Guarded by link.mu:
 	received, served int
-	lastSpared       int // number of the latest request that must not wait
+	lastSpared       int  // number of the latest request that must not wait
+	extra, gone      bool // it is an extra connection of read-ahead; the member has closed it
 }
 
 func smReadFrame(r io.Reader) ([]byte, error) {
@@ -178,6 +192,7 @@ func (c *smConn) read() {
 	defer c.upstream.Close()
 	defer close(c.closed)
 	defer close(c.requests)
+	defer c.countClose()
 	for {
 		frame, err := smReadFrame(c.client)
 		if err != nil {
@@ -323,9 +338,10 @@ func (c *smConn) fetch(r rctest.Request) ([]byte, error) {
 	}
 	received := time.Now().Add(time.Duration(rctest.RecordBytes(f.resp)) * smSlowScale * time.Second / smSlowBytesPerSecond)
 	var arrived time.Time
-	if c.link.config.growing && rctest.RecordBytes(f.resp) > 0 {
-		arrived = time.Now().Add(smLatency)
+	if rctest.RecordBytes(f.resp) > 0 {
+		arrived = time.Now().Add(c.link.config.latency)
 	}
+	c.countFetch(req, f.resp)
 	c.waitUntil(func(f smFaults) time.Time {
 		if f.slowLink {
 			return received

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"slices"
 	"sync"
@@ -24,6 +25,7 @@ type smMember struct {
 	held        []*kgo.Record // every record returned so far
 	partitions  [smPartitions]smPartition
 	polledAt    time.Time
+	usage       smUsage
 
 	mu          sync.Mutex
 	assignments [smPartitions][]smLocation         // not yet in the cursors; the offset is negative without a commit
@@ -55,10 +57,8 @@ type smPartition struct {
 func (m *smMachine) newMember(name string) *smMember {
 	c := &smMember{name: name, incarnation: m.incarnation(), polledAt: time.Now()}
 	opts := append(m.config.consumerOptions(name),
-		m.link.option(), kgo.WithContext(m.link.context()), kgo.FetchMaxWait(m.scaled(m.config.maxWait)))
-	if m.config.anomalyFail {
-		opts = append(opts, rcconsumer.WithHooks(smAnomalyHook{m, c}))
-	}
+		m.link.option(&c.usage), kgo.WithContext(m.link.context()), kgo.FetchMaxWait(m.scaled(m.config.maxWait)))
+	opts = append(opts, m.process, rcconsumer.WithSlog(slog.New(m.runs.Handler())), rcconsumer.WithHooks(smAnomalyHook{m, c}))
 	if m.grouped() && m.config.commitMode == smManual { // in other modes it would replace the final commit
 		opts = append(opts, rcconsumer.OnPartitionsRevoked(c.onRevoked))
 	}
@@ -110,7 +110,10 @@ type smAnomalyHook struct {
 }
 
 func (h smAnomalyHook) OnAnomaly(a rcconsumer.Anomaly) {
-	h.member.setAnomaly(a.Partition, &smLocation{h.machine.incarnation(), a.Offset})
+	h.machine.lastAnomaly.Store(&a)
+	if h.machine.config.anomalyFail {
+		h.member.setAnomaly(a.Partition, &smLocation{h.machine.incarnation(), a.Offset})
+	}
 }
 
 func (c *smMember) setAnomaly(p int32, at *smLocation) {
@@ -250,11 +253,11 @@ func (m *smMachine) pollMember(c *smMember, n int) {
 		c.AllowRebalance()
 	}
 
-	line := fmt.Sprintf("%s polls %d:", c.name, n)
-	fetches.EachRecord(func(r *kgo.Record) { line += fmt.Sprintf(" p%d:%s", r.Partition, r.Value) })
-	m.addTrace(line)
+	line := fmt.Appendf(nil, "%s polls %d:", c.name, n)
+	fetches.EachRecord(func(r *kgo.Record) { line = fmt.Appendf(line, " p%d:%s", r.Partition, r.Value) })
+	m.addTrace(string(line))
 	if n > 0 && fetches.NumRecords() > n {
-		m.fail("a poll exceeded its limit", line)
+		m.fail("a poll exceeded its limit", string(line))
 	}
 	fetches.EachRecord(func(r *kgo.Record) { m.checkDelivery(c, r) })
 	if !rctest.TimedOut(fetches) {

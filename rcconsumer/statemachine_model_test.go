@@ -1,8 +1,11 @@
 package rcconsumer_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 )
 
@@ -13,9 +16,14 @@ type smLocation struct {
 	offset      int64
 }
 
-const smLocationFormat = "v%d@%d"
+func (l smLocation) String() string { return fmt.Sprintf("v%d@%d", l.incarnation, l.offset) }
 
-func (l smLocation) String() string { return fmt.Sprintf(smLocationFormat, l.incarnation, l.offset) }
+func smParseLocation(value string) (smLocation, error) {
+	incarnation, offset, _ := strings.Cut(strings.TrimPrefix(value, "v"), "@")
+	i, incarnationErr := strconv.Atoi(incarnation)
+	o, offsetErr := strconv.ParseInt(offset, 10, 64)
+	return smLocation{i, o}, errors.Join(incarnationErr, offsetErr)
+}
 
 type smVisibility int
 
@@ -40,6 +48,7 @@ type smLog struct {
 	start      int64
 	entries    []smEntry // by offset, including deleted ones
 	boundaries []int64   // offsets that lie in no batch and no transaction
+	decided    int64     // no entry below it is undecided
 }
 
 func (l *smLog) end() int64 { return int64(len(l.entries)) }
@@ -56,7 +65,7 @@ func (l *smLog) first(from int64, match func(smEntry) bool) int64 {
 }
 
 func (l *smLog) lso() int64 {
-	return l.first(0, func(e smEntry) bool { return e.visibility == smUndecided })
+	return l.first(l.decided, func(e smEntry) bool { return e.visibility == smUndecided })
 }
 
 // nextRecord is the first offset that a consumer at from must not pass.
@@ -92,6 +101,7 @@ func (l *smLog) acknowledgeReturned(offset int64) {
 // written must follow each write and each end of a transaction.
 func (l *smLog) written() {
 	lso := l.lso()
+	l.decided = lso
 	for o := lso - 1; o >= 0 && l.entries[o].stableAt.IsZero(); o-- {
 		l.entries[o].stableAt = time.Now()
 	}
@@ -111,7 +121,8 @@ func (l *smLog) lsoAt(at time.Time) int64 {
 
 // records counts the committed records that remain in a range.
 func (l *smLog) records(from, to int64) (n int64) {
-	for o := l.nextRecord(from); o < min(to, l.lso()); o = l.nextRecord(o + 1) {
+	to = min(to, l.lso())
+	for o := l.nextRecord(from); o < to; o = l.nextRecord(o + 1) {
 		n++
 	}
 	return n

@@ -2,8 +2,6 @@ package rcconsumer_test
 
 import (
 	"fmt"
-	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -28,6 +26,14 @@ type smMachine struct {
 	logs        []*[smPartitions]smLog // by incarnation
 	recreations atomic.Int32           // also read by callbacks
 
+	lastAnomaly atomic.Pointer[rcconsumer.Anomaly]
+
+	runs     rctest.AheadRuns
+	process  kgo.Opt // gives the members their own read-ahead memory
+	backlogs int     // calls of enterBacklog that had to start a run
+	// duringRun holds the names of the actions that began while a range was in flight or cached.
+	duringRun map[string]bool
+
 	disturbedUntil time.Time // see disturb
 	obscuredUntil  time.Time // see obscure
 	awaitedUntil   time.Time // a join may wait until then for a member that has closed
@@ -42,9 +48,10 @@ type smMachine struct {
 func smRun(env *rctest.Env, config smConfig, steps []smStep, settle func()) *smMachine {
 	m := &smMachine{
 		env: env, config: config, settle: settle, logs: []*[smPartitions]smLog{{}},
+		process: rcconsumer.SeparateProcess(), duringRun: make(map[string]bool),
 		cluster: kafkatest.Attach(env.T, env.Cluster, env.Options()...),
 		link: &smLink{
-			env: env, config: config, changed: make(chan struct{}),
+			env: env, config: config, changed: make(chan struct{}), batchBytes: make(map[smBatchKey]int),
 			sessions: make(map[int32]*smSession), traffic: smTraffic{requests: make(map[string]int)},
 		},
 	}
@@ -65,10 +72,7 @@ func smRun(env *rctest.Env, config smConfig, steps []smStep, settle func()) *smM
 		m.members = append(m.members, m.newMember("B"))
 	}
 	for _, step := range steps {
-		m.check()
-		if m.violation == "" {
-			smActions[step.action].run(m, step)
-		}
+		m.runStep(step)
 	}
 	m.check()
 	if m.violation == "" {
@@ -79,7 +83,23 @@ func smRun(env *rctest.Env, config smConfig, steps []smStep, settle func()) *smM
 		m.closeMember(c)
 	}
 	m.checkCommits()
+	m.checkReadAheadEnded("cost: read-ahead outlasts Close")
 	return m
+}
+
+func (m *smMachine) runStep(s smStep) {
+	if s.inBacklog && m.violation == "" {
+		m.enterBacklog(s)
+	}
+	m.check()
+	if m.violation != "" {
+		return
+	}
+	action := smActions[s.action]
+	if m.holdsRanges() {
+		m.duringRun[action.name()] = true
+	}
+	action.run(m, s)
 }
 
 func (m *smMachine) createTopic(name string, partitions int32) {
@@ -106,8 +126,7 @@ func (m *smMachine) addTrace(line string) {
 // fail records a violation. The detail goes to the trace, because rapid shrinks
 // only failures whose message repeats exactly.
 func (m *smMachine) fail(invariant, detail string) {
-	ignored := slices.ContainsFunc(strings.Split(*smIgnore, ","), func(part string) bool { return part != "" && strings.Contains(invariant, part) })
-	if m.violation == "" && !ignored {
+	if m.violation == "" && !smIgnores(invariant) {
 		m.addTrace("VIOLATION: " + detail)
 		m.violation = invariant
 	}
@@ -118,13 +137,20 @@ func (m *smMachine) log(partition int32) *smLog { return &m.logs[m.incarnation()
 func (m *smMachine) member(s smStep) *smMember  { return m.members[s.actor%len(m.members)] }
 func (m *smMachine) grouped() bool              { return m.config.group != smNoGroup }
 
+// holdsRanges reports whether a member has a range in flight or cached.
+func (m *smMachine) holdsRanges() bool {
+	m.settle()
+	return m.config.readsAhead() && rcconsumer.HoldsRanges(m.members[0].Consumer)
+}
+
 // scaled shortens a duration on the real clock.
 func (m *smMachine) scaled(d time.Duration) time.Duration { return m.env.Scaled(d) }
 
 func (m *smMachine) locate(r *kgo.Record) (*smLog, smLocation) {
-	var l smLocation
-	_, err := fmt.Sscanf(string(r.Value), smLocationFormat, &l.incarnation, &l.offset)
-	require.NoError(m.env.T, err)
+	l, err := smParseLocation(string(r.Value))
+	if err != nil { // require is too slow for every record
+		m.env.T.Fatal(err)
+	}
 	return &m.logs[l.incarnation][r.Partition], l
 }
 
@@ -198,6 +224,9 @@ func (m *smMachine) finish() {
 		m.produce(smStep{partition: p})
 	}
 	m.pollUntil("progress: the consumer did not reach the LSO", m.reachedLSO)
+	if m.config.ahead.catchUp {
+		m.checkCatchUp()
+	}
 	if !m.grouped() {
 		return
 	}

@@ -24,7 +24,11 @@ func (m *smMachine) appendBatch(s smStep, visibility smVisibility, writer string
 	}
 	log.written()
 	m.addTrace(fmt.Sprintf("%s writes p%d: %d-%d", writer, s.partition, base, log.end()-1))
-	return kafkatest.Values(values...), base
+	batch = kafkatest.Values(values...)
+	if s.padding > 0 {
+		batch.Records[0].Key = make([]byte, s.padding)
+	}
+	return batch, base
 }
 
 func (m *smMachine) produce(s smStep) {
@@ -106,7 +110,10 @@ func (m *smMachine) recreateTopic(smStep) {
 	m.settle()
 	m.logs = append(m.logs, &[smPartitions]smLog{})
 	m.recreations.Add(1)
-	m.link.update(func() { clear(m.link.replicas[:]) })
+	m.link.update(func() {
+		clear(m.link.replicas[:])
+		clear(m.link.batchBytes)
+	})
 	if m.config.byName { // the consumer trusts a confirmed topic ID for a moment
 		time.Sleep(300 * time.Millisecond)
 	}

@@ -4,6 +4,9 @@ import (
 	"flag"
 	"fmt"
 	"maps"
+	"path"
+	"reflect"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,10 +21,14 @@ import (
 )
 
 var (
-	smCases  = flag.Int("statemachine-cases", 50, "number of step sequences that TestStateMachine runs")
+	smCases  = flag.Int("statemachine-cases", 40, "number of step sequences that TestStateMachine runs")
 	smSeed   = flag.Uint64("statemachine-seed", 1, "seed of TestStateMachine; 0 picks a random one, -rapid.seed overrides it")
 	smIgnore = flag.String("statemachine-ignore", "", "comma-separated parts of the names of invariants that TestStateMachine ignores")
 )
+
+func smIgnores(invariant string) bool {
+	return slices.ContainsFunc(strings.Split(*smIgnore, ","), func(part string) bool { return part != "" && strings.Contains(invariant, part) })
+}
 
 const (
 	smBrokers    = 2
@@ -40,6 +47,8 @@ const (
 //   - truth: positions and lag agree with the model, a stalled consumer has a
 //     Health reason, and a caught-up one has none;
 //   - economy: the rate of requests and connections is bounded, and so is Close;
+//   - cost: so are the bytes fetched for those delivered, the extra connections of
+//     read-ahead, and the wait of a live record beside a backlog;
 //   - isolation: a failing topic or broker holds up only the work that needs it.
 //
 // kgo's synctests build tag lets faults reach the group protocol as well; see
@@ -53,9 +62,10 @@ func TestStateMachine(t *testing.T) {
 	groups := slices.Sorted(maps.Keys(rctest.BalancerOpts))
 	t.Run("fake clock", func(t *testing.T) {
 		smSetFlag(t, "rapid.checks", strconv.Itoa(*smCases))
-		smCheck(t, func(t *rapid.T) smConfig {
+		coverage := smCheck(t, func(t *rapid.T) smConfig {
 			return smDrawConfig(t, smDrawGroup(t, groups), false)
 		})
+		coverage.check(t)
 	})
 	t.Run("isolation", isoCheck)
 	// These cases cover what allowsTwoMembers rules out on the fake clock. They
@@ -76,7 +86,8 @@ func TestStateMachine(t *testing.T) {
 
 // smCheck draws each sequence in full before it runs, so that shrinking does not
 // depend on goroutine scheduling.
-func smCheck(t *testing.T, drawConfig func(*rapid.T) smConfig) {
+func smCheck(t *testing.T, drawConfig func(*rapid.T) smConfig) *smCoverage {
+	coverage := &smCoverage{duringRun: make(map[string]int)}
 	// rapid stops shrinking when a failure does not repeat, so failures are cached.
 	failures := make(map[string]*smMachine)
 	rapid.Check(t, func(rt *rapid.T) {
@@ -92,7 +103,11 @@ func smCheck(t *testing.T, drawConfig func(*rapid.T) smConfig) {
 			rt.Logf("%+v\n%s", config, strings.Join(m.trace, "\n"))
 			rt.Fatal(m.violation)
 		}
+		if m != nil {
+			coverage.add(m)
+		}
 	})
+	return coverage
 }
 
 // smRunInEnv runs a sequence on a new cluster. It returns nil if the harness
@@ -124,7 +139,9 @@ type smStep struct {
 	action    int // index into smActions
 	actor     int // member or producer
 	partition int32
-	n         int // count, offset or index
+	n         int  // count, offset or index
+	inBacklog bool // enterBacklog precedes the action
+	padding   int  // extra bytes of a batch
 }
 
 // smAction is a kind of step.
@@ -132,6 +149,11 @@ type smAction struct {
 	run    func(*smMachine, smStep)
 	weight int
 	needs  func(smConfig) bool // nil if the action suits every case
+}
+
+// name returns the name of the action's method.
+func (a smAction) name() string {
+	return strings.TrimPrefix(path.Ext(runtime.FuncForPC(reflect.ValueOf(a.run).Pointer()).Name()), ".")
 }
 
 func smInGroup(c smConfig) bool     { return c.group != smNoGroup }
@@ -191,12 +213,14 @@ func smDrawSteps(t *rapid.T, config smConfig) []smStep {
 		omitted[i] = i >= smCommonActions && rapid.Bool().Draw(t, "omit action") || a.needs != nil && !a.needs(config)
 	}
 	step := rapid.Custom(func(t *rapid.T) smStep {
-		return smStep{
+		s := smStep{
 			action:    weighted[smDrawUniform(t, len(weighted), "action")],
 			actor:     rapid.IntRange(0, 1).Draw(t, "actor"),
 			partition: rapid.Int32Range(0, smPartitions-1).Draw(t, "partition"),
 			n:         rapid.IntRange(0, 31).Draw(t, "n"),
 		}
+		s.inBacklog = config.readsAhead() && s.action >= smCommonActions && smDrawUniform(t, 4, "in a backlog") == 3
+		return s
 	})
 	// rapid's slices average five elements. Several of them make a long sequence
 	// that, unlike one with a minimum length, can still shrink to nothing.

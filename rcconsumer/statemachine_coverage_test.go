@@ -1,0 +1,58 @@
+package rcconsumer_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// smCoverage counts the cases that have read ahead, so that a change of the consumer's policy
+// cannot leave read-ahead untested.
+type smCoverage struct {
+	cases int
+	// Cases in which a run delivered ranges: at all, and with followers.
+	delivered, withFollowers int
+	// interrupted counts the cases in which any step began while a range was in flight or cached.
+	// duringRun counts them by action.
+	interrupted int
+	duringRun   map[string]int
+}
+
+func (c *smCoverage) add(m *smMachine) {
+	c.cases++
+	if m.runs.Count() > 0 {
+		c.delivered++
+	}
+	if m.runs.Count() > 0 && m.config.followers {
+		c.withFollowers++
+	}
+	if len(m.duringRun) > 0 {
+		c.interrupted++
+	}
+	for name := range m.duringRun {
+		c.duringRun[name]++
+	}
+}
+
+// The numbers of cases from which chance cannot explain a low share, or a missing action.
+const (
+	smCasesForShare   = 40
+	smCasesForActions = 1000
+)
+
+func (c *smCoverage) check(t *testing.T) {
+	t.Logf("of %d cases, %d delivered ranges (%d with followers), and %d had steps during a run: %v",
+		c.cases, c.delivered, c.withFollowers, c.interrupted, c.duringRun)
+	if c.cases < smCasesForShare {
+		return
+	}
+	require.GreaterOrEqual(t, c.delivered, c.cases/10, "cases that delivered ranges")
+	require.GreaterOrEqual(t, c.interrupted, c.cases/10, "cases with steps during a run")
+	if c.cases < smCasesForActions {
+		return
+	}
+	require.Positive(t, c.withFollowers, "cases that delivered ranges with followers")
+	for _, action := range smActions {
+		require.Positive(t, c.duringRun[action.name()], "cases with %s during a run", action.name())
+	}
+}
