@@ -68,6 +68,8 @@ func TestStateMachine(t *testing.T) {
 		coverage.check(t)
 	})
 	t.Run("isolation", isoCheck)
+	t.Run("cost", func(t *testing.T) { bulkCost.check(t, *smCases/20) })
+	t.Run("truncation", func(t *testing.T) { bulkTruncation.check(t, *smCases/10) })
 	// These cases cover what allowsTwoMembers rules out on the fake clock. They
 	// mostly wait, so they run concurrently regardless of -parallel.
 	t.Run("real clock", func(t *testing.T) {
