@@ -14,7 +14,7 @@ import (
 )
 
 // assignmentRun holds the records that a consumer received during one assignment
-// of a partition. A direct consumer has one run per partition.
+// of a partition. A direct consumer has one run per partition, and one more per seek.
 type assignmentRun struct {
 	member string
 	start  int64 // expected start offset

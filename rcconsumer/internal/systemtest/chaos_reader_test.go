@@ -70,28 +70,46 @@ type directReader struct {
 	c               *rcconsumer.Consumer
 	cancel          context.CancelFunc
 	wg              sync.WaitGroup
-	got             map[int32]*assignmentRun
+	got             map[int32][]assignmentRun // a seek begins a new run
 	stats           map[int32]rcconsumer.PartitionStats
 }
 
 // startDirect starts a direct consumer at the beginning of the topic.
 func (x *chaos) startDirect(label string, maxRecords int, opts ...kgo.Opt) *directReader {
-	d := &directReader{x: x, label: label, got: map[int32]*assignmentRun{}}
+	d := x.newDirect(label)
+	d.connect(opts...)
+	d.start(func(ctx context.Context) { d.record(ctx, d.c.PollRecords(ctx, maxRecords)) })
+	return d
+}
+
+func (x *chaos) newDirect(label string) *directReader {
+	d := &directReader{x: x, label: label, got: map[int32][]assignmentRun{}}
+	for p := range int32(chaosPartitions) {
+		d.got[p] = []assignmentRun{{member: label}}
+	}
+	return d
+}
+
+func (d *directReader) connect(opts ...kgo.Opt) {
+	x := d.x
 	base := []kgo.Opt{
 		kgo.SeedBrokers(x.cluster.Addrs()...), kgo.MetadataMinAge(50 * time.Millisecond), kgo.ConsumeTopics(x.topic),
-		rcconsumer.WithHooks(&chaosHooks{x, label}), d.logger(),
+		rcconsumer.WithHooks(&chaosHooks{x, d.label}), d.logger(),
 	}
 	var err error
 	d.c, err = rcconsumer.New(append(base, opts...)...)
 	require.NoError(x.t, err)
+}
+
+// start calls poll in a loop until stop.
+func (d *directReader) start(poll func(context.Context)) {
 	var ctx context.Context
-	ctx, d.cancel = context.WithCancel(x.t.Context())
+	ctx, d.cancel = context.WithCancel(d.x.t.Context())
 	d.wg.Go(func() {
 		for ctx.Err() == nil {
-			d.record(ctx, d.c.PollRecords(ctx, maxRecords))
+			poll(ctx)
 		}
 	})
-	return d
 }
 
 func (d *directReader) record(ctx context.Context, fetches kgo.Fetches) {
@@ -101,12 +119,8 @@ func (d *directReader) record(ctx context.Context, fetches kgo.Fetches) {
 		})
 	}
 	fetches.EachRecord(func(r *kgo.Record) {
-		s := d.got[r.Partition]
-		if s == nil {
-			s = &assignmentRun{member: d.label}
-			d.got[r.Partition] = s
-		}
-		d.x.recordDelivery(s, r)
+		runs := d.got[r.Partition]
+		d.x.recordDelivery(&runs[len(runs)-1], r)
 	})
 }
 
@@ -133,12 +147,7 @@ func (d *directReader) stop() {
 	d.c.Close()
 }
 
-func (d *directReader) runs(partition int32) []assignmentRun {
-	if s := d.got[partition]; s != nil {
-		return []assignmentRun{*s}
-	}
-	return nil
-}
+func (d *directReader) runs(partition int32) []assignmentRun { return d.got[partition] }
 
 func (d *directReader) dropped() (n int64) {
 	for _, s := range d.stats {

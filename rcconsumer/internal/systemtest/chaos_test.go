@@ -43,6 +43,7 @@ type chaos struct {
 	began        time.Time
 	load         *kafkatest.Load
 	readers      []chaosReader
+	replay       *replayReader // one of readers
 	watcher      *stallWatcher
 	stopWatching func() // idempotent
 
@@ -91,6 +92,7 @@ func TestRealChaos(t *testing.T) {
 
 func (x *chaos) testReaders() {
 	x.start()
+	runs := x.replay.waitForRun()
 	if *chaosFor == 0 {
 		s := newSchedule(x.seed)
 		x.inject(s.short(replaceMember, time.Second))
@@ -103,6 +105,7 @@ func (x *chaos) testReaders() {
 			x.inject(s.next())
 		}
 	}
+	x.replay.checkReadAhead(runs)
 	x.finish()
 }
 
@@ -132,11 +135,13 @@ func (x *chaos) start() {
 func (x *chaos) startReaders() []chaosReader {
 	uncommitted := x.startDirect("read_uncommitted", 0, rcconsumer.ReadUncommitted())
 	uncommitted.readUncommitted = true
+	x.replay = x.startReplay()
 	readers := []chaosReader{
 		x.startDirect("direct", 0),
 		x.startDirect("small buffer", 50, kgo.FetchMaxPartitionBytes(5_000), rcconsumer.BufferBytes(50_000)),
 		x.startDirect("ReuseRecords", 0, rcconsumer.ReuseRecords()),
 		uncommitted,
+		x.replay,
 		x.startGroup("group"),
 	}
 	if *chaosFor > 0 {
@@ -275,7 +280,7 @@ func (x *chaos) readerSummary(r chaosReader, v *deliveryResult) string {
 	defer x.watcher.mu.Unlock()
 	again := ""
 	if v.redeliveries > 0 {
-		again = fmt.Sprintf(", %d redelivered from a committed offset", v.redeliveries)
+		again = fmt.Sprintf(", %d redelivered from a committed offset or after a seek", v.redeliveries)
 	}
 	return fmt.Sprintf(`  %s: %d records delivered, %d dropped%s
     %d leaks, %d losses, %d gaps, %d out of order, %d duplicates
