@@ -119,8 +119,9 @@ const (
 	CauseMissingRight Cause = "missing_right"
 	// CauseBroker means that connections to a broker fail or are dropped.
 	CauseBroker Cause = "broker_unreachable"
-	// CauseLate means that a Fetch response is overdue, or that a partition has no
-	// error but its end offsets are older than three times [StableOffsetInterval].
+	// CauseLate means that a Fetch response is overdue or has timed out while it arrived,
+	// or that a partition has no error but its end offsets are older than three times
+	// [StableOffsetInterval].
 	CauseLate Cause = "answer_late"
 	// CauseMetadata means that Metadata requests fail.
 	CauseMetadata Cause = "metadata_failing"
