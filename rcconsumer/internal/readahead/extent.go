@@ -59,6 +59,13 @@ func (e Extent) density() float64 { return float64(e.Bytes) / float64(max(1, e.E
 // BatchBytes returns the mean size of a batch.
 func (e Extent) BatchBytes() int64 { return max(1, e.Bytes/int64(max(1, e.Batches))) }
 
+// resembles reports whether the batches of two extents have the same mean offsets and bytes.
+func (e Extent) resembles(other Extent) bool {
+	const batches, tolerance = 1000, 0.002
+	near := func(a, b int64) bool { return math.Abs(float64(a-b)) <= tolerance*float64(a) }
+	return near(e.offsetsOf(batches), other.offsetsOf(batches)) && near(e.BatchBytes(), other.BatchBytes())
+}
+
 // offsetsOf returns the offsets that n batches of the mean size span, at least 1.
 func (e Extent) offsetsOf(n int64) int64 {
 	offsets := float64(n) * float64(e.End-e.First) / float64(max(1, e.Batches))

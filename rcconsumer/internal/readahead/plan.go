@@ -44,6 +44,10 @@ type Plan struct {
 	sparsest Extent
 	// age is the bytes received since a response was about as sparse.
 	age int64
+
+	// regular is set if the latest response had batches of the same size as the one before.
+	regular bool
+	latest  Extent
 }
 
 const (
@@ -110,7 +114,10 @@ func (p *Plan) cut(from, limit, size int64, kind Kind, sample Extent) *Range {
 	if p.varies(sample) {
 		expected = min(expected, max(size, sample.BatchBytes()))
 	}
-	margin := min(sample.BatchBytes(), size/16) + expected/64
+	margin := expected / 64
+	if !p.regular {
+		margin += min(sample.BatchBytes(), size/16)
+	}
 	return &Range{Kind: kind, Offset: offset, MaxBytes: expected + margin, extent: Extent{First: from, End: from + span}}
 }
 
@@ -127,6 +134,8 @@ func (p *Plan) Complete(r *Range, e Extent) {
 	r.extent = e
 	r.done = true
 	p.sort()
+	p.regular = e.resembles(p.latest)
+	p.latest = e
 	p.age += e.Bytes
 	switch {
 	case e.Bytes < p.sparsest.Bytes/4: // too small to be evidence, like a few markers

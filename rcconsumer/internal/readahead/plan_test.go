@@ -123,8 +123,8 @@ func TestPlanCoversTheLog(t *testing.T) {
 		overhead, perRound float64
 	}{
 		"small batches": {func(int64) (int64, int64, int64) { return 0, 16, 16 * kiB }, 1.04, 14},
-		"100 kB":        {func(int64) (int64, int64, int64) { return 0, 100, 100_000 }, 1.08, 14},
-		"1 MB":          {func(int64) (int64, int64, int64) { return 0, 1000, 1_000_000 }, 1.09, 13},
+		"100 kB":        {func(int64) (int64, int64, int64) { return 0, 100, 100_000 }, 1.03, 14},
+		"1 MB":          {func(int64) (int64, int64, int64) { return 0, 1000, 1_000_000 }, 1.03, 13},
 		"random batches": {func(int64) (int64, int64, int64) {
 			n := between(1, 200)
 			return 0, n, n * kiB
