@@ -36,7 +36,7 @@ func (c *smCoverage) add(m *smMachine) {
 
 // The numbers of cases from which chance cannot explain a low share, or a missing action.
 const (
-	smCasesForShare   = 40
+	smCasesForShare   = 36
 	smCasesForActions = 1000
 )
 

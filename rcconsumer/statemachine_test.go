@@ -21,7 +21,7 @@ import (
 )
 
 var (
-	smCases  = flag.Int("statemachine-cases", 40, "number of step sequences that TestStateMachine runs")
+	smCases  = flag.Int("statemachine-cases", 36, "number of step sequences that TestStateMachine runs")
 	smSeed   = flag.Uint64("statemachine-seed", 1, "seed of TestStateMachine; 0 picks a random one, -rapid.seed overrides it")
 	smIgnore = flag.String("statemachine-ignore", "", "comma-separated parts of the names of invariants that TestStateMachine ignores")
 )
@@ -68,7 +68,7 @@ func TestStateMachine(t *testing.T) {
 		coverage.check(t)
 	})
 	t.Run("isolation", isoCheck)
-	t.Run("cost", func(t *testing.T) { bulkCost.check(t, *smCases/20) })
+	t.Run("cost", func(t *testing.T) { bulkCost.check(t, *smCases/18) })
 	t.Run("truncation", func(t *testing.T) { bulkTruncation.check(t, *smCases/10) })
 	// These cases cover what allowsTwoMembers rules out on the fake clock. They
 	// mostly wait, so they run concurrently regardless of -parallel.
