@@ -7,7 +7,6 @@ import (
 	"os"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -73,7 +72,11 @@ type fetcher struct {
 	pacedUntil time.Time
 	// backloggedSince is when backlogged became true, or zero if it is false.
 	backloggedSince time.Time
-	logLimiter      backoff.LogLimiter
+	// liveFetchAt is the earliest time of a liveOnly request.
+	liveFetchAt time.Time
+	// liveRoundTrip is how long the latest empty liveOnly response took beyond its max wait.
+	liveRoundTrip time.Duration
+	logLimiter    backoff.LogLimiter
 	// expectedBytes is the size of the last response if it exceeded its request, otherwise 0.
 	// The next request reserves at least that.
 	expectedBytes int64
@@ -83,12 +86,6 @@ type fetcher struct {
 	// interrupted is set if the last request was cancelled. If the next one fails, the cause
 	// may be the closed connection, so it does not count.
 	interrupted bool
-}
-
-// bufferedResponses counts the buffered responses of a broker.
-type bufferedResponses struct {
-	count, bytes  atomic.Int64
-	unpolledBytes atomic.Int64 // responses that no poll has reached
 }
 
 func newFetcher(c *Consumer, id int32) *fetcher {
@@ -209,51 +206,11 @@ func (f *fetcher) delay(pl *fetchPlan, now time.Time) time.Duration {
 		return min(pl.idleTime(now), maxStall)
 	case len(pl.targets) == 0 && !pl.hasParked:
 		return pl.idleTime(now)
-	case pl.skippedFull, pl.liveOnly:
+	case pl.skippedFull:
 		return max(0, f.pacedUntil.Sub(now))
 	default:
 		return 0
 	}
-}
-
-// minBacklog is the number of bytes that a fetcher may always buffer, budget
-// permitting.
-const minBacklog = 1 << 20
-
-// backlogged reports whether the fetcher is far enough ahead of the application.
-// As in kgo, it waits until a poll reaches the buffered response. It also waits
-// while kgo.FetchMaxBytes are buffered in several partly polled responses.
-func (f *fetcher) backlogged() bool {
-	count := f.buffered.count.Load()
-	bytes := f.buffered.bytes.Load()
-	unpolled := f.buffered.unpolledBytes.Load()
-	nonePaused := f.c.pauses.Empty()
-	awaitsPoll := unpolled >= minBacklog && nonePaused // polls never reach paused data
-	full := count >= 2 && bytes >= max(minBacklog, int64(f.c.limits.get().response))
-	if !awaitsPoll && !full {
-		return false
-	}
-	return nonePaused || slices.ContainsFunc(f.partitions(), (*partition).pollable)
-}
-
-// liveFetchDelay is how long a fetcher is backlogged before it fetches the partitions that are
-// caught up. A fast application ends the backlog sooner, and would wait for that request.
-const liveFetchDelay = 40 * time.Millisecond
-
-// checkBacklog returns how long the fetcher must wait for the application. If that is 0 and
-// liveOnly is set, it may fetch only the partitions that are caught up.
-func (f *fetcher) checkBacklog(now time.Time) (liveOnly bool, wait time.Duration) {
-	if !f.backlogged() {
-		f.backloggedSince = time.Time{}
-		return false, 0
-	}
-	if f.backloggedSince.IsZero() {
-		f.backloggedSince = now
-	}
-	if f.bufferedLive.bytes.Load() >= minBacklog {
-		return true, maxStall
-	}
-	return true, max(0, liveFetchDelay-now.Sub(f.backloggedSince))
 }
 
 // maxWait returns how long the broker may wait for the data of pl.
@@ -262,8 +219,11 @@ func (f *fetcher) maxWait(pl *fetchPlan) time.Duration {
 	if pl.backlogs == 0 && f.expectedBytes > 0 {
 		return 0 // a long poll would tie up the large reservation
 	}
-	if pl.liveOnly { // the skipped partitions have records for about as long again
-		wait = min(wait, time.Since(f.backloggedSince)/2, maxStall)
+	if pl.liveOnly {
+		// The backlog's next request waits for this one. That is harmless only if the application
+		// has been slow for some time. One that does not poll may come back fast.
+		slowFor := time.Since(f.backloggedSince) - f.c.timeWithoutPoll(time.Now())
+		wait = max(0, min(wait, slowFor/2, maxStall))
 	}
 	if f.ahead.running.Load() {
 		wait = min(wait, aheadLongPoll)
@@ -282,7 +242,7 @@ func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, m
 	}
 	session := f.sessionFor(pl)
 	aheadLimits := f.c.deps.aheadLimits()
-	responseBytes := min(maxBytes, f.ahead.responseLimit(pl, aheadLimits))
+	responseBytes := min(maxBytes, f.ahead.beginFetch(pl, aheadLimits))
 	partitionBytes := min(int64(f.c.limits.get().partition), maxBytes)
 	f.size.begin(min(responseBytes, int64(max(1, len(pl.targets)))*partitionBytes), f.c.cfg.fetchTimeout())
 	req := pl.request(&f.c.cfg, session, responseBytes, partitionBytes, wait)
@@ -326,7 +286,11 @@ func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, m
 	if session != nil {
 		f.updateSession(pl, resp)
 	}
-	f.pace(progressed, pl.skippedFull || pl.liveOnly, wait, received.Sub(f.size.sentAt))
+	if pl.liveOnly && !progressed {
+		f.paceLive(received, wait)
+		return
+	}
+	f.pace(progressed, pl.skippedFull, wait, received.Sub(f.size.sentAt))
 }
 
 func (f *fetcher) roundTrip(ctx context.Context, req kmsg.Request, wait time.Duration) (*kmsg.FetchResponse, *recycle.Buffer, error) {

@@ -64,13 +64,14 @@ type readAhead struct {
 	running atomic.Bool
 	// vacancies is the number of streams that the run still accepts. It changes only under mu.
 	vacancies atomic.Int32
+	// backlogLeft is set if the fetcher's latest request has partitions with a backlog.
+	backlogLeft atomic.Bool
 
 	mu   sync.Mutex
 	gate readahead.Gate
-	// opening is set from the start of a run until it accepts streams or ends.
-	opening bool
-	// sampledAt is when the latest response with a backlog arrived, and starved is
-	// Budget.Starved at that time. sampledAt is zero if a run has started since.
+	// Demand is measured from sampledAt, which follows the latest response with a backlog. starved
+	// is Budget.Starved then, or at a later resume or seek. sampledAt is zero if a run has
+	// started or no backlog is left.
 	sampledAt time.Time
 	starved   time.Duration
 	timer     *time.Timer // calls startIfEarned; nil until first needed
@@ -137,13 +138,10 @@ func (p *partition) sampleLocked(pr *partitionResponse) {
 		return
 	}
 	p.ahead.record(p.cursor.Gen(), sample, len(records))
-	pr.backlogged = true
-	if p.backlogLocked(l, sample, pr.received) > 0 {
-		if pr.samples == nil {
-			pr.samples = make(map[string]readahead.Extent)
-		}
-		pr.samples[p.topic] = sample
+	if pr.samples == nil {
+		pr.samples = make(map[string]readahead.Extent)
 	}
+	pr.samples[p.topic] = sample
 }
 
 // observe records a response of the fetcher after it was handled.
@@ -157,8 +155,8 @@ func (a *readAhead) observe(r *fetchResponse, took time.Duration) {
 	if r.ThrottleMillis > 0 {
 		a.gate.Throttled(r.received)
 	}
-	if r.backlogged {
-		a.gate.Observe(readahead.Sample{Bytes: int64(r.totalBytes), Took: took})
+	if int64(r.totalBytes) >= r.aheadLimits.MinRange() {
+		a.gate.Counted()
 	}
 	if len(r.samples) == 0 {
 		if !a.running.Load() {
@@ -167,6 +165,7 @@ func (a *readAhead) observe(r *fetchResponse, took time.Duration) {
 		}
 		return
 	}
+	a.gate.Observe(readahead.Sample{Bytes: int64(r.totalBytes), Took: took})
 	if a.topicSamples == nil {
 		a.topicSamples = make(map[string]readahead.Extent)
 	}
@@ -186,18 +185,26 @@ func (a *readAhead) observe(r *fetchResponse, took time.Duration) {
 	}
 }
 
-// responseLimit returns the size limit of the fetcher's next request. A limit of the
-// application's is never lowered.
-func (a *readAhead) responseLimit(pl *fetchPlan, l readahead.Limits) int64 {
+// forgetWait forgets how long the application has waited. Before a resume or a seek, it was not
+// waiting for the network.
+func (a *readAhead) forgetWait() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !a.sampledAt.IsZero() {
+		a.starved = a.f.c.budget.Starved()
+	}
+}
+
+// beginFetch returns the size limit of the fetcher's next request. A limit of the application's
+// is never lowered.
+func (a *readAhead) beginFetch(pl *fetchPlan, l readahead.Limits) int64 {
+	a.backlogLeft.Store(pl.backlogs > 0)
 	if !l.Enabled() || pl.backlogs+pl.unknownEnds <= 2 || a.f.c.limits.get().response != kgoResponseBytes {
 		return math.MaxInt32
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.gate.Measured() && !a.opening {
-		return math.MaxInt32
-	}
-	return a.gate.BriefResponseBytes(l)
+	return a.gate.ResponseLimit(l, a.f.c.monitor.RoundTrip(), a.running.Load())
 }
 
 // startIfEarned starts a run if the application has consumed the fetcher's latest backlog and
@@ -220,13 +227,12 @@ func (a *readAhead) startIfEarned() {
 
 	a.mu.Lock()
 	connections := 0
-	if a.sampledAt.Equal(sampledAt) {
+	if a.sampledAt.Equal(sampledAt) && a.gate.Promising(limits, c.monitor.RoundTrip()) {
 		connections = a.gate.Connections(limits, demand, now)
 	}
 	start := connections > 0 && c.cfg.aheadPool.Join()
 	if start {
 		a.sampledAt = time.Time{}
-		a.opening = true
 		a.running.Store(true)
 	}
 	a.mu.Unlock()
@@ -248,8 +254,8 @@ func (a *readAhead) addBacklog(d *readahead.Demand, l readahead.Limits, now time
 		if backlog > 0 && !p.queue.Deliverable() {
 			d.Backlog += backlog
 			d.BatchBytes = max(d.BatchBytes, sample.BatchBytes())
-			earned = earned || p.earnedAheadLocked()
 		}
+		earned = earned || p.earnedAheadLocked() && !p.queue.Deliverable() && p.cursor.ExpectsData(p.pos.end())
 		p.mu.Unlock()
 	}
 	if !earned {
@@ -279,7 +285,8 @@ func (a *readAhead) handOverLocked(p *partition, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	sample := a.sampleOfLocked(p)
-	if a.vacancies.Load() == 0 || p.backlogLocked(p.aheadLimits(), sample, now) == 0 {
+	l := p.aheadLimits()
+	if a.vacancies.Load() == 0 || p.backlogLocked(l, sample, now) == 0 || !a.gate.Promising(l, a.f.c.monitor.RoundTrip()) {
 		return
 	}
 	a.vacancies.Add(-1)
@@ -295,7 +302,6 @@ func (a *readAhead) exchange(held, limit int) []*aheadStream {
 	defer a.mu.Unlock()
 	streams := a.handedOver
 	a.handedOver = nil
-	a.opening = a.opening && limit == 0
 	a.vacancies.Store(int32(max(0, limit-held-len(streams))))
 	return streams
 }
@@ -313,7 +319,6 @@ func (a *readAhead) endRun(l readahead.Limits, outcome readahead.Outcome, delive
 	defer a.mu.Unlock()
 	a.gate.End(l, outcome, delivered, time.Now())
 	a.topicSamples = nil
-	a.opening = false
 	a.running.Store(false)
 }
 

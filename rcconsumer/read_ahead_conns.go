@@ -32,7 +32,7 @@ type rangeFetch struct {
 	// is nil if there is none.
 	lease *fetchbuf.Lease
 	took  time.Duration
-	// extent is empty unless response has usable records.
+	// response is zero unless it is usableAhead. extent is empty unless it has records.
 	extent   readahead.Extent
 	response partitionResponse
 	cached   bool // the stream's plan has the extent

@@ -10,8 +10,8 @@ import (
 // each other, and not with those of parallel tests.
 func SeparateProcess() kgo.Opt {
 	pool := readahead.NewPool(processAheadBytes)
-	return newOption("SeparateProcess", func(o *ownOptions) error {
+	return option{Opt: kgo.WithHooks(), apply: func(o *ownOptions) error {
 		o.aheadPool = pool
 		return nil
-	})
+	}}
 }

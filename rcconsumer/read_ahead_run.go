@@ -31,9 +31,10 @@ type aheadRun struct {
 	configured readahead.Limits
 	limits     readahead.Limits // what the gate and the process's pool leave of them
 
-	conns   aheadConns
-	initial int             // connections
-	pace    *readahead.Pace // nil until the first stream
+	startedAt time.Time
+	conns     aheadConns
+	initial   int             // connections
+	pace      *readahead.Pace // nil until the first stream
 	// streams holds the valid streams. One that has delivered a range moves to the end.
 	streams []*aheadStream
 	// held is the MaxBytes of all ranges in flight or cached, which the pool has granted.
@@ -44,12 +45,17 @@ type aheadRun struct {
 	// joinAttempts is the pool's value at polledAt, the first step since the latest poll.
 	joinAttempts uint64
 	polledAt     time.Time
+	// interrupted is set if the latest stream to end did not reach its end offset.
+	interrupted bool
 	// outcome applies if the last stream ends now.
 	outcome readahead.Outcome
 }
 
 func newAheadRun(a *readAhead, limits readahead.Limits, connections int) *aheadRun {
-	return &aheadRun{a: a, c: a.f.c, configured: limits, limits: limits, initial: connections, conns: newAheadConns(a.f)}
+	return &aheadRun{
+		a: a, c: a.f.c, configured: limits, limits: limits,
+		startedAt: time.Now(), conns: newAheadConns(a.f), initial: connections,
+	}
 }
 
 func (r *aheadRun) run(ctx context.Context) {
@@ -99,7 +105,12 @@ func (r *aheadRun) step(ctx context.Context, now time.Time) bool {
 	if r.c.deps.aheadLimits() != r.configured {
 		return false
 	}
-	if r.a.f.failures.Load().Active() { // the extra connections may be the cause
+	// The extra connections may be why another one fails.
+	if r.c.monitor.DialFailedAt(r.a.f.id).After(r.startedAt) {
+		r.outcome = readahead.Refused
+		return false
+	}
+	if r.a.f.failures.Load().Active() {
 		r.outcome = readahead.Failed
 		return false
 	}
@@ -156,7 +167,8 @@ func (r *aheadRun) abandoned(now time.Time) bool {
 // evict drops the delivered ranges too. The fetcher then buffers as little as without read-ahead.
 func (r *aheadRun) evict() {
 	for _, s := range r.streams {
-		s.evict(r.configured.MinBacklog())
+		evicted := s.evict(r.configured.MinBacklog())
+		r.a.withGate(func(g *readahead.Gate) { g.Dropped(evicted) })
 	}
 }
 
@@ -166,7 +178,9 @@ func (r *aheadRun) spent() bool { return r.pace.Spent() || !r.limits.Enabled() }
 // adopt takes the streams that the fetcher has handed over. The first need all connections, so
 // that a broker that refuses some delays no record.
 func (r *aheadRun) adopt(now time.Time) {
-	limit := r.configured.Partitions()
+	l := r.limits
+	l.Connections = min(l.Connections, len(r.conns.all))
+	limit := l.Partitions()
 	if r.pace == nil && !r.conns.allOpen() || r.pace != nil && r.spent() {
 		limit = 0
 	}
@@ -185,8 +199,8 @@ func (r *aheadRun) goesOn(now time.Time) bool {
 	if r.spent() && r.outcome == readahead.Finished {
 		r.outcome = readahead.NoGain
 	}
-	if len(r.streams) == 0 {
-		return false
+	if len(r.streams) == 0 { // the fetcher may hand over more after its response
+		return !r.interrupted && !r.spent() && r.a.backlogLeft.Load() && now.Before(r.idleAt)
 	}
 	if r.inFlight > 0 {
 		return true
@@ -338,7 +352,11 @@ func (r *aheadRun) handle(e aheadEvent) error {
 		r.outcome = readahead.Refused
 	case e.err != nil:
 		r.outcome = readahead.Failed
-	case !s.dropped: // the partition has an error or no records, which the fetcher finds out
+	case s.dropped:
+	case rf.response.part == nil: // the partition has an error, which the fetcher finds again
+		r.outcome = readahead.Failed
+		r.drop(s, now.Add(aheadPartitionHold))
+	default: // no records, as from tiered storage that is overloaded
 		r.outcome = readahead.Refused
 		r.drop(s, now.Add(aheadPartitionHold))
 	}
@@ -354,6 +372,7 @@ func (r *aheadRun) drop(s *aheadStream, notBefore time.Time) {
 		}
 	}
 	s.release(notBefore)
+	r.interrupted = s.position < s.end || s.plan.Len() > 0
 	r.streams = slices.DeleteFunc(r.streams, func(other *aheadStream) bool { return other == s })
 	r.a.f.wakeup()
 }

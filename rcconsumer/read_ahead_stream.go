@@ -83,13 +83,10 @@ func (s *aheadStream) copyStateLocked() {
 func (s *aheadStream) paused() bool { return !s.pausedSince.IsZero() }
 
 // next returns the next range to request, or nil. Until the application has consumed records of
-// the partition, it gets no more than on the ordinary connection.
+// the partition, it gets one at a time.
 func (s *aheadStream) next(l readahead.Limits, size int64) *readahead.Range {
 	if s.paused() || !s.earned && (s.plan.Len() > 0 || s.queued > 0) {
 		return nil
-	}
-	if !s.earned {
-		size = min(size, l.MinBacklog())
 	}
 	r := s.plan.Next(s.position, s.end, size)
 	if r != nil {
@@ -142,13 +139,17 @@ func (s *aheadStream) scanLocked(pr *partitionResponse, extent readahead.Extent,
 }
 
 // evict drops the partition's buffered records, to be fetched again, if they exceed limit bytes.
-func (s *aheadStream) evict(limit int64) {
+// It returns the bytes that it dropped.
+func (s *aheadStream) evict(limit int64) int64 {
 	p := s.p
 	p.mu.LockAndUnpark()
 	defer p.mu.Unlock()
-	if s.validLocked() && !p.polling && int64(p.queue.Bytes()) > limit {
-		p.evictLocked()
+	queued := int64(p.queue.Bytes())
+	if !s.validLocked() || p.polling || queued <= limit {
+		return 0
 	}
+	p.evictLocked()
+	return queued
 }
 
 // release returns the partition to the fetcher, which does not hand it over again before

@@ -43,6 +43,7 @@ type Monitor struct {
 	groupFailures        SharedStreak
 	sessionStart         AtomicTime // see SessionStarted
 	fetchingOffsets      atomic.Bool
+	roundTrip            atomic.Int64 // see RoundTrip; in nanoseconds, 0 if unknown
 
 	mu           sync.Mutex
 	outage       Streak // failures since lastResponse
@@ -146,7 +147,7 @@ func (m *Monitor) OnBrokerWrite(meta kgo.BrokerMetadata, k int16, _ int, _, _ ti
 
 // OnBrokerRead records a response. It ignores the connection handshake, to which
 // a broker responds even if it rejects the credentials.
-func (m *Monitor) OnBrokerRead(meta kgo.BrokerMetadata, k int16, bytesRead int, _, _ time.Duration, err error) {
+func (m *Monitor) OnBrokerRead(meta kgo.BrokerMetadata, k int16, bytesRead int, readWait, timeToRead time.Duration, err error) {
 	if kmsg.Key(k) == kmsg.JoinGroup {
 		m.joinSent.Clear()
 	}
@@ -163,7 +164,10 @@ func (m *Monitor) OnBrokerRead(meta kgo.BrokerMetadata, k int16, bytesRead int, 
 	}
 	now := time.Now()
 	switch kmsg.Key(k) {
-	case kmsg.ApiVersions, kmsg.SASLHandshake, kmsg.SASLAuthenticate:
+	case kmsg.ApiVersions:
+		m.recordRoundTrip(readWait + timeToRead)
+		return
+	case kmsg.SASLHandshake, kmsg.SASLAuthenticate:
 		return
 	case kmsg.JoinGroup, kmsg.SyncGroup, kmsg.Heartbeat, kmsg.ConsumerGroupHeartbeat:
 		m.prevHeartbeat.n.Store(m.lastHeartbeat.n.Load())
@@ -175,6 +179,18 @@ func (m *Monitor) OnBrokerRead(meta kgo.BrokerMetadata, k int16, bytesRead int, 
 		m.firstResponse.Set(m.Start, now)
 	}
 }
+
+func (m *Monitor) recordRoundTrip(d time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if shortest := m.RoundTrip(); shortest == 0 || d < shortest {
+		m.roundTrip.Store(int64(max(1, d)))
+	}
+}
+
+// RoundTrip returns the shortest time that a broker has taken to respond to ApiVersions, or 0.
+// That request needs no storage, so it measures the network.
+func (m *Monitor) RoundTrip() time.Duration { return time.Duration(m.roundTrip.Load()) }
 
 // FetchInterruptedAt returns when a Fetch response of a broker last failed after it had
 // begun to arrive, or the zero time.
@@ -277,6 +293,13 @@ func (m *Monitor) DialFailures(now time.Time, known map[int32]bool) (failures []
 		}
 	}
 	return failures
+}
+
+// DialFailedAt returns when a connection to a broker last failed, unless one has succeeded since.
+func (m *Monitor) DialFailedAt(broker int32) time.Time {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.dialFailures[broker].Last
 }
 
 // FirstResponse returns when a broker first responded, or the zero time.

@@ -68,8 +68,8 @@ const (
 type Gate struct {
 	// recent holds the latest two samples since the previous run; the second is the newer.
 	recent [2]Sample
-	// measured counts the samples, up to 2, since the link was last in doubt.
-	measured int
+	// responses counts the large responses, up to 2.
+	responses int
 	// debt is the cached bytes that runs have dropped, less the credit earned since. A window
 	// is no larger than what is left of maxDebt, so that debt stays below it.
 	debt int64
@@ -80,10 +80,7 @@ type Gate struct {
 }
 
 // Observe records a response on the ordinary connection.
-func (g *Gate) Observe(s Sample) {
-	g.recent = [2]Sample{g.recent[1], s}
-	g.measured = min(2, g.measured+1)
-}
+func (g *Gate) Observe(s Sample) { g.recent = [2]Sample{g.recent[1], s} }
 
 // Baseline returns the speed of the ordinary connection. It takes the faster of two samples,
 // because one may include connecting and TCP's slow start.
@@ -94,13 +91,46 @@ func (g *Gate) Baseline() Sample {
 	return g.recent[1]
 }
 
-// Measured reports whether the baseline has had two samples since the link was last in doubt.
-func (g *Gate) Measured() bool { return g.measured == 2 }
+// Counted records a large response on the ordinary connection, whether or not it is a sample.
+func (g *Gate) Counted() { g.responses = min(2, g.responses+1) }
 
-// BriefResponseBytes returns the size of an ordinary response that takes about a second. A run
-// can take over only between two responses, and one for many partitions can take much longer.
-func (g *Gate) BriefResponseBytes(l Limits) int64 {
-	return max(l.MinBacklog(), int64(min(math.MaxInt32, g.Baseline().rate())))
+// Evidence that a TCP window limits the ordinary connection.
+const (
+	minRoundTrip = 1500 * time.Microsecond
+	// A window of 35 to 350 kB takes this many round trips per MiB.
+	minRoundTripsPerMiB, maxRoundTripsPerMiB = 3, 30
+)
+
+// ResponseLimit returns the size limit of an ordinary response for many partitions.
+//
+// A run can take partitions over only between two responses, and under a TCP window one may take
+// many seconds. So the first two, and those during a run, are limited to about a second, which
+// costs nothing there. A broker that is only slow to respond gets no limit, because each further
+// request would cost its latency.
+func (g *Gate) ResponseLimit(l Limits, roundTrip time.Duration, running bool) int64 {
+	if roundTrip < minRoundTrip || g.responses == 2 && !running {
+		return math.MaxInt32
+	}
+	if g.responses == 0 {
+		return l.MinBacklog()
+	}
+	if !g.underWindow(roundTrip) {
+		return math.MaxInt32
+	}
+	return max(l.MinBacklog(), int64(min(math.MaxInt32, g.recent[1].rate())))
+}
+
+// underWindow reports whether a TCP window would explain the latest sample.
+func (g *Gate) underWindow(roundTrip time.Duration) bool {
+	roundTripsPerMiB := (1 << 20) / (g.recent[1].rate() * roundTrip.Seconds())
+	return roundTrip >= minRoundTrip && roundTripsPerMiB >= minRoundTripsPerMiB && roundTripsPerMiB <= maxRoundTripsPerMiB
+}
+
+// Promising reports whether a run could be faster than the ordinary connection. Without a TCP
+// window, it cannot if one ordinary response is as large as a round of ranges.
+func (g *Gate) Promising(l Limits, roundTrip time.Duration) bool {
+	round := min(int64(l.Connections)*l.Range, l.Window/2)
+	return g.underWindow(roundTrip) || float64(round) >= minGain*float64(g.recent[1].Bytes)
 }
 
 // Consumed earns credit.
@@ -164,10 +194,7 @@ func (g *Gate) End(l Limits, o Outcome, delivered int64, now time.Time) {
 	case Finished:
 		g.refusals = 0
 		return
-	case Idle:
-		hold = briefHold
-	case Failed:
-		g.measured = 0
+	case Idle, Failed:
 		hold = briefHold
 	case Refused:
 		g.refusals = min(g.refusals+1, 8)

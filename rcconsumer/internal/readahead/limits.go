@@ -54,7 +54,7 @@ func (l Limits) MinBacklog() int64 { return max(1, l.Range/2) }
 
 // Partitions returns how many partitions are read ahead at once. With more, each would get
 // fewer bytes per round trip than on the ordinary connection.
-func (l Limits) Partitions() int { return 2 * l.Connections }
+func (l Limits) Partitions() int { return int(min(int64(2*l.Connections), max(1, l.Window/l.Range))) }
 
 // Queued returns the bytes that may wait for polls before another range leaves the cache.
 func (l Limits) Queued() int64 { return 3 * l.Range }

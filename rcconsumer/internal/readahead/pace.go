@@ -14,8 +14,8 @@ const (
 
 	// minGain is the lowest speed, relative to the ordinary connection, at which a run goes on.
 	minGain = 1.2
-	// A run gets more connections if each one adds at least this much to the gain.
-	unsaturatedGain = 0.7
+	// A run gets more connections if each reaches this share of the speed of one alone.
+	unsaturatedShare = 0.7
 	// A review of the connections uses the best of at least this many rounds and this much time.
 	reviewRounds   = 2
 	reviewInterval = 250 * time.Millisecond
@@ -37,6 +37,7 @@ type Pace struct {
 	base        Sample
 	connections int     // wanted; at least 1
 	rate        float64 // bytes per second in the latest round; never below that of base
+	fastest     float64 // bytes per second of one request, in the best round
 	spent       bool    // see Spent; never cleared
 
 	measured  bool // a round has ended
@@ -64,9 +65,11 @@ func (r *round) rate(now time.Time) float64 {
 
 // review holds the rounds since the previous review.
 type review struct {
-	began    time.Time
-	rounds   int
-	bestGain float64
+	began  time.Time
+	rounds int
+	// The highest values:
+	rate   float64
+	filled float64 // the connections that would carry the rate if none slowed another
 }
 
 // NewPace starts a run. base is the speed of the ordinary connection.
@@ -135,22 +138,26 @@ func (p *Pace) integrate(now time.Time) {
 
 func (p *Pace) endRound(l Limits, now time.Time) {
 	rate := p.round.rate(now)
-	gain := rate / p.base.rate()
+	// An ordinary response for many partitions can outdo a connection that fetches ranges.
+	alone := min(p.base.rate(), float64(l.Range)/max(1e-9, p.base.Took.Seconds()))
+	p.fastest = max(p.fastest, p.round.total.rate())
+	filled := rate / max(alone, min(p.fastest, p.base.rate()))
 	p.round = round{began: now}
 	p.measured = true
 	p.rate = max(rate, p.base.rate())
-	if gain >= unsaturatedGain*float64(p.connections) {
+	if filled >= unsaturatedShare*float64(p.connections) {
 		p.connections = max(1, min(roundGrowth*p.connections, l.Connections))
 	}
 
 	p.review.rounds++
-	p.review.bestGain = max(p.review.bestGain, gain)
+	p.review.rate = max(p.review.rate, rate)
+	p.review.filled = max(p.review.filled, filled)
 	if p.review.rounds < reviewRounds || now.Sub(p.review.began) < reviewInterval {
 		return
 	}
-	useful := math.Ceil(1.25*p.review.bestGain) + 1 // the spare ones find a link that has become faster
+	useful := math.Ceil(1.25*p.review.filled) + 1 // the spare ones find a link that has become faster
 	p.connections = int(min(float64(p.connections), useful))
-	p.spent = p.spent || p.review.bestGain < minGain
+	p.spent = p.spent || p.review.rate < minGain*p.base.rate()
 	p.review = review{began: now}
 }
 

@@ -1,6 +1,7 @@
 package readahead_test
 
 import (
+	"math"
 	"testing"
 	"time"
 
@@ -101,17 +102,50 @@ func TestDroppedBytesShrinkTheWindow(t *testing.T) {
 	require.True(t, g.Open(defaults, start))
 }
 
-func TestOrdinaryResponsesAreBriefUntilMeasured(t *testing.T) {
+func TestOrdinaryResponsesAreLimitedOnlyUnderATCPWindow(t *testing.T) {
+	const none = math.MaxInt32
+	for name, test := range map[string]struct {
+		roundTrip time.Duration
+		took      []time.Duration // of the earlier responses, of 1 MiB each
+		running   bool
+		want      int64
+	}{
+		"the first":                {20 * ms, nil, false, miB},
+		"the first, nearby":        {ms / 2, nil, false, none},
+		"the second":               {20 * ms, []time.Duration{125 * ms}, false, 8 * miB},
+		"the second, far away":     {200 * ms, []time.Duration{2000 * ms}, false, miB},
+		"no window":                {100 * ms, []time.Duration{200 * ms}, false, none},
+		"a slow broker":            {20 * ms, []time.Duration{1000 * ms}, false, none},
+		"the third":                {20 * ms, []time.Duration{125 * ms, 125 * ms}, false, none},
+		"during a run":             {20 * ms, []time.Duration{125 * ms, 125 * ms}, true, 8 * miB},
+		"the same, without window": {20 * ms, []time.Duration{40 * ms, 20 * ms}, true, none},
+	} {
+		var g readahead.Gate
+		for _, took := range test.took {
+			g.Counted()
+			g.Observe(readahead.Sample{Bytes: miB, Took: took})
+		}
+		require.Equal(t, test.want, g.ResponseLimit(defaults, test.roundTrip, test.running), name)
+	}
+
 	var g readahead.Gate
-	require.EqualValues(t, miB, g.BriefResponseBytes(defaults))
-	g.Observe(readahead.Sample{Bytes: miB, Took: 100 * ms})
-	require.False(t, g.Measured())
-	require.EqualValues(t, 10*miB, g.BriefResponseBytes(defaults))
-	g.Observe(readahead.Sample{Bytes: miB, Took: time.Second})
-	require.True(t, g.Measured())
-	require.Equal(t, 100*ms, g.Baseline().Took)
-	g.End(defaults, readahead.Failed, 0, start)
-	require.False(t, g.Measured())
+	g.Counted() // its partitions have all caught up
+	require.EqualValues(t, none, g.ResponseLimit(defaults, 20*ms, false))
+}
+
+func TestRunIsNotPromisingBesideLargeResponses(t *testing.T) {
+	for name, test := range map[string]struct {
+		sample readahead.Sample
+		want   bool
+	}{
+		"12 partitions": {readahead.Sample{Bytes: 12 * miB, Took: 30 * ms}, true},
+		"30 partitions": {readahead.Sample{Bytes: 30 * miB, Took: 30 * ms}, false},
+		"a TCP window":  {readahead.Sample{Bytes: 30 * miB, Took: 4500 * ms}, true},
+	} {
+		var g readahead.Gate
+		g.Observe(test.sample)
+		require.Equal(t, test.want, g.Promising(defaults, 20*ms), name)
+	}
 }
 
 // link is the MiB per second of each connection, and of all.

@@ -1,0 +1,84 @@
+package rcconsumer_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
+)
+
+func TestLiveRecordBesideABacklog(t *testing.T) {
+	skipLargeBacklog(t)
+	t.Parallel()
+	for name, test := range map[string]struct {
+		shape     rctest.Shape
+		perRecord time.Duration // of the handler, once read-ahead could be active
+		opts      []kgo.Opt
+		within    time.Duration
+	}{
+		"a distant broker":     {shape: tcp(20 * time.Millisecond), within: 320 * time.Millisecond},
+		"a full link":          {shape: rctest.Shape{RoundTrip: 2 * time.Millisecond, Bandwidth: 10 * megabyte}, within: 220 * time.Millisecond},
+		"a handler that slows": {shape: tcp(20 * time.Millisecond), perRecord: 50 * time.Millisecond, within: 150 * time.Millisecond},
+		"without read-ahead":   {rctest.Shape{RoundTrip: time.Millisecond}, 50 * time.Millisecond, []kgo.Opt{rcconsumer.ReadAheadConnections(0)}, 150 * time.Millisecond},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 4, func(t *testing.T, env *rctest.Env) {
+				stubBacklog(env, 1, 700)
+				live := env.Stub(3)
+				b, c := newBacklog(env, test.shape, append(test.opts, kgo.ConsumeTopics(), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
+					rctest.Topic: {0: rctest.Exactly(0), 3: rctest.Exactly(0)},
+				}))...)
+				poll := func() {
+					b.Poll(t, c, 1)
+					env.Sleep(test.perRecord)
+				}
+				b.readTo(20)
+				for offset := range int64(5) {
+					for range 7 {
+						poll()
+					}
+					env.AppendLog(live, batchtest.Data(offset, offset))
+					for appended := time.Now(); b.Next[3] <= offset; poll() {
+						require.LessOrEqual(t, time.Since(appended), test.within, "record %d", offset)
+					}
+				}
+				require.Less(t, b.Next[0], int64(700), "the backlog has lasted")
+			})
+		})
+	}
+}
+
+func TestLivePartitionDoesNotDelayABacklogAfterAFlush(t *testing.T) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		stubBacklog(env, 1, 160)
+		env.Stub(1)
+		b, _ := newBacklog(env, rctest.Shape{RoundTrip: time.Millisecond}, rcconsumer.ReadAheadConnections(0))
+		b.readTo(1)
+		for b.Total < 120 {
+			env.Sleep(1100 * time.Millisecond)
+			took, _ := b.readTo(b.Total + 40)
+			require.Less(t, took, 10*time.Millisecond)
+		}
+	})
+}
+
+func TestLiveRecordsDoNotStarveABacklog(t *testing.T) {
+	rctest.WithEnv(t, 1, 4, func(t *testing.T, env *rctest.Env) {
+		env.Stub(0, rctest.BatchesOf(30, 1, backlogRecordBytes, batchtest.None)...)
+		live := []*rctest.StubPartition{env.Stub(1), env.Stub(2), env.Stub(3)}
+		b, c := newBacklog(env, rctest.Shape{RoundTrip: time.Millisecond})
+		for offset := int64(0); b.Next[0] < 30; offset++ {
+			require.Less(t, b.Total, 5*30, "the backlog has every fourth turn")
+			for _, stub := range live {
+				env.AppendLog(stub, batchtest.Data(offset, offset))
+			}
+			env.Sleep(100 * time.Millisecond)
+			b.Poll(t, c, 1)
+		}
+	})
+}

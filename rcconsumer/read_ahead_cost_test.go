@@ -1,0 +1,150 @@
+package rcconsumer_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
+)
+
+func TestReadAheadOnAFullLink(t *testing.T) {
+	skipLargeBacklog(t)
+	t.Parallel()
+	for name, shape := range map[string]rctest.Shape{
+		"10 MB/s":  {RoundTrip: 2 * time.Millisecond, Window: 140_000, Bandwidth: 10 * megabyte},
+		"1 MB/s":   {RoundTrip: 20 * time.Millisecond, Window: 140_000, Bandwidth: megabyte},
+		"250 kB/s": {RoundTrip: 20 * time.Millisecond, Window: 140_000, Bandwidth: megabyte / 4},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				const records = 200
+				stubBacklog(env, 1, 2*records)
+				kgoTook, kgoLongest := newKgoBacklog(env, shape).readTo(records / 10)
+				b, _ := newBacklog(env, shape)
+				took, longest := b.readTo(records)
+				require.Less(t, took.Seconds(), 1.1*10*kgoTook.Seconds())
+				require.Less(t, longest, kgoLongest+3*time.Second)
+				require.LessOrEqual(t, b.link.Traffic().Connections, ordinaryConnections+2*rcconsumer.DefaultReadAheadConnections)
+				for b.extraConnections() > 0 { // they gain nothing
+					require.Less(t, b.Total, records+100)
+					b.readTo(b.Total + 1)
+				}
+			})
+		})
+	}
+}
+
+func TestRetriesDoNotDownloadTheReadAheadAgain(t *testing.T) {
+	skipLargeBacklog(t)
+	t.Parallel()
+	seek := func(c *rcconsumer.Consumer, _ *rctest.Env, offset int64) { rctest.Seek(c, offset) }
+	for name, test := range map[string]struct {
+		retry   func(*rcconsumer.Consumer, *rctest.Env, int64)
+		between int // new records between two retries
+	}{
+		"the same record":     {seek, 0},
+		"a record every 3 MB": {seek, 30},
+		"after a pause": {retry: func(c *rcconsumer.Consumer, env *rctest.Env, offset int64) {
+			c.PauseFetchTopics(rctest.Topic)
+			rctest.Seek(c, offset)
+			rctest.RequireEmptyPoll(env.T, c, time.Second)
+			c.ResumeFetchTopics(rctest.Topic)
+		}},
+		"in a new assignment": {retry: func(c *rcconsumer.Consumer, _ *rctest.Env, offset int64) {
+			rctest.Remove(c)
+			c.AddConsumePartitions(rctest.Partition0At(rctest.Exactly(offset)))
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				const retries = 20
+				stubBacklog(env, 1, int64(400+retries*test.between))
+				b, c := newBacklog(env, tcp(20*time.Millisecond), kgo.ConsumeTopics(), rctest.StartAt(0))
+				b.readUntilAhead()
+				before := b.fetched()
+				failed := b.Total - 1
+				for range retries {
+					test.retry(c, env, int64(failed))
+					b.Total = failed
+					b.Next[0] = int64(failed)
+					failed += test.between
+					b.readTo(failed + 1)
+				}
+				require.Less(t, b.fetched()-before-int64(retries*test.between*backlogRecordBytes), int64(retries*3*rctest.MiB))
+			})
+		})
+	}
+}
+
+func TestReadAheadStartsOverAfterASeek(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		stubBacklog(env, 1, 400)
+		b, c := newBacklog(env, tcp(20*time.Millisecond))
+		b.readUntilAhead()
+		rctest.Seek(c, 0)
+		b.OrderCheck = rctest.OrderCheck{}
+		took, _ := b.readTo(400)
+		require.Greater(t, 40/took.Seconds(), 3*7.0, "MB/s; one connection carries 7")
+	})
+}
+
+func TestConsumersShareTheReadAheadOfTheProcess(t *testing.T) {
+	skipLargeBacklog(t)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		const count, queued = 6, 5 * rctest.MiB // two ranges wait for polls
+		stubBacklog(env, 1, 600)
+		process := rcconsumer.SeparateProcess()
+		var consumers []*rcconsumer.Consumer
+		for range count {
+			_, c := newBacklog(env, tcp(20*time.Millisecond), process)
+			consumers = append(consumers, c)
+		}
+		var peak int64
+		for range 40 {
+			for _, c := range consumers {
+				c.PollFetches(nil) //nolint:staticcheck // a nil context does not wait
+			}
+			env.Sleep(50 * time.Millisecond)
+			peak = max(peak, bufferedBytes(consumers))
+		}
+		require.Greater(t, peak, int64(40*rctest.MiB))
+		require.Less(t, peak, int64(64*rctest.MiB+count*queued))
+	})
+}
+
+func bufferedBytes(consumers []*rcconsumer.Consumer) (n int64) {
+	for _, c := range consumers {
+		n += c.BufferedFetchBytes()
+	}
+	return n
+}
+
+func TestConsumerThatStopsPollingGivesItsShareBack(t *testing.T) {
+	skipLargeBacklog(t)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		const count, ordinary = 5, 2 * rctest.MiB
+		stubBacklog(env, 1, 600)
+		process := rcconsumer.SeparateProcess()
+		var all []*backlog
+		var consumers []*rcconsumer.Consumer
+		for i := range count {
+			b, c := newBacklog(env, tcp(20*time.Millisecond), process)
+			b.readUntilAhead()
+			require.Less(t, bufferedBytes(consumers), int64(i*ordinary+1), "at once, if another needs it")
+			all = append(all, b)
+			consumers = append(consumers, c)
+		}
+		env.Sleep(4 * time.Second)
+		require.Greater(t, bufferedBytes(consumers), int64(24*rctest.MiB))
+		env.Sleep(2 * time.Second)
+		require.Less(t, bufferedBytes(consumers), int64(count*ordinary))
+		for _, b := range all {
+			require.LessOrEqual(t, b.extraConnections(), 0)
+		}
+		all[0].readTo(200)
+	})
+}
