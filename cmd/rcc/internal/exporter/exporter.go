@@ -96,9 +96,9 @@ func isPermanent(err error) bool {
 }
 
 func (e *exporter) connect(client *kgo.Client) {
-	sel := lag.Selection{Groups: e.groups.names, MatchTopic: e.topics.match, Classify: e.classify}
-	if !e.groups.onlyNames() {
-		sel.MatchGroup = e.groups.match
+	sel := lag.Selection{Groups: e.groups.Names, MatchTopic: e.topics.Match, Classify: e.classify}
+	if !e.groups.OnlyNames() {
+		sel.MatchGroup = e.groups.Match
 	}
 	e.groupLag = lag.NewCollector(e.app, client, sel)
 	e.blocks.inspector = txns.Inspector{Client: client, AssumeAllIDsVisible: e.assumeIDsVisible}
@@ -135,7 +135,7 @@ func (e *exporter) collect(ctx context.Context, c *collection) {
 			}
 		}
 	}
-	if e.topics.onlyNames() && !slices.ContainsFunc(watched, func(name string) bool { return c.Topics[name].Err != nil }) {
+	if e.topics.OnlyNames() && !slices.ContainsFunc(watched, func(name string) bool { return c.Topics[name].Err != nil }) {
 		c.Hidden = slices.DeleteFunc(c.Hidden, func(r *lag.Row) bool { return r.Group != "" }) // no selected topic is hidden
 	}
 	c.partitions, c.inspectionErr = e.blocks.update(ctx, c.Topics, len(c.failures) > 0)
@@ -144,15 +144,15 @@ func (e *exporter) collect(ctx context.Context, c *collection) {
 // watchedTopics returns the topics to check for blocking transactions, besides those of
 // the groups. If only groups are selected, that is the topic of their commits.
 func (e *exporter) watchedTopics(ctx context.Context) ([]string, error) {
-	if e.topics.onlyNames() {
-		return e.topics.names, nil
+	if e.topics.OnlyNames() {
+		return e.topics.Names, nil
 	}
 	listed, err := e.groupLag.Leaders.ListTopics(ctx)
-	onlyGroups := e.topics.empty() && !e.groups.empty()
+	onlyGroups := e.topics.Empty() && !e.groups.Empty()
 	listed = slices.DeleteFunc(listed, func(name string) bool {
-		return !e.topics.match(name) || onlyGroups && name != leader.OffsetsTopic
+		return !e.topics.Match(name) || onlyGroups && name != leader.OffsetsTopic
 	})
-	return append(listed, e.topics.names...), err
+	return append(listed, e.topics.Names...), err
 }
 
 // publish replaces the metrics that scrapes get.

@@ -12,13 +12,14 @@ import (
 // plainName matches a pattern whose dots are meant as dots.
 var plainName = regexp.MustCompile(`^[\w.-]+$`)
 
-// patterns selects names. The zero value selects all.
-type patterns struct {
-	names   []string // the patterns that match one name
+// Patterns selects names. The zero value selects all.
+type Patterns struct {
+	Names   []string // the patterns that match one name
 	regexps []*regexp.Regexp
 }
 
-func parsePatterns(flag string, texts []string) (p patterns, err error) {
+// ParsePatterns parses the values of a flag, which are regular expressions for whole names.
+func ParsePatterns(flag string, texts []string) (p Patterns, err error) {
 	for _, text := range cli.Unique(texts) {
 		if text == "" || len(text) > math.MaxInt16 {
 			return p, &cli.UsageError{Err: fmt.Errorf("%s must have 1 to %d bytes", flag, math.MaxInt16)}
@@ -33,7 +34,7 @@ func parsePatterns(flag string, texts []string) (p patterns, err error) {
 			literal = true
 		}
 		if literal && name != "" {
-			p.names = append(p.names, name)
+			p.Names = append(p.Names, name)
 			continue
 		}
 		re.Longest()
@@ -42,13 +43,15 @@ func parsePatterns(flag string, texts []string) (p patterns, err error) {
 	return p, nil
 }
 
-func (p patterns) empty() bool { return len(p.names)+len(p.regexps) == 0 }
+// Empty reports whether there is no pattern.
+func (p Patterns) Empty() bool { return len(p.Names)+len(p.regexps) == 0 }
 
-// onlyNames reports whether the selection is known without a listing.
-func (p patterns) onlyNames() bool { return len(p.names) > 0 && len(p.regexps) == 0 }
+// OnlyNames reports whether the selection is known without a listing.
+func (p Patterns) OnlyNames() bool { return len(p.Names) > 0 && len(p.regexps) == 0 }
 
-func (p patterns) match(name string) bool {
-	return p.empty() || slices.Contains(p.names, name) || slices.ContainsFunc(p.regexps, func(re *regexp.Regexp) bool {
+// Match reports whether name is selected.
+func (p Patterns) Match(name string) bool {
+	return p.Empty() || slices.Contains(p.Names, name) || slices.ContainsFunc(p.regexps, func(re *regexp.Regexp) bool {
 		return slices.Equal(re.FindStringIndex(name), []int{0, len(name)})
 	})
 }
