@@ -40,7 +40,7 @@ const (
 type options struct {
 	listen            string
 	interval, timeout time.Duration
-	groups, topics    Patterns
+	groups, topics    cli.Patterns
 	classify          lag.Limit
 	byTopic           bool
 	assumeIDsVisible  bool
@@ -61,10 +61,10 @@ func NewCommand(a *cli.App) *cobra.Command {
 			if len(args) > 0 {
 				return &cli.UsageError{Err: fmt.Errorf("unexpected argument %q", args[0]), Hint: "select with --group and --topic"}
 			}
-			if o.groups, err = ParsePatterns("--group", groups); err != nil {
+			if o.groups, err = cli.ParsePatterns("--group", groups); err != nil {
 				return err
 			}
-			if o.topics, err = ParsePatterns("--topic", topics); err != nil {
+			if o.topics, err = cli.ParsePatterns("--topic", topics); err != nil {
 				return err
 			}
 			if o.interval < minInterval || o.timeout <= 0 {

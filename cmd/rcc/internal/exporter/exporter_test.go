@@ -229,8 +229,8 @@ func TestSelection(t *testing.T) {
 		"group on no topics": {[]string{"billing"}, []string{"audit"}, "[] [audit] 0"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			groups, _ := ParsePatterns("", tt.groups)
-			topics, _ := ParsePatterns("", tt.topics)
+			groups, _ := cli.ParsePatterns("", tt.groups)
+			topics, _ := cli.ParsePatterns("", tt.topics)
 			withFixture(t, options{groups: groups, topics: topics, byTopic: true}, func(t *testing.T, f *fixture) {
 				f.commit("billing-eu", 0, 0)
 				s := f.next()
@@ -279,7 +279,7 @@ func TestGroupThatAListingOmitsStays(t *testing.T) {
 // Kafka omits an idle group's commits on topics that the user may not describe.
 func TestHiddenTopicMakesAnIdleGroupUnknown(t *testing.T) {
 	for selected, want := range map[string]float64{".*": 1, "orders hidden": 1, "orders": 0} {
-		topics, _ := ParsePatterns("", strings.Fields(selected))
+		topics, _ := cli.ParsePatterns("", strings.Fields(selected))
 		withFixture(t, options{topics: topics}, func(t *testing.T, f *fixture) {
 			for _, topic := range []string{"<any>", "hidden"} {
 				f.cluster.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: topic, Err: kerr.TopicAuthorizationFailed, Count: -1})

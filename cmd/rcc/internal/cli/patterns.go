@@ -1,12 +1,10 @@
-package exporter
+package cli
 
 import (
 	"fmt"
 	"math"
 	"regexp"
 	"slices"
-
-	"example.com/readcommitted/cmd/rcc/internal/cli"
 )
 
 // plainName matches a pattern whose dots are meant as dots.
@@ -20,13 +18,13 @@ type Patterns struct {
 
 // ParsePatterns parses the values of a flag, which are regular expressions for whole names.
 func ParsePatterns(flag string, texts []string) (p Patterns, err error) {
-	for _, text := range cli.Unique(texts) {
+	for _, text := range Unique(texts) {
 		if text == "" || len(text) > math.MaxInt16 {
-			return p, &cli.UsageError{Err: fmt.Errorf("%s must have 1 to %d bytes", flag, math.MaxInt16)}
+			return p, &UsageError{Err: fmt.Errorf("%s must have 1 to %d bytes", flag, math.MaxInt16)}
 		}
 		re, err := regexp.Compile(text)
 		if err != nil {
-			return p, &cli.UsageError{Err: fmt.Errorf("%s: %w", flag, err), Hint: "a pattern is a regular expression, in which .* matches anything"}
+			return p, &UsageError{Err: fmt.Errorf("%s: %w", flag, err), Hint: "a pattern is a regular expression, in which .* matches anything"}
 		}
 		name, literal := re.LiteralPrefix()
 		if plainName.MatchString(text) {
