@@ -3,6 +3,7 @@
 package exporter
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,9 +42,19 @@ type options struct {
 	listen            string
 	interval, timeout time.Duration
 	groups, topics    cli.Patterns
+	excludedGroups    cli.Exclusion
+	excludedTopics    cli.Exclusion
 	classify          lag.Limit
 	byTopic           bool
 	assumeIDsVisible  bool
+}
+
+func (o *options) selectsGroup(name string) bool {
+	return o.groups.Match(name) && o.excludedGroups.Keeps(name)
+}
+
+func (o *options) selectsTopic(name string) bool {
+	return o.topics.Match(name) && o.excludedTopics.Keeps(name)
 }
 
 // NewCommand returns the rcc exporter command.
@@ -67,6 +78,9 @@ func NewCommand(a *cli.App) *cobra.Command {
 			if o.topics, err = cli.ParsePatterns("--topic", topics); err != nil {
 				return err
 			}
+			if err := cmp.Or(o.excludedGroups.Parse(o.groups.Names), o.excludedTopics.Parse(o.topics.Names)); err != nil {
+				return err
+			}
 			if o.interval < minInterval || o.timeout <= 0 {
 				return &cli.UsageError{Err: fmt.Errorf("--interval must be at least %s, and --timeout positive", minInterval)}
 			}
@@ -79,6 +93,8 @@ func NewCommand(a *cli.App) *cobra.Command {
 	flags.DurationVar(&o.timeout, "timeout", time.Minute, "end a collection after `DURATION`, and count the rest as unknown")
 	flags.StringArrayVarP(&groups, "group", "g", nil, "report only the groups that match `PATTERN`; may be repeated")
 	flags.StringArrayVarP(&topics, "topic", "t", nil, "report only the topics that match `PATTERN`; may be repeated")
+	o.excludedGroups.Register(flags, "group")
+	o.excludedTopics.Register(flags, "topic")
 	flags.Var(&o.classify, "classify", "search at most N offsets per partition for a deliverable record")
 	flags.BoolVar(&o.byTopic, "no-partition-labels", false, "export one series per topic")
 	flags.BoolVar(&o.assumeIDsVisible, "assume-all-ids-visible", false,

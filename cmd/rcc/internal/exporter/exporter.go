@@ -96,9 +96,9 @@ func isPermanent(err error) bool {
 }
 
 func (e *exporter) connect(client *kgo.Client) {
-	sel := lag.Selection{Groups: e.groups.Names, MatchTopic: e.topics.Match, Classify: e.classify}
+	sel := lag.Selection{Groups: e.groups.Names, MatchTopic: e.selectsTopic, Classify: e.classify}
 	if !e.groups.OnlyNames() {
-		sel.MatchGroup = e.groups.Match
+		sel.MatchGroup = e.selectsGroup
 	}
 	e.groupLag = lag.NewCollector(e.app, client, sel)
 	e.blocks.inspector = txns.Inspector{Client: client, AssumeAllIDsVisible: e.assumeIDsVisible}
@@ -150,7 +150,7 @@ func (e *exporter) watchedTopics(ctx context.Context) ([]string, error) {
 	listed, err := e.groupLag.Leaders.ListTopics(ctx)
 	onlyGroups := e.topics.Empty() && !e.groups.Empty()
 	listed = slices.DeleteFunc(listed, func(name string) bool {
-		return !e.topics.Match(name) || onlyGroups && name != leader.OffsetsTopic
+		return !e.selectsTopic(name) || onlyGroups && name != leader.OffsetsTopic
 	})
 	return append(listed, e.topics.Names...), err
 }

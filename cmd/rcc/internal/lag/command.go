@@ -3,6 +3,7 @@
 package lag
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,7 +47,8 @@ const (
 type options struct {
 	Selection
 	limits
-	watch, allGroups bool
+	watch, allGroups               bool
+	excludedGroups, excludedTopics cli.Exclusion
 }
 
 // Limit is a flag that holds a number of offsets, or off.
@@ -106,6 +108,9 @@ func NewCommand(a *cli.App) *cobra.Command {
 			if err := o.validate(); err != nil {
 				return err
 			}
+			if err := o.applyExclusions(); err != nil {
+				return err
+			}
 			if !o.heldBackAge {
 				o.maxAge = noLimits.maxAge
 			}
@@ -116,6 +121,8 @@ func NewCommand(a *cli.App) *cobra.Command {
 	flags.StringArrayVarP(&o.Groups, "group", "g", nil, "report consumer group `GROUP`; may be repeated")
 	flags.BoolVar(&o.allGroups, "all-groups", false, "report every consumer group")
 	flags.StringSliceVarP(&o.Topics, "topic", "t", nil, "report `TOPIC`, instead of an argument")
+	o.excludedGroups.Register(flags, "group")
+	o.excludedTopics.Register(flags, "topic")
 	flags.BoolVar(&o.watch, "watch", false, "repeat every 2 seconds until interrupted")
 	flags.Var(&o.maxReadable, "max-readable", "exit with 3 if a group's total readable lag exceeds N")
 	flags.DurationVar(&o.maxAge, "max-age", 0, "exit with 3 if a group's oldest unread record, readable or held back, is older than `DURATION`")
@@ -137,6 +144,14 @@ func (o options) validate() error {
 		return &cli.UsageError{Err: errors.New("--max-age reads records, which this value of --classify prevents")}
 	}
 	return nil
+}
+
+func (o *options) applyExclusions() error {
+	if len(o.Groups) == 0 { // otherwise a filter would add the listed groups to the named ones
+		o.MatchGroup = o.excludedGroups.Keeps
+	}
+	o.MatchTopic = o.excludedTopics.Keeps
+	return cmp.Or(o.excludedGroups.Parse(o.Groups), o.excludedTopics.Parse(o.Topics))
 }
 
 func run(ctx context.Context, a *cli.App, o options) error {
