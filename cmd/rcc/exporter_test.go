@@ -59,6 +59,13 @@ func waitForMetric(t *testing.T, exporter, line string) {
 	})
 }
 
+func requireBody(t *testing.T, address, pattern string) {
+	t.Helper()
+	body, err := httpGet(t.Context(), address)
+	require.NoError(t, err)
+	require.Regexp(t, pattern, body)
+}
+
 func TestExporterStartsDuringAnOutage(t *testing.T) {
 	t.Parallel()
 	c := ordersBroker(t)
@@ -69,8 +76,10 @@ func TestExporterStartsDuringAnOutage(t *testing.T) {
 	})
 	exporter := startExporter(t, "-b", c.Addrs()[0])
 	waitForMetric(t, exporter, "rcc_exporter_unknown_rows 1")
+	requireBody(t, exporter+"/-/ready", "^not ready")
 	up.Store(true)
 	waitForMetric(t, exporter, `rcc_group_readable_lag_records{group="g",topic="orders",partition="1"} 3`)
+	requireBody(t, exporter+"/metrics", `\nrcc_exporter_build_info\{.*,version="`+regexp.QuoteMeta(version())+`"\} 1\n`)
 
 	requireExit(t, cli.ExitError, "exporter", "-b", c.Addrs()[0], "--listen", exporter)
 	for _, args := range []string{"--group (", "--topic=", "--interval 0", "--listen host", "orders"} {

@@ -26,6 +26,8 @@ Readable lag is 0 if only markers and aborted records remain. A value that is
 not known is absent. rcc keeps running through an outage, which shows in
 rcc_exporter_unknown_rows, and exits with 0 on SIGTERM.
 
+/-/healthy succeeds while rcc runs, and /-/ready while /metrics has data.
+
 A pattern is a regular expression for a whole name. A group or topic that is
 named with only letters, digits and ._- counts as unknown while it is missing.`
 
@@ -39,6 +41,7 @@ const (
 )
 
 type options struct {
+	version           string // of rcc
 	listen            string
 	interval, timeout time.Duration
 	groups, topics    cli.Patterns
@@ -84,6 +87,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 			if o.interval < minInterval || o.timeout <= 0 {
 				return &cli.UsageError{Err: fmt.Errorf("--interval must be at least %s, and --timeout positive", minInterval)}
 			}
+			o.version = cmd.Root().Version
 			return run(cmd.Context(), a, o)
 		},
 	}

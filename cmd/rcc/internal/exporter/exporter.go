@@ -44,8 +44,8 @@ func newExporter(a *cli.App, o options) (*exporter, error) {
 		collections: counter("rcc_exporter_collections_total", "Finished collections."),
 		errors:      counter("rcc_exporter_errors_total", "Collections in which a request failed or a row was unknown."),
 	}
-	e.registry.MustRegister(e.collections, e.errors, collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	return e, e.store(nil)
+	e.registry.MustRegister(e.collections, e.errors, newBuildInfo(o.version), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	return e, e.store(nil, false)
 }
 
 // collection is the result of one round of requests.
@@ -163,14 +163,15 @@ func (e *exporter) publish(c *collection) error {
 	}
 	e.collections.Inc()
 	e.logProblem(c)
-	return e.store(c.families(e.byTopic))
+	return e.store(c.families(e.byTopic), c.hasData())
 }
 
-func (e *exporter) store(families []family) error {
+func (e *exporter) store(families []family, hasData bool) error {
 	p, err := render(e.registry, families)
 	if err != nil {
 		return fmt.Errorf("encoding metrics: %w", err)
 	}
+	p.hasData = hasData
 	e.latest.Store(p)
 	return nil
 }

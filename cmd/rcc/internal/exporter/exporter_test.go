@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -119,8 +120,9 @@ func (s series) with(text string) series {
 }
 
 func TestLagOfAGroup(t *testing.T) {
-	withFixture(t, options{}, func(t *testing.T, f *fixture) {
-		require.Equal(t, series{"exporter_collections_total": 0, "exporter_errors_total": 0}, f.scrape().with("exporter_"))
+	withFixture(t, options{version: "v1.2.3"}, func(t *testing.T, f *fixture) {
+		build := fmt.Sprintf("exporter_build_info %s %s v1.2.3", runtime.Version(), revision())
+		require.Equal(t, series{"exporter_collections_total": 0, "exporter_errors_total": 0, build: 1}, f.scrape().with("exporter_"))
 		time.Sleep(time.Minute)
 		require.Equal(t, series{
 			"group_readable_lag_records billing orders 0": 0, "group_readable_lag_records billing orders 1": 2,

@@ -15,7 +15,10 @@ import (
 
 // page is the metrics of a collection in Prometheus's text format, compressed with gzip. A
 // registry would hold hundreds of bytes for each series, and copy them for each scrape.
-type page struct{ compressed []byte }
+type page struct {
+	compressed []byte
+	hasData    bool // see [collection.hasData]
+}
 
 // render encodes a registry and families. It holds only one family at a time.
 func render(registry prometheus.Gatherer, families []family) (*page, error) {
@@ -38,7 +41,7 @@ func render(registry prometheus.Gatherer, families []family) (*page, error) {
 		}
 	}
 	err = w.Close()
-	return &page{buf.Bytes()}, err
+	return &page{compressed: buf.Bytes()}, err
 }
 
 func (f family) encode() *dto.MetricFamily {
@@ -66,6 +69,8 @@ func (f family) encode() *dto.MetricFamily {
 func (e *exporter) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /metrics", e.serveMetrics)
+	mux.HandleFunc("GET /-/healthy", serveHealthy)
+	mux.HandleFunc("GET /-/ready", e.serveReady)
 	mux.Handle("GET /{$}", http.RedirectHandler("/metrics", http.StatusFound))
 	return mux
 }
