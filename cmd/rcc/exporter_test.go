@@ -27,12 +27,22 @@ import (
 // startExporter runs rcc exporter until the test ends, and returns its address.
 func startExporter(t *testing.T, args ...string) string {
 	t.Helper()
+	return exporterAddress(startExporterRun(t, args...))
+}
+
+// startExporterRun is like [startExporter], but gives access to the log.
+func startExporterRun(t *testing.T, args ...string) *consumeRun {
+	t.Helper()
 	exporter := startCommand(t, append([]string{"exporter", "--listen", "0", "--interval", "200ms"}, args...)...)
 	t.Cleanup(func() {
 		exporter.stop()
 		require.Equal(t, cli.ExitOK, <-exporter.code, &exporter.errs)
 	})
 	exporter.waitForStderr(t, "/metrics")
+	return exporter
+}
+
+func exporterAddress(exporter *consumeRun) string {
 	return regexp.MustCompile(`127\.0\.0\.1:\d+`).FindString(exporter.errs.String())
 }
 

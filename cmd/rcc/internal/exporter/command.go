@@ -43,6 +43,7 @@ const (
 type options struct {
 	version           string // of rcc
 	listen            string
+	web               webConfig
 	interval, timeout time.Duration
 	groups, topics    cli.Patterns
 	excludedGroups    cli.Exclusion
@@ -93,6 +94,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&o.listen, "listen", defaultAddress, "serve on `HOST:PORT`; a bare port is on loopback, and :PORT on all interfaces")
+	flags.StringVar((*string)(&o.web), "web.config.file", "", "serve with the TLS and basic authentication in `FILE`, in the format of Prometheus's exporters")
 	flags.DurationVar(&o.interval, "interval", 30*time.Second, "start a collection every `DURATION`")
 	flags.DurationVar(&o.timeout, "timeout", time.Minute, "end a collection after `DURATION`, and count the rest as unknown")
 	flags.StringArrayVarP(&groups, "group", "g", nil, "report only the groups that match `PATTERN`; may be repeated")
@@ -124,6 +126,10 @@ func run(ctx context.Context, a *cli.App, o options) error {
 	if err != nil {
 		return err
 	}
+	scheme, err := o.web.check()
+	if err != nil {
+		return err
+	}
 	if err := a.LoadConfig(); err != nil {
 		return err
 	}
@@ -142,11 +148,11 @@ func run(ctx context.Context, a *cli.App, o options) error {
 	if err != nil {
 		return err
 	}
-	a.Announce("serving http://%s/metrics", listener.Addr())
+	a.Announce("serving %s://%s/metrics", scheme, listener.Addr())
 
 	server := &http.Server{Handler: e.handler(), ReadTimeout: httpTimeout, WriteTimeout: httpTimeout}
 	running, stop := context.WithCancelCause(ctx)
-	go func() { stop(server.Serve(listener)) }()
+	go func() { stop(o.web.serve(a, server, listener)) }()
 	err = e.run(running, seeds)
 	if err == nil && ctx.Err() == nil {
 		err = context.Cause(running)
