@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"sync"
 
 	"github.com/spf13/pflag"
@@ -211,6 +212,22 @@ func (a *App) LoadConfigFor(use ConfigUse) error {
 		a.notes = append(a.notes, note{text: ignored.String()})
 	}
 	return nil
+}
+
+// ReloadConfig replaces a.Config if its files have changed, and prints its new warnings.
+// On error, a.Config stays.
+func (a *App) ReloadConfig() (changed bool, err error) {
+	config, err := a.Config.Reload()
+	if err != nil || config == a.Config {
+		return false, err
+	}
+	for _, text := range config.Warnings {
+		if !slices.Contains(a.Config.Warnings, text) {
+			a.Warnf("warning: %s", text)
+		}
+	}
+	a.Config = config
+	return true, nil
 }
 
 // Announce prints a command's first line to stderr, followed by any pending

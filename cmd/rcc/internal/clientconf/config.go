@@ -41,6 +41,8 @@ type Config struct {
 	options []kgo.Opt
 	tls     clientTLS
 	login   func(context.Context) error // nil if the credentials are in the properties
+	sources Sources
+	inputs  inputs
 }
 
 // Ignored lists the properties in a file that have no effect, or not exactly the

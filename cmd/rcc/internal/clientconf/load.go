@@ -37,7 +37,8 @@ func Load(sources Sources) (*Config, error) {
 	if sources.read == nil {
 		sources.read = readFile
 	}
-	sources.read = readOnce(sources.read)
+	files := inputs{}
+	sources.read = readOnce(files.record(sources.read))
 	var first error
 	for attempt := range maxDialects {
 		l := newLoader(sources)
@@ -50,6 +51,9 @@ func Load(sources Sources) (*Config, error) {
 		l.build()
 		err := l.err()
 		if err == nil {
+			l.config.sources = sources
+			l.config.sources.read = nil // it would retain the files of each earlier configuration
+			l.config.inputs = files
 			return l.config, nil
 		}
 		if attempt == 0 {

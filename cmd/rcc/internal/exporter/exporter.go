@@ -30,9 +30,10 @@ type exporter struct {
 	collections, errors prometheus.Counter
 
 	// Used only by the collecting goroutine:
-	groupLag *lag.Collector // nil until a broker has responded
-	blocks   blockTracker
-	logged   string // the latest problem
+	groupLag  *lag.Collector // nil until a broker has responded
+	blocks    blockTracker
+	reloading reloadState
+	logged    string // the latest problem
 }
 
 func newExporter(a *cli.App, o options) (*exporter, error) {
@@ -64,6 +65,7 @@ type collection struct {
 func (e *exporter) run(ctx context.Context, seeds []string) error {
 	defer e.disconnect()
 	for ctx.Err() == nil {
+		e.reload(ctx, seeds)
 		c := collection{began: time.Now()}
 		if e.groupLag == nil {
 			client, err := e.app.Dial(ctx, seeds, lag.ClientOptions(e.app, "exporter", seeds))
