@@ -158,6 +158,7 @@ func TestRealPrometheusScrapesTheExporter(t *testing.T) {
 	server := startPrometheus(t, program, exporter)
 	server.waitFor(t, `rcc_group_conventional_lag_records{group=%q} == 4 and rcc_group_readable_lag_records == 0 and on(group) rcc_group_members == 1`, idle)
 	server.waitFor(t, `rcc_group_readable_lag_records{group=%q} == 6`, slow)
+	server.waitFor(t, "%s == 6", strings.ReplaceAll(kedaQuery(t), "billing", slow))
 
 	const alert = `ALERTS{alertname="KafkaTransactionHanging",alertstate="firing"}`
 	c.Hang(t, topic, 0, kafkatest.Values("h"))

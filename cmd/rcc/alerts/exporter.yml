@@ -1,28 +1,57 @@
 # Alert rules for rcc exporter. Adjust the thresholds to your traffic.
+#
+# Instances that watch one cluster must differ only in the labels instance and pod. The alerts
+# about Kafka drop those, so each fires once and outlasts the instance that raised it.
+#
+# While no instance knows a value, its last one counts for 5 minutes, which is how long
+# KafkaExporterBlind waits. Matching ALERTS keeps that from reviving an alert that has ended.
 groups:
   - name: rcc-exporter
     rules:
       # Choose a threshold above your producers' transaction timeout.
       - alert: KafkaPartitionStuck
-        expr: rcc_partition_held_back_seconds > 300
+        expr: |
+          (
+            max without (instance, pod) (rcc_partition_held_back_seconds)
+            or (
+              max without (instance, pod) (last_over_time(rcc_partition_held_back_seconds[5m]))
+              and on (topic, partition) ALERTS{alertname="KafkaPartitionStuck"}
+            )
+          ) > 300
         labels: {severity: critical}
         annotations:
           summary: An open transaction blocks {{ $labels.topic }}. Run `rcc txn blocked` to find its producer.
 
+      # The series also ends with a repair, which shows as a partition whose offsets and verdict are known.
       - alert: KafkaTransactionHanging
-        expr: rcc_partition_blocked{verdict="hanging"} > 0
+        expr: |
+          max without (instance, pod) (rcc_partition_blocked{verdict="hanging"}) > 0
+          or (
+            max without (instance, pod) (last_over_time(rcc_partition_blocked{verdict="hanging"}[5m])) > 0
+            and on (topic, partition) ALERTS{alertname="KafkaTransactionHanging"}
+            unless ignoring (instance, pod, verdict) (
+              rcc_partition_held_back_records unless ignoring (verdict) rcc_partition_blocked{verdict="unknown"}
+            )
+          )
         labels: {severity: critical}
         annotations:
           summary: A transaction in {{ $labels.topic }} will never end. Run `rcc txn blocked` for the repair.
 
       - alert: KafkaGroupFallingBehind
-        expr: max without (partition) (rcc_group_readable_lag_seconds) > 300
+        expr: |
+          max without (partition) (
+            max without (instance, pod) (rcc_group_readable_lag_seconds)
+            or (
+              max without (instance, pod) (last_over_time(rcc_group_readable_lag_seconds[5m]))
+              and on (group, topic) ALERTS{alertname="KafkaGroupFallingBehind"}
+            )
+          ) > 300
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: The oldest unread record of {{ $labels.topic }} is over 5 minutes old.
 
-      # The other alerts are silent about values that are absent.
+      # The other alerts are silent about values that stay absent.
       - alert: KafkaExporterBlind
         expr: |
           rcc_exporter_unknown_rows > 0
@@ -34,3 +63,20 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: rcc exporter cannot tell the lag of some groups. See its log.
+
+      # A target is an exporter if it has served these metrics, whatever its job is called. One that
+      # leaves service discovery has no up series, so the second part counts the targets.
+      - alert: KafkaExporterDown
+        expr: |
+          (up == 0 and last_over_time(rcc_exporter_collections_total[1w]))
+          or (
+            count without (instance, pod) (rcc_exporter_collections_total offset 1h)
+            unless (
+              count without (instance, pod) (up and last_over_time(rcc_exporter_collections_total[1w]))
+              >= count without (instance, pod) (rcc_exporter_collections_total offset 1h)
+            )
+          )
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: An instance of rcc exporter cannot be scraped, or has gone.

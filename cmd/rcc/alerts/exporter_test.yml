@@ -19,6 +19,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'rcc_partition_blocked{topic="orders",verdict="hanging"}', values: 2 2 stale}
+      - {series: 'rcc_partition_held_back_records{topic="orders"}', values: 9 9 0}
       - {series: 'rcc_partition_blocked{topic="busy",verdict="running"}', values: 1 1 1}
     alert_rule_test:
       - alertname: KafkaTransactionHanging
@@ -73,3 +74,99 @@ tests:
         eval_time: 7m
         exp_alerts:
           - {exp_labels: {severity: warning}, exp_annotations: *blind}
+
+  - name: two instances raise each alert once, and it outlasts one of them
+    interval: 1m
+    input_series:
+      - {series: 'rcc_partition_held_back_seconds{instance="a",pod="a",topic="orders"}', values: 400+0x2 stale}
+      - {series: 'rcc_partition_held_back_seconds{instance="b",pod="b",topic="orders"}', values: 400+0x9}
+      - {series: 'rcc_partition_blocked{instance="a",pod="a",topic="orders",verdict="hanging"}', values: 1+0x2 stale}
+      - {series: 'rcc_partition_blocked{instance="b",pod="b",topic="orders",verdict="hanging"}', values: 1+0x9}
+      - {series: 'rcc_group_readable_lag_seconds{instance="a",pod="a",group="slow",topic="orders"}', values: 400+0x2 stale}
+      - {series: 'rcc_group_readable_lag_seconds{instance="b",pod="b",group="slow",topic="orders"}', values: _ _ 400+0x7}
+    promql_expr_test:
+      - expr: &firing count by (alertname) (ALERTS{alertstate="firing",alertname!~"KafkaExporter.*"})
+        eval_time: 2m
+        exp_samples:
+          - &stuck {labels: '{alertname="KafkaPartitionStuck"}', value: 1}
+          - &hanging {labels: '{alertname="KafkaTransactionHanging"}', value: 1}
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: [*stuck, *hanging, &behind {labels: '{alertname="KafkaGroupFallingBehind"}', value: 1}]
+
+  - name: clusters stay apart
+    interval: 1m
+    input_series:
+      - {series: 'rcc_partition_held_back_seconds{instance="a",cluster="east",topic="orders"}', values: "400"}
+      - {series: 'rcc_partition_held_back_seconds{instance="b",cluster="west",topic="orders"}', values: "400"}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 0m, exp_samples: [{labels: '{alertname="KafkaPartitionStuck"}', value: 2}]}
+
+  - name: values that are unknown now and then neither delay an alert nor end it, for 5 minutes
+    interval: 1m
+    input_series:
+      - {series: 'rcc_partition_held_back_seconds{topic="orders",partition="0"}', values: &gaps 400 stale 400 stale _ _ 400 stale}
+      - {series: 'rcc_partition_held_back_records{topic="orders",partition="0"}', values: 9 9 9 stale _ _ 9 stale}
+      - {series: 'rcc_partition_blocked{topic="orders",partition="0",verdict="hanging"}', values: 1 stale 1 stale _ _ 1 stale}
+      - {series: 'rcc_partition_blocked{topic="orders",partition="0",verdict="unknown"}', values: _ 1 stale}
+      - {series: 'rcc_group_readable_lag_seconds{group="slow",topic="orders",partition="0"}', values: *gaps}
+      - {series: 'rcc_group_readable_lag_seconds{group="slow",topic="orders",partition="1"}', values: 0+0x12}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1m, exp_samples: [*stuck, *hanging]}
+      - {expr: *firing, eval_time: 5m, exp_samples: [*stuck, *hanging, *behind]}
+      - {expr: *firing, eval_time: 10m, exp_samples: [*stuck, *hanging, *behind]}
+      - {expr: *firing, eval_time: 12m, exp_samples: []}
+
+  - name: the last value of a dead instance neither prolongs an alert nor revives it
+    interval: 1m
+    input_series:
+      - {series: 'rcc_partition_held_back_seconds{instance="a",topic="orders"}', values: &dies 400+0x5 stale}
+      - {series: 'rcc_partition_held_back_seconds{instance="b",topic="orders"}', values: &recovers 400+0x5 0 stale}
+      - {series: 'rcc_partition_blocked{instance="a",topic="orders",verdict="hanging"}', values: 1+0x5 stale}
+      - {series: 'rcc_partition_held_back_records{instance="b",topic="orders"}', values: _x6 0 stale}
+      - {series: 'rcc_group_readable_lag_seconds{instance="a",group="slow",topic="orders"}', values: *dies}
+      - {series: 'rcc_group_readable_lag_seconds{instance="b",group="slow",topic="orders"}', values: *recovers}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: [*stuck, *hanging, *behind]}
+      - {expr: *firing, eval_time: 6m, exp_samples: []}
+      - {expr: 'ALERTS{alertname!~"KafkaExporter.*"}', eval_time: 7m, exp_samples: []}
+
+  - name: one of two exporters that is down fires, and another program does not
+    interval: 1m
+    input_series:
+      - {series: 'up{job="pods",instance="a"}', values: 1+0x90}
+      - {series: 'rcc_exporter_collections_total{job="pods",instance="a"}', values: 1+1x90}
+      - {series: 'up{job="pods",instance="b"}', values: 1+0x9 0+0x80}
+      - {series: 'rcc_exporter_collections_total{job="pods",instance="b"}', values: 1+1x9 stale}
+      - {series: 'up{job="pods",instance="other"}', values: 0+0x90}
+    alert_rule_test:
+      - {alertname: KafkaExporterDown, eval_time: 14m}
+      - alertname: KafkaExporterDown
+        eval_time: 15m
+        exp_alerts: &b
+          - exp_labels: {severity: warning, job: pods, instance: b}
+            exp_annotations: &down {summary: "An instance of rcc exporter cannot be scraped, or has gone."}
+      - {alertname: KafkaExporterDown, eval_time: 68m, exp_alerts: *b}
+      - {alertname: KafkaExporterDown, eval_time: 90m, exp_alerts: *b}
+
+  - name: an exporter that leaves service discovery fires for an hour, unless it is replaced
+    interval: 1m
+    input_series:
+      - {series: 'up{job="pair",instance="a"}', values: &stays 1+0x140}
+      - {series: 'rcc_exporter_collections_total{job="pair",instance="a"}', values: *stays}
+      - {series: 'up{job="pair",instance="b"}', values: &leaves 1+0x69 stale}
+      - {series: 'rcc_exporter_collections_total{job="pair",instance="b"}', values: *leaves}
+      - {series: 'up{job="single",instance="c"}', values: *leaves}
+      - {series: 'rcc_exporter_collections_total{job="single",instance="c"}', values: *leaves}
+      - {series: 'up{job="rollout",instance="d"}', values: *leaves}
+      - {series: 'rcc_exporter_collections_total{job="rollout",instance="d"}', values: *leaves}
+      - {series: 'up{job="rollout",instance="e"}', values: &arrives _x68 1+0x72}
+      - {series: 'rcc_exporter_collections_total{job="rollout",instance="e"}', values: *arrives}
+    alert_rule_test:
+      - {alertname: KafkaExporterDown, eval_time: 74m}
+      - alertname: KafkaExporterDown
+        eval_time: 75m
+        exp_alerts:
+          - {exp_labels: {severity: warning, job: pair}, exp_annotations: *down}
+          - {exp_labels: {severity: warning, job: single}, exp_annotations: *down}
+      - {alertname: KafkaExporterDown, eval_time: 130m}
