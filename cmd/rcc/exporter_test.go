@@ -163,6 +163,9 @@ func TestRealPrometheusScrapesTheExporter(t *testing.T) {
 	const alert = `ALERTS{alertname="KafkaTransactionHanging",alertstate="firing"}`
 	c.Hang(t, topic, 0, kafkatest.Values("h"))
 	server.waitFor(t, alert)
+	for _, query := range dashboardQueries(t, slow, topic) {
+		server.waitFor(t, "count(%s)", query)
+	}
 	txnCLI(lagBrokers(c)).run(t, 0, "abort --yes "+topic+"/0@6")
 	server.waitFor(t, "absent(%s) and on() absent(rcc_partition_blocking_transaction_info) and on() rcc_partition_held_back_records == 0", alert)
 
