@@ -22,9 +22,11 @@ const help = `Serve the lag of consumer groups at read_committed, and the transa
 block partitions, as Prometheus metrics on /metrics. The groups may use any
 client. rcc only reads, and a scrape sends nothing to Kafka.
 
-Readable lag is 0 if only markers and aborted records remain. A value that is
-not known is absent. rcc keeps running through an outage, which shows in
-rcc_exporter_unknown_rows, and exits with 0 on SIGTERM.
+Readable lag is an upper bound, and 0 if only markers and aborted records
+remain. rcc reads records only behind a commit that stands still, and estimates
+the other ages from end offsets. A value that is not known is absent. rcc keeps
+running through an outage, which shows in rcc_exporter_unknown_rows, and exits
+with 0 on SIGTERM.
 
 /-/healthy succeeds while rcc runs, and /-/ready while /metrics has data.
 
@@ -32,8 +34,10 @@ A pattern is a regular expression for a whole name. A group or topic that is
 named with only letters, digits and ._- counts as unknown while it is missing.`
 
 const (
-	defaultAddress = "127.0.0.1:9476"
-	minInterval    = 100 * time.Millisecond
+	defaultAddress    = "127.0.0.1:9476"
+	defaultReadBudget = 16
+	maxReadBudget     = 1e6
+	minInterval       = 100 * time.Millisecond
 	// httpTimeout bounds how long a slow client holds a connection.
 	httpTimeout = time.Minute
 	// shutdownTimeout is how long scrapes in progress may delay the exit.
@@ -49,6 +53,7 @@ type options struct {
 	excludedGroups    cli.Exclusion
 	excludedTopics    cli.Exclusion
 	classify          lag.Limit
+	readBudget        float64 // MB per collection
 	byTopic           bool
 	assumeIDsVisible  bool
 }
@@ -88,6 +93,9 @@ func NewCommand(a *cli.App) *cobra.Command {
 			if o.interval < minInterval || o.timeout <= 0 {
 				return &cli.UsageError{Err: fmt.Errorf("--interval must be at least %s, and --timeout positive", minInterval)}
 			}
+			if !(o.readBudget > 0 && o.readBudget <= maxReadBudget) {
+				return &cli.UsageError{Err: errors.New("--read-budget must be above 0 and at most 1000000"), Hint: "to read nothing, pass --classify off"}
+			}
 			o.version = cmd.Root().Version
 			return run(cmd.Context(), a, o)
 		},
@@ -101,7 +109,8 @@ func NewCommand(a *cli.App) *cobra.Command {
 	flags.StringArrayVarP(&topics, "topic", "t", nil, "report only the topics that match `PATTERN`; may be repeated")
 	o.excludedGroups.Register(flags, "group")
 	o.excludedTopics.Register(flags, "topic")
-	flags.Var(&o.classify, "classify", "search at most N offsets per partition for a deliverable record")
+	flags.Var(&o.classify, "classify", "search at most N offsets per partition and collection for a deliverable record")
+	flags.Float64Var(&o.readBudget, "read-budget", defaultReadBudget, "read at most about `MB` of records per collection")
 	flags.BoolVar(&o.byTopic, "no-partition-labels", false, "export one series per topic")
 	flags.BoolVar(&o.assumeIDsVisible, "assume-all-ids-visible", false,
 		"trust that you may describe every transactional ID; if not, running transactions look hanging")

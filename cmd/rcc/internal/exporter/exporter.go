@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -27,7 +28,7 @@ type exporter struct {
 	registry *prometheus.Registry // of the metrics that outlast a collection
 	latest   atomic.Pointer[page]
 
-	collections, errors prometheus.Counter
+	collections, errors, fetchedBytes prometheus.Counter
 
 	// Used only by the collecting goroutine:
 	groupLag  *lag.Collector // nil until a broker has responded
@@ -42,10 +43,11 @@ func newExporter(a *cli.App, o options) (*exporter, error) {
 	}
 	e := &exporter{
 		options: o, app: a, registry: prometheus.NewRegistry(),
-		collections: counter("rcc_exporter_collections_total", "Finished collections."),
-		errors:      counter("rcc_exporter_errors_total", "Collections in which a request failed or a row was unknown."),
+		collections:  counter("rcc_exporter_collections_total", "Finished collections."),
+		errors:       counter("rcc_exporter_errors_total", "Collections in which a request failed or a row was unknown."),
+		fetchedBytes: counter("rcc_exporter_fetched_bytes_total", "Bytes of records that collections have read."),
 	}
-	e.registry.MustRegister(e.collections, e.errors, newBuildInfo(o.version), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	e.registry.MustRegister(e.collections, e.errors, e.fetchedBytes, newBuildInfo(o.version), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return e, e.store(nil, false)
 }
 
@@ -99,6 +101,7 @@ func isPermanent(err error) bool {
 
 func (e *exporter) connect(client *kgo.Client) {
 	sel := lag.Selection{Groups: e.groups.Names, MatchTopic: e.selectsTopic, Classify: e.classify}
+	sel.ReadBudget = int64(math.Ceil(e.readBudget * 1e6))
 	if !e.groups.OnlyNames() {
 		sel.MatchGroup = e.selectsGroup
 	}
@@ -164,6 +167,7 @@ func (e *exporter) publish(c *collection) error {
 		e.errors.Inc()
 	}
 	e.collections.Inc()
+	e.fetchedBytes.Add(float64(c.FetchedBytes))
 	e.logProblem(c)
 	return e.store(c.families(e.byTopic), c.hasData())
 }

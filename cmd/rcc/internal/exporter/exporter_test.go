@@ -1,6 +1,7 @@
 package exporter
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,7 +56,8 @@ func withFixture(t *testing.T, o options, test func(*testing.T, *fixture)) {
 		})
 		var err error
 		o.timeout = time.Minute
-		o.classify = lag.DefaultClassify
+		o.classify = cmp.Or(o.classify, lag.DefaultClassify)
+		o.readBudget = cmp.Or(o.readBudget, defaultReadBudget)
 		f.exporter, err = newExporter(cli.NewApp(nil, nil, &f.log), o)
 		require.NoError(t, err)
 		f.connect(c.Client(t, kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -122,7 +124,7 @@ func (s series) with(text string) series {
 func TestLagOfAGroup(t *testing.T) {
 	withFixture(t, options{version: "v1.2.3"}, func(t *testing.T, f *fixture) {
 		build := fmt.Sprintf("exporter_build_info %s %s v1.2.3", runtime.Version(), revision())
-		require.Equal(t, series{"exporter_collections_total": 0, "exporter_errors_total": 0, build: 1}, f.scrape().with("exporter_"))
+		require.Equal(t, series{"exporter_collections_total": 0, "exporter_errors_total": 0, "exporter_fetched_bytes_total": 0, build: 1}, f.scrape().with("exporter_"))
 		time.Sleep(time.Minute)
 		require.Equal(t, series{
 			"group_readable_lag_records billing orders 0": 0, "group_readable_lag_records billing orders 1": 2,

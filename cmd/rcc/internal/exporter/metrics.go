@@ -30,6 +30,29 @@ func readingOf[N int64 | float64](n *N) reading {
 	return reading{value: float64(*n)}
 }
 
+// lagReading is like readingOf, but a partition that the group does not read has no lag to miss.
+func lagReading[N int64 | float64](r *lag.Row, n *N) reading {
+	if r.Unclaimed {
+		return reading{state: notApplicable}
+	}
+	return readingOf(n)
+}
+
+// optional returns a reading whose absence means that it does not apply.
+func optional(applies bool, value float64) reading {
+	if !applies {
+		return reading{state: notApplicable}
+	}
+	return reading{value: value}
+}
+
+func orZero[N int64 | float64](n *N) N {
+	if n == nil {
+		return 0
+	}
+	return *n
+}
+
 func sum(a, b float64) float64     { return a + b }
 func highest(a, b float64) float64 { return max(a, b) }
 
@@ -42,12 +65,27 @@ type gauge[T partitionState | *lag.Row] struct {
 
 var rowGauges = []gauge[*lag.Row]{
 	{
-		"rcc_group_readable_lag_records", "Offsets from the commit to the last stable offset, or 0 if none holds a deliverable record.",
-		func(r *lag.Row) reading { return readingOf(r.Readable) }, sum,
+		"rcc_group_readable_lag_records",
+		"Upper bound of the deliverable records: offsets from the commit to the last stable offset, or 0 if none holds one.",
+		func(r *lag.Row) reading { return lagReading(r, r.Readable) }, sum,
 	},
 	{
 		"rcc_group_readable_lag_seconds", "Age of the first deliverable record after the commit, or 0 if there is none.",
-		func(r *lag.Row) reading { return readingOf(r.Seconds) }, highest,
+		func(r *lag.Row) reading { return lagReading(r, r.Seconds) }, highest,
+	},
+	{
+		"rcc_group_readable_lag_error_seconds", "Present if the age is estimated from end offsets: by how much it may be too low.",
+		func(r *lag.Row) reading { return optional(r.SecondsTolerance != nil, orZero(r.SecondsTolerance)) }, highest,
+	},
+	{
+		"rcc_group_no_commit_records", "Present if the group has no commit: offsets from the log start to the last stable offset.",
+		func(r *lag.Row) reading {
+			return optional(r.CommitKnown && r.Committed == nil && r.LSO != nil, float64(max(0, orZero(r.LSO)-orZero(r.LogStart))))
+		}, sum,
+	},
+	{
+		"rcc_group_deleted_unread_records", "Present if retention has passed the commit: upper bound of the records that the group has missed.",
+		func(r *lag.Row) reading { return optional(r.Deleted > 0, float64(r.Deleted)) }, sum,
 	},
 	{
 		"rcc_group_conventional_lag_records", "Offsets from the commit to the high watermark, as other tools report lag.",
@@ -178,7 +216,10 @@ func (c *collection) families(byTopic bool) (all []family) {
 }
 
 func (c *collection) groupFamilies() []family {
-	var states, members, unknownRows merger
+	var states, members, unknownRows, uncovered merger
+	for _, name := range slices.Sorted(maps.Keys(c.Uncovered)) {
+		uncovered.add(labels{name, c.Uncovered[name]}, reading{value: 1}, highest)
+	}
 	for _, r := range slices.Concat(c.Rows, c.Hidden) {
 		if r.Group != "" && r.Err() != nil {
 			unknownRows.add(labels{r.Group}, reading{value: 1}, sum)
@@ -196,6 +237,7 @@ func (c *collection) groupFamilies() []family {
 		{"rcc_group_state", "1 for the state of the group.", []string{"group", "state"}, states.all},
 		{"rcc_group_members", "Members of the group.", []string{"group"}, members.all},
 		{"rcc_group_unknown_rows", "Partitions, topics or requests of the group whose lag is unknown.", []string{"group"}, unknownRows.all},
+		{"rcc_group_not_covered", "1 for a group of a type whose lag the exporter cannot tell.", []string{"group", "type"}, uncovered.all},
 	}
 }
 
@@ -229,6 +271,7 @@ func (c *collection) ownFamilies() []family {
 		single("rcc_exporter_last_collection_timestamp_seconds", "When the latest collection began.", float64(c.began.UnixMilli())/1000),
 		single("rcc_exporter_last_collection_duration_seconds", "How long the latest collection took.", c.ended.Sub(c.began).Seconds()),
 		single("rcc_exporter_unknown_rows", "Partitions, topics, groups or listings that the latest collection could not read.", float64(len(c.failures))),
+		single("rcc_exporter_deferred_reads", "Commits whose records the latest collection had no read budget for.", float64(c.Deferred)),
 		single("rcc_exporter_acl_warnings", "Lists of groups or topics that ACLs may have shortened.", float64(len(c.Hidden))),
 	}
 }

@@ -70,7 +70,7 @@ func TestLimitWithoutAnyGroupIsUnknown(t *testing.T) {
 	require.Equal(t, cli.ExitUndecided, newReport(Snapshot{}, limits{0, -1}).exitCode())
 }
 
-func TestCollectorReadsOnlyAfterAChange(t *testing.T) {
+func TestCollectorKeepsASearchWhileItHolds(t *testing.T) {
 	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		topic, fetches := behind(t, c, 1), 0
 		c.Fake().ControlKey(kmsg.Fetch.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
@@ -87,10 +87,10 @@ func TestCollectorReadsOnlyAfterAChange(t *testing.T) {
 		time.Sleep(time.Minute)
 		requireAge(60, 1)
 		c.Produce(t, topic, 0, kafkatest.Values("4"))
-		requireAge(60, 2)
+		requireAge(60, 1)
 		c.DeleteRecords(t, topic, 0, 4)
-		requireAge(0, 3)
-		require.Len(t, collector.searches, 1)
+		requireAge(0, 2)
+		require.Len(t, collector.memory.logs, 1)
 	})
 }
 

@@ -43,10 +43,16 @@ type Selection struct {
 	MatchTopic func(string) bool // filters the topics that the groups consume; may be nil
 	// Classify is the number of offsets to search for a deliverable record.
 	Classify Limit
+	// ReadBudget, unless 0, makes the collector a monitor that runs for long. It then fetches about
+	// this many bytes per collection, and only where the result depends on them. The other ages are
+	// estimates, and a group without a commit has only the lag that has arisen since.
+	ReadBudget int64
 
 	partitions  map[string][]int32 // as in [cli.Selection]
 	heldBackAge bool               // read the first held-back record too
 }
+
+func (sel Selection) monitors() bool { return sel.ReadBudget > 0 }
 
 func (sel Selection) listsGroups() bool { return len(sel.Groups) == 0 || sel.MatchGroup != nil }
 
@@ -58,16 +64,23 @@ type Snapshot struct {
 	Hidden []*Row
 	// Topics has the end offsets of the rows' topics and of the watched ones.
 	Topics leader.Topics
+	// Uncovered has the type of each listed group whose lag the collector cannot tell.
+	Uncovered map[string]string
+	// FetchedBytes is the size of the records that were read. Deferred is the number of positions
+	// whose read must wait for a later collection.
+	FetchedBytes int64
+	Deferred     int
 }
 
-// Collector takes snapshots. It does not read a partition again while its offsets and the
-// commits stand still. It is not safe for concurrent use.
+// Collector takes snapshots. It does not read the same offsets again while a commit stands
+// still. It is not safe for concurrent use.
 type Collector struct {
 	Selection
 	Leaders *leader.Client
 
-	searches searchCache
-	known    []string // the groups that existed in the previous snapshot
+	memory     memory
+	overBudget bool     // the previous collection left reads undone
+	known      []string // the groups that existed in the previous snapshot
 }
 
 // NewCollector returns a collector. client needs [ClientOptions].
@@ -83,8 +96,11 @@ func ClientOptions(a *cli.App, command string, seeds []string) []kgo.Opt {
 // Collect returns a snapshot, and starts again after transient failures. It loads the end
 // offsets of the watched topics even if no group consumes them.
 func (c *Collector) Collect(ctx context.Context, watched ...string) Snapshot {
+	var fetched int64
 	for attempt := 1; ; attempt++ {
 		s := c.collectOnce(ctx, watched)
+		fetched += s.FetchedBytes
+		s.FetchedBytes = fetched
 		if attempt == maxAttempts || ctx.Err() != nil || !shouldRetry(s.Rows) {
 			return s
 		}
@@ -111,7 +127,7 @@ func shouldRetry(rows []*Row) bool {
 // collectOnce fetches commits before end offsets, so a commit above the end is not a race.
 func (c *Collector) collectOnce(ctx context.Context, watched []string) (s Snapshot) {
 	leaders, sel := c.Leaders, c.Selection
-	groups, err := findGroups(ctx, leaders, sel, c.known)
+	groups, types, err := findGroups(ctx, leaders, sel, c.known)
 	if err != nil {
 		s.Rows = append(s.Rows, failedRow("", "", err))
 	}
@@ -148,15 +164,25 @@ func (c *Collector) collectOnce(ctx context.Context, watched []string) (s Snapsh
 		}
 		s.Rows = append(s.Rows, g.rows(topics)...)
 	}
+	s.Uncovered = uncovered(types, groups)
 	c.known = slices.Collect(maps.Keys(s.Groups))
 	s.Rows = sel.keepPartitions(s.Rows, topics)
-	if sel.Classify > 0 {
-		c.searches = classifyAll(ctx, leaders, topics, s.Rows, int64(sel.Classify), c.searches)
-	}
+	c.classify(ctx, &s)
 	if sel.heldBackAge {
 		loadHeldBackAges(ctx, leaders, topics, s.Rows)
 	}
 	return s
+}
+
+// uncovered returns the share groups, which have no commits, and the Streams groups (KIP-1071)
+// that have none yet, because their assignments are not loaded.
+func uncovered(types map[string]string, groups []*group) map[string]string {
+	for _, g := range groups {
+		if len(g.commits) > 0 {
+			delete(types, g.name)
+		}
+	}
+	return types
 }
 
 // keepPartitions drops the rows of other partitions, and adds one for each selected
@@ -235,7 +261,8 @@ func (g *group) row(p *leader.Partition) *Row {
 		r.fail(errors.New("the commit is above the high watermark; the log may have been truncated or recreated"))
 	case c.offset > max(p.LSO, p.LogStart): // DeleteRecords inside a batch leaves the LSO below the log start
 		r.Status = aboveLSO
-		r.Reason = "the group uses read_uncommitted or was reset"
+		r.Reason = "the group uses read_uncommitted or was reset; counted to the high watermark"
+		*r.Readable = p.HW - c.offset
 	case c.offset >= p.LSO:
 		r.Status = r.statusAtLSO()
 	default:

@@ -36,11 +36,13 @@ type group struct {
 	err       error // why topics may be incomplete
 }
 
-// findGroups loads the selected groups, and the known ones in case a listing omits them. On error, the result may be incomplete.
-func findGroups(ctx context.Context, leaders *leader.Client, sel Selection, known []string) (groups []*group, err error) {
+// findGroups loads the selected groups, and the known ones in case a listing omits them. It also
+// returns the types of the selected share and Streams groups. On error, the result may be incomplete.
+func findGroups(ctx context.Context, leaders *leader.Client, sel Selection, known []string) (groups []*group, types map[string]string, err error) {
 	var listed []string
 	if sel.listsGroups() {
-		listed, err = listGroups(ctx, leaders)
+		listed, types, err = listGroups(ctx, leaders)
+		maps.DeleteFunc(types, func(name, _ string) bool { return sel.MatchGroup != nil && !sel.MatchGroup(name) })
 	}
 	names := cli.Unique(slices.Concat(sel.Groups, known, keep(listed, sel.MatchGroup)))
 	for _, name := range names {
@@ -64,7 +66,7 @@ func findGroups(ctx context.Context, leaders *leader.Client, sel Selection, know
 			g.topics = sel.Topics
 		}
 	}
-	return groups, err
+	return groups, types, err
 }
 
 // keep removes the names that match rejects. match may be nil.

@@ -86,7 +86,7 @@ func TestClassify(t *testing.T) {
 func TestClassifyStopsAtTheByteLimit(t *testing.T) {
 	r := &Row{Status: unclassified, LSO: new(int64(2))}
 	s := newSearch(&leader.Partition{LSO: 2})
-	long := &tail{end: 2, bytes: maxTailBytes - 1}
+	long := &tail{end: 2, bytes: maxTailBytes - 1, lso: 100}
 	s.add(long)
 	require.NoError(t, s.consume(&leader.Fetched{RecordBatches: batchtest.Commit(0, 7).Bytes()}))
 	long.updateRow(r, time.Now())

@@ -20,10 +20,18 @@ const listBackoff = 250 * time.Millisecond
 
 var errCoordinatorsMove = errors.New("a coordinator is moving or offline")
 
-// listGroups returns the cluster's groups. While a coordinator moves or is offline, no broker lists
+// Protocol types in a listing.
+const (
+	shareType   = "share"
+	streamsType = "streams"
+)
+
+// listGroups returns the cluster's groups that can have commits, and the types of the share and
+// Streams groups. While a coordinator moves or is offline, no broker lists
 // its groups and none returns an error. So it lists until every coordinator was at the same broker
 // before and after.
-func listGroups(ctx context.Context, leaders *leader.Client) (names []string, err error) {
+func listGroups(ctx context.Context, leaders *leader.Client) (names []string, types map[string]string, err error) {
+	types = map[string]string{}
 	partitions := leaders.Describe(ctx, leader.OffsetsTopic)[leader.OffsetsTopic].Partitions
 	for _, p := range partitions {
 		if p.Leader < 0 {
@@ -40,15 +48,18 @@ func listGroups(ctx context.Context, leaders *leader.Client) (names []string, er
 		before := coordinatorsOf(ctx, leaders.Kgo, probes)
 		listed, listErr := kadm.NewClient(leaders.Kgo).ListGroups(ctx)
 		for name, g := range listed {
-			if name != "" && g.ProtocolType != "share" { // share groups have no committed offsets
+			if g.ProtocolType == shareType || g.ProtocolType == streamsType {
+				types[name] = g.ProtocolType
+			}
+			if name != "" && g.ProtocolType != shareType {
 				names = append(names, name)
 			}
 		}
 		if err = cmp.Or(listErr, err); err != nil || len(before) == len(probes) && maps.Equal(before, coordinatorsOf(ctx, leaders.Kgo, probes)) {
-			return names, cli.WrapRequestError("listing groups", err)
+			return names, types, cli.WrapRequestError("listing groups", err)
 		}
 		if time.Since(began) >= retryTimeout || !cli.Sleep(ctx, listBackoff) {
-			return names, cli.WrapRequestError("listing groups", errCoordinatorsMove)
+			return names, types, cli.WrapRequestError("listing groups", errCoordinatorsMove)
 		}
 	}
 }

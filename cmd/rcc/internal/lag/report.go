@@ -57,6 +57,13 @@ type Row struct {
 	PendingCommit bool `json:"pending_commit,omitempty"`
 	// Seconds is the age of the first deliverable record, or 0 if there is none.
 	Seconds *float64 `json:"readable_lag_seconds"`
+	// SecondsTolerance is set if Seconds is an estimate, and is by how much it may be too low.
+	SecondsTolerance *float64 `json:"-"`
+	// Deleted counts the offsets after the commit that retention removed, unless a search has shown
+	// that they were not deliverable.
+	Deleted int64 `json:"deleted_unread,omitempty"`
+	// Unclaimed means that the group has neither a commit nor an assignment here, and so no lag.
+	Unclaimed bool `json:"-"`
 	// HeldBackSeconds is the age of the first held-back record. Only --max-age reads it.
 	HeldBackSeconds *float64 `json:"held_back_seconds,omitempty"`
 	Assigned        *bool    `json:"assigned"`
@@ -77,6 +84,19 @@ func (r *Row) ConventionalLag() *int64 {
 	return new(*r.HW - *r.Committed)
 }
 
+// countFrom makes a row without a commit count from an offset, or have no lag unless ok is set.
+func (r *Row) countFrom(offset int64, ok bool) {
+	r.Unclaimed = !ok
+	r.Readable = nil
+	r.Seconds = nil
+	if ok {
+		r.Readable = new(max(0, *r.LSO-max(offset, *r.LogStart)))
+	}
+	if ok && *r.Readable == 0 {
+		r.Seconds = new(0.0)
+	}
+}
+
 // oldestUnread returns the age of the oldest record that the group has yet to get, as far as
 // it is known.
 func (r *Row) oldestUnread() (seconds float64, known bool) {
@@ -88,6 +108,7 @@ func (r *Row) fail(err error) *Row {
 	r.Reason = cli.OneLine(err.Error())
 	r.Readable = nil
 	r.Seconds = nil
+	r.SecondsTolerance = nil
 	r.err = err
 	return r
 }

@@ -25,6 +25,8 @@ type fetchSpec struct {
 	grown int32
 	// maxPartitionBytes is the user's limit, or 0.
 	maxPartitionBytes int32
+	// budget limits the sizes of the partitions together, unless it is 0.
+	budget int32
 }
 
 // partitionBytes returns the number of bytes to request for a cursor.
@@ -33,7 +35,7 @@ func (s fetchSpec) partitionBytes(cur *Cursor) int32 {
 	if cur.hasBacklog() {
 		size = max(size, int32(min(int64(s.grown), cur.backlog)))
 	}
-	return min(size, s.maxBytes, cmp.Or(s.maxPartitionBytes, size))
+	return min(size, s.maxBytes, cmp.Or(s.maxPartitionBytes, size), cmp.Or(s.budget, size))
 }
 
 // fetch sends one request for the next offset of each cursor. The caller waits for the

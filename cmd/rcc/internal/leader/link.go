@@ -15,6 +15,7 @@ type link struct {
 	maxBytes   int32         // of a response, by the user's settings
 	timeout    time.Duration // of a request
 	receivedAt time.Time     // of the previous response
+	fetched    int64         // bytes of records
 }
 
 // maxBytes returns fetch.max.bytes, which is at most receive.message.max.bytes.

@@ -1,9 +1,11 @@
 package leader
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -52,15 +54,25 @@ func (cur *Cursor) active() bool { return cur.Err == nil && cur.Next < cur.End &
 // Read fetches until each cursor reaches its end or a compacted tail, or its partition
 // has an error. The cursors must have different partitions.
 func (c *Client) Read(ctx context.Context, isolation int8, cursors []*Cursor) {
+	c.ReadWithin(ctx, isolation, cursors, math.MaxInt64)
+}
+
+// ReadWithin is like Read, but leaves cursors unfinished once it has fetched about budget bytes.
+// Each broker has an equal share, which it may exceed by one batch, and serves its cursors in
+// order. It returns the bytes of all records that it fetched.
+func (c *Client) ReadWithin(ctx context.Context, isolation int8, cursors []*Cursor, budget int64) (fetched int64) {
 	r := reader{Client: c, isolation: isolation, slots: make(chan struct{}, maxResponses), links: map[int32]*link{}}
 	var partitions []*Partition
 	byPartition := make(map[*Partition]*Cursor, len(cursors))
+	leaders := map[int32]bool{}
 	for _, cur := range cursors {
 		if cur.active() {
+			leaders[cur.Leader] = true
 			partitions = append(partitions, cur.Partition)
 			byPartition[cur.Partition] = cur
 		}
 	}
+	r.share = max(1, budget/int64(max(1, len(leaders))))
 	c.retry(ctx, partitions, func(node int32, led []*Partition) {
 		queue := make([]*Cursor, len(led))
 		for i, p := range led {
@@ -68,6 +80,10 @@ func (c *Client) Read(ctx context.Context, isolation int8, cursors []*Cursor) {
 		}
 		r.readBroker(ctx, node, queue)
 	})
+	for _, link := range r.links {
+		fetched += link.fetched
+	}
+	return fetched
 }
 
 // reader is the state of one [Client.Read].
@@ -75,6 +91,7 @@ type reader struct {
 	*Client
 	isolation int8
 	slots     chan struct{}
+	share     int64 // bytes per broker
 
 	mu    sync.Mutex
 	links map[int32]*link // by broker
@@ -94,9 +111,10 @@ func (r *reader) link(node int32) *link {
 // order, so that each partition is read within a short time.
 func (r *reader) readBroker(ctx context.Context, node int32, queue []*Cursor) {
 	link := r.link(node)
-	for len(queue) > 0 {
+	for len(queue) > 0 && link.fetched < r.share {
 		var batch []*Cursor
 		spec := fetchSpec{isolation: r.isolation, maxBytes: link.baseBytes(), maxWait: remoteReadWait, maxPartitionBytes: r.MaxPartitionBytes}
+		spec.budget = int32(min(math.MaxInt32, r.share-link.fetched))
 		batch, queue = takeBatch(queue, spec)
 		took, err := r.readBatch(ctx, node, link, link.grow(spec, batch), batch)
 		if errors.Is(err, broker.ErrThrottled) {
@@ -124,7 +142,7 @@ func (r *reader) readBroker(ctx context.Context, node int32, queue []*Cursor) {
 // spec.maxBytes, so that none is crowded out. Skipped cursors get requests of their own,
 // because only a response without any records shows that a partition has none.
 func takeBatch(queue []*Cursor, spec fetchSpec) (batch, rest []*Cursor) {
-	room := spec.maxBytes
+	room := min(spec.maxBytes, cmp.Or(spec.budget, spec.maxBytes))
 	for i, cur := range queue {
 		size := spec.partitionBytes(cur)
 		if cur.skipped { // so that it is finally alone, whatever the limits
@@ -162,6 +180,7 @@ func (r *reader) readBatch(ctx context.Context, node int32, link *link, spec fet
 		link.received(batch, result, began, took)
 		return took, broker.ErrThrottled
 	}
+	link.fetched += int64(result.Bytes)
 	var empty []*Cursor
 	shared := result.Bytes > 0 && len(batch) > 1
 	for _, cur := range batch {

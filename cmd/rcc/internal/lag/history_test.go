@@ -1,0 +1,45 @@
+package lag
+
+import (
+	"math"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestHistoryBoundsTheAgeOfEachOffset(t *testing.T) {
+	const collections, perCollection = 3000, 10
+	start := time.Now()
+	at := func(i int64) time.Time { return start.Add(time.Duration(i) * 30 * time.Second) }
+	var h history
+	for i := range int64(collections) {
+		h.observe(i*perCollection, i*perCollection, at(i))
+	}
+	require.Len(t, h.points, maxPoints)
+	now := at(collections - 1)
+	for i := int64(1); i < collections; i++ { // the offset became readable between i-1 and i
+		seconds, tolerance := h.age(i*perCollection-1, false, now)
+		require.LessOrEqual(t, seconds, now.Sub(at(i)).Seconds())
+		require.GreaterOrEqual(t, seconds+tolerance, now.Sub(at(i-1)).Seconds())
+		require.LessOrEqual(t, tolerance, max(30, seconds/2))
+	}
+
+	h.forgetBelow((collections - 1) * perCollection)
+	require.Len(t, h.points, 1, "a group that has caught up needs none but the latest")
+}
+
+func TestTimestampsGiveNoUpperBound(t *testing.T) {
+	now := time.Now()
+	var h history
+	h.observe(100, 120, now)
+	h.prepend(-1, now.Add(-5*time.Second))
+	h.prepend(40, now.Add(-20*time.Second))
+	for offset, want := range map[int64]float64{39: 20, 40: 5, 99: 5} {
+		seconds, tolerance := h.age(offset, false, now)
+		require.InDelta(t, want, seconds, 0, offset)
+		require.True(t, math.IsInf(tolerance, 1), offset)
+	}
+	seconds, _ := h.age(110, true, now)
+	require.InDelta(t, 5, seconds, 0, "above the LSO")
+}

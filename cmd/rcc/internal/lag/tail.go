@@ -1,0 +1,129 @@
+package lag
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/leader"
+	"example.com/readcommitted/internal/pass"
+)
+
+// tail is a search for the first deliverable record after a commit. Its results stay true while
+// the log grows, so a later collection resumes it.
+type tail struct {
+	log *logMemory
+	// No offset from the start of the search up to next is deliverable. If found is set, the batch
+	// at next is.
+	next      int64
+	found     bool
+	timestamp int64 // of the record that was found, in Unix milliseconds; negative if unknown
+	// The offsets before next:
+	markers, aborted int64
+	deleted          int64 // by retention, before the search had passed them
+
+	// Collections. servedIn is 0 until the search has had a response.
+	createdIn, usedIn, servedIn int
+
+	// The rest belongs to collection usedIn.
+	lso   int64
+	end   int64 // where the search stops; at most lso, and 0 if it does not run
+	bytes int64
+	err   error
+}
+
+// resume prepares the search for a collection.
+func (t *tail) resume(p *leader.Partition, collection int) {
+	if t.usedIn == collection {
+		return
+	}
+	t.usedIn = collection
+	t.lso = p.LSO
+	t.end = 0
+	t.bytes = 0
+	t.err = nil
+	if t.next < p.LogStart {
+		t.deleted += p.LogStart - t.next
+		t.next = p.LogStart
+		t.found = false
+	}
+}
+
+// decided reports whether the search has found a record, or that there is none.
+func (t *tail) decided() bool { return t.found || t.next >= t.lso }
+
+// account adds the batches of a response that start below t.end.
+func (t *tail) account(result pass.Result) error {
+	if slices.ContainsFunc(result.Anomalies, func(a pass.Anomaly) bool { return !pass.IsHarmless(a) }) {
+		return errors.New("the broker's list of aborted transactions contradicts the log")
+	}
+	t.end = min(t.lso, t.end+max(0, firstOffsetOf(result)-t.next)) // compacted offsets cost nothing
+	for _, k := range result.Kept {
+		switch {
+		case k.First() >= t.end, k.Last < t.next:
+		case k.Control:
+			t.markers++
+		default:
+			t.timestamp, t.found = firstRecord(k)
+			if t.found {
+				t.next = max(t.next, k.First())
+				return nil
+			}
+		}
+	}
+	next := min(result.Next, t.end)
+	for _, b := range result.Aborted {
+		if b.BaseOffset() < t.end && b.LastOffset() >= t.next {
+			t.aborted += min(int64(b.RecordCount()), min(b.LastOffset()+1, next)-max(b.BaseOffset(), t.next))
+		}
+	}
+	t.next = next
+	return result.Err
+}
+
+// firstOffsetOf returns the offset at which the batches of a scan begin.
+func firstOffsetOf(result pass.Result) int64 {
+	first := result.Next
+	if len(result.Kept) > 0 {
+		first = min(first, result.Kept[0].First())
+	}
+	if len(result.Aborted) > 0 {
+		first = min(first, result.Aborted[0].BaseOffset())
+	}
+	return first
+}
+
+// updateRow applies the search to a row that has readable offsets.
+func (t *tail) updateRow(r *Row, now time.Time) {
+	verdict, reason := lagging, ""
+	switch {
+	case errors.Is(t.err, kerr.TopicAuthorizationFailed):
+		r.fail(errors.New("TOPIC_AUTHORIZATION_FAILED: grant READ on the topic, or pass --classify off"))
+	case t.err != nil:
+		r.fail(fmt.Errorf("reading offset %d: %w", t.next, t.err))
+	case t.found:
+		r.Seconds = ageOf(t.timestamp, now)
+	case t.decided():
+		verdict = r.statusAtLSO()
+		*r.Readable = 0
+		r.Seconds = new(0.0)
+		r.Markers = t.markers
+		r.Aborted = t.aborted
+	case t.end == 0:
+		verdict = unclassified
+	case t.next == t.end:
+		verdict = unclassified
+		reason = fmt.Sprintf("nothing deliverable below offset %d; raise --classify", t.next)
+	default:
+		verdict = unclassified
+		reason = fmt.Sprintf("nothing deliverable below offset %d; stopped after %s", t.next, cli.FormatBytes(t.bytes))
+	}
+	if r.Status == unclassified { // the other statuses say more
+		r.Status = verdict
+		r.Reason = reason
+	}
+}
