@@ -92,7 +92,7 @@ func TestExporterStartsDuringAnOutage(t *testing.T) {
 	requireBody(t, exporter+"/metrics", `\nrcc_exporter_build_info\{.*,version="`+regexp.QuoteMeta(version())+`"\} 1\n`)
 
 	requireExit(t, cli.ExitError, "exporter", "-b", c.Addrs()[0], "--listen", exporter)
-	for _, args := range []string{"--group (", "--topic=", "--interval 0", "--listen host", "orders"} {
+	for _, args := range []string{"--group (", "--topic=", "--interval 0", "--read-budget 0", "--read-budget NaN", "--listen host", "orders"} {
 		requireExit(t, cli.ExitUsage, append([]string{"exporter", "-b", c.Addrs()[0]}, strings.Fields(args)...)...)
 	}
 }

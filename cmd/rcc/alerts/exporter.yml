@@ -51,6 +51,13 @@ groups:
         annotations:
           summary: The oldest unread record of {{ $labels.topic }} is over 5 minutes old.
 
+      # One offset may be only the marker after the last record that the group has read.
+      - alert: KafkaGroupMissedRecords
+        expr: max without (instance, pod, partition) (rcc_group_deleted_unread_records) > 1
+        labels: {severity: critical}
+        annotations:
+          summary: Retention has deleted offsets of {{ $labels.topic }} that {{ $labels.group }} had not read.
+
       # The other alerts are silent about values that stay absent.
       - alert: KafkaExporterBlind
         expr: |

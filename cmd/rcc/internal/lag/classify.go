@@ -86,6 +86,7 @@ func (c *Collector) locate(r *Row, p *leader.Partition, now time.Time) position 
 	}
 	if r.Status != aboveLSO && (orZero(r.Readable) > 0 || r.Status == belowLogStart) {
 		pos.tail = pos.log.tailAt(start, p)
+		pos.tail.addGroup(r.Group)
 	}
 	return pos
 }
@@ -95,7 +96,7 @@ func (pos position) firstSight() bool { return pos.log.createdIn == pos.log.used
 // needsRead reports whether a monitor reads the records of a position. It reads none for a commit
 // that moves, because the history has that age.
 func (pos position) needsRead(now time.Time) bool {
-	if standsStill := pos.tail.createdIn < pos.log.usedIn; standsStill {
+	if pos.tail.standsStill {
 		return true
 	}
 	// At first sight, a commit is likely to stand still if nothing has been written lately.

@@ -83,6 +83,15 @@ func TestClassify(t *testing.T) {
 	}
 }
 
+func TestCompactedOffsetsDoNotCountTowardsTheLimit(t *testing.T) {
+	s := newSearch(&leader.Partition{LSO: 20_000})
+	compacted := &tail{end: DefaultClassify, lso: 20_000}
+	s.add(compacted)
+	require.NoError(t, s.consume(&leader.Fetched{RecordBatches: batchtest.Data(15_000, 15_000).Bytes()}))
+	require.True(t, compacted.found)
+	require.Equal(t, batchtest.Timestamp(15_000), compacted.timestamp)
+}
+
 func TestClassifyStopsAtTheByteLimit(t *testing.T) {
 	r := &Row{Status: unclassified, LSO: new(int64(2))}
 	s := newSearch(&leader.Partition{LSO: 2})

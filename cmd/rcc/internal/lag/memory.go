@@ -78,7 +78,7 @@ func (log *logMemory) lso() int64 { return log.history.points[len(log.history.po
 func (log *logMemory) tailAt(start int64, p *leader.Partition) *tail {
 	t := log.tails[start]
 	if t == nil {
-		t = &tail{log: log, next: start, createdIn: log.usedIn}
+		t = &tail{log: log, next: start}
 		if log.tails == nil {
 			log.tails = map[int64]*tail{}
 		}

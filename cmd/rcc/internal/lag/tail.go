@@ -27,13 +27,16 @@ type tail struct {
 	deleted          int64 // by retention, before the search had passed them
 
 	// Collections. servedIn is 0 until the search has had a response.
-	createdIn, usedIn, servedIn int
+	usedIn, servedIn int
+	// The groups whose commit is at the start, in collection usedIn and in the one that used it before.
+	groups, earlierGroups []string
 
 	// The rest belongs to collection usedIn.
-	lso   int64
-	end   int64 // where the search stops; at most lso, and 0 if it does not run
-	bytes int64
-	err   error
+	standsStill bool // a group is in both lists
+	lso         int64
+	end         int64 // where the search stops; at most lso, and 0 if it does not run
+	bytes       int64
+	err         error
 }
 
 // resume prepares the search for a collection.
@@ -42,6 +45,9 @@ func (t *tail) resume(p *leader.Partition, collection int) {
 		return
 	}
 	t.usedIn = collection
+	t.earlierGroups = t.groups
+	t.groups = nil
+	t.standsStill = false
 	t.lso = p.LSO
 	t.end = 0
 	t.bytes = 0
@@ -51,6 +57,12 @@ func (t *tail) resume(p *leader.Partition, collection int) {
 		t.next = p.LogStart
 		t.found = false
 	}
+}
+
+// addGroup records a group whose commit is at the start of the search.
+func (t *tail) addGroup(name string) {
+	t.groups = append(t.groups, name)
+	t.standsStill = t.standsStill || slices.Contains(t.earlierGroups, name)
 }
 
 // decided reports whether the search has found a record, or that there is none.

@@ -1,0 +1,141 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+	"regexp"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+
+	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/localkafka"
+)
+
+// hourOld returns a batch of n records whose timestamps are an hour old.
+func hourOld(n int) kafkatest.Batch {
+	b := kafkatest.Values(slices.Repeat([]string{"v"}, n)...)
+	b.Timestamp = time.Now().Add(-time.Hour).UnixMilli()
+	return b
+}
+
+// keepWriting produces to a topic, and lets a group consume it, until the test ends.
+func keepWriting(t *testing.T, c *kafkatest.Cluster, topic, group string) {
+	client := c.Client(t, kgo.DefaultProduceTopic(topic), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic),
+		kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd()), kgo.AutoCommitInterval(100*time.Millisecond))
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	running.Go(func() {
+		for t.Context().Err() == nil {
+			if err := client.ProduceSync(t.Context(), kgo.StringRecord("v")).FirstErr(); t.Context().Err() == nil {
+				assert.NoError(t, err)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+			client.PollFetches(ctx)
+			<-ctx.Done()
+			cancel()
+		}
+	})
+}
+
+// joinWithoutCommits creates a share group and a Streams group.
+func joinWithoutCommits(t *testing.T, c *kafkatest.Cluster, topic, share, streams string) {
+	versions := kversion.Stable()
+	versions.SetMaxKeyVersion(kmsg.StreamsGroupHeartbeat.Int16(), 0)
+	client := c.Client(t, kgo.MaxVersions(versions))
+	kafkatest.Wait(t, "the share group", func(ctx context.Context) (string, bool) {
+		req := kmsg.NewPtrShareGroupHeartbeatRequest()
+		req.GroupID = share
+		req.MemberID = "member"
+		req.SubscribedTopicNames = []string{topic}
+		resp, err := req.RequestWith(ctx, client)
+		return fmt.Sprint(resp, err), err == nil && resp.ErrorCode == 0
+	})
+	req := kmsg.NewPtrStreamsGroupHeartbeatRequest()
+	req.Group = streams
+	req.MemberID = "member"
+	req.ProcessID = new("process")
+	req.RebalanceTimeoutMillis = 60_000
+	req.ActiveTasks = []kmsg.TaskIDs{}
+	req.StandbyTasks = []kmsg.TaskIDs{}
+	req.WarmupTasks = []kmsg.TaskIDs{}
+	req.Topology = &kmsg.StreamsGroupHeartbeatRequestTopology{
+		Subtopologies: []kmsg.StreamsGroupHeartbeatRequestTopologySubtopology{{SubtopologyID: "0", SourceTopics: []string{topic}}},
+	}
+	resp, err := req.RequestWith(t.Context(), client.SeedBrokers()[0]) // kgo does not route it
+	require.NoError(t, err)
+	require.NoError(t, kerr.ErrorForCode(resp.ErrorCode), resp.ErrorMessage)
+}
+
+func TestRealOnlyStalledGroupsAlertOnABusyCluster(t *testing.T) {
+	t.Parallel()
+	kafkatest.LocalTier(t, "needs share and Streams groups")
+	program, err := exec.LookPath("prometheus")
+	if err != nil {
+		t.Skip("prometheus is not installed")
+	}
+	c := kafkatest.Real(t, kafkatest.Config{Version: localkafka.DefaultVersion})
+	prefix := kafkatest.Name(t)
+	group := func(name string) string { return prefix + "-" + name }
+	topic := func(partitions int32) string { return c.Topic(t, kafkatest.TopicConfig{Partitions: partitions}) }
+	producer := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: prefix, Timeout: 15 * time.Minute})
+	abort := func(topic string, batches int) {
+		for range batches {
+			producer.Produce(t, topic, 0, hourOld(5000))
+		}
+		producer.Abort(t)
+		c.WaitLSO(t, topic, 0, int64(batches*5000+1))
+	}
+
+	busy := topic(1)
+	abort(busy, 4)
+	c.Produce(t, busy, 0, hourOld(1))
+	lagCommit(t, c, group("behind-aborts"), busy, 0)
+	keepWriting(t, c, busy, group("healthy"))
+
+	aborted := topic(1)
+	abort(aborted, 10)
+	lagCommit(t, c, group("only-aborts"), aborted, 0)
+
+	quiet := topic(2)
+	c.Produce(t, quiet, 0, hourOld(100))
+	c.Produce(t, quiet, 1, hourOld(100))
+	lagCommit(t, c, group("one-partition"), quiet, 100)
+	c.Client(t, kgo.ConsumerGroup(group("at-end")), kgo.ConsumeTopics(quiet), kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd()))
+	joinWithoutCommits(t, c, quiet, group("share"), group("streams"))
+
+	expired := topic(1)
+	c.Produce(t, expired, 0, hourOld(50))
+	lagCommit(t, c, group("expired"), expired, 0)
+	c.DeleteRecords(t, expired, 0, 50)
+
+	open := topic(1)
+	producer.Produce(t, open, 0, kafkatest.Values("a", "b", "c"))
+	c.WaitHW(t, open, 0, 3)
+	lagCommit(t, c, group("uncommitted"), open, 1)
+
+	args := []string{"-b", c.Addrs()[0], "--group", regexp.QuoteMeta(prefix) + "-.*", "--timeout", "20s"}
+	server := startPrometheus(t, program, startExporter(t, args...))
+	withoutReads := startPrometheus(t, program, startExporter(t, append(args, "--classify", "off")...))
+	const behind = `ALERTS{alertname="KafkaGroupFallingBehind"`
+	withoutReads.waitFor(t, behind+`,group=%q}`, group("behind-aborts"))
+
+	server.waitFor(t, behind+`,group=%q}`, group("behind-aborts"))
+	server.waitFor(t, `ALERTS{alertname="KafkaGroupMissedRecords",group=%q} and on() rcc_group_deleted_unread_records == 50`, group("expired"))
+	server.waitFor(t, `rcc_group_readable_lag_records{group=%q} == 0`, group("only-aborts"))
+	server.waitFor(t, `rcc_group_readable_lag_records{group=%q} == 2`, group("uncommitted"))
+	server.waitFor(t, `sum(rcc_group_no_commit_records{group=~"%s|%s"}) == 300`, group("at-end"), group("one-partition"))
+	server.waitFor(t, `rcc_group_not_covered{group=%q,type="share"}`, group("share"))
+	server.waitFor(t, `rcc_group_not_covered{group=%q,type="streams"}`, group("streams"))
+	server.waitFor(t, `changes(rcc_group_committed_offset{group=%q}[1h]) > 1`, group("healthy"))
+	server.waitFor(t, `count(`+behind+`}) == 1 and on() absent(last_over_time(`+behind+`,group=~".*-(healthy|at-end|one-partition)"}[1h]))`)
+}
