@@ -21,9 +21,9 @@ func batchOf(n, size int) kafkatest.Batch {
 	return kafkatest.Values(slices.Repeat([]string{strings.Repeat("v", size)}, n)...)
 }
 
-func (f *fixture) commitAt(group, topic string, partition int32, offset int64) {
+func (f *fixture) commitAudit(group string, partition int32, offset int64) {
 	var offsets kadm.Offsets
-	offsets.AddOffset(topic, partition, offset, -1)
+	offsets.AddOffset("audit", partition, offset, -1)
 	require.NoError(f.t, f.cluster.Admin().CommitAllOffsets(f.t.Context(), group, offsets))
 }
 
@@ -54,11 +54,11 @@ func TestBusyTopicIsReadOnlyBehindACommitThatStandsStill(t *testing.T) {
 		const records = 100
 		write := func() { f.cluster.Produce(t, "audit", 0, batchOf(records, 1000)) }
 		write()
-		f.commitAt("g", "audit", 0, records)
+		f.commitAudit("g", 0, records)
 		f.next()
 		write()
 		for i := range int64(5) { // the group is always one batch behind
-			f.commitAt("g", "audit", 0, (i+1)*records)
+			f.commitAudit("g", 0, (i+1)*records)
 			s, fetched := f.after(30 * time.Second)
 			require.Zero(t, fetched)
 			require.InDelta(t, records, s[auditRecords], 0)
@@ -81,7 +81,7 @@ func TestBusyTopicIsReadOnlyBehindACommitThatStandsStill(t *testing.T) {
 func TestSearchResumesUntilTheLagIsZero(t *testing.T) {
 	withFixture(t, options{classify: 100}, func(t *testing.T, f *fixture) {
 		f.writeAborted("audit", 10, 50)
-		f.commitAt("g", "audit", 0, 0)
+		f.commitAudit("g", 0, 0)
 		for range 5 {
 			s, _ := f.after(time.Minute)
 			require.InDelta(t, 501, s[auditRecords], 0)
@@ -109,7 +109,7 @@ func TestStalledGroupHasAnAgeWhateverHidesItsRecord(t *testing.T) {
 			withFixture(t, tt.options, func(t *testing.T, f *fixture) {
 				tt.before(f)
 				f.cluster.Produce(t, "audit", 0, batchOf(1, 1))
-				f.commitAt("g", "audit", 0, 0)
+				f.commitAudit("g", 0, 0)
 				s, _ := f.after(time.Hour)
 				require.Equal(t, tt.atStart, s[auditSeconds] > 300, s[auditSeconds])
 				require.True(t, math.IsInf(s[auditError], 1))
@@ -126,7 +126,7 @@ func TestReadsTakeTurnsWithinTheBudget(t *testing.T) {
 		for i := range groups {
 			partition := int32(i % 2)
 			base := f.cluster.Produce(t, "audit", partition, batchOf(100, batchBytes/100))
-			f.commitAt(string(rune('a'+i)), "audit", partition, base)
+			f.commitAudit(string(rune('a'+i)), partition, base)
 		}
 		var s series
 		for i := range groups / 2 {
@@ -145,7 +145,7 @@ func TestPartitionWithoutACommit(t *testing.T) {
 	withFixture(t, options{}, func(t *testing.T, f *fixture) {
 		f.cluster.Produce(t, "audit", 0, batchOf(100, 1))
 		f.cluster.Produce(t, "audit", 1, batchOf(100, 1))
-		f.commitAt("self-assigned", "audit", 0, 100)
+		f.commitAudit("self-assigned", 0, 100)
 		assigned := make(chan struct{})
 		f.cluster.Client(t, kgo.ConsumerGroup("g"), kgo.ConsumeTopics("audit"), kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd()),
 			kgo.DisableAutoCommit(), kgo.HeartbeatInterval(15*time.Second),
@@ -172,7 +172,7 @@ func TestCommitAboveTheLSOCountsToTheHighWatermark(t *testing.T) {
 	withFixture(t, options{}, func(t *testing.T, f *fixture) {
 		open := f.cluster.Producer(t, kafkatest.ProducerConfig{TransactionalID: "open", Timeout: 15 * time.Minute})
 		open.Produce(t, "audit", 0, batchOf(50, 1))
-		f.commitAt("g", "audit", 0, 10)
+		f.commitAudit("g", 0, 10)
 		f.next()
 		s, _ := f.after(6 * time.Minute)
 		require.InDelta(t, 40, s[auditRecords], 0)
@@ -183,7 +183,7 @@ func TestCommitAboveTheLSOCountsToTheHighWatermark(t *testing.T) {
 func TestRetentionPassesACommit(t *testing.T) {
 	withFixture(t, options{}, func(t *testing.T, f *fixture) {
 		f.writeAborted("audit", 1, 9)
-		f.commitAt("g", "audit", 0, 0)
+		f.commitAudit("g", 0, 0)
 		f.next()
 		f.cluster.DeleteRecords(t, "audit", 0, 10)
 		require.Empty(t, f.next().with("deleted"), "none of them was deliverable")

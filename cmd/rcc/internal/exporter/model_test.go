@@ -88,7 +88,7 @@ func (m *lagModel) consume(g *modelGroup) {
 			g.commit = r.offset + 1
 		}
 	}
-	m.commitAt(g.name, "audit", g.partition, g.commit)
+	m.commitAudit(g.name, g.partition, g.commit)
 }
 
 // since returns when a condition began to hold, or the zero time.
