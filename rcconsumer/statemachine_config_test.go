@@ -1,6 +1,7 @@
 package rcconsumer_test
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kfake"
@@ -49,6 +50,7 @@ func (p smPolicy) in(incarnation int) smStart {
 
 const (
 	smMaxPollInterval = 3 * time.Second
+	smTxnTimeout      = 24 * time.Hour // the model has no timeouts, and a case can last long
 	smMaxBatchBytes   = 4096
 	// smSessionPadding gives each broker enough partitions for a fetch session.
 	smSessionPadding = 104 * smBrokers
@@ -162,14 +164,15 @@ func (c *smConfig) drawReadAhead(t *rapid.T) {
 }
 
 func (c smConfig) clusterOptions() []kfake.Opt {
+	opts := []kfake.Opt{kfake.BrokerConfigs(map[string]string{"transaction.max.timeout.ms": fmt.Sprint(smTxnTimeout.Milliseconds())})}
 	if !c.byName {
-		return nil
+		return opts
 	}
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(int16(kmsg.Fetch), 12)
 	versions.SetMaxKeyVersion(int16(kmsg.OffsetCommit), 9)
 	versions.SetMaxKeyVersion(int16(kmsg.OffsetFetch), 9)
-	return []kfake.Opt{kfake.MaxVersions(versions)}
+	return append(opts, kfake.MaxVersions(versions))
 }
 
 // consumerOptions returns the options that need no state of a member.

@@ -40,7 +40,7 @@ func (m *smMachine) produceInTxn(s smStep) {
 	name := fmt.Sprintf("txn-%d", s.actor)
 	if m.producers[s.actor] == nil {
 		m.producers[s.actor] = m.cluster.Producer(m.env.T, kafkatest.ProducerConfig{
-			TransactionalID: name, Timeout: 15 * time.Minute, TransactionVersion: int16(1 + s.actor),
+			TransactionalID: name, Timeout: smTxnTimeout, TransactionVersion: int16(1 + s.actor),
 		})
 	}
 	batch, base := m.appendBatch(s, smUndecided, name)
