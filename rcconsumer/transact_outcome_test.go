@@ -197,6 +197,9 @@ func TestTransactSessionEndIsBounded(t *testing.T) {
 		for _, try := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort} {
 			for _, deadline := range []time.Duration{0, time.Second, 10 * time.Minute} {
 				t.Run(fmt.Sprintf("%s commit=%t deadline=%v", key.Name(), try, deadline), func(t *testing.T) {
+					if deadline != time.Second {
+						kafkatest.LocalTier(t, "retries for over a minute of virtual time")
+					}
 					rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 						e.Read("a")
 						lost := e.Link.Lose(-1, key)
