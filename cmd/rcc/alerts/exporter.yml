@@ -51,10 +51,10 @@ groups:
         annotations:
           summary: The oldest unread record of {{ $labels.topic }} is over 5 minutes old.
 
-      # One offset may be only the marker after the last record that the group has read.
+      # An exporter that starts after the deletion cannot tell whether the offsets were aborted.
       - alert: KafkaGroupMissedRecords
-        expr: max without (instance, pod, partition) (rcc_group_deleted_unread_records) > 1
-        labels: {severity: critical}
+        expr: max without (instance, pod, partition) (last_over_time(rcc_group_deleted_unread_records[5m])) > 0
+        labels: {severity: warning}
         annotations:
           summary: Retention has deleted offsets of {{ $labels.topic }} that {{ $labels.group }} had not read.
 

@@ -171,15 +171,14 @@ tests:
           - {exp_labels: {severity: warning, job: single}, exp_annotations: *down}
       - {alertname: KafkaExporterDown, eval_time: 130m}
 
-  - name: offsets that retention has deleted fire once, unless it is a single one
+  - name: offsets that retention has deleted fire once, and outlast a gap
     interval: 1m
     input_series:
-      - {series: 'rcc_group_deleted_unread_records{instance="a",group="late",topic="orders",partition="0"}', values: 50+0x2}
-      - {series: 'rcc_group_deleted_unread_records{instance="b",group="late",topic="orders",partition="0"}', values: 50+0x2}
-      - {series: 'rcc_group_deleted_unread_records{instance="a",group="idle",topic="orders",partition="0"}', values: 1+0x2}
+      - {series: 'rcc_group_deleted_unread_records{instance="a",group="late",topic="orders",partition="0"}', values: 50 stale 50}
+      - {series: 'rcc_group_deleted_unread_records{instance="b",group="late",topic="orders",partition="0"}', values: 50 stale 50}
     alert_rule_test:
       - alertname: KafkaGroupMissedRecords
         eval_time: 1m
         exp_alerts:
-          - exp_labels: {severity: critical, group: late, topic: orders}
+          - exp_labels: {severity: warning, group: late, topic: orders}
             exp_annotations: {summary: Retention has deleted offsets of orders that late had not read.}

@@ -109,7 +109,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 	flags.StringArrayVarP(&topics, "topic", "t", nil, "report only the topics that match `PATTERN`; may be repeated")
 	o.excludedGroups.Register(flags, "group")
 	o.excludedTopics.Register(flags, "topic")
-	flags.Var(&o.classify, "classify", "search at most N offsets per partition and collection for a deliverable record")
+	flags.Var(&o.classify, "classify", "search N offsets per partition for a deliverable record, and more in later collections")
 	flags.Float64Var(&o.readBudget, "read-budget", defaultReadBudget, "read at most about `MB` of records per collection")
 	flags.BoolVar(&o.byTopic, "no-partition-labels", false, "export one series per topic")
 	flags.BoolVar(&o.assumeIDsVisible, "assume-all-ids-visible", false,

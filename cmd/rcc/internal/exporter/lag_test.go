@@ -82,7 +82,7 @@ func TestSearchResumesUntilTheLagIsZero(t *testing.T) {
 	withFixture(t, options{classify: 100}, func(t *testing.T, f *fixture) {
 		f.writeAborted("audit", 10, 50)
 		f.commitAudit("g", 0, 0)
-		for range 5 {
+		for range 2 { // 100 and 200 offsets
 			s, _ := f.after(time.Minute)
 			require.InDelta(t, 501, s[auditRecords], 0)
 		}
@@ -160,6 +160,8 @@ func TestPartitionWithoutACommit(t *testing.T) {
 			auditSeconds: 0, "group_readable_lag_seconds g audit 1": 0, "group_readable_lag_seconds self-assigned audit 0": 0,
 		}, s.with("lag_seconds").with("audit"))
 
+		require.True(t, math.IsInf(s[auditError], 1), "it may have started at the log start")
+
 		f.cluster.Produce(t, "audit", 0, batchOf(3, 1)) // the member never polls
 		f.after(time.Minute)
 		s, _ = f.after(5 * time.Minute)
@@ -177,6 +179,71 @@ func TestCommitAboveTheLSOCountsToTheHighWatermark(t *testing.T) {
 		s, _ := f.after(6 * time.Minute)
 		require.InDelta(t, 40, s[auditRecords], 0)
 		require.InDelta(t, 360, s[auditSeconds], 1)
+	})
+}
+
+func TestMarkerAboveTheLSOIsNoLag(t *testing.T) {
+	withFixture(t, options{}, func(t *testing.T, f *fixture) {
+		open := f.cluster.Producer(t, kafkatest.ProducerConfig{TransactionalID: "open", Timeout: 15 * time.Minute})
+		open.Produce(t, "audit", 0, batchOf(5, 1))
+		f.writeAborted("audit", 1, 5)
+		f.commitAudit("g", 0, 10)
+		s, _ := f.after(6 * time.Minute)
+		require.Equal(t, series{auditRecords: 0, auditSeconds: 0}, s.with("readable_lag").with(" g ").with("audit 0"))
+	})
+}
+
+func TestNewLeaderKeepsACaughtUpGroupCaughtUp(t *testing.T) {
+	withFixture(t, options{}, func(t *testing.T, f *fixture) {
+		f.writeAborted("audit", 2, 5)
+		f.commitAudit("g", 0, 0)
+		f.next()
+		f.cluster.DeleteRecords(t, "audit", 0, 5)
+		f.next()
+		require.NoError(t, f.cluster.Fake().MoveTopicPartition("audit", 0, 0)) // raises the leader epoch
+		s, fetched := f.after(time.Hour)
+		require.Positive(t, fetched, "the log may have been truncated")
+		require.Equal(t, series{auditRecords: 0, auditSeconds: 0}, s.with("readable_lag").with(" g ").with("audit 0"))
+		require.Empty(t, s.with("deleted"))
+	})
+}
+
+func TestNewCommitsDoNotStarveAnOldOne(t *testing.T) {
+	withFixture(t, options{readBudget: 1e-6}, func(t *testing.T, f *fixture) {
+		for range 8 {
+			f.cluster.Produce(t, "audit", 0, batchOf(20, 1000))
+		}
+		aborting := f.cluster.Producer(t, kafkatest.ProducerConfig{TransactionalID: "aborting"})
+		base := aborting.Produce(t, "audit", 0, batchOf(20, 1))
+		aborting.Abort(t)
+		f.commitAudit("g", 0, base)
+		var s series
+		for i := range int64(6) { // in each collection, one of the two has just stood still
+			f.commitAudit("even", 0, i/2*40)
+			f.commitAudit("odd", 0, (i+1)/2*40+20)
+			s, _ = f.after(time.Minute)
+		}
+		require.Zero(t, s[auditRecords])
+	})
+}
+
+func TestMemberWithoutACommitKeepsItsLagWhileItRestarts(t *testing.T) {
+	withFixture(t, options{}, func(t *testing.T, f *fixture) {
+		join := func() *kgo.Client {
+			assigned := make(chan struct{})
+			member := f.cluster.Client(t, kgo.ConsumerGroup("g"), kgo.ConsumeTopics("audit"), kgo.DisableAutoCommit(),
+				kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { close(assigned) }))
+			<-assigned
+			return member
+		}
+		member := join()
+		f.next()
+		f.cluster.Produce(t, "audit", 0, batchOf(3, 1))
+		f.next()
+		member.Close()
+		f.after(6 * time.Minute)
+		join()
+		require.InDelta(t, 360, f.next()[auditSeconds], 5)
 	})
 }
 

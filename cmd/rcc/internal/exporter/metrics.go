@@ -84,7 +84,7 @@ var rowGauges = []gauge[*lag.Row]{
 		}, sum,
 	},
 	{
-		"rcc_group_deleted_unread_records", "Present if retention has passed the commit: upper bound of the records that the group has missed.",
+		"rcc_group_deleted_unread_records", "Present if retention has passed the commit by over one offset: upper bound of the records that the group has missed.",
 		func(r *lag.Row) reading { return optional(r.Deleted > 0, float64(r.Deleted)) }, sum,
 	},
 	{

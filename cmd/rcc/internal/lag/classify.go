@@ -19,15 +19,12 @@ type position struct {
 	row       *Row
 	partition *leader.Partition
 	log       *logMemory
-	tail      *tail // nil if the row needs no search
+	tail      *tail // nil if the row has no readable offsets
 }
 
-// offset returns the first offset that may be deliverable.
+// offset returns the first offset that may be deliverable. The position must have a tail.
 func (pos position) offset() int64 {
-	if pos.tail != nil {
-		return pos.tail.next
-	}
-	return max(pos.partition.LogStart, orZero(pos.row.Committed))
+	return pos.tail.next
 }
 
 // classify searches the readable offsets of the rows for a deliverable record, and gives them
@@ -47,7 +44,10 @@ func (c *Collector) classify(ctx context.Context, s *Snapshot) {
 		probe(ctx, c.Leaders, slices.DeleteFunc(slices.Clone(positions), func(pos position) bool { return !pos.firstSight() }), 1, now)
 	}
 	if c.Classify > 0 {
-		s.FetchedBytes, s.Deferred = c.read(ctx, positions, now)
+		wasOverBudget := c.overBudget
+		c.overBudget = false
+		s.Deferred = c.read(ctx, positions, broker.ReadCommitted, wasOverBudget)
+		s.Deferred += c.read(ctx, positions, broker.ReadUncommitted, wasOverBudget)
 	}
 	if c.monitors() {
 		probe(ctx, c.Leaders, positions, probesPerCollection, now)
@@ -58,7 +58,8 @@ func (c *Collector) classify(ctx context.Context, s *Snapshot) {
 		if orZero(pos.row.Readable) > 0 {
 			pos.log.lowest = min(pos.log.lowest, pos.offset())
 		}
-		if pos.tail != nil && pos.row.Committed != nil {
+		// A single offset may be the marker after the last record that the group has read.
+		if pos.tail != nil && pos.row.Committed != nil && pos.tail.deleted > 1 {
 			pos.row.Deleted = pos.tail.deleted
 		}
 		if pos.tail != nil && *pos.row.Readable > 0 {
@@ -84,8 +85,8 @@ func (c *Collector) locate(r *Row, p *leader.Partition, now time.Time) position 
 		r.countFrom(first, ok)
 		start = first
 	}
-	if r.Status != aboveLSO && (orZero(r.Readable) > 0 || r.Status == belowLogStart) {
-		pos.tail = pos.log.tailAt(start, p)
+	if orZero(r.Readable) > 0 || r.Status == belowLogStart {
+		pos.tail = pos.log.tailAt(tailKey{start, r.Status == aboveLSO}, p)
 		pos.tail.addGroup(r.Group)
 	}
 	return pos
@@ -104,36 +105,41 @@ func (pos position) needsRead(now time.Time) bool {
 	return pos.firstSight() && (*pos.row.Readable <= shortTail || quietFor >= firstProbeAge.Seconds())
 }
 
-// read runs the searches that are due. It returns the bytes that it fetched, and the number of
-// searches that the budget left out.
-func (c *Collector) read(ctx context.Context, positions []position, now time.Time) (bytes int64, deferred int) {
+// read runs the searches of an isolation level that are due. It returns the number that the budget
+// left out. short is set if that happened in the previous collection.
+func (c *Collector) read(ctx context.Context, positions []position, isolation int8, short bool) (deferred int) {
+	now := time.Now()
 	byLog := map[*logMemory]*search{}
 	var searches []*search
 	var due []*tail
 	for _, pos := range positions {
 		t := pos.tail
-		if t == nil || t.decided() || t.end > 0 || c.monitors() && !pos.needsRead(now) {
+		if t == nil || t.uncommitted != (isolation == broker.ReadUncommitted) {
 			continue
 		}
-		t.end = t.next + min(t.lso-t.next, int64(c.Classify))
+		if t.decided() || t.end > 0 || c.monitors() && !pos.needsRead(now) {
+			continue
+		}
+		t.schedule(int64(c.Classify))
 		due = append(due, t)
 		if byLog[t.log] == nil {
-			byLog[t.log] = newSearch(pos.partition)
+			byLog[t.log] = newSearch(pos.partition, t.lso)
 			searches = append(searches, byLog[t.log])
 		}
 		byLog[t.log].add(t)
 	}
 
 	for _, s := range searches {
-		s.takeTurns(c.overBudget)
+		s.takeTurns(short)
 	}
-	slices.SortStableFunc(searches, func(a, b *search) int { return cmp.Compare(a.servedIn, b.servedIn) })
+	slices.SortStableFunc(searches, func(a, b *search) int { return cmp.Compare(a.waitingSince, b.waitingSince) })
 	cursors := make([]*leader.Cursor, len(searches))
 	for i, s := range searches {
 		cursors[i] = &s.Cursor
 	}
-	bytes = c.Leaders.ReadWithin(ctx, broker.ReadCommitted, cursors, cmp.Or(c.ReadBudget, math.MaxInt64))
-	c.overBudget = false
+	if budget := cmp.Or(c.ReadBudget, math.MaxInt64) - c.fetched; budget > 0 {
+		c.fetched += c.Leaders.ReadWithin(ctx, isolation, cursors, budget)
+	}
 	for _, s := range searches {
 		c.overBudget = c.overBudget || s.Err == nil && !s.CompactedTail && len(s.tails) > 0
 		s.finish()
@@ -143,5 +149,5 @@ func (c *Collector) read(ctx context.Context, positions []position, now time.Tim
 			deferred++
 		}
 	}
-	return bytes, deferred
+	return deferred
 }

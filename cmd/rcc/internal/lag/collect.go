@@ -79,6 +79,7 @@ type Collector struct {
 	Leaders *leader.Client
 
 	memory     memory
+	fetched    int64    // bytes, in all attempts of the current collection
 	overBudget bool     // the previous collection left reads undone
 	known      []string // the groups that existed in the previous snapshot
 }
@@ -96,11 +97,10 @@ func ClientOptions(a *cli.App, command string, seeds []string) []kgo.Opt {
 // Collect returns a snapshot, and starts again after transient failures. It loads the end
 // offsets of the watched topics even if no group consumes them.
 func (c *Collector) Collect(ctx context.Context, watched ...string) Snapshot {
-	var fetched int64
+	c.fetched = 0
 	for attempt := 1; ; attempt++ {
 		s := c.collectOnce(ctx, watched)
-		fetched += s.FetchedBytes
-		s.FetchedBytes = fetched
+		s.FetchedBytes = c.fetched
 		if attempt == maxAttempts || ctx.Err() != nil || !shouldRetry(s.Rows) {
 			return s
 		}

@@ -37,6 +37,9 @@ func probe(ctx context.Context, leaders *leader.Client, positions []position, n 
 		}
 		n--
 		offsets := leaders.OffsetsAt(ctx, partitions, cli.Bound{Kind: cli.AtTime, When: at, Text: "@-" + age.String()})
+		if len(offsets) == 0 { // the next request would fail as slowly
+			return
+		}
 		for log, p := range logs {
 			if first, ok := offsets[p]; ok {
 				log.history.prepend(first, at)
@@ -48,10 +51,7 @@ func probe(ctx context.Context, leaders *leader.Client, positions []position, n 
 // undated reports whether the row has records to read whose age is not known from a timestamp.
 func (pos position) undated() bool {
 	t := pos.tail
-	if t == nil {
-		return orZero(pos.row.Readable) > 0
-	}
-	return !t.decided() || t.found && ageOf(t.timestamp, time.Now()) == nil
+	return t != nil && (!t.decided() || t.found && ageOf(t.timestamp, time.Now()) == nil)
 }
 
 // estimateAge gives the row the time for which its next offset has been readable, unless the
@@ -62,7 +62,7 @@ func (pos position) estimateAge(now time.Time) {
 		return
 	}
 	seconds, tolerance := pos.log.history.age(pos.offset(), r.Status == aboveLSO, now)
-	if r.Seconds == nil {
+	if r.Seconds == nil && r.SecondsTolerance == nil {
 		r.SecondsTolerance = &tolerance
 	}
 	r.Seconds = new(max(seconds, orZero(r.Seconds)))

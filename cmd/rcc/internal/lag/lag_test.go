@@ -84,7 +84,7 @@ func TestClassify(t *testing.T) {
 }
 
 func TestCompactedOffsetsDoNotCountTowardsTheLimit(t *testing.T) {
-	s := newSearch(&leader.Partition{LSO: 20_000})
+	s := newSearch(new(leader.Partition), 20_000)
 	compacted := &tail{end: DefaultClassify, lso: 20_000}
 	s.add(compacted)
 	require.NoError(t, s.consume(&leader.Fetched{RecordBatches: batchtest.Data(15_000, 15_000).Bytes()}))
@@ -94,7 +94,7 @@ func TestCompactedOffsetsDoNotCountTowardsTheLimit(t *testing.T) {
 
 func TestClassifyStopsAtTheByteLimit(t *testing.T) {
 	r := &Row{Status: unclassified, LSO: new(int64(2))}
-	s := newSearch(&leader.Partition{LSO: 2})
+	s := newSearch(new(leader.Partition), 2)
 	long := &tail{end: 2, bytes: maxTailBytes - 1, lso: 100}
 	s.add(long)
 	require.NoError(t, s.consume(&leader.Fetched{RecordBatches: batchtest.Commit(0, 7).Bytes()}))

@@ -30,9 +30,9 @@ type logMemory struct {
 	history           history
 	// lowest is the lowest offset whose age a row of collection usedIn may need.
 	lowest int64
-	// tails holds the searches by their start offset. They are valid under leaderEpoch, because a
-	// new leader may have truncated the log.
-	tails map[int64]*tail
+	// tails holds the searches. They start over if leaderEpoch changes, because a new leader may
+	// have truncated the log.
+	tails map[tailKey]*tail
 	// firstOffsets has, for each group that was assigned the partition without a commit, the LSO at
 	// that time. Whatever its reset policy, the group must read what follows.
 	firstOffsets map[string]*firstOffset
@@ -64,7 +64,9 @@ func (m *memory) observe(p *leader.Partition, now time.Time) *logMemory {
 	}
 	if log.leaderEpoch != p.LeaderEpoch {
 		log.leaderEpoch = p.LeaderEpoch
-		log.tails = nil
+		for _, t := range log.tails {
+			t.restart(p.LogStart)
+		}
 	}
 	log.usedIn = m.collection
 	log.lowest = p.LSO
@@ -74,15 +76,15 @@ func (m *memory) observe(p *leader.Partition, now time.Time) *logMemory {
 
 func (log *logMemory) lso() int64 { return log.history.points[len(log.history.points)-1].lso }
 
-// tailAt returns the search from a start offset, which is -1 for the log start.
-func (log *logMemory) tailAt(start int64, p *leader.Partition) *tail {
-	t := log.tails[start]
+// tailAt returns a search, ready for the collection.
+func (log *logMemory) tailAt(key tailKey, p *leader.Partition) *tail {
+	t := log.tails[key]
 	if t == nil {
-		t = &tail{log: log, next: start}
+		t = &tail{tailKey: key, log: log, next: key.start}
 		if log.tails == nil {
-			log.tails = map[int64]*tail{}
+			log.tails = map[tailKey]*tail{}
 		}
-		log.tails[start] = t
+		log.tails[key] = t
 	}
 	t.resume(p, log.usedIn)
 	return t
@@ -113,10 +115,16 @@ func (m *memory) end(complete bool) {
 	if !complete {
 		oldest -= keptCollections
 	}
-	maps.DeleteFunc(m.logs, func(_ logKey, log *logMemory) bool { return log.usedIn < oldest })
-	for _, log := range m.logs {
-		maps.DeleteFunc(log.firstOffsets, func(_ string, first *firstOffset) bool { return first.usedIn < oldest })
-		maps.DeleteFunc(log.tails, func(_ int64, t *tail) bool {
+	for key, log := range m.logs {
+		// A group without commits has no rows while its member restarts.
+		maps.DeleteFunc(log.firstOffsets, func(_ string, first *firstOffset) bool { return first.usedIn < m.collection-keptCollections })
+		if log.usedIn < oldest && len(log.firstOffsets) == 0 {
+			delete(m.logs, key)
+		}
+		for _, first := range log.firstOffsets {
+			log.lowest = min(log.lowest, first.offset)
+		}
+		maps.DeleteFunc(log.tails, func(_ tailKey, t *tail) bool {
 			return t.usedIn < oldest || t.usedIn < log.usedIn && t.servedIn == 0 // a moving commit leaves one each time
 		})
 		for _, t := range log.tails {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -59,8 +60,8 @@ type Row struct {
 	Seconds *float64 `json:"readable_lag_seconds"`
 	// SecondsTolerance is set if Seconds is an estimate, and is by how much it may be too low.
 	SecondsTolerance *float64 `json:"-"`
-	// Deleted counts the offsets after the commit that retention removed, unless a search has shown
-	// that they were not deliverable.
+	// Deleted counts the offsets after the commit that retention removed, unless there is only one,
+	// or a search has shown that they were not deliverable.
 	Deleted int64 `json:"deleted_unread,omitempty"`
 	// Unclaimed means that the group has neither a commit nor an assignment here, and so no lag.
 	Unclaimed bool `json:"-"`
@@ -91,6 +92,9 @@ func (r *Row) countFrom(offset int64, ok bool) {
 	r.Seconds = nil
 	if ok {
 		r.Readable = new(max(0, *r.LSO-max(offset, *r.LogStart)))
+	}
+	if ok && offset > *r.LogStart { // the group may have started earlier
+		r.SecondsTolerance = new(math.Inf(1))
 	}
 	if ok && *r.Readable == 0 {
 		r.Seconds = new(0.0)

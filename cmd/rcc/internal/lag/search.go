@@ -19,13 +19,13 @@ const (
 type search struct {
 	leader.Cursor
 	tails []*tail // unfinished
-	// servedIn is the collection since which one of the tails has waited for its turn.
-	servedIn int
+	// waitingSince is the earliest of the tails.
+	waitingSince int
 }
 
 // newSearch copies p, whose offsets stay valid if the read fails.
-func newSearch(p *leader.Partition) *search {
-	s := &search{Cursor: leader.Cursor{Partition: new(*p), Next: p.LSO, End: p.LSO, Size: minFetchBytes}}
+func newSearch(p *leader.Partition, end int64) *search {
+	s := &search{Cursor: leader.Cursor{Partition: new(*p), Next: end, End: end, Size: minFetchBytes}}
 	s.Consume = s.consume
 	return s
 }
@@ -35,19 +35,19 @@ func (s *search) add(t *tail) {
 	s.Next = min(s.Next, t.next)
 }
 
-// takeTurns sets servedIn. If the budget is short, it also leaves out the tails that the previous
-// collection has served, unless that is all. One long search would otherwise starve those above it.
+// takeTurns sets waitingSince. If the budget is short and some tails have waited since an earlier
+// collection, it leaves out the others. One long search would otherwise starve those above it.
 func (s *search) takeTurns(short bool) {
-	s.servedIn = slices.MinFunc(s.tails, func(a, b *tail) int { return cmp.Compare(a.servedIn, b.servedIn) }).servedIn
-	previous := s.tails[0].usedIn - 1
-	if !short || s.servedIn == previous {
+	s.waitingSince = slices.MinFunc(s.tails, func(a, b *tail) int { return cmp.Compare(a.waitingSince, b.waitingSince) }).waitingSince
+	current := s.tails[0].usedIn
+	if !short || s.waitingSince == current {
 		return
 	}
 	all := s.tails
 	s.tails = nil
 	s.Next = s.End
 	for _, t := range all {
-		if t.servedIn < previous {
+		if t.waitingSince < current {
 			s.add(t)
 		}
 	}
@@ -63,9 +63,9 @@ func (s *search) consume(fetched *leader.Fetched) error {
 			unfinished = append(unfinished, s.tails[i:]...)
 			break
 		}
-		result := scanner.Scan(pass.Options{Offset: t.next, KeepControl: true, Aborted: true}, fetched.RecordBatches, fetched.AbortedTransactions)
+		result := scanner.Scan(pass.Options{Offset: t.next, ReadUncommitted: t.uncommitted, KeepControl: true, Aborted: true}, fetched.RecordBatches, fetched.AbortedTransactions)
 		covered = max(covered, result.Next)
-		t.servedIn = t.usedIn
+		t.served()
 		t.bytes += int64(len(fetched.RecordBatches))
 		t.err = t.account(result)
 		if t.err == nil && !t.found && t.next < t.end && t.bytes < maxTailBytes {
@@ -89,7 +89,7 @@ func (s *search) finish() {
 	for _, t := range s.tails {
 		if s.CompactedTail {
 			t.next = s.End
-			t.servedIn = t.usedIn
+			t.served()
 		}
 		t.err = s.Err
 	}

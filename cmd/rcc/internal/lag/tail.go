@@ -1,8 +1,10 @@
 package lag
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -13,9 +15,19 @@ import (
 	"example.com/readcommitted/internal/pass"
 )
 
+// tailKey identifies a search in a partition.
+type tailKey struct {
+	start       int64 // -1 for the log start
+	uncommitted bool  // it is above the LSO, and ends at the high watermark
+}
+
+// maxDoublings bounds the growth of a search's limit.
+const maxDoublings = 20
+
 // tail is a search for the first deliverable record after a commit. Its results stay true while
 // the log grows, so a later collection resumes it.
 type tail struct {
+	tailKey
 	log *logMemory
 	// No offset from the start of the search up to next is deliverable. If found is set, the batch
 	// at next is.
@@ -28,12 +40,14 @@ type tail struct {
 
 	// Collections. servedIn is 0 until the search has had a response.
 	usedIn, servedIn int
+	waitingSince     int // when it became due without getting a response; 0 if it is not waiting
+	doublings        int // of its limit: one for each collection in which it has reached that
 	// The groups whose commit is at the start, in collection usedIn and in the one that used it before.
 	groups, earlierGroups []string
 
 	// The rest belongs to collection usedIn.
-	standsStill bool // a group is in both lists
-	lso         int64
+	standsStill bool  // a group is in both lists
+	lso         int64 // the end offset
 	end         int64 // where the search stops; at most lso, and 0 if it does not run
 	bytes       int64
 	err         error
@@ -44,11 +58,17 @@ func (t *tail) resume(p *leader.Partition, collection int) {
 	if t.usedIn == collection {
 		return
 	}
+	if t.end > 0 && t.next == t.end && t.end < t.lso {
+		t.doublings = min(t.doublings+1, maxDoublings)
+	}
 	t.usedIn = collection
 	t.earlierGroups = t.groups
 	t.groups = nil
 	t.standsStill = false
 	t.lso = p.LSO
+	if t.uncommitted {
+		t.lso = p.HW
+	}
 	t.end = 0
 	t.bytes = 0
 	t.err = nil
@@ -57,6 +77,27 @@ func (t *tail) resume(p *leader.Partition, collection int) {
 		t.next = p.LogStart
 		t.found = false
 	}
+}
+
+// restart forgets the results that a truncation could change. Those below the log start stay.
+func (t *tail) restart(logStart int64) {
+	t.next = max(t.start, min(t.next, logStart))
+	t.found = false
+	t.markers = 0
+	t.aborted = 0
+}
+
+// schedule makes the search due, for about limit offsets. A long one must not take so many
+// collections that the age of its offsets raises an alert.
+func (t *tail) schedule(limit int64) {
+	t.end = t.next + min(t.lso-t.next, min(limit, math.MaxInt64>>maxDoublings)<<t.doublings)
+	t.waitingSince = cmp.Or(t.waitingSince, t.usedIn)
+}
+
+// served records that the search has had its turn.
+func (t *tail) served() {
+	t.servedIn = t.usedIn
+	t.waitingSince = 0
 }
 
 // addGroup records a group whose commit is at the start of the search.
