@@ -214,6 +214,7 @@ func TestRandomCommitsMatchModel(t *testing.T) {
 						m.trace = append(m.trace, m.write())
 					}
 					m.c = env.JoinedConsumer(opts...)
+					m.check() // markers at the start are committed by now
 					for range 60 {
 						m.step()
 					}
