@@ -35,10 +35,10 @@ func (f *fixture) after(d time.Duration) (s series, fetched float64) {
 	return s, s["exporter_fetched_bytes_total"] - before
 }
 
-func (f *fixture) writeAborted(topic string, batches, records int) {
+func (f *fixture) writeAborted(batches, records int) {
 	producer := f.cluster.Producer(f.t, kafkatest.ProducerConfig{TransactionalID: "aborting"})
 	for range batches {
-		producer.Produce(f.t, topic, 0, batchOf(records, 1))
+		producer.Produce(f.t, "audit", 0, batchOf(records, 1))
 	}
 	producer.Abort(f.t)
 }
@@ -80,7 +80,7 @@ func TestBusyTopicIsReadOnlyBehindACommitThatStandsStill(t *testing.T) {
 
 func TestSearchResumesUntilTheLagIsZero(t *testing.T) {
 	withFixture(t, options{classify: 100}, func(t *testing.T, f *fixture) {
-		f.writeAborted("audit", 10, 50)
+		f.writeAborted(10, 50)
 		f.commitAudit("g", 0, 0)
 		for range 2 { // 100 and 200 offsets
 			s, _ := f.after(time.Minute)
@@ -97,7 +97,7 @@ func TestStalledGroupHasAnAgeWhateverHidesItsRecord(t *testing.T) {
 		before  func(*fixture)
 		atStart bool // timestamps show the age in the first collection
 	}{
-		"many aborted records": {options{classify: 10}, func(f *fixture) { f.writeAborted("audit", 10, 100) }, true},
+		"many aborted records": {options{classify: 10}, func(f *fixture) { f.writeAborted(10, 100) }, true},
 		"--classify off":       {options{classify: -1}, func(*fixture) {}, true},
 		"a future timestamp": {options{}, func(f *fixture) {
 			future := batchOf(1, 1)
@@ -186,7 +186,7 @@ func TestMarkerAboveTheLSOIsNoLag(t *testing.T) {
 	withFixture(t, options{}, func(t *testing.T, f *fixture) {
 		open := f.cluster.Producer(t, kafkatest.ProducerConfig{TransactionalID: "open", Timeout: 15 * time.Minute})
 		open.Produce(t, "audit", 0, batchOf(5, 1))
-		f.writeAborted("audit", 1, 5)
+		f.writeAborted(1, 5)
 		f.commitAudit("g", 0, 10)
 		s, _ := f.after(6 * time.Minute)
 		require.Equal(t, series{auditRecords: 0, auditSeconds: 0}, s.with("readable_lag").with(" g ").with("audit 0"))
@@ -195,7 +195,7 @@ func TestMarkerAboveTheLSOIsNoLag(t *testing.T) {
 
 func TestNewLeaderKeepsACaughtUpGroupCaughtUp(t *testing.T) {
 	withFixture(t, options{}, func(t *testing.T, f *fixture) {
-		f.writeAborted("audit", 2, 5)
+		f.writeAborted(2, 5)
 		f.commitAudit("g", 0, 0)
 		f.next()
 		f.cluster.DeleteRecords(t, "audit", 0, 5)
@@ -249,7 +249,7 @@ func TestMemberWithoutACommitKeepsItsLagWhileItRestarts(t *testing.T) {
 
 func TestRetentionPassesACommit(t *testing.T) {
 	withFixture(t, options{}, func(t *testing.T, f *fixture) {
-		f.writeAborted("audit", 1, 9)
+		f.writeAborted(1, 9)
 		f.commitAudit("g", 0, 0)
 		f.next()
 		f.cluster.DeleteRecords(t, "audit", 0, 10)
