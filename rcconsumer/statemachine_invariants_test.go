@@ -17,6 +17,9 @@ const (
 	smRecoveryTime = 12 * time.Second
 	// smStallTime is how long a stall may last without a Health reason.
 	smStallTime = 20 * time.Second
+	// smSlowStallTime applies on a slow link. A partition that changes its replica waits for three
+	// responses, and each may take 10 s before it is overdue.
+	smSlowStallTime = 35 * time.Second
 	// smIdleTime is how long checkIdle measures the traffic.
 	smIdleTime = 8 * time.Second
 
@@ -108,6 +111,10 @@ func (m *smMachine) omitsRecords(p int32, pos rcconsumer.Position) bool {
 // checkStalls follows a poll of each member. A member that has not advanced
 // in a partition with unread records for smStallTime needs a Health reason.
 func (m *smMachine) checkStalls() {
+	limit := smStallTime
+	if m.link.currentFaults().slowLink {
+		limit = smSlowStallTime
+	}
 	for _, c := range m.members {
 		if m.calm() {
 			m.endLookups(c)
@@ -121,7 +128,7 @@ func (m *smMachine) checkStalls() {
 			case state.waitingSince.IsZero() || state.waitingAt != pos.Next:
 				state.waitingSince = time.Now()
 				state.waitingAt = pos.Next
-			case time.Since(state.waitingSince) >= smStallTime:
+			case time.Since(state.waitingSince) >= limit:
 				m.fail("truth: a stalled consumer has no Health reason", m.describe(p))
 			}
 		}

@@ -37,6 +37,7 @@ type follower struct {
 	id          int32
 	expiresAt   time.Time // when to let the leader choose again
 	currentAt   time.Time // the latest evidence that the follower is replicating
+	served      bool      // the partition has had its turn at the follower
 	behindSince time.Time // first empty response while the leader had more; zero if none
 }
 
@@ -79,6 +80,10 @@ func (s *State) Current(at time.Time) {
 	}
 }
 
+// Served records a response of the follower in which the partition had its turn. Until then the
+// TTL does not end the selection, because the partition would come back last in the fetch order.
+func (s *State) Served() { s.served = s.selected }
+
 // Behind records that the follower lacks records which the leader has.
 func (s *State) Behind(now time.Time) {
 	if s.selected && s.behindSince.IsZero() {
@@ -94,7 +99,7 @@ func (s *State) Expired(now time.Time) bool { return s.selected && !now.Before(s
 
 // Deadline returns when the selected follower expires, unless Current is called.
 func (s *State) Deadline() time.Time {
-	if idleAt := s.currentAt.Add(IdleTimeout); idleAt.Before(s.expiresAt) {
+	if idleAt := s.currentAt.Add(IdleTimeout); !s.served || idleAt.Before(s.expiresAt) {
 		return idleAt
 	}
 	return s.expiresAt

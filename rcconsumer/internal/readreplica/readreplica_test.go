@@ -21,6 +21,8 @@ func TestFollowerExpires(t *testing.T) {
 	s.Current(start.Add(IdleTimeout + time.Second))
 	require.Zero(t, s.BehindSince())
 	require.False(t, s.Expired(start.Add(2*IdleTimeout-1)))
+	require.False(t, s.Expired(start.Add(2*IdleTimeout)), "the partition has not had its turn")
+	s.Served()
 	require.True(t, s.Expired(start.Add(2*IdleTimeout)))
 }
 
