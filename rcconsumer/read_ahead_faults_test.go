@@ -121,7 +121,8 @@ func TestRefusedConnectionsCostOnlySpeed(t *testing.T) {
 				require.Empty(t, log.Lines())
 				require.Zero(t, errs.Count())
 				require.Greater(t, dials.Load(), int32(allowed))
-				require.LessOrEqual(t, dials.Load(), int32(ordinaryConnections+8+4), "a second attempt has half the connections")
+				const dialsEach = 2 // kgo tries again, unless the run has ended by then
+				require.LessOrEqual(t, dials.Load(), int32(ordinaryConnections+dialsEach*(8+4)), "a second attempt has half the connections")
 			})
 		})
 	}
