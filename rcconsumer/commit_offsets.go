@@ -48,6 +48,11 @@ func (cm *committer) autoCommitOffsets() pendingOffsets {
 	return cm.gather((*partition).autoCommitOffsetLocked)
 }
 
+// uncommittedStarts returns the start offsets that [CommitStartOffset] has yet to commit.
+func (cm *committer) uncommittedStarts() pendingOffsets {
+	return cm.gather(func(p *partition) (kgo.EpochOffset, bool) { return p.tracker.UncommittedStart() })
+}
+
 // uncommitted returns the offsets that acknowledge all returned records.
 func (cm *committer) uncommitted() pendingOffsets {
 	return cm.gather(func(p *partition) (kgo.EpochOffset, bool) {

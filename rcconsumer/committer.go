@@ -48,7 +48,8 @@ func commitModeOf(cl *kgo.Client) commitMode {
 
 // committer selects the offsets to commit and sends them through kgo.
 type committer struct {
-	c *Consumer
+	c    *Consumer
+	wake chan struct{} // capacity 1; a start offset has been resolved
 
 	mu               sync.Mutex
 	explicitInFlight int // auto-commit is suspended while this is positive
@@ -63,13 +64,30 @@ func (m commitMode) isAutomatic() bool { return m < commitManual }
 
 func (m commitMode) usesMarks() bool { return m == commitMarks || m == commitMarksManual }
 
-// run commits at the auto-commit interval.
+// commitsStart reports whether [CommitStartOffset] is in effect.
+func (c *config) commitsStart() bool {
+	switch {
+	case c.group == "" || c.commitMode == commitTransactional || c.commitMode == commitMarksManual:
+		return false
+	case c.commitStart != nil:
+		return *c.commitStart
+	default:
+		return !c.commitRecordsOnly && (c.commitMode == commitPlain || c.commitMode == commitGreedy)
+	}
+}
+
+func (cm *committer) wakeup() { notify.Signal(cm.wake) }
+
+// run commits at the auto-commit interval, and start offsets as soon as they are known.
 func (cm *committer) run(ctx context.Context) {
 	t := time.NewTicker(cm.c.cfg.commitInterval)
 	defer t.Stop()
 	for {
 		select {
 		case <-t.C:
+		case <-cm.wake:
+			cm.commitStarts(ctx)
+			continue
 		case <-ctx.Done():
 			return
 		}
@@ -77,9 +95,28 @@ func (cm *committer) run(ctx context.Context) {
 		if cm.c.session != nil {
 			cm.c.session.commitIdle(ctx)
 		} else if cm.idle() {
-			cm.autoCommit(ctx)
+			cm.autoCommit(ctx, cm.autoCommitOffsets())
+			cm.commitStarts(ctx) // after a failure
 		}
 	}
+}
+
+// commitStarts commits the start offsets that have no commit yet.
+func (cm *committer) commitStarts(ctx context.Context) {
+	if cm.c.cfg.commitsStart() {
+		cm.autoCommit(ctx, cm.uncommittedStarts())
+	}
+}
+
+// commitStartsOnRevoke is like commitStarts, for the end of an assignment.
+func (cm *committer) commitStartsOnRevoke(ctx context.Context) {
+	if !cm.c.cfg.commitsStart() {
+		return
+	}
+	pending := cm.uncommittedStarts()
+	ctx, cancel := cm.limitOptional(ctx, pending, optionalCommitGrace)
+	defer cancel()
+	cm.commitSync(ctx, pending, cm.autoCommitCallback())
 }
 
 func (cm *committer) idle() bool {
@@ -127,10 +164,9 @@ func (cm *committer) commitSync(ctx context.Context, pending pendingOffsets, don
 	cm.c.cl.CommitOffsetsSync(cr.context(ctx), pending.offsets(), cr.onResponse(done))
 }
 
-// autoCommit sends the periodic commit and waits for the response. It uses kgo's
+// autoCommit sends an automatic commit and waits for the response. It uses kgo's
 // asynchronous commit so that it does not block the application's CommitOffsets.
-func (cm *committer) autoCommit(ctx context.Context) {
-	pending := cm.autoCommitOffsets()
+func (cm *committer) autoCommit(ctx context.Context, pending pendingOffsets) {
 	done := cm.autoCommitCallback()
 	if len(pending) == 0 {
 		return

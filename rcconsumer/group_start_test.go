@@ -57,7 +57,7 @@ func TestGroupStartOffsetMatchesKgo(t *testing.T) {
 		program func(*rctest.Driver)
 	}{
 		{"committed offset", []int64{4}, nil, pollAndCommit},
-		{"at the end without a commit", nil, []kgo.Opt{kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd())}, pollAndCommit},
+		{"at the end without a commit", nil, []kgo.Opt{startAtEnd, rcconsumer.CommitStartOffset(false)}, pollAndCommit},
 		{"committed offset overrides ConsumeStartOffset", []int64{4}, []kgo.Opt{kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd())}, pollAndCommit},
 		{"at an offset without a commit", nil, []kgo.Opt{kgo.ConsumeStartOffset(kgo.NewOffset().At(5))}, pollAndCommit},
 		{"out-of-range commit resets to the start", []int64{100}, []kgo.Opt{kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), rctest.ManualCommit}, func(d *rctest.Driver) {

@@ -34,6 +34,7 @@ type ownOptions struct {
 	slog              *slog.Logger
 	anomalyPolicy     AnomalyPolicy
 	commitRecordsOnly bool
+	commitStart       *bool // nil for the default
 	stableInterval    time.Duration
 	maxPollInterval   time.Duration // 0 disables the limit
 	blockedAfter      time.Duration
@@ -271,6 +272,18 @@ func CommitThroughMarkers(through bool) kgo.Opt {
 	return newOption("CommitThroughMarkers", func(o *ownOptions) error { o.commitRecordsOnly = !through; return nil })
 }
 
+// CommitStartOffset sets whether a member commits a start offset that counts from the end of
+// the log or from the clock, as soon as it is known. It applies to partitions without a
+// commit. Otherwise, as in kgo, a rebalance or restart before the first commit resolves the
+// start again, and skips the records written in between.
+//
+// The default is true if the consumer auto-commits the returned records. It is false with
+// kgo.DisableAutoCommit, kgo.AutoCommitMarks or CommitThroughMarkers(false). With
+// kgo.TransactionalID, the option has no effect.
+func CommitStartOffset(commit bool) kgo.Opt {
+	return newOption("CommitStartOffset", func(o *ownOptions) error { o.commitStart = &commit; return nil })
+}
+
 // Opts returns the options passed to [New]. They can be reused for another
 // Consumer; kgo.NewClient would ignore those of this package.
 func (c *Consumer) Opts() []kgo.Opt { return slices.Clone(c.cfg.opts) }
@@ -347,6 +360,8 @@ func (c *config) ownValue(name string) (v any, ok bool) {
 		return c.anomalyPolicy, true
 	case "CommitThroughMarkers":
 		return !c.commitRecordsOnly, true
+	case "CommitStartOffset":
+		return c.commitsStart(), true
 	case "StableOffsetInterval":
 		return c.stableInterval, true
 	case "MaxPollInterval":

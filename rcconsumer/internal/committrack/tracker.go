@@ -16,6 +16,10 @@ type Tracker struct {
 	returned  kgo.EpochOffset // the offset after the last returned record, or start
 	committed kgo.EpochOffset // NoOffset if the group has no committed offset
 
+	// movingStart is a start offset that the partition's next owner would resolve to a later one.
+	// It is NoOffset unless set by SetMovingStart, and after any move.
+	movingStart kgo.EpochOffset
+
 	// beforePoll is the position before the latest poll. It is valid while
 	// processing is set.
 	beforePoll kgo.EpochOffset
@@ -54,7 +58,7 @@ const maxRanges = 1024
 
 // New returns a tracker whose start offset is not known yet.
 func New(committed kgo.EpochOffset) Tracker {
-	return Tracker{start: -1, trackedFrom: -1, returned: NoOffset, committed: committed}
+	return Tracker{start: -1, trackedFrom: -1, returned: NoOffset, committed: committed, movingStart: NoOffset}
 }
 
 // Start sets the start offset. Unlike Move, it does not allow a commit to rewind.
@@ -64,6 +68,16 @@ func (t *Tracker) Start(at kgo.EpochOffset) {
 	t.processing = false
 	t.ranges = nil
 	t.trackedFrom = at.Offset
+	t.movingStart = NoOffset
+}
+
+// SetMovingStart records that the offset just passed to Start was resolved from the end of the
+// log or from the clock.
+func (t *Tracker) SetMovingStart() { t.movingStart = t.returned }
+
+// UncommittedStart returns the moving start, as long as the group has no commit.
+func (t *Tracker) UncommittedStart() (at kgo.EpochOffset, ok bool) {
+	return t.movingStart, t.movingStart != NoOffset && t.committed.Offset < 0
 }
 
 // Move records a change of position and discards the mark. If byUser is set, the

@@ -42,6 +42,12 @@ func (s Offset) Exact() (int64, bool) {
 	return max(0, SaturatingAdd(s.At, s.Relative)), true
 }
 
+// IsMoving reports whether the offset depends on when it is resolved, because it counts from the
+// end of the log or from the clock.
+func (s Offset) IsMoving() bool {
+	return !s.ByTime && (s.At == AtEnd || s.At == AtLookback)
+}
+
 // IsStartOption reports whether the offset comes from kgo.ConsumeStartOffset, and so is
 // not specific to its partition.
 func (s Offset) IsStartOption() bool { return !s.Stored && !s.Assigned }

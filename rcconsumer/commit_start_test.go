@@ -1,0 +1,74 @@
+package rcconsumer_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
+)
+
+var startAtEnd = kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd())
+
+func TestWhichStartOffsetsAreCommitted(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		opts []kgo.Opt
+		want int64
+	}{
+		"the end":             {[]kgo.Opt{startAtEnd}, 3},
+		"before the end":      {[]kgo.Opt{kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd().Relative(-1))}, 2},
+		"a lookback":          {[]kgo.Opt{kgo.ConsumeStartOffset(kgo.LookbackOffset(time.Hour))}, 0},
+		"greedy":              {[]kgo.Opt{startAtEnd, kgo.GreedyAutoCommit()}, 3},
+		"manual, turned on":   {[]kgo.Opt{startAtEnd, rctest.ManualCommit, rcconsumer.CommitStartOffset(true)}, 3},
+		"the log start":       {nil, -1},
+		"turned off":          {[]kgo.Opt{startAtEnd, rcconsumer.CommitStartOffset(false)}, -1},
+		"manual":              {[]kgo.Opt{startAtEnd, rctest.ManualCommit}, -1},
+		"marks":               {[]kgo.Opt{startAtEnd, kgo.AutoCommitMarks()}, -1},
+		"commits like kgo's":  {[]kgo.Opt{startAtEnd, rcconsumer.CommitThroughMarkers(false)}, -1},
+		"a transactional one": {[]kgo.Opt{startAtEnd, kgo.TransactionalID("tx"), rcconsumer.CommitStartOffset(true)}, -1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				env.Produce(rctest.Topic, 0, "0", "1", "2")
+				c := env.JoinedConsumer(append(test.opts, kgo.AutoCommitInterval(time.Hour))...)
+				require.Equal(t, test.want, env.Committed(0))
+				c.Close()
+				require.Equal(t, test.want, env.Committed(0))
+			})
+		})
+	}
+}
+
+func TestTheNextOwnerContinuesFromAStartAtTheEnd(t *testing.T) {
+	t.Parallel()
+	for name, failures := range map[string]int{"at once": 0, "on revoke": 1} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				if failures > 0 {
+					env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.UnknownServerError, Count: failures})
+				}
+				env.Produce(rctest.Topic, 0, "0")
+				first := env.JoinedConsumer(startAtEnd, kgo.AutoCommitInterval(time.Hour))
+				env.Produce(rctest.Topic, 0, "1", "2")
+				first.Close()
+				require.Equal(t, []int64{1, 2}, rctest.ReadOffsets(t, env.JoinedConsumer(startAtEnd), 2))
+			})
+		})
+	}
+}
+
+func TestAFailedCommitOfTheStartIsRetried(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.UnknownServerError, Count: 2})
+		env.Produce(rctest.Topic, 0, "0")
+		env.JoinedConsumer(startAtEnd)
+		require.EqualValues(t, 1, env.Committed(0))
+	})
+}
