@@ -1,7 +1,6 @@
 package rckafkago
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 
@@ -22,7 +21,7 @@ func (balancer) IsCooperative() bool { return false }
 func (b balancer) JoinGroupMetadata(topics []string, _ map[string][]int32, _ int32) []byte {
 	data, err := b.UserData()
 	if err != nil {
-		b.monitor.failed(fmt.Errorf("joining without the user data of balancer %s: %w", b.ProtocolName(), err))
+		b.monitor.failed("joining without the user data of balancer "+b.ProtocolName(), err)
 	}
 	return (&kmsg.ConsumerMemberMetadata{Topics: topics, UserData: data}).AppendTo(nil)
 }

@@ -68,7 +68,6 @@ func clientOptions(c *kafka.ReaderConfig) []kgo.Opt {
 		kgo.SeedBrokers(c.Brokers...),
 		kgo.ClientID(cmp.Or(c.Dialer.ClientID, kafka.DefaultClientID)),
 		kgo.Dialer(dialer{c.Dialer}.dial),
-		kgo.WithLogger(logger{c.Logger, c.ErrorLogger}),
 		kgo.DisableClientMetrics(),
 		kgo.FetchMinBytes(int32(min(c.MinBytes, math.MaxInt32))),
 		kgo.FetchMaxWait(min(max(c.MaxWait, minMaxWait), maxMaxWait)),
@@ -83,8 +82,29 @@ func clientOptions(c *kafka.ReaderConfig) []kgo.Opt {
 	return opts
 }
 
-// options returns the options of a group member.
-func (g *group) options(c *kafka.ReaderConfig, config *kafka.ConsumerGroupConfig) []kgo.Opt {
+func isGroupOption(opt kgo.Opt) bool {
+	_, ok := opt.(kgo.GroupOpt)
+	return ok
+}
+
+// newConsumer returns a consumer, unless the options contradict a reader's promises.
+func newConsumer(opts []kgo.Opt) (*rcconsumer.Consumer, error) {
+	consumer, err := rcconsumer.New(opts...)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range []string{"ConsumeRegex", "KeepControlRecords", "ReadUncommitted"} {
+		if set, _ := consumer.OptValue(name).(bool); set {
+			consumer.Close()
+			return nil, fmt.Errorf("the option %s is not supported", name)
+		}
+	}
+	return consumer, nil
+}
+
+// groupOptions returns the options of a group member.
+func (r *Reader) groupOptions(config *kafka.ConsumerGroupConfig) []kgo.Opt {
+	c, g := &r.config, r.group
 	var balancers []kgo.GroupBalancer
 	for _, b := range config.GroupBalancers {
 		balancers = append(balancers, balancer{b, g.monitor})
@@ -95,16 +115,17 @@ func (g *group) options(c *kafka.ReaderConfig, config *kafka.ConsumerGroupConfig
 		kgo.SessionTimeout(session), kgo.HeartbeatInterval(min(config.HeartbeatInterval, session)),
 		kgo.RebalanceTimeout(max(config.RebalanceTimeout, minGroupTimer)),
 		kgo.ConsumeStartOffset(kgoOffset(config.StartOffset)), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-		rcconsumer.OnPartitionsAssigned(g.onAssigned), rcconsumer.OnPartitionsRevoked(g.onRevoked), rcconsumer.OnPartitionsLost(g.onLost),
+		rcconsumer.OnPartitionsAssigned(g.onAssigned), rcconsumer.OnPartitionsRevoked(r.committer.onRevoked), rcconsumer.OnPartitionsLost(g.onLost),
+		kgo.DisableAutoCommit(),
 	}
 	if c.WatchPartitionChanges {
 		age := min(max(config.PartitionWatchInterval, minMetadataAge), maxMetadataAge)
 		opts = append(opts, kgo.MetadataMinAge(min(age, 5*time.Second)), kgo.MetadataMaxAge(age))
 	}
-	if c.CommitInterval == 0 {
-		return append(opts, kgo.DisableAutoCommit())
+	if c.CommitInterval > 0 { // for markers and aborted records that follow a commit
+		opts = append(opts, kgo.AutoCommitInterval(max(c.CommitInterval, minGroupTimer)))
 	}
-	return append(opts, kgo.AutoCommitMarks(), kgo.AutoCommitInterval(max(c.CommitInterval, minGroupTimer)))
+	return opts
 }
 
 // kgoOffset converts an offset, which may be kafka.FirstOffset or kafka.LastOffset.

@@ -15,19 +15,58 @@ import (
 
 var errHasGroup = errors.New("unavailable when GroupID is set")
 
-// cursor is the position of a reader without a group. It changes only under Reader.polling.
+// cursor is the position of a reader without a group. Apart from the fields for Lag's
+// coordination, it changes only under Reader.polling.
 type cursor struct {
 	offset  atomic.Int64 // may be kafka.FirstOffset or kafka.LastOffset
 	started bool
 	// floor is an offset that the log has yet to reach. The consumer starts at the end of the
 	// log instead, and kafka-go waits.
 	floor int64
+	// end is the last stable offset in the response of the last message, or 0 before the first.
+	end atomic.Int64
+
+	// peeked is the result of the next FetchMessage, if Lag or ReadLag has polled it.
+	peeked polled
+	// peekedOffset is the offset of the message in peeked, or -1.
+	peekedOffset atomic.Int64
+
+	// A search for the next message waits only while no FetchMessage is in progress.
+	fetches   atomic.Int32
+	searching chan struct{} // capacity 1; full during a search
 }
 
 func newCursor() *cursor {
-	c := new(cursor)
+	c := &cursor{searching: make(chan struct{}, 1)}
 	c.offset.Store(kafka.FirstOffset)
+	c.peekedOffset.Store(-1)
 	return c
+}
+
+// beginFetch counts a call of FetchMessage, and ends the wait of a search.
+func (c *cursor) beginFetch(polling *pollLock) {
+	c.fetches.Add(1)
+	if len(c.searching) > 0 {
+		polling.interrupt()
+	}
+}
+
+func (c *cursor) endFetch() { c.fetches.Add(-1) }
+
+func (c *cursor) setPeeked(next polled) {
+	c.peeked = next
+	if next.ok {
+		c.peekedOffset.Store(next.message.Offset)
+	}
+}
+
+func (c *cursor) takePeeked() polled {
+	next := c.peeked
+	if next.found() {
+		c.peeked = polled{}
+		c.peekedOffset.Store(-1)
+	}
+	return next
 }
 
 // start begins to fetch, unless it has.
@@ -46,8 +85,13 @@ func (c *cursor) accept(offset int64) bool {
 		return false
 	}
 	c.floor = 0
-	c.offset.Store(offset + 1)
 	return true
+}
+
+// advance records that a message was returned. end is the last stable offset in its response.
+func (c *cursor) advance(offset, end int64) {
+	c.offset.Store(offset + 1)
+	c.end.Store(end)
 }
 
 // checkFloor drops a floor that the consumer has reached, because a reset may go below it.
@@ -71,38 +115,6 @@ func (r *Reader) Offset() int64 {
 	return r.cursor.offset.Load()
 }
 
-// Lag returns the number of offsets up to the last stable offset, as far as it is known. It is 0
-// once only markers and aborted records remain, and -1 in a group.
-func (r *Reader) Lag() int64 {
-	if r.cursor == nil {
-		return -1
-	}
-	if pos := r.position(); pos.Next >= 0 {
-		return pos.ReadableLag()
-	}
-	return 0
-}
-
-// ReadLag is like Lag, but requests the last stable offset. It fails in a group.
-func (r *Reader) ReadLag(ctx context.Context) (lag int64, err error) {
-	if r.cursor == nil {
-		return 0, errHasGroup
-	}
-	first, err := r.listOffset(ctx, kafka.FirstOffset)
-	if err != nil {
-		return 0, err
-	}
-	last, err := r.listOffset(ctx, kafka.LastOffset)
-	pos := r.position()
-	offset := r.Offset()
-	startsAtEnd := offset == kafka.LastOffset && pos.Next < 0
-	caughtUp := pos.CaughtUp() && pos.LastStableOffset >= last
-	if err != nil || startsAtEnd || caughtUp {
-		return 0, err
-	}
-	return max(0, last-max(first, offset, pos.Next)), nil
-}
-
 // SetOffset sets the offset of the next message. kafka.LastOffset stands for the last stable
 // offset. It fails in a group, and returns io.ErrClosedPipe after Close.
 func (r *Reader) SetOffset(offset int64) error {
@@ -117,6 +129,7 @@ func (r *Reader) SetOffset(offset int64) error {
 	if c := r.cursor; c.offset.Swap(offset) != offset && c.started {
 		r.consumer.RemoveConsumePartitions(map[string][]int32{r.config.Topic: {int32(r.config.Partition)}})
 		r.monitor.reset.Store(false)
+		c.takePeeked()
 		c.started = false
 		c.start(r)
 	}

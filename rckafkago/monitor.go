@@ -1,12 +1,11 @@
 package rckafkago
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,18 +21,26 @@ const electionTime = 30 * time.Second
 
 // monitor counts events for Stats, and decides when a retried failure becomes an error.
 type monitor struct {
-	logger logger
+	logger *logger
+	// retryTime is about as long as kafka-go's MaxAttempts take.
+	retryTime time.Duration
 	// reportResets is set if an offset beyond the end of the log is an error.
 	reportResets bool
+	// wakeup ends the wait of a poll, for a new error.
+	wakeup func()
 
 	messages, bytes, offset atomic.Int64
-	reset                   atomic.Bool // such an offset was reset
+	reset                   atomic.Bool           // such an offset was reset
+	stall                   atomic.Pointer[error] // a partition has not been fetched for too long
 
-	mu      sync.Mutex
-	stats   kafka.ReaderStats // since the last call of Stats
-	connect streak            // ends with a response from any broker
-	fetch   streak            // ends with a Fetch response
-	join    streak            // ends with a Heartbeat response
+	mu         sync.Mutex
+	stats      kafka.ReaderStats // since the last call of Stats
+	connect    streak            // ends with a response from any broker
+	join       streak            // ends with a Heartbeat response
+	fetchError error             // the latest that the consumer has retried, apart from missing topics
+	// outage ends, and is replaced, at each failure of a streak that has become an error.
+	outage    context.Context
+	endOutage context.CancelCauseFunc
 }
 
 // streak is a series of failures. It becomes an error when it has both enough failures and
@@ -58,19 +65,24 @@ func (s *streak) fail(err error) {
 	}
 }
 
-func newMonitor(c *kafka.ReaderConfig, g *kafka.ConsumerGroupConfig) *monitor {
+func newMonitor(c *kafka.ReaderConfig, g *kafka.ConsumerGroupConfig, wakeup func()) *monitor {
 	backoff := c.ReadBackoffMax
 	if c.GroupID != "" {
 		backoff = g.JoinGroupBackoff
 	}
-	// This is about as long as kafka-go's attempts take. The limits prevent an overflow.
-	minDuration := time.Duration(min(max(c.MaxAttempts, 1), 1<<20)-1) * min(backoff, time.Hour)
-	return &monitor{
-		logger: logger{c.Logger, c.ErrorLogger}, reportResets: c.OffsetOutOfRangeError,
-		connect: streak{minCount: 2 * len(c.Brokers), minDuration: minDuration}, // kgo and the consumer each try the seeds
-		fetch:   streak{minDuration: max(minDuration, electionTime)},
-		join:    streak{minCount: 2, minDuration: minDuration}, // the first failure may only have ended a session
+	retryTime := timesAttempts(c.MaxAttempts-1, backoff)
+	m := &monitor{
+		logger: newLogger(c.Logger, c.ErrorLogger), retryTime: retryTime, reportResets: c.OffsetOutOfRangeError, wakeup: wakeup,
+		connect: streak{minCount: 2 * len(c.Brokers), minDuration: retryTime}, // kgo and the consumer each try the seeds
+		join:    streak{minCount: 2, minDuration: retryTime},                  // the first failure may only have ended a session
 	}
+	m.outage, m.endOutage = context.WithCancelCause(context.Background())
+	return m
+}
+
+// timesAttempts multiplies without an overflow.
+func timesAttempts(attempts int, each time.Duration) time.Duration {
+	return time.Duration(min(max(attempts, 0), 1<<20)) * min(each, time.Hour)
 }
 
 func (m *monitor) update(change func()) {
@@ -80,9 +92,27 @@ func (m *monitor) update(change func()) {
 }
 
 // failed counts and logs an error.
-func (m *monitor) failed(err error) {
+func (m *monitor) failed(message string, err error) {
 	m.update(func() { m.stats.Errors++ })
-	m.logger.Log(kgo.LogLevelError, err.Error())
+	m.logger.Log(kgo.LogLevelError, message, "err", err)
+}
+
+// failLocked adds a failure to a streak. Once that is an error, it ends the waiting calls.
+func (m *monitor) failLocked(s *streak, err error) {
+	s.fail(err)
+	if s.err == nil {
+		return
+	}
+	m.endOutage(s.err)
+	m.outage, m.endOutage = context.WithCancelCause(context.Background())
+	m.wakeup()
+}
+
+// nextOutage returns a context whose cause is the next failure that is an error.
+func (m *monitor) nextOutage() context.Context {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.outage
 }
 
 func (m *monitor) delivered(message *kafka.Message) {
@@ -95,27 +125,68 @@ func (m *monitor) delivered(message *kafka.Message) {
 func (m *monitor) takeFailure() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, s := range []*streak{&m.connect, &m.fetch, &m.join} {
+	s := m.failingLocked()
+	if s == nil {
+		return nil
+	}
+	s.count = 0
+	return toKafkaError(s.err)
+}
+
+func (m *monitor) failingLocked() *streak {
+	for _, s := range []*streak{&m.connect, &m.join} {
 		if s.count > 0 && s.err != nil {
-			s.count = 0
-			return s.err
+			return s
 		}
 	}
 	return nil
 }
 
-// takeReset returns an error once after an offset beyond the end of the log was reset.
-func (m *monitor) takeReset() error {
+// takeUrgent returns, once, an error that precedes the buffered messages.
+func (m *monitor) takeUrgent() error {
 	if m.reportResets && m.reset.Swap(false) {
 		return kafka.OffsetOutOfRange
 	}
+	if m.stall.Load() == nil { // this is cheaper than the swap, and runs for each message
+		return nil
+	}
+	if err := m.stall.Swap(nil); err != nil {
+		return *err
+	}
 	return nil
 }
+
+// dueError returns the error that takeUrgent or takeFailure would, and keeps it.
+func (m *monitor) dueError() error {
+	if m.reportResets && m.reset.Load() {
+		return kafka.OffsetOutOfRange
+	}
+	if err := m.stall.Load(); err != nil {
+		return *err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if s := m.failingLocked(); s != nil {
+		return toKafkaError(s.err)
+	}
+	return nil
+}
+
+// reportStall makes FetchMessage return the latest fetch error. reason stands in if there is none.
+func (m *monitor) reportStall(reason string) {
+	err := fmt.Errorf("%s: %w", reason, kafka.RequestTimedOut)
+	m.update(func() { err = cmp.Or(m.fetchError, err) })
+	m.stall.Store(new(toKafkaError(err)))
+	m.wakeup()
+}
+
+func (m *monitor) clearStall() { m.stall.Store(nil) }
 
 // OnOffsetReset implements rcconsumer.HookOffsetReset.
 func (m *monitor) OnOffsetReset(_ string, _ int32, from, to int64) {
 	if to < from {
 		m.reset.Store(true)
+		m.wakeup()
 	}
 }
 
@@ -127,8 +198,8 @@ func (m *monitor) OnFetchError(_ string, _ int32, err error) {
 		} else {
 			m.stats.Errors++
 		}
-		if _, answered := errors.AsType[*kerr.Error](err); !answered {
-			m.fetch.fail(err)
+		if !isMissingTopic(err) {
+			m.fetchError = err
 		}
 	})
 }
@@ -138,7 +209,7 @@ func (m *monitor) OnGroupManageError(err error) {
 	m.update(func() {
 		m.stats.Errors++
 		if !isRebalance(err) {
-			m.join.fail(err)
+			m.failLocked(&m.join, err)
 		}
 	})
 }
@@ -149,7 +220,7 @@ func (m *monitor) OnBrokerConnect(_ kgo.BrokerMetadata, took time.Duration, _ ne
 		m.stats.Dials++
 		observe(&m.stats.DialTime, took)
 		if err != nil && !errors.Is(err, context.Canceled) {
-			m.connect.fail(err)
+			m.failLocked(&m.connect, err)
 		}
 	})
 }
@@ -158,7 +229,7 @@ func (m *monitor) OnBrokerConnect(_ kgo.BrokerMetadata, took time.Duration, _ ne
 func (m *monitor) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, e kgo.BrokerE2E) {
 	k := kmsg.Key(key)
 	if err := e.Err(); err != nil && k == kmsg.Metadata && !errors.Is(err, context.Canceled) {
-		m.update(func() { m.connect.fail(err) }) // a broker that requires SASL closes the connection here
+		m.update(func() { m.failLocked(&m.connect, err) }) // a broker that requires SASL closes the connection here
 	}
 	if e.Err() != nil || k == kmsg.ApiVersions || k == kmsg.SASLHandshake || k == kmsg.SASLAuthenticate {
 		return
@@ -169,50 +240,9 @@ func (m *monitor) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, e kgo.BrokerE2E) 
 		case kmsg.Heartbeat:
 			m.join.count = 0
 		case kmsg.Fetch:
-			m.fetch.count = 0
 			m.stats.Fetches++
 			observe(&m.stats.WaitTime, e.DurationE2E())
 		default:
 		}
 	})
-}
-
-// toKafkaError replaces an error that has a Kafka error code with kafka-go's value for it.
-func toKafkaError(err error) error {
-	if code, ok := errors.AsType[*kerr.Error](err); ok {
-		return kafka.Error(code.Code)
-	}
-	if errors.Is(err, io.EOF) { // callers take it for a closed reader
-		return fmt.Errorf("%w: %s", io.ErrUnexpectedEOF, err.Error())
-	}
-	return err
-}
-
-// logger passes kgo's log to the loggers of a config, which may be nil.
-type logger struct{ info, errors kafka.Logger }
-
-func (l logger) Level() kgo.LogLevel {
-	switch {
-	case l.info != nil:
-		return kgo.LogLevelInfo
-	case l.errors != nil:
-		return kgo.LogLevelWarn
-	default:
-		return kgo.LogLevelNone
-	}
-}
-
-func (l logger) Log(level kgo.LogLevel, message string, keyvals ...any) {
-	to := l.info
-	if level <= kgo.LogLevelWarn && l.errors != nil {
-		to = l.errors
-	}
-	if to == nil || level > kgo.LogLevelInfo {
-		return
-	}
-	var line strings.Builder
-	for i := 0; i+1 < len(keyvals); i += 2 {
-		fmt.Fprintf(&line, " %v=%q", keyvals[i], fmt.Sprint(keyvals[i+1]))
-	}
-	to.Printf("%s%s", message, line.String())
 }

@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"time"
 
@@ -21,24 +22,21 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-const (
-	// checkInterval is how often a waiting FetchMessage looks for failures that polls do not return.
-	checkInterval = 250 * time.Millisecond
-	// closeTimeout is how long Close waits for the coordinator.
-	closeTimeout = 15 * time.Second
-)
+// closeTimeout is how long Close waits for the coordinator.
+const closeTimeout = 15 * time.Second
 
 // Reader has the methods of kafka.Reader. It is safe for concurrent use.
 type Reader struct {
-	config   kafka.ReaderConfig
-	consumer *rcconsumer.Consumer
-	monitor  *monitor
-	group    *group   // nil without a GroupID
-	cursor   *cursor  // nil with a GroupID
-	polling  pollLock // held while polling and seeking
+	config    kafka.ReaderConfig
+	consumer  *rcconsumer.Consumer
+	monitor   *monitor
+	group     *group     // nil without a GroupID
+	committer *committer // nil without a GroupID
+	cursor    *cursor    // nil with a GroupID
+	polling   *pollLock  // held while polling and seeking
 
-	marking sync.Mutex // orders the last marks before Close
-	mark    kgo.Record // guarded by marking; saves an allocation for each message
+	background sync.WaitGroup // ends soon after open
+	closeOnce  sync.Once
 
 	open  context.Context // ends when Close is called
 	close context.CancelFunc
@@ -47,25 +45,55 @@ type Reader struct {
 
 // NewReader returns a reader. Like kafka.NewReader, it panics if config is invalid.
 func NewReader(config kafka.ReaderConfig) *Reader {
-	config, groupConfig, err := withDefaults(config)
+	r, err := NewReaderWithOptions(config)
 	if err != nil {
 		panic(err)
 	}
-	r := &Reader{config: config, polling: newPollLock(), monitor: newMonitor(&config, &groupConfig)}
+	return r
+}
+
+// NewReaderWithOptions is like [NewReader], but also takes options of rcconsumer and kgo, such as
+// [rcconsumer.BufferBytes], [rcconsumer.BlockedAfter] or kgo.Rack, and returns an error instead of
+// panicking.
+//
+// The options override the settings of config for connections, fetching and logging. config alone
+// decides the topics, partitions, start offsets and group; Close replaces kgo.WithContext. Group
+// options (kgo.GroupOpt), kgo.ConsumeRegex, kgo.KeepControlRecords and read_uncommitted are
+// rejected.
+func NewReaderWithOptions(config kafka.ReaderConfig, opts ...kgo.Opt) (*Reader, error) {
+	config, groupConfig, err := withDefaults(config)
+	if err != nil {
+		return nil, err
+	}
+	if slices.ContainsFunc(opts, isGroupOption) {
+		return nil, errors.New("cannot create a kafka reader: group options belong in the ReaderConfig")
+	}
+	r := &Reader{config: config, polling: newPollLock()}
+	r.monitor = newMonitor(&config, &groupConfig, r.polling.interrupt)
 	r.open, r.close = context.WithCancel(context.Background())
 	running, abort := context.WithCancel(context.Background())
 	r.abort = abort
-	opts := append(clientOptions(&config), kgo.WithContext(running), kgo.WithHooks(r.monitor))
+
+	opts = slices.Concat(clientOptions(&config), []kgo.Opt{kgo.WithLogger(r.monitor.logger), rcconsumer.CommitStartOffset(true)}, opts)
+	opts = append(opts, kgo.WithContext(running), kgo.WithHooks(r.monitor), kgo.ConsumeTopics(), kgo.ConsumePartitions(nil))
 	if config.GroupID == "" {
 		r.cursor = newCursor()
+		opts = append(opts, rcconsumer.ReturnOnProgress())
 	} else {
-		r.group = &group{monitor: r.monitor, topics: groupConfig.Topics}
-		opts = append(opts, r.group.options(&config, &groupConfig)...)
+		r.group = newGroup(r.monitor, groupConfig.Topics)
+		r.committer = newCommitter(r, &groupConfig)
+		opts = append(opts, r.groupOptions(&groupConfig)...)
 	}
-	if r.consumer, err = rcconsumer.New(opts...); err != nil {
-		panic(fmt.Errorf("cannot create a kafka reader: %w", err))
+	if r.consumer, err = newConsumer(opts); err != nil {
+		r.close()
+		abort()
+		return nil, fmt.Errorf("cannot create a kafka reader: %w", err)
 	}
-	return r
+	r.background.Go(func() { newWatchdog(r.consumer, r.monitor).run(r.open) })
+	if r.committer != nil && config.CommitInterval > 0 {
+		r.background.Go(func() { r.committer.run(r.open) })
+	}
+	return r, nil
 }
 
 // Config returns the configuration, with kafka-go's defaults.
@@ -76,13 +104,19 @@ func (r *Reader) Config() kafka.ReaderConfig { return r.config }
 func (r *Reader) Consumer() *rcconsumer.Consumer { return r.consumer }
 
 // Close commits the acknowledged messages, leaves the group and closes the connections. It waits
-// at most 15 seconds for the coordinator.
+// at most 15 seconds for the coordinator, and logs a commit that it has to drop.
 func (r *Reader) Close() error {
-	r.marking.Lock()
-	r.close()
-	r.marking.Unlock()
-	defer time.AfterFunc(closeTimeout, r.abort).Stop()
-	r.consumer.Close()
+	r.closeOnce.Do(func() {
+		defer r.abort()
+		defer time.AfterFunc(closeTimeout, r.abort).Stop()
+		r.close()
+		r.polling.interrupt()
+		r.background.Wait()
+		if r.committer != nil {
+			r.committer.close(r.consumer.Kgo().Context())
+		}
+		r.consumer.Close()
+	})
 	return nil
 }
 
@@ -98,7 +132,13 @@ func (r *Reader) ReadMessage(ctx context.Context) (kafka.Message, error) {
 	}
 	// An interrupted commit may have succeeded, and one for a deleted topic never will. In both
 	// cases the caller must get the message.
-	if err := r.CommitMessages(ctx, m); err != nil && ctx.Err() == nil && r.open.Err() == nil && !isMissingTopic(err) {
+	switch err = r.CommitMessages(ctx, m); {
+	case err == nil || r.open.Err() != nil || isMissingTopic(err):
+		return m, nil
+	case ctx.Err() != nil:
+		err = r.monitor.takeFailure() // a short timeout must not hide an outage
+	}
+	if err != nil {
 		r.group.putBack(m)
 		return kafka.Message{}, fmt.Errorf("committing message: %w", err)
 	}
@@ -108,74 +148,111 @@ func (r *Reader) ReadMessage(ctx context.Context) (kafka.Message, error) {
 // FetchMessage waits for the next committed message, and does not commit it. It returns io.EOF
 // after Close.
 func (r *Reader) FetchMessage(ctx context.Context) (kafka.Message, error) {
-	for {
-		if r.open.Err() != nil {
-			return kafka.Message{}, io.EOF
-		}
+	if r.cursor != nil {
+		r.cursor.beginFetch(r.polling)
+		defer r.cursor.endFetch()
+	}
+	for r.open.Err() == nil {
 		if err := r.polling.lock(ctx); err != nil {
 			return kafka.Message{}, err
 		}
-		m, ok, err := r.poll(ctx)
+		next := r.nextLocked(ctx)
+		if next.ok {
+			r.deliverLocked(&next)
+		}
 		r.polling.unlock()
-		if ok || err != nil {
-			return m, err
+		if next.found() {
+			return next.message, next.err
 		}
 	}
+	return kafka.Message{}, io.EOF
 }
 
-// poll waits for a message for at most checkInterval. The caller holds r.polling.
-func (r *Reader) poll(ctx context.Context) (m kafka.Message, ok bool, err error) {
+// polled is a message, an error, or neither.
+type polled struct {
+	message kafka.Message
+	ok      bool  // message is set, and err is not
+	end     int64 // the last stable offset in the message's response
+	err     error
+}
+
+func (p *polled) found() bool { return p.ok || p.err != nil }
+
+// nextLocked waits for a message or an error, unless it is interrupted.
+func (r *Reader) nextLocked(ctx context.Context) (next polled) {
 	if r.group != nil {
-		m, ok = r.group.takeBack()
+		next.message, next.ok = r.group.takeBack()
 	} else {
 		r.cursor.start(r)
+		next = r.cursor.takePeeked()
 	}
-	if ok {
-		return m, true, nil
+	if next.found() {
+		return next
 	}
-	if err := r.monitor.takeReset(); err != nil {
-		return m, false, err
+	if err := r.monitor.takeUrgent(); err != nil {
+		return polled{err: err}
 	}
-	fetches := r.consumer.PollRecords(nil, 1) //nolint:staticcheck // a nil context does not block
-	if len(fetches) == 0 {
-		if err := r.monitor.takeFailure(); err != nil {
-			return m, false, toKafkaError(err)
-		}
-		if r.cursor != nil {
-			r.cursor.checkFloor(r.position())
-		}
-		waiting, cancel := r.polling.interruptible(ctx, checkInterval)
-		fetches = r.consumer.PollRecords(waiting, 1)
-		cancel()
+	if next = r.pollLocked(noWait); next.found() {
+		return next
 	}
-	return r.take(fetches)
+	waiting, cancel := r.polling.interruptible(ctx)
+	defer cancel()
+	if err := r.monitor.takeUrgent(); err != nil {
+		return polled{err: err}
+	}
+	if err := r.monitor.takeFailure(); err != nil || r.open.Err() != nil {
+		return polled{err: err}
+	}
+	return r.pollLocked(waiting)
 }
 
-// take returns the record of a poll, or else its first error that kafka-go would return. Errors
+// noWait makes a poll return at once.
+var noWait context.Context
+
+// pollLocked returns the next record, or else the first error that kafka-go would return. Errors
 // that matter repeat.
-func (r *Reader) take(fetches kgo.Fetches) (m kafka.Message, ok bool, err error) {
+func (r *Reader) pollLocked(ctx context.Context) polled {
+	for {
+		next := r.convert(r.consumer.PollRecords(ctx, 1))
+		switch {
+		case r.cursor == nil:
+			return next
+		case !next.ok:
+			r.cursor.checkFloor(r.position())
+			return next
+		case r.cursor.accept(next.message.Offset):
+			return next
+		}
+	}
+}
+
+func (r *Reader) convert(fetches kgo.Fetches) polled {
+	var next polled
+	var firstErr error
 	for _, f := range fetches {
 		for _, t := range f.Topics {
 			for i := range t.Partitions {
 				p := &t.Partitions[i]
-				if p.Err != nil && err == nil {
-					err = r.pollError(p.Err)
+				if p.Err != nil && firstErr == nil {
+					firstErr = r.pollError(p.Err)
 				}
 				if len(p.Records) > 0 {
-					m = newMessage(p.Records[0], p.HighWatermark)
-					ok = true
+					next = polled{message: newMessage(p.Records[0], p.HighWatermark), ok: true, end: p.LastStableOffset}
 				}
 			}
 		}
 	}
-	if !ok {
-		return m, false, err
+	if !next.ok {
+		next.err = firstErr
 	}
-	if r.cursor != nil && !r.cursor.accept(m.Offset) {
-		return kafka.Message{}, false, err
+	return next
+}
+
+func (r *Reader) deliverLocked(next *polled) {
+	if r.cursor != nil {
+		r.cursor.advance(next.message.Offset, next.end)
 	}
-	r.monitor.delivered(&m)
-	return m, true, nil
+	r.monitor.delivered(&next.message)
 }
 
 // pollError returns nil for an error that kafka-go would only log.
@@ -184,46 +261,10 @@ func (r *Reader) pollError(err error) error {
 	if session || errors.Is(err, kgo.ErrClientClosed) || err == context.Canceled || err == context.DeadlineExceeded { //nolint:errorlint // the poll's own
 		return nil
 	}
-	r.monitor.failed(err)
+	r.monitor.failed("fetching failed", err)
 	_, dataLoss := errors.AsType[*kgo.ErrDataLoss](err)
 	if err = toKafkaError(err); dataLoss || isMissingTopic(err) {
 		return nil
 	}
 	return err
-}
-
-func isMissingTopic(err error) bool {
-	return errors.Is(err, kafka.UnknownTopicID) || errors.Is(err, kafka.UnknownTopicOrPartition)
-}
-
-// newMessage copies a record, as kafka-go does, so that a message keeps no response alive. Only
-// a null key or value is nil; in kafka-go, an empty value looks like a tombstone.
-func newMessage(record *kgo.Record, highWatermark int64) kafka.Message {
-	size := len(record.Key) + len(record.Value)
-	for _, h := range record.Headers {
-		size += len(h.Value)
-	}
-	buffer := make([]byte, 0, size)
-	clone := func(b []byte) []byte {
-		if b == nil {
-			return nil
-		}
-		buffer = append(buffer, b...)
-		return buffer[len(buffer)-len(b) : len(buffer) : len(buffer)]
-	}
-	m := kafka.Message{
-		Topic:     record.Topic, // its address tells a recreated topic from the old one
-		Partition: int(record.Partition), Offset: record.Offset, HighWaterMark: highWatermark,
-		Key: clone(record.Key), Value: clone(record.Value),
-	}
-	if record.Timestamp.UnixMilli() > 0 {
-		m.Time = record.Timestamp.UTC()
-	}
-	if len(record.Headers) > 0 {
-		m.Headers = make([]kafka.Header, len(record.Headers))
-	}
-	for i, h := range record.Headers {
-		m.Headers[i] = kafka.Header{Key: h.Key, Value: clone(h.Value)}
-	}
-	return m
 }

@@ -21,18 +21,21 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rckafkago"
 )
 
-// fixture is a kfake cluster on virtual time. Its topic starts with the committed offsets 0
+// fixture is a cluster, usually kfake on virtual time. Its topic starts with the committed offsets 0
 // and 1, the aborted offsets 3 and 4, and the committed offset 6, each followed by a marker.
 type fixture struct {
 	*kafkatest.Cluster
 	t     *testing.T
 	topic string
+	group string
 	down  atomic.Bool // dials fail
 	conns sync.Map
 }
@@ -40,17 +43,20 @@ type fixture struct {
 func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
 	t.Helper()
 	t.Parallel()
-	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
-		f := &fixture{Cluster: c, t: t, topic: c.Topic(t, kafkatest.TopicConfig{})}
-		p := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: "tx"})
-		p.Produce(t, f.topic, 0, kafkatest.Values("0", "1"))
-		p.Commit(t)
-		p.Produce(t, f.topic, 0, kafkatest.Values("3", "4"))
-		p.Abort(t)
-		p.Produce(t, f.topic, 0, kafkatest.Values("6"))
-		p.Commit(t)
-		test(t, f)
-	})
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) { test(t, newFixture(t, c)) })
+}
+
+func newFixture(t *testing.T, c *kafkatest.Cluster) *fixture {
+	f := &fixture{Cluster: c, t: t, topic: c.Topic(t, kafkatest.TopicConfig{}), group: "g"}
+	p := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
+	p.Produce(t, f.topic, 0, kafkatest.Values("0", "1"))
+	p.Commit(t)
+	p.Produce(t, f.topic, 0, kafkatest.Values("3", "4"))
+	p.Abort(t)
+	p.Produce(t, f.topic, 0, kafkatest.Values("6"))
+	p.Commit(t)
+	c.WaitLSO(t, f.topic, 0, 8)
+	return f
 }
 
 var errDown = &net.OpError{Op: "dial", Net: "tcp", Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
@@ -82,13 +88,14 @@ func (f *fixture) recreate() {
 	require.NoError(f.t, err)
 }
 
-func (f *fixture) reader(config kafka.ReaderConfig) *rckafkago.Reader {
+func (f *fixture) reader(config kafka.ReaderConfig, opts ...kgo.Opt) *rckafkago.Reader {
 	config.Topic = cmp.Or(config.Topic, f.topic)
 	if config.Brokers == nil {
 		config.Brokers = f.Addrs()
 	}
 	config.Dialer = cmp.Or(config.Dialer, &kafka.Dialer{DialFunc: f.dial})
-	r := rckafkago.NewReader(config)
+	r, err := rckafkago.NewReaderWithOptions(config, opts...)
+	require.NoError(f.t, err)
 	f.t.Cleanup(func() { require.NoError(f.t, r.Close()) })
 	return r
 }
@@ -116,13 +123,23 @@ func (f *fixture) fetchError(r *rckafkago.Reader) error {
 	return err
 }
 
-// committed returns the offset of the group g, or -1.
+// committed returns the offset of the fixture's group, or -1.
 func (f *fixture) committed() int64 {
-	offsets, _ := f.Admin().FetchOffsets(f.t.Context(), "g") // the group may not exist
+	offsets, _ := f.Admin().FetchOffsets(f.t.Context(), f.group) // the group may not exist
 	if o, ok := offsets.Lookup(f.topic, 0); ok {
 		return o.At
 	}
 	return -1
+}
+
+// waitCommitted waits for a commit in a range of offsets.
+func (f *fixture) waitCommitted(lowest, highest int64) {
+	f.t.Helper()
+	kafkatest.Wait(f.t, "the commit", func(context.Context) (string, bool) {
+		committed := f.committed()
+		return fmt.Sprint(committed), committed >= lowest
+	})
+	require.LessOrEqual(f.t, f.committed(), highest)
 }
 
 func TestReaderHasEveryMethod(t *testing.T) {
@@ -289,6 +306,26 @@ func TestInvalidConfigPanicsAsInKafkaGo(t *testing.T) {
 		require.Panics(t, func() { kafka.NewReader(config) })
 		require.Panics(t, func() { rckafkago.NewReader(config) })
 	}
+}
+
+func TestOptions(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		other := f.Topic(t, kafkatest.TopicConfig{})
+		r := f.reader(kafka.ReaderConfig{MaxWait: time.Second}, rcconsumer.BufferBytes(1<<20), kgo.FetchMaxWait(2*time.Second), kgo.ConsumeTopics(other))
+		f.fetch(r, 0)
+		require.EqualValues(t, 1<<20, r.Consumer().OptValue(rcconsumer.BufferBytes))
+		require.Equal(t, 2*time.Second, r.Consumer().OptValue(kgo.FetchMaxWait))
+		require.NotContains(t, r.Consumer().Positions(), other)
+
+		config := kafka.ReaderConfig{Brokers: f.Addrs(), GroupID: "g", Topic: f.topic, Dialer: &kafka.Dialer{DialFunc: f.dial}}
+		for want, opt := range map[string]kgo.Opt{
+			"BufferBytes": rcconsumer.BufferBytes(0), "group options": rcconsumer.OnPartitionsRevoked(nil), "ConsumeRegex": kgo.ConsumeRegex(),
+			"ReadUncommitted": rcconsumer.ReadUncommitted(), "KeepControlRecords": kgo.KeepControlRecords(),
+		} {
+			_, err := rckafkago.NewReaderWithOptions(config, opt)
+			require.ErrorContains(t, err, want)
+		}
+	})
 }
 
 func TestSetOffsetOvertakesWaitingFetches(t *testing.T) {

@@ -24,6 +24,9 @@ func (r *Reader) Stats() (s kafka.ReaderStats) {
 			s.Lag += p.ReadableLag()
 		}
 	}
+	if r.cursor != nil && r.cursor.peekedOffset.Load() >= 0 {
+		s.Lag = r.lagBound(r.position().LastStableOffset)
+	}
 	s.MinBytes = int64(c.MinBytes)
 	s.MaxBytes = int64(c.MaxBytes)
 	s.MaxWait = c.MaxWait

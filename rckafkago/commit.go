@@ -1,0 +1,274 @@
+package rckafkago
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/segmentio/kafka-go"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer"
+)
+
+const (
+	// attemptTimeout limits one attempt of a commit. kafka-go waits 5 s, three times.
+	attemptTimeout = 15 * time.Second
+	// The pause between attempts doubles from minCommitBackoff.
+	minCommitBackoff = 50 * time.Millisecond
+	maxCommitBackoff = time.Second
+)
+
+var (
+	errNeedsGroup     = errors.New("unavailable when GroupID is not set")
+	errAttemptTimeout = fmt.Errorf("the coordinator has not accepted the commit: %w", kerr.RequestTimedOut)
+)
+
+// CommitMessages commits the messages and all earlier ones of their partitions, together with the
+// markers and aborted records that follow. With a CommitInterval it returns at once. Without one,
+// concurrent calls share a request.
+//
+// A commit never goes back. It waits for the end of a rebalance, and skips and logs a partition
+// that another member has taken over, which reads the message again. In an outage, it fails by the
+// MaxAttempts rule of docs/switching.md. It returns io.ErrClosedPipe after Close.
+func (r *Reader) CommitMessages(ctx context.Context, msgs ...kafka.Message) error {
+	switch {
+	case r.group == nil:
+		return errNeedsGroup
+	case r.open.Err() != nil:
+		return io.ErrClosedPipe
+	case r.config.CommitInterval == 0:
+		return r.committer.commitMessages(ctx, msgs)
+	case !r.committer.pending.add(msgs):
+		return io.ErrClosedPipe
+	default:
+		return nil
+	}
+}
+
+// committer commits the messages of a group member.
+type committer struct {
+	r       *Reader
+	merger  *commitMerger
+	pending *pendingAcks // empty without a CommitInterval
+	// rebalanceTime is how long a commit waits for rebalances: as long as MaxAttempts joins may take.
+	rebalanceTime time.Duration
+}
+
+func newCommitter(r *Reader, g *kafka.ConsumerGroupConfig) *committer {
+	rebalanceTime := timesAttempts(max(r.config.MaxAttempts, 3), max(g.RebalanceTimeout+g.SessionTimeout, attemptTimeout))
+	return &committer{r: r, merger: newCommitMerger(), pending: newPendingAcks(), rebalanceTime: rebalanceTime}
+}
+
+func (c *committer) commitMessages(ctx context.Context, msgs []kafka.Message) error {
+	records := make([]*kgo.Record, len(msgs))
+	for i := range msgs {
+		records[i] = ack{msgs[i].Topic, msgs[i].Offset}.record(msgs[i].Partition)
+	}
+	switch err := c.commit(ctx, c.r.open, records); {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case c.r.open.Err() != nil:
+		return io.ErrClosedPipe
+	default:
+		c.r.monitor.failed("committing failed", err)
+		return toKafkaError(err)
+	}
+}
+
+// run commits the pending messages at each CommitInterval. It sleeps while there are none.
+func (c *committer) run(open context.Context) {
+	began, interval := time.Now(), c.r.config.CommitInterval
+	running := c.r.consumer.Kgo().Context() // cancelling a request would close the connection
+	for open.Err() == nil {
+		if c.pending.empty() {
+			select {
+			case <-c.pending.added:
+			case <-open.Done():
+			}
+		}
+		if !sleep(open, open, interval-time.Since(began)%interval) {
+			return
+		}
+		if err := c.flush(running, open); err != nil && open.Err() == nil {
+			c.r.monitor.failed("committing failed, and will be retried", err)
+			sleep(open, open, maxCommitBackoff)
+		}
+	}
+}
+
+// flush commits the pending messages. It keeps those that may succeed later.
+func (c *committer) flush(ctx, retrying context.Context) error {
+	acks := c.pending.snapshot()
+	err := c.commit(ctx, retrying, acks.records())
+	if isMissingTopic(err) { // the first error says nothing about the other partitions
+		err = c.commitEach(ctx, retrying, acks.records())
+	}
+	if err == nil {
+		c.pending.remove(acks)
+	}
+	return err
+}
+
+// commitEach commits the records one by one, and drops those of deleted topics.
+func (c *committer) commitEach(ctx, retrying context.Context, records []*kgo.Record) error {
+	for _, record := range records {
+		err := c.commit(ctx, retrying, []*kgo.Record{record})
+		if isMissingTopic(err) {
+			c.logDropped(record, err)
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// onRevoked commits the pending messages while the member still owns their partitions. If that
+// fails, they wait for the next assignment.
+func (c *committer) onRevoked(ctx context.Context, consumer *rcconsumer.Consumer, revoked map[string][]int32) {
+	defer c.r.group.onLost(ctx, consumer, revoked)
+	acks := c.pending.snapshot()
+	if len(acks) == 0 {
+		return
+	}
+	if err := c.merger.commitAlone(ctx, c.keepAssigned(acks.records()), consumer.CommitRecords); err != nil {
+		c.r.monitor.failed("committing before a rebalance failed", err)
+		return
+	}
+	c.pending.remove(acks)
+}
+
+// close makes the last commits. run has ended.
+func (c *committer) close(ctx context.Context) {
+	c.pending.close()
+	if err := c.flush(ctx, ctx); err != nil {
+		for k, acks := range c.pending.snapshot() {
+			c.logDropped(acks.highest.record(k.partition), err)
+		}
+		c.pending.remove(c.pending.snapshot())
+	}
+	_, _ = c.merger.commit(ctx, nil, c.r.consumer.CommitRecords) // waits for other callers, who get the error
+	c.rewindToUnread(ctx)
+}
+
+// rewindToUnread commits the offset of the first message that ReadMessage has kept back. Its failed
+// commit may have been applied after all, or another worker's may have passed it.
+func (c *committer) rewindToUnread(ctx context.Context) {
+	offsets := map[string]map[int32]kgo.EpochOffset{}
+	for m, ok := c.r.group.takeBack(); ok; m, ok = c.r.group.takeBack() {
+		if offsets[m.Topic] == nil {
+			offsets[m.Topic] = map[int32]kgo.EpochOffset{}
+		}
+		if lowest, known := offsets[m.Topic][int32(m.Partition)]; !known || m.Offset < lowest.Offset {
+			offsets[m.Topic][int32(m.Partition)] = kgo.EpochOffset{Epoch: -1, Offset: m.Offset}
+		}
+	}
+	if len(offsets) > 0 {
+		c.r.consumer.CommitOffsetsSync(ctx, offsets, nil) // the consumer logs rejections
+	}
+}
+
+// commit commits records, and retries during rebalances and outages. When retrying ends, it
+// still waits for a request in flight.
+func (c *committer) commit(ctx, retrying context.Context, records []*kgo.Record) error {
+	began := time.Now()
+	failingSince := began
+	for backoff := minCommitBackoff; len(records) > 0; backoff = min(2*backoff, maxCommitBackoff) {
+		outage := c.r.monitor.nextOutage()
+		attempt, cancel := limitAttempt(ctx, outage)
+		err := c.awaitAssignment(attempt, retrying)
+		if err == nil {
+			records = c.keepAssigned(records)
+			err = c.send(attempt, records)
+		}
+		cancel()
+		switch {
+		case err == nil:
+			return nil
+		case outage.Err() != nil:
+			return context.Cause(outage)
+		case isRebalance(err) || c.r.group.rebalance() != nil && isOutage(err):
+			failingSince = time.Now()
+			if time.Since(began) >= c.rebalanceTime {
+				return err
+			}
+		case !isOutage(err) || time.Since(failingSince) >= c.r.monitor.retryTime:
+			return err
+		default:
+			c.r.monitor.failed("committing failed, and will be retried", err)
+		}
+		if !sleep(ctx, retrying, backoff) {
+			return err
+		}
+	}
+	return nil
+}
+
+// limitAttempt returns a context that ends with the outage context, or after attemptTimeout.
+func limitAttempt(ctx, outage context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeoutCause(ctx, attemptTimeout, errAttemptTimeout)
+	stop := context.AfterFunc(outage, cancel)
+	return ctx, func() {
+		stop()
+		cancel()
+	}
+}
+
+func (c *committer) awaitAssignment(ctx, retrying context.Context) error {
+	ended := c.r.group.rebalance()
+	if ended == nil {
+		return nil
+	}
+	select {
+	case <-ended:
+		return nil
+	case <-ctx.Done():
+	case <-retrying.Done():
+	}
+	return kerr.RebalanceInProgress
+}
+
+// send commits records in the next request, or else in one of their own.
+func (c *committer) send(ctx context.Context, records []*kgo.Record) error {
+	shared, err := c.merger.commit(ctx, records, c.r.consumer.CommitRecords)
+	if shared && err != nil && !isRebalance(err) && !isOutage(err) && ctx.Err() == nil {
+		err = c.merger.commitAlone(ctx, records, c.r.consumer.CommitRecords) // another caller's failure must stay its own
+	}
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+func (c *committer) keepAssigned(records []*kgo.Record) []*kgo.Record {
+	return slices.DeleteFunc(records, func(record *kgo.Record) bool {
+		moved := c.r.group.moved(record.Topic, record.Partition)
+		if moved {
+			c.logDropped(record, errors.New("the partition is not assigned"))
+		}
+		return moved
+	})
+}
+
+func (c *committer) logDropped(record *kgo.Record, err error) {
+	c.r.monitor.failed(fmt.Sprintf("dropping a commit of %s/%d", record.Topic, record.Partition), fmt.Errorf("offset %d: %w", record.Offset, err))
+}
+
+// sleep returns false if either context ends first.
+func sleep(a, b context.Context, d time.Duration) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return true
+	case <-a.Done():
+	case <-b.Done():
+	}
+	return false
+}

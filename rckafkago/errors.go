@@ -1,0 +1,34 @@
+package rckafkago
+
+import (
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/segmentio/kafka-go"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"example.com/readcommitted/internal/broker"
+)
+
+// toKafkaError replaces an error that has a Kafka error code with kafka-go's value for it.
+func toKafkaError(err error) error {
+	if code, ok := errors.AsType[*kerr.Error](err); ok {
+		return kafka.Error(code.Code)
+	}
+	if errors.Is(err, io.EOF) { // callers take it for a closed reader
+		return fmt.Errorf("%w: %s", io.ErrUnexpectedEOF, err.Error())
+	}
+	return err
+}
+
+func isMissingTopic(err error) bool {
+	err = toKafkaError(err)
+	return errors.Is(err, kafka.UnknownTopicID) || errors.Is(err, kafka.UnknownTopicOrPartition)
+}
+
+func isOutage(err error) bool { return broker.IsRetriable(err) && !isMissingTopic(err) }
+
+func isRebalance(err error) bool {
+	return errors.Is(err, kerr.RebalanceInProgress) || errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.UnknownMemberID)
+}

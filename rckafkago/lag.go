@@ -1,0 +1,131 @@
+package rckafkago
+
+import (
+	"context"
+	"errors"
+	"io"
+	"time"
+
+	"github.com/segmentio/kafka-go"
+)
+
+// searchTimeout is how long a search for the next message waits without progress. By default, a
+// stalled partition has become an error before then.
+const searchTimeout = electionTime + 2*watchInterval
+
+// errUndecided ends a search that was interrupted or has timed out.
+var errUndecided = errors.New("the next message is not known")
+
+// Lag returns the number of offsets from the next message to the last stable offset in the
+// response of the last one. It is 0 before the first message and once only markers and aborted
+// records remain, so a loop may read until it is 0. It is -1 in a group.
+//
+// If the last message ends its response below that offset, Lag waits until it finds the next one
+// or the end. It returns an upper bound instead if a FetchMessage is in progress or would return
+// an error, or after 40 seconds without progress.
+func (r *Reader) Lag() int64 {
+	if r.cursor == nil {
+		return -1
+	}
+	end := r.cursor.end.Load()
+	if max(0, r.Offset()) >= end {
+		return 0
+	}
+	_ = r.searchNext(r.open, end, false) // FetchMessage returns the errors
+	if r.cursor.peekedOffset.Load() < 0 && r.position().CaughtUp() {
+		return 0 // even if the log was truncated below end
+	}
+	return r.lagBound(end)
+}
+
+// ReadLag is like Lag, but requests the current last stable offset, and starts to fetch if it must
+// look for the next message. It fails in a group.
+func (r *Reader) ReadLag(ctx context.Context) (lag int64, err error) {
+	if r.cursor == nil {
+		return 0, errHasGroup
+	}
+	first, err := r.listOffset(ctx, kafka.FirstOffset)
+	if err != nil {
+		return 0, err
+	}
+	last, err := r.listOffset(ctx, kafka.LastOffset)
+	if err != nil || first >= last {
+		return 0, err
+	}
+	skipped := r.position().Next
+	err = r.searchNext(ctx, last, true)
+	// Without a sign of aborted records, the bound is as good as kafka-go's result.
+	skipping := r.position().Next > max(first, r.Offset(), skipped)
+	if err != nil && !errors.Is(err, errUndecided) && (ctx.Err() == nil || skipping) {
+		return 0, err
+	}
+	return min(last-first, r.lagBound(last)), nil
+}
+
+// lagBound returns the number of offsets below end that may hold a message yet to be returned.
+func (r *Reader) lagBound(end int64) int64 {
+	if next := r.cursor.peekedOffset.Load(); next >= 0 {
+		return max(0, end-next)
+	}
+	offset, pos := r.Offset(), r.position()
+	startsAtEnd := offset == kafka.LastOffset && pos.Next < 0
+	if startsAtEnd || pos.CaughtUp() && pos.LastStableOffset >= end {
+		return 0
+	}
+	return max(0, end-max(0, offset, pos.Next))
+}
+
+// searchNext polls until it has the result of the next FetchMessage, or no message remains below
+// end. Unless end is current, it also stops at an earlier last stable offset.
+func (r *Reader) searchNext(ctx context.Context, end int64, current bool) error {
+	select {
+	case r.cursor.searching <- struct{}{}:
+		defer func() { <-r.cursor.searching }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	var reached int64
+	var deadline time.Time
+	for r.cursor.fetches.Load() == 0 {
+		r.polling.lockUrgently()
+		if r.lagBound(end) > 0 && !r.cursor.peeked.found() && r.open.Err() == nil {
+			r.cursor.start(r)
+			r.cursor.setPeeked(r.pollLocked(noWait))
+		}
+		decided := r.cursor.peeked.found() || r.lagBound(end) == 0 || !current && r.position().CaughtUp()
+		if decided {
+			r.polling.unlock()
+			return nil
+		}
+		if next := r.position().Next; next != reached || deadline.IsZero() {
+			reached = next
+			deadline = time.Now().Add(searchTimeout)
+		}
+		err := r.awaitProgressLocked(ctx, deadline)
+		r.polling.unlock()
+		if err != nil {
+			return err
+		}
+	}
+	return errUndecided
+}
+
+// awaitProgressLocked waits until the position moves, or it has peeked a message or an error.
+func (r *Reader) awaitProgressLocked(ctx context.Context, deadline time.Time) error {
+	limited, stop := context.WithDeadline(ctx, deadline)
+	defer stop()
+	waiting, cancel := r.polling.interruptible(limited)
+	defer cancel()
+	switch err := r.monitor.dueError(); {
+	case r.open.Err() != nil:
+		return io.ErrClosedPipe
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case errors.Is(err, kafka.OffsetOutOfRange), limited.Err() != nil, r.cursor.fetches.Load() > 0:
+		return errUndecided
+	case err != nil:
+		return err
+	}
+	r.cursor.setPeeked(r.pollLocked(waiting))
+	return nil
+}
