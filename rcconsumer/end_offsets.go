@@ -180,9 +180,13 @@ func (r *endOffsetRefresher) refresh(ctx context.Context, leader int32, targets 
 	r.done(leader, sentAt, err)
 }
 
-// verifyPause is the pause after a verification of topic IDs, as a multiple of its
-// duration. A slow Metadata response delays the ListOffsets requests on its connection.
-const verifyPause = 10
+const (
+	// verifyPause is the pause after a verification of topic IDs, as a multiple of its
+	// duration. A slow Metadata response delays the ListOffsets requests on its connection.
+	verifyPause = 10
+	// maxVerifyPause bounds the time for which one slow response hides a recreated topic.
+	maxVerifyPause = 30 * time.Second
+)
 
 // verifyTopicIDs verifies the topic IDs of targets, unless the leader is slow to do so.
 func (r *endOffsetRefresher) verifyTopicIDs(ctx context.Context, leader int32, targets []refreshTarget) {
@@ -207,7 +211,7 @@ func (r *endOffsetRefresher) verifyTopicIDs(ctx context.Context, leader int32, t
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	l.verifying = false
-	l.verifyAt = began.Add(min(verifyPause*time.Since(began), r.c.cfg.metadataMaxAge))
+	l.verifyAt = began.Add(min(verifyPause*time.Since(began), maxVerifyPause, r.c.cfg.metadataMaxAge))
 }
 
 // verifyAtLeader tries only the leader, and yields to offset resets if that throttles.

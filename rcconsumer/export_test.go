@@ -1,5 +1,8 @@
 package rcconsumer
 
+// MaxVerifyPause is the longest pause after a slow verification of topic IDs.
+const MaxVerifyPause = maxVerifyPause
+
 // HoldsRanges reports whether a consumer that shares c's read-ahead memory has a range in flight
 // or cached. Call it only while all of them are blocked.
 func HoldsRanges(c *Consumer) bool {

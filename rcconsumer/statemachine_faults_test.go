@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
@@ -49,6 +50,11 @@ func (m *smMachine) throttle(s smStep) {
 func (m *smMachine) slowMetadata(s smStep) {
 	m.startFault(s, "Metadata is slow", &m.link.faults.slowMetadataUntil)
 	m.member(s).Kgo().ForceMetadataRefresh()
+	if m.config.byName { // only Metadata reveals a recreation, and a slow response postpones the next check
+		if until := m.link.currentFaults().slowMetadataUntil.Add(rcconsumer.MaxVerifyPause + smRecoveryTime); until.After(m.unwatchedUntil) {
+			m.unwatchedUntil = until
+		}
+	}
 }
 
 // overstay is an application that polls again just after MaxPollInterval has

@@ -88,7 +88,8 @@ func (m *smMachine) checkPosition(c *smMember, p int32) {
 	pos, assigned := c.Position(rctest.Topic, p)
 	informed := !m.link.currentFaults().slowLink && time.Since(m.obscuredUntil) >= smRecoveryTime
 	expired := m.config.maxPollInterval && time.Since(c.polledAt) >= smMaxPollInterval
-	if !assigned || pos.Next < 0 || c.incarnation < m.incarnation() && (!informed || expired) {
+	unwatched := time.Now().Before(m.unwatchedUntil)
+	if !assigned || pos.Next < 0 || c.incarnation < m.incarnation() && (!informed || expired || unwatched) {
 		return // the position may belong to a deleted topic
 	}
 	fresh := informed && !expired && pos.LastStableOffset >= 0

@@ -72,6 +72,8 @@ type isoMachine struct {
 	apps    []*isoApp
 	fault   isoFault
 	written int // numbers the records
+	// lostAddress is set once an earlier address of a broker is unreachable.
+	lostAddress bool
 
 	deliveries isoDeliveries
 	began      time.Time
@@ -349,8 +351,18 @@ func (m *isoMachine) moveBroker(n int) {
 	broker, old := int32(n%isoBrokers), kafkatest.OldAddress(n/isoBrokers%3)
 	m.addTrace("broker %d moves, and its old address is %v", broker, old)
 	m.cluster.MoveVirtual(broker, old)
+	limit := isoUsualTime
 	if old != kafkatest.Refused { // a dial that has begun, or the backoff after an earlier fault, runs out first
-		m.probe("isolation: the old address stays in use", isoUsualTime+kafkatest.DialTimeout, n)
+		limit += kafkatest.DialTimeout
+	}
+	if old == kafkatest.Reused && m.lostAddress { // kgo starts again from its seeds, and waits for an unreachable one
+		limit = isoRecoveryTime
+	}
+	m.lostAddress = m.lostAddress || old == kafkatest.Unreachable
+	// A session's producer learns of the move only when it has output. Until then, the next
+	// fault would be a second one.
+	for i := range 2 {
+		m.probe("isolation: the old address stays in use", limit, n+i)
 	}
 }
 

@@ -36,6 +36,7 @@ type smMachine struct {
 
 	disturbedUntil time.Time // see disturb
 	obscuredUntil  time.Time // see obscure
+	unwatchedUntil time.Time // see slowMetadata
 	awaitedUntil   time.Time // a join may wait until then for a member that has closed
 	linkFailed     bool      // a fault may have delayed the group protocol
 

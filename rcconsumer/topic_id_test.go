@@ -297,6 +297,29 @@ func TestFetchByNameWaitsForTopicIDConfirmation(t *testing.T) {
 	}, capVersion(kmsg.Fetch, 12))
 }
 
+func TestOneSlowMetadataResponseDoesNotHideARecreationForLong(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, rctest.Values(10)...)
+		c := env.Consumer(rctest.StartAt(0))
+		rctest.Read(t, c, 10)
+		c.PauseFetchTopics(rctest.Topic) // no Fetch sees the topic missing
+		var delayed atomic.Bool
+		env.ControlKey(int16(kmsg.Metadata), func(kmsg.Request) (kmsg.Response, error, bool) {
+			env.DropControl()
+			env.SleepControl(func() { time.Sleep(9 * time.Second) })
+			delayed.Store(true)
+			return nil, nil, false
+		})
+		rctest.Eventually(t, "the slow response", delayed.Load)
+		env.Sleep(time.Second)
+		env.RecreateTopic()
+		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, 0)) // the same leader epoch as before
+		env.Produce(rctest.Topic, 0, rctest.Values(15)...)
+		env.Sleep(rcconsumer.MaxVerifyPause + 10*time.Second)
+		require.Zero(t, rctest.Position(c).Next)
+	}, capVersion(kmsg.Fetch, 12))
+}
+
 func TestFetchedCommitIsNotAppliedToARecreatedTopic(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Produce(rctest.Topic, 0, rctest.Values(10)...)
