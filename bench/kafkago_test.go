@@ -99,23 +99,25 @@ type readerJob struct {
 	closing *sync.WaitGroup
 }
 
-// run reads the topic, and returns the CPU time per message in nanoseconds.
-func (j readerJob) run(b *testing.B, ours bool) float64 {
+func (j readerJob) newReader(b *testing.B, ours bool) messageReader {
 	config := kafka.ReaderConfig{Brokers: j.brokers, Topic: j.shape.Topic(), CommitInterval: j.commitInterval}
 	if j.group {
 		config.GroupID = kafkatest.Name(b)
 	}
+	if ours {
+		return rckafkago.NewReader(config)
+	}
+	return kafka.NewReader(config)
+}
+
+// run reads the topic, and returns the CPU time per message in nanoseconds.
+func (j readerJob) run(b *testing.B, ours bool) float64 {
 	ctx, cancel := context.WithTimeout(b.Context(), kafkatest.Timeout)
 	defer cancel()
 	runtime.GC() // neither reader pays for the other's garbage
 	before := usage.CPU()
 
-	var reader messageReader
-	if ours {
-		reader = rckafkago.NewReader(config)
-	} else {
-		reader = kafka.NewReader(config)
-	}
+	reader := j.newReader(b, ours)
 	defer j.closing.Go(func() { _ = reader.Close() }) // kafka-go waits up to 10 s for its last fetch
 	next := reader.FetchMessage
 	if j.group {
@@ -132,4 +134,59 @@ func (j readerJob) run(b *testing.B, ours bool) float64 {
 	cpu := usage.CPU() - before
 	require.NoError(b, sum.Verify(j.want))
 	return float64(cpu) / float64(sum.Records)
+}
+
+// BenchmarkKafkaGoCommits commits each message synchronously on a real broker, with one worker
+// and with eight. It reports the medians of each reader's commits per second, and of the gain from
+// eight workers.
+func BenchmarkKafkaGoCommits(b *testing.B) {
+	c := kafkatest.Real(b, kafkatest.Config{})
+	writer, err := fill.NewWriter(strings.Join(c.Addrs(), ","), nil)
+	require.NoError(b, err)
+	defer writer.Close()
+	shape := dataset.Shape{Partitions: 8, Records: 2000, BatchRecords: 10, ValueBytes: 100, Codec: "none"}
+	require.NoError(b, writer.Backlog(b.Context(), shape))
+	var closing sync.WaitGroup
+	defer closing.Wait()
+	job := readerJob{readerRow: readerRow{shape: shape, group: true}, brokers: c.Addrs(), closing: &closing}
+
+	samples := make(map[string][]float64) // by unit
+	for b.Loop() {
+		for name, ours := range map[string]bool{"ours": true, "kafka-go": false} {
+			one, eight := job.commitRate(b, ours, 1), job.commitRate(b, ours, 8)
+			for unit, value := range map[string]float64{"-1-commits/s": one, "-8-commits/s": eight, "-8/1": eight / one} {
+				samples[name+unit] = append(samples[name+unit], value)
+			}
+		}
+	}
+	b.ReportMetric(0, "ns/op")
+	for unit, values := range samples {
+		b.ReportMetric(stats.Percentile(values, 50), unit)
+	}
+}
+
+// commitRate returns the messages per second that the workers fetch and commit, after the join.
+func (j readerJob) commitRate(b *testing.B, ours bool, workers int) float64 {
+	ctx, cancel := context.WithTimeout(b.Context(), kafkatest.Timeout)
+	defer cancel()
+	reader := j.newReader(b, ours)
+	defer j.closing.Go(func() { _ = reader.Close() })
+	_, err := reader.ReadMessage(ctx)
+	require.NoError(b, err)
+
+	each := (int(j.shape.Records) - 1) / workers
+	began := time.Now()
+	var working sync.WaitGroup
+	for range workers {
+		working.Go(func() {
+			for range each {
+				if _, err := reader.ReadMessage(ctx); err != nil {
+					b.Error(err)
+					return
+				}
+			}
+		})
+	}
+	working.Wait()
+	return float64(each*workers) / time.Since(began).Seconds()
 }
