@@ -53,14 +53,15 @@ func (s *checkedSession) Next(ctx context.Context) ([]conformance.Delivered, err
 	}
 }
 
-// State takes the position from the consumer, because Offset stays after the last message.
+// State takes the position from the consumer, because Offset stays after the last message. It has
+// no end offset, because Lag belongs to the last message's response.
 func (s *checkedSession) State() conformance.State {
 	config := s.reader.Config()
 	p, ok := s.reader.Consumer().Position(config.Topic, int32(config.Partition))
 	if !ok {
 		return conformance.State{Position: -1, End: -1, Lag: -1}
 	}
-	return conformance.State{Position: p.Next, End: p.LastStableOffset, Lag: s.reader.Lag()}
+	return conformance.State{Position: p.Next, End: -1, Lag: s.reader.Lag()}
 }
 
 func (s *checkedSession) Close() { _ = s.reader.Close() }
