@@ -163,7 +163,7 @@ func (e *exporter) watchedTopics(ctx context.Context) ([]string, error) {
 // publish replaces the metrics that scrapes get.
 func (e *exporter) publish(c *collection) error {
 	c.ended = time.Now()
-	if len(c.failures) > 0 || c.inspectionErr != nil {
+	if len(c.failures) > 0 || c.inspectionErr != nil || c.ProbeErr != nil {
 		e.errors.Inc()
 	}
 	e.collections.Inc()
@@ -190,6 +190,8 @@ func (e *exporter) logProblem(c *collection) {
 		problem = fmt.Sprintf("%s, such as %s", cli.Plural(int64(len(c.failures)), "unknown row"), slices.Min(c.failures))
 	case c.inspectionErr != nil:
 		problem = "inspecting transactions: " + c.inspectionErr.Error()
+	case c.ProbeErr != nil:
+		problem = "estimated ages may be too low, because a lookup by time failed: " + c.ProbeErr.Error()
 	case len(c.Hidden) > 0:
 		problem = slices.MinFunc(c.Hidden, func(a, b *lag.Row) int { return cmp.Compare(a.Group, b.Group) }).Describe()
 	}

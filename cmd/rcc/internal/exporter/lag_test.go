@@ -2,14 +2,18 @@ package exporter
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -118,6 +122,85 @@ func TestStalledGroupHasAnAgeWhateverHidesItsRecord(t *testing.T) {
 			})
 		})
 	}
+}
+
+// One age below the alert's threshold would end the alert, so this holds from the first collection.
+func TestNewExporterEstimatesTheAgeOfAMovingCommit(t *testing.T) {
+	const step, stepsPerCollection = 10 * time.Second, 3
+	for name, tt := range map[string]struct {
+		behind          []int64 // steps, for each group
+		openTransaction bool
+		settlesIn       int // collections
+	}{
+		"one group":      {behind: []int64{40}},
+		"above the LSO":  {behind: []int64{40}, openTransaction: true},
+		"several groups": {behind: []int64{25, 60, 110}, settlesIn: 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, options{}, func(t *testing.T, f *fixture) {
+				if tt.openTransaction {
+					f.cluster.Producer(t, kafkatest.ProducerConfig{TransactionalID: "open", Timeout: 15 * time.Minute}).Produce(t, "audit", 0, batchOf(1, 1))
+				}
+				var end int64
+				write := func(steps int64) {
+					for range steps {
+						time.Sleep(step)
+						end = f.cluster.Produce(t, "audit", 0, batchOf(1, 1)) + 1
+					}
+				}
+				write(slices.Max(tt.behind) + 5)
+				var probes atomic.Int32
+				f.cluster.Fake().ControlKey(kmsg.ListOffsets.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+					if isByTime(req) {
+						probes.Add(1)
+					}
+					return nil, nil, false
+				})
+				for i := range 12 {
+					for g, behind := range tt.behind {
+						f.commitAudit(fmt.Sprint("g", g), 0, end-1-behind)
+					}
+					s := f.next()
+					require.LessOrEqual(t, probes.Swap(0), int32(9))
+					for g, behind := range tt.behind {
+						age := (time.Duration(behind) * step).Seconds()
+						estimate := s[fmt.Sprint("group_readable_lag_seconds g", g, " audit 0")]
+						require.LessOrEqual(t, estimate, age+5)
+						if i >= tt.settlesIn {
+							require.GreaterOrEqual(t, estimate, age-max(age/10, 30), "collection %d", i)
+						}
+					}
+					write(stepsPerCollection)
+				}
+				require.Zero(t, f.scrape()["exporter_errors_total"])
+			})
+		})
+	}
+}
+
+func isByTime(req kmsg.Request) bool {
+	return req.(*kmsg.ListOffsetsRequest).Topics[0].Partitions[0].Timestamp >= 0
+}
+
+func TestFailedLookupByTimeIsLoggedOnce(t *testing.T) {
+	withFixture(t, options{classify: -1}, func(t *testing.T, f *fixture) {
+		var fails atomic.Bool
+		fails.Store(true)
+		f.cluster.Fake().Fault(kfake.Fault{
+			Keys: []kmsg.Key{kmsg.ListOffsets}, Err: kerr.UnknownServerError, Count: -1,
+			When: func(req kmsg.Request) bool { return fails.Load() && isByTime(req) },
+		})
+		f.after(time.Hour)
+		s, _ := f.after(time.Minute)
+		require.Regexp(t, "^[^\n]*lookup by time failed: orders/0: ListOffsets: UNKNOWN_SERVER_ERROR[^\n]*\n$", f.log.String())
+		require.InDelta(t, 2, s["exporter_errors_total"], 0)
+		require.Zero(t, s["exporter_unknown_rows"])
+		require.Less(t, s["exporter_last_collection_duration_seconds"], 10.0, "a partition that has failed gets no further lookup")
+
+		fails.Store(false)
+		require.Greater(t, f.next()["group_readable_lag_seconds billing orders 1"], 3000.0)
+		require.Contains(t, f.log.String(), "known again")
+	})
 }
 
 func TestReadsTakeTurnsWithinTheBudget(t *testing.T) {

@@ -40,8 +40,9 @@ func (c *Collector) classify(ctx context.Context, s *Snapshot) {
 			positions = append(positions, c.locate(r, s.Topics[r.Topic].Partition(*r.Partition), now))
 		}
 	}
+	prober := prober{leaders: c.Leaders, now: now}
 	if c.monitors() {
-		probe(ctx, c.Leaders, slices.DeleteFunc(slices.Clone(positions), func(pos position) bool { return !pos.firstSight() }), 1, now)
+		prober.extend(ctx, slices.DeleteFunc(slices.Clone(positions), func(pos position) bool { return !pos.firstSight() }), 1)
 	}
 	if c.Classify > 0 {
 		wasOverBudget := c.overBudget
@@ -50,7 +51,9 @@ func (c *Collector) classify(ctx context.Context, s *Snapshot) {
 		s.Deferred += c.read(ctx, positions, broker.ReadUncommitted, wasOverBudget)
 	}
 	if c.monitors() {
-		probe(ctx, c.Leaders, positions, probesPerCollection, now)
+		prober.extend(ctx, positions, probesPerCollection)
+		prober.narrow(ctx, positions, probesPerCollection)
+		s.ProbeErr = prober.err
 	}
 
 	now = time.Now()

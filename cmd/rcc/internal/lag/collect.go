@@ -70,6 +70,8 @@ type Snapshot struct {
 	// whose read must wait for a later collection.
 	FetchedBytes int64
 	Deferred     int
+	// ProbeErr is a failure of ListOffsets by time. It leaves the rows known, but estimates may be too low.
+	ProbeErr error
 }
 
 // Collector takes snapshots. It does not read the same offsets again while a commit stands

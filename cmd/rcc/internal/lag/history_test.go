@@ -33,8 +33,8 @@ func TestTimestampsGiveNoUpperBound(t *testing.T) {
 	now := time.Now()
 	var h history
 	h.observe(100, 120, now)
-	h.prepend(-1, now.Add(-5*time.Second))
-	h.prepend(40, now.Add(-20*time.Second))
+	h.insert(-1, now.Add(-5*time.Second))
+	h.insert(40, now.Add(-20*time.Second))
 	for offset, want := range map[int64]float64{39: 20, 40: 5, 99: 5} {
 		seconds, tolerance := h.age(offset, false, now)
 		require.InDelta(t, want, seconds, 0, offset)

@@ -2,6 +2,8 @@ package leader
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -21,7 +23,7 @@ func (e *OffsetError) Unwrap() error { return e.Err }
 // offsetQuery selects one offset of each partition.
 type offsetQuery struct {
 	name      string
-	timestamp int64
+	timestamp func(*Partition) int64
 	isolation int8
 	set       func(*Partition, int64) // called concurrently for different partitions
 }
@@ -29,10 +31,12 @@ type offsetQuery struct {
 // LoadOffsets sets the offsets or the error of every partition. It requests the
 // LSO last, so that records written in between do not appear to be held back.
 func (c *Client) LoadOffsets(ctx context.Context, partitions []*Partition) {
+	earliest := func(*Partition) int64 { return broker.Earliest }
+	latest := func(*Partition) int64 { return broker.Latest }
 	for _, q := range []offsetQuery{
-		{"log start offset", broker.Earliest, broker.ReadUncommitted, func(p *Partition, offset int64) { p.LogStart = offset }},
-		{"high watermark", broker.Latest, broker.ReadUncommitted, func(p *Partition, offset int64) { p.HW = offset }},
-		{"last stable offset", broker.Latest, broker.ReadCommitted, func(p *Partition, offset int64) {
+		{"log start offset", earliest, broker.ReadUncommitted, func(p *Partition, offset int64) { p.LogStart = offset }},
+		{"high watermark", latest, broker.ReadUncommitted, func(p *Partition, offset int64) { p.HW = offset }},
+		{"last stable offset", latest, broker.ReadCommitted, func(p *Partition, offset int64) {
 			p.LSO = offset
 			p.HW = max(p.HW, offset)
 		}},
@@ -47,10 +51,19 @@ func (c *Client) OffsetsAt(ctx context.Context, partitions []*Partition, b cli.B
 	if b.Kind != cli.AtTime {
 		return nil
 	}
+	return c.offsetsAt(ctx, partitions, "offset at "+b.Text, func(*Partition) time.Time { return b.When })
+}
+
+// OffsetsAtTimes is like [Client.OffsetsAt], with a time for each partition.
+func (c *Client) OffsetsAtTimes(ctx context.Context, times map[*Partition]time.Time) map[*Partition]int64 {
+	return c.offsetsAt(ctx, slices.Collect(maps.Keys(times)), "offset by time", func(p *Partition) time.Time { return times[p] })
+}
+
+func (c *Client) offsetsAt(ctx context.Context, partitions []*Partition, name string, at func(*Partition) time.Time) map[*Partition]int64 {
 	var mu sync.Mutex
-	offsets := map[*Partition]int64{}
-	ms := max(0, b.When.UnixMilli()) // negative timestamps have special meanings
-	q := offsetQuery{"offset at " + b.Text, ms, broker.ReadUncommitted, func(p *Partition, offset int64) {
+	offsets := make(map[*Partition]int64, len(partitions))
+	ms := func(p *Partition) int64 { return max(0, at(p).UnixMilli()) } // negative timestamps have special meanings
+	q := offsetQuery{name, ms, broker.ReadUncommitted, func(p *Partition, offset int64) {
 		mu.Lock()
 		defer mu.Unlock()
 		offsets[p] = offset
@@ -65,7 +78,7 @@ func (c *Client) listOffsets(ctx context.Context, node int32, partitions []*Part
 	defer cancel()
 	queries := make([]broker.OffsetQuery, len(partitions))
 	for i, p := range partitions {
-		queries[i] = broker.OffsetQuery{TopicPartition: p.key(), LeaderEpoch: p.LeaderEpoch, Timestamp: q.timestamp}
+		queries[i] = broker.OffsetQuery{TopicPartition: p.key(), LeaderEpoch: p.LeaderEpoch, Timestamp: q.timestamp(p)}
 	}
 	began := time.Now()
 	listed, _, _ := broker.ListOffsets(ctx, c.Kgo.Broker(int(node)), q.isolation, queries) // each result has the request's error
