@@ -1,15 +1,17 @@
 package exporter
 
 import (
+	"bufio"
 	"bytes"
 	"compress/gzip"
+	"fmt"
 	"io"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
-	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
 )
 
@@ -20,10 +22,11 @@ type page struct {
 	hasData    bool // see [collection.hasData]
 }
 
-// render encodes a registry and families. It holds only one family at a time.
+// render encodes a registry and families.
 func render(registry prometheus.Gatherer, families []family) (*page, error) {
 	var buf bytes.Buffer
-	w, _ := gzip.NewWriterLevel(&buf, gzip.BestSpeed) // the level is valid
+	compressor, _ := gzip.NewWriterLevel(&buf, gzip.BestSpeed) // the level is valid
+	w := bufio.NewWriter(compressor)
 	gathered, err := registry.Gather()
 	if err != nil {
 		return nil, err
@@ -33,37 +36,63 @@ func render(registry prometheus.Gatherer, families []family) (*page, error) {
 			return nil, err
 		}
 	}
+	escaped := escapedLabels{}
 	for _, f := range families {
-		if encoded := f.encode(); len(encoded.Metric) > 0 {
-			if _, err := expfmt.MetricFamilyToText(w, encoded); err != nil {
-				return nil, err
-			}
-		}
+		f.write(w, escaped)
 	}
-	err = w.Close()
+	if err := w.Flush(); err != nil {
+		return nil, err
+	}
+	err = compressor.Close()
 	return &page{compressed: buf.Bytes()}, err
 }
 
-func (f family) encode() *dto.MetricFamily {
-	encoded := &dto.MetricFamily{Name: &f.name, Help: &f.help, Type: dto.MetricType_GAUGE.Enum()}
-	var pairs [len(labels{})]map[string]*dto.LabelPair // most values repeat
-	for i := range f.labelNames {
-		pairs[i] = map[string]*dto.LabelPair{}
+var (
+	helpEscaper  = strings.NewReplacer(`\`, `\\`, "\n", `\n`)
+	labelEscaper = strings.NewReplacer(`\`, `\\`, "\n", `\n`, `"`, `\"`)
+)
+
+// escapedLabels caches the text form of label values, most of which repeat.
+type escapedLabels map[string]string
+
+func (e escapedLabels) of(value string) string {
+	text, ok := e[value]
+	if !ok {
+		text = labelEscaper.Replace(strings.ToValidUTF8(value, "\uFFFD")) // invalid UTF-8 would fail the whole scrape
+		e[value] = text
 	}
+	return text
+}
+
+// write writes the family as expfmt does, unless it has no series. expfmt needs all series as
+// messages first, which takes a third of a large collection's CPU time. w keeps any error for Flush.
+func (f family) write(w *bufio.Writer, escaped escapedLabels) {
+	header := fmt.Sprintf("# HELP %s %s\n# TYPE %[1]s gauge\n", f.name, helpEscaper.Replace(f.help))
+	var line []byte
 	for l, value := range f.series {
-		m := &dto.Metric{Gauge: &dto.Gauge{Value: &value}, Label: make([]*dto.LabelPair, 0, len(f.labelNames))}
-		for i, text := range l[:len(f.labelNames)] {
-			if text == "" {
+		line = append(line[:0], header...)
+		header = ""
+		line = append(line, f.name...)
+		separator := byte('{')
+		for i, name := range f.labelNames {
+			if l[i] == "" {
 				continue
 			}
-			if pairs[i][text] == nil { // invalid UTF-8 would fail the whole scrape
-				pairs[i][text] = &dto.LabelPair{Name: &f.labelNames[i], Value: new(strings.ToValidUTF8(text, "\uFFFD"))}
-			}
-			m.Label = append(m.Label, pairs[i][text])
+			line = append(line, separator)
+			line = append(line, name...)
+			line = append(line, `="`...)
+			line = append(line, escaped.of(l[i])...)
+			line = append(line, '"')
+			separator = ','
 		}
-		encoded.Metric = append(encoded.Metric, m)
+		if separator == ',' {
+			line = append(line, '}')
+		}
+		line = append(line, ' ')
+		line = strconv.AppendFloat(line, value, 'g', -1, 64)
+		line = append(line, '\n')
+		_, _ = w.Write(line)
 	}
-	return encoded
 }
 
 func (e *exporter) handler() http.Handler {
