@@ -2,6 +2,7 @@ package lag
 
 import (
 	"maps"
+	"slices"
 	"time"
 
 	"example.com/readcommitted/cmd/rcc/internal/leader"
@@ -31,8 +32,8 @@ type logMemory struct {
 	// lowest is the lowest offset whose age a row of collection usedIn may need.
 	lowest int64
 	// tails holds the searches. They start over if leaderEpoch changes, because a new leader may
-	// have truncated the log.
-	tails map[tailKey]*tail
+	// have truncated the log. They are sorted by key; a map would double the size of a single one.
+	tails []*tail
 	// firstOffsets has, for each group that was assigned the partition without a commit, the LSO at
 	// that time. Whatever its reset policy, the group must read what follows.
 	firstOffsets map[string]*firstOffset
@@ -78,14 +79,11 @@ func (log *logMemory) lso() int64 { return log.history.points[len(log.history.po
 
 // tailAt returns a search, ready for the collection.
 func (log *logMemory) tailAt(key tailKey, p *leader.Partition) *tail {
-	t := log.tails[key]
-	if t == nil {
-		t = &tail{tailKey: key, log: log, next: key.start}
-		if log.tails == nil {
-			log.tails = map[tailKey]*tail{}
-		}
-		log.tails[key] = t
+	i, ok := slices.BinarySearchFunc(log.tails, key, func(t *tail, key tailKey) int { return t.compare(key) })
+	if !ok {
+		log.tails = slices.Insert(log.tails, i, &tail{tailKey: key, log: log, next: key.start})
 	}
+	t := log.tails[i]
 	t.resume(p, log.usedIn)
 	return t
 }
@@ -124,7 +122,7 @@ func (m *memory) end(complete bool) {
 		for _, first := range log.firstOffsets {
 			log.lowest = min(log.lowest, first.offset)
 		}
-		maps.DeleteFunc(log.tails, func(_ tailKey, t *tail) bool {
+		log.tails = slices.DeleteFunc(log.tails, func(t *tail) bool {
 			return t.usedIn < oldest || t.usedIn < log.usedIn && t.servedIn == 0 // a moving commit leaves one each time
 		})
 		for _, t := range log.tails {

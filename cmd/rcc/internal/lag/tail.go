@@ -21,6 +21,17 @@ type tailKey struct {
 	uncommitted bool  // it is above the LSO, and ends at the high watermark
 }
 
+func (k tailKey) compare(other tailKey) int {
+	switch {
+	case k.uncommitted == other.uncommitted:
+		return cmp.Compare(k.start, other.start)
+	case k.uncommitted:
+		return 1
+	default:
+		return -1
+	}
+}
+
 // maxDoublings bounds the growth of a search's limit.
 const maxDoublings = 20
 

@@ -134,8 +134,16 @@ func (r *reader) readBroker(ctx context.Context, node int32, queue []*Cursor) {
 				unfinished = append(unfinished, cur)
 			}
 		}
-		queue = append(unfinished, queue...)
+		queue = prepend(unfinished, queue)
 	}
+}
+
+// prepend copies the queue, which can be long, only if there is something to put before it.
+func prepend(first, queue []*Cursor) []*Cursor {
+	if len(first) == 0 {
+		return queue
+	}
+	return append(first, queue...)
 }
 
 // takeBatch splits off the cursors for one request. Their sizes add up to at most
@@ -152,7 +160,7 @@ func takeBatch(queue []*Cursor, spec fetchSpec) (batch, rest []*Cursor) {
 		case cur.skipped != queue[0].skipped:
 			rest = append(rest, cur)
 		case i > 0 && size > room:
-			return batch, append(rest, queue[i:]...)
+			return batch, prepend(rest, queue[i:])
 		default:
 			batch = append(batch, cur)
 			room -= size
