@@ -123,6 +123,10 @@ func TestRealOnlyStalledGroupsAlertOnABusyCluster(t *testing.T) {
 	c.WaitHW(t, open, 0, 3)
 	lagCommit(t, c, group("uncommitted"), open, 1)
 
+	for name, code := range map[string]int{"one-partition": 4, "expired": 4, "share": 4, "streams": 4, "only-aborts": 0, "behind-aborts": 3} {
+		requireLag(t, code, lagBrokers(c), "-g", group(name), "--max-age", "5m", "--classify", "100000")
+	}
+
 	args := []string{"-b", c.Addrs()[0], "--group", regexp.QuoteMeta(prefix) + "-.*", "--timeout", "20s"}
 	server := startPrometheus(t, program, startExporter(t, args...))
 	withoutReads := startPrometheus(t, program, startExporter(t, append(args, "--classify", "off")...))

@@ -90,7 +90,7 @@ func TestLagOfKgoGroups(t *testing.T) {
 			group := kafkatest.Name(t)
 			member := c.Client(t, protocol, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 			require.Equal(t, 3, member.PollFetches(ctx).NumRecords())
-			require.Contains(t, requireLag(t, 3, lagBrokers(c), topic, "--max-readable", "3"), group+" "+topic+" 0 - 4 4 4 0 no commit")
+			require.Contains(t, requireLag(t, 4, lagBrokers(c), topic, "--max-readable", "3"), group+" "+topic+" 0 - 4 4 4 0 no commit")
 			require.NoError(t, member.CommitUncommittedOffsets(ctx))
 			require.Regexp(t, `"members":1}.*"assigned":true`, requireLag(t, 0, lagBrokers(c), "-g", group, "-J"))
 			require.Contains(t, requireLag(t, 0, lagBrokers(c), "-g", group, "--max-readable", "0"), " 0 3 4 4 0 0 caught up: 1 marker\n")

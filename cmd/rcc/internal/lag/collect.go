@@ -26,7 +26,7 @@ const (
 )
 
 var (
-	errNoSuchGroup = errors.New("the group does not exist, or has no commit or assignment on a topic that you may describe")
+	errNoSuchGroup = errors.New("the group does not exist, is a share group, or has no commit or assignment on a topic that you may describe")
 	errEarlierLog  = errors.New("the commit has a leader epoch that the partition has not reached; the topic may have been recreated")
 )
 
@@ -180,7 +180,7 @@ func (c *Collector) collectOnce(ctx context.Context, watched []string) (s Snapsh
 // that have none yet, because their assignments are not loaded.
 func uncovered(types map[string]string, groups []*group) map[string]string {
 	for _, g := range groups {
-		if len(g.commits) > 0 {
+		if len(g.commits) > 0 && (!g.tentative || len(g.topics) > 0) { // a tentative group has placeholders
 			delete(types, g.name)
 		}
 	}

@@ -23,10 +23,11 @@ const help = `Show the lag of consumer groups at read_committed, whichever clien
 -g selects groups, topics select all groups that consume them, and both together
 select those groups on those topics. rcc never joins a group or commits.
 
-READABLE is the number of offsets from the committed offset to the last stable
-offset (LSO). It is 0 if they hold only markers and aborted records, which rcc
-checks by reading up to the first deliverable record. HELD-BACK is the number of
-offsets from the LSO to the high watermark (HW), which wait for a transaction.
+READABLE is an upper bound: the number of offsets from the committed offset to
+the last stable offset (LSO). It is 0 if they hold only markers and aborted
+records, which rcc checks by reading up to the first deliverable record.
+HELD-BACK is the number of offsets from the LSO to the high watermark (HW), which
+wait for a transaction.
 AGE is the age of the first deliverable record, by its timestamp.
 
 An offset commit in an open transaction is shown as pending and does not count.
@@ -37,7 +38,8 @@ report, rcc warns, and a limit is unknown. In alerts, name both the groups and
 their topics.
 
 The exit code is 3 if a group exceeds --max-readable or --max-age, or else 4 if
-anything is unknown.`
+anything is unknown. Without a commit, lag counts from the log start; a limit
+that only such lag exceeds is unknown.`
 
 const (
 	watchInterval = 2 * time.Second

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -33,7 +34,8 @@ type report struct {
 	Time   time.Time `json:"time"`
 	Groups []total   `json:"groups"`
 	Rows   []*Row    `json:"partitions"`
-	// Warnings say where ACLs may hide rows. With a limit, they are unknown rows instead.
+	// Warnings name the groups that are not covered, and say where ACLs may hide rows. With a limit,
+	// the latter are unknown rows instead.
 	Warnings     []string `json:"warnings,omitempty"`
 	NextCommands []string `json:"next_commands,omitempty"`
 }
@@ -134,6 +136,10 @@ type total struct {
 	OverMaxAge bool     `json:"over_max_age"`
 	State      *string  `json:"state"`
 	Members    *int     `json:"members"`
+
+	// withoutCommit is the part of Readable that is counted from the log start for lack of a commit.
+	// The group may have started later, so it cannot exceed a limit.
+	withoutCommit int64
 }
 
 // limits are the thresholds of a report.
@@ -155,14 +161,17 @@ func newReport(s Snapshot, l limits) report {
 			warnings = append(warnings, r.Describe())
 		}
 	}
+	for _, name := range slices.Sorted(maps.Keys(s.Uncovered)) {
+		warnings = append(warnings, fmt.Sprintf("group %s: the lag of this %s group is not covered", name, s.Uncovered[name]))
+	}
 	if l != noLimits && slices.ContainsFunc(rows, func(r *Row) bool { return r.Status == noGroup }) {
 		rows = append(rows, failedRow("", "", errors.New("cannot check a limit for a topic without a group")))
 	}
 	if l != noLimits && len(rows) == 0 {
 		rows = append(rows, failedRow("", "", errors.New("cannot check a limit, because no group has a commit or assignment")))
 	}
-	if l.maxAge >= 0 {
-		rows = append(rows, unknownAges(s.Rows)...)
+	if l != noLimits {
+		rows = append(rows, l.unchecked(s.Rows)...)
 	}
 	slices.SortStableFunc(rows, func(a, b *Row) int {
 		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic), cmp.Compare(orZero(a.Partition), orZero(b.Partition)))
@@ -180,17 +189,55 @@ func newReport(s Snapshot, l limits) report {
 	return report{Schema: reportSchema, Time: time.Now().UTC(), Groups: totals, Rows: append([]*Row{}, rows...), Warnings: warnings}
 }
 
-// unknownAges returns an unknown row for each group with a record whose age is not known.
-func unknownAges(rows []*Row) (unknown []*Row) {
+// unchecked returns an unknown row for each group that may exceed a limit without proof.
+func (l limits) unchecked(rows []*Row) (unknown []*Row) {
+	totals := map[string]*total{}
+	for _, r := range rows {
+		if totals[r.Group] == nil {
+			totals[r.Group] = new(total)
+		}
+		totals[r.Group].add(r, l)
+	}
 	seen := map[string]bool{"": true}
 	for _, r := range rows {
-		if _, known := r.oldestUnread(); !known && r.err == nil && !seen[r.Group] {
+		if r.err != nil || seen[r.Group] {
+			continue
+		}
+		if err := l.whyUnchecked(r, totals[r.Group]); err != nil {
 			seen[r.Group] = true
-			unknown = append(unknown, failedRow(r.Group, r.Topic, fmt.Errorf(
-				"cannot check --max-age: the oldest unread record of partition %d was not read, or has no usable timestamp", *r.Partition)))
+			unknown = append(unknown, failedRow(r.Group, r.Topic, err))
 		}
 	}
 	return unknown
+}
+
+// whyUnchecked returns nil unless a known row keeps a limit from being checked. t is its group's total.
+func (l limits) whyUnchecked(r *Row, t *total) error {
+	const noStart = "cannot check %s: partition %d has no commit, so the group's position is unknown"
+	age, known := r.oldestUnread()
+	switch {
+	case r.Status == noCommit && *r.Readable > 0 && l.exceedsReadable(t.Readable) && !t.OverLimit:
+		return fmt.Errorf(noStart, "--max-readable", *r.Partition)
+	case l.maxAge < 0:
+		return nil
+	case !known:
+		return fmt.Errorf("cannot check --max-age: the oldest unread record of partition %d was not read, or has no usable timestamp", *r.Partition)
+	case t.OverMaxAge:
+		return nil
+	case r.Status == noCommit && l.exceedsAge(age):
+		return fmt.Errorf(noStart, "--max-age", *r.Partition)
+	case r.Deleted > 0:
+		return fmt.Errorf("cannot check --max-age: %d unread offsets of partition %d were deleted", r.Deleted, *r.Partition)
+	}
+	return nil
+}
+
+func (l limits) exceedsReadable(offsets int64) bool {
+	return l.maxReadable != off && offsets > int64(l.maxReadable)
+}
+
+func (l limits) exceedsAge(seconds float64) bool {
+	return l.maxAge >= 0 && seconds > l.maxAge.Seconds()
 }
 
 func newTotal(group string, m Membership) total {
@@ -205,9 +252,13 @@ func newTotal(group string, m Membership) total {
 func (t *total) add(r *Row, l limits) {
 	t.Readable += orZero(r.Readable)
 	t.HeldBack += orZero(r.HeldBack)
-	t.OverLimit = l.maxReadable != off && t.Readable > int64(l.maxReadable)
-	age, _ := r.oldestUnread()
-	t.OverMaxAge = t.OverMaxAge || l.maxAge >= 0 && age > l.maxAge.Seconds()
+	if r.Status == noCommit {
+		t.withoutCommit += orZero(r.Readable)
+	} else {
+		age, _ := r.oldestUnread()
+		t.OverMaxAge = t.OverMaxAge || l.exceedsAge(age)
+	}
+	t.OverLimit = l.exceedsReadable(t.Readable - t.withoutCommit)
 	if r.Seconds == nil || t.Seconds == nil {
 		t.Seconds = nil
 	} else {

@@ -139,6 +139,9 @@ func (r *Row) statusText() string {
 
 func (t total) String() string {
 	text := fmt.Sprintf("%d readable, %d held back", t.Readable, t.HeldBack)
+	if t.withoutCommit > 0 {
+		text = fmt.Sprintf("%d readable, up to %d more without a commit, %d held back", t.Readable-t.withoutCommit, t.withoutCommit, t.HeldBack)
+	}
 	if t.PendingCommits > 0 {
 		text += ", " + cli.Plural(int64(t.PendingCommits), "pending offset commit")
 	}
