@@ -55,6 +55,9 @@ func (e exporterProcess) await(b *testing.B, n int, every time.Duration) (sums m
 			value, _ := strconv.ParseFloat(line[strings.LastIndexByte(line, ' ')+1:], 64) // a comment has none
 			sums[name] = sums[name] + value
 			counts[name] = counts[name] + 1
+			if name == "rcc_exporter_collections_total" && value < float64(n) {
+				break // parsing the rest would slow the collection
+			}
 		}
 		require.NoError(b, resp.Body.Close())
 	}
@@ -87,7 +90,9 @@ func commitAt(b *testing.B, c *kafkatest.Cluster, group, topic string, partition
 }
 
 // BenchmarkExporter collects 100,000 rows of 200 groups from one kfake broker with 20 ms per
-// request. The groups of a topic are at different batches, and every row needs a read.
+// request. The groups of a topic are at different batches, and every row needs a read. The
+// read budget spreads those over several collections; the steady one is the first that reads nothing.
+// The process metrics are taken before a page is encoded, so a CPU time includes the previous page.
 // Run it with -benchtime 1x.
 func BenchmarkExporter(b *testing.B) {
 	const groups, partitions = 200, 500
@@ -112,13 +117,28 @@ func BenchmarkExporter(b *testing.B) {
 				fetches.Add(1)
 				return nil, nil, false
 			})
-			e := startExporter(b, rcc, "-b", c.Addrs()[0], "--interval", "15s")
-			for i, name := range []string{"first", "second"} {
-				sums, counts := e.await(b, i+1, 2*time.Second)
+			e := startExporter(b, rcc, "-b", c.Addrs()[0], "--interval", "10s")
+			var cpu float64 // up to the previous collection
+			for n, steady := 1, false; !steady; n++ {
+				sums, counts := e.await(b, n, 250*time.Millisecond)
+				require.InDelta(b, n, sums["rcc_exporter_collections_total"], 0, "the machine is too busy to see each collection")
 				require.Equal(b, groups*partitions, counts["rcc_group_readable_lag_seconds"])
 				require.Zero(b, sums["rcc_exporter_errors_total"])
-				b.ReportMetric(sums["rcc_exporter_last_collection_duration_seconds"], name+"-s")
-				b.ReportMetric(float64(fetches.Swap(0)), name+"-fetches")
+				fetched := fetches.Swap(0)
+				steady = n > 3 && fetched == 0
+				name := map[int]string{1: "first", 2: "second", 3: "third"}[n]
+				if steady {
+					name = "steady"
+				}
+				if fetched > 0 {
+					b.ReportMetric(float64(n), "last-reading-collection")
+				}
+				if name != "" {
+					b.ReportMetric(sums["rcc_exporter_last_collection_duration_seconds"], name+"-s")
+					b.ReportMetric(float64(fetched), name+"-fetches")
+					b.ReportMetric(sums["process_cpu_seconds_total"]-cpu, name+"-cpu-s")
+				}
+				cpu = sums["process_cpu_seconds_total"]
 			}
 			b.ReportMetric(float64(usage.PeakKiB(e.pid))*1024/1e6, "peak-MB")
 		})
