@@ -174,7 +174,7 @@ func (j readerJob) commitRate(b *testing.B, ours bool, workers int) float64 {
 	_, err := reader.ReadMessage(ctx)
 	require.NoError(b, err)
 
-	each := (int(j.shape.Records) - 1) / workers
+	each := (j.shape.Records - 1) / workers
 	began := time.Now()
 	var working sync.WaitGroup
 	for range workers {
