@@ -23,6 +23,7 @@ type pollQueue struct {
 	live       partitionList
 	liveTurns  int
 	injected   []kgo.Fetch
+	groupErrs  kgo.Fetches        // from kgo; empty under kgo.BlockRebalanceOnPoll
 	moved      bool               // a position moved since the last takeMoved
 	processing []*partition       // group partitions with records in the latest poll
 	midChunk   *partition         // the latest poll ended inside one of its chunks
@@ -109,7 +110,8 @@ func (c *Consumer) PollFetches(ctx context.Context) kgo.Fetches { return c.PollR
 // partition -1 and the error ctx.Err() or kgo.ErrClientClosed. A partition error
 // is returned after all preceding records, by a poll that has no records for
 // that partition. Group errors keep kgo's form, such as a *kgo.ErrGroupSession
-// with topic "" and partition 0, and reach a waiting poll within 250 ms.
+// with topic "" and partition 0. They end a waiting poll at once, or within 250 ms
+// under kgo.BlockRebalanceOnPoll.
 //
 // With kgo.BlockRebalanceOnPoll, a poll that returns records blocks rebalances
 // until AllowRebalance, and a poll waits for a running rebalance even if ctx is
@@ -345,13 +347,43 @@ func (c *Consumer) groupErrors() kgo.Fetches {
 	if late := c.group.pollTimer.takeError(); late != nil {
 		return kgo.NewErrFetch(late)
 	}
-	return c.group.gate.drainErrors()
+	if c.cfg.blockOnPoll {
+		return c.group.gate.drainErrors()
+	}
+	return c.pollQueue.takeGroupErrors()
+}
+
+// forwardGroupErrors passes kgo's group session, OffsetFetch and metadata errors on to polls.
+// kgo fetches nothing, so its poll returns only for those.
+func (c *Consumer) forwardGroupErrors(ctx context.Context) {
+	for {
+		errs := c.cl.PollFetches(ctx)
+		if ctx.Err() != nil || c.cl.Context().Err() != nil {
+			return
+		}
+		c.pollQueue.addGroupErrors(errs)
+	}
+}
+
+func (q *pollQueue) addGroupErrors(errs kgo.Fetches) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.groupErrs = append(q.groupErrs, errs...)
+	q.changed.Broadcast()
+}
+
+func (q *pollQueue) takeGroupErrors() kgo.Fetches {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	errs := q.groupErrs
+	q.groupErrs = nil
+	return errs
 }
 
 // groupErrorTimer returns a channel that fires after groupErrorInterval, or nil
-// without a group.
+// if a group error wakes the poll.
 func (c *Consumer) groupErrorTimer() <-chan time.Time {
-	if c.group == nil {
+	if c.group == nil || !c.cfg.blockOnPoll {
 		return nil
 	}
 	return time.After(groupErrorInterval)

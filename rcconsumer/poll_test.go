@@ -308,3 +308,26 @@ func BenchmarkPollOneRecord(b *testing.B) {
 		}
 	}
 }
+
+// waitCounter counts how often a poll starts to wait.
+type waitCounter struct {
+	context.Context
+	waits int
+}
+
+func (c *waitCounter) Done() <-chan struct{} {
+	c.waits++
+	return c.Context.Done()
+}
+
+func TestIdlePollInAGroupDoesNotWakeUp(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		c := env.JoinedConsumer()
+		rctest.RequireEmptyPoll(t, c, time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		counter := &waitCounter{Context: ctx}
+		require.True(t, rctest.TimedOut(c.PollFetches(counter)))
+		require.Equal(t, 1, counter.waits)
+	})
+}

@@ -8,8 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// groupErrorInterval is how often a blocked poll checks kgo for group errors.
-// kgo has no notification for them.
+// groupErrorInterval is how often a blocked poll checks kgo for group errors under
+// kgo.BlockRebalanceOnPoll. A goroutine that waited for them in kgo would take the gate.
 const groupErrorInterval = 250 * time.Millisecond
 
 // rebalanceGate implements kgo.BlockRebalanceOnPoll by polling the underlying
