@@ -82,3 +82,47 @@ func TestLiveRecordsDoNotStarveABacklog(t *testing.T) {
 		}
 	})
 }
+
+func TestLiveRecordThatAFullResponseLeftOutPrecedesTheBacklog(t *testing.T) {
+	for name, limit := range map[string]kgo.Opt{"FetchMaxBytes": kgo.FetchMaxBytes(megabyte), "PrefetchBytes": rcconsumer.PrefetchBytes(megabyte)} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 4, func(t *testing.T, env *rctest.Env) {
+				for p := range int32(3) {
+					env.Stub(p, rctest.BatchesOf(2, 1000, 1000, batchtest.None)...)
+				}
+				env.Stub(3, batchtest.Data(0, 0))
+				b, c := newBacklog(env, nearby, limit)
+				for ; b.Next[3] == 0; env.Sleep(100 * time.Microsecond) {
+					require.Less(t, b.Total, 50)
+					b.Poll(t, c, 1)
+				}
+			})
+		})
+	}
+}
+
+func TestLiveRecordOvertakesTheBacklogOfAFastHandler(t *testing.T) {
+	t.Run("a full partition", func(t *testing.T) { testOvertakesFastHandler(t, rctest.BatchesOf(6, 5000, 100, batchtest.None)) })
+	t.Run("a backlogged fetcher", func(t *testing.T) { testOvertakesFastHandler(t, rctest.BatchesOf(3, 10_000, 100, batchtest.None)) })
+}
+
+func testOvertakesFastHandler(t *testing.T, log batchtest.Log) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		env.Stub(0, log...)
+		live := env.Stub(1)
+		b, c := newBacklog(env, rctest.Shape{RoundTrip: 200 * time.Microsecond}, rcconsumer.ReadAheadConnections(0))
+		poll := func() {
+			b.Poll(t, c, 1)
+			env.Sleep(5 * time.Microsecond)
+		}
+		for offset := range int64(4) {
+			for range 1700 {
+				poll()
+			}
+			env.AppendLog(live, batchtest.Data(offset, offset))
+			for appended := b.Total; b.Next[1] <= offset; poll() {
+				require.Less(t, b.Total-appended, 1000, "record %d", offset)
+			}
+		}
+	})
+}

@@ -79,7 +79,30 @@ func (f *fetcher) maxRequestBytes() int64 {
 	if f.c.aheadRuns.Load() > 0 {
 		shares *= 2
 	}
-	return min(int64(f.c.limits.get().response), f.size.MaxBytes(), max(1, f.c.cfg.bufferBytes/shares))
+	return min(int64(f.c.limits.get().response), f.size.MaxBytes(), max(1, f.c.cfg.bufferBytes/shares), f.c.prefetchShare())
+}
+
+// minPrefetchShare keeps a response large enough for read-ahead to measure it.
+const minPrefetchShare = 192 << 10
+
+// prefetchShare returns the size limit of one Fetch under PrefetchBytes. Each active fetcher
+// buffers two responses.
+func (c *Consumer) prefetchShare() int64 {
+	if c.cfg.prefetchBytes == 0 {
+		return math.MaxInt32
+	}
+	return min(math.MaxInt32, max(minPrefetchShare, c.cfg.prefetchBytes/int64(2*max(1, c.activeFetchers()))))
+}
+
+// maxPartitionBytes returns the size limit of each partition in a Fetch for maxBytes. Under
+// PrefetchBytes, one partition could fill the response, and the others would wait long for a slow
+// application. They then share it, although each may end in a truncated batch.
+func (f *fetcher) maxPartitionBytes(pl *fetchPlan, maxBytes int64) int64 {
+	limit := min(int64(f.c.limits.get().partition), maxBytes)
+	if f.c.cfg.prefetchBytes == 0 || !f.slowApplication || pl.scope.liveOnly() || pl.batchBytes == 0 {
+		return limit
+	}
+	return min(limit, max(maxBytes/int64(max(1, pl.backlogs)), 2*pl.batchBytes))
 }
 
 // fetchSizer makes a fetcher's requests smaller after a timeout.

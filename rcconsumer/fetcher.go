@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -51,6 +52,11 @@ type fetcher struct {
 	// in the second if its plan was liveOnly.
 	buffered, bufferedLive bufferedResponses
 
+	// hasLive is set if the latest plan found a live partition.
+	hasLive atomic.Bool
+	// liveCheckDue is set by countPoll, and cleared by beginPlan.
+	liveCheckDue atomic.Bool
+
 	ahead readAhead
 
 	// The rest is used only by the run goroutine.
@@ -72,9 +78,14 @@ type fetcher struct {
 	pacedUntil time.Time
 	// backloggedSince is when backlogged became true, or zero if it is false.
 	backloggedSince time.Time
-	// liveFetchAt is the earliest time of a liveOnly request.
+	// slowApplication is set if the fetcher has just been backlogged for liveFetchDelay or more.
+	slowApplication bool
+	// liveDisplaced is set from a response that left out the records of a live partition until
+	// the next plan. A liveOnly response never sets it, so that a backlog cannot starve.
+	liveDisplaced bool
+	// liveFetchAt is the earliest time of a liveLongPoll.
 	liveFetchAt time.Time
-	// liveRoundTrip is how long the latest empty liveOnly response took beyond its max wait.
+	// liveRoundTrip is how long the latest empty liveLongPoll took beyond its max wait.
 	liveRoundTrip time.Duration
 	logLimiter    backoff.LogLimiter
 	// expectedBytes is the size of the last response if it exceeded its request, otherwise 0.
@@ -167,20 +178,22 @@ func (f *fetcher) run(ctx context.Context) {
 // step sends one Fetch if it can, and returns how long to wait for a wakeup.
 func (f *fetcher) step(ctx context.Context) time.Duration {
 	now := time.Now()
-	liveOnly, wait := f.checkBacklog(now)
+	scope, wait := f.checkBacklog(now)
 	if wait > 0 {
 		f.c.budget.Withdraw(f.wake)
 		return wait
 	}
 	share := f.maxRequestBytes()
-	if liveOnly {
+	if scope.liveOnly() {
 		share = min(share, minBacklog)
 	}
 	l, needsRoom := f.c.budget.Reserve(f.wake, share, f.expectedBytes)
 	if l == nil && (!needsRoom || !f.c.onlyPausedBuffered()) {
 		return maxStall
 	}
-	pl := f.plan(now, liveOnly)
+	f.beginPlan()
+	pl := f.plan(now, scope)
+	f.hasLive.Store(pl.hasLive || pl.hasParked)
 	wait = f.delay(&pl, now)
 	switch {
 	case wait > 0 && l == nil:
@@ -196,13 +209,16 @@ func (f *fetcher) step(ctx context.Context) time.Duration {
 	default:
 		f.fetch(ctx, &pl, l, min(share, l.Bytes()))
 	}
+	if scope == liveCheck {
+		return 0 // the other partitions may be due
+	}
 	return wait
 }
 
 // delay returns how long a plan must wait, or 0 if it can be sent.
 func (f *fetcher) delay(pl *fetchPlan, now time.Time) time.Duration {
 	switch {
-	case len(pl.targets) == 0 && !pl.hasParked && pl.liveOnly:
+	case len(pl.targets) == 0 && !pl.hasParked && pl.scope.liveOnly():
 		return min(pl.idleTime(now), maxStall)
 	case len(pl.targets) == 0 && !pl.hasParked:
 		return pl.idleTime(now)
@@ -219,7 +235,7 @@ func (f *fetcher) maxWait(pl *fetchPlan) time.Duration {
 	if pl.backlogs == 0 && f.expectedBytes > 0 {
 		return 0 // a long poll would tie up the large reservation
 	}
-	if pl.liveOnly {
+	if pl.scope == liveLongPoll {
 		// The backlog's next request waits for this one. That is harmless only if the application
 		// has been slow for some time. One that does not poll may come back fast.
 		slowFor := time.Since(f.backloggedSince) - f.c.timeWithoutPoll(time.Now())
@@ -243,7 +259,7 @@ func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, m
 	session := f.sessionFor(pl)
 	aheadLimits := f.c.deps.aheadLimits()
 	responseBytes := min(maxBytes, f.ahead.beginFetch(pl, aheadLimits))
-	partitionBytes := min(int64(f.c.limits.get().partition), maxBytes)
+	partitionBytes := f.maxPartitionBytes(pl, maxBytes)
 	f.size.begin(min(responseBytes, int64(max(1, len(pl.targets)))*partitionBytes), f.c.cfg.fetchTimeout())
 	req := pl.request(&f.c.cfg, session, responseBytes, partitionBytes, wait)
 	resp, memory, err := f.roundTrip(ctx, timedFetch{req, pl.byName, f.size.timeout - f.c.cfg.requestTimeout}, wait)
@@ -263,7 +279,7 @@ func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, m
 	}
 	f.retries = 0
 	defer f.applyThrottle(received, time.Duration(resp.ThrottleMillis)*time.Millisecond)
-	if !f.buffer(resp, l, maxBytes, memory, pl.liveOnly) {
+	if !f.buffer(resp, l, maxBytes, memory, pl.scope.liveOnly()) {
 		f.session.Discard(resp)
 		return
 	}
@@ -286,11 +302,12 @@ func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, m
 	if session != nil {
 		f.updateSession(pl, resp)
 	}
-	if pl.liveOnly && !progressed {
+	switch {
+	case progressed, pl.scope == allPartitions:
+		f.pace(progressed, pl.skippedFull, wait, received.Sub(f.size.sentAt))
+	case pl.scope == liveLongPoll:
 		f.paceLive(received, wait)
-		return
 	}
-	f.pace(progressed, pl.skippedFull, wait, received.Sub(f.size.sentAt))
 }
 
 func (f *fetcher) roundTrip(ctx context.Context, req kmsg.Request, wait time.Duration) (*kmsg.FetchResponse, *recycle.Buffer, error) {

@@ -28,6 +28,7 @@ const maxReadAheadConnections = 32
 // ownOptions holds the values of this package's options.
 type ownOptions struct {
 	bufferBytes       int64
+	prefetchBytes     int64 // 0 if not set
 	returnOnProgress  bool
 	reuseRecords      bool
 	hooks             []Hook // hooks that implement an interface of this package, in option order
@@ -82,6 +83,27 @@ func BufferBytes(n int64) kgo.Opt {
 			return fmt.Errorf("BufferBytes(%d): must be at least 1", n)
 		}
 		o.bufferBytes = n
+		return nil
+	})
+}
+
+// PrefetchBytes limits the backlog that is fetched ahead of a busy application to about n
+// bytes, for programs that run many consumers. The brokers share n, and each gets at least
+// two responses of 192 KiB. A larger batch still arrives. By default, as in kgo, each
+// response has up to kgo.FetchMaxPartitionBytes of every partition.
+//
+// Unlike a small [BufferBytes], the option keeps read-ahead, and keeps fetching the
+// partitions that are caught up. Neither is part of n, nor are decoded records and paused
+// partitions. Read-ahead caches at most 16 MiB for all consumers of the process that have
+// this option. kgo.FetchMinBytes is lowered to the size limits of each request. n must be
+// at least 1.
+func PrefetchBytes(n int64) kgo.Opt {
+	return newOption("PrefetchBytes", func(o *ownOptions) error {
+		if n < 1 {
+			return fmt.Errorf("PrefetchBytes(%d): must be at least 1", n)
+		}
+		o.prefetchBytes = n
+		o.aheadPool = smallAheadPool
 		return nil
 	})
 }
@@ -348,6 +370,8 @@ func (c *config) ownValue(name string) (v any, ok bool) {
 		return true, c.group != "" && (c.commitMode == commitTransactional || c.commitMode == commitMarksManual)
 	case "BufferBytes":
 		return c.bufferBytes, true
+	case "PrefetchBytes":
+		return c.prefetchBytes, true
 	case "ReturnOnProgress":
 		return c.returnOnProgress, true
 	case "ReuseRecords":

@@ -48,6 +48,7 @@ func TestNewRejectsUnsupportedOptions(t *testing.T) {
 		{"ShareGroup", []kgo.Opt{kgo.ShareGroup("g"), kgo.ConsumeTopics("x")}},
 
 		{"BufferBytes", []kgo.Opt{rcconsumer.BufferBytes(0)}},
+		{"PrefetchBytes", []kgo.Opt{rcconsumer.PrefetchBytes(0)}},
 		{"OnAnomalyDo", []kgo.Opt{rcconsumer.OnAnomalyDo(7)}},
 		{"WithHooks", []kgo.Opt{rcconsumer.WithHooks(struct{}{})}},
 		{"ReuseRecords", []kgo.Opt{rcconsumer.ReuseRecords(), kgo.WithPools(new(allKindsPool))}},
@@ -229,6 +230,7 @@ func TestOptValueReturnsCallerValues(t *testing.T) {
 			{rcconsumer.WithHooks, []kgo.Hook{hook, ours}},
 			{kgo.WithContext, c.Kgo().OptValue(kgo.WithContext)},
 			{rcconsumer.BufferBytes, int64(7)},
+			{rcconsumer.PrefetchBytes, int64(0)},
 			{rcconsumer.ReturnOnProgress, false},
 			{rcconsumer.CommitThroughMarkers, true},
 			{rcconsumer.OnAnomalyDo, rcconsumer.AnomalyLog},

@@ -20,10 +20,16 @@ import (
 // own requests. A run is only a cache: at any doubt it drops a stream, and the fetcher
 // continues at the partition's fetch offset. So only the fetcher handles errors.
 
-// processAheadPool bounds the ranges of all consumers in the process.
-var processAheadPool = readahead.NewPool(processAheadBytes)
+// The pools bound the ranges of all consumers in the process.
+var (
+	processAheadPool = readahead.NewPool(processAheadBytes)
+	smallAheadPool   = readahead.NewPool(smallAheadBytes) // for those with PrefetchBytes
+)
 
-const processAheadBytes = 64 << 20
+const (
+	processAheadBytes = 64 << 20
+	smallAheadBytes   = 16 << 20
+)
 
 const (
 	// aheadLongPoll is the max wait of a fetcher during a run, which may return a partition at

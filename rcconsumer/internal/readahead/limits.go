@@ -57,7 +57,7 @@ func (l Limits) MinBacklog() int64 { return max(1, l.Range/2) }
 func (l Limits) Partitions() int { return int(min(int64(2*l.Connections), max(1, l.Window/l.Range))) }
 
 // Queued returns the bytes that may wait for polls before another range leaves the cache.
-func (l Limits) Queued() int64 { return 3 * l.Range }
+func (l Limits) Queued() int64 { return min(3*l.Range, max(1, l.Window/2)) }
 
 // minRun returns the smallest backlog that is worth opening connections.
 func (l Limits) minRun() int64 { return 4 * l.Range }

@@ -1,0 +1,93 @@
+package rcconsumer_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
+)
+
+var nearby = rctest.Shape{RoundTrip: time.Millisecond}
+
+func TestPrefetchBytesLimitsTheBuffer(t *testing.T) {
+	rctest.InBothModes(t, func(t *testing.T, mode kgo.Opt) {
+		rctest.WithEnv(t, 1, 3, func(t *testing.T, env *rctest.Env) {
+			stubBacklog(env, 3, 70)
+			b, c := newBacklog(env, nearby, mode, rcconsumer.PrefetchBytes(rctest.MiB), kgo.FetchMaxPartitionBytes(10*megabyte))
+			for b.Total < 40 {
+				env.Sleep(100 * time.Millisecond)
+				require.Less(t, c.BufferedFetchBytes(), int64(rctest.MiB*5/4))
+				b.Poll(t, c, 1)
+			}
+		})
+	})
+}
+
+func TestPrefetchBytesAdmitsALargerBatch(t *testing.T) {
+	rctest.InBothModes(t, func(t *testing.T, mode kgo.Opt) {
+		rctest.WithEnv(t, 1, 3, func(t *testing.T, env *rctest.Env) {
+			env.Stub(0, rctest.BatchesOf(40, 1, 20_000, batchtest.None)...)
+			env.Stub(1, rctest.BatchesOf(2, 1, megabyte, batchtest.None)...)
+			env.Stub(2, rctest.BatchesOf(2, 10, 100_000, batchtest.None)...)
+			b, _ := newBacklog(env, nearby, mode, rcconsumer.PrefetchBytes(1))
+			_, longest := b.readTo(40 + 2 + 20)
+			require.Less(t, longest, 100*time.Millisecond)
+		})
+	})
+}
+
+func TestPausedRecordsDoNotUseUpPrefetchBytes(t *testing.T) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		env.Stub(0, rctest.BatchesOf(2, 10, 100_000, batchtest.None)...)
+		other := env.Stub(1)
+		b, c := newBacklog(env, nearby, rcconsumer.PrefetchBytes(1))
+		b.Poll(t, c, 1)
+		paused := map[string][]int32{rctest.Topic: {0}}
+		c.PauseFetchPartitions(paused)
+		env.AppendLog(other, rctest.BatchesOf(20, 1, backlogRecordBytes, batchtest.None)...)
+		took, _ := b.readTo(1 + 20)
+		require.Less(t, took, 100*time.Millisecond)
+		c.ResumeFetchPartitions(paused)
+		b.readTo(20 + 20)
+	})
+}
+
+func TestBacklogsSharePrefetchBytesForASlowHandler(t *testing.T) {
+	const partitions, responseRecords = 4, 50
+	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
+		for p := range int32(partitions) {
+			env.Stub(p, rctest.BatchesOf(200, 1, 10_000, batchtest.None)...)
+		}
+		b, c := newBacklog(env, nearby, rcconsumer.PrefetchBytes(2*responseRecords*10_000), kgo.FetchMinBytes(megabyte))
+		lastTurn := make([]int, partitions)
+		for b.Total < 500 {
+			lastTurn[b.Poll(t, c, 1)] = b.Total
+			env.Sleep(10 * time.Millisecond)
+			if b.Total > 4*responseRecords {
+				require.Less(t, b.Total-slices.Min(lastTurn), responseRecords)
+			}
+		}
+		for _, f := range env.FetchesSince(0) {
+			require.LessOrEqual(t, f.Req.MinBytes, min(f.Req.MaxBytes, f.Req.Topics[0].Partitions[0].PartitionMaxBytes), "a full response must not wait")
+		}
+	})
+}
+
+func TestPrefetchBytesKeepsReadAhead(t *testing.T) {
+	skipLargeBacklog(t)
+	const records = 600
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		stubBacklog(env, 1, records)
+		b, c := newBacklog(env, tcp(20*time.Millisecond), rcconsumer.PrefetchBytes(rctest.MiB))
+		b.readUntilAhead()
+		env.Sleep(2 * time.Second)
+		require.Less(t, c.BufferedFetchBytes(), int64(24*rctest.MiB))
+		b.readTo(records)
+	})
+}
