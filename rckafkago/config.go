@@ -64,6 +64,16 @@ func withDefaults(c kafka.ReaderConfig) (kafka.ReaderConfig, kafka.ConsumerGroup
 
 // clientOptions returns the options that do not concern groups.
 func clientOptions(c *kafka.ReaderConfig) []kgo.Opt {
+	const (
+		// kafka-go reads a response from the socket as the program needs it, so a large MaxBytes
+		// costs no memory there. These limits keep a reader with a backlog to a few MiB.
+		partitionBytes = 1 << 20
+		prefetchBytes  = 1536 << 10
+		bufferBytes    = 32 << 20
+		// endOffsetAge is kafka-go's default of MaxWait. The long polls of an idle reader then keep
+		// its end offsets fresh, with no ListOffsets requests.
+		endOffsetAge = 10 * time.Second
+	)
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(c.Brokers...),
 		kgo.ClientID(cmp.Or(c.Dialer.ClientID, kafka.DefaultClientID)),
@@ -71,10 +81,14 @@ func clientOptions(c *kafka.ReaderConfig) []kgo.Opt {
 		kgo.DisableClientMetrics(),
 		kgo.FetchMinBytes(int32(min(c.MinBytes, math.MaxInt32))),
 		kgo.FetchMaxWait(min(max(c.MaxWait, minMaxWait), maxMaxWait)),
+		kgo.FetchMaxPartitionBytes(int32(min(c.MaxBytes, partitionBytes))),
+		rcconsumer.PrefetchBytes(prefetchBytes),
+		rcconsumer.BufferBytes(bufferBytes),
+		rcconsumer.StableOffsetInterval(endOffsetAge),
 		rcconsumer.ReuseRecords(), // messages are copies
 	}
-	if c.MaxBytes != defaultMaxBytes { // a limit turns read-ahead off
-		opts = append(opts, kgo.FetchMaxPartitionBytes(int32(min(c.MaxBytes, math.MaxInt32))))
+	if c.MaxBytes >= defaultMaxBytes { // otherwise a batch could exceed a range many times over
+		opts = append(opts, rcconsumer.ReadAheadConnections(rcconsumer.DefaultReadAheadConnections))
 	}
 	if c.Dialer.SASLMechanism != nil {
 		opts = append(opts, kgo.SASL(mechanism{c.Dialer.SASLMechanism}))
