@@ -26,10 +26,13 @@ type cursor struct {
 	// end is the last stable offset in the response of the last message, or 0 before the first.
 	end atomic.Int64
 
-	// peeked is the result of the next FetchMessage, if Lag or ReadLag has polled it.
-	peeked polled
-	// peekedOffset is the offset of the message in peeked, or -1.
+	// peeked holds the results of the next calls of FetchMessage that Lag or ReadLag has polled.
+	// Only the last may be an error.
+	peeked []polled
+	// peekedOffset is the offset of the first message in peeked, or -1.
 	peekedOffset atomic.Int64
+	// peekedCount is the length of peeked.
+	peekedCount atomic.Int64
 
 	// A search for the next message waits only while no FetchMessage is in progress.
 	fetches   atomic.Int32
@@ -53,19 +56,29 @@ func (c *cursor) beginFetch(polling *pollLock) {
 
 func (c *cursor) endFetch() { c.fetches.Add(-1) }
 
-func (c *cursor) setPeeked(next polled) {
-	c.peeked = next
-	if next.ok {
-		c.peekedOffset.Store(next.message.Offset)
+func (c *cursor) setPeeked(peeked []polled) {
+	c.peeked = peeked
+	c.peekedCount.Store(int64(len(peeked)))
+	if len(peeked) > 0 && peeked[0].ok {
+		c.peekedOffset.Store(peeked[0].message.Offset)
+	} else {
+		c.peekedOffset.Store(-1)
+	}
+}
+
+func (c *cursor) addPeeked(next polled) {
+	if next.found() {
+		c.setPeeked(append(c.peeked, next))
 	}
 }
 
 func (c *cursor) takePeeked() polled {
-	next := c.peeked
-	if next.found() {
-		c.peeked = polled{}
-		c.peekedOffset.Store(-1)
+	if len(c.peeked) == 0 {
+		return polled{}
 	}
+	next := c.peeked[0]
+	c.peeked[0] = polled{} // frees the message
+	c.setPeeked(c.peeked[1:])
 	return next
 }
 
@@ -129,7 +142,7 @@ func (r *Reader) SetOffset(offset int64) error {
 	if c := r.cursor; c.offset.Swap(offset) != offset && c.started {
 		r.consumer.RemoveConsumePartitions(map[string][]int32{r.config.Topic: {int32(r.config.Partition)}})
 		r.monitor.reset.Store(false)
-		c.takePeeked()
+		c.setPeeked(nil)
 		c.started = false
 		c.start(r)
 	}

@@ -32,10 +32,28 @@ func (r *Reader) Lag() int64 {
 		return 0
 	}
 	_ = r.searchNext(r.open, end, false) // FetchMessage returns the errors
+	r.fillQueue()
 	if r.cursor.peekedOffset.Load() < 0 && r.position().CaughtUp() {
 		return 0 // even if the log was truncated below end
 	}
 	return r.lagBound(end)
+}
+
+// fillQueue peeks at the buffered messages, up to QueueCapacity, so that the consumer fetches as far
+// ahead as kafka-go does. Beside a steady producer, Lag becomes 0 only once a fetch reaches the end.
+func (r *Reader) fillQueue() {
+	if !r.polling.tryLock() {
+		return
+	}
+	defer r.polling.unlock()
+	c := r.cursor
+	for n := len(c.peeked); n > 0 && n < r.config.QueueCapacity && c.peeked[n-1].ok; n++ {
+		next := r.pollLocked(noWait)
+		if !next.found() {
+			return
+		}
+		c.addPeeked(next)
+	}
 }
 
 // ReadLag is like Lag, but requests the current last stable offset, and starts to fetch if it must
@@ -88,11 +106,11 @@ func (r *Reader) searchNext(ctx context.Context, end int64, current bool) error 
 	var deadline time.Time
 	for r.cursor.fetches.Load() == 0 {
 		r.polling.lockUrgently()
-		if r.lagBound(end) > 0 && !r.cursor.peeked.found() && r.open.Err() == nil {
+		if r.lagBound(end) > 0 && len(r.cursor.peeked) == 0 && r.open.Err() == nil {
 			r.cursor.start(r)
-			r.cursor.setPeeked(r.pollLocked(noWait))
+			r.cursor.addPeeked(r.pollLocked(noWait))
 		}
-		decided := r.cursor.peeked.found() || r.lagBound(end) == 0 || !current && r.position().CaughtUp()
+		decided := len(r.cursor.peeked) > 0 || r.lagBound(end) == 0 || !current && r.position().CaughtUp()
 		if decided {
 			r.polling.unlock()
 			return nil
@@ -126,6 +144,6 @@ func (r *Reader) awaitProgressLocked(ctx context.Context, deadline time.Time) er
 	case err != nil:
 		return err
 	}
-	r.cursor.setPeeked(r.pollLocked(waiting))
+	r.cursor.addPeeked(r.pollLocked(waiting))
 	return nil
 }

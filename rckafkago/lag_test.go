@@ -94,6 +94,24 @@ func TestLagBelongsToTheResponseOfTheLastMessage(t *testing.T) {
 	})
 }
 
+func TestLagLoopEndsIfTheQueueHoldsTheBacklog(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		produce := func() { f.Produce(t, f.topic, 0, kafkatest.Values(strings.Repeat("x", 1000))) }
+		for range 50 {
+			produce()
+		}
+		r := f.reader(smallFetches)
+		offsets := f.readUntilNoLag(r, func(_ *fixture, r *rckafkago.Reader) int64 {
+			require.Less(t, r.Offset(), int64(200), "the loop does not end")
+			produce()
+			time.Sleep(10 * time.Millisecond)
+			return r.Lag()
+		})
+		require.Equal(t, append([]int64{0, 1, 6}, offsetRange(8, r.Offset()-1)...), offsets)
+		require.Greater(t, len(offsets), 50)
+	})
+}
+
 func TestSetOffsetDropsTheMessageThatLagFound(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		r := f.reader(kafka.ReaderConfig{})

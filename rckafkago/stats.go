@@ -24,13 +24,15 @@ func (r *Reader) Stats() (s kafka.ReaderStats) {
 			s.Lag += p.ReadableLag()
 		}
 	}
+	queued := r.consumer.BufferedFetchRecords()
 	if r.cursor != nil && r.cursor.peekedOffset.Load() >= 0 {
+		queued += r.cursor.peekedCount.Load()
 		s.Lag = r.lagBound(r.position().LastStableOffset)
 	}
 	s.MinBytes = int64(c.MinBytes)
 	s.MaxBytes = int64(c.MaxBytes)
 	s.MaxWait = c.MaxWait
-	s.QueueLength = min(r.consumer.BufferedFetchRecords(), int64(c.QueueCapacity))
+	s.QueueLength = min(queued, int64(c.QueueCapacity))
 	s.QueueCapacity = int64(c.QueueCapacity)
 	s.ClientID = c.Dialer.ClientID
 	s.Topic = c.Topic
