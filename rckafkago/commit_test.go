@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"sync"
 	"testing"
 	"time"
@@ -215,6 +216,23 @@ func TestCloseDoesNotLoseAMessageThatWasKeptBack(t *testing.T) {
 		require.NoError(t, r.CommitMessages(t.Context(), kafka.Message{Topic: f.topic, Offset: 6})) // by another worker
 		require.NoError(t, r.Close())
 		require.EqualValues(t, 1, f.committed())
+	})
+}
+
+func TestAnUnreachableCoordinatorIsAnErrorAfterOneJoin(t *testing.T) {
+	t.Parallel()
+	kafkatest.Virtual(t, kafkatest.Config{Nodes: 3}, func(t *testing.T, c *kafkatest.Cluster) {
+		f := newFixture(t, c)
+		coordinator := c.Addrs()[c.Fake().CoordinatorFor("g")]
+		dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+			if address == coordinator {
+				return nil, errDown
+			}
+			return f.dial(ctx, network, address)
+		}
+		r := f.reader(kafka.ReaderConfig{GroupID: "g", Dialer: &kafka.Dialer{DialFunc: dial}})
+		_, err := r.FetchMessage(f.within(35 * time.Second))
+		require.ErrorIs(t, err, errDown)
 	})
 }
 

@@ -38,6 +38,8 @@ type monitor struct {
 	connect    streak            // ends with a response from any broker
 	join       streak            // ends with a Heartbeat response
 	fetchError error             // the latest that the consumer has retried, apart from missing topics
+	// dials has an entry for each broker whose latest dial has failed.
+	dials map[int32]failedDials
 	// outage ends, and is replaced, at each failure of a streak that has become an error.
 	outage    context.Context
 	endOutage context.CancelCauseFunc
@@ -54,12 +56,24 @@ type streak struct {
 	err   error // the latest failure if the streak has become an error, otherwise nil
 }
 
-func (s *streak) fail(err error) {
-	s.count++
-	if s.count == 1 {
-		s.since = time.Now()
+// failedDials is a series of failed connections to one broker.
+type failedDials struct {
+	count  int
+	since  time.Time
+	latest error
+}
+
+// add counts failures, of which the first was at since.
+func (s *streak) add(count int, since time.Time) {
+	if s.count == 0 {
+		s.since = since
 		s.err = nil
 	}
+	s.count += count
+}
+
+func (s *streak) fail(err error) {
+	s.add(1, time.Now())
 	if s.count >= s.minCount && time.Since(s.since) >= s.minDuration {
 		s.err = err
 	}
@@ -75,6 +89,7 @@ func newMonitor(c *kafka.ReaderConfig, g *kafka.ConsumerGroupConfig, wakeup func
 		logger: newLogger(c.Logger, c.ErrorLogger), retryTime: retryTime, reportResets: c.OffsetOutOfRangeError, wakeup: wakeup,
 		connect: streak{minCount: 2 * len(c.Brokers), minDuration: retryTime}, // kgo and the consumer each try the seeds
 		join:    streak{minCount: 2, minDuration: retryTime},                  // the first failure may only have ended a session
+		dials:   map[int32]failedDials{},
 	}
 	m.outage, m.endOutage = context.WithCancelCause(context.Background())
 	return m
@@ -208,18 +223,30 @@ func (m *monitor) OnFetchError(_ string, _ int32, err error) {
 func (m *monitor) OnGroupManageError(err error) {
 	m.update(func() {
 		m.stats.Errors++
-		if !isRebalance(err) {
-			m.failLocked(&m.join, err)
+		if isRebalance(err) {
+			return
 		}
+		// kgo redials a coordinator for 30 s before it reports one failure.
+		for _, dials := range m.dials {
+			if errors.Is(err, dials.latest) {
+				m.join.add(dials.count-1, dials.since)
+			}
+		}
+		m.failLocked(&m.join, err)
 	})
 }
 
 // OnBrokerConnect implements kgo.HookBrokerConnect.
-func (m *monitor) OnBrokerConnect(_ kgo.BrokerMetadata, took time.Duration, _ net.Conn, err error) {
+func (m *monitor) OnBrokerConnect(broker kgo.BrokerMetadata, took time.Duration, _ net.Conn, err error) {
 	m.update(func() {
 		m.stats.Dials++
 		observe(&m.stats.DialTime, took)
-		if err != nil && !errors.Is(err, context.Canceled) {
+		switch {
+		case err == nil:
+			delete(m.dials, broker.NodeID)
+		case !errors.Is(err, context.Canceled):
+			dials := m.dials[broker.NodeID]
+			m.dials[broker.NodeID] = failedDials{count: dials.count + 1, since: cmp.Or(dials.since, time.Now()), latest: err}
 			m.failLocked(&m.connect, err)
 		}
 	})
