@@ -158,15 +158,19 @@ func (c *committer) close(ctx context.Context) {
 }
 
 // rewindToUnread commits the offset of the first message that ReadMessage has kept back. Its failed
-// commit may have been applied after all, or another worker's may have passed it.
+// commit may have been applied after all, or another worker's may have passed it. Messages that
+// the application has received and committed before they were repeated stay committed.
 func (c *committer) rewindToUnread(ctx context.Context) {
 	offsets := map[string]map[int32]kgo.EpochOffset{}
-	for m, ok := c.r.group.takeBack(); ok; m, ok = c.r.group.takeBack() {
+	for kept := c.r.group.takeBack(); kept.ok; kept = c.r.group.takeBack() {
+		m := &kept.message
+		pos, _ := c.r.consumer.Position(m.Topic, int32(m.Partition))
+		unread := max(m.Offset, min(kept.repeatsTo, pos.Committed))
 		if offsets[m.Topic] == nil {
 			offsets[m.Topic] = map[int32]kgo.EpochOffset{}
 		}
-		if lowest, known := offsets[m.Topic][int32(m.Partition)]; !known || m.Offset < lowest.Offset {
-			offsets[m.Topic][int32(m.Partition)] = kgo.EpochOffset{Epoch: -1, Offset: m.Offset}
+		if lowest, known := offsets[m.Topic][int32(m.Partition)]; !known || unread < lowest.Offset {
+			offsets[m.Topic][int32(m.Partition)] = kgo.EpochOffset{Epoch: -1, Offset: unread}
 		}
 	}
 	if len(offsets) > 0 {

@@ -7,6 +7,7 @@ import (
 	"net"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/segmentio/kafka-go"
@@ -214,6 +215,43 @@ func TestCloseDoesNotLoseAMessageThatWasKeptBack(t *testing.T) {
 		_, err := r.ReadMessage(t.Context())
 		require.Error(t, err)
 		require.NoError(t, r.CommitMessages(t.Context(), kafka.Message{Topic: f.topic, Offset: 6})) // by another worker
+		require.NoError(t, r.Close())
+		require.EqualValues(t, 1, f.committed())
+	})
+}
+
+func TestCloseKeepsTheCommitOfARepeatedMessageThatWasKeptBack(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		r := f.reader(kafka.ReaderConfig{GroupID: "g"})
+		messages := f.fetch(r, 0, 1, 6)
+		f.rebalance(r)
+		f.fetch(r, 0)
+		f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}})
+		_, err := r.ReadMessage(t.Context())
+		require.Error(t, err)
+		require.NoError(t, r.CommitMessages(t.Context(), messages...))
+		require.NoError(t, r.Close())
+		require.GreaterOrEqual(t, f.committed(), int64(7))
+	})
+}
+
+func TestCloseRewindsToAMessageOfARecreatedTopic(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		r := f.reader(kafka.ReaderConfig{GroupID: "g"})
+		f.fetch(r, 0, 1, 6)
+		f.recreate()
+		f.Produce(t, f.topic, 0, kafkatest.Values("0", "1", "2"))
+		f.fetch(r, 0)
+		f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}})
+		failure := make(chan error)
+		go func() {
+			_, err := r.ReadMessage(t.Context())
+			failure <- err
+		}()
+		synctest.Wait()
+		later := f.fetch(r, 2) // while the commit of offset 1 is in flight
+		require.Error(t, <-failure)
+		require.NoError(t, r.CommitMessages(t.Context(), later...))
 		require.NoError(t, r.Close())
 		require.EqualValues(t, 1, f.committed())
 	})

@@ -116,7 +116,7 @@ func (r *Reader) groupOptions(config *kafka.ConsumerGroupConfig) []kgo.Opt {
 		kgo.RebalanceTimeout(max(config.RebalanceTimeout, minGroupTimer)),
 		kgo.ConsumeStartOffset(kgoOffset(config.StartOffset)), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		rcconsumer.OnPartitionsAssigned(g.onAssigned), rcconsumer.OnPartitionsRevoked(r.committer.onRevoked), rcconsumer.OnPartitionsLost(g.onLost),
-		kgo.DisableAutoCommit(),
+		kgo.DisableAutoCommit(), rcconsumer.WithHooks(g),
 	}
 	if c.WatchPartitionChanges {
 		age := min(max(config.PartitionWatchInterval, minMetadataAge), maxMetadataAge)

@@ -19,11 +19,14 @@ type group struct {
 	mu       sync.Mutex
 	assigned map[string][]int32 // nil during a rebalance
 	joined   chan struct{}      // closed unless assigned is nil
-	returned []kafka.Message    // by ReadMessage, after their commits failed
+	returned []polled           // by ReadMessage, after their commits failed
+	// polledEnds has the offset after the highest message that any assignment has polled from the
+	// current log. It is empty with a CommitInterval.
+	polledEnds map[topicPartition]int64
 }
 
 func newGroup(m *monitor, topics []string) *group {
-	return &group{monitor: m, topics: topics, joined: make(chan struct{})}
+	return &group{monitor: m, topics: topics, joined: make(chan struct{}), polledEnds: map[topicPartition]int64{}}
 }
 
 func (g *group) onAssigned(_ context.Context, _ *rcconsumer.Consumer, assigned map[string][]int32) {
@@ -66,20 +69,36 @@ func (g *group) moved(topic string, partition int32) bool {
 	return g.assigned != nil && slices.Contains(g.topics, topic) && !slices.Contains(g.assigned[topic], partition)
 }
 
+// advance records that a message was polled, and returns the previous end of the polled messages.
+func (g *group) advance(m *kafka.Message) int64 {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	k := topicPartition{m.Topic, m.Partition}
+	end := g.polledEnds[k]
+	g.polledEnds[k] = max(end, m.Offset+1)
+	return end
+}
+
+// OnOffsetReset implements rcconsumer.HookOffsetReset.
+func (g *group) OnOffsetReset(topic string, partition int32, _, _ int64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	delete(g.polledEnds, topicPartition{topic, int(partition)})
+}
+
 // putBack keeps a message for takeBack. Otherwise the next commit would pass it.
-func (g *group) putBack(m kafka.Message) {
+func (g *group) putBack(m polled) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.returned = append(g.returned, m)
 }
 
-func (g *group) takeBack() (m kafka.Message, ok bool) {
+func (g *group) takeBack() (m polled) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	ok = len(g.returned) > 0
-	if ok {
+	if len(g.returned) > 0 {
 		m = g.returned[0]
 		g.returned = g.returned[1:]
 	}
-	return m, ok
+	return m
 }

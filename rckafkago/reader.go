@@ -123,7 +123,8 @@ func (r *Reader) Close() error {
 // ReadMessage returns the next message and, in a group, commits it. A message whose commit
 // fails is returned again by the next call. After Close, the error wraps io.EOF.
 func (r *Reader) ReadMessage(ctx context.Context) (kafka.Message, error) {
-	m, err := r.FetchMessage(ctx)
+	next := r.fetch(ctx)
+	m, err := next.message, next.err
 	if err != nil {
 		return kafka.Message{}, fmt.Errorf("fetching message: %w", err)
 	}
@@ -139,7 +140,7 @@ func (r *Reader) ReadMessage(ctx context.Context) (kafka.Message, error) {
 		err = r.monitor.takeFailure() // a short timeout must not hide an outage
 	}
 	if err != nil {
-		r.group.putBack(m)
+		r.group.putBack(next)
 		return kafka.Message{}, fmt.Errorf("committing message: %w", err)
 	}
 	return m, nil
@@ -148,13 +149,18 @@ func (r *Reader) ReadMessage(ctx context.Context) (kafka.Message, error) {
 // FetchMessage waits for the next committed message, and does not commit it. It returns io.EOF
 // after Close.
 func (r *Reader) FetchMessage(ctx context.Context) (kafka.Message, error) {
+	next := r.fetch(ctx)
+	return next.message, next.err
+}
+
+func (r *Reader) fetch(ctx context.Context) polled {
 	if r.cursor != nil {
 		r.cursor.beginFetch(r.polling)
 		defer r.cursor.endFetch()
 	}
 	for r.open.Err() == nil {
 		if err := r.polling.lock(ctx); err != nil {
-			return kafka.Message{}, err
+			return polled{err: err}
 		}
 		next := r.nextLocked(ctx)
 		if next.ok {
@@ -162,10 +168,10 @@ func (r *Reader) FetchMessage(ctx context.Context) (kafka.Message, error) {
 		}
 		r.polling.unlock()
 		if next.found() {
-			return next.message, next.err
+			return next
 		}
 	}
-	return kafka.Message{}, io.EOF
+	return polled{err: io.EOF}
 }
 
 // polled is a message, an error, or neither.
@@ -174,6 +180,9 @@ type polled struct {
 	ok      bool  // message is set, and err is not
 	end     int64 // the last stable offset in the message's response
 	err     error
+	// repeatsTo is the offset after the highest message that was polled before this one. It exceeds
+	// the message's offset if a rebalance has made the reader start again.
+	repeatsTo int64
 }
 
 func (p *polled) found() bool { return p.ok || p.err != nil }
@@ -181,7 +190,7 @@ func (p *polled) found() bool { return p.ok || p.err != nil }
 // nextLocked waits for a message or an error, unless it is interrupted.
 func (r *Reader) nextLocked(ctx context.Context) (next polled) {
 	if r.group != nil {
-		next.message, next.ok = r.group.takeBack()
+		next = r.group.takeBack()
 	} else {
 		r.cursor.start(r)
 		next = r.cursor.takePeeked()
@@ -216,6 +225,9 @@ func (r *Reader) pollLocked(ctx context.Context) polled {
 		next := r.convert(r.consumer.PollRecords(ctx, 1))
 		switch {
 		case r.cursor == nil:
+			if next.ok && r.config.CommitInterval == 0 { // no other commit makes ReadMessage keep a message
+				next.repeatsTo = r.group.advance(&next.message)
+			}
 			return next
 		case !next.ok:
 			r.cursor.checkFloor(r.position())
