@@ -201,7 +201,8 @@ func (r *Reader) nextLocked(ctx context.Context) (next polled) {
 	if err := r.monitor.takeUrgent(); err != nil {
 		return polled{err: err}
 	}
-	if next = r.pollLocked(noWait); next.found() {
+	next = r.pollLocked(noWait)
+	if next.found() {
 		return next
 	}
 	waiting, cancel := r.polling.interruptible(ctx)
