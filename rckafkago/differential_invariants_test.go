@@ -89,7 +89,7 @@ func (c *diffComparison) checkCommits(step int) {
 		switch {
 		case committed >= ack.offset:
 			c.covered = append(c.covered, "compared: commit")
-		case ack.shared && !slices.Contains(c.program.kept(), ack.partition):
+		case (ack.shared || c.joinsWhilePending(ack, closed)) && !slices.Contains(c.program.kept(), ack.partition):
 			// kafka-go commits a partition that has moved, and can overwrite its new owner's offset.
 			c.checkDropIsLogged(step, closed.step, ack)
 		case interval > 0 && c.ours.nearOutage(ack.at, interval+time.Second) && !c.controlOutlastsOutage(step, ack):
@@ -98,6 +98,15 @@ func (c *diffComparison) checkCommits(step int) {
 			c.violations.add(diffCommitsAsFar, step, "%v is acknowledged up to %d, but committed at %d", ack.partition, ack.offset, committed)
 		}
 	}
+}
+
+// joinsWhilePending reports whether the other member joined while an outage could still hold back
+// the interval commit of an acknowledgement.
+func (c *diffComparison) joinsWhilePending(ack diffAck, closed diffClose) bool {
+	interval := c.program.config.CommitInterval
+	return interval > 0 && c.ours.nearOutage(ack.at, interval) && slices.ContainsFunc(c.ours.joins, func(at time.Time) bool {
+		return !at.Before(ack.at) && at.Before(closed.at) && c.ours.nearOutage(at, 0)
+	})
 }
 
 // controlOutlastsOutage reports whether kafka-go has committed a step's acknowledgements, and not

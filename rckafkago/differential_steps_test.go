@@ -270,6 +270,7 @@ func (s diffRebalance) take(r *diffRun) bool {
 	if r.peer == nil {
 		r.shared = true
 		r.join()
+		r.trace.joins = append(r.trace.joins, time.Now())
 		r.trace.covered = append(r.trace.covered, "join")
 	} else {
 		r.leave()

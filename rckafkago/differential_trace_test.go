@@ -13,6 +13,7 @@ type diffTrace struct {
 	results    []*diffResult // for opening the reader, each step, and closing it
 	outages    []diffPeriod
 	closes     []diffClose
+	joins      []time.Time // of the other member
 	violations diffViolations
 	covered    []string // kinds that depend on the state of the run
 }
