@@ -19,6 +19,7 @@ func (balancer) IsCooperative() bool { return false }
 
 // JoinGroupMetadata returns version 0, because a kafka-go leader rejects the fields of later ones.
 func (b balancer) JoinGroupMetadata(topics []string, _ map[string][]int32, _ int32) []byte {
+	b.monitor.beforeJoin.Store(false)
 	data, err := b.UserData()
 	if err != nil {
 		b.monitor.failed("joining without the user data of balancer "+b.ProtocolName(), err)

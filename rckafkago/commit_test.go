@@ -274,6 +274,19 @@ func TestAnUnreachableCoordinatorIsAnErrorAfterOneJoin(t *testing.T) {
 	})
 }
 
+func TestASilentBrokerBeforeTheFirstJoinIsAnError(t *testing.T) {
+	t.Parallel()
+	kafkatest.Virtual(t, kafkatest.Config{Nodes: 3}, func(t *testing.T, c *kafkatest.Cluster) {
+		f := newFixture(t, c)
+		// The fault stands in for requests for the topic that all happen to go to the silent broker.
+		f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: f.topic, Err: kerr.LeaderNotAvailable, Count: -1})
+		defer f.Silence(2)()
+		r := f.reader(kafka.ReaderConfig{GroupID: "g"})
+		_, err := r.FetchMessage(f.within(2 * time.Minute))
+		require.ErrorIs(t, err, kafka.LeaderNotAvailable)
+	})
+}
+
 func TestLastOffsetLosesNothingAtARebalance(t *testing.T) {
 	t.Parallel()
 	kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {

@@ -32,6 +32,8 @@ type monitor struct {
 	messages, bytes, offset atomic.Int64
 	reset                   atomic.Bool           // such an offset was reset
 	stall                   atomic.Pointer[error] // a partition has not been fetched for too long
+	// beforeJoin is set until a group member begins its first join. Until then, kgo reports no failure.
+	beforeJoin atomic.Bool
 
 	mu         sync.Mutex
 	stats      kafka.ReaderStats // since the last call of Stats
@@ -92,6 +94,7 @@ func newMonitor(c *kafka.ReaderConfig, g *kafka.ConsumerGroupConfig, wakeup func
 		dials:   map[int32]failedDials{},
 	}
 	m.outage, m.endOutage = context.WithCancelCause(context.Background())
+	m.beforeJoin.Store(c.GroupID != "")
 	return m
 }
 

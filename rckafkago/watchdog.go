@@ -68,6 +68,7 @@ func (w *watchdog) run(ctx context.Context) {
 
 // checkStall reports a partition that has had neither messages nor a response for longer than an
 // election and the retries take. It takes two checks, because a new partition has no response yet.
+// It also reports an unreachable broker that may keep a member from getting the metadata to join.
 func (w *watchdog) checkStall(problems []rcconsumer.Reason, now time.Time) {
 	limit := max(w.monitor.retryTime, electionTime)
 	cause := slices.IndexFunc(problems, func(p rcconsumer.Reason) bool {
@@ -76,6 +77,9 @@ func (w *watchdog) checkStall(problems []rcconsumer.Reason, now time.Time) {
 	stale := cause >= 0 && slices.ContainsFunc(w.consumer.Lag(), func(p rcconsumer.PartitionLag) bool {
 		return p.OldestUnread <= 0 && now.Sub(p.UpdatedAt) >= limit-watchInterval
 	})
+	if cause >= 0 && problems[cause].Cause == rcconsumer.CauseBroker && w.monitor.beforeJoin.Load() {
+		stale = true
+	}
 	switch {
 	case !stale:
 		w.monitor.clearStall()
