@@ -184,6 +184,7 @@ func (s diffSeek) take(r *diffRun) bool {
 		offset = next
 	default:
 	}
+	synctest.Wait()                  // kafka-go races with the goroutine that its previous seek has started
 	if offset == r.reader.Offset() { // neither reader moves then
 		return true
 	}
