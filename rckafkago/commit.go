@@ -71,6 +71,7 @@ func (c *committer) commitMessages(ctx context.Context, msgs []kafka.Message) er
 	}
 	switch err := c.commit(ctx, c.r.open, records); {
 	case err == nil:
+		c.r.group.acknowledged(msgs)
 		return nil
 	case ctx.Err() != nil:
 		return ctx.Err()
@@ -164,8 +165,7 @@ func (c *committer) rewindToUnread(ctx context.Context) {
 	offsets := map[string]map[int32]kgo.EpochOffset{}
 	for kept := c.r.group.takeBack(); kept.ok; kept = c.r.group.takeBack() {
 		m := &kept.message
-		pos, _ := c.r.consumer.Position(m.Topic, int32(m.Partition))
-		unread := max(m.Offset, min(kept.repeatsTo, pos.Committed))
+		unread := c.r.group.firstUnread(&kept)
 		if offsets[m.Topic] == nil {
 			offsets[m.Topic] = map[int32]kgo.EpochOffset{}
 		}

@@ -230,7 +230,10 @@ func TestCloseKeepsTheCommitOfARepeatedMessageThatWasKeptBack(t *testing.T) {
 		_, err := r.ReadMessage(t.Context())
 		require.Error(t, err)
 		require.NoError(t, r.CommitMessages(t.Context(), messages...))
+		loading := f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Err: kerr.CoordinatorLoadInProgress, Count: -1})
+		f.rebalance(r) // the consumer no longer knows the committed offset
 		require.NoError(t, r.Close())
+		loading.Remove()
 		require.GreaterOrEqual(t, f.committed(), int64(7))
 	})
 }

@@ -23,10 +23,15 @@ type group struct {
 	// polledEnds has the offset after the highest message that any assignment has polled from the
 	// current log. It is empty with a CommitInterval.
 	polledEnds map[topicPartition]int64
+	// ackedEnds is like polledEnds, for the messages for which CommitMessages has returned nil.
+	ackedEnds map[topicPartition]int64
 }
 
 func newGroup(m *monitor, topics []string) *group {
-	return &group{monitor: m, topics: topics, joined: make(chan struct{}), polledEnds: map[topicPartition]int64{}}
+	return &group{
+		monitor: m, topics: topics, joined: make(chan struct{}),
+		polledEnds: map[topicPartition]int64{}, ackedEnds: map[topicPartition]int64{},
+	}
 }
 
 func (g *group) onAssigned(_ context.Context, _ *rcconsumer.Consumer, assigned map[string][]int32) {
@@ -79,11 +84,31 @@ func (g *group) advance(m *kafka.Message) int64 {
 	return end
 }
 
+func (g *group) acknowledged(messages []kafka.Message) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for i := range messages {
+		k := topicPartition{messages[i].Topic, messages[i].Partition}
+		g.ackedEnds[k] = max(g.ackedEnds[k], messages[i].Offset+1)
+	}
+}
+
+// firstUnread returns the offset of a message that was kept back. If the message is a repetition,
+// it passes those that the application has received before and has acknowledged.
+func (g *group) firstUnread(kept *polled) int64 {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	m := &kept.message
+	return max(m.Offset, min(kept.repeatsTo, g.ackedEnds[topicPartition{m.Topic, m.Partition}]))
+}
+
 // OnOffsetReset implements rcconsumer.HookOffsetReset.
 func (g *group) OnOffsetReset(topic string, partition int32, _, _ int64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	delete(g.polledEnds, topicPartition{topic, int(partition)})
+	k := topicPartition{topic, int(partition)}
+	delete(g.polledEnds, k)
+	delete(g.ackedEnds, k)
 }
 
 // putBack keeps a message for takeBack. Otherwise the next commit would pass it.
