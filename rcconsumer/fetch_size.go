@@ -91,7 +91,7 @@ func (c *Consumer) prefetchShare() int64 {
 	if c.cfg.prefetchBytes == 0 {
 		return math.MaxInt32
 	}
-	return min(math.MaxInt32, max(minPrefetchShare, c.cfg.prefetchBytes/int64(2*max(1, c.activeFetchers()))))
+	return min(math.MaxInt32, max(c.cfg.prefetchFloor, c.cfg.prefetchBytes/int64(2*max(1, c.activeFetchers()))))
 }
 
 // maxPartitionBytes returns the size limit of each partition in a Fetch for maxBytes. Under

@@ -29,6 +29,7 @@ const maxReadAheadConnections = 32
 type ownOptions struct {
 	bufferBytes       int64
 	prefetchBytes     int64 // 0 if not set
+	prefetchFloor     int64 // minPrefetchShare, except in tests
 	returnOnProgress  bool
 	reuseRecords      bool
 	hooks             []Hook // hooks that implement an interface of this package, in option order
@@ -103,6 +104,7 @@ func PrefetchBytes(n int64) kgo.Opt {
 			return fmt.Errorf("PrefetchBytes(%d): must be at least 1", n)
 		}
 		o.prefetchBytes = n
+		o.prefetchFloor = minPrefetchShare
 		o.aheadPool = smallAheadPool
 		return nil
 	})

@@ -15,3 +15,12 @@ func SeparateProcess() kgo.Opt {
 		return nil
 	}}
 }
+
+// TinyPrefetch is PrefetchBytes with responses of n bytes, for small logs.
+func TinyPrefetch(n int64) kgo.Opt {
+	return option{Opt: kgo.WithHooks(), apply: func(o *ownOptions) error {
+		o.prefetchBytes = 1
+		o.prefetchFloor = n
+		return nil
+	}}
+}

@@ -78,6 +78,7 @@ type smConfig struct {
 	maxPollInterval bool
 	blockRebalance  bool
 	anomalyFail     bool
+	prefetch        bool // PrefetchBytes
 
 	latency time.Duration // of a response with records
 	ahead   smAheadConfig
@@ -149,6 +150,7 @@ func smDrawConfig(t *rapid.T, group string, realClock bool) smConfig {
 	}
 	c.static = group != smNoGroup && oneIn(3, "static membership")
 	c.maxPollInterval = group != smNoGroup && oneIn(4, "MaxPollInterval")
+	c.prefetch = !c.ahead.catchUp && oneIn(4, "PrefetchBytes") // it slows a catch-up
 	return c
 }
 
@@ -185,6 +187,7 @@ func (c smConfig) consumerOptions(name string) []kgo.Opt {
 	}
 	add(c.padding > 0, kgo.ConsumeTopics(rctest.Topic, smPaddingTopic))
 	add(c.bufferBytes > 0, rcconsumer.BufferBytes(c.bufferBytes))
+	add(c.prefetch, rcconsumer.TinyPrefetch(300))
 	add(c.reuse, rcconsumer.ReuseRecords())
 	add(c.maxFetches >= 0, kgo.MaxConcurrentFetches(c.maxFetches))
 	add(c.oneBatch, kgo.FetchMaxPartitionBytes(1))
