@@ -96,8 +96,8 @@ func BufferBytes(n int64) kgo.Opt {
 // Unlike a small [BufferBytes], the option keeps read-ahead, and keeps fetching the
 // partitions that are caught up. Neither is part of n, nor are decoded records and paused
 // partitions. Read-ahead caches at most 16 MiB for all consumers of the process that have
-// this option. kgo.FetchMinBytes is lowered to the size limits of each request. n must be
-// at least 1.
+// this option. kgo.FetchMinBytes is lowered to the size limits of each request, and does not
+// delay the rest of a backlog. n must be at least 1.
 func PrefetchBytes(n int64) kgo.Opt {
 	return newOption("PrefetchBytes", func(o *ownOptions) error {
 		if n < 1 {

@@ -79,7 +79,7 @@ func (c *committer) commitMessages(ctx context.Context, msgs []kafka.Message) er
 		return io.ErrClosedPipe
 	default:
 		c.r.monitor.failed("committing failed", err)
-		return toKafkaError(err)
+		return toCommitError(err)
 	}
 }
 

@@ -142,6 +142,7 @@ func (r *Reader) SetOffset(offset int64) error {
 	if c := r.cursor; c.offset.Swap(offset) != offset && c.started {
 		r.consumer.RemoveConsumePartitions(map[string][]int32{r.config.Topic: {int32(r.config.Partition)}})
 		r.monitor.reset.Store(false)
+		r.horizons.reset()
 		c.setPeeked(nil)
 		c.started = false
 		c.start(r)

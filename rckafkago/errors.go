@@ -1,6 +1,7 @@
 package rckafkago
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -20,6 +21,15 @@ func toKafkaError(err error) error {
 		return fmt.Errorf("%w: %s", io.ErrUnexpectedEOF, err.Error())
 	}
 	return err
+}
+
+// toCommitError is like toKafkaError, for a commit whose context has not ended. The caller must not
+// take a timeout of the consumer for its own.
+func toCommitError(err error) error {
+	if errors.Is(err, context.DeadlineExceeded) {
+		return fmt.Errorf("%w: %s", kafka.RequestTimedOut, err.Error())
+	}
+	return toKafkaError(err)
 }
 
 func isMissingTopic(err error) bool {

@@ -112,6 +112,52 @@ func TestLagLoopEndsIfTheQueueHoldsTheBacklog(t *testing.T) {
 	})
 }
 
+// kafka-go reads a backlog below MaxBytes in one response, whose end offset ends each of these loops.
+func TestLoopsEndIfMaxBytesHoldsTheBacklog(t *testing.T) {
+	for name, ended := range map[string]func(*rckafkago.Reader, kafka.Message) bool{
+		"Lag":           func(r *rckafkago.Reader, _ kafka.Message) bool { return r.Lag() == 0 },
+		"HighWaterMark": func(_ *rckafkago.Reader, m kafka.Message) bool { return m.Offset+1 == m.HighWaterMark },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, func(t *testing.T, f *fixture) {
+				var last int64
+				produce := func() { last = f.Produce(t, f.topic, 0, kafkatest.Values(strings.Repeat("x", 20_000))) }
+				for range 250 {
+					produce()
+				}
+				backlog := last
+				r := f.reader(kafka.ReaderConfig{MaxBytes: 10e6})
+				for {
+					m, err := r.FetchMessage(f.within(time.Minute))
+					require.NoError(t, err)
+					produce()
+					time.Sleep(10 * time.Millisecond)
+					require.Equal(t, m.Offset == backlog, ended(r, m), "at offset %d", m.Offset)
+					if m.Offset == backlog {
+						break
+					}
+				}
+				time.Sleep(time.Minute)
+				require.EqualValues(t, last-backlog, r.Stats().Lag, "Stats has the current lag")
+			})
+		})
+	}
+}
+
+func TestMinBytesDoesNotDelayTheRestOfABacklog(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		var last int64
+		for range 50 {
+			last = f.Produce(t, f.topic, 0, kafkatest.Values(strings.Repeat("x", 20_000)))
+		}
+		r := f.reader(kafka.ReaderConfig{MinBytes: 500_000, MaxBytes: 10e6, MaxWait: 5 * time.Second})
+		for ctx := f.within(2 * time.Second); r.Offset() <= last; {
+			_, err := r.FetchMessage(ctx)
+			require.NoError(t, err)
+		}
+	})
+}
+
 func TestSetOffsetDropsTheMessageThatLagFound(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		r := f.reader(kafka.ReaderConfig{})

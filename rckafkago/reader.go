@@ -34,6 +34,7 @@ type Reader struct {
 	committer *committer // nil without a GroupID
 	cursor    *cursor    // nil with a GroupID
 	polling   *pollLock  // held while polling and seeking
+	horizons  *horizons
 
 	background sync.WaitGroup // ends soon after open
 	closeOnce  sync.Once
@@ -68,7 +69,7 @@ func NewReaderWithOptions(config kafka.ReaderConfig, opts ...kgo.Opt) (*Reader, 
 	if slices.ContainsFunc(opts, isGroupOption) {
 		return nil, errors.New("cannot create a kafka reader: group options belong in the ReaderConfig")
 	}
-	r := &Reader{config: config, polling: newPollLock()}
+	r := &Reader{config: config, polling: newPollLock(), horizons: newHorizons(config.MaxBytes)}
 	r.monitor = newMonitor(&config, &groupConfig, r.polling.interrupt)
 	r.open, r.close = context.WithCancel(context.Background())
 	running, abort := context.WithCancel(context.Background())
@@ -179,6 +180,7 @@ type polled struct {
 	message kafka.Message
 	ok      bool  // message is set, and err is not
 	end     int64 // the last stable offset in the message's response
+	size    int   // see wireSize
 	err     error
 	// repeatsTo is the offset after the highest message that was polled before this one. It exceeds
 	// the message's offset if a rebalance has made the reader start again.
@@ -250,7 +252,7 @@ func (r *Reader) convert(fetches kgo.Fetches) polled {
 					firstErr = r.pollError(p.Err)
 				}
 				if len(p.Records) > 0 {
-					next = polled{message: newMessage(p.Records[0], p.HighWatermark), ok: true, end: p.LastStableOffset}
+					next = polled{message: newMessage(p.Records[0], p.HighWatermark), ok: true, end: p.LastStableOffset, size: wireSize(p.Records[0])}
 				}
 			}
 		}
@@ -262,6 +264,7 @@ func (r *Reader) convert(fetches kgo.Fetches) polled {
 }
 
 func (r *Reader) deliverLocked(next *polled) {
+	r.horizons.apply(next)
 	if r.cursor != nil {
 		r.cursor.advance(next.message.Offset, next.end)
 	}
