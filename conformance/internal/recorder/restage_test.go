@@ -1,0 +1,60 @@
+package recorder
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/json"
+	"flag"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/internal/clientcase"
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+var update = flag.Bool("recordings.update", false, "rewrite internal/clientcase/recordings from a run on Apache Kafka")
+
+const recordingsDir = "../../../internal/clientcase/recordings"
+
+func TestMain(m *testing.M) {
+	kafkatest.RaiseParallelism()
+	m.Run()
+}
+
+func TestRealKafkaSendsTheRecordedResponses(t *testing.T) {
+	cluster := kafkatest.Tiered(t)
+	for _, c := range clientcase.All() {
+		t.Run(c.Name, func(t *testing.T) {
+			t.Parallel()
+			staged := stage(t, cluster, c)
+			if *update {
+				write(t, c, staged)
+				return
+			}
+			embedded := load(t, c)
+			require.Equal(t, outline(t, c, embedded), outline(t, c, staged),
+				"recorded on Kafka %s, staged on %s; if the script has changed, run with -recordings.update", embedded.Kafka, staged.Kafka)
+		})
+	}
+}
+
+func load(t *testing.T, c *clientcase.Case) *clientcase.Recording {
+	t.Helper()
+	r, err := c.Recording()
+	require.NoError(t, err)
+	return r
+}
+
+// write saves a recording. Equal recordings give equal files: the gzip header has no name or time.
+func write(t *testing.T, c *clientcase.Case, r *clientcase.Recording) {
+	t.Helper()
+	var file bytes.Buffer
+	zipper, err := gzip.NewWriterLevel(&file, gzip.BestCompression)
+	require.NoError(t, err)
+	require.NoError(t, json.NewEncoder(zipper).Encode(r))
+	require.NoError(t, zipper.Close())
+	require.NoError(t, os.WriteFile(filepath.Join(recordingsDir, c.Name+".json.gz"), file.Bytes(), 0o644))
+}
