@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"flag"
 	"os"
-	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -16,8 +15,6 @@ import (
 )
 
 var update = flag.Bool("recordings.update", false, "rewrite internal/clientcase/recordings from a run on Apache Kafka")
-
-const recordingsDir = "../../../internal/clientcase/recordings"
 
 func TestMain(m *testing.M) {
 	kafkatest.RaiseParallelism()
@@ -30,6 +27,8 @@ func TestRealKafkaSendsTheRecordedResponses(t *testing.T) {
 		t.Run(c.Name, func(t *testing.T) {
 			t.Parallel()
 			staged := stage(t, cluster, c)
+			checkInvariants(t, c, staged)
+			checkShape(t, c, staged)
 			if *update {
 				write(t, c, staged)
 				return
@@ -56,5 +55,9 @@ func write(t *testing.T, c *clientcase.Case, r *clientcase.Recording) {
 	require.NoError(t, err)
 	require.NoError(t, json.NewEncoder(zipper).Encode(r))
 	require.NoError(t, zipper.Close())
-	require.NoError(t, os.WriteFile(filepath.Join(recordingsDir, c.Name+".json.gz"), file.Bytes(), 0o644))
+	require.NoError(t, os.WriteFile(recordingFile(c.Name), file.Bytes(), 0o644))
+}
+
+func recordingFile(name string) string {
+	return "../../../internal/clientcase/recordings/" + name + ".json.gz"
 }

@@ -76,3 +76,10 @@ func (s script) partitions() (count int32) {
 	}
 	return count
 }
+
+func (s script) phases() int {
+	if s.has(endPhase) {
+		return 2
+	}
+	return 1
+}

@@ -3,14 +3,12 @@ package recorder
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strconv"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"example.com/readcommitted/conformance/internal/model"
 	"example.com/readcommitted/internal/kafkatest"
 )
 
@@ -83,44 +81,4 @@ func (s *stager) enableCompaction(passes int) {
 	responses, err := s.cluster.Admin().AlterTopicConfigs(s.t.Context(), configs, s.topic)
 	require.NoError(s.t, err)
 	require.NoError(s.t, responses[0].Err)
-}
-
-type logPredicate func(*model.Log) bool
-
-func hasBatchWithoutLastRecord(l *model.Log) bool {
-	return slices.ContainsFunc(l.Batches, func(b model.Batch) bool {
-		offsets, err := b.Offsets()
-		return err == nil && len(offsets) > 0 && !slices.Contains(offsets, b.Last)
-	})
-}
-
-func hasAbortMarkerWithoutData(l *model.Log) bool {
-	for i, b := range l.Batches {
-		if b.Kind == model.AbortMarker && l.Transaction(i) == nil {
-			return true
-		}
-	}
-	return false
-}
-
-func hasOnlyEmptyAbortedBatches(l *model.Log) (found bool) {
-	for i, b := range l.Batches {
-		if l.Outcome(i) != model.Aborted {
-			continue
-		}
-		if b.Count > 0 {
-			return false
-		}
-		found = true
-	}
-	return found
-}
-
-func hasDeleteHorizon(l *model.Log) bool {
-	const deleteHorizonBit = 1 << 6 // KIP-534
-	return slices.ContainsFunc(l.Batches, func(b model.Batch) bool { return b.Attributes&deleteHorizonBit != 0 })
-}
-
-func hasEmptyControlBatch(l *model.Log) bool {
-	return slices.ContainsFunc(l.Batches, func(b model.Batch) bool { return b.Kind == model.EmptyControl })
 }

@@ -1,0 +1,74 @@
+package recorder
+
+import (
+	"cmp"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/conformance/internal/model"
+)
+
+// shape fails the test unless a recording has a feature.
+type shape func(*testing.T, subject)
+
+func all(checks ...shape) shape {
+	return func(t *testing.T, s subject) {
+		for _, check := range checks {
+			check(t, s)
+		}
+	}
+}
+
+// firstResponse requires the [subject.pattern] of the first response to match.
+func firstResponse(expr string) shape {
+	return func(t *testing.T, s subject) { require.Regexp(t, expr, s.pattern(s.responses[0].Batches)) }
+}
+
+// someResponse requires the [subject.pattern] of some response to match.
+func someResponse(expr string) shape {
+	return func(t *testing.T, s subject) {
+		var lines string
+		for _, v := range s.responses {
+			lines += s.pattern(v.Batches) + "\n"
+		}
+		require.Regexp(t, "(?m)"+expr, lines)
+	}
+}
+
+// heldBack requires the first phase to have an LSO below its high watermark, and the
+// [subject.pattern] of the batches between them to match.
+func heldBack(expr string) shape {
+	return func(t *testing.T, s subject) {
+		require.Positive(t, s.initial.LastStableOffset)
+		require.Less(t, s.initial.LastStableOffset, s.initial.HighWatermark)
+		l := s.initial.log
+		require.Regexp(t, expr, s.pattern(l.Batches[l.Search(s.initial.LastStableOffset):]))
+	}
+}
+
+// listed requires a number of aborted transactions in the first response.
+func listed(count int) shape {
+	return func(t *testing.T, s subject) { require.Len(t, s.responses[0].AbortedTxns, count) }
+}
+
+func logHas(feature logPredicate) shape {
+	return func(t *testing.T, s subject) { require.True(t, feature(s.log), "log: %s", s.log) }
+}
+
+func unsorted(t *testing.T, s subject) {
+	list := s.responses[0].AbortedTxns
+	sorted := slices.IsSortedFunc(list, func(a, b model.AbortedTxn) int { return cmp.Compare(a.FirstOffset, b.FirstOffset) })
+	require.False(t, sorted, "aborted transactions: %v", list)
+}
+
+func oneProducer(t *testing.T, s subject) {
+	for _, txn := range s.log.Transactions {
+		require.Equal(t, s.log.Transactions[0].ProducerID, txn.ProducerID)
+	}
+}
+
+func startsInsideBatch(t *testing.T, s subject) {
+	require.Less(t, s.responses[0].Batches[0].Base, s.start)
+}
