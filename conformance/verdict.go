@@ -1,6 +1,9 @@
 package conformance
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // Terms are the acceptance criteria for [Report.Judge].
 type Terms struct {
@@ -14,12 +17,15 @@ type Terms struct {
 	// MayPass lists the IDs in KnownFailing that fail intermittently and are
 	// allowed to pass.
 	MayPass []string
+
+	// Subject is the component whose findings count. The default is [OfCluster].
+	Subject Subject
 }
 
 // Verdict is the evaluation of a report against [Terms]. Each list holds
 // scenario IDs in catalogue order.
 type Verdict struct {
-	Failed    []string `json:"failed"`          // unexpected failures of the cluster
+	Failed    []string `json:"failed"`          // unexpected failures of the subject
 	Expected  []string `json:"known_failing"`   // in KnownFailing and did not pass
 	Passed    []string `json:"unexpected_pass"` // in KnownFailing but passed
 	Undecided []string `json:"undecided"`       // required, but skipped or inconclusive
@@ -45,7 +51,7 @@ func (r *Report) Judge(terms Terms) Verdict {
 			v.Passed = append(v.Passed, result.ID)
 		case known:
 			v.Expected = append(v.Expected, result.ID)
-		case result.failed(terms.Strict):
+		case result.failed(cmp.Or(terms.Subject, OfCluster), terms.Strict):
 			v.Failed = append(v.Failed, result.ID)
 		case result.undecided(terms.Require):
 			v.Undecided = append(v.Undecided, result.ID)
@@ -63,13 +69,12 @@ func (r *Report) noConclusiveResult() bool {
 	})
 }
 
-// failed reports whether the cluster failed the scenario. It ignores findings
-// about consumers and the checker.
-func (r *Result) failed(strict bool) bool {
-	if r.Of(OfCluster, Fail) {
+// failed reports whether the subject failed the scenario.
+func (r *Result) failed(subject Subject, strict bool) bool {
+	if r.Of(subject, Fail) {
 		return true
 	}
-	return strict && (r.Of(OfCluster, Warn) || r.Flaky)
+	return strict && (r.Of(subject, Warn) || r.Flaky)
 }
 
 // undecided reports whether a required scenario was skipped or inconclusive. A

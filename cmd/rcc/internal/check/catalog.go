@@ -13,6 +13,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/checkreport"
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/conformance"
+	"example.com/readcommitted/internal/clientcase"
 )
 
 // listSchema identifies the JSON output of rcc check list.
@@ -20,14 +21,14 @@ const listSchema = "readcommitted.check-list/1"
 
 // listedScenario is one entry in the output of rcc check list.
 type listedScenario struct {
-	ID       string        `json:"id"`
-	Name     string        `json:"name"`
-	Class    string        `json:"class"`
-	Profile  string        `json:"profile"` // smallest profile that includes the scenario
-	Time     time.Duration `json:"time_ns"`
-	Needs    []string      `json:"needs"`
-	Skipped  string        `json:"skipped,omitempty"`
-	scenario *conformance.Scenario
+	ID       string                `json:"id"`
+	Name     string                `json:"name"`
+	Class    string                `json:"class"`
+	Profile  string                `json:"profile"` // smallest profile that includes the scenario
+	Time     time.Duration         `json:"time_ns"`
+	Needs    []string              `json:"needs"`
+	Skipped  string                `json:"skipped,omitempty"`
+	scenario *conformance.Scenario // nil for a case of rcc check client
 }
 
 func newListedScenario(s *conformance.Scenario) listedScenario {
@@ -40,23 +41,26 @@ func newListedScenario(s *conformance.Scenario) listedScenario {
 func newListCommand(a *cli.App) *cobra.Command {
 	f := newPlanFlags()
 	all := true
+	var cases []*clientcase.Case
 	cmd := &cobra.Command{
 		Use:   "list [ID...]",
 		Short: "list scenarios with their class, profile, duration and prerequisites",
 		Long: `List all scenarios, or select them by profile, family or ID. Given a broker
 address, the list also shows which scenarios would be skipped on that cluster,
-and why. The cluster is not modified.`,
+and why. The cluster is not modified. Family K, the cases of rcc check client,
+is listed only if it is named.`,
 		Example: `  rcc check list
   rcc check list T V -b kafka-1:9092 --profile extended`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			all = len(args) == 0 && !cmd.Flags().Changed("profile")
+			cases, args = splitCases(args)
 			return f.validate(args)
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if all {
 				f.ids = families()
 			}
-			return printList(cmd.Context(), a, f)
+			return printList(cmd.Context(), a, f, cases)
 		},
 	}
 	f.register(cmd.Flags())
@@ -72,10 +76,12 @@ func families() []string {
 	return cli.Unique(letters)
 }
 
-func printList(ctx context.Context, a *cli.App, f *planFlags) error {
-	examination, _, err := examine(ctx, a, f)
-	if err != nil {
-		return err
+func printList(ctx context.Context, a *cli.App, f *planFlags, cases []*clientcase.Case) (err error) {
+	examination := &conformance.Examination{}
+	if len(f.ids) > 0 || len(cases) == 0 {
+		if examination, _, err = examine(ctx, a, f); err != nil {
+			return err
+		}
 	}
 	a.FlushNotes()
 	list := struct {
@@ -88,6 +94,9 @@ func printList(ctx context.Context, a *cli.App, f *planFlags) error {
 		l := newListedScenario(scenario.Scenario)
 		l.Skipped = scenario.Skipped
 		list.Scenarios = append(list.Scenarios, l)
+	}
+	for _, c := range cases {
+		list.Scenarios = append(list.Scenarios, newListedCase(c))
 	}
 	return a.WriteOutput(func(w io.Writer) error {
 		if a.WantJSON() {
@@ -118,7 +127,7 @@ func newAboutCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "about ID...",
 		Short:   "explain a scenario or invariant: requirement, consequence, sources",
-		Example: "  rcc check about A-02\n  rcc check about U3",
+		Example: "  rcc check about A-02\n  rcc check about U3\n  rcc check about nested",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				return &cli.UsageError{Err: fmt.Errorf("no scenario given"), Hint: "pass one or more IDs from rcc check list, or invariants such as U3"}
@@ -173,6 +182,14 @@ func printAbout(a *cli.App, args []string) error {
 		Scenarios  []scenarioDetails  `json:"scenarios"`
 		Invariants []invariantDetails `json:"invariants,omitempty"`
 	}{Schema: aboutSchema, Suite: conformance.SuiteVersion, Scenarios: []scenarioDetails{}}
+	cases, args := splitCases(args)
+	for _, c := range cases {
+		details, err := newCaseDetails(c)
+		if err != nil {
+			return err
+		}
+		about.Scenarios = append(about.Scenarios, details)
+	}
 	var selectors []string
 	for _, arg := range args {
 		if found := findInvariants(arg); len(found) > 0 {
@@ -223,6 +240,9 @@ func newScenarioDetails(s *conformance.Scenario) scenarioDetails {
 
 // command returns a command line that runs the scenario.
 func (s *scenarioDetails) command() string {
+	if s.scenario == nil {
+		return "rcc check client " + s.Name + " -- COMMAND"
+	}
 	line := "rcc check run " + s.ID + " -b HOST:PORT --yes"
 	if s.scenario.NeedsAdmin() {
 		line += " --allow-admin"
@@ -236,7 +256,7 @@ func (s *scenarioDetails) command() string {
 func (s *scenarioDetails) text(width int) string {
 	b := &checkreport.Block{Width: width}
 	b.Line(fmt.Sprintf("%s %s   %s, profile %s, about %s", s.ID, s.Name, s.Class, s.Profile, formatEstimate(s.Time)))
-	b.Field("family", conformance.FamilyName(s.scenario.Family()), 0)
+	b.Field("family", checkreport.FamilyName(s.ID[:1]), 0)
 	b.Field("requirement", s.Requirement, 0)
 	b.Field("consequence", s.Consequence, 0)
 	b.Field("precondition", s.Precondition, 0)

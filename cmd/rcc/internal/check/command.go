@@ -29,6 +29,7 @@ resources that a run creates, the ACLs it needs, and anything it cannot delete.
 The run deletes its topics and groups when it ends, even if it is interrupted.
 
 "rcc check audit" checks existing topics instead, and needs only READ on them.
+"rcc check client" checks a consumer program, and needs no cluster.
 
 Exit codes of run, in order of precedence:
   130  interrupted; the report is partial
@@ -156,6 +157,9 @@ func validateSelector(word string) error {
 	if strings.HasPrefix(strings.ToUpper(word), "U") {
 		hint = "the invariants are U1 to U13, and every scenario checks them; see: rcc check about U"
 	}
+	if cases, _ := splitCases([]string{word}); len(cases) > 0 {
+		hint = "family K is for consumer programs; see: rcc check client --help"
+	}
 	return &cli.UsageError{Err: fmt.Errorf("%q is neither a scenario nor a family", word), Hint: hint}
 }
 
@@ -212,7 +216,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	f.register(cmd.Flags())
-	cmd.AddCommand(newRunCommand(a), newAuditCommand(a), newPlanCommand(a), newListCommand(a), newAboutCommand(a),
+	cmd.AddCommand(newRunCommand(a), newAuditCommand(a), newClientCommand(a), newPlanCommand(a), newListCommand(a), newAboutCommand(a),
 		newReplayCommand(a), newMatrixCommand(a), newStatementCommand(a), newCleanupCommand(a))
 	completeScenarios(cmd)
 	return cmd

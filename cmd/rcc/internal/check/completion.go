@@ -31,6 +31,18 @@ func completeScenarios(check *cobra.Command) {
 		if slices.Contains([]string{"run", "plan", "list", "about"}, cmd.Name()) {
 			cmd.ValidArgsFunction = complete
 		}
+		if cmd.Name() == "client" {
+			cmd.ValidArgsFunction = completeCases
+			_ = cmd.RegisterFlagCompletionFunc("serve", cli.CompleteList(caseNames())) // the flag exists
+		}
 		_ = cmd.RegisterFlagCompletionFunc("require", complete) // fails for commands without the flag
 	}
+}
+
+// completeCases offers the cases of rcc check client, and leaves the command to the shell.
+func completeCases(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
+	if _, rest := splitCases(args); len(rest) > 0 {
+		return nil, cobra.ShellCompDirectiveDefault
+	}
+	return cli.CompleteList(caseNames())(cmd, args, typed)
 }

@@ -91,8 +91,7 @@ func (p *runProgress) family(letter string) *familyProgress {
 // observe records that a scenario started or finished.
 func (p *runProgress) observe(e conformance.Event) {
 	if p.mode == lineProgress && e.Result != nil && e.Result.Reason != conformance.ReasonFailFast {
-		line := checkreport.ResultLine(e.Result, checkreport.KnownFailingNote(p.terms, e.Result), checkreport.Style{Color: p.app.UseColor(p.app.Stdout)})
-		_, _ = io.WriteString(p.app.Stdout, strings.TrimPrefix(line, "   ")+"\n") // publish detects a broken stdout
+		printResult(p.app, p.terms, e.Result)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -111,6 +110,11 @@ func (p *runProgress) observe(e conformance.Event) {
 			break
 		}
 	}
+}
+
+func printResult(a *cli.App, terms conformance.Terms, r *conformance.Result) {
+	line := checkreport.ResultLine(r, checkreport.KnownFailingNote(terms, r), checkreport.Style{Color: a.UseColor(a.Stdout)})
+	_, _ = io.WriteString(a.Stdout, strings.TrimPrefix(line, "   ")+"\n") // publish detects a broken stdout
 }
 
 // start starts the periodic updates.

@@ -35,7 +35,7 @@ func newReplayCommand(a *cli.App) *cobra.Command {
 			return nil
 		},
 		RunE: func(_ *cobra.Command, args []string) error {
-			report, err := checkreport.Read(args[0])
+			report, err := checkreport.ReadCluster(args[0])
 			if err != nil {
 				return err
 			}
@@ -64,7 +64,7 @@ and one column per file. "-" means that the report lacks the scenario, and
 
 --markdown prints one row per family instead. A cell is the number of scenarios
 passed, out of those not skipped; it is bold if any failed. A list of the scenarios
-that did not pass follows.`
+that did not pass follows. Reports of rcc check client get one row each.`
 
 func newMatrixCommand(a *cli.App) *cobra.Command {
 	var markdown bool
@@ -138,7 +138,7 @@ func newStatementCommand(a *cli.App) *cobra.Command {
 			return nil
 		},
 		RunE: func(_ *cobra.Command, args []string) error {
-			report, err := checkreport.Read(args[0])
+			report, err := checkreport.ReadCluster(args[0])
 			if err != nil {
 				return err
 			}

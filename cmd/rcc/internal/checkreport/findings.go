@@ -76,13 +76,13 @@ func findingHeading(result *conformance.Result, f *conformance.Finding) string {
 	if f.Level != "" {
 		head += "  " + f.Level
 	}
-	if f.Subject != conformance.OfCluster {
+	if !isMainSubject(f.Subject) {
 		head += "  subject: " + string(f.Subject)
 	}
 	return head
 }
 
-// findingText formats a finding in at most [maxFindingRows] lines.
+// findingText formats a finding in at most [maxFindingRows] lines, and those of a program's stderr.
 func (r *Report) findingText(result *conformance.Result, f *conformance.Finding, style Style) string {
 	out := &Block{Width: style.Width}
 	out.Line(findingHeading(result, f))
@@ -91,12 +91,14 @@ func (r *Report) findingText(result *conformance.Result, f *conformance.Finding,
 	out.Field("expected", f.Expected, 3)
 	out.Field("observed", f.Observed, 3)
 	out.Field("location", location(f), 1)
-	if f.Outcome == conformance.Fail {
+	withEvidence := f.Outcome == conformance.Fail || r.Program != nil
+	if withEvidence {
 		out.Log(logExcerpt(f.Log, f.Offset, 4*(style.Width-nameWidth)), 5)
 		out.Field("bytes", hexPrefix(f.Bytes), 2)
-	}
-	if f.Outcome == conformance.Fail {
 		out.exchanges(f, maxFindingRows-1)
+	}
+	if r.Program != nil {
+		out.Rows("stderr", r.Program.Stderr[result.ID], 0)
 	}
 	out.Rows("repeat", []string{r.Repeat[result.ID]}, 0) // not wrapped, so that it can be copied
 	if style.Color {

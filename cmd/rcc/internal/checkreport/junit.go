@@ -40,8 +40,13 @@ func (r *Report) writeJUnit(w io.Writer) error {
 }
 
 func (r *Report) suite(letter string) junit.Testsuite {
-	suite := junit.Testsuite{Name: letter + " " + conformance.FamilyName(letter)}
+	suite := junit.Testsuite{Name: letter + " " + FamilyName(letter)}
 	suite.SetTimestamp(r.Started)
+	brokers, hint := fmt.Sprint(len(r.Cluster.Brokers)), ""
+	if r.Program != nil {
+		brokers = ""
+		hint = r.Program.Hint
+	}
 	for _, p := range [][2]string{
 		{"suite_version", r.Suite},
 		{"rcc_version", r.RCCVersion},
@@ -50,9 +55,10 @@ func (r *Report) suite(letter string) junit.Testsuite {
 		{"run_id", r.RunID},
 		{"seed", fmt.Sprint(r.Seed)},
 		{"cluster_id", r.Cluster.ID},
-		{"brokers", fmt.Sprint(len(r.Cluster.Brokers))},
+		{"brokers", brokers},
 		{"transaction_level", r.Cluster.Level},
 		{"verdict", r.Verdict},
+		{"hint", hint},
 		{"conditions", strings.Join(r.conditions(), " ")},
 	} {
 		if p[1] == "" {

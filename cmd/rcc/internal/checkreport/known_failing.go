@@ -6,11 +6,33 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/conformance"
+	"example.com/readcommitted/internal/clientcase"
 )
 
 // ReadKnownFailing parses a known-failing file, which has one "ID # reason" per
 // line. It returns the reasons by ID, and the IDs marked as flaky with "ID?".
 func ReadKnownFailing(file string) (known map[string]string, mayPass []string, err error) {
+	return readKnownFailing(file, "scenario", func(word string) string {
+		if s := conformance.Find(word); s != nil {
+			return s.ID
+		}
+		return ""
+	})
+}
+
+// ReadKnownFailingCases is like [ReadKnownFailing] for the cases of rcc check client, which a file
+// may also list by name.
+func ReadKnownFailingCases(file string) (known map[string]string, mayPass []string, err error) {
+	return readKnownFailing(file, "case", func(word string) string {
+		if c := clientcase.Find(word); c != nil {
+			return c.ID
+		}
+		return ""
+	})
+}
+
+// readKnownFailing resolves each word with findID, which returns "" for an unknown one.
+func readKnownFailing(file, noun string, findID func(word string) string) (known map[string]string, mayPass []string, err error) {
 	text, err := readText(file)
 	if err != nil {
 		return nil, nil, &cli.UsageError{Err: fmt.Errorf("--known-failing: %w", err)}
@@ -19,18 +41,18 @@ func ReadKnownFailing(file string) (known map[string]string, mayPass []string, e
 	number := 0
 	for line := range strings.Lines(text) {
 		number++
-		id, reason, _ := strings.Cut(line, "#")
-		id, flaky := strings.CutSuffix(strings.TrimSpace(id), "?")
-		if id == "" && !flaky {
+		word, reason, _ := strings.Cut(line, "#")
+		word, flaky := strings.CutSuffix(strings.TrimSpace(word), "?")
+		if word == "" && !flaky {
 			continue
 		}
-		s := conformance.Find(id)
-		if s == nil {
-			return nil, nil, &cli.UsageError{Err: fmt.Errorf("%s, line %d: unknown scenario %q", file, number, id), Hint: "write one scenario per line: ID # reason"}
+		id := findID(word)
+		if id == "" {
+			return nil, nil, &cli.UsageError{Err: fmt.Errorf("%s, line %d: unknown %s %q", file, number, noun, word), Hint: "write one " + noun + " per line: ID # reason"}
 		}
-		known[s.ID] = strings.TrimSpace(reason)
+		known[id] = strings.TrimSpace(reason)
 		if flaky {
-			mayPass = append(mayPass, s.ID)
+			mayPass = append(mayPass, id)
 		}
 	}
 	return known, mayPass, nil

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"strings"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
@@ -49,10 +50,13 @@ func (r *Report) writeMarkdown(w io.Writer) error {
 	var m markdown
 	m.WriteString("# rcc check: " + inline(r.Verdict) + "\n")
 	m.code(strings.ReplaceAll(escape.Printable(r.Summary), "; ", "\n"))
+	if r.Program != nil && r.Program.Hint != "" {
+		m.code("hint: " + r.Program.Hint)
+	}
 	for i := range r.Results {
 		result := &r.Results[i]
 		note := r.knownFailingNote(result)
-		if result.Outcome == conformance.Pass && note == "" || result.Reason == conformance.ReasonFailFast {
+		if result.Outcome == conformance.Pass && note == "" || result.Reason == conformance.ReasonFailFast || result.Reason == ReasonNoControl {
 			continue
 		}
 		var evidence strings.Builder
@@ -79,17 +83,28 @@ func (r *Report) writeMarkdown(w io.Writer) error {
 	return err
 }
 
-// WriteMarkdown writes a table with a row per family, then lists the scenarios
-// that each report did not pass.
+// WriteMarkdown writes a table of clusters, or of programs if all reports are about one.
 func (m *Matrix) WriteMarkdown(w io.Writer) error {
 	var doc markdown
+	if slices.ContainsFunc(m.Reports, func(r matrixReport) bool { return r.report.Program == nil }) {
+		m.writeClusters(&doc)
+	} else {
+		m.writePrograms(&doc)
+	}
+	_, err := io.WriteString(w, strings.TrimPrefix(doc.String(), "\n"))
+	return err
+}
+
+// writeClusters writes a table with a row per family, then lists the scenarios
+// that each report did not pass.
+func (m *Matrix) writeClusters(doc *markdown) {
 	doc.table(m.cells("Passed", func(i int) string { return inline(m.Reports[i].Name) })...)
 	var families []string
 	for _, s := range m.Scenarios {
 		families = append(families, s.ID[:min(1, len(s.ID))])
 	}
 	for _, family := range cli.Unique(families) {
-		doc.row(m.cells(inline(family+" "+conformance.FamilyName(family)), func(i int) string { return m.score(i, family) })...)
+		doc.row(m.cells(inline(family+" "+FamilyName(family)), func(i int) string { return m.score(i, family) })...)
 	}
 	doc.row(m.cells("All", func(i int) string { return m.score(i, "") })...)
 	for i, r := range m.Reports {
@@ -102,8 +117,6 @@ func (m *Matrix) WriteMarkdown(w io.Writer) error {
 			}
 		}
 	}
-	_, err := io.WriteString(w, strings.TrimPrefix(doc.String(), "\n"))
-	return err
 }
 
 // cells returns a label followed by a value for each report.

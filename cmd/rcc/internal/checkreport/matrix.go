@@ -34,6 +34,7 @@ type matrixReport struct {
 	Verdict  string              `json:"verdict"`
 
 	scenarios string // the selection, formatted for text output
+	report    *Report
 }
 
 // matrixScenario is a row of a [Matrix]. Outcomes and Known have one element per
@@ -65,6 +66,7 @@ func (m *Matrix) add(file string, report *Report) {
 	m.Reports = append(m.Reports, matrixReport{
 		Name: name, Cluster: report.Cluster.ID, Level: report.Cluster.Level, Suite: report.Suite, RunID: report.RunID,
 		Profile: report.Profile, Selected: report.Selected, Verdict: report.Verdict, scenarios: strings.TrimPrefix(report.selection(), "profile "),
+		report: report,
 	})
 	for i := range m.Scenarios {
 		m.Scenarios[i].grow(len(m.Reports))

@@ -35,6 +35,7 @@ type Report struct {
 	Repeat      map[string]string   `json:"repeat,omitempty"`   // command line that reproduces the findings, by scenario ID
 	Selected    []string            `json:"selected,omitempty"` // IDs and families from the command line
 	Rate        float64             `json:"rate_mb_per_s,omitempty"`
+	Program     *Program            `json:"program,omitempty"` // nil in a report about a cluster
 }
 
 // Options describe a run beyond the contents of its [conformance.Report].
@@ -44,6 +45,7 @@ type Options struct {
 	Rate        float64  // --rate, in MB/s
 	Interrupted bool
 	RCCVersion  string
+	Program     *Program
 
 	// RepeatCommand returns the command line that reruns a scenario.
 	RepeatCommand func(id string) string
@@ -54,7 +56,7 @@ func New(report *conformance.Report, opts Options) *Report {
 	r := &Report{
 		Report: report, RCCVersion: opts.RCCVersion, Strict: opts.Terms.Strict, Judgement: report.Judge(opts.Terms),
 		KnownReason: opts.Terms.KnownFailing, MayPass: opts.Terms.MayPass,
-		Selected: opts.Selected, Rate: opts.Rate, Repeat: map[string]string{},
+		Selected: opts.Selected, Rate: opts.Rate, Repeat: map[string]string{}, Program: opts.Program,
 	}
 	for i := range report.Results {
 		if result := &report.Results[i]; len(result.Findings) > 0 {
@@ -82,23 +84,29 @@ func (r *Report) decide(interrupted bool) {
 		r.ExitCode = cli.ExitOK
 	}
 	r.Summary = r.summaryLine()
+	if r.RCCVersion != "" {
+		r.Summary += "; rcc " + r.RCCVersion
+	}
 }
 
 // summaryLine returns a self-contained, one-line summary of the run.
 func (r *Report) summaryLine() string {
+	if r.Program != nil {
+		return r.programSummary()
+	}
 	checks := 0
 	for _, n := range r.Judged {
 		checks += n
 	}
 	selection := strings.Join(append([]string{r.selection()}, r.conditions()...), " ")
-	line := fmt.Sprintf("rcc check, suite %s, %s: %s; %d pass, %d fail, %d warn, %d skip, %d inconclusive%s; %s invariant checks; cluster %s, %s; run %s, seed %d, %s",
-		r.Suite, selection, r.verdictText(),
-		r.Count(conformance.Pass), r.Count(conformance.Fail), r.Count(conformance.Warn), r.Count(conformance.Skip), r.Count(conformance.Inconclusive), r.timeoutHint(),
+	return fmt.Sprintf("rcc check, suite %s, %s: %s; %s%s; %s invariant checks; cluster %s, %s; run %s, seed %d, %s",
+		r.Suite, selection, r.verdictText(), r.counts(), r.timeoutHint(),
 		thousands(checks), r.Cluster.ID, DescribeCluster(&r.Cluster), r.RunID, r.Seed, Seconds(r.Duration))
-	if r.RCCVersion != "" {
-		line += "; rcc " + r.RCCVersion
-	}
-	return line
+}
+
+func (r *Report) counts() string {
+	return fmt.Sprintf("%d pass, %d fail, %d warn, %d skip, %d inconclusive",
+		r.Count(conformance.Pass), r.Count(conformance.Fail), r.Count(conformance.Warn), r.Count(conformance.Skip), r.Count(conformance.Inconclusive))
 }
 
 const cutShortText = "cut short by --fail-fast"
@@ -122,12 +130,14 @@ func (r *Report) selectedProfile() string {
 // more work.
 func (r *Report) selection() string {
 	switch {
+	case len(r.Selected) == 0 && r.Program != nil:
+		return "all cases"
 	case len(r.Selected) == 0:
 		return "profile " + string(r.Profile)
 	case r.Profile == conformance.Extended, r.Profile == conformance.Soak:
 		return abbreviate(r.Selected) + " --profile " + string(r.Profile)
 	}
-	return abbreviate(r.Selected)
+	return abbreviate(r.labels(r.Selected))
 }
 
 // timeoutHint suggests a larger --slow if at least 10% of the scenarios were
@@ -164,7 +174,7 @@ func (r *Report) verdictText() string {
 		if len(list.ids) == 0 {
 			continue
 		}
-		parts = append(parts, abbreviate(list.ids)+" "+list.description)
+		parts = append(parts, abbreviate(r.labels(list.ids))+" "+list.description)
 	}
 	if r.cutShort() {
 		parts = append(parts, cutShortText)
@@ -174,7 +184,7 @@ func (r *Report) verdictText() string {
 	}
 	text := strings.Join(parts, ", ")
 	if len(r.Judgement.Expected) > 0 {
-		text += "; known failures: " + abbreviate(r.Judgement.Expected)
+		text += "; known failures: " + abbreviate(r.labels(r.Judgement.Expected))
 	}
 	return text
 }
@@ -302,6 +312,15 @@ func Read(file string) (*Report, error) {
 	return nil, &cli.UsageError{Err: problem, Hint: "create a report with rcc check run --report FILE.json"}
 }
 
+// ReadCluster is like [Read], but accepts only a report about a cluster.
+func ReadCluster(file string) (*Report, error) {
+	report, err := Read(file)
+	if err == nil && report.Program != nil {
+		return nil, &cli.UsageError{Err: fmt.Errorf("%s is a report about a program, not a cluster", file), Hint: "compare such reports with rcc check matrix"}
+	}
+	return report, err
+}
+
 // Err returns the error that gives the command the report's exit code. A nonzero
 // exit code takes precedence over err, which is then only printed.
 func (r *Report) Err(a *cli.App, err error) error { return exitError(a, r.ExitCode, err) }
@@ -333,7 +352,7 @@ func (r *Report) conditions() []string {
 	for _, key := range slices.Sorted(maps.Keys(settings.TopicConfig)) {
 		flags = append(flags, fmt.Sprintf("--topic-config %s=%s", key, settings.TopicConfig[key]))
 	}
-	if settings.Parallel != conformance.DefaultParallel && settings.Parallel != 0 {
+	if settings.Parallel != conformance.DefaultParallel && settings.Parallel != 0 && r.Program == nil {
 		flags = append(flags, fmt.Sprintf("--parallel %d", settings.Parallel))
 	}
 	if r.Rate > 0 {

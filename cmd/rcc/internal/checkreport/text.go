@@ -33,6 +33,9 @@ func (r *Report) Text(style Style) string {
 		r.writeFindings(&b, &r.Results[i], style)
 	}
 	r.writeInvariants(&b, style)
+	if r.Program != nil && r.Program.Hint != "" {
+		b.WriteString("\nhint: " + escape.Printable(r.Program.Hint) + "\n")
+	}
 	b.WriteString("\n" + escape.Printable(r.Summary) + "\n")
 	return b.String()
 }
@@ -46,7 +49,7 @@ func (r *Report) writeTree(b *strings.Builder, style Style) {
 		}
 		if letter := result.ID[:1]; letter != family {
 			family = letter
-			fmt.Fprintf(b, "%s  %s\n", family, conformance.FamilyName(family))
+			fmt.Fprintf(b, "%s  %s\n", family, FamilyName(family))
 		}
 		b.WriteString(ResultLine(result, r.knownFailingNote(result), style) + "\n")
 	}
@@ -95,8 +98,8 @@ func ResultLine(r *conformance.Result, knownNote string, style Style) string {
 	return line
 }
 
-// subjects lists the subjects of the findings, or returns "" if the cluster is
-// the only one.
+// subjects lists the subjects of the findings, or returns "" if the cluster or
+// the program is the only one.
 func subjects(r *conformance.Result) string {
 	if r.Outcome != conformance.Fail && r.Outcome != conformance.Warn {
 		return ""
@@ -106,11 +109,13 @@ func subjects(r *conformance.Result) string {
 		names = append(names, string(r.Findings[i].Subject))
 	}
 	names = cli.Unique(names)
-	if len(names) == 0 || len(names) == 1 && names[0] == string(conformance.OfCluster) {
+	if len(names) == 0 || len(names) == 1 && isMainSubject(conformance.Subject(names[0])) {
 		return ""
 	}
 	return "subject: " + strings.Join(names, ", ")
 }
+
+func isMainSubject(s conformance.Subject) bool { return s == conformance.OfCluster || s == OfProgram }
 
 const colorOff = "\x1b[0m"
 

@@ -1,0 +1,190 @@
+package check
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"example.com/readcommitted/cmd/rcc/internal/checkreport"
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/clientcheck"
+	"example.com/readcommitted/conformance"
+	"example.com/readcommitted/internal/clientcase"
+	"example.com/readcommitted/internal/escape"
+)
+
+const clientHelp = `Check whether a consumer program, in any language, honours read_committed.
+
+rcc replays responses that were recorded from Apache Kafka, on loopback, and needs
+no cluster. It starts the program once per case, without a shell, and stops it
+with SIGINT. The program must print each record's value; any format works.
+
+The program gets its settings as placeholders in its arguments, and in its
+environment:
+  {bootstrap}  RCC_BOOTSTRAP  the broker's address, without TLS or SASL
+  {topic}      RCC_TOPIC
+  {group}      RCC_GROUP
+  {reset}      RCC_RESET      earliest or latest, for auto.offset.reset
+  {offset}     RCC_OFFSET     the start offset, for a program without a group
+
+Arguments before "--" select cases by name or ID; "rcc check list K" lists them.
+The case "plain" always runs first. It has no transactions, and a program that
+does not pass it gets no verdict.
+
+A --known-failing file has one "NAME # reason" per line. Listed cases are expected
+to fail, and a pass fails the run. Mark flaky ones "NAME?".
+
+Exit codes, in order of precedence:
+  130  interrupted; the report is partial
+  2    usage error
+  3    the program failed a case, or a known-failing case passed
+  4    no verdict: the program did not start, connect or print values, a case of
+       class MUST was inconclusive, or a selected case did not apply
+  1    any other error
+  0    passed`
+
+const commandHint = "example: rcc check client -- python consume.py"
+
+// programFlags holds the flags and arguments of rcc check client.
+type programFlags struct {
+	parallel         int
+	slow             float64
+	strict           bool
+	knownFailingFile string
+	reports          []string
+	serve            string
+
+	command []string
+	cases   []*clientcase.Case // empty selects all
+	terms   conformance.Terms
+}
+
+func newClientCommand(a *cli.App) *cobra.Command {
+	f := &programFlags{}
+	cmd := &cobra.Command{
+		Use:   "client [CASE...] -- COMMAND [ARG...]",
+		Short: "check whether a consumer program honours read_committed",
+		Long:  clientHelp,
+		Example: `  rcc check client -- \
+    kcat -b {bootstrap} -G {group} -X auto.offset.reset={reset} {topic}
+  rcc check client --report out.xml -- python consume.py
+  rcc check client nested tiered -- node consume.js
+  rcc check client --serve nested`,
+		Args: func(cmd *cobra.Command, args []string) error { return f.validate(a, cmd, args) },
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if f.serve != "" {
+				a.Infof("serving until Ctrl-C")
+				return clientcheck.Serve(cmd.Context(), f.cases[0], a.Stdout)
+			}
+			return checkProgram(cmd.Context(), a, f, cmd.Root().Version)
+		},
+	}
+	flags := cmd.Flags()
+	flags.IntVar(&f.parallel, "parallel", clientcheck.DefaultParallel, "run up to `N` cases concurrently")
+	flags.Float64Var(&f.slow, "slow", 1, "multiply all timeouts by `N`")
+	flags.BoolVar(&f.strict, "strict", false, "treat warnings as failures")
+	flags.StringVar(&f.knownFailingFile, "known-failing", "", "read the cases that are expected to fail from `FILE`")
+	flags.StringArrayVar(&f.reports, "report", nil, "also write the report to `FILE` (.json, .md, or .xml for JUnit); may be repeated")
+	flags.StringVar(&f.serve, "serve", "", "keep the broker of `CASE` up for a debugger, and run no program")
+	return cmd
+}
+
+// maxProgramSlow keeps the timeouts from overflowing.
+const maxProgramSlow = 1000
+
+func (f *programFlags) validate(a *cli.App, cmd *cobra.Command, args []string) error {
+	dash := cmd.ArgsLenAtDash()
+	switch {
+	case len(a.Brokers)+len(a.Properties)+len(a.PropertyFiles) > 0:
+		return &cli.UsageError{Err: errors.New("rcc check client connects to no cluster"), Hint: `put the program's own flags after "--"`}
+	case f.serve != "" && (len(args)+len(f.reports) > 0 || f.knownFailingFile != "" || a.WantJSON()):
+		return &cli.UsageError{Err: errors.New("--serve runs no program, and writes no report"), Hint: "example: rcc check client --serve nested"}
+	case f.serve != "":
+		return f.selectCases([]string{f.serve})
+	case dash < 0 || dash == len(args) || args[dash] == "":
+		return &cli.UsageError{Err: errors.New(`no command after "--"`), Hint: commandHint}
+	case f.parallel < 1:
+		return &cli.UsageError{Err: fmt.Errorf("--parallel %d: must be at least 1", f.parallel)}
+	case !(f.slow >= 0.1 && f.slow <= maxProgramSlow):
+		return &cli.UsageError{Err: fmt.Errorf("--slow %g: must be between 0.1 and %d", f.slow, maxProgramSlow)}
+	}
+	f.command = args[dash:]
+	if err := f.selectCases(args[:dash]); err != nil {
+		return err
+	}
+	for _, file := range f.reports {
+		if err := validateReportPath(file, checkreport.ValidateName); err != nil {
+			return err
+		}
+	}
+	f.terms = conformance.Terms{Subject: checkreport.OfProgram, Strict: f.strict}
+	for _, c := range f.cases {
+		f.terms.Require = append(f.terms.Require, c.ID)
+	}
+	if f.knownFailingFile == "" {
+		return nil
+	}
+	var err error
+	f.terms.KnownFailing, f.terms.MayPass, err = checkreport.ReadKnownFailingCases(f.knownFailingFile)
+	return err
+}
+
+func (f *programFlags) selectCases(words []string) error {
+	for _, word := range words {
+		c := clientcase.Find(word)
+		if c == nil {
+			return &cli.UsageError{Err: fmt.Errorf("unknown case %q", word), Hint: cmp.Or(cli.DidYouMean(cli.Nearest(word, caseNames())), "see: rcc check list K")}
+		}
+		if !slices.Contains(f.cases, c) {
+			f.cases = append(f.cases, c)
+		}
+	}
+	return nil
+}
+
+func caseNames() (names []string) {
+	for _, c := range clientcase.All() {
+		names = append(names, c.Name)
+	}
+	return names
+}
+
+func checkProgram(ctx context.Context, a *cli.App, f *programFlags, version string) error {
+	config := clientcheck.Config{Command: f.command, Cases: f.cases, Parallel: f.parallel, Slow: f.slow}
+	if len(f.cases) == 0 {
+		config.Cases = clientcase.All()
+	}
+	config.Observe = func(r *conformance.Result) {
+		if !a.WantJSON() {
+			printResult(a, f.terms, r)
+		}
+	}
+	a.Announce("checking %s: %s", escape.Shell(f.command[0]), cli.Plural(int64(len(config.Cases)), "case"))
+	report, program, err := clientcheck.Run(ctx, config)
+	if err != nil {
+		return err
+	}
+	r := checkreport.New(report, checkreport.Options{
+		Program: program, Terms: f.terms, Selected: f.terms.Require, Interrupted: ctx.Err() != nil, RCCVersion: version,
+		RepeatCommand: f.commandLine,
+	})
+	return r.Err(a, publish(a, r, f.reports, false))
+}
+
+// commandLine returns a command line that repeats one case.
+func (f *programFlags) commandLine(id string) string {
+	words := []string{"rcc", "check", "client", clientcase.Find(id).Name}
+	if f.slow != 1 {
+		words = append(words, "--slow", fmt.Sprintf("%g", f.slow))
+	}
+	words = append(words, "--")
+	for _, word := range f.command {
+		words = append(words, escape.Shell(word))
+	}
+	return strings.Join(words, " ")
+}

@@ -1,0 +1,249 @@
+package clientcheck
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"example.com/readcommitted/cmd/rcc/internal/checkreport"
+	"example.com/readcommitted/conformance"
+	"example.com/readcommitted/internal/clientcase"
+)
+
+// reasonNotApplicable is the reason of a case that cannot test the program.
+const reasonNotApplicable = "not-applicable"
+
+// trial decides one case, in one or two attempts.
+type trial struct {
+	*clientcase.Case
+	recording *clientcase.Recording
+	command   []string
+	limits    limits
+	habits    habits
+
+	attempts []*observation
+	err      error // ended the latest attempt before the program ran
+	took     time.Duration
+}
+
+// try makes an attempt. A second one is patient, and the caller runs nothing beside it.
+func (t *trial) try(ctx context.Context) {
+	began := time.Now()
+	seen, err := (&attempt{trial: t, patient: len(t.attempts) > 0}).run(ctx)
+	t.took += time.Since(began)
+	t.err = err
+	if err == nil {
+		t.attempts = append(t.attempts, seen)
+	}
+}
+
+func (t *trial) last() *observation { return t.attempts[len(t.attempts)-1] }
+
+// needsSecondAttempt reports whether the first attempt proved neither a failure nor a pass.
+func (t *trial) needsSecondAttempt() bool {
+	if t.err != nil || len(t.attempts) != 1 || t.last().ending == interrupted {
+		return false
+	}
+	seen := t.last()
+	faults := t.faults(seen)
+	if slices.ContainsFunc(faults, func(f fault) bool { return !f.kind.needsConfirmation() && !f.kind.isWarning() }) {
+		return false
+	}
+	return slices.ContainsFunc(faults, func(f fault) bool { return f.kind.needsConfirmation() }) || t.undecided(seen) != ""
+}
+
+// provedFaults returns the faults of the last attempt that need no confirmation, or that the first
+// attempt had at the same record.
+func (t *trial) provedFaults() []fault {
+	return slices.DeleteFunc(t.faults(t.last()), func(f fault) bool {
+		same := func(g fault) bool { return g.kind == f.kind && g.at == f.at }
+		return f.kind.needsConfirmation() && (len(t.attempts) < 2 || !slices.ContainsFunc(t.faults(t.attempts[0]), same))
+	})
+}
+
+// undecided explains why an attempt did not run the case to its end, or returns "".
+func (t *trial) undecided(seen *observation) string {
+	switch {
+	case seen.ending == interrupted:
+		return "interrupted"
+	case seen.ending == flooded:
+		return fmt.Sprintf("the program printed more than %d MiB", maxOutputBytes>>20)
+	case seen.ending == neverFetched:
+		return fmt.Sprintf("the program sent no Fetch within %v", t.limits.start)
+	case t.Focus == clientcase.SlowHandler && seen.ending == completed && len(seen.values.counts) > 0:
+		return ""
+	case len(t.missing(seen)) == 0 && (t.Focus != clientcase.FinalCommit || seen.ending == exited || seen.activity.waiting()):
+		return ""
+	case t.readsOnePartition(seen) && (!seen.activity.grouped || len(t.attempts) > 1):
+		return ""
+	case seen.ending == exited && !seen.crashed && seen.activity.held && seen.activity.partitions[0].highest >= t.firstLSO():
+		return ""
+	case seen.ending == exited:
+		return "the program ended with " + seen.exitStatus + " before the end of the case"
+	default:
+		return "the program made no progress before the end of the case"
+	}
+}
+
+func (t *trial) firstLSO() int64 { return t.recording.Partitions[0].Phases[0].LastStableOffset }
+
+// readsOnePartition reports whether the program read one of several partitions to its end, and
+// fetched no other.
+func (t *trial) readsOnePartition(seen *observation) bool {
+	fetched := slices.DeleteFunc(slices.Clone(seen.activity.partitions), func(p partitionActivity) bool { return !p.fetched() })
+	skipped, unreached := t.splitMissing(seen)
+	return len(seen.activity.partitions) > 1 && len(fetched) == 1 && len(skipped)+len(unreached) == 0
+}
+
+// inapplicable explains why a finished attempt without faults proves nothing, or returns "".
+func (t *trial) inapplicable(seen *observation) string {
+	switch {
+	case t.ignoresStart(seen) && t.Focus == clientcase.Latest:
+		return "the program did not start at the end; give it {reset}"
+	case t.ignoresStart(seen):
+		return fmt.Sprintf("the program did not start at offset %d; give it {group} or {offset}", t.Start)
+	case t.readsOnePartition(seen):
+		return "the program reads only one partition"
+	case seen.activity.held:
+		return "the program ends when it reaches the end of the log"
+	case t.Focus == clientcase.OpenCommit && seen.activity.partitions[0].heldCommit == noCommit:
+		return fmt.Sprintf("the program did not commit within %v", t.limits.commit)
+	case t.Focus == clientcase.SlowHandler && !seen.activity.grouped:
+		return "the program is not in a group"
+	case t.Focus == clientcase.SlowHandler && len(t.missing(seen)) == 0:
+		return "the program does not print whole values, so its output never blocked"
+	}
+	return ""
+}
+
+// result returns the verdict on the attempts so far.
+func (t *trial) result() conformance.Result {
+	r := newResult(t.Case)
+	r.Duration = t.took
+	if t.err != nil {
+		return notStarted(r, t.err)
+	}
+	seen := t.last()
+	proved := t.provedFaults()
+	undecided := t.undecided(seen)
+	switch {
+	case t.Focus != clientcase.Control && slices.ContainsFunc(proved, func(f fault) bool { return !f.kind.isWarning() }):
+		r.Outcome = conformance.Fail
+	case seen.ending == interrupted:
+		return inconclusive(r, conformance.CauseInterrupted, undecided)
+	case undecided != "":
+		r = inconclusive(r, conformance.CauseClient, undecided)
+		proved = nil
+	case t.unconfirmedLoss() != nil:
+		seen = t.attempts[0]
+		r = inconclusive(r, conformance.CauseUnconfirmed, "one of two attempts skipped records")
+		proved = nil
+	case t.inapplicable(seen) != "":
+		r.Outcome = conformance.Skip
+		r.Reason = reasonNotApplicable
+		r.Detail = t.inapplicable(seen)
+		return r
+	case len(proved) > 0:
+		r.Outcome = conformance.Warn
+	default:
+		r.Outcome = conformance.Pass
+		r.Facts = t.unconfirmed()
+		r.Flaky = len(r.Facts) > 0
+		r.Reason = strings.Join(r.Facts, "; ")
+		return r
+	}
+	if len(proved) > 0 {
+		r.Reason = strings.Join(kinds(proved), "+")
+	}
+	r.Findings = []conformance.Finding{t.finding(r.Outcome, seen, proved)}
+	return r
+}
+
+// unconfirmedLoss returns the records that the first attempt skipped, although the second
+// delivered them. Patience does not explain that.
+func (t *trial) unconfirmedLoss() []clientcase.Record {
+	if t.Focus == clientcase.SlowHandler {
+		return nil
+	}
+	skipped, _ := t.splitMissing(t.attempts[0])
+	return skipped
+}
+
+// unconfirmed describes the faults that only one attempt had, apart from those of impatience.
+func (t *trial) unconfirmed() (facts []string) {
+	for _, seen := range t.attempts {
+		for _, f := range t.faults(seen) {
+			if f.kind != kindLost && f.kind != kindStall {
+				facts = append(facts, fmt.Sprintf("%s in one of two attempts", f.kind))
+			}
+		}
+	}
+	return facts
+}
+
+func kinds(faults []fault) (names []string) {
+	for _, f := range faults {
+		names = append(names, string(f.kind))
+	}
+	return slices.Compact(names)
+}
+
+func (t *trial) finding(outcome conformance.Outcome, seen *observation, faults []fault) conformance.Finding {
+	f := conformance.Finding{
+		Subject: checkreport.OfProgram, Outcome: outcome, Requirement: t.Requirement, Offset: -1,
+		Expected: "offsets " + formatRecords(t.expected(seen)), Observed: "offsets " + formatDelivered(&seen.values, t.habits.copies),
+		Exchanges: seen.activity.describe(),
+	}
+	var effects []string
+	for _, fault := range faults {
+		f.Observed += fmt.Sprintf("; %s, %s", fault.kind, fault.text)
+		effects = append(effects, consequences[fault.kind])
+	}
+	f.Consequence = strings.Join(slices.Compact(effects), "; ")
+	if len(faults) > 0 {
+		f.Topic = topic
+		f.Partition = faults[0].at.Partition
+		f.Offset = faults[0].at.Offset
+		f.Log = t.recording.Partitions[f.Partition].Log
+	}
+	return f
+}
+
+// learnHabits returns how the program printed in the control case, which it has passed.
+func (t *trial) learnHabits() habits {
+	seen := t.last()
+	h := habits{
+		stderr: seen.onStderr, buffered: seen.ending == noProgress && seen.beforeStop == 0,
+		copies: slices.Max(slices.Collect(maps.Values(seen.values.counts))),
+	}
+	offsets := t.recording.Partitions[0].Committed
+	for i := 1; i < len(offsets); i++ {
+		h.lines = max(h.lines, seen.values.linesBetween(offsets[i-1], offsets[i]))
+	}
+	return h
+}
+
+func newResult(c *clientcase.Case) conformance.Result {
+	return conformance.Result{ID: c.ID, Name: c.Name, Class: Class(c)}
+}
+
+func inconclusive(r conformance.Result, cause, reason string) conformance.Result {
+	r.Outcome = conformance.Inconclusive
+	r.Cause = cause
+	r.Reason = reason
+	return r
+}
+
+func notStarted(r conformance.Result, err error) conformance.Result {
+	if _, ok := errors.AsType[startError](err); ok {
+		return inconclusive(r, conformance.CauseClient, "the program cannot start: "+err.Error())
+	}
+	if errors.Is(err, context.Canceled) {
+		return inconclusive(r, conformance.CauseInterrupted, "interrupted")
+	}
+	return inconclusive(r, conformance.CauseChecker, err.Error())
+}
