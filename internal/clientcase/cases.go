@@ -84,7 +84,7 @@ var cases = []*Case{
 	{
 		ID: "K-14", Name: "at-marker", Script: "a a- a a+ b b- n", Start: 1,
 		Requirement: "a start at an abort marker delivers the producer's next transaction",
-		Known:       "KafkaJS #403, @platformatic/kafka #391",
+		Known:       "KafkaJS #403",
 	},
 	{
 		ID: "K-15", Name: "split", Script: "n a2 a2 b a- b+ a a+ n", Split: true,

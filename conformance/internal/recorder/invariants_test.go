@@ -108,7 +108,7 @@ func checkOutcomes(t *testing.T, p clientcase.Partition, l *model.Log) {
 	aborted, _ := model.Difference(all, committed)
 	require.True(t, slices.Equal(committed, p.Committed), "committed: the model has %v, the recording %v", committed, p.Committed)
 	require.True(t, slices.Equal(aborted, p.Aborted), "aborted: the model has %v, the recording %v", aborted, p.Aborted)
-	require.Equal(t, l.String(), p.Log)
+	require.Equal(t, diagram(l), p.Log)
 }
 
 // checkTokens requires each record's token in its value, and no token elsewhere.

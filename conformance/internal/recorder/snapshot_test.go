@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -104,7 +105,7 @@ func (s *stager) recording() *clientcase.Recording {
 			Phases:    state.phases,
 			Committed: intersect(remaining, state.committed),
 			Aborted:   intersect(remaining, state.aborted),
-			Log:       l.String(),
+			Log:       diagram(l),
 		})
 	}
 	return r
@@ -113,4 +114,16 @@ func (s *stager) recording() *clientcase.Recording {
 // intersect returns the offsets of a that are in b, in the order of a.
 func intersect(a, b []int64) []int64 {
 	return slices.DeleteFunc(slices.Clone(a), func(offset int64) bool { return !slices.Contains(b, offset) })
+}
+
+// diagram is the model's diagram, with a note on each batch that compaction has reduced.
+func diagram(l *model.Log) string {
+	parts := make([]string, len(l.Batches))
+	for i := range l.Batches {
+		parts[i] = l.FormatRange(i, i+1)
+		if b := &l.Batches[i]; !b.Control() && int64(b.Count) <= b.Last-b.Base {
+			parts[i] += fmt.Sprintf(" (%d left)", b.Count)
+		}
+	}
+	return strings.Join(parts, " | ")
 }

@@ -164,7 +164,7 @@ func checkProgram(ctx context.Context, a *cli.App, f *programFlags, version stri
 			printResult(a, f.terms, r)
 		}
 	}
-	a.Announce("checking %s: %s", escape.Shell(f.command[0]), cli.Plural(int64(len(config.Cases)), "case"))
+	a.Announce("starting the program for the control case, and then once per case")
 	report, program, err := clientcheck.Run(ctx, config)
 	if err != nil {
 		return err

@@ -179,7 +179,14 @@ func logExcerpt(log string, offset int64, limit int) string {
 			grown = true
 		}
 	}
-	return strings.Join(batches[from:to], " | ")
+	shown := batches[from:to:to]
+	if from > 0 {
+		shown = append([]string{"..."}, shown...)
+	}
+	if to < len(batches) {
+		shown = append(shown, "...")
+	}
+	return strings.Join(shown, " | ")
 }
 
 // batchOffsets parses the offset range of a batch in a log diagram. On failure

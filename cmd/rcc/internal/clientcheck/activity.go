@@ -145,6 +145,17 @@ func (a *activity) release(now time.Time) {
 
 func (p *partitionActivity) fetched() bool { return len(p.offsets) > 0 }
 
+// fetchOffsetOf returns the highest known fetch offset that is not above an offset, or -1.
+func (p *partitionActivity) fetchOffsetOf(offset int64) int64 {
+	found := int64(-1)
+	for _, o := range p.offsets {
+		if o <= offset {
+			found = max(found, o)
+		}
+	}
+	return found
+}
+
 // started reports whether the program has fetched.
 func (a *activity) started() bool { return !a.progressAt.IsZero() }
 

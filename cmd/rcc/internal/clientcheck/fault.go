@@ -92,7 +92,7 @@ func (t *trial) missing(seen *observation) []clientcase.Record {
 func (t *trial) faults(seen *observation) (faults []fault) {
 	add := func(k kind, records []clientcase.Record, text string) {
 		if len(records) > 0 {
-			faults = append(faults, fault{k, records[0], text + ": " + formatRecords(records)})
+			faults = append(faults, fault{k, records[0], text + ": " + t.formatRecords(records)})
 		}
 	}
 	var leaked, early, repeated []clientcase.Record
@@ -122,6 +122,11 @@ func (t *trial) faults(seen *observation) (faults []fault) {
 		add(kindLost, unreached, "fetched, but not delivered")
 	case seen.ending == noProgress && seen.responsive:
 		add(kindStall, unreached, "still running, but made no progress before")
+	}
+	for i := range faults {
+		if f := &faults[i]; f.kind == kindStall { // a client that keeps fetching shows where it is stuck
+			f.at.Offset = min(f.at.Offset, seen.activity.partitions[f.at.Partition].highest)
+		}
 	}
 	return slices.Concat(faults, t.markerFaults(seen), t.commitFaults(seen))
 }
@@ -175,7 +180,7 @@ func (t *trial) commitFaults(seen *observation) []fault {
 	case t.Focus == clientcase.FinalCommit && seen.ending != exited && seen.activity.waiting() && p.commit != noCommit && p.commit < lso:
 		return []fault{{kindLag, clientcase.Record{Offset: p.commit}, fmt.Sprintf("committed %d, but the log ends at %d", p.commit, lso)}}
 	case t.Focus == clientcase.SlowHandler && len(unprinted) > maxBufferedRecords:
-		return []fault{{kindAhead, unprinted[0], fmt.Sprintf("committed %d, but when it was killed it had not printed: %s", p.commit, formatRecords(unprinted))}}
+		return []fault{{kindAhead, unprinted[0], fmt.Sprintf("committed %d, but when it was killed it had not printed: %s", p.commit, t.formatRecords(unprinted))}}
 	}
 	return nil
 }

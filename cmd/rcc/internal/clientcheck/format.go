@@ -17,12 +17,9 @@ func sortRecords(counts map[clientcase.Record]int) []clientcase.Record {
 }
 
 // formatRecords lists offsets, with ranges for three or more: "0 2..5". Offset 7 of partition 1 is
-// "1@7", and once there is such a record, all have their partition.
-func formatRecords(records []clientcase.Record) string {
-	if len(records) == 0 {
-		return "none"
-	}
-	several := slices.ContainsFunc(records, func(r clientcase.Record) bool { return r.Partition > 0 })
+// "1@7", in a case with several partitions.
+func (t *trial) formatRecords(records []clientcase.Record) string {
+	several := len(t.recording.Partitions) > 1
 	var words []string
 	for len(records) > 0 {
 		first := records[0]
@@ -46,17 +43,39 @@ func formatRecords(records []clientcase.Record) string {
 }
 
 // formatDelivered lists the printed records in their order, with one entry for each delivery.
-func formatDelivered(p *printed, copies int) string {
+func (t *trial) formatDelivered(p *printed) string {
+	if len(p.sightings) == 0 {
+		return "no records"
+	}
 	var records []clientcase.Record
 	counts := map[clientcase.Record]int{}
 	for _, s := range p.sightings {
-		if counts[s.record]%max(1, copies) == 0 {
+		if counts[s.record]%max(1, t.habits.copies) == 0 {
 			records = append(records, s.record)
 		}
 		counts[s.record]++
 	}
 	if len(p.sightings) == maxSightings {
-		return formatRecords(records) + " ..."
+		return "offsets " + t.formatRecords(records) + " ..."
 	}
-	return formatRecords(records)
+	return "offsets " + t.formatRecords(records)
+}
+
+// formatResponse describes the response to a Fetch at read_committed, or returns "" if it is empty.
+func (t *trial) formatResponse(at clientcase.Record) string {
+	phases := t.recording.Partitions[at.Partition].Phases
+	responses := phases[len(phases)-1].Responses[1]
+	if at.Offset < 0 || at.Offset >= int64(len(responses)) {
+		return ""
+	}
+	r := responses[at.Offset]
+	text := fmt.Sprintf("the response for offset %d has batches at %v, and lists", at.Offset, strings.Trim(fmt.Sprint(r.Batches), "[]"))
+	if len(r.Aborted) == 0 {
+		return text + " no aborted transactions"
+	}
+	var aborted []string
+	for _, a := range r.Aborted {
+		aborted = append(aborted, fmt.Sprintf("pid %d from %d", a.ProducerID, a.FirstOffset))
+	}
+	return text + " as aborted: " + strings.Join(aborted, ", ")
 }

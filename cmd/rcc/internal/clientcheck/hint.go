@@ -20,6 +20,8 @@ func (t *trial) controlHint() string {
 	switch {
 	case seen.ending == interrupted:
 		return ""
+	case seen.ending == exited && seen.crashed && a.otherTopic == "":
+		return "the program failed; see its stderr, and try it by hand with rcc check client --serve plain"
 	case a.requestAt.IsZero():
 		return "the program sent no request; give it {bootstrap} or RCC_BOOTSTRAP, without TLS or SASL, and raise --slow if it starts slowly"
 	case !a.started() && a.otherTopic != "":

@@ -19,9 +19,10 @@ const (
 	// maxSightings is the number of values whose order is kept.
 	maxSightings = 100
 	// The end of a stream that a report shows:
-	tailBytes    = 4 << 10
-	tailLines    = 8
+	tailBytes    = 8 << 10
+	tailLines    = 12
 	maxLineRunes = 200
+	maxFrames    = 3
 	// maxTokenBytes exceeds the length of any token.
 	maxTokenBytes = 24
 )
@@ -128,9 +129,23 @@ func (p *printed) linesBetween(from, to int64) int {
 	return p.sightings[find(to)].line - p.sightings[find(from)].line
 }
 
-// lastLines returns the end of the stream as printable text.
+// stackFrame matches a line of a stack trace in Java, Node.js or Go. These print the error first.
+var stackFrame = regexp.MustCompile(`^(\s+at |\t|[\w./*()\[\]-]+\(.*\)\s*$|created by )`)
+
+// lastLines returns the end of the stream as printable text, with the top of each stack trace.
 func (p *printed) lastLines() (lines []string) {
+	frames := 0
 	for line := range strings.Lines(string(p.tail)) {
+		frames++
+		if !stackFrame.MatchString(line) {
+			frames = 0
+		}
+		if frames == maxFrames+1 {
+			lines = append(lines, "  ...")
+		}
+		if frames > maxFrames {
+			continue
+		}
 		runes := []rune(escape.Printable(strings.ReplaceAll(strings.TrimRight(line, " \t\r\n"), "\t", "  ")))
 		if len(runes) > maxLineRunes {
 			runes = append(runes[:maxLineRunes], []rune(" ...")...)

@@ -59,7 +59,7 @@ func introduce(t *trial, b *broker) string {
 	for _, p := range t.recording.Partitions {
 		out.Log(p.Log, 0)
 	}
-	out.Field("expected", "offsets "+formatRecords(t.expected(&observation{activity: b.observe()})), 0)
+	out.Field("expected", "offsets "+t.formatRecords(t.expected(&observation{activity: b.observe()})), 0)
 	var env []string
 	for _, v := range variables(t.Case, b.address()) {
 		env = append(env, v.env())

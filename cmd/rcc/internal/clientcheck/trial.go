@@ -57,9 +57,15 @@ func (t *trial) needsSecondAttempt() bool {
 }
 
 // provedFaults returns the faults of the last attempt that need no confirmation, or that the first
-// attempt had at the same record.
+// attempt had at the same record. Beside a leak, records that were skipped need none either.
 func (t *trial) provedFaults() []fault {
-	return slices.DeleteFunc(t.faults(t.last()), func(f fault) bool {
+	faults := t.faults(t.last())
+	leaks := slices.ContainsFunc(faults, func(f fault) bool { return f.kind == kindLeak })
+	skipped, _ := t.splitMissing(t.last())
+	return slices.DeleteFunc(faults, func(f fault) bool {
+		if leaks && f.kind == kindLost && slices.Contains(skipped, f.at) {
+			return false
+		}
 		same := func(g fault) bool { return g.kind == f.kind && g.at == f.at }
 		return f.kind.needsConfirmation() && (len(t.attempts) < 2 || !slices.ContainsFunc(t.faults(t.attempts[0]), same))
 	})
@@ -195,7 +201,7 @@ func kinds(faults []fault) (names []string) {
 func (t *trial) finding(outcome conformance.Outcome, seen *observation, faults []fault) conformance.Finding {
 	f := conformance.Finding{
 		Subject: checkreport.OfProgram, Outcome: outcome, Requirement: t.Requirement, Offset: -1,
-		Expected: "offsets " + formatRecords(t.expected(seen)), Observed: "offsets " + formatDelivered(&seen.values, t.habits.copies),
+		Expected: "offsets " + t.formatRecords(t.expected(seen)), Observed: t.formatDelivered(&seen.values),
 		Exchanges: seen.activity.describe(),
 	}
 	var effects []string
@@ -209,6 +215,10 @@ func (t *trial) finding(outcome conformance.Outcome, seen *observation, faults [
 		f.Partition = faults[0].at.Partition
 		f.Offset = faults[0].at.Offset
 		f.Log = t.recording.Partitions[f.Partition].Log
+		fetched := clientcase.Record{Partition: f.Partition, Offset: seen.activity.partitions[f.Partition].fetchOffsetOf(f.Offset)}
+		if response := t.formatResponse(fetched); response != "" && !seen.activity.uncommitted {
+			f.Exchanges = append(f.Exchanges, response)
+		}
 	}
 	return f
 }

@@ -1,0 +1,58 @@
+package clientcheck
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"example.com/readcommitted/internal/clientcase"
+)
+
+func TestOutputIsReadTheSameInAnyPieces(t *testing.T) {
+	recording, err := clientcase.Find("partitions").Recording()
+	require.NoError(t, err)
+	records := []clientcase.Record{{Offset: 0}, {Offset: 4}, {Partition: 1, Offset: 2}, {Partition: 2, Offset: 0}}
+	noise := []string{"\n", "\r\n", "RCC", "RCC99Z", "RCC1P", "\x00\xff", strings.Repeat(" ", 30)}
+	rapid.Check(t, func(t *rapid.T) {
+		var text string
+		var want []sighting
+		for range rapid.IntRange(0, 20).Draw(t, "values") {
+			text += strings.Join(rapid.SliceOfN(rapid.SampledFrom(noise), 0, 3).Draw(t, "noise"), "")
+			r := rapid.SampledFrom(records).Draw(t, "record")
+			want = append(want, sighting{r, strings.Count(text, "\n")})
+			text += r.Token()
+		}
+		o := newOutput(recording)
+		for text != "" {
+			n, _ := o.Write([]byte(text[:rapid.IntRange(1, min(40, len(text))).Draw(t, "size")]))
+			text = text[n:]
+		}
+		require.Equal(t, want, o.observe().sightings)
+	})
+}
+
+func TestKeptOutputIsBounded(t *testing.T) {
+	recording, err := clientcase.Find("plain").Recording()
+	require.NoError(t, err)
+	o := newOutput(recording)
+	for range 1000 {
+		fmt.Fprintln(o, "RCC0Z", strings.Repeat("x", 300))
+	}
+	p := o.observe()
+	require.Equal(t, 1000, p.counts[clientcase.Record{}])
+	require.Len(t, p.sightings, maxSightings)
+	require.Len(t, p.tail, tailBytes)
+	require.Len(t, p.lastLines(), tailLines)
+	require.Len(t, p.lastLines()[0], maxLineRunes+len(" ..."))
+}
+
+func TestStackTraceDoesNotHideItsError(t *testing.T) {
+	for _, frame := range []string{"\tat org.example.Main.main(Main.java:3)\n", "    at run (/app/main.js:3:1)\n", "main.run(0x1)\n\t/app/main.go:3 +0x1\n"} {
+		p := printed{tail: []byte("cannot decode\n" + strings.Repeat(frame, 50))}
+		require.Len(t, p.lastLines(), 1+maxFrames+1)
+		require.Equal(t, "cannot decode", p.lastLines()[0])
+	}
+}

@@ -1,0 +1,175 @@
+package clientcheck
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/cmd/rcc/internal/checkreport"
+	"example.com/readcommitted/conformance"
+	"example.com/readcommitted/internal/clientcase"
+)
+
+// testSlow halves the timeouts.
+const testSlow = 0.5
+
+// check runs the named cases, or all of them.
+func check(t *testing.T, command []string, slow float64, names ...string) *checkreport.Report {
+	t.Helper()
+	config := Config{Command: command, Cases: clientcase.All(), Parallel: DefaultParallel, Slow: slow, Observe: func(*conformance.Result) {}}
+	if len(names) > 0 {
+		config.Cases = nil
+	}
+	for _, name := range names {
+		config.Cases = append(config.Cases, clientcase.Find(name))
+	}
+	report, program, err := Run(t.Context(), config)
+	require.NoError(t, err)
+	return checkreport.New(report, checkreport.Options{
+		Program: program, Terms: conformance.Terms{Subject: checkreport.OfProgram}, RepeatCommand: func(string) string { return "" },
+	})
+}
+
+func text(r *checkreport.Report) string { return r.Text(checkreport.Style{Width: 1000, Tree: true}) }
+
+// notPassed returns "OUTCOME reason" by the name of each case that did not pass.
+func notPassed(r *checkreport.Report) map[string]string {
+	results := map[string]string{}
+	for _, result := range r.Results {
+		if result.Outcome != conformance.Pass {
+			results[result.Name] = string(result.Outcome) + " " + result.Reason
+		}
+	}
+	return results
+}
+
+// concurrently runs subtests regardless of -parallel, because they mostly wait.
+func concurrently[Test any](t *testing.T, tests map[string]Test, run func(*testing.T, string, Test)) {
+	t.Helper()
+	var running sync.WaitGroup
+	for name, test := range tests {
+		running.Go(func() { t.Run(name, func(t *testing.T) { run(t, name, test) }) })
+	}
+	running.Wait()
+}
+
+func TestCorrectProgramPassesEveryCase(t *testing.T) {
+	t.Parallel()
+	r := check(t, command("commits markers"), testSlow)
+	require.Len(t, r.Results, len(clientcase.All()))
+	require.Empty(t, notPassed(r), text(r))
+	require.Zero(t, r.ExitCode)
+}
+
+func TestEachKindOfFault(t *testing.T) {
+	t.Parallel()
+	type test struct {
+		quirk, caseName, want, evidence string
+		exitCode                        int
+	}
+	concurrently(t, map[string]test{
+		"LEAK":                      {"read_uncommitted", "abort", "FAIL LEAK", "offsets 0..2 4; LEAK, aborted, but delivered: 1 2", 3},
+		"EARLY":                     {"read_uncommitted", "commit-ahead", "FAIL EARLY+COMMIT", "delivered from behind an open transaction: 4 5", 3},
+		"COMMIT":                    {"commits the high watermark", "commit-ahead", "FAIL COMMIT", "committed 6 while a transaction was open at 4", 3},
+		"LOST":                      {"drops", "markers", "FAIL LOST", "the response for offset 0 has batches at 0 1 3 4, and lists no aborted transactions", 3},
+		"LOST at the end":           {"drops", "tail", "FAIL LOST+LAG", "fetched, but not delivered: 0", 3},
+		"REPEAT":                    {"repeats", "markers", "FAIL REPEAT", "offsets 0 1 1 2 2 4", 3},
+		"MARKER":                    {"keeps markers", "markers", "FAIL MARKER", ">>3 commit marker", 3},
+		"STALL":                     {"hangs", "split", "FAIL STALL", "made no progress before: 5 8 10", 3},
+		"CRASH":                     {"crashes", "markers", "FAIL CRASH", `stderr       fatal: \x1b[2J]]> cannot decode`, 3},
+		"LAG":                       {"", "tail", "WARN LAG", "committed 1, but the log ends at 5", 0},
+		"AHEAD":                     {"commits on poll", "slow-handler", "WARN AHEAD", "committed 26, but when it was killed", 0},
+		"one of several partitions": {"read_uncommitted", "partitions", "FAIL LEAK", "delivered: 0@0 0@2 1@0 2@2", 3},
+	}, func(t *testing.T, _ string, test test) {
+		r := check(t, command(test.quirk), testSlow, test.caseName)
+		require.Equal(t, map[string]string{test.caseName: test.want}, notPassed(r), text(r))
+		require.Contains(t, text(r), test.evidence)
+		require.Equal(t, test.exitCode, r.ExitCode)
+		require.Equal(t, test.quirk == "read_uncommitted", strings.Contains(text(r), "hint: "+uncommittedHint))
+	})
+}
+
+func TestHabitsAreNoFault(t *testing.T) {
+	t.Parallel()
+	concurrently(t, map[string]bool{
+		"prints to stderr": true, "buffers": true, "prints twice, on several lines": true, "starts slowly": true, "handles slowly": true,
+		"prints no line ends": false,
+	}, func(t *testing.T, quirk string, showsMarkers bool) {
+		r := check(t, command(quirk), testSlow, "markers", "open")
+		require.Empty(t, notPassed(r), text(r))
+		if showsMarkers && quirk != "handles slowly" {
+			r = check(t, command(quirk, "keeps markers"), testSlow, "markers")
+			require.Equal(t, map[string]string{"markers": "FAIL MARKER"}, notPassed(r), text(r))
+		}
+	})
+}
+
+func TestCasesThatDoNotApplyAreSkipped(t *testing.T) {
+	t.Parallel()
+	names := []string{"in-batch", "latest", "partitions", "commit-ahead", "slow-handler"}
+	r := check(t, command("no group"), testSlow, append(names, "tail")...)
+	want := map[string]string{}
+	for _, name := range names {
+		want[name] = "SKIP " + reasonNotApplicable
+	}
+	require.Equal(t, want, notPassed(r), text(r))
+	require.Zero(t, r.ExitCode)
+}
+
+func TestNoVerdictWithoutTheControlCase(t *testing.T) {
+	t.Parallel()
+	type test struct {
+		command []string
+		slow    float64
+		hint    string
+	}
+	concurrently(t, map[string]test{
+		"no such program": {[]string{filepath.Join(t.TempDir(), "missing")}, 1, "without a shell"},
+		"fails at once":   {[]string{os.Args[0], "-no-such-flag"}, 1, "see its stderr"},
+		"never connects":  {[]string{"sleep", "600"}, 0.02, "sent no request"},
+		"wrong topic":     {command("wrong topic"), 0.15, `looked for the topic "orders"`},
+		"prints nothing":  {command("prints nothing"), testSlow, "printed no value"},
+		"wrong reset":     {command("starts at the end"), testSlow, "started at the end"},
+	}, func(t *testing.T, _ string, test test) {
+		r := check(t, test.command, test.slow, "abort")
+		require.Equal(t, 4, r.ExitCode, text(r))
+		require.Equal(t, conformance.Inconclusive, r.Results[0].Outcome)
+		require.Equal(t, "SKIP "+checkreport.ReasonNoControl, notPassed(r)["abort"])
+		require.Contains(t, r.Program.Hint, test.hint)
+	})
+}
+
+func TestUnprovedFaultsAreNoFailure(t *testing.T) {
+	t.Parallel()
+	type test struct {
+		want     string
+		exitCode int
+	}
+	concurrently(t, map[string]test{
+		"quits":        {"the program ended with exit status 0 before the end of the case", 4},
+		"floods":       {"the program printed more than 64 MiB", 4},
+		"drops once":   {"one of two attempts skipped records", 4},
+		"crashes once": {"CRASH in one of two attempts", 0},
+	}, func(t *testing.T, quirk string, test test) {
+		r := check(t, command(quirk, filepath.Join(t.TempDir(), "once")), testSlow, "markers")
+		require.Equal(t, test.want, r.Results[1].Reason, text(r))
+		require.Equal(t, test.exitCode, r.ExitCode)
+	})
+}
+
+// A program that gets no CPU time sends no heartbeats either.
+func TestSilentProgramHasNotStalled(t *testing.T) {
+	c := clientcase.Find("split")
+	recording, err := c.Recording()
+	require.NoError(t, err)
+	for responsive, want := range map[bool]conformance.Outcome{true: conformance.Fail, false: conformance.Inconclusive} {
+		seen := &observation{ending: noProgress, activity: newActivity(recording), responsive: responsive}
+		seen.activity.partitions[0].offsets = []int64{0}
+		trial := &trial{Case: c, recording: recording, attempts: []*observation{seen, seen}}
+		require.Equal(t, want, trial.result().Outcome)
+	}
+}
