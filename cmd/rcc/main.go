@@ -30,8 +30,8 @@ const duplicateSignalWindow = 300 * time.Millisecond
 
 func realMain() int {
 	// By default, the runtime kills the process when it writes to a closed pipe.
-	// "rcc consume | head" must exit with 0 instead.
-	signal.Ignore(syscall.SIGPIPE)
+	// "rcc consume | head" must exit with 0 instead. Child processes would inherit signal.Ignore.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	ctx, stop := signal.NotifyContext(context.Background(), shutdownSignals()...)
 	defer stop()
 	// The first signal starts a graceful shutdown. Removing the handler then lets

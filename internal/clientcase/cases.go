@@ -31,8 +31,8 @@ var cases = []*Case{
 		Known:       "kafka-go #659, kafka-python #1853, @platformatic/kafka #137",
 	},
 	{
-		ID: "K-03", Name: "abort", Script: "n a2 a- n",
-		Requirement: "aborted records with null keys are dropped",
+		ID: "K-03", Name: "abort", Script: "n a2 a- n", Focus: Markers,
+		Requirement: "aborted records with null keys are dropped, and so is their marker",
 		Known:       "kafka-go #1332, KafkaJS #312",
 	},
 	{

@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os/signal"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -155,6 +157,8 @@ func caseNames() (names []string) {
 }
 
 func checkProgram(ctx context.Context, a *cli.App, f *programFlags, version string) error {
+	ctx, stop := signal.NotifyContext(ctx, syscall.SIGQUIT) // its default would leave the programs running
+	defer stop()
 	config := clientcheck.Config{Command: f.command, Cases: f.cases, Parallel: f.parallel, Slow: f.slow}
 	if len(f.cases) == 0 {
 		config.Cases = clientcase.All()
@@ -164,7 +168,11 @@ func checkProgram(ctx context.Context, a *cli.App, f *programFlags, version stri
 			printResult(a, f.terms, r)
 		}
 	}
-	a.Announce("starting the program for the control case, and then once per case")
+	cases := len(config.Cases)
+	if !slices.Contains(config.Cases, clientcase.All()[0]) {
+		cases++ // the control
+	}
+	a.Announce("%s; up to %d copies of the program run at a time", cli.Plural(int64(cases), "case"), f.parallel)
 	report, program, err := clientcheck.Run(ctx, config)
 	if err != nil {
 		return err

@@ -82,7 +82,7 @@ func findingHeading(result *conformance.Result, f *conformance.Finding) string {
 	return head
 }
 
-// findingText formats a finding in at most [maxFindingRows] lines, and those of a program's stderr.
+// findingText formats a finding in at most [maxFindingRows] lines, and those of a program's output.
 func (r *Report) findingText(result *conformance.Result, f *conformance.Finding, style Style) string {
 	out := &Block{Width: style.Width}
 	out.Line(findingHeading(result, f))
@@ -98,6 +98,7 @@ func (r *Report) findingText(result *conformance.Result, f *conformance.Finding,
 		out.exchanges(f, maxFindingRows-1)
 	}
 	if r.Program != nil {
+		out.Rows("stdout", r.Program.Stdout[result.ID], 0)
 		out.Rows("stderr", r.Program.Stderr[result.ID], 0)
 	}
 	out.Rows("repeat", []string{r.Repeat[result.ID]}, 0) // not wrapped, so that it can be copied

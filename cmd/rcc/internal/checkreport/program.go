@@ -24,6 +24,7 @@ type Program struct {
 	ReadUncommitted bool                `json:"read_uncommitted"`
 	Hint            string              `json:"hint,omitempty"`
 	Stderr          map[string][]string `json:"stderr,omitempty"` // the last lines, by the ID of a case with findings
+	Stdout          map[string][]string `json:"stdout,omitempty"` // the same, if the finding rests on the form of the output
 }
 
 // FamilyName is [conformance.FamilyName], and also knows the cases of rcc check client.

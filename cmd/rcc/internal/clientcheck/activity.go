@@ -2,6 +2,7 @@ package clientcheck
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -45,6 +46,9 @@ type partitionActivity struct {
 	waits          int       // Fetches at the end since then, or since the release
 	waitingSince   time.Time // of the first of those
 
+	// The base offsets of the highest batch that was served, and of the lowest that was served again:
+	served, servedTwice int64
+
 	commit     int64 // the latest, or noCommit
 	heldCommit int64 // the highest before the release, or noCommit
 }
@@ -52,7 +56,7 @@ type partitionActivity struct {
 func newActivity(recording *clientcase.Recording) activity {
 	a := activity{held: len(recording.Partitions[0].Phases) > 1}
 	for range recording.Partitions {
-		a.partitions = append(a.partitions, partitionActivity{commit: noCommit, heldCommit: noCommit})
+		a.partitions = append(a.partitions, partitionActivity{served: -1, servedTwice: math.MaxInt64, commit: noCommit, heldCommit: noCommit})
 	}
 	return a
 }
@@ -134,6 +138,17 @@ func (p *partitionActivity) fetch(offset int64, atEnd bool, now time.Time) (prog
 	p.waits++
 	return progress || p.waits <= waitsAtEnd
 }
+
+// serve records the base offsets of the batches in a response.
+func (p *partitionActivity) serve(batches []int64) {
+	if batches[0] <= p.served {
+		p.servedTwice = min(p.servedTwice, batches[0])
+	}
+	p.served = max(p.served, batches[len(batches)-1])
+}
+
+// servedAgain reports whether an offset may have been in more than one response.
+func (p *partitionActivity) servedAgain(offset int64) bool { return offset >= p.servedTwice }
 
 func (a *activity) release(now time.Time) {
 	a.held = false

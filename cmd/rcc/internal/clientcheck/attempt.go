@@ -71,12 +71,13 @@ type observation struct {
 	// Set if the program exited:
 	exitStatus string
 	crashed    bool // with an error, and not by SIGKILL
+	idle       bool // after it had waited at the end of the log for a while
 }
 
 // attempt is one run of the program on one case.
 type attempt struct {
 	*trial
-	patient bool // only limits.patience ends a wait
+	patient bool // it is the second
 
 	broker         *broker
 	stdout, stderr *output
@@ -182,6 +183,7 @@ func (a *attempt) watch(ctx context.Context, p *process) ending {
 			return interrupted
 		case <-p.exited:
 			a.observe()
+			a.seen.idle = a.seen.activity.waiting() && time.Since(a.seen.activity.progressAt) >= a.limits.settle/2
 			return exited
 		case <-ticker.C:
 		}
@@ -195,7 +197,7 @@ func (a *attempt) watch(ctx context.Context, p *process) ending {
 // step releases the second phase or ends the attempt, if it is time to.
 func (a *attempt) step(now time.Time) (end ending, ended bool) {
 	activity := &a.seen.activity
-	quiet := min(now.Sub(activity.progressAt), now.Sub(a.seen.values.newAt))
+	quiet := a.quiet(now)
 	switch {
 	case a.stdout.size()+a.stderr.size() > maxOutputBytes:
 		return flooded, true
@@ -203,7 +205,7 @@ func (a *attempt) step(now time.Time) (end ending, ended bool) {
 		return neverFetched, now.Sub(a.startedAt) >= a.limits.start
 	case a.Focus == clientcase.SlowHandler:
 		return completed, quiet >= a.limits.commit
-	case a.awaitsCommit(now):
+	case a.awaitsCommit(activity, now):
 		return 0, false
 	case activity.held && activity.waiting():
 		a.seen.beforeRelease = slices.Collect(maps.Keys(a.seen.values.counts))
@@ -212,32 +214,29 @@ func (a *attempt) step(now time.Time) (end ending, ended bool) {
 	case a.isComplete():
 		return completed, true
 	}
-	wait := a.limits.patience
-	if !a.patient && (activity.waiting() || activity.looping()) {
-		wait = a.settleTime()
-	}
+	wait := a.patience()
 	a.seen.responsive = now.Sub(activity.requestAt) < wait/2
 	return noProgress, quiet >= wait
 }
 
-func (a *attempt) settleTime() time.Duration {
-	if a.habits.buffered {
+// patience returns how long to wait for progress. A second attempt always waits longer, so that a
+// program that is only slow gets further in it.
+func (a *attempt) patience() time.Duration {
+	switch {
+	case a.patient:
+		return a.limits.patience
+	case !a.seen.activity.waiting() && !a.seen.activity.looping():
+		return a.limits.patience / 2
+	case a.habits.buffered:
 		return a.limits.settle / bufferedSettleDivisor
+	default:
+		return a.limits.settle
 	}
-	return a.limits.settle
 }
 
-// awaitsCommit reports whether a group member that waits at the LSO may yet send the commit that
-// the case is about.
-func (a *attempt) awaitsCommit(now time.Time) bool {
-	activity := &a.seen.activity
-	matters := a.Focus == clientcase.FinalCommit || a.Focus == clientcase.OpenCommit && activity.held
-	if !matters || !activity.grouped || !activity.waiting() {
-		return false
-	}
-	p, lso := &activity.partitions[0], a.firstLSO()
-	decided := p.commit > lso || p.commit == lso && a.Focus == clientcase.FinalCommit
-	return !decided && now.Sub(p.waitingSince) < a.limits.commit
+// quiet returns the time since the last progress.
+func (a *attempt) quiet(now time.Time) time.Duration {
+	return min(now.Sub(a.seen.activity.progressAt), now.Sub(a.seen.values.newAt))
 }
 
 // isComplete reports whether all expected records are printed, and no aborted one can follow.

@@ -164,6 +164,7 @@ func (b *broker) read(req *kmsg.FetchRequest, t *kmsg.FetchRequestTopic, want *k
 		return p
 	}
 	recorded := responses[want.FetchOffset]
+	b.record(func(a *activity) { a.partitions[want.Partition].serve(recorded.Batches) })
 	if recorded.Aborted != nil {
 		p.AbortedTransactions = []kmsg.FetchResponseTopicPartitionAbortedTransaction{}
 	}

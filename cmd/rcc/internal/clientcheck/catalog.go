@@ -26,8 +26,6 @@ func TypicalTime(c *clientcase.Case) time.Duration {
 // Consequence returns the effect on users of the faults that a case is meant to find.
 func Consequence(c *clientcase.Case) string {
 	switch c.Focus {
-	case clientcase.Markers:
-		return consequences[kindMarker]
 	case clientcase.Latest:
 		return consequences[kindLost]
 	case clientcase.FinalCommit:
@@ -37,7 +35,7 @@ func Consequence(c *clientcase.Case) string {
 	case clientcase.SlowHandler:
 		return consequences[kindAhead]
 	default:
-		return "the application gets aborted records, misses committed ones, or stops"
+		return "the application gets aborted records or markers, misses committed ones, or stops"
 	}
 }
 

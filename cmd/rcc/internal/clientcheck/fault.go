@@ -103,7 +103,7 @@ func (t *trial) faults(seen *observation) (faults []fault) {
 			leaked = append(leaked, r)
 		case r.Offset >= p.Phases[0].LastStableOffset && (seen.activity.held || slices.Contains(seen.beforeRelease, r)):
 			early = append(early, r)
-		case r.Offset < t.from(seen, int(r.Partition)), t.Focus != clientcase.Control && seen.values.counts[r] > t.habits.copies:
+		case r.Offset < t.from(seen, int(r.Partition)), t.printedAgain(seen, r) && seen.activity.partitions[r.Partition].servedAgain(r.Offset):
 			repeated = append(repeated, r)
 		}
 	}
@@ -116,19 +116,29 @@ func (t *trial) faults(seen *observation) (faults []fault) {
 	skipped, unreached := t.splitMissing(seen)
 	add(kindLost, skipped, "committed, but skipped")
 	switch {
-	case seen.ending == exited && seen.crashed && seen.activity.started():
+	case t.endedWhenIdle(seen):
+	case seen.crashed && t.Focus == clientcase.FinalCommit && len(t.missing(seen)) == 0:
+		faults = append(faults, fault{kindCrash, clientcase.Record{Offset: t.firstLSO() - 1}, "ended with " + seen.exitStatus + " at the end of the log"})
+	case seen.crashed:
 		add(kindCrash, unreached, "ended with "+seen.exitStatus+" before")
 	case seen.ending == noProgress && seen.activity.waiting() && !seen.activity.held:
 		add(kindLost, unreached, "fetched, but not delivered")
 	case seen.ending == noProgress && seen.responsive:
 		add(kindStall, unreached, "still running, but made no progress before")
 	}
-	for i := range faults {
-		if f := &faults[i]; f.kind == kindStall { // a client that keeps fetching shows where it is stuck
-			f.at.Offset = min(f.at.Offset, seen.activity.partitions[f.at.Partition].highest)
-		}
-	}
 	return slices.Concat(faults, t.markerFaults(seen), t.commitFaults(seen))
+}
+
+// endedWhenIdle reports whether the program ended by itself after it had printed all records that
+// it could get, as one with an idle timeout does. An error at once is a crash.
+func (t *trial) endedWhenIdle(seen *observation) bool {
+	readable := func(r clientcase.Record) bool { return !seen.activity.held || r.Offset < t.firstLSO() }
+	return seen.ending == exited && (seen.idle || !seen.crashed) && seen.activity.started() && !slices.ContainsFunc(t.missing(seen), readable)
+}
+
+// printedAgain reports whether a record's value appears more often than in the control case.
+func (t *trial) printedAgain(seen *observation, r clientcase.Record) bool {
+	return t.Focus != clientcase.Control && seen.values.counts[r] > t.habits.copies
 }
 
 // splitMissing divides the missing records into those before a delivered one, and the rest. It
@@ -159,7 +169,7 @@ func (t *trial) markerFaults(seen *observation) []fault {
 		if offsets[i] == offsets[i-1]+1 {
 			usual = max(usual, lines)
 		} else if lines > usual && len(seen.values.counts) == len(offsets) {
-			marker := clientcase.Record{Offset: offsets[i-1] + 1}
+			marker := clientcase.Record{Offset: offsets[i] - 1}
 			return []fault{{kindMarker, marker, fmt.Sprintf("printed more lines than for one record in the place of the marker at %d", marker.Offset)}}
 		}
 	}

@@ -20,6 +20,8 @@ func (t *trial) controlHint() string {
 	switch {
 	case seen.ending == interrupted:
 		return ""
+	case seen.ending == flooded:
+		return "the program must print each record once, and little else"
 	case seen.ending == exited && seen.crashed && a.otherTopic == "":
 		return "the program failed; see its stderr, and try it by hand with rcc check client --serve plain"
 	case a.requestAt.IsZero():
@@ -33,7 +35,7 @@ func (t *trial) controlHint() string {
 	case a.partitions[0].first > 0:
 		return "the program started at the end of the log; set auto.offset.reset to {reset} or RCC_RESET"
 	case len(seen.values.counts) == 0:
-		return `the program fetched, but printed no value; it must print each value, such as {"id":"RCC0Z"}, as text, and flush it at once or on SIGINT`
+		return `the program fetched, but printed no value; it must print each value, such as {"id":"RCC0Z"}, as text, and flush each line, in every part of a pipeline`
 	case seen.ending == exited:
 		return "the program must print every record, and run until SIGINT"
 	default:

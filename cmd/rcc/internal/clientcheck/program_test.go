@@ -40,7 +40,7 @@ func (q quirks) options() []kgo.Opt {
 	if !q.has("read_uncommitted") {
 		opts = append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	}
-	if q.has("keeps markers") || q.has("commits markers") {
+	if q.has("keeps markers") || q.has("commits markers") || q.has("crashes at a marker") {
 		opts = append(opts, kgo.KeepControlRecords())
 	}
 	if q.has("starts at the end") || os.Getenv("RCC_RESET") == "latest" && !q.has("no group") {
@@ -80,11 +80,19 @@ func (q quirks) consume() (exitCode int) {
 		defer buffered.Flush() //nolint:errcheck // the checker sees a failure
 		out = buffered
 	}
-	for ctx.Err() == nil {
+	if q.has("times out") {
+		time.AfterFunc(2500*time.Millisecond, func() { os.Exit(124) })
+	}
+	for rewound := false; ctx.Err() == nil; {
 		fetches := client.PollFetches(ctx)
 		for _, r := range fetches.Records() {
 			if exitCode, exit := q.handle(ctx, r, out); exit {
 				return exitCode
+			}
+			if q.has("rewinds") && r.Attrs.IsTransactional() && !rewound {
+				rewound = true
+				client.SetOffsets(map[string]map[int32]kgo.EpochOffset{r.Topic: {r.Partition: {Epoch: -1, Offset: r.Offset}}})
+				break
 			}
 		}
 		if q.has("commits the high watermark") {
@@ -99,6 +107,8 @@ func (q quirks) consume() (exitCode int) {
 func (q quirks) handle(ctx context.Context, r *kgo.Record, out io.Writer) (exitCode int, exit bool) {
 	transactional := r.Attrs.IsTransactional()
 	switch {
+	case r.Attrs.IsControl() && q.has("crashes at a marker"):
+		return 7, true
 	case r.Attrs.IsControl() && !q.has("keeps markers"):
 	case transactional && q.has("drops"), q.has("prints nothing"):
 	case transactional && q.has("drops once") && isFirstTime():
@@ -110,7 +120,7 @@ func (q quirks) handle(ctx context.Context, r *kgo.Record, out io.Writer) (exitC
 	case transactional && q.has("hangs"):
 		<-ctx.Done()
 		return 0, true
-	case transactional && q.has("repeats"):
+	case transactional && q.has("echoes"):
 		fmt.Fprintf(out, "%s\n%[1]s\n", r.Value)
 	case transactional && q.has("floods"):
 		for ctx.Err() == nil {

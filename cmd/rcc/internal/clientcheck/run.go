@@ -55,7 +55,7 @@ func Run(ctx context.Context, config Config) (*conformance.Report, *checkreport.
 			Schema: conformance.ReportSchema, Suite: SuiteVersion, RunID: conformance.NewRunID(), Started: time.Now().UTC(),
 			Under: conformance.Conditions{Slow: config.Slow, Parallel: config.Parallel}, Judged: map[string]int{},
 		},
-		program: &checkreport.Program{Command: config.Command, Kafka: trials[0].recording.Kafka, Stderr: map[string][]string{}},
+		program: &checkreport.Program{Command: config.Command, Kafka: trials[0].recording.Kafka, Stdout: map[string][]string{}, Stderr: map[string][]string{}},
 	}
 	control, rest := trials[0], trials[1:]
 	if r.runControl(ctx, control) {
@@ -138,6 +138,9 @@ func (r *run) finish(t *trial) conformance.Outcome {
 	}
 	if len(result.Findings) > 0 {
 		r.program.Stderr[t.ID] = t.last().stderr.lastLines()
+	}
+	if t.restsOnLines() && !t.last().onStderr {
+		r.program.Stdout[t.ID] = t.last().values.lastLines()
 	}
 	if result.Cause != conformance.CauseInterrupted {
 		r.Observe(&result)

@@ -77,7 +77,9 @@ func TestEachKindOfFault(t *testing.T) {
 		"COMMIT":                    {"commits the high watermark", "commit-ahead", "FAIL COMMIT", "committed 6 while a transaction was open at 4", 3},
 		"LOST":                      {"drops", "markers", "FAIL LOST", "the response for offset 0 has batches at 0 1 3 4, and lists no aborted transactions", 3},
 		"LOST at the end":           {"drops", "tail", "FAIL LOST+LAG", "fetched, but not delivered: 0", 3},
-		"REPEAT":                    {"repeats", "markers", "FAIL REPEAT", "offsets 0 1 1 2 2 4", 3},
+		"REPEAT":                    {"rewinds", "markers", "FAIL REPEAT", "offsets 0 1 1 2 4", 3},
+		"MARKER of an abort":        {"keeps markers", "abort", "FAIL MARKER", `stdout       {"id":"RCC0Z"}`, 3},
+		"CRASH at the end":          {"crashes at a marker", "tail", "FAIL CRASH", "exit status 7 at the end of the log", 3},
 		"MARKER":                    {"keeps markers", "markers", "FAIL MARKER", ">>3 commit marker", 3},
 		"STALL":                     {"hangs", "split", "FAIL STALL", "made no progress before: 5 8 10", 3},
 		"CRASH":                     {"crashes", "markers", "FAIL CRASH", `stderr       fatal: \x1b[2J]]> cannot decode`, 3},
@@ -151,6 +153,7 @@ func TestUnprovedFaultsAreNoFailure(t *testing.T) {
 	}
 	concurrently(t, map[string]test{
 		"quits":        {"the program ended with exit status 0 before the end of the case", 4},
+		"echoes":       {"printed a value again without fetching it again", 0},
 		"floods":       {"the program printed more than 64 MiB", 4},
 		"drops once":   {"one of two attempts skipped records", 4},
 		"crashes once": {"CRASH in one of two attempts", 0},
@@ -159,6 +162,18 @@ func TestUnprovedFaultsAreNoFailure(t *testing.T) {
 		require.Equal(t, test.want, r.Results[1].Reason, text(r))
 		require.Equal(t, test.exitCode, r.ExitCode)
 	})
+}
+
+func TestSlowProgramThatBuffersHasNotStalled(t *testing.T) {
+	t.Parallel()
+	r := check(t, command("buffers", "handles slowly"), testSlow, "tiered")
+	require.NotEqual(t, 3, r.ExitCode, text(r))
+}
+
+func TestIdleTimeoutIsNoCrash(t *testing.T) {
+	t.Parallel()
+	r := check(t, command("times out"), testSlow, "commit-ahead", "tail")
+	require.NotEqual(t, 3, r.ExitCode, text(r))
 }
 
 // A program that gets no CPU time sends no heartbeats either.

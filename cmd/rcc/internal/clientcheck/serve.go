@@ -24,7 +24,8 @@ func Serve(ctx context.Context, c *clientcase.Case, w io.Writer) error {
 		return err
 	}
 	defer b.close()
-	if _, err := io.WriteString(w, introduce(&trial{Case: c, recording: recording}, b)); err != nil {
+	t := &trial{Case: c, recording: recording, limits: newLimits(1)}
+	if _, err := io.WriteString(w, introduce(t, b)); err != nil {
 		return err
 	}
 	ticker := time.NewTicker(10 * checkInterval)
@@ -40,7 +41,7 @@ func Serve(ctx context.Context, c *clientcase.Case, w io.Writer) error {
 		lines := seen.describe()
 		news := slices.DeleteFunc(slices.Clone(lines), func(line string) bool { return slices.Contains(shown, line) })
 		shown = lines
-		if seen.held && seen.waiting() && (c.Focus != clientcase.OpenCommit || seen.partitions[0].heldCommit != noCommit || !seen.grouped) {
+		if seen.held && seen.waiting() && !t.awaitsCommit(&seen, time.Now()) {
 			b.release()
 			news = append(news, "the open transactions have ended")
 		}

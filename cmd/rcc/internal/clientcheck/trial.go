@@ -82,20 +82,32 @@ func (t *trial) undecided(seen *observation) string {
 		return fmt.Sprintf("the program sent no Fetch within %v", t.limits.start)
 	case t.Focus == clientcase.SlowHandler && seen.ending == completed && len(seen.values.counts) > 0:
 		return ""
-	case len(t.missing(seen)) == 0 && (t.Focus != clientcase.FinalCommit || seen.ending == exited || seen.activity.waiting()):
+	case t.endedWhenIdle(seen):
+		return ""
+	case len(t.missing(seen)) == 0 && (t.Focus != clientcase.FinalCommit || seen.ending != exited && seen.activity.waiting()):
 		return ""
 	case t.readsOnePartition(seen) && (!seen.activity.grouped || len(t.attempts) > 1):
-		return ""
-	case seen.ending == exited && !seen.crashed && seen.activity.held && seen.activity.partitions[0].highest >= t.firstLSO():
 		return ""
 	case seen.ending == exited:
 		return "the program ended with " + seen.exitStatus + " before the end of the case"
 	default:
-		return "the program made no progress before the end of the case"
+		return "the program did not finish the case in time; flush each line, or raise --slow"
 	}
 }
 
 func (t *trial) firstLSO() int64 { return t.recording.Partitions[0].Phases[0].LastStableOffset }
+
+// awaitsCommit reports whether a group member that waits at the LSO may yet send the commit that
+// the case is about.
+func (t *trial) awaitsCommit(activity *activity, now time.Time) bool {
+	matters := t.Focus == clientcase.FinalCommit || t.Focus == clientcase.OpenCommit && activity.held
+	if !matters || !activity.grouped || !activity.waiting() {
+		return false
+	}
+	p, lso := &activity.partitions[0], t.firstLSO()
+	decided := p.commit > lso || p.commit == lso && t.Focus == clientcase.FinalCommit
+	return !decided && now.Sub(p.waitingSince) < t.limits.commit
+}
 
 // readsOnePartition reports whether the program read one of several partitions to its end, and
 // fetched no other.
@@ -115,11 +127,11 @@ func (t *trial) inapplicable(seen *observation) string {
 	case t.readsOnePartition(seen):
 		return "the program reads only one partition"
 	case seen.activity.held:
-		return "the program ends when it reaches the end of the log"
+		return "the program ends when it is idle; it must run until SIGINT"
+	case (t.Focus == clientcase.OpenCommit || t.Focus == clientcase.SlowHandler) && !seen.activity.grouped:
+		return "the program is not in a group"
 	case t.Focus == clientcase.OpenCommit && seen.activity.partitions[0].heldCommit == noCommit:
 		return fmt.Sprintf("the program did not commit within %v", t.limits.commit)
-	case t.Focus == clientcase.SlowHandler && !seen.activity.grouped:
-		return "the program is not in a group"
 	case t.Focus == clientcase.SlowHandler && len(t.missing(seen)) == 0:
 		return "the program does not print whole values, so its output never blocked"
 	}
@@ -159,6 +171,9 @@ func (t *trial) result() conformance.Result {
 		r.Outcome = conformance.Pass
 		r.Facts = t.unconfirmed()
 		r.Flaky = len(r.Facts) > 0
+		if slices.ContainsFunc(sortRecords(seen.values.counts), func(r clientcase.Record) bool { return t.printedAgain(seen, r) }) {
+			r.Facts = append(r.Facts, "printed a value again without fetching it again")
+		}
 		r.Reason = strings.Join(r.Facts, "; ")
 		return r
 	}
@@ -191,6 +206,11 @@ func (t *trial) unconfirmed() (facts []string) {
 	return facts
 }
 
+// restsOnLines reports whether a proved fault could also be a log line of the program.
+func (t *trial) restsOnLines() bool {
+	return t.err == nil && slices.ContainsFunc(t.provedFaults(), func(f fault) bool { return f.kind == kindMarker || f.kind == kindRepeat })
+}
+
 func kinds(faults []fault) (names []string) {
 	for _, f := range faults {
 		names = append(names, string(f.kind))
@@ -214,6 +234,9 @@ func (t *trial) finding(outcome conformance.Outcome, seen *observation, faults [
 		f.Topic = topic
 		f.Partition = faults[0].at.Partition
 		f.Offset = faults[0].at.Offset
+		if faults[0].kind == kindStall { // the last Fetch shows where the client is stuck
+			f.Offset = min(f.Offset, seen.activity.partitions[f.Partition].highest)
+		}
 		f.Log = t.recording.Partitions[f.Partition].Log
 		fetched := clientcase.Record{Partition: f.Partition, Offset: seen.activity.partitions[f.Partition].fetchOffsetOf(f.Offset)}
 		if response := t.formatResponse(fetched); response != "" && !seen.activity.uncommitted {
