@@ -1,0 +1,53 @@
+// Command rcconsumer prints a topic's values with this repository's consumer.
+package main
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"os"
+	"os/signal"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer"
+)
+
+func main() {
+	if err := consume(); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func consume() error {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	defer stop()
+
+	reset := kgo.NewOffset().AtStart()
+	if os.Getenv("RCC_RESET") == "latest" {
+		reset = kgo.NewOffset().AtEnd()
+	}
+	consumer, err := rcconsumer.New(
+		kgo.SeedBrokers(os.Getenv("RCC_BOOTSTRAP")),
+		kgo.ConsumerGroup(os.Getenv("RCC_GROUP")),
+		kgo.ConsumeTopics(os.Getenv("RCC_TOPIC")),
+		kgo.ConsumeResetOffset(reset),
+	)
+	if err != nil {
+		return err
+	}
+	defer consumer.Close()
+
+	for {
+		fetches := consumer.PollFetches(ctx)
+		for record := range fetches.RecordsAll() {
+			fmt.Printf("%q\n", record.Value)
+		}
+		if ctx.Err() != nil {
+			return nil
+		}
+		if err := fetches.Err(); err != nil {
+			return err
+		}
+	}
+}
