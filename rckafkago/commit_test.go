@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/segmentio/kafka-go"
@@ -215,6 +217,76 @@ func TestCloseDoesNotLoseAMessageThatWasKeptBack(t *testing.T) {
 		require.NoError(t, r.CommitMessages(t.Context(), kafka.Message{Topic: f.topic, Offset: 6})) // by another worker
 		require.NoError(t, r.Close())
 		require.EqualValues(t, 1, f.committed())
+	})
+}
+
+func TestCloseKeepsTheCommitOfARepeatedMessageThatWasKeptBack(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		r := f.reader(kafka.ReaderConfig{GroupID: "g"})
+		messages := f.fetch(r, 0, 1, 6)
+		f.rebalance(r)
+		f.fetch(r, 0)
+		f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}})
+		_, err := r.ReadMessage(t.Context())
+		require.Error(t, err)
+		require.NoError(t, r.CommitMessages(t.Context(), messages...))
+		loading := f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Err: kerr.CoordinatorLoadInProgress, Count: -1})
+		f.rebalance(r) // the consumer no longer knows the committed offset
+		require.NoError(t, r.Close())
+		loading.Remove()
+		require.GreaterOrEqual(t, f.committed(), int64(7))
+	})
+}
+
+func TestCloseRewindsToAMessageOfARecreatedTopic(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		r := f.reader(kafka.ReaderConfig{GroupID: "g"})
+		f.fetch(r, 0, 1, 6)
+		f.recreate()
+		f.Produce(t, f.topic, 0, kafkatest.Values("0", "1", "2"))
+		f.fetch(r, 0)
+		f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}})
+		failure := make(chan error)
+		go func() {
+			_, err := r.ReadMessage(t.Context())
+			failure <- err
+		}()
+		synctest.Wait()
+		later := f.fetch(r, 2) // while the commit of offset 1 is in flight
+		require.Error(t, <-failure)
+		require.NoError(t, r.CommitMessages(t.Context(), later...))
+		require.NoError(t, r.Close())
+		require.EqualValues(t, 1, f.committed())
+	})
+}
+
+func TestAnUnreachableCoordinatorIsAnErrorAfterOneJoin(t *testing.T) {
+	t.Parallel()
+	kafkatest.Virtual(t, kafkatest.Config{Nodes: 3}, func(t *testing.T, c *kafkatest.Cluster) {
+		f := newFixture(t, c)
+		coordinator := c.Addrs()[c.Fake().CoordinatorFor("g")]
+		dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+			if address == coordinator {
+				return nil, errDown
+			}
+			return f.dial(ctx, network, address)
+		}
+		r := f.reader(kafka.ReaderConfig{GroupID: "g", Dialer: &kafka.Dialer{DialFunc: dial}})
+		_, err := r.FetchMessage(f.within(35 * time.Second))
+		require.ErrorIs(t, err, errDown)
+	})
+}
+
+func TestASilentBrokerBeforeTheFirstJoinIsAnError(t *testing.T) {
+	t.Parallel()
+	kafkatest.Virtual(t, kafkatest.Config{Nodes: 3}, func(t *testing.T, c *kafkatest.Cluster) {
+		f := newFixture(t, c)
+		// The fault stands in for requests for the topic that all happen to go to the silent broker.
+		f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: f.topic, Err: kerr.LeaderNotAvailable, Count: -1})
+		defer f.Silence(2)()
+		r := f.reader(kafka.ReaderConfig{GroupID: "g"})
+		_, err := r.FetchMessage(f.within(2 * time.Minute))
+		require.ErrorIs(t, err, kafka.LeaderNotAvailable)
 	})
 }
 
