@@ -244,5 +244,8 @@ func (a *attempt) isComplete() bool {
 	if a.Focus == clientcase.FinalCommit && !a.seen.activity.waiting() {
 		return false
 	}
+	if a.Focus == clientcase.Control && a.seen.onStderr { // a debug log can show the values before stdout does
+		return false
+	}
 	return !a.seen.activity.held && len(a.missing(&a.seen)) == 0
 }

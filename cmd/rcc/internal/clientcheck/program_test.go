@@ -14,6 +14,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/internal/kafkatest"
 )
 
@@ -85,6 +86,12 @@ func (q quirks) consume() (exitCode int) {
 	}
 	for rewound := false; ctx.Err() == nil; {
 		fetches := client.PollFetches(ctx)
+		if q.has("logs responses") && fetches.NumRecords() > 0 {
+			fmt.Fprintln(os.Stderr, "DEBUG RCC0Z RCC1Z RCC2Z RCC3Z RCC4Z")
+			if !cli.Sleep(ctx, 300*time.Millisecond) {
+				return 0
+			}
+		}
 		for _, r := range fetches.Records() {
 			if exitCode, exit := q.handle(ctx, r, out); exit {
 				return exitCode

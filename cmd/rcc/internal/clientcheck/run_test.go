@@ -99,7 +99,7 @@ func TestHabitsAreNoFault(t *testing.T) {
 	t.Parallel()
 	concurrently(t, map[string]bool{
 		"prints to stderr": true, "buffers": true, "prints twice, on several lines": true, "starts slowly": true, "handles slowly": true,
-		"prints no line ends": false,
+		"prints no line ends": false, "logs responses": false,
 	}, func(t *testing.T, quirk string, showsMarkers bool) {
 		r := check(t, command(quirk), testSlow, "markers", "open")
 		require.Empty(t, notPassed(r), text(r))

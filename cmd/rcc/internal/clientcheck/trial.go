@@ -2,20 +2,13 @@ package clientcheck
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
-	"example.com/readcommitted/cmd/rcc/internal/checkreport"
-	"example.com/readcommitted/conformance"
 	"example.com/readcommitted/internal/clientcase"
 )
-
-// reasonNotApplicable is the reason of a case that cannot test the program.
-const reasonNotApplicable = "not-applicable"
 
 // trial decides one case, in one or two attempts.
 type trial struct {
@@ -117,135 +110,6 @@ func (t *trial) readsOnePartition(seen *observation) bool {
 	return len(seen.activity.partitions) > 1 && len(fetched) == 1 && len(skipped)+len(unreached) == 0
 }
 
-// inapplicable explains why a finished attempt without faults proves nothing, or returns "".
-func (t *trial) inapplicable(seen *observation) string {
-	switch {
-	case t.ignoresStart(seen) && t.Focus == clientcase.Latest:
-		return "the program did not start at the end; give it {reset}"
-	case t.ignoresStart(seen):
-		return fmt.Sprintf("the program did not start at offset %d; give it {group} or {offset}", t.Start)
-	case t.readsOnePartition(seen):
-		return "the program reads only one partition"
-	case seen.activity.held:
-		return "the program ends when it is idle; it must run until SIGINT"
-	case (t.Focus == clientcase.OpenCommit || t.Focus == clientcase.SlowHandler) && !seen.activity.grouped:
-		return "the program is not in a group"
-	case t.Focus == clientcase.OpenCommit && seen.activity.partitions[0].heldCommit == noCommit:
-		return fmt.Sprintf("the program did not commit within %v", t.limits.commit)
-	case t.Focus == clientcase.SlowHandler && len(t.missing(seen)) == 0:
-		return "the program does not print whole values, so its output never blocked"
-	}
-	return ""
-}
-
-// result returns the verdict on the attempts so far.
-func (t *trial) result() conformance.Result {
-	r := newResult(t.Case)
-	r.Duration = t.took
-	if t.err != nil {
-		return notStarted(r, t.err)
-	}
-	seen := t.last()
-	proved := t.provedFaults()
-	undecided := t.undecided(seen)
-	switch {
-	case t.Focus != clientcase.Control && slices.ContainsFunc(proved, func(f fault) bool { return !f.kind.isWarning() }):
-		r.Outcome = conformance.Fail
-	case seen.ending == interrupted:
-		return inconclusive(r, conformance.CauseInterrupted, undecided)
-	case undecided != "":
-		r = inconclusive(r, conformance.CauseClient, undecided)
-		proved = nil
-	case t.unconfirmedLoss() != nil:
-		seen = t.attempts[0]
-		r = inconclusive(r, conformance.CauseUnconfirmed, "one of two attempts skipped records")
-		proved = nil
-	case t.inapplicable(seen) != "":
-		r.Outcome = conformance.Skip
-		r.Reason = reasonNotApplicable
-		r.Detail = t.inapplicable(seen)
-		return r
-	case len(proved) > 0:
-		r.Outcome = conformance.Warn
-	default:
-		r.Outcome = conformance.Pass
-		r.Facts = t.unconfirmed()
-		r.Flaky = len(r.Facts) > 0
-		if slices.ContainsFunc(sortRecords(seen.values.counts), func(r clientcase.Record) bool { return t.printedAgain(seen, r) }) {
-			r.Facts = append(r.Facts, "printed a value again without fetching it again")
-		}
-		r.Reason = strings.Join(r.Facts, "; ")
-		return r
-	}
-	if len(proved) > 0 {
-		r.Reason = strings.Join(kinds(proved), "+")
-	}
-	r.Findings = []conformance.Finding{t.finding(r.Outcome, seen, proved)}
-	return r
-}
-
-// unconfirmedLoss returns the records that the first attempt skipped, although the second
-// delivered them. Patience does not explain that.
-func (t *trial) unconfirmedLoss() []clientcase.Record {
-	if t.Focus == clientcase.SlowHandler {
-		return nil
-	}
-	skipped, _ := t.splitMissing(t.attempts[0])
-	return skipped
-}
-
-// unconfirmed describes the faults that only one attempt had, apart from those of impatience.
-func (t *trial) unconfirmed() (facts []string) {
-	for _, seen := range t.attempts {
-		for _, f := range t.faults(seen) {
-			if f.kind != kindLost && f.kind != kindStall {
-				facts = append(facts, fmt.Sprintf("%s in one of two attempts", f.kind))
-			}
-		}
-	}
-	return facts
-}
-
-// restsOnLines reports whether a proved fault could also be a log line of the program.
-func (t *trial) restsOnLines() bool {
-	return t.err == nil && slices.ContainsFunc(t.provedFaults(), func(f fault) bool { return f.kind == kindMarker || f.kind == kindRepeat })
-}
-
-func kinds(faults []fault) (names []string) {
-	for _, f := range faults {
-		names = append(names, string(f.kind))
-	}
-	return slices.Compact(names)
-}
-
-func (t *trial) finding(outcome conformance.Outcome, seen *observation, faults []fault) conformance.Finding {
-	f := conformance.Finding{
-		Subject: checkreport.OfProgram, Outcome: outcome, Requirement: t.Requirement, Offset: -1,
-		Expected: "offsets " + t.formatRecords(t.expected(seen)), Observed: t.formatDelivered(&seen.values),
-		Exchanges: seen.activity.describe(),
-	}
-	var effects []string
-	for _, fault := range faults {
-		f.Observed += fmt.Sprintf("; %s, %s", fault.kind, fault.text)
-		effects = append(effects, consequences[fault.kind])
-	}
-	f.Consequence = strings.Join(slices.Compact(effects), "; ")
-	if len(faults) > 0 {
-		f.Topic = topic
-		f.Partition = faults[0].at.Partition
-		f.Offset = faults[0].at.Offset
-		if faults[0].kind == kindStall { // the last Fetch shows where the client is stuck
-			f.Offset = min(f.Offset, seen.activity.partitions[f.Partition].highest)
-		}
-		f.Log = t.recording.Partitions[f.Partition].Log
-		fetched := clientcase.Record{Partition: f.Partition, Offset: seen.activity.partitions[f.Partition].fetchOffsetOf(f.Offset)}
-		if response := t.formatResponse(fetched); response != "" && !seen.activity.uncommitted {
-			f.Exchanges = append(f.Exchanges, response)
-		}
-	}
-	return f
-}
-
 // learnHabits returns how the program printed in the control case, which it has passed.
 func (t *trial) learnHabits() habits {
 	seen := t.last()
@@ -258,25 +122,4 @@ func (t *trial) learnHabits() habits {
 		h.lines = max(h.lines, seen.values.linesBetween(offsets[i-1], offsets[i]))
 	}
 	return h
-}
-
-func newResult(c *clientcase.Case) conformance.Result {
-	return conformance.Result{ID: c.ID, Name: c.Name, Class: Class(c)}
-}
-
-func inconclusive(r conformance.Result, cause, reason string) conformance.Result {
-	r.Outcome = conformance.Inconclusive
-	r.Cause = cause
-	r.Reason = reason
-	return r
-}
-
-func notStarted(r conformance.Result, err error) conformance.Result {
-	if _, ok := errors.AsType[startError](err); ok {
-		return inconclusive(r, conformance.CauseClient, "the program cannot start: "+err.Error())
-	}
-	if errors.Is(err, context.Canceled) {
-		return inconclusive(r, conformance.CauseInterrupted, "interrupted")
-	}
-	return inconclusive(r, conformance.CauseChecker, err.Error())
 }
