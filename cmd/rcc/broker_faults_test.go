@@ -92,6 +92,7 @@ var withoutRow = map[string]string{
 	"check plan":      "has the checker's own client",
 	"check cleanup":   "has the checker's own client",
 	"check about":     "needs no broker",
+	"check client":    "needs no broker",
 	"check list":      "needs no broker",
 	"check matrix":    "needs no broker",
 	"check replay":    "needs no broker",

@@ -91,7 +91,7 @@ func (c commandLine) run(t *testing.T, s setting, offset string) (int, string) {
 }
 
 func TestEveryCommandHasACommandLine(t *testing.T) {
-	needNoLog := []string{"", "help", "txn", "segment", "check about", "check matrix", "check replay", "check statement", "exporter"}
+	needNoLog := []string{"", "help", "txn", "segment", "check about", "check client", "check matrix", "check replay", "check statement", "exporter"}
 	for _, cmd := range allCommands(newTestCommandLine()) {
 		path := strings.Join(commandWords(cmd), " ")
 		listed := slices.ContainsFunc(commandLines, func(c commandLine) bool { return c.path == path })
