@@ -224,12 +224,18 @@ func (m *isoMachine) committed(p isoPartition) int64 {
 
 // recover waits for work that was rightly held up, or that waits for kgo's group protocol.
 func (m *isoMachine) recover() {
+	limit := isoRecoveryTime
+	if m.fault.silent != nil && m.config.style == isoSession {
+		// kgo sends a new client's lookups to any broker. If that is the silent one twice, the
+		// transaction times out, and the next session takes the same chance.
+		limit *= 5
+	}
 	if m.config.members > 1 { // a cooperative rebalance has a second round
-		m.probe("progress: work did not resume", isoRecoveryTime, 0)
+		m.probe("progress: work did not resume", limit, 0)
 		time.Sleep(isoUsualTime)
 	}
 	for n := range 2 { // a new session has yet to find the brokers for either kind of commit
-		m.probe("progress: work did not resume", isoRecoveryTime, n)
+		m.probe("progress: work did not resume", limit, n)
 	}
 }
 
