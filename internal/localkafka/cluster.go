@@ -73,6 +73,11 @@ type Config struct {
 	// and background intervals.
 	ProductionLike bool
 
+	// CacheClasses halves the CPU time of starting a broker or a tool. The first such
+	// cluster of a version spends about 15 s on a 50 MB archive of Java classes in the
+	// user's cache directory. A JVM that cannot write one starts without it.
+	CacheClasses bool
+
 	// Network, if not nil, holds the brokers, the tools and their loopback addresses.
 	Network Network
 
@@ -138,6 +143,8 @@ type Cluster struct {
 	java       string // path of the java program
 	jars       string // directory of the version's jars
 	dir        string // temporary directory for all broker files
+	archive    string // class data archive that the JVMs read, if any
+	dumpFile   string // class data archive that the broker writes when it stops, if any
 	nodes      []*Node
 	ports      *reservation
 	supervisor *supervisor
@@ -171,6 +178,11 @@ func (c *Cluster) open(ctx context.Context) (err error) {
 	}
 	if c.jars, err = fetchJars(ctx, c.config.Version, c.config.Log); err != nil {
 		return err
+	}
+	if c.config.CacheClasses {
+		if c.archive, err = classArchive(ctx, c.config.Version, c.java, c.jars); err != nil {
+			logf(c.config.Log, "starting without a class archive: %v", err)
+		}
 	}
 	ctx, cancel := withStartTimeout(ctx)
 	defer cancel()

@@ -67,7 +67,11 @@ func (c *Cluster) brokerArgs() []string {
 	if c.config.ProductionLike {
 		return append(c.javaArgs(), "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-Xms1g", "-Xmx1g")
 	}
-	return append(c.fastStartArgs(), "-Xms128m", "-Xmx384m")
+	args := append(c.fastStartArgs(), "-Xms128m", "-Xmx384m")
+	if c.dumpFile != "" {
+		args = append(args, "-XX:ArchiveClassesAtExit="+c.dumpFile)
+	}
+	return args
 }
 
 // fastStartArgs returns JVM arguments that favour startup time over peak speed.
@@ -77,12 +81,21 @@ func (c *Cluster) fastStartArgs() []string {
 
 // javaArgs returns the JVM arguments common to brokers and tools.
 func (c *Cluster) javaArgs() []string {
-	return []string{
-		"-cp", filepath.Join(c.jars, "*") + string(os.PathListSeparator) + c.path(pluginDir),
+	classPath := filepath.Join(c.jars, "*")
+	if c.config.TieredStorage { // a class archive's path must be a prefix of this one
+		classPath += string(os.PathListSeparator) + c.path(pluginDir)
+	}
+	args := []string{
+		"-cp", classPath,
 		"-Djava.io.tmpdir=" + c.dir, // so that lz4's unpacked native library is removed even after a kill
 		"-Dlog4j2.configurationFile=" + filepath.Join(c.jars, "log4j2.properties"),
 		"-Dlog4j.configuration=file:" + filepath.Join(c.jars, "log4j.properties"),
 	}
+	if c.archive != "" {
+		// The JVM ignores an archive that does not match, and would warn on a tool's stdout.
+		args = append(args, "-XX:SharedArchiveFile="+c.archive, "-Xlog:cds*=off")
+	}
+	return args
 }
 
 // findJava returns the java executable from JAVA_HOME, or else from the PATH.
