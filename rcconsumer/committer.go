@@ -64,10 +64,13 @@ func (m commitMode) isAutomatic() bool { return m < commitManual }
 
 func (m commitMode) usesMarks() bool { return m == commitMarks || m == commitMarksManual }
 
+// isTransactional reports whether the client has a transactional ID.
+func (m commitMode) isTransactional() bool { return m == commitTransactional || m == commitMarksManual }
+
 // commitsStart reports whether [CommitStartOffset] is in effect.
 func (c *config) commitsStart() bool {
 	switch {
-	case c.group == "" || c.commitMode == commitTransactional || c.commitMode == commitMarksManual:
+	case c.group == "" || c.commitMode.isTransactional():
 		return false
 	case c.commitStart != nil:
 		return *c.commitStart

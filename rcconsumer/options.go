@@ -369,7 +369,7 @@ func (c *config) ownValue(name string) (v any, ok bool) {
 	case "WithHooks":
 		return slices.Clone(c.allHooks), true
 	case "DisableAutoCommit": // kgo sets it for a group member with a transactional ID
-		return true, c.group != "" && (c.commitMode == commitTransactional || c.commitMode == commitMarksManual)
+		return true, c.group != "" && c.commitMode.isTransactional()
 	case "BufferBytes":
 		return c.bufferBytes, true
 	case "PrefetchBytes":

@@ -17,21 +17,20 @@ type group struct {
 	topics  []string
 
 	mu       sync.Mutex
-	assigned map[string][]int32 // nil during a rebalance
-	joined   chan struct{}      // closed unless assigned is nil
-	returned []polled           // by ReadMessage, after their commits failed
-	// polledEnds has the offset after the highest message that any assignment has polled from the
-	// current log. It is empty with a CommitInterval.
-	polledEnds map[topicPartition]int64
-	// ackedEnds is like polledEnds, for the messages for which CommitMessages has returned nil.
-	ackedEnds map[topicPartition]int64
+	assigned map[string][]int32             // nil during a rebalance
+	joined   chan struct{}                  // closed unless assigned is nil
+	returned []polled                       // by ReadMessage, after their commits failed
+	ends     map[topicPartition]messageEnds // empty with a CommitInterval
+}
+
+// messageEnds has offsets after the highest messages of a partition's current log, over all assignments.
+type messageEnds struct {
+	polled int64
+	acked  int64 // of the messages for which CommitMessages has returned nil
 }
 
 func newGroup(m *monitor, topics []string) *group {
-	return &group{
-		monitor: m, topics: topics, joined: make(chan struct{}),
-		polledEnds: map[topicPartition]int64{}, ackedEnds: map[topicPartition]int64{},
-	}
+	return &group{monitor: m, topics: topics, joined: make(chan struct{}), ends: map[topicPartition]messageEnds{}}
 }
 
 func (g *group) onAssigned(_ context.Context, _ *rcconsumer.Consumer, assigned map[string][]int32) {
@@ -79,9 +78,11 @@ func (g *group) advance(m *kafka.Message) int64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	k := topicPartition{m.Topic, m.Partition}
-	end := g.polledEnds[k]
-	g.polledEnds[k] = max(end, m.Offset+1)
-	return end
+	ends := g.ends[k]
+	previous := ends.polled
+	ends.polled = max(previous, m.Offset+1)
+	g.ends[k] = ends
+	return previous
 }
 
 func (g *group) acknowledged(messages []kafka.Message) {
@@ -89,7 +90,9 @@ func (g *group) acknowledged(messages []kafka.Message) {
 	defer g.mu.Unlock()
 	for i := range messages {
 		k := topicPartition{messages[i].Topic, messages[i].Partition}
-		g.ackedEnds[k] = max(g.ackedEnds[k], messages[i].Offset+1)
+		ends := g.ends[k]
+		ends.acked = max(ends.acked, messages[i].Offset+1)
+		g.ends[k] = ends
 	}
 }
 
@@ -99,16 +102,14 @@ func (g *group) firstUnread(kept *polled) int64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	m := &kept.message
-	return max(m.Offset, min(kept.repeatsTo, g.ackedEnds[topicPartition{m.Topic, m.Partition}]))
+	return max(m.Offset, min(kept.repeatsTo, g.ends[topicPartition{m.Topic, m.Partition}].acked))
 }
 
 // OnOffsetReset implements rcconsumer.HookOffsetReset.
 func (g *group) OnOffsetReset(topic string, partition int32, _, _ int64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	k := topicPartition{topic, int(partition)}
-	delete(g.polledEnds, k)
-	delete(g.ackedEnds, k)
+	delete(g.ends, topicPartition{topic, int(partition)})
 }
 
 // putBack keeps a message for takeBack. Otherwise the next commit would pass it.
