@@ -65,6 +65,9 @@ func requireKilled(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant) {
 	t.Helper()
 	config := Config{Select: slices.Concat(m.Kills, m.Warns)}
 	report := runMutant(t, c, m, config)
+	for run := 0; run < m.ExtraRuns && !slices.ContainsFunc(report.Results, killed); run++ {
+		report = runMutant(t, c, m, config)
+	}
 	if m.RequiresTV2 && report.Cluster.Level != TV2.String() {
 		t.Skip("this mutant requires transaction version 2")
 	}

@@ -27,6 +27,8 @@ var intermittentMutants = []Mutant{
 	},
 	{
 		Number: 261, Name: "LSO one too high in 1 of 100 responses", Kills: []string{"X-01"},
+		// About a fifth of the faults show: those at a transaction that stays open throughout the Fetch.
+		ExtraRuns: 2,
 		NewFault: func() Fault {
 			return oneIn(100, func(f fetchPartition) bool {
 				if f.LastStableOffset >= f.HighWatermark {

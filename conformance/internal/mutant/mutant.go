@@ -25,6 +25,9 @@ type Mutant struct {
 	// TimeoutScale multiplies the scenario timeouts, to speed up mutants that are detected
 	// by a timeout. The default is 1.
 	TimeoutScale float64
+	// ExtraRuns is how often a run that misses the fault may be repeated, because the
+	// fault shows only by chance.
+	ExtraRuns int
 	// NewFault returns the fault with fresh state.
 	NewFault func() Fault
 }
