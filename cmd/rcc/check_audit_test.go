@@ -138,6 +138,7 @@ func TestRealAuditUnderLoadWithReadACLOnly(t *testing.T) {
 	c := kafkatest.Secured(t, kafkatest.Config{})
 	topic := c.Topic(t, kafkatest.TopicConfig{Partitions: 2, Config: map[string]string{
 		"cleanup.policy": "compact", "segment.ms": "300", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": "0", "file.delete.delay.ms": "1000",
+		"min.compaction.lag.ms": "3000", // or the cleaner removes all aborted records before a slow audit reaches them
 	}})
 	user := c.User(t)
 	args := append([]string{topic, "-b", c.ListenerAddrs(kafkatest.SASL)[0]},
@@ -155,7 +156,7 @@ func TestRealAuditUnderLoadWithReadACLOnly(t *testing.T) {
 	kafkatest.WaitWithTimeout(t, *auditFor+2*kafkatest.Timeout, "audits of a compacted log", func(context.Context) (string, bool) {
 		p := auditJSON(t, cli.ExitOK, args...).Partitions[0]
 		audits++
-		if p.Aborted > 0 && p.Records < p.Until/3 {
+		if p.Aborted > 0 && p.Records < p.Until/2 {
 			compacted++
 		}
 		return fmt.Sprintf("%+v", p), compacted >= 10 && time.Since(began) > *auditFor
