@@ -67,11 +67,18 @@ type observation struct {
 	beforeRelease []clientcase.Record // printed before the second phase existed
 	beforeStop    int                 // number of records printed before SIGINT
 	responsive    bool                // for noProgress: it still sent requests in the second half of the wait
+	outputBytes   int64               // of both streams
 
 	// Set if the program exited:
 	exitStatus string
 	crashed    bool // with an error, and not by SIGKILL
 	idle       bool // after it had waited at the end of the log for a while
+}
+
+// busyPrinting reports whether the program's output can explain its lack of progress. A client that
+// fetches in the background seems to wait meanwhile. One that loops prints much because it loops.
+func (o *observation) busyPrinting() bool {
+	return o.ending == noProgress && o.outputBytes > heavyOutputBytes && !o.activity.looping()
 }
 
 // attempt is one run of the program on one case.
@@ -168,6 +175,7 @@ func (a *attempt) observe() {
 	a.seen.activity = a.broker.observe()
 	a.seen.values = a.stdout.observe()
 	a.seen.stderr = a.stderr.observe()
+	a.seen.outputBytes = a.stdout.size() + a.stderr.size()
 	a.seen.onStderr = a.habits.stderr || a.Focus == clientcase.Control && len(a.seen.values.counts) == 0 && len(a.seen.stderr.counts) > 0
 	if a.seen.onStderr {
 		a.seen.values = a.seen.stderr
@@ -199,7 +207,7 @@ func (a *attempt) step(now time.Time) (end ending, ended bool) {
 	activity := &a.seen.activity
 	quiet := a.quiet(now)
 	switch {
-	case a.stdout.size()+a.stderr.size() > maxOutputBytes:
+	case a.seen.outputBytes > maxOutputBytes:
 		return flooded, true
 	case !activity.started():
 		return neverFetched, now.Sub(a.startedAt) >= a.limits.start

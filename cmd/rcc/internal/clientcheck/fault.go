@@ -116,7 +116,7 @@ func (t *trial) faults(seen *observation) (faults []fault) {
 	skipped, unreached := t.splitMissing(seen)
 	add(kindLost, skipped, "committed, but skipped")
 	switch {
-	case t.endedWhenIdle(seen):
+	case t.endedWhenIdle(seen), seen.busyPrinting():
 	case seen.crashed && t.Focus == clientcase.FinalCommit && len(t.missing(seen)) == 0:
 		faults = append(faults, fault{kindCrash, clientcase.Record{Offset: t.firstLSO() - 1}, "ended with " + seen.exitStatus + " at the end of the log"})
 	case seen.crashed:

@@ -16,6 +16,8 @@ import (
 const (
 	// maxOutputBytes is the output after which a program is stopped.
 	maxOutputBytes = 64 << 20
+	// heavyOutputBytes is the output that can explain a pause, since a busy machine takes seconds to copy it.
+	heavyOutputBytes = 4 << 20
 	// maxSightings is the number of values whose order is kept.
 	maxSightings = 100
 	// The end of a stream that a report shows:

@@ -134,6 +134,10 @@ func (q quirks) handle(ctx context.Context, r *kgo.Record, out io.Writer) (exitC
 			_, _ = out.Write(make([]byte, 1<<20))
 		}
 		return 0, true
+	case transactional && q.has("is busy printing"):
+		_, _ = out.Write(make([]byte, 2*heavyOutputBytes))
+		<-ctx.Done()
+		return 0, true
 	case q.has("prints twice, on several lines"):
 		fmt.Fprintf(out, "record %d\n  value %s\n  again %q\n", r.Offset, r.Value, r.Value)
 	case q.has("prints no line ends"):

@@ -152,16 +152,24 @@ func TestUnprovedFaultsAreNoFailure(t *testing.T) {
 		exitCode int
 	}
 	concurrently(t, map[string]test{
-		"quits":        {"the program ended with exit status 0 before the end of the case", 4},
-		"echoes":       {"printed a value again without fetching it again", 0},
-		"floods":       {"the program printed more than 64 MiB", 4},
-		"drops once":   {"one of two attempts skipped records", 4},
-		"crashes once": {"CRASH in one of two attempts", 0},
+		"quits":            {"the program ended with exit status 0 before the end of the case", 4},
+		"echoes":           {"printed a value again without fetching it again", 0},
+		"is busy printing": {"the program printed more than 4 MiB, and did not finish the case in time; log less, or raise --slow", 4},
+		"drops once":       {"one of two attempts skipped records", 4},
+		"crashes once":     {"CRASH in one of two attempts", 0},
 	}, func(t *testing.T, quirk string, test test) {
 		r := check(t, command(quirk, filepath.Join(t.TempDir(), "once")), testSlow, "markers")
 		require.Equal(t, test.want, r.Results[1].Reason, text(r))
 		require.Equal(t, test.exitCode, r.ExitCode)
 	})
+}
+
+func TestOutputIsBounded(t *testing.T) {
+	t.Parallel()
+	const untilTheLimit = 30 // no timeout ends the attempt first
+	r := check(t, command("floods"), untilTheLimit, "markers")
+	require.Equal(t, "the program printed more than 64 MiB", r.Results[1].Reason, text(r))
+	require.Equal(t, 4, r.ExitCode)
 }
 
 func TestSlowProgramThatBuffersHasNotStalled(t *testing.T) {

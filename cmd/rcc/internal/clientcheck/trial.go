@@ -83,6 +83,8 @@ func (t *trial) undecided(seen *observation) string {
 		return ""
 	case seen.ending == exited:
 		return "the program ended with " + seen.exitStatus + " before the end of the case"
+	case seen.busyPrinting():
+		return fmt.Sprintf("the program printed more than %d MiB, and did not finish the case in time; log less, or raise --slow", heavyOutputBytes>>20)
 	default:
 		return "the program did not finish the case in time; flush each line, or raise --slow"
 	}
