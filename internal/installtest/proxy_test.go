@@ -50,7 +50,8 @@ func publish(t *testing.T) *release {
 	r.env = []string{
 		"GOPROXY=" + fileURL(proxy) + "," + fileURL(filepath.Join(settings[0], "cache", "download")) + "," + settings[1],
 		"GOMODCACHE=" + t.TempDir(),
-		"GOFLAGS=-modcacherw", // lets the test delete the cache
+		// The test can delete the module cache, and its path does not invalidate the build cache.
+		"GOFLAGS=-modcacherw -trimpath",
 		"GONOSUMDB=" + library,
 		"GOWORK=off",
 		"GOBIN=" + r.bin,

@@ -76,7 +76,8 @@ func (c *Cluster) brokerArgs() []string {
 
 // fastStartArgs returns JVM arguments that favour startup time over peak speed.
 func (c *Cluster) fastStartArgs() []string {
-	return append(c.javaArgs(), "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1")
+	return append(c.javaArgs(), "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData",
+		"-XX:MetaspaceSize=128m") // or loading classes causes full collections
 }
 
 // javaArgs returns the JVM arguments common to brokers and tools.

@@ -121,20 +121,24 @@ func (stub *StubPartition) fetch(pf PartitionFetch, remaining int, first bool) (
 	sp.LogStartOffset = stub.Start
 	sp.LastStableOffset = lso
 	sp.HighWatermark = hw
-	taken := 0
+	var taken [][]byte
+	size := 0
 	stub.encode()
 	for _, e := range stub.encoded {
 		if e.end <= pf.Offset && e.end > 0 {
 			continue
 		}
-		full := len(sp.RecordBatches)+len(e.raw) > remaining && (taken > 0 || !first)
-		if e.end > bound || full || stub.MaxBatches > 0 && taken >= stub.MaxBatches {
+		full := size+len(e.raw) > remaining && (len(taken) > 0 || !first)
+		if e.end > bound || full || stub.MaxBatches > 0 && len(taken) >= stub.MaxBatches {
 			break
 		}
-		sp.RecordBatches = append(sp.RecordBatches, e.raw...)
-		taken++
+		taken = append(taken, e.raw)
+		size += len(e.raw)
 	}
-	return sp, taken > 0
+	if len(taken) > 0 {
+		sp.RecordBatches = slices.Concat(taken...)
+	}
+	return sp, len(taken) > 0
 }
 
 // encode fills the cache of encoded entries, if it is empty.
