@@ -94,8 +94,10 @@ func TestAbortedBatchesWithTruncatedTailAreNotAnError(t *testing.T) {
 		}
 		c := env.Consumer(rctest.StartAt(0))
 		require.Equal(t, []int64{11}, rctest.ReadOffsets(t, c, 1))
-		require.Equal(t, int64(5), env.FetchesOf(stub)[1].Offset)
-		require.Equal(t, time.Duration(0), env.Fetches[1].At-env.Fetches[0].At, "the second fetch must not back off")
+		fetches := env.FetchesOf(stub)
+		require.Equal(t, int64(5), fetches[1].Offset)
+		const linger = time.Millisecond // after an assignment
+		require.LessOrEqual(t, fetches[1].At-fetches[0].At, linger, "the second fetch must not back off")
 	})
 }
 
