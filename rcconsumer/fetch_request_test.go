@@ -100,8 +100,9 @@ func TestFetchRequestDefaults(t *testing.T) {
 			require.Equal(t, int8(1), f.Req.IsolationLevel)
 			require.Equal(t, int32(-1), f.Req.SessionEpoch)
 			require.Equal(t, int32(-1), f.Req.ReplicaID)
-			require.Equal(t, int32(500), f.Req.MaxWaitMillis)
 		}
+		// The first request is a short poll if the assignment overtook it.
+		require.Equal(t, int32(500), env.Fetches[2].Req.MaxWaitMillis)
 	})
 }
 

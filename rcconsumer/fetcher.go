@@ -167,6 +167,9 @@ func (f *fetcher) run(ctx context.Context) {
 	defer f.ahead.stopTimer()
 	for ctx.Err() == nil {
 		f.waitBackoff(ctx, time.Until(f.notBefore))
+		// This step sees every earlier change. A wakeup left from the budget's queue would
+		// queue the fetcher again, and idle fetchers would wake each other without end.
+		notify.Clear(f.wake)
 		if f.longPolls.takeUrgent() {
 			f.pacedUntil = time.Time{}
 			notify.Sleep(ctx, assignmentLinger, nil)

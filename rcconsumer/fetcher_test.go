@@ -1,6 +1,7 @@
 package rcconsumer_test
 
 import (
+	"runtime"
 	"testing"
 	"time"
 
@@ -89,6 +90,28 @@ func TestFullPartitionBufferDoesNotBusyLoop(t *testing.T) {
 		require.LessOrEqual(t, env.FetchesDuring(10*time.Second), 25)
 		require.Equal(t, rctest.OffsetRange(0, 29), rctest.ReadOffsets(t, c, 30))
 	})
+}
+
+// A fetcher that leaves the budget's queue wakes the next. With one CPU, no chance in
+// the scheduling ends a cycle of such wakeups.
+func TestIdleFetchersDoNotWakeEachOther(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	for _, brokers := range []int{3, 4, 8} {
+		rctest.WithSerialEnv(t, brokers, int32(brokers), func(t *testing.T, env *rctest.Env) {
+			for p := range int32(brokers) {
+				require.NoError(t, env.MoveTopicPartition(rctest.Topic, p, p))
+				env.Produce(rctest.Topic, p, "a")
+			}
+			c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), kgo.MaxConcurrentFetches(1))
+			env.Sleep(time.Minute)
+			require.Positive(t, c.BufferedFetchBytes(), "a response holds the slot, so all fetchers are queued")
+
+			c.PurgeTopicsFromConsuming(rctest.Topic)
+			// A busy loop would stop virtual time, so count its allocations before the sleep.
+			require.Less(t, testing.AllocsPerRun(20, runtime.Gosched), 500.0)
+			require.Zero(t, env.FetchesDuring(time.Minute))
+		})
+	}
 }
 
 func TestFailingPartitionDoesNotSlowOthers(t *testing.T) {

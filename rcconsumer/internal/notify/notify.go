@@ -16,6 +16,14 @@ func Signal(wake chan<- struct{}) {
 	}
 }
 
+// Clear discards a pending signal. Call it before checking the condition.
+func Clear(wake <-chan struct{}) {
+	select {
+	case <-wake:
+	default:
+	}
+}
+
 // Sleep blocks until d elapses, ctx is done or wake is signalled. wake may be nil.
 func Sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
 	if d <= 0 {
