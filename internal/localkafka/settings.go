@@ -27,6 +27,7 @@ func (n *Node) settings() map[string]string {
 		"group.initial.rebalance.delay.ms": "0",
 		"log.cleaner.backoff.ms":           "200",
 		"log.cleaner.dedupe.buffer.size":   "4194304", // the default allocates 128 MiB at startup
+		"metadata.max.idle.interval.ms":    "0",       // no-op records are over a third of an idle broker's CPU time
 		"num.io.threads":                   "3",
 		"num.network.threads":              "2",
 		"offsets.topic.num.partitions":     count,
@@ -47,6 +48,7 @@ func (n *Node) settings() map[string]string {
 	}
 	if n.cluster.config.ProductionLike {
 		delete(s, "log.cleaner.backoff.ms")
+		delete(s, "metadata.max.idle.interval.ms")
 		delete(s, "num.io.threads")
 		delete(s, "num.network.threads")
 		delete(s, "transaction.abort.timed.out.transaction.cleanup.interval.ms")
