@@ -30,11 +30,15 @@ func runMutant(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant, config Confi
 
 // Every scenario in a mutant's Kills and Warns lists must detect its fault.
 func TestMutantsAreKilled(t *testing.T) {
+	mutants := slices.DeleteFunc(mutant.All(), func(m mutant.Mutant) bool {
+		return !mutantSelected(m.Number) || m.Tiered // see TestTieredStorageScenario
+	})
+	if kafkatest.Sampling() {
+		dropRepeatedKills(mutants)
+	}
 	byBrokers := map[int][]mutant.Mutant{}
-	for _, m := range mutant.All() {
-		if mutantSelected(m.Number) && !m.Tiered { // see TestTieredStorageScenario
-			byBrokers[m.Brokers] = append(byBrokers[m.Brokers], m)
-		}
+	for _, m := range mutants {
+		byBrokers[m.Brokers] = append(byBrokers[m.Brokers], m)
 	}
 	for _, brokers := range slices.Sorted(maps.Keys(byBrokers)) {
 		t.Run(fmt.Sprintf("brokers=%d", max(brokers, 1)), func(t *testing.T) {
@@ -49,6 +53,26 @@ func TestMutantsAreKilled(t *testing.T) {
 				})
 			}
 		})
+	}
+}
+
+// dropRepeatedKills leaves each mutant its first scenario, and each scenario a mutant.
+func dropRepeatedKills(mutants []mutant.Mutant) {
+	hasMutant := map[string]bool{}
+	for _, m := range mutants {
+		if len(m.Kills) > 0 {
+			hasMutant[m.Kills[0]] = true
+		}
+	}
+	for i, m := range mutants {
+		var kept []string
+		for j, id := range m.Kills {
+			if j == 0 || !hasMutant[id] {
+				kept = append(kept, id)
+			}
+			hasMutant[id] = true
+		}
+		mutants[i].Kills = kept
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
@@ -58,6 +59,9 @@ const (
 func TestStateMachine(t *testing.T) {
 	if flag.Lookup("rapid.seed").Value.String() == "0" {
 		smSetFlag(t, "rapid.seed", strconv.FormatUint(*smSeed, 10))
+	}
+	if raceDetector && kafkatest.Sampling() {
+		smSetFlag(t, "statemachine-cases", strconv.Itoa(*smCases/2))
 	}
 	groups := slices.Sorted(maps.Keys(rctest.BalancerOpts))
 	t.Run("fake clock", func(t *testing.T) {

@@ -93,7 +93,8 @@ func TestRealTransactSessionReportsTrueOutcome(t *testing.T) {
 						test := func(t *testing.T, c *kafkatest.Cluster) {
 							testOutcome(t, c, kgo.MaxVersions(versions), kind, step, fault)
 						}
-						if fault.slow || kind == "failed record" {
+						sampled := (protocol == "newest") == (kind == "output") // one kind per protocol
+						if fault.slow || kind == "failed record" || kafkatest.Sampling() && !sampled {
 							kafkatest.Virtual(t, kafkatest.Config{}, test)
 						} else {
 							kafkatest.EachVirtual(t, kafkatest.Config{}, test)

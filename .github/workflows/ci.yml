@@ -3,6 +3,8 @@ name: ci
 on:
   push:
   pull_request:
+  schedule:
+    - cron: "17 3 * * 0" # the full run
 
 permissions:
   contents: read
@@ -29,4 +31,4 @@ jobs:
             ~/.cache/readcommitted-kafka
           key: kafka-${{ hashFiles('internal/localkafka/*.go', 'internal/localkafka/pom.xml.tmpl') }}
       - run: sudo apt-get update -q # .ci/run downloads Prometheus
-      - run: .ci/run
+      - run: .ci/run ${{ github.event_name == 'schedule' && '--full' || '' }}

@@ -110,6 +110,7 @@ func TestCheckNeedsPlannedACLs(t *testing.T) {
 }
 
 func TestRealCheckNeedsPlannedACLs(t *testing.T) {
+	kafkatest.SkipIfSampling(t, "repeats TestCheckNeedsPlannedACLs on real Kafka")
 	if !*allACLs {
 		requirePlanACLs(t, restrictedRealUser(kafkatest.Secured(t, kafkatest.Config{})), aclScenarios)
 		return

@@ -273,8 +273,12 @@ func TestRealCheckLocalCluster(t *testing.T) {
 	kafkatest.LocalTier(t, "starts brokers")
 	version := cmp.Or(os.Getenv("KAFKA_VERSION"), localkafka.DefaultVersion)
 	report := filepath.Join(t.TempDir(), "r.json")
+	selection := []string{"--profile", "smoke", "--require", "C", "--require", "X-01"}
+	if kafkatest.Sampling() {
+		selection = []string{"A-01", "C-01"}
+	}
 	begin := time.Now()
-	code, stdout, stderr := runCheck(t.Context(), "run", "--local", version, "--profile", "smoke", "--require", "C", "--require", "X-01", "--report", report)
+	code, stdout, stderr := runCheck(t.Context(), append([]string{"run", "--local", version, "--report", report}, selection...)...)
 	t.Logf("%s\n%s%s", time.Since(begin), stdout, stderr)
 	require.Equal(t, cli.ExitOK, code)
 	require.Contains(t, stdout, ": PASSED")

@@ -122,6 +122,18 @@ func LocalTier(t testing.TB, reason string) {
 	}
 }
 
+// Sampling reports whether costly tests run only a sample of their cases, as in CI
+// without --full. -short would also weaken every property test.
+func Sampling() bool { return os.Getenv("KAFKA_TEST_SAMPLE") != "" }
+
+// SkipIfSampling skips a costly test if [Sampling] is true.
+func SkipIfSampling(t testing.TB, reason string) {
+	t.Helper()
+	if Sampling() {
+		t.Skip(reason + ": run without KAFKA_TEST_SAMPLE")
+	}
+}
+
 // Fake returns a kfake cluster that is closed when the test ends. It uses only
 // config.Nodes and config.Fake.
 func Fake(t testing.TB, config Config) *Cluster {

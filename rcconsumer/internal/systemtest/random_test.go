@@ -85,6 +85,9 @@ func (load *randomLoad) transaction(t *testing.T, r *rand.Rand, w *writer, id st
 			w.abandon(t, id)
 			return
 		}
+		if load.brokerFaults { // these tests wait for timeouts, and a flat-out load would use every CPU meanwhile
+			time.Sleep(time.Duration(r.IntN(60)) * time.Millisecond)
+		}
 	}
 	if fenced {
 		w.abandon(t, id)

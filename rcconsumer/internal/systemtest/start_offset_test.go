@@ -40,6 +40,10 @@ func TestRealConsumeFromEveryOffset(t *testing.T) {
 	end := writeMixedLog(t, l)
 	require.EqualValues(t, 300, end)
 	l.verify(t, 0, 0, end)
+	stride := int64(1)
+	if kafkatest.Sampling() {
+		stride = 7
+	}
 
 	tests := []struct {
 		name        string
@@ -56,7 +60,7 @@ func TestRealConsumeFromEveryOffset(t *testing.T) {
 			t.Parallel()
 			c := rctest.NewConsumer(t, l.c, append(test.opts, consumeFrom(l.topic, 0, rctest.Exactly(end)), kgo.FetchMaxWait(10*time.Millisecond))...)
 			rctest.NewCollector(c).PollTo(t, l.topic, 0, end)
-			for start := range end {
+			for start := int64(0); start < end; start += stride {
 				c.SetOffsets(map[string]map[int32]kgo.EpochOffset{l.topic: {0: {Offset: start, Epoch: -1}}})
 				require.Equal(t, l.visible(0, test.uncommitted, start, end), rctest.NewCollector(c).PollTo(t, l.topic, 0, end), "from %d", start)
 			}
