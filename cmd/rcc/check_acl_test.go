@@ -202,6 +202,7 @@ func TestRealAlternativeACLIsSufficient(t *testing.T) {
 }
 
 func TestRealPlanCommandsWorkWithKafkaACLs(t *testing.T) {
+	kafkatest.SkipIfSampling(t, "runs a Java tool for each ACL")
 	c := kafkatest.Secured(t, kafkatest.Config{})
 	user := c.User(t)
 	plan := planOf(t, aclScenarios, userArgs(c, user))

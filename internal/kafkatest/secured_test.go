@@ -18,6 +18,7 @@ import (
 )
 
 func TestSecuredListenersAuthenticate(t *testing.T) {
+	kafkatest.SkipIfSampling(t, "the CLI's tests use these listeners too")
 	c := kafkatest.Secured(t, kafkatest.Config{})
 	certs, user := c.Certificates, c.User(t)
 	known, wrong := plain.Auth{User: kafkatest.PlainUser, Pass: kafkatest.PlainPassword}, user

@@ -132,6 +132,7 @@ func TestStartErrorIncludesBrokerLog(t *testing.T) {
 }
 
 func TestAdditionalListener(t *testing.T) {
+	kafkatest.SkipIfSampling(t, "the CLI's tests use additional listeners too")
 	kafkatest.Real(t, kafkatest.Config{}) // skip unless real brokers are enabled
 	c, err := localkafka.Start(t.Context(), localkafka.Config{
 		Version:   os.Getenv("KAFKA_VERSION"),
