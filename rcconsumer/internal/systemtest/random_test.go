@@ -80,14 +80,15 @@ func (load *randomLoad) transaction(t *testing.T, r *rand.Rand, w *writer, id st
 	for range 1 + r.IntN(5) {
 		if !load.brokerFaults {
 			load.batch(t, r, w)
-		} else if err := w.tryBatch(t, r.Int32N(load.partitions), 1+r.IntN(20)); err != nil {
+			continue
+		}
+		if err := w.tryBatch(t, r.Int32N(load.partitions), 1+r.IntN(20)); err != nil {
 			t.Logf("%s abandons transaction %d: %v", w.name, w.txn, err)
 			w.abandon(t, id)
 			return
 		}
-		if load.brokerFaults { // these tests wait for timeouts, and a flat-out load would use every CPU meanwhile
-			time.Sleep(time.Duration(r.IntN(60)) * time.Millisecond)
-		}
+		// Tests with faults wait for timeouts, and an unpaced load would use every CPU meanwhile.
+		time.Sleep(time.Duration(r.IntN(60)) * time.Millisecond)
 	}
 	if fenced {
 		w.abandon(t, id)
