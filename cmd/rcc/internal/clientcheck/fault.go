@@ -51,6 +51,12 @@ type fault struct {
 	text string
 }
 
+// confirms reports whether f is the fault of an earlier attempt again. A crash need not recur at the
+// same record: it races with the handler and the output, which may not have the latest records yet.
+func (f fault) confirms(earlier fault) bool {
+	return f.kind == earlier.kind && (f.at == earlier.at || f.kind == kindCrash)
+}
+
 // maxBufferedRecords is the number of wide records that a handler and its output buffer may hold.
 const maxBufferedRecords = 4
 

@@ -119,8 +119,11 @@ func (q quirks) handle(ctx context.Context, r *kgo.Record, out io.Writer) (exitC
 	case r.Attrs.IsControl() && !q.has("keeps markers"):
 	case transactional && q.has("drops"), q.has("prints nothing"):
 	case transactional && q.has("drops once") && isFirstTime():
+	case transactional && q.has("drops another the second time") && (isFirstTime() || r.Offset > 1):
 	case transactional && q.has("crashes"), transactional && q.has("crashes once") && isFirstTime():
 		fmt.Fprintln(os.Stderr, "fatal: \x1b[2J]]> cannot decode")
+		return 7, true
+	case transactional && q.has("crashes later the second time") && (isFirstTime() || r.Offset > 1):
 		return 7, true
 	case transactional && q.has("quits"):
 		return 0, true

@@ -51,6 +51,9 @@ func (t *trial) result() conformance.Result {
 		r.Outcome = conformance.Fail
 	case seen.ending == interrupted:
 		return inconclusive(r, conformance.CauseInterrupted, undecided)
+	case t.skippedOtherRecords():
+		r = inconclusive(r, conformance.CauseUnconfirmed, "the two attempts skipped different records")
+		proved = nil
 	case undecided != "":
 		r = inconclusive(r, conformance.CauseClient, undecided)
 		proved = nil
@@ -90,6 +93,13 @@ func (t *trial) unconfirmedLoss() []clientcase.Record {
 	}
 	skipped, _ := t.splitMissing(t.attempts[0])
 	return skipped
+}
+
+// skippedOtherRecords reports whether both attempts skipped records, and began with different ones.
+func (t *trial) skippedOtherRecords() bool {
+	first := t.unconfirmedLoss()
+	second, _ := t.splitMissing(t.last())
+	return len(first) > 0 && len(second) > 0 && first[0] != second[0]
 }
 
 // unconfirmed describes the faults that only one attempt had, apart from those of impatience.

@@ -95,6 +95,14 @@ func TestEachKindOfFault(t *testing.T) {
 	})
 }
 
+// A client that decodes in the background crashes while its handler prints earlier records.
+func TestCrashNeedNotRecurAtTheSameRecord(t *testing.T) {
+	t.Parallel()
+	r := check(t, command("crashes later the second time", filepath.Join(t.TempDir(), "once")), testSlow, "markers")
+	require.Equal(t, map[string]string{"markers": "FAIL CRASH"}, notPassed(r), text(r))
+	require.Contains(t, text(r), "exit status 7 before: 2 4")
+}
+
 func TestHabitsAreNoFault(t *testing.T) {
 	t.Parallel()
 	concurrently(t, map[string]bool{
@@ -157,6 +165,8 @@ func TestUnprovedFaultsAreNoFailure(t *testing.T) {
 		"is busy printing": {"the program printed more than 4 MiB, and did not finish the case in time; log less, or raise --slow", 4},
 		"drops once":       {"one of two attempts skipped records", 4},
 		"crashes once":     {"CRASH in one of two attempts", 0},
+
+		"drops another the second time": {"the two attempts skipped different records", 4},
 	}, func(t *testing.T, quirk string, test test) {
 		r := check(t, command(quirk, filepath.Join(t.TempDir(), "once")), testSlow, "markers")
 		require.Equal(t, test.want, r.Results[1].Reason, text(r))

@@ -50,7 +50,7 @@ func (t *trial) needsSecondAttempt() bool {
 }
 
 // provedFaults returns the faults of the last attempt that need no confirmation, or that the first
-// attempt had at the same record. Beside a leak, records that were skipped need none either.
+// attempt had too. Beside a leak, records that were skipped need none either.
 func (t *trial) provedFaults() []fault {
 	faults := t.faults(t.last())
 	leaks := slices.ContainsFunc(faults, func(f fault) bool { return f.kind == kindLeak })
@@ -59,8 +59,7 @@ func (t *trial) provedFaults() []fault {
 		if leaks && f.kind == kindLost && slices.Contains(skipped, f.at) {
 			return false
 		}
-		same := func(g fault) bool { return g.kind == f.kind && g.at == f.at }
-		return f.kind.needsConfirmation() && (len(t.attempts) < 2 || !slices.ContainsFunc(t.faults(t.attempts[0]), same))
+		return f.kind.needsConfirmation() && (len(t.attempts) < 2 || !slices.ContainsFunc(t.faults(t.attempts[0]), f.confirms))
 	})
 }
 
