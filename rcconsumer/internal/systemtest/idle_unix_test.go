@@ -65,8 +65,10 @@ func TestRealIdleGroupResourceUsage(t *testing.T) {
 		plain.batch(t, p, 5) // beyond the LSO
 	}
 	var w writeCounter
-	c := rctest.NewConsumer(t, l.c, kgo.ConsumerGroup(kafkatest.Name(t)), kgo.ConsumeTopics(l.topic), kgo.WithHooks(&w))
-	rctest.NewCollector(c).PollUntil(t, "all positions", func() bool {
+	var sniffer fetchSniffer
+	c := rctest.NewConsumer(t, l.c, kgo.ConsumerGroup(kafkatest.Name(t)), kgo.ConsumeTopics(l.topic), kgo.WithHooks(&w), sniffer.dialer())
+	col := rctest.NewCollector(c)
+	col.PollUntil(t, "all positions", func() bool {
 		known := 0
 		for _, pos := range c.Positions()[l.topic] {
 			if pos.CaughtUp() {
@@ -74,6 +76,12 @@ func TestRealIdleGroupResourceUsage(t *testing.T) {
 			}
 		}
 		return known == partitions
+	})
+	// Partitions that start one by one are followed by a second of short polls.
+	atStart := len(sniffer.seen(t))
+	col.PollUntil(t, "a new long poll", func() bool {
+		since := sniffer.seen(t)[atStart:]
+		return len(since) > 0 && since[len(since)-1].MaxWaitMillis == 500
 	})
 	polled := make(chan struct{})
 	ctx, cancel := context.WithTimeout(t.Context(), *idleFor)
