@@ -244,6 +244,22 @@ func TestCommitFailureOfOldTopicLeavesHealth(t *testing.T) {
 }
 
 // A commit by name can reach the coordinator just after the recreation.
+// The topic ID decides whether a failure is obsolete, and not how soon it follows the recreation.
+func TestCommitFailureOfNewTopicStaysInHealth(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, "old")
+		c := env.Consumer(rctest.InGroup(rctest.ManualCommit)...)
+		rctest.Read(t, c, 1)
+		env.RecreateTopic()
+		env.Produce(rctest.Topic, 0, "new")
+		rctest.CollectRecords(t, c, 1)
+		env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.UnknownTopicID, Count: -1})
+		require.ErrorIs(t, c.CommitUncommittedOffsets(t.Context()), kerr.UnknownTopicID)
+		env.Sleep(time.Minute)
+		require.Contains(t, rctest.Causes(c.Health()), rcconsumer.CauseCommit)
+	})
+}
+
 func TestOwnCommitOfOldTopicIsIgnored(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Produce(rctest.Topic, 0, rctest.Values(10)...)

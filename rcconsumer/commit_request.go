@@ -39,7 +39,7 @@ func (cr *commitRequest) onResponse(done commitFunc) func(*kgo.Client, *kmsg.Off
 			cr.stopTimer()
 		}
 		cr.dropKgoRejections(req, resp)
-		cr.committer.recordResult(req, resp, cmp.Or(err, cr.unverified))
+		cr.committer.recordResult(cr.offsets, req, resp, cmp.Or(err, cr.unverified))
 		if resp != nil {
 			if len(req.Topics) > 0 {
 				cr.committer.verifier.recordVersion(resp.Version)

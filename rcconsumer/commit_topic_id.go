@@ -1,12 +1,15 @@
 package rcconsumer
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/broker"
@@ -22,6 +25,37 @@ const (
 	// is about the time in which brokers learn of a deletion, and bounds the request rate.
 	maxTopicIDAge = 250 * time.Millisecond
 )
+
+// unknownTopicError is the error of a commit that failed for an unknown topic.
+type unknownTopicError struct {
+	error
+	ids map[string]topicid.ID // of the commit's offsets, by topic
+}
+
+func (e unknownTopicError) Unwrap() error { return e.error }
+
+// failure adds the topic IDs of the offsets to an error about an unknown topic.
+func (pending pendingOffsets) failure(err error) error {
+	if !hasErrorCode(err, kerr.UnknownTopicID, kerr.UnknownTopicOrPartition) {
+		return err
+	}
+	ids := make(map[string]topicid.ID)
+	for k, po := range pending {
+		ids[k.topic] = cmp.Or(ids[k.topic], po.topicID)
+	}
+	return unknownTopicError{err, ids}
+}
+
+// hasSuccessor reports whether err rejected the offsets of a topic that has since been recreated.
+func (gt *groupTopics) hasSuccessor(err error) bool {
+	unknown, _ := errors.AsType[unknownTopicError](err)
+	for topic, id := range unknown.ids {
+		if topicid.Differ(id, gt.topicID(topic)) {
+			return true
+		}
+	}
+	return false
+}
 
 // commitVerifier checks topic IDs for a coordinator that gets commits by name.
 type commitVerifier struct {

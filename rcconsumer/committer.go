@@ -288,7 +288,7 @@ func (pending pendingOffsets) orNil() map[string]map[int32]kgo.EpochOffset {
 
 // recordResult records the outcome of a commit for Health. It ignores cancelled
 // commits.
-func (cm *committer) recordResult(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
+func (cm *committer) recordResult(offsets pendingOffsets, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 	if err == nil {
 		err = firstCommitError(resp)
 	}
@@ -296,7 +296,7 @@ func (cm *committer) recordResult(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 	case err == nil && len(req.Topics) > 0:
 		cm.failures.Reset()
 	case err != nil && !monitor.IsCancelled(err):
-		cm.failures.Fail(err, time.Now())
+		cm.failures.Fail(offsets.failure(err), time.Now())
 	}
 }
 
@@ -310,10 +310,7 @@ func (cm *committer) clearObsoleteFailure() {
 	if cm.c.session != nil && time.Since(streak.Last) <= monitor.FailureTTL { // an abort also leaves nothing to commit
 		return
 	}
-	deleted := hasErrorCode(streak.Err, kerr.UnknownTopicID, kerr.UnknownTopicOrPartition)
-	resubscribedAt := cm.c.group.resubscribedAt.Get(cm.c.monitor.Start)
-	recreated := deleted && resubscribedAt.Add(cm.c.cfg.requestTimeout).After(streak.Last)
-	if recreated || len(cm.uncommitted()) == 0 {
+	if cm.c.group.hasSuccessor(streak.Err) || len(cm.uncommitted()) == 0 {
 		cm.failures.Reset()
 	}
 }

@@ -154,7 +154,6 @@ func (g *group) resubscribe(topic string) {
 	})
 	c := g.c
 	c.report.log(kgo.LogLevelWarn, "topic was recreated; resubscribing", "topic", topic)
-	g.resubscribedAt.Set(c.monitor.Start, time.Now())
 	c.releaseTopic(topic)
 	c.clientWG.Go(func() {
 		c.cl.PurgeTopicsFromConsuming(topic)

@@ -82,7 +82,7 @@ func (s *GroupTransactSession) commitIdle(ctx context.Context) {
 	t := transaction{s: s, c: s.c}
 	if tried, err := t.commitIdle(ctx); tried {
 		req, resp := asOffsetCommit(t.req, err)
-		cm.recordResult(req, resp, err)
+		cm.recordResult(t.offsets, req, resp, err)
 		cm.autoCommitCallback()(s.c, req, resp, err)
 	}
 }
@@ -99,7 +99,7 @@ func (t *transaction) commitIdle(ctx context.Context) (tried bool, err error) {
 		return false, nil // a rebalance is under way
 	}
 	// kgo repeats EndTxn in silence, and the application's records wait meanwhile.
-	overdue := time.AfterFunc(t.c.cfg.requestTimeout, func() { t.s.recordResult(fmt.Errorf("idle commit: %w", monitor.ErrNoResponse)) })
+	overdue := time.AfterFunc(t.c.cfg.requestTimeout, func() { t.s.recordResult(nil, fmt.Errorf("idle commit: %w", monitor.ErrNoResponse)) })
 	defer overdue.Stop()
 	defer t.c.addresses.refreshIfOverdue()()
 	t.s.producer.CommitIdle(ctx, t.toCommit(), func(result error) {
