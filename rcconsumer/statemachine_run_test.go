@@ -270,9 +270,9 @@ func (m *smMachine) pollUntil(invariant string, done func(partition int32) bool)
 	}
 	for p := range int32(smPartitions) {
 		deadline, undelivered := time.Now().Add(timeout), m.log(p).firstUndelivered()
-		furthest := m.furthestPosition(p)
+		furthest := m.progressFor(p)
 		for m.violation == "" && !done(p) {
-			if next := m.furthestPosition(p); next > furthest { // records may be delivered again
+			if next := m.progressFor(p); next > furthest { // records may be delivered again
 				deadline = time.Now().Add(timeout)
 				furthest = next
 			}
@@ -291,6 +291,19 @@ func (m *smMachine) pollUntil(invariant string, done func(partition int32) bool)
 			}
 		}
 	}
+}
+
+// progressFor returns a number that grows while the members get closer to the end of p. An
+// empty response proves no compacted tail while another partition's backlog fills it.
+func (m *smMachine) progressFor(p int32) (sum int64) {
+	log, next := m.log(p), m.furthestPosition(p)
+	if !m.config.compacted || next >= log.lso() || log.records(next, log.lso()) > 0 {
+		return next
+	}
+	for other := range int32(smPartitions) {
+		sum += m.furthestPosition(other)
+	}
+	return sum
 }
 
 func (m *smMachine) furthestPosition(p int32) (furthest int64) {
