@@ -243,7 +243,6 @@ func TestCommitFailureOfOldTopicLeavesHealth(t *testing.T) {
 	})
 }
 
-// A commit by name can reach the coordinator just after the recreation.
 // The topic ID decides whether a failure is obsolete, and not how soon it follows the recreation.
 func TestCommitFailureOfNewTopicStaysInHealth(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
@@ -260,6 +259,7 @@ func TestCommitFailureOfNewTopicStaysInHealth(t *testing.T) {
 	})
 }
 
+// A commit by name can reach the coordinator just after the recreation.
 func TestOwnCommitOfOldTopicIsIgnored(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Produce(rctest.Topic, 0, rctest.Values(10)...)
