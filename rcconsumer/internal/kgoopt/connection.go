@@ -8,6 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kversion"
 	"github.com/twmb/franz-go/pkg/sasl"
+
+	ibroker "example.com/readcommitted/internal/broker"
 )
 
 // ConnectionOptions returns the options for a client that only connects to one broker in the
@@ -33,7 +35,7 @@ func ConnectionOptions(source *kgo.Client, hooks []kgo.Hook, broker kgo.BrokerMe
 	}
 	opts = append(opts, sharedSASL(source)...)
 	for _, h := range hooks {
-		opts = append(opts, kgo.WithHooks(seedHook{filteredHook{h}, broker}))
+		opts = append(opts, kgo.WithHooks(seedHook{filteredHook{ibroker.OptionalHook(h)}, broker}))
 	}
 	return opts
 }
