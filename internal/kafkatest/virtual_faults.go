@@ -42,8 +42,7 @@ func (c *Cluster) MoveVirtual(node int32, old OldAddress) {
 	case Refused:
 		l.disconnectLocked()
 	}
-	n.lastPort++
-	l.addr = &net.TCPAddr{IP: l.addr.IP, Port: int(n.lastPort)}
+	l.addr = &net.TCPAddr{IP: l.addr.IP, Port: int(nextVirtualPort())}
 	n.listeners[l.addr.String()] = l
 	n.owners[l.addr.String()] = l
 }

@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"math"
 	"net"
 	"net/netip"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -26,8 +28,13 @@ type virtualNetwork struct {
 	owners      map[string]*virtualListener // by every address that a listener has had
 	unreachable map[string]bool             // addresses at which a dial times out
 	brokers     []*virtualListener          // by node ID
-	lastPort    uint16
 }
+
+// virtualPorts counts the ports of all virtual networks. Consumers share their state of an address
+// within the process, so parallel tests must not have the same ones.
+var virtualPorts atomic.Uint32
+
+func nextVirtualPort() uint16 { return uint16(1 + virtualPorts.Add(1)%math.MaxUint16) }
 
 func newVirtualNetwork(latency time.Duration) *virtualNetwork {
 	return &virtualNetwork{
@@ -58,8 +65,7 @@ func (n *virtualNetwork) listen(network, address string) (net.Listener, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if addr.Port() == 0 {
-		n.lastPort++
-		addr = netip.AddrPortFrom(addr.Addr(), n.lastPort)
+		addr = netip.AddrPortFrom(addr.Addr(), nextVirtualPort())
 	}
 	l := &virtualListener{network: n, addr: net.TCPAddrFromAddrPort(addr), backlog: make(chan net.Conn, acceptBacklog)}
 	if n.listeners[addr.String()] != nil {
