@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/neighbour"
 )
 
 // config holds the values of kgo's and this package's options.
@@ -66,6 +67,7 @@ type config struct {
 	autoCreate      bool
 	backoff         func(int) time.Duration
 	requestTimeout  time.Duration
+	connection      kgoopt.Connection
 	logger          kgo.Logger
 
 	optionSource *kgo.Client // never started; serves OptValues
@@ -77,6 +79,7 @@ func splitOptions(opts []kgo.Opt) (o ownOptions, kgoOpts []kgo.Opt, err error) {
 	o.stableInterval = DefaultStableOffsetInterval
 	o.blockedAfter = DefaultBlockedAfter
 	o.aheadPool = processAheadPool
+	o.process = &thisProcess
 	for i, opt := range opts {
 		if opt == nil {
 			return o, nil, fmt.Errorf("option %d of %d is nil", i+1, len(opts))
@@ -90,6 +93,9 @@ func splitOptions(opts []kgo.Opt) (o ownOptions, kgoOpts []kgo.Opt, err error) {
 			}
 		case groupOption:
 			apply = own.apply
+		case neighbour.Option:
+			o.process = own.Process
+			continue
 		default:
 			kgoOpts = append(kgoOpts, opt)
 			continue
@@ -113,7 +119,7 @@ func defaultOptions() []kgo.Opt {
 // overrideOptions returns the options that follow the application's. They stop
 // kgo from consuming, but leave it in charge of group membership.
 func (c *Consumer) overrideOptions() []kgo.Opt {
-	opts := []kgo.Opt{kgo.WithHooks(c.monitor)}
+	opts := append(c.logins.options(c.cfg.logger), kgo.WithHooks(c.monitor))
 	if c.tap != nil {
 		opts = append(opts, c.tap.Options()...)
 	}
@@ -179,6 +185,7 @@ func configOf(cl *kgo.Client) config {
 		autoCreate:        kgoopt.Value[bool](cl, kgo.AllowAutoTopicCreation),
 		backoff:           kgoopt.Value[func(int) time.Duration](cl, kgo.RetryBackoffFn),
 		requestTimeout:    kgoopt.Value[time.Duration](cl, kgo.RequestTimeoutOverhead),
+		connection:        kgoopt.ConnectionOf(cl),
 		logger:            kgoopt.Value[kgo.Logger](cl, kgo.WithLogger),
 	}
 	if d := kgoopt.Value[kgo.Decompressor](cl, kgo.WithDecompressor); d != nil && reflect.TypeOf(d) != reflect.TypeOf(kgo.DefaultDecompressor()) {

@@ -70,8 +70,8 @@ type fetcher struct {
 	retries int
 	// fastEmptyResponses counts consecutive responses that returned early without progress.
 	fastEmptyResponses int
-	// notBefore only grows. No request is sent before it, after a throttle, a failure or a fast
-	// empty response.
+	// notBefore only grows. No request is sent before it, after a throttle, a failure, a fast
+	// empty response or a response of a neighbour.Trickle.
 	notBefore time.Time
 	// pacedUntil is like notBefore, but applies only while a partition is skipped for its full
 	// buffer, and not after a seek or a new partition.
@@ -101,8 +101,7 @@ type fetcher struct {
 
 func newFetcher(c *Consumer, id int32) *fetcher {
 	f := &fetcher{c: c, id: id, wake: make(chan struct{}, 1), parked: parkedSet{byKey: make(map[partitionKey]*parkedPartition)}}
-	f.ahead.f = f
-	f.ahead.wake = make(chan struct{}, 1)
+	f.ahead.init(f)
 	return f
 }
 
@@ -301,7 +300,8 @@ func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, m
 	f.ahead.startIfEarned()
 	progressed := f.handleResponse(r)
 	f.size.received(r)
-	f.ahead.observe(r, received.Sub(f.size.sentAt))
+	pause := f.ahead.observe(r, received.Sub(f.size.sentAt))
+	f.notBefore = later(f.notBefore, received.Add(pause))
 	if session != nil {
 		f.updateSession(pl, resp)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/neighbour"
 	"example.com/readcommitted/rcconsumer/internal/readahead"
 )
 
@@ -47,6 +48,7 @@ type ownOptions struct {
 	aheadConnections    int
 	aheadConnectionsSet bool // by the application
 	aheadPool           *readahead.Pool
+	process             *neighbour.Process
 }
 
 // adjustFunc is the argument of kgo.AdjustFetchOffsetsFn.
@@ -113,10 +115,11 @@ func PrefetchBytes(n int64) kgo.Opt {
 // ReadAheadConnections sets how many extra connections to each broker may fetch a
 // backlog in parallel. 0 turns read-ahead off, and n must be at most 32.
 //
-// The consumer opens them only while polls wait for the network and the
-// connections make it faster, and closes them when the backlog ends. Ranges of
-// about 2 MiB are cached within [BufferBytes], and within 64 MiB for all consumers
-// of the process. A broker that refuses the connections causes no error.
+// The consumer opens them only while polls wait for the network and the connections
+// make it faster: at most four a second per broker for the whole process, or one with
+// SASL. It closes them after 30 s without use, and as soon as another connection fails
+// or is slow to open. After a throttle, it stays below the quota. None of this causes
+// an error. Ranges of about 2 MiB are cached within [BufferBytes].
 //
 // The default is [DefaultReadAheadConnections], or 0 once kgo.FetchMaxPartitionBytes,
 // kgo.MaxConcurrentFetches or [Consumer.UpdateFetchMaxBytes] is used. With this option,

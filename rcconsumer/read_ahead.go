@@ -1,24 +1,29 @@
 package rcconsumer
 
 import (
-	"context"
 	"maps"
 	"math"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/neighbour"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 	"example.com/readcommitted/rcconsumer/internal/readahead"
 )
 
 // Read-ahead fetches the backlog of a broker's partitions over extra connections. Package
-// readahead has the policy.
+// readahead decides what pays, and package neighbour what other clients can bear.
 //
-// The fetcher measures its responses and starts an aheadRun. Once the run's connections are
-// open, the fetcher hands partitions over to it as aheadStreams, and leaves them out of its
+// The fetcher measures its responses and asks aheadConns for connections. Once enough are open,
+// it starts an aheadRun, hands partitions over to it as aheadStreams, and leaves them out of its
 // own requests. A run is only a cache: at any doubt it drops a stream, and the fetcher
 // continues at the partition's fetch offset. So only the fetcher handles errors.
+
+// thisProcess limits the connections, logins and quota that all consumers take.
+var thisProcess neighbour.Process
 
 // The pools bound the ranges of all consumers in the process.
 var (
@@ -37,6 +42,9 @@ const (
 	aheadLongPoll = 100 * time.Millisecond
 	// minDemandDelay is the shortest delay after a response for which a timer checks the demand.
 	minDemandDelay = 5 * time.Millisecond
+	// aheadDemandGrace is how long connections are still opened after the demand was due to be
+	// confirmed.
+	aheadDemandGrace = 500 * time.Millisecond
 )
 
 // aheadConnections returns the value of ReadAheadConnections.
@@ -63,10 +71,11 @@ func (d *partitionDeps) aheadLimits() readahead.Limits {
 
 // readAhead is a fetcher's side of read-ahead.
 type readAhead struct {
-	f    *fetcher
-	wake chan struct{} // of the run; capacity 1
+	f     *fetcher
+	conns aheadConns
+	wake  chan struct{} // of the run; capacity 1
 
-	// running is set from the start of a run until it has returned its partitions.
+	// running is set from the start of a run until it has no partitions and no requests.
 	running atomic.Bool
 	// vacancies is the number of streams that the run still accepts. It changes only under mu.
 	vacancies atomic.Int32
@@ -80,11 +89,61 @@ type readAhead struct {
 	// started or no backlog is left.
 	sampledAt time.Time
 	starved   time.Duration
-	timer     *time.Timer // calls startIfEarned; nil until first needed
+	timer     *time.Timer // calls requestConnections; nil until first needed
 	// topicSamples has the latest sample of each topic, for partitions without one of their own.
 	// It is cleared when a run ends, and when no backlog is left.
 	topicSamples map[string]readahead.Extent
 	handedOver   []*aheadStream // not yet seen by the run
+	rangeAt      time.Time      // of the latest response of a run
+}
+
+func (a *readAhead) init(f *fetcher) {
+	a.f = f
+	a.wake = make(chan struct{}, 1)
+	a.conns.f = f
+	a.conns.wake = make(chan struct{}, 1)
+}
+
+// quota returns the broker's quota. The caller holds no lock.
+func (a *readAhead) quota() neighbour.Quota {
+	c := a.f.c
+	return c.cfg.process.Quota(brokerAddress(c.brokerMetadata(a.f.id)), c.cfg.connection.ClientID)
+}
+
+// trickle returns the rate of the fetcher after its read-ahead has used up a quota.
+func (a *readAhead) trickle(now time.Time) neighbour.Trickle {
+	a.mu.Lock()
+	rangeAt := a.rangeAt
+	a.mu.Unlock()
+	if !neighbour.InWindow(rangeAt, now) {
+		return 0
+	}
+	return a.quota().Allow(now).Trickle
+}
+
+// aheadObstacle is a reason why read-ahead cannot work.
+type aheadObstacle uint8
+
+const (
+	aheadGaveWay aheadObstacle = iota
+	aheadThrottled
+	aheadFailed
+	aheadObstacles // their number
+)
+
+// reportNoReadAhead logs the first obstacle of each kind. It is no warning, because the
+// ordinary connection goes on.
+func (c *Consumer) reportNoReadAhead(o aheadObstacle, broker int32, err error) {
+	level := kgo.LogLevelInfo
+	if c.aheadReported[o].Swap(true) {
+		level = kgo.LogLevelDebug
+	}
+	message := [...]string{
+		aheadGaveWay:   "read-ahead is paused, because a connection failed or was slow to open",
+		aheadThrottled: "read-ahead is limited to stay below the broker's quota",
+		aheadFailed:    "read-ahead is paused, because one of its requests failed",
+	}[o]
+	c.report.log(level, message, "broker", broker, "err", err)
 }
 
 // partitionAhead is a partition's state of read-ahead. It is guarded by partition.mu.
@@ -150,17 +209,36 @@ func (p *partition) sampleLocked(pr *partitionResponse) {
 	pr.samples[p.topic] = sample
 }
 
-// observe records a response of the fetcher after it was handled.
-func (a *readAhead) observe(r *fetchResponse, took time.Duration) {
-	if !r.aheadLimits.Enabled() || r.totalBytes == 0 && r.ThrottleMillis == 0 {
-		return
+// observe records a response of the fetcher after it was handled. It returns the pause before
+// the next request.
+func (a *readAhead) observe(r *fetchResponse, took time.Duration) (pause time.Duration) {
+	if !r.aheadLimits.Enabled() {
+		return 0
 	}
+	bytes := int64(r.totalBytes)
+	if bytes >= r.aheadLimits.MinRange() {
+		quota := a.quota()
+		quota.Received(bytes, r.received)
+		quota.Charge(bytes, r.received)
+	}
+	if r.ThrottleMillis > 0 {
+		a.quota().Throttled(r.received)
+	}
+	if bytes == 0 {
+		return 0
+	}
+	a.measure(r, took)
+	if r.plan.backlogs == 0 {
+		return 0
+	}
+	return a.trickle(r.received).Pause(bytes)
+}
+
+// measure passes a response with records to the gate, and begins to measure the demand.
+func (a *readAhead) measure(r *fetchResponse, took time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.gate.Consumed(int64(r.totalBytes))
-	if r.ThrottleMillis > 0 {
-		a.gate.Throttled(r.received)
-	}
 	if int64(r.totalBytes) >= r.aheadLimits.MinRange() {
 		a.gate.Counted()
 	}
@@ -185,7 +263,7 @@ func (a *readAhead) observe(r *fetchResponse, took time.Duration) {
 	switch delay := took / 8; {
 	case delay < minDemandDelay:
 	case a.timer == nil:
-		a.timer = time.AfterFunc(delay, a.startIfEarned)
+		a.timer = time.AfterFunc(delay, func() { a.requestConnections() })
 	default:
 		a.timer.Reset(delay)
 	}
@@ -202,48 +280,84 @@ func (a *readAhead) forgetWait() {
 }
 
 // beginFetch returns the size limit of the fetcher's next request. A limit of the application's
-// is never lowered.
+// is not lowered to measure the link.
 func (a *readAhead) beginFetch(pl *fetchPlan, l readahead.Limits) int64 {
 	a.backlogLeft.Store(pl.backlogs > 0)
-	if !l.Enabled() || pl.backlogs+pl.unknownEnds <= 2 || a.f.c.limits.get().response != kgoResponseBytes {
-		return math.MaxInt32
+	limit := int64(math.MaxInt32)
+	if pl.backlogs > 0 {
+		limit = a.trickle(time.Now()).MaxBytes()
 	}
+	if !l.Enabled() || pl.backlogs+pl.unknownEnds <= 2 || a.f.c.limits.get().response != kgoResponseBytes {
+		return limit
+	}
+	mayHandOver := a.conns.inUse()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.gate.ResponseLimit(l, a.f.c.monitor.RoundTrip(), a.running.Load())
+	return min(limit, a.gate.ResponseLimit(l, a.f.c.monitor.RoundTrip(), mayHandOver))
 }
 
-// startIfEarned starts a run if the application has consumed the fetcher's latest backlog and
-// is waiting for more.
-func (a *readAhead) startIfEarned() {
+// requestConnections asks for connections if the application has consumed the fetcher's latest
+// backlog and is waiting for more. It returns their number.
+func (a *readAhead) requestConnections() (connections int) {
 	c := a.f.c
 	a.mu.Lock()
 	sampledAt, starved := a.sampledAt, a.starved
 	a.mu.Unlock()
 	if sampledAt.IsZero() {
-		return
+		return 0
 	}
 	now := time.Now()
 	demand := readahead.Demand{Elapsed: now.Sub(sampledAt), Waited: c.budget.Starved() - starved}
 	if !demand.Waits() {
-		return
+		return 0
 	}
 	limits := c.deps.aheadLimits()
 	a.addBacklog(&demand, limits, now)
+	quota := a.quota().Allow(now)
 
 	a.mu.Lock()
-	connections := 0
 	if a.sampledAt.Equal(sampledAt) && a.gate.Promising(limits, c.monitor.RoundTrip()) {
 		connections = a.gate.Connections(limits, demand, now)
 	}
-	start := connections > 0 && c.cfg.aheadPool.Join()
-	if start {
+	affordable := !quota.Suspended && a.gate.Affordable(quota.Rate)
+	nextResponse := now.Add(a.gate.Baseline().Took)
+	a.mu.Unlock()
+	switch {
+	case connections == 0:
+		return 0
+	case !affordable:
+		c.reportNoReadAhead(aheadThrottled, a.f.id, errAheadThrottled)
+		return 0
+	case !c.cfg.aheadPool.HasRoom():
+		return 0
+	}
+	a.conns.want(connections, nextResponse.Add(aheadDemandGrace))
+	return connections
+}
+
+// startIfEarned starts a run if connections are wanted and enough of them are open. The fetcher
+// calls it before it handles a response, so that its next plan hands partitions over.
+func (a *readAhead) startIfEarned() {
+	wanted := a.requestConnections()
+	if wanted == 0 {
+		return
+	}
+	c := a.f.c
+	limits := c.deps.aheadLimits()
+	open := limits
+	open.Connections = min(wanted, a.conns.usable())
+
+	a.mu.Lock()
+	var run *aheadRun
+	if open.Connections >= min(wanted, neighbour.MinConnections) && a.gate.Promising(open, c.monitor.RoundTrip()) && c.cfg.aheadPool.Join() {
+		run = newAheadRun(a, limits, readahead.NewPace(a.gate.Baseline(), wanted, open.Connections, time.Now()))
 		a.sampledAt = time.Time{}
 		a.running.Store(true)
+		a.vacancies.Store(int32(open.Partitions()))
 	}
 	a.mu.Unlock()
-	if start && !c.spawnIfOpen(func(ctx context.Context) { newAheadRun(a, limits, connections).run(ctx) }) {
-		c.cfg.aheadPool.Leave()
+	if run != nil {
+		c.spawn(run.run)
 	}
 }
 
@@ -317,6 +431,13 @@ func (a *readAhead) withGate(fn func(*readahead.Gate)) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	fn(&a.gate)
+}
+
+// received records the response to a range.
+func (a *readAhead) received(now time.Time) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.rangeAt = now
 }
 
 // endRun lets the next run start. The run has returned all its partitions.

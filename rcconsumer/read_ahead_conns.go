@@ -2,201 +2,240 @@ package rcconsumer
 
 import (
 	"context"
-	"errors"
-	"iter"
-	"net"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
-	"example.com/readcommitted/rcconsumer/internal/kgoopt"
-	"example.com/readcommitted/rcconsumer/internal/readahead"
+	"example.com/readcommitted/rcconsumer/internal/neighbour"
+	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
-// rangeFetch is the request for a range, and then its response. It belongs to a connection from
-// aheadConns.send until its event, and otherwise to the run.
-type rangeFetch struct {
-	stream  *aheadStream
-	rng     *readahead.Range
-	request *kmsg.FetchRequest
-	plan    *fetchPlan
-	timeout time.Duration
+const (
+	// maxAheadConnIdle is how long an unused extra connection stays open for the next backlog,
+	// unless kgo.ConnIdleTimeout is shorter.
+	maxAheadConnIdle = 30 * time.Second
+	// aheadConnReview is the longest time between two checks whether to give way.
+	aheadConnReview = 100 * time.Millisecond
+)
 
-	// lease is a reservation until the connection has finished. It then holds the response, or
-	// is nil if there is none.
-	lease *fetchbuf.Lease
-	took  time.Duration
-	// response is zero unless it is usableAhead. extent is empty unless it has records.
-	extent   readahead.Extent
-	response partitionResponse
-	cached   bool // the stream's plan has the extent
-}
-
-// aheadEvent reports that a connection has opened, has finished a fetch, or has failed.
-type aheadEvent struct {
-	conn  *aheadConn
-	fetch *rangeFetch // nil for the result of opening
-	err   error
-}
-
-// aheadConn is one extra connection.
-type aheadConn struct {
-	fetches chan *rangeFetch // capacity 1; closing it closes the connection
-	stop    context.CancelFunc
-}
-
-// aheadConns holds the extra connections of a run. Only the run's goroutine calls its methods.
+// aheadConns holds a fetcher's extra connections, which outlast its runs. Their keeper is a
+// goroutine that opens and closes them as the neighbour.Holder allows. It runs while there are
+// any, or any are wanted.
 type aheadConns struct {
 	f      *fetcher
-	events chan aheadEvent
-	wg     sync.WaitGroup
+	holder *neighbour.Holder // set once, before the first keeper starts
+	wake   chan struct{}     // of the keeper; capacity 1
 
-	// Each connection in all is opening, is idle, or has one fetch. Unless it is idle, it owes
-	// exactly one event.
-	all     []*aheadConn
-	idle    []*aheadConn
-	opening int
+	mu      sync.Mutex
+	keeping bool // the keeper runs
+	// all holds the connections that the holder has admitted. Only the keeper adds and removes
+	// them, and at most one is opening.
+	all []*aheadConn
+	// The keeper opens connections until there are wanted, but not after wantedUntil.
+	wanted      int
+	wantedUntil time.Time
 }
 
-func newAheadConns(f *fetcher) aheadConns { return aheadConns{f: f, events: make(chan aheadEvent)} }
-
-// resize opens connections, or closes idle ones, until there are n.
-func (cs *aheadConns) resize(ctx context.Context, n int) {
-	for len(cs.all) < n {
-		ctx, stop := context.WithCancel(ctx)
-		conn := &aheadConn{fetches: make(chan *rangeFetch, 1), stop: stop}
-		cs.all = append(cs.all, conn)
-		cs.opening++
-		cs.wg.Go(func() {
-			defer stop()
-			cs.serve(ctx, conn)
-		})
+// want asks for n connections until a time. It closes none.
+func (cs *aheadConns) want(n int, until time.Time) {
+	cs.mu.Lock()
+	more := n > cs.wanted
+	start := n > 0 && !cs.keeping
+	cs.wanted = n
+	cs.wantedUntil = until
+	cs.keeping = cs.keeping || start
+	if start && cs.holder == nil {
+		cs.holder = cs.f.c.cfg.process.NewHolder(cs.f.c.cfg.connection.SASL)
 	}
-	for len(cs.all) > n && cs.hasIdle() {
-		conn := cs.takeIdle()
-		close(conn.fetches)
-		cs.all = slices.DeleteFunc(cs.all, func(other *aheadConn) bool { return other == conn })
+	cs.mu.Unlock()
+	switch {
+	case start:
+		cs.f.c.spawnIfOpen(cs.keep)
+	case more:
+		notify.Signal(cs.wake)
 	}
 }
 
-func (cs *aheadConns) allOpen() bool { return cs.opening == 0 && len(cs.all) > 0 }
-
-func (cs *aheadConns) hasIdle() bool { return len(cs.idle) > 0 }
-
-// takeIdle removes the connection that was used last, whose TCP window is still open.
-func (cs *aheadConns) takeIdle() *aheadConn {
-	conn := cs.idle[len(cs.idle)-1]
-	cs.idle = cs.idle[:len(cs.idle)-1]
-	return conn
+// usable returns the number of connections that are idle or busy.
+func (cs *aheadConns) usable() int {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return cs.countLocked(connIdle) + cs.countLocked(connBusy)
 }
 
-// send passes rf to an idle connection.
-func (cs *aheadConns) send(rf *rangeFetch) { cs.takeIdle().fetches <- rf }
-
-// finish records an event.
-func (cs *aheadConns) finish(e aheadEvent) {
-	if e.fetch == nil {
-		cs.opening--
-	}
-	cs.idle = append(cs.idle, e.conn)
-}
-
-// close cancels the requests in flight and closes all connections. It yields their fetches.
-func (cs *aheadConns) close() iter.Seq[*rangeFetch] {
+func (cs *aheadConns) countLocked(state connState) (n int) {
 	for _, conn := range cs.all {
-		close(conn.fetches)
-		conn.stop()
-	}
-	return func(yield func(*rangeFetch) bool) {
-		defer cs.wg.Wait()
-		for range len(cs.all) - len(cs.idle) {
-			if e := <-cs.events; e.fetch != nil {
-				yield(e.fetch)
-			}
+		if conn.state == state {
+			n++
 		}
 	}
+	return n
 }
 
-// serve is the goroutine of a connection. kgo has one Fetch connection per broker and cannot
-// close it on demand, so each is a client of its own, with the broker as its only seed.
-func (cs *aheadConns) serve(ctx context.Context, conn *aheadConn) {
-	c := cs.f.c
-	cl, err := kgo.NewClient(c.aheadOptions(c.brokerMetadata(cs.f.id))...)
-	if err != nil {
-		cs.events <- aheadEvent{conn: conn, err: err}
+// inUse reports whether the keeper runs.
+func (cs *aheadConns) inUse() bool {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return cs.keeping
+}
+
+// take returns the idle connection that was used last, whose TCP window is still open, or nil.
+// The caller must release it.
+func (cs *aheadConns) take() (latest *aheadConn) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	for _, conn := range cs.all {
+		if conn.state == connIdle && (latest == nil || conn.idleSince.After(latest.idleSince)) {
+			latest = conn
+		}
+	}
+	if latest != nil {
+		latest.state = connBusy
+	}
+	return latest
+}
+
+// release ends the use of a connection. During a backlog, this is the only moment at which one
+// can be closed without losing a response.
+func (cs *aheadConns) release(conn *aheadConn) {
+	now := time.Now()
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if conn.state == connRetired {
 		return
 	}
-	defer cl.Close()
-	broker := cl.SeedBrokers()[0]
-	_, err = kmsg.NewPtrFetchRequest().RequestWith(ctx, broker) // without partitions, it only connects
-	cs.events <- aheadEvent{conn: conn, err: err}
-	for rf := range conn.fetches {
-		cs.events <- aheadEvent{conn: conn, fetch: rf, err: cs.fetch(ctx, broker, rf)}
+	conn.state = connIdle
+	conn.idleSince = now
+	if cs.exceedShareLocked() || cs.holder.TakeProbe(now) {
+		conn.state = connRetired
+		notify.Signal(cs.wake)
 	}
 }
 
-// aheadOptions returns the options of an extra connection to a broker.
-func (c *Consumer) aheadOptions(broker kgo.BrokerMetadata) []kgo.Opt {
-	address := net.JoinHostPort(broker.Host, strconv.Itoa(int(broker.Port)))
-	opts := append(kgoopt.ConnectionOptions(c.cfg.optionSource, c.cfg.kgoHooks, broker), kgo.SeedBrokers(address))
-	if c.tap != nil {
-		opts = append(opts, c.tap.Options()...)
-	}
-	return opts
+func (cs *aheadConns) exceedShareLocked() bool {
+	return len(cs.all)-cs.countLocked(connRetired) > cs.holder.Share()
 }
 
-var (
-	errAheadThrottled = errors.New("the broker throttles")
-	errAheadTooLarge  = errors.New("a response exceeds BufferBytes")
-)
+// retireAll closes all connections soon, which fails their requests.
+func (cs *aheadConns) retireAll() {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	cs.wanted = 0
+	for _, conn := range cs.all {
+		conn.state = connRetired
+	}
+	notify.Signal(cs.wake)
+}
 
-// fetch sends the request of rf. A response without usable records is no error.
-func (cs *aheadConns) fetch(ctx context.Context, broker kmsg.Requestor, rf *rangeFetch) error {
-	c, lease := cs.f.c, rf.lease
-	rf.lease = nil
-	ctx, cancel := context.WithTimeout(ctx, rf.timeout)
-	defer cancel()
-	sentAt := time.Now()
-	resp, memory, err := c.sendFetch(ctx, broker, timedFetch{rf.request, rf.plan.byName, rf.timeout})
-	received := time.Now()
-	rf.took = received.Sub(sentAt)
-	switch {
-	case err != nil:
-	case resp.ThrottleMillis > 0:
-		err = errAheadThrottled
-	default:
-		err = kerr.ErrorForCode(resp.ErrorCode)
+// keep is the keeper's goroutine.
+func (cs *aheadConns) keep(ctx context.Context) {
+	c := cs.f.c
+	meta := c.brokerMetadata(cs.f.id)
+	cs.holder.Join(brokerAddress(meta), time.Now())
+	for {
+		limit := c.deps.aheadConnections()
+		if ctx.Err() != nil || limit == 0 || !sameAddress(meta, c.brokerMetadata(cs.f.id)) {
+			cs.retireAll()
+		} else if err := cs.holder.GiveWay(c.logins.addresses(), time.Now()); err != nil {
+			cs.retireAll()
+			c.reportNoReadAhead(aheadGaveWay, cs.f.id, err)
+		}
+		for _, conn := range cs.removeUnneeded(time.Now()) {
+			conn.client.Close()
+			cs.holder.Release()
+		}
+		wait := aheadConnReview
+		switch cs.nextStep() {
+		case keeperEnds:
+			return
+		case keeperOpens:
+			admitted, due := cs.holder.Admit(limit, time.Now())
+			if admitted {
+				cs.open(meta)
+			} else if due > 0 {
+				wait = min(wait, due)
+			}
+		case keeperWaits:
+		}
+		notify.Sleep(ctx, wait, cs.wake)
 	}
-	if err != nil {
-		lease.Cancel()
-		memory.Release()
-		return err
-	}
-	if !lease.Fill(lease.RetainedSize(resp), false) {
-		memory.Release()
-		return errAheadTooLarge
-	}
-	lease.Buffer = memory
-	rf.lease = lease
-	r := &fetchResponse{FetchResponse: resp, plan: rf.plan, broker: cs.f.id, lease: lease, received: received, ahead: true}
-	for pr := range r.partitions {
-		if pr.usableAhead() {
-			rf.response = *pr
-			rf.extent = readahead.Measure(pr.part.RecordBatches, rf.rng.Offset)
+}
+
+// removeUnneeded removes and returns the connections to close.
+func (cs *aheadConns) removeUnneeded(now time.Time) (removed []*aheadConn) {
+	idleTimeout := min(maxAheadConnIdle, cs.f.c.cfg.connection.IdleTimeout)
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	for _, conn := range cs.all {
+		if conn.state == connIdle && (now.Sub(conn.idleSince) >= idleTimeout || cs.exceedShareLocked()) {
+			conn.state = connRetired
+		}
+		if conn.state == connRetired {
+			removed = append(removed, conn)
 		}
 	}
-	return nil
+	cs.all = slices.DeleteFunc(cs.all, func(conn *aheadConn) bool { return conn.state == connRetired })
+	return removed
 }
 
-// usableAhead reports whether the response needs no handling but a scan.
-func (pr *partitionResponse) usableAhead() bool {
-	part := pr.part
-	redirects := part.PreferredReadReplica >= 0 && pr.Version >= minRackVersion
-	return pr.Version >= minFetchVersion && part.ErrorCode == 0 && !redirects && part.DivergingEpoch.EndOffset < 0
+type keeperStep uint8
+
+const (
+	keeperWaits keeperStep = iota
+	keeperOpens
+	keeperEnds
+)
+
+// nextStep returns the keeper's next step. After keeperEnds, want may start another keeper.
+func (cs *aheadConns) nextStep() keeperStep {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if time.Now().After(cs.wantedUntil) {
+		cs.wanted = 0
+	}
+	switch {
+	case len(cs.all) == 0 && cs.wanted == 0:
+		cs.holder.Leave()
+		cs.keeping = false
+		return keeperEnds
+	case len(cs.all) < min(cs.wanted, cs.holder.Share()) && cs.countLocked(connOpening) == 0:
+		return keeperOpens
+	default:
+		return keeperWaits
+	}
+}
+
+// open adds a connection that the holder has admitted. It logs in on another goroutine, so
+// that the keeper can give way meanwhile.
+func (cs *aheadConns) open(meta kgo.BrokerMetadata) {
+	conn, err := newAheadConn(cs.f.c, meta)
+	if err != nil {
+		cs.holder.Refuse(err, time.Now())
+		cs.f.c.reportNoReadAhead(aheadGaveWay, cs.f.id, err)
+		cs.holder.Release()
+		return
+	}
+	cs.mu.Lock()
+	cs.all = append(cs.all, conn)
+	cs.mu.Unlock()
+	cs.f.c.spawn(func(context.Context) {
+		cs.opened(conn, conn.open())
+		notify.Signal(cs.wake)
+		cs.f.ahead.wakeup()
+	})
+}
+
+func (cs *aheadConns) opened(conn *aheadConn, err error) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	switch {
+	case conn.state == connRetired:
+	case err == nil:
+		conn.state = connIdle
+		conn.idleSince = time.Now()
+	case cs.f.c.ctx.Err() == nil:
+		cs.holder.Refuse(err, time.Now()) // the keeper then gives way
+	}
 }

@@ -95,9 +95,9 @@ func TestReadAheadStartsOverAfterASeek(t *testing.T) {
 func TestConsumersShareTheReadAheadOfTheProcess(t *testing.T) {
 	skipLargeBacklog(t)
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		const count, queued = 6, 5 * rctest.MiB // two ranges wait for polls
+		const count, queued = 8, 5 * rctest.MiB // two ranges wait for polls
 		stubBacklog(env, 1, 600)
-		process := rcconsumer.SeparateProcess()
+		process := rcconsumer.SeparateProcessWithFastLogins()
 		var consumers []*rcconsumer.Consumer
 		for range count {
 			_, c := newBacklog(env, tcp(20*time.Millisecond), process)
@@ -139,12 +139,36 @@ func TestConsumerThatStopsPollingGivesItsShareBack(t *testing.T) {
 			consumers = append(consumers, c)
 		}
 		env.Sleep(4 * time.Second)
-		require.Greater(t, bufferedBytes(consumers), int64(24*rctest.MiB))
+		require.Greater(t, bufferedBytes(consumers), int64(count*ordinary+8*rctest.MiB))
 		env.Sleep(2 * time.Second)
 		require.Less(t, bufferedBytes(consumers), int64(count*ordinary))
+		env.Sleep(aheadIdleTime)
 		for _, b := range all {
 			require.LessOrEqual(t, b.extraConnections(), 0)
 		}
 		all[0].readTo(200)
 	})
+}
+
+func TestConsumerThatStopsPollingHasDownloadedOneRound(t *testing.T) {
+	skipLargeBacklog(t)
+	t.Parallel()
+	for name, shape := range map[string]rctest.Shape{
+		"a delay per request": {RoundTrip: 20 * time.Millisecond},
+		"a longer one":        {RoundTrip: 100 * time.Millisecond},
+		"a TCP window":        tcp(20 * time.Millisecond),
+	} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+				broker := newBulkBroker(env, 10_000)
+				process := rcconsumer.SeparateProcess()
+				for _, records := range []int{2900, 2900, 15_000} {
+					b, _ := newBacklog(env, shape, process)
+					b.readTo(records)
+					env.Sleep(10 * time.Second)
+					require.LessOrEqual(t, b.fetched()-int64(b.Total*len(broker.batch)/bulkBatchRecords), int64(18*rctest.MiB))
+				}
+			})
+		})
+	}
 }

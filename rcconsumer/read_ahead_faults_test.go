@@ -5,7 +5,6 @@ import (
 	"net"
 	"slices"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -116,54 +115,30 @@ func TestRefusedConnectionsCostOnlySpeed(t *testing.T) {
 				b.readTo(1)
 				stop := watchHealth(c)
 				_, longest := b.readTo(records)
-				require.Less(t, longest, time.Second, "an ordinary response takes 0.8 s")
+				require.Less(t, longest, 1500*time.Millisecond, "an ordinary response takes 0.8 s, and giving way cancels a range")
 				require.Empty(t, stop())
 				require.Empty(t, log.Lines())
 				require.Zero(t, errs.Count())
 				require.Greater(t, dials.Load(), int32(allowed))
-				const dialsEach = 2 // kgo tries again, unless the run has ended by then
-				require.LessOrEqual(t, dials.Load(), int32(ordinaryConnections+dialsEach*(8+4)), "a second attempt has half the connections")
+				require.LessOrEqual(t, dials.Load(), int32(allowed+3), "each attempt ends at its first refusal")
 			})
 		})
 	}
-}
-
-func TestReadAheadYieldsItsConnections(t *testing.T) {
-	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		stubBacklog(env, 1, 300)
-		link := env.NewLink()
-		link.SetShape(tcp(100 * time.Millisecond))
-		var limit atomic.Int32 // as max.connections.per.ip
-		limit.Store(100)
-		dial := func(ctx context.Context, network, address string) (net.Conn, error) {
-			if link.Traffic().Open >= int(limit.Load()) {
-				return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
-			}
-			return link.Dial(ctx, network, address)
-		}
-		c := env.Consumer(rcconsumer.SeparateProcess(), rctest.StartAt(0), kgo.Dialer(dial), kgo.DisableIdempotentWrite())
-		b := &backlog{DirectClient: c, t: t, link: link}
-		b.readTo(60)
-		require.Positive(t, b.extraConnections())
-		limit.Store(int32(link.Traffic().Open))
-		began := time.Now()
-		require.NoError(t, c.ProduceSync(t.Context(), &kgo.Record{Topic: rctest.Topic}).FirstErr())
-		require.Less(t, time.Since(began), 2*time.Second)
-	})
 }
 
 func TestUnusableRangeIsFetchedAgainInTheOrdinaryWay(t *testing.T) {
 	t.Parallel()
 	type partition = kmsg.FetchResponseTopicPartition
 	for name, edit := range map[string]func(*kmsg.FetchResponse, *partition){
-		"a partition error": func(_ *kmsg.FetchResponse, p *partition) { *p = *rctest.ErrorPartition(kerr.OffsetOutOfRange) },
-		"a request error":   func(r *kmsg.FetchResponse, _ *partition) { r.ErrorCode = kerr.UnknownServerError.Code },
-		"no records":        func(_ *kmsg.FetchResponse, p *partition) { p.RecordBatches = nil }, // as from slow tiered storage
-		"no partition":      func(r *kmsg.FetchResponse, _ *partition) { r.Topics = nil },
-		"a throttle":        func(r *kmsg.FetchResponse, _ *partition) { r.ThrottleMillis = 100 },
-		"a redirect":        func(_ *kmsg.FetchResponse, p *partition) { p.PreferredReadReplica = 7 },
-		"a corrupt batch":   func(_ *kmsg.FetchResponse, p *partition) { p.RecordBatches[len(p.RecordBatches)/2]++ },
-		"a cut batch":       func(_ *kmsg.FetchResponse, p *partition) { p.RecordBatches = p.RecordBatches[:100] },
+		"a partition error":     func(_ *kmsg.FetchResponse, p *partition) { *p = *rctest.ErrorPartition(kerr.OffsetOutOfRange) },
+		"a request error":       func(r *kmsg.FetchResponse, _ *partition) { r.ErrorCode = kerr.UnknownServerError.Code },
+		"no records":            func(_ *kmsg.FetchResponse, p *partition) { p.RecordBatches = nil }, // as from slow tiered storage
+		"no partition":          func(r *kmsg.FetchResponse, _ *partition) { r.Topics = nil },
+		"a throttle":            func(r *kmsg.FetchResponse, _ *partition) { r.ThrottleMillis = 100 },
+		"a redirect":            func(_ *kmsg.FetchResponse, p *partition) { p.PreferredReadReplica = 7 },
+		"a corrupt batch":       func(_ *kmsg.FetchResponse, p *partition) { p.RecordBatches[len(p.RecordBatches)/2+1000]++ },
+		"a corrupt base offset": func(_ *kmsg.FetchResponse, p *partition) { p.RecordBatches[0]++ },
+		"a cut batch":           func(_ *kmsg.FetchResponse, p *partition) { p.RecordBatches = p.RecordBatches[:100] },
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {

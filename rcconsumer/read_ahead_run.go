@@ -9,11 +9,13 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
+	"example.com/readcommitted/rcconsumer/internal/neighbour"
 	"example.com/readcommitted/rcconsumer/internal/readahead"
 )
 
 const (
-	// aheadIdleTimeout is how long a run keeps its memory and connections while the application
+	// aheadIdleTimeout is how long a run keeps its memory while the application
 	// takes nothing, and how long it keeps the ranges of a paused partition.
 	aheadIdleTimeout = 5 * time.Second
 	// aheadYieldTimeout is the time without a poll after which a run yields to a new one.
@@ -31,10 +33,11 @@ type aheadRun struct {
 	configured readahead.Limits
 	limits     readahead.Limits // what the gate and the process's pool leave of them
 
-	startedAt time.Time
-	conns     aheadConns
-	initial   int             // connections
-	pace      *readahead.Pace // nil until the first stream
+	pace  *readahead.Pace
+	quota neighbour.Quota
+	// responses gets each range in flight once. requests is their number.
+	responses chan *rangeFetch
+	requests  int
 	// streams holds the valid streams. One that has delivered a range moves to the end.
 	streams []*aheadStream
 	// held is the MaxBytes of all ranges in flight or cached, which the pool has granted.
@@ -47,14 +50,16 @@ type aheadRun struct {
 	polledAt     time.Time
 	// interrupted is set if the latest stream to end did not reach its end offset.
 	interrupted bool
+	// throttled is set once the quota is used up. The run then requests nothing more.
+	throttled bool
 	// outcome applies if the last stream ends now.
 	outcome readahead.Outcome
 }
 
-func newAheadRun(a *readAhead, limits readahead.Limits, connections int) *aheadRun {
+func newAheadRun(a *readAhead, limits readahead.Limits, pace *readahead.Pace) *aheadRun {
 	return &aheadRun{
-		a: a, c: a.f.c, configured: limits, limits: limits,
-		startedAt: time.Now(), conns: newAheadConns(a.f), initial: connections,
+		a: a, c: a.f.c, configured: limits, limits: limits, pace: pace,
+		responses: make(chan *rangeFetch), idleAt: time.Now().Add(aheadIdleTimeout),
 	}
 }
 
@@ -62,37 +67,42 @@ func (r *aheadRun) run(ctx context.Context) {
 	r.c.aheadRuns.Add(1)
 	defer r.c.aheadRuns.Add(-1)
 	defer r.c.cfg.aheadPool.Leave()
-	r.c.report.log(kgo.LogLevelDebug, "read-ahead started", "broker", r.a.f.id, "connections", r.initial)
+	r.quota = r.a.quota()
+	r.c.report.log(kgo.LogLevelDebug, "read-ahead started", "broker", r.a.f.id, "connections", r.a.conns.usable())
 	err := r.loop(ctx)
 
+	r.a.conns.want(0, time.Time{})
+	if r.outcome == readahead.NoGain {
+		r.a.conns.retireAll()
+	}
 	r.streams = append(r.streams, r.a.exchange(0, 0)...)
 	for len(r.streams) > 0 {
 		r.drop(r.streams[0], time.Time{})
 	}
-	for rf := range r.conns.close() {
+	for r.requests > 0 { // cancelling a request would close its connection
+		rf := <-r.responses
+		r.finish(rf, time.Now())
 		r.discard(rf)
 	}
-	var delivered int64
-	if r.pace != nil {
-		delivered = r.pace.Delivered()
+	r.a.endRun(r.configured, r.outcome, r.pace.Delivered())
+	if err != nil && r.outcome == readahead.Failed && ctx.Err() == nil {
+		r.c.reportNoReadAhead(aheadFailed, r.a.f.id, err)
 	}
-	r.a.endRun(r.configured, r.outcome, delivered)
-	r.c.report.log(kgo.LogLevelDebug, "read-ahead ended", "broker", r.a.f.id, "outcome", r.outcome, "bytes", delivered, "err", err)
+	r.c.report.log(kgo.LogLevelDebug, "read-ahead ended", "broker", r.a.f.id, "outcome", r.outcome, "bytes", r.pace.Delivered(), "err", err)
 }
 
 // loop returns once r.outcome is final. The error is the failure of a connection, if any.
 func (r *aheadRun) loop(ctx context.Context) error {
-	r.a.withGate(func(g *readahead.Gate) { r.idleAt = time.Now().Add(aheadIdleTimeout + 2*g.Baseline().Took) })
-	ticker := time.NewTicker(aheadYieldTimeout / 2) // for timeouts, and for memory that others have freed
+	ticker := time.NewTicker(aheadYieldTimeout / 2) // for timeouts, the quota, and memory that others have freed
 	defer ticker.Stop()
-	for r.step(ctx, time.Now()) {
+	for r.step(time.Now()) {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-r.a.wake:
 		case <-ticker.C:
-		case e := <-r.conns.events:
-			if err := r.handle(e); err != nil {
+		case rf := <-r.responses:
+			if err := r.handle(rf); err != nil {
 				return err
 			}
 		}
@@ -101,28 +111,24 @@ func (r *aheadRun) loop(ctx context.Context) error {
 }
 
 // step delivers and requests ranges. It returns false if the run is over.
-func (r *aheadRun) step(ctx context.Context, now time.Time) bool {
+func (r *aheadRun) step(now time.Time) bool {
 	if r.c.deps.aheadLimits() != r.configured {
 		return false
 	}
-	// The extra connections may be why another one fails.
-	if r.c.monitor.DialFailedAt(r.a.f.id).After(r.startedAt) {
-		r.outcome = readahead.Refused
+	open := r.a.conns.usable()
+	if open == 0 {
+		r.outcome = readahead.GaveWay
 		return false
 	}
 	if r.a.f.failures.Load().Active() {
 		r.outcome = readahead.Failed
+		r.a.conns.retireAll()
 		return false
 	}
+	r.pace.SetOpen(open)
 	r.a.withGate(func(g *readahead.Gate) { r.limits = g.Limit(r.configured).Within(r.c.cfg.aheadPool.Share()) })
-	r.adopt(now)
-	if r.pace == nil {
-		r.conns.resize(ctx, max(1, min(r.initial, r.limits.Connections)))
-		if !r.conns.allOpen() {
-			r.outcome = readahead.Refused
-		}
-		return now.Before(r.idleAt)
-	}
+	r.throttled = r.throttled || r.quota.Allow(now).Suspended
+	r.adopt(open)
 
 	for _, s := range slices.Clone(r.streams) {
 		queued := s.queued
@@ -140,16 +146,18 @@ func (r *aheadRun) step(ctx context.Context, now time.Time) bool {
 		return false
 	}
 	r.deliver(now)
+	if r.throttled { // the ranges in flight have counted against the quota, so they are used
+		r.a.conns.want(0, time.Time{})
+		r.outcome = readahead.GaveWay
+		return r.requests > 0 || r.queued() > 0 && now.Before(r.idleAt)
+	}
 	allowance := r.pace.Allow(r.limits)
 	if !r.spent() {
-		r.conns.resize(ctx, allowance.Connections)
+		r.a.conns.want(allowance.Connections, now.Add(aheadDemandGrace))
 	}
-	r.request(allowance, now)
+	limited := r.request(allowance, now)
 	r.dropFinished()
-	if r.spent() && r.inFlight == 0 {
-		r.conns.resize(ctx, 0)
-	}
-	return r.goesOn(now)
+	return limited && len(r.streams) > 0 || r.goesOn(now)
 }
 
 // abandoned reports whether the application has stopped polling: for aheadIdleTimeout, or
@@ -175,23 +183,15 @@ func (r *aheadRun) evict() {
 // spent reports whether the run only finishes the ranges that it has begun.
 func (r *aheadRun) spent() bool { return r.pace.Spent() || !r.limits.Enabled() }
 
-// adopt takes the streams that the fetcher has handed over. The first need all connections, so
-// that a broker that refuses some delays no record.
-func (r *aheadRun) adopt(now time.Time) {
+// adopt takes the streams that the fetcher has handed over.
+func (r *aheadRun) adopt(open int) {
 	l := r.limits
-	l.Connections = min(l.Connections, len(r.conns.all))
+	l.Connections = min(l.Connections, open)
 	limit := l.Partitions()
-	if r.pace == nil && !r.conns.allOpen() || r.pace != nil && r.spent() {
+	if r.spent() || r.throttled {
 		limit = 0
 	}
 	r.streams = append(r.streams, r.a.exchange(len(r.streams), limit)...)
-	if r.pace == nil && r.conns.allOpen() {
-		r.outcome = readahead.Finished
-	}
-	if r.pace == nil && len(r.streams) > 0 {
-		r.a.withGate(func(g *readahead.Gate) { r.pace = readahead.NewPace(g.Baseline(), r.initial, now) })
-		r.idleAt = now.Add(aheadIdleTimeout)
-	}
 }
 
 // goesOn reports whether the run has anything to wait for, and otherwise sets its outcome.
@@ -202,12 +202,12 @@ func (r *aheadRun) goesOn(now time.Time) bool {
 	if len(r.streams) == 0 { // the fetcher may hand over more after its response
 		return !r.interrupted && !r.spent() && r.a.backlogLeft.Load() && now.Before(r.idleAt)
 	}
-	if r.inFlight > 0 {
+	if r.requests > 0 {
 		return true
 	}
 	// Nothing could be requested. Only a poll would change that, if it had records to take.
 	unpaused := slices.ContainsFunc(r.streams, func(s *aheadStream) bool { return !s.paused() })
-	if unpaused && r.queued() == 0 && r.conns.allOpen() || !now.Before(r.idleAt) {
+	if unpaused && r.queued() == 0 || !now.Before(r.idleAt) {
 		r.outcome = readahead.Idle
 		return false
 	}
@@ -264,38 +264,84 @@ func (r *aheadRun) discardUseless(s *aheadStream) {
 	}
 }
 
-// request gives each idle connection the most urgent range.
-func (r *aheadRun) request(allowance readahead.Allowance, now time.Time) {
-	for r.conns.hasIdle() && r.inFlight < allowance.InFlight && !r.pace.AwaitsFirstRound() {
+// request gives each idle connection the most urgent range. It returns true if the rate that
+// stays below a quota holds a range back.
+func (r *aheadRun) request(allowance readahead.Allowance, now time.Time) (limited bool) {
+	for r.requests < allowance.Connections && r.inFlight < allowance.InFlight && !r.pace.AwaitsFirstRound() {
 		s, rng := r.mostUrgent(allowance.Range)
-		if rng == nil {
-			return
+		if rng == nil || !r.fits(s, rng, allowance.Window) {
+			return false
 		}
-		window := allowance.Window
-		if rng.Kind != readahead.Gap { // leave room for one
-			window -= allowance.Range
+		if r.quota.Allow(now).Delay > 0 {
+			return true
 		}
-		if r.held > 0 && r.held+rng.MaxBytes > window && !rng.Blocks(s.position) {
-			return
+		conn := r.a.conns.take()
+		if conn == nil {
+			return false
 		}
-		if !r.c.cfg.aheadPool.Acquire(rng.MaxBytes) {
-			return
-		}
-		lease := r.c.budget.ReserveAhead(rng.MaxBytes)
+		lease := r.reserve(rng.MaxBytes)
 		if lease == nil {
-			r.c.cfg.aheadPool.Release(rng.MaxBytes)
-			return
+			r.a.conns.release(conn)
+			return false
 		}
 		rf := &rangeFetch{stream: s, rng: rng, lease: lease, timeout: r.pace.Timeout(allowance, rng.MaxBytes)}
-		rf.request, rf.plan = s.request(&r.c.cfg, rng)
-		s.plan.Add(rng)
-		s.fetches[rng] = rf
-		s.requestedAt = now
-		r.held += rng.MaxBytes
-		r.inFlight += rng.MaxBytes
-		r.pace.Sent(now)
-		r.conns.send(rf)
+		r.send(conn, rf, now)
 	}
+	return false
+}
+
+// fits reports whether the window has room for a range. One without which the application would
+// get nothing always fits.
+func (r *aheadRun) fits(s *aheadStream, rng *readahead.Range, window int64) bool {
+	queued := r.queued()
+	return r.held+queued+rng.MaxBytes <= window || queued == 0 && (r.held == 0 || rng.Blocks(s.position))
+}
+
+// reserve takes n bytes from the process's pool and the consumer's budget, or returns nil.
+func (r *aheadRun) reserve(n int64) *fetchbuf.Lease {
+	if !r.c.cfg.aheadPool.Acquire(n) {
+		return nil
+	}
+	lease := r.c.budget.ReserveAhead(n)
+	if lease == nil {
+		r.c.cfg.aheadPool.Release(n)
+		return nil
+	}
+	lease.OnRelease = r.a.wakeup // polls have made room in the window
+	r.held += n
+	return lease
+}
+
+func (r *aheadRun) send(conn *aheadConn, rf *rangeFetch, now time.Time) {
+	s, rng := rf.stream, rf.rng
+	rf.conn = conn
+	rf.request, rf.plan = s.request(&r.c.cfg, rng)
+	s.plan.Add(rng)
+	s.fetches[rng] = rf
+	s.requestedAt = now
+	r.requests++
+	r.inFlight += rng.MaxBytes
+	r.pace.Sent(now)
+	r.quota.Charge(rng.MaxBytes, now)
+	go func() {
+		rf.err = conn.fetch(r.a.f.id, rf)
+		r.responses <- rf
+	}()
+}
+
+// finish records that a range is no longer in flight.
+func (r *aheadRun) finish(rf *rangeFetch, now time.Time) {
+	r.requests--
+	r.inFlight -= rf.rng.MaxBytes
+	r.a.received(now)
+	r.quota.Received(rf.extent.Bytes, now)
+	if errors.Is(rf.err, errAheadThrottled) {
+		r.quota.Throttled(now)
+		r.c.reportNoReadAhead(aheadThrottled, r.a.f.id, rf.err)
+	} else if rf.err != nil {
+		r.a.conns.retireAll() // the others have probably failed too
+	}
+	r.a.conns.release(rf.conn)
 }
 
 // mostUrgent returns the next range of the stream that needs one most, or nil. So while each
@@ -327,40 +373,38 @@ func (r *aheadRun) dropFinished() {
 	}
 }
 
-// handle applies an event of a connection. An error ends the run.
-func (r *aheadRun) handle(e aheadEvent) error {
-	r.conns.finish(e)
-	rf := e.fetch
-	if rf == nil {
-		if e.err != nil {
-			r.outcome = readahead.Refused
-		}
-		return e.err
-	}
+// handle applies the response to a range. An error ends the run.
+func (r *aheadRun) handle(rf *rangeFetch) error {
 	now := time.Now()
-	r.inFlight -= rf.rng.MaxBytes
+	gaveWay := r.a.conns.usable() == 0
+	r.finish(rf, now)
 	r.pace.Received(r.limits, readahead.Sample{Bytes: rf.extent.Bytes, Took: rf.took}, now)
 	s := rf.stream
-	if e.err == nil && !s.dropped && !rf.extent.Empty() {
+	if rf.err == nil && !s.dropped && !rf.extent.Empty() {
 		s.plan.Complete(rf.rng, rf.extent)
 		rf.cached = true
 		return nil
 	}
 	r.discard(rf)
 	switch {
-	case errors.Is(e.err, errAheadThrottled):
-		r.outcome = readahead.Refused
-	case e.err != nil:
+	case errors.Is(rf.err, errAheadThrottled):
+		r.throttled = true
+	case rf.err != nil && gaveWay:
+		r.outcome = readahead.GaveWay
+		return rf.err
+	case rf.err != nil:
 		r.outcome = readahead.Failed
+		return rf.err
 	case s.dropped:
 	case rf.response.part == nil: // the partition has an error, which the fetcher finds again
 		r.outcome = readahead.Failed
 		r.drop(s, now.Add(aheadPartitionHold))
 	default: // no records, as from tiered storage that is overloaded
 		r.outcome = readahead.Refused
+		r.c.reportNoReadAhead(aheadFailed, r.a.f.id, errAheadEmpty)
 		r.drop(s, now.Add(aheadPartitionHold))
 	}
-	return e.err
+	return nil
 }
 
 // drop returns a partition to the fetcher, and discards its cached ranges.

@@ -11,7 +11,7 @@ import (
 const (
 	// The bytes that a consumer may fetch beyond those that it delivers:
 	bulkOverlapShare  = 0.1             // of the delivered bytes
-	bulkWindowBytes   = 52 * rctest.MiB // once: what runs may drop before they must earn more, and what is buffered
+	bulkWindowBytes   = 40 * rctest.MiB // once: what runs may drop before they must earn more, and what is buffered
 	bulkBytesPerRetry = 3 * rctest.MiB
 
 	// bulkOrdinaryConnections is the most that a consumer needs without read-ahead: one to the
@@ -29,6 +29,9 @@ func (m *bulkMachine) checkCost() {
 	}
 	if traffic.MaxOpen > bulkOrdinaryConnections+bulkExtraConnections {
 		m.fail("cost: too many connections", "%d were open at once", traffic.MaxOpen)
+	}
+	if n := mostPerMinute(m.dials.all()); n > bulkOrdinaryConnections+smLoginsPerConnection*bulkExtraConnections {
+		m.fail("cost: too many logins", "%d in a minute", n)
 	}
 }
 
@@ -79,10 +82,19 @@ func (m *bulkMachine) writeLive(records int, work time.Duration) {
 	}
 }
 
+// readInBursts is a handler that stalls between its polls for long enough to end a run.
+func (m *bulkMachine) readInBursts(n int) {
+	m.addTrace("the handler reads in bursts")
+	for range 4 {
+		m.consume(12 * m.rangeRecords)
+		time.Sleep(time.Duration(6+n%3) * time.Second)
+	}
+}
+
 // stopPolling requires that an application which takes nothing loses its extra connections.
 func (m *bulkMachine) stopPolling(int) {
 	m.addTrace("the application stops polling")
-	time.Sleep(smRecoveryTime)
+	time.Sleep(smRecoveryTime + aheadIdleTime)
 	if open := m.link.Traffic().Open; open > bulkOrdinaryConnections {
 		m.fail("cost: an idle consumer keeps its connections", "%d are open", open)
 	}

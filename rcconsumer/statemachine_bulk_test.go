@@ -22,7 +22,7 @@ import (
 // kfake cannot show:
 //
 //   - cost, with the default options and therefore in mebibytes: the bytes fetched, the
-//     connections, and the wait of a live record;
+//     connections, the logins per minute, and the wait of a live record;
 //   - truncation: an unclean election rewrites the log under the ranges of read-ahead.
 
 // bulkKind is what a series of cases tests.
@@ -31,6 +31,7 @@ type bulkKind struct {
 	rangeRecords int64 // about
 	bandwidth    int   // of the link in a third of the cases
 	options      []kgo.Opt
+	process      func() kgo.Opt
 	actions      []func(*bulkMachine, int)
 }
 
@@ -39,10 +40,12 @@ var (
 		recordBytes:  1024,
 		rangeRecords: 2048,
 		bandwidth:    10_000_000,
+		process:      rcconsumer.SeparateProcess,
 		actions: []func(*bulkMachine, int){
 			(*bulkMachine).retry,
 			(*bulkMachine).writeLiveToFastHandler,
 			(*bulkMachine).writeLiveToSlowHandler,
+			(*bulkMachine).readInBursts,
 			(*bulkMachine).stopPolling,
 		},
 	}
@@ -50,6 +53,7 @@ var (
 		recordBytes:  16,
 		rangeRecords: 64,
 		bandwidth:    200_000,
+		process:      rcconsumer.SeparateProcessWithFastLogins,
 		options:      []kgo.Opt{kgo.FetchMaxPartitionBytes(1800), rcconsumer.ReadAheadConnections(4)},
 		actions: []func(*bulkMachine, int){
 			(*bulkMachine).truncate,
@@ -68,6 +72,7 @@ type bulkMachine struct {
 	env      *rctest.Env
 	broker   *bulkBroker
 	link     *rctest.Link
+	dials    dialLog
 	shape    rctest.Shape
 	consumer *rcconsumer.Consumer
 
@@ -114,7 +119,7 @@ func (k bulkKind) check(t *testing.T, cases int) {
 func (k bulkKind) run(env *rctest.Env, shape rctest.Shape, steps []bulkStep, runs *rctest.AheadRuns) *bulkMachine {
 	m := &bulkMachine{bulkKind: k, env: env, broker: newBulkBroker(env, k.recordBytes), link: env.NewLink(), shape: shape, lastEpoch: -1}
 	m.link.SetShape(shape)
-	opts := []kgo.Opt{m.link.Option(), kgo.ConsumeTopics(rctest.Topic), rcconsumer.SeparateProcess(), rcconsumer.WithSlog(slog.New(runs.Handler()))}
+	opts := []kgo.Opt{m.dials.option(m.link), kgo.ConsumeTopics(rctest.Topic), k.process(), rcconsumer.WithSlog(slog.New(runs.Handler()))}
 	m.consumer = env.Consumer(append(opts, k.options...)...)
 	for _, s := range steps {
 		time.Sleep(time.Duration(min(1, s.n%7)) * 45 * time.Second) // a setback of read-ahead is mostly over

@@ -161,7 +161,7 @@ func (m *smMachine) checkIdle() {
 	}
 	m.checkTraffic("economy: too much idle traffic", smIdleBudget, time.Since(began))
 	m.checkHealthy("truth: a caught-up consumer has a Health reason")
-	m.checkReadAheadEnded("cost: read-ahead outlasts the backlog")
+	m.checkReadAheadEnded("cost: read-ahead outlasts the backlog", aheadIdleTime+time.Second)
 	for _, c := range m.members {
 		m.endLookups(c)
 	}

@@ -49,7 +49,7 @@ type smMachine struct {
 func smRun(env *rctest.Env, config smConfig, steps []smStep, settle func()) *smMachine {
 	m := &smMachine{
 		env: env, config: config, settle: settle, logs: []*[smPartitions]smLog{{}},
-		process: rcconsumer.SeparateProcess(), duringRun: make(map[string]bool),
+		process: rcconsumer.SeparateProcessWithFastLogins(), duringRun: make(map[string]bool),
 		cluster: kafkatest.Attach(env.T, env.Cluster, env.Options()...),
 		link: &smLink{
 			env: env, config: config, changed: make(chan struct{}), batchBytes: make(map[smBatchKey]int),
@@ -84,7 +84,7 @@ func smRun(env *rctest.Env, config smConfig, steps []smStep, settle func()) *smM
 		m.closeMember(c)
 	}
 	m.checkCommits()
-	m.checkReadAheadEnded("cost: read-ahead outlasts Close")
+	m.checkReadAheadEnded("cost: read-ahead outlasts Close", 0)
 	return m
 }
 

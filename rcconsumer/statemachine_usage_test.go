@@ -16,6 +16,8 @@ import (
 type smUsage struct {
 	recordBytes int
 	extraConns  [smBrokers]int // open now
+	extraLogins [smBrokers][]time.Time
+	lastRange   time.Time // the latest response on an extra connection
 }
 
 // countFetch counts a response. Only an extra connection sends a Fetch that has neither a
@@ -27,6 +29,10 @@ func (c *smConn) countFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	if req.SessionID == 0 && len(req.Topics) == 0 && !c.extra && !c.gone {
 		c.extra = true
 		c.usage.extraConns[c.broker]++
+		c.usage.extraLogins[c.broker] = append(c.usage.extraLogins[c.broker], time.Now())
+	}
+	if c.extra {
+		c.usage.lastRange = time.Now()
 	}
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
@@ -68,20 +74,44 @@ func (l *smLink) logBytes(p int32, read smRange) (n int) {
 	return n
 }
 
+// smLoginsPerConnection bounds the extra logins to a broker in a minute, for each connection of
+// ReadAheadConnections.
+const smLoginsPerConnection = 2
+
+// mostPerMinute returns the highest number of the sorted times within a minute. It leaves a
+// second for the delay between a dial and the request that counts it.
+func mostPerMinute(times []time.Time) (most int) {
+	first := 0
+	for i, t := range times {
+		for t.Sub(times[first]) >= time.Minute-time.Second {
+			first++
+		}
+		most = max(most, i+1-first)
+	}
+	return most
+}
+
 func (m *smMachine) checkConnections(c *smMember) {
-	if open := m.link.usageOf(c).extraConns; slices.Max(open[:]) > m.config.ahead.connections {
-		m.fail("cost: too many connections", fmt.Sprintf("%s has %v extra connections", c.name, open))
+	usage := m.link.usageOf(c)
+	if slices.Max(usage.extraConns[:]) > m.config.ahead.connections {
+		m.fail("cost: too many connections", fmt.Sprintf("%s has %v extra connections", c.name, usage.extraConns))
+	}
+	for broker, logins := range usage.extraLogins {
+		if n := mostPerMinute(logins); n > smLoginsPerConnection*m.config.ahead.connections {
+			m.fail("cost: too many logins", fmt.Sprintf("%s has had %d to broker %d in a minute", c.name, n, broker))
+		}
 	}
 }
 
-// checkReadAheadEnded requires that no member has ranges or extra connections.
-func (m *smMachine) checkReadAheadEnded(invariant string) {
+// checkReadAheadEnded requires that no member has ranges, or extra connections that it has not
+// used for the given time.
+func (m *smMachine) checkReadAheadEnded(invariant string, idleTime time.Duration) {
 	if m.holdsRanges() {
 		m.fail(invariant, "the pool has not got its memory back")
 	}
 	for _, c := range m.members {
-		if open := m.link.usageOf(c).extraConns; slices.Max(open[:]) > 0 {
-			m.fail(invariant, fmt.Sprintf("%s has %v extra connections", c.name, open))
+		if usage := m.link.usageOf(c); slices.Max(usage.extraConns[:]) > 0 && time.Since(usage.lastRange) >= idleTime {
+			m.fail(invariant, fmt.Sprintf("%s has %v extra connections", c.name, usage.extraConns))
 		}
 	}
 }

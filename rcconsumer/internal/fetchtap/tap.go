@@ -26,11 +26,9 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
-type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
-
 // Tap intercepts the responses to [Tap.Fetch]. It is safe for concurrent use.
 type Tap struct {
-	dial    dialFunc
+	dial    kgoopt.DialFunc
 	maxSize int64
 	buffers recycle.Buffers
 
@@ -42,9 +40,7 @@ type Tap struct {
 // need not be started.
 func New(options *kgo.Client) *Tap {
 	return &Tap{
-		// If the option is unset, kgo reports its own dialer, which applies
-		// DialTLSConfig and DialTimeout.
-		dial:    kgoopt.Value[dialFunc](options, kgo.Dialer),
+		dial:    kgoopt.ConnectionOf(options).Dial,
 		maxSize: int64(kgoopt.Value[int32](options, kgo.BrokerMaxReadBytes)),
 	}
 }
@@ -53,14 +49,17 @@ func New(options *kgo.Client) *Tap {
 func (t *Tap) Options() []kgo.Opt {
 	return []kgo.Opt{
 		kgo.DialTLSConfig(nil), // t.dial applies it, and kgo rejects it together with a Dialer
-		kgo.Dialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
-			c, err := t.dial(ctx, network, addr)
-			if err != nil {
-				return nil, err
-			}
-			return newConn(t, c), nil
-		}),
+		kgo.Dialer(t.Dial),
 	}
+}
+
+// Dial opens a connection that the tap can intercept.
+func (t *Tap) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	c, err := t.dial(ctx, network, addr)
+	if err != nil {
+		return nil, err
+	}
+	return newConn(t, c), nil
 }
 
 // Fetch sends req, which is a *kmsg.FetchRequest or a wrapper that is a

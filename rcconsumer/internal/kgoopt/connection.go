@@ -2,6 +2,7 @@ package kgoopt
 
 import (
 	"context"
+	"errors"
 	"net"
 	"time"
 
@@ -12,26 +13,60 @@ import (
 	ibroker "example.com/readcommitted/internal/broker"
 )
 
+// DialFunc is the argument of kgo.Dialer.
+type DialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
+
+// Connection describes how a client connects.
+type Connection struct {
+	Dial        DialFunc // if the option is unset, kgo's own, which applies TLS and DialTimeout
+	ClientID    string   // quotas depend on it
+	SASL        bool
+	IdleTimeout time.Duration
+}
+
+// ConnectionOf returns the values in a client's options.
+func ConnectionOf(cl *kgo.Client) Connection {
+	return Connection{
+		Dial:        Value[DialFunc](cl, kgo.Dialer),
+		ClientID:    Value[string](cl, kgo.ClientID),
+		SASL:        len(Value[[]sasl.Mechanism](cl, kgo.SASL)) > 0,
+		IdleTimeout: Value[time.Duration](cl, kgo.ConnIdleTimeout),
+	}
+}
+
+// ErrNotDialed is for a dialer that declines to connect. The application's hooks do not see it.
+var ErrNotDialed = errors.New("the connection was closed")
+
 // ConnectionOptions returns the options for a client that only connects to one broker in the
-// way of source. The caller adds the broker's address as the seed. The client loads no metadata
-// and logs nothing, and the broker hooks among hooks see it as that broker.
-func ConnectionOptions(source *kgo.Client, hooks []kgo.Hook, broker kgo.BrokerMetadata) []kgo.Opt {
+// way of source. The caller adds the broker's address as the seed, and closes the client when it
+// is idle. The client loads no metadata and logs nothing, and the broker hooks among hooks see it
+// as that broker. ctx is the context of the application's client, which source lacks.
+func ConnectionOptions(ctx context.Context, source *kgo.Client, hooks []kgo.Hook, broker kgo.BrokerMetadata) []kgo.Opt {
+	connection := ConnectionOf(source)
 	software := source.OptValues(kgo.SoftwareNameAndVersion)
 	name, _ := software[0].(string)
 	version, _ := software[1].(string)
 	maxRead := Value[int32](source, kgo.BrokerMaxReadBytes)
+	maxWrite := Value[int32](source, kgo.BrokerMaxWriteBytes)
 	opts := []kgo.Opt{
-		// If the option is unset, kgo reports its own dialer, which applies TLS and DialTimeout.
-		kgo.Dialer(Value[func(context.Context, string, string) (net.Conn, error)](source, kgo.Dialer)),
-		kgo.ClientID(Value[string](source, kgo.ClientID)), // quotas depend on it
+		kgo.WithContext(ctx), // SASL mechanisms and the dialer get its values
+		kgo.Dialer(connection.Dial),
+		kgo.ClientID(connection.ClientID),
 		kgo.SoftwareNameAndVersion(name, version),
 		kgo.MaxVersions(Value[*kversion.Versions](source, kgo.MaxVersions)),
 		kgo.MinVersions(Value[*kversion.Versions](source, kgo.MinVersions)),
 		kgo.RequestTimeoutOverhead(Value[time.Duration](source, kgo.RequestTimeoutOverhead)),
 		kgo.BrokerMaxReadBytes(maxRead),
-		kgo.FetchMaxBytes(maxRead), // unused, but validated against the former
+		kgo.BrokerMaxWriteBytes(maxWrite),
+		// These two are unused, but validated against the former two.
+		kgo.FetchMaxBytes(maxRead),
+		kgo.ProducerBatchMaxBytes(Value[int32](source, kgo.ProducerBatchMaxBytes)),
+		kgo.ConnIdleTimeout(15 * time.Minute),
 		kgo.MetadataMaxAge(time.Hour),
 		kgo.DisableClientMetrics(),
+	}
+	if Value[bool](source, kgo.AlwaysRetryEOF) {
+		opts = append(opts, kgo.AlwaysRetryEOF())
 	}
 	opts = append(opts, sharedSASL(source)...)
 	for _, h := range hooks {
@@ -55,7 +90,9 @@ type seedHook struct {
 }
 
 func (s seedHook) OnBrokerConnect(_ kgo.BrokerMetadata, d time.Duration, conn net.Conn, err error) {
-	s.to.OnBrokerConnect(s.broker, d, conn, err)
+	if !errors.Is(err, ErrNotDialed) {
+		s.to.OnBrokerConnect(s.broker, d, conn, err)
+	}
 }
 
 func (s seedHook) OnBrokerDisconnect(_ kgo.BrokerMetadata, conn net.Conn) {

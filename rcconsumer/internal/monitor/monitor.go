@@ -295,13 +295,6 @@ func (m *Monitor) DialFailures(now time.Time, known map[int32]bool) (failures []
 	return failures
 }
 
-// DialFailedAt returns when a connection to a broker last failed, unless one has succeeded since.
-func (m *Monitor) DialFailedAt(broker int32) time.Time {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.dialFailures[broker].Last
-}
-
 // FirstResponse returns when a broker first responded, or the zero time.
 func (m *Monitor) FirstResponse() time.Time { return m.firstResponse.Get(m.Start) }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/neighbour"
 )
 
 // Topic is the default test topic.
@@ -49,6 +50,7 @@ type Env struct {
 	MaxInFlight      int // the most stubbed fetches in flight at once
 
 	net       kfake.VirtualNetwork
+	process   neighbour.Process // parallel tests have the same addresses, but other clocks
 	createdAt time.Time
 	done      chan struct{} // closed when the test ends
 
@@ -117,7 +119,7 @@ func NewEnv(t *testing.T, brokers int, partitions int32, settle func(), opts ...
 // Options returns the options that connect a client to the cluster.
 func (env *Env) Options() []kgo.Opt {
 	return []kgo.Opt{
-		kgo.SeedBrokers(env.ListenAddrs()...), kgo.Dialer(env.net.DialContext), kgo.MetadataMinAge(100 * time.Millisecond),
+		kgo.SeedBrokers(env.ListenAddrs()...), kgo.Dialer(env.net.DialContext), kgo.MetadataMinAge(100 * time.Millisecond), env.process.Option(),
 		kgo.DisableClientMetrics(), // the KIP-714 compressors take longer to create than most tests take to run
 	}
 }

@@ -38,11 +38,12 @@ const (
 	NoGain                  // the ordinary connection is about as fast, or cheaper
 	Idle                    // the application has stopped polling, or memory has run out
 	Failed                  // a response was late or lost
-	Refused                 // the broker refused a connection, throttled, or returned no data
+	Refused                 // the broker returned no data
+	GaveWay                 // the connections were closed, or a quota was reached
 )
 
 func (o Outcome) String() string {
-	return [...]string{"finished", "no gain", "idle", "failed", "refused"}[o]
+	return [...]string{"finished", "no gain", "idle", "failed", "refused", "gave way"}[o]
 }
 
 const (
@@ -59,8 +60,6 @@ const (
 	briefHold = 2 * time.Second
 	otherHold = 10 * time.Second
 	maxHold   = 5 * time.Minute
-	// throttledHold exceeds the window over which a broker measures a quota.
-	throttledHold = 30 * time.Second
 )
 
 // Gate decides when to read ahead from one broker. The zero value is ready for use. It is
@@ -129,7 +128,7 @@ func (g *Gate) underWindow(roundTrip time.Duration) bool {
 // Promising reports whether a run could be faster than the ordinary connection. Without a TCP
 // window, it cannot if one ordinary response is as large as a round of ranges.
 func (g *Gate) Promising(l Limits, roundTrip time.Duration) bool {
-	round := min(int64(l.Connections)*l.Range, l.Window/2)
+	round := min(int64(l.Connections)*l.Range, l.Window)
 	return g.underWindow(roundTrip) || float64(round) >= minGain*float64(g.recent[1].Bytes)
 }
 
@@ -151,7 +150,7 @@ func (g *Gate) Open(l Limits, now time.Time) bool {
 }
 
 // maxDebt lets a run start again after a single seek has dropped a full window.
-func maxDebt(l Limits) int64 { return l.Window + l.Window/3 }
+func maxDebt(l Limits) int64 { return l.Window + l.Window/2 }
 
 // Connections returns the connections with which to start a run, or 0.
 func (g *Gate) Connections(l Limits, d Demand, now time.Time) int {
@@ -170,15 +169,8 @@ func (g *Gate) Connections(l Limits, d Demand, now time.Time) int {
 	return int(min(demanded, affordable, float64(g.Limit(l).Connections)))
 }
 
-// Throttled records a throttled response on the ordinary connection. A quota covers all
-// connections of a client, so more of them cannot help.
-func (g *Gate) Throttled(now time.Time) { g.hold(now.Add(throttledHold)) }
-
-func (g *Gate) hold(until time.Time) {
-	if until.After(g.notBefore) {
-		g.notBefore = until
-	}
-}
+// Affordable reports whether a run could gain anything within a rate in bytes per second.
+func (g *Gate) Affordable(rate float64) bool { return rate >= minGain*minGain*g.Baseline().rate() }
 
 // End records a run that has delivered the given bytes.
 func (g *Gate) End(l Limits, o Outcome, delivered int64, now time.Time) {
@@ -194,6 +186,8 @@ func (g *Gate) End(l Limits, o Outcome, delivered int64, now time.Time) {
 	case Finished:
 		g.refusals = 0
 		return
+	case GaveWay: // package neighbour decides when to go on
+		return
 	case Idle, Failed:
 		hold = briefHold
 	case Refused:
@@ -201,5 +195,5 @@ func (g *Gate) End(l Limits, o Outcome, delivered int64, now time.Time) {
 	case NoGain:
 	}
 	g.setbacks++
-	g.hold(now.Add(backoff.Exponential(g.setbacks, hold, maxHold)))
+	g.notBefore = now.Add(backoff.Exponential(g.setbacks, hold, maxHold))
 }

@@ -15,22 +15,24 @@ package readahead
 // close to the size of an ordinary one.
 const RangeBytes = 2 << 20
 
-// windowRanges is the size of the largest window, in ranges.
-const windowRanges = 16
+// The window has a range for each connection, within these bounds. An application may stop
+// polling at any time, and has then downloaded a window in vain.
+const minWindowRanges, maxWindowRanges = 8, 16
 
 // Limits bound the read-ahead from one broker. All thresholds in bytes scale with Range.
 type Limits struct {
 	Connections int
 	Range       int64 // the usual size of a request, in bytes
 	Request     int64 // the largest
-	Window      int64 // bytes in flight plus bytes cached
+	Window      int64 // bytes in flight, cached, or waiting for polls
 }
 
 // NewLimits returns the limits for requests of at most request bytes, and a window of at
 // most window bytes.
 func NewLimits(connections int, request, window int64) Limits {
 	size := min(RangeBytes, request)
-	l := Limits{Connections: connections, Range: size, Request: request, Window: windowRanges * size}
+	ranges := min(max(int64(connections), minWindowRanges), maxWindowRanges)
+	l := Limits{Connections: connections, Range: size, Request: request, Window: ranges * size}
 	return l.Within(window)
 }
 
@@ -54,7 +56,9 @@ func (l Limits) MinBacklog() int64 { return max(1, l.Range/2) }
 
 // Partitions returns how many partitions are read ahead at once. With more, each would get
 // fewer bytes per round trip than on the ordinary connection.
-func (l Limits) Partitions() int { return int(min(int64(2*l.Connections), max(1, l.Window/l.Range))) }
+func (l Limits) Partitions() int {
+	return int(min(int64(2*l.Connections), max(1, l.Window/l.MinBacklog())))
+}
 
 // Queued returns the bytes that may wait for polls before another range leaves the cache.
 func (l Limits) Queued() int64 { return min(3*l.Range, max(1, l.Window/2)) }

@@ -36,6 +36,7 @@ func horizon(base Sample) time.Duration { return min(maxRound, roundGrowth*base.
 type Pace struct {
 	base        Sample
 	connections int     // wanted; at least 1
+	open        int     // the connections that exist; at least 1
 	rate        float64 // bytes per second in the latest round; never below that of base
 	fastest     float64 // bytes per second of one request, in the best round
 	spent       bool    // see Spent; never cleared
@@ -52,6 +53,7 @@ type Pace struct {
 // round holds the measurements since the previous round ended.
 type round struct {
 	began     time.Time
+	offered   int // the connections that were open then
 	responses int
 	total     Sample        // of the responses
 	load      time.Duration // the requests in flight, integrated over time
@@ -72,27 +74,36 @@ type review struct {
 	filled float64 // the connections that would carry the rate if none slowed another
 }
 
-// NewPace starts a run. base is the speed of the ordinary connection.
-func NewPace(base Sample, connections int, now time.Time) *Pace {
+// NewPace starts a run that wants some connections, of which at least one is open. base is the
+// speed of the ordinary connection.
+func NewPace(base Sample, connections, open int, now time.Time) *Pace {
 	return &Pace{
-		base: base, connections: connections, rate: base.rate(), changedAt: now,
-		round: round{began: now}, review: review{began: now},
+		base: base, connections: connections, open: open, rate: base.rate(), changedAt: now,
+		round: round{began: now, offered: open}, review: review{began: now},
 	}
 }
+
+// SetOpen records the number of connections. They open one after another, so there may be
+// fewer than the allowance.
+func (p *Pace) SetOpen(n int) { p.open = max(1, n) }
+
+// used returns the connections that take part in a round.
+func (p *Pace) used() int { return min(p.connections, p.open) }
 
 // Allowance is what a run may use for now.
 type Allowance struct {
 	Connections int
 	Range       int64 // bytes per request
 	InFlight    int64 // no request is sent while this many bytes are in flight
-	Window      int64 // bytes in flight plus bytes cached
+	Window      int64 // bytes in flight, cached, or waiting for polls
 }
 
 // Allow returns the allowance within l.
 func (p *Pace) Allow(l Limits) Allowance {
 	connections := max(1, min(p.connections, l.Connections))
 	carried := int64(min(maxEstimate, p.rate*horizon(p.base).Seconds()))
-	inFlight := min(carried, int64(connections)*l.Range, l.Window/2)
+	// One more range must fit into the window, so that a connection need not wait for a poll.
+	inFlight := min(carried, int64(connections)*l.Range, l.Window*int64(connections)/int64(connections+1))
 	size := max(l.MinRange(), inFlight/int64(connections))
 	return Allowance{
 		Connections: connections, Range: size, InFlight: max(size, inFlight),
@@ -110,7 +121,7 @@ func (p *Pace) Timeout(a Allowance, size int64) time.Duration {
 // AwaitsFirstRound reports whether all requests of the first round have been sent. They are
 // small, so the next ones wait for the result.
 func (p *Pace) AwaitsFirstRound() bool {
-	return !p.measured && p.inFlight > 0 && p.inFlight+p.round.responses >= p.connections
+	return !p.measured && p.inFlight > 0 && p.inFlight+p.round.responses >= p.used()
 }
 
 // Sent records a request.
@@ -126,7 +137,7 @@ func (p *Pace) Received(l Limits, s Sample, now time.Time) {
 	p.round.responses++
 	p.round.total.Bytes += s.Bytes
 	p.round.total.Took += s.Took
-	if p.round.responses >= min(p.connections, l.Connections) {
+	if p.round.responses >= min(p.used(), l.Connections) {
 		p.endRound(l, now)
 	}
 }
@@ -142,10 +153,16 @@ func (p *Pace) endRound(l Limits, now time.Time) {
 	alone := min(p.base.rate(), float64(l.Range)/max(1e-9, p.base.Took.Seconds()))
 	p.fastest = max(p.fastest, p.round.total.rate())
 	filled := rate / max(alone, min(p.fastest, p.base.rate()))
-	p.round = round{began: now}
+	offered := min(p.round.offered, p.used())
+	p.round = round{began: now, offered: p.open}
 	p.measured = true
 	p.rate = max(rate, p.base.rate())
-	if filled >= unsaturatedShare*float64(p.connections) {
+	unsaturated := filled >= unsaturatedShare*float64(offered)
+	if unsaturated && offered < p.connections { // the verdict needs the others
+		p.review = review{began: now}
+		return
+	}
+	if unsaturated {
 		p.connections = max(1, min(roundGrowth*p.connections, l.Connections))
 	}
 

@@ -54,7 +54,7 @@ const (
 	// Data varies if it has this many times the bytes per offset of the sparsest.
 	varyingFactor = 2
 	// sparsestRanges is the age, in responses of the latest size, at which sparsest is forgotten.
-	sparsestRanges = 2 * windowRanges
+	sparsestRanges = 32
 )
 
 // NewPlan returns a plan for data that resembles sample, which must not be empty.
@@ -101,7 +101,7 @@ func (p *Plan) cut(from, limit, size int64, kind Kind, sample Extent) *Range {
 	if p.varies(sample) {
 		spacing = p.sparsest
 	}
-	span := spacing.offsetsOf(max(1, size/spacing.BatchBytes()))
+	span := spacing.offsetsOf(max(1, (size+spacing.BatchBytes()/4)/spacing.BatchBytes()))
 	if limit-from <= span+span/8 { // the rest is not worth a request
 		span = limit - from
 	}

@@ -25,8 +25,9 @@ func gateAfter(took time.Duration) *readahead.Gate {
 }
 
 func TestLimits(t *testing.T) {
-	require.Equal(t, readahead.Limits{Connections: 8, Range: 2 * miB, Request: 50 * miB, Window: 32 * miB}, defaults)
-	require.Equal(t, readahead.Limits{Connections: 8, Range: 100, Request: 100, Window: 1600}, readahead.NewLimits(8, 100, miB))
+	require.Equal(t, readahead.Limits{Connections: 8, Range: 2 * miB, Request: 50 * miB, Window: 16 * miB}, defaults)
+	require.EqualValues(t, 32*miB, readahead.NewLimits(32, 50*miB, 50*miB).Window)
+	require.Equal(t, readahead.Limits{Connections: 8, Range: 100, Request: 100, Window: 800}, readahead.NewLimits(8, 100, miB))
 	require.Equal(t, 3, defaults.Within(3*miB).Connections)
 	require.False(t, defaults.Within(miB-1).Enabled())
 	require.False(t, readahead.NewLimits(0, miB, miB).Enabled())
@@ -69,6 +70,7 @@ func TestGateWaitsAfterASetback(t *testing.T) {
 		"finished":            {[]run{{readahead.Finished, 10 * miB}}, 0, 8},
 		"finished at once":    {[]run{{readahead.Finished, miB}}, 10 * time.Second, 8},
 		"failed":              {[]run{{readahead.Failed, 0}}, 2 * time.Second, 8},
+		"gave way":            {[]run{{readahead.GaveWay, 0}}, 0, 8},
 		"idle":                {[]run{{readahead.Idle, 0}}, 2 * time.Second, 8},
 		"no gain three times": {[]run{{readahead.NoGain, 0}, {readahead.NoGain, 0}, {readahead.NoGain, 0}}, 40 * time.Second, 8},
 		"after a long run":    {[]run{{readahead.Failed, 0}, {readahead.Failed, 100 * miB}}, 2 * time.Second, 8},
@@ -84,10 +86,12 @@ func TestGateWaitsAfterASetback(t *testing.T) {
 		require.Equal(t, test.hold == 0, g.Open(defaults, start.Add(test.hold-1)), name)
 		require.Equal(t, test.connections, g.Connections(defaults, eager, start.Add(test.hold)), name)
 	}
+}
 
-	g := gateAfter(150 * ms)
-	g.Throttled(start)
-	require.False(t, g.Open(defaults, start.Add(29*time.Second)))
+func TestRunIsAffordableOnlyWellAboveTheOrdinaryRate(t *testing.T) {
+	g := gateAfter(time.Second)
+	require.False(t, g.Affordable(1.3*miB))
+	require.True(t, g.Affordable(1.5*miB))
 }
 
 func TestDroppedBytesShrinkTheWindow(t *testing.T) {
@@ -95,7 +99,7 @@ func TestDroppedBytesShrinkTheWindow(t *testing.T) {
 	g.Dropped(defaults.Window)
 	require.True(t, g.Open(defaults, start))
 	left := g.Limit(defaults).Window
-	require.Equal(t, defaults.Window/3, left)
+	require.Equal(t, defaults.Window/2, left)
 	g.Dropped(left)
 	require.False(t, g.Open(defaults, start))
 	g.Consumed(16 * defaults.Window / 4)
@@ -186,7 +190,7 @@ func TestPaceKeepsOnlyConnectionsThatPay(t *testing.T) {
 		"a distant, unfilled link": {link{0.5, 1000}, 4, 0, 8},
 	} {
 		now := start
-		p := readahead.NewPace(readahead.Sample{Bytes: miB, Took: time.Duration(float64(time.Second) / test.link.each)}, test.initial, now)
+		p := readahead.NewPace(readahead.Sample{Bytes: miB, Took: time.Duration(float64(time.Second) / test.link.each)}, test.initial, 8, now)
 		longest := runRounds(p, test.link, &now, 8, test.pause)
 		require.LessOrEqual(t, longest, 2*time.Second+ms, name)
 		require.Equal(t, test.want == 0, p.Spent(), name)
@@ -196,19 +200,31 @@ func TestPaceKeepsOnlyConnectionsThatPay(t *testing.T) {
 	}
 }
 
+func TestPaceWaitsForConnectionsThatHaveYetToOpen(t *testing.T) {
+	now := start
+	p := readahead.NewPace(readahead.Sample{Bytes: miB, Took: 125 * ms}, 8, 1, now)
+	for range 10 {
+		p.Sent(now)
+		now = now.Add(125 * ms)
+		p.Received(defaults, readahead.Sample{Bytes: miB, Took: 125 * ms}, now)
+	}
+	require.False(t, p.Spent(), "although one connection is no gain")
+	require.Equal(t, 8, p.Allow(defaults).Connections)
+}
+
 func TestPaceTimeoutFollowsTheLink(t *testing.T) {
 	now := start
-	p := readahead.NewPace(readahead.Sample{Bytes: miB, Took: 125 * ms}, 8, now)
+	p := readahead.NewPace(readahead.Sample{Bytes: miB, Took: 125 * ms}, 8, 8, now)
 	runRounds(p, link{8, 1000}, &now, 2, 0)
 	a := p.Allow(defaults)
-	require.Equal(t, readahead.Allowance{Connections: 8, Range: 2 * miB, InFlight: 16 * miB, Window: 32 * miB}, a)
-	require.InDelta(t, 1.25*0.25+0.75, p.Timeout(a, a.Range).Seconds(), 0.001)
+	require.Equal(t, readahead.Allowance{Connections: 8, Range: 16 * miB / 9, InFlight: 8 * 16 * miB / 9, Window: 16 * miB}, a)
+	require.InDelta(t, 1.25*2/9+0.75, p.Timeout(a, a.Range).Seconds(), 0.001)
 	require.InDelta(t, 1.25*1+0.75, p.Timeout(a, 8*miB).Seconds(), 0.001, "a large batch")
 }
 
 func TestPaceEndsARunThatFetchesTooMuchTwice(t *testing.T) {
-	p := readahead.NewPace(readahead.Sample{Bytes: miB, Took: 125 * ms}, 8, start)
-	p.Used(defaults, 100*miB, 40*miB)
+	p := readahead.NewPace(readahead.Sample{Bytes: miB, Took: 125 * ms}, 8, 8, start)
+	p.Used(defaults, 100*miB, 32*miB)
 	require.False(t, p.Spent())
 	p.Used(defaults, 0, 2*miB)
 	require.True(t, p.Spent())

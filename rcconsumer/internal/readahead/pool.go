@@ -8,24 +8,35 @@ type Pool struct {
 
 	mu           sync.Mutex
 	runs         int64
-	used         int64  // at most limit
-	joinAttempts uint64 // calls of Join
+	used         int64 // at most limit
+	joinAttempts uint64
 }
 
 // NewPool returns a pool of limit bytes.
 func NewPool(limit int64) *Pool { return &Pool{limit: limit} }
+
+// HasRoom reports whether a run could join. It counts as an attempt.
+func (p *Pool) HasRoom() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.attemptLocked()
+}
 
 // Join admits a run, unless its share or the free memory is too small to be of use. The run
 // must call Leave when it ends.
 func (p *Pool) Join() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.joinAttempts++
-	if p.limit/(p.runs+1) < RangeBytes || p.limit-p.used < 2*RangeBytes {
+	if !p.attemptLocked() {
 		return false
 	}
 	p.runs++
 	return true
+}
+
+func (p *Pool) attemptLocked() bool {
+	p.joinAttempts++
+	return p.limit/(p.runs+1) >= RangeBytes && p.limit-p.used >= 2*RangeBytes
 }
 
 // JoinAttempts returns a number that grows whenever a run wants to start.

@@ -15,6 +15,7 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/neighbour"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
@@ -57,6 +58,7 @@ func writeInterleaved(t *testing.T, l *expectedLog) int64 {
 func smallRanges(runs *rctest.AheadRuns) []kgo.Opt {
 	return []kgo.Opt{
 		rcconsumer.ReadAheadConnections(8), kgo.FetchMaxPartitionBytes(4096),
+		(&neighbour.Process{LoginInterval: time.Millisecond}).Option(),
 		kgo.WithHooks(fetchLatency(50 * time.Millisecond)), rcconsumer.WithSlog(slog.New(runs.Handler())),
 	}
 }

@@ -57,12 +57,12 @@ type Producer struct {
 }
 
 // NewProducer creates the client. opts are the application's, and must subscribe to no
-// topic.
-func NewProducer(group string, ownHooks kgo.Opt, opts ...kgo.Opt) (p *Producer, err error) {
+// topic. The overrides follow them.
+func NewProducer(group string, ownHooks kgo.Opt, overrides []kgo.Opt, opts ...kgo.Opt) (p *Producer, err error) {
 	p = new(Producer)
 	// kgo calls hooks in order, and the application's must not see a blank topic; see rejections.
 	before := []kgo.Opt{kgo.WithHooks(&p.output, &p.requests), ownHooks}
-	after := []kgo.Opt{kgo.WithHooks(gateHook{&p.Gate}), kgo.ConsumerGroup(group)}
+	after := append([]kgo.Opt{kgo.WithHooks(gateHook{&p.Gate}), kgo.ConsumerGroup(group)}, overrides...)
 	p.session, err = kgo.NewGroupTransactSession(slices.Concat(before, opts, after)...)
 	if err != nil {
 		return nil, err

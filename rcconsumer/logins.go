@@ -1,0 +1,67 @@
+package rcconsumer
+
+import (
+	"maps"
+	"net"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/monitor"
+	"example.com/readcommitted/rcconsumer/internal/neighbour"
+)
+
+// loginReporter reports the logins of a consumer's kgo clients to the process, so that all
+// read-ahead can give way to them.
+type loginReporter struct {
+	process *neighbour.Process
+
+	mu     sync.Mutex
+	dialed map[string]bool // by address
+}
+
+func newLoginReporter(process *neighbour.Process) *loginReporter {
+	return &loginReporter{process: process, dialed: make(map[string]bool)}
+}
+
+// options returns the options that make a client report. They must follow the application's,
+// whose logger is given.
+func (l *loginReporter) options(logger kgo.Logger) []kgo.Opt {
+	return []kgo.Opt{kgo.WithHooks(l), kgo.WithLogger(kgoopt.DialLogger{Next: logger, Enabled: l.process.HasHolders, OnDial: l.begin})}
+}
+
+func (l *loginReporter) begin(address string) {
+	l.remember(address)
+	l.process.BeginLogin(address, time.Now())
+}
+
+// OnBrokerConnect implements kgo.HookBrokerConnect.
+func (l *loginReporter) OnBrokerConnect(meta kgo.BrokerMetadata, took time.Duration, _ net.Conn, err error) {
+	address := brokerAddress(meta)
+	login := neighbour.Login{Took: took, Err: err, Cancelled: err != nil && monitor.IsCancelled(err), Rejected: broker.IsSASL(err)}
+	l.remember(address)
+	l.process.EndLogin(address, login, time.Now())
+}
+
+func (l *loginReporter) remember(address string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.dialed[address] = true
+}
+
+// addresses returns the seeds and brokers that the consumer has dialed.
+func (l *loginReporter) addresses() []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Collect(maps.Keys(l.dialed))
+}
+
+// brokerAddress returns the address that kgo dials.
+func brokerAddress(meta kgo.BrokerMetadata) string {
+	return net.JoinHostPort(meta.Host, strconv.Itoa(int(meta.Port)))
+}

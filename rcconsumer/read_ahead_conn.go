@@ -1,0 +1,155 @@
+package rcconsumer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/readahead"
+)
+
+// aheadConn is one extra connection. kgo has one Fetch connection per broker and cannot close it
+// on demand, so each is a client of its own, with the broker as its only seed.
+type aheadConn struct {
+	c      *Consumer
+	client *kgo.Client
+	// login is nil until the only login has ended. kgo would dial again after a failure, at a rate
+	// that nothing limits.
+	login atomic.Pointer[loginResult]
+
+	// These are guarded by aheadConns.mu.
+	state     connState
+	idleSince time.Time
+}
+
+type loginResult struct{ err error }
+
+type connState uint8
+
+const (
+	connOpening connState = iota
+	connIdle
+	connBusy    // it has one fetch
+	connRetired // it is to be closed
+)
+
+var (
+	errAheadThrottled = errors.New("the broker throttles")
+	errAheadEmpty     = errors.New("the broker returned no records below the end offset")
+	errAheadTooLarge  = errors.New("a response exceeds BufferBytes")
+)
+
+// newAheadConn returns a connection that has not dialed yet.
+func newAheadConn(c *Consumer, meta kgo.BrokerMetadata) (conn *aheadConn, err error) {
+	conn = &aheadConn{c: c}
+	opts := kgoopt.ConnectionOptions(c.ctx, c.cfg.optionSource, c.cfg.kgoHooks, meta)
+	opts = append(opts, kgo.SeedBrokers(brokerAddress(meta)), kgo.Dialer(conn.dial), kgo.WithHooks(conn))
+	conn.client, err = kgo.NewClient(opts...)
+	return conn, err
+}
+
+func (conn *aheadConn) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	if conn.login.Load() != nil {
+		return nil, kgoopt.ErrNotDialed
+	}
+	conn.c.logins.begin(address)
+	if tap := conn.c.tap; tap != nil {
+		return tap.Dial(ctx, network, address)
+	}
+	return conn.c.cfg.connection.Dial(ctx, network, address)
+}
+
+// OnBrokerConnect implements kgo.HookBrokerConnect.
+func (conn *aheadConn) OnBrokerConnect(meta kgo.BrokerMetadata, took time.Duration, netConn net.Conn, err error) {
+	if errors.Is(err, kgoopt.ErrNotDialed) {
+		return
+	}
+	conn.login.CompareAndSwap(nil, &loginResult{err})
+	conn.c.logins.OnBrokerConnect(meta, took, netConn, cmp.Or(conn.client.Context().Err(), err))
+}
+
+// open logs in, and sends a Fetch without partitions.
+func (conn *aheadConn) open() error {
+	_, err := kmsg.NewPtrFetchRequest().RequestWith(conn.client.Context(), conn.client.SeedBrokers()[0])
+	if login := conn.login.Load(); err != nil && login != nil && login.err != nil {
+		return login.err
+	}
+	return err
+}
+
+// rangeFetch is the request for a range, and then its response. It belongs to a connection
+// during aheadConn.fetch, and otherwise to the run.
+type rangeFetch struct {
+	stream  *aheadStream
+	rng     *readahead.Range
+	request *kmsg.FetchRequest
+	plan    *fetchPlan
+	timeout time.Duration
+	conn    *aheadConn
+
+	// lease is a reservation until the connection has finished. It then holds the response, or
+	// is nil if there is none.
+	lease *fetchbuf.Lease
+	took  time.Duration
+	err   error
+	// response is zero unless it is usableAhead. extent is empty unless it has records.
+	extent   readahead.Extent
+	response partitionResponse
+	cached   bool // the stream's plan has the extent
+}
+
+// fetch sends the request of rf to a broker. A response without usable records is no error.
+func (conn *aheadConn) fetch(broker int32, rf *rangeFetch) error {
+	lease := rf.lease
+	rf.lease = nil
+	ctx, cancel := context.WithTimeout(conn.client.Context(), rf.timeout)
+	defer cancel()
+	sentAt := time.Now()
+	resp, memory, err := conn.c.sendFetch(ctx, conn.client.SeedBrokers()[0], timedFetch{rf.request, rf.plan.byName, rf.timeout})
+	received := time.Now()
+	rf.took = received.Sub(sentAt)
+	switch {
+	case err != nil:
+	case resp.ThrottleMillis > 0:
+		err = errAheadThrottled
+	default:
+		err = kerr.ErrorForCode(resp.ErrorCode)
+	}
+	if err != nil {
+		lease.Cancel()
+		memory.Release()
+		return err
+	}
+	if !lease.Fill(lease.RetainedSize(resp), false) {
+		memory.Release()
+		return errAheadTooLarge
+	}
+	lease.Buffer = memory
+	rf.lease = lease
+	r := &fetchResponse{FetchResponse: resp, plan: rf.plan, broker: broker, lease: lease, received: received, ahead: true}
+	for pr := range r.partitions {
+		extent := readahead.Measure(pr.part.RecordBatches, rf.rng.Offset)
+		// The CRC does not cover the base offset of a batch.
+		if pr.usableAhead() && (extent.Empty() || extent.End <= pr.part.HighWatermark) {
+			rf.response = *pr
+			rf.extent = extent
+		}
+	}
+	return nil
+}
+
+// usableAhead reports whether the response needs no handling but a scan.
+func (pr *partitionResponse) usableAhead() bool {
+	part := pr.part
+	redirects := part.PreferredReadReplica >= 0 && pr.Version >= minRackVersion
+	return pr.Version >= minFetchVersion && part.ErrorCode == 0 && !redirects && part.DivergingEpoch.EndOffset < 0
+}

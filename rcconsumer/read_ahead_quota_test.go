@@ -1,0 +1,117 @@
+package rcconsumer_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
+)
+
+// fetchQuota models Kafka's consumer_byte_rate for all clients. TestRealReadAheadUnderAQuota
+// checks the same on a broker. It is guarded by the lock of the Env.
+type fetchQuota struct {
+	rate      float64 // bytes per second
+	samples   []quotaSample
+	throttles []time.Time
+}
+
+// quotaSample holds the bytes of one second.
+type quotaSample struct {
+	start time.Time
+	bytes int
+}
+
+func limitFetchRate(env *rctest.Env, rate float64) *fetchQuota {
+	q := &fetchQuota{rate: rate}
+	env.Update(func() {
+		fill := env.EditFetch
+		env.EditFetch = func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+			fill(req, resp)
+			q.apply(resp, time.Now())
+		}
+	})
+	return q
+}
+
+// apply withholds a response that would exceed the quota. Its bytes then do not count.
+func (q *fetchQuota) apply(resp *kmsg.FetchResponse, now time.Time) {
+	bytes := rctest.RecordBytes(resp)
+	if bytes == 0 {
+		return
+	}
+	for len(q.samples) > 0 && now.Sub(q.samples[0].start) >= 11*time.Second {
+		q.samples = q.samples[1:]
+	}
+	if len(q.samples) == 0 || now.Sub(q.samples[len(q.samples)-1].start) >= time.Second {
+		q.samples = append(q.samples, quotaSample{start: now})
+	}
+	total := bytes
+	for _, s := range q.samples {
+		total += s.bytes
+	}
+	window := 10*time.Second + now.Sub(q.samples[0].start)%time.Second
+	if excess := float64(total)/q.rate - window.Seconds(); excess > 0 {
+		resp.Topics = nil
+		resp.ThrottleMillis = int32(max(1, 1000*excess))
+		q.throttles = append(q.throttles, now)
+		return
+	}
+	q.samples[len(q.samples)-1].bytes += bytes
+}
+
+func TestReadAheadStaysBelowAQuotaAfterTheFirstThrottle(t *testing.T) {
+	skipLargeBacklog(t)
+	t.Parallel()
+	const recordBytes, ordinaryRate = 1024, 1.4 * megabyte
+	for name, test := range map[string]struct {
+		quota, minRate float64
+	}{
+		"little above one connection": {2.2 * megabyte, 0.9 * ordinaryRate},
+		"room for several":            {6 * megabyte, 2 * ordinaryRate},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+				newBulkBroker(env, recordBytes)
+				quota := limitFetchRate(env, test.quota)
+				throttles := func() (n int) {
+					env.Locked(func() { n = len(quota.throttles) })
+					return n
+				}
+				var log aheadLog
+				process := rcconsumer.SeparateProcess()
+				b, c := newBacklog(env, tcp(100*time.Millisecond), process, kgo.WithLogger(&log))
+				readFor := func(d time.Duration) (rate float64, longest time.Duration) {
+					began, before := time.Now(), b.Total
+					for time.Since(began) < d {
+						_, waited := b.readTo(b.Total + 1)
+						longest = max(longest, waited)
+					}
+					return float64((b.Total-before)*recordBytes) / time.Since(began).Seconds(), longest
+				}
+				for throttles() == 0 {
+					b.readTo(b.Total + 1)
+				}
+				_, longest := readFor(12 * time.Second)
+				require.Less(t, longest, 2500*time.Millisecond, "while the burst is in the quota's window")
+
+				first := throttles()
+				readFor(5 * time.Second)
+				rate, longest := readFor(35 * time.Second)
+				require.Greater(t, rate, test.minRate)
+				require.Less(t, longest, 1500*time.Millisecond, "a range takes 1.3 s")
+				require.Len(t, log.Lines(), 1)
+				require.Contains(t, log.Lines()[0], "quota")
+
+				c.Close()
+				b, _ = newBacklog(env, tcp(100*time.Millisecond), process)
+				readFor(15 * time.Second)
+				require.Equal(t, first, throttles(), "the process remembers")
+			})
+		})
+	}
+}
