@@ -74,10 +74,11 @@ func clientOptions(c *kafka.ReaderConfig) []kgo.Opt {
 		// its end offsets fresh, with no ListOffsets requests.
 		endOffsetAge = 10 * time.Second
 	)
+	dialer := newDialer(c.Dialer)
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(c.Brokers...),
 		kgo.ClientID(cmp.Or(c.Dialer.ClientID, kafka.DefaultClientID)),
-		kgo.Dialer(dialer{c.Dialer}.dial),
+		kgo.Dialer(dialer.dial),
 		kgo.DisableClientMetrics(),
 		kgo.FetchMinBytes(int32(min(c.MinBytes, math.MaxInt32))),
 		kgo.FetchMaxWait(min(max(c.MaxWait, minMaxWait), maxMaxWait)),
@@ -91,7 +92,7 @@ func clientOptions(c *kafka.ReaderConfig) []kgo.Opt {
 		opts = append(opts, rcconsumer.ReadAheadConnections(rcconsumer.DefaultReadAheadConnections))
 	}
 	if c.Dialer.SASLMechanism != nil {
-		opts = append(opts, kgo.SASL(mechanism{c.Dialer.SASLMechanism}))
+		opts = append(opts, kgo.SASL(mechanism{dialer}))
 	}
 	return opts
 }

@@ -3,9 +3,13 @@ package rckafkago
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"net"
+	"os"
 	"strconv"
+	"sync"
+	"time"
 
 	"github.com/segmentio/kafka-go"
 	kafkasasl "github.com/segmentio/kafka-go/sasl"
@@ -13,19 +17,65 @@ import (
 )
 
 // dialer opens connections for kgo, up to the TLS handshake, as a kafka.Dialer would.
-type dialer struct{ *kafka.Dialer }
+type dialer struct {
+	*kafka.Dialer
 
-func (d dialer) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	if d.Timeout != 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, d.Timeout)
-		defer cancel()
+	mu sync.Mutex
+	// dialedAt has the start of the latest successful dial of an address, until a login takes it.
+	// kgo gives a login nothing but the address by which to find its dial.
+	dialedAt map[string]time.Time
+}
+
+func newDialer(d *kafka.Dialer) *dialer { return &dialer{Dialer: d, dialedAt: map[string]time.Time{}} }
+
+// limit applies Timeout and Deadline to a connection that began to open at the given time.
+func (d *dialer) limit(ctx context.Context, began time.Time) (context.Context, context.CancelFunc) {
+	deadline := d.Deadline
+	if end := began.Add(d.Timeout); d.Timeout != 0 && (deadline.IsZero() || end.Before(deadline)) {
+		deadline = end
 	}
-	if !d.Deadline.IsZero() {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, d.Deadline)
-		defer cancel()
+	if deadline.IsZero() {
+		return ctx, func() {}
 	}
+	return context.WithDeadline(ctx, deadline)
+}
+
+func (d *dialer) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	began := time.Now()
+	ctx, cancel := d.limit(ctx, began)
+	defer cancel()
+	conn, err := d.connect(ctx, network, address)
+	if err == nil && d.SASLMechanism != nil {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.dialedAt[address] = began
+	}
+	return conn, asTimeout(ctx, err)
+}
+
+// asTimeout makes an error at the deadline retriable, however a callback has worded it.
+func asTimeout(ctx context.Context, err error) error {
+	timeout, ok := errors.AsType[net.Error](err)
+	if err == nil || ok && timeout.Timeout() || !errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", os.ErrDeadlineExceeded, err)
+}
+
+// takeLoginStart returns the time from which Timeout counts for a login. One without a recent
+// dial, such as a reauthentication, has the whole Timeout.
+func (d *dialer) takeLoginStart(address string) time.Time {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	began := d.dialedAt[address]
+	delete(d.dialedAt, address)
+	if time.Since(began) >= d.Timeout {
+		return time.Now()
+	}
+	return began
+}
+
+func (d *dialer) connect(ctx context.Context, network, address string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(address)
 	if err == nil {
 		host, err = d.resolve(ctx, host)
@@ -54,7 +104,7 @@ func (d dialer) dial(ctx context.Context, network, address string) (net.Conn, er
 }
 
 // resolve returns the host of the resolver's first result, if there is one.
-func (d dialer) resolve(ctx context.Context, host string) (string, error) {
+func (d *dialer) resolve(ctx context.Context, host string) (string, error) {
 	if d.Resolver == nil {
 		return host, nil
 	}
@@ -71,22 +121,31 @@ func (d dialer) resolve(ctx context.Context, host string) (string, error) {
 	return found[0], nil
 }
 
-// mechanism lets kgo use any SASL mechanism of kafka-go.
-type mechanism struct{ kafkasasl.Mechanism }
+// mechanism lets kgo use the SASL mechanism of a dialer, within what remains of its timeout.
+type mechanism struct{ dialer *dialer }
+
+func (m mechanism) Name() string { return m.dialer.SASLMechanism.Name() }
 
 func (m mechanism) Authenticate(ctx context.Context, address string) (sasl.Session, []byte, error) {
 	if host, port, err := net.SplitHostPort(address); err == nil {
 		number, _ := strconv.Atoi(port) // kgo has formatted it
 		ctx = kafkasasl.WithMetadata(ctx, &kafkasasl.Metadata{Host: host, Port: number})
 	}
-	machine, first, err := m.Start(ctx)
+	// kgo does not report a login that the broker ends. The deadline then frees the context.
+	ctx, cancel := m.dialer.limit(ctx, m.dialer.takeLoginStart(address))
+	machine, first, err := m.dialer.SASLMechanism.Start(ctx)
+	if err != nil {
+		defer cancel()
+		return nil, nil, asTimeout(ctx, err)
+	}
 	return challenger(func(challenge []byte) (bool, []byte, error) {
 		done, response, err := machine.Next(ctx, challenge)
-		if done { // kgo would send it, and kafka-go does not
-			response = nil
+		if done || err != nil {
+			defer cancel()
+			return done, nil, asTimeout(ctx, err) // kgo would send a last response, and kafka-go does not
 		}
-		return done, response, err
-	}), first, err
+		return false, response, nil
+	}), first, nil
 }
 
 type challenger func(challenge []byte) (done bool, response []byte, err error)
