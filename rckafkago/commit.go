@@ -202,7 +202,7 @@ func (c *committer) commit(ctx, retrying context.Context, records []*kgo.Record)
 			if time.Since(began) >= c.rebalanceTime {
 				return err
 			}
-		case !isOutage(err) || time.Since(failingSince) >= c.r.monitor.retryTime:
+		case !isOutage(err) || time.Since(failingSince) >= c.r.monitor.retryLimit():
 			return err
 		default:
 			c.r.monitor.failed("committing failed, and will be retried", err)

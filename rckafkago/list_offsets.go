@@ -20,12 +20,16 @@ const listBackoff = 250 * time.Millisecond
 func (r *Reader) listOffset(ctx context.Context, timestamp int64) (int64, error) {
 	began := time.Now()
 	for r.open.Err() == nil {
+		var offset int64
+		var limit time.Duration
 		leader, err := r.findLeader(ctx)
-		if err != nil {
-			return 0, toKafkaError(err)
+		if err == nil {
+			offset, err = r.listOffsetAt(ctx, leader, timestamp)
+			limit = electionTime
+		} else if r.monitor.optional.mayCrowdOut() && !isMissingTopic(err) {
+			limit = yieldTime
 		}
-		offset, err := r.listOffsetAt(ctx, leader, timestamp)
-		if !broker.IsRetriable(err) || time.Since(began) >= electionTime {
+		if !broker.IsRetriable(err) || time.Since(began) >= limit {
 			return offset, toKafkaError(err)
 		}
 		select {

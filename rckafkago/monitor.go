@@ -29,6 +29,8 @@ type monitor struct {
 	// wakeup ends the wait of a poll, for a new error.
 	wakeup func()
 
+	optional optionalConns
+
 	messages, bytes, offset atomic.Int64
 	reset                   atomic.Bool           // such an offset was reset
 	stall                   atomic.Pointer[error] // a partition has not been fetched for too long
@@ -50,8 +52,7 @@ type monitor struct {
 // streak is a series of failures. It becomes an error when it has both enough failures and
 // enough time between its first and last.
 type streak struct {
-	minCount    int
-	minDuration time.Duration
+	minCount int
 
 	count int // 0 ends the streak
 	since time.Time
@@ -74,9 +75,9 @@ func (s *streak) add(count int, since time.Time) {
 	s.count += count
 }
 
-func (s *streak) fail(err error) {
+func (s *streak) fail(err error, minDuration time.Duration) {
 	s.add(1, time.Now())
-	if s.count >= s.minCount && time.Since(s.since) >= s.minDuration {
+	if s.count >= s.minCount && time.Since(s.since) >= minDuration {
 		s.err = err
 	}
 }
@@ -89,10 +90,11 @@ func newMonitor(c *kafka.ReaderConfig, g *kafka.ConsumerGroupConfig, wakeup func
 	retryTime := timesAttempts(c.MaxAttempts-1, backoff)
 	m := &monitor{
 		logger: newLogger(c.Logger, c.ErrorLogger), retryTime: retryTime, reportResets: c.OffsetOutOfRangeError, wakeup: wakeup,
-		connect: streak{minCount: 2 * len(c.Brokers), minDuration: retryTime}, // kgo and the consumer each try the seeds
-		join:    streak{minCount: 2, minDuration: retryTime},                  // the first failure may only have ended a session
+		connect: streak{minCount: 2 * len(c.Brokers)}, // kgo and the consumer each try the seeds
+		join:    streak{minCount: 2},                  // the first failure may only have ended a session
 		dials:   map[int32]failedDials{},
 	}
+	m.optional.monitor = m
 	m.outage, m.endOutage = context.WithCancelCause(context.Background())
 	m.beforeJoin.Store(c.GroupID != "")
 	return m
@@ -101,6 +103,14 @@ func newMonitor(c *kafka.ReaderConfig, g *kafka.ConsumerGroupConfig, wakeup func
 // timesAttempts multiplies without an overflow.
 func timesAttempts(attempts int, each time.Duration) time.Duration {
 	return time.Duration(min(max(attempts, 0), 1<<20)) * min(each, time.Hour)
+}
+
+// retryLimit returns how long failures must last to become an error.
+func (m *monitor) retryLimit() time.Duration {
+	if m.optional.mayCrowdOut() {
+		return max(m.retryTime, yieldTime)
+	}
+	return m.retryTime
 }
 
 func (m *monitor) update(change func()) {
@@ -117,7 +127,7 @@ func (m *monitor) failed(message string, err error) {
 
 // failLocked adds a failure to a streak. Once that is an error, it ends the waiting calls.
 func (m *monitor) failLocked(s *streak, err error) {
-	s.fail(err)
+	s.fail(err, m.retryLimit())
 	if s.err == nil {
 		return
 	}
@@ -239,11 +249,17 @@ func (m *monitor) OnGroupManageError(err error) {
 	})
 }
 
-// OnBrokerConnect implements kgo.HookBrokerConnect.
-func (m *monitor) OnBrokerConnect(broker kgo.BrokerMetadata, took time.Duration, _ net.Conn, err error) {
+func (m *monitor) countDial(took time.Duration) {
 	m.update(func() {
 		m.stats.Dials++
 		observe(&m.stats.DialTime, took)
+	})
+}
+
+// OnBrokerConnect implements kgo.HookBrokerConnect.
+func (m *monitor) OnBrokerConnect(broker kgo.BrokerMetadata, took time.Duration, _ net.Conn, err error) {
+	m.countDial(took)
+	m.update(func() {
 		switch {
 		case err == nil:
 			delete(m.dials, broker.NodeID)
