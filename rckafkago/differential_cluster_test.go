@@ -17,8 +17,9 @@ const (
 	diffGroup    = "g"
 	diffReaderID = "reader"
 	diffBrokers  = 3
-	// diffBatchSize is the most messages in a batch. Two such batches exceed the smallest MaxBytes.
-	diffBatchSize = 10
+	// diffBatchSize is the most messages in a batch. Two such batches exceed diffSmallMaxBytes.
+	diffBatchSize     = 10
+	diffSmallMaxBytes = 2000
 )
 
 // diffEpoch is the time of offset 0. Each later offset adds a millisecond.
@@ -55,6 +56,7 @@ func newDiffEnv(t *testing.T, c *kafkatest.Cluster, p *diffProgram) *diffEnv {
 	for _, partition := range p.partitions {
 		require.NoError(t, c.Fake().MoveTopicPartition(partition.topic, int32(partition.index), e.leader(partition)))
 	}
+	acceptLogins(c.Fake())
 	e.produce(p.backlog)
 	return e
 }
@@ -79,6 +81,16 @@ func (e *diffEnv) produce(count int) {
 			batch.Timestamp = diffEpoch.UnixMilli() + e.ends[p]
 			e.ends[p] = e.Produce(e.t, p.topic, int32(p.index), batch) + int64(len(values))
 		}
+	}
+}
+
+// produceLarge appends messages with keys of the given size.
+func (e *diffEnv) produceLarge(p diffPartition, count, keyBytes int) {
+	for range count {
+		batch := kafkatest.Values(diffValue(p, e.ends[p]))
+		batch.Records[0].Key = make([]byte, keyBytes)
+		batch.Timestamp = diffEpoch.UnixMilli() + e.ends[p]
+		e.ends[p] = e.Produce(e.t, p.topic, int32(p.index), batch) + 1
 	}
 }
 

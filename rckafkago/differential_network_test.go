@@ -39,6 +39,9 @@ type diffNetwork struct {
 	mu     sync.Mutex
 	faults map[string]diffFault // by address
 	conns  []*diffConn
+	// maxConns limits the open connections to an address, unless it is 0. refused counts the excess.
+	maxConns, refused int
+	extraLatency      time.Duration // of each request
 }
 
 func (n *diffNetwork) dial(ctx context.Context, network, address string) (net.Conn, error) {
@@ -49,14 +52,50 @@ func (n *diffNetwork) dial(ctx context.Context, network, address string) (net.Co
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.faults[address] == diffRefusing {
+	full := n.maxConns > 0 && n.openLocked(address) >= n.maxConns
+	if full {
+		n.refused++
+	}
+	if full || n.faults[address] == diffRefusing {
 		conn.Close()
 		return nil, &net.OpError{Op: "dial", Net: network, Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
 	}
-	c := &diffConn{Conn: conn, address: address, forKafkaGo: n.forKafkaGo}
+	c := &diffConn{Conn: conn, network: n, address: address}
 	c.silent.Store(n.faults[address] == diffSilent)
 	n.conns = append(n.conns, c)
 	return c, nil
+}
+
+func (n *diffNetwork) openLocked(address string) (open int) {
+	for _, c := range n.conns {
+		if c.address == address && !c.closed.Load() {
+			open++
+		}
+	}
+	return open
+}
+
+// crowd limits the connections to each address, and delays each request.
+func (n *diffNetwork) crowd(maxConns int, latency time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.maxConns = maxConns
+	n.extraLatency = latency
+	n.refused = 0
+}
+
+// uncrowd undoes crowd, and returns the number of connections that the limit has refused.
+func (n *diffNetwork) uncrowd() int {
+	defer n.crowd(0, 0)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.refused
+}
+
+func (n *diffNetwork) latency() time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return diffLatency + n.extraLatency
 }
 
 // fail starts a fault at the given addresses.
@@ -92,11 +131,16 @@ func (n *diffNetwork) restore() {
 
 type diffConn struct {
 	net.Conn
-	address    string
-	forKafkaGo bool
+	network *diffNetwork
+	address string
 
-	silent, severed atomic.Bool
-	lostRequest     atomic.Bool
+	silent, severed, closed atomic.Bool
+	lostRequest             atomic.Bool
+}
+
+func (c *diffConn) Close() error {
+	c.closed.Store(true)
+	return c.Conn.Close()
 }
 
 // sever closes the connection as a broker would.
@@ -120,9 +164,9 @@ func (c *diffConn) Read(p []byte) (int, error) {
 // Write takes one whole request.
 func (c *diffConn) Write(request []byte) (int, error) {
 	key := kmsg.Key(binary.BigEndian.Uint16(request[4:]))
-	sharesMutex := c.forKafkaGo && (key == kmsg.Heartbeat || key == kmsg.OffsetCommit)
+	sharesMutex := c.network.forKafkaGo && (key == kmsg.Heartbeat || key == kmsg.OffsetCommit)
 	if !sharesMutex {
-		time.Sleep(diffLatency)
+		time.Sleep(c.network.latency())
 	}
 	switch {
 	case c.severed.Load():

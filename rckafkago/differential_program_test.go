@@ -17,7 +17,9 @@ type diffProgram struct {
 	partitions []diffPartition
 	backlog    int    // messages in each partition before the reader opens
 	peerID     string // the other member's client ID, which decides its share of the partitions
-	steps      []diffStep
+	// loginTimeout is the Timeout of a dialer with a resolver and SASL, or 0 for a plain dialer.
+	loginTimeout time.Duration
+	steps        []diffStep
 }
 
 type diffPartition struct {
@@ -100,6 +102,9 @@ func (p *diffProgram) String() string {
 		fmt.Fprintf(&b, "  a reader of partition %d\n", c.Partition)
 	}
 	fmt.Fprintf(&b, "  MaxAttempts=%d ReadBackoffMax=%v MaxBytes=%d QueueCapacity=%d MaxWait=%v\n", c.MaxAttempts, c.ReadBackoffMax, c.MaxBytes, c.QueueCapacity, c.MaxWait)
+	if p.loginTimeout > 0 {
+		fmt.Fprintf(&b, "  a resolver and SASL, with Dialer.Timeout=%v\n", p.loginTimeout)
+	}
 	for i, step := range p.steps {
 		fmt.Fprintf(&b, "  %2d. %v\n", i+1, step)
 	}
@@ -119,7 +124,7 @@ func diffDrawProgram(seed uint64) *diffProgram {
 			Topic:          "a",
 			MaxAttempts:    diffPick(random, 0, 0, 1, 5),
 			ReadBackoffMax: diffPick(random, 0, 200*time.Millisecond, 3*time.Second),
-			MaxBytes:       diffPick[int](random, 0, 0, 2000, 10e6),
+			MaxBytes:       diffPick[int](random, 0, 0, diffSmallMaxBytes, 10e6),
 			QueueCapacity:  diffPick(random, 0, 0, 1, 10),
 			MaxWait:        diffPick(random, 0, 0, 2*time.Second),
 		},
@@ -142,12 +147,26 @@ func diffDrawProgram(seed uint64) *diffProgram {
 			p.steps = append(p.steps, step)
 		}
 	}
+	p.drawDialerSteps(rand.New(rand.NewPCG(seed, 1)))
 	if p.hasGroup() && random.IntN(2) == 0 {
 		p.steps = append(p.steps, diffCommit{diffTogether})
 	} else {
 		p.steps = append(p.steps, diffConsume{call: diffFetchMessage})
 	}
 	return p
+}
+
+// drawDialerSteps inserts hanging callbacks and refused connections.
+func (p *diffProgram) drawDialerSteps(random *rand.Rand) {
+	if random.IntN(3) == 0 {
+		p.loginTimeout = diffPick(random, time.Second, 10*time.Second)
+		hang := diffHang{callback: diffPick(random, diffCallbacks...), ownError: random.IntN(2) == 0, restart: random.IntN(2) == 0}
+		p.steps = slices.Insert(p.steps, random.IntN(len(p.steps)+1), []diffStep{hang, diffProduce{1}, diffConsume{call: diffReadMessage}}...)
+	}
+	// A backlog is costly. It comes last, so that it is read once, and only where a refusal would show.
+	if p.config.MaxAttempts == 1 && p.config.MaxBytes != diffSmallMaxBytes && random.IntN(3) == 0 {
+		p.steps = append(p.steps, diffCrowdedBacklog{})
+	}
 }
 
 // withWorkInProgress makes a rebalance or an outage meet buffered and unacknowledged messages,

@@ -24,7 +24,7 @@ const (
 	diffRecovery = time.Minute
 	// diffRebalancing is how long a reader may take to get the partitions of a member that left.
 	diffRebalancing = 10 * time.Second
-	// diffHandling is how long the application takes for a message.
+	// diffHandling is how long the application usually takes for a message.
 	diffHandling = 10 * time.Millisecond
 	// diffRetry is the application's pause after an error.
 	diffRetry = time.Second
@@ -56,7 +56,11 @@ type diffRun struct {
 	*diffEnv
 	client  diffClient
 	network *diffNetwork
+	hooks   diffHooks
+	seeds   []string
 	reader  diffReader
+	// handling is how long the application takes for a message.
+	handling time.Duration
 
 	start   map[diffPartition]int64 // the offset at which the group began
 	next    map[diffPartition]int64 // the first offset that the application still needs
@@ -75,11 +79,12 @@ func diffExecute(t *testing.T, p *diffProgram, client diffClient) *diffTrace {
 	// A negative latency is none. diffNetwork adds its own.
 	kafkatest.Virtual(t, kafkatest.Config{Nodes: diffBrokers, Latency: -1}, func(t *testing.T, c *kafkatest.Cluster) {
 		r = &diffRun{
-			diffEnv: newDiffEnv(t, c, p), client: client,
+			diffEnv: newDiffEnv(t, c, p), client: client, seeds: c.Addrs(), handling: diffHandling,
 			network: &diffNetwork{cluster: c, forKafkaGo: client == diffControl},
 			start:   map[diffPartition]int64{},
 			trace:   diffTrace{violations: diffViolations{}},
 		}
+		r.hooks.network = r.network
 		defer time.AfterFunc(3*time.Hour, func() { panic(fmt.Sprintf("%s: a call of %s hangs in:\n%v", t.Name(), client, p)) }).Stop()
 		if p.config.StartOffset == kafka.LastOffset {
 			r.start = maps.Clone(r.ends)
@@ -128,8 +133,11 @@ func (r *diffRun) violate(invariant diffInvariant, format string, args ...any) {
 // open creates the reader. With LastOffset, it waits until the start offsets are certain.
 func (r *diffRun) open() bool {
 	config := r.program.config
-	config.Brokers = r.Addrs()
+	config.Brokers = r.seeds
 	config.Dialer = &kafka.Dialer{ClientID: diffReaderID, Timeout: 10 * time.Second, DialFunc: r.network.dial}
+	if r.program.loginTimeout > 0 {
+		config.Dialer = r.hooks.dialer(r.program.loginTimeout)
+	}
 	config.ErrorLogger = kafka.LoggerFunc(func(format string, args ...any) {
 		line := diffLine{time.Now(), fmt.Sprintf(format, args...)}
 		r.record(func(result *diffResult) { result.logged = append(result.logged, line) })
@@ -226,7 +234,7 @@ func (r *diffRun) receive(ctx context.Context, call diffCall) bool {
 	default: // the commit was interrupted
 		r.allowCommit(m)
 	}
-	time.Sleep(diffHandling)
+	time.Sleep(r.handling)
 	return true
 }
 

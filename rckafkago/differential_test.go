@@ -118,7 +118,7 @@ func diffReduced(t *testing.T, c *diffComparison, invariant diffInvariant) *diff
 func diffRequiredKinds() []string {
 	kinds := []string{
 		"partition reader", "synchronous commits", "CommitInterval", "GroupTopics", "StartOffset", "MaxAttempts", "MaxBytes", "QueueCapacity",
-		"join", "leave", "compared: commit", "compared: error in an outage",
+		"join", "leave", "compared: commit", "compared: error in an outage", "refused connection",
 	}
 	steps := []diffStep{
 		diffProduce{},
@@ -137,6 +137,9 @@ func diffRequiredKinds() []string {
 	}
 	for _, activity := range []diffActivity{diffCommitting, diffClosing, diffContinuing} {
 		steps = append(steps, diffOutage{fault: diffRefusing, scope: diffLeader, activity: activity})
+	}
+	for i, callback := range diffCallbacks {
+		steps = append(steps, diffHang{callback: callback, ownError: i%2 == 0, restart: i%2 == 0})
 	}
 	for _, style := range diffCommitStyles {
 		steps = append(steps, diffCommit{style})
