@@ -19,12 +19,14 @@ var errHasGroup = errors.New("unavailable when GroupID is set")
 // coordination, it changes only under Reader.polling.
 type cursor struct {
 	offset  atomic.Int64 // may be kafka.FirstOffset or kafka.LastOffset
-	started bool
+	started atomic.Bool
 	// floor is an offset that the log has yet to reach. The consumer starts at the end of the
 	// log instead, and kafka-go waits.
 	floor int64
 	// end is the last stable offset in the response of the last message, or 0 before the first.
 	end atomic.Int64
+	// listedEnd is the end offset that Offset has requested since the start, or -1. See startsAtEnd.
+	listedEnd atomic.Int64
 
 	// peeked holds the results of the next calls of FetchMessage that Lag or ReadLag has polled.
 	// Only the last may be an error.
@@ -34,9 +36,9 @@ type cursor struct {
 	// peekedCount is the length of peeked.
 	peekedCount atomic.Int64
 
-	// A search for the next message waits only while no FetchMessage is in progress.
-	fetches   atomic.Int32
-	searching chan struct{} // capacity 1; full during a search
+	// searching has capacity 1, and is full during Lag's search for the next message. A search waits
+	// only while no FetchMessage is in progress.
+	searching chan struct{}
 }
 
 func newCursor() *cursor {
@@ -45,16 +47,6 @@ func newCursor() *cursor {
 	c.peekedOffset.Store(-1)
 	return c
 }
-
-// beginFetch counts a call of FetchMessage, and ends the wait of a search.
-func (c *cursor) beginFetch(polling *pollLock) {
-	c.fetches.Add(1)
-	if len(c.searching) > 0 {
-		polling.interrupt()
-	}
-}
-
-func (c *cursor) endFetch() { c.fetches.Add(-1) }
 
 func (c *cursor) setPeeked(peeked []polled) {
 	c.peeked = peeked
@@ -84,12 +76,13 @@ func (c *cursor) takePeeked() polled {
 
 // start begins to fetch, unless it has.
 func (c *cursor) start(r *Reader) {
-	if c.started {
+	if c.started.Load() {
 		return
 	}
 	c.floor = c.offset.Load()
-	c.started = true
+	c.listedEnd.Store(-1)
 	r.consumer.AddConsumePartitions(map[string]map[int32]kgo.Offset{r.config.Topic: {int32(r.config.Partition): kgoOffset(c.floor)}})
+	c.started.Store(true)
 }
 
 // accept reports whether to return the message at an offset.
@@ -120,12 +113,32 @@ func (r *Reader) position() rcconsumer.Position {
 }
 
 // Offset returns the offset after the last message, or the one that was set, initially
-// kafka.FirstOffset. It returns -1 in a group.
+// kafka.FirstOffset. Once only markers and aborted records remain, it returns the offset after
+// them, so a loop may read until it reaches the end of the log. It returns -1 in a group.
+//
+// To find that out, it starts to fetch, and waits for the next message or the end. It does not wait
+// while a FetchMessage is in progress or would return an error, or after 10 seconds without progress.
 func (r *Reader) Offset() int64 {
-	if r.cursor == nil {
+	c := r.cursor
+	if c == nil {
 		return -1
 	}
-	return r.cursor.offset.Load()
+	if !c.started.Load() {
+		r.startEarly()
+	}
+	if r.fetches.Load() == 0 && !r.startsAtEnd() {
+		r.awaitTails(rcconsumer.Position.CaughtUp)
+	}
+	return c.offset.Load()
+}
+
+// startEarly begins to fetch before the first read, unless that would decide where LastOffset is.
+func (r *Reader) startEarly() {
+	r.polling.lockUrgently()
+	defer r.polling.unlock()
+	if r.open.Err() == nil && r.cursor.offset.Load() != kafka.LastOffset {
+		r.cursor.start(r)
+	}
 }
 
 // SetOffset sets the offset of the next message. kafka.LastOffset stands for the last stable
@@ -139,12 +152,13 @@ func (r *Reader) SetOffset(offset int64) error {
 	if r.open.Err() != nil {
 		return io.ErrClosedPipe
 	}
-	if c := r.cursor; c.offset.Swap(offset) != offset && c.started {
+	if c := r.cursor; c.offset.Swap(offset) != offset && c.started.Load() {
 		r.consumer.RemoveConsumePartitions(map[string][]int32{r.config.Topic: {int32(r.config.Partition)}})
 		r.monitor.reset.Store(false)
 		r.horizons.reset()
+		r.tails.reset()
 		c.setPeeked(nil)
-		c.started = false
+		c.started.Store(false)
 		c.start(r)
 	}
 	return nil

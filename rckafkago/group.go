@@ -119,6 +119,12 @@ func (g *group) putBack(m polled) {
 	g.returned = append(g.returned, m)
 }
 
+func (g *group) hasReturned() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return len(g.returned) > 0
+}
+
 func (g *group) takeBack() (m polled) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -53,4 +53,12 @@ func (hs *horizons) apply(p *polled) {
 	p.end = h.lastStable
 }
 
+// end returns the last stable offset of a partition's latest message, or 0 before the first.
+func (hs *horizons) end(k topicPartition) int64 {
+	if h := hs.byPartition[k]; h != nil {
+		return h.lastStable
+	}
+	return 0
+}
+
 func (hs *horizons) reset() { clear(hs.byPartition) }

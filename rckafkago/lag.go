@@ -28,7 +28,7 @@ func (r *Reader) Lag() int64 {
 		return -1
 	}
 	end := r.cursor.end.Load()
-	if max(0, r.Offset()) >= end {
+	if max(0, r.cursor.offset.Load()) >= end {
 		return 0
 	}
 	_ = r.searchNext(r.open, end, false) // FetchMessage returns the errors
@@ -73,7 +73,7 @@ func (r *Reader) ReadLag(ctx context.Context) (lag int64, err error) {
 	skipped := r.position().Next
 	err = r.searchNext(ctx, last, true)
 	// Without a sign of aborted records, the bound is as good as kafka-go's result.
-	skipping := r.position().Next > max(first, r.Offset(), skipped)
+	skipping := r.position().Next > max(first, r.cursor.offset.Load(), skipped)
 	if err != nil && !errors.Is(err, errUndecided) && (ctx.Err() == nil || skipping) {
 		return 0, err
 	}
@@ -85,7 +85,7 @@ func (r *Reader) lagBound(end int64) int64 {
 	if next := r.cursor.peekedOffset.Load(); next >= 0 {
 		return max(0, end-next)
 	}
-	offset, pos := r.Offset(), r.position()
+	offset, pos := r.cursor.offset.Load(), r.position()
 	startsAtEnd := offset == kafka.LastOffset && pos.Next < 0
 	if startsAtEnd || pos.CaughtUp() && pos.LastStableOffset >= end {
 		return 0
@@ -104,7 +104,7 @@ func (r *Reader) searchNext(ctx context.Context, end int64, current bool) error 
 	}
 	var reached int64
 	var deadline time.Time
-	for r.cursor.fetches.Load() == 0 {
+	for r.fetches.Load() == 0 {
 		r.polling.lockUrgently()
 		if r.lagBound(end) > 0 && len(r.cursor.peeked) == 0 && r.open.Err() == nil {
 			r.cursor.start(r)
@@ -139,7 +139,7 @@ func (r *Reader) awaitProgressLocked(ctx context.Context, deadline time.Time) er
 		return io.ErrClosedPipe
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case errors.Is(err, kafka.OffsetOutOfRange), limited.Err() != nil, r.cursor.fetches.Load() > 0:
+	case errors.Is(err, kafka.OffsetOutOfRange), limited.Err() != nil, r.fetches.Load() > 0:
 		return errUndecided
 	case err != nil:
 		return err

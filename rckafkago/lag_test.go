@@ -65,7 +65,7 @@ func TestLagIsZeroAtTheLastDeliverableMessage(t *testing.T) {
 		for name, lag := range lagFuncs {
 			r := f.reader(smallFetches)
 			require.Equal(t, []int64{0, 1, 6, 39}, f.readUntilNoLag(r, lag), name)
-			require.EqualValues(t, 40, r.Offset())
+			require.EqualValues(t, 71, r.Offset())
 			require.EqualValues(t, 4, r.Stats().Messages)
 		}
 	})

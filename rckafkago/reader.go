@@ -14,6 +14,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/segmentio/kafka-go"
@@ -35,6 +36,9 @@ type Reader struct {
 	cursor    *cursor    // nil with a GroupID
 	polling   *pollLock  // held while polling and seeking
 	horizons  *horizons
+	tails     tailWatch
+	usage     usage
+	fetches   atomic.Int32 // calls of FetchMessage in progress
 
 	background sync.WaitGroup // ends soon after open
 	closeOnce  sync.Once
@@ -90,7 +94,7 @@ func NewReaderWithOptions(config kafka.ReaderConfig, opts ...kgo.Opt) (*Reader, 
 		abort()
 		return nil, fmt.Errorf("cannot create a kafka reader: %w", err)
 	}
-	r.background.Go(func() { newWatchdog(r.consumer, r.monitor).run(r.open) })
+	r.background.Go(func() { newWatchdog(r).run(r.open) })
 	if r.committer != nil && config.CommitInterval > 0 {
 		r.background.Go(func() { r.committer.run(r.open) })
 	}
@@ -117,6 +121,9 @@ func (r *Reader) Close() error {
 			r.committer.close(r.consumer.Kgo().Context())
 		}
 		r.consumer.Close()
+		if r.group != nil {
+			r.warnOfCommittedStart()
+		}
 	})
 	return nil
 }
@@ -124,6 +131,7 @@ func (r *Reader) Close() error {
 // ReadMessage returns the next message and, in a group, commits it. A message whose commit
 // fails is returned again by the next call. After Close, the error wraps io.EOF.
 func (r *Reader) ReadMessage(ctx context.Context) (kafka.Message, error) {
+	r.usage.commits.Store(true)
 	next := r.fetch(ctx)
 	m, err := next.message, next.err
 	if err != nil {
@@ -155,9 +163,10 @@ func (r *Reader) FetchMessage(ctx context.Context) (kafka.Message, error) {
 }
 
 func (r *Reader) fetch(ctx context.Context) polled {
-	if r.cursor != nil {
-		r.cursor.beginFetch(r.polling)
-		defer r.cursor.endFetch()
+	r.fetches.Add(1)
+	defer r.fetches.Add(-1)
+	if r.cursor != nil && len(r.cursor.searching) > 0 {
+		r.polling.interrupt()
 	}
 	for r.open.Err() == nil {
 		if err := r.polling.lock(ctx); err != nil {
@@ -233,7 +242,9 @@ func (r *Reader) pollLocked(ctx context.Context) polled {
 			}
 			return next
 		case !next.ok:
-			r.cursor.checkFloor(r.position())
+			pos := r.position()
+			r.cursor.checkFloor(pos)
+			r.passTailLocked(pos)
 			return next
 		case r.cursor.accept(next.message.Offset):
 			return next
@@ -268,6 +279,8 @@ func (r *Reader) deliverLocked(next *polled) {
 	if r.cursor != nil {
 		r.cursor.advance(next.message.Offset, next.end)
 	}
+	r.tails.unseen.Store(false)
+	r.usage.reliesOnStart.Store(true)
 	r.monitor.delivered(&next.message)
 }
 

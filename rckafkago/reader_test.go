@@ -162,7 +162,7 @@ func TestPartitionReader(t *testing.T) {
 		messages := f.fetch(r, 0, 1, 6)
 		lag, err = r.ReadLag(t.Context())
 		require.NoError(t, err)
-		require.Equal(t, []int64{7, 0, 0, 8}, []int64{r.Offset(), r.Lag(), lag, messages[2].HighWaterMark})
+		require.Equal(t, []int64{8, 0, 0, 8}, []int64{r.Offset(), r.Lag(), lag, messages[2].HighWaterMark})
 		require.ErrorIs(t, f.fetchError(r), context.DeadlineExceeded)
 		require.Equal(t, "0", string(messages[0].Value), "a message outlasts later polls")
 		require.EqualValues(t, 3, r.Stats().Messages)

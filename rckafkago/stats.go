@@ -5,11 +5,17 @@ import (
 	"time"
 
 	"github.com/segmentio/kafka-go"
+
+	"example.com/readcommitted/rcconsumer"
 )
 
 // Stats returns the gauges, and the counters since the previous call. Lag is the readable lag of
 // all assigned partitions. ReadTime, FetchSize and FetchBytes are zero.
+//
+// If there is lag but no buffered message, it waits as [Reader.Offset] does, so that a loop may
+// read until Lag is 0.
 func (r *Reader) Stats() (s kafka.ReaderStats) {
+	lags := r.awaitTails(func(p rcconsumer.Position) bool { return knownLag(p) == 0 })
 	m, c := r.monitor, &r.config
 	m.update(func() {
 		s = m.stats
@@ -19,10 +25,8 @@ func (r *Reader) Stats() (s kafka.ReaderStats) {
 	s.Bytes = m.bytes.Swap(0)
 	s.Offset = m.offset.Load()
 	s.DeprecatedFetchesWithTypo = s.Fetches
-	for _, p := range r.consumer.Lag() {
-		if p.Next >= 0 {
-			s.Lag += p.ReadableLag()
-		}
+	for i := range lags {
+		s.Lag += knownLag(lags[i].Position)
 	}
 	queued := r.consumer.BufferedFetchRecords()
 	if r.cursor != nil && r.cursor.peekedOffset.Load() >= 0 {
@@ -41,6 +45,14 @@ func (r *Reader) Stats() (s kafka.ReaderStats) {
 		s.Partition = "-1"
 	}
 	return s
+}
+
+// knownLag is 0 until the start offset is known.
+func knownLag(p rcconsumer.Position) int64 {
+	if p.Next < 0 {
+		return 0
+	}
+	return p.ReadableLag()
 }
 
 func observe(s *kafka.DurationStats, d time.Duration) {

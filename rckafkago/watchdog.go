@@ -32,12 +32,14 @@ var stallCauses = []rcconsumer.Cause{
 // watchdog reports the problems that the consumer retries or waits for, because a kafka-go program
 // does not call Health. It logs those that last, and makes a stalled partition an error.
 type watchdog struct {
+	reader   *Reader
 	consumer *rcconsumer.Consumer
 	monitor  *monitor
 
 	logged     map[rcconsumer.Cause]loggedProblem // only current problems
 	wasStale   bool                               // at the previous check
 	reportedAt time.Time                          // of the latest stall
+	tail       tailWait
 }
 
 type loggedProblem struct {
@@ -45,8 +47,15 @@ type loggedProblem struct {
 	count int
 }
 
-func newWatchdog(c *rcconsumer.Consumer, m *monitor) *watchdog {
-	return &watchdog{consumer: c, monitor: m}
+// tailWait is a series of checks that found a read waiting after a tail.
+type tailWait struct {
+	since    time.Time // zero if the latest check did not
+	offset   int64     // of Stats; a new one starts another series
+	isLogged bool      // for any series
+}
+
+func newWatchdog(r *Reader) *watchdog {
+	return &watchdog{reader: r, consumer: r.consumer, monitor: r.monitor}
 }
 
 func (w *watchdog) run(ctx context.Context) {
@@ -62,6 +71,7 @@ func (w *watchdog) run(ctx context.Context) {
 		w.checkStall(problems, time.Now())
 		if w.monitor.logger.Level() != kgo.LogLevelNone {
 			w.log(ctx, problems, time.Now())
+			w.checkTail(time.Now())
 		}
 	}
 }
@@ -88,6 +98,20 @@ func (w *watchdog) checkStall(problems []rcconsumer.Reason, now time.Time) {
 		w.monitor.reportStall(problems[cause].Text)
 	}
 	w.wasStale = stale
+}
+
+// checkTail warns, once, of a read that has waited after a tail for minProblemAge.
+func (w *watchdog) checkTail(now time.Time) {
+	switch offset := w.monitor.offset.Load(); {
+	case w.tail.isLogged:
+	case !w.reader.waitsAfterTail():
+		w.tail = tailWait{}
+	case w.tail.since.IsZero() || offset != w.tail.offset:
+		w.tail = tailWait{since: now, offset: offset}
+	case now.Sub(w.tail.since) >= minProblemAge:
+		w.tail.isLogged = true
+		w.reader.warnOfTail()
+	}
 }
 
 // log logs each lasting problem when it is new, has spread, or was last logged long ago.
