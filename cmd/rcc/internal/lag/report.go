@@ -170,34 +170,35 @@ func newReport(s Snapshot, l limits) report {
 	if l != noLimits && len(rows) == 0 {
 		rows = append(rows, failedRow("", "", errors.New("cannot check a limit, because no group has a commit or assignment")))
 	}
-	if l != noLimits {
-		rows = append(rows, l.unchecked(s.Rows)...)
+	totals := map[string]*total{}
+	addToTotal := func(r *Row) {
+		if r.Group == "" {
+			return
+		}
+		if totals[r.Group] == nil {
+			totals[r.Group] = new(newTotal(r.Group, s.Groups[r.Group]))
+		}
+		totals[r.Group].add(r, l)
+	}
+	for _, r := range rows {
+		addToTotal(r)
+	}
+	for _, r := range l.unchecked(rows, totals) {
+		rows = append(rows, r)
+		addToTotal(r)
 	}
 	slices.SortStableFunc(rows, func(a, b *Row) int {
 		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic), cmp.Compare(orZero(a.Partition), orZero(b.Partition)))
 	})
-	totals := []total{}
-	for i, r := range rows {
-		if r.Group == "" {
-			continue
-		}
-		if i == 0 || rows[i-1].Group != r.Group {
-			totals = append(totals, newTotal(r.Group, s.Groups[r.Group]))
-		}
-		totals[len(totals)-1].add(r, l)
+	groups := []total{}
+	for _, name := range slices.Sorted(maps.Keys(totals)) {
+		groups = append(groups, *totals[name])
 	}
-	return report{Schema: reportSchema, Time: time.Now().UTC(), Groups: totals, Rows: append([]*Row{}, rows...), Warnings: warnings}
+	return report{Schema: reportSchema, Time: time.Now().UTC(), Groups: groups, Rows: append([]*Row{}, rows...), Warnings: warnings}
 }
 
 // unchecked returns an unknown row for each group that may exceed a limit without proof.
-func (l limits) unchecked(rows []*Row) (unknown []*Row) {
-	totals := map[string]*total{}
-	for _, r := range rows {
-		if totals[r.Group] == nil {
-			totals[r.Group] = new(total)
-		}
-		totals[r.Group].add(r, l)
-	}
+func (l limits) unchecked(rows []*Row, totals map[string]*total) (unknown []*Row) {
 	seen := map[string]bool{"": true}
 	for _, r := range rows {
 		if r.err != nil || seen[r.Group] {
