@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"regexp"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -47,11 +48,9 @@ func keepWriting(t *testing.T, c *kafkatest.Cluster, topic, group string) {
 	})
 }
 
-// joinWithoutCommits creates a share group and a Streams group.
-func joinWithoutCommits(t *testing.T, c *kafkatest.Cluster, topic, share, streams string) {
-	versions := kversion.Stable()
-	versions.SetMaxKeyVersion(kmsg.StreamsGroupHeartbeat.Int16(), 0)
-	client := c.Client(t, kgo.MaxVersions(versions))
+// joinShareGroup creates a share group.
+func joinShareGroup(t *testing.T, c *kafkatest.Cluster, topic, share string) {
+	client := c.Client(t)
 	kafkatest.Wait(t, "the share group", func(ctx context.Context) (string, bool) {
 		req := kmsg.NewPtrShareGroupHeartbeatRequest()
 		req.GroupID = share
@@ -60,20 +59,66 @@ func joinWithoutCommits(t *testing.T, c *kafkatest.Cluster, topic, share, stream
 		resp, err := req.RequestWith(ctx, client)
 		return fmt.Sprint(resp, err), err == nil && resp.ErrorCode == 0
 	})
+}
+
+// joinStreamsGroup sends the first heartbeat of a member of a Streams group (KIP-1071).
+func joinStreamsGroup(t *testing.T, c *kafkatest.Cluster, topic, streams string) *kmsg.StreamsGroupHeartbeatResponse {
 	req := kmsg.NewPtrStreamsGroupHeartbeatRequest()
 	req.Group = streams
 	req.MemberID = "member"
 	req.ProcessID = new("process")
-	req.RebalanceTimeoutMillis = 60_000
+	req.RebalanceTimeoutMillis = 600_000
 	req.ActiveTasks = []kmsg.TaskIDs{}
 	req.StandbyTasks = []kmsg.TaskIDs{}
 	req.WarmupTasks = []kmsg.TaskIDs{}
 	req.Topology = &kmsg.StreamsGroupHeartbeatRequestTopology{
 		Subtopologies: []kmsg.StreamsGroupHeartbeatRequestTopologySubtopology{{SubtopologyID: "0", SourceTopics: []string{topic}}},
 	}
+	return streamsHeartbeat(t, c, req)
+}
+
+func streamsHeartbeat(t *testing.T, c *kafkatest.Cluster, req *kmsg.StreamsGroupHeartbeatRequest) *kmsg.StreamsGroupHeartbeatResponse {
+	versions := kversion.Stable()
+	versions.SetMaxKeyVersion(kmsg.StreamsGroupHeartbeat.Int16(), 0)
+	client := c.Client(t, kgo.MaxVersions(versions))
+	defer client.Close()
 	resp, err := req.RequestWith(t.Context(), client.SeedBrokers()[0]) // kgo does not route it
 	require.NoError(t, err)
 	require.NoError(t, kerr.ErrorForCode(resp.ErrorCode), resp.ErrorMessage)
+	return resp
+}
+
+// The member has both partitions, and commits only on the first.
+func TestRealStreamsTaskWithoutACommitHasLag(t *testing.T) {
+	t.Parallel()
+	kafkatest.LocalTier(t, "needs Streams groups")
+	c := kafkatest.Real(t, kafkatest.Config{Version: localkafka.DefaultVersion})
+	group, topic := kafkatest.Name(t), c.Topic(t, kafkatest.TopicConfig{Partitions: 2})
+	lagCommit(t, c, group, topic, 0)
+	resp := joinStreamsGroup(t, c, topic, group)
+	kafkatest.Wait(t, "the tasks", func(context.Context) (string, bool) {
+		if len(resp.ActiveTasks) == 0 {
+			req := kmsg.NewPtrStreamsGroupHeartbeatRequest()
+			req.Group = group
+			req.MemberID = "member"
+			req.MemberEpoch = resp.MemberEpoch
+			resp = streamsHeartbeat(t, c, req)
+		}
+		return fmt.Sprint(resp), len(resp.ActiveTasks) > 0
+	})
+
+	exporter := startExporter(t, "-b", c.Addrs()[0], "--group", regexp.QuoteMeta(group)+".*")
+	waitFor := func(series string) {
+		kafkatest.Wait(t, series, func(ctx context.Context) (string, bool) {
+			text, err := httpGet(ctx, exporter+"/metrics")
+			return fmt.Sprint(text, err), strings.Contains(text, series+"\n")
+		})
+	}
+	labels := fmt.Sprintf(`{group=%q,topic=%q,partition="1"}`, group, topic)
+	waitFor("rcc_group_no_commit_records" + labels + " 0")
+	c.Produce(t, topic, 1, kafkatest.Values("a", "b", "c"))
+	waitFor("rcc_group_readable_lag_records" + labels + " 3")
+	waitFor(fmt.Sprintf("rcc_group_members{group=%q} 1", group))
 }
 
 func TestRealOnlyStalledGroupsAlertOnABusyCluster(t *testing.T) {
@@ -111,7 +156,8 @@ func TestRealOnlyStalledGroupsAlertOnABusyCluster(t *testing.T) {
 	c.Produce(t, quiet, 1, hourOld(100))
 	lagCommit(t, c, group("one-partition"), quiet, 100)
 	c.Client(t, kgo.ConsumerGroup(group("at-end")), kgo.ConsumeTopics(quiet), kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd()))
-	joinWithoutCommits(t, c, quiet, group("share"), group("streams"))
+	joinShareGroup(t, c, quiet, group("share"))
+	joinStreamsGroup(t, c, quiet, group("streams"))
 
 	expired := topic(1)
 	c.Produce(t, expired, 0, hourOld(50))

@@ -177,10 +177,11 @@ func (c *Collector) collectOnce(ctx context.Context, watched []string) (s Snapsh
 }
 
 // uncovered returns the share groups, which have no commits, and the Streams groups (KIP-1071)
-// that have none yet, because their assignments are not loaded.
+// whose assignment is not known, or that have neither a task nor a commit.
 func uncovered(types map[string]string, groups []*group) map[string]string {
 	for _, g := range groups {
-		if len(g.commits) > 0 && (!g.tentative || len(g.topics) > 0) { // a tentative group has placeholders
+		hasCommits := len(g.commits) > 0 && (!g.tentative || len(g.topics) > 0) // a tentative group has placeholders
+		if g.assigned != nil && (hasCommits || len(g.assignedTopics) > 0) {
 			delete(types, g.name)
 		}
 	}

@@ -26,6 +26,7 @@ type group struct {
 	topics   []string                    // the topics to report
 	filtered bool                        // Selection.MatchTopic rejected some topics
 
+	coordinator    int32 // the broker of the latest response
 	membership     Membership
 	assignedTopics []string
 	assigned       map[assignedPartition]bool // nil if the assignment is not known
@@ -79,6 +80,8 @@ type groupRequest[Request kmsg.Request, Response kmsg.Response] struct {
 	name   string
 	build  func([]*group) Request
 	groups func(Request) []string
+	// unrouted means that kgo does not route the request. Each group must have had a response.
+	unrouted bool
 	// apply passes each group of a response to update. It runs concurrently for
 	// different groups.
 	apply func(resp Response, update func(name string, f func(*group) error))
@@ -113,10 +116,15 @@ func (r groupRequest[Request, Response]) sendChunk(ctx context.Context, client *
 		}
 	}
 	var failure error
-	for _, shard := range client.RequestSharded(ctx, r.build(groups)) {
+	for _, shard := range r.request(ctx, client, groups) {
 		failure = cmp.Or(failure, shard.Err)
 		if resp, ok := shard.Resp.(Response); ok && shard.Err == nil {
-			r.apply(resp, update)
+			r.apply(resp, func(name string, f func(*group) error) {
+				update(name, func(g *group) error {
+					g.coordinator = shard.Meta.NodeID
+					return f(g)
+				})
+			})
 		} else if req, ok := shard.Req.(Request); ok {
 			for _, name := range r.groups(req) {
 				update(name, func(*group) error { return cmp.Or(shard.Err, broker.ErrOmitted) })
@@ -126,6 +134,28 @@ func (r groupRequest[Request, Response]) sendChunk(ctx context.Context, client *
 	for _, g := range waiting {
 		g.err = cli.WrapRequestError(r.name, cmp.Or(failure, broker.ErrOmitted))
 	}
+}
+
+// request returns the response of each coordinator.
+func (r groupRequest[Request, Response]) request(ctx context.Context, client *kgo.Client, groups []*group) []kgo.ResponseShard {
+	if !r.unrouted {
+		return client.RequestSharded(ctx, r.build(groups))
+	}
+	byCoordinator := map[int32][]*group{}
+	for _, g := range groups {
+		byCoordinator[g.coordinator] = append(byCoordinator[g.coordinator], g)
+	}
+	shards := make([]kgo.ResponseShard, len(byCoordinator))
+	var wg sync.WaitGroup
+	for i, node := range slices.Sorted(maps.Keys(byCoordinator)) {
+		wg.Go(func() {
+			req := r.build(byCoordinator[node])
+			resp, err := client.Broker(int(node)).RetriableRequest(ctx, req)
+			shards[i] = kgo.ResponseShard{Meta: kgo.BrokerMetadata{NodeID: node}, Req: req, Resp: resp, Err: err}
+		})
+	}
+	wg.Wait()
+	return shards
 }
 
 func groupNames(groups []*group) (names []string) {
