@@ -23,10 +23,10 @@ block partitions, as Prometheus metrics on /metrics. The groups may use any
 client. rcc only reads, and a scrape sends nothing to Kafka.
 
 Readable lag is an upper bound, and 0 if only markers and aborted records
-remain. rcc reads records only behind a commit that stands still, and estimates
-the other ages from end offsets. A value that is not known is absent. rcc keeps
-running through an outage, which shows in rcc_exporter_unknown_rows, and exits
-with 0 on SIGTERM.
+remain. rcc reads records only behind a commit that stands still or to check a
+doubtful age, and estimates the other ages from end offsets. A value that is not
+known is absent. rcc keeps running through an outage, which shows in
+rcc_exporter_unknown_rows, and exits with 0 on SIGTERM.
 
 /-/healthy succeeds while rcc runs, and /-/ready while /metrics has data.
 

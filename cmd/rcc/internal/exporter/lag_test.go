@@ -133,6 +133,7 @@ func TestNewExporterEstimatesTheAgeOfAMovingCommit(t *testing.T) {
 		settlesIn       int // collections
 	}{
 		"one group":      {behind: []int64{40}},
+		"hours behind":   {behind: []int64{1200}},
 		"above the LSO":  {behind: []int64{40}, openTransaction: true},
 		"several groups": {behind: []int64{25, 60, 110}, settlesIn: 2},
 	} {

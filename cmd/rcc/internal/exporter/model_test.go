@@ -14,7 +14,7 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-var modelSeeds = flag.Uint64("model-seeds", 2, "number of runs of TestAlertsFollowTheModel")
+var modelSeeds = flag.Uint64("model-seeds", 2, "number of runs of TestAlertsFollowTheModel, and a tenth of those of TestAgesFollowTheModel")
 
 const (
 	modelInterval   = time.Minute
@@ -61,13 +61,16 @@ type lagModel struct {
 	startedAt time.Time // of the exporter
 }
 
-// write appends one transaction, which may have a timestamp in the future.
+// write appends one transaction, whose timestamps may be in the future or missing.
 func (m *lagModel) write(partition int32) {
 	log, commits := &m.logs[partition], m.rng.IntN(2) == 0
 	for range 1 + m.rng.IntN(4) {
 		batch := batchOf(1+m.rng.IntN(40), 50)
-		if m.rng.IntN(30) == 0 {
-			batch.Timestamp = time.Now().Add(1000 * time.Hour).UnixMilli()
+		switch m.rng.IntN(30) {
+		case 0:
+			batch = stamped(batch, 1000*time.Hour)
+		case 1:
+			batch = withoutTimestamp()
 		}
 		base := m.producer.Produce(m.t, "audit", partition, batch)
 		log.end = base + int64(len(batch.Records)) + 1

@@ -25,6 +25,21 @@ func (tr *traffic) OnBrokerRead(_ kgo.BrokerMetadata, _ int16, bytes int, _, _ t
 	tr.bytes.Add(int64(bytes))
 }
 
+// realFixture returns an exporter of one topic, for the groups whose names are a prefix, a dash and more.
+func realFixture(t *testing.T, c *kafkatest.Cluster, prefix, topic string, classify lag.Limit, opts ...kgo.Opt) *fixture {
+	o := options{timeout: time.Minute, classify: classify, readBudget: defaultReadBudget}
+	var err error
+	o.groups, err = cli.ParsePatterns("", []string{regexp.QuoteMeta(prefix) + "-.*"})
+	require.NoError(t, err)
+	o.topics, err = cli.ParsePatterns("", []string{topic})
+	require.NoError(t, err)
+	f := &fixture{t: t, cluster: c}
+	f.exporter, err = newExporter(cli.NewApp(nil, nil, new(strings.Builder)), o)
+	require.NoError(t, err)
+	f.connect(c.Client(t, opts...))
+	return f
+}
+
 // It logs the figures in docs/exporter.md.
 func TestRealTrafficPerCollection(t *testing.T) {
 	kafkatest.LocalTier(t, "writes 160 MB")
@@ -59,17 +74,8 @@ func TestRealTrafficPerCollection(t *testing.T) {
 		{"busy, stalled", 10, func(g, _ int) int64 { return int64(g * records) }, 9, 3, 1_000_000},
 	} {
 		prefix := kafkatest.Name(t)
-		o := options{timeout: time.Minute, classify: lag.DefaultClassify, readBudget: defaultReadBudget}
-		var err error
-		o.groups, err = cli.ParsePatterns("", []string{regexp.QuoteMeta(prefix) + "-.*"})
-		require.NoError(t, err)
-		o.topics, err = cli.ParsePatterns("", []string{topic})
-		require.NoError(t, err)
-		f := &fixture{t: t, cluster: c}
-		f.exporter, err = newExporter(cli.NewApp(nil, nil, new(strings.Builder)), o)
-		require.NoError(t, err)
 		var seen traffic
-		f.connect(c.Client(t, kgo.WithHooks(&seen)))
+		f := realFixture(t, c, prefix, topic, lag.DefaultClassify, kgo.WithHooks(&seen))
 
 		for i := range tt.warmUp + tt.collections {
 			if i == tt.warmUp {

@@ -39,7 +39,7 @@ func ageOf(timestamp int64, now time.Time) *float64 {
 	if timestamp < 0 || timestamp > now.Add(maxClockSkew).UnixMilli() {
 		return nil
 	}
-	return new(float64(max(0, now.UnixMilli()-timestamp)) / 1000)
+	return new(secondsSince(timestamp, now))
 }
 
 // waitsForTransaction reports whether the group will get held-back records only after a

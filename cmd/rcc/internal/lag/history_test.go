@@ -1,7 +1,6 @@
 package lag
 
 import (
-	"math"
 	"testing"
 	"time"
 
@@ -27,19 +26,4 @@ func TestHistoryBoundsTheAgeOfEachOffset(t *testing.T) {
 
 	h.forgetBelow((collections - 1) * perCollection)
 	require.Len(t, h.points, 1, "a group that has caught up needs none but the latest")
-}
-
-func TestTimestampsGiveNoUpperBound(t *testing.T) {
-	now := time.Now()
-	var h history
-	h.observe(100, 120, now)
-	h.insert(-1, now.Add(-5*time.Second))
-	h.insert(40, now.Add(-20*time.Second))
-	for offset, want := range map[int64]float64{39: 20, 40: 5, 99: 5} {
-		seconds, tolerance := h.age(offset, false, now)
-		require.InDelta(t, want, seconds, 0, offset)
-		require.True(t, math.IsInf(tolerance, 1), offset)
-	}
-	seconds, _ := h.age(110, true, now)
-	require.InDelta(t, 5, seconds, 0, "above the LSO")
 }

@@ -29,6 +29,7 @@ type logMemory struct {
 	createdIn, usedIn int // collections
 	leaderEpoch       int32
 	history           history
+	times             timeIndex // is empty unless an offset from lowest on predates history
 	// lowest is the lowest offset whose age a row of collection usedIn may need.
 	lowest int64
 	// tails holds the searches. They start over if leaderEpoch changes, because a new leader may
@@ -37,6 +38,8 @@ type logMemory struct {
 	// firstOffsets has, for each group that was assigned the partition without a commit, the LSO at
 	// that time. Whatever its reset policy, the group must read what follows.
 	firstOffsets map[string]*firstOffset
+	// ages has the groups that are more than minAgeGap behind.
+	ages map[string]knownAge
 }
 
 type firstOffset struct {
@@ -106,6 +109,18 @@ func (log *logMemory) firstOffsetOf(group string, assigned bool) (offset int64, 
 	return first.offset, true
 }
 
+func (log *logMemory) rememberAge(group string, age knownAge) {
+	if !fallsShort(0, age.seconds) {
+		delete(log.ages, group)
+		return
+	}
+	if log.ages == nil {
+		log.ages = map[string]knownAge{}
+	}
+	age.usedIn = log.usedIn
+	log.ages[group] = age
+}
+
 // end forgets what the collection has not used. If it was incomplete, rows may only be missing,
 // so that takes longer.
 func (m *memory) end(complete bool) {
@@ -128,6 +143,10 @@ func (m *memory) end(complete bool) {
 		for _, t := range log.tails {
 			log.lowest = min(log.lowest, t.next)
 		}
+		maps.DeleteFunc(log.ages, func(_ string, age knownAge) bool { return age.usedIn < oldest })
 		log.history.forgetBelow(log.lowest)
+		if !log.history.predates(log.lowest, true) {
+			log.times = timeIndex{}
+		}
 	}
 }

@@ -19,13 +19,18 @@ import (
 type tailKey struct {
 	start       int64 // -1 for the log start
 	uncommitted bool  // it is above the LSO, and ends at the high watermark
+	dated       bool  // it looks for any batch whose timestamp gives an age, instead of a deliverable record
 }
 
 func (k tailKey) compare(other tailKey) int {
+	return cmp.Or(compareBools(k.uncommitted, other.uncommitted), compareBools(k.dated, other.dated), cmp.Compare(k.start, other.start))
+}
+
+func compareBools(a, b bool) int {
 	switch {
-	case k.uncommitted == other.uncommitted:
-		return cmp.Compare(k.start, other.start)
-	case k.uncommitted:
+	case a == b:
+		return 0
+	case a:
 		return 1
 	default:
 		return -1
@@ -129,14 +134,17 @@ func (t *tail) account(result pass.Result) error {
 	for _, k := range result.Kept {
 		switch {
 		case k.First() >= t.end, k.Last < t.next:
+		case t.dated:
+			t.timestamp = k.Batch.MaxTimestamp()
+			t.found = ageOf(t.timestamp, time.Now()) != nil
 		case k.Control:
 			t.markers++
 		default:
 			t.timestamp, t.found = firstRecord(k)
-			if t.found {
-				t.next = max(t.next, k.First())
-				return nil
-			}
+		}
+		if t.found {
+			t.next = max(t.next, k.First())
+			return nil
 		}
 	}
 	next := min(result.Next, t.end)

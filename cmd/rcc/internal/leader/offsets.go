@@ -25,7 +25,7 @@ type offsetQuery struct {
 	name      string
 	timestamp func(*Partition) int64
 	isolation int8
-	set       func(*Partition, int64) // called concurrently for different partitions
+	set       func(*Partition, broker.ListedOffset) // called concurrently for different partitions
 }
 
 // LoadOffsets sets the offsets or the error of every partition. It requests the
@@ -34,11 +34,11 @@ func (c *Client) LoadOffsets(ctx context.Context, partitions []*Partition) {
 	earliest := func(*Partition) int64 { return broker.Earliest }
 	latest := func(*Partition) int64 { return broker.Latest }
 	for _, q := range []offsetQuery{
-		{"log start offset", earliest, broker.ReadUncommitted, func(p *Partition, offset int64) { p.LogStart = offset }},
-		{"high watermark", latest, broker.ReadUncommitted, func(p *Partition, offset int64) { p.HW = offset }},
-		{"last stable offset", latest, broker.ReadCommitted, func(p *Partition, offset int64) {
-			p.LSO = offset
-			p.HW = max(p.HW, offset)
+		{"log start offset", earliest, broker.ReadUncommitted, func(p *Partition, l broker.ListedOffset) { p.LogStart = l.Offset }},
+		{"high watermark", latest, broker.ReadUncommitted, func(p *Partition, l broker.ListedOffset) { p.HW = l.Offset }},
+		{"last stable offset", latest, broker.ReadCommitted, func(p *Partition, l broker.ListedOffset) {
+			p.LSO = l.Offset
+			p.HW = max(p.HW, l.Offset)
 		}},
 	} {
 		c.retry(ctx, partitions, func(node int32, led []*Partition) { c.listOffsets(ctx, node, led, q) })
@@ -51,25 +51,30 @@ func (c *Client) OffsetsAt(ctx context.Context, partitions []*Partition, b cli.B
 	if b.Kind != cli.AtTime {
 		return nil
 	}
-	return c.offsetsAt(ctx, partitions, "offset at "+b.Text, func(*Partition) time.Time { return b.When })
-}
-
-// OffsetsAtTimes is like [Client.OffsetsAt], with a time for each partition.
-func (c *Client) OffsetsAtTimes(ctx context.Context, times map[*Partition]time.Time) map[*Partition]int64 {
-	return c.offsetsAt(ctx, slices.Collect(maps.Keys(times)), "offset by time", func(p *Partition) time.Time { return times[p] })
-}
-
-func (c *Client) offsetsAt(ctx context.Context, partitions []*Partition, name string, at func(*Partition) time.Time) map[*Partition]int64 {
-	var mu sync.Mutex
+	at := max(0, b.When.UnixMilli()) // negative timestamps have special meanings
 	offsets := make(map[*Partition]int64, len(partitions))
-	ms := func(p *Partition) int64 { return max(0, at(p).UnixMilli()) } // negative timestamps have special meanings
-	q := offsetQuery{name, ms, broker.ReadUncommitted, func(p *Partition, offset int64) {
+	for p, listed := range c.lookUp(ctx, partitions, "offset at "+b.Text, func(*Partition) int64 { return at }) {
+		offsets[p] = listed.Offset
+	}
+	return offsets
+}
+
+// LookUpTimes returns each partition's first record at or after a time in Unix milliseconds, or that
+// of [broker.MaxTimestamp]. It omits the partitions that fail.
+func (c *Client) LookUpTimes(ctx context.Context, times map[*Partition]int64) map[*Partition]broker.ListedOffset {
+	return c.lookUp(ctx, slices.Collect(maps.Keys(times)), "offset by time", func(p *Partition) int64 { return times[p] })
+}
+
+func (c *Client) lookUp(ctx context.Context, partitions []*Partition, name string, at func(*Partition) int64) map[*Partition]broker.ListedOffset {
+	var mu sync.Mutex
+	results := make(map[*Partition]broker.ListedOffset, len(partitions))
+	q := offsetQuery{name, at, broker.ReadUncommitted, func(p *Partition, listed broker.ListedOffset) {
 		mu.Lock()
 		defer mu.Unlock()
-		offsets[p] = offset
+		results[p] = listed
 	}}
 	c.retry(ctx, partitions, func(node int32, led []*Partition) { c.listOffsets(ctx, node, led, q) })
-	return offsets
+	return results
 }
 
 // listOffsets sends one request, and sets the error of each partition that gets no offset.
@@ -86,7 +91,7 @@ func (c *Client) listOffsets(ctx context.Context, node int32, partitions []*Part
 		if err := listed[i].Err; err != nil {
 			p.fail(&OffsetError{q.name, err}, time.Since(began))
 		} else {
-			q.set(p, listed[i].Offset)
+			q.set(p, listed[i])
 		}
 	}
 }
