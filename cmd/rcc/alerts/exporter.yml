@@ -1,7 +1,8 @@
 # Alert rules for rcc exporter. Adjust the thresholds to your traffic.
 #
-# Instances that watch one cluster must differ only in the labels instance and pod. The alerts
-# about Kafka drop those, so each fires once and outlasts the instance that raised it.
+# Instances that watch one cluster must differ only in the labels that the rules list: those that
+# Prometheus, Kubernetes and Helm give each pod or release. The alerts about Kafka drop those, so
+# each fires once and outlasts the instance that raised it. Add yours after pod_template_hash in each list.
 #
 # While no instance knows a value, its last one counts for 5 minutes, which is how long
 # KafkaExporterBlind waits. Matching ALERTS keeps that from reviving an alert that has ended.
@@ -12,9 +13,13 @@ groups:
       - alert: KafkaPartitionStuck
         expr: |
           (
-            max without (instance, pod) (rcc_partition_held_back_seconds)
+            max without (instance, pod, node, pod_template_hash, controller_revision_hash, helm_sh_chart,
+              app_kubernetes_io_version, statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index
+            ) (rcc_partition_held_back_seconds)
             or (
-              max without (instance, pod) (last_over_time(rcc_partition_held_back_seconds[5m]))
+              max without (instance, pod, node, pod_template_hash, controller_revision_hash, helm_sh_chart,
+                app_kubernetes_io_version, statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index
+              ) (last_over_time(rcc_partition_held_back_seconds[5m]))
               and on (topic, partition) ALERTS{alertname="KafkaPartitionStuck"}
             )
           ) > 300
@@ -25,11 +30,17 @@ groups:
       # The series also ends with a repair, which shows as a partition whose offsets and verdict are known.
       - alert: KafkaTransactionHanging
         expr: |
-          max without (instance, pod) (rcc_partition_blocked{verdict="hanging"}) > 0
+          max without (instance, pod, node, pod_template_hash, controller_revision_hash, helm_sh_chart,
+            app_kubernetes_io_version, statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index
+          ) (rcc_partition_blocked{verdict="hanging"}) > 0
           or (
-            max without (instance, pod) (last_over_time(rcc_partition_blocked{verdict="hanging"}[5m])) > 0
+            max without (instance, pod, node, pod_template_hash, controller_revision_hash, helm_sh_chart,
+              app_kubernetes_io_version, statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index
+            ) (last_over_time(rcc_partition_blocked{verdict="hanging"}[5m])) > 0
             and on (topic, partition) ALERTS{alertname="KafkaTransactionHanging"}
-            unless ignoring (instance, pod, verdict) (
+            unless ignoring (verdict, instance, pod, node, pod_template_hash, controller_revision_hash, helm_sh_chart,
+              app_kubernetes_io_version, statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index
+            ) (
               rcc_partition_held_back_records unless ignoring (verdict) rcc_partition_blocked{verdict="unknown"}
             )
           )
@@ -40,9 +51,13 @@ groups:
       - alert: KafkaGroupFallingBehind
         expr: |
           max without (partition) (
-            max without (instance, pod) (rcc_group_readable_lag_seconds)
+            max without (instance, pod, node, pod_template_hash, controller_revision_hash, helm_sh_chart,
+              app_kubernetes_io_version, statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index
+            ) (rcc_group_readable_lag_seconds)
             or (
-              max without (instance, pod) (last_over_time(rcc_group_readable_lag_seconds[5m]))
+              max without (instance, pod, node, pod_template_hash, controller_revision_hash, helm_sh_chart,
+                app_kubernetes_io_version, statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index
+              ) (last_over_time(rcc_group_readable_lag_seconds[5m]))
               and on (group, topic) ALERTS{alertname="KafkaGroupFallingBehind"}
             )
           ) > 300
@@ -53,7 +68,10 @@ groups:
 
       # An exporter that starts after the deletion cannot tell whether the offsets were aborted.
       - alert: KafkaGroupMissedRecords
-        expr: max without (instance, pod, partition) (last_over_time(rcc_group_deleted_unread_records[5m])) > 0
+        expr: |
+          max without (partition, instance, pod, node, pod_template_hash, controller_revision_hash, helm_sh_chart,
+            app_kubernetes_io_version, statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index
+          ) (last_over_time(rcc_group_deleted_unread_records[5m])) > 0
         labels: {severity: warning}
         annotations:
           summary: Retention has deleted offsets of {{ $labels.topic }} that {{ $labels.group }} had not read.
@@ -72,15 +90,26 @@ groups:
           summary: rcc exporter cannot tell the lag of some groups. See its log.
 
       # A target is an exporter if it has served these metrics, whatever its job is called. One that
-      # leaves service discovery has no up series, so the second part counts the targets.
+      # leaves service discovery has no up series, so the second part counts the targets. Its last
+      # comparison keeps a rollout quiet, whichever other labels it changes.
       - alert: KafkaExporterDown
         expr: |
           (up == 0 and last_over_time(rcc_exporter_collections_total[1w]))
           or (
-            count without (instance, pod) (rcc_exporter_collections_total offset 1h)
+            count without (instance, pod, node, pod_template_hash, controller_revision_hash, helm_sh_chart,
+              app_kubernetes_io_version, statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index
+            ) (rcc_exporter_collections_total offset 1h)
             unless (
-              count without (instance, pod) (up and last_over_time(rcc_exporter_collections_total[1w]))
-              >= count without (instance, pod) (rcc_exporter_collections_total offset 1h)
+              count without (instance, pod, node, pod_template_hash, controller_revision_hash, helm_sh_chart,
+                app_kubernetes_io_version, statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index
+              ) (up and last_over_time(rcc_exporter_collections_total[1w]))
+              >= count without (instance, pod, node, pod_template_hash, controller_revision_hash, helm_sh_chart,
+                app_kubernetes_io_version, statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index
+              ) (rcc_exporter_collections_total offset 1h)
+            )
+            unless on (job, namespace, cluster) (
+              count by (job, namespace, cluster) (up and last_over_time(rcc_exporter_collections_total[1w]))
+              >= count by (job, namespace, cluster) (rcc_exporter_collections_total offset 1h)
             )
           )
         for: 5m

@@ -182,3 +182,42 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, group: late, topic: orders}
             exp_annotations: {summary: Retention has deleted offsets of orders that late had not read.}
+
+  # The job kubernetes-pods of the community Helm chart copies every label of a pod, and adds its node.
+  - name: a rollout that changes a pod's labels raises no alert, and a lost replica does
+    interval: 1m
+    input_series:
+      - {series: 'up{job="pods",namespace="a",instance="1",pod="1",node="x",pod_template_hash="old"}', values: &old 1+0x69 stale}
+      - {series: 'rcc_exporter_collections_total{job="pods",namespace="a",instance="1",pod="1",node="x",pod_template_hash="old"}', values: *old}
+      - {series: 'up{job="pods",namespace="a",instance="2",pod="2",node="y",pod_template_hash="new"}', values: &new _x68 1+0x72}
+      - {series: 'rcc_exporter_collections_total{job="pods",namespace="a",instance="2",pod="2",node="y",pod_template_hash="new"}', values: *new}
+      - {series: 'up{job="pods",namespace="b",instance="3",build="41"}', values: *old}
+      - {series: 'rcc_exporter_collections_total{job="pods",namespace="b",instance="3",build="41"}', values: *old}
+      - {series: 'up{job="pods",namespace="b",instance="4",build="42"}', values: *new}
+      - {series: 'rcc_exporter_collections_total{job="pods",namespace="b",instance="4",build="42"}', values: *new}
+      - {series: 'up{job="pods",namespace="c",team="t",instance="5",node="x"}', values: *old}
+      - {series: 'rcc_exporter_collections_total{job="pods",namespace="c",team="t",instance="5",node="x"}', values: *old}
+      - {series: 'up{job="pods",namespace="c",team="t",instance="6",node="y"}', values: *stays}
+      - {series: 'rcc_exporter_collections_total{job="pods",namespace="c",team="t",instance="6",node="y"}', values: *stays}
+    alert_rule_test:
+      - alertname: KafkaExporterDown
+        eval_time: 75m
+        exp_alerts: &lost
+          - {exp_labels: {severity: warning, job: pods, namespace: c, team: t}, exp_annotations: *down}
+      - {alertname: KafkaExporterDown, eval_time: 129m, exp_alerts: *lost}
+
+  - name: a rollout neither repeats an alert nor restarts its wait
+    interval: 1m
+    input_series:
+      - series: 'rcc_partition_held_back_seconds{pod="1",node="x",pod_template_hash="old",helm_sh_chart="1",topic="orders"}'
+        values: &before 400+0x3 stale
+      - series: 'rcc_partition_held_back_seconds{pod="2",node="y",pod_template_hash="new",helm_sh_chart="2",topic="orders"}'
+        values: &after _x3 400+0x5
+      - {series: 'rcc_partition_blocked{controller_revision_hash="old",topic="orders",verdict="hanging"}', values: *before}
+      - {series: 'rcc_partition_blocked{controller_revision_hash="new",topic="orders",verdict="hanging"}', values: *after}
+      - {series: 'rcc_group_readable_lag_seconds{node="x",app_kubernetes_io_version="1",group="slow",topic="orders"}', values: *before}
+      - {series: 'rcc_group_readable_lag_seconds{node="y",app_kubernetes_io_version="2",group="slow",topic="orders"}', values: *after}
+      - {series: 'rcc_group_deleted_unread_records{statefulset_kubernetes_io_pod_name="r-0",apps_kubernetes_io_pod_index="0",topic="orders"}', values: *before}
+      - {series: 'rcc_group_deleted_unread_records{statefulset_kubernetes_io_pod_name="r-1",apps_kubernetes_io_pod_index="1",topic="orders"}', values: *after}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: [*stuck, *hanging, *behind, {labels: '{alertname="KafkaGroupMissedRecords"}', value: 1}]}
