@@ -24,7 +24,7 @@ type Program struct {
 	ReadUncommitted bool                `json:"read_uncommitted"`
 	Hint            string              `json:"hint,omitempty"`
 	Stderr          map[string][]string `json:"stderr,omitempty"` // the last lines, by the ID of a case with findings
-	Stdout          map[string][]string `json:"stdout,omitempty"` // the same, if the finding rests on the form of the output
+	Stdout          map[string][]string `json:"stdout,omitempty"` // the same, if they may explain the finding
 }
 
 // FamilyName is [conformance.FamilyName], and also knows the cases of rcc check client.

@@ -61,6 +61,7 @@ type observation struct {
 	ending   ending
 	activity activity
 	values   printed // the stream with the values
+	stdout   printed
 	stderr   printed
 	onStderr bool // values is stderr
 
@@ -122,6 +123,8 @@ func expand(command []string, vars []variable) (argv, env []string) {
 // startError is a failure to start the program.
 type startError struct{ error }
 
+func (e startError) Unwrap() error { return e.error }
+
 // run runs the program until the case is decided. No process survives it.
 func (a *attempt) run(ctx context.Context) (*observation, error) {
 	err := ctx.Err()
@@ -173,7 +176,8 @@ func (a *attempt) streams(unblock chan struct{}) (stdout, stderr io.Writer) {
 
 func (a *attempt) observe() {
 	a.seen.activity = a.broker.observe()
-	a.seen.values = a.stdout.observe()
+	a.seen.stdout = a.stdout.observe()
+	a.seen.values = a.seen.stdout
 	a.seen.stderr = a.stderr.observe()
 	a.seen.outputBytes = a.stdout.size() + a.stderr.size()
 	a.seen.onStderr = a.habits.stderr || a.Focus == clientcase.Control && len(a.seen.values.counts) == 0 && len(a.seen.stderr.counts) > 0

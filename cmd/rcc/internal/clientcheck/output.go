@@ -131,6 +131,8 @@ func (p *printed) linesBetween(from, to int64) int {
 	return p.sightings[find(to)].line - p.sightings[find(from)].line
 }
 
+func (p *printed) isBlank() bool { return len(bytes.TrimSpace(p.tail)) == 0 }
+
 // stackFrame matches a line of a stack trace in Java, Node.js or Go. These print the error first.
 var stackFrame = regexp.MustCompile(`^(\s+at |\t|[\w./*()\[\]-]+\(.*\)\s*$|created by )`)
 

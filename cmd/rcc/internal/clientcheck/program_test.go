@@ -143,6 +143,8 @@ func (q quirks) handle(ctx context.Context, r *kgo.Record, out io.Writer) (exitC
 		return 0, true
 	case q.has("prints twice, on several lines"):
 		fmt.Fprintf(out, "record %d\n  value %s\n  again %q\n", r.Offset, r.Value, r.Value)
+	case q.has("prints offsets"):
+		fmt.Fprintln(out, "offset", r.Offset)
 	case q.has("prints no line ends"):
 		fmt.Fprint(out, strconv.Quote(string(r.Value)))
 	default:

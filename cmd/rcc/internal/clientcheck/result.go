@@ -116,7 +116,20 @@ func (t *trial) unconfirmed() (facts []string) {
 
 // restsOnLines reports whether a proved fault could also be a log line of the program.
 func (t *trial) restsOnLines() bool {
-	return t.err == nil && slices.ContainsFunc(t.provedFaults(), func(f fault) bool { return f.kind == kindMarker || f.kind == kindRepeat })
+	return slices.ContainsFunc(t.provedFaults(), func(f fault) bool { return f.kind == kindMarker || f.kind == kindRepeat })
+}
+
+// needsStdout reports whether the end of stdout may explain a finding.
+func (t *trial) needsStdout() bool {
+	seen := t.last()
+	switch {
+	case seen.stdout.isBlank():
+		return false
+	case t.Focus == clientcase.Control, seen.ending == exited && seen.stderr.isBlank():
+		return true
+	default:
+		return t.restsOnLines() && !seen.onStderr
+	}
 }
 
 func kinds(faults []fault) (names []string) {

@@ -139,8 +139,8 @@ func (r *run) finish(t *trial) conformance.Outcome {
 	if len(result.Findings) > 0 {
 		r.program.Stderr[t.ID] = t.last().stderr.lastLines()
 	}
-	if t.restsOnLines() && !t.last().onStderr {
-		r.program.Stdout[t.ID] = t.last().values.lastLines()
+	if len(result.Findings) > 0 && t.needsStdout() {
+		r.program.Stdout[t.ID] = t.last().stdout.lastLines()
 	}
 	if result.Cause != conformance.CauseInterrupted {
 		r.Observe(&result)

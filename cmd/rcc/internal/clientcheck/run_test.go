@@ -92,6 +92,7 @@ func TestEachKindOfFault(t *testing.T) {
 		require.Contains(t, text(r), test.evidence)
 		require.Equal(t, test.exitCode, r.ExitCode)
 		require.Equal(t, test.quirk == "read_uncommitted", strings.Contains(text(r), "hint: "+uncommittedHint))
+		require.NotContains(t, text(r), "no fault", "the library may lack read_committed")
 	})
 }
 

@@ -84,6 +84,8 @@ func (t *trial) undecided(seen *observation) string {
 		return "the program ended with " + seen.exitStatus + " before the end of the case"
 	case seen.busyPrinting():
 		return fmt.Sprintf("the program printed more than %d MiB, and did not finish the case in time; log less, or raise --slow", heavyOutputBytes>>20)
+	case t.Focus == clientcase.Control && len(seen.values.counts) == 0 && (!seen.stdout.isBlank() || !seen.stderr.isBlank()):
+		return "the program printed lines, but none holds a value"
 	default:
 		return "the program did not finish the case in time; flush each line, or raise --slow"
 	}
