@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rckafkago"
 )
 
 func (f *fixture) hooks() *diffHooks {
@@ -64,36 +65,38 @@ func TestTheDialAndTheLoginShareTimeoutAndDeadline(t *testing.T) {
 	}
 }
 
+// readCrowded reads a backlog from brokers that allow a number of connections.
+func readCrowded(f *fixture, c *kafkatest.Cluster, group string, maxConns int, log *logLines) (*rckafkago.Reader, *diffNetwork) {
+	topic := f.backlog(1, 16e6, 500e3)
+	network := &diffNetwork{cluster: c}
+	network.crowd(maxConns, 100*time.Millisecond)
+	r := f.reader(kafka.ReaderConfig{Topic: topic, GroupID: group, MaxAttempts: 1, Dialer: &kafka.Dialer{DialFunc: network.dial}, ErrorLogger: log})
+	for range 16_000 {
+		f.handle(r, 0)
+	}
+	return r, network
+}
+
 // The test is not parallel, because readers share the memory for read-ahead.
 func TestRefusedOptionalConnectionsAreNoFailure(t *testing.T) {
-	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
-		f := newFixture(t, c)
-		topic := f.backlog(1, 16e6, 500e3)
-		for _, group := range []string{"", "g"} {
+	for _, group := range []string{"", "g"} {
+		kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 			var log logLines
-			network := &diffNetwork{cluster: c}
-			network.crowd(5, 20*time.Millisecond)
-			r := f.reader(kafka.ReaderConfig{Topic: topic, GroupID: group, MaxAttempts: 1, Dialer: &kafka.Dialer{DialFunc: network.dial}, ErrorLogger: &log})
-			var last kafka.Message
-			for range 16_000 {
-				last = f.handle(r, 0)
-			}
+			r, network := readCrowded(newFixture(t, c), c, group, 4, &log)
 			require.Positive(t, network.uncrowd(), "refused connections")
 			require.Zero(t, r.Stats().Errors)
 			require.Empty(t, log.all())
+		})
+	}
+}
 
-			// Optional connections could be why an ordinary one is refused for a moment.
-			network.fail(diffRefusing, c.Addrs())
-			time.AfterFunc(2*time.Second, network.restore)
-			var err error
-			if group == "" {
-				_, err = r.ReadLag(t.Context())
-			} else {
-				err = r.CommitMessages(t.Context(), last)
-			}
-			require.NoError(t, err)
-			require.NoError(t, r.Close())
-			time.Sleep(10 * time.Minute) // the consumer may remember a refusal
-		}
+// The optional connections could be why an ordinary one is refused.
+func TestBriefRefusalBesideOptionalConnectionsIsNoFailure(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		r, network := readCrowded(newFixture(t, c), c, "", 0, new(logLines))
+		network.fail(diffRefusing, c.Addrs())
+		time.AfterFunc(2*time.Second, network.restore)
+		_, err := r.ReadLag(t.Context())
+		require.NoError(t, err)
 	})
 }

@@ -120,7 +120,7 @@ const (
 	// diffMaxConnections is what either reader needs of one broker.
 	diffMaxConnections = 4
 	// diffBacklogLatency and the size of a backlog make the consumer read ahead.
-	diffBacklogLatency = 20 * time.Millisecond
+	diffBacklogLatency = 50 * time.Millisecond
 	diffBacklogBytes   = 16e6
 	diffBacklogPadding = 100e3
 )
