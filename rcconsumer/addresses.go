@@ -79,11 +79,15 @@ func (c *Consumer) refreshAddresses(ctx context.Context, cl *kgo.Client, wake, u
 		if time.Since(idleSince) >= maxAddressInterval {
 			refreshes = 0
 		}
-		if !c.meta.failures.Load().Active() { // otherwise no broker responds, and metadata.run retries
+		refreshes++
+		pause := backoff.Exponential(refreshes, minAddressInterval, maxAddressInterval)
+		switch {
+		case c.meta.failures.Load().Active(): // no broker responds, and metadata.run retries
+		case cl == c.cl && c.meta.dueWithin(pause): // that response has the addresses too
+		default:
 			requestAddresses(ctx, cl)
 		}
-		refreshes++
-		notify.Sleep(ctx, backoff.Exponential(refreshes, minAddressInterval, maxAddressInterval), urgent)
+		notify.Sleep(ctx, pause, urgent)
 	}
 }
 

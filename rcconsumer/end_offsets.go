@@ -70,7 +70,8 @@ type refreshTarget struct {
 	p          *partition
 	logVersion uint64 // the partition's value when the request was built
 	epoch      int32
-	verifyID   bool // no Fetch confirms the topic ID, and ListOffsets has none
+	updatedAt  time.Time // of the end offsets, or when the partition started
+	verifyID   bool      // no Fetch confirms the topic ID, and ListOffsets has none
 }
 
 func newEndOffsetRefresher(c *Consumer) *endOffsetRefresher {
@@ -109,11 +110,14 @@ func (r *endOffsetRefresher) byLeader(now time.Time) map[int32]*refreshCandidate
 		p.mu.LockPassive()
 		leader := p.leader
 		seen := later(p.pos.UpdatedAt, p.startedAt)
-		target := refreshTarget{p: p, logVersion: p.logVersion, epoch: p.leaderEpoch}
+		target := refreshTarget{p: p, logVersion: p.logVersion, epoch: p.leaderEpoch, updatedAt: seen}
 		if at := p.topicID.ConfirmedAt(); p.topicID.Unguarded() && at.Before(seen) {
 			seen = at
 		}
 		target.verifyID = p.topicID.Unguarded() || p.topicID.Unconfirmed(now.Add(-r.minAge()/2-min(r.c.cfg.maxWait, maxLongPoll)))
+		if p.failures.fetch.Active() && !p.topicID.Unconfirmed(now.Add(-outageRefreshInterval)) {
+			target.verifyID = false // the failures cause enough Metadata requests
+		}
 		p.mu.Unlock()
 		if leader == noLeader {
 			continue
@@ -167,17 +171,22 @@ func (r *endOffsetRefresher) refresh(ctx context.Context, leader int32, targets 
 	lso, hwm, err := r.listEndOffsets(ctx, leader, targets)
 	if err == nil {
 		defer r.verifyTopicIDs(ctx, leader, targets)
-		for _, target := range targets {
-			err = cmp.Or(r.c.applyEndOffsets(target, sentAt, lso[target.p.key()], hwm[target.p.key()]), err)
-		}
 	}
-	if ctx.Err() == nil && err != nil {
-		r.c.report.log(kgo.LogLevelDebug, "ListOffsets for end offsets failed", "broker", leader, "err", err)
-		if isRetriable(err) {
-			r.c.meta.refresh() // no Fetch detects a leader change of a paused partition
+	var firstErr error
+	for _, target := range targets {
+		failure := err
+		if failure == nil {
+			failure = r.c.applyEndOffsets(target, sentAt, lso[target.p.key()], hwm[target.p.key()])
 		}
+		if failure != nil && isRetriable(failure) {
+			r.c.meta.refreshFailing(target.updatedAt) // no Fetch detects a leader change of a paused partition
+		}
+		firstErr = cmp.Or(firstErr, failure)
 	}
-	r.done(leader, sentAt, err)
+	if ctx.Err() == nil && firstErr != nil {
+		r.c.report.log(kgo.LogLevelDebug, "ListOffsets for end offsets failed", "broker", leader, "err", firstErr)
+	}
+	r.done(leader, sentAt, cmp.Or(err, firstErr))
 }
 
 const (
@@ -206,7 +215,7 @@ func (r *endOffsetRefresher) verifyTopicIDs(ctx context.Context, leader int32, t
 		return
 	}
 	if err := r.verifyAtLeader(ctx, leader, topics); err != nil && ctx.Err() == nil {
-		r.c.meta.refresh()
+		r.c.meta.refreshWithin(outageRefreshInterval)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

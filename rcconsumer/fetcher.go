@@ -317,7 +317,7 @@ func (f *fetcher) roundTrip(ctx context.Context, req kmsg.Request, wait time.Dur
 	defer f.longPolls.end()
 	f.beginRequest(wait + lateResponseGrace)
 	defer f.endRequest()
-	defer f.c.meta.refreshAfter(wait + metadataRefreshGrace)() // the leader may have moved or died
+	defer f.c.meta.refreshAfter(wait+metadataRefreshGrace, f.failures.Load().Since)() // the leader may have moved or died
 	return f.c.sendFetch(ctx, f.c.cl.Broker(int(f.id)), req)
 }
 
@@ -392,12 +392,12 @@ func (f *fetcher) handleFailure(ctx context.Context, err error) {
 	f.retries++
 	now := time.Now()
 	f.failures.Fail(err, now)
+	f.c.meta.refreshFailing(f.failures.Load().Since)
 	if isUnreachable(err) {
 		f.c.monitor.RequestFailed(err)
 	}
 	f.notBefore = later(f.notBefore, now.Add(max(minBackoff, f.c.cfg.backoff(f.retries))))
 	f.fallBackToLeader(err)
-	f.c.meta.refresh()
 	err = fmt.Errorf("fetch from broker %d: %w", f.id, err)
 	if f.logLimiter.Allow(err, now) {
 		f.c.report.fetchError("", -1, err)
@@ -437,7 +437,7 @@ func (f *fetcher) endRequest() {
 // because electing a new leader takes time.
 func (f *fetcher) waitBackoff(ctx context.Context, d time.Duration) {
 	if f.retries > 0 && d > 0 {
-		stop := f.c.meta.refreshAfter(time.Second)
+		stop := f.c.meta.refreshAfter(time.Second, f.failures.Load().Since)
 		defer stop()
 	}
 	notify.Sleep(ctx, d, nil)

@@ -175,7 +175,7 @@ const healthSchema = "readcommitted.health/1"
 //
 //	{"schema":"readcommitted.health/1","ready":true,"live":true,"reasons":[
 //	 {"cause":"broker_unreachable","since":"2026-01-02T03:04:05Z","age_seconds":12.5,"count":1,
-//	  "text":"broker unreachable: broker 2 (dial 10.0.0.2:9092: connection refused); since 2026-01-02T03:04:05Z"}]}
+//	  "text":"broker unreachable: broker 2 (dial 10.0.0.2:9092: connection refused); affects orders/3; since 2026-01-02T03:04:05Z"}]}
 //
 // Other methods return 405, and a non-boolean value of live returns 400. The
 // handler never waits for a broker and disables caching. Responses name topics,

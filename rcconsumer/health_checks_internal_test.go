@@ -120,7 +120,7 @@ func TestMetadataFailureConfirmsOutage(t *testing.T) {
 
 // Once Metadata requests fail too, dial failures must not bypass their backoff.
 func TestDialFailureRefreshesMetadata(t *testing.T) {
-	c := new(Consumer)
+	c := &Consumer{monitor: monitor.New(func() {})}
 	c.meta = newMetadata(c)
 	c.onDialFailure()
 	require.Len(t, c.meta.wake, 1)

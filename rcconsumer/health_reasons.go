@@ -43,6 +43,8 @@ const maxNamedResources = 3
 // -1), or a named resource such as a broker or group.
 type resource struct {
 	name      string
+	isBroker  bool
+	broker    int32
 	topic     string
 	partition int32
 }
@@ -69,13 +71,14 @@ type finding struct {
 	resource resource
 	since    time.Time
 	detail   string
+	affected []resource // the partitions that are read from a broker
 }
 
 // findings holds the results of one Health call.
 type findings map[Cause][]finding
 
 func (fs findings) add(c Cause, res resource, since time.Time, detail string) {
-	fs[c] = append(fs[c], finding{res, since, detail})
+	fs[c] = append(fs[c], finding{resource: res, since: since, detail: detail})
 }
 
 // addStreak adds a finding if the streak is active.
@@ -105,6 +108,15 @@ func (fs findings) reasons(now time.Time) (all []Reason) {
 func reasonText(summary string, found []finding, since time.Time) string {
 	if list := listResources(found); list != "" {
 		summary += ": " + list
+	}
+	var affected []finding
+	for _, f := range found {
+		for _, partition := range f.affected {
+			affected = append(affected, finding{resource: partition})
+		}
+	}
+	if len(affected) > 0 {
+		summary += "; affects " + listResources(oldestPerResource(affected))
 	}
 	return summary + "; since " + since.UTC().Format(time.RFC3339)
 }
@@ -161,7 +173,33 @@ func (fs findings) addDialFailures(failures []monitor.DialFailure) {
 	}
 }
 
-func brokerResource(id int32) resource { return resource{name: fmt.Sprintf("broker %d", id)} }
+func brokerResource(id int32) resource {
+	return resource{name: fmt.Sprintf("broker %d", id), isBroker: true, broker: id}
+}
+
+// failingBrokers returns an empty list for each broker that has a finding.
+func (fs findings) failingBrokers() map[int32][]resource {
+	served := make(map[int32][]resource)
+	for _, found := range fs {
+		for _, f := range found {
+			if f.resource.isBroker {
+				served[f.resource.broker] = nil
+			}
+		}
+	}
+	return served
+}
+
+// addAffected adds the partitions that each broker serves to its findings.
+func (fs findings) addAffected(served map[int32][]resource) {
+	for _, found := range fs {
+		for i, f := range found {
+			if f.resource.isBroker {
+				found[i].affected = served[f.resource.broker]
+			}
+		}
+	}
+}
 
 // causeSummaries defines the order of reasons and the prefix of each Reason.Text.
 var causeSummaries = []struct {

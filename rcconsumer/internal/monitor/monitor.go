@@ -295,6 +295,18 @@ func (m *Monitor) DialFailures(now time.Time, known map[int32]bool) (failures []
 	return failures
 }
 
+// LatestDialFailure returns the streak of the broker to which a connection failed last.
+func (m *Monitor) LatestDialFailure() (latest Streak) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, d := range m.dialFailures {
+		if d.Last.After(latest.Last) {
+			latest = d.Streak
+		}
+	}
+	return latest
+}
+
 // FirstResponse returns when a broker first responded, or the zero time.
 func (m *Monitor) FirstResponse() time.Time { return m.firstResponse.Get(m.Start) }
 
