@@ -66,15 +66,14 @@ func TestDelayedCommitDoesNotRewind(t *testing.T) {
 func TestRejectedPartitionsAppearInResponse(t *testing.T) {
 	req, rejected := commitRequestAt(5), commitRequestAt(7)
 	rejected.Topics[0].Partitions[0].Partition = 3
-	all := mergeRejected(req.Topics, rejected.Topics)
-	require.Len(t, all, 1)
-	require.Len(t, all[0].Partitions, 2)
-	resp := kmsg.NewOffsetCommitResponseTopic()
-	resp.Topic = "t"
-	resp.Partitions = append(resp.Partitions, kmsg.NewOffsetCommitResponseTopicPartition())
-	cr := commitRequest{rejected: rejected.Topics, rejections: map[partitionKey]*kerr.Error{{topic: "t", partition: 3}: kerr.RebalanceInProgress}}
-	results := cr.appendRejections([]kmsg.OffsetCommitResponseTopic{resp})
-	require.Len(t, results, 1)
-	require.EqualValues(t, 3, results[0].Partitions[1].Partition)
-	require.Error(t, firstCommitError(&kmsg.OffsetCommitResponse{Topics: results}))
+	var settled settledOffsets
+	settled.add(&rejected.Topics[0], rejected.Topics[0].Partitions[0], kerr.RebalanceInProgress.Code)
+	settled.addToRequest(req)
+	require.Len(t, req.Topics, 1)
+	require.Len(t, req.Topics[0].Partitions, 2)
+	resp := &kmsg.OffsetCommitResponse{Topics: []kmsg.OffsetCommitResponseTopic{{Topic: "t", Partitions: make([]kmsg.OffsetCommitResponseTopicPartition, 1)}}}
+	settled.addToResponse(resp)
+	require.Len(t, resp.Topics, 1)
+	require.EqualValues(t, 3, resp.Topics[0].Partitions[1].Partition)
+	require.Error(t, firstCommitError(resp))
 }

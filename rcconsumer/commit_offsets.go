@@ -19,13 +19,51 @@ type pendingOffset struct {
 
 	topicID topicid.ID // the topic that the offset belongs to; zero if unknown
 	derived bool       // taken from the position or the mark, not from an argument
-	// optional is set if the offset only passes markers and aborted data, so that kgo
-	// would not commit it.
+	// optional is set if the offset only passes markers, aborted data and deleted records,
+	// so that kgo would not commit it.
 	optional bool
 }
 
 // pendingOffsets holds the offsets of one commit.
 type pendingOffsets map[partitionKey]pendingOffset
+
+// allOptional reports whether kgo would commit none of the offsets.
+func (pending pendingOffsets) allOptional() bool {
+	for _, po := range pending {
+		if !po.optional {
+			return false
+		}
+	}
+	return true
+}
+
+// filter returns the offsets that keep selects.
+func (pending pendingOffsets) filter(keep func(partitionKey, pendingOffset) bool) pendingOffsets {
+	kept := make(pendingOffsets)
+	for k, po := range pending {
+		if keep(k, po) {
+			kept[k] = po
+		}
+	}
+	return kept
+}
+
+// topics returns the topic of each offset.
+func (pending pendingOffsets) topics() (topics []string) {
+	for k := range pending {
+		topics = append(topics, k.topic)
+	}
+	return topics
+}
+
+// recordSent records the offset that a request has for a partition. If the application's
+// pre-commit function has changed it, it is no longer optional.
+func (pending pendingOffsets) recordSent(k partitionKey, offset int64) {
+	if po := pending[k]; po.optional && po.at.Offset != offset {
+		po.optional = false
+		pending[k] = po
+	}
+}
 
 // gather calls pick for each partition, with the partition locked, and collects
 // the offsets.
@@ -84,6 +122,7 @@ func (cm *committer) explicitOffsets(offsets map[string]map[int32]kgo.EpochOffse
 				po.p.mu.LockAndUnpark()
 				po.moves = po.p.tracker.Moves()
 				po.topicID = po.p.commitTopicIDLocked()
+				po.optional = po.p.needsCommitLocked(at) && po.p.tracker.AcknowledgesNothing(at, po.p.positionOffsetLocked())
 				po.p.mu.Unlock()
 			} else {
 				po.topicID = cm.c.origins.explain(partitionKey{topic: topic, partition: id}, at.Offset)
@@ -195,7 +234,7 @@ func (p *partition) extendCommitLocked(at kgo.EpochOffset) kgo.EpochOffset {
 }
 
 // trailingCommitLocked returns the position if all returned records are
-// committed and the position has since advanced past markers or aborted data.
+// committed and the position has since passed markers, aborted data or deleted records.
 func (p *partition) trailingCommitLocked() (at kgo.EpochOffset, ok bool) {
 	at = p.commitPositionLocked()
 	return at, !p.cfg.commitRecordsOnly && p.tracker.AllCommitted() && at.Offset > p.tracker.Committed().Offset

@@ -21,10 +21,11 @@ type commitRequest struct {
 	auto      bool // a periodic commit
 
 	// Set by preCommit:
-	verdicts   topicVerdicts // see commitVerifier
-	rejected   []kmsg.OffsetCommitRequestTopic
-	rejections map[partitionKey]*kerr.Error         // has an entry for each partition in rejected
+	verdicts   topicVerdicts                        // see verify
+	abandoned  pendingOffsets                       // see verify
+	rejected   settledOffsets                       // not sent
 	unverified error                                // why an offset was rejected for lack of a verdict
+	mixed      mixedResult                          // see sendMixed
 	restored   map[string]map[int32]kgo.EpochOffset // see restoreTopics
 	sent       []kmsg.OffsetCommitRequestTopic
 	stopTimer  func() // see refreshIfOverdue; nil before preCommit
@@ -39,17 +40,20 @@ func (cr *commitRequest) onResponse(done commitFunc) func(*kgo.Client, *kmsg.Off
 			cr.stopTimer()
 		}
 		cr.dropKgoRejections(req, resp)
+		if resp != nil {
+			fillTopicNames(req, resp)
+		}
+		cr.mixed.addTo(req, resp)
 		cr.committer.recordResult(cr.offsets, req, resp, cmp.Or(err, cr.unverified))
 		if resp != nil {
 			if len(req.Topics) > 0 {
 				cr.committer.verifier.recordVersion(resp.Version)
 			}
-			fillTopicNames(req, resp)
 			cr.recordAccepted(req, resp)
-			resp.Topics = cr.appendRejections(resp.Topics)
+			cr.rejected.addToResponse(resp)
 			cr.logRejections(resp)
 		}
-		req.Topics = mergeRejected(req.Topics, cr.rejected)
+		cr.rejected.addToRequest(req)
 		done(cr.committer.c, req, resp, err)
 	}
 }
@@ -113,43 +117,26 @@ const (
 	actionSend      commitAction = iota
 	actionReject                 // the partition was reassigned, or its assignment is not complete
 	actionRejectOld              // the offset belongs to a deleted topic
-	actionSkip                   // a later commit or a seek superseded the offset
+	actionSkip                   // a later commit or a seek superseded the offset, or it was abandoned
 )
 
 // keepOwned removes rejected and superseded offsets from req.
 func (cr *commitRequest) keepOwned(req *kmsg.OffsetCommitRequest) {
-	var kept []kmsg.OffsetCommitRequestTopic
-	cr.rejections = make(map[partitionKey]*kerr.Error)
-	for _, t := range req.Topics {
-		all, out := t.Partitions, t
-		t.Partitions = nil
-		out.Partitions = nil
-		for _, p := range all {
-			k := partitionKey{topic: t.Topic, partition: p.Partition}
-			switch unknown, action := cr.verdicts[t.Topic].err, cr.actionFor(k, p.Offset); {
-			case action == actionSkip: // not an error: a higher offset is committed, or this is an auto-commit
-				continue
-			case action == actionRejectOld:
-				cr.rejections[k] = kerr.UnknownTopicID
-			case action == actionReject:
-				cr.rejections[k] = kerr.RebalanceInProgress
-			case unknown != nil: // by name, the offset could reach a recreated topic
-				cr.rejections[k] = unknown
-				cr.unverified = unknown
-			default:
-				t.Partitions = append(t.Partitions, p)
-				continue
-			}
-			out.Partitions = append(out.Partitions, p)
+	removeOffsets(req, func(t *kmsg.OffsetCommitRequestTopic, rp kmsg.OffsetCommitRequestTopicPartition) bool {
+		switch unknown, action := cr.verdicts[t.Topic].err, cr.actionFor(partitionKey{topic: t.Topic, partition: rp.Partition}, rp.Offset); {
+		case action == actionSkip: // not an error: a higher offset is committed, or the application did not ask for it
+		case action == actionRejectOld:
+			cr.rejected.add(t, rp, kerr.UnknownTopicID.Code)
+		case action == actionReject:
+			cr.rejected.add(t, rp, kerr.RebalanceInProgress.Code)
+		case unknown != nil: // by name, the offset could reach a recreated topic
+			cr.rejected.add(t, rp, unknown.Code)
+			cr.unverified = unknown
+		default:
+			return false
 		}
-		if len(t.Partitions) > 0 {
-			kept = append(kept, t)
-		}
-		if len(out.Partitions) > 0 {
-			cr.rejected = append(cr.rejected, out)
-		}
-	}
-	req.Topics = kept
+		return true
+	})
 }
 
 // actionFor decides whether to send a partition's offset. The partition must
@@ -159,7 +146,10 @@ func (cr *commitRequest) actionFor(k partitionKey, offset int64) commitAction {
 	c := cr.committer.c
 	po, requested := cr.offsets[k]
 	p := c.partition(k.topic, k.partition)
+	_, abandoned := cr.abandoned[k]
 	switch {
+	case abandoned:
+		return actionSkip
 	case cr.verdicts.deleted(k.topic, po.topicID), p.isOldOffset(offset):
 		return actionRejectOld
 	case !requested: // added by the application's kgo.PreCommitFnContext
@@ -250,15 +240,18 @@ func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRe
 			return err
 		}
 	}
+	for k, rp := range offsetsIn(req) {
+		cr.offsets.recordSent(k, rp.Offset)
+	}
 	cr.stopTimer = cr.committer.c.addresses.refreshIfOverdue()
-	var err error
-	if cr.verdicts, err = cr.committer.verifier.verify(ctx, cr.offsets); err != nil {
+	if err := cr.verify(ctx); err != nil {
 		return err
 	}
 	cr.keepOwned(req)
+	err := cr.sendMixed(ctx, req)
 	cr.restored = restored
 	cr.sent = slices.Clone(req.Topics)
-	return nil
+	return err
 }
 
 // restoreTopics adds the topics that kgo omitted, and returns their offsets. kgo
@@ -330,38 +323,4 @@ func fillTopicNames(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitRespon
 			t.Topic = req.Topics[k].Topic
 		}
 	}
-}
-
-// mergeRejected adds the locally rejected partitions back to a request.
-func mergeRejected(topics, rejected []kmsg.OffsetCommitRequestTopic) []kmsg.OffsetCommitRequestTopic {
-	for _, r := range rejected {
-		i := slices.IndexFunc(topics, func(t kmsg.OffsetCommitRequestTopic) bool { return t.Topic == r.Topic })
-		if i < 0 {
-			topics = append(topics, r)
-			continue
-		}
-		topics[i].Partitions = append(topics[i].Partitions, r.Partitions...)
-	}
-	return topics
-}
-
-// appendRejections adds the locally rejected partitions to a response.
-func (cr *commitRequest) appendRejections(topics []kmsg.OffsetCommitResponseTopic) []kmsg.OffsetCommitResponseTopic {
-	for _, r := range cr.rejected {
-		i := slices.IndexFunc(topics, func(t kmsg.OffsetCommitResponseTopic) bool { return t.Topic == r.Topic })
-		if i < 0 {
-			i = len(topics)
-			t := kmsg.NewOffsetCommitResponseTopic()
-			t.Topic = r.Topic
-			t.TopicID = r.TopicID
-			topics = append(topics, t)
-		}
-		for _, rp := range r.Partitions {
-			p := kmsg.NewOffsetCommitResponseTopicPartition()
-			p.Partition = rp.Partition
-			p.ErrorCode = cr.rejections[partitionKey{topic: r.Topic, partition: rp.Partition}].Code
-			topics[i].Partitions = append(topics[i].Partitions, p)
-		}
-	}
-	return topics
 }

@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
+	"maps"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +15,7 @@ import (
 	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
+	"example.com/readcommitted/rcconsumer/internal/notify"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
@@ -69,23 +70,63 @@ func (v *commitVerifier) recordVersion(version int16) {
 	v.byID.Store(new(version >= minOffsetCommitByID))
 }
 
-// verify returns the current IDs of the topics of an OffsetCommit that may have been
-// recreated, unless the coordinator checks them.
-func (v *commitVerifier) verify(ctx context.Context, pending pendingOffsets) (topicVerdicts, error) {
-	topics := v.unconfirmed(pending)
-	if len(topics) == 0 {
-		return topicVerdicts{}, nil
+// verify sets verdicts to the current IDs of the topics that may have been recreated, unless
+// the coordinator checks them.
+func (cr *commitRequest) verify(ctx context.Context) error {
+	v := &cr.committer.verifier
+	unconfirmed := v.unconfirmed(cr.offsets)
+	if len(unconfirmed) == 0 {
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, v.c.cfg.requestTimeout)
 	defer cancel()
-	if v.sendsIDs(ctx, pending) {
-		return topicVerdicts{}, nil
+	if v.sendsIDs(ctx, cr.offsets) {
+		return nil
 	}
-	verdicts, err := v.currentIDs(ctx, topics)
-	if err == nil && slices.ContainsFunc(topics, verdicts.missing) { // one response may be stale
-		return v.currentIDs(ctx, topics)
+	cr.verdicts = make(topicVerdicts)
+	if err := cr.verifyOnce(ctx, unconfirmed); err != nil {
+		return err
 	}
-	return verdicts, err
+	// One response may be stale.
+	missing := unconfirmed.filter(func(k partitionKey, _ pendingOffset) bool { return cr.verdicts.missing(k.topic) })
+	maps.DeleteFunc(cr.verdicts, func(topic string, _ topicVerdict) bool { return cr.verdicts.missing(topic) })
+	return cr.verifyOnce(ctx, missing)
+}
+
+// verifyOnce adds the verdicts for the topics of offsets, or abandons the offsets; see verifyOrAbandon.
+func (cr *commitRequest) verifyOnce(ctx context.Context, offsets pendingOffsets) error {
+	required := !cr.offsets.allOptional()
+	awaited := func() bool { return required || cr.auto && !cr.committer.idle() }
+	verdicts, abandoned, err := cr.committer.verifier.verifyOrAbandon(ctx, offsets.topics(), offsets, awaited)
+	maps.Copy(cr.verdicts, verdicts)
+	if abandoned {
+		cr.abandoned = offsets
+	}
+	return err
+}
+
+// verifyOrAbandon is like currentIDs. If all offsets that need the result are optional, it does
+// not hold up a commit of the application: while awaited reports one, it waits only for
+// optionalCommitGrace, and a failure is no error. The caller must then omit those offsets.
+func (v *commitVerifier) verifyOrAbandon(
+	ctx context.Context, topics []string, needed pendingOffsets, awaited func() bool,
+) (verdicts topicVerdicts, abandoned bool, err error) {
+	if len(topics) == 0 {
+		return nil, false, nil
+	}
+	essential := needed.filter(func(_ partitionKey, po pendingOffset) bool { return !po.optional || po.exact })
+	mayAbandon := func() bool { return len(essential) == 0 && awaited() }
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer notify.Repeat(optionalCommitGrace, optionalCommitGrace, func() {
+		if mayAbandon() {
+			cancel()
+		}
+	})()
+	if verdicts, err = v.currentIDs(ctx, topics); err != nil && mayAbandon() {
+		return nil, true, nil
+	}
+	return verdicts, false, err
 }
 
 // currentIDs requests the IDs from the coordinator, whose view decides the commit.
@@ -98,16 +139,13 @@ func (v *commitVerifier) currentIDs(ctx context.Context, topics []string) (topic
 	return verdicts, nil
 }
 
-// unconfirmed returns the topics whose IDs have not been confirmed just now.
-func (v *commitVerifier) unconfirmed(pending pendingOffsets) (topics []string) {
+// unconfirmed returns the offsets whose topic IDs have not been confirmed just now.
+func (v *commitVerifier) unconfirmed(pending pendingOffsets) pendingOffsets {
 	since := time.Now().Add(-maxTopicIDAge)
 	justVerified := v.verifiedAt.Get(v.c.monitor.Start).After(since)
-	for k, po := range pending {
-		if po.topicID != topicid.None && (po.p == nil || !po.p.confirms(po.topicID, since, justVerified)) {
-			topics = append(topics, k.topic)
-		}
-	}
-	return topics
+	return pending.filter(func(_ partitionKey, po pendingOffset) bool {
+		return po.topicID != topicid.None && (po.p == nil || !po.p.confirms(po.topicID, since, justVerified))
+	})
 }
 
 // confirms reports whether the partition has evidence for id. A Fetch by name would not

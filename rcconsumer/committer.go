@@ -1,6 +1,7 @@
 package rcconsumer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -119,7 +120,7 @@ func (cm *committer) commitStartsOnRevoke(ctx context.Context) {
 	pending := cm.uncommittedStarts()
 	ctx, cancel := cm.limitOptional(ctx, pending, optionalCommitGrace)
 	defer cancel()
-	cm.commitSync(ctx, pending, cm.autoCommitCallback())
+	cm.commitSync(ctx, pending, cm.autoCommitCallback(pending))
 }
 
 func (cm *committer) idle() bool {
@@ -141,14 +142,14 @@ func (cm *committer) suspendAutoCommit() (resume func()) {
 }
 
 // autoCommitCallback returns the application's AutoCommitCallback, or a default
-// that logs failures.
-func (cm *committer) autoCommitCallback() commitFunc {
+// that logs the failure of a commit of pending.
+func (cm *committer) autoCommitCallback(pending pendingOffsets) commitFunc {
 	if fn := cm.c.cfg.onAutoCommit; fn != nil {
 		return fn
 	}
 	return func(_ *Consumer, _ *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 		if err == nil {
-			err = firstCommitError(resp)
+			err = cmp.Or(pending.firstError(resp), firstCommitError(resp))
 		}
 		if err != nil && cm.c.ctx.Err() == nil && !errors.Is(err, context.Canceled) {
 			cm.c.report.log(kgo.LogLevelWarn, "auto-commit failed", "group", cm.c.cfg.group, "err", err)
@@ -170,7 +171,7 @@ func (cm *committer) commitSync(ctx context.Context, pending pendingOffsets, don
 // autoCommit sends an automatic commit and waits for the response. It uses kgo's
 // asynchronous commit so that it does not block the application's CommitOffsets.
 func (cm *committer) autoCommit(ctx context.Context, pending pendingOffsets) {
-	done := cm.autoCommitCallback()
+	done := cm.autoCommitCallback(pending)
 	if len(pending) == 0 {
 		return
 	}
@@ -189,7 +190,7 @@ func (cm *committer) autoCommit(ctx context.Context, pending pendingOffsets) {
 // callback runs even if there is nothing to commit.
 func (cm *committer) commitOnRevoke(ctx context.Context) {
 	pending := cm.autoCommitOffsets()
-	done := cm.autoCommitCallback()
+	done := cm.autoCommitCallback(pending)
 	if len(pending) == 0 {
 		done(cm.c, kmsg.NewPtrOffsetCommitRequest(), kmsg.NewPtrOffsetCommitResponse(), nil)
 		return
@@ -199,17 +200,15 @@ func (cm *committer) commitOnRevoke(ctx context.Context) {
 	cm.commitSync(ctx, pending, done)
 }
 
-// optionalCommitGrace is how long leaving the group waits for a commit that
-// acknowledges no record. Without that commit, the next owner skips the same data again.
+// optionalCommitGrace is how long an offset that acknowledges no record may hold up leaving
+// the group, or another commit. Without it, the next owner skips the same data again.
 const optionalCommitGrace = 500 * time.Millisecond
 
 // limitOptional returns a context that ends grace after the member begins to leave, if
 // all offsets are optional.
 func (cm *committer) limitOptional(ctx context.Context, pending pendingOffsets, grace time.Duration) (context.Context, context.CancelFunc) {
-	for _, po := range pending {
-		if !po.optional {
-			return ctx, func() {}
-		}
+	if !pending.allOptional() {
+		return ctx, func() {}
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
@@ -259,14 +258,15 @@ func firstCommitError(resp *kmsg.OffsetCommitResponse) error {
 	return noneOptional.firstError(resp)
 }
 
-// firstError is like firstCommitError, but ignores a failing topic whose offsets are
-// optional. kgo would not have committed them, and so would have succeeded.
+// firstError is like firstCommitError, but ignores optional offsets: kgo would not have
+// committed them. If there are no others, it ignores only the errors of their topics.
 func (pending pendingOffsets) firstError(resp *kmsg.OffsetCommitResponse) error {
+	allOptional := pending.allOptional()
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
 			err := kerr.ErrorForCode(p.ErrorCode)
 			optional := pending[partitionKey{topic: t.Topic, partition: p.Partition}].optional
-			if err != nil && (!optional || !isTopicError(err)) {
+			if err != nil && (!optional || allOptional && !isTopicError(err)) {
 				return err
 			}
 		}
@@ -290,7 +290,7 @@ func (pending pendingOffsets) orNil() map[string]map[int32]kgo.EpochOffset {
 // commits.
 func (cm *committer) recordResult(offsets pendingOffsets, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 	if err == nil {
-		err = firstCommitError(resp)
+		err = cmp.Or(offsets.firstError(resp), firstCommitError(resp))
 	}
 	switch {
 	case err == nil && len(req.Topics) > 0:

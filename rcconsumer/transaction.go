@@ -22,10 +22,10 @@ type transaction struct {
 	s *GroupTransactSession
 	c *Consumer
 
-	offsets  pendingOffsets
-	optional map[string]bool // see txncommit.Offsets
-	req      *kmsg.TxnOffsetCommitRequest
-	veto     error // from kgo.PreTxnCommitFnContext
+	offsets pendingOffsets
+	idle    bool // it has no work of the application
+	req     *kmsg.TxnOffsetCommitRequest
+	veto    error // from kgo.PreTxnCommitFnContext
 }
 
 var errRevoked = fmt.Errorf("a partition was revoked: %w", kerr.RebalanceInProgress)
@@ -46,7 +46,7 @@ func (t *transaction) commit(ctx context.Context) error {
 		return ctx.Err()
 	}
 	defer t.s.unlock()
-	if err := t.prepare(false); err != nil {
+	if err := t.prepare(); err != nil {
 		return err
 	}
 	if t.s.revoked.Load() { // after prepare, so that the offsets belong to the assignment that was polled
@@ -79,11 +79,11 @@ func (s *GroupTransactSession) commitIdle(ctx context.Context) {
 		cm.failures.Fail(err, time.Now())
 		return
 	}
-	t := transaction{s: s, c: s.c}
+	t := transaction{s: s, c: s.c, idle: true}
 	if tried, err := t.commitIdle(ctx); tried {
 		req, resp := asOffsetCommit(t.req, err)
 		cm.recordResult(t.offsets, req, resp, err)
-		cm.autoCommitCallback()(s.c, req, resp, err)
+		cm.autoCommitCallback(t.offsets)(s.c, req, resp, err)
 	}
 }
 
@@ -95,7 +95,7 @@ func (t *transaction) commitIdle(ctx context.Context) (tried bool, err error) {
 	if time.Since(t.s.lastCommit) < t.c.cfg.commitInterval { // transactions commit every partition
 		return false, nil
 	}
-	if t.prepare(true) != nil || len(t.offsets) == 0 {
+	if t.prepare() != nil || len(t.offsets) == 0 {
 		return false, nil // a rebalance is under way
 	}
 	// kgo repeats EndTxn in silence, and the application's records wait meanwhile.
@@ -114,28 +114,31 @@ func (t *transaction) commitIdle(ctx context.Context) (tried bool, err error) {
 
 // prepare builds the offset commit. An idle one omits partitions with uncommitted records.
 // It reads the generation first, so that a later one fences the commit.
-func (t *transaction) prepare(idle bool) error {
+func (t *transaction) prepare() error {
 	t.req = kmsg.NewPtrTxnOffsetCommitRequest()
 	t.req.TransactionalID = t.s.transactionalID
 	t.req.Group = t.c.cfg.group
 	t.req.InstanceID = t.s.instanceID
 	t.req.MemberID, t.req.Generation = t.c.cl.GroupMetadata()
-	t.optional = make(map[string]bool)
+	optional := make(map[partitionKey]bool)
 	t.offsets = t.c.group.committer.gather(func(p *partition) (kgo.EpochOffset, bool) {
 		at := p.commitPositionLocked()
 		settled := p.tracker.Settled()
 		switch {
 		case p.revoked, !p.needsCommitLocked(at):
 			return at, false
-		case idle && !settled: // its records belong to the application's transaction
+		case t.idle && !settled: // its records belong to the application's transaction
 			return at, false
 		case settled && p.topicID.Suspect(): // the offset is optional, and its topic may be gone
 			return at, false
 		}
-		optional, seen := t.optional[p.topic]
-		t.optional[p.topic] = settled && (optional || !seen)
+		optional[p.key()] = settled
 		return at, true
 	})
+	for k, po := range t.offsets {
+		po.optional = optional[k]
+		t.offsets[k] = po
+	}
 	if len(t.offsets) > 0 && t.req.Generation < 0 { // the broker does not fence generation -1
 		return errRevoked
 	}
@@ -158,7 +161,25 @@ func (t *transaction) prepare(idle bool) error {
 }
 
 func (t *transaction) toCommit() txncommit.Offsets {
-	return txncommit.Offsets{Request: t.req, Optional: t.optional, Verify: t.verifyTopics, Unconfirmed: len(t.c.group.committer.verifier.unconfirmed(t.offsets)) > 0}
+	for _, rt := range t.req.Topics {
+		for _, rp := range rt.Partitions {
+			t.offsets.recordSent(partitionKey{topic: rt.Topic, partition: rp.Partition}, rp.Offset)
+		}
+	}
+	unconfirmed := t.c.group.committer.verifier.unconfirmed(t.offsets)
+	return txncommit.Offsets{
+		Request: t.req,
+		Optional: func(p txncommit.Partition) bool {
+			return t.offsets[partitionKey{topic: p.Topic, partition: p.ID}].optional
+		},
+		Verify: func(ctx context.Context, all bool) (txncommit.Failures, error) {
+			if all {
+				return t.verifyTopics(ctx, t.offsets)
+			}
+			return t.verifyTopics(ctx, unconfirmed)
+		},
+		Unconfirmed: len(unconfirmed) > 0,
+	}
 }
 
 // checkEditedOffsets returns an error if the application has put an offset of a deleted
@@ -174,31 +195,42 @@ func (t *transaction) checkEditedOffsets() error {
 	return nil
 }
 
-// verifyTopics checks that the consumed topics exist with the same IDs. It returns an error
-// for each topic that does not, or for which it cannot tell.
-func (t *transaction) verifyTopics(ctx context.Context) (map[string]error, error) {
+// verifyTopics checks that the consumed topics exist with the same IDs, for the sake of the
+// offsets in needed. It returns an error for each offset whose topic does not, or for which it
+// cannot tell.
+func (t *transaction) verifyTopics(ctx context.Context, needed pendingOffsets) (txncommit.Failures, error) {
 	var topics []string
 	for _, rt := range t.req.Topics {
 		if rt.TopicID != topicid.None {
 			topics = append(topics, rt.Topic)
 		}
 	}
-	verdicts, err := t.c.group.committer.verifier.currentIDs(ctx, topics)
+	awaited := func() bool { return !t.idle || t.s.producer.Used() }
+	verdicts, abandoned, err := t.c.group.committer.verifier.verifyOrAbandon(ctx, topics, needed, awaited)
 	if err != nil {
 		return nil, err
 	}
-	failures := make(map[string]error)
+	failures := make(txncommit.Failures)
+	missing := make(map[string]error) // by topic, because each costs a request
 	for k, po := range t.offsets {
+		at := txncommit.Partition{Topic: k.topic, ID: k.partition}
+		_, isNeeded := needed[k]
 		switch verdict := verdicts[k.topic]; {
-		case failures[k.topic] != nil:
+		case abandoned && isNeeded:
+			failures[at] = fmt.Errorf("%w: the ID of topic %s was not verified", txncommit.ErrAborted, k.topic)
 		case verdict.err != nil && verdict.err.Retriable:
-			failures[k.topic] = fmt.Errorf("%w: verifying the ID of topic %s: %w", txncommit.ErrAborted, k.topic, verdict.err)
+			failures[at] = fmt.Errorf("%w: verifying the ID of topic %s: %w", txncommit.ErrAborted, k.topic, verdict.err)
 		case verdict.err != nil:
-			failures[k.topic] = fmt.Errorf("verifying the ID of topic %s: %w", k.topic, verdict.err)
+			failures[at] = fmt.Errorf("verifying the ID of topic %s: %w", k.topic, verdict.err)
+		case verdicts.missing(k.topic) && po.optional:
+			failures[at] = kerr.UnknownTopicOrPartition
 		case verdicts.missing(k.topic):
-			failures[k.topic] = t.missingTopicError(ctx, po.p)
+			if missing[k.topic] == nil {
+				missing[k.topic] = t.missingTopicError(ctx, po.p)
+			}
+			failures[at] = missing[k.topic]
 		case topicid.Differ(verdict.id, po.topicID):
-			failures[k.topic] = k.recreatedError()
+			failures[at] = k.recreatedError()
 		}
 	}
 	return failures, nil
@@ -209,13 +241,11 @@ func (t *transaction) verifyTopics(ctx context.Context) (map[string]error, error
 // deletion. Retries would then only hold up the other topics.
 func (t *transaction) missingTopicError(ctx context.Context, p *partition) error {
 	var err error = kerr.UnknownTopicOrPartition
-	if !t.optional[p.topic] {
-		p.mu.LockPassive()
-		leader := p.leader
-		p.mu.Unlock()
-		if verdicts, _ := t.c.verifyTopicIDs(ctx, leader, []string{p.topic}); verdicts.missing(p.topic) {
-			err = txncommit.ErrDeleted
-		}
+	p.mu.LockPassive()
+	leader := p.leader
+	p.mu.Unlock()
+	if verdicts, _ := t.c.verifyTopicIDs(ctx, leader, []string{p.topic}); verdicts.missing(p.topic) {
+		err = txncommit.ErrDeleted
 	}
 	return fmt.Errorf("topic %s: %w", p.topic, err)
 }

@@ -1,9 +1,11 @@
 package txncommit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -159,7 +161,7 @@ func (c *coordinator) tryCommitOffsets(ctx context.Context, offsets Offsets, sus
 	}
 	byName := c.version(req) <= lastByName // such a request would reach a recreated topic
 	if suspect || byName && offsets.Unconfirmed {
-		if err := offsets.verify(ctx); err != nil || len(req.Topics) == 0 {
+		if err := offsets.verify(ctx, suspect); err != nil || len(req.Topics) == 0 {
 			return err
 		}
 	}
@@ -274,16 +276,29 @@ type pinned struct {
 
 func (p pinned) MaxVersion() int16 { return p.maxVersion }
 
-// sendRequired sends the offsets, and again without each optional topic that is rejected.
+// sendRequired sends the offsets, and again without the optional ones that are rejected.
 func (c *coordinator) sendRequired(ctx context.Context, offsets Offsets) error {
-	for req := offsets.Request; len(req.Topics) > 0; {
-		topic, err := c.send(ctx, req)
-		if !offsets.Optional[topic] || !isUnknownTopic(err) && !errors.Is(err, kerr.TopicAuthorizationFailed) {
+	for offsets.count() > 0 {
+		failures, err := c.send(ctx, offsets)
+		if err != nil || len(failures) == 0 {
 			return err
 		}
-		offsets.omit(topic)
+		if err := offsets.firstError(failures, false); err != nil {
+			return err
+		}
+		err = offsets.firstError(failures, true)
+		if len(failures) == offsets.count() { // the cause may be the producer, the member or the coordinator
+			maps.DeleteFunc(failures, func(_ Partition, err error) bool { return !concernsOnlyPartition(err) })
+		}
+		if !offsets.omit(failures) {
+			return cmp.Or(err, errors.New("TxnOffsetCommit: the response rejects a partition that was not requested"))
+		}
 	}
 	return nil
+}
+
+func concernsOnlyPartition(err error) bool {
+	return isUnknownTopic(err) || isOneOf(err, kerr.TopicAuthorizationFailed, kerr.OffsetMetadataTooLarge)
 }
 
 // version returns the highest version that req can be sent with. The group coordinator
@@ -299,29 +314,28 @@ func (c *coordinator) version(req *kmsg.TxnOffsetCommitRequest) int16 {
 	}
 }
 
-// send returns the first error, and its topic if it has one.
-func (c *coordinator) send(ctx context.Context, req *kmsg.TxnOffsetCommitRequest) (topic string, err error) {
-	omitted := 0
-	for _, t := range req.Topics {
-		omitted += len(t.Partitions)
-	}
+// send returns the errors of the partitions, or else of the request.
+func (c *coordinator) send(ctx context.Context, offsets Offsets) (Failures, error) {
+	req := offsets.Request
 	resp, err := c.request(ctx, pinned{req, c.version(req)})
 	if err != nil {
-		return "", fmt.Errorf("TxnOffsetCommit: %w", err)
+		return nil, fmt.Errorf("TxnOffsetCommit: %w", err)
 	}
+	failures := make(Failures)
+	omitted := offsets.count()
 	for _, t := range resp.(*kmsg.TxnOffsetCommitResponse).Topics {
+		topic := topicName(req, t)
 		for _, p := range t.Partitions {
 			omitted--
-			if p.ErrorCode != 0 {
-				topic = topicName(req, t)
-				return topic, fmt.Errorf("TxnOffsetCommit: topic %s partition %d: %w", topic, p.Partition, kerr.ErrorForCode(p.ErrorCode))
+			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
+				failures[Partition{topic, p.Partition}] = fmt.Errorf("TxnOffsetCommit: topic %s partition %d: %w", topic, p.Partition, err)
 			}
 		}
 	}
-	if omitted > 0 {
-		return "", errors.New("TxnOffsetCommit: the response omits a partition")
+	if omitted > 0 && len(failures) == 0 {
+		return nil, errors.New("TxnOffsetCommit: the response omits a partition")
 	}
-	return "", nil
+	return failures, nil
 }
 
 // request lets a TxnOffsetCommit finish in the background once ctx is done. An abort

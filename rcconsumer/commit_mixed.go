@@ -1,0 +1,119 @@
+package rcconsumer
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// sendMixed sends a request that has both optional offsets and others, and leaves in it only
+// those that kgo must send again. Usually there are none.
+//
+// kgo retries a commit only if the response's first partition has a coordinator error, and
+// Kafka lists rejected topics first. An optional offset could thus cancel the retry of the
+// others. sendMixed runs inside kgo's commit, which holds back later commits and rebalances.
+func (cr *commitRequest) sendMixed(ctx context.Context, req *kmsg.OffsetCommitRequest) error {
+	for cr.isMixed(req) {
+		cr.sortOptionalLast(req)
+		resp, err := req.RequestWith(ctx, cr.committer.c.cl)
+		if err != nil {
+			return err
+		}
+		fillTopicNames(req, resp)
+		if !cr.settle(req, resp) {
+			break
+		}
+	}
+	return nil
+}
+
+func (cr *commitRequest) isMixed(req *kmsg.OffsetCommitRequest) bool {
+	var optional, required bool
+	for k := range offsetsIn(req) {
+		optional = optional || cr.offsets[k].optional
+		required = required || !cr.offsets[k].optional
+	}
+	return optional && required
+}
+
+// sortOptionalLast keeps kgo from retrying for the sake of an optional offset.
+func (cr *commitRequest) sortOptionalLast(req *kmsg.OffsetCommitRequest) {
+	rank := func(topic string, rp kmsg.OffsetCommitRequestTopicPartition) int {
+		if cr.offsets[partitionKey{topic: topic, partition: rp.Partition}].optional {
+			return 1
+		}
+		return 0
+	}
+	for _, t := range req.Topics {
+		slices.SortFunc(t.Partitions, func(a, b kmsg.OffsetCommitRequestTopicPartition) int {
+			return cmp.Compare(rank(t.Topic, a), rank(t.Topic, b))
+		})
+	}
+	slices.SortFunc(req.Topics, func(a, b kmsg.OffsetCommitRequestTopic) int {
+		return cmp.Compare(rank(a.Topic, a.Partitions[0]), rank(b.Topic, b.Partitions[0]))
+	})
+}
+
+// settle moves the offsets whose results are final from req to cr.mixed, and reports whether
+// there were any. An optional offset is sent again only along with another that has its error.
+func (cr *commitRequest) settle(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse) (settled bool) {
+	codes := make(map[partitionKey]int16)
+	resend := make(map[int16]bool)
+	retried := retriedByKgo(resp)
+	for _, t := range resp.Topics {
+		for _, rp := range t.Partitions {
+			k := partitionKey{topic: t.Topic, partition: rp.Partition}
+			codes[k] = rp.ErrorCode
+			if !cr.offsets[k].optional && (isCoordinatorError(rp.ErrorCode) && !retried || isMemberError(rp.ErrorCode)) {
+				resend[rp.ErrorCode] = true
+			}
+		}
+	}
+	cr.mixed.last = resp
+	removeOffsets(req, func(t *kmsg.OffsetCommitRequestTopic, rp kmsg.OffsetCommitRequestTopicPartition) bool {
+		code, listed := codes[partitionKey{topic: t.Topic, partition: rp.Partition}]
+		if !listed || resend[code] {
+			return false
+		}
+		cr.mixed.add(t, rp, code)
+		settled = true
+		return true
+	})
+	return settled
+}
+
+// retriedByKgo reports whether kgo returned resp because it had used up its retries.
+func retriedByKgo(resp *kmsg.OffsetCommitResponse) bool {
+	return len(resp.Topics) > 0 && len(resp.Topics[0].Partitions) > 0 && isCoordinatorError(resp.Topics[0].Partitions[0].ErrorCode)
+}
+
+func isCoordinatorError(code int16) bool {
+	return hasErrorCode(kerr.ErrorForCode(code), kerr.NotCoordinator, kerr.CoordinatorNotAvailable, kerr.CoordinatorLoadInProgress)
+}
+
+// isMemberError reports whether kgo's own commit reacts to a code, by rejoining or by a retry
+// with the next member epoch.
+func isMemberError(code int16) bool {
+	return hasErrorCode(kerr.ErrorForCode(code), kerr.StaleMemberEpoch, kerr.UnknownMemberID, kerr.IllegalGeneration)
+}
+
+// mixedResult holds the offsets that sendMixed has settled.
+type mixedResult struct {
+	settledOffsets
+	last *kmsg.OffsetCommitResponse // nil if sendMixed got no response
+}
+
+// addTo adds the offsets to the result of kgo's commit. resp may be nil.
+func (m *mixedResult) addTo(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse) {
+	if resp != nil && m.last != nil {
+		if len(req.Topics) == 0 { // kgo sent nothing
+			resp.Version = m.last.Version
+			resp.ThrottleMillis = m.last.ThrottleMillis
+		}
+		m.addToResponse(resp)
+	}
+	m.addToRequest(req)
+}
