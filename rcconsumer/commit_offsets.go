@@ -91,6 +91,15 @@ func (cm *committer) uncommittedStarts() pendingOffsets {
 	return cm.gather(func(p *partition) (kgo.EpochOffset, bool) { return p.tracker.UncommittedStart() })
 }
 
+// uncommittedResets returns the positions after the forward resets that only the periodic
+// commit would record.
+func (cm *committer) uncommittedResets() pendingOffsets {
+	return cm.gather(func(p *partition) (kgo.EpochOffset, bool) {
+		at, ok := p.trailingCommitLocked()
+		return at, ok && p.tracker.UncommittedReset()
+	})
+}
+
 // uncommitted returns the offsets that acknowledge all returned records.
 func (cm *committer) uncommitted() pendingOffsets {
 	return cm.gather(func(p *partition) (kgo.EpochOffset, bool) {

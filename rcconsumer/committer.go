@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"sync"
 	"time"
 
@@ -112,12 +113,16 @@ func (cm *committer) commitStarts(ctx context.Context) {
 	}
 }
 
-// commitStartsOnRevoke is like commitStarts, for the end of an assignment.
+// commitStartsOnRevoke commits the start offsets and offset resets that the next owner would
+// otherwise resolve again.
 func (cm *committer) commitStartsOnRevoke(ctx context.Context) {
-	if !cm.c.cfg.commitsStart() {
-		return
+	pending := make(pendingOffsets)
+	if cm.c.cfg.commitsStart() {
+		maps.Copy(pending, cm.uncommittedStarts())
 	}
-	pending := cm.uncommittedStarts()
+	if mode := cm.c.cfg.commitMode; mode == commitManual || mode == commitMarks && cm.c.cfg.onRevoked != nil {
+		maps.Copy(pending, cm.uncommittedResets())
+	}
 	ctx, cancel := cm.limitOptional(ctx, pending, optionalCommitGrace)
 	defer cancel()
 	cm.commitSync(ctx, pending, cm.autoCommitCallback(pending))

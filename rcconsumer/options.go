@@ -290,8 +290,8 @@ func AutoCommitCallback(fn func(*Consumer, *kmsg.OffsetCommitRequest, *kmsg.Offs
 // markers, aborted records and compacted offsets that follow the last returned
 // record. The default is true, so a group that has consumed everything has zero
 // lag. Once all returned records are committed, the consumer also commits past
-// later markers and aborted records automatically, unless kgo.TransactionalID is
-// set.
+// later markers, aborted records and forward offset resets automatically, unless
+// kgo.TransactionalID is set.
 //
 // If through is false, the committed offset is the last record's offset plus
 // one, as in kgo.

@@ -16,6 +16,10 @@ type Tracker struct {
 	returned  kgo.EpochOffset // the offset after the last returned record, or start
 	committed kgo.EpochOffset // NoOffset if the group has no committed offset
 
+	// The records returned since the last seek or backward reset have offsets in [base, end). A
+	// forward reset changes neither, so commits pass the offsets that it skips like any other gap.
+	base, end int64
+
 	// movingStart is a start offset that the partition's next owner would resolve to a later one.
 	// It is NoOffset unless set by SetMovingStart, and after any move.
 	movingStart kgo.EpochOffset
@@ -58,13 +62,15 @@ const maxRanges = 1024
 
 // New returns a tracker whose start offset is not known yet.
 func New(committed kgo.EpochOffset) Tracker {
-	return Tracker{start: -1, trackedFrom: -1, returned: NoOffset, committed: committed, movingStart: NoOffset}
+	return Tracker{start: -1, base: -1, end: -1, trackedFrom: -1, returned: NoOffset, committed: committed, movingStart: NoOffset}
 }
 
 // Start sets the start offset. Unlike Move, it does not allow a commit to rewind.
 func (t *Tracker) Start(at kgo.EpochOffset) {
 	t.start = at.Offset
 	t.returned = at
+	t.base = at.Offset
+	t.end = at.Offset
 	t.processing = false
 	t.ranges = nil
 	t.trackedFrom = at.Offset
@@ -104,22 +110,27 @@ func (t *Tracker) Move(at kgo.EpochOffset, byUser bool) {
 	t.confirmed = false
 }
 
-// Reset records an automatic offset reset. After a forward reset, the records of
-// the latest poll remain in processing, and commits still may not rewind.
+// Reset records an automatic offset reset. After a forward reset, the earlier records still
+// need to be acknowledged, and commits still may not rewind.
 func (t *Tracker) Reset(from int64, to kgo.EpochOffset) {
-	beforePoll, processing, mayRewind := t.beforePoll, t.processing, t.mayRewind
-	mark, marked := t.mark, t.marked
+	old := *t
 	t.Move(to, false)
-	if marked && mark.Offset <= to.Offset {
-		t.mark = mark
+	if old.marked && old.mark.Offset <= to.Offset {
+		t.mark = old.mark
 		t.marked = true
 	}
-	if to.Offset >= from {
-		t.beforePoll = beforePoll
-		t.processing = processing
-		t.mayRewind = mayRewind
-		t.rollback = to // the earlier records were deleted
+	if to.Offset < from {
+		return
 	}
+	t.base = old.base
+	t.end = old.end
+	t.ranges = old.ranges
+	t.trackedFrom = old.trackedFrom
+	t.beforePoll = old.beforePoll
+	t.processing = old.processing
+	t.mayRewind = old.mayRewind
+	t.confirmed = old.confirmed
+	t.rollback = to // the earlier records were deleted
 }
 
 // BeginProcessing records that a poll is returning records from position next.
@@ -141,6 +152,7 @@ func (t *Tracker) EndProcessing() { t.processing = false }
 // AddReturned records that offsets first to last of one batch were returned.
 func (t *Tracker) AddReturned(first, last int64, epoch, epochBefore int32) {
 	t.returned = kgo.EpochOffset{Epoch: epoch, Offset: last + 1}
+	t.end = last + 1
 	if n := len(t.ranges); n > 0 && t.ranges[n-1].last+1 == first {
 		t.ranges[n-1].last = last
 		return
@@ -192,7 +204,7 @@ func (t *Tracker) pruneBelow(offset int64) {
 	}
 }
 
-// Extend advances at past markers, aborted data and compacted offsets. It
+// Extend advances at past markers, aborted data, and compacted or deleted offsets. It
 // returns the first returned offset at or after at, or the position next if
 // there is none. An offset below the tracked range or above next is returned
 // unchanged.
@@ -200,7 +212,7 @@ func (t *Tracker) Extend(at, next kgo.EpochOffset) kgo.EpochOffset {
 	if t.trackedFrom < 0 || at.Offset < t.trackedFrom {
 		return at
 	}
-	if at.Offset >= t.returned.Offset {
+	if at.Offset >= t.end {
 		if next.Offset > at.Offset {
 			return next
 		}
@@ -221,16 +233,19 @@ func (t *Tracker) Extend(at, next kgo.EpochOffset) kgo.EpochOffset {
 // AcknowledgesNothing reports whether a commit of at would cover neither a record nor a
 // seek, and would not rewind. next is the position.
 func (t *Tracker) AcknowledgesNothing(at, next kgo.EpochOffset) bool {
-	from := kgo.EpochOffset{Epoch: -1, Offset: max(t.committed.Offset, t.start)}
+	from := kgo.EpochOffset{Epoch: -1, Offset: max(t.committed.Offset, t.base)}
 	return !t.userSeek && from.Offset <= at.Offset && at.Offset <= t.Extend(from, next).Offset
 }
 
 // AllCommitted reports whether the committed offset covers all returned records.
 // A commit made before a move does not cover records returned after the move.
 func (t *Tracker) AllCommitted() bool {
-	predatesMove := t.mayRewind && !t.confirmed && t.returned.Offset != t.start
-	return t.committed.Offset >= 0 && t.committed.Offset >= t.returned.Offset && !predatesMove
+	predatesMove := t.mayRewind && !t.confirmed && t.end != t.base
+	return t.committed.Offset >= 0 && t.committed.Offset >= t.end && !predatesMove
 }
+
+// UncommittedReset reports whether a forward reset has passed the committed offset.
+func (t *Tracker) UncommittedReset() bool { return t.start > max(t.base, t.committed.Offset) }
 
 // Confirm records that the application is committing at. It matters when at
 // equals the committed offset, because no request is sent in that case.
