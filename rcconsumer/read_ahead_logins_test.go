@@ -204,6 +204,45 @@ func TestReadAheadStaysWithinALimitOnLogins(t *testing.T) {
 	}, saslCluster...)
 }
 
+func TestLimitOnLoginsCostsAboutAsManyErrorsAsWithKgo(t *testing.T) {
+	skipLargeBacklog(t)
+	t.Parallel()
+	const members, records = 5, 200
+	for name, subscribe := range map[string]func(partition int32) []kgo.Opt{
+		"a group": func(int32) []kgo.Opt {
+			return []kgo.Opt{kgo.ConsumerGroup("g"), kgo.ConsumeTopics(rctest.Topic), kgo.DisableAutoCommit()}
+		},
+		"direct consumers": func(partition int32) []kgo.Opt {
+			return []kgo.Opt{kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{rctest.Topic: {partition: kgo.NewOffset().AtStart()}})}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run := func(connect func(*rctest.Env, ...kgo.Opt) rctest.DirectClient) (errors, refusals int64) {
+				rctest.WithSerialEnv(t, 1, members, func(t *testing.T, env *rctest.Env) {
+					stubBacklog(env, members, records)
+					refused := limitLogins(env, 4)
+					link := env.NewLink()
+					link.SetShape(tcp(20 * time.Millisecond))
+					var d drain
+					for i := range int32(members) {
+						d.start(t, connect(env, append(subscribe(i), link.Option(), saslLogin, kgo.MetadataMinAge(5*time.Second))...))
+					}
+					rctest.Eventually(t, "the end of the backlog", func() bool { return d.records.Load() >= members*records })
+					errors = d.errors.Load()
+					refusals = refused.Load()
+				}, saslCluster...)
+				return errors, refusals
+			}
+			kgoErrors, kgoRefusals := run(func(env *rctest.Env, opts ...kgo.Opt) rctest.DirectClient { return env.KgoClient(opts...) })
+			errors, refusals := run(func(env *rctest.Env, opts ...kgo.Opt) rctest.DirectClient { return env.Consumer(opts...) })
+			t.Logf("%d poll errors and %d refused logins; kgo has %d and %d", errors, refusals, kgoErrors, kgoRefusals)
+			// The counts depend on the order in which the members meet the limit.
+			require.LessOrEqual(t, errors, kgoErrors+members)
+			require.LessOrEqual(t, refusals, kgoRefusals+kgoRefusals/2)
+		})
+	}
+}
+
 // limitedListener is a dialer for brokers that allow a number of connections.
 type limitedListener struct {
 	link  *rctest.Link
