@@ -20,6 +20,8 @@ var errHasGroup = errors.New("unavailable when GroupID is set")
 type cursor struct {
 	offset  atomic.Int64 // may be kafka.FirstOffset or kafka.LastOffset
 	started atomic.Bool
+	// early is set if only Offset has started to fetch. kafka-go would not have started yet.
+	early bool
 	// floor is an offset that the log has yet to reach. The consumer starts at the end of the
 	// log instead, and kafka-go waits.
 	floor int64
@@ -76,6 +78,7 @@ func (c *cursor) takePeeked() polled {
 
 // start begins to fetch, unless it has.
 func (c *cursor) start(r *Reader) {
+	c.early = false
 	if c.started.Load() {
 		return
 	}
@@ -136,8 +139,9 @@ func (r *Reader) Offset() int64 {
 func (r *Reader) startEarly() {
 	r.polling.lockUrgently()
 	defer r.polling.unlock()
-	if r.open.Err() == nil && r.cursor.offset.Load() != kafka.LastOffset {
-		r.cursor.start(r)
+	if c := r.cursor; r.open.Err() == nil && !c.started.Load() && c.offset.Load() != kafka.LastOffset {
+		c.start(r)
+		c.early = true
 	}
 }
 
@@ -159,7 +163,9 @@ func (r *Reader) SetOffset(offset int64) error {
 		r.tails.reset()
 		c.setPeeked(nil)
 		c.started.Store(false)
-		c.start(r)
+		if !c.early {
+			c.start(r)
+		}
 	}
 	return nil
 }

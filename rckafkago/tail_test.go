@@ -251,3 +251,14 @@ func TestALoopThatCannotEndIsLoggedOnce(t *testing.T) {
 		})
 	}
 }
+
+func TestOffsetDoesNotDecideWhereLastOffsetIs(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		r := f.reader(kafka.ReaderConfig{})
+		r.Offset()
+		require.NoError(t, r.SetOffset(kafka.LastOffset))
+		time.Sleep(time.Second)
+		f.Produce(t, f.topic, 0, kafkatest.Values("before the first read"))
+		require.ErrorIs(t, f.fetchError(r), context.DeadlineExceeded)
+	})
+}
