@@ -256,7 +256,7 @@ func (a *readAhead) requestConnections() (connections int) {
 	if a.sampledAt.Equal(sampledAt) && a.gate.Promising(limits, c.monitor.RoundTrip()) {
 		connections = a.gate.Connections(limits, demand, now)
 	}
-	affordable := !quota.Suspended && a.gate.Affordable(quota.Rate)
+	affordable := !quota.Suspended && a.gate.Affordable(quota.Spare)
 	nextResponse := now.Add(a.gate.Baseline().Took)
 	a.mu.Unlock()
 	switch {
@@ -287,7 +287,7 @@ func (a *readAhead) startIfEarned() {
 	a.mu.Lock()
 	var run *aheadRun
 	if open.Connections >= min(wanted, neighbour.MinConnections) && a.gate.Promising(open, c.monitor.RoundTrip()) && c.cfg.aheadPool.Join() {
-		run = newAheadRun(a, limits, readahead.NewPace(a.gate.Baseline(), wanted, open.Connections, time.Now()))
+		run = newAheadRun(a, limits, a.gate.Start(wanted, open.Connections, c.monitor.RoundTrip(), time.Now()))
 		a.sampledAt = time.Time{}
 		a.running.Store(true)
 		a.vacancies.Store(int32(open.Partitions()))

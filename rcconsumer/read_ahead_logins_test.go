@@ -405,3 +405,24 @@ func TestFailingExtraLoginsAreRareAndLoggedOnce(t *testing.T) {
 		require.Contains(t, log.Lines()[0], "the token has expired")
 	}, saslCluster...)
 }
+
+func TestReadAheadAdaptsToSlowerLogins(t *testing.T) {
+	skipLargeBacklog(t)
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		newBulkBroker(env, 1024)
+		var delay atomic.Int64
+		login := plain.Plain(func(ctx context.Context) (plain.Auth, error) {
+			select {
+			case <-time.After(time.Duration(delay.Load())):
+			case <-ctx.Done():
+			}
+			return saslAuth, ctx.Err()
+		})
+		b, c := newBacklog(env, tcp(100*time.Millisecond), kgo.SASL(login))
+		openOrdinaryConnections(t, c)
+		delay.Store(int64(time.Second))
+		b.readTo(250_000)
+		took, _ := b.readTo(b.Total + 20_000)
+		require.Less(t, took, 4*time.Second, "one connection needs 17 s")
+	}, saslCluster...)
+}

@@ -115,3 +115,58 @@ func TestReadAheadStaysBelowAQuotaAfterTheFirstThrottle(t *testing.T) {
 		})
 	}
 }
+
+func TestConsumersUnderAQuotaAreNoSlowerThanWithoutReadAhead(t *testing.T) {
+	skipLargeBacklog(t)
+	t.Parallel()
+	const recordBytes, ordinaryRate = 1024, 1.2 * megabyte
+	for name, delay := range map[string]time.Duration{"together": 0, "the others start later": 40 * time.Second} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+				newBulkBroker(env, recordBytes)
+				limitFetchRate(env, 6*megabyte)
+				process := rcconsumer.SeparateProcess()
+				all := make([]drain, 4)
+				for i := range all {
+					b, _ := newBacklog(env, tcp(100*time.Millisecond), process)
+					all[i].start(t, b.DirectClient)
+					if i == 0 {
+						env.Sleep(delay)
+					}
+				}
+				env.Sleep(25 * time.Second)
+				var before []int64
+				for i := range all {
+					before = append(before, all[i].records.Load())
+				}
+				const seconds = 20
+				env.Sleep(seconds * time.Second)
+				for i := range all {
+					require.Greater(t, float64(all[i].records.Load()-before[i])*recordBytes/seconds, 0.9*ordinaryRate)
+				}
+			})
+		})
+	}
+}
+
+func TestSingleThrottleCostsLittle(t *testing.T) {
+	skipLargeBacklog(t)
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		newBulkBroker(env, 1024)
+		b, _ := newBacklog(env, tcp(100*time.Millisecond))
+		b.readTo(10_000)
+		env.Update(func() {
+			fill := env.EditFetch
+			env.EditFetch = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+				resp.Topics = nil
+				resp.ThrottleMillis = 1
+				env.EditFetch = fill
+			}
+		})
+		took, _ := b.readTo(b.Total + 20_000)
+		require.Less(t, took, 17*time.Second, "as with one connection")
+		b.readTo(b.Total + 50_000)
+		took, _ = b.readTo(b.Total + 20_000)
+		require.Less(t, took, 4*time.Second)
+	})
+}

@@ -254,7 +254,7 @@ func (r *aheadRun) deliver(now time.Time) {
 
 func (r *aheadRun) discardUseless(s *aheadStream) {
 	for {
-		rng := s.plan.TakeUseless(s.position, 2*r.configured.Window)
+		rng := s.plan.TakeUseless(s.position, 4*r.configured.Window)
 		if rng == nil {
 			return
 		}
@@ -268,12 +268,15 @@ func (r *aheadRun) discardUseless(s *aheadStream) {
 // stays below a quota holds a range back.
 func (r *aheadRun) request(allowance readahead.Allowance, now time.Time) (limited bool) {
 	for r.requests < allowance.Connections && r.inFlight < allowance.InFlight && !r.pace.AwaitsFirstRound() {
-		s, rng := r.mostUrgent(allowance.Range)
+		s, rng := r.mostUrgent(allowance)
 		if rng == nil || !r.fits(s, rng, allowance.Window) {
 			return false
 		}
-		if r.quota.Allow(now).Delay > 0 {
+		if r.quota.Allow(now).Delay > 0 && r.pace.HeldBack(r.limits, now) {
 			return true
+		}
+		if r.spent() && rng.Kind != readahead.Gap { // it has just become so
+			return false
 		}
 		conn := r.a.conns.take()
 		if conn == nil {
@@ -346,9 +349,9 @@ func (r *aheadRun) finish(rf *rangeFetch, now time.Time) {
 
 // mostUrgent returns the next range of the stream that needs one most, or nil. So while each
 // connection can have its own partition, no offset is guessed.
-func (r *aheadRun) mostUrgent(size int64) (stream *aheadStream, rng *readahead.Range) {
+func (r *aheadRun) mostUrgent(allowance readahead.Allowance) (stream *aheadStream, rng *readahead.Range) {
 	for _, s := range r.streams {
-		next := s.next(r.limits, size)
+		next := s.next(r.limits, allowance)
 		if next == nil || r.spent() && next.Kind != readahead.Gap {
 			continue
 		}

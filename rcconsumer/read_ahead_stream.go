@@ -84,9 +84,13 @@ func (s *aheadStream) paused() bool { return !s.pausedSince.IsZero() }
 
 // next returns the next range to request, or nil. Until the application has consumed records of
 // the partition, it gets one at a time.
-func (s *aheadStream) next(l readahead.Limits, size int64) *readahead.Range {
+func (s *aheadStream) next(l readahead.Limits, a readahead.Allowance) *readahead.Range {
 	if s.paused() || !s.earned && (s.plan.Len() > 0 || s.queued > 0) {
 		return nil
+	}
+	size := a.Range
+	if s.plan.Varies() {
+		size = a.VaryingRange
 	}
 	r := s.plan.Next(s.position, s.end, size)
 	if r != nil {

@@ -1,6 +1,7 @@
 package rcconsumer_test
 
 import (
+	"math/rand/v2"
 	"net"
 	"slices"
 	"sync"
@@ -198,6 +199,28 @@ func TestReadAheadWithRecordSizesThatChange(t *testing.T) {
 		require.True(t, slices.IsSorted(rctest.ReadOffsets(t, c, len(log))))
 		require.Less(t, time.Since(began), 6*time.Second, "one connection needs 10 s")
 		require.Less(t, b.fetched(), int64(1.5*runs*batches*backlogRecordBytes))
+	})
+}
+
+func TestReadAheadFromASlowBrokerWithIrregularBatches(t *testing.T) {
+	skipLargeBacklog(t)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		const batches, meanBytes = 1000, 100_000
+		rng := rand.New(rand.NewPCG(1, 2))
+		value := make([]byte, 2*meanBytes)
+		var log batchtest.Log
+		for range batches {
+			first, size := log.End(), rng.IntN(len(value))
+			log = append(log, batchtest.Data(first, first+5+rng.Int64N(20)).Keep(first).Each(func(r batchtest.Record) batchtest.Record {
+				r.Value = value[:size]
+				return r
+			}))
+		}
+		env.Stub(0, log...)
+		_, c := newBacklog(env, rctest.Shape{RoundTrip: 100 * time.Millisecond})
+		began := time.Now()
+		require.True(t, slices.IsSorted(rctest.ReadOffsets(t, c, batches)))
+		require.Less(t, time.Since(began), 5*time.Second, "one connection needs 10 s")
 	})
 }
 

@@ -28,6 +28,8 @@ const (
 	slowFactor        = 1.25
 	slowGrace         = 400 * time.Millisecond
 	firstLoginTimeout = 3 * time.Second
+	// maxGuessedLogin bounds the duration that is assumed for a login that never ended.
+	maxGuessedLogin = 3 * time.Second
 
 	// quietPeriod is the time without extra logins after a failure that is no refusal, in which
 	// the clients of a restarted broker reconnect.
@@ -50,7 +52,7 @@ type broker struct {
 
 	pending   []time.Time // the starts of the logins in flight that are not slow yet
 	lastLogin time.Time   // the latest start
-	// recent holds the durations of the latest two successful logins, or zeros.
+	// recent holds the durations of the latest two logins that did not fail, or zeros.
 	recent [2]time.Duration
 
 	// A failure is a login that failed or is slow. failingSince is the first of the latest series,
@@ -103,14 +105,19 @@ func (b *broker) end(l Login, now time.Time) {
 	b.lastLogin = later(b.lastLogin, began)
 	b.removePending(began)
 	switch {
+	case l.Cancelled && l.Took >= b.timeout():
+		// Giving way cancels a slow login. If all have become slow, the timeout must still follow.
+		b.record(min(2*l.Took, maxGuessedLogin))
 	case l.Cancelled:
 	case l.Err != nil:
 		b.fail(l.Err, l.Rejected, now)
 	default:
 		b.failing = false
-		b.recent = [2]time.Duration{b.recent[1], max(1, l.Took)}
+		b.record(l.Took)
 	}
 }
+
+func (b *broker) record(took time.Duration) { b.recent = [2]time.Duration{b.recent[1], max(1, took)} }
 
 // removePending removes the login that began closest to a time, if it is pending.
 func (b *broker) removePending(began time.Time) {
@@ -140,7 +147,7 @@ func (b *broker) fail(err error, rejected bool, now time.Time) {
 
 func (b *broker) refuse(now time.Time) {
 	b.refusals++
-	if b.connections > 0 {
+	if b.connections > 1 { // otherwise their number is not the cause
 		b.limit = max(MinConnections, b.connections/2)
 	}
 	hold := backoff.Exponential(b.refusals, firstRefusalHold, maxRefusalHold)

@@ -13,8 +13,12 @@ const quotaWindowSeconds = 11
 const (
 	quotaWindow = quotaWindowSeconds * time.Second
 
-	// throttleMemory is how long the latest throttle limits the rate.
+	// throttleMemory is how long the latest throttle limits the rate, if another has preceded it by
+	// between minRepeat and throttleMemory. A full window causes many; a single one may have been
+	// a brief overload, and limits the rate for briefMemory.
 	throttleMemory = time.Hour
+	briefMemory    = 30 * time.Second
+	minRepeat      = 500 * time.Millisecond
 	// safeShare is that limit, relative to the mean rate of the window before the throttle.
 	safeShare = 0.75
 	// maxBurst is how far requests may run ahead of the limit.
@@ -25,6 +29,9 @@ const (
 	// size it would stall the live partitions too, and use up what is left for other clients.
 	recoveredShare = 0.1
 	trickleShare   = 0.01
+	// The window's length varies within each second, so it has room if no request has been
+	// throttled for trickleTimeout.
+	trickleTimeout = 1500 * time.Millisecond
 	// trickleInterval is the longest pause after such a response.
 	trickleInterval = 250 * time.Millisecond
 )
@@ -46,7 +53,8 @@ type quota struct {
 	// samples covers the window, oldest first. Each starts at least a second after the previous.
 	samples []sample
 
-	throttledAt time.Time // the latest; zero if there was none
+	// The first and the latest throttle, with no throttleMemory between two; zero if there was none.
+	firstThrottledAt, throttledAt time.Time
 	// These describe the window that ended at measuredAt, with the first throttle of a series.
 	measuredAt  time.Time
 	rate        float64 // bytes per second
@@ -105,6 +113,9 @@ func (q Quota) Charge(bytes int64, now time.Time) {
 // Throttled records a throttled response.
 func (q Quota) Throttled(now time.Time) {
 	q.with(now, func(q *quota) {
+		if now.Sub(q.throttledAt) > throttleMemory {
+			q.firstThrottledAt = now
+		}
 		q.throttledAt = now
 		if now.Sub(q.measuredAt) >= quotaWindow {
 			q.measure(now)
@@ -113,10 +124,7 @@ func (q Quota) Throttled(now time.Time) {
 }
 
 func (q *quota) measure(now time.Time) {
-	var total, expired float64
-	for _, s := range q.samples {
-		total += float64(s.bytes)
-	}
+	total, expired := q.total(), 0.0
 	q.measuredAt = now
 	q.rate = total / quotaWindowSeconds
 	q.recoveredAt = now
@@ -128,9 +136,21 @@ func (q *quota) measure(now time.Time) {
 	}
 }
 
+// total returns the bytes in the window.
+func (q *quota) total() (bytes float64) {
+	for _, s := range q.samples {
+		bytes += float64(s.bytes)
+	}
+	return bytes
+}
+
 // limit returns bytes per second.
 func (q *quota) limit(now time.Time) float64 {
-	if now.Sub(q.throttledAt) > throttleMemory {
+	memory := briefMemory
+	if q.throttledAt.Sub(q.firstThrottledAt) >= minRepeat {
+		memory = throttleMemory
+	}
+	if now.Sub(q.throttledAt) > memory {
 		return math.Inf(1)
 	}
 	return max(1, safeShare*q.rate)
@@ -138,8 +158,8 @@ func (q *quota) limit(now time.Time) float64 {
 
 // Allowance is what a quota allows at one time.
 type Allowance struct {
-	// Rate is the limit in bytes per second, or +Inf.
-	Rate float64
+	// Spare is the bytes per second by which the process is below the limit, or +Inf.
+	Spare float64
 	// Delay is the time until the next range may be requested.
 	Delay time.Duration
 	// Suspended is set while the window holds the bytes that have caused a throttle. Nothing is
@@ -153,10 +173,12 @@ type Allowance struct {
 // Allow returns the current allowance.
 func (q Quota) Allow(now time.Time) (a Allowance) {
 	q.with(now, func(q *quota) {
-		a.Rate = q.limit(now)
-		a.Delay = max(0, q.paidAt.Sub(now.Add(maxBurst)))
+		a.Spare = q.limit(now) - q.total()/quotaWindowSeconds
+		if !math.IsInf(a.Spare, 1) {
+			a.Delay = max(0, q.paidAt.Sub(now.Add(maxBurst)))
+		}
 		a.Suspended = now.Sub(q.measuredAt) < quotaWindow
-		if now.Before(q.recoveredAt) {
+		if now.Before(q.recoveredAt) && now.Sub(q.throttledAt) < trickleTimeout {
 			a.Trickle = Trickle(trickleShare * q.rate)
 		}
 	})

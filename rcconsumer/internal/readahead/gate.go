@@ -11,6 +11,8 @@ import (
 type Sample struct {
 	Bytes int64
 	Took  time.Duration
+	// UnderWindow is set by Gate.Start if a TCP window would explain the speed.
+	UnderWindow bool
 }
 
 // rate returns bytes per second.
@@ -88,6 +90,13 @@ func (g *Gate) Baseline() Sample {
 		return g.recent[0]
 	}
 	return g.recent[1]
+}
+
+// Start returns the pace of a run that wants some connections, of which at least one is open.
+func (g *Gate) Start(connections, open int, roundTrip time.Duration, now time.Time) *Pace {
+	base := g.Baseline()
+	base.UnderWindow = g.underWindow(roundTrip)
+	return NewPace(base, connections, open, now)
 }
 
 // Counted records a large response on the ordinary connection, whether or not it is a sample.
@@ -169,8 +178,8 @@ func (g *Gate) Connections(l Limits, d Demand, now time.Time) int {
 	return int(min(demanded, affordable, float64(g.Limit(l).Connections)))
 }
 
-// Affordable reports whether a run could gain anything within a rate in bytes per second.
-func (g *Gate) Affordable(rate float64) bool { return rate >= minGain*minGain*g.Baseline().rate() }
+// Affordable reports whether a run is worthwhile if a quota has the given bytes per second to spare.
+func (g *Gate) Affordable(spare float64) bool { return spare >= g.Baseline().rate() }
 
 // End records a run that has delivered the given bytes.
 func (g *Gate) End(l Limits, o Outcome, delivered int64, now time.Time) {

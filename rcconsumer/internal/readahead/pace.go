@@ -94,8 +94,10 @@ func (p *Pace) used() int { return min(p.connections, p.open) }
 type Allowance struct {
 	Connections int
 	Range       int64 // bytes per request
-	InFlight    int64 // no request is sent while this many bytes are in flight
-	Window      int64 // bytes in flight, cached, or waiting for polls
+	// VaryingRange replaces Range where Plan.Varies.
+	VaryingRange int64
+	InFlight     int64 // no request is sent while this many bytes are in flight
+	Window       int64 // bytes in flight, cached, or waiting for polls
 }
 
 // Allow returns the allowance within l.
@@ -103,10 +105,17 @@ func (p *Pace) Allow(l Limits) Allowance {
 	connections := max(1, min(p.connections, l.Connections))
 	carried := int64(min(maxEstimate, p.rate*horizon(p.base).Seconds()))
 	// One more range must fit into the window, so that a connection need not wait for a poll.
-	inFlight := min(carried, int64(connections)*l.Range, l.Window*int64(connections)/int64(connections+1))
+	full := min(int64(connections)*l.Range, l.Window*int64(connections)/int64(connections+1))
+	inFlight := min(carried, full)
 	size := max(l.MinRange(), inFlight/int64(connections))
+	varying := max(l.MinRange(), size/3) // so that the ranges behind a gap do not fill the window
+	if !p.base.UnderWindow {
+		// Each request costs the broker's latency, so small ones would gain nothing.
+		size = max(size, min(inFlight/int64(p.used()), full/int64(connections)))
+		varying = size
+	}
 	return Allowance{
-		Connections: connections, Range: size, InFlight: max(size, inFlight),
+		Connections: connections, Range: size, VaryingRange: varying, InFlight: max(size, inFlight),
 		Window: min(l.Window, 2*inFlight+3*l.Range),
 	}
 }
@@ -122,6 +131,14 @@ func (p *Pace) Timeout(a Allowance, size int64) time.Duration {
 // small, so the next ones wait for the result.
 func (p *Pace) AwaitsFirstRound() bool {
 	return !p.measured && p.inFlight > 0 && p.inFlight+p.round.responses >= p.used()
+}
+
+// HeldBack records that a quota keeps the run from sending. If the ordinary connection would have
+// fetched a range meanwhile, the run is spent, and HeldBack returns false.
+func (p *Pace) HeldBack(l Limits, now time.Time) (mayWait bool) {
+	idle := now.Sub(p.changedAt)
+	p.spent = p.spent || p.inFlight == 0 && idle.Seconds()*p.base.rate() >= float64(l.Range)
+	return !p.spent
 }
 
 // Sent records a request.
@@ -182,7 +199,7 @@ func (p *Pace) endRound(l Limits, now time.Time) {
 func (p *Pace) Used(l Limits, fresh, overlap int64) {
 	p.delivered += fresh
 	p.overlap += overlap
-	p.spent = p.spent || p.overlap > l.Window/2+p.delivered/maxOverlapDivisor
+	p.spent = p.spent || p.overlap > l.Window+p.delivered/maxOverlapDivisor
 }
 
 // Delivered returns the new bytes of all ranges.

@@ -74,7 +74,11 @@ func (p *Plan) Next(position, end, size int64) *Range {
 		gap := r.extent.First - from
 		// A range in flight may start a batch earlier than expected.
 		if gap > 0 && (r.done && kind == Exact || gap > sample.offsetsOf(1)) {
-			next := p.cut(from, r.extent.First, size, kind, sample)
+			spacing := p.spacing(sample)
+			if kind == Exact { // the gap shows that dense data goes on, so a second request may share it
+				spacing = sample
+			}
+			next := p.cut(from, r.extent.First, size, kind, sample, spacing)
 			next.Kind = Gap
 			return next
 		}
@@ -91,16 +95,20 @@ func (p *Plan) Next(position, end, size int64) *Range {
 	if from >= end {
 		return nil
 	}
-	return p.cut(from, end, size, kind, sample)
+	return p.cut(from, end, size, kind, sample, p.spacing(sample))
+}
+
+// spacing returns the extent by which to guess offsets after sample.
+func (p *Plan) spacing(sample Extent) Extent {
+	if p.varies(sample) {
+		return p.sparsest
+	}
+	return sample
 }
 
 // cut returns the first range in [from, limit). It spans a whole number of batches like those
-// in sample, so that ranges of equal batches neither overlap nor leave gaps.
-func (p *Plan) cut(from, limit, size int64, kind Kind, sample Extent) *Range {
-	spacing := sample
-	if p.varies(sample) {
-		spacing = p.sparsest
-	}
+// in spacing, so that ranges of equal batches neither overlap nor leave gaps.
+func (p *Plan) cut(from, limit, size int64, kind Kind, sample, spacing Extent) *Range {
 	span := spacing.offsetsOf(max(1, (size+spacing.BatchBytes()/4)/spacing.BatchBytes()))
 	if limit-from <= span+span/8 { // the rest is not worth a request
 		span = limit - from
@@ -120,6 +128,10 @@ func (p *Plan) cut(from, limit, size int64, kind Kind, sample Extent) *Range {
 	}
 	return &Range{Kind: kind, Offset: offset, MaxBytes: expected + margin, extent: Extent{First: from, End: from + span}}
 }
+
+// Varies reports whether the records near the position are much larger than other recent ones.
+// Guesses then leave gaps.
+func (p *Plan) Varies() bool { return p.varies(p.sample) }
 
 func (p *Plan) varies(e Extent) bool { return e.density() > varyingFactor*p.sparsest.density() }
 

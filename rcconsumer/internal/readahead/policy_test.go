@@ -88,10 +88,10 @@ func TestGateWaitsAfterASetback(t *testing.T) {
 	}
 }
 
-func TestRunIsAffordableOnlyWellAboveTheOrdinaryRate(t *testing.T) {
+func TestRunIsAffordableOnlyIfItCanDoubleTheRate(t *testing.T) {
 	g := gateAfter(time.Second)
-	require.False(t, g.Affordable(1.3*miB))
-	require.True(t, g.Affordable(1.5*miB))
+	require.False(t, g.Affordable(0.9*miB))
+	require.True(t, g.Affordable(1.1*miB))
 }
 
 func TestDroppedBytesShrinkTheWindow(t *testing.T) {
@@ -217,14 +217,14 @@ func TestPaceTimeoutFollowsTheLink(t *testing.T) {
 	p := readahead.NewPace(readahead.Sample{Bytes: miB, Took: 125 * ms}, 8, 8, now)
 	runRounds(p, link{8, 1000}, &now, 2, 0)
 	a := p.Allow(defaults)
-	require.Equal(t, readahead.Allowance{Connections: 8, Range: 16 * miB / 9, InFlight: 8 * 16 * miB / 9, Window: 16 * miB}, a)
+	require.Equal(t, readahead.Allowance{Connections: 8, Range: 16 * miB / 9, VaryingRange: 16 * miB / 9, InFlight: 8 * 16 * miB / 9, Window: 16 * miB}, a)
 	require.InDelta(t, 1.25*2/9+0.75, p.Timeout(a, a.Range).Seconds(), 0.001)
 	require.InDelta(t, 1.25*1+0.75, p.Timeout(a, 8*miB).Seconds(), 0.001, "a large batch")
 }
 
 func TestPaceEndsARunThatFetchesTooMuchTwice(t *testing.T) {
 	p := readahead.NewPace(readahead.Sample{Bytes: miB, Took: 125 * ms}, 8, 8, start)
-	p.Used(defaults, 100*miB, 32*miB)
+	p.Used(defaults, 100*miB, 40*miB)
 	require.False(t, p.Spent())
 	p.Used(defaults, 0, 2*miB)
 	require.True(t, p.Spent())
