@@ -111,6 +111,8 @@ func TestConsumersShareTheReadAheadOfTheProcess(t *testing.T) {
 			env.Sleep(50 * time.Millisecond)
 			peak = max(peak, bufferedBytes(consumers))
 		}
+		env.Sleep(time.Second) // the windows fill
+		peak = max(peak, bufferedBytes(consumers))
 		require.Greater(t, peak, int64(40*rctest.MiB))
 		require.Less(t, peak, int64(64*rctest.MiB+count*queued))
 	})

@@ -50,9 +50,9 @@ func (f *fixture) join(sasl bool) *neighbour.Holder {
 	return h
 }
 
-// open opens up to n connections within a timeout, and returns their number.
-func (f *fixture) open(h *neighbour.Holder, n int, timeout time.Duration) (opened int) {
-	for deadline := f.now.Add(timeout); opened < min(n, h.Share()) && f.now.Before(deadline); f.sleep(10 * ms) {
+// open opens up to 8 connections within a timeout, and returns their number.
+func (f *fixture) open(h *neighbour.Holder, timeout time.Duration) (opened int) {
+	for deadline := f.now.Add(timeout); opened < min(8, h.Share()) && f.now.Before(deadline); f.sleep(10 * ms) {
 		if admitted, _ := h.Admit(8, f.now); admitted {
 			f.login(address, neighbour.Login{Took: usual})
 			opened++
@@ -97,7 +97,7 @@ func TestHolderGivesWay(t *testing.T) {
 			test.before(f)
 		}
 		h := f.join(false)
-		require.Equal(t, 8, f.open(h, 8, 3*time.Second), name)
+		require.Equal(t, 8, f.open(h, 3*time.Second), name)
 		test.event(f)
 		require.ErrorIs(t, h.GiveWay([]string{address, other}, f.now), test.want, name)
 	}
@@ -116,14 +116,14 @@ func TestSlowLinkIsNoReasonToGiveWay(t *testing.T) {
 func TestRefusalIsRememberedForTheProcess(t *testing.T) {
 	f := newFixture()
 	first := f.join(false)
-	f.open(first, 8, time.Minute)
+	f.open(first, time.Minute)
 	f.login(address, neighbour.Login{Took: ms, Err: errRefused})
 	release(first, 8)
 	first.Leave()
 
 	h := f.join(false)
-	require.Zero(t, f.open(h, 8, 9*time.Second))
-	require.Equal(t, 4, f.open(h, 8, time.Minute))
+	require.Zero(t, f.open(h, 9*time.Second))
+	require.Equal(t, 4, f.open(h, time.Minute))
 	f.sleep(6 * time.Minute)
 	admitted, _ := h.Admit(8, f.now)
 	require.True(t, admitted)
@@ -135,13 +135,13 @@ func TestRestartOfABrokerIsNoRefusal(t *testing.T) {
 	for range 60 {
 		f.login(address, neighbour.Login{Took: time.Second / 4, Err: errRefused})
 	}
-	require.Equal(t, 8, f.open(f.join(false), 8, 7*time.Second))
+	require.Equal(t, 8, f.open(f.join(false), 7*time.Second))
 }
 
 func TestHolderProbesWithOneConnection(t *testing.T) {
 	f := newFixture()
 	h := f.join(false)
-	f.open(h, 8, time.Minute)
+	f.open(h, time.Minute)
 	require.False(t, h.TakeProbe(f.now))
 	f.sleep(20 * time.Second)
 	require.True(t, h.TakeProbe(f.now))
@@ -156,7 +156,7 @@ func TestRestartedClockStartsOver(t *testing.T) {
 	f.RemoveConsumer()
 	f.now = start
 	f.AddConsumer(f.now)
-	require.Equal(t, 8, f.open(f.join(false), 8, 3*time.Second))
+	require.Equal(t, 8, f.open(f.join(false), 3*time.Second))
 }
 
 // Whatever holders and other clients do, extra logins keep their distance, and the limits on their
