@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/neighbour"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
@@ -30,7 +31,8 @@ func (x *chaos) startReplay() *replayReader {
 	link.SetShape(rctest.Shape{RoundTrip: 80 * time.Millisecond})
 	r := &replayReader{directReader: x.newDirect("read-ahead")}
 	logger := slog.New(slog.NewMultiHandler(slog.NewTextHandler(&r.logTail, nil), r.ahead.Handler()))
-	r.connect(link.Option(), rcconsumer.WithSlog(logger), kgo.FetchMaxPartitionBytes(8_000), rcconsumer.ReadAheadConnections(8))
+	process := &neighbour.Process{LoginInterval: time.Millisecond} // a replay lasts about two seconds
+	r.connect(link.Option(), process.Option(), rcconsumer.WithSlog(logger), kgo.FetchMaxPartitionBytes(8_000), rcconsumer.ReadAheadConnections(8))
 	r.start(func(ctx context.Context) {
 		r.record(ctx, r.c.PollFetches(ctx))
 		for p := range int32(chaosPartitions) {
