@@ -108,6 +108,18 @@ func TestReadAheadKeepsItsConnectionsBetweenBursts(t *testing.T) {
 	}, saslCluster...)
 }
 
+func TestConsumerThatStopsPollingStopsLoggingIn(t *testing.T) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		newBulkBroker(env, 10_000)
+		b, _ := newBacklog(env, tcp(20*time.Millisecond), saslLogin)
+		b.readTo(2000)
+		dials := b.link.Traffic().Dials
+		require.Greater(t, dials, ordinaryConnections)
+		env.Sleep(10 * time.Second)
+		require.LessOrEqual(t, b.link.Traffic().Dials, dials+2)
+	}, saslCluster...)
+}
+
 func TestConsumersOfAProcessShareARateOfLogins(t *testing.T) {
 	skipLargeBacklog(t)
 	t.Parallel()

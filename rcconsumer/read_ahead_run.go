@@ -152,7 +152,7 @@ func (r *aheadRun) step(now time.Time) bool {
 		return r.requests > 0 || r.queued() > 0 && now.Before(r.idleAt)
 	}
 	allowance := r.pace.Allow(r.limits)
-	if !r.spent() {
+	if !r.spent() && (r.requests >= open || r.queued() == 0) { // otherwise the application is the limit
 		r.a.conns.want(allowance.Connections, now.Add(aheadDemandGrace))
 	}
 	limited := r.request(allowance, now)

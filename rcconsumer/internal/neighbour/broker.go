@@ -68,6 +68,7 @@ type broker struct {
 	notBefore    time.Time // of extra logins; never before refusalUntil
 
 	holders, connections int // the extra ones, including those that are opening
+	slots                int // of all holders
 }
 
 // advance counts the logins that have become slow, and forgets old refusals.

@@ -83,7 +83,8 @@ func (h *Holder) Admit(limit int, now time.Time) (admitted bool, wait time.Durat
 	b := h.broker
 	b.advance(now)
 	h.logins = slices.DeleteFunc(h.logins, func(t time.Time) bool { return now.Sub(t) > time.Minute })
-	full := h.p.connections >= maxConnections || b.limit > 0 && b.connections >= b.limit
+	needed := slots(h.connections+1) - slots(h.connections)
+	full := h.p.slots+needed > maxConnections || b.limit > 0 && b.slots+needed > b.limit
 	if full || len(b.pending) > 0 || len(h.logins) >= loginsPerConnection*limit {
 		return false, 0
 	}
@@ -108,9 +109,20 @@ func (h *Holder) Release() {
 }
 
 func (h *Holder) add(n int) {
+	added := slots(h.connections+n) - slots(h.connections)
 	h.connections += n
 	h.broker.connections += n
-	h.p.connections += n
+	h.broker.slots += added
+	h.p.slots += added
+}
+
+// slots returns the part of a limit that a holder's connections take. The first reserves the
+// second, or many holders would each end up with a useless one.
+func slots(connections int) int {
+	if connections == 0 {
+		return 0
+	}
+	return max(MinConnections, connections)
 }
 
 // Refuse records a connection that the broker has dropped right after its login.

@@ -130,6 +130,25 @@ func TestRefusalIsRememberedForTheProcess(t *testing.T) {
 	require.GreaterOrEqual(t, h.Share(), 8)
 }
 
+func TestFirstConnectionReservesTheSecond(t *testing.T) {
+	f := newFixture()
+	admit := func(h *neighbour.Holder) bool {
+		f.sleep(time.Second)
+		admitted, _ := h.Admit(8, f.now)
+		return admitted
+	}
+	var holders []*neighbour.Holder
+	for range 32 {
+		h := f.join(false)
+		require.True(t, admit(h))
+		holders = append(holders, h)
+	}
+	require.False(t, admit(f.join(false)))
+	for _, h := range holders {
+		require.True(t, admit(h))
+	}
+}
+
 func TestRestartOfABrokerIsNoRefusal(t *testing.T) {
 	f := newFixture()
 	for range 60 {

@@ -34,8 +34,8 @@ type Process struct {
 	brokers   map[string]*broker // by address
 	quotas    map[quotaKey]*quota
 	// The sums over brokers:
-	holders     atomic.Int32 // read without the lock
-	connections int
+	holders atomic.Int32 // read without the lock
+	slots   int
 }
 
 // AddConsumer must precede a consumer's other calls, and RemoveConsumer must follow them.
