@@ -2,6 +2,7 @@ package rctest
 
 import (
 	"errors"
+	"runtime"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -23,19 +24,37 @@ func (env *Env) onFetch(kreq kmsg.Request) (kmsg.Response, error, bool) {
 	if !stubbed {
 		return nil, nil, false
 	}
-	defer env.finishFetch()
 	deadline := time.Now().Add(time.Duration(req.MaxWaitMillis) * time.Millisecond)
 	pending := env.tryFetch(req, fetch, deadline, true)
 	if pending.resp == nil && pending.err == nil || pending.delay > 0 {
-		// Sleep only once per request, because a second sleep causes a data race in
-		// kfake.
-		env.SleepControl(func() { pending = env.awaitFetch(pending, req, fetch, deadline) })
-		env.KeepControl()
+		ready := make(chan pendingFetch, 1)
+		go func() {
+			finished := env.awaitFetch(pending, req, fetch, deadline)
+			env.finishFetch()
+			ready <- finished
+		}()
+		return lateResponse{req.ResponseKind(), ready}, nil, true
 	}
+	env.finishFetch()
 	if pending.err != nil {
 		return nil, pending.err, true
 	}
 	return pending.resp, nil, true
+}
+
+// lateResponse blocks only its connection, because kfake encodes it on that connection's
+// goroutine. SleepControl has a data race if a connection sleeps twice in quick succession.
+type lateResponse struct {
+	kmsg.Response
+	ready <-chan pendingFetch
+}
+
+func (r lateResponse) AppendTo(dst []byte) []byte {
+	p := <-r.ready
+	if p.err != nil {
+		runtime.Goexit() // kfake then closes the connection
+	}
+	return p.resp.AppendTo(dst)
 }
 
 // pendingFetch is the state of a stubbed Fetch before its response is sent.

@@ -117,7 +117,7 @@ func (b *broker) handle(request kmsg.Request) (response kmsg.Response, err error
 }
 
 // fetch responds without a fetch session, so each request names all its partitions.
-func (b *broker) fetch(req *kmsg.FetchRequest) *kmsg.FetchResponse {
+func (b *broker) fetch(req *kmsg.FetchRequest) kmsg.Response {
 	resp := kmsg.NewPtrFetchResponse()
 	resp.Version = req.Version
 	room := int(min(req.MaxBytes, maxResponseBytes))
@@ -134,9 +134,22 @@ func (b *broker) fetch(req *kmsg.FetchRequest) *kmsg.FetchResponse {
 		resp.Topics = append(resp.Topics, out)
 	}
 	if empty {
-		b.cluster.SleepControl(func() { time.Sleep(min(time.Duration(req.MaxWaitMillis)*time.Millisecond, maxLongPoll)) })
+		return longPoll{resp, min(time.Duration(req.MaxWaitMillis)*time.Millisecond, maxLongPoll)}
 	}
 	return resp
+}
+
+// longPoll is a response that delays only its connection, because kfake encodes it on that
+// connection's goroutine. kfake's SleepControl has a data race if a connection sleeps twice in
+// quick succession, and leaks goroutines at Close.
+type longPoll struct {
+	kmsg.Response
+	wait time.Duration
+}
+
+func (p longPoll) AppendTo(dst []byte) []byte {
+	time.Sleep(p.wait)
+	return p.Response.AppendTo(dst)
 }
 
 // read returns a partition's recorded response. Like Kafka, it cuts the batches at the size

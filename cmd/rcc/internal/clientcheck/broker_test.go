@@ -1,12 +1,16 @@
 package clientcheck
 
 import (
+	"context"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"go.uber.org/goleak"
 
 	"example.com/readcommitted/internal/clientcase"
 )
@@ -49,5 +53,41 @@ func TestReplayedFetch(t *testing.T) {
 			require.ErrorIs(t, kerr.ErrorForCode(p.ErrorCode), test.err)
 			require.Len(t, p.RecordBatches, test.bytes)
 		})
+	}
+}
+
+func TestCloseDuringLongPollsLeavesNoGoroutine(t *testing.T) {
+	const clients = 8
+	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
+	c := clientcase.Find("abort")
+	recording, err := c.Recording()
+	require.NoError(t, err)
+	b, err := startBroker(t.Context(), c, recording)
+	require.NoError(t, err)
+	var polling sync.WaitGroup
+	defer polling.Wait()
+	defer b.close()
+	began := time.Now()
+	for range clients {
+		client, err := kgo.NewClient(kgo.SeedBrokers(b.address()))
+		require.NoError(t, err)
+		polling.Go(func() { pollAtEnd(t.Context(), client, b) })
+	}
+	require.Eventually(t, func() bool { return b.observe().partitions[0].waits >= 3*clients }, time.Minute, time.Millisecond)
+	require.GreaterOrEqual(t, time.Since(began), 2*maxLongPoll, "an empty response waits")
+}
+
+// pollAtEnd fetches until the broker is gone.
+func pollAtEnd(ctx context.Context, client *kgo.Client, b *broker) {
+	defer client.Close()
+	req := kmsg.NewPtrFetchRequest()
+	req.MaxWaitMillis = 500
+	req.Topics = []kmsg.FetchRequestTopic{{Topic: topic, TopicID: b.topicID, Partitions: []kmsg.FetchRequestTopicPartition{
+		{FetchOffset: b.recording.Partitions[0].Phases[0].HighWatermark},
+	}}}
+	for {
+		if _, err := req.RequestWith(ctx, client.SeedBrokers()[0]); err != nil {
+			return
+		}
 	}
 }
