@@ -10,7 +10,6 @@ import (
 	"io"
 	"net"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -167,7 +166,7 @@ func (fs findings) addDialFailures(failures []monitor.DialFailure) {
 	for _, d := range failures {
 		res := brokerResource(d.Broker.NodeID)
 		if d.Broker.NodeID < 0 {
-			res = resource{name: "seed broker " + net.JoinHostPort(d.Broker.Host, strconv.Itoa(int(d.Broker.Port)))}
+			res = resource{name: "seed broker " + brokerAddress(d.Broker)}
 		}
 		fs.addStreak(CauseBroker, res, d.Streak)
 	}

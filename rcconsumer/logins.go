@@ -1,7 +1,6 @@
 package rcconsumer
 
 import (
-	"maps"
 	"net"
 	"slices"
 	"strconv"
@@ -22,11 +21,11 @@ type loginReporter struct {
 	process *neighbour.Process
 
 	mu     sync.Mutex
-	dialed map[string]bool // by address
+	dialed []string // distinct addresses; only appended to
 }
 
 func newLoginReporter(process *neighbour.Process) *loginReporter {
-	return &loginReporter{process: process, dialed: make(map[string]bool)}
+	return &loginReporter{process: process}
 }
 
 // options returns the options that make a client report. They must follow the application's,
@@ -51,14 +50,17 @@ func (l *loginReporter) OnBrokerConnect(meta kgo.BrokerMetadata, took time.Durat
 func (l *loginReporter) remember(address string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.dialed[address] = true
+	if !slices.Contains(l.dialed, address) {
+		l.dialed = append(l.dialed, address)
+	}
 }
 
-// addresses returns the seeds and brokers that the consumer has dialed.
+// addresses returns the seeds and brokers that the consumer has dialed. The caller must not
+// modify the slice.
 func (l *loginReporter) addresses() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return slices.Collect(maps.Keys(l.dialed))
+	return l.dialed
 }
 
 // brokerAddress returns the address that kgo dials.

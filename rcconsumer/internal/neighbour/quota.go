@@ -101,12 +101,9 @@ func (q Quota) Received(bytes int64, now time.Time) {
 // Charge counts bytes against the limit, if there is one.
 func (q Quota) Charge(bytes int64, now time.Time) {
 	q.with(now, func(q *quota) {
-		seconds := min(quotaWindowSeconds, float64(bytes)/q.limit(now))
-		// Ordinary requests are never held back, so they must not build up a debt.
-		q.paidAt = later(q.paidAt, now).Add(time.Duration(seconds * float64(time.Second)))
-		if ceiling := now.Add(quotaWindow); q.paidAt.After(ceiling) {
-			q.paidAt = ceiling
-		}
+		debt := max(0, q.paidAt.Sub(now).Seconds()) + float64(bytes)/q.limit(now)
+		// Ordinary requests are never held back, so the debt needs a ceiling.
+		q.paidAt = now.Add(time.Duration(min(debt, quotaWindowSeconds) * float64(time.Second)))
 	})
 }
 
@@ -146,11 +143,11 @@ func (q *quota) total() (bytes float64) {
 
 // limit returns bytes per second.
 func (q *quota) limit(now time.Time) float64 {
-	memory := briefMemory
+	remembered := briefMemory
 	if q.throttledAt.Sub(q.firstThrottledAt) >= minRepeat {
-		memory = throttleMemory
+		remembered = throttleMemory
 	}
-	if now.Sub(q.throttledAt) > memory {
+	if now.Sub(q.throttledAt) > remembered {
 		return math.Inf(1)
 	}
 	return max(1, safeShare*q.rate)
