@@ -11,13 +11,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer/internal/backoff"
+	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
 // DefaultStableOffsetInterval is the default of [StableOffsetInterval].
 const DefaultStableOffsetInterval = 5 * time.Second
 
-// activityFlushInterval is the longest time between calls of flushActivity.
+// activityFlushInterval is the longest time between calls of pollActivity.flush.
 const activityFlushInterval = 10 * time.Second
 
 const minStableOffsetInterval = 100 * time.Millisecond
@@ -88,7 +89,7 @@ func (r *endOffsetRefresher) minAge() time.Duration { return r.c.cfg.stableInter
 
 func (r *endOffsetRefresher) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		r.c.flushActivity()
+		r.c.activity.flush()
 		due, next := r.due(time.Now())
 		for leader, targets := range due {
 			r.c.spawn(func(ctx context.Context) { r.refresh(ctx, leader, targets) })
@@ -114,7 +115,7 @@ func (r *endOffsetRefresher) byLeader(now time.Time) map[int32]*refreshCandidate
 		if at := p.topicID.ConfirmedAt(); p.topicID.Unguarded() && at.Before(seen) {
 			seen = at
 		}
-		target.verifyID = p.topicID.Unguarded() || p.topicID.Unconfirmed(now.Add(-r.minAge()/2-min(r.c.cfg.maxWait, maxLongPoll)))
+		target.verifyID = p.topicID.Unguarded() || p.topicID.Unconfirmed(now.Add(-r.minAge()/2-min(r.c.cfg.maxWait, fetchsched.MaxLongPoll)))
 		if p.failures.fetch.Active() && !p.topicID.Unconfirmed(now.Add(-outageRefreshInterval)) {
 			target.verifyID = false // the failures cause enough Metadata requests
 		}

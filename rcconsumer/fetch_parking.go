@@ -3,6 +3,8 @@ package rcconsumer
 import (
 	"sync"
 	"time"
+
+	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 )
 
 // A partition that is at its end offset in a fetch session is parked: the broker keeps
@@ -102,9 +104,9 @@ func (f *fetcher) parkIfIdleLocked(pr *partitionResponse) {
 		return
 	}
 	var buffer [1]fetchTarget
-	next := fetchPlan{targets: buffer[:0]}
+	next := fetchPlan{Plan: fetchsched.NewPlan(pr.received, fetchsched.AllPartitions, false), targets: buffer[:0]}
 	p.addToPlanLocked(f.id, pr.received, &next)
-	if len(next.targets) == 0 || !next.targets[0].sameRequest(&target) || next.backlogs > 0 || next.probe || next.noWait || next.omitRack {
+	if len(next.targets) == 0 || !next.targets[0].sameRequest(&target) || !next.Idle() || next.omitRack {
 		return
 	}
 	key := target.key(pr.Version)

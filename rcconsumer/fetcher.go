@@ -7,7 +7,6 @@ import (
 	"os"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -18,6 +17,7 @@ import (
 	"example.com/readcommitted/internal/recycle"
 	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
+	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 	"example.com/readcommitted/rcconsumer/internal/fetchsession"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
 	"example.com/readcommitted/rcconsumer/internal/notify"
@@ -49,54 +49,20 @@ type fetcher struct {
 	longPolls interrupter
 
 	// Each response is counted in one of these from its arrival until its lease is released;
-	// in the second if its plan was liveOnly.
+	// in the second if it is only for live partitions.
 	buffered, bufferedLive bufferedResponses
-
-	// hasLive is set if the latest plan found a live partition.
-	hasLive atomic.Bool
-	// liveCheckDue is set by countPoll, and cleared by beginPlan.
-	liveCheckDue atomic.Bool
 
 	ahead readAhead
 
 	// The rest is used only by the run goroutine.
 
-	session fetchsession.Session
-	size    fetchSizer
+	schedule fetchsched.Schedule
+	session  fetchsession.Session
 	// planParts and planTargets are scratch memory, so a plan is valid only until the next.
 	planParts   []*partition
 	planTargets []fetchTarget
-	// retries counts the failed requests since the last response.
-	retries int
-	// fastEmptyResponses counts consecutive responses that returned early without progress.
-	fastEmptyResponses int
-	// notBefore only grows. No request is sent before it, after a throttle, a failure, a fast
-	// empty response or a response of a neighbour.Trickle.
-	notBefore time.Time
-	// pacedUntil is like notBefore, but applies only while a partition is skipped for its full
-	// buffer, and not after a seek or a new partition.
-	pacedUntil time.Time
-	// backloggedSince is when backlogged became true, or zero if it is false.
-	backloggedSince time.Time
-	// slowApplication is set if the fetcher has just been backlogged for liveFetchDelay or more.
-	slowApplication bool
-	// liveDisplaced is set from a response that left out the records of a live partition until
-	// the next plan. A liveOnly response never sets it, so that a backlog cannot starve.
-	liveDisplaced bool
-	// liveFetchAt is the earliest time of a liveLongPoll.
-	liveFetchAt time.Time
-	// liveRoundTrip is how long the latest empty liveLongPoll took beyond its max wait.
-	liveRoundTrip time.Duration
-	logLimiter    backoff.LogLimiter
-	// expectedBytes is the size of the last response if it exceeded its request, otherwise 0.
-	// The next request reserves at least that.
-	expectedBytes int64
-	// discarded is set if the last response did not fit the budget. The next is then admitted
-	// in any case, so that a large batch cannot starve.
-	discarded bool
-	// interrupted is set if the last request was cancelled. If the next one fails, the cause
-	// may be the closed connection, so it does not count.
-	interrupted bool
+	logLimiter  backoff.LogLimiter
+	reasonLog   reasonLog
 }
 
 func newFetcher(c *Consumer, id int32) *fetcher {
@@ -164,153 +130,158 @@ func (f *fetcher) run(ctx context.Context) {
 	defer f.closeSession()
 	defer f.c.budget.Withdraw(f.wake)
 	defer f.ahead.stopTimer()
+	var wait fetchsched.Wait
 	for ctx.Err() == nil {
-		f.waitBackoff(ctx, time.Until(f.notBefore))
 		// This step sees every earlier change. A wakeup left from the budget's queue would
 		// queue the fetcher again, and idle fetchers would wake each other without end.
-		notify.Clear(f.wake)
-		if f.longPolls.takeUrgent() {
-			f.pacedUntil = time.Time{}
-			notify.Sleep(ctx, assignmentLinger, nil)
+		if wait.Why != fetchsched.Linger { // a change during that wait gets its own
+			notify.Clear(f.wake)
 		}
-		notify.Sleep(ctx, f.step(ctx), f.wake)
+		wait = f.step(ctx)
+		f.sleep(ctx, wait)
 	}
 }
 
-// step sends one Fetch if it can, and returns how long to wait for a wakeup.
-func (f *fetcher) step(ctx context.Context) time.Duration {
-	now := time.Now()
-	scope, wait := f.checkBacklog(now)
-	if wait > 0 {
-		f.c.budget.Withdraw(f.wake)
+// step sends one Fetch if the schedule allows it. Package fetchsched has all rules.
+func (f *fetcher) step(ctx context.Context) fetchsched.Wait {
+	snap := f.snapshot(time.Now())
+	f.schedule.Observe(snap)
+
+	admission, wait := f.schedule.Admit()
+	if wait.Fixed {
+		return wait // a change must not cost the fetcher its turn at the budget
+	}
+	if wait.For > 0 {
+		f.unreserve(nil)
 		return wait
 	}
-	share := f.maxRequestBytes()
-	if scope.liveOnly() {
-		share = min(share, minBacklog)
+
+	lease, needsRoom := f.reserve(admission)
+	mayEvict := needsRoom && f.c.onlyPausedBuffered()
+	if lease == nil && !mayEvict {
+		return fetchsched.AwaitBudget()
 	}
-	l, needsRoom := f.c.budget.Reserve(f.wake, share, f.expectedBytes)
-	if l == nil && (!needsRoom || !f.c.onlyPausedBuffered()) {
-		return maxStall
+
+	pl := f.plan(snap.Now, admission.Scope)
+	f.schedule.Planned(pl.Plan)
+	if pl.HasLive() {
+		f.c.activity.watch(f.wake)
 	}
-	f.beginPlan()
-	pl := f.plan(now, scope)
-	f.hasLive.Store(pl.hasLive || pl.hasParked)
-	wait = f.delay(&pl, now)
-	switch {
-	case wait > 0 && l == nil:
+	if wait, delayed := f.schedule.Delay(); delayed {
+		f.unreserve(lease)
+		return wait
+	}
+	if lease == nil { // only a request that will be sent is worth an eviction
+		lease = f.reserveEvicting(admission)
+	}
+	if lease == nil {
+		return fetchsched.AwaitBudget()
+	}
+
+	req := f.schedule.Shape(lease.Bytes())
+	result, err := f.send(ctx, &pl, &req, snap.Changes, lease)
+	if failed := f.schedule.Done(&req, &result); failed {
+		f.handleFailure(err)
+	}
+	f.handleThrottle(result.Throttle)
+	return fetchsched.Wait{}
+}
+
+func (f *fetcher) sleep(ctx context.Context, wait fetchsched.Wait) {
+	if wait.For <= 0 {
+		return
+	}
+	f.reasonLog.wait(f.c.report, f.id, wait)
+	if wait.Why == fetchsched.FailureBackoff { // electing a new leader takes time
+		defer f.c.meta.refreshAfter(electionRefreshInterval, f.failures.Load().Since)()
+	}
+	wake := f.wake
+	if wait.Fixed {
+		wake = nil
+	}
+	notify.Sleep(ctx, wait.For, wake)
+}
+
+// reserve returns a lease, or queues the fetcher at the budget. See [fetchbuf.Budget.Reserve].
+func (f *fetcher) reserve(a fetchsched.Admission) (lease *fetchbuf.Lease, needsRoom bool) {
+	return f.c.budget.Reserve(f.wake, a.Bytes, a.MinBytes)
+}
+
+// unreserve undoes reserve. lease may be nil.
+func (f *fetcher) unreserve(lease *fetchbuf.Lease) {
+	if lease == nil {
 		f.c.budget.Withdraw(f.wake)
-	case wait > 0:
-		l.Cancel()
-	case l == nil:
-		l = f.reserveEvicting(share)
-		if l == nil {
-			return maxStall
-		}
-		fallthrough
-	default:
-		f.fetch(ctx, &pl, l, min(share, l.Bytes()))
-	}
-	if scope == liveCheck {
-		return 0 // the other partitions may be due
-	}
-	return wait
-}
-
-// delay returns how long a plan must wait, or 0 if it can be sent.
-func (f *fetcher) delay(pl *fetchPlan, now time.Time) time.Duration {
-	switch {
-	case len(pl.targets) == 0 && !pl.hasParked && pl.scope.liveOnly():
-		return min(pl.idleTime(now), maxStall)
-	case len(pl.targets) == 0 && !pl.hasParked:
-		return pl.idleTime(now)
-	case pl.skippedFull:
-		return max(0, f.pacedUntil.Sub(now))
-	default:
-		return 0
+	} else {
+		lease.Cancel()
 	}
 }
 
-// maxWait returns how long the broker may wait for the data of pl.
-func (f *fetcher) maxWait(pl *fetchPlan) time.Duration {
-	wait := pl.maxWait(f.c.cfg.maxWait)
-	if pl.backlogs == 0 && f.expectedBytes > 0 {
-		return 0 // a long poll would tie up the large reservation
-	}
-	if pl.scope == liveLongPoll {
-		// The backlog's next request waits for this one. That is harmless only if the application
-		// has been slow for some time. One that does not poll may come back fast.
-		slowFor := time.Since(f.backloggedSince) - f.c.timeWithoutPoll(time.Now())
-		wait = max(0, min(wait, slowFor/2, maxStall))
-	}
-	if f.ahead.running.Load() {
-		wait = min(wait, aheadLongPoll)
-	}
-	return wait
-}
-
-// fetch sends one request for at most maxBytes and handles its response.
-func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, maxBytes int64) {
+// send sends one request and handles its response. seen is the changes that the plan includes.
+func (f *fetcher) send(
+	ctx context.Context, pl *fetchPlan, req *fetchsched.Request, seen fetchsched.Changes, lease *fetchbuf.Lease,
+) (result fetchsched.Result, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	pl.preferLag(f.c.cfg.preferLag)
-	wait := f.maxWait(pl)
-	if pl.backlogs == 0 || f.c.cfg.minBytes > 1 {
-		wait = f.longPolls.begin(wait, cancel)
+	if req.Interruptible && !f.longPolls.begin(seen, cancel) {
+		req.Shorten()
 	}
+	f.reasonLog.request(f.c.report, f.id, req)
+	f.ahead.backlogLeft.Store(pl.HasBacklog())
 	session := f.sessionFor(pl)
-	aheadLimits := f.c.deps.aheadLimits()
-	responseBytes := min(maxBytes, f.ahead.beginFetch(pl, aheadLimits))
-	partitionBytes := f.maxPartitionBytes(pl, maxBytes)
-	f.size.begin(min(responseBytes, int64(max(1, len(pl.targets)))*partitionBytes), f.c.cfg.fetchTimeout())
-	req := pl.request(&f.c.cfg, session, responseBytes, partitionBytes, wait)
-	resp, memory, err := f.roundTrip(ctx, timedFetch{req, pl.byName, f.size.timeout - f.c.cfg.requestTimeout}, wait)
-	received := time.Now()
-	reconnecting := f.interrupted // kgo may still have been closing the connection
-	f.interrupted = ctx.Err() != nil
+	fetch := timedFetch{pl.request(&f.c.cfg, session, req), pl.byName, req.Timeout - f.c.cfg.requestTimeout}
+
+	result.SentAt = time.Now()
+	resp, memory, err := f.roundTrip(ctx, fetch, req.MaxWait.Value)
+	result.EndedAt = time.Now()
+	result.Cancelled = ctx.Err() != nil
 	if err != nil {
-		l.Cancel()
+		lease.Cancel()
 		f.session.Reset(err)
-		if ctx.Err() == nil && errors.Is(err, os.ErrDeadlineExceeded) {
-			err = f.handleTimeout(err)
-		}
-		if !reconnecting {
-			f.handleFailure(ctx, err)
-		}
-		return
+		result.Outcome, err = f.classifyFailure(err, &result)
+		return result, err
 	}
-	f.retries = 0
-	defer f.applyThrottle(received, time.Duration(resp.ThrottleMillis)*time.Millisecond)
-	if !f.buffer(resp, l, maxBytes, memory, pl.scope.liveOnly()) {
+
+	result.Throttle = time.Duration(resp.ThrottleMillis) * time.Millisecond
+	size := lease.RetainedSize(resp)
+	if fetchbuf.Oversized(size, req.Reserved) {
+		result.Oversized = size
+	}
+	if !lease.Fill(size, req.Force) {
+		memory.Release()
 		f.session.Discard(resp)
-		return
+		result.Outcome = fetchsched.Discarded
+		return result, nil
 	}
-	defer l.Release()
-	if err := kerr.ErrorForCode(resp.ErrorCode); err != nil {
-		if !f.session.Reset(err) {
-			f.handleFailure(ctx, err)
-		}
-		return
-	}
-	f.failures.Reset()
-	r := &fetchResponse{
-		FetchResponse: resp, plan: pl, broker: f.id, lease: l, maxBytes: responseBytes, received: received,
-		incremental: session != nil && !session.IsFull(), aheadLimits: aheadLimits,
-	}
-	f.ahead.startIfEarned()
-	progressed := f.handleResponse(r)
-	f.size.received(r)
-	pause := f.ahead.observe(r, received.Sub(f.size.sentAt))
-	f.notBefore = later(f.notBefore, received.Add(pause))
-	if session != nil {
+	lease.Buffer = memory
+	f.countBuffered(lease, pl.Scope())
+	defer lease.Release()
+	err = f.receive(&fetchResponse{
+		FetchResponse: resp, plan: pl, broker: f.id, lease: lease, maxBytes: req.MaxBytes.Value, received: result.EndedAt,
+		incremental: session != nil && !session.IsFull(), aheadLimits: f.c.deps.aheadLimits(),
+	}, &result)
+	if err == nil && session != nil {
 		f.updateSession(pl, resp)
 	}
-	switch {
-	case progressed, pl.scope == allPartitions:
-		f.pace(progressed, pl.skippedFull, wait, received.Sub(f.size.sentAt))
-	case pl.scope == liveLongPoll:
-		f.paceLive(received, wait)
+	return result, err
+}
+
+// receive handles a response that fits the budget, and completes its result.
+func (f *fetcher) receive(r *fetchResponse, result *fetchsched.Result) error {
+	if err := kerr.ErrorForCode(r.ErrorCode); err != nil {
+		result.Outcome = fetchsched.Rejected
+		if f.session.Reset(err) {
+			result.Outcome = fetchsched.SessionLost
+		}
+		return err
 	}
+	f.failures.Reset()
+	f.ahead.startIfEarned()
+	result.Outcome = fetchsched.Handled
+	result.Progressed, result.Displaced = f.handleResponse(r)
+	result.Bytes = int64(r.totalBytes)
+	result.QuotaPause = f.ahead.observe(r, result.EndedAt.Sub(result.SentAt))
+	return nil
 }
 
 func (f *fetcher) roundTrip(ctx context.Context, req kmsg.Request, wait time.Duration) (*kmsg.FetchResponse, *recycle.Buffer, error) {
@@ -321,29 +292,18 @@ func (f *fetcher) roundTrip(ctx context.Context, req kmsg.Request, wait time.Dur
 	return f.c.sendFetch(ctx, f.c.cl.Broker(int(f.id)), req)
 }
 
-// buffer charges a response to the budget. It returns false if the response does
-// not fit; the next request then reserves enough for it.
-func (f *fetcher) buffer(resp *kmsg.FetchResponse, l *fetchbuf.Lease, requested int64, memory *recycle.Buffer, liveOnly bool) bool {
-	size := l.RetainedSize(resp)
-	f.expectedBytes = 0
-	if fetchbuf.Oversized(size, requested) {
-		f.expectedBytes = size
-	}
-	f.discarded = !l.Fill(size, f.discarded)
-	if f.discarded {
-		memory.Release()
-		return false
-	}
+// countBuffered counts a response until its lease is released.
+func (f *fetcher) countBuffered(l *fetchbuf.Lease, scope fetchsched.Scope) {
+	size := l.Bytes()
 	buffered := &f.buffered
-	if liveOnly {
+	if scope.LiveOnly() {
 		buffered = &f.bufferedLive
 	}
 	buffered.count.Add(1)
 	buffered.bytes.Add(size)
 	buffered.unpolledBytes.Add(size)
-	l.Buffer = memory
 	l.OnPolled = func() {
-		if buffered.unpolledBytes.Add(-size)+size >= minBacklog {
+		if buffered.unpolledBytes.Add(-size)+size >= fetchsched.MinFullBytes {
 			f.wakeup()
 		}
 	}
@@ -352,7 +312,6 @@ func (f *fetcher) buffer(resp *kmsg.FetchResponse, l *fetchbuf.Lease, requested 
 		buffered.bytes.Add(-size)
 		f.wakeup()
 	}
-	return true
 }
 
 const (
@@ -367,7 +326,7 @@ const (
 // sessionFor returns the fetch session if the plan qualifies for it, or nil. A
 // sessionless request does not affect an existing session.
 func (f *fetcher) sessionFor(pl *fetchPlan) *fetchsession.Session {
-	if pl.byName || pl.probe || f.c.cfg.noSessions || !f.session.ShouldUse(len(pl.targets), time.Now()) {
+	if pl.byName || pl.Probe() || f.c.cfg.noSessions || !f.session.ShouldUse(len(pl.targets), time.Now()) {
 		return nil
 	}
 	return &f.session
@@ -384,19 +343,34 @@ func (f *fetcher) updateSession(pl *fetchPlan, resp *kmsg.FetchResponse) {
 	f.session.HandleResponse(resp, time.Now())
 }
 
-// handleFailure reports a failed request and backs off.
-func (f *fetcher) handleFailure(ctx context.Context, err error) {
-	if ctx.Err() != nil {
-		return
+// errSlowResponse marks the timeout of a response that had begun to arrive.
+var errSlowResponse = errors.New("the response arrives too slowly")
+
+// classifyFailure returns the outcome of a request without a response, and the error to report.
+func (f *fetcher) classifyFailure(err error, r *fetchsched.Result) (fetchsched.Outcome, error) {
+	switch {
+	case r.Cancelled || !errors.Is(err, os.ErrDeadlineExceeded):
+		return fetchsched.Failed, err
+	case f.c.monitor.FetchInterruptedAt(f.id).After(r.SentAt):
+		return fetchsched.TooSlow, fmt.Errorf("%w: %w", errSlowResponse, err)
+	default:
+		return fetchsched.TimedOut, err
 	}
-	f.retries++
+}
+
+// isUnreachable reports whether a Fetch failed without any sign of the broker.
+func isUnreachable(err error) bool {
+	return monitor.IsTransport(err) && !errors.Is(err, errSlowResponse)
+}
+
+// handleFailure reports a failed request, and looks for another broker.
+func (f *fetcher) handleFailure(err error) {
 	now := time.Now()
 	f.failures.Fail(err, now)
 	f.c.meta.refreshFailing(f.failures.Load().Since)
 	if isUnreachable(err) {
 		f.c.monitor.RequestFailed(err)
 	}
-	f.notBefore = later(f.notBefore, now.Add(max(minBackoff, f.c.cfg.backoff(f.retries))))
 	f.fallBackToLeader(err)
 	err = fmt.Errorf("fetch from broker %d: %w", f.id, err)
 	if f.logLimiter.Allow(err, now) {
@@ -433,45 +407,9 @@ func (f *fetcher) endRequest() {
 	f.sentAt = time.Time{}
 }
 
-// waitBackoff sleeps for d. After a failure it keeps refreshing metadata,
-// because electing a new leader takes time.
-func (f *fetcher) waitBackoff(ctx context.Context, d time.Duration) {
-	if f.retries > 0 && d > 0 {
-		stop := f.c.meta.refreshAfter(time.Second, f.failures.Load().Since)
-		defer stop()
-	}
-	notify.Sleep(ctx, d, nil)
-}
-
-// maxStall bounds how long a fetchable partition waits for an unrelated long
-// poll or wakeup. kgo.FetchMaxWait may be hours.
-const maxStall = 500 * time.Millisecond
-
-// pace backs off when empty responses return early, to prevent a busy loop. If a
-// partition was skipped for a full buffer, the backoff ends once it has room.
-func (f *fetcher) pace(progressed, skippedFull bool, wait, took time.Duration) {
-	if progressed || wait > 0 && took >= wait/2 {
-		f.fastEmptyResponses = 0
-		return
-	}
-	f.fastEmptyResponses++
-	until := time.Now().Add(backoff.Exponential(f.fastEmptyResponses, 5*time.Millisecond, max(min(f.c.cfg.maxWait, maxStall), 100*time.Millisecond)))
-	if skippedFull {
-		f.pacedUntil = until
-	} else {
-		f.notBefore = later(f.notBefore, until)
-	}
-}
-
-// applyThrottle delays the next Fetch by the broker's throttle time (KIP-219).
-// An earlier Fetch would block heartbeats and commits to the same broker. The
-// delay is not capped, because kgo enforces it anyway, but a long throttle at a
-// follower moves its partitions back to their leaders.
-func (f *fetcher) applyThrottle(since time.Time, d time.Duration) {
-	if d <= 0 {
-		return
-	}
-	f.notBefore = later(f.notBefore, since.Add(d))
+// handleThrottle logs a long throttle time (KIP-219). At a follower, a very long one moves the
+// partitions back to their leaders.
+func (f *fetcher) handleThrottle(d time.Duration) {
 	if d >= minLoggedThrottle {
 		f.c.report.log(kgo.LogLevelInfo, "broker is throttling fetches", "broker", f.id, "throttle", d)
 	}
@@ -489,15 +427,12 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// minBackoff is a lower bound for kgo.RetryBackoffFn that prevents busy loops.
-const minBackoff = 20 * time.Millisecond
-
 // closeSessionTimeout bounds how long Close waits for a broker, as in kgo.
 const closeSessionTimeout = time.Second
 
 // closeSession frees the session's slot in the broker's cache.
 func (f *fetcher) closeSession() {
-	if f.session.ID() == 0 || f.notBefore.After(time.Now()) { // a throttled or failing broker would hold up Close
+	if f.session.ID() == 0 || f.schedule.BackingOff(time.Now()) { // a throttled or failing broker would hold up Close
 		return
 	}
 	ctx, cancel := context.WithTimeout(f.c.cl.Context(), closeSessionTimeout)

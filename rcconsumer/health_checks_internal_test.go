@@ -173,7 +173,7 @@ func TestHealthTrackingDoesNotAllocate(t *testing.T) {
 		f.failures.Reset()
 		p.failures.fetch.Reset()
 		p.updateHeldSinceLocked(true, mon.Start)
-		c.markActivity()
+		c.activity.yield()
 	})
 	require.Zero(t, allocs)
 }

@@ -176,6 +176,14 @@ func (r *reporter) offsetReset(topic string, partition int32, from, to int64) {
 	eachHook(r.cfg.hooks, func(h HookOffsetReset) { h.OnOffsetReset(topic, partition, from, to) })
 }
 
+// enabled reports whether log would write a line, whose arguments cost allocations.
+func (r *reporter) enabled(level kgo.LogLevel) bool {
+	if r.cfg.slog != nil {
+		return r.cfg.slog.Enabled(context.Background(), slogLevel(level))
+	}
+	return r.cfg.logger != nil && r.cfg.logger.Level() >= level
+}
+
 func (r *reporter) log(level kgo.LogLevel, msg string, keyvals ...any) {
 	switch {
 	case r.cfg.slog != nil:

@@ -48,8 +48,7 @@ type TopicTotals struct {
 // Metrics returns a snapshot for a metrics exporter, such as package rcprom. It
 // sends no requests and may be called at any time from any goroutine.
 func (c *Consumer) Metrics() Metrics {
-	c.flushActivity()
-	m := Metrics{LastDelivery: c.pollDelivered.Get(c.monitor.Start)}
+	m := Metrics{LastDelivery: c.activity.lastDelivery()}
 	open := c.ctx.Err() == nil
 	for _, p := range c.allPartitions() {
 		p.mu.LockPassive()

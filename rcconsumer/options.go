@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/neighbour"
 	"example.com/readcommitted/rcconsumer/internal/readahead"
@@ -30,7 +31,7 @@ const maxReadAheadConnections = 32
 type ownOptions struct {
 	bufferBytes       int64
 	prefetchBytes     int64 // 0 if not set
-	prefetchFloor     int64 // minPrefetchShare, except in tests
+	prefetchFloor     int64 // fetchsched.MinPrefetchShare, except in tests
 	returnOnProgress  bool
 	reuseRecords      bool
 	hooks             []Hook // hooks that implement an interface of this package, in option order
@@ -106,7 +107,7 @@ func PrefetchBytes(n int64) kgo.Opt {
 			return fmt.Errorf("PrefetchBytes(%d): must be at least 1", n)
 		}
 		o.prefetchBytes = n
-		o.prefetchFloor = minPrefetchShare
+		o.prefetchFloor = fetchsched.MinPrefetchShare
 		o.aheadPool = smallAheadPool
 		return nil
 	})

@@ -36,9 +36,6 @@ func (c *Consumer) notifyPolls(p *partition, ready, moved bool) {
 	c.pollQueue.notify(p, ready, false, moved)
 }
 
-// maxLiveBytes is the size up to which a partition's new records precede backlogs.
-const maxLiveBytes = 64 << 10
-
 // notify is like notifyPolls, and queues a ready partition as live if that is set.
 func (q *pollQueue) notify(p *partition, ready, live, moved bool) {
 	if !ready && !moved {
@@ -286,31 +283,13 @@ func (c *Consumer) endProcessing() {
 
 // beginPoll and endPoll record poll activity for MaxPollInterval and Health.
 func (c *Consumer) beginPoll() {
-	c.polls.Add(1)
+	c.activity.begin()
 	c.suspendPollTimer()
 }
 
 func (c *Consumer) endPoll(delivered bool) {
 	c.restartPollTimer()
-	c.recordPollEnd(delivered)
-	c.polls.Add(-1)
-}
-
-func (c *Consumer) recordPollEnd(delivered bool) {
-	now := time.Now()
-	c.pollEnded.Set(c.monitor.Start, now)
-	if delivered {
-		c.pollDelivered.Set(c.monitor.Start, now)
-	}
-}
-
-// timeWithoutPoll returns how long the application has not asked for records.
-func (c *Consumer) timeWithoutPoll(now time.Time) time.Duration {
-	c.flushActivity()
-	if c.polls.Load() > 0 {
-		return 0
-	}
-	return max(0, now.Sub(later(c.pollEnded.Get(c.monitor.Start), c.monitor.Start)))
+	c.activity.end(delivered)
 }
 
 func (c *Consumer) suspendPollTimer() {
@@ -322,20 +301,6 @@ func (c *Consumer) suspendPollTimer() {
 func (c *Consumer) restartPollTimer() {
 	if c.group != nil {
 		c.group.pollTimer.endPoll()
-	}
-}
-
-// markActivity records, for Health, that Records yielded a record. flushActivity
-// adds the time later, because reading the clock for each record is too slow.
-func (c *Consumer) markActivity() {
-	if !c.recordConsumed.Load() {
-		c.recordConsumed.Store(true)
-	}
-}
-
-func (c *Consumer) flushActivity() {
-	if c.recordConsumed.Swap(false) {
-		c.recordPollEnd(true)
 	}
 }
 

@@ -2,13 +2,13 @@ package rcconsumer
 
 import (
 	"maps"
-	"math"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 	"example.com/readcommitted/rcconsumer/internal/neighbour"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 	"example.com/readcommitted/rcconsumer/internal/readahead"
@@ -37,9 +37,6 @@ const (
 )
 
 const (
-	// aheadLongPoll is the max wait of a fetcher during a run, which may return a partition at
-	// any time. Interrupting a long poll instead would close the connection.
-	aheadLongPoll = 100 * time.Millisecond
 	// minDemandDelay is the shortest delay after a response for which a timer checks the demand.
 	minDemandDelay = 5 * time.Millisecond
 	// aheadDemandGrace is how long connections are still opened after the demand was due to be
@@ -165,7 +162,7 @@ func (a *readAhead) observe(r *fetchResponse, took time.Duration) (pause time.Du
 		return 0
 	}
 	a.measure(r, took)
-	if r.plan.backlogs == 0 {
+	if !r.plan.HasBacklog() {
 		return 0
 	}
 	return a.trickle(r.received).Pause(bytes)
@@ -216,21 +213,15 @@ func (a *readAhead) forgetWait() {
 	}
 }
 
-// beginFetch returns the size limit of the fetcher's next request. A limit of the application's
-// is not lowered to measure the link.
-func (a *readAhead) beginFetch(pl *fetchPlan, l readahead.Limits) int64 {
-	a.backlogLeft.Store(pl.backlogs > 0)
-	limit := int64(math.MaxInt32)
-	if pl.backlogs > 0 {
-		limit = a.trickle(time.Now()).MaxBytes()
+// snapshot returns the state that affects the fetcher's next request.
+func (a *readAhead) snapshot(now time.Time) fetchsched.ReadAhead {
+	c := a.f.c
+	snap := fetchsched.ReadAhead{Running: a.running.Load(), Anywhere: c.aheadRuns.Load() > 0, QuotaBytes: a.trickle(now).MaxBytes()}
+	if l := c.deps.aheadLimits(); l.Enabled() {
+		mayHandOver := a.conns.inUse()
+		a.withGate(func(g *readahead.Gate) { snap.LinkBytes = g.ResponseLimit(l, c.monitor.RoundTrip(), mayHandOver) })
 	}
-	if !l.Enabled() || pl.backlogs+pl.unknownEnds <= 2 || a.f.c.limits.get().response != kgoResponseBytes {
-		return limit
-	}
-	mayHandOver := a.conns.inUse()
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return min(limit, a.gate.ResponseLimit(l, a.f.c.monitor.RoundTrip(), mayHandOver))
+	return snap
 }
 
 // requestConnections asks for connections if the application has consumed the fetcher's latest

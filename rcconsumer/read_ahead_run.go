@@ -164,7 +164,7 @@ func (r *aheadRun) step(now time.Time) bool {
 // briefly while another run of the process wanted memory.
 func (r *aheadRun) abandoned(now time.Time) bool {
 	attempts := r.c.cfg.aheadPool.JoinAttempts()
-	unpolled := r.c.timeWithoutPoll(now)
+	unpolled := now.Sub(r.c.activity.lastPoll(now))
 	if unpolled == 0 || r.polledAt.Before(now.Add(-unpolled)) {
 		r.polledAt = now
 		r.joinAttempts = attempts

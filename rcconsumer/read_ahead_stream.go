@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 	"example.com/readcommitted/rcconsumer/internal/readahead"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
@@ -99,14 +100,18 @@ func (s *aheadStream) next(l readahead.Limits, a readahead.Allowance) *readahead
 	return r
 }
 
+// rangeMaxWait is the max wait for a range. Its records exist, but a broker may need that time to
+// read them from tiered storage.
+const rangeMaxWait = 500 * time.Millisecond
+
 // request builds the Fetch for a range. It uses no fetch session.
 func (s *aheadStream) request(cfg *config, r *readahead.Range) (*kmsg.FetchRequest, *fetchPlan) {
 	target := s.target
 	target.offset = r.Offset
 	pl := &fetchPlan{targets: []fetchTarget{target}, omitRack: s.omitRack, byName: s.topicID == topicid.None}
-	req := pl.request(cfg, nil, r.MaxBytes, r.MaxBytes, maxStall)
-	req.MinBytes = 1
-	return req, pl
+	size := fetchsched.Limit[int64]{Value: r.MaxBytes}
+	limits := fetchsched.Request{MaxWait: fetchsched.Limit[time.Duration]{Value: rangeMaxWait}, MinBytes: 1, MaxBytes: size, PartitionBytes: size}
+	return pl.request(cfg, nil, &limits), pl
 }
 
 // deliver scans a cached range into the partition's buffer, as if it had been fetched at the

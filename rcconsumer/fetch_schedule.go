@@ -1,0 +1,153 @@
+package rcconsumer
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/fetchsched"
+)
+
+// This file gathers the inputs of package fetchsched, and logs its reasons.
+
+func (f *fetcher) snapshot(now time.Time) fetchsched.Snapshot {
+	c, limits := f.c, f.c.limits.get()
+	snap := fetchsched.Snapshot{
+		Options: fetchsched.Options{
+			MaxWait: c.cfg.maxWait, MinBytes: int64(c.cfg.minBytes), MaxBytes: int64(limits.response), PartitionBytes: int64(limits.partition),
+			BufferBytes: c.cfg.bufferBytes, PrefetchBytes: c.cfg.prefetchBytes, PrefetchFloor: c.cfg.prefetchFloor,
+			TimeoutOverhead: c.cfg.requestTimeout, RetryBackoff: c.cfg.backoff,
+		},
+		Now:       now,
+		Fetchers:  c.activeFetchers(),
+		RoundTrip: c.monitor.RoundTrip(),
+		Buffer: fetchsched.Buffer{
+			Responses: f.buffered.count.Load(), Bytes: f.buffered.bytes.Load(), UnpolledBytes: f.buffered.unpolledBytes.Load(),
+			LiveBytes: f.bufferedLive.bytes.Load(), AnyPaused: !c.pauses.Empty(),
+		},
+		Changes:   f.longPolls.snapshot(),
+		ReadAhead: f.ahead.snapshot(now),
+		Polls:     c.activity.count(),
+		PolledAt:  c.activity.lastPoll(now),
+	}
+	if snap.Buffer.AnyPaused && snap.BufferFull() != "" { // this visits every partition
+		snap.Buffer.OnlyPaused = !slices.ContainsFunc(f.partitions(), (*partition).pollable)
+	}
+	return snap
+}
+
+func (p *partition) snapshotLocked() fetchsched.Partition {
+	return fetchsched.Partition{
+		Backlog:      p.cursor.ExpectsData(p.pos.end()),
+		EndUnknown:   p.pos.end() < 0,
+		Live:         p.liveLocked(),
+		Buffered:     p.queue.Deliverable(),
+		Full:         !p.hasRoomLocked(),
+		BackoffUntil: p.cursor.BackoffUntil(),
+		Probe:        p.cursor.ProbeDue(),
+		ConfirmStart: p.mustConfirmStartLocked(),
+		BatchBytes:   p.batchBytes,
+	}
+}
+
+// liveLocked reports whether the partition is caught up, or lacks only a few records.
+func (p *partition) liveLocked() bool {
+	return !p.cursor.ExpectsData(p.pos.end() - fetchsched.LiveOffsets(p.offsetBytes))
+}
+
+// bufferedResponses counts the buffered responses of a broker.
+type bufferedResponses struct {
+	count, bytes  atomic.Int64
+	unpolledBytes atomic.Int64 // responses that no poll has reached
+}
+
+// interrupter keeps a seek, a resume or a new partition from waiting for an idle long poll. It is
+// safe for concurrent use.
+type interrupter struct {
+	mu      sync.Mutex
+	changes fetchsched.Changes
+	cancel  context.CancelFunc // of the interruptible request in flight; nil if none
+}
+
+// interrupt records a change, and cancels the request in flight if it is interruptible.
+func (i *interrupter) interrupt() {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.interruptLocked()
+}
+
+// shorten is like interrupt, and switches to short polls at once.
+func (i *interrupter) shorten() {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.interruptLocked()
+	i.changes.UseUpInterrupts()
+}
+
+func (i *interrupter) interruptLocked() {
+	i.changes.Add(time.Now(), i.cancel != nil)
+	if i.cancel != nil {
+		i.cancel()
+		i.cancel = nil
+	}
+}
+
+func (i *interrupter) snapshot() fetchsched.Changes {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.changes
+}
+
+// begin registers an interruptible request. It returns false if a change has followed seen.
+func (i *interrupter) begin(seen fetchsched.Changes, cancel context.CancelFunc) bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.changes != seen {
+		return false
+	}
+	i.cancel = cancel
+	return true
+}
+
+// end unregisters the request, if any.
+func (i *interrupter) end() {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.cancel = nil
+}
+
+// reasonLog writes a debug line whenever the reasons of a fetcher change, so the latest line
+// always applies.
+type reasonLog struct{ last reasons }
+
+// reasons has either the first field or the others.
+type reasons struct{ wait, maxWait, maxBytes, partitionBytes fetchsched.Reason }
+
+func (l *reasonLog) changeTo(r *reporter, current reasons) (mustLog bool) {
+	if !r.enabled(kgo.LogLevelDebug) {
+		l.last = reasons{} // the level can change at run time
+		return false
+	}
+	mustLog = current != l.last
+	l.last = current
+	return mustLog
+}
+
+func (l *reasonLog) wait(r *reporter, broker int32, w fetchsched.Wait) {
+	if l.changeTo(r, reasons{wait: w.Why}) {
+		r.log(kgo.LogLevelDebug, "next Fetch waits", "broker", broker, "reason", string(w.Why), "up_to", w.For)
+	}
+}
+
+func (l *reasonLog) request(r *reporter, broker int32, req *fetchsched.Request) {
+	if l.changeTo(r, reasons{maxWait: req.MaxWait.Why, maxBytes: req.MaxBytes.Why, partitionBytes: req.PartitionBytes.Why}) {
+		r.log(kgo.LogLevelDebug, "next Fetch is sent", "broker", broker,
+			"max_bytes", req.MaxBytes.Value, "max_bytes_reason", string(req.MaxBytes.Why),
+			"partition_bytes", req.PartitionBytes.Value, "partition_bytes_reason", string(req.PartitionBytes.Why),
+			"max_wait", req.MaxWait.Value, "max_wait_reason", string(req.MaxWait.Why), "min_bytes", req.MinBytes)
+	}
+}

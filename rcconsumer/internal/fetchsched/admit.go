@@ -1,0 +1,114 @@
+package fetchsched
+
+import "time"
+
+// Wait is the time until the next step. The zero value starts it at once.
+type Wait struct {
+	For time.Duration
+	Why Reason
+	// Fixed is set if only Close ends the wait sooner. Otherwise any event that may change the
+	// decision does, such as a poll that frees memory, a seek or a new partition.
+	Fixed bool
+}
+
+const (
+	// recheckInterval bounds a wait for memory. Not every event that would end it wakes the fetcher.
+	recheckInterval = 500 * time.Millisecond
+	// idleInterval is the wait of a fetcher without work, which any new work wakes.
+	idleInterval = time.Hour
+
+	// LiveCheckPolls is the number of polls that makes a LiveCheck due. A fast application that
+	// polls record by record would take thousands of records before the first LivePoll.
+	LiveCheckPolls = 256
+	// minLiveCheckInterval bounds the rate of those requests to a nearby broker.
+	minLiveCheckInterval = 2 * time.Millisecond
+)
+
+// Admission lets the fetcher plan a request.
+type Admission struct {
+	Scope Scope
+	Bytes int64 // to reserve, or as many as are free
+	// MinBytes must be reserved in any case, because the last response was oversized.
+	MinBytes int64
+}
+
+// Admit returns an admission if the wait is 0.
+func (s *Schedule) Admit() (Admission, Wait) {
+	scope, wait := s.scope()
+	if wait.For > 0 {
+		return Admission{}, wait
+	}
+	return Admission{Scope: scope, Bytes: s.reservation(scope).Value, MinBytes: s.oversized}, Wait{}
+}
+
+// scope returns the partitions to fetch next, and the time until then.
+func (s *Schedule) scope() (Scope, Wait) {
+	now, full := s.snap.Now, s.snap.BufferFull()
+	untilPoll := s.livePollAt.Sub(now)
+	untilCheck := max(0, s.liveCheckAt().Sub(now))
+	switch {
+	case s.held():
+		return AllPartitions, Wait{For: s.heldUntil.Sub(now), Why: s.heldFor, Fixed: true}
+	case s.displaced && !s.snap.liveBufferFull():
+		return LiveCheck, Wait{}
+	case full == "":
+		return AllPartitions, Wait{}
+	case s.snap.liveBufferFull():
+		return LivePoll, Wait{For: recheckInterval, Why: LiveBuffered}
+	case s.liveCheckDue() && untilCheck < untilPoll:
+		return LiveCheck, Wait{For: untilCheck, Why: full}
+	default:
+		return LivePoll, Wait{For: untilPoll, Why: full}
+	}
+}
+
+// liveCheckDue reports whether the polls have passed a multiple of LiveCheckPolls since a plan
+// that found a live partition.
+func (s *Schedule) liveCheckDue() bool {
+	return s.plan.HasLive() && s.snap.Polls/LiveCheckPolls != s.plannedPolls/LiveCheckPolls
+}
+
+// liveCheckAt returns the earliest time of a request that polls have made due.
+func (s *Schedule) liveCheckAt() time.Time {
+	return s.sentAt.Add(max(minLiveCheckInterval, liveRoundTrips*max(s.latency, s.snap.RoundTrip)))
+}
+
+// AwaitBudget returns the wait of a fetcher to which the memory budget grants nothing. The budget
+// serves the fetchers in turn. It needs a free slot under kgo.MaxConcurrentFetches and, if anything
+// is buffered, room for Admission.MinBytes and for Admission.Bytes or an eighth of BufferBytes.
+func AwaitBudget() Wait { return Wait{For: recheckInterval, Why: BudgetUsedUp} }
+
+// Delay returns false if the plan is to be sent. Otherwise the step ends with the wait.
+func (s *Schedule) Delay() (wait Wait, delayed bool) {
+	now, plan := s.snap.Now, &s.plan
+	switch {
+	case plan.empty():
+		wait = s.idleWait()
+	case plan.skippedFull && now.Before(s.pacedUntil):
+		wait = Wait{For: s.pacedUntil.Sub(now), Why: PartitionFull}
+	default:
+		return Wait{}, false
+	}
+	if plan.scope == LiveCheck {
+		return Wait{}, true // the other partitions may be due
+	}
+	return wait, true
+}
+
+// idleWait returns the wait after an empty plan.
+func (s *Schedule) idleWait() Wait {
+	wait := Wait{For: idleInterval, Why: NoPartitions}
+	if s.snap.ReadAhead.Running {
+		wait.Why = ReadingAhead
+	}
+	if s.plan.skippedFull {
+		wait.Why = PartitionFull
+	}
+	if !s.plan.retryAt.IsZero() {
+		wait = Wait{For: s.plan.retryAt.Sub(s.snap.Now), Why: PartitionBackoff}
+	}
+	if s.plan.scope.LiveOnly() {
+		wait = Wait{For: min(wait.For, recheckInterval), Why: s.snap.BufferFull()}
+	}
+	return wait
+}

@@ -1,0 +1,142 @@
+package fetchsched
+
+import (
+	"cmp"
+	"time"
+
+	"example.com/readcommitted/rcconsumer/internal/backoff"
+)
+
+// Scope says which partitions a request may have.
+type Scope uint8
+
+// The scopes.
+const (
+	AllPartitions Scope = iota
+	// LivePoll is a long poll for the live partitions, while the buffer is full.
+	LivePoll
+	// LiveCheck is for the live partitions too. It does not wait for records, because the backlog
+	// may soon need the connection.
+	LiveCheck
+)
+
+// LiveOnly reports whether the scope is limited to live partitions.
+func (s Scope) LiveOnly() bool { return s != AllPartitions }
+
+// Partition describes a partition that has a valid fetch offset, and is neither paused nor read ahead.
+type Partition struct {
+	Backlog    bool // the fetch offset is below the end offset
+	EndUnknown bool // so it may have a backlog; it counts as live
+	Live       bool // it lacks at most LiveOffsets
+	Buffered   bool // it has records or an error for a poll
+	// Full is set if it has buffered two or more responses, and Options.PartitionBytes in all.
+	Full bool
+	// BackoffUntil follows RetryBackoff, StuckBackoff, or an empty response that was not at the end
+	// offset. A request with such a partition would return at once.
+	BackoffUntil time.Time
+	// Probe is set if it must be fetched alone, to explain empty responses below its end offset.
+	Probe bool
+	// ConfirmStart is set until a response shows that its start offset belongs to its topic ID.
+	ConfirmStart bool
+	BatchBytes   int64 // the mean in its latest response with records; 0 before the first
+}
+
+const (
+	// FewBytes is the size up to which a partition's new records precede backlogs.
+	FewBytes = 64 << 10
+	// FewOffsets is a single record and its marker, which do so at any size.
+	FewOffsets = 2
+	// assumedOffsetBytes stands in for a partition that has returned no records yet.
+	assumedOffsetBytes = 1 << 10
+)
+
+// LiveOffsets returns how many offsets a live partition may lack, given its bytes per offset or 0.
+// A backlog that fills a response can keep these out of it.
+func LiveOffsets(offsetBytes int64) int64 {
+	return max(FewOffsets, FewBytes/cmp.Or(offsetBytes, assumedOffsetBytes))
+}
+
+// RetryBackoff returns a partition's backoff after its nth retriable error in a row. The first is
+// short, because the usual cause is a leader change.
+func RetryBackoff(n int) time.Duration {
+	return backoff.Exponential(n, 50*time.Millisecond, 2*time.Second)
+}
+
+// StuckBackoff returns a partition's backoff after its nth other failure at one offset, such as a
+// corrupt batch. Each retry may download a whole response and return an error to the application.
+func StuckBackoff(n int) time.Duration {
+	return backoff.Exponential(n, 250*time.Millisecond, 5*time.Second)
+}
+
+// Plan selects the partitions of a request. The fetcher offers them in the order of the request:
+// those that a response has served go last, because a broker fills it from the front.
+type Plan struct {
+	now    time.Time
+	scope  Scope
+	parked bool
+
+	// Of the selected partitions:
+	partitions, backlogs, unknownEnds int
+	batchBytes                        int64 // the largest
+	probe, confirmStart               bool
+
+	// Of the skipped ones:
+	skippedFull bool
+	retryAt     time.Time // the first end of a backoff; zero if none
+
+	live bool // a selected or skipped partition is live
+}
+
+// NewPlan returns an empty plan. parked is set if the fetch session has idle partitions that are
+// not offered. The broker watches those during any request but a probe.
+func NewPlan(now time.Time, scope Scope, parked bool) Plan {
+	return Plan{now: now, scope: scope, parked: parked}
+}
+
+// Add reports whether the request gets a partition. A probe replaces the partitions so far, and
+// ends the plan.
+func (pl *Plan) Add(p *Partition) (selected bool) {
+	pl.live = pl.live || p.Live
+	switch {
+	case pl.scope.LiveOnly() && (!p.Live || p.Buffered):
+		return false
+	case p.BackoffUntil.After(pl.now):
+		if pl.retryAt.IsZero() || p.BackoffUntil.Before(pl.retryAt) {
+			pl.retryAt = p.BackoffUntil
+		}
+		return false
+	case p.Full:
+		pl.skippedFull = true
+		return false
+	case p.Probe:
+		*pl = Plan{now: pl.now, scope: pl.scope, probe: true}
+	}
+	pl.partitions++
+	if p.Backlog {
+		pl.backlogs++
+	}
+	if p.EndUnknown {
+		pl.unknownEnds++
+	}
+	pl.batchBytes = max(pl.batchBytes, p.BatchBytes)
+	pl.confirmStart = pl.confirmStart || p.ConfirmStart
+	return true
+}
+
+// Scope returns the scope of the plan.
+func (pl *Plan) Scope() Scope { return pl.scope }
+
+// Probe reports whether the plan is a probe.
+func (pl *Plan) Probe() bool { return pl.probe }
+
+// HasBacklog reports whether a selected partition has a backlog.
+func (pl *Plan) HasBacklog() bool { return pl.backlogs > 0 }
+
+// HasLive reports whether the broker has a live partition. The fetcher must then take a step when
+// the polls reach the next multiple of LiveCheckPolls.
+func (pl *Plan) HasLive() bool { return pl.live || pl.parked }
+
+// Idle reports whether the selected partitions only wait for new records.
+func (pl *Plan) Idle() bool { return pl.backlogs == 0 && !pl.probe && !pl.confirmStart }
+
+func (pl *Plan) empty() bool { return pl.partitions == 0 && !pl.parked }

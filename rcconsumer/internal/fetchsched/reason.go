@@ -1,0 +1,44 @@
+package fetchsched
+
+// Reason names the rule that has delayed or limited a request. Its text is for the debug log.
+type Reason string
+
+// Reasons for a Wait.
+const (
+	FailureBackoff   Reason = "backoff after a failed request"
+	Throttled        Reason = "the broker's throttle time"
+	EmptyBackoff     Reason = "backoff after an early empty response"
+	Linger           Reason = "collecting changed partitions"
+	ResponseUnpolled Reason = "the application has not polled the buffered response"
+	MaxBytesBuffered Reason = "FetchMaxBytes are buffered"
+	PrefetchBuffered Reason = "PrefetchBytes are buffered"
+	LiveBuffered     Reason = "the buffer is full, also for live partitions"
+	BudgetUsedUp     Reason = "waiting for BufferBytes or MaxConcurrentFetches"
+	NoPartitions     Reason = "no partition is assigned, unpaused and at a valid offset"
+)
+
+// Reasons for a Wait or a Limit.
+const (
+	PartitionFull    Reason = "a partition's buffer is full"
+	PartitionBackoff Reason = "a partition is in backoff"
+	ReadingAhead     Reason = "read-ahead is running"
+	QuotaUsedUp      Reason = "read-ahead has used up the quota"
+)
+
+// Reasons for a Limit.
+const (
+	OptionMaxBytes       Reason = "FetchMaxBytes"
+	OptionPartitionBytes Reason = "FetchMaxPartitionBytes"
+	OptionMaxWait        Reason = "FetchMaxWait"
+	BufferShare          Reason = "the broker's share of BufferBytes"
+	PrefetchShare        Reason = "the broker's share of PrefetchBytes"
+	BudgetLeft           Reason = "the free part of BufferBytes"
+	AfterTimeout         Reason = "a request has timed out"
+	OnlyLive             Reason = "only live partitions are fetched"
+	MeasuringLink        Reason = "read-ahead is measuring the link"
+	SharedResponse       Reason = "backlogs share the response for a slow application"
+	Probing              Reason = "probing a partition with empty responses"
+	ConfirmingStart      Reason = "confirming a start offset"
+	AfterOversized       Reason = "the last response exceeded its limit"
+	Changing             Reason = "seeks or partition changes are frequent"
+)

@@ -1,0 +1,258 @@
+// Package fetchsched decides the next Fetch on the ordinary connection to one broker: when to
+// send it, with which partitions, and with which limits. It does no I/O, reads no clock and takes
+// no lock. Each decision comes with a [Reason].
+//
+// A fetcher has one request in flight, and repeats these steps. After a [Wait] it starts over.
+//
+//  1. [Schedule.Observe] records a [Snapshot] of the consumer.
+//  2. [Schedule.Admit] returns a Wait, or the [Scope] of the request and the bytes to reserve.
+//  3. The consumer's memory budget grants those bytes, or as many as are free. If it grants
+//     none, the fetcher takes [AwaitBudget].
+//  4. [Plan.Add] selects the partitions, and [Schedule.Planned] records the plan.
+//  5. [Schedule.Delay] returns a Wait if the plan is empty or too early.
+//  6. [Schedule.Shape] returns the limits of the [Request], which the fetcher sends.
+//  7. [Schedule.Done] records the [Result].
+//
+// Only Observe, Planned and Done change a Schedule.
+//
+// A partition has a backlog if the broker has records for it. It is live if it is caught up or
+// nearly so. The buffer is full if the fetcher is far enough ahead of the application. The fetcher
+// then fetches only live partitions, so that their records do not wait for another's backlog.
+package fetchsched
+
+import (
+	"time"
+
+	"example.com/readcommitted/internal/fetchsize"
+	"example.com/readcommitted/rcconsumer/internal/backoff"
+)
+
+// Schedule is the scheduling state of one broker. The zero value is ready for use. It is not safe
+// for concurrent use.
+type Schedule struct {
+	snap Snapshot // the latest
+	plan Plan     // the latest
+
+	// No request is sent before heldUntil, which only grows.
+	heldUntil time.Time
+	heldFor   Reason
+	// pacedUntil holds back only a plan that skips a full partition. A change ends it.
+	pacedUntil time.Time
+
+	// changes is the Changes.count for which the fetcher has lingered. lingering is set until the
+	// first snapshot after that, so that further changes cannot postpone the request.
+	changes     uint64
+	lingering   bool
+	seriesStart int
+
+	// fullSince is when the buffer became full, or zero if it is not.
+	fullSince time.Time
+	// wasSlow is set if the buffer was full until this snapshot, and the application slow.
+	wasSlow bool
+	// livePollAt is the earliest time of a LivePoll. It has a meaning only with fullSince.
+	livePollAt time.Time
+	// displaced is set from a response that left out the records of a live partition until the
+	// next plan. Only AllPartitions sets it, so that a backlog cannot starve.
+	displaced bool
+	// plannedPolls is Snapshot.Polls at the latest plan.
+	plannedPolls uint64
+
+	// These describe the latest requests:
+	sentAt     time.Time
+	cancelled  bool          // the last one was interrupted, which has closed its connection
+	failures   int           // since the last response
+	earlyEmpty int           // consecutive responses that came early and without progress
+	latency    time.Duration // of the latest empty LivePoll, beyond its max wait
+	oversized  int64         // Result.Oversized of the last response
+	discarded  bool          // the last response did not fit the budget
+	recovery   fetchsize.Recovery
+}
+
+const (
+	// changeLinger lets partitions that change together share a request.
+	changeLinger = time.Millisecond
+	// minFailureBackoff keeps a kgo.RetryBackoffFn that returns 0 from causing a busy loop.
+	minFailureBackoff = 20 * time.Millisecond
+
+	// The backoff after early empty responses doubles from firstEmptyBackoff up to
+	// kgo.FetchMaxWait, so that they cost no more than long polls. That ceiling stays within these
+	// bounds, because a new record waits for the backoff too.
+	firstEmptyBackoff = 5 * time.Millisecond
+	minEmptyCeiling   = 100 * time.Millisecond
+	maxEmptyCeiling   = 500 * time.Millisecond
+
+	// slowAfter is how long a full buffer lasts with a slow application. A faster one makes room
+	// sooner, and would then have to wait for a LivePoll.
+	slowAfter = 40 * time.Millisecond
+	// Empty LivePolls follow each other by a quarter of the time that the buffer has been full,
+	// within these bounds. The upper one bounds the latency of a live record.
+	minLivePollInterval = 40 * time.Millisecond
+	maxLivePollInterval = 500 * time.Millisecond
+	// liveRoundTrips is the least distance between requests for live partitions that find nothing,
+	// so that the connection is mostly free for the backlog.
+	liveRoundTrips = 4
+	// maxRoundTrip keeps one slow response from suspending the requests for live partitions.
+	maxRoundTrip = 500 * time.Millisecond
+)
+
+// Observe begins a step.
+func (s *Schedule) Observe(snap Snapshot) {
+	s.snap = snap
+	if s.held() {
+		return
+	}
+	s.lingering = s.changed() && !s.lingering
+	if s.lingering {
+		s.changes = snap.Changes.count
+		s.pacedUntil = time.Time{}
+		s.hold(snap.Now.Add(changeLinger), Linger)
+		return
+	}
+	switch {
+	case snap.BufferFull() == "":
+		s.wasSlow = !s.fullSince.IsZero() && snap.Now.Sub(s.fullSince) >= slowAfter
+		s.fullSince = time.Time{}
+	case s.fullSince.IsZero():
+		s.fullSince = snap.Now
+		s.livePollAt = snap.Now.Add(max(slowAfter, 2*s.latency))
+	}
+}
+
+// Planned records the plan of this step. Any plan meets the demand for a LiveCheck.
+func (s *Schedule) Planned(plan Plan) {
+	if at := s.liveCheckAt(); s.liveCheckDue() && at.Before(s.pacedUntil) {
+		s.pacedUntil = at // a full partition must not delay the live ones either
+	}
+	s.plan = plan
+	s.plannedPolls = s.snap.Polls
+	s.displaced = false
+}
+
+// Outcome says how a request has ended.
+type Outcome uint8
+
+// The outcomes.
+const (
+	Handled     Outcome = iota // the partitions of the response were handled
+	Discarded                  // the response did not fit the memory budget
+	SessionLost                // the broker has dropped the fetch session
+	Rejected                   // the response has another top-level error
+	Failed                     // there is no response
+	TimedOut                   // there is none within the timeout
+	TooSlow                    // the response had begun to arrive at the timeout
+)
+
+// Result describes a request that has ended.
+type Result struct {
+	Outcome         Outcome
+	SentAt, EndedAt time.Time
+	Cancelled       bool // by a change or by Close, possibly after the response had arrived
+
+	// For any response:
+	Throttle  time.Duration
+	Oversized int64 // its size, if one batch has made it exceed Request.Reserved; otherwise 0
+
+	// For one that was Handled:
+	Bytes      int64         // of records
+	Progressed bool          // a fetch offset has advanced, or the leader has named a read replica
+	Displaced  bool          // other partitions have kept the records of a live one out of it
+	QuotaPause time.Duration // not 0 while read-ahead has used up a quota
+}
+
+// Done records the result of the request of this step. It reports whether that counts as a failure
+// of the broker.
+func (s *Schedule) Done(req *Request, r *Result) (failed bool) {
+	if s.mayIdle() && s.snap.Now.Sub(s.snap.Changes.at) >= seriesGap {
+		s.seriesStart = s.snap.Changes.interrupts
+	}
+	reconnecting := s.cancelled // the request may have met the closed connection
+	s.cancelled = r.Cancelled
+	s.sentAt = r.SentAt
+	switch r.Outcome {
+	case Handled:
+		s.responded(r)
+		s.handled(req, r)
+	case Discarded, SessionLost:
+		s.responded(r)
+	case Rejected:
+		s.responded(r)
+		failed = !r.Cancelled
+	case TimedOut, TooSlow:
+		largest := min(req.MaxBytes.Value, int64(max(1, s.plan.partitions))*req.PartitionBytes.Value)
+		s.recovery.TimedOut(largest, r.Outcome == TooSlow)
+		fallthrough
+	case Failed:
+		failed = !r.Cancelled && !reconnecting
+	}
+	if failed {
+		s.failures++
+		s.hold(r.EndedAt.Add(max(minFailureBackoff, s.snap.RetryBackoff(s.failures))), FailureBackoff)
+	}
+	return failed
+}
+
+func (s *Schedule) responded(r *Result) {
+	s.failures = 0
+	s.oversized = r.Oversized
+	s.discarded = r.Outcome == Discarded
+	// kgo would hold an earlier Fetch back, and with it the heartbeats and commits to that broker.
+	s.hold(r.EndedAt.Add(r.Throttle), Throttled)
+}
+
+func (s *Schedule) handled(req *Request, r *Result) {
+	took := r.EndedAt.Sub(r.SentAt)
+	s.recovery.Received(r.Bytes, took, req.Timeout)
+	s.hold(r.EndedAt.Add(r.QuotaPause), QuotaUsedUp)
+	s.displaced = r.Displaced && s.plan.scope == AllPartitions
+	switch wait := req.MaxWait.Value; {
+	case r.Progressed:
+		s.earlyEmpty = 0
+	case s.plan.scope == LiveCheck:
+	case s.plan.scope == LivePoll:
+		s.latency = min(max(0, took-wait), maxRoundTrip)
+		interval := clamp(r.EndedAt.Sub(s.fullSince)/4, minLivePollInterval, maxLivePollInterval)
+		s.livePollAt = r.SentAt.Add(max(interval, liveRoundTrips*s.latency))
+	case wait > 0 && took >= wait/2: // an ordinary long poll
+		s.earlyEmpty = 0
+	default:
+		s.backOffEmpty(r.EndedAt)
+	}
+}
+
+// backOffEmpty prevents a busy loop after a response that came early and without progress.
+func (s *Schedule) backOffEmpty(now time.Time) {
+	s.earlyEmpty++
+	ceiling := clamp(s.snap.MaxWait, minEmptyCeiling, maxEmptyCeiling)
+	until := now.Add(backoff.Exponential(s.earlyEmpty, firstEmptyBackoff, ceiling))
+	if s.plan.skippedFull {
+		s.pacedUntil = until
+	} else {
+		s.hold(until, EmptyBackoff)
+	}
+}
+
+func (s *Schedule) hold(until time.Time, why Reason) {
+	if until.After(s.heldUntil) {
+		s.heldUntil = until
+		s.heldFor = why
+	}
+}
+
+func (s *Schedule) held() bool { return s.snap.Now.Before(s.heldUntil) }
+
+// BackingOff reports whether the broker's last response or failure still holds requests back.
+func (s *Schedule) BackingOff(now time.Time) bool { return now.Before(s.heldUntil) && !s.lingering }
+
+// changed reports whether there is a change for which the fetcher has not lingered.
+func (s *Schedule) changed() bool { return s.snap.Changes.count != s.changes }
+
+// slowFor is the measure of a slow application: how long it has kept polling without making room
+// in the full buffer. One that has stopped polling may come back fast, so that time does not count.
+func (s *Schedule) slowFor() time.Duration {
+	if s.fullSince.IsZero() {
+		return 0
+	}
+	return max(0, s.snap.PolledAt.Sub(s.fullSince))
+}
+
+func clamp(d, lowest, highest time.Duration) time.Duration { return min(max(d, lowest), highest) }

@@ -1,0 +1,156 @@
+package fetchsched
+
+import "time"
+
+// Limit is the lowest of several limits, and the first rule that has that value.
+type Limit[T ~int64] struct {
+	Value T
+	Why   Reason
+}
+
+func (l *Limit[T]) lower(value T, why Reason) {
+	if value < l.Value {
+		*l = Limit[T]{value, why}
+	}
+}
+
+// Request holds the limits of a Fetch.
+type Request struct {
+	MaxWait                  Limit[time.Duration]
+	MaxBytes, PartitionBytes Limit[int64] // a broker exceeds them to return one batch
+	MinBytes                 int64
+	Timeout                  time.Duration // for the whole response
+
+	// Interruptible is set if a change must cancel the request.
+	Interruptible bool
+	// Reserved is the size above which the response is oversized. It is at least MaxBytes.
+	Reserved int64
+	// Force is set if the response must be buffered even beyond the budget. The previous one was
+	// discarded, and a large batch must not starve.
+	Force bool
+}
+
+const (
+	// MaxLongPoll caps kgo.FetchMaxWait, which may be hours. It bounds how long a routine move to
+	// another replica waits for the request in flight.
+	MaxLongPoll = 5 * time.Second
+	// backoffPoll bounds how long a partition waits for that request after its backoff.
+	backoffPoll = 500 * time.Millisecond
+	// maxLivePoll bounds how long a backlog waits for a LivePoll once the buffer has room.
+	maxLivePoll = 500 * time.Millisecond
+	// readAheadPoll bounds the wait of a partition that read-ahead returns, which it may do at any
+	// time. Interrupting a long poll instead would close the connection.
+	readAheadPoll = 100 * time.Millisecond
+	// shortPoll is a wait that is not worth interrupting.
+	shortPoll = 20 * time.Millisecond
+
+	// kgoMaxWait is kgo's default for FetchMaxWait, which it adds to the timeout. A shorter max wait
+	// must not leave a slow link less time than it has with kgo.
+	kgoMaxWait = 5 * time.Second
+	// minLinkPartitions is the number of backlogs from which ReadAhead.LinkBytes applies. The limit
+	// per partition keeps a response for fewer small enough.
+	minLinkPartitions = 3
+)
+
+// Shape returns the request for the plan, given the bytes that the budget has granted.
+func (s *Schedule) Shape(granted int64) Request {
+	reserved := s.reservation(s.plan.scope)
+	reserved.lower(granted, BudgetLeft)
+	req := Request{
+		MaxWait:        s.maxWait(),
+		MaxBytes:       s.maxBytes(reserved),
+		PartitionBytes: s.partitionBytes(reserved),
+		Timeout:        s.recovery.Timeout(s.snap.TimeoutOverhead + max(s.snap.MaxWait, kgoMaxWait)),
+		Reserved:       reserved.Value,
+		Force:          s.discarded,
+	}
+	req.MinBytes = s.minBytes(&req)
+	req.Interruptible = s.mayIdle() && req.MaxWait.Value > shortPoll
+	if req.Interruptible && (s.changed() || s.snap.Now.Sub(s.snap.Changes.at) < seriesGap && s.snap.Changes.interrupts-s.seriesStart >= maxInterrupts) {
+		req.Shorten()
+	}
+	return req
+}
+
+// Shorten turns an Interruptible request into a short poll. The fetcher calls it too, if a change
+// has followed the snapshot.
+func (r *Request) Shorten() {
+	r.MaxWait.lower(shortPoll, Changing)
+	r.Interruptible = false
+}
+
+// mayIdle reports whether the broker may hold the request for its whole max wait.
+func (s *Schedule) mayIdle() bool { return s.plan.backlogs == 0 || s.snap.MinBytes > 1 }
+
+// reservation returns the size limits that are known before the plan.
+func (s *Schedule) reservation(scope Scope) Limit[int64] {
+	size := Limit[int64]{s.snap.MaxBytes, OptionMaxBytes}
+	size.lower(s.snap.bufferShare(), BufferShare)
+	size.lower(s.snap.prefetchShare(), PrefetchShare)
+	// A timeout leaves a quarter of the size, or 16 KiB. Each large, fast response doubles it again.
+	size.lower(s.recovery.MaxBytes(), AfterTimeout)
+	if scope.LiveOnly() {
+		size.lower(maxLiveBytes, OnlyLive)
+	}
+	return size
+}
+
+func (s *Schedule) maxBytes(size Limit[int64]) Limit[int64] {
+	ahead, plan := &s.snap.ReadAhead, &s.plan
+	if ahead.QuotaBytes > 0 && plan.backlogs > 0 {
+		size.lower(ahead.QuotaBytes, QuotaUsedUp)
+	}
+	// An application that has chosen a size keeps it.
+	if ahead.LinkBytes > 0 && plan.backlogs+plan.unknownEnds >= minLinkPartitions && s.snap.MaxBytes == DefaultMaxBytes {
+		size.lower(ahead.LinkBytes, MeasuringLink)
+	}
+	return size
+}
+
+func (s *Schedule) partitionBytes(reserved Limit[int64]) Limit[int64] {
+	size := Limit[int64]{s.snap.PartitionBytes, OptionPartitionBytes}
+	size.lower(reserved.Value, reserved.Why)
+	// Under PrefetchBytes one partition can fill the response, and the others would wait long for a
+	// slow application. Each share may end in a truncated batch, so it has room for two.
+	if plan := &s.plan; s.snap.PrefetchBytes > 0 && s.wasSlow && plan.scope == AllPartitions && plan.batchBytes > 0 {
+		size.lower(max(reserved.Value/int64(max(1, plan.backlogs)), 2*plan.batchBytes), SharedResponse)
+	}
+	return size
+}
+
+func (s *Schedule) minBytes(req *Request) int64 {
+	switch {
+	case s.snap.PrefetchBytes == 0:
+		return s.snap.MinBytes
+	case s.plan.backlogs > 0: // the rest of a backlog that one default response would have held
+		return 1
+	default: // the broker would wait for more than the response can hold
+		return min(s.snap.MinBytes, req.MaxBytes.Value, req.PartitionBytes.Value)
+	}
+}
+
+func (s *Schedule) maxWait() Limit[time.Duration] {
+	plan := &s.plan
+	wait := Limit[time.Duration]{min(s.snap.MaxWait, MaxLongPoll), OptionMaxWait}
+	switch {
+	case plan.probe: // the other partitions are waiting
+		wait.lower(0, Probing)
+	case plan.confirmStart: // a recreation of the topic during a long poll would go unnoticed
+		wait.lower(0, ConfirmingStart)
+	case plan.skippedFull: // a poll may make room at any time
+		wait.lower(0, PartitionFull)
+	case s.oversized > 0 && plan.backlogs == 0: // a long poll would tie up the large reservation
+		wait.lower(0, AfterOversized)
+	case plan.scope == LiveCheck:
+		wait.lower(0, OnlyLive)
+	case plan.scope == LivePoll: // the backlog's next request waits for this one
+		wait.lower(min(s.slowFor()/2, maxLivePoll), OnlyLive)
+	}
+	if !plan.retryAt.IsZero() {
+		wait.lower(backoffPoll, PartitionBackoff)
+	}
+	if s.snap.ReadAhead.Running {
+		wait.lower(readAheadPoll, ReadingAhead)
+	}
+	return wait
+}
