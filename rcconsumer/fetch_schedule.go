@@ -50,13 +50,13 @@ func (p *partition) snapshotLocked() fetchsched.Partition {
 		BackoffUntil: p.cursor.BackoffUntil(),
 		Probe:        p.cursor.ProbeDue(),
 		ConfirmStart: p.mustConfirmStartLocked(),
-		BatchBytes:   p.batchBytes,
+		BatchBytes:   p.extent.BatchBytes(),
 	}
 }
 
 // liveLocked reports whether the partition is caught up, or lacks only a few records.
 func (p *partition) liveLocked() bool {
-	return !p.cursor.ExpectsData(p.pos.end() - fetchsched.LiveOffsets(p.offsetBytes))
+	return !p.cursor.ExpectsData(p.pos.end() - fetchsched.LiveOffsets(p.extent.Estimate(1)))
 }
 
 // bufferedResponses counts the buffered responses of a broker.

@@ -130,15 +130,11 @@ func (f *fetcher) run(ctx context.Context) {
 	defer f.closeSession()
 	defer f.c.budget.Withdraw(f.wake)
 	defer f.ahead.stopTimer()
-	var wait fetchsched.Wait
 	for ctx.Err() == nil {
 		// This step sees every earlier change. A wakeup left from the budget's queue would
 		// queue the fetcher again, and idle fetchers would wake each other without end.
-		if wait.Why != fetchsched.Linger { // a change during that wait gets its own
-			notify.Clear(f.wake)
-		}
-		wait = f.step(ctx)
-		f.sleep(ctx, wait)
+		notify.Clear(f.wake)
+		f.sleep(ctx, f.step(ctx))
 	}
 }
 

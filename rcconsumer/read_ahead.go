@@ -296,7 +296,7 @@ func (a *readAhead) addBacklog(d *readahead.Demand, l readahead.Limits, now time
 	for _, p := range a.f.partitions() {
 		p.mu.LockPassive()
 		a.mu.Lock()
-		sample := a.sampleOfLocked(p)
+		sample := a.sampleOfLocked(p, l)
 		a.mu.Unlock()
 		backlog := p.backlogLocked(l, sample, now)
 		if backlog > 0 && !p.queue.Deliverable() {
@@ -313,14 +313,15 @@ func (a *readAhead) addBacklog(d *readahead.Demand, l readahead.Limits, now time
 
 // sampleOfLocked returns the extent of data like that of p, or an empty one. After a seek there
 // is none until the fetcher has a new response. The caller holds p.mu and a.mu.
-func (a *readAhead) sampleOfLocked(p *partition) readahead.Extent {
+func (a *readAhead) sampleOfLocked(p *partition, l readahead.Limits) readahead.Extent {
+	sampled := p.ahead.scanned > 0
 	switch {
-	case p.ahead.sample.Empty():
-		return a.topicSamples[p.topic]
-	case p.ahead.gen != p.cursor.Gen():
+	case sampled && p.ahead.gen != p.cursor.Gen():
 		return readahead.Extent{}
+	case sampled && p.extent.Bytes >= l.MinRange()/2: // a sample may have ended in a truncated batch
+		return p.extent
 	default:
-		return p.ahead.sample
+		return a.topicSamples[p.topic]
 	}
 }
 
@@ -332,8 +333,8 @@ func (a *readAhead) handOverLocked(p *partition, now time.Time) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	sample := a.sampleOfLocked(p)
 	l := p.aheadLimits()
+	sample := a.sampleOfLocked(p, l)
 	if a.vacancies.Load() == 0 || p.backlogLocked(l, sample, now) == 0 || !a.gate.Promising(l, a.f.c.monitor.RoundTrip()) {
 		return
 	}

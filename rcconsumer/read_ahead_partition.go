@@ -11,21 +11,19 @@ type partitionAhead struct {
 	// stream is the latest stream of the partition, or nil. It counts only while the cursor has
 	// the stream's generation.
 	stream *aheadStream
-	// sample is empty until a response has shown a backlog. It and scanned belong to cursor
+	// scanned is the record bytes of the responses that have shown a backlog. It belongs to cursor
 	// generation gen, so a seek starts over.
-	sample    readahead.Extent
-	scanned   int64 // record bytes
+	scanned   int64
 	gen       uint64
 	notBefore time.Time // after a range that brought no records
 }
 
 // record adds a response of the given bytes that was scanned under generation gen.
-func (pa *partitionAhead) record(gen uint64, sample readahead.Extent, bytes int) {
+func (pa *partitionAhead) record(gen uint64, bytes int) {
 	if pa.gen != gen {
 		pa.gen = gen
 		pa.scanned = 0
 	}
-	pa.sample = sample
 	pa.scanned += int64(bytes)
 }
 
@@ -52,19 +50,17 @@ func (p *partition) backlogLocked(l readahead.Limits, sample readahead.Extent, n
 	return backlog
 }
 
-// sampleLocked measures the records that the fetcher has just scanned.
-func (p *partition) sampleLocked(pr *partitionResponse) {
+// measureLocked measures the records that the fetcher has just scanned. Many of them, with more to
+// come, are a sample of the topic's backlog.
+func (p *partition) measureLocked(pr *partitionResponse) {
 	l, records := pr.aheadLimits, pr.part.RecordBatches
-	if !l.Enabled() || int64(len(records)) < l.MinRange() || !p.cursor.ExpectsData(p.pos.end()) {
+	p.extent = readahead.Measure(records, pr.target.offset)
+	if !l.Enabled() || p.extent.Empty() || int64(len(records)) < l.MinRange() || !p.cursor.ExpectsData(p.pos.end()) {
 		return
 	}
-	sample := readahead.Measure(records, pr.target.offset)
-	if sample.Empty() {
-		return
-	}
-	p.ahead.record(p.cursor.Gen(), sample, len(records))
+	p.ahead.record(p.cursor.Gen(), len(records))
 	if pr.samples == nil {
 		pr.samples = make(map[string]readahead.Extent)
 	}
-	pr.samples[p.topic] = sample
+	pr.samples[p.topic] = p.extent
 }

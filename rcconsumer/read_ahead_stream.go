@@ -144,7 +144,8 @@ func (s *aheadStream) scanLocked(pr *partitionResponse, extent readahead.Extent,
 	}
 	p.applyEndOffsetsLocked(pr, false, ev)
 	p.scanLocked(pr, ev)
-	p.ahead.record(s.gen, extent, len(pr.part.RecordBatches))
+	p.extent = extent
+	p.ahead.record(s.gen, len(pr.part.RecordBatches))
 }
 
 // evict drops the partition's buffered records, to be fetched again, if they exceed limit bytes.

@@ -70,7 +70,7 @@ func (s *Schedule) liveCheckDue() bool {
 
 // liveCheckAt returns the earliest time of a request that polls have made due.
 func (s *Schedule) liveCheckAt() time.Time {
-	return s.sentAt.Add(max(minLiveCheckInterval, liveRoundTrips*max(s.latency, s.snap.RoundTrip)))
+	return s.sentAt.Add(max(minLiveCheckInterval, liveRoundTrips*s.roundTrip()))
 }
 
 // AwaitBudget returns the wait of a fetcher to which the memory budget grants nothing. The budget

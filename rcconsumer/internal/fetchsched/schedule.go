@@ -41,9 +41,8 @@ type Schedule struct {
 
 	// changes is the Changes.count for which the fetcher has lingered. lingering is set until the
 	// first snapshot after that, so that further changes cannot postpone the request.
-	changes     uint64
-	lingering   bool
-	seriesStart int
+	changes   uint64
+	lingering bool
 
 	// fullSince is when the buffer became full, or zero if it is not.
 	fullSince time.Time
@@ -62,7 +61,7 @@ type Schedule struct {
 	cancelled  bool          // the last one was interrupted, which has closed its connection
 	failures   int           // since the last response
 	earlyEmpty int           // consecutive responses that came early and without progress
-	latency    time.Duration // of the latest empty LivePoll, beyond its max wait
+	latency    time.Duration // of the latest empty LivePoll, beyond its max wait; see roundTrip
 	oversized  int64         // Result.Oversized of the last response
 	discarded  bool          // the last response did not fit the budget
 	recovery   fetchsize.Recovery
@@ -110,11 +109,11 @@ func (s *Schedule) Observe(snap Snapshot) {
 	}
 	switch {
 	case snap.BufferFull() == "":
-		s.wasSlow = !s.fullSince.IsZero() && snap.Now.Sub(s.fullSince) >= slowAfter
+		s.wasSlow = s.slowFor() >= slowAfter
 		s.fullSince = time.Time{}
 	case s.fullSince.IsZero():
 		s.fullSince = snap.Now
-		s.livePollAt = snap.Now.Add(max(slowAfter, 2*s.latency))
+		s.livePollAt = snap.Now.Add(max(slowAfter, 2*s.roundTrip()))
 	}
 }
 
@@ -162,9 +161,6 @@ type Result struct {
 // Done records the result of the request of this step. It reports whether that counts as a failure
 // of the broker.
 func (s *Schedule) Done(req *Request, r *Result) (failed bool) {
-	if s.mayIdle() && s.snap.Now.Sub(s.snap.Changes.at) >= seriesGap {
-		s.seriesStart = s.snap.Changes.interrupts
-	}
 	reconnecting := s.cancelled // the request may have met the closed connection
 	s.cancelled = r.Cancelled
 	s.sentAt = r.SentAt
@@ -209,9 +205,9 @@ func (s *Schedule) handled(req *Request, r *Result) {
 		s.earlyEmpty = 0
 	case s.plan.scope == LiveCheck:
 	case s.plan.scope == LivePoll:
-		s.latency = min(max(0, took-wait), maxRoundTrip)
+		s.latency = took - wait
 		interval := clamp(r.EndedAt.Sub(s.fullSince)/4, minLivePollInterval, maxLivePollInterval)
-		s.livePollAt = r.SentAt.Add(max(interval, liveRoundTrips*s.latency))
+		s.livePollAt = r.SentAt.Add(max(interval, liveRoundTrips*s.roundTrip()))
 	case wait > 0 && took >= wait/2: // an ordinary long poll
 		s.earlyEmpty = 0
 	default:
@@ -254,5 +250,9 @@ func (s *Schedule) slowFor() time.Duration {
 	}
 	return max(0, s.snap.PolledAt.Sub(s.fullSince))
 }
+
+// roundTrip is the measure of how long a Fetch that finds nothing occupies the connection, without
+// its max wait. A busy or distant broker takes longer than the network's shortest.
+func (s *Schedule) roundTrip() time.Duration { return clamp(s.latency, s.snap.RoundTrip, maxRoundTrip) }
 
 func clamp(d, lowest, highest time.Duration) time.Duration { return min(max(d, lowest), highest) }

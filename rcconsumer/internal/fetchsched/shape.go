@@ -66,7 +66,7 @@ func (s *Schedule) Shape(granted int64) Request {
 	}
 	req.MinBytes = s.minBytes(&req)
 	req.Interruptible = s.mayIdle() && req.MaxWait.Value > shortPoll
-	if req.Interruptible && (s.changed() || s.snap.Now.Sub(s.snap.Changes.at) < seriesGap && s.snap.Changes.interrupts-s.seriesStart >= maxInterrupts) {
+	if req.Interruptible && (s.changed() || !s.snap.Changes.mayInterrupt(s.snap.Now)) {
 		req.Shorten()
 	}
 	return req

@@ -125,6 +125,9 @@ type Changes struct {
 
 // Add records a change, and whether it has cancelled a request.
 func (c *Changes) Add(now time.Time, interrupted bool) {
+	if now.Sub(c.at) >= seriesGap {
+		c.interrupts = 0
+	}
 	c.count++
 	c.at = now
 	if interrupted {
@@ -134,4 +137,8 @@ func (c *Changes) Add(now time.Time, interrupted bool) {
 
 // UseUpInterrupts leaves only short polls for the rest of the series. It follows a change at any
 // broker if kgo.MaxConcurrentFetches is below their number, because a long poll holds a slot.
-func (c *Changes) UseUpInterrupts() { c.interrupts += maxInterrupts }
+func (c *Changes) UseUpInterrupts() { c.interrupts = maxInterrupts }
+
+func (c *Changes) mayInterrupt(now time.Time) bool {
+	return c.interrupts < maxInterrupts || now.Sub(c.at) >= seriesGap
+}

@@ -56,8 +56,8 @@ func (e Extent) Estimate(offsets int64) int64 {
 // density returns the bytes per offset.
 func (e Extent) density() float64 { return float64(e.Bytes) / float64(max(1, e.End-e.First)) }
 
-// BatchBytes returns the mean size of a batch.
-func (e Extent) BatchBytes() int64 { return max(1, e.Bytes/int64(max(1, e.Batches))) }
+// BatchBytes returns the mean size of a batch, or 0 if e is empty.
+func (e Extent) BatchBytes() int64 { return e.Bytes / int64(max(1, e.Batches)) }
 
 // resembles reports whether the batches of two extents have the same mean offsets and bytes.
 func (e Extent) resembles(other Extent) bool {
