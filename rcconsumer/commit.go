@@ -154,7 +154,7 @@ func (p *partition) markRecord(r *kgo.Record) bool {
 	defer p.mu.Unlock()
 	at, ok := p.commitOffsetLocked(r)
 	if ok {
-		p.tracker.SetMark(at, p.pos.Next)
+		p.group.tracker.SetMark(at, p.pos.Next)
 	}
 	return ok
 }
@@ -164,8 +164,8 @@ func (p *partition) markOffset(at kgo.EpochOffset) bool {
 	p.mu.LockAndUnpark()
 	defer p.mu.Unlock()
 	old := p.isOldOffsetLocked(at.Offset)
-	if !old && p.tracker.CanMark(p.pos.Next) {
-		p.tracker.SetMark(at, math.MaxInt64)
+	if !old && p.group.tracker.CanMark(p.pos.Next) {
+		p.group.tracker.SetMark(at, math.MaxInt64)
 	}
 	return !old
 }
@@ -196,6 +196,6 @@ func (c *Consumer) CommittedOffsets() map[string]map[int32]kgo.EpochOffset {
 		return nil
 	}
 	return c.group.committer.gather(func(p *partition) (kgo.EpochOffset, bool) {
-		return p.tracker.Committed(), p.tracker.Committed().Offset >= 0
+		return p.group.tracker.Committed(), p.group.tracker.Committed().Offset >= 0
 	}).orNil()
 }

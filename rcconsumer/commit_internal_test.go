@@ -51,7 +51,7 @@ func TestDelayedCommitDoesNotRewind(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			c := newConsumer(config{group: "g"})
 			p := c.ensurePartition("t", 0, kgoopt.Offset{Epoch: -1})
-			p.tracker.AddReturned(0, 9, 1, -1)
+			p.group.tracker.AddReturned(0, 9, 1, -1)
 			cr := &commitRequest{committer: &c.group.committer, auto: test.auto, offsets: pendingOffsets{
 				partitionKey{topic: "t"}: {p: p, at: kgo.EpochOffset{Epoch: -1, Offset: 5}, exact: test.exact},
 			}}

@@ -73,8 +73,8 @@ func (cm *committer) gather(pick func(*partition) (kgo.EpochOffset, bool)) pendi
 		p.mu.LockPassive()
 		if at, ok := pick(p); ok {
 			pending[p.key()] = pendingOffset{
-				p: p, at: at, moves: p.tracker.Moves(), topicID: p.commitTopicIDLocked(), derived: true,
-				optional: p.tracker.AcknowledgesNothing(at, p.positionOffsetLocked()),
+				p: p, at: at, moves: p.group.tracker.Moves(), topicID: p.commitTopicIDLocked(), derived: true,
+				optional: p.group.tracker.AcknowledgesNothing(at, p.positionOffsetLocked()),
 			}
 		}
 		p.mu.Unlock()
@@ -88,7 +88,7 @@ func (cm *committer) autoCommitOffsets() pendingOffsets {
 
 // uncommittedStarts returns the start offsets that [CommitStartOffset] has yet to commit.
 func (cm *committer) uncommittedStarts() pendingOffsets {
-	return cm.gather(func(p *partition) (kgo.EpochOffset, bool) { return p.tracker.UncommittedStart() })
+	return cm.gather(func(p *partition) (kgo.EpochOffset, bool) { return p.group.tracker.UncommittedStart() })
 }
 
 // uncommittedResets returns the positions after the forward resets that only the periodic
@@ -96,7 +96,7 @@ func (cm *committer) uncommittedStarts() pendingOffsets {
 func (cm *committer) uncommittedResets() pendingOffsets {
 	return cm.gather(func(p *partition) (kgo.EpochOffset, bool) {
 		at, ok := p.trailingCommitLocked()
-		return at, ok && p.tracker.UncommittedReset()
+		return at, ok && p.group.tracker.UncommittedReset()
 	})
 }
 
@@ -113,7 +113,7 @@ func (cm *committer) uncommitted() pendingOffsets {
 func (cm *committer) confirmUncommitted() pendingOffsets {
 	return cm.gather(func(p *partition) (kgo.EpochOffset, bool) {
 		at := p.commitPositionLocked()
-		p.tracker.Confirm(at)
+		p.group.tracker.Confirm(at)
 		return at, p.needsCommitLocked(at)
 	})
 }
@@ -129,9 +129,9 @@ func (cm *committer) explicitOffsets(offsets map[string]map[int32]kgo.EpochOffse
 			po := pendingOffset{p: cm.c.partition(topic, id), at: at, exact: true}
 			if po.p != nil {
 				po.p.mu.LockAndUnpark()
-				po.moves = po.p.tracker.Moves()
+				po.moves = po.p.group.tracker.Moves()
 				po.topicID = po.p.commitTopicIDLocked()
-				po.optional = po.p.needsCommitLocked(at) && po.p.tracker.AcknowledgesNothing(at, po.p.positionOffsetLocked())
+				po.optional = po.p.needsCommitLocked(at) && po.p.group.tracker.AcknowledgesNothing(at, po.p.positionOffsetLocked())
 				po.p.mu.Unlock()
 			} else {
 				po.topicID = cm.c.origins.explain(partitionKey{topic: topic, partition: id}, at.Offset)
@@ -171,7 +171,7 @@ func (cm *committer) offsetForRecord(r *kgo.Record) (pendingOffset, error) {
 	if !ok {
 		return pendingOffset{}, p.key().recreatedError()
 	}
-	return pendingOffset{p: p, at: p.extendCommitLocked(at), moves: p.tracker.Moves(), topicID: p.commitTopicIDLocked()}, nil
+	return pendingOffset{p: p, at: p.extendCommitLocked(at), moves: p.group.tracker.Moves(), topicID: p.commitTopicIDLocked()}, nil
 }
 
 // logOldMark reports a mark that was ignored, because marking returns no error.
@@ -188,7 +188,7 @@ func (cm *committer) logOldMark(p *partition, offset int64) {
 // commitPositionLocked returns the offset that acknowledges all returned records.
 func (p *partition) commitPositionLocked() kgo.EpochOffset {
 	if p.cfg.commitRecordsOnly {
-		return p.tracker.Returned()
+		return p.group.tracker.Returned()
 	}
 	return p.positionOffsetLocked()
 }
@@ -197,10 +197,10 @@ func (p *partition) commitPositionLocked() kgo.EpochOffset {
 // CommitThroughMarkers(false), the target of an offset reset is not committed,
 // because it acknowledges no record.
 func (p *partition) needsCommitLocked(at kgo.EpochOffset) bool {
-	if p.cfg.commitRecordsOnly && p.tracker.IsImplicitStart(at) {
+	if p.cfg.commitRecordsOnly && p.group.tracker.IsImplicitStart(at) {
 		return false
 	}
-	return p.tracker.NeedsCommit(at)
+	return p.group.tracker.NeedsCommit(at)
 }
 
 func (p *partition) autoCommitOffsetLocked() (at kgo.EpochOffset, ok bool) {
@@ -215,7 +215,7 @@ func (p *partition) autoCommitOffsetLocked() (at kgo.EpochOffset, ok bool) {
 		}
 		return at, ok
 	case commitPlain:
-		if at, ok = p.tracker.BeforePoll(); ok {
+		if at, ok = p.group.tracker.BeforePoll(); ok {
 			return at, p.needsCommitLocked(at)
 		}
 	default:
@@ -225,7 +225,7 @@ func (p *partition) autoCommitOffsetLocked() (at kgo.EpochOffset, ok bool) {
 }
 
 func (p *partition) markedOffsetLocked() (at kgo.EpochOffset, ok bool) {
-	mark, marked := p.tracker.Mark()
+	mark, marked := p.group.tracker.Mark()
 	if !marked {
 		return committrack.NoOffset, false
 	}
@@ -239,12 +239,12 @@ func (p *partition) extendCommitLocked(at kgo.EpochOffset) kgo.EpochOffset {
 	if p.cfg.commitRecordsOnly {
 		return at
 	}
-	return p.tracker.Extend(at, p.commitPositionLocked())
+	return p.group.tracker.Extend(at, p.commitPositionLocked())
 }
 
 // trailingCommitLocked returns the position if all returned records are
 // committed and the position has since passed markers, aborted data or deleted records.
 func (p *partition) trailingCommitLocked() (at kgo.EpochOffset, ok bool) {
 	at = p.commitPositionLocked()
-	return at, !p.cfg.commitRecordsOnly && p.tracker.AllCommitted() && at.Offset > p.tracker.Committed().Offset
+	return at, !p.cfg.commitRecordsOnly && p.group.tracker.AllCommitted() && at.Offset > p.group.tracker.Committed().Offset
 }

@@ -101,10 +101,8 @@ func (cr *commitRequest) recordAccepted(req *kmsg.OffsetCommitRequest, resp *kms
 func (p *partition) recordCommit(at kgo.EpochOffset, metadata *string, moves int) {
 	p.mu.LockAndUnpark()
 	defer p.mu.Unlock()
-	p.tracker.RecordCommit(at, moves)
-	p.ownCommit = newGroupCommit(at, metadata)
+	p.group.committed(at, metadata, moves)
 	p.pos.Committed = at.Offset
-	p.commitMetadata = p.ownCommit.metadata
 	if p.closed {
 		p.recordOriginLocked()
 	}
@@ -178,13 +176,13 @@ func (p *partition) isOldOffset(offset int64) bool {
 }
 
 func (p *partition) commitActionLocked(po pendingOffset, auto bool) commitAction {
-	moved := po.moves != p.tracker.Moves()
+	moved := po.moves != p.group.tracker.Moves()
 	switch {
-	case p.lost, p.closed:
+	case p.group.lost(), p.closed:
 		return actionReject
-	case !po.exact && p.cursor.State() == cursor.Initializing && p.pendingSeek == nil:
+	case !po.exact && p.cursor.State() == cursor.Initializing && p.group.pendingSeek == nil:
 		return actionReject // the group's offset is unknown, so the commit could rewind it
-	case moved && auto, !moved && !po.exact && p.tracker.WouldRewind(po.at):
+	case moved && auto, !moved && !po.exact && p.group.tracker.WouldRewind(po.at):
 		return actionSkip
 	default:
 		return actionSend
@@ -305,9 +303,9 @@ func (cr *commitRequest) dropKgoRejections(req *kmsg.OffsetCommitRequest, resp *
 func (p *partition) metadataToKeep(offset int64) *string {
 	p.mu.LockAndUnpark()
 	defer p.mu.Unlock()
-	committed := p.tracker.Committed()
+	committed := p.group.tracker.Committed()
 	if committed.Offset >= 0 && offset >= committed.Offset && offset <= p.extendCommitLocked(committed).Offset {
-		return new(p.commitMetadata)
+		return new(p.group.metadata)
 	}
 	return nil
 }

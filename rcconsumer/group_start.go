@@ -180,17 +180,12 @@ func (p *partition) initialize(start kgoopt.Offset, s groupStart) bool {
 	}
 	p.cursor.AwaitReset()
 	p.startedAt = time.Now()
-	committed := s.commit.at
-	p.pos.Committed = committed.Offset
-	p.commitMetadata = s.commit.metadata
-	if at, ok := start.Exact(); p.pendingSeek != nil || ok && at == committed.Offset {
-		// If kgo.AdjustFetchOffsetsFn chose another offset, the tracker does not get
-		// the committed one, so that the next commit may be lower.
-		p.tracker.SetCommitted(committed)
-	}
+	p.pos.Committed = s.commit.at.Offset
+	at, exact := start.Exact()
+	p.group.initialize(s.commit, exact && at == s.commit.at.Offset)
 	switch {
-	case p.pendingSeek != nil:
-		p.userSeekLocked(*p.pendingSeek)
+	case p.group.pendingSeek != nil:
+		p.userSeekLocked(*p.group.pendingSeek)
 	case start.At == kgoopt.AtCommitted:
 		p.stopWithErrorLocked(fmt.Errorf("topic %s partition %d: %w", p.topic, p.id, errNoCommittedOffset))
 		p.repeatStopErrorLocked(new(pendingEvents)) // checkTopicID notifies polls
@@ -211,7 +206,7 @@ func (p *partition) initialize(start kgoopt.Offset, s groupStart) bool {
 func (p *partition) recordMissingGroupOffset() {
 	p.mu.LockAndUnpark()
 	defer p.mu.Unlock()
-	if p.cursor.State() == cursor.Initializing && p.pendingSeek == nil {
+	if p.cursor.State() == cursor.Initializing && p.group.pendingSeek == nil {
 		p.failures.stopped.Fail(errNoGroupOffset, time.Now())
 	}
 }

@@ -53,7 +53,7 @@ func (c *Consumer) Metrics() Metrics {
 	for _, p := range c.allPartitions() {
 		p.mu.LockPassive()
 		p.flushTotalsLocked()
-		if open && !p.revoked && !p.closed {
+		if open && !p.group.revoked() && !p.closed {
 			m.Partitions = append(m.Partitions, p.metricsLocked(time.Now()))
 		}
 		p.mu.Unlock()

@@ -76,7 +76,7 @@ func (o *origins) currentLocked(k partitionKey, topicID topicid.ID) *origin {
 
 // recordOriginLocked records how far the assignment has read, and its latest commit.
 func (p *partition) recordOriginLocked() {
-	end := max(p.highestNext, p.pos.Next)
+	end := p.group.reached(p.pos.Next)
 	id := p.topicID.ID()
 	if p.cfg.group == "" || id == topicid.None || end <= 0 {
 		return
@@ -85,7 +85,7 @@ func (p *partition) recordOriginLocked() {
 	defer p.origins.mu.Unlock()
 	log := p.origins.currentLocked(p.key(), id)
 	log.end = max(log.end, end)
-	log.commit = cmp.Or(p.ownCommit, log.commit)
+	log.commit = cmp.Or(p.group.ownCommit, log.commit)
 }
 
 // isOldCommit reports whether the member made a commit for another ID of the topic. A
@@ -105,7 +105,7 @@ func (o *origins) isOldCommit(k partitionKey, topicID topicid.ID, commit groupCo
 // isOldOffsetLocked reports whether only a deleted topic can explain an offset of unknown
 // origin: the member reached it there, but has not in the current topic.
 func (p *partition) isOldOffsetLocked(offset int64) bool {
-	return offset > max(p.highestNext, p.pos.Next) && topicid.Differ(p.origins.explain(p.key(), offset), p.commitTopicIDLocked())
+	return offset > p.group.reached(p.pos.Next) && topicid.Differ(p.origins.explain(p.key(), offset), p.commitTopicIDLocked())
 }
 
 // explain returns the ID of the latest topic in which the member reached an offset, or
@@ -161,7 +161,7 @@ func (o *origins) commitOffset(r *kgo.Record) (at kgo.EpochOffset, topicID topic
 // commitOffsetLocked returns the offset that acknowledges r. ok is false if r belongs to
 // a deleted topic.
 func (p *partition) commitOffsetLocked(r *kgo.Record) (at kgo.EpochOffset, ok bool) {
-	if sameCopy(r.Topic, p.recordTopic) {
+	if sameCopy(r.Topic, p.group.recordTopic) {
 		return kgo.EpochOffset{Epoch: r.LeaderEpoch, Offset: r.Offset + 1}, true
 	}
 	at, id := p.origins.commitOffset(r)
@@ -199,8 +199,8 @@ func (p *partition) recordTopicLocked() string {
 	if p.cfg.group == "" {
 		return p.topic
 	}
-	if p.recordTopic == "" {
-		p.recordTopic = p.origins.topicName(p.key(), p.topicID.ID())
+	if p.group.recordTopic == "" {
+		p.group.recordTopic = p.origins.topicName(p.key(), p.topicID.ID())
 	}
-	return p.recordTopic
+	return p.group.recordTopic
 }

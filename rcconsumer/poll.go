@@ -276,7 +276,7 @@ func (c *Consumer) endProcessing() {
 	c.pollQueue.mu.Unlock()
 	for _, p := range taken {
 		p.mu.LockAndUnpark()
-		p.tracker.EndProcessing()
+		p.group.tracker.EndProcessing()
 		p.mu.Unlock()
 	}
 }

@@ -123,9 +123,9 @@ func (t *transaction) prepare() error {
 	optional := make(map[partitionKey]bool)
 	t.offsets = t.c.group.committer.gather(func(p *partition) (kgo.EpochOffset, bool) {
 		at := p.commitPositionLocked()
-		settled := p.tracker.Settled()
+		settled := p.group.tracker.Settled()
 		switch {
-		case p.revoked, !p.needsCommitLocked(at):
+		case p.group.revoked(), !p.needsCommitLocked(at):
 			return at, false
 		case t.idle && !settled: // its records belong to the application's transaction
 			return at, false
