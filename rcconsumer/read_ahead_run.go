@@ -24,6 +24,38 @@ const (
 	aheadPartitionHold = 10 * time.Second
 )
 
+// runPhase says which ranges a run still requests.
+type runPhase uint8
+
+const (
+	runReading runPhase = iota // any, also of new partitions
+	// runSpent only fills the gaps between its ranges, because it gains too little or has no window left.
+	runSpent
+	// runThrottled requests none, and is final. It delivers those that have counted against the quota.
+	runThrottled
+)
+
+// runEnd is the event that ends a run.
+type runEnd uint8
+
+const (
+	notEnded         runEnd = iota
+	endStopped              // by Close or UpdateFetchMaxBytes
+	endDrained              // it has nothing left to request or deliver
+	endUnused               // the application takes nothing, or no memory is free
+	endDisconnected         // its connections have given way
+	endRequestFailed        // one of its own, or of the fetcher
+)
+
+// rangeResult is the fate of a range whose request has succeeded.
+type rangeResult uint8
+
+const (
+	rangeDelivered rangeResult = iota
+	rangeError                 // the partition has an error, which the fetcher finds again
+	rangeEmpty                 // as from tiered storage that is overloaded
+)
+
 // aheadRun reads ahead from one broker until the backlog ends, it stops paying, or a connection
 // fails. Only its own goroutine uses it.
 type aheadRun struct {
@@ -33,6 +65,7 @@ type aheadRun struct {
 	configured readahead.Limits
 	limits     readahead.Limits // what the gate and the process's pool leave of them
 
+	phase runPhase // see updatePhase
 	pace  *readahead.Pace
 	quota neighbour.Quota
 	// responses gets each range in flight once. requests is their number.
@@ -50,10 +83,7 @@ type aheadRun struct {
 	polledAt     time.Time
 	// interrupted is set if the latest stream to end did not reach its end offset.
 	interrupted bool
-	// throttled is set once the quota is used up. The run then requests nothing more.
-	throttled bool
-	// outcome applies if the last stream ends now.
-	outcome readahead.Outcome
+	lastRange   rangeResult
 }
 
 func newAheadRun(a *readAhead, limits readahead.Limits, pace *readahead.Pace) *aheadRun {
@@ -69,10 +99,11 @@ func (r *aheadRun) run(ctx context.Context) {
 	defer r.c.cfg.aheadPool.Leave()
 	r.quota = r.a.quota()
 	r.c.report.log(kgo.LogLevelDebug, "read-ahead started", "broker", r.a.f.id, "connections", r.a.conns.usable())
-	err := r.loop(ctx)
+	end, err := r.loop(ctx)
+	outcome := r.outcome(end)
 
 	r.a.conns.want(0, time.Time{})
-	if r.outcome == readahead.NoGain {
+	if outcome == readahead.NoGain || end == endRequestFailed {
 		r.a.conns.retireAll()
 	}
 	r.streams = append(r.streams, r.a.exchange(0, 0)...)
@@ -84,50 +115,82 @@ func (r *aheadRun) run(ctx context.Context) {
 		r.finish(rf, time.Now())
 		r.discard(rf)
 	}
-	r.a.endRun(r.configured, r.outcome, r.pace.Delivered())
-	if err != nil && r.outcome == readahead.Failed && ctx.Err() == nil {
+	r.a.endRun(r.configured, outcome, r.pace.Delivered())
+	if err != nil && outcome == readahead.Failed && ctx.Err() == nil {
 		r.c.reportNoReadAhead(aheadFailed, r.a.f.id, err)
 	}
-	r.c.report.log(kgo.LogLevelDebug, "read-ahead ended", "broker", r.a.f.id, "outcome", r.outcome, "bytes", r.pace.Delivered(), "err", err)
+	r.c.report.log(kgo.LogLevelDebug, "read-ahead ended", "broker", r.a.f.id, "outcome", outcome, "bytes", r.pace.Delivered(), "err", err)
 }
 
-// loop returns once r.outcome is final. The error is the failure of a connection, if any.
-func (r *aheadRun) loop(ctx context.Context) error {
+// outcome judges a run that has ended, which decides when the next may start.
+func (r *aheadRun) outcome(end runEnd) readahead.Outcome {
+	switch {
+	case end == endRequestFailed:
+		return readahead.Failed
+	case end == endUnused:
+		return readahead.Idle
+	case end == endDisconnected, r.phase == runThrottled:
+		return readahead.GaveWay
+	case r.lastRange == rangeError:
+		return readahead.Failed
+	case r.lastRange == rangeEmpty:
+		return readahead.Refused
+	case r.phase == runSpent:
+		return readahead.NoGain
+	default:
+		return readahead.Finished
+	}
+}
+
+// updatePhase must follow each change of the pace or the limits.
+func (r *aheadRun) updatePhase() {
+	switch {
+	case r.phase == runThrottled:
+	case r.pace.Spent() || !r.limits.Enabled():
+		r.phase = runSpent
+	default:
+		r.phase = runReading
+	}
+}
+
+// loop returns the end of the run, and the failure of a connection, if any.
+func (r *aheadRun) loop(ctx context.Context) (runEnd, error) {
 	ticker := time.NewTicker(aheadYieldTimeout / 2) // for timeouts, the quota, and memory that others have freed
 	defer ticker.Stop()
-	for r.step(time.Now()) {
+	for {
+		if end := r.step(time.Now()); end != notEnded {
+			return end, nil
+		}
 		select {
 		case <-ctx.Done():
-			return nil
+			return endStopped, nil
 		case <-r.a.wake:
 		case <-ticker.C:
 		case rf := <-r.responses:
-			if err := r.handle(rf); err != nil {
-				return err
+			if end := r.handle(rf); end != notEnded {
+				return end, rf.err
 			}
 		}
 	}
-	return nil
 }
 
-// step delivers and requests ranges. It returns false if the run is over.
-func (r *aheadRun) step(now time.Time) bool {
-	if r.c.deps.aheadLimits() != r.configured {
-		return false
-	}
+// step delivers and requests ranges.
+func (r *aheadRun) step(now time.Time) runEnd {
 	open := r.a.conns.usable()
-	if open == 0 {
-		r.outcome = readahead.GaveWay
-		return false
-	}
-	if r.a.f.failures.Load().Active() {
-		r.outcome = readahead.Failed
-		r.a.conns.retireAll()
-		return false
+	switch {
+	case r.c.deps.aheadLimits() != r.configured:
+		return endStopped
+	case open == 0:
+		return endDisconnected
+	case r.a.f.failures.Load().Active():
+		return endRequestFailed
 	}
 	r.pace.SetOpen(open)
 	r.a.withGate(func(g *readahead.Gate) { r.limits = g.Limit(r.configured).Within(r.c.cfg.aheadPool.Share()) })
-	r.throttled = r.throttled || r.quota.Allow(now).Suspended
+	if r.quota.Allow(now).Suspended {
+		r.phase = runThrottled
+	}
+	r.updatePhase()
 	r.adopt(open)
 
 	for _, s := range slices.Clone(r.streams) {
@@ -142,22 +205,21 @@ func (r *aheadRun) step(now time.Time) bool {
 	}
 	if r.abandoned(now) {
 		r.evict()
-		r.outcome = readahead.Idle
-		return false
+		return endUnused
 	}
 	r.deliver(now)
-	if r.throttled { // the ranges in flight have counted against the quota, so they are used
+	r.updatePhase()
+	if r.phase == runThrottled {
 		r.a.conns.want(0, time.Time{})
-		r.outcome = readahead.GaveWay
-		return r.requests > 0 || r.queued() > 0 && now.Before(r.idleAt)
+		return drainedUnless(r.requests > 0 || r.queued() > 0 && now.Before(r.idleAt))
 	}
 	allowance := r.pace.Allow(r.limits)
-	if !r.spent() && (r.requests >= open || r.queued() == 0) { // otherwise the application is the limit
+	if r.phase == runReading && (r.requests >= open || r.queued() == 0) { // otherwise the application is the limit
 		r.a.conns.want(allowance.Connections, now.Add(aheadDemandGrace))
 	}
 	limited := r.request(allowance, now)
 	r.dropFinished()
-	return limited && len(r.streams) > 0 || r.goesOn(now)
+	return r.checkWork(limited, now)
 }
 
 // abandoned reports whether the application has stopped polling: for aheadIdleTimeout, or
@@ -180,38 +242,38 @@ func (r *aheadRun) evict() {
 	}
 }
 
-// spent reports whether the run only finishes the ranges that it has begun.
-func (r *aheadRun) spent() bool { return r.pace.Spent() || !r.limits.Enabled() }
-
 // adopt takes the streams that the fetcher has handed over.
 func (r *aheadRun) adopt(open int) {
 	l := r.limits
 	l.Connections = min(l.Connections, open)
 	limit := l.Partitions()
-	if r.spent() || r.throttled {
+	if r.phase != runReading {
 		limit = 0
 	}
 	r.streams = append(r.streams, r.a.exchange(len(r.streams), limit)...)
 }
 
-// goesOn reports whether the run has anything to wait for, and otherwise sets its outcome.
-func (r *aheadRun) goesOn(now time.Time) bool {
-	if r.spent() && r.outcome == readahead.Finished {
-		r.outcome = readahead.NoGain
-	}
+// checkWork ends a run that has nothing to wait for. limited is set if it waits for a quota.
+func (r *aheadRun) checkWork(limited bool, now time.Time) runEnd {
 	if len(r.streams) == 0 { // the fetcher may hand over more after its response
-		return !r.interrupted && !r.spent() && r.a.backlogLeft.Load() && now.Before(r.idleAt)
+		return drainedUnless(!r.interrupted && r.phase == runReading && r.a.backlogLeft.Load() && now.Before(r.idleAt))
 	}
-	if r.requests > 0 {
-		return true
+	if limited || r.requests > 0 {
+		return notEnded
 	}
 	// Nothing could be requested. Only a poll would change that, if it had records to take.
 	unpaused := slices.ContainsFunc(r.streams, func(s *aheadStream) bool { return !s.paused() })
 	if unpaused && r.queued() == 0 || !now.Before(r.idleAt) {
-		r.outcome = readahead.Idle
-		return false
+		return endUnused
 	}
-	return true
+	return notEnded
+}
+
+func drainedUnless(waits bool) runEnd {
+	if waits {
+		return notEnded
+	}
+	return endDrained
 }
 
 // queued returns the bytes of the streams that a poll can take.
@@ -244,7 +306,7 @@ func (r *aheadRun) deliver(now time.Time) {
 		r.pace.Used(r.limits, extent.Bytes-overlap, overlap)
 		r.a.withGate(func(g *readahead.Gate) { g.Consumed(extent.Bytes - overlap) })
 		r.idleAt = now.Add(aheadIdleTimeout)
-		r.outcome = readahead.Finished
+		r.lastRange = rangeDelivered
 		r.streams = append(slices.Delete(r.streams, i, i+1), s)
 		if !ok {
 			r.drop(s, now.Add(aheadPartitionHold))
@@ -275,7 +337,8 @@ func (r *aheadRun) request(allowance readahead.Allowance, now time.Time) (limite
 		if r.quota.Allow(now).Delay > 0 && r.pace.HeldBack(r.limits, now) {
 			return true
 		}
-		if r.spent() && rng.Kind != readahead.Gap { // it has just become so
+		r.updatePhase()
+		if r.phase == runSpent && rng.Kind != readahead.Gap { // it has just become so
 			return false
 		}
 		conn := r.a.conns.take()
@@ -352,7 +415,7 @@ func (r *aheadRun) finish(rf *rangeFetch, now time.Time) {
 func (r *aheadRun) mostUrgent(allowance readahead.Allowance) (stream *aheadStream, rng *readahead.Range) {
 	for _, s := range r.streams {
 		next := s.next(r.limits, allowance)
-		if next == nil || r.spent() && next.Kind != readahead.Gap {
+		if next == nil || r.phase == runSpent && next.Kind != readahead.Gap {
 			continue
 		}
 		if rng == nil || cmp.Or(
@@ -370,14 +433,14 @@ func (r *aheadRun) mostUrgent(allowance readahead.Allowance) (stream *aheadStrea
 // dropFinished returns the partitions that need no further range.
 func (r *aheadRun) dropFinished() {
 	for _, s := range slices.Clone(r.streams) {
-		if s.plan.Len() == 0 && (s.position >= s.end || r.spent()) {
+		if s.plan.Len() == 0 && (s.position >= s.end || r.phase == runSpent) {
 			r.drop(s, time.Time{})
 		}
 	}
 }
 
-// handle applies the response to a range. An error ends the run.
-func (r *aheadRun) handle(rf *rangeFetch) error {
+// handle applies the response to a range.
+func (r *aheadRun) handle(rf *rangeFetch) runEnd {
 	now := time.Now()
 	gaveWay := r.a.conns.usable() == 0
 	r.finish(rf, now)
@@ -386,28 +449,26 @@ func (r *aheadRun) handle(rf *rangeFetch) error {
 	if rf.err == nil && !s.dropped && !rf.extent.Empty() {
 		s.plan.Complete(rf.rng, rf.extent)
 		rf.cached = true
-		return nil
+		return notEnded
 	}
 	r.discard(rf)
 	switch {
 	case errors.Is(rf.err, errAheadThrottled):
-		r.throttled = true
+		r.phase = runThrottled
 	case rf.err != nil && gaveWay:
-		r.outcome = readahead.GaveWay
-		return rf.err
+		return endDisconnected
 	case rf.err != nil:
-		r.outcome = readahead.Failed
-		return rf.err
+		return endRequestFailed
 	case s.dropped:
-	case rf.response.part == nil: // the partition has an error, which the fetcher finds again
-		r.outcome = readahead.Failed
+	case rf.response.part == nil:
+		r.lastRange = rangeError
 		r.drop(s, now.Add(aheadPartitionHold))
-	default: // no records, as from tiered storage that is overloaded
-		r.outcome = readahead.Refused
+	default:
+		r.lastRange = rangeEmpty
 		r.c.reportNoReadAhead(aheadFailed, r.a.f.id, errAheadEmpty)
 		r.drop(s, now.Add(aheadPartitionHold))
 	}
-	return nil
+	return notEnded
 }
 
 // drop returns a partition to the fetcher, and discards its cached ranges.
