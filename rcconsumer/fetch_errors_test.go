@@ -285,6 +285,7 @@ func TestNewLeaderIsFoundDuringBackoff(t *testing.T) {
 func TestOversizedFetchRequestIsReturnedToPolls(t *testing.T) {
 	rctest.WithEnv(t, 1, 90, func(t *testing.T, env *rctest.Env) {
 		opts := []kgo.Opt{kgo.ConsumeTopics(rctest.Topic), kgo.ConsumeStartOffset(kgo.NewOffset().At(0)), kgo.BrokerMaxWriteBytes(2048), kgo.ProducerBatchMaxBytes(512)}
+		opts = append(opts, kgo.DisableFetchSessions()) // kgo could add the partitions in several small requests
 		require.ErrorContains(t, rctest.Poll(env.KgoClient(opts...), time.Minute).Err(), "BrokerMaxWriteBytes", "kgo")
 		require.ErrorContains(t, rctest.Poll(env.Consumer(opts...), time.Minute).Err(), "BrokerMaxWriteBytes")
 	})

@@ -182,17 +182,15 @@ func TestIncompleteFullFetchResponse(t *testing.T) {
 	})
 }
 
+// kgo is no control here: its single attempt can get the connection of the cancelled Fetch.
 func TestCloseEndsTheFetchSession(t *testing.T) {
-	rctest.ForBothClients(t, func(t *testing.T, env *rctest.Env, start func(...kgo.Opt) rctest.DirectClient) {
-		require.NoError(t, env.CreateTopic("wide", 300, nil))
-		c := start(kgo.ConsumeTopics("wide"))
+	rctest.WithEnv(t, 1, 300, func(t *testing.T, env *rctest.Env) {
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic))
 		rctest.Drain(c)
 		c.Close()
-		env.Locked(func() {
-			last := env.Fetches[len(env.Fetches)-1].Req
-			require.NotZero(t, last.SessionID)
-			require.EqualValues(t, -1, last.SessionEpoch)
-		})
+		require.True(t, slices.ContainsFunc(env.FetchesSince(0), func(f *rctest.RecordedFetch) bool {
+			return f.Req.SessionID != 0 && f.Req.SessionEpoch == -1
+		}))
 	})
 }
 

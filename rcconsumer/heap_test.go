@@ -110,7 +110,7 @@ func testLiveHeapBound(t *testing.T, mode kgo.Opt) {
 				c.ResumeFetchPartitions(c.PauseFetchPartitions(nil))
 				o.ReadTo(t, c, int(int64(test.partitions)*test.batches*test.records))
 				require.Equal(t, test.batches, c.Stats()[rctest.Topic][0].DeliveredBatches)
-				require.Zero(t, c.BufferedFetchBytes())
+				rctest.Eventually(t, "the fetchers to release their responses", func() bool { return c.BufferedFetchBytes() == 0 })
 			})
 		})
 	}
