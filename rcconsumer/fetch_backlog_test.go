@@ -90,7 +90,7 @@ func TestLiveRecordThatAFullResponseLeftOutPrecedesTheBacklog(t *testing.T) {
 				for p := range int32(3) {
 					env.Stub(p, rctest.BatchesOf(2, 1000, 1000, batchtest.None)...)
 				}
-				env.Stub(3, batchtest.Data(0, 0))
+				env.Stub(3, batchtest.Data(0, 19))
 				b, c := newBacklog(env, nearby, limit)
 				for ; b.Next[3] == 0; env.Sleep(100 * time.Microsecond) {
 					require.Less(t, b.Total, 50)

@@ -243,7 +243,7 @@ func (f *fetcher) send(
 	if fetchbuf.Oversized(size, req.Reserved) {
 		result.Oversized = size
 	}
-	if !lease.Fill(size, req.Force) {
+	if !lease.Fill(size) {
 		memory.Release()
 		f.session.Discard(resp)
 		result.Outcome = fetchsched.Discarded

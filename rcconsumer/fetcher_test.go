@@ -288,12 +288,12 @@ func TestZeroConcurrentFetchesFetchOnlyForAPoll(t *testing.T) {
 
 func TestSeekDoesNotWaitForTheSlotOfAnIdleBroker(t *testing.T) {
 	rctest.WithEnv(t, 3, 3, func(t *testing.T, env *rctest.Env) {
-		env.Produce(rctest.Topic, 0, "a")
+		stubSingleRecords(env, 3)
 		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), kgo.FetchMaxWait(5*time.Second), kgo.MaxConcurrentFetches(1))
-		rctest.Read(t, c, 1)
-		for range 5 {
+		rctest.Read(t, c, 3)
+		for i := range int32(12) {
 			rctest.RequireEmptyPoll(t, c, 7*time.Second)
-			rctest.Seek(c, 0)
+			rewind(c, i/2%3)
 			require.Len(t, rctest.Offsets(rctest.Poll(c, 100*time.Millisecond)), 1)
 		}
 	})

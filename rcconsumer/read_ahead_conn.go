@@ -129,7 +129,7 @@ func (conn *aheadConn) fetch(broker int32, rf *rangeFetch) error {
 		memory.Release()
 		return err
 	}
-	if !lease.Fill(lease.RetainedSize(resp), false) {
+	if !lease.Fill(lease.RetainedSize(resp)) {
 		memory.Release()
 		return errAheadTooLarge
 	}

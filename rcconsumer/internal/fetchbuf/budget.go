@@ -278,14 +278,13 @@ func (l *Lease) unreserveLocked() {
 
 // Fill turns the reservation into a response of size bytes, with one reference
 // for the caller. A broker returns a whole batch however little was requested.
-// If such a response does not fit and force is not set, Fill cancels the lease
-// and returns false.
-func (l *Lease) Fill(size int64, force bool) bool {
+// If such a response does not fit, Fill cancels the lease and returns false.
+func (l *Lease) Fill(size int64) bool {
 	b := l.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	l.unreserveLocked()
-	if !force && Oversized(size, l.bytes) && b.held > 0 && b.exceedsLocked(size) {
+	if Oversized(size, l.bytes) && b.held > 0 && b.exceedsLocked(size) {
 		return false
 	}
 	l.bytes = size

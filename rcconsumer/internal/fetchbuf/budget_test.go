@@ -20,7 +20,7 @@ func reserve(t *testing.T, b *Budget, size int64) *Lease {
 func TestResponseIsBufferedUntilLastRelease(t *testing.T) {
 	b, releases := NewBudget(100, -1), 0
 	l := reserve(t, b, 100)
-	require.True(t, l.Fill(95, false))
+	require.True(t, l.Fill(95))
 	l.OnRelease = func() { releases++ }
 	l.Retain()
 	cf := CompletedFetch{Lease: l}
@@ -50,13 +50,17 @@ func TestFetchersAreAdmittedInOrder(t *testing.T) {
 	require.NotNil(t, l)
 }
 
-func TestOversizedResponseNeedsEmptyBufferOrForce(t *testing.T) {
-	require.True(t, reserve(t, NewBudget(100, -1), 10).Fill(500, false))
+func TestOversizedResponseNeedsEmptyBufferOrReservation(t *testing.T) {
+	require.True(t, reserve(t, NewBudget(100, -1), 10).Fill(500))
 
 	b := NewBudget(100, -1)
-	require.True(t, reserve(t, b, 10).Fill(10, false))
-	require.False(t, reserve(t, b, 10).Fill(500, false))
-	require.True(t, reserve(t, b, 10).Fill(500, true))
+	first := reserve(t, b, 10)
+	require.True(t, first.Fill(10))
+	require.False(t, reserve(t, b, 10).Fill(500))
+	first.Release()
+	large, _ := b.Reserve(make(chan struct{}, 1), 10, 500)
+	require.True(t, reserve(t, b, 10).Fill(10))
+	require.True(t, large.Fill(500))
 }
 
 func TestIndexEstimateIsCorrectedAfterScan(t *testing.T) {
@@ -71,7 +75,7 @@ func TestIndexEstimateIsCorrectedAfterScan(t *testing.T) {
 	part := log.Partition(nil)
 	b := NewBudget(1<<20, -1)
 	l := reserve(t, b, 1<<20)
-	l.Fill(l.RetainedSize(&kmsg.FetchResponse{Topics: []kmsg.FetchResponseTopic{{Partitions: []kmsg.FetchResponseTopicPartition{*part}}}}), false)
+	l.Fill(l.RetainedSize(&kmsg.FetchResponse{Topics: []kmsg.FetchResponseTopic{{Partitions: []kmsg.FetchResponseTopicPartition{*part}}}}))
 	l.ChargeIndex(part.RecordBatches, make([]pass.Kept, len(log)))
 	require.InDelta(t, len(part.RecordBatches)+len(log)*indexEntrySize, b.Buffered(), 500)
 	l.Release()

@@ -63,7 +63,6 @@ type Schedule struct {
 	earlyEmpty int           // consecutive responses that came early and without progress
 	latency    time.Duration // of the latest empty LivePoll, beyond its max wait; see roundTrip
 	oversized  int64         // Result.Oversized of the last response
-	discarded  bool          // the last response did not fit the budget
 	recovery   fetchsize.Recovery
 }
 
@@ -133,7 +132,7 @@ type Outcome uint8
 // The outcomes.
 const (
 	Handled     Outcome = iota // the partitions of the response were handled
-	Discarded                  // the response did not fit the memory budget
+	Discarded                  // the response did not fit the budget; the next request reserves its size
 	SessionLost                // the broker has dropped the fetch session
 	Rejected                   // the response has another top-level error
 	Failed                     // there is no response
@@ -190,7 +189,6 @@ func (s *Schedule) Done(req *Request, r *Result) (failed bool) {
 func (s *Schedule) responded(r *Result) {
 	s.failures = 0
 	s.oversized = r.Oversized
-	s.discarded = r.Outcome == Discarded
 	// kgo would hold an earlier Fetch back, and with it the heartbeats and commits to that broker.
 	s.hold(r.EndedAt.Add(r.Throttle), Throttled)
 }

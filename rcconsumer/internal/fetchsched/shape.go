@@ -25,9 +25,6 @@ type Request struct {
 	Interruptible bool
 	// Reserved is the size above which the response is oversized. It is at least MaxBytes.
 	Reserved int64
-	// Force is set if the response must be buffered even beyond the budget. The previous one was
-	// discarded, and a large batch must not starve.
-	Force bool
 }
 
 const (
@@ -62,7 +59,6 @@ func (s *Schedule) Shape(granted int64) Request {
 		PartitionBytes: s.partitionBytes(reserved),
 		Timeout:        s.recovery.Timeout(s.snap.TimeoutOverhead + max(s.snap.MaxWait, kgoMaxWait)),
 		Reserved:       reserved.Value,
-		Force:          s.discarded,
 	}
 	req.MinBytes = s.minBytes(&req)
 	req.Interruptible = s.mayIdle() && req.MaxWait.Value > shortPoll

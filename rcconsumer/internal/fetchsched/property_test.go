@@ -1,0 +1,150 @@
+package fetchsched
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// world changes the inputs of a fetcher at random.
+type world struct {
+	*fetcher
+	random *rand.Rand
+}
+
+func oneOf[T any](w *world, values ...T) T { return values[w.random.IntN(len(values))] }
+
+func (w *world) rarely() bool { return w.random.IntN(5) == 0 }
+
+// eachHistory calls test with fetchers that have had random options, inputs and results.
+func eachHistory(t *testing.T, test func(*world)) {
+	var seed uint64
+	defer func() { t.Log("last seed:", seed) }()
+	for seed = range 3000 {
+		w := &world{newFetcher(), rand.New(rand.NewPCG(seed, 0))}
+		w.MaxWait = oneOf(w, 10*ms, 500*ms, time.Hour)
+		w.MinBytes = oneOf[int64](w, 1, miB)
+		w.MaxBytes = oneOf[int64](w, 1, miB, DefaultMaxBytes)
+		w.BufferBytes = oneOf[int64](w, 1, miB, 128*miB)
+		w.PrefetchBytes = oneOf[int64](w, 0, 0, 1, 8*miB)
+		for range w.random.IntN(40) {
+			w.change()
+			if d := w.step(); d.sent {
+				w.finish(d, oneOf(w, 0, ms, d.MaxWait.Value, d.Timeout), w.result())
+			} else {
+				w.pass(oneOf(w, 0, d.wait.For/2, d.wait.For))
+			}
+		}
+		w.change()
+		test(w)
+	}
+}
+
+func (w *world) change() {
+	w.Fetchers = oneOf(w, 0, 1, 30)
+	w.RoundTrip = oneOf(w, 0, ms, time.Minute)
+	w.free = oneOf[int64](w, 0, 0, 1, 1000)
+	w.parked = w.rarely()
+	w.Polls += oneOf[uint64](w, 0, 1, 300)
+	w.PolledAt = oneOf(w, w.PolledAt, w.Now)
+	w.ReadAhead = oneOf(w, ReadAhead{}, ReadAhead{Running: true, Anywhere: true, LinkBytes: miB}, ReadAhead{QuotaBytes: 1})
+	w.Buffer = oneOf(w, w.Buffer, Buffer{}, Buffer{Responses: 2, Bytes: 2 * miB, UnpolledBytes: miB, AnyPaused: w.rarely()})
+	w.Buffer.LiveBytes = oneOf[int64](w, 0, 0, miB)
+	if w.rarely() {
+		w.Changes.Add(w.Now, !w.rarely())
+	}
+	w.partitions = nil
+	for range w.random.IntN(5) {
+		p := oneOf(w, live, backlog, full, Partition{Live: true, EndUnknown: true, ConfirmStart: w.rarely(), Probe: w.rarely()})
+		if w.rarely() {
+			p.BackoffUntil = w.Now.Add(oneOf(w, ms, time.Second))
+		}
+		w.partitions = append(w.partitions, p)
+	}
+}
+
+func (w *world) result() Result {
+	r := Result{Progressed: w.rarely(), Displaced: w.rarely(), Cancelled: w.rarely(), Bytes: oneOf[int64](w, 0, miB)}
+	if w.rarely() {
+		r.Outcome = oneOf(w, Discarded, SessionLost, Rejected, Failed, TimedOut, TooSlow)
+	}
+	if w.rarely() {
+		r.Throttle = oneOf(w, -ms, 500*ms)
+		r.QuotaPause = oneOf(w, 0, 250*ms)
+		r.Oversized = oneOf[int64](w, 0, 60*miB)
+	}
+	return r
+}
+
+// timeToFetch adds p, and returns the time until a request has it. No wakeup shortens a wait,
+// partitions keep changing or being displaced, and the broker responds at once.
+func (w *world) timeToFetch(t *testing.T, p Partition) time.Duration {
+	w.partitions = append(w.partitions, p)
+	began, changing := w.Now, w.rarely()
+	for range 30 {
+		d := w.step()
+		if slices.Contains(d.selected, len(w.partitions)-1) {
+			return w.Now.Sub(began)
+		}
+		for _, i := range d.selected {
+			w.partitions[i].Probe = false
+		}
+		if d.sent {
+			w.finish(d, 0, Result{Progressed: true, Displaced: true})
+		}
+		if changing {
+			w.interrupt(1)
+		}
+		w.pass(d.wait.For)
+	}
+	require.FailNow(t, "the partition starves")
+	return 0
+}
+
+func TestBacklogIsFetchedSoonAfterTheBufferHasRoom(t *testing.T) {
+	eachHistory(t, func(w *world) {
+		w.Buffer = Buffer{LiveBytes: w.Buffer.LiveBytes}
+		require.Less(t, w.timeToFetch(t, backlog), 520*ms, "the longest backoff or throttle")
+	})
+}
+
+func TestLivePartitionIsFetchedWhileTheBufferIsFull(t *testing.T) {
+	eachHistory(t, func(w *world) {
+		w.Buffer.LiveBytes = 0
+		require.Less(t, w.timeToFetch(t, live), 2020*ms, "four of the longest round trips")
+	})
+}
+
+func TestNoScheduleSpins(t *testing.T) {
+	eachHistory(t, func(w *world) {
+		result := Result{Outcome: oneOf(w, Handled, Handled, Rejected, Failed, TimedOut), Displaced: w.rarely()}
+		began := w.Now
+		for range 100 {
+			d := w.step()
+			if d.sent {
+				w.finish(d, 0, result)
+			}
+			w.pass(d.wait.For)
+		}
+		require.Greater(t, w.Now.Sub(began), 900*ms)
+	})
+}
+
+func TestDecisionsAreValidAndHaveReasons(t *testing.T) {
+	eachHistory(t, func(w *world) {
+		d := w.step()
+		if !d.sent {
+			require.True(t, d.wait == Wait{} || d.wait.For > 0 && d.wait.Why != "", d.wait)
+			return
+		}
+		require.Equal(t, d.Request, w.schedule.Shape(d.Reserved), "a query changes nothing")
+		require.NotContains(t, []Reason{d.MaxWait.Why, d.MaxBytes.Why, d.PartitionBytes.Why}, Reason(""))
+		require.IsNonDecreasing(t, []int64{1, d.MaxBytes.Value, d.Reserved, min(w.MaxBytes, w.BufferBytes)})
+		require.IsNonDecreasing(t, []int64{1, d.PartitionBytes.Value, min(d.Reserved, w.PartitionBytes)})
+		require.IsNonDecreasing(t, []int64{1, d.MinBytes, w.MinBytes})
+		require.IsNonDecreasing(t, []time.Duration{0, d.MaxWait.Value, min(w.MaxWait, MaxLongPoll), 15 * time.Second, d.Timeout})
+	})
+}
