@@ -200,7 +200,7 @@ func (f *fetcher) sleep(ctx context.Context, wait fetchsched.Wait) {
 
 // reserve returns a lease, or queues the fetcher at the budget. See [fetchbuf.Budget.Reserve].
 func (f *fetcher) reserve(a fetchsched.Admission) (lease *fetchbuf.Lease, needsRoom bool) {
-	return f.c.budget.Reserve(f.wake, a.Bytes, a.MinBytes)
+	return f.c.budget.Reserve(f.wake, a.Bytes, a.Oversized)
 }
 
 // unreserve undoes reserve. lease may be nil.

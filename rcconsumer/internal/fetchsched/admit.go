@@ -28,8 +28,8 @@ const (
 type Admission struct {
 	Scope Scope
 	Bytes int64 // to reserve, or as many as are free
-	// MinBytes must be reserved in any case, because the last response was oversized.
-	MinBytes int64
+	// Oversized is the size of the last response if it exceeded its limit. It is reserved in any case.
+	Oversized int64
 }
 
 // Admit returns an admission if the wait is 0.
@@ -38,7 +38,7 @@ func (s *Schedule) Admit() (Admission, Wait) {
 	if wait.For > 0 {
 		return Admission{}, wait
 	}
-	return Admission{Scope: scope, Bytes: s.reservation(scope).Value, MinBytes: s.oversized}, Wait{}
+	return Admission{Scope: scope, Bytes: s.reservation(scope).Value, Oversized: s.oversized}, Wait{}
 }
 
 // scope returns the partitions to fetch next, and the time until then.
@@ -75,7 +75,7 @@ func (s *Schedule) liveCheckAt() time.Time {
 
 // AwaitBudget returns the wait of a fetcher to which the memory budget grants nothing. The budget
 // serves the fetchers in turn. It needs a free slot under kgo.MaxConcurrentFetches and, if anything
-// is buffered, room for Admission.MinBytes and for Admission.Bytes or an eighth of BufferBytes.
+// is buffered, room for Admission.Oversized and for Admission.Bytes or an eighth of BufferBytes.
 func AwaitBudget() Wait { return Wait{For: recheckInterval, Why: BudgetUsedUp} }
 
 // Delay returns false if the plan is to be sent. Otherwise the step ends with the wait.

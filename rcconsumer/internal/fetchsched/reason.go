@@ -30,6 +30,7 @@ const (
 	OptionMaxBytes       Reason = "FetchMaxBytes"
 	OptionPartitionBytes Reason = "FetchMaxPartitionBytes"
 	OptionMaxWait        Reason = "FetchMaxWait"
+	LongestPoll          Reason = "the cap on FetchMaxWait"
 	BufferShare          Reason = "the broker's share of BufferBytes"
 	PrefetchShare        Reason = "the broker's share of PrefetchBytes"
 	BudgetLeft           Reason = "the free part of BufferBytes"

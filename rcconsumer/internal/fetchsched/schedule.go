@@ -31,7 +31,7 @@ import (
 // for concurrent use.
 type Schedule struct {
 	snap Snapshot // the latest
-	plan Plan     // the latest
+	plan Plan     // the latest, so during Admit that of an earlier step
 
 	// No request is sent before heldUntil, which only grows.
 	heldUntil time.Time
@@ -99,13 +99,14 @@ func (s *Schedule) Observe(snap Snapshot) {
 	if s.held() {
 		return
 	}
-	s.lingering = s.changed() && !s.lingering
-	if s.lingering {
+	if s.changed() && !s.lingering {
+		s.lingering = true
 		s.changes = snap.Changes.count
 		s.pacedUntil = time.Time{}
 		s.hold(snap.Now.Add(changeLinger), Linger)
 		return
 	}
+	s.lingering = false
 	switch {
 	case snap.BufferFull() == "":
 		s.wasSlow = s.slowFor() >= slowAfter

@@ -64,7 +64,7 @@ func (f *fetcher) step() (d decision) {
 	if wait, delayed := f.schedule.Delay(); delayed {
 		return decision{wait: wait}
 	}
-	d.Request = f.schedule.Shape(max(admission.MinBytes, min(admission.Bytes, cmp.Or(f.free, admission.Bytes))))
+	d.Request = f.schedule.Shape(max(admission.Oversized, min(admission.Bytes, cmp.Or(f.free, admission.Bytes))))
 	d.sent = true
 	return d
 }
@@ -169,7 +169,7 @@ func TestMaxWait(t *testing.T) {
 		want  time.Duration
 		why   Reason
 	}{
-		"idle":                  {func(*fetcher) {}, 5 * time.Second, OptionMaxWait},
+		"idle":                  {func(*fetcher) {}, 5 * time.Second, LongestPoll},
 		"a probe":               {func(f *fetcher) { f.partitions[0].Probe = true }, 0, Probing},
 		"a new start offset":    {func(f *fetcher) { f.partitions[0].ConfirmStart = true }, 0, ConfirmingStart},
 		"a full partition":      {func(f *fetcher) { f.partitions[0] = full }, 0, PartitionFull},
@@ -180,10 +180,10 @@ func TestMaxWait(t *testing.T) {
 		"a very slow one":       {func(f *fetcher) { f.fill(time.Hour) }, 500 * ms, OnlyLive},
 		"a backoff":             {func(f *fetcher) { f.partitions[0].BackoffUntil = f.Now.Add(ms) }, 500 * ms, PartitionBackoff},
 		"read-ahead":            {func(f *fetcher) { f.ReadAhead.Running = true }, 100 * ms, ReadingAhead},
-		"two interrupts":        {func(f *fetcher) { f.interrupt(2) }, 5 * time.Second, OptionMaxWait},
+		"two interrupts":        {func(f *fetcher) { f.interrupt(2) }, 5 * time.Second, LongestPoll},
 		"three":                 {func(f *fetcher) { f.interrupt(3) }, 20 * ms, Changing},
-		"a second later":        {func(f *fetcher) { f.interrupt(3); f.pass(time.Second) }, 5 * time.Second, OptionMaxWait},
-		"in two series":         {func(f *fetcher) { f.interrupt(2); f.pass(time.Second); f.interrupt(2) }, 5 * time.Second, OptionMaxWait},
+		"a second later":        {func(f *fetcher) { f.interrupt(3); f.pass(time.Second) }, 5 * time.Second, LongestPoll},
+		"in two series":         {func(f *fetcher) { f.interrupt(2); f.pass(time.Second); f.interrupt(2) }, 5 * time.Second, LongestPoll},
 		"one while lingering":   {func(f *fetcher) { f.interrupt(1); f.step(); f.interrupt(1) }, 20 * ms, Changing},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -232,8 +232,8 @@ func TestDiscardedResponseIsReservedUntilItArrives(t *testing.T) {
 	f.respond(Result{Outcome: Discarded, Oversized: 60 * miB}, Result{Outcome: Failed})
 	f.next()
 	admission, _ := f.schedule.Admit()
-	require.EqualValues(t, 60*miB, admission.MinBytes)
+	require.EqualValues(t, 60*miB, admission.Oversized)
 	f.respond(Result{Progressed: true})
 	admission, _ = f.schedule.Admit()
-	require.Zero(t, admission.MinBytes)
+	require.Zero(t, admission.Oversized)
 }

@@ -57,7 +57,7 @@ func (s *Schedule) Shape(granted int64) Request {
 		MaxWait:        s.maxWait(),
 		MaxBytes:       s.maxBytes(reserved),
 		PartitionBytes: s.partitionBytes(reserved),
-		Timeout:        s.recovery.Timeout(s.snap.TimeoutOverhead + max(s.snap.MaxWait, kgoMaxWait)),
+		Timeout:        s.timeout(),
 		Reserved:       reserved.Value,
 	}
 	req.MinBytes = s.minBytes(&req)
@@ -75,6 +75,12 @@ func (r *Request) Shorten() {
 	r.Interruptible = false
 }
 
+// timeout returns the time that kgo would allow. Each TooSlow outcome after an earlier timeout
+// doubles it, up to six times, because one batch may be too large. Each fast response undoes one.
+func (s *Schedule) timeout() time.Duration {
+	return s.recovery.Timeout(s.snap.TimeoutOverhead + max(s.snap.MaxWait, kgoMaxWait))
+}
+
 // mayIdle reports whether the broker may hold the request for its whole max wait.
 func (s *Schedule) mayIdle() bool { return s.plan.backlogs == 0 || s.snap.MinBytes > 1 }
 
@@ -83,7 +89,8 @@ func (s *Schedule) reservation(scope Scope) Limit[int64] {
 	size := Limit[int64]{s.snap.MaxBytes, OptionMaxBytes}
 	size.lower(s.snap.bufferShare(), BufferShare)
 	size.lower(s.snap.prefetchShare(), PrefetchShare)
-	// A timeout leaves a quarter of the size, or 16 KiB. Each large, fast response doubles it again.
+	// A timeout leaves a quarter of the largest response that the request allowed, but at least
+	// 16 KiB. Each large, fast response doubles that again.
 	size.lower(s.recovery.MaxBytes(), AfterTimeout)
 	if scope.LiveOnly() {
 		size.lower(maxLiveBytes, OnlyLive)
@@ -118,7 +125,7 @@ func (s *Schedule) minBytes(req *Request) int64 {
 	switch {
 	case s.snap.PrefetchBytes == 0:
 		return s.snap.MinBytes
-	case s.plan.backlogs > 0: // the rest of a backlog that one default response would have held
+	case s.plan.backlogs > 0: // small responses split a backlog, and its last piece must not wait
 		return 1
 	default: // the broker would wait for more than the response can hold
 		return min(s.snap.MinBytes, req.MaxBytes.Value, req.PartitionBytes.Value)
@@ -127,7 +134,8 @@ func (s *Schedule) minBytes(req *Request) int64 {
 
 func (s *Schedule) maxWait() Limit[time.Duration] {
 	plan := &s.plan
-	wait := Limit[time.Duration]{min(s.snap.MaxWait, MaxLongPoll), OptionMaxWait}
+	wait := Limit[time.Duration]{s.snap.MaxWait, OptionMaxWait}
+	wait.lower(MaxLongPoll, LongestPoll)
 	switch {
 	case plan.probe: // the other partitions are waiting
 		wait.lower(0, Probing)
@@ -139,7 +147,7 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 		wait.lower(0, AfterOversized)
 	case plan.scope == LiveCheck:
 		wait.lower(0, OnlyLive)
-	case plan.scope == LivePoll: // the backlog's next request waits for this one
+	case plan.scope == LivePoll: // the backlog waits for it, so it must end well before the application runs dry
 		wait.lower(min(s.slowFor()/2, maxLivePoll), OnlyLive)
 	}
 	if !plan.retryAt.IsZero() {

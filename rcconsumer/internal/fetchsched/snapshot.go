@@ -77,7 +77,7 @@ func (s *Snapshot) BufferFull() Reason {
 		return ResponseUnpolled
 	case b.Responses >= 2 && b.Bytes >= max(MinFullBytes, s.MaxBytes):
 		return MaxBytesBuffered
-	case b.Bytes > s.prefetchShare()*5/4: // more than one response, which is charged with its index
+	case b.Bytes > s.prefetchShare()*5/4: // more than one response; the quarter allows for the index of its batches
 		return PrefetchBuffered
 	default:
 		return ""
