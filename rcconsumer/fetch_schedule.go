@@ -120,12 +120,17 @@ func (i *interrupter) end() {
 	i.cancel = nil
 }
 
-// reasonLog writes a debug line whenever the reasons of a fetcher change, so the latest line
+// reasonLog writes a debug line whenever a fetcher's reasons or limits change, so the latest line
 // always applies.
 type reasonLog struct{ last reasons }
 
 // reasons has either the first field or the others.
-type reasons struct{ wait, maxWait, maxBytes, partitionBytes fetchsched.Reason }
+type reasons struct {
+	wait                     fetchsched.Reason
+	maxWait                  fetchsched.Limit[time.Duration]
+	maxBytes, partitionBytes fetchsched.Limit[int64]
+	minBytes                 int64
+}
 
 func (l *reasonLog) changeTo(r *reporter, current reasons) (mustLog bool) {
 	if !r.enabled(kgo.LogLevelDebug) {
@@ -144,7 +149,7 @@ func (l *reasonLog) wait(r *reporter, broker int32, w fetchsched.Wait) {
 }
 
 func (l *reasonLog) request(r *reporter, broker int32, req *fetchsched.Request) {
-	if l.changeTo(r, reasons{maxWait: req.MaxWait.Why, maxBytes: req.MaxBytes.Why, partitionBytes: req.PartitionBytes.Why}) {
+	if l.changeTo(r, reasons{maxWait: req.MaxWait, maxBytes: req.MaxBytes, partitionBytes: req.PartitionBytes, minBytes: req.MinBytes}) {
 		r.log(kgo.LogLevelDebug, "next Fetch is sent", "broker", broker,
 			"max_bytes", req.MaxBytes.Value, "max_bytes_reason", string(req.MaxBytes.Why),
 			"partition_bytes", req.PartitionBytes.Value, "partition_bytes_reason", string(req.PartitionBytes.Why),

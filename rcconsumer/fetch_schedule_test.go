@@ -148,6 +148,19 @@ func TestBurstsOfLivePartitionsDoNotLiftTheBackPressure(t *testing.T) {
 	}
 }
 
+func TestFirstLivePollIsNoLaterOnADistantLink(t *testing.T) {
+	const roundTrip = 250 * time.Millisecond
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		env.Stub(0, rctest.BatchesOf(3, 1, rctest.MiB, batchtest.None)...)
+		live := env.Stub(1)
+		_, c := newBacklog(env, rctest.Shape{RoundTrip: roundTrip})
+		rctest.Eventually(t, "a full buffer", func() bool { return c.BufferedFetchRecords() == 1 })
+		env.AppendLog(live, batchtest.Data(0, 0))
+		env.Sleep(roundTrip + 50*time.Millisecond)
+		require.EqualValues(t, 2, c.BufferedFetchRecords())
+	})
+}
+
 func TestLivePollsBecomeRareWhileTheBufferStaysFull(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		stubBacklog(env, 1, 30)
@@ -295,6 +308,8 @@ func TestDebugLogSaysWhyFetchingIsSlow(t *testing.T) {
 		log.level.Store(int32(kgo.LogLevelDebug))
 		require.Contains(t, latest(), fmt.Sprint("max_bytes ", 4*megabyte, " max_bytes_reason the broker's share of BufferBytes"))
 		require.Len(t, log.Lines(), 1, "equal reasons are not repeated")
+		c.UpdateFetchMaxBytes(50*megabyte, 2*megabyte)
+		require.Contains(t, latest(), fmt.Sprint("partition_bytes ", 2*megabyte))
 
 		env.AppendLog(stub, rctest.BatchesOf(30, 1, backlogRecordBytes, batchtest.None)...)
 		require.Contains(t, latest(), "the application has not polled")

@@ -1,6 +1,9 @@
 package fetchsched
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // Wait is the time until the next step. The zero value starts it at once.
 type Wait struct {
@@ -68,9 +71,10 @@ func (s *Schedule) liveCheckDue() bool {
 	return s.plan.HasLive() && s.snap.Polls/LiveCheckPolls != s.plannedPolls/LiveCheckPolls
 }
 
-// liveCheckAt returns the earliest time of a request that polls have made due.
+// liveCheckAt returns the earliest time of a request that polls have made due. A fast
+// application causes no LivePoll, so the network's round trip stands in.
 func (s *Schedule) liveCheckAt() time.Time {
-	return s.sentAt.Add(max(minLiveCheckInterval, liveRoundTrips*s.roundTrip()))
+	return s.sentAt.Add(max(minLiveCheckInterval, liveRoundTrips*cmp.Or(s.roundTrip, s.snap.RoundTrip)))
 }
 
 // AwaitBudget returns the wait of a fetcher to which the memory budget grants nothing. The budget

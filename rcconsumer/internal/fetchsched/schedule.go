@@ -50,6 +50,9 @@ type Schedule struct {
 	wasSlow bool
 	// livePollAt is the earliest time of a LivePoll. It has a meaning only with fullSince.
 	livePollAt time.Time
+	// roundTrip is how long the latest empty LivePoll took beyond its max wait, or 0 before the
+	// first. Unlike the network's, it includes a busy broker's delay.
+	roundTrip time.Duration
 	// displaced is set from a response that left out the records of a live partition until the
 	// next plan. Only AllPartitions sets it, so that a backlog cannot starve.
 	displaced bool
@@ -58,11 +61,10 @@ type Schedule struct {
 
 	// These describe the latest requests:
 	sentAt     time.Time
-	cancelled  bool          // the last one was interrupted, which has closed its connection
-	failures   int           // since the last response
-	earlyEmpty int           // consecutive responses that came early and without progress
-	latency    time.Duration // of the latest empty LivePoll, beyond its max wait; see roundTrip
-	oversized  int64         // Result.Oversized of the last response
+	cancelled  bool  // the last one was interrupted, which has closed its connection
+	failures   int   // since the last response
+	earlyEmpty int   // consecutive responses that came early and without progress
+	oversized  int64 // Result.Oversized of the last response
 	recovery   fetchsize.Recovery
 }
 
@@ -113,7 +115,7 @@ func (s *Schedule) Observe(snap Snapshot) {
 		s.fullSince = time.Time{}
 	case s.fullSince.IsZero():
 		s.fullSince = snap.Now
-		s.livePollAt = snap.Now.Add(max(slowAfter, 2*s.roundTrip()))
+		s.livePollAt = snap.Now.Add(max(slowAfter, 2*s.roundTrip))
 	}
 }
 
@@ -204,9 +206,9 @@ func (s *Schedule) handled(req *Request, r *Result) {
 		s.earlyEmpty = 0
 	case s.plan.scope == LiveCheck:
 	case s.plan.scope == LivePoll:
-		s.latency = took - wait
+		s.roundTrip = clamp(took-wait, 0, maxRoundTrip)
 		interval := clamp(r.EndedAt.Sub(s.fullSince)/4, minLivePollInterval, maxLivePollInterval)
-		s.livePollAt = r.SentAt.Add(max(interval, liveRoundTrips*s.roundTrip()))
+		s.livePollAt = r.SentAt.Add(max(interval, liveRoundTrips*s.roundTrip))
 	case wait > 0 && took >= wait/2: // an ordinary long poll
 		s.earlyEmpty = 0
 	default:
@@ -249,9 +251,5 @@ func (s *Schedule) slowFor() time.Duration {
 	}
 	return max(0, s.snap.PolledAt.Sub(s.fullSince))
 }
-
-// roundTrip is the measure of how long a Fetch that finds nothing occupies the connection, without
-// its max wait. A busy or distant broker takes longer than the network's shortest.
-func (s *Schedule) roundTrip() time.Duration { return clamp(s.latency, s.snap.RoundTrip, maxRoundTrip) }
 
 func clamp(d, lowest, highest time.Duration) time.Duration { return min(max(d, lowest), highest) }

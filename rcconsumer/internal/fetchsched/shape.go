@@ -92,8 +92,12 @@ func (s *Schedule) reservation(scope Scope) Limit[int64] {
 	// A timeout leaves a quarter of the largest response that the request allowed, but at least
 	// 16 KiB. Each large, fast response doubles that again.
 	size.lower(s.recovery.MaxBytes(), AfterTimeout)
-	if scope.LiveOnly() {
+	switch scope {
+	case LivePoll:
 		size.lower(maxLiveBytes, OnlyLive)
+	case LiveCheck:
+		size.lower(maxLiveBytes, CheckingLive)
+	case AllPartitions:
 	}
 	return size
 }
@@ -146,7 +150,7 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 	case s.oversized > 0 && plan.backlogs == 0: // a long poll would tie up the large reservation
 		wait.lower(0, AfterOversized)
 	case plan.scope == LiveCheck:
-		wait.lower(0, OnlyLive)
+		wait.lower(0, CheckingLive)
 	case plan.scope == LivePoll: // the backlog waits for it, so it must end well before the application runs dry
 		wait.lower(min(s.slowFor()/2, maxLivePoll), OnlyLive)
 	}
