@@ -20,7 +20,12 @@ type Extent struct {
 // CRCs.
 func Measure(records []byte, offset int64) Extent {
 	e := Extent{First: offset, End: offset}
-	for b, rest, err := batchdecode.NextUnchecked(records); err == nil; b, rest, err = batchdecode.NextUnchecked(rest) {
+	for len(records) > 0 { // the error at the end would cost an allocation
+		b, rest, err := batchdecode.NextUnchecked(records)
+		if err != nil {
+			break
+		}
+		records = rest
 		if b.LastOffset() < e.End || b.LastOffset() == math.MaxInt64 {
 			continue
 		}
