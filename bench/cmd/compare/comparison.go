@@ -21,8 +21,8 @@ import (
 	"example.com/readcommitted/bench/internal/workload"
 )
 
-// txnTimePerRound gives five rounds 600 of the shortest transactions, enough for a p99.
-const txnTimePerRound = 6 * time.Second
+// txnTimePerRound gives nine rounds 720 of the shortest transactions, enough for a p99.
+const txnTimePerRound = 4 * time.Second
 
 type comparison struct {
 	options

@@ -15,6 +15,14 @@ func TestExplicitFlagsOverrideQuick(t *testing.T) {
 	require.Len(t, o.peers, 1)
 }
 
+func TestLargeHeapComesFirst(t *testing.T) {
+	o, err := parseOptions(strings.Fields("-workloads none,catchup0,tail6"))
+	require.NoError(t, err)
+	for i, want := range [][]int{{100, 0}, {0}, {100}} {
+		require.Equal(t, want, o.workloads[i].Heaps(o.heaps))
+	}
+}
+
 func TestInvalidOptions(t *testing.T) {
 	for _, args := range []string{"-workloads x", "-clients x", "-heaps -1", "-rounds 0", "-scale 0", "x", "-workloads lz4 -clients kcat"} {
 		_, err := parseOptions(strings.Fields(args))
@@ -44,7 +52,7 @@ func TestCatchUpParts(t *testing.T) {
 	} {
 		got := map[string]int64{}
 		for _, e := range c.entries(o.workloads[i]) {
-			got[e.peer.Name] += e.want.Records
+			got[e.peer.Name] = e.want.Records
 		}
 		require.Equal(t, want, got)
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -37,10 +38,10 @@ func (c *comparison) entries(w workload.Workload) (all []entry) {
 		if w.Mode == job.Print {
 			want = printed
 		}
-		heaps := c.heaps
+		heaps := w.Heaps(c.heaps)
 		if !p.GoHeap {
 			heaps = []int{result.AnyHeap}
-		} else if p.Minor || !w.AllHeaps() {
+		} else if p.Minor {
 			heaps = heaps[:1]
 		}
 		for _, heap := range heaps {
@@ -60,10 +61,10 @@ func (e entry) runs(w workload.Workload, round int, first bool) bool {
 	if w.Network != workload.Loopback && !e.peer.Lead {
 		return round == 1
 	}
-	return round%2 == 1 || !e.peer.Minor && w.Part == 0
+	return round%3 == 1 || e.peer.Lead && w.Base == "" && (w.Part == 0 || w.Mode == job.Slow)
 }
 
-// measureRow runs the entries of each round in random order.
+// measureRow runs the entries of each round in random order, but those with one heap size together.
 func (c *comparison) measureRow(ctx context.Context, w workload.Workload) (result.Row, error) {
 	row := result.Row{Name: w.Name, Title: w.Title, Mode: w.Mode, Network: w.Network, Base: w.Base}
 	entries := c.entries(w)
@@ -71,7 +72,9 @@ func (c *comparison) measureRow(ctx context.Context, w workload.Workload) (resul
 		row.Cells = append(row.Cells, result.Cell{Client: e.peer.Name, Baseline: e.peer.Baseline, HeapMiB: e.heap})
 	}
 	for round := warmUp; round <= c.rounds; round++ {
-		for _, i := range rand.Perm(len(entries)) {
+		order := rand.Perm(len(entries))
+		slices.SortStableFunc(order, func(i, j int) int { return entries[j].heap - entries[i].heap })
+		for _, i := range order {
 			e := entries[i]
 			if !e.runs(w, round, i == 0) {
 				continue
@@ -81,6 +84,7 @@ func (c *comparison) measureRow(ctx context.Context, w workload.Workload) (resul
 				return row, fmt.Errorf("%s: %w", e.peer.Name, err)
 			}
 			if round != warmUp {
+				r.Round = round
 				row.Cells[i].Runs = append(row.Cells[i].Runs, r)
 				progress(fmt.Sprintf("  round %d/%d  %-11s %3d MiB live  CPU %.3f s  wall %.3f s",
 					round, c.rounds, e.peer.Name, max(0, e.heap), r.CPU.Seconds(), r.Wall.Seconds()))

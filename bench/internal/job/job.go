@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"example.com/readcommitted/bench/internal/checksum"
+	"example.com/readcommitted/bench/internal/usage"
 )
 
 // FetchWait is the max wait of all clients. It is their default, except that kgo waits
@@ -82,11 +83,14 @@ type Report struct {
 	P99     time.Duration `json:"p99_ns,omitempty"`
 	Fetches int64         `json:"fetches,omitempty"` // requests in Tail mode, if the client counts them
 
+	usage.Memory // of Go clients
+
 	// In CatchUp mode, if the client dials through [Traffic].
 	Received    int64 `json:"received,omitempty"`    // bytes
 	Connections int64 `json:"connections,omitempty"` // at the peak
 
 	// The benchmark adds these.
+	Round    int   `json:"round,omitempty"`     // from 1
 	Untimed  int64 `json:"untimed,omitempty"`   // records before the clocks start
 	Bytes    int64 `json:"bytes,omitempty"`     // of all values
 	LogBytes int64 `json:"log_bytes,omitempty"` // of the batches that hold them, in CatchUp mode

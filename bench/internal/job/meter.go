@@ -17,14 +17,15 @@ import (
 type Meter struct {
 	Traffic Traffic
 
-	job       Job
-	tails     bool
-	wait      time.Duration // of the handler
-	fetches   atomic.Int64
-	start     time.Time
-	startCPU  time.Duration
-	latencies []time.Duration
-	report    Report
+	job         Job
+	tails       bool
+	wait        time.Duration // of the handler
+	fetches     atomic.Int64
+	start       time.Time
+	startCPU    time.Duration
+	startMemory usage.Memory
+	latencies   []time.Duration
+	report      Report
 }
 
 func startMeter(j Job) *Meter {
@@ -34,6 +35,7 @@ func startMeter(j Job) *Meter {
 }
 
 func (m *Meter) restart() {
+	m.startMemory = usage.ReadMemory()
 	m.start = time.Now()
 	m.startCPU = usage.CPU()
 	m.fetches.Store(0)
@@ -76,6 +78,7 @@ func (m *Meter) tail(value []byte) {
 func (m *Meter) stop() {
 	m.report.CPU = usage.CPU() - m.startCPU
 	m.report.Wall = time.Since(m.start)
+	m.report.Memory = usage.ReadMemory().Since(m.startMemory)
 	m.report.Fetches = m.fetches.Load()
 	m.report.Received = m.Traffic.Received()
 	m.report.Connections = m.Traffic.PeakConnections()

@@ -12,13 +12,14 @@ type Peer struct {
 	Name     string
 	Baseline string // the peer that its ratios refer to
 	GoHeap   bool   // can keep application data live
-	Lead     bool   // runs more than one round over a link
-	Minor    bool   // runs only every second round, and with the first heap size
+	Lead     bool   // runs every round, and more than one over a link
+	Minor    bool   // runs only with the first heap size
 	Resident bool   // one process runs all jobs, after a warm-up for each workload
 
 	large    bool     // can fetch more than 1 MiB from a partition
 	parallel bool     // can fetch from a broker over several connections
 	tuned    bool     // runs only the catch-up rows
+	bare     bool     // has no groups, and runs only on loopback
 	scales   bool     // runs the scaling rows
 	slow     bool     // reads smaller backlogs
 	needs    []string // programs on the PATH
@@ -37,6 +38,7 @@ func All() []*Peer {
 		{Name: "kgo", Baseline: "kgo", GoHeap: true, Lead: true, scales: true, build: goProgram(".", "./clients/kgo")},
 		{Name: "kgo-recycle", Baseline: "kgo", GoHeap: true, build: goProgram(".", "./clients/kgo", "-recycle")},
 		{Name: "kgo-tuned", Baseline: "kgo", GoHeap: true, large: true, tuned: true, build: goProgram(".", "./clients/kgo", "-tuned")},
+		{Name: "floor", Baseline: "kgo", GoHeap: true, bare: true, build: goProgram(".", "./clients/floor")},
 		{Name: "sarama", Baseline: "kgo", Minor: true, GoHeap: true, build: goProgram(".", "./clients/sarama")},
 		{Name: "confluent", Baseline: "kgo", Minor: true, GoHeap: true, slow: true, needs: []string{"cc"}, build: confluentProgram},
 		{Name: "librdkafka", Baseline: "kgo", Minor: true, needs: []string{"cc"}, build: cProgram},
@@ -50,6 +52,9 @@ func All() []*Peer {
 
 // Runs reports whether the peer takes part in a workload.
 func (p *Peer) Runs(w workload.Workload) bool {
+	if p.bare && (w.Mode == job.Group || w.Network != workload.Loopback) {
+		return false
+	}
 	return (p.toolArgs != nil) == (w.Mode == job.Print) && (w.Base == "" || p.scales) && (w.Mode == job.CatchUp || !p.tuned)
 }
 

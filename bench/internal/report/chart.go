@@ -49,6 +49,7 @@ var glyphs = []struct {
 	{"kgo", draw.GlyphStyle{Color: orange, Radius: 4, Shape: draw.BoxGlyph{}}},
 	{"kgo-recycle", draw.GlyphStyle{Color: orange, Radius: 4, Shape: draw.SquareGlyph{}}},
 	{"kgo-tuned", draw.GlyphStyle{Color: orange, Radius: 5, Shape: draw.PyramidGlyph{}}},
+	{"floor", draw.GlyphStyle{Color: blue, Radius: 4, Shape: draw.PlusGlyph{}}},
 	{"sarama", draw.GlyphStyle{Color: gray, Radius: 4, Shape: draw.TriangleGlyph{}}},
 	{"confluent", draw.GlyphStyle{Color: gray, Radius: 4, Shape: draw.CrossGlyph{}}},
 	{"librdkafka", draw.GlyphStyle{Color: gray, Radius: 4, Shape: draw.PlusGlyph{}}},
@@ -68,10 +69,12 @@ type panel struct {
 // and its CPU time relative to kgo's, at the first heap size. It omits a panel that has no figures.
 func Chart(f result.File, path string) error {
 	tcp := filter(f.Rows, workload.TCP, job.CatchUp)
-	rows := filter(f.Rows, workload.Loopback, job.Backlog, job.Handler, job.Group, job.CatchUp, job.Slow, job.Tail)
-	clients, heaps := axes(slices.Concat(tcp, rows))
+	rows := filter(f.Rows, workload.Loopback, job.Backlog, job.Handler, job.Group, job.Slow, job.Tail)
+	clients, _ := axes(slices.Concat(tcp, rows))
+	_, heaps := axes(rows)
+	_, tcpHeaps := axes(tcp)
 	panels := slices.DeleteFunc([]panel{
-		{"Catching up over TCP from a default broker, by round-trip time", "MB/s (higher is better)", tcp, speed, false, heaps[0]},
+		{"Catching up over TCP from a default broker, by round-trip time", "MB/s (higher is better)", tcp, speed, false, tcpHeaps[0]},
 		{"CPU time per delivered record, " + heapName(heaps[0]), "ratio to kgo (lower is better)", rows, cpu, true, heaps[0]},
 	}, func(p panel) bool {
 		return !slices.ContainsFunc(clients, func(client string) bool { return len(p.points(client)) > 0 })
@@ -167,10 +170,7 @@ func (p panel) plot() (*plot.Plot, error) {
 // ratio returns 0 unless both the client and kgo were measured.
 func (p panel) ratio(row result.Row, client string) float64 {
 	c := row.Cell(client, p.heap)
-	if base := p.metric.median(row.Cell(c.Baseline, p.heap)); base > 0 {
-		return p.metric.median(c) / base
-	}
-	return 0
+	return p.metric.ratio(c, row.Cell(c.Baseline, p.heap)).value
 }
 
 func (p panel) points(client string) (points plotter.XYs) {

@@ -26,7 +26,7 @@ type section struct {
 	note    string
 }
 
-var catchUpMetrics = []metric{speed, overhead, connections, cpu, memory, volume}
+var catchUpMetrics = []metric{speed, overhead, connections, cpu, allocated, collections, faults, memory, volume}
 
 var sections = []section{
 	{
@@ -41,7 +41,7 @@ var sections = []section{
 	},
 	{
 		title: "Backlog", modes: []job.Mode{job.Backlog, job.Handler, job.Group},
-		metrics: []metric{cpu, throughput, memory}, growth: cpu,
+		metrics: []metric{cpu, allocated, objects, collections, faults, throughput, memory}, growth: cpu,
 		note: "Times cover client creation to the last record. `confluent` reads a quarter of the data in most rows with small records.",
 	},
 	{
@@ -52,12 +52,12 @@ var sections = []section{
 	},
 	{
 		title: "Slow handler", modes: []job.Mode{job.Slow},
-		metrics: []metric{memory, cpu},
+		metrics: []metric{memory, cpu, allocated, collections, faults},
 		note:    "Every client reads the same small part of the catch-up topic, and may buffer the rest.",
 	},
 	{
 		title: "Tailing", modes: []job.Mode{job.Tail},
-		metrics: []metric{cpu, cpuPerFetch, perFetch, memory, medianLatency, p99Latency}, growth: cpuPerFetch,
+		metrics: []metric{cpu, cpuPerFetch, perFetch, allocated, objects, faults, memory, medianLatency, p99Latency}, growth: cpuPerFetch,
 		note: "CPU excludes startup. A Fetch returns several records if the client or the broker falls behind.",
 	},
 }
@@ -66,6 +66,7 @@ var sections = []section{
 func Markdown(f result.File) string {
 	text := fmt.Sprintf("`%s` on %s: %s; %s.\n\n", f.Command, f.Date, f.Machine, f.Broker) +
 		"Figures are medians of the rounds. Ratios to kgo (for tools, to kcat) are in parentheses. " +
+		"From three rounds on, they are geometric means of the ratios within each round, with a 95 % confidence interval. " +
 		"A percentile needs five samples above it.\n"
 	for _, reason := range f.Skipped {
 		text += "\nSkipped " + reason + ".\n"
@@ -113,7 +114,7 @@ func figures(label string, row result.Row, clients []string, m metric, heap int)
 	line := []string{label}
 	for _, client := range clients {
 		c := row.Cell(client, heap)
-		line = append(line, figure(m.median(c), m.median(row.Cell(c.Baseline, heap))))
+		line = append(line, figure(m.median(c), m.ratio(c, row.Cell(c.Baseline, heap))))
 	}
 	return line
 }
@@ -164,21 +165,22 @@ func txnTable(txns []result.Txn) string {
 
 func percentiles(samples, base []time.Duration) (cells []string) {
 	for _, p := range []int{50, 99} {
-		cells = append(cells, figure(supported(stats.Percentile(samples, p), p, int64(len(samples))), millis(stats.Percentile(base, p))))
+		value := supported(stats.Percentile(samples, p), p, int64(len(samples)))
+		cells = append(cells, figure(value, quotient(value, millis(stats.Percentile(base, p)))))
 	}
 	return cells
 }
 
-// figure formats a value, with its ratio to base if that was measured.
-func figure(value, base float64) string {
+// figure formats a value, with its ratio if it has one.
+func figure(value float64, r ratio) string {
 	if value <= 0 {
 		return absent
 	}
 	decimals := max(0, 2-int(math.Floor(math.Log10(value))))
-	if base <= 0 {
+	if r.value <= 0 {
 		return fmt.Sprintf("%.*f", decimals, value)
 	}
-	return fmt.Sprintf("%.*f (%.2f)", decimals, value, value/base)
+	return fmt.Sprintf("%.*f (%v)", decimals, value, r)
 }
 
 // table formats the lines and columns that have a figure. It returns "" if there are none.

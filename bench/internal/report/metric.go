@@ -20,6 +20,10 @@ type metric struct {
 
 var (
 	cpu           = metric{"CPU seconds per million records", func(r job.Report) float64 { return per(r.CPU.Seconds()*1e6, r.Timed()) }}
+	allocated     = metric{"bytes allocated per record", func(r job.Report) float64 { return per(float64(r.AllocatedBytes), r.Timed()) }}
+	objects       = metric{"objects allocated per record", func(r job.Report) float64 { return per(float64(r.AllocatedObjects), r.Timed()) }}
+	collections   = metric{"collections per million records", func(r job.Report) float64 { return per(float64(r.Collections)*1e6, r.Timed()) }}
+	faults        = metric{"page faults per thousand records", func(r job.Report) float64 { return per(float64(r.PageFaults)*1e3, r.Timed()) }}
 	cpuPerFetch   = metric{"CPU microseconds per Fetch", func(r job.Report) float64 { return per(r.CPU.Seconds()*1e6, r.Fetches) }}
 	perFetch      = metric{"records per Fetch", func(r job.Report) float64 { return per(float64(r.Timed()), r.Fetches) }}
 	throughput    = metric{"thousand records a second", func(r job.Report) float64 { return float64(r.Records) / millis(r.Wall) }}

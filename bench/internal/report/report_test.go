@@ -39,6 +39,20 @@ func TestSavedResultRendersMediansAndRatios(t *testing.T) {
 	require.NoError(t, Chart(result.File{}, path+".svg"))
 }
 
+func TestRatioPairsTheRunsOfEachRound(t *testing.T) {
+	rc, kgo := cell("rc", 0, 4, 50, 625), cell("kgo", 0, 10, 1, 100, 1, 1000)
+	for i := range rc.Runs {
+		rc.Runs[i].Round = 1 + 2*i
+	}
+	for i := range kgo.Runs {
+		kgo.Runs[i].Round = 1 + i
+	}
+	// The ratios are 0.4, 0.5 and 0.625, and t is 4.303: 0.5 * 1.25^(4.303/sqrt(3)) = 0.87.
+	require.Equal(t, "0.50 ±0.37", cpu.ratio(rc, kgo).String())
+	require.Equal(t, "1.00", cpu.ratio(kgo, kgo).String())
+	require.Zero(t, cpu.ratio(rc, result.Cell{}))
+}
+
 func TestSecondHeapRepeatsNoColumn(t *testing.T) {
 	text := Markdown(result.File{Rows: []result.Row{
 		{Title: "A", Mode: job.Backlog, Cells: []result.Cell{cell("kgo", 0, 4), cell("kgo", 100, 2), cell("java", result.AnyHeap, 8)}},

@@ -10,6 +10,30 @@ import (
 	"strings"
 )
 
+// Memory counts the work of managing a Go process's memory. It varies less than CPU time.
+type Memory struct {
+	AllocatedBytes   uint64 `json:"allocated_bytes,omitempty"`
+	AllocatedObjects uint64 `json:"allocated_objects,omitempty"`
+	Collections      uint64 `json:"collections,omitempty"`
+	PageFaults       uint64 `json:"page_faults,omitempty"`
+}
+
+// ReadMemory returns the counts since the process started.
+func ReadMemory() Memory {
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return Memory{AllocatedBytes: m.TotalAlloc, AllocatedObjects: m.Mallocs, Collections: uint64(m.NumGC), PageFaults: pageFaults()}
+}
+
+// Since returns the counts after start.
+func (m Memory) Since(start Memory) Memory {
+	m.AllocatedBytes -= start.AllocatedBytes
+	m.AllocatedObjects -= start.AllocatedObjects
+	m.Collections -= start.Collections
+	m.PageFaults -= start.PageFaults
+	return m
+}
+
 // PeakKiB returns the peak resident memory of a running process, or 0 if it is
 // unknown. It reads VmHWM, because ru_maxrss is inherited from the parent.
 func PeakKiB(pid int) int64 {

@@ -39,9 +39,17 @@ type Workload struct {
 	OptIn bool // runs only if named
 }
 
-// AllHeaps reports whether the workload runs with every heap size, not only the first.
-func (w Workload) AllHeaps() bool {
-	return w.Base == "" && (w.Mode == job.Backlog || w.Mode == job.Handler || w.Mode == job.Group)
+// Heaps returns the heap sizes with which the workload runs. Catching up takes the last, because a
+// large heap would hide the memory of read-ahead.
+func (w Workload) Heaps(sizes []int) []int {
+	switch {
+	case w.Mode == job.CatchUp:
+		return sizes[len(sizes)-1:]
+	case w.Base != "", w.Mode == job.Tail:
+		return sizes[:1]
+	default:
+		return sizes
+	}
 }
 
 // All returns the workloads.
@@ -74,27 +82,28 @@ func links() []Workload {
 	}
 }
 
-// backlogs are sized so that kgo needs about 0.3 s of CPU for each.
+// backlogs are sized so that kgo needs about a second of CPU for each. In a shorter run with a large
+// heap, the page faults before the first collection would outweigh the clients.
 func backlogs() []Workload {
-	lz4 := shape("lz4", 100, 100, 600_000)
-	headers := shape("lz4", 200, 100, 240_000)
+	lz4 := shape("lz4", 100, 100, 1_800_000)
+	headers := shape("lz4", 200, 100, 720_000)
 	headers.Headers = true
-	half, most := shape("none", 100, 100, 960_000), shape("none", 100, 100, 1_080_000)
+	half, most := shape("none", 100, 100, 2_880_000), shape("none", 100, 100, 3_240_000)
 	half.Aborted = 50
 	most.Aborted = 90
 	single, wide := lz4, lz4
 	single.Partitions = 1
 	wide.Partitions = 10 * lz4.Partitions
 	return []Workload{
-		{Name: "none", Title: "100 B, uncompressed", Mode: job.Backlog, Shape: shape("none", 100, 100, 840_000)},
+		{Name: "none", Title: "100 B, uncompressed", Mode: job.Backlog, Shape: shape("none", 100, 100, 2_520_000)},
 		{Name: "lz4", Title: "100 B, lz4", Mode: job.Backlog, Shape: lz4},
 		{Name: "lz4-single", Title: "100 B, lz4, one partition", Mode: job.Backlog, Shape: single},
-		{Name: "zstd", Title: "100 B, zstd", Mode: job.Backlog, Shape: shape("zstd", 100, 100, 420_000)},
-		{Name: "gzip", Title: "100 B, gzip", Mode: job.Backlog, Shape: shape("gzip", 100, 100, 270_000)},
+		{Name: "zstd", Title: "100 B, zstd", Mode: job.Backlog, Shape: shape("zstd", 100, 100, 1_260_000)},
+		{Name: "gzip", Title: "100 B, gzip", Mode: job.Backlog, Shape: shape("gzip", 100, 100, 810_000)},
 		{Name: "headers", Title: "200 B, 4 headers, lz4", Mode: job.Backlog, Shape: headers},
-		{Name: "small", Title: "3 records a batch, snappy", Mode: job.Backlog, Shape: shape("snappy", 100, 3, 318_000)},
-		{Name: "large", Title: "20 kB, uncompressed", Mode: job.Backlog, Shape: shape("none", 20_000, 10, 18_000)},
-		{Name: "handler", Title: "1 kB, zstd, I/O-bound handler", Mode: job.Handler, Shape: shape("zstd", 1000, 100, 108_000)},
+		{Name: "small", Title: "3 records a batch, snappy", Mode: job.Backlog, Shape: shape("snappy", 100, 3, 954_000)},
+		{Name: "large", Title: "20 kB, uncompressed", Mode: job.Backlog, Shape: shape("none", 20_000, 10, 54_000)},
+		{Name: "handler", Title: "1 kB, zstd, I/O-bound handler", Mode: job.Handler, Shape: shape("zstd", 1000, 100, 324_000)},
 		{Name: "group", Title: "group that marks every record", Mode: job.Group, Shape: lz4.Scaled(0.6)},
 		{Name: "aborted50", Title: "50 % aborted", Mode: job.Backlog, Shape: half},
 		{Name: "aborted90", Title: "90 % aborted", Mode: job.Backlog, Shape: most},
