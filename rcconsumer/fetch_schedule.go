@@ -70,7 +70,10 @@ type bufferedResponses struct {
 type interrupter struct {
 	mu      sync.Mutex
 	changes fetchsched.Changes
-	cancel  context.CancelFunc // of the interruptible request in flight; nil if none
+	armed   bool // the request in flight is interruptible
+	// ctx serves all requests until one is interrupted. It is nil before the first.
+	ctx    context.Context
+	cancel context.CancelFunc
 }
 
 // interrupt records a change, and cancels the request in flight if it is interruptible.
@@ -89,10 +92,10 @@ func (i *interrupter) shorten() {
 }
 
 func (i *interrupter) interruptLocked() {
-	i.changes.Add(time.Now(), i.cancel != nil)
-	if i.cancel != nil {
+	i.changes.Add(time.Now(), i.armed)
+	if i.armed {
 		i.cancel()
-		i.cancel = nil
+		i.armed = false
 	}
 }
 
@@ -102,22 +105,26 @@ func (i *interrupter) snapshot() fetchsched.Changes {
 	return i.changes
 }
 
-// begin registers an interruptible request. It returns false if a change has followed seen.
-func (i *interrupter) begin(seen fetchsched.Changes, cancel context.CancelFunc) bool {
+// begin registers a request, and returns its context. It shortens an interruptible one if a change
+// has followed seen. parent is the same in each call.
+func (i *interrupter) begin(parent context.Context, req *fetchsched.Request, seen fetchsched.Changes) context.Context {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.changes != seen {
-		return false
+	if req.Interruptible && i.changes != seen {
+		req.Shorten()
 	}
-	i.cancel = cancel
-	return true
+	i.armed = req.Interruptible
+	if i.ctx == nil || i.ctx.Err() != nil {
+		i.ctx, i.cancel = context.WithCancel(parent)
+	}
+	return i.ctx
 }
 
-// end unregisters the request, if any.
+// end unregisters the request.
 func (i *interrupter) end() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.cancel = nil
+	i.armed = false
 }
 
 // reasonLog writes a debug line whenever a fetcher's reasons or limits change, so the latest line

@@ -1,6 +1,7 @@
 package rcconsumer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,9 +40,10 @@ type fetcher struct {
 	active partitionList
 	// parked holds the others. It is empty unless the fetch session has them.
 	parked parkedSet
-	// sentAt is when the Fetch in flight was sent, or zero if none is. Its response is overdue
-	// after dueAt.
+	// sentAt is when the Fetch in flight was sent, or zero if none is. Its max wait ends at dueAt.
 	sentAt, dueAt time.Time
+	// lateTimer calls checkLeader while a Fetch is in flight. It is nil before the first.
+	lateTimer *time.Timer
 
 	// failures holds the failed requests since the last response, for Health. It is reset when
 	// the last partition leaves.
@@ -216,12 +218,8 @@ func (f *fetcher) unreserve(lease *fetchbuf.Lease) {
 func (f *fetcher) send(
 	ctx context.Context, pl *fetchPlan, req *fetchsched.Request, seen fetchsched.Changes, lease *fetchbuf.Lease,
 ) (result fetchsched.Result, err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	pl.preferLag(f.c.cfg.preferLag)
-	if req.Interruptible && !f.longPolls.begin(seen, cancel) {
-		req.Shorten()
-	}
+	ctx = f.longPolls.begin(ctx, req, seen)
 	f.reasonLog.request(f.c.report, f.id, req)
 	f.ahead.backlogLeft.Store(pl.HasBacklog())
 	session := f.sessionFor(pl)
@@ -282,9 +280,8 @@ func (f *fetcher) receive(r *fetchResponse, result *fetchsched.Result) error {
 
 func (f *fetcher) roundTrip(ctx context.Context, req kmsg.Request, wait time.Duration) (*kmsg.FetchResponse, *recycle.Buffer, error) {
 	defer f.longPolls.end()
-	f.beginRequest(wait + lateResponseGrace)
+	f.beginRequest(wait)
 	defer f.endRequest()
-	defer f.c.meta.refreshAfter(wait+metadataRefreshGrace, f.failures.Load().Since)() // the leader may have moved or died
 	return f.c.sendFetch(ctx, f.c.cl.Broker(int(f.id)), req)
 }
 
@@ -383,24 +380,42 @@ func (f *fetcher) handleFailure(err error) {
 func (f *fetcher) overdueSince(now time.Time) time.Time {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if now.After(f.dueAt) {
+	if now.Sub(f.dueAt) > lateResponseGrace {
 		return f.sentAt
 	}
 	return time.Time{}
 }
 
-// beginRequest records a Fetch whose response is due within d.
-func (f *fetcher) beginRequest(d time.Duration) {
+// beginRequest records a Fetch with the given max wait.
+func (f *fetcher) beginRequest(wait time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.sentAt = time.Now()
-	f.dueAt = f.sentAt.Add(d)
+	f.dueAt = f.sentAt.Add(wait)
+	if f.lateTimer == nil {
+		f.lateTimer = time.AfterFunc(wait+metadataRefreshGrace, f.checkLeader)
+	} else {
+		f.lateTimer.Reset(wait + metadataRefreshGrace)
+	}
 }
 
 func (f *fetcher) endRequest() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.sentAt = time.Time{}
+	f.lateTimer.Stop()
+}
+
+// checkLeader keeps refreshing metadata while a response is late. The leader may have moved or died.
+func (f *fetcher) checkLeader() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	lateAt := f.dueAt.Add(metadataRefreshGrace)
+	if f.sentAt.IsZero() || time.Now().Before(lateAt) { // it has arrived after all
+		return
+	}
+	f.c.meta.refreshFailing(cmp.Or(f.failures.Load().Since, lateAt))
+	f.lateTimer.Reset(electionRefreshInterval)
 }
 
 // handleThrottle logs a long throttle time (KIP-219). At a follower, a very long one moves the
