@@ -348,6 +348,7 @@ func (c *smConn) fetch(r rctest.Request) ([]byte, error) {
 		}
 		return arrived
 	})
+	c.countArrival()
 
 	frame := f.resp.AppendTo(append(kbin.AppendInt32(make([]byte, 4), correlationID), 0))
 	binary.BigEndian.PutUint32(frame, uint32(len(frame)-4))

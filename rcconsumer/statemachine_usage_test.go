@@ -44,6 +44,15 @@ func (c *smConn) countFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	}
 }
 
+// countArrival dates a response again, because a slow link keeps its connection busy for seconds.
+func (c *smConn) countArrival() {
+	c.link.mu.Lock()
+	defer c.link.mu.Unlock()
+	if c.extra && !c.gone {
+		c.usage.lastRange = time.Now()
+	}
+}
+
 func (c *smConn) countClose() {
 	c.link.mu.Lock()
 	defer c.link.mu.Unlock()
