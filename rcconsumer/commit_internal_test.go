@@ -1,7 +1,11 @@
 package rcconsumer
 
 import (
+	"context"
+	"net"
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -9,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
 // commitRequestAt returns a request that commits an offset for partition 0 of
@@ -61,6 +66,56 @@ func TestDelayedCommitDoesNotRewind(t *testing.T) {
 			require.Equal(t, test.sent, len(req.Topics) == 1)
 		})
 	}
+}
+
+var oldTopicID, newTopicID = topicid.ID{1}, topicid.ID{2}
+
+// memberOfRecreatedTopic returns a member that has kept partition 0 of the old topic through a
+// rebalance, and got partition 1 of the new one. Both have reached offset 2, by returning records
+// or only by passing aborted ones.
+func memberOfRecreatedTopic(t *testing.T, returned ...int32) *Consumer {
+	t.Helper()
+	c := newConsumer(config{group: "g", requestTimeout: time.Second})
+	cl, err := kgo.NewClient(kgo.Dialer(func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }))
+	require.NoError(t, err)
+	t.Cleanup(cl.Close)
+	c.cl = cl
+	c.group.committer.verifier.recordVersion(minOffsetCommitByID)
+	for i, id := range []topicid.ID{oldTopicID, newTopicID} {
+		c.groupTopics.observe("t", id)
+		p := c.ensurePartition("t", int32(i), kgoopt.Offset{Epoch: -1})
+		p.topicID.Observe(id, time.Now())
+		p.pos.Next = 2
+		if slices.Contains(returned, p.id) {
+			p.group.tracker.BeginProcessing(kgo.EpochOffset{Epoch: -1})
+			p.group.tracker.AddReturned(0, 1, -1, -1)
+		}
+	}
+	return c
+}
+
+func TestOldOffsetIsNotCommittedUnderTheIDOfAnotherPartition(t *testing.T) {
+	cm := &memberOfRecreatedTopic(t, 0, 1).group.committer
+	cr := &commitRequest{committer: cm, offsets: cm.uncommitted()}
+	req := kmsg.NewPtrOffsetCommitRequest()
+	require.NoError(t, cr.preCommit(t.Context(), req, nil))
+	cr.stopTimer()
+	require.Len(t, req.Topics[0].Partitions, 1)
+	require.EqualValues(t, 1, req.Topics[0].Partitions[0].Partition)
+	require.Equal(t, newTopicID, req.Topics[0].TopicID)
+	resp := kmsg.NewPtrOffsetCommitResponse()
+	cr.rejected.addToResponse(resp)
+	require.ErrorIs(t, firstCommitError(resp), kerr.UnknownTopicID)
+}
+
+func TestOldOffsetDoesNotEnterATransactionUnderTheIDOfAnotherPartition(t *testing.T) {
+	txn := transaction{s: new(GroupTransactSession), c: memberOfRecreatedTopic(t, 0, 1)}
+	require.ErrorContains(t, txn.prepare(), "recreated")
+
+	txn.c = memberOfRecreatedTopic(t, 1)
+	require.ErrorIs(t, txn.prepare(), errRevoked, "the client has no generation")
+	require.Len(t, txn.offsets, 1, "the optional offset is left out")
+	require.Contains(t, txn.offsets, partitionKey{topic: "t", partition: 1})
 }
 
 func TestRejectedPartitionsAppearInResponse(t *testing.T) {

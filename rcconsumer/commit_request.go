@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer/internal/cursor"
+	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
 // commitRequest is one commit in progress. kgo may delay a commit until after a
@@ -21,6 +22,7 @@ type commitRequest struct {
 	auto      bool // a periodic commit
 
 	// Set by preCommit:
+	topicIDs   map[string]topicid.ID                // see pendingOffsets.topicIDs
 	verdicts   topicVerdicts                        // see verify
 	abandoned  pendingOffsets                       // see verify
 	rejected   settledOffsets                       // not sent
@@ -148,7 +150,7 @@ func (cr *commitRequest) actionFor(k partitionKey, offset int64) commitAction {
 	switch {
 	case abandoned:
 		return actionSkip
-	case cr.verdicts.deleted(k.topic, po.topicID), p.isOldOffset(offset):
+	case cr.verdicts.deleted(k.topic, po.topicID), topicid.Differ(po.topicID, cr.topicIDs[k.topic]), p.isOldOffset(offset):
 		return actionRejectOld
 	case !requested: // added by the application's kgo.PreCommitFnContext
 		return actionSend
@@ -221,13 +223,14 @@ func (c commitContext) Value(k any) any {
 // application's kgo.PreCommitFnContext function, or nil.
 func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRequest, userFn preCommitFunc) error {
 	restored := cr.restoreTopics(req)
+	cr.topicIDs = cr.offsets.topicIDs(&cr.committer.c.groupTopics)
 	for i := range req.Topics {
 		t := &req.Topics[i]
+		// With this ID, the broker rejects the commit if the topic was recreated.
+		t.TopicID = cmp.Or(cr.topicIDs[t.Topic], t.TopicID)
 		for j := range t.Partitions {
 			rp := &t.Partitions[j]
 			po := cr.offsets[partitionKey{topic: t.Topic, partition: rp.Partition}]
-			// With this ID, the broker rejects the commit if the topic was recreated.
-			t.TopicID = cmp.Or(po.topicID, t.TopicID)
 			if po.derived {
 				rp.Metadata = cmp.Or(po.p.metadataToKeep(rp.Offset), rp.Metadata)
 			}

@@ -47,6 +47,20 @@ func (pending pendingOffsets) failure(err error) error {
 	return unknownTopicError{err, ids}
 }
 
+// topicIDs returns the ID under which to commit each topic. A member that gets a partition of a
+// recreated topic may still have others of the old one. A request has one ID for them all, so the
+// caller must leave out the offsets with another.
+func (pending pendingOffsets) topicIDs(gt *groupTopics) map[string]topicid.ID {
+	ids := make(map[string]topicid.ID)
+	for k, po := range pending {
+		id := ids[k.topic]
+		if id == topicid.None || topicid.Differ(id, po.topicID) && po.topicID == gt.topicID(k.topic) {
+			ids[k.topic] = po.topicID
+		}
+	}
+	return ids
+}
+
 // hasSuccessor reports whether err rejected the offsets of a topic that has since been recreated.
 func (gt *groupTopics) hasSuccessor(err error) bool {
 	unknown, _ := errors.AsType[unknownTopicError](err)

@@ -135,15 +135,25 @@ func (t *transaction) prepare() error {
 		optional[p.key()] = settled
 		return at, true
 	})
+	topicIDs := t.offsets.topicIDs(&t.c.groupTopics)
 	for k, po := range t.offsets {
 		po.optional = optional[k]
-		t.offsets[k] = po
+		switch {
+		case !topicid.Differ(po.topicID, topicIDs[k.topic]):
+			t.offsets[k] = po
+		case po.optional:
+			delete(t.offsets, k)
+		default:
+			return k.recreatedError()
+		}
 	}
 	if len(t.offsets) > 0 && t.req.Generation < 0 { // the broker does not fence generation -1
 		return errRevoked
 	}
 	for topic, offsets := range t.offsets.offsets() {
 		rt := kmsg.NewTxnOffsetCommitRequestTopic()
+		rt.Topic = topic
+		rt.TopicID = topicIDs[topic]
 		for id, at := range offsets {
 			po := t.offsets[partitionKey{topic: topic, partition: id}]
 			rp := kmsg.NewTxnOffsetCommitRequestTopicPartition()
@@ -151,8 +161,6 @@ func (t *transaction) prepare() error {
 			rp.Offset = at.Offset
 			rp.LeaderEpoch = at.Epoch
 			rp.Metadata = cmp.Or(po.p.metadataToKeep(at.Offset), &t.req.MemberID)
-			rt.Topic = topic
-			rt.TopicID = cmp.Or(po.topicID, rt.TopicID)
 			rt.Partitions = append(rt.Partitions, rp)
 		}
 		t.req.Topics = append(t.req.Topics, rt)
