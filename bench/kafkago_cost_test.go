@@ -17,10 +17,8 @@ import (
 	"example.com/readcommitted/bench/internal/dataset"
 	"example.com/readcommitted/bench/internal/delay"
 	"example.com/readcommitted/bench/internal/fill"
-	"example.com/readcommitted/bench/internal/stats"
 	"example.com/readcommitted/bench/internal/usage"
 	"example.com/readcommitted/internal/kafkatest"
-	"example.com/readcommitted/rckafkago"
 )
 
 // BenchmarkReaderCost measures what the same config costs with both readers, on a real broker.
@@ -30,10 +28,15 @@ func BenchmarkReaderCost(b *testing.B) {
 	writer, err := fill.NewWriter(strings.Join(c.Addrs(), ","), nil)
 	require.NoError(b, err)
 	defer writer.Close()
-	row := func(name, unit string, shape dataset.Shape, measure func(*costRun) float64) {
+	row := func(name, unit string, shape dataset.Shape, measure func(*costRun) float64, others ...readerKind) {
 		b.Run(name, func(b *testing.B) {
 			require.NoError(b, writer.Backlog(b.Context(), shape))
-			compareCost(b, c, shape, unit, measure)
+			compareReaders(b, unit, others, func(kind readerKind) float64 {
+				r := &costRun{b: b, cluster: c, shape: shape, kind: kind}
+				r.config = kafka.ReaderConfig{Brokers: c.Addrs(), Topic: shape.Topic(), MaxBytes: 10e6}
+				defer r.close()
+				return measure(r)
+			})
 		})
 	}
 
@@ -60,32 +63,16 @@ func BenchmarkReaderCost(b *testing.B) {
 	one := dataset.Shape{Partitions: 1, Records: 200_000, BatchRecords: 16, ValueBytes: 1000, Codec: "none"}
 	twelve := dataset.Shape{Partitions: 12, Records: 360_000, BatchRecords: 16, ValueBytes: 1000, Codec: "none"}
 	for _, d := range []time.Duration{0, 20 * time.Millisecond} {
-		row(fmt.Sprintf("speed/%v/1-partition", d), "MB/s", one, func(r *costRun) float64 { return r.speed(d, 1, false) })
-		row(fmt.Sprintf("speed/%v/1-member", d), "MB/s", twelve, func(r *costRun) float64 { return r.speed(d, 1, true) })
-		row(fmt.Sprintf("speed/%v/12-partition-readers", d), "MB/s", twelve, func(r *costRun) float64 { return r.speed(d, 12, false) })
+		row(fmt.Sprintf("speed/%v/1-partition", d), "MB/s", one, func(r *costRun) float64 { return r.speed(d, 1, false) }, adapterBig)
+		row(fmt.Sprintf("speed/%v/1-member", d), "MB/s", twelve, func(r *costRun) float64 { return r.speed(d, 1, true) }, adapterBig)
+		row(fmt.Sprintf("speed/%v/12-partition-readers", d), "MB/s", twelve, func(r *costRun) float64 { return r.speed(d, 12, false) }, adapterBig)
 	}
-	row("peak-heap/20ms/1-member", "MiB", twelve, func(r *costRun) float64 { return r.peakHeap(1, true) })
-	row("peak-heap/20ms/12-partition-readers", "MiB", twelve, func(r *costRun) float64 { return r.peakHeap(12, false) })
+	row("peak-heap/20ms/1-member", "MiB", twelve, func(r *costRun) float64 { return r.peakHeap(1, true) }, adapterBig)
+	row("peak-heap/20ms/12-partition-readers", "MiB", twelve, func(r *costRun) float64 { return r.peakHeap(12, false) }, adapterBig)
 
 	idle := dataset.Shape{Partitions: 1, Records: 1, BatchRecords: 1, ValueBytes: 100, Codec: "none"}
-	row("idle/64-partition-readers", "%core", idle, func(r *costRun) float64 { return r.idleCPU(false) })
-	row("idle/64-groups", "%core", idle, func(r *costRun) float64 { return r.idleCPU(true) })
-}
-
-// compareCost reports the medians of a measurement with each reader.
-func compareCost(b *testing.B, c *kafkatest.Cluster, shape dataset.Shape, unit string, measure func(*costRun) float64) {
-	results := make(map[bool][]float64)
-	for b.Loop() {
-		for _, ours := range []bool{true, false} {
-			r := &costRun{b: b, cluster: c, shape: shape, ours: ours}
-			r.config = kafka.ReaderConfig{Brokers: c.Addrs(), Topic: shape.Topic(), MaxBytes: 10e6}
-			results[ours] = append(results[ours], measure(r))
-			r.close()
-		}
-	}
-	b.ReportMetric(0, "ns/op")
-	b.ReportMetric(stats.Percentile(results[true], 50), unit)
-	b.ReportMetric(stats.Percentile(results[false], 50), "kafka-go-"+unit)
+	row("idle/64-partition-readers", "%core", idle, func(r *costRun) float64 { return r.idleCPU(false) }, plainKgo)
+	row("idle/64-groups", "%core", idle, func(r *costRun) float64 { return r.idleCPU(true) }, plainKgo)
 }
 
 // costRun is one measurement with one kind of reader.
@@ -93,7 +80,7 @@ type costRun struct {
 	b       *testing.B
 	cluster *kafkatest.Cluster
 	shape   dataset.Shape
-	ours    bool
+	kind    readerKind
 	config  kafka.ReaderConfig
 	readers []messageReader
 }
@@ -108,11 +95,7 @@ func (r *costRun) open(n int, group bool) messageReader {
 		if !group {
 			config.Partition = i
 		}
-		if r.ours {
-			r.readers = append(r.readers, rckafkago.NewReader(config))
-		} else {
-			r.readers = append(r.readers, kafka.NewReader(config))
-		}
+		r.readers = append(r.readers, r.kind.open(r.b, config))
 	}
 	return r.readers[len(r.readers)-1]
 }

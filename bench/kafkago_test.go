@@ -17,13 +17,10 @@ import (
 	"example.com/readcommitted/bench/internal/stats"
 	"example.com/readcommitted/bench/internal/usage"
 	"example.com/readcommitted/internal/kafkatest"
-	"example.com/readcommitted/rckafkago"
 )
 
-// BenchmarkKafkaGo reads a topic on a real broker with both readers in each iteration, in
-// alternating order. It reports the medians of the CPU time per message, from the constructor
-// to the last message, and of ours over kafka-go's. The topics have no transactions, so both
-// readers must return the same messages.
+// BenchmarkKafkaGo compares the CPU time per message on a real broker, from the constructor to the
+// last message. The topics have no transactions, so all readers must return the same messages.
 func BenchmarkKafkaGo(b *testing.B) {
 	if usage.CPU() == 0 {
 		b.Skip("this platform does not report CPU time")
@@ -40,20 +37,7 @@ func BenchmarkKafkaGo(b *testing.B) {
 			require.NoError(b, writer.Backlog(b.Context(), row.shape))
 			job := readerJob{readerRow: row, brokers: c.Addrs(), closing: &closing}
 			job.want, _ = row.shape.Sums()
-			var ourCPU, theirCPU, ratio []float64
-			for oursFirst := false; b.Loop(); oursFirst = !oursFirst {
-				theirs, ours := job.run(b, oursFirst), job.run(b, !oursFirst)
-				if oursFirst {
-					theirs, ours = ours, theirs
-				}
-				ourCPU = append(ourCPU, ours)
-				theirCPU = append(theirCPU, theirs)
-				ratio = append(ratio, ours/theirs)
-			}
-			b.ReportMetric(0, "ns/op")
-			b.ReportMetric(stats.Percentile(ourCPU, 50), "cpu-ns/msg")
-			b.ReportMetric(stats.Percentile(theirCPU, 50), "kafka-go-cpu-ns/msg")
-			b.ReportMetric(stats.Percentile(ratio, 50), "cpu/kafka-go")
+			compareReaders(b, "cpu-ns/msg", row.others, func(kind readerKind) float64 { return job.run(b, kind) })
 		})
 	}
 }
@@ -63,6 +47,7 @@ type readerRow struct {
 	shape          dataset.Shape
 	group          bool
 	commitInterval time.Duration
+	others         []readerKind
 }
 
 func readerRows() (rows []readerRow) {
@@ -83,13 +68,7 @@ func readerRows() (rows []readerRow) {
 		)
 	}
 	short := dataset.Shape{Partitions: 4, Records: 2000, BatchRecords: 100, ValueBytes: 100, Codec: "none"}
-	return append(rows, readerRow{name: "sync-commit/100B", shape: short, group: true})
-}
-
-type messageReader interface {
-	FetchMessage(context.Context) (kafka.Message, error)
-	ReadMessage(context.Context) (kafka.Message, error)
-	Close() error
+	return append(rows, readerRow{name: "sync-commit/100B", shape: short, group: true, others: []readerKind{plainKgo}})
 }
 
 type readerJob struct {
@@ -99,25 +78,22 @@ type readerJob struct {
 	closing *sync.WaitGroup
 }
 
-func (j readerJob) newReader(b *testing.B, ours bool) messageReader {
+func (j readerJob) newReader(b *testing.B, kind readerKind) messageReader {
 	config := kafka.ReaderConfig{Brokers: j.brokers, Topic: j.shape.Topic(), CommitInterval: j.commitInterval}
 	if j.group {
 		config.GroupID = kafkatest.Name(b)
 	}
-	if ours {
-		return rckafkago.NewReader(config)
-	}
-	return kafka.NewReader(config)
+	return kind.open(b, config)
 }
 
 // run reads the topic, and returns the CPU time per message in nanoseconds.
-func (j readerJob) run(b *testing.B, ours bool) float64 {
+func (j readerJob) run(b *testing.B, kind readerKind) float64 {
 	ctx, cancel := context.WithTimeout(b.Context(), kafkatest.Timeout)
 	defer cancel()
 	runtime.GC() // neither reader pays for the other's garbage
 	before := usage.CPU()
 
-	reader := j.newReader(b, ours)
+	reader := j.newReader(b, kind)
 	defer j.closing.Go(func() { _ = reader.Close() }) // kafka-go waits up to 10 s for its last fetch
 	next := reader.FetchMessage
 	if j.group {
@@ -152,10 +128,10 @@ func BenchmarkKafkaGoCommits(b *testing.B) {
 
 	samples := make(map[string][]float64) // by unit
 	for b.Loop() {
-		for name, ours := range map[string]bool{"ours": true, "kafka-go": false} {
-			one, eight := job.commitRate(b, ours, 1), job.commitRate(b, ours, 8)
+		for _, kind := range []readerKind{kafkaGo, adapter} {
+			one, eight := job.commitRate(b, kind, 1), job.commitRate(b, kind, 8)
 			for unit, value := range map[string]float64{"-1-commits/s": one, "-8-commits/s": eight, "-8/1": eight / one} {
-				samples[name+unit] = append(samples[name+unit], value)
+				samples[string(kind)+unit] = append(samples[string(kind)+unit], value)
 			}
 		}
 	}
@@ -166,10 +142,10 @@ func BenchmarkKafkaGoCommits(b *testing.B) {
 }
 
 // commitRate returns the messages per second that the workers fetch and commit, after the join.
-func (j readerJob) commitRate(b *testing.B, ours bool, workers int) float64 {
+func (j readerJob) commitRate(b *testing.B, kind readerKind, workers int) float64 {
 	ctx, cancel := context.WithTimeout(b.Context(), kafkatest.Timeout)
 	defer cancel()
-	reader := j.newReader(b, ours)
+	reader := j.newReader(b, kind)
 	defer j.closing.Go(func() { _ = reader.Close() })
 	_, err := reader.ReadMessage(ctx)
 	require.NoError(b, err)

@@ -78,7 +78,7 @@ func links() []Workload {
 		row(TCP, 2, 1, 480, 0.25), row(TCP, 20, 1, 240, 0.1), row(TCP, 100, 1, 96, 0.075),
 		row(TCP, 2, 12, 480, 0.25), row(TCP, 20, 12, 240, 0.1), row(TCP, 100, 12, 96, 0.075),
 		varied,
-		row(Autotuned, 20, 1, 480, 0.25), row(Autotuned, 100, 1, 240, 0.15), row(Autotuned, 100, 12, 240, 0.5),
+		row(Autotuned, 2, 1, 960, 0.5), row(Autotuned, 20, 1, 480, 0.25), row(Autotuned, 100, 1, 240, 0.15), row(Autotuned, 100, 12, 240, 0.5),
 	}
 }
 
