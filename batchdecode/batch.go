@@ -44,8 +44,6 @@ const (
 	deleteHorizonBit = 1 << 6
 )
 
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
 // Batch is a complete v2 record batch or a legacy (v0 or v1) message. It is a
 // small value that aliases the input and is valid while the input is unchanged.
 //

@@ -2,7 +2,6 @@ package batchdecode
 
 import (
 	"encoding/binary"
-	"hash/crc32"
 	"math"
 )
 
@@ -20,7 +19,7 @@ func nextBatch(b []byte, checkCRC bool) (Batch, []byte, error) {
 		return nextBatchSlow(b, checkCRC)
 	}
 	size := logOverhead + length
-	if checkCRC && crc32.Checksum(b[attributesAt:size], castagnoli) != binary.BigEndian.Uint32(b[crcAt:HeaderLen]) {
+	if checkCRC && checksum(b[attributesAt:size]) != binary.BigEndian.Uint32(b[crcAt:HeaderLen]) {
 		return nextBatchSlow(b, checkCRC)
 	}
 	return Batch{data: b[:size:size]}, b[size:], nil
