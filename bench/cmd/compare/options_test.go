@@ -16,9 +16,9 @@ func TestExplicitFlagsOverrideQuick(t *testing.T) {
 }
 
 func TestLargeHeapComesFirst(t *testing.T) {
-	o, err := parseOptions(strings.Fields("-workloads none,catchup0,tail6"))
+	o, err := parseOptions(strings.Fields("-workloads tcp2,catchup0,tail6"))
 	require.NoError(t, err)
-	for i, want := range [][]int{{100, 0}, {0}, {100}} {
+	for i, want := range [][]int{{0}, {100, 0}, {100}} {
 		require.Equal(t, want, o.workloads[i].Heaps(o.heaps))
 	}
 }
@@ -48,7 +48,7 @@ func TestCatchUpParts(t *testing.T) {
 	c := comparison{options: o}
 	for i, want := range []map[string]int64{
 		{"rc": 200_000, "kgo": 40_000, "kgo-tuned": 200_000, "sarama": 16_000},
-		{"rc": 20_000, "kgo": 20_000, "sarama": 20_000},
+		{"rc": 40_000, "kgo": 40_000, "sarama": 40_000},
 	} {
 		got := map[string]int64{}
 		for _, e := range c.entries(o.workloads[i]) {

@@ -37,7 +37,7 @@ func All() []*Peer {
 		{Name: "rc-reuse", Baseline: "kgo", GoHeap: true, large: true, parallel: true, scales: true, build: goProgram(".", "./clients/rc", "-reuse")},
 		{Name: "kgo", Baseline: "kgo", GoHeap: true, Lead: true, scales: true, build: goProgram(".", "./clients/kgo")},
 		{Name: "kgo-recycle", Baseline: "kgo", GoHeap: true, build: goProgram(".", "./clients/kgo", "-recycle")},
-		{Name: "kgo-tuned", Baseline: "kgo", GoHeap: true, large: true, tuned: true, build: goProgram(".", "./clients/kgo", "-tuned")},
+		{Name: "kgo-tuned", Baseline: "kgo", GoHeap: true, Lead: true, large: true, tuned: true, build: goProgram(".", "./clients/kgo", "-tuned")},
 		{Name: "floor", Baseline: "kgo", GoHeap: true, bare: true, build: goProgram(".", "./clients/floor")},
 		{Name: "sarama", Baseline: "kgo", Minor: true, GoHeap: true, build: goProgram(".", "./clients/sarama")},
 		{Name: "confluent", Baseline: "kgo", Minor: true, GoHeap: true, slow: true, needs: []string{"cc"}, build: confluentProgram},

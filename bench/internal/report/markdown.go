@@ -98,7 +98,28 @@ func (s section) markdown(rows []result.Row) string {
 			text += table(s.title+": "+m.title+", "+heapName(heap), append([]string{"Workload"}, clients...), lines)
 		}
 	}
+	for _, heap := range heaps {
+		text += s.tunedTable(rows, heap)
+	}
 	return text + growthTable(rows, s.growth, heaps[0])
+}
+
+// tunedTable compares CPU times with that of kgo-tuned, which catches up with large requests.
+func (s section) tunedTable(rows []result.Row, heap int) string {
+	clients := []string{"rc", "rc-reuse", "floor", "kgo"}
+	var lines [][]string
+	for _, row := range rows {
+		line := []string{row.Title}
+		for _, client := range clients {
+			cell := absent
+			if r := cpu.ratio(row.Cell(client, heap), row.Cell("kgo-tuned", heap)); r.value > 0 {
+				cell = r.String()
+			}
+			line = append(line, cell)
+		}
+		lines = append(lines, line)
+	}
+	return table(s.title+": CPU time relative to kgo-tuned, "+heapName(heap), append([]string{"Workload"}, clients...), lines)
 }
 
 func toolTable(row result.Row) string {

@@ -53,6 +53,12 @@ func TestRatioPairsTheRunsOfEachRound(t *testing.T) {
 	require.Zero(t, cpu.ratio(rc, result.Cell{}))
 }
 
+func TestCatchUpIsComparedWithTunedKgo(t *testing.T) {
+	cells := []result.Cell{cell("rc", 0, 3), cell("kgo", 0, 4), cell("kgo-tuned", 0, 2)}
+	text := Markdown(result.File{Rows: []result.Row{{Mode: job.CatchUp, Title: "A", Cells: cells}}})
+	require.Contains(t, text, "| A | 1.50 | 2.00 |")
+}
+
 func TestSecondHeapRepeatsNoColumn(t *testing.T) {
 	text := Markdown(result.File{Rows: []result.Row{
 		{Title: "A", Mode: job.Backlog, Cells: []result.Cell{cell("kgo", 0, 4), cell("kgo", 100, 2), cell("java", result.AnyHeap, 8)}},

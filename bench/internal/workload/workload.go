@@ -39,11 +39,11 @@ type Workload struct {
 	OptIn bool // runs only if named
 }
 
-// Heaps returns the heap sizes with which the workload runs. Catching up takes the last, because a
-// large heap would hide the memory of read-ahead.
+// Heaps returns the heap sizes with which the workload runs. Rows over a TCP link take the last,
+// because a large heap would hide the memory of read-ahead.
 func (w Workload) Heaps(sizes []int) []int {
 	switch {
-	case w.Mode == job.CatchUp:
+	case w.Network != Loopback:
 		return sizes[len(sizes)-1:]
 	case w.Base != "", w.Mode == job.Tail:
 		return sizes[:1]
@@ -128,7 +128,7 @@ func catchUps() []Workload {
 	return []Workload{
 		delayed(0, 0), delayed(2, 0), delayed(20, 1), delayed(100, 0.2),
 		{Name: "tiered", Title: fmt.Sprintf("catch-up, tiered, %d ms a read", RemoteRead.Milliseconds()), Mode: job.CatchUp, Shape: remote, Part: 0.3},
-		{Name: "slow", Title: "10 MB/s handler, 20 ms delay", Mode: job.Slow, Shape: local, Delay: 20 * time.Millisecond, Part: 0.1},
+		{Name: "slow", Title: "10 MB/s handler, 20 ms delay", Mode: job.Slow, Shape: local, Delay: 20 * time.Millisecond, Part: 0.2},
 	}
 }
 
