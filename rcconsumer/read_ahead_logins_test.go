@@ -129,7 +129,7 @@ func TestConsumersOfAProcessShareARateOfLogins(t *testing.T) {
 		interval time.Duration
 	}{
 		"SASL":    {saslCluster, saslLogin, time.Second},
-		"no SASL": {nil, kgo.WithHooks(), 250 * time.Millisecond},
+		"no SASL": {nil, kgo.WithHooks(), 100 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {

@@ -265,6 +265,20 @@ func TestReadAheadStaysOff(t *testing.T) {
 	}
 }
 
+func TestFastNearbyBrokerGetsNoExtraConnections(t *testing.T) {
+	skipLargeBacklog(t)
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		newBulkBroker(env, 1024)
+		b, c := newBacklog(env, nearby)
+		new(drain).start(t, c)
+		env.Sleep(150 * time.Millisecond)
+		require.Zero(t, b.extraConnections())
+		b.link.SetShape(tcp(nearby.RoundTrip))
+		env.Sleep(150 * time.Millisecond)
+		require.Positive(t, b.extraConnections(), "under a TCP window")
+	})
+}
+
 func TestReadAheadOptionOverridesLimits(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		const limit = 5 * backlogRecordBytes

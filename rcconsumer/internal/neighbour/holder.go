@@ -10,7 +10,7 @@ import (
 const (
 	// An extra login follows any other login of the process to that broker by one of these. A
 	// small managed broker may allow only four SASL logins a second, for all its clients.
-	loginInterval     = 250 * time.Millisecond
+	loginInterval     = 100 * time.Millisecond
 	saslLoginInterval = time.Second
 
 	// loginsPerConnection bounds the logins of a holder in any minute, for each connection that

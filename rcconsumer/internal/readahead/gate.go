@@ -69,6 +69,9 @@ const (
 type Gate struct {
 	// recent holds the latest two samples since the previous run; the second is the newer.
 	recent [2]Sample
+	// slowFor is the duration of the latest samples in a row that were below localRate, each
+	// counted up to half of minSlowFor.
+	slowFor time.Duration
 	// responses counts the large responses, up to 2.
 	responses int
 	// debt is the cached bytes that runs have dropped, less the credit earned since. A window
@@ -80,8 +83,22 @@ type Gate struct {
 	refusals  int // those of them that were Refused
 }
 
+// From a nearby broker, the CPU limits a connection at localRate bytes per second, and a run would
+// only add connections and memory. A single slower response may be due to a login or a pause.
+const (
+	localRate  = 300e6
+	minSlowFor = 100 * time.Millisecond
+)
+
 // Observe records a response on the ordinary connection.
-func (g *Gate) Observe(s Sample) { g.recent = [2]Sample{g.recent[1], s} }
+func (g *Gate) Observe(s Sample) {
+	g.recent = [2]Sample{g.recent[1], s}
+	if s.rate() >= localRate {
+		g.slowFor = 0
+	} else {
+		g.slowFor += min(s.Took, minSlowFor/2)
+	}
+}
 
 // Baseline returns the speed of the ordinary connection. It takes the faster of two samples,
 // because one may include connecting and TCP's slow start.
@@ -137,6 +154,9 @@ func (g *Gate) underWindow(roundTrip time.Duration) bool {
 // Promising reports whether a run could be faster than the ordinary connection. Without a TCP
 // window, it cannot if one ordinary response is as large as a round of ranges.
 func (g *Gate) Promising(l Limits, roundTrip time.Duration) bool {
+	if roundTrip < minRoundTrip && g.slowFor < minSlowFor {
+		return false
+	}
 	round := min(int64(l.Connections)*l.Range, l.Window)
 	return g.underWindow(roundTrip) || float64(round) >= minGain*float64(g.recent[1].Bytes)
 }

@@ -152,6 +152,18 @@ func TestRunIsNotPromisingBesideLargeResponses(t *testing.T) {
 	}
 }
 
+func TestNearbyBrokerMustStaySlow(t *testing.T) {
+	var g readahead.Gate
+	for i, step := range []struct {
+		took time.Duration
+		want bool
+	}{{time.Second, false}, {2 * ms, false}, {40 * ms, false}, {40 * ms, false}, {40 * ms, true}, {2 * ms, false}} {
+		g.Observe(readahead.Sample{Bytes: miB, Took: step.took})
+		require.Equal(t, step.want, g.Promising(defaults, ms), i)
+		require.True(t, g.Promising(defaults, 2*ms), i)
+	}
+}
+
 // link is the MiB per second of each connection, and of all.
 type link struct{ each, total float64 }
 
