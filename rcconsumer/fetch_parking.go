@@ -149,10 +149,10 @@ func (f *fetcher) unparkAll() {
 }
 
 // unparkIfOutdated unparks all partitions if the next request must differ for them.
-func (f *fetcher) unparkIfOutdated(now time.Time) {
+func (f *fetcher) unparkIfOutdated(snap *fetchsched.Snapshot) {
 	s := &f.parked
-	limits := f.c.limits.get()
-	replicaExpired := !s.expiresAt.IsZero() && !now.Before(s.expiresAt)
+	limits := fetchLimits{response: int32(snap.MaxBytes), partition: int32(snap.PartitionBytes)}
+	replicaExpired := !s.expiresAt.IsZero() && !snap.Now.Before(s.expiresAt)
 	if !f.session.Established() || limits != s.limits || replicaExpired {
 		f.unparkAll()
 	}

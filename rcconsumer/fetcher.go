@@ -160,7 +160,7 @@ func (f *fetcher) step(ctx context.Context) fetchsched.Wait {
 		return fetchsched.AwaitBudget()
 	}
 
-	pl := f.plan(snap.Now, admission.Scope)
+	pl := f.plan(&snap, admission.Scope)
 	f.schedule.Planned(pl.Plan)
 	if pl.HasLive() {
 		f.c.activity.watch(f.wake)
@@ -272,7 +272,7 @@ func (f *fetcher) receive(r *fetchResponse, result *fetchsched.Result) error {
 	f.failures.Reset()
 	f.ahead.startIfEarned()
 	result.Outcome = fetchsched.Handled
-	result.Progressed, result.Displaced = f.handleResponse(r)
+	f.handleResponse(r, result)
 	result.Bytes = int64(r.totalBytes)
 	result.QuotaPause = f.ahead.observe(r, result.EndedAt.Sub(result.SentAt))
 	return nil

@@ -188,7 +188,7 @@ func (r *reporter) log(level kgo.LogLevel, msg string, keyvals ...any) {
 	switch {
 	case r.cfg.slog != nil:
 		r.cfg.slog.Log(context.Background(), slogLevel(level), msg, keyvals...)
-	case r.cfg.logger != nil && r.cfg.logger.Level() >= level:
+	case r.enabled(level):
 		r.cfg.logger.Log(level, msg, keyvals...)
 	}
 }

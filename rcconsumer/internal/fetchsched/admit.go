@@ -58,6 +58,8 @@ func (s *Schedule) scope() (Scope, Wait) {
 		return AllPartitions, Wait{}
 	case s.snap.liveBufferFull():
 		return LivePoll, Wait{For: recheckInterval, Why: LiveBuffered}
+	case s.onlyBacklogs && untilPoll > 0:
+		return LivePoll, Wait{For: recheckInterval, Why: full}
 	case s.liveCheckDue() && untilCheck < untilPoll:
 		return LiveCheck, Wait{For: untilCheck, Why: full}
 	default:

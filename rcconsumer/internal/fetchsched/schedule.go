@@ -50,6 +50,9 @@ type Schedule struct {
 	wasSlow bool
 	// livePollAt is the earliest time of a LivePoll. It has a meaning only with fullSince.
 	livePollAt time.Time
+	// onlyBacklogs is set from a response that left no partition live until the next plan or change.
+	// Waking up for a LivePoll would then be in vain.
+	onlyBacklogs bool
 	// roundTrip is how long the latest empty LivePoll took beyond its max wait, or 0 before the
 	// first. Unlike the network's, it includes a busy broker's delay.
 	roundTrip time.Duration
@@ -71,6 +74,8 @@ type Schedule struct {
 const (
 	// changeLinger lets partitions that change together share a request.
 	changeLinger = time.Millisecond
+	// nearbyRoundTrip is the round trip below which changeLinger would be a noticeable part of a seek.
+	nearbyRoundTrip = 10 * time.Millisecond
 	// minFailureBackoff keeps a kgo.RetryBackoffFn that returns 0 from causing a busy loop.
 	minFailureBackoff = 20 * time.Millisecond
 
@@ -101,10 +106,13 @@ func (s *Schedule) Observe(snap Snapshot) {
 	if s.held() {
 		return
 	}
-	if s.changed() && !s.lingering {
+	if s.changed() {
+		s.pacedUntil = time.Time{}
+		s.onlyBacklogs = false
+	}
+	if s.changed() && !s.lingering && !s.skipsLinger() {
 		s.lingering = true
 		s.changes = snap.Changes.count
-		s.pacedUntil = time.Time{}
 		s.hold(snap.Now.Add(changeLinger), Linger)
 		return
 	}
@@ -127,6 +135,7 @@ func (s *Schedule) Planned(plan Plan) {
 	s.plan = plan
 	s.plannedPolls = s.snap.Polls
 	s.displaced = false
+	s.onlyBacklogs = false
 }
 
 // Outcome says how a request has ended.
@@ -157,6 +166,7 @@ type Result struct {
 	Bytes      int64         // of records
 	Progressed bool          // a fetch offset has advanced, or the leader has named a read replica
 	Displaced  bool          // other partitions have kept the records of a live one out of it
+	Live       bool          // one of its partitions is live now
 	QuotaPause time.Duration // not 0 while read-ahead has used up a quota
 }
 
@@ -201,6 +211,7 @@ func (s *Schedule) handled(req *Request, r *Result) {
 	s.recovery.Received(r.Bytes, took, req.Timeout)
 	s.hold(r.EndedAt.Add(r.QuotaPause), QuotaUsedUp)
 	s.displaced = r.Displaced && s.plan.scope == AllPartitions
+	s.onlyBacklogs = !r.Live && !s.plan.HasLive() && !s.plan.probe && !s.snap.ReadAhead.Running
 	switch wait := req.MaxWait.Value; {
 	case r.Progressed:
 		s.earlyEmpty = 0
@@ -242,6 +253,12 @@ func (s *Schedule) BackingOff(now time.Time) bool { return now.Before(s.heldUnti
 
 // changed reports whether there is a change for which the fetcher has not lingered.
 func (s *Schedule) changed() bool { return s.snap.Changes.count != s.changes }
+
+// skipsLinger reports whether a change has just cancelled a request to a nearby broker. The
+// replacement is sent at once, and further changes share the request after it.
+func (s *Schedule) skipsLinger() bool {
+	return s.cancelled && s.changed() && s.snap.RoundTrip < nearbyRoundTrip
+}
 
 // slowFor is the measure of a slow application: how long it has kept polling without making room
 // in the full buffer. One that has stopped polling may come back fast, so that time does not count.

@@ -111,6 +111,18 @@ func (f *fetcher) interrupt(n int) {
 	}
 }
 
+// cancel lets a change cancel the next request.
+func (f *fetcher) cancel() {
+	f.respond(Result{Outcome: Failed, Cancelled: true})
+	f.interrupt(1)
+}
+
+func (f *fetcher) fillWithBacklogs(r Result) {
+	f.partitions = []Partition{backlog}
+	f.respond(r)
+	f.fill(0)
+}
+
 func TestWaits(t *testing.T) {
 	failed, empty, records := Result{Outcome: Failed}, Result{}, Result{Progressed: true}
 	for name, test := range map[string]struct {
@@ -128,6 +140,12 @@ func TestWaits(t *testing.T) {
 		"a throttled error":     {func(f *fetcher) { f.respond(Result{Outcome: Rejected, Throttle: time.Hour}) }, Wait{time.Hour, Throttled, true}},
 		"a quota":               {func(f *fetcher) { f.respond(Result{QuotaPause: 90 * ms}) }, Wait{90 * ms, QuotaUsedUp, true}},
 		"a change":              {func(f *fetcher) { f.interrupt(1) }, Wait{ms, Linger, true}},
+		"one that cancels":      {func(f *fetcher) { f.cancel() }, Wait{}},
+		"on a distant link":     {func(f *fetcher) { f.cancel(); f.RoundTrip = 10 * ms }, Wait{ms, Linger, true}},
+		"only backlogs":         {func(f *fetcher) { f.fillWithBacklogs(records) }, Wait{500 * ms, ResponseUnpolled, false}},
+		"one has caught up":     {func(f *fetcher) { f.fillWithBacklogs(Result{Progressed: true, Live: true}) }, Wait{40 * ms, ResponseUnpolled, false}},
+		"one is read ahead":     {func(f *fetcher) { f.ReadAhead.Running = true; f.fillWithBacklogs(records) }, Wait{40 * ms, ResponseUnpolled, false}},
+		"one has changed":       {func(f *fetcher) { f.fillWithBacklogs(records); f.interrupt(1); f.fill(ms) }, Wait{39 * ms, ResponseUnpolled, false}},
 		"an unpolled response":  {func(f *fetcher) { f.fill(10 * ms) }, Wait{30 * ms, ResponseUnpolled, false}},
 		"a distant broker":      {func(f *fetcher) { f.fill(0); f.finish(f.next(), 70*ms, empty) }, Wait{210 * ms, ResponseUnpolled, false}},
 		"a pause":               {func(f *fetcher) { f.fill(0); f.Buffer.AnyPaused = true }, Wait{}},
@@ -184,6 +202,7 @@ func TestMaxWait(t *testing.T) {
 		"three":                 {func(f *fetcher) { f.interrupt(3) }, 20 * ms, Changing},
 		"a second later":        {func(f *fetcher) { f.interrupt(3); f.pass(time.Second) }, 5 * time.Second, LongestPoll},
 		"in two series":         {func(f *fetcher) { f.interrupt(2); f.pass(time.Second); f.interrupt(2) }, 5 * time.Second, LongestPoll},
+		"one that cancels":      {func(f *fetcher) { f.cancel() }, ms, Linger},
 		"one while lingering":   {func(f *fetcher) { f.interrupt(1); f.step(); f.interrupt(1) }, 20 * ms, Changing},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -154,6 +154,9 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 	case plan.scope == LivePoll: // the backlog waits for it, so it must end well before the application runs dry
 		wait.lower(min(s.slowFor()/2, maxLivePoll), OnlyLive)
 	}
+	if s.skipsLinger() && plan.backlogs == 0 { // further changes are waiting
+		wait.lower(changeLinger, Linger)
+	}
 	if !plan.retryAt.IsZero() {
 		wait.lower(backoffPoll, PartitionBackoff)
 	}
