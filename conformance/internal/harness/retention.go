@@ -98,3 +98,20 @@ func (t *T) deleteOnce(p model.Partition, req *kmsg.DeleteRecordsRequest) Respon
 	}
 	return Response{Exchange: e, Code: code}
 }
+
+// DeleteBelow deletes the records below offset and waits for the log start
+// offset to reach it, which is a precondition of the checks that follow. It
+// returns the log, including the deleted batches.
+func (t *T) DeleteBelow(p model.Partition, offset int64) *model.Log {
+	t.DeleteRecords(p, offset)
+	start := int64(-1)
+	moved := t.WaitUntil(t.Scale(PropagationTimeout), "the log start offset of "+p.String(), func() bool {
+		start = t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp)
+		return start == offset
+	})
+	t.Precondition(moved, "the log start offset of %s is %d after DeleteRecords up to offset %d", p, start, offset)
+	if !moved {
+		t.Inconclusivef("records below offset %d were deleted, but the log start offset of %s is %d", offset, p, start)
+	}
+	return t.ReadLog(p)
+}

@@ -128,7 +128,7 @@ func killAfterAck(t *harness.T) {
 	ps := t.NewPartitions(3)
 	name := t.NewTransactionalID()
 	for _, p := range ps {
-		if n := len(assignedReplicas(t, p)); n < 3 {
+		if n := len(t.AssignedReplicas(p)); n < 3 {
 			t.Notef("%s has %d replicas", p, n)
 			t.Skip(harness.ReasonFewBrokers, fmt.Sprintf("%s has %d replicas; the scenario needs 3", p, n))
 		}
@@ -237,7 +237,7 @@ func restartWhileOpen(t *harness.T) {
 		t.WantEventualLSO(p, first[p])
 	}
 	t.WaitClusterHealthy()
-	available := len(t.Features().Brokers) > 2 && !slices.ContainsFunc(ps, func(p model.Partition) bool { return len(assignedReplicas(t, p)) < 2 })
+	available := len(t.Features().Brokers) > 2 && !slices.ContainsFunc(ps, func(p model.Partition) bool { return len(t.AssignedReplicas(p)) < 2 })
 	for _, broker := range t.Features().Brokers {
 		t.DisableBroker(harness.ActionStop, broker)
 		wantStillOpen(t, txns, first, available)

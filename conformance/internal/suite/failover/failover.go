@@ -17,9 +17,6 @@ var Cases = slices.SortedFunc(slices.Values(slices.Concat(replicaCases, brokerFa
 	return cmp.Compare(a.ID, b.ID)
 })
 
-// leaderMovePrerequisites lists the prerequisites for moving partition leadership.
-var leaderMovePrerequisites = []harness.Prerequisite{harness.RequiresBrokers(2), harness.RequiresAPI(kmsg.AlterPartitionAssignments, 0), harness.RequiresAPI(kmsg.ElectLeaders, 0), harness.RequiresAdmin}
-
 // replicaCases lists the scenarios that need no hook. They move leaders, if at
 // all, through the admin APIs.
 var replicaCases = []*harness.Case{
@@ -30,7 +27,7 @@ var replicaCases = []*harness.Case{
 		Precondition: "another broker became leader and served fetches while the transaction was open",
 		Log:          "two partitions, the leader of the first moves at each bar: plain, open | open | commit, then the same with an abort",
 		KnownBugs:    "Redpanda 21.10.1 lost transactional writes across a leader change; Redpanda 10671",
-		Requires:     leaderMovePrerequisites,
+		Requires:     harness.LeaderMovePrerequisites,
 		Run: func(t *harness.T) {
 			for _, commit := range []bool{true, false} {
 				leaderMoveWhileOpen(t, commit)
@@ -44,7 +41,7 @@ var replicaCases = []*harness.Case{
 		Precondition: "every replica became leader and served its whole log",
 		Log:          "0..1 p1 committed | 2 p2 aborted | 3 plain | 4 abort p2 | 5 commit p1 | 200 aborted transactions | 1 committed",
 		KnownBugs:    "Redpanda 5751 and 7819: aborted transactions and records were read from different sources",
-		Requires:     leaderMovePrerequisites,
+		Requires:     harness.LeaderMovePrerequisites,
 		Run:          leaderMoveAfterAborts,
 	},
 	{

@@ -41,7 +41,7 @@ func followerRead(t *harness.T) {
 // preferred read replica.
 func followerFetchSpec(t *harness.T, p model.Partition) harness.FetchSpec {
 	racks := racks(t)
-	replicas := replicas(t, p)
+	replicas := t.Replicas(p)
 	for _, b := range replicas[1:] {
 		rack := racks[b]
 		if rack == "" || rack == racks[replicas[0]] {

@@ -2,14 +2,11 @@ package failover
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/conformance/internal/harness"
 	"example.com/readcommitted/conformance/internal/model"
-	"example.com/readcommitted/conformance/internal/wire"
 )
 
 // leaderMoveWhileOpen runs R-01 with a commit or an abort. It moves the leader of one
@@ -17,7 +14,7 @@ import (
 func leaderMoveWhileOpen(t *harness.T, commit bool) {
 	ps := t.NewPartitions(2)
 	w := t.NewProducer()
-	replicas := replicas(t, ps[0])
+	replicas := t.Replicas(ps[0])
 	t.WriteNonTransactional(ps[0], 1)
 	txn := newTrackedTxn(w)
 	first := txn.write(ps[0])
@@ -40,7 +37,7 @@ func leaderMoveWhileOpen(t *harness.T, commit bool) {
 // first offset of an open transaction.
 func moveLeaderAndCheckLSO(t *harness.T, p model.Partition, to int32, first int64) {
 	end := t.HighWatermark(p)
-	moveLeader(t, p, to)
+	t.MoveLeader(p, to)
 	t.WaitHighWatermark(p, end)
 	t.WantEventualLSO(p, first)
 	a := t.FetchCommitted(p, 0)
@@ -60,7 +57,7 @@ const (
 // the log from it.
 func leaderMoveAfterAborts(t *harness.T) {
 	b := t.NewExpectedLog()
-	replicas := replicas(t, b.Partition)
+	replicas := t.Replicas(b.Partition)
 	p1, p2 := b.NewProducer(), b.NewProducer()
 	p1.Write(2)
 	p2.Write(1)
@@ -82,7 +79,7 @@ func leaderMoveAfterAborts(t *harness.T) {
 	t.WaitStable(b.Partition)
 	l := b.VerifyLog()
 	for _, to := range append(replicas[1:], replicas[0]) {
-		moveLeader(t, b.Partition, to)
+		t.MoveLeader(b.Partition, to)
 		t.WaitHighWatermark(b.Partition, l.End)
 		wantSameLog(b, l, to)
 	}
@@ -221,124 +218,4 @@ func wantAtomic(t *harness.T, txn *trackedTxn, logs map[model.Partition]*model.L
 			}
 		}
 	}
-}
-
-// adminTimeoutMillis is the timeout of reassignment and election requests.
-const adminTimeoutMillis = 10_000
-
-// moveLeader makes a replica the preferred leader of p and triggers elections
-// until it is the leader.
-func moveLeader(t *harness.T, p model.Partition, to int32) {
-	setPreferredLeader(t, p, to)
-	if !t.WaitUntil(t.Scale(harness.ReplicaSyncTimeout), "a new leader of "+p.String(), func() bool {
-		electPreferredLeader(t, p)
-		return t.RefreshLeader(p) == to
-	}) {
-		t.Inconclusivef("the leader of %s is still broker %d after a preferred leader election for broker %d", p, t.Leader(p), to)
-	}
-}
-
-// replicas returns the replicas of p, leader first. It skips the scenario if
-// there is only one.
-func replicas(t *harness.T, p model.Partition) []int32 {
-	leader := t.RefreshLeader(p)
-	all := slices.DeleteFunc(assignedReplicas(t, p), func(b int32) bool { return b == leader })
-	if len(all) == 0 {
-		t.Notef("%s has one replica", p)
-		t.Skip(harness.ReasonFewBrokers, p.String()+" has one replica; the scenario needs 2")
-	}
-	return append([]int32{leader}, all...)
-}
-
-// assignedReplicas returns the replicas of p in assignment order.
-func assignedReplicas(t *harness.T, p model.Partition) []int32 {
-	for _, partition := range t.TopicMetadata(p.Topic).Partitions {
-		if partition.Partition == p.Index {
-			return slices.Clone(partition.Replicas)
-		}
-	}
-	return nil
-}
-
-// setPreferredLeader moves a replica to the front of the assignment of p. The replica set
-// does not change, so no data is copied.
-func setPreferredLeader(t *harness.T, p model.Partition, first int32) {
-	order := []int32{first}
-	for _, b := range replicas(t, p) {
-		if b != first {
-			order = append(order, b)
-		}
-	}
-	req := kmsg.NewPtrAlterPartitionAssignmentsRequest()
-	req.Version = t.APIVersion(kmsg.AlterPartitionAssignments, harness.AnyVersion)
-	req.TimeoutMillis = adminTimeoutMillis
-	partition := kmsg.NewAlterPartitionAssignmentsRequestTopicPartition()
-	partition.Partition = p.Index
-	partition.Replicas = order
-	topic := kmsg.NewAlterPartitionAssignmentsRequestTopic()
-	topic.Topic = p.Topic
-	topic.Partitions = append(topic.Partitions, partition)
-	req.Topics = append(req.Topics, topic)
-	r := sendToController(t, "AlterPartitionReassignments", req, func(resp kmsg.Response) int16 {
-		r := resp.(*kmsg.AlterPartitionAssignmentsResponse)
-		for _, topic := range r.Topics {
-			for _, partition := range topic.Partitions {
-				if partition.ErrorCode != 0 {
-					return partition.ErrorCode
-				}
-			}
-		}
-		return r.ErrorCode
-	})
-	if !r.OK() {
-		r.SkipOrStop(t, "AlterPartitionReassignments for "+p.String())
-	}
-}
-
-// electPreferredLeader triggers a preferred leader election for p. It ignores
-// ELECTION_NOT_NEEDED and PREFERRED_LEADER_NOT_AVAILABLE.
-func electPreferredLeader(t *harness.T, p model.Partition) {
-	req := kmsg.NewPtrElectLeadersRequest()
-	req.Version = t.APIVersion(kmsg.ElectLeaders, harness.AnyVersion)
-	req.TimeoutMillis = adminTimeoutMillis
-	topic := kmsg.NewElectLeadersRequestTopic()
-	topic.Topic = p.Topic
-	topic.Partitions = []int32{p.Index}
-	req.Topics = append(req.Topics, topic)
-	r := sendToController(t, "ElectLeaders", req, func(resp kmsg.Response) int16 {
-		r := resp.(*kmsg.ElectLeadersResponse)
-		for _, topic := range r.Topics {
-			for _, partition := range topic.Partitions {
-				if partition.ErrorCode != 0 {
-					return partition.ErrorCode
-				}
-			}
-		}
-		return r.ErrorCode
-	})
-	if !r.OK() && !r.HasError([]*kerr.Error{kerr.ElectionNotNeeded, kerr.PreferredLeaderNotAvailable}) {
-		r.SkipOrStop(t, "ElectLeaders for "+p.String())
-	}
-}
-
-// sendToController sends req to the bootstrap broker, which normally forwards it to
-// the controller. After NOT_CONTROLLER it retries on the controller. code
-// extracts the error code from a response.
-func sendToController(t *harness.T, op string, req kmsg.Request, code func(kmsg.Response) int16) harness.Response {
-	broker := wire.Bootstrap
-	return t.Retry(op, func() harness.Response {
-		e := t.Do(broker, "admin", req)
-		if e.Err != nil {
-			return harness.Response{Exchange: e, Err: e.Err}
-		}
-		r := harness.Response{Exchange: e, Code: code(e.Response)}
-		switch r.Code {
-		case kerr.NotController.Code:
-			broker = t.Controller() // retry on the controller
-			r.Code = kerr.RequestTimedOut.Code
-		case kerr.ReassignmentInProgress.Code:
-			r.Code = kerr.RequestTimedOut.Code // retry after a backoff
-		}
-		return r
-	})
 }

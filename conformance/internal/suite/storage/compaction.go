@@ -192,7 +192,7 @@ const cleanerTimeout = 2 * time.Minute
 // newCompacted creates a partition configured for prompt compaction. It skips
 // the scenario if the cluster does not support compaction.
 func newCompacted(t *harness.T, configs ...string) *compacted {
-	p, size := smallSegments(t, append(configs, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0.01")...)
+	p, size := t.SmallSegments(append(configs, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0.01")...)
 	if policy := t.TopicConfig(p.Topic, "cleanup.policy"); !strings.Contains(policy, "compact") {
 		t.SkipConfigMismatch("cleanup.policy", policy, "compact")
 	}
@@ -223,7 +223,7 @@ func updateKeys(a *harness.RecordingProducer, first, last int) {
 
 // roll forces a new segment, which makes earlier records eligible for compaction.
 func (c *compacted) roll() {
-	fill(c.filler, c.size, func() { c.T.ScanBatches(c.Partition) })
+	c.filler.Fill(c.size, func() { c.T.ScanBatches(c.Partition) })
 	c.filler.Commit()
 }
 

@@ -7,23 +7,6 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// deleteBelow deletes the records below offset and waits for the log start
-// offset to reach it, which is a precondition of the checks that follow. It
-// returns the log, including the deleted batches.
-func deleteBelow(t *harness.T, p model.Partition, offset int64) *model.Log {
-	t.DeleteRecords(p, offset)
-	start := int64(-1)
-	moved := t.WaitUntil(t.Scale(harness.PropagationTimeout), "the log start offset of "+p.String(), func() bool {
-		start = t.ListOffset(p, model.ReadUncommitted, harness.EarliestTimestamp)
-		return start == offset
-	})
-	t.Precondition(moved, "the log start offset of %s is %d after DeleteRecords up to offset %d", p, start, offset)
-	if !moved {
-		t.Inconclusivef("records below offset %d were deleted, but the log start offset of %s is %d", offset, p, start)
-	}
-	return t.ReadLog(p)
-}
-
 // deleteInsideAborted runs S-05.
 func deleteInsideAborted(t *harness.T) {
 	b := t.NewExpectedLog()
@@ -39,7 +22,7 @@ func deleteInsideAborted(t *harness.T) {
 	t.WaitStable(b.Partition)
 	b.VerifyLog()
 	for _, below := range []int64{second, second + 1, second + 3} {
-		l := deleteBelow(t, b.Partition, below)
+		l := t.DeleteBelow(b.Partition, below)
 		a := t.FetchCommitted(b.Partition, below)
 		wantLogStartOffset(t, a, below)
 		t.Precondition(a.HasDataOf(run), "%s of %s returned no record of the transaction", a.DescribeRequest(), b.Partition)
@@ -47,7 +30,7 @@ func deleteInsideAborted(t *harness.T) {
 		b.WantDelivered(below, harness.FetchSpec{})
 		b.WantDelivered(below, harness.FetchSpec{PartitionMaxBytes: 1})
 	}
-	l := deleteBelow(t, b.Partition, second+4) // deletes all aborted records but keeps the marker
+	l := t.DeleteBelow(b.Partition, second+4) // deletes all aborted records but keeps the marker
 	wantAbortedTxnsMatchLog(t, t.FetchCommitted(b.Partition, second+4), l)
 	b.WantDelivered(second+4, harness.FetchSpec{})
 }
@@ -80,7 +63,7 @@ func deletePastOpen(t *harness.T, commit bool) {
 	t.WriteNonTransactional(p, 1)
 	t.WaitHighWatermark(p, third+3)
 	for _, below := range []int64{third - 1, third} {
-		deleteBelow(t, p, below)
+		t.DeleteBelow(p, below)
 		a := t.FetchCommitted(p, below)
 		t.WantNoError(a)
 		t.Expect(a.LastStableOffset >= below, p, a.LastStableOffset, fmt.Sprintf("%s: LSO >= log start offset %d", a.DescribeRequest(), below),
@@ -108,7 +91,7 @@ func deletePastOpen(t *harness.T, commit bool) {
 // leaves the LSO at the batch's base offset. Do not fetch at read_committed in
 // this state, because the response would violate the invariants.
 func deleteIntoOpenBatch(t *harness.T, p model.Partition, below int64) {
-	deleteBelow(t, p, below)
+	t.DeleteBelow(p, below)
 	if lso := t.ListOffset(p, model.ReadCommitted, harness.LatestTimestamp); lso < below {
 		t.Notef("LSO %d is below log start offset %d, which is inside a batch of an open transaction", lso, below)
 	}
@@ -124,7 +107,7 @@ func emptiedLog(t *harness.T) {
 	end := b.VerifyLog().End
 	var responses []harness.FetchResult
 	for again := true; again; {
-		l := deleteBelow(t, b.Partition, end)
+		l := t.DeleteBelow(b.Partition, end)
 		responses = []harness.FetchResult{t.FetchCommitted(b.Partition, end), t.FetchUncommitted(b.Partition, end)}
 		high := max(l.End, responses[0].HighWatermark, responses[1].HighWatermark)
 		again = t.OnlyDuplicateMarkers(b.Partition, end, high)

@@ -1,32 +1,9 @@
 package storage
 
 import (
-	"strconv"
-
 	"example.com/readcommitted/conformance/internal/harness"
 	"example.com/readcommitted/conformance/internal/model"
 )
-
-// smallSegment is the smallest segment.bytes that every version of Apache Kafka
-// accepts.
-const smallSegment = 1 << 20
-
-// largestSegment is the largest usable segment.bytes if a cluster enforces a
-// higher minimum. It is limited because a scenario writes three segments.
-const largestSegment = 4 * smallSegment
-
-// smallSegments creates a partition with small segments and returns it with the
-// segment size. It skips the scenario if the cluster does not allow small
-// segments.
-func smallSegments(t *harness.T, configs ...string) (p model.Partition, size int) {
-	p = t.NewPartition(append(configs, "segment.bytes="+strconv.Itoa(smallSegment))...)
-	value := t.TopicConfig(p.Topic, "segment.bytes")
-	size, err := strconv.Atoi(value)
-	if err != nil || size <= 0 || size > largestSegment {
-		t.SkipConfigMismatch("segment.bytes", value, strconv.Itoa(smallSegment))
-	}
-	return p, size
-}
 
 // segmented is a log of more than three segments. One transaction has records
 // throughout the log and its abort marker in the last segment. A second aborted
@@ -39,7 +16,7 @@ type segmented struct {
 }
 
 func newSegmented(t *harness.T) segmented {
-	p, size := smallSegments(t)
+	p, size := t.SmallSegments()
 	return writeSegmented(t, p, size)
 }
 
@@ -54,7 +31,7 @@ func writeSegmented(t *harness.T, p model.Partition, size int) segmented {
 			s.longTxn.FirstOffset = base
 		}
 		near.WriteTxn(i == 1, 1)
-		fill(filler, size, func() {})
+		filler.Fill(size, func() {})
 		filler.Finish(i != 1)
 	}
 	near.WriteTxn(false, 1)
@@ -63,16 +40,6 @@ func writeSegmented(t *harness.T, p model.Partition, size int) segmented {
 	t.WaitStable(p)
 	s.log = s.VerifyLog()
 	return s
-}
-
-// fill writes more than size bytes, running the callback after each batch.
-func fill(a *harness.RecordingProducer, size int, afterBatch func()) {
-	a.Padding = harness.LargeRecordPadding
-	for range size/(harness.LargeBatchRecords*harness.LargeRecordPadding) + 2 {
-		a.Write(harness.LargeBatchRecords)
-		afterBatch()
-	}
-	a.Padding = 0
 }
 
 // markerInLaterSegment runs S-01.

@@ -189,7 +189,7 @@ func TestDeleteRecordsDoesNotMaskFailure(t *testing.T) {
 	}, harnesstest.NewCase(func(tr *harness.T) {
 		p := tr.NewPartition()
 		tr.WriteNonTransactional(p, 3)
-		deleteBelow(tr, p, 2)
+		tr.DeleteBelow(p, 2)
 		tr.WantOffsets(p, "in the log", []int64{tr.ListOffset(p, model.ReadUncommitted, harness.EarliestTimestamp)}, []int64{0})
 	})).Results[0]
 	require.Equal(t, harness.Fail, r.Outcome, r.Reason)

@@ -46,7 +46,7 @@ func newTiered(t *harness.T) segmented {
 	var p model.Partition
 	var size int
 	end := t.Try(func() {
-		p, size = smallSegments(t, "remote.storage.enable=true", "local.retention.bytes=1")
+		p, size = t.SmallSegments("remote.storage.enable=true", "local.retention.bytes=1")
 		if value := t.TopicConfig(p.Topic, "remote.storage.enable"); value != "true" {
 			t.SkipConfigMismatch("remote.storage.enable", value, "true")
 		}
