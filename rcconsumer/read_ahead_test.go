@@ -274,7 +274,7 @@ func TestFastNearbyBrokerGetsNoExtraConnections(t *testing.T) {
 		env.Sleep(150 * time.Millisecond)
 		require.Zero(t, b.extraConnections())
 		b.link.SetShape(tcp(nearby.RoundTrip))
-		env.Sleep(150 * time.Millisecond)
+		env.Sleep(200 * time.Millisecond)
 		require.Positive(t, b.extraConnections(), "under a TCP window")
 	})
 }

@@ -65,6 +65,7 @@ type Schedule struct {
 	// These describe the latest requests:
 	sentAt     time.Time
 	cancelled  bool  // the last one was interrupted, which has closed its connection
+	quick      bool  // the last one that shows the response time took less than quickResponse
 	failures   int   // since the last response
 	earlyEmpty int   // consecutive responses that came early and without progress
 	oversized  int64 // Result.Oversized of the last response
@@ -74,8 +75,8 @@ type Schedule struct {
 const (
 	// changeLinger lets partitions that change together share a request.
 	changeLinger = time.Millisecond
-	// nearbyRoundTrip is the round trip below which changeLinger would be a noticeable part of a seek.
-	nearbyRoundTrip = 10 * time.Millisecond
+	// quickResponse is the response time below which changeLinger would be a noticeable part of a seek.
+	quickResponse = 5 * time.Millisecond
 	// minFailureBackoff keeps a kgo.RetryBackoffFn that returns 0 from causing a busy loop.
 	minFailureBackoff = 20 * time.Millisecond
 
@@ -210,6 +211,7 @@ func (s *Schedule) handled(req *Request, r *Result) {
 	took := r.EndedAt.Sub(r.SentAt)
 	s.recovery.Received(r.Bytes, took, req.Timeout)
 	s.hold(r.EndedAt.Add(r.QuotaPause), QuotaUsedUp)
+	s.recordResponseTime(req, r)
 	s.displaced = r.Displaced && s.plan.scope == AllPartitions
 	s.onlyBacklogs = !r.Live && !s.plan.HasLive() && !s.plan.probe && !s.snap.ReadAhead.Running
 	switch wait := req.MaxWait.Value; {
@@ -224,6 +226,16 @@ func (s *Schedule) handled(req *Request, r *Result) {
 		s.earlyEmpty = 0
 	default:
 		s.backOffEmpty(r.EndedAt)
+	}
+}
+
+// recordResponseTime ignores a response with live records, which has waited for an unknown time.
+func (s *Schedule) recordResponseTime(req *Request, r *Result) {
+	switch took, wait := r.EndedAt.Sub(r.SentAt), req.MaxWait.Value; {
+	case !r.Progressed && took >= wait:
+		s.quick = took-wait < quickResponse
+	case s.plan.backlogs+s.plan.unknownEnds > 0:
+		s.quick = took < quickResponse
 	}
 }
 
@@ -254,10 +266,10 @@ func (s *Schedule) BackingOff(now time.Time) bool { return now.Before(s.heldUnti
 // changed reports whether there is a change for which the fetcher has not lingered.
 func (s *Schedule) changed() bool { return s.snap.Changes.count != s.changes }
 
-// skipsLinger reports whether a change has just cancelled a request to a nearby broker. The
+// skipsLinger reports whether a change has just cancelled a request to a quick broker. The
 // replacement is sent at once, and further changes share the request after it.
 func (s *Schedule) skipsLinger() bool {
-	return s.cancelled && s.changed() && s.snap.RoundTrip < nearbyRoundTrip
+	return s.cancelled && s.changed() && s.quick
 }
 
 // slowFor is the measure of a slow application: how long it has kept polling without making room

@@ -111,8 +111,10 @@ func (f *fetcher) interrupt(n int) {
 	}
 }
 
-// cancel lets a change cancel the next request.
-func (f *fetcher) cancel() {
+// cancel lets a change cancel the second of two idle long polls.
+func (f *fetcher) cancel(roundTrip time.Duration) {
+	d := f.next()
+	f.finish(d, d.MaxWait.Value+roundTrip, Result{})
 	f.respond(Result{Outcome: Failed, Cancelled: true})
 	f.interrupt(1)
 }
@@ -140,8 +142,8 @@ func TestWaits(t *testing.T) {
 		"a throttled error":     {func(f *fetcher) { f.respond(Result{Outcome: Rejected, Throttle: time.Hour}) }, Wait{time.Hour, Throttled, true}},
 		"a quota":               {func(f *fetcher) { f.respond(Result{QuotaPause: 90 * ms}) }, Wait{90 * ms, QuotaUsedUp, true}},
 		"a change":              {func(f *fetcher) { f.interrupt(1) }, Wait{ms, Linger, true}},
-		"one that cancels":      {func(f *fetcher) { f.cancel() }, Wait{}},
-		"on a distant link":     {func(f *fetcher) { f.cancel(); f.RoundTrip = 10 * ms }, Wait{ms, Linger, true}},
+		"one that cancels":      {func(f *fetcher) { f.cancel(ms) }, Wait{}},
+		"on a distant link":     {func(f *fetcher) { f.cancel(5 * ms) }, Wait{ms, Linger, true}},
 		"only backlogs":         {func(f *fetcher) { f.fillWithBacklogs(records) }, Wait{500 * ms, ResponseUnpolled, false}},
 		"one has caught up":     {func(f *fetcher) { f.fillWithBacklogs(Result{Progressed: true, Live: true}) }, Wait{40 * ms, ResponseUnpolled, false}},
 		"one is read ahead":     {func(f *fetcher) { f.ReadAhead.Running = true; f.fillWithBacklogs(records) }, Wait{40 * ms, ResponseUnpolled, false}},
@@ -202,7 +204,7 @@ func TestMaxWait(t *testing.T) {
 		"three":                 {func(f *fetcher) { f.interrupt(3) }, 20 * ms, Changing},
 		"a second later":        {func(f *fetcher) { f.interrupt(3); f.pass(time.Second) }, 5 * time.Second, LongestPoll},
 		"in two series":         {func(f *fetcher) { f.interrupt(2); f.pass(time.Second); f.interrupt(2) }, 5 * time.Second, LongestPoll},
-		"one that cancels":      {func(f *fetcher) { f.cancel() }, ms, Linger},
+		"one that cancels":      {func(f *fetcher) { f.cancel(ms) }, ms, Linger},
 		"one while lingering":   {func(f *fetcher) { f.interrupt(1); f.step(); f.interrupt(1) }, 20 * ms, Changing},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -69,9 +69,8 @@ const (
 type Gate struct {
 	// recent holds the latest two samples since the previous run; the second is the newer.
 	recent [2]Sample
-	// slowFor is the duration of the latest samples in a row that were below localRate, each
-	// counted up to half of minSlowFor.
-	slowFor time.Duration
+	// lost is how much longer the recent samples took than at localRate. It is within [0, 2*minLost].
+	lost time.Duration
 	// responses counts the large responses, up to 2.
 	responses int
 	// debt is the cached bytes that runs have dropped, less the credit earned since. A window
@@ -83,21 +82,19 @@ type Gate struct {
 	refusals  int // those of them that were Refused
 }
 
-// From a nearby broker, the CPU limits a connection at localRate bytes per second, and a run would
-// only add connections and memory. A single slower response may be due to a login or a pause.
+// A nearby broker must lose minLost against localRate, in bytes per second. At that rate the CPU is
+// the limit, and a run would only add connections and memory.
 const (
-	localRate  = 300e6
-	minSlowFor = 100 * time.Millisecond
+	localRate = 500e6
+	minLost   = 100 * time.Millisecond
 )
 
 // Observe records a response on the ordinary connection.
 func (g *Gate) Observe(s Sample) {
 	g.recent = [2]Sample{g.recent[1], s}
-	if s.rate() >= localRate {
-		g.slowFor = 0
-	} else {
-		g.slowFor += min(s.Took, minSlowFor/2)
-	}
+	excess := s.Took - time.Duration(float64(s.Bytes)/localRate*float64(time.Second))
+	excess = min(excess, minLost/2) // a single slow response may be due to a login or a pause
+	g.lost = min(max(0, g.lost+excess), 2*minLost)
 }
 
 // Baseline returns the speed of the ordinary connection. It takes the faster of two samples,
@@ -154,7 +151,7 @@ func (g *Gate) underWindow(roundTrip time.Duration) bool {
 // Promising reports whether a run could be faster than the ordinary connection. Without a TCP
 // window, it cannot if one ordinary response is as large as a round of ranges.
 func (g *Gate) Promising(l Limits, roundTrip time.Duration) bool {
-	if roundTrip < minRoundTrip && g.slowFor < minSlowFor {
+	if roundTrip < minRoundTrip && g.lost < minLost {
 		return false
 	}
 	round := min(int64(l.Connections)*l.Range, l.Window)

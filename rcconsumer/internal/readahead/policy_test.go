@@ -2,6 +2,7 @@ package readahead_test
 
 import (
 	"math"
+	"slices"
 	"testing"
 	"time"
 
@@ -152,15 +153,25 @@ func TestRunIsNotPromisingBesideLargeResponses(t *testing.T) {
 	}
 }
 
-func TestNearbyBrokerMustStaySlow(t *testing.T) {
-	var g readahead.Gate
-	for i, step := range []struct {
-		took time.Duration
+func TestNearbyBrokerMustBeSlowOnAverage(t *testing.T) {
+	fast := slices.Repeat([]time.Duration{ms}, 100)
+	pause := []time.Duration{time.Second}
+	for name, test := range map[string]struct {
+		took []time.Duration
 		want bool
-	}{{time.Second, false}, {2 * ms, false}, {40 * ms, false}, {40 * ms, false}, {40 * ms, true}, {2 * ms, false}} {
-		g.Observe(readahead.Sample{Bytes: miB, Took: step.took})
-		require.Equal(t, step.want, g.Promising(defaults, ms), i)
-		require.True(t, g.Promising(defaults, 2*ms), i)
+	}{
+		"one pause":            {pause, false},
+		"rare pauses":          {slices.Concat(pause, fast, pause, fast, pause), false},
+		"every fourth is slow": {slices.Repeat([]time.Duration{100 * ms, ms, ms, ms}, 3), true},
+		"350 MB/s":             {slices.Repeat([]time.Duration{3 * ms}, 120), true},
+		"fast again":           {slices.Concat(slices.Repeat(pause, 100), fast), false},
+	} {
+		var g readahead.Gate
+		for _, took := range test.took {
+			g.Observe(readahead.Sample{Bytes: miB, Took: took})
+		}
+		require.Equal(t, test.want, g.Promising(defaults, ms), name)
+		require.True(t, g.Promising(defaults, 2*ms), name)
 	}
 }
 
