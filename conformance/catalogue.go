@@ -15,6 +15,7 @@ import (
 	"example.com/readcommitted/conformance/internal/suite/markers"
 	"example.com/readcommitted/conformance/internal/suite/protocol"
 	"example.com/readcommitted/conformance/internal/suite/random"
+	"example.com/readcommitted/conformance/internal/suite/share"
 	"example.com/readcommitted/conformance/internal/suite/storage"
 	"example.com/readcommitted/conformance/internal/suite/timeout"
 	"example.com/readcommitted/conformance/internal/suite/txnoffsets"
@@ -24,7 +25,7 @@ import (
 // families holds the scenarios of each family, in catalogue order.
 var families = [][]*harness.Case{
 	protocol.Cases, lso.Cases, aborted.Cases, markers.Cases, describe.Cases, fencing.Cases,
-	timeout.Cases, txnv2.Cases, txnoffsets.Cases, storage.Cases, failover.Cases, clients.Cases, random.Cases,
+	timeout.Cases, txnv2.Cases, txnoffsets.Cases, storage.Cases, failover.Cases, clients.Cases, random.Cases, share.Cases,
 }
 
 // Scenarios returns all scenarios in catalogue order: by family, then by number.
@@ -86,6 +87,7 @@ var familyNames = map[string]string{
 	"D": "describing transactions",
 	"C": "clients",
 	"X": "random histories",
+	"G": "share groups",
 }
 
 // FamilyName returns the title of the family with the given letter, or "" if the

@@ -36,7 +36,7 @@ const (
 
 // Profile is a named set of scenarios. Standard includes Smoke, and Extended
 // includes Standard. Destructive contains only the scenarios that need
-// [Config.Hook], and Soak only the long-running ones.
+// [Config.Hook], Soak only the long-running ones, and Share only those of share groups.
 type Profile string
 
 // Available profiles.
@@ -46,10 +46,11 @@ const (
 	Extended    Profile = "extended"
 	Destructive Profile = "destructive"
 	Soak        Profile = "soak"
+	Share       Profile = "share"
 )
 
 // Profiles lists all profiles, starting with the smallest.
-var Profiles = []Profile{Smoke, Standard, Extended, Destructive, Soak}
+var Profiles = []Profile{Smoke, Standard, Extended, Destructive, Soak, Share}
 
 // ParseProfile returns the profile with the given name, ignoring case.
 func ParseProfile(name string) (Profile, error) {
@@ -58,7 +59,7 @@ func ParseProfile(name string) (Profile, error) {
 			return p, nil
 		}
 	}
-	return "", fmt.Errorf("profile %q: want smoke, standard, extended, destructive or soak", name)
+	return "", fmt.Errorf("profile %q: want smoke, standard, extended, destructive, soak or share", name)
 }
 
 // Level is the transaction version that a scenario's producers use. Version 1

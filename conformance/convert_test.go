@@ -43,6 +43,7 @@ func TestConstantsMatchHarness(t *testing.T) {
 	require.Equal(t, ReasonNoClient, harness.ReasonNoClient)
 	require.Equal(t, ReasonMaxTime, harness.ReasonMaxTime)
 	require.Equal(t, ReasonFailFast, harness.ReasonFailFast)
+	require.Equal(t, ReasonNoShareGroups, harness.ReasonNoShareGroups)
 	require.Equal(t, ReasonNoTiering, harness.ReasonNoTiering)
 	require.Equal(t, CauseUnavailable, harness.CauseUnavailable)
 	require.Equal(t, CauseTimeLimit, harness.CauseTimeLimit)

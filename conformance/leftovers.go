@@ -8,10 +8,12 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/conformance/internal/cluster"
 	"example.com/readcommitted/conformance/internal/harness"
 )
 
@@ -87,6 +89,9 @@ func (l *Leftovers) Remove(ctx context.Context) (left []string) {
 			l.runner.Resources.AddTopic(f.Name)
 		case "group":
 			l.runner.Resources.AddGroup(f.Name)
+			if strings.HasSuffix(f.Name, cluster.ShareGroupSuffix) {
+				l.runner.Resources.AddGroupConfigs(f.Name)
+			}
 		default:
 			l.runner.Resources.AddTransactionalID(f.Name)
 		}

@@ -45,6 +45,7 @@ func TestMutantsAreKilled(t *testing.T) {
 			c := kafkatest.Real(t, brokersFor(brokers))
 			if brokers > 1 { // the control; TestStandardProfilePassesThroughProxy covers one broker
 				requireOutcomes(t, runProxiedConfig(t, c, mutant.Fault{}, Config{Select: []string{"R-01", "R-02", "R-06"}}), Pass)
+				requireOutcomes(t, runProxiedConfig(t, c, mutant.Fault{}, Config{Select: []string{"G-07"}}), Pass, Skip)
 			}
 			for _, m := range byBrokers[brokers] {
 				t.Run(fmt.Sprintf("%02d %s", m.Number, m.Name), func(t *testing.T) {
@@ -94,6 +95,9 @@ func requireKilled(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant) {
 	}
 	if m.RequiresTV2 && report.Cluster.Level != TV2.String() {
 		t.Skip("this mutant requires transaction version 2")
+	}
+	if report.Results[0].Reason == ReasonNoShareGroups {
+		t.Skip("this mutant requires share groups")
 	}
 	require.Len(t, report.Results, len(config.Select))
 	for _, r := range report.Results {

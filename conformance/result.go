@@ -48,6 +48,7 @@ const (
 	ReasonMaxTime       = "max-time"
 	ReasonFailFast      = "fail-fast"
 	ReasonNoTiering     = "no-tiered-storage"
+	ReasonNoShareGroups = "no-share-groups"
 	ReasonNotBuilt      = "not-built" // only in reports from earlier versions
 )
 

@@ -15,6 +15,9 @@ var sources = []struct{ citation, ids string }{
 	{"KIP-98", "A-10 C-01 C-08 F-07 F-08 M-02 M-09 O-02 O-08 R-05 X-01 X-02 X-03 X-04 X-05 U8"},
 	{"KIP-405", "S-08"},
 	{"KIP-890", "V-03 V-04 V-05 V-07 V-08 V-09"},
+	{"KIP-932", "G-01 G-02 G-03 G-04 G-05 G-06 G-07 G-08 G-09 G-10 G-11 G-12"},
+	{"KIP-1206", "G-04"},
+	{"KIP-1226", "G-12"},
 
 	{"FetchRequest.json (IsolationLevel)", "C-02 P-02 P-06 L-01 U2"},
 	{"ListOffsetsRequest.json (IsolationLevel)", "L-05 P-06"},

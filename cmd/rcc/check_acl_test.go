@@ -19,6 +19,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/conformance"
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/localkafka"
 )
 
 var allACLs = flag.Bool("rights.all", false, "test each missing ACL against all standard and extended scenarios instead of a sample; takes half an hour")
@@ -127,6 +128,12 @@ func TestRealCheckNeedsPlannedACLs(t *testing.T) {
 		}
 		requirePlanACLs(t, restrictedRealUser(kafkatest.Secured(t, kafkatest.Config{Nodes: 3, Racks: []string{"a", "b", "c"}})), selection)
 	})
+}
+
+func TestRealShareCheckNeedsPlannedACLs(t *testing.T) {
+	kafkatest.SkipIfSampling(t, "runs the checker once for each ACL")
+	c := kafkatest.Secured(t, kafkatest.Config{Version: localkafka.DefaultVersion})
+	requirePlanACLs(t, restrictedRealUser(c), []string{"G-03", "G-08", "G-12"})
 }
 
 // requirePlanACLs verifies that the plan's ACLs are sufficient, and that

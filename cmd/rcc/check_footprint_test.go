@@ -34,7 +34,7 @@ const (
 func TestFootprintsAreKnown(t *testing.T) {
 	t.Parallel()
 	if *updateFootprints {
-		writeFootprints(t, measureFootprints(t, "--profile", "extended"))
+		writeFootprints(t, append(measureFootprints(t, "--profile", "extended"), measureFootprints(t, "--profile", "share")...))
 		return
 	}
 	if *reportFootprints != "" {

@@ -12,48 +12,51 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 )
 
-var updateMatrix = flag.Bool("matrix.update", false, "run the standard profile on every broker and rewrite the tables in docs/matrix.md")
+var updateMatrix = flag.Bool("matrix.update", false, "run a profile on every broker and rewrite its tables in docs/matrix.md")
 
-// The tables follow matrixMarker in matrixPage.
-const (
-	matrixPage   = "../../docs/matrix.md"
-	matrixMarker = "<!-- The rest of this page is generated; see development.md. -->\n\n"
-)
+const matrixPage = "../../docs/matrix.md"
+
+type matrixBroker struct {
+	name  string
+	local string                  // value of --local
+	start func(*testing.T) string // used if local is empty
+}
 
 func TestBrokerMatrix(t *testing.T) {
 	if !*updateMatrix {
 		t.Skip("takes about 20 minutes: run with -matrix.update")
 	}
-	page, err := os.ReadFile(matrixPage)
-	require.NoError(t, err)
-	introduction, _, found := strings.Cut(string(page), matrixMarker)
-	require.True(t, found, "%s lacks the line %q", matrixPage, matrixMarker)
+	kafka := func(version string) matrixBroker { return matrixBroker{name: "Kafka " + version, local: version} }
+	kfake := matrixBroker{name: "kfake", local: "kfake"}
+	t.Run("standard", func(t *testing.T) {
+		rewriteMatrix(t, "standard", "1", kafka("3.7.2"), kafka("3.9.2"), kafka("4.0.1"), kafka("4.4.0"), kfake,
+			matrixBroker{name: "Tansu 0.6.0", start: startTansu}, matrixBroker{name: "librdkafka 2.16.1 mock", start: startMock})
+	})
+	t.Run("share", func(t *testing.T) { rewriteMatrix(t, "share", "3", kafka("4.2.1"), kafka("4.4.0"), kfake) })
+}
 
+// rewriteMatrix replaces the generated part of matrixPage for a profile.
+func rewriteMatrix(t *testing.T, profile, nodes string, brokers ...matrixBroker) {
 	matrix, dir := []string{"check", "matrix", "--markdown"}, t.ArtifactDir()
-	for _, broker := range []struct {
-		name  string
-		local string                  // value of --local
-		start func(*testing.T) string // used if local is empty
-	}{
-		{name: "Kafka 3.7.2", local: "3.7.2"},
-		{name: "Kafka 3.9.2", local: "3.9.2"},
-		{name: "Kafka 4.0.1", local: "4.0.1"},
-		{name: "Kafka 4.4.0", local: "4.4.0"},
-		{name: "kfake", local: "kfake"},
-		{name: "Tansu 0.6.0", start: startTansu},
-		{name: "librdkafka 2.16.1 mock", start: startMock},
-	} {
+	for _, broker := range brokers {
 		report := filepath.Join(dir, broker.name+".json")
 		matrix = append(matrix, report)
 		t.Run(broker.name, func(t *testing.T) {
-			target := []string{"--local", broker.local}
+			target := []string{"--local", broker.local, "--local-nodes", nodes}
 			if broker.local == "" {
 				target = []string{"-b", broker.start(t)}
 			}
-			_, stdout, stderr := runCheck(t.Context(), append([]string{"run", "--yes", "--allow-admin", "--report", report}, target...)...)
+			_, stdout, stderr := runCheck(t.Context(), append([]string{"run", "--profile", profile, "--yes", "--allow-admin", "--report", report}, target...)...)
 			t.Log(stdout, stderr)
 		})
 	}
 	tables := requireExit(t, cli.ExitOK, matrix...) // fails if a report is missing
-	require.NoError(t, os.WriteFile(matrixPage, append([]byte(introduction+matrixMarker), tables...), 0o644))
+
+	begin, end := "<!-- Generated from the "+profile+" profile; see development.md. -->\n\n", "\n<!-- End of the generated part. -->\n"
+	page, err := os.ReadFile(matrixPage)
+	require.NoError(t, err)
+	before, rest, _ := strings.Cut(string(page), begin)
+	_, after, found := strings.Cut(rest, end)
+	require.True(t, found, "%s lacks %q or %q", matrixPage, begin, end)
+	require.NoError(t, os.WriteFile(matrixPage, []byte(before+begin+strings.ReplaceAll(string(tables), "\n## ", "\n### ")+end+after), 0o644))
 }

@@ -161,7 +161,7 @@ func TestLibrdkafkaMockFails(t *testing.T) {
 func TestShippedKnownFailingFilesHaveReasons(t *testing.T) {
 	files, err := filepath.Glob(knownDirectory + "*.txt")
 	require.NoError(t, err)
-	require.Len(t, files, 3)
+	require.Len(t, files, 5)
 	for _, file := range files {
 		known, _, err := checkreport.ReadKnownFailing(file)
 		require.NoError(t, err)

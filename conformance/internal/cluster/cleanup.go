@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -37,7 +38,7 @@ func (a *Admin) cleanupTimeout(resources int) time.Duration {
 }
 
 // CleanUp aborts open transactions by re-initializing every transactional ID,
-// then deletes groups and topics. It returns a description of each resource it
+// then deletes group configs, groups and topics. It returns a description of each resource it
 // could not remove.
 func (a *Admin) CleanUp(ctx context.Context) (left []string) {
 	ids, groups, topics := a.created.all()
@@ -66,6 +67,11 @@ func (a *Admin) CleanUp(ctx context.Context) (left []string) {
 		})
 	}
 	wg.Wait()
+	configErrs := a.deleteAll(ctx, a.created.configuredGroups(), a.deleteGroupConfigs)
+	for _, name := range slices.Sorted(maps.Keys(configErrs)) {
+		left = append(left, fmt.Sprintf("group %s: deleting its configs: %v", name, configErrs[name]))
+	}
+	groups = slices.DeleteFunc(groups, func(name string) bool { return configErrs[name] != nil }) // so that a later cleanup finds them
 	for _, kind := range []struct {
 		name  string
 		names []string

@@ -22,6 +22,8 @@ type Resources struct {
 	topics []string
 	ids    []string
 	groups []string
+	// configured holds the groups that may have configs.
+	configured []string
 	// pending holds the topics and groups of cancelled requests that got no response, until
 	// the cluster shows that they exist.
 	pending map[resource]bool
@@ -59,6 +61,21 @@ func (m *Resources) AddGroup(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.groups = append(m.groups, name)
+}
+
+// AddGroupConfigs registers the configs of a group for cleanup.
+func (m *Resources) AddGroupConfigs(group string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !slices.Contains(m.configured, group) {
+		m.configured = append(m.configured, group)
+	}
+}
+
+func (m *Resources) configuredGroups() []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Clone(m.configured)
 }
 
 // add registers a topic or group that e may have created.
@@ -127,19 +144,38 @@ func (m *Resources) Observe(e *wire.Exchange) {
 		if id := req.TransactionalID; id != nil && m.owns(*id) && !ruledOut {
 			m.AddTransactionalID(*id)
 		}
+	case *kmsg.IncrementalAlterConfigsRequest:
+		m.observeConfigs(e, req)
+	default:
+		if group, ruledOut := groupOf(e); group != "" && m.owns(group) && !ruledOut {
+			m.add(e, resource{kindGroup, group})
+		}
+	}
+}
+
+// groupOf returns the group that a request can create, or "", and whether the response rules that out.
+func groupOf(e *wire.Exchange) (group string, ruledOut bool) {
+	switch req := e.Request.(type) {
 	case *kmsg.JoinGroupRequest:
 		resp, ok := e.Response.(*kmsg.JoinGroupResponse)
-		ruledOut := ok && notCreated(resp.ErrorCode)
-		if m.owns(req.Group) && !ruledOut {
-			m.add(e, resource{kindGroup, req.Group})
-		}
+		return req.Group, ok && notCreated(resp.ErrorCode)
+	case *kmsg.ShareGroupHeartbeatRequest:
+		resp, ok := e.Response.(*kmsg.ShareGroupHeartbeatResponse)
+		return req.GroupID, ok && notCreated(resp.ErrorCode)
 	case *kmsg.OffsetCommitRequest:
-		if m.owns(req.Group) && !noneCommitted(e.Response) {
-			m.add(e, resource{kindGroup, req.Group})
-		}
+		return req.Group, noneCommitted(e.Response)
 	case *kmsg.TxnOffsetCommitRequest:
-		if m.owns(req.Group) && !noneCommitted(e.Response) {
-			m.add(e, resource{kindGroup, req.Group})
+		return req.Group, noneCommitted(e.Response)
+	}
+	return "", false
+}
+
+// observeConfigs tracks the groups whose configs a request may have set.
+func (m *Resources) observeConfigs(e *wire.Exchange, req *kmsg.IncrementalAlterConfigsRequest) {
+	codes := configCodes(e.Response)
+	for _, r := range req.Resources {
+		if r.ResourceType == kmsg.ConfigResourceTypeGroupConfig && m.owns(r.ResourceName) && !notCreated(codes[r.ResourceName]) {
+			m.AddGroupConfigs(r.ResourceName)
 		}
 	}
 }

@@ -1,8 +1,6 @@
 package harness
 
 import (
-	"slices"
-
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -24,33 +22,39 @@ const (
 // RequiredACLs maps each API to the ACLs it requires. It omits Describe where
 // Read, Write, Delete or Alter implies it.
 var RequiredACLs = map[string][]ACL{
-	"CreateTopics":               {{ResourceTopic, "Create"}},
-	"DeleteTopics":               {{ResourceTopic, "Delete"}},
-	"DeleteRecords":              {{ResourceTopic, "Delete"}},
-	"CreatePartitions":           {{ResourceTopic, "Alter"}},
-	"Produce":                    {{ResourceTopic, "Write"}},
-	"Fetch":                      {{ResourceTopic, "Read"}},
-	"OffsetForLeaderEpoch":       {{ResourceTopic, "Read"}},
-	"DescribeProducers":          {{ResourceTopic, "Read"}},
-	"DescribeConfigs":            {{ResourceTopic, "DescribeConfigs"}},
-	DescribeBrokerConfigs:        {{ResourceCluster, "DescribeConfigs"}},
-	"AlterConfigs":               {{ResourceTopic, "AlterConfigs"}},
-	"IncrementalAlterConfigs":    {{ResourceTopic, "AlterConfigs"}},
-	"InitProducerID":             {{ResourceTransactionalID, "Write"}},
-	"AddPartitionsToTxn":         {{ResourceTransactionalID, "Write"}, {ResourceTopic, "Write"}},
-	"EndTxn":                     {{ResourceTransactionalID, "Write"}},
-	"AddOffsetsToTxn":            {{ResourceTransactionalID, "Write"}, {ResourceGroup, "Read"}},
-	"TxnOffsetCommit":            {{ResourceTransactionalID, "Write"}, {ResourceGroup, "Read"}, {ResourceTopic, "Read"}},
-	"OffsetCommit":               {{ResourceGroup, "Read"}, {ResourceTopic, "Read"}},
-	"OffsetFetch":                {{ResourceGroup, "Read"}},
-	"JoinGroup":                  {{ResourceGroup, "Read"}},
-	"SyncGroup":                  {{ResourceGroup, "Read"}},
-	"LeaveGroup":                 {{ResourceGroup, "Read"}},
-	"DeleteGroups":               {{ResourceGroup, "Delete"}},
-	"WriteTxnMarkers":            {{ResourceCluster, "ClusterAction"}},
-	"ElectLeaders":               {{ResourceCluster, "Alter"}},
-	"AlterPartitionAssignments":  {{ResourceCluster, "Alter"}},
-	"ListPartitionReassignments": {{ResourceCluster, "Describe"}},
+	"CreateTopics":                  {{ResourceTopic, "Create"}},
+	"DeleteTopics":                  {{ResourceTopic, "Delete"}},
+	"DeleteRecords":                 {{ResourceTopic, "Delete"}},
+	"CreatePartitions":              {{ResourceTopic, "Alter"}},
+	"Produce":                       {{ResourceTopic, "Write"}},
+	"Fetch":                         {{ResourceTopic, "Read"}},
+	"OffsetForLeaderEpoch":          {{ResourceTopic, "Read"}},
+	"DescribeProducers":             {{ResourceTopic, "Read"}},
+	"DescribeConfigs":               {{ResourceTopic, "DescribeConfigs"}},
+	DescribeBrokerConfigs:           {{ResourceCluster, "DescribeConfigs"}},
+	"AlterConfigs":                  {{ResourceTopic, "AlterConfigs"}},
+	"IncrementalAlterConfigs":       {{ResourceTopic, "AlterConfigs"}},
+	"InitProducerID":                {{ResourceTransactionalID, "Write"}},
+	"AddPartitionsToTxn":            {{ResourceTransactionalID, "Write"}, {ResourceTopic, "Write"}},
+	"EndTxn":                        {{ResourceTransactionalID, "Write"}},
+	"AddOffsetsToTxn":               {{ResourceTransactionalID, "Write"}, {ResourceGroup, "Read"}},
+	"TxnOffsetCommit":               {{ResourceTransactionalID, "Write"}, {ResourceGroup, "Read"}, {ResourceTopic, "Read"}},
+	"OffsetCommit":                  {{ResourceGroup, "Read"}, {ResourceTopic, "Read"}},
+	"OffsetFetch":                   {{ResourceGroup, "Read"}},
+	"JoinGroup":                     {{ResourceGroup, "Read"}},
+	"SyncGroup":                     {{ResourceGroup, "Read"}},
+	"LeaveGroup":                    {{ResourceGroup, "Read"}},
+	"ShareFetch":                    {{ResourceGroup, "Read"}, {ResourceTopic, "Read"}},
+	"ShareAcknowledge":              {{ResourceGroup, "Read"}, {ResourceTopic, "Read"}},
+	"AlterShareGroupOffsets":        {{ResourceGroup, "Read"}, {ResourceTopic, "Read"}},
+	"ShareGroupHeartbeat":           {{ResourceGroup, "Read"}},
+	"IncrementalAlterConfigs:group": {{ResourceGroup, "AlterConfigs"}},
+	"DescribeConfigs:group":         {{ResourceGroup, "AlterConfigs"}}, // which implies DescribeConfigs
+	"DeleteGroups":                  {{ResourceGroup, "Delete"}},
+	"WriteTxnMarkers":               {{ResourceCluster, "ClusterAction"}},
+	"ElectLeaders":                  {{ResourceCluster, "Alter"}},
+	"AlterPartitionAssignments":     {{ResourceCluster, "Alter"}},
+	"ListPartitionReassignments":    {{ResourceCluster, "Describe"}},
 }
 
 // resourceOf maps authorization error codes to resource types.
@@ -86,12 +90,20 @@ func missingACLHint(req kmsg.Request, code int16) string {
 // which requires a different ACL than on a topic.
 const DescribeBrokerConfigs = "DescribeConfigs:broker"
 
+// requestName returns the RequiredACLs key of a request.
 func requestName(req kmsg.Request) string {
-	name := kmsg.NameForKey(req.Key())
-	if configs, ok := req.(*kmsg.DescribeConfigsRequest); ok && slices.ContainsFunc(configs.Resources, func(r kmsg.DescribeConfigsRequestResource) bool {
-		return r.ResourceType == kmsg.ConfigResourceTypeBroker
-	}) {
-		return DescribeBrokerConfigs
+	var kind kmsg.ConfigResourceType
+	switch req := req.(type) {
+	case *kmsg.DescribeConfigsRequest:
+		for _, r := range req.Resources {
+			kind = r.ResourceType
+		}
+	case *kmsg.IncrementalAlterConfigsRequest:
+		for _, r := range req.Resources {
+			kind = r.ResourceType
+		}
 	}
-	return name
+	return kmsg.NameForKey(req.Key()) + configSuffixes[kind]
 }
+
+var configSuffixes = map[kmsg.ConfigResourceType]string{kmsg.ConfigResourceTypeBroker: ":broker", kmsg.ConfigResourceTypeGroupConfig: ":group"}

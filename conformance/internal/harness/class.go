@@ -43,8 +43,8 @@ func Worse(a, b Outcome) Outcome {
 }
 
 // Profile is a set of scenarios. Standard includes Smoke, and Extended includes
-// Standard. Destructive contains only the scenarios that need a broker hook, and
-// Soak only the long-running ones.
+// Standard. Destructive contains only the scenarios that need a broker hook,
+// Soak only the long-running ones, and Share only those of share groups.
 type Profile string
 
 // Scenario profiles.
@@ -54,14 +54,15 @@ const (
 	Extended    Profile = "extended"
 	Destructive Profile = "destructive"
 	Soak        Profile = "soak"
+	Share       Profile = "share"
 )
 
 // profiles lists all profiles, smallest first.
-var profiles = []Profile{Smoke, Standard, Extended, Destructive, Soak}
+var profiles = []Profile{Smoke, Standard, Extended, Destructive, Soak, Share}
 
 // Includes reports whether p runs the scenarios of the given profile.
 func (p Profile) Includes(other Profile) bool {
-	if p == Destructive || p == Soak {
+	if p == Destructive || p == Soak || p == Share {
 		return other == p
 	}
 	return slices.Index(profiles, other) <= slices.Index(profiles, p)

@@ -129,19 +129,24 @@ func (t *T) BrokerConfig(broker int32, name string) (value int64, ok, denied boo
 // not report it, the scenario is skipped as if the config had been rejected.
 func (t *T) TopicConfig(topic, name string) string {
 	actual, e := t.describeConfig(wire.Bootstrap, kmsg.ConfigResourceTypeTopic, topic, name)
-	if e.Err != nil {
-		t.StopRequestFailed("DescribeConfigs for "+topic, e)
-	}
-	for _, r := range e.Response.(*kmsg.DescribeConfigsResponse).Resources {
-		if r.ErrorCode != 0 {
-			t.skipIfDeclined("DescribeConfigs for "+topic, e.Request, r.ErrorCode)
-		}
-	}
+	t.requireDescribed(topic, e)
 	if actual == nil {
 		t.Notef("the cluster does not report %s for topics", name)
 		t.Skip(ReasonConfigRejected, "the cluster does not report "+name+" for topics")
 	}
 	return *actual
+}
+
+// requireDescribed stops or skips the scenario if a DescribeConfigs request has failed.
+func (t *T) requireDescribed(resource string, e *wire.Exchange) {
+	if e.Err != nil {
+		t.StopRequestFailed("DescribeConfigs for "+resource, e)
+	}
+	for _, r := range e.Response.(*kmsg.DescribeConfigsResponse).Resources {
+		if r.ErrorCode != 0 {
+			t.skipIfDeclined("DescribeConfigs for "+resource, e.Request, r.ErrorCode)
+		}
+	}
 }
 
 // SkipConfigMismatch skips the scenario because a topic config differs from the

@@ -71,6 +71,8 @@ func (s *footprintRecorder) record(e *wire.Exchange) {
 		s.groups[req.Group] = true
 	case *kmsg.AddOffsetsToTxnRequest:
 		s.groups[req.Group] = true
+	case *kmsg.ShareGroupHeartbeatRequest:
+		s.groups[req.GroupID] = true
 	case *kmsg.JoinGroupRequest:
 		s.groups[req.Group] = true
 	}

@@ -38,6 +38,7 @@ const (
 	ReasonMaxTime        = "max-time"
 	ReasonFailFast       = "fail-fast"
 	ReasonNoTiering      = "no-tiered-storage"
+	ReasonNoShareGroups  = "no-share-groups"
 )
 
 // RequiresAPI requires support for an API at the given version or later.
@@ -82,6 +83,12 @@ var (
 			return ""
 		}
 		return ReasonNoTiering
+	}}
+	RequiresShareGroups = Prerequisite{description: "share groups (share.version 1)", missing: func(f *cluster.Features, _ *Options) string {
+		if f.Versions.Features["share.version"] >= 1 && f.Supports(kmsg.ShareGroupHeartbeat, 1) && f.Supports(kmsg.ShareFetch, 1) {
+			return ""
+		}
+		return ReasonNoShareGroups
 	}}
 	RequiresHook = Prerequisite{description: "a broker hook", missing: func(_ *cluster.Features, c *Options) string {
 		if c.Hook != nil {

@@ -2,6 +2,8 @@ package harness
 
 import (
 	"strconv"
+	"strings"
+	"time"
 
 	"example.com/readcommitted/conformance/internal/model"
 )
@@ -35,4 +37,19 @@ func (p *RecordingProducer) Fill(size int, afterBatch func()) {
 		afterBatch()
 	}
 	p.Padding = 0
+}
+
+// CleanerTimeout limits the wait for the log cleaner, which sleeps 15 s between
+// rounds in Apache Kafka.
+const CleanerTimeout = 2 * time.Minute
+
+// NewCompactedPartition is like SmallSegments, with prompt compaction. It skips
+// the scenario if the cluster does not support compaction.
+func (t *T) NewCompactedPartition(configs ...string) (model.Partition, int) {
+	p, size := t.SmallSegments(append(configs, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0.01")...)
+	if policy := t.TopicConfig(p.Topic, "cleanup.policy"); !strings.Contains(policy, "compact") {
+		t.SkipConfigMismatch("cleanup.policy", policy, "compact")
+	}
+	t.MarkCompacted()
+	return p, size
 }

@@ -53,6 +53,7 @@ type T struct {
 	values              int                  // number of record values generated
 	endings             map[string]time.Time // time of the last request that may end a transaction, by transactional ID
 	topics              []string
+	shareGroups         []*ShareGroup
 	partitionStates     map[model.Partition]*partitionState
 	order               []model.Partition // keys of partitionStates in insertion order
 	fetches             []*model.FetchObservation
@@ -242,6 +243,9 @@ func (t *T) execute() {
 	end := t.Try(func() { t.Case.Run(t) })
 	t.checkReducedTimeouts()
 	t.restoreBrokers()
+	for _, g := range t.shareGroups {
+		g.RemoveMembers()
+	}
 	if checkStop := t.Try(t.checkInvariants); end == nil {
 		end = checkStop
 	}

@@ -34,5 +34,5 @@ type Mutant struct {
 
 // All returns every mutant, grouped by subject.
 func All() []Mutant {
-	return slices.Concat(abortedListMutants, lsoMutants, protocolMutants, batchMutants, requestMutants, markerMutants, fencingMutants, txnV2Mutants, txnOffsetMutants, storageMutants, failoverMutants, intermittentMutants, consumerMutants)
+	return slices.Concat(abortedListMutants, lsoMutants, protocolMutants, batchMutants, requestMutants, markerMutants, fencingMutants, txnV2Mutants, txnOffsetMutants, storageMutants, failoverMutants, intermittentMutants, consumerMutants, shareMutants)
 }

@@ -1,6 +1,7 @@
 package trace
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -21,7 +22,7 @@ func describe(e *wire.Exchange) string {
 		fmt.Fprintf(&b, ": %v", e.Err)
 		return b.String()
 	}
-	b.WriteString(describeResponse(e.Request, e.Response))
+	b.WriteString(cmp.Or(describeShare(e), describeResponse(e.Request, e.Response)))
 	if e.Throttled() {
 		fmt.Fprintf(&b, " (throttled %d ms)", e.ThrottleMillis())
 	}

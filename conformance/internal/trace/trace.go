@@ -48,6 +48,7 @@ const readOnly kmsg.Key = -1
 var writeAPIs = []kmsg.Key{
 	kmsg.InitProducerID, kmsg.AddPartitionsToTxn, kmsg.AddOffsetsToTxn, kmsg.Produce, kmsg.TxnOffsetCommit, kmsg.OffsetCommit,
 	kmsg.EndTxn, kmsg.WriteTxnMarkers, kmsg.DeleteRecords, kmsg.CreateTopics, kmsg.DeleteTopics, kmsg.JoinGroup,
+	kmsg.ShareAcknowledge, kmsg.AlterShareGroupOffsets,
 }
 
 // pinnedAPIs are the APIs whose latest request is always included in the

@@ -11,12 +11,13 @@ import (
 // its response. Without it, the cleanup could overtake the request.
 const cancelGrace = 2 * time.Second
 
-// mayCreate reports whether req can create a topic, group or transactional ID.
+// mayCreate reports whether req can create a topic, group, config or transactional ID.
 func mayCreate(req kmsg.Request) bool {
 	switch req := req.(type) {
 	case *kmsg.MetadataRequest:
 		return req.AllowAutoTopicCreation
-	case *kmsg.CreateTopicsRequest, *kmsg.InitProducerIDRequest, *kmsg.JoinGroupRequest, *kmsg.OffsetCommitRequest, *kmsg.TxnOffsetCommitRequest:
+	case *kmsg.CreateTopicsRequest, *kmsg.InitProducerIDRequest, *kmsg.JoinGroupRequest, *kmsg.OffsetCommitRequest, *kmsg.TxnOffsetCommitRequest,
+		*kmsg.ShareGroupHeartbeatRequest, *kmsg.IncrementalAlterConfigsRequest:
 		return true
 	default:
 		return false

@@ -144,6 +144,9 @@ func (p *Plan) leftovers(keep bool) []string {
 		}
 		lines = append(lines, "the transactional IDs, with no open transaction; clients cannot delete them, and they expire after transactional.id.expiration.ms (7 days by default)")
 	}
+	if slices.Contains(p.Footprint.Requests, "ShareFetch") {
+		lines = append(lines, "records in __share_group_state; the cluster creates this topic if it does not exist")
+	}
 	return append(lines, "records in __transaction_state and __consumer_offsets; the cluster creates these topics if they do not exist")
 }
 

@@ -28,6 +28,7 @@ selects the scenarios:
   extended     standard, plus storage, leader changes and network faults
   destructive  kills and pauses brokers; needs --hook or --local VERSION
   soak         long-running scenarios; takes minutes, or --soak-time
+  share        the broker's own filter for share groups; needs Kafka 4.2
 
 Without --yes, rcc prints the plan and prompts for confirmation on the terminal.
 --local starts temporary brokers, and implies --yes and --allow-admin.

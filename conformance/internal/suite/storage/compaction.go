@@ -185,18 +185,8 @@ type compacted struct {
 	filler *harness.RecordingProducer // writes padding to roll segments
 }
 
-// cleanerTimeout limits the wait for the log cleaner, which sleeps 15 s between
-// rounds in Apache Kafka.
-const cleanerTimeout = 2 * time.Minute
-
-// newCompacted creates a partition configured for prompt compaction. It skips
-// the scenario if the cluster does not support compaction.
 func newCompacted(t *harness.T, configs ...string) *compacted {
-	p, size := t.SmallSegments(append(configs, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0.01")...)
-	if policy := t.TopicConfig(p.Topic, "cleanup.policy"); !strings.Contains(policy, "compact") {
-		t.SkipConfigMismatch("cleanup.policy", policy, "compact")
-	}
-	t.MarkCompacted()
+	p, size := t.NewCompactedPartition(configs...)
 	c := &compacted{ExpectedLog: &harness.ExpectedLog{T: t, Partition: p}, size: size}
 	c.filler = c.NewProducer()
 	for i := range harness.LargeBatchRecords {
@@ -344,8 +334,8 @@ func (c *compacted) wantCleaned(class harness.Class, l *model.Log) (cleaned, cor
 		if !correct || left == 0 {
 			break
 		}
-		if time.Since(begun) > c.T.Scale(cleanerTimeout) {
-			c.T.Notef("%d superseded records were removed and %d remained after %v", removed, left, c.T.Scale(cleanerTimeout))
+		if time.Since(begun) > c.T.Scale(harness.CleanerTimeout) {
+			c.T.Notef("%d superseded records were removed and %d remained after %v", removed, left, c.T.Scale(harness.CleanerTimeout))
 			break
 		}
 		c.T.Sleep(wait, "the log cleaner")

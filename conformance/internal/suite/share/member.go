@@ -1,0 +1,126 @@
+package share
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"example.com/readcommitted/conformance/internal/harness"
+)
+
+// ackType is an acknowledge type of KIP-932.
+type ackType int8
+
+const (
+	gap     ackType = 0 // the offset has no record
+	accept  ackType = 1
+	release ackType = 2 // the record is to be delivered again
+)
+
+// defaultLimit is that of the Java client.
+var defaultLimit = harness.ShareLimit{Records: 500}
+
+// member reads a queue.
+type member struct {
+	*harness.ShareMember
+	q     *queue
+	limit harness.ShareLimit
+	// held has an entry for each acquired offset that is not acknowledged. It is true for a record.
+	held   map[int64]bool
+	broker int32 // of the latest response
+}
+
+// join syncs the queue, and adds a member.
+func (q *queue) join() *member {
+	q.sync()
+	return &member{ShareMember: q.group.Join(q.Partition), q: q, limit: defaultLimit, held: map[int64]bool{}}
+}
+
+// fetch sends one ShareFetch and checks the response.
+func (m *member) fetch() harness.ShareFetchResult {
+	result := m.Fetch(m.limit)
+	records := m.q.check(&result)
+	for _, r := range result.AcquiredRecords {
+		for offset := r.FirstOffset; offset <= r.LastOffset; offset++ {
+			m.held[offset] = slices.Contains(records, offset)
+		}
+	}
+	m.broker = result.Broker
+	return result
+}
+
+// acknowledge acknowledges all held offsets.
+func (m *member) acknowledge(as ackType) {
+	var acks []harness.Acknowledgement
+	for _, offset := range slices.Sorted(maps.Keys(m.held)) {
+		if len(acks) == 0 || acks[len(acks)-1].LastOffset != offset-1 {
+			acks = append(acks, harness.Acknowledgement{FirstOffset: offset})
+		}
+		kind := gap
+		if m.held[offset] {
+			kind = as
+		}
+		last := &acks[len(acks)-1]
+		last.LastOffset = offset
+		last.AcknowledgeTypes = append(last.AcknowledgeTypes, int8(kind))
+	}
+	if len(acks) > 0 {
+		m.Acknowledge(acks)
+	}
+	if as == release {
+		m.abandon()
+	}
+	clear(m.held)
+}
+
+// abandon forgets the held records, which the broker must then deliver again.
+func (m *member) abandon() {
+	for offset := range m.held {
+		delete(m.q.received, offset)
+	}
+	clear(m.held)
+}
+
+// acquire fetches until a missing record arrives, if there is one. It calls handle after each response.
+func (m *member) acquire(handle func()) {
+	q := m.q
+	timeout := q.t.Scale(harness.SettleTimeout) + q.lockWait
+	deadline := time.Now().Add(timeout)
+	for before := len(q.missing()); before > 0 && len(q.missing()) >= before; {
+		if time.Now().After(deadline) {
+			q.failStalled(timeout)
+		}
+		result := m.fetch()
+		deadline = deadline.Add(result.Throttled)
+		handle()
+		if len(result.AcquiredRecords) > 0 {
+			continue
+		}
+		q.t.Sleep(harness.PollInterval, "a record") // an error returns at once
+		if q.compacted {
+			q.sync()
+		}
+	}
+}
+
+// acquireAll acquires all missing records, and then the offsets after them, which may be hidden ones.
+func (m *member) acquireAll(handle func()) {
+	for len(m.q.missing()) > 0 {
+		m.acquire(handle)
+	}
+	for range m.q.want.Log.End - m.q.want.LastOffset() {
+		result := m.fetch()
+		handle()
+		if len(result.AcquiredRecords) == 0 {
+			return
+		}
+	}
+}
+
+// hold acquires everything, and acknowledges nothing.
+func (m *member) hold() { m.acquireAll(func() {}) }
+
+// drain acquires everything, and accepts each response.
+func (m *member) drain() { m.acquireAll(m.accept) }
+
+func (m *member) accept() { m.acknowledge(accept) }
