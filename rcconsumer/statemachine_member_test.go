@@ -172,6 +172,7 @@ func (m *smMachine) applyAssignments(c *smMember, concurrent bool) {
 				state.cursor = append(state.cursor, m.config.start.in(at.incarnation))
 			}
 			state.mustReset = false
+			m.followLookups(c) // the next assignment may start at the commit of this lookup
 			if !m.config.realClock && (m.config.start == smAtEnd || m.config.reset == smAtEnd) {
 				m.disturb(0) // a lookup follows
 			}
