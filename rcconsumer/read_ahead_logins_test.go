@@ -120,6 +120,17 @@ func TestConsumerThatStopsPollingStopsLoggingIn(t *testing.T) {
 	}, saslCluster...)
 }
 
+func TestQuickLoginsFollowEachOtherSooner(t *testing.T) {
+	skipLargeBacklog(t)
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		newBulkBroker(env, 1024)
+		b, c := newBacklog(env, tcp(4*time.Millisecond))
+		new(drain).start(t, c)
+		env.Sleep(450 * time.Millisecond)
+		require.Equal(t, 4, b.extraConnections())
+	})
+}
+
 func TestConsumersOfAProcessShareARateOfLogins(t *testing.T) {
 	skipLargeBacklog(t)
 	t.Parallel()
@@ -129,7 +140,7 @@ func TestConsumersOfAProcessShareARateOfLogins(t *testing.T) {
 		interval time.Duration
 	}{
 		"SASL":    {saslCluster, saslLogin, time.Second},
-		"no SASL": {nil, kgo.WithHooks(), 100 * time.Millisecond},
+		"no SASL": {nil, kgo.WithHooks(), 250 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {

@@ -1,7 +1,6 @@
 package neighbour
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -10,8 +9,13 @@ import (
 const (
 	// An extra login follows any other login of the process to that broker by one of these. A
 	// small managed broker may allow only four SASL logins a second, for all its clients.
-	loginInterval     = 100 * time.Millisecond
+	loginInterval     = 250 * time.Millisecond
 	saslLoginInterval = time.Second
+	// quickLoginInterval replaces loginInterval after a login that took less than quickLogin, so the
+	// broker is near and not busy. On a distant link it would open connections before a run can tell
+	// that they gain nothing.
+	quickLoginInterval = 100 * time.Millisecond
+	quickLogin         = 10 * time.Millisecond
 
 	// loginsPerConnection bounds the logins of a holder in any minute, for each connection that
 	// it may have.
@@ -26,8 +30,8 @@ const (
 // Holder accounts for the extra connections of one consumer to one broker. It is safe for
 // concurrent use.
 type Holder struct {
-	p        *Process
-	interval time.Duration
+	p    *Process
+	sasl bool
 
 	// These are guarded by p.mu.
 	broker      *broker // nil unless the holder has joined
@@ -38,12 +42,20 @@ type Holder struct {
 }
 
 // NewHolder returns a holder for a consumer that uses SASL or not.
-func (p *Process) NewHolder(sasl bool) *Holder {
-	interval := loginInterval
-	if sasl {
-		interval = saslLoginInterval
+func (p *Process) NewHolder(sasl bool) *Holder { return &Holder{p: p, sasl: sasl} }
+
+// interval returns the time between two logins. The caller holds p.mu.
+func (h *Holder) interval() time.Duration {
+	switch latest := h.broker.recent[1]; {
+	case h.p.LoginInterval > 0:
+		return h.p.LoginInterval
+	case h.sasl:
+		return saslLoginInterval
+	case 0 < latest && latest < quickLogin:
+		return quickLoginInterval
+	default:
+		return loginInterval
 	}
-	return &Holder{p: p, interval: cmp.Or(p.LoginInterval, interval)}
 }
 
 // Join claims a share of the connections to an address. The other methods require it.
@@ -88,7 +100,7 @@ func (h *Holder) Admit(limit int, now time.Time) (admitted bool, wait time.Durat
 	if full || len(b.pending) > 0 || len(h.logins) >= loginsPerConnection*limit {
 		return false, 0
 	}
-	if wait := b.nextLogin(h.interval).Sub(now); wait > 0 {
+	if wait := b.nextLogin(h.interval()).Sub(now); wait > 0 {
 		return false, wait
 	}
 	if h.connections == 0 {

@@ -185,7 +185,7 @@ func TestLoginsStayWithinTheirLimits(t *testing.T) {
 		const limit = 8
 		f := newFixture()
 		sasl := rapid.Bool().Draw(t, "SASL")
-		interval := map[bool]time.Duration{false: 100 * ms, true: time.Second}[sasl]
+		interval := map[bool]time.Duration{false: 250 * ms, true: time.Second}[sasl]
 		type state struct {
 			*neighbour.Holder
 			open   int
