@@ -2,6 +2,7 @@ package conformance
 
 import (
 	"context"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -43,6 +44,7 @@ func TestShareProfileOnKafka(t *testing.T) {
 		if symptom, known := stalls[r.ID]; known {
 			require.Equal(t, Fail, r.Outcome, r.ID)
 			require.Contains(t, r.Findings[0].Observed, symptom)
+			require.Equal(t, r.ID == "G-10", strings.Contains(strings.Join(r.Findings[0].Exchanges, " "), "UNKNOWN_SERVER_ERROR"))
 		} else if r.Reason != ReasonFewBrokers {
 			require.Equal(t, Pass, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
 		}
@@ -76,6 +78,31 @@ func TestShareGroupThatPassesACommittedRecordFailsAtOnce(t *testing.T) {
 	require.Equal(t, Fail, r.Outcome)
 	require.Contains(t, r.Findings[0].Observed, "lost below the group's start offset 20")
 	require.Empty(t, r.Facts, "there is no second attempt")
+}
+
+func TestShareFetchThatAClientCannotUseFails(t *testing.T) {
+	t.Parallel()
+	type partition = kmsg.ShareFetchResponseTopicPartition
+	for observed, forge := range map[string]func(*partition){
+		"wrong CRC":            func(p *partition) { p.Records[17] ^= 1 },
+		"out of order":         func(p *partition) { p.Records = slices.Concat(p.Records, p.Records) },
+		"acquired twice":       func(p *partition) { p.AcquiredRecords = slices.Repeat(p.AcquiredRecords, 50_000) },
+		"another partition":    func(p *partition) { p.Partition++ },
+		"not in the log":       func(p *partition) { p.AcquiredRecords[0].LastOffset = math.MaxInt64 },
+		"UNKNOWN_SERVER_ERROR": func(p *partition) { p.ErrorCode = -1 },
+	} {
+		t.Run(observed, func(t *testing.T) {
+			r, _ := runWithFault(t, mutant.Fault{Keys: []kmsg.Key{kmsg.ShareFetch}, Response: func(c *mutant.Call) {
+				for _, topic := range c.Response.(*kmsg.ShareFetchResponse).Topics {
+					if p := &topic.Partitions[0]; len(p.AcquiredRecords) > 0 {
+						forge(p)
+					}
+				}
+			}}, nil, "G-01")
+			require.Equal(t, Fail, r.Outcome, r.Reason)
+			require.Contains(t, r.Findings[0].Observed, observed)
+		})
+	}
 }
 
 func TestShareGroupsAreRemovedAfterAnInterrupt(t *testing.T) {

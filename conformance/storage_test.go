@@ -1,9 +1,13 @@
 package conformance
 
 import (
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/conformance/internal/harness/harnesstest"
 	"example.com/readcommitted/conformance/internal/mutant"
@@ -24,6 +28,18 @@ func TestCompactionScenariosPass(t *testing.T) {
 		t.Log(r.ID, r.Outcome, r.Reason, r.Duration, r.Facts)
 		require.Equal(t, Pass, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
 	}
+}
+
+func TestDeleteRecordsIsRepeatedAfterItsTimeout(t *testing.T) {
+	t.Parallel()
+	var once sync.Once
+	r, _ := runWithFault(t, mutant.Fault{Keys: []kmsg.Key{kmsg.DeleteRecords}, Response: func(c *mutant.Call) {
+		once.Do(func() {
+			time.Sleep(11 * time.Second) // on virtual time
+			c.Response.(*kmsg.DeleteRecordsResponse).Topics[0].Partitions[0].ErrorCode = kerr.RequestTimedOut.Code
+		})
+	}}, nil, "S-05")
+	require.Equal(t, Pass, r.Outcome, r.Reason)
 }
 
 func TestTieredStorageScenario(t *testing.T) {

@@ -68,6 +68,10 @@ func (t *T) DeleteRecords(p model.Partition, below int64) {
 	topic.Topic = p.Topic
 	topic.Partitions = append(topic.Partitions, partition)
 	req.Topics = append(req.Topics, topic)
+	// The broker waits for the followers, and one timeout would use up the time for retries.
+	if t.deleteOnce(p, req).OK() {
+		return
+	}
 	if r := t.Retry("DeleteRecords", func() Response { return t.deleteOnce(p, req) }); !r.OK() {
 		r.SkipOrStop(t, "DeleteRecords for "+p.String())
 	}

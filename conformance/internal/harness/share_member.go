@@ -19,7 +19,7 @@ const (
 	// assignmentTimeout allows for the creation of the share state topic, after which Apache
 	// Kafka may take 30 s to try an assignment again.
 	assignmentTimeout = 45 * time.Second
-	// shareMaxWait is the max wait of a ShareFetch.
+	// shareMaxWait is the max wait of a ShareFetch. It is not scaled, because locks are not.
 	shareMaxWait = 250 * time.Millisecond
 	// RecordLimitVersion is the first ShareFetch version with [ShareLimit.Exact] (KIP-1206).
 	RecordLimitVersion = 2
@@ -146,7 +146,7 @@ func (m *ShareMember) tryFetch(limit ShareLimit) (ShareFetchResult, Response) {
 	req.GroupID = &m.g.Name
 	req.MemberID = &m.id
 	req.ShareSessionEpoch = m.sessionEpoch
-	req.MaxWaitMillis = int32(t.Scale(shareMaxWait).Milliseconds())
+	req.MaxWaitMillis = int32(shareMaxWait.Milliseconds())
 	req.MinBytes = 1
 	req.MaxBytes = 1 << 20
 	req.MaxRecords = limit.Records
@@ -162,6 +162,10 @@ func (m *ShareMember) tryFetch(limit ShareLimit) (ShareFetchResult, Response) {
 	result := ShareFetchResult{Broker: m.broker, Lock: time.Duration(resp.AcquisitionLockTimeoutMillis) * time.Millisecond}
 	for _, topic := range resp.Topics {
 		for _, partition := range topic.Partitions {
+			if len(resp.Topics) > 1 || len(topic.Partitions) > 1 || topic.TopicID != req.Topics[0].TopicID || partition.Partition != p.Index {
+				t.ExpectSafe(Must, false, p, -1, "a ShareFetch response for the requested partition", "another partition, or several")
+				t.Stop(Fail, "")
+			}
 			result.ShareFetchResponseTopicPartition = partition
 		}
 	}

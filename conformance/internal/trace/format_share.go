@@ -20,8 +20,26 @@ func describeShare(e *wire.Exchange) string {
 		return describeShareFetch(e.Request.(*kmsg.ShareFetchRequest), resp)
 	case *kmsg.ShareAcknowledgeResponse:
 		return describeShareAcknowledge(e.Request.(*kmsg.ShareAcknowledgeRequest), resp)
+	case *kmsg.AlterShareGroupOffsetsResponse:
+		starts := itemList{prefix: " start offset "}
+		for _, topic := range e.Request.(*kmsg.AlterShareGroupOffsetsRequest).Topics {
+			for _, p := range topic.Partitions {
+				starts.add("%d", p.StartOffset)
+			}
+		}
+		return starts.String() + ": " + wire.ErrorName(resp.ErrorCode)
 	}
 	return ""
+}
+
+// mayHaveAcquired reports whether resp is a ShareFetch response with an acquired range or an error.
+func mayHaveAcquired(resp kmsg.Response) bool {
+	fetched, ok := resp.(*kmsg.ShareFetchResponse)
+	return ok && slices.ContainsFunc(fetched.Topics, func(t kmsg.ShareFetchResponseTopic) bool {
+		return slices.ContainsFunc(t.Partitions, func(p kmsg.ShareFetchResponseTopicPartition) bool {
+			return p.ErrorCode != 0 || len(p.AcquiredRecords) > 0
+		})
+	})
 }
 
 func describeShareFetch(req *kmsg.ShareFetchRequest, resp *kmsg.ShareFetchResponse) string {

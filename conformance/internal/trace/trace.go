@@ -53,7 +53,7 @@ var writeAPIs = []kmsg.Key{
 
 // pinnedAPIs are the APIs whose latest request is always included in the
 // evidence.
-var pinnedAPIs = []kmsg.Key{kmsg.InitProducerID, kmsg.AddPartitionsToTxn, kmsg.Produce, kmsg.EndTxn, kmsg.WriteTxnMarkers, kmsg.DeleteRecords}
+var pinnedAPIs = []kmsg.Key{kmsg.InitProducerID, kmsg.AddPartitionsToTxn, kmsg.Produce, kmsg.EndTxn, kmsg.WriteTxnMarkers, kmsg.DeleteRecords, kmsg.ShareFetch}
 
 // Entry formats the step as a trace entry.
 func (s Step) Entry() Entry {
@@ -65,7 +65,7 @@ func (s Step) Entry() Entry {
 		when = time.Now()
 	}
 	out := Entry{first: when, last: when, count: 1, text: describe(e), partitions: partitionsIn(e.Request), writeKey: readOnly}
-	if key := kmsg.Key(e.Request.Key()); slices.Contains(writeAPIs, key) {
+	if key := kmsg.Key(e.Request.Key()); slices.Contains(writeAPIs, key) || mayHaveAcquired(e.Response) {
 		out.writeKey = key
 	}
 	return out

@@ -39,12 +39,7 @@ func (q *queue) join() *member {
 // fetch sends one ShareFetch and checks the response.
 func (m *member) fetch() harness.ShareFetchResult {
 	result := m.Fetch(m.limit)
-	records := m.q.check(&result)
-	for _, r := range result.AcquiredRecords {
-		for offset := r.FirstOffset; offset <= r.LastOffset; offset++ {
-			m.held[offset] = slices.Contains(records, offset)
-		}
-	}
+	maps.Copy(m.held, m.q.check(&result))
 	m.broker = result.Broker
 	return result
 }
@@ -86,14 +81,16 @@ func (m *member) acquire(handle func()) {
 	q := m.q
 	timeout := q.t.Scale(harness.SettleTimeout) + q.lockWait
 	deadline := time.Now().Add(timeout)
-	for before := len(q.missing()); before > 0 && len(q.missing()) >= before; {
-		if time.Now().After(deadline) {
+	missing := q.missing()
+	for fetches := 0; len(missing) > 0 && len(q.missing()) >= len(missing); fetches++ {
+		// A broker may need a request for each aborted batch, however slow those are.
+		if time.Now().After(deadline) && fetches > q.want.Log.Search(missing[0]) {
 			q.failStalled(timeout)
 		}
 		result := m.fetch()
 		deadline = deadline.Add(result.Throttled)
 		handle()
-		if len(result.AcquiredRecords) > 0 {
+		if len(result.AcquiredRecords) > 0 && result.ErrorCode == 0 {
 			continue
 		}
 		q.t.Sleep(harness.PollInterval, "a record") // an error returns at once
@@ -103,15 +100,21 @@ func (m *member) acquire(handle func()) {
 	}
 }
 
+// emptyResponses is the number of responses without an offset that end a read.
+const emptyResponses = 2
+
 // acquireAll acquires all missing records, and then the offsets after them, which may be hidden ones.
 func (m *member) acquireAll(handle func()) {
 	for len(m.q.missing()) > 0 {
 		m.acquire(handle)
 	}
-	for range m.q.want.Log.End - m.q.want.LastOffset() {
-		result := m.fetch()
+	empty := 0
+	for range emptyResponses + m.q.want.Log.End - m.q.want.LastOffset() {
+		if len(m.fetch().AcquiredRecords) == 0 {
+			empty++
+		}
 		handle()
-		if len(result.AcquiredRecords) == 0 {
+		if empty == emptyResponses {
 			return
 		}
 	}

@@ -44,7 +44,9 @@ func tail(t *harness.T) {
 		t.Notef("at lag 0, the stored start offset is %d and the log ends at %d", progress.StartOffset, end)
 		q.WriteNonTransactional(1)
 	}
-	m.drainUntil(fmt.Sprintf("a start offset of at least %d", end), func(p harness.ShareProgress) bool { return p.StartOffset >= end })
+	m.drainUntil(fmt.Sprintf("a start offset between %d and the end of the log", end), func(p harness.ShareProgress) bool {
+		return end <= p.StartOffset && p.StartOffset <= q.want.End
+	})
 }
 
 // drainUntil drains the queue until the group's stored state is as expected, or stops the scenario.
@@ -56,6 +58,9 @@ func (m *member) drainUntil(expected string, ok func(harness.ShareProgress) bool
 		got = q.group.Progress(q.Partition)
 		return ok(got)
 	}) {
+		if got.Lag < 0 {
+			t.InconclusiveCausef(harness.CausePrecondition, "the cluster does not know the lag of %s", q.group.Name)
+		}
 		t.ReportAs(harness.Live, q.Partition, q.want.End, expected, fmt.Sprintf("start offset %d and lag %d", got.StartOffset, got.Lag))
 		t.Stop(harness.Fail, "")
 	}

@@ -75,16 +75,18 @@ func (q *queue) fail(offset int64, expected, observed string) {
 	q.t.Stop(harness.Fail, "")
 }
 
-// check verifies a response, and returns the offsets of the records that it has acquired. Its
-// ranges may also cover markers and compacted offsets, and its bytes any batch.
-func (q *queue) check(result *harness.ShareFetchResult) (offsets []int64) {
-	if result.ErrorCode != 0 {
+// check verifies a response. It returns an entry for each acquired offset, which is false for a
+// marker or a compacted offset. The response's bytes may also have batches that it does not acquire.
+func (q *queue) check(result *harness.ShareFetchResult) map[int64]bool {
+	if result.ErrorCode != 0 { // a client ignores the records
 		q.fetchError = result.ErrorCode
+		return nil
 	}
 	if q.awaitsLocks {
 		q.lockWait = max(q.lockWait, result.Lock)
 	}
-	batches, _, _ := model.Parse(result.Records) // a corrupt batch shows as a missing one
+	acquired := map[int64]bool{}
+	batches, _, _ := model.Parse(result.Records) // a malformed batch shows as a missing one
 	for _, r := range result.AcquiredRecords {
 		if q.mismatch(r, batches) != nil {
 			q.sync() // compaction or a duplicate marker may have changed the log
@@ -93,13 +95,19 @@ func (q *queue) check(result *harness.ShareFetchResult) (offsets []int64) {
 			q.fail(m.Offset, "only visible records are acquired, and the response contains them",
 				fmt.Sprintf("%d..%d is acquired: %s", r.FirstOffset, r.LastOffset, m.Description))
 		}
+		for offset := r.FirstOffset; offset <= r.LastOffset; offset++ {
+			if _, twice := acquired[offset]; twice {
+				q.fail(offset, "the acquired ranges do not overlap", fmt.Sprintf("offset %d is acquired twice", offset))
+			}
+			acquired[offset] = false
+		}
 		returned, _ := recordsIn(r, batches)
 		for _, record := range returned {
-			offsets = append(offsets, record.Offset)
+			acquired[record.Offset] = true
 			q.received[record.Offset] = true
 		}
 	}
-	return offsets
+	return acquired
 }
 
 type acquiredRange = kmsg.ShareFetchResponseTopicPartitionAcquiredRecord
@@ -142,6 +150,12 @@ func recordsIn(r acquiredRange, batches []model.Batch) (out []harness.Record, er
 		b := &batches[i]
 		if b.Control() || b.Last < r.FirstOffset || b.Base > r.LastOffset {
 			continue
+		}
+		if !b.CRCValid {
+			return nil, fmt.Errorf("the batch at %d has a wrong CRC", b.Base)
+		}
+		if len(out) > 0 && b.Base <= out[len(out)-1].Offset {
+			return nil, fmt.Errorf("the batch at %d is out of order", b.Base)
 		}
 		records, err := b.Records()
 		if err != nil {
