@@ -118,10 +118,10 @@ var progressCases = []*harness.Case{
 	{
 		ID: "G-10", Name: "share-start-in-abort", Class: harness.Live, Typical: 35 * time.Second,
 		Requirement:  "a share group that starts inside an aborted batch acquires the later committed records in time",
-		Consequence:  "after an offset reset or a deletion, committed records are late and use up their delivery attempts",
+		Consequence:  "after an offset reset or a deletion, committed records are late, or lost once they have used up their delivery attempts",
 		Precondition: "AlterShareGroupOffsets and DeleteRecords each moved the start to offset 1",
 		Log:          "0..1 aborted | 2 abort | 3 plain",
-		KnownBugs:    "Apache Kafka 4.2 to 4.4.0 return UNKNOWN_SERVER_ERROR, and lock the records after the batch (SharePartition.fetchSubMap)",
+		KnownBugs:    "Apache Kafka 4.2.1 and 4.4.0 return UNKNOWN_SERVER_ERROR, and lock the records after the batch (SharePartition.fetchSubMap)",
 		Requires:     movesStart,
 		Run:          startInsideAbortedBatch,
 	},
@@ -131,7 +131,7 @@ var progressCases = []*harness.Case{
 		Consequence:  "one aborted transaction stops a share group's partition, without an error",
 		Precondition: asWritten,
 		Log:          "10,500 aborted | abort | plain",
-		KnownBugs:    "Apache Kafka 4.2 to 4.4.0 stop after group.share.partition.max.record.locks aborted records (SharePartition.canAcquireRecords)",
+		KnownBugs:    "Apache Kafka 4.2.1 and 4.4.0 stop after group.share.partition.max.record.locks aborted records (SharePartition.canAcquireRecords)",
 		Run:          longAbort,
 	},
 	{
