@@ -5,6 +5,7 @@ import (
 	"log"
 	"os"
 	"os/signal"
+	"syscall"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -15,7 +16,7 @@ import (
 // This member can join a group of Sarama members that have the default config.
 // Like them, it commits the records that it has marked.
 func Example_fromSarama() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
 	consumer, err := rcconsumer.New(
@@ -28,9 +29,13 @@ func Example_fromSarama() {
 		log.Fatal(err)
 	}
 	defer consumer.Close()
-	for ctx.Err() == nil {
+	for {
 		fetches := consumer.PollFetches(ctx)
-		fetches.EachError(func(topic string, partition int32, err error) { log.Print(topic, partition, err) })
+		if ctx.Err() != nil && fetches.NumRecords() == 0 {
+			return // Close commits the records of the earlier polls
+		}
+		// Some errors need more than a log line; see docs/consumer.md#handle-errors.
+		fetches.EachError(func(topic string, partition int32, err error) { log.Printf("%s/%d: %v", topic, partition, err) })
 		fetches.EachRecord(func(r *kgo.Record) {
 			log.Printf("%s", r.Value)
 			consumer.MarkCommitRecords(r) // session.MarkMessage
@@ -41,7 +46,7 @@ func Example_fromSarama() {
 // This member can join a group of confluent-kafka-go members that have the
 // default config. Like them, it commits automatically every 5 s.
 func Example_fromConfluent() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
 	consumer, err := rcconsumer.New(
@@ -53,9 +58,13 @@ func Example_fromConfluent() {
 		log.Fatal(err)
 	}
 	defer consumer.Close()
-	for ctx.Err() == nil {
+	for {
 		fetches := consumer.PollFetches(ctx)
-		fetches.EachError(func(topic string, partition int32, err error) { log.Print(topic, partition, err) })
+		if ctx.Err() != nil && fetches.NumRecords() == 0 {
+			return // Close commits the records of the earlier polls
+		}
+		// Some errors need more than a log line; see docs/consumer.md#handle-errors.
+		fetches.EachError(func(topic string, partition int32, err error) { log.Printf("%s/%d: %v", topic, partition, err) })
 		fetches.EachRecord(func(r *kgo.Record) { log.Printf("%s", r.Value) })
 	}
 }

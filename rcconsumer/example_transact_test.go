@@ -2,8 +2,12 @@ package rcconsumer_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
+	"os"
+	"os/signal"
+	"syscall"
 
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -11,48 +15,91 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// This pipeline writes one invoice for each order.
+// This service copies each record of a topic exactly once.
 func ExampleGroupTransactSession() {
-	ctx := context.Background()
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+
 	cluster := clusterWithOrders(ctx)
 	defer cluster.Close()
+	brokers := cluster.ListenAddrs()
+	go func() {
+		printCopies(ctx, brokers, 2)
+		stop() // in place of SIGTERM
+	}()
 
 	session, err := rcconsumer.NewGroupTransactSession(
-		kgo.SeedBrokers(cluster.ListenAddrs()...),
-		kgo.ConsumerGroup("billing"),
+		kgo.SeedBrokers(brokers...),
+		kgo.ConsumerGroup("copier"),
 		kgo.ConsumeTopics("orders"),
-		kgo.TransactionalID("billing-1"),
-		kgo.DefaultProduceTopic("invoices"),
+		kgo.TransactionalID("copier-1"), // unique to this instance, and the same after a restart
+		kgo.DefaultProduceTopic("orders-copy"),
 	)
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer session.Close()
+	err = copyRecords(ctx, session)
+	session.Close()
+	if err != nil {
+		log.Fatal(err) // a restart resumes from the group's committed offsets
+	}
+	// Output:
+	// order 1
+	// order 2
+}
 
-	for invoices := 0; invoices < 2; {
+// copyRecords copies records until ctx is cancelled or the session fails.
+func copyRecords(ctx context.Context, session *rcconsumer.GroupTransactSession) error {
+	txnCtx := context.WithoutCancel(ctx) // a signal interrupts the poll, but not the transaction
+	for ctx.Err() == nil {
 		if err := session.Begin(); err != nil {
-			log.Fatal(err)
+			return err
 		}
-		fetches := session.PollFetches(ctx)
-		fetches.EachError(func(topic string, partition int32, err error) { log.Printf("%s/%d: %v", topic, partition, err) })
-		fetches.EachRecord(func(order *kgo.Record) {
-			session.Produce(ctx, kgo.StringRecord("invoice for "+string(order.Value)), nil) // End reports failures
+		fetches := session.PollRecords(ctx, 1000)
+		fetches.EachRecord(func(r *kgo.Record) {
+			// Produce a new record: r still names the input topic. End reports a failure.
+			session.Produce(txnCtx, &kgo.Record{Key: r.Key, Value: r.Value, Headers: r.Headers}, nil)
 		})
-		committed, err := session.End(ctx, kgo.TryCommit)
+		committed, err := session.End(txnCtx, kgo.TryCommit)
 		if err != nil {
-			log.Fatal(err)
+			return err
 		}
-		if committed { // otherwise the orders are polled again
-			invoices += fetches.NumRecords()
+		if !committed {
+			log.Print("transaction aborted; its input will be read again")
+		}
+		for _, e := range fetches.Errors() {
+			_, rejoining := errors.AsType[*kgo.ErrGroupSession](e.Err)
+			_, truncated := errors.AsType[*kgo.ErrDataLoss](e.Err)
+			switch {
+			case errors.Is(e.Err, context.Canceled): // shutting down
+			case rejoining, truncated: // the consumer continues by itself
+				log.Print(e.Err)
+			default:
+				return fmt.Errorf("polling %s/%d: %w", e.Topic, e.Partition, e.Err)
+			}
 		}
 	}
-	position, _ := session.Client().Position("orders", 0)
-	fmt.Println("committed offset", position.Committed)
-	// Output: committed offset 2
+	return nil
+}
+
+func printCopies(ctx context.Context, brokers []string, count int) {
+	consumer, err := rcconsumer.New(kgo.SeedBrokers(brokers...), kgo.ConsumeTopics("orders-copy"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer consumer.Close()
+	for count > 0 {
+		fetches := consumer.PollFetches(ctx)
+		if err := fetches.Err(); err != nil {
+			log.Fatal(err)
+		}
+		fetches.EachRecord(func(r *kgo.Record) { fmt.Println(string(r.Value)) })
+		count -= fetches.NumRecords()
+	}
 }
 
 func clusterWithOrders(ctx context.Context) *kfake.Cluster {
-	cluster := kfake.MustCluster(kfake.SeedTopics(1, "orders", "invoices"))
+	cluster := kfake.MustCluster(kfake.SeedTopics(1, "orders", "orders-copy"))
 	producer, err := kgo.NewClient(kgo.SeedBrokers(cluster.ListenAddrs()...), kgo.DefaultProduceTopic("orders"))
 	if err != nil {
 		log.Fatal(err)

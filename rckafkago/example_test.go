@@ -3,6 +3,9 @@ package rckafkago_test
 import (
 	"context"
 	"log"
+	"os"
+	"os/signal"
+	"syscall"
 
 	"github.com/segmentio/kafka-go"
 
@@ -12,22 +15,26 @@ import (
 // Only the constructor differs from a kafka-go program. The loop sees no aborted records and no
 // markers, and its commits pass both.
 func Example() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+
 	reader := rckafkago.NewReader(kafka.ReaderConfig{ // was kafka.NewReader
-		Brokers: []string{"localhost:9092"},
-		GroupID: "billing",
-		Topic:   "orders",
+		Brokers:     []string{"localhost:9092"},
+		GroupID:     "billing",
+		Topic:       "orders",
+		ErrorLogger: kafka.LoggerFunc(log.Printf), // reports blocking transactions and dropped commits
 	})
 	defer reader.Close()
 
-	ctx := context.Background()
-	for {
+	for ctx.Err() == nil {
 		m, err := reader.FetchMessage(ctx)
 		if err != nil {
-			log.Print(err)
+			log.Print(err) // context.Canceled after a signal
 			return
 		}
 		log.Printf("%s/%d at %d: %s", m.Topic, m.Partition, m.Offset, m.Value)
-		if err := reader.CommitMessages(ctx, m); err != nil {
+		// A signal must not cancel the commit of a processed message.
+		if err := reader.CommitMessages(context.WithoutCancel(ctx), m); err != nil {
 			log.Print(err)
 			return
 		}
