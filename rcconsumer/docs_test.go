@@ -2,6 +2,7 @@ package rcconsumer_test
 
 import (
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -17,4 +18,20 @@ func TestDevelopmentGuideShowsTheWalkthrough(t *testing.T) {
 	guide, err := os.ReadFile("../docs/development.md")
 	require.NoError(t, err)
 	require.Contains(t, string(guide), "```go\n"+test+"```\n")
+}
+
+func TestGuidesShowCodeThatIsRun(t *testing.T) {
+	read := func(path string) string {
+		text, err := os.ReadFile(path)
+		require.NoError(t, err)
+		return strings.ReplaceAll(string(text), "\t", "")
+	}
+	examples := read("example_guide_test.go") + read("example_test.go")
+	for page, pattern := range map[string]string{"../docs/consumer.md": "(?s)```go\n(.*?)```", "../README.md": "(?s)(func printOrders.*?)```"} {
+		blocks := regexp.MustCompile(pattern).FindAllStringSubmatch(read(page), -1)
+		require.NotEmpty(t, blocks, page)
+		for _, block := range blocks {
+			require.Contains(t, examples, block[1], page)
+		}
+	}
 }

@@ -117,7 +117,7 @@ func PrefetchBytes(n int64) kgo.Opt {
 // backlog in parallel. 0 turns read-ahead off, and n must be at most 32.
 //
 // The consumer opens them only while polls wait for the network and the connections
-// make it faster: four to ten a second per broker for the whole process, or one with
+// make it faster: at most ten a second per broker for the whole process, or one with
 // SASL. It closes them after 30 s without use, and as soon as another connection fails
 // or is slow to open. After a throttle, it stays below the quota. None of this causes
 // an error. Ranges of about 2 MiB are cached within [BufferBytes].

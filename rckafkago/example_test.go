@@ -2,6 +2,7 @@ package rckafkago_test
 
 import (
 	"context"
+	"errors"
 	"log"
 	"os"
 	"os/signal"
@@ -28,15 +29,16 @@ func Example() {
 
 	for ctx.Err() == nil {
 		m, err := reader.FetchMessage(ctx)
+		if errors.Is(err, context.Canceled) {
+			return // a signal
+		}
 		if err != nil {
-			log.Print(err) // context.Canceled after a signal
-			return
+			log.Panic(err) // unlike log.Fatal, it runs Close
 		}
 		log.Printf("%s/%d at %d: %s", m.Topic, m.Partition, m.Offset, m.Value)
 		// A signal must not cancel the commit of a processed message.
 		if err := reader.CommitMessages(context.WithoutCancel(ctx), m); err != nil {
-			log.Print(err)
-			return
+			log.Panic(err)
 		}
 	}
 }
