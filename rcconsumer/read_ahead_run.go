@@ -65,9 +65,9 @@ type aheadRun struct {
 	configured readahead.Limits
 	limits     readahead.Limits // what the gate and the process's pool leave of them
 
-	phase runPhase // see updatePhase
-	pace  *readahead.Pace
-	quota neighbour.Quota
+	pace      *readahead.Pace
+	quota     neighbour.Quota
+	throttled bool // never cleared
 	// responses gets each range in flight once. requests is their number.
 	responses chan *rangeFetch
 	requests  int
@@ -129,27 +129,27 @@ func (r *aheadRun) outcome(end runEnd) readahead.Outcome {
 		return readahead.Failed
 	case end == endUnused:
 		return readahead.Idle
-	case end == endDisconnected, r.phase == runThrottled:
+	case end == endDisconnected, r.phase() == runThrottled:
 		return readahead.GaveWay
 	case r.lastRange == rangeError:
 		return readahead.Failed
 	case r.lastRange == rangeEmpty:
 		return readahead.Refused
-	case r.phase == runSpent:
+	case r.phase() == runSpent:
 		return readahead.NoGain
 	default:
 		return readahead.Finished
 	}
 }
 
-// updatePhase must follow each change of the pace or the limits.
-func (r *aheadRun) updatePhase() {
+func (r *aheadRun) phase() runPhase {
 	switch {
-	case r.phase == runThrottled:
+	case r.throttled:
+		return runThrottled
 	case r.pace.Spent() || !r.limits.Enabled():
-		r.phase = runSpent
+		return runSpent
 	default:
-		r.phase = runReading
+		return runReading
 	}
 }
 
@@ -188,9 +188,8 @@ func (r *aheadRun) step(now time.Time) runEnd {
 	r.pace.SetOpen(open)
 	r.a.withGate(func(g *readahead.Gate) { r.limits = g.Limit(r.configured).Within(r.c.cfg.aheadPool.Share()) })
 	if r.quota.Allow(now).Suspended {
-		r.phase = runThrottled
+		r.throttled = true
 	}
-	r.updatePhase()
 	r.adopt(open)
 
 	for _, s := range slices.Clone(r.streams) {
@@ -208,13 +207,12 @@ func (r *aheadRun) step(now time.Time) runEnd {
 		return endUnused
 	}
 	r.deliver(now)
-	r.updatePhase()
-	if r.phase == runThrottled {
+	if r.phase() == runThrottled {
 		r.a.conns.want(0, time.Time{})
 		return drainedUnless(r.requests > 0 || r.queued() > 0 && now.Before(r.idleAt))
 	}
 	allowance := r.pace.Allow(r.limits)
-	if r.phase == runReading && (r.requests >= open || r.queued() == 0) { // otherwise the application is the limit
+	if r.phase() == runReading && (r.requests >= open || r.queued() == 0) { // otherwise the application is the limit
 		r.a.conns.want(allowance.Connections, now.Add(aheadDemandGrace))
 	}
 	limited := r.request(allowance, now)
@@ -247,7 +245,7 @@ func (r *aheadRun) adopt(open int) {
 	l := r.limits
 	l.Connections = min(l.Connections, open)
 	limit := l.Partitions()
-	if r.phase != runReading {
+	if r.phase() != runReading {
 		limit = 0
 	}
 	r.streams = append(r.streams, r.a.exchange(len(r.streams), limit)...)
@@ -256,7 +254,7 @@ func (r *aheadRun) adopt(open int) {
 // checkWork ends a run that has nothing to wait for. limited is set if it waits for a quota.
 func (r *aheadRun) checkWork(limited bool, now time.Time) runEnd {
 	if len(r.streams) == 0 { // the fetcher may hand over more after its response
-		return drainedUnless(!r.interrupted && r.phase == runReading && r.a.backlogLeft.Load() && now.Before(r.idleAt))
+		return drainedUnless(!r.interrupted && r.phase() == runReading && r.a.backlogLeft.Load() && now.Before(r.idleAt))
 	}
 	if limited || r.requests > 0 {
 		return notEnded
@@ -337,8 +335,7 @@ func (r *aheadRun) request(allowance readahead.Allowance, now time.Time) (limite
 		if r.quota.Allow(now).Delay > 0 && r.pace.HeldBack(r.limits, now) {
 			return true
 		}
-		r.updatePhase()
-		if r.phase == runSpent && rng.Kind != readahead.Gap { // it has just become so
+		if r.phase() == runSpent && rng.Kind != readahead.Gap { // it has just become so
 			return false
 		}
 		conn := r.a.conns.take()
@@ -415,7 +412,7 @@ func (r *aheadRun) finish(rf *rangeFetch, now time.Time) {
 func (r *aheadRun) mostUrgent(allowance readahead.Allowance) (stream *aheadStream, rng *readahead.Range) {
 	for _, s := range r.streams {
 		next := s.next(r.limits, allowance)
-		if next == nil || r.phase == runSpent && next.Kind != readahead.Gap {
+		if next == nil || r.phase() == runSpent && next.Kind != readahead.Gap {
 			continue
 		}
 		if rng == nil || cmp.Or(
@@ -433,7 +430,7 @@ func (r *aheadRun) mostUrgent(allowance readahead.Allowance) (stream *aheadStrea
 // dropFinished returns the partitions that need no further range.
 func (r *aheadRun) dropFinished() {
 	for _, s := range slices.Clone(r.streams) {
-		if s.plan.Len() == 0 && (s.position >= s.end || r.phase == runSpent) {
+		if s.plan.Len() == 0 && (s.position >= s.end || r.phase() == runSpent) {
 			r.drop(s, time.Time{})
 		}
 	}
@@ -454,7 +451,7 @@ func (r *aheadRun) handle(rf *rangeFetch) runEnd {
 	r.discard(rf)
 	switch {
 	case errors.Is(rf.err, errAheadThrottled):
-		r.phase = runThrottled
+		r.throttled = true
 	case rf.err != nil && gaveWay:
 		return endDisconnected
 	case rf.err != nil:
