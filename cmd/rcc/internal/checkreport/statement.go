@@ -88,7 +88,7 @@ func NewStatement(report *Report, impl *Implementation) *Statement {
 		Schema: statementSchema, Implementation: *impl, Suite: report.Suite, RCCVersion: report.RCCVersion, Profile: report.Profile,
 		Selected: strings.Join(report.Selected, " "), Date: report.Started.Format(time.DateOnly), RunID: report.RunID,
 		Brokers: len(report.Cluster.Brokers), Level: report.Cluster.Level,
-		Scenarios:  scenarioCounts{InReport: len(report.Results), InSuite: len(conformance.Scenarios())},
+		Scenarios:  scenarioCounts{InReport: len(report.Results), InSuite: suiteSize(report)},
 		Conditions: report.conditions(), Clients: slices.Clone(report.Under.Clients),
 	}
 	s.evaluate(report)
@@ -103,6 +103,18 @@ func NewStatement(report *Report, impl *Implementation) *Statement {
 		}
 	}
 	return s
+}
+
+// suiteSize counts the suite's scenarios. Those of share groups are optional, and count only
+// if the report has one, so that the statement of any other report does not depend on them.
+func suiteSize(report *Report) int {
+	all, share := conformance.Scenarios(), conformance.OfProfile(conformance.Share)
+	for _, scenario := range share {
+		if slices.ContainsFunc(report.Results, func(r conformance.Result) bool { return r.ID == scenario.ID }) {
+			return len(all)
+		}
+	}
+	return len(all) - len(share)
 }
 
 // evaluate counts the results and records everything that rules out conformance.
