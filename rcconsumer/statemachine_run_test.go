@@ -271,7 +271,14 @@ func (m *smMachine) pollUntil(invariant string, done func(partition int32) bool)
 	for p := range int32(smPartitions) {
 		deadline, undelivered := time.Now().Add(timeout), m.log(p).firstUndelivered()
 		furthest := m.progressFor(p)
+		// A JoinGroup that began during a fault may time out after it. The member then restarts at its
+		// commit, and a slow link may need minutes to regain its position. A second rewind gets no more time.
+		mayRewind := m.grouped() && m.linkFailed
 		for m.violation == "" && !done(p) {
+			if next := m.progressFor(p); next < furthest && mayRewind {
+				mayRewind = false
+				furthest = next
+			}
 			if next := m.progressFor(p); next > furthest { // records may be delivered again
 				deadline = time.Now().Add(timeout)
 				furthest = next
