@@ -35,6 +35,16 @@ func TestShareProfilePassesOnKfake(t *testing.T) {
 	})
 }
 
+// If kfake's cleaner runs while G-08's last transaction to abort is open, it removes the whole
+// first batch, and advances the log start offset.
+func TestShareCompactionAllowsTheLogStartToMove(t *testing.T) {
+	t.Parallel()
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		proxy := harnesstest.NewProxy(t, c, mutant.Fault{Keys: []kmsg.Key{kmsg.EndTxn}, Request: func(*mutant.Call) { c.Fake().Compact() }})
+		requireOutcomes(t, runScenario(t, proxy.Options(), nil, "G-08"), Pass)
+	})
+}
+
 func TestShareProfileOnKafka(t *testing.T) {
 	t.Parallel()
 	c := realWithShareGroups(t)

@@ -3,6 +3,8 @@ package share
 import (
 	"bytes"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+
 	"example.com/readcommitted/conformance/internal/harness"
 )
 
@@ -165,8 +167,11 @@ func compaction(t *harness.T) {
 	a.Commit()
 
 	if !t.WaitUntil(t.Scale(harness.CleanerTimeout), "the log cleaner", func() bool {
-		head := t.Fetch(q.Partition, 0, harness.FetchSpec{PartitionMaxBytes: 1}).Batches
-		return len(head) > 0 && (head[0].Base > 0 || head[0].Count < 3)
+		head := t.Fetch(q.Partition, 0, harness.FetchSpec{PartitionMaxBytes: 1})
+		if head.ErrorCode == kerr.OffsetOutOfRange.Code { // a cleaner may advance the log start offset
+			return true
+		}
+		return len(head.Batches) > 0 && (head.Batches[0].Base > 0 || head.Batches[0].Count < 3)
 	}) {
 		t.InconclusiveCausef(harness.CausePrecondition, "%s was not compacted", q.Partition)
 	}
