@@ -108,12 +108,12 @@ func newPlan(a *cli.App, e *conformance.Examination, f *planFlags, seeds []strin
 		}
 	}
 	footprint, unmeasured := e.Makes()
-	footprint.Requests = nil
 	p.Footprint = footprint
+	p.Footprint.Requests = nil
 	p.Unmeasured = append(p.Unmeasured, unmeasured...)
 	p.applyRate()
 	p.ACLs = p.aclCommands()
-	p.Leftovers = p.leftovers(keep)
+	p.Leftovers = p.leftovers(keep, footprint.Requests)
 	p.command = runCommandLine(a, f, strings.Join(f.ids, " "), false, append(f.wholeRunArgs(), "--yes")...)
 	return p
 }
@@ -130,8 +130,8 @@ func (p *Plan) applyRate() {
 	}
 }
 
-// leftovers describes the resources that remain after the run.
-func (p *Plan) leftovers(keep bool) []string {
+// leftovers describes the resources that remain after a run that sends the given requests.
+func (p *Plan) leftovers(keep bool, requests []string) []string {
 	lines := []string{}
 	switch {
 	case len(p.Scenarios) == 0:
@@ -144,7 +144,7 @@ func (p *Plan) leftovers(keep bool) []string {
 		}
 		lines = append(lines, "the transactional IDs, with no open transaction; clients cannot delete them, and they expire after transactional.id.expiration.ms (7 days by default)")
 	}
-	if slices.Contains(p.Footprint.Requests, "ShareFetch") {
+	if slices.Contains(requests, "ShareFetch") {
 		lines = append(lines, "records in __share_group_state; the cluster creates this topic if it does not exist")
 	}
 	return append(lines, "records in __transaction_state and __consumer_offsets; the cluster creates these topics if they do not exist")
