@@ -211,3 +211,14 @@ func TestLocalClusterIsTieredOnlyForS08(t *testing.T) {
 	require.False(t, needsTiering(extended, "3.5.2"))
 	require.False(t, needsTiering(conformance.Config{}, "4.4.0"))
 }
+
+func TestSlowLocalBrokersGetAHintAboutLoad(t *testing.T) {
+	timeout := fmt.Errorf("node 0: %w", context.DeadlineExceeded)
+	var hinted *cli.HintError
+	require.ErrorAs(t, localStartError(t.Context(), timeout), &hinted)
+	require.Contains(t, hinted.Hint, "load")
+
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	require.ErrorIs(t, localStartError(ctx, timeout), cli.ErrInterrupted)
+}

@@ -116,12 +116,21 @@ func startLocal(ctx context.Context, a *cli.App, version string, nodes int, tier
 	}
 	cluster, err := localkafka.Start(ctx, localkafka.Config{Version: version, Nodes: nodes, Racks: racks(nodes), TieredStorage: tiered, Log: infoWriter{a}})
 	if err != nil {
-		if ctx.Err() != nil {
-			return nil, cli.ErrInterrupted
-		}
-		return nil, err
+		return nil, localStartError(ctx, err)
 	}
 	return &localCluster{addrs: cluster.Addrs(), hook: nodeHook(cluster), close: cluster.Close}, nil
+}
+
+// localStartError replaces the usual advice for a timeout, which blames the network.
+func localStartError(ctx context.Context, err error) error {
+	switch {
+	case ctx.Err() != nil:
+		return cli.ErrInterrupted
+	case errors.Is(err, context.DeadlineExceeded):
+		return &cli.HintError{Err: err, Hint: "check this machine's load and free memory: the local brokers were too slow to start"}
+	default:
+		return err
+	}
 }
 
 // needsTiering reports whether the run includes the scenario for tiered storage,
