@@ -42,6 +42,16 @@ func TestWidestTailRunsOnlyIfNamed(t *testing.T) {
 	require.Len(t, o.peers, 3)
 }
 
+func TestBusyHandlerRunsOnlyWithClientsThatPoll(t *testing.T) {
+	o, err := parseOptions(strings.Fields("-workloads tail6-busy10"))
+	require.NoError(t, err)
+	var names []string
+	for _, p := range o.peers {
+		names = append(names, p.Name)
+	}
+	require.Equal(t, []string{"rc", "rc-reuse", "kgo"}, names)
+}
+
 func TestCatchUpParts(t *testing.T) {
 	o, err := parseOptions(strings.Fields("-workloads catchup100,slow -clients rc,kgo,kgo-tuned,sarama"))
 	require.NoError(t, err)

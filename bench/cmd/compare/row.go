@@ -101,6 +101,7 @@ func (c *comparison) measure(ctx context.Context, w workload.Workload, e entry, 
 		Topic:      e.peer.Shape(w).Topic(),
 		Group:      fmt.Sprint("compare-", time.Now().UnixNano()),
 		Partitions: w.Shape.Partitions,
+		PollWait:   w.PollWait,
 	}}
 	if c.profiles != "" && round != warmUp {
 		r.Profile = filepath.Join(c.profiles, fmt.Sprintf("%s.%s.heap%d.%d.prof", w.Name, e.peer.Name, e.heap, round))

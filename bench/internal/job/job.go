@@ -59,6 +59,10 @@ type Job struct {
 	Partitions int32
 	Offset     int64 // where to start in each partition
 	Records    int64 // when to stop
+
+	// PollWait is how long the handler waits after each poll. It is a flag of the Go clients, and not
+	// part of the line.
+	PollWait time.Duration
 }
 
 // Line encodes the job.

@@ -8,6 +8,7 @@ import (
 	"os"
 	"runtime"
 	"runtime/pprof"
+	"time"
 )
 
 // Main runs a Go client process. consume creates a client and feeds the meter until
@@ -15,18 +16,20 @@ import (
 func Main(consume func(Job, *Meter) error) {
 	heap := flag.Int("heap", 0, "keep `MiB` of application data live")
 	profile := flag.String("cpuprofile", "", "write a CPU profile to `FILE`")
+	pollWait := flag.Duration("pollwait", 0, "wait for `DURATION` after each poll")
 	flag.Parse()
-	if err := run(consume, *heap, *profile); err != nil {
+	if err := run(consume, *heap, *profile, *pollWait); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 }
 
-func run(consume func(Job, *Meter) error, heapMiB int, profile string) error {
+func run(consume func(Job, *Meter) error, heapMiB int, profile string, pollWait time.Duration) error {
 	j, err := Read(os.Stdin)
 	if err != nil {
 		return fmt.Errorf("read the job: %w", err)
 	}
+	j.PollWait = pollWait
 	defer runtime.KeepAlive(liveHeap(heapMiB))
 	runtime.GC()
 	var samples bytes.Buffer

@@ -20,6 +20,7 @@ type Peer struct {
 	parallel bool     // can fetch from a broker over several connections
 	tuned    bool     // runs only the catch-up rows
 	bare     bool     // has no groups, and runs only on loopback
+	polls    bool     // has kgo's poll loop, and so runs the rows with a wait after each poll
 	scales   bool     // runs the scaling rows
 	slow     bool     // reads smaller backlogs
 	needs    []string // programs on the PATH
@@ -33,9 +34,9 @@ type Peer struct {
 // All returns the peers, not yet built.
 func All() []*Peer {
 	return []*Peer{
-		{Name: "rc", Baseline: "kgo", GoHeap: true, Lead: true, large: true, parallel: true, scales: true, build: goProgram(".", "./clients/rc")},
-		{Name: "rc-reuse", Baseline: "kgo", GoHeap: true, large: true, parallel: true, scales: true, build: goProgram(".", "./clients/rc", "-reuse")},
-		{Name: "kgo", Baseline: "kgo", GoHeap: true, Lead: true, scales: true, build: goProgram(".", "./clients/kgo")},
+		{Name: "rc", Baseline: "kgo", GoHeap: true, Lead: true, large: true, parallel: true, polls: true, scales: true, build: goProgram(".", "./clients/rc")},
+		{Name: "rc-reuse", Baseline: "kgo", GoHeap: true, large: true, parallel: true, polls: true, scales: true, build: goProgram(".", "./clients/rc", "-reuse")},
+		{Name: "kgo", Baseline: "kgo", GoHeap: true, Lead: true, polls: true, scales: true, build: goProgram(".", "./clients/kgo")},
 		{Name: "kgo-recycle", Baseline: "kgo", GoHeap: true, build: goProgram(".", "./clients/kgo", "-recycle")},
 		{Name: "kgo-tuned", Baseline: "kgo", GoHeap: true, Lead: true, large: true, tuned: true, build: goProgram(".", "./clients/kgo", "-tuned")},
 		{Name: "floor", Baseline: "kgo", GoHeap: true, bare: true, build: goProgram(".", "./clients/floor")},
@@ -54,6 +55,9 @@ func All() []*Peer {
 func (p *Peer) Runs(w workload.Workload) bool {
 	if p.bare && (w.Mode == job.Group || w.Network != workload.Loopback) {
 		return false
+	}
+	if w.PollWait > 0 {
+		return p.polls
 	}
 	return (p.toolArgs != nil) == (w.Mode == job.Print) && (w.Base == "" || p.scales) && (w.Mode == job.CatchUp || !p.tuned)
 }

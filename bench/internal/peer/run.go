@@ -57,7 +57,7 @@ func (p *Peer) args(r Run) []string {
 	case p.toolArgs != nil:
 		return p.toolArgs(r.Job)
 	case p.GoHeap:
-		return []string{"-heap", strconv.Itoa(r.HeapMiB), "-cpuprofile", r.Profile}
+		return []string{"-heap", strconv.Itoa(r.HeapMiB), "-cpuprofile", r.Profile, "-pollwait", r.Job.PollWait.String()}
 	}
 	return nil
 }

@@ -83,6 +83,7 @@ func Run(client Client, j job.Job, m *job.Meter, recycle bool) error {
 				}
 			}
 		})
+		time.Sleep(j.PollWait)
 	}
 	return nil
 }

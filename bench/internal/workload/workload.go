@@ -33,6 +33,7 @@ type Workload struct {
 	Network  Network
 	Delay    time.Duration // added to each request on Loopback, otherwise the link's round-trip time
 	Interval time.Duration // between the records of a tailing row
+	PollWait time.Duration // of the handler after each poll, in a tailing row
 	// Part is set if waits, not the CPU, limit the speed. It is the fraction of the records
 	// that kgo reads.
 	Part  float64
@@ -148,8 +149,17 @@ func tails() []Workload {
 		w.OptIn = true
 		return w
 	}
+	six := tail("tail6", "6", 6)
+	six.Shape.Records = 3000 // the clients differ little
+	busy := func(ms int) Workload {
+		w := six
+		w.Name += fmt.Sprint("-busy", ms)
+		w.Title += fmt.Sprintf(", %d ms a poll", ms)
+		w.PollWait = time.Duration(ms) * time.Millisecond
+		return w
+	}
 	return []Workload{
-		tail("tail6", "6", 6), tail("tail100", "100", 100), tail("tail", "1,000", 1000),
+		six, busy(10), busy(100), tail("tail100", "100", 100), tail("tail", "1,000", 1000),
 		sparse(tail("tail100-sparse", "100", 100), ""), sparse(tail("tail10000", "10,000", 10_000), "tail100-sparse"),
 	}
 }
