@@ -248,12 +248,13 @@ func (f *fetcher) send(
 		return result, nil
 	}
 	lease.Buffer = memory
-	f.countBuffered(lease, pl.Scope())
+	unpolled := f.countBuffered(lease, pl.Scope())
 	defer lease.Release()
 	err = f.receive(&fetchResponse{
 		FetchResponse: resp, plan: pl, broker: f.id, lease: lease, maxBytes: req.MaxBytes.Value, received: result.EndedAt,
 		incremental: session != nil && !session.IsFull(), aheadLimits: f.c.deps.aheadLimits(),
 	}, &result)
+	result.Surplus = unpolled && result.Progressed
 	if err == nil && session != nil {
 		f.updateSession(pl, resp)
 	}
@@ -285,8 +286,9 @@ func (f *fetcher) roundTrip(ctx context.Context, req kmsg.Request, wait time.Dur
 	return f.c.sendFetch(ctx, f.c.cl.Broker(int(f.id)), req)
 }
 
-// countBuffered counts a response until its lease is released.
-func (f *fetcher) countBuffered(l *fetchbuf.Lease, scope fetchsched.Scope) {
+// countBuffered counts a response until its lease is released. It reports whether a poll has yet to
+// reach an earlier one.
+func (f *fetcher) countBuffered(l *fetchbuf.Lease, scope fetchsched.Scope) (unpolled bool) {
 	size := l.Bytes()
 	buffered := &f.buffered
 	if scope.LiveOnly() {
@@ -294,9 +296,9 @@ func (f *fetcher) countBuffered(l *fetchbuf.Lease, scope fetchsched.Scope) {
 	}
 	buffered.count.Add(1)
 	buffered.bytes.Add(size)
-	buffered.unpolledBytes.Add(size)
+	unpolled = buffered.unpolledBytes.Add(size) > size
 	l.OnPolled = func() {
-		if buffered.unpolledBytes.Add(-size)+size >= fetchsched.MinFullBytes {
+		if left := buffered.unpolledBytes.Add(-size); left == 0 || left+size >= fetchsched.MinFullBytes {
 			f.wakeup()
 		}
 	}
@@ -305,6 +307,7 @@ func (f *fetcher) countBuffered(l *fetchbuf.Lease, scope fetchsched.Scope) {
 		buffered.bytes.Add(-size)
 		f.wakeup()
 	}
+	return unpolled
 }
 
 const (

@@ -92,6 +92,8 @@ func (s *Schedule) Delay() (wait Wait, delayed bool) {
 		wait = s.idleWait()
 	case plan.skippedFull && now.Before(s.pacedUntil):
 		wait = Wait{For: s.pacedUntil.Sub(now), Why: PartitionFull}
+	case plan.caughtUp() && s.snap.Buffer.awaitsPoll(plan.scope) && now.Before(s.surplusAt):
+		wait = Wait{For: s.surplusAt.Sub(now), Why: HandlerBusy}
 	default:
 		return Wait{}, false
 	}

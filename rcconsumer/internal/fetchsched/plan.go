@@ -139,4 +139,7 @@ func (pl *Plan) HasLive() bool { return pl.live || pl.parked }
 // Idle reports whether the selected partitions only wait for new records.
 func (pl *Plan) Idle() bool { return pl.backlogs == 0 && !pl.probe && !pl.confirmStart }
 
+// caughtUp is like Idle, but false if a selected partition may have a backlog.
+func (pl *Plan) caughtUp() bool { return pl.Idle() && pl.unknownEnds == 0 }
+
 func (pl *Plan) empty() bool { return pl.partitions == 0 && !pl.parked }

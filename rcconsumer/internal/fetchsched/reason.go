@@ -10,6 +10,7 @@ const (
 	EmptyBackoff     Reason = "backoff after an early empty response"
 	Linger           Reason = "collecting changed partitions"
 	ResponseUnpolled Reason = "the application has not polled the buffered response"
+	HandlerBusy      Reason = "the application is busy, so new records wait at the broker"
 	MaxBytesBuffered Reason = "FetchMaxBytes are buffered"
 	PrefetchBuffered Reason = "PrefetchBytes are buffered"
 	LiveBuffered     Reason = "the buffer is full, also for live partitions"

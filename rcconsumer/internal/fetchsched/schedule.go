@@ -18,6 +18,8 @@
 // A partition has a backlog if the broker has records for it. It is live if it is caught up or
 // nearly so. The buffer is full if the fetcher is far enough ahead of the application. The fetcher
 // then fetches only live partitions, so that their records do not wait for another's backlog.
+// A response is surplus if it arrives before a poll has reached the previous one. While the
+// partitions are caught up, such responses are rare, so a busy application causes one request per poll.
 package fetchsched
 
 import (
@@ -38,6 +40,9 @@ type Schedule struct {
 	heldFor   Reason
 	// pacedUntil holds back only a plan that skips a full partition. A change ends it.
 	pacedUntil time.Time
+	// surplusAt is the earliest time of a request for new records while an earlier response awaits
+	// a poll. It is at most the idle pace after the latest response.
+	surplusAt time.Time
 
 	// changes is the Changes.count for which the fetcher has lingered. lingering is set until the
 	// first snapshot after that, so that further changes cannot postpone the request.
@@ -80,12 +85,11 @@ const (
 	// minFailureBackoff keeps a kgo.RetryBackoffFn that returns 0 from causing a busy loop.
 	minFailureBackoff = 20 * time.Millisecond
 
-	// The backoff after early empty responses doubles from firstEmptyBackoff up to
-	// kgo.FetchMaxWait, so that they cost no more than long polls. That ceiling stays within these
-	// bounds, because a new record waits for the backoff too.
+	// The backoff after early empty responses doubles from firstEmptyBackoff up to the idle pace.
 	firstEmptyBackoff = 5 * time.Millisecond
-	minEmptyCeiling   = 100 * time.Millisecond
-	maxEmptyCeiling   = 500 * time.Millisecond
+	// surplusBurst is the number of surplus responses that may arrive at any pace, so that
+	// occasional records never wait.
+	surplusBurst = 8
 
 	// slowAfter is how long a full buffer lasts with a slow application. A faster one makes room
 	// sooner, and would then have to wait for a LivePoll.
@@ -168,6 +172,7 @@ type Result struct {
 	Progressed bool          // a fetch offset has advanced, or the leader has named a read replica
 	Displaced  bool          // other partitions have kept the records of a live one out of it
 	Live       bool          // one of its partitions is live now
+	Surplus    bool          // it has Progressed, and an earlier response of its scope awaited a poll
 	QuotaPause time.Duration // not 0 while read-ahead has used up a quota
 }
 
@@ -212,6 +217,9 @@ func (s *Schedule) handled(req *Request, r *Result) {
 	s.recovery.Received(r.Bytes, took, req.Timeout)
 	s.hold(r.EndedAt.Add(r.QuotaPause), QuotaUsedUp)
 	s.recordResponseTime(req, r)
+	if r.Surplus && s.plan.caughtUp() {
+		s.countSurplus(r.EndedAt)
+	}
 	s.displaced = r.Displaced && s.plan.scope == AllPartitions
 	s.onlyBacklogs = !r.Live && !s.plan.HasLive() && !s.plan.probe && !s.snap.ReadAhead.Running
 	switch wait := req.MaxWait.Value; {
@@ -239,11 +247,18 @@ func (s *Schedule) recordResponseTime(req *Request, r *Result) {
 	}
 }
 
+// countSurplus takes a token from a bucket of surplusBurst, which refills at the idle pace. Without
+// it, each new record would cost a request, although the application gets them all in one poll.
+func (s *Schedule) countSurplus(now time.Time) {
+	pace := s.snap.idlePace()
+	tokens := clamp(now.Sub(s.surplusAt), 0, (surplusBurst-1)*pace) // beyond the first, as time
+	s.surplusAt = now.Add(pace - tokens)
+}
+
 // backOffEmpty prevents a busy loop after a response that came early and without progress.
 func (s *Schedule) backOffEmpty(now time.Time) {
 	s.earlyEmpty++
-	ceiling := clamp(s.snap.MaxWait, minEmptyCeiling, maxEmptyCeiling)
-	until := now.Add(backoff.Exponential(s.earlyEmpty, firstEmptyBackoff, ceiling))
+	until := now.Add(backoff.Exponential(s.earlyEmpty, firstEmptyBackoff, s.snap.idlePace()))
 	if s.plan.skippedFull {
 		s.pacedUntil = until
 	} else {

@@ -39,10 +39,19 @@ type Buffer struct {
 	Responses, Bytes int64
 	UnpolledBytes    int64 // of the responses from which no poll has taken a record
 	// Of the other requests:
-	LiveBytes int64
+	LiveBytes, UnpolledLiveBytes int64
 
 	AnyPaused  bool // the consumer has a paused topic or partition
-	OnlyPaused bool // the records are all paused; needed only if the buffer would be full otherwise
+	OnlyPaused bool // the records are all paused; needed only if Snapshot.MayWaitForPoll
+}
+
+// awaitsPoll reports whether a poll has yet to reach a response of the scope. Paused records must not
+// hold others back, and beside a backlog OnlyPaused says nothing about the live ones.
+func (b *Buffer) awaitsPoll(scope Scope) bool {
+	if scope.LiveOnly() {
+		return b.UnpolledLiveBytes > 0 && !b.AnyPaused
+	}
+	return b.UnpolledBytes > 0 && !b.OnlyPaused
 }
 
 // ReadAhead describes the requests over extra connections, which package readahead decides.
@@ -66,6 +75,10 @@ const (
 	// maxLiveBytes limits a response for live partitions, and those that are buffered. A burst
 	// there must not defeat the back pressure.
 	maxLiveBytes = 1 << 20
+
+	// The idle pace stays within these bounds, because a new record may have to wait that long.
+	minIdlePace = 100 * time.Millisecond
+	maxIdlePace = 500 * time.Millisecond
 )
 
 // BufferFull returns why the fetcher is far enough ahead of the application, or "".
@@ -83,6 +96,13 @@ func (s *Snapshot) BufferFull() Reason {
 		return ""
 	}
 }
+
+// MayWaitForPoll reports whether the buffer can hold a request back.
+func (s *Snapshot) MayWaitForPoll() bool { return s.Buffer.UnpolledBytes > 0 || s.BufferFull() != "" }
+
+// idlePace returns the time between two requests with empty or surplus responses. It follows
+// kgo.FetchMaxWait, so that they cost no more than idle long polls.
+func (s *Snapshot) idlePace() time.Duration { return clamp(s.MaxWait, minIdlePace, maxIdlePace) }
 
 func (s *Snapshot) liveBufferFull() bool {
 	return s.Buffer.LiveBytes >= min(maxLiveBytes, s.prefetchShare())
