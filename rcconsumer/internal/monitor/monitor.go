@@ -66,10 +66,12 @@ type DialFailure struct {
 
 // AtomicTime is a lock-free time, stored as a monotonic offset from a base time.
 // All calls on a value must use the same base. The zero value is unset.
-type AtomicTime struct{ n atomic.Int64 }
+type AtomicTime struct {
+	n atomic.Int64 // the offset in nanoseconds plus 1, so that the base itself can be stored
+}
 
 // Set stores now.
-func (t *AtomicTime) Set(base, now time.Time) { t.n.Store(max(1, int64(now.Sub(base)))) }
+func (t *AtomicTime) Set(base, now time.Time) { t.n.Store(max(0, int64(now.Sub(base))) + 1) }
 
 // IsSet reports whether a time is stored.
 func (t *AtomicTime) IsSet() bool { return t.n.Load() > 0 }
@@ -80,7 +82,7 @@ func (t *AtomicTime) Clear() { t.n.Store(0) }
 // Get returns the time, zero if it is not set.
 func (t *AtomicTime) Get(base time.Time) time.Time {
 	if n := t.n.Load(); n > 0 {
-		return base.Add(time.Duration(n))
+		return base.Add(time.Duration(n - 1))
 	}
 	return time.Time{}
 }

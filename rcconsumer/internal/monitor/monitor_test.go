@@ -113,3 +113,11 @@ func TestRoundsReportLastCompletedRound(t *testing.T) {
 		require.Empty(t, snapshot())
 	})
 }
+
+func TestAtomicTimeStoresItsBaseExactly(t *testing.T) {
+	var at AtomicTime
+	base := time.Now()
+	at.Set(base, base)
+	require.True(t, at.IsSet())
+	require.Equal(t, base, at.Get(base))
+}
