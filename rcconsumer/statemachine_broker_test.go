@@ -27,6 +27,8 @@ type smReplica struct {
 	compacted []smRange
 	corrupt   []int64     // base offsets
 	follower  *smFollower // nil while the follower is in sync
+	// listed holds the aborted transactions that a response has had with both their entry and their marker.
+	listed map[smRange]bool
 }
 
 // smRange is the offsets from first up to end, exclusive.
@@ -282,11 +284,34 @@ func (r *smReplica) editBatches(rp *kmsg.FetchResponseTopicPartition, staleIndex
 		i := slices.IndexFunc(rp.AbortedTransactions, func(a kmsg.FetchResponseTopicPartitionAbortedTransaction) bool {
 			return a.ProducerID == b.ProducerID && a.FirstOffset < b.FirstOffset
 		})
-		if i >= 0 && staleIndex && b.Attributes&controlBit != 0 && len(r.corrupt) == 0 {
+		switch {
+		case i < 0 || b.Attributes&controlBit == 0:
+		case staleIndex && len(r.corrupt) == 0:
 			rp.AbortedTransactions = slices.Delete(rp.AbortedTransactions, i, i+1)
 			omitted = true
+		default:
+			r.recordListed(smRange{rp.AbortedTransactions[i].FirstOffset, b.FirstOffset})
 		}
 	}
 	rp.RecordBatches = kept
 	return omitted
+}
+
+func (r *smReplica) recordListed(txn smRange) {
+	if r.listed == nil {
+		r.listed = make(map[smRange]bool)
+	}
+	r.listed[txn] = true
+}
+
+// hasListed reports whether a response has correctly listed an aborted transaction around an offset.
+func (l *smLink) hasListed(p int32, offset int64) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for txn := range l.replicas[p].listed {
+		if txn.first <= offset && offset < txn.end {
+			return true
+		}
+	}
+	return false
 }

@@ -285,7 +285,7 @@ func (m *smMachine) checkDelivery(c *smMember, r *kgo.Record) {
 		m.fail("an aborted or unstable record was delivered", fmt.Sprintf("p%d:%v, LSO %d", r.Partition, l, log.lso()))
 	case entry.undecodable:
 		m.fail("a record of an undecodable batch was delivered", fmt.Sprintf("p%d:%v", r.Partition, l))
-	case anomaly != nil && anomaly.incarnation == l.incarnation && anomaly.offset <= l.offset && !state.mayMisread:
+	case anomaly != nil && anomaly.incarnation == l.incarnation && anomaly.offset <= l.offset && !state.mayMisread && !m.mayBeInOverlap(r.Partition, anomaly):
 		m.fail("a record after an anomaly was delivered", fmt.Sprintf("p%d:%v, anomaly at %v", r.Partition, l, *anomaly))
 	case r.Offset != l.offset || !inOrder && !state.mayMisread:
 		m.fail("a record was delivered out of order", fmt.Sprintf("p%d:%v as offset %d, expected from %v", r.Partition, l, r.Offset, state.cursor))
@@ -293,6 +293,12 @@ func (m *smMachine) checkDelivery(c *smMember, r *kgo.Record) {
 	entry.delivered = true
 	state.waitingSince = time.Time{}
 	state.resumeAt = nil
+}
+
+// mayBeInOverlap reports whether a range of read-ahead may have shown an anomaly below the fetch
+// offset. The records in between then stem from a correct response.
+func (m *smMachine) mayBeInOverlap(p int32, anomaly *smLocation) bool {
+	return m.config.readsAhead() && m.link.hasListed(p, anomaly.offset)
 }
 
 // checkError checks that the model explains a poll error.
