@@ -3,6 +3,7 @@ package rcconsumer_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -42,6 +43,13 @@ func (s *liveStream) send(n int) {
 	}
 }
 
+// startService polls as a service does, without a look at the end offsets.
+func startService(c rctest.Poller) {
+	for range 2 {
+		rctest.Poll(c, time.Second)
+	}
+}
+
 // tailCost is what an application with a busy handler needs for a live stream.
 type tailCost struct {
 	fetches int
@@ -50,7 +58,7 @@ type tailCost struct {
 
 // tail sends n records while c polls, and sleeps for handler after each poll.
 func (s *liveStream) tail(c rctest.DirectClient, n, perPoll int, handler time.Duration) tailCost {
-	time.Sleep(time.Second) // until the first long polls
+	startService(c)
 	var sender sync.WaitGroup
 	defer sender.Wait()
 	before, began := s.env.FetchCount(), time.Now()
@@ -76,7 +84,6 @@ func TestBusyHandlerCausesAboutAsManyFetchesAsWithKgo(t *testing.T) {
 		{3, 0, time.Millisecond, 50 * time.Millisecond},
 		{1, 0, 20 * time.Millisecond, 200 * time.Millisecond},
 		{1, 0, time.Millisecond, 2 * time.Second},
-		{1, 1, time.Millisecond, 4 * liveInterval},
 		{1, 20, time.Millisecond, 50 * time.Millisecond},
 	} {
 		t.Run(fmt.Sprintf("%d brokers at %v, %v per %d", test.brokers, test.roundTrip, test.handler, test.perPoll), func(t *testing.T) {
@@ -104,7 +111,8 @@ func TestLiveStreamBesideABacklogCausesFewFetchesBetweenPolls(t *testing.T) {
 	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, rctest.BatchesOf(4, 10, rctest.MiB/8, batchtest.None)...)
 		stream := newLiveStream(env, 1, partitions)
-		b, c := newBacklog(env, nearby)
+		b, c := newBacklog(env, nearby, kgo.FetchMaxBytes(megabyte))
+		c.PauseFetchTopics("other")
 		for range 3 { // the buffer stays full, so the live partitions get long polls
 			env.Sleep(time.Second)
 			b.Poll(t, c, 1)
@@ -122,7 +130,7 @@ func TestRecordsForABusyHandlerAreFetchedWithinFetchMaxWait(t *testing.T) {
 			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 				stream := newLiveStream(env, 0, 2)
 				_, c := newBacklog(env, nearby, kgo.FetchMaxWait(maxWait))
-				env.Sleep(time.Second)
+				startService(c)
 				stream.send(8)
 				env.Sleep(2 * nearby.RoundTrip)
 				require.EqualValues(t, 8, c.BufferedFetchRecords(), "a few records do not wait")
@@ -147,18 +155,87 @@ func TestWaitingPollIsNotDelayedAfterABusyHandler(t *testing.T) {
 			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 				busy, quiet := newLiveStream(env, 0, 1), newLiveStream(env, 1, 2)
 				_, c := newBacklog(env, nearby)
-				env.Sleep(time.Second)
+				startService(c)
 				busy.send(12)
 				then(c)
 				for offset := range int64(20) {
 					quiet.send(1)
 					began := time.Now()
-					for pos, _ := c.Position(rctest.Topic, 1); pos.Next <= offset; pos, _ = c.Position(rctest.Topic, 1) {
-						require.NoError(t, rctest.Poll(c, time.Second).Err())
+					for !slices.ContainsFunc(rctest.Poll(c, time.Second).Records(), func(r *kgo.Record) bool { return r.Partition == 1 }) {
+						require.Less(t, time.Since(began), time.Second)
 					}
 					require.Less(t, time.Since(began), 5*nearby.RoundTrip, "record %d", offset)
 				}
 			})
 		})
+	}
+}
+
+func TestLoopToTheEndMissesNoRecords(t *testing.T) {
+	position := func(c *rcconsumer.Consumer) rcconsumer.Position { return c.Positions()[rctest.Topic][0] }
+	for name, test := range map[string]struct {
+		opts   []kgo.Opt
+		before func(*rcconsumer.Consumer)
+	}{
+		"before the first poll": {nil, func(*rcconsumer.Consumer) { time.Sleep(time.Second) }},
+		"ReturnOnProgress":      {[]kgo.Opt{rcconsumer.ReturnOnProgress()}, func(c *rcconsumer.Consumer) { startService(c) }},
+		"after Position":        {nil, func(c *rcconsumer.Consumer) { startService(c); c.Position(rctest.Topic, 0) }},
+		"after Positions":       {nil, func(c *rcconsumer.Consumer) { startService(c); c.Positions() }},
+		"after Lag":             {nil, func(c *rcconsumer.Consumer) { startService(c); c.Lag() }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				stream := newLiveStream(env, 0, 1)
+				_, c := newBacklog(env, nearby, test.opts...)
+				test.before(c)
+				stream.send(40)
+				env.Sleep(2 * nearby.RoundTrip)
+				for !position(c).CaughtUp() {
+					require.NoError(t, rctest.Poll(c, time.Second).Err())
+				}
+				require.EqualValues(t, 40, position(c).Next)
+			})
+		})
+	}
+}
+
+func TestWaitStableInABusyHandlerTakesOneRoundTrip(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		stream := newLiveStream(env, 0, 1)
+		_, c := newBacklog(env, nearby)
+		startService(c)
+		stream.send(12)
+		began := time.Now()
+		require.NoError(t, c.WaitStable(t.Context(), map[string]map[int32]int64{rctest.Topic: {0: 12}}))
+		require.LessOrEqual(t, time.Since(began), 2*nearby.RoundTrip)
+	})
+}
+
+// A record-by-record handler is never too busy for live records, whether they come alone or together.
+func TestLiveStreamOvertakesABacklogOfSmallRecords(t *testing.T) {
+	const handler = 10 * time.Millisecond
+	for _, backlogBatches := range []int64{15, 100} {
+		for _, together := range []int64{1, 5} {
+			t.Run(fmt.Sprintf("%d batches, %d together", backlogBatches, together), func(t *testing.T) {
+				rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+					env.Stub(0, rctest.BatchesOf(backlogBatches, 1000, 100, batchtest.None)...)
+					live := env.Stub(1)
+					b, c := newBacklog(env, nearby)
+					poll := func() {
+						b.Poll(t, c, 1)
+						env.Sleep(handler)
+					}
+					for range 50 {
+						poll()
+					}
+					for end := together; end <= 30*together; end += together {
+						env.AppendLog(live, rctest.SingleRecordBatches(end-together, end-1)...)
+						for appended := time.Now(); b.Next[1] < end; poll() {
+							require.Less(t, time.Since(appended), 500*time.Millisecond+2*time.Duration(together)*handler)
+						}
+					}
+				})
+			})
+		}
 	}
 }

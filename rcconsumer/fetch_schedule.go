@@ -27,14 +27,17 @@ func (f *fetcher) snapshot(now time.Time) fetchsched.Snapshot {
 		RoundTrip: c.monitor.RoundTrip(),
 		Buffer: fetchsched.Buffer{
 			Responses: f.buffered.count.Load(), Bytes: f.buffered.bytes.Load(), UnpolledBytes: f.buffered.unpolledBytes.Load(),
-			LiveBytes: f.bufferedLive.bytes.Load(), UnpolledLiveBytes: f.bufferedLive.unpolledBytes.Load(), AnyPaused: !c.pauses.Empty(),
+			LiveBytes: f.bufferedLive.bytes.Load(), AnyPaused: !c.pauses.Empty(),
 		},
 		Changes:   f.longPolls.snapshot(),
 		ReadAhead: f.ahead.snapshot(now),
 		Polls:     c.activity.count(),
 		PolledAt:  c.activity.lastPoll(now),
 	}
-	if snap.Buffer.AnyPaused && snap.MayWaitForPoll() { // this visits every partition
+	if !c.cfg.returnOnProgress { // otherwise the application follows the end offsets
+		snap.UnwatchedPolls = c.activity.unwatched.Load()
+	}
+	if snap.Buffer.AnyPaused && snap.BufferFull() != "" { // this visits every partition
 		snap.Buffer.OnlyPaused = !slices.ContainsFunc(f.partitions(), (*partition).pollable)
 	}
 	return snap

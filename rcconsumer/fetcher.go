@@ -163,10 +163,13 @@ func (f *fetcher) step(ctx context.Context) fetchsched.Wait {
 	pl := f.plan(&snap, admission.Scope)
 	f.schedule.Planned(pl.Plan)
 	if pl.HasLive() {
-		f.c.activity.watch(f.wake)
+		f.c.activity.liveCheckDue.Add(f.wake)
 	}
 	if wait, delayed := f.schedule.Delay(); delayed {
 		f.unreserve(lease)
+		if wait.Why == fetchsched.HandlerBusy {
+			f.c.activity.awaitDemand(f.wake, snap.PolledAt)
+		}
 		return wait
 	}
 	if lease == nil { // only a request that will be sent is worth an eviction
@@ -248,13 +251,12 @@ func (f *fetcher) send(
 		return result, nil
 	}
 	lease.Buffer = memory
-	unpolled := f.countBuffered(lease, pl.Scope())
+	f.countBuffered(lease, pl.Scope())
 	defer lease.Release()
 	err = f.receive(&fetchResponse{
 		FetchResponse: resp, plan: pl, broker: f.id, lease: lease, maxBytes: req.MaxBytes.Value, received: result.EndedAt,
 		incremental: session != nil && !session.IsFull(), aheadLimits: f.c.deps.aheadLimits(),
 	}, &result)
-	result.Surplus = unpolled && result.Progressed
 	if err == nil && session != nil {
 		f.updateSession(pl, resp)
 	}
@@ -286,9 +288,8 @@ func (f *fetcher) roundTrip(ctx context.Context, req kmsg.Request, wait time.Dur
 	return f.c.sendFetch(ctx, f.c.cl.Broker(int(f.id)), req)
 }
 
-// countBuffered counts a response until its lease is released. It reports whether a poll has yet to
-// reach an earlier one.
-func (f *fetcher) countBuffered(l *fetchbuf.Lease, scope fetchsched.Scope) (unpolled bool) {
+// countBuffered counts a response until its lease is released.
+func (f *fetcher) countBuffered(l *fetchbuf.Lease, scope fetchsched.Scope) {
 	size := l.Bytes()
 	buffered := &f.buffered
 	if scope.LiveOnly() {
@@ -296,9 +297,9 @@ func (f *fetcher) countBuffered(l *fetchbuf.Lease, scope fetchsched.Scope) (unpo
 	}
 	buffered.count.Add(1)
 	buffered.bytes.Add(size)
-	unpolled = buffered.unpolledBytes.Add(size) > size
+	buffered.unpolledBytes.Add(size)
 	l.OnPolled = func() {
-		if left := buffered.unpolledBytes.Add(-size); left == 0 || left+size >= fetchsched.MinFullBytes {
+		if buffered.unpolledBytes.Add(-size)+size >= fetchsched.MinFullBytes {
 			f.wakeup()
 		}
 	}
@@ -307,7 +308,6 @@ func (f *fetcher) countBuffered(l *fetchbuf.Lease, scope fetchsched.Scope) (unpo
 		buffered.bytes.Add(-size)
 		f.wakeup()
 	}
-	return unpolled
 }
 
 const (

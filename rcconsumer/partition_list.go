@@ -15,6 +15,8 @@ type partitionList struct {
 
 func (l *partitionList) len() int { return l.members }
 
+func (l *partitionList) contains(p *partition) bool { return l.member[p] }
+
 // add inserts a partition and reports whether it was missing. One that was removed
 // recently may get its old place.
 func (l *partitionList) add(p *partition) bool {

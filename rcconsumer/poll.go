@@ -19,7 +19,7 @@ type pollQueue struct {
 	ready partitionList
 	// live holds partitions that had caught up and got a few new records. They precede ready,
 	// but only liveTurns of them in a row, so that a backlog cannot starve. liveTurns is -1
-	// after any other turn, until it is set to the length of live.
+	// after any other turn, until it is set to the length of live. No partition is in both lists.
 	live       partitionList
 	liveTurns  int
 	injected   []kgo.Fetch
@@ -44,14 +44,19 @@ func (q *pollQueue) notify(p *partition, ready, live, moved bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.moved = q.moved || moved
-	list := &q.ready
-	if live {
-		list = &q.live
-	}
-	added := ready && list.add(p)
+	added := ready && q.addLocked(p, live)
 	if added || moved {
 		q.changed.Broadcast()
 	}
+}
+
+// addLocked queues a partition, and reports whether its place is new.
+func (q *pollQueue) addLocked(p *partition, live bool) bool {
+	if !live {
+		return !q.live.contains(p) && q.ready.add(p)
+	}
+	q.ready.remove(p)
+	return q.live.add(p)
 }
 
 // maxInjected limits the queued errors. The oldest is dropped first.
@@ -206,10 +211,10 @@ func (q *pollQueue) finishTake(polled []polledPartition, inGroup bool) []kgo.Fet
 	defer q.mu.Unlock()
 	for i := range polled {
 		out := &polled[i]
-		if out.more && q.ready.add(out.p) {
+		if out.more && q.addLocked(out.p, out.live) {
 			q.changed.Broadcast()
 		}
-		if out.more && out.midChunk {
+		if out.more && out.midChunk && !out.live {
 			q.midChunk = out.p
 		}
 		if inGroup && len(out.fetched.Records) > 0 {

@@ -1,8 +1,6 @@
 package rcconsumer
 
 import (
-	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -23,13 +21,35 @@ type pollActivity struct {
 	// the clock for each record would be too slow.
 	yielded atomic.Bool
 
-	takes atomic.Uint64 // attempts of polls to take records
+	takes     atomic.Uint64 // attempts of polls to take records
+	unwatched atomic.Int32  // see fetchsched.Snapshot.UnwatchedPolls
 
-	mu       sync.Mutex
-	watchers []chan<- struct{} // distinct; see watch
+	liveCheckDue notify.Waiters // signalled when takes reaches a multiple of fetchsched.LiveCheckPolls
+	demand       notify.Waiters // signalled by each poll, and by watchEndOffsets
 }
 
-func (a *pollActivity) begin() { a.inProgress.Add(1) }
+func (a *pollActivity) begin() {
+	a.inProgress.Add(1)
+	if a.unwatched.Load() < fetchsched.MinUnwatchedPolls {
+		a.unwatched.Add(1)
+	}
+	a.demand.Signal()
+}
+
+// watchEndOffsets records that the application reads or awaits end offsets, which must then stay
+// fresh between its polls.
+func (a *pollActivity) watchEndOffsets() {
+	a.unwatched.Store(0)
+	a.demand.Signal()
+}
+
+// awaitDemand signals wake once, when the application polls after polledAt or watches end offsets.
+func (a *pollActivity) awaitDemand(wake chan<- struct{}, polledAt time.Time) {
+	a.demand.Add(wake)
+	if a.lastPoll(time.Now()).After(polledAt) || a.unwatched.Load() < fetchsched.MinUnwatchedPolls {
+		notify.Signal(wake)
+	}
+}
 
 func (a *pollActivity) end(delivered bool) {
 	a.record(delivered)
@@ -49,6 +69,7 @@ func (a *pollActivity) yield() {
 	if !a.yielded.Load() {
 		a.yielded.Store(true)
 	}
+	a.demand.Signal()
 }
 
 // flush dates the records that were yielded since the previous call.
@@ -80,22 +101,7 @@ func (a *pollActivity) lastDelivery() time.Time {
 func (a *pollActivity) count() uint64 { return a.takes.Load() }
 
 func (a *pollActivity) countTake() {
-	if a.takes.Add(1)%fetchsched.LiveCheckPolls != 0 {
-		return
-	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for _, wake := range a.watchers {
-		notify.Signal(wake)
-	}
-	a.watchers = a.watchers[:0]
-}
-
-// watch signals wake once, when count reaches the next multiple of fetchsched.LiveCheckPolls.
-func (a *pollActivity) watch(wake chan<- struct{}) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if !slices.Contains(a.watchers, wake) {
-		a.watchers = append(a.watchers, wake)
+	if a.takes.Add(1)%fetchsched.LiveCheckPolls == 0 {
+		a.liveCheckDue.Signal()
 	}
 }

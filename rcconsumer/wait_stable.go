@@ -46,6 +46,7 @@ import (
 func (c *Consumer) WaitStable(ctx context.Context, targets map[string]map[int32]int64) error {
 	w := newStableWait(c, targets)
 	for try := 1; ; {
+		c.activity.watchEndOffsets()
 		lsoChanged := c.lsoChanged.Wait()
 		needsQuery := w.update()
 		switch {

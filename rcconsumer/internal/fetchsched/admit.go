@@ -84,7 +84,8 @@ func (s *Schedule) liveCheckAt() time.Time {
 // is buffered, room for Admission.Oversized and for Admission.Bytes or an eighth of BufferBytes.
 func AwaitBudget() Wait { return Wait{For: recheckInterval, Why: BudgetUsedUp} }
 
-// Delay returns false if the plan is to be sent. Otherwise the step ends with the wait.
+// Delay returns false if the plan is to be sent. Otherwise the step ends with the wait. The fetcher
+// must end one for HandlerBusy when Snapshot.PolledAt advances or Snapshot.UnwatchedPolls drops.
 func (s *Schedule) Delay() (wait Wait, delayed bool) {
 	now, plan := s.snap.Now, &s.plan
 	switch {
@@ -92,7 +93,7 @@ func (s *Schedule) Delay() (wait Wait, delayed bool) {
 		wait = s.idleWait()
 	case plan.skippedFull && now.Before(s.pacedUntil):
 		wait = Wait{For: s.pacedUntil.Sub(now), Why: PartitionFull}
-	case plan.caughtUp() && s.snap.Buffer.awaitsPoll(plan.scope) && now.Before(s.surplusAt):
+	case s.surplus() && now.Before(s.surplusAt):
 		wait = Wait{For: s.surplusAt.Sub(now), Why: HandlerBusy}
 	default:
 		return Wait{}, false

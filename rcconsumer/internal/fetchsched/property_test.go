@@ -50,10 +50,10 @@ func (w *world) change() {
 	w.parked = w.rarely()
 	w.Polls += oneOf[uint64](w, 0, 1, 300)
 	w.PolledAt = oneOf(w, w.PolledAt, w.Now)
+	w.UnwatchedPolls = oneOf[int32](w, 0, MinUnwatchedPolls)
 	w.ReadAhead = oneOf(w, ReadAhead{}, ReadAhead{Running: true, Anywhere: true, LinkBytes: miB}, ReadAhead{QuotaBytes: 1})
-	w.Buffer = oneOf(w, w.Buffer, Buffer{}, Buffer{UnpolledBytes: 1}, Buffer{Responses: 2, Bytes: 2 * miB, UnpolledBytes: miB, AnyPaused: w.rarely()})
+	w.Buffer = oneOf(w, w.Buffer, Buffer{}, Buffer{Responses: 2, Bytes: 2 * miB, UnpolledBytes: miB, AnyPaused: w.rarely()})
 	w.Buffer.LiveBytes = oneOf[int64](w, 0, 0, miB)
-	w.Buffer.UnpolledLiveBytes = oneOf[int64](w, 0, 1)
 	if w.rarely() {
 		w.Changes.Add(w.Now, !w.rarely())
 	}
@@ -68,7 +68,7 @@ func (w *world) change() {
 }
 
 func (w *world) result() Result {
-	r := Result{Progressed: w.rarely(), Displaced: w.rarely(), Surplus: !w.rarely(), Cancelled: w.rarely(), Bytes: oneOf[int64](w, 0, miB)}
+	r := Result{Progressed: w.rarely(), Displaced: w.rarely(), Cancelled: w.rarely(), Bytes: oneOf[int64](w, 0, miB)}
 	if w.rarely() {
 		r.Outcome = oneOf(w, Discarded, SessionLost, Rejected, Failed, TimedOut, TooSlow)
 	}
@@ -137,10 +137,18 @@ func TestNoScheduleSpins(t *testing.T) {
 func TestLiveStreamCausesFewRequestsWithoutAPoll(t *testing.T) {
 	eachHistory(t, func(w *world) {
 		w.partitions = []Partition{live}
-		w.Buffer = Buffer{UnpolledBytes: oneOf[int64](w, 1, miB), UnpolledLiveBytes: 1}
+		w.Buffer.LiveBytes = 0
+		w.UnwatchedPolls = MinUnwatchedPolls
 		began := w.Now
-		w.respond(slices.Repeat([]Result{{Progressed: true, Surplus: true}}, 20)...)
+		w.stream(20)
 		require.GreaterOrEqual(t, w.Now.Sub(began), 10*minIdlePace)
+	})
+}
+
+func TestBusyHandlerDelaysNoRequestDuringAPoll(t *testing.T) {
+	eachHistory(t, func(w *world) {
+		w.PolledAt = w.Now
+		require.NotEqual(t, HandlerBusy, w.step().wait.Why)
 	})
 }
 

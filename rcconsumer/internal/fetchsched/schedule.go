@@ -18,8 +18,9 @@
 // A partition has a backlog if the broker has records for it. It is live if it is caught up or
 // nearly so. The buffer is full if the fetcher is far enough ahead of the application. The fetcher
 // then fetches only live partitions, so that their records do not wait for another's backlog.
-// A response is surplus if it arrives before a poll has reached the previous one. While the
-// partitions are caught up, such responses are rare, so a busy application causes one request per poll.
+//
+// A request is surplus if its partitions are caught up, and there was no poll since the previous
+// records arrived. Few are sent, so a busy application causes one request per poll.
 package fetchsched
 
 import (
@@ -40,8 +41,9 @@ type Schedule struct {
 	heldFor   Reason
 	// pacedUntil holds back only a plan that skips a full partition. A change ends it.
 	pacedUntil time.Time
-	// surplusAt is the earliest time of a request for new records while an earlier response awaits
-	// a poll. It is at most the idle pace after the latest response.
+	// progressedAt is the end of the latest response that has advanced a partition.
+	progressedAt time.Time
+	// surplusAt is the earliest time of a surplus request. It is at most the idle pace after progressedAt.
 	surplusAt time.Time
 
 	// changes is the Changes.count for which the fetcher has lingered. lingering is set until the
@@ -87,7 +89,7 @@ const (
 
 	// The backoff after early empty responses doubles from firstEmptyBackoff up to the idle pace.
 	firstEmptyBackoff = 5 * time.Millisecond
-	// surplusBurst is the number of surplus responses that may arrive at any pace, so that
+	// surplusBurst is the number of surplus requests that may be sent at any pace, so that
 	// occasional records never wait.
 	surplusBurst = 8
 
@@ -172,7 +174,6 @@ type Result struct {
 	Progressed bool          // a fetch offset has advanced, or the leader has named a read replica
 	Displaced  bool          // other partitions have kept the records of a live one out of it
 	Live       bool          // one of its partitions is live now
-	Surplus    bool          // it has Progressed, and an earlier response of its scope awaited a poll
 	QuotaPause time.Duration // not 0 while read-ahead has used up a quota
 }
 
@@ -217,14 +218,12 @@ func (s *Schedule) handled(req *Request, r *Result) {
 	s.recovery.Received(r.Bytes, took, req.Timeout)
 	s.hold(r.EndedAt.Add(r.QuotaPause), QuotaUsedUp)
 	s.recordResponseTime(req, r)
-	if r.Surplus && s.plan.caughtUp() {
-		s.countSurplus(r.EndedAt)
-	}
 	s.displaced = r.Displaced && s.plan.scope == AllPartitions
 	s.onlyBacklogs = !r.Live && !s.plan.HasLive() && !s.plan.probe && !s.snap.ReadAhead.Running
 	switch wait := req.MaxWait.Value; {
 	case r.Progressed:
 		s.earlyEmpty = 0
+		s.recordProgress(r.EndedAt)
 	case s.plan.scope == LiveCheck:
 	case s.plan.scope == LivePoll:
 		s.roundTrip = clamp(took-wait, 0, maxRoundTrip)
@@ -247,12 +246,21 @@ func (s *Schedule) recordResponseTime(req *Request, r *Result) {
 	}
 }
 
-// countSurplus takes a token from a bucket of surplusBurst, which refills at the idle pace. Without
-// it, each new record would cost a request, although the application gets them all in one poll.
-func (s *Schedule) countSurplus(now time.Time) {
-	pace := s.snap.idlePace()
-	tokens := clamp(now.Sub(s.surplusAt), 0, (surplusBurst-1)*pace) // beyond the first, as time
-	s.surplusAt = now.Add(pace - tokens)
+// surplus reports whether the plan only asks for new records, although the application has not
+// polled since the previous ones arrived. One later request could fetch them all.
+func (s *Schedule) surplus() bool {
+	return s.plan.caughtUp() && s.snap.PolledAt.Before(s.progressedAt) && s.snap.UnwatchedPolls >= MinUnwatchedPolls
+}
+
+// recordProgress makes a surplus request take a token from a bucket of surplusBurst, which refills
+// at the idle pace.
+func (s *Schedule) recordProgress(now time.Time) {
+	if s.surplus() {
+		pace := s.snap.idlePace()
+		tokens := clamp(now.Sub(s.surplusAt), 0, (surplusBurst-1)*pace) // beyond the first, as time
+		s.surplusAt = now.Add(pace - tokens)
+	}
+	s.progressedAt = now
 }
 
 // backOffEmpty prevents a busy loop after a response that came early and without progress.

@@ -2,7 +2,6 @@ package fetchsched
 
 import (
 	"cmp"
-	"slices"
 	"testing"
 	"time"
 
@@ -126,44 +125,34 @@ func (f *fetcher) fillWithBacklogs(r Result) {
 	f.fill(0)
 }
 
-// pileUp adds n surplus responses for a live partition, none of which a poll reaches.
-func (f *fetcher) pileUp(n int) {
-	f.partitions = []Partition{live}
-	f.Buffer.UnpolledBytes = 100
-	f.respond(slices.Repeat([]Result{{Progressed: true, Surplus: true}}, n)...)
+// stream lets n requests return records while the application does not poll.
+func (f *fetcher) stream(n int) {
+	for range n {
+		f.finish(f.next(), ms, Result{Progressed: true})
+	}
 }
 
 func TestBusyHandler(t *testing.T) {
-	busy := Wait{500 * ms, HandlerBusy, false}
 	for name, test := range map[string]struct {
-		surplus int
-		then    func(*fetcher)
-		want    Wait // zero for a request
+		responses int
+		then      func(*fetcher)
+		want      Wait // zero for a request
 	}{
-		"a burst":             {7, func(*fetcher) {}, Wait{}},
-		"a stream":            {8, func(*fetcher) {}, busy},
-		"a long one":          {100, func(*fetcher) {}, busy},
-		"a short max wait":    {8, func(f *fetcher) { f.MaxWait = ms; f.pileUp(8) }, Wait{100 * ms, HandlerBusy, false}},
-		"a later burst":       {8, func(f *fetcher) { f.pass(time.Hour); f.pileUp(7) }, Wait{}},
-		"a poll":              {8, func(f *fetcher) { f.Buffer.UnpolledBytes = 0 }, Wait{}},
-		"only paused records": {8, func(f *fetcher) { f.Buffer.OnlyPaused = true }, Wait{}},
-		"a backlog":           {8, func(f *fetcher) { f.partitions = append(f.partitions, backlog) }, Wait{}},
-		"an unknown end":      {8, func(f *fetcher) { f.partitions[0].EndUnknown = true }, Wait{}},
-		"a full buffer":       {8, func(f *fetcher) { f.fill(40 * ms) }, Wait{}},
-		"and a live response": {8, func(f *fetcher) { f.fill(40 * ms); f.Buffer.UnpolledLiveBytes = 1 }, Wait{460 * ms, HandlerBusy, false}},
-		"which may be paused": {8, func(f *fetcher) {
-			f.fill(40 * ms)
-			f.Buffer = Buffer{Responses: 2, Bytes: 50 * miB, UnpolledLiveBytes: 1, AnyPaused: true}
-		}, Wait{}},
-		"after a backlog's surplus": {0, func(f *fetcher) {
-			f.partitions = []Partition{backlog}
-			f.respond(slices.Repeat([]Result{{Progressed: true, Surplus: true}}, 8)...)
-			f.pileUp(7)
-		}, Wait{}},
+		"a burst":          {8, func(*fetcher) {}, Wait{}},
+		"a stream":         {9, func(*fetcher) {}, Wait{493 * ms, HandlerBusy, false}},
+		"a long one":       {100, func(*fetcher) {}, Wait{499 * ms, HandlerBusy, false}},
+		"a short max wait": {0, func(f *fetcher) { f.MaxWait = ms; f.stream(9) }, Wait{93 * ms, HandlerBusy, false}},
+		"a later burst":    {9, func(f *fetcher) { f.pass(time.Hour); f.stream(7) }, Wait{}},
+		"a poll":           {9, func(f *fetcher) { f.PolledAt = f.Now }, Wait{}},
+		"watched ends":     {9, func(f *fetcher) { f.UnwatchedPolls = 1 }, Wait{}},
+		"a backlog":        {9, func(f *fetcher) { f.partitions = append(f.partitions, backlog) }, Wait{}},
+		"an unknown end":   {9, func(f *fetcher) { f.partitions[0].EndUnknown = true }, Wait{}},
+		"after a backlog":  {0, func(f *fetcher) { f.partitions[0] = backlog; f.stream(9); f.partitions[0] = live }, Wait{}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := newFetcher()
-			f.pileUp(test.surplus)
+			f := newFetcher(live)
+			f.UnwatchedPolls = MinUnwatchedPolls
+			f.stream(test.responses)
 			test.then(f)
 			d := f.step()
 			require.Equal(t, test.want, d.wait)

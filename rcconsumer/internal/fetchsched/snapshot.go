@@ -31,6 +31,9 @@ type Snapshot struct {
 
 	Polls    uint64    // by the application, so far
 	PolledAt time.Time // the end of the latest poll, or Now during one
+	// UnwatchedPolls is the number of polls since the application last read or awaited end offsets,
+	// up to MinUnwatchedPolls.
+	UnwatchedPolls int32
 }
 
 // Buffer describes the responses of this broker that still have records. Each counts in full.
@@ -39,19 +42,10 @@ type Buffer struct {
 	Responses, Bytes int64
 	UnpolledBytes    int64 // of the responses from which no poll has taken a record
 	// Of the other requests:
-	LiveBytes, UnpolledLiveBytes int64
+	LiveBytes int64
 
 	AnyPaused  bool // the consumer has a paused topic or partition
-	OnlyPaused bool // the records are all paused; needed only if Snapshot.MayWaitForPoll
-}
-
-// awaitsPoll reports whether a poll has yet to reach a response of the scope. Paused records must not
-// hold others back, and beside a backlog OnlyPaused says nothing about the live ones.
-func (b *Buffer) awaitsPoll(scope Scope) bool {
-	if scope.LiveOnly() {
-		return b.UnpolledLiveBytes > 0 && !b.AnyPaused
-	}
-	return b.UnpolledBytes > 0 && !b.OnlyPaused
+	OnlyPaused bool // the records are all paused; needed only if the buffer would be full otherwise
 }
 
 // ReadAhead describes the requests over extra connections, which package readahead decides.
@@ -76,6 +70,9 @@ const (
 	// there must not defeat the back pressure.
 	maxLiveBytes = 1 << 20
 
+	// MinUnwatchedPolls tells a service from a loop that reads to the end of a partition. That checks
+	// the end offsets after each poll, and would stop early if requests were held back.
+	MinUnwatchedPolls = 2
 	// The idle pace stays within these bounds, because a new record may have to wait that long.
 	minIdlePace = 100 * time.Millisecond
 	maxIdlePace = 500 * time.Millisecond
@@ -97,10 +94,7 @@ func (s *Snapshot) BufferFull() Reason {
 	}
 }
 
-// MayWaitForPoll reports whether the buffer can hold a request back.
-func (s *Snapshot) MayWaitForPoll() bool { return s.Buffer.UnpolledBytes > 0 || s.BufferFull() != "" }
-
-// idlePace returns the time between two requests with empty or surplus responses. It follows
+// idlePace returns the time between two requests that are surplus or have empty responses. It follows
 // kgo.FetchMaxWait, so that they cost no more than idle long polls.
 func (s *Snapshot) idlePace() time.Duration { return clamp(s.MaxWait, minIdlePace, maxIdlePace) }
 

@@ -4,7 +4,9 @@ package notify
 
 import (
 	"context"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -57,6 +59,39 @@ func Repeat(first, interval time.Duration, fn func()) (stop func()) {
 			close(stopped)
 		}
 	}
+}
+
+// Waiters is a set of channels of capacity 1 that wait for one event. The zero value is ready and
+// safe for concurrent use.
+type Waiters struct {
+	waiting atomic.Bool // wakes is not empty; it spares Signal the lock
+
+	mu    sync.Mutex
+	wakes []chan<- struct{} // distinct
+}
+
+// Add makes the next Signal signal wake.
+func (w *Waiters) Add(wake chan<- struct{}) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !slices.Contains(w.wakes, wake) {
+		w.wakes = append(w.wakes, wake)
+	}
+	w.waiting.Store(true)
+}
+
+// Signal signals and removes all channels.
+func (w *Waiters) Signal() {
+	if !w.waiting.Load() {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, wake := range w.wakes {
+		Signal(wake)
+	}
+	w.wakes = w.wakes[:0]
+	w.waiting.Store(false)
 }
 
 // Broadcaster wakes all goroutines that wait for an event. The zero value is

@@ -41,3 +41,14 @@ func TestBroadcastWakesOnlyCurrentWaiters(t *testing.T) {
 		}
 	})
 }
+
+func TestWaitersAreSignalledOnce(t *testing.T) {
+	var waiters Waiters
+	wake := make(chan struct{}, 1)
+	waiters.Add(wake)
+	waiters.Signal()
+	require.Len(t, wake, 1)
+	Clear(wake)
+	waiters.Signal()
+	require.Empty(t, wake)
+}
