@@ -21,7 +21,8 @@ const acceptBacklog = 1024
 type virtualNetwork struct {
 	// latency delays each dial and write. Without it, the clock would never advance
 	// in a loop that sends requests until a deadline.
-	latency time.Duration
+	latency  time.Duration
+	refusals atomic.Int64 // of dial; see maxInstantRefusals
 
 	mu          sync.Mutex
 	listeners   map[string]*virtualListener // by current address
@@ -86,6 +87,7 @@ func (n *virtualNetwork) dial(ctx context.Context, network, address string) (net
 	l := n.listeners[address]
 	conn, err := n.connectLocked(network, l)
 	if err != nil {
+		n.refusals.Add(1)
 		return nil, err
 	}
 	l.exposed = append(l.exposed, conn)
@@ -95,9 +97,17 @@ func (n *virtualNetwork) dial(ctx context.Context, network, address string) (net
 	return conn, nil
 }
 
+// maxInstantRefusals is the number of refused dials after which a dial takes time even without
+// latency. kgo's producer can redial a coordinator without a backoff, which would stop the clock.
+const maxInstantRefusals = 1000
+
 // reach waits as long as a dial takes.
 func (n *virtualNetwork) reach(ctx context.Context, network, address string) error {
-	time.Sleep(n.latency)
+	latency := n.latency
+	if latency <= 0 && n.refusals.Load() >= maxInstantRefusals {
+		latency = time.Millisecond
+	}
+	time.Sleep(latency)
 	n.mu.Lock()
 	unreachable := n.unreachable[address]
 	n.mu.Unlock()

@@ -1,0 +1,21 @@
+package kafkatest
+
+import (
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestLoopOfRefusedDialsLetsTheClockAdvance(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, began := newVirtualNetwork(-1), time.Now()
+		for range maxInstantRefusals + 5 {
+			_, err := network.dial(t.Context(), "tcp", "127.0.0.1:1")
+			require.ErrorIs(t, err, syscall.ECONNREFUSED)
+		}
+		require.Equal(t, 5*time.Millisecond, time.Since(began))
+	})
+}
