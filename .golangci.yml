@@ -33,7 +33,7 @@ linters:
             # other modules
             - "!${config-path}/{bench,cmd/rcc,internal/installtest,rckafkago,rckgo/programs,rcprom}/**"
             # test helpers
-            - "!**/{batchtest,harnesstest,kafkatest,rctest,tlstest}/*.go"
+            - "!**/{batchtest,harnesstest,kafkatest,rctest,testseed,tlstest}/*.go"
           allow:
             - $gostd
             - example.com/readcommitted/abortset
@@ -105,7 +105,7 @@ linters:
           list-mode: lax
           files:
             - "!$test"
-            - "!**/{batchtest,clitest,harnesstest,kafkatest,rctest,tlstest}/*.go"
+            - "!**/{batchtest,clitest,harnesstest,kafkatest,rctest,testseed,tlstest}/*.go"
             - "!**/bench/internal/fill/*.go" # encodes benchmark data with batchtest
           deny:
             - { pkg: example.com/readcommitted/cmd/rcc/internal/clitest, desc: only for tests }
@@ -113,6 +113,7 @@ linters:
             - { pkg: example.com/readcommitted/conformance/internal/mutant, desc: only for tests }
             - { pkg: example.com/readcommitted/internal/batchtest, desc: only for tests }
             - { pkg: example.com/readcommitted/internal/kafkatest, desc: only for tests }
+            - { pkg: example.com/readcommitted/internal/testseed, desc: only for tests }
             - { pkg: example.com/readcommitted/internal/tlstest, desc: only for tests }
             - { pkg: example.com/readcommitted/rcconsumer/internal/rctest, desc: only for tests }
             - { pkg: github.com/rogpeppe/go-internal, desc: only for tests }

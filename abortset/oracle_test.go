@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/abortset"
+	"example.com/readcommitted/internal/testseed"
 )
 
 // The oracles are brute-force reference implementations that compare each batch
@@ -203,7 +204,7 @@ func FuzzResponseMatchesOracle(f *testing.F) {
 // The random inputs include offset gaps, empty control batches, multi-offset
 // batches and arbitrary lists.
 func TestRandomInputsMatchOracle(t *testing.T) {
-	random := rand.New(rand.NewPCG(1, 2))
+	random := rand.New(rand.NewPCG(testseed.Add(t, 1), 2))
 	var s abortset.Set
 	var r abortset.Response
 	seen := map[abortset.AnomalyKind]int{}

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/testseed"
 )
 
 // randomSection returns count encoded records with occasional invalid or unusual
@@ -52,7 +53,7 @@ func randomSection(random *rand.Rand, count int) []byte {
 
 // Both paths must produce the same record and the same iterator state.
 func TestFastPathMatchesSlowPath(t *testing.T) {
-	random := rand.New(rand.NewPCG(3, 4))
+	random := rand.New(rand.NewPCG(testseed.Add(t, 3), 4))
 	fastCount, failed := 0, 0
 	for range 20_000 {
 		count := 1 + random.IntN(6)

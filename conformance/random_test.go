@@ -1,7 +1,6 @@
 package conformance
 
 import (
-	"flag"
 	"fmt"
 	"regexp"
 	"testing"
@@ -13,20 +12,20 @@ import (
 	"example.com/readcommitted/conformance/internal/harness/harnesstest"
 	"example.com/readcommitted/conformance/internal/mutant"
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testseed"
 )
-
-var historySeed = flag.Uint64("histories.seed", 1, "`seed` of the random histories")
 
 func TestRandomHistoriesPass(t *testing.T) {
 	kafkatest.LocalTier(t, "runs full-size random histories")
 	t.Parallel()
+	seed := testseed.Add(t, 1)
 	for _, id := range []string{"X-01", "X-02", "X-03"} {
 		t.Run(id, func(t *testing.T) {
 			t.Parallel()
 			kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 				report := runScenario(t, c.Options(), func(config *Config) {
 					config.Clients = []Client{&fakeConsumer{opts: c.Options()}}
-					config.Seed = *historySeed
+					config.Seed = seed
 				}, id)
 				r := report.Results[0]
 				t.Log(r.Duration, r.Facts, r.Judged)
@@ -72,6 +71,7 @@ func TestSoakEndsAtFirstFailure(t *testing.T) {
 func TestOneHistoryDetectsIntermittentFaults(t *testing.T) {
 	kafkatest.LocalTier(t, "runs full-size random histories")
 	t.Parallel()
+	seed := testseed.Add(t, 1)
 	for _, m := range mutant.All() {
 		if m.Number < 260 || m.Number > 262 {
 			continue
@@ -79,7 +79,7 @@ func TestOneHistoryDetectsIntermittentFaults(t *testing.T) {
 		t.Run(fmt.Sprintf("%d %s", m.Number, m.Name), func(t *testing.T) {
 			t.Parallel()
 			kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
-				r := runProxiedConfig(t, c, m.NewFault(), Config{Select: m.Kills, Seed: *historySeed}).Results[0]
+				r := runProxiedConfig(t, c, m.NewFault(), Config{Select: m.Kills, Seed: seed}).Results[0]
 				require.Equal(t, Fail, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
 				require.True(t, r.Of(OfCluster, Fail), formatFindings(r))
 				t.Log(r.Duration)
@@ -133,12 +133,13 @@ func TestRandomHistoriesDetectConsumerBugs(t *testing.T) {
 func TestRandomHistoriesPassWithBrokerFaults(t *testing.T) {
 	kafkatest.LocalTier(t, "runs full-size random histories")
 	t.Parallel()
+	seed := testseed.Add(t, 1)
 	kafkatest.Virtual(t, kafkatest.Config{Nodes: 3}, func(t *testing.T, c *kafkatest.Cluster) {
 		h := harnesstest.NewFakeHook(t, c)
 		report := runScenario(t, c.Options(), func(config *Config) {
 			config.Hook = h.Do
 			config.Options = append(config.Options, h.Dialer())
-			config.Seed = *historySeed
+			config.Seed = seed
 		}, "X-04")
 		r := report.Results[0]
 		t.Log(r.Duration, r.Facts)

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/testseed"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -350,7 +351,7 @@ func TestRandomAssignmentChangesMatchModel(t *testing.T) {
 	if raceDetector {
 		seeds = 6
 	}
-	for seed := range seeds {
+	for _, seed := range testseed.Series(t, seeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rctest.WithEnv(t, 2, 1, func(t *testing.T, env *rctest.Env) {
 				m := newAssignmentModel(t, env, seed)
@@ -418,7 +419,7 @@ func callRandomMethod(c *rcconsumer.Consumer, rnd *rand.Rand) {
 // closes. Close must release all buffers and stop all goroutines; synctest fails
 // the test on a leak.
 func TestCloseDuringConcurrentCalls(t *testing.T) {
-	for seed := range uint64(8) {
+	for _, seed := range testseed.Series(t, 8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rctest.WithEnv(t, 2, 1, func(t *testing.T, env *rctest.Env) {
 				for i, name := range modelTopics {

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/testseed"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -316,6 +317,7 @@ func randomProgram(seed uint64, steps int) func(*rctest.Driver) {
 }
 
 func TestRandomNonTransactionalCommitsMatchKgo(t *testing.T) {
+	seed := testseed.Add(t, 1)
 	modes := map[string][]kgo.Opt{
 		"auto": nil, "greedy": {kgo.GreedyAutoCommit()}, "marks": {kgo.AutoCommitMarks()}, "manual": {rctest.ManualCommit},
 	}
@@ -323,10 +325,9 @@ func TestRandomNonTransactionalCommitsMatchKgo(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				env.Produce(rctest.Topic, 0, rctest.Values(40)...)
+				r := rand.New(rand.NewPCG(seed, testseed.Salt(name)))
 				for range 4 {
-					seed := rand.Uint64()
-					t.Log("seed", seed)
-					rctest.RequireSameAsKgo(t, env, randomProgram(seed, 25), opts...)
+					rctest.RequireSameAsKgo(t, env, randomProgram(r.Uint64(), 25), opts...)
 				}
 			})
 		})
@@ -390,15 +391,14 @@ func produceMixed(env *rctest.Env, r *rand.Rand, batches int) {
 }
 
 func TestCommitThroughMarkersFalseMatchesKgo(t *testing.T) {
+	seed := testseed.Add(t, 2)
 	modes := map[string][]kgo.Opt{
 		"auto": nil, "greedy": {kgo.GreedyAutoCommit()}, "marks": {kgo.AutoCommitMarks()}, "manual": {rctest.ManualCommit},
 	}
 	for name, opts := range modes {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-				seed := rand.Uint64()
-				t.Log("seed", seed)
-				r := rand.New(rand.NewPCG(seed, 1))
+				r := rand.New(rand.NewPCG(seed, testseed.Salt(name)))
 				produceMixed(env, r, 15)
 				all := append([]kgo.Opt{rcconsumer.CommitThroughMarkers(false)}, opts...)
 				for range 4 {

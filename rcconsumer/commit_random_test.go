@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/testseed"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -200,16 +201,15 @@ func (m *commitModel) finish() {
 
 func TestRandomCommitsMatchModel(t *testing.T) {
 	t.Parallel()
+	seeds := testseed.Series(t, 5)
 	modes := map[string][]kgo.Opt{
 		"auto": nil, "greedy": {kgo.GreedyAutoCommit()}, "marks": {kgo.AutoCommitMarks()}, "manual": {rctest.ManualCommit},
 	}
 	for mode, opts := range modes {
-		for i := range 5 {
+		for i, seed := range seeds {
 			t.Run(fmt.Sprint(mode, " ", i), func(t *testing.T) {
 				rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-					seed := rand.Uint64()
-					t.Log("seed", seed)
-					m := &commitModel{t: t, env: env, r: rand.New(rand.NewPCG(seed, 3)), mode: mode, committed: -1}
+					m := &commitModel{t: t, env: env, r: rand.New(rand.NewPCG(seed, testseed.Salt(mode))), mode: mode, committed: -1}
 					for range 5 {
 						m.trace = append(m.trace, m.write())
 					}

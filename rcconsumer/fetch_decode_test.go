@@ -16,6 +16,7 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/recycle"
+	"example.com/readcommitted/internal/testseed"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -102,6 +103,7 @@ func TestRecordsDecodedAheadOfTruncationErrorCanBeCommitted(t *testing.T) {
 // the records of the last poll.
 func TestRecordsStayIntactUntilNextPoll(t *testing.T) {
 	const end = 3000
+	seed := testseed.Add(t, 1)
 	codecs := []batchtest.Codec{batchtest.None, batchtest.Snappy, batchtest.Zstd}
 	rctest.InBothModes(t, func(t *testing.T, mode kgo.Opt) {
 		rctest.WithEnv(t, 2, 3, func(t *testing.T, env *rctest.Env) {
@@ -111,7 +113,7 @@ func TestRecordsStayIntactUntilNextPoll(t *testing.T) {
 			hook := rctest.CountingHook{}
 			c := env.Consumer(mode, kgo.ConsumeTopics(rctest.Topic), kgo.FetchMaxPartitionBytes(100_000), rcconsumer.BufferBytes(2*rctest.MiB), kgo.WithHooks(&hook))
 			env.Sleep(time.Second)
-			random := rand.New(rand.NewPCG(1, 2))
+			random := rand.New(rand.NewPCG(seed, 2))
 			var next [3]int64
 			for range 400 {
 				ctx, cancel := context.WithTimeout(t.Context(), rctest.Timeout)

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/testseed"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -172,7 +173,7 @@ func TestFaultyResponsesCauseNoLossOrDuplicates(t *testing.T) {
 	if raceDetector {
 		seeds = 5
 	}
-	for seed := range seeds {
+	for _, seed := range testseed.Series(t, seeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 				readFromFaultyBroker(t, env, seed, false)

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/testseed"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
@@ -115,6 +116,7 @@ func (g *randomGroup) values() (all []string) {
 }
 
 func TestRandomGroupActivityMatchesKgo(t *testing.T) {
+	seed := testseed.Add(t, 3)
 	rctest.ForEachBalancerWithCommits(t, 3, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		opts = append(opts, kgo.ConsumeTopics(rctest.Topic), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll())
 		kinds := map[string]func(...kgo.Opt) memberAPI{
@@ -123,7 +125,7 @@ func TestRandomGroupActivityMatchesKgo(t *testing.T) {
 				return env.KgoClient(append(o, kgo.FetchIsolationLevel(kgo.ReadCommitted()))...)
 			},
 		}
-		groups := newRandomGroups(kinds)
+		groups := newRandomGroups(kinds, seed)
 		for round := range 10 {
 			for group, g := range groups {
 				switch {
@@ -152,10 +154,10 @@ func TestRandomGroupActivityMatchesKgo(t *testing.T) {
 	})
 }
 
-func newRandomGroups(kinds map[string]func(...kgo.Opt) memberAPI) map[string]*randomGroup {
+func newRandomGroups(kinds map[string]func(...kgo.Opt) memberAPI, seed uint64) map[string]*randomGroup {
 	groups := make(map[string]*randomGroup)
 	for group := range kinds {
-		groups[group] = &randomGroup{seen: make(map[string]bool), rng: rand.New(rand.NewPCG(3, 5))}
+		groups[group] = &randomGroup{seen: make(map[string]bool), rng: rand.New(rand.NewPCG(seed, 5))}
 	}
 	return groups
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/testseed"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -172,10 +173,11 @@ func (o *ownershipTracker) callback(name string, assigned bool) func(context.Con
 }
 
 func TestPartitionHasOneOwnerAtATime(t *testing.T) {
+	seed := testseed.Add(t, 7)
 	rctest.ForEachBalancerWithCommits(t, 5, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		tracker := &ownershipTracker{owners: make(map[string]string)}
 		opts = append(opts, kgo.DisableAutoCommit())
-		rng := rand.New(rand.NewPCG(7, 7))
+		rng := rand.New(rand.NewPCG(seed, 7))
 		work := func(m *rctest.Member, fs kgo.Fetches) {
 			fs.EachRecord(func(r *kgo.Record) {
 				// With kgo.BlockRebalanceOnPoll, the member still owns every polled

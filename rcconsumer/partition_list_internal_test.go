@@ -6,10 +6,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"example.com/readcommitted/internal/testseed"
 )
 
 func TestPartitionListIsASet(t *testing.T) {
 	all := []*partition{{id: 0}, {id: 1}, {id: 2}, {id: 3}, {id: 4}}
+	testseed.Rapid(t)
 	rapid.Check(t, func(t *rapid.T) {
 		var l partitionList
 		model := make(map[*partition]bool)

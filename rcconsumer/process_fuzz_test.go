@@ -14,6 +14,7 @@ import (
 
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/testseed"
 	"example.com/readcommitted/rcconsumer"
 )
 
@@ -72,7 +73,7 @@ func checkResponse(t *testing.T, o rcconsumer.PassOptions, rp *kmsg.FetchRespons
 // valid logs, without the fuzzing engine.
 func TestProcessFetchPartitionMatchesKgoOnRandomLogs(t *testing.T) {
 	t.Parallel()
-	random := rand.New(rand.NewPCG(5, 6))
+	random := rand.New(rand.NewPCG(testseed.Add(t, 5), 6))
 	randomLogs := 3_000
 	if raceDetector {
 		randomLogs = 200 // ten times as slow, and there is no concurrency to check

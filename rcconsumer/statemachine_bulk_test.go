@@ -91,7 +91,7 @@ func (k bulkKind) check(t *testing.T, cases int) {
 	smSetFlag(t, "rapid.checks", strconv.Itoa(max(1, cases)))
 	var runs rctest.AheadRuns
 	failures := make(map[string]*bulkMachine) // as in smCheck
-	rapid.Check(t, func(rt *rapid.T) {
+	smRapidCheck(t, func(rt *rapid.T) {
 		shape := rctest.Shape{
 			RoundTrip: rapid.SampledFrom([]time.Duration{20 * time.Millisecond, 100 * time.Millisecond}).Draw(rt, "round trip"),
 			Bandwidth: []int{0, 0, k.bandwidth}[smDrawUniform(rt, 3, "bandwidth")],

@@ -99,7 +99,7 @@ func isoCheck(t *testing.T) {
 	smSetFlag(t, "rapid.checks", strconv.Itoa(max(1, *smCases/2)))
 	groups := slices.Sorted(maps.Keys(rctest.BalancerOpts))
 	failures := make(map[string]*isoMachine) // as in smCheck
-	rapid.Check(t, func(rt *rapid.T) {
+	smRapidCheck(t, func(rt *rapid.T) {
 		config := isoDrawConfig(rt, groups)
 		steps := rapid.SliceOf(rapid.Custom(func(t *rapid.T) isoStep {
 			return isoStep{smDrawUniform(t, len(isoActions), "action"), smDrawUniform(t, 360, "n")}

@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"path"
 	"reflect"
 	"runtime"
@@ -18,12 +19,13 @@ import (
 	"pgregory.net/rapid"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testseed"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 var (
 	smCases  = flag.Int("statemachine-cases", 36, "number of step sequences that TestStateMachine runs")
-	smSeed   = flag.Uint64("statemachine-seed", 1, "seed of TestStateMachine; 0 picks a random one, -rapid.seed overrides it")
+	smSeed   = flag.String("statemachine-seed", "", "seed of the first case of TestStateMachine, instead of 1 + TEST_SEED; 0 picks a random one")
 	smIgnore = flag.String("statemachine-ignore", "", "comma-separated parts of the names of invariants that TestStateMachine ignores")
 )
 
@@ -57,9 +59,7 @@ const (
 //
 //	go test -tags synctests ./rcconsumer -run TestStateMachine -statemachine-cases 5000 -statemachine-seed 0
 func TestStateMachine(t *testing.T) {
-	if flag.Lookup("rapid.seed").Value.String() == "0" {
-		smSetFlag(t, "rapid.seed", strconv.FormatUint(*smSeed, 10))
-	}
+	smChooseSeed(t)
 	if raceDetector && kafkatest.Sampling() {
 		smSetFlag(t, "statemachine-cases", strconv.Itoa(*smCases/2))
 	}
@@ -90,13 +90,69 @@ func TestStateMachine(t *testing.T) {
 	})
 }
 
+func smChooseSeed(t *testing.T) {
+	seed := *smSeed
+	switch seed {
+	case "":
+		testseed.Rapid(t)
+		return
+	case "0":
+		seed = fmt.Sprint(1 + rand.Uint64N(1<<62))
+	}
+	smSetFlag(t, "rapid.seed", seed)
+	testseed.Announce(t, "-statemachine-seed="+seed)
+}
+
+// smRapidCheck is rapid.Check. If a case fails or hangs, it prints a command that starts
+// with that case.
+func smRapidCheck(t *testing.T, property func(*rapid.T)) {
+	seed, err := strconv.ParseUint(flag.Lookup("rapid.seed").Value.String(), 10, 64)
+	require.NoError(t, err)
+	replay := func() string { return fmt.Sprint("-statemachine-seed=", seed) }
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log("replay it with:", testseed.Command(t, replay()))
+		}
+	})
+	var cases uint64
+	var shrinking bool // the cases after a failure derive from its seed
+	rapid.Check(t, func(rt *rapid.T) {
+		if !shrinking && !t.Failed() {
+			seed = smNextSeed(seed, cases)
+			cases++
+		}
+		defer testseed.Watch(t, replay())()
+		failedBefore := shrinking
+		shrinking = true // unless the property returns
+		property(rt)
+		shrinking = failedBefore
+	})
+}
+
+// smNextSeed returns the seed that rapid gives the case with an index, from that of the case before.
+func smNextSeed(previous, index uint64) uint64 { return previous + index }
+
+func TestReplaySeedsMatchRapid(t *testing.T) {
+	draw := func(seed uint64, cases int) (values []uint64) {
+		smSetFlag(t, "rapid.seed", fmt.Sprint(seed))
+		smSetFlag(t, "rapid.checks", fmt.Sprint(cases))
+		rapid.Check(t, func(rt *rapid.T) { values = append(values, rapid.Uint64().Draw(rt, "value")) })
+		return values
+	}
+	seed := uint64(100)
+	for i, want := range draw(seed, 10) {
+		seed = smNextSeed(seed, uint64(i))
+		require.Equal(t, []uint64{want}, draw(seed, 1), "case %d", i)
+	}
+}
+
 // smCheck draws each sequence in full before it runs, so that shrinking does not
 // depend on goroutine scheduling.
 func smCheck(t *testing.T, drawConfig func(*rapid.T) smConfig) *smCoverage {
 	coverage := &smCoverage{duringRun: make(map[string]int)}
 	// rapid stops shrinking when a failure does not repeat, so failures are cached.
 	failures := make(map[string]*smMachine)
-	rapid.Check(t, func(rt *rapid.T) {
+	smRapidCheck(t, func(rt *rapid.T) {
 		config := drawConfig(rt)
 		steps := smDrawSteps(rt, config)
 		key := fmt.Sprint(config, steps)

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testseed"
 )
 
 const (
@@ -30,10 +31,12 @@ func TestDifferential(t *testing.T) {
 		t.Skip("a commit that waits for a join would stop virtual time: run with -tags synctests")
 	}
 	if *diffCases > 0 {
+		testseed.Announce(t)
 		diffRunSeeds(t, *diffSeed, *diffCases)
 		return
 	}
-	covered := diffRunSeeds(t, *diffSeed, diffDefaultCases)
+	first := testseed.Add(t, *diffSeed)
+	covered := diffRunSeeds(t, *diffSeed, diffDefaultCases) // chosen to cover every kind
 	for _, kind := range diffRequiredKinds() {
 		if covered[kind] == 0 {
 			t.Errorf("no default seed covers %q", kind)
@@ -41,7 +44,7 @@ func TestDifferential(t *testing.T) {
 	}
 	t.Run("more", func(t *testing.T) {
 		kafkatest.LocalTier(t, "hundreds of programs")
-		diffRunSeeds(t, *diffSeed+diffDefaultCases, diffLocalCases)
+		diffRunSeeds(t, first+diffDefaultCases, diffLocalCases)
 	})
 }
 
@@ -74,12 +77,13 @@ func diffRunSeeds(t *testing.T, first, count uint64) map[string]int {
 
 func diffRunSeed(t *testing.T, seed uint64) (covered []string) {
 	p := diffDrawProgram(seed)
-	repeat := fmt.Sprintf("go test -tags synctests ./rckafkago -run Differential -differential-seed %d -differential-cases 1", seed)
+	replay := []string{"-run=^TestDifferential$", fmt.Sprint("-differential-seed=", seed), "-differential-cases=1"}
 	t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+		defer testseed.Watch(t, replay...)()
 		var c *diffComparison
 		defer func() {
 			if c == nil || t.Failed() { // c is nil in a panic, as for a leaked goroutine
-				t.Logf("the program of seed %d:\n%vrepeat it with:\n  %s", seed, p, repeat)
+				t.Logf("the program of seed %d:\n%vrepeat it with:\n  %s", seed, p, testseed.Command(t, replay...))
 			}
 		}()
 		c = diffRunBoth(t, p)

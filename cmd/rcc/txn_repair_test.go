@@ -21,13 +21,11 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/internal/localkafka"
+	"example.com/readcommitted/internal/testseed"
 	"example.com/readcommitted/internal/txns"
 )
 
-var (
-	abortFor  = flag.Duration("abort-for", 0, "how long the producers of TestRealRepairTearsNoTransaction start new transactions")
-	abortSeed = flag.Uint64("abort-seed", 1, "seed of TestRealRepairTearsNoTransaction")
-)
+var abortFor = flag.Duration("abort-for", 0, "how long the producers of TestRealRepairTearsNoTransaction start new transactions")
 
 // repairFixture is a topic with two partitions on a broker without partition
 // verification, and a producer that can write without adding a partition.
@@ -84,6 +82,7 @@ func (f *repairFixture) committed(t *testing.T) []string {
 // of -parallel.
 func TestRealRepairTearsNoTransaction(t *testing.T) {
 	t.Parallel()
+	seed := testseed.Add(t, 1)
 	for _, version := range []string{localkafka.DefaultVersion, "3.9.2"} {
 		t.Run(version, func(t *testing.T) {
 			t.Parallel()
@@ -97,7 +96,7 @@ func TestRealRepairTearsNoTransaction(t *testing.T) {
 				"young transaction":   testYoungTransaction,
 			}
 			for i := range uint64(12) {
-				tests[fmt.Sprint("random ", i)] = func(t *testing.T, f *repairFixture) { testRandomProducer(t, f, rand.New(rand.NewPCG(*abortSeed, i))) }
+				tests[fmt.Sprint("random ", i)] = func(t *testing.T, f *repairFixture) { testRandomProducer(t, f, rand.New(rand.NewPCG(seed, i))) }
 			}
 			var wg sync.WaitGroup
 			for name, test := range tests {

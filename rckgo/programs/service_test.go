@@ -1,7 +1,6 @@
 package programs
 
 import (
-	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -13,12 +12,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testseed"
 )
 
-var (
-	serviceFor  = flag.Duration("service-for", 25*time.Second, "minimum duration of the rolling restart; at least two brokers are restarted")
-	serviceSeed = flag.Uint64("service-seed", 0, "random seed for the load; 0 uses the current time")
-)
+var serviceFor = flag.Duration("service-for", 25*time.Second, "minimum duration of the rolling restart; at least two brokers are restarted")
 
 const (
 	servicePartitions = 6
@@ -72,7 +69,7 @@ func TestServiceSwap(t *testing.T) {
 
 func newSwapTest(t *testing.T, cluster *kafkatest.Cluster) *swapTest {
 	t.Helper()
-	x := &swapTest{t: t, sessionTimeout: 2 * time.Second, cluster: cluster, seed: cmp.Or(*serviceSeed, uint64(time.Now().UnixNano()))}
+	x := &swapTest{t: t, sessionTimeout: 2 * time.Second, cluster: cluster, seed: testseed.Add(t, 1)}
 	replicas, settings := int16(1), map[string]string{}
 	if cluster.Local() != nil {
 		x.sessionTimeout = 6 * time.Second // Kafka's default group.min.session.timeout.ms
@@ -80,7 +77,6 @@ func newSwapTest(t *testing.T, cluster *kafkatest.Cluster) *swapTest {
 		settings["min.insync.replicas"] = "2"
 	}
 	x.topic = cluster.Topic(t, kafkatest.TopicConfig{Partitions: servicePartitions, Replication: replicas, Config: settings})
-	t.Logf("-service-for %v -service-seed %d", *serviceFor, x.seed)
 	built := build(t, program{name: "ingest"})
 	for _, v := range []variant{variantKgo, variantRckgo} {
 		g := &serviceGroup{test: x, variant: v, binary: built.path(v, "ingest"), name: fmt.Sprintf("%s-%s", x.topic, v), dir: t.TempDir(), log: newGroupLog()}
@@ -161,7 +157,7 @@ func (x *swapTest) finish() {
 		}
 	}
 	x.t.Logf("\n%s\n%s", x.summary(comparison, ran), strings.Join(lines, "\n"))
-	require.Empty(x.t, findings, "-service-seed %d", x.seed)
-	require.Zero(x.t, x.groups[1].lag(ends), "lag of rckgo's group, -service-seed %d", x.seed)
+	require.Empty(x.t, findings)
+	require.Zero(x.t, x.groups[1].lag(ends), "lag of rckgo's group")
 	require.Equal(x.t, x.groups[0].log.offsets, x.groups[1].log.offsets, "kgo and rckgo must ingest the same offsets")
 }

@@ -11,6 +11,7 @@ import (
 
 	"example.com/readcommitted/conformance/internal/model"
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/testseed"
 )
 
 // drawLog generates a small log. Its transactions overlap, commit, abort, stay
@@ -97,6 +98,7 @@ func trimmed(l *model.Log, start int64) *model.Log {
 }
 
 func TestValidResponsesHaveNoViolations(t *testing.T) {
+	testseed.Rapid(t)
 	rapid.Check(t, func(t *rapid.T) {
 		l := drawLog(t)
 		require.Empty(t, model.U9(l), "%s", l)
@@ -244,6 +246,7 @@ var faults = []struct {
 }
 
 func TestInjectedFaultsAreDetected(t *testing.T) {
+	testseed.Rapid(t)
 	for _, d := range faults {
 		t.Run(d.name, func(t *testing.T) {
 			seen := 0

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/internal/testseed"
 )
 
 // logBuilder builds a log from batch headers, without record data.
@@ -82,7 +84,7 @@ func naiveCovered(list []AbortedTxn, l *Log, i int) bool {
 }
 
 func TestAbortedRulesMatchNaiveReference(t *testing.T) {
-	for seed := range uint64(200) {
+	for _, seed := range testseed.Series(t, 200) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		l := randomLog(r, 60)
 		from := r.Int64N(l.End)

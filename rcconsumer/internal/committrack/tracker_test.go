@@ -7,6 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/testseed"
 )
 
 func offset(o int64) kgo.EpochOffset { return kgo.EpochOffset{Epoch: -1, Offset: o} }
@@ -106,7 +108,7 @@ func (m *model) extend(at, next int64) int64 {
 }
 
 func TestExtendMatchesModel(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testseed.Add(t, 1)
 	r := rand.New(rand.NewPCG(seed, 1))
 	for round := range 2000 {
 		start := r.Int64N(5)

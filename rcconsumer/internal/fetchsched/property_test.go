@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/internal/testseed"
 )
 
 // world changes the inputs of a fetcher at random.
@@ -23,7 +25,7 @@ func (w *world) rarely() bool { return w.random.IntN(5) == 0 }
 func eachHistory(t *testing.T, test func(*world)) {
 	var seed uint64
 	defer func() { t.Log("last seed:", seed) }()
-	for seed = range 3000 {
+	for _, seed = range testseed.Series(t, 3000) {
 		w := &world{newFetcher(), rand.New(rand.NewPCG(seed, 0))}
 		w.MaxWait = oneOf(w, 10*ms, 500*ms, time.Hour)
 		w.MinBytes = oneOf[int64](w, 1, miB)

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"example.com/readcommitted/internal/testseed"
 	"example.com/readcommitted/rcconsumer/internal/neighbour"
 )
 
@@ -181,6 +182,7 @@ func TestRestartedClockStartsOver(t *testing.T) {
 // Whatever holders and other clients do, extra logins keep their distance, and the limits on their
 // number hold.
 func TestLoginsStayWithinTheirLimits(t *testing.T) {
+	testseed.Rapid(t)
 	rapid.Check(t, func(t *rapid.T) {
 		const limit = 8
 		f := newFixture()

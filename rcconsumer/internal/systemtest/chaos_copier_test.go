@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testseed"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
@@ -91,12 +92,8 @@ func TestRealChaosCopierOutputIsReadExactlyOnce(t *testing.T) {
 		size = 200
 		kills = 8
 	}
-	seed := *chaosSeed
-	if seed == 0 {
-		seed = uint64(time.Now().UnixNano())
-	}
-	t.Logf("-chaos-seed %d", seed)
-	cluster := kafkatest.Real(t, kafkatest.Config{Control: true}) // Control is needed to run a Kafka tool
+	seed := testseed.Add(t, 1)
+	cluster := kafkatest.Real(t, kafkatest.Config{Tools: true})
 	c := &copier{
 		c: cluster, size: size, id: kafkatest.Name(t),
 		in: cluster.Topic(t, kafkatest.TopicConfig{}), out: cluster.Topic(t, kafkatest.TopicConfig{}),

@@ -16,13 +16,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testseed"
 	"example.com/readcommitted/rcconsumer"
 )
 
-var (
-	chaosFor  = flag.Duration("chaos", 0, "how long to inject faults of all kinds; 0 runs a few short faults")
-	chaosSeed = flag.Uint64("chaos-seed", 0, "seed for the chaos test's faults and load; 0 uses the clock")
-)
+var chaosFor = flag.Duration("chaos", 0, "how long to inject faults of all kinds; 0 runs a few short faults")
 
 const (
 	chaosNodes         = 3
@@ -62,14 +60,11 @@ type faultRecord struct {
 
 func newChaos(t *testing.T, cluster *kafkatest.Cluster) *chaos {
 	t.Helper()
-	x := &chaos{t: t, fail: t.Errorf, cluster: cluster, seed: *chaosSeed, began: time.Now(), lsos: map[int32]int64{}}
-	if x.seed == 0 {
-		x.seed = uint64(time.Now().UnixNano())
-	}
+	x := &chaos{t: t, fail: t.Errorf, cluster: cluster, seed: testseed.Add(t, 1), began: time.Now(), lsos: map[int32]int64{}}
 	x.client = adminClient(t, x.cluster.Addrs())
 	x.admin = kadm.NewClient(x.client)
 	x.topic = x.newTopic()
-	t.Logf("-chaos %v -chaos-seed %d, Apache Kafka %s", *chaosFor, x.seed, x.cluster.Local().Version())
+	t.Logf("Apache Kafka %s", x.cluster.Local().Version())
 	return x
 }
 
@@ -243,10 +238,10 @@ func (x *chaos) verify(logs map[int32]*kafkatest.PartitionLog) {
 		}
 	}
 	x.t.Logf("\n%s", strings.Join(lines, "\n"))
-	require.Empty(x.t, strings.Join(findings, "\n"), "-chaos %v -chaos-seed %d", *chaosFor, x.seed)
+	require.Empty(x.t, strings.Join(findings, "\n"))
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	require.Zero(x.t, x.problems, "-chaos %v -chaos-seed %d", *chaosFor, x.seed)
+	require.Zero(x.t, x.problems)
 }
 
 // loadSummary formats the producer section of the report.

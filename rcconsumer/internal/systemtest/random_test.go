@@ -12,14 +12,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testseed"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
-var (
-	randomFor  = flag.Duration("random-for", 15*time.Second, "how long the randomized test produces to a real cluster")
-	randomSeed = flag.Uint64("random-seed", 0, "seed for the randomized test; 0 uses the clock")
-)
+var randomFor = flag.Duration("random-for", 15*time.Second, "how long the randomized test produces to a real cluster")
 
 // randomLoad produces random batches and transactions until stop is called. stop
 // waits for open transactions to end.
@@ -109,11 +107,7 @@ var randomCodecs = []kgo.CompressionCodec{
 func TestRealRandomLoadMatchesExpectedLog(t *testing.T) {
 	const partitions, transactional, nonTransactional = 4, 12, 2
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Partitions: partitions})
-	seed := *randomSeed
-	if seed == 0 {
-		seed = uint64(time.Now().UnixNano())
-	}
-	t.Logf("-random-seed=%d", seed)
+	seed := testseed.Add(t, 1)
 	load := randomLoad{l: l, partitions: partitions, fences: true}
 	load.run(t, seed, transactional, nonTransactional)
 	t.Cleanup(load.stop) // in case the test fails early

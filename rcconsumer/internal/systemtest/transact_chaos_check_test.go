@@ -42,7 +42,7 @@ Apache Kafka %s, seed %d, %v, %d copier processes
   results     %v`,
 		p.local().Version(), p.seed, time.Since(p.began).Truncate(time.Second), len(p.started), p.faultCounts(),
 		written, v.delivered, v.leaks, v.losses, v.reorders, v.duplicates, p.verifyReports(visible))
-	require.Empty(p.t, strings.Join(v.lines, "\n"), "-chaos %v -chaos-seed %d", *chaosFor, p.seed)
+	require.Empty(p.t, strings.Join(v.lines, "\n"))
 }
 
 // withoutSkipped removes the input that committed transactions consumed without output.

@@ -13,6 +13,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/testseed"
 )
 
 // fakeClient is a fetchControl that records its calls.
@@ -85,7 +87,7 @@ func TestAcksMarkInOffsetOrder(t *testing.T) {
 }
 
 func TestAcksInRandomOrder(t *testing.T) {
-	for seed := range uint64(50) {
+	for _, seed := range testseed.Series(t, 50) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		last := int64(-1)
 		acked := map[int64]bool{}

@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"example.com/readcommitted/internal/clientcase"
+	"example.com/readcommitted/internal/testseed"
 )
 
 func TestOutputIsReadTheSameInAnyPieces(t *testing.T) {
@@ -16,6 +17,7 @@ func TestOutputIsReadTheSameInAnyPieces(t *testing.T) {
 	require.NoError(t, err)
 	records := []clientcase.Record{{Offset: 0}, {Offset: 4}, {Partition: 1, Offset: 2}, {Partition: 2, Offset: 0}}
 	noise := []string{"\n", "\r\n", "RCC", "RCC99Z", "RCC1P", "\x00\xff", strings.Repeat(" ", 30)}
+	testseed.Rapid(t)
 	rapid.Check(t, func(t *rapid.T) {
 		var text string
 		var want []sighting

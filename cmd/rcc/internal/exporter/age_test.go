@@ -13,6 +13,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/lag"
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testseed"
 )
 
 const day = 24 * time.Hour
@@ -191,7 +192,7 @@ func ageBounds(unread []agedRecord) (least, greatest, provable float64) {
 // The log of each run has some of these: timestamps that are missing, far or a little in the future, or old.
 func TestAgesFollowTheModel(t *testing.T) {
 	const history, collections, slack = 40, 25, 2 // slack is in seconds
-	for seed := range 10 * *modelSeeds {
+	for _, seed := range testseed.Series(t, 10**modelSeeds) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 2))
 			o := options{classify: []lag.Limit{-1, lag.DefaultClassify, lag.DefaultClassify}[rng.IntN(3)]}

@@ -12,6 +12,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/lag"
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testseed"
 )
 
 var modelSeeds = flag.Uint64("model-seeds", 2, "number of runs of TestAlertsFollowTheModel, and a tenth of those of TestAgesFollowTheModel")
@@ -130,7 +131,7 @@ func (m *lagModel) check(g *modelGroup, s series) (fires bool) {
 
 func TestAlertsFollowTheModel(t *testing.T) {
 	const collections = 45
-	for seed := range *modelSeeds {
+	for _, seed := range testseed.Series(t, *modelSeeds) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 1))
 			o := options{classify: []lag.Limit{100, lag.DefaultClassify}[rng.IntN(2)], readBudget: []float64{0.01, 16}[rng.IntN(2)]}

@@ -17,12 +17,11 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/internal/testseed"
 )
 
-var (
-	damageCases = flag.Int("damage-cases", 15, "random logs for TestDamageNeverGivesWrongAnswer")
-	damageSeed  = flag.Uint64("damage-seed", 0, "seed of the first random log")
-)
+var damageCases = flag.Uint64("damage-cases", 15, "random logs for TestDamageNeverGivesWrongAnswer")
 
 type damageKind string
 
@@ -347,7 +346,7 @@ func TestDamageNeverGivesWrongAnswer(t *testing.T) {
 	t.Chdir(t.TempDir())
 	obeyPermissions(t)
 	tally := make(map[string]int)
-	for seed := *damageSeed; seed < *damageSeed+uint64(*damageCases); seed++ {
+	for _, seed := range testseed.Series(t, *damageCases) {
 		d := newDamaged(rand.New(rand.NewPCG(seed, 0)))
 		want, why := d.lookalike()
 		if want != nil && want.startsAtRestart() && want.startsSegment() && d.mayHaveRestarted() && (d.copied || d.path == startFile || want.start != d.start) {
@@ -361,7 +360,7 @@ func TestDamageNeverGivesWrongAnswer(t *testing.T) {
 		d.write(t)
 		tr := &trial{
 			damaged: d, t: t, want: want, tally: tally, strict: d.kind == intact && d.isUnambiguous(),
-			name: fmt.Sprintf("-damage-seed %d (%s %s at %d %v)", seed, d.kind, d.path, d.at, d.named),
+			name: fmt.Sprintf("TEST_SEED=%d (%s %s at %d %v)", seed, d.kind, d.path, d.at, d.named),
 		}
 		paths := []string{modelDir}
 		if d.named != nil {

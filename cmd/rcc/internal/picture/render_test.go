@@ -15,6 +15,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/picture"
 	"example.com/readcommitted/internal/escape"
+	"example.com/readcommitted/internal/testseed"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
@@ -134,6 +135,7 @@ func TestBuilderSeparatesTransactions(t *testing.T) {
 // For any log, the output fits the width and contains no control characters
 // except newlines.
 func TestRenderFitsWidth(t *testing.T) {
+	testseed.Rapid(t)
 	rapid.Check(t, func(t *rapid.T) {
 		offset := rapid.Int64Range(0, 1<<50).Draw(t, "start")
 		b := picture.NewBuilder(rapid.StringN(0, 6, -1).Draw(t, "topic"), 0, offset)

@@ -10,6 +10,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/clitest"
+	"example.com/readcommitted/internal/testseed"
 )
 
 func TestChoose(t *testing.T) {
@@ -57,6 +58,7 @@ func TestChoose(t *testing.T) {
 
 func TestValidLayoutIsNotTranslated(t *testing.T) {
 	pieces := []string{"%", "%%", "s", "S", "h", "v", "T", "{", "}", "%d{strftime[", "]}", "%h{", "%V{encoded}", `\`, "n", "é"}
+	testseed.Rapid(t)
 	rapid.Check(t, func(t *rapid.T) {
 		layout := strings.Join(rapid.SliceOfN(rapid.SampledFrom(pieces), 0, 8).Draw(t, "pieces"), "")
 		translated, _, err := translate(layout)

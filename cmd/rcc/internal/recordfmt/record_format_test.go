@@ -12,6 +12,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/clitest"
 	"example.com/readcommitted/internal/escape"
+	"example.com/readcommitted/internal/testseed"
 )
 
 func TestJSONLine(t *testing.T) {
@@ -54,6 +55,7 @@ func TestControlType(t *testing.T) {
 // output are a single printable line.
 func TestRecordLinesAreSafe(t *testing.T) {
 	text := Text(false)
+	testseed.Rapid(t)
 	rapid.Check(t, func(t *rapid.T) {
 		value := rapid.SliceOf(rapid.Byte()).Draw(t, "value")
 		key := rapid.String().Draw(t, "key")
