@@ -25,7 +25,7 @@ import (
 // Kafka's console consumer prints the same records in the same order at both
 // isolation levels.
 func TestRealConsumeAgreesWithConsoleConsumer(t *testing.T) {
-	cluster := kafkatest.Real(t, kafkatest.Config{Control: true})
+	cluster := kafkatest.Real(t, kafkatest.Config{Tools: true})
 	topic := cluster.Topic(t, kafkatest.TopicConfig{})
 	s := demo.NewScript(topic, topic+"-", cluster.Admin(), []kgo.Opt{kgo.SeedBrokers(cluster.Addrs()...)})
 	defer s.Close(t.Context())
@@ -160,7 +160,7 @@ func lastOffset(b []byte) int64 {
 // timestamps, headers, keys and values, including nulls.
 func TestRealConsumeEveryCodec(t *testing.T) {
 	const partitions, rounds = 3, 20
-	cluster := kafkatest.Real(t, kafkatest.Config{Control: true})
+	cluster := kafkatest.Real(t, kafkatest.Config{Tools: true})
 	topic := cluster.Topic(t, kafkatest.TopicConfig{Partitions: partitions})
 	var committed []string
 	for i, codec := range []kgo.CompressionCodec{

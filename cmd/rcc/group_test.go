@@ -322,7 +322,7 @@ func TestMemberAfterTopicRecreation(t *testing.T) {
 // kafka-consumer-groups reports no lag after a group read, even though the log
 // ends in markers and aborted records.
 func TestRealConsumeAsMemberLeavesNoLag(t *testing.T) {
-	cluster := kafkatest.Real(t, kafkatest.Config{Control: true})
+	cluster := kafkatest.Real(t, kafkatest.Config{Tools: true})
 	topic := cluster.Topic(t, kafkatest.TopicConfig{})
 	s := demo.NewScript(topic, topic+"-", cluster.Admin(), []kgo.Opt{kgo.SeedBrokers(cluster.Addrs()...)})
 	defer s.Close(t.Context())

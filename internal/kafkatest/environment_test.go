@@ -2,6 +2,8 @@ package kafkatest_test
 
 import (
 	"fmt"
+	"os"
+	"os/exec"
 	"runtime"
 	"strings"
 	"testing"
@@ -10,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/localkafka"
 )
 
 // recordingTB records a skip or fatal error without ending the real test.
@@ -87,4 +90,26 @@ func TestExternalClusterIsUsedAndCleanedUp(t *testing.T) {
 	require.NoError(t, err)
 	require.ErrorIs(t, topics[topic].Err, kerr.UnknownTopicOrPartition)
 	require.Contains(t, callReal(t, kafkatest.Config{Nodes: 2}).skipped, "needs 2 brokers")
+}
+
+// The test starts this binary again, as the next package of a CI step.
+func TestBinariesShareADefaultBroker(t *testing.T) {
+	const topicVariable = "KAFKATEST_SHARED_TOPIC"
+	if topic := os.Getenv(topicVariable); topic != "" {
+		c := kafkatest.Real(t, kafkatest.Config{Tools: true})
+		require.DirExists(t, c.Local().Node(0).PartitionDir(topic, 0))
+		listed, err := c.Local().Tool(t.Context(), "org.apache.kafka.tools.TopicCommand", "--bootstrap-server", c.Addrs()[0], "--list")
+		require.NoError(t, err)
+		require.Contains(t, listed, topic)
+		return
+	}
+	c := kafkatest.Real(t, kafkatest.Config{Tools: true})
+	topic := c.Topic(t, kafkatest.TopicConfig{})
+	next := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+	next.Env = append(os.Environ(), localkafka.SharedVariable+"="+c.Local().Handle(), topicVariable+"="+topic)
+	output, err := next.CombinedOutput()
+	require.NoError(t, err, "%s", output)
+
+	require.Zero(t, c.Produce(t, topic, 0, kafkatest.Values("a")), "the broker outlasts that binary")
+	require.NotEqual(t, c.Addrs(), kafkatest.Real(t, kafkatest.Config{Settings: kafkatest.HangSettings()}).Addrs())
 }

@@ -7,7 +7,8 @@
 //   - KAFKA_TEST=local starts Apache Kafka brokers on loopback. Tests in one
 //     binary share brokers if their configurations are equal. The brokers stop
 //     when the binary exits, even if it is killed. KAFKA_VERSION selects the
-//     version.
+//     version. Under .ci/run, the binaries of a step also share one default
+//     broker in turn, among the tests that neither set Control nor Private.
 //   - KAFKA_BROKERS=host:port,... selects an external cluster for tests that
 //     need only an address. These tests create unique topics and delete them
 //     afterwards.
@@ -63,6 +64,10 @@ type Config struct {
 	// panics unless it also sets Private. Shared brokers are resumed or restarted during cleanup.
 	Control bool
 
+	// Tools must be set by other tests that run Kafka's tools through [Cluster.Local].
+	// Such tests never use an external cluster.
+	Tools bool
+
 	// Private starts dedicated brokers that stop when the test ends.
 	Private bool
 
@@ -84,15 +89,16 @@ type Config struct {
 
 // Cluster is one test's handle to a cluster.
 type Cluster struct {
-	addrs   []string
-	local   *localkafka.Cluster
-	private bool // local is not shared with other tests
-	fake    *kfake.Cluster
-	network *virtualNetwork // set by [Virtual]
-	opts    []kgo.Opt       // applied to every client
-	ownOpts []kgo.Opt       // applied after opts to the clients of this package
-	client  *kgo.Client     // for setup, waits and non-transactional writes
-	admin   *kadm.Client
+	addrs    []string
+	local    *localkafka.Cluster
+	private  bool // local is not shared with other tests
+	attached bool // local belongs to another process
+	fake     *kfake.Cluster
+	network  *virtualNetwork // set by [Virtual]
+	opts     []kgo.Opt       // applied to every client
+	ownOpts  []kgo.Opt       // applied after opts to the clients of this package
+	client   *kgo.Client     // for setup, waits and non-transactional writes
+	admin    *kadm.Client
 }
 
 // Real returns a real cluster, or skips the test; see the package comment.
@@ -254,5 +260,5 @@ func newExternal(t testing.TB, config Config, addrs []string) *Cluster {
 
 // needsLocal reports whether the configuration rules out an external cluster.
 func (c Config) needsLocal() bool {
-	return c.Control || c.Private || len(c.Settings) > 0 || len(c.Racks) > 0 || c.Version != ""
+	return c.Control || c.Tools || c.Private || len(c.Settings) > 0 || len(c.Racks) > 0 || c.Version != ""
 }

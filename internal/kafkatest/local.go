@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"reflect"
 	"strings"
 	"sync"
 	"testing"
@@ -41,9 +42,13 @@ func newLocal(t testing.TB, config Config) *Cluster {
 		// test, and makes a later Parallel panic.
 		t.Setenv("KAFKA_TEST", "local")
 	}
-	if config.Private {
+	attached := os.Getenv(localkafka.SharedVariable) != "" && config.isDefaultBroker()
+	switch {
+	case attached:
+		cluster, err = attachShared()
+	case config.Private:
 		cluster, err = startLocal(local)
-	} else {
+	default:
 		cluster, err = sharedFor(local).start()
 	}
 	if errors.Is(err, localkafka.ErrNotInstalled) {
@@ -56,13 +61,25 @@ func newLocal(t testing.TB, config Config) *Cluster {
 				t.Errorf("close brokers: %v", err)
 			}
 		})
-	} else {
-		t.Cleanup(func() { restore(t, cluster) })
 	}
-	c := &Cluster{addrs: cluster.Addrs(), local: cluster, private: config.Private}
+	c := &Cluster{addrs: cluster.Addrs(), local: cluster, private: config.Private, attached: attached}
+	if !config.Private {
+		t.Cleanup(func() { c.restore(t) })
+	}
 	c.connect(t)
 	return c
 }
+
+// isDefaultBroker reports whether the test can use the broker that outlasts its binary.
+func (c Config) isDefaultBroker() bool {
+	return !c.Control && !c.Private && reflect.DeepEqual(c.local(), Config{}.local())
+}
+
+var attachShared = sync.OnceValues(func() (*localkafka.Cluster, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
+	defer cancel()
+	return localkafka.Attach(ctx, os.Getenv(localkafka.SharedVariable))
+})
 
 func startLocal(config localkafka.Config) (*localkafka.Cluster, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
@@ -83,15 +100,18 @@ func sharedFor(config localkafka.Config) *sharedCluster {
 }
 
 // restore resumes or restarts the brokers of a shared cluster for the next test.
-func restore(t testing.TB, cluster *localkafka.Cluster) {
+func (c *Cluster) restore(t testing.TB) {
+	if c.local == nil || c.attached {
+		return
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
-	for _, n := range cluster.Nodes() {
+	for _, n := range c.local.Nodes() {
 		if err := n.Continue(); err != nil {
 			t.Errorf("resume broker %d: %v", n.ID(), err)
 		}
 	}
-	for _, n := range cluster.Nodes() {
+	for _, n := range c.local.Nodes() {
 		if n.Running() {
 			continue
 		}

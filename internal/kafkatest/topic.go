@@ -59,9 +59,7 @@ func (c *Cluster) deleteTopic(t testing.TB, topic string) {
 	if c.fake != nil || c.private {
 		return // the whole cluster is discarded
 	}
-	if c.local != nil {
-		restore(t, c.local)
-	}
+	c.restore(t)
 	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
 	if _, err := c.admin.DeleteTopic(ctx, topic); err != nil {

@@ -171,8 +171,8 @@ func Start(ctx context.Context, config Config) (*Cluster, error) {
 	return c, nil
 }
 
-// open implements Start. If it fails, the caller must call Close.
-func (c *Cluster) open(ctx context.Context) (err error) {
+// prepare lets the cluster run Java programs. If it fails, the caller must call Close.
+func (c *Cluster) prepare(ctx context.Context) (err error) {
 	if c.java, err = findJava(); err != nil {
 		return err
 	}
@@ -184,15 +184,21 @@ func (c *Cluster) open(ctx context.Context) (err error) {
 			logf(c.config.Log, "starting without a class archive: %v", err)
 		}
 	}
-	ctx, cancel := withStartTimeout(ctx)
-	defer cancel()
-
 	if c.dir, err = os.MkdirTemp("", "localkafka-"); err != nil {
 		return fmt.Errorf("localkafka: %w", err)
 	}
-	if c.supervisor, err = startSupervisor(c.dir, c.config.Network); err != nil {
+	c.supervisor, err = startSupervisor(c.dir, c.config.Network)
+	return err
+}
+
+// open implements Start. If it fails, the caller must call Close.
+func (c *Cluster) open(ctx context.Context) (err error) {
+	if err := c.prepare(ctx); err != nil {
 		return err
 	}
+	ctx, cancel := withStartTimeout(ctx)
+	defer cancel()
+
 	listeners := 2 + len(c.config.Listeners) // client, controller and additional listeners
 	if c.ports, err = reservePorts(c.config.Nodes * listeners); err != nil {
 		return err

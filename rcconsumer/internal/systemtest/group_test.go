@@ -97,7 +97,7 @@ func groupLags(t *testing.T, c *kafkatest.Cluster, topic string, groups []string
 
 func TestRealGroupsReachLagZero(t *testing.T) {
 	checkGoroutineLeaks(t)
-	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{Control: true}), kafkatest.TopicConfig{Partitions: 1})
+	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{Tools: true}), kafkatest.TopicConfig{Partitions: 1})
 	w := l.writer(t, "w", kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
 	w.writeTxn(t, 0, commit, 10, 5)
 	w.writeTxn(t, 0, abort, 3)
