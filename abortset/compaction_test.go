@@ -72,9 +72,7 @@ func TestCompactedLogs(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(fmt.Sprintf("length=%d", test.length), func(t *testing.T) {
-			if test.length > maxLogLength(5) {
-				t.Skipf("slow; run with -exhaustive=%d", test.length)
-			}
+			skipLongLogs(t, test.length, 5)
 			var c compactor
 			c.visit = func(m *modelLog) {
 				m.eachWindow(func(from, to int) { c.read(m, from, to) })

@@ -14,6 +14,13 @@ import (
 
 var exhaustive = flag.Int("exhaustive", 0, "maximum number of batches in the enumerated logs (0 uses each test's default)")
 
+// skipLongLogs skips a test of logs that are longer than maxLogLength.
+func skipLongLogs(t *testing.T, length, full int) {
+	if length > maxLogLength(full) {
+		t.Skipf("slow; run with -exhaustive=%d", length)
+	}
+}
+
 // maxLogLength returns the longest log that a test enumerates. Each extra batch
 // multiplies the run time by 10 or more, so only KAFKA_TEST=local runs use the
 // test's full length.
@@ -37,8 +44,9 @@ var wantWindows = map[int]int{1: 5, 2: 136, 3: 2085, 4: 25760, 5: 283717, 6: 290
 // the shortest and the longest list that a correct broker may send. Set and
 // Response must match the transaction outcomes and report no anomaly.
 func TestAllSmallLogs(t *testing.T) {
-	for length := 1; length <= maxLogLength(6); length++ {
+	for length := 1; length <= max(6, *exhaustive); length++ {
 		t.Run(fmt.Sprintf("length=%d", length), func(t *testing.T) {
+			skipLongLogs(t, length, 6)
 			var c windowChecker
 			eachLog(length, 1, func(m *modelLog) {
 				m.eachWindow(func(from, to int) {

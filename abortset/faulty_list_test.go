@@ -60,9 +60,7 @@ func TestMarkersCorrectEveryListFault(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(fmt.Sprintf("length=%d/width=%d", test.length, test.width), func(t *testing.T) {
-			if test.length > maxLogLength(5) {
-				t.Skipf("slow; run with -exhaustive=%d", test.length)
-			}
+			skipLongLogs(t, test.length, 5)
 			var d faultChecker
 			eachLog(test.length, test.width, func(m *modelLog) {
 				m.eachWindow(func(from, to int) {

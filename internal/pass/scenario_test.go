@@ -11,6 +11,7 @@ import (
 
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/internal/kafkatest/capture"
 	"example.com/readcommitted/internal/pass"
 )
@@ -62,50 +63,53 @@ func read(d *pass.Decoder, o pass.Options, s *batchtest.Scenario, records []byte
 	return got, res.Next, res.Err
 }
 
-// A response truncated at any byte must yield a prefix of the full result.
+// A response truncated at any byte must yield a prefix of the full result. Small responses
+// are tested at every byte. Large ones are sampled at about 100 points, and at up to 1,000
+// with KAFKA_TEST=local.
 func TestTruncatedScenarios(t *testing.T) {
 	for _, s := range scenarios(t) {
-		t.Run(s.Name, func(t *testing.T) {
-			for _, uncommitted := range []bool{false, true} {
-				o := pass.Options{Offset: s.Fetch, ReadUncommitted: uncommitted}
-				want, wantNext := s.Visible, s.Next
-				if uncommitted {
-					want = s.Uncommitted
-					wantNext = s.UncommittedNext
-				}
-				step := truncationStep(len(s.Records))
-				last := s.Fetch
-				for n := 0; n <= len(s.Records); n += step {
-					got, next, err := read(newDecoder(&s), o, &s, s.Records[:n:n])
-					if err != nil {
-						require.NotErrorIs(t, err, batchdecode.ErrTruncated, "%d bytes: truncation must not be an error", n)
-						requireClass(t, err)
-					}
-					// Plain comparisons, because require would dominate the run time.
-					if limit := max(wantNext, s.Fetch); next < last || next > limit {
-						t.Fatalf("%d bytes: next offset is %d, want %d to %d", n, next, last, limit)
-					}
-					last = next
-					if len(s.Anomalies) > 0 && !uncommitted {
-						continue // truncation may remove the marker that overrides the list
-					}
-					if len(got) > len(want) || !slices.Equal(want[:len(got)], got) {
-						t.Fatalf("%d bytes: got %v, want a prefix of %v", n, got, want)
-					}
-				}
-			}
+		size := len(s.Records)
+		if size < 1_000 {
+			t.Run(s.Name, func(t *testing.T) { requirePrefixes(t, s, 1) })
+			continue
+		}
+		t.Run(s.Name, func(t *testing.T) { requirePrefixes(t, s, size/100) })
+		t.Run(s.Name+" densely", func(t *testing.T) {
+			kafkatest.LocalTier(t, "tests 1,000 truncation points")
+			requirePrefixes(t, s, 1+size/1_000)
 		})
 	}
 }
 
-// truncationStep returns the distance between the tested truncation points.
-// Small responses are tested at every byte. Large ones are sampled at about 100
-// points, or up to 1,000 with KAFKA_TEST=local.
-func truncationStep(size int) int {
-	if size < 1_000 || os.Getenv("KAFKA_TEST") == "local" {
-		return 1 + size/1_000
+// requirePrefixes truncates a response at every multiple of step.
+func requirePrefixes(t *testing.T, s batchtest.Scenario, step int) {
+	for _, uncommitted := range []bool{false, true} {
+		o := pass.Options{Offset: s.Fetch, ReadUncommitted: uncommitted}
+		want, wantNext := s.Visible, s.Next
+		if uncommitted {
+			want = s.Uncommitted
+			wantNext = s.UncommittedNext
+		}
+		last := s.Fetch
+		for n := 0; n <= len(s.Records); n += step {
+			got, next, err := read(newDecoder(&s), o, &s, s.Records[:n:n])
+			if err != nil {
+				require.NotErrorIs(t, err, batchdecode.ErrTruncated, "%d bytes: truncation must not be an error", n)
+				requireClass(t, err)
+			}
+			// Plain comparisons, because require would dominate the run time.
+			if limit := max(wantNext, s.Fetch); next < last || next > limit {
+				t.Fatalf("%d bytes: next offset is %d, want %d to %d", n, next, last, limit)
+			}
+			last = next
+			if len(s.Anomalies) > 0 && !uncommitted {
+				continue // truncation may remove the marker that overrides the list
+			}
+			if len(got) > len(want) || !slices.Equal(want[:len(got)], got) {
+				t.Fatalf("%d bytes: got %v, want a prefix of %v", n, got, want)
+			}
+		}
 	}
-	return size / 100
 }
 
 func requireClass(t testing.TB, err error) {
