@@ -10,7 +10,21 @@ permissions:
   contents: read
 
 jobs:
+  readme:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: go.mod
+      - run: go test work
+
   run:
+    strategy:
+      fail-fast: false
+      matrix:
+        job: [static, consumer, adapters, checker, cli]
     runs-on: ubuntu-latest
     timeout-minutes: 90
     steps:
@@ -29,6 +43,6 @@ jobs:
           path: |
             ~/.m2/repository
             ~/.cache/readcommitted-kafka
-          key: kafka-${{ hashFiles('internal/localkafka/*.go', 'internal/localkafka/pom.xml.tmpl') }}
+          key: kafka-${{ matrix.job }}-${{ hashFiles('internal/localkafka/*.go', 'internal/localkafka/pom.xml.tmpl') }}
       - run: sudo apt-get update -q # .ci/run downloads Prometheus
-      - run: .ci/run ${{ github.event_name == 'schedule' && '--full' || '' }}
+      - run: .ci/run --job ${{ matrix.job }} ${{ github.event_name == 'schedule' && '--full' || '' }}

@@ -1,0 +1,46 @@
+// Command citest selects and runs the tests of .ci/run.
+//
+//	citest select REV FILE
+//	citest run [-selection FILE] [-skipped-in FILE] [-broker] -results FILE go test [-flag=value ...] PACKAGE...
+//	citest skipped LIST FILE...
+//
+// select writes the tests that the changes since a revision can affect, and prints the others.
+//
+// run runs a "go test" command, and appends the outcome of each test to the results. It prints
+// the output of failed tests only. With -selection, it runs only the tests that select wrote.
+// With -skipped-in, it runs only the tests and subtests that an earlier run skipped. With
+// -broker, the tests that only use a default broker share one; see package kafkatest.
+//
+// skipped fails if the results have a test that never ran, unless LIST gives a reason.
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+)
+
+func main() {
+	if err := execute(os.Args[1:], os.Stdout); err != nil {
+		fmt.Fprintln(os.Stderr, "citest:", err)
+		os.Exit(1)
+	}
+}
+
+func execute(args []string, out io.Writer) error {
+	switch {
+	case len(args) == 3 && args[0] == "select":
+		return selectCommand(args[1], args[2], out)
+	case len(args) > 1 && args[0] == "run":
+		return runCommand(args[1:], out)
+	case len(args) > 2 && args[0] == "skipped":
+		return skippedCommand(args[1], args[2:], out)
+	}
+	return errors.New("invalid arguments; see go doc ./internal/citest")
+}
+
+// printf ignores write errors, because the exit code carries the verdict.
+func printf(out io.Writer, format string, args ...any) {
+	_, _ = fmt.Fprintf(out, format, args...)
+}

@@ -1,0 +1,107 @@
+package main
+
+import (
+	"bufio"
+	"encoding/json"
+	"errors"
+	"io"
+	"slices"
+	"strings"
+)
+
+// event is a line of "go test -json".
+type event struct {
+	testID
+	Action  string
+	Output  string
+	Elapsed float64
+}
+
+// report turns the events of "go test -json" into results, and into the output that
+// "go test" would print without -v.
+type report struct {
+	out     io.Writer
+	results []result
+	running []testID            // in the order of their start
+	output  map[testID][]string // of running tests, and of packages under an empty test name
+}
+
+func readEvents(events io.Reader, out io.Writer) ([]result, error) {
+	r := &report{out: out, output: map[testID][]string{}}
+	lines := bufio.NewReader(events)
+	for {
+		line, err := lines.ReadBytes('\n')
+		var e event
+		if json.Unmarshal(line, &e) == nil {
+			r.add(e)
+		} else {
+			printf(out, "%s", line)
+		}
+		if errors.Is(err, io.EOF) {
+			return r.results, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+}
+
+func (r *report) add(e event) {
+	switch e.Action {
+	case "build-output":
+		printf(r.out, "%s", e.Output)
+	case "run":
+		r.running = append(r.running, e.testID)
+	case "output":
+		r.addOutput(e)
+	case string(passed), string(failed), string(skipped):
+		if e.Test == "" {
+			r.endPackage(e)
+		} else {
+			r.endTest(e.testID, outcome(e.Action), e.Elapsed)
+		}
+	}
+}
+
+func (r *report) addOutput(e event) {
+	if strings.HasPrefix(e.Output, "=== ") { // RUN, PAUSE, CONT or NAME
+		return
+	}
+	// A crash can be attributed to a test that has ended.
+	if !slices.Contains(r.running, e.testID) {
+		e.Test = ""
+	}
+	r.output[e.testID] = append(r.output[e.testID], e.Output)
+}
+
+func (r *report) endTest(id testID, o outcome, seconds float64) {
+	res := result{testID: id, Outcome: o, Seconds: seconds}
+	lines := r.output[id]
+	if o == failed {
+		printf(r.out, "=== %s %s\n%s", id.Package, id.Test, strings.Join(lines, ""))
+	}
+	if o == skipped && len(lines) > 1 {
+		res.Reason = strings.TrimSpace(lines[len(lines)-2]) // the last line is "--- SKIP"
+	}
+	r.results = append(r.results, res)
+	r.running = slices.DeleteFunc(r.running, func(other testID) bool { return other == id })
+	delete(r.output, id)
+}
+
+// endPackage fails the tests that a timeout or a crash left running.
+func (r *report) endPackage(e event) {
+	for _, id := range slices.Clone(r.running) {
+		if id.Package == e.Package {
+			r.endTest(id, failed, 0)
+		}
+	}
+	lines := r.output[e.testID]
+	delete(r.output, e.testID)
+	switch outcome(e.Action) {
+	case failed:
+		printf(r.out, "%s", strings.Join(lines, ""))
+	case passed:
+		printf(r.out, "ok  %s %.1f s\n", e.Package, e.Elapsed)
+	case skipped: // no test files
+	}
+}
