@@ -106,8 +106,9 @@ func smChooseSeed(t *testing.T) {
 // smRapidCheck is rapid.Check. If a case fails or hangs, it prints a command that starts
 // with that case.
 func smRapidCheck(t *testing.T, property func(*rapid.T)) {
-	seed, err := strconv.ParseUint(flag.Lookup("rapid.seed").Value.String(), 10, 64)
+	first, err := strconv.ParseUint(flag.Lookup("rapid.seed").Value.String(), 10, 64)
 	require.NoError(t, err)
+	seed := first
 	replay := func() string { return fmt.Sprint("-statemachine-seed=", seed) }
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -115,9 +116,15 @@ func smRapidCheck(t *testing.T, property func(*rapid.T)) {
 		}
 	})
 	var cases uint64
-	var shrinking bool // the cases after a failure derive from its seed
+	var series *rapid.T // the seeded cases share one; the fail files before them do not
+	var shrinking bool  // the cases after a failure derive from its seed
 	rapid.Check(t, func(rt *rapid.T) {
 		if !shrinking && !t.Failed() {
+			if rt != series {
+				series = rt
+				seed = first
+				cases = 0
+			}
 			seed = smNextSeed(seed, cases)
 			cases++
 		}
@@ -136,7 +143,12 @@ func TestReplaySeedsMatchRapid(t *testing.T) {
 	draw := func(seed uint64, cases int) (values []uint64) {
 		smSetFlag(t, "rapid.seed", fmt.Sprint(seed))
 		smSetFlag(t, "rapid.checks", fmt.Sprint(cases))
-		rapid.Check(t, func(rt *rapid.T) { values = append(values, rapid.Uint64().Draw(rt, "value")) })
+		series := make(map[*rapid.T]bool)
+		rapid.Check(t, func(rt *rapid.T) {
+			series[rt] = true
+			values = append(values, rapid.Uint64().Draw(rt, "value"))
+		})
+		require.Len(t, series, 1)
 		return values
 	}
 	seed := uint64(100)

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testseed"
 )
 
 // mixedGroup runs members of either kind, and records who leads and who returns what.
@@ -144,7 +145,7 @@ func TestRealMixedGroup(t *testing.T) {
 	const partitions = 6
 	c := kafkatest.Secured(t, kafkatest.Config{Control: true}).Cluster
 	g := newMixedGroup(t, c, partitions)
-	load := c.StartLoad(t, kafkatest.LoadConfig{Topic: g.topic, Partitions: partitions, Transactional: 2, Plain: 1, Padding: 10, Seed: 1})
+	load := c.StartLoad(t, kafkatest.LoadConfig{Topic: g.topic, Partitions: partitions, Transactional: 2, Plain: 1, Padding: 10, Seed: testseed.Add(t, 1)})
 	balancer := kafka.RangeGroupBalancer{}
 	settle := func(leader string) {
 		t.Helper()

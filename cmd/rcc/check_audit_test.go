@@ -24,6 +24,7 @@ import (
 	"example.com/readcommitted/conformance/audit"
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testseed"
 )
 
 var auditFor = flag.Duration("audit-for", 0, "minimum `duration` of the audits under load")
@@ -111,10 +112,11 @@ func TestAuditReportsLeakWithoutPayload(t *testing.T) {
 // writeKeyedTransactions commits and aborts transactions on few keys until the test ends.
 func writeKeyedTransactions(t *testing.T, c *kafkatest.Cluster, topic string, producers int) {
 	t.Helper()
+	seed := testseed.Add(t, 0)
 	var writers sync.WaitGroup
 	for i := range producers {
 		client := c.Client(t, kgo.TransactionalID(kafkatest.Name(t)), kgo.DefaultProduceTopic(topic), kgo.ProducerLinger(0))
-		random := rand.New(rand.NewPCG(uint64(i), 0))
+		random := rand.New(rand.NewPCG(uint64(i), seed))
 		writers.Go(func() {
 			for ctx := t.Context(); ctx.Err() == nil; {
 				err := client.BeginTransaction()

@@ -68,7 +68,10 @@ func TestPure() {}`,
 	"lib/lib_test.go": `package lib_test
 import _ "m/helper"
 func TestGuide() { filepath.Join("` + up + `", "docs", "guide.md") }
-func TestOther() {}`,
+func TestOther() { _ = "sub/testdata/a.txt" }`,
+
+	"lib/sub/sub.go":         "package sub",
+	"lib/sub/testdata/a.txt": "",
 
 	"cli/cli.go": "package main\nimport _ \"m/lib\"",
 	"cli/cli_test.go": `package main
@@ -88,6 +91,11 @@ func TestMain() { _ = "` + up + `/testdata/logs" }`,
 func TestSelect(t *testing.T) {
 	const everything = "cli core lib programs setup"
 	enterModule(t, sampleRepository)
+	dir, err := os.Getwd()
+	require.NoError(t, err)
+	link := filepath.Join(t.TempDir(), "link")
+	require.NoError(t, os.Symlink(dir, link))
+	t.Chdir(link)
 	git(t, "init")
 	git(t, "add", ".")
 	git(t, "commit", "-m", "start")
@@ -107,24 +115,25 @@ func TestSelect(t *testing.T) {
 	require.Empty(t, selected(t, "HEAD"))
 
 	for file, want := range map[string]string{
-		"core/core.go":          "cli core lib",
-		"core/notes.md":         "cli core lib",
-		"core/table.txt":        "cli core lib",
-		"core/core_test.go":     "cli:TestManual core",
-		"core/testdata/a.txt":   "cli:TestManual core",
-		"helper/helper.go":      "cli:TestManual lib programs",
-		"tagged/tagged.go":      "cli:TestManual lib",
-		"cli/cli.go":            "cli",
-		"programs/one/main.go":  "cli:TestManual programs",
-		"docs/guide.md":         "cli:TestManual lib:TestGuide",
-		"docs/other.md":         "cli:TestManual",
-		"docs/new page.md":      "cli:TestManual",
-		"testdata/logs/a.txt":   "cli:TestManual core:TestLogs setup",
-		"testdata/logs/new.txt": "cli:TestManual core:TestLogs setup",
-		"testdata/unread/a.txt": everything,
-		"LICENSE":               everything,
-		"go.mod":                everything,
-		"programs/go.mod":       everything,
+		"core/core.go":           "cli core lib",
+		"core/notes.md":          "cli core lib",
+		"core/table.txt":         "cli core lib",
+		"core/core_test.go":      "cli:TestManual core",
+		"core/testdata/a.txt":    "cli:TestManual core",
+		"helper/helper.go":       "cli:TestManual lib programs",
+		"tagged/tagged.go":       "cli:TestManual lib",
+		"cli/cli.go":             "cli",
+		"lib/sub/testdata/a.txt": "cli:TestManual lib:TestOther",
+		"programs/one/main.go":   "cli:TestManual programs",
+		"docs/guide.md":          "cli:TestManual lib:TestGuide",
+		"docs/other.md":          "cli:TestManual",
+		"docs/new page.md":       "cli:TestManual",
+		"testdata/logs/a.txt":    "cli:TestManual core:TestLogs setup",
+		"testdata/logs/new.txt":  "cli:TestManual core:TestLogs setup",
+		"testdata/unread/a.txt":  everything,
+		"LICENSE":                everything,
+		"go.mod":                 everything,
+		"programs/go.mod":        everything,
 	} {
 		t.Run(file, func(t *testing.T) {
 			old, _ := os.ReadFile(file) // some files are new
@@ -149,7 +158,7 @@ func TestSelect(t *testing.T) {
 const sampleTests = `package p
 import ("fmt"; "os"; "testing")
 func needsTier(t *testing.T) { if os.Getenv("TIER") == "" { t.Skip("needs the tier") } }
-func TestFast(t *testing.T) { t.Log("quiet") }
+func TestFast(t *testing.T) { t.Log("quiet"); fmt.Println("TestFault has started; replay it with: seed 7") }
 func TestSlow(t *testing.T) { needsTier(t); t.Run("child", func(*testing.T) {}) }
 func TestSlowest(t *testing.T) { t.Skip("by hand") }
 func TestBoth(t *testing.T) {
@@ -222,6 +231,13 @@ func TestRun(t *testing.T) {
 			require.Equal(t, []string{"TestFault fail"}, outcomes(t, fault))
 		})
 	}
+
+	t.Run("a replay command under another test's name", func(t *testing.T) {
+		t.Setenv("FAULT", "fail")
+		out, err := run("replay", "go", "test", "./p")
+		require.Error(t, err)
+		require.Contains(t, out, "seed 7")
+	})
 
 	t.Run("compile error", func(t *testing.T) {
 		out, err := run("compiled", "go", "test", "./broken")

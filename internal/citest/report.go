@@ -67,8 +67,9 @@ func (r *report) addOutput(e event) {
 	if strings.HasPrefix(e.Output, "=== ") { // RUN, PAUSE, CONT or NAME
 		return
 	}
-	// A crash can be attributed to a test that has ended.
-	if !slices.Contains(r.running, e.testID) {
+	// A crash can be attributed to a test that has ended, and a line of package testseed to
+	// any parallel test.
+	if !slices.Contains(r.running, e.testID) || strings.Contains(e.Output, "; replay it with: ") {
 		e.Test = ""
 	}
 	r.output[e.testID] = append(r.output[e.testID], e.Output)

@@ -100,16 +100,12 @@ func (r repository) loadModule(dir string) error {
 }
 
 func loadPackage(listed listedPackage) (*goPackage, error) {
-	root, err := os.Getwd()
-	if err != nil {
-		return nil, err
-	}
-	dir, err := filepath.Rel(root, listed.Dir)
+	dir, err := relativeToRoot(listed.Dir)
 	if err != nil {
 		return nil, err
 	}
 	p := &goPackage{
-		dir:      filepath.ToSlash(dir),
+		dir:      dir,
 		hasTests: len(listed.TestGoFiles)+len(listed.XTestGoFiles) > 0,
 		deps:     listed.Deps,
 	}
@@ -118,6 +114,22 @@ func loadPackage(listed listedPackage) (*goPackage, error) {
 	}
 	p.source, err = parseSource(p.dir)
 	return p, err
+}
+
+// relativeToRoot resolves symbolic links, because "go list" does so only for some modules.
+func relativeToRoot(dir string) (string, error) {
+	root, err := os.Getwd()
+	if err != nil {
+		return "", err
+	}
+	if root, err = filepath.EvalSymlinks(root); err != nil {
+		return "", err
+	}
+	if dir, err = filepath.EvalSymlinks(dir); err != nil {
+		return "", err
+	}
+	relative, err := filepath.Rel(root, dir)
+	return filepath.ToSlash(relative), err
 }
 
 // owner returns the import path of the package with the nearest directory above a file.

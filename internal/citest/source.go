@@ -21,7 +21,7 @@ type source struct {
 	users    map[string][]string // by identifier, the declarations in test files that contain it
 }
 
-// read is a path with a leading ".." in a test file.
+// read is a relative path in a test file.
 type read struct {
 	prefix      string // of the files that it can name; empty for the whole repository
 	declaration string
@@ -77,11 +77,17 @@ func (s *source) addDeclaration(dir, name string, declaration ast.Node) {
 			s.users[identifier.Name] = append(s.users[identifier.Name], name)
 		}
 		relative := literalPath(node)
-		if node.Pos() >= pathEnd && (relative == ".." || strings.HasPrefix(relative, "../")) {
+		if node.Pos() >= pathEnd && isPath(dir, relative) {
 			s.reads = append(s.reads, read{pathPrefix(dir, relative), name})
 			pathEnd = node.End()
 		}
 	}
+}
+
+// isPath reports whether a text leads into the parent or a subdirectory of dir.
+func isPath(dir, text string) bool {
+	first, _, hasSlash := strings.Cut(strings.TrimPrefix(text, "./"), "/")
+	return first == ".." || hasSlash && first != "" && exists(path.Join(dir, first))
 }
 
 // literalPath returns the text of a string literal, or the leading literals of a call of Join.

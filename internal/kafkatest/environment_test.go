@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -72,6 +73,13 @@ func TestRealSkipsOrFailsWithAReason(t *testing.T) {
 			require.NotContains(t, got.failed, "\n", "one line")
 		})
 	}
+}
+
+func TestSkipOnVirtualTimeFails(t *testing.T) {
+	t.Setenv("KAFKA_TEST", "")
+	synctest.Test(t, func(t *testing.T) {
+		require.Contains(t, callReal(t, kafkatest.Config{}).failed, "virtual time")
+	})
 }
 
 func TestExternalClusterIsUsedAndCleanedUp(t *testing.T) {

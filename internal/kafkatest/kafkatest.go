@@ -105,6 +105,7 @@ type Cluster struct {
 // With KAFKA_TEST=local and no Java or Maven the test fails.
 func Real(t testing.TB, config Config) *Cluster {
 	t.Helper()
+	requireRealTime(t)
 	external := os.Getenv("KAFKA_BROKERS")
 	switch mode := os.Getenv("KAFKA_TEST"); {
 	case external != "" && !config.needsLocal():
@@ -123,6 +124,7 @@ func Real(t testing.TB, config Config) *Cluster {
 // LocalTier skips a slow test unless KAFKA_TEST=local is set, as it is in CI.
 func LocalTier(t testing.TB, reason string) {
 	t.Helper()
+	requireRealTime(t)
 	if os.Getenv("KAFKA_TEST") != "local" {
 		t.Skip(reason + ": run with KAFKA_TEST=local")
 	}
@@ -135,8 +137,18 @@ func Sampling() bool { return os.Getenv("KAFKA_TEST_SAMPLE") != "" }
 // SkipIfSampling skips a costly test if [Sampling] is true.
 func SkipIfSampling(t testing.TB, reason string) {
 	t.Helper()
+	requireRealTime(t)
 	if Sampling() {
 		t.Skip(reason + ": run without KAFKA_TEST_SAMPLE")
+	}
+}
+
+// requireRealTime rejects a skip in a synctest bubble, whose clock starts in 2000. "go test"
+// would report a pass, and CI would never run the test.
+func requireRealTime(t testing.TB) {
+	t.Helper()
+	if time.Now().UTC().Year() == 2000 {
+		t.Fatal("choose the test's tier before it enters virtual time")
 	}
 }
 

@@ -91,7 +91,7 @@ func Watch(t testing.TB, flags ...string) (stop func()) {
 // Announce prints the replay command of a test that chooses its own seed. The flags repeat
 // that choice.
 func Announce(t testing.TB, flags ...string) {
-	fmt.Printf("if %s fails or hangs, replay it with: %s\n", t.Name(), Command(t, flags...))
+	fmt.Printf("%s has started; replay it with: %s\n", t.Name(), Command(t, flags...))
 }
 
 // startDir is the directory of the package under test; a test may leave it.

@@ -55,9 +55,9 @@ func TestPrintedCommandReplaysTheCases(t *testing.T) {
 	draw := regexp.MustCompile(`drew \d+`)
 	draws := map[string]bool{}
 	for seed, test := range []struct{ fault, command string }{
-		{"fail", `fails or hangs, replay it with: (.*-fault=fail)\n`},
-		{"crash", `fails or hangs, replay it with: (.*-fault=crash)\n`},
-		{"hang", `fails or hangs, replay it with: (.*-fault=hang)\n`},
+		{"fail", `has started; replay it with: (.*-fault=fail)\n`},
+		{"crash", `has started; replay it with: (.*-fault=crash)\n`},
+		{"hang", `has started; replay it with: (.*-fault=hang)\n`},
 		{"slow", `still running after .*; replay it with: (.*-fault=none)\n`},
 	} {
 		t.Run(test.fault, func(t *testing.T) {

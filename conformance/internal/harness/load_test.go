@@ -11,18 +11,21 @@ import (
 	"example.com/readcommitted/conformance/internal/harness/harnesstest"
 	"example.com/readcommitted/conformance/internal/model"
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testseed"
 )
 
 // A correct cluster violates no invariant when transactions interleave at random
 // and fetches share connections.
 func TestNoFalsePositivesUnderLoad(t *testing.T) {
-	kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) { requirePassUnderLoad(t, c, nil) })
+	seed := testseed.Add(t, 0)
+	kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) { requirePassUnderLoad(t, c, seed, nil) })
 }
 
 func TestNoFalsePositivesDuringLeaderChanges(t *testing.T) {
+	seed := testseed.Add(t, 0)
 	t.Parallel()
 	kafkatest.Virtual(t, kafkatest.Config{Nodes: 3}, func(t *testing.T, c *kafkatest.Cluster) {
-		requirePassUnderLoad(t, c, func(t *harness.T, ps []model.Partition, end time.Time) {
+		requirePassUnderLoad(t, c, seed, func(t *harness.T, ps []model.Partition, end time.Time) {
 			for n := int32(0); time.Now().Before(end); n = (n + 1) % 3 {
 				for _, p := range ps {
 					_ = c.Fake().MoveTopicPartition(p.Topic, p.Index, n)
@@ -35,7 +38,7 @@ func TestNoFalsePositivesDuringLeaderChanges(t *testing.T) {
 
 // requirePassUnderLoad produces and fetches concurrently and requires the
 // scenario to pass. If background is not nil, it runs alongside the load.
-func requirePassUnderLoad(t *testing.T, c *kafkatest.Cluster, background func(*harness.T, []model.Partition, time.Time)) {
+func requirePassUnderLoad(t *testing.T, c *kafkatest.Cluster, seed uint64, background func(*harness.T, []model.Partition, time.Time)) {
 	t.Helper()
 	s := harnesstest.NewCase(func(t *harness.T) {
 		ps := t.NewPartitions(2)
@@ -45,10 +48,10 @@ func requirePassUnderLoad(t *testing.T, c *kafkatest.Cluster, background func(*h
 			all = append(all, func() { background(t, ps, end) })
 		}
 		for i := range 4 {
-			all = append(all, func() { writeAtRandom(t, ps, uint64(i), end) })
+			all = append(all, func() { writeAtRandom(t, ps, seed+uint64(i), end) })
 		}
 		for i := range 3 {
-			all = append(all, func() { readAtRandom(t, ps, uint64(i), end) })
+			all = append(all, func() { readAtRandom(t, ps, seed+uint64(i), end) })
 		}
 		all = append(all, func() {
 			for time.Now().Before(end) {
