@@ -1,6 +1,7 @@
 package rcconsumer_test
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -287,6 +288,9 @@ func TestOversizedFetchRequestIsReturnedToPolls(t *testing.T) {
 		opts := []kgo.Opt{kgo.ConsumeTopics(rctest.Topic), kgo.ConsumeStartOffset(kgo.NewOffset().At(0)), kgo.BrokerMaxWriteBytes(2048), kgo.ProducerBatchMaxBytes(512)}
 		opts = append(opts, kgo.DisableFetchSessions()) // kgo could add the partitions in several small requests
 		require.ErrorContains(t, rctest.Poll(env.KgoClient(opts...), time.Minute).Err(), "BrokerMaxWriteBytes", "kgo")
-		require.ErrorContains(t, rctest.Poll(env.Consumer(opts...), time.Minute).Err(), "BrokerMaxWriteBytes")
+		c := env.Consumer(opts...)
+		require.ErrorContains(t, rctest.Poll(c, time.Minute).Err(), "BrokerMaxWriteBytes")
+		env.Sleep(time.Minute)
+		require.Contains(t, fmt.Sprint(c.Health().Reasons), "request exceeds BrokerMaxWriteBytes")
 	})
 }

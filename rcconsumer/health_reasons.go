@@ -319,6 +319,8 @@ func summarizeCause(err error) string {
 // errors.
 func summarizeKnown(err error) string {
 	switch {
+	case broker.IsRequestTooLarge(err):
+		return "request exceeds BrokerMaxWriteBytes"
 	case broker.IsTooLarge(err):
 		return "response exceeds BrokerMaxReadBytes"
 	case broker.IsUnknownBroker(err):

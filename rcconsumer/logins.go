@@ -42,7 +42,7 @@ func (l *loginReporter) begin(address string) {
 // OnBrokerConnect implements kgo.HookBrokerConnect.
 func (l *loginReporter) OnBrokerConnect(meta kgo.BrokerMetadata, took time.Duration, _ net.Conn, err error) {
 	address := brokerAddress(meta)
-	login := neighbour.Login{Took: took, Err: err, Cancelled: err != nil && monitor.IsCancelled(err), Rejected: broker.IsSASL(err)}
+	login := neighbour.Login{Took: took, Err: err, Cancelled: monitor.IsAbandonedLogin(err), Rejected: broker.IsSASL(err)}
 	l.remember(address)
 	l.process.EndLogin(address, login, time.Now())
 }

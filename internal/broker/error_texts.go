@@ -12,8 +12,15 @@ func IsUnknownBroker(err error) bool { return hasText(err, "unknown broker") }
 // IsTooLarge reports whether a request exceeded kgo.BrokerMaxWriteBytes, or its response
 // kgo.BrokerMaxReadBytes.
 func IsTooLarge(err error) bool {
-	return hasText(err, "BrokerMaxWriteBytes") || hasText(err, "BrokerMaxReadBytes")
+	return IsRequestTooLarge(err) || hasText(err, "BrokerMaxReadBytes")
 }
+
+// IsRequestTooLarge reports whether a request exceeded kgo.BrokerMaxWriteBytes.
+func IsRequestTooLarge(err error) bool { return hasText(err, "BrokerMaxWriteBytes") }
+
+// IsSASLFallback reports whether kgo has dropped a connection to try another SASL mechanism
+// on a new one. Hooks get the result of that attempt first.
+func IsSASLFallback(err error) bool { return hasText(err, "listed another mechanism") }
 
 // IsConnectionDead reports whether kgo closed a request's connection for another cause.
 func IsConnectionDead(err error) bool { return hasText(err, "connection has died") }

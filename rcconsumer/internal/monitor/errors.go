@@ -32,3 +32,6 @@ func IsTransport(err error) bool {
 func IsCancelled(err error) bool {
 	return errors.Is(err, context.Canceled) || errors.Is(err, kgo.ErrClientClosed) || broker.IsDialCancelled(err)
 }
+
+// IsAbandonedLogin reports whether the client gave up a connection that had not failed.
+func IsAbandonedLogin(err error) bool { return IsCancelled(err) || broker.IsSASLFallback(err) }

@@ -108,7 +108,7 @@ func (m *Monitor) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _ ne
 		m.mu.Lock()
 		delete(m.dialFailures, meta.NodeID)
 		m.mu.Unlock()
-	case !IsCancelled(err):
+	case !IsAbandonedLogin(err):
 		m.dialFailed(meta, err)
 		m.onDialFailure()
 	}
