@@ -16,6 +16,9 @@ const (
 	// maxAheadConnIdle is how long an unused extra connection stays open for the next backlog,
 	// unless kgo.ConnIdleTimeout is shorter.
 	maxAheadConnIdle = 30 * time.Second
+	// firstAheadConnIdle applies instead until a second backlog has followed within maxAheadConnIdle.
+	// Idle connections may keep out a client that the consumer cannot see.
+	firstAheadConnIdle = time.Second
 	// aheadConnReview is the longest time between two checks whether to give way.
 	aheadConnReview = 100 * time.Millisecond
 )
@@ -36,6 +39,10 @@ type aheadConns struct {
 	// The keeper opens connections until there are wanted, but not after wantedUntil.
 	wanted      int
 	wantedUntil time.Time
+	// closedEarlyAt is when firstAheadConnIdle last closed all connections. recurring is set from
+	// a demand that follows within maxAheadConnIdle until the keeper ends.
+	closedEarlyAt time.Time
+	recurring     bool
 }
 
 // want asks for n connections until a time. It closes none.
@@ -46,6 +53,9 @@ func (cs *aheadConns) want(n int, until time.Time) {
 	cs.wanted = n
 	cs.wantedUntil = until
 	cs.keeping = cs.keeping || start
+	if n > 0 && time.Since(cs.closedEarlyAt) < maxAheadConnIdle {
+		cs.recurring = true
+	}
 	if start && cs.holder == nil {
 		cs.holder = cs.f.c.cfg.process.NewHolder(cs.f.c.cfg.connection.SASL)
 	}
@@ -168,8 +178,12 @@ func (cs *aheadConns) removeUnneeded(now time.Time) (removed []*aheadConn) {
 	idleTimeout := min(maxAheadConnIdle, cs.f.c.cfg.connection.IdleTimeout)
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
+	closeEarly := cs.singleBacklogEndedLocked(now)
+	if closeEarly {
+		cs.closedEarlyAt = now
+	}
 	for _, conn := range cs.all {
-		if conn.state == connIdle && (now.Sub(conn.idleSince) >= idleTimeout || cs.exceedShareLocked()) {
+		if conn.state == connIdle && (closeEarly || now.Sub(conn.idleSince) >= idleTimeout || cs.exceedShareLocked()) {
 			conn.state = connRetired
 		}
 		if conn.state == connRetired {
@@ -178,6 +192,15 @@ func (cs *aheadConns) removeUnneeded(now time.Time) (removed []*aheadConn) {
 	}
 	cs.all = slices.DeleteFunc(cs.all, func(conn *aheadConn) bool { return conn.state == connRetired })
 	return removed
+}
+
+// singleBacklogEndedLocked reports whether all connections have been idle for firstAheadConnIdle,
+// and no further backlog is expected.
+func (cs *aheadConns) singleBacklogEndedLocked(now time.Time) bool {
+	inUse := func(conn *aheadConn) bool {
+		return conn.state != connIdle || now.Sub(conn.idleSince) < firstAheadConnIdle
+	}
+	return !cs.recurring && cs.wanted == 0 && !cs.f.ahead.running.Load() && len(cs.all) > 0 && !slices.ContainsFunc(cs.all, inUse)
 }
 
 type keeperStep uint8
@@ -199,6 +222,7 @@ func (cs *aheadConns) nextStep() keeperStep {
 	case len(cs.all) == 0 && cs.wanted == 0:
 		cs.holder.Leave()
 		cs.keeping = false
+		cs.recurring = false
 		return keeperEnds
 	case len(cs.all) < min(cs.wanted, cs.holder.Share()) && cs.countLocked(connOpening) == 0:
 		return keeperOpens

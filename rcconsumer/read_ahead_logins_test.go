@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -100,11 +101,50 @@ func TestReadAheadKeepsItsConnectionsBetweenBursts(t *testing.T) {
 			took, _ = b.readTo((i + 1) * records)
 			rctest.RequireEmptyPoll(t, c, interval-took)
 		}
-		require.LessOrEqual(t, b.link.Traffic().Dials, 14)
+		require.LessOrEqual(t, b.link.Traffic().Dials, 22, "the connections of the first burst are not kept")
 		require.Less(t, took, time.Second, "one connection needs 3.6 s")
 
 		rctest.RequireEmptyPoll(t, c, aheadIdleTime)
 		require.LessOrEqual(t, b.extraConnections(), 0)
+	}, saslCluster...)
+}
+
+// At max.connections, they would keep out a client that the consumer cannot see.
+func TestReadAheadClosesItsConnectionsAfterASingleBacklog(t *testing.T) {
+	skipLargeBacklog(t)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		const records = 400
+		stubBacklog(env, 1, 2*records)
+		env.UpdateOffsets(func() { env.Stubs[0].LSO = 0 })
+		b, c := newBacklog(env, tcp(20*time.Millisecond))
+		for range 2 { // the second is too late to be part of a series
+			env.UpdateOffsets(func() { env.Stubs[0].LSO += records })
+			b.readTo(b.Total + records)
+			require.Positive(t, b.extraConnections())
+			rctest.RequireEmptyPoll(t, c, 2*time.Second)
+			require.LessOrEqual(t, b.extraConnections(), 0)
+			rctest.RequireEmptyPoll(t, c, aheadIdleTime)
+		}
+	})
+}
+
+func TestFallbackToAnotherSASLMechanismIsNoFailure(t *testing.T) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		env.ControlKey(int16(kmsg.SASLHandshake), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			env.KeepControl()
+			resp := req.ResponseKind().(*kmsg.SASLHandshakeResponse)
+			resp.ErrorCode = kerr.UnsupportedSaslMechanism.Code
+			resp.SupportedMechanisms = []string{"PLAIN"}
+			return resp, nil, req.(*kmsg.SASLHandshakeRequest).Mechanism != "PLAIN"
+		})
+		newBulkBroker(env, 10_000)
+		var log aheadLog
+		unoffered := scram.Auth{User: saslAuth.User, Pass: saslAuth.Pass}.AsSha256Mechanism()
+		b, c := newBacklog(env, tcp(20*time.Millisecond), kgo.SASL(unoffered, saslAuth.AsMechanism()), kgo.WithLogger(&log))
+		b.readTo(5000)
+		require.GreaterOrEqual(t, b.extraConnections(), 2)
+		require.Empty(t, log.Lines())
+		require.Empty(t, c.Health().Reasons)
 	}, saslCluster...)
 }
 
