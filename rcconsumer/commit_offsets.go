@@ -221,7 +221,7 @@ func (p *partition) autoCommitOffsetLocked() (at kgo.EpochOffset, ok bool) {
 	default:
 	}
 	at = p.commitPositionLocked()
-	return at, p.needsCommitLocked(at)
+	return at, p.needsCommitLocked(at) && !p.group.tracker.Skipped()
 }
 
 func (p *partition) markedOffsetLocked() (at kgo.EpochOffset, ok bool) {

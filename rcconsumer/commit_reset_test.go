@@ -106,3 +106,48 @@ func TestResetAfterASeekDoesNotRewindAManualCommit(t *testing.T) {
 		})
 	}
 }
+
+func TestResetThatSkipsRecordsIsCommittedOnlyOnRequest(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		opts []kgo.Opt
+		seek bool
+		want int64
+	}{
+		"marks":                   {[]kgo.Opt{kgo.AutoCommitMarks()}, false, 10},
+		"manual":                  {[]kgo.Opt{rctest.ManualCommit}, false, 10},
+		"marks, after a seek":     {[]kgo.Opt{kgo.AutoCommitMarks()}, true, 50},
+		"auto, without the start": {[]kgo.Opt{rcconsumer.CommitStartOffset(false)}, false, 10},
+		"auto":                    {nil, false, 100},
+		"marks, with the start":   {[]kgo.Opt{kgo.AutoCommitMarks(), rcconsumer.CommitStartOffset(true)}, false, 100},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				env.Produce(rctest.Topic, 0, rctest.Values(100)...)
+				env.StoreCommit(10, "")
+				require.NoError(t, env.DeleteRecords(rctest.Topic, 0, 50))
+				c := env.JoinedConsumer(append(test.opts, kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))...)
+				if test.seek {
+					rctest.Seek(c, 20)
+				}
+				rctest.RequireEmptyPoll(t, c, 3*rctest.CommitInterval)
+				require.EqualValues(t, 100, rctest.Position(c).Next)
+				c.Close()
+				require.Equal(t, test.want, env.Committed(0))
+			})
+		})
+	}
+}
+
+func TestRecordAfterAResetToTheEndCommitsThroughMarkers(t *testing.T) {
+	forEachCommitMethod(t, func(t *testing.T, env *rctest.Env, s commitMethod) {
+		env.Produce(rctest.Topic, 0, rctest.Values(100)...)
+		env.StoreCommit(10, "")
+		require.NoError(t, env.DeleteRecords(rctest.Topic, 0, 50))
+		c := env.JoinedConsumer(append([]kgo.Opt{kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd())}, s.opts...)...)
+		env.BeginTxn(rctest.Topic, 0, "new")(true)
+		s.commit(t, c, rctest.Read(t, c, 1))
+		rctest.RequireEmptyPoll(t, c, 3*rctest.CommitInterval)
+		require.EqualValues(t, 102, env.Committed(0))
+	})
+}

@@ -1,6 +1,8 @@
 package rcconsumer_test
 
 import (
+	"context"
+	"fmt"
 	"testing"
 	"time"
 
@@ -10,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -71,4 +74,55 @@ func TestAFailedCommitOfTheStartIsRetried(t *testing.T) {
 		env.JoinedConsumer(startAtEnd)
 		require.EqualValues(t, 1, env.Committed(0))
 	})
+}
+
+func TestRealSessionThatStartsAtTheEndLosesNothingInARestart(t *testing.T) {
+	t.Parallel()
+	for name, before := range map[string]func(*rctest.ETL){
+		"idle": func(*rctest.ETL) {},
+		"in a transaction": func(e *rctest.ETL) {
+			require.NoError(e.T, e.Begin())
+		},
+		"after aborted output": func(e *rctest.ETL) {
+			e.Copy("")
+			e.RequireEnd(kgo.TryAbort, false, nil)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+				opts := []kgo.Opt{startAtEnd, kgo.AutoCommitInterval(time.Hour)}
+				e := rctest.NewETL(t, c, opts...)
+				before(e)
+				kafkatest.Wait(t, "the start offset", func(context.Context) (string, bool) {
+					pos, _ := e.Client().Position(e.In, 0)
+					return fmt.Sprint(pos.Next), pos.Next == 4
+				})
+				e.Close()
+				c.Produce(t, e.In, 0, kafkatest.Values("d"))
+				e.Start(opts...)
+				e.Copy("d")
+				e.RequireCommit()
+				e.RequireOutput("d")
+			})
+		})
+	}
+}
+
+func TestSessionCommitsItsStartAfterAnAbort(t *testing.T) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
+		e.Copy("") // the producer is in use before the start is known
+		time.Sleep(10 * time.Second)
+		e.Cluster.Produce(t, e.In, 0, kafkatest.Values("d"))
+		require.Equal(t, "d", e.Poll(1))
+		e.RequireEnd(kgo.TryAbort, false, nil)
+		e.WaitCommitted(4)
+	}, startAtEnd)
+}
+
+func TestSessionCommitsNoStartIfThatIsTurnedOff(t *testing.T) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
+		time.Sleep(time.Minute)
+		e.Close()
+		require.Zero(t, e.Link.Traffic().Requests[kmsg.TxnOffsetCommit]+e.Link.Traffic().Requests[kmsg.OffsetCommit])
+	}, startAtEnd, rcconsumer.CommitStartOffset(false))
 }

@@ -52,6 +52,8 @@ func commitModeOf(cl *kgo.Client) commitMode {
 type committer struct {
 	c    *Consumer
 	wake chan struct{} // capacity 1; a start offset has been resolved
+	// flush receives a channel, which run closes once it has tried to commit the start offsets.
+	flush chan chan<- struct{}
 
 	mu               sync.Mutex
 	explicitInFlight int // auto-commit is suspended while this is positive
@@ -72,12 +74,12 @@ func (m commitMode) isTransactional() bool { return m == commitTransactional || 
 // commitsStart reports whether [CommitStartOffset] is in effect.
 func (c *config) commitsStart() bool {
 	switch {
-	case c.group == "" || c.commitMode.isTransactional():
+	case c.group == "" || c.commitMode.isTransactional() && !c.session:
 		return false
 	case c.commitStart != nil:
 		return *c.commitStart
 	default:
-		return !c.commitRecordsOnly && (c.commitMode == commitPlain || c.commitMode == commitGreedy)
+		return !c.commitRecordsOnly && (c.commitMode == commitPlain || c.commitMode == commitGreedy || c.session)
 	}
 }
 
@@ -93,12 +95,16 @@ func (cm *committer) run(ctx context.Context) {
 		case <-cm.wake:
 			cm.commitStarts(ctx)
 			continue
+		case done := <-cm.flush:
+			cm.commitStarts(ctx)
+			close(done)
+			continue
 		case <-ctx.Done():
 			return
 		}
 		cm.clearObsoleteFailure()
 		if cm.c.session != nil {
-			cm.c.session.commitIdle(ctx)
+			cm.c.session.commitIdle(ctx, cm.c.cfg.commitInterval)
 		} else if cm.idle() {
 			cm.autoCommit(ctx, cm.autoCommitOffsets())
 			cm.commitStarts(ctx) // after a failure
@@ -108,8 +114,31 @@ func (cm *committer) run(ctx context.Context) {
 
 // commitStarts commits the start offsets that have no commit yet.
 func (cm *committer) commitStarts(ctx context.Context) {
-	if cm.c.cfg.commitsStart() {
-		cm.autoCommit(ctx, cm.uncommittedStarts())
+	if !cm.c.cfg.commitsStart() {
+		return
+	}
+	switch starts := cm.uncommittedStarts(); {
+	case cm.c.session == nil:
+		cm.autoCommit(ctx, starts)
+	case len(starts) > 0:
+		cm.c.session.commitIdle(ctx, 0)
+	}
+}
+
+// awaitStarts waits until run has tried to commit the start offsets, or ctx is done. A session
+// cannot abandon a commit, so it must not send one from a group callback.
+func (cm *committer) awaitStarts(ctx context.Context) {
+	if len(cm.uncommittedStarts()) == 0 {
+		return
+	}
+	done := make(chan struct{})
+	select {
+	case cm.flush <- done:
+	case <-ctx.Done():
+	}
+	select {
+	case <-done:
+	case <-ctx.Done():
 	}
 }
 
@@ -117,7 +146,7 @@ func (cm *committer) commitStarts(ctx context.Context) {
 // otherwise resolve again.
 func (cm *committer) commitStartsOnRevoke(ctx context.Context) {
 	pending := make(pendingOffsets)
-	if cm.c.cfg.commitsStart() {
+	if cm.c.cfg.commitsStart() && cm.c.session == nil {
 		maps.Copy(pending, cm.uncommittedStarts())
 	}
 	if mode := cm.c.cfg.commitMode; mode == commitManual || mode == commitMarks && cm.c.cfg.onRevoked != nil {

@@ -36,6 +36,7 @@ type config struct {
 
 	group             string // empty without a group
 	commitMode        commitMode
+	session           bool // a GroupTransactSession owns the consumer
 	commitInterval    time.Duration
 	blockOnPoll       bool
 	rebalanceTimeout  time.Duration

@@ -118,9 +118,10 @@ func PrefetchBytes(n int64) kgo.Opt {
 //
 // The consumer opens them only while polls wait for the network and the connections
 // make it faster: at most ten a second per broker for the whole process, or one with
-// SASL. It closes them after 30 s without use, and as soon as another connection fails
-// or is slow to open. After a throttle, it stays below the quota. None of this causes
-// an error. Ranges of about 2 MiB are cached within [BufferBytes].
+// SASL. It closes them 1 s after a single backlog, after 30 s without use if backlogs
+// recur, and as soon as a consumer of the process fails or is slow to connect. After a
+// throttle, it stays below the quota. None of this causes an error. Ranges of about
+// 2 MiB are cached within [BufferBytes].
 //
 // The default is [DefaultReadAheadConnections], or 0 once kgo.FetchMaxPartitionBytes,
 // kgo.MaxConcurrentFetches or [Consumer.UpdateFetchMaxBytes] is used. With this option,
@@ -303,11 +304,13 @@ func CommitThroughMarkers(through bool) kgo.Opt {
 // CommitStartOffset sets whether a member commits a start offset that counts from the end of
 // the log or from the clock, as soon as it is known. It applies to partitions without a
 // commit. Otherwise, as in kgo, a rebalance or restart before the first commit resolves the
-// start again, and skips the records written in between.
+// start again, and skips the records written in between. The same holds for an offset reset
+// that skips readable records, such as one to the end.
 //
-// The default is true if the consumer auto-commits the returned records. It is false with
-// kgo.DisableAutoCommit, kgo.AutoCommitMarks or CommitThroughMarkers(false). With
-// kgo.TransactionalID, the option has no effect.
+// The default is true if the consumer auto-commits the returned records, and in a
+// [GroupTransactSession]. It is false with kgo.DisableAutoCommit, kgo.AutoCommitMarks or
+// CommitThroughMarkers(false). With kgo.TransactionalID outside a session, the option has no
+// effect.
 func CommitStartOffset(commit bool) kgo.Opt {
 	return newOption("CommitStartOffset", func(o *ownOptions) error { o.commitStart = &commit; return nil })
 }

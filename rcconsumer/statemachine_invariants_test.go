@@ -74,7 +74,7 @@ func (m *smMachine) checkAnomalies() {
 
 func (m *smMachine) checkCommits() {
 	for p := range int32(smPartitions) {
-		if committed, limit := m.env.Committed(p), m.log(p).commitLimit(); committed > limit {
+		if committed, limit := m.env.Committed(p), m.log(p).commitLimit(m.config.commitMode); committed > limit {
 			m.fail("a commit passed an unacknowledged record", fmt.Sprintf("p%d is committed at %d, the limit is %d", p, committed, limit))
 		}
 	}

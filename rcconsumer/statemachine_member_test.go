@@ -193,7 +193,7 @@ func (m *smMachine) applyAssignments(c *smMember, concurrent bool) {
 func (m *smMachine) followLookups(c *smMember) {
 	for p := range int32(smPartitions) {
 		if c.partitions[p].mayResetLate && m.config.reset == smAtEnd {
-			m.log(p).skip(0, m.log(p).lso())
+			m.log(p).lookPast(m.log(p).lso())
 		}
 		for i := range c.partitions[p].cursor {
 			s := &c.partitions[p].cursor[i]
@@ -202,7 +202,7 @@ func (m *smMachine) followLookups(c *smMember) {
 			s.lookingUp = s.lookingUp || outOfRange
 			if s.lookingUp {
 				s.upTo = log.lso()
-				log.skip(0, s.upTo)
+				log.lookPast(s.upTo)
 			}
 		}
 	}

@@ -41,6 +41,9 @@ type smEntry struct {
 	stableAt               time.Time // when the LSO passed the offset; zero until then
 
 	delivered, acknowledged, skipped bool
+	// lookedPast is set if a start or a reset at the end may have skipped the record. Only a commit
+	// that the application has requested, or an auto-commit of returned records, may pass it.
+	lookedPast bool
 }
 
 // smLog is the model of one incarnation of a partition.
@@ -74,12 +77,13 @@ func (l *smLog) nextRecord(from int64) int64 {
 }
 
 // commitLimit is the highest offset that the group may commit.
-func (l *smLog) commitLimit() int64 {
-	return l.first(0, func(e smEntry) bool { return !e.acknowledged && !e.skipped })
+func (l *smLog) commitLimit(mode smCommitMode) int64 {
+	commitsStart := mode == smAuto || mode == smGreedy
+	return l.first(0, func(e smEntry) bool { return !e.acknowledged && !e.skipped && (!e.lookedPast || !commitsStart) })
 }
 
 func (l *smLog) firstUndelivered() int64 {
-	return l.first(0, func(e smEntry) bool { return !e.delivered && !e.skipped })
+	return l.first(0, func(e smEntry) bool { return !e.delivered && !e.skipped && !e.lookedPast })
 }
 
 // acknowledge covers a record and, as in Kafka, all records before it.
@@ -132,6 +136,20 @@ func (l *smLog) records(from, to int64) (n int64) {
 func (l *smLog) skip(from, to int64) {
 	for o := from; o < to; o++ {
 		l.entries[o].skipped = true
+	}
+}
+
+// lookPast records that a start or a reset may resolve to an offset.
+func (l *smLog) lookPast(to int64) {
+	for o := range to {
+		l.entries[o].lookedPast = true
+	}
+}
+
+// acceptLookups records that the application has asked to commit its position.
+func (l *smLog) acceptLookups() {
+	for o, e := range l.entries {
+		l.entries[o].skipped = e.skipped || e.lookedPast
 	}
 }
 

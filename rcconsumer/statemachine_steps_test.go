@@ -199,6 +199,10 @@ func (m *smMachine) commitAll(s smStep) {
 	}
 	m.acknowledgeRecords(c.held...)
 	m.addTrace(fmt.Sprintf("%s commits all: %v", c.name, c.CommitUncommittedOffsets(c.Context())))
+	m.applyAssignments(c, true)
+	for p := range int32(smPartitions) {
+		m.log(p).acceptLookups()
+	}
 }
 
 func (m *smMachine) seek(s smStep) {

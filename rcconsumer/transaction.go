@@ -71,28 +71,28 @@ func (t *transaction) commit(ctx context.Context) error {
 	return nil
 }
 
-// commitIdle commits past the markers and aborted data of partitions that have no
-// uncommitted record.
-func (s *GroupTransactSession) commitIdle(ctx context.Context) {
+// commitIdle commits start offsets, and past the markers and aborted data of partitions that have
+// no uncommitted record. It does nothing if a transaction has committed within the last idleFor.
+func (s *GroupTransactSession) commitIdle(ctx context.Context, idleFor time.Duration) {
 	cm := &s.c.group.committer
 	if err := s.producer.Err(); err != nil {
 		cm.failures.Fail(err, time.Now())
 		return
 	}
 	t := transaction{s: s, c: s.c, idle: true}
-	if tried, err := t.commitIdle(ctx); tried {
+	if tried, err := t.commitIdle(ctx, idleFor); tried {
 		req, resp := asOffsetCommit(t.req, err)
 		cm.recordResult(t.offsets, req, resp, err)
 		cm.autoCommitCallback(t.offsets)(s.c, req, resp, err)
 	}
 }
 
-func (t *transaction) commitIdle(ctx context.Context) (tried bool, err error) {
+func (t *transaction) commitIdle(ctx context.Context, idleFor time.Duration) (tried bool, err error) {
 	if !t.s.lock(ctx) {
 		return false, nil
 	}
 	defer t.s.unlock()
-	if time.Since(t.s.lastCommit) < t.c.cfg.commitInterval { // transactions commit every partition
+	if time.Since(t.s.lastCommit) < idleFor { // transactions commit every partition
 		return false, nil
 	}
 	if t.prepare() != nil || len(t.offsets) == 0 {
@@ -124,8 +124,13 @@ func (t *transaction) prepare() error {
 	t.offsets = t.c.group.committer.gather(func(p *partition) (kgo.EpochOffset, bool) {
 		at := p.commitPositionLocked()
 		settled := p.group.tracker.Settled()
+		start, needsStart := p.group.tracker.UncommittedStart()
+		if needsStart && (!p.needsCommitLocked(at) || t.idle && !settled) {
+			at = start
+			settled = true
+		}
 		switch {
-		case p.group.revoked(), !p.needsCommitLocked(at):
+		case p.group.revoked(), !needsStart && !p.needsCommitLocked(at), settled && p.group.tracker.Skipped():
 			return at, false
 		case t.idle && !settled: // its records belong to the application's transaction
 			return at, false

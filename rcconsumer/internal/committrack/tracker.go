@@ -20,6 +20,9 @@ type Tracker struct {
 	// forward reset changes neither, so commits pass the offsets that it skips like any other gap.
 	base, end int64
 
+	// skipped is set from a Skip until the next returned record or move.
+	skipped bool
+
 	// movingStart is a start offset that the partition's next owner would resolve to a later one.
 	// It is NoOffset unless set by SetMovingStart, and after any move.
 	movingStart kgo.EpochOffset
@@ -75,6 +78,7 @@ func (t *Tracker) Start(at kgo.EpochOffset) {
 	t.ranges = nil
 	t.trackedFrom = at.Offset
 	t.movingStart = NoOffset
+	t.skipped = false
 }
 
 // SetMovingStart records that the offset just passed to Start was resolved from the end of the
@@ -133,6 +137,16 @@ func (t *Tracker) Reset(from int64, to kgo.EpochOffset) {
 	t.rollback = to // the earlier records were deleted
 }
 
+// Skip records that the reset just passed to Reset has skipped readable records, from offset first
+// on. They count as returned, so no commit is extended over them.
+func (t *Tracker) Skip(first int64) {
+	t.addRange(first, t.start-1, -1)
+	t.skipped = true
+}
+
+// Skipped reports whether the position follows skipped records, and none was returned since.
+func (t *Tracker) Skipped() bool { return t.skipped }
+
 // BeginProcessing records that a poll is returning records from position next.
 func (t *Tracker) BeginProcessing(next kgo.EpochOffset) {
 	if !t.processing {
@@ -152,6 +166,11 @@ func (t *Tracker) EndProcessing() { t.processing = false }
 // AddReturned records that offsets first to last of one batch were returned.
 func (t *Tracker) AddReturned(first, last int64, epoch, epochBefore int32) {
 	t.returned = kgo.EpochOffset{Epoch: epoch, Offset: last + 1}
+	t.skipped = false
+	t.addRange(first, last, epochBefore)
+}
+
+func (t *Tracker) addRange(first, last int64, epochBefore int32) {
 	t.end = last + 1
 	if n := len(t.ranges); n > 0 && t.ranges[n-1].last+1 == first {
 		t.ranges[n-1].last = last
@@ -301,7 +320,9 @@ func (t *Tracker) Rollback() (to kgo.EpochOffset, ok bool) {
 	ok = t.uncommitted
 	t.uncommitted = false
 	if ok {
+		start := t.movingStart // it still needs its commit
 		t.Start(t.rollback)
+		t.movingStart = start
 		t.userSeek = false
 	}
 	return t.rollback, ok
