@@ -162,8 +162,8 @@ func TestCheckOfAnOptionalTopicDoesNotHoldUpTheCommit(t *testing.T) {
 		writeOptionalTails(env)
 		c := env.Consumer(withBothTopics(rctest.ManualCommit, kgo.FetchMaxWait(100*time.Millisecond))...)
 		readToTheTails(t, c)
-		c.PauseFetchTopics(otherTopic) // no Fetch confirms its ID
-		env.Sleep(400 * time.Millisecond)
+		c.PauseFetchTopics(otherTopic) // after 500 ms, no Fetch confirms its ID
+		env.Sleep(time.Second)
 		env.Update(func() { env.DisconnectMetadata = true })
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()

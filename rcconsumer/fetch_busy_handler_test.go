@@ -239,3 +239,53 @@ func TestLiveStreamOvertakesABacklogOfSmallRecords(t *testing.T) {
 		}
 	}
 }
+
+// streamFetches returns the Fetch requests of a handler in 5 s, beside 200 records per second.
+func streamFetches(t *testing.T, perPoll int, handler time.Duration, start func(*rctest.Env) rctest.DirectClient) (fetches int) {
+	rctest.WithSerialEnv(t, 1, 6, func(t *testing.T, env *rctest.Env) {
+		stream := newLiveStream(env, 0, 6)
+		c := start(env)
+		startService(c)
+		var sender sync.WaitGroup
+		defer sender.Wait()
+		before := env.FetchCount()
+		sender.Go(func() { stream.send(1000) })
+		for began := time.Now(); time.Since(began) < 5*time.Second; time.Sleep(handler) {
+			c.PollRecords(t.Context(), perPoll)
+		}
+		fetches = env.FetchCount() - before
+	})
+	return fetches
+}
+
+// watchedConsumer reads its positions after each poll.
+type watchedConsumer struct{ *rcconsumer.Consumer }
+
+func (c watchedConsumer) PollRecords(ctx context.Context, n int) kgo.Fetches {
+	defer c.Lag()
+	defer c.Positions()
+	return c.Consumer.PollRecords(ctx, n)
+}
+
+func TestSlowHandlerCausesFewFetchesEvenIfItReadsItsPositions(t *testing.T) {
+	t.Parallel()
+	for perPoll, handler := range map[int]time.Duration{1: 20 * time.Millisecond, 10: 350 * time.Millisecond, 0: 100 * time.Millisecond} {
+		t.Run(fmt.Sprint(handler, " per ", perPoll), func(t *testing.T) {
+			kgos := streamFetches(t, perPoll, handler, func(env *rctest.Env) rctest.DirectClient { return newKgoBacklog(env, nearby) })
+			ours := streamFetches(t, perPoll, handler, func(env *rctest.Env) rctest.DirectClient {
+				_, c := newBacklog(env, nearby)
+				return c
+			})
+			watched := streamFetches(t, perPoll, handler, func(env *rctest.Env) rctest.DirectClient {
+				_, c := newBacklog(env, nearby)
+				return watchedConsumer{c}
+			})
+			require.LessOrEqual(t, ours, 2*kgos+5*5)
+			extra := 1
+			if perPoll == 0 { // each poll empties the buffer, and first refreshes the end offsets
+				extra += int(5 * time.Second / handler)
+			}
+			require.LessOrEqual(t, watched, ours+extra)
+		})
+	}
+}

@@ -100,7 +100,7 @@ func (pp *parkedPartition) catchUpLocked() {
 // nothing. The caller holds the partition's lock and has handled pr.
 func (f *fetcher) parkIfIdleLocked(pr *partitionResponse) {
 	p, target := pr.target.p, *pr.target
-	if !pr.omitted || target.offset != pr.end(p.cfg.readUncommitted) || p.fetcher != f || p.cfg.preferLag != nil {
+	if !pr.omitted || target.offset != pr.end(p.cfg.readUncommitted) || p.fetcher != f || p.cfg.preferLag != nil || !p.fetchedUntil.IsZero() {
 		return
 	}
 	var buffer [1]fetchTarget

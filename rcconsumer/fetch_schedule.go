@@ -29,13 +29,12 @@ func (f *fetcher) snapshot(now time.Time) fetchsched.Snapshot {
 			Responses: f.buffered.count.Load(), Bytes: f.buffered.bytes.Load(), UnpolledBytes: f.buffered.unpolledBytes.Load(),
 			LiveBytes: f.bufferedLive.bytes.Load(), AnyPaused: !c.pauses.Empty(),
 		},
-		Changes:   f.longPolls.snapshot(),
-		ReadAhead: f.ahead.snapshot(now),
-		Polls:     c.activity.count(),
-		PolledAt:  c.activity.lastPoll(now),
-	}
-	if !c.cfg.returnOnProgress { // otherwise the application follows the end offsets
-		snap.UnwatchedPolls = c.activity.unwatched.Load()
+		Changes:      f.longPolls.snapshot(),
+		ReadAhead:    f.ahead.snapshot(now),
+		Polls:        c.activity.count(),
+		PolledAt:     c.activity.lastPoll(now),
+		Busy:         f.pacer.busy(),
+		EndsOutdated: f.pacer.outdated(),
 	}
 	if snap.Buffer.AnyPaused && snap.BufferFull() != "" { // this visits every partition
 		snap.Buffer.OnlyPaused = !slices.ContainsFunc(f.partitions(), (*partition).pollable)
@@ -43,16 +42,18 @@ func (f *fetcher) snapshot(now time.Time) fetchsched.Snapshot {
 	return snap
 }
 
-func (p *partition) snapshotLocked() fetchsched.Partition {
+func (p *partition) snapshotLocked(now time.Time) fetchsched.Partition {
+	backlog := p.cursor.ExpectsData(p.pos.end())
+	endAwaited := p.cfg.returnOnProgress && p.pos.end() < 0 || !backlog && p.leftOutLocked(now)
 	return fetchsched.Partition{
-		Backlog:      p.cursor.ExpectsData(p.pos.end()),
+		Backlog:      backlog,
 		EndUnknown:   p.pos.end() < 0,
 		Live:         p.liveLocked(),
 		Buffered:     p.queue.Deliverable(),
 		Full:         !p.hasRoomLocked(),
 		BackoffUntil: p.cursor.BackoffUntil(),
 		Probe:        p.cursor.ProbeDue(),
-		ConfirmStart: p.mustConfirmStartLocked(),
+		ConfirmStart: p.mustConfirmStartLocked() || endAwaited,
 		BatchBytes:   p.extent.BatchBytes(),
 	}
 }

@@ -55,6 +55,7 @@ type fetcher struct {
 	buffered, bufferedLive bufferedResponses
 
 	ahead readAhead
+	pacer pacer
 
 	// The rest is used only by the run goroutine.
 
@@ -70,6 +71,7 @@ type fetcher struct {
 func newFetcher(c *Consumer, id int32) *fetcher {
 	f := &fetcher{c: c, id: id, wake: make(chan struct{}, 1), parked: parkedSet{byKey: make(map[partitionKey]*parkedPartition)}}
 	f.ahead.init(f)
+	f.pacer.c = c
 	return f
 }
 
@@ -167,8 +169,12 @@ func (f *fetcher) step(ctx context.Context) fetchsched.Wait {
 	}
 	if wait, delayed := f.schedule.Delay(); delayed {
 		f.unreserve(lease)
-		if wait.Why == fetchsched.HandlerBusy {
-			f.c.activity.awaitDemand(f.wake, snap.PolledAt)
+		switch wait.Why {
+		case fetchsched.HandlerBusy:
+			f.pacer.hold(f.wake)
+		case fetchsched.NoPartitions:
+			f.pacer.refreshed()
+		default:
 		}
 		return wait
 	}
@@ -255,7 +261,7 @@ func (f *fetcher) send(
 	defer lease.Release()
 	err = f.receive(&fetchResponse{
 		FetchResponse: resp, plan: pl, broker: f.id, lease: lease, maxBytes: req.MaxBytes.Value, received: result.EndedAt,
-		incremental: session != nil && !session.IsFull(), aheadLimits: f.c.deps.aheadLimits(),
+		incremental: session != nil && !session.IsFull(), aheadLimits: f.c.deps.aheadLimits(), othersTurns: f.c.othersTurns(),
 	}, &result)
 	if err == nil && session != nil {
 		f.updateSession(pl, resp)
@@ -276,6 +282,12 @@ func (f *fetcher) receive(r *fetchResponse, result *fetchsched.Result) error {
 	f.ahead.startIfEarned()
 	result.Outcome = fetchsched.Handled
 	f.handleResponse(r, result)
+	if r.buffered {
+		f.pacer.received(r.lease, r.plan.HasBacklog())
+	}
+	if (r.ThrottleMillis == 0 || r.totalBytes > 0) && !r.plan.Probe() { // otherwise it says nothing about the other partitions
+		f.pacer.refreshed()
+	}
 	result.Bytes = int64(r.totalBytes)
 	result.QuotaPause = f.ahead.observe(r, result.EndedAt.Sub(result.SentAt))
 	return nil
@@ -299,7 +311,7 @@ func (f *fetcher) countBuffered(l *fetchbuf.Lease, scope fetchsched.Scope) {
 	buffered.bytes.Add(size)
 	buffered.unpolledBytes.Add(size)
 	l.OnPolled = func() {
-		if buffered.unpolledBytes.Add(-size)+size >= fetchsched.MinFullBytes {
+		if buffered.unpolledBytes.Add(-size)+size >= fetchsched.MinFullBytes || f.pacer.outdated() {
 			f.wakeup()
 		}
 	}

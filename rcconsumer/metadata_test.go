@@ -141,6 +141,25 @@ func TestMissingRegexTopicIsEventuallyRemoved(t *testing.T) {
 	})
 }
 
+func TestDeletingARegexTopicCausesNoPollError(t *testing.T) {
+	t.Parallel()
+	for name, group := range map[string]kgo.Opt{"direct": kgo.WithHooks(), "in a group": kgo.ConsumerGroup("g")} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				require.NoError(t, env.CreateTopic("other", 2, nil))
+				env.Produce("other", 0, "a")
+				c := env.Consumer(group, kgo.ConsumeRegex(), kgo.ConsumeTopics("^(t|other)$"))
+				rctest.Read(t, c, 1)
+				require.NoError(t, env.DeleteTopic("other"))
+				rctest.RequireEmptyPoll(t, c, 2*time.Minute)
+				require.NotContains(t, c.Positions(), "other")
+				env.Produce(rctest.Topic, 0, "b")
+				rctest.Read(t, c, 1)
+			})
+		})
+	}
+}
+
 // A cluster can permanently lose its leader epochs. Source: twmb/franz-go#119.
 func TestPersistentlyLowerLeaderEpochIsAccepted(t *testing.T) {
 	rctest.WithEnv(t, 2, 1, func(t *testing.T, env *rctest.Env) {

@@ -1,6 +1,7 @@
 package rcconsumer_test
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -149,5 +150,94 @@ func TestPauseKeepsPendingDataLossError(t *testing.T) {
 		require.ErrorAs(t, rctest.PollError(t, c).Err, &lost)
 		require.Equal(t, int64(5), lost.ResetTo)
 		require.Equal(t, rctest.OffsetRange(5, 14), rctest.ReadOffsets(t, c, 10))
+	})
+}
+
+func TestPauseAroundEachHandlerCallCostsNoRequests(t *testing.T) {
+	t.Parallel()
+	const partitions = 48
+	first := map[string][]int32{rctest.Topic: {0}}
+	for name, backlogs := range map[string]int32{"in the paused partition": 1, "in all partitions": partitions} {
+		t.Run("a backlog "+name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
+				for p := range int32(partitions) {
+					env.Stub(p)
+				}
+				for p := range backlogs {
+					env.Stub(p, rctest.BatchesOf(30, 10, 100, batchtest.None)...)
+				}
+				b, c := newBacklog(env, nearby)
+				b.Poll(t, c, 1)
+				fetches, dials := env.FetchCount(), b.link.Traffic().Dials
+				for range 250 {
+					c.PauseFetchPartitions(first)
+					env.Sleep(20 * time.Millisecond)
+					c.ResumeFetchPartitions(first)
+					b.Poll(t, c, 1)
+				}
+				require.LessOrEqual(t, env.FetchCount()-fetches, 12)
+				require.Equal(t, dials, b.link.Traffic().Dials)
+			})
+		})
+	}
+}
+
+func TestResumeIsFastAfterAPauseOfAnyLength(t *testing.T) {
+	t.Parallel()
+	for _, pause := range []time.Duration{10 * time.Millisecond, 499 * time.Millisecond, 501 * time.Millisecond, time.Minute} {
+		for _, seek := range []bool{false, true} {
+			t.Run(fmt.Sprint(pause, " seek=", seek), func(t *testing.T) {
+				rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+					stub := env.Stub(0, batchtest.Data(0, 0))
+					env.Stub(1)
+					_, c := newBacklog(env, nearby, longPolls)
+					rctest.Read(t, c, 1)
+					env.Sleep(2 * time.Second)
+					c.PauseFetchPartitions(map[string][]int32{rctest.Topic: {0}})
+					rctest.RequireEmptyPoll(t, c, pause)
+					if seek {
+						rewind(c, 0)
+					} else {
+						env.AppendLog(stub, batchtest.Data(1, 1))
+					}
+					c.ResumeFetchPartitions(map[string][]int32{rctest.Topic: {0}})
+					require.Equal(t, 1, rctest.Poll(c, 10*time.Millisecond).NumRecords())
+				})
+			})
+		}
+	}
+}
+
+func TestPauseAroundEachHandlerCallStarvesNoNewPartition(t *testing.T) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		env.Stub(0, rctest.BatchesOf(10, 10, 100, batchtest.None)...)
+		env.Stub(1, batchtest.Data(0, 0))
+		c := env.Consumer(rctest.StartAt(0))
+		require.Equal(t, 1, c.PollRecords(t.Context(), 1).NumRecords())
+		c.AddConsumePartitions(map[string]map[int32]kgo.Offset{rctest.Topic: {1: kgo.NewOffset().AtStart()}})
+		for polls := 0; c.PollRecords(t.Context(), 1).Records()[0].Partition != 1; polls++ {
+			require.Less(t, polls, 50)
+			c.PauseFetchTopics(rctest.Topic)
+			env.Sleep(100 * time.Millisecond)
+			c.ResumeFetchTopics(rctest.Topic)
+		}
+	})
+}
+
+func TestResumeIsFastIfTheLeaderMovedDuringABriefPause(t *testing.T) {
+	rctest.WithEnv(t, 2, 2, func(t *testing.T, env *rctest.Env) {
+		for p := range int32(2) {
+			require.NoError(t, env.MoveTopicPartition(rctest.Topic, p, p))
+		}
+		_, c := newBacklog(env, nearby, longPolls, kgo.MetadataMinAge(10*time.Millisecond))
+		rctest.RequireEmptyPoll(t, c, 2*time.Second)
+		c.PauseFetchTopics(rctest.Topic)
+		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 1, 0))
+		c.ForceMetadataRefresh()
+		producer := env.KgoClient(kgo.ProducerLinger(0), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+		require.NoError(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: rctest.Topic, Partition: 1}).FirstErr())
+		env.Sleep(400 * time.Millisecond)
+		c.ResumeFetchTopics(rctest.Topic)
+		require.Equal(t, 1, rctest.Poll(c, 10*time.Millisecond).NumRecords())
 	})
 }

@@ -13,15 +13,10 @@ import (
 )
 
 // pollQueue holds the work for polls: partitions with buffered records or
-// errors, in FIFO order, and errors that are not tied to an offset.
+// errors, and errors that are not tied to an offset.
 type pollQueue struct {
-	mu    sync.Mutex
-	ready partitionList
-	// live holds partitions that had caught up and got a few new records. They precede ready,
-	// but only liveTurns of them in a row, so that a backlog cannot starve. liveTurns is -1
-	// after any other turn, until it is set to the length of live. No partition is in both lists.
-	live       partitionList
-	liveTurns  int
+	mu         sync.Mutex
+	turns      turnOrder
 	injected   []kgo.Fetch
 	groupErrs  kgo.Fetches        // from kgo; empty under kgo.BlockRebalanceOnPoll
 	moved      bool               // a position moved since the last takeMoved
@@ -44,19 +39,10 @@ func (q *pollQueue) notify(p *partition, ready, live, moved bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.moved = q.moved || moved
-	added := ready && q.addLocked(p, live)
+	added := ready && q.turns.add(p, live)
 	if added || moved {
 		q.changed.Broadcast()
 	}
-}
-
-// addLocked queues a partition, and reports whether its place is new.
-func (q *pollQueue) addLocked(p *partition, live bool) bool {
-	if !live {
-		return !q.live.contains(p) && q.ready.add(p)
-	}
-	q.ready.remove(p)
-	return q.live.add(p)
 }
 
 // maxInjected limits the queued errors. The oldest is dropped first.
@@ -107,6 +93,8 @@ func (c *Consumer) PollFetches(ctx context.Context) kgo.Fetches { return c.PollR
 // records, in offset order within each partition. With a nil context it does not
 // wait. If maxRecords <= 0, the limit is 10,000. One poll also returns at most
 // about 16 MB or [BufferBytes], whichever is less, and may leave records buffered.
+// It can return nothing after [Position.CaughtUp] could not tell, so that you can
+// call that again.
 //
 // As in kgo, a done context or closed consumer yields a fetch with topic "",
 // partition -1 and the error ctx.Err() or kgo.ErrClientClosed. A partition error
@@ -128,6 +116,9 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 	if ctx != nil && ctx.Err() != nil {
 		return kgo.NewErrFetch(ctx.Err())
 	}
+	if c.pacing.takeLook() {
+		c.refreshEnds(ctx, int64(c.cfg.pollLimit(maxRecords).Records))
+	}
 	for {
 		changed := c.pollQueue.changed.Wait()
 		if c.ctx.Err() != nil {
@@ -138,12 +129,13 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 		}
 		fetches := c.takeGated(maxRecords)
 		moved := c.cfg.returnOnProgress && c.pollQueue.takeMoved() // also cleared by a poll that returns records
-		if len(fetches) > 0 || moved {
+		answered := takeFlag(&c.pacing.answered)
+		if len(fetches) > 0 || moved || answered {
 			delivered = !fetches.Empty()
 			return fetches
 		}
 		if ctx == nil {
-			c.budget.RecordEmptyPoll()
+			c.recordEmptyPoll()
 			return nil
 		}
 		if err := c.awaitChange(ctx, changed); err != nil {
@@ -165,10 +157,17 @@ func (c *Consumer) recycleRecords() {
 	}
 }
 
+// recordEmptyPoll records that a non-blocking poll has found nothing.
+func (c *Consumer) recordEmptyPoll() {
+	c.budget.RecordEmptyPoll()
+	c.pacing.demand.Signal()
+}
+
 // awaitChange blocks until a poll may have new work or ctx is done.
 func (c *Consumer) awaitChange(ctx context.Context, changed <-chan struct{}) error {
 	c.budget.AddWaitingPolls(1)
 	defer c.budget.AddWaitingPolls(-1)
+	c.pacing.demand.Signal()
 	select {
 	case <-changed:
 	case <-c.groupErrorTimer():
@@ -182,8 +181,7 @@ func (c *Consumer) awaitChange(ctx context.Context, changed <-chan struct{}) err
 func (q *pollQueue) remove(p *partition) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.ready.remove(p)
-	q.live.remove(p)
+	q.turns.remove(p)
 }
 
 // dropErrors removes the queued errors of the matching partitions.
@@ -211,7 +209,7 @@ func (q *pollQueue) finishTake(polled []polledPartition, inGroup bool) []kgo.Fet
 	defer q.mu.Unlock()
 	for i := range polled {
 		out := &polled[i]
-		if out.more && q.addLocked(out.p, out.live) {
+		if out.more && q.turns.requeue(out.p, out.live) {
 			q.changed.Broadcast()
 		}
 		if out.more && out.midChunk && !out.live {
@@ -226,36 +224,22 @@ func (q *pollQueue) finishTake(polled []polledPartition, inGroup bool) []kgo.Fet
 	return injected
 }
 
-// next removes and returns the partition whose turn it is, or nil.
-func (q *pollQueue) next() *partition {
+func (q *pollQueue) next(ceiling int64) (p *partition, live bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if p := q.nextLiveLocked(); p != nil {
-		return p
-	}
-	q.liveTurns = -1
-	if p := q.ready.pop(); p != nil {
-		return p
-	}
-	return q.nextLiveLocked()
+	return q.turns.next(ceiling)
 }
 
-// nextLive is like next, but returns nil unless it is the turn of a live partition.
 func (q *pollQueue) nextLive() *partition {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.nextLiveLocked()
+	return q.turns.nextLive()
 }
 
-func (q *pollQueue) nextLiveLocked() *partition {
-	if q.live.len() == 0 || q.liveTurns == 0 {
-		return nil
-	}
-	if q.liveTurns < 0 {
-		q.liveTurns = q.live.len()
-	}
-	q.liveTurns--
-	return q.live.pop()
+func (q *pollQueue) charge(p *partition, live bool, cost int64, full fullTurn) (total int64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.turns.charge(p, live, cost, full)
 }
 
 // takeMidChunk returns the partition inside whose chunk the latest poll ended, or nil.
@@ -264,9 +248,6 @@ func (q *pollQueue) takeMidChunk() *partition {
 	defer q.mu.Unlock()
 	p := q.midChunk
 	q.midChunk = nil
-	if p != nil {
-		q.liveTurns = -1
-	}
 	return p
 }
 
@@ -289,6 +270,7 @@ func (c *Consumer) endProcessing() {
 // beginPoll and endPoll record poll activity for MaxPollInterval and Health.
 func (c *Consumer) beginPoll() {
 	c.activity.begin()
+	c.pacing.beginPoll()
 	c.suspendPollTimer()
 }
 
@@ -378,7 +360,7 @@ func (c *Consumer) takeGated(maxRecords int) kgo.Fetches {
 func (q *pollQueue) empty() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.ready.len() == 0 && q.live.len() == 0 && len(q.injected) == 0
+	return q.turns.empty() && len(q.injected) == 0
 }
 
 // addProcessing records that a poll is returning records of a group partition.

@@ -21,35 +21,12 @@ type pollActivity struct {
 	// the clock for each record would be too slow.
 	yielded atomic.Bool
 
-	takes     atomic.Uint64 // attempts of polls to take records
-	unwatched atomic.Int32  // see fetchsched.Snapshot.UnwatchedPolls
+	takes atomic.Uint64 // attempts of polls to take records
 
 	liveCheckDue notify.Waiters // signalled when takes reaches a multiple of fetchsched.LiveCheckPolls
-	demand       notify.Waiters // signalled by each poll, and by watchEndOffsets
 }
 
-func (a *pollActivity) begin() {
-	a.inProgress.Add(1)
-	if a.unwatched.Load() < fetchsched.MinUnwatchedPolls {
-		a.unwatched.Add(1)
-	}
-	a.demand.Signal()
-}
-
-// watchEndOffsets records that the application reads or awaits end offsets, which must then stay
-// fresh between its polls.
-func (a *pollActivity) watchEndOffsets() {
-	a.unwatched.Store(0)
-	a.demand.Signal()
-}
-
-// awaitDemand signals wake once, when the application polls after polledAt or watches end offsets.
-func (a *pollActivity) awaitDemand(wake chan<- struct{}, polledAt time.Time) {
-	a.demand.Add(wake)
-	if a.lastPoll(time.Now()).After(polledAt) || a.unwatched.Load() < fetchsched.MinUnwatchedPolls {
-		notify.Signal(wake)
-	}
-}
+func (a *pollActivity) begin() { a.inProgress.Add(1) }
 
 func (a *pollActivity) end(delivered bool) {
 	a.record(delivered)
@@ -69,7 +46,6 @@ func (a *pollActivity) yield() {
 	if !a.yielded.Load() {
 		a.yielded.Store(true)
 	}
-	a.demand.Signal()
 }
 
 // flush dates the records that were yielded since the previous call.

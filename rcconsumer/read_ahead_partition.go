@@ -40,7 +40,8 @@ func (p *partition) earnedAheadLocked() bool {
 // backlogLocked estimates the bytes below the end offset. It returns 0 for a partition that is
 // not to be read ahead.
 func (p *partition) backlogLocked(l readahead.Limits, sample readahead.Extent, now time.Time) int64 {
-	if !p.cursor.ExpectsData(p.pos.end()) || !p.fetchableLocked() || p.topicID.Suspect() || p.failures.fetch.Active() {
+	fetchable := p.hasValidOffsetLocked() && !p.pauses.IsPaused(p.topic, p.id)
+	if !p.cursor.ExpectsData(p.pos.end()) || !fetchable || p.topicID.Suspect() || p.failures.fetch.Active() {
 		return 0
 	}
 	backlog := sample.Estimate(p.pos.end() - p.cursor.Offset())

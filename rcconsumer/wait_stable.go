@@ -45,8 +45,8 @@ import (
 // is done.
 func (c *Consumer) WaitStable(ctx context.Context, targets map[string]map[int32]int64) error {
 	w := newStableWait(c, targets)
+	defer c.pacing.beginStableWait()()
 	for try := 1; ; {
-		c.activity.watchEndOffsets()
 		lsoChanged := c.lsoChanged.Wait()
 		needsQuery := w.update()
 		switch {

@@ -156,6 +156,13 @@ func (b *Budget) setDemandLocked(waitingPolls int, emptyPoll bool) {
 	}
 }
 
+// InDemand reports whether the application is waiting for records.
+func (b *Budget) InDemand() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return !b.starvedSince.IsZero()
+}
+
 // Starved returns the total time that the application has waited for records.
 func (b *Budget) Starved() time.Duration {
 	b.mu.Lock()
@@ -304,6 +311,9 @@ func (l *Lease) MarkPolled() {
 		l.OnPolled()
 	}
 }
+
+// Polled reports whether a poll has reached the response, or it was released.
+func (l *Lease) Polled() bool { return l.polled.Load() }
 
 // Retain adds a reference to the response.
 func (l *Lease) Retain() { l.refs.Add(1) }

@@ -85,7 +85,7 @@ func (s *Schedule) liveCheckAt() time.Time {
 func AwaitBudget() Wait { return Wait{For: recheckInterval, Why: BudgetUsedUp} }
 
 // Delay returns false if the plan is to be sent. Otherwise the step ends with the wait. The fetcher
-// must end one for HandlerBusy when Snapshot.PolledAt advances or Snapshot.UnwatchedPolls drops.
+// must end one for HandlerBusy when Snapshot.Busy is cleared.
 func (s *Schedule) Delay() (wait Wait, delayed bool) {
 	now, plan := s.snap.Now, &s.plan
 	switch {

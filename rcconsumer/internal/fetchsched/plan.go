@@ -36,7 +36,8 @@ type Partition struct {
 	BackoffUntil time.Time
 	// Probe is set if it must be fetched alone, to explain empty responses below its end offset.
 	Probe bool
-	// ConfirmStart is set until a response shows that its start offset belongs to its topic ID.
+	// ConfirmStart is set if a response must show that its start offset belongs to its topic ID,
+	// or give an end offset for which the application may wait.
 	ConfirmStart bool
 	BatchBytes   int64 // the mean in its latest response with records; 0 before the first
 }

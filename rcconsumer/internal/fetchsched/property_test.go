@@ -52,7 +52,8 @@ func (w *world) change() {
 	w.parked = w.rarely()
 	w.Polls += oneOf[uint64](w, 0, 1, 300)
 	w.PolledAt = oneOf(w, w.PolledAt, w.Now)
-	w.UnwatchedPolls = oneOf[int32](w, 0, MinUnwatchedPolls)
+	w.Busy = oneOf(w, false, true)
+	w.EndsOutdated = w.rarely()
 	w.ReadAhead = oneOf(w, ReadAhead{}, ReadAhead{Running: true, Anywhere: true, LinkBytes: miB}, ReadAhead{QuotaBytes: 1})
 	w.Buffer = oneOf(w, w.Buffer, Buffer{}, Buffer{Responses: 2, Bytes: 2 * miB, UnpolledBytes: miB, AnyPaused: w.rarely()})
 	w.Buffer.LiveBytes = oneOf[int64](w, 0, 0, miB)
@@ -140,7 +141,6 @@ func TestLiveStreamCausesFewRequestsWithoutAPoll(t *testing.T) {
 	eachHistory(t, func(w *world) {
 		w.partitions = []Partition{live}
 		w.Buffer.LiveBytes = 0
-		w.UnwatchedPolls = MinUnwatchedPolls
 		began := w.Now
 		w.stream(20)
 		require.GreaterOrEqual(t, w.Now.Sub(began), 10*minIdlePace)
@@ -149,7 +149,7 @@ func TestLiveStreamCausesFewRequestsWithoutAPoll(t *testing.T) {
 
 func TestBusyHandlerDelaysNoRequestDuringAPoll(t *testing.T) {
 	eachHistory(t, func(w *world) {
-		w.PolledAt = w.Now
+		w.Busy = false
 		require.NotEqual(t, HandlerBusy, w.step().wait.Why)
 	})
 }

@@ -19,8 +19,8 @@
 // nearly so. The buffer is full if the fetcher is far enough ahead of the application. The fetcher
 // then fetches only live partitions, so that their records do not wait for another's backlog.
 //
-// A request is surplus if its partitions are caught up, and there was no poll since the previous
-// records arrived. Few are sent, so a busy application causes one request per poll.
+// A request is surplus if its partitions are caught up, and no poll has reached their previous
+// records. Few are sent, so a busy application causes at most about one request per poll.
 package fetchsched
 
 import (
@@ -41,9 +41,7 @@ type Schedule struct {
 	heldFor   Reason
 	// pacedUntil holds back only a plan that skips a full partition. A change ends it.
 	pacedUntil time.Time
-	// progressedAt is the end of the latest response that has advanced a partition.
-	progressedAt time.Time
-	// surplusAt is the earliest time of a surplus request. It is at most the idle pace after progressedAt.
+	// surplusAt is the earliest time of a surplus request. It is at most the idle pace after the last.
 	surplusAt time.Time
 
 	// changes is the Changes.count for which the fetcher has lingered. lingering is set until the
@@ -247,10 +245,8 @@ func (s *Schedule) recordResponseTime(req *Request, r *Result) {
 }
 
 // surplus reports whether the plan only asks for new records, although the application has not
-// polled since the previous ones arrived. One later request could fetch them all.
-func (s *Schedule) surplus() bool {
-	return s.plan.caughtUp() && s.snap.PolledAt.Before(s.progressedAt) && s.snap.UnwatchedPolls >= MinUnwatchedPolls
-}
+// reached the previous ones. One later request could fetch them all.
+func (s *Schedule) surplus() bool { return s.plan.caughtUp() && s.snap.Busy }
 
 // recordProgress makes a surplus request take a token from a bucket of surplusBurst, which refills
 // at the idle pace.
@@ -260,7 +256,6 @@ func (s *Schedule) recordProgress(now time.Time) {
 		tokens := clamp(now.Sub(s.surplusAt), 0, (surplusBurst-1)*pace) // beyond the first, as time
 		s.surplusAt = now.Add(pace - tokens)
 	}
-	s.progressedAt = now
 }
 
 // backOffEmpty prevents a busy loop after a response that came early and without progress.

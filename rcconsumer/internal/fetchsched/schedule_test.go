@@ -129,6 +129,7 @@ func (f *fetcher) fillWithBacklogs(r Result) {
 func (f *fetcher) stream(n int) {
 	for range n {
 		f.finish(f.next(), ms, Result{Progressed: true})
+		f.Busy = true
 	}
 }
 
@@ -143,15 +144,13 @@ func TestBusyHandler(t *testing.T) {
 		"a long one":       {100, func(*fetcher) {}, Wait{499 * ms, HandlerBusy, false}},
 		"a short max wait": {0, func(f *fetcher) { f.MaxWait = ms; f.stream(9) }, Wait{93 * ms, HandlerBusy, false}},
 		"a later burst":    {9, func(f *fetcher) { f.pass(time.Hour); f.stream(7) }, Wait{}},
-		"a poll":           {9, func(f *fetcher) { f.PolledAt = f.Now }, Wait{}},
-		"watched ends":     {9, func(f *fetcher) { f.UnwatchedPolls = 1 }, Wait{}},
+		"a poll":           {9, func(f *fetcher) { f.Busy = false }, Wait{}},
 		"a backlog":        {9, func(f *fetcher) { f.partitions = append(f.partitions, backlog) }, Wait{}},
 		"an unknown end":   {9, func(f *fetcher) { f.partitions[0].EndUnknown = true }, Wait{}},
 		"after a backlog":  {0, func(f *fetcher) { f.partitions[0] = backlog; f.stream(9); f.partitions[0] = live }, Wait{}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFetcher(live)
-			f.UnwatchedPolls = MinUnwatchedPolls
 			f.stream(test.responses)
 			test.then(f)
 			d := f.step()
@@ -227,7 +226,8 @@ func TestMaxWait(t *testing.T) {
 	}{
 		"idle":                  {func(*fetcher) {}, 5 * time.Second, LongestPoll},
 		"a probe":               {func(f *fetcher) { f.partitions[0].Probe = true }, 0, Probing},
-		"a new start offset":    {func(f *fetcher) { f.partitions[0].ConfirmStart = true }, 0, ConfirmingStart},
+		"a new start offset":    {func(f *fetcher) { f.partitions[0].ConfirmStart = true }, 0, Confirming},
+		"outdated end offsets":  {func(f *fetcher) { f.EndsOutdated = true }, 0, Confirming},
 		"a full partition":      {func(f *fetcher) { f.partitions[0] = full }, 0, PartitionFull},
 		"an oversized response": {func(f *fetcher) { f.respond(Result{Oversized: 60 * miB}) }, 0, AfterOversized},
 		"a live check":          {func(f *fetcher) { f.respond(Result{Displaced: true}) }, 0, CheckingLive},

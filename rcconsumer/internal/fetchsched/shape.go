@@ -143,8 +143,8 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 	switch {
 	case plan.probe: // the other partitions are waiting
 		wait.lower(0, Probing)
-	case plan.confirmStart: // a recreation of the topic during a long poll would go unnoticed
-		wait.lower(0, ConfirmingStart)
+	case plan.confirmStart, s.snap.EndsOutdated: // a long poll would hide a recreated topic, or delay CaughtUp
+		wait.lower(0, Confirming)
 	case plan.skippedFull: // a poll may make room at any time
 		wait.lower(0, PartitionFull)
 	case s.oversized > 0 && plan.backlogs == 0: // a long poll would tie up the large reservation

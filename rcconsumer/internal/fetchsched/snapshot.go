@@ -31,9 +31,11 @@ type Snapshot struct {
 
 	Polls    uint64    // by the application, so far
 	PolledAt time.Time // the end of the latest poll, or Now during one
-	// UnwatchedPolls is the number of polls since the application last read or awaited end offsets,
-	// up to MinUnwatchedPolls.
-	UnwatchedPolls int32
+	// Busy is set if no poll has reached the latest records of caught-up partitions, and the
+	// application waits neither for other records nor for end offsets.
+	Busy bool
+	// EndsOutdated is set from a wait for HandlerBusy until the next response.
+	EndsOutdated bool
 }
 
 // Buffer describes the responses of this broker that still have records. Each counts in full.
@@ -70,9 +72,6 @@ const (
 	// there must not defeat the back pressure.
 	maxLiveBytes = 1 << 20
 
-	// MinUnwatchedPolls tells a service from a loop that reads to the end of a partition. That checks
-	// the end offsets after each poll, and would stop early if requests were held back.
-	MinUnwatchedPolls = 2
 	// The idle pace stays within these bounds, because a new record may have to wait that long.
 	minIdlePace = 100 * time.Millisecond
 	maxIdlePace = 500 * time.Millisecond

@@ -1,0 +1,239 @@
+package rcconsumer_test
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
+)
+
+func caughtUp(c *rcconsumer.Consumer, partition int32) bool {
+	return c.Positions()[rctest.Topic][partition].CaughtUp()
+}
+
+// The ninth record is the last that is fetched without a poll.
+func TestFirstCaughtUpAfterABusyHandlerIsTrueOnlyAtTheEnd(t *testing.T) {
+	t.Parallel()
+	for _, records := range []int{9, 15} {
+		t.Run(fmt.Sprint(records, " records"), func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				stream := newLiveStream(env, 0, 1)
+				b, c := newBacklog(env, nearby, longPolls)
+				startService(c)
+				stream.send(records)
+				env.Sleep(150 * time.Millisecond)
+				b.Poll(t, c, 0)
+				began := time.Now()
+				require.False(t, caughtUp(c, 0), "it cannot tell")
+				for !caughtUp(c, 0) {
+					b.Poll(t, c, 0)
+				}
+				require.Equal(t, records, b.Total)
+				require.LessOrEqual(t, time.Since(began), 2*nearby.RoundTrip)
+				rctest.RequireEmptyPoll(t, c, time.Second)
+			})
+		})
+	}
+}
+
+func TestCaughtUpAfterAFullBufferIsTrueOnlyAtTheEnd(t *testing.T) {
+	t.Parallel()
+	for name, opt := range map[string]kgo.Opt{
+		"a large response": kgo.WithHooks(), "a full partition": kgo.FetchMaxPartitionBytes(100_000), "ReturnOnProgress": rcconsumer.ReturnOnProgress(),
+	} {
+		for _, records := range []int64{2, 3} {
+			t.Run(fmt.Sprint(name, " ", records), func(t *testing.T) {
+				rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+					stub := env.Stub(0)
+					b, c := newBacklog(env, nearby, longPolls, opt)
+					for offset := range records {
+						env.Sleep(100 * time.Millisecond)
+						env.AppendLog(stub, batchtest.Data(offset, offset).Size(rctest.MiB))
+					}
+					env.Sleep(150 * time.Millisecond)
+					began := time.Now()
+					for !caughtUp(c, 0) {
+						b.Poll(t, c, 0)
+					}
+					require.EqualValues(t, records, b.Total)
+					require.Less(t, time.Since(began), 20*time.Millisecond)
+				})
+			})
+		}
+	}
+}
+
+func TestLoopOverRecordsEndsAtTheLastOneAfterABusyHandler(t *testing.T) {
+	t.Parallel()
+	for _, records := range []int{9, 15} {
+		t.Run(fmt.Sprint(records, " records"), func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				stream := newLiveStream(env, 0, 1)
+				_, c := newBacklog(env, nearby, longPolls)
+				startService(c)
+				stream.send(records)
+				env.Sleep(150 * time.Millisecond)
+				for r, err := range c.Records(rctest.OneSecondContext(t)) {
+					require.NoError(t, err)
+					if caughtUp(c, 0) {
+						require.EqualValues(t, records-1, r.Offset)
+						break
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestLoopUntilCaughtUpEndsBesideASteadyProducer(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		partition     int32
+		poll          int
+		before, after time.Duration // the handler's time, around the call of CaughtUp
+	}{
+		"its own partition": {0, 0, 0, 302 * time.Millisecond},
+		"a quiet one":       {1, 1, 302 * time.Millisecond, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+				stream := newLiveStream(env, 0, 1)
+				env.Stub(1)
+				b, c := newBacklog(env, nearby)
+				startService(c)
+				var sender sync.WaitGroup
+				defer sender.Wait()
+				sender.Go(func() { stream.send(1000) })
+				env.Sleep(time.Second)
+				for began := time.Now(); ; env.Sleep(test.after) {
+					require.Less(t, time.Since(began), 3*time.Second)
+					b.Poll(t, c, test.poll)
+					env.Sleep(test.before)
+					if caughtUp(c, test.partition) {
+						return
+					}
+				}
+			})
+		})
+	}
+}
+
+// loopToTheEnd is a program that polls, looks for the end, and runs its handler.
+type loopToTheEnd struct {
+	handler, roundTrip               time.Duration
+	byLag, noWait, pauses, takeTurns bool
+}
+
+func loopsToTheEnd() (all []loopToTheEnd) {
+	for _, handler := range []time.Duration{102 * time.Millisecond, 702 * time.Millisecond} {
+		for bits := range 16 {
+			l := loopToTheEnd{handler, nearby.RoundTrip, bits&1 > 0, bits&2 > 0, bits&4 > 0, bits&8 > 0}
+			switch {
+			case l.pauses && l.noWait: // it leaves no time to fetch
+			case l.byLag && l.takeTurns: // an unpolled response keeps the other brokers waiting
+			default:
+				all = append(all, l)
+			}
+		}
+	}
+	return all
+}
+
+// run returns the number of records that the loop has read once it is at the end and mayStop.
+func (l loopToTheEnd) run(t *testing.T, env *rctest.Env, mayStop func() bool) int {
+	var opts []kgo.Opt
+	if l.takeTurns {
+		opts = append(opts, kgo.MaxConcurrentFetches(1), kgo.FetchMaxWait(20*time.Millisecond))
+	}
+	b, c := newBacklog(env, rctest.Shape{RoundTrip: l.roundTrip}, opts...)
+	unread := func(lag rcconsumer.PartitionLag) bool {
+		return l.byLag && lag.ReadableLag() > 0 || !l.byLag && !lag.CaughtUp()
+	}
+	for began := time.Now(); ; {
+		require.Less(t, time.Since(began), 8*time.Second)
+		stops := mayStop()
+		if l.noWait {
+			b.Total += c.PollFetches(rctest.NoWait).NumRecords()
+		} else {
+			b.Total += rctest.Poll(c, time.Second).NumRecords()
+		}
+		if !slices.ContainsFunc(c.Lag(), unread) && stops {
+			return b.Total
+		}
+		if l.pauses {
+			c.PauseFetchTopics(rctest.Topic)
+		}
+		env.Sleep(l.handler)
+		c.ResumeFetchTopics(rctest.Topic)
+	}
+}
+
+func withThreeLeaders(t *testing.T, test func(*testing.T, *rctest.Env, *liveStream)) {
+	rctest.WithEnv(t, 3, 3, func(t *testing.T, env *rctest.Env) {
+		for p := range int32(3) {
+			require.NoError(t, env.MoveTopicPartition(rctest.Topic, p, p))
+		}
+		test(t, env, newLiveStream(env, 0, 3))
+	})
+}
+
+func TestLoopReadsAllThatAProducerWroteBeforeItStopped(t *testing.T) {
+	t.Parallel()
+	for _, l := range loopsToTheEnd() {
+		t.Run(fmt.Sprintf("%+v", l), func(t *testing.T) {
+			withThreeLeaders(t, func(t *testing.T, env *rctest.Env, stream *liveStream) {
+				var stopped atomic.Bool
+				var sender sync.WaitGroup
+				defer sender.Wait()
+				sender.Go(func() {
+					stream.send(415)
+					time.Sleep(100 * time.Millisecond) // each broker has had its turn
+					stopped.Store(true)
+				})
+				require.Equal(t, 415, l.run(t, env, stopped.Load))
+			})
+		})
+	}
+}
+
+func TestLoopOverAllBrokersEndsBesideASteadyProducer(t *testing.T) {
+	t.Parallel()
+	for _, l := range []loopToTheEnd{{handler: 702 * time.Millisecond, pauses: true}, {takeTurns: true, roundTrip: 30 * time.Millisecond}} {
+		t.Run(fmt.Sprintf("%+v", l), func(t *testing.T) {
+			withThreeLeaders(t, func(t *testing.T, env *rctest.Env, stream *liveStream) {
+				var sender sync.WaitGroup
+				defer sender.Wait()
+				sender.Go(func() { stream.send(2000) })
+				require.Positive(t, l.run(t, env, func() bool { return env.Elapsed() > 2*time.Second }))
+			})
+		})
+	}
+}
+
+func TestEndOffsetStaysOutdatedAcrossALeaderMove(t *testing.T) {
+	rctest.WithEnv(t, 2, 1, func(t *testing.T, env *rctest.Env) {
+		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, 1))
+		_, c := newBacklog(env, nearby)
+		startService(c)
+		producer := env.KgoClient(kgo.ProducerLinger(0))
+		for range 40 {
+			env.Sleep(liveInterval)
+			require.NoError(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: rctest.Topic}).FirstErr())
+		}
+		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, 0))
+		read := rctest.Poll(c, time.Second).NumRecords()
+		for !caughtUp(c, 0) {
+			read += rctest.Poll(c, time.Second).NumRecords()
+		}
+		require.Equal(t, 40, read)
+	})
+}
