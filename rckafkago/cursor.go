@@ -24,11 +24,13 @@ type cursor struct {
 	early bool
 	// floor is an offset that the log has yet to reach. The consumer starts at the end of the
 	// log instead, and kafka-go waits.
-	floor int64
+	floor atomic.Int64
 	// end is the last stable offset in the response of the last message, or 0 before the first.
 	end atomic.Int64
-	// listedEnd is the end offset that Offset has requested since the start, or -1. See startsAtEnd.
-	listedEnd atomic.Int64
+	// last is the offset of the last message since the start or a seek, or -1.
+	last atomic.Int64
+	// reported is the latest result of Offset since that message, or 0.
+	reported atomic.Int64
 
 	// peeked holds the results of the next calls of FetchMessage that Lag or ReadLag has polled.
 	// Only the last may be an error.
@@ -47,6 +49,7 @@ func newCursor() *cursor {
 	c := &cursor{searching: make(chan struct{}, 1)}
 	c.offset.Store(kafka.FirstOffset)
 	c.peekedOffset.Store(-1)
+	c.last.Store(-1)
 	return c
 }
 
@@ -82,18 +85,17 @@ func (c *cursor) start(r *Reader) {
 	if c.started.Load() {
 		return
 	}
-	c.floor = c.offset.Load()
-	c.listedEnd.Store(-1)
-	r.consumer.AddConsumePartitions(map[string]map[int32]kgo.Offset{r.config.Topic: {int32(r.config.Partition): kgoOffset(c.floor)}})
+	c.floor.Store(c.offset.Load())
+	r.consumer.AddConsumePartitions(map[string]map[int32]kgo.Offset{r.config.Topic: {int32(r.config.Partition): kgoOffset(c.floor.Load())}})
 	c.started.Store(true)
 }
 
 // accept reports whether to return the message at an offset.
 func (c *cursor) accept(offset int64) bool {
-	if offset < c.floor {
+	if offset < c.floor.Load() {
 		return false
 	}
-	c.floor = 0
+	c.floor.Store(0)
 	return true
 }
 
@@ -101,12 +103,26 @@ func (c *cursor) accept(offset int64) bool {
 func (c *cursor) advance(offset, end int64) {
 	c.offset.Store(offset + 1)
 	c.end.Store(end)
+	c.last.Store(offset)
+	c.reported.Store(0)
+}
+
+// seekTarget returns the last message's offset in place of one in a tail that Offset has passed.
+// The program may have subtracted from that result, to retry the message. The offset after the
+// message stands for itself, unless it is also that result minus 1.
+func (c *cursor) seekTarget(offset int64) int64 {
+	last, reported := c.last.Load(), c.reported.Load()
+	inTail := 0 <= last && last < offset && offset < reported
+	if inTail && (offset > last+1 || offset == reported-1) {
+		return last
+	}
+	return offset
 }
 
 // checkFloor drops a floor that the consumer has reached, because a reset may go below it.
 func (c *cursor) checkFloor(pos rcconsumer.Position) {
-	if min(pos.Next, pos.HighWatermark) >= c.floor {
-		c.floor = 0
+	if min(pos.Next, pos.HighWatermark) >= c.floor.Load() {
+		c.floor.Store(0)
 	}
 }
 
@@ -119,8 +135,8 @@ func (r *Reader) position() rcconsumer.Position {
 // kafka.FirstOffset. Once only markers and aborted records remain, it returns the offset after
 // them, so a loop may read until it reaches the end of the log. It returns -1 in a group.
 //
-// To find that out, it starts to fetch, and waits for the next message or the end. It does not wait
-// while a FetchMessage is in progress or would return an error, or after 10 seconds without progress.
+// To find that out, it starts to fetch, and waits for a response that is due, for up to 10 seconds.
+// It waits at most 100 ms if requests fail, and not at all while a FetchMessage is in progress.
 func (r *Reader) Offset() int64 {
 	c := r.cursor
 	if c == nil {
@@ -129,10 +145,12 @@ func (r *Reader) Offset() int64 {
 	if !c.started.Load() {
 		r.startEarly()
 	}
-	if r.fetches.Load() == 0 && !r.startsAtEnd() {
+	if r.fetches.Load() == 0 {
 		r.awaitTails(rcconsumer.Position.CaughtUp)
 	}
-	return c.offset.Load()
+	offset := c.offset.Load()
+	c.reported.Store(offset)
+	return offset
 }
 
 // startEarly begins to fetch before the first read, unless that would decide where LastOffset is.
@@ -147,10 +165,17 @@ func (r *Reader) startEarly() {
 
 // SetOffset sets the offset of the next message. kafka.LastOffset stands for the last stable
 // offset. It fails in a group, and returns io.ErrClosedPipe after Close.
+//
+// SetOffset(Offset()-1) repeats the last message, even if Offset has passed markers or aborted
+// records after it.
 func (r *Reader) SetOffset(offset int64) error {
 	if r.cursor == nil {
 		return errHasGroup
 	}
+	return r.seek(r.cursor.seekTarget(offset))
+}
+
+func (r *Reader) seek(offset int64) error {
 	r.polling.lockUrgently()
 	defer r.polling.unlock()
 	if r.open.Err() != nil {
@@ -162,6 +187,7 @@ func (r *Reader) SetOffset(offset int64) error {
 		r.horizons.reset()
 		r.tails.reset()
 		c.setPeeked(nil)
+		c.last.Store(-1)
 		c.started.Store(false)
 		if !c.early {
 			c.start(r)
@@ -179,5 +205,5 @@ func (r *Reader) SetOffsetAt(ctx context.Context, t time.Time) error {
 	if err != nil {
 		return err
 	}
-	return r.SetOffset(offset) // -1, for no such message, is kafka.LastOffset
+	return r.seek(offset) // -1, for no such message, is kafka.LastOffset
 }

@@ -4,9 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"maps"
-	"runtime/debug"
 	"slices"
-	"strings"
 	"testing"
 
 	"example.com/readcommitted/internal/kafkatest"
@@ -27,9 +25,7 @@ var (
 // TestDifferential runs random programs with kafka-go's reader and with ours, each on its own
 // cluster, and requires ours to be no worse. See diffInvariant for the meaning of that.
 func TestDifferential(t *testing.T) {
-	if !slices.Contains(strings.Split(diffBuildSetting("-tags"), ","), "synctests") {
-		t.Skip("a commit that waits for a join would stop virtual time: run with -tags synctests")
-	}
+	kafkatest.NeedsSynctests(t)
 	if *diffCases > 0 {
 		testseed.Announce(t)
 		diffRunSeeds(t, *diffSeed, *diffCases)
@@ -46,17 +42,6 @@ func TestDifferential(t *testing.T) {
 		kafkatest.LocalTier(t, "hundreds of programs")
 		diffRunSeeds(t, first+diffDefaultCases, diffLocalCases)
 	})
-}
-
-func diffBuildSetting(key string) string {
-	if info, ok := debug.ReadBuildInfo(); ok {
-		for _, setting := range info.Settings {
-			if setting.Key == key {
-				return setting.Value
-			}
-		}
-	}
-	return ""
 }
 
 // diffRunSeeds returns the number of programs that cover each kind.

@@ -34,6 +34,8 @@ type monitor struct {
 	messages, bytes, offset atomic.Int64
 	reset                   atomic.Bool           // such an offset was reset
 	stall                   atomic.Pointer[error] // a partition has not been fetched for too long
+	// failing is set from a failed connection or fetch until a message is returned or a position moves.
+	failing atomic.Bool
 	// beforeJoin is set until a group member begins its first join. Until then, kgo reports no failure.
 	beforeJoin atomic.Bool
 
@@ -121,12 +123,14 @@ func (m *monitor) update(change func()) {
 
 // failed counts and logs an error.
 func (m *monitor) failed(message string, err error) {
+	m.failing.Store(true)
 	m.update(func() { m.stats.Errors++ })
 	m.logger.Log(kgo.LogLevelError, message, "err", err)
 }
 
 // failLocked adds a failure to a streak. Once that is an error, it ends the waiting calls.
 func (m *monitor) failLocked(s *streak, err error) {
+	m.failing.Store(true)
 	s.fail(err, m.retryLimit())
 	if s.err == nil {
 		return
@@ -144,6 +148,7 @@ func (m *monitor) nextOutage() context.Context {
 }
 
 func (m *monitor) delivered(message *kafka.Message) {
+	m.failing.Store(false)
 	m.messages.Add(1)
 	m.bytes.Add(int64(len(message.Key) + len(message.Value)))
 	m.offset.Store(message.Offset + 1)
@@ -220,6 +225,7 @@ func (m *monitor) OnOffsetReset(_ string, _ int32, from, to int64) {
 
 // OnFetchError implements rcconsumer.HookFetchError. The consumer logs the error itself.
 func (m *monitor) OnFetchError(_ string, _ int32, err error) {
+	m.failing.Store(true)
 	m.update(func() {
 		if timeout, ok := errors.AsType[net.Error](err); ok && timeout.Timeout() || errors.Is(err, kerr.RequestTimedOut) {
 			m.stats.Timeouts++

@@ -1,8 +1,6 @@
 package rckafkago
 
 import (
-	"context"
-	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -19,12 +17,14 @@ import (
 // end, so these methods pass the tail themselves.
 
 const (
-	// tailTimeout is how long Offset and Stats wait for a partition that does not move. It exceeds
-	// the longest wait of a Fetch.
+	// tailTimeout is how long Offset and Stats wait for a response that is due. Giving up on a
+	// distant or busy broker would make a loop wait for a message that never comes.
 	tailTimeout = 10 * time.Second
+	// failingTimeout applies instead once a request has failed. It allows for one retry.
+	failingTimeout = 80 * time.Millisecond
 	// The pause between two checks is a tenth of the wait so far, within these limits.
 	minTailPause = 50 * time.Microsecond
-	maxTailPause = 20 * time.Millisecond
+	maxTailPause = 10 * time.Millisecond
 )
 
 // tailWatch is the state of the waits for tails.
@@ -33,7 +33,7 @@ type tailWatch struct {
 	unseen atomic.Bool
 
 	mu      sync.Mutex
-	awaited map[topicPartition]awaitedOffset // at the latest check
+	awaited map[topicPartition]awaitedOffset // the latest of each partition
 }
 
 // awaitedOffset is a position, and the first time that a call waited there.
@@ -44,19 +44,25 @@ type awaitedOffset struct {
 
 // mayMove records the partitions that a call waits for, and reports whether one has time left.
 // Calls share that time, so a stalled partition delays only one of them.
-func (w *tailWatch) mayMove(lags []rcconsumer.PartitionLag, now time.Time) (may bool) {
+func (w *tailWatch) mayMove(lags []rcconsumer.PartitionLag, failing *atomic.Bool, now time.Time) (may bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	previous := w.awaited
-	w.awaited = map[topicPartition]awaitedOffset{}
+	if w.awaited == nil {
+		w.awaited = map[topicPartition]awaitedOffset{}
+	}
 	for i := range lags {
 		k := topicPartition{lags[i].Topic, int(lags[i].Partition)}
-		at, known := previous[k]
-		if !known || at.next != lags[i].Next {
-			at = awaitedOffset{next: lags[i].Next, since: now}
+		at, known := w.awaited[k]
+		moved := known && at.next != lags[i].Next
+		if moved {
+			failing.Store(false)
 		}
-		w.awaited[k] = at
-		may = may || now.Sub(at.since) < tailTimeout
+		if moved || !known {
+			at = awaitedOffset{next: lags[i].Next, since: now}
+			w.awaited[k] = at
+		}
+		waited := now.Sub(at.since)
+		may = may || waited < failingTimeout || waited < tailTimeout && !failing.Load()
 	}
 	return may
 }
@@ -79,7 +85,7 @@ func (r *Reader) awaitTails(done func(rcconsumer.Position) bool) []rcconsumer.Pa
 			return lags
 		}
 		awaited := slices.DeleteFunc(slices.Clone(lags), func(l rcconsumer.PartitionLag) bool { return checked && done(l.Position) })
-		if r.monitor.dueError() != nil || !r.tails.mayMove(awaited, time.Now()) {
+		if r.monitor.dueError() != nil || !r.tails.mayMove(awaited, &r.monitor.failing, time.Now()) {
 			if len(awaited) > 0 {
 				r.tails.unseen.Store(true)
 			}
@@ -105,44 +111,32 @@ func (r *Reader) checkTails() (lags []rcconsumer.PartitionLag, checked bool) {
 		return []rcconsumer.PartitionLag{lag}, false
 	}
 	defer r.polling.unlock()
-	// Only a poll tells whether the buffered records precede the start offset, or an error is next.
-	// A peeked message would overtake an error of the monitor.
-	if len(c.peeked) == 0 && r.open.Err() == nil && r.monitor.dueError() == nil {
-		c.addPeeked(r.pollLocked(noWait))
+	// A peeked error would overtake one of the monitor.
+	if c.floor.Load() > 0 && len(c.peeked) == 0 && r.open.Err() == nil && r.monitor.dueError() == nil {
+		r.dropBelowFloorLocked()
 	}
 	lag.Position = r.position()
 	r.passTailLocked(lag.Position)
 	return []rcconsumer.PartitionLag{lag}, true
 }
 
-// startsAtEnd reports whether there is nothing to wait for at the start offset. The consumer learns
-// the end offset from its first Fetch response, which at the end of the log is a long poll away.
-func (r *Reader) startsAtEnd() bool {
-	c := r.cursor
-	offset := c.offset.Load()
-	if offset == kafka.LastOffset || r.position().LastStableOffset >= 0 {
-		return false
+// dropBelowFloorLocked drops the buffered records before the start offset, which only a poll can
+// tell from messages. It puts a message back, so that the consumer's lag includes it.
+func (r *Reader) dropBelowFloorLocked() {
+	next := r.pollLocked(noWait)
+	if !next.ok {
+		r.cursor.addPeeked(next)
+		return
 	}
-	if c.listedEnd.Load() < 0 {
-		ctx, cancel := context.WithTimeout(r.open, tailTimeout)
-		defer cancel()
-		end, err := r.listOffset(ctx, kafka.LastOffset)
-		switch {
-		case err == nil:
-		case ctx.Err() != nil || isMissingTopic(err):
-			end = 0
-		default: // the consumer may get past the failure
-			end = math.MaxInt64
-		}
-		c.listedEnd.Store(end)
-	}
-	return max(0, offset) >= c.listedEnd.Load() && r.position().LastStableOffset < 0
+	r.consumer.SetOffsets(map[string]map[int32]kgo.EpochOffset{
+		r.config.Topic: {int32(r.config.Partition): {Epoch: -1, Offset: next.message.Offset}},
+	})
 }
 
 // hasResult reports whether a message or an error is ready for FetchMessage.
 func (r *Reader) hasResult() bool {
-	if r.cursor != nil {
-		return r.cursor.peekedCount.Load() > 0
+	if c := r.cursor; c != nil {
+		return c.peekedCount.Load() > 0 || c.floor.Load() <= 0 && r.consumer.BufferedFetchRecords() > 0
 	}
 	return r.consumer.BufferedFetchRecords() > 0 || r.group.hasReturned()
 }

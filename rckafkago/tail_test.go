@@ -178,16 +178,84 @@ func TestOffsetAndStatsDoNotWaitForNewMessages(t *testing.T) {
 	})
 }
 
+func TestOffsetOfANewReaderAwaitsNoLongPoll(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		require.Less(t, timeOf(func() { f.reader(kafka.ReaderConfig{MinBytes: 10e3, MaxBytes: 10e6}).Offset() }), 100*time.Millisecond)
+		f.DeleteRecords(t, f.topic, 0, 8)
+		require.Less(t, timeOf(func() { f.reader(kafka.ReaderConfig{}).Offset() }), 100*time.Millisecond)
+	})
+}
+
+func TestOffsetAndStatsDoNotWaitForAFailingPartition(t *testing.T) {
+	t.Parallel()
+	for name, fail := range map[string]func(*fixture){
+		"an outage": (*fixture).cut,
+		"a deleted topic": func(f *fixture) {
+			_, err := f.Admin().DeleteTopic(f.t.Context(), f.topic)
+			require.NoError(f.t, err)
+		},
+	} {
+		for _, tail := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, ", tail=", tail), func(t *testing.T) {
+				withFixture(t, func(t *testing.T, f *fixture) {
+					if tail {
+						f.produceAborted(30)
+					}
+					r := f.reader(smallFetches)
+					f.fetch(r, 0, 1, 6)
+					fail(f)
+					for range 30 {
+						require.Less(t, timeOf(func() { r.Stats() }), 100*time.Millisecond)
+						require.Less(t, timeOf(func() { r.Offset() }), 100*time.Millisecond)
+						time.Sleep(time.Second)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestOffsetAndStatsHideNoMessageFromTheLag(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		for _, start := range []int64{kafka.FirstOffset, 6} {
+			r := f.reader(kafka.ReaderConfig{})
+			require.NoError(t, r.SetOffset(start))
+			if start < 0 {
+				f.fetch(r, 0, 1)
+			}
+			r.Offset()
+			require.EqualValues(t, 2, r.Stats().Lag)
+			require.EqualValues(t, 2, r.Consumer().Lag()[0].ReadableLag())
+			f.fetch(r, 6)
+		}
+	})
+}
+
+func TestSetOffsetToTheOneBeforeOffsetRepeatsTheMessage(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		r := f.reader(kafka.ReaderConfig{})
+		f.fetch(r, 0, 1)
+		for range 3 {
+			f.fetch(r, 6)
+			require.NoError(t, r.SetOffset(r.Offset()-1))
+		}
+		f.fetch(r, 6)
+		r.Stats()
+		require.NoError(t, r.SetOffset(7), "without a call of Offset, this is the offset after the message")
+		require.ErrorIs(t, f.fetchError(r), context.DeadlineExceeded)
+	})
+}
+
 func TestAnOutageDelaysOneCallOfOffset(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		restore := f.Silence(0)
 		r := f.reader(kafka.ReaderConfig{})
-		require.Equal(t, 10*time.Second, timeOf(func() { r.Offset(); r.Offset(); r.Stats() }))
+		require.InDelta(t, 10, timeOf(func() { r.Offset(); r.Offset(); r.Stats() }).Seconds(), 0.02)
 		restore()
 
 		f.cut()
 		r = f.reader(kafka.ReaderConfig{})
-		require.Less(t, timeOf(func() { r.Offset(); r.Offset(); r.Stats() }), 5*time.Second)
+		require.Less(t, timeOf(func() { r.Offset(); r.Offset(); r.Stats() }), 100*time.Millisecond)
 		require.ErrorIs(t, f.fetchError(r), errDown)
 	})
 }
@@ -205,7 +273,7 @@ func TestAStalledTailDelaysOneCallAndIsLogged(t *testing.T) {
 				var log logLines
 				r := f.reader(kafka.ReaderConfig{GroupID: group, MaxBytes: smallFetches.MaxBytes, ErrorLogger: &log})
 				f.fetch(r, 0, 1, 6)
-				require.InDelta(t, 10, timeOf(func() { require.Positive(t, r.Stats().Lag) }).Seconds(), 0.1)
+				require.Less(t, timeOf(func() { require.Positive(t, r.Stats().Lag) }), 100*time.Millisecond)
 				require.Zero(t, timeOf(func() { r.Offset(); r.Stats() }))
 				stall.Remove()
 				require.ErrorIs(t, f.fetchError(r), context.DeadlineExceeded)
@@ -259,6 +327,17 @@ func TestOffsetDoesNotDecideWhereLastOffsetIs(t *testing.T) {
 		require.NoError(t, r.SetOffset(kafka.LastOffset))
 		time.Sleep(time.Second)
 		f.Produce(t, f.topic, 0, kafkatest.Values("before the first read"))
+		require.ErrorIs(t, f.fetchError(r), context.DeadlineExceeded)
+	})
+}
+
+func TestSetOffsetAfterTheMessageRepeatsNothingBeforeALongTail(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.produceAborted(1)
+		r := f.reader(kafka.ReaderConfig{})
+		f.fetch(r, 0, 1, 6)
+		require.Greater(t, r.Offset(), int64(8))
+		require.NoError(t, r.SetOffset(7))
 		require.ErrorIs(t, f.fetchError(r), context.DeadlineExceeded)
 	})
 }
