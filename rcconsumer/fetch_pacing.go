@@ -27,8 +27,8 @@ type pacing struct {
 	// watchedPolls is the number of polls that must begin before fetchers hold back again.
 	watchedPolls atomic.Int32
 	stableWaits  atomic.Int32 // calls of WaitStable in progress
-	// ignored is set by each poll and each step of Records, and cleared by each getter of positions.
-	ignored atomic.Bool
+	// looked is set by each getter of positions, and cleared by each poll and each step of Records.
+	looked atomic.Bool
 
 	responses atomic.Uint64 // applied so far
 	// asked is set from a CaughtUp that could not tell until the next response. answered is set
@@ -46,11 +46,6 @@ func (pc *pacing) beginPoll() {
 		pc.watchedPolls.CompareAndSwap(n, n-1)
 	}
 }
-
-func (pc *pacing) look() { pc.ignored.Store(false) }
-
-// takeLook reports whether the application has read positions since the previous call.
-func (pc *pacing) takeLook() bool { return !pc.ignored.Load() && !pc.ignored.Swap(true) }
 
 func (pc *pacing) watch() {
 	pc.watchedPolls.Store(watchedPolls)

@@ -116,7 +116,7 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 	if ctx != nil && ctx.Err() != nil {
 		return kgo.NewErrFetch(ctx.Err())
 	}
-	if c.pacing.takeLook() {
+	if first := ctx != nil && c.activity.count() == 0; takeFlag(&c.pacing.looked) || first {
 		c.refreshEnds(ctx, int64(c.cfg.pollLimit(maxRecords).Records))
 	}
 	for {
