@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -71,6 +72,7 @@ type refreshTarget struct {
 	p          *partition
 	logVersion uint64 // the partition's value when the request was built
 	epoch      int32
+	end        int64     // the high watermark at that time
 	updatedAt  time.Time // of the end offsets, or when the partition started
 	verifyID   bool      // no Fetch confirms the topic ID, and ListOffsets has none
 }
@@ -111,7 +113,7 @@ func (r *endOffsetRefresher) byLeader(now time.Time) map[int32]*refreshCandidate
 		p.mu.LockPassive()
 		leader := p.leader
 		seen := later(p.pos.UpdatedAt, p.startedAt)
-		target := refreshTarget{p: p, logVersion: p.logVersion, epoch: p.leaderEpoch, updatedAt: seen}
+		target := refreshTarget{p: p, logVersion: p.logVersion, epoch: p.leaderEpoch, end: p.pos.HighWatermark, updatedAt: seen}
 		if at := p.topicID.ConfirmedAt(); p.topicID.Unguarded() && at.Before(seen) {
 			seen = at
 		}
@@ -171,7 +173,11 @@ func (r *endOffsetRefresher) refresh(ctx context.Context, leader int32, targets 
 	sentAt := time.Now()
 	lso, hwm, err := r.listEndOffsets(ctx, leader, targets)
 	if err == nil {
-		defer r.verifyTopicIDs(ctx, leader, targets)
+		shrunk := slices.ContainsFunc(targets, func(target refreshTarget) bool {
+			listed := hwm[target.p.key()]
+			return listed.err == nil && listed.offset < target.end
+		})
+		defer r.verifyTopicIDs(ctx, leader, targets, shrunk)
 	}
 	var firstErr error
 	for _, target := range targets {
@@ -198,8 +204,9 @@ const (
 	maxVerifyPause = 30 * time.Second
 )
 
-// verifyTopicIDs verifies the topic IDs of targets, unless the leader is slow to do so.
-func (r *endOffsetRefresher) verifyTopicIDs(ctx context.Context, leader int32, targets []refreshTarget) {
+// verifyTopicIDs verifies the topic IDs of targets, unless the leader is slow to do so and no log
+// has shrunk.
+func (r *endOffsetRefresher) verifyTopicIDs(ctx context.Context, leader int32, targets []refreshTarget, shrunk bool) {
 	var topics []string
 	for _, target := range targets {
 		if target.verifyID {
@@ -209,7 +216,7 @@ func (r *endOffsetRefresher) verifyTopicIDs(ctx context.Context, leader int32, t
 	began := time.Now()
 	r.mu.Lock()
 	l := r.leaders[leader]
-	due := !l.verifying && !began.Before(l.verifyAt)
+	due := !l.verifying && (shrunk || !began.Before(l.verifyAt))
 	l.verifying = l.verifying || due
 	r.mu.Unlock()
 	if !due {

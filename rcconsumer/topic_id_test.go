@@ -2,6 +2,7 @@ package rcconsumer_test
 
 import (
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -298,26 +299,31 @@ func TestFetchByNameWaitsForTopicIDConfirmation(t *testing.T) {
 }
 
 func TestOneSlowMetadataResponseDoesNotHideARecreationForLong(t *testing.T) {
-	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		env.Produce(rctest.Topic, 0, rctest.Values(10)...)
-		c := env.Consumer(rctest.StartAt(0))
-		rctest.Read(t, c, 10)
-		c.PauseFetchTopics(rctest.Topic) // no Fetch sees the topic missing
-		var delayed atomic.Bool
-		env.ControlKey(int16(kmsg.Metadata), func(kmsg.Request) (kmsg.Response, error, bool) {
-			env.DropControl()
-			env.SleepControl(func() { time.Sleep(9 * time.Second) })
-			delayed.Store(true)
-			return nil, nil, false
+	// A log that has shrunk ends the pause after the slow response.
+	for records, limit := range map[int]time.Duration{15: rcconsumer.MaxVerifyPause + 10*time.Second, 5: 10 * time.Second} {
+		t.Run(strconv.Itoa(records), func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				env.Produce(rctest.Topic, 0, rctest.Values(10)...)
+				c := env.Consumer(rctest.StartAt(0))
+				rctest.Read(t, c, 10)
+				c.PauseFetchTopics(rctest.Topic) // no Fetch sees the topic missing
+				var delayed atomic.Bool
+				env.ControlKey(int16(kmsg.Metadata), func(kmsg.Request) (kmsg.Response, error, bool) {
+					env.DropControl()
+					env.SleepControl(func() { time.Sleep(9 * time.Second) })
+					delayed.Store(true)
+					return nil, nil, false
+				})
+				rctest.Eventually(t, "the slow response", delayed.Load)
+				env.Sleep(time.Second)
+				env.RecreateTopic()
+				require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, 0)) // the same leader epoch as before
+				env.Produce(rctest.Topic, 0, rctest.Values(records)...)
+				env.Sleep(limit)
+				require.Zero(t, rctest.Position(c).Next)
+			}, capVersion(kmsg.Fetch, 12))
 		})
-		rctest.Eventually(t, "the slow response", delayed.Load)
-		env.Sleep(time.Second)
-		env.RecreateTopic()
-		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, 0)) // the same leader epoch as before
-		env.Produce(rctest.Topic, 0, rctest.Values(15)...)
-		env.Sleep(rcconsumer.MaxVerifyPause + 10*time.Second)
-		require.Zero(t, rctest.Position(c).Next)
-	}, capVersion(kmsg.Fetch, 12))
+	}
 }
 
 func TestFetchedCommitIsNotAppliedToARecreatedTopic(t *testing.T) {
