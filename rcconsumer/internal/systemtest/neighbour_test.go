@@ -114,6 +114,32 @@ func TestRealReadAheadGivesWayAtMaxConnections(t *testing.T) {
 	}
 }
 
+// The consumer cannot see that a plain kgo client is waiting.
+func TestRealConnectionsOfASingleBacklogLeaveRoomForAnotherClient(t *testing.T) {
+	kafkatest.SkipIfSampling(t, "it starts a broker of its own")
+	t.Parallel()
+	const room, records = 11, 200
+	setting := "listener.name." + strings.ToLower(string(kafkatest.TLS)) + ".max.connections"
+	c := kafkatest.Secured(t, kafkatest.Config{Settings: map[string]string{setting: fmt.Sprint(room)}, Private: true})
+	topic, output := writeBacklog(t, c.Cluster, records), c.Topic(t, kafkatest.TopicConfig{})
+	connection := listenerOpts(c, kafkatest.TLS, kgo.DialTLSConfig(kafkatest.ClientTLS(c.Certificates.CA)))
+	open := &openConnections{conns: make(map[net.Conn]bool)}
+	consumer, _ := newRecordedConsumer(t, c, slices.Concat(connection, []kgo.Opt{
+		consumeFrom(topic, 0, rctest.Exactly(0)), kgo.WithHooks(open, fetchLatency(200*time.Millisecond)),
+		rcconsumer.ReadAheadConnections(8), kgo.FetchMaxPartitionBytes(110_000),
+	})...)
+	rctest.CollectRecords(t, consumer, records)
+	require.GreaterOrEqual(t, open.highest(), room-1)
+
+	producer, err := kgo.NewClient(connection...)
+	require.NoError(t, err)
+	defer producer.Close()
+	began := time.Now()
+	require.NoError(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: output}).FirstErr())
+	t.Logf("ProduceSync took %v", time.Since(began))
+	require.Less(t, time.Since(began), 3*time.Second)
+}
+
 // eventTimes records when events happen. It is a hook for throttles.
 type eventTimes struct {
 	mu    sync.Mutex
