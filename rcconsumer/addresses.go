@@ -17,8 +17,9 @@ const (
 	// as long as there is a cause.
 	minAddressInterval = 500 * time.Millisecond
 	maxAddressInterval = 8 * time.Second
-	// addressTimeout ends kgo's retries of a refresh. It leaves time to try three brokers.
-	addressTimeout = 3 * broker.SlowAfter
+	// addressTimeout ends kgo's retries of a refresh. It leaves time for four attempts, because
+	// kgo may choose one broker three times in a row: last in one round, as a seed, and first in the next.
+	addressTimeout = 4 * broker.SlowAfter
 	// overdueAfter is how long a commit or a step of a transaction may take before the
 	// addresses are refreshed.
 	overdueAfter = time.Second
