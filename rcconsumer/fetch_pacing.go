@@ -192,16 +192,36 @@ func (c *Consumer) outdatedLocked(p *partition) outdatedEnds {
 // refreshEnds makes the end offsets current if at most that many records are left to read.
 // ctx is nil if the poll must not wait.
 func (c *Consumer) refreshEnds(ctx context.Context, records int64) {
+	canWait := c.canAwaitEnds(ctx)
+	if canWait && !c.anyEndsOutdated() { // the usual case, which must not visit every partition
+		return
+	}
+	if c.atMostLeft(records) && (!canWait || !c.awaitEnds(ctx)) {
+		c.pacing.watch()
+	}
+}
+
+func (c *Consumer) anyEndsOutdated() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, f := range c.fetchers {
+		if f.pacer.outdated() {
+			return true
+		}
+	}
+	return false
+}
+
+// atMostLeft reports whether no broker has a backlog, and at most that many records are buffered.
+func (c *Consumer) atMostLeft(records int64) bool {
 	for _, p := range c.allPartitions() {
 		left, backlog := p.recordsLeft()
 		records -= left
 		if records < 0 || backlog {
-			return
+			return false
 		}
 	}
-	if !c.canAwaitEnds(ctx) || !c.awaitEnds(ctx) {
-		c.pacing.watch()
-	}
+	return true
 }
 
 func (c *Consumer) canAwaitEnds(ctx context.Context) bool {
