@@ -20,8 +20,9 @@ func caughtUp(c *rcconsumer.Consumer, partition int32) bool {
 	return c.Positions()[rctest.Topic][partition].CaughtUp()
 }
 
+// afterBusyHandler runs a test once a producer has stopped, without a poll since its first record.
 // The ninth record is the last that is fetched without a poll.
-func TestFirstCaughtUpAfterABusyHandlerIsTrueOnlyAtTheEnd(t *testing.T) {
+func afterBusyHandler(t *testing.T, test func(t *testing.T, b *backlog, c *rcconsumer.Consumer, records int)) {
 	t.Parallel()
 	for _, records := range []int{9, 15} {
 		t.Run(fmt.Sprint(records, " records"), func(t *testing.T) {
@@ -31,18 +32,24 @@ func TestFirstCaughtUpAfterABusyHandlerIsTrueOnlyAtTheEnd(t *testing.T) {
 				startService(c)
 				stream.send(records)
 				env.Sleep(150 * time.Millisecond)
-				b.Poll(t, c, 0)
-				began := time.Now()
-				require.False(t, caughtUp(c, 0), "it cannot tell")
-				for !caughtUp(c, 0) {
-					b.Poll(t, c, 0)
-				}
-				require.Equal(t, records, b.Total)
-				require.LessOrEqual(t, time.Since(began), 2*nearby.RoundTrip)
-				rctest.RequireEmptyPoll(t, c, time.Second)
+				test(t, b, c, records)
 			})
 		})
 	}
+}
+
+func TestFirstCaughtUpAfterABusyHandlerIsTrueOnlyAtTheEnd(t *testing.T) {
+	afterBusyHandler(t, func(t *testing.T, b *backlog, c *rcconsumer.Consumer, records int) {
+		b.Poll(t, c, 0)
+		began := time.Now()
+		require.False(t, caughtUp(c, 0), "it cannot tell")
+		for !caughtUp(c, 0) {
+			b.Poll(t, c, 0)
+		}
+		require.Equal(t, records, b.Total)
+		require.LessOrEqual(t, time.Since(began), 2*nearby.RoundTrip)
+		rctest.RequireEmptyPoll(t, c, time.Second)
+	})
 }
 
 func TestCaughtUpAfterAFullBufferIsTrueOnlyAtTheEnd(t *testing.T) {
@@ -73,25 +80,15 @@ func TestCaughtUpAfterAFullBufferIsTrueOnlyAtTheEnd(t *testing.T) {
 }
 
 func TestLoopOverRecordsEndsAtTheLastOneAfterABusyHandler(t *testing.T) {
-	t.Parallel()
-	for _, records := range []int{9, 15} {
-		t.Run(fmt.Sprint(records, " records"), func(t *testing.T) {
-			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-				stream := newLiveStream(env, 0, 1)
-				_, c := newBacklog(env, nearby, longPolls)
-				startService(c)
-				stream.send(records)
-				env.Sleep(150 * time.Millisecond)
-				for r, err := range c.Records(rctest.OneSecondContext(t)) {
-					require.NoError(t, err)
-					if caughtUp(c, 0) {
-						require.EqualValues(t, records-1, r.Offset)
-						break
-					}
-				}
-			})
-		})
-	}
+	afterBusyHandler(t, func(t *testing.T, _ *backlog, c *rcconsumer.Consumer, records int) {
+		for r, err := range c.Records(rctest.OneSecondContext(t)) {
+			require.NoError(t, err)
+			if caughtUp(c, 0) {
+				require.EqualValues(t, records-1, r.Offset)
+				break
+			}
+		}
+	})
 }
 
 func TestLoopUntilCaughtUpEndsBesideASteadyProducer(t *testing.T) {
