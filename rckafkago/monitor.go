@@ -24,6 +24,7 @@ type monitor struct {
 	logger *logger
 	// retryTime is about as long as kafka-go's MaxAttempts take.
 	retryTime time.Duration
+	seeds     int
 	// reportResets is set if an offset beyond the end of the log is an error.
 	reportResets bool
 	// wakeup ends the wait of a poll, for a new error.
@@ -34,7 +35,8 @@ type monitor struct {
 	messages, bytes, offset atomic.Int64
 	reset                   atomic.Bool           // such an offset was reset
 	stall                   atomic.Pointer[error] // a partition has not been fetched for too long
-	// failing is set from a failed connection or fetch until a message is returned or a position moves.
+	// failing is set from a failed fetch, join or connection until a message is returned or a position
+	// moves. Connections count only once they fail to as many brokers as there are seeds.
 	failing atomic.Bool
 	// beforeJoin is set until a group member begins its first join. Until then, kgo reports no failure.
 	beforeJoin atomic.Bool
@@ -91,7 +93,7 @@ func newMonitor(c *kafka.ReaderConfig, g *kafka.ConsumerGroupConfig, wakeup func
 	}
 	retryTime := timesAttempts(c.MaxAttempts-1, backoff)
 	m := &monitor{
-		logger: newLogger(c.Logger, c.ErrorLogger), retryTime: retryTime, reportResets: c.OffsetOutOfRangeError, wakeup: wakeup,
+		logger: newLogger(c.Logger, c.ErrorLogger), retryTime: retryTime, seeds: len(c.Brokers), reportResets: c.OffsetOutOfRangeError, wakeup: wakeup,
 		connect: streak{minCount: 2 * len(c.Brokers)}, // kgo and the consumer each try the seeds
 		join:    streak{minCount: 2},                  // the first failure may only have ended a session
 		dials:   map[int32]failedDials{},
@@ -130,7 +132,6 @@ func (m *monitor) failed(message string, err error) {
 
 // failLocked adds a failure to a streak. Once that is an error, it ends the waiting calls.
 func (m *monitor) failLocked(s *streak, err error) {
-	m.failing.Store(true)
 	s.fail(err, m.retryLimit())
 	if s.err == nil {
 		return
@@ -251,6 +252,7 @@ func (m *monitor) OnGroupManageError(err error) {
 				m.join.add(dials.count-1, dials.since)
 			}
 		}
+		m.failing.Store(true)
 		m.failLocked(&m.join, err)
 	})
 }
@@ -272,6 +274,9 @@ func (m *monitor) OnBrokerConnect(broker kgo.BrokerMetadata, took time.Duration,
 		case !errors.Is(err, context.Canceled):
 			dials := m.dials[broker.NodeID]
 			m.dials[broker.NodeID] = failedDials{count: dials.count + 1, since: cmp.Or(dials.since, time.Now()), latest: err}
+			if len(m.dials) >= m.seeds {
+				m.failing.Store(true)
+			}
 			m.failLocked(&m.connect, err)
 		}
 	})
@@ -281,6 +286,7 @@ func (m *monitor) OnBrokerConnect(broker kgo.BrokerMetadata, took time.Duration,
 func (m *monitor) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, e kgo.BrokerE2E) {
 	k := kmsg.Key(key)
 	if err := e.Err(); err != nil && k == kmsg.Metadata && !errors.Is(err, context.Canceled) {
+		m.failing.Store(true)
 		m.update(func() { m.failLocked(&m.connect, err) }) // a broker that requires SASL closes the connection here
 	}
 	if e.Err() != nil || k == kmsg.ApiVersions || k == kmsg.SASLHandshake || k == kmsg.SASLAuthenticate {

@@ -260,6 +260,16 @@ func TestAnOutageDelaysOneCallOfOffset(t *testing.T) {
 	})
 }
 
+func TestOffsetPassesATailDespiteADeadSeed(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		for range 10 { // kgo begins with a random seed
+			r := f.reader(kafka.ReaderConfig{Brokers: append([]string{"dead.invalid:9092"}, f.Addrs()...)})
+			require.NoError(t, r.SetOffset(7))
+			require.EqualValues(t, 8, r.Offset())
+		}
+	})
+}
+
 func TestAStalledTailDelaysOneCallAndIsLogged(t *testing.T) {
 	t.Parallel()
 	for _, group := range []string{"", "g"} {
