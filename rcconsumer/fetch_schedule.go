@@ -46,15 +46,15 @@ func (p *partition) snapshotLocked(now time.Time) fetchsched.Partition {
 	backlog := p.cursor.ExpectsData(p.pos.end())
 	endAwaited := p.cfg.returnOnProgress && p.pos.end() < 0 || !backlog && p.leftOutLocked(now)
 	return fetchsched.Partition{
-		Backlog:      backlog,
-		EndUnknown:   p.pos.end() < 0,
-		Live:         p.liveLocked(),
-		Buffered:     p.queue.Deliverable(),
-		Full:         !p.hasRoomLocked(),
-		BackoffUntil: p.cursor.BackoffUntil(),
-		Probe:        p.cursor.ProbeDue(),
-		ConfirmStart: p.mustConfirmStartLocked() || endAwaited,
-		BatchBytes:   p.extent.BatchBytes(),
+		Backlog:         backlog,
+		EndUnknown:      p.pos.end() < 0,
+		Live:            p.liveLocked(),
+		Buffered:        p.queue.Deliverable(),
+		Full:            !p.hasRoomLocked(),
+		BackoffUntil:    p.cursor.BackoffUntil(),
+		Probe:           p.cursor.ProbeDue(),
+		ResponseAwaited: p.mustConfirmStartLocked() || endAwaited,
+		BatchBytes:      p.extent.BatchBytes(),
 	}
 }
 

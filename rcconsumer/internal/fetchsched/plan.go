@@ -36,10 +36,10 @@ type Partition struct {
 	BackoffUntil time.Time
 	// Probe is set if it must be fetched alone, to explain empty responses below its end offset.
 	Probe bool
-	// ConfirmStart is set if a response must show that its start offset belongs to its topic ID,
+	// ResponseAwaited is set if a response must show that its start offset belongs to its topic ID,
 	// or give an end offset for which the application may wait.
-	ConfirmStart bool
-	BatchBytes   int64 // the mean in its latest response with records; 0 before the first
+	ResponseAwaited bool
+	BatchBytes      int64 // the mean in its latest response with records; 0 before the first
 }
 
 const (
@@ -79,7 +79,7 @@ type Plan struct {
 	// Of the selected partitions:
 	partitions, backlogs, unknownEnds int
 	batchBytes                        int64 // the largest
-	probe, confirmStart               bool
+	probe, responseAwaited            bool
 
 	// Of the skipped ones:
 	skippedFull bool
@@ -120,7 +120,7 @@ func (pl *Plan) Add(p *Partition) (selected bool) {
 		pl.unknownEnds++
 	}
 	pl.batchBytes = max(pl.batchBytes, p.BatchBytes)
-	pl.confirmStart = pl.confirmStart || p.ConfirmStart
+	pl.responseAwaited = pl.responseAwaited || p.ResponseAwaited
 	return true
 }
 
@@ -138,7 +138,7 @@ func (pl *Plan) HasBacklog() bool { return pl.backlogs > 0 }
 func (pl *Plan) HasLive() bool { return pl.live || pl.parked }
 
 // Idle reports whether the selected partitions only wait for new records.
-func (pl *Plan) Idle() bool { return pl.backlogs == 0 && !pl.probe && !pl.confirmStart }
+func (pl *Plan) Idle() bool { return pl.backlogs == 0 && !pl.probe && !pl.responseAwaited }
 
 // caughtUp is like Idle, but false if a selected partition may have a backlog.
 func (pl *Plan) caughtUp() bool { return pl.Idle() && pl.unknownEnds == 0 }

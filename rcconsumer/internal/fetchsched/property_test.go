@@ -62,7 +62,7 @@ func (w *world) change() {
 	}
 	w.partitions = nil
 	for range w.random.IntN(5) {
-		p := oneOf(w, live, backlog, full, Partition{Live: true, EndUnknown: true, ConfirmStart: w.rarely(), Probe: w.rarely()})
+		p := oneOf(w, live, backlog, full, Partition{Live: true, EndUnknown: true, ResponseAwaited: w.rarely(), Probe: w.rarely()})
 		if w.rarely() {
 			p.BackoffUntil = w.Now.Add(oneOf(w, ms, time.Second))
 		}

@@ -226,7 +226,7 @@ func TestMaxWait(t *testing.T) {
 	}{
 		"idle":                  {func(*fetcher) {}, 5 * time.Second, LongestPoll},
 		"a probe":               {func(f *fetcher) { f.partitions[0].Probe = true }, 0, Probing},
-		"a new start offset":    {func(f *fetcher) { f.partitions[0].ConfirmStart = true }, 0, Confirming},
+		"a new start offset":    {func(f *fetcher) { f.partitions[0].ResponseAwaited = true }, 0, Confirming},
 		"outdated end offsets":  {func(f *fetcher) { f.EndsOutdated = true }, 0, Confirming},
 		"a full partition":      {func(f *fetcher) { f.partitions[0] = full }, 0, PartitionFull},
 		"an oversized response": {func(f *fetcher) { f.respond(Result{Oversized: 60 * miB}) }, 0, AfterOversized},
@@ -251,6 +251,15 @@ func TestMaxWait(t *testing.T) {
 			require.Equal(t, Limit[time.Duration]{test.want, test.why}, d.MaxWait)
 			require.Equal(t, test.want > 20*ms, d.Interruptible)
 		})
+	}
+}
+
+func TestAPollThatEndsBeforeAReconnectIsNotInterruptible(t *testing.T) {
+	for roundTrip, want := range map[time.Duration]bool{20 * ms: true, 100 * ms: false} {
+		f := newFetcher(live)
+		f.ReadAhead.Running = true
+		f.RoundTrip = roundTrip
+		require.Equal(t, want, f.next().Interruptible, roundTrip)
 	}
 }
 

@@ -40,6 +40,8 @@ const (
 	readAheadPoll = 100 * time.Millisecond
 	// shortPoll is a wait that is not worth interrupting.
 	shortPoll = 20 * time.Millisecond
+	// Nor is a wait of reconnectRoundTrips: on average, its response comes before a new connection is ready.
+	reconnectRoundTrips = 3
 
 	// kgoMaxWait is kgo's default for FetchMaxWait, which it adds to the timeout. A shorter max wait
 	// must not leave a slow link less time than it has with kgo.
@@ -61,7 +63,7 @@ func (s *Schedule) Shape(granted int64) Request {
 		Reserved:       reserved.Value,
 	}
 	req.MinBytes = s.minBytes(&req)
-	req.Interruptible = s.mayIdle() && req.MaxWait.Value > shortPoll
+	req.Interruptible = s.mayIdle() && req.MaxWait.Value > max(shortPoll, reconnectRoundTrips*s.snap.RoundTrip)
 	if req.Interruptible && (s.changed() || !s.snap.Changes.mayInterrupt(s.snap.Now)) {
 		req.Shorten()
 	}
@@ -143,7 +145,7 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 	switch {
 	case plan.probe: // the other partitions are waiting
 		wait.lower(0, Probing)
-	case plan.confirmStart, s.snap.EndsOutdated: // a long poll would hide a recreated topic, or delay CaughtUp
+	case plan.responseAwaited, s.snap.EndsOutdated: // a long poll would hide a recreated topic, or delay CaughtUp
 		wait.lower(0, Confirming)
 	case plan.skippedFull: // a poll may make room at any time
 		wait.lower(0, PartitionFull)
