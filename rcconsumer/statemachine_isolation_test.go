@@ -358,7 +358,9 @@ func (m *isoMachine) moveBroker(n int) {
 	m.addTrace("broker %d moves, and its old address is %v", broker, old)
 	m.cluster.MoveVirtual(broker, old)
 	limit := isoUsualTime
-	if old != kafkatest.Refused { // a dial that has begun, or the backoff after an earlier fault, runs out first
+	// A dial that has begun, or the backoff after an earlier fault, runs out first. A session that has
+	// not needed a broker since its move may still dial the earlier address, as any kgo producer does.
+	if old != kafkatest.Refused || m.lostAddress && m.config.style == isoSession {
 		limit += kafkatest.DialTimeout
 	}
 	if old == kafkatest.Reused && m.lostAddress { // kgo starts again from its seeds, and waits for an unreachable one

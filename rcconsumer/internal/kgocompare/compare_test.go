@@ -206,6 +206,11 @@ func (c *comparison) checkCommits() {
 	}
 }
 
+// dataBytes returns the size of the records, decompressed or in kgo's responses, whichever is larger.
+func (c *comparison) dataBytes() int {
+	return max(len(c.ours.deliveries)*c.RecordBytes, int(c.kgos.total.ResponseBytes))
+}
+
 func (c *comparison) checkTraffic() {
 	brokers := min(c.Brokers, c.Partitions)
 	ours, kgos := c.ours.inWindow, c.kgos.inWindow
@@ -219,7 +224,7 @@ func (c *comparison) checkTraffic() {
 	if c.Partitions > 1 && c.Rate > 0 && (hasBacklog || c.Hot || keepsUp) {
 		limit += brokers * liveRequestsPerPoll * c.ours.polls
 	}
-	if full := len(c.ours.deliveries) * c.RecordBytes / int(cmp.Or(c.PartitionBytes, 1<<20)); c.Partitions > 1 && full > 0 {
+	if full := c.dataBytes() / int(cmp.Or(c.PartitionBytes, 1<<20)); c.Partitions > 1 && full > 0 {
 		if c.Rate > 0 { // live records restart the backoff too
 			full += c.Rate * int(window.Seconds())
 		}
