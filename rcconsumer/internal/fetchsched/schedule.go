@@ -69,13 +69,17 @@ type Schedule struct {
 
 	// These describe the latest requests:
 	sentAt     time.Time
-	cancelled  bool  // the last one was interrupted, which has closed its connection
-	quick      bool  // the last one that shows the response time took less than quickResponse
-	failures   int   // since the last response
-	earlyEmpty int   // consecutive responses that came early and without progress
+	cancelled  bool // the last one was interrupted, which has closed its connection
+	quick      bool // the last one that shows the response time took less than quickResponse
+	failures   int  // since the last response
+	earlyEmpty emptyCounts
 	oversized  int64 // Result.Oversized of the last response
 	recovery   fetchsize.Recovery
 }
+
+// emptyCounts counts the consecutive responses that came early and without progress. Those beside a
+// full partition do so by design, and must not lengthen the backoff after the others.
+type emptyCounts struct{ besideFull, other int }
 
 const (
 	// changeLinger lets partitions that change together share a request.
@@ -220,7 +224,7 @@ func (s *Schedule) handled(req *Request, r *Result) {
 	s.onlyBacklogs = !r.Live && !s.plan.HasLive() && !s.plan.probe && !s.snap.ReadAhead.Running
 	switch wait := req.MaxWait.Value; {
 	case r.Progressed:
-		s.earlyEmpty = 0
+		s.earlyEmpty = emptyCounts{}
 		s.recordProgress(r.EndedAt)
 	case s.plan.scope == LiveCheck:
 	case s.plan.scope == LivePoll:
@@ -228,7 +232,7 @@ func (s *Schedule) handled(req *Request, r *Result) {
 		interval := clamp(r.EndedAt.Sub(s.fullSince)/4, minLivePollInterval, maxLivePollInterval)
 		s.livePollAt = r.SentAt.Add(max(interval, liveRoundTrips*s.roundTrip))
 	case wait > 0 && took >= wait/2: // an ordinary long poll
-		s.earlyEmpty = 0
+		s.earlyEmpty = emptyCounts{}
 	default:
 		s.backOffEmpty(r.EndedAt)
 	}
@@ -260,12 +264,13 @@ func (s *Schedule) recordProgress(now time.Time) {
 
 // backOffEmpty prevents a busy loop after a response that came early and without progress.
 func (s *Schedule) backOffEmpty(now time.Time) {
-	s.earlyEmpty++
-	until := now.Add(backoff.Exponential(s.earlyEmpty, firstEmptyBackoff, s.snap.idlePace()))
+	after := func(n int) time.Time { return now.Add(backoff.Exponential(n, firstEmptyBackoff, s.snap.idlePace())) }
 	if s.plan.skippedFull {
-		s.pacedUntil = until
+		s.earlyEmpty.besideFull++
+		s.pacedUntil = after(s.earlyEmpty.besideFull)
 	} else {
-		s.hold(until, EmptyBackoff)
+		s.earlyEmpty.other++
+		s.hold(after(s.earlyEmpty.other), EmptyBackoff)
 	}
 }
 

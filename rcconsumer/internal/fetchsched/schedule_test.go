@@ -195,9 +195,15 @@ func TestWaits(t *testing.T) {
 		"a displaced partition": {func(f *fetcher) { f.respond(Result{Progressed: true, Displaced: true}); f.fill(0) }, Wait{}},
 		"beside a full one":     {func(f *fetcher) { f.partitions[0] = full; f.respond(empty) }, Wait{5 * ms, PartitionFull, false}},
 		"which has room again":  {func(f *fetcher) { f.partitions[0] = full; f.respond(empty); f.partitions[0] = backlog }, Wait{}},
-		"no partitions":         {func(f *fetcher) { f.partitions = nil }, Wait{time.Hour, NoPartitions, false}},
-		"only parked ones":      {func(f *fetcher) { f.partitions = nil; f.parked = true }, Wait{}},
-		"only one in backoff":   {func(f *fetcher) { f.partitions = []Partition{{BackoffUntil: f.Now.Add(ms)}} }, Wait{ms, PartitionBackoff, false}},
+		"and is then empty": {func(f *fetcher) {
+			f.partitions[0] = full
+			f.respond(empty, empty, empty)
+			f.partitions[0] = live
+			f.respond(empty)
+		}, Wait{5 * ms, EmptyBackoff, true}},
+		"no partitions":       {func(f *fetcher) { f.partitions = nil }, Wait{time.Hour, NoPartitions, false}},
+		"only parked ones":    {func(f *fetcher) { f.partitions = nil; f.parked = true }, Wait{}},
+		"only one in backoff": {func(f *fetcher) { f.partitions = []Partition{{BackoffUntil: f.Now.Add(ms)}} }, Wait{ms, PartitionBackoff, false}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFetcher(backlog, live)

@@ -194,7 +194,7 @@ func (p program) run(t *testing.T, w workload, h history, wanted int, withKgo bo
 		x.pollUntil(window, func() bool { return false })
 		background.Wait()
 		x.pollUntil(env.Elapsed()+drainTime, func() bool { return len(x.deliveries) >= wanted })
-		x.pollUntil(env.Elapsed()+time.Second, func() bool { return false })
+		x.pollUntil(env.Elapsed()+time.Second+p.MaxWait, func() bool { return false }) // kgo may have yet to fetch an aborted tail
 		x.total = link.Traffic()
 		x.client.Close()
 		for partition := range int32(w.Partitions) {
