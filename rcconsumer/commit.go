@@ -150,8 +150,8 @@ func (c *Consumer) MarkCommitOffsets(offsets map[string]map[int32]kgo.EpochOffse
 // markRecord marks the offset after r, unless it is ahead of the position. It returns
 // false if r belongs to a deleted topic.
 func (p *partition) markRecord(r *kgo.Record) bool {
-	p.mu.LockAndUnpark()
-	defer p.mu.Unlock()
+	p.lock()
+	defer p.unlock()
 	at, ok := p.commitOffsetLocked(r)
 	if ok {
 		p.group.tracker.SetMark(at, p.pos.Next)
@@ -161,8 +161,8 @@ func (p *partition) markRecord(r *kgo.Record) bool {
 
 // markOffset is like markRecord, but the offset may be ahead of the position.
 func (p *partition) markOffset(at kgo.EpochOffset) bool {
-	p.mu.LockAndUnpark()
-	defer p.mu.Unlock()
+	p.lock()
+	defer p.unlock()
 	old := p.isOldOffsetLocked(at.Offset)
 	if !old && p.group.tracker.CanMark(p.pos.Next) {
 		p.group.tracker.SetMark(at, math.MaxInt64)

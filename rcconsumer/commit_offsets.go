@@ -70,14 +70,14 @@ func (pending pendingOffsets) recordSent(k partitionKey, offset int64) {
 func (cm *committer) gather(pick func(*partition) (kgo.EpochOffset, bool)) pendingOffsets {
 	pending := make(pendingOffsets)
 	for _, p := range cm.c.allPartitions() {
-		p.mu.LockPassive()
+		p.lockPassive()
 		if at, ok := pick(p); ok {
 			pending[p.key()] = pendingOffset{
 				p: p, at: at, moves: p.group.tracker.Moves(), topicID: p.commitTopicIDLocked(), derived: true,
 				optional: p.group.tracker.AcknowledgesNothing(at, p.positionOffsetLocked()),
 			}
 		}
-		p.mu.Unlock()
+		p.unlock()
 	}
 	return pending
 }
@@ -128,11 +128,11 @@ func (cm *committer) explicitOffsets(offsets map[string]map[int32]kgo.EpochOffse
 		for id, at := range ps {
 			po := pendingOffset{p: cm.c.partition(topic, id), at: at, exact: true}
 			if po.p != nil {
-				po.p.mu.LockAndUnpark()
+				po.p.lock()
 				po.moves = po.p.group.tracker.Moves()
 				po.topicID = po.p.commitTopicIDLocked()
 				po.optional = po.p.needsCommitLocked(at) && po.p.group.tracker.AcknowledgesNothing(at, po.p.positionOffsetLocked())
-				po.p.mu.Unlock()
+				po.p.unlock()
 			} else {
 				po.topicID = cm.c.origins.explain(partitionKey{topic: topic, partition: id}, at.Offset)
 			}
@@ -165,8 +165,8 @@ func (cm *committer) offsetForRecord(r *kgo.Record) (pendingOffset, error) {
 		id = cmp.Or(id, cm.c.origins.explain(partitionKey{topic: r.Topic, partition: r.Partition}, at.Offset))
 		return pendingOffset{at: at, exact: true, topicID: id}, nil
 	}
-	p.mu.LockAndUnpark()
-	defer p.mu.Unlock()
+	p.lock()
+	defer p.unlock()
 	at, ok := p.commitOffsetLocked(r)
 	if !ok {
 		return pendingOffset{}, p.key().recreatedError()

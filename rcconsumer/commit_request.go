@@ -101,8 +101,8 @@ func (cr *commitRequest) recordAccepted(req *kmsg.OffsetCommitRequest, resp *kms
 }
 
 func (p *partition) recordCommit(at kgo.EpochOffset, metadata *string, moves int) {
-	p.mu.LockAndUnpark()
-	defer p.mu.Unlock()
+	p.lock()
+	defer p.unlock()
 	p.group.committed(at, metadata, moves)
 	p.pos.Committed = at.Offset
 	if p.closed {
@@ -155,8 +155,8 @@ func (cr *commitRequest) actionFor(k partitionKey, offset int64) commitAction {
 	case !requested: // added by the application's kgo.PreCommitFnContext
 		return actionSend
 	case p != nil && p == po.p:
-		p.mu.LockAndUnpark()
-		defer p.mu.Unlock()
+		p.lock()
+		defer p.unlock()
 		return p.commitActionLocked(po, cr.auto)
 	case c.cl.Context().Err() != nil:
 		return actionSend // kgo fails the commit because the client is closed
@@ -172,8 +172,8 @@ func (p *partition) isOldOffset(offset int64) bool {
 	if p == nil {
 		return false
 	}
-	p.mu.LockAndUnpark()
-	defer p.mu.Unlock()
+	p.lock()
+	defer p.unlock()
 	return p.isOldOffsetLocked(offset)
 }
 
@@ -304,8 +304,8 @@ func (cr *commitRequest) dropKgoRejections(req *kmsg.OffsetCommitRequest, resp *
 // advances past markers and aborted data. kgo would not send such a commit, so
 // applications do not expect the metadata to change.
 func (p *partition) metadataToKeep(offset int64) *string {
-	p.mu.LockAndUnpark()
-	defer p.mu.Unlock()
+	p.lock()
+	defer p.unlock()
 	committed := p.group.tracker.Committed()
 	if committed.Offset >= 0 && offset >= committed.Offset && offset <= p.extendCommitLocked(committed).Offset {
 		return new(p.group.metadata)

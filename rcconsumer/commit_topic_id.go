@@ -165,8 +165,8 @@ func (v *commitVerifier) unconfirmed(pending pendingOffsets) pendingOffsets {
 // confirms reports whether the partition has evidence for id. A Fetch by name would not
 // have contradicted older evidence, so only another commit's check counts then.
 func (p *partition) confirms(id topicid.ID, since time.Time, justVerified bool) bool {
-	p.mu.LockPassive()
-	defer p.mu.Unlock()
+	p.lockPassive()
+	defer p.unlock()
 	if p.topicID.ID() != id || p.topicID.Suspect() || p.topicID.Unconfirmed(since) {
 		return false
 	}

@@ -110,7 +110,7 @@ type refreshCandidates struct {
 func (r *endOffsetRefresher) byLeader(now time.Time) map[int32]*refreshCandidates {
 	all := make(map[int32]*refreshCandidates)
 	for _, p := range r.c.allPartitions() {
-		p.mu.LockPassive()
+		p.lockPassive()
 		leader := p.leader
 		seen := later(p.pos.UpdatedAt, p.startedAt)
 		target := refreshTarget{p: p, logVersion: p.logVersion, epoch: p.leaderEpoch, end: p.pos.HighWatermark, updatedAt: seen}
@@ -121,7 +121,7 @@ func (r *endOffsetRefresher) byLeader(now time.Time) map[int32]*refreshCandidate
 		if p.failures.fetch.Active() && !p.topicID.Unconfirmed(now.Add(-outageRefreshInterval)) {
 			target.verifyID = false // the failures cause enough Metadata requests
 		}
-		p.mu.Unlock()
+		p.unlock()
 		if leader == noLeader {
 			continue
 		}
@@ -287,15 +287,13 @@ func (c *Consumer) applyEndOffsets(target refreshTarget, sentAt time.Time, lso, 
 		}
 	}
 	p := target.p
-	var ev pendingEvents
-	p.mu.LockAndUnpark()
+	p.lock()
 	if p.logVersion == target.logVersion {
 		before := p.positionLocked().CaughtUp()
-		ev.lsoChanged = p.updateEndOffsetsLocked(target.epoch, -1, lso.offset, hwm.offset, time.Now())
+		p.events.lsoChanged = p.updateEndOffsetsLocked(target.epoch, -1, lso.offset, hwm.offset, time.Now())
 		p.pos.UpdatedAt = later(p.pos.UpdatedAt, sentAt) // the offsets may be as old as the request
-		ev.moved = !before && p.positionLocked().CaughtUp()
+		p.events.moved = !before && p.positionLocked().CaughtUp()
 	}
-	p.mu.Unlock()
-	c.dispatch(p, &ev)
+	p.unlock()
 	return nil
 }

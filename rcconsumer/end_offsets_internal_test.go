@@ -25,7 +25,7 @@ func TestStaleEndOffsetsAreDropped(t *testing.T) {
 		{"a new leader", func(p *partition) { p.setLeaderLocked(2, 4) }, 50},
 		{"a new epoch", func(p *partition) { p.setLeaderLocked(1, 4) }, 50},
 		{"a truncation", func(p *partition) { p.resetEndOffsetsLocked(0, 60) }, -1},
-		{"a recreated topic", func(p *partition) { p.restartRecreatedLocked(&pendingEvents{}) }, -1},
+		{"a recreated topic", func(p *partition) { p.restartRecreatedLocked() }, -1},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -33,21 +33,21 @@ func TestStaleEndOffsetsAreDropped(t *testing.T) {
 			require.NoError(t, err)
 			defer c.Close()
 			p := c.ensurePartition("t", 0, kgoopt.Offset{At: 0, Epoch: -1})
-			p.mu.LockAndUnpark()
+			p.lock()
 			p.setLeaderLocked(1, 3)
 			p.updateEndOffsetsLocked(3, 0, 50, 70, time.Now())
 			p.pos.UpdatedAt = time.Now().Add(-time.Hour)
 			m := refreshTarget{p: p, logVersion: p.logVersion, epoch: 3}
 			test.interleave(p)
-			p.mu.Unlock()
+			p.unlock()
 			sentAt := time.Now().Add(-time.Second)
 			require.NoError(t, c.applyEndOffsets(m, sentAt, listedOffset{offset: 90}, listedOffset{offset: 95}))
 			require.Equal(t, test.want, p.position().LastStableOffset)
 			require.Equal(t, test.want == 90, sentAt.Equal(p.position().UpdatedAt), "UpdatedAt is the request time")
 			fetchedAt := time.Now()
-			p.mu.LockAndUnpark()
+			p.lock()
 			p.pos.UpdatedAt = fetchedAt
-			p.mu.Unlock()
+			p.unlock()
 			require.NoError(t, c.applyEndOffsets(m, sentAt, listedOffset{offset: 90}, listedOffset{offset: 95}))
 			require.True(t, fetchedAt.Equal(p.position().UpdatedAt), "a newer Fetch response keeps its UpdatedAt")
 		})
@@ -99,12 +99,12 @@ func TestOmittedPartitionIsFreshOnlyIfLSOIsUnchanged(t *testing.T) {
 			require.NoError(t, err)
 			defer c.Close()
 			p := c.ensurePartition("t", 0, kgoopt.Offset{At: test.offset, Epoch: -1})
-			p.mu.LockAndUnpark()
-			defer p.mu.Unlock()
+			p.lock()
+			defer p.unlock()
 			p.updateEndOffsetsLocked(0, 0, test.lso, test.hw, time.Now())
 			old := time.Now().Add(-time.Hour)
 			p.pos.UpdatedAt = old
-			p.handleResponseLocked(omittedResponse(p, test.lso, test.hw), nil, &pendingEvents{})
+			p.handleResponseLocked(omittedResponse(p, test.lso, test.hw), nil)
 			require.Equal(t, test.fresh, p.pos.UpdatedAt.After(old))
 		})
 	}

@@ -16,8 +16,8 @@ func HoldsRanges(c *Consumer) bool {
 // Evict drops a partition's buffered records, as memory pressure does.
 func Evict(c *Consumer, topic string, id int32) {
 	p := c.partition(topic, id)
-	p.mu.LockAndUnpark()
-	defer p.mu.Unlock()
+	p.lock()
+	defer p.unlock()
 	p.evictLocked()
 }
 
@@ -32,11 +32,11 @@ func TopicsWithHistory(c *Consumer) int {
 // Parked returns the number of partitions that fetchers skip.
 func Parked(c *Consumer) (n int) {
 	for _, p := range c.allPartitions() {
-		p.mu.LockPassive()
-		if p.mu.parked != nil {
+		p.lockPassive()
+		if p.parked != nil {
 			n++
 		}
-		p.mu.Unlock()
+		p.unlock()
 	}
 	return n
 }

@@ -237,8 +237,8 @@ func (c *Consumer) canAwaitEnds(ctx context.Context) bool {
 
 // recordsLeft returns the buffered records that polls can take, and whether the broker has more.
 func (p *partition) recordsLeft() (buffered int64, backlog bool) {
-	p.mu.LockPassive()
-	defer p.mu.Unlock()
+	p.lockPassive()
+	defer p.unlock()
 	if p.pauses.IsPaused(p.topic, p.id) {
 		return 0, false
 	}

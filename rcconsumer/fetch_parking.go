@@ -1,7 +1,6 @@
 package rcconsumer
 
 import (
-	"sync"
 	"time"
 
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
@@ -14,45 +13,6 @@ import (
 // A parked partition misses one effect of the responses that omit it, their time, and gets
 // it when it is next locked. Code that may change it must also unpark it, so that the fetcher
 // cannot miss the change.
-
-// partitionMutex guards a partition's state. It has no plain Lock, so that each caller
-// decides whether the partition stays parked.
-type partitionMutex struct {
-	mu     sync.Mutex
-	parked *parkedPartition // nil unless the partition is parked; guarded by mu
-}
-
-// LockAndUnpark locks the partition and returns it to its fetcher's plans. It is always
-// correct. For a parked partition, it also takes fetcher.mu.
-func (m *partitionMutex) LockAndUnpark() {
-	m.LockPassive()
-	m.unparkLocked()
-}
-
-// LockPassive locks the partition and leaves it parked. It is for a caller that visits many
-// partitions, and changes nothing that affects the fetching of an idle one. For a parked
-// partition, it also takes fetcher.mu.
-func (m *partitionMutex) LockPassive() {
-	m.mu.Lock()
-	if m.parked != nil {
-		m.parked.catchUpLocked()
-	}
-}
-
-// Unlock unlocks the partition.
-func (m *partitionMutex) Unlock() { m.mu.Unlock() }
-
-func (m *partitionMutex) unparkLocked() {
-	if m.parked != nil {
-		m.parked.f.unpark(m.parked)
-		m.parked = nil
-	}
-}
-
-// unparkingLocker is the sync.Locker of a partition, for sync.Cond.
-type unparkingLocker struct{ *partitionMutex }
-
-func (l unparkingLocker) Lock() { l.LockAndUnpark() }
 
 // parkedPartition is a partition that its fetcher skips.
 type parkedPartition struct {
@@ -114,10 +74,10 @@ func (f *fetcher) parkIfIdleLocked(pr *partitionResponse) {
 		return
 	}
 	target.handled = false
-	p.mu.parked = &parkedPartition{
+	p.parked = &parkedPartition{
 		f: f, target: target, freshness: pr.freshness(p.cfg.readUncommitted), version: pr.Version, seenAt: pr.received,
 	}
-	f.parked.byKey[key] = p.mu.parked
+	f.parked.byKey[key] = p.parked
 	if target.fromFollower && (f.parked.expiresAt.IsZero() || p.readReplica.Deadline().Before(f.parked.expiresAt)) {
 		f.parked.expiresAt = p.readReplica.Deadline()
 	}
@@ -136,9 +96,8 @@ func (f *fetcher) unpark(pp *parkedPartition) {
 
 // unpark makes the next plan visit the partition.
 func (p *partition) unpark() {
-	p.mu.LockPassive()
-	defer p.mu.Unlock()
-	p.mu.unparkLocked()
+	p.lock()
+	p.unlock()
 }
 
 func (f *fetcher) unparkAll() {

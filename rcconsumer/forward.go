@@ -157,10 +157,10 @@ func (c *Consumer) ForceMetadataRefresh() {
 // -1 if the leader is unknown.
 func (c *Consumer) PartitionLeader(topic string, partition int32) (leader, leaderEpoch int32, err error) {
 	if p := c.partition(topic, partition); p != nil {
-		p.mu.LockPassive()
+		p.lockPassive()
 		leader = p.leader
 		leaderEpoch = p.leaderEpoch
-		p.mu.Unlock()
+		p.unlock()
 		if leader != noLeader {
 			return leader, leaderEpoch, nil
 		}

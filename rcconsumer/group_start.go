@@ -173,8 +173,8 @@ func (g *group) addPartition(topic string, id int32) *partition {
 // initialize sets the start offset of a newly assigned partition. A pending seek
 // takes precedence. It returns false if the partition is already initialized.
 func (p *partition) initialize(start kgoopt.Offset, s groupStart) bool {
-	p.mu.LockAndUnpark()
-	defer p.mu.Unlock()
+	p.lock()
+	defer p.unlock()
 	if p.cursor.State() != cursor.Initializing {
 		return false
 	}
@@ -188,9 +188,9 @@ func (p *partition) initialize(start kgoopt.Offset, s groupStart) bool {
 		p.userSeekLocked(*p.group.pendingSeek)
 	case start.At == kgoopt.AtCommitted:
 		p.stopWithErrorLocked(fmt.Errorf("topic %s partition %d: %w", p.topic, p.id, errNoCommittedOffset))
-		p.repeatStopErrorLocked(new(pendingEvents)) // checkTopicID notifies polls
+		p.repeatStopErrorLocked()
 	case s.recreated && start.NoReset && !start.Stored:
-		p.stopRecreatedLocked(new(pendingEvents))
+		p.stopRecreatedLocked()
 	case start.At == kgoopt.AwaitSeek:
 		p.cursor.Stop()
 	default:
@@ -204,8 +204,8 @@ func (p *partition) initialize(start kgoopt.Offset, s groupStart) bool {
 // recordMissingGroupOffset records, for Health, that OffsetFetch failed for the
 // partition.
 func (p *partition) recordMissingGroupOffset() {
-	p.mu.LockAndUnpark()
-	defer p.mu.Unlock()
+	p.lock()
+	defer p.unlock()
 	if p.cursor.State() == cursor.Initializing && p.group.pendingSeek == nil {
 		p.failures.stopped.Fail(errNoGroupOffset, time.Now())
 	}

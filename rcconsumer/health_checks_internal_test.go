@@ -17,31 +17,31 @@ import (
 
 func findingsOf(p *partition) findings {
 	fs := make(findings)
-	p.mu.LockAndUnpark()
-	defer p.mu.Unlock()
+	p.lock()
+	defer p.unlock()
 	p.checkHealthLocked(time.Now(), false, time.Time{}, fs)
 	return fs
 }
 
 // An incremental response omits a partition only if it has no error.
 func TestUnchangedPartitionClearsFetchFailure(t *testing.T) {
-	p := newPartition(&partitionDeps{cfg: &config{ownOptions: ownOptions{stableInterval: time.Second}}}, "t", 0, kgoopt.Offset{At: 0, Epoch: -1})
-	p.mu.LockAndUnpark()
-	p.retryLocked(errPartitionOmitted, &pendingEvents{})
-	p.mu.Unlock()
+	p := newPartition(&partitionDeps{dispatch: func(*partition, pendingEvents) {}, cfg: &config{ownOptions: ownOptions{stableInterval: time.Second}}}, "t", 0, kgoopt.Offset{At: 0, Epoch: -1})
+	p.lock()
+	p.retryLocked(errPartitionOmitted)
+	p.unlock()
 	require.True(t, findingsOf(p).has(CauseFetch))
-	p.mu.LockAndUnpark()
-	p.handleResponseLocked(omittedResponse(p, 0, 0), nil, &pendingEvents{})
-	p.mu.Unlock()
+	p.lock()
+	p.handleResponseLocked(omittedResponse(p, 0, 0), nil)
+	p.unlock()
 	require.Empty(t, findingsOf(p))
 }
 
 func TestRevokedPartitionHasNoFindings(t *testing.T) {
-	p := newPartition(&partitionDeps{cfg: &config{ownOptions: ownOptions{stableInterval: time.Second}}}, "t", 0, kgoopt.Offset{At: 0, Epoch: -1})
-	p.mu.LockAndUnpark()
-	p.retryLocked(errPartitionOmitted, &pendingEvents{})
+	p := newPartition(&partitionDeps{dispatch: func(*partition, pendingEvents) {}, cfg: &config{ownOptions: ownOptions{stableInterval: time.Second}}}, "t", 0, kgoopt.Offset{At: 0, Epoch: -1})
+	p.lock()
+	p.retryLocked(errPartitionOmitted)
 	p.stopWithErrorLocked(errPartitionOmitted)
-	p.mu.Unlock()
+	p.unlock()
 	require.True(t, findingsOf(p).has(CauseStopped))
 	require.Len(t, findingsOf(p), 1, "a stopped partition reports no fetch failure")
 	p.budget = fetchbuf.NewBudget(1, -1)

@@ -51,12 +51,12 @@ func (c *Consumer) Metrics() Metrics {
 	m := Metrics{LastDelivery: c.activity.lastDelivery()}
 	open := c.ctx.Err() == nil
 	for _, p := range c.allPartitions() {
-		p.mu.LockPassive()
+		p.lockPassive()
 		p.flushTotalsLocked()
 		if open && !p.group.revoked() && !p.closed {
 			m.Partitions = append(m.Partitions, p.metricsLocked(time.Now()))
 		}
-		p.mu.Unlock()
+		p.unlock()
 	}
 	m.Topics, m.Anomalies = c.totals.snapshot()
 	return m

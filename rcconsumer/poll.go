@@ -261,9 +261,9 @@ func (c *Consumer) endProcessing() {
 	c.pollQueue.processing = nil
 	c.pollQueue.mu.Unlock()
 	for _, p := range taken {
-		p.mu.LockAndUnpark()
+		p.lock()
 		p.group.tracker.EndProcessing()
-		p.mu.Unlock()
+		p.unlock()
 	}
 }
 

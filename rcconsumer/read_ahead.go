@@ -294,7 +294,7 @@ func (a *readAhead) startIfEarned() {
 func (a *readAhead) addBacklog(d *readahead.Demand, l readahead.Limits, now time.Time) {
 	earned := false
 	for _, p := range a.f.partitions() {
-		p.mu.LockPassive()
+		p.lockPassive()
 		a.mu.Lock()
 		sample := a.sampleOfLocked(p, l)
 		a.mu.Unlock()
@@ -304,7 +304,7 @@ func (a *readAhead) addBacklog(d *readahead.Demand, l readahead.Limits, now time
 			d.BatchBytes = max(d.BatchBytes, sample.BatchBytes())
 		}
 		earned = earned || p.earnedAheadLocked() && !p.queue.Deliverable() && p.cursor.ExpectsData(p.pos.end())
-		p.mu.Unlock()
+		p.unlock()
 	}
 	if !earned {
 		d.Backlog = 0

@@ -58,8 +58,8 @@ func (s *aheadStream) validLocked() bool {
 // refresh copies the partition's state, and reports whether the stream is valid.
 func (s *aheadStream) refresh(l readahead.Limits, now time.Time) bool {
 	p := s.p
-	p.mu.LockAndUnpark()
-	defer p.mu.Unlock()
+	p.lock()
+	defer p.unlock()
 	s.copyStateLocked()
 	s.omitRack = !s.target.fromFollower && p.readReplica.Suspended(now)
 	if s.plan.Estimate(p.pos.end()-s.end) >= l.Range {
@@ -122,28 +122,25 @@ func (s *aheadStream) deliver(c *Consumer, rf *rangeFetch) (ok bool) {
 	p, pr, extent := s.p, &rf.response, rf.rng.Extent()
 	pr.scanner, _ = scanners.Get().(*pass.Scanner)
 	defer scanners.Put(pr.scanner)
-	var ev pendingEvents
-	p.mu.LockAndUnpark()
+	p.lock()
 	if s.validLocked() && p.cursor.Offset() == s.position {
-		s.scanLocked(pr, extent, &ev)
+		s.scanLocked(pr, extent)
 		ok = p.cursor.Offset() == extent.End
 	}
 	s.copyStateLocked()
-	ev.ready = p.queue.Deliverable()
 	c.queueDecodeLocked(p)
-	p.mu.Unlock()
-	c.dispatch(p, &ev)
+	p.unlock()
 	c.decodeAhead()
 	return ok
 }
 
-func (s *aheadStream) scanLocked(pr *partitionResponse, extent readahead.Extent, ev *pendingEvents) {
+func (s *aheadStream) scanLocked(pr *partitionResponse, extent readahead.Extent) {
 	p := s.p
 	if pr.received.After(p.topicID.ConfirmedAt()) {
 		p.topicID.FetchSucceeded(pr.byName(), pr.received)
 	}
-	p.applyEndOffsetsLocked(pr, false, ev)
-	p.scanLocked(pr, ev)
+	p.applyEndOffsetsLocked(pr, false)
+	p.scanLocked(pr)
 	p.extent = extent
 	p.ahead.record(s.gen, len(pr.part.RecordBatches))
 }
@@ -152,8 +149,8 @@ func (s *aheadStream) scanLocked(pr *partitionResponse, extent readahead.Extent,
 // It returns the bytes that it dropped.
 func (s *aheadStream) evict(limit int64) int64 {
 	p := s.p
-	p.mu.LockAndUnpark()
-	defer p.mu.Unlock()
+	p.lock()
+	defer p.unlock()
 	queued := int64(p.queue.Bytes())
 	if !s.validLocked() || p.polling || queued <= limit {
 		return 0
@@ -167,8 +164,8 @@ func (s *aheadStream) evict(limit int64) int64 {
 func (s *aheadStream) release(notBefore time.Time) {
 	s.dropped = true
 	p := s.p
-	p.mu.LockAndUnpark()
-	defer p.mu.Unlock()
+	p.lock()
+	defer p.unlock()
 	p.stats.FetchedBytes += s.unused
 	p.ahead.notBefore = later(p.ahead.notBefore, notBefore)
 	if p.ahead.stream == s {

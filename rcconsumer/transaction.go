@@ -254,9 +254,9 @@ func (t *transaction) verifyTopics(ctx context.Context, needed pendingOffsets) (
 // deletion. Retries would then only hold up the other topics.
 func (t *transaction) missingTopicError(ctx context.Context, p *partition) error {
 	var err error = kerr.UnknownTopicOrPartition
-	p.mu.LockPassive()
+	p.lockPassive()
 	leader := p.leader
-	p.mu.Unlock()
+	p.unlock()
 	if verdicts, _ := t.c.verifyTopicIDs(ctx, leader, []string{p.topic}); verdicts.missing(p.topic) {
 		err = txncommit.ErrDeleted
 	}
