@@ -3,7 +3,6 @@ package rcconsumer
 import (
 	"cmp"
 	"context"
-	"math"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -22,7 +21,7 @@ func (c *Consumer) CommitUncommittedOffsets(ctx context.Context) error {
 	if c.group == nil {
 		return c.cl.CommitUncommittedOffsets(ctx)
 	}
-	return c.group.committer.commitAndWait(ctx, c.group.committer.confirmUncommitted())
+	return c.group.committer.commitAndWait(ctx, c.group.committer.gather(selectConfirmed))
 }
 
 // CommitMarkedOffsets synchronously commits the marked offsets and returns the
@@ -31,7 +30,7 @@ func (c *Consumer) CommitMarkedOffsets(ctx context.Context) error {
 	if !c.usesMarks() {
 		return nil
 	}
-	return c.group.committer.commitAndWait(ctx, c.group.committer.marked())
+	return c.group.committer.commitAndWait(ctx, c.group.committer.gather(selectMarked))
 }
 
 // CommitRecords synchronously commits the given records and all earlier records
@@ -123,8 +122,8 @@ func (c *Consumer) MarkCommitRecords(rs ...*kgo.Record) {
 		return
 	}
 	for r := range highestPerLog(rs) {
-		if p := c.partition(r.Topic, r.Partition); p != nil && !p.markRecord(r) {
-			c.group.committer.logOldMark(p, r.Offset+1)
+		if p := c.partition(r.Topic, r.Partition); p != nil && !p.MarkRecord(r) {
+			c.group.committer.logOldMark(p.key(), r.Offset+1)
 		}
 	}
 }
@@ -140,34 +139,11 @@ func (c *Consumer) MarkCommitOffsets(offsets map[string]map[int32]kgo.EpochOffse
 	}
 	for topic, ps := range offsets {
 		for id, at := range ps {
-			if p := c.partition(topic, id); p != nil && !p.markOffset(at) {
-				c.group.committer.logOldMark(p, at.Offset)
+			if p := c.partition(topic, id); p != nil && !p.MarkOffset(at) {
+				c.group.committer.logOldMark(p.key(), at.Offset)
 			}
 		}
 	}
-}
-
-// markRecord marks the offset after r, unless it is ahead of the position. It returns
-// false if r belongs to a deleted topic.
-func (p *partition) markRecord(r *kgo.Record) bool {
-	p.lock()
-	defer p.unlock()
-	at, ok := p.commitOffsetLocked(r)
-	if ok {
-		p.group.tracker.SetMark(at, p.pos.Next)
-	}
-	return ok
-}
-
-// markOffset is like markRecord, but the offset may be ahead of the position.
-func (p *partition) markOffset(at kgo.EpochOffset) bool {
-	p.lock()
-	defer p.unlock()
-	old := p.isOldOffsetLocked(at.Offset)
-	if !old && p.group.tracker.CanMark(p.pos.Next) {
-		p.group.tracker.SetMark(at, math.MaxInt64)
-	}
-	return !old
 }
 
 // UncommittedOffsets returns the offsets that
@@ -176,7 +152,7 @@ func (c *Consumer) UncommittedOffsets() map[string]map[int32]kgo.EpochOffset {
 	if c.group == nil {
 		return nil
 	}
-	return c.group.committer.uncommitted().orNil()
+	return c.group.committer.gather(selectReturned).orNil()
 }
 
 // MarkedOffsets returns the offsets that [Consumer.CommitMarkedOffsets] would
@@ -185,7 +161,7 @@ func (c *Consumer) MarkedOffsets() map[string]map[int32]kgo.EpochOffset {
 	if !c.usesMarks() {
 		return nil
 	}
-	return c.group.committer.marked().orNil()
+	return c.group.committer.gather(selectMarked).orNil()
 }
 
 // CommittedOffsets returns the committed offsets of the assigned partitions, or
@@ -195,7 +171,5 @@ func (c *Consumer) CommittedOffsets() map[string]map[int32]kgo.EpochOffset {
 	if c.group == nil {
 		return nil
 	}
-	return c.group.committer.gather(func(p *partition) (kgo.EpochOffset, bool) {
-		return p.group.tracker.Committed(), p.group.tracker.Committed().Offset >= 0
-	}).orNil()
+	return c.group.committer.gather(selectCommitted).orNil()
 }

@@ -5,13 +5,13 @@ import (
 	"net"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
@@ -29,13 +29,20 @@ func commitRequestAt(at int64) *kmsg.OffsetCommitRequest {
 	return req
 }
 
+func groupConfig(t *testing.T) config {
+	t.Helper()
+	cfg, err := readConfig([]kgo.Opt{kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t")})
+	require.NoError(t, err)
+	return cfg
+}
+
 // A commit can wait for another commit or a rebalance, and be superseded
 // meanwhile.
 func TestDelayedCommitDoesNotRewind(t *testing.T) {
 	commit := func(offset int64) func(*partition) {
-		return func(p *partition) { p.recordCommit(kgo.EpochOffset{Epoch: -1, Offset: offset}, nil, 0) }
+		return func(p *partition) { p.RecordCommit(pendingOffset{}, kgo.EpochOffset{Epoch: -1, Offset: offset}, nil) }
 	}
-	seek := func(p *partition) { p.userSeekLocked(kgo.EpochOffset{Epoch: -1, Offset: 2}) }
+	seek := func(p *partition) { p.Seek(kgo.EpochOffset{Epoch: -1, Offset: 2}) }
 	tests := []struct {
 		name              string
 		interleave        func(*partition)
@@ -49,14 +56,15 @@ func TestDelayedCommitDoesNotRewind(t *testing.T) {
 		{"higher offset committed before explicit offset", commit(8), true, false, true},
 		{"seek before auto-commit", seek, false, true, false},
 		{"seek before manual commit", seek, false, false, true},
-		{"partition lost", func(p *partition) { p.revoke(true) }, true, false, false},
-		{"partition being revoked", func(p *partition) { p.revoke(false) }, false, true, true},
+		{"partition lost", func(p *partition) { p.Revoke(true) }, true, false, false},
+		{"partition being revoked", func(p *partition) { p.Revoke(false) }, false, true, true},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			c := newConsumer(config{group: "g"})
+			c := newConsumer(groupConfig(t))
 			p := c.ensurePartition("t", 0, kgoopt.Offset{Epoch: -1})
-			p.group.tracker.AddReturned(0, 9, 1, -1)
+			respond(c, p, batchtest.Log{batchtest.Data(0, 9)}.Partition(nil))
+			require.Equal(t, 10, c.take(0).NumRecords())
 			cr := &commitRequest{committer: &c.group.committer, auto: test.auto, offsets: pendingOffsets{
 				partitionKey{topic: "t"}: {p: p, at: kgo.EpochOffset{Epoch: -1, Offset: 5}, exact: test.exact},
 			}}
@@ -75,7 +83,7 @@ var oldTopicID, newTopicID = topicid.ID{1}, topicid.ID{2}
 // or only by passing aborted ones.
 func memberOfRecreatedTopic(t *testing.T, returned ...int32) *Consumer {
 	t.Helper()
-	c := newConsumer(config{group: "g", requestTimeout: time.Second})
+	c := newConsumer(groupConfig(t))
 	cl, err := kgo.NewClient(kgo.Dialer(func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }))
 	require.NoError(t, err)
 	t.Cleanup(cl.Close)
@@ -84,19 +92,20 @@ func memberOfRecreatedTopic(t *testing.T, returned ...int32) *Consumer {
 	for i, id := range []topicid.ID{oldTopicID, newTopicID} {
 		c.groupTopics.observe("t", id)
 		p := c.ensurePartition("t", int32(i), kgoopt.Offset{Epoch: -1})
-		p.topicID.Observe(id, time.Now())
-		p.pos.Next = 2
-		if slices.Contains(returned, p.id) {
-			p.group.tracker.BeginProcessing(kgo.EpochOffset{Epoch: -1})
-			p.group.tracker.AddReturned(0, 1, -1, -1)
+		p.ObserveTopicID(id)
+		part := batchtest.Log{batchtest.Data(0, 0).Txn(7), batchtest.Abort(1, 7)}.Partition(batchtest.Aborted(7, 0))
+		if slices.Contains(returned, int32(i)) {
+			part = batchtest.Log{batchtest.Data(0, 1)}.Partition(nil)
 		}
+		respond(c, p, part)
 	}
+	require.Equal(t, 2*len(returned), c.take(0).NumRecords())
 	return c
 }
 
 func TestOldOffsetIsNotCommittedUnderTheIDOfAnotherPartition(t *testing.T) {
 	cm := &memberOfRecreatedTopic(t, 0, 1).group.committer
-	cr := &commitRequest{committer: cm, offsets: cm.uncommitted()}
+	cr := &commitRequest{committer: cm, offsets: cm.gather(selectReturned)}
 	req := kmsg.NewPtrOffsetCommitRequest()
 	require.NoError(t, cr.preCommit(t.Context(), req, nil))
 	cr.stopTimer()

@@ -9,7 +9,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/rcconsumer/internal/cursor"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
@@ -94,31 +93,11 @@ func (cr *commitRequest) recordAccepted(req *kmsg.OffsetCommitRequest, resp *kms
 				po.p = cr.committer.c.partition(k.topic, k.partition)
 			}
 			if po.p != nil && accepted[k] {
-				po.p.recordCommit(kgo.EpochOffset{Epoch: rp.LeaderEpoch, Offset: rp.Offset}, rp.Metadata, po.moves)
+				po.p.RecordCommit(po, kgo.EpochOffset{Epoch: rp.LeaderEpoch, Offset: rp.Offset}, rp.Metadata)
 			}
 		}
 	}
 }
-
-func (p *partition) recordCommit(at kgo.EpochOffset, metadata *string, moves int) {
-	p.lock()
-	defer p.unlock()
-	p.group.committed(at, metadata, moves)
-	p.pos.Committed = at.Offset
-	if p.closed {
-		p.recordOriginLocked()
-	}
-}
-
-// commitAction is the result of the ownership check for one offset.
-type commitAction uint8
-
-const (
-	actionSend      commitAction = iota
-	actionReject                 // the partition was reassigned, or its assignment is not complete
-	actionRejectOld              // the offset belongs to a deleted topic
-	actionSkip                   // a later commit or a seek superseded the offset, or it was abandoned
-)
 
 // keepOwned removes rejected and superseded offsets from req.
 func (cr *commitRequest) keepOwned(req *kmsg.OffsetCommitRequest) {
@@ -150,44 +129,18 @@ func (cr *commitRequest) actionFor(k partitionKey, offset int64) commitAction {
 	switch {
 	case abandoned:
 		return actionSkip
-	case cr.verdicts.deleted(k.topic, po.topicID), topicid.Differ(po.topicID, cr.topicIDs[k.topic]), p.isOldOffset(offset):
+	case cr.verdicts.deleted(k.topic, po.topicID), topicid.Differ(po.topicID, cr.topicIDs[k.topic]), p != nil && p.IsOldOffset(offset):
 		return actionRejectOld
 	case !requested: // added by the application's kgo.PreCommitFnContext
 		return actionSend
 	case p != nil && p == po.p:
-		p.lock()
-		defer p.unlock()
-		return p.commitActionLocked(po, cr.auto)
+		return p.CheckCommit(po, cr.auto)
 	case c.cl.Context().Err() != nil:
 		return actionSend // kgo fails the commit because the client is closed
 	case p == nil && po.p == nil && !c.group.isSubscribed(k.topic):
 		return actionSend
 	default:
 		return actionReject
-	}
-}
-
-// isOldOffset is like isOldOffsetLocked. p may be nil.
-func (p *partition) isOldOffset(offset int64) bool {
-	if p == nil {
-		return false
-	}
-	p.lock()
-	defer p.unlock()
-	return p.isOldOffsetLocked(offset)
-}
-
-func (p *partition) commitActionLocked(po pendingOffset, auto bool) commitAction {
-	moved := po.moves != p.group.tracker.Moves()
-	switch {
-	case p.group.lost(), p.closed:
-		return actionReject
-	case !po.exact && p.cursor.State() == cursor.Initializing && p.group.pendingSeek == nil:
-		return actionReject // the group's offset is unknown, so the commit could rewind it
-	case moved && auto, !moved && !po.exact && p.group.tracker.WouldRewind(po.at):
-		return actionSkip
-	default:
-		return actionSend
 	}
 }
 
@@ -232,7 +185,7 @@ func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRe
 			rp := &t.Partitions[j]
 			po := cr.offsets[partitionKey{topic: t.Topic, partition: rp.Partition}]
 			if po.derived {
-				rp.Metadata = cmp.Or(po.p.metadataToKeep(rp.Offset), rp.Metadata)
+				rp.Metadata = cmp.Or(po.p.MetadataToKeep(rp.Offset), rp.Metadata)
 			}
 		}
 	}
@@ -298,19 +251,6 @@ func (cr *commitRequest) dropKgoRejections(req *kmsg.OffsetCommitRequest, resp *
 			resp.Topics = slices.Delete(resp.Topics, i, i+1)
 		}
 	}
-}
-
-// metadataToKeep returns the existing commit metadata if a commit of offset only
-// advances past markers and aborted data. kgo would not send such a commit, so
-// applications do not expect the metadata to change.
-func (p *partition) metadataToKeep(offset int64) *string {
-	p.lock()
-	defer p.unlock()
-	committed := p.group.tracker.Committed()
-	if committed.Offset >= 0 && offset >= committed.Offset && offset <= p.extendCommitLocked(committed).Offset {
-		return new(p.group.metadata)
-	}
-	return nil
 }
 
 // fillTopicNames restores the topic names, which OffsetCommit v10 responses omit.

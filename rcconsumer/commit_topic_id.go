@@ -158,19 +158,8 @@ func (v *commitVerifier) unconfirmed(pending pendingOffsets) pendingOffsets {
 	since := time.Now().Add(-maxTopicIDAge)
 	justVerified := v.verifiedAt.Get(v.c.monitor.Start).After(since)
 	return pending.filter(func(_ partitionKey, po pendingOffset) bool {
-		return po.topicID != topicid.None && (po.p == nil || !po.p.confirms(po.topicID, since, justVerified))
+		return po.topicID != topicid.None && (po.p == nil || !po.p.ConfirmsTopicID(po.topicID, since, justVerified))
 	})
-}
-
-// confirms reports whether the partition has evidence for id. A Fetch by name would not
-// have contradicted older evidence, so only another commit's check counts then.
-func (p *partition) confirms(id topicid.ID, since time.Time, justVerified bool) bool {
-	p.lockPassive()
-	defer p.unlock()
-	if p.topicID.ID() != id || p.topicID.Suspect() || p.topicID.Unconfirmed(since) {
-		return false
-	}
-	return justVerified || !p.topicID.Unguarded()
 }
 
 // sendsIDs reports whether the request will carry topic IDs.

@@ -117,7 +117,7 @@ func (cm *committer) commitStarts(ctx context.Context) {
 	if !cm.c.cfg.commitsStart() {
 		return
 	}
-	switch starts := cm.uncommittedStarts(); {
+	switch starts := cm.gather(selectStart); {
 	case cm.c.session == nil:
 		cm.autoCommit(ctx, starts)
 	case len(starts) > 0:
@@ -128,7 +128,7 @@ func (cm *committer) commitStarts(ctx context.Context) {
 // awaitStarts waits until run has tried to commit the start offsets, or ctx is done. A session
 // cannot abandon a commit, so it must not send one from a group callback.
 func (cm *committer) awaitStarts(ctx context.Context) {
-	if len(cm.uncommittedStarts()) == 0 {
+	if len(cm.gather(selectStart)) == 0 {
 		return
 	}
 	done := make(chan struct{})
@@ -147,10 +147,10 @@ func (cm *committer) awaitStarts(ctx context.Context) {
 func (cm *committer) commitStartsOnRevoke(ctx context.Context) {
 	pending := make(pendingOffsets)
 	if cm.c.cfg.commitsStart() && cm.c.session == nil {
-		maps.Copy(pending, cm.uncommittedStarts())
+		maps.Copy(pending, cm.gather(selectStart))
 	}
 	if mode := cm.c.cfg.commitMode; mode == commitManual || mode == commitMarks && cm.c.cfg.onRevoked != nil {
-		maps.Copy(pending, cm.uncommittedResets())
+		maps.Copy(pending, cm.gather(selectReset))
 	}
 	ctx, cancel := cm.limitOptional(ctx, pending, optionalCommitGrace)
 	defer cancel()
@@ -344,7 +344,7 @@ func (cm *committer) clearObsoleteFailure() {
 	if cm.c.session != nil && time.Since(streak.Last) <= monitor.FailureTTL { // an abort also leaves nothing to commit
 		return
 	}
-	if cm.c.group.hasSuccessor(streak.Err) || len(cm.uncommitted()) == 0 {
+	if cm.c.group.hasSuccessor(streak.Err) || len(cm.gather(selectReturned)) == 0 {
 		cm.failures.Reset()
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 	"example.com/readcommitted/rcconsumer/internal/notify"
@@ -67,16 +68,6 @@ type leaderSchedule struct {
 	verifyAt  time.Time
 }
 
-// refreshTarget is one partition of a refresh.
-type refreshTarget struct {
-	p          *partition
-	logVersion uint64 // the partition's value when the request was built
-	epoch      int32
-	end        int64     // the high watermark at that time
-	updatedAt  time.Time // of the end offsets, or when the partition started
-	verifyID   bool      // no Fetch confirms the topic ID, and ListOffsets has none
-}
-
 func newEndOffsetRefresher(c *Consumer) *endOffsetRefresher {
 	return &endOffsetRefresher{c: c, wake: make(chan struct{}, 1), leaders: make(map[int32]*leaderSchedule)}
 }
@@ -109,19 +100,10 @@ type refreshCandidates struct {
 // byLeader groups the partitions by leader.
 func (r *endOffsetRefresher) byLeader(now time.Time) map[int32]*refreshCandidates {
 	all := make(map[int32]*refreshCandidates)
+	confirmedSince := now.Add(-r.minAge()/2 - min(r.c.cfg.maxWait, fetchsched.MaxLongPoll))
 	for _, p := range r.c.allPartitions() {
-		p.lockPassive()
-		leader := p.leader
-		seen := later(p.pos.UpdatedAt, p.startedAt)
-		target := refreshTarget{p: p, logVersion: p.logVersion, epoch: p.leaderEpoch, end: p.pos.HighWatermark, updatedAt: seen}
-		if at := p.topicID.ConfirmedAt(); p.topicID.Unguarded() && at.Before(seen) {
-			seen = at
-		}
-		target.verifyID = p.topicID.Unguarded() || p.topicID.Unconfirmed(now.Add(-r.minAge()/2-min(r.c.cfg.maxWait, fetchsched.MaxLongPoll)))
-		if p.failures.fetch.Active() && !p.topicID.Unconfirmed(now.Add(-outageRefreshInterval)) {
-			target.verifyID = false // the failures cause enough Metadata requests
-		}
-		p.unlock()
+		target := p.EndOffsetsQuery(confirmedSince, now.Add(-outageRefreshInterval))
+		leader, seen := target.leader, target.seenAt
 		if leader == noLeader {
 			continue
 		}
@@ -181,11 +163,11 @@ func (r *endOffsetRefresher) refresh(ctx context.Context, leader int32, targets 
 	}
 	var firstErr error
 	for _, target := range targets {
-		failure := err
+		stable, high := lso[target.p.key()], hwm[target.p.key()]
+		failure := cmp.Or(err, stable.err, high.err)
 		if failure == nil {
-			failure = r.c.applyEndOffsets(target, sentAt, lso[target.p.key()], hwm[target.p.key()])
-		}
-		if failure != nil && isRetriable(failure) {
+			target.p.ApplyEndOffsets(target, sentAt, stable.offset, high.offset)
+		} else if isRetriable(failure) {
 			r.c.meta.refreshFailing(target.updatedAt) // no Fetch detects a leader change of a paused partition
 		}
 		firstErr = cmp.Or(firstErr, failure)
@@ -210,7 +192,7 @@ func (r *endOffsetRefresher) verifyTopicIDs(ctx context.Context, leader int32, t
 	var topics []string
 	for _, target := range targets {
 		if target.verifyID {
-			topics = append(topics, target.p.topic)
+			topics = append(topics, target.p.key().topic)
 		}
 	}
 	began := time.Now()
@@ -254,7 +236,7 @@ func (r *endOffsetRefresher) verifyAtLeader(ctx context.Context, leader int32, t
 func (r *endOffsetRefresher) listEndOffsets(ctx context.Context, leader int32, targets []refreshTarget) (lso, hwm listResults, err error) {
 	queries := make([]listQuery, 0, len(targets))
 	for _, target := range targets {
-		queries = append(queries, listQuery{key: target.p.key(), epoch: target.epoch, timestamp: timestampEnd})
+		queries = append(queries, listQuery{key: target.p.key(), epoch: target.epoch, timestamp: broker.Latest})
 	}
 	if lso, err = r.c.listOffsetsBackground(ctx, leader, isolationCommitted, queries); err == nil {
 		hwm, err = r.c.listOffsetsBackground(ctx, leader, isolationUncommitted, queries)
@@ -276,24 +258,4 @@ func (r *endOffsetRefresher) done(leader int32, sentAt time.Time, err error) {
 	}
 	l.notBefore = sentAt.Add(pause)
 	notify.Signal(r.wake)
-}
-
-// applyEndOffsets records refreshed end offsets, unless the partition's leader
-// or log changed during the request.
-func (c *Consumer) applyEndOffsets(target refreshTarget, sentAt time.Time, lso, hwm listedOffset) error {
-	for _, l := range []listedOffset{lso, hwm} {
-		if l.err != nil {
-			return l.err
-		}
-	}
-	p := target.p
-	p.lock()
-	if p.logVersion == target.logVersion {
-		before := p.positionLocked().CaughtUp()
-		p.events.lsoChanged = p.updateEndOffsetsLocked(target.epoch, -1, lso.offset, hwm.offset, time.Now())
-		p.pos.UpdatedAt = later(p.pos.UpdatedAt, sentAt) // the offsets may be as old as the request
-		p.events.moved = !before && p.positionLocked().CaughtUp()
-	}
-	p.unlock()
-	return nil
 }

@@ -1,7 +1,6 @@
 package rcconsumer
 
 import (
-	"context"
 	"errors"
 	"fmt"
 
@@ -129,10 +128,6 @@ func (e *AnomalyError) Error() string {
 		a.Topic, a.Partition, a.Offset, a.Kind, a.ProducerID, a.Detail)
 }
 
-// isRetriable reports whether err may be temporary. Such errors are retried
-// without being returned to the application.
-func isRetriable(err error) bool { return broker.IsRetriable(err) || errors.Is(err, context.Canceled) }
-
 func hasErrorCode(err error, codes ...*kerr.Error) bool {
 	for _, e := range codes {
 		if errors.Is(err, e) {
@@ -158,5 +153,27 @@ func isUnreadable(err error) bool {
 		errors.Is(err, kerr.CorruptMessage)
 }
 
-// errPartitionOmitted is retriable.
-var errPartitionOmitted = fmt.Errorf("partition %w", broker.ErrOmitted)
+// publicErrors implements partitionErrors.
+type publicErrors struct{}
+
+func (publicErrors) Batch(k partitionKey, leaderEpoch int32, cause error) error {
+	return batchError(k.topic, k.partition, leaderEpoch, cause)
+}
+
+func (publicErrors) OutOfRange(k partitionKey, offset, start, end int64) error {
+	return &OffsetOutOfRangeError{Topic: k.topic, Partition: k.partition, Offset: offset, Start: start, End: end}
+}
+
+func (publicErrors) Truncation(k partitionKey, offset int64, epoch int32) error {
+	return &LogTruncationError{Topic: k.topic, Partition: k.partition, Offset: offset, Epoch: epoch}
+}
+
+func (publicErrors) NoProgress(k partitionKey, offset int64, bytes int) error {
+	return &NoProgressError{Topic: k.topic, Partition: k.partition, Offset: offset, Bytes: bytes}
+}
+
+func (publicErrors) FetchVersion(got, need int16) error {
+	return &VersionError{Request: "Fetch", Got: got, Need: need}
+}
+
+func (publicErrors) Anomaly(a partitionAnomaly) error { return &AnomalyError{Anomaly: Anomaly(a)} }

@@ -14,29 +14,21 @@ func HoldsRanges(c *Consumer) bool {
 }
 
 // Evict drops a partition's buffered records, as memory pressure does.
-func Evict(c *Consumer, topic string, id int32) {
-	p := c.partition(topic, id)
-	p.lock()
-	defer p.unlock()
-	p.evictLocked()
-}
+func Evict(c *Consumer, topic string, id int32) { c.partition(topic, id).Evict() }
 
 // TopicsWithHistory returns the number of topics whose logs or IDs are remembered.
 func TopicsWithHistory(c *Consumer) int {
-	c.origins.mu.Lock()
-	logs := len(c.origins.logs)
-	c.origins.mu.Unlock()
-	return max(logs, len(c.groupTopics.names()))
+	return max(c.origins.Len(), len(c.groupTopics.names()))
 }
 
 // Parked returns the number of partitions that fetchers skip.
 func Parked(c *Consumer) (n int) {
-	for _, p := range c.allPartitions() {
-		p.lockPassive()
-		if p.parked != nil {
-			n++
-		}
-		p.unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, f := range c.fetchers {
+		f.mu.Lock()
+		n += f.parts.len() - f.active.len()
+		f.mu.Unlock()
 	}
 	return n
 }

@@ -143,34 +143,6 @@ func (pr *pacer) refreshed() {
 	}
 }
 
-// maxRequestGap is the time within which a partition with new records is requested again, unless
-// back pressure leaves it out.
-const maxRequestGap = 50 * time.Millisecond
-
-// leftOutLocked reports whether the partition has gone unwatched for a while. More may have been
-// written since.
-func (p *partition) leftOutLocked(now time.Time) bool {
-	return !p.unwatchedSince.IsZero() && now.Sub(p.unwatchedSince) >= maxRequestGap
-}
-
-// leaveOutLocked makes the end offsets outdated until a response has the partition.
-func (p *partition) leaveOutLocked() { p.unwatchedSince = time.Now().Add(-maxRequestGap) }
-
-// keepOutdatedLocked is for a partition that its fetcher's response will not refresh.
-func (p *partition) keepOutdatedLocked() {
-	if p.fetcher != nil && p.fetcher.pacer.outdated() {
-		p.leaveOutLocked()
-	}
-}
-
-// recordEndsLocked records that a response has the partition's end offsets.
-func (p *partition) recordEndsLocked(pr *partitionResponse) {
-	p.unwatchedSince = time.Time{}
-	if len(pr.part.RecordBatches) > 0 {
-		p.unwatchedSince = pr.received.Add(pr.othersTurns)
-	}
-}
-
 // othersTurns returns the time that the requests to all brokers take, if they share
 // kgo.MaxConcurrentFetches. Their end offsets can be no more recent than that.
 func (c *Consumer) othersTurns() time.Duration {
@@ -178,15 +150,6 @@ func (c *Consumer) othersTurns() time.Duration {
 		return 0
 	}
 	return time.Duration(c.activeFetchers()) * c.monitor.RoundTrip()
-}
-
-// outdatedLocked returns the value of Position.outdated.
-func (c *Consumer) outdatedLocked(p *partition) outdatedEnds {
-	responses := c.pacing.responses.Load()
-	if p.fetcher != nil && p.fetcher.pacer.outdated() || p.leftOutLocked(time.Now()) && !p.pauses.IsPaused(p.topic, p.id) {
-		return outdatedEnds{c, responses}
-	}
-	return outdatedEnds{}
 }
 
 // refreshEnds makes the end offsets current if at most that many records are left to read.
@@ -215,7 +178,10 @@ func (c *Consumer) anyEndsOutdated() bool {
 // atMostLeft reports whether no broker has a backlog, and at most that many records are buffered.
 func (c *Consumer) atMostLeft(records int64) bool {
 	for _, p := range c.allPartitions() {
-		left, backlog := p.recordsLeft()
+		if c.isPaused(p) {
+			continue
+		}
+		left, backlog := p.Buffered()
 		records -= left
 		if records < 0 || backlog {
 			return false
@@ -233,16 +199,6 @@ func (c *Consumer) canAwaitEnds(ctx context.Context) bool {
 	}
 	// Otherwise a request may have to wait for a slot, or for room in the buffer.
 	return c.cfg.maxConcurrent < 0 && c.budget.Buffered() < fetchsched.MinFullBytes
-}
-
-// recordsLeft returns the buffered records that polls can take, and whether the broker has more.
-func (p *partition) recordsLeft() (buffered int64, backlog bool) {
-	p.lockPassive()
-	defer p.unlock()
-	if p.pauses.IsPaused(p.topic, p.id) {
-		return 0, false
-	}
-	return p.queue.Records(), p.hasValidOffsetLocked() && p.cursor.ExpectsData(p.pos.end())
 }
 
 // maxEndsWait bounds how long an unresponsive broker delays one poll.

@@ -6,21 +6,11 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 )
 
-// A partition that is at its end offset in a fetch session is parked: the broker keeps
-// watching it, but plans and responses skip it. The work per Fetch then depends only on the
-// partitions that change.
-//
-// A parked partition misses one effect of the responses that omit it, their time, and gets
-// it when it is next locked. Code that may change it must also unpark it, so that the fetcher
-// cannot miss the change.
-
-// parkedPartition is a partition that its fetcher skips.
+// parkedPartition is an idle partition that the fetch session has, and that plans and responses skip.
 type parkedPartition struct {
-	f         *fetcher
-	target    fetchTarget // as the broker has it
-	freshness freshness
-	version   int16     // of the responses
-	seenAt    time.Time // the latest response that was applied to the partition
+	f      *fetcher
+	key    responseKey
+	target fetchTarget // as the broker has it
 }
 
 // parkedSet holds the parked partitions of a fetcher.
@@ -31,78 +21,50 @@ type parkedSet struct {
 	emptyAt   time.Time          // the latest such response without records
 
 	// Used only by the run goroutine. A change of the last three unparks all partitions.
-	byKey     map[partitionKey]*parkedPartition
+	byKey     map[responseKey]*parkedPartition
 	version   int16       // of the responses
 	limits    fetchLimits // of the requests
 	expiresAt time.Time   // the first deadline of a read replica; zero if none
 }
 
-// catchUpLocked applies the responses that have omitted the partition.
-func (pp *parkedPartition) catchUpLocked() {
-	f, p := pp.f, pp.target.p
-	f.mu.Lock()
-	omittedAt, emptyAt := f.parked.omittedAt, f.parked.emptyAt
-	f.mu.Unlock()
-	if !omittedAt.After(pp.seenAt) {
-		return
-	}
-	p.topicID.FetchSucceeded(pp.version <= maxVersionWithoutIDs, omittedAt)
-	switch {
-	case pp.freshness == fresh:
-		p.pos.UpdatedAt = later(p.pos.UpdatedAt, omittedAt)
-	case pp.freshness == freshIfEmpty && emptyAt.After(pp.seenAt):
-		p.pos.UpdatedAt = later(p.pos.UpdatedAt, emptyAt)
-	}
-	pp.seenAt = omittedAt
-}
-
-// parkIfIdleLocked parks the partition of pr if further omissions and plans would change
-// nothing. The caller holds the partition's lock and has handled pr.
-func (f *fetcher) parkIfIdleLocked(pr *partitionResponse) {
-	p, target := pr.target.p, *pr.target
-	if !pr.omitted || target.offset != pr.end(p.cfg.readUncommitted) || p.fetcher != f || p.cfg.preferLag != nil || !p.fetchedUntil.IsZero() {
-		return
-	}
-	var buffer [1]fetchTarget
-	next := fetchPlan{Plan: fetchsched.NewPlan(pr.received, fetchsched.AllPartitions, false), targets: buffer[:0]}
-	p.addToPlanLocked(f.id, pr.received, &next)
-	if len(next.targets) == 0 || !next.targets[0].sameRequest(&target) || !next.Idle() || next.omitRack {
-		return
-	}
-	key := target.key(pr.Version)
+// Park implements partitionFetcher. The run goroutine calls it, while it handles a response.
+func (f *fetcher) Park(target fetchTarget, version int16, replicaDeadline time.Time) partitionParking {
+	key := keyOfTarget(version, &target)
 	if f.parked.byKey[key] != nil { // an earlier assignment of the partition is being closed
-		return
+		return nil
 	}
 	target.handled = false
-	p.parked = &parkedPartition{
-		f: f, target: target, freshness: pr.freshness(p.cfg.readUncommitted), version: pr.Version, seenAt: pr.received,
-	}
-	f.parked.byKey[key] = p.parked
-	if target.fromFollower && (f.parked.expiresAt.IsZero() || p.readReplica.Deadline().Before(f.parked.expiresAt)) {
-		f.parked.expiresAt = p.readReplica.Deadline()
+	pp := &parkedPartition{f: f, key: key, target: target}
+	f.parked.byKey[key] = pp
+	if !replicaDeadline.IsZero() && (f.parked.expiresAt.IsZero() || replicaDeadline.Before(f.parked.expiresAt)) {
+		f.parked.expiresAt = replicaDeadline
 	}
 	f.session.Keep(target.cached)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.active.remove(p)
+	f.active.remove(target.p)
+	return pp
 }
 
-func (f *fetcher) unpark(pp *parkedPartition) {
+// Omissions implements partitionParking.
+func (pp *parkedPartition) Omissions() (omittedAt, emptyAt time.Time) {
+	pp.f.mu.Lock()
+	defer pp.f.mu.Unlock()
+	return pp.f.parked.omittedAt, pp.f.parked.emptyAt
+}
+
+// Unpark implements partitionParking.
+func (pp *parkedPartition) Unpark() {
+	f := pp.f
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.active.add(pp.target.p)
 	f.parked.unparked = append(f.parked.unparked, pp)
 }
 
-// unpark makes the next plan visit the partition.
-func (p *partition) unpark() {
-	p.lock()
-	p.unlock()
-}
-
 func (f *fetcher) unparkAll() {
 	for _, pp := range f.parked.byKey {
-		pp.target.p.unpark()
+		pp.target.p.Unpark()
 	}
 	f.parked.expiresAt = time.Time{}
 }
@@ -124,7 +86,7 @@ func (f *fetcher) takeUnparkedLocked() []*parkedPartition {
 	unparked := f.parked.unparked
 	f.parked.unparked = nil
 	for _, pp := range unparked {
-		delete(f.parked.byKey, pp.target.key(pp.version))
+		delete(f.parked.byKey, pp.key)
 		f.session.Release(pp.target.cached)
 	}
 	return unparked
@@ -139,8 +101,8 @@ func (f *fetcher) unparkListed(r *fetchResponse) {
 	}
 	for _, t := range r.Topics {
 		for i := range t.Partitions {
-			if pp := f.parked.byKey[responseKey(r.Version, t.Topic, t.TopicID, t.Partitions[i].Partition)]; pp != nil {
-				pp.target.p.unpark()
+			if pp := f.parked.byKey[keyInResponse(r.Version, t.Topic, t.TopicID, t.Partitions[i].Partition)]; pp != nil {
+				pp.target.p.Unpark()
 			}
 		}
 	}
@@ -152,8 +114,8 @@ func (f *fetcher) unparkListed(r *fetchResponse) {
 	if r.ThrottleMillis > 0 { // a broker that throttles omits every partition
 		return
 	}
-	f.parked.omittedAt = r.received
-	if r.totalBytes == 0 {
-		f.parked.emptyAt = r.received
+	f.parked.omittedAt = r.info.received
+	if r.info.totalBytes == 0 {
+		f.parked.emptyAt = r.info.received
 	}
 }

@@ -37,30 +37,9 @@ func (f *fetcher) snapshot(now time.Time) fetchsched.Snapshot {
 		EndsOutdated: f.pacer.outdated(),
 	}
 	if snap.Buffer.AnyPaused && snap.BufferFull() != "" { // this visits every partition
-		snap.Buffer.OnlyPaused = !slices.ContainsFunc(f.partitions(), (*partition).pollable)
+		snap.Buffer.OnlyPaused = !slices.ContainsFunc(f.partitions(), (*partition).Pollable)
 	}
 	return snap
-}
-
-func (p *partition) snapshotLocked(now time.Time) fetchsched.Partition {
-	backlog := p.cursor.ExpectsData(p.pos.end())
-	endAwaited := p.cfg.returnOnProgress && p.pos.end() < 0 || !backlog && p.leftOutLocked(now)
-	return fetchsched.Partition{
-		Backlog:         backlog,
-		EndUnknown:      p.pos.end() < 0,
-		Live:            p.liveLocked(),
-		Buffered:        p.queue.Deliverable(),
-		Full:            !p.hasRoomLocked(),
-		BackoffUntil:    p.cursor.BackoffUntil(),
-		Probe:           p.cursor.ProbeDue(),
-		ResponseAwaited: p.mustConfirmStartLocked() || endAwaited,
-		BatchBytes:      p.extent.BatchBytes(),
-	}
-}
-
-// liveLocked reports whether the partition is caught up, or lacks only a few records.
-func (p *partition) liveLocked() bool {
-	return !p.cursor.ExpectsData(p.pos.end() - fetchsched.LiveOffsets(p.extent.Estimate(1)))
 }
 
 // bufferedResponses counts the buffered responses of a broker.

@@ -34,7 +34,7 @@ type fetcher struct {
 	wake chan struct{}      // capacity 1
 
 	mu sync.Mutex
-	// parts holds exactly the partitions whose fetcher field is this one.
+	// parts holds exactly the partitions that are routed to this fetcher.
 	parts partitionList
 	// active holds the parts that are not parked, in fetch order.
 	active partitionList
@@ -69,7 +69,7 @@ type fetcher struct {
 }
 
 func newFetcher(c *Consumer, id int32) *fetcher {
-	f := &fetcher{c: c, id: id, wake: make(chan struct{}, 1), parked: parkedSet{byKey: make(map[partitionKey]*parkedPartition)}}
+	f := &fetcher{c: c, id: id, wake: make(chan struct{}, 1), parked: parkedSet{byKey: make(map[responseKey]*parkedPartition)}}
 	f.ahead.init(f)
 	f.pacer.c = c
 	return f
@@ -88,7 +88,8 @@ func (f *fetcher) add(p *partition) {
 	f.mu.Unlock()
 }
 
-func (f *fetcher) remove(p *partition) {
+// Remove implements partitionFetcher.
+func (f *fetcher) Remove(p *partition) {
 	f.mu.Lock()
 	f.active.remove(p)
 	f.parts.remove(p)
@@ -97,6 +98,12 @@ func (f *fetcher) remove(p *partition) {
 	}
 	f.mu.Unlock()
 }
+
+// EndsOutdated implements partitionFetcher.
+func (f *fetcher) EndsOutdated() bool { return f.pacer.outdated() }
+
+// OutdateEnds implements partitionFetcher.
+func (f *fetcher) OutdateEnds() { f.pacer.outdate() }
 
 func (f *fetcher) hasPartitions() bool {
 	f.mu.Lock()
@@ -260,8 +267,12 @@ func (f *fetcher) send(
 	f.countBuffered(lease, pl.Scope())
 	defer lease.Release()
 	err = f.receive(&fetchResponse{
-		FetchResponse: resp, plan: pl, broker: f.id, lease: lease, maxBytes: req.MaxBytes.Value, received: result.EndedAt,
-		incremental: session != nil && !session.IsFull(), aheadLimits: f.c.deps.aheadLimits(), othersTurns: f.c.othersTurns(),
+		FetchResponse: resp, plan: pl, incremental: session != nil && !session.IsFull(),
+		info: responseInfo{
+			Version: resp.Version, fetcher: f, broker: f.id, lease: lease, maxBytes: req.MaxBytes.Value, probe: pl.Probe(),
+			received: result.EndedAt, totalBytes: recordBytes(resp), othersTurns: f.c.othersTurns(),
+			aheadLimits: f.c.aheadLimits(), knownBrokers: f.c.listedBrokers(),
+		},
 	}, &result)
 	if err == nil && session != nil {
 		f.updateSession(pl, resp)
@@ -281,15 +292,15 @@ func (f *fetcher) receive(r *fetchResponse, result *fetchsched.Result) error {
 	f.failures.Reset()
 	f.ahead.startIfEarned()
 	result.Outcome = fetchsched.Handled
-	f.handleResponse(r, result)
-	if r.buffered {
-		f.pacer.received(r.lease, r.plan.HasBacklog())
+	buffered, samples := f.handleResponse(r, result)
+	if buffered {
+		f.pacer.received(r.info.lease, r.plan.HasBacklog())
 	}
-	if (r.ThrottleMillis == 0 || r.totalBytes > 0) && !r.plan.Probe() { // otherwise it says nothing about the other partitions
+	if (r.ThrottleMillis == 0 || r.info.totalBytes > 0) && !r.plan.Probe() { // otherwise it says nothing about the other partitions
 		f.pacer.refreshed()
 	}
-	result.Bytes = int64(r.totalBytes)
-	result.QuotaPause = f.ahead.observe(r, result.EndedAt.Sub(result.SentAt))
+	result.Bytes = int64(r.info.totalBytes)
+	result.QuotaPause = f.ahead.observe(r, samples, result.EndedAt.Sub(result.SentAt))
 	return nil
 }
 
@@ -379,7 +390,7 @@ func (f *fetcher) handleFailure(err error) {
 	if isUnreachable(err) {
 		f.c.monitor.RequestFailed(err)
 	}
-	f.fallBackToLeader(err)
+	f.fallBackToLeader()
 	err = fmt.Errorf("fetch from broker %d: %w", f.id, err)
 	if f.logLimiter.Allow(err, now) {
 		f.c.report.fetchError("", -1, err)
@@ -440,7 +451,15 @@ func (f *fetcher) handleThrottle(d time.Duration) {
 		f.c.report.log(kgo.LogLevelInfo, "broker is throttling fetches", "broker", f.id, "throttle", d)
 	}
 	if d >= readreplica.IdleTimeout {
-		f.fallBackToLeader(fmt.Errorf("throttled for %v", d))
+		f.fallBackToLeader()
+	}
+}
+
+// fallBackToLeader reroutes the partitions that use this broker as a follower to their leaders.
+// The caller reports the reason once for the broker.
+func (f *fetcher) fallBackToLeader() {
+	for _, p := range f.partitions() {
+		p.FallBackToLeader(func(follower int32) bool { return follower == f.id }, nil)
 	}
 }
 

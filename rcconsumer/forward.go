@@ -157,12 +157,8 @@ func (c *Consumer) ForceMetadataRefresh() {
 // -1 if the leader is unknown.
 func (c *Consumer) PartitionLeader(topic string, partition int32) (leader, leaderEpoch int32, err error) {
 	if p := c.partition(topic, partition); p != nil {
-		p.lockPassive()
-		leader = p.leader
-		leaderEpoch = p.leaderEpoch
-		p.unlock()
-		if leader != noLeader {
-			return leader, leaderEpoch, nil
+		if s := p.Snapshot(); s.Leader != noLeader {
+			return s.Leader, s.LeaderEpoch, nil
 		}
 	}
 	for _, cl := range c.kgoClients() {

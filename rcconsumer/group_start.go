@@ -2,16 +2,13 @@ package rcconsumer
 
 import (
 	"context"
-	"fmt"
 	"slices"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer/internal/committrack"
-	"example.com/readcommitted/rcconsumer/internal/cursor"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
@@ -136,11 +133,10 @@ func (g *group) startFetching(ctx context.Context, offsets map[string]map[int32]
 // SetOffsets restarts them.
 func (g *group) stopUninitialized(starts map[partitionKey]groupStart) {
 	for _, p := range g.c.allPartitions() {
-		if _, fetched := starts[p.key()]; !fetched {
-			p.recordMissingGroupOffset()
-		}
-		if p.initialize(kgoopt.Offset{At: kgoopt.AwaitSeek}, groupStart{commit: groupCommit{at: committrack.NoOffset}}) {
-			g.c.route(p)
+		if _, fetched := starts[p.key()]; fetched {
+			p.StopUninitialized(nil)
+		} else {
+			p.StopUninitialized(errNoGroupOffset)
 		}
 	}
 }
@@ -152,13 +148,13 @@ func (g *group) startPartition(k partitionKey, o kgo.Offset, s groupStart) {
 	start := kgoopt.ParseOffset(o)
 	start.Stored = s.commit.at.Offset >= 0 || o != s.offset
 	p := g.addPartition(k.topic, k.partition)
-	if !p.initialize(start, s) { // already active
+	if !p.Initialize(start, s.commit, s.recreated) { // already active
 		c.release(p)
 		p = g.addPartition(k.topic, k.partition)
-		p.initialize(start, s)
+		p.Initialize(start, s.commit, s.recreated)
 	}
 	if g.pollTimer.dropped(k.topic) { // assigned before the expiry reached the coordinator
-		p.revoke(true)
+		p.Revoke(true)
 	}
 	c.checkTopicID(p, s.topicID) // the offset is valid in this topic only
 	c.route(p)
@@ -168,45 +164,4 @@ func (g *group) startPartition(k partitionKey, o kgo.Offset, s groupStart) {
 // necessary.
 func (g *group) addPartition(topic string, id int32) *partition {
 	return g.c.ensurePartition(topic, id, kgoopt.Offset{At: kgoopt.AwaitGroup})
-}
-
-// initialize sets the start offset of a newly assigned partition. A pending seek
-// takes precedence. It returns false if the partition is already initialized.
-func (p *partition) initialize(start kgoopt.Offset, s groupStart) bool {
-	p.lock()
-	defer p.unlock()
-	if p.cursor.State() != cursor.Initializing {
-		return false
-	}
-	p.cursor.AwaitReset()
-	p.startedAt = time.Now()
-	p.pos.Committed = s.commit.at.Offset
-	at, exact := start.Exact()
-	p.group.initialize(s.commit, exact && at == s.commit.at.Offset)
-	switch {
-	case p.group.pendingSeek != nil:
-		p.userSeekLocked(*p.group.pendingSeek)
-	case start.At == kgoopt.AtCommitted:
-		p.stopWithErrorLocked(fmt.Errorf("topic %s partition %d: %w", p.topic, p.id, errNoCommittedOffset))
-		p.repeatStopErrorLocked()
-	case s.recreated && start.NoReset && !start.Stored:
-		p.stopRecreatedLocked()
-	case start.At == kgoopt.AwaitSeek:
-		p.cursor.Stop()
-	default:
-		p.startAtLocked(start)
-		p.reset.recreated = s.recreated && !start.Stored
-		p.reset.from = -1
-	}
-	return true
-}
-
-// recordMissingGroupOffset records, for Health, that OffsetFetch failed for the
-// partition.
-func (p *partition) recordMissingGroupOffset() {
-	p.lock()
-	defer p.unlock()
-	if p.cursor.State() == cursor.Initializing && p.group.pendingSeek == nil {
-		p.failures.stopped.Fail(errNoGroupOffset, time.Now())
-	}
 }

@@ -218,7 +218,7 @@ func (g *group) purge(topics []string) {
 	g.pollTimer.unsubscribe(topics)
 	for _, topic := range topics {
 		for _, p := range g.c.partitionsOf(topic) {
-			p.revoke(false)
+			p.Revoke(false)
 		}
 	}
 	g.c.updateSubscription(func(s *subscription.State) []*partition {

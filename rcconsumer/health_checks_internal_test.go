@@ -10,44 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
-	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
 )
-
-func findingsOf(p *partition) findings {
-	fs := make(findings)
-	p.lock()
-	defer p.unlock()
-	p.checkHealthLocked(time.Now(), false, time.Time{}, fs)
-	return fs
-}
-
-// An incremental response omits a partition only if it has no error.
-func TestUnchangedPartitionClearsFetchFailure(t *testing.T) {
-	p := newPartition(&partitionDeps{dispatch: func(*partition, pendingEvents) {}, cfg: &config{ownOptions: ownOptions{stableInterval: time.Second}}}, "t", 0, kgoopt.Offset{At: 0, Epoch: -1})
-	p.lock()
-	p.retryLocked(errPartitionOmitted)
-	p.unlock()
-	require.True(t, findingsOf(p).has(CauseFetch))
-	p.lock()
-	p.handleResponseLocked(omittedResponse(p, 0, 0), nil)
-	p.unlock()
-	require.Empty(t, findingsOf(p))
-}
-
-func TestRevokedPartitionHasNoFindings(t *testing.T) {
-	p := newPartition(&partitionDeps{dispatch: func(*partition, pendingEvents) {}, cfg: &config{ownOptions: ownOptions{stableInterval: time.Second}}}, "t", 0, kgoopt.Offset{At: 0, Epoch: -1})
-	p.lock()
-	p.retryLocked(errPartitionOmitted)
-	p.stopWithErrorLocked(errPartitionOmitted)
-	p.unlock()
-	require.True(t, findingsOf(p).has(CauseStopped))
-	require.Len(t, findingsOf(p), 1, "a stopped partition reports no fetch failure")
-	p.budget = fetchbuf.NewBudget(1, -1)
-	p.revoke(false)
-	require.Empty(t, findingsOf(p))
-}
 
 // kgo stops dialing seeds once it knows a broker, so no successful dial would
 // clear the failure.
@@ -163,7 +127,6 @@ func TestOffsetFetchWaitSpansRetries(t *testing.T) {
 
 func TestHealthTrackingDoesNotAllocate(t *testing.T) {
 	mon, f := monitor.New(func() {}), newFetcher(nil, 1)
-	p := new(partition)
 	c := new(Consumer)
 	allocs := testing.AllocsPerRun(1000, func() {
 		mon.OnBrokerWrite(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
@@ -171,8 +134,6 @@ func TestHealthTrackingDoesNotAllocate(t *testing.T) {
 		f.beginRequest(time.Second)
 		f.endRequest()
 		f.failures.Reset()
-		p.failures.fetch.Reset()
-		p.updateHeldSinceLocked(true, mon.Start)
 		c.activity.yield()
 	})
 	require.Zero(t, allocs)

@@ -4,11 +4,8 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"sync"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-
-	"example.com/readcommitted/internal/pass"
 )
 
 // Hook is a value that implements at least one hook interface of this package or
@@ -113,51 +110,10 @@ func implements[T any, H any](hooks []H) bool {
 }
 
 // reporter sends the consumer's events to the logger and hooks.
-type reporter struct {
-	cfg *config
-	// wantsRecords is set if a hook observes buffered or unbuffered records.
-	wantsRecords bool
-	// wantsAborted is set if a hook implements HookAbortedBatch.
-	wantsAborted bool
-	// wantsRead is set if a hook implements kgo.HookFetchBatchRead.
-	wantsRead bool
-
-	hookWG sync.WaitGroup // goroutines started by discardRecords
-}
-
-func newReporter(cfg *config) *reporter {
-	listen := implements[kgo.HookFetchRecordBuffered](cfg.kgoHooks) || implements[kgo.HookFetchRecordUnbuffered](cfg.kgoHooks)
-	return &reporter{
-		cfg: cfg, wantsRecords: listen,
-		wantsAborted: implements[HookAbortedBatch](cfg.hooks),
-		wantsRead:    implements[kgo.HookFetchBatchRead](cfg.kgoHooks),
-	}
-}
+type reporter struct{ cfg *config }
 
 func (r *reporter) pollStart(ctx context.Context) {
 	eachHook(r.cfg.kgoHooks, func(h kgo.HookPollStart) { h.OnPollStart(ctx) })
-}
-
-func (r *reporter) buffered(records []*kgo.Record) {
-	eachHook(r.cfg.kgoHooks, func(h kgo.HookFetchRecordBuffered) {
-		for _, rec := range records {
-			h.OnFetchRecordBuffered(rec)
-		}
-	})
-}
-
-func (r *reporter) unbuffered(records []*kgo.Record, polled bool) {
-	eachHook(r.cfg.kgoHooks, func(h kgo.HookFetchRecordUnbuffered) {
-		for _, rec := range records {
-			h.OnFetchRecordUnbuffered(rec, polled)
-		}
-	})
-}
-
-// batchRead reports a decoded batch to kgo's hooks. Dropped batches are not
-// reported, because their decompressed size is unknown: see Stats.
-func (r *reporter) batchRead(broker kgo.BrokerMetadata, topic string, partition int32, m kgo.FetchBatchMetrics) {
-	eachHook(r.cfg.kgoHooks, func(h kgo.HookFetchBatchRead) { h.OnFetchBatchRead(broker, topic, partition, m) })
 }
 
 func (r *reporter) anomaly(a Anomaly) {
@@ -191,16 +147,6 @@ func (r *reporter) log(level kgo.LogLevel, msg string, keyvals ...any) {
 	case r.enabled(level):
 		r.cfg.logger.Log(level, msg, keyvals...)
 	}
-}
-
-// discardRecords disposes of decoded records that no poll returns. As in kgo,
-// hooks get them on another goroutine, and may keep or recycle them.
-func (r *reporter) discardRecords(records []*kgo.Record) {
-	if len(records) > 0 && r.wantsRecords {
-		r.hookWG.Go(func() { r.unbuffered(records, false) })
-		return
-	}
-	pass.Recycle(records)
 }
 
 func slogLevel(l kgo.LogLevel) slog.Level {

@@ -6,43 +6,7 @@ import (
 	"fmt"
 
 	"example.com/readcommitted/internal/broker"
-	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
-
-// Special timestamps of ListOffsets.
-const (
-	timestampEnd    = broker.Latest
-	timestampStart  = broker.Earliest
-	timestampNewest = broker.MaxTimestamp
-)
-
-// listedOffset is the result of a listQuery.
-type listedOffset struct {
-	offset    int64
-	epoch     int32
-	timestamp int64
-	err       error
-}
-
-// plus adds n to the offset and clears the epoch, which no longer applies.
-func (l listedOffset) plus(n int64) listedOffset {
-	if n != 0 {
-		l.offset = kgoopt.SaturatingAdd(l.offset, n)
-		l.epoch = -1
-	}
-	return l
-}
-
-// clamp limits the offset to [lo, hi].
-func (l listedOffset) clamp(lo, hi listedOffset) listedOffset {
-	if l.offset > hi.offset {
-		l = hi
-	}
-	if l.offset < lo.offset {
-		l = lo
-	}
-	return l
-}
 
 // Isolation levels on the wire.
 const (
@@ -74,7 +38,7 @@ func (c *Consumer) listOffsetsBackground(ctx context.Context, leader int32, isol
 func (c *Consumer) listOffsets(ctx context.Context, leader int32, isolation int8, queries []listQuery) (listResults, error) {
 	sent := make([]broker.OffsetQuery, len(queries))
 	for i, q := range queries {
-		sent[i] = broker.OffsetQuery{TopicPartition: q.key.topicPartition(), LeaderEpoch: q.epoch, Timestamp: q.timestamp}
+		sent[i] = broker.OffsetQuery{TopicPartition: topicPartition(q.key), LeaderEpoch: q.epoch, Timestamp: q.timestamp}
 	}
 	listed, throttle, err := broker.ListOffsets(ctx, c.cl.Broker(int(leader)), isolation, sent)
 	if old, ok := errors.AsType[*broker.VersionError](err); ok {
@@ -88,17 +52,17 @@ func (c *Consumer) listOffsets(ctx context.Context, leader int32, isolation int8
 	for i, l := range listed {
 		key := queries[i].key
 		if l.Err != nil {
-			l.Err = key.listError(l.Err)
+			l.Err = listError(key, l.Err)
 		}
 		results[key] = listedOffset{offset: l.Offset, epoch: l.LeaderEpoch, timestamp: l.Timestamp, err: l.Err}
 	}
 	return results, nil
 }
 
-func (k partitionKey) topicPartition() broker.TopicPartition {
+func topicPartition(k partitionKey) broker.TopicPartition {
 	return broker.TopicPartition{Topic: k.topic, Partition: k.partition}
 }
 
-func (k partitionKey) listError(err error) error {
+func listError(k partitionKey, err error) error {
 	return fmt.Errorf("topic %s partition %d: list offsets: %w", k.topic, k.partition, err)
 }

@@ -1,12 +1,7 @@
 package rcconsumer
 
 import (
-	"maps"
-	"slices"
-	"sync"
 	"time"
-
-	"example.com/readcommitted/internal/pass"
 )
 
 // Metrics is the result of [Consumer.Metrics]. Later versions may add fields to
@@ -51,97 +46,24 @@ func (c *Consumer) Metrics() Metrics {
 	m := Metrics{LastDelivery: c.activity.lastDelivery()}
 	open := c.ctx.Err() == nil
 	for _, p := range c.allPartitions() {
-		p.lockPassive()
-		p.flushTotalsLocked()
-		if open && !p.group.revoked() && !p.closed {
-			m.Partitions = append(m.Partitions, p.metricsLocked(time.Now()))
+		p.FlushTotals()
+		if s := p.Snapshot(); open && !s.Revoked && !s.Closed {
+			m.Partitions = append(m.Partitions, metricsOf(p.key(), &s, time.Now()))
 		}
-		p.unlock()
 	}
-	m.Topics, m.Anomalies = c.totals.snapshot()
-	return m
-}
-
-func (p *partition) metricsLocked(now time.Time) PartitionMetrics {
-	m := PartitionMetrics{PartitionLag: p.lagLocked(now)}
-	if !p.heldSince.IsZero() {
-		m.HeldBackFor = now.Sub(p.heldSince)
+	topics, anomalies := c.totals.snapshot()
+	m.Anomalies = anomalies
+	m.Topics = make(map[string]TopicTotals, len(topics))
+	for topic, totals := range topics {
+		m.Topics[topic] = TopicTotals(totals)
 	}
 	return m
 }
 
-// flushTotalsLocked adds the deliveries since its last call to the totals. It
-// runs when they are read and when the partition closes, which spares polls a
-// shared counter.
-func (p *partition) flushTotalsLocked() {
-	p.totals.addDelivered(p.topic, p.stats.DeliveredRecords-p.flushed.DeliveredRecords, p.stats.DeliveredBytes-p.flushed.DeliveredBytes)
-	p.flushed = p.stats
-}
-
-// totals holds the counters that outlive partitions.
-type totals struct {
-	mu        sync.Mutex
-	topics    map[string]TopicTotals
-	anomalies map[string]int64
-}
-
-func newTotals() *totals {
-	return &totals{
-		topics:    make(map[string]TopicTotals),
-		anomalies: map[string]int64{"missing": 0, "contradicted": 0, "duplicate": 0, "leaked": 0},
+func metricsOf(k partitionKey, s *partitionSnapshot, now time.Time) PartitionMetrics {
+	m := PartitionMetrics{PartitionLag: lagOf(k, s, now)}
+	if !s.HeldSince.IsZero() {
+		m.HeldBackFor = now.Sub(s.HeldSince)
 	}
-}
-
-func (t *totals) addDelivered(topic string, records, bytes int64) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	sum := t.topics[topic]
-	sum.DeliveredRecords += records
-	sum.DeliveredBytes += bytes
-	t.topics[topic] = sum
-}
-
-func (t *totals) addScan(topic string, res *pass.Result) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	sum := t.topics[topic]
-	sum.AbortedRecords += res.Counts.AbortedRecords
-	sum.CommitMarkers += res.Markers.Commit
-	sum.AbortMarkers += res.Markers.Abort
-	t.topics[topic] = sum
-	for _, a := range res.Anomalies {
-		t.anomalies[a.Kind.String()]++
-	}
-}
-
-func (t *totals) names() []string {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return slices.DeleteFunc(slices.Collect(maps.Keys(t.topics)), func(topic string) bool { return topic == "" })
-}
-
-// forget moves the counters of topics to the entry without a name.
-func (t *totals) forget(topics map[string]bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for topic := range topics {
-		old, ok := t.topics[topic]
-		if !ok {
-			continue
-		}
-		sum := t.topics[""]
-		sum.DeliveredRecords += old.DeliveredRecords
-		sum.DeliveredBytes += old.DeliveredBytes
-		sum.AbortedRecords += old.AbortedRecords
-		sum.CommitMarkers += old.CommitMarkers
-		sum.AbortMarkers += old.AbortMarkers
-		t.topics[""] = sum
-		delete(t.topics, topic)
-	}
-}
-
-func (t *totals) snapshot() (map[string]TopicTotals, map[string]int64) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return maps.Clone(t.topics), maps.Clone(t.anomalies)
+	return m
 }

@@ -352,7 +352,7 @@ func (c *Consumer) OptValues(opt any) []any {
 	case "FetchMaxPartitionBytes":
 		return []any{c.limits.get().partition}
 	case "ReadAheadConnections": // the default depends on the limits
-		return []any{c.deps.aheadConnections()}
+		return []any{c.aheadConnections()}
 	default:
 		return c.cfg.optionSource.OptValues(name)
 	}

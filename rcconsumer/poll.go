@@ -25,13 +25,7 @@ type pollQueue struct {
 	changed    notify.Broadcaster // wakes blocked polls
 }
 
-// notifyPolls queues a ready partition or records that its position moved, and
-// wakes blocked polls.
-func (c *Consumer) notifyPolls(p *partition, ready, moved bool) {
-	c.pollQueue.notify(p, ready, false, moved)
-}
-
-// notify is like notifyPolls, and queues a ready partition as live if that is set.
+// notify queues a ready partition or records that its position moved, and wakes blocked polls.
 func (q *pollQueue) notify(p *partition, ready, live, moved bool) {
 	if !ready && !moved {
 		return
@@ -119,27 +113,44 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 	if first := ctx != nil && c.activity.count() == 0; takeFlag(&c.pacing.looked) || first {
 		c.refreshEnds(ctx, int64(c.cfg.pollLimit(maxRecords).Records))
 	}
+	var fetches kgo.Fetches
+	err := c.pollUntil(ctx, func() (done bool) {
+		fetches = c.groupErrors()
+		if len(fetches) > 0 {
+			return true
+		}
+		c.gated(false, func() bool {
+			fetches = c.take(maxRecords)
+			delivered = !fetches.Empty()
+			return delivered
+		})
+		moved := c.cfg.returnOnProgress && c.pollQueue.takeMoved() // also cleared by a poll that returns records
+		answered := takeFlag(&c.pacing.answered)
+		return len(fetches) > 0 || moved || answered
+	})
+	if err != nil {
+		return kgo.NewErrFetch(err)
+	}
+	return fetches
+}
+
+// pollUntil calls try whenever there may be new work, until it is done. With a nil context it calls
+// it once. It fails if ctx is done or the consumer is closed.
+func (c *Consumer) pollUntil(ctx context.Context, try func() (done bool)) error {
 	for {
 		changed := c.pollQueue.changed.Wait()
 		if c.ctx.Err() != nil {
-			return kgo.NewErrFetch(kgo.ErrClientClosed)
+			return kgo.ErrClientClosed
 		}
-		if errs := c.groupErrors(); len(errs) > 0 {
-			return errs
-		}
-		fetches := c.takeGated(maxRecords)
-		moved := c.cfg.returnOnProgress && c.pollQueue.takeMoved() // also cleared by a poll that returns records
-		answered := takeFlag(&c.pacing.answered)
-		if len(fetches) > 0 || moved || answered {
-			delivered = !fetches.Empty()
-			return fetches
+		if try() {
+			return nil
 		}
 		if ctx == nil {
 			c.recordEmptyPoll()
 			return nil
 		}
 		if err := c.awaitChange(ctx, changed); err != nil {
-			return kgo.NewErrFetch(err)
+			return err
 		}
 	}
 }
@@ -209,13 +220,13 @@ func (q *pollQueue) finishTake(polled []polledPartition, inGroup bool) []kgo.Fet
 	defer q.mu.Unlock()
 	for i := range polled {
 		out := &polled[i]
-		if out.more && q.turns.requeue(out.p, out.live) {
+		if out.More && q.turns.requeue(out.p, out.live) {
 			q.changed.Broadcast()
 		}
-		if out.more && out.midChunk && !out.live {
+		if out.More && out.MidChunk && !out.live {
 			q.midChunk = out.p
 		}
-		if inGroup && len(out.fetched.Records) > 0 {
+		if inGroup && len(out.Fetched.Records) > 0 {
 			q.processing = append(q.processing, out.p)
 		}
 	}
@@ -261,9 +272,7 @@ func (c *Consumer) endProcessing() {
 	c.pollQueue.processing = nil
 	c.pollQueue.mu.Unlock()
 	for _, p := range taken {
-		p.lock()
-		p.group.tracker.EndProcessing()
-		p.unlock()
+		p.EndProcessing()
 	}
 }
 
@@ -341,20 +350,21 @@ func (c *Consumer) groupErrorTimer() <-chan time.Time {
 	return time.After(groupErrorInterval)
 }
 
-// takeGated is like take, but synchronizes with rebalances.
-func (c *Consumer) takeGated(maxRecords int) kgo.Fetches {
+// gated calls take, and synchronizes it with rebalances. In a group, it does nothing unless a
+// partition is queued, or the caller is in the middle of a turn.
+func (c *Consumer) gated(midTurn bool, take func() (delivered bool)) {
 	if c.group == nil {
-		return c.take(maxRecords)
+		take()
+		return
 	}
-	if c.pollQueue.empty() {
-		return nil
+	if !midTurn && c.pollQueue.empty() {
+		return
 	}
 	c.group.gate.enter()
 	generation := c.group.activePolls.begin()
-	fetches := c.take(maxRecords)
+	delivered := take()
 	c.group.activePolls.end(generation)
-	c.group.gate.leave(!fetches.Empty())
-	return fetches
+	c.group.gate.leave(delivered)
 }
 
 func (q *pollQueue) empty() bool {

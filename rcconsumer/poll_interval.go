@@ -205,7 +205,7 @@ func (t *pollTimer) expire(since time.Time, ps []*partition) {
 	c.report.log(kgo.LogLevelError, "MaxPollInterval exceeded; giving up assigned partitions",
 		"group", c.cfg.group, "last_poll", since, "allowed", t.limit)
 	for _, p := range ps {
-		p.revoke(true)
+		p.Revoke(true)
 	}
 	c.clientWG.Go(func() {
 		if !t.leavesGroup() {

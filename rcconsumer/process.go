@@ -1,8 +1,6 @@
 package rcconsumer
 
 import (
-	"sync"
-
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -27,10 +25,6 @@ type PassOptions struct {
 	MaxDecompressBatchBytes int32
 }
 
-// scanners reuses scratch memory, which grows with the number of batches.
-// Allocating it would dominate the cost of a response full of aborted data.
-var scanners = sync.Pool{New: func() any { return new(pass.Scanner) }}
-
 // ProcessFetchPartition filters and decodes one partition of a Fetch response as
 // the consumer does: it validates every batch, drops aborted batches by their
 // headers and decodes the rest. It is the counterpart of
@@ -49,9 +43,9 @@ func ProcessFetchPartition(o PassOptions, rp *kmsg.FetchResponseTopicPartition) 
 		LastStableOffset: rp.LastStableOffset,
 		LogStartOffset:   rp.LogStartOffset,
 	}
-	var stats PartitionStats
-	scanner, _ := scanners.Get().(*pass.Scanner)
-	defer scanners.Put(scanner)
+	var stats partitionStats
+	scanner := pass.GetScanner()
+	defer pass.PutScanner(scanner)
 	res := scanner.Scan(pass.Options{
 		Offset: o.Offset, ReadUncommitted: o.ReadUncommitted, KeepControl: o.KeepControlRecords,
 	}, rp.RecordBatches, rp.AbortedTransactions)
@@ -64,11 +58,11 @@ func ProcessFetchPartition(o PassOptions, rp *kmsg.FetchResponseTopicPartition) 
 	if err != nil {
 		fp.Err = batchError(o.Topic, o.Partition, -1, err)
 	}
-	return fp, next, stats
+	return fp, next, PartitionStats(stats)
 }
 
 // decodeAll decodes the kept batches of a scan and stops at the first error.
-func decodeAll(o PassOptions, fp *kgo.FetchPartition, res pass.Result, stats *PartitionStats) (next int64, err error) {
+func decodeAll(o PassOptions, fp *kgo.FetchPartition, res pass.Result, stats *partitionStats) (next int64, err error) {
 	d := pass.NewDecoder(o.Topic, o.Partition)
 	defer d.Release()
 	d.Custom = o.Decompressor

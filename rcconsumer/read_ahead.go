@@ -45,11 +45,11 @@ const (
 )
 
 // aheadConnections returns the value of ReadAheadConnections.
-func (d *partitionDeps) aheadConnections() int {
+func (c *Consumer) aheadConnections() int {
 	switch {
-	case d.cfg.aheadConnectionsSet:
-		return d.cfg.aheadConnections
-	case d.limits.get().partitionSet, d.cfg.maxConcurrent >= 0:
+	case c.cfg.aheadConnectionsSet:
+		return c.cfg.aheadConnections
+	case c.limits.get().partitionSet, c.cfg.maxConcurrent >= 0:
 		return 0
 	default:
 		return DefaultReadAheadConnections
@@ -57,13 +57,13 @@ func (d *partitionDeps) aheadConnections() int {
 }
 
 // aheadLimits returns the limits of the read-ahead from one broker.
-func (d *partitionDeps) aheadLimits() readahead.Limits {
-	set := d.limits.get()
+func (c *Consumer) aheadLimits() readahead.Limits {
+	set := c.limits.get()
 	request := int64(set.response)
 	if set.partitionSet {
 		request = min(request, int64(set.partition))
 	}
-	return readahead.NewLimits(d.aheadConnections(), request, min(int64(set.response), d.cfg.bufferBytes/2))
+	return readahead.NewLimits(c.aheadConnections(), request, min(int64(set.response), c.cfg.bufferBytes/2))
 }
 
 // readAhead is a fetcher's side of read-ahead.
@@ -145,50 +145,50 @@ func (c *Consumer) reportNoReadAhead(o aheadObstacle, broker int32, err error) {
 
 // observe records a response of the fetcher after it was handled. It returns the pause before
 // the next request.
-func (a *readAhead) observe(r *fetchResponse, took time.Duration) (pause time.Duration) {
-	if !r.aheadLimits.Enabled() {
+func (a *readAhead) observe(r *fetchResponse, samples map[string]readahead.Extent, took time.Duration) (pause time.Duration) {
+	if !r.info.aheadLimits.Enabled() {
 		return 0
 	}
-	bytes := int64(r.totalBytes)
-	if bytes >= r.aheadLimits.MinRange() {
+	bytes := int64(r.info.totalBytes)
+	if bytes >= r.info.aheadLimits.MinRange() {
 		quota := a.quota()
-		quota.Received(bytes, r.received)
-		quota.Charge(bytes, r.received)
+		quota.Received(bytes, r.info.received)
+		quota.Charge(bytes, r.info.received)
 	}
 	if r.ThrottleMillis > 0 {
-		a.quota().Throttled(r.received)
+		a.quota().Throttled(r.info.received)
 	}
 	if bytes == 0 {
 		return 0
 	}
-	a.measure(r, took)
+	a.measure(r, samples, took)
 	if !r.plan.HasBacklog() {
 		return 0
 	}
-	return a.trickle(r.received).Pause(bytes)
+	return a.trickle(r.info.received).Pause(bytes)
 }
 
 // measure passes a response with records to the gate, and begins to measure the demand.
-func (a *readAhead) measure(r *fetchResponse, took time.Duration) {
+func (a *readAhead) measure(r *fetchResponse, samples map[string]readahead.Extent, took time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.gate.Consumed(int64(r.totalBytes))
-	if int64(r.totalBytes) >= r.aheadLimits.MinRange() {
+	a.gate.Consumed(int64(r.info.totalBytes))
+	if int64(r.info.totalBytes) >= r.info.aheadLimits.MinRange() {
 		a.gate.Counted()
 	}
-	if len(r.samples) == 0 {
+	if len(samples) == 0 {
 		if !a.running.Load() {
 			a.sampledAt = time.Time{}
 			a.topicSamples = nil
 		}
 		return
 	}
-	a.gate.Observe(readahead.Sample{Bytes: int64(r.totalBytes), Took: took})
+	a.gate.Observe(readahead.Sample{Bytes: int64(r.info.totalBytes), Took: took})
 	if a.topicSamples == nil {
 		a.topicSamples = make(map[string]readahead.Extent)
 	}
-	maps.Copy(a.topicSamples, r.samples)
-	if a.running.Load() || !a.gate.Open(r.aheadLimits, r.received) {
+	maps.Copy(a.topicSamples, samples)
+	if a.running.Load() || !a.gate.Open(r.info.aheadLimits, r.info.received) {
 		return
 	}
 	a.sampledAt = time.Now()
@@ -217,7 +217,7 @@ func (a *readAhead) forgetWait() {
 func (a *readAhead) snapshot(now time.Time) fetchsched.ReadAhead {
 	c := a.f.c
 	snap := fetchsched.ReadAhead{Running: a.running.Load(), Anywhere: c.aheadRuns.Load() > 0, QuotaBytes: a.trickle(now).MaxBytes()}
-	if l := c.deps.aheadLimits(); l.Enabled() {
+	if l := c.aheadLimits(); l.Enabled() {
 		mayHandOver := a.conns.inUse()
 		a.withGate(func(g *readahead.Gate) { snap.LinkBytes = g.ResponseLimit(l, c.monitor.RoundTrip(), mayHandOver) })
 	}
@@ -239,7 +239,7 @@ func (a *readAhead) requestConnections() (connections int) {
 	if !demand.Waits() {
 		return 0
 	}
-	limits := c.deps.aheadLimits()
+	limits := c.aheadLimits()
 	a.addBacklog(&demand, limits, now)
 	quota := a.quota().Allow(now)
 
@@ -271,7 +271,7 @@ func (a *readAhead) startIfEarned() {
 		return
 	}
 	c := a.f.c
-	limits := c.deps.aheadLimits()
+	limits := c.aheadLimits()
 	open := limits
 	open.Connections = min(wanted, a.conns.usable())
 
@@ -294,54 +294,52 @@ func (a *readAhead) startIfEarned() {
 func (a *readAhead) addBacklog(d *readahead.Demand, l readahead.Limits, now time.Time) {
 	earned := false
 	for _, p := range a.f.partitions() {
-		p.lockPassive()
-		a.mu.Lock()
-		sample := a.sampleOfLocked(p, l)
-		a.mu.Unlock()
-		backlog := p.backlogLocked(l, sample, now)
-		if backlog > 0 && !p.queue.Deliverable() {
-			d.Backlog += backlog
-			d.BatchBytes = max(d.BatchBytes, sample.BatchBytes())
+		b := p.Backlog(l, a.topicSample(p), now)
+		if b.Bytes > 0 && !b.Buffered {
+			d.Backlog += b.Bytes
+			d.BatchBytes = max(d.BatchBytes, b.Sample.BatchBytes())
 		}
-		earned = earned || p.earnedAheadLocked() && !p.queue.Deliverable() && p.cursor.ExpectsData(p.pos.end())
-		p.unlock()
+		earned = earned || b.Earned && !b.Buffered
 	}
 	if !earned {
 		d.Backlog = 0
 	}
 }
 
-// sampleOfLocked returns the extent of data like that of p, or an empty one. After a seek there
-// is none until the fetcher has a new response. The caller holds p.mu and a.mu.
-func (a *readAhead) sampleOfLocked(p *partition, l readahead.Limits) readahead.Extent {
-	sampled := p.ahead.scanned > 0
-	switch {
-	case sampled && p.ahead.gen != p.cursor.Gen():
-		return readahead.Extent{}
-	case sampled && p.extent.Bytes >= l.MinRange()/2: // a sample may have ended in a truncated batch
-		return p.extent
-	default:
-		return a.topicSamples[p.topic]
+func (a *readAhead) topicSample(p *partition) readahead.Extent {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.topicSamples[p.key().topic]
+}
+
+// handOver makes the run fetch p, if it has a backlog. The caller is the fetcher, which
+// has no request in flight.
+func (a *readAhead) handOver(p *partition, now time.Time) {
+	if a.vacancies.Load() == 0 {
+		return
+	}
+	l := a.f.c.aheadLimits()
+	var promising bool
+	a.withGate(func(g *readahead.Gate) { promising = g.Promising(l, a.f.c.monitor.RoundTrip()) })
+	if !promising {
+		return
+	}
+	if hold := p.HandOver(a.f.id, l, a.topicSample(p), now); hold != nil && !a.enqueue(hold) {
+		hold.Return(0, time.Time{})
 	}
 }
 
-// handOverLocked makes the run fetch p, if it has a backlog. The caller is the fetcher, which
-// has no request in flight, and holds p.mu.
-func (a *readAhead) handOverLocked(p *partition, now time.Time) {
-	if a.vacancies.Load() == 0 || p.readsAheadLocked() || p.fetcher != a.f || p.sourceLocked() != a.f.id {
-		return
-	}
+// enqueue passes a stream to the run, unless that has just lost its vacancies.
+func (a *readAhead) enqueue(hold *partitionStream) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	l := p.aheadLimits()
-	sample := a.sampleOfLocked(p, l)
-	if a.vacancies.Load() == 0 || p.backlogLocked(l, sample, now) == 0 || !a.gate.Promising(l, a.f.c.monitor.RoundTrip()) {
-		return
+	if a.vacancies.Load() == 0 {
+		return false
 	}
 	a.vacancies.Add(-1)
-	p.ahead.stream = newAheadStreamLocked(p, sample)
-	a.handedOver = append(a.handedOver, p.ahead.stream)
+	a.handedOver = append(a.handedOver, newAheadStream(hold))
 	notify.Signal(a.wake)
+	return true
 }
 
 // exchange returns the streams that were handed over since the previous call, and lets the run

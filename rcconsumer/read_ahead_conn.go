@@ -135,7 +135,7 @@ func (conn *aheadConn) fetch(broker int32, rf *rangeFetch) error {
 	}
 	lease.Buffer = memory
 	rf.lease = lease
-	r := &fetchResponse{FetchResponse: resp, plan: rf.plan, broker: broker, lease: lease, received: received, ahead: true}
+	r := &fetchResponse{FetchResponse: resp, plan: rf.plan, info: responseInfo{Version: resp.Version, broker: broker, lease: lease, received: received}}
 	for pr := range r.partitions {
 		extent := readahead.Measure(pr.part.RecordBatches, rf.rng.Offset)
 		// The CRC does not cover the base offset of a batch.
@@ -145,11 +145,4 @@ func (conn *aheadConn) fetch(broker int32, rf *rangeFetch) error {
 		}
 	}
 	return nil
-}
-
-// usableAhead reports whether the response needs no handling but a scan.
-func (pr *partitionResponse) usableAhead() bool {
-	part := pr.part
-	redirects := part.PreferredReadReplica >= 0 && pr.Version >= minRackVersion
-	return pr.Version >= minFetchVersion && part.ErrorCode == 0 && !redirects && part.DivergingEpoch.EndOffset < 0
 }

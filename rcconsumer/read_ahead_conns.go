@@ -145,7 +145,7 @@ func (cs *aheadConns) keep(ctx context.Context) {
 	meta := c.brokerMetadata(cs.f.id)
 	cs.holder.Join(brokerAddress(meta), time.Now())
 	for {
-		limit := c.deps.aheadConnections()
+		limit := c.aheadConnections()
 		if ctx.Err() != nil || limit == 0 || meta.Host == "" || !sameAddress(meta, c.brokerMetadata(cs.f.id)) {
 			cs.retireAll()
 		} else if err := cs.holder.GiveWay(c.logins.addresses(), time.Now()); err != nil {

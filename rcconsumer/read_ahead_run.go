@@ -178,7 +178,7 @@ func (r *aheadRun) loop(ctx context.Context) (runEnd, error) {
 func (r *aheadRun) step(now time.Time) runEnd {
 	open := r.a.conns.usable()
 	switch {
-	case r.c.deps.aheadLimits() != r.configured:
+	case r.c.aheadLimits() != r.configured:
 		return endStopped
 	case open == 0:
 		return endDisconnected
@@ -193,10 +193,10 @@ func (r *aheadRun) step(now time.Time) runEnd {
 	r.adopt(open)
 
 	for _, s := range slices.Clone(r.streams) {
-		queued := s.queued
+		queued := s.state.Queued
 		switch {
 		case !s.refresh(r.limits, now):
-			r.a.withGate(func(g *readahead.Gate) { g.Dropped(max(0, queued-s.queued)) }) // by a seek
+			r.a.withGate(func(g *readahead.Gate) { g.Dropped(max(0, queued-s.state.Queued)) }) // by a seek
 			r.drop(s, time.Time{})
 		case s.paused() && now.Sub(s.pausedSince) >= aheadIdleTimeout:
 			r.drop(s, time.Time{})
@@ -235,7 +235,7 @@ func (r *aheadRun) abandoned(now time.Time) bool {
 // evict drops the delivered ranges too. The fetcher then buffers as little as without read-ahead.
 func (r *aheadRun) evict() {
 	for _, s := range r.streams {
-		evicted := s.evict(r.configured.MinBacklog())
+		evicted := s.hold.Evict(r.configured.MinBacklog())
 		r.a.withGate(func(g *readahead.Gate) { g.Dropped(evicted) })
 	}
 }
@@ -278,7 +278,7 @@ func drainedUnless(waits bool) runEnd {
 func (r *aheadRun) queued() (n int64) {
 	for _, s := range r.streams {
 		if !s.paused() {
-			n += s.queued
+			n += s.state.Queued
 		}
 	}
 	return n
@@ -290,16 +290,17 @@ func (r *aheadRun) deliver(now time.Time) {
 		s := r.streams[i]
 		r.discardUseless(s)
 		var rng *readahead.Range
-		if !s.paused() && s.hasRoom && r.queued() < r.limits.Queued() {
-			rng = s.plan.Take(s.position)
+		if !s.paused() && s.state.HasRoom && r.queued() < r.limits.Queued() {
+			rng = s.plan.Take(s.state.Offset)
 		}
 		if rng == nil {
 			i++
 			continue
 		}
 		rf, extent := s.fetches[rng], rng.Extent()
-		overlap := min(extent.Bytes, extent.Estimate(s.position-extent.First))
-		ok := s.deliver(r.c, rf)
+		overlap := min(extent.Bytes, extent.Estimate(s.state.Offset-extent.First))
+		ok := s.deliver(rf)
+		r.c.decodeAhead()
 		r.free(rf)
 		r.pace.Used(r.limits, extent.Bytes-overlap, overlap)
 		r.a.withGate(func(g *readahead.Gate) { g.Consumed(extent.Bytes - overlap) })
@@ -314,7 +315,7 @@ func (r *aheadRun) deliver(now time.Time) {
 
 func (r *aheadRun) discardUseless(s *aheadStream) {
 	for {
-		rng := s.plan.TakeUseless(s.position, 4*r.configured.Window)
+		rng := s.plan.TakeUseless(s.state.Offset, 4*r.configured.Window)
 		if rng == nil {
 			return
 		}
@@ -357,7 +358,7 @@ func (r *aheadRun) request(allowance readahead.Allowance, now time.Time) (limite
 // get nothing always fits.
 func (r *aheadRun) fits(s *aheadStream, rng *readahead.Range, window int64) bool {
 	queued := r.queued()
-	return r.held+queued+rng.MaxBytes <= window || queued == 0 && (r.held == 0 || rng.Blocks(s.position))
+	return r.held+queued+rng.MaxBytes <= window || queued == 0 && (r.held == 0 || rng.Blocks(s.state.Offset))
 }
 
 // reserve takes n bytes from the process's pool and the consumer's budget, or returns nil.
@@ -430,7 +431,7 @@ func (r *aheadRun) mostUrgent(allowance readahead.Allowance) (stream *aheadStrea
 // dropFinished returns the partitions that need no further range.
 func (r *aheadRun) dropFinished() {
 	for _, s := range slices.Clone(r.streams) {
-		if s.plan.Len() == 0 && (s.position >= s.end || r.phase() == runSpent) {
+		if s.plan.Len() == 0 && (s.state.Offset >= s.end || r.phase() == runSpent) {
 			r.drop(s, time.Time{})
 		}
 	}
@@ -477,7 +478,7 @@ func (r *aheadRun) drop(s *aheadStream, notBefore time.Time) {
 		}
 	}
 	s.release(notBefore)
-	r.interrupted = s.position < s.end || s.plan.Len() > 0
+	r.interrupted = s.state.Offset < s.end || s.plan.Len() > 0
 	r.streams = slices.DeleteFunc(r.streams, func(other *aheadStream) bool { return other == s })
 	r.a.f.wakeup()
 }

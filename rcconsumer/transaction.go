@@ -120,32 +120,15 @@ func (t *transaction) prepare() error {
 	t.req.Group = t.c.cfg.group
 	t.req.InstanceID = t.s.instanceID
 	t.req.MemberID, t.req.Generation = t.c.cl.GroupMetadata()
-	optional := make(map[partitionKey]bool)
-	t.offsets = t.c.group.committer.gather(func(p *partition) (kgo.EpochOffset, bool) {
-		at := p.commitPositionLocked()
-		settled := p.group.tracker.Settled()
-		start, needsStart := p.group.tracker.UncommittedStart()
-		if needsStart && (!p.needsCommitLocked(at) || t.idle && !settled) {
-			at = start
-			settled = true
-		}
-		switch {
-		case p.group.revoked(), !needsStart && !p.needsCommitLocked(at), settled && p.group.tracker.Skipped():
-			return at, false
-		case t.idle && !settled: // its records belong to the application's transaction
-			return at, false
-		case settled && p.topicID.Suspect(): // the offset is optional, and its topic may be gone
-			return at, false
-		}
-		optional[p.key()] = settled
-		return at, true
-	})
+	selection := selectTransaction
+	if t.idle {
+		selection = selectIdleTransaction
+	}
+	t.offsets = t.c.group.committer.gather(selection)
 	topicIDs := t.offsets.topicIDs(&t.c.groupTopics)
 	for k, po := range t.offsets {
-		po.optional = optional[k]
 		switch {
 		case !topicid.Differ(po.topicID, topicIDs[k.topic]):
-			t.offsets[k] = po
 		case po.optional:
 			delete(t.offsets, k)
 		default:
@@ -165,7 +148,7 @@ func (t *transaction) prepare() error {
 			rp.Partition = id
 			rp.Offset = at.Offset
 			rp.LeaderEpoch = at.Epoch
-			rp.Metadata = cmp.Or(po.p.metadataToKeep(at.Offset), &t.req.MemberID)
+			rp.Metadata = cmp.Or(po.p.MetadataToKeep(at.Offset), &t.req.MemberID)
 			rt.Partitions = append(rt.Partitions, rp)
 		}
 		t.req.Topics = append(t.req.Topics, rt)
@@ -200,7 +183,7 @@ func (t *transaction) toCommit() txncommit.Offsets {
 func (t *transaction) checkEditedOffsets() error {
 	for _, rt := range t.req.Topics {
 		for _, rp := range rt.Partitions {
-			if p := t.c.partition(rt.Topic, rp.Partition); p.isOldOffset(rp.Offset) {
+			if p := t.c.partition(rt.Topic, rp.Partition); p != nil && p.IsOldOffset(rp.Offset) {
 				return p.key().recreatedError()
 			}
 		}
@@ -254,13 +237,11 @@ func (t *transaction) verifyTopics(ctx context.Context, needed pendingOffsets) (
 // deletion. Retries would then only hold up the other topics.
 func (t *transaction) missingTopicError(ctx context.Context, p *partition) error {
 	var err error = kerr.UnknownTopicOrPartition
-	p.lockPassive()
-	leader := p.leader
-	p.unlock()
-	if verdicts, _ := t.c.verifyTopicIDs(ctx, leader, []string{p.topic}); verdicts.missing(p.topic) {
+	topic := p.key().topic
+	if verdicts, _ := t.c.verifyTopicIDs(ctx, p.Snapshot().Leader, []string{topic}); verdicts.missing(topic) {
 		err = txncommit.ErrDeleted
 	}
-	return fmt.Errorf("topic %s: %w", p.topic, err)
+	return fmt.Errorf("topic %s: %w", topic, err)
 }
 
 // recordCommit records the offsets in the request, which the application may have edited.
@@ -272,7 +253,7 @@ func (t *transaction) recordCommit() {
 				po.p = t.c.partition(rt.Topic, rp.Partition)
 			}
 			if po.p != nil {
-				po.p.recordCommit(kgo.EpochOffset{Epoch: rp.LeaderEpoch, Offset: rp.Offset}, rp.Metadata, po.moves)
+				po.p.RecordCommit(po, kgo.EpochOffset{Epoch: rp.LeaderEpoch, Offset: rp.Offset}, rp.Metadata)
 			}
 		}
 	}

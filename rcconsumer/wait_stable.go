@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
@@ -145,7 +146,7 @@ func (w *stableWait) update() (needsQuery bool) {
 	for k, t := range w.pending {
 		fresh := false
 		if p := w.c.partition(k.topic, k.partition); p != nil {
-			pos := p.position()
+			pos := p.Snapshot().Position
 			t.lso = max(t.lso, pos.LastStableOffset)
 			fresh = pos.LastStableOffset >= 0 && now.Sub(pos.UpdatedAt) < maxLSOAge
 		}
@@ -206,7 +207,7 @@ func (w *stableWait) query(ctx context.Context) {
 	}
 	byLeader := make(map[int32][]listQuery)
 	for k, leader := range leaders {
-		byLeader[leader] = append(byLeader[leader], listQuery{key: k, epoch: -1, timestamp: timestampEnd})
+		byLeader[leader] = append(byLeader[leader], listQuery{key: k, epoch: -1, timestamp: broker.Latest})
 	}
 	for leader, queries := range byLeader {
 		w.c.spawn(func(ctx context.Context) { w.queryLeader(ctx, leader, queries) })

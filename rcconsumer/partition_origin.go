@@ -44,6 +44,7 @@ type groupCommit struct {
 	metadata string
 }
 
+// newGroupCommit returns a commit. metadata may be nil.
 func newGroupCommit(at kgo.EpochOffset, metadata *string) groupCommit {
 	if metadata == nil {
 		return groupCommit{at: at}
@@ -78,12 +79,12 @@ func (o *origins) currentLocked(k partitionKey, topicID topicid.ID) *origin {
 func (p *partition) recordOriginLocked() {
 	end := p.group.reached(p.pos.Next)
 	id := p.topicID.ID()
-	if p.cfg.group == "" || id == topicid.None || end <= 0 {
+	if !p.env.InGroup || id == topicid.None || end <= 0 {
 		return
 	}
-	p.origins.mu.Lock()
-	defer p.origins.mu.Unlock()
-	log := p.origins.currentLocked(p.key(), id)
+	p.env.Origins.mu.Lock()
+	defer p.env.Origins.mu.Unlock()
+	log := p.env.Origins.currentLocked(p.key(), id)
 	log.end = max(log.end, end)
 	log.commit = cmp.Or(p.group.ownCommit, log.commit)
 }
@@ -102,10 +103,16 @@ func (o *origins) isOldCommit(k partitionKey, topicID topicid.ID, commit groupCo
 	return false
 }
 
-// isOldOffsetLocked reports whether only a deleted topic can explain an offset of unknown
+// IsOldOffset reports whether only a deleted topic can explain an offset of unknown
 // origin: the member reached it there, but has not in the current topic.
+func (p *partition) IsOldOffset(offset int64) bool {
+	p.lock()
+	defer p.unlock()
+	return p.isOldOffsetLocked(offset)
+}
+
 func (p *partition) isOldOffsetLocked(offset int64) bool {
-	return offset > p.group.reached(p.pos.Next) && topicid.Differ(p.origins.explain(p.key(), offset), p.commitTopicIDLocked())
+	return offset > p.group.reached(p.pos.Next) && topicid.Differ(p.env.Origins.explain(p.key(), offset), p.commitTopicIDLocked())
 }
 
 // explain returns the ID of the latest topic in which the member reached an offset, or
@@ -119,6 +126,13 @@ func (o *origins) explain(k partitionKey, offset int64) topicid.ID {
 		}
 	}
 	return topicid.None
+}
+
+// Len returns the number of partitions whose logs are remembered.
+func (o *origins) Len() int {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return len(o.logs)
 }
 
 // forget drops the logs of topics.
@@ -164,7 +178,7 @@ func (p *partition) commitOffsetLocked(r *kgo.Record) (at kgo.EpochOffset, ok bo
 	if sameCopy(r.Topic, p.group.recordTopic) {
 		return kgo.EpochOffset{Epoch: r.LeaderEpoch, Offset: r.Offset + 1}, true
 	}
-	at, id := p.origins.commitOffset(r)
+	at, id := p.env.Origins.commitOffset(r)
 	if id == topicid.None {
 		return at, !p.isOldOffsetLocked(at.Offset)
 	}
@@ -196,11 +210,11 @@ func highestPerLog(rs []*kgo.Record) iter.Seq[*kgo.Record] {
 
 // recordTopicLocked returns the Record.Topic for the next decoded batch.
 func (p *partition) recordTopicLocked() string {
-	if p.cfg.group == "" {
+	if !p.env.InGroup {
 		return p.topic
 	}
 	if p.group.recordTopic == "" {
-		p.group.recordTopic = p.origins.topicName(p.key(), p.topicID.ID())
+		p.group.recordTopic = p.env.Origins.topicName(p.key(), p.topicID.ID())
 	}
 	return p.group.recordTopic
 }

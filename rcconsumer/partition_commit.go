@@ -1,0 +1,290 @@
+package rcconsumer
+
+import (
+	"cmp"
+	"math"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/committrack"
+	"example.com/readcommitted/rcconsumer/internal/cursor"
+	"example.com/readcommitted/rcconsumer/internal/topicid"
+)
+
+// A commit may pass a record only if the application has acknowledged it: by polling again under
+// auto-commit, by a mark, or by a commit of its own. Unless CommitThroughMarkers is off, it then also
+// passes the markers, aborted batches and gaps that follow, up to the next record. It never uses the
+// fetch offset, so it passes no buffered record. Only the application's explicit offsets are exempt.
+//
+// A commit has three steps: SelectCommit, CommitFor or CommitForRecord chooses the offset;
+// CheckCommit runs just before it is sent; and RecordCommit follows the response.
+
+// pendingOffset is one partition's offset in a commit that has not completed.
+type pendingOffset struct {
+	p     *partition // nil if the partition is not being consumed
+	at    kgo.EpochOffset
+	moves int  // Tracker.Moves when the offset was selected
+	exact bool // chosen by the application, so it may rewind the group
+
+	topicID topicid.ID // the topic that the offset belongs to; zero if unknown
+	derived bool       // taken from the position or the mark, not from an argument
+	// optional is set if the offset only passes markers, aborted data and deleted records,
+	// so that kgo would not commit it.
+	optional bool
+}
+
+// commitSelection says which offset SelectCommit returns.
+type commitSelection uint8
+
+// The selections. Apart from the last, they yield only an offset that the group lacks.
+const (
+	// selectReturned acknowledges all returned records.
+	selectReturned commitSelection = iota
+	// selectConfirmed is the same, for an application that is about to commit it.
+	selectConfirmed
+	// selectGreedy is the same, unless a reset has skipped readable records since the last returned one.
+	selectGreedy
+	// selectProcessed is like that, but leaves out the records of the latest poll.
+	selectProcessed
+	// selectMarked acknowledges the marked records.
+	selectMarked
+	// selectTrailing acknowledges no record. It follows a commit of all returned ones.
+	selectTrailing
+	// selectMarkedOrTrailing is the first of those two that yields an offset.
+	selectMarkedOrTrailing
+	// selectReset is selectTrailing, but only after a forward reset.
+	selectReset
+	// selectStart is a start offset that the next owner would resolve to a later one.
+	selectStart
+	// selectTransaction is for a session's transaction: selectReturned, or else selectStart.
+	selectTransaction
+	// selectIdleTransaction is the same, but acknowledges no record.
+	selectIdleTransaction
+	// selectCommitted is the group's offset.
+	selectCommitted
+)
+
+// SelectCommit returns an offset to commit, or false if there is none.
+func (p *partition) SelectCommit(selection commitSelection) (pendingOffset, bool) {
+	p.lockPassive()
+	defer p.unlock()
+	if selection == selectTransaction || selection == selectIdleTransaction {
+		return p.selectForTransactionLocked(selection == selectIdleTransaction)
+	}
+	at, ok := p.selectLocked(selection)
+	if !ok {
+		return pendingOffset{}, false
+	}
+	po := p.commitOfLocked(at)
+	po.derived = true
+	po.optional = p.group.tracker.AcknowledgesNothing(at, p.positionOffsetLocked())
+	return po, true
+}
+
+func (p *partition) selectLocked(selection commitSelection) (at kgo.EpochOffset, ok bool) {
+	tracker := &p.group.tracker
+	at = p.commitPositionLocked()
+	switch selection {
+	case selectReturned:
+		return at, p.needsCommitLocked(at)
+	case selectConfirmed:
+		tracker.Confirm(at)
+		return at, p.needsCommitLocked(at)
+	case selectProcessed:
+		if before, processing := tracker.BeforePoll(); processing {
+			return before, p.needsCommitLocked(before)
+		}
+		fallthrough
+	case selectGreedy:
+		return at, p.needsCommitLocked(at) && !tracker.Skipped()
+	case selectMarked:
+		return p.markedOffsetLocked()
+	case selectMarkedOrTrailing:
+		if marked, ok := p.markedOffsetLocked(); ok {
+			return marked, true
+		}
+		fallthrough
+	case selectTrailing:
+		return p.trailingCommitLocked()
+	case selectReset:
+		at, ok = p.trailingCommitLocked()
+		return at, ok && tracker.UncommittedReset()
+	case selectStart:
+		return tracker.UncommittedStart()
+	default:
+		return tracker.Committed(), tracker.Committed().Offset >= 0
+	}
+}
+
+func (p *partition) selectForTransactionLocked(idle bool) (pendingOffset, bool) {
+	tracker := &p.group.tracker
+	at, settled := p.commitPositionLocked(), tracker.Settled()
+	start, needsStart := tracker.UncommittedStart()
+	if needsStart && (!p.needsCommitLocked(at) || idle && !settled) {
+		at = start
+		settled = true
+	}
+	switch {
+	case p.group.revoked(), !needsStart && !p.needsCommitLocked(at), settled && tracker.Skipped():
+		return pendingOffset{}, false
+	case idle && !settled: // its records belong to the application's transaction
+		return pendingOffset{}, false
+	case settled && p.topicID.Suspect(): // the offset is optional, and its topic may be gone
+		return pendingOffset{}, false
+	}
+	po := p.commitOfLocked(at)
+	po.derived = true
+	po.optional = settled
+	return po, true
+}
+
+// CommitFor returns the commit of exactly the offset that the application has supplied.
+func (p *partition) CommitFor(at kgo.EpochOffset) pendingOffset {
+	p.lock()
+	defer p.unlock()
+	po := p.commitOfLocked(at)
+	po.exact = true
+	po.optional = p.needsCommitLocked(at) && p.group.tracker.AcknowledgesNothing(at, p.positionOffsetLocked())
+	return po
+}
+
+// CommitForRecord returns the commit that acknowledges r. It fails if r belongs to a deleted topic.
+func (p *partition) CommitForRecord(r *kgo.Record) (pendingOffset, error) {
+	p.lock()
+	defer p.unlock()
+	at, ok := p.commitOffsetLocked(r)
+	if !ok {
+		return pendingOffset{}, p.key().recreatedError()
+	}
+	return p.commitOfLocked(p.extendCommitLocked(at)), nil
+}
+
+func (p *partition) commitOfLocked(at kgo.EpochOffset) pendingOffset {
+	return pendingOffset{p: p, at: at, moves: p.group.tracker.Moves(), topicID: p.commitTopicIDLocked()}
+}
+
+// commitPositionLocked returns the offset that acknowledges all returned records.
+func (p *partition) commitPositionLocked() kgo.EpochOffset {
+	if p.env.CommitRecordsOnly {
+		return p.group.tracker.Returned()
+	}
+	return p.positionOffsetLocked()
+}
+
+// needsCommitLocked reports whether at should be committed. With
+// CommitThroughMarkers(false), the target of an offset reset is not committed,
+// because it acknowledges no record.
+func (p *partition) needsCommitLocked(at kgo.EpochOffset) bool {
+	if p.env.CommitRecordsOnly && p.group.tracker.IsImplicitStart(at) {
+		return false
+	}
+	return p.group.tracker.NeedsCommit(at)
+}
+
+func (p *partition) markedOffsetLocked() (at kgo.EpochOffset, ok bool) {
+	mark, marked := p.group.tracker.Mark()
+	if !marked {
+		return committrack.NoOffset, false
+	}
+	at = p.extendCommitLocked(mark)
+	return at, p.needsCommitLocked(at)
+}
+
+// extendCommitLocked advances at past markers, aborted data and compacted
+// offsets, if CommitThroughMarkers allows it.
+func (p *partition) extendCommitLocked(at kgo.EpochOffset) kgo.EpochOffset {
+	if p.env.CommitRecordsOnly {
+		return at
+	}
+	return p.group.tracker.Extend(at, p.commitPositionLocked())
+}
+
+// trailingCommitLocked returns the position if all returned records are
+// committed and the position has since passed markers, aborted data or deleted records.
+func (p *partition) trailingCommitLocked() (at kgo.EpochOffset, ok bool) {
+	at = p.commitPositionLocked()
+	return at, !p.env.CommitRecordsOnly && p.group.tracker.AllCommitted() && at.Offset > p.group.tracker.Committed().Offset
+}
+
+// commitTopicIDLocked returns the ID of the topic that the partition's offsets belong
+// to. A new assignment has none of its own yet.
+func (p *partition) commitTopicIDLocked() topicid.ID {
+	return cmp.Or(p.topicID.ID(), p.env.Owner.GroupTopicID(p.topic))
+}
+
+// MarkRecord marks the offset after r, unless it is ahead of the position. It returns
+// false if r belongs to a deleted topic.
+func (p *partition) MarkRecord(r *kgo.Record) bool {
+	p.lock()
+	defer p.unlock()
+	at, ok := p.commitOffsetLocked(r)
+	if ok {
+		p.group.tracker.SetMark(at, p.pos.Next)
+	}
+	return ok
+}
+
+// MarkOffset is like MarkRecord, but the offset may be ahead of the position.
+func (p *partition) MarkOffset(at kgo.EpochOffset) bool {
+	p.lock()
+	defer p.unlock()
+	old := p.isOldOffsetLocked(at.Offset)
+	if !old && p.group.tracker.CanMark(p.pos.Next) {
+		p.group.tracker.SetMark(at, math.MaxInt64)
+	}
+	return !old
+}
+
+// MetadataToKeep returns the existing commit metadata if a commit of offset only
+// advances past markers and aborted data. kgo would not send such a commit, so
+// applications do not expect the metadata to change.
+func (p *partition) MetadataToKeep(offset int64) *string {
+	p.lock()
+	defer p.unlock()
+	committed := p.group.tracker.Committed()
+	if committed.Offset >= 0 && offset >= committed.Offset && offset <= p.extendCommitLocked(committed).Offset {
+		return new(p.group.metadata)
+	}
+	return nil
+}
+
+// commitAction is the result of the ownership check for one offset.
+type commitAction uint8
+
+// The actions.
+const (
+	actionSend      commitAction = iota
+	actionReject                 // the partition was reassigned, or its assignment is not complete
+	actionRejectOld              // the offset belongs to a deleted topic
+	actionSkip                   // a later commit or a seek superseded the offset, or it was abandoned
+)
+
+// CheckCommit decides whether to send po, which was selected from this partition. auto is set for a
+// periodic commit.
+func (p *partition) CheckCommit(po pendingOffset, auto bool) commitAction {
+	p.lock()
+	defer p.unlock()
+	moved := po.moves != p.group.tracker.Moves()
+	switch {
+	case p.group.lost(), p.closed:
+		return actionReject
+	case !po.exact && p.cursor.State() == cursor.Initializing && p.group.pendingSeek == nil:
+		return actionReject // the group's offset is unknown, so the commit could rewind it
+	case moved && auto, !moved && !po.exact && p.group.tracker.WouldRewind(po.at):
+		return actionSkip
+	default:
+		return actionSend
+	}
+}
+
+// RecordCommit records that the coordinator has accepted an offset in place of po's. po is zero if the
+// application has added the partition to the request.
+func (p *partition) RecordCommit(po pendingOffset, at kgo.EpochOffset, metadata *string) {
+	p.lock()
+	defer p.unlock()
+	p.group.committed(at, metadata, po.moves)
+	p.pos.Committed = at.Offset
+	if p.closed {
+		p.recordOriginLocked()
+	}
+}

@@ -1,0 +1,155 @@
+package rcconsumer
+
+import (
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/subscription"
+	"example.com/readcommitted/rcconsumer/internal/topicid"
+)
+
+// partitionEnv is shared by all partitions of a consumer. Its fields never change.
+type partitionEnv struct {
+	partitionConfig
+
+	Limits  *sharedLimits
+	Budget  *fetchbuf.Budget
+	Chunks  *fetchbuf.ChunkPool // nil without ReuseRecords
+	Pauses  *subscription.Pauses
+	Origins *origins
+	Totals  *totals
+	Hooks   *recordHooks
+
+	Owner  partitionOwner
+	Errors partitionErrors
+}
+
+// partitionConfig holds the consumer's options that affect a partition.
+type partitionConfig struct {
+	InGroup bool
+	Regex   bool // the topics are matched, so a deleted one is no error
+
+	ResetPolicy kgoopt.Offset // kgo.ConsumeResetOffset
+	Restart     kgoopt.Offset // where a recreated topic starts
+
+	CommitsStart      bool // CommitStartOffset is in effect
+	CommitRecordsOnly bool // CommitThroughMarkers(false)
+
+	ReadUncommitted  bool
+	KeepControl      bool
+	KeepRetryable    bool
+	SkipCRC          bool
+	FailOnAnomaly    bool
+	ReportAborted    bool // a hook wants the aborted batches
+	ReturnOnProgress bool
+	PrefersLag       bool          // each request is ordered anew, so no partition can be parked
+	ReplicaRecheck   time.Duration // how long to use a preferred read replica
+
+	Decompressor    kgo.Decompressor // nil selects the built-in codecs
+	MaxDecompressed int
+	Pools           []kgo.Pool
+}
+
+// partitionOwner is the consumer.
+type partitionOwner interface {
+	// These are called without the partition's lock.
+
+	// Dispatch acts on the events of a transition.
+	Dispatch(*partition, pendingEvents)
+	// TrimDecoded frees decoded records of any partition if there are too many.
+	TrimDecoded()
+
+	// These are called with the lock held, and must not call a method of any partition.
+
+	// Attach adds p to the fetcher of a broker, and returns that fetcher or nil.
+	Attach(p *partition, broker int32) partitionFetcher
+	// Revoking reports that a partition is about to be revoked or closed, and whether it has
+	// returned records that are not committed.
+	Revoking(uncommitted bool)
+	// GroupTopicID returns the ID under which the group member knows a topic, or None.
+	GroupTopicID(topic string) topicid.ID
+}
+
+// partitionFetcher sends the Fetch requests to one broker. Its methods are called with the
+// partition's lock held, and must not call a method of any partition.
+type partitionFetcher interface {
+	// Remove undoes the owner's Attach.
+	Remove(*partition)
+	// Park leaves an idle partition to the fetch session, or returns nil. version is that of the
+	// response. replicaDeadline is zero unless the broker is a follower.
+	Park(t fetchTarget, version int16, replicaDeadline time.Time) partitionParking
+	// EndsOutdated reports whether the fetcher has held back a request since its latest response.
+	EndsOutdated() bool
+	// OutdateEnds makes that true until the next response.
+	OutdateEnds()
+}
+
+// partitionErrors creates the errors whose types are part of the consumer's API.
+type partitionErrors interface {
+	Batch(k partitionKey, leaderEpoch int32, cause error) error
+	OutOfRange(k partitionKey, offset, start, end int64) error
+	Truncation(k partitionKey, offset int64, epoch int32) error
+	NoProgress(k partitionKey, offset int64, bytes int) error
+	FetchVersion(got, need int16) error
+	Anomaly(partitionAnomaly) error
+}
+
+// pendingEvents lists what the owner must do after a transition. The zero value is nothing.
+type pendingEvents struct {
+	// For polls:
+	ready  bool // a poll would return records or an error
+	live   bool // the records are few, and the partition had caught up before them
+	moved  bool // the position moved or caught up
+	decode bool // there are batches for DecodeAhead
+
+	// For fetchers:
+	reroute     bool // the partition may need another fetcher; call Route
+	moveReplica bool // like that, for a routine change of replica
+	fetchNow    bool // the partition may have become fetchable
+	freed       bool // a poll has finished a response
+
+	// For other goroutines:
+	wakeResetter bool // NextLookups has work
+	commitStart  bool // a start offset was resolved, and must be committed
+	lsoChanged   bool
+	firstFetch   bool // a leader has accepted the topic's ID for the first time
+	suspectID    bool // only Metadata responses can tell whether the topic was recreated
+	// failingSince is the start of a failure that outdated metadata may explain, or zero.
+	failingSince time.Time
+
+	// For logs and hooks:
+	err          error // an error that is being retried
+	loginRefused bool  // an error for a refused login was queued
+	reset        *resetEvent
+	scan         *scanReport
+}
+
+// resetEvent describes an automatic offset reset.
+type resetEvent struct{ from, to int64 }
+
+// scanReport holds the findings of a scan for the hooks.
+type scanReport struct {
+	anomalies []partitionAnomaly
+	aborted   []abortedBatch
+}
+
+// partitionAnomaly has the fields of the consumer's Anomaly.
+type partitionAnomaly struct {
+	Kind, Topic string
+	Partition   int32
+	Offset      int64
+	ProducerID  int64
+	Detail      string
+}
+
+// abortedBatch has the fields of the consumer's BatchInfo.
+type abortedBatch struct {
+	BaseOffset, LastOffset int64
+	Records                int
+	Bytes                  int
+	ProducerID             int64
+	ProducerEpoch          int16
+}

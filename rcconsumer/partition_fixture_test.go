@@ -1,0 +1,165 @@
+package rcconsumer
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/batchtest"
+
+	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/rcconsumer/internal/backoff"
+	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
+	"example.com/readcommitted/rcconsumer/internal/fetchsched"
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/subscription"
+	"example.com/readcommitted/rcconsumer/internal/topicid"
+)
+
+const testLeader = 1
+
+var errOutOfRange, errTruncated = errors.New("out of range"), errors.New("truncated")
+
+// fixture is the owner, the fetcher and the broker of one partition, whose leader has epoch 3.
+type fixture struct {
+	partitionErrors // the others are not expected
+	t               *testing.T
+	p               *partition
+	events          []pendingEvents
+	// revoking has the arguments of Revoking.
+	revoking []bool
+}
+
+func newFixture(t *testing.T, cfg partitionConfig, start kgoopt.Offset) *fixture {
+	f := &fixture{t: t}
+	cfg.MaxDecompressed = 1 << 20
+	env := &partitionEnv{
+		partitionConfig: cfg, Limits: new(sharedLimits), Budget: fetchbuf.NewBudget(1<<20, -1), Pauses: new(subscription.Pauses),
+		Origins: new(origins), Totals: newTotals(), Hooks: newRecordHooks(nil, nil), Owner: f, Errors: f,
+	}
+	env.Limits.set(fetchLimits{response: 1 << 20, partition: 1 << 20})
+	f.p = newPartition(env, partitionKey{topic: "t"}, start)
+	f.p.SetLeader(testLeader, 3)
+	return f
+}
+
+func exactly(offset int64) kgoopt.Offset { return kgoopt.Offset{At: offset, Epoch: -1} }
+
+func at(offset int64) kgo.EpochOffset { return kgo.EpochOffset{Epoch: -1, Offset: offset} }
+
+func (f *fixture) Dispatch(p *partition, ev pendingEvents) {
+	f.events = append(f.events, ev)
+	if ev.reroute {
+		p.Route()
+	}
+}
+
+func (*fixture) TrimDecoded()                                {}
+func (f *fixture) Attach(*partition, int32) partitionFetcher { return f }
+func (f *fixture) Revoking(uncommitted bool)                 { f.revoking = append(f.revoking, uncommitted) }
+func (*fixture) GroupTopicID(string) topicid.ID              { return topicid.None }
+
+func (*fixture) Remove(*partition)                                   {}
+func (*fixture) Park(fetchTarget, int16, time.Time) partitionParking { return nil }
+func (*fixture) EndsOutdated() bool                                  { return false }
+func (*fixture) OutdateEnds()                                        {}
+
+func (*fixture) OutOfRange(partitionKey, int64, int64, int64) error { return errOutOfRange }
+func (*fixture) Truncation(partitionKey, int64, int32) error        { return errTruncated }
+
+// request returns the partition's part of the next Fetch.
+func (f *fixture) request() fetchTarget {
+	f.t.Helper()
+	later := time.Now().Add(time.Minute) // after any backoff
+	plan := fetchsched.NewPlan(later, fetchsched.AllPartitions, false)
+	target, result := f.p.Offer(f.p.Snapshot().Leader, later, &plan)
+	require.Equal(f.t, offerSelected, result)
+	return target
+}
+
+func (f *fixture) respond(pr partitionResponse) fetchResult {
+	lease, _ := f.p.env.Budget.Reserve(make(chan struct{}, 1), 1, 0)
+	lease.Fill(0)
+	defer lease.Release()
+	pr.responseInfo = &responseInfo{Version: 13, fetcher: f, broker: testLeader, lease: lease, received: time.Now(), scanner: new(pass.Scanner)}
+	return f.p.ApplyFetch(&pr)
+}
+
+// fetch returns a log to the next request. Transactions of producer 9 are aborted.
+func (f *fixture) fetch(log ...batchtest.Entry) {
+	f.t.Helper()
+	f.respond(partitionResponse{target: new(f.request()), part: batchtest.Log(log).Partition(batchtest.Aborted(9, 0))})
+}
+
+func (f *fixture) fail(err *kerr.Error) {
+	f.t.Helper()
+	part := kmsg.NewFetchResponseTopicPartition()
+	part.ErrorCode = err.Code
+	f.respond(partitionResponse{target: new(f.request()), part: &part})
+}
+
+// omit leaves the partition out of an incremental response.
+func (f *fixture) omit(lso, highWatermark int64) {
+	f.t.Helper()
+	part := kmsg.NewFetchResponseTopicPartition()
+	part.LastStableOffset = lso
+	part.HighWatermark = highWatermark
+	f.respond(partitionResponse{target: new(f.request()), part: &part, omitted: true})
+}
+
+// poll takes up to n records, or an error.
+func (f *fixture) poll(n int) ([]*kgo.Record, error) {
+	f.p.EndProcessing()
+	var out takenRecords
+	f.p.Take(pollTurn{Limit: &fetchbuf.Limit{Records: n, Bytes: 1 << 20}}, &out)
+	return out.Fetched.Records, out.Fetched.Err
+}
+
+func (f *fixture) take(n int) []*kgo.Record {
+	f.t.Helper()
+	records, err := f.poll(n)
+	require.NoError(f.t, err)
+	require.Len(f.t, records, n)
+	return records
+}
+
+func (f *fixture) lookups() dueLookups {
+	return f.p.NextLookups(time.Now().Add(time.Minute), new(backoff.Throttles))
+}
+
+// list completes the due offset reset. A search by timestamp finds the log start plus 1.
+func (f *fixture) list(start, lso, highWatermark int64) {
+	f.t.Helper()
+	j := f.lookups().Reset
+	require.NotNil(f.t, j)
+	for q, offset := range map[queryKind]int64{queryStart: start, queryEnd: lso, queryHighWatermark: highWatermark, queryTime: start + 1} {
+		if j.needs(q) {
+			j.SetResult(q, listedOffset{offset: offset, epoch: -1})
+		}
+	}
+	f.p.ApplyReset(j)
+}
+
+// validate completes the due validation.
+func (f *fixture) validate(result epochEnd) {
+	f.t.Helper()
+	v := f.lookups().Validation
+	require.NotNil(f.t, v)
+	v.result = result
+	f.p.ApplyValidation(v)
+}
+
+func (f *fixture) position() int64 { return f.p.Snapshot().Position.Next }
+
+// data returns a plain batch of leader epoch 3.
+func data(first, last int64) batchtest.Batch { return batchtest.Data(first, last).LeaderEpoch(3) }
+
+// aborted returns an aborted transaction whose marker is at last.
+func aborted(first, last int64) batchtest.Entry {
+	return batchtest.Raw(batchtest.Log{data(first, last-1).Txn(9), batchtest.Abort(last, 9).LeaderEpoch(3)}.Bytes())
+}

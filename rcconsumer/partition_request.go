@@ -1,0 +1,187 @@
+package rcconsumer
+
+import (
+	"math"
+	"time"
+
+	"example.com/readcommitted/rcconsumer/internal/cursor"
+	"example.com/readcommitted/rcconsumer/internal/fetchsched"
+	"example.com/readcommitted/rcconsumer/internal/fetchsession"
+	"example.com/readcommitted/rcconsumer/internal/topicid"
+)
+
+// fetchTarget is one partition of a Fetch request.
+type fetchTarget struct {
+	p       *partition
+	offset  int64
+	lag     int64 // distance to the high watermark
+	epoch   int32
+	topicID topicid.ID
+	// omitRack keeps the leader from redirecting to a follower.
+	omitRack bool
+
+	gen          uint64 // of the cursor; a response to another is stale
+	backlog      bool   // the fetch offset is below the end offset
+	live         bool   // it is at or near the end offset
+	fromFollower bool
+
+	// These are for the sender of the request:
+	cached  *fetchsession.Partition // nil without a session
+	handled bool                    // the response describes this partition
+}
+
+// sameRequest reports whether two targets of a partition are requested in the same way.
+func (t *fetchTarget) sameRequest(u *fetchTarget) bool {
+	return t.gen == u.gen && t.offset == u.offset && t.epoch == u.epoch && t.topicID == u.topicID && t.backlog == u.backlog
+}
+
+// offerResult is the result of Offer.
+type offerResult uint8
+
+// The results.
+const (
+	offerSkipped  offerResult = iota
+	offerSelected             // the target is valid
+	offerExpired              // the read replica has expired, and the caller must route the partition
+)
+
+// Offer offers the partition to the plan of a broker's next request.
+func (p *partition) Offer(broker int32, now time.Time, plan *fetchsched.Plan) (fetchTarget, offerResult) {
+	p.lock()
+	defer p.unlock()
+	if p.readReplica.Expired(now) {
+		p.readReplica.Clear()
+		p.cursor.ChangeBroker()
+		return fetchTarget{}, offerExpired
+	}
+	return p.offerLocked(broker, now, plan)
+}
+
+// noGen is plannedGen after a plan could not include the partition. A resume then
+// interrupts a long poll, even if the plan came just before the pause was known to be brief.
+const noGen = math.MaxUint64
+
+func (p *partition) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) (fetchTarget, offerResult) {
+	if p.sourceLocked() != broker {
+		return fetchTarget{}, offerSkipped
+	}
+	p.planned = false
+	if !p.fetchableLocked(now) {
+		p.plannedGen = noGen
+		return fetchTarget{}, offerSkipped
+	}
+	if p.readsAheadLocked() {
+		return fetchTarget{}, offerSkipped
+	}
+	snap := p.scheduleInputLocked(now)
+	if !plan.Add(&snap) {
+		return fetchTarget{}, offerSkipped
+	}
+	if !p.leftOutLocked(now) {
+		p.unwatchedSince = time.Time{}
+	}
+	p.plannedGen = p.cursor.Gen()
+	p.planned = true
+	return fetchTarget{
+		p: p, gen: p.cursor.Gen(), offset: p.cursor.Offset(), epoch: p.leaderEpoch, topicID: p.topicID.ID(),
+		lag: max(0, p.pos.HighWatermark-p.cursor.Offset()), backlog: snap.Backlog, live: snap.Live,
+		fromFollower: p.leader != broker, omitRack: p.leader == broker && p.readReplica.Suspended(now),
+	}, offerSelected
+}
+
+func (p *partition) scheduleInputLocked(now time.Time) fetchsched.Partition {
+	backlog := p.cursor.ExpectsData(p.pos.end())
+	endAwaited := p.env.ReturnOnProgress && p.pos.end() < 0 || !backlog && p.leftOutLocked(now)
+	return fetchsched.Partition{
+		Backlog:         backlog,
+		EndUnknown:      p.pos.end() < 0,
+		Live:            p.liveLocked(),
+		Buffered:        p.queue.Deliverable(),
+		Full:            !p.hasRoomLocked(),
+		BackoffUntil:    p.cursor.BackoffUntil(),
+		Probe:           p.cursor.ProbeDue(),
+		ResponseAwaited: p.mustConfirmStartLocked() || endAwaited,
+		BatchBytes:      p.extent.BatchBytes(),
+	}
+}
+
+// liveLocked reports whether the partition is caught up, or lacks only a few records.
+func (p *partition) liveLocked() bool {
+	return !p.cursor.ExpectsData(p.pos.end() - fetchsched.LiveOffsets(p.extent.Estimate(1)))
+}
+
+// fetchableLocked reports whether the partition has a valid offset, and is paused at most briefly.
+func (p *partition) fetchableLocked(now time.Time) bool {
+	return p.hasValidOffsetLocked() && (now.Before(p.fetchedUntil) || !p.paused())
+}
+
+func (p *partition) hasValidOffsetLocked() bool {
+	return p.cursor.State() == cursor.Fetching && !p.mustValidateLocked() && !p.topicID.BlocksFetch()
+}
+
+// Route moves the partition to the fetcher of its leader or read replica.
+func (p *partition) Route() {
+	p.lock()
+	defer p.unlock()
+	p.events.wakeResetter = p.cursor.State() == cursor.AwaitReset || p.mustValidateLocked()
+	source := p.sourceLocked()
+	var f partitionFetcher
+	if !p.closed && source != noLeader {
+		f = p.env.Owner.Attach(p, source)
+	}
+	if p.fetcher != nil && p.fetcher != f {
+		p.keepOutdatedLocked()
+		p.fetcher.Remove(p)
+	}
+	p.fetcher = f
+	p.routedTo = source
+	if f == nil {
+		p.routedTo = noLeader
+	}
+}
+
+// fetchState says which fetcher to wake for a partition, and how urgently.
+type fetchState struct {
+	Broker  int32 // of the fetcher, or noLeader
+	Backlog bool
+	// Missed is set if the partition is due, but the fetcher's latest request lacks it at its offset.
+	Missed bool
+}
+
+// FetchState makes the next plan visit the partition, and describes it to the caller who wakes the fetcher.
+func (p *partition) FetchState() fetchState {
+	p.lock()
+	defer p.unlock()
+	now := time.Now()
+	planned := p.planned && p.plannedGen == p.cursor.Gen() || p.readsAheadLocked()
+	due := p.fetchableLocked(now) && !p.cursor.BackoffUntil().After(now)
+	return fetchState{Broker: p.routedTo, Backlog: p.cursor.ExpectsData(p.pos.end()), Missed: due && !planned}
+}
+
+// Pause follows the partition's addition to the pauses. It stays in requests until the given time,
+// provided that it was fetched before, or that the application has polled.
+func (p *partition) Pause(until time.Time, polled bool) {
+	p.lock()
+	defer p.unlock()
+	if p.fetchedUntil.IsZero() && (polled || p.topicID.Fetched()) {
+		p.fetchedUntil = until
+	}
+}
+
+// Resume follows the partition's removal from the pauses. It reports whether the partition has stayed
+// in requests throughout its pause, without a seek. The caller must wake the fetcher.
+func (p *partition) Resume() (brief bool) {
+	p.lock()
+	defer p.unlock()
+	brief = time.Now().Before(p.fetchedUntil) && p.plannedGen == p.cursor.Gen()
+	if p.paused() { // with its topic
+		return brief
+	}
+	p.events.ready = true
+	if !p.fetchedUntil.IsZero() && !brief && !p.planned && p.fetcher != nil {
+		p.leaveOutLocked()
+		p.fetcher.OutdateEnds()
+	}
+	p.fetchedUntil = time.Time{}
+	return brief
+}

@@ -1,0 +1,207 @@
+package rcconsumer
+
+import (
+	"time"
+
+	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/topicid"
+)
+
+// resetJob is the offset reset of one partition: the ListOffsets queries that it needs, and the
+// offset that follows from their results. It is not safe for concurrent use.
+type resetJob struct {
+	p            *partition
+	leaderEpoch  int32
+	unverifiedID topicid.ID // the topic ID if it must be verified first, otherwise None
+	failingSince time.Time  // of the partition's lookups, or else the start of this one
+
+	leader   int32
+	gen      uint64
+	strategy resetStrategy
+	policy   kgoopt.Offset // kgo.ConsumeResetOffset
+	epoch    int32         // leader epoch of the last batch scanned
+	results  [numQueryKinds]listedOffset
+}
+
+// listedOffset is the result of a ListOffsets query.
+type listedOffset struct {
+	offset    int64
+	epoch     int32
+	timestamp int64
+	err       error
+}
+
+// plus adds n to the offset and clears the epoch, which no longer applies.
+func (l listedOffset) plus(n int64) listedOffset {
+	if n != 0 {
+		l.offset = kgoopt.SaturatingAdd(l.offset, n)
+		l.epoch = -1
+	}
+	return l
+}
+
+// clamp limits the offset to [lo, hi].
+func (l listedOffset) clamp(lo, hi listedOffset) listedOffset {
+	if l.offset > hi.offset {
+		l = hi
+	}
+	if l.offset < lo.offset {
+		l = lo
+	}
+	return l
+}
+
+// queryKind is a ListOffsets lookup that an offset reset may need.
+type queryKind uint8
+
+// The kinds, in the order in which they are sent.
+const (
+	queryStart         queryKind = iota // log start offset
+	queryEnd                            // last stable offset, or high watermark at read_uncommitted
+	queryHighWatermark                  // high watermark, whatever the isolation level
+	queryNewest                         // timestamp of the newest record
+	queryTime                           // first offset at or after a timestamp
+	numQueryKinds
+)
+
+// SetResult records the result of a query. After an error, the job needs no other.
+func (j *resetJob) SetResult(q queryKind, result listedOffset) { j.results[q] = result }
+
+// err returns the first error in the job's results.
+func (j *resetJob) err() error {
+	for _, a := range j.results {
+		if a.err != nil {
+			return a.err
+		}
+	}
+	return nil
+}
+
+// needs reports whether the job requires query q.
+func (j *resetJob) needs(q queryKind) bool {
+	spec := j.strategy.spec
+	if j.strategy.outOfRange {
+		spec = j.policy
+	}
+	if j.err() != nil {
+		return false
+	}
+	switch q {
+	case queryStart:
+		return true
+	case queryEnd:
+		return j.strategy.outOfRange || spec.ByTime || spec.At != kgoopt.AtStart || spec.Relative > 0
+	case queryHighWatermark:
+		return j.strategy.outOfRange
+	case queryNewest:
+		return spec.At == kgoopt.AtLookback
+	default:
+		rewinds := spec.At == kgoopt.AtRewind && j.strategy.outOfRange && !j.strategy.consumed.IsZero()
+		return spec.ByTime || spec.At == kgoopt.AtLookback || rewinds
+	}
+}
+
+// needsAfter reports whether the job needs a query that follows q.
+func (j *resetJob) needsAfter(q queryKind) bool {
+	for q++; q < numQueryKinds; q++ {
+		if j.needs(q) {
+			return true
+		}
+	}
+	return false
+}
+
+// timestamp returns the ListOffsets timestamp for q.
+func (j *resetJob) timestamp(q queryKind) int64 {
+	switch q {
+	case queryStart:
+		return broker.Earliest
+	case queryEnd, queryHighWatermark:
+		return broker.Latest
+	case queryNewest:
+		return broker.MaxTimestamp
+	default:
+	}
+	spec := j.strategy.spec
+	if j.strategy.outOfRange {
+		spec = j.policy
+	}
+	switch spec.At {
+	case kgoopt.AtRewind:
+		return timestampBefore(j.strategy.consumed.UnixMilli(), spec.Lookback)
+	case kgoopt.AtLookback:
+		newest := j.results[queryNewest].timestamp
+		if newest < 0 {
+			newest = time.Now().UnixMilli()
+		}
+		return timestampBefore(newest, spec.Lookback)
+	default:
+		return max(spec.At, 1)
+	}
+}
+
+// timestampBefore returns ms minus d, but at least 1 to avoid the special
+// timestamps.
+func timestampBefore(ms int64, d time.Duration) int64 { return max(ms-d.Milliseconds(), 1) }
+
+// outOfRangeTarget returns the reset offset according to kgo.ConsumeResetOffset.
+// lost reports that the log lost data at an unknown offset.
+func (j *resetJob) outOfRangeTarget(start, end int64) (to listedOffset, lost bool) {
+	first := listedOffset{offset: start, epoch: j.results[queryStart].epoch}
+	from := j.strategy.from
+	if j.strategy.consumed.IsZero() {
+		return j.firstReset(first, end), false
+	}
+	if from < start {
+		return first, false // every remaining record is unread
+	}
+	switch spec := j.policy; {
+	case spec.At == kgoopt.AtRewind, spec.ByTime:
+		to = listedOffset{offset: from, epoch: -1}
+		if byTime := j.results[queryTime]; byTime.offset >= 0 && byTime.offset <= from {
+			to = byTime
+		}
+	default:
+		to = j.resolve(spec)
+	}
+	return to.clamp(first, listedOffset{offset: end, epoch: -1}), true
+}
+
+// firstReset returns the reset offset of a partition that has returned no record.
+// A rewind has nothing to rewind from and goes to the log start. Only
+// kgo.ConsumeStartOffset beyond the end goes to the end, as it documents.
+func (j *resetJob) firstReset(first listedOffset, end int64) listedOffset {
+	last := listedOffset{offset: end, epoch: -1}
+	switch {
+	case j.policy.At != kgoopt.AtRewind:
+		return j.resolve(j.policy).clamp(first, last)
+	case j.strategy.startOption && j.strategy.from > end:
+		return j.results[queryEnd].clamp(first, last)
+	default:
+		return first
+	}
+}
+
+// resolve computes the offset for spec from the job's results.
+func (j *resetJob) resolve(spec kgoopt.Offset) listedOffset {
+	start, end := j.results[queryStart], j.results[queryEnd]
+	var to listedOffset
+	switch {
+	case spec.ByTime, spec.At == kgoopt.AtLookback:
+		to = j.results[queryTime]
+		if to.offset < 0 {
+			to = end
+		}
+		return to
+	case spec.At == kgoopt.AtEnd:
+		to = end.plus(spec.Relative)
+	case spec.At >= 0:
+		to = listedOffset{offset: max(0, kgoopt.SaturatingAdd(spec.At, spec.Relative)), epoch: -1}
+	case spec.Relative <= 0:
+		return start
+	default: // relative to the log start offset
+		to = start.plus(spec.Relative)
+	}
+	return to.clamp(start, end)
+}

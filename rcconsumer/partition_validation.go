@@ -1,0 +1,147 @@
+package rcconsumer
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/cursor"
+)
+
+// mustValidateLocked reports whether fetching is waiting for offset validation.
+func (p *partition) mustValidateLocked() bool {
+	return p.cursor.Unvalidated() && p.cursor.State() == cursor.Fetching && p.cursor.Epoch() >= 0 && p.leaderEpoch >= 0
+}
+
+// validation is an OffsetForLeaderEpoch request, which checks that the log was not truncated below the
+// fetch offset (KIP-320).
+type validation struct {
+	p            *partition
+	leaderEpoch  int32
+	fetchEpoch   int32
+	failingSince time.Time // of the partition's lookups, or else the start of this one
+	result       epochEnd  // an error until the caller sets it
+
+	leader int32
+	gen    uint64
+}
+
+// epochEnd is one partition's result of OffsetForLeaderEpoch.
+type epochEnd struct {
+	epoch   int32 // largest epoch in the log up to the requested one; -1 if unknown
+	end     int64 // end offset of that epoch, exclusive; -1 if unknown
+	skipped bool  // the broker does not support validation
+	err     error
+}
+
+func (p *partition) startValidationLocked(failingSince time.Time) *validation {
+	p.validatingAt = p.leader
+	return &validation{
+		p: p, leader: p.leader, gen: p.cursor.Gen(), leaderEpoch: p.leaderEpoch, fetchEpoch: p.cursor.Epoch(),
+		failingSince: failingSince, result: epochEnd{epoch: -1, end: -1, err: errPartitionOmitted},
+	}
+}
+
+// ApplyValidation applies the result of v, unless a seek or another leader has made it stale.
+func (p *partition) ApplyValidation(v *validation) {
+	p.lock()
+	defer p.unlock()
+	if p.validatingAt == v.leader {
+		p.validatingAt = noLeader
+	}
+	if p.cursor.Gen() == v.gen && p.mustValidateLocked() {
+		p.applyValidationLocked(v.result)
+	}
+	p.events.fetchNow = true
+}
+
+func (p *partition) applyValidationLocked(result epochEnd) {
+	if result.err == nil {
+		p.failures.list.Reset()
+	}
+	switch {
+	case result.err != nil:
+		p.listFailedLocked(p.wrapEpochError(result.err))
+	case result.skipped, result.epoch >= 0 && result.end >= p.cursor.Offset():
+		p.cursor.Validated()
+	case result.epoch >= 0 && result.end >= 0:
+		p.handleTruncationLocked(result.epoch, result.end)
+	default:
+		p.handleUnknownEpochLocked()
+	}
+}
+
+func (p *partition) wrapEpochError(err error) error {
+	return fmt.Errorf("topic %s partition %d: offset for leader epoch %d: %w", p.topic, p.id, p.cursor.Epoch(), err)
+}
+
+// handleTruncationLocked handles a log that was truncated at offset end. If
+// returned records were lost, it resets to end and queues a *kgo.ErrDataLoss
+// regardless of the reset policy, as kgo does.
+//
+// If only buffered records were lost, it fetches again from the position. The
+// position's epoch may be older, so it is validated first.
+func (p *partition) handleTruncationLocked(epoch int32, end int64) {
+	from, fromEpoch := p.dropUnreadLocked()
+	p.resetEndOffsetsLocked(p.pos.LogStartOffset, -1)
+	p.events.wakeResetter = true
+	if from <= end {
+		p.cursor.RequireValidation()
+		return
+	}
+	lost := &kgo.ErrDataLoss{
+		Topic: p.topic, Partition: p.id, ConsumedTo: from, ConsumedToEpoch: fromEpoch, ResetTo: end, ResetToEpoch: epoch,
+	}
+	p.queueResetLocked(listedOffset{offset: end, epoch: epoch}, lost)
+	p.events.reset = &resetEvent{from: from, to: end}
+}
+
+// handleUnknownEpochLocked handles a leader that does not know the fetch epoch. As in
+// kgo, the offset is treated as out of range, unless no record has been read or
+// kgo.NoResetOffset is set.
+//
+// Kafka knows the end of every epoch up to the leader's, so for those the response only
+// shows that a broker keeps no such history. A later epoch proves that the log was
+// replaced. Reading on would skip its first records, so kgo.NoResetOffset then stops.
+func (p *partition) handleUnknownEpochLocked() {
+	if from, _ := p.firstUnreadLocked(); from < p.cursor.Offset() {
+		p.dropUnreadLocked() // the leader may know the position's epoch
+		return
+	}
+	if p.lastFetchedTimestampLocked().IsZero() {
+		p.cursor.ForgetEpoch()
+		return
+	}
+	epoch := p.cursor.Epoch()
+	if p.env.ResetPolicy.NoReset && epoch <= p.leaderEpoch {
+		p.cursor.Validated()
+		return
+	}
+	p.handleOutOfRangeLocked()
+	p.reset.diverged = true
+	p.reset.epoch = epoch
+}
+
+var errDiverging = errors.New("the Fetch response has an unusable diverging epoch")
+
+// handleDivergingEpochLocked handles a diverging epoch in a Fetch response.
+// Brokers normally send one only to replicas, but it still indicates a
+// truncation. If the result is true, the caller must ignore the rest of the
+// partition response.
+func (p *partition) handleDivergingEpochLocked(pr *partitionResponse) bool {
+	d := pr.part.DivergingEpoch
+	switch {
+	case d.Epoch < 0 && d.EndOffset < 0:
+		return false
+	case pr.target.fromFollower:
+		p.fallBackToLeaderLocked(errDiverging) // validate with the leader before the next Fetch
+		p.cursor.RequireValidation()
+	case d.Epoch >= 0 && d.EndOffset >= 0 && d.EndOffset < p.cursor.Offset():
+		p.handleTruncationLocked(d.Epoch, d.EndOffset)
+	default:
+		p.retryLocked(p.wrapFetchError(errDiverging))
+	}
+	return true
+}
