@@ -47,7 +47,7 @@ func TestFirstCaughtUpAfterABusyHandlerIsTrueOnlyAtTheEnd(t *testing.T) {
 			b.Poll(t, c, 0)
 		}
 		require.Equal(t, records, b.Total)
-		require.LessOrEqual(t, time.Since(began), 2*nearby.RoundTrip)
+		require.LessOrEqual(t, time.Since(began), 20*time.Millisecond+2*nearby.RoundTrip, "one short poll")
 		rctest.RequireEmptyPoll(t, c, time.Second)
 	})
 }

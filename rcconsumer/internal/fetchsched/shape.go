@@ -145,7 +145,7 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 	switch {
 	case plan.probe: // the other partitions are waiting
 		wait.lower(0, Probing)
-	case plan.responseAwaited, s.snap.EndsOutdated: // a long poll would hide a recreated topic, or delay CaughtUp
+	case plan.responseAwaited: // a long poll would hide a recreated topic, or delay CaughtUp
 		wait.lower(0, Confirming)
 	case plan.skippedFull: // a poll may make room at any time
 		wait.lower(0, PartitionFull)
@@ -155,6 +155,9 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 		wait.lower(0, CheckingLive)
 	case plan.scope == LivePoll: // the backlog waits for it, so it must end well before the application runs dry
 		wait.lower(min(s.slowFor()/2, maxLivePoll), OnlyLive)
+	}
+	if s.snap.EndsOutdated { // the next record may be close, and an early empty response would delay it
+		wait.lower(shortPoll, Confirming)
 	}
 	if s.skipsLinger() && plan.backlogs == 0 { // further changes are waiting
 		wait.lower(changeLinger, Linger)
