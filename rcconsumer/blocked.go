@@ -66,7 +66,7 @@ func (c *Consumer) Blocked(ctx context.Context) ([]BlockedPartition, error) {
 	}
 	var scope []txns.TopicPartition
 	for _, p := range c.allPartitions() {
-		scope = append(scope, txns.TopicPartition{Topic: p.key().topic, Partition: p.key().partition})
+		scope = append(scope, txns.TopicPartition(p.Key()))
 	}
 	if len(scope) == 0 {
 		return nil, nil

@@ -123,7 +123,7 @@ func (c *Consumer) MarkCommitRecords(rs ...*kgo.Record) {
 	}
 	for r := range highestPerLog(rs) {
 		if p := c.partition(r.Topic, r.Partition); p != nil && !p.MarkRecord(r) {
-			c.group.committer.logOldMark(p.key(), r.Offset+1)
+			c.group.committer.logOldMark(p.Key(), r.Offset+1)
 		}
 	}
 }
@@ -140,7 +140,7 @@ func (c *Consumer) MarkCommitOffsets(offsets map[string]map[int32]kgo.EpochOffse
 	for topic, ps := range offsets {
 		for id, at := range ps {
 			if p := c.partition(topic, id); p != nil && !p.MarkOffset(at) {
-				c.group.committer.logOldMark(p.key(), at.Offset)
+				c.group.committer.logOldMark(p.Key(), at.Offset)
 			}
 		}
 	}

@@ -66,7 +66,7 @@ func TestDelayedCommitDoesNotRewind(t *testing.T) {
 			respond(c, p, batchtest.Log{batchtest.Data(0, 9)}.Partition(nil))
 			require.Equal(t, 10, c.take(0).NumRecords())
 			cr := &commitRequest{committer: &c.group.committer, auto: test.auto, offsets: pendingOffsets{
-				partitionKey{topic: "t"}: {p: p, at: kgo.EpochOffset{Epoch: -1, Offset: 5}, exact: test.exact},
+				partitionKey{Topic: "t"}: {Partition: p, At: kgo.EpochOffset{Epoch: -1, Offset: 5}, Exact: test.exact},
 			}}
 			test.interleave(p)
 			req := commitRequestAt(5)
@@ -124,7 +124,7 @@ func TestOldOffsetDoesNotEnterATransactionUnderTheIDOfAnotherPartition(t *testin
 	txn.c = memberOfRecreatedTopic(t, 1)
 	require.ErrorIs(t, txn.prepare(), errRevoked, "the client has no generation")
 	require.Len(t, txn.offsets, 1, "the optional offset is left out")
-	require.Contains(t, txn.offsets, partitionKey{topic: "t", partition: 1})
+	require.Contains(t, txn.offsets, partitionKey{Topic: "t", Partition: 1})
 }
 
 func TestRejectedPartitionsAppearInResponse(t *testing.T) {

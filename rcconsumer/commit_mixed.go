@@ -33,8 +33,8 @@ func (cr *commitRequest) sendMixed(ctx context.Context, req *kmsg.OffsetCommitRe
 func (cr *commitRequest) isMixed(req *kmsg.OffsetCommitRequest) bool {
 	var optional, required bool
 	for k := range offsetsIn(req) {
-		optional = optional || cr.offsets[k].optional
-		required = required || !cr.offsets[k].optional
+		optional = optional || cr.offsets[k].Optional
+		required = required || !cr.offsets[k].Optional
 	}
 	return optional && required
 }
@@ -42,7 +42,7 @@ func (cr *commitRequest) isMixed(req *kmsg.OffsetCommitRequest) bool {
 // sortOptionalLast keeps kgo from retrying for the sake of an optional offset.
 func (cr *commitRequest) sortOptionalLast(req *kmsg.OffsetCommitRequest) {
 	rank := func(topic string, rp kmsg.OffsetCommitRequestTopicPartition) int {
-		if cr.offsets[partitionKey{topic: topic, partition: rp.Partition}].optional {
+		if cr.offsets[partitionKey{Topic: topic, Partition: rp.Partition}].Optional {
 			return 1
 		}
 		return 0
@@ -65,16 +65,16 @@ func (cr *commitRequest) settle(req *kmsg.OffsetCommitRequest, resp *kmsg.Offset
 	retried := retriedByKgo(resp)
 	for _, t := range resp.Topics {
 		for _, rp := range t.Partitions {
-			k := partitionKey{topic: t.Topic, partition: rp.Partition}
+			k := partitionKey{Topic: t.Topic, Partition: rp.Partition}
 			codes[k] = rp.ErrorCode
-			if !cr.offsets[k].optional && (isCoordinatorError(rp.ErrorCode) && !retried || isMemberError(rp.ErrorCode)) {
+			if !cr.offsets[k].Optional && (isCoordinatorError(rp.ErrorCode) && !retried || isMemberError(rp.ErrorCode)) {
 				resend[rp.ErrorCode] = true
 			}
 		}
 	}
 	cr.mixed.last = resp
 	removeOffsets(req, func(t *kmsg.OffsetCommitRequestTopic, rp kmsg.OffsetCommitRequestTopicPartition) bool {
-		code, listed := codes[partitionKey{topic: t.Topic, partition: rp.Partition}]
+		code, listed := codes[partitionKey{Topic: t.Topic, Partition: rp.Partition}]
 		if !listed || resend[code] {
 			return false
 		}

@@ -13,7 +13,7 @@ type pendingOffsets map[partitionKey]pendingOffset
 // allOptional reports whether kgo would commit none of the offsets.
 func (pending pendingOffsets) allOptional() bool {
 	for _, po := range pending {
-		if !po.optional {
+		if !po.Optional {
 			return false
 		}
 	}
@@ -34,7 +34,7 @@ func (pending pendingOffsets) filter(keep func(partitionKey, pendingOffset) bool
 // topics returns the topic of each offset.
 func (pending pendingOffsets) topics() (topics []string) {
 	for k := range pending {
-		topics = append(topics, k.topic)
+		topics = append(topics, k.Topic)
 	}
 	return topics
 }
@@ -42,8 +42,8 @@ func (pending pendingOffsets) topics() (topics []string) {
 // recordSent records the offset that a request has for a partition. If the application's
 // pre-commit function has changed it, it is no longer optional.
 func (pending pendingOffsets) recordSent(k partitionKey, offset int64) {
-	if po := pending[k]; po.optional && po.at.Offset != offset {
-		po.optional = false
+	if po := pending[k]; po.Optional && po.At.Offset != offset {
+		po.Optional = false
 		pending[k] = po
 	}
 }
@@ -53,7 +53,7 @@ func (cm *committer) gather(selection commitSelection) pendingOffsets {
 	pending := make(pendingOffsets)
 	for _, p := range cm.c.allPartitions() {
 		if po, ok := p.SelectCommit(selection); ok {
-			pending[p.key()] = po
+			pending[p.Key()] = po
 		}
 	}
 	return pending
@@ -79,11 +79,11 @@ func (cm *committer) explicitOffsets(offsets map[string]map[int32]kgo.EpochOffse
 	pending := make(pendingOffsets)
 	for topic, ps := range offsets {
 		for id, at := range ps {
-			k := partitionKey{topic: topic, partition: id}
+			k := partitionKey{Topic: topic, Partition: id}
 			if p := cm.c.partition(topic, id); p != nil {
 				pending[k] = p.CommitFor(at)
 			} else {
-				pending[k] = pendingOffset{at: at, exact: true, topicID: cm.c.origins.explain(k, at.Offset)}
+				pending[k] = pendingOffset{At: at, Exact: true, TopicID: cm.c.origins.Explain(k, at.Offset)}
 			}
 		}
 	}
@@ -96,10 +96,10 @@ func (cm *committer) offsetsForRecords(rs []*kgo.Record) (pending pendingOffsets
 	pending = make(pendingOffsets)
 	for r := range highestPerLog(rs) {
 		po, err := cm.offsetForRecord(r)
-		k := partitionKey{topic: r.Topic, partition: r.Partition}
+		k := partitionKey{Topic: r.Topic, Partition: r.Partition}
 		if err != nil {
 			stale = err
-		} else if other, ok := pending[k]; !ok || po.at.Offset >= other.at.Offset {
+		} else if other, ok := pending[k]; !ok || po.At.Offset >= other.At.Offset {
 			pending[k] = po
 		}
 	}
@@ -110,18 +110,18 @@ func (cm *committer) offsetForRecord(r *kgo.Record) (pendingOffset, error) {
 	if p := cm.c.partition(r.Topic, r.Partition); p != nil {
 		return p.CommitForRecord(r)
 	}
-	at, id := cm.c.origins.commitOffset(r)
-	id = cmp.Or(id, cm.c.origins.explain(partitionKey{topic: r.Topic, partition: r.Partition}, at.Offset))
-	return pendingOffset{at: at, exact: true, topicID: id}, nil
+	at, id := cm.c.origins.CommitOffset(r)
+	id = cmp.Or(id, cm.c.origins.Explain(partitionKey{Topic: r.Topic, Partition: r.Partition}, at.Offset))
+	return pendingOffset{At: at, Exact: true, TopicID: id}, nil
 }
 
 // logOldMark reports a mark that was ignored, because marking returns no error.
 func (cm *committer) logOldMark(k partitionKey, offset int64) {
-	err := k.recreatedError()
+	err := k.RecreatedError()
 	cm.mu.Lock()
 	allowed := cm.oldMarks.Allow(err, time.Now())
 	cm.mu.Unlock()
 	if allowed {
-		cm.c.report.log(kgo.LogLevelWarn, "ignoring a marked offset of a deleted topic", "topic", k.topic, "partition", k.partition, "offset", offset, "err", err)
+		cm.c.report.log(kgo.LogLevelWarn, "ignoring a marked offset of a deleted topic", "topic", k.Topic, "partition", k.Partition, "offset", offset, "err", err)
 	}
 }

@@ -82,18 +82,18 @@ func (cr *commitRequest) recordAccepted(req *kmsg.OffsetCommitRequest, resp *kms
 	accepted := make(map[partitionKey]bool)
 	for i := range resp.Topics {
 		for _, rp := range resp.Topics[i].Partitions {
-			accepted[partitionKey{topic: resp.Topics[i].Topic, partition: rp.Partition}] = rp.ErrorCode == 0
+			accepted[partitionKey{Topic: resp.Topics[i].Topic, Partition: rp.Partition}] = rp.ErrorCode == 0
 		}
 	}
 	for i := range req.Topics {
 		for _, rp := range req.Topics[i].Partitions {
-			k := partitionKey{topic: req.Topics[i].Topic, partition: rp.Partition}
+			k := partitionKey{Topic: req.Topics[i].Topic, Partition: rp.Partition}
 			po, requested := cr.offsets[k]
 			if !requested {
-				po.p = cr.committer.c.partition(k.topic, k.partition)
+				po.Partition = cr.committer.c.partition(k.Topic, k.Partition)
 			}
-			if po.p != nil && accepted[k] {
-				po.p.RecordCommit(po, kgo.EpochOffset{Epoch: rp.LeaderEpoch, Offset: rp.Offset}, rp.Metadata)
+			if po.Partition != nil && accepted[k] {
+				po.Partition.RecordCommit(po, kgo.EpochOffset{Epoch: rp.LeaderEpoch, Offset: rp.Offset}, rp.Metadata)
 			}
 		}
 	}
@@ -102,7 +102,7 @@ func (cr *commitRequest) recordAccepted(req *kmsg.OffsetCommitRequest, resp *kms
 // keepOwned removes rejected and superseded offsets from req.
 func (cr *commitRequest) keepOwned(req *kmsg.OffsetCommitRequest) {
 	removeOffsets(req, func(t *kmsg.OffsetCommitRequestTopic, rp kmsg.OffsetCommitRequestTopicPartition) bool {
-		switch unknown, action := cr.verdicts[t.Topic].err, cr.actionFor(partitionKey{topic: t.Topic, partition: rp.Partition}, rp.Offset); {
+		switch unknown, action := cr.verdicts[t.Topic].err, cr.actionFor(partitionKey{Topic: t.Topic, Partition: rp.Partition}, rp.Offset); {
 		case action == actionSkip: // not an error: a higher offset is committed, or the application did not ask for it
 		case action == actionRejectOld:
 			cr.rejected.add(t, rp, kerr.UnknownTopicID.Code)
@@ -124,20 +124,20 @@ func (cr *commitRequest) keepOwned(req *kmsg.OffsetCommitRequest) {
 func (cr *commitRequest) actionFor(k partitionKey, offset int64) commitAction {
 	c := cr.committer.c
 	po, requested := cr.offsets[k]
-	p := c.partition(k.topic, k.partition)
+	p := c.partition(k.Topic, k.Partition)
 	_, abandoned := cr.abandoned[k]
 	switch {
 	case abandoned:
 		return actionSkip
-	case cr.verdicts.deleted(k.topic, po.topicID), topicid.Differ(po.topicID, cr.topicIDs[k.topic]), p != nil && p.IsOldOffset(offset):
+	case cr.verdicts.deleted(k.Topic, po.TopicID), topicid.Differ(po.TopicID, cr.topicIDs[k.Topic]), p != nil && p.IsOldOffset(offset):
 		return actionRejectOld
 	case !requested: // added by the application's kgo.PreCommitFnContext
 		return actionSend
-	case p != nil && p == po.p:
+	case p != nil && p == po.Partition:
 		return p.CheckCommit(po, cr.auto)
 	case c.cl.Context().Err() != nil:
 		return actionSend // kgo fails the commit because the client is closed
-	case p == nil && po.p == nil && !c.group.isSubscribed(k.topic):
+	case p == nil && po.Partition == nil && !c.group.isSubscribed(k.Topic):
 		return actionSend
 	default:
 		return actionReject
@@ -183,9 +183,9 @@ func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRe
 		t.TopicID = cmp.Or(cr.topicIDs[t.Topic], t.TopicID)
 		for j := range t.Partitions {
 			rp := &t.Partitions[j]
-			po := cr.offsets[partitionKey{topic: t.Topic, partition: rp.Partition}]
-			if po.derived {
-				rp.Metadata = cmp.Or(po.p.MetadataToKeep(rp.Offset), rp.Metadata)
+			po := cr.offsets[partitionKey{Topic: t.Topic, Partition: rp.Partition}]
+			if po.Derived {
+				rp.Metadata = cmp.Or(po.Partition.MetadataToKeep(rp.Offset), rp.Metadata)
 			}
 		}
 	}

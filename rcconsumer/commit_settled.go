@@ -19,7 +19,7 @@ func (s *settledOffsets) add(t *kmsg.OffsetCommitRequestTopic, rp kmsg.OffsetCom
 	if s.codes == nil {
 		s.codes = make(map[partitionKey]int16)
 	}
-	s.codes[partitionKey{topic: t.Topic, partition: rp.Partition}] = code
+	s.codes[partitionKey{Topic: t.Topic, Partition: rp.Partition}] = code
 	s.topics = appendOffsets(s.topics, t, rp)
 }
 
@@ -43,7 +43,7 @@ func (s *settledOffsets) addToResponse(resp *kmsg.OffsetCommitResponse) {
 		for _, rp := range settled.Partitions {
 			p := kmsg.NewOffsetCommitResponseTopicPartition()
 			p.Partition = rp.Partition
-			p.ErrorCode = s.codes[partitionKey{topic: settled.Topic, partition: rp.Partition}]
+			p.ErrorCode = s.codes[partitionKey{Topic: settled.Topic, Partition: rp.Partition}]
 			resp.Topics[i].Partitions = append(resp.Topics[i].Partitions, p)
 		}
 	}
@@ -82,7 +82,7 @@ func offsetsIn(req *kmsg.OffsetCommitRequest) iter.Seq2[partitionKey, kmsg.Offse
 	return func(yield func(partitionKey, kmsg.OffsetCommitRequestTopicPartition) bool) {
 		for _, t := range req.Topics {
 			for _, rp := range t.Partitions {
-				if !yield(partitionKey{topic: t.Topic, partition: rp.Partition}, rp) {
+				if !yield(partitionKey{Topic: t.Topic, Partition: rp.Partition}, rp) {
 					return
 				}
 			}

@@ -42,7 +42,7 @@ func (pending pendingOffsets) failure(err error) error {
 	}
 	ids := make(map[string]topicid.ID)
 	for k, po := range pending {
-		ids[k.topic] = cmp.Or(ids[k.topic], po.topicID)
+		ids[k.Topic] = cmp.Or(ids[k.Topic], po.TopicID)
 	}
 	return unknownTopicError{err, ids}
 }
@@ -53,9 +53,9 @@ func (pending pendingOffsets) failure(err error) error {
 func (pending pendingOffsets) topicIDs(gt *groupTopics) map[string]topicid.ID {
 	ids := make(map[string]topicid.ID)
 	for k, po := range pending {
-		id := ids[k.topic]
-		if id == topicid.None || topicid.Differ(id, po.topicID) && po.topicID == gt.topicID(k.topic) {
-			ids[k.topic] = po.topicID
+		id := ids[k.Topic]
+		if id == topicid.None || topicid.Differ(id, po.TopicID) && po.TopicID == gt.topicID(k.Topic) {
+			ids[k.Topic] = po.TopicID
 		}
 	}
 	return ids
@@ -102,7 +102,7 @@ func (cr *commitRequest) verify(ctx context.Context) error {
 		return err
 	}
 	// One response may be stale.
-	missing := unconfirmed.filter(func(k partitionKey, _ pendingOffset) bool { return cr.verdicts.missing(k.topic) })
+	missing := unconfirmed.filter(func(k partitionKey, _ pendingOffset) bool { return cr.verdicts.missing(k.Topic) })
 	maps.DeleteFunc(cr.verdicts, func(topic string, _ topicVerdict) bool { return cr.verdicts.missing(topic) })
 	return cr.verifyOnce(ctx, missing)
 }
@@ -128,7 +128,7 @@ func (v *commitVerifier) verifyOrAbandon(
 	if len(topics) == 0 {
 		return nil, false, nil
 	}
-	essential := needed.filter(func(_ partitionKey, po pendingOffset) bool { return !po.optional || po.exact })
+	essential := needed.filter(func(_ partitionKey, po pendingOffset) bool { return !po.Optional || po.Exact })
 	mayAbandon := func() bool { return len(essential) == 0 && awaited() }
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -158,14 +158,14 @@ func (v *commitVerifier) unconfirmed(pending pendingOffsets) pendingOffsets {
 	since := time.Now().Add(-maxTopicIDAge)
 	justVerified := v.verifiedAt.Get(v.c.monitor.Start).After(since)
 	return pending.filter(func(_ partitionKey, po pendingOffset) bool {
-		return po.topicID != topicid.None && (po.p == nil || !po.p.ConfirmsTopicID(po.topicID, since, justVerified))
+		return po.TopicID != topicid.None && (po.Partition == nil || !po.Partition.ConfirmsTopicID(po.TopicID, since, justVerified))
 	})
 }
 
 // sendsIDs reports whether the request will carry topic IDs.
 func (v *commitVerifier) sendsIDs(ctx context.Context, pending pendingOffsets) bool {
 	for _, po := range pending {
-		if po.topicID == topicid.None { // kgo may have to name every topic
+		if po.TopicID == topicid.None { // kgo may have to name every topic
 			return false
 		}
 	}

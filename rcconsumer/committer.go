@@ -268,10 +268,10 @@ func (cm *committer) commitAsync(ctx context.Context, pending pendingOffsets, do
 func (pending pendingOffsets) offsets() map[string]map[int32]kgo.EpochOffset {
 	offsets := make(map[string]map[int32]kgo.EpochOffset)
 	for k, po := range pending {
-		if offsets[k.topic] == nil {
-			offsets[k.topic] = make(map[int32]kgo.EpochOffset)
+		if offsets[k.Topic] == nil {
+			offsets[k.Topic] = make(map[int32]kgo.EpochOffset)
 		}
-		offsets[k.topic][k.partition] = po.at
+		offsets[k.Topic][k.Partition] = po.At
 	}
 	return offsets
 }
@@ -299,7 +299,7 @@ func (pending pendingOffsets) firstError(resp *kmsg.OffsetCommitResponse) error 
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
 			err := kerr.ErrorForCode(p.ErrorCode)
-			optional := pending[partitionKey{topic: t.Topic, partition: p.Partition}].optional
+			optional := pending[partitionKey{Topic: t.Topic, Partition: p.Partition}].Optional
 			if err != nil && (!optional || allOptional && !isTopicError(err)) {
 				return err
 			}

@@ -103,7 +103,7 @@ func (r *endOffsetRefresher) byLeader(now time.Time) map[int32]*refreshCandidate
 	confirmedSince := now.Add(-r.minAge()/2 - min(r.c.cfg.maxWait, fetchsched.MaxLongPoll))
 	for _, p := range r.c.allPartitions() {
 		target := p.EndOffsetsQuery(confirmedSince, now.Add(-outageRefreshInterval))
-		leader, seen := target.leader, target.seenAt
+		leader, seen := target.Leader, target.SeenAt
 		if leader == noLeader {
 			continue
 		}
@@ -156,19 +156,19 @@ func (r *endOffsetRefresher) refresh(ctx context.Context, leader int32, targets 
 	lso, hwm, err := r.listEndOffsets(ctx, leader, targets)
 	if err == nil {
 		shrunk := slices.ContainsFunc(targets, func(target refreshTarget) bool {
-			listed := hwm[target.p.key()]
-			return listed.err == nil && listed.offset < target.end
+			listed := hwm[target.Partition.Key()]
+			return listed.Err == nil && listed.Offset < target.End
 		})
 		defer r.verifyTopicIDs(ctx, leader, targets, shrunk)
 	}
 	var firstErr error
 	for _, target := range targets {
-		stable, high := lso[target.p.key()], hwm[target.p.key()]
-		failure := cmp.Or(err, stable.err, high.err)
+		stable, high := lso[target.Partition.Key()], hwm[target.Partition.Key()]
+		failure := cmp.Or(err, stable.Err, high.Err)
 		if failure == nil {
-			target.p.ApplyEndOffsets(target, sentAt, stable.offset, high.offset)
+			target.Partition.ApplyEndOffsets(target, sentAt, stable.Offset, high.Offset)
 		} else if isRetriable(failure) {
-			r.c.meta.refreshFailing(target.updatedAt) // no Fetch detects a leader change of a paused partition
+			r.c.meta.refreshFailing(target.UpdatedAt) // no Fetch detects a leader change of a paused partition
 		}
 		firstErr = cmp.Or(firstErr, failure)
 	}
@@ -191,8 +191,8 @@ const (
 func (r *endOffsetRefresher) verifyTopicIDs(ctx context.Context, leader int32, targets []refreshTarget, shrunk bool) {
 	var topics []string
 	for _, target := range targets {
-		if target.verifyID {
-			topics = append(topics, target.p.key().topic)
+		if target.VerifyID {
+			topics = append(topics, target.Partition.Key().Topic)
 		}
 	}
 	began := time.Now()
@@ -236,7 +236,7 @@ func (r *endOffsetRefresher) verifyAtLeader(ctx context.Context, leader int32, t
 func (r *endOffsetRefresher) listEndOffsets(ctx context.Context, leader int32, targets []refreshTarget) (lso, hwm listResults, err error) {
 	queries := make([]listQuery, 0, len(targets))
 	for _, target := range targets {
-		queries = append(queries, listQuery{key: target.p.key(), epoch: target.epoch, timestamp: broker.Latest})
+		queries = append(queries, listQuery{key: target.Partition.Key(), epoch: target.Epoch, timestamp: broker.Latest})
 	}
 	if lso, err = r.c.listOffsetsBackground(ctx, leader, isolationCommitted, queries); err == nil {
 		hwm, err = r.c.listOffsetsBackground(ctx, leader, isolationUncommitted, queries)

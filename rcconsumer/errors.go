@@ -157,19 +157,19 @@ func isUnreadable(err error) bool {
 type publicErrors struct{}
 
 func (publicErrors) Batch(k partitionKey, leaderEpoch int32, cause error) error {
-	return batchError(k.topic, k.partition, leaderEpoch, cause)
+	return batchError(k.Topic, k.Partition, leaderEpoch, cause)
 }
 
 func (publicErrors) OutOfRange(k partitionKey, offset, start, end int64) error {
-	return &OffsetOutOfRangeError{Topic: k.topic, Partition: k.partition, Offset: offset, Start: start, End: end}
+	return &OffsetOutOfRangeError{Topic: k.Topic, Partition: k.Partition, Offset: offset, Start: start, End: end}
 }
 
 func (publicErrors) Truncation(k partitionKey, offset int64, epoch int32) error {
-	return &LogTruncationError{Topic: k.topic, Partition: k.partition, Offset: offset, Epoch: epoch}
+	return &LogTruncationError{Topic: k.Topic, Partition: k.Partition, Offset: offset, Epoch: epoch}
 }
 
 func (publicErrors) NoProgress(k partitionKey, offset int64, bytes int) error {
-	return &NoProgressError{Topic: k.topic, Partition: k.partition, Offset: offset, Bytes: bytes}
+	return &NoProgressError{Topic: k.Topic, Partition: k.Partition, Offset: offset, Bytes: bytes}
 }
 
 func (publicErrors) FetchVersion(got, need int16) error {

@@ -27,7 +27,7 @@ func (c *Consumer) newPartitionEnv() partitionEnv {
 type owner struct{ c *Consumer }
 
 func (o owner) Dispatch(p *partition, ev pendingEvents) {
-	o.c.reportEvents(p.key(), &ev)
+	o.c.reportEvents(p.Key(), &ev)
 	o.c.dispatch(p, &ev)
 }
 
@@ -50,59 +50,59 @@ func (o owner) GroupTopicID(topic string) topicid.ID { return o.c.groupTopics.to
 
 // reportEvents passes the events of a partition to the log and the hooks.
 func (c *Consumer) reportEvents(k partitionKey, ev *pendingEvents) {
-	if ev.loginRefused {
+	if ev.LoginRefused {
 		c.authFailureReported.Set(c.monitor.Start, time.Now())
 	}
-	if ev.scan != nil {
-		for _, b := range ev.scan.aborted {
-			eachHook(c.cfg.hooks, func(h HookAbortedBatch) { h.OnAbortedBatch(k.topic, k.partition, BatchInfo(b)) })
+	if ev.Scan != nil {
+		for _, b := range ev.Scan.Aborted {
+			eachHook(c.cfg.hooks, func(h HookAbortedBatch) { h.OnAbortedBatch(k.Topic, k.Partition, BatchInfo(b)) })
 		}
-		for _, a := range ev.scan.anomalies {
+		for _, a := range ev.Scan.Anomalies {
 			c.report.anomaly(Anomaly(a))
 		}
 	}
-	if ev.reset != nil {
-		c.report.offsetReset(k.topic, k.partition, ev.reset.from, ev.reset.to)
+	if ev.Reset != nil {
+		c.report.offsetReset(k.Topic, k.Partition, ev.Reset.From, ev.Reset.To)
 	}
-	if ev.err != nil {
-		c.report.fetchError(k.topic, k.partition, ev.err)
+	if ev.Err != nil {
+		c.report.fetchError(k.Topic, k.Partition, ev.Err)
 	}
 }
 
 // dispatch wakes the goroutines that the events of a partition concern.
 func (c *Consumer) dispatch(p *partition, ev *pendingEvents) {
-	if ev.firstFetch {
-		c.groupTopics.recordFetched(p.key().topic)
+	if ev.FirstFetch {
+		c.groupTopics.recordFetched(p.Key().Topic)
 	}
-	if !ev.failingSince.IsZero() {
-		c.meta.refreshFailing(ev.failingSince)
+	if !ev.FailingSince.IsZero() {
+		c.meta.refreshFailing(ev.FailingSince)
 	}
-	if ev.suspectID {
+	if ev.SuspectID {
 		c.meta.refresh()
 	}
-	if ev.lsoChanged {
+	if ev.LSOChanged {
 		c.lsoChanged.Broadcast()
 	}
-	if ev.reroute {
+	if ev.Reroute {
 		c.route(p)
 	}
-	if ev.moveReplica {
+	if ev.MoveReplica {
 		c.moveReplica(p)
 	}
-	if ev.wakeResetter {
+	if ev.LookupDue {
 		c.resetter.wakeup()
 	}
-	if ev.commitStart {
+	if ev.CommitStart {
 		c.group.committer.wakeup()
 	}
-	if ev.decode {
+	if ev.Decode {
 		c.decodeQueue.add(p)
 	}
-	if ev.freed {
+	if ev.Freed {
 		c.bufferFreed(p)
 	}
-	c.pollQueue.notify(p, ev.ready, ev.live, ev.moved)
-	if ev.fetchNow {
+	c.pollQueue.notify(p, ev.Ready, ev.Live, ev.Moved)
+	if ev.FetchNow {
 		c.fetchNow(p)
 	}
 }

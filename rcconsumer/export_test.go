@@ -27,7 +27,7 @@ func Parked(c *Consumer) (n int) {
 	defer c.mu.Unlock()
 	for _, f := range c.fetchers {
 		f.mu.Lock()
-		n += f.parts.len() - f.active.len()
+		n += f.parts.Len() - f.active.Len()
 		f.mu.Unlock()
 	}
 	return n

@@ -33,16 +33,16 @@ func (f *fetcher) Park(target fetchTarget, version int16, replicaDeadline time.T
 	if f.parked.byKey[key] != nil { // an earlier assignment of the partition is being closed
 		return nil
 	}
-	target.handled = false
+	target.Handled = false
 	pp := &parkedPartition{f: f, key: key, target: target}
 	f.parked.byKey[key] = pp
 	if !replicaDeadline.IsZero() && (f.parked.expiresAt.IsZero() || replicaDeadline.Before(f.parked.expiresAt)) {
 		f.parked.expiresAt = replicaDeadline
 	}
-	f.session.Keep(target.cached)
+	f.session.Keep(target.Cached)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.active.remove(target.p)
+	f.active.Remove(target.Partition)
 	return pp
 }
 
@@ -58,13 +58,13 @@ func (pp *parkedPartition) Unpark() {
 	f := pp.f
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.active.add(pp.target.p)
+	f.active.Add(pp.target.Partition)
 	f.parked.unparked = append(f.parked.unparked, pp)
 }
 
 func (f *fetcher) unparkAll() {
 	for _, pp := range f.parked.byKey {
-		pp.target.p.Unpark()
+		pp.target.Partition.Unpark()
 	}
 	f.parked.expiresAt = time.Time{}
 }
@@ -72,7 +72,7 @@ func (f *fetcher) unparkAll() {
 // unparkIfOutdated unparks all partitions if the next request must differ for them.
 func (f *fetcher) unparkIfOutdated(snap *fetchsched.Snapshot) {
 	s := &f.parked
-	limits := fetchLimits{response: int32(snap.MaxBytes), partition: int32(snap.PartitionBytes)}
+	limits := fetchLimits{Response: int32(snap.MaxBytes), Partition: int32(snap.PartitionBytes)}
 	replicaExpired := !s.expiresAt.IsZero() && !snap.Now.Before(s.expiresAt)
 	if !f.session.Established() || limits != s.limits || replicaExpired {
 		f.unparkAll()
@@ -87,7 +87,7 @@ func (f *fetcher) takeUnparkedLocked() []*parkedPartition {
 	f.parked.unparked = nil
 	for _, pp := range unparked {
 		delete(f.parked.byKey, pp.key)
-		f.session.Release(pp.target.cached)
+		f.session.Release(pp.target.Cached)
 	}
 	return unparked
 }
@@ -102,7 +102,7 @@ func (f *fetcher) unparkListed(r *fetchResponse) {
 	for _, t := range r.Topics {
 		for i := range t.Partitions {
 			if pp := f.parked.byKey[keyInResponse(r.Version, t.Topic, t.TopicID, t.Partitions[i].Partition)]; pp != nil {
-				pp.target.p.Unpark()
+				pp.target.Partition.Unpark()
 			}
 		}
 	}
@@ -114,8 +114,8 @@ func (f *fetcher) unparkListed(r *fetchResponse) {
 	if r.ThrottleMillis > 0 { // a broker that throttles omits every partition
 		return
 	}
-	f.parked.omittedAt = r.info.received
-	if r.info.totalBytes == 0 {
-		f.parked.emptyAt = r.info.received
+	f.parked.omittedAt = r.info.Received
+	if r.info.TotalBytes == 0 {
+		f.parked.emptyAt = r.info.Received
 	}
 }

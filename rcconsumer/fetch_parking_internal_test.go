@@ -11,7 +11,7 @@ import (
 // Otherwise the next plan would miss an UpdateFetchMaxBytes that follows the snapshot.
 func TestParkingRecordsTheLimitsOfTheSnapshot(t *testing.T) {
 	f := newFetcher(new(Consumer), 0)
-	f.c.limits.set(fetchLimits{response: 20, partition: 10})
+	f.c.limits.Set(fetchLimits{Response: 20, Partition: 10})
 	f.plan(&fetchsched.Snapshot{Options: fetchsched.Options{MaxBytes: 2, PartitionBytes: 1}}, fetchsched.AllPartitions)
-	require.Equal(t, fetchLimits{response: 2, partition: 1}, f.parked.limits)
+	require.Equal(t, fetchLimits{Response: 2, Partition: 1}, f.parked.limits)
 }

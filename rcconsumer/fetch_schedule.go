@@ -15,10 +15,10 @@ import (
 // This file gathers the inputs of package fetchsched, and logs its reasons.
 
 func (f *fetcher) snapshot(now time.Time) fetchsched.Snapshot {
-	c, limits := f.c, f.c.limits.get()
+	c, limits := f.c, f.c.limits.Get()
 	snap := fetchsched.Snapshot{
 		Options: fetchsched.Options{
-			MaxWait: c.cfg.maxWait, MinBytes: int64(c.cfg.minBytes), MaxBytes: int64(limits.response), PartitionBytes: int64(limits.partition),
+			MaxWait: c.cfg.maxWait, MinBytes: int64(c.cfg.minBytes), MaxBytes: int64(limits.Response), PartitionBytes: int64(limits.Partition),
 			BufferBytes: c.cfg.bufferBytes, PrefetchBytes: c.cfg.prefetchBytes, PrefetchFloor: c.cfg.prefetchFloor,
 			TimeoutOverhead: c.cfg.requestTimeout, RetryBackoff: c.cfg.backoff,
 		},

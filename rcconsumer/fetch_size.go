@@ -18,10 +18,10 @@ const (
 
 // limitsOf returns the limits in a client's options.
 func limitsOf(cl *kgo.Client) fetchLimits {
-	l := fetchLimits{response: kgoopt.Value[int32](cl, kgo.FetchMaxBytes), partition: kgoopt.Value[int32](cl, kgo.FetchMaxPartitionBytes)}
-	l.partitionSet = l.partition != unsetPartitionBytes
-	if !l.partitionSet {
-		l.partition = min(kgoPartitionBytes, l.response)
+	l := fetchLimits{Response: kgoopt.Value[int32](cl, kgo.FetchMaxBytes), Partition: kgoopt.Value[int32](cl, kgo.FetchMaxPartitionBytes)}
+	l.PartitionSet = l.Partition != unsetPartitionBytes
+	if !l.PartitionSet {
+		l.Partition = min(kgoPartitionBytes, l.Response)
 	}
 	return l
 }
@@ -31,6 +31,6 @@ func limitsOf(cl *kgo.Client) fetchLimits {
 // one batch. [BufferBytes] still limits the request size. The call ends read-ahead, unless
 // [ReadAheadConnections] is set.
 func (c *Consumer) UpdateFetchMaxBytes(maxBytes, maxPartBytes int32) {
-	c.limits.set(fetchLimits{response: maxBytes, partition: maxPartBytes, partitionSet: true})
+	c.limits.Set(fetchLimits{Response: maxBytes, Partition: maxPartBytes, PartitionSet: true})
 	c.wakeFetchers() // a higher limit may make room for a partition
 }

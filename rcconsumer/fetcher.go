@@ -83,17 +83,17 @@ func (f *fetcher) wakeup() {
 
 func (f *fetcher) add(p *partition) {
 	f.mu.Lock()
-	f.parts.add(p)
-	f.active.add(p)
+	f.parts.Add(p)
+	f.active.Add(p)
 	f.mu.Unlock()
 }
 
 // Remove implements partitionFetcher.
 func (f *fetcher) Remove(p *partition) {
 	f.mu.Lock()
-	f.active.remove(p)
-	f.parts.remove(p)
-	if f.parts.len() == 0 {
+	f.active.Remove(p)
+	f.parts.Remove(p)
+	if f.parts.Len() == 0 {
 		f.failures.Reset() // an unused broker does not affect Health
 	}
 	f.mu.Unlock()
@@ -108,13 +108,13 @@ func (f *fetcher) OutdateEnds() { f.pacer.outdate() }
 func (f *fetcher) hasPartitions() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.parts.len() > 0
+	return f.parts.Len() > 0
 }
 
 func (f *fetcher) partitions() []*partition {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return slices.Clone(f.parts.all())
+	return slices.Clone(f.parts.All())
 }
 
 // rotate moves the served partitions to the end of the fetch order. A broker
@@ -125,7 +125,7 @@ func (f *fetcher) rotate(served map[*partition]bool) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	all := f.active.all()
+	all := f.active.All()
 	waiting, moved := all[:0], f.planParts[:0]
 	for _, p := range all {
 		if served[p] {
@@ -269,9 +269,9 @@ func (f *fetcher) send(
 	err = f.receive(&fetchResponse{
 		FetchResponse: resp, plan: pl, incremental: session != nil && !session.IsFull(),
 		info: responseInfo{
-			Version: resp.Version, fetcher: f, broker: f.id, lease: lease, maxBytes: req.MaxBytes.Value, probe: pl.Probe(),
-			received: result.EndedAt, totalBytes: recordBytes(resp), othersTurns: f.c.othersTurns(),
-			aheadLimits: f.c.aheadLimits(), knownBrokers: f.c.listedBrokers(),
+			Version: resp.Version, Fetcher: f, Broker: f.id, Lease: lease, MaxBytes: req.MaxBytes.Value, Probe: pl.Probe(),
+			Received: result.EndedAt, TotalBytes: recordBytes(resp), OthersTurns: f.c.othersTurns(),
+			AheadLimits: f.c.aheadLimits(), KnownBrokers: f.c.listedBrokers(),
 		},
 	}, &result)
 	if err == nil && session != nil {
@@ -294,12 +294,12 @@ func (f *fetcher) receive(r *fetchResponse, result *fetchsched.Result) error {
 	result.Outcome = fetchsched.Handled
 	buffered, samples := f.handleResponse(r, result)
 	if buffered {
-		f.pacer.received(r.info.lease, r.plan.HasBacklog())
+		f.pacer.received(r.info.Lease, r.plan.HasBacklog())
 	}
-	if (r.ThrottleMillis == 0 || r.info.totalBytes > 0) && !r.plan.Probe() { // otherwise it says nothing about the other partitions
+	if (r.ThrottleMillis == 0 || r.info.TotalBytes > 0) && !r.plan.Probe() { // otherwise it says nothing about the other partitions
 		f.pacer.refreshed()
 	}
-	result.Bytes = int64(r.info.totalBytes)
+	result.Bytes = int64(r.info.TotalBytes)
 	result.QuotaPause = f.ahead.observe(r, samples, result.EndedAt.Sub(result.SentAt))
 	return nil
 }
@@ -355,7 +355,7 @@ func (f *fetcher) sessionFor(pl *fetchPlan) *fetchsession.Session {
 // partition is unknown.
 func (f *fetcher) updateSession(pl *fetchPlan, resp *kmsg.FetchResponse) {
 	throttled := resp.ThrottleMillis > 0
-	if (!throttled || f.session.IsFull()) && slices.ContainsFunc(pl.targets, func(t fetchTarget) bool { return !t.handled }) {
+	if (!throttled || f.session.IsFull()) && slices.ContainsFunc(pl.targets, func(t fetchTarget) bool { return !t.Handled }) {
 		f.session.Discard(resp)
 		return
 	}

@@ -40,7 +40,7 @@ func (g *group) onOffsetFetch(ctx context.Context, _ *kgo.Client, resp *kmsg.Off
 				g.observe(t.Topic, t.TopicID)
 			}
 			for _, rp := range t.Partitions {
-				g.fetchedCommits[partitionKey{topic: t.Topic, partition: rp.Partition}] = fetchedCommit{rp.Metadata, t.TopicID}
+				g.fetchedCommits[partitionKey{Topic: t.Topic, Partition: rp.Partition}] = fetchedCommit{rp.Metadata, t.TopicID}
 			}
 		}
 	}
@@ -72,14 +72,14 @@ type groupStart struct {
 // the reset policy replaces that option, as it does without a group.
 func (g *group) startOf(k partitionKey, fetched kgo.Offset) groupStart {
 	rest := g.fetchedCommits[k]
-	t := g.get(k.topic)
+	t := g.get(k.Topic)
 	s := groupStart{offset: fetched, commit: newGroupCommit(fetched.EpochOffset(), rest.metadata), topicID: rest.topicID}
-	if s.commit.at.Offset >= 0 && !g.c.origins.isOldCommit(k, t.id, s.commit) {
+	if s.commit.At.Offset >= 0 && !g.c.origins.IsOldCommit(k, t.id, s.commit) {
 		return s
 	}
 	s.offset = g.c.cfg.rawStart
-	s.commit.at = committrack.NoOffset
-	s.recreated = t.wasRecreated(k.partition)
+	s.commit.At = committrack.NoOffset
+	s.recreated = t.wasRecreated(k.Partition)
 	if s.recreated {
 		s.offset = g.c.cfg.rawRestart
 	}
@@ -96,7 +96,7 @@ func (g *group) startFetching(ctx context.Context, offsets map[string]map[int32]
 			rejected = append(rejected, topic)
 		}
 		for id, o := range ps {
-			k := partitionKey{topic: topic, partition: id}
+			k := partitionKey{Topic: topic, Partition: id}
 			starts[k] = g.startOf(k, o)
 			ps[id] = starts[k].offset
 		}
@@ -113,7 +113,7 @@ func (g *group) startFetching(ctx context.Context, offsets map[string]map[int32]
 			continue
 		}
 		for id, o := range ps {
-			k := partitionKey{topic: topic, partition: id}
+			k := partitionKey{Topic: topic, Partition: id}
 			s, ok := starts[k]
 			if !ok { // added by the application
 				s = g.startOf(k, kgo.NewOffset())
@@ -133,7 +133,7 @@ func (g *group) startFetching(ctx context.Context, offsets map[string]map[int32]
 // SetOffsets restarts them.
 func (g *group) stopUninitialized(starts map[partitionKey]groupStart) {
 	for _, p := range g.c.allPartitions() {
-		if _, fetched := starts[p.key()]; fetched {
+		if _, fetched := starts[p.Key()]; fetched {
 			p.StopUninitialized(nil)
 		} else {
 			p.StopUninitialized(errNoGroupOffset)
@@ -146,14 +146,14 @@ func (g *group) startPartition(k partitionKey, o kgo.Offset, s groupStart) {
 	c := g.c
 	g.pollTimer.start()
 	start := kgoopt.ParseOffset(o)
-	start.Stored = s.commit.at.Offset >= 0 || o != s.offset
-	p := g.addPartition(k.topic, k.partition)
+	start.Stored = s.commit.At.Offset >= 0 || o != s.offset
+	p := g.addPartition(k.Topic, k.Partition)
 	if !p.Initialize(start, s.commit, s.recreated) { // already active
 		c.release(p)
-		p = g.addPartition(k.topic, k.partition)
+		p = g.addPartition(k.Topic, k.Partition)
 		p.Initialize(start, s.commit, s.recreated)
 	}
-	if g.pollTimer.dropped(k.topic) { // assigned before the expiry reached the coordinator
+	if g.pollTimer.dropped(k.Topic) { // assigned before the expiry reached the coordinator
 		p.Revoke(true)
 	}
 	c.checkTopicID(p, s.topicID) // the offset is valid in this topic only

@@ -48,7 +48,7 @@ type resource struct {
 	partition int32
 }
 
-func resourceOf(k partitionKey) resource { return resource{topic: k.topic, partition: k.partition} }
+func resourceOf(k partitionKey) resource { return resource{topic: k.Topic, partition: k.Partition} }
 
 func (r resource) String() string {
 	switch {

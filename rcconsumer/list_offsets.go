@@ -54,15 +54,15 @@ func (c *Consumer) listOffsets(ctx context.Context, leader int32, isolation int8
 		if l.Err != nil {
 			l.Err = listError(key, l.Err)
 		}
-		results[key] = listedOffset{offset: l.Offset, epoch: l.LeaderEpoch, timestamp: l.Timestamp, err: l.Err}
+		results[key] = listedOffset{Offset: l.Offset, Epoch: l.LeaderEpoch, Timestamp: l.Timestamp, Err: l.Err}
 	}
 	return results, nil
 }
 
 func topicPartition(k partitionKey) broker.TopicPartition {
-	return broker.TopicPartition{Topic: k.topic, Partition: k.partition}
+	return broker.TopicPartition{Topic: k.Topic, Partition: k.Partition}
 }
 
 func listError(k partitionKey, err error) error {
-	return fmt.Errorf("topic %s partition %d: list offsets: %w", k.topic, k.partition, err)
+	return fmt.Errorf("topic %s partition %d: list offsets: %w", k.Topic, k.Partition, err)
 }

@@ -48,10 +48,10 @@ func (c *Consumer) Metrics() Metrics {
 	for _, p := range c.allPartitions() {
 		p.FlushTotals()
 		if s := p.Snapshot(); open && !s.Revoked && !s.Closed {
-			m.Partitions = append(m.Partitions, metricsOf(p.key(), &s, time.Now()))
+			m.Partitions = append(m.Partitions, metricsOf(p.Key(), &s, time.Now()))
 		}
 	}
-	topics, anomalies := c.totals.snapshot()
+	topics, anomalies := c.totals.Snapshot()
 	m.Anomalies = anomalies
 	m.Topics = make(map[string]TopicTotals, len(topics))
 	for topic, totals := range topics {

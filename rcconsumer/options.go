@@ -348,9 +348,9 @@ func (c *Consumer) OptValues(opt any) []any {
 	case "WithContext": // optionSource has a cancelled context
 		return c.cl.OptValues(name)
 	case "FetchMaxBytes": // UpdateFetchMaxBytes changes it
-		return []any{c.limits.get().response}
+		return []any{c.limits.Get().Response}
 	case "FetchMaxPartitionBytes":
-		return []any{c.limits.get().partition}
+		return []any{c.limits.Get().Partition}
 	case "ReadAheadConnections": // the default depends on the limits
 		return []any{c.aheadConnections()}
 	default:

@@ -10,9 +10,9 @@ import (
 // appendLocked buffers cf, and advances the position if possible. It is the only way in which an
 // empty buffer gets records or an error, so it alone must notify polls.
 func (p *partition) appendLocked(cf *fetchbuf.CompletedFetch) {
-	p.events.ready = true
+	p.events.Ready = true
 	if p.queue.Push(cf, time.Now()) && p.advanceLocked() {
-		p.events.moved = true
+		p.events.Moved = true
 	}
 }
 
@@ -59,7 +59,7 @@ func (p *partition) dropUnreadLocked() (offset int64, epoch int32) {
 }
 
 // hasRoomLocked reports whether the partition's buffer admits another response.
-func (p *partition) hasRoomLocked() bool { return p.queue.HasRoom(int(p.env.Limits.get().partition)) }
+func (p *partition) hasRoomLocked() bool { return p.queue.HasRoom(int(p.env.Limits.Get().Partition)) }
 
 // Pollable reports whether Take would return records or an error.
 func (p *partition) Pollable() bool {

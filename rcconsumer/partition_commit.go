@@ -21,16 +21,16 @@ import (
 
 // pendingOffset is one partition's offset in a commit that has not completed.
 type pendingOffset struct {
-	p     *partition // nil if the partition is not being consumed
-	at    kgo.EpochOffset
-	moves int  // Tracker.Moves when the offset was selected
-	exact bool // chosen by the application, so it may rewind the group
+	Partition *partition // nil if the partition is not being consumed
+	At        kgo.EpochOffset
+	moves     int  // Tracker.Moves when the offset was selected
+	Exact     bool // chosen by the application, so it may rewind the group
 
-	topicID topicid.ID // the topic that the offset belongs to; zero if unknown
-	derived bool       // taken from the position or the mark, not from an argument
-	// optional is set if the offset only passes markers, aborted data and deleted records,
+	TopicID topicid.ID // the topic that the offset belongs to; zero if unknown
+	Derived bool       // taken from the position or the mark, not from an argument
+	// Optional is set if the offset only passes markers, aborted data and deleted records,
 	// so that kgo would not commit it.
-	optional bool
+	Optional bool
 }
 
 // commitSelection says which offset SelectCommit returns.
@@ -76,8 +76,8 @@ func (p *partition) SelectCommit(selection commitSelection) (pendingOffset, bool
 		return pendingOffset{}, false
 	}
 	po := p.commitOfLocked(at)
-	po.derived = true
-	po.optional = p.group.tracker.AcknowledgesNothing(at, p.positionOffsetLocked())
+	po.Derived = true
+	po.Optional = p.group.tracker.AcknowledgesNothing(at, p.positionOffsetLocked())
 	return po, true
 }
 
@@ -133,8 +133,8 @@ func (p *partition) selectForTransactionLocked(idle bool) (pendingOffset, bool) 
 		return pendingOffset{}, false
 	}
 	po := p.commitOfLocked(at)
-	po.derived = true
-	po.optional = settled
+	po.Derived = true
+	po.Optional = settled
 	return po, true
 }
 
@@ -143,8 +143,8 @@ func (p *partition) CommitFor(at kgo.EpochOffset) pendingOffset {
 	p.lock()
 	defer p.unlock()
 	po := p.commitOfLocked(at)
-	po.exact = true
-	po.optional = p.needsCommitLocked(at) && p.group.tracker.AcknowledgesNothing(at, p.positionOffsetLocked())
+	po.Exact = true
+	po.Optional = p.needsCommitLocked(at) && p.group.tracker.AcknowledgesNothing(at, p.positionOffsetLocked())
 	return po
 }
 
@@ -154,13 +154,13 @@ func (p *partition) CommitForRecord(r *kgo.Record) (pendingOffset, error) {
 	defer p.unlock()
 	at, ok := p.commitOffsetLocked(r)
 	if !ok {
-		return pendingOffset{}, p.key().recreatedError()
+		return pendingOffset{}, p.Key().RecreatedError()
 	}
 	return p.commitOfLocked(p.extendCommitLocked(at)), nil
 }
 
 func (p *partition) commitOfLocked(at kgo.EpochOffset) pendingOffset {
-	return pendingOffset{p: p, at: at, moves: p.group.tracker.Moves(), topicID: p.commitTopicIDLocked()}
+	return pendingOffset{Partition: p, At: at, moves: p.group.tracker.Moves(), TopicID: p.commitTopicIDLocked()}
 }
 
 // commitPositionLocked returns the offset that acknowledges all returned records.
@@ -268,9 +268,9 @@ func (p *partition) CheckCommit(po pendingOffset, auto bool) commitAction {
 	switch {
 	case p.group.lost(), p.closed:
 		return actionReject
-	case !po.exact && p.cursor.State() == cursor.Initializing && p.group.pendingSeek == nil:
+	case !po.Exact && p.cursor.State() == cursor.Initializing && p.group.pendingSeek == nil:
 		return actionReject // the group's offset is unknown, so the commit could rewind it
-	case moved && auto, !moved && !po.exact && p.group.tracker.WouldRewind(po.at):
+	case moved && auto, !moved && !po.Exact && p.group.tracker.WouldRewind(po.At):
 		return actionSkip
 	default:
 		return actionSend

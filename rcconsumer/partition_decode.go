@@ -88,7 +88,7 @@ func (p *partition) openChunkLocked(cf *fetchbuf.CompletedFetch) {
 	}
 	if p.env.Hooks.wantsRead || p.env.Hooks.wantsRecords {
 		p.unlock()
-		p.env.Hooks.batchesRead(cf.Broker, p.key(), chunk.Metrics[:min(len(chunk.Metrics), len(chunk.Counts))])
+		p.env.Hooks.batchesRead(cf.Broker, p.Key(), chunk.Metrics[:min(len(chunk.Metrics), len(chunk.Counts))])
 		p.env.Hooks.buffered(chunk.Records)
 		p.lock()
 	}
@@ -156,7 +156,7 @@ func (p *partition) DecodeAhead() {
 		chunk.Ahead = true
 		cf.AddChunk(chunk, p.env.Budget)
 	}
-	p.events.decode = p.nextToDecodeLocked() != nil
+	p.events.Decode = p.nextToDecodeLocked() != nil
 }
 
 // nextToDecodeLocked returns the first fetch that a worker may decode, or nil. It

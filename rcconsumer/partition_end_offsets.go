@@ -50,13 +50,13 @@ func (p *partition) resetEndOffsetsLocked(start, hw int64) {
 
 // applyEndOffsetsLocked records the end offsets in a response.
 func (p *partition) applyEndOffsetsLocked(pr *partitionResponse, wasCaughtUp bool) {
-	p.events.lsoChanged = p.updateEndOffsetsLocked(pr.target.epoch, pr.part.LogStartOffset, pr.part.LastStableOffset, pr.part.HighWatermark, pr.received)
-	if is := pr.freshness(p.env.ReadUncommitted); is == fresh || is == freshIfEmpty && pr.totalBytes == 0 {
-		p.pos.UpdatedAt = latest(p.pos.UpdatedAt, pr.received)
+	p.events.LSOChanged = p.updateEndOffsetsLocked(pr.Target.Epoch, pr.Part.LogStartOffset, pr.Part.LastStableOffset, pr.Part.HighWatermark, pr.Received)
+	if is := pr.freshness(p.env.ReadUncommitted); is == fresh || is == freshIfEmpty && pr.TotalBytes == 0 {
+		p.pos.UpdatedAt = latest(p.pos.UpdatedAt, pr.Received)
 	}
 	// Under ReturnOnProgress, a poll also returns when the partition is first
 	// known to be caught up.
-	p.events.moved = p.events.moved || !wasCaughtUp && p.positionLocked().CaughtUp()
+	p.events.Moved = p.events.Moved || !wasCaughtUp && p.positionLocked().CaughtUp()
 }
 
 // freshness says whether a partition's end offsets are as recent as the response.
@@ -72,12 +72,12 @@ const (
 // freshness allows for a follower's lag. An omission shows that the high watermark is
 // unchanged, but not that an LSO below it is, unless a higher LSO would have released records.
 func (pr *partitionResponse) freshness(readUncommitted bool) freshness {
-	switch lso := pr.part.LastStableOffset; {
-	case pr.target.fromFollower:
+	switch lso := pr.Part.LastStableOffset; {
+	case pr.Target.fromFollower:
 		return maybeStale
-	case !pr.omitted, lso == pr.part.HighWatermark:
+	case !pr.Omitted, lso == pr.Part.HighWatermark:
 		return fresh
-	case !readUncommitted && pr.target.offset == lso:
+	case !readUncommitted && pr.Target.Offset == lso:
 		return freshIfEmpty
 	default:
 		return maybeStale
@@ -86,14 +86,14 @@ func (pr *partitionResponse) freshness(readUncommitted bool) freshness {
 
 // refreshTarget is a ListOffsets request for the end offsets.
 type refreshTarget struct {
-	p         *partition
-	leader    int32 // may be noLeader
-	epoch     int32
-	end       int64     // the high watermark so far
-	updatedAt time.Time // of the end offsets, or when the partition started
-	// seenAt is like that, but earlier if only Metadata can confirm the topic ID, and has not since.
-	seenAt   time.Time
-	verifyID bool // no Fetch confirms the topic ID, and ListOffsets has none
+	Partition *partition
+	Leader    int32 // may be noLeader
+	Epoch     int32
+	End       int64     // the high watermark so far
+	UpdatedAt time.Time // of the end offsets, or when the partition started
+	// SeenAt is like that, but earlier if only Metadata can confirm the topic ID, and has not since.
+	SeenAt   time.Time
+	VerifyID bool // no Fetch confirms the topic ID, and ListOffsets has none
 
 	logVersion uint64
 }
@@ -104,15 +104,15 @@ type refreshTarget struct {
 func (p *partition) EndOffsetsQuery(confirmedSince, failingSince time.Time) refreshTarget {
 	p.lockPassive()
 	defer p.unlock()
-	q := refreshTarget{p: p, leader: p.leader, epoch: p.leaderEpoch, end: p.pos.HighWatermark, logVersion: p.logVersion}
-	q.updatedAt = latest(p.pos.UpdatedAt, p.startedAt)
-	q.seenAt = q.updatedAt
-	if at := p.topicID.ConfirmedAt(); p.topicID.Unguarded() && at.Before(q.seenAt) {
-		q.seenAt = at
+	q := refreshTarget{Partition: p, Leader: p.leader, Epoch: p.leaderEpoch, End: p.pos.HighWatermark, logVersion: p.logVersion}
+	q.UpdatedAt = latest(p.pos.UpdatedAt, p.startedAt)
+	q.SeenAt = q.UpdatedAt
+	if at := p.topicID.ConfirmedAt(); p.topicID.Unguarded() && at.Before(q.SeenAt) {
+		q.SeenAt = at
 	}
-	q.verifyID = p.topicID.Unguarded() || p.topicID.Unconfirmed(confirmedSince)
+	q.VerifyID = p.topicID.Unguarded() || p.topicID.Unconfirmed(confirmedSince)
 	if p.failures.fetch.Active() && !p.topicID.Unconfirmed(failingSince) {
-		q.verifyID = false
+		q.VerifyID = false
 	}
 	return q
 }
@@ -125,9 +125,9 @@ func (p *partition) ApplyEndOffsets(q refreshTarget, sentAt time.Time, lso, high
 		return
 	}
 	wasCaughtUp := p.positionLocked().CaughtUp()
-	p.events.lsoChanged = p.updateEndOffsetsLocked(q.epoch, -1, lso, highWatermark, time.Now())
+	p.events.LSOChanged = p.updateEndOffsetsLocked(q.Epoch, -1, lso, highWatermark, time.Now())
 	p.pos.UpdatedAt = latest(p.pos.UpdatedAt, sentAt) // the offsets may be as old as the request
-	p.events.moved = !wasCaughtUp && p.positionLocked().CaughtUp()
+	p.events.Moved = !wasCaughtUp && p.positionLocked().CaughtUp()
 }
 
 // maxRequestGap is the time within which a partition with new records is requested again, unless
@@ -153,8 +153,8 @@ func (p *partition) keepOutdatedLocked() {
 // recordEndsLocked records that a response has the partition's end offsets.
 func (p *partition) recordEndsLocked(pr *partitionResponse) {
 	p.unwatchedSince = time.Time{}
-	if len(pr.part.RecordBatches) > 0 {
-		p.unwatchedSince = pr.received.Add(pr.othersTurns)
+	if len(pr.Part.RecordBatches) > 0 {
+		p.unwatchedSince = pr.Received.Add(pr.OthersTurns)
 	}
 }
 

@@ -100,40 +100,40 @@ type partitionErrors interface {
 // pendingEvents lists what the owner must do after a transition. The zero value is nothing.
 type pendingEvents struct {
 	// For polls:
-	ready  bool // a poll would return records or an error
-	live   bool // the records are few, and the partition had caught up before them
-	moved  bool // the position moved or caught up
-	decode bool // there are batches for DecodeAhead
+	Ready  bool // a poll would return records or an error
+	Live   bool // the records are few, and the partition had caught up before them
+	Moved  bool // the position moved or caught up
+	Decode bool // there are batches for DecodeAhead
 
 	// For fetchers:
-	reroute     bool // the partition may need another fetcher; call Route
-	moveReplica bool // like that, for a routine change of replica
-	fetchNow    bool // the partition may have become fetchable
-	freed       bool // a poll has finished a response
+	Reroute     bool // the partition may need another fetcher; call Route
+	MoveReplica bool // like that, for a routine change of replica
+	FetchNow    bool // the partition may have become fetchable
+	Freed       bool // a poll has finished a response
 
 	// For other goroutines:
-	wakeResetter bool // NextLookups has work
-	commitStart  bool // a start offset was resolved, and must be committed
-	lsoChanged   bool
-	firstFetch   bool // a leader has accepted the topic's ID for the first time
-	suspectID    bool // only Metadata responses can tell whether the topic was recreated
-	// failingSince is the start of a failure that outdated metadata may explain, or zero.
-	failingSince time.Time
+	LookupDue   bool // NextLookups has work
+	CommitStart bool // a start offset was resolved, and must be committed
+	LSOChanged  bool
+	FirstFetch  bool // a leader has accepted the topic's ID for the first time
+	SuspectID   bool // only Metadata responses can tell whether the topic was recreated
+	// FailingSince is the start of a failure that outdated metadata may explain, or zero.
+	FailingSince time.Time
 
 	// For logs and hooks:
-	err          error // an error that is being retried
-	loginRefused bool  // an error for a refused login was queued
-	reset        *resetEvent
-	scan         *scanReport
+	Err          error // an error that is being retried
+	LoginRefused bool  // an error for a refused login was queued
+	Reset        *resetEvent
+	Scan         *scanReport
 }
 
 // resetEvent describes an automatic offset reset.
-type resetEvent struct{ from, to int64 }
+type resetEvent struct{ From, To int64 }
 
 // scanReport holds the findings of a scan for the hooks.
 type scanReport struct {
-	anomalies []partitionAnomaly
-	aborted   []abortedBatch
+	Anomalies []partitionAnomaly
+	Aborted   []abortedBatch
 }
 
 // partitionAnomaly has the fields of the consumer's Anomaly.

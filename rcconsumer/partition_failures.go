@@ -75,7 +75,7 @@ func (p *partition) retryLocked(err error) {
 	p.failures.fetch.Fail(err, time.Now())
 	p.backOffLocked(fetchsched.RetryBackoff(p.retry.attempts))
 	if p.retry.logLimiter.Allow(err, time.Now()) {
-		p.events.err = err
+		p.events.Err = err
 	}
 }
 
@@ -116,7 +116,7 @@ func (p *partition) handleNoProgressLocked(size int) {
 	if p.retry.stuckCount >= noProgressThreshold {
 		p.queueErrorLocked(err)
 	} else if p.retry.logLimiter.Allow(err, time.Now()) {
-		p.events.err = err
+		p.events.Err = err
 	}
 }
 
@@ -128,7 +128,7 @@ const maxUnknownTopicRetries = 5
 // handleErrorLocked handles a partition's error code. It never moves the
 // position.
 func (p *partition) handleErrorLocked(pr *partitionResponse, err error) fetchResult {
-	if pr.target.fromFollower {
+	if pr.Target.fromFollower {
 		return p.handleFollowerErrorLocked(pr, err)
 	}
 	rejectsID := errors.Is(err, kerr.UnknownTopicID) || errors.Is(err, kerr.InconsistentTopicID) || errors.Is(err, kerr.UnknownTopicOrPartition)
@@ -136,13 +136,13 @@ func (p *partition) handleErrorLocked(pr *partitionResponse, err error) fetchRes
 	switch {
 	case errors.Is(err, kerr.OffsetOutOfRange):
 		p.handleOutOfRangeLocked()
-		p.events.wakeResetter = true
+		p.events.LookupDue = true
 	case p.applyLeaderHintLocked(pr):
-		p.events.reroute = true
+		p.events.Reroute = true
 	default:
 		p.handleLeaderErrorLocked(err)
 	}
-	return fetchResult{served: true}
+	return fetchResult{Served: true}
 }
 
 // handleLeaderErrorLocked retries after an error code that names no remedy.
@@ -150,9 +150,9 @@ func (p *partition) handleLeaderErrorLocked(err error) {
 	switch previous := p.failures.fetch.Load(); {
 	case errors.Is(err, kerr.UnknownLeaderEpoch): // the broker's metadata is stale, not the consumer's
 	case errors.Is(previous.Err, err):
-		p.events.failingSince = previous.Since
+		p.events.FailingSince = previous.Since
 	default: // another error is a sign of change
-		p.events.failingSince = time.Now()
+		p.events.FailingSince = time.Now()
 	}
 	switch {
 	case errors.Is(err, kerr.UnknownTopicID):
@@ -181,7 +181,7 @@ func (p *partition) listFailedLocked(err error) {
 	p.retry.attempts++
 	p.failures.list.Fail(err, now)
 	if p.retry.logLimiter.Allow(err, now) {
-		p.events.err = err
+		p.events.Err = err
 	}
 	delay := backoff.Exponential(p.retry.attempts, 100*time.Millisecond, 5*time.Second)
 	if broker.IsSASL(err) {
@@ -192,7 +192,7 @@ func (p *partition) listFailedLocked(err error) {
 	if !isRetriable(err) {
 		p.queueErrorLocked(err)
 	}
-	p.events.failingSince = p.failures.list.Load().Since
+	p.events.FailingSince = p.failures.list.Load().Since
 }
 
 // refusedLoginBackoff is the shortest time between two lookups that need a login, as in kgo.
@@ -204,7 +204,7 @@ func (p *partition) loginRefusedLocked(err error, delay time.Duration, now time.
 	p.backOffLocked(max(delay, refusedLoginBackoff))
 	if now.Sub(p.retry.loginReportedAt) >= repeatErrorAfter {
 		p.retry.loginReportedAt = now
-		p.events.loginRefused = true
+		p.events.LoginRefused = true
 		p.queueErrorLocked(err)
 	}
 }
@@ -214,9 +214,9 @@ func (p *partition) wrapFetchError(err error) error {
 }
 
 func (p *partition) noProgressError(size int) error {
-	return p.env.Errors.NoProgress(p.key(), p.cursor.Offset(), size)
+	return p.env.Errors.NoProgress(p.Key(), p.cursor.Offset(), size)
 }
 
 func (p *partition) batchError(err error) error {
-	return p.env.Errors.Batch(p.key(), p.leaderEpoch, err)
+	return p.env.Errors.Batch(p.Key(), p.leaderEpoch, err)
 }

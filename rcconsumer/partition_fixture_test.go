@@ -42,8 +42,8 @@ func newFixture(t *testing.T, cfg partitionConfig, start kgoopt.Offset) *fixture
 		partitionConfig: cfg, Limits: new(sharedLimits), Budget: fetchbuf.NewBudget(1<<20, -1), Pauses: new(subscription.Pauses),
 		Origins: new(origins), Totals: newTotals(), Hooks: newRecordHooks(nil, nil), Owner: f, Errors: f,
 	}
-	env.Limits.set(fetchLimits{response: 1 << 20, partition: 1 << 20})
-	f.p = newPartition(env, partitionKey{topic: "t"}, start)
+	env.Limits.Set(fetchLimits{Response: 1 << 20, Partition: 1 << 20})
+	f.p = newPartition(env, partitionKey{Topic: "t"}, start)
 	f.p.SetLeader(testLeader, 3)
 	return f
 }
@@ -54,7 +54,7 @@ func at(offset int64) kgo.EpochOffset { return kgo.EpochOffset{Epoch: -1, Offset
 
 func (f *fixture) Dispatch(p *partition, ev pendingEvents) {
 	f.events = append(f.events, ev)
-	if ev.reroute {
+	if ev.Reroute {
 		p.Route()
 	}
 }
@@ -86,21 +86,21 @@ func (f *fixture) respond(pr partitionResponse) fetchResult {
 	lease, _ := f.p.env.Budget.Reserve(make(chan struct{}, 1), 1, 0)
 	lease.Fill(0)
 	defer lease.Release()
-	pr.responseInfo = &responseInfo{Version: 13, fetcher: f, broker: testLeader, lease: lease, received: time.Now(), scanner: new(pass.Scanner)}
+	pr.responseInfo = &responseInfo{Version: 13, Fetcher: f, Broker: testLeader, Lease: lease, Received: time.Now(), Scanner: new(pass.Scanner)}
 	return f.p.ApplyFetch(&pr)
 }
 
 // fetch returns a log to the next request. Transactions of producer 9 are aborted.
 func (f *fixture) fetch(log ...batchtest.Entry) {
 	f.t.Helper()
-	f.respond(partitionResponse{target: new(f.request()), part: batchtest.Log(log).Partition(batchtest.Aborted(9, 0))})
+	f.respond(partitionResponse{Target: new(f.request()), Part: batchtest.Log(log).Partition(batchtest.Aborted(9, 0))})
 }
 
 func (f *fixture) fail(err *kerr.Error) {
 	f.t.Helper()
 	part := kmsg.NewFetchResponseTopicPartition()
 	part.ErrorCode = err.Code
-	f.respond(partitionResponse{target: new(f.request()), part: &part})
+	f.respond(partitionResponse{Target: new(f.request()), Part: &part})
 }
 
 // omit leaves the partition out of an incremental response.
@@ -109,7 +109,7 @@ func (f *fixture) omit(lso, highWatermark int64) {
 	part := kmsg.NewFetchResponseTopicPartition()
 	part.LastStableOffset = lso
 	part.HighWatermark = highWatermark
-	f.respond(partitionResponse{target: new(f.request()), part: &part, omitted: true})
+	f.respond(partitionResponse{Target: new(f.request()), Part: &part, Omitted: true})
 }
 
 // poll takes up to n records, or an error.
@@ -138,8 +138,8 @@ func (f *fixture) list(start, lso, highWatermark int64) {
 	j := f.lookups().Reset
 	require.NotNil(f.t, j)
 	for q, offset := range map[queryKind]int64{queryStart: start, queryEnd: lso, queryHighWatermark: highWatermark, queryTime: start + 1} {
-		if j.needs(q) {
-			j.SetResult(q, listedOffset{offset: offset, epoch: -1})
+		if j.Needs(q) {
+			j.SetResult(q, listedOffset{Offset: offset, Epoch: -1})
 		}
 	}
 	f.p.ApplyReset(j)
@@ -150,7 +150,7 @@ func (f *fixture) validate(result epochEnd) {
 	f.t.Helper()
 	v := f.lookups().Validation
 	require.NotNil(f.t, v)
-	v.result = result
+	v.Result = result
 	f.p.ApplyValidation(v)
 }
 

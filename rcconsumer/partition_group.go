@@ -50,7 +50,7 @@ func newGroupPartition() groupPartition {
 func (g *groupPartition) initialize(commit groupCommit, resumes bool) {
 	g.metadata = commit.metadata
 	if resumes || g.pendingSeek != nil {
-		g.tracker.SetCommitted(commit.at)
+		g.tracker.SetCommitted(commit.At)
 	}
 }
 
@@ -108,7 +108,7 @@ func (p *partition) StopUninitialized(reason error) {
 	if reason != nil && p.cursor.State() == cursor.Initializing && p.group.pendingSeek == nil {
 		p.failures.stopped.Fail(reason, time.Now())
 	}
-	p.events.reroute = p.initializeLocked(kgoopt.Offset{At: kgoopt.AwaitSeek}, groupCommit{at: committrack.NoOffset}, false)
+	p.events.Reroute = p.initializeLocked(kgoopt.Offset{At: kgoopt.AwaitSeek}, groupCommit{At: committrack.NoOffset}, false)
 }
 
 func (p *partition) initializeLocked(start kgoopt.Offset, commit groupCommit, recreated bool) bool {
@@ -117,9 +117,9 @@ func (p *partition) initializeLocked(start kgoopt.Offset, commit groupCommit, re
 	}
 	p.cursor.AwaitReset()
 	p.startedAt = time.Now()
-	p.pos.Committed = commit.at.Offset
+	p.pos.Committed = commit.At.Offset
 	at, exact := start.Exact()
-	p.group.initialize(commit, exact && at == commit.at.Offset)
+	p.group.initialize(commit, exact && at == commit.At.Offset)
 	switch {
 	case p.group.pendingSeek != nil:
 		p.userSeekLocked(*p.group.pendingSeek)
@@ -165,7 +165,7 @@ func (p *partition) EndTransaction(committed bool) (rewound bool) {
 		p.failures.stopped = stop
 		p.cursor.StopAt(limit)
 	}
-	p.events.wakeResetter = true
+	p.events.LookupDue = true
 	return true
 }
 

@@ -68,7 +68,7 @@ func (h *recordHooks) batchesRead(broker int32, k partitionKey, batches []kgo.Fe
 	meta := h.broker(broker)
 	for _, m := range batches {
 		for _, hook := range h.onRead {
-			hook.OnFetchBatchRead(meta, k.topic, k.partition, m)
+			hook.OnFetchBatchRead(meta, k.Topic, k.Partition, m)
 		}
 	}
 }

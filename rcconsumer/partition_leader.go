@@ -30,7 +30,7 @@ func (p *partition) SetLeader(leader, epoch int32) (stale bool) {
 		p.endOffsetsEpoch = -1
 		stale = false
 	}
-	p.events.reroute = p.setLeaderLocked(leader, epoch)
+	p.events.Reroute = p.setLeaderLocked(leader, epoch)
 	return stale
 }
 
@@ -62,7 +62,7 @@ func (p *partition) setLeaderLocked(leader, epoch int32) bool {
 // applyLeaderHintLocked switches to the leader in a Fetch response (KIP-951) if
 // its epoch is newer.
 func (p *partition) applyLeaderHintLocked(pr *partitionResponse) bool {
-	hint := pr.part.CurrentLeader
+	hint := pr.Part.CurrentLeader
 	if pr.Version < 12 || hint.LeaderID < 0 || hint.LeaderEpoch <= p.leaderEpoch || hint.LeaderID == p.leader {
 		return false
 	}
@@ -88,19 +88,19 @@ func (p *partition) sourceLocked() int32 {
 // adoptPreferredReplicaLocked switches to the preferred read replica in the
 // leader's response, and reports whether it did.
 func (p *partition) adoptPreferredReplicaLocked(pr *partitionResponse) (redirected bool) {
-	id, now := pr.part.PreferredReadReplica, pr.received
+	id, now := pr.Part.PreferredReadReplica, pr.Received
 	switch {
-	case id < 0 || pr.Version < minRackVersion || pr.target.fromFollower || p.readReplica.Suspended(now):
+	case id < 0 || pr.Version < minRackVersion || pr.Target.fromFollower || p.readReplica.Suspended(now):
 		return false
-	case id == p.leader || !pr.knownBrokers[id]:
+	case id == p.leader || !pr.KnownBrokers[id]:
 		p.readReplica.Fail(now)
-		p.events.err = fmt.Errorf("topic %s partition %d: preferred read replica %d is not a known follower", p.topic, p.id, id)
-		p.events.failingSince = now
+		p.events.Err = fmt.Errorf("topic %s partition %d: preferred read replica %d is not a known follower", p.topic, p.id, id)
+		p.events.FailingSince = now
 		return false
 	}
 	p.readReplica.Select(id, p.env.ReplicaRecheck, now)
 	p.cursor.ChangeBroker()
-	p.events.moveReplica = true
+	p.events.MoveReplica = true
 	return true
 }
 
@@ -126,9 +126,9 @@ func (p *partition) FallBackToLeader(unusable func(follower int32) bool, reason 
 
 func (p *partition) fallBackToLeaderLocked(reason error) {
 	if reason != nil {
-		p.events.err = fmt.Errorf("topic %s partition %d: follower %d, fetch at offset %d: %w", p.topic, p.id, p.sourceLocked(), p.cursor.Offset(), reason)
+		p.events.Err = fmt.Errorf("topic %s partition %d: follower %d, fetch at offset %d: %w", p.topic, p.id, p.sourceLocked(), p.cursor.Offset(), reason)
 	}
-	p.events.reroute = true
+	p.events.Reroute = true
 	p.readReplica.Fail(time.Now())
 	p.cursor.ChangeBroker()
 	p.retry.attempts = 0
@@ -139,16 +139,16 @@ func (p *partition) fallBackToLeaderLocked(reason error) {
 func (p *partition) handleFollowerErrorLocked(pr *partitionResponse, err error) fetchResult {
 	switch {
 	case p.applyLeaderHintLocked(pr):
-		p.events.reroute = true
-		return fetchResult{served: true}
+		p.events.Reroute = true
+		return fetchResult{Served: true}
 	case errors.Is(err, kerr.UnknownLeaderEpoch) && p.retry.attempts < maxFollowerEpochRetries:
 		p.retryLocked(err) // the follower's metadata will catch up
-		return fetchResult{served: true}
+		return fetchResult{Served: true}
 	}
 	p.fallBackToLeaderLocked(err)
 	if p.env.KeepRetryable && kerr.IsRetriable(err) && !errors.Is(err, kerr.FencedLeaderEpoch) {
 		p.queueErrorLocked(err)
 	}
-	p.events.failingSince = pr.received
-	return fetchResult{served: true}
+	p.events.FailingSince = pr.Received
+	return fetchResult{Served: true}
 }

@@ -13,13 +13,13 @@ type partitionList struct {
 	members int
 }
 
-func (l *partitionList) len() int { return l.members }
+func (l *partitionList) Len() int { return l.members }
 
-func (l *partitionList) contains(p *partition) bool { return l.member[p] }
+func (l *partitionList) Contains(p *partition) bool { return l.member[p] }
 
-// add inserts a partition and reports whether it was missing. One that was removed
+// Add inserts a partition and reports whether it was missing. One that was removed
 // recently may get its old place.
-func (l *partitionList) add(p *partition) bool {
+func (l *partitionList) Add(p *partition) bool {
 	member, listed := l.member[p]
 	if member {
 		return false
@@ -35,7 +35,7 @@ func (l *partitionList) add(p *partition) bool {
 	return true
 }
 
-func (l *partitionList) remove(p *partition) {
+func (l *partitionList) Remove(p *partition) {
 	if !l.member[p] {
 		return
 	}
@@ -46,8 +46,8 @@ func (l *partitionList) remove(p *partition) {
 	}
 }
 
-// pop removes and returns the first partition, or nil.
-func (l *partitionList) pop() *partition {
+// Pop removes and returns the first partition, or nil.
+func (l *partitionList) Pop() *partition {
 	for len(l.order) > 0 {
 		p := l.order[0]
 		member := l.member[p]
@@ -62,8 +62,8 @@ func (l *partitionList) pop() *partition {
 	return nil
 }
 
-// all returns the partitions. The caller may reorder them.
-func (l *partitionList) all() []*partition {
+// All returns the partitions. The caller may reorder them.
+func (l *partitionList) All() []*partition {
 	if l.members < len(l.order) {
 		l.compact()
 	}

@@ -20,24 +20,24 @@ func TestPartitionListIsASet(t *testing.T) {
 		t.Repeat(map[string]func(*rapid.T){
 			"add": func(t *rapid.T) {
 				p := pick()
-				require.Equal(t, !model[p], l.add(p))
+				require.Equal(t, !model[p], l.Add(p))
 				model[p] = true
 			},
 			"remove": func(*rapid.T) {
 				p := pick()
-				l.remove(p)
+				l.Remove(p)
 				delete(model, p)
 			},
 			"pop": func(t *rapid.T) {
-				p := l.pop()
+				p := l.Pop()
 				require.Equal(t, len(model) > 0, model[p])
 				delete(model, p)
 			},
 			"all": func(t *rapid.T) {
-				require.Len(t, l.all(), len(model))
-				require.False(t, slices.ContainsFunc(l.all(), func(p *partition) bool { return !model[p] }))
+				require.Len(t, l.All(), len(model))
+				require.False(t, slices.ContainsFunc(l.All(), func(p *partition) bool { return !model[p] }))
 			},
-			"": func(t *rapid.T) { require.Equal(t, len(model), l.len()) },
+			"": func(t *rapid.T) { require.Equal(t, len(model), l.Len()) },
 		})
 	})
 }

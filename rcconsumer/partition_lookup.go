@@ -25,7 +25,7 @@ func (p *partition) NextLookups(now time.Time, throttles *backoff.Throttles) due
 	defer p.unlock()
 	due := dueLookups{Leader: p.leader}
 	if p.cursor.StartCheck() {
-		due.TailCheck = &tailCheck{p: p, offset: p.cursor.Offset(), since: p.cursor.EmptySince()}
+		due.TailCheck = &tailCheck{Partition: p, Offset: p.cursor.Offset(), since: p.cursor.EmptySince()}
 	}
 	resets := p.cursor.State() == cursor.AwaitReset && p.listingAt != p.leader
 	validates := p.mustValidateLocked() && p.validatingAt != p.leader
@@ -47,9 +47,9 @@ func (p *partition) NextLookups(now time.Time, throttles *backoff.Throttles) due
 
 // tailCheck asks whether tiered storage may explain the empty responses at an offset.
 type tailCheck struct {
-	p      *partition
-	offset int64
-	since  time.Time // identifies the series of empty responses
+	Partition *partition
+	Offset    int64
+	since     time.Time // identifies the series of empty responses
 }
 
 // ApplyTailCheck applies the result of a check. local is set if it has ruled out tiered storage.

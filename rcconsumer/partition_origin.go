@@ -40,14 +40,14 @@ type origin struct {
 
 // groupCommit is a committed offset with its metadata, by default the member ID.
 type groupCommit struct {
-	at       kgo.EpochOffset
+	At       kgo.EpochOffset
 	metadata string
 }
 
 // newGroupCommit returns a commit. metadata may be nil.
 func newGroupCommit(at kgo.EpochOffset, metadata *string) groupCommit {
 	if metadata == nil {
-		return groupCommit{at: at}
+		return groupCommit{At: at}
 	}
 	return groupCommit{at, *metadata}
 }
@@ -69,7 +69,7 @@ func (o *origins) currentLocked(k partitionKey, topicID topicid.ID) *origin {
 		if o.logs == nil {
 			o.logs = make(map[partitionKey][]origin)
 		}
-		logs = append(logs[max(0, n+1-maxOrigins):], origin{topic: strings.Clone(k.topic), topicID: topicID, truncatedAt: committrack.NoOffset})
+		logs = append(logs[max(0, n+1-maxOrigins):], origin{topic: strings.Clone(k.Topic), topicID: topicID, truncatedAt: committrack.NoOffset})
 		o.logs[k] = logs
 	}
 	return &logs[len(logs)-1]
@@ -84,15 +84,15 @@ func (p *partition) recordOriginLocked() {
 	}
 	p.env.Origins.mu.Lock()
 	defer p.env.Origins.mu.Unlock()
-	log := p.env.Origins.currentLocked(p.key(), id)
+	log := p.env.Origins.currentLocked(p.Key(), id)
 	log.end = max(log.end, end)
 	log.commit = cmp.Or(p.group.ownCommit, log.commit)
 }
 
-// isOldCommit reports whether the member made a commit for another ID of the topic. A
+// IsOldCommit reports whether the member made a commit for another ID of the topic. A
 // commit by name can arrive just after a recreation, and the coordinator deletes the old
 // offsets asynchronously.
-func (o *origins) isOldCommit(k partitionKey, topicID topicid.ID, commit groupCommit) bool {
+func (o *origins) IsOldCommit(k partitionKey, topicID topicid.ID, commit groupCommit) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, log := range slices.Backward(o.logs[k]) {
@@ -112,12 +112,12 @@ func (p *partition) IsOldOffset(offset int64) bool {
 }
 
 func (p *partition) isOldOffsetLocked(offset int64) bool {
-	return offset > p.group.reached(p.pos.Next) && topicid.Differ(p.env.Origins.explain(p.key(), offset), p.commitTopicIDLocked())
+	return offset > p.group.reached(p.pos.Next) && topicid.Differ(p.env.Origins.Explain(p.Key(), offset), p.commitTopicIDLocked())
 }
 
-// explain returns the ID of the latest topic in which the member reached an offset, or
+// Explain returns the ID of the latest topic in which the member reached an offset, or
 // None.
-func (o *origins) explain(k partitionKey, offset int64) topicid.ID {
+func (o *origins) Explain(k partitionKey, offset int64) topicid.ID {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, log := range slices.Backward(o.logs[k]) {
@@ -135,11 +135,11 @@ func (o *origins) Len() int {
 	return len(o.logs)
 }
 
-// forget drops the logs of topics.
-func (o *origins) forget(topics map[string]bool) {
+// Forget drops the logs of topics.
+func (o *origins) Forget(topics map[string]bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	maps.DeleteFunc(o.logs, func(k partitionKey, _ []origin) bool { return topics[k.topic] })
+	maps.DeleteFunc(o.logs, func(k partitionKey, _ []origin) bool { return topics[k.Topic] })
 }
 
 // truncate invalidates the returned records at or above an offset.
@@ -154,13 +154,13 @@ func (o *origins) truncate(k partitionKey, topicID topicid.ID, at kgo.EpochOffse
 	}
 }
 
-// commitOffset returns the offset that acknowledges r, and the ID of the topic that r
+// CommitOffset returns the offset that acknowledges r, and the ID of the topic that r
 // was read from. The ID is None for a record of unknown origin.
-func (o *origins) commitOffset(r *kgo.Record) (at kgo.EpochOffset, topicID topicid.ID) {
+func (o *origins) CommitOffset(r *kgo.Record) (at kgo.EpochOffset, topicID topicid.ID) {
 	at = kgo.EpochOffset{Epoch: r.LeaderEpoch, Offset: r.Offset + 1}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, log := range slices.Backward(o.logs[partitionKey{topic: r.Topic, partition: r.Partition}]) {
+	for _, log := range slices.Backward(o.logs[partitionKey{Topic: r.Topic, Partition: r.Partition}]) {
 		if !sameCopy(log.topic, r.Topic) {
 			continue
 		}
@@ -178,7 +178,7 @@ func (p *partition) commitOffsetLocked(r *kgo.Record) (at kgo.EpochOffset, ok bo
 	if sameCopy(r.Topic, p.group.recordTopic) {
 		return kgo.EpochOffset{Epoch: r.LeaderEpoch, Offset: r.Offset + 1}, true
 	}
-	at, id := p.env.Origins.commitOffset(r)
+	at, id := p.env.Origins.CommitOffset(r)
 	if id == topicid.None {
 		return at, !p.isOldOffsetLocked(at.Offset)
 	}
@@ -214,7 +214,7 @@ func (p *partition) recordTopicLocked() string {
 		return p.topic
 	}
 	if p.group.recordTopic == "" {
-		p.group.recordTopic = p.env.Origins.topicName(p.key(), p.topicID.ID())
+		p.group.recordTopic = p.env.Origins.topicName(p.Key(), p.topicID.ID())
 	}
 	return p.group.recordTopic
 }

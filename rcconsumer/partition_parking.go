@@ -35,21 +35,21 @@ type parkedState struct {
 // parkIfIdleLocked parks the partition if further omissions and plans would change nothing.
 // pr was just applied.
 func (p *partition) parkIfIdleLocked(pr *partitionResponse) {
-	idle := pr.omitted && pr.target.offset == pr.end(p.env.ReadUncommitted)
-	if !idle || p.fetcher != pr.fetcher || p.env.PrefersLag || !p.fetchedUntil.IsZero() {
+	idle := pr.Omitted && pr.Target.Offset == pr.end(p.env.ReadUncommitted)
+	if !idle || p.fetcher != pr.Fetcher || p.env.PrefersLag || !p.fetchedUntil.IsZero() {
 		return
 	}
-	plan := fetchsched.NewPlan(pr.received, fetchsched.AllPartitions, false)
-	next, result := p.offerLocked(pr.broker, pr.received, &plan)
-	if result != offerSelected || !next.sameRequest(pr.target) || !plan.Idle() || next.omitRack {
+	plan := fetchsched.NewPlan(pr.Received, fetchsched.AllPartitions, false)
+	next, result := p.offerLocked(pr.Broker, pr.Received, &plan)
+	if result != offerSelected || !next.sameRequest(pr.Target) || !plan.Idle() || next.OmitRack {
 		return
 	}
 	var replicaDeadline time.Time
-	if pr.target.fromFollower {
+	if pr.Target.fromFollower {
 		replicaDeadline = p.readReplica.Deadline()
 	}
-	if parking := p.fetcher.Park(*pr.target, pr.Version, replicaDeadline); parking != nil {
-		p.parked = parkedState{parking: parking, freshness: pr.freshness(p.env.ReadUncommitted), byName: pr.byName(), seenAt: pr.received}
+	if parking := p.fetcher.Park(*pr.Target, pr.Version, replicaDeadline); parking != nil {
+		p.parked = parkedState{parking: parking, freshness: pr.freshness(p.env.ReadUncommitted), byName: pr.byName(), seenAt: pr.Received}
 	}
 }
 

@@ -99,7 +99,7 @@ func (p *partition) advanceLocked() (moved bool) {
 		}
 		if cf.Reset {
 			if cf.ResetOffset < p.pos.Next {
-				p.env.Origins.truncate(p.key(), p.topicID.ID(), kgo.EpochOffset{Epoch: cf.ResetEpoch, Offset: cf.ResetOffset})
+				p.env.Origins.truncate(p.Key(), p.topicID.ID(), kgo.EpochOffset{Epoch: cf.ResetEpoch, Offset: cf.ResetOffset})
 			}
 			p.group.reset(p.pos.Next, kgo.EpochOffset{Epoch: cf.ResetEpoch, Offset: cf.ResetOffset})
 			if readable := max(p.pos.Next, cf.LogStartOffset); readable < cf.ResetOffset && !p.env.CommitsStart {
@@ -143,11 +143,11 @@ func (p *partition) restartAtLocked(spec kgoopt.Offset, from int64) {
 	p.pos.NextEpoch = -1
 	p.startAtLocked(spec)
 	if p.cursor.State() == cursor.AwaitReset {
-		p.events.wakeResetter = true
+		p.events.LookupDue = true
 		p.reset.recreated = true
 		p.reset.from = from
 	} else {
-		p.events.reset = &resetEvent{from: from, to: p.cursor.Offset()}
+		p.events.Reset = &resetEvent{From: from, To: p.cursor.Offset()}
 	}
 }
 
@@ -156,7 +156,7 @@ func (p *partition) Seek(to kgo.EpochOffset) {
 	p.lock()
 	defer p.unlock()
 	p.userSeekLocked(to)
-	p.events.wakeResetter = true
+	p.events.LookupDue = true
 }
 
 func (p *partition) userSeekLocked(to kgo.EpochOffset) {

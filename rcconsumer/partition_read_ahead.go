@@ -40,8 +40,8 @@ func (p *partition) earnedAheadLocked() bool {
 // measureLocked measures the records that the fetcher has just scanned. Many of them, with more to
 // come, are a sample of the topic's backlog, which it returns.
 func (p *partition) measureLocked(pr *partitionResponse) (sample readahead.Extent) {
-	l, records := pr.aheadLimits, pr.part.RecordBatches
-	p.extent = readahead.Measure(records, pr.target.offset)
+	l, records := pr.AheadLimits, pr.Part.RecordBatches
+	p.extent = readahead.Measure(records, pr.Target.Offset)
 	if !l.Enabled() || p.extent.Empty() || int64(len(records)) < l.MinRange() || !p.cursor.ExpectsData(p.pos.end()) {
 		return readahead.Extent{}
 	}
@@ -114,7 +114,7 @@ func (p *partition) HandOver(broker int32, l readahead.Limits, topicSample reada
 		return nil
 	}
 	p.ahead.stream = &partitionStream{
-		Target: fetchTarget{p: p, gen: p.cursor.Gen(), epoch: p.leaderEpoch, topicID: p.topicID.ID(), fromFollower: broker != p.leader},
+		Target: fetchTarget{Partition: p, gen: p.cursor.Gen(), Epoch: p.leaderEpoch, TopicID: p.topicID.ID(), fromFollower: broker != p.leader},
 		Sample: backlog.Sample, End: p.pos.end(),
 	}
 	return p.ahead.stream
@@ -134,14 +134,14 @@ type streamState struct {
 
 // State returns the state of the partition.
 func (s *partitionStream) State(now time.Time) streamState {
-	p := s.Target.p
+	p := s.Target.Partition
 	p.lock()
 	defer p.unlock()
 	return s.stateLocked(now)
 }
 
 func (s *partitionStream) stateLocked(now time.Time) streamState {
-	p := s.Target.p
+	p := s.Target.Partition
 	return streamState{
 		Valid: s.validLocked(), Offset: p.cursor.Offset(), End: p.pos.end(), Queued: int64(p.queue.Bytes()), HasRoom: p.hasRoomLocked(),
 		Earned: p.earnedAheadLocked(), Paused: p.paused(), OmitRack: !s.Target.fromFollower && p.readReplica.Suspended(now),
@@ -149,8 +149,8 @@ func (s *partitionStream) stateLocked(now time.Time) streamState {
 }
 
 func (s *partitionStream) validLocked() bool {
-	p := s.Target.p
-	return p.cursor.Gen() == s.Target.gen && p.topicID.ID() == s.Target.topicID && !p.topicID.Suspect() && p.hasValidOffsetLocked()
+	p := s.Target.Partition
+	return p.cursor.Gen() == s.Target.gen && p.topicID.ID() == s.Target.TopicID && !p.topicID.Suspect() && p.hasValidOffsetLocked()
 }
 
 // Deliver scans a cached range into the buffer, as if it had been fetched at offset, provided that
@@ -158,27 +158,27 @@ func (s *partitionStream) validLocked() bool {
 // an aborted transaction in the list. It returns false if the range was not used up, for example
 // because of a corrupt batch.
 func (s *partitionStream) Deliver(pr *partitionResponse, extent readahead.Extent, offset int64) (after streamState, ok bool) {
-	p := s.Target.p
+	p := s.Target.Partition
 	p.lock()
 	defer p.unlock()
 	if s.validLocked() && p.cursor.Offset() == offset {
-		if pr.received.After(p.topicID.ConfirmedAt()) {
-			p.topicID.FetchSucceeded(pr.byName(), pr.received)
+		if pr.Received.After(p.topicID.ConfirmedAt()) {
+			p.topicID.FetchSucceeded(pr.byName(), pr.Received)
 		}
 		p.applyEndOffsetsLocked(pr, false)
 		p.scanLocked(pr)
 		p.extent = extent
-		p.ahead.record(s.Target.gen, len(pr.part.RecordBatches))
+		p.ahead.record(s.Target.gen, len(pr.Part.RecordBatches))
 		ok = p.cursor.Offset() == extent.End
 	}
-	p.events.decode = p.nextToDecodeLocked() != nil
+	p.events.Decode = p.nextToDecodeLocked() != nil
 	return s.stateLocked(time.Now()), ok
 }
 
 // Evict drops the partition's buffered records, to be fetched again, if they exceed limit bytes.
 // It returns the bytes that it dropped.
 func (s *partitionStream) Evict(limit int64) int64 {
-	p := s.Target.p
+	p := s.Target.Partition
 	p.lock()
 	defer p.unlock()
 	queued := int64(p.queue.Bytes())
@@ -192,7 +192,7 @@ func (s *partitionStream) Evict(limit int64) int64 {
 // Return returns the partition to its fetcher, which the caller must wake. It is not handed over again
 // before notBefore. unused is the bytes that were received but not delivered.
 func (s *partitionStream) Return(unused int64, notBefore time.Time) {
-	p := s.Target.p
+	p := s.Target.Partition
 	p.lock()
 	defer p.unlock()
 	p.stats.FetchedBytes += unused
@@ -202,9 +202,9 @@ func (s *partitionStream) Return(unused int64, notBefore time.Time) {
 	}
 }
 
-// usableAhead reports whether the response needs no handling but a scan.
-func (pr *partitionResponse) usableAhead() bool {
-	part := pr.part
+// NeedsOnlyScan reports whether the response needs no handling but a scan.
+func (pr *partitionResponse) NeedsOnlyScan() bool {
+	part := pr.Part
 	redirects := part.PreferredReadReplica >= 0 && pr.Version >= minRackVersion
 	return pr.Version >= minFetchVersion && part.ErrorCode == 0 && !redirects && part.DivergingEpoch.EndOffset < 0
 }

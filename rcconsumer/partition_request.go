@@ -12,13 +12,13 @@ import (
 
 // fetchTarget is one partition of a Fetch request.
 type fetchTarget struct {
-	p       *partition
-	offset  int64
-	lag     int64 // distance to the high watermark
-	epoch   int32
-	topicID topicid.ID
-	// omitRack keeps the leader from redirecting to a follower.
-	omitRack bool
+	Partition *partition
+	Offset    int64
+	Lag       int64 // distance to the high watermark
+	Epoch     int32
+	TopicID   topicid.ID
+	// OmitRack keeps the leader from redirecting to a follower.
+	OmitRack bool
 
 	gen          uint64 // of the cursor; a response to another is stale
 	backlog      bool   // the fetch offset is below the end offset
@@ -26,13 +26,13 @@ type fetchTarget struct {
 	fromFollower bool
 
 	// These are for the sender of the request:
-	cached  *fetchsession.Partition // nil without a session
-	handled bool                    // the response describes this partition
+	Cached  *fetchsession.Partition // nil without a session
+	Handled bool                    // the response describes this partition
 }
 
 // sameRequest reports whether two targets of a partition are requested in the same way.
 func (t *fetchTarget) sameRequest(u *fetchTarget) bool {
-	return t.gen == u.gen && t.offset == u.offset && t.epoch == u.epoch && t.topicID == u.topicID && t.backlog == u.backlog
+	return t.gen == u.gen && t.Offset == u.Offset && t.Epoch == u.Epoch && t.TopicID == u.TopicID && t.backlog == u.backlog
 }
 
 // offerResult is the result of Offer.
@@ -83,9 +83,9 @@ func (p *partition) offerLocked(broker int32, now time.Time, plan *fetchsched.Pl
 	p.plannedGen = p.cursor.Gen()
 	p.planned = true
 	return fetchTarget{
-		p: p, gen: p.cursor.Gen(), offset: p.cursor.Offset(), epoch: p.leaderEpoch, topicID: p.topicID.ID(),
-		lag: max(0, p.pos.HighWatermark-p.cursor.Offset()), backlog: snap.Backlog, live: snap.Live,
-		fromFollower: p.leader != broker, omitRack: p.leader == broker && p.readReplica.Suspended(now),
+		Partition: p, gen: p.cursor.Gen(), Offset: p.cursor.Offset(), Epoch: p.leaderEpoch, TopicID: p.topicID.ID(),
+		Lag: max(0, p.pos.HighWatermark-p.cursor.Offset()), backlog: snap.Backlog, live: snap.Live,
+		fromFollower: p.leader != broker, OmitRack: p.leader == broker && p.readReplica.Suspended(now),
 	}, offerSelected
 }
 
@@ -123,7 +123,7 @@ func (p *partition) hasValidOffsetLocked() bool {
 func (p *partition) Route() {
 	p.lock()
 	defer p.unlock()
-	p.events.wakeResetter = p.cursor.State() == cursor.AwaitReset || p.mustValidateLocked()
+	p.events.LookupDue = p.cursor.State() == cursor.AwaitReset || p.mustValidateLocked()
 	source := p.sourceLocked()
 	var f partitionFetcher
 	if !p.closed && source != noLeader {
@@ -177,7 +177,7 @@ func (p *partition) Resume() (brief bool) {
 	if p.paused() { // with its topic
 		return brief
 	}
-	p.events.ready = true
+	p.events.Ready = true
 	if !p.fetchedUntil.IsZero() && !brief && !p.planned && p.fetcher != nil {
 		p.leaveOutLocked()
 		p.fetcher.OutdateEnds()

@@ -75,11 +75,11 @@ func (p *partition) lastFetchedTimestampLocked() time.Time {
 func (p *partition) startResetLocked(failingSince time.Time) *resetJob {
 	p.listingAt = p.leader
 	j := &resetJob{
-		p: p, leaderEpoch: p.leaderEpoch, failingSince: failingSince,
+		Partition: p, LeaderEpoch: p.leaderEpoch, FailingSince: failingSince,
 		leader: p.leader, gen: p.cursor.Gen(), strategy: p.reset, policy: p.env.ResetPolicy, epoch: p.cursor.Epoch(),
 	}
 	if p.reset.outOfRange && p.topicID.Unguarded() {
-		j.unverifiedID = p.topicID.ID()
+		j.UnverifiedID = p.topicID.ID()
 	}
 	return j
 }
@@ -94,7 +94,7 @@ func (p *partition) ApplyReset(j *resetJob) {
 	if p.cursor.Gen() == j.gen && p.cursor.State() == cursor.AwaitReset {
 		p.applyResetLocked(j)
 	}
-	p.events.fetchNow = true
+	p.events.FetchNow = true
 }
 
 // errNoCommittedOffset stops a partition that starts at kgo.Offset.AtCommitted
@@ -115,22 +115,22 @@ func (p *partition) applyResetLocked(j *resetJob) {
 	}
 	if !j.strategy.outOfRange {
 		to := j.resolve(j.strategy.spec)
-		if s := j.strategy; s.corrects && to.offset < s.from {
+		if s := j.strategy; s.corrects && to.Offset < s.from {
 			p.restartByPolicyLocked(s.from)
 			return
 		} else if s.corrects {
-			to = listedOffset{offset: s.from, epoch: -1}
+			to = listedOffset{Offset: s.from, Epoch: -1}
 		}
 		p.retry.attempts = 0
-		p.seekLocked(to.offset, to.epoch)
+		p.seekLocked(to.Offset, to.Epoch)
 		p.group.tracker.Start(p.positionOffsetLocked())
-		p.events.moved = true
+		p.events.Moved = true
 		if p.env.CommitsStart && j.strategy.spec.IsMoving() && p.pos.Committed < 0 {
 			p.group.tracker.SetMovingStart()
-			p.events.commitStart = true
+			p.events.CommitStart = true
 		}
 		if j.strategy.recreated {
-			p.events.reset = &resetEvent{from: j.strategy.from, to: to.offset}
+			p.events.Reset = &resetEvent{From: j.strategy.from, To: to.Offset}
 		}
 		return
 	}
@@ -139,7 +139,7 @@ func (p *partition) applyResetLocked(j *resetJob) {
 
 // resolveOutOfRangeLocked applies the reset policy after OFFSET_OUT_OF_RANGE.
 func (p *partition) resolveOutOfRangeLocked(j *resetJob) {
-	start, end := j.results[queryStart].offset, j.results[queryHighWatermark].offset
+	start, end := j.results[queryStart].Offset, j.results[queryHighWatermark].Offset
 	from := j.strategy.from
 	switch {
 	case from >= start && from <= end && !j.strategy.diverged:
@@ -148,7 +148,7 @@ func (p *partition) resolveOutOfRangeLocked(j *resetJob) {
 		p.cursor.Resume()
 		p.backOffLocked(backoff.Exponential(j.strategy.tries+1, 50*time.Millisecond, 2*time.Second))
 		p.failures.fetch.Fail(kerr.OffsetOutOfRange, time.Now())
-		p.events.err = kerr.OffsetOutOfRange
+		p.events.Err = kerr.OffsetOutOfRange
 		return
 	case p.env.ResetPolicy.NoReset:
 		err := p.outOfRangeError(&j.strategy, start, end)
@@ -162,20 +162,20 @@ func (p *partition) resolveOutOfRangeLocked(j *resetJob) {
 	if lost {
 		err = &kgo.ErrDataLoss{
 			Topic: p.topic, Partition: p.id, ConsumedTo: from, ConsumedToEpoch: j.epoch,
-			ResetTo: to.offset, ResetToEpoch: to.epoch,
+			ResetTo: to.Offset, ResetToEpoch: to.Epoch,
 		}
 	}
 	p.resetEndOffsetsLocked(start, end)
 	p.queueResetLocked(to, err)
-	p.events.reset = &resetEvent{from: from, to: to.offset}
+	p.events.Reset = &resetEvent{From: from, To: to.Offset}
 }
 
 // outOfRangeError returns the error for a partition under kgo.NoResetOffset.
 func (p *partition) outOfRangeError(s *resetStrategy, start, end int64) error {
 	if s.diverged {
-		return p.env.Errors.Truncation(p.key(), s.from, s.epoch)
+		return p.env.Errors.Truncation(p.Key(), s.from, s.epoch)
 	}
-	return p.env.Errors.OutOfRange(p.key(), s.from, start, end)
+	return p.env.Errors.OutOfRange(p.Key(), s.from, start, end)
 }
 
 // queueResetLocked moves the fetch offset immediately. The position follows once
@@ -184,10 +184,10 @@ func (p *partition) queueResetLocked(to listedOffset, err error) {
 	p.retry = retryState{}
 	p.reset = resetStrategy{}
 	cf := &fetchbuf.CompletedFetch{
-		End: p.cursor.Offset(), EndEpoch: p.cursor.Epoch(), Err: err, Reset: true, ResetOffset: to.offset, ResetEpoch: to.epoch,
+		End: p.cursor.Offset(), EndEpoch: p.cursor.Epoch(), Err: err, Reset: true, ResetOffset: to.Offset, ResetEpoch: to.Epoch,
 		HighWatermark: p.pos.HighWatermark, LastStableOffset: p.pos.LastStableOffset, LogStartOffset: p.pos.LogStartOffset,
 	}
-	p.cursor.Reset(to.offset, to.epoch)
+	p.cursor.Reset(to.Offset, to.Epoch)
 	p.appendLocked(cf)
 	p.repeatStopErrorLocked()
 }

@@ -11,10 +11,10 @@ import (
 // resetJob is the offset reset of one partition: the ListOffsets queries that it needs, and the
 // offset that follows from their results. It is not safe for concurrent use.
 type resetJob struct {
-	p            *partition
-	leaderEpoch  int32
-	unverifiedID topicid.ID // the topic ID if it must be verified first, otherwise None
-	failingSince time.Time  // of the partition's lookups, or else the start of this one
+	Partition    *partition
+	LeaderEpoch  int32
+	UnverifiedID topicid.ID // the topic ID if it must be verified first, otherwise None
+	FailingSince time.Time  // of the partition's lookups, or else the start of this one
 
 	leader   int32
 	gen      uint64
@@ -26,27 +26,27 @@ type resetJob struct {
 
 // listedOffset is the result of a ListOffsets query.
 type listedOffset struct {
-	offset    int64
-	epoch     int32
-	timestamp int64
-	err       error
+	Offset    int64
+	Epoch     int32
+	Timestamp int64
+	Err       error
 }
 
 // plus adds n to the offset and clears the epoch, which no longer applies.
 func (l listedOffset) plus(n int64) listedOffset {
 	if n != 0 {
-		l.offset = kgoopt.SaturatingAdd(l.offset, n)
-		l.epoch = -1
+		l.Offset = kgoopt.SaturatingAdd(l.Offset, n)
+		l.Epoch = -1
 	}
 	return l
 }
 
 // clamp limits the offset to [lo, hi].
 func (l listedOffset) clamp(lo, hi listedOffset) listedOffset {
-	if l.offset > hi.offset {
+	if l.Offset > hi.Offset {
 		l = hi
 	}
-	if l.offset < lo.offset {
+	if l.Offset < lo.Offset {
 		l = lo
 	}
 	return l
@@ -71,15 +71,15 @@ func (j *resetJob) SetResult(q queryKind, result listedOffset) { j.results[q] = 
 // err returns the first error in the job's results.
 func (j *resetJob) err() error {
 	for _, a := range j.results {
-		if a.err != nil {
-			return a.err
+		if a.Err != nil {
+			return a.Err
 		}
 	}
 	return nil
 }
 
-// needs reports whether the job requires query q.
-func (j *resetJob) needs(q queryKind) bool {
+// Needs reports whether the job requires query q.
+func (j *resetJob) Needs(q queryKind) bool {
 	spec := j.strategy.spec
 	if j.strategy.outOfRange {
 		spec = j.policy
@@ -102,18 +102,18 @@ func (j *resetJob) needs(q queryKind) bool {
 	}
 }
 
-// needsAfter reports whether the job needs a query that follows q.
-func (j *resetJob) needsAfter(q queryKind) bool {
+// NeedsAfter reports whether the job needs a query that follows q.
+func (j *resetJob) NeedsAfter(q queryKind) bool {
 	for q++; q < numQueryKinds; q++ {
-		if j.needs(q) {
+		if j.Needs(q) {
 			return true
 		}
 	}
 	return false
 }
 
-// timestamp returns the ListOffsets timestamp for q.
-func (j *resetJob) timestamp(q queryKind) int64 {
+// Timestamp returns the ListOffsets timestamp for q.
+func (j *resetJob) Timestamp(q queryKind) int64 {
 	switch q {
 	case queryStart:
 		return broker.Earliest
@@ -131,7 +131,7 @@ func (j *resetJob) timestamp(q queryKind) int64 {
 	case kgoopt.AtRewind:
 		return timestampBefore(j.strategy.consumed.UnixMilli(), spec.Lookback)
 	case kgoopt.AtLookback:
-		newest := j.results[queryNewest].timestamp
+		newest := j.results[queryNewest].Timestamp
 		if newest < 0 {
 			newest = time.Now().UnixMilli()
 		}
@@ -148,7 +148,7 @@ func timestampBefore(ms int64, d time.Duration) int64 { return max(ms-d.Millisec
 // outOfRangeTarget returns the reset offset according to kgo.ConsumeResetOffset.
 // lost reports that the log lost data at an unknown offset.
 func (j *resetJob) outOfRangeTarget(start, end int64) (to listedOffset, lost bool) {
-	first := listedOffset{offset: start, epoch: j.results[queryStart].epoch}
+	first := listedOffset{Offset: start, Epoch: j.results[queryStart].Epoch}
 	from := j.strategy.from
 	if j.strategy.consumed.IsZero() {
 		return j.firstReset(first, end), false
@@ -158,21 +158,21 @@ func (j *resetJob) outOfRangeTarget(start, end int64) (to listedOffset, lost boo
 	}
 	switch spec := j.policy; {
 	case spec.At == kgoopt.AtRewind, spec.ByTime:
-		to = listedOffset{offset: from, epoch: -1}
-		if byTime := j.results[queryTime]; byTime.offset >= 0 && byTime.offset <= from {
+		to = listedOffset{Offset: from, Epoch: -1}
+		if byTime := j.results[queryTime]; byTime.Offset >= 0 && byTime.Offset <= from {
 			to = byTime
 		}
 	default:
 		to = j.resolve(spec)
 	}
-	return to.clamp(first, listedOffset{offset: end, epoch: -1}), true
+	return to.clamp(first, listedOffset{Offset: end, Epoch: -1}), true
 }
 
 // firstReset returns the reset offset of a partition that has returned no record.
 // A rewind has nothing to rewind from and goes to the log start. Only
 // kgo.ConsumeStartOffset beyond the end goes to the end, as it documents.
 func (j *resetJob) firstReset(first listedOffset, end int64) listedOffset {
-	last := listedOffset{offset: end, epoch: -1}
+	last := listedOffset{Offset: end, Epoch: -1}
 	switch {
 	case j.policy.At != kgoopt.AtRewind:
 		return j.resolve(j.policy).clamp(first, last)
@@ -190,14 +190,14 @@ func (j *resetJob) resolve(spec kgoopt.Offset) listedOffset {
 	switch {
 	case spec.ByTime, spec.At == kgoopt.AtLookback:
 		to = j.results[queryTime]
-		if to.offset < 0 {
+		if to.Offset < 0 {
 			to = end
 		}
 		return to
 	case spec.At == kgoopt.AtEnd:
 		to = end.plus(spec.Relative)
 	case spec.At >= 0:
-		to = listedOffset{offset: max(0, kgoopt.SaturatingAdd(spec.At, spec.Relative)), epoch: -1}
+		to = listedOffset{Offset: max(0, kgoopt.SaturatingAdd(spec.At, spec.Relative)), Epoch: -1}
 	case spec.Relative <= 0:
 		return start
 	default: // relative to the log start offset

@@ -23,21 +23,21 @@ const maxVersionWithoutIDs = 12
 // responseInfo describes a whole Fetch response.
 type responseInfo struct {
 	Version    int16
-	fetcher    partitionFetcher // nil for a range of read-ahead
-	broker     int32            // the broker that sent it
-	lease      *fetchbuf.Lease
-	received   time.Time
-	totalBytes int // record bytes
+	Fetcher    partitionFetcher // nil for a range of read-ahead
+	Broker     int32            // the broker that sent it
+	Lease      *fetchbuf.Lease
+	Received   time.Time
+	TotalBytes int // record bytes
 
 	// Of the request:
-	maxBytes int64
-	probe    bool
+	MaxBytes int64
+	Probe    bool
 
 	// Of the consumer:
-	othersTurns  time.Duration // for how long requests to other brokers keep this one from the next
-	aheadLimits  readahead.Limits
-	knownBrokers map[int32]bool // in the latest metadata
-	scanner      *pass.Scanner
+	OthersTurns  time.Duration // for how long requests to other brokers keep this one from the next
+	AheadLimits  readahead.Limits
+	KnownBrokers map[int32]bool // in the latest metadata
+	Scanner      *pass.Scanner
 }
 
 // byName reports whether the request identified topics by name.
@@ -46,21 +46,21 @@ func (r *responseInfo) byName() bool { return r.Version <= maxVersionWithoutIDs 
 // partitionResponse is one partition of a Fetch response.
 type partitionResponse struct {
 	*responseInfo
-	target  *fetchTarget
-	part    *kmsg.FetchResponseTopicPartition
-	omitted bool // the part repeats the offsets in an earlier response of the session
-	first   bool // the broker has served no other partition before it
+	Target  *fetchTarget
+	Part    *kmsg.FetchResponseTopicPartition
+	Omitted bool // the part repeats the offsets in an earlier response of the session
+	First   bool // the broker has served no other partition before it
 }
 
 // fetchResult is the effect of a partition response on its fetcher.
 type fetchResult struct {
-	progressed bool // the fetch offset advanced, or the leader named a read replica
-	served     bool // the partition moves to the end of the fetch order
-	buffered   bool // the response has records for polls
-	live       bool // the partition is live after the response
-	displaced  bool // the partition is live, and other partitions kept its records out of the response
-	// sample is empty unless the response has many records, and the broker has more.
-	sample readahead.Extent
+	Progressed bool // the fetch offset advanced, or the leader named a read replica
+	Served     bool // the partition moves to the end of the fetch order
+	Buffered   bool // the response has records for polls
+	Live       bool // the partition is live after the response
+	Displaced  bool // the partition is live, and other partitions kept its records out of the response
+	// Sample is empty unless the response has many records, and the broker has more.
+	Sample readahead.Extent
 }
 
 // ApplyFetch applies a Fetch response. Like the Java client, it first drops a stale response, then
@@ -69,11 +69,11 @@ func (p *partition) ApplyFetch(pr *partitionResponse) fetchResult {
 	p.lock()
 	defer p.unlock()
 	result := p.handleResponseLocked(pr)
-	if result.served && pr.target.fromFollower {
+	if result.Served && pr.Target.fromFollower {
 		p.readReplica.Served()
 	}
-	result.live = p.liveLocked()
-	p.events.decode = p.nextToDecodeLocked() != nil
+	result.Live = p.liveLocked()
+	p.events.Decode = p.nextToDecodeLocked() != nil
 	p.parkIfIdleLocked(pr)
 	return result
 }
@@ -82,67 +82,67 @@ func (p *partition) ApplyFetch(pr *partitionResponse) fetchResult {
 func (p *partition) MissFetch(target *fetchTarget, r *responseInfo, throttled bool) {
 	p.lock()
 	defer p.unlock()
-	if r.probe {
+	if r.Probe {
 		p.cursor.CancelProbe() // repeated probes would starve the other partitions
 	}
 	if !throttled && p.cursor.Gen() == target.gen {
-		p.failures.fetch.Fail(errPartitionOmitted, r.received)
+		p.failures.fetch.Fail(errPartitionOmitted, r.Received)
 	}
 }
 
 func (p *partition) handleResponseLocked(pr *partitionResponse) fetchResult {
 	p.keepOutdatedLocked() // unless the end offsets are applied below
-	if p.cursor.Gen() != pr.target.gen {
+	if p.cursor.Gen() != pr.Target.gen {
 		return fetchResult{}
 	}
 	if pr.Version < minFetchVersion {
 		p.failLocked(p.env.Errors.FetchVersion(pr.Version, minFetchVersion))
 		return fetchResult{}
 	}
-	if err := kerr.ErrorForCode(pr.part.ErrorCode); err != nil {
+	if err := kerr.ErrorForCode(pr.Part.ErrorCode); err != nil {
 		return p.handleErrorLocked(pr, err)
 	}
 	if p.handleDivergingEpochLocked(pr) {
-		return fetchResult{served: true}
+		return fetchResult{Served: true}
 	}
 	wasCaughtUp := p.positionLocked().CaughtUp()
-	p.events.firstFetch = p.env.InGroup && !p.topicID.Fetched()
-	p.topicID.FetchSucceeded(pr.byName(), pr.received)
+	p.events.FirstFetch = p.env.InGroup && !p.topicID.Fetched()
+	p.topicID.FetchSucceeded(pr.byName(), pr.Received)
 	p.retry.unknownTopicIDs = 0
 	p.applyEndOffsetsLocked(pr, wasCaughtUp)
 	redirected := p.adoptPreferredReplicaLocked(pr)
 	p.recordEndsLocked(pr)
-	if len(pr.part.RecordBatches) > 0 {
-		few := len(pr.part.RecordBatches) <= fetchsched.FewBytes || pr.end(p.env.ReadUncommitted)-pr.target.offset <= fetchsched.FewOffsets
-		p.events.live = pr.target.live && few && !p.queue.Deliverable()
+	if len(pr.Part.RecordBatches) > 0 {
+		few := len(pr.Part.RecordBatches) <= fetchsched.FewBytes || pr.end(p.env.ReadUncommitted)-pr.Target.Offset <= fetchsched.FewOffsets
+		p.events.Live = pr.Target.live && few && !p.queue.Deliverable()
 		result := p.scanLocked(pr)
-		if result.progressed {
-			result.sample = p.measureLocked(pr)
+		if result.Progressed {
+			result.Sample = p.measureLocked(pr)
 		}
 		return result
 	}
 	p.retry.attempts = 0
 	p.failures.fetch.Reset()
 	if redirected {
-		return fetchResult{progressed: true, served: true}
+		return fetchResult{Progressed: true, Served: true}
 	}
 	served := p.handleEmptyLocked(pr)
-	displaced := pr.totalBytes > 0 && p.cursor.ExpectsData(p.pos.end()) && p.liveLocked()
-	return fetchResult{served: served, displaced: displaced}
+	displaced := pr.TotalBytes > 0 && p.cursor.ExpectsData(p.pos.end()) && p.liveLocked()
+	return fetchResult{Served: served, Displaced: displaced}
 }
 
 // handleEmptyLocked handles a partition response with no records and no error. It
 // returns false if other partitions may have filled the response.
 func (p *partition) handleEmptyLocked(pr *partitionResponse) (served bool) {
 	e := cursor.Empty{
-		End: pr.end(p.env.ReadUncommitted), Redirected: pr.part.PreferredReadReplica >= 0, Probe: pr.probe,
-		Displaced: !pr.first && pr.totalBytes > 0, Full: int64(pr.totalBytes) >= pr.maxBytes/2,
+		End: pr.end(p.env.ReadUncommitted), Redirected: pr.Part.PreferredReadReplica >= 0, Probe: pr.Probe,
+		Displaced: !pr.First && pr.TotalBytes > 0, Full: int64(pr.TotalBytes) >= pr.MaxBytes/2,
 	}
-	effect := p.cursor.OnEmpty(e, pr.received)
-	p.events.wakeResetter = p.events.wakeResetter || effect == cursor.CheckTail
-	p.events.moved = p.events.moved || effect == cursor.Compacted
-	if pr.target.fromFollower {
-		p.compareFollowerLocked(e.End, pr.received)
+	effect := p.cursor.OnEmpty(e, pr.Received)
+	p.events.LookupDue = p.events.LookupDue || effect == cursor.CheckTail
+	p.events.Moved = p.events.Moved || effect == cursor.Compacted
+	if pr.Target.fromFollower {
+		p.compareFollowerLocked(e.End, pr.Received)
 	}
 	return effect != cursor.Unserved
 }
@@ -150,48 +150,48 @@ func (p *partition) handleEmptyLocked(pr *partitionResponse) (served bool) {
 // end returns the end offset for the isolation level.
 func (pr *partitionResponse) end(readUncommitted bool) int64 {
 	if readUncommitted {
-		return pr.part.HighWatermark
+		return pr.Part.HighWatermark
 	}
-	return pr.part.LastStableOffset
+	return pr.Part.LastStableOffset
 }
 
 // scanLocked filters the batches of a response and buffers the visible ones.
 func (p *partition) scanLocked(pr *partitionResponse) fetchResult {
-	res := pr.scanner.Scan(p.passOptionsLocked(), pr.part.RecordBatches, pr.part.AbortedTransactions)
-	p.stats.addScan(res.Counts, len(pr.part.RecordBatches))
+	res := pr.Scanner.Scan(p.passOptionsLocked(), pr.Part.RecordBatches, pr.Part.AbortedTransactions)
+	p.stats.AddScan(res.Counts, len(pr.Part.RecordBatches))
 	if len(res.Aborted)+len(res.Anomalies) > 0 {
-		p.events.scan = &scanReport{anomalies: p.anomaliesOf(res.Anomalies), aborted: batchInfos(res.Aborted)}
+		p.events.Scan = &scanReport{Anomalies: p.anomaliesOf(res.Anomalies), Aborted: batchInfos(res.Aborted)}
 	}
 	p.stats.Anomalies += int64(len(res.Anomalies))
 	p.env.Totals.addScan(p.topic, &res)
-	if res.Err == nil && res.Next == p.cursor.Offset() && pr.target.fromFollower {
-		p.fallBackToLeaderLocked(p.noProgressError(len(pr.part.RecordBatches)))
-		return fetchResult{served: true}
+	if res.Err == nil && res.Next == p.cursor.Offset() && pr.Target.fromFollower {
+		p.fallBackToLeaderLocked(p.noProgressError(len(pr.Part.RecordBatches)))
+		return fetchResult{Served: true}
 	}
 	if res.Err == nil && res.Next == p.cursor.Offset() {
-		p.handleNoProgressLocked(len(pr.part.RecordBatches))
-		return fetchResult{served: true}
+		p.handleNoProgressLocked(len(pr.Part.RecordBatches))
+		return fetchResult{Served: true}
 	}
 	cf := &fetchbuf.CompletedFetch{
-		Batches: res.Kept, End: res.Next, EndEpoch: res.NextEpoch, Lease: pr.lease, Bytes: len(pr.part.RecordBatches),
-		Broker: pr.broker, DecodeAhead: p.env.mayDecodeAhead(&res),
-		HighWatermark: pr.part.HighWatermark, LastStableOffset: pr.part.LastStableOffset, LogStartOffset: pr.part.LogStartOffset,
+		Batches: res.Kept, End: res.Next, EndEpoch: res.NextEpoch, Lease: pr.Lease, Bytes: len(pr.Part.RecordBatches),
+		Broker: pr.Broker, DecodeAhead: p.env.mayDecodeAhead(&res),
+		HighWatermark: pr.Part.HighWatermark, LastStableOffset: pr.Part.LastStableOffset, LogStartOffset: pr.Part.LogStartOffset,
 	}
 	buffered := cf.HasRecords()
-	pr.lease.Retain()
-	pr.lease.ChargeIndex(pr.part.RecordBatches, res.Kept)
+	pr.Lease.Retain()
+	pr.Lease.ChargeIndex(pr.Part.RecordBatches, res.Kept)
 	progressed := res.Next > p.cursor.Offset()
-	if i := firstHarmful(res.Anomalies, pr.scanner); i >= 0 && p.env.FailOnAnomaly {
-		p.stopAtAnomalyLocked(pr.scanner.OffsetOf(res.Anomalies[i]), p.events.scan.anomalies[i])
+	if i := firstHarmful(res.Anomalies, pr.Scanner); i >= 0 && p.env.FailOnAnomaly {
+		p.stopAtAnomalyLocked(pr.Scanner.OffsetOf(res.Anomalies[i]), p.events.Scan.Anomalies[i])
 	}
 	p.cursor.Advance(res.Next, res.NextEpoch)
-	p.readReplica.Current(pr.received)
+	p.readReplica.Current(pr.Received)
 	switch {
 	case p.cursor.State() == cursor.Stopped:
 		limit, _ := p.cursor.Limit()
 		cf.FailAt(limit, p.failures.stopped.Load().Err)
-	case res.Err != nil && pr.fetcher == nil: // after read-ahead, the fetcher finds the batch again
-	case res.Err != nil && pr.target.fromFollower:
+	case res.Err != nil && pr.Fetcher == nil: // after read-ahead, the fetcher finds the batch again
+	case res.Err != nil && pr.Target.fromFollower:
 		p.fallBackToLeaderLocked(p.batchError(res.Err)) // the leader may have an intact copy
 	case res.Err != nil:
 		cf.Err = p.batchError(res.Err)
@@ -202,7 +202,7 @@ func (p *partition) scanLocked(pr *partitionResponse) fetchResult {
 		p.failures.fetch.Reset()
 	}
 	p.appendLocked(cf)
-	return fetchResult{progressed: progressed, served: true, buffered: buffered}
+	return fetchResult{Progressed: progressed, Served: true, Buffered: buffered}
 }
 
 // passOptionsLocked returns the options for scanning the next response.

@@ -114,7 +114,7 @@ type partition struct {
 // newPartition returns a partition without a leader.
 func newPartition(env *partitionEnv, key partitionKey, start kgoopt.Offset) *partition {
 	p := &partition{
-		topic: key.topic, id: key.partition, env: env, leader: noLeader, leaderEpoch: -1, endOffsetsEpoch: -1,
+		topic: key.Topic, id: key.Partition, env: env, leader: noLeader, leaderEpoch: -1, endOffsetsEpoch: -1,
 		listingAt: noLeader, validatingAt: noLeader, routedTo: noLeader, cursor: cursor.New(), startedAt: time.Now(),
 		group: newGroupPartition(),
 	}
@@ -129,12 +129,12 @@ func newPartition(env *partitionEnv, key partitionKey, start kgoopt.Offset) *par
 
 // partitionKey identifies a partition.
 type partitionKey struct {
-	topic     string
-	partition int32
+	Topic     string
+	Partition int32
 }
 
-// key returns the partition's name, which never changes.
-func (p *partition) key() partitionKey { return partitionKey{topic: p.topic, partition: p.id} }
+// Key returns the partition's name, which never changes.
+func (p *partition) Key() partitionKey { return partitionKey{Topic: p.topic, Partition: p.id} }
 
 func (p *partition) paused() bool { return p.env.Pauses.IsPaused(p.topic, p.id) }
 
@@ -161,7 +161,7 @@ func (p *partition) unlock() {
 		return
 	}
 	ev := p.events
-	ev.ready = ev.ready && p.queue.Deliverable()
+	ev.Ready = ev.Ready && p.queue.Deliverable()
 	p.events = pendingEvents{}
 	p.mu.Unlock()
 	p.env.Owner.Dispatch(p, ev)

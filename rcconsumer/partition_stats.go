@@ -17,8 +17,8 @@ type partitionStats struct {
 	Anomalies                                          int64
 }
 
-// addScan adds a scan of fetched bytes.
-func (s *partitionStats) addScan(c pass.Counts, fetched int) {
+// AddScan adds a scan of fetched bytes.
+func (s *partitionStats) AddScan(c pass.Counts, fetched int) {
 	s.AbortedBatches += c.AbortedBatches
 	s.AbortedRecords += c.AbortedRecords
 	s.AbortedBytes += c.AbortedBytes
@@ -26,9 +26,9 @@ func (s *partitionStats) addScan(c pass.Counts, fetched int) {
 	s.FetchedBytes += int64(fetched)
 }
 
-// addDelivered adds records returned from a batch. The batch and its bytes are
+// AddDelivered adds records returned from a batch. The batch and its bytes are
 // added only with its first records.
-func (s *partitionStats) addDelivered(k *pass.Kept, records int, first bool) {
+func (s *partitionStats) AddDelivered(k *pass.Kept, records int, first bool) {
 	if k.Control || records == 0 {
 		return
 	}
@@ -97,15 +97,15 @@ func (t *totals) addScan(topic string, res *pass.Result) {
 	}
 }
 
-// names returns the topics that have counters.
-func (t *totals) names() []string {
+// Names returns the topics that have counters.
+func (t *totals) Names() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.DeleteFunc(slices.Collect(maps.Keys(t.topics)), func(topic string) bool { return topic == "" })
 }
 
-// forget moves the counters of topics to the entry without a name.
-func (t *totals) forget(topics map[string]bool) {
+// Forget moves the counters of topics to the entry without a name.
+func (t *totals) Forget(topics map[string]bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for topic := range topics {
@@ -124,8 +124,8 @@ func (t *totals) forget(topics map[string]bool) {
 	}
 }
 
-// snapshot returns copies of the counters by topic, and of the anomalies by kind.
-func (t *totals) snapshot() (map[string]topicTotals, map[string]int64) {
+// Snapshot returns copies of the counters by topic, and of the anomalies by kind.
+func (t *totals) Snapshot() (map[string]topicTotals, map[string]int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return maps.Clone(t.topics), maps.Clone(t.anomalies)

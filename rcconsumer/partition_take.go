@@ -64,9 +64,9 @@ func (p *partition) Take(turn pollTurn, out *takenRecords) (ok bool) {
 	out.MidChunk = p.queue.MidChunk()
 	out.Few = p.queue.Bytes() <= fetchsched.FewBytes
 	out.WireBytes = p.stats.DeliveredBytes - delivered
-	p.events.moved = p.pos.Next != before && len(parts) == 0 // a decoded batch had no records to return
-	p.events.freed = p.queue.Head() != head
-	p.events.decode = !turn.Finishing && p.nextToDecodeLocked() != nil
+	p.events.Moved = p.pos.Next != before && len(parts) == 0 // a decoded batch had no records to return
+	p.events.Freed = p.queue.Head() != head
+	p.events.Decode = !turn.Finishing && p.nextToDecodeLocked() != nil
 	p.unlock()
 	fp.Partition = p.id
 	fp.Records = p.env.Chunks.Concat(parts)
@@ -76,7 +76,7 @@ func (p *partition) Take(turn pollTurn, out *takenRecords) (ok bool) {
 // takeChunksLocked appends the records of a turn to parts.
 func (p *partition) takeChunksLocked(turn pollTurn, parts [][]*kgo.Record, out *takenRecords) [][]*kgo.Record {
 	limit, fp := turn.Limit, &out.Fetched
-	maxBytes := p.env.Limits.get().turnBytes()
+	maxBytes := p.env.Limits.Get().turnBytes()
 	delivered := p.stats.DeliveredBytes
 	for !limit.Reached() && !p.paused() {
 		limit.Fetched = maxBytes - (p.stats.DeliveredBytes - delivered)
@@ -120,7 +120,7 @@ func (p *partition) TakeOne() *kgo.Record {
 	head := p.queue.Head()
 	p.group.tracker.EndProcessing()
 	r := p.takeRecordsLocked(&fetchbuf.Limit{Records: 1})[0]
-	p.events.freed = p.queue.Head() != head
+	p.events.Freed = p.queue.Head() != head
 	return r
 }
 
@@ -172,7 +172,7 @@ func (p *partition) recordReturnedLocked(cf *fetchbuf.CompletedFetch, records []
 	for chunk := cf.Chunks[0]; len(chunk.Counts) > 0; cf.RemoveBatch() {
 		k := &cf.Batches[0]
 		if n := min(len(records), chunk.Counts[0]); n > 0 {
-			p.stats.addDelivered(k, n, !cf.Resumed)
+			p.stats.AddDelivered(k, n, !cf.Resumed)
 			if p.env.InGroup && !k.Control { // markers need no acknowledgement
 				p.group.tracker.AddReturned(records[0].Offset, records[n-1].Offset, k.Epoch, k.EpochBefore)
 			}

@@ -23,7 +23,7 @@ func (p *partition) ObserveTopicID(id topicid.ID) topicid.Verdict {
 		p.topicID.Replace(id, time.Now())
 		p.restartRecreatedLocked()
 	}
-	p.events.reroute = blocked && verdict == topicid.Same
+	p.events.Reroute = blocked && verdict == topicid.Same
 	return verdict
 }
 
@@ -32,7 +32,7 @@ func (p *partition) ObserveTopicID(id topicid.ID) topicid.Verdict {
 func (p *partition) VerifyTopicID(id topicid.ID, sentAt time.Time) {
 	p.lock()
 	defer p.unlock()
-	p.events.suspectID = !p.topicID.Verify(id, sentAt)
+	p.events.SuspectID = !p.topicID.Verify(id, sentAt)
 }
 
 // ConfirmsTopicID reports whether the partition has evidence for id. A Fetch by name would not
@@ -77,7 +77,7 @@ func (p *partition) restartByPolicyLocked(from int64) {
 // stopRecreatedLocked stops a partition of a recreated topic under kgo.NoResetOffset.
 func (p *partition) stopRecreatedLocked() {
 	p.clearBufferLocked()
-	p.stopWithErrorLocked(p.key().recreatedError())
+	p.stopWithErrorLocked(p.Key().RecreatedError())
 	p.repeatStopErrorLocked()
 }
 
@@ -99,7 +99,7 @@ func (p *partition) mustConfirmStartLocked() bool {
 	return p.firstIDMayBeStaleLocked() && !exact && p.start.At != kgoopt.AtStart
 }
 
-// recreatedError returns the error for an offset of a deleted topic.
-func (k partitionKey) recreatedError() error {
-	return fmt.Errorf("topic %s partition %d: %w", k.topic, k.partition, txncommit.ErrRecreated)
+// RecreatedError returns the error for an offset of a deleted topic.
+func (k partitionKey) RecreatedError() error {
+	return fmt.Errorf("topic %s partition %d: %w", k.Topic, k.Partition, txncommit.ErrRecreated)
 }

@@ -49,31 +49,31 @@ func fullTurnOf(poll fetchbuf.Limit) fullTurn {
 	return fullTurn(max(1, min(int64(poll.Records), poll.Bytes/pass.RecordSize)))
 }
 
-// cost weighs a turn by its records or by its bytes, whichever has the larger part of a full turn.
-func (full fullTurn) cost(records int, bytes int64) int64 {
+// Cost weighs a turn by its records or by its bytes, whichever has the larger part of a full turn.
+func (full fullTurn) Cost(records int, bytes int64) int64 {
 	return max(int64(records), int64(full)*bytes/turnBytes)
 }
 
 // noCeiling admits any partition to turnOrder.next.
 const noCeiling = math.MaxInt64
 
-func (o *turnOrder) empty() bool { return len(o.ready) == 0 && o.live.len() == 0 }
+func (o *turnOrder) Empty() bool { return len(o.ready) == 0 && o.live.Len() == 0 }
 
-// add queues a partition that has something new to return, and reports whether its place is new.
-func (o *turnOrder) add(p *partition, live bool) bool {
+// Add queues a partition that has something new to return, and reports whether its place is new.
+func (o *turnOrder) Add(p *partition, live bool) bool {
 	if !live && p.turn.place == 0 {
 		p.turn.total = max(p.turn.total, o.clock)
 	}
-	return o.requeue(p, live)
+	return o.Requeue(p, live)
 }
 
-// requeue is like add, for a partition that had more to return after its turn.
-func (o *turnOrder) requeue(p *partition, live bool) bool {
+// Requeue is like add, for a partition that had more to return after its turn.
+func (o *turnOrder) Requeue(p *partition, live bool) bool {
 	if live {
 		o.removeReady(p)
-		return o.live.add(p)
+		return o.live.Add(p)
 	}
-	if p.turn.place > 0 || o.live.contains(p) {
+	if p.turn.place > 0 || o.live.Contains(p) {
 		return false
 	}
 	o.arrivals++
@@ -82,9 +82,9 @@ func (o *turnOrder) requeue(p *partition, live bool) bool {
 	return true
 }
 
-func (o *turnOrder) remove(p *partition) {
+func (o *turnOrder) Remove(p *partition) {
 	o.removeReady(p)
-	o.live.remove(p)
+	o.live.Remove(p)
 }
 
 func (o *turnOrder) removeReady(p *partition) {
@@ -93,22 +93,22 @@ func (o *turnOrder) removeReady(p *partition) {
 	}
 }
 
-// nextLive removes and returns a live partition whose turn it is, or nil.
-func (o *turnOrder) nextLive() *partition {
+// NextLive removes and returns a live partition whose turn it is, or nil.
+func (o *turnOrder) NextLive() *partition {
 	if o.liveCredit < 0 && len(o.ready) > 0 {
 		return nil
 	}
-	return o.live.pop()
+	return o.live.Pop()
 }
 
-// next removes and returns the partition whose turn it is, or nil. It passes over the ready
+// Next removes and returns the partition whose turn it is, or nil. It passes over the ready
 // partitions whose totals exceed ceiling.
-func (o *turnOrder) next(ceiling int64) (p *partition, live bool) {
-	if p := o.nextLive(); p != nil {
+func (o *turnOrder) Next(ceiling int64) (p *partition, live bool) {
+	if p := o.NextLive(); p != nil {
 		return p, true
 	}
 	if len(o.ready) == 0 || o.ready[0].turn.total > ceiling {
-		return o.live.pop(), true
+		return o.live.Pop(), true
 	}
 	p = o.ready[0]
 	o.removeReady(p)
@@ -116,8 +116,8 @@ func (o *turnOrder) next(ceiling int64) (p *partition, live bool) {
 	return p, false
 }
 
-// charge records the cost of a turn, and returns the partition's total.
-func (o *turnOrder) charge(p *partition, live bool, cost int64, full fullTurn) (total int64) {
+// Charge records the cost of a turn, and returns the partition's total.
+func (o *turnOrder) Charge(p *partition, live bool, cost int64, full fullTurn) (total int64) {
 	if live {
 		p.turn.total = max(p.turn.total, o.clock) // it may be requeued as ready
 		if len(o.ready) > 0 {
@@ -132,7 +132,7 @@ func (o *turnOrder) charge(p *partition, live bool, cost int64, full fullTurn) (
 	} else {
 		ready++
 	}
-	earned := cost * max(int64(o.live.len()), ready) / ready
+	earned := cost * max(int64(o.live.Len()), ready) / ready
 	o.liveCredit = min(o.liveCredit, int64(full)) + earned
 	return p.turn.total
 }

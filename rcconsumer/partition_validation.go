@@ -18,11 +18,11 @@ func (p *partition) mustValidateLocked() bool {
 // validation is an OffsetForLeaderEpoch request, which checks that the log was not truncated below the
 // fetch offset (KIP-320).
 type validation struct {
-	p            *partition
-	leaderEpoch  int32
-	fetchEpoch   int32
-	failingSince time.Time // of the partition's lookups, or else the start of this one
-	result       epochEnd  // an error until the caller sets it
+	Partition    *partition
+	LeaderEpoch  int32
+	FetchEpoch   int32
+	FailingSince time.Time // of the partition's lookups, or else the start of this one
+	Result       epochEnd  // an error until the caller sets it
 
 	leader int32
 	gen    uint64
@@ -30,17 +30,17 @@ type validation struct {
 
 // epochEnd is one partition's result of OffsetForLeaderEpoch.
 type epochEnd struct {
-	epoch   int32 // largest epoch in the log up to the requested one; -1 if unknown
-	end     int64 // end offset of that epoch, exclusive; -1 if unknown
-	skipped bool  // the broker does not support validation
-	err     error
+	Epoch   int32 // largest epoch in the log up to the requested one; -1 if unknown
+	End     int64 // end offset of that epoch, exclusive; -1 if unknown
+	Skipped bool  // the broker does not support validation
+	Err     error
 }
 
 func (p *partition) startValidationLocked(failingSince time.Time) *validation {
 	p.validatingAt = p.leader
 	return &validation{
-		p: p, leader: p.leader, gen: p.cursor.Gen(), leaderEpoch: p.leaderEpoch, fetchEpoch: p.cursor.Epoch(),
-		failingSince: failingSince, result: epochEnd{epoch: -1, end: -1, err: errPartitionOmitted},
+		Partition: p, leader: p.leader, gen: p.cursor.Gen(), LeaderEpoch: p.leaderEpoch, FetchEpoch: p.cursor.Epoch(),
+		FailingSince: failingSince, Result: epochEnd{Epoch: -1, End: -1, Err: errPartitionOmitted},
 	}
 }
 
@@ -52,22 +52,22 @@ func (p *partition) ApplyValidation(v *validation) {
 		p.validatingAt = noLeader
 	}
 	if p.cursor.Gen() == v.gen && p.mustValidateLocked() {
-		p.applyValidationLocked(v.result)
+		p.applyValidationLocked(v.Result)
 	}
-	p.events.fetchNow = true
+	p.events.FetchNow = true
 }
 
 func (p *partition) applyValidationLocked(result epochEnd) {
-	if result.err == nil {
+	if result.Err == nil {
 		p.failures.list.Reset()
 	}
 	switch {
-	case result.err != nil:
-		p.listFailedLocked(p.wrapEpochError(result.err))
-	case result.skipped, result.epoch >= 0 && result.end >= p.cursor.Offset():
+	case result.Err != nil:
+		p.listFailedLocked(p.wrapEpochError(result.Err))
+	case result.Skipped, result.Epoch >= 0 && result.End >= p.cursor.Offset():
 		p.cursor.Validated()
-	case result.epoch >= 0 && result.end >= 0:
-		p.handleTruncationLocked(result.epoch, result.end)
+	case result.Epoch >= 0 && result.End >= 0:
+		p.handleTruncationLocked(result.Epoch, result.End)
 	default:
 		p.handleUnknownEpochLocked()
 	}
@@ -86,7 +86,7 @@ func (p *partition) wrapEpochError(err error) error {
 func (p *partition) handleTruncationLocked(epoch int32, end int64) {
 	from, fromEpoch := p.dropUnreadLocked()
 	p.resetEndOffsetsLocked(p.pos.LogStartOffset, -1)
-	p.events.wakeResetter = true
+	p.events.LookupDue = true
 	if from <= end {
 		p.cursor.RequireValidation()
 		return
@@ -94,8 +94,8 @@ func (p *partition) handleTruncationLocked(epoch int32, end int64) {
 	lost := &kgo.ErrDataLoss{
 		Topic: p.topic, Partition: p.id, ConsumedTo: from, ConsumedToEpoch: fromEpoch, ResetTo: end, ResetToEpoch: epoch,
 	}
-	p.queueResetLocked(listedOffset{offset: end, epoch: epoch}, lost)
-	p.events.reset = &resetEvent{from: from, to: end}
+	p.queueResetLocked(listedOffset{Offset: end, Epoch: epoch}, lost)
+	p.events.Reset = &resetEvent{From: from, To: end}
 }
 
 // handleUnknownEpochLocked handles a leader that does not know the fetch epoch. As in
@@ -131,11 +131,11 @@ var errDiverging = errors.New("the Fetch response has an unusable diverging epoc
 // truncation. If the result is true, the caller must ignore the rest of the
 // partition response.
 func (p *partition) handleDivergingEpochLocked(pr *partitionResponse) bool {
-	d := pr.part.DivergingEpoch
+	d := pr.Part.DivergingEpoch
 	switch {
 	case d.Epoch < 0 && d.EndOffset < 0:
 		return false
-	case pr.target.fromFollower:
+	case pr.Target.fromFollower:
 		p.fallBackToLeaderLocked(errDiverging) // validate with the leader before the next Fetch
 		p.cursor.RequireValidation()
 	case d.Epoch >= 0 && d.EndOffset >= 0 && d.EndOffset < p.cursor.Offset():

@@ -34,8 +34,8 @@ func (pt *pastTopics) prune(c *Consumer, now time.Time) time.Duration {
 		expired[topic] = true
 	}
 	if len(expired) > 0 {
-		c.totals.forget(expired)
-		c.origins.forget(expired)
+		c.totals.Forget(expired)
+		c.origins.Forget(expired)
 		c.groupTopics.forget(expired)
 	}
 	return next
@@ -44,7 +44,7 @@ func (pt *pastTopics) prune(c *Consumer, now time.Time) time.Duration {
 func (pt *pastTopics) update(c *Consumer, now time.Time) {
 	previous := pt.since
 	pt.since = make(map[string]time.Time)
-	for _, topic := range slices.Concat(c.totals.names(), c.groupTopics.names()) { // totals includes the topics of origins
+	for _, topic := range slices.Concat(c.totals.Names(), c.groupTopics.names()) { // totals includes the topics of origins
 		pt.since[topic] = previous[topic]
 		if pt.since[topic].IsZero() {
 			pt.since[topic] = now

@@ -33,7 +33,7 @@ func (q *pollQueue) notify(p *partition, ready, live, moved bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.moved = q.moved || moved
-	added := ready && q.turns.add(p, live)
+	added := ready && q.turns.Add(p, live)
 	if added || moved {
 		q.changed.Broadcast()
 	}
@@ -192,7 +192,7 @@ func (c *Consumer) awaitChange(ctx context.Context, changed <-chan struct{}) err
 func (q *pollQueue) remove(p *partition) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.turns.remove(p)
+	q.turns.Remove(p)
 }
 
 // dropErrors removes the queued errors of the matching partitions.
@@ -220,7 +220,7 @@ func (q *pollQueue) finishTake(polled []polledPartition, inGroup bool) []kgo.Fet
 	defer q.mu.Unlock()
 	for i := range polled {
 		out := &polled[i]
-		if out.More && q.turns.requeue(out.p, out.live) {
+		if out.More && q.turns.Requeue(out.p, out.live) {
 			q.changed.Broadcast()
 		}
 		if out.More && out.MidChunk && !out.live {
@@ -238,19 +238,19 @@ func (q *pollQueue) finishTake(polled []polledPartition, inGroup bool) []kgo.Fet
 func (q *pollQueue) next(ceiling int64) (p *partition, live bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.turns.next(ceiling)
+	return q.turns.Next(ceiling)
 }
 
 func (q *pollQueue) nextLive() *partition {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.turns.nextLive()
+	return q.turns.NextLive()
 }
 
 func (q *pollQueue) charge(p *partition, live bool, cost int64, full fullTurn) (total int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.turns.charge(p, live, cost, full)
+	return q.turns.Charge(p, live, cost, full)
 }
 
 // takeMidChunk returns the partition inside whose chunk the latest poll ended, or nil.
@@ -370,7 +370,7 @@ func (c *Consumer) gated(midTurn bool, take func() (delivered bool)) {
 func (q *pollQueue) empty() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.turns.empty() && len(q.injected) == 0
+	return q.turns.Empty() && len(q.injected) == 0
 }
 
 // addProcessing records that a poll is returning records of a group partition.

@@ -49,7 +49,7 @@ func ProcessFetchPartition(o PassOptions, rp *kmsg.FetchResponseTopicPartition) 
 	res := scanner.Scan(pass.Options{
 		Offset: o.Offset, ReadUncommitted: o.ReadUncommitted, KeepControl: o.KeepControlRecords,
 	}, rp.RecordBatches, rp.AbortedTransactions)
-	stats.addScan(res.Counts, len(rp.RecordBatches))
+	stats.AddScan(res.Counts, len(rp.RecordBatches))
 	stats.Anomalies = int64(len(res.Anomalies))
 	next, err := decodeAll(o, &fp, res, &stats)
 	if err == nil {
@@ -80,7 +80,7 @@ func decodeAll(o PassOptions, fp *kgo.FetchPartition, res pass.Result, stats *pa
 		if err != nil {
 			return k.First(), err
 		}
-		stats.addDelivered(&k, len(fp.Records)-before, true)
+		stats.AddDelivered(&k, len(fp.Records)-before, true)
 	}
 	return res.Next, nil
 }

@@ -49,7 +49,7 @@ func (c *Consumer) aheadConnections() int {
 	switch {
 	case c.cfg.aheadConnectionsSet:
 		return c.cfg.aheadConnections
-	case c.limits.get().partitionSet, c.cfg.maxConcurrent >= 0:
+	case c.limits.Get().PartitionSet, c.cfg.maxConcurrent >= 0:
 		return 0
 	default:
 		return DefaultReadAheadConnections
@@ -58,12 +58,12 @@ func (c *Consumer) aheadConnections() int {
 
 // aheadLimits returns the limits of the read-ahead from one broker.
 func (c *Consumer) aheadLimits() readahead.Limits {
-	set := c.limits.get()
-	request := int64(set.response)
-	if set.partitionSet {
-		request = min(request, int64(set.partition))
+	set := c.limits.Get()
+	request := int64(set.Response)
+	if set.PartitionSet {
+		request = min(request, int64(set.Partition))
 	}
-	return readahead.NewLimits(c.aheadConnections(), request, min(int64(set.response), c.cfg.bufferBytes/2))
+	return readahead.NewLimits(c.aheadConnections(), request, min(int64(set.Response), c.cfg.bufferBytes/2))
 }
 
 // readAhead is a fetcher's side of read-ahead.
@@ -146,17 +146,17 @@ func (c *Consumer) reportNoReadAhead(o aheadObstacle, broker int32, err error) {
 // observe records a response of the fetcher after it was handled. It returns the pause before
 // the next request.
 func (a *readAhead) observe(r *fetchResponse, samples map[string]readahead.Extent, took time.Duration) (pause time.Duration) {
-	if !r.info.aheadLimits.Enabled() {
+	if !r.info.AheadLimits.Enabled() {
 		return 0
 	}
-	bytes := int64(r.info.totalBytes)
-	if bytes >= r.info.aheadLimits.MinRange() {
+	bytes := int64(r.info.TotalBytes)
+	if bytes >= r.info.AheadLimits.MinRange() {
 		quota := a.quota()
-		quota.Received(bytes, r.info.received)
-		quota.Charge(bytes, r.info.received)
+		quota.Received(bytes, r.info.Received)
+		quota.Charge(bytes, r.info.Received)
 	}
 	if r.ThrottleMillis > 0 {
-		a.quota().Throttled(r.info.received)
+		a.quota().Throttled(r.info.Received)
 	}
 	if bytes == 0 {
 		return 0
@@ -165,15 +165,15 @@ func (a *readAhead) observe(r *fetchResponse, samples map[string]readahead.Exten
 	if !r.plan.HasBacklog() {
 		return 0
 	}
-	return a.trickle(r.info.received).Pause(bytes)
+	return a.trickle(r.info.Received).Pause(bytes)
 }
 
 // measure passes a response with records to the gate, and begins to measure the demand.
 func (a *readAhead) measure(r *fetchResponse, samples map[string]readahead.Extent, took time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.gate.Consumed(int64(r.info.totalBytes))
-	if int64(r.info.totalBytes) >= r.info.aheadLimits.MinRange() {
+	a.gate.Consumed(int64(r.info.TotalBytes))
+	if int64(r.info.TotalBytes) >= r.info.AheadLimits.MinRange() {
 		a.gate.Counted()
 	}
 	if len(samples) == 0 {
@@ -183,12 +183,12 @@ func (a *readAhead) measure(r *fetchResponse, samples map[string]readahead.Exten
 		}
 		return
 	}
-	a.gate.Observe(readahead.Sample{Bytes: int64(r.info.totalBytes), Took: took})
+	a.gate.Observe(readahead.Sample{Bytes: int64(r.info.TotalBytes), Took: took})
 	if a.topicSamples == nil {
 		a.topicSamples = make(map[string]readahead.Extent)
 	}
 	maps.Copy(a.topicSamples, samples)
-	if a.running.Load() || !a.gate.Open(r.info.aheadLimits, r.info.received) {
+	if a.running.Load() || !a.gate.Open(r.info.AheadLimits, r.info.Received) {
 		return
 	}
 	a.sampledAt = time.Now()
@@ -309,7 +309,7 @@ func (a *readAhead) addBacklog(d *readahead.Demand, l readahead.Limits, now time
 func (a *readAhead) topicSample(p *partition) readahead.Extent {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.topicSamples[p.key().topic]
+	return a.topicSamples[p.Key().Topic]
 }
 
 // handOver makes the run fetch p, if it has a backlog. The caller is the fetcher, which

@@ -135,11 +135,11 @@ func (conn *aheadConn) fetch(broker int32, rf *rangeFetch) error {
 	}
 	lease.Buffer = memory
 	rf.lease = lease
-	r := &fetchResponse{FetchResponse: resp, plan: rf.plan, info: responseInfo{Version: resp.Version, broker: broker, lease: lease, received: received}}
+	r := &fetchResponse{FetchResponse: resp, plan: rf.plan, info: responseInfo{Version: resp.Version, Broker: broker, Lease: lease, Received: received}}
 	for pr := range r.partitions {
-		extent := readahead.Measure(pr.part.RecordBatches, rf.rng.Offset)
+		extent := readahead.Measure(pr.Part.RecordBatches, rf.rng.Offset)
 		// The CRC does not cover the base offset of a batch.
-		if pr.usableAhead() && (extent.Empty() || extent.End <= pr.part.HighWatermark) {
+		if pr.NeedsOnlyScan() && (extent.Empty() || extent.End <= pr.Part.HighWatermark) {
 			rf.response = *pr
 			rf.extent = extent
 		}

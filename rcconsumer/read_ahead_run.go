@@ -458,7 +458,7 @@ func (r *aheadRun) handle(rf *rangeFetch) runEnd {
 	case rf.err != nil:
 		return endRequestFailed
 	case s.dropped:
-	case rf.response.part == nil:
+	case rf.response.Part == nil:
 		r.lastRange = rangeError
 		r.drop(s, now.Add(aheadPartitionHold))
 	default:

@@ -73,8 +73,8 @@ const rangeMaxWait = 500 * time.Millisecond
 // request builds the Fetch for a range. It uses no fetch session.
 func (s *aheadStream) request(cfg *config, r *readahead.Range) (*kmsg.FetchRequest, *fetchPlan) {
 	target := s.hold.Target
-	target.offset = r.Offset
-	target.omitRack = s.state.OmitRack
+	target.Offset = r.Offset
+	target.OmitRack = s.state.OmitRack
 	pl := new(fetchPlan)
 	pl.add(target)
 	size := fetchsched.Limit[int64]{Value: r.MaxBytes}
@@ -84,8 +84,8 @@ func (s *aheadStream) request(cfg *config, r *readahead.Range) (*kmsg.FetchReque
 
 // deliver moves a cached range to the partition's buffer. It returns false if the range was not used up.
 func (s *aheadStream) deliver(rf *rangeFetch) (ok bool) {
-	rf.response.scanner = pass.GetScanner()
-	defer pass.PutScanner(rf.response.scanner)
+	rf.response.Scanner = pass.GetScanner()
+	defer pass.PutScanner(rf.response.Scanner)
 	s.state, ok = s.hold.Deliver(&rf.response, rf.rng.Extent(), s.state.Offset)
 	return ok
 }

@@ -128,11 +128,11 @@ func (t *transaction) prepare() error {
 	topicIDs := t.offsets.topicIDs(&t.c.groupTopics)
 	for k, po := range t.offsets {
 		switch {
-		case !topicid.Differ(po.topicID, topicIDs[k.topic]):
-		case po.optional:
+		case !topicid.Differ(po.TopicID, topicIDs[k.Topic]):
+		case po.Optional:
 			delete(t.offsets, k)
 		default:
-			return k.recreatedError()
+			return k.RecreatedError()
 		}
 	}
 	if len(t.offsets) > 0 && t.req.Generation < 0 { // the broker does not fence generation -1
@@ -143,12 +143,12 @@ func (t *transaction) prepare() error {
 		rt.Topic = topic
 		rt.TopicID = topicIDs[topic]
 		for id, at := range offsets {
-			po := t.offsets[partitionKey{topic: topic, partition: id}]
+			po := t.offsets[partitionKey{Topic: topic, Partition: id}]
 			rp := kmsg.NewTxnOffsetCommitRequestTopicPartition()
 			rp.Partition = id
 			rp.Offset = at.Offset
 			rp.LeaderEpoch = at.Epoch
-			rp.Metadata = cmp.Or(po.p.MetadataToKeep(at.Offset), &t.req.MemberID)
+			rp.Metadata = cmp.Or(po.Partition.MetadataToKeep(at.Offset), &t.req.MemberID)
 			rt.Partitions = append(rt.Partitions, rp)
 		}
 		t.req.Topics = append(t.req.Topics, rt)
@@ -159,14 +159,14 @@ func (t *transaction) prepare() error {
 func (t *transaction) toCommit() txncommit.Offsets {
 	for _, rt := range t.req.Topics {
 		for _, rp := range rt.Partitions {
-			t.offsets.recordSent(partitionKey{topic: rt.Topic, partition: rp.Partition}, rp.Offset)
+			t.offsets.recordSent(partitionKey{Topic: rt.Topic, Partition: rp.Partition}, rp.Offset)
 		}
 	}
 	unconfirmed := t.c.group.committer.verifier.unconfirmed(t.offsets)
 	return txncommit.Offsets{
 		Request: t.req,
 		Optional: func(p txncommit.Partition) bool {
-			return t.offsets[partitionKey{topic: p.Topic, partition: p.ID}].optional
+			return t.offsets[partitionKey{Topic: p.Topic, Partition: p.ID}].Optional
 		},
 		Verify: func(ctx context.Context, all bool) (txncommit.Failures, error) {
 			if all {
@@ -184,7 +184,7 @@ func (t *transaction) checkEditedOffsets() error {
 	for _, rt := range t.req.Topics {
 		for _, rp := range rt.Partitions {
 			if p := t.c.partition(rt.Topic, rp.Partition); p != nil && p.IsOldOffset(rp.Offset) {
-				return p.key().recreatedError()
+				return p.Key().RecreatedError()
 			}
 		}
 	}
@@ -209,24 +209,24 @@ func (t *transaction) verifyTopics(ctx context.Context, needed pendingOffsets) (
 	failures := make(txncommit.Failures)
 	missing := make(map[string]error) // by topic, because each costs a request
 	for k, po := range t.offsets {
-		at := txncommit.Partition{Topic: k.topic, ID: k.partition}
+		at := txncommit.Partition{Topic: k.Topic, ID: k.Partition}
 		_, isNeeded := needed[k]
-		switch verdict := verdicts[k.topic]; {
+		switch verdict := verdicts[k.Topic]; {
 		case abandoned && isNeeded:
-			failures[at] = fmt.Errorf("%w: the ID of topic %s was not verified", txncommit.ErrAborted, k.topic)
+			failures[at] = fmt.Errorf("%w: the ID of topic %s was not verified", txncommit.ErrAborted, k.Topic)
 		case verdict.err != nil && verdict.err.Retriable:
-			failures[at] = fmt.Errorf("%w: verifying the ID of topic %s: %w", txncommit.ErrAborted, k.topic, verdict.err)
+			failures[at] = fmt.Errorf("%w: verifying the ID of topic %s: %w", txncommit.ErrAborted, k.Topic, verdict.err)
 		case verdict.err != nil:
-			failures[at] = fmt.Errorf("verifying the ID of topic %s: %w", k.topic, verdict.err)
-		case verdicts.missing(k.topic) && po.optional:
+			failures[at] = fmt.Errorf("verifying the ID of topic %s: %w", k.Topic, verdict.err)
+		case verdicts.missing(k.Topic) && po.Optional:
 			failures[at] = kerr.UnknownTopicOrPartition
-		case verdicts.missing(k.topic):
-			if missing[k.topic] == nil {
-				missing[k.topic] = t.missingTopicError(ctx, po.p)
+		case verdicts.missing(k.Topic):
+			if missing[k.Topic] == nil {
+				missing[k.Topic] = t.missingTopicError(ctx, po.Partition)
 			}
-			failures[at] = missing[k.topic]
-		case topicid.Differ(verdict.id, po.topicID):
-			failures[at] = k.recreatedError()
+			failures[at] = missing[k.Topic]
+		case topicid.Differ(verdict.id, po.TopicID):
+			failures[at] = k.RecreatedError()
 		}
 	}
 	return failures, nil
@@ -237,7 +237,7 @@ func (t *transaction) verifyTopics(ctx context.Context, needed pendingOffsets) (
 // deletion. Retries would then only hold up the other topics.
 func (t *transaction) missingTopicError(ctx context.Context, p *partition) error {
 	var err error = kerr.UnknownTopicOrPartition
-	topic := p.key().topic
+	topic := p.Key().Topic
 	if verdicts, _ := t.c.verifyTopicIDs(ctx, p.Snapshot().Leader, []string{topic}); verdicts.missing(topic) {
 		err = txncommit.ErrDeleted
 	}
@@ -248,12 +248,12 @@ func (t *transaction) missingTopicError(ctx context.Context, p *partition) error
 func (t *transaction) recordCommit() {
 	for _, rt := range t.req.Topics {
 		for _, rp := range rt.Partitions {
-			po := t.offsets[partitionKey{topic: rt.Topic, partition: rp.Partition}]
-			if po.p == nil {
-				po.p = t.c.partition(rt.Topic, rp.Partition)
+			po := t.offsets[partitionKey{Topic: rt.Topic, Partition: rp.Partition}]
+			if po.Partition == nil {
+				po.Partition = t.c.partition(rt.Topic, rp.Partition)
 			}
-			if po.p != nil {
-				po.p.RecordCommit(po, kgo.EpochOffset{Epoch: rp.LeaderEpoch, Offset: rp.Offset}, rp.Metadata)
+			if po.Partition != nil {
+				po.Partition.RecordCommit(po, kgo.EpochOffset{Epoch: rp.LeaderEpoch, Offset: rp.Offset}, rp.Metadata)
 			}
 		}
 	}

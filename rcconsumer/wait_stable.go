@@ -112,7 +112,7 @@ func newStableWait(c *Consumer, targets map[string]map[int32]int64) *stableWait 
 	for topic, ps := range targets {
 		for id, target := range ps {
 			if target > 0 {
-				w.pending[partitionKey{topic: topic, partition: id}] = &stableTarget{target: target, lso: -1}
+				w.pending[partitionKey{Topic: topic, Partition: id}] = &stableTarget{target: target, lso: -1}
 			}
 		}
 	}
@@ -145,20 +145,20 @@ func (w *stableWait) update() (needsQuery bool) {
 	now := time.Now()
 	for k, t := range w.pending {
 		fresh := false
-		if p := w.c.partition(k.topic, k.partition); p != nil {
+		if p := w.c.partition(k.Topic, k.Partition); p != nil {
 			pos := p.Snapshot().Position
 			t.lso = max(t.lso, pos.LastStableOffset)
 			fresh = pos.LastStableOffset >= 0 && now.Sub(pos.UpdatedAt) < maxLSOAge
 		}
 		if l, ok := w.results[k]; ok {
-			t.lso = max(t.lso, l.offset)
-			t.err = l.err
+			t.lso = max(t.lso, l.Offset)
+			t.err = l.Err
 		}
 		switch {
 		case t.lso >= t.target:
 			delete(w.pending, k)
 		case w.permanent[k]:
-			w.fatal = fmt.Errorf("wait for the last stable offset of topic %s partition %d: %w", k.topic, k.partition, t.err)
+			w.fatal = fmt.Errorf("wait for the last stable offset of topic %s partition %d: %w", k.Topic, k.Partition, t.err)
 		case !fresh:
 			w.toQuery = append(w.toQuery, k)
 		}
@@ -172,12 +172,12 @@ const maxPartitionsInError = 20
 // targets.
 func (w *stableWait) unreachedError(cause error) error {
 	keys := slices.SortedFunc(maps.Keys(w.pending), func(a, b partitionKey) int {
-		return cmp.Or(strings.Compare(a.topic, b.topic), cmp.Compare(a.partition, b.partition))
+		return cmp.Or(strings.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	})
 	named := make([]string, 0, min(len(keys), maxPartitionsInError)+1)
 	for _, k := range keys[:min(len(keys), maxPartitionsInError)] {
 		t := w.pending[k]
-		s := fmt.Sprintf("topic %s partition %d: last stable offset %d, target %d", k.topic, k.partition, t.lso, t.target)
+		s := fmt.Sprintf("topic %s partition %d: last stable offset %d, target %d", k.Topic, k.Partition, t.lso, t.target)
 		if t.err != nil {
 			s += fmt.Sprintf(" (%v)", t.err)
 		}
@@ -202,7 +202,7 @@ func (w *stableWait) query(ctx context.Context) {
 	w.end(noLeader)
 	if err != nil {
 		for _, k := range keys {
-			w.record(k, listedOffset{offset: -1, err: fmt.Errorf("metadata: %w", err)})
+			w.record(k, listedOffset{Offset: -1, Err: fmt.Errorf("metadata: %w", err)})
 		}
 	}
 	byLeader := make(map[int32][]listQuery)
@@ -244,7 +244,7 @@ func (w *stableWait) queryLeader(ctx context.Context, leader int32, queries []li
 	for _, q := range queries {
 		l := results[q.key]
 		if err != nil {
-			l = listedOffset{offset: -1, err: err}
+			l = listedOffset{Offset: -1, Err: err}
 		}
 		w.record(q.key, l)
 	}
@@ -256,9 +256,9 @@ func (w *stableWait) record(k partitionKey, l listedOffset) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.results[k] = l
-	if !errors.Is(l.err, kerr.UnknownTopicOrPartition) {
+	if !errors.Is(l.Err, kerr.UnknownTopicOrPartition) {
 		delete(w.unknownSince, k)
-		w.permanent[k] = l.err != nil && !isRetriable(l.err)
+		w.permanent[k] = l.Err != nil && !isRetriable(l.Err)
 		return
 	}
 	now := time.Now()
@@ -274,7 +274,7 @@ func (w *stableWait) leaders(ctx context.Context, keys []partitionKey) (map[part
 	req := kmsg.NewPtrMetadataRequest()
 	topics := make(map[string]bool)
 	for _, k := range keys {
-		topics[k.topic] = true
+		topics[k.Topic] = true
 	}
 	for _, topic := range slices.Sorted(maps.Keys(topics)) {
 		t := kmsg.NewMetadataRequestTopic()
@@ -289,7 +289,7 @@ func (w *stableWait) leaders(ctx context.Context, keys []partitionKey) (map[part
 	for _, k := range keys {
 		leader, err := leaderIn(resp, k)
 		if err != nil {
-			w.record(k, listedOffset{offset: -1, err: fmt.Errorf("metadata: %w", err)})
+			w.record(k, listedOffset{Offset: -1, Err: fmt.Errorf("metadata: %w", err)})
 		} else {
 			leaders[k] = leader
 		}
@@ -305,14 +305,14 @@ const leaderCacheTTL = 250 * time.Millisecond
 func leaderIn(resp *kmsg.MetadataResponse, k partitionKey) (int32, error) {
 	for i := range resp.Topics {
 		t := &resp.Topics[i]
-		if t.Topic == nil || *t.Topic != k.topic {
+		if t.Topic == nil || *t.Topic != k.Topic {
 			continue
 		}
 		if err := kerr.ErrorForCode(t.ErrorCode); err != nil {
 			return noLeader, err
 		}
 		for j := range t.Partitions {
-			if p := &t.Partitions[j]; p.Partition == k.partition {
+			if p := &t.Partitions[j]; p.Partition == k.Partition {
 				return p.Leader, leaderError(p)
 			}
 		}
