@@ -6,6 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 // CommitUncommittedOffsets synchronously commits [Position.Next] of every
@@ -21,7 +23,7 @@ func (c *Consumer) CommitUncommittedOffsets(ctx context.Context) error {
 	if c.group == nil {
 		return c.cl.CommitUncommittedOffsets(ctx)
 	}
-	return c.group.committer.commitAndWait(ctx, c.group.committer.gather(selectConfirmed))
+	return c.group.committer.commitAndWait(ctx, c.group.committer.gather(partition.SelectConfirmed))
 }
 
 // CommitMarkedOffsets synchronously commits the marked offsets and returns the
@@ -30,7 +32,7 @@ func (c *Consumer) CommitMarkedOffsets(ctx context.Context) error {
 	if !c.usesMarks() {
 		return nil
 	}
-	return c.group.committer.commitAndWait(ctx, c.group.committer.gather(selectMarked))
+	return c.group.committer.commitAndWait(ctx, c.group.committer.gather(partition.SelectMarked))
 }
 
 // CommitRecords synchronously commits the given records and all earlier records
@@ -121,7 +123,7 @@ func (c *Consumer) MarkCommitRecords(rs ...*kgo.Record) {
 	if !c.usesMarks() {
 		return
 	}
-	for r := range highestPerLog(rs) {
+	for r := range partition.HighestPerLog(rs) {
 		if p := c.partition(r.Topic, r.Partition); p != nil && !p.MarkRecord(r) {
 			c.group.committer.logOldMark(p.Key(), r.Offset+1)
 		}
@@ -152,7 +154,7 @@ func (c *Consumer) UncommittedOffsets() map[string]map[int32]kgo.EpochOffset {
 	if c.group == nil {
 		return nil
 	}
-	return c.group.committer.gather(selectReturned).orNil()
+	return c.group.committer.gather(partition.SelectReturned).orNil()
 }
 
 // MarkedOffsets returns the offsets that [Consumer.CommitMarkedOffsets] would
@@ -161,7 +163,7 @@ func (c *Consumer) MarkedOffsets() map[string]map[int32]kgo.EpochOffset {
 	if !c.usesMarks() {
 		return nil
 	}
-	return c.group.committer.gather(selectMarked).orNil()
+	return c.group.committer.gather(partition.SelectMarked).orNil()
 }
 
 // CommittedOffsets returns the committed offsets of the assigned partitions, or
@@ -171,5 +173,5 @@ func (c *Consumer) CommittedOffsets() map[string]map[int32]kgo.EpochOffset {
 	if c.group == nil {
 		return nil
 	}
-	return c.group.committer.gather(selectCommitted).orNil()
+	return c.group.committer.gather(partition.SelectCommitted).orNil()
 }

@@ -13,6 +13,7 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
@@ -39,16 +40,18 @@ func groupConfig(t *testing.T) config {
 // A commit can wait for another commit or a rebalance, and be superseded
 // meanwhile.
 func TestDelayedCommitDoesNotRewind(t *testing.T) {
-	commit := func(offset int64) func(*partition) {
-		return func(p *partition) { p.RecordCommit(pendingOffset{}, kgo.EpochOffset{Epoch: -1, Offset: offset}, nil) }
+	commit := func(offset int64) func(*partition.State) {
+		return func(p *partition.State) {
+			p.RecordCommit(partition.Commit{}, kgo.EpochOffset{Epoch: -1, Offset: offset}, nil)
+		}
 	}
-	seek := func(p *partition) { p.Seek(kgo.EpochOffset{Epoch: -1, Offset: 2}) }
+	seek := func(p *partition.State) { p.Seek(kgo.EpochOffset{Epoch: -1, Offset: 2}) }
 	tests := []struct {
 		name              string
-		interleave        func(*partition)
+		interleave        func(*partition.State)
 		exact, auto, sent bool
 	}{
-		{"no change", func(*partition) {}, false, true, true},
+		{"no change", func(*partition.State) {}, false, true, true},
 		{"lower offset committed", commit(3), false, true, true},
 		{"same offset committed", commit(5), false, false, true},
 		{"higher offset committed before auto-commit", commit(8), false, true, false},
@@ -56,8 +59,8 @@ func TestDelayedCommitDoesNotRewind(t *testing.T) {
 		{"higher offset committed before explicit offset", commit(8), true, false, true},
 		{"seek before auto-commit", seek, false, true, false},
 		{"seek before manual commit", seek, false, false, true},
-		{"partition lost", func(p *partition) { p.Revoke(true) }, true, false, false},
-		{"partition being revoked", func(p *partition) { p.Revoke(false) }, false, true, true},
+		{"partition lost", func(p *partition.State) { p.Revoke(true) }, true, false, false},
+		{"partition being revoked", func(p *partition.State) { p.Revoke(false) }, false, true, true},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -66,7 +69,7 @@ func TestDelayedCommitDoesNotRewind(t *testing.T) {
 			respond(c, p, batchtest.Log{batchtest.Data(0, 9)}.Partition(nil))
 			require.Equal(t, 10, c.take(0).NumRecords())
 			cr := &commitRequest{committer: &c.group.committer, auto: test.auto, offsets: pendingOffsets{
-				partitionKey{Topic: "t"}: {Partition: p, At: kgo.EpochOffset{Epoch: -1, Offset: 5}, Exact: test.exact},
+				partition.Key{Topic: "t"}: {Partition: p, At: kgo.EpochOffset{Epoch: -1, Offset: 5}, Exact: test.exact},
 			}}
 			test.interleave(p)
 			req := commitRequestAt(5)
@@ -105,7 +108,7 @@ func memberOfRecreatedTopic(t *testing.T, returned ...int32) *Consumer {
 
 func TestOldOffsetIsNotCommittedUnderTheIDOfAnotherPartition(t *testing.T) {
 	cm := &memberOfRecreatedTopic(t, 0, 1).group.committer
-	cr := &commitRequest{committer: cm, offsets: cm.gather(selectReturned)}
+	cr := &commitRequest{committer: cm, offsets: cm.gather(partition.SelectReturned)}
 	req := kmsg.NewPtrOffsetCommitRequest()
 	require.NoError(t, cr.preCommit(t.Context(), req, nil))
 	cr.stopTimer()
@@ -124,7 +127,7 @@ func TestOldOffsetDoesNotEnterATransactionUnderTheIDOfAnotherPartition(t *testin
 	txn.c = memberOfRecreatedTopic(t, 1)
 	require.ErrorIs(t, txn.prepare(), errRevoked, "the client has no generation")
 	require.Len(t, txn.offsets, 1, "the optional offset is left out")
-	require.Contains(t, txn.offsets, partitionKey{Topic: "t", Partition: 1})
+	require.Contains(t, txn.offsets, partition.Key{Topic: "t", Partition: 1})
 }
 
 func TestRejectedPartitionsAppearInResponse(t *testing.T) {

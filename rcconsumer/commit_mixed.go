@@ -7,6 +7,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 // sendMixed sends a request that has both optional offsets and others, and leaves in it only
@@ -42,7 +44,7 @@ func (cr *commitRequest) isMixed(req *kmsg.OffsetCommitRequest) bool {
 // sortOptionalLast keeps kgo from retrying for the sake of an optional offset.
 func (cr *commitRequest) sortOptionalLast(req *kmsg.OffsetCommitRequest) {
 	rank := func(topic string, rp kmsg.OffsetCommitRequestTopicPartition) int {
-		if cr.offsets[partitionKey{Topic: topic, Partition: rp.Partition}].Optional {
+		if cr.offsets[partition.Key{Topic: topic, Partition: rp.Partition}].Optional {
 			return 1
 		}
 		return 0
@@ -60,12 +62,12 @@ func (cr *commitRequest) sortOptionalLast(req *kmsg.OffsetCommitRequest) {
 // settle moves the offsets whose results are final from req to cr.mixed, and reports whether
 // there were any. An optional offset is sent again only along with another that has its error.
 func (cr *commitRequest) settle(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse) (settled bool) {
-	codes := make(map[partitionKey]int16)
+	codes := make(map[partition.Key]int16)
 	resend := make(map[int16]bool)
 	retried := retriedByKgo(resp)
 	for _, t := range resp.Topics {
 		for _, rp := range t.Partitions {
-			k := partitionKey{Topic: t.Topic, Partition: rp.Partition}
+			k := partition.Key{Topic: t.Topic, Partition: rp.Partition}
 			codes[k] = rp.ErrorCode
 			if !cr.offsets[k].Optional && (isCoordinatorError(rp.ErrorCode) && !retried || isMemberError(rp.ErrorCode)) {
 				resend[rp.ErrorCode] = true
@@ -74,7 +76,7 @@ func (cr *commitRequest) settle(req *kmsg.OffsetCommitRequest, resp *kmsg.Offset
 	}
 	cr.mixed.last = resp
 	removeOffsets(req, func(t *kmsg.OffsetCommitRequestTopic, rp kmsg.OffsetCommitRequestTopicPartition) bool {
-		code, listed := codes[partitionKey{Topic: t.Topic, Partition: rp.Partition}]
+		code, listed := codes[partition.Key{Topic: t.Topic, Partition: rp.Partition}]
 		if !listed || resend[code] {
 			return false
 		}

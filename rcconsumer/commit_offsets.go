@@ -5,10 +5,12 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 // pendingOffsets holds the offsets of one commit.
-type pendingOffsets map[partitionKey]pendingOffset
+type pendingOffsets map[partition.Key]partition.Commit
 
 // allOptional reports whether kgo would commit none of the offsets.
 func (pending pendingOffsets) allOptional() bool {
@@ -21,7 +23,7 @@ func (pending pendingOffsets) allOptional() bool {
 }
 
 // filter returns the offsets that keep selects.
-func (pending pendingOffsets) filter(keep func(partitionKey, pendingOffset) bool) pendingOffsets {
+func (pending pendingOffsets) filter(keep func(partition.Key, partition.Commit) bool) pendingOffsets {
 	kept := make(pendingOffsets)
 	for k, po := range pending {
 		if keep(k, po) {
@@ -41,7 +43,7 @@ func (pending pendingOffsets) topics() (topics []string) {
 
 // recordSent records the offset that a request has for a partition. If the application's
 // pre-commit function has changed it, it is no longer optional.
-func (pending pendingOffsets) recordSent(k partitionKey, offset int64) {
+func (pending pendingOffsets) recordSent(k partition.Key, offset int64) {
 	if po := pending[k]; po.Optional && po.At.Offset != offset {
 		po.Optional = false
 		pending[k] = po
@@ -49,7 +51,7 @@ func (pending pendingOffsets) recordSent(k partitionKey, offset int64) {
 }
 
 // gather collects the selected offset of each partition that has one.
-func (cm *committer) gather(selection commitSelection) pendingOffsets {
+func (cm *committer) gather(selection partition.Selection) pendingOffsets {
 	pending := make(pendingOffsets)
 	for _, p := range cm.c.allPartitions() {
 		if po, ok := p.SelectCommit(selection); ok {
@@ -62,13 +64,13 @@ func (cm *committer) gather(selection commitSelection) pendingOffsets {
 func (cm *committer) autoCommitOffsets() pendingOffsets {
 	switch cm.c.cfg.commitMode {
 	case commitPlain:
-		return cm.gather(selectProcessed)
+		return cm.gather(partition.SelectProcessed)
 	case commitGreedy:
-		return cm.gather(selectGreedy)
+		return cm.gather(partition.SelectGreedy)
 	case commitMarks:
-		return cm.gather(selectMarkedOrTrailing)
+		return cm.gather(partition.SelectMarkedOrTrailing)
 	case commitManual:
-		return cm.gather(selectTrailing)
+		return cm.gather(partition.SelectTrailing)
 	default:
 		return nil
 	}
@@ -79,11 +81,11 @@ func (cm *committer) explicitOffsets(offsets map[string]map[int32]kgo.EpochOffse
 	pending := make(pendingOffsets)
 	for topic, ps := range offsets {
 		for id, at := range ps {
-			k := partitionKey{Topic: topic, Partition: id}
+			k := partition.Key{Topic: topic, Partition: id}
 			if p := cm.c.partition(topic, id); p != nil {
 				pending[k] = p.CommitFor(at)
 			} else {
-				pending[k] = pendingOffset{At: at, Exact: true, TopicID: cm.c.origins.Explain(k, at.Offset)}
+				pending[k] = partition.Commit{At: at, Exact: true, TopicID: cm.c.origins.Explain(k, at.Offset)}
 			}
 		}
 	}
@@ -94,9 +96,9 @@ func (cm *committer) explicitOffsets(offsets map[string]map[int32]kgo.EpochOffse
 // of a deleted topic and reports them in stale.
 func (cm *committer) offsetsForRecords(rs []*kgo.Record) (pending pendingOffsets, stale error) {
 	pending = make(pendingOffsets)
-	for r := range highestPerLog(rs) {
+	for r := range partition.HighestPerLog(rs) {
 		po, err := cm.offsetForRecord(r)
-		k := partitionKey{Topic: r.Topic, Partition: r.Partition}
+		k := partition.Key{Topic: r.Topic, Partition: r.Partition}
 		if err != nil {
 			stale = err
 		} else if other, ok := pending[k]; !ok || po.At.Offset >= other.At.Offset {
@@ -106,17 +108,17 @@ func (cm *committer) offsetsForRecords(rs []*kgo.Record) (pending pendingOffsets
 	return pending, stale
 }
 
-func (cm *committer) offsetForRecord(r *kgo.Record) (pendingOffset, error) {
+func (cm *committer) offsetForRecord(r *kgo.Record) (partition.Commit, error) {
 	if p := cm.c.partition(r.Topic, r.Partition); p != nil {
 		return p.CommitForRecord(r)
 	}
 	at, id := cm.c.origins.CommitOffset(r)
-	id = cmp.Or(id, cm.c.origins.Explain(partitionKey{Topic: r.Topic, Partition: r.Partition}, at.Offset))
-	return pendingOffset{At: at, Exact: true, TopicID: id}, nil
+	id = cmp.Or(id, cm.c.origins.Explain(partition.Key{Topic: r.Topic, Partition: r.Partition}, at.Offset))
+	return partition.Commit{At: at, Exact: true, TopicID: id}, nil
 }
 
 // logOldMark reports a mark that was ignored, because marking returns no error.
-func (cm *committer) logOldMark(k partitionKey, offset int64) {
+func (cm *committer) logOldMark(k partition.Key, offset int64) {
 	err := k.RecreatedError()
 	cm.mu.Lock()
 	allowed := cm.oldMarks.Allow(err, time.Now())

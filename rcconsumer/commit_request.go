@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
@@ -79,15 +80,15 @@ func (cr *commitRequest) logRejections(resp *kmsg.OffsetCommitResponse) {
 // them from req, because the application's kgo.PreCommitFnContext may have
 // changed them.
 func (cr *commitRequest) recordAccepted(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse) {
-	accepted := make(map[partitionKey]bool)
+	accepted := make(map[partition.Key]bool)
 	for i := range resp.Topics {
 		for _, rp := range resp.Topics[i].Partitions {
-			accepted[partitionKey{Topic: resp.Topics[i].Topic, Partition: rp.Partition}] = rp.ErrorCode == 0
+			accepted[partition.Key{Topic: resp.Topics[i].Topic, Partition: rp.Partition}] = rp.ErrorCode == 0
 		}
 	}
 	for i := range req.Topics {
 		for _, rp := range req.Topics[i].Partitions {
-			k := partitionKey{Topic: req.Topics[i].Topic, Partition: rp.Partition}
+			k := partition.Key{Topic: req.Topics[i].Topic, Partition: rp.Partition}
 			po, requested := cr.offsets[k]
 			if !requested {
 				po.Partition = cr.committer.c.partition(k.Topic, k.Partition)
@@ -102,11 +103,11 @@ func (cr *commitRequest) recordAccepted(req *kmsg.OffsetCommitRequest, resp *kms
 // keepOwned removes rejected and superseded offsets from req.
 func (cr *commitRequest) keepOwned(req *kmsg.OffsetCommitRequest) {
 	removeOffsets(req, func(t *kmsg.OffsetCommitRequestTopic, rp kmsg.OffsetCommitRequestTopicPartition) bool {
-		switch unknown, action := cr.verdicts[t.Topic].err, cr.actionFor(partitionKey{Topic: t.Topic, Partition: rp.Partition}, rp.Offset); {
-		case action == actionSkip: // not an error: a higher offset is committed, or the application did not ask for it
-		case action == actionRejectOld:
+		switch unknown, action := cr.verdicts[t.Topic].err, cr.actionFor(partition.Key{Topic: t.Topic, Partition: rp.Partition}, rp.Offset); {
+		case action == partition.SkipCommit: // not an error: a higher offset is committed, or the application did not ask for it
+		case action == partition.RejectOldCommit:
 			cr.rejected.add(t, rp, kerr.UnknownTopicID.Code)
-		case action == actionReject:
+		case action == partition.RejectCommit:
 			cr.rejected.add(t, rp, kerr.RebalanceInProgress.Code)
 		case unknown != nil: // by name, the offset could reach a recreated topic
 			cr.rejected.add(t, rp, unknown.Code)
@@ -121,26 +122,26 @@ func (cr *commitRequest) keepOwned(req *kmsg.OffsetCommitRequest) {
 // actionFor decides whether to send a partition's offset. The partition must
 // still be in the assignment that the offset came from. Offsets of unsubscribed
 // topics are the application's responsibility and are always sent.
-func (cr *commitRequest) actionFor(k partitionKey, offset int64) commitAction {
+func (cr *commitRequest) actionFor(k partition.Key, offset int64) partition.CommitAction {
 	c := cr.committer.c
 	po, requested := cr.offsets[k]
 	p := c.partition(k.Topic, k.Partition)
 	_, abandoned := cr.abandoned[k]
 	switch {
 	case abandoned:
-		return actionSkip
+		return partition.SkipCommit
 	case cr.verdicts.deleted(k.Topic, po.TopicID), topicid.Differ(po.TopicID, cr.topicIDs[k.Topic]), p != nil && p.IsOldOffset(offset):
-		return actionRejectOld
+		return partition.RejectOldCommit
 	case !requested: // added by the application's kgo.PreCommitFnContext
-		return actionSend
+		return partition.SendCommit
 	case p != nil && p == po.Partition:
 		return p.CheckCommit(po, cr.auto)
 	case c.cl.Context().Err() != nil:
-		return actionSend // kgo fails the commit because the client is closed
+		return partition.SendCommit // kgo fails the commit because the client is closed
 	case p == nil && po.Partition == nil && !c.group.isSubscribed(k.Topic):
-		return actionSend
+		return partition.SendCommit
 	default:
-		return actionReject
+		return partition.RejectCommit
 	}
 }
 
@@ -183,7 +184,7 @@ func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRe
 		t.TopicID = cmp.Or(cr.topicIDs[t.Topic], t.TopicID)
 		for j := range t.Partitions {
 			rp := &t.Partitions[j]
-			po := cr.offsets[partitionKey{Topic: t.Topic, Partition: rp.Partition}]
+			po := cr.offsets[partition.Key{Topic: t.Topic, Partition: rp.Partition}]
 			if po.Derived {
 				rp.Metadata = cmp.Or(po.Partition.MetadataToKeep(rp.Offset), rp.Metadata)
 			}

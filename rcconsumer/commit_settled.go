@@ -5,21 +5,23 @@ import (
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 // settledOffsets holds offsets that were taken out of a request before kgo sent it, with their
 // results. The commit's callback gets them back.
 type settledOffsets struct {
 	topics []kmsg.OffsetCommitRequestTopic
-	codes  map[partitionKey]int16 // has an entry for each partition in topics
+	codes  map[partition.Key]int16 // has an entry for each partition in topics
 }
 
 // add adds a partition of t.
 func (s *settledOffsets) add(t *kmsg.OffsetCommitRequestTopic, rp kmsg.OffsetCommitRequestTopicPartition, code int16) {
 	if s.codes == nil {
-		s.codes = make(map[partitionKey]int16)
+		s.codes = make(map[partition.Key]int16)
 	}
-	s.codes[partitionKey{Topic: t.Topic, Partition: rp.Partition}] = code
+	s.codes[partition.Key{Topic: t.Topic, Partition: rp.Partition}] = code
 	s.topics = appendOffsets(s.topics, t, rp)
 }
 
@@ -43,7 +45,7 @@ func (s *settledOffsets) addToResponse(resp *kmsg.OffsetCommitResponse) {
 		for _, rp := range settled.Partitions {
 			p := kmsg.NewOffsetCommitResponseTopicPartition()
 			p.Partition = rp.Partition
-			p.ErrorCode = s.codes[partitionKey{Topic: settled.Topic, Partition: rp.Partition}]
+			p.ErrorCode = s.codes[partition.Key{Topic: settled.Topic, Partition: rp.Partition}]
 			resp.Topics[i].Partitions = append(resp.Topics[i].Partitions, p)
 		}
 	}
@@ -78,11 +80,11 @@ func removeOffsets(req *kmsg.OffsetCommitRequest, remove func(*kmsg.OffsetCommit
 }
 
 // offsetsIn yields the partitions of a request.
-func offsetsIn(req *kmsg.OffsetCommitRequest) iter.Seq2[partitionKey, kmsg.OffsetCommitRequestTopicPartition] {
-	return func(yield func(partitionKey, kmsg.OffsetCommitRequestTopicPartition) bool) {
+func offsetsIn(req *kmsg.OffsetCommitRequest) iter.Seq2[partition.Key, kmsg.OffsetCommitRequestTopicPartition] {
+	return func(yield func(partition.Key, kmsg.OffsetCommitRequestTopicPartition) bool) {
 		for _, t := range req.Topics {
 			for _, rp := range t.Partitions {
-				if !yield(partitionKey{Topic: t.Topic, Partition: rp.Partition}, rp) {
+				if !yield(partition.Key{Topic: t.Topic, Partition: rp.Partition}, rp) {
 					return
 				}
 			}

@@ -16,6 +16,7 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
 	"example.com/readcommitted/rcconsumer/internal/notify"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
@@ -102,7 +103,7 @@ func (cr *commitRequest) verify(ctx context.Context) error {
 		return err
 	}
 	// One response may be stale.
-	missing := unconfirmed.filter(func(k partitionKey, _ pendingOffset) bool { return cr.verdicts.missing(k.Topic) })
+	missing := unconfirmed.filter(func(k partition.Key, _ partition.Commit) bool { return cr.verdicts.missing(k.Topic) })
 	maps.DeleteFunc(cr.verdicts, func(topic string, _ topicVerdict) bool { return cr.verdicts.missing(topic) })
 	return cr.verifyOnce(ctx, missing)
 }
@@ -128,7 +129,7 @@ func (v *commitVerifier) verifyOrAbandon(
 	if len(topics) == 0 {
 		return nil, false, nil
 	}
-	essential := needed.filter(func(_ partitionKey, po pendingOffset) bool { return !po.Optional || po.Exact })
+	essential := needed.filter(func(_ partition.Key, po partition.Commit) bool { return !po.Optional || po.Exact })
 	mayAbandon := func() bool { return len(essential) == 0 && awaited() }
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -157,7 +158,7 @@ func (v *commitVerifier) currentIDs(ctx context.Context, topics []string) (topic
 func (v *commitVerifier) unconfirmed(pending pendingOffsets) pendingOffsets {
 	since := time.Now().Add(-maxTopicIDAge)
 	justVerified := v.verifiedAt.Get(v.c.monitor.Start).After(since)
-	return pending.filter(func(_ partitionKey, po pendingOffset) bool {
+	return pending.filter(func(_ partition.Key, po partition.Commit) bool {
 		return po.TopicID != topicid.None && (po.Partition == nil || !po.Partition.ConfirmsTopicID(po.TopicID, since, justVerified))
 	})
 }

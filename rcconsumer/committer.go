@@ -16,6 +16,7 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
 	"example.com/readcommitted/rcconsumer/internal/notify"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 // commitMode selects the offsets that are committed automatically.
@@ -117,7 +118,7 @@ func (cm *committer) commitStarts(ctx context.Context) {
 	if !cm.c.cfg.commitsStart() {
 		return
 	}
-	switch starts := cm.gather(selectStart); {
+	switch starts := cm.gather(partition.SelectStart); {
 	case cm.c.session == nil:
 		cm.autoCommit(ctx, starts)
 	case len(starts) > 0:
@@ -128,7 +129,7 @@ func (cm *committer) commitStarts(ctx context.Context) {
 // awaitStarts waits until run has tried to commit the start offsets, or ctx is done. A session
 // cannot abandon a commit, so it must not send one from a group callback.
 func (cm *committer) awaitStarts(ctx context.Context) {
-	if len(cm.gather(selectStart)) == 0 {
+	if len(cm.gather(partition.SelectStart)) == 0 {
 		return
 	}
 	done := make(chan struct{})
@@ -147,10 +148,10 @@ func (cm *committer) awaitStarts(ctx context.Context) {
 func (cm *committer) commitStartsOnRevoke(ctx context.Context) {
 	pending := make(pendingOffsets)
 	if cm.c.cfg.commitsStart() && cm.c.session == nil {
-		maps.Copy(pending, cm.gather(selectStart))
+		maps.Copy(pending, cm.gather(partition.SelectStart))
 	}
 	if mode := cm.c.cfg.commitMode; mode == commitManual || mode == commitMarks && cm.c.cfg.onRevoked != nil {
-		maps.Copy(pending, cm.gather(selectReset))
+		maps.Copy(pending, cm.gather(partition.SelectReset))
 	}
 	ctx, cancel := cm.limitOptional(ctx, pending, optionalCommitGrace)
 	defer cancel()
@@ -299,7 +300,7 @@ func (pending pendingOffsets) firstError(resp *kmsg.OffsetCommitResponse) error 
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
 			err := kerr.ErrorForCode(p.ErrorCode)
-			optional := pending[partitionKey{Topic: t.Topic, Partition: p.Partition}].Optional
+			optional := pending[partition.Key{Topic: t.Topic, Partition: p.Partition}].Optional
 			if err != nil && (!optional || allOptional && !isTopicError(err)) {
 				return err
 			}
@@ -344,7 +345,7 @@ func (cm *committer) clearObsoleteFailure() {
 	if cm.c.session != nil && time.Since(streak.Last) <= monitor.FailureTTL { // an abort also leaves nothing to commit
 		return
 	}
-	if cm.c.group.hasSuccessor(streak.Err) || len(cm.gather(selectReturned)) == 0 {
+	if cm.c.group.hasSuccessor(streak.Err) || len(cm.gather(partition.SelectReturned)) == 0 {
 		cm.failures.Reset()
 	}
 }

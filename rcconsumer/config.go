@@ -15,6 +15,7 @@ import (
 
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/neighbour"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 // config holds the values of kgo's and this package's options.
@@ -50,7 +51,7 @@ type config struct {
 	skipCRC         bool
 	maxWait         time.Duration
 	minBytes        int32
-	limits          fetchLimits
+	limits          partition.Limits
 	maxConcurrent   int
 	preferLag       kgo.PreferLagFn // nil if not set
 	noSessions      bool

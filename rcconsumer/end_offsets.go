@@ -15,6 +15,7 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 	"example.com/readcommitted/rcconsumer/internal/notify"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 // DefaultStableOffsetInterval is the default of [StableOffsetInterval].
@@ -93,8 +94,8 @@ func (r *endOffsetRefresher) run(ctx context.Context) {
 
 // refreshCandidates summarizes the partitions of one leader.
 type refreshCandidates struct {
-	oldest  time.Time       // update time of the stalest partition
-	targets []refreshTarget // partitions that have reached minAge
+	oldest  time.Time                   // update time of the stalest partition
+	targets []partition.EndOffsetsQuery // partitions that have reached minAge
 }
 
 // byLeader groups the partitions by leader.
@@ -104,7 +105,7 @@ func (r *endOffsetRefresher) byLeader(now time.Time) map[int32]*refreshCandidate
 	for _, p := range r.c.allPartitions() {
 		target := p.EndOffsetsQuery(confirmedSince, now.Add(-outageRefreshInterval))
 		leader, seen := target.Leader, target.SeenAt
-		if leader == noLeader {
+		if leader == partition.NoLeader {
 			continue
 		}
 		l := all[leader]
@@ -124,9 +125,9 @@ func (r *endOffsetRefresher) byLeader(now time.Time) map[int32]*refreshCandidate
 
 // due returns the refreshes to start, by leader, and the delay until more are
 // due.
-func (r *endOffsetRefresher) due(now time.Time) (due map[int32][]refreshTarget, next time.Duration) {
+func (r *endOffsetRefresher) due(now time.Time) (due map[int32][]partition.EndOffsetsQuery, next time.Duration) {
 	next = r.period() // a partition added meanwhile cannot be due sooner
-	due = make(map[int32][]refreshTarget)
+	due = make(map[int32][]partition.EndOffsetsQuery)
 	all := r.byLeader(now)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -151,11 +152,11 @@ func (r *endOffsetRefresher) due(now time.Time) (due map[int32][]refreshTarget, 
 }
 
 // refresh lists and applies the end offsets of one leader's partitions.
-func (r *endOffsetRefresher) refresh(ctx context.Context, leader int32, targets []refreshTarget) {
+func (r *endOffsetRefresher) refresh(ctx context.Context, leader int32, targets []partition.EndOffsetsQuery) {
 	sentAt := time.Now()
 	lso, hwm, err := r.listEndOffsets(ctx, leader, targets)
 	if err == nil {
-		shrunk := slices.ContainsFunc(targets, func(target refreshTarget) bool {
+		shrunk := slices.ContainsFunc(targets, func(target partition.EndOffsetsQuery) bool {
 			listed := hwm[target.Partition.Key()]
 			return listed.Err == nil && listed.Offset < target.End
 		})
@@ -167,7 +168,7 @@ func (r *endOffsetRefresher) refresh(ctx context.Context, leader int32, targets 
 		failure := cmp.Or(err, stable.Err, high.Err)
 		if failure == nil {
 			target.Partition.ApplyEndOffsets(target, sentAt, stable.Offset, high.Offset)
-		} else if isRetriable(failure) {
+		} else if partition.IsRetriable(failure) {
 			r.c.meta.refreshFailing(target.UpdatedAt) // no Fetch detects a leader change of a paused partition
 		}
 		firstErr = cmp.Or(firstErr, failure)
@@ -188,7 +189,7 @@ const (
 
 // verifyTopicIDs verifies the topic IDs of targets, unless the leader is slow to do so and no log
 // has shrunk.
-func (r *endOffsetRefresher) verifyTopicIDs(ctx context.Context, leader int32, targets []refreshTarget, shrunk bool) {
+func (r *endOffsetRefresher) verifyTopicIDs(ctx context.Context, leader int32, targets []partition.EndOffsetsQuery, shrunk bool) {
 	var topics []string
 	for _, target := range targets {
 		if target.VerifyID {
@@ -233,7 +234,7 @@ func (r *endOffsetRefresher) verifyAtLeader(ctx context.Context, leader int32, t
 
 // listEndOffsets requests the LSO before the high watermark, so that the LSO is
 // never the higher of the two.
-func (r *endOffsetRefresher) listEndOffsets(ctx context.Context, leader int32, targets []refreshTarget) (lso, hwm listResults, err error) {
+func (r *endOffsetRefresher) listEndOffsets(ctx context.Context, leader int32, targets []partition.EndOffsetsQuery) (lso, hwm listResults, err error) {
 	queries := make([]listQuery, 0, len(targets))
 	for _, target := range targets {
 		queries = append(queries, listQuery{key: target.Partition.Key(), epoch: target.Epoch, timestamp: broker.Latest})

@@ -9,6 +9,7 @@ import (
 
 	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 // BatchError reports a batch that is corrupt, has an unsupported format or
@@ -153,22 +154,22 @@ func isUnreadable(err error) bool {
 		errors.Is(err, kerr.CorruptMessage)
 }
 
-// publicErrors implements partitionErrors.
+// publicErrors implements partition.Errors.
 type publicErrors struct{}
 
-func (publicErrors) Batch(k partitionKey, leaderEpoch int32, cause error) error {
+func (publicErrors) Batch(k partition.Key, leaderEpoch int32, cause error) error {
 	return batchError(k.Topic, k.Partition, leaderEpoch, cause)
 }
 
-func (publicErrors) OutOfRange(k partitionKey, offset, start, end int64) error {
+func (publicErrors) OutOfRange(k partition.Key, offset, start, end int64) error {
 	return &OffsetOutOfRangeError{Topic: k.Topic, Partition: k.Partition, Offset: offset, Start: start, End: end}
 }
 
-func (publicErrors) Truncation(k partitionKey, offset int64, epoch int32) error {
+func (publicErrors) Truncation(k partition.Key, offset int64, epoch int32) error {
 	return &LogTruncationError{Topic: k.Topic, Partition: k.Partition, Offset: offset, Epoch: epoch}
 }
 
-func (publicErrors) NoProgress(k partitionKey, offset int64, bytes int) error {
+func (publicErrors) NoProgress(k partition.Key, offset int64, bytes int) error {
 	return &NoProgressError{Topic: k.Topic, Partition: k.Partition, Offset: offset, Bytes: bytes}
 }
 
@@ -176,4 +177,4 @@ func (publicErrors) FetchVersion(got, need int16) error {
 	return &VersionError{Request: "Fetch", Got: got, Need: need}
 }
 
-func (publicErrors) Anomaly(a partitionAnomaly) error { return &AnomalyError{Anomaly: Anomaly(a)} }
+func (publicErrors) Anomaly(a partition.Anomaly) error { return &AnomalyError{Anomaly: Anomaly(a)} }

@@ -4,13 +4,14 @@ import (
 	"time"
 
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
-func (c *Consumer) newPartitionEnv() partitionEnv {
+func (c *Consumer) newPartitionEnv() partition.Env {
 	cfg := &c.cfg
-	return partitionEnv{
-		partitionConfig: partitionConfig{
+	return partition.Env{
+		Config: partition.Config{
 			InGroup: cfg.group != "", Regex: cfg.regex, ResetPolicy: cfg.reset, Restart: kgoopt.ParseOffset(cfg.rawRestart),
 			CommitsStart: cfg.commitsStart(), CommitRecordsOnly: cfg.commitRecordsOnly,
 			ReadUncommitted: cfg.readUncommitted, KeepControl: cfg.keepControl, KeepRetryable: cfg.keepRetryable, SkipCRC: cfg.skipCRC,
@@ -19,21 +20,21 @@ func (c *Consumer) newPartitionEnv() partitionEnv {
 			Decompressor: cfg.decompressor, MaxDecompressed: cfg.maxDecompressed, Pools: cfg.pools,
 		},
 		Limits: &c.limits, Budget: c.budget, Chunks: c.chunks, Pauses: &c.pauses, Origins: &c.origins, Totals: c.totals,
-		Hooks: newRecordHooks(cfg.kgoHooks, c.brokerMetadata), Owner: owner{c}, Errors: publicErrors{},
+		Hooks: partition.NewRecordHooks(cfg.kgoHooks, c.brokerMetadata), Owner: owner{c}, Errors: publicErrors{},
 	}
 }
 
-// owner implements partitionOwner, whose methods must not become part of the Consumer's API.
+// owner implements partition.Owner, whose methods must not become part of the Consumer's API.
 type owner struct{ c *Consumer }
 
-func (o owner) Dispatch(p *partition, ev pendingEvents) {
+func (o owner) Dispatch(p *partition.State, ev partition.Events) {
 	o.c.reportEvents(p.Key(), &ev)
 	o.c.dispatch(p, &ev)
 }
 
 func (o owner) TrimDecoded() { o.c.trimDecoded() }
 
-func (o owner) Attach(p *partition, broker int32) partitionFetcher {
+func (o owner) Attach(p *partition.State, broker int32) partition.Fetcher {
 	if f := o.c.attach(p, broker); f != nil {
 		return f
 	}
@@ -49,7 +50,7 @@ func (o owner) Revoking(uncommitted bool) {
 func (o owner) GroupTopicID(topic string) topicid.ID { return o.c.groupTopics.topicID(topic) }
 
 // reportEvents passes the events of a partition to the log and the hooks.
-func (c *Consumer) reportEvents(k partitionKey, ev *pendingEvents) {
+func (c *Consumer) reportEvents(k partition.Key, ev *partition.Events) {
 	if ev.LoginRefused {
 		c.authFailureReported.Set(c.monitor.Start, time.Now())
 	}
@@ -70,7 +71,7 @@ func (c *Consumer) reportEvents(k partitionKey, ev *pendingEvents) {
 }
 
 // dispatch wakes the goroutines that the events of a partition concern.
-func (c *Consumer) dispatch(p *partition, ev *pendingEvents) {
+func (c *Consumer) dispatch(p *partition.State, ev *partition.Events) {
 	if ev.FirstFetch {
 		c.groupTopics.recordFetched(p.Key().Topic)
 	}

@@ -9,6 +9,7 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 	"example.com/readcommitted/rcconsumer/internal/notify"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 // While the application is busy, a fetcher holds back its requests for new records; see
@@ -194,7 +195,7 @@ func (c *Consumer) canAwaitEnds(ctx context.Context) bool {
 	if ctx == nil {
 		return false
 	}
-	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < maxRequestGap+c.monitor.RoundTrip() {
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < partition.MaxRequestGap+c.monitor.RoundTrip() {
 		return false
 	}
 	// Otherwise a request may have to wait for a slot, or for room in the buffer.

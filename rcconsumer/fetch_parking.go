@@ -4,13 +4,14 @@ import (
 	"time"
 
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 // parkedPartition is an idle partition that the fetch session has, and that plans and responses skip.
 type parkedPartition struct {
 	f      *fetcher
 	key    responseKey
-	target fetchTarget // as the broker has it
+	target partition.Target // as the broker has it
 }
 
 // parkedSet holds the parked partitions of a fetcher.
@@ -22,13 +23,13 @@ type parkedSet struct {
 
 	// Used only by the run goroutine. A change of the last three unparks all partitions.
 	byKey     map[responseKey]*parkedPartition
-	version   int16       // of the responses
-	limits    fetchLimits // of the requests
-	expiresAt time.Time   // the first deadline of a read replica; zero if none
+	version   int16            // of the responses
+	limits    partition.Limits // of the requests
+	expiresAt time.Time        // the first deadline of a read replica; zero if none
 }
 
-// Park implements partitionFetcher. The run goroutine calls it, while it handles a response.
-func (f *fetcher) Park(target fetchTarget, version int16, replicaDeadline time.Time) partitionParking {
+// Park implements partition.Fetcher. The run goroutine calls it, while it handles a response.
+func (f *fetcher) Park(target partition.Target, version int16, replicaDeadline time.Time) partition.Parking {
 	key := keyOfTarget(version, &target)
 	if f.parked.byKey[key] != nil { // an earlier assignment of the partition is being closed
 		return nil
@@ -46,14 +47,14 @@ func (f *fetcher) Park(target fetchTarget, version int16, replicaDeadline time.T
 	return pp
 }
 
-// Omissions implements partitionParking.
+// Omissions implements partition.Parking.
 func (pp *parkedPartition) Omissions() (omittedAt, emptyAt time.Time) {
 	pp.f.mu.Lock()
 	defer pp.f.mu.Unlock()
 	return pp.f.parked.omittedAt, pp.f.parked.emptyAt
 }
 
-// Unpark implements partitionParking.
+// Unpark implements partition.Parking.
 func (pp *parkedPartition) Unpark() {
 	f := pp.f
 	f.mu.Lock()
@@ -72,7 +73,7 @@ func (f *fetcher) unparkAll() {
 // unparkIfOutdated unparks all partitions if the next request must differ for them.
 func (f *fetcher) unparkIfOutdated(snap *fetchsched.Snapshot) {
 	s := &f.parked
-	limits := fetchLimits{Response: int32(snap.MaxBytes), Partition: int32(snap.PartitionBytes)}
+	limits := partition.Limits{Response: int32(snap.MaxBytes), Partition: int32(snap.PartitionBytes)}
 	replicaExpired := !s.expiresAt.IsZero() && !snap.Now.Before(s.expiresAt)
 	if !f.session.Established() || limits != s.limits || replicaExpired {
 		f.unparkAll()

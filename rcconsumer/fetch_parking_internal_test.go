@@ -6,12 +6,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 // Otherwise the next plan would miss an UpdateFetchMaxBytes that follows the snapshot.
 func TestParkingRecordsTheLimitsOfTheSnapshot(t *testing.T) {
 	f := newFetcher(new(Consumer), 0)
-	f.c.limits.Set(fetchLimits{Response: 20, Partition: 10})
+	f.c.limits.Set(partition.Limits{Response: 20, Partition: 10})
 	f.plan(&fetchsched.Snapshot{Options: fetchsched.Options{MaxBytes: 2, PartitionBytes: 1}}, fetchsched.AllPartitions)
-	require.Equal(t, fetchLimits{Response: 2, Partition: 1}, f.parked.limits)
+	require.Equal(t, partition.Limits{Response: 2, Partition: 1}, f.parked.limits)
 }

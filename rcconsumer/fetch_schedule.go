@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 // This file gathers the inputs of package fetchsched, and logs its reasons.
@@ -37,7 +38,7 @@ func (f *fetcher) snapshot(now time.Time) fetchsched.Snapshot {
 		EndsOutdated: f.pacer.outdated(),
 	}
 	if snap.Buffer.AnyPaused && snap.BufferFull() != "" { // this visits every partition
-		snap.Buffer.OnlyPaused = !slices.ContainsFunc(f.partitions(), (*partition).Pollable)
+		snap.Buffer.OnlyPaused = !slices.ContainsFunc(f.partitions(), (*partition.State).Pollable)
 	}
 	return snap
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 const (
@@ -17,8 +18,8 @@ const (
 )
 
 // limitsOf returns the limits in a client's options.
-func limitsOf(cl *kgo.Client) fetchLimits {
-	l := fetchLimits{Response: kgoopt.Value[int32](cl, kgo.FetchMaxBytes), Partition: kgoopt.Value[int32](cl, kgo.FetchMaxPartitionBytes)}
+func limitsOf(cl *kgo.Client) partition.Limits {
+	l := partition.Limits{Response: kgoopt.Value[int32](cl, kgo.FetchMaxBytes), Partition: kgoopt.Value[int32](cl, kgo.FetchMaxPartitionBytes)}
 	l.PartitionSet = l.Partition != unsetPartitionBytes
 	if !l.PartitionSet {
 		l.Partition = min(kgoPartitionBytes, l.Response)
@@ -31,6 +32,6 @@ func limitsOf(cl *kgo.Client) fetchLimits {
 // one batch. [BufferBytes] still limits the request size. The call ends read-ahead, unless
 // [ReadAheadConnections] is set.
 func (c *Consumer) UpdateFetchMaxBytes(maxBytes, maxPartBytes int32) {
-	c.limits.Set(fetchLimits{Response: maxBytes, Partition: maxPartBytes, PartitionSet: true})
+	c.limits.Set(partition.Limits{Response: maxBytes, Partition: maxPartBytes, PartitionSet: true})
 	c.wakeFetchers() // a higher limit may make room for a partition
 }

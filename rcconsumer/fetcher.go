@@ -22,6 +22,7 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/fetchsession"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
 	"example.com/readcommitted/rcconsumer/internal/notify"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/readreplica"
 )
 
@@ -35,9 +36,9 @@ type fetcher struct {
 
 	mu sync.Mutex
 	// parts holds exactly the partitions that are routed to this fetcher.
-	parts partitionList
+	parts partition.List
 	// active holds the parts that are not parked, in fetch order.
-	active partitionList
+	active partition.List
 	// parked holds the others. It is empty unless the fetch session has them.
 	parked parkedSet
 	// sentAt is when the Fetch in flight was sent, or zero if none is. Its max wait ends at dueAt.
@@ -62,8 +63,8 @@ type fetcher struct {
 	schedule fetchsched.Schedule
 	session  fetchsession.Session
 	// planParts and planTargets are scratch memory, so a plan is valid only until the next.
-	planParts   []*partition
-	planTargets []fetchTarget
+	planParts   []*partition.State
+	planTargets []partition.Target
 	logLimiter  backoff.LogLimiter
 	reasonLog   reasonLog
 }
@@ -81,15 +82,15 @@ func (f *fetcher) wakeup() {
 	f.ahead.wakeup()
 }
 
-func (f *fetcher) add(p *partition) {
+func (f *fetcher) add(p *partition.State) {
 	f.mu.Lock()
 	f.parts.Add(p)
 	f.active.Add(p)
 	f.mu.Unlock()
 }
 
-// Remove implements partitionFetcher.
-func (f *fetcher) Remove(p *partition) {
+// Remove implements partition.Fetcher.
+func (f *fetcher) Remove(p *partition.State) {
 	f.mu.Lock()
 	f.active.Remove(p)
 	f.parts.Remove(p)
@@ -99,10 +100,10 @@ func (f *fetcher) Remove(p *partition) {
 	f.mu.Unlock()
 }
 
-// EndsOutdated implements partitionFetcher.
+// EndsOutdated implements partition.Fetcher.
 func (f *fetcher) EndsOutdated() bool { return f.pacer.outdated() }
 
-// OutdateEnds implements partitionFetcher.
+// OutdateEnds implements partition.Fetcher.
 func (f *fetcher) OutdateEnds() { f.pacer.outdate() }
 
 func (f *fetcher) hasPartitions() bool {
@@ -111,7 +112,7 @@ func (f *fetcher) hasPartitions() bool {
 	return f.parts.Len() > 0
 }
 
-func (f *fetcher) partitions() []*partition {
+func (f *fetcher) partitions() []*partition.State {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Clone(f.parts.All())
@@ -119,7 +120,7 @@ func (f *fetcher) partitions() []*partition {
 
 // rotate moves the served partitions to the end of the fetch order. A broker
 // fills a response in request order, so a fixed order would starve the last ones.
-func (f *fetcher) rotate(served map[*partition]bool) {
+func (f *fetcher) rotate(served map[*partition.State]bool) {
 	if len(served) == 0 {
 		return
 	}
@@ -268,7 +269,7 @@ func (f *fetcher) send(
 	defer lease.Release()
 	err = f.receive(&fetchResponse{
 		FetchResponse: resp, plan: pl, incremental: session != nil && !session.IsFull(),
-		info: responseInfo{
+		info: partition.ResponseInfo{
 			Version: resp.Version, Fetcher: f, Broker: f.id, Lease: lease, MaxBytes: req.MaxBytes.Value, Probe: pl.Probe(),
 			Received: result.EndedAt, TotalBytes: recordBytes(resp), OthersTurns: f.c.othersTurns(),
 			AheadLimits: f.c.aheadLimits(), KnownBrokers: f.c.listedBrokers(),
@@ -355,7 +356,7 @@ func (f *fetcher) sessionFor(pl *fetchPlan) *fetchsession.Session {
 // partition is unknown.
 func (f *fetcher) updateSession(pl *fetchPlan, resp *kmsg.FetchResponse) {
 	throttled := resp.ThrottleMillis > 0
-	if (!throttled || f.session.IsFull()) && slices.ContainsFunc(pl.targets, func(t fetchTarget) bool { return !t.Handled }) {
+	if (!throttled || f.session.IsFull()) && slices.ContainsFunc(pl.targets, func(t partition.Target) bool { return !t.Handled }) {
 		f.session.Discard(resp)
 		return
 	}

@@ -157,7 +157,7 @@ func (c *Consumer) ForceMetadataRefresh() {
 // -1 if the leader is unknown.
 func (c *Consumer) PartitionLeader(topic string, partition int32) (leader, leaderEpoch int32, err error) {
 	if p := c.partition(topic, partition); p != nil {
-		if s := p.Snapshot(); s.Leader != noLeader {
+		if s := p.Snapshot(); s.Leader >= 0 {
 			return s.Leader, s.LeaderEpoch, nil
 		}
 	}

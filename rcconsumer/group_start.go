@@ -10,6 +10,7 @@ import (
 
 	"example.com/readcommitted/rcconsumer/internal/committrack"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
@@ -27,7 +28,7 @@ const minOffsetFetchByID = 10
 func (g *group) onOffsetFetch(ctx context.Context, _ *kgo.Client, resp *kmsg.OffsetFetchResponse) error {
 	<-g.ready
 	g.endOffsetFetch() // the callbacks that follow may be slow
-	g.fetchedCommits = make(map[partitionKey]fetchedCommit)
+	g.fetchedCommits = make(map[partition.Key]fetchedCommit)
 	g.rejectedTopics = nil
 	for _, rg := range resp.Groups {
 		for _, t := range rg.Topics {
@@ -40,7 +41,7 @@ func (g *group) onOffsetFetch(ctx context.Context, _ *kgo.Client, resp *kmsg.Off
 				g.observe(t.Topic, t.TopicID)
 			}
 			for _, rp := range t.Partitions {
-				g.fetchedCommits[partitionKey{Topic: t.Topic, Partition: rp.Partition}] = fetchedCommit{rp.Metadata, t.TopicID}
+				g.fetchedCommits[partition.Key{Topic: t.Topic, Partition: rp.Partition}] = fetchedCommit{rp.Metadata, t.TopicID}
 			}
 		}
 	}
@@ -62,18 +63,18 @@ func (g *group) rejectedTopicID(topic string, offsets int) bool {
 
 // groupStart describes where the group says that a partition starts.
 type groupStart struct {
-	offset    kgo.Offset  // as passed to kgo.AdjustFetchOffsetsFn
-	commit    groupCommit // at committrack.NoOffset if there is none
-	topicID   topicid.ID  // of the commit; None if it was fetched by name
-	recreated bool        // offset is the reset policy
+	offset    kgo.Offset            // as passed to kgo.AdjustFetchOffsetsFn
+	commit    partition.GroupCommit // at committrack.NoOffset if there is none
+	topicID   topicid.ID            // of the commit; None if it was fetched by name
+	recreated bool                  // offset is the reset policy
 }
 
 // startOf returns the committed offset, or else the start option. In a recreated topic
 // the reset policy replaces that option, as it does without a group.
-func (g *group) startOf(k partitionKey, fetched kgo.Offset) groupStart {
+func (g *group) startOf(k partition.Key, fetched kgo.Offset) groupStart {
 	rest := g.fetchedCommits[k]
 	t := g.get(k.Topic)
-	s := groupStart{offset: fetched, commit: newGroupCommit(fetched.EpochOffset(), rest.metadata), topicID: rest.topicID}
+	s := groupStart{offset: fetched, commit: partition.NewGroupCommit(fetched.EpochOffset(), rest.metadata), topicID: rest.topicID}
 	if s.commit.At.Offset >= 0 && !g.c.origins.IsOldCommit(k, t.id, s.commit) {
 		return s
 	}
@@ -89,14 +90,14 @@ func (g *group) startOf(k partitionKey, fetched kgo.Offset) groupStart {
 // startFetching starts the assigned partitions. A partition that is already active was
 // reassigned and restarts. It returns no offsets, so that kgo consumes nothing.
 func (g *group) startFetching(ctx context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
-	starts := make(map[partitionKey]groupStart)
+	starts := make(map[partition.Key]groupStart)
 	var rejected []string
 	for topic, ps := range offsets {
 		if g.rejectedTopicID(topic, len(ps)) {
 			rejected = append(rejected, topic)
 		}
 		for id, o := range ps {
-			k := partitionKey{Topic: topic, Partition: id}
+			k := partition.Key{Topic: topic, Partition: id}
 			starts[k] = g.startOf(k, o)
 			ps[id] = starts[k].offset
 		}
@@ -113,7 +114,7 @@ func (g *group) startFetching(ctx context.Context, offsets map[string]map[int32]
 			continue
 		}
 		for id, o := range ps {
-			k := partitionKey{Topic: topic, Partition: id}
+			k := partition.Key{Topic: topic, Partition: id}
 			s, ok := starts[k]
 			if !ok { // added by the application
 				s = g.startOf(k, kgo.NewOffset())
@@ -131,7 +132,7 @@ func (g *group) startFetching(ctx context.Context, offsets map[string]map[int32]
 // stopUninitialized stops the partitions that got no start offset because
 // OffsetFetch failed for them or kgo.AdjustFetchOffsetsFn removed them.
 // SetOffsets restarts them.
-func (g *group) stopUninitialized(starts map[partitionKey]groupStart) {
+func (g *group) stopUninitialized(starts map[partition.Key]groupStart) {
 	for _, p := range g.c.allPartitions() {
 		if _, fetched := starts[p.Key()]; fetched {
 			p.StopUninitialized(nil)
@@ -142,7 +143,7 @@ func (g *group) stopUninitialized(starts map[partitionKey]groupStart) {
 }
 
 // startPartition starts a partition at o, which the application may have adjusted.
-func (g *group) startPartition(k partitionKey, o kgo.Offset, s groupStart) {
+func (g *group) startPartition(k partition.Key, o kgo.Offset, s groupStart) {
 	c := g.c
 	g.pollTimer.start()
 	start := kgoopt.ParseOffset(o)
@@ -162,6 +163,6 @@ func (g *group) startPartition(k partitionKey, o kgo.Offset, s groupStart) {
 
 // addPartition returns the partition, creating it in cursor.Initializing if
 // necessary.
-func (g *group) addPartition(topic string, id int32) *partition {
+func (g *group) addPartition(topic string, id int32) *partition.State {
 	return g.c.ensurePartition(topic, id, kgoopt.Offset{At: kgoopt.AwaitGroup})
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/subscription"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
@@ -23,7 +24,7 @@ type groupTopics struct {
 
 type groupTopic struct {
 	id           topicid.ID // the latest accepted ID
-	settledAt    time.Time  // until then, another ID corrects stale metadata; see staleFirstIDWindow
+	settledAt    time.Time  // until then, another ID corrects stale metadata; see partition.StaleFirstIDWindow
 	recreated    bool       // the member knew another ID, so the start option no longer applies
 	size         int32      // partitions of the recreated topic when it was first seen; 0 if unknown
 	resubscribed bool       // purged from kgo by resubscribe, so kgo may lack it
@@ -57,7 +58,7 @@ func (gt *groupTopics) observe(topic string, id topicid.ID) (changed bool) {
 	}
 	gt.update(topic, func(t *groupTopic) {
 		if t.id == topicid.None {
-			t.settledAt = time.Now().Add(staleFirstIDWindow)
+			t.settledAt = time.Now().Add(partition.StaleFirstIDWindow)
 		}
 		changed = topicid.Differ(t.id, id)
 		if changed {
@@ -206,7 +207,7 @@ func (g *group) add(topics []string) {
 	g.markAdded(topics)
 	g.pollTimer.subscribe(topics...)
 	if !g.c.cfg.regex {
-		g.c.updateSubscription(func(s *subscription.State) []*partition { s.Track(topics...); return nil })
+		g.c.updateSubscription(func(s *subscription.State) []*partition.State { s.Track(topics...); return nil })
 		g.c.meta.refresh()
 	}
 }
@@ -221,7 +222,7 @@ func (g *group) purge(topics []string) {
 			p.Revoke(false)
 		}
 	}
-	g.c.updateSubscription(func(s *subscription.State) []*partition {
+	g.c.updateSubscription(func(s *subscription.State) []*partition.State {
 		for _, topic := range topics {
 			s.Purge(topic)
 		}

@@ -20,6 +20,7 @@ import (
 	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 // Reason describes one health problem, which may affect several partitions,
@@ -48,7 +49,7 @@ type resource struct {
 	partition int32
 }
 
-func resourceOf(k partitionKey) resource { return resource{topic: k.Topic, partition: k.Partition} }
+func resourceOf(k partition.Key) resource { return resource{topic: k.Topic, partition: k.Partition} }
 
 func (r resource) String() string {
 	switch {
@@ -328,7 +329,7 @@ func summarizeKnown(err error) string {
 	case broker.IsConnectionDead(err):
 		return "connection closed"
 	}
-	for _, known := range []error{errPartitionOmitted, broker.ErrOmitted, broker.ErrNegativeOffset, errDiverging, errNoCommittedOffset, errNoGroupOffset, monitor.ErrNoResponse} {
+	for _, known := range []error{partition.ErrOmitted, broker.ErrOmitted, broker.ErrNegativeOffset, partition.ErrDiverging, partition.ErrNoCommittedOffset, errNoGroupOffset, monitor.ErrNoResponse} {
 		if errors.Is(err, known) {
 			return known.Error()
 		}

@@ -16,6 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 func partitionResource(topic string, partition int32) resource {
@@ -128,7 +130,7 @@ func TestErrorCauseAndSummary(t *testing.T) {
 		{&VersionError{Request: "Fetch"}, CauseUnreadable, "request version does not support isolation levels"},
 		{&OffsetOutOfRangeError{Topic: "t"}, other, "OFFSET_OUT_OF_RANGE"},
 		{kerr.KafkaStorageError, other, "KAFKA_STORAGE_ERROR"},
-		{fmt.Errorf("x: %w", errPartitionOmitted), other, errPartitionOmitted.Error()},
+		{fmt.Errorf("x: %w", partition.ErrOmitted), other, partition.ErrOmitted.Error()},
 		{errors.New("token for alice:hunter2 refused"), other, "other error; see poll errors or the log"},
 		{opError("dial", errors.New("proxy alice:hunter2 refused")), other, "dial 10.0.0.1:9092: other error; see poll errors or the log"},
 	} {

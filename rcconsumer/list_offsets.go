@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 // Isolation levels on the wire.
@@ -16,13 +17,13 @@ const (
 
 // listQuery is one partition of a ListOffsets request.
 type listQuery struct {
-	key       partitionKey
+	key       partition.Key
 	epoch     int32 // current leader epoch, or -1 to skip the epoch check
 	timestamp int64
 }
 
 // listResults has one entry for each partition in a ListOffsets request.
-type listResults map[partitionKey]listedOffset
+type listResults map[partition.Key]partition.ListedOffset
 
 // listOffsetsBackground is like listOffsets, but yields to offset resets if the
 // broker throttles.
@@ -54,15 +55,15 @@ func (c *Consumer) listOffsets(ctx context.Context, leader int32, isolation int8
 		if l.Err != nil {
 			l.Err = listError(key, l.Err)
 		}
-		results[key] = listedOffset{Offset: l.Offset, Epoch: l.LeaderEpoch, Timestamp: l.Timestamp, Err: l.Err}
+		results[key] = partition.ListedOffset{Offset: l.Offset, Epoch: l.LeaderEpoch, Timestamp: l.Timestamp, Err: l.Err}
 	}
 	return results, nil
 }
 
-func topicPartition(k partitionKey) broker.TopicPartition {
+func topicPartition(k partition.Key) broker.TopicPartition {
 	return broker.TopicPartition{Topic: k.Topic, Partition: k.Partition}
 }
 
-func listError(k partitionKey, err error) error {
+func listError(k partition.Key, err error) error {
 	return fmt.Errorf("topic %s partition %d: list offsets: %w", k.Topic, k.Partition, err)
 }

@@ -2,6 +2,8 @@ package rcconsumer
 
 import (
 	"time"
+
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 // Metrics is the result of [Consumer.Metrics]. Later versions may add fields to
@@ -60,7 +62,7 @@ func (c *Consumer) Metrics() Metrics {
 	return m
 }
 
-func metricsOf(k partitionKey, s *partitionSnapshot, now time.Time) PartitionMetrics {
+func metricsOf(k partition.Key, s *partition.Snapshot, now time.Time) PartitionMetrics {
 	m := PartitionMetrics{PartitionLag: lagOf(k, s, now)}
 	if !s.HeldSince.IsZero() {
 		m.HeldBackFor = now.Sub(s.HeldSince)

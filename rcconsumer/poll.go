@@ -10,23 +10,24 @@ import (
 
 	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/rcconsumer/internal/notify"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 // pollQueue holds the work for polls: partitions with buffered records or
 // errors, and errors that are not tied to an offset.
 type pollQueue struct {
 	mu         sync.Mutex
-	turns      turnOrder
+	turns      partition.TurnOrder
 	injected   []kgo.Fetch
 	groupErrs  kgo.Fetches        // from kgo; empty under kgo.BlockRebalanceOnPoll
 	moved      bool               // a position moved since the last takeMoved
-	processing []*partition       // group partitions with records in the latest poll
-	midChunk   *partition         // the latest poll ended inside one of its chunks
+	processing []*partition.State // group partitions with records in the latest poll
+	midChunk   *partition.State   // the latest poll ended inside one of its chunks
 	changed    notify.Broadcaster // wakes blocked polls
 }
 
 // notify queues a ready partition or records that its position moved, and wakes blocked polls.
-func (q *pollQueue) notify(p *partition, ready, live, moved bool) {
+func (q *pollQueue) notify(p *partition.State, ready, live, moved bool) {
 	if !ready && !moved {
 		return
 	}
@@ -61,12 +62,12 @@ func (c *Consumer) injectError(topic string, partition int32, err error) {
 }
 
 // reportAuthFailure queues an authentication or authorization error for polls,
-// at most once per repeatErrorAfter. It ignores other errors.
+// at most once per partition.RepeatErrorAfter. It ignores other errors.
 func (c *Consumer) reportAuthFailure(err error) {
 	if !isAuthenticationError(err) && !broker.IsAuthorization(err) {
 		return
 	}
-	if now := time.Now(); now.Sub(c.authFailureReported.Get(c.monitor.Start)) >= repeatErrorAfter {
+	if now := time.Now(); now.Sub(c.authFailureReported.Get(c.monitor.Start)) >= partition.RepeatErrorAfter {
 		c.authFailureReported.Set(c.monitor.Start, now)
 		c.injectError("", -1, err)
 	}
@@ -189,7 +190,7 @@ func (c *Consumer) awaitChange(ctx context.Context, changed <-chan struct{}) err
 	return nil
 }
 
-func (q *pollQueue) remove(p *partition) {
+func (q *pollQueue) remove(p *partition.State) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.turns.Remove(p)
@@ -235,26 +236,26 @@ func (q *pollQueue) finishTake(polled []polledPartition, inGroup bool) []kgo.Fet
 	return injected
 }
 
-func (q *pollQueue) next(ceiling int64) (p *partition, live bool) {
+func (q *pollQueue) next(ceiling int64) (p *partition.State, live bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.turns.Next(ceiling)
 }
 
-func (q *pollQueue) nextLive() *partition {
+func (q *pollQueue) nextLive() *partition.State {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.turns.NextLive()
 }
 
-func (q *pollQueue) charge(p *partition, live bool, cost int64, full fullTurn) (total int64) {
+func (q *pollQueue) charge(p *partition.State, live bool, cost int64, full partition.FullTurn) (total int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.turns.Charge(p, live, cost, full)
 }
 
 // takeMidChunk returns the partition inside whose chunk the latest poll ended, or nil.
-func (q *pollQueue) takeMidChunk() *partition {
+func (q *pollQueue) takeMidChunk() *partition.State {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	p := q.midChunk
@@ -374,7 +375,7 @@ func (q *pollQueue) empty() bool {
 }
 
 // addProcessing records that a poll is returning records of a group partition.
-func (q *pollQueue) addProcessing(p *partition) {
+func (q *pollQueue) addProcessing(p *partition.State) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.processing = append(q.processing, p)

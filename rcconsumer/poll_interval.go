@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer/internal/notify"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 // MaxPollInterval makes a group member give up its partitions if the application
@@ -181,7 +182,7 @@ func (t *pollTimer) check(now time.Time) time.Duration {
 
 // expire marks the partitions as lost, which stops their records and commits. It
 // then triggers a rebalance, whose callbacks release them.
-func (t *pollTimer) expire(since time.Time, ps []*partition) {
+func (t *pollTimer) expire(since time.Time, ps []*partition.State) {
 	c := t.g.c
 	t.mu.Lock()
 	if t.polls > 0 || !t.lastPoll.Equal(since) { // a poll arrived just in time

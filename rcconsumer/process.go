@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 // PassOptions configures [ProcessFetchPartition].
@@ -43,7 +44,7 @@ func ProcessFetchPartition(o PassOptions, rp *kmsg.FetchResponseTopicPartition) 
 		LastStableOffset: rp.LastStableOffset,
 		LogStartOffset:   rp.LogStartOffset,
 	}
-	var stats partitionStats
+	var stats partition.Stats
 	scanner := pass.GetScanner()
 	defer pass.PutScanner(scanner)
 	res := scanner.Scan(pass.Options{
@@ -62,7 +63,7 @@ func ProcessFetchPartition(o PassOptions, rp *kmsg.FetchResponseTopicPartition) 
 }
 
 // decodeAll decodes the kept batches of a scan and stops at the first error.
-func decodeAll(o PassOptions, fp *kgo.FetchPartition, res pass.Result, stats *partitionStats) (next int64, err error) {
+func decodeAll(o PassOptions, fp *kgo.FetchPartition, res pass.Result, stats *partition.Stats) (next int64, err error) {
 	d := pass.NewDecoder(o.Topic, o.Partition)
 	defer d.Release()
 	d.Custom = o.Decompressor

@@ -11,6 +11,7 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 	"example.com/readcommitted/rcconsumer/internal/neighbour"
 	"example.com/readcommitted/rcconsumer/internal/notify"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/readahead"
 )
 
@@ -306,7 +307,7 @@ func (a *readAhead) addBacklog(d *readahead.Demand, l readahead.Limits, now time
 	}
 }
 
-func (a *readAhead) topicSample(p *partition) readahead.Extent {
+func (a *readAhead) topicSample(p *partition.State) readahead.Extent {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.topicSamples[p.Key().Topic]
@@ -314,7 +315,7 @@ func (a *readAhead) topicSample(p *partition) readahead.Extent {
 
 // handOver makes the run fetch p, if it has a backlog. The caller is the fetcher, which
 // has no request in flight.
-func (a *readAhead) handOver(p *partition, now time.Time) {
+func (a *readAhead) handOver(p *partition.State, now time.Time) {
 	if a.vacancies.Load() == 0 {
 		return
 	}
@@ -330,7 +331,7 @@ func (a *readAhead) handOver(p *partition, now time.Time) {
 }
 
 // enqueue passes a stream to the run, unless that has just lost its vacancies.
-func (a *readAhead) enqueue(hold *partitionStream) bool {
+func (a *readAhead) enqueue(hold *partition.Stream) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.vacancies.Load() == 0 {

@@ -14,6 +14,7 @@ import (
 
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/readahead"
 )
 
@@ -103,7 +104,7 @@ type rangeFetch struct {
 	err   error
 	// response is zero unless it is usableAhead. extent is empty unless it has records.
 	extent   readahead.Extent
-	response partitionResponse
+	response partition.Response
 	cached   bool // the stream's plan has the extent
 }
 
@@ -135,7 +136,7 @@ func (conn *aheadConn) fetch(broker int32, rf *rangeFetch) error {
 	}
 	lease.Buffer = memory
 	rf.lease = lease
-	r := &fetchResponse{FetchResponse: resp, plan: rf.plan, info: responseInfo{Version: resp.Version, Broker: broker, Lease: lease, Received: received}}
+	r := &fetchResponse{FetchResponse: resp, plan: rf.plan, info: partition.ResponseInfo{Version: resp.Version, Broker: broker, Lease: lease, Received: received}}
 	for pr := range r.partitions {
 		extent := readahead.Measure(pr.Part.RecordBatches, rf.rng.Offset)
 		// The CRC does not cover the base offset of a batch.

@@ -7,12 +7,13 @@ import (
 
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/readahead"
 )
 
 // aheadStream is one partition of a run. Only the run's goroutine uses it.
 type aheadStream struct {
-	hold *partitionStream
+	hold *partition.Stream
 	plan readahead.Plan
 	// fetches has an entry for each range in plan.
 	fetches map[*readahead.Range]*rangeFetch
@@ -24,11 +25,11 @@ type aheadStream struct {
 	requestedAt time.Time // of the latest range
 	unused      int64     // bytes that were received but not scanned
 
-	state       streamState // at the latest refresh or delivery
-	pausedSince time.Time   // zero unless the partition was paused at the latest refresh
+	state       partition.StreamState // at the latest refresh or delivery
+	pausedSince time.Time             // zero unless the partition was paused at the latest refresh
 }
 
-func newAheadStream(hold *partitionStream) *aheadStream {
+func newAheadStream(hold *partition.Stream) *aheadStream {
 	return &aheadStream{hold: hold, end: hold.End, plan: readahead.NewPlan(hold.Sample), fetches: make(map[*readahead.Range]*rangeFetch)}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 	"example.com/readcommitted/rcconsumer/internal/txncommit"
 )
@@ -120,9 +121,9 @@ func (t *transaction) prepare() error {
 	t.req.Group = t.c.cfg.group
 	t.req.InstanceID = t.s.instanceID
 	t.req.MemberID, t.req.Generation = t.c.cl.GroupMetadata()
-	selection := selectTransaction
+	selection := partition.SelectTransaction
 	if t.idle {
-		selection = selectIdleTransaction
+		selection = partition.SelectIdleTransaction
 	}
 	t.offsets = t.c.group.committer.gather(selection)
 	topicIDs := t.offsets.topicIDs(&t.c.groupTopics)
@@ -143,7 +144,7 @@ func (t *transaction) prepare() error {
 		rt.Topic = topic
 		rt.TopicID = topicIDs[topic]
 		for id, at := range offsets {
-			po := t.offsets[partitionKey{Topic: topic, Partition: id}]
+			po := t.offsets[partition.Key{Topic: topic, Partition: id}]
 			rp := kmsg.NewTxnOffsetCommitRequestTopicPartition()
 			rp.Partition = id
 			rp.Offset = at.Offset
@@ -159,14 +160,14 @@ func (t *transaction) prepare() error {
 func (t *transaction) toCommit() txncommit.Offsets {
 	for _, rt := range t.req.Topics {
 		for _, rp := range rt.Partitions {
-			t.offsets.recordSent(partitionKey{Topic: rt.Topic, Partition: rp.Partition}, rp.Offset)
+			t.offsets.recordSent(partition.Key{Topic: rt.Topic, Partition: rp.Partition}, rp.Offset)
 		}
 	}
 	unconfirmed := t.c.group.committer.verifier.unconfirmed(t.offsets)
 	return txncommit.Offsets{
 		Request: t.req,
 		Optional: func(p txncommit.Partition) bool {
-			return t.offsets[partitionKey{Topic: p.Topic, Partition: p.ID}].Optional
+			return t.offsets[partition.Key{Topic: p.Topic, Partition: p.ID}].Optional
 		},
 		Verify: func(ctx context.Context, all bool) (txncommit.Failures, error) {
 			if all {
@@ -235,7 +236,7 @@ func (t *transaction) verifyTopics(ctx context.Context, needed pendingOffsets) (
 // missingTopicError describes a topic that the coordinator does not know. It may learn of a
 // new topic late, but a leader that has served the topic and no longer knows it proves a
 // deletion. Retries would then only hold up the other topics.
-func (t *transaction) missingTopicError(ctx context.Context, p *partition) error {
+func (t *transaction) missingTopicError(ctx context.Context, p *partition.State) error {
 	var err error = kerr.UnknownTopicOrPartition
 	topic := p.Key().Topic
 	if verdicts, _ := t.c.verifyTopicIDs(ctx, p.Snapshot().Leader, []string{topic}); verdicts.missing(topic) {
@@ -248,7 +249,7 @@ func (t *transaction) missingTopicError(ctx context.Context, p *partition) error
 func (t *transaction) recordCommit() {
 	for _, rt := range t.req.Topics {
 		for _, rp := range rt.Partitions {
-			po := t.offsets[partitionKey{Topic: rt.Topic, Partition: rp.Partition}]
+			po := t.offsets[partition.Key{Topic: rt.Topic, Partition: rp.Partition}]
 			if po.Partition == nil {
 				po.Partition = t.c.partition(rt.Topic, rp.Partition)
 			}

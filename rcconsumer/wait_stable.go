@@ -18,6 +18,7 @@ import (
 	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/notify"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 // WaitStable waits until each partition's last stable offset (LSO) is at least
@@ -86,16 +87,16 @@ type stableWait struct {
 	changed chan struct{} // capacity 1
 
 	// Used only by the calling goroutine:
-	pending   map[partitionKey]*stableTarget
+	pending   map[partition.Key]*stableTarget
 	nextQuery time.Time // earliest time of the next query
 	fatal     error
 
 	mu           sync.Mutex
-	results      map[partitionKey]listedOffset // latest result per partition
-	permanent    map[partitionKey]bool         // the result is a non-retriable error
-	unknownSince map[partitionKey]time.Time    // first consecutive UNKNOWN_TOPIC_OR_PARTITION
-	toQuery      []partitionKey
-	inFlight     map[int32]bool // by leader; noLeader stands for the Metadata request
+	results      map[partition.Key]partition.ListedOffset // latest result per partition
+	permanent    map[partition.Key]bool                   // the result is a non-retriable error
+	unknownSince map[partition.Key]time.Time              // first consecutive UNKNOWN_TOPIC_OR_PARTITION
+	toQuery      []partition.Key
+	inFlight     map[int32]bool // by leader; NoLeader stands for the Metadata request
 }
 
 // stableTarget is the state of one partition in WaitStable.
@@ -106,13 +107,13 @@ type stableTarget struct {
 
 func newStableWait(c *Consumer, targets map[string]map[int32]int64) *stableWait {
 	w := &stableWait{
-		c: c, pending: make(map[partitionKey]*stableTarget), changed: make(chan struct{}, 1),
-		results: make(map[partitionKey]listedOffset), permanent: make(map[partitionKey]bool), unknownSince: make(map[partitionKey]time.Time), inFlight: make(map[int32]bool),
+		c: c, pending: make(map[partition.Key]*stableTarget), changed: make(chan struct{}, 1),
+		results: make(map[partition.Key]partition.ListedOffset), permanent: make(map[partition.Key]bool), unknownSince: make(map[partition.Key]time.Time), inFlight: make(map[int32]bool),
 	}
 	for topic, ps := range targets {
 		for id, target := range ps {
 			if target > 0 {
-				w.pending[partitionKey{Topic: topic, Partition: id}] = &stableTarget{target: target, lso: -1}
+				w.pending[partition.Key{Topic: topic, Partition: id}] = &stableTarget{target: target, lso: -1}
 			}
 		}
 	}
@@ -171,7 +172,7 @@ const maxPartitionsInError = 20
 // unreachedError wraps cause with the partitions that are still below their
 // targets.
 func (w *stableWait) unreachedError(cause error) error {
-	keys := slices.SortedFunc(maps.Keys(w.pending), func(a, b partitionKey) int {
+	keys := slices.SortedFunc(maps.Keys(w.pending), func(a, b partition.Key) int {
 		return cmp.Or(strings.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	})
 	named := make([]string, 0, min(len(keys), maxPartitionsInError)+1)
@@ -192,17 +193,17 @@ func (w *stableWait) unreachedError(cause error) error {
 // query looks up the leaders and queries each in a separate goroutine, so that
 // an unresponsive broker does not delay the others.
 func (w *stableWait) query(ctx context.Context) {
-	if !w.begin(noLeader) {
+	if !w.begin(partition.NoLeader) {
 		return
 	}
 	w.mu.Lock()
 	keys := slices.Clone(w.toQuery)
 	w.mu.Unlock()
 	leaders, err := w.leaders(ctx, keys)
-	w.end(noLeader)
+	w.end(partition.NoLeader)
 	if err != nil {
 		for _, k := range keys {
-			w.record(k, listedOffset{Offset: -1, Err: fmt.Errorf("metadata: %w", err)})
+			w.record(k, partition.ListedOffset{Offset: -1, Err: fmt.Errorf("metadata: %w", err)})
 		}
 	}
 	byLeader := make(map[int32][]listQuery)
@@ -244,7 +245,7 @@ func (w *stableWait) queryLeader(ctx context.Context, leader int32, queries []li
 	for _, q := range queries {
 		l := results[q.key]
 		if err != nil {
-			l = listedOffset{Offset: -1, Err: err}
+			l = partition.ListedOffset{Offset: -1, Err: err}
 		}
 		w.record(q.key, l)
 	}
@@ -252,13 +253,13 @@ func (w *stableWait) queryLeader(ctx context.Context, leader int32, queries []li
 }
 
 // record stores a partition's result and decides whether its error is permanent.
-func (w *stableWait) record(k partitionKey, l listedOffset) {
+func (w *stableWait) record(k partition.Key, l partition.ListedOffset) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.results[k] = l
 	if !errors.Is(l.Err, kerr.UnknownTopicOrPartition) {
 		delete(w.unknownSince, k)
-		w.permanent[k] = l.Err != nil && !isRetriable(l.Err)
+		w.permanent[k] = l.Err != nil && !partition.IsRetriable(l.Err)
 		return
 	}
 	now := time.Now()
@@ -270,7 +271,7 @@ func (w *stableWait) record(k partitionKey, l listedOffset) {
 
 // leaders returns the partitions' leaders, and records an error for each
 // partition without one.
-func (w *stableWait) leaders(ctx context.Context, keys []partitionKey) (map[partitionKey]int32, error) {
+func (w *stableWait) leaders(ctx context.Context, keys []partition.Key) (map[partition.Key]int32, error) {
 	req := kmsg.NewPtrMetadataRequest()
 	topics := make(map[string]bool)
 	for _, k := range keys {
@@ -285,11 +286,11 @@ func (w *stableWait) leaders(ctx context.Context, keys []partitionKey) (map[part
 	if err != nil {
 		return nil, err
 	}
-	leaders := make(map[partitionKey]int32)
+	leaders := make(map[partition.Key]int32)
 	for _, k := range keys {
 		leader, err := leaderIn(resp, k)
 		if err != nil {
-			w.record(k, listedOffset{Offset: -1, Err: fmt.Errorf("metadata: %w", err)})
+			w.record(k, partition.ListedOffset{Offset: -1, Err: fmt.Errorf("metadata: %w", err)})
 		} else {
 			leaders[k] = leader
 		}
@@ -302,14 +303,14 @@ func (w *stableWait) leaders(ctx context.Context, keys []partitionKey) (map[part
 const leaderCacheTTL = 250 * time.Millisecond
 
 // leaderIn returns a partition's leader from a Metadata response.
-func leaderIn(resp *kmsg.MetadataResponse, k partitionKey) (int32, error) {
+func leaderIn(resp *kmsg.MetadataResponse, k partition.Key) (int32, error) {
 	for i := range resp.Topics {
 		t := &resp.Topics[i]
 		if t.Topic == nil || *t.Topic != k.Topic {
 			continue
 		}
 		if err := kerr.ErrorForCode(t.ErrorCode); err != nil {
-			return noLeader, err
+			return partition.NoLeader, err
 		}
 		for j := range t.Partitions {
 			if p := &t.Partitions[j]; p.Partition == k.Partition {
@@ -317,5 +318,5 @@ func leaderIn(resp *kmsg.MetadataResponse, k partitionKey) (int32, error) {
 			}
 		}
 	}
-	return noLeader, kerr.UnknownTopicOrPartition
+	return partition.NoLeader, kerr.UnknownTopicOrPartition
 }

@@ -1,0 +1,135 @@
+package partition
+
+import (
+	"slices"
+	"time"
+
+	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
+)
+
+// appendLocked buffers cf, and advances the position if possible. It is the only way in which an
+// empty buffer gets records or an error, so it alone must notify polls.
+func (p *State) appendLocked(cf *fetchbuf.CompletedFetch) {
+	p.events.Ready = true
+	if p.queue.Push(cf, time.Now()) && p.advanceLocked() {
+		p.events.Moved = true
+	}
+}
+
+// queueErrorLocked queues an error after the buffered records.
+func (p *State) queueErrorLocked(err error) {
+	p.appendLocked(&fetchbuf.CompletedFetch{
+		End: -1, EndEpoch: -1, Err: err, // an error must not move the position, which may still be unknown
+		HighWatermark: p.pos.HighWatermark, LastStableOffset: p.pos.LastStableOffset, LogStartOffset: p.pos.LogStartOffset,
+	})
+}
+
+// clearBufferLocked drops all buffered records, errors and resets, and
+// invalidates requests in flight. The position does not change.
+func (p *State) clearBufferLocked() {
+	p.cursor.Invalidate()
+	p.discardLocked(p.queue.Cut(0))
+}
+
+// discardLocked frees the memory of fetches.
+func (p *State) discardLocked(fetches []*fetchbuf.CompletedFetch) {
+	for _, cf := range fetches {
+		p.env.Hooks.discardRecords(cf.Discard(p.env.Budget))
+	}
+}
+
+// firstUnreadLocked returns the offset and epoch at which the unreturned data
+// starts: the target of the last queued reset, or else the position.
+func (p *State) firstUnreadLocked() (offset int64, epoch int32) {
+	if last := p.queue.LastReset(); last >= 0 {
+		return p.queue.All()[last].ResetOffset, p.queue.All()[last].ResetEpoch
+	}
+	return p.pos.Next, p.pos.NextEpoch
+}
+
+// dropUnreadLocked drops the buffered data from firstUnreadLocked on and returns
+// that offset. It keeps queued resets and the data before them, which stem from
+// an earlier log and cannot be fetched again.
+func (p *State) dropUnreadLocked() (offset int64, epoch int32) {
+	offset, epoch = p.firstUnreadLocked()
+	p.discardLocked(p.queue.Cut(p.queue.LastReset() + 1))
+	p.cursor.Rewind(offset, epoch)
+	p.repeatStopErrorLocked()
+	return offset, epoch
+}
+
+// hasRoomLocked reports whether the partition's buffer admits another response.
+func (p *State) hasRoomLocked() bool { return p.queue.HasRoom(int(p.env.Limits.Get().Partition)) }
+
+// Pollable reports whether Take would return records or an error.
+func (p *State) Pollable() bool {
+	p.lockPassive()
+	defer p.unlock()
+	return p.pollableLocked()
+}
+
+func (p *State) pollableLocked() bool { return p.queue.Deliverable() && !p.paused() }
+
+// Buffered returns the number of buffered records, and whether the broker has more.
+func (p *State) Buffered() (records int64, backlog bool) {
+	p.lockPassive()
+	defer p.unlock()
+	return p.queue.Records(), p.hasValidOffsetLocked() && p.cursor.ExpectsData(p.pos.end())
+}
+
+// Evict drops the buffered records, to be fetched again.
+func (p *State) Evict() {
+	p.lock()
+	defer p.unlock()
+	p.evictLocked()
+}
+
+func (p *State) evictLocked() {
+	if first := slices.IndexFunc(p.queue.All(), (*fetchbuf.CompletedFetch).HasRecords); first >= 0 {
+		p.refetchLocked(first)
+		p.fetchedUntil = time.Now() // a brief pause would fetch them again at once
+	}
+}
+
+// refetchLocked drops the buffered fetches from index first on, and rewinds the cursor
+// to the first of their records. Two kinds of error survive, because the log may look
+// intact when it is fetched again: data loss, and the error that stopped the partition.
+func (p *State) refetchLocked(first int) {
+	dropped := p.queue.Cut(first)
+	p.discardLocked(dropped)
+	from, epoch := p.firstUnreadLocked()
+	for _, cf := range dropped {
+		if !cf.Reset || cf.Err == nil {
+			continue
+		}
+		if cf.ResetOffset < from {
+			from = cf.ResetOffset
+			epoch = cf.ResetEpoch
+		}
+		cf.End = -1
+		cf.ResetOffset = from
+		cf.ResetEpoch = epoch
+		p.queue.Push(cf, time.Now())
+	}
+	p.cursor.Rewind(from, epoch)
+	p.repeatStopErrorLocked()
+}
+
+// DropDecoded frees the chunks. A later poll decodes the remaining records
+// again.
+func (p *State) DropDecoded() {
+	p.lock()
+	defer p.unlock()
+	if p.polling {
+		return
+	}
+	for _, cf := range p.queue.All() {
+		if len(cf.Chunks) == 0 {
+			continue
+		}
+		if cf.Resumed {
+			cf.Batches[0].From = max(cf.Batches[0].From, p.pos.Next)
+		}
+		p.env.Hooks.discardRecords(cf.DropChunks(p.env.Budget))
+	}
+}

@@ -1,0 +1,290 @@
+package partition
+
+import (
+	"cmp"
+	"math"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/committrack"
+	"example.com/readcommitted/rcconsumer/internal/cursor"
+	"example.com/readcommitted/rcconsumer/internal/topicid"
+)
+
+// A commit may pass a record only if the application has acknowledged it: by polling again under
+// auto-commit, by a mark, or by a commit of its own. Unless CommitThroughMarkers is off, it then also
+// passes the markers, aborted batches and gaps that follow, up to the next record. It never uses the
+// fetch offset, so it passes no buffered record. Only the application's explicit offsets are exempt.
+//
+// A commit has three steps: SelectCommit, CommitFor or CommitForRecord chooses the offset;
+// CheckCommit runs just before it is sent; and RecordCommit follows the response.
+
+// Commit is one partition's offset in a commit that has not completed.
+type Commit struct {
+	Partition *State // nil if the partition is not being consumed
+	At        kgo.EpochOffset
+	moves     int  // Tracker.Moves when the offset was selected
+	Exact     bool // chosen by the application, so it may rewind the group
+
+	TopicID topicid.ID // the topic that the offset belongs to; zero if unknown
+	Derived bool       // taken from the position or the mark, not from an argument
+	// Optional is set if the offset only passes markers, aborted data and deleted records,
+	// so that kgo would not commit it.
+	Optional bool
+}
+
+// Selection says which offset SelectCommit returns.
+type Selection uint8
+
+// The selections. Apart from the last, they yield only an offset that the group lacks.
+const (
+	// SelectReturned acknowledges all returned records.
+	SelectReturned Selection = iota
+	// SelectConfirmed is the same, for an application that is about to commit it.
+	SelectConfirmed
+	// SelectGreedy is the same, unless a reset has skipped readable records since the last returned one.
+	SelectGreedy
+	// SelectProcessed is like that, but leaves out the records of the latest poll.
+	SelectProcessed
+	// SelectMarked acknowledges the marked records.
+	SelectMarked
+	// SelectTrailing acknowledges no record. It follows a commit of all returned ones.
+	SelectTrailing
+	// SelectMarkedOrTrailing is the first of those two that yields an offset.
+	SelectMarkedOrTrailing
+	// SelectReset is SelectTrailing, but only after a forward reset.
+	SelectReset
+	// SelectStart is a start offset that the next owner would resolve to a later one.
+	SelectStart
+	// SelectTransaction is for a session's transaction: SelectReturned, or else SelectStart.
+	SelectTransaction
+	// SelectIdleTransaction is the same, but acknowledges no record.
+	SelectIdleTransaction
+	// SelectCommitted is the group's offset.
+	SelectCommitted
+)
+
+// SelectCommit returns an offset to commit, or false if there is none.
+func (p *State) SelectCommit(selection Selection) (Commit, bool) {
+	p.lockPassive()
+	defer p.unlock()
+	if selection == SelectTransaction || selection == SelectIdleTransaction {
+		return p.selectForTransactionLocked(selection == SelectIdleTransaction)
+	}
+	at, ok := p.selectLocked(selection)
+	if !ok {
+		return Commit{}, false
+	}
+	po := p.commitOfLocked(at)
+	po.Derived = true
+	po.Optional = p.group.tracker.AcknowledgesNothing(at, p.positionOffsetLocked())
+	return po, true
+}
+
+func (p *State) selectLocked(selection Selection) (at kgo.EpochOffset, ok bool) {
+	tracker := &p.group.tracker
+	at = p.commitPositionLocked()
+	switch selection {
+	case SelectReturned:
+		return at, p.needsCommitLocked(at)
+	case SelectConfirmed:
+		tracker.Confirm(at)
+		return at, p.needsCommitLocked(at)
+	case SelectProcessed:
+		if before, processing := tracker.BeforePoll(); processing {
+			return before, p.needsCommitLocked(before)
+		}
+		fallthrough
+	case SelectGreedy:
+		return at, p.needsCommitLocked(at) && !tracker.Skipped()
+	case SelectMarked:
+		return p.markedOffsetLocked()
+	case SelectMarkedOrTrailing:
+		if marked, ok := p.markedOffsetLocked(); ok {
+			return marked, true
+		}
+		fallthrough
+	case SelectTrailing:
+		return p.trailingCommitLocked()
+	case SelectReset:
+		at, ok = p.trailingCommitLocked()
+		return at, ok && tracker.UncommittedReset()
+	case SelectStart:
+		return tracker.UncommittedStart()
+	default:
+		return tracker.Committed(), tracker.Committed().Offset >= 0
+	}
+}
+
+func (p *State) selectForTransactionLocked(idle bool) (Commit, bool) {
+	tracker := &p.group.tracker
+	at, settled := p.commitPositionLocked(), tracker.Settled()
+	start, needsStart := tracker.UncommittedStart()
+	if needsStart && (!p.needsCommitLocked(at) || idle && !settled) {
+		at = start
+		settled = true
+	}
+	switch {
+	case p.group.revoked(), !needsStart && !p.needsCommitLocked(at), settled && tracker.Skipped():
+		return Commit{}, false
+	case idle && !settled: // its records belong to the application's transaction
+		return Commit{}, false
+	case settled && p.topicID.Suspect(): // the offset is optional, and its topic may be gone
+		return Commit{}, false
+	}
+	po := p.commitOfLocked(at)
+	po.Derived = true
+	po.Optional = settled
+	return po, true
+}
+
+// CommitFor returns the commit of exactly the offset that the application has supplied.
+func (p *State) CommitFor(at kgo.EpochOffset) Commit {
+	p.lock()
+	defer p.unlock()
+	po := p.commitOfLocked(at)
+	po.Exact = true
+	po.Optional = p.needsCommitLocked(at) && p.group.tracker.AcknowledgesNothing(at, p.positionOffsetLocked())
+	return po
+}
+
+// CommitForRecord returns the commit that acknowledges r. It fails if r belongs to a deleted topic.
+func (p *State) CommitForRecord(r *kgo.Record) (Commit, error) {
+	p.lock()
+	defer p.unlock()
+	at, ok := p.commitOffsetLocked(r)
+	if !ok {
+		return Commit{}, p.Key().RecreatedError()
+	}
+	return p.commitOfLocked(p.extendCommitLocked(at)), nil
+}
+
+func (p *State) commitOfLocked(at kgo.EpochOffset) Commit {
+	return Commit{Partition: p, At: at, moves: p.group.tracker.Moves(), TopicID: p.commitTopicIDLocked()}
+}
+
+// commitPositionLocked returns the offset that acknowledges all returned records.
+func (p *State) commitPositionLocked() kgo.EpochOffset {
+	if p.env.CommitRecordsOnly {
+		return p.group.tracker.Returned()
+	}
+	return p.positionOffsetLocked()
+}
+
+// needsCommitLocked reports whether at should be committed. With
+// CommitThroughMarkers(false), the target of an offset reset is not committed,
+// because it acknowledges no record.
+func (p *State) needsCommitLocked(at kgo.EpochOffset) bool {
+	if p.env.CommitRecordsOnly && p.group.tracker.IsImplicitStart(at) {
+		return false
+	}
+	return p.group.tracker.NeedsCommit(at)
+}
+
+func (p *State) markedOffsetLocked() (at kgo.EpochOffset, ok bool) {
+	mark, marked := p.group.tracker.Mark()
+	if !marked {
+		return committrack.NoOffset, false
+	}
+	at = p.extendCommitLocked(mark)
+	return at, p.needsCommitLocked(at)
+}
+
+// extendCommitLocked advances at past markers, aborted data and compacted
+// offsets, if CommitThroughMarkers allows it.
+func (p *State) extendCommitLocked(at kgo.EpochOffset) kgo.EpochOffset {
+	if p.env.CommitRecordsOnly {
+		return at
+	}
+	return p.group.tracker.Extend(at, p.commitPositionLocked())
+}
+
+// trailingCommitLocked returns the position if all returned records are
+// committed and the position has since passed markers, aborted data or deleted records.
+func (p *State) trailingCommitLocked() (at kgo.EpochOffset, ok bool) {
+	at = p.commitPositionLocked()
+	return at, !p.env.CommitRecordsOnly && p.group.tracker.AllCommitted() && at.Offset > p.group.tracker.Committed().Offset
+}
+
+// commitTopicIDLocked returns the ID of the topic that the partition's offsets belong
+// to. A new assignment has none of its own yet.
+func (p *State) commitTopicIDLocked() topicid.ID {
+	return cmp.Or(p.topicID.ID(), p.env.Owner.GroupTopicID(p.topic))
+}
+
+// MarkRecord marks the offset after r, unless it is ahead of the position. It returns
+// false if r belongs to a deleted topic.
+func (p *State) MarkRecord(r *kgo.Record) bool {
+	p.lock()
+	defer p.unlock()
+	at, ok := p.commitOffsetLocked(r)
+	if ok {
+		p.group.tracker.SetMark(at, p.pos.Next)
+	}
+	return ok
+}
+
+// MarkOffset is like MarkRecord, but the offset may be ahead of the position.
+func (p *State) MarkOffset(at kgo.EpochOffset) bool {
+	p.lock()
+	defer p.unlock()
+	old := p.isOldOffsetLocked(at.Offset)
+	if !old && p.group.tracker.CanMark(p.pos.Next) {
+		p.group.tracker.SetMark(at, math.MaxInt64)
+	}
+	return !old
+}
+
+// MetadataToKeep returns the existing commit metadata if a commit of offset only
+// advances past markers and aborted data. kgo would not send such a commit, so
+// applications do not expect the metadata to change.
+func (p *State) MetadataToKeep(offset int64) *string {
+	p.lock()
+	defer p.unlock()
+	committed := p.group.tracker.Committed()
+	if committed.Offset >= 0 && offset >= committed.Offset && offset <= p.extendCommitLocked(committed).Offset {
+		return new(p.group.metadata)
+	}
+	return nil
+}
+
+// CommitAction is the result of the ownership check for one offset.
+type CommitAction uint8
+
+// The actions.
+const (
+	SendCommit      CommitAction = iota
+	RejectCommit                 // the partition was reassigned, or its assignment is not complete
+	RejectOldCommit              // the offset belongs to a deleted topic
+	SkipCommit                   // a later commit or a seek superseded the offset, or it was abandoned
+)
+
+// CheckCommit decides whether to send po, which was selected from this partition. auto is set for a
+// periodic commit.
+func (p *State) CheckCommit(po Commit, auto bool) CommitAction {
+	p.lock()
+	defer p.unlock()
+	moved := po.moves != p.group.tracker.Moves()
+	switch {
+	case p.group.lost(), p.closed:
+		return RejectCommit
+	case !po.Exact && p.cursor.State() == cursor.Initializing && p.group.pendingSeek == nil:
+		return RejectCommit // the group's offset is unknown, so the commit could rewind it
+	case moved && auto, !moved && !po.Exact && p.group.tracker.WouldRewind(po.At):
+		return SkipCommit
+	default:
+		return SendCommit
+	}
+}
+
+// RecordCommit records that the coordinator has accepted an offset in place of po's. po is zero if the
+// application has added the partition to the request.
+func (p *State) RecordCommit(po Commit, at kgo.EpochOffset, metadata *string) {
+	p.lock()
+	defer p.unlock()
+	p.group.committed(at, metadata, po.moves)
+	p.pos.Committed = at.Offset
+	if p.closed {
+		p.recordOriginLocked()
+	}
+}

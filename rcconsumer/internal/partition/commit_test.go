@@ -1,0 +1,99 @@
+package partition
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"example.com/readcommitted/rcconsumer/internal/committrack"
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+)
+
+const noCommit = -1
+
+// newMember returns a partition of a group whose commit is 10.
+func newMember(t *testing.T, cfg Config) *fixture {
+	cfg.InGroup = true
+	cfg.ResetPolicy = kgoopt.Offset{At: kgoopt.AtEnd}
+	f := newFixture(t, cfg, kgoopt.Offset{At: kgoopt.AwaitGroup})
+	require.True(t, f.p.Initialize(exactly(10), GroupCommit{At: at(10)}, false))
+	return f
+}
+
+func (f *fixture) selected(s Selection) int64 {
+	if c, ok := f.p.SelectCommit(s); ok {
+		return c.At.Offset
+	}
+	return noCommit
+}
+
+func TestSelectCommit(t *testing.T) {
+	type want struct{ returned, processed, markedOrTrailing, trailing, idleTransaction int64 }
+	const no = noCommit
+	fetch := func(f *fixture) { f.fetch(data(10, 11), aborted(12, 14), data(15, 16)) }
+	for name, test := range map[string]struct {
+		recordsOnly bool
+		then        func(*fixture)
+		want        want
+	}{
+		"buffered records":     {false, fetch, want{no, no, no, no, no}},
+		"a poll":               {false, func(f *fixture) { fetch(f); f.take(1) }, want{11, no, no, no, no}},
+		"two polls":            {false, func(f *fixture) { fetch(f); f.take(1); f.take(1) }, want{15, 11, no, no, no}},
+		"without the markers":  {true, func(f *fixture) { fetch(f); f.take(1); f.take(1) }, want{12, 11, no, no, no}},
+		"a mark":               {false, func(f *fixture) { fetch(f); f.p.MarkRecord(f.take(4)[0]) }, want{17, no, 11, no, no}},
+		"one before a marker":  {false, func(f *fixture) { fetch(f); f.p.MarkRecord(f.take(4)[1]) }, want{17, no, 15, no, no}},
+		"only aborted data":    {false, func(f *fixture) { f.fetch(aborted(10, 14)) }, want{15, 15, 15, 15, 15}},
+		"which must not count": {true, func(f *fixture) { f.fetch(aborted(10, 14)) }, want{no, no, no, no, no}},
+		"a seek back":          {false, func(f *fixture) { f.p.Seek(at(3)) }, want{3, 3, 3, no, no}},
+		"a reset over readable records": {false, func(f *fixture) {
+			f.fail(kerr.OffsetOutOfRange)
+			f.list(50, 100, 100)
+		}, want{100, no, no, no, no}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newMember(t, Config{CommitRecordsOnly: test.recordsOnly})
+			test.then(f)
+			require.Equal(t, test.want, want{
+				f.selected(SelectReturned), f.selected(SelectProcessed), f.selected(SelectMarkedOrTrailing),
+				f.selected(SelectTrailing), f.selected(SelectIdleTransaction),
+			})
+			require.EqualValues(t, 10, f.selected(SelectCommitted))
+		})
+	}
+}
+
+func TestCommitForRecordPassesTheMarkersAfterIt(t *testing.T) {
+	f := newMember(t, Config{})
+	f.fetch(data(10, 11), aborted(12, 14), data(15, 16))
+	for i, r := range f.take(3) {
+		c, err := f.p.CommitForRecord(r)
+		require.NoError(t, err)
+		require.Equal(t, []int64{11, 15, 16}[i], c.At.Offset)
+	}
+	require.EqualValues(t, 12, f.p.CommitFor(at(12)).At.Offset, "an explicit offset stays")
+}
+
+func TestStartAtTheEndIsCommittedOnce(t *testing.T) {
+	f := newFixture(t, Config{InGroup: true, CommitsStart: true}, kgoopt.Offset{At: kgoopt.AwaitGroup})
+	f.p.Initialize(kgoopt.Offset{At: kgoopt.AtEnd}, GroupCommit{At: committrack.NoOffset}, false)
+	f.list(0, 20, 25)
+	require.True(t, f.events[len(f.events)-1].CommitStart)
+	c, ok := f.p.SelectCommit(SelectStart)
+	require.True(t, ok)
+	require.EqualValues(t, 20, c.At.Offset)
+	f.p.RecordCommit(c, c.At, nil)
+	require.EqualValues(t, noCommit, f.selected(SelectStart))
+}
+
+func TestOwnerLearnsOfUncommittedRecordsAtARevocation(t *testing.T) {
+	f := newMember(t, Config{})
+	f.fetch(data(10, 11))
+	f.take(1)
+	f.p.Revoke(false)
+	c, _ := f.p.SelectCommit(SelectReturned)
+	require.Equal(t, SendCommit, f.p.CheckCommit(c, false))
+	f.p.Close()
+	require.Equal(t, RejectCommit, f.p.CheckCommit(c, false))
+	require.Equal(t, []bool{true}, f.revoking)
+}

@@ -1,0 +1,20 @@
+// Package partition holds the state of a consumed partition, and every rule that changes it. It sends
+// no request and starts no goroutine, except for hooks. The consumer does the I/O: it asks a [State]
+// for the next request, sends it, and applies the response.
+//
+// Each method of a State locks it, makes one transition, and unlocks it. The unlock passes the
+// transition's [Events] to the [Owner], which wakes polls and fetchers.
+//
+// A partition has two offsets that are never mixed. The fetch offset follows the last scanned batch.
+// The position follows the last record that a poll has returned. The buffer holds all between them.
+//
+//   - state.go has the fields and the lock, and env.go all that a partition knows of its consumer.
+//   - position.go moves the position, and has seeks.
+//   - request.go, response.go and parking.go are the fetcher's side; failures.go has its errors.
+//   - buffer.go, decode.go and take.go are the side of polls; turns.go orders partitions for them.
+//   - lookup.go, reset.go, reset_job.go and validation.go find and check the fetch offset.
+//   - leader.go, topic_id.go and end_offsets.go apply metadata and end offsets.
+//   - group.go has the assignment, commit.go chooses commits, and origin.go traces a record to its log.
+//   - read_ahead.go lends a partition to read-ahead.
+//   - report.go, stats.go and hooks.go report.
+package partition

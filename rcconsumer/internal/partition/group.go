@@ -1,0 +1,209 @@
+package partition
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/committrack"
+	"example.com/readcommitted/rcconsumer/internal/cursor"
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+)
+
+// ownership is a member's hold on a partition. It never returns to partitionOwned.
+type ownership uint8
+
+const (
+	partitionOwned ownership = iota
+	// partitionRevoked keeps the cursor stopped and returns no record. Offsets can be committed until
+	// the partition is closed.
+	partitionRevoked
+	// partitionLost rejects commits too.
+	partitionLost
+)
+
+// groupState is the state of a partition that matters only in a group. It is guarded by the
+// partition's lock.
+type groupState struct {
+	ownership ownership
+	tracker   committrack.Tracker
+	// metadata belongs to the group's committed offset.
+	metadata string
+	// ownCommit is the latest commit of this assignment; zero if none.
+	ownCommit GroupCommit
+	// recordTopic caches Origins.topicName for the current log; empty if not yet needed.
+	recordTopic string
+	// highestNext is the highest position before any seek or reset.
+	highestNext int64
+	// pendingSeek is the target of a SetOffsets call in cursor.Initializing. It overrides the
+	// group's offset.
+	pendingSeek *kgo.EpochOffset
+}
+
+func newGroupState() groupState {
+	return groupState{tracker: committrack.New(committrack.NoOffset)}
+}
+
+// initialize records the group's commit. resumes is set if the partition starts at its offset. If
+// kgo.AdjustFetchOffsetsFn chose another, the next commit may be lower.
+func (g *groupState) initialize(commit GroupCommit, resumes bool) {
+	g.metadata = commit.metadata
+	if resumes || g.pendingSeek != nil {
+		g.tracker.SetCommitted(commit.At)
+	}
+}
+
+// deferSeek records a seek that precedes initialize.
+func (g *groupState) deferSeek(to kgo.EpochOffset) { g.pendingSeek = &to }
+
+// committed records a commit that was selected after the given number of moves.
+func (g *groupState) committed(at kgo.EpochOffset, metadata *string, moves int) {
+	g.tracker.RecordCommit(at, moves)
+	g.ownCommit = NewGroupCommit(at, metadata)
+	g.metadata = g.ownCommit.metadata
+}
+
+// leave records that a seek or reset moves the position away from next.
+func (g *groupState) leave(next int64) { g.highestNext = g.reached(next) }
+
+// reached returns the highest position of this assignment, given the current one.
+func (g *groupState) reached(next int64) int64 { return max(g.highestNext, next) }
+
+// reset records an automatic offset reset. One that goes back begins another log.
+func (g *groupState) reset(next int64, to kgo.EpochOffset) {
+	if to.Offset < next {
+		g.recordTopic = ""
+	}
+	g.tracker.Reset(next, to)
+	g.leave(next)
+}
+
+func (g *groupState) revoke(lost bool) {
+	g.ownership = partitionRevoked
+	if lost {
+		g.ownership = partitionLost
+	}
+}
+
+// revoked reports whether the partition is revoked or lost.
+func (g *groupState) revoked() bool { return g.ownership != partitionOwned }
+
+func (g *groupState) lost() bool { return g.ownership == partitionLost }
+
+// Initialize sets the start offset of a newly assigned partition. A pending seek
+// takes precedence. It returns false if the partition is already initialized. recreated is
+// set if start is the reset policy for a recreated topic. The caller must call Route.
+func (p *State) Initialize(start kgoopt.Offset, commit GroupCommit, recreated bool) bool {
+	p.lock()
+	defer p.unlock()
+	return p.initializeLocked(start, commit, recreated)
+}
+
+// StopUninitialized stops a partition that has got no start offset, until a seek. Health reports
+// reason, unless that is nil.
+func (p *State) StopUninitialized(reason error) {
+	p.lock()
+	defer p.unlock()
+	if reason != nil && p.cursor.State() == cursor.Initializing && p.group.pendingSeek == nil {
+		p.failures.stopped.Fail(reason, time.Now())
+	}
+	p.events.Reroute = p.initializeLocked(kgoopt.Offset{At: kgoopt.AwaitSeek}, GroupCommit{At: committrack.NoOffset}, false)
+}
+
+func (p *State) initializeLocked(start kgoopt.Offset, commit GroupCommit, recreated bool) bool {
+	if p.cursor.State() != cursor.Initializing {
+		return false
+	}
+	p.cursor.AwaitReset()
+	p.startedAt = time.Now()
+	p.pos.Committed = commit.At.Offset
+	at, exact := start.Exact()
+	p.group.initialize(commit, exact && at == commit.At.Offset)
+	switch {
+	case p.group.pendingSeek != nil:
+		p.userSeekLocked(*p.group.pendingSeek)
+	case start.At == kgoopt.AtCommitted:
+		p.stopWithErrorLocked(fmt.Errorf("topic %s partition %d: %w", p.topic, p.id, ErrNoCommittedOffset))
+		p.repeatStopErrorLocked()
+	case recreated && start.NoReset && !start.Stored:
+		p.stopRecreatedLocked()
+	case start.At == kgoopt.AwaitSeek:
+		p.cursor.Stop()
+	default:
+		p.startAtLocked(start)
+		p.reset.recreated = recreated && !start.Stored
+		p.reset.from = -1
+	}
+	return true
+}
+
+// EndTransaction rewinds the partition if a transaction that did not commit polled or
+// sought it. Other partitions keep their buffers. After a rewind, the caller must wake the fetcher.
+func (p *State) EndTransaction(committed bool) (rewound bool) {
+	if committed {
+		p.lockPassive()
+		defer p.unlock()
+		p.group.tracker.Settle()
+		return false
+	}
+	p.lock()
+	defer p.unlock()
+	to, ok := p.group.tracker.Rollback()
+	if !ok || p.group.revoked() {
+		return false
+	}
+	validated := p.cursor.State() == cursor.Fetching && !p.cursor.Unvalidated() && p.queue.LastReset() < 0
+	p.start = kgoopt.Offset{At: to.Offset, Epoch: -1, Stored: true}
+	stop := p.failures.stopped
+	limit, _ := p.cursor.Limit()
+	p.seekLocked(to.Offset, to.Epoch)
+	if !validated {
+		p.cursor.RequireValidation()
+	}
+	if stop.Active() && to.Offset < limit { // only SetOffsets ends a stop
+		p.failures.stopped = stop
+		p.cursor.StopAt(limit)
+	}
+	p.events.LookupDue = true
+	return true
+}
+
+// Revoke stops returning the partition's records. Unless the partition is lost,
+// its offset can be committed until it is closed.
+func (p *State) Revoke(lost bool) {
+	p.lock()
+	defer p.unlock()
+	p.giveUpLocked()
+	p.group.revoke(lost)
+}
+
+// Close ends the assignment. The partition then returns no record, rejects commits, and ignores
+// responses, seeks and leaders. The caller must call Route, which removes it from its fetcher.
+func (p *State) Close() {
+	p.lock()
+	defer p.unlock()
+	p.giveUpLocked()
+	p.closed = true
+	p.flushTotalsLocked()
+	p.recordOriginLocked()
+}
+
+func (p *State) giveUpLocked() {
+	p.stopLocked()
+	if !p.group.revoked() && !p.closed {
+		p.env.Owner.Revoking(p.group.tracker.Uncommitted())
+	}
+}
+
+// Stop frees the buffer and stops fetching, when the consumer closes.
+func (p *State) Stop() {
+	p.lock()
+	defer p.unlock()
+	p.stopLocked()
+}
+
+func (p *State) stopLocked() {
+	p.clearBufferLocked()
+	p.cursor.Stop()
+}

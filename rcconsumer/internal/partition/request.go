@@ -1,0 +1,187 @@
+package partition
+
+import (
+	"math"
+	"time"
+
+	"example.com/readcommitted/rcconsumer/internal/cursor"
+	"example.com/readcommitted/rcconsumer/internal/fetchsched"
+	"example.com/readcommitted/rcconsumer/internal/fetchsession"
+	"example.com/readcommitted/rcconsumer/internal/topicid"
+)
+
+// Target is one partition of a Fetch request.
+type Target struct {
+	Partition *State
+	Offset    int64
+	Lag       int64 // distance to the high watermark
+	Epoch     int32
+	TopicID   topicid.ID
+	// OmitRack keeps the leader from redirecting to a follower.
+	OmitRack bool
+
+	gen          uint64 // of the cursor; a response to another is stale
+	backlog      bool   // the fetch offset is below the end offset
+	live         bool   // it is at or near the end offset
+	fromFollower bool
+
+	// These are for the sender of the request:
+	Cached  *fetchsession.Partition // nil without a session
+	Handled bool                    // the response describes this partition
+}
+
+// sameRequest reports whether two targets of a partition are requested in the same way.
+func (t *Target) sameRequest(u *Target) bool {
+	return t.gen == u.gen && t.Offset == u.Offset && t.Epoch == u.Epoch && t.TopicID == u.TopicID && t.backlog == u.backlog
+}
+
+// OfferResult is the result of Offer.
+type OfferResult uint8
+
+// The results.
+const (
+	Skipped        OfferResult = iota
+	Selected                   // the target is valid
+	ReplicaExpired             // the read replica has expired, and the caller must call Route
+)
+
+// Offer offers the partition to the plan of a broker's next request.
+func (p *State) Offer(broker int32, now time.Time, plan *fetchsched.Plan) (Target, OfferResult) {
+	p.lock()
+	defer p.unlock()
+	if p.readReplica.Expired(now) {
+		p.readReplica.Clear()
+		p.cursor.ChangeBroker()
+		return Target{}, ReplicaExpired
+	}
+	return p.offerLocked(broker, now, plan)
+}
+
+// noGen is plannedGen after a plan could not include the partition. A resume then
+// interrupts a long poll, even if the plan came just before the pause was known to be brief.
+const noGen = math.MaxUint64
+
+func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) (Target, OfferResult) {
+	if p.sourceLocked() != broker {
+		return Target{}, Skipped
+	}
+	p.planned = false
+	if !p.fetchableLocked(now) {
+		p.plannedGen = noGen
+		return Target{}, Skipped
+	}
+	if p.readsAheadLocked() {
+		return Target{}, Skipped
+	}
+	snap := p.scheduleInputLocked(now)
+	if !plan.Add(&snap) {
+		return Target{}, Skipped
+	}
+	if !p.leftOutLocked(now) {
+		p.unwatchedSince = time.Time{}
+	}
+	p.plannedGen = p.cursor.Gen()
+	p.planned = true
+	return Target{
+		Partition: p, gen: p.cursor.Gen(), Offset: p.cursor.Offset(), Epoch: p.leaderEpoch, TopicID: p.topicID.ID(),
+		Lag: max(0, p.pos.HighWatermark-p.cursor.Offset()), backlog: snap.Backlog, live: snap.Live,
+		fromFollower: p.leader != broker, OmitRack: p.leader == broker && p.readReplica.Suspended(now),
+	}, Selected
+}
+
+func (p *State) scheduleInputLocked(now time.Time) fetchsched.Partition {
+	backlog := p.cursor.ExpectsData(p.pos.end())
+	endAwaited := p.env.ReturnOnProgress && p.pos.end() < 0 || !backlog && p.leftOutLocked(now)
+	return fetchsched.Partition{
+		Backlog:         backlog,
+		EndUnknown:      p.pos.end() < 0,
+		Live:            p.liveLocked(),
+		Buffered:        p.queue.Deliverable(),
+		Full:            !p.hasRoomLocked(),
+		BackoffUntil:    p.cursor.BackoffUntil(),
+		Probe:           p.cursor.ProbeDue(),
+		ResponseAwaited: p.mustConfirmStartLocked() || endAwaited,
+		BatchBytes:      p.extent.BatchBytes(),
+	}
+}
+
+// liveLocked reports whether the partition is caught up, or lacks only a few records.
+func (p *State) liveLocked() bool {
+	return !p.cursor.ExpectsData(p.pos.end() - fetchsched.LiveOffsets(p.extent.Estimate(1)))
+}
+
+// fetchableLocked reports whether the partition has a valid offset, and is paused at most briefly.
+func (p *State) fetchableLocked(now time.Time) bool {
+	return p.hasValidOffsetLocked() && (now.Before(p.fetchedUntil) || !p.paused())
+}
+
+func (p *State) hasValidOffsetLocked() bool {
+	return p.cursor.State() == cursor.Fetching && !p.mustValidateLocked() && !p.topicID.BlocksFetch()
+}
+
+// Route moves the partition to the fetcher of its leader or read replica.
+func (p *State) Route() {
+	p.lock()
+	defer p.unlock()
+	p.events.LookupDue = p.cursor.State() == cursor.AwaitReset || p.mustValidateLocked()
+	source := p.sourceLocked()
+	var f Fetcher
+	if !p.closed && source != NoLeader {
+		f = p.env.Owner.Attach(p, source)
+	}
+	if p.fetcher != nil && p.fetcher != f {
+		p.keepOutdatedLocked()
+		p.fetcher.Remove(p)
+	}
+	p.fetcher = f
+	p.routedTo = source
+	if f == nil {
+		p.routedTo = NoLeader
+	}
+}
+
+// FetchState says which fetcher to wake for a partition, and how urgently.
+type FetchState struct {
+	Broker  int32 // of the fetcher, or NoLeader
+	Backlog bool
+	// Missed is set if the partition is due, but the fetcher's latest request lacks it at its offset.
+	Missed bool
+}
+
+// FetchState makes the next plan visit the partition, and describes it to the caller who wakes the fetcher.
+func (p *State) FetchState() FetchState {
+	p.lock()
+	defer p.unlock()
+	now := time.Now()
+	planned := p.planned && p.plannedGen == p.cursor.Gen() || p.readsAheadLocked()
+	due := p.fetchableLocked(now) && !p.cursor.BackoffUntil().After(now)
+	return FetchState{Broker: p.routedTo, Backlog: p.cursor.ExpectsData(p.pos.end()), Missed: due && !planned}
+}
+
+// Pause follows the partition's addition to the pauses. It stays in requests until the given time,
+// provided that it was fetched before, or that the application has polled.
+func (p *State) Pause(until time.Time, polled bool) {
+	p.lock()
+	defer p.unlock()
+	if p.fetchedUntil.IsZero() && (polled || p.topicID.Fetched()) {
+		p.fetchedUntil = until
+	}
+}
+
+// Resume follows the partition's removal from the pauses. It reports whether the partition has stayed
+// in requests throughout its pause, without a seek. The caller must wake the fetcher.
+func (p *State) Resume() (brief bool) {
+	p.lock()
+	defer p.unlock()
+	brief = time.Now().Before(p.fetchedUntil) && p.plannedGen == p.cursor.Gen()
+	if p.paused() { // with its topic
+		return brief
+	}
+	p.events.Ready = true
+	if !p.fetchedUntil.IsZero() && !brief && !p.planned && p.fetcher != nil {
+		p.leaveOutLocked()
+		p.fetcher.OutdateEnds()
+	}
+	p.fetchedUntil = time.Time{}
+	return brief
+}

@@ -1,0 +1,270 @@
+package partition
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/rcconsumer/internal/cursor"
+	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
+	"example.com/readcommitted/rcconsumer/internal/fetchsched"
+	"example.com/readcommitted/rcconsumer/internal/readahead"
+)
+
+// minFetchVersion is the first Fetch version that supports isolation levels.
+const minFetchVersion = 4
+
+// MaxVersionWithoutIDs is the last Fetch version that names topics.
+const MaxVersionWithoutIDs = 12
+
+// ResponseInfo describes a whole Fetch response.
+type ResponseInfo struct {
+	Version    int16
+	Fetcher    Fetcher // nil for a range of read-ahead
+	Broker     int32   // the broker that sent it
+	Lease      *fetchbuf.Lease
+	Received   time.Time
+	TotalBytes int // record bytes
+
+	// Of the request:
+	MaxBytes int64
+	Probe    bool
+
+	// Of the consumer:
+	OthersTurns  time.Duration // for how long requests to other brokers keep this one from the next
+	AheadLimits  readahead.Limits
+	KnownBrokers map[int32]bool // in the latest metadata
+	Scanner      *pass.Scanner
+}
+
+// byName reports whether the request identified topics by name.
+func (r *ResponseInfo) byName() bool { return r.Version <= MaxVersionWithoutIDs }
+
+// Response is one partition of a Fetch response.
+type Response struct {
+	*ResponseInfo
+	Target  *Target
+	Part    *kmsg.FetchResponseTopicPartition
+	Omitted bool // the part repeats the offsets in an earlier response of the session
+	First   bool // the broker has served no other partition before it
+}
+
+// FetchResult is the effect of a partition response on its fetcher.
+type FetchResult struct {
+	Progressed bool // the fetch offset advanced, or the leader named a read replica
+	Served     bool // the partition moves to the end of the fetch order
+	Buffered   bool // the response has records for polls
+	Live       bool // the partition is live after the response
+	Displaced  bool // the partition is live, and other partitions kept its records out of the response
+	// Sample is empty unless the response has many records, and the broker has more.
+	Sample readahead.Extent
+}
+
+// ApplyFetch applies a Fetch response. Like the Java client, it first drops a stale response, then
+// handles the error code, and then scans the batches.
+func (p *State) ApplyFetch(pr *Response) FetchResult {
+	p.lock()
+	defer p.unlock()
+	result := p.handleResponseLocked(pr)
+	if result.Served && pr.Target.fromFollower {
+		p.readReplica.Served()
+	}
+	result.Live = p.liveLocked()
+	p.events.Decode = p.nextToDecodeLocked() != nil
+	p.parkIfIdleLocked(pr)
+	return result
+}
+
+// MissFetch records that a response says nothing about the partition, as a throttled one may.
+func (p *State) MissFetch(target *Target, r *ResponseInfo, throttled bool) {
+	p.lock()
+	defer p.unlock()
+	if r.Probe {
+		p.cursor.CancelProbe() // repeated probes would starve the other partitions
+	}
+	if !throttled && p.cursor.Gen() == target.gen {
+		p.failures.fetch.Fail(ErrOmitted, r.Received)
+	}
+}
+
+func (p *State) handleResponseLocked(pr *Response) FetchResult {
+	p.keepOutdatedLocked() // unless the end offsets are applied below
+	if p.cursor.Gen() != pr.Target.gen {
+		return FetchResult{}
+	}
+	if pr.Version < minFetchVersion {
+		p.failLocked(p.env.Errors.FetchVersion(pr.Version, minFetchVersion))
+		return FetchResult{}
+	}
+	if err := kerr.ErrorForCode(pr.Part.ErrorCode); err != nil {
+		return p.handleErrorLocked(pr, err)
+	}
+	if p.handleDivergingEpochLocked(pr) {
+		return FetchResult{Served: true}
+	}
+	wasCaughtUp := p.positionLocked().CaughtUp()
+	p.events.FirstFetch = p.env.InGroup && !p.topicID.Fetched()
+	p.topicID.FetchSucceeded(pr.byName(), pr.Received)
+	p.retry.unknownTopicIDs = 0
+	p.applyEndOffsetsLocked(pr, wasCaughtUp)
+	redirected := p.adoptPreferredReplicaLocked(pr)
+	p.recordEndsLocked(pr)
+	if len(pr.Part.RecordBatches) > 0 {
+		few := len(pr.Part.RecordBatches) <= fetchsched.FewBytes || pr.end(p.env.ReadUncommitted)-pr.Target.Offset <= fetchsched.FewOffsets
+		p.events.Live = pr.Target.live && few && !p.queue.Deliverable()
+		result := p.scanLocked(pr)
+		if result.Progressed {
+			result.Sample = p.measureLocked(pr)
+		}
+		return result
+	}
+	p.retry.attempts = 0
+	p.failures.fetch.Reset()
+	if redirected {
+		return FetchResult{Progressed: true, Served: true}
+	}
+	served := p.handleEmptyLocked(pr)
+	displaced := pr.TotalBytes > 0 && p.cursor.ExpectsData(p.pos.end()) && p.liveLocked()
+	return FetchResult{Served: served, Displaced: displaced}
+}
+
+// handleEmptyLocked handles a partition response with no records and no error. It
+// returns false if other partitions may have filled the response.
+func (p *State) handleEmptyLocked(pr *Response) (served bool) {
+	e := cursor.Empty{
+		End: pr.end(p.env.ReadUncommitted), Redirected: pr.Part.PreferredReadReplica >= 0, Probe: pr.Probe,
+		Displaced: !pr.First && pr.TotalBytes > 0, Full: int64(pr.TotalBytes) >= pr.MaxBytes/2,
+	}
+	effect := p.cursor.OnEmpty(e, pr.Received)
+	p.events.LookupDue = p.events.LookupDue || effect == cursor.CheckTail
+	p.events.Moved = p.events.Moved || effect == cursor.Compacted
+	if pr.Target.fromFollower {
+		p.compareFollowerLocked(e.End, pr.Received)
+	}
+	return effect != cursor.Unserved
+}
+
+// end returns the end offset for the isolation level.
+func (pr *Response) end(readUncommitted bool) int64 {
+	if readUncommitted {
+		return pr.Part.HighWatermark
+	}
+	return pr.Part.LastStableOffset
+}
+
+// scanLocked filters the batches of a response and buffers the visible ones.
+func (p *State) scanLocked(pr *Response) FetchResult {
+	res := pr.Scanner.Scan(p.passOptionsLocked(), pr.Part.RecordBatches, pr.Part.AbortedTransactions)
+	p.stats.AddScan(res.Counts, len(pr.Part.RecordBatches))
+	if len(res.Aborted)+len(res.Anomalies) > 0 {
+		p.events.Scan = &ScanReport{Anomalies: p.anomaliesOf(res.Anomalies), Aborted: batchInfos(res.Aborted)}
+	}
+	p.stats.Anomalies += int64(len(res.Anomalies))
+	p.env.Totals.addScan(p.topic, &res)
+	if res.Err == nil && res.Next == p.cursor.Offset() && pr.Target.fromFollower {
+		p.fallBackToLeaderLocked(p.noProgressError(len(pr.Part.RecordBatches)))
+		return FetchResult{Served: true}
+	}
+	if res.Err == nil && res.Next == p.cursor.Offset() {
+		p.handleNoProgressLocked(len(pr.Part.RecordBatches))
+		return FetchResult{Served: true}
+	}
+	cf := &fetchbuf.CompletedFetch{
+		Batches: res.Kept, End: res.Next, EndEpoch: res.NextEpoch, Lease: pr.Lease, Bytes: len(pr.Part.RecordBatches),
+		Broker: pr.Broker, DecodeAhead: p.env.mayDecodeAhead(&res),
+		HighWatermark: pr.Part.HighWatermark, LastStableOffset: pr.Part.LastStableOffset, LogStartOffset: pr.Part.LogStartOffset,
+	}
+	buffered := cf.HasRecords()
+	pr.Lease.Retain()
+	pr.Lease.ChargeIndex(pr.Part.RecordBatches, res.Kept)
+	progressed := res.Next > p.cursor.Offset()
+	if i := firstHarmful(res.Anomalies, pr.Scanner); i >= 0 && p.env.FailOnAnomaly {
+		p.stopAtAnomalyLocked(pr.Scanner.OffsetOf(res.Anomalies[i]), p.events.Scan.Anomalies[i])
+	}
+	p.cursor.Advance(res.Next, res.NextEpoch)
+	p.readReplica.Current(pr.Received)
+	switch {
+	case p.cursor.State() == cursor.Stopped:
+		limit, _ := p.cursor.Limit()
+		cf.FailAt(limit, p.failures.stopped.Load().Err)
+	case res.Err != nil && pr.Fetcher == nil: // after read-ahead, the fetcher finds the batch again
+	case res.Err != nil && pr.Target.fromFollower:
+		p.fallBackToLeaderLocked(p.batchError(res.Err)) // the leader may have an intact copy
+	case res.Err != nil:
+		cf.Err = p.batchError(res.Err)
+		p.failures.fetch.Fail(cf.Err, time.Now())
+		p.backOffAtOffsetLocked()
+	default:
+		p.retry.attempts = 0
+		p.failures.fetch.Reset()
+	}
+	p.appendLocked(cf)
+	return FetchResult{Progressed: progressed, Served: true, Buffered: buffered}
+}
+
+// passOptionsLocked returns the options for scanning the next response.
+func (p *State) passOptionsLocked() pass.Options {
+	return pass.Options{
+		Offset:          p.cursor.Offset(),
+		ReadUncommitted: p.env.ReadUncommitted,
+		KeepControl:     p.env.KeepControl,
+		SkipCRC:         p.env.SkipCRC,
+		Audit:           p.cursor.Audit(),
+		Aborted:         p.env.ReportAborted,
+	}
+}
+
+// firstHarmful returns the index of the anomaly with the lowest offset, or -1.
+// It ignores duplicates, which are harmless.
+func firstHarmful(anomalies []pass.Anomaly, s *pass.Scanner) int {
+	first := -1
+	for i, a := range anomalies {
+		if !pass.IsHarmless(a) && (first < 0 || s.OffsetOf(a) < s.OffsetOf(anomalies[first])) {
+			first = i
+		}
+	}
+	return first
+}
+
+// stopAtAnomalyLocked makes the partition stop before an anomaly, unless it is to stop
+// sooner.
+func (p *State) stopAtAnomalyLocked(at int64, an Anomaly) {
+	if limit, limited := p.cursor.Limit(); !limited || at < limit {
+		p.cursor.StopAt(max(at, p.cursor.Offset()))
+		p.failures.stopped.Fail(p.env.Errors.Anomaly(an), time.Now())
+	}
+}
+
+func (p *State) anomaliesOf(found []pass.Anomaly) []Anomaly {
+	if len(found) == 0 {
+		return nil
+	}
+	out := make([]Anomaly, 0, len(found))
+	for _, a := range found {
+		detail := "transaction not listed"
+		if a.FirstOffset >= 0 {
+			detail = fmt.Sprintf("transaction listed with first offset %d", a.FirstOffset)
+		}
+		out = append(out, Anomaly{
+			Kind: a.Kind.String(), Topic: p.topic, Partition: p.id, Offset: a.Offset, ProducerID: a.ProducerID, Detail: detail,
+		})
+	}
+	return out
+}
+
+func batchInfos(batches []pass.Batch) []AbortedBatch {
+	if len(batches) == 0 {
+		return nil
+	}
+	infos := make([]AbortedBatch, 0, len(batches))
+	for _, b := range batches {
+		infos = append(infos, AbortedBatch{
+			BaseOffset: b.BaseOffset(), LastOffset: b.LastOffset(), Records: int(b.RecordCount()), Bytes: len(b.Bytes()),
+			ProducerID: b.ProducerID(), ProducerEpoch: b.ProducerEpoch(),
+		})
+	}
+	return infos
+}

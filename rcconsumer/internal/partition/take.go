@@ -1,0 +1,191 @@
+package partition
+
+import (
+	"cmp"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
+	"example.com/readcommitted/rcconsumer/internal/fetchsched"
+	"example.com/readcommitted/rcconsumer/internal/topicid"
+)
+
+// largeFetchBytes is the size of a fetch that takes up a partition's turn.
+const largeFetchBytes = 256 << 10
+
+// Turn describes a poll's turn at a partition.
+type Turn struct {
+	// Limit is the room that is left in the poll. Take reduces it.
+	Limit *fetchbuf.Limit
+	// Chunk is the size of the chunks to decode, if it differs from Limit.
+	Chunk fetchbuf.Limit
+	// Finishing limits the turn to the rest of the open chunk.
+	Finishing bool
+}
+
+// Taken is one partition's part of a poll.
+type Taken struct {
+	Fetched kgo.FetchPartition // of all turns in the poll
+	TopicID topicid.ID
+
+	// After the latest turn:
+	More     bool // records or an error remain, and the caller must queue the partition for polls again
+	MidChunk bool // it ended inside a chunk
+	Few      bool // so little remains that a live partition keeps its priority
+
+	// The cost of the latest turn:
+	Resumed    bool  // it began inside a chunk
+	WireBytes  int64 // of the batches that it has begun
+	ChunkBytes int64 // of the last chunk, decoded
+}
+
+// Take adds buffered records to out, chunk by chunk, or else the error that precedes them. It
+// returns false during another poll's turn, which then reports what remains.
+func (p *State) Take(turn Turn, out *Taken) (ok bool) {
+	fp := &out.Fetched
+	parts := make([][]*kgo.Record, 0, 8)
+	if len(fp.Records) > 0 {
+		parts = append(parts, fp.Records)
+	}
+	p.lock()
+	if p.polling {
+		p.unlock()
+		return false
+	}
+	p.polling = true
+	before, head, delivered := p.pos.Next, p.queue.Head(), p.stats.DeliveredBytes
+	out.Resumed = p.queue.MidChunk()
+
+	parts = p.takeChunksLocked(turn, parts, out)
+
+	p.polling = false
+	out.TopicID = p.topicID.ID()
+	out.More = p.pollableLocked()
+	out.MidChunk = p.queue.MidChunk()
+	out.Few = p.queue.Bytes() <= fetchsched.FewBytes
+	out.WireBytes = p.stats.DeliveredBytes - delivered
+	p.events.Moved = p.pos.Next != before && len(parts) == 0 // a decoded batch had no records to return
+	p.events.Freed = p.queue.Head() != head
+	p.events.Decode = !turn.Finishing && p.nextToDecodeLocked() != nil
+	p.unlock()
+	fp.Partition = p.id
+	fp.Records = p.env.Chunks.Concat(parts)
+	return true
+}
+
+// takeChunksLocked appends the records of a turn to parts.
+func (p *State) takeChunksLocked(turn Turn, parts [][]*kgo.Record, out *Taken) [][]*kgo.Record {
+	limit, fp := turn.Limit, &out.Fetched
+	maxBytes := p.env.Limits.Get().turnBytes()
+	delivered := p.stats.DeliveredBytes
+	for !limit.Reached() && !p.paused() {
+		limit.Fetched = maxBytes - (p.stats.DeliveredBytes - delivered)
+		if !p.queue.MidChunk() {
+			turnIsOver := len(parts) > 0 && p.queue.NextBatchBytes() > limit.Fetched
+			if turn.Finishing || turnIsOver || !p.prepareHeadLocked(cmp.Or(turn.Chunk, *limit)) {
+				break
+			}
+		}
+		cf := p.queue.Head()
+		fp.HighWatermark = cf.HighWatermark
+		fp.LastStableOffset = cf.LastStableOffset
+		fp.LogStartOffset = cf.LogStartOffset
+		if !cf.HasRecords() {
+			if len(parts) == 0 {
+				fp.Err = p.takeErrorLocked(cf)
+			}
+			break // an error that follows records is returned by the next poll
+		}
+		ahead := cf.Chunks[0].Ahead
+		out.ChunkBytes = cf.Chunks[0].Size
+		parts = append(parts, p.takeRecordsLocked(limit))
+		if ahead && cf.HasRecords() && len(cf.Chunks) == 0 {
+			break // other partitions may have records that are already decoded
+		}
+		if !cf.HasRecords() && cf.Bytes >= largeFetchBytes {
+			break // the response is freed only when its other partitions are finished
+		}
+	}
+	return parts
+}
+
+// TakeOne is like EndProcessing and then Take, for the next record of the open chunk. It returns
+// nil if that would need a turn.
+func (p *State) TakeOne() *kgo.Record {
+	p.lock()
+	defer p.unlock()
+	if p.polling || !p.queue.MidChunk() || p.paused() {
+		return nil
+	}
+	head := p.queue.Head()
+	p.group.tracker.EndProcessing()
+	r := p.takeRecordsLocked(&fetchbuf.Limit{Records: 1})[0]
+	p.events.Freed = p.queue.Head() != head
+	return r
+}
+
+// EndProcessing makes the records that polls have taken eligible for auto-commit.
+func (p *State) EndProcessing() {
+	p.lock()
+	defer p.unlock()
+	p.group.tracker.EndProcessing()
+}
+
+// takeErrorLocked removes and returns the error of cf, and advances the buffer.
+func (p *State) takeErrorLocked(cf *fetchbuf.CompletedFetch) error {
+	err := cf.Err
+	cf.Err = nil
+	p.advanceLocked()
+	return err
+}
+
+// takeRecordsLocked removes records from the open chunk and subtracts them from
+// limit. It releases p.mu while it calls hooks.
+func (p *State) takeRecordsLocked(limit *fetchbuf.Limit) []*kgo.Record {
+	cf := p.queue.Head()
+	chunk := cf.Chunks[0]
+	n := min(len(chunk.Records), limit.Records)
+	records := chunk.Records[:n:n]
+	chunk.Records = chunk.Records[n:]
+	limit.Records -= n
+	if n > 0 {
+		p.group.tracker.BeginProcessing(p.commitPositionLocked())
+		p.lastTimestamp = records[n-1].Timestamp
+	}
+	p.recordReturnedLocked(cf, records)
+	if len(chunk.Counts) == 0 {
+		limit.Bytes -= chunk.Charged
+		p.env.Chunks.Retire(cf.RemoveChunk(p.env.Budget))
+	}
+	if p.env.Hooks.wantsRecords {
+		p.unlock()
+		p.env.Hooks.unbuffered(records, true)
+		p.lock()
+	}
+	p.advanceLocked()
+	return records
+}
+
+// recordReturnedLocked updates the position, statistics and commit tracker for
+// records taken from the open chunk, and removes the batches that they finish.
+func (p *State) recordReturnedLocked(cf *fetchbuf.CompletedFetch, records []*kgo.Record) {
+	for chunk := cf.Chunks[0]; len(chunk.Counts) > 0; cf.RemoveBatch() {
+		k := &cf.Batches[0]
+		if n := min(len(records), chunk.Counts[0]); n > 0 {
+			p.stats.AddDelivered(k, n, !cf.Resumed)
+			if p.env.InGroup && !k.Control { // markers need no acknowledgement
+				p.group.tracker.AddReturned(records[0].Offset, records[n-1].Offset, k.Epoch, k.EpochBefore)
+			}
+			chunk.Counts[0] -= n
+			if chunk.Counts[0] > 0 {
+				p.advanceToLocked(records[n-1].Offset+1, k.Epoch)
+			}
+			records = records[n:]
+			cf.Resumed = true
+		}
+		if chunk.Counts[0] > 0 {
+			return
+		}
+		p.advanceToLocked(k.Last+1, k.Epoch)
+	}
+}
