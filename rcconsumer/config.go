@@ -75,6 +75,10 @@ type config struct {
 	optionSource *kgo.Client // never started; serves OptValues
 }
 
+func (c *config) requestOptions() requestOptions {
+	return requestOptions{Rack: c.rack, ReadUncommitted: c.readUncommitted}
+}
+
 // splitOptions separates this package's options from kgo's.
 func splitOptions(opts []kgo.Opt) (o ownOptions, kgoOpts []kgo.Opt, err error) {
 	o.bufferBytes = DefaultBufferBytes
@@ -121,7 +125,7 @@ func defaultOptions() []kgo.Opt {
 // overrideOptions returns the options that follow the application's. They stop
 // kgo from consuming, but leave it in charge of group membership.
 func (c *Consumer) overrideOptions() []kgo.Opt {
-	opts := append(c.logins.options(c.cfg.logger), kgo.WithHooks(c.monitor))
+	opts := append(c.logins.Options(c.cfg.logger), kgo.WithHooks(c.monitor))
 	if c.tap != nil {
 		opts = append(opts, c.tap.Options()...)
 	}

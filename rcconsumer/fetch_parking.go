@@ -110,13 +110,13 @@ func (f *fetcher) unparkListed(r *fetchResponse) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, pp := range f.takeUnparkedLocked() {
-		r.plan.targets = append(r.plan.targets, pp.target)
+		r.Plan.Targets = append(r.Plan.Targets, pp.target)
 	}
 	if r.ThrottleMillis > 0 { // a broker that throttles omits every partition
 		return
 	}
-	f.parked.omittedAt = r.info.Received
-	if r.info.TotalBytes == 0 {
-		f.parked.emptyAt = r.info.Received
+	f.parked.omittedAt = r.Info.Received
+	if r.Info.TotalBytes == 0 {
+		f.parked.emptyAt = r.Info.Received
 	}
 }

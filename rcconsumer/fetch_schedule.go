@@ -31,14 +31,14 @@ func (f *fetcher) snapshot(now time.Time) fetchsched.Snapshot {
 			LiveBytes: f.bufferedLive.bytes.Load(), AnyPaused: !c.pauses.Empty(),
 		},
 		Changes:      f.longPolls.snapshot(),
-		ReadAhead:    f.ahead.snapshot(now),
+		ReadAhead:    f.ahead.Snapshot(now),
 		Polls:        c.activity.count(),
 		PolledAt:     c.activity.lastPoll(now),
 		Busy:         f.pacer.busy(),
 		EndsOutdated: f.pacer.outdated(),
 	}
 	if snap.Buffer.AnyPaused && snap.BufferFull() != "" { // this visits every partition
-		snap.Buffer.OnlyPaused = !slices.ContainsFunc(f.partitions(), (*partition.State).Pollable)
+		snap.Buffer.OnlyPaused = !slices.ContainsFunc(f.Partitions(), (*partition.State).Pollable)
 	}
 	return snap
 }

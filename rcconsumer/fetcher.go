@@ -55,7 +55,7 @@ type fetcher struct {
 	// in the second if it is only for live partitions.
 	buffered, bufferedLive bufferedResponses
 
-	ahead readAhead
+	ahead *readAhead
 	pacer pacer
 
 	// The rest is used only by the run goroutine.
@@ -71,15 +71,15 @@ type fetcher struct {
 
 func newFetcher(c *Consumer, id int32) *fetcher {
 	f := &fetcher{c: c, id: id, wake: make(chan struct{}, 1), parked: parkedSet{byKey: make(map[responseKey]*parkedPartition)}}
-	f.ahead.init(f)
+	f.ahead = newReadAhead(&c.aheadEnv, id, f)
 	f.pacer.c = c
 	return f
 }
 
-// wakeup makes the fetcher and its read-ahead plan their next requests.
-func (f *fetcher) wakeup() {
+// Wakeup makes the fetcher and its read-ahead plan their next requests.
+func (f *fetcher) Wakeup() {
 	notify.Signal(f.wake)
-	f.ahead.wakeup()
+	f.ahead.Wakeup()
 }
 
 func (f *fetcher) add(p *partition.State) {
@@ -106,13 +106,17 @@ func (f *fetcher) EndsOutdated() bool { return f.pacer.outdated() }
 // OutdateEnds implements partition.Fetcher.
 func (f *fetcher) OutdateEnds() { f.pacer.outdate() }
 
+// Failing implements aheadfetch.Fetcher.
+func (f *fetcher) Failing() bool { return f.failures.Load().Active() }
+
 func (f *fetcher) hasPartitions() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.parts.Len() > 0
 }
 
-func (f *fetcher) partitions() []*partition.State {
+// Partitions returns a copy of the list.
+func (f *fetcher) Partitions() []*partition.State {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Clone(f.parts.All())
@@ -141,7 +145,7 @@ func (f *fetcher) rotate(served map[*partition.State]bool) {
 func (f *fetcher) run(ctx context.Context) {
 	defer f.closeSession()
 	defer f.c.budget.Withdraw(f.wake)
-	defer f.ahead.stopTimer()
+	defer f.ahead.Stop()
 	for ctx.Err() == nil {
 		// This step sees every earlier change. A wakeup left from the budget's queue would
 		// queue the fetcher again, and idle fetchers would wake each other without end.
@@ -235,12 +239,12 @@ func (f *fetcher) unreserve(lease *fetchbuf.Lease) {
 func (f *fetcher) send(
 	ctx context.Context, pl *fetchPlan, req *fetchsched.Request, seen fetchsched.Changes, lease *fetchbuf.Lease,
 ) (result fetchsched.Result, err error) {
-	pl.preferLag(f.c.cfg.preferLag)
+	pl.PreferLag(f.c.cfg.preferLag)
 	ctx = f.longPolls.begin(ctx, req, seen)
 	f.reasonLog.request(f.c.report, f.id, req)
-	f.ahead.backlogLeft.Store(pl.HasBacklog())
+	f.ahead.RecordRequest(pl.HasBacklog())
 	session := f.sessionFor(pl)
-	fetch := timedFetch{pl.request(&f.c.cfg, session, req), pl.byName, req.Timeout - f.c.cfg.requestTimeout}
+	fetch := pl.Request(f.c.cfg.requestOptions(), session, req, req.Timeout-f.c.cfg.requestTimeout)
 
 	result.SentAt = time.Now()
 	resp, memory, err := f.roundTrip(ctx, fetch, req.MaxWait.Value)
@@ -268,8 +272,8 @@ func (f *fetcher) send(
 	f.countBuffered(lease, pl.Scope())
 	defer lease.Release()
 	err = f.receive(&fetchResponse{
-		FetchResponse: resp, plan: pl, incremental: session != nil && !session.IsFull(),
-		info: partition.ResponseInfo{
+		FetchResponse: resp, Plan: pl, Incremental: session != nil && !session.IsFull(),
+		Info: partition.ResponseInfo{
 			Version: resp.Version, Fetcher: f, Broker: f.id, Lease: lease, MaxBytes: req.MaxBytes.Value, Probe: pl.Probe(),
 			Received: result.EndedAt, TotalBytes: recordBytes(resp), OthersTurns: f.c.othersTurns(),
 			AheadLimits: f.c.aheadLimits(), KnownBrokers: f.c.listedBrokers(),
@@ -291,25 +295,25 @@ func (f *fetcher) receive(r *fetchResponse, result *fetchsched.Result) error {
 		return err
 	}
 	f.failures.Reset()
-	f.ahead.startIfEarned()
+	f.ahead.StartIfEarned()
 	result.Outcome = fetchsched.Handled
 	buffered, samples := f.handleResponse(r, result)
 	if buffered {
-		f.pacer.received(r.info.Lease, r.plan.HasBacklog())
+		f.pacer.received(r.Info.Lease, r.Plan.HasBacklog())
 	}
-	if (r.ThrottleMillis == 0 || r.info.TotalBytes > 0) && !r.plan.Probe() { // otherwise it says nothing about the other partitions
+	if (r.ThrottleMillis == 0 || r.Info.TotalBytes > 0) && !r.Plan.Probe() { // otherwise it says nothing about the other partitions
 		f.pacer.refreshed()
 	}
-	result.Bytes = int64(r.info.TotalBytes)
-	result.QuotaPause = f.ahead.observe(r, samples, result.EndedAt.Sub(result.SentAt))
+	result.Bytes = int64(r.Info.TotalBytes)
+	result.QuotaPause = f.ahead.Observe(r, samples, result.EndedAt.Sub(result.SentAt))
 	return nil
 }
 
-func (f *fetcher) roundTrip(ctx context.Context, req kmsg.Request, wait time.Duration) (*kmsg.FetchResponse, *recycle.Buffer, error) {
+func (f *fetcher) roundTrip(ctx context.Context, req timedFetch, wait time.Duration) (*kmsg.FetchResponse, *recycle.Buffer, error) {
 	defer f.longPolls.end()
 	f.beginRequest(wait)
 	defer f.endRequest()
-	return f.c.sendFetch(ctx, f.c.cl.Broker(int(f.id)), req)
+	return req.Send(ctx, f.c.cl.Broker(int(f.id)), f.c.tap)
 }
 
 // countBuffered counts a response until its lease is released.
@@ -324,13 +328,13 @@ func (f *fetcher) countBuffered(l *fetchbuf.Lease, scope fetchsched.Scope) {
 	buffered.unpolledBytes.Add(size)
 	l.OnPolled = func() {
 		if buffered.unpolledBytes.Add(-size)+size >= fetchsched.MinFullBytes || f.pacer.outdated() {
-			f.wakeup()
+			f.Wakeup()
 		}
 	}
 	l.OnRelease = func() {
 		buffered.count.Add(-1)
 		buffered.bytes.Add(-size)
-		f.wakeup()
+		f.Wakeup()
 	}
 }
 
@@ -346,7 +350,7 @@ const (
 // sessionFor returns the fetch session if the plan qualifies for it, or nil. A
 // sessionless request does not affect an existing session.
 func (f *fetcher) sessionFor(pl *fetchPlan) *fetchsession.Session {
-	if pl.byName || pl.Probe() || f.c.cfg.noSessions || !f.session.ShouldUse(len(pl.targets), time.Now()) {
+	if pl.ByName || pl.Probe() || f.c.cfg.noSessions || !f.session.ShouldUse(len(pl.Targets), time.Now()) {
 		return nil
 	}
 	return &f.session
@@ -356,7 +360,7 @@ func (f *fetcher) sessionFor(pl *fetchPlan) *fetchsession.Session {
 // partition is unknown.
 func (f *fetcher) updateSession(pl *fetchPlan, resp *kmsg.FetchResponse) {
 	throttled := resp.ThrottleMillis > 0
-	if (!throttled || f.session.IsFull()) && slices.ContainsFunc(pl.targets, func(t partition.Target) bool { return !t.Handled }) {
+	if (!throttled || f.session.IsFull()) && slices.ContainsFunc(pl.Targets, func(t partition.Target) bool { return !t.Handled }) {
 		f.session.Discard(resp)
 		return
 	}
@@ -459,7 +463,7 @@ func (f *fetcher) handleThrottle(d time.Duration) {
 // fallBackToLeader reroutes the partitions that use this broker as a follower to their leaders.
 // The caller reports the reason once for the broker.
 func (f *fetcher) fallBackToLeader() {
-	for _, p := range f.partitions() {
+	for _, p := range f.Partitions() {
 		p.FallBackToLeader(func(follower int32) bool { return follower == f.id }, nil)
 	}
 }

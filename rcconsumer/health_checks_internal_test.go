@@ -126,7 +126,7 @@ func TestOffsetFetchWaitSpansRetries(t *testing.T) {
 }
 
 func TestHealthTrackingDoesNotAllocate(t *testing.T) {
-	mon, f := monitor.New(func() {}), newFetcher(nil, 1)
+	mon, f := monitor.New(func() {}), newFetcher(new(Consumer), 1)
 	c := new(Consumer)
 	allocs := testing.AllocsPerRun(1000, func() {
 		mon.OnBrokerWrite(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
@@ -140,7 +140,7 @@ func TestHealthTrackingDoesNotAllocate(t *testing.T) {
 }
 
 func BenchmarkHealthPerResponse(b *testing.B) {
-	mon, br := monitor.New(func() {}), newFetcher(nil, 1)
+	mon, br := monitor.New(func() {}), newFetcher(new(Consumer), 1)
 	b.ReportAllocs()
 	for b.Loop() {
 		mon.OnBrokerWrite(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)

@@ -19,6 +19,7 @@ import (
 
 	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
 	"example.com/readcommitted/rcconsumer/internal/partition"
 )
@@ -167,7 +168,7 @@ func (fs findings) addDialFailures(failures []monitor.DialFailure) {
 	for _, d := range failures {
 		res := brokerResource(d.Broker.NodeID)
 		if d.Broker.NodeID < 0 {
-			res = resource{name: "seed broker " + brokerAddress(d.Broker)}
+			res = resource{name: "seed broker " + kgoopt.Address(d.Broker)}
 		}
 		fs.addStreak(CauseBroker, res, d.Streak)
 	}

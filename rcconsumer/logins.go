@@ -3,7 +3,6 @@ package rcconsumer
 import (
 	"net"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -28,9 +27,9 @@ func newLoginReporter(process *neighbour.Process) *loginReporter {
 	return &loginReporter{process: process}
 }
 
-// options returns the options that make a client report. They must follow the application's,
+// Options returns the options that make a client report. They must follow the application's,
 // whose logger is given.
-func (l *loginReporter) options(logger kgo.Logger) []kgo.Opt {
+func (l *loginReporter) Options(logger kgo.Logger) []kgo.Opt {
 	return []kgo.Opt{kgo.WithHooks(l), kgo.WithLogger(kgoopt.DialLogger{Next: logger, Enabled: l.process.HasHolders, OnDial: l.begin})}
 }
 
@@ -41,7 +40,7 @@ func (l *loginReporter) begin(address string) {
 
 // OnBrokerConnect implements kgo.HookBrokerConnect.
 func (l *loginReporter) OnBrokerConnect(meta kgo.BrokerMetadata, took time.Duration, _ net.Conn, err error) {
-	address := brokerAddress(meta)
+	address := kgoopt.Address(meta)
 	login := neighbour.Login{Took: took, Err: err, Cancelled: monitor.IsAbandonedLogin(err), Rejected: broker.IsSASL(err)}
 	l.remember(address)
 	l.process.EndLogin(address, login, time.Now())
@@ -61,9 +60,4 @@ func (l *loginReporter) addresses() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.dialed
-}
-
-// brokerAddress returns the address that kgo dials.
-func brokerAddress(meta kgo.BrokerMetadata) string {
-	return net.JoinHostPort(meta.Host, strconv.Itoa(int(meta.Port)))
 }

@@ -6,35 +6,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/neighbour"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/readahead"
-)
-
-// Read-ahead fetches the backlog of a broker's partitions over extra connections. Package
-// readahead decides what pays, and package neighbour what other clients can bear.
-//
-// The fetcher measures its responses and asks aheadConns for connections. Once enough are open,
-// it starts an aheadRun, hands partitions over to it as aheadStreams, and leaves them out of its
-// own requests. A run is only a cache: at any doubt it drops a stream, and the fetcher
-// continues at the partition's fetch offset. So only the fetcher handles errors.
-
-// thisProcess limits the connections, logins and quota that all consumers take.
-var thisProcess neighbour.Process
-
-// The pools bound the ranges of all consumers in the process.
-var (
-	processAheadPool = readahead.NewPool(processAheadBytes)
-	smallAheadPool   = readahead.NewPool(smallAheadBytes) // for those with PrefetchBytes
-)
-
-const (
-	processAheadBytes = 64 << 20
-	smallAheadBytes   = 16 << 20
 )
 
 const (
@@ -45,33 +22,13 @@ const (
 	aheadDemandGrace = 500 * time.Millisecond
 )
 
-// aheadConnections returns the value of ReadAheadConnections.
-func (c *Consumer) aheadConnections() int {
-	switch {
-	case c.cfg.aheadConnectionsSet:
-		return c.cfg.aheadConnections
-	case c.limits.Get().PartitionSet, c.cfg.maxConcurrent >= 0:
-		return 0
-	default:
-		return DefaultReadAheadConnections
-	}
-}
-
-// aheadLimits returns the limits of the read-ahead from one broker.
-func (c *Consumer) aheadLimits() readahead.Limits {
-	set := c.limits.Get()
-	request := int64(set.Response)
-	if set.PartitionSet {
-		request = min(request, int64(set.Partition))
-	}
-	return readahead.NewLimits(c.aheadConnections(), request, min(int64(set.Response), c.cfg.bufferBytes/2))
-}
-
-// readAhead is a fetcher's side of read-ahead.
+// readAhead is the read-ahead from one broker. It is safe for concurrent use.
 type readAhead struct {
-	f     *fetcher
-	conns aheadConns
-	wake  chan struct{} // of the run; capacity 1
+	env    *aheadEnv
+	broker int32
+	f      aheadFetcher
+	conns  aheadConns
+	wake   chan struct{} // of the run; capacity 1
 
 	// running is set from the start of a run until it has no partitions and no requests.
 	running atomic.Bool
@@ -95,17 +52,21 @@ type readAhead struct {
 	rangeAt      time.Time      // of the latest response of a run
 }
 
-func (a *readAhead) init(f *fetcher) {
-	a.f = f
-	a.wake = make(chan struct{}, 1)
-	a.conns.f = f
+// newReadAhead returns the read-ahead from a broker. It does nothing until f passes it responses.
+func newReadAhead(env *aheadEnv, broker int32, f aheadFetcher) *readAhead {
+	a := &readAhead{env: env, broker: broker, f: f, wake: make(chan struct{}, 1)}
+	a.conns.a = a
 	a.conns.wake = make(chan struct{}, 1)
+	return a
 }
+
+// RecordRequest records whether the fetcher's next request has partitions with a backlog.
+func (a *readAhead) RecordRequest(hasBacklog bool) { a.backlogLeft.Store(hasBacklog) }
 
 // quota returns the broker's quota. The caller holds no lock.
 func (a *readAhead) quota() neighbour.Quota {
-	c := a.f.c
-	return c.cfg.process.Quota(brokerAddress(c.brokerMetadata(a.f.id)), c.cfg.connection.ClientID)
+	env := a.env
+	return env.Process.Quota(kgoopt.Address(env.Broker(a.broker)), env.Connection.ClientID)
 }
 
 // trickle returns the rate of the fetcher after its read-ahead has used up a quota.
@@ -119,62 +80,37 @@ func (a *readAhead) trickle(now time.Time) neighbour.Trickle {
 	return a.quota().Allow(now).Trickle
 }
 
-// aheadObstacle is a reason why read-ahead cannot work.
-type aheadObstacle uint8
-
-const (
-	aheadGaveWay aheadObstacle = iota
-	aheadThrottled
-	aheadFailed
-	aheadObstacles // their number
-)
-
-// reportNoReadAhead logs the first obstacle of each kind. It is no warning, because the
-// ordinary connection goes on.
-func (c *Consumer) reportNoReadAhead(o aheadObstacle, broker int32, err error) {
-	level := kgo.LogLevelInfo
-	if c.aheadReported[o].Swap(true) {
-		level = kgo.LogLevelDebug
-	}
-	message := [...]string{
-		aheadGaveWay:   "read-ahead is paused, because a connection failed or was slow to open",
-		aheadThrottled: "read-ahead is limited to stay below the broker's quota",
-		aheadFailed:    "read-ahead is paused, because one of its requests failed",
-	}[o]
-	c.report.log(level, message, "broker", broker, "err", err)
-}
-
-// observe records a response of the fetcher after it was handled. It returns the pause before
+// Observe records a response of the fetcher after it was handled. It returns the pause before
 // the next request.
-func (a *readAhead) observe(r *fetchResponse, samples map[string]readahead.Extent, took time.Duration) (pause time.Duration) {
-	if !r.info.AheadLimits.Enabled() {
+func (a *readAhead) Observe(r *fetchResponse, samples map[string]readahead.Extent, took time.Duration) (pause time.Duration) {
+	if !r.Info.AheadLimits.Enabled() {
 		return 0
 	}
-	bytes := int64(r.info.TotalBytes)
-	if bytes >= r.info.AheadLimits.MinRange() {
+	bytes := int64(r.Info.TotalBytes)
+	if bytes >= r.Info.AheadLimits.MinRange() {
 		quota := a.quota()
-		quota.Received(bytes, r.info.Received)
-		quota.Charge(bytes, r.info.Received)
+		quota.Received(bytes, r.Info.Received)
+		quota.Charge(bytes, r.Info.Received)
 	}
 	if r.ThrottleMillis > 0 {
-		a.quota().Throttled(r.info.Received)
+		a.quota().Throttled(r.Info.Received)
 	}
 	if bytes == 0 {
 		return 0
 	}
 	a.measure(r, samples, took)
-	if !r.plan.HasBacklog() {
+	if !r.Plan.HasBacklog() {
 		return 0
 	}
-	return a.trickle(r.info.Received).Pause(bytes)
+	return a.trickle(r.Info.Received).Pause(bytes)
 }
 
 // measure passes a response with records to the gate, and begins to measure the demand.
 func (a *readAhead) measure(r *fetchResponse, samples map[string]readahead.Extent, took time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.gate.Consumed(int64(r.info.TotalBytes))
-	if int64(r.info.TotalBytes) >= r.info.AheadLimits.MinRange() {
+	a.gate.Consumed(int64(r.Info.TotalBytes))
+	if int64(r.Info.TotalBytes) >= r.Info.AheadLimits.MinRange() {
 		a.gate.Counted()
 	}
 	if len(samples) == 0 {
@@ -184,16 +120,16 @@ func (a *readAhead) measure(r *fetchResponse, samples map[string]readahead.Exten
 		}
 		return
 	}
-	a.gate.Observe(readahead.Sample{Bytes: int64(r.info.TotalBytes), Took: took})
+	a.gate.Observe(readahead.Sample{Bytes: int64(r.Info.TotalBytes), Took: took})
 	if a.topicSamples == nil {
 		a.topicSamples = make(map[string]readahead.Extent)
 	}
 	maps.Copy(a.topicSamples, samples)
-	if a.running.Load() || !a.gate.Open(r.info.AheadLimits, r.info.Received) {
+	if a.running.Load() || !a.gate.Open(r.Info.AheadLimits, r.Info.Received) {
 		return
 	}
 	a.sampledAt = time.Now()
-	a.starved = a.f.c.budget.Starved()
+	a.starved = a.env.Budget.Starved()
 	// A fast application shows its demand long before the next response.
 	switch delay := took / 8; {
 	case delay < minDemandDelay:
@@ -204,23 +140,23 @@ func (a *readAhead) measure(r *fetchResponse, samples map[string]readahead.Exten
 	}
 }
 
-// forgetWait forgets how long the application has waited. Before a resume or a seek, it was not
+// ForgetWait forgets how long the application has waited. Before a resume or a seek, it was not
 // waiting for the network.
-func (a *readAhead) forgetWait() {
+func (a *readAhead) ForgetWait() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !a.sampledAt.IsZero() {
-		a.starved = a.f.c.budget.Starved()
+		a.starved = a.env.Budget.Starved()
 	}
 }
 
-// snapshot returns the state that affects the fetcher's next request.
-func (a *readAhead) snapshot(now time.Time) fetchsched.ReadAhead {
-	c := a.f.c
-	snap := fetchsched.ReadAhead{Running: a.running.Load(), Anywhere: c.aheadRuns.Load() > 0, QuotaBytes: a.trickle(now).MaxBytes()}
-	if l := c.aheadLimits(); l.Enabled() {
+// Snapshot returns the state that affects the fetcher's next request.
+func (a *readAhead) Snapshot(now time.Time) fetchsched.ReadAhead {
+	env := a.env
+	snap := fetchsched.ReadAhead{Running: a.running.Load(), Anywhere: env.runs.Load() > 0, QuotaBytes: a.trickle(now).MaxBytes()}
+	if l := env.Limits(); l.Enabled() {
 		mayHandOver := a.conns.inUse()
-		a.withGate(func(g *readahead.Gate) { snap.LinkBytes = g.ResponseLimit(l, c.monitor.RoundTrip(), mayHandOver) })
+		a.withGate(func(g *readahead.Gate) { snap.LinkBytes = g.ResponseLimit(l, env.RoundTrip(), mayHandOver) })
 	}
 	return snap
 }
@@ -228,7 +164,7 @@ func (a *readAhead) snapshot(now time.Time) fetchsched.ReadAhead {
 // requestConnections asks for connections if the application has consumed the fetcher's latest
 // backlog and is waiting for more. It returns their number.
 func (a *readAhead) requestConnections() (connections int) {
-	c := a.f.c
+	env := a.env
 	a.mu.Lock()
 	sampledAt, starved := a.sampledAt, a.starved
 	a.mu.Unlock()
@@ -236,16 +172,16 @@ func (a *readAhead) requestConnections() (connections int) {
 		return 0
 	}
 	now := time.Now()
-	demand := readahead.Demand{Elapsed: now.Sub(sampledAt), Waited: c.budget.Starved() - starved}
+	demand := readahead.Demand{Elapsed: now.Sub(sampledAt), Waited: env.Budget.Starved() - starved}
 	if !demand.Waits() {
 		return 0
 	}
-	limits := c.aheadLimits()
+	limits := env.Limits()
 	a.addBacklog(&demand, limits, now)
 	quota := a.quota().Allow(now)
 
 	a.mu.Lock()
-	if a.sampledAt.Equal(sampledAt) && a.gate.Promising(limits, c.monitor.RoundTrip()) {
+	if a.sampledAt.Equal(sampledAt) && a.gate.Promising(limits, env.RoundTrip()) {
 		connections = a.gate.Connections(limits, demand, now)
 	}
 	affordable := !quota.Suspended && a.gate.Affordable(quota.Spare)
@@ -255,38 +191,38 @@ func (a *readAhead) requestConnections() (connections int) {
 	case connections == 0:
 		return 0
 	case !affordable:
-		c.reportNoReadAhead(aheadThrottled, a.f.id, errAheadThrottled)
+		env.reportNoReadAhead(aheadThrottled, a.broker, errAheadThrottled)
 		return 0
-	case !c.cfg.aheadPool.HasRoom():
+	case !env.Pool.HasRoom():
 		return 0
 	}
 	a.conns.want(connections, nextResponse.Add(aheadDemandGrace))
 	return connections
 }
 
-// startIfEarned starts a run if connections are wanted and enough of them are open. The fetcher
+// StartIfEarned starts a run if connections are wanted and enough of them are open. The fetcher
 // calls it before it handles a response, so that its next plan hands partitions over.
-func (a *readAhead) startIfEarned() {
+func (a *readAhead) StartIfEarned() {
 	wanted := a.requestConnections()
 	if wanted == 0 {
 		return
 	}
-	c := a.f.c
-	limits := c.aheadLimits()
+	env := a.env
+	limits := env.Limits()
 	open := limits
 	open.Connections = min(wanted, a.conns.usable())
 
 	a.mu.Lock()
 	var run *aheadRun
-	if open.Connections >= min(wanted, neighbour.MinConnections) && a.gate.Promising(open, c.monitor.RoundTrip()) && c.cfg.aheadPool.Join() {
-		run = newAheadRun(a, limits, a.gate.Start(wanted, open.Connections, c.monitor.RoundTrip(), time.Now()))
+	if open.Connections >= min(wanted, neighbour.MinConnections) && a.gate.Promising(open, env.RoundTrip()) && env.Pool.Join() {
+		run = newAheadRun(a, limits, a.gate.Start(wanted, open.Connections, env.RoundTrip(), time.Now()))
 		a.sampledAt = time.Time{}
 		a.running.Store(true)
 		a.vacancies.Store(int32(open.Partitions()))
 	}
 	a.mu.Unlock()
 	if run != nil {
-		c.spawn(run.run)
+		env.Go(run.run)
 	}
 }
 
@@ -294,7 +230,7 @@ func (a *readAhead) startIfEarned() {
 // has consumed those of one.
 func (a *readAhead) addBacklog(d *readahead.Demand, l readahead.Limits, now time.Time) {
 	earned := false
-	for _, p := range a.f.partitions() {
+	for _, p := range a.f.Partitions() {
 		b := p.Backlog(l, a.topicSample(p), now)
 		if b.Bytes > 0 && !b.Buffered {
 			d.Backlog += b.Bytes
@@ -313,19 +249,19 @@ func (a *readAhead) topicSample(p *partition.State) readahead.Extent {
 	return a.topicSamples[p.Key().Topic]
 }
 
-// handOver makes the run fetch p, if it has a backlog. The caller is the fetcher, which
+// HandOver makes the run fetch p, if it has a backlog. The caller is the fetcher, which
 // has no request in flight.
-func (a *readAhead) handOver(p *partition.State, now time.Time) {
+func (a *readAhead) HandOver(p *partition.State, now time.Time) {
 	if a.vacancies.Load() == 0 {
 		return
 	}
-	l := a.f.c.aheadLimits()
+	l := a.env.Limits()
 	var promising bool
-	a.withGate(func(g *readahead.Gate) { promising = g.Promising(l, a.f.c.monitor.RoundTrip()) })
+	a.withGate(func(g *readahead.Gate) { promising = g.Promising(l, a.env.RoundTrip()) })
 	if !promising {
 		return
 	}
-	if hold := p.HandOver(a.f.id, l, a.topicSample(p), now); hold != nil && !a.enqueue(hold) {
+	if hold := p.HandOver(a.broker, l, a.topicSample(p), now); hold != nil && !a.enqueue(hold) {
 		hold.Return(0, time.Time{})
 	}
 }
@@ -377,15 +313,15 @@ func (a *readAhead) endRun(l readahead.Limits, outcome readahead.Outcome, delive
 	a.running.Store(false)
 }
 
-// wakeup makes the run, if any, look at its partitions.
-func (a *readAhead) wakeup() {
+// Wakeup makes the run, if any, look at its partitions.
+func (a *readAhead) Wakeup() {
 	if a.running.Load() {
 		notify.Signal(a.wake)
 	}
 }
 
-// stopTimer is called when the fetcher ends.
-func (a *readAhead) stopTimer() {
+// Stop is called when the fetcher ends.
+func (a *readAhead) Stop() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.timer != nil {

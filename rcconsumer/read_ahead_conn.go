@@ -21,7 +21,7 @@ import (
 // aheadConn is one extra connection. kgo has one Fetch connection per broker and cannot close it
 // on demand, so each is a client of its own, with the broker as its only seed.
 type aheadConn struct {
-	c      *Consumer
+	env    *aheadEnv
 	client *kgo.Client
 	// login is nil until the only login has ended. kgo would dial again after a failure, at a rate
 	// that nothing limits.
@@ -50,10 +50,10 @@ var (
 )
 
 // newAheadConn returns a connection that has not dialed yet.
-func newAheadConn(c *Consumer, meta kgo.BrokerMetadata) (conn *aheadConn, err error) {
-	conn = &aheadConn{c: c}
-	opts := kgoopt.ConnectionOptions(c.ctx, c.cfg.optionSource, c.cfg.kgoHooks, meta)
-	opts = append(opts, kgo.SeedBrokers(brokerAddress(meta)), kgo.Dialer(conn.dial), kgo.WithHooks(conn))
+func newAheadConn(env *aheadEnv, meta kgo.BrokerMetadata) (conn *aheadConn, err error) {
+	conn = &aheadConn{env: env}
+	opts := env.ClientOptions(meta)
+	opts = append(opts, kgo.SeedBrokers(kgoopt.Address(meta)), kgo.Dialer(conn.dial), kgo.WithHooks(conn))
 	conn.client, err = kgo.NewClient(opts...)
 	return conn, err
 }
@@ -62,11 +62,11 @@ func (conn *aheadConn) dial(ctx context.Context, network, address string) (net.C
 	if conn.login.Load() != nil {
 		return nil, kgoopt.ErrNotDialed
 	}
-	conn.c.logins.begin(address)
-	if tap := conn.c.tap; tap != nil {
+	conn.env.Logins.begin(address)
+	if tap := conn.env.Tap; tap != nil {
 		return tap.Dial(ctx, network, address)
 	}
-	return conn.c.cfg.connection.Dial(ctx, network, address)
+	return conn.env.Connection.Dial(ctx, network, address)
 }
 
 // OnBrokerConnect implements kgo.HookBrokerConnect.
@@ -75,7 +75,7 @@ func (conn *aheadConn) OnBrokerConnect(meta kgo.BrokerMetadata, took time.Durati
 		return
 	}
 	conn.login.CompareAndSwap(nil, &loginResult{err})
-	conn.c.logins.OnBrokerConnect(meta, took, netConn, cmp.Or(conn.client.Context().Err(), err))
+	conn.env.Logins.OnBrokerConnect(meta, took, netConn, cmp.Or(conn.client.Context().Err(), err))
 }
 
 // open logs in, and sends a Fetch without partitions.
@@ -92,7 +92,7 @@ func (conn *aheadConn) open() error {
 type rangeFetch struct {
 	stream  *aheadStream
 	rng     *readahead.Range
-	request *kmsg.FetchRequest
+	request timedFetch
 	plan    *fetchPlan
 	timeout time.Duration
 	conn    *aheadConn
@@ -115,7 +115,7 @@ func (conn *aheadConn) fetch(broker int32, rf *rangeFetch) error {
 	ctx, cancel := context.WithTimeout(conn.client.Context(), rf.timeout)
 	defer cancel()
 	sentAt := time.Now()
-	resp, memory, err := conn.c.sendFetch(ctx, conn.client.SeedBrokers()[0], timedFetch{rf.request, rf.plan.byName, rf.timeout})
+	resp, memory, err := rf.request.Send(ctx, conn.client.SeedBrokers()[0], conn.env.Tap)
 	received := time.Now()
 	rf.took = received.Sub(sentAt)
 	switch {
@@ -136,8 +136,8 @@ func (conn *aheadConn) fetch(broker int32, rf *rangeFetch) error {
 	}
 	lease.Buffer = memory
 	rf.lease = lease
-	r := &fetchResponse{FetchResponse: resp, plan: rf.plan, info: partition.ResponseInfo{Version: resp.Version, Broker: broker, Lease: lease, Received: received}}
-	for pr := range r.partitions {
+	r := &fetchResponse{FetchResponse: resp, Plan: rf.plan, Info: partition.ResponseInfo{Version: resp.Version, Broker: broker, Lease: lease, Received: received}}
+	for pr := range r.Partitions {
 		extent := readahead.Measure(pr.Part.RecordBatches, rf.rng.Offset)
 		// The CRC does not cover the base offset of a batch.
 		if pr.NeedsOnlyScan() && (extent.Empty() || extent.End <= pr.Part.HighWatermark) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/neighbour"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
@@ -27,7 +28,7 @@ const (
 // goroutine that opens and closes them as the neighbour.Holder allows. It runs while there are
 // any, or any are wanted.
 type aheadConns struct {
-	f      *fetcher
+	a      *readAhead
 	holder *neighbour.Holder // set once, before the first keeper starts
 	wake   chan struct{}     // of the keeper; capacity 1
 
@@ -57,12 +58,12 @@ func (cs *aheadConns) want(n int, until time.Time) {
 		cs.recurring = true
 	}
 	if start && cs.holder == nil {
-		cs.holder = cs.f.c.cfg.process.NewHolder(cs.f.c.cfg.connection.SASL)
+		cs.holder = cs.a.env.Process.NewHolder(cs.a.env.Connection.SASL)
 	}
 	cs.mu.Unlock()
 	switch {
 	case start:
-		cs.f.c.spawnIfOpen(cs.keep)
+		cs.a.env.GoIfOpen(cs.keep)
 	case more:
 		notify.Signal(cs.wake)
 	}
@@ -141,16 +142,16 @@ func (cs *aheadConns) retireAll() {
 
 // keep is the keeper's goroutine.
 func (cs *aheadConns) keep(ctx context.Context) {
-	c := cs.f.c
-	meta := c.brokerMetadata(cs.f.id)
-	cs.holder.Join(brokerAddress(meta), time.Now())
+	env := cs.a.env
+	meta := env.Broker(cs.a.broker)
+	cs.holder.Join(kgoopt.Address(meta), time.Now())
 	for {
-		limit := c.aheadConnections()
-		if ctx.Err() != nil || limit == 0 || meta.Host == "" || !sameAddress(meta, c.brokerMetadata(cs.f.id)) {
+		limit := env.Connections()
+		if ctx.Err() != nil || limit == 0 || meta.Host == "" || kgoopt.Address(meta) != kgoopt.Address(env.Broker(cs.a.broker)) {
 			cs.retireAll()
-		} else if err := cs.holder.GiveWay(c.logins.addresses(), time.Now()); err != nil {
+		} else if err := cs.holder.GiveWay(env.Logins.addresses(), time.Now()); err != nil {
 			cs.retireAll()
-			c.reportNoReadAhead(aheadGaveWay, cs.f.id, err)
+			env.reportNoReadAhead(aheadGaveWay, cs.a.broker, err)
 		}
 		for _, conn := range cs.removeUnneeded(time.Now()) {
 			conn.client.Close()
@@ -175,7 +176,7 @@ func (cs *aheadConns) keep(ctx context.Context) {
 
 // removeUnneeded removes and returns the connections to close.
 func (cs *aheadConns) removeUnneeded(now time.Time) (removed []*aheadConn) {
-	idleTimeout := min(maxAheadConnIdle, cs.f.c.cfg.connection.IdleTimeout)
+	idleTimeout := min(maxAheadConnIdle, cs.a.env.Connection.IdleTimeout)
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	closeEarly := cs.singleBacklogEndedLocked(now)
@@ -200,7 +201,7 @@ func (cs *aheadConns) singleBacklogEndedLocked(now time.Time) bool {
 	inUse := func(conn *aheadConn) bool {
 		return conn.state != connIdle || now.Sub(conn.idleSince) < firstAheadConnIdle
 	}
-	return !cs.recurring && cs.wanted == 0 && !cs.f.ahead.running.Load() && len(cs.all) > 0 && !slices.ContainsFunc(cs.all, inUse)
+	return !cs.recurring && cs.wanted == 0 && !cs.a.running.Load() && len(cs.all) > 0 && !slices.ContainsFunc(cs.all, inUse)
 }
 
 type keeperStep uint8
@@ -234,24 +235,24 @@ func (cs *aheadConns) nextStep() keeperStep {
 // open adds a connection that the holder has admitted. It logs in on another goroutine, so
 // that the keeper can give way meanwhile.
 func (cs *aheadConns) open(meta kgo.BrokerMetadata) {
-	conn, err := newAheadConn(cs.f.c, meta)
+	conn, err := newAheadConn(cs.a.env, meta)
 	if err != nil {
 		cs.holder.Refuse(err, time.Now())
-		cs.f.c.reportNoReadAhead(aheadGaveWay, cs.f.id, err)
+		cs.a.env.reportNoReadAhead(aheadGaveWay, cs.a.broker, err)
 		cs.holder.Release()
 		return
 	}
 	cs.mu.Lock()
 	cs.all = append(cs.all, conn)
 	cs.mu.Unlock()
-	cs.f.c.spawn(func(context.Context) {
-		cs.opened(conn, conn.open())
+	cs.a.env.Go(func(ctx context.Context) {
+		cs.opened(ctx, conn, conn.open())
 		notify.Signal(cs.wake)
-		cs.f.ahead.wakeup()
+		cs.a.Wakeup()
 	})
 }
 
-func (cs *aheadConns) opened(conn *aheadConn, err error) {
+func (cs *aheadConns) opened(ctx context.Context, conn *aheadConn, err error) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	switch {
@@ -259,7 +260,7 @@ func (cs *aheadConns) opened(conn *aheadConn, err error) {
 	case err == nil:
 		conn.state = connIdle
 		conn.idleSince = time.Now()
-	case cs.f.c.ctx.Err() == nil:
+	case ctx.Err() == nil:
 		cs.holder.Refuse(err, time.Now()) // the keeper then gives way
 	}
 }

@@ -59,8 +59,8 @@ const (
 // aheadRun reads ahead from one broker until the backlog ends, it stops paying, or a connection
 // fails. Only its own goroutine uses it.
 type aheadRun struct {
-	a *readAhead
-	c *Consumer
+	a   *readAhead
+	env *aheadEnv
 	// configured is the limits at the start. The run ends if UpdateFetchMaxBytes changes them.
 	configured readahead.Limits
 	limits     readahead.Limits // what the gate and the process's pool leave of them
@@ -88,17 +88,17 @@ type aheadRun struct {
 
 func newAheadRun(a *readAhead, limits readahead.Limits, pace *readahead.Pace) *aheadRun {
 	return &aheadRun{
-		a: a, c: a.f.c, configured: limits, limits: limits, pace: pace,
+		a: a, env: a.env, configured: limits, limits: limits, pace: pace,
 		responses: make(chan *rangeFetch), idleAt: time.Now().Add(aheadIdleTimeout),
 	}
 }
 
 func (r *aheadRun) run(ctx context.Context) {
-	r.c.aheadRuns.Add(1)
-	defer r.c.aheadRuns.Add(-1)
-	defer r.c.cfg.aheadPool.Leave()
+	r.env.runs.Add(1)
+	defer r.env.runs.Add(-1)
+	defer r.env.Pool.Leave()
 	r.quota = r.a.quota()
-	r.c.report.log(kgo.LogLevelDebug, "read-ahead started", "broker", r.a.f.id, "connections", r.a.conns.usable())
+	r.env.Log(kgo.LogLevelDebug, "read-ahead started", "broker", r.a.broker, "connections", r.a.conns.usable())
 	end, err := r.loop(ctx)
 	outcome := r.outcome(end)
 
@@ -117,9 +117,9 @@ func (r *aheadRun) run(ctx context.Context) {
 	}
 	r.a.endRun(r.configured, outcome, r.pace.Delivered())
 	if err != nil && outcome == readahead.Failed && ctx.Err() == nil {
-		r.c.reportNoReadAhead(aheadFailed, r.a.f.id, err)
+		r.env.reportNoReadAhead(aheadFailed, r.a.broker, err)
 	}
-	r.c.report.log(kgo.LogLevelDebug, "read-ahead ended", "broker", r.a.f.id, "outcome", outcome, "bytes", r.pace.Delivered(), "err", err)
+	r.env.Log(kgo.LogLevelDebug, "read-ahead ended", "broker", r.a.broker, "outcome", outcome, "bytes", r.pace.Delivered(), "err", err)
 }
 
 // outcome judges a run that has ended, which decides when the next may start.
@@ -178,15 +178,15 @@ func (r *aheadRun) loop(ctx context.Context) (runEnd, error) {
 func (r *aheadRun) step(now time.Time) runEnd {
 	open := r.a.conns.usable()
 	switch {
-	case r.c.aheadLimits() != r.configured:
+	case r.env.Limits() != r.configured:
 		return endStopped
 	case open == 0:
 		return endDisconnected
-	case r.a.f.failures.Load().Active():
+	case r.a.f.Failing():
 		return endRequestFailed
 	}
 	r.pace.SetOpen(open)
-	r.a.withGate(func(g *readahead.Gate) { r.limits = g.Limit(r.configured).Within(r.c.cfg.aheadPool.Share()) })
+	r.a.withGate(func(g *readahead.Gate) { r.limits = g.Limit(r.configured).Within(r.env.Pool.Share()) })
 	if r.quota.Allow(now).Suspended {
 		r.throttled = true
 	}
@@ -223,8 +223,8 @@ func (r *aheadRun) step(now time.Time) runEnd {
 // abandoned reports whether the application has stopped polling: for aheadIdleTimeout, or
 // briefly while another run of the process wanted memory.
 func (r *aheadRun) abandoned(now time.Time) bool {
-	attempts := r.c.cfg.aheadPool.JoinAttempts()
-	unpolled := now.Sub(r.c.activity.lastPoll(now))
+	attempts := r.env.Pool.JoinAttempts()
+	unpolled := now.Sub(r.env.LastPoll(now))
 	if unpolled == 0 || r.polledAt.Before(now.Add(-unpolled)) {
 		r.polledAt = now
 		r.joinAttempts = attempts
@@ -300,7 +300,7 @@ func (r *aheadRun) deliver(now time.Time) {
 		rf, extent := s.fetches[rng], rng.Extent()
 		overlap := min(extent.Bytes, extent.Estimate(s.state.Offset-extent.First))
 		ok := s.deliver(rf)
-		r.c.decodeAhead()
+		r.env.DecodeAhead()
 		r.free(rf)
 		r.pace.Used(r.limits, extent.Bytes-overlap, overlap)
 		r.a.withGate(func(g *readahead.Gate) { g.Consumed(extent.Bytes - overlap) })
@@ -363,15 +363,15 @@ func (r *aheadRun) fits(s *aheadStream, rng *readahead.Range, window int64) bool
 
 // reserve takes n bytes from the process's pool and the consumer's budget, or returns nil.
 func (r *aheadRun) reserve(n int64) *fetchbuf.Lease {
-	if !r.c.cfg.aheadPool.Acquire(n) {
+	if !r.env.Pool.Acquire(n) {
 		return nil
 	}
-	lease := r.c.budget.ReserveAhead(n)
+	lease := r.env.Budget.ReserveAhead(n)
 	if lease == nil {
-		r.c.cfg.aheadPool.Release(n)
+		r.env.Pool.Release(n)
 		return nil
 	}
-	lease.OnRelease = r.a.wakeup // polls have made room in the window
+	lease.OnRelease = r.a.Wakeup // polls have made room in the window
 	r.held += n
 	return lease
 }
@@ -379,7 +379,7 @@ func (r *aheadRun) reserve(n int64) *fetchbuf.Lease {
 func (r *aheadRun) send(conn *aheadConn, rf *rangeFetch, now time.Time) {
 	s, rng := rf.stream, rf.rng
 	rf.conn = conn
-	rf.request, rf.plan = s.request(&r.c.cfg, rng)
+	rf.request, rf.plan = s.request(r.env.Request, rng, rf.timeout)
 	s.plan.Add(rng)
 	s.fetches[rng] = rf
 	s.requestedAt = now
@@ -388,7 +388,7 @@ func (r *aheadRun) send(conn *aheadConn, rf *rangeFetch, now time.Time) {
 	r.pace.Sent(now)
 	r.quota.Charge(rng.MaxBytes, now)
 	go func() {
-		rf.err = conn.fetch(r.a.f.id, rf)
+		rf.err = conn.fetch(r.a.broker, rf)
 		r.responses <- rf
 	}()
 }
@@ -401,7 +401,7 @@ func (r *aheadRun) finish(rf *rangeFetch, now time.Time) {
 	r.quota.Received(rf.extent.Bytes, now)
 	if errors.Is(rf.err, errAheadThrottled) {
 		r.quota.Throttled(now)
-		r.c.reportNoReadAhead(aheadThrottled, r.a.f.id, rf.err)
+		r.env.reportNoReadAhead(aheadThrottled, r.a.broker, rf.err)
 	} else if rf.err != nil {
 		r.a.conns.retireAll() // the others have probably failed too
 	}
@@ -463,7 +463,7 @@ func (r *aheadRun) handle(rf *rangeFetch) runEnd {
 		r.drop(s, now.Add(aheadPartitionHold))
 	default:
 		r.lastRange = rangeEmpty
-		r.c.reportNoReadAhead(aheadFailed, r.a.f.id, errAheadEmpty)
+		r.env.reportNoReadAhead(aheadFailed, r.a.broker, errAheadEmpty)
 		r.drop(s, now.Add(aheadPartitionHold))
 	}
 	return notEnded
@@ -480,7 +480,7 @@ func (r *aheadRun) drop(s *aheadStream, notBefore time.Time) {
 	s.release(notBefore)
 	r.interrupted = s.state.Offset < s.end || s.plan.Len() > 0
 	r.streams = slices.DeleteFunc(r.streams, func(other *aheadStream) bool { return other == s })
-	r.a.f.wakeup()
+	r.a.f.Wakeup()
 }
 
 // discard frees a range that was requested in vain.
@@ -493,7 +493,7 @@ func (r *aheadRun) discard(rf *rangeFetch) {
 func (r *aheadRun) free(rf *rangeFetch) {
 	delete(rf.stream.fetches, rf.rng)
 	r.held -= rf.rng.MaxBytes
-	r.c.cfg.aheadPool.Release(rf.rng.MaxBytes)
+	r.env.Pool.Release(rf.rng.MaxBytes)
 	if rf.lease != nil {
 		rf.lease.Release()
 	}

@@ -3,8 +3,6 @@ package rcconsumer
 import (
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 	"example.com/readcommitted/rcconsumer/internal/partition"
@@ -72,15 +70,15 @@ func (s *aheadStream) next(l readahead.Limits, a readahead.Allowance) *readahead
 const rangeMaxWait = 500 * time.Millisecond
 
 // request builds the Fetch for a range. It uses no fetch session.
-func (s *aheadStream) request(cfg *config, r *readahead.Range) (*kmsg.FetchRequest, *fetchPlan) {
+func (s *aheadStream) request(o requestOptions, r *readahead.Range, timeout time.Duration) (timedFetch, *fetchPlan) {
 	target := s.hold.Target
 	target.Offset = r.Offset
 	target.OmitRack = s.state.OmitRack
 	pl := new(fetchPlan)
-	pl.add(target)
+	pl.Add(target)
 	size := fetchsched.Limit[int64]{Value: r.MaxBytes}
 	limits := fetchsched.Request{MaxWait: fetchsched.Limit[time.Duration]{Value: rangeMaxWait}, MinBytes: 1, MaxBytes: size, PartitionBytes: size}
-	return pl.request(cfg, nil, &limits), pl
+	return pl.Request(o, nil, &limits, timeout), pl
 }
 
 // deliver moves a cached range to the partition's buffer. It returns false if the range was not used up.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"strconv"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -113,4 +114,9 @@ func (s seedHook) OnBrokerE2E(_ kgo.BrokerMetadata, k int16, e kgo.BrokerE2E) {
 
 func (s seedHook) OnBrokerThrottle(_ kgo.BrokerMetadata, d time.Duration, after bool) {
 	s.to.OnBrokerThrottle(s.broker, d, after)
+}
+
+// Address returns the address that kgo dials.
+func Address(meta kgo.BrokerMetadata) string {
+	return net.JoinHostPort(meta.Host, strconv.Itoa(int(meta.Port)))
 }

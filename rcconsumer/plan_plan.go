@@ -1,0 +1,60 @@
+package rcconsumer
+
+import (
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/partition"
+
+	"example.com/readcommitted/rcconsumer/internal/fetchsched"
+	"example.com/readcommitted/rcconsumer/internal/topicid"
+)
+
+// fetchPlan describes the next Fetch request.
+type fetchPlan struct {
+	fetchsched.Plan
+	Targets  []partition.Target // the partitions that Plan has selected
+	omitRack bool               // keeps the leader from redirecting to a follower
+	ByName   bool               // a topic ID is unknown
+}
+
+// Add adds a partition that Plan has selected.
+func (pl *fetchPlan) Add(t partition.Target) {
+	if pl.Probe() {
+		*pl = fetchPlan{Plan: pl.Plan}
+	}
+	pl.omitRack = pl.omitRack || t.OmitRack
+	pl.ByName = pl.ByName || t.TopicID == topicid.None
+	pl.Targets = append(pl.Targets, t)
+}
+
+// PreferLag reorders the plan by kgo.ConsumePreferringLagFn. Topics and partitions
+// that fn does not return follow the others, in their previous order.
+func (pl *fetchPlan) PreferLag(fn kgo.PreferLagFn) {
+	if fn == nil {
+		return
+	}
+	var topics []string
+	partitions := make(map[string][]int32)
+	lag := make(map[string]map[int32]int64)
+	for _, target := range pl.Targets {
+		k := target.Partition.Key()
+		if lag[k.Topic] == nil {
+			lag[k.Topic] = make(map[int32]int64)
+			topics = append(topics, k.Topic)
+		}
+		lag[k.Topic][k.Partition] = target.Lag
+		partitions[k.Topic] = append(partitions[k.Topic], k.Partition)
+	}
+	firstTopics, firstPartitions := fn(lag, topics, partitions)
+	rank := make(map[partition.Key]int, len(pl.Targets))
+	for _, topic := range slices.Concat(firstTopics, topics) {
+		for _, id := range slices.Concat(firstPartitions[topic], partitions[topic]) {
+			if k := (partition.Key{Topic: topic, Partition: id}); rank[k] == 0 {
+				rank[k] = len(rank) + 1
+			}
+		}
+	}
+	slices.SortStableFunc(pl.Targets, func(a, b partition.Target) int { return rank[a.Partition.Key()] - rank[b.Partition.Key()] })
+}
