@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/rcconsumer/internal/fetchplan"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/neighbour"
 	"example.com/readcommitted/rcconsumer/internal/partition"
@@ -75,8 +76,8 @@ type config struct {
 	optionSource *kgo.Client // never started; serves OptValues
 }
 
-func (c *config) requestOptions() requestOptions {
-	return requestOptions{Rack: c.rack, ReadUncommitted: c.readUncommitted}
+func (c *config) requestOptions() fetchplan.Options {
+	return fetchplan.Options{Rack: c.rack, ReadUncommitted: c.readUncommitted}
 }
 
 // splitOptions separates this package's options from kgo's.

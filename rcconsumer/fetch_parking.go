@@ -3,6 +3,7 @@ package rcconsumer
 import (
 	"time"
 
+	"example.com/readcommitted/rcconsumer/internal/fetchplan"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 	"example.com/readcommitted/rcconsumer/internal/partition"
 )
@@ -10,7 +11,7 @@ import (
 // parkedPartition is an idle partition that the fetch session has, and that plans and responses skip.
 type parkedPartition struct {
 	f      *fetcher
-	key    responseKey
+	key    fetchplan.Key
 	target partition.Target // as the broker has it
 }
 
@@ -22,7 +23,7 @@ type parkedSet struct {
 	emptyAt   time.Time          // the latest such response without records
 
 	// Used only by the run goroutine. A change of the last three unparks all partitions.
-	byKey     map[responseKey]*parkedPartition
+	byKey     map[fetchplan.Key]*parkedPartition
 	version   int16            // of the responses
 	limits    partition.Limits // of the requests
 	expiresAt time.Time        // the first deadline of a read replica; zero if none
@@ -30,7 +31,7 @@ type parkedSet struct {
 
 // Park implements partition.Fetcher. The run goroutine calls it, while it handles a response.
 func (f *fetcher) Park(target partition.Target, version int16, replicaDeadline time.Time) partition.Parking {
-	key := keyOfTarget(version, &target)
+	key := fetchplan.KeyOfTarget(version, &target)
 	if f.parked.byKey[key] != nil { // an earlier assignment of the partition is being closed
 		return nil
 	}
@@ -95,14 +96,14 @@ func (f *fetcher) takeUnparkedLocked() []*parkedPartition {
 
 // unparkListed adds the parked partitions that an incremental response lists to its plan,
 // and those that were unparked while it was in flight.
-func (f *fetcher) unparkListed(r *fetchResponse) {
+func (f *fetcher) unparkListed(r *fetchplan.Response) {
 	if r.Version != f.parked.version {
 		f.unparkAll()
 		f.parked.version = r.Version
 	}
 	for _, t := range r.Topics {
 		for i := range t.Partitions {
-			if pp := f.parked.byKey[keyInResponse(r.Version, t.Topic, t.TopicID, t.Partitions[i].Partition)]; pp != nil {
+			if pp := f.parked.byKey[fetchplan.KeyInResponse(r.Version, t.Topic, t.TopicID, t.Partitions[i].Partition)]; pp != nil {
 				pp.target.Partition.Unpark()
 			}
 		}

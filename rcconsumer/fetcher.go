@@ -16,8 +16,10 @@ import (
 
 	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/recycle"
+	"example.com/readcommitted/rcconsumer/internal/aheadfetch"
 	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
+	"example.com/readcommitted/rcconsumer/internal/fetchplan"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 	"example.com/readcommitted/rcconsumer/internal/fetchsession"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
@@ -55,7 +57,7 @@ type fetcher struct {
 	// in the second if it is only for live partitions.
 	buffered, bufferedLive bufferedResponses
 
-	ahead *readAhead
+	ahead *aheadfetch.Reader
 	pacer pacer
 
 	// The rest is used only by the run goroutine.
@@ -70,8 +72,8 @@ type fetcher struct {
 }
 
 func newFetcher(c *Consumer, id int32) *fetcher {
-	f := &fetcher{c: c, id: id, wake: make(chan struct{}, 1), parked: parkedSet{byKey: make(map[responseKey]*parkedPartition)}}
-	f.ahead = newReadAhead(&c.aheadEnv, id, f)
+	f := &fetcher{c: c, id: id, wake: make(chan struct{}, 1), parked: parkedSet{byKey: make(map[fetchplan.Key]*parkedPartition)}}
+	f.ahead = aheadfetch.New(&c.aheadEnv, id, f)
 	f.pacer.c = c
 	return f
 }
@@ -237,7 +239,7 @@ func (f *fetcher) unreserve(lease *fetchbuf.Lease) {
 
 // send sends one request and handles its response. seen is the changes that the plan includes.
 func (f *fetcher) send(
-	ctx context.Context, pl *fetchPlan, req *fetchsched.Request, seen fetchsched.Changes, lease *fetchbuf.Lease,
+	ctx context.Context, pl *fetchplan.Plan, req *fetchsched.Request, seen fetchsched.Changes, lease *fetchbuf.Lease,
 ) (result fetchsched.Result, err error) {
 	pl.PreferLag(f.c.cfg.preferLag)
 	ctx = f.longPolls.begin(ctx, req, seen)
@@ -271,11 +273,11 @@ func (f *fetcher) send(
 	lease.Buffer = memory
 	f.countBuffered(lease, pl.Scope())
 	defer lease.Release()
-	err = f.receive(&fetchResponse{
+	err = f.receive(&fetchplan.Response{
 		FetchResponse: resp, Plan: pl, Incremental: session != nil && !session.IsFull(),
 		Info: partition.ResponseInfo{
 			Version: resp.Version, Fetcher: f, Broker: f.id, Lease: lease, MaxBytes: req.MaxBytes.Value, Probe: pl.Probe(),
-			Received: result.EndedAt, TotalBytes: recordBytes(resp), OthersTurns: f.c.othersTurns(),
+			Received: result.EndedAt, TotalBytes: fetchplan.RecordBytes(resp), OthersTurns: f.c.othersTurns(),
 			AheadLimits: f.c.aheadLimits(), KnownBrokers: f.c.listedBrokers(),
 		},
 	}, &result)
@@ -286,7 +288,7 @@ func (f *fetcher) send(
 }
 
 // receive handles a response that fits the budget, and completes its result.
-func (f *fetcher) receive(r *fetchResponse, result *fetchsched.Result) error {
+func (f *fetcher) receive(r *fetchplan.Response, result *fetchsched.Result) error {
 	if err := kerr.ErrorForCode(r.ErrorCode); err != nil {
 		result.Outcome = fetchsched.Rejected
 		if f.session.Reset(err) {
@@ -309,7 +311,7 @@ func (f *fetcher) receive(r *fetchResponse, result *fetchsched.Result) error {
 	return nil
 }
 
-func (f *fetcher) roundTrip(ctx context.Context, req timedFetch, wait time.Duration) (*kmsg.FetchResponse, *recycle.Buffer, error) {
+func (f *fetcher) roundTrip(ctx context.Context, req fetchplan.Request, wait time.Duration) (*kmsg.FetchResponse, *recycle.Buffer, error) {
 	defer f.longPolls.end()
 	f.beginRequest(wait)
 	defer f.endRequest()
@@ -349,7 +351,7 @@ const (
 
 // sessionFor returns the fetch session if the plan qualifies for it, or nil. A
 // sessionless request does not affect an existing session.
-func (f *fetcher) sessionFor(pl *fetchPlan) *fetchsession.Session {
+func (f *fetcher) sessionFor(pl *fetchplan.Plan) *fetchsession.Session {
 	if pl.ByName || pl.Probe() || f.c.cfg.noSessions || !f.session.ShouldUse(len(pl.Targets), time.Now()) {
 		return nil
 	}
@@ -358,7 +360,7 @@ func (f *fetcher) sessionFor(pl *fetchPlan) *fetchsession.Session {
 
 // updateSession advances the fetch session. It starts over if the broker's state of a
 // partition is unknown.
-func (f *fetcher) updateSession(pl *fetchPlan, resp *kmsg.FetchResponse) {
+func (f *fetcher) updateSession(pl *fetchplan.Plan, resp *kmsg.FetchResponse) {
 	throttled := resp.ThrottleMillis > 0
 	if (!throttled || f.session.IsFull()) && slices.ContainsFunc(pl.Targets, func(t partition.Target) bool { return !t.Handled }) {
 		f.session.Discard(resp)

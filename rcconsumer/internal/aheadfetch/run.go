@@ -1,4 +1,4 @@
-package rcconsumer
+package aheadfetch
 
 import (
 	"cmp"
@@ -56,11 +56,11 @@ const (
 	rangeEmpty                 // as from tiered storage that is overloaded
 )
 
-// aheadRun reads ahead from one broker until the backlog ends, it stops paying, or a connection
+// run reads ahead from one broker until the backlog ends, it stops paying, or a connection
 // fails. Only its own goroutine uses it.
-type aheadRun struct {
-	a   *readAhead
-	env *aheadEnv
+type run struct {
+	a   *Reader
+	env *Env
 	// configured is the limits at the start. The run ends if UpdateFetchMaxBytes changes them.
 	configured readahead.Limits
 	limits     readahead.Limits // what the gate and the process's pool leave of them
@@ -72,7 +72,7 @@ type aheadRun struct {
 	responses chan *rangeFetch
 	requests  int
 	// streams holds the valid streams. One that has delivered a range moves to the end.
-	streams []*aheadStream
+	streams []*stream
 	// held is the MaxBytes of all ranges in flight or cached, which the pool has granted.
 	// inFlight is the part in flight.
 	held, inFlight int64
@@ -86,14 +86,14 @@ type aheadRun struct {
 	lastRange   rangeResult
 }
 
-func newAheadRun(a *readAhead, limits readahead.Limits, pace *readahead.Pace) *aheadRun {
-	return &aheadRun{
+func newRun(a *Reader, limits readahead.Limits, pace *readahead.Pace) *run {
+	return &run{
 		a: a, env: a.env, configured: limits, limits: limits, pace: pace,
 		responses: make(chan *rangeFetch), idleAt: time.Now().Add(aheadIdleTimeout),
 	}
 }
 
-func (r *aheadRun) run(ctx context.Context) {
+func (r *run) main(ctx context.Context) {
 	r.env.runs.Add(1)
 	defer r.env.runs.Add(-1)
 	defer r.env.Pool.Leave()
@@ -123,7 +123,7 @@ func (r *aheadRun) run(ctx context.Context) {
 }
 
 // outcome judges a run that has ended, which decides when the next may start.
-func (r *aheadRun) outcome(end runEnd) readahead.Outcome {
+func (r *run) outcome(end runEnd) readahead.Outcome {
 	switch {
 	case end == endRequestFailed:
 		return readahead.Failed
@@ -142,7 +142,7 @@ func (r *aheadRun) outcome(end runEnd) readahead.Outcome {
 	}
 }
 
-func (r *aheadRun) phase() runPhase {
+func (r *run) phase() runPhase {
 	switch {
 	case r.throttled:
 		return runThrottled
@@ -154,7 +154,7 @@ func (r *aheadRun) phase() runPhase {
 }
 
 // loop returns the end of the run, and the failure of a connection, if any.
-func (r *aheadRun) loop(ctx context.Context) (runEnd, error) {
+func (r *run) loop(ctx context.Context) (runEnd, error) {
 	ticker := time.NewTicker(aheadYieldTimeout / 2) // for timeouts, the quota, and memory that others have freed
 	defer ticker.Stop()
 	for {
@@ -175,7 +175,7 @@ func (r *aheadRun) loop(ctx context.Context) (runEnd, error) {
 }
 
 // step delivers and requests ranges.
-func (r *aheadRun) step(now time.Time) runEnd {
+func (r *run) step(now time.Time) runEnd {
 	open := r.a.conns.usable()
 	switch {
 	case r.env.Limits() != r.configured:
@@ -222,7 +222,7 @@ func (r *aheadRun) step(now time.Time) runEnd {
 
 // abandoned reports whether the application has stopped polling: for aheadIdleTimeout, or
 // briefly while another run of the process wanted memory.
-func (r *aheadRun) abandoned(now time.Time) bool {
+func (r *run) abandoned(now time.Time) bool {
 	attempts := r.env.Pool.JoinAttempts()
 	unpolled := now.Sub(r.env.LastPoll(now))
 	if unpolled == 0 || r.polledAt.Before(now.Add(-unpolled)) {
@@ -233,7 +233,7 @@ func (r *aheadRun) abandoned(now time.Time) bool {
 }
 
 // evict drops the delivered ranges too. The fetcher then buffers as little as without read-ahead.
-func (r *aheadRun) evict() {
+func (r *run) evict() {
 	for _, s := range r.streams {
 		evicted := s.hold.Evict(r.configured.MinBacklog())
 		r.a.withGate(func(g *readahead.Gate) { g.Dropped(evicted) })
@@ -241,7 +241,7 @@ func (r *aheadRun) evict() {
 }
 
 // adopt takes the streams that the fetcher has handed over.
-func (r *aheadRun) adopt(open int) {
+func (r *run) adopt(open int) {
 	l := r.limits
 	l.Connections = min(l.Connections, open)
 	limit := l.Partitions()
@@ -252,7 +252,7 @@ func (r *aheadRun) adopt(open int) {
 }
 
 // checkWork ends a run that has nothing to wait for. limited is set if it waits for a quota.
-func (r *aheadRun) checkWork(limited bool, now time.Time) runEnd {
+func (r *run) checkWork(limited bool, now time.Time) runEnd {
 	if len(r.streams) == 0 { // the fetcher may hand over more after its response
 		return drainedUnless(!r.interrupted && r.phase() == runReading && r.a.backlogLeft.Load() && now.Before(r.idleAt))
 	}
@@ -260,7 +260,7 @@ func (r *aheadRun) checkWork(limited bool, now time.Time) runEnd {
 		return notEnded
 	}
 	// Nothing could be requested. Only a poll would change that, if it had records to take.
-	unpaused := slices.ContainsFunc(r.streams, func(s *aheadStream) bool { return !s.paused() })
+	unpaused := slices.ContainsFunc(r.streams, func(s *stream) bool { return !s.paused() })
 	if unpaused && r.queued() == 0 || !now.Before(r.idleAt) {
 		return endUnused
 	}
@@ -275,7 +275,7 @@ func drainedUnless(waits bool) runEnd {
 }
 
 // queued returns the bytes of the streams that a poll can take.
-func (r *aheadRun) queued() (n int64) {
+func (r *run) queued() (n int64) {
 	for _, s := range r.streams {
 		if !s.paused() {
 			n += s.state.Queued
@@ -285,7 +285,7 @@ func (r *aheadRun) queued() (n int64) {
 }
 
 // deliver moves cached ranges to their partitions' buffers, as far as these have room.
-func (r *aheadRun) deliver(now time.Time) {
+func (r *run) deliver(now time.Time) {
 	for i := 0; i < len(r.streams); {
 		s := r.streams[i]
 		r.discardUseless(s)
@@ -313,7 +313,7 @@ func (r *aheadRun) deliver(now time.Time) {
 	}
 }
 
-func (r *aheadRun) discardUseless(s *aheadStream) {
+func (r *run) discardUseless(s *stream) {
 	for {
 		rng := s.plan.TakeUseless(s.state.Offset, 4*r.configured.Window)
 		if rng == nil {
@@ -327,7 +327,7 @@ func (r *aheadRun) discardUseless(s *aheadStream) {
 
 // request gives each idle connection the most urgent range. It returns true if the rate that
 // stays below a quota holds a range back.
-func (r *aheadRun) request(allowance readahead.Allowance, now time.Time) (limited bool) {
+func (r *run) request(allowance readahead.Allowance, now time.Time) (limited bool) {
 	for r.requests < allowance.Connections && r.inFlight < allowance.InFlight && !r.pace.AwaitsFirstRound() {
 		s, rng := r.mostUrgent(allowance)
 		if rng == nil || !r.fits(s, rng, allowance.Window) {
@@ -356,13 +356,13 @@ func (r *aheadRun) request(allowance readahead.Allowance, now time.Time) (limite
 
 // fits reports whether the window has room for a range. One without which the application would
 // get nothing always fits.
-func (r *aheadRun) fits(s *aheadStream, rng *readahead.Range, window int64) bool {
+func (r *run) fits(s *stream, rng *readahead.Range, window int64) bool {
 	queued := r.queued()
 	return r.held+queued+rng.MaxBytes <= window || queued == 0 && (r.held == 0 || rng.Blocks(s.state.Offset))
 }
 
 // reserve takes n bytes from the process's pool and the consumer's budget, or returns nil.
-func (r *aheadRun) reserve(n int64) *fetchbuf.Lease {
+func (r *run) reserve(n int64) *fetchbuf.Lease {
 	if !r.env.Pool.Acquire(n) {
 		return nil
 	}
@@ -376,7 +376,7 @@ func (r *aheadRun) reserve(n int64) *fetchbuf.Lease {
 	return lease
 }
 
-func (r *aheadRun) send(conn *aheadConn, rf *rangeFetch, now time.Time) {
+func (r *run) send(conn *connection, rf *rangeFetch, now time.Time) {
 	s, rng := rf.stream, rf.rng
 	rf.conn = conn
 	rf.request, rf.plan = s.request(r.env.Request, rng, rf.timeout)
@@ -394,7 +394,7 @@ func (r *aheadRun) send(conn *aheadConn, rf *rangeFetch, now time.Time) {
 }
 
 // finish records that a range is no longer in flight.
-func (r *aheadRun) finish(rf *rangeFetch, now time.Time) {
+func (r *run) finish(rf *rangeFetch, now time.Time) {
 	r.requests--
 	r.inFlight -= rf.rng.MaxBytes
 	r.a.received(now)
@@ -410,7 +410,7 @@ func (r *aheadRun) finish(rf *rangeFetch, now time.Time) {
 
 // mostUrgent returns the next range of the stream that needs one most, or nil. So while each
 // connection can have its own partition, no offset is guessed.
-func (r *aheadRun) mostUrgent(allowance readahead.Allowance) (stream *aheadStream, rng *readahead.Range) {
+func (r *run) mostUrgent(allowance readahead.Allowance) (urgent *stream, rng *readahead.Range) {
 	for _, s := range r.streams {
 		next := s.next(r.limits, allowance)
 		if next == nil || r.phase() == runSpent && next.Kind != readahead.Gap {
@@ -418,18 +418,18 @@ func (r *aheadRun) mostUrgent(allowance readahead.Allowance) (stream *aheadStrea
 		}
 		if rng == nil || cmp.Or(
 			cmp.Compare(next.Kind, rng.Kind),
-			cmp.Compare(s.plan.Len(), stream.plan.Len()),
-			s.requestedAt.Compare(stream.requestedAt),
+			cmp.Compare(s.plan.Len(), urgent.plan.Len()),
+			s.requestedAt.Compare(urgent.requestedAt),
 		) < 0 {
-			stream = s
+			urgent = s
 			rng = next
 		}
 	}
-	return stream, rng
+	return urgent, rng
 }
 
 // dropFinished returns the partitions that need no further range.
-func (r *aheadRun) dropFinished() {
+func (r *run) dropFinished() {
 	for _, s := range slices.Clone(r.streams) {
 		if s.plan.Len() == 0 && (s.state.Offset >= s.end || r.phase() == runSpent) {
 			r.drop(s, time.Time{})
@@ -438,7 +438,7 @@ func (r *aheadRun) dropFinished() {
 }
 
 // handle applies the response to a range.
-func (r *aheadRun) handle(rf *rangeFetch) runEnd {
+func (r *run) handle(rf *rangeFetch) runEnd {
 	now := time.Now()
 	gaveWay := r.a.conns.usable() == 0
 	r.finish(rf, now)
@@ -470,7 +470,7 @@ func (r *aheadRun) handle(rf *rangeFetch) runEnd {
 }
 
 // drop returns a partition to the fetcher, and discards its cached ranges.
-func (r *aheadRun) drop(s *aheadStream, notBefore time.Time) {
+func (r *run) drop(s *stream, notBefore time.Time) {
 	for _, rf := range s.fetches {
 		if rf.cached {
 			s.unused += rf.extent.Bytes
@@ -479,18 +479,18 @@ func (r *aheadRun) drop(s *aheadStream, notBefore time.Time) {
 	}
 	s.release(notBefore)
 	r.interrupted = s.state.Offset < s.end || s.plan.Len() > 0
-	r.streams = slices.DeleteFunc(r.streams, func(other *aheadStream) bool { return other == s })
+	r.streams = slices.DeleteFunc(r.streams, func(other *stream) bool { return other == s })
 	r.a.f.Wakeup()
 }
 
 // discard frees a range that was requested in vain.
-func (r *aheadRun) discard(rf *rangeFetch) {
+func (r *run) discard(rf *rangeFetch) {
 	r.a.withGate(func(g *readahead.Gate) { g.Dropped(rf.rng.MaxBytes) })
 	r.free(rf)
 }
 
 // free releases the run's hold on the memory of a range that is not in flight.
-func (r *aheadRun) free(rf *rangeFetch) {
+func (r *run) free(rf *rangeFetch) {
 	delete(rf.stream.fetches, rf.rng)
 	r.held -= rf.rng.MaxBytes
 	r.env.Pool.Release(rf.rng.MaxBytes)

@@ -1,4 +1,6 @@
-package rcconsumer
+// Package fetchplan holds the partitions of one Fetch. It builds and sends their request, and matches
+// the response to them. Fetchers and read-ahead share it.
+package fetchplan
 
 import (
 	"slices"
@@ -11,8 +13,8 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
-// fetchPlan describes the next Fetch request.
-type fetchPlan struct {
+// Plan describes the next Fetch request.
+type Plan struct {
 	fetchsched.Plan
 	Targets  []partition.Target // the partitions that Plan has selected
 	omitRack bool               // keeps the leader from redirecting to a follower
@@ -20,9 +22,9 @@ type fetchPlan struct {
 }
 
 // Add adds a partition that Plan has selected.
-func (pl *fetchPlan) Add(t partition.Target) {
+func (pl *Plan) Add(t partition.Target) {
 	if pl.Probe() {
-		*pl = fetchPlan{Plan: pl.Plan}
+		*pl = Plan{Plan: pl.Plan}
 	}
 	pl.omitRack = pl.omitRack || t.OmitRack
 	pl.ByName = pl.ByName || t.TopicID == topicid.None
@@ -31,7 +33,7 @@ func (pl *fetchPlan) Add(t partition.Target) {
 
 // PreferLag reorders the plan by kgo.ConsumePreferringLagFn. Topics and partitions
 // that fn does not return follow the others, in their previous order.
-func (pl *fetchPlan) PreferLag(fn kgo.PreferLagFn) {
+func (pl *Plan) PreferLag(fn kgo.PreferLagFn) {
 	if fn == nil {
 		return
 	}

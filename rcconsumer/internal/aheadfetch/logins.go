@@ -1,4 +1,4 @@
-package rcconsumer
+package aheadfetch
 
 import (
 	"net"
@@ -14,39 +14,39 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/neighbour"
 )
 
-// loginReporter reports the logins of a consumer's kgo clients to the process, so that all
+// Logins reports the logins of a consumer's kgo clients to the process, so that all
 // read-ahead can give way to them.
-type loginReporter struct {
+type Logins struct {
 	process *neighbour.Process
 
 	mu     sync.Mutex
 	dialed []string // distinct addresses; only appended to
 }
 
-func newLoginReporter(process *neighbour.Process) *loginReporter {
-	return &loginReporter{process: process}
+func NewLogins(process *neighbour.Process) *Logins {
+	return &Logins{process: process}
 }
 
 // Options returns the options that make a client report. They must follow the application's,
 // whose logger is given.
-func (l *loginReporter) Options(logger kgo.Logger) []kgo.Opt {
+func (l *Logins) Options(logger kgo.Logger) []kgo.Opt {
 	return []kgo.Opt{kgo.WithHooks(l), kgo.WithLogger(kgoopt.DialLogger{Next: logger, Enabled: l.process.HasHolders, OnDial: l.begin})}
 }
 
-func (l *loginReporter) begin(address string) {
+func (l *Logins) begin(address string) {
 	l.remember(address)
 	l.process.BeginLogin(address, time.Now())
 }
 
 // OnBrokerConnect implements kgo.HookBrokerConnect.
-func (l *loginReporter) OnBrokerConnect(meta kgo.BrokerMetadata, took time.Duration, _ net.Conn, err error) {
+func (l *Logins) OnBrokerConnect(meta kgo.BrokerMetadata, took time.Duration, _ net.Conn, err error) {
 	address := kgoopt.Address(meta)
 	login := neighbour.Login{Took: took, Err: err, Cancelled: monitor.IsAbandonedLogin(err), Rejected: broker.IsSASL(err)}
 	l.remember(address)
 	l.process.EndLogin(address, login, time.Now())
 }
 
-func (l *loginReporter) remember(address string) {
+func (l *Logins) remember(address string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !slices.Contains(l.dialed, address) {
@@ -56,7 +56,7 @@ func (l *loginReporter) remember(address string) {
 
 // addresses returns the seeds and brokers that the consumer has dialed. The caller must not
 // modify the slice.
-func (l *loginReporter) addresses() []string {
+func (l *Logins) addresses() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.dialed

@@ -1,16 +1,17 @@
-package rcconsumer
+package aheadfetch
 
 import (
 	"time"
 
 	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/rcconsumer/internal/fetchplan"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/readahead"
 )
 
-// aheadStream is one partition of a run. Only the run's goroutine uses it.
-type aheadStream struct {
+// stream is one partition of a run. Only the run's goroutine uses it.
+type stream struct {
 	hold *partition.Stream
 	plan readahead.Plan
 	// fetches has an entry for each range in plan.
@@ -27,12 +28,12 @@ type aheadStream struct {
 	pausedSince time.Time             // zero unless the partition was paused at the latest refresh
 }
 
-func newAheadStream(hold *partition.Stream) *aheadStream {
-	return &aheadStream{hold: hold, end: hold.End, plan: readahead.NewPlan(hold.Sample), fetches: make(map[*readahead.Range]*rangeFetch)}
+func newStream(hold *partition.Stream) *stream {
+	return &stream{hold: hold, end: hold.End, plan: readahead.NewPlan(hold.Sample), fetches: make(map[*readahead.Range]*rangeFetch)}
 }
 
 // refresh copies the partition's state, and reports whether the stream is valid.
-func (s *aheadStream) refresh(l readahead.Limits, now time.Time) bool {
+func (s *stream) refresh(l readahead.Limits, now time.Time) bool {
 	s.state = s.hold.State(now)
 	if s.plan.Estimate(s.state.End-s.end) >= l.Range {
 		s.end = s.state.End
@@ -46,11 +47,11 @@ func (s *aheadStream) refresh(l readahead.Limits, now time.Time) bool {
 	return s.state.Valid
 }
 
-func (s *aheadStream) paused() bool { return !s.pausedSince.IsZero() }
+func (s *stream) paused() bool { return !s.pausedSince.IsZero() }
 
 // next returns the next range to request, or nil. Until the application has consumed records of
 // the partition, it gets one at a time.
-func (s *aheadStream) next(l readahead.Limits, a readahead.Allowance) *readahead.Range {
+func (s *stream) next(l readahead.Limits, a readahead.Allowance) *readahead.Range {
 	if s.paused() || !s.state.Earned && (s.plan.Len() > 0 || s.state.Queued > 0) {
 		return nil
 	}
@@ -70,11 +71,11 @@ func (s *aheadStream) next(l readahead.Limits, a readahead.Allowance) *readahead
 const rangeMaxWait = 500 * time.Millisecond
 
 // request builds the Fetch for a range. It uses no fetch session.
-func (s *aheadStream) request(o requestOptions, r *readahead.Range, timeout time.Duration) (timedFetch, *fetchPlan) {
+func (s *stream) request(o fetchplan.Options, r *readahead.Range, timeout time.Duration) (fetchplan.Request, *fetchplan.Plan) {
 	target := s.hold.Target
 	target.Offset = r.Offset
 	target.OmitRack = s.state.OmitRack
-	pl := new(fetchPlan)
+	pl := new(fetchplan.Plan)
 	pl.Add(target)
 	size := fetchsched.Limit[int64]{Value: r.MaxBytes}
 	limits := fetchsched.Request{MaxWait: fetchsched.Limit[time.Duration]{Value: rangeMaxWait}, MinBytes: 1, MaxBytes: size, PartitionBytes: size}
@@ -82,7 +83,7 @@ func (s *aheadStream) request(o requestOptions, r *readahead.Range, timeout time
 }
 
 // deliver moves a cached range to the partition's buffer. It returns false if the range was not used up.
-func (s *aheadStream) deliver(rf *rangeFetch) (ok bool) {
+func (s *stream) deliver(rf *rangeFetch) (ok bool) {
 	rf.response.Scanner = pass.GetScanner()
 	defer pass.PutScanner(rf.response.Scanner)
 	s.state, ok = s.hold.Deliver(&rf.response, rf.rng.Extent(), s.state.Offset)
@@ -91,7 +92,7 @@ func (s *aheadStream) deliver(rf *rangeFetch) (ok bool) {
 
 // release returns the partition to the fetcher, which does not hand it over again before
 // notBefore.
-func (s *aheadStream) release(notBefore time.Time) {
+func (s *stream) release(notBefore time.Time) {
 	s.dropped = true
 	s.hold.Return(s.unused, notBefore)
 }

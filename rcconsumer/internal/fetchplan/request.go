@@ -1,4 +1,4 @@
-package rcconsumer
+package fetchplan
 
 import (
 	"context"
@@ -16,21 +16,21 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/fetchsession"
 )
 
-// requestOptions holds the consumer's options that every Fetch has.
-type requestOptions struct {
+// Options holds the consumer's options that every Fetch has.
+type Options struct {
 	Rack            string
 	ReadUncommitted bool
 }
 
-// timedFetch is a Fetch whose read timeout does not depend on its max wait.
-type timedFetch struct {
+// Request is a Fetch whose read timeout does not depend on its max wait.
+type Request struct {
 	*kmsg.FetchRequest
 	byName  bool          // a topic ID is unknown
 	timeout time.Duration // kgo adds it to RequestTimeoutOverhead
 }
 
 // MaxVersion implements kmsg.Request.
-func (f timedFetch) MaxVersion() int16 {
+func (f Request) MaxVersion() int16 {
 	if f.byName {
 		return partition.MaxVersionWithoutIDs
 	}
@@ -38,13 +38,13 @@ func (f timedFetch) MaxVersion() int16 {
 }
 
 // Timeout implements kmsg.TimeoutRequest.
-func (f timedFetch) Timeout() int32 { return int32(min(f.timeout.Milliseconds(), math.MaxInt32)) }
+func (f Request) Timeout() int32 { return int32(min(f.timeout.Milliseconds(), math.MaxInt32)) }
 
 // SetTimeout only completes kmsg.TimeoutRequest.
-func (timedFetch) SetTimeout(int32) {}
+func (Request) SetTimeout(int32) {}
 
 // Request builds a Fetch. session may be nil. kgo adds timeout to its RequestTimeoutOverhead.
-func (pl *fetchPlan) Request(o requestOptions, session *fetchsession.Session, limits *fetchsched.Request, timeout time.Duration) timedFetch {
+func (pl *Plan) Request(o Options, session *fetchsession.Session, limits *fetchsched.Request, timeout time.Duration) Request {
 	req := kmsg.NewPtrFetchRequest()
 	req.MaxWaitMillis = int32(limits.MaxWait.Value.Milliseconds())
 	req.MinBytes = int32(limits.MinBytes)
@@ -89,14 +89,14 @@ func (pl *fetchPlan) Request(o requestOptions, session *fetchsession.Session, li
 		}
 		req.Topics[at].Partitions = append(req.Topics[at].Partitions, p)
 	}
-	return timedFetch{req, pl.ByName, timeout}
+	return Request{req, pl.ByName, timeout}
 }
 
 // Send uses a kgo client's single fetch connection to the broker. A broker serves a
 // connection's requests one at a time, so callers keep only one Fetch in flight
 // on it. Cancelling ctx closes the connection. tap may be nil. The buffer is nil unless the
 // response is in reusable memory.
-func (f timedFetch) Send(ctx context.Context, to kmsg.Requestor, tap *fetchtap.Tap) (*kmsg.FetchResponse, *recycle.Buffer, error) {
+func (f Request) Send(ctx context.Context, to kmsg.Requestor, tap *fetchtap.Tap) (*kmsg.FetchResponse, *recycle.Buffer, error) {
 	if tap != nil {
 		return tap.Fetch(ctx, to, f)
 	}

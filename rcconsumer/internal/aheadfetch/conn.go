@@ -1,4 +1,4 @@
-package rcconsumer
+package aheadfetch
 
 import (
 	"cmp"
@@ -13,21 +13,22 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
+	"example.com/readcommitted/rcconsumer/internal/fetchplan"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/readahead"
 )
 
-// aheadConn is one extra connection. kgo has one Fetch connection per broker and cannot close it
+// connection is one extra connection. kgo has one Fetch connection per broker and cannot close it
 // on demand, so each is a client of its own, with the broker as its only seed.
-type aheadConn struct {
-	env    *aheadEnv
+type connection struct {
+	env    *Env
 	client *kgo.Client
 	// login is nil until the only login has ended. kgo would dial again after a failure, at a rate
 	// that nothing limits.
 	login atomic.Pointer[loginResult]
 
-	// These are guarded by aheadConns.mu.
+	// These are guarded by connSet.mu.
 	state     connState
 	idleSince time.Time
 }
@@ -49,16 +50,16 @@ var (
 	errAheadTooLarge  = errors.New("a response exceeds BufferBytes")
 )
 
-// newAheadConn returns a connection that has not dialed yet.
-func newAheadConn(env *aheadEnv, meta kgo.BrokerMetadata) (conn *aheadConn, err error) {
-	conn = &aheadConn{env: env}
+// newConnection returns a connection that has not dialed yet.
+func newConnection(env *Env, meta kgo.BrokerMetadata) (conn *connection, err error) {
+	conn = &connection{env: env}
 	opts := env.ClientOptions(meta)
 	opts = append(opts, kgo.SeedBrokers(kgoopt.Address(meta)), kgo.Dialer(conn.dial), kgo.WithHooks(conn))
 	conn.client, err = kgo.NewClient(opts...)
 	return conn, err
 }
 
-func (conn *aheadConn) dial(ctx context.Context, network, address string) (net.Conn, error) {
+func (conn *connection) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	if conn.login.Load() != nil {
 		return nil, kgoopt.ErrNotDialed
 	}
@@ -70,7 +71,7 @@ func (conn *aheadConn) dial(ctx context.Context, network, address string) (net.C
 }
 
 // OnBrokerConnect implements kgo.HookBrokerConnect.
-func (conn *aheadConn) OnBrokerConnect(meta kgo.BrokerMetadata, took time.Duration, netConn net.Conn, err error) {
+func (conn *connection) OnBrokerConnect(meta kgo.BrokerMetadata, took time.Duration, netConn net.Conn, err error) {
 	if errors.Is(err, kgoopt.ErrNotDialed) {
 		return
 	}
@@ -79,7 +80,7 @@ func (conn *aheadConn) OnBrokerConnect(meta kgo.BrokerMetadata, took time.Durati
 }
 
 // open logs in, and sends a Fetch without partitions.
-func (conn *aheadConn) open() error {
+func (conn *connection) open() error {
 	_, err := kmsg.NewPtrFetchRequest().RequestWith(conn.client.Context(), conn.client.SeedBrokers()[0])
 	if login := conn.login.Load(); err != nil && login != nil && login.err != nil {
 		return login.err
@@ -88,14 +89,14 @@ func (conn *aheadConn) open() error {
 }
 
 // rangeFetch is the request for a range, and then its response. It belongs to a connection
-// during aheadConn.fetch, and otherwise to the run.
+// during connection.fetch, and otherwise to the run.
 type rangeFetch struct {
-	stream  *aheadStream
+	stream  *stream
 	rng     *readahead.Range
-	request timedFetch
-	plan    *fetchPlan
+	request fetchplan.Request
+	plan    *fetchplan.Plan
 	timeout time.Duration
-	conn    *aheadConn
+	conn    *connection
 
 	// lease is a reservation until the connection has finished. It then holds the response, or
 	// is nil if there is none.
@@ -109,7 +110,7 @@ type rangeFetch struct {
 }
 
 // fetch sends the request of rf to a broker. A response without usable records is no error.
-func (conn *aheadConn) fetch(broker int32, rf *rangeFetch) error {
+func (conn *connection) fetch(broker int32, rf *rangeFetch) error {
 	lease := rf.lease
 	rf.lease = nil
 	ctx, cancel := context.WithTimeout(conn.client.Context(), rf.timeout)
@@ -136,7 +137,7 @@ func (conn *aheadConn) fetch(broker int32, rf *rangeFetch) error {
 	}
 	lease.Buffer = memory
 	rf.lease = lease
-	r := &fetchResponse{FetchResponse: resp, Plan: rf.plan, Info: partition.ResponseInfo{Version: resp.Version, Broker: broker, Lease: lease, Received: received}}
+	r := &fetchplan.Response{FetchResponse: resp, Plan: rf.plan, Info: partition.ResponseInfo{Version: resp.Version, Broker: broker, Lease: lease, Received: received}}
 	for pr := range r.Partitions {
 		extent := readahead.Measure(pr.Part.RecordBatches, rf.rng.Offset)
 		// The CRC does not cover the base offset of a batch.

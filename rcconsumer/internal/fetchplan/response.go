@@ -1,4 +1,4 @@
-package rcconsumer
+package fetchplan
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -8,10 +8,10 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
-// fetchResponse is a Fetch response, together with its request.
-type fetchResponse struct {
+// Response is a Fetch response, together with its request.
+type Response struct {
 	*kmsg.FetchResponse
-	Plan        *fetchPlan
+	Plan        *Plan
 	Incremental bool // it omits the unchanged partitions of a fetch session
 	Info        partition.ResponseInfo
 }
@@ -19,7 +19,7 @@ type fetchResponse struct {
 // Partitions yields the requested partitions that the response describes. A partition
 // that an incremental response omits is yielded as an empty one, with the offsets that
 // the broker last sent. The value is valid until the next one.
-func (r *fetchResponse) Partitions(yield func(*partition.Response) bool) {
+func (r *Response) Partitions(yield func(*partition.Response) bool) {
 	index := r.Plan.index(r.Version)
 	pr := partition.Response{ResponseInfo: &r.Info}
 	for _, t := range r.Topics {
@@ -54,8 +54,8 @@ func (r *fetchResponse) Partitions(yield func(*partition.Response) bool) {
 	}
 }
 
-// recordBytes returns the size of the record batches in a response.
-func recordBytes(resp *kmsg.FetchResponse) int {
+// RecordBytes returns the size of the record batches in a response.
+func RecordBytes(resp *kmsg.FetchResponse) int {
 	n := 0
 	for i := range resp.Topics {
 		for j := range resp.Topics[i].Partitions {
@@ -65,43 +65,43 @@ func recordBytes(resp *kmsg.FetchResponse) int {
 	return n
 }
 
-// responseKey identifies a partition in a Fetch response: by topic name, or from version 13 on by ID.
-type responseKey struct {
+// Key identifies a partition in a Fetch response: by topic name, or from version 13 on by ID.
+type Key struct {
 	topic     string
 	topicID   topicid.ID
 	partition int32
 }
 
-// keyInResponse returns the key of a partition in a response of the given version.
-func keyInResponse(version int16, topic string, topicID topicid.ID, id int32) responseKey {
+// KeyInResponse returns the key of a partition in a response of the given version.
+func KeyInResponse(version int16, topic string, topicID topicid.ID, id int32) Key {
 	if version > partition.MaxVersionWithoutIDs {
-		return responseKey{topicID: topicID, partition: id}
+		return Key{topicID: topicID, partition: id}
 	}
-	return responseKey{topic: topic, partition: id}
+	return Key{topic: topic, partition: id}
 }
 
-// keyOfTarget returns the key under which such a response has a requested partition.
-func keyOfTarget(version int16, t *partition.Target) responseKey {
+// KeyOfTarget returns the key under which such a response has a requested partition.
+func KeyOfTarget(version int16, t *partition.Target) Key {
 	k := t.Partition.Key()
-	return keyInResponse(version, k.Topic, t.TopicID, k.Partition)
+	return KeyInResponse(version, k.Topic, t.TopicID, k.Partition)
 }
 
 // targetIndex finds the target of a partition in a response.
 type targetIndex struct {
 	version int16
 	targets []partition.Target
-	byKey   map[responseKey]*partition.Target // nil if a search is cheaper
+	byKey   map[Key]*partition.Target // nil if a search is cheaper
 }
 
 // maxSearchedTargets is the number of targets up to which a search is cheaper than a map.
 const maxSearchedTargets = 16
 
-func (pl *fetchPlan) index(version int16) targetIndex {
+func (pl *Plan) index(version int16) targetIndex {
 	x := targetIndex{version: version, targets: pl.Targets}
 	if len(pl.Targets) > maxSearchedTargets {
-		x.byKey = make(map[responseKey]*partition.Target, len(pl.Targets))
+		x.byKey = make(map[Key]*partition.Target, len(pl.Targets))
 		for i := range pl.Targets {
-			x.byKey[keyOfTarget(version, &pl.Targets[i])] = &pl.Targets[i]
+			x.byKey[KeyOfTarget(version, &pl.Targets[i])] = &pl.Targets[i]
 		}
 	}
 	return x
@@ -109,12 +109,12 @@ func (pl *fetchPlan) index(version int16) targetIndex {
 
 // find returns nil if the partition was not requested.
 func (x *targetIndex) find(t *kmsg.FetchResponseTopic, partition int32) *partition.Target {
-	key := keyInResponse(x.version, t.Topic, t.TopicID, partition)
+	key := KeyInResponse(x.version, t.Topic, t.TopicID, partition)
 	if x.byKey != nil {
 		return x.byKey[key]
 	}
 	for i := len(x.targets) - 1; i >= 0; i-- { // as in the map, the last of two assignments counts
-		if target := &x.targets[i]; keyOfTarget(x.version, target) == key {
+		if target := &x.targets[i]; KeyOfTarget(x.version, target) == key {
 			return target
 		}
 	}

@@ -1,4 +1,4 @@
-package rcconsumer
+package aheadfetch
 
 import (
 	"context"
@@ -12,19 +12,20 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/partition"
 
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
+	"example.com/readcommitted/rcconsumer/internal/fetchplan"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/readahead"
 )
 
-// aheadEnv is shared by the read-ahead from all brokers of a consumer. Its exported fields never change.
-type aheadEnv struct {
+// Env is shared by the read-ahead from all brokers of a consumer. Its exported fields never change.
+type Env struct {
 	Budget     *fetchbuf.Budget
 	Pool       *readahead.Pool
 	Process    *neighbour.Process
-	Logins     *loginReporter
+	Logins     *Logins
 	Tap        *fetchtap.Tap // nil without ReuseRecords
 	Connection kgoopt.Connection
-	Request    requestOptions
+	Request    fetchplan.Options
 
 	Connections func() int                    // the value of ReadAheadConnections
 	Limits      func() readahead.Limits       // for one broker
@@ -46,8 +47,8 @@ type aheadEnv struct {
 	reported [aheadObstacles]atomic.Bool // see reportNoReadAhead
 }
 
-// aheadFetcher sends the ordinary Fetch requests to the broker.
-type aheadFetcher interface {
+// Fetcher sends the ordinary Fetch requests to the broker.
+type Fetcher interface {
 	Partitions() []*partition.State
 	// Failing reports whether its latest request has failed.
 	Failing() bool
@@ -55,11 +56,11 @@ type aheadFetcher interface {
 	Wakeup()
 }
 
-// aheadObstacle is a reason why read-ahead cannot work.
-type aheadObstacle uint8
+// obstacle is a reason why read-ahead cannot work.
+type obstacle uint8
 
 const (
-	aheadGaveWay aheadObstacle = iota
+	aheadGaveWay obstacle = iota
 	aheadThrottled
 	aheadFailed
 	aheadObstacles // their number
@@ -67,7 +68,7 @@ const (
 
 // reportNoReadAhead logs the first obstacle of each kind. It is no warning, because the
 // ordinary connection goes on.
-func (env *aheadEnv) reportNoReadAhead(o aheadObstacle, broker int32, err error) {
+func (env *Env) reportNoReadAhead(o obstacle, broker int32, err error) {
 	level := kgo.LogLevelInfo
 	if env.reported[o].Swap(true) {
 		level = kgo.LogLevelDebug

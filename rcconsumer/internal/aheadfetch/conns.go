@@ -1,4 +1,4 @@
-package rcconsumer
+package aheadfetch
 
 import (
 	"context"
@@ -24,11 +24,11 @@ const (
 	aheadConnReview = 100 * time.Millisecond
 )
 
-// aheadConns holds a fetcher's extra connections, which outlast its runs. Their keeper is a
+// connSet holds a fetcher's extra connections, which outlast its runs. Their keeper is a
 // goroutine that opens and closes them as the neighbour.Holder allows. It runs while there are
 // any, or any are wanted.
-type aheadConns struct {
-	a      *readAhead
+type connSet struct {
+	a      *Reader
 	holder *neighbour.Holder // set once, before the first keeper starts
 	wake   chan struct{}     // of the keeper; capacity 1
 
@@ -36,7 +36,7 @@ type aheadConns struct {
 	keeping bool // the keeper runs
 	// all holds the connections that the holder has admitted. Only the keeper adds and removes
 	// them, and at most one is opening.
-	all []*aheadConn
+	all []*connection
 	// The keeper opens connections until there are wanted, but not after wantedUntil.
 	wanted      int
 	wantedUntil time.Time
@@ -47,7 +47,7 @@ type aheadConns struct {
 }
 
 // want asks for n connections until a time. It closes none.
-func (cs *aheadConns) want(n int, until time.Time) {
+func (cs *connSet) want(n int, until time.Time) {
 	cs.mu.Lock()
 	more := n > cs.wanted
 	start := n > 0 && !cs.keeping
@@ -70,13 +70,13 @@ func (cs *aheadConns) want(n int, until time.Time) {
 }
 
 // usable returns the number of connections that are idle or busy.
-func (cs *aheadConns) usable() int {
+func (cs *connSet) usable() int {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	return cs.countLocked(connIdle) + cs.countLocked(connBusy)
 }
 
-func (cs *aheadConns) countLocked(state connState) (n int) {
+func (cs *connSet) countLocked(state connState) (n int) {
 	for _, conn := range cs.all {
 		if conn.state == state {
 			n++
@@ -86,7 +86,7 @@ func (cs *aheadConns) countLocked(state connState) (n int) {
 }
 
 // inUse reports whether the keeper runs.
-func (cs *aheadConns) inUse() bool {
+func (cs *connSet) inUse() bool {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	return cs.keeping
@@ -94,7 +94,7 @@ func (cs *aheadConns) inUse() bool {
 
 // take returns the idle connection that was used last, whose TCP window is still open, or nil.
 // The caller must release it.
-func (cs *aheadConns) take() (latest *aheadConn) {
+func (cs *connSet) take() (latest *connection) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	for _, conn := range cs.all {
@@ -110,7 +110,7 @@ func (cs *aheadConns) take() (latest *aheadConn) {
 
 // release ends the use of a connection. During a backlog, this is the only moment at which one
 // can be closed without losing a response.
-func (cs *aheadConns) release(conn *aheadConn) {
+func (cs *connSet) release(conn *connection) {
 	now := time.Now()
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -125,12 +125,12 @@ func (cs *aheadConns) release(conn *aheadConn) {
 	}
 }
 
-func (cs *aheadConns) exceedShareLocked() bool {
+func (cs *connSet) exceedShareLocked() bool {
 	return len(cs.all)-cs.countLocked(connRetired) > cs.holder.Share()
 }
 
 // retireAll closes all connections soon, which fails their requests.
-func (cs *aheadConns) retireAll() {
+func (cs *connSet) retireAll() {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	cs.wanted = 0
@@ -141,7 +141,7 @@ func (cs *aheadConns) retireAll() {
 }
 
 // keep is the keeper's goroutine.
-func (cs *aheadConns) keep(ctx context.Context) {
+func (cs *connSet) keep(ctx context.Context) {
 	env := cs.a.env
 	meta := env.Broker(cs.a.broker)
 	cs.holder.Join(kgoopt.Address(meta), time.Now())
@@ -175,7 +175,7 @@ func (cs *aheadConns) keep(ctx context.Context) {
 }
 
 // removeUnneeded removes and returns the connections to close.
-func (cs *aheadConns) removeUnneeded(now time.Time) (removed []*aheadConn) {
+func (cs *connSet) removeUnneeded(now time.Time) (removed []*connection) {
 	idleTimeout := min(maxAheadConnIdle, cs.a.env.Connection.IdleTimeout)
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -191,14 +191,14 @@ func (cs *aheadConns) removeUnneeded(now time.Time) (removed []*aheadConn) {
 			removed = append(removed, conn)
 		}
 	}
-	cs.all = slices.DeleteFunc(cs.all, func(conn *aheadConn) bool { return conn.state == connRetired })
+	cs.all = slices.DeleteFunc(cs.all, func(conn *connection) bool { return conn.state == connRetired })
 	return removed
 }
 
 // singleBacklogEndedLocked reports whether all connections have been idle for firstAheadConnIdle,
 // and no further backlog is expected.
-func (cs *aheadConns) singleBacklogEndedLocked(now time.Time) bool {
-	inUse := func(conn *aheadConn) bool {
+func (cs *connSet) singleBacklogEndedLocked(now time.Time) bool {
+	inUse := func(conn *connection) bool {
 		return conn.state != connIdle || now.Sub(conn.idleSince) < firstAheadConnIdle
 	}
 	return !cs.recurring && cs.wanted == 0 && !cs.a.running.Load() && len(cs.all) > 0 && !slices.ContainsFunc(cs.all, inUse)
@@ -213,7 +213,7 @@ const (
 )
 
 // nextStep returns the keeper's next step. After keeperEnds, want may start another keeper.
-func (cs *aheadConns) nextStep() keeperStep {
+func (cs *connSet) nextStep() keeperStep {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if time.Now().After(cs.wantedUntil) {
@@ -234,8 +234,8 @@ func (cs *aheadConns) nextStep() keeperStep {
 
 // open adds a connection that the holder has admitted. It logs in on another goroutine, so
 // that the keeper can give way meanwhile.
-func (cs *aheadConns) open(meta kgo.BrokerMetadata) {
-	conn, err := newAheadConn(cs.a.env, meta)
+func (cs *connSet) open(meta kgo.BrokerMetadata) {
+	conn, err := newConnection(cs.a.env, meta)
 	if err != nil {
 		cs.holder.Refuse(err, time.Now())
 		cs.a.env.reportNoReadAhead(aheadGaveWay, cs.a.broker, err)
@@ -252,7 +252,7 @@ func (cs *aheadConns) open(meta kgo.BrokerMetadata) {
 	})
 }
 
-func (cs *aheadConns) opened(ctx context.Context, conn *aheadConn, err error) {
+func (cs *connSet) opened(ctx context.Context, conn *connection, err error) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	switch {
