@@ -249,7 +249,7 @@ func TestSeeksInQuickSuccessionShareARequest(t *testing.T) {
 	})
 }
 
-func TestIdleSeekTakesOnlyItsRoundTrips(t *testing.T) {
+func TestIdleSeekTakesOnlyTheLingerAndItsRoundTrips(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		stubSingleRecords(env, 2)
 		const roundTrip = 100 * time.Microsecond
@@ -257,7 +257,7 @@ func TestIdleSeekTakesOnlyItsRoundTrips(t *testing.T) {
 		b.readTo(2)
 		env.Sleep(2 * time.Second)
 		rewind(c, 0)
-		require.Equal(t, 1, rctest.Poll(c, 5*roundTrip).NumRecords())
+		require.Equal(t, 1, rctest.Poll(c, time.Millisecond+5*roundTrip).NumRecords())
 
 		env.Sleep(2 * time.Second)
 		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{rctest.Topic: {0: {Epoch: -1, Offset: 1}}})
@@ -279,24 +279,6 @@ func TestSeeksOnADistantLinkShareTheFirstRequest(t *testing.T) {
 		env.Sleep(250 * time.Millisecond)
 		require.EqualValues(t, 2, c.BufferedFetchRecords())
 	})
-}
-
-func TestFullBufferWakesTheFetcherOnlyForLivePartitions(t *testing.T) {
-	for batches, wait := range map[int64]string{2: "up_to 40ms", 4: "up_to 500ms"} {
-		t.Run(wait, func(t *testing.T) {
-			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-				env.Stub(0, rctest.BatchesOf(batches, 10, rctest.MiB/8, batchtest.None)...)
-				var log scheduleLog
-				_, c := newBacklog(env, nearby, kgo.WithLogger(&log))
-				env.Sleep(time.Second)
-				log.level.Store(int32(kgo.LogLevelDebug))
-				rctest.Read(t, c, 10)
-				env.Sleep(10 * time.Millisecond)
-				lines := log.Lines()
-				require.Contains(t, lines[len(lines)-1], wait)
-			})
-		})
-	}
 }
 
 func TestSeekDoesNotWaitForAFullPartition(t *testing.T) {

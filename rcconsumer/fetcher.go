@@ -162,7 +162,7 @@ func (f *fetcher) step(ctx context.Context) fetchsched.Wait {
 	f.schedule.Observe(snap)
 
 	admission, wait := f.schedule.Admit()
-	if wait.Fixed {
+	if wait.Until.Fixed() {
 		return wait // a change must not cost the fetcher its turn at the budget
 	}
 	if wait.For > 0 {
@@ -183,10 +183,10 @@ func (f *fetcher) step(ctx context.Context) fetchsched.Wait {
 	}
 	if wait, delayed := f.schedule.Delay(); delayed {
 		f.unreserve(lease)
-		switch wait.Why {
-		case fetchsched.HandlerBusy:
+		switch wait.Until {
+		case fetchsched.UntilDemand:
 			f.pacer.hold(f.wake)
-		case fetchsched.NoPartitions:
+		case fetchsched.UntilPartition:
 			f.pacer.refreshed()
 		default:
 		}
@@ -213,11 +213,11 @@ func (f *fetcher) sleep(ctx context.Context, wait fetchsched.Wait) {
 		return
 	}
 	f.reasonLog.wait(f.c.report, f.id, wait)
-	if wait.Why == fetchsched.FailureBackoff { // electing a new leader takes time
+	if wait.Until == fetchsched.UntilRetry { // electing a new leader takes time
 		defer f.c.meta.refreshAfter(electionRefreshInterval, f.failures.Load().Since)()
 	}
 	wake := f.wake
-	if wait.Fixed {
+	if wait.Until.Fixed() {
 		wake = nil
 	}
 	notify.Sleep(ctx, wait.For, wake)

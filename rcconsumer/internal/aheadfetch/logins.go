@@ -23,6 +23,7 @@ type Logins struct {
 	dialed []string // distinct addresses; only appended to
 }
 
+// NewLogins returns the reporter of one consumer.
 func NewLogins(process *neighbour.Process) *Logins {
 	return &Logins{process: process}
 }

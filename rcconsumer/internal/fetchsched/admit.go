@@ -7,12 +7,31 @@ import (
 
 // Wait is the time until the next step. The zero value starts it at once.
 type Wait struct {
-	For time.Duration
-	Why Reason
-	// Fixed is set if only Close ends the wait sooner. Otherwise any event that may change the
-	// decision does, such as a poll that frees memory, a seek or a new partition.
-	Fixed bool
+	For   time.Duration
+	Why   Reason // only for the log
+	Until Until
 }
+
+// Until names the events that end a Wait early. Close ends any.
+type Until uint8
+
+// The events.
+const (
+	// UntilWakeup is any event that may change the decision, such as a poll that frees memory, a seek
+	// or a new partition.
+	UntilWakeup Until = iota
+	// UntilDemand adds the end of Snapshot.Busy. The end offsets become outdated meanwhile.
+	UntilDemand
+	// UntilPartition is like UntilWakeup, when no partition needs a response at all.
+	UntilPartition
+	// UntilTime is no event.
+	UntilTime
+	// UntilRetry is none either. The broker has failed, so its partitions may get new leaders meanwhile.
+	UntilRetry
+)
+
+// Fixed reports whether only Close ends the wait early.
+func (u Until) Fixed() bool { return u == UntilTime || u == UntilRetry }
 
 const (
 	// recheckInterval bounds a wait for memory. Not every event that would end it wakes the fetcher.
@@ -51,15 +70,13 @@ func (s *Schedule) scope() (Scope, Wait) {
 	untilCheck := max(0, s.liveCheckAt().Sub(now))
 	switch {
 	case s.held():
-		return AllPartitions, Wait{For: s.heldUntil.Sub(now), Why: s.heldFor, Fixed: true}
+		return AllPartitions, Wait{For: s.heldUntil.Sub(now), Why: s.heldFor.why, Until: s.heldFor.until}
 	case s.displaced && !s.snap.liveBufferFull():
 		return LiveCheck, Wait{}
 	case full == "":
 		return AllPartitions, Wait{}
 	case s.snap.liveBufferFull():
 		return LivePoll, Wait{For: recheckInterval, Why: LiveBuffered}
-	case s.onlyBacklogs && untilPoll > 0:
-		return LivePoll, Wait{For: recheckInterval, Why: full}
 	case s.liveCheckDue() && untilCheck < untilPoll:
 		return LiveCheck, Wait{For: untilCheck, Why: full}
 	default:
@@ -84,8 +101,7 @@ func (s *Schedule) liveCheckAt() time.Time {
 // is buffered, room for Admission.Oversized and for Admission.Bytes or an eighth of BufferBytes.
 func AwaitBudget() Wait { return Wait{For: recheckInterval, Why: BudgetUsedUp} }
 
-// Delay returns false if the plan is to be sent. Otherwise the step ends with the wait. The fetcher
-// must end one for HandlerBusy when Snapshot.Busy is cleared.
+// Delay returns false if the plan is to be sent. Otherwise the step ends with the wait.
 func (s *Schedule) Delay() (wait Wait, delayed bool) {
 	now, plan := s.snap.Now, &s.plan
 	switch {
@@ -94,7 +110,7 @@ func (s *Schedule) Delay() (wait Wait, delayed bool) {
 	case plan.skippedFull && now.Before(s.pacedUntil):
 		wait = Wait{For: s.pacedUntil.Sub(now), Why: PartitionFull}
 	case s.surplus() && now.Before(s.surplusAt):
-		wait = Wait{For: s.surplusAt.Sub(now), Why: HandlerBusy}
+		wait = Wait{For: s.surplusAt.Sub(now), Why: HandlerBusy, Until: UntilDemand}
 	default:
 		return Wait{}, false
 	}
@@ -106,15 +122,17 @@ func (s *Schedule) Delay() (wait Wait, delayed bool) {
 
 // idleWait returns the wait after an empty plan.
 func (s *Schedule) idleWait() Wait {
-	wait := Wait{For: idleInterval, Why: NoPartitions}
-	if s.snap.ReadAhead.Running {
-		wait.Why = ReadingAhead
-	}
-	if s.plan.skippedFull {
-		wait.Why = PartitionFull
-	}
-	if !s.plan.retryAt.IsZero() {
+	wait := Wait{For: idleInterval}
+	switch {
+	case !s.plan.retryAt.IsZero():
 		wait = Wait{For: s.plan.retryAt.Sub(s.snap.Now), Why: PartitionBackoff}
+	case s.plan.skippedFull:
+		wait.Why = PartitionFull
+	case s.snap.ReadAhead.Running:
+		wait.Why = ReadingAhead
+	default:
+		wait.Why = NoPartitions
+		wait.Until = UntilPartition
 	}
 	if s.plan.scope.LiveOnly() {
 		wait = Wait{For: min(wait.For, recheckInterval), Why: s.snap.BufferFull()}

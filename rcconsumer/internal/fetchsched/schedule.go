@@ -38,7 +38,7 @@ type Schedule struct {
 
 	// No request is sent before heldUntil, which only grows.
 	heldUntil time.Time
-	heldFor   Reason
+	heldFor   holdCause
 	// pacedUntil holds back only a plan that skips a full partition. A change ends it.
 	pacedUntil time.Time
 	// surplusAt is the earliest time of a surplus request. It is at most the idle pace after the last.
@@ -55,9 +55,6 @@ type Schedule struct {
 	wasSlow bool
 	// livePollAt is the earliest time of a LivePoll. It has a meaning only with fullSince.
 	livePollAt time.Time
-	// onlyBacklogs is set from a response that left no partition live until the next plan or change.
-	// Waking up for a LivePoll would then be in vain.
-	onlyBacklogs bool
 	// roundTrip is how long the latest empty LivePoll took beyond its max wait, or 0 before the
 	// first. Unlike the network's, it includes a busy broker's delay.
 	roundTrip time.Duration
@@ -70,7 +67,6 @@ type Schedule struct {
 	// These describe the latest requests:
 	sentAt     time.Time
 	cancelled  bool // the last one was interrupted, which has closed its connection
-	quick      bool // the last one that shows the response time took less than quickResponse
 	failures   int  // since the last response
 	earlyEmpty emptyCounts
 	oversized  int64 // Result.Oversized of the last response
@@ -84,8 +80,6 @@ type emptyCounts struct{ besideFull, other int }
 const (
 	// changeLinger lets partitions that change together share a request.
 	changeLinger = time.Millisecond
-	// quickResponse is the response time below which changeLinger would be a noticeable part of a seek.
-	quickResponse = 5 * time.Millisecond
 	// minFailureBackoff keeps a kgo.RetryBackoffFn that returns 0 from causing a busy loop.
 	minFailureBackoff = 20 * time.Millisecond
 
@@ -117,12 +111,11 @@ func (s *Schedule) Observe(snap Snapshot) {
 	}
 	if s.changed() {
 		s.pacedUntil = time.Time{}
-		s.onlyBacklogs = false
 	}
-	if s.changed() && !s.lingering && !s.skipsLinger() {
+	if s.changed() && !s.lingering {
 		s.lingering = true
 		s.changes = snap.Changes.count
-		s.hold(snap.Now.Add(changeLinger), Linger)
+		s.hold(snap.Now.Add(changeLinger), holdCause{Linger, UntilTime})
 		return
 	}
 	s.lingering = false
@@ -144,7 +137,6 @@ func (s *Schedule) Planned(plan Plan) {
 	s.plan = plan
 	s.plannedPolls = s.snap.Polls
 	s.displaced = false
-	s.onlyBacklogs = false
 }
 
 // Outcome says how a request has ended.
@@ -175,7 +167,6 @@ type Result struct {
 	Bytes      int64         // of records
 	Progressed bool          // a fetch offset has advanced, or the leader has named a read replica
 	Displaced  bool          // other partitions have kept the records of a live one out of it
-	Live       bool          // one of its partitions is live now
 	QuotaPause time.Duration // not 0 while read-ahead has used up a quota
 }
 
@@ -203,7 +194,7 @@ func (s *Schedule) Done(req *Request, r *Result) (failed bool) {
 	}
 	if failed {
 		s.failures++
-		s.hold(r.EndedAt.Add(max(minFailureBackoff, s.snap.RetryBackoff(s.failures))), FailureBackoff)
+		s.hold(r.EndedAt.Add(max(minFailureBackoff, s.snap.RetryBackoff(s.failures))), holdCause{FailureBackoff, UntilRetry})
 	}
 	return failed
 }
@@ -212,16 +203,14 @@ func (s *Schedule) responded(r *Result) {
 	s.failures = 0
 	s.oversized = r.Oversized
 	// kgo would hold an earlier Fetch back, and with it the heartbeats and commits to that broker.
-	s.hold(r.EndedAt.Add(r.Throttle), Throttled)
+	s.hold(r.EndedAt.Add(r.Throttle), holdCause{Throttled, UntilTime})
 }
 
 func (s *Schedule) handled(req *Request, r *Result) {
 	took := r.EndedAt.Sub(r.SentAt)
 	s.recovery.Received(r.Bytes, took, req.Timeout)
-	s.hold(r.EndedAt.Add(r.QuotaPause), QuotaUsedUp)
-	s.recordResponseTime(req, r)
+	s.hold(r.EndedAt.Add(r.QuotaPause), holdCause{QuotaUsedUp, UntilTime})
 	s.displaced = r.Displaced && s.plan.scope == AllPartitions
-	s.onlyBacklogs = !r.Live && !s.plan.HasLive() && !s.plan.probe && !s.snap.ReadAhead.Running
 	switch wait := req.MaxWait.Value; {
 	case r.Progressed:
 		s.earlyEmpty = emptyCounts{}
@@ -235,16 +224,6 @@ func (s *Schedule) handled(req *Request, r *Result) {
 		s.earlyEmpty = emptyCounts{}
 	default:
 		s.backOffEmpty(r.EndedAt)
-	}
-}
-
-// recordResponseTime ignores a response with live records, which has waited for an unknown time.
-func (s *Schedule) recordResponseTime(req *Request, r *Result) {
-	switch took, wait := r.EndedAt.Sub(r.SentAt), req.MaxWait.Value; {
-	case !r.Progressed && took >= wait:
-		s.quick = took-wait < quickResponse
-	case s.plan.backlogs+s.plan.unknownEnds > 0:
-		s.quick = took < quickResponse
 	}
 }
 
@@ -270,14 +249,19 @@ func (s *Schedule) backOffEmpty(now time.Time) {
 		s.pacedUntil = after(s.earlyEmpty.besideFull)
 	} else {
 		s.earlyEmpty.other++
-		s.hold(after(s.earlyEmpty.other), EmptyBackoff)
+		s.hold(after(s.earlyEmpty.other), holdCause{EmptyBackoff, UntilTime})
 	}
 }
 
-func (s *Schedule) hold(until time.Time, why Reason) {
+type holdCause struct {
+	why   Reason
+	until Until
+}
+
+func (s *Schedule) hold(until time.Time, cause holdCause) {
 	if until.After(s.heldUntil) {
 		s.heldUntil = until
-		s.heldFor = why
+		s.heldFor = cause
 	}
 }
 
@@ -288,12 +272,6 @@ func (s *Schedule) BackingOff(now time.Time) bool { return now.Before(s.heldUnti
 
 // changed reports whether there is a change for which the fetcher has not lingered.
 func (s *Schedule) changed() bool { return s.snap.Changes.count != s.changes }
-
-// skipsLinger reports whether a change has just cancelled a request to a quick broker. The
-// replacement is sent at once, and further changes share the request after it.
-func (s *Schedule) skipsLinger() bool {
-	return s.cancelled && s.changed() && s.quick
-}
 
 // slowFor is the measure of a slow application: how long it has kept polling without making room
 // in the full buffer. One that has stopped polling may come back fast, so that time does not count.

@@ -111,14 +111,6 @@ func (f *fetcher) interrupt(n int) {
 	}
 }
 
-// cancel lets a change cancel the second of two idle long polls.
-func (f *fetcher) cancel(roundTrip time.Duration) {
-	d := f.next()
-	f.finish(d, d.MaxWait.Value+roundTrip, Result{})
-	f.respond(Result{Outcome: Failed, Cancelled: true})
-	f.interrupt(1)
-}
-
 func (f *fetcher) fillWithBacklogs(r Result) {
 	f.partitions = []Partition{backlog}
 	f.respond(r)
@@ -140,9 +132,9 @@ func TestBusyHandler(t *testing.T) {
 		want      Wait // zero for a request
 	}{
 		"a burst":          {8, func(*fetcher) {}, Wait{}},
-		"a stream":         {9, func(*fetcher) {}, Wait{493 * ms, HandlerBusy, false}},
-		"a long one":       {100, func(*fetcher) {}, Wait{499 * ms, HandlerBusy, false}},
-		"a short max wait": {0, func(f *fetcher) { f.MaxWait = ms; f.stream(9) }, Wait{93 * ms, HandlerBusy, false}},
+		"a stream":         {9, func(*fetcher) {}, Wait{493 * ms, HandlerBusy, UntilDemand}},
+		"a long one":       {100, func(*fetcher) {}, Wait{499 * ms, HandlerBusy, UntilDemand}},
+		"a short max wait": {0, func(f *fetcher) { f.MaxWait = ms; f.stream(9) }, Wait{93 * ms, HandlerBusy, UntilDemand}},
 		"a later burst":    {9, func(f *fetcher) { f.pass(time.Hour); f.stream(7) }, Wait{}},
 		"a poll":           {9, func(f *fetcher) { f.Busy = false }, Wait{}},
 		"a backlog":        {9, func(f *fetcher) { f.partitions = append(f.partitions, backlog) }, Wait{}},
@@ -168,42 +160,37 @@ func TestWaits(t *testing.T) {
 	}{
 		"records":               {func(f *fetcher) { f.respond(records) }, Wait{}},
 		"an idle long poll":     {func(f *fetcher) { f.finish(f.next(), 250*ms, empty) }, Wait{}},
-		"early empty responses": {func(f *fetcher) { f.respond(empty, empty, empty) }, Wait{20 * ms, EmptyBackoff, true}},
-		"records between them":  {func(f *fetcher) { f.respond(empty, records, empty) }, Wait{5 * ms, EmptyBackoff, true}},
-		"a failure":             {func(f *fetcher) { f.respond(failed) }, Wait{20 * ms, FailureBackoff, true}},
-		"three failures":        {func(f *fetcher) { f.respond(failed, failed, failed) }, Wait{200 * ms, FailureBackoff, true}},
+		"early empty responses": {func(f *fetcher) { f.respond(empty, empty, empty) }, Wait{20 * ms, EmptyBackoff, UntilTime}},
+		"records between them":  {func(f *fetcher) { f.respond(empty, records, empty) }, Wait{5 * ms, EmptyBackoff, UntilTime}},
+		"a failure":             {func(f *fetcher) { f.respond(failed) }, Wait{20 * ms, FailureBackoff, UntilRetry}},
+		"three failures":        {func(f *fetcher) { f.respond(failed, failed, failed) }, Wait{200 * ms, FailureBackoff, UntilRetry}},
 		"one after a cancel":    {func(f *fetcher) { f.respond(Result{Outcome: Failed, Cancelled: true}, failed) }, Wait{}},
 		"a lost session":        {func(f *fetcher) { f.respond(Result{Outcome: SessionLost}) }, Wait{}},
-		"a throttled error":     {func(f *fetcher) { f.respond(Result{Outcome: Rejected, Throttle: time.Hour}) }, Wait{time.Hour, Throttled, true}},
-		"a quota":               {func(f *fetcher) { f.respond(Result{QuotaPause: 90 * ms}) }, Wait{90 * ms, QuotaUsedUp, true}},
-		"a change":              {func(f *fetcher) { f.interrupt(1) }, Wait{ms, Linger, true}},
-		"one that cancels":      {func(f *fetcher) { f.cancel(ms) }, Wait{}},
-		"on a distant link":     {func(f *fetcher) { f.cancel(5 * ms) }, Wait{ms, Linger, true}},
-		"only backlogs":         {func(f *fetcher) { f.fillWithBacklogs(records) }, Wait{500 * ms, ResponseUnpolled, false}},
-		"one has caught up":     {func(f *fetcher) { f.fillWithBacklogs(Result{Progressed: true, Live: true}) }, Wait{40 * ms, ResponseUnpolled, false}},
-		"one is read ahead":     {func(f *fetcher) { f.ReadAhead.Running = true; f.fillWithBacklogs(records) }, Wait{40 * ms, ResponseUnpolled, false}},
-		"one has changed":       {func(f *fetcher) { f.fillWithBacklogs(records); f.interrupt(1); f.fill(ms) }, Wait{39 * ms, ResponseUnpolled, false}},
-		"an unpolled response":  {func(f *fetcher) { f.fill(10 * ms) }, Wait{30 * ms, ResponseUnpolled, false}},
-		"a distant broker":      {func(f *fetcher) { f.fill(0); f.finish(f.next(), 70*ms, empty) }, Wait{210 * ms, ResponseUnpolled, false}},
+		"a throttled error":     {func(f *fetcher) { f.respond(Result{Outcome: Rejected, Throttle: time.Hour}) }, Wait{time.Hour, Throttled, UntilTime}},
+		"a quota":               {func(f *fetcher) { f.respond(Result{QuotaPause: 90 * ms}) }, Wait{90 * ms, QuotaUsedUp, UntilTime}},
+		"a change":              {func(f *fetcher) { f.interrupt(1) }, Wait{ms, Linger, UntilTime}},
+		"only backlogs":         {func(f *fetcher) { f.fillWithBacklogs(records); f.pass(40 * ms) }, Wait{500 * ms, ResponseUnpolled, UntilWakeup}},
+		"an unpolled response":  {func(f *fetcher) { f.fill(10 * ms) }, Wait{30 * ms, ResponseUnpolled, UntilWakeup}},
+		"a distant broker":      {func(f *fetcher) { f.fill(0); f.finish(f.next(), 70*ms, empty) }, Wait{210 * ms, ResponseUnpolled, UntilWakeup}},
 		"a pause":               {func(f *fetcher) { f.fill(0); f.Buffer.AnyPaused = true }, Wait{}},
-		"FetchMaxBytes":         {func(f *fetcher) { f.Buffer = Buffer{Responses: 2, Bytes: 50 * miB} }, Wait{40 * ms, MaxBytesBuffered, false}},
-		"PrefetchBytes":         {func(f *fetcher) { f.PrefetchBytes = miB; f.Buffer.Bytes = miB }, Wait{40 * ms, PrefetchBuffered, false}},
+		"FetchMaxBytes":         {func(f *fetcher) { f.Buffer = Buffer{Responses: 2, Bytes: 50 * miB} }, Wait{40 * ms, MaxBytesBuffered, UntilWakeup}},
+		"PrefetchBytes":         {func(f *fetcher) { f.PrefetchBytes = miB; f.Buffer.Bytes = miB }, Wait{40 * ms, PrefetchBuffered, UntilWakeup}},
 		"only paused records":   {func(f *fetcher) { f.PrefetchBytes = 1; f.Buffer = Buffer{Bytes: miB, OnlyPaused: true} }, Wait{}},
-		"a full live buffer":    {func(f *fetcher) { f.fill(time.Second); f.Buffer.LiveBytes = miB }, Wait{500 * ms, LiveBuffered, false}},
-		"an empty live poll":    {func(f *fetcher) { f.fill(time.Second); f.respond(empty) }, Wait{250 * ms, ResponseUnpolled, false}},
-		"many polls":            {func(f *fetcher) { f.respond(records); f.fill(0); f.Polls = 256 }, Wait{2 * ms, ResponseUnpolled, false}},
+		"a full live buffer":    {func(f *fetcher) { f.fill(time.Second); f.Buffer.LiveBytes = miB }, Wait{500 * ms, LiveBuffered, UntilWakeup}},
+		"an empty live poll":    {func(f *fetcher) { f.fill(time.Second); f.respond(empty) }, Wait{250 * ms, ResponseUnpolled, UntilWakeup}},
+		"many polls":            {func(f *fetcher) { f.respond(records); f.fill(0); f.Polls = 256 }, Wait{2 * ms, ResponseUnpolled, UntilWakeup}},
 		"a displaced partition": {func(f *fetcher) { f.respond(Result{Progressed: true, Displaced: true}); f.fill(0) }, Wait{}},
-		"beside a full one":     {func(f *fetcher) { f.partitions[0] = full; f.respond(empty) }, Wait{5 * ms, PartitionFull, false}},
+		"beside a full one":     {func(f *fetcher) { f.partitions[0] = full; f.respond(empty) }, Wait{5 * ms, PartitionFull, UntilWakeup}},
 		"which has room again":  {func(f *fetcher) { f.partitions[0] = full; f.respond(empty); f.partitions[0] = backlog }, Wait{}},
 		"and is then empty": {func(f *fetcher) {
 			f.partitions[0] = full
 			f.respond(empty, empty, empty)
 			f.partitions[0] = live
 			f.respond(empty)
-		}, Wait{5 * ms, EmptyBackoff, true}},
-		"no partitions":       {func(f *fetcher) { f.partitions = nil }, Wait{time.Hour, NoPartitions, false}},
+		}, Wait{5 * ms, EmptyBackoff, UntilTime}},
+		"no partitions":       {func(f *fetcher) { f.partitions = nil }, Wait{time.Hour, NoPartitions, UntilPartition}},
 		"only parked ones":    {func(f *fetcher) { f.partitions = nil; f.parked = true }, Wait{}},
-		"only one in backoff": {func(f *fetcher) { f.partitions = []Partition{{BackoffUntil: f.Now.Add(ms)}} }, Wait{ms, PartitionBackoff, false}},
+		"only one in backoff": {func(f *fetcher) { f.partitions = []Partition{{BackoffUntil: f.Now.Add(ms)}} }, Wait{ms, PartitionBackoff, UntilWakeup}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFetcher(backlog, live)
@@ -246,7 +233,6 @@ func TestMaxWait(t *testing.T) {
 		"three":                 {func(f *fetcher) { f.interrupt(3) }, 20 * ms, Changing},
 		"a second later":        {func(f *fetcher) { f.interrupt(3); f.pass(time.Second) }, 5 * time.Second, LongestPoll},
 		"in two series":         {func(f *fetcher) { f.interrupt(2); f.pass(time.Second); f.interrupt(2) }, 5 * time.Second, LongestPoll},
-		"one that cancels":      {func(f *fetcher) { f.cancel(ms) }, ms, Linger},
 		"one while lingering":   {func(f *fetcher) { f.interrupt(1); f.step(); f.interrupt(1) }, 20 * ms, Changing},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -159,9 +159,6 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 	if s.snap.EndsOutdated { // the next record may be close, and an early empty response would delay it
 		wait.lower(shortPoll, Confirming)
 	}
-	if s.skipsLinger() && plan.backlogs == 0 { // further changes are waiting
-		wait.lower(changeLinger, Linger)
-	}
 	if !plan.retryAt.IsZero() {
 		wait.lower(backoffPoll, PartitionBackoff)
 	}

@@ -57,7 +57,6 @@ type FetchResult struct {
 	Progressed bool // the fetch offset advanced, or the leader named a read replica
 	Served     bool // the partition moves to the end of the fetch order
 	Buffered   bool // the response has records for polls
-	Live       bool // the partition is live after the response
 	Displaced  bool // the partition is live, and other partitions kept its records out of the response
 	// Sample is empty unless the response has many records, and the broker has more.
 	Sample readahead.Extent
@@ -72,7 +71,6 @@ func (p *State) ApplyFetch(pr *Response) FetchResult {
 	if result.Served && pr.Target.fromFollower {
 		p.readReplica.Served()
 	}
-	result.Live = p.liveLocked()
 	p.events.Decode = p.nextToDecodeLocked() != nil
 	p.parkIfIdleLocked(pr)
 	return result
