@@ -156,6 +156,9 @@ func (c *Consumer) othersTurns() time.Duration {
 // refreshEnds makes the end offsets current if at most that many records are left to read.
 // ctx is nil if the poll must not wait.
 func (c *Consumer) refreshEnds(ctx context.Context, records int64) {
+	if c.budget.Buffered() >= fetchsched.MinFullBytes { // the request must wait for this poll to make room
+		return
+	}
 	canWait := c.canAwaitEnds(ctx)
 	if canWait && !c.anyEndsOutdated() { // the usual case, which must not visit every partition
 		return
@@ -198,8 +201,7 @@ func (c *Consumer) canAwaitEnds(ctx context.Context) bool {
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < partition.MaxRequestGap+c.monitor.RoundTrip() {
 		return false
 	}
-	// Otherwise a request may have to wait for a slot, or for room in the buffer.
-	return c.cfg.maxConcurrent < 0 && c.budget.Buffered() < fetchsched.MinFullBytes
+	return c.cfg.maxConcurrent < 0 // otherwise a request may have to wait for a slot
 }
 
 // maxEndsWait bounds how long an unresponsive broker delays one poll.
