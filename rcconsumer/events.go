@@ -28,8 +28,15 @@ func (c *Consumer) newPartitionEnv() partition.Env {
 type owner struct{ c *Consumer }
 
 func (o owner) Dispatch(p *partition.State, ev partition.Events) {
-	o.c.reportEvents(p.Key(), &ev)
-	o.c.dispatch(p, &ev)
+	c := o.c
+	if ev.FirstFetch {
+		c.groupTopics.recordFetched(p.Key().Topic)
+	}
+	if !ev.FailingSince.IsZero() {
+		c.meta.refreshFailing(ev.FailingSince)
+	}
+	c.reportEvents(p.Key(), &ev) // a slow hook must not delay the steps above
+	c.dispatch(p, &ev)
 }
 
 func (o owner) TrimDecoded() { o.c.trimDecoded() }
@@ -72,12 +79,6 @@ func (c *Consumer) reportEvents(k partition.Key, ev *partition.Events) {
 
 // dispatch wakes the goroutines that the events of a partition concern.
 func (c *Consumer) dispatch(p *partition.State, ev *partition.Events) {
-	if ev.FirstFetch {
-		c.groupTopics.recordFetched(p.Key().Topic)
-	}
-	if !ev.FailingSince.IsZero() {
-		c.meta.refreshFailing(ev.FailingSince)
-	}
 	if ev.SuspectID {
 		c.meta.refresh()
 	}

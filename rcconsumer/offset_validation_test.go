@@ -476,3 +476,25 @@ func TestSeekWithoutAnEpochIsNotATruncation(t *testing.T) {
 		require.Equal(t, rctest.OffsetRange(80, 99), rctest.Offsets(rctest.Poll(c, rctest.Timeout)))
 	})
 }
+
+func TestSeeksOfOneCallShareAValidation(t *testing.T) {
+	const partitions, calls = 500, 10
+	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
+		to := map[int32]kgo.EpochOffset{}
+		for p := range int32(partitions) {
+			to[p] = kgo.EpochOffset{Epoch: 3, Offset: 0}
+		}
+		env.StubLeaders(slices.Repeat([][2]int32{{0, 3}}, partitions)...)
+		env.StubQuietPartitions(partitions)
+		env.StubEpochEnds(map[int32]*kmsg.OffsetForLeaderEpochResponseTopicPartition{3: rctest.EpochEnd(3, 0)})
+		link := env.NewLink()
+		c := env.Consumer(rctest.FirstPartitions(partitions), link.Option())
+		env.Sleep(5 * time.Second)
+		for range calls {
+			rctest.Drain(c)
+			c.SetOffsets(map[string]map[int32]kgo.EpochOffset{rctest.Topic: to})
+			env.Sleep(2 * time.Second)
+		}
+		require.Equal(t, calls, link.Traffic().Requests[kmsg.OffsetForLeaderEpoch])
+	})
+}

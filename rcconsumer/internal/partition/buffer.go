@@ -8,7 +8,7 @@ import (
 )
 
 // appendLocked buffers cf, and advances the position if possible. It is the only way in which an
-// empty buffer gets records or an error, so it alone must notify polls.
+// empty buffer gets records or an error, so no other change of the buffer must notify polls.
 func (p *State) appendLocked(cf *fetchbuf.CompletedFetch) {
 	p.events.Ready = true
 	if p.queue.Push(cf, time.Now()) && p.advanceLocked() {

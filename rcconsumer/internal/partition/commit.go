@@ -11,10 +11,11 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
-// A commit may pass a record only if the application has acknowledged it: by polling again under
-// auto-commit, by a mark, or by a commit of its own. Unless CommitThroughMarkers is off, it then also
-// passes the markers, aborted batches and gaps that follow, up to the next record. It never uses the
-// fetch offset, so it passes no buffered record. Only the application's explicit offsets are exempt.
+// A commit may pass a record only if a poll has returned it and the commit style acknowledges it; each
+// Selection names its style. Unless CommitThroughMarkers is off, it then also passes the markers,
+// aborted batches and gaps that follow, up to the next record, and the records that retention has
+// deleted. It never uses the fetch offset, so it passes no buffered record. Only the application's
+// explicit offsets, seeks and start offsets are exempt.
 //
 // A commit has three steps: SelectCommit, CommitFor or CommitForRecord chooses the offset;
 // CheckCommit runs just before it is sent; and RecordCommit follows the response.
@@ -38,19 +39,19 @@ type Selection uint8
 
 // The selections. Apart from the last, they yield only an offset that the group lacks.
 const (
-	// SelectReturned acknowledges all returned records.
+	// SelectReturned acknowledges all returned records, for UncommittedOffsets.
 	SelectReturned Selection = iota
-	// SelectConfirmed is the same, for an application that is about to commit it.
+	// SelectConfirmed is the same, for CommitUncommittedOffsets.
 	SelectConfirmed
-	// SelectGreedy is the same, unless a reset has skipped readable records since the last returned one.
+	// SelectGreedy is the same for kgo.GreedyAutoCommit, unless a reset has skipped readable records since the last returned one.
 	SelectGreedy
-	// SelectProcessed is like that, but leaves out the records of the latest poll.
+	// SelectProcessed is like that for the default auto-commit, but leaves out the records of the latest poll.
 	SelectProcessed
-	// SelectMarked acknowledges the marked records.
+	// SelectMarked acknowledges the marked records, for CommitMarkedOffsets.
 	SelectMarked
-	// SelectTrailing acknowledges no record. It follows a commit of all returned ones.
+	// SelectTrailing acknowledges no record. With manual commits, it follows one of all returned records.
 	SelectTrailing
-	// SelectMarkedOrTrailing is the first of those two that yields an offset.
+	// SelectMarkedOrTrailing is the first of those two that yields an offset, for kgo.AutoCommitMarks.
 	SelectMarkedOrTrailing
 	// SelectReset is SelectTrailing, but only after a forward reset.
 	SelectReset

@@ -3,7 +3,8 @@
 // for the next request, sends it, and applies the response.
 //
 // Each method of a State locks it, makes one transition, and unlocks it. The unlock passes the
-// transition's [Events] to the [Owner], which wakes polls and fetchers.
+// transition's [Events] to the [Owner], which wakes polls and fetchers. The methods for polls also release
+// the lock while they decode or call hooks.
 //
 // A partition has two offsets that are never mixed. The fetch offset follows the last scanned batch.
 // The position follows the last record that a poll has returned. The buffer holds all between them.

@@ -139,7 +139,7 @@ func (p *State) initializeLocked(start kgoopt.Offset, commit GroupCommit, recrea
 }
 
 // EndTransaction rewinds the partition if a transaction that did not commit polled or
-// sought it. Other partitions keep their buffers. After a rewind, the caller must wake the fetcher.
+// sought it. Other partitions keep their buffers. After a rewind, the caller must do as after Seek.
 func (p *State) EndTransaction(committed bool) (rewound bool) {
 	if committed {
 		p.lockPassive()
@@ -165,7 +165,6 @@ func (p *State) EndTransaction(committed bool) (rewound bool) {
 		p.failures.stopped = stop
 		p.cursor.StopAt(limit)
 	}
-	p.events.LookupDue = true
 	return true
 }
 

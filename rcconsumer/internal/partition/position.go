@@ -19,7 +19,7 @@ import (
 //   - A seek, a start offset or the rollback of a transaction sets it at once (seekLocked).
 //   - A recreated topic makes it unknown (restartAtLocked).
 //
-// A Fetch response with records moves only the fetch offset, which is in the cursor.
+// A Fetch response moves the fetch offset, which is in the cursor. It never moves the position past a record.
 
 // Position is the position and the end offsets. Unknown offsets are -1. The consumer's
 // Position documents the fields.
@@ -151,12 +151,13 @@ func (p *State) restartAtLocked(spec kgoopt.Offset, from int64) {
 	}
 }
 
-// Seek implements SetOffsets. The caller must wake the fetcher.
+// Seek implements SetOffsets; see seekLocked for what it discards. Its target becomes the mark. A seek
+// before Initialize takes effect then, and one to the position keeps the buffer. The caller must wake
+// the fetcher and the lookups, once it has moved all its partitions.
 func (p *State) Seek(to kgo.EpochOffset) {
 	p.lock()
 	defer p.unlock()
 	p.userSeekLocked(to)
-	p.events.LookupDue = true
 }
 
 func (p *State) userSeekLocked(to kgo.EpochOffset) {
@@ -164,7 +165,7 @@ func (p *State) userSeekLocked(to kgo.EpochOffset) {
 		p.group.deferSeek(to)
 		return
 	}
-	if to.Epoch == 0 && p.leaderEpoch != 0 && to != p.positionOffsetLocked() {
+	if to.Epoch == 0 && p.leaderEpoch != 0 && to != p.positionOffsetLocked() { // probably an omitted field
 		to.Epoch = -1
 	}
 	p.start = kgoopt.Offset{At: to.Offset, Epoch: -1, Stored: true}
@@ -184,7 +185,6 @@ func (p *State) continuesAtLocked(to kgo.EpochOffset) bool {
 // seekLocked moves the position and the fetch offset. It discards the buffered records, errors and
 // resets, the responses in flight and those that read-ahead has cached, the backoff, a stop, and
 // the failures of lookups and decoding. It keeps the end offsets, the leader and a pause.
-// Its callers tell the commit tracker, which drops or moves the mark.
 func (p *State) seekLocked(at int64, epoch int32) {
 	if p.closed {
 		return

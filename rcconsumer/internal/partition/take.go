@@ -32,8 +32,10 @@ type Taken struct {
 	More     bool // records or an error remain, and the caller must queue the partition for polls again
 	MidChunk bool // it ended inside a chunk
 	Few      bool // so little remains that a live partition keeps its priority
+}
 
-	// The cost of the latest turn:
+// Cost describes the size of a turn.
+type Cost struct {
 	Resumed    bool  // it began inside a chunk
 	WireBytes  int64 // of the batches that it has begun
 	ChunkBytes int64 // of the last chunk, decoded
@@ -41,7 +43,7 @@ type Taken struct {
 
 // Take adds buffered records to out, chunk by chunk, or else the error that precedes them. It
 // returns false during another poll's turn, which then reports what remains.
-func (p *State) Take(turn Turn, out *Taken) (ok bool) {
+func (p *State) Take(turn Turn, out *Taken) (cost Cost, ok bool) {
 	fp := &out.Fetched
 	parts := make([][]*kgo.Record, 0, 8)
 	if len(fp.Records) > 0 {
@@ -50,32 +52,32 @@ func (p *State) Take(turn Turn, out *Taken) (ok bool) {
 	p.lock()
 	if p.polling {
 		p.unlock()
-		return false
+		return Cost{}, false
 	}
 	p.polling = true
 	before, head, delivered := p.pos.Next, p.queue.Head(), p.stats.DeliveredBytes
-	out.Resumed = p.queue.MidChunk()
+	cost.Resumed = p.queue.MidChunk()
 
-	parts = p.takeChunksLocked(turn, parts, out)
+	parts, cost.ChunkBytes = p.takeChunksLocked(turn, parts, fp)
 
 	p.polling = false
 	out.TopicID = p.topicID.ID()
 	out.More = p.pollableLocked()
 	out.MidChunk = p.queue.MidChunk()
 	out.Few = p.queue.Bytes() <= fetchsched.FewBytes
-	out.WireBytes = p.stats.DeliveredBytes - delivered
+	cost.WireBytes = p.stats.DeliveredBytes - delivered
 	p.events.Moved = p.pos.Next != before && len(parts) == 0 // a decoded batch had no records to return
 	p.events.Freed = p.queue.Head() != head
 	p.events.Decode = !turn.Finishing && p.nextToDecodeLocked() != nil
 	p.unlock()
 	fp.Partition = p.id
 	fp.Records = p.env.Chunks.Concat(parts)
-	return true
+	return cost, true
 }
 
-// takeChunksLocked appends the records of a turn to parts.
-func (p *State) takeChunksLocked(turn Turn, parts [][]*kgo.Record, out *Taken) [][]*kgo.Record {
-	limit, fp := turn.Limit, &out.Fetched
+// takeChunksLocked appends the records of a turn to parts. It also returns the size of the last chunk.
+func (p *State) takeChunksLocked(turn Turn, parts [][]*kgo.Record, fp *kgo.FetchPartition) (_ [][]*kgo.Record, chunkBytes int64) {
+	limit := turn.Limit
 	maxBytes := p.env.Limits.Get().turnBytes()
 	delivered := p.stats.DeliveredBytes
 	for !limit.Reached() && !p.paused() {
@@ -97,7 +99,7 @@ func (p *State) takeChunksLocked(turn Turn, parts [][]*kgo.Record, out *Taken) [
 			break // an error that follows records is returned by the next poll
 		}
 		ahead := cf.Chunks[0].Ahead
-		out.ChunkBytes = cf.Chunks[0].Size
+		chunkBytes = cf.Chunks[0].Size
 		parts = append(parts, p.takeRecordsLocked(limit))
 		if ahead && cf.HasRecords() && len(cf.Chunks) == 0 {
 			break // other partitions may have records that are already decoded
@@ -106,21 +108,22 @@ func (p *State) takeChunksLocked(turn Turn, parts [][]*kgo.Record, out *Taken) [
 			break // the response is freed only when its other partitions are finished
 		}
 	}
-	return parts
+	return parts, chunkBytes
 }
 
 // TakeOne is like EndProcessing and then Take, for the next record of the open chunk. It returns
 // nil if that would need a turn.
 func (p *State) TakeOne() *kgo.Record {
-	p.lock()
-	defer p.unlock()
+	p.lock() // a deferred unlock would fail if a hook panics
 	if p.polling || !p.queue.MidChunk() || p.paused() {
+		p.unlock()
 		return nil
 	}
 	head := p.queue.Head()
 	p.group.tracker.EndProcessing()
 	r := p.takeRecordsLocked(&fetchbuf.Limit{Records: 1})[0]
 	p.events.Freed = p.queue.Head() != head
+	p.unlock()
 	return r
 }
 
@@ -157,12 +160,12 @@ func (p *State) takeRecordsLocked(limit *fetchbuf.Limit) []*kgo.Record {
 		limit.Bytes -= chunk.Charged
 		p.env.Chunks.Retire(cf.RemoveChunk(p.env.Budget))
 	}
+	p.advanceLocked() // a finished fetch would hide the next from other goroutines
 	if p.env.Hooks.wantsRecords {
 		p.unlock()
 		p.env.Hooks.unbuffered(records, true)
 		p.lock()
 	}
-	p.advanceLocked()
 	return records
 }
 

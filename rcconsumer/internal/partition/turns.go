@@ -69,7 +69,7 @@ func (o *TurnOrder) Add(p *State, live bool) bool {
 	return o.Requeue(p, live)
 }
 
-// Requeue is like add, for a partition that had more to return after its turn.
+// Requeue is like Add, for a partition that had more to return after its turn.
 func (o *TurnOrder) Requeue(p *State, live bool) bool {
 	if live {
 		o.removeReady(p)
@@ -158,7 +158,7 @@ func (h *readyHeap) Swap(i, j int) {
 }
 
 func (h *readyHeap) Push(x any) {
-	p := x.(*State) //nolint:forcetypeassert // requeue pushes only partitions
+	p := x.(*State) //nolint:forcetypeassert // Requeue pushes only partitions
 	*h = append(*h, p)
 	p.turn.place = len(*h)
 }
