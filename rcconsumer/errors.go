@@ -1,6 +1,7 @@
 package rcconsumer
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
@@ -136,6 +137,35 @@ func hasErrorCode(err error, codes ...*kerr.Error) bool {
 		}
 	}
 	return false
+}
+
+// NeedsAction reports whether a poll error needs the application or an operator, because polling again
+// would not help. Stop the service on such an error, or alert and fix its cause. Log the others.
+//
+// It is false for nil, for the error of the poll's context, and for the errors after which the consumer
+// continues by itself:
+//
+//   - a *kgo.ErrGroupSession, unless a login, an ACL or the member's settings have caused it;
+//   - a [*PollIntervalError], unless the member has left its group;
+//   - a *kgo.ErrDataLoss, although it deserves an alert: Kafka has lost records;
+//   - the errors that only kgo.KeepRetryableFetchErrors returns.
+func NeedsAction(err error) bool {
+	if session, ok := errors.AsType[*kgo.ErrGroupSession](err); ok {
+		return isAuthenticationError(session.Err) || broker.IsAuthorization(session.Err) || hasErrorCode(session.Err,
+			kerr.FencedInstanceID, kerr.InvalidSessionTimeout, kerr.InconsistentGroupProtocol, kerr.InvalidGroupID,
+			kerr.UnsupportedAssignor, kerr.InvalidRegularExpression)
+	}
+	if late, ok := errors.AsType[*PollIntervalError](err); ok {
+		return late.Left
+	}
+	switch {
+	case err == nil, err == context.Canceled, err == context.DeadlineExceeded: //nolint:errorlint // a poll does not wrap them
+		return false
+	case errors.As(err, new(*kgo.ErrDataLoss)):
+		return false
+	default: // the consumer returns these two only once they have lasted
+		return !kerr.IsRetriable(err) || hasErrorCode(err, kerr.UnknownTopicID, kerr.CorruptMessage)
+	}
 }
 
 // isAuthenticationError reports whether err is a SASL or TLS handshake failure.

@@ -247,7 +247,7 @@ func OnPartitionsAssigned(fn func(context.Context, *Consumer, map[string][]int32
 // these partitions, but their offsets can be committed until fn returns. As in
 // kgo, this option disables the automatic commit on revoke.
 //
-// fn must not wait for a poll, because polls wait for fn.
+// Under kgo.BlockRebalanceOnPoll, fn must not wait for a poll, because polls wait for fn.
 //
 // It replaces kgo.OnPartitionsRevoked.
 func OnPartitionsRevoked(fn func(context.Context, *Consumer, map[string][]int32)) kgo.GroupOpt {
@@ -413,6 +413,32 @@ func (c *config) ownValue(name string) (v any, ok bool) {
 func ValidateOpts(opts ...kgo.Opt) error {
 	_, err := readConfig(opts)
 	return err
+}
+
+// Options holds the values of a list of options, for a library that adds its own before it calls [New].
+type Options struct{ cfg config }
+
+// ReadOpts is like [ValidateOpts], and returns the values. It calls no hook.
+func ReadOpts(opts ...kgo.Opt) (*Options, error) {
+	cfg, err := readConfig(opts)
+	if err != nil {
+		return nil, err
+	}
+	return &Options{cfg}, nil
+}
+
+// OptValue is like [Consumer.OptValue]. It returns nil for kgo.WithContext, and for the options whose
+// defaults depend on others: the fetch size limits and [ReadAheadConnections].
+func (o *Options) OptValue(opt any) any {
+	switch name := kgoopt.Name(opt); name {
+	case "WithContext", "FetchMaxBytes", "FetchMaxPartitionBytes", "ReadAheadConnections":
+		return nil
+	default:
+		if v, ok := o.cfg.ownValue(name); ok {
+			return v
+		}
+		return o.cfg.optionSource.OptValue(name)
+	}
 }
 
 // CheckKgoOptions checks that opts are safe to pass to kgo.NewClient. It returns
