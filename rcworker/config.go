@@ -1,0 +1,174 @@
+package rcworker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcworker/internal/tracker"
+)
+
+// Config describes how to handle records. Set Handle or HandleBatch; each other zero value selects a default.
+type Config struct {
+	// Handle handles one record, which is finished if it returns nil. A panic counts as an error.
+	//
+	// The context has the values of the record's context, such as a trace, and those of Run's. It
+	// outlasts Run's, and ends after DrainTimeout or when the partition is lost. An error after that
+	// leaves the record to the next owner, without a retry or OnFailure.
+	Handle func(context.Context, *kgo.Record) error
+	// HandleBatch is like Handle for up to BatchSize consecutive records of one partition, which succeed
+	// or fail together. It does not wait for a batch to fill. Its context has no record's values.
+	HandleBatch func(context.Context, []*kgo.Record) error
+	// BatchSize is for HandleBatch. The default is 100.
+	BatchSize int
+
+	// Concurrency is the most handlers that run at once. The default is 1, which handles each partition
+	// in offset order.
+	Concurrency int
+	// Order applies if Concurrency is above 1.
+	Order Order
+
+	// Retries is how often a failed handler is called again. The default is 0. Only the records that
+	// Order puts after the failed one wait meanwhile.
+	Retries int
+	// Backoff returns the delay after a record's nth failure. The default doubles from 100 ms to 10 s.
+	Backoff func(n int) time.Duration
+	// OnFailure is called in place of a further retry, with the handler's context. If it returns nil,
+	// for example after it has written the records to a dead-letter topic, they are finished. Otherwise,
+	// and by default, Run stops.
+	OnFailure func(context.Context, *HandlerError) error
+
+	// DrainTimeout is how long handlers may take to finish a partition at a rebalance or a stop. Their
+	// context then ends, and the records from the first unfinished one on are repeated. It must be
+	// shorter than kgo.RebalanceTimeout. The default is 20 s, or half of that timeout if that is less.
+	DrainTimeout time.Duration
+	// StuckAfter is how long a record may take, including retries, before the log reports it. The default
+	// is a minute.
+	StuckAfter time.Duration
+
+	// MaxUnfinished limits the records that are polled and not finished. The default is 64 MiB, and 32,768
+	// records or more if the handlers need them. A slow partition is paused before it takes the room of
+	// the others.
+	MaxUnfinished Limit
+	// MaxUncommitted limits the records that are polled and not committed, and so the repeats after a
+	// crash. The worker commits early to stay below it, and waits while commits fail. The default is 512
+	// MiB, and 262,144 records or more. Finished records take no memory.
+	MaxUncommitted Limit
+}
+
+// Order says which records of a partition are handled one after the other, in offset order.
+type Order uint8
+
+// The orders.
+const (
+	// ByKey orders the records of each key. Records without a key count as one key. Batches have
+	// several keys, and are ordered ByPartition.
+	ByKey Order = iota
+	ByPartition
+	Unordered
+)
+
+// Limit bounds records by number, and by the size of their keys, values and headers. If records suddenly
+// become larger, one poll can exceed the size by up to 16 MB.
+type Limit struct{ Records, Bytes int64 }
+
+const (
+	defaultBatchSize    = 100
+	defaultDrainTimeout = 20 * time.Second
+	defaultStuckAfter   = time.Minute
+	minStuckAfter       = 10 * time.Millisecond
+	// maxConcurrency and maxBatchSize reject a mistake before it exhausts the memory.
+	maxConcurrency = 100_000
+	maxBatchSize   = 1_000_000
+)
+
+func defaultBackoff(n int) time.Duration {
+	return min(100*time.Millisecond<<min(n-1, 10), 10*time.Second)
+}
+
+func (c *Config) validate(rebalanceTimeout time.Duration) error {
+	switch {
+	case (c.Handle == nil) == (c.HandleBatch == nil):
+		return errors.New("set either Handle or HandleBatch")
+	case c.Handle != nil && c.BatchSize != 0:
+		return errors.New("BatchSize requires HandleBatch")
+	case c.BatchSize < 0 || c.BatchSize > maxBatchSize:
+		return fmt.Errorf("BatchSize %d is not between 1 and %d", c.BatchSize, maxBatchSize)
+	case c.Concurrency < 0 || c.Concurrency > maxConcurrency:
+		return fmt.Errorf("a Concurrency of %d is not between 1 and %d", c.Concurrency, maxConcurrency)
+	case c.Order > Unordered:
+		return fmt.Errorf("unknown Order %d", c.Order)
+	case c.Retries < 0:
+		return fmt.Errorf("negative Retries %d; use math.MaxInt for no limit", c.Retries)
+	case c.DrainTimeout < 0 || c.DrainTimeout >= rebalanceTimeout:
+		return fmt.Errorf("DrainTimeout %v must be positive, and shorter than kgo.RebalanceTimeout, which is %v", c.DrainTimeout, rebalanceTimeout)
+	case c.StuckAfter != 0 && c.StuckAfter < minStuckAfter:
+		return fmt.Errorf("StuckAfter %v is below %v", c.StuckAfter, minStuckAfter)
+	case min(c.MaxUnfinished.Records, c.MaxUnfinished.Bytes, c.MaxUncommitted.Records, c.MaxUncommitted.Bytes) < 0:
+		return errors.New("MaxUnfinished and MaxUncommitted must not be negative")
+	default:
+		return nil
+	}
+}
+
+func (c *Config) setDefaults(rebalanceTimeout time.Duration) {
+	c.BatchSize = cmp.Or(c.BatchSize, defaultBatchSize)
+	if c.Handle != nil {
+		c.BatchSize = 1
+	}
+	c.Concurrency = cmp.Or(c.Concurrency, 1)
+	if c.Concurrency == 1 || c.Order == ByKey && c.HandleBatch != nil {
+		c.Order = ByPartition
+	}
+	if c.Backoff == nil {
+		c.Backoff = defaultBackoff
+	}
+	c.DrainTimeout = cmp.Or(c.DrainTimeout, min(defaultDrainTimeout, rebalanceTimeout/2))
+	c.StuckAfter = cmp.Or(c.StuckAfter, defaultStuckAfter)
+
+	handlers := int64(c.Concurrency)
+	records := max(1<<15, 128*handlers, 16*handlers*int64(c.BatchSize))
+	c.MaxUnfinished = Limit{cmp.Or(c.MaxUnfinished.Records, records), cmp.Or(c.MaxUnfinished.Bytes, 64<<20)}
+	c.MaxUncommitted = Limit{cmp.Or(c.MaxUncommitted.Records, 8*records), cmp.Or(c.MaxUncommitted.Bytes, 512<<20)}
+}
+
+func (c *Config) trackerConfig() tracker.Config {
+	return tracker.Config{
+		Order:       map[Order]tracker.Order{ByKey: tracker.ByKey, ByPartition: tracker.ByPartition, Unordered: tracker.Unordered}[c.Order],
+		Concurrency: c.Concurrency, BatchSize: c.BatchSize,
+		MaxUnfinished: tracker.Amount(c.MaxUnfinished), MaxUncommitted: tracker.Amount(c.MaxUncommitted),
+	}
+}
+
+// optValue returns the value of an option, or the zero value if it is not set.
+func optValue[T any](opts *rcconsumer.Options, name string) T {
+	v, _ := opts.OptValue(name).(T)
+	return v
+}
+
+// checkOptions rejects the consumer's options that would break the worker's guarantees.
+func checkOptions(opts *rcconsumer.Options) error {
+	var conflicts []string
+	reject := func(set bool, why string) {
+		if set {
+			conflicts = append(conflicts, why)
+		}
+	}
+	transactional := optValue[string](opts, "TransactionalID") != ""
+	reject(optValue[string](opts, "ConsumerGroup") == "", "kgo.ConsumerGroup is required")
+	reject(transactional, "kgo.TransactionalID: use rcconsumer.NewGroupTransactSession for exactly-once processing")
+	reject(optValue[bool](opts, "DisableAutoCommit") && !transactional, "kgo.DisableAutoCommit: the worker commits the finished records")
+	reject(optValue[bool](opts, "GreedyAutoCommit"), "kgo.GreedyAutoCommit: it would commit unfinished records")
+	reject(optValue[bool](opts, "BlockRebalanceOnPoll"), "kgo.BlockRebalanceOnPoll: the worker finishes revoked partitions while the others go on")
+	reject(optValue[bool](opts, "ReuseRecords"), "rcconsumer.ReuseRecords: handlers keep records beyond the next poll")
+	if len(conflicts) > 0 {
+		return errors.New("conflicting options: " + strings.Join(conflicts, "; "))
+	}
+	return nil
+}

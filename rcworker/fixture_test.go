@@ -1,0 +1,188 @@
+package rcworker_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"go.uber.org/goleak"
+
+	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcworker"
+)
+
+func TestMain(m *testing.M) {
+	if !runChild() {
+		goleak.VerifyTestMain(m, kafkatest.LeakOptions()...)
+	}
+}
+
+const topic, group = "orders", "billing"
+
+// fixture is a cluster on virtual time.
+type fixture struct {
+	*kafkatest.Cluster
+	t *testing.T
+}
+
+// withFixture needs the synctests tag, because a commit may wait for another.
+func withFixture(t *testing.T, partitions int32, test func(*testing.T, *fixture)) {
+	t.Helper()
+	kafkatest.NeedsSynctests(t)
+	t.Parallel()
+	settings := kfake.BrokerConfigs(map[string]string{"group.consumer.heartbeat.interval.ms": "500", "group.consumer.session.timeout.ms": "6000"})
+	kafkatest.Virtual(t, kafkatest.Config{Fake: []kfake.Opt{kfake.SeedTopics(partitions, topic), settings}}, func(t *testing.T, c *kafkatest.Cluster) {
+		test(t, &fixture{c, t})
+	})
+}
+
+// batchOf returns a record for each character, which is its key.
+func batchOf(keys string) (b kafkatest.Batch) {
+	for _, key := range keys {
+		b.Records = append(b.Records, kafkatest.Record{Key: []byte(string(key)), Value: []byte("value")})
+	}
+	return b
+}
+
+func (f *fixture) produce(partition int32, keys string) { f.Produce(f.t, topic, partition, batchOf(keys)) }
+
+// committed returns the group's offset, or -1.
+func (f *fixture) committed(partition int32) int64 {
+	if g := f.Fake().GroupInfo(group); g != nil {
+		if c, ok := g.Commits[topic][partition]; ok {
+			return c.Offset
+		}
+	}
+	return -1
+}
+
+func (f *fixture) await(what string, condition func() bool) {
+	f.t.Helper()
+	kafkatest.Wait(f.t, what, func(context.Context) (string, bool) { return "", condition() })
+}
+
+func (f *fixture) awaitCommit(partition int32, offset int64) {
+	f.t.Helper()
+	kafkatest.Wait(f.t, fmt.Sprint("the commit of ", offset), func(context.Context) (string, bool) {
+		return fmt.Sprint(f.committed(partition)), f.committed(partition) == offset
+	})
+}
+
+// member is a running worker.
+type member struct {
+	*rcworker.Worker
+	log    syncLog
+	cancel context.CancelFunc
+	wait   func() error // returns the result of Run
+}
+
+func (f *fixture) start(cfg rcworker.Config, opts ...kgo.Opt) *member {
+	m := new(member)
+	defaults := []kgo.Opt{
+		kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.HeartbeatInterval(500 * time.Millisecond), kgo.SessionTimeout(6 * time.Second),
+		rcconsumer.WithSlog(slog.New(slog.NewTextHandler(&m.log, &slog.HandlerOptions{Level: slog.LevelWarn}))),
+	}
+	var err error
+	m.Worker, err = rcworker.New(cfg, slices.Concat(f.Options(), defaults, opts)...)
+	require.NoError(f.t, err)
+	ctx, cancel := context.WithCancel(context.Background())
+	result := make(chan error, 1)
+	go func() { result <- m.Run(ctx) }()
+	m.cancel = cancel
+	m.wait = sync.OnceValue(func() error { return <-result })
+	f.t.Cleanup(func() {
+		_ = m.stop() // a test that cares has checked it
+		m.Consumer().Close()
+	})
+	return m
+}
+
+func (m *member) stop() error {
+	m.cancel()
+	return m.wait()
+}
+
+type syncLog struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (l *syncLog) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(p)
+}
+
+func (l *syncLog) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.String()
+}
+
+// journal lists the handled records of each partition.
+type journal struct {
+	mu      sync.Mutex
+	offsets map[int32][]int64
+}
+
+func (j *journal) handle(_ context.Context, r *kgo.Record) error {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.offsets == nil {
+		j.offsets = make(map[int32][]int64)
+	}
+	j.offsets[r.Partition] = append(j.offsets[r.Partition], r.Offset)
+	return nil
+}
+
+// after returns a handler that calls first, and records its successes.
+func (j *journal) after(first func(context.Context, *kgo.Record) error) func(context.Context, *kgo.Record) error {
+	return func(ctx context.Context, r *kgo.Record) error {
+		if err := first(ctx, r); err != nil {
+			return err
+		}
+		return j.handle(ctx, r)
+	}
+}
+
+func (j *journal) of(partition int32) []int64 {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return slices.Clone(j.offsets[partition])
+}
+
+// work is a handler's work, which ends early with its context.
+func work(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// slowAt returns a handler that takes d for the records with a key, and a millisecond for others.
+func slowAt(key string, d time.Duration) func(context.Context, *kgo.Record) error {
+	return func(ctx context.Context, r *kgo.Record) error {
+		if string(r.Key) == key {
+			return work(ctx, d)
+		}
+		return work(ctx, time.Millisecond)
+	}
+}
+
+func upTo(n int64) (offsets []int64) {
+	for o := range n {
+		offsets = append(offsets, o)
+	}
+	return offsets
+}

@@ -1,0 +1,169 @@
+package rcworker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcworker/internal/tracker"
+)
+
+// The causes with which a handler's context ends; see [context.Cause].
+var (
+	// ErrDrainTimeout means that handlers did not finish a partition within [Config.DrainTimeout].
+	ErrDrainTimeout = errors.New("handlers did not finish within DrainTimeout")
+	// ErrPartitionLost means that another member may already own the partition.
+	ErrPartitionLost = errors.New("the member has lost the partition")
+)
+
+type groupCallback = func(context.Context, *rcconsumer.Consumer, map[string][]int32)
+
+// groupOptions returns the options that follow the application's.
+func (w *Worker) groupOptions(opts *rcconsumer.Options) []kgo.Opt {
+	// then runs the worker's callback, and then the application's.
+	then := func(own func(context.Context, map[string][]int32), name string) groupCallback {
+		theirs := optValue[groupCallback](opts, name)
+		return func(ctx context.Context, c *rcconsumer.Consumer, partitions map[string][]int32) {
+			own(ctx, partitions)
+			if theirs != nil {
+				theirs(ctx, c, partitions)
+			}
+		}
+	}
+	return []kgo.Opt{
+		kgo.AutoCommitMarks(),
+		rcconsumer.OnPartitionsAssigned(then(w.onAssigned, "OnPartitionsAssigned")),
+		rcconsumer.OnPartitionsRevoked(then(w.onRevoked, "OnPartitionsRevoked")),
+		rcconsumer.OnPartitionsLost(then(w.onLost, "OnPartitionsLost")),
+	}
+}
+
+// onAssigned reserves room for the partitions.
+func (w *Worker) onAssigned(_ context.Context, assigned map[string][]int32) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for topic, ids := range assigned {
+		for _, id := range ids {
+			w.tracker.Assign(tracker.Key{Topic: topic, Partition: id})
+		}
+	}
+}
+
+func (w *Worker) onRevoked(ctx context.Context, revoked map[string][]int32) {
+	if len(revoked) == 0 {
+		return
+	}
+	w.mu.Lock()
+	w.awaitPollLocked()
+	var partitions []*tracker.Partition
+	for topic, ids := range revoked {
+		for _, id := range ids {
+			if p := w.tracker.Partition(tracker.Key{Topic: topic, Partition: id}); p != nil {
+				partitions = append(partitions, p)
+			}
+		}
+	}
+	drainErr := w.drainLocked(partitions)
+	w.mu.Unlock()
+	if err := errors.Join(drainErr, w.commitMarks(ctx)); err != nil {
+		w.handoverFailed(err)
+	}
+}
+
+// handoverFailed reports that the next owner of a partition may repeat records. During a stop, Run does too.
+func (w *Worker) handoverFailed(err error) {
+	w.log.warn("the next owner of a partition may repeat records", "err", err)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.stopping {
+		w.handoverErr = cmp.Or(w.handoverErr, err)
+	}
+}
+
+// onLost gives up all partitions, as the consumer does. The list may omit some.
+func (w *Worker) onLost(context.Context, map[string][]int32) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.awaitPollLocked()
+	if w.stopping && len(w.contexts) > 0 {
+		w.handoverErr = cmp.Or(w.handoverErr, ErrPartitionLost)
+	}
+	for _, p := range w.tracker.Partitions() {
+		w.removeLocked(p, ErrPartitionLost)
+	}
+	w.changed.Broadcast()
+	w.useRoomLocked()
+}
+
+// drainLocked finishes partitions up to their last started records, marks them, and removes them.
+func (w *Worker) drainLocked(partitions []*tracker.Partition) (err error) {
+	for _, p := range partitions {
+		w.tracker.Stop(p)
+	}
+	if late := w.awaitDrainedLocked(partitions, w.cfg.DrainTimeout); len(late) > 0 {
+		err = w.drainErrorLocked(late)
+		for _, p := range late {
+			w.tracker.Abort(p)
+			w.contexts[p].cancel(ErrDrainTimeout)
+		}
+		w.changed.Broadcast()
+		w.awaitDrainedLocked(late, w.cancelGrace)
+	}
+	w.markLocked()
+	for _, p := range partitions {
+		w.removeLocked(p, ErrDrainTimeout)
+	}
+	w.changed.Broadcast()
+	w.useRoomLocked()
+	return err
+}
+
+// awaitDrainedLocked returns the partitions that are not drained within the timeout.
+func (w *Worker) awaitDrainedLocked(partitions []*tracker.Partition, timeout time.Duration) (late []*tracker.Partition) {
+	expired := false
+	timer := time.AfterFunc(timeout, func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		expired = true
+		w.changed.Broadcast()
+	})
+	defer timer.Stop()
+	for _, p := range partitions {
+		for !p.Drained() && !expired {
+			w.changed.Wait()
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(partitions), (*tracker.Partition).Drained)
+}
+
+// drainErrorLocked names a record that has held up one of the late partitions.
+func (w *Worker) drainErrorLocked(late []*tracker.Partition) error {
+	k := late[0].Key()
+	err := fmt.Errorf("%w (%v): topic %s partition %d", ErrDrainTimeout, w.cfg.DrainTimeout, k.Topic, k.Partition)
+	for _, a := range w.tracker.Oldest() {
+		if a.Key == k {
+			err = fmt.Errorf("%w offset %d", err, a.Offset)
+		}
+	}
+	if len(late) > 1 {
+		err = fmt.Errorf("%w, and %d more partitions", err, len(late)-1)
+	}
+	return err
+}
+
+// removeLocked forgets a partition, and ends the context of any handler that still has its records.
+func (w *Worker) removeLocked(p *tracker.Partition, cause error) {
+	if pc, ok := w.contexts[p]; ok {
+		pc.cancel(cause)
+		delete(w.contexts, p)
+	}
+	if wasPaused := w.tracker.Remove(p); wasPaused {
+		w.consumer.ResumeFetchPartitions(listOf(p)) // a pause outlasts the assignment
+	}
+}

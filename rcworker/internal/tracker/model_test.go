@@ -1,0 +1,311 @@
+package tracker
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/testseed"
+)
+
+const recordBytes = 10
+
+func oneOf[T any](r *rand.Rand, values ...T) T { return values[r.IntN(len(values))] }
+
+// entry is the model of a polled record. The record's LeaderEpoch is its index in the assignment.
+type entry struct {
+	key               byte
+	running, finished bool
+}
+
+// assignment is the model of a partition, which remembers every record.
+type assignment struct {
+	*Partition
+	entries         []*entry
+	offset          int64
+	marked          int // entries that the latest mark covers
+	paused, removed bool
+	mayRepeat       bool // it has failed or was aborted
+}
+
+func (a *assignment) finishedPrefix() int {
+	if i := slices.IndexFunc(a.entries, func(e *entry) bool { return !e.finished }); i >= 0 {
+		return i
+	}
+	return len(a.entries)
+}
+
+type attempt struct {
+	job     *Job
+	of      *assignment
+	entries []*entry
+}
+
+// model drives a tracker as the worker does, and checks each result.
+type model struct {
+	t *testing.T
+	r *rand.Rand
+	*Tracker
+	keys              int
+	current           []*assignment // by partition
+	running, sleeping []attempt
+}
+
+func newModel(t *testing.T, r *rand.Rand) *model {
+	cfg := Config{Order: oneOf(r, ByKey, ByKey, ByPartition, Unordered), Concurrency: oneOf(r, 1, 3, 16), BatchSize: 1}
+	if cfg.Order != ByKey {
+		cfg.BatchSize = oneOf(r, 1, 4)
+	}
+	cfg.MaxUnfinished = Amount{oneOf[int64](r, 1, 40, 1000), oneOf[int64](r, 300, 1<<20)}
+	cfg.MaxUncommitted = Amount{oneOf[int64](r, 1, 90, 4000), oneOf[int64](r, 2000, 1<<20)}
+	m := &model{t: t, r: r, Tracker: New(cfg), keys: oneOf(r, 1, 3, 100)}
+	for id := range int32(oneOf(r, 1, 4)) {
+		m.current = append(m.current, &assignment{Partition: m.Assign(Key{"t", id})})
+	}
+	return m
+}
+
+func (m *model) poll() {
+	a := oneOf(m.r, m.current...)
+	n := m.PollSize()
+	if n == 0 || a.paused || a.Stopped() {
+		return
+	}
+	var records []*kgo.Record
+	for range oneOf(m.r, n, 1+m.r.IntN(n)) {
+		a.offset += oneOf[int64](m.r, 1, 1, 1, 1, 1, 1, 5, -3) // markers and truncations
+		e := &entry{key: byte(m.r.IntN(m.keys))}
+		records = append(records, &kgo.Record{
+			Topic: "t", Offset: a.offset, LeaderEpoch: int32(len(a.entries)), Key: []byte{e.key}, Value: make([]byte, recordBytes-1),
+		})
+		a.entries = append(a.entries, e)
+	}
+	m.Add(a.Partition, records)
+	a.paused = m.Pause(a.Partition)
+}
+
+func (m *model) conflict(a, b *entry) bool {
+	return m.cfg.Order == ByPartition || m.cfg.Order == ByKey && a.key == b.key
+}
+
+func (m *model) start() bool {
+	if len(m.running) == m.cfg.Concurrency {
+		return false
+	}
+	j := m.Start(0)
+	if j == nil {
+		return false
+	}
+	a := m.current[j.Partition.Key().Partition]
+	require.Same(m.t, a.Partition, j.Partition, "a job of a removed partition has started")
+	require.LessOrEqual(m.t, len(j.Records), m.cfg.BatchSize)
+	first := int(j.Records[0].LeaderEpoch)
+	at := attempt{job: j, of: a, entries: a.entries[first : first+len(j.Records)]}
+	for i, e := range at.entries {
+		require.EqualValues(m.t, first+i, j.Records[i].LeaderEpoch, "a batch is not consecutive")
+		require.False(m.t, e.running || e.finished, "a record is repeated")
+		require.False(m.t, slices.ContainsFunc(a.entries[:first], func(o *entry) bool { return !o.finished && m.conflict(o, e) }), "out of order")
+		for _, other := range m.running {
+			require.False(m.t, other.of.Key() == a.Key() && m.conflict(other.entries[0], e), "a key is in two handlers")
+		}
+		e.running = true
+	}
+	m.running = append(m.running, at)
+	return true
+}
+
+func (m *model) takeRandom(from *[]attempt) (attempt, bool) {
+	if len(*from) == 0 {
+		return attempt{}, false
+	}
+	i := m.r.IntN(len(*from))
+	at := (*from)[i]
+	*from = slices.Delete(*from, i, i+1)
+	for _, e := range at.entries {
+		e.running = false
+	}
+	return at, true
+}
+
+func (m *model) finish() {
+	if at, ok := m.takeRandom(&m.running); ok {
+		for _, e := range at.entries {
+			e.finished = true
+		}
+		m.Finish(at.job)
+		at.of.paused = at.of.paused && !m.Resume(at.of.Partition)
+	}
+}
+
+func (m *model) backOff() {
+	if at, ok := m.takeRandom(&m.running); ok {
+		m.BackOff(at.job)
+		m.sleeping = append(m.sleeping, at)
+	}
+}
+
+func (m *model) retry() {
+	if at, ok := m.takeRandom(&m.sleeping); ok {
+		m.Retry(at.job)
+	}
+}
+
+func (m *model) fail() {
+	if at, ok := m.takeRandom(&m.running); ok {
+		m.Fail(at.job)
+		at.of.mayRepeat = true
+	}
+}
+
+func (m *model) mark() {
+	for _, r := range m.TakeMarks() {
+		a := m.current[r.Partition]
+		a.marked = int(r.LeaderEpoch) + 1
+	}
+	for _, a := range m.current {
+		require.Equal(m.t, a.finishedPrefix(), a.marked, "the mark")
+	}
+}
+
+func (m *model) commit() {
+	m.mark()
+	m.Committed(m.Acknowledged())
+	for _, p := range m.ResumeAny() {
+		m.current[p.Key().Partition].paused = false
+	}
+}
+
+// handOver stops a partition, and assigns it again once it is drained.
+func (m *model) handOver() {
+	a := oneOf(m.r, m.current...)
+	m.Stop(a.Partition)
+	if m.r.IntN(10) == 0 {
+		m.Abort(a.Partition)
+		a.mayRepeat = true
+	}
+	for steps := 0; !a.Drained(); steps++ {
+		require.Less(m.t, steps, 1_000_000, "the drain does not end")
+		oneOf(m.r, m.poll, m.startAll, m.finish, m.finish, m.retry, m.retry, m.backOff)()
+	}
+	m.mark()
+	if !a.mayRepeat {
+		require.False(m.t, slices.ContainsFunc(a.entries[a.marked:], func(e *entry) bool { return e.finished }), "a handover repeats a record")
+	}
+	m.reassign(a)
+}
+
+func (m *model) lose() { m.reassign(oneOf(m.r, m.current...)) }
+
+func (m *model) reassign(a *assignment) {
+	require.Equal(m.t, a.paused, m.Remove(a.Partition))
+	require.False(m.t, m.Remove(a.Partition))
+	a.paused = false
+	m.current[a.Key().Partition] = &assignment{Partition: m.Assign(a.Key())}
+}
+
+func (m *model) startAll() {
+	for m.start() {
+	}
+}
+
+func (m *model) checkAmounts() {
+	var unfinished, held int64
+	for _, a := range m.current {
+		for _, e := range a.entries[a.finishedPrefix():] {
+			held++
+			if !e.finished {
+				unfinished++
+			}
+		}
+	}
+	require.Equal(m.t, Amount{unfinished, unfinished * recordBytes}, m.Unfinished())
+	require.Equal(m.t, held, m.Uncommitted().Records-m.Acknowledged().Records)
+	require.Equal(m.t, len(m.running), m.Running())
+	oneRecord := Amount{Bytes: recordBytes}
+	for total, limit := range map[Amount]Amount{m.Unfinished(): m.cfg.MaxUnfinished, m.Uncommitted(): m.cfg.MaxUncommitted} {
+		limit.add(oneRecord)
+		require.False(m.t, total.exceeds(limit), "%v exceeds %v", total, limit)
+	}
+}
+
+// settle requires that all records finish once nothing fails any more, and that polls then go on.
+func (m *model) settle() {
+	for _, a := range m.current {
+		if a.Stopped() {
+			m.reassign(a)
+		}
+	}
+	for m.startAll(); len(m.running)+len(m.sleeping) > 0; m.startAll() {
+		m.retry()
+		m.finish()
+	}
+	m.commit()
+	for _, a := range m.current {
+		require.Equal(m.t, len(a.entries), a.marked)
+		require.False(m.t, a.paused)
+		require.Empty(m.t, a.newest)
+	}
+	require.Zero(m.t, m.Uncommitted())
+	require.Zero(m.t, m.unstarted)
+	require.Empty(m.t, m.orphans)
+	require.Empty(m.t, m.Oldest())
+	require.True(m.t, m.PollIsUrgent() && m.PollSize() > 0)
+}
+
+func TestTrackerMatchesItsModel(t *testing.T) {
+	for _, seed := range testseed.Series(t, 300) {
+		m := newModel(t, rand.New(rand.NewPCG(seed, 0)))
+		often := []func(){m.poll, func() { m.start() }, m.startAll, m.finish, m.finish, m.finish}
+		sometimes := []func(){m.backOff, m.retry, m.mark, m.commit}
+		rarely := []func(){m.handOver, m.handOver, m.lose, m.fail}
+		for range 300 {
+			switch n := m.r.IntN(100); {
+			case n < 3:
+				oneOf(m.r, rarely...)()
+			case n < 25:
+				oneOf(m.r, sometimes...)()
+			default:
+				oneOf(m.r, often...)()
+			}
+			m.checkAmounts()
+		}
+		m.settle()
+	}
+}
+
+// The first record of each partition but the last hangs, one partition after the other.
+func TestSlowPartitionsLeaveRoomForAnother(t *testing.T) {
+	for _, order := range []Order{ByKey, ByPartition, Unordered} {
+		const partitions = 40
+		tr := New(Config{
+			Order: order, Concurrency: 64, BatchSize: 1, MaxUnfinished: Amount{1000, 1 << 20}, MaxUncommitted: Amount{4000, 1 << 20},
+		})
+		for id := range int32(partitions) {
+			tr.Assign(Key{"t", id})
+		}
+		for id := range int32(partitions) {
+			p, polled := tr.Partition(Key{"t", id}), 0
+			for paused := false; !paused && polled < 10_000; {
+				records := make([]*kgo.Record, tr.PollSize())
+				require.NotEmpty(t, records, "partition %d has no room", id)
+				for i := range records {
+					records[i] = &kgo.Record{Offset: int64(polled), Key: []byte{byte(polled), byte(polled >> 8)}}
+					polled++
+				}
+				tr.Add(p, records)
+				paused = tr.Pause(p)
+				for j := tr.Start(0); j != nil; j = tr.Start(0) {
+					if j.Offset > 0 || id == partitions-1 {
+						tr.Finish(j)
+					}
+				}
+				tr.Committed(tr.Acknowledged())
+				paused = paused && !tr.Resume(p)
+			}
+			require.Equal(t, id == partitions-1, polled >= 10_000)
+		}
+	}
+}

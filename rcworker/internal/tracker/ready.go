@@ -1,0 +1,50 @@
+package tracker
+
+import (
+	"cmp"
+	"slices"
+)
+
+// readyQueue returns jobs in the order of polls. A job that has waited for its key thus precedes newer
+// ones, so a busy key runs at its handler's pace, and still starves no other. The zero value is empty.
+type readyQueue struct {
+	// Jobs that were ready when they were added, oldest first, linked by nextReady:
+	first, last *Job
+	fresh       int
+	// late holds the others, newest first.
+	late []*Job
+}
+
+func (q *readyQueue) len() int { return q.fresh + len(q.late) }
+
+// pushNewest adds the latest of all jobs.
+func (q *readyQueue) pushNewest(j *Job) {
+	if q.first == nil {
+		q.first = j
+	} else {
+		q.last.nextReady = j
+	}
+	q.last = j
+	q.fresh++
+}
+
+func (q *readyQueue) push(j *Job) {
+	i, _ := slices.BinarySearchFunc(q.late, j.seq, func(other *Job, seq uint64) int { return cmp.Compare(seq, other.seq) })
+	q.late = slices.Insert(q.late, i, j)
+}
+
+// pop removes and returns the oldest job, or nil.
+func (q *readyQueue) pop() *Job {
+	if n := len(q.late); n > 0 && (q.first == nil || q.late[n-1].seq < q.first.seq) {
+		j := q.late[n-1]
+		q.late = slices.Delete(q.late, n-1, n)
+		return j
+	}
+	j := q.first
+	if j != nil {
+		q.first = j.nextReady
+		j.nextReady = nil
+		q.fresh--
+	}
+	return j
+}

@@ -1,0 +1,149 @@
+package tracker
+
+import "github.com/twmb/franz-go/pkg/kgo"
+
+// This file decides how much to poll, and from which partitions.
+//
+// Polls only keep the handlers busy, so that little is in memory unless something is slow. Half of each
+// limit is free for all partitions. Each has an equal part of the other half to itself, so slow
+// partitions cannot take the room of the others.
+
+// Amount is a number of records and their size.
+type Amount struct{ Records, Bytes int64 }
+
+func (a *Amount) add(b Amount) {
+	a.Records += b.Records
+	a.Bytes += b.Bytes
+}
+
+func (a *Amount) sub(b Amount) {
+	a.Records -= b.Records
+	a.Bytes -= b.Bytes
+}
+
+func (a Amount) div(n int64) Amount { return Amount{a.Records / n, a.Bytes / n} }
+
+func (a Amount) exceeds(b Amount) bool { return a.Records > b.Records || a.Bytes > b.Bytes }
+
+func sizeOf(r *kgo.Record) Amount {
+	bytes := len(r.Key) + len(r.Value)
+	for _, h := range r.Headers {
+		bytes += len(h.Key) + len(h.Value)
+	}
+	return Amount{Records: 1, Bytes: int64(bytes)}
+}
+
+const (
+	// minLookahead keeps polls from becoming so small that they limit a fast handler.
+	minLookahead = 64
+	// maxShare bounds the records that wait for their keys in one partition. A handover must handle
+	// those of a busy key one after the other.
+	maxShare = 256
+)
+
+// Running returns the number of running jobs.
+func (t *Tracker) Running() int { return t.running }
+
+// Unfinished returns the records that were added and have not finished.
+func (t *Tracker) Unfinished() Amount { return t.unfinished }
+
+// Uncommitted returns the records that were added, apart from those that were passed to Committed.
+func (t *Tracker) Uncommitted() Amount {
+	total := t.held
+	total.add(t.acknowledged)
+	return total
+}
+
+// lookahead returns the number of unstarted records below which a poll is urgent.
+func (t *Tracker) lookahead() int64 {
+	return max(minLookahead, 2*int64(t.cfg.Concurrency)*int64(t.cfg.BatchSize))
+}
+
+// share returns the most records of a poll, and of one partition that may wait for their keys. With
+// many partitions it is small enough for each handler to find one.
+func (t *Tracker) share() int64 {
+	busy := int64(max(1, min(len(t.parts), t.cfg.Concurrency)))
+	return max(2*int64(t.cfg.BatchSize), min(maxShare, t.cfg.MaxUnfinished.Records/(2*busy)))
+}
+
+func (t *Tracker) hasIdleHandler() bool { return t.running+t.ready.len() < t.cfg.Concurrency }
+
+// PollIsUrgent reports whether a handler is or will soon be without work.
+func (t *Tracker) PollIsUrgent() bool { return t.unstarted < t.lookahead() || t.hasIdleHandler() }
+
+// PollSize returns the number of records to poll, which may be 0. It estimates their size from the
+// previous ones.
+func (t *Tracker) PollSize() int {
+	n := t.share()
+	if !t.hasIdleHandler() {
+		n = min(n, 2*t.lookahead()-t.unstarted)
+	}
+	return int(max(0, min(n, t.room(t.unfinished, t.cfg.MaxUnfinished), t.room(t.Uncommitted(), t.cfg.MaxUncommitted))))
+}
+
+// room returns how many records one poll may add to total. They may all be of one partition.
+func (t *Tracker) room(total, limit Amount) int64 {
+	if total.Records >= limit.Records || total.Bytes >= limit.Bytes {
+		return 0
+	}
+	if t.recordBytes == 0 {
+		return 1
+	}
+	free, shared := limit, limit.div(2)
+	free.sub(total)
+	shared.sub(total)
+	own := t.reserved(limit)
+	records := func(a Amount) int64 { return min(a.Records, a.Bytes/t.recordBytes) }
+	return max(1, min(records(free), max(records(shared), records(own)/2)))
+}
+
+// reserved returns each partition's own part of a limit.
+func (t *Tracker) reserved(limit Amount) Amount { return limit.div(2 * int64(max(1, len(t.parts)))) }
+
+// exceedsRoom reports whether a partition holds more than its limits, divided by scale.
+func (t *Tracker) exceedsRoom(p *Partition, scale int64) bool {
+	exceeds := func(own, total, limit Amount) bool {
+		return total.exceeds(limit.div(2*scale)) && own.exceeds(t.reserved(limit).div(2*scale))
+	}
+	return p.waiting > t.share()/scale ||
+		exceeds(p.unfinished, t.unfinished, t.cfg.MaxUnfinished) || exceeds(p.held, t.Uncommitted(), t.cfg.MaxUncommitted)
+}
+
+// Pause reports whether the caller must now pause a partition to which it has added records.
+func (t *Tracker) Pause(p *Partition) bool {
+	if t.paused[p] || !t.exceedsRoom(p, 1) {
+		return false
+	}
+	t.paused[p] = true
+	return true
+}
+
+// Resume reports whether the caller must now resume a partition. That needs twice the room at which it
+// was paused, so that the two do not alternate with each record.
+func (t *Tracker) Resume(p *Partition) bool {
+	if len(t.paused) == 0 || !t.paused[p] || t.exceedsRoom(p, 2) {
+		return false
+	}
+	delete(t.paused, p)
+	return true
+}
+
+// ResumeAny is like Resume for all partitions, which may have room because of others.
+func (t *Tracker) ResumeAny() (resumed []*Partition) {
+	for p := range t.paused {
+		if t.Resume(p) {
+			resumed = append(resumed, p)
+		}
+	}
+	return resumed
+}
+
+// CommitDue reports whether a commit must not wait for the auto-commit interval, because it would
+// free a quarter of MaxUncommitted.
+func (t *Tracker) CommitDue() bool { return t.acknowledged.exceeds(t.cfg.MaxUncommitted.div(4)) }
+
+// Acknowledged returns the records that a commit would free, once all marks are taken.
+func (t *Tracker) Acknowledged() Amount { return t.acknowledged }
+
+// Committed frees a result of Acknowledged.
+func (t *Tracker) Committed(a Amount) { t.acknowledged.sub(a) }

@@ -1,0 +1,121 @@
+package rcworker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcworker/internal/tracker"
+)
+
+// poller is the state of the goroutine that polls. It is guarded by Worker.mu.
+type poller struct {
+	wanted  sync.Cond // it waits here while it has no room or no reason to poll
+	waiting bool
+	// topUp asks for a poll that is not urgent. Slow handlers then cause frequent small polls, so that
+	// Health and MaxPollInterval see their progress.
+	topUp bool
+
+	// interrupt is set from the start of a poll until the tracker has its records.
+	interrupt context.CancelFunc
+	polls     uint64 // that have reached the tracker
+}
+
+// poll passes records to the tracker until ctx is done.
+func (w *Worker) poll(ctx context.Context) {
+	defer context.AfterFunc(ctx, w.topUp)()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for {
+		n := w.awaitRoomLocked(ctx)
+		if n == 0 {
+			return
+		}
+		pollCtx, interrupt := context.WithCancel(ctx)
+		w.poller.interrupt = interrupt
+		w.mu.Unlock()
+		fetches := w.consumer.PollRecords(pollCtx, n)
+		interrupt()
+		w.mu.Lock()
+		if ctx.Err() == nil {
+			fetches.EachPartition(w.addLocked)
+		}
+		w.poller.interrupt = nil
+		w.poller.polls++
+		w.changed.Broadcast()
+		w.wakeHandlerLocked()
+	}
+}
+
+// awaitRoomLocked returns the size of the next poll, or 0 once ctx is done.
+func (w *Worker) awaitRoomLocked(ctx context.Context) int {
+	for ctx.Err() == nil {
+		if n := w.tracker.PollSize(); n > 0 && (w.poller.topUp || w.tracker.PollIsUrgent()) {
+			w.poller.topUp = false
+			return n
+		}
+		w.poller.waiting = true
+		w.poller.wanted.Wait()
+	}
+	return 0
+}
+
+func (w *Worker) topUp() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.poller.topUp = true
+	w.poller.wanted.Signal()
+}
+
+// wakePollerLocked follows any change that may have made a poll urgent.
+func (w *Worker) wakePollerLocked() {
+	if w.poller.waiting && w.tracker.PollIsUrgent() && w.tracker.PollSize() > 0 {
+		w.poller.waiting = false
+		w.poller.wanted.Signal()
+	}
+}
+
+// awaitPollLocked waits until the tracker has the records of the poll in progress, which may belong to
+// a partition that has just been revoked. Later polls return none of those.
+func (w *Worker) awaitPollLocked() {
+	if w.poller.interrupt == nil {
+		return
+	}
+	w.poller.interrupt()
+	for polls := w.poller.polls; w.poller.polls == polls; {
+		w.changed.Wait()
+	}
+}
+
+func (w *Worker) addLocked(fp kgo.FetchTopicPartition) {
+	if len(fp.Records) > 0 {
+		p := w.tracker.Assign(tracker.Key{Topic: fp.Topic, Partition: fp.Partition})
+		if _, ok := w.contexts[p]; !ok {
+			ctx, cancel := context.WithCancelCause(w.base)
+			w.contexts[p] = partitionContext{ctx, cancel}
+		}
+		w.tracker.Add(p, fp.Records)
+		if w.tracker.Pause(p) {
+			w.consumer.PauseFetchPartitions(listOf(p))
+		}
+	}
+	switch err := fp.Err; {
+	case err == nil, errors.Is(err, context.Canceled):
+	case !rcconsumer.NeedsAction(err):
+		w.log.warn("the consumer continues after an error", "topic", fp.Topic, "partition", fp.Partition, "err", err)
+	case fp.Topic == "":
+		w.failLocked(fmt.Errorf("polling: %w", err))
+	default:
+		w.failLocked(fmt.Errorf("polling topic %s partition %d: %w", fp.Topic, fp.Partition, err))
+	}
+}
+
+// listOf returns a partition in the form that the consumer takes.
+func listOf(p *tracker.Partition) map[string][]int32 {
+	k := p.Key()
+	return map[string][]int32{k.Topic: {k.Partition}}
+}

@@ -1,0 +1,5 @@
+//go:build !unix
+
+package rcworker_test
+
+func runChild() bool { return false }

@@ -1,0 +1,169 @@
+package rcworker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcworker/internal/tracker"
+)
+
+// Worker runs handlers on the records of one group member. It is safe for concurrent use.
+type Worker struct {
+	cfg      Config
+	consumer *rcconsumer.Consumer
+	log      logger
+	created  time.Time // the zero of the tracker's clock
+	// cancelGrace is how long a drain waits for handlers after it has ended their context.
+	cancelGrace time.Duration
+	ran         atomic.Bool
+
+	// Both have capacity 1.
+	progressed chan struct{} // a job has finished or room was freed
+	commitDue  chan struct{}
+
+	// mu guards the rest. It is held while the consumer marks, pauses or resumes, so that those calls
+	// have the order of the tracker's decisions. It is not held during a handler or a request.
+	mu      sync.Mutex
+	tracker *tracker.Tracker
+	// contexts has an entry for each assigned partition that has had records.
+	contexts map[*tracker.Partition]partitionContext
+	base     context.Context // their parent; nil before Run
+	counts   counts
+
+	// failure is the first error that has stopped Run, and stop ends Run's polls.
+	failure error
+	stop    context.CancelFunc
+	// stopping is set once they have ended. handoverErr is the first failure of a rebalance since then.
+	stopping    bool
+	handoverErr error
+
+	poller   poller
+	handlers handlers
+	// changed is broadcast when a poll has been added, or a stopped partition may be drained.
+	changed sync.Cond
+}
+
+type partitionContext struct {
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+}
+
+// New returns a worker whose consumer joins its group at once. opts are those of [rcconsumer.New], and
+// must include kgo.ConsumerGroup. Call Run, which also closes the consumer.
+//
+// The worker commits by marks, and sets rcconsumer.CommitStartOffset by default. New rejects other commit
+// styles, kgo.TransactionalID, kgo.BlockRebalanceOnPoll and rcconsumer.ReuseRecords. The application's
+// OnPartitionsRevoked runs after the worker has finished and committed those partitions.
+//
+// The worker logs warnings to the logger in opts, or else to slog.Default.
+func New(cfg Config, opts ...kgo.Opt) (*Worker, error) {
+	values, err := rcconsumer.ReadOpts(opts...)
+	if err != nil {
+		return nil, err
+	}
+	rebalanceTimeout := optValue[time.Duration](values, "RebalanceTimeout")
+	if err := errors.Join(cfg.validate(rebalanceTimeout), checkOptions(values)); err != nil {
+		return nil, fmt.Errorf("rcworker: %w", err)
+	}
+	cfg.setDefaults(rebalanceTimeout)
+	w := &Worker{
+		cfg: cfg, log: loggerOf(values), created: time.Now(), cancelGrace: min(time.Second, (rebalanceTimeout-cfg.DrainTimeout)/2),
+		progressed: make(chan struct{}, 1), commitDue: make(chan struct{}, 1),
+		tracker: tracker.New(cfg.trackerConfig()), contexts: make(map[*tracker.Partition]partitionContext),
+	}
+	w.changed.L = &w.mu
+	w.poller.wanted.L = &w.mu
+	w.handlers.work.L = &w.mu
+
+	// A group callback may run before New returns. It needs the consumer only once it has the lock.
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	defaults := []kgo.Opt{rcconsumer.CommitStartOffset(true)}
+	w.consumer, err = rcconsumer.New(slices.Concat(defaults, opts, w.groupOptions(values))...)
+	if err != nil {
+		return nil, err
+	}
+	return w, nil
+}
+
+// Consumer returns the worker's consumer, for Healthz, metrics, producing and pausing topics. Do not use
+// it to poll, seek, commit or pause single partitions.
+func (w *Worker) Consumer() *rcconsumer.Consumer { return w.consumer }
+
+// requestTimeout limits a commit of the worker. The final one has at least that, together with leaving the group.
+const requestTimeout = 8 * time.Second
+
+// Run handles records until ctx is done or something fails. It then finishes the started records,
+// commits, leaves the group and closes the consumer. That takes at most DrainTimeout plus 9 s. It may be
+// called once.
+//
+// It returns nil if ctx has stopped it and no record will be repeated. Otherwise its error may wrap:
+//
+//   - a [*HandlerError];
+//   - a poll error for which [rcconsumer.NeedsAction] is true;
+//   - [ErrDrainTimeout], in which case a handler that ignores its context may still be running;
+//   - the failure of the final commit, or [ErrPartitionLost].
+func (w *Worker) Run(ctx context.Context) error {
+	if w.ran.Swap(true) {
+		return errors.New("rcworker: Run was called before")
+	}
+	base := context.WithoutCancel(ctx)
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	w.mu.Lock()
+	w.base = base
+	w.stop = stop
+	w.mu.Unlock()
+
+	background, stopBackground := context.WithCancel(base)
+	var running sync.WaitGroup
+	running.Go(func() { w.keepHouse(background) })
+	running.Go(func() { w.commitEarly(background) })
+
+	w.poll(ctx)
+
+	// The commit gets the time that the drain leaves, because it may wait for another member's.
+	final, cancel := context.WithTimeout(base, w.cfg.DrainTimeout+w.cancelGrace+requestTimeout)
+	defer cancel()
+	w.mu.Lock()
+	w.stopping = true
+	drainErr := w.drainLocked(w.tracker.Partitions())
+	w.handlers.close()
+	w.mu.Unlock()
+	stopBackground()
+
+	shutdownErr := w.consumer.Shutdown(final)
+	running.Wait()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return errors.Join(w.failure, drainErr, cmp.Or(shutdownErr, w.handoverErr))
+}
+
+// failLocked stops Run. Only the first error is returned, so it logs the others.
+func (w *Worker) failLocked(err error) {
+	if w.failure != nil {
+		w.log.warn("another failure during the stop", "err", err)
+		return
+	}
+	w.failure = err
+	w.stop()
+}
+
+// now reads the tracker's clock.
+func (w *Worker) now() time.Duration { return time.Since(w.created) }
+
+func signal(wake chan<- struct{}) {
+	select {
+	case wake <- struct{}{}:
+	default:
+	}
+}
