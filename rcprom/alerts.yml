@@ -40,3 +40,10 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The consumer reports {{ $labels.cause }}.
+
+      # Choose a threshold above your slowest handler, including its retries.
+      - alert: KafkaHandlerStuck
+        expr: rcconsumer_worker_oldest_record_age_seconds > 300
+        labels: {severity: critical}
+        annotations:
+          summary: A record of {{ $labels.topic }} has been in its handler for {{ $value | humanizeDuration }}. The log has its offset.

@@ -78,3 +78,17 @@ tests:
           - exp_labels: {severity: critical, cause: commit_failing}
             exp_annotations: {summary: The consumer reports commit_failing.}
       - {alertname: KafkaConsumerUnhealthy, eval_time: 7m}
+
+  - name: a stuck handler fires until it ends, and a busy one does not
+    interval: 1m
+    input_series:
+      - {series: 'rcconsumer_worker_oldest_record_age_seconds{topic="orders",partition="0"}', values: 0+60x6 stale}
+      - {series: 'rcconsumer_worker_oldest_record_age_seconds{topic="busy",partition="0"}', values: 2+0x7}
+    alert_rule_test:
+      - {alertname: KafkaHandlerStuck, eval_time: 5m}
+      - alertname: KafkaHandlerStuck
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: critical, topic: orders, partition: "0"}
+            exp_annotations: {summary: A record of orders has been in its handler for 6m 0s. The log has its offset.}
+      - {alertname: KafkaHandlerStuck, eval_time: 7m}

@@ -24,11 +24,15 @@ import (
 // A scrape reads the consumer's memory and sends no Kafka request. It is safe
 // during a rebalance and after Close.
 func NewCollector(consumer *rcconsumer.Consumer, opts ...Option) prometheus.Collector {
+	return newCollector(consumer, consumerMetrics(), opts)
+}
+
+func newCollector(consumer *rcconsumer.Consumer, metrics []*metric, opts []Option) *collector {
 	c := &collector{consumer: consumer, config: config{namespace: "rcconsumer"}, descs: make(map[*metric]*prometheus.Desc)}
 	for _, opt := range opts {
 		opt(&c.config)
 	}
-	for _, m := range allMetrics() {
+	for _, m := range metrics {
 		c.descs[m] = prometheus.NewDesc(prometheus.BuildFQName(c.namespace, "", m.name), m.help, m.labels, c.constLabels)
 	}
 	return c

@@ -15,7 +15,7 @@ func TestReleasedMetricsAreStable(t *testing.T) {
 	released, err := os.ReadFile("testdata/released-metrics.txt")
 	require.NoError(t, err)
 	var current []string
-	for _, m := range allMetrics() {
+	for _, m := range consumerMetrics() {
 		current = append(current, fmt.Sprint(m.name, " ", m.valueType.ToDTO(), " ", m.labels))
 	}
 	require.Subset(t, current, strings.Split(strings.TrimSpace(string(released)), "\n"))

@@ -14,7 +14,7 @@ func TestDocsAndAlertsMatchMetrics(t *testing.T) {
 	alerts, err := os.ReadFile("alerts.yml")
 	require.NoError(t, err)
 	var names []string
-	for _, m := range allMetrics() {
+	for _, m := range append(consumerMetrics(), workerMetrics()...) {
 		require.Contains(t, string(docs), "`"+m.name+"`")
 		names = append(names, "rcconsumer_"+m.name)
 	}

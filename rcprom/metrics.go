@@ -35,7 +35,21 @@ var (
 	causeResources = gauge("health_cause_resources", "Partitions, topics or brokers that a current health problem affects.", "cause")
 )
 
-func allMetrics() []*metric {
+var (
+	workerRecords        = counter("worker_records_finished_total", "Records that a handler has handled, or OnFailure has accepted.", "result")
+	workerFailures       = counter("worker_record_failures_total", "Records of failed attempts.")
+	workerRunning        = gauge("worker_running_handlers", "Handlers that are running.")
+	workerUnfinished     = gauge("worker_unfinished_records", "Records polled but not yet finished.")
+	workerOldestAge      = gauge("worker_oldest_record_age_seconds", "Time since the first attempt of the oldest unfinished record.", "topic", "partition")
+	workerOldestOffset   = gauge("worker_oldest_record_offset", "Offset of that record.", "topic", "partition")
+	workerOldestAttempts = gauge("worker_oldest_record_attempts", "Attempts of that record, including a running one.", "topic", "partition")
+)
+
+func workerMetrics() []*metric {
+	return []*metric{workerRecords, workerFailures, workerRunning, workerUnfinished, workerOldestAge, workerOldestOffset, workerOldestAttempts}
+}
+
+func consumerMetrics() []*metric {
 	all := []*metric{
 		recordsDelivered, bytesDelivered, recordsAborted, markers, anomalies,
 		bufferedRecords, bufferedBytes, lastPoll, ready, live, causeAge, causeResources,

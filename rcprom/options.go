@@ -2,7 +2,7 @@ package rcprom
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// Option configures [NewCollector].
+// Option configures [NewCollector] or [NewWorkerCollector].
 type Option func(*config)
 
 type config struct {

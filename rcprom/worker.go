@@ -1,0 +1,49 @@
+package rcprom
+
+import (
+	"strconv"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"example.com/readcommitted/rcworker"
+)
+
+// NewWorkerCollector is like [NewCollector] for a worker. It exports the metrics of the worker's
+// consumer too, so register only one of the two.
+func NewWorkerCollector(worker *rcworker.Worker, opts ...Option) prometheus.Collector {
+	if worker == nil {
+		return NewCollector(nil)
+	}
+	return workerCollector{newCollector(worker.Consumer(), append(consumerMetrics(), workerMetrics()...), opts), worker}
+}
+
+type workerCollector struct {
+	*collector
+	worker *rcworker.Worker
+}
+
+func (c workerCollector) Collect(ch chan<- prometheus.Metric) {
+	c.collector.Collect(ch)
+	s, stats := scrape{descs: c.descs, ch: ch}, c.worker.Stats()
+	s.send(workerRecords, float64(stats.Handled), "handled")
+	s.send(workerRecords, float64(stats.Accepted), "accepted")
+	s.send(workerFailures, float64(stats.Failures))
+	s.send(workerRunning, float64(stats.Running))
+	s.send(workerUnfinished, float64(stats.Unfinished.Records))
+
+	sent := make(map[string]bool) // the topics that have their one series
+	for _, p := range stats.Oldest {
+		if sent[p.Topic] {
+			continue
+		}
+		partition := ""
+		if c.byTopic {
+			sent[p.Topic] = true
+		} else {
+			partition = strconv.Itoa(int(p.Partition))
+			s.send(workerOldestOffset, float64(p.Offset), p.Topic, partition)
+		}
+		s.send(workerOldestAge, p.Age.Seconds(), p.Topic, partition)
+		s.send(workerOldestAttempts, float64(p.Attempts), p.Topic, partition)
+	}
+}
