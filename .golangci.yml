@@ -41,6 +41,7 @@ linters:
             - example.com/readcommitted/conformance
             - example.com/readcommitted/internal/
             - example.com/readcommitted/rcconsumer
+            - example.com/readcommitted/rcworker
             - example.com/readcommitted/segment
             - github.com/klauspost/compress
             - github.com/pierrec/lz4/v4
@@ -57,6 +58,13 @@ linters:
           deny:
             - pkg: example.com/readcommitted/internal/
               desc: only internal/broker stays compatible between releases
+        # The public API is enough to build a framework on the consumer.
+        worker-uses-public-api:
+          list-mode: lax
+          files: ["${config-path}/rcworker/**", "!$test"]
+          deny:
+            - pkg: example.com/readcommitted/internal/
+              desc: use the public API of rcconsumer
         # A bug in the consumer's filter must not be in the checker too, directly or through a shared package.
         independent-checker:
           list-mode: lax

@@ -50,7 +50,9 @@ func serve(ctx context.Context, handle func(*kgo.Record) error, opts ...kgo.Opt)
 	for err == nil && ctx.Err() == nil {
 		err = handlePoll(ctx, consumer, handle)
 	}
-	return errors.Join(err, shutDown(consumer))
+	final, cancel := context.WithTimeout(context.Background(), 10*time.Second) // ctx has ended
+	defer cancel()
+	return errors.Join(err, consumer.Shutdown(final))
 }
 
 func handlePoll(ctx context.Context, consumer *rcconsumer.Consumer, handle func(*kgo.Record) error) error {
@@ -62,29 +64,13 @@ func handlePoll(ctx context.Context, consumer *rcconsumer.Consumer, handle func(
 		}
 		consumer.MarkCommitRecords(r)
 	}
-	return fatalError(fetches)
-}
-
-func fatalError(fetches kgo.Fetches) error {
 	for _, e := range fetches.Errors() {
-		switch {
-		case errors.Is(e.Err, context.Canceled): // the service is shutting down
-		case errors.As(e.Err, new(*kgo.ErrGroupSession)), errors.As(e.Err, new(*rcconsumer.PollIntervalError)):
-			log.Print(e.Err) // the consumer rejoins its group
-		case errors.As(e.Err, new(*kgo.ErrDataLoss)):
-			log.Print("ALERT: ", e.Err) // the consumer continues, but Kafka has lost records
-		default:
+		if rcconsumer.NeedsAction(e.Err) {
 			return fmt.Errorf("polling %s/%d: %w", e.Topic, e.Partition, e.Err)
 		}
+		log.Print(e.Err)
 	}
 	return nil
-}
-
-func shutDown(consumer *rcconsumer.Consumer) error {
-	defer consumer.CloseAllowingRebalance()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second) // the poll's context has ended
-	defer cancel()
-	return consumer.CommitMarkedOffsets(ctx)
 }
 
 // This is the main function of a service.

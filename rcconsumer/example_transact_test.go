@@ -2,7 +2,6 @@ package rcconsumer_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log"
 	"os"
@@ -68,15 +67,10 @@ func copyRecords(ctx context.Context, session *rcconsumer.GroupTransactSession) 
 			log.Print("transaction aborted; its input will be read again")
 		}
 		for _, e := range fetches.Errors() {
-			_, rejoining := errors.AsType[*kgo.ErrGroupSession](e.Err)
-			_, truncated := errors.AsType[*kgo.ErrDataLoss](e.Err)
-			switch {
-			case errors.Is(e.Err, context.Canceled): // shutting down
-			case rejoining, truncated: // the consumer continues by itself
-				log.Print(e.Err)
-			default:
+			if rcconsumer.NeedsAction(e.Err) {
 				return fmt.Errorf("polling %s/%d: %w", e.Topic, e.Partition, e.Err)
 			}
+			log.Print(e.Err)
 		}
 	}
 	return nil

@@ -336,3 +336,15 @@ func TestOptValuesCoversEveryOption(t *testing.T) {
 	}
 	require.GreaterOrEqual(t, seen, 13)
 }
+
+func TestReadOptsReturnsValuesAndDefaults(t *testing.T) {
+	opts, err := rcconsumer.ReadOpts(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), rcconsumer.ReuseRecords())
+	require.NoError(t, err)
+	require.Equal(t, "g", opts.OptValue(kgo.ConsumerGroup))
+	require.Equal(t, true, opts.OptValue(rcconsumer.ReuseRecords))
+	require.Equal(t, time.Minute, opts.OptValue(kgo.RebalanceTimeout))
+	require.Nil(t, opts.OptValue(kgo.FetchMaxBytes), "its default depends on other options")
+
+	_, err = rcconsumer.ReadOpts(rcconsumer.BufferBytes(-1))
+	require.ErrorContains(t, err, "BufferBytes")
+}

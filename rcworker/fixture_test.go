@@ -53,7 +53,9 @@ func batchOf(keys string) (b kafkatest.Batch) {
 	return b
 }
 
-func (f *fixture) produce(partition int32, keys string) { f.Produce(f.t, topic, partition, batchOf(keys)) }
+func (f *fixture) produce(partition int32, keys string) {
+	f.Produce(f.t, topic, partition, batchOf(keys))
+}
 
 // committed returns the group's offset, or -1.
 func (f *fixture) committed(partition int32) int64 {

@@ -24,11 +24,11 @@ type entry struct {
 // assignment is the model of a partition, which remembers every record.
 type assignment struct {
 	*Partition
-	entries         []*entry
-	offset          int64
-	marked          int // entries that the latest mark covers
-	paused, removed bool
-	mayRepeat       bool // it has failed or was aborted
+	entries   []*entry
+	offset    int64
+	marked    int // entries that the latest mark covers
+	paused    bool
+	mayRepeat bool // it has failed or was aborted
 }
 
 func (a *assignment) finishedPrefix() int {
