@@ -3,7 +3,8 @@
 // against do not become dependencies of the library.
 //
 // The command in cmd/compare measures whole clients against a real broker, and the
-// one in cmd/cost what fast catch-up costs in memory, traffic and waits.
+// one in cmd/cost what fast catch-up costs in memory, traffic and waits. The one in
+// cmd/worker compares rcworker with other ways to handle records concurrently.
 //
 // See docs/performance.md in the repository for the method and results.
 package bench

@@ -94,6 +94,18 @@ func javaProgram(ctx context.Context, dir string) ([]string, error) {
 	return []string{java, "-Xmx512m", "-XX:+UseParallelGC", "-Djava.io.tmpdir=" + dir, "-cp", classPath, "Consume"}, err
 }
 
+// ParallelConsumer builds clients/parallel into dir, and returns its command line. Maven
+// copies the jars there from its cache.
+func ParallelConsumer(ctx context.Context, dir string) ([]string, error) {
+	jars := filepath.Join(dir, "jars")
+	if log, err := exec.CommandContext(ctx, "mvn", "-q", "-B", "-f", "clients/parallel/pom.xml", "dependency:copy-dependencies", "-DoutputDirectory="+jars).CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("mvn: %w: %s", err, log)
+	}
+	classPath := dir + string(os.PathListSeparator) + filepath.Join(jars, "*")
+	_, err := output(ctx, "javac", "--release", "17", "-proc:none", "-cp", classPath, "-d", dir, "clients/parallel/Parallel.java")
+	return []string{"java", "-Xmx512m", "-XX:+UseParallelGC", "-Djava.io.tmpdir=" + dir, "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", classPath, "Parallel"}, err
+}
+
 // kcatProgram sets the properties that the installed kcat supports.
 func kcatProgram(args ...string) builder {
 	return func(ctx context.Context, _ string) ([]string, error) {

@@ -1,0 +1,135 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/bench/internal/usage"
+	"example.com/readcommitted/rcworker"
+)
+
+// clients/parallel/Parallel.java repeats these constants, the task, the meter and the report.
+const (
+	concurrency = 256
+	slowWait    = time.Second
+)
+
+// load describes the handler, and what is asked of the contestant.
+type load struct {
+	wait        time.Duration
+	slowEvery   int64 // each call with a multiple of this number takes slowWait
+	hangs       bool  // the first call lasts until the window ends
+	byPartition bool
+	stops       bool // the stop after the window is timed
+}
+
+// task is the input of a contestant's process.
+type task struct {
+	brokers, topic, group string
+	records               int64
+	window                time.Duration
+	load
+}
+
+func (t task) line() string {
+	return fmt.Sprintln(t.brokers, t.topic, t.group, t.records, int64(t.window), int64(t.wait), t.slowEvery, t.hangs, t.byPartition, t.stops)
+}
+
+func readTask(in io.Reader) (t task, err error) {
+	_, err = fmt.Fscan(in, &t.brokers, &t.topic, &t.group, &t.records, &t.window, &t.wait, &t.slowEvery, &t.hangs, &t.byPartition, &t.stops)
+	return t, err
+}
+
+// report is the output of a contestant's process, in JSON.
+type report struct {
+	Records       int64 // that finished in the window
+	Wall, CPU     time.Duration
+	MeanWait      time.Duration // of the calls that are neither slow nor hanging
+	PeakKiB       int64         // from the start of the process to the end of the window
+	Stop          time.Duration
+	DrainTimedOut bool
+}
+
+// meter is the handler. Its window starts with the first call, and ends early with the topic's last record.
+type meter struct {
+	task
+	begin                 sync.Once
+	start                 time.Time
+	startCPU              time.Duration
+	begun, emptied, ended chan struct{}
+
+	calls, finished, waits, waited atomic.Int64
+}
+
+func (m *meter) handle(*kgo.Record) {
+	m.begin.Do(func() {
+		m.startCPU = usage.CPU()
+		m.start = time.Now()
+		close(m.begun)
+	})
+	if m.wait > 0 {
+		m.pause(m.calls.Add(1))
+	}
+	if m.finished.Add(1) == m.records {
+		close(m.emptied)
+	}
+}
+
+func (m *meter) pause(call int64) {
+	switch {
+	case m.hangs && call == 1:
+		<-m.ended
+	case m.slowEvery > 0 && call%m.slowEvery == 0:
+		time.Sleep(slowWait)
+	default:
+		before := time.Now()
+		time.Sleep(m.wait)
+		m.waited.Add(int64(time.Since(before)))
+		m.waits.Add(1)
+	}
+}
+
+// measure runs a contestant for the window. It waits for the stop only if that is timed.
+func (t task) measure(consume contestant) (report, error) {
+	m := &meter{task: t, begun: make(chan struct{}), emptied: make(chan struct{}), ended: make(chan struct{})}
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	returned := make(chan error, 1)
+	go func() { returned <- consume(ctx, t, m.handle) }()
+	select {
+	case err := <-returned:
+		return report{}, err
+	case <-m.begun:
+	}
+	select {
+	case err := <-returned:
+		return report{}, err
+	case <-m.emptied:
+	case <-time.After(time.Until(m.start.Add(t.window))):
+	}
+	r := report{
+		Records: m.finished.Load(), Wall: time.Since(m.start), CPU: usage.CPU() - m.startCPU,
+		MeanWait: time.Duration(m.waited.Load() / max(1, m.waits.Load())), PeakKiB: usage.PeakKiB(os.Getpid()),
+	}
+	close(m.ended)
+	if !t.stops {
+		return r, nil
+	}
+	stopping := time.Now()
+	stop()
+	err := <-returned
+	r.Stop = time.Since(stopping)
+	r.DrainTimedOut = errors.Is(err, rcworker.ErrDrainTimeout)
+	if r.DrainTimedOut {
+		return r, nil
+	}
+	return r, err
+}

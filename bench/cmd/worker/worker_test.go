@@ -1,0 +1,108 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/bench/internal/fill"
+	"example.com/readcommitted/bench/internal/site"
+)
+
+func TestGoContestantsHandleEveryRecordInOrder(t *testing.T) {
+	cluster, err := kfake.NewCluster(kfake.NumBrokers(1))
+	require.NoError(t, err)
+	defer cluster.Close()
+	at, err := site.Connect(cluster.ListenAddrs()[0])
+	require.NoError(t, err)
+	defer at.Close()
+	topic := fill.Keyed{Partitions: 6, Records: pollRecords + 1000, Keys: 500, HotPercent: 2}
+	require.NoError(t, at.Writer.Keyed(t.Context(), topic))
+
+	for name, consume := range goContestants {
+		for _, byPartition := range []bool{false, true} {
+			group := fmt.Sprintf("%s,byPartition=%t", name, byPartition)
+			t.Run(group, func(t *testing.T) {
+				ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+				defer stop()
+				var mu sync.Mutex
+				var handled, misordered int
+				next := make(map[string]int64)
+				job := task{brokers: at.Brokers, topic: topic.Topic(), group: group, load: load{byPartition: byPartition}}
+				require.NoError(t, consume(ctx, job, func(r *kgo.Record) {
+					if r.Offset%100 == 0 {
+						time.Sleep(time.Millisecond) // lets a later record overtake, if it can
+					}
+					sequence := string(r.Key)
+					if byPartition {
+						sequence = fmt.Sprint(r.Partition)
+					}
+					mu.Lock()
+					defer mu.Unlock()
+					if r.Offset < next[sequence] {
+						misordered++
+					}
+					next[sequence] = r.Offset + 1
+					handled++
+					if handled == topic.Records {
+						stop()
+					}
+				}))
+				assert.Equal(t, topic.Records, handled)
+				assert.Zero(t, misordered)
+			})
+		}
+	}
+}
+
+func TestMeterCountsTheWindowFromTheFirstCall(t *testing.T) {
+	serial := func(ctx context.Context, _ task, handle func(*kgo.Record)) error {
+		time.Sleep(time.Minute)
+		for ctx.Err() == nil {
+			handle(nil)
+		}
+		return nil
+	}
+	const window = 2*time.Second + wait/2
+	for _, c := range []struct {
+		load    load
+		records int64
+		wall    time.Duration
+	}{
+		{load{wait: wait / 2}, 300, 300 * wait / 2}, // the topic ends
+		{load{wait: wait}, 200, window},
+		{load{wait: wait, slowEvery: 100}, 101, window},
+		{load{wait: wait, hangs: true}, 0, window},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c.load.stops = true
+			r, err := task{records: 300, window: window, load: c.load}.measure(serial)
+			require.NoError(t, err)
+			assert.Equal(t, c.records, r.Records, "%+v", c.load)
+			assert.Equal(t, c.wall, r.Wall, "%+v", c.load)
+		})
+	}
+}
+
+func TestTaskSurvivesItsLine(t *testing.T) {
+	want := task{"broker:1", "topic", "group", 7, time.Second, load{wait: wait, slowEvery: 3, hangs: true, stops: true}}
+	got, err := readTask(strings.NewReader(want.line()))
+	require.NoError(t, err)
+	require.Equal(t, want, got)
+}
+
+func TestInvalidOptions(t *testing.T) {
+	for _, args := range []string{"-rows x", "-contestants x", "-window 0", "x"} {
+		_, err := parseOptions(strings.Fields(args))
+		require.Error(t, err, args)
+	}
+}
