@@ -49,7 +49,7 @@ func TestEveryHookIsClassified(t *testing.T) {
 // kgo, must forward all others.
 func TestHookTableMatchesConsumerSource(t *testing.T) {
 	used := make(map[string]handling)
-	for dir, as := range map[string]handling{"../rcconsumer": honoured, "../rcconsumer/internal/kgoopt": leftToKgo} {
+	for dir, as := range map[string]handling{"../rcconsumer": honoured, "../rcconsumer/internal/partition": honoured, "../rcconsumer/internal/kgoopt": leftToKgo} {
 		eachFile(t, dir, func(file *ast.File) {
 			for n := range ast.Preorder(file) {
 				if name := hookParameter(n); name != "" {
@@ -64,11 +64,13 @@ func TestHookTableMatchesConsumerSource(t *testing.T) {
 // hookParameter returns HookName if n is a function literal of the form
 // func(h kgo.HookName), and "" otherwise.
 func hookParameter(n ast.Node) string {
-	fn, ok := n.(*ast.FuncLit)
-	if !ok || fn.Type.Params.NumFields() != 1 {
-		return ""
+	var paramType ast.Expr
+	if instance, ok := n.(*ast.IndexExpr); ok { // a type argument
+		paramType = instance.Index
+	} else if fn, ok := n.(*ast.FuncLit); ok && fn.Type.Params.NumFields() == 1 {
+		paramType = fn.Type.Params.List[0].Type
 	}
-	if param, ok := fn.Type.Params.List[0].Type.(*ast.SelectorExpr); ok && strings.HasPrefix(param.Sel.Name, "Hook") {
+	if param, ok := paramType.(*ast.SelectorExpr); ok && strings.HasPrefix(param.Sel.Name, "Hook") {
 		return param.Sel.Name
 	}
 	return ""
