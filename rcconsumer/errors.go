@@ -148,12 +148,13 @@ func hasErrorCode(err error, codes ...*kerr.Error) bool {
 //   - a *kgo.ErrGroupSession, unless a login, an ACL or the member's settings have caused it;
 //   - a [*PollIntervalError], unless the member has left its group;
 //   - a *kgo.ErrDataLoss, although it deserves an alert: Kafka has lost records;
+//   - UNKNOWN_SERVER_ERROR, which [Consumer.Health] reports if it lasts;
 //   - the errors that only kgo.KeepRetryableFetchErrors returns.
 func NeedsAction(err error) bool {
 	if session, ok := errors.AsType[*kgo.ErrGroupSession](err); ok {
 		return isAuthenticationError(session.Err) || broker.IsAuthorization(session.Err) || hasErrorCode(session.Err,
 			kerr.FencedInstanceID, kerr.InvalidSessionTimeout, kerr.InconsistentGroupProtocol, kerr.InvalidGroupID,
-			kerr.UnsupportedAssignor, kerr.InvalidRegularExpression)
+			kerr.UnsupportedVersion, kerr.UnsupportedAssignor, kerr.InvalidRegularExpression)
 	}
 	if late, ok := errors.AsType[*PollIntervalError](err); ok {
 		return late.Left
@@ -161,9 +162,11 @@ func NeedsAction(err error) bool {
 	switch {
 	case err == nil, err == context.Canceled, err == context.DeadlineExceeded: //nolint:errorlint // a poll does not wrap them
 		return false
-	case errors.As(err, new(*kgo.ErrDataLoss)):
+	case errors.As(err, new(*kgo.ErrDataLoss)), errors.Is(err, kerr.UnknownServerError):
 		return false
-	default: // the consumer returns these two only once they have lasted
+	case err == kerr.UnknownTopicID: //nolint:errorlint // from KeepRetryableFetchErrors; it is wrapped once it has lasted
+		return false
+	default:
 		return !kerr.IsRetriable(err) || hasErrorCode(err, kerr.UnknownTopicID, kerr.CorruptMessage)
 	}
 }

@@ -18,9 +18,10 @@ func TestNeedsAction(t *testing.T) {
 		false: {
 			nil, context.Canceled, context.DeadlineExceeded, &kgo.ErrDataLoss{}, &rcconsumer.PollIntervalError{},
 			&kgo.ErrGroupSession{Err: kerr.UnknownMemberID}, &kgo.ErrGroupSession{Err: io.EOF}, kerr.NotLeaderForPartition,
+			kerr.UnknownTopicID, kerr.UnknownServerError,
 		},
 		true: {
-			kgo.ErrClientClosed, kerr.TopicAuthorizationFailed, kerr.SaslAuthenticationFailed, kerr.UnknownTopicID, kerr.CorruptMessage,
+			kgo.ErrClientClosed, kerr.TopicAuthorizationFailed, kerr.SaslAuthenticationFailed, fmt.Errorf("fetch: %w", kerr.UnknownTopicID), kerr.CorruptMessage,
 			&kgo.ErrGroupSession{Err: kerr.GroupAuthorizationFailed}, &kgo.ErrGroupSession{Err: kerr.FencedInstanceID},
 			&rcconsumer.PollIntervalError{Left: true}, &rcconsumer.BatchError{}, &rcconsumer.OffsetOutOfRangeError{},
 			&rcconsumer.LogTruncationError{}, &rcconsumer.NoProgressError{}, &rcconsumer.VersionError{}, &rcconsumer.AnomalyError{},

@@ -13,7 +13,8 @@ import (
 //
 // It commits the offsets that auto-commit would: the marked records with kgo.AutoCommitMarks, and by
 // default the records of all polls but the latest. With manual commits or transactions, it commits no
-// record. It calls AllowRebalance after the commit, and does not flush produced records.
+// record. It calls AllowRebalance after the commit, and does not flush produced records. Its result
+// does not cover partitions that were lost before, or an earlier call's commit.
 //
 // Do not pass the context that has ended the poll loop. Like Close, Shutdown must not be called from a
 // hook or group callback.
