@@ -46,7 +46,11 @@ type Config struct {
 
 	// DrainTimeout is how long handlers may take to finish a partition at a rebalance or a stop. Their
 	// context then ends, and the records from the first unfinished one on are repeated. It must be
-	// shorter than kgo.RebalanceTimeout. The default is 20 s, or half of that timeout if that is less.
+	// shorter than kgo.RebalanceTimeout and any rcconsumer.MaxPollInterval. The default is 20 s, or half
+	// of those if that is less.
+	//
+	// So that a drain fits, other keys get ahead of a busy one by at most half of this time, judged by the
+	// handler's average.
 	DrainTimeout time.Duration
 	// StuckAfter is how long a record may take, including retries, before the log reports it. The default
 	// is a minute.
@@ -92,7 +96,7 @@ func defaultBackoff(n int) time.Duration {
 	return min(100*time.Millisecond<<min(n-1, 10), 10*time.Second)
 }
 
-func (c *Config) validate(rebalanceTimeout time.Duration) error {
+func (c *Config) validate(drainLimit time.Duration) error {
 	switch {
 	case (c.Handle == nil) == (c.HandleBatch == nil):
 		return errors.New("set either Handle or HandleBatch")
@@ -106,8 +110,8 @@ func (c *Config) validate(rebalanceTimeout time.Duration) error {
 		return fmt.Errorf("unknown Order %d", c.Order)
 	case c.Retries < 0:
 		return fmt.Errorf("negative Retries %d; use math.MaxInt for no limit", c.Retries)
-	case c.DrainTimeout < 0 || c.DrainTimeout >= rebalanceTimeout:
-		return fmt.Errorf("DrainTimeout %v must be positive, and shorter than kgo.RebalanceTimeout, which is %v", c.DrainTimeout, rebalanceTimeout)
+	case c.DrainTimeout < 0 || c.DrainTimeout >= drainLimit:
+		return fmt.Errorf("DrainTimeout %v must be positive, and shorter than kgo.RebalanceTimeout and MaxPollInterval (%v)", c.DrainTimeout, drainLimit)
 	case c.StuckAfter != 0 && c.StuckAfter < minStuckAfter:
 		return fmt.Errorf("StuckAfter %v is below %v", c.StuckAfter, minStuckAfter)
 	case min(c.MaxUnfinished.Records, c.MaxUnfinished.Bytes, c.MaxUncommitted.Records, c.MaxUncommitted.Bytes) < 0:
@@ -117,7 +121,7 @@ func (c *Config) validate(rebalanceTimeout time.Duration) error {
 	}
 }
 
-func (c *Config) setDefaults(rebalanceTimeout time.Duration) {
+func (c *Config) setDefaults(drainLimit time.Duration) {
 	c.BatchSize = cmp.Or(c.BatchSize, defaultBatchSize)
 	if c.Handle != nil {
 		c.BatchSize = 1
@@ -129,7 +133,7 @@ func (c *Config) setDefaults(rebalanceTimeout time.Duration) {
 	if c.Backoff == nil {
 		c.Backoff = defaultBackoff
 	}
-	c.DrainTimeout = cmp.Or(c.DrainTimeout, min(defaultDrainTimeout, rebalanceTimeout/2))
+	c.DrainTimeout = cmp.Or(c.DrainTimeout, min(defaultDrainTimeout, drainLimit/2))
 	c.StuckAfter = cmp.Or(c.StuckAfter, defaultStuckAfter)
 
 	handlers := int64(c.Concurrency)
@@ -141,7 +145,7 @@ func (c *Config) setDefaults(rebalanceTimeout time.Duration) {
 func (c *Config) trackerConfig() tracker.Config {
 	return tracker.Config{
 		Order:       map[Order]tracker.Order{ByKey: tracker.ByKey, ByPartition: tracker.ByPartition, Unordered: tracker.Unordered}[c.Order],
-		Concurrency: c.Concurrency, BatchSize: c.BatchSize,
+		Concurrency: c.Concurrency, BatchSize: c.BatchSize, MaxKeyQueue: c.DrainTimeout / 2,
 		MaxUnfinished: tracker.Amount(c.MaxUnfinished), MaxUncommitted: tracker.Amount(c.MaxUncommitted),
 	}
 }
@@ -150,6 +154,12 @@ func (c *Config) trackerConfig() tracker.Config {
 func optValue[T any](opts *rcconsumer.Options, name string) T {
 	v, _ := opts.OptValue(name).(T)
 	return v
+}
+
+// drainLimitOf returns the time after which a member that drains may lose its partitions. A stop does not poll.
+func drainLimitOf(opts *rcconsumer.Options) time.Duration {
+	limit := optValue[time.Duration](opts, "RebalanceTimeout")
+	return min(limit, cmp.Or(optValue[time.Duration](opts, "MaxPollInterval"), limit))
 }
 
 // checkOptions rejects the consumer's options that would break the worker's guarantees.

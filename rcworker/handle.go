@@ -94,7 +94,7 @@ func (w *Worker) runJobs() {
 		result := w.attempt(ctx, j)
 		now = w.now()
 		w.mu.Lock()
-		w.endAttemptLocked(j, result)
+		w.endAttemptLocked(j, result, now)
 	}
 	w.mu.Unlock()
 }
@@ -191,16 +191,16 @@ func (w *Worker) exitHandler(j *tracker.Job) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.handlers.started--
-	w.endAttemptLocked(j, attemptResult{outcome: failed, err: newHandlerError(j, errGoexit)})
+	w.endAttemptLocked(j, attemptResult{outcome: failed, err: newHandlerError(j, errGoexit)}, w.now())
 	w.wakeHandlerLocked()
 }
 
-func (w *Worker) endAttemptLocked(j *tracker.Job, result attemptResult) {
+func (w *Worker) endAttemptLocked(j *tracker.Job, result attemptResult, now time.Duration) {
 	p := j.Partition
 	w.counts.add(result.outcome, len(j.Records))
 	switch result.outcome {
 	case handled, accepted:
-		w.tracker.Finish(j)
+		w.tracker.Finish(j, now)
 		w.progressLocked(p)
 	case retried:
 		w.tracker.BackOff(j)

@@ -18,7 +18,8 @@ import (
 var (
 	// ErrDrainTimeout means that handlers did not finish a partition within [Config.DrainTimeout].
 	ErrDrainTimeout = errors.New("handlers did not finish within DrainTimeout")
-	// ErrPartitionLost means that another member may already own the partition.
+	// ErrPartitionLost means that another member may already own the partition. kgo reports a loss only
+	// after a revocation in progress, so it can come up to DrainTimeout late.
 	ErrPartitionLost = errors.New("the member has lost the partition")
 )
 
@@ -48,6 +49,9 @@ func (w *Worker) groupOptions(opts *rcconsumer.Options) []kgo.Opt {
 func (w *Worker) onAssigned(_ context.Context, assigned map[string][]int32) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if !w.stopping {
+		w.handoverErr = nil
+	}
 	for topic, ids := range assigned {
 		for _, id := range ids {
 			w.tracker.Assign(tracker.Key{Topic: topic, Partition: id})
@@ -76,14 +80,12 @@ func (w *Worker) onRevoked(ctx context.Context, revoked map[string][]int32) {
 	}
 }
 
-// handoverFailed reports that the next owner of a partition may repeat records. During a stop, Run does too.
+// handoverFailed reports that the next owner of a partition may repeat records.
 func (w *Worker) handoverFailed(err error) {
 	w.log.warn("the next owner of a partition may repeat records", "err", err)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.stopping {
-		w.handoverErr = cmp.Or(w.handoverErr, err)
-	}
+	w.handoverErr = cmp.Or(w.handoverErr, err)
 }
 
 // onLost gives up all partitions, as the consumer does. The list may omit some.
@@ -91,7 +93,7 @@ func (w *Worker) onLost(context.Context, map[string][]int32) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.awaitPollLocked()
-	if w.stopping && len(w.contexts) > 0 {
+	if len(w.contexts) > 0 {
 		w.handoverErr = cmp.Or(w.handoverErr, ErrPartitionLost)
 	}
 	for _, p := range w.tracker.Partitions() {
@@ -117,7 +119,7 @@ func (w *Worker) drainLocked(partitions []*tracker.Partition) (err error) {
 	}
 	w.markLocked()
 	for _, p := range partitions {
-		w.removeLocked(p, ErrDrainTimeout)
+		w.removeLocked(p, context.Canceled)
 	}
 	w.changed.Broadcast()
 	w.useRoomLocked()
@@ -126,6 +128,18 @@ func (w *Worker) drainLocked(partitions []*tracker.Partition) (err error) {
 
 // awaitDrainedLocked returns the partitions that are not drained within the timeout.
 func (w *Worker) awaitDrainedLocked(partitions []*tracker.Partition, timeout time.Duration) (late []*tracker.Partition) {
+	late = slices.Clone(partitions)
+	w.awaitLocked(timeout, func() bool {
+		for len(late) > 0 && late[0].Drained() {
+			late = late[1:]
+		}
+		return len(late) == 0
+	})
+	return slices.DeleteFunc(late, (*tracker.Partition).Drained)
+}
+
+// awaitLocked reports whether a condition on stopped partitions becomes true within the timeout.
+func (w *Worker) awaitLocked(timeout time.Duration, condition func() bool) bool {
 	expired := false
 	timer := time.AfterFunc(timeout, func() {
 		w.mu.Lock()
@@ -134,12 +148,10 @@ func (w *Worker) awaitDrainedLocked(partitions []*tracker.Partition, timeout tim
 		w.changed.Broadcast()
 	})
 	defer timer.Stop()
-	for _, p := range partitions {
-		for !p.Drained() && !expired {
-			w.changed.Wait()
-		}
+	for !condition() && !expired {
+		w.changed.Wait()
 	}
-	return slices.DeleteFunc(slices.Clone(partitions), (*tracker.Partition).Drained)
+	return condition()
 }
 
 // drainErrorLocked names a record that has held up one of the late partitions.

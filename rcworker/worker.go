@@ -42,8 +42,9 @@ type Worker struct {
 	// failure is the first error that has stopped Run, and stop ends Run's polls.
 	failure error
 	stop    context.CancelFunc
-	// stopping is set once they have ended. handoverErr is the first failure of a rebalance since then.
-	stopping    bool
+	// stopping is set once they have ended.
+	stopping bool
+	// handoverErr is the first loss or failed handover since the last assignment that preceded the stop.
 	handoverErr error
 
 	poller   poller
@@ -61,8 +62,9 @@ type partitionContext struct {
 // must include kgo.ConsumerGroup. Call Run, which also closes the consumer.
 //
 // The worker commits by marks, and sets rcconsumer.CommitStartOffset by default. New rejects other commit
-// styles, kgo.TransactionalID, kgo.BlockRebalanceOnPoll and rcconsumer.ReuseRecords. The application's
-// OnPartitionsRevoked runs after the worker has finished and committed those partitions.
+// styles, kgo.TransactionalID, kgo.BlockRebalanceOnPoll, rcconsumer.ReuseRecords, and kgo.WithContext with
+// a context that can end. The application's OnPartitionsRevoked runs after the worker has finished and
+// committed those partitions.
 //
 // The worker logs warnings to the logger in opts, or else to slog.Default.
 func New(cfg Config, opts ...kgo.Opt) (*Worker, error) {
@@ -70,13 +72,13 @@ func New(cfg Config, opts ...kgo.Opt) (*Worker, error) {
 	if err != nil {
 		return nil, err
 	}
-	rebalanceTimeout := optValue[time.Duration](values, "RebalanceTimeout")
-	if err := errors.Join(cfg.validate(rebalanceTimeout), checkOptions(values)); err != nil {
+	drainLimit := drainLimitOf(values)
+	if err := errors.Join(cfg.validate(drainLimit), checkOptions(values)); err != nil {
 		return nil, fmt.Errorf("rcworker: %w", err)
 	}
-	cfg.setDefaults(rebalanceTimeout)
+	cfg.setDefaults(drainLimit)
 	w := &Worker{
-		cfg: cfg, log: loggerOf(values), created: time.Now(), cancelGrace: min(time.Second, (rebalanceTimeout-cfg.DrainTimeout)/2),
+		cfg: cfg, log: loggerOf(values), created: time.Now(), cancelGrace: min(time.Second, (drainLimit-cfg.DrainTimeout)/2),
 		progressed: make(chan struct{}, 1), commitDue: make(chan struct{}, 1),
 		tracker: tracker.New(cfg.trackerConfig()), contexts: make(map[*tracker.Partition]partitionContext),
 	}
@@ -85,18 +87,23 @@ func New(cfg Config, opts ...kgo.Opt) (*Worker, error) {
 	w.handlers.work.L = &w.mu
 
 	// A group callback may run before New returns. It needs the consumer only once it has the lock.
-	w.mu.Lock()
-	defer w.mu.Unlock()
 	defaults := []kgo.Opt{rcconsumer.CommitStartOffset(true)}
+	w.mu.Lock()
 	w.consumer, err = rcconsumer.New(slices.Concat(defaults, opts, w.groupOptions(values))...)
+	w.mu.Unlock()
 	if err != nil {
 		return nil, err
+	}
+	if ctx, ok := w.consumer.OptValue(kgo.WithContext).(context.Context); ok && ctx.Done() != nil { // ReadOpts cannot tell
+		w.consumer.Close()
+		return nil, errors.New("rcworker: conflicting options: kgo.WithContext: its end would prevent the final commit; pass the context to Run")
 	}
 	return w, nil
 }
 
 // Consumer returns the worker's consumer, for Healthz, metrics, producing and pausing topics. Do not use
-// it to poll, seek, commit or pause single partitions.
+// it to poll, seek, commit or pause single partitions. In a handler, use ProduceSync: a commit does not
+// wait for buffered records.
 func (w *Worker) Consumer() *rcconsumer.Consumer { return w.consumer }
 
 // requestTimeout limits a commit of the worker. The final one has at least that, together with leaving the group.
@@ -111,7 +118,7 @@ const requestTimeout = 8 * time.Second
 //   - a [*HandlerError];
 //   - a poll error for which [rcconsumer.NeedsAction] is true;
 //   - [ErrDrainTimeout], in which case a handler that ignores its context may still be running;
-//   - the failure of the final commit, or [ErrPartitionLost].
+//   - [ErrPartitionLost], or the failure of the last commit or of leaving the group.
 func (w *Worker) Run(ctx context.Context) error {
 	if w.ran.Swap(true) {
 		return errors.New("rcworker: Run was called before")
@@ -131,6 +138,7 @@ func (w *Worker) Run(ctx context.Context) error {
 
 	w.poll(ctx)
 
+	stoppedAt := time.Now()
 	// The commit gets the time that the drain leaves, because it may wait for another member's.
 	final, cancel := context.WithTimeout(base, w.cfg.DrainTimeout+w.cancelGrace+requestTimeout)
 	defer cancel()
@@ -145,6 +153,9 @@ func (w *Worker) Run(ctx context.Context) error {
 	running.Wait()
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if drainErr == nil && !w.awaitLocked(w.cfg.DrainTimeout-time.Since(stoppedAt), func() bool { return w.tracker.Running() == 0 }) {
+		drainErr = fmt.Errorf("%w (%v): a partition that the member no longer has", ErrDrainTimeout, w.cfg.DrainTimeout)
+	}
 	return errors.Join(w.failure, drainErr, cmp.Or(shutdownErr, w.handoverErr))
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"net"
 	"runtime"
 	"slices"
 	"strings"
@@ -406,6 +407,7 @@ func TestStartAtTheEndIsCommitted(t *testing.T) {
 func TestNewNamesWhatItRejects(t *testing.T) {
 	handle, member := failAt(""), kgo.ConsumerGroup(group)
 	batch := func(context.Context, []*kgo.Record) error { return nil }
+	noNetwork := kgo.Dialer(func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed })
 	for want, test := range map[string]struct {
 		cfg  rcworker.Config
 		opts []kgo.Opt
@@ -417,6 +419,8 @@ func TestNewNamesWhatItRejects(t *testing.T) {
 		"TransactionalID":      {rcworker.Config{Handle: handle}, []kgo.Opt{member, kgo.TransactionalID("x")}},
 		"BlockRebalanceOnPoll": {rcworker.Config{Handle: handle}, []kgo.Opt{member, kgo.BlockRebalanceOnPoll()}},
 		"RebalanceTimeout":     {rcworker.Config{Handle: handle, DrainTimeout: time.Minute}, []kgo.Opt{member}},
+		"MaxPollInterval":      {rcworker.Config{Handle: handle, DrainTimeout: time.Second}, []kgo.Opt{member, rcconsumer.MaxPollInterval(time.Second)}},
+		"WithContext":          {rcworker.Config{Handle: handle}, []kgo.Opt{member, kgo.WithContext(t.Context()), noNetwork}},
 		"either Handle":        {rcworker.Config{}, []kgo.Opt{member}},
 		"or HandleBatch":       {rcworker.Config{Handle: handle, HandleBatch: batch}, []kgo.Opt{member}},
 		"BatchSize":            {rcworker.Config{Handle: handle, BatchSize: 5}, []kgo.Opt{member}},
@@ -428,5 +432,60 @@ func TestNewNamesWhatItRejects(t *testing.T) {
 	} {
 		_, err := rcworker.New(test.cfg, append(test.opts, kgo.ConsumeTopics(topic))...)
 		require.ErrorContains(t, err, want)
+	}
+}
+
+func TestStopAfterALossSaysThatRecordsMayRepeat(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.produce(0, "abc")
+		var j journal
+		var lost atomic.Bool
+		m := f.start(rcworker.Config{Handle: j.handle}, rcconsumer.OnPartitionsLost(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { lost.Store(true) }))
+		f.await("the records", func() bool { return len(j.of(0)) == 3 })
+		f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat, kmsg.JoinGroup, kmsg.OffsetCommit}, Err: kerr.CoordinatorNotAvailable, Count: -1})
+		f.await("the loss", lost.Load)
+		require.ErrorIs(t, m.stop(), rcworker.ErrPartitionLost)
+	})
+}
+
+func TestStopWaitsForTheHandlerOfALostPartition(t *testing.T) {
+	for handlerTime, want := range map[time.Duration]error{10 * time.Second: nil, time.Minute: rcworker.ErrDrainTimeout} {
+		t.Run(handlerTime.String(), func(t *testing.T) {
+			withFixture(t, 1, func(t *testing.T, f *fixture) {
+				f.produce(0, "a")
+				m := f.start(rcworker.Config{Handle: func(context.Context, *kgo.Record) error { return work(context.Background(), handlerTime) }})
+				f.await("the handler", func() bool { return m.Stats().Running == 1 })
+				f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat}, Err: kerr.UnknownMemberID, Count: 1})
+				time.Sleep(3 * time.Second)
+				require.ErrorIs(t, m.stop(), want)
+				require.Equal(t, want != nil, m.Stats().Running > 0)
+				time.Sleep(handlerTime)
+			})
+		})
+	}
+}
+
+func TestStopEndsWithinMaxPollInterval(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.produce(0, "sb")
+		var j journal
+		m := f.start(rcworker.Config{Concurrency: 2, Handle: j.after(slowAt("s", 15*time.Second))}, rcconsumer.MaxPollInterval(10*time.Second))
+		f.await("the fast record", func() bool { return len(j.of(0)) == 1 })
+		require.ErrorContains(t, m.stop(), "DrainTimeout (5s)")
+	})
+}
+
+func TestRunSurvivesAFetchErrorThatPasses(t *testing.T) {
+	for _, code := range []*kerr.Error{kerr.UnknownTopicID, kerr.UnknownServerError, kerr.NotLeaderForPartition} {
+		t.Run(code.Message, func(t *testing.T) {
+			withFixture(t, 1, func(t *testing.T, f *fixture) {
+				f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Err: code, Count: 1})
+				f.produce(0, "a")
+				m := f.start(rcworker.Config{Handle: failAt("")}, kgo.KeepRetryableFetchErrors())
+				f.awaitCommit(0, 1)
+				require.NoError(t, m.stop())
+				require.Contains(t, m.log.String(), code.Message)
+			})
+		})
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -56,6 +57,7 @@ type model struct {
 
 func newModel(t *testing.T, r *rand.Rand) *model {
 	cfg := Config{Order: oneOf(r, ByKey, ByKey, ByPartition, Unordered), Concurrency: oneOf(r, 1, 3, 16), BatchSize: 1}
+	cfg.MaxKeyQueue = oneOf(r, time.Millisecond, 2*time.Second, time.Hour)
 	if cfg.Order != ByKey {
 		cfg.BatchSize = oneOf(r, 1, 4)
 	}
@@ -135,7 +137,7 @@ func (m *model) finish() {
 		for _, e := range at.entries {
 			e.finished = true
 		}
-		m.Finish(at.job)
+		m.Finish(at.job, oneOf(m.r, 0, time.Second))
 		at.of.paused = at.of.paused && !m.Resume(at.of.Partition)
 	}
 }
@@ -246,7 +248,7 @@ func (m *model) settle() {
 	for _, a := range m.current {
 		require.Equal(m.t, len(a.entries), a.marked)
 		require.False(m.t, a.paused)
-		require.Empty(m.t, a.newest)
+		require.Empty(m.t, a.queues)
 	}
 	require.Zero(m.t, m.Uncommitted())
 	require.Zero(m.t, m.unstarted)
@@ -282,6 +284,7 @@ func TestSlowPartitionsLeaveRoomForAnother(t *testing.T) {
 		const partitions = 40
 		tr := New(Config{
 			Order: order, Concurrency: 64, BatchSize: 1, MaxUnfinished: Amount{1000, 1 << 20}, MaxUncommitted: Amount{4000, 1 << 20},
+			MaxKeyQueue: time.Second,
 		})
 		for id := range int32(partitions) {
 			tr.Assign(Key{"t", id})
@@ -299,10 +302,12 @@ func TestSlowPartitionsLeaveRoomForAnother(t *testing.T) {
 				paused = tr.Pause(p)
 				for j := tr.Start(0); j != nil; j = tr.Start(0) {
 					if j.Offset > 0 || id == partitions-1 {
-						tr.Finish(j)
+						tr.Finish(j, 0)
 					}
 				}
-				tr.Committed(tr.Acknowledged())
+				if tr.CommitDue() {
+					tr.Committed(tr.Acknowledged())
+				}
 				paused = paused && !tr.Resume(p)
 			}
 			require.Equal(t, id == partitions-1, polled >= 10_000)

@@ -8,7 +8,7 @@ import (
 // readyQueue returns jobs in the order of polls. A job that has waited for its key thus precedes newer
 // ones, so a busy key runs at its handler's pace, and still starves no other. The zero value is empty.
 type readyQueue struct {
-	// Jobs that were ready when they were added, oldest first, linked by nextReady:
+	// Jobs that were pushed in order, oldest first, linked by nextReady:
 	first, last *Job
 	fresh       int
 	// late holds the others, newest first.
@@ -17,20 +17,19 @@ type readyQueue struct {
 
 func (q *readyQueue) len() int { return q.fresh + len(q.late) }
 
-// pushNewest adds the latest of all jobs.
-func (q *readyQueue) pushNewest(j *Job) {
-	if q.first == nil {
+func (q *readyQueue) push(j *Job) {
+	switch {
+	case q.first == nil:
 		q.first = j
-	} else {
+	case q.last.seq < j.seq:
 		q.last.nextReady = j
+	default:
+		i, _ := slices.BinarySearchFunc(q.late, j.seq, func(other *Job, seq uint64) int { return cmp.Compare(seq, other.seq) })
+		q.late = slices.Insert(q.late, i, j)
+		return
 	}
 	q.last = j
 	q.fresh++
-}
-
-func (q *readyQueue) push(j *Job) {
-	i, _ := slices.BinarySearchFunc(q.late, j.seq, func(other *Job, seq uint64) int { return cmp.Compare(seq, other.seq) })
-	q.late = slices.Insert(q.late, i, j)
 }
 
 // pop removes and returns the oldest job, or nil.

@@ -36,8 +36,7 @@ func sizeOf(r *kgo.Record) Amount {
 const (
 	// minLookahead keeps polls from becoming so small that they limit a fast handler.
 	minLookahead = 64
-	// maxShare bounds the records that wait for their keys in one partition. A handover must handle
-	// those of a busy key one after the other.
+	// maxShare bounds the records that wait for their keys in one partition.
 	maxShare = 256
 )
 
@@ -75,8 +74,8 @@ func (t *Tracker) PollIsUrgent() bool { return t.unstarted < t.lookahead() || t.
 // previous ones.
 func (t *Tracker) PollSize() int {
 	n := t.share()
-	if !t.hasIdleHandler() {
-		n = min(n, 2*t.lookahead()-t.unstarted)
+	if !t.hasIdleHandler() { // a poll of one record still shows the consumer that handlers make progress
+		n = min(n, max(1, 2*t.lookahead()-t.unstarted))
 	}
 	return int(max(0, min(n, t.room(t.unfinished, t.cfg.MaxUnfinished), t.room(t.Uncommitted(), t.cfg.MaxUncommitted))))
 }
@@ -139,8 +138,12 @@ func (t *Tracker) ResumeAny() (resumed []*Partition) {
 }
 
 // CommitDue reports whether a commit must not wait for the auto-commit interval, because it would
-// free a quarter of MaxUncommitted.
-func (t *Tracker) CommitDue() bool { return t.acknowledged.exceeds(t.cfg.MaxUncommitted.div(4)) }
+// free a quarter of the room that slow partitions leave in MaxUncommitted.
+func (t *Tracker) CommitDue() bool {
+	free := t.cfg.MaxUncommitted
+	free.sub(t.held)
+	return t.acknowledged.Records > 0 && t.acknowledged.exceeds(free.div(4))
+}
 
 // Acknowledged returns the records that a commit would free, once all marks are taken.
 func (t *Tracker) Acknowledged() Amount { return t.acknowledged }

@@ -32,6 +32,8 @@ type Config struct {
 	Order                         Order
 	Concurrency, BatchSize        int
 	MaxUnfinished, MaxUncommitted Amount
+	// MaxKeyQueue is how long the jobs of one key may be expected to take. A handover must wait for them.
+	MaxKeyQueue time.Duration
 }
 
 // Key identifies a partition.
@@ -61,6 +63,8 @@ type Tracker struct {
 	acknowledged Amount
 	// recordBytes is the mean size in the latest Add, or 0 before the first.
 	recordBytes int64
+	// jobTime is the moving average of first attempts that have succeeded.
+	jobTime time.Duration
 
 	marked []*Partition        // those whose mark TakeMarks has yet to return
 	paused map[*Partition]bool // has no false entry
@@ -71,15 +75,16 @@ type Partition struct {
 	key Key
 	// first and last delimit the unfinished jobs, in the order of polls.
 	first, last *Job
-	// newest holds the last unfinished job of each key, which may be an orphan.
-	newest map[uint64]*Job
+	// unqueued is the first job that is in no key's queue, or nil. No later one is in a queue.
+	unqueued *Job
+	queues   map[uint64]keyQueue // by key; none is empty
 	// No job above limit starts. It only falls, and is noLimit until the partition is stopped.
 	limit   uint64
 	removed bool
 
 	running    int   // jobs
 	unstarted  int64 // records before their first attempt
-	waiting    int64 // those of them that wait for their key
+	waiting    int64 // those of them in the state waiting
 	unfinished Amount
 	// held adds the finished records that follow an unfinished one.
 	held Amount
@@ -112,7 +117,7 @@ type mark struct {
 type jobState uint8
 
 const (
-	waiting jobState = iota // for an earlier job of its key
+	waiting jobState = iota // for an earlier job of its key, or to be queued
 	ready                   // in Tracker.ready, unless the partition's limit excludes it
 	running
 	backingOff
@@ -147,7 +152,7 @@ type Job struct {
 // New returns a tracker without partitions.
 func New(cfg Config) *Tracker {
 	return &Tracker{
-		cfg: cfg, seed: maphash.MakeSeed(),
+		cfg: cfg, seed: maphash.MakeSeed(), jobTime: cfg.MaxKeyQueue / initialKeyQueue,
 		parts: make(map[Key]*Partition), orphans: make(map[Key][]*Job), paused: make(map[*Partition]bool),
 	}
 }
@@ -157,9 +162,9 @@ func (t *Tracker) Assign(k Key) *Partition {
 	if p := t.parts[k]; p != nil {
 		return p
 	}
-	p := &Partition{key: k, newest: make(map[uint64]*Job), limit: noLimit}
+	p := &Partition{key: k, queues: make(map[uint64]keyQueue), limit: noLimit}
 	for _, j := range t.orphans[k] {
-		p.newest[j.key] = j
+		p.queues[j.key] = keyQueue{last: j, jobs: 1}
 	}
 	t.parts[k] = p
 	return p
@@ -226,16 +231,9 @@ func (t *Tracker) appendJob(p *Partition, r *kgo.Record) *Job {
 	if t.cfg.Order == ByKey {
 		j.key = maphash.Bytes(t.seed, r.Key)
 	}
-	if t.cfg.Order != Unordered {
-		before := p.newest[j.key]
-		p.newest[j.key] = j
-		if before != nil {
-			before.successor = j
-			return j
-		}
+	if p.unqueued == nil && !t.enqueue(j) {
+		p.unqueued = j
 	}
-	j.state = ready
-	t.ready.pushNewest(j)
 	return j
 }
 
@@ -265,9 +263,12 @@ func (t *Tracker) Start(now time.Duration) *Job {
 }
 
 // Finish records that a running job has succeeded.
-func (t *Tracker) Finish(j *Job) {
+func (t *Tracker) Finish(j *Job, now time.Duration) {
 	if !t.endAttempt(j) {
 		return
+	}
+	if j.Attempts == 1 {
+		t.jobTime += (min(now-j.StartedAt, t.cfg.MaxKeyQueue) - t.jobTime) / jobTimeSamples
 	}
 	p := j.Partition
 	t.releaseKey(p, j)
@@ -350,18 +351,6 @@ func (t *Tracker) endAttempt(j *Job) bool {
 		t.releaseKey(current, j)
 	}
 	return false
-}
-
-// releaseKey lets the next job of j's key run in p.
-func (t *Tracker) releaseKey(p *Partition, j *Job) {
-	next := j.successor
-	if next == nil {
-		delete(p.newest, j.key)
-		return
-	}
-	p.waiting -= next.size.Records
-	next.state = ready
-	t.ready.push(next)
 }
 
 // Stop lets a partition finish only the jobs up to its last running or finished one. One commit then

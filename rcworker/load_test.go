@@ -1,0 +1,73 @@
+package rcworker_test
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcworker"
+)
+
+// distinctKeys returns n records, of which every nth has the key "hot" instead of its own.
+func distinctKeys(n, nth int) (b kafkatest.Batch) {
+	for i := range n {
+		key := fmt.Sprint(i)
+		if i%nth == 0 {
+			key = "hot"
+		}
+		b.Records = append(b.Records, kafkatest.Record{Key: []byte(key), Value: []byte("value")})
+	}
+	return b
+}
+
+func TestHotKeyDoesNotOutlastTheDrain(t *testing.T) {
+	for _, handlerTime := range []time.Duration{100 * time.Millisecond, time.Second} {
+		for _, nth := range []int{2, 20} {
+			for _, runTime := range []time.Duration{2 * time.Second, 30 * time.Second} {
+				t.Run(fmt.Sprint(handlerTime, " every ", nth, " for ", runTime), func(t *testing.T) {
+					withFixture(t, 1, func(t *testing.T, f *fixture) {
+						f.Produce(t, topic, 0, distinctKeys(10_000, nth))
+						var j journal
+						m := f.start(rcworker.Config{Concurrency: 64, Handle: j.after(func(ctx context.Context, _ *kgo.Record) error { return work(ctx, handlerTime) })})
+						time.Sleep(runTime)
+						require.NoError(t, m.stop())
+						require.EqualValues(t, len(j.of(0)), f.committed(0))
+						require.Greater(t, len(j.of(0)), nth*int(runTime/handlerTime), "the hot key was not always busy")
+					})
+				})
+			}
+		}
+	}
+}
+
+func TestStuckPartitionsDoNotStopTheCommitsOfAnother(t *testing.T) {
+	const healthy = 7
+	withFixture(t, healthy+1, func(t *testing.T, f *fixture) {
+		f.start(rcworker.Config{Concurrency: 64, Retries: math.MaxInt, MaxUncommitted: rcworker.Limit{Records: 4000}, Handle: failAt("hot")})
+		for p := range int32(healthy) {
+			f.Produce(t, topic, p, distinctKeys(3000, 3000))
+			time.Sleep(3 * time.Second)
+		}
+		f.produce(healthy, strings.Repeat("abcde", 1000))
+		f.awaitCommit(healthy, 5000)
+	})
+}
+
+func TestBurstDoesNotStopThePolls(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.produce(0, "a")
+		m := f.start(rcworker.Config{Concurrency: 2, Order: rcworker.Unordered, Handle: slowAt("s", 2*time.Second)}, rcconsumer.MaxPollInterval(time.Minute))
+		f.awaitCommit(0, 1)
+		f.produce(0, strings.Repeat("s", 600))
+		time.Sleep(5 * time.Minute)
+		require.Empty(t, m.log.String())
+	})
+}
