@@ -15,14 +15,14 @@ import "strings"
 //	          batch, or an empty marker
 //
 // A batch goes to partition 0, or with "@1" to partition 1. It takes one option: ":gzip", ":zero"
-// (the key is the int32 0), ":big" (a header of 300 KB), ":wide" (values of 32 KB) or ":k=xy" (a key
-// per record).
+// (the key is the int32 0), ":big" (a header of 300 KB), ":wide" (values of 32 KB), ":k=xy" (a key
+// per record), ":commit" and ":abort" (the key and value of that marker) or ":decoy" (see [Decoy]).
 //
 // Producers use transaction version 1, which keeps the epoch. Each partition ends with a committed
 // record, unless the case is about its tail.
 var cases = []*Case{
 	{
-		ID: "K-01", Name: "plain", Script: "n2 n n", Focus: Control,
+		ID: "K-01", Name: "plain", Script: "n2:decoy n n", Focus: Control,
 		Requirement: "records outside any transaction are delivered; without this, there is no verdict",
 	},
 	{
@@ -150,3 +150,14 @@ var cases = []*Case{
 		Known:       "librdkafka #3400",
 	},
 }
+
+// MarkerProbe returns a log that is no case. It has ordinary records with the key and value of a marker,
+// at [LookAlikes], so every client delivers them. They show how a program would print a marker.
+func MarkerProbe() *Case { return &Case{Name: "marker-probe", Script: "n2 n n:commit n n:abort n"} }
+
+// LookAlikes returns the offsets of those records.
+func LookAlikes() []int64 { return []int64{3, 5} }
+
+// Decoy is in no log. Its token is the producer ID in the first batch header of the [Control], so a
+// program prints it only if it prints the bytes of a response.
+var Decoy = Record{Offset: 99}

@@ -74,6 +74,15 @@ func (c *Cluster) Produce(t testing.TB, topic string, partition int32, b Batch) 
 	return c.newProducer(ProducerConfig{}).Produce(t, topic, partition, b)
 }
 
+// ProduceAs is like Produce for the first batch of an idempotent producer with the given ID.
+func (c *Cluster) ProduceAs(t testing.TB, producerID int64, topic string, partition int32, b Batch) int64 {
+	t.Helper()
+	p := c.newProducer(ProducerConfig{})
+	p.id = producerID
+	p.epoch = 0
+	return p.Produce(t, topic, partition, b)
+}
+
 // newProducer returns a producer that has no producer ID and uses c.client.
 func (c *Cluster) newProducer(config ProducerConfig) *Producer {
 	return &Producer{

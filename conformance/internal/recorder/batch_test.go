@@ -18,6 +18,9 @@ const (
 	wideValueBytes = 32 << 10
 )
 
+// markerValue is version 0 and coordinator epoch 0.
+var markerValue = make([]byte, 6)
+
 // batch returns the batch that a step writes at an offset.
 func (s *stager) batch(st step, base int64) kafkatest.Batch {
 	var b kafkatest.Batch
@@ -38,7 +41,11 @@ func (s *stager) record(st step, base int64, i int) kafkatest.Record {
 		r.Key = fmt.Appendf(nil, "key%d", id.Offset)
 	}
 	switch option, keys, _ := strings.Cut(st.option, "="); option {
-	case "", "gzip":
+	case "", "gzip", "decoy":
+	case "commit":
+		r = kafkatest.Record{Key: []byte{0, 0, 0, 1}, Value: markerValue}
+	case "abort":
+		r = kafkatest.Record{Key: []byte{0, 0, 0, 0}, Value: markerValue}
 	case "zero":
 		r.Key = make([]byte, 4)
 	case "big":

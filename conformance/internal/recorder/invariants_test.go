@@ -1,6 +1,7 @@
 package recorder
 
 import (
+	"bytes"
 	"encoding/json"
 	"maps"
 	"path/filepath"
@@ -15,7 +16,7 @@ import (
 
 func TestEachCaseHasOneFile(t *testing.T) {
 	var want []string
-	for _, c := range clientcase.All() {
+	for _, c := range recordedCases() {
 		want = append(want, recordingFile(c.Name))
 	}
 	got, err := filepath.Glob(recordingFile("*"))
@@ -24,7 +25,7 @@ func TestEachCaseHasOneFile(t *testing.T) {
 }
 
 func TestRecordingsHoldTheInvariants(t *testing.T) {
-	for _, c := range clientcase.All() {
+	for _, c := range recordedCases() {
 		t.Run(c.Name, func(t *testing.T) { checkInvariants(t, c, load(t, c)) })
 	}
 }
@@ -119,6 +120,9 @@ func checkTokens(t *testing.T, l *model.Log) {
 			continue
 		}
 		for _, r := range records(t, b) {
+			if bytes.Equal(r.Value, markerValue) {
+				continue
+			}
 			var value struct{ ID, Padding string }
 			require.NoError(t, json.Unmarshal(r.Value, &value))
 			require.Equal(t, clientcase.Record{Partition: l.Partition.Index, Offset: r.Offset}.Token(), value.ID)

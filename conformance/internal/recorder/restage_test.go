@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 
 func TestRealKafkaSendsTheRecordedResponses(t *testing.T) {
 	cluster := kafkatest.Tiered(t)
-	for _, c := range clientcase.All() {
+	for _, c := range recordedCases() {
 		t.Run(c.Name, func(t *testing.T) {
 			t.Parallel()
 			staged := stage(t, cluster, c)
@@ -39,6 +39,8 @@ func TestRealKafkaSendsTheRecordedResponses(t *testing.T) {
 		})
 	}
 }
+
+func recordedCases() []*clientcase.Case { return append(clientcase.All(), clientcase.MarkerProbe()) }
 
 func load(t *testing.T, c *clientcase.Case) *clientcase.Recording {
 	t.Helper()

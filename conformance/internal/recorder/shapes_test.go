@@ -1,6 +1,8 @@
 package recorder
 
 import (
+	"bytes"
+	"encoding/binary"
 	"slices"
 	"testing"
 
@@ -12,8 +14,8 @@ import (
 )
 
 func TestRecordingsHaveTheShapeOfTheirRequirement(t *testing.T) {
-	require.Len(t, shapes, len(clientcase.All()))
-	for _, c := range clientcase.All() {
+	require.Len(t, shapes, len(recordedCases()))
+	for _, c := range recordedCases() {
 		t.Run(c.Name, func(t *testing.T) { checkShape(t, c, load(t, c)) })
 	}
 }
@@ -38,6 +40,19 @@ func checkShape(t *testing.T, c *clientcase.Case, r *clientcase.Recording) {
 var shapes = map[string]shape{
 	"plain": func(t *testing.T, s subject) {
 		require.Regexp(t, `^n+$`, s.pattern(s.log.Batches))
+		require.Contains(t, string(binary.BigEndian.AppendUint64(nil, uint64(s.log.Batches[0].ProducerID))), clientcase.Decoy.Token())
+	},
+	"marker-probe": func(t *testing.T, s subject) {
+		require.Regexp(t, `^n+$`, s.pattern(s.log.Batches))
+		var found []int64
+		for _, b := range s.log.Batches {
+			for _, r := range records(t, b) {
+				if bytes.Equal(r.Value, markerValue) {
+					found = append(found, r.Offset)
+				}
+			}
+		}
+		require.Equal(t, clientcase.LookAlikes(), found)
 	},
 	"markers":    firstResponse(`c\+n`),
 	"sandwich":   all(firstResponse(`c\+a-c\+`), oneProducer),

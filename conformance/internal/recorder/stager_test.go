@@ -1,6 +1,8 @@
 package recorder
 
 import (
+	"encoding/binary"
+	"fmt"
 	"testing"
 	"time"
 
@@ -101,10 +103,15 @@ func (s *stager) produce(st step) {
 		offsets = append(offsets, state.end+i)
 	}
 	var base int64
-	if st.producer == nonTransactional {
+	switch {
+	case st.option == "decoy":
+		id := binary.BigEndian.Uint64(fmt.Appendf(nil, "\x00\x00%s", clientcase.Decoy.Token()))
+		base = s.cluster.ProduceAs(s.t, int64(id), s.topic, st.partition, batch)
+		state.committed = append(state.committed, offsets...)
+	case st.producer == nonTransactional:
 		base = s.cluster.Produce(s.t, s.topic, st.partition, batch)
 		state.committed = append(state.committed, offsets...)
-	} else {
+	default:
 		p := s.producer(st.producer)
 		base = p.Produce(s.t, s.topic, st.partition, batch)
 		p.open[st.partition] = append(p.open[st.partition], offsets...)

@@ -24,7 +24,8 @@ const clientHelp = `Check whether a consumer program, in any language, honours r
 
 rcc replays responses that were recorded from Apache Kafka, on loopback, and needs
 no cluster. It starts the program once per case, without a shell, and stops it
-with SIGINT. The program must print each record's value; any format works.
+with SIGINT. The program must print a line for each record, with its value in any
+format. Send a debug log to the other stream.
 
 The program gets its settings as placeholders in its arguments, and in its
 environment:

@@ -98,6 +98,7 @@ func (r *Report) findingText(result *conformance.Result, f *conformance.Finding,
 		out.exchanges(f, maxFindingRows-1)
 	}
 	if r.Program != nil {
+		out.Rows("printed", r.Program.Leaked[result.ID], 0)
 		out.Rows("stdout", r.Program.Stdout[result.ID], 0)
 		out.Rows("stderr", r.Program.Stderr[result.ID], 0)
 	}

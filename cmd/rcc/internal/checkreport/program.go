@@ -25,6 +25,7 @@ type Program struct {
 	Hint            string              `json:"hint,omitempty"`
 	Stderr          map[string][]string `json:"stderr,omitempty"` // the last lines, by the ID of a case with findings
 	Stdout          map[string][]string `json:"stdout,omitempty"` // the same, if they may explain the finding
+	Leaked          map[string][]string `json:"leaked,omitempty"` // the line with the ID of the first aborted record
 }
 
 // FamilyName is [conformance.FamilyName], and also knows the cases of rcc check client.

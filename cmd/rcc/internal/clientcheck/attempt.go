@@ -40,8 +40,10 @@ const (
 type habits struct {
 	stderr   bool // the values are on stderr, and not on stdout
 	buffered bool // they appear only when the program stops
-	copies   int  // occurrences of each value
-	lines    int  // the most lines from one value to the next
+	// The fewest and the most occurrences of a value:
+	minCopies, copies int
+	lines             int // the most lines from one value to the next
+	markers           markerHabits
 }
 
 // ending is why an attempt ended.
@@ -64,6 +66,8 @@ type observation struct {
 	stdout   printed
 	stderr   printed
 	onStderr bool // values is stderr
+	// partial holds the records that may only have been logged. They are not in values.counts.
+	partial []clientcase.Record
 
 	beforeRelease []clientcase.Record // printed before the second phase existed
 	beforeStop    int                 // number of records printed before SIGINT
@@ -180,10 +184,20 @@ func (a *attempt) observe() {
 	a.seen.values = a.seen.stdout
 	a.seen.stderr = a.stderr.observe()
 	a.seen.outputBytes = a.stdout.size() + a.stderr.size()
-	a.seen.onStderr = a.habits.stderr || a.Focus == clientcase.Control && len(a.seen.values.counts) == 0 && len(a.seen.stderr.counts) > 0
+	a.seen.onStderr = a.habits.stderr || a.Focus == clientcase.Control && !a.seen.stdout.hasOwnValues() && len(a.seen.stderr.counts) > 0
 	if a.seen.onStderr {
 		a.seen.values = a.seen.stderr
 	}
+	a.seen.partial = a.seen.values.setAside(a.mayBeOnlyLogged)
+}
+
+// mayBeOnlyLogged reports whether a log of fetched records could explain all occurrences of a value.
+func (a *attempt) mayBeOnlyLogged(r clientcase.Record, count int) bool {
+	if a.habits.minCopies <= 1 { // the program has no such log
+		return false
+	}
+	aborted := slices.Contains(a.recording.Partitions[r.Partition].Aborted, r.Offset)
+	return count < a.habits.minCopies || aborted && a.seen.activity.partitions[r.Partition].servedAgain(r.Offset)
 }
 
 func (a *attempt) watch(ctx context.Context, p *process) ending {
@@ -256,7 +270,7 @@ func (a *attempt) isComplete() bool {
 	if a.Focus == clientcase.FinalCommit && !a.seen.activity.waiting() {
 		return false
 	}
-	if a.Focus == clientcase.Control && a.seen.onStderr { // a debug log can show the values before stdout does
+	if a.Focus == clientcase.Control && (a.seen.onStderr || a.seen.values.raw) { // a debug log can show the values before the handler does
 		return false
 	}
 	return !a.seen.activity.held && len(a.missing(&a.seen)) == 0

@@ -163,25 +163,6 @@ func (t *trial) splitMissing(seen *observation) (skipped, unreached []clientcase
 	return skipped, unreached
 }
 
-// markerFaults finds a delivered marker, which has no value, by the lines in its place.
-func (t *trial) markerFaults(seen *observation) []fault {
-	if t.Focus != clientcase.Markers {
-		return nil
-	}
-	offsets := t.recording.Partitions[0].Committed
-	usual := t.habits.lines
-	for i := 1; i < len(offsets); i++ {
-		lines := seen.values.linesBetween(offsets[i-1], offsets[i])
-		if offsets[i] == offsets[i-1]+1 {
-			usual = max(usual, lines)
-		} else if lines > usual && len(seen.values.counts) == len(offsets) {
-			marker := clientcase.Record{Offset: offsets[i] - 1}
-			return []fault{{kindMarker, marker, fmt.Sprintf("printed more lines than for one record in the place of the marker at %d", marker.Offset)}}
-		}
-	}
-	return nil
-}
-
 func (t *trial) commitFaults(seen *observation) []fault {
 	p, lso := &seen.activity.partitions[0], t.firstLSO()
 	var unprinted []clientcase.Record // below the commit

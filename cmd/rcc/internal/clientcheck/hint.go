@@ -27,6 +27,8 @@ func (t *trial) controlHint() string {
 	switch {
 	case seen.ending == interrupted:
 		return ""
+	case seen.values.raw:
+		return "turn the client's debug log off, or send it to stderr and the values to stdout"
 	case seen.ending == flooded:
 		return "the program must print each record once, and little else"
 	case seen.ending == exited && seen.crashed && a.otherTopic == "":

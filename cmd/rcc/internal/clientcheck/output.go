@@ -5,12 +5,10 @@ import (
 	"maps"
 	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"example.com/readcommitted/internal/clientcase"
-	"example.com/readcommitted/internal/escape"
 )
 
 const (
@@ -20,11 +18,9 @@ const (
 	heavyOutputBytes = 4 << 20
 	// maxSightings is the number of values whose order is kept.
 	maxSightings = 100
-	// The end of a stream that a report shows:
-	tailBytes    = 8 << 10
-	tailLines    = 12
-	maxLineRunes = 200
-	maxFrames    = 3
+	// tailBytes holds a long stack trace together with its error.
+	tailBytes = 256 << 10
+	bodyBytes = 256 << 10
 	// maxTokenBytes exceeds the length of any token.
 	maxTokenBytes = 24
 )
@@ -34,9 +30,15 @@ var tokenPattern = regexp.MustCompile(`RCC(\d{1,4}P)?\d{1,9}Z`)
 // printed is the record values in one of a program's streams. Its size is bounded.
 type printed struct {
 	counts    map[clientcase.Record]int
-	sightings []sighting // the first maxSightings values, in order
-	newAt     time.Time  // when counts last gained a key
-	tail      []byte     // the last tailBytes
+	sightings []sighting                   // the first maxSightings values, in order
+	newAt     time.Time                    // when counts last gained a key
+	lines     map[clientcase.Record]string // in which each was first found
+	// raw is set if the stream has the decoy, and so bytes of a response.
+	raw bool
+
+	// These two are only appended to, so copies share their bytes:
+	body []byte // the first bodyBytes from the first value on
+	tail []byte // the last tailBytes
 }
 
 // sighting is a record's value in the output.
@@ -52,12 +54,14 @@ type output struct {
 	mu      sync.Mutex
 	printed printed
 	written int64
-	line    int    // number of line ends before partial
-	partial []byte // the end of the previous write, where a token may have begun
+	// recent is the end of the previous writes. A token may have begun in recent[scanned:].
+	recent  []byte
+	scanned int
+	line    int // number of line ends before that
 }
 
 func newOutput(recording *clientcase.Recording) *output {
-	o := &output{records: map[string]clientcase.Record{}, printed: printed{counts: map[clientcase.Record]int{}}}
+	o := &output{records: map[string]clientcase.Record{}, printed: printed{counts: map[clientcase.Record]int{}, lines: map[clientcase.Record]string{}}}
 	for i, p := range recording.Partitions {
 		for _, offset := range slices.Concat(p.Committed, p.Aborted) {
 			record := clientcase.Record{Partition: int32(i), Offset: offset}
@@ -72,19 +76,45 @@ func (o *output) Write(data []byte) (int, error) {
 	defer o.mu.Unlock()
 	o.written += int64(len(data))
 	o.printed.keepTail(data)
-	text := slices.Concat(o.partial, data)
-	scanned := 0
-	for _, match := range tokenPattern.FindAllIndex(text, -1) {
-		o.line += bytes.Count(text[scanned:match[0]], []byte{'\n'})
-		scanned = match[1]
-		if record, known := o.records[string(text[match[0]:match[1]])]; known {
-			o.printed.add(sighting{record, o.line})
-		}
+	if o.printed.body != nil {
+		o.printed.keepBody(data)
 	}
-	kept := max(scanned, len(text)-maxTokenBytes)
-	o.line += bytes.Count(text[scanned:kept], []byte{'\n'})
-	o.partial = bytes.Clone(text[kept:])
+	text, from := slices.Concat(o.recent, data), o.scanned
+	for _, match := range tokenPattern.FindAllIndex(text[from:], -1) {
+		o.scanTo(text, from+match[1])
+		o.found(text, from+match[0], from+match[1])
+	}
+	o.scanTo(text, max(o.scanned, len(text)-maxTokenBytes))
+	dropped := max(0, o.scanned-contextBytes)
+	o.recent = bytes.Clone(text[dropped:])
+	o.scanned -= dropped
 	return len(data), nil
+}
+
+func (o *output) scanTo(text []byte, end int) {
+	o.line += bytes.Count(text[o.scanned:end], []byte{'\n'})
+	o.scanned = end
+}
+
+// found records the token text[start:end].
+func (o *output) found(text []byte, start, end int) {
+	p, token := &o.printed, string(text[start:end])
+	p.raw = p.raw || token == clientcase.Decoy.Token()
+	record, known := o.records[token]
+	if !known {
+		return
+	}
+	if p.body == nil {
+		p.keepBody(text[start:])
+	}
+	if p.counts[record] == 0 {
+		p.newAt = time.Now()
+		p.lines[record] = lineAround(text, start, end)
+	}
+	p.counts[record]++
+	if len(p.sightings) < maxSightings {
+		p.sightings = append(p.sightings, sighting{record, o.line})
+	}
 }
 
 // observe returns a copy of the output so far.
@@ -94,7 +124,7 @@ func (o *output) observe() printed {
 	p := o.printed
 	p.counts = maps.Clone(p.counts)
 	p.sightings = slices.Clone(p.sightings)
-	p.tail = bytes.Clone(p.tail)
+	p.lines = maps.Clone(p.lines)
 	return p
 }
 
@@ -109,54 +139,19 @@ func (p *printed) keepTail(data []byte) {
 	p.tail = p.tail[max(0, len(p.tail)-tailBytes):]
 }
 
-func (p *printed) add(s sighting) {
-	if p.counts[s.record] == 0 {
-		p.newAt = time.Now()
-	}
-	p.counts[s.record]++
-	if len(p.sightings) < maxSightings {
-		p.sightings = append(p.sightings, s)
-	}
+func (p *printed) keepBody(data []byte) {
+	p.body = append(p.body, data[:min(len(data), bodyBytes-len(p.body))]...)
 }
 
-// linesBetween returns the distance between the first values of two offsets in partition 0, or 0 if
-// either is missing.
-func (p *printed) linesBetween(from, to int64) int {
-	find := func(offset int64) int {
-		return slices.IndexFunc(p.sightings, func(s sighting) bool { return s.record == clientcase.Record{Offset: offset} })
-	}
-	if find(from) < 0 || find(to) < 0 {
-		return 0
-	}
-	return p.sightings[find(to)].line - p.sightings[find(from)].line
+// setAside removes the records that meet a condition from counts, and returns them.
+func (p *printed) setAside(condition func(r clientcase.Record, count int) bool) []clientcase.Record {
+	aside := slices.DeleteFunc(sortRecords(p.counts), func(r clientcase.Record) bool { return !condition(r, p.counts[r]) })
+	p.counts = maps.Clone(p.counts)
+	maps.DeleteFunc(p.counts, condition)
+	return aside
 }
+
+// hasOwnValues reports whether the stream has values, and not from a dump of responses.
+func (p *printed) hasOwnValues() bool { return len(p.counts) > 0 && !p.raw }
 
 func (p *printed) isBlank() bool { return len(bytes.TrimSpace(p.tail)) == 0 }
-
-// stackFrame matches a line of a stack trace in Java, Node.js or Go. These print the error first.
-var stackFrame = regexp.MustCompile(`^(\s+at |\t|[\w./*()\[\]-]+\(.*\)\s*$|created by )`)
-
-// lastLines returns the end of the stream as printable text, with the top of each stack trace.
-func (p *printed) lastLines() (lines []string) {
-	frames := 0
-	for line := range strings.Lines(string(p.tail)) {
-		frames++
-		if !stackFrame.MatchString(line) {
-			frames = 0
-		}
-		if frames == maxFrames+1 {
-			lines = append(lines, "  ...")
-		}
-		if frames > maxFrames {
-			continue
-		}
-		runes := []rune(escape.Printable(strings.ReplaceAll(strings.TrimRight(line, " \t\r\n"), "\t", "  ")))
-		if len(runes) > maxLineRunes {
-			runes = append(runes[:maxLineRunes], []rune(" ...")...)
-		}
-		if len(runes) > 0 {
-			lines = append(lines, string(runes))
-		}
-	}
-	return lines[max(0, len(lines)-tailLines):]
-}

@@ -47,6 +47,8 @@ func TestKeptOutputIsBounded(t *testing.T) {
 	require.Equal(t, 1000, p.counts[clientcase.Record{}])
 	require.Len(t, p.sightings, maxSightings)
 	require.Len(t, p.tail, tailBytes)
+	require.Len(t, p.body, bodyBytes)
+	require.Equal(t, "RCC0Z "+strings.Repeat("x", contextBytes-1)+" ...", p.lines[clientcase.Record{}])
 	require.Len(t, p.lastLines(), tailLines)
 	require.Len(t, p.lastLines()[0], maxLineRunes+len(" ..."))
 }
@@ -57,4 +59,16 @@ func TestStackTraceDoesNotHideItsError(t *testing.T) {
 		require.Len(t, p.lastLines(), 1+maxFrames+1)
 		require.Equal(t, "cannot decode", p.lastLines()[0])
 	}
+}
+
+func TestLongRustBacktraceDoesNotHideItsMessage(t *testing.T) {
+	var p printed
+	p.keepTail([]byte("thread 'main' panicked at src/main.rs:2:5:\ncannot decode\nstack backtrace:\n"))
+	for i := range 200 {
+		p.keepTail(fmt.Appendf(nil, "%4d: app::<impl Decode>::step%[1]d\n             at ./src/main.rs:%[1]d:5\n", i))
+	}
+	p.keepTail([]byte("note: Some details are omitted, run with `RUST_BACKTRACE=full` for a verbose backtrace.\n"))
+	lines := p.lastLines()
+	require.Len(t, lines, 3+2*maxFrames+2)
+	require.Equal(t, []string{"cannot decode", "stack backtrace:", "   0: app::<impl Decode>::step0"}, lines[1:4])
 }

@@ -37,7 +37,7 @@ type quirks []string
 func (q quirks) has(quirk string) bool { return slices.Contains(q, quirk) }
 
 func (q quirks) options() []kgo.Opt {
-	opts := []kgo.Opt{kgo.SeedBrokers(os.Getenv("RCC_BOOTSTRAP"))}
+	opts := []kgo.Opt{kgo.SeedBrokers(os.Getenv("RCC_BOOTSTRAP")), q.debugLog()}
 	if !q.has("read_uncommitted") {
 		opts = append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	}
@@ -53,6 +53,9 @@ func (q quirks) options() []kgo.Opt {
 	}
 	if q.has("no group") {
 		return append(opts, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{name: {0: kgo.NewOffset().AtStart()}}))
+	}
+	if q.has("commits the LSO") {
+		opts = append(opts, kgo.AutoCommitMarks())
 	}
 	if q.has("commits on poll") {
 		opts = append(opts, kgo.GreedyAutoCommit())
@@ -102,6 +105,14 @@ func (q quirks) consume() (exitCode int) {
 				break
 			}
 		}
+		if q.has("prints a line per poll") {
+			fmt.Fprintln(out)
+		}
+		if q.has("commits the LSO") {
+			fetches.EachPartition(func(p kgo.FetchTopicPartition) {
+				client.MarkCommitRecords(&kgo.Record{Topic: p.Topic, Partition: p.Partition, Offset: p.LastStableOffset - 1})
+			})
+		}
 		if q.has("commits the high watermark") {
 			fetches.EachPartition(func(p kgo.FetchTopicPartition) {
 				_ = client.CommitRecords(ctx, &kgo.Record{Topic: p.Topic, Partition: p.Partition, Offset: p.HighWatermark - 1})
@@ -141,6 +152,7 @@ func (q quirks) handle(ctx context.Context, r *kgo.Record, out io.Writer) (exitC
 		_, _ = out.Write(make([]byte, 2*heavyOutputBytes))
 		<-ctx.Done()
 		return 0, true
+	case q.print(r, out):
 	case q.has("prints twice, on several lines"):
 		fmt.Fprintf(out, "record %d\n  value %s\n  again %q\n", r.Offset, r.Value, r.Value)
 	case q.has("prints offsets"):

@@ -51,6 +51,9 @@ func (t *trial) result() conformance.Result {
 		r.Outcome = conformance.Fail
 	case seen.ending == interrupted:
 		return inconclusive(r, conformance.CauseInterrupted, undecided)
+	case seen.values.raw, len(seen.partial) > 0 && t.doubt(seen) != "":
+		r = inconclusive(r, conformance.CauseClient, t.doubt(seen))
+		proved = nil
 	case t.skippedOtherRecords():
 		r = inconclusive(r, conformance.CauseUnconfirmed, "the two attempts skipped different records")
 		proved = nil
@@ -66,6 +69,9 @@ func (t *trial) result() conformance.Result {
 		r.Reason = reasonNotApplicable
 		r.Detail = t.inapplicable(seen)
 		return r
+	case t.doubt(seen) != "":
+		r = inconclusive(r, conformance.CauseClient, t.doubt(seen))
+		proved = nil
 	case len(proved) > 0:
 		r.Outcome = conformance.Warn
 	default:
@@ -119,6 +125,16 @@ func (t *trial) restsOnLines() bool {
 	return slices.ContainsFunc(t.provedFaults(), func(f fault) bool { return f.kind == kindMarker || f.kind == kindRepeat })
 }
 
+// leakLines returns the line in which the first aborted record was found, if there is one.
+func (t *trial) leakLines() []string {
+	for _, f := range t.provedFaults() {
+		if f.kind == kindLeak {
+			return []string{t.last().values.lines[f.at]}
+		}
+	}
+	return nil
+}
+
 // needsStdout reports whether the end of stdout may explain a finding.
 func (t *trial) needsStdout() bool {
 	seen := t.last()
@@ -128,7 +144,7 @@ func (t *trial) needsStdout() bool {
 	case t.Focus == clientcase.Control, seen.ending == exited && seen.stderr.isBlank():
 		return true
 	default:
-		return t.restsOnLines() && !seen.onStderr
+		return (t.restsOnLines() || t.doubt(seen) != "") && !seen.onStderr
 	}
 }
 

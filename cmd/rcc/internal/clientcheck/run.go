@@ -2,7 +2,8 @@
 // program, and compares the program's output with the log.
 //
 // A failure needs proof. An aborted record in the output is proof. Anything that load could explain
-// must recur at the same record in a second attempt, which runs alone and waits longer.
+// must recur at the same record in a second attempt, which runs alone and waits longer. A pass
+// needs proof too, that the program's way of printing would have shown the fault.
 package clientcheck
 
 import (
@@ -55,11 +56,19 @@ func Run(ctx context.Context, config Config) (*conformance.Report, *checkreport.
 			Schema: conformance.ReportSchema, Suite: SuiteVersion, RunID: conformance.NewRunID(), Started: time.Now().UTC(),
 			Under: conformance.Conditions{Slow: config.Slow, Parallel: config.Parallel}, Judged: map[string]int{},
 		},
-		program: &checkreport.Program{Command: config.Command, Kafka: trials[0].recording.Kafka, Stdout: map[string][]string{}, Stderr: map[string][]string{}},
+		program: &checkreport.Program{Command: config.Command, Kafka: trials[0].recording.Kafka, Stdout: map[string][]string{}, Stderr: map[string][]string{}, Leaked: map[string][]string{}},
 	}
 	control, rest := trials[0], trials[1:]
 	if r.runControl(ctx, control) {
-		r.runCases(ctx, rest, control.learnHabits())
+		h := control.learnHabits()
+		if slices.ContainsFunc(rest, func(t *trial) bool { return t.Focus == clientcase.Markers }) {
+			probe, err := newMarkerProbe(control, h)
+			if err != nil {
+				return nil, nil, err
+			}
+			h.markers = probe.learnMarkerHabits(ctx)
+		}
+		r.runCases(ctx, rest, h)
 	} else {
 		r.program.Hint = control.controlHint()
 		for _, t := range rest {
@@ -141,6 +150,9 @@ func (r *run) finish(t *trial) conformance.Outcome {
 	}
 	if len(result.Findings) > 0 && t.needsStdout() {
 		r.program.Stdout[t.ID] = t.last().stdout.lastLines()
+	}
+	if result.Outcome == conformance.Fail && t.leakLines() != nil {
+		r.program.Leaked[t.ID] = t.leakLines()
 	}
 	if result.Cause != conformance.CauseInterrupted {
 		r.Observe(&result)

@@ -73,6 +73,7 @@ func TestEachKindOfFault(t *testing.T) {
 	}
 	concurrently(t, map[string]test{
 		"LEAK":                      {"read_uncommitted", "abort", "FAIL LEAK", "offsets 0..2 4; LEAK, aborted, but delivered: 1 2", 3},
+		"the line of a LEAK":        {"read_uncommitted", "abort", "FAIL LEAK", `printed      {"id":"RCC1Z"}`, 3},
 		"EARLY":                     {"read_uncommitted", "commit-ahead", "FAIL EARLY+COMMIT", "delivered from behind an open transaction: 4 5", 3},
 		"COMMIT":                    {"commits the high watermark", "commit-ahead", "FAIL COMMIT", "committed 6 while a transaction was open at 4", 3},
 		"LOST":                      {"drops", "markers", "FAIL LOST", "the response for offset 0 has batches at 0 1 3 4, and lists no aborted transactions", 3},
@@ -108,7 +109,7 @@ func TestHabitsAreNoFault(t *testing.T) {
 	t.Parallel()
 	concurrently(t, map[string]bool{
 		"prints to stderr": true, "buffers": true, "prints twice, on several lines": true, "starts slowly": true, "handles slowly": true,
-		"prints no line ends": false, "logs responses": false,
+		"logs responses": false,
 	}, func(t *testing.T, quirk string, showsMarkers bool) {
 		r := check(t, command(quirk), testSlow, "markers", "open")
 		require.Empty(t, notPassed(r), text(r))
@@ -169,7 +170,11 @@ func TestUnprovedFaultsAreNoFailure(t *testing.T) {
 
 		"drops another the second time": {"the two attempts skipped different records", 4},
 	}, func(t *testing.T, quirk string, test test) {
-		r := check(t, command(quirk, filepath.Join(t.TempDir(), "once")), testSlow, "markers")
+		name := "markers"
+		if quirk == "echoes" { // its extra lines could hide a marker
+			name = "sandwich"
+		}
+		r := check(t, command(quirk, filepath.Join(t.TempDir(), "once")), testSlow, name)
 		require.Equal(t, test.want, r.Results[1].Reason, text(r))
 		require.Equal(t, test.exitCode, r.ExitCode)
 	})

@@ -56,6 +56,9 @@ func (t *trial) provedFaults() []fault {
 	leaks := slices.ContainsFunc(faults, func(f fault) bool { return f.kind == kindLeak })
 	skipped, _ := t.splitMissing(t.last())
 	return slices.DeleteFunc(faults, func(f fault) bool {
+		if f.kind == kindLost && slices.Contains(t.last().partial, f.at) { // the handler may print less than the log
+			return true
+		}
 		if leaks && f.kind == kindLost && slices.Contains(skipped, f.at) {
 			return false
 		}
@@ -91,6 +94,20 @@ func (t *trial) undecided(seen *observation) string {
 	}
 }
 
+// doubt explains why the program's way of printing could hide or mimic a fault, or returns "".
+func (t *trial) doubt(seen *observation) string {
+	switch {
+	case seen.values.raw:
+		return "the program prints the bytes of Fetch responses, whose IDs look like delivered records"
+	case len(seen.partial) > 0 && t.Focus != clientcase.SlowHandler:
+		return "the program prints each ID more than once, and some may be only from a log; turn its debug log off, or send it to the other stream"
+	case t.habits.buffered && seen.activity.uncommitted && len(t.recording.Partitions[0].Phases) > 1:
+		return "the program would not show an early record; flush each line"
+	default:
+		return t.markerDoubt(seen)
+	}
+}
+
 func (t *trial) firstLSO() int64 { return t.recording.Partitions[0].Phases[0].LastStableOffset }
 
 // awaitsCommit reports whether a group member that waits at the LSO may yet send the commit that
@@ -118,7 +135,8 @@ func (t *trial) learnHabits() habits {
 	seen := t.last()
 	h := habits{
 		stderr: seen.onStderr, buffered: seen.ending == noProgress && seen.beforeStop == 0,
-		copies: slices.Max(slices.Collect(maps.Values(seen.values.counts))),
+		minCopies: min(seen.values.counts[clientcase.Record{Offset: 0}], seen.values.counts[clientcase.Record{Offset: 1}]), // SIGINT may cut off later ones
+		copies:    slices.Max(slices.Collect(maps.Values(seen.values.counts))),
 	}
 	offsets := t.recording.Partitions[0].Committed
 	for i := 1; i < len(offsets); i++ {
