@@ -267,6 +267,24 @@ func TestAnomalyFailOutlastsEviction(t *testing.T) {
 	}
 }
 
+func TestAnomalyFailOutlastsCompactionOfTheEvictedRecords(t *testing.T) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		env.EnableCompaction()
+		stub, other := env.Stub(0, anomalyCases()[0].log...), env.Stub(1)
+		c := env.Consumer(rctest.FirstPartitions(2), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail), rcconsumer.BufferBytes(100_000))
+		rctest.Eventually(t, "the anomaly", func() bool { return c.Stats()[rctest.Topic][0].Anomalies == 1 })
+		first := map[string][]int32{rctest.Topic: {0}}
+		c.PauseFetchPartitions(first)
+		env.AppendLog(other, rctest.BatchesOf(1, 1, 200_000, batchtest.None)...)
+		rctest.Read(t, c, 1)
+		env.Update(func() { stub.Log = nil })
+
+		c.ResumeFetchPartitions(first)
+		require.ErrorAs(t, rctest.PollError(t, c).Err, new(*rcconsumer.AnomalyError))
+		rctest.RequireEmptyPoll(t, c, 10*time.Second)
+	})
+}
+
 func TestAnomalyFailOutlastsAnAbortedTransaction(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, anomalyCases()[0].log...)

@@ -139,6 +139,10 @@ func (p *State) handleEmptyLocked(pr *Response) (served bool) {
 	effect := p.cursor.OnEmpty(e, pr.Received)
 	p.events.LookupDue = p.events.LookupDue || effect == cursor.CheckTail
 	p.events.Moved = p.events.Moved || effect == cursor.Compacted
+	if limit, limited := p.cursor.Limit(); limited && effect == cursor.Compacted && limit <= p.cursor.CompactedTo() {
+		p.cursor.Stop() // no record is left before the limit
+		p.repeatStopErrorLocked()
+	}
 	if pr.Target.fromFollower {
 		p.compareFollowerLocked(e.End, pr.Received)
 	}
