@@ -1,6 +1,8 @@
 package recordfmt
 
 import (
+	"encoding/json"
+	"io"
 	"strings"
 	"testing"
 
@@ -67,4 +69,26 @@ func TestValidLayoutIsNotTranslated(t *testing.T) {
 			require.Equal(t, layout, translated)
 		}
 	})
+}
+
+func TestHelpNamesEachJSONKey(t *testing.T) {
+	binary := []byte{0x80}
+	var line map[string]json.RawMessage
+	for _, r := range []*kgo.Record{clitest.Record(binary, binary), clitest.Marker([]byte{0, 0, 0, 1})} {
+		require.NoError(t, json.Unmarshal(JSON()(nil, nil, r), &line))
+	}
+	require.Contains(t, line, "value_encoding")
+	for key := range line {
+		require.Regexp(t, `\b`+key+`\b`, Help)
+	}
+}
+
+func TestHelpHasFormatsForBinaryValues(t *testing.T) {
+	count := clitest.Record(nil, []byte{0, 0, 0, 0, 0, 0, 0, 128})
+	for layout, want := range map[string]string{`%v{hex}\n`: "0000000000000080\n", `%v{base64}\n`: "AAAAAAAAAIA=\n", `%v{unpack[>q]}\n`: "128\n"} {
+		require.Contains(t, Help, layout)
+		format, err := Choose(cli.NewApp(nil, nil, io.Discard), layout, false)
+		require.NoError(t, err)
+		require.Equal(t, want, string(format(nil, nil, count)))
+	}
 }
