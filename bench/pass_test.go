@@ -21,23 +21,20 @@ func BenchmarkPass(b *testing.B) {
 	}
 }
 
-// BenchmarkSharedHeap runs both passes in turns, so that they have the same live
-// heap. In BenchmarkPass, the block buffers of kgo's lz4 reader multiply the live
+// BenchmarkDecode reports the CPU time of a pass relative to kgo's. They take turns, so that they have
+// the same live heap. In BenchmarkPass, the block buffers of kgo's lz4 reader multiply the live
 // heap of the tiny process, which makes kgo's garbage collections rarer.
-func BenchmarkSharedHeap(b *testing.B) {
-	for _, c := range []workload{
-		{codec: batchtest.None, records: 100},
-		{codec: batchtest.LZ4, records: 100},
-		{codec: batchtest.LZ4Bare, records: 100},
-		{codec: batchtest.Zstd, records: 100},
-		{codec: batchtest.Zstd, records: 100, valueBytes: 1000},
-	} {
-		b.Run(c.String(), func(b *testing.B) {
-			rp, both := c.response(), impls()
-			kgoTime, rcTime := alternate(b, 16, func() { both[0].consume(rp) }, func() { both[1].consume(rp) })
-			b.ReportMetric(rcTime, "rc-cpu-ns/pass")
-			b.ReportMetric(rcTime/kgoTime, "rc/kgo")
-		})
+func BenchmarkDecode(b *testing.B) {
+	for _, codec := range []batchtest.Codec{batchtest.None, batchtest.LZ4, batchtest.Zstd} {
+		for _, aborted := range []int{0, 50, 90, 100} {
+			c := workload{codec: codec, records: 100, aborted: aborted}
+			b.Run(c.String(), func(b *testing.B) {
+				rp, both := c.response(), impls()
+				kgoTime, rcTime := alternate(b, 16, func() { both[0].consume(rp) }, func() { both[1].consume(rp) })
+				b.ReportMetric(rcTime, "rc-cpu-ns/pass")
+				b.ReportMetric(rcTime/kgoTime, "rc/kgo")
+			})
+		}
 	}
 }
 

@@ -23,17 +23,12 @@ type workload struct {
 	records int  // per batch
 	aborted int  // percentage of transactions
 	headers bool // four on each record
-
-	valueBytes int // if not 0, the values are those of the client comparison, at this size
 }
 
 func (c workload) String() string {
 	name := fmt.Sprintf("codec=%s/records=%d/aborted=%d", c.codec, c.records, c.aborted)
 	if c.headers {
 		name += "/headers=4"
-	}
-	if c.valueBytes > 0 {
-		name += fmt.Sprintf("/value=%d", c.valueBytes)
 	}
 	return name
 }
@@ -64,7 +59,6 @@ func (c workload) response() *kmsg.FetchResponseTopicPartition {
 		offset int64
 	)
 	values.headers = c.headers
-	values.size = c.valueBytes
 	for size < responseBytes {
 		round := 0
 		for txn := range txnsPerRound {
@@ -100,7 +94,6 @@ func (c workload) response() *kmsg.FetchResponseTopicPartition {
 type values struct {
 	random  *rand.Rand
 	headers bool
-	size    int // see workload.valueBytes
 }
 
 func newValues() *values { return &values{random: rand.New(rand.NewPCG(1, 2))} }
@@ -108,9 +101,6 @@ func newValues() *values { return &values{random: rand.New(rand.NewPCG(1, 2))} }
 var words = []string{"pending", "shipped", "settled", "revoked", "created", "invoice", "payment", "account"}
 
 func (v *values) next(offset int64) []byte {
-	if v.size > 0 {
-		return dataset.Value(v.random, v.size)
-	}
 	s := fmt.Sprintf(`{"id":"%016x","state":"%s","kind":"%s","amount":%d,"reference":"%016x","sequence":%d`,
 		v.random.Uint64(), words[v.random.IntN(len(words))], words[v.random.IntN(len(words))],
 		v.random.IntN(1_000_000), v.random.Uint64(), offset)
