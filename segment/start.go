@@ -19,6 +19,18 @@ type logStart struct {
 // StartBounds returns the lowest and highest possible log start offset of the
 // partition. Both equal StartOffset unless the checkpoints are ambiguous, or earlier
 // offsets may be in files that were not opened.
+//
+// A broker that has lost leader-epoch-checkpoint rebuilds it from a boundary: the start of a
+// segment or of a leader epoch, or the offset of a snapshot. That deletes no records. So the
+// records below the file's first entry are:
+//
+//   - deleted, if log-start-offset-checkpoint confirms the entry, or it is not at a boundary;
+//   - as that checkpoint says, if the entry is at a boundary and the checkpoint is over a minute newer;
+//   - included, if the entry starts a segment and the broker has stopped or restarted since;
+//   - included, with [UnknownStart], at any other boundary, or if the other files contradict the entry.
+//
+// If the file is empty or malformed, log-start-offset-checkpoint decides. Without that, the
+// start is unknown too.
 func (l *Log) StartBounds() (lowest, highest int64) {
 	return min(l.start.lowest, l.StartOffset), max(l.start.highest, l.StartOffset)
 }

@@ -26,6 +26,11 @@ import (
 // session; see commitThroughSession. That session would hide revocations from the
 // consumer, so this is a second client, which names the group but never joins it.
 //
+// A transaction without output, such as an idle commit, therefore costs two TxnOffsetCommit
+// requests, the second of them empty, and one EndTxn. Transaction protocol 1 adds two
+// AddOffsetsToTxn requests. When transaction.version is raised, the protocol changes once the
+// client has opened a new connection.
+//
 // A transaction is Begin, Seal, and then Flush and Commit, or Abort. Abort must also
 // follow an error from Flush or Commit. Only CommitIdle and the methods of Gate may
 // run concurrently with these.
