@@ -65,7 +65,7 @@ func anomalyCases() []anomalyCase {
 				batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1), batchtest.Data(5, 5),
 			},
 			aborted: batchtest.Aborted(), want: []int64{0, 1, 5}, next: 6,
-			anomaly: entry("missing"), wantBeforeFailure: []int64{0, 1},
+			anomaly: entry(rcconsumer.AnomalyKindMissing), wantBeforeFailure: []int64{0, 1},
 		},
 		{
 			name: "contradicted",
@@ -73,7 +73,7 @@ func anomalyCases() []anomalyCase {
 				batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Commit(4, 1), batchtest.Data(5, 5),
 			},
 			aborted: batchtest.Aborted(1, 2), want: []int64{0, 1, 2, 3, 5}, next: 6,
-			anomaly: entry("contradicted"), wantBeforeFailure: []int64{0, 1},
+			anomaly: entry(rcconsumer.AnomalyKindContradicted), wantBeforeFailure: []int64{0, 1},
 		},
 		{
 			name: "duplicate",
@@ -81,7 +81,7 @@ func anomalyCases() []anomalyCase {
 				batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1), batchtest.Data(5, 5),
 			},
 			aborted: batchtest.Aborted(1, 2, 1, 2), want: []int64{0, 1, 5}, next: 6,
-			anomaly: entry("duplicate"),
+			anomaly: entry(rcconsumer.AnomalyKindDuplicate),
 		},
 		{
 			name: "leaked",
@@ -89,7 +89,7 @@ func anomalyCases() []anomalyCase {
 				batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1), batchtest.Data(5, 5),
 			},
 			aborted: batchtest.Aborted(), maxBatches: 1, want: []int64{0, 1, 2, 3, 5}, next: 6,
-			anomaly: entry("leaked"), wantBeforeFailure: []int64{0, 1, 2, 3},
+			anomaly: entry(rcconsumer.AnomalyKindLeaked), wantBeforeFailure: []int64{0, 1, 2, 3},
 		},
 	}
 }

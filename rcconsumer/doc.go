@@ -1,6 +1,32 @@
 // Package rcconsumer is a Kafka consumer for the read_committed isolation level.
-// It sends Fetch requests over the connections of a kgo.Client and drops aborted
-// batches by their headers, without decompressing or decoding them.
+// This function prints the committed records of a topic until ctx is cancelled:
+//
+//	func printOrders(ctx context.Context, brokers ...string) error {
+//		consumer, err := rcconsumer.New(kgo.SeedBrokers(brokers...),
+//			kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"))
+//		if err != nil {
+//			return err
+//		}
+//		defer consumer.Close() // commits, and leaves the group
+//
+//		for r, err := range consumer.Records(ctx) {
+//			switch {
+//			case rcconsumer.NeedsAction(err):
+//				return err
+//			case err != nil:
+//				log.Print(err)
+//			default:
+//				fmt.Printf("%d %s\n", r.Offset, r.Value)
+//			}
+//		}
+//		return ctx.Err()
+//	}
+//
+// For a service, start with package rcworker, which runs your handler concurrently
+// and polls, commits and shuts down for you.
+//
+// The consumer sends Fetch requests over the connections of a kgo.Client and drops
+// aborted batches by their headers, without decompressing or decoding them.
 //
 // [New] takes kgo's options, and polls return kgo's types. The main differences
 // from kgo.Client are:
@@ -38,6 +64,14 @@
 // resumes at the truncation offset. If only buffered records were truncated, the
 // consumer drops them and fetches again.
 //
+// Idle, blocked and failing partitions cause a bounded request rate. A forbidden,
+// deleted or leaderless topic, or an unresponsive broker, does not delay other
+// records or their commits. As in kgo, an unresponsive broker can delay a join, the
+// first commit after it, and a Fetch under kgo.MaxConcurrentFetches.
+//
+// The batch CRC does not cover the base offset or the leader epoch, so corruption
+// there goes undetected. Message formats v0 and v1 are decoded by kgo.
+//
 // # Groups
 //
 // With kgo.ConsumerGroup, the consumer joins a classic or KIP-848 group. The
@@ -50,6 +84,39 @@
 //
 // Set group callbacks with this package's options, such as
 // [OnPartitionsRevoked]. New rejects their kgo equivalents.
+//
+// # Start offsets and resets
+//
+// At read_committed, the end of a partition is its LSO, also for AtEnd and for
+// resets. An offset between the LSO and the high watermark is in range, and the
+// consumer waits there. If a broker reports an offset within the log's bounds as
+// out of range, the consumer retries it.
+//
+// An exact kgo.ConsumeStartOffset outside the log moves to the nearest bound. An
+// offset from kgo.ConsumePartitions, a commit or a seek follows the reset policy,
+// by default to the log start. A reset to the log start is committed once all
+// earlier records are. After a backward reset with marks or manual commits, nothing
+// is committed until the next record is marked or committed.
+//
+// # Recreated topics
+//
+// A consumer that has read the old topic restarts at kgo.ConsumeResetOffset, unless
+// its group has a commit in the new one. kgo.ConsumeStartOffset applies to
+// partitions that are added later, and to a member that never saw the old topic or
+// has purged it. A regex group watches for the return of a deleted topic for one
+// minute, and later discovers it within kgo.MetadataMaxAge.
+//
+// Older brokers do not check topic IDs in each request, so the consumer checks them
+// separately: within [StableOffsetInterval], or within 30 s of a slow Metadata
+// response. With those brokers:
+//
+//   - Until the check, polls can return records of the new topic. They are returned
+//     again once the consumer moves to that topic.
+//   - A commit leaves out a topic that cannot be checked, and its partitions get
+//     the error.
+//   - A topic that is recreated between the check and the commit still gets the old
+//     offset. The member that sent it ignores that offset, but other members would
+//     start there.
 //
 // # Concurrency
 //

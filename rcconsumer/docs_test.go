@@ -27,11 +27,14 @@ func TestGuidesShowCodeThatIsRun(t *testing.T) {
 		return strings.ReplaceAll(string(text), "\t", "")
 	}
 	examples := read("example_guide_test.go") + read("example_test.go")
-	for page, pattern := range map[string]string{"../docs/consumer.md": "(?s)```go\n(.*?)```", "../README.md": "(?s)(func printOrders.*?)```"} {
-		blocks := regexp.MustCompile(pattern).FindAllStringSubmatch(read(page), -1)
-		require.NotEmpty(t, blocks, page)
-		for _, block := range blocks {
-			require.Contains(t, examples, block[1], page)
-		}
+	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(read("../docs/consumer.md"), -1)
+	require.NotEmpty(t, blocks)
+	for _, block := range blocks {
+		require.Contains(t, examples, block[1])
 	}
+
+	packageComment := strings.ReplaceAll(read("doc.go"), "\n//", "\n")
+	program := regexp.MustCompile(`(?s)func printOrders.*?\n}\n\n `).FindString(packageComment)
+	require.NotEmpty(t, program)
+	require.Contains(t, examples, strings.TrimSpace(program))
 }

@@ -17,25 +17,27 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// The README and docs/consumer.md show these functions.
+// The package comment and docs/consumer.md show these functions.
 
 func printOrders(ctx context.Context, brokers ...string) error {
-	consumer, err := rcconsumer.New(kgo.SeedBrokers(brokers...), kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"))
+	consumer, err := rcconsumer.New(kgo.SeedBrokers(brokers...),
+		kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"))
 	if err != nil {
 		return err
 	}
-	defer consumer.Close() // commits the records before the last poll
+	defer consumer.Close() // commits, and leaves the group
 
-	for {
-		fetches := consumer.PollFetches(ctx)
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		if err := fetches.Err(); err != nil {
+	for r, err := range consumer.Records(ctx) {
+		switch {
+		case rcconsumer.NeedsAction(err):
 			return err
+		case err != nil:
+			log.Print(err)
+		default:
+			fmt.Printf("%d %s\n", r.Offset, r.Value)
 		}
-		fetches.EachRecord(func(r *kgo.Record) { fmt.Printf("%d %s\n", r.Offset, r.Value) })
 	}
+	return ctx.Err()
 }
 
 func serve(ctx context.Context, handle func(*kgo.Record) error, opts ...kgo.Opt) error {

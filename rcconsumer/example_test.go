@@ -1,6 +1,7 @@
 package rcconsumer_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"log"
@@ -131,4 +132,108 @@ func ExampleConsumer_Healthz() {
 	// {"schema":"readcommitted.health/1","ready":true,"live":true,"reasons":[]}
 	// ready 200 live 200
 	// ready 503 live 503
+}
+
+// This example leaves a loop early. The next loop continues with the next record.
+func ExampleConsumer_Records() {
+	ctx := context.Background()
+	brokers, stop := sampleCluster(ctx)
+	defer stop()
+
+	consumer, err := rcconsumer.New(kgo.SeedBrokers(brokers...), kgo.ConsumeTopics("orders"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer consumer.Close()
+	for _, last := range []string{"paid", "shipped"} {
+		for r, err := range consumer.Records(ctx) {
+			if err != nil {
+				log.Fatal(err) // a service goes on unless NeedsAction(err)
+			}
+			fmt.Printf("%d %s\n", r.Offset, r.Value)
+			if string(r.Value) == last {
+				break
+			}
+		}
+	}
+	// Output:
+	// 0 paid
+	// 4 shipped
+}
+
+// This example waits until the transaction of the record at offset 6 has ended.
+func ExampleConsumer_WaitStable() {
+	ctx := context.Background()
+	brokers, stop := sampleCluster(ctx)
+	defer stop()
+	producer := openTransaction(ctx, brokers)
+	defer producer.Close()
+
+	consumer, err := rcconsumer.New(kgo.SeedBrokers(brokers...), kgo.ConsumeTopics("orders"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer consumer.Close()
+	afterRecord := map[string]map[int32]int64{"orders": {0: 7}}
+
+	brief, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+	defer cancel()
+	fmt.Println("stable while open:", consumer.WaitStable(brief, afterRecord) == nil)
+
+	if err := producer.EndTransaction(ctx, kgo.TryCommit); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("stable after the commit:", consumer.WaitStable(ctx, afterRecord) == nil)
+	// Output:
+	// stable while open: false
+	// stable after the commit: true
+}
+
+// This example names the open transaction that holds a partition back.
+func ExampleConsumer_Blocked() {
+	ctx := context.Background()
+	brokers, stop := sampleCluster(ctx)
+	defer stop()
+	defer openTransaction(ctx, brokers).Close()
+
+	consumer, err := rcconsumer.New(kgo.SeedBrokers(brokers...), kgo.ConsumeTopics("orders"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer consumer.Close()
+	var blocked []rcconsumer.BlockedPartition
+	for len(blocked) == 0 {
+		time.Sleep(250 * time.Millisecond) // a transaction counts once it has blocked for a second
+		if blocked, err = consumer.Blocked(ctx); err != nil {
+			log.Fatal(err)
+		}
+	}
+	b := blocked[0]
+	fmt.Printf("%s/%d is blocked at offset %d by transactional ID %q\n", b.Topic, b.Partition, b.StartOffset, b.TransactionalID)
+	// Output: orders/0 is blocked at offset 6 by transactional ID "open"
+}
+
+// This example copies the values that it keeps beyond the next poll.
+func ExampleReuseRecords() {
+	ctx := context.Background()
+	brokers, stop := sampleCluster(ctx)
+	defer stop()
+
+	consumer, err := rcconsumer.New(kgo.SeedBrokers(brokers...), kgo.ConsumeTopics("orders"), rcconsumer.ReuseRecords())
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer consumer.Close()
+	var kept [][]byte
+	for len(kept) < 2 {
+		fetches := consumer.PollRecords(ctx, 1) // invalidates the previous poll's records
+		if err := fetches.Err(); err != nil {
+			log.Fatal(err)
+		}
+		for r := range fetches.RecordsAll() {
+			kept = append(kept, bytes.Clone(r.Value))
+		}
+	}
+	fmt.Printf("%s\n", kept)
+	// Output: [paid shipped]
 }

@@ -63,17 +63,26 @@ type BatchInfo struct {
 	ProducerEpoch          int16
 }
 
+// The values of [Anomaly.Kind].
+const (
+	// AnomalyKindMissing means that the response has an abort marker for a
+	// transaction that it does not list. The records were dropped.
+	AnomalyKindMissing = "missing"
+	// AnomalyKindContradicted means that the response has a commit marker for
+	// records that it lists as aborted, so the entry is stale, shifted or spurious.
+	// The records were delivered.
+	AnomalyKindContradicted = "contradicted"
+	// AnomalyKindDuplicate means that a transaction is listed more than once. This
+	// is harmless.
+	AnomalyKindDuplicate = "duplicate"
+	// AnomalyKindLeaked means that an abort marker ends a transaction that an earlier
+	// response failed to list. Aborted records from that response were delivered.
+	AnomalyKindLeaked = "leaked"
+)
+
 // Anomaly is an inconsistency between the aborted transactions in a Fetch
-// response and the markers in the log. Kind is one of:
-//
-//   - "missing": the response has an abort marker for a transaction that it
-//     does not list. The records were dropped.
-//   - "contradicted": the response has a commit marker for records that it
-//     lists as aborted, so the entry is stale, shifted or spurious. The records
-//     were delivered.
-//   - "duplicate": a transaction is listed more than once. This is harmless.
-//   - "leaked": an abort marker ends a transaction that an earlier response
-//     failed to list. Aborted records from that response were delivered.
+// response and the markers in the log. Kind is [AnomalyKindMissing],
+// [AnomalyKindContradicted], [AnomalyKindDuplicate] or [AnomalyKindLeaked].
 type Anomaly struct {
 	Kind, Topic string
 	Partition   int32

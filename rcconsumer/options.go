@@ -81,6 +81,11 @@ func ReadUncommitted() kgo.Opt { return kgo.FetchIsolationLevel(kgo.ReadUncommit
 // A Fetch reserves its memory when it is sent. As in kgo, a record that the
 // application retains pins its response or decompressed batch, outside this
 // limit. The default is [DefaultBufferBytes]; n must be at least 1.
+//
+// The limit does not cover the spare capacity of pooled buffers, or an oversized
+// response while it is being received. kgo.MaxDecompressBatchBytes limits
+// decompression, except by a custom decompressor. With one, or with kgo.WithPools,
+// batches are decoded during polls, never in the background.
 func BufferBytes(n int64) kgo.Opt {
 	return newOption("BufferBytes", func(o *ownOptions) error {
 		if n < 1 {
@@ -126,6 +131,16 @@ func PrefetchBytes(n int64) kgo.Opt {
 // The default is [DefaultReadAheadConnections], or 0 once kgo.FetchMaxPartitionBytes,
 // kgo.MaxConcurrentFetches or [Consumer.UpdateFetchMaxBytes] is used. With this option,
 // ranges keep to the size limits, and do not count as concurrent fetches.
+//
+// A process opens at most 64 extra connections. Allow for them in the broker's
+// max.connections and max.connections.per.ip: Kafka does not tell a consumer that
+// another client was refused. Nor does it reveal a quota until it is exceeded, so
+// read-ahead can cause about 10 s of throttling for all clients that share one.
+//
+// By default the cache holds up to 16 MiB per broker. A process caches at most 64
+// MiB, and 16 MiB more for its consumers with [PrefetchBytes]. A seek, a revocation
+// or 5 s without a poll discards the cache. An uncompressed record that the
+// application keeps pins a response of about 2 MiB.
 func ReadAheadConnections(n int) kgo.Opt {
 	return newOption("ReadAheadConnections", func(o *ownOptions) error {
 		if n < 0 || n > maxReadAheadConnections {
@@ -156,6 +171,10 @@ func ReadAheadConnections(n int) kgo.Opt {
 // The consumer wraps kgo's connections to read large Fetch responses into its own
 // buffers. kgo's broker hooks do not count those bytes; [Consumer.Stats] does. The
 // net.Conn that hooks receive has a NetConn method that returns the original.
+//
+// To produce a record through another client, wait for the result before the next
+// poll. Until that poll, uncompressed records keep their whole responses in memory,
+// outside [BufferBytes].
 func ReuseRecords() kgo.Opt {
 	return newOption("ReuseRecords", func(o *ownOptions) error { o.reuseRecords = true; return nil })
 }
@@ -165,12 +184,18 @@ func ReuseRecords() kgo.Opt {
 // ([Position.CaughtUp]). Such a poll returns zero fetches; call
 // [Consumer.Position] for the new state. By default, as in kgo, a poll blocks
 // until it has records or errors.
+//
+// With this option the consumer keeps fetching while the application is busy, which
+// costs more requests and CPU time.
 func ReturnOnProgress() kgo.Opt {
 	return newOption("ReturnOnProgress", func(o *ownOptions) error { o.returnOnProgress = true; return nil })
 }
 
 // WithSlog logs the consumer's retries, offset resets and anomalies to l. By
 // default they go to the kgo.WithLogger logger, if any.
+//
+// At the debug level, the consumer logs the reason for the size and timing of each
+// broker's next Fetch whenever it changes.
 func WithSlog(l *slog.Logger) kgo.Opt {
 	return newOption("WithSlog", func(o *ownOptions) error { o.slog = l; return nil })
 }
@@ -297,6 +322,13 @@ func AutoCommitCallback(fn func(*Consumer, *kmsg.OffsetCommitRequest, *kmsg.Offs
 //
 // If through is false, the committed offset is the last record's offset plus
 // one, as in kgo.
+//
+// Those automatic commits happen at the auto-commit interval, even with manual
+// commits, and keep the previous commit's metadata. Close waits at most 500 ms for
+// one. If the broker rejects an offset that only passes markers or aborted records,
+// other offsets are unaffected and commit callbacks see the error.
+// CommitUncommittedOffsets and CommitMarkedOffsets return it only if it is a group
+// error and the commit has no other kind of offset.
 func CommitThroughMarkers(through bool) kgo.Opt {
 	return newOption("CommitThroughMarkers", func(o *ownOptions) error { o.commitRecordsOnly = !through; return nil })
 }

@@ -101,6 +101,16 @@ func (c *Consumer) PollFetches(ctx context.Context) kgo.Fetches { return c.PollR
 // With kgo.BlockRebalanceOnPoll, a poll that returns records blocks rebalances
 // until AllowRebalance, and a poll waits for a running rebalance even if ctx is
 // done. Unlike in kgo, a poll that returns no records does not block rebalances.
+//
+// Each partition with buffered records gets at least half of an equal share, by
+// records or by bytes. New records of caught-up partitions come before a backlog.
+// If they alone exceed the application's capacity, they take turns with the
+// backlogs, and together get at least half. With kgo.MaxConcurrentFetches, they may
+// wait behind the backlog as in kgo.
+//
+// While the application is busy between polls, the next Fetch waits until a poll
+// has reached the previous response, or for kgo.FetchMaxWait (within 100-500 ms). A
+// burst of up to 8 responses is not delayed.
 func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches {
 	c.report.pollStart(ctx)
 	c.beginPoll()

@@ -34,7 +34,7 @@ var (
 //
 // A commit never goes back. It waits for the end of a rebalance, and skips and logs a partition
 // that another member has taken over, which reads the message again. In an outage, it fails by the
-// MaxAttempts rule of docs/switching.md. It returns io.ErrClosedPipe after Close.
+// MaxAttempts rule of the package comment. It returns io.ErrClosedPipe after Close.
 func (r *Reader) CommitMessages(ctx context.Context, msgs ...kafka.Message) error {
 	r.usage.commits.Store(true)
 	switch {

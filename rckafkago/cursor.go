@@ -137,6 +137,9 @@ func (r *Reader) position() rcconsumer.Position {
 //
 // To find that out, it starts to fetch, and waits for a response that is due, for up to 10 seconds.
 // It waits at most 100 ms if requests fail, and not at all while a FetchMessage is in progress.
+//
+// If a producer keeps writing, a loop that reads while Offset is below a fixed end
+// can return one message at or after that end.
 func (r *Reader) Offset() int64 {
 	c := r.cursor
 	if c == nil {
@@ -168,6 +171,10 @@ func (r *Reader) startEarly() {
 //
 // SetOffset(Offset()-1) repeats the last message, even if Offset has passed markers or aborted
 // records after it.
+//
+// If Offset has passed exactly one marker, SetOffset(m.Offset+1) is the same
+// number, and so repeats the message too. A reader advances by itself, so remove
+// such a call.
 func (r *Reader) SetOffset(offset int64) error {
 	if r.cursor == nil {
 		return errHasGroup

@@ -4,7 +4,63 @@
 //
 // Replace kafka.NewReader with [NewReader], and *kafka.Reader with [*Reader]. Messages,
 // configs, dialers and errors remain kafka-go's. Old and new members can share a group.
-// docs/switching.md lists every difference.
+// docs/switching.md is the guide, and lists the main differences.
+//
+// # Other differences
+//
+// Every field of ReaderConfig and Dialer and every method works as in kafka-go
+// 0.4.51, except as listed in the guide, at the method, or here.
+//
+// Messages, commits and errors:
+//
+//   - Message.Time on a LogAppendTime topic is the append time.
+//   - The metadata of a commit is the member ID.
+//   - A commit of a message of a topic that has since been recreated fails with
+//     UnknownTopicID.
+//   - With OffsetOutOfRangeError set, the error is returned once, and the reader
+//     then continues as if the field were false.
+//   - A missing topic is never created.
+//   - A corrupt batch returns an [rcconsumer.BatchError] at every retry, and is not
+//     skipped.
+//   - If a balancer's UserData fails, the reader logs that, and joins without the
+//     data.
+//   - Once an open transaction has held back messages for a minute, ErrorLogger
+//     says so, and names the transaction if the ACLs allow.
+//   - Log lines and error texts are those of kgo and rcconsumer. A repeated warning
+//     is logged once in 10 s.
+//
+// Settings:
+//
+//   - Responses are limited to MaxBytes and to 1 MiB, or one larger batch. With a
+//     MaxBytes of 1 MB (the default) or more, a backlog is read over extra
+//     connections; see [rcconsumer.ReadAheadConnections].
+//   - MaxWait is limited to between 10 ms and 5 s, and PartitionWatchInterval to
+//     between 10 ms and 1 h. SessionTimeout and RebalanceTimeout are at least 100
+//     ms, and HeartbeatInterval is at most SessionTimeout.
+//   - Without WatchPartitionChanges, the group still rebalances for new partitions
+//     within 5 minutes if this member leads it.
+//   - The buffer is sized in bytes. QueueCapacity only limits the messages that Lag
+//     queues outside it to find the end of the log.
+//   - IsolationLevel, ReadBackoffMin, ReadBatchTimeout, ReadLagInterval,
+//     RetentionTime, Dialer.TransactionalID and Dialer.DualStack have no effect.
+//   - NewReader panics at a non-numeric port, an empty name in GroupTopics, or a
+//     ClientID above 256 bytes.
+//
+// # Outages
+//
+// MaxAttempts is converted to a time, for which the reader retries before a read or
+// a commit returns an error:
+//
+//   - Without a group, if all connections fail: (MaxAttempts - 1) × ReadBackoffMax,
+//     by default 2 s.
+//   - In a group, if all connections, joins or commits fail: (MaxAttempts - 1) ×
+//     JoinGroupBackoff, by default 10 s.
+//   - If a partition's leader is unreachable: at least 30 s, to allow for an
+//     election. It is logged after 10 s.
+//
+// An unresponsive broker adds the request timeouts. While read-ahead has
+// connections open, the time is at least 5 s, so that they can close first if the
+// broker is at its connection limit.
 package rckafkago
 
 import (
@@ -65,6 +121,9 @@ func NewReader(config kafka.ReaderConfig) *Reader {
 // decides the topics, partitions, start offsets and group; Close replaces kgo.WithContext. Group
 // options (kgo.GroupOpt), kgo.ConsumeRegex, kgo.KeepControlRecords and read_uncommitted are
 // rejected.
+//
+// To read a backlog faster, with more memory, pass rcconsumer.PrefetchBytes(16<<20)
+// and kgo.FetchMaxPartitionBytes(4<<20).
 func NewReaderWithOptions(config kafka.ReaderConfig, opts ...kgo.Opt) (*Reader, error) {
 	config, groupConfig, err := withDefaults(config)
 	if err != nil {
@@ -130,6 +189,9 @@ func (r *Reader) Close() error {
 
 // ReadMessage returns the next message and, in a group, commits it. A message whose commit
 // fails is returned again by the next call. After Close, the error wraps io.EOF.
+//
+// If the commit fails because ctx is done, the reader is closed or the topic was
+// deleted, the message is returned at once instead.
 func (r *Reader) ReadMessage(ctx context.Context) (kafka.Message, error) {
 	r.usage.commits.Store(true)
 	next := r.fetch(ctx)

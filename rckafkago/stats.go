@@ -14,6 +14,9 @@ import (
 //
 // If there is lag but no buffered message, it waits as [Reader.Offset] does, so that a loop may
 // read until Lag is 0.
+//
+// If a producer keeps writing, such a loop may never end. Messages and Bytes count
+// returned messages, not fetched ones, and Timeouts omits empty responses.
 func (r *Reader) Stats() (s kafka.ReaderStats) {
 	lags := r.awaitTails(func(p rcconsumer.Position) bool { return knownLag(p) == 0 })
 	m, c := r.monitor, &r.config

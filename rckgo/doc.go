@@ -34,7 +34,57 @@
 // A client with no topics, partitions or group does not start the consumer, and
 // adds no goroutines or requests to kgo's.
 //
-// See docs/migrating-from-kgo.md in the repository for the full migration guide.
+// See docs/migrating-from-kgo.md in the repository for the migration guide and the
+// common differences.
+//
+// # Rarer differences
+//
+// Polls, seeks and marks:
+//
+//   - With BlockRebalanceOnPoll, a poll that returns only errors does not block
+//     rebalances.
+//   - A new record of a caught-up partition is returned before the buffered backlog
+//     of another.
+//   - A compressed v1 message with LogAppendTime has the wrapper's timestamp, as in
+//     the Java client.
+//   - With NoResetOffset, a log that is replaced by one with a lower leader epoch
+//     stops the partition with a [rcconsumer.LogTruncationError].
+//   - SetOffsets with an epoch above 0 is validated immediately, not at the next
+//     leader change.
+//   - After a backward seek to offset N, marking a record below N commits that
+//     record, unless N is already committed. Marking a record that has not been
+//     polled again is ignored.
+//   - CommitRecords between an assignment and its OffsetFetch is rejected with
+//     REBALANCE_IN_PROGRESS.
+//
+// Buffers, hooks and requests:
+//
+//   - A paused partition keeps its buffered records, unless a waiting poll needs
+//     the memory.
+//   - OnFetchRecordBuffered and OnFetchBatchRead are called when a poll reaches the
+//     batch, and again if it is decoded again after memory pressure.
+//   - BufferedFetchBytes counts whole responses and decoded batches.
+//   - kgo's log lines reflect the underlying kgo client, which fetches nothing.
+//   - If a Fetch response is too large for its timeout, a smaller one is requested.
+//   - Fetch sessions are used only from 100 partitions per broker.
+//   - MetadataMinAge does not limit refreshes after an error, which start at once
+//     and back off to 5 s.
+//   - The client also sends ListOffsets and Metadata for partitions that are not
+//     being fetched. It sends Metadata before some commits, twice per rebalance,
+//     and while a coordinator is slow to respond.
+//
+// Transact sessions:
+//
+//   - End has a time limit even if EndTxn gets no response.
+//   - EndTxn is repeated after UNKNOWN_SERVER_ERROR. TxnOffsetCommit is repeated if
+//     it arrives before the previous transaction is complete, or before the
+//     coordinator knows a new topic.
+//   - End aborts if the broker has discarded a batch as a duplicate after its topic
+//     was purged from the client.
+//   - End commits if a partition was revoked before the transaction polled it or
+//     produced anything.
+//   - The callback receives all revocations between two End calls, not only the
+//     first.
 package rckgo
 
 //go:generate go run ./internal/generate -o generated.go

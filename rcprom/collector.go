@@ -23,6 +23,15 @@ import (
 //
 // A scrape reads the consumer's memory and sends no Kafka request. It is safe
 // during a rebalance and after Close.
+//
+// A partition's series end when it is revoked or the consumer closes, and an
+// unknown value is absent. Durations are as seen by this consumer, so they restart
+// when the partition is reassigned.
+//
+// Counters cover the consumer's lifetime, and count data that is read twice two
+// times. The 100 most recently deleted or purged topics keep their series. After a
+// minute, the counts of earlier ones move to the series without a topic label, so
+// sums over all topics never decrease.
 func NewCollector(consumer *rcconsumer.Consumer, opts ...Option) prometheus.Collector {
 	return newCollector(consumer, consumerMetrics(), opts)
 }

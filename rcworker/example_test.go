@@ -15,7 +15,7 @@ import (
 	"example.com/readcommitted/rcworker"
 )
 
-// docs/worker.md shows these examples.
+// The README and docs/worker.md show these examples.
 
 // This is the main function of a service.
 func Example() {

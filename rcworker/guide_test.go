@@ -27,6 +27,11 @@ func TestGuideShowsTheExamples(t *testing.T) {
 	for _, block := range blocks {
 		require.Contains(t, examples, block[1])
 	}
+
+	program := regexp.MustCompile("(?s)import \\(\n(.*?)\\)\n\n(func main.*?)```").FindStringSubmatch(read("../README.md"))
+	require.NotEmpty(t, program)
+	require.Subset(t, strings.Fields(examples), strings.Fields(program[1]), "imports")
+	require.Contains(t, examples, program[2])
 }
 
 func TestServiceCommitsWhatItPrintsAndStopsAtASignal(t *testing.T) {
