@@ -5,7 +5,9 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -170,4 +172,68 @@ func shareResources(ctx context.Context, t require.TestingT, c *kafkatest.Cluste
 		names = append(names, r.Name)
 	}
 	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, NamePrefix+runID) })
+}
+
+// hang withholds the response to each request of a kind that matches.
+func hang(c *kafkatest.Cluster, key kmsg.Key, match func(kmsg.Request) bool) {
+	c.Fake().ControlKey(key.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		c.Fake().KeepControl()
+		return nil, nil, match(req)
+	})
+}
+
+// Without a share coordinator, Kafka does not respond to a request that needs it.
+func TestShareProfileWithoutAShareCoordinator(t *testing.T) {
+	t.Parallel()
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		var topicsDeleted atomic.Bool
+		hang(c, kmsg.AlterShareGroupOffsets, func(kmsg.Request) bool { return true })
+		hang(c, kmsg.DeleteGroups, func(kmsg.Request) bool { return !topicsDeleted.Load() })
+		hang(c, kmsg.DeleteTopics, func(kmsg.Request) bool {
+			topicsDeleted.Store(true)
+			return false
+		})
+		report := runScenario(t, c.Options(), nil, "G-03")
+		require.Contains(t, report.Results[0].Reason, "share.coordinator.state.topic.replication.factor")
+		require.Empty(t, report.Left)
+	})
+}
+
+func TestResourcesThatHangBlockNoOtherCleanup(t *testing.T) {
+	t.Parallel()
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		leftovers, err := FindLeftovers(t.Context(), c.Options(), 0)
+		require.NoError(t, err)
+		defer leftovers.Close()
+		for _, kind := range []string{"transactional ID", "topic", "group"} {
+			for _, name := range strings.Fields("hangs-1 hangs-2 hangs-3 hangs-4 hangs-5 hangs-6 works-1 works-2") {
+				leftovers.Found = append(leftovers.Found, Leftover{Kind: kind, Name: name})
+			}
+		}
+		hangs := func(name string) bool { return strings.HasPrefix(name, "hangs") }
+		hang(c, kmsg.InitProducerID, func(req kmsg.Request) bool { return hangs(*req.(*kmsg.InitProducerIDRequest).TransactionalID) })
+		hang(c, kmsg.DeleteGroups, func(req kmsg.Request) bool { return slices.ContainsFunc(req.(*kmsg.DeleteGroupsRequest).Groups, hangs) })
+		hang(c, kmsg.DeleteTopics, func(req kmsg.Request) bool {
+			deletion := req.(*kmsg.DeleteTopicsRequest)
+			return slices.ContainsFunc(deletion.TopicNames, hangs) ||
+				slices.ContainsFunc(deletion.Topics, func(topic kmsg.DeleteTopicsRequestTopic) bool { return hangs(*topic.Topic) })
+		})
+		left := leftovers.Remove(t.Context())
+		require.NotContains(t, strings.Join(left, "\n"), "works")
+		require.Len(t, left, 3*6)
+	})
+}
+
+func TestRequestTimeoutAppliesToLeftovers(t *testing.T) {
+	t.Parallel()
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		c.Fake().ControlKey(kmsg.ListGroups.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+			c.Fake().SleepControl(func() { time.Sleep(20 * time.Second) })
+			return nil, nil, false
+		})
+		leftovers, err := FindLeftovers(t.Context(), append(c.Options(), kgo.RequestTimeoutOverhead(time.Minute)), 0)
+		require.NoError(t, err)
+		defer leftovers.Close()
+		require.Empty(t, leftovers.Hints)
+	})
 }

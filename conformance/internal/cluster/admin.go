@@ -33,9 +33,13 @@ const retryTimeout = 10 * time.Second
 // SendToCoordinator sends req to the coordinator of a transactional ID or group,
 // retrying retriable errors. code extracts the error code from a response.
 func (a *Admin) SendToCoordinator(ctx context.Context, key string, kind int8, req kmsg.Request, code func(kmsg.Response) int16) error {
+	return a.sendOnLane(ctx, cleanupLane, key, kind, req, code)
+}
+
+func (a *Admin) sendOnLane(ctx context.Context, lane, key string, kind int8, req kmsg.Request, code func(kmsg.Response) int16) error {
 	find := a.features.FindCoordinatorRequest(key, kind)
 	return a.retry(ctx, a.scale(retryTimeout), func() (int16, error) {
-		e := a.client.Do(ctx, wire.Bootstrap, "cleanup", find)
+		e := a.client.Do(ctx, wire.Bootstrap, lane, find)
 		if e.Err != nil {
 			return 0, e.Err
 		}
@@ -43,7 +47,7 @@ func (a *Admin) SendToCoordinator(ctx context.Context, key string, kind int8, re
 		if found.ErrorCode != 0 {
 			return found.ErrorCode, nil
 		}
-		e = a.client.Do(ctx, found.NodeID, "cleanup", req)
+		e = a.client.Do(ctx, found.NodeID, lane, req)
 		if e.Err != nil {
 			return 0, e.Err
 		}
@@ -53,7 +57,7 @@ func (a *Admin) SendToCoordinator(ctx context.Context, key string, kind int8, re
 
 // controller refreshes the broker list and returns the controller's ID.
 func (a *Admin) controller(ctx context.Context) (int32, error) {
-	e := a.client.Do(ctx, wire.Bootstrap, "cleanup", a.features.BrokerMetadataRequest())
+	e := a.client.Do(ctx, wire.Bootstrap, cleanupLane, a.features.BrokerMetadataRequest())
 	if e.Err != nil {
 		return wire.Bootstrap, e.Err
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -16,8 +17,11 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// concurrentAborts is the number of transactional IDs that are cleaned up in parallel.
-const concurrentAborts = 8
+// concurrentRemovals is the number of resources that are cleaned up in parallel.
+const concurrentRemovals = 8
+
+// cleanupLane names the connections of sequential requests.
+const cleanupLane = "cleanup"
 
 // FallbackTxnTimeout and MinTxnTimeout are the first and the smallest
 // transaction timeout to try if a cluster rejects the default.
@@ -26,7 +30,7 @@ const (
 	MinTxnTimeout      = time.Second
 )
 
-// The cleanup timeout grows with the number of resources.
+// The timeout of a cleanup step grows with the number of its resources.
 const (
 	cleanupBaseTimeout        = time.Minute
 	cleanupTimeoutPerResource = 500 * time.Millisecond
@@ -37,57 +41,77 @@ func (a *Admin) cleanupTimeout(resources int) time.Duration {
 	return max(limit, a.scale(limit))
 }
 
-// CleanUp aborts open transactions by re-initializing every transactional ID,
-// then deletes group configs, groups and topics. It returns a description of each resource it
-// could not remove.
+// CleanUp aborts open transactions by re-initializing every transactional ID, then deletes
+// topics, group configs and groups. It returns a description of each resource it could not remove.
+//
+// Each step has its own timeout. Topics precede groups, because Kafka does not delete a share
+// group while it has a topic whose state the share coordinator cannot delete.
 func (a *Admin) CleanUp(ctx context.Context) (left []string) {
 	ids, groups, topics := a.created.all()
-	ctx, cancel := context.WithTimeout(ctx, a.cleanupTimeout(len(ids)+len(groups)+len(topics)))
-	defer cancel()
-	if err := a.waitReachable(ctx); err != nil { // fail fast instead of timing out on every resource
-		for kind, names := range map[string][]string{"transactional ID": ids, "group": groups, "topic": topics} {
-			for _, name := range names {
+	var unreachable error
+	step := func(names []string, remove func(context.Context, []string) map[string]error) map[string]error {
+		ctx, cancel := context.WithTimeout(ctx, a.cleanupTimeout(len(names)))
+		defer cancel()
+		if unreachable == nil && len(names) > 0 {
+			unreachable = a.waitReachable(ctx)
+		}
+		if unreachable == nil {
+			return remove(ctx, names)
+		}
+		failed := map[string]error{} // fail fast instead of timing out on every resource
+		for _, name := range names {
+			failed[name] = unreachable
+		}
+		return failed
+	}
+	deleteStep := func(names []string, del deleteFunc) map[string]error {
+		return step(names, func(ctx context.Context, names []string) map[string]error { return a.deleteAll(ctx, names, del) })
+	}
+	report := func(kind string, names []string, failed map[string]error) {
+		for _, name := range names {
+			err := failed[name]
+			if err == nil && a.created.mayAppear(resource{kind, name}) {
+				err = errMayAppear
+			}
+			if err != nil {
 				left = append(left, fmt.Sprintf("%s %s: %v", kind, name, err))
 			}
 		}
-		return slices.Sorted(slices.Values(left))
 	}
+	report("transactional ID", ids, step(ids, a.fenceProducers))
+	report(kindTopic, topics, deleteStep(topics, a.deleteTopics()))
+	configErrs := deleteStep(a.created.configuredGroups(), a.deleteGroupConfigs)
+	for name, err := range configErrs {
+		left = append(left, fmt.Sprintf("group %s: deleting its configs: %v", name, err))
+	}
+	groups = slices.DeleteFunc(groups, func(name string) bool { return configErrs[name] != nil }) // so that a later cleanup finds them
+	report(kindGroup, groups, deleteStep(groups, a.deleteGroups))
+	return slices.Sorted(slices.Values(left))
+}
+
+// removeEach removes resources concurrently and returns the failures. Each worker has its own
+// connections, so that a request that hangs delays no other.
+func removeEach(names []string, remove func(lane, name string) error) map[string]error {
+	failed := map[string]error{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	slots := make(chan struct{}, concurrentAborts)
-	for _, id := range ids {
-		slots <- struct{}{}
+	lanes := make(chan string, concurrentRemovals)
+	for i := range concurrentRemovals {
+		lanes <- fmt.Sprint(cleanupLane, i)
+	}
+	for _, name := range names {
+		lane := <-lanes
 		wg.Go(func() {
-			defer func() { <-slots }()
-			if err := a.fenceProducer(ctx, id); err != nil {
+			defer func() { lanes <- lane }()
+			if err := remove(lane, name); err != nil {
 				mu.Lock()
 				defer mu.Unlock()
-				left = append(left, fmt.Sprintf("transactional ID %s: %v", id, err))
+				failed[name] = err
 			}
 		})
 	}
 	wg.Wait()
-	configErrs := a.deleteAll(ctx, a.created.configuredGroups(), a.deleteGroupConfigs)
-	for _, name := range slices.Sorted(maps.Keys(configErrs)) {
-		left = append(left, fmt.Sprintf("group %s: deleting its configs: %v", name, configErrs[name]))
-	}
-	groups = slices.DeleteFunc(groups, func(name string) bool { return configErrs[name] != nil }) // so that a later cleanup finds them
-	for _, kind := range []struct {
-		name  string
-		names []string
-		del   deleteFunc
-	}{{kindGroup, groups, a.deleteGroups}, {kindTopic, topics, a.deleteTopics()}} {
-		failed := a.deleteAll(ctx, kind.names, kind.del)
-		for _, name := range kind.names {
-			if failed[name] == nil && a.created.mayAppear(resource{kind.name, name}) {
-				failed[name] = errMayAppear
-			}
-			if failed[name] != nil {
-				left = append(left, fmt.Sprintf("%s %s: %v", kind.name, name, failed[name]))
-			}
-		}
-	}
-	return left
+	return failed
 }
 
 var errMayAppear = errors.New("not found, but an interrupted request that got no response may still create it")
@@ -112,9 +136,13 @@ func (a *Admin) waitReachable(ctx context.Context) error {
 	})
 }
 
+func (a *Admin) fenceProducers(ctx context.Context, ids []string) map[string]error {
+	return removeEach(ids, func(lane, id string) error { return a.fenceProducer(ctx, lane, id) })
+}
+
 // fenceProducer re-initializes a transactional ID, which aborts its open
 // transaction.
-func (a *Admin) fenceProducer(ctx context.Context, id string) error {
+func (a *Admin) fenceProducer(ctx context.Context, lane, id string) error {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.Version = a.features.MaxVersion(kmsg.InitProducerID, 5)
 	req.TransactionalID = &id
@@ -122,7 +150,7 @@ func (a *Admin) fenceProducer(ctx context.Context, id string) error {
 	req.ProducerEpoch = -1
 	for timeout := FallbackTxnTimeout; ; timeout /= 2 {
 		req.TransactionTimeoutMillis = int32(timeout.Milliseconds())
-		err := a.SendToCoordinator(ctx, id, wire.TxnCoordinator, req, func(resp kmsg.Response) int16 {
+		err := a.sendOnLane(ctx, lane, id, wire.TxnCoordinator, req, func(resp kmsg.Response) int16 {
 			return resp.(*kmsg.InitProducerIDResponse).ErrorCode
 		})
 		if !errors.Is(err, kerr.InvalidTransactionTimeout) || timeout < 2*MinTxnTimeout {
@@ -138,23 +166,31 @@ const deleteBatchSize = 50
 // A deleteFunc makes one attempt to delete the named resources and returns the
 // error code of each resource in the response. If it returns an error, the codes
 // may be incomplete.
-type deleteFunc func(ctx context.Context, names []string) (map[string]int16, error)
+type deleteFunc func(ctx context.Context, lane string, names []string) (map[string]int16, error)
 
 var errNotInResponse = errors.New("missing from the response")
 
-// deleteAll deletes resources in batches. It returns the error for each one it
-// could not delete.
+// deleteAll deletes resources in batches, or one by one if small batches fail too. It returns
+// the error for each one it could not delete.
 func (a *Admin) deleteAll(ctx context.Context, names []string, del deleteFunc) (left map[string]error) {
 	left = map[string]error{}
-	for size := deleteBatchSize; len(names) > 0; {
+	for size := deleteBatchSize; len(names) > 0 && size > 1; {
 		batch := names[:min(size, len(names))]
 		names = names[len(batch):]
-		pending, err := a.deleteBatch(ctx, batch, del, left)
+		pending, err := a.deleteBatch(ctx, cleanupLane, batch, del, left)
 		if len(batch) > 1 && shouldSplitBatch(err) && ctx.Err() == nil {
 			names = slices.Concat(pending, names)
-			size = max(1, len(batch)/4)
+			size = len(batch) / 4
 		}
 	}
+	for _, name := range names {
+		delete(left, name)
+	}
+	maps.Copy(left, removeEach(names, func(lane, name string) error {
+		failed := map[string]error{}
+		_, _ = a.deleteBatch(ctx, lane, []string{name}, del, failed) // failed has the error
+		return failed[name]
+	}))
 	return left
 }
 
@@ -165,9 +201,9 @@ func shouldSplitBatch(err error) bool {
 
 // deleteBatch deletes one batch with retries and records every failure in left.
 // It returns the names that are still worth retrying.
-func (a *Admin) deleteBatch(ctx context.Context, names []string, del deleteFunc, left map[string]error) (pending []string, err error) {
+func (a *Admin) deleteBatch(ctx context.Context, lane string, names []string, del deleteFunc, left map[string]error) (pending []string, err error) {
 	for deadline := time.Now().Add(a.scale(retryTimeout)); ; time.Sleep(wire.RetryBackoff) {
-		codes, reqErr := del(ctx, names)
+		codes, reqErr := del(ctx, lane, names)
 		before := len(names)
 		names, err = filterRetriable(names, codes, reqErr, left)
 		switch {
@@ -211,12 +247,13 @@ func filterRetriable(names []string, codes map[string]int16, reqErr error, left 
 
 // deleteTopics returns a deleteFunc for topics.
 func (a *Admin) deleteTopics() deleteFunc {
-	broker := wire.Bootstrap // brokers forward to the controller or return NOT_CONTROLLER
-	return func(ctx context.Context, names []string) (map[string]int16, error) {
+	var broker atomic.Int32
+	broker.Store(wire.Bootstrap) // brokers forward to the controller or return NOT_CONTROLLER
+	return func(ctx context.Context, lane string, names []string) (map[string]int16, error) {
 		req := a.features.DeleteTopicsRequest(names...)
-		e := a.client.Do(ctx, broker, "cleanup", req)
+		e := a.client.Do(ctx, broker.Load(), lane, req)
 		if e.Err != nil {
-			broker = wire.Bootstrap
+			broker.Store(wire.Bootstrap)
 			return nil, e.Err
 		}
 		codes := map[string]int16{}
@@ -232,7 +269,7 @@ func (a *Admin) deleteTopics() deleteFunc {
 				codes[*t.Topic] = 0
 			case kerr.NotController.Code:
 				controller, err := a.controller(ctx)
-				broker = controller
+				broker.Store(controller)
 				if err != nil {
 					return codes, err
 				}
@@ -244,9 +281,9 @@ func (a *Admin) deleteTopics() deleteFunc {
 
 // deleteGroups is the deleteFunc for groups. It sends one request per
 // coordinator.
-func (a *Admin) deleteGroups(ctx context.Context, names []string) (map[string]int16, error) {
+func (a *Admin) deleteGroups(ctx context.Context, lane string, names []string) (map[string]int16, error) {
 	codes := map[string]int16{}
-	byBroker, err := a.groupsByCoordinator(ctx, names, codes)
+	byBroker, err := a.groupsByCoordinator(ctx, lane, names, codes)
 	if err != nil {
 		return codes, err
 	}
@@ -254,7 +291,7 @@ func (a *Admin) deleteGroups(ctx context.Context, names []string) (map[string]in
 		req := kmsg.NewPtrDeleteGroupsRequest()
 		req.Version = a.features.MaxVersion(kmsg.DeleteGroups, 2)
 		req.Groups = groups
-		e := a.client.Do(ctx, broker, "cleanup", req)
+		e := a.client.Do(ctx, broker, lane, req)
 		if e.Err != nil {
 			return codes, e.Err
 		}
@@ -273,7 +310,7 @@ func (a *Admin) deleteGroups(ctx context.Context, names []string) (map[string]in
 
 // groupsByCoordinator maps each coordinator's broker ID to its groups. It
 // records the error codes of failed lookups in codes.
-func (a *Admin) groupsByCoordinator(ctx context.Context, groups []string, codes map[string]int16) (map[int32][]string, error) {
+func (a *Admin) groupsByCoordinator(ctx context.Context, lane string, groups []string, codes map[string]int16) (map[int32][]string, error) {
 	byBroker := map[int32][]string{}
 	keep := func(name string, broker int32, code int16) {
 		if code != 0 {
@@ -283,7 +320,7 @@ func (a *Admin) groupsByCoordinator(ctx context.Context, groups []string, codes 
 		byBroker[broker] = append(byBroker[broker], name)
 	}
 	if a.features.Supports(kmsg.FindCoordinator, 4) {
-		e := a.client.Do(ctx, wire.Bootstrap, "cleanup", a.features.batchFindCoordinatorRequest(groups, wire.GroupCoordinator))
+		e := a.client.Do(ctx, wire.Bootstrap, lane, a.features.batchFindCoordinatorRequest(groups, wire.GroupCoordinator))
 		if e.Err != nil {
 			return nil, e.Err
 		}
@@ -293,7 +330,7 @@ func (a *Admin) groupsByCoordinator(ctx context.Context, groups []string, codes 
 		return byBroker, nil
 	}
 	for _, name := range groups {
-		e := a.client.Do(ctx, wire.Bootstrap, "cleanup", a.features.FindCoordinatorRequest(name, wire.GroupCoordinator))
+		e := a.client.Do(ctx, wire.Bootstrap, lane, a.features.FindCoordinatorRequest(name, wire.GroupCoordinator))
 		if e.Err != nil {
 			return nil, e.Err
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -17,12 +18,15 @@ import (
 // fakeDeleter simulates a cluster's handling of delete requests and records the
 // size of each request.
 type fakeDeleter struct {
+	mu       sync.Mutex
 	existing map[string]bool
 	requests []int
 	respond  func(d *fakeDeleter, names []string) (map[string]int16, error)
 }
 
-func (d *fakeDeleter) handle(_ context.Context, names []string) (map[string]int16, error) {
+func (d *fakeDeleter) handle(_ context.Context, _ string, names []string) (map[string]int16, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	d.requests = append(d.requests, len(names))
 	return d.respond(d, names)
 }

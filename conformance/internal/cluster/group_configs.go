@@ -43,8 +43,8 @@ func (f *Features) AlterGroupConfigsRequest(values map[GroupConfig]string, group
 }
 
 // deleteGroupConfigs is the deleteFunc for the configs of groups, which DeleteGroups leaves behind.
-func (a *Admin) deleteGroupConfigs(ctx context.Context, groups []string) (map[string]int16, error) {
-	e := a.client.Do(ctx, wire.Bootstrap, "cleanup", a.features.AlterGroupConfigsRequest(nil, groups...))
+func (a *Admin) deleteGroupConfigs(ctx context.Context, lane string, groups []string) (map[string]int16, error) {
+	e := a.client.Do(ctx, wire.Bootstrap, lane, a.features.AlterGroupConfigsRequest(nil, groups...))
 	if e.Err != nil {
 		return nil, e.Err
 	}

@@ -99,6 +99,12 @@ func (r *Runner) Run(ctx context.Context, cases []*Case, observe func(index int,
 // allows.
 const requestTimeout = 15 * time.Second
 
+// TimeoutScaleOf returns the scale at which a request may take kgo's RequestTimeoutOverhead.
+func TimeoutScaleOf(opts []kgo.Opt) (float64, error) {
+	config, err := wire.FromKgo(opts...)
+	return max(1, float64(config.Timeout)/float64(requestTimeout)), err
+}
+
 // NewRunner connects to the cluster and probes its features.
 func NewRunner(ctx context.Context, config Options) (*Runner, error) {
 	wireConfig, err := wire.FromKgo(config.ClientOpts...)

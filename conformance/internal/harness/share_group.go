@@ -3,6 +3,7 @@ package harness
 import (
 	"cmp"
 	"context"
+	"errors"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -11,6 +12,10 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 	"example.com/readcommitted/conformance/internal/wire"
 )
+
+// shareStateHint names the usual reason why a share group has no state.
+const shareStateHint = "with fewer than three brokers, check " +
+	"share.coordinator.state.topic.replication.factor and share.coordinator.state.topic.min.isr"
 
 // ShareGroup is a share group (KIP-932) of one scenario. It is not safe for concurrent use.
 type ShareGroup struct {
@@ -105,6 +110,9 @@ func (g *ShareGroup) SetStartOffset(p model.Partition, offset int64) {
 		}
 		return code
 	})
+	if errors.Is(r.Err, wire.ErrTimeout) { // Kafka waits for the share coordinator
+		g.t.InconclusiveCausef(CauseOfError(r.Err), "AlterShareGroupOffsets for %s: %v; %s", g.Name, r.Err, shareStateHint)
+	}
 	if !r.OK() {
 		r.SkipOrStop(g.t, "AlterShareGroupOffsets for "+g.Name)
 	}

@@ -56,8 +56,7 @@ func (g *ShareGroup) Join(p model.Partition) *ShareMember {
 		m.heartbeat()
 		return m.assigned
 	}) {
-		g.t.InconclusiveCausef(CauseUnavailable, "%s did not assign %s; with fewer than three brokers, check "+
-			"share.coordinator.state.topic.replication.factor and share.coordinator.state.topic.min.isr", g.Name, p)
+		g.t.InconclusiveCausef(CauseUnavailable, "%s did not assign %s; %s", g.Name, p, shareStateHint)
 	}
 	return m
 }

@@ -97,6 +97,7 @@ func FromKgo(opts ...kgo.Opt) (Config, error) {
 	c.ClientID, _ = client.OptValue(kgo.ClientID).(string)
 	c.Dial, _ = client.OptValue(kgo.Dialer).(func(context.Context, string, string) (net.Conn, error))
 	c.Mechanisms, _ = client.OptValue(kgo.SASL).([]sasl.Mechanism)
+	c.Timeout, _ = client.OptValue(kgo.RequestTimeoutOverhead).(time.Duration)
 	c.Logger, _ = client.OptValue(kgo.WithLogger).(kgo.Logger)
 	return c, nil
 }

@@ -28,7 +28,7 @@ func newCleanupCommand(a *cli.App) *cobra.Command {
 		Use:   "cleanup",
 		Short: "delete resources left behind by interrupted runs",
 		Long: `List the resources left behind by runs older than --older-than, then end their
-open transactions and delete their groups and topics.
+open transactions and delete their topics and groups.
 
 Only names that match the full pattern rcconf-<run ID>-<scenario>... are
 considered. The run ID encodes the start time of the run.
