@@ -257,7 +257,7 @@ func TestConnectionErrors(t *testing.T) {
 			"no response", rawServer(t, func(net.Conn) {}),
 			[]string{"socket.connection.setup.timeout.ms=300"},
 			`cannot reach a broker at ADDR: timed out: .*`,
-			"check the port, security.protocol and the broker: it accepts connections but does not respond",
+			"check the port, security.protocol and the broker: it accepts connections but does not respond; a request timed out; .* -X request.timeout.ms=60000",
 		},
 		{
 			"HTTP", rawServer(t, func(c net.Conn) {

@@ -29,6 +29,8 @@ const (
 // Inspector examines the transactions of a cluster.
 type Inspector struct {
 	Client *kgo.Client
+	// RequestTimeout raises the limit of each request above 5 seconds.
+	RequestTimeout time.Duration
 	// AssumeAllIDsVisible skips the check that the client may describe every
 	// transactional ID.
 	AssumeAllIDsVisible bool

@@ -19,9 +19,9 @@ func (in *Inspector) metadata(ctx context.Context, scope []TopicPartition) (clus
 		topics[i] = tp.Topic
 	}
 	if scope == nil {
-		cluster, err = broker.AllMetadata(ctx, bounded(in.Client.Request))
+		cluster, err = broker.AllMetadata(ctx, in.bounded(in.Client.Request))
 	} else {
-		cluster, err = broker.AnyMetadata(ctx, bounded(in.Client.Request), topics...)
+		cluster, err = broker.AnyMetadata(ctx, in.bounded(in.Client.Request), topics...)
 	}
 	if err == nil && len(cluster.Brokers) == 0 {
 		err = errNoBrokers

@@ -96,7 +96,7 @@ func (in *Inspector) sendAbortMarker(ctx context.Context, f Finding) error {
 	marker.Topics = []kmsg.WriteTxnMarkersRequestMarkerTopic{{Topic: f.Topic, Partitions: []int32{f.Partition}}}
 	req := kmsg.NewPtrWriteTxnMarkersRequest()
 	req.Markers = append(req.Markers, marker)
-	resp, err := req.RequestWith(ctx, bounded(in.Client.Broker(int(f.Leader)).Request))
+	resp, err := req.RequestWith(ctx, in.bounded(in.Client.Broker(int(f.Leader)).Request))
 	if err == nil {
 		err = broker.ErrOmitted
 		if m := resp.Markers; len(m) > 0 && len(m[0].Topics) > 0 && len(m[0].Topics[0].Partitions) > 0 {
@@ -123,7 +123,7 @@ func (in *Inspector) AfterAbort(ctx context.Context, aborted Finding) (lso int64
 // Describe returns the coordinator's state of a transactional ID.
 func (in *Inspector) Describe(ctx context.Context, id string) (Transaction, error) {
 	states, err := broker.Hedge(ctx, func(ctx context.Context) ([]describedState, error) { // any broker finds the coordinator
-		return describe(ctx, bounded(in.Client.Request), []string{id})
+		return describe(ctx, in.bounded(in.Client.Request), []string{id})
 	})
 	if err == nil {
 		err = kerr.ErrorForCode(states[0].ErrorCode)
@@ -166,7 +166,7 @@ func (in *Inspector) fence(ctx context.Context, t Transaction) error {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionalID = &t.ID
 	req.TransactionTimeoutMillis = int32(min(t.Timeout, terminateTimeout).Milliseconds())
-	resp, err := req.RequestWith(ctx, bounded(in.Client.Request))
+	resp, err := req.RequestWith(ctx, in.bounded(in.Client.Request))
 	if err == nil && resp.ErrorCode != kerr.ConcurrentTransactions.Code { // the normal response once the abort has begun
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}

@@ -21,18 +21,24 @@ const (
 	maxInFlight    = 16   // brokers queried concurrently
 )
 
-var (
-	errTimeout     = fmt.Errorf("no response within %s", requestTimeout)
-	errUnsupported = errors.New("the broker does not support this API")
-)
+var errUnsupported = errors.New("the broker does not support this API")
 
-// bounded limits each request to requestTimeout.
-type bounded func(context.Context, kmsg.Request) (kmsg.Response, error)
+type sendFunc func(context.Context, kmsg.Request) (kmsg.Response, error)
 
-func (send bounded) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, requestTimeout, errTimeout)
+// boundedRequestor limits the time of each request.
+type boundedRequestor struct {
+	send    sendFunc
+	timeout time.Duration
+}
+
+func (in *Inspector) bounded(send sendFunc) kmsg.Requestor {
+	return boundedRequestor{send, max(requestTimeout, in.RequestTimeout)}
+}
+
+func (b boundedRequestor) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, b.timeout, fmt.Errorf("no response within %s", b.timeout))
 	defer cancel()
-	resp, err := send(ctx, req)
+	resp, err := b.send(ctx, req)
 	switch {
 	case err == nil:
 		return resp, nil
@@ -46,7 +52,7 @@ func (send bounded) Request(ctx context.Context, req kmsg.Request) (kmsg.Respons
 
 // node sends requests to one broker, and retries connection errors.
 func (in *Inspector) node(id int32) kmsg.Requestor {
-	return bounded(in.Client.Broker(int(id)).RetriableRequest)
+	return in.bounded(in.Client.Broker(int(id)).RetriableRequest)
 }
 
 // requiredACLs lists the ACL that Kafka checks for each request.

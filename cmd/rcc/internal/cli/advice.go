@@ -1,14 +1,12 @@
 package cli
 
 import (
-	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -33,10 +31,8 @@ func (a *App) ConnectError(seeds []string, err error) error {
 		return fmt.Errorf("TLS connection to %s failed: %w", at, err)
 	case broker.IsOtherProtocol(err):
 		return NotKafkaError(seeds, err)
-	case errors.Is(err, context.DeadlineExceeded):
-		err = fmt.Errorf("timed out: %w", err)
 	}
-	return fmt.Errorf("cannot reach a broker at %s: %w", at, err)
+	return fmt.Errorf("cannot reach a broker at %s: %w", at, NameTimeout(err))
 }
 
 // NotKafkaError wraps the error from a server that does not speak the Kafka
@@ -196,20 +192,16 @@ func (a *App) networkAdvice(err error) string {
 		return "check the host and port: nothing is listening there"
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), broker.IsPlaintextToTLS(err):
 		return a.disconnectAdvice(err)
-	case isTimeout(err) && a.connState.responded.Load() && !isDialError(err):
+	case IsTimeout(err) && a.connState.responded.Load() && !isDialError(err):
 		return "check the broker logs: the cluster stopped responding"
-	case isTimeout(err) && a.connState.wasConnected(err):
+	case IsTimeout(err) && a.connState.wasConnected(err):
 		return "check the port, security.protocol and the broker: it accepts connections but does not respond"
-	case isTimeout(err) && a.Config.TLS():
+	case IsTimeout(err) && a.Config.TLS():
 		return "check the host and port: a firewall may be blocking the connection, or the listener may not use TLS"
-	case isTimeout(err):
+	case IsTimeout(err):
 		return "check the host and port: a firewall may be blocking the connection"
 	}
 	return ""
-}
-
-func isTimeout(err error) bool {
-	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
 }
 
 // disconnectAdvice returns a hint for a broker that closes new connections,

@@ -31,6 +31,7 @@ type App struct {
 	Command        string // command path, such as "rcc consume"
 	connState      connState
 	quota          quotaWatcher
+	timeouts       timeoutWatcher
 
 	Brokers       []string
 	Properties    []string // -X

@@ -38,6 +38,17 @@ func TestAdviceForTimeout(t *testing.T) {
 	require.Contains(t, a.advice(timeout("dial")), "a firewall may be blocking", "dial timeout to a second broker")
 }
 
+func TestTimeoutHintNamesTheCommandsFlag(t *testing.T) {
+	for command, flag := range map[string]string{"rcc check run": "--slow", "rcc check cleanup": "request.timeout.ms", "rcc lag": "request.timeout.ms"} {
+		var stderr bytes.Buffer
+		a := NewApp(nil, io.Discard, &stderr)
+		a.Command = command
+		a.timeouts.OnBrokerRead(kgo.BrokerMetadata{}, 3, 0, 0, 0, os.ErrDeadlineExceeded)
+		require.Equal(t, ExitUndecided, a.Exit(t.Context(), &ExitCodeError{Code: ExitUndecided}))
+		require.Contains(t, stderr.String(), flag)
+	}
+}
+
 func TestBrokenConnectionIsAnError(t *testing.T) {
 	broken := &net.OpError{Op: "write", Net: "tcp", Err: syscall.EPIPE}
 	var stderr bytes.Buffer

@@ -18,9 +18,15 @@ import (
 
 const (
 	dialTimeout = clientconf.DefaultDialTimeout
-	// RequestTimeout limits one admin operation, including its retries.
+	// RequestTimeout is the default of [Timeout].
 	RequestTimeout = 2 * dialTimeout
 )
+
+// Timeout returns the limit of one admin operation, including its retries.
+// request.timeout.ms raises it.
+func Timeout(client *kgo.Client) time.Duration {
+	return max(RequestTimeout, client.OptValue(kgo.RequestTimeoutOverhead).(time.Duration))
+}
 
 // ClientOptions returns the kgo options that all clients of a command share.
 func (a *App) ClientOptions(command string, seeds []string) []kgo.Opt {
@@ -28,7 +34,7 @@ func (a *App) ClientOptions(command string, seeds []string) []kgo.Opt {
 		kgo.SeedBrokers(seeds...),
 		kgo.ClientID(a.clientID(command)),
 		kgo.DialTimeout(dialTimeout),
-		kgo.WithHooks(&a.quota),
+		kgo.WithHooks(&a.quota, &a.timeouts),
 	}
 	if a.Verbose {
 		opts = append(opts, kgo.WithLogger(a.debugLogger()))
@@ -36,8 +42,8 @@ func (a *App) ClientOptions(command string, seeds []string) []kgo.Opt {
 	return append(opts, a.Config.Options()...)
 }
 
-func (a *App) dialTimeout() time.Duration {
-	return cmp.Or(a.Config.DialTimeout, dialTimeout)
+func (a *App) pingTimeout() time.Duration {
+	return max(cmp.Or(a.Config.DialTimeout, dialTimeout), a.Config.RequestTimeout)
 }
 
 // Connect is like [App.Dial] but returns an admin client.
@@ -70,6 +76,7 @@ func (a *App) Dial(ctx context.Context, seeds []string, opts []kgo.Opt) (*kgo.Cl
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
+		a.recordTimeout(err)
 		return nil, a.ConnectError(seeds, err)
 	}
 	a.connState.responded.Store(true)
@@ -83,7 +90,7 @@ const maxPingTimeouts = 3
 // that accepts connections but never responds would hide the others.
 func (a *App) ping(ctx context.Context, client *kgo.Client, seeds []string) error {
 	for attempt := 1; ; attempt++ {
-		pingCtx, cancel := context.WithTimeout(ctx, a.dialTimeout())
+		pingCtx, cancel := context.WithTimeout(ctx, a.pingTimeout())
 		err := client.Ping(pingCtx)
 		timedOut := errors.Is(pingCtx.Err(), context.DeadlineExceeded)
 		cancel()

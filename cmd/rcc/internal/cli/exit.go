@@ -86,6 +86,9 @@ func (a *App) Exit(ctx context.Context, err error) int {
 		a.Infof("interrupted")
 		return ExitInterrupted
 	case errors.As(err, &exitCode):
+		if exitCode.Code != ExitOK {
+			a.printHint(a.withTimeoutHint(""))
+		}
 		return exitCode.Code
 	case errors.As(err, &properties):
 		a.printPropertyErrors(properties)
@@ -98,12 +101,12 @@ func (a *App) Exit(ctx context.Context, err error) int {
 		return ExitUsage
 	}
 	a.PrintError(err)
-	var hinted *HintError
-	if errors.As(err, &hinted) {
-		a.printHint(hinted.Hint)
-	} else {
-		a.printHint(a.advice(err))
+	hint := a.advice(err)
+	if hinted, ok := errors.AsType[*HintError](err); ok {
+		hint = hinted.Hint
 	}
+	a.recordTimeout(err)
+	a.printHint(a.withTimeoutHint(hint))
 	return failureCode(err)
 }
 
@@ -129,5 +132,5 @@ func WrapRequestError(operation string, err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("%s: %w", operation, UnwrapAuthError(err))
+	return fmt.Errorf("%s: %w", operation, NameTimeout(UnwrapAuthError(err)))
 }

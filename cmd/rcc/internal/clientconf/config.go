@@ -31,6 +31,8 @@ type Config struct {
 
 	// DialTimeout limits one connection attempt. It is 0 if unset.
 	DialTimeout time.Duration
+	// RequestTimeout is request.timeout.ms, or 0 if unset.
+	RequestTimeout time.Duration
 	// MaxPartitionBytes is max.partition.fetch.bytes. It is 0 if unset, which a kgo client
 	// cannot tell from its default.
 	MaxPartitionBytes int32

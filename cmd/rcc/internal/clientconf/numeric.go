@@ -15,6 +15,7 @@ const (
 	partitionMaxBytes = "max.partition.fetch.bytes"
 	receiveMaxBytes   = "receive.message.max.bytes"
 	setupTimeout      = "socket.connection.setup.timeout.ms"
+	requestTimeout    = "request.timeout.ms"
 	maxIdle           = "connections.max.idle.ms"
 
 	// The defaults of kgo.FetchMaxBytes and kgo.BrokerMaxReadBytes.
@@ -34,7 +35,7 @@ var numericProperties = []struct {
 	{partitionMaxBytes, 1, 512 << 20, func(n int64) []kgo.Opt { return []kgo.Opt{kgo.FetchMaxPartitionBytes(int32(n))} }},
 	{receiveMaxBytes, 1000, 1 << 30, func(n int64) []kgo.Opt { return []kgo.Opt{kgo.BrokerMaxReadBytes(int32(max(n, 1<<10)))} }},
 	{"fetch.max.wait.ms", 10, 300_000, func(n int64) []kgo.Opt { return []kgo.Opt{kgo.FetchMaxWait(milliseconds(n))} }},
-	{"request.timeout.ms", 100, 900_000, func(n int64) []kgo.Opt { return []kgo.Opt{kgo.RequestTimeoutOverhead(milliseconds(n))} }},
+	{requestTimeout, 100, 900_000, func(n int64) []kgo.Opt { return []kgo.Opt{kgo.RequestTimeoutOverhead(milliseconds(n))} }},
 	{maxIdle, 100, 900_000, func(n int64) []kgo.Opt { return []kgo.Opt{kgo.ConnIdleTimeout(milliseconds(n))} }},
 	{"metadata.max.age.ms", 100, 3_600_000, metadataAgeOptions},
 	{setupTimeout, 10, 600_000, func(n int64) []kgo.Opt { return []kgo.Opt{kgo.DialTimeout(milliseconds(n))} }},
@@ -106,6 +107,7 @@ func (l *loader) configureNumeric() {
 		l.config.addOptions(t.options(n)...)
 	}
 	l.config.DialTimeout = milliseconds(l.numbers[setupTimeout])
+	l.config.RequestTimeout = milliseconds(l.numbers[requestTimeout])
 	l.config.MaxPartitionBytes = int32(l.numbers[partitionMaxBytes])
 	l.fitFetchSize()
 }

@@ -24,14 +24,13 @@ type cluster struct {
 	admin  *kadm.Client
 	fake   *kfake.Cluster // nil on a real cluster
 	keep   bool
+	// timeout limits the creation and each cleanup step. Cleanup also runs after an interrupt.
+	timeout time.Duration
 
 	created   bool // the topic may exist; also set if CreateTopics got no response
 	mayAppear bool // CreateTopics timed out, so the broker may still apply it
 	hasGroups bool // the groups may exist
 }
-
-// cleanupTimeout limits each cleanup step. Cleanup also runs after an interrupt.
-const cleanupTimeout = 10 * time.Second
 
 // openCluster starts an in-process broker or connects to the user's cluster, and
 // creates the topic. Names on the user's cluster include the run ID. In-process
@@ -56,6 +55,7 @@ func openCluster(ctx context.Context, a *cli.App, keep bool) (*cluster, error) {
 		c.topic = "rcc-demo-" + a.RunID
 		c.prefix = c.topic + "-"
 	}
+	c.timeout = max(cli.RequestTimeout, a.Config.RequestTimeout)
 	c.opts = a.ClientOptions("demo", seeds)
 	admin, err := a.Connect(ctx, seeds, c.opts)
 	if err != nil {
@@ -76,14 +76,14 @@ func openCluster(ctx context.Context, a *cli.App, keep bool) (*cluster, error) {
 // until its leader responds to ListOffsets.
 func (c *cluster) createTopic(ctx context.Context) error {
 	var last error
-	requestCtx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
+	requestCtx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	replication := int16(-1)
 	if c.fake != nil {
 		replication = 1
 	}
 	// An interrupt waits for the response, or the cleanup could overtake the request.
-	createCtx, cancelCreate := context.WithTimeout(context.WithoutCancel(ctx), cli.RequestTimeout)
+	createCtx, cancelCreate := context.WithTimeout(context.WithoutCancel(ctx), c.timeout)
 	defer cancelCreate()
 	_, err := c.admin.CreateTopic(createCtx, 1, replication, nil, c.topic)
 	c.created = !creationRejected(err)
@@ -123,10 +123,10 @@ func creationRejected(err error) bool {
 // noLeaderError returns the error for a timeout while waiting for the leader.
 // last is the latest ListOffsets error, or nil.
 func (c *cluster) noLeaderError(last error) error {
-	err := fmt.Errorf("topic %s has no leader after %s", c.topic, cli.RequestTimeout)
-	if last != nil && !errors.Is(last, context.DeadlineExceeded) {
-		err = fmt.Errorf("%w: %w", err, cli.UnwrapAuthError(last))
+	if last == nil || cli.IsTimeout(last) {
+		return cli.WrapRequestError("ListOffsets for topic "+c.topic, context.DeadlineExceeded)
 	}
+	err := fmt.Errorf("topic %s has no leader after %s: %w", c.topic, c.timeout, cli.UnwrapAuthError(last))
 	return &cli.HintError{Err: err, Hint: "check the broker logs: the topic was created, but its partition has no leader"}
 }
 
@@ -141,7 +141,7 @@ func (c *cluster) close(ctx context.Context) error {
 	}
 	var errs []error
 	for _, remove := range []func(context.Context) error{c.deleteTopic, c.deleteGroups} {
-		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.timeout)
 		errs = append(errs, remove(cleanupCtx))
 		cancel()
 	}

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -28,8 +27,8 @@ By default the demo starts an in-process broker and needs no installation. With
 topic and two groups and deletes them afterwards. RCC_BROKERS is ignored, so that
 the demo never writes to a cluster by accident.`
 
-// readTimeout limits how long a consumer may take to catch up.
-const readTimeout = 30 * time.Second
+// readTimeouts is the number of request timeouts that a consumer may take to catch up.
+const readTimeouts = 3
 
 // Steps is the demo's script. The loader's transaction stays open and holds back
 // all later records.
@@ -97,8 +96,9 @@ func runDemo(ctx context.Context, a *cli.App, keep bool) (err error) {
 		app: a, cluster: c,
 		script: NewScript(c.topic, c.prefix, c.admin, c.opts),
 	}
+	d.script.timeout = c.timeout
 	defer func() {
-		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.timeout)
 		defer cancel()
 		d.script.Close(cleanupCtx)
 	}()
@@ -258,7 +258,7 @@ func (d *demo) newReader(opts []kgo.Opt) (*reader, error) {
 // reaches high. It returns the new records.
 func (r *reader) readTo(ctx context.Context, topic string, offset, high int64) ([]*kgo.Record, error) {
 	first := len(r.records)
-	readCtx, cancel := context.WithTimeout(ctx, readTimeout)
+	readCtx, cancel := context.WithTimeout(ctx, readTimeouts*cli.Timeout(r.consumer.Kgo()))
 	defer cancel()
 	for {
 		pos, ok := r.consumer.Position(topic, 0)

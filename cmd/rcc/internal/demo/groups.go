@@ -66,7 +66,7 @@ func (c *cluster) openGroups() (*groupPair, error) {
 // measureLag lets both consumers catch up and commit, then fetches their
 // committed offsets.
 func (g *groupPair) measureLag(ctx context.Context, title string, s *Script) (GroupLag, error) {
-	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	ctx, cancel := context.WithTimeout(ctx, readTimeouts*s.timeout)
 	defer cancel()
 	if err := g.consumeWithRcc(ctx, s.lastStableOffset()); err != nil {
 		return GroupLag{}, fmt.Errorf("group %s: %w", g.rccGroup, err)

@@ -53,11 +53,12 @@ type Script struct {
 	markers       int64
 	highWatermark int64 // expected value after the latest step
 	recordCount   int
+	timeout       time.Duration // of the wait for a step's offsets
 }
 
 // NewScript returns a script for the topic. Transactional IDs start with prefix.
 func NewScript(topic, prefix string, admin *kadm.Client, opts []kgo.Opt) *Script {
-	return &Script{topic: topic, prefix: prefix, admin: admin, opts: opts, clients: make(map[string]*producer)}
+	return &Script{topic: topic, prefix: prefix, admin: admin, opts: opts, timeout: cli.RequestTimeout, clients: make(map[string]*producer)}
 }
 
 // Run executes the steps in order.
@@ -167,7 +168,7 @@ func (s *Script) lastStableOffset() int64 {
 // waitForOffsets waits until the broker reports the expected high watermark and
 // LSO.
 func (s *Script) waitForOffsets(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()

@@ -131,7 +131,7 @@ func (lt *liveTopic) transactionalIDs(ctx context.Context, producerIDs []int64) 
 	if len(producerIDs) == 0 || lt.noNames { // an empty filter would list all
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, cli.Timeout(lt.client.Kgo))
 	defer cancel()
 	listed, _ := kadm.NewClient(lt.client.Kgo).ListTransactions(ctx, producerIDs, nil) // the names are optional
 	lt.noNames = ctx.Err() != nil

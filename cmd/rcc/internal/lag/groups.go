@@ -103,7 +103,7 @@ func (r groupRequest[Request, Response]) send(ctx context.Context, client *kgo.C
 }
 
 func (r groupRequest[Request, Response]) sendChunk(ctx context.Context, client *kgo.Client, groups []*group) {
-	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, cli.Timeout(client))
 	defer cancel()
 	waiting := map[string]*group{}
 	for _, g := range groups {

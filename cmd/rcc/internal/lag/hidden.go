@@ -1,6 +1,7 @@
 package lag
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -26,8 +27,10 @@ var (
 // findHidden returns an unknown row for each list that ACLs may have shortened. Brokers
 // do not say that they omitted something.
 func findHidden(ctx context.Context, leaders *leader.Client, sel Selection, groups []*group) (hidden []*Row) {
-	if sel.listsGroups() && mayHideGroups(ctx, leaders.Kgo) {
-		hidden = append(hidden, failedRow("", "", errHiddenGroups))
+	if sel.listsGroups() {
+		if err := checkGroupsVisible(ctx, leaders.Kgo); err != nil {
+			hidden = append(hidden, failedRow("", "", err))
+		}
 	}
 	// An assignment names every topic that the group consumes, or fails for lack of an ACL.
 	idle := slices.DeleteFunc(slices.Clone(groups), func(g *group) bool {
@@ -42,25 +45,34 @@ func findHidden(ctx context.Context, leaders *leader.Client, sel Selection, grou
 	return hidden
 }
 
-// mayHideGroups reports false if the user may describe the cluster or every group, which
+// checkGroupsVisible returns nil if the user may describe the cluster or every group, which
 // makes ListGroups complete.
-func mayHideGroups(ctx context.Context, client *kgo.Client) bool {
-	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
+func checkGroupsVisible(ctx context.Context, client *kgo.Client) error {
+	ctx, cancel := context.WithTimeout(ctx, cli.Timeout(client))
 	defer cancel()
-	if mayDescribeAllGroups(ctx, client) {
-		return false
+	allowed, timeout := mayDescribeAllGroups(ctx, client)
+	if allowed {
+		return nil
 	}
 	cluster, err := (&kmsg.DescribeClusterRequest{IncludeClusterAuthorizedOperations: true, EndpointType: 1}).RequestWith(ctx, client)
-	return err != nil || !slices.Contains(kadm.DecodeACLOperations(cluster.ClusterAuthorizedOperations), kadm.OpDescribe)
+	if err == nil && slices.Contains(kadm.DecodeACLOperations(cluster.ClusterAuthorizedOperations), kadm.OpDescribe) {
+		return nil
+	}
+	return cmp.Or(cli.WrapRequestError("checking the ACLs for groups", cmp.Or(timeout, onlyTimeout(err))), errHiddenGroups)
 }
 
-func mayDescribeAllGroups(ctx context.Context, client *kgo.Client) bool {
+// mayDescribeAllGroups returns a timeout only if no broker responded.
+func mayDescribeAllGroups(ctx context.Context, client *kgo.Client) (allowed bool, timeout error) {
+	ctx, cancel := context.WithTimeout(ctx, cli.Timeout(client))
+	defer cancel()
 	// Any broker checks the ACL first. Looking up the coordinator would create its topic.
 	req := &kmsg.DescribeGroupsRequest{Groups: []string{anyName}}
 	for _, b := range client.DiscoveredBrokers() {
-		if resp, err := req.RequestWith(ctx, b); err == nil && len(resp.Groups) == 1 {
-			return resp.Groups[0].ErrorCode != kerr.GroupAuthorizationFailed.Code
+		resp, err := req.RequestWith(ctx, b)
+		if err == nil && len(resp.Groups) == 1 {
+			return resp.Groups[0].ErrorCode != kerr.GroupAuthorizationFailed.Code, nil
 		}
+		timeout = cmp.Or(timeout, onlyTimeout(err))
 	}
-	return false
+	return false, timeout
 }

@@ -38,15 +38,17 @@ func listGroups(ctx context.Context, leaders *leader.Client) (names []string, ty
 			err = cmp.Or(err, cli.WrapRequestError(p.String(), leader.ErrNoLeader))
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
-	defer cancel()
 	var probes []string
-	if len(partitions) > 0 && mayDescribeAllGroups(ctx, leaders.Kgo) {
-		probes = broker.CoordinatorProbes(len(partitions))
+	if len(partitions) > 0 {
+		allowed, timeout := mayDescribeAllGroups(ctx, leaders.Kgo)
+		err = cmp.Or(err, timeout)
+		if allowed {
+			probes = broker.CoordinatorProbes(len(partitions))
+		}
 	}
 	for began := time.Now(); ; {
-		before := coordinatorsOf(ctx, leaders.Kgo, probes)
-		listed, listErr := kadm.NewClient(leaders.Kgo).ListGroups(ctx)
+		before, timeout := coordinatorsOf(ctx, leaders.Kgo, probes)
+		listed, listErr := listOnce(ctx, leaders.Kgo)
 		for name, g := range listed {
 			if g.ProtocolType == shareType || g.ProtocolType == streamsType {
 				types[name] = g.ProtocolType
@@ -55,22 +57,58 @@ func listGroups(ctx context.Context, leaders *leader.Client) (names []string, ty
 				names = append(names, name)
 			}
 		}
-		if err = cmp.Or(listErr, err); err != nil || len(before) == len(probes) && maps.Equal(before, coordinatorsOf(ctx, leaders.Kgo, probes)) {
+		if err = cmp.Or(listErr, err); err != nil {
 			return names, types, cli.WrapRequestError("listing groups", err)
 		}
+		if len(before) == len(probes) {
+			var after map[string]int32
+			after, timeout = coordinatorsOf(ctx, leaders.Kgo, probes)
+			if maps.Equal(before, after) {
+				return names, types, nil
+			}
+		}
 		if time.Since(began) >= retryTimeout || !cli.Sleep(ctx, listBackoff) {
-			return names, types, cli.WrapRequestError("listing groups", errCoordinatorsMove)
+			return names, types, cli.WrapRequestError("listing groups", cmp.Or(ctx.Err(), timeout, errCoordinatorsMove))
 		}
 	}
 }
 
-// coordinatorsOf returns the broker that serves each group now. It omits a group that none serves.
-func coordinatorsOf(ctx context.Context, client *kgo.Client, groups []string) map[string]int32 {
+func listOnce(ctx context.Context, client *kgo.Client) (kadm.ListedGroups, error) {
+	ctx, cancel := context.WithTimeout(ctx, cli.Timeout(client))
+	defer cancel()
+	return kadm.NewClient(client).ListGroups(ctx)
+}
+
+// coordinatorsOf returns the broker that serves each group now. It omits a group that none serves,
+// or whose broker did not respond before the timeout.
+func coordinatorsOf(ctx context.Context, client *kgo.Client, groups []string) (served map[string]int32, timeout error) {
 	if len(groups) == 0 {
-		return nil
+		return nil, nil
 	}
-	cluster, _ := broker.AnyMetadata(ctx, client) // without brokers, no group is served
+	cluster, err := describeBrokers(ctx, client)
+	if err != nil { // without brokers, no group is served
+		return nil, onlyTimeout(err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, cli.Timeout(client))
+	defer cancel()
 	to := func(id int32) kmsg.Requestor { return client.Broker(int(id)) }
-	served, _ := broker.Coordinators(ctx, cluster.Brokers, to, broker.GroupKeys, groups)
-	return served
+	served, failures := broker.Coordinators(ctx, cluster.Brokers, to, broker.GroupKeys, groups)
+	for _, id := range cluster.Brokers {
+		timeout = cmp.Or(timeout, onlyTimeout(failures[id]))
+	}
+	return served, timeout
+}
+
+func describeBrokers(ctx context.Context, client *kgo.Client) (broker.Cluster, error) {
+	ctx, cancel := context.WithTimeout(ctx, cli.Timeout(client))
+	defer cancel()
+	return broker.AnyMetadata(ctx, client)
+}
+
+// onlyTimeout returns err if it is a timeout, which says nothing about the cluster's state.
+func onlyTimeout(err error) error {
+	if cli.IsTimeout(err) {
+		return err
+	}
+	return nil
 }

@@ -11,7 +11,7 @@ import (
 	"example.com/readcommitted/internal/broker"
 )
 
-const fetchTimeout = 2 * cli.RequestTimeout
+func (c *Client) fetchTimeout() time.Duration { return 2 * cli.Timeout(c.Kgo) }
 
 // Fetched is one partition of a Fetch response.
 type Fetched = kmsg.FetchResponseTopicPartition
@@ -41,7 +41,7 @@ func (s fetchSpec) partitionBytes(cur *Cursor) int32 {
 // fetch sends one request for the next offset of each cursor. The caller waits for the
 // broker's throttle time first, so that it counts neither as a stall nor as latency.
 func (c *Client) fetch(ctx context.Context, node int32, spec fetchSpec, cursors []*Cursor) (broker.FetchResult, error) {
-	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	ctx, cancel := context.WithTimeout(ctx, c.fetchTimeout())
 	defer cancel()
 	req := broker.FetchRequest{Isolation: spec.isolation, MaxBytes: spec.maxBytes, MaxWait: spec.maxWait}
 	for _, cur := range cursors {

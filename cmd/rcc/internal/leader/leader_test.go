@@ -161,7 +161,7 @@ func TestWaitForAQuotaIsNoStall(t *testing.T) {
 	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		client, partitions := open(t, c, filled(t, c, 3, 1))
 		client.RetryTimeout = 0
-		c.ThrottleFetches(2, 2*fetchTimeout)
+		c.ThrottleFetches(2, 2*client.fetchTimeout())
 		client.SampleOffsets(t.Context(), partitions)
 		requireRead(t, readAll(t, client, partitions))
 	})

@@ -23,7 +23,7 @@ func (c *Client) maxBytes() int32 { return c.Kgo.OptValue(kgo.FetchMaxBytes).(in
 
 func (c *Client) newLink() *link {
 	overhead := c.Kgo.OptValue(kgo.RequestTimeoutOverhead).(time.Duration)
-	return &link{maxBytes: c.Throttle.FetchSize(c.maxBytes()), timeout: min(fetchTimeout, remoteReadWait+overhead)}
+	return &link{maxBytes: c.Throttle.FetchSize(c.maxBytes()), timeout: min(c.fetchTimeout(), remoteReadWait+overhead)}
 }
 
 // limit returns the size that no response may exceed.

@@ -83,14 +83,14 @@ func (c *Client) Describe(ctx context.Context, names ...string) Topics {
 
 // ListTopics returns the names of the topics that the user may describe.
 func (c *Client) ListTopics(ctx context.Context) ([]string, error) {
-	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, cli.Timeout(c.Kgo))
 	defer cancel()
 	cluster, err := broker.AllMetadata(ctx, c.Kgo)
 	return slices.Sorted(maps.Keys(cluster.Topics)), cli.WrapRequestError("Metadata", err)
 }
 
 func (c *Client) describeOnce(ctx context.Context, names []string) Topics {
-	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, cli.Timeout(c.Kgo))
 	defer cancel()
 	cluster, err := broker.AnyMetadata(ctx, c.Kgo, names...)
 	described := Topics{}

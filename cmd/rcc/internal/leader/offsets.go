@@ -17,7 +17,7 @@ type OffsetError struct {
 	Err    error
 }
 
-func (e *OffsetError) Error() string { return "ListOffsets: " + e.Err.Error() }
+func (e *OffsetError) Error() string { return "ListOffsets: " + cli.NameTimeout(e.Err).Error() }
 func (e *OffsetError) Unwrap() error { return e.Err }
 
 // offsetQuery selects one offset of each partition.
@@ -79,7 +79,7 @@ func (c *Client) lookUp(ctx context.Context, partitions []*Partition, name strin
 
 // listOffsets sends one request, and sets the error of each partition that gets no offset.
 func (c *Client) listOffsets(ctx context.Context, node int32, partitions []*Partition, q offsetQuery) {
-	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, cli.Timeout(c.Kgo))
 	defer cancel()
 	queries := make([]broker.OffsetQuery, len(partitions))
 	for i, p := range partitions {

@@ -50,7 +50,7 @@ func (r *reader) explainEmpty(ctx context.Context, node int32, empty []*Cursor, 
 }
 
 func (c *Client) checkTails(ctx context.Context, node int32, cursors []*Cursor) {
-	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, cli.Timeout(c.Kgo))
 	defer cancel()
 	queries := make([]broker.TailQuery, len(cursors))
 	for i, cur := range cursors {
@@ -63,7 +63,7 @@ func (c *Client) checkTails(ctx context.Context, node int32, cursors []*Cursor) 
 
 // DescribeStorage returns the storage of a topic, if its config could be read.
 func (c *Client) DescribeStorage(ctx context.Context, topic string) (storage broker.Storage, known bool) {
-	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, cli.Timeout(c.Kgo))
 	defer cancel()
 	described, _ := broker.DescribeStorage(ctx, c.Kgo, topic)
 	storage, known = described[topic]

@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
@@ -15,7 +16,7 @@ import (
 )
 
 // adminTimeout applies to each ID or topic, so that a slow one does not fail those after it.
-const adminTimeout = 3 * cli.RequestTimeout
+func adminTimeout(client *kgo.Client) time.Duration { return 3 * cli.Timeout(client) }
 
 // withAdmin calls run with an admin client.
 func (s *session) withAdmin(ctx context.Context, run func(context.Context, *kadm.Client) error) error {
@@ -41,7 +42,7 @@ func (f *failures) add(subject string, key kmsg.Key, err error) {
 		shards = all.Errs
 	}
 	for _, shard := range shards {
-		err := &txns.RequestError{Key: key, Broker: shard.Broker.NodeID, Err: shard.Err}
+		err := &txns.RequestError{Key: key, Broker: shard.Broker.NodeID, Err: cli.NameTimeout(shard.Err)}
 		f.Errors = append(f.Errors, subject+err.Error())
 		f.undecided = f.undecided || !errors.Is(err, kerr.TransactionalIDNotFound) && !errors.Is(err, kerr.UnknownTopicOrPartition)
 	}

@@ -22,6 +22,14 @@ for at least a second, with its verdict, its partitions and the next step, and
 then the open transactions behind it. For __consumer_offsets, name the groups
 that it blocks. The default is every topic that you may describe.
 
+--min-age omits younger transactions, except hanging and unknown ones, whose
+start time is not known.
+
+With -J, findings has one entry per partition, and its key behind lists the
+later open transactions. For __consumer_offsets, groups names the groups with an
+offset commit in the transaction, and groups_incomplete says why some may be
+missing: a read failed or exceeded 64 MiB.
+
 The exit code is 3 if a partition is blocked, or else 4 if one could not be read,
 you may describe none, or --min-age meets a transaction without a verdict.`,
 		Example: `  rcc txn blocked orders -b kafka-1:9092

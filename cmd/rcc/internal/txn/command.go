@@ -63,6 +63,7 @@ func (s *session) connected(ctx context.Context, run func(context.Context) error
 	}
 	defer s.inspector.Client.Close()
 	s.FlushNotes()
+	s.inspector.RequestTimeout = s.Config.RequestTimeout
 	s.inspector.OnConfirm = func() { s.Infof("a transaction may be hanging; watching it for %s", txns.ConfirmAfter) }
 	return run(ctx)
 }

@@ -31,7 +31,7 @@ func (s *session) describeCommand() *cobra.Command {
 			return s.withAdmin(cmd.Context(), func(ctx context.Context, admin *kadm.Client) error {
 				r := describeReport{Schema: schema("describe"), Transactions: []description{}}
 				for _, id := range ids { // kadm fails a whole call if one ID is not authorized
-					r.describe(ctx, admin, id)
+					r.describe(ctx, admin, id, adminTimeout(s.inspector.Client))
 				}
 				return s.finishPartial(ctx, r, r.failures)
 			})
@@ -63,8 +63,8 @@ type describeReport struct {
 	failures
 }
 
-func (r *describeReport) describe(ctx context.Context, admin *kadm.Client, id string) {
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+func (r *describeReport) describe(ctx context.Context, admin *kadm.Client, id string, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	described, err := admin.DescribeTransactions(ctx, id)
 	t, missing := described.On(id, nil)

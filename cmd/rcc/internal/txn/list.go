@@ -74,7 +74,7 @@ func (f *listFilter) parse() (*regexp.Regexp, error) {
 // list applies the pattern and the duration itself, because older brokers ignore
 // those filters.
 func (s *session) list(ctx context.Context, admin *kadm.Client, f listFilter, pattern *regexp.Regexp) error {
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	ctx, cancel := context.WithTimeout(ctx, adminTimeout(s.inspector.Client))
 	defer cancel()
 	r := listReport{Schema: schema("list"), Transactions: []listing{}}
 	listed, err := admin.ListTransactions(ctx, f.producers, f.states)

@@ -57,7 +57,7 @@ type producersReport struct {
 }
 
 func (r *producersReport) describe(ctx context.Context, client *kgo.Client, tp txns.TopicPartition) {
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	ctx, cancel := context.WithTimeout(ctx, adminTimeout(client))
 	defer cancel()
 	meta, err := broker.AnyMetadata(ctx, client, tp.Topic)
 	if err := cmp.Or(err, meta.Topics[tp.Topic].Err); err != nil {
