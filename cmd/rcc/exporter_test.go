@@ -17,6 +17,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -175,4 +176,25 @@ func TestRealPrometheusScrapesTheExporter(t *testing.T) {
 	server.waitFor(t, `rcc_group_readable_lag_records{group=%q} == 8 and on() rcc_exporter_unknown_rows == 0`, slow)
 	server.waitFor(t, `min_over_time(rcc_group_readable_lag_records{group=%q}[1h]) == 6`, slow)
 	server.waitFor(t, `max_over_time(rcc_group_readable_lag_records{group=%q}[1h]) == 0`, idle)
+}
+
+func TestExporterLogsARefusedConnectionBeforeItsRetriesEnd(t *testing.T) {
+	t.Parallel()
+	fake, err := kfake.NewCluster(kfake.NumBrokers(1))
+	require.NoError(t, err)
+	t.Cleanup(fake.Close)
+	broker := fake.ListenAddrs()[0]
+	command := startCommand(t, "exporter", "--listen", "0", "--interval", "200ms", "-b", broker)
+	command.waitForStderr(t, "/metrics")
+	address := regexp.MustCompile(`127\.0\.0\.1:\d+/metrics`).FindString(command.errs.String())
+	kafkatest.Wait(t, "a collection", func(ctx context.Context) (string, bool) {
+		metrics, _ := httpGet(ctx, address)
+		return metrics, regexp.MustCompile(`\nrcc_exporter_collections_total [1-9]`).MatchString(metrics)
+	})
+	fake.Close()
+	command.waitForStderr(t, "cannot connect to the broker at "+broker)
+	require.NotContains(t, command.errs.String(), "unknown row")
+	command.stop()
+	require.Zero(t, command.exitCode(t))
+	require.Equal(t, 1, strings.Count(command.errs.String(), "cannot connect"))
 }

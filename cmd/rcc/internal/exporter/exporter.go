@@ -60,6 +60,7 @@ type collection struct {
 	// inspectionErr is why blocking transactions have no verdict.
 	inspectionErr error
 	began, ended  time.Time
+	expired       bool // --timeout ended it
 }
 
 // run collects until ctx ends. It fails only if the first connection is refused for a
@@ -70,7 +71,7 @@ func (e *exporter) run(ctx context.Context, seeds []string) error {
 		e.reload(ctx, seeds)
 		c := collection{began: time.Now()}
 		if e.groupLag == nil {
-			client, err := e.app.Dial(ctx, seeds, lag.ClientOptions(e.app, "exporter", seeds))
+			client, err := e.dial(ctx, seeds)
 			switch {
 			case err == nil:
 				e.connect(client)
@@ -94,6 +95,14 @@ func (e *exporter) run(ctx context.Context, seeds []string) error {
 	return nil
 }
 
+// dial returns a client that logs its failures to connect. Those of dial itself are the caller's.
+func (e *exporter) dial(ctx context.Context, seeds []string) (*kgo.Client, error) {
+	log := &connectLog{app: e.app}
+	client, err := e.app.Dial(ctx, seeds, append(lag.ClientOptions(e.app, "exporter", seeds), kgo.WithHooks(log)))
+	log.enabled.Store(err == nil)
+	return client, err
+}
+
 func isPermanent(err error) bool {
 	_, usage := errors.AsType[*cli.UsageError](err)
 	return usage || cli.IsSASLError(err) || broker.IsTLS(err)
@@ -106,7 +115,7 @@ func (e *exporter) connect(client *kgo.Client) {
 		sel.MatchGroup = e.selectsGroup
 	}
 	e.groupLag = lag.NewCollector(e.app, client, sel)
-	e.blocks.inspector = txns.Inspector{Client: client, AssumeAllIDsVisible: e.assumeIDsVisible}
+	e.blocks.inspector = txns.Inspector{Client: client, RequestTimeout: e.app.Config.RequestTimeout, AssumeAllIDsVisible: e.assumeIDsVisible}
 }
 
 func (e *exporter) disconnect() {
@@ -144,6 +153,7 @@ func (e *exporter) collect(ctx context.Context, c *collection) {
 		c.Hidden = slices.DeleteFunc(c.Hidden, func(r *lag.Row) bool { return r.Group != "" }) // no selected topic is hidden
 	}
 	c.partitions, c.inspectionErr = e.blocks.update(ctx, c.Topics, len(c.failures) > 0)
+	c.expired = cli.IsTimeout(ctx.Err())
 }
 
 // watchedTopics returns the topics to check for blocking transactions, besides those of
@@ -194,6 +204,13 @@ func (e *exporter) logProblem(c *collection) {
 		problem = "estimated ages may be too low, because a lookup by time failed: " + c.ProbeErr.Error()
 	case len(c.Hidden) > 0:
 		problem = slices.MinFunc(c.Hidden, func(a, b *lag.Row) int { return cmp.Compare(a.Group, b.Group) }).Describe()
+	}
+	switch timedOut := e.app.TakeTimeout(); {
+	case problem == "":
+	case c.expired:
+		problem += fmt.Sprintf("; the collection timed out after %s, which --timeout raises", e.timeout)
+	case timedOut:
+		problem += "; " + cli.TimeoutHint
 	}
 	if problem != e.logged {
 		e.app.Warnf("%s %s", c.ended.UTC().Format(time.RFC3339), cmp.Or(cli.OneLine(problem), "everything is known again"))

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
-	"example.com/readcommitted/cmd/rcc/internal/lag"
 )
 
 // reloadState tracks the files of the client properties, such as passwords and certificates.
@@ -38,13 +37,14 @@ func (e *exporter) replaceClient(ctx context.Context, seeds []string) error {
 	if !e.reloading.pending {
 		return nil
 	}
-	client, err := e.app.Dial(ctx, seeds, lag.ClientOptions(e.app, "exporter", seeds))
+	client, err := e.dial(ctx, seeds)
 	if err != nil {
 		return err
 	}
 	e.disconnect()
 	e.groupLag.Leaders.Kgo = client // the collector keeps what it has learned
 	e.blocks.inspector.Client = client
+	e.blocks.inspector.RequestTimeout = e.app.Config.RequestTimeout
 	e.reloading.pending = false
 	e.app.Infof("%s reconnected with the changed client properties", time.Now().UTC().Format(time.RFC3339))
 	return nil
