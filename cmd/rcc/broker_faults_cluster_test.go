@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
+	"example.com/readcommitted/cmd/rcc/internal/clientconf"
 	"example.com/readcommitted/internal/kafkatest"
 )
 
@@ -81,6 +82,7 @@ func deny(topic string, operation kmsg.ACLOperation) []kfake.ACL {
 
 var brokerFaults = []brokerFault{
 	{name: "throttling", inject: throttle, throttles: true},
+	{name: "slow broker", inject: delayMetadata},
 	{name: "moving leaders", inject: moveLeaders},
 	{name: "forbidden topic", acls: deny("payments", kmsg.ACLOperationAll), broken: payments, err: "TOPIC_AUTHORIZATION_FAILED"},
 	{name: "unreadable topic", acls: deny("payments", kmsg.ACLOperationRead), broken: payments, err: "TOPIC_AUTHORIZATION_FAILED", onlyReads: true},
@@ -101,6 +103,18 @@ func throttle(t *testing.T, s *shop) {
 		return brokers, nil, topics != nil && len(topics) == 0
 	})
 	s.ThrottleFetches(1, 10*time.Millisecond)
+}
+
+// delayMetadata makes the first Metadata response take longer than the default timeout of
+// the first request, and raises the timeout.
+func delayMetadata(_ *testing.T, s *shop) {
+	fake := s.Fake()
+	fake.ControlKey(kmsg.Metadata.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+		fake.DropControl()
+		fake.SleepControl(func() { time.Sleep(clientconf.DefaultDialTimeout + 200*time.Millisecond) })
+		return nil, nil, false
+	})
+	s.connection = append(s.connection, "-X", "request.timeout.ms=60000")
 }
 
 // moveLeaders moves all partitions to the other broker just before the first request of each

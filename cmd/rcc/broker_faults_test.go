@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/internal/kafkatest"
@@ -128,6 +129,27 @@ func TestCommandsUnderBrokerFaults(t *testing.T) {
 			running.Wait()
 		})
 	}
+}
+
+// Every command reports a timeout as such, and says how to raise it.
+func TestCommandsReportTimeouts(t *testing.T) {
+	t.Parallel()
+	var running sync.WaitGroup
+	for _, command := range brokerCommands {
+		running.Go(func() {
+			t.Run(command.args, func(t *testing.T) {
+				s := newShop(t)
+				s.Fake().ControlKey(kmsg.Metadata.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+					s.Fake().KeepControl()
+					return nil, nil, true // no response
+				})
+				s.connection = append(s.connection, properties("request.timeout.ms=1000", "socket.connection.setup.timeout.ms=1000")...)
+				_, _, stderr := command.run(t, s)
+				require.Contains(t, stderr, cli.TimeoutHint)
+			})
+		})
+	}
+	running.Wait()
 }
 
 func (c brokerCommand) check(t *testing.T, fault brokerFault) {
