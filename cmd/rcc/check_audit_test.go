@@ -81,6 +81,19 @@ func TestAuditWindows(t *testing.T) {
 	}
 }
 
+func TestHeldBackAuditNamesTheNextCommand(t *testing.T) {
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	topic, _ := abortedThenCommitted(t, c)
+	stderr := func() string {
+		var stdout, stderr bytes.Buffer
+		require.Equal(t, cli.ExitOK, run(t.Context(), []string{"check", "audit", topic, "-b", c.Addrs()[0]}, nil, &stdout, &stderr))
+		return stderr.String()
+	}
+	require.NotContains(t, stderr(), "txn blocked")
+	c.Producer(t, kafkatest.ProducerConfig{TransactionalID: "open"}).Produce(t, topic, 0, kafkatest.Values("open"))
+	require.Contains(t, stderr(), "run: rcc txn blocked "+topic+" -b "+c.Addrs()[0]+"\n")
+}
+
 func TestAuditReportsLeakWithoutPayload(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	topic, _ := abortedThenCommitted(t, c)

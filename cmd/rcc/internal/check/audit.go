@@ -130,6 +130,7 @@ func runAudit(ctx context.Context, a *cli.App, f *auditFlags, topics []string, v
 	bar := a.NewProgressBar(total, "offsets")
 	results := audit.Run(ctx, client, windows, audit.Options{
 		Parallel:          f.parallel,
+		Timeout:           max(audit.DefaultTimeout, cli.Timeout(client)),
 		MaxPartitionBytes: a.Config.MaxPartitionBytes,
 		IsFatal:           cli.IsSASLError,
 		OnResponse:        func(ctx context.Context, bytes int) { _ = throttle.Wait(ctx, bytes) }, // the next request sees the end of ctx
@@ -147,7 +148,11 @@ func runAudit(ctx context.Context, a *cli.App, f *auditFlags, topics []string, v
 	bar.Close()
 
 	report := checkreport.NewAudit(append(results, unreadable...), began, version, ctx.Err() != nil)
-	return report.Err(a, publish(a, report, f.reports, false))
+	err = publish(a, report, f.reports, false)
+	if topics := report.HeldBackTopics(); len(topics) > 0 {
+		a.Infof("to find the open transactions, run: %s", cli.BlockedCommand(topics, a.ConnectionFlags()))
+	}
+	return report.Err(a, err)
 }
 
 // windows resolves the bounds for every selected partition. It returns a result for

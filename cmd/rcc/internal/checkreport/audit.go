@@ -79,6 +79,16 @@ func (r *Audit) summary(took time.Duration) string {
 		fmt.Sprintf("%s checked, %s read, %s", cli.Plural(total.Responses, "response"), cli.FormatBytes(total.Bytes), Seconds(took)), "rcc "+r.RCCVersion), "; ")
 }
 
+// HeldBackTopics returns the topics in which the LSO kept offsets from being checked.
+func (r *Audit) HeldBackTopics() (topics []string) {
+	for i := range r.Partitions {
+		if p := &r.Partitions[i]; p.HeldBack > 0 {
+			topics = append(topics, p.Topic)
+		}
+	}
+	return cli.Unique(topics)
+}
+
 func partitionName(w audit.Window) string {
 	if w.Partition == WholeTopic {
 		return w.Topic

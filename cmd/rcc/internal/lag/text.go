@@ -28,11 +28,11 @@ func (r report) text(connectionFlags []string) string {
 		fmt.Fprintln(&b, "warning:", escape.Printable(warning))
 	}
 	if topics := r.heldBackTopics(); len(topics) > 0 {
-		fmt.Fprintln(&b, "to find the open transactions, run:", blockedCommand(topics, connectionFlags))
+		fmt.Fprintln(&b, "to find the open transactions, run:", cli.BlockedCommand(topics, connectionFlags))
 	}
 	if r.hasPendingCommit() {
 		fmt.Fprintln(&b, "members that start get UNSTABLE_OFFSET_COMMIT while an offset commit is pending")
-		fmt.Fprintln(&b, "if it stays pending, run:", blockedCommand([]string{leader.OffsetsTopic}, connectionFlags))
+		fmt.Fprintln(&b, "if it stays pending, run:", cli.BlockedCommand([]string{leader.OffsetsTopic}, connectionFlags))
 	}
 	return b.String()
 }
@@ -40,10 +40,10 @@ func (r report) text(connectionFlags []string) string {
 // nextCommands returns the commands that the text suggests.
 func (r report) nextCommands(connectionFlags []string) (commands []string) {
 	if topics := r.heldBackTopics(); len(topics) > 0 {
-		commands = append(commands, blockedCommand(topics, connectionFlags))
+		commands = append(commands, cli.BlockedCommand(topics, connectionFlags))
 	}
 	if r.hasPendingCommit() {
-		commands = append(commands, blockedCommand([]string{leader.OffsetsTopic}, connectionFlags))
+		commands = append(commands, cli.BlockedCommand([]string{leader.OffsetsTopic}, connectionFlags))
 	}
 	return commands
 }
@@ -59,18 +59,6 @@ func (r report) heldBackTopics() (topics []string) {
 
 func (r report) hasPendingCommit() bool {
 	return slices.ContainsFunc(r.Groups, func(t total) bool { return t.PendingCommits > 0 })
-}
-
-func blockedCommand(topics, flags []string) string {
-	var quoted []string
-	for _, topic := range topics {
-		quoted = append(quoted, escape.Shell(topic))
-	}
-	words := slices.Concat(quoted, flags)
-	if slices.ContainsFunc(topics, func(topic string) bool { return strings.HasPrefix(topic, "-") }) {
-		words = slices.Concat(flags, []string{"--"}, quoted)
-	}
-	return "rcc txn blocked " + strings.Join(words, " ")
 }
 
 func cell[N int32 | int64](n *N) string {
