@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/internal/escape"
 	"example.com/readcommitted/segment"
@@ -71,6 +72,8 @@ func (e *explanation) conclude() {
 	switch {
 	case e.HeldBack && e.Status != open:
 		e.Reason += fmt.Sprintf(", but an open transaction holds the LSO at %d", *e.LSO)
+	case e.Status == marker && e.Batch.isMarker():
+		e.Reason = fmt.Sprintf("it holds the %s of a transaction, which consumers skip", e.Batch.kindText())
 	case e.Status == compacted && e.Batch != nil:
 		e.Reason += " from its batch"
 	case e.Status == deleted && !e.live:
@@ -149,6 +152,17 @@ func newHeader(b *segment.Batch) *header {
 	return h
 }
 
+func (h *header) isMarker() bool {
+	return h.Kind == abortset.Commit.String() || h.Kind == abortset.Abort.String()
+}
+
+func (h *header) kindText() string {
+	if h.isMarker() {
+		return h.Kind + " marker"
+	}
+	return h.Kind
+}
+
 func (h *header) text(name string) string {
 	if h == nil {
 		return ""
@@ -158,7 +172,7 @@ func (h *header) text(name string) string {
 	if h.LastOffset > h.BaseOffset {
 		offsets = fmt.Sprintf("offsets %d to %d", h.BaseOffset, h.LastOffset)
 	}
-	text := fmt.Sprintf("%-8s%s, %s, %s, %s, compression %s", name, h.Kind, offsets, cli.Plural(h.Records, "record"), cli.FormatBytes(h.Bytes), h.Codec) + newline
+	text := fmt.Sprintf("%-8s%s, %s, %s, %s, compression %s", name, h.kindText(), offsets, cli.Plural(h.Records, "record"), cli.FormatBytes(h.Bytes), h.Codec) + newline
 	if h.ProducerID >= 0 {
 		text += fmt.Sprintf("producer %d, epoch %d, ", h.ProducerID, h.ProducerEpoch)
 	}
