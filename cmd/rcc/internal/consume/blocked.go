@@ -27,7 +27,7 @@ func newBlockedReporter(a *cli.App, client *kgo.Client, spec readSpec) *blockedR
 	if a.Quiet || spec.uncommitted {
 		return nil
 	}
-	return &blockedReporter{app: a, inspector: txns.Inspector{Client: client}, reported: make(map[txns.TopicPartition]txns.Finding)}
+	return &blockedReporter{app: a, inspector: txns.Inspector{Client: client, RequestTimeout: a.Config.RequestTimeout}, reported: make(map[txns.TopicPartition]txns.Finding)}
 }
 
 // watch reports stalled partitions until stop is called. It runs beside the polls,
@@ -64,7 +64,7 @@ func (b *blockedReporter) reportEnd(ctx context.Context, ranges []offsetRange) {
 			scope = append(scope, txns.TopicPartition{Topic: rng.topic, Partition: rng.partition})
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, cli.Timeout(b.inspector.Client))
 	defer cancel()
 	b.report(ctx, scope)
 }

@@ -327,7 +327,7 @@ func consumeAsMember(ctx context.Context, a *cli.App, f *consumeFlags, format re
 	if _, err := describeEveryTopic(ctx, leaders, spec.topics); err != nil {
 		return err
 	}
-	if err := checkGroup(ctx, kadm.NewClient(client), f.group); err != nil {
+	if err := checkGroup(ctx, client, f.group); err != nil {
 		return err
 	}
 	a.Announce("reading at %s as a member of group %s: %s, until %s", f.isolation.Value, f.group, strings.Join(spec.topics, ", "), f.until.Text)
@@ -351,23 +351,19 @@ const retryBackoff = 200 * time.Millisecond
 
 // checkGroup sends an OffsetFetch, so that an authorization failure is reported
 // before joining.
-func checkGroup(ctx context.Context, admin *kadm.Client, group string) error {
-	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
+func checkGroup(ctx context.Context, client *kgo.Client, group string) error {
+	ctx, cancel := context.WithTimeout(ctx, cli.Timeout(client))
 	defer cancel()
 	for {
-		_, err := admin.FetchOffsets(ctx, group)
+		_, err := kadm.NewClient(client).FetchOffsets(ctx, group)
 		if err == nil || errors.Is(err, kerr.GroupIDNotFound) { // joining creates the group
 			return nil
 		}
 		if !kerr.IsRetriable(err) || !cli.Sleep(ctx, retryBackoff) {
-			return fmt.Errorf("group %s: %w", group, cli.UnwrapAuthError(err))
+			return cli.WrapRequestError("group "+group, err)
 		}
 	}
 }
-
-// commitTimeout limits the commits on revocation and on exit, including after an
-// interrupt.
-const commitTimeout = 10 * time.Second
 
 // finishGroupRead commits the printed records, whether or not the read failed
 // with err. A commit failure fails an otherwise successful read, because the

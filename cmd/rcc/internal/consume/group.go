@@ -138,7 +138,7 @@ func (e *resolveError) Unwrap() error { return e.err }
 
 // onRevoked commits the printed records before other members take over.
 func (m *membership) onRevoked(_ context.Context, c *rcconsumer.Consumer, partitions map[string][]int32) {
-	ctx, cancel := context.WithTimeout(c.Kgo().Context(), commitTimeout)
+	ctx, cancel := context.WithTimeout(c.Kgo().Context(), cli.Timeout(c.Kgo()))
 	defer cancel()
 	if !m.pipeClosed.Load() {
 		if err := c.CommitMarkedOffsets(ctx); err != nil {

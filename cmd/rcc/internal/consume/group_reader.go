@@ -159,7 +159,7 @@ func (r *reader) mark(p *partitionState) {
 func (r *reader) commitPrinted(ctx context.Context) error {
 	m := r.member
 	r.markPrinted()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commitTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cli.Timeout(m.consumer.Kgo()))
 	defer cancel()
 	for {
 		err := m.consumer.CommitMarkedOffsets(ctx)
