@@ -39,6 +39,35 @@ Arguments before "--" select cases by name or ID; "rcc check list K" lists them.
 The case "plain" always runs first. It has no transactions, and a program that
 does not pass it gets no verdict.
 
+LEAK, EARLY and COMMIT fail a case at once. After any other failure, rcc repeats
+the case alone and waits 10 s for progress. The failure counts if it recurs at
+the same record, or for a CRASH at any record. To test for AHEAD, rcc blocks the
+program's output, which imitates a slow handler.
+
+A case is inconclusive if the program:
+  - logs the IDs of records that it may not have delivered;
+  - prints no line of its own for a marker (the cases markers and abort), which
+    rcc tests in one more run, with ordinary records that look like markers;
+  - sends no Fetch within a minute, or stops sending requests;
+  - exits with 0 or by SIGKILL before the case ends;
+  - prints more than 64 MiB, or times out after more than 4 MiB; or
+  - skips records in only one of two attempts, or different records in each.
+
+Cases that depend on it are skipped if the program ignores its start offset or
+{reset}, reads only one partition, has no group, does not commit within 6 s, or
+exits when idle. A program that prints the bytes of Fetch responses among its
+values gets no verdict. One that buffers its output and fetches at
+read_uncommitted cannot pass the cases with an open transaction.
+
+When a case ends, the program's process group gets SIGINT, and SIGKILL 5 s
+later; on Ctrl-C, SIGKILL at once. On Linux, rcc also kills descendants that
+left the group, unless they cleared their environment. On Windows, it kills only
+the program. If rcc itself gets SIGKILL, the program's children keep running,
+and except on Linux so does the program.
+
+With --serve, open transactions end when the program reaches the last stable
+offset. The case commit-ahead first waits up to 6 s for a commit.
+
 A --known-failing file has one "NAME # reason" per line. Listed cases are expected
 to fail, and a pass fails the run. Mark flaky ones "NAME?".
 
