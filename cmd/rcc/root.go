@@ -36,6 +36,14 @@ terminate can create __transaction_state. Other reads create nothing.
 -v prints a debug log of the Kafka client; without a command, it prints the version.
 "rcc completion --help" explains how to set up shell completion.
 
+Choices may be in any case, with - or _. Integers may have leading zeros. A
+duration is 90s, 1d12h, 2w or "5 minutes", and a rate is a number of MB/s, or
+500kB/s or 20MiB/s. The values of a repeated list flag add up, and a later -F or
+-X overrides an earlier one. Any other flag must have the same value each time.
+
+On SIGINT, SIGTERM or SIGHUP, rcc commits and cleans up before it exits. Under
+nohup it ignores SIGHUP.
+
 Exit codes:
   0    success
   1    error

@@ -29,6 +29,32 @@ transactions, the last stable offset (LSO) and the batches with those outcomes.
 It transfers two to three times the size of a large window. Reports hold no
 keys, values or headers.
 
+The rules, which "rcc check about" explains:
+  U3               an aborted batch is delivered
+  U13              a committed batch is absent or dropped
+  U5, U6           an aborted transaction is listed twice or at read_uncommitted
+  U1, U2b          the LSO or the data passes the high watermark or an open
+                   transaction
+  L-02             the LSO stays for 10 s where no transaction is open
+  U7, U8, U9, U11  a batch is corrupt, or differs between the isolation levels
+
+The order of the aborted transactions, and extra ones that do not affect
+consumers, are ignored. The audit of a partition stops after 10 findings or at a
+corrupt batch.
+
+A finding counts only if the leader epoch (before Kafka 2.4, the leader) and the
+batch are unchanged; otherwise the range is read again. A range is inconclusive:
+  - after 9 attempts without progress, or a minute of retriable errors or empty
+    responses;
+  - if retention deletes it during the partition's audit;
+  - if the whole window stays held back for 5 s, or over half of it does and
+    that part contains finished transactions; or
+  - after a rejected login, or for a missing topic, partition or ACL.
+
+The audit buffers 1 MiB for each of the --parallel partitions, or up to 16 MiB
+if network latency limits throughput. To stay at 1 MiB, pass -X
+max.partition.fetch.bytes=1048576.
+
 The window ends at the high watermark as of the start, unless --until sets an
 earlier end. To find a transaction's marker, the audit may read further.
 

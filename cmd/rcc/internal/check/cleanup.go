@@ -33,6 +33,11 @@ open transactions and delete their topics and groups.
 Only names that match the full pattern rcconf-<run ID>-<scenario>... are
 considered. The run ID encodes the start time of the run.
 
+Transactions, topics and groups are cleaned up in that order, each with its own
+timeout, which -X request.timeout.ms raises. A killed run's share groups cannot
+be deleted (NON_EMPTY_GROUP) until the sessions of their members expire, which
+takes under a minute with Kafka's defaults.
+
 On a terminal, cleanup prompts before deleting, unless --yes is set. Without a
 terminal and without --yes, it only lists the resources.`,
 		Example: `  rcc check cleanup -b kafka-1:9092

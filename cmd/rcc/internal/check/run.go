@@ -33,6 +33,24 @@ selects the scenarios:
 Without --yes, rcc prints the plan and prompts for confirmation on the terminal.
 --local starts temporary brokers, and implies --yes and --allow-admin.
 
+A safety violation fails a scenario at once. A scenario that times out is
+retried once with doubled timeouts, and gets a warning, "flaky", if it then
+passes. It is inconclusive if the cluster advertises an API and then rejects it,
+or if a topic's settings delete its records. It is skipped if the cluster
+rejects an admin request or a topic config that it needs. Findings about a
+consumer or the checker never cause exit code 3.
+
+Test topics override the cluster's retention, compaction and compression
+defaults. --topic-config takes precedence, and rejected settings are omitted. If
+a request to create a resource is still in flight 2 s after an interrupt, rcc
+names the resource, because the broker may yet create it.
+
+For the share profile, a single broker needs
+share.coordinator.state.topic.replication.factor=1 and
+share.coordinator.state.topic.min.isr=1, which --local sets. --local also
+enables tiered storage if S-08 is selected. G-07 needs two replicas and
+--allow-admin.
+
 The report goes to stdout, as JSON with -J. --report also saves it to a file.
 
 The --hook command runs in a shell, once per broker action, with a timeout of two

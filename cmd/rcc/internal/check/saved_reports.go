@@ -17,6 +17,8 @@ A finding STANDS if the stored response still violates its invariant, and is GON
 otherwise. Only the invariants U1 to U13 can be replayed. Findings of
 scenario-specific assertions are shown as NOT JUDGED and need a new run.
 
+ShareFetch responses are not verified again.
+
 Exit codes:
   3  a failure stands
   4  no failure stands, but some findings could not be replayed

@@ -30,6 +30,11 @@ const consumeHelp = `Print the records of topics. The default isolation level is
 
 ` + cli.TimeHelp + `
 
+Unix time with 10 or 11 digits is seconds, with 12 to 14 milliseconds, with 15
+to 17 microseconds, and with more nanoseconds. Fewer than 10 digits are
+milliseconds, unless they form a date such as @20260131. A time in the future
+selects the current end of the log; --until does not wait for it.
+
 A partition is finished when the consumer's position reaches --until, even if its
 last offsets hold only transaction markers or aborted records. --until hw waits
 for open transactions below the high watermark. If a broker returns no data below

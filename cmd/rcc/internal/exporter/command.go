@@ -31,7 +31,35 @@ rcc_exporter_unknown_rows, and exits with 0 on SIGTERM.
 /-/healthy succeeds while rcc runs, and /-/ready while /metrics has data.
 
 A pattern is a regular expression for a whole name. A group or topic that is
-named with only letters, digits and ._- counts as unknown while it is missing.`
+named with only letters, digits and ._- counts as unknown while it is missing.
+
+With --group but no --topic, the rcc_partition metrics cover those groups'
+topics and __consumer_offsets. --no-partition-labels sums counts, takes the
+maximum of ages and omits rcc_group_committed_offset; the result is absent if
+the value of any partition is unknown.
+
+If a commit is above the last stable offset, readable lag counts to the high
+watermark. Without a commit or an assignment, it is absent. For records written
+before rcc started, an estimated age is usually within 10 % or 30 s, but its
+error has no bound. rcc_group_readable_lag_error_seconds is +Inf where there is
+none. With --classify off, markers count as lag, so an idle group can trigger an
+alert. DESCRIBE_CONFIGS on the topics lets rcc recognise that compaction has
+removed a partition's last records.
+
+rcc logs one problem of each collection, unless that repeats the last message,
+and the first failed connection to a broker at once.
+
+Before each collection, rcc rereads the -F files and the files that they name,
+and reconnects if one has changed. If the new settings are invalid or rejected,
+it logs why and keeps the previous ones. Restart it to change security.protocol,
+the bootstrap servers, fetch sizes, the system's trust store, or values from -X,
+the environment or a pipe. New certificates and users in --web.config.file apply
+without a restart; turning TLS on or off needs one.
+
+Exit codes:
+  0  SIGTERM
+  1  the first login or TLS handshake was rejected, or --listen is unavailable
+  2  invalid flags, properties or --web.config.file`
 
 const (
 	defaultAddress    = "127.0.0.1:9476"

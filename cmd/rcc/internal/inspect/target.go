@@ -22,7 +22,13 @@ DIR is a partition directory or one .log file; it needs no broker. If an argumen
 could be both and brokers are configured, write ./DIR or pass --live. A topic is
 read up to the high watermark (HW) that each partition has when the read begins.
 The exit code is 3 for corrupt data, and 4 for a foreign format or an unknown
-outcome.`
+outcome.
+
+A read of a topic follows leader changes, and fails after a minute without
+progress. If retention deletes unread offsets, it restarts, at most twice. If
+the broker skips offsets without evidence of compaction, transactions that were
+open at the gap are unknown. If a partition fails, count and timeline print the
+others and exit with its error; timeline -J lists it in failed_partitions.`
 
 const allPartitions = cli.AllPartitions
 

@@ -19,6 +19,10 @@ import (
 
 const timelineHelp = `Draw the transactions of a partition by offset, with a row for each producer.
 
+For a topic, a row shows the transactional ID if the coordinator still knows it
+and you may describe it. A transaction whose marker is after --until still shows
+its outcome. -J prints the counts of every cell, and omits zeros.
+
 If a column covers several offsets, it shows the share of aborted records, but any
 open record takes the whole cell. Open transactions get rows first, then the busiest
 producers; the others share a row. Use --from and --until to zoom in; the end is

@@ -39,7 +39,47 @@ their topics.
 
 The exit code is 3 if a group exceeds --max-readable or --max-age, or else 4 if
 anything is unknown. Without a commit, lag counts from the log start; a limit
-that only such lag exceeds is unknown.`
+that only such lag exceeds is unknown.
+
+A limit is also unknown if no group was found, or no group consumes a named
+topic. --max-age is unknown if the oldest unread record was not found or has no
+usable timestamp (none, or over a minute in the future), or if retention has
+deleted two or more unread offsets.
+
+A row is unknown if its requests fail for 5 s; if the group, the topic or an ACL
+is missing; if the commit or its leader epoch is ahead of the log, as after a
+topic is recreated; or if empty fetches may be either compaction or slow tiered
+storage, which DESCRIBE_CONFIGS on the topic helps to tell apart. Share groups,
+and Streams groups with neither tasks nor commits, are unknown with -g, and
+otherwise get a warning. Kafka does not list a group's first commit on a topic
+while it is pending; name the group and the topic to see it.
+
+With only topics, the report is complete if you may describe the cluster or
+every group. With only groups, it is complete if each has an assignment, or you
+may describe every topic. A DENY rule that overrides a wildcard grant is not
+detected. The checks use the names <any> and rcc-probe-N, which can appear in
+the authorizer's log. DESCRIBE on __consumer_offsets and on all groups lets rcc
+check that no group is missed while its coordinator moves. With --classify off,
+DESCRIBE on the topics replaces READ.
+
+-J prints one line per report, with these keys:
+  schema, time   readcommitted.lag/1, and the time in RFC 3339 format
+  groups         group, state, members, readable_lag, held_back,
+                 readable_lag_seconds (the highest), unknown and pending_commits
+                 (row counts), over_limit (for --max-readable), over_max_age
+  partitions     group, topic, partition, committed_offset, log_start_offset,
+                 last_stable_offset, high_watermark, readable_lag, held_back,
+                 markers, aborted_records, status, reason, pending_commit,
+                 readable_lag_seconds, assigned (to a member or an active
+                 Streams task), deleted_unread (if more than one offset), and
+                 with --max-age held_back_seconds
+  warnings       where ACLs may hide rows, and the groups that are not covered
+  next_commands  the commands that find the blocking transactions
+
+Unknown values are null, as is partition if a whole topic, group or listing
+failed. markers and aborted_records are 0 unless nothing is deliverable.
+pending_commit, pending_commits, deleted_unread, warnings and next_commands are
+omitted if they are false, 0 or empty.`
 
 const (
 	watchInterval = 2 * time.Second

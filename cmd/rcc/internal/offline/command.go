@@ -25,7 +25,28 @@ which stands for its partitions. Files from one directory are read as one log.
 
 The exit code is 3 if a file is corrupt; the other files are still read. It is 4
 for a foreign format, or if the result is uncertain because a file is missing,
-unreadable or not named.`
+unreadable or not named.
+
+Exit codes by state of the directory:
+  0  no .index, .timeindex or snapshot; preallocated space or an incomplete
+     batch at the end of the last segment; a segment deleted during the read;
+     .cleaned, .swap and .deleted files, treated as by a restarting broker
+  1  an unreadable file given as an argument, or no readable segment
+  3  a corrupt batch, a truncated earlier segment, or an index without its .log;
+     for verify, also a missing or wrong .txnindex, or a wrong .index
+  4  a gap between segments with no sign of compaction (see --compacted);
+     a log that ends below a snapshot or a checkpoint; an incomplete last batch
+     in a file outside a partition directory; any other unreadable file
+  4  a log start offset below the first segment (see --log-start-offset), but 0
+     for verify if the checkpoints indicate tiered storage
+  4  .log files that are not consecutive or end inside a transaction, but 0 for
+     verify
+
+dump exits with 4 only for an unreadable file or a foreign format.
+
+In a broker's log directory, -delete directories are skipped; read and txns also
+skip -future and -stray. A renamed directory's name is the topic, and its
+partition is -1. Every segment needs up to two open files.`
 
 // NewCommand returns the segment command.
 func NewCommand(a *cli.App) *cobra.Command {

@@ -16,7 +16,21 @@ func (s *session) verifyCommand() *cobra.Command {
 		Short: "check CRCs, offset order and the indexes",
 		Long: `Check CRCs, offset order and the offset index, recompute the transaction index
 from the log, and print each difference with its effect on consumers. Records
-are not decompressed, and the time index is not checked.`,
+are not decompressed, and the time index is not checked.
+
+This damage leaves the same files as a healthy partition, and is not detected.
+The parent directory's checkpoint files make the first three cases less likely.
+  - The active segment loses a tail above the checkpointed high watermark and
+    the last snapshot.
+  - leader-epoch-checkpoint is removed or names another offset, and no newer
+    log-start-offset-checkpoint exists.
+  - DeleteRecords stopped exactly at the start of a segment, the broker has
+    stopped since, and the parent's checkpoint is absent or older. The deleted
+    records reappear, with a warning.
+  - In the compacted part, a segment is missing with all its files, or a corrupt
+    base offset still falls in the gap between its neighbours.
+  - The only snapshot is removed while a transaction whose data was deleted is
+    open.`,
 		Example: "  rcc segment verify /var/lib/kafka/data",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			const harmless = segment.NotRead | segment.UnknownStart | segment.UnknownLSO // intact files can leave these
