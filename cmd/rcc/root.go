@@ -50,7 +50,20 @@ Exit codes:
   2    usage error
   3    findings: a failed check, blocked partition, high lag or corrupt data
   4    no verdict: the evidence is incomplete
-  130  interrupted`
+  130  interrupted
+
+lag, txn blocked, txn hanging and check give a verdict. They exit with 4, where
+other commands exit with 1, for an unreachable cluster, a rejected login, or a
+missing topic, partition, path or ACL. Special cases:
+  - Without an ACL, txn list, describe and producers print the permitted results
+    and exit with 4.
+  - txn abort exits with 4 if it connects but cannot inspect the partition.
+  - --from or @OFFSET beyond the end gives 4 for a verdict, and otherwise 0.
+  - A corrupt batch gives 3, but 4 for lag, whose 3 means high lag.
+  - A path that is not a Kafka log gives 4.
+  - An unresponsive broker can fail the lookup of a coordinator on another
+    broker, until the cluster removes it from its metadata. This affects lag,
+    consume -g, and txn list, describe and terminate.`
 
 // newCommandLine returns the command tree with cobra's own commands, and with the
 // conventions that all flags follow.

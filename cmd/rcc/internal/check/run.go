@@ -58,7 +58,12 @@ minutes. After each scenario, even an interrupted one, rcc calls the hook to sta
 stopped brokers and to resume paused ones.
 
 A --known-failing file has one "ID # reason" per line. Listed scenarios are
-expected to fail, and a pass fails the run. Mark flaky ones "ID?".`
+expected to fail, and a pass fails the run. Mark flaky ones "ID?".
+
+In JUnit, such a pass is UNEXPECTED_PASS. A listed scenario may be skipped or
+inconclusive, even with --require, and does not trigger --fail-fast. The
+scenarios that --fail-fast cuts off are skipped with the reason "fail-fast".
+Known-failing files and saved reports may be UTF-8 or UTF-16.`
 
 // runFlags holds the flags of rcc check run.
 type runFlags struct {

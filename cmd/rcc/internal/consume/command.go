@@ -52,6 +52,10 @@ Commits cover the printed records and any markers and aborted records that follo
 them, but never a record that is still to be printed. rcc commits every 5 seconds,
 when a partition is revoked, and on exit, including after an interrupt or -n.
 
+After a failed write, rcc commits the completely written records, and the
+summary names the first unwritten offset of each partition. On Linux, rcc
+notices a closed pipe within 100 ms; elsewhere, only when a write fails.
+
 A record is printed once it is completely written to stdout; rcc cannot know
 whether a pipe's reader has processed it. If the reader closes the pipe before rcc
 exits, as head does, rcc makes no final commit, and the records since the last
@@ -62,7 +66,9 @@ still in the pipe. To take exactly N records, use -n N without head.
 
 These flags of Kafka's console consumer, rpk and kcat also work: -t, --topic,
 --from-beginning, --offset, --partition, --max-messages, --num, --consumer.config,
---command-config, --consumer-property, --print-control-records, -o s@MS, -o e@MS.`
+--command-config, --consumer-property, --print-control-records, -o s@MS, -o e@MS.
+For kcat's %T, %S, %R and %h, write %d, %V, %V{big32} and %h{%k=%v,}. The length
+of null is 0, not -1.`
 
 type consumeFlags struct {
 	from, until *cli.BoundFlag

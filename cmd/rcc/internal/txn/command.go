@@ -21,7 +21,29 @@ Verdicts:
   ending    committed or aborted, but the marker is not yet written
   prepared  part of a two-phase commit, which has no timeout
   hanging   no coordinator tracks it, so it stays open until it is aborted
-  unknown   the evidence is incomplete; the reason is printed`
+  unknown   the evidence is incomplete; the reason is printed
+
+-J prints one document with the schema readcommitted.txn.COMMAND/1. Unknown
+numbers are -1. The keys of blocked and hanging:
+  findings    the transactions, each with verdict, transactional_id, topic,
+              partition, start_offset and next_command
+  omitted     the number of findings omitted as too recent
+  incomplete  why topics or IDs may be hidden
+
+Kafka silently omits the topics and IDs that you may not describe. The checks
+for them send read-only requests for made-up names with "rcc-probe-", which can
+appear in the authorizer's log. If you may not describe those IDs, you need
+DESCRIBE on __transaction_state.
+
+Limits:
+  - Deny rules that an authorizer keeps outside Kafka's ACLs cannot be seen.
+  - Only leaders are inspected.
+  - If a producer runs transactions back to back and each outlasts the 5 s
+    check, its hanging transaction stays unknown until it restarts.
+  - prepared is recognised by the timeout of 2^31-1 ms. It is tested only with
+    simulated coordinator state.
+  - Ages use the local clock. If no coordinator tracks a transaction, its age
+    is that of its last record's timestamp.`
 
 // NewCommand returns the txn command.
 func NewCommand(a *cli.App) *cobra.Command {
