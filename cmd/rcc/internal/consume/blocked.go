@@ -58,6 +58,9 @@ func (b *blockedReporter) watch(ctx context.Context, src source) (stop func()) {
 
 // reportEnd reports the ranges that ended at an LSO below the high watermark.
 func (b *blockedReporter) reportEnd(ctx context.Context, ranges []offsetRange) {
+	if b == nil {
+		return
+	}
 	var scope []txns.TopicPartition
 	for _, rng := range ranges {
 		if rng.lastStable <= rng.until && rng.until < rng.highWatermark {
@@ -71,7 +74,7 @@ func (b *blockedReporter) reportEnd(ctx context.Context, ranges []offsetRange) {
 
 // report prints the findings that changed since the last report.
 func (b *blockedReporter) report(ctx context.Context, scope []txns.TopicPartition) {
-	if b == nil || len(scope) == 0 {
+	if len(scope) == 0 {
 		return
 	}
 	found, err := b.inspector.Blocked(ctx, scope)
