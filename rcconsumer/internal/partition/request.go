@@ -158,7 +158,7 @@ func (p *State) FetchState() FetchState {
 	return FetchState{Broker: p.routedTo, Backlog: p.cursor.ExpectsData(p.pos.end()), Missed: due && !planned}
 }
 
-// Pause follows the partition's addition to the pauses. It stays in requests until the given time,
+// Pause precedes the partition's addition to the pauses. It stays in requests until the given time,
 // provided that it was fetched before, or that the application has polled.
 func (p *State) Pause(until time.Time, polled bool) {
 	p.lock()
