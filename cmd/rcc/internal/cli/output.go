@@ -54,7 +54,7 @@ func WriteJSON[Document any](w io.Writer, document Document) error {
 }
 
 // ConnectionFlags returns -b, -F and -X as shell words for a suggested command.
-// It redacts the values of -X, which may be secrets.
+// It redacts the values of -X, which may be secrets, apart from the timeout that hints suggest.
 func (a *App) ConnectionFlags() []string {
 	var words []string
 	if len(a.Brokers) > 0 || len(a.Config.Brokers) == 0 {
@@ -65,8 +65,11 @@ func (a *App) ConnectionFlags() []string {
 		words = append(words, "-F", escape.Shell(file))
 	}
 	for _, property := range a.Properties {
-		key, _, _ := strings.Cut(property, "=")
-		words = append(words, "-X", escape.Shell(key)+"=...")
+		if key, _, _ := strings.Cut(property, "="); key == "request.timeout.ms" {
+			words = append(words, "-X", escape.Shell(property))
+		} else {
+			words = append(words, "-X", escape.Shell(key)+"=...")
+		}
 	}
 	return words
 }

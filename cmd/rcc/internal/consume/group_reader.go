@@ -193,7 +193,7 @@ func (m *membership) reportNoAssignment(r *reader) {
 		}
 	}
 	if len(r.source.Lag()) > 0 { // assigned, but not started
-		m.app.Infof("waiting: the offsets of group %s are unavailable; a transaction may hold them: %s", m.group,
+		m.app.Infof("waiting: the start offsets of group %s have not arrived; the broker is slow, or a transaction holds them: %s", m.group,
 			txns.Command("blocked", "__consumer_offsets", m.app.ConnectionFlags()...))
 		return
 	}

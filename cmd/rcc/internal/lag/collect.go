@@ -155,7 +155,12 @@ func (c *Collector) collectOnce(ctx context.Context, watched []string) (s Snapsh
 			s.Rows = append(s.Rows, s.Hidden...)
 			s.Hidden = nil
 		}
-		s.Rows = append(s.Rows, nobody.rows(topics)...)
+		for _, r := range nobody.rows(topics) {
+			if err != nil && r.Status == noGroup {
+				r.fail(err)
+			}
+			s.Rows = append(s.Rows, r)
+		}
 	}
 	for _, g := range groups {
 		if slices.Contains(sel.Groups, g.name) && len(g.topics) == 0 && !g.filtered {

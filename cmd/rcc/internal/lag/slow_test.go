@@ -68,3 +68,18 @@ func TestTimeoutOfAProbeIsReportedAsATimeout(t *testing.T) {
 		})
 	}
 }
+
+func TestFailedListingDoesNotSayThatNoGroupConsumes(t *testing.T) {
+	kafkatest.Virtual(t, withOffsetsTopic, func(t *testing.T, c *kafkatest.Cluster) {
+		topic := behind(t, c, 1)
+		c.Fake().ControlKey(kmsg.ListGroups.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+			c.Fake().KeepControl()
+			return nil, nil, true
+		})
+		r := measure(t.Context(), c.Client(t, kgo.RequestTimeoutOverhead(responseTimeout)), options{Selection: Selection{Topics: []string{topic}}, limits: noLimits})
+		require.NotEmpty(t, r.Rows)
+		for _, row := range r.Rows {
+			require.Equal(t, unknown, row.Status)
+		}
+	})
+}

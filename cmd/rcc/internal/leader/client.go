@@ -115,6 +115,9 @@ type stallError struct {
 }
 
 func (e *stallError) Error() string {
+	if cli.IsTimeout(e.error) {
+		return fmt.Sprintf("%v (no progress for %s; -X request.timeout.ms raises the timeout)", e.error, e.timeout)
+	}
 	return fmt.Sprintf("%v (no progress for %s)", e.error, e.timeout)
 }
 func (e *stallError) Unwrap() error { return e.error }
