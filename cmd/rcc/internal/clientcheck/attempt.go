@@ -188,14 +188,13 @@ func (a *attempt) observe() {
 	if a.seen.onStderr {
 		a.seen.values = a.seen.stderr
 	}
-	a.seen.partial = a.seen.values.setAside(a.mayBeOnlyLogged)
+	if a.habits.minCopies > 1 { // otherwise the program has no log of fetched records
+		a.seen.partial = a.seen.values.setAside(a.mayBeOnlyLogged)
+	}
 }
 
 // mayBeOnlyLogged reports whether a log of fetched records could explain all occurrences of a value.
 func (a *attempt) mayBeOnlyLogged(r clientcase.Record, count int) bool {
-	if a.habits.minCopies <= 1 { // the program has no such log
-		return false
-	}
 	aborted := slices.Contains(a.recording.Partitions[r.Partition].Aborted, r.Offset)
 	return count < a.habits.minCopies || aborted && a.seen.activity.partitions[r.Partition].servedAgain(r.Offset)
 }

@@ -151,8 +151,10 @@ func (r *run) finish(t *trial) conformance.Outcome {
 	if len(result.Findings) > 0 && t.needsStdout() {
 		r.program.Stdout[t.ID] = t.last().stdout.lastLines()
 	}
-	if result.Outcome == conformance.Fail && t.leakLines() != nil {
-		r.program.Leaked[t.ID] = t.leakLines()
+	if result.Outcome == conformance.Fail {
+		if lines := t.leakLines(); lines != nil {
+			r.program.Leaked[t.ID] = lines
+		}
 	}
 	if result.Cause != conformance.CauseInterrupted {
 		r.Observe(&result)
