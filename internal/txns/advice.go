@@ -3,6 +3,7 @@ package txns
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -31,8 +32,9 @@ func (s Step) String() string {
 
 // Next returns the next step. There is none if the partition does not exist.
 func (f Finding) Next(flags ...string) Step {
-	describe, terminate := Command("describe", f.TransactionalID, flags...), Command("terminate", f.TransactionalID, flags...)
-	again := Command("blocked", f.Name(), flags...)
+	id := []string{f.TransactionalID}
+	describe, terminate := Command("describe", id, flags...), Command("terminate", id, flags...)
+	again := Command("blocked", []string{f.Name()}, flags...)
 	switch f.Verdict {
 	case Running:
 		wait := "wait for its producer"
@@ -48,7 +50,7 @@ func (f Finding) Next(flags ...string) Step {
 	case Ending, Prepared:
 		return Step{"", describe}
 	case Hanging:
-		abort := Command("abort", fmt.Sprintf("%s@%d", f.Name(), f.StartOffset), flags...)
+		abort := Command("abort", []string{fmt.Sprintf("%s@%d", f.Name(), f.StartOffset)}, flags...)
 		var conditions []string
 		if f.committed || f.forgotten {
 			conditions = append(conditions, "make sure that the records were not meant to commit")
@@ -72,10 +74,14 @@ func (f Finding) Next(flags ...string) Step {
 }
 
 // Command returns an "rcc txn" command line. The flags must be shell words.
-func Command(name, argument string, flags ...string) string {
-	words := []string{"rcc", "txn", name}
-	if strings.HasPrefix(argument, "-") {
-		return strings.Join(append(append(words, flags...), "--", escape.Shell(argument)), " ")
+func Command(name string, arguments []string, flags ...string) string {
+	var quoted []string
+	for _, argument := range arguments {
+		quoted = append(quoted, escape.Shell(argument))
 	}
-	return strings.Join(append(append(words, escape.Shell(argument)), flags...), " ")
+	words := slices.Concat(quoted, flags)
+	if slices.ContainsFunc(arguments, func(argument string) bool { return strings.HasPrefix(argument, "-") }) {
+		words = slices.Concat(flags, []string{"--"}, quoted)
+	}
+	return "rcc txn " + name + " " + strings.Join(words, " ")
 }

@@ -17,6 +17,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/conformance/audit"
+	"example.com/readcommitted/internal/txns"
 )
 
 const auditHelp = `Check the read_committed responses for the data that topics already hold.
@@ -176,7 +177,7 @@ func runAudit(ctx context.Context, a *cli.App, f *auditFlags, topics []string, v
 	report := checkreport.NewAudit(append(results, unreadable...), began, version, ctx.Err() != nil)
 	err = publish(a, report, f.reports, false)
 	if topics := report.HeldBackTopics(); len(topics) > 0 {
-		a.Infof("to find the open transactions, run: %s", cli.BlockedCommand(topics, a.ConnectionFlags()))
+		a.Infof("to find the open transactions, run: %s", txns.Command("blocked", topics, a.ConnectionFlags()...))
 	}
 	return report.Err(a, err)
 }

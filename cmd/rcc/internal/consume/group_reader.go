@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/internal/txns"
 	"example.com/readcommitted/rcconsumer"
 )
@@ -194,7 +195,7 @@ func (m *membership) reportNoAssignment(r *reader) {
 	}
 	if len(r.source.Lag()) > 0 { // assigned, but not started
 		m.app.Infof("waiting: the start offsets of group %s have not arrived; the broker is slow, or a transaction holds them: %s", m.group,
-			txns.Command("blocked", "__consumer_offsets", m.app.ConnectionFlags()...))
+			txns.Command("blocked", []string{leader.OffsetsTopic}, m.app.ConnectionFlags()...))
 		return
 	}
 	m.app.Infof("waiting: group %s has assigned no partition to this member", m.group)

@@ -9,6 +9,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/internal/escape"
+	"example.com/readcommitted/internal/txns"
 )
 
 func (r report) text(connectionFlags []string) string {
@@ -28,11 +29,11 @@ func (r report) text(connectionFlags []string) string {
 		fmt.Fprintln(&b, "warning:", escape.Printable(warning))
 	}
 	if topics := r.heldBackTopics(); len(topics) > 0 {
-		fmt.Fprintln(&b, "to find the open transactions, run:", cli.BlockedCommand(topics, connectionFlags))
+		fmt.Fprintln(&b, "to find the open transactions, run:", txns.Command("blocked", topics, connectionFlags...))
 	}
 	if r.hasPendingCommit() {
 		fmt.Fprintln(&b, "members that start get UNSTABLE_OFFSET_COMMIT while an offset commit is pending")
-		fmt.Fprintln(&b, "if it stays pending, run:", cli.BlockedCommand([]string{leader.OffsetsTopic}, connectionFlags))
+		fmt.Fprintln(&b, "if it stays pending, run:", txns.Command("blocked", []string{leader.OffsetsTopic}, connectionFlags...))
 	}
 	return b.String()
 }
@@ -40,10 +41,10 @@ func (r report) text(connectionFlags []string) string {
 // nextCommands returns the commands that the text suggests.
 func (r report) nextCommands(connectionFlags []string) (commands []string) {
 	if topics := r.heldBackTopics(); len(topics) > 0 {
-		commands = append(commands, cli.BlockedCommand(topics, connectionFlags))
+		commands = append(commands, txns.Command("blocked", topics, connectionFlags...))
 	}
 	if r.hasPendingCommit() {
-		commands = append(commands, cli.BlockedCommand([]string{leader.OffsetsTopic}, connectionFlags))
+		commands = append(commands, txns.Command("blocked", []string{leader.OffsetsTopic}, connectionFlags...))
 	}
 	return commands
 }

@@ -95,7 +95,7 @@ func (s *session) terminate(ctx context.Context, id string, yes bool) error {
 	}
 	if !yes {
 		r.addText("", "dry run: its records will be lost, even if its application counts them as written, as a Flink job does after a checkpoint")
-		r.addStep("", "to abort it and fence the producer", txns.Command("terminate", id, append(s.ConnectionFlags(), "--yes")...))
+		r.addStep("", "to abort it and fence the producer", txns.Command("terminate", []string{id}, append(s.ConnectionFlags(), "--yes")...))
 		return s.print(r)
 	}
 	after, err := s.inspector.Terminate(ctx, t)
