@@ -261,7 +261,7 @@ func (a *attempt) patience() time.Duration {
 
 // quiet returns the time since the last progress.
 func (a *attempt) quiet(now time.Time) time.Duration {
-	return min(now.Sub(a.seen.activity.progressAt), now.Sub(a.seen.values.newAt))
+	return min(now.Sub(a.seen.activity.progressAt), now.Sub(a.seen.values.progressAt))
 }
 
 // isComplete reports whether all expected records are printed, and no aborted one can follow.
@@ -269,7 +269,7 @@ func (a *attempt) isComplete() bool {
 	if a.Focus == clientcase.FinalCommit && !a.seen.activity.waiting() {
 		return false
 	}
-	if a.Focus == clientcase.Control && (a.seen.onStderr || a.seen.values.raw) { // a debug log can show the values before the handler does
+	if a.Focus == clientcase.Control { // a debug log can show all values before the handler does
 		return false
 	}
 	return !a.seen.activity.held && len(a.missing(&a.seen)) == 0

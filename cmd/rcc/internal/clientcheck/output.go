@@ -18,6 +18,9 @@ const (
 	heavyOutputBytes = 4 << 20
 	// maxSightings is the number of values whose order is kept.
 	maxSightings = 100
+	// progressCopies is the number of occurrences of a value that count as progress. A slow handler's
+	// may follow those of a log, but a loop must not extend an attempt for ever.
+	progressCopies = 3
 	// tailBytes holds a long stack trace together with its error.
 	tailBytes = 256 << 10
 	bodyBytes = 256 << 10
@@ -29,10 +32,10 @@ var tokenPattern = regexp.MustCompile(`RCC(\d{1,4}P)?\d{1,9}Z`)
 
 // printed is the record values in one of a program's streams. Its size is bounded.
 type printed struct {
-	counts    map[clientcase.Record]int
-	sightings []sighting                   // the first maxSightings values, in order
-	newAt     time.Time                    // when counts last gained a key
-	lines     map[clientcase.Record]string // in which each was first found
+	counts     map[clientcase.Record]int
+	sightings  []sighting                   // the first maxSightings values, in order
+	progressAt time.Time                    // of the latest value that had not yet occurred progressCopies times
+	lines      map[clientcase.Record]string // in which each was first found
 	// raw is set if the stream has the decoy, and so bytes of a response.
 	raw bool
 
@@ -107,8 +110,10 @@ func (o *output) found(text []byte, start, end int) {
 	if p.body == nil {
 		p.keepBody(text[start:])
 	}
+	if p.counts[record] < progressCopies {
+		p.progressAt = time.Now()
+	}
 	if p.counts[record] == 0 {
-		p.newAt = time.Now()
 		p.lines[record] = lineAround(text, start, end)
 	}
 	p.counts[record]++

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
@@ -34,6 +35,17 @@ func TestOutputIsReadTheSameInAnyPieces(t *testing.T) {
 		}
 		require.Equal(t, want, o.observe().sightings)
 	})
+}
+
+func TestOnlyTheFirstCopiesOfAValueAreProgress(t *testing.T) {
+	recording, err := clientcase.Find("plain").Recording()
+	require.NoError(t, err)
+	o := newOutput(recording)
+	for i, want := range []bool{true, true, true, false} { // a log, its second line, the handler, a loop
+		o.printed.progressAt = time.Time{}
+		fmt.Fprintln(o, "RCC0Z")
+		require.Equal(t, want, !o.observe().progressAt.IsZero(), "copy %d", i+1)
+	}
 }
 
 func TestKeptOutputIsBounded(t *testing.T) {

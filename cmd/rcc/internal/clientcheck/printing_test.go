@@ -129,6 +129,13 @@ func TestNoWayOfPrintingGivesAFalseVerdict(t *testing.T) {
 	})
 }
 
+// The log has all values of the control case before the handler has printed one.
+func TestLogAheadOfTheHandlerIsNoLeak(t *testing.T) {
+	t.Parallel()
+	r := check(t, command("logs decoded records", "handles late"), 1, "nested")
+	require.Contains(t, notPassed(r)["nested"], "some may be only from a log", text(r))
+}
+
 func TestValuesAreReadFromTheStreamWithoutTheDump(t *testing.T) {
 	t.Parallel()
 	r := check(t, command("dumps responses", "prints to stderr"), testSlow, "nested", "markers")

@@ -91,9 +91,9 @@ func (q quirks) consume() (exitCode int) {
 		fetches := client.PollFetches(ctx)
 		if q.has("logs responses") && fetches.NumRecords() > 0 {
 			fmt.Fprintln(os.Stderr, "DEBUG RCC0Z RCC1Z RCC2Z RCC3Z RCC4Z")
-			if !cli.Sleep(ctx, 300*time.Millisecond) {
-				return 0
-			}
+		}
+		if (q.has("logs responses") || q.has("handles late")) && fetches.NumRecords() > 0 && !cli.Sleep(ctx, 300*time.Millisecond) {
+			return 0
 		}
 		for _, r := range fetches.Records() {
 			if exitCode, exit := q.handle(ctx, r, out); exit {
