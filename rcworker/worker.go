@@ -118,7 +118,9 @@ const requestTimeout = 8 * time.Second
 //   - a [*HandlerError];
 //   - a poll error for which [rcconsumer.NeedsAction] is true;
 //   - [ErrDrainTimeout], in which case a handler that ignores its context may still be running;
-//   - [ErrPartitionLost], or the failure of the last commit or of leaving the group.
+//   - [ErrPartitionLost], or the failure of the last commit or a timeout after it.
+//
+// If everything was committed before, it only logs a failure to leave the group.
 func (w *Worker) Run(ctx context.Context) error {
 	if w.ran.Swap(true) {
 		return errors.New("rcworker: Run was called before")
@@ -139,7 +141,8 @@ func (w *Worker) Run(ctx context.Context) error {
 	w.poll(ctx)
 
 	stoppedAt := time.Now()
-	// The commit gets the time that the drain leaves, because it may wait for another member's.
+	// The commit and the leave get the time that the drain leaves, because both wait for a rebalance, and
+	// so for another member's drain. A member that gave up on it would stall the group for a session timeout.
 	final, cancel := context.WithTimeout(base, w.cfg.DrainTimeout+w.cancelGrace+requestTimeout)
 	defer cancel()
 	w.mu.Lock()
@@ -149,7 +152,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	w.mu.Unlock()
 	stopBackground()
 
-	shutdownErr := w.consumer.Shutdown(final)
+	shutdownErr := w.shutdown(final)
 	running.Wait()
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -157,6 +160,17 @@ func (w *Worker) Run(ctx context.Context) error {
 		drainErr = fmt.Errorf("%w (%v): a partition that the member no longer has", ErrDrainTimeout, w.cfg.DrainTimeout)
 	}
 	return errors.Join(w.failure, drainErr, cmp.Or(shutdownErr, w.handoverErr))
+}
+
+// shutdown commits the marks, leaves the group and closes the consumer.
+func (w *Worker) shutdown(ctx context.Context) error {
+	committed := len(w.consumer.MarkedOffsets()) == 0
+	err := w.consumer.Shutdown(ctx)
+	if err != nil && committed {
+		w.log.warn("the stop has timed out with nothing to commit; partitions may stay assigned until the session timeout", "err", err)
+		return nil
+	}
+	return err
 }
 
 // failLocked stops Run. Only the first error is returned, so it logs the others.

@@ -489,3 +489,56 @@ func TestRunSurvivesAFetchErrorThatPasses(t *testing.T) {
 		})
 	}
 }
+
+func TestStopWithASilentBrokerFailsOnlyIfRecordsMayRepeat(t *testing.T) {
+	for name, test := range map[string]struct {
+		commitInterval time.Duration
+		lost           bool
+		wantErr        string
+	}{
+		"committed":   {commitInterval: time.Second},
+		"uncommitted": {commitInterval: time.Hour, wantErr: "the final commit"},
+		"lost":        {commitInterval: time.Hour, lost: true, wantErr: rcworker.ErrPartitionLost.Error()},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, 1, func(t *testing.T, f *fixture) {
+				f.produce(0, "abc")
+				var lost atomic.Bool
+				m := f.start(rcworker.Config{Handle: failAt("")}, kgo.AutoCommitInterval(test.commitInterval),
+					rcconsumer.OnPartitionsLost(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { lost.Store(true) }))
+				f.await("the records", func() bool { return m.Stats().Handled == 3 })
+				time.Sleep(3 * time.Second)
+				for node := range f.Fake().ListenAddrs() {
+					defer f.Silence(int32(node))()
+				}
+				if test.lost {
+					kafkatest.WaitWithTimeout(t, 5*time.Minute, "the loss", func(context.Context) (string, bool) { return "", lost.Load() })
+				}
+				began := time.Now()
+				err := m.stop()
+				require.LessOrEqual(t, time.Since(began), 29*time.Second)
+				if test.wantErr != "" {
+					require.ErrorContains(t, err, test.wantErr)
+					return
+				}
+				require.NoError(t, err)
+				require.EqualValues(t, 3, f.committed(0))
+				require.Contains(t, m.log.String(), "nothing to commit")
+			})
+		})
+	}
+}
+
+func TestStopWaitsForAnotherMembersDrainToLeaveTheGroup(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.produce(0, "s")
+		cfg := rcworker.Config{Handle: slowAt("s", 18*time.Second)}
+		eager := kgo.Balancers(kgo.RangeBalancer())
+		draining := f.start(cfg, eager)
+		f.await("the handler", func() bool { return draining.Stats().Running == 1 })
+		joining := f.start(cfg, eager)
+		f.await("the join", func() bool { return len(f.Fake().GroupInfo(group).Members) == 2 })
+		require.NoError(t, joining.stop())
+		require.Len(t, f.Fake().GroupInfo(group).Members, 1)
+	})
+}
