@@ -18,8 +18,13 @@ import (
 var (
 	// ErrDrainTimeout means that handlers did not finish a partition within [Config.DrainTimeout].
 	ErrDrainTimeout = errors.New("handlers did not finish within DrainTimeout")
-	// ErrPartitionLost means that another member may already own the partition. kgo reports a loss only
-	// after a revocation in progress, so it can come up to DrainTimeout late.
+	// ErrPartitionLost means that another member may already own the partition. Handlers go on until kgo
+	// reports the loss, so two members can handle one key at once:
+	//
+	//   - During a revocation, kgo reports it only after the drain, which ends with ErrDrainTimeout at the
+	//     latest. Keep DrainTimeout well below the session timeout, as the defaults do, so that a session
+	//     cannot expire meanwhile. The member can still be fenced or removed.
+	//   - With kgo.ServerSideBalancer, it reports none while the coordinator is unreachable.
 	ErrPartitionLost = errors.New("the member has lost the partition")
 )
 
