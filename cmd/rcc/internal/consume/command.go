@@ -269,7 +269,7 @@ func commonOptions(spec readSpec, markers bool) []kgo.Opt {
 // an error or an interrupt.
 func readAll(ctx context.Context, a *cli.App, r *reader, blocked *blockedReporter) error {
 	r.onStall = func(p *partitionState, pos rcconsumer.Position) { logStall(a, p, pos) }
-	r.onNoData = func(reason rcconsumer.Reason) { a.Infof("waiting: %s [%s]", reason.Text, reason.Cause) }
+	r.onWait = waitLogger(a)
 	r.onFailure = func() { r.failures.warn(a) }
 	progress := newProgressBar(a, r.partitions)
 	r.progress = progress
@@ -325,6 +325,21 @@ func logStall(a *cli.App, p *partitionState, pos rcconsumer.Position) {
 		return
 	}
 	a.Infof("waiting: %s is at offset %d, reading until %d", p.name(), pos.Next, p.until)
+}
+
+// waitLogger returns a function that prints a reason for waiting, and the timeout hint at most once.
+func waitLogger(a *cli.App) func(rcconsumer.Reason) {
+	if a.Quiet {
+		return nil
+	}
+	hinted := false
+	return func(reason rcconsumer.Reason) {
+		a.Infof("waiting: %s [%s]", reason.Text, reason.Cause)
+		if !hinted && a.TakeTimeout() {
+			hinted = true
+			a.Infof("%s", cli.TimeoutHint)
+		}
+	}
 }
 
 func consumeAsMember(ctx context.Context, a *cli.App, f *consumeFlags, format recordfmt.Append, seeds []string, spec readSpec) error {

@@ -46,6 +46,7 @@ func (r *reader) applyGroupEvents() {
 			}
 			m.joined = true
 			m.lastError = ""
+			r.stallReported = false // the member now waits for something else
 		}
 	}
 }
@@ -183,9 +184,10 @@ func (r *reader) position(p *partitionState) (rcconsumer.Position, bool) {
 	return r.source.Position(p.topic, p.partition)
 }
 
-// reportNoAssignment prints a message if the member has no partitions.
+// reportNoAssignment prints a message if the member has no partitions. If it has not
+// joined or cannot reach the cluster, [reader.reportWaits] says so instead.
 func (m *membership) reportNoAssignment(r *reader) {
-	if m == nil {
+	if m == nil || !r.source.Health().Ready {
 		return
 	}
 	for _, p := range r.partitions {

@@ -28,6 +28,7 @@ type source interface {
 const (
 	pollRecords = 10_000          // per-poll limit that keeps output and progress flowing
 	stallAfter  = 5 * time.Second // time without progress before a stall is reported
+	repeatAfter = time.Minute     // minimum time between two reports of one cause
 )
 
 // progress receives the number of offsets consumed, including markers and gaps.
@@ -75,9 +76,15 @@ type reader struct {
 	// outputFailed means that positions may be past records that were not printed.
 	outputFailed bool
 
-	onNoData      func(rcconsumer.Reason) // reports empty responses below the end
-	lastNoData    string                  // text of the last report
+	onWait        func(rcconsumer.Reason) // may be nil
+	waits         map[rcconsumer.Cause]reportedWait
 	healthChecked time.Time
+}
+
+// reportedWait is the latest report of a cause.
+type reportedWait struct {
+	text string
+	at   time.Time
 }
 
 // newReader returns a reader of the ranges. A count of 0 means no limit.
@@ -90,6 +97,7 @@ func newReader(src source, ranges []offsetRange, format recordfmt.Append, out io
 		byName:    make(map[string]map[int32]*partitionState),
 		out:       printer{out: out, format: format},
 		remaining: count,
+		waits:     make(map[rcconsumer.Cause]reportedWait),
 
 		stallAfter: stallAfter,
 	}
@@ -185,22 +193,40 @@ func (r *reader) poll(ctx context.Context) kgo.Fetches {
 		r.stallReported = true
 		r.reportStall()
 	}
-	r.reportNoData()
+	r.reportWaits()
 	return fetches
 }
 
-// reportNoData reports partitions for which the broker returns no data below the
-// end, even while other partitions make progress.
-func (r *reader) reportNoData() {
-	if r.onNoData == nil || time.Since(r.healthChecked) < r.stallAfter {
+// reportWaits reports the failures that the consumer retries without returning an error,
+// even while other partitions make progress.
+func (r *reader) reportWaits() {
+	if r.onWait == nil || time.Since(r.healthChecked) < r.stallAfter {
 		return
 	}
 	r.healthChecked = time.Now()
 	for _, reason := range r.source.Health().Details {
-		if reason.Cause == rcconsumer.CauseNoData && reason.Text != r.lastNoData {
-			r.lastNoData = reason.Text
-			r.onNoData(reason)
+		last := r.waits[reason.Cause]
+		if r.isWait(reason) && reason.Text != last.text && time.Since(last.at) >= repeatAfter {
+			r.waits[reason.Cause] = reportedWait{reason.Text, time.Now()}
+			r.onWait(reason)
 		}
+		if reason.Cause == rcconsumer.CauseUnreachable { // the others follow from it
+			return
+		}
+	}
+}
+
+// isWait excludes brief failures, and the causes that polls return as errors or that have
+// messages of their own.
+func (r *reader) isWait(reason rcconsumer.Reason) bool {
+	switch reason.Cause {
+	case rcconsumer.CauseNoData: // the consumer has already waited
+		return true
+	case rcconsumer.CauseUnreachable, rcconsumer.CauseStarting, rcconsumer.CauseBroker, rcconsumer.CauseLate, rcconsumer.CauseLeader,
+		rcconsumer.CauseGroup, rcconsumer.CauseListOffsets, rcconsumer.CauseFetch:
+		return reason.Age >= r.stallAfter
+	default:
+		return false
 	}
 }
 
