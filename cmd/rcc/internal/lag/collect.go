@@ -129,7 +129,7 @@ func shouldRetry(rows []*Row) bool {
 // collectOnce fetches commits before end offsets, so a commit above the end is not a race.
 func (c *Collector) collectOnce(ctx context.Context, watched []string) (s Snapshot) {
 	leaders, sel := c.Leaders, c.Selection
-	groups, types, err := findGroups(ctx, leaders, sel, c.known)
+	groups, listed, err := findGroups(ctx, leaders, sel, c.known)
 	if err != nil {
 		s.Rows = append(s.Rows, failedRow("", "", err))
 	}
@@ -148,7 +148,7 @@ func (c *Collector) collectOnce(ctx context.Context, watched []string) (s Snapsh
 	s.Topics = topics
 	s.Groups = make(map[string]Membership, len(groups))
 
-	s.Hidden = findHidden(ctx, leaders, sel, groups)
+	s.Hidden = findHidden(ctx, leaders, sel, listed, groups)
 	if len(sel.Groups) == 0 {
 		nobody := &group{topics: unconsumed(sel.Topics, groups)}
 		if len(nobody.topics) > 0 { // "no group" needs a complete list
@@ -171,7 +171,7 @@ func (c *Collector) collectOnce(ctx context.Context, watched []string) (s Snapsh
 		}
 		s.Rows = append(s.Rows, g.rows(topics)...)
 	}
-	s.Uncovered = uncovered(types, groups)
+	s.Uncovered = uncovered(listed.types, groups)
 	c.known = slices.Collect(maps.Keys(s.Groups))
 	s.Rows = sel.keepPartitions(s.Rows, topics)
 	c.classify(ctx, &s)

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -82,8 +83,9 @@ pending_commit, pending_commits, deleted_unread, warnings and next_commands are
 omitted if they are false, 0 or empty.`
 
 const (
-	watchInterval = 2 * time.Second
-	clearScreen   = "\x1b[H\x1b[J"
+	watchInterval        = 2 * time.Second
+	timeoutCheckInterval = time.Second
+	clearScreen          = "\x1b[H\x1b[J"
 )
 
 type options struct {
@@ -228,7 +230,9 @@ func run(ctx context.Context, a *cli.App, o options) error {
 // watch prints reports until it is interrupted or stdout fails.
 func watch(ctx context.Context, a *cli.App, collector *Collector, l limits) error {
 	for {
+		stop := noteTimeout(ctx, a)
 		r := newReport(collector.Collect(ctx), l)
+		stop()
 		if ctx.Err() != nil {
 			return cli.ErrInterrupted
 		}
@@ -244,6 +248,26 @@ func watch(ctx context.Context, a *cli.App, collector *Collector, l limits) erro
 			return cli.ErrInterrupted
 		case <-time.After(watchInterval):
 		}
+	}
+}
+
+// noteTimeout reports the first request that times out before stop is called. The retries of a
+// collection can take minutes, during which the previous report would appear to be current.
+func noteTimeout(ctx context.Context, a *cli.App) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for cli.Sleep(ctx, timeoutCheckInterval) {
+			if a.TakeTimeout() {
+				a.Warnf("waiting: the next report is late: %s", cli.TimeoutHint)
+				return
+			}
+		}
+	})
+	return func() {
+		cancel()
+		wg.Wait()
+		a.TakeTimeout() // it must not count for the next collection
 	}
 }
 

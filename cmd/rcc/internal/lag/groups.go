@@ -38,14 +38,13 @@ type group struct {
 }
 
 // findGroups loads the selected groups, and the known ones in case a listing omits them. It also
-// returns the types of the selected share and Streams groups. On error, the result may be incomplete.
-func findGroups(ctx context.Context, leaders *leader.Client, sel Selection, known []string) (groups []*group, types map[string]string, err error) {
-	var listed []string
+// returns the listing, with the types of the selected groups only. On error, the result may be incomplete.
+func findGroups(ctx context.Context, leaders *leader.Client, sel Selection, known []string) (groups []*group, listed listing, err error) {
 	if sel.listsGroups() {
-		listed, types, err = listGroups(ctx, leaders)
-		maps.DeleteFunc(types, func(name, _ string) bool { return sel.MatchGroup != nil && !sel.MatchGroup(name) })
+		listed, err = listGroups(ctx, leaders)
+		maps.DeleteFunc(listed.types, func(name, _ string) bool { return sel.MatchGroup != nil && !sel.MatchGroup(name) })
 	}
-	names := cli.Unique(slices.Concat(sel.Groups, known, keep(listed, sel.MatchGroup)))
+	names := cli.Unique(slices.Concat(sel.Groups, known, keep(listed.names, sel.MatchGroup)))
 	for _, name := range names {
 		groups = append(groups, &group{name: name, commits: map[string]map[int32]commit{}})
 	}
@@ -67,7 +66,7 @@ func findGroups(ctx context.Context, leaders *leader.Client, sel Selection, know
 			g.topics = sel.Topics
 		}
 	}
-	return groups, types, err
+	return groups, listed, err
 }
 
 // keep removes the names that match rejects. match may be nil.

@@ -26,8 +26,8 @@ var (
 
 // findHidden returns an unknown row for each list that ACLs may have shortened. Brokers
 // do not say that they omitted something.
-func findHidden(ctx context.Context, leaders *leader.Client, sel Selection, groups []*group) (hidden []*Row) {
-	if sel.listsGroups() {
+func findHidden(ctx context.Context, leaders *leader.Client, sel Selection, listed listing, groups []*group) (hidden []*Row) {
+	if sel.listsGroups() && !listed.allVisible {
 		if err := checkGroupsVisible(ctx, leaders.Kgo); err != nil {
 			hidden = append(hidden, failedRow("", "", err))
 		}

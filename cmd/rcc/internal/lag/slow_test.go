@@ -3,9 +3,12 @@ package lag
 import (
 	"context"
 	"net"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -80,6 +83,81 @@ func TestFailedListingDoesNotSayThatNoGroupConsumes(t *testing.T) {
 		require.NotEmpty(t, r.Rows)
 		for _, row := range r.Rows {
 			require.Equal(t, unknown, row.Status)
+		}
+	})
+}
+
+// sentRequests is a hook that counts requests by key.
+type sentRequests struct {
+	mu     sync.Mutex
+	counts map[kmsg.Key]int
+}
+
+func (s *sentRequests) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.counts[kmsg.Key(key)]++
+}
+
+// The requests are sequential, so each one costs a round trip on a slow broker.
+func TestCollectionRepeatsNoLookup(t *testing.T) {
+	kafkatest.Virtual(t, withOffsetsTopic, func(t *testing.T, c *kafkatest.Cluster) {
+		topic := behind(t, c, 1)
+		sent := &sentRequests{counts: map[kmsg.Key]int{}}
+		r := measure(t.Context(), c.Client(t, kgo.WithHooks(sent)), options{Selection: Selection{Topics: []string{topic}}, limits: noLimits})
+		require.Equal(t, cli.ExitOK, r.exitCode())
+		sent.mu.Lock()
+		defer sent.mu.Unlock()
+		require.Equal(t, 4, sent.counts[kmsg.DescribeGroups], "the ACL, the coordinators before and after the listing, and the group")
+		require.LessOrEqual(t, sent.counts[kmsg.Metadata], 4, "the offsets topic, the topic, and kgo's for ListGroups and for topic IDs")
+	})
+}
+
+func TestListingFindsCoordinatorOnNewBroker(t *testing.T) {
+	kafkatest.Virtual(t, withOffsetsTopic, func(t *testing.T, c *kafkatest.Cluster) {
+		behind(t, c, 1)
+		client := c.Client(t, kgo.WithHooks(&afterACLProbe{do: func() {
+			_, _, err := c.Fake().AddNode(-1, 0)
+			assert.NoError(t, err)
+			c.Fake().RehashCoordinators()
+		}}))
+		listed, err := listGroups(t.Context(), collectorOf(client, billing).Leaders)
+		require.NoError(t, err)
+		require.Contains(t, listed.names, "billing")
+	})
+}
+
+// afterACLProbe is a hook that calls do at the first DescribeGroups response.
+type afterACLProbe struct {
+	once sync.Once
+	do   func()
+}
+
+func (h *afterACLProbe) OnBrokerRead(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
+	if key == kmsg.DescribeGroups.Int16() {
+		h.once.Do(h.do)
+	}
+}
+
+func TestWatchReportsFrozenBroker(t *testing.T) {
+	kafkatest.Virtual(t, withOffsetsTopic, func(t *testing.T, c *kafkatest.Cluster) {
+		behind(t, c, 1)
+		for _, frozen := range []bool{false, true} {
+			var stdout, stderr strings.Builder
+			a := cli.NewApp(nil, &stdout, &stderr)
+			collector := collectorOf(c.Client(t, ClientOptions(a, "lag", c.Addrs())...), billing)
+			if frozen {
+				time.AfterFunc(watchInterval/2, func() { c.Silence(0) })
+			}
+			ctx, cancel := context.WithCancel(t.Context())
+			time.AfterFunc(watchInterval+responseTimeout+2*timeoutCheckInterval, cancel)
+			require.ErrorIs(t, watch(ctx, a, collector, noLimits), cli.ErrInterrupted)
+			if frozen {
+				require.Equal(t, 1, strings.Count(stdout.String(), "GROUP"))
+				require.Equal(t, "rcc: waiting: the next report is late: "+cli.TimeoutHint+"\n", stderr.String())
+			} else {
+				require.Empty(t, stderr.String())
+			}
 		}
 	})
 }

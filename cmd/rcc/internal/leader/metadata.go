@@ -25,6 +25,7 @@ type Topics map[string]Topic
 // Topic is the partitions of a topic, or the reason why they are unknown.
 type Topic struct {
 	Partitions []*Partition // by index
+	Brokers    []int32      // of the whole cluster, in the same response
 	Err        error
 }
 
@@ -96,7 +97,7 @@ func (c *Client) describeOnce(ctx context.Context, names []string) Topics {
 	described := Topics{}
 	for _, name := range names {
 		meta := cluster.Topics[name]
-		topic := Topic{Err: cli.WrapRequestError("Metadata", cmp.Or(err, meta.Err))}
+		topic := Topic{Brokers: cluster.Brokers, Err: cli.WrapRequestError("Metadata", cmp.Or(err, meta.Err))}
 		for i, l := range meta.Leaders {
 			topic.Partitions = append(topic.Partitions, &Partition{Topic: name, TopicID: meta.ID, Index: int32(i), Leader: l.ID, LeaderEpoch: l.Epoch})
 		}
