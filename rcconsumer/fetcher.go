@@ -45,6 +45,9 @@ type fetcher struct {
 	parked parkedSet
 	// sentAt is when the Fetch in flight was sent, or zero if none is. Its max wait ends at dueAt.
 	sentAt, dueAt time.Time
+	// suspectAt is when that Fetch is so late that the broker may hang. patience sets its distance from dueAt.
+	suspectAt time.Time
+	patience  broker.Patience
 	// lateTimer calls checkLeader while a Fetch is in flight. It is nil before the first.
 	lateTimer *time.Timer
 
@@ -314,8 +317,9 @@ func (f *fetcher) receive(r *fetchplan.Response, result *fetchsched.Result) erro
 func (f *fetcher) roundTrip(ctx context.Context, req fetchplan.Request, wait time.Duration) (*kmsg.FetchResponse, *recycle.Buffer, error) {
 	defer f.longPolls.end()
 	f.beginRequest(wait)
-	defer f.endRequest()
-	return req.Send(ctx, f.c.cl.Broker(int(f.id)), f.c.tap)
+	resp, buffer, err := req.Send(ctx, f.c.cl.Broker(int(f.id)), f.c.tap)
+	f.endRequest(err == nil)
+	return resp, buffer, err
 }
 
 // countBuffered counts a response until its lease is released.
@@ -340,14 +344,9 @@ func (f *fetcher) countBuffered(l *fetchbuf.Lease, scope fetchsched.Scope) {
 	}
 }
 
-const (
-	// metadataRefreshGrace is how long a Fetch may exceed its max wait before the
-	// consumer refreshes metadata to check on the broker.
-	metadataRefreshGrace = time.Second
-	// lateResponseGrace is how long a Fetch may exceed its max wait before Health
-	// reports it. It allows for large responses on slow links.
-	lateResponseGrace = 5 * time.Second
-)
+// lateResponseGrace is how long a Fetch may exceed its max wait before Health
+// reports it. It allows for large responses on slow links.
+const lateResponseGrace = 5 * time.Second
 
 // sessionFor returns the fetch session if the plan qualifies for it, or nil. A
 // sessionless request does not affect an existing session.
@@ -425,16 +424,21 @@ func (f *fetcher) beginRequest(wait time.Duration) {
 	defer f.mu.Unlock()
 	f.sentAt = time.Now()
 	f.dueAt = f.sentAt.Add(wait)
+	f.suspectAt = f.dueAt.Add(f.patience.Limit(f.sentAt))
 	if f.lateTimer == nil {
-		f.lateTimer = time.AfterFunc(wait+metadataRefreshGrace, f.checkLeader)
+		f.lateTimer = time.AfterFunc(f.suspectAt.Sub(f.sentAt), f.checkLeader)
 	} else {
-		f.lateTimer.Reset(wait + metadataRefreshGrace)
+		f.lateTimer.Reset(f.suspectAt.Sub(f.sentAt))
 	}
 }
 
-func (f *fetcher) endRequest() {
+func (f *fetcher) endRequest(responded bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if responded {
+		now := time.Now()
+		f.patience.Observe(now.Sub(f.dueAt), now)
+	}
 	f.sentAt = time.Time{}
 	f.lateTimer.Stop()
 }
@@ -443,11 +447,10 @@ func (f *fetcher) endRequest() {
 func (f *fetcher) checkLeader() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	lateAt := f.dueAt.Add(metadataRefreshGrace)
-	if f.sentAt.IsZero() || time.Now().Before(lateAt) { // it has arrived after all
+	if f.sentAt.IsZero() || time.Now().Before(f.suspectAt) { // it has arrived after all
 		return
 	}
-	f.c.meta.refreshFailing(cmp.Or(f.failures.Load().Since, lateAt))
+	f.c.meta.refreshFailing(cmp.Or(f.failures.Load().Since, f.suspectAt))
 	f.lateTimer.Reset(electionRefreshInterval)
 }
 

@@ -132,7 +132,7 @@ func TestHealthTrackingDoesNotAllocate(t *testing.T) {
 		mon.OnBrokerWrite(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
 		mon.OnBrokerRead(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
 		f.beginRequest(time.Second)
-		f.endRequest()
+		f.endRequest(true)
 		f.failures.Reset()
 		c.activity.yield()
 	})
@@ -146,7 +146,7 @@ func BenchmarkHealthPerResponse(b *testing.B) {
 		mon.OnBrokerWrite(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
 		mon.OnBrokerRead(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
 		br.beginRequest(time.Second)
-		br.endRequest()
+		br.endRequest(true)
 		br.failures.Reset()
 	}
 }

@@ -31,6 +31,19 @@ func HedgeSlow[Result any](ctx context.Context, send func(context.Context) (Resu
 	return hedge(ctx, SlowAfter, false, send)
 }
 
+// HedgeRecurring is like [HedgeSlow], but patience decides which call is slow, and learns from the
+// one that succeeds.
+func HedgeRecurring[Result any](ctx context.Context, patience *Patience, send func(context.Context) (Result, error)) (Result, error) {
+	return hedge(ctx, patience.Limit(time.Now()), false, func(ctx context.Context) (Result, error) {
+		began := time.Now()
+		result, err := send(ctx)
+		if err == nil {
+			patience.Observe(time.Since(began), time.Now())
+		}
+		return result, err
+	})
+}
+
 // hedge leaves earlier requests in flight, in case their brokers are only slow.
 func hedge[Result any](ctx context.Context, delay time.Duration, repeatFailed bool, send func(context.Context) (Result, error)) (Result, error) {
 	type outcome struct {
