@@ -41,7 +41,8 @@ for open transactions below the high watermark. If a broker returns no data belo
 the end, as with slow or throttled tiered storage, rcc reports this and waits.
 
 If a topic or partition fails, a read with --until finishes the others before it
-exits with the error. A read without an end, or with -g, exits at once.
+exits with the error. A read without an end, or with -g, exits at once. So
+does any read if a named topic or partition does not exist.
 
 With -g, rcc joins a consumer group and starts at the committed offsets. --from
 applies only to partitions without a committed offset. Both bounds are resolved

@@ -25,8 +25,8 @@ its outcome. -J prints the counts of every cell, and omits zeros.
 
 If a column covers several offsets, it shows the share of aborted records, but any
 open record takes the whole cell. Open transactions get rows first, then the busiest
-producers; the others share a row. Use --from and --until to zoom in; the end is
-the high watermark, or the end of a directory.
+of the first 500 producers; the others share a row. Use --from and --until to zoom
+in; the end is the high watermark, or the end of a directory.
 
 ` + cli.TimeHelp
 

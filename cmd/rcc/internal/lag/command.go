@@ -170,7 +170,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 	flags.BoolVar(&o.watch, "watch", false, "repeat every 2 seconds until interrupted")
 	flags.Var(&o.maxReadable, "max-readable", "exit with 3 if a group's total readable lag exceeds N")
 	flags.DurationVar(&o.maxAge, "max-age", 0, "exit with 3 if a group's oldest unread record, readable or held back, is older than `DURATION`")
-	flags.Var(&o.Classify, "classify", "search at most N offsets per partition for a deliverable record")
+	flags.Var(&o.Classify, "classify", "search at most N offsets or 32 MiB per partition for a deliverable record")
 	return cmd
 }
 
