@@ -32,13 +32,14 @@ func HedgeSlow[Result any](ctx context.Context, send func(context.Context) (Resu
 }
 
 // HedgeRecurring is like [HedgeSlow], but patience decides which call is slow, and learns from the
-// one that succeeds.
+// first that succeeds.
 func HedgeRecurring[Result any](ctx context.Context, patience *Patience, send func(context.Context) (Result, error)) (Result, error) {
+	var succeeded sync.Once // the calls that one pause has delayed count as one
 	return hedge(ctx, patience.Limit(time.Now()), false, func(ctx context.Context) (Result, error) {
 		began := time.Now()
 		result, err := send(ctx)
 		if err == nil {
-			patience.Observe(time.Since(began), time.Now())
+			succeeded.Do(func() { patience.Observe(time.Since(began), time.Now()) })
 		}
 		return result, err
 	})

@@ -5,17 +5,23 @@ import (
 	"time"
 )
 
-// patienceMemory is how long a slow response counts. It spans several responses that each take
-// almost kgo's default timeout.
-const patienceMemory = 30 * time.Second
+const (
+	// maxPatience is less than the 9 s that a cluster takes by default to replace a broker that
+	// hangs, and less than kgo's default timeout.
+	maxPatience = 8 * time.Second
+	// patienceMemory is how long a slow response counts. It spans several that take maxPatience.
+	patienceMemory = 30 * time.Second
+)
 
 // Patience tells a broker that hangs from one that is slow, for a request that recurs. With a fixed
 // limit, every request to an overloaded broker would cause further ones, and heartbeats would queue
 // behind those. The zero value is ready to use, and it is safe for concurrent use.
 type Patience struct {
-	mu      sync.Mutex
-	slowest time.Duration
-	// expires is patienceMemory after the latest delay of at least half of slowest.
+	mu sync.Mutex
+	// The two longest delays. The limit follows the second, because a single pause or outage says
+	// nothing about the next response.
+	longest, second time.Duration
+	// expires is patienceMemory after the latest delay of at least half of second and of SlowAfter.
 	expires time.Time
 }
 
@@ -23,23 +29,25 @@ type Patience struct {
 func (p *Patience) Observe(delay time.Duration, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if slowest := p.slowestLocked(now); 2*delay >= slowest {
-		p.slowest = max(slowest, delay)
-		p.expires = now.Add(patienceMemory)
+	if !now.Before(p.expires) {
+		p.longest = 0
+		p.second = 0
 	}
+	if 2*delay < max(SlowAfter, min(p.second, maxPatience)) {
+		return
+	}
+	p.second = max(p.second, min(p.longest, delay))
+	p.longest = max(p.longest, delay)
+	p.expires = now.Add(patienceMemory)
 }
 
-// Limit returns the delay after which to suspect that the broker hangs: twice the longest recent
-// one, and at least [SlowAfter].
+// Limit returns the delay after which to suspect that the broker hangs. It is [SlowAfter], unless
+// the broker has recently been slow more than once.
 func (p *Patience) Limit(now time.Time) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return max(SlowAfter, 2*p.slowestLocked(now))
-}
-
-func (p *Patience) slowestLocked(now time.Time) time.Duration {
-	if now.Before(p.expires) {
-		return p.slowest
+	if !now.Before(p.expires) {
+		return SlowAfter
 	}
-	return 0
+	return min(max(SlowAfter, 2*p.second), maxPatience)
 }

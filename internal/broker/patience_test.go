@@ -16,16 +16,19 @@ func TestPatienceFollowsRecentDelays(t *testing.T) {
 	require.Equal(t, s, p.Limit(now))
 	for i, step := range []struct{ after, delay, want time.Duration }{
 		{0, -s, s}, // before the max wait had ended
-		{s, s / 10, s},
+		{s, 20 * s, s},
+		{29 * s, s / 10, s},
+		{s, 3 * s, s}, // the pause is forgotten
 		{s, 3 * s, 6 * s},
 		{20 * s, 2 * s, 6 * s}, // still slow, which renews the limit
-		{20 * s, s / 10, 6 * s},
+		{20 * s, s, 6 * s},
 		{10 * s, s / 10, s},
+		{s, 20 * s, s},
+		{s, 20 * s, 8 * s},
 	} {
 		now = now.Add(step.after)
 		p.Observe(step.delay, now)
 		require.Equal(t, step.want, p.Limit(now), "step %d", i)
 	}
-	p.Observe(3*s, now)
 	require.Equal(t, s, p.Limit(now.Add(30*s)), "without a later response")
 }

@@ -1,0 +1,72 @@
+package rcconsumer_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
+)
+
+// The consumer is patient with slow brokers. That must not hide a leader that then hangs.
+func TestLeaderThatHangsIsLeftAfterEarlierDelays(t *testing.T) {
+	t.Parallel()
+	const election = 2 * time.Second
+	pause := func(d time.Duration) func(*kafkatest.Cluster, *rctest.Link) {
+		return func(_ *kafkatest.Cluster, link *rctest.Link) {
+			until := time.Now().Add(d)
+			link.SetDelay(func(rctest.Request) time.Duration { return max(0, time.Until(until)) })
+			time.Sleep(d + time.Second)
+		}
+	}
+	for name, test := range map[string]struct {
+		before func(*kafkatest.Cluster, *rctest.Link)
+		within time.Duration
+	}{
+		"none":    {pause(0), election + 2*time.Second},
+		"a pause": {pause(8 * time.Second), election + 2*time.Second},
+		"an outage": {func(c *kafkatest.Cluster, _ *rctest.Link) {
+			ends := []func(){c.Silence(0), c.Silence(1), c.Silence(2)}
+			time.Sleep(25 * time.Second)
+			for _, end := range ends {
+				end()
+			}
+			time.Sleep(6 * time.Second)
+		}, election + 2*time.Second},
+		"a slow leader": {func(c *kafkatest.Cluster, link *rctest.Link) {
+			link.SetDelay(func(r rctest.Request) time.Duration {
+				if r.Address == c.Addrs()[0] {
+					return 7 * time.Second
+				}
+				return 0
+			})
+			time.Sleep(time.Minute)
+		}, 11 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			kafkatest.Virtual(t, kafkatest.Config{Nodes: 3}, func(t *testing.T, c *kafkatest.Cluster) {
+				topic := c.Topic(t, kafkatest.TopicConfig{Partitions: 1})
+				require.NoError(t, c.Fake().MoveTopicPartition(topic, 0, 0))
+				link := rctest.NewLink(c.Dial)
+				consumer, err := rcconsumer.New(append(c.Options(), link.Option(), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(time.Second/2))...)
+				require.NoError(t, err)
+				defer consumer.Close()
+				time.Sleep(20 * time.Second)
+				test.before(c, link)
+
+				ctx, cancel := context.WithTimeout(t.Context(), test.within)
+				defer cancel()
+				defer c.Silence(0)()
+				time.Sleep(election)
+				require.NoError(t, c.Fake().MoveTopicPartition(topic, 0, 1))
+				c.Produce(t, topic, 0, kafkatest.Values("a"))
+				require.Equal(t, 1, consumer.PollFetches(ctx).NumRecords())
+			})
+		})
+	}
+}
