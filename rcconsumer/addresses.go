@@ -66,6 +66,20 @@ func (r addressRefresher) start(c *Consumer) {
 	}
 }
 
+// onLostBroker refreshes the addresses, because a broker may have moved.
+func (c *Consumer) onLostBroker() {
+	if !c.awaitsFirstJoin() {
+		c.addresses.refresh()
+	}
+}
+
+// awaitsFirstJoin reports whether kgo knows the brokers, and has yet to reach the group or to fail at
+// that. A failure must then cause no Metadata request. kgo retries its lookups at the next broker, but
+// each Metadata response shuffles their order, so that a retry could go to a hanging broker again.
+func (c *Consumer) awaitsFirstJoin() bool {
+	return c.group != nil && !c.monitor.GroupContacted() && !c.monitor.FirstResponse().IsZero()
+}
+
 // refreshAddresses refreshes a client's addresses for each signal of wake, with a backoff that
 // a signal of urgent ends.
 func (c *Consumer) refreshAddresses(ctx context.Context, cl *kgo.Client, wake, urgent <-chan struct{}) {

@@ -29,21 +29,20 @@ const (
 // failures kgo retries silently. It is safe for concurrent use. A Fetch response
 // costs one atomic store.
 type Monitor struct {
-	Start                time.Time // creation time, and the base for AtomicTime values
-	onDialFailure        func()
-	onLostBroker         func()
-	lastResponse         AtomicTime // from any broker
-	firstResponse        AtomicTime
-	lastHeartbeat        AtomicTime // see LastHeartbeat
-	prevHeartbeat        AtomicTime // the response before lastHeartbeat
-	joinSent             AtomicTime // unset unless a JoinGroup is in flight
-	groupContacted       atomic.Bool
-	coordinatorRequested atomic.Bool
-	coordinator          atomic.Pointer[int32]
-	groupFailures        SharedStreak
-	sessionStart         AtomicTime // see SessionStarted
-	fetchingOffsets      atomic.Bool
-	roundTrip            atomic.Int64 // see RoundTrip; in nanoseconds, 0 if unknown
+	Start           time.Time // creation time, and the base for AtomicTime values
+	onDialFailure   func()
+	onLostBroker    func()
+	lastResponse    AtomicTime // from any broker
+	firstResponse   AtomicTime
+	lastHeartbeat   AtomicTime // see LastHeartbeat
+	prevHeartbeat   AtomicTime // the response before lastHeartbeat
+	joinSent        AtomicTime // unset unless a JoinGroup is in flight
+	groupContacted  atomic.Bool
+	coordinator     atomic.Pointer[int32]
+	groupFailures   SharedStreak
+	sessionStart    AtomicTime // see SessionStarted
+	fetchingOffsets atomic.Bool
+	roundTrip       atomic.Int64 // see RoundTrip; in nanoseconds, 0 if unknown
 
 	mu           sync.Mutex
 	outage       Streak // failures since lastResponse
@@ -139,7 +138,6 @@ func (m *Monitor) OnBrokerWrite(meta kgo.BrokerMetadata, k int16, _ int, _, _ ti
 		m.coordinator.Store(new(meta.NodeID))
 		m.groupContacted.Store(true)
 	case kmsg.FindCoordinator:
-		m.coordinatorRequested.Store(true)
 		if m.groupContacted.Load() {
 			m.onLostBroker()
 		}
@@ -329,10 +327,6 @@ func (m *Monitor) Coordinator() int32 {
 
 // GroupContacted reports whether the client has tried to join its group.
 func (m *Monitor) GroupContacted() bool { return m.groupContacted.Load() }
-
-// CoordinatorRequested reports whether the client has sent a FindCoordinator
-// request, for any group or transaction.
-func (m *Monitor) CoordinatorRequested() bool { return m.coordinatorRequested.Load() }
 
 // SessionStarted records that the member has its assignment and committed offsets.
 func (m *Monitor) SessionStarted() { m.sessionStart.Set(m.Start, time.Now()) }

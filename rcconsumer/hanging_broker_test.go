@@ -2,11 +2,14 @@ package rcconsumer_test
 
 import (
 	"context"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
@@ -69,4 +72,46 @@ func TestLeaderThatHangsIsLeftAfterEarlierDelays(t *testing.T) {
 			})
 		})
 	}
+}
+
+// startWithHangingRequests starts a member whose first requests with a key get no response.
+func startWithHangingRequests(t *testing.T, c *kafkatest.Cluster, key kmsg.Key, count int32) (*rcconsumer.Consumer, *rctest.Link) {
+	topic := c.Topic(t, kafkatest.TopicConfig{Partitions: 1})
+	link := rctest.NewLink(c.Dial)
+	var sent atomic.Int32
+	link.SetDelay(func(r rctest.Request) time.Duration {
+		if r.Key() == key && sent.Add(1) <= count {
+			return time.Hour
+		}
+		return 0
+	})
+	consumer, err := rcconsumer.New(append(c.Options(), link.Option(), kgo.ConsumeTopics(topic), kgo.ConsumerGroup("g"))...)
+	require.NoError(t, err)
+	t.Cleanup(consumer.Close)
+	return consumer, link
+}
+
+func TestMemberIsNotReadyWhileKgoWaitsForMetadata(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{Nodes: 3}, func(t *testing.T, c *kafkatest.Cluster) {
+		consumer, _ := startWithHangingRequests(t, c, kmsg.Metadata, 2) // the consumer repeats its own after a second
+		time.Sleep(8 * time.Second)
+		health := consumer.Health()
+		require.False(t, health.Ready)
+		require.Contains(t, strings.Join(health.Reasons, "\n"), "has not joined")
+		time.Sleep(time.Minute)
+		require.True(t, consumer.Health().Ready)
+	})
+}
+
+func TestKgoRetriesItsFirstCoordinatorLookupUndisturbed(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{Nodes: 3}, func(t *testing.T, c *kafkatest.Cluster) {
+		consumer, link := startWithHangingRequests(t, c, kmsg.FindCoordinator, 2)
+		time.Sleep(5 * time.Second)
+		before := link.Traffic()
+		time.Sleep(10 * time.Second)
+		require.Equal(t, 2, link.Traffic().Requests[kmsg.FindCoordinator])
+		require.Equal(t, before.Requests[kmsg.Metadata], link.Traffic().Requests[kmsg.Metadata])
+		time.Sleep(time.Minute)
+		require.True(t, consumer.Health().Ready)
+	})
 }
