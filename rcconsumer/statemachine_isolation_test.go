@@ -16,6 +16,7 @@ import (
 	"pgregory.net/rapid"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
@@ -234,9 +235,23 @@ func (m *isoMachine) recover() {
 		m.probe("progress: work did not resume", limit, 0)
 		time.Sleep(isoUsualTime)
 	}
-	for n := range 2 { // a new session has yet to find the brokers for either kind of commit
-		m.probe("progress: work did not resume", limit, n)
+	// A new session has yet to find the brokers for either kind of commit. If it is replaced
+	// meanwhile, so has the next.
+	const maxSessions = 5
+	var probed []*rcconsumer.Consumer
+	for i := 0; i < maxSessions && !slices.Equal(probed, m.consumers()); i++ {
+		probed = m.consumers()
+		for n := range 2 {
+			m.probe("progress: work did not resume", limit, n)
+		}
 	}
+}
+
+func (m *isoMachine) consumers() (all []*rcconsumer.Consumer) {
+	for _, app := range m.apps {
+		all = append(all, app.consumer())
+	}
+	return all
 }
 
 func (m *isoMachine) endFault() {
