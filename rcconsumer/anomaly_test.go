@@ -231,6 +231,20 @@ func TestAbortedBatchHookReceivesHeaderFields(t *testing.T) {
 	})
 }
 
+// evictBeforeAnomaly returns a consumer with AnomalyFail that has found an anomaly in partition 0, and
+// has paused that partition. A large record of other, which is partition 1, has evicted its records.
+func evictBeforeAnomaly(t *testing.T, env *rctest.Env, other *rctest.StubPartition) (c *rcconsumer.Consumer, paused map[string][]int32) {
+	t.Helper()
+	c = env.Consumer(rctest.FirstPartitions(2), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail), rcconsumer.BufferBytes(100_000))
+	rctest.Eventually(t, "the anomaly", func() bool { return c.Stats()[rctest.Topic][0].Anomalies == 1 })
+	paused = map[string][]int32{rctest.Topic: {0}}
+	c.PauseFetchPartitions(paused)
+	env.AppendLog(other, rctest.BatchesOf(1, 1, 200_000, batchtest.None)...)
+	rctest.Read(t, c, 1)
+	require.Zero(t, c.BufferedFetchRecords(), "the paused records must be evicted")
+	return c, paused
+}
+
 // The broker's second response is consistent, so only the consumer remembers the anomaly.
 func TestAnomalyFailOutlastsEviction(t *testing.T) {
 	for _, test := range anomalyCases() {
@@ -242,20 +256,14 @@ func TestAnomalyFailOutlastsEviction(t *testing.T) {
 				stub, other := env.Stub(0, test.log...), env.Stub(1)
 				stub.Aborted = test.aborted
 				stub.MaxBatches = test.maxBatches
-				c := env.Consumer(rctest.FirstPartitions(2), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail), rcconsumer.BufferBytes(100_000))
-				rctest.Eventually(t, "the anomaly", func() bool { return c.Stats()[rctest.Topic][0].Anomalies == 1 })
-				first := map[string][]int32{rctest.Topic: {0}}
-				c.PauseFetchPartitions(first)
-				env.AppendLog(other, rctest.BatchesOf(1, 1, 200_000, batchtest.None)...)
-				rctest.Read(t, c, 1)
-				require.Zero(t, c.BufferedFetchRecords(), "the paused records must be evicted")
+				c, paused := evictBeforeAnomaly(t, env, other)
 				env.Update(func() {
 					stub.Log = rctest.SingleRecordBatches(0, 5)
 					stub.Aborted = nil
 				})
 				require.Contains(t, rctest.Causes(c.Health()), rcconsumer.CauseStopped)
 
-				c.ResumeFetchPartitions(first)
+				c.ResumeFetchPartitions(paused)
 				require.Equal(t, test.wantBeforeFailure, rctest.ReadOffsets(t, c, len(test.wantBeforeFailure)))
 				var e *rcconsumer.AnomalyError
 				require.ErrorAs(t, rctest.PollError(t, c).Err, &e)
@@ -271,15 +279,10 @@ func TestAnomalyFailOutlastsCompactionOfTheEvictedRecords(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		env.EnableCompaction()
 		stub, other := env.Stub(0, anomalyCases()[0].log...), env.Stub(1)
-		c := env.Consumer(rctest.FirstPartitions(2), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail), rcconsumer.BufferBytes(100_000))
-		rctest.Eventually(t, "the anomaly", func() bool { return c.Stats()[rctest.Topic][0].Anomalies == 1 })
-		first := map[string][]int32{rctest.Topic: {0}}
-		c.PauseFetchPartitions(first)
-		env.AppendLog(other, rctest.BatchesOf(1, 1, 200_000, batchtest.None)...)
-		rctest.Read(t, c, 1)
+		c, paused := evictBeforeAnomaly(t, env, other)
 		env.Update(func() { stub.Log = nil })
 
-		c.ResumeFetchPartitions(first)
+		c.ResumeFetchPartitions(paused)
 		require.ErrorAs(t, rctest.PollError(t, c).Err, new(*rcconsumer.AnomalyError))
 		rctest.RequireEmptyPoll(t, c, 10*time.Second)
 	})
