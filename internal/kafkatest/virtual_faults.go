@@ -1,7 +1,10 @@
 package kafkatest
 
 import (
+	"io"
 	"net"
+	"os"
+	"syscall"
 	"time"
 )
 
@@ -62,6 +65,53 @@ func (c *Cluster) Silence(node int32) (end func()) {
 		l.silent = false
 		l.disconnectLocked() // they have lost requests
 	}
+}
+
+// Outage is what new connections to a broker meet while it is down. The zero value is a proxy
+// that accepts and closes them.
+type Outage struct {
+	Dial  error // if set, dials fail with it
+	After int   // the bytes that a client receives before its connection ends
+	Reset bool  // connections end with ECONNRESET instead of EOF
+}
+
+func (o Outage) readError() error {
+	if o.Reset {
+		return &net.OpError{Op: "read", Net: "tcp", Err: os.NewSyscallError("read", syscall.ECONNRESET)}
+	}
+	return io.EOF
+}
+
+// Interrupt closes the connections to a broker of a [Virtual] cluster, and subjects new ones to
+// the outage until end is called. The cluster's own methods and producers are not affected.
+func (c *Cluster) Interrupt(node int32, outage Outage) (end func()) {
+	n := c.network
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	l := n.brokers[node]
+	l.outage = &outage
+	l.disconnectLocked()
+	return func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		l.outage = nil
+	}
+}
+
+// cutConn is a connection whose reads fail after a number of bytes.
+type cutConn struct {
+	net.Conn
+	remaining int
+	end       error
+}
+
+func (c *cutConn) Read(p []byte) (int, error) {
+	if c.remaining == 0 {
+		return 0, c.end
+	}
+	n, err := c.Conn.Read(p[:min(len(p), c.remaining)])
+	c.remaining -= n
+	return n, err
 }
 
 func (n *virtualNetwork) brokerAddrs() (addrs []string) {

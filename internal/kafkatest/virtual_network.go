@@ -85,6 +85,10 @@ func (n *virtualNetwork) dial(ctx context.Context, network, address string) (net
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	l := n.listeners[address]
+	if l != nil && l.outage != nil && l.outage.Dial != nil {
+		n.refusals.Add(1)
+		return nil, l.outage.Dial
+	}
 	conn, err := n.connectLocked(network, l)
 	if err != nil {
 		n.refusals.Add(1)
@@ -93,6 +97,9 @@ func (n *virtualNetwork) dial(ctx context.Context, network, address string) (net
 	l.exposed = append(l.exposed, conn)
 	if l.silent {
 		conn.mute()
+	}
+	if l.outage != nil {
+		return &cutConn{Conn: conn, remaining: l.outage.After, end: l.outage.readError()}, nil
 	}
 	return conn, nil
 }
@@ -157,6 +164,7 @@ type virtualListener struct {
 	addr    *net.TCPAddr
 	closed  bool
 	silent  bool
+	outage  *Outage        // nil while the broker is up
 	exposed []*virtualConn // the clients' ends of the connections that faults affect
 }
 
