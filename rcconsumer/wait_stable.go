@@ -42,9 +42,11 @@ import (
 //     names the partition.
 //   - A broker does not support read_committed. The error wraps a
 //     [*VersionError].
+//   - A login or TLS handshake is rejected. Until a broker has responded to this
+//     consumer, a *kgo.ErrFirstReadEOF counts as that.
 //
-// Retriable failures, such as a leader change or timeout, are retried until ctx
-// is done.
+// Retriable failures, such as a leader change, timeout or outage, are retried until
+// ctx is done.
 func (c *Consumer) WaitStable(ctx context.Context, targets map[string]map[int32]int64) error {
 	w := newStableWait(c, targets)
 	defer c.pacing.beginStableWait()()
@@ -259,7 +261,7 @@ func (w *stableWait) record(k partition.Key, l partition.ListedOffset) {
 	w.results[k] = l
 	if !errors.Is(l.Err, kerr.UnknownTopicOrPartition) {
 		delete(w.unknownSince, k)
-		w.permanent[k] = l.Err != nil && !partition.IsRetriable(l.Err)
+		w.permanent[k] = l.Err != nil && !w.isRetriable(l.Err)
 		return
 	}
 	now := time.Now()
@@ -267,6 +269,15 @@ func (w *stableWait) record(k partition.Key, l partition.ListedOffset) {
 		w.unknownSince[k] = now
 	}
 	w.permanent[k] = now.Sub(w.unknownSince[k]) >= unknownTopicTimeout
+}
+
+// isRetriable keeps a wrong TLS or SASL setting from causing an endless wait. A response from any
+// broker proves the settings right.
+func (w *stableWait) isRetriable(err error) bool {
+	if w.c.monitor.FirstResponse().IsZero() {
+		return broker.IsRetriableAtStart(err) || errors.Is(err, context.Canceled)
+	}
+	return partition.IsRetriable(err)
 }
 
 // leaders returns the partitions' leaders, and records an error for each

@@ -3,6 +3,7 @@ package broker_test
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/broker"
@@ -46,6 +48,11 @@ func TestErrorClasses(t *testing.T) {
 		{broker.ErrOmitted, retriable},
 		{&net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}, retriable},
 		{context.DeadlineExceeded, retriable},
+		{&kgo.ErrFirstReadEOF{}, retriable},
+		{errors.New("unable to dial: 502 Bad Gateway"), retriable},
+		{fmt.Errorf("unable to dial: %w", broker.ErrQuotaTooLow), permanent},
+		{fmt.Errorf("unable to dial: %w", x509.UnknownAuthorityError{}), neither}, // from tls.Config.VerifyConnection
+		{errors.New("unable to dial: tls: server selected unsupported protocol version 301"), neither},
 		{kerr.TopicAuthorizationFailed, permanent},
 		{kerr.SaslAuthenticationFailed, permanent},
 		{&net.OpError{Op: "remote error", Err: errors.New("tls: bad certificate")}, permanent},

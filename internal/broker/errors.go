@@ -25,11 +25,20 @@ func (e *VersionError) Error() string {
 	return fmt.Sprintf("the broker is too old to support isolation levels: it has %s v%d, and they need v%d", e.Request, e.Got, e.Need)
 }
 
-// IsRetriable reports whether err is known to be temporary.
+// IsRetriable reports whether err may be temporary. Unlike in kgo, that includes a connection
+// that is closed at once and the errors of a custom dialer: a proxy causes those while its broker
+// is down.
 //
 // Some errors, such as a malformed response, are neither retriable nor [IsPermanent]. A
 // library returns those to its application; a command retries them until its timeout.
 func IsRetriable(err error) bool {
+	_, closed := errors.AsType[*kgo.ErrFirstReadEOF](err)
+	return IsRetriableAtStart(err) || (closed || isDialerError(err)) && !IsPermanent(err)
+}
+
+// IsRetriableAtStart is like [IsRetriable], for a client to which no broker has responded yet. It
+// excludes the failures that a wrong TLS, SASL or dialer setting has in common with an outage.
+func IsRetriableAtStart(err error) bool {
 	if err == nil || IsPermanent(err) {
 		return false
 	}

@@ -2,11 +2,8 @@ package broker
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"time"
-
-	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 const (
@@ -82,7 +79,7 @@ func hedge[Result any](ctx context.Context, delay time.Duration, repeatFailed bo
 			}
 			failed++
 			if repeatFailed {
-				if ctx.Err() != nil || !isOneBrokersFailure(o.err) {
+				if ctx.Err() != nil || !IsRetriable(o.err) {
 					return o.result, o.err
 				}
 				start()
@@ -92,11 +89,4 @@ func hedge[Result any](ctx context.Context, delay time.Duration, repeatFailed bo
 			}
 		}
 	}
-}
-
-// isOneBrokersFailure includes a connection that is closed at once, which kgo does not retry.
-// A proxy does that when its broker is down.
-func isOneBrokersFailure(err error) bool {
-	_, closed := errors.AsType[*kgo.ErrFirstReadEOF](err)
-	return closed || IsRetriable(err)
 }

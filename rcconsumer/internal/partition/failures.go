@@ -175,7 +175,7 @@ func (p *State) handleLeaderErrorLocked(err error) {
 }
 
 // listFailedLocked backs off after a ListOffsets or OffsetForLeaderEpoch error.
-// As in kgo, polls return the error if it is not retriable.
+// Polls return the error if it is not retriable.
 func (p *State) listFailedLocked(err error) {
 	now := time.Now()
 	p.retry.attempts++
