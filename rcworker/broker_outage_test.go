@@ -1,0 +1,113 @@
+package rcworker_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcworker"
+)
+
+// outageCluster has one partition, and a group whose coordinator stays up.
+type outageCluster struct {
+	*kafkatest.Cluster
+	t            *testing.T
+	up, down     int32        // the coordinator, and the broker that has the outage
+	handled      atomic.Int64 // records, by all workers
+	lookupFailed atomic.Bool
+}
+
+const outageTopic, outageGroup = "invoices", "accounting"
+
+func (c *outageCluster) OnFetchError(_ string, partition int32, err error) {
+	if partition == 0 && errors.As(err, new(*kgo.ErrFirstReadEOF)) {
+		c.lookupFailed.Store(true)
+	}
+}
+
+// run starts a worker. stop returns the result of Run.
+func (c *outageCluster) run() (stop func() error) {
+	cfg := rcworker.Config{Handle: func(context.Context, *kgo.Record) error {
+		c.handled.Add(1)
+		return nil
+	}}
+	w, err := rcworker.New(cfg, append(c.Options(), kgo.ConsumerGroup(outageGroup), kgo.ConsumeTopics(outageTopic), rcconsumer.WithHooks(c))...)
+	require.NoError(c.t, err)
+	ctx, cancel := context.WithCancel(c.t.Context())
+	result := make(chan error, 1)
+	go func() { result <- w.Run(ctx) }()
+	return func() error {
+		cancel()
+		return <-result
+	}
+}
+
+func (c *outageCluster) moveLeader(node int32) {
+	require.NoError(c.t, c.Fake().MoveTopicPartition(outageTopic, 0, node))
+}
+
+func (c *outageCluster) awaitHandled(n int64) {
+	kafkatest.Wait(c.t, fmt.Sprint(n, " handled records"), func(context.Context) (string, bool) {
+		return fmt.Sprint(c.handled.Load()), c.handled.Load() == n
+	})
+}
+
+// interrupt has a proxy accept and close the connections of a broker. end waits until that has
+// failed a lookup, and lasted for another 3 s.
+func (c *outageCluster) interrupt() (end func()) {
+	restore := c.Interrupt(c.down, kafkatest.Outage{})
+	return func() {
+		kafkatest.Wait(c.t, "a lookup to fail", func(context.Context) (string, bool) { return "", c.lookupFailed.Load() })
+		time.AfterFunc(3*time.Second, restore)
+	}
+}
+
+func TestRunOutlastsABrokerBehindAClosingProxy(t *testing.T) {
+	kafkatest.NeedsSynctests(t)
+	t.Parallel()
+	for name, scenario := range map[string]func(*outageCluster) (stop func() error){
+		"start": func(c *outageCluster) func() error {
+			c.moveLeader(c.down)
+			defer c.interrupt()()
+			return c.run()
+		},
+		"rebalance": func(c *outageCluster) func() error {
+			c.moveLeader(c.down)
+			stopFirst := c.run()
+			c.awaitHandled(1)
+			defer c.interrupt()()
+			stop := c.run()
+			require.NoError(c.t, stopFirst())
+			return stop
+		},
+		"leader change": func(c *outageCluster) func() error {
+			c.moveLeader(c.up)
+			stop := c.run()
+			c.awaitHandled(1)
+			defer c.interrupt()()
+			c.moveLeader(c.down)
+			return stop
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			kafkatest.Virtual(t, kafkatest.Config{Nodes: 2, Fake: []kfake.Opt{kfake.SeedTopics(1, outageTopic)}}, func(t *testing.T, cluster *kafkatest.Cluster) {
+				coordinator := cluster.Fake().CoordinatorFor(outageGroup)
+				c := &outageCluster{Cluster: cluster, t: t, up: coordinator, down: 1 - coordinator}
+				c.Produce(t, outageTopic, 0, kafkatest.Values("before"))
+				stop := scenario(c)
+				defer func() { require.NoError(t, stop()) }()
+				c.Produce(t, outageTopic, 0, kafkatest.Values("after"))
+				c.awaitHandled(2)
+			})
+		})
+	}
+}
