@@ -180,9 +180,12 @@ const healthSchema = "readcommitted.health/1"
 // Other methods return 405, and a non-boolean value of live returns 400. The
 // handler never waits for a broker and disables caching. Responses name topics,
 // groups and brokers, so serve them on an internal port.
-func (c *Consumer) Healthz() http.Handler { return http.HandlerFunc(c.serveHealth) }
+func (c *Consumer) Healthz() http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { c.Health().ServeHTTP(w, r) })
+}
 
-func (c *Consumer) serveHealth(w http.ResponseWriter, r *http.Request) {
+// ServeHTTP responds as [Consumer.Healthz] does, for an application that adds its own Details.
+func (h Health) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		w.Header().Set("Allow", "GET, HEAD")
@@ -194,7 +197,6 @@ func (c *Consumer) serveHealth(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	h := c.Health()
 	healthy := h.Ready
 	if live {
 		healthy = h.Live
