@@ -36,7 +36,7 @@ var (
 )
 
 var (
-	workerRecords        = counter("worker_records_finished_total", "Records that a handler has handled, or OnFailure has accepted.", "result")
+	workerRecords        = counter("worker_records_finished_total", "Records that were handled, accepted by OnFailure, or written to the dead-letter topic.", "result")
 	workerFailures       = counter("worker_record_failures_total", "Records of failed attempts.")
 	workerRunning        = gauge("worker_running_handlers", "Handlers that are running.")
 	workerUnfinished     = gauge("worker_unfinished_records", "Records polled but not yet finished.")

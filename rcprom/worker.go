@@ -27,6 +27,7 @@ func (c workerCollector) Collect(ch chan<- prometheus.Metric) {
 	s, stats := scrape{descs: c.descs, ch: ch}, c.worker.Stats()
 	s.send(workerRecords, float64(stats.Handled), "handled")
 	s.send(workerRecords, float64(stats.Accepted), "accepted")
+	s.send(workerRecords, float64(stats.DeadLettered), "dead_lettered")
 	s.send(workerFailures, float64(stats.Failures))
 	s.send(workerRunning, float64(stats.Running))
 	s.send(workerUnfinished, float64(stats.Unfinished.Records))

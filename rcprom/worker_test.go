@@ -55,6 +55,8 @@ func TestWorkerShowsItsStuckRecords(t *testing.T) {
 		produce(0, "hangs")
 		got := scrape.await(t, samples{
 			`worker_records_finished_total{result="handled"}`: 1, `worker_records_finished_total{result="accepted"}`: 1,
+			`worker_records_finished_total{result="dead_lettered"}`: 0,
+
 			"worker_record_failures_total": 2, "worker_running_handlers": 2, "worker_unfinished_records": 3,
 			`worker_oldest_record_attempts{partition="1",topic="t"}`: 1, `records_delivered_total{topic="t"}`: 5,
 		})

@@ -2,7 +2,13 @@ package rcworker
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcworker/internal/tracker"
 )
@@ -25,16 +31,19 @@ func (w *Worker) progressLocked(p *tracker.Partition) {
 	signal(w.progressed)
 }
 
-// keepHouse does the work that is too costly for each record, and reports stuck ones.
+// keepHouse does the work that is too costly for each record, or that depends on time.
 func (w *Worker) keepHouse(ctx context.Context) {
-	stuck := time.NewTicker(w.cfg.StuckAfter / 2)
-	defer stuck.Stop()
+	tick := time.NewTicker(tracker.TickInterval)
+	defer tick.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-stuck.C:
-			w.logStuck()
+		case <-tick.C:
+			w.mu.Lock()
+			w.tracker.Tick(w.now())
+			w.useRoomLocked()
+			w.mu.Unlock()
 		case <-w.progressed:
 			sleep(ctx, markDelay)
 			w.mu.Lock()
@@ -49,12 +58,13 @@ func (w *Worker) keepHouse(ctx context.Context) {
 // markLocked passes the finished records to the consumer, which commits them at its interval.
 func (w *Worker) markLocked() { w.consumer.MarkCommitRecords(w.tracker.TakeMarks()...) }
 
-// useRoomLocked follows a change that has freed room for any partition.
+// useRoomLocked follows a change that may have freed room or handlers for any partition.
 func (w *Worker) useRoomLocked() {
 	for _, p := range w.tracker.ResumeAny() {
 		w.consumer.ResumeFetchPartitions(listOf(p))
 	}
 	w.wakePollerLocked()
+	w.wakeHandlerLocked()
 }
 
 // commitEarly keeps the records below MaxUncommitted. The worker does not see auto-commits, so it
@@ -92,10 +102,48 @@ func (w *Worker) commitIfDue(ctx context.Context) error {
 	return nil
 }
 
+// commitMarks succeeds if the group has all marks, apart from those of deleted topics, whose records
+// cannot be repeated.
 func (w *Worker) commitMarks(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	return w.consumer.CommitMarkedOffsets(ctx)
+	marked := w.consumer.MarkedOffsets()
+	if err := w.consumer.CommitMarkedOffsets(ctx); !isUnknownTopic(err) {
+		return err
+	}
+	// That is only the first error. Another topic may have been rejected for another reason.
+	committed := w.consumer.CommittedOffsets()
+	for topic, offsets := range marked {
+		if covers(committed[topic], offsets) {
+			continue
+		}
+		if err := w.consumer.CommitMarkedOffsets(onlyTopic(ctx, topic)); err != nil && !isUnknownTopic(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+func isUnknownTopic(err error) bool {
+	return errors.Is(err, kerr.UnknownTopicOrPartition) || errors.Is(err, kerr.UnknownTopicID)
+}
+
+// covers reports whether each marked offset of a topic is committed.
+func covers(committed, marked map[int32]kgo.EpochOffset) bool {
+	for id, mark := range marked {
+		if at, ok := committed[id]; !ok || at.Offset < mark.Offset {
+			return false
+		}
+	}
+	return true
+}
+
+// onlyTopic returns a context that removes the other topics from a commit.
+func onlyTopic(ctx context.Context, topic string) context.Context {
+	return kgo.PreCommitFnContext(ctx, func(req *kmsg.OffsetCommitRequest) error {
+		req.Topics = slices.DeleteFunc(req.Topics, func(t kmsg.OffsetCommitRequestTopic) bool { return t.Topic != topic })
+		return nil
+	})
 }
 
 func sleep(ctx context.Context, d time.Duration) {

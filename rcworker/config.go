@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"time"
 
@@ -20,7 +21,9 @@ type Config struct {
 	//
 	// The context has the values of the record's context, such as a trace, and those of Run's. It
 	// outlasts Run's, and ends after DrainTimeout or when the partition is lost. An error after that
-	// leaves the record to the next owner, without a retry or OnFailure.
+	// leaves the record to the next owner, without a retry, a dead letter or OnFailure.
+	//
+	// A record that waits long is copied, so a retry may get another pointer.
 	Handle func(context.Context, *kgo.Record) error
 	// HandleBatch is like Handle for up to BatchSize consecutive records of one partition, which succeed
 	// or fail together. It does not wait for a batch to fill. Its context has no record's values.
@@ -33,27 +36,45 @@ type Config struct {
 	Concurrency int
 	// Order applies if Concurrency is above 1.
 	Order Order
+	// Key returns the key for ByKey, in place of the record's own. It orders only the records of one
+	// partition, and requires Handle. It is called once for each record, from the goroutine that polls, so
+	// it must be quick. A panic fails the record like a [Permanent] error.
+	Key func(*kgo.Record) []byte
 
-	// Retries is how often a failed handler is called again. The default is 0. Only the records that
-	// Order puts after the failed one wait meanwhile.
+	// Retries is how often a failed handler is called again, unless its error is [Permanent]. The default
+	// is 0; math.MaxInt outlasts any outage. The records that Order puts after the failed one wait meanwhile.
+	//
+	// While most attempts of a partition fail, it retries only as many records as its share of Concurrency,
+	// and tries one other each second. It is back at full speed within a second of a success.
 	Retries int
-	// Backoff returns the delay after a record's nth failure. The default doubles from 100 ms to 10 s.
+	// Backoff returns the least delay after a record's nth failure. The default doubles from 100 ms to 10 s,
+	// and adds up to a quarter at random.
 	Backoff func(n int) time.Duration
+	// DeadLetterTopic receives a record after its last attempt, which finishes it. The record keeps its key,
+	// value and headers, as the handler has left them, and gets the headers that begin with [HeaderTopic].
+	//
+	// A failed batch is halved until its bad records are alone, so the handler gets the others again. Each
+	// half has one attempt, and a single record has Retries. A half waits for Backoff(1), unless the error
+	// was Permanent.
+	//
+	// Run stops if the topic does not exist or rejects a record. The worker must not consume the topic.
+	// It cannot be combined with OnFailure.
+	DeadLetterTopic string
 	// OnFailure is called in place of a further retry, with the handler's context. If it returns nil,
-	// for example after it has written the records to a dead-letter topic, they are finished. Otherwise,
-	// and by default, Run stops.
+	// for example after it has stored all of the records elsewhere, they are finished. Otherwise, and by
+	// default, Run stops.
 	OnFailure func(context.Context, *HandlerError) error
 
 	// DrainTimeout is how long handlers may take to finish a partition at a rebalance or a stop. Their
 	// context then ends, and the records from the first unfinished one on are repeated. It must be
 	// shorter than kgo.RebalanceTimeout and any rcconsumer.MaxPollInterval. The default is 20 s, or half
-	// of those if that is less.
+	// of those if that is less. A drain does not wait for a retry that is due after this time.
 	//
 	// So that a drain fits, other keys get ahead of a busy one by at most half of this time, judged by the
 	// handler's average.
 	DrainTimeout time.Duration
-	// StuckAfter is how long a record may take, including retries, before the log reports it. The default
-	// is a minute.
+	// StuckAfter is how long a record may take, including retries, before the log and [Worker.Health]
+	// report it. The default is a minute.
 	StuckAfter time.Duration
 
 	// MaxUnfinished limits the records that are polled and not finished. The default is 64 MiB, and 32,768
@@ -92,8 +113,10 @@ const (
 	maxBatchSize   = 1_000_000
 )
 
+// defaultBackoff only adds jitter, so that a number of retries outlasts a known time.
 func defaultBackoff(n int) time.Duration {
-	return min(100*time.Millisecond<<min(n-1, 10), 10*time.Second)
+	d := min(100*time.Millisecond<<min(n-1, 10), 10*time.Second)
+	return d + rand.N(d/4)
 }
 
 func (c *Config) validate(drainLimit time.Duration) error {
@@ -108,6 +131,10 @@ func (c *Config) validate(drainLimit time.Duration) error {
 		return fmt.Errorf("a Concurrency of %d is not between 1 and %d", c.Concurrency, maxConcurrency)
 	case c.Order > Unordered:
 		return fmt.Errorf("unknown Order %d", c.Order)
+	case c.Key != nil && (c.Handle == nil || c.Order != ByKey):
+		return errors.New("a Key function requires Handle and the order ByKey")
+	case c.DeadLetterTopic != "" && c.OnFailure != nil:
+		return errors.New("set either DeadLetterTopic or OnFailure")
 	case c.Retries < 0:
 		return fmt.Errorf("negative Retries %d; use math.MaxInt for no limit", c.Retries)
 	case c.DrainTimeout < 0 || c.DrainTimeout >= drainLimit:
@@ -145,7 +172,7 @@ func (c *Config) setDefaults(drainLimit time.Duration) {
 func (c *Config) trackerConfig() tracker.Config {
 	return tracker.Config{
 		Order:       map[Order]tracker.Order{ByKey: tracker.ByKey, ByPartition: tracker.ByPartition, Unordered: tracker.Unordered}[c.Order],
-		Concurrency: c.Concurrency, BatchSize: c.BatchSize, MaxKeyQueue: c.DrainTimeout / 2,
+		Concurrency: c.Concurrency, BatchSize: c.BatchSize, MaxKeyQueue: c.DrainTimeout / 2, Splits: c.BatchSize > 1 && c.DeadLetterTopic != "",
 		MaxUnfinished: tracker.Amount(c.MaxUnfinished), MaxUncommitted: tracker.Amount(c.MaxUncommitted),
 	}
 }

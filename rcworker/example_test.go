@@ -2,14 +2,15 @@ package rcworker_test
 
 import (
 	"context"
-	"errors"
+	"encoding/json"
 	"fmt"
 	"log"
+	"math"
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
-	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcworker"
@@ -35,47 +36,32 @@ func Example() {
 	}
 }
 
-// This example writes a record that keeps failing to another topic, and goes on.
+// This is the main function of a service whose database can fail.
 func Example_deadLetterTopic() {
-	cluster := kfake.MustCluster(kfake.SeedTopics(1, "orders", "orders.dead"))
-	defer cluster.Close()
-	seeds := kgo.SeedBrokers(cluster.ListenAddrs()...)
-	ctx, stop := context.WithCancel(context.Background())
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	client, err := kgo.NewClient(seeds, kgo.DefaultProduceTopic("orders"), kgo.ConsumeTopics("orders.dead"))
-	must(err)
-	defer client.Close()
-	must(client.ProduceSync(ctx, kgo.StringRecord("malformed"), kgo.StringRecord("paid")).FirstErr())
-	bill := func(_ context.Context, r *kgo.Record) error {
-		if string(r.Value) == "malformed" {
-			return errors.New("not an order")
+	bill := func(ctx context.Context, r *kgo.Record) error {
+		var order Order
+		if err := json.Unmarshal(r.Value, &order); err != nil {
+			return rcworker.Permanent(err) // no retry can help
 		}
-		fmt.Printf("billed: %s\n", r.Value)
-		stop()
-		return nil
+		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+		defer cancel()
+		return db.Charge(ctx, order) // retried until it succeeds
 	}
-
-	var w *rcworker.Worker
-	cfg := rcworker.Config{Handle: bill, Concurrency: 64, Retries: 3}
-	cfg.OnFailure = func(ctx context.Context, e *rcworker.HandlerError) error {
-		r := e.Records[0]
-		why := kgo.RecordHeader{Key: "error", Value: []byte(e.Error())}
-		dead := &kgo.Record{Topic: "orders.dead", Key: r.Key, Value: r.Value, Headers: append(r.Headers, why)}
-		return w.Consumer().ProduceSync(ctx, dead).FirstErr()
+	cfg := rcworker.Config{Handle: bill, Concurrency: 64, Retries: math.MaxInt, DeadLetterTopic: "orders.dead"}
+	w, err := rcworker.New(cfg, kgo.SeedBrokers(os.Getenv("BROKER")), kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"))
+	if err != nil {
+		log.Fatal(err)
 	}
-	w, err = rcworker.New(cfg, seeds, kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"))
-	must(err)
-	must(w.Run(ctx))
-
-	dead := client.PollFetches(context.Background()).Records()[0]
-	fmt.Printf("%s: %s\n", dead.Value, dead.Headers[0].Value)
-	// Output:
-	// billed: paid
-	// malformed: handling topic orders partition 0 offset 0, attempt 4: not an order
+	if err := w.Run(ctx); err != nil {
+		log.Fatal(err)
+	}
 }
 
-func must(err error) {
-	if err != nil {
-		panic(err)
-	}
+type Order struct{ ID int }
+
+// db stands for the service's database.
+var db interface {
+	Charge(context.Context, Order) error
 }

@@ -26,7 +26,11 @@ func TestMain(m *testing.M) {
 	}
 }
 
-const topic, group = "orders", "billing"
+const (
+	topic, group = "orders", "billing"
+	otherTopic   = "audit"
+	deadTopic    = "orders.dead"
+)
 
 // fixture is a cluster on virtual time.
 type fixture struct {
@@ -53,12 +57,30 @@ func batchOf(keys string) (b kafkatest.Batch) {
 	return b
 }
 
+// keyedRecords returns n records, of which every nth has a shared key instead of its own.
+func keyedRecords(n, nth int, shared string) (b kafkatest.Batch) {
+	for i := range n {
+		key := fmt.Sprint(i)
+		if i%nth == 0 {
+			key = shared
+		}
+		b.Records = append(b.Records, kafkatest.Record{Key: []byte(key), Value: []byte("value")})
+	}
+	return b
+}
+
 func (f *fixture) produce(partition int32, keys string) {
 	f.Produce(f.t, topic, partition, batchOf(keys))
 }
 
+func (f *fixture) createTopic(name string, partitions int32) {
+	require.NoError(f.t, f.Fake().CreateTopic(name, partitions, nil))
+}
+
 // committed returns the group's offset, or -1.
-func (f *fixture) committed(partition int32) int64 {
+func (f *fixture) committed(partition int32) int64 { return f.committedIn(topic, partition) }
+
+func (f *fixture) committedIn(topic string, partition int32) int64 {
 	if g := f.Fake().GroupInfo(group); g != nil {
 		if c, ok := g.Commits[topic][partition]; ok {
 			return c.Offset

@@ -3,6 +3,7 @@
 package rcworker_test
 
 import (
+	"context"
 	"os"
 	"regexp"
 	"strings"
@@ -13,6 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/kafkatest"
 )
 
 func TestGuideShowsTheExamples(t *testing.T) {
@@ -21,11 +24,12 @@ func TestGuideShowsTheExamples(t *testing.T) {
 		require.NoError(t, err)
 		return strings.ReplaceAll(string(text), "\t", "")
 	}
-	examples := strings.Replace(read("example_test.go"), "func Example()", "func main()", 1)
+	examples := regexp.MustCompile(`func Example\w*`).ReplaceAllString(read("example_test.go"), "func main")
 	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(read("../docs/worker.md"), -1)
 	require.NotEmpty(t, blocks)
 	for _, block := range blocks {
 		require.Contains(t, examples, block[1])
+		require.LessOrEqual(t, strings.Count(block[1], "\n"), 25)
 	}
 
 	program := regexp.MustCompile("(?s)import \\(\n(.*?)\\)\n\n(func main.*?)```").FindStringSubmatch(read("../README.md"))
@@ -58,4 +62,34 @@ func TestServiceCommitsWhatItPrintsAndStopsAtASignal(t *testing.T) {
 	}()
 	Example()
 	require.EqualValues(t, 1, cluster.GroupInfo(group).Commits[topic][0].Offset)
+}
+
+// flakyBank refuses the first charges, and stops the service after one has succeeded.
+type flakyBank struct {
+	refusals int
+	charged  []Order
+}
+
+func (b *flakyBank) Charge(_ context.Context, order Order) error {
+	if b.refusals > 0 {
+		b.refusals--
+		return errHandler
+	}
+	b.charged = append(b.charged, order)
+	return syscall.Kill(os.Getpid(), syscall.SIGTERM)
+}
+
+func TestServiceRetriesAnOutageAndSetsAMalformedRecordAside(t *testing.T) {
+	c := kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{kfake.SeedTopics(1, topic, deadTopic)}})
+	t.Setenv("BROKER", c.Addrs()[0])
+	c.Produce(t, topic, 0, kafkatest.Values("malformed", `{"ID": 7}`))
+	bank := &flakyBank{refusals: 2}
+	db = bank
+	Example_deadLetterTopic()
+
+	require.Equal(t, []Order{{ID: 7}}, bank.charged)
+	require.EqualValues(t, 2, c.Fake().GroupInfo(group).Commits[topic][0].Offset)
+	dead := readAll(t, c, deadTopic)
+	require.Len(t, dead, 1)
+	require.Equal(t, "malformed", string(dead[0].Value))
 }

@@ -16,7 +16,8 @@ import (
 
 // The causes with which a handler's context ends; see [context.Cause].
 var (
-	// ErrDrainTimeout means that handlers did not finish a partition within [Config.DrainTimeout].
+	// ErrDrainTimeout means that handlers did not finish a partition within [Config.DrainTimeout], or
+	// could not, because a retry was due after that.
 	ErrDrainTimeout = errors.New("handlers did not finish within DrainTimeout")
 	// ErrPartitionLost means that another member may already own the partition. Handlers go on until kgo
 	// reports the loss, so two members can handle one key at once:
@@ -110,9 +111,11 @@ func (w *Worker) onLost(context.Context, map[string][]int32) {
 
 // drainLocked finishes partitions up to their last started records, marks them, and removes them.
 func (w *Worker) drainLocked(partitions []*tracker.Partition) (err error) {
+	deadline := w.now() + w.cfg.DrainTimeout
 	for _, p := range partitions {
-		w.tracker.Stop(p)
+		w.tracker.Stop(p, deadline)
 	}
+	w.wakeHandlerLocked()
 	if late := w.awaitDrainedLocked(partitions, w.cfg.DrainTimeout); len(late) > 0 {
 		err = w.drainErrorLocked(late)
 		for _, p := range late {
@@ -124,6 +127,10 @@ func (w *Worker) drainLocked(partitions []*tracker.Partition) (err error) {
 	}
 	w.markLocked()
 	for _, p := range partitions {
+		if offset, ok := p.AbandonedRetry(); ok && err == nil {
+			err = fmt.Errorf("%w (%v): the retry of topic %s partition %d offset %d is due later, so the records after it will be repeated",
+				ErrDrainTimeout, w.cfg.DrainTimeout, p.Key().Topic, p.Key().Partition, offset)
+		}
 		w.removeLocked(p, context.Canceled)
 	}
 	w.changed.Broadcast()

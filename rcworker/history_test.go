@@ -2,12 +2,14 @@ package rcworker_test
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"math"
 	"math/rand/v2"
 	"net"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -25,7 +27,22 @@ import (
 
 var histories = flag.Uint64("histories", 40, "number of random histories")
 
-const historyPartitions = 4
+// A history numbers its partitions across both topics. The last one is that of otherTopic.
+const historyPartitions = 5
+
+func partitionOf(number int32) (string, int32) {
+	if number == historyPartitions-1 {
+		return otherTopic, 0
+	}
+	return topic, number
+}
+
+func numberOf(topic string, partition int32) int32 {
+	if topic == otherTopic {
+		return historyPartitions - 1
+	}
+	return partition
+}
 
 var protocols = [][]kgo.Opt{{kgo.Balancers(kgo.RangeBalancer())}, {kgo.Balancers(kgo.CooperativeStickyBalancer())}, {kgo.ServerSideBalancer()}}
 
@@ -44,7 +61,8 @@ type (
 )
 
 // history is a group whose members come and go while transactions commit and abort. In a clean one,
-// all leave by a stop or a rebalance, and handlers fail only if a retry follows.
+// all leave by a stop or a rebalance, and a failure never stops Run. A record then repeats only if a
+// member has said so.
 type history struct {
 	*fixture
 	r        *rand.Rand // only for the test's goroutine
@@ -54,13 +72,15 @@ type history struct {
 	protocol int
 	producer *kafkatest.Producer
 	members  []*historyMember
+	warned   bool // a member has reported that records will repeat
 	ends     [historyPartitions]int64
 
 	mu      sync.Mutex
 	chance  *rand.Rand // for handlers
 	faulty  bool       // handlers may fail
+	db      dependency
 	lanes   map[lane][]int64
-	handled map[recordID]int
+	handled map[recordID]int // a dead letter counts too
 	running map[memberLane]bool
 }
 
@@ -80,9 +100,9 @@ type historyMember struct {
 func TestRandomHistories(t *testing.T) {
 	for i, seed := range testseed.Series(t, *histories) {
 		t.Run(fmt.Sprint("history ", i), func(t *testing.T) {
-			withFixture(t, historyPartitions, func(t *testing.T, f *fixture) {
+			withFixture(t, historyPartitions-1, func(t *testing.T, f *fixture) {
 				h := newHistory(f, seed)
-				t.Logf("clean %t, protocol %d, batches %t, %+v", h.clean, h.protocol, h.batches, h.cfg)
+				t.Logf("clean %t, protocol %d, batches %t, %v, %+v", h.clean, h.protocol, h.batches, &h.db, h.cfg)
 				h.run()
 			})
 		})
@@ -91,14 +111,18 @@ func TestRandomHistories(t *testing.T) {
 
 func newHistory(f *fixture, seed uint64) *history {
 	r := rand.New(rand.NewPCG(seed, 0))
+	f.createTopic(otherTopic, 1)
+	f.createTopic(deadTopic, 2)
 	return &history{
+		db:      drawDependency(r),
 		fixture: f, r: r, chance: rand.New(rand.NewPCG(seed, 1)), faulty: true,
 		clean: r.IntN(2) == 0, batches: r.IntN(5) == 0, protocol: r.IntN(len(protocols)),
 		cfg: rcworker.Config{
 			Concurrency: oneOf(r, 1, 4, 32), Order: oneOf(r, rcworker.ByKey, rcworker.ByKey, rcworker.ByPartition, rcworker.Unordered),
-			MaxUnfinished:  rcworker.Limit{Records: oneOf[int64](r, 0, 0, 30)},
-			MaxUncommitted: rcworker.Limit{Records: oneOf[int64](r, 0, 0, 100)},
-			Backoff:        func(int) time.Duration { return 50 * time.Millisecond },
+			MaxUnfinished:   rcworker.Limit{Records: oneOf[int64](r, 0, 0, 30)},
+			MaxUncommitted:  rcworker.Limit{Records: oneOf[int64](r, 0, 0, 100)},
+			Backoff:         oneOf(r, nil, func(int) time.Duration { return 50 * time.Millisecond }),
+			DeadLetterTopic: oneOf(r, "", deadTopic),
 		},
 		producer: f.Producer(f.t, kafkatest.ProducerConfig{TransactionalID: "p"}),
 		lanes:    map[lane][]int64{}, handled: map[recordID]int{}, running: map[memberLane]bool{},
@@ -111,7 +135,13 @@ func (h *history) run() {
 		steps = append(steps, h.crash, h.loseSession)
 	}
 	h.join()
-	for range 25 {
+	faultAt := h.r.IntN(25)
+	for step := range 25 {
+		if step == faultAt {
+			h.mu.Lock()
+			h.db.from = time.Now()
+			h.mu.Unlock()
+		}
 		oneOf(h.r, steps...)()
 		time.Sleep(oneOf(h.r, 0, 30*time.Millisecond, 700*time.Millisecond, 3*time.Second))
 		h.checkCommits()
@@ -119,8 +149,11 @@ func (h *history) run() {
 	h.mu.Lock()
 	h.faulty = false
 	h.mu.Unlock()
+	if !h.clean { // its members may stop at a failure
+		time.Sleep(time.Until(h.db.until()) + hangTime)
+	}
 	h.members = append(h.members, h.startMember())
-	kafkatest.WaitWithTimeout(h.t, 10*time.Minute, "a lag of 0", func(context.Context) (string, bool) {
+	kafkatest.WaitWithTimeout(h.t, time.Hour, "a lag of 0", func(context.Context) (string, bool) {
 		time.Sleep(time.Second)
 		committed := h.checkCommits()
 		last := h.members[len(h.members)-1]
@@ -130,8 +163,10 @@ func (h *history) run() {
 		h.leave()
 	}
 	for id, n := range h.handled {
-		require.False(h.t, h.clean && n > 1, "%v was repeated", id)
+		require.False(h.t, h.clean && !h.warned && n > 1, "%v was repeated", id)
 	}
+	// Only a long fault can outlast a drain.
+	require.False(h.t, h.clean && h.warned && h.db.duration == time.Second, "a drain has failed")
 }
 
 func (h *history) laneOf(partition int32, key []byte) lane {
@@ -151,7 +186,8 @@ func (h *history) write() {
 		for i := range keys {
 			keys[i] = 'a' + byte(h.r.IntN(1+h.r.IntN(26)))
 		}
-		base := h.producer.Produce(h.t, topic, partition, batchOf(string(keys)))
+		name, id := partitionOf(partition)
+		base := h.producer.Produce(h.t, name, id, batchOf(string(keys)))
 		h.ends[partition] = base + int64(len(keys)) + 1
 		h.mu.Lock()
 		for i := range keys {
@@ -183,6 +219,9 @@ func (h *history) startMember() *historyMember {
 		cfg.Handle = func(ctx context.Context, r *kgo.Record) error { return h.handle(ctx, m, []*kgo.Record{r}) }
 	}
 	cfg.Retries = math.MaxInt
+	if cfg.DeadLetterTopic != "" {
+		cfg.Retries = oneOf(h.r, 0, 2, math.MaxInt)
+	}
 	if !h.clean {
 		cfg.Retries = oneOf(h.r, 1, 5)
 		cfg.DrainTimeout = oneOf(h.r, 0, 100*time.Millisecond)
@@ -201,7 +240,8 @@ func (h *history) startMember() *historyMember {
 		m.conns = append(m.conns, conn)
 		return conn, nil
 	})
-	m.member = h.start(cfg, append(slices.Clone(protocols[h.protocol]), dial, rcconsumer.ReadAheadConnections(0))...)
+	m.member = h.start(cfg, append(slices.Clone(protocols[h.protocol]), dial, rcconsumer.ReadAheadConnections(0),
+		kgo.ConsumeTopics(topic, otherTopic), kgo.WithHooks(h))...)
 	return m
 }
 
@@ -217,9 +257,10 @@ func (h *history) removeRandom() *historyMember {
 
 func (h *history) leave() {
 	if m := h.removeRandom(); m != nil {
-		if err := m.stop(); h.clean {
-			require.NoError(h.t, err, m.log.String())
-		}
+		err := m.stop()
+		timedOut := errors.Is(err, rcworker.ErrDrainTimeout)
+		require.False(h.t, h.clean && err != nil && !timedOut, "%v\n%s", err, &m.log)
+		h.warned = h.warned || timedOut || strings.Contains(m.log.String(), rcworker.ErrDrainTimeout.Error())
 	}
 }
 
@@ -264,8 +305,9 @@ func (h *history) loseSession() {
 }
 
 func (h *history) handle(ctx context.Context, m *historyMember, records []*kgo.Record) error {
-	at := memberLane{m, h.laneOf(records[0].Partition, records[0].Key)}
-	d, fault := h.begin(at, records[0].Offset)
+	partition := numberOf(records[0].Topic, records[0].Partition)
+	at := memberLane{m, h.laneOf(partition, records[0].Key)}
+	d, fault := h.begin(at, records)
 	err := work(ctx, d)
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -277,18 +319,23 @@ func (h *history) handle(ctx context.Context, m *historyMember, records []*kgo.R
 		return errHandler
 	case fault == 1:
 		panic("a bug")
+	case h.cfg.DeadLetterTopic != "" && slices.ContainsFunc(records, isMalformed):
+		return rcworker.Permanent(errHandler)
 	}
 	for _, r := range records {
-		h.handled[recordID{r.Partition, r.Offset}]++
-		if !slices.Contains(h.lanes[h.laneOf(r.Partition, r.Key)], r.Offset) {
-			h.t.Errorf("%d@%d is aborted", r.Partition, r.Offset)
+		h.handled[recordID{partition, r.Offset}]++
+		if !slices.Contains(h.lanes[h.laneOf(partition, r.Key)], r.Offset) {
+			h.t.Errorf("%d@%d is aborted", partition, r.Offset)
 		}
 	}
 	return nil
 }
 
+func isMalformed(r *kgo.Record) bool { return r.Offset%41 == 40 }
+
 // begin checks the start of a handler, and draws its duration and its fault.
-func (h *history) begin(at memberLane, offset int64) (d time.Duration, fault int) {
+func (h *history) begin(at memberLane, records []*kgo.Record) (d time.Duration, fault int) {
+	offset := records[0].Offset
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.ordered() {
@@ -306,16 +353,32 @@ func (h *history) begin(at memberLane, offset int64) (d time.Duration, fault int
 	if h.chance.IntN(100) == 0 {
 		d = time.Second
 	}
-	if !h.faulty {
+	switch {
+	case h.db.fails(h.chance, records):
+		return h.db.failAfter, 0
+	case !h.faulty:
 		return d, -1
+	default:
+		return d, h.chance.IntN(50)
 	}
-	return d, h.chance.IntN(50)
+}
+
+// OnProduceRecordUnbuffered counts a dead letter once the broker has acknowledged it.
+func (h *history) OnProduceRecordUnbuffered(r *kgo.Record, err error) {
+	if err != nil {
+		return
+	}
+	partition, _ := strconv.Atoi(headerOf(r, rcworker.HeaderPartition))
+	offset, _ := strconv.Atoi(headerOf(r, rcworker.HeaderOffset))
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.handled[recordID{numberOf(headerOf(r, rcworker.HeaderTopic), int32(partition)), int64(offset)}]++
 }
 
 // checkCommits requires that no commit has passed an unhandled record.
 func (h *history) checkCommits() (committed [historyPartitions]int64) {
 	for partition := range committed {
-		committed[partition] = max(0, h.committed(int32(partition)))
+		committed[partition] = max(0, h.committedIn(partitionOf(int32(partition))))
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()

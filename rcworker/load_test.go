@@ -11,22 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker"
 )
-
-// distinctKeys returns n records, of which every nth has the key "hot" instead of its own.
-func distinctKeys(n, nth int) (b kafkatest.Batch) {
-	for i := range n {
-		key := fmt.Sprint(i)
-		if i%nth == 0 {
-			key = "hot"
-		}
-		b.Records = append(b.Records, kafkatest.Record{Key: []byte(key), Value: []byte("value")})
-	}
-	return b
-}
 
 func TestHotKeyDoesNotOutlastTheDrain(t *testing.T) {
 	for _, handlerTime := range []time.Duration{100 * time.Millisecond, time.Second} {
@@ -34,7 +21,7 @@ func TestHotKeyDoesNotOutlastTheDrain(t *testing.T) {
 			for _, runTime := range []time.Duration{2 * time.Second, 30 * time.Second} {
 				t.Run(fmt.Sprint(handlerTime, " every ", nth, " for ", runTime), func(t *testing.T) {
 					withFixture(t, 1, func(t *testing.T, f *fixture) {
-						f.Produce(t, topic, 0, distinctKeys(10_000, nth))
+						f.Produce(t, topic, 0, keyedRecords(10_000, nth, "hot"))
 						var j journal
 						m := f.start(rcworker.Config{Concurrency: 64, Handle: j.after(func(ctx context.Context, _ *kgo.Record) error { return work(ctx, handlerTime) })})
 						time.Sleep(runTime)
@@ -53,7 +40,7 @@ func TestStuckPartitionsDoNotStopTheCommitsOfAnother(t *testing.T) {
 	withFixture(t, healthy+1, func(t *testing.T, f *fixture) {
 		f.start(rcworker.Config{Concurrency: 64, Retries: math.MaxInt, MaxUncommitted: rcworker.Limit{Records: 4000}, Handle: failAt("hot")})
 		for p := range int32(healthy) {
-			f.Produce(t, topic, p, distinctKeys(3000, 3000))
+			f.Produce(t, topic, p, keyedRecords(3000, 3000, "hot"))
 			time.Sleep(3 * time.Second)
 		}
 		f.produce(healthy, strings.Repeat("abcde", 1000))

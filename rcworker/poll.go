@@ -37,18 +37,47 @@ func (w *Worker) poll(ctx context.Context) {
 		}
 		pollCtx, interrupt := context.WithCancel(ctx)
 		w.poller.interrupt = interrupt
-		w.mu.Unlock()
-		fetches := w.consumer.PollRecords(pollCtx, n)
+		polled := w.pollUnlocked(pollCtx, n)
 		interrupt()
-		w.mu.Lock()
 		if ctx.Err() == nil {
-			fetches.EachPartition(w.addLocked)
+			for i := range polled {
+				w.addLocked(&polled[i])
+			}
 		}
 		w.poller.interrupt = nil
 		w.poller.polls++
 		w.changed.Broadcast()
 		w.wakeHandlerLocked()
 	}
+}
+
+// polledPartition is a part of a poll's result.
+type polledPartition struct {
+	kgo.FetchTopicPartition
+	keys []tracker.OrderKey // nil without Config.Key
+}
+
+// pollUnlocked releases the lock while it polls and calls Config.Key.
+func (w *Worker) pollUnlocked(ctx context.Context, n int) (polled []polledPartition) {
+	w.mu.Unlock()
+	defer w.mu.Lock()
+	w.consumer.PollRecords(ctx, n).EachPartition(func(fp kgo.FetchTopicPartition) {
+		polled = append(polled, polledPartition{fp, w.orderKeys(fp.Records)})
+	})
+	return polled
+}
+
+func (w *Worker) orderKeys(records []*kgo.Record) []tracker.OrderKey {
+	if w.cfg.Key == nil || w.cfg.Order != ByKey {
+		return nil
+	}
+	keys := make([]tracker.OrderKey, len(records))
+	for i, r := range records {
+		if err := recovering(func() error { keys[i] = w.tracker.OrderKeyOf(w.cfg.Key(r)); return nil }); err != nil {
+			keys[i].Err = Permanent(fmt.Errorf("in Config.Key: %w", err))
+		}
+	}
+	return keys
 }
 
 // awaitRoomLocked returns the size of the next poll, or 0 once ctx is done.
@@ -91,14 +120,18 @@ func (w *Worker) awaitPollLocked() {
 	}
 }
 
-func (w *Worker) addLocked(fp kgo.FetchTopicPartition) {
+func (w *Worker) addLocked(fp *polledPartition) {
+	if len(fp.Records) > 0 && fp.Topic == w.cfg.DeadLetterTopic { // it was added after New
+		w.failLocked(consumesDeadLettersError(fp.Topic))
+		return
+	}
 	if len(fp.Records) > 0 {
 		p := w.tracker.Assign(tracker.Key{Topic: fp.Topic, Partition: fp.Partition})
 		if _, ok := w.contexts[p]; !ok {
 			ctx, cancel := context.WithCancelCause(w.base)
 			w.contexts[p] = partitionContext{ctx, cancel}
 		}
-		w.tracker.Add(p, fp.Records)
+		w.tracker.Add(p, fp.Records, fp.keys)
 		if w.tracker.Pause(p) {
 			w.consumer.PauseFetchPartitions(listOf(p))
 		}
@@ -106,7 +139,7 @@ func (w *Worker) addLocked(fp kgo.FetchTopicPartition) {
 	switch err := fp.Err; {
 	case err == nil, errors.Is(err, context.Canceled):
 	case !rcconsumer.NeedsAction(err):
-		w.log.warn("the consumer continues after an error", "topic", fp.Topic, "partition", fp.Partition, "err", err)
+		w.log.pollErrors.warn("topic", fp.Topic, "partition", fp.Partition, "err", err)
 	case fp.Topic == "":
 		w.failLocked(fmt.Errorf("polling: %w", err))
 	default:

@@ -1,21 +1,14 @@
 package rcworker
 
-import (
-	"cmp"
-	"log/slog"
-	"slices"
-	"time"
-
-	"github.com/twmb/franz-go/pkg/kgo"
-
-	"example.com/readcommitted/rcconsumer"
-)
+import "time"
 
 // Stats is the result of [Worker.Stats]. Later versions may add fields.
 type Stats struct {
 	// Handled counts the records for which a handler has returned nil, and Accepted those for which
 	// OnFailure has. Failures counts the records of failed attempts.
 	Handled, Accepted, Failures int64
+	// DeadLettered counts the records that were written to [Config.DeadLetterTopic].
+	DeadLettered int64
 
 	Running    int   // handlers
 	Unfinished Limit // the amount that counts against [Config.MaxUnfinished]
@@ -33,7 +26,7 @@ type Pending struct {
 	Attempts  int           // including a running one
 }
 
-type counts struct{ handled, accepted, failures int64 }
+type counts struct{ handled, accepted, deadLettered, failures int64 }
 
 func (c *counts) add(o outcome, records int) {
 	switch n := int64(records); o {
@@ -42,7 +35,10 @@ func (c *counts) add(o outcome, records int) {
 	case accepted:
 		c.accepted += n
 		c.failures += n
-	case retried, failed:
+	case deadLettered:
+		c.deadLettered += n
+		c.failures += n
+	case retried, halved, failed:
 		c.failures += n
 	case cancelled:
 	}
@@ -53,48 +49,14 @@ func (w *Worker) Stats() Stats {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	s := Stats{
-		Handled: w.counts.handled, Accepted: w.counts.accepted, Failures: w.counts.failures,
+		Handled: w.counts.handled, Accepted: w.counts.accepted, Failures: w.counts.failures, DeadLettered: w.counts.deadLettered,
 		Running: w.tracker.Running(), Unfinished: Limit(w.tracker.Unfinished()),
 	}
 	now := w.now()
-	for _, a := range w.tracker.Oldest() {
-		s.Oldest = append(s.Oldest, Pending{Topic: a.Topic, Partition: a.Partition, Offset: a.Offset, Age: now - a.StartedAt, Attempts: a.Attempts})
+	oldest := w.tracker.Oldest()
+	sortOldestFirst(oldest)
+	for _, a := range oldest {
+		s.Oldest = append(s.Oldest, Pending{Topic: a.Topic, Partition: a.Partition, Offset: a.Offset, Age: now - a.Since, Attempts: a.Attempts})
 	}
-	slices.SortFunc(s.Oldest, func(a, b Pending) int {
-		return cmp.Or(cmp.Compare(b.Age, a.Age), cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
-	})
 	return s
-}
-
-// maxStuckLines limits the partitions of one report.
-const maxStuckLines = 10
-
-func (w *Worker) logStuck() {
-	stuck := slices.DeleteFunc(w.Stats().Oldest, func(p Pending) bool { return p.Age < w.cfg.StuckAfter })
-	for _, p := range stuck[:min(len(stuck), maxStuckLines)] {
-		w.log.warn("a record is stuck in its handler", "topic", p.Topic, "partition", p.Partition, "offset", p.Offset,
-			"age", p.Age.Round(time.Millisecond), "attempts", p.Attempts, "stuck_partitions", len(stuck))
-	}
-}
-
-// logger has at most one of its fields.
-type logger struct {
-	slog *slog.Logger
-	kgo  kgo.Logger
-}
-
-func loggerOf(opts *rcconsumer.Options) logger {
-	if l := optValue[*slog.Logger](opts, "WithSlog"); l != nil {
-		return logger{slog: l}
-	}
-	return logger{kgo: optValue[kgo.Logger](opts, "WithLogger")}
-}
-
-func (l logger) warn(msg string, keyvals ...any) {
-	switch {
-	case l.kgo == nil:
-		cmp.Or(l.slog, slog.Default()).Warn(msg, keyvals...)
-	case l.kgo.Level() >= kgo.LogLevelWarn:
-		l.kgo.Log(kgo.LogLevelWarn, msg, keyvals...)
-	}
 }

@@ -20,14 +20,16 @@ import (
 type Worker struct {
 	cfg      Config
 	consumer *rcconsumer.Consumer
-	log      logger
-	created  time.Time // the zero of the tracker's clock
+	log      *logger
+	// deadLetters is nil without Config.DeadLetterTopic.
+	deadLetters *deadLetterWriter
+	created     time.Time // the zero of the tracker's clock
 	// cancelGrace is how long a drain waits for handlers after it has ended their context.
 	cancelGrace time.Duration
 	ran         atomic.Bool
 
 	// Both have capacity 1.
-	progressed chan struct{} // a job has finished or room was freed
+	progressed chan struct{} // an attempt has ended
 	commitDue  chan struct{}
 
 	// mu guards the rest. It is held while the consumer marks, pauses or resumes, so that those calls
@@ -66,19 +68,19 @@ type partitionContext struct {
 // a context that can end. The application's OnPartitionsRevoked runs after the worker has finished and
 // committed those partitions.
 //
-// The worker logs warnings to the logger in opts, or else to slog.Default.
+// The worker and its consumer log warnings to the logger in opts, or else to slog.Default.
 func New(cfg Config, opts ...kgo.Opt) (*Worker, error) {
 	values, err := rcconsumer.ReadOpts(opts...)
 	if err != nil {
 		return nil, err
 	}
 	drainLimit := drainLimitOf(values)
-	if err := errors.Join(cfg.validate(drainLimit), checkOptions(values)); err != nil {
+	if err := errors.Join(cfg.validate(drainLimit), checkOptions(values), checkDeadLetterOptions(cfg.DeadLetterTopic, values)); err != nil {
 		return nil, fmt.Errorf("rcworker: %w", err)
 	}
 	cfg.setDefaults(drainLimit)
 	w := &Worker{
-		cfg: cfg, log: loggerOf(values), created: time.Now(), cancelGrace: min(time.Second, (drainLimit-cfg.DrainTimeout)/2),
+		cfg: cfg, log: newLogger(values), created: time.Now(), cancelGrace: min(time.Second, (drainLimit-cfg.DrainTimeout)/2),
 		progressed: make(chan struct{}, 1), commitDue: make(chan struct{}, 1),
 		tracker: tracker.New(cfg.trackerConfig()), contexts: make(map[*tracker.Partition]partitionContext),
 	}
@@ -88,8 +90,9 @@ func New(cfg Config, opts ...kgo.Opt) (*Worker, error) {
 
 	// A group callback may run before New returns. It needs the consumer only once it has the lock.
 	defaults := []kgo.Opt{rcconsumer.CommitStartOffset(true)}
+	own := slices.Concat(w.groupOptions(values), w.log.consumerOptions(), deadLetterOptions(cfg.DeadLetterTopic, values))
 	w.mu.Lock()
-	w.consumer, err = rcconsumer.New(slices.Concat(defaults, opts, w.groupOptions(values))...)
+	w.consumer, err = rcconsumer.New(slices.Concat(defaults, opts, own)...)
 	w.mu.Unlock()
 	if err != nil {
 		return nil, err
@@ -98,10 +101,13 @@ func New(cfg Config, opts ...kgo.Opt) (*Worker, error) {
 		w.consumer.Close()
 		return nil, errors.New("rcworker: conflicting options: kgo.WithContext: its end would prevent the final commit; pass the context to Run")
 	}
+	if cfg.DeadLetterTopic != "" {
+		w.deadLetters = newDeadLetterWriter(cfg.DeadLetterTopic, w.consumer, w.log)
+	}
 	return w, nil
 }
 
-// Consumer returns the worker's consumer, for Healthz, metrics, producing and pausing topics. Do not use
+// Consumer returns the worker's consumer, for metrics, producing and pausing topics. Do not use
 // it to poll, seek, commit or pause single partitions. In a handler, use ProduceSync: a commit does not
 // wait for buffered records.
 func (w *Worker) Consumer() *rcconsumer.Consumer { return w.consumer }
@@ -116,6 +122,7 @@ const requestTimeout = 8 * time.Second
 // It returns nil if ctx has stopped it and no record will be repeated. Otherwise its error may wrap:
 //
 //   - a [*HandlerError];
+//   - the reason why [Config.DeadLetterTopic] cannot be used;
 //   - a poll error for which [rcconsumer.NeedsAction] is true;
 //   - [ErrDrainTimeout], in which case a handler that ignores its context may still be running;
 //   - [ErrPartitionLost], or the failure of the last commit or a timeout after it.
@@ -137,6 +144,11 @@ func (w *Worker) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	running.Go(func() { w.keepHouse(background) })
 	running.Go(func() { w.commitEarly(background) })
+	running.Go(func() { w.report(background) })
+	if w.deadLetters != nil {
+		running.Go(func() { w.deadLetters.run(background) })
+		running.Go(func() { w.fail(w.deadLetters.checkTopic(background)) })
+	}
 
 	w.poll(ctx)
 
@@ -154,6 +166,7 @@ func (w *Worker) Run(ctx context.Context) error {
 
 	shutdownErr := w.shutdown(final)
 	running.Wait()
+	w.log.flush()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if drainErr == nil && !w.awaitLocked(w.cfg.DrainTimeout-time.Since(stoppedAt), func() bool { return w.tracker.Running() == 0 }) {
@@ -173,10 +186,19 @@ func (w *Worker) shutdown(ctx context.Context) error {
 	return err
 }
 
+// fail stops Run, unless err is nil.
+func (w *Worker) fail(err error) {
+	if err != nil {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.failLocked(err)
+	}
+}
+
 // failLocked stops Run. Only the first error is returned, so it logs the others.
 func (w *Worker) failLocked(err error) {
 	if w.failure != nil {
-		w.log.warn("another failure during the stop", "err", err)
+		w.log.laterFailures.warn("err", err)
 		return
 	}
 	w.failure = err

@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -57,6 +58,53 @@ func TestOrder(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestKeyReplacesTheRecordsKey(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.Produce(t, topic, 0, kafkatest.Values("a9", "a1", "b2", "", "c3"))
+		var j journal
+		failures := make(chan *rcworker.HandlerError, 9)
+		f.start(rcworker.Config{
+			Concurrency: 4, Retries: 9,
+			Key: func(r *kgo.Record) []byte { return []byte{r.Value[0]} },
+			Handle: j.after(func(ctx context.Context, r *kgo.Record) error {
+				return work(ctx, time.Duration(r.Value[1]-'0')*time.Millisecond)
+			}),
+			OnFailure: func(_ context.Context, e *rcworker.HandlerError) error {
+				failures <- e
+				return nil
+			},
+		})
+		f.awaitCommit(0, 5)
+		require.Equal(t, []int64{2, 4, 0, 1}, j.of(0))
+		require.ErrorContains(t, <-failures, "offset 3, attempt 1: in Config.Key: panic: ")
+	})
+}
+
+func TestDefaultBackoffHasJitter(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.produce(0, "abcdef")
+		var mu sync.Mutex
+		failedAt, delays := map[int64]time.Time{}, map[time.Duration]bool{}
+		f.start(rcworker.Config{Concurrency: 8, Retries: 1, Handle: func(_ context.Context, r *kgo.Record) error {
+			mu.Lock()
+			defer mu.Unlock()
+			if at, ok := failedAt[r.Offset]; ok {
+				delays[time.Since(at)] = true
+				return nil
+			}
+			failedAt[r.Offset] = time.Now()
+			return errHandler
+		}})
+		f.awaitCommit(0, 6)
+		mu.Lock()
+		defer mu.Unlock()
+		require.Greater(t, len(delays), 3)
+		for d := range delays {
+			require.True(t, d >= 100*time.Millisecond && d < 125*time.Millisecond, d)
+		}
+	})
 }
 
 func TestBatchesAreConsecutiveAndOrdered(t *testing.T) {
@@ -119,8 +167,7 @@ func TestDrainTimeoutCancelsHandlersAndCommitsWhatIsSafe(t *testing.T) {
 			withFixture(t, 1, func(t *testing.T, f *fixture) {
 				f.produce(0, "asb")
 				var j journal
-				accept := func(context.Context, *rcworker.HandlerError) error { return nil }
-				m := f.start(rcworker.Config{Concurrency: 4, Handle: j.after(handle), OnFailure: accept})
+				m := f.start(rcworker.Config{Concurrency: 4, Handle: j.after(handle), OnFailure: acceptAll})
 				f.await("the fast records", func() bool { return len(j.of(0)) == 2 })
 				began := time.Now()
 				err := m.stop()
@@ -427,6 +474,13 @@ func TestNewNamesWhatItRejects(t *testing.T) {
 		"Concurrency":          {rcworker.Config{Handle: handle, Concurrency: -1}, []kgo.Opt{member}},
 		"Order":                {rcworker.Config{Handle: handle, Order: 9}, []kgo.Opt{member}},
 		"Retries":              {rcworker.Config{Handle: handle, Retries: -1}, []kgo.Opt{member}},
+		"Key function":         {rcworker.Config{HandleBatch: batch, Key: func(*kgo.Record) []byte { return nil }}, []kgo.Opt{member}},
+		"or OnFailure":         {rcworker.Config{Handle: handle, DeadLetterTopic: deadTopic, OnFailure: acceptAll}, []kgo.Opt{member}},
+		`Topic "orders"`:       {rcworker.Config{Handle: handle, DeadLetterTopic: topic}, []kgo.Opt{member}},
+		`Topic "orders.dead"`:  {rcworker.Config{Handle: handle, DeadLetterTopic: deadTopic}, []kgo.Opt{member, kgo.ConsumeRegex()}},
+		"NoAck":                {rcworker.Config{Handle: handle, DeadLetterTopic: deadTopic}, []kgo.Opt{member, kgo.RequiredAcks(kgo.NoAck()), kgo.DisableIdempotentWrite()}},
+		"ManualFlushing":       {rcworker.Config{Handle: handle, DeadLetterTopic: deadTopic}, []kgo.Opt{member, kgo.ManualFlushing()}},
+		"TopicAlways":          {rcworker.Config{Handle: handle, DeadLetterTopic: deadTopic}, []kgo.Opt{member, kgo.DefaultProduceTopic("x"), kgo.DefaultProduceTopicAlways()}},
 		"StuckAfter":           {rcworker.Config{Handle: handle, StuckAfter: -1}, []kgo.Opt{member}},
 		"MaxUnfinished":        {rcworker.Config{Handle: handle, MaxUnfinished: rcworker.Limit{Bytes: -1}}, []kgo.Opt{member}},
 	} {

@@ -1,6 +1,11 @@
 package tracker
 
-import "time"
+import (
+	"hash/maphash"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
 
 // This file orders the jobs of a key.
 //
@@ -13,11 +18,57 @@ type keyQueue struct {
 	jobs int
 }
 
+// OrderKey stands for the key that orders a record.
+type OrderKey struct {
+	hash uint64
+	Err  error // becomes Job.KeyErr
+}
+
+// OrderKeyOf is safe for concurrent use.
+func (t *Tracker) OrderKeyOf(key []byte) OrderKey { return OrderKey{hash: maphash.Bytes(t.seed, key)} }
+
+// orderKey returns the key of r, which is the ith record of an Add.
+func (t *Tracker) orderKey(r *kgo.Record, keys []OrderKey, i int) OrderKey {
+	switch {
+	case t.cfg.Order != ByKey:
+		return OrderKey{}
+	case keys != nil:
+		return keys[i]
+	default:
+		return t.OrderKeyOf(r.Key)
+	}
+}
+
+// jobTimeEstimate is the time that a job is expected to take.
+type jobTimeEstimate struct {
+	mean    time.Duration // the moving average of first attempts that have succeeded
+	samples time.Duration // their number, up to jobTimeSamples
+	// guess is a cautious estimate that fades with each sample, because the quickest jobs finish first.
+	guess time.Duration
+}
+
 const (
-	// initialKeyQueue is the most jobs in a queue before any has finished.
-	initialKeyQueue = 16
-	jobTimeSamples  = 16
+	jobTimeSamples = 16
+	// Before the first sample, a queue holds cautiousKeyQueue jobs, or stuckKeyQueue once a key is stuck.
+	cautiousKeyQueue = 3
+	stuckKeyQueue    = 16
 )
+
+func newJobTimeEstimate(maxKeyQueue time.Duration) jobTimeEstimate {
+	return jobTimeEstimate{mean: maxKeyQueue/stuckKeyQueue + 1, guess: maxKeyQueue/cautiousKeyQueue + 1}
+}
+
+func (e *jobTimeEstimate) get() time.Duration { return max(e.mean, e.guess) }
+
+func (e *jobTimeEstimate) add(sample time.Duration) {
+	if e.samples < jobTimeSamples {
+		e.samples++
+		e.mean += (sample - e.mean) / e.samples
+	} else {
+		e.mean += (sample - e.mean) / jobTimeSamples
+	}
+	e.guess -= e.guess / 8
+}
 
 // enqueue adds a waiting job to the queue of its key, unless that is full.
 func (t *Tracker) enqueue(j *Job) bool {
@@ -30,7 +81,7 @@ func (t *Tracker) enqueue(j *Job) bool {
 	case q.jobs == 0:
 		queues[j.key] = keyQueue{last: j, jobs: 1}
 		t.makeReady(j)
-	case time.Duration(q.jobs)*t.jobTime < t.cfg.MaxKeyQueue:
+	case time.Duration(q.jobs)*t.jobTime.get() < t.cfg.MaxKeyQueue:
 		q.last.successor = j
 		queues[j.key] = keyQueue{last: j, jobs: q.jobs + 1}
 	default:
@@ -41,17 +92,53 @@ func (t *Tracker) enqueue(j *Job) bool {
 
 // releaseKey takes j, which has ended, from its queue in p.
 func (t *Tracker) releaseKey(p *Partition, j *Job) {
-	if j.successor == nil {
+	switch {
+	case j.successor == nil:
 		delete(p.queues, j.key)
-	} else {
+	case t.cfg.Order == Unordered: // it has no queues, and only parts of a batch have a predecessor
+		t.makeReady(j.successor)
+	default:
 		q := p.queues[j.key]
 		q.jobs--
 		p.queues[j.key] = q
 		t.makeReady(j.successor)
 	}
+	t.enqueueWaiting(p)
+}
+
+func (t *Tracker) enqueueWaiting(p *Partition) {
 	for p.unqueued != nil && t.enqueue(p.unqueued) {
 		p.unqueued = p.unqueued.next
 	}
+}
+
+// enqueueAfter puts part right after j, which was running. It waits for j in any order.
+func (t *Tracker) enqueueAfter(j, part *Job) {
+	p := j.Partition
+	part.successor = j.successor
+	j.successor = part
+	p.waiting += part.size.Records
+	if t.cfg.Order == Unordered {
+		return
+	}
+	q := p.queues[j.key]
+	q.jobs++
+	if q.last == j {
+		q.last = part
+	}
+	p.queues[j.key] = q
+}
+
+// tickKeyQueues applies the current estimate to a full queue. A key that fails, or that outlasts any
+// drain, ends the caution: it would hold up the other keys, and yield no sample.
+func (t *Tracker) tickKeyQueues(p *Partition, now time.Duration) {
+	if p.unqueued == nil {
+		return
+	}
+	if j := p.first; j.hasFailed() || j.state == running && now-j.attemptAt > 2*t.cfg.MaxKeyQueue {
+		t.jobTime.guess = 0
+	}
+	t.enqueueWaiting(p)
 }
 
 func (t *Tracker) makeReady(j *Job) {

@@ -43,6 +43,7 @@ type attempt struct {
 	job     *Job
 	of      *assignment
 	entries []*entry
+	retryAt time.Duration
 }
 
 // model drives a tracker as the worker does, and checks each result.
@@ -53,17 +54,20 @@ type model struct {
 	keys              int
 	current           []*assignment // by partition
 	running, sleeping []attempt
+	now               time.Duration
+	failures          int // the percentage of results that are failures
 }
 
 func newModel(t *testing.T, r *rand.Rand) *model {
 	cfg := Config{Order: oneOf(r, ByKey, ByKey, ByPartition, Unordered), Concurrency: oneOf(r, 1, 3, 16), BatchSize: 1}
 	cfg.MaxKeyQueue = oneOf(r, time.Millisecond, 2*time.Second, time.Hour)
 	if cfg.Order != ByKey {
-		cfg.BatchSize = oneOf(r, 1, 4)
+		cfg.BatchSize = oneOf(r, 1, 4, 7)
+		cfg.Splits = true
 	}
 	cfg.MaxUnfinished = Amount{oneOf[int64](r, 1, 40, 1000), oneOf[int64](r, 300, 1<<20)}
 	cfg.MaxUncommitted = Amount{oneOf[int64](r, 1, 90, 4000), oneOf[int64](r, 2000, 1<<20)}
-	m := &model{t: t, r: r, Tracker: New(cfg), keys: oneOf(r, 1, 3, 100)}
+	m := &model{t: t, r: r, Tracker: New(cfg), keys: oneOf(r, 1, 3, 100), failures: oneOf(r, 0, 10, 50, 90, 100)}
 	for id := range int32(oneOf(r, 1, 4)) {
 		m.current = append(m.current, &assignment{Partition: m.Assign(Key{"t", id})})
 	}
@@ -85,7 +89,7 @@ func (m *model) poll() {
 		})
 		a.entries = append(a.entries, e)
 	}
-	m.Add(a.Partition, records)
+	m.Add(a.Partition, records, nil)
 	a.paused = m.Pause(a.Partition)
 }
 
@@ -97,14 +101,18 @@ func (m *model) start() bool {
 	if len(m.running) == m.cfg.Concurrency {
 		return false
 	}
-	j := m.Start(0)
+	runnable := m.Runnable()
+	j := m.Start(m.now)
 	if j == nil {
+		require.False(m.t, m.Runnable(), "an idle handler would spin")
 		return false
 	}
+	require.True(m.t, runnable, "no handler would have been woken")
 	a := m.current[j.Partition.Key().Partition]
 	require.Same(m.t, a.Partition, j.Partition, "a job of a removed partition has started")
 	require.LessOrEqual(m.t, len(j.Records), m.cfg.BatchSize)
 	first := int(j.Records[0].LeaderEpoch)
+	require.Equal(m.t, j.Records[0].Offset, j.Offset)
 	at := attempt{job: j, of: a, entries: a.entries[first : first+len(j.Records)]}
 	for i, e := range at.entries {
 		require.EqualValues(m.t, first+i, j.Records[i].LeaderEpoch, "a batch is not consecutive")
@@ -132,21 +140,47 @@ func (m *model) takeRandom(from *[]attempt) (attempt, bool) {
 	return at, true
 }
 
-func (m *model) finish() {
+func (m *model) finishAs(result Result) {
 	if at, ok := m.takeRandom(&m.running); ok {
 		for _, e := range at.entries {
 			e.finished = true
 		}
-		m.Finish(at.job, oneOf(m.r, 0, time.Second))
+		m.Finish(at.job, result, m.now)
 		at.of.paused = at.of.paused && !m.Resume(at.of.Partition)
 	}
 }
 
+func (m *model) finish() { m.finishAs(Succeeded) }
+
+func (m *model) giveUp() { m.finishAs(oneOf(m.r, Failed, Rejected)) }
+
 func (m *model) backOff() {
-	if at, ok := m.takeRandom(&m.running); ok {
-		m.BackOff(at.job)
-		m.sleeping = append(m.sleeping, at)
+	at, ok := m.takeRandom(&m.running)
+	if !ok {
+		return
 	}
+	delay := oneOf(m.r, 0, time.Second, time.Second, time.Hour)
+	if len(at.entries) > 1 && m.r.IntN(2) == 0 {
+		m.Split(at.job, oneOf(m.r, Failed, Rejected), m.now, delay)
+	} else {
+		m.BackOff(at.job, m.now, delay)
+	}
+	at.retryAt = m.now + delay
+	m.sleeping = append(m.sleeping, at)
+}
+
+// end ends an attempt as the model's handler does.
+func (m *model) end() {
+	if m.r.IntN(100) < m.failures {
+		oneOf(m.r, m.backOff, m.backOff, m.backOff, m.giveUp)()
+	} else {
+		m.finish()
+	}
+}
+
+func (m *model) tick() {
+	m.now += TickInterval
+	m.Tick(m.now)
 }
 
 func (m *model) retry() {
@@ -183,18 +217,30 @@ func (m *model) commit() {
 // handOver stops a partition, and assigns it again once it is drained.
 func (m *model) handOver() {
 	a := oneOf(m.r, m.current...)
-	m.Stop(a.Partition)
+	deadline := m.now + oneOf(m.r, time.Minute, 1000*time.Hour)
+	m.Stop(a.Partition, deadline)
 	if m.r.IntN(10) == 0 {
 		m.Abort(a.Partition)
 		a.mayRepeat = true
 	}
+	isLate := func(at attempt) bool { return at.of == a && at.retryAt >= deadline }
+	late := slices.ContainsFunc(m.sleeping, isLate)
 	for steps := 0; !a.Drained(); steps++ {
 		require.Less(m.t, steps, 1_000_000, "the drain does not end")
-		oneOf(m.r, m.poll, m.startAll, m.finish, m.finish, m.retry, m.retry, m.backOff)()
+		oneOf(m.r, m.poll, m.startAll, m.finish, m.finish, m.retry, m.retry, m.backOff)() // no tick: the brake must be off
+		for _, at := range m.sleeping {
+			if isLate(at) {
+				late = true
+				require.Less(m.t, a.limit, at.job.seq, "the drain waits for a retry after its deadline")
+			}
+		}
 	}
 	m.mark()
 	if !a.mayRepeat {
-		require.False(m.t, slices.ContainsFunc(a.entries[a.marked:], func(e *entry) bool { return e.finished }), "a handover repeats a record")
+		repeats := slices.ContainsFunc(a.entries[a.marked:], func(e *entry) bool { return e.finished })
+		_, reported := a.AbandonedRetry()
+		require.False(m.t, repeats && !late, "a handover repeats a record")
+		require.Equal(m.t, repeats, reported)
 	}
 	m.reassign(a)
 }
@@ -233,6 +279,32 @@ func (m *model) checkAmounts() {
 	}
 }
 
+// checkBrakes compares the counters of the brakes and suspects with the jobs.
+func (m *model) checkBrakes() {
+	var failing, suspects int
+	for _, a := range m.current {
+		passes := map[pass]int{}
+		for j := a.first; j != nil; j = j.next {
+			passes[j.pass]++
+		}
+		b := &a.brake
+		if !a.Stopped() {
+			require.Equal(m.t, [2]int{passes[seat], passes[probe]}, [2]int{b.seated, b.probing})
+		}
+		require.LessOrEqual(m.t, b.seated, m.seats())
+		if len(b.fresh)+len(b.retries) > 0 {
+			require.True(m.t, b.on && b.seated == m.seats() && b.probes == 0 && !a.Stopped(), "a job is held without a reason")
+		}
+		require.False(m.t, a.suspects > 0 && (!a.failing || a.Stopped()))
+		suspects += a.suspects
+		if a.failing {
+			failing++
+		}
+	}
+	require.Equal(m.t, failing, m.failing)
+	require.Len(m.t, m.suspects.jobs, suspects)
+}
+
 // settle requires that all records finish once nothing fails any more, and that polls then go on.
 func (m *model) settle() {
 	for _, a := range m.current {
@@ -249,9 +321,11 @@ func (m *model) settle() {
 		require.Equal(m.t, len(a.entries), a.marked)
 		require.False(m.t, a.paused)
 		require.Empty(m.t, a.queues)
+		require.Zero(m.t, a.waiting)
 	}
 	require.Zero(m.t, m.Uncommitted())
 	require.Zero(m.t, m.unstarted)
+	require.Zero(m.t, m.suspects.running)
 	require.Empty(m.t, m.orphans)
 	require.Empty(m.t, m.Oldest())
 	require.True(m.t, m.PollIsUrgent() && m.PollSize() > 0)
@@ -260,10 +334,10 @@ func (m *model) settle() {
 func TestTrackerMatchesItsModel(t *testing.T) {
 	for _, seed := range testseed.Series(t, 300) {
 		m := newModel(t, rand.New(rand.NewPCG(seed, 0)))
-		often := []func(){m.poll, func() { m.start() }, m.startAll, m.finish, m.finish, m.finish}
-		sometimes := []func(){m.backOff, m.retry, m.mark, m.commit}
+		often := []func(){m.poll, func() { m.start() }, m.startAll, m.end, m.end, m.end}
+		sometimes := []func(){m.retry, m.retry, m.tick, m.mark, m.commit}
 		rarely := []func(){m.handOver, m.handOver, m.lose, m.fail}
-		for range 300 {
+		for range 500 {
 			switch n := m.r.IntN(100); {
 			case n < 3:
 				oneOf(m.r, rarely...)()
@@ -273,6 +347,7 @@ func TestTrackerMatchesItsModel(t *testing.T) {
 				oneOf(m.r, often...)()
 			}
 			m.checkAmounts()
+			m.checkBrakes()
 		}
 		m.settle()
 	}
@@ -298,11 +373,11 @@ func TestSlowPartitionsLeaveRoomForAnother(t *testing.T) {
 					records[i] = &kgo.Record{Offset: int64(polled), Key: []byte{byte(polled), byte(polled >> 8)}}
 					polled++
 				}
-				tr.Add(p, records)
+				tr.Add(p, records, nil)
 				paused = tr.Pause(p)
 				for j := tr.Start(0); j != nil; j = tr.Start(0) {
 					if j.Offset > 0 || id == partitions-1 {
-						tr.Finish(j, 0)
+						tr.Finish(j, Succeeded, 0)
 					}
 				}
 				if tr.CommitDue() {

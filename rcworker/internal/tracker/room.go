@@ -36,7 +36,7 @@ func sizeOf(r *kgo.Record) Amount {
 const (
 	// minLookahead keeps polls from becoming so small that they limit a fast handler.
 	minLookahead = 64
-	// maxShare bounds the records that wait for their keys in one partition.
+	// maxShare bounds the records that wait for their keys, or for the brake, in one partition.
 	maxShare = 256
 )
 
@@ -104,7 +104,11 @@ func (t *Tracker) exceedsRoom(p *Partition, scale int64) bool {
 	exceeds := func(own, total, limit Amount) bool {
 		return total.exceeds(limit.div(2*scale)) && own.exceeds(t.reserved(limit).div(2*scale))
 	}
-	return p.waiting > t.share()/scale ||
+	blocked := p.waiting
+	if p.brake.on {
+		blocked = p.unstarted
+	}
+	return blocked > t.share()/scale ||
 		exceeds(p.unfinished, t.unfinished, t.cfg.MaxUnfinished) || exceeds(p.held, t.Uncommitted(), t.cfg.MaxUncommitted)
 }
 

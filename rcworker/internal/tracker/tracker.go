@@ -2,7 +2,8 @@
 // a partition may be committed, and how much to poll. It does no I/O, reads no clock and takes no lock.
 //
 // The caller adds polled records with [Tracker.Add], and takes jobs with [Tracker.Start]. It ends each
-// attempt with [Tracker.Finish], [Tracker.BackOff] or [Tracker.Fail].
+// attempt with [Tracker.Finish], [Tracker.BackOff], [Tracker.Split] or [Tracker.Fail], and calls
+// [Tracker.Tick] at every [TickInterval]. All times are on one monotonic clock.
 //
 // Only the order of polls counts. Offsets have gaps, and go back after a truncation.
 package tracker
@@ -34,6 +35,8 @@ type Config struct {
 	MaxUnfinished, MaxUncommitted Amount
 	// MaxKeyQueue is how long the jobs of one key may be expected to take. A handover must wait for them.
 	MaxKeyQueue time.Duration
+	// Splits allows Split.
+	Splits bool
 }
 
 // Key identifies a partition.
@@ -51,23 +54,28 @@ type Tracker struct {
 	// partition is assigned again.
 	orphans map[Key][]*Job
 
-	seq   uint64 // of the latest job
-	ready readyQueue
-	free  *Job // finished jobs for reuse, linked by next
+	seq      uint64 // of the latest job
+	ready    readyQueue
+	suspects suspectQueue
+	free     *Job // finished jobs for reuse, linked by next
 
 	running int // jobs, including orphans
-	// These three are sums over parts.
+	// These four are sums over parts.
+	failing          int   // partitions
 	unstarted        int64 // records before their first attempt
 	unfinished, held Amount
 	// acknowledged is the finished records that a mark covers, until Committed.
 	acknowledged Amount
 	// recordBytes is the mean size in the latest Add, or 0 before the first.
 	recordBytes int64
-	// jobTime is the moving average of first attempts that have succeeded.
-	jobTime time.Duration
+	jobTime     jobTimeEstimate
+	copies      copySchedule
 
 	marked []*Partition        // those whose mark TakeMarks has yet to return
 	paused map[*Partition]bool // has no false entry
+	// brakesSinceSuccess counts, by topic, the brakes that failures have turned on since any job of the
+	// topic succeeded or any partition of it was removed. It has no zero entry.
+	brakesSinceSuccess map[string]int
 }
 
 // Partition is one assignment of a partition.
@@ -79,8 +87,15 @@ type Partition struct {
 	unqueued *Job
 	queues   map[uint64]keyQueue // by key; none is empty
 	// No job above limit starts. It only falls, and is noLimit until the partition is stopped.
-	limit   uint64
-	removed bool
+	limit uint64
+	// deadline is the end of the drain. It only falls, and is never until Stop.
+	deadline time.Duration
+	removed  bool
+
+	failing bool // the latest result, apart from Rejected ones, is Failed
+	brake   brake
+	// suspects counts its jobs in Tracker.suspects. It is 0 unless the partition is failing and not stopped.
+	suspects int
 
 	running    int   // jobs
 	unstarted  int64 // records before their first attempt
@@ -93,67 +108,20 @@ type Partition struct {
 	hasMark bool // the partition is in Tracker.marked
 }
 
-const noLimit = math.MaxUint64
+const (
+	noLimit = math.MaxUint64
+	never   = time.Duration(math.MaxInt64)
+)
 
 // Key returns the partition's name.
 func (p *Partition) Key() Key { return p.key }
 
-// Stopped reports whether Stop, Abort, Fail or Remove has limited the partition's jobs.
-func (p *Partition) Stopped() bool { return p.limit != noLimit }
-
-// Drained reports whether no job of a stopped partition is running or will start.
-func (p *Partition) Drained() bool {
-	return p.removed || p.running == 0 && (p.first == nil || p.first.seq > p.limit)
-}
-
-// mark is the part of a record that a commit needs. The consumer recognizes the record's log by the
-// address of topic, so that must be the record's own string.
-type mark struct {
-	topic  string
-	offset int64
-	epoch  int32
-}
-
-type jobState uint8
-
-const (
-	waiting jobState = iota // for an earlier job of its key, or to be queued
-	ready                   // in Tracker.ready, unless the partition's limit excludes it
-	running
-	backingOff
-	failed
-)
-
-// Job is a record, or a batch of consecutive ones. It is invalid after Finish.
-type Job struct {
-	// The caller may read these while the job is running:
-	Records   []*kgo.Record
-	Partition *Partition
-	Offset    int64         // of the first record, which a handler may change
-	Attempts  int           // including the current one
-	StartedAt time.Duration // of the first attempt, on the caller's clock
-
-	seq   uint64 // its place in the order of polls, from 1
-	state jobState
-	key   uint64 // a hash; keys that collide merely share an order
-	size  Amount
-
-	prev, next *Job // among the partition's unfinished jobs
-	successor  *Job // the next job of its key
-	nextReady  *Job
-
-	// The finished records between this job and next need only these two:
-	mark          mark // the last of them, or else the job's own last record
-	finishedAfter Amount
-
-	single [1]*kgo.Record // backs Records
-}
-
 // New returns a tracker without partitions.
 func New(cfg Config) *Tracker {
 	return &Tracker{
-		cfg: cfg, seed: maphash.MakeSeed(), jobTime: cfg.MaxKeyQueue / initialKeyQueue,
+		cfg: cfg, seed: maphash.MakeSeed(), jobTime: newJobTimeEstimate(cfg.MaxKeyQueue),
 		parts: make(map[Key]*Partition), orphans: make(map[Key][]*Job), paused: make(map[*Partition]bool),
+		brakesSinceSuccess: make(map[string]int),
 	}
 }
 
@@ -162,7 +130,7 @@ func (t *Tracker) Assign(k Key) *Partition {
 	if p := t.parts[k]; p != nil {
 		return p
 	}
-	p := &Partition{key: k, queues: make(map[uint64]keyQueue), limit: noLimit}
+	p := &Partition{key: k, queues: make(map[uint64]keyQueue), limit: noLimit, deadline: never}
 	for _, j := range t.orphans[k] {
 		p.queues[j.key] = keyQueue{last: j, jobs: 1}
 	}
@@ -176,19 +144,23 @@ func (t *Tracker) Partition(k Key) *Partition { return t.parts[k] }
 // Partitions returns the assigned partitions.
 func (t *Tracker) Partitions() []*Partition { return slices.Collect(maps.Values(t.parts)) }
 
-// Add appends polled records to an assigned partition.
-func (t *Tracker) Add(p *Partition, records []*kgo.Record) {
+// Add appends polled records to an assigned partition. keys is nil, or replaces the key of each record.
+func (t *Tracker) Add(p *Partition, records []*kgo.Record, keys []OrderKey) {
 	var added Amount
-	for _, r := range records {
+	for i, r := range records {
 		size := sizeOf(r)
 		added.add(size)
 		j := p.last
 		if j == nil || !t.extends(j, r) {
-			j = t.appendJob(p, r)
+			j = t.appendJob(p, r, t.orderKey(r, keys, i))
 		}
 		j.Records = append(j.Records, r)
+		j.copied = false
 		j.size.add(size)
 		j.mark = mark{r.Topic, r.Offset, r.LeaderEpoch}
+		if t.cfg.Splits {
+			j.marks = append(j.marks, j.mark)
+		}
 		if j.state == waiting {
 			p.waiting++
 		}
@@ -202,6 +174,7 @@ func (t *Tracker) Add(p *Partition, records []*kgo.Record) {
 	if added.Records > 0 {
 		t.recordBytes = added.Bytes/added.Records + 1
 	}
+	t.copyOvertaken(added)
 }
 
 // extends reports whether r can join the batch j, which is its partition's last job.
@@ -210,14 +183,14 @@ func (t *Tracker) extends(j *Job, r *kgo.Record) bool {
 }
 
 // appendJob adds an empty job that is to begin with r.
-func (t *Tracker) appendJob(p *Partition, r *kgo.Record) *Job {
+func (t *Tracker) appendJob(p *Partition, r *kgo.Record, key OrderKey) *Job {
 	j := t.free
 	if j == nil {
 		j = new(Job)
 	}
 	t.free = j.next
-	t.seq++
-	*j = Job{Partition: p, Offset: r.Offset, seq: t.seq, prev: p.last}
+	t.seq += uint64(t.cfg.BatchSize)
+	*j = Job{Partition: p, Offset: r.Offset, KeyErr: key.Err, seq: t.seq, key: key.hash, polledBefore: t.copies.polled, prev: p.last}
 	if t.cfg.BatchSize == 1 { // a batch handler may keep its slice
 		j.Records = j.single[:0]
 	}
@@ -228,9 +201,6 @@ func (t *Tracker) appendJob(p *Partition, r *kgo.Record) *Job {
 	}
 	p.last = j
 
-	if t.cfg.Order == ByKey {
-		j.key = maphash.Bytes(t.seed, r.Key)
-	}
 	if p.unqueued == nil && !t.enqueue(j) {
 		p.unqueued = j
 	}
@@ -238,39 +208,74 @@ func (t *Tracker) appendJob(p *Partition, r *kgo.Record) *Job {
 }
 
 // Runnable reports whether Start may return a job.
-func (t *Tracker) Runnable() bool { return t.ready.len() > 0 }
+func (t *Tracker) Runnable() bool { return t.ready.len() > 0 || t.suspectMayStart() }
 
-// Start returns the oldest job that may run, or nil. now is on any monotonic clock.
+// Start returns the next job to run, or nil. That is the oldest, unless its partition is failing.
 func (t *Tracker) Start(now time.Duration) *Job {
-	j := t.ready.pop()
-	for j != nil && j.seq > j.Partition.limit {
-		j = t.ready.pop()
-	}
+	j := t.next(now)
 	if j == nil {
 		return nil
 	}
 	p := j.Partition
 	j.state = running
+	j.attemptAt = now
 	p.running++
 	t.running++
 	j.Attempts++
 	if j.Attempts == 1 {
-		j.StartedAt = now
+		j.startedAt = now
 		p.unstarted -= j.size.Records
 		t.unstarted -= j.size.Records
 	}
 	return j
 }
 
-// Finish records that a running job has succeeded.
-func (t *Tracker) Finish(j *Job, now time.Duration) {
+// next takes a job that may run from the queues, and sets aside those before it that may not.
+func (t *Tracker) next(now time.Duration) *Job {
+	for {
+		if t.suspectMayStart() && (t.ready.len() == 0 || now >= t.suspects.yieldUntil) {
+			return t.takeSuspect()
+		}
+		j := t.ready.pop()
+		if j == nil {
+			return nil
+		}
+		j.suspect = false
+		switch {
+		case j.seq > j.Partition.limit:
+		case j.Partition.Stopped():
+			return j
+		case t.mustHold(j, now):
+			t.hold(j)
+		case isSuspect(j):
+			t.addSuspect(j)
+		default:
+			return j
+		}
+	}
+}
+
+// Result is the handler's result, as evidence of its partition's health.
+type Result uint8
+
+// The results.
+const (
+	Succeeded Result = iota
+	Failed           // the cause may be an outage
+	Rejected         // the cause is the record
+)
+
+// Finish records that a running job needs no further attempt.
+func (t *Tracker) Finish(j *Job, result Result, now time.Duration) {
 	if !t.endAttempt(j) {
 		return
 	}
-	if j.Attempts == 1 {
-		t.jobTime += (min(now-j.StartedAt, t.cfg.MaxKeyQueue) - t.jobTime) / jobTimeSamples
+	if result == Succeeded && j.Attempts == 1 {
+		t.jobTime.add(min(now-j.startedAt, t.cfg.MaxKeyQueue))
 	}
 	p := j.Partition
+	t.recordResult(j, result, now)
+	t.vacate(j)
 	t.releaseKey(p, j)
 	p.unfinished.sub(j.size)
 	t.unfinished.sub(j.size)
@@ -306,14 +311,21 @@ func (t *Tracker) acknowledge(p *Partition, m mark, records Amount) {
 	}
 }
 
-// BackOff records that a running job has failed, and will run again after Retry. Its key waits meanwhile.
-func (t *Tracker) BackOff(j *Job) {
-	if !t.endAttempt(j) {
-		return
+// BackOff records that a running job has failed, and will run again after Retry, which the caller
+// calls after delay. Its key waits meanwhile.
+func (t *Tracker) BackOff(j *Job, now, delay time.Duration) {
+	if t.endAttempt(j) {
+		t.recordResult(j, Failed, now)
+		t.awaitRetry(j, now, delay)
 	}
+}
+
+func (t *Tracker) awaitRetry(j *Job, now, delay time.Duration) {
 	j.state = backingOff
-	if j.Partition.Stopped() {
-		t.Stop(j.Partition)
+	j.retryAt = now + min(delay, never-now)
+	t.offerSeat(j)
+	if p := j.Partition; p.Stopped() {
+		t.Stop(p, p.deadline)
 	}
 }
 
@@ -332,12 +344,31 @@ func (t *Tracker) Fail(j *Job) {
 		return
 	}
 	j.state = failed
-	j.Partition.limit = min(j.Partition.limit, j.seq-1)
+	t.limitTo(j.Partition, j.seq-1)
+}
+
+// recordResult follows endAttempt.
+func (t *Tracker) recordResult(j *Job, result Result, now time.Duration) {
+	p := j.Partition
+	if result == Succeeded {
+		delete(t.brakesSinceSuccess, p.key.Topic)
+		if !p.failing && p.brake.debt == 0 && j.pass == noPass {
+			return
+		}
+	}
+	if result != Rejected {
+		t.setFailing(p, result == Failed)
+	}
+	if result == Failed && j.suspect {
+		t.suspects.yield(j, now)
+	}
+	t.updateBrake(j, result, now)
 }
 
 // endAttempt returns false for an orphan, which it disposes of.
 func (t *Tracker) endAttempt(j *Job) bool {
 	t.running--
+	t.suspects.endAttempt(j)
 	p := j.Partition
 	if !p.removed {
 		p.running--
@@ -353,23 +384,6 @@ func (t *Tracker) endAttempt(j *Job) bool {
 	return false
 }
 
-// Stop lets a partition finish only the jobs up to its last running or finished one. One commit then
-// covers exactly the handled records.
-func (*Tracker) Stop(p *Partition) {
-	j := p.last
-	for j != nil && j.state != running && j.finishedAfter.Records == 0 {
-		j = j.prev
-	}
-	if j == nil {
-		p.limit = 0
-	} else {
-		p.limit = min(p.limit, j.seq)
-	}
-}
-
-// Abort lets a partition start no further job.
-func (*Tracker) Abort(p *Partition) { p.limit = 0 }
-
 // Remove forgets a partition, including a mark that was not taken. It reports whether the caller must
 // resume the partition. A second call does nothing.
 func (t *Tracker) Remove(p *Partition) (wasPaused bool) {
@@ -377,7 +391,9 @@ func (t *Tracker) Remove(p *Partition) (wasPaused bool) {
 		return false
 	}
 	p.removed = true
-	p.limit = 0
+	t.limitTo(p, 0)
+	t.setFailing(p, false)
+	delete(t.brakesSinceSuccess, p.key.Topic)
 	delete(t.parts, p.key)
 	t.unstarted -= p.unstarted
 	t.unfinished.sub(p.unfinished)
@@ -385,6 +401,8 @@ func (t *Tracker) Remove(p *Partition) (wasPaused bool) {
 	for j := p.first; j != nil; j = j.next {
 		if j.state == running {
 			t.orphans[p.key] = append(t.orphans[p.key], j)
+		} else {
+			clear(j.Records) // a pending Retry keeps the jobs reachable
 		}
 	}
 	for _, j := range t.orphans[p.key] {
@@ -408,32 +426,15 @@ func (t *Tracker) TakeMarks() (marks []*kgo.Record) {
 	return marks
 }
 
-// Attempt describes a job that has started and not finished.
-type Attempt struct {
-	Key
-	Offset    int64
-	Attempts  int
-	StartedAt time.Duration
-}
+// TickInterval is the time between calls of Tick.
+const TickInterval = 250 * time.Millisecond
 
-// Oldest returns, for each partition that has any, the unfinished job that was started first.
-func (t *Tracker) Oldest() []Attempt {
-	oldest := make(map[Key]Attempt)
-	visit := func(j *Job) {
-		k := j.Partition.key
-		if other, ok := oldest[k]; j.Attempts > 0 && (!ok || j.StartedAt < other.StartedAt) {
-			oldest[k] = Attempt{Key: k, Offset: j.Offset, Attempts: j.Attempts, StartedAt: j.StartedAt}
-		}
-	}
-	for _, jobs := range t.orphans {
-		for _, j := range jobs {
-			visit(j)
-		}
-	}
+// Tick applies the rules that depend on time. Jobs may become runnable, and partitions may have room.
+func (t *Tracker) Tick(now time.Duration) {
 	for _, p := range t.parts {
-		for j := p.first; j != nil; j = j.next {
-			visit(j)
-		}
+		t.tickBrake(p, now)
+		t.tickKeyQueues(p, now)
+		t.copyIfStalled(p, now)
 	}
-	return slices.Collect(maps.Values(oldest))
+	t.copies.seqAtTick = t.seq
 }

@@ -1,0 +1,131 @@
+package rcworker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"example.com/readcommitted/rcworker/internal/tracker"
+)
+
+type outcome uint8
+
+const (
+	handled      outcome = iota
+	accepted             // by OnFailure
+	deadLettered         // written to DeadLetterTopic
+	retried              // after a backoff
+	halved               // and retried
+	cancelled            // the partition is being given up
+	failed
+)
+
+type attemptResult struct {
+	outcome  outcome
+	evidence tracker.Result
+	backoff  time.Duration // if retried or halved
+	err      error         // if failed
+}
+
+// attempt runs all of the application's code for one attempt of a job.
+func (w *Worker) attempt(partitionCtx context.Context, j *tracker.Job) attemptResult {
+	returned := false
+	defer func() {
+		if !returned { // as from t.FailNow
+			w.exitHandler(j)
+		}
+	}()
+	ctx := partitionCtx
+	if r := j.Records[0]; w.cfg.Handle != nil && r.Context != nil {
+		ctx = recordContext{partitionCtx, context.WithoutCancel(r.Context)}
+	}
+	result := attemptResult{outcome: handled, evidence: tracker.Succeeded}
+	if err := recovering(func() error { return w.callHandler(ctx, j) }); err != nil {
+		evidence := tracker.Failed
+		if isPermanent(err) {
+			evidence = tracker.Rejected
+		}
+		result = w.afterFailure(ctx, j, newHandlerError(j, err), evidence == tracker.Rejected)
+		result.evidence = evidence
+	}
+	returned = true
+	return result
+}
+
+func (w *Worker) callHandler(ctx context.Context, j *tracker.Job) error {
+	switch {
+	case j.KeyErr != nil:
+		return j.KeyErr
+	case w.cfg.Handle != nil:
+		return w.cfg.Handle(ctx, j.Records[0])
+	default:
+		return w.cfg.HandleBatch(ctx, slices.Clone(j.Records)) // it may filter or sort them in place
+	}
+}
+
+// afterFailure decides what follows a failed attempt, and gives the records up after the last.
+func (w *Worker) afterFailure(ctx context.Context, j *tracker.Job, failure *HandlerError, permanent bool) attemptResult {
+	divisible := w.deadLetters != nil && len(j.Records) > 1
+	hasRetry := !permanent && j.OwnAttempts() <= w.cfg.Retries
+	switch {
+	case ctx.Err() != nil && !errors.As(failure.Err, new(*PanicError)):
+		return attemptResult{outcome: cancelled}
+	case ctx.Err() != nil:
+		return attemptResult{outcome: failed, err: failure}
+	case divisible && permanent:
+		return attemptResult{outcome: halved}
+	case divisible && (j.IsPart() || !hasRetry): // with the backoff, an outage gets no more calls than from retries
+		return w.backOff(halved, failure, 1)
+	case hasRetry:
+		return w.backOff(retried, failure, j.OwnAttempts())
+	case w.deadLetters != nil:
+		return giveUp(ctx, failure, deadLettered, "DeadLetterTopic", w.deadLetters.write)
+	case w.cfg.OnFailure != nil:
+		return giveUp(ctx, failure, accepted, "OnFailure", w.cfg.OnFailure)
+	default:
+		return attemptResult{outcome: failed, err: failure}
+	}
+}
+
+// backOff returns an outcome with the delay that follows the nth failure.
+func (w *Worker) backOff(next outcome, failure *HandlerError, n int) attemptResult {
+	result := attemptResult{outcome: next}
+	if err := recovering(func() error { result.backoff = max(0, w.cfg.Backoff(n)); return nil }); err != nil {
+		return attemptResult{outcome: failed, err: fmt.Errorf("%w; Backoff: %w", failure, err)}
+	}
+	if n&(n-1) == 0 { // ever more rarely for one record
+		w.log.retries.warn(failure.keyvals()...)
+	} else {
+		w.log.retries.count()
+	}
+	return result
+}
+
+// giveUp passes the records to the setting that takes them after their last attempt.
+func giveUp(ctx context.Context, failure *HandlerError, taken outcome, setting string, take func(context.Context, *HandlerError) error) attemptResult {
+	switch err := recovering(func() error { return take(ctx, failure) }); {
+	case err == nil:
+		return attemptResult{outcome: taken}
+	case ctx.Err() != nil:
+		return attemptResult{outcome: cancelled}
+	case errors.Is(err, failure):
+		return attemptResult{outcome: failed, err: err}
+	default:
+		return attemptResult{outcome: failed, err: fmt.Errorf("%w; %s: %w", failure, setting, err)}
+	}
+}
+
+// recordContext adds the values of a record's context, which come first.
+type recordContext struct {
+	context.Context
+	values context.Context
+}
+
+func (c recordContext) Value(key any) any {
+	if v := c.values.Value(key); v != nil {
+		return v
+	}
+	return c.Context.Value(key)
+}

@@ -1,0 +1,260 @@
+package rcworker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer"
+)
+
+// The headers that follow a dead letter's own, in this order. Their values are text. If the broker
+// rejects the record as too large, the worker omits the last three, or else all, and logs the origin.
+const (
+	HeaderTopic     = "rcworker.topic"
+	HeaderPartition = "rcworker.partition"
+	HeaderOffset    = "rcworker.offset"
+	// HeaderTimestamp is the original's, in Unix milliseconds. A dead letter has the time of its write,
+	// so that retention does not delete it at once.
+	HeaderTimestamp = "rcworker.timestamp"
+	HeaderGroup     = "rcworker.group"
+	HeaderError     = "rcworker.error" // at most 1,024 bytes
+)
+
+const (
+	originHeaders = 3
+	maxErrorBytes = 1024
+)
+
+// checkDeadLetterOptions rejects the options with which a dead letter would return, be lost or never be sent.
+func checkDeadLetterOptions(topic string, opts *rcconsumer.Options) error {
+	switch {
+	case topic == "":
+		return nil
+	case subscribes(opts, topic):
+		return consumesDeadLettersError(topic)
+	case optValue[bool](opts, "DefaultProduceTopicAlways"):
+		return errors.New("conflicting options: kgo.DefaultProduceTopicAlways: it would replace DeadLetterTopic")
+	case optValue[bool](opts, "ManualFlushing"):
+		return errors.New("conflicting options: kgo.ManualFlushing: records for DeadLetterTopic would not be sent")
+	case optValue[kgo.Acks](opts, "RequiredAcks") == kgo.NoAck():
+		return errors.New("conflicting options: kgo.NoAck: records for DeadLetterTopic could be lost")
+	default:
+		return nil
+	}
+}
+
+func subscribes(opts *rcconsumer.Options, topic string) bool {
+	included := optValue[[]string](opts, "ConsumeTopics")
+	if !optValue[bool](opts, "ConsumeRegex") {
+		return slices.Contains(included, topic)
+	}
+	matches := func(pattern string) bool {
+		matched, _ := regexp.MatchString(pattern, topic) // ReadOpts has compiled it
+		return matched
+	}
+	return slices.ContainsFunc(included, matches) && !slices.ContainsFunc(optValue[[]string](opts, "ConsumeExcludeTopics"), matches)
+}
+
+func consumesDeadLettersError(topic string) error {
+	return fmt.Errorf("the worker must not consume its DeadLetterTopic %q; if a regular expression matches it, set kgo.ConsumeExcludeTopics", topic)
+}
+
+// deadLetterOptions leaves the size of dead letters to the broker. kgo's default limit is below the
+// broker's, and applies before compression.
+func deadLetterOptions(deadLetterTopic string, opts *rcconsumer.Options) []kgo.Opt {
+	if deadLetterTopic == "" {
+		return nil
+	}
+	limitOf := optValue[func(string) int32](opts, "ProducerBatchMaxBytesFn")
+	return []kgo.Opt{kgo.ProducerBatchMaxBytesFn(func(topic string) int32 {
+		if topic == deadLetterTopic {
+			return math.MaxInt32 / 2 // kgo's maximum; it also applies BrokerMaxWriteBytes
+		}
+		return limitOf(topic)
+	})}
+}
+
+// deadLetterWriter writes the dead letters of all handlers from one goroutine. A rejected record fails
+// its whole batch and those after it, so only a record that was written alone is known to be the cause.
+type deadLetterWriter struct {
+	topic, group string
+	client       *rcconsumer.Consumer
+	log          *logger
+	queue        chan *deadLetter
+}
+
+type deadLetter struct {
+	ctx     context.Context // the handler's
+	failure *HandlerError
+	headers []kgo.RecordHeader // those that the worker adds
+	result  chan error         // capacity 1
+}
+
+func newDeadLetterWriter(topic string, client *rcconsumer.Consumer, log *logger) *deadLetterWriter {
+	group, _ := client.OptValue(kgo.ConsumerGroup).(string)
+	return &deadLetterWriter{topic: topic, group: group, client: client, log: log, queue: make(chan *deadLetter)}
+}
+
+// write writes the one record of a failure. kgo retries while the cluster is unavailable.
+func (d *deadLetterWriter) write(ctx context.Context, failure *HandlerError) error {
+	letter := &deadLetter{ctx: ctx, failure: failure, headers: d.headersOf(failure), result: make(chan error, 1)}
+	select {
+	case d.queue <- letter:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	select {
+	case err := <-letter.result:
+		if err != nil {
+			return fmt.Errorf("writing to %s: %w", d.topic, err)
+		}
+		d.log.deadLetters.warn(failure.keyvals()...)
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (d *deadLetterWriter) headersOf(failure *HandlerError) []kgo.RecordHeader {
+	number := func(n int64) []byte { return strconv.AppendInt(nil, n, 10) }
+	text := strings.ToValidUTF8(failure.Err.Error(), "?")
+	text = strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], "")
+	return []kgo.RecordHeader{
+		{Key: HeaderTopic, Value: []byte(failure.Topic)},
+		{Key: HeaderPartition, Value: number(int64(failure.Partition))},
+		{Key: HeaderOffset, Value: number(failure.Offset)},
+		{Key: HeaderTimestamp, Value: number(failure.Records[0].Timestamp.UnixMilli())},
+		{Key: HeaderGroup, Value: []byte(d.group)},
+		{Key: HeaderError, Value: []byte(text)},
+	}
+}
+
+func (d *deadLetterWriter) run(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case first := <-d.queue:
+			d.writeTogether(ctx, d.takeWaiting(first))
+		}
+	}
+}
+
+func (d *deadLetterWriter) takeWaiting(first *deadLetter) []*deadLetter {
+	for letters := []*deadLetter{first}; ; {
+		select {
+		case next := <-d.queue:
+			letters = append(letters, next)
+		default:
+			return letters
+		}
+	}
+}
+
+func (d *deadLetterWriter) writeTogether(ctx context.Context, letters []*deadLetter) {
+	records := make([]*kgo.Record, len(letters))
+	byRecord := make(map[*kgo.Record]*deadLetter, len(letters))
+	for i, letter := range letters {
+		records[i] = d.recordOf(letter, len(letter.headers))
+		byRecord[records[i]] = letter
+	}
+	var rejected []*deadLetter
+	for _, result := range d.produce(ctx, records...) {
+		if letter := byRecord[result.Record]; isTooLarge(result.Err) || errors.Is(result.Err, kerr.InvalidRecord) {
+			rejected = append(rejected, letter)
+		} else {
+			letter.result <- result.Err
+		}
+	}
+	for _, letter := range rejected {
+		letter.result <- d.writeAlone(ctx, letter)
+	}
+}
+
+// writeAlone adds as many headers as fit. Without any, a record is as large as it was in its own topic.
+func (d *deadLetterWriter) writeAlone(ctx context.Context, letter *deadLetter) error {
+	var result kgo.ProduceResult
+	for _, headers := range []int{len(letter.headers), originHeaders, 0} {
+		if err := letter.ctx.Err(); err != nil {
+			return err
+		}
+		result = d.produce(ctx, d.recordOf(letter, headers))[0]
+		if result.Err == nil && headers < len(letter.headers) {
+			d.log.warn("a large dead letter lacks some headers",
+				append(letter.failure.keyvals(), "dead_letter_partition", result.Record.Partition, "dead_letter_offset", result.Record.Offset)...)
+		}
+		if !isTooLarge(result.Err) {
+			break
+		}
+	}
+	return result.Err
+}
+
+// produce returns when ctx is done. kgo does not abandon a request in flight before it is closed.
+func (d *deadLetterWriter) produce(ctx context.Context, records ...*kgo.Record) (results kgo.ProduceResults) {
+	done := make(chan kgo.ProduceResults, 1)
+	go func() { done <- d.client.ProduceSync(ctx, records...) }()
+	select {
+	case results = <-done:
+	case <-ctx.Done():
+		for _, r := range records {
+			results = append(results, kgo.ProduceResult{Record: r, Err: ctx.Err()})
+		}
+	}
+	return results
+}
+
+func isTooLarge(err error) bool {
+	return errors.Is(err, kerr.MessageTooLarge) || errors.Is(err, kerr.RecordListTooLarge)
+}
+
+// recordOf returns a new record with the first n of the worker's headers. Its context never ends, which
+// would fail the records of other handlers too.
+func (d *deadLetterWriter) recordOf(letter *deadLetter, n int) *kgo.Record {
+	r := letter.failure.Records[0]
+	return &kgo.Record{
+		Topic: d.topic, Key: r.Key, Value: r.Value, Headers: slices.Concat(r.Headers, letter.headers[:n]),
+		Context: context.WithoutCancel(letter.ctx),
+	}
+}
+
+const (
+	// A topic is missing after missingTopicChecks responses, because a broker may not know a new one yet.
+	missingTopicChecks = 4
+	topicCheckInterval = 500 * time.Millisecond
+)
+
+// checkTopic returns an error if the topic is missing or forbidden. It waits for the cluster until ctx is done.
+func (d *deadLetterWriter) checkTopic(ctx context.Context) error {
+	topic := kmsg.NewMetadataRequestTopic()
+	topic.Topic = &d.topic
+	for refusals := 0; ctx.Err() == nil; sleep(ctx, topicCheckInterval) {
+		req := kmsg.NewPtrMetadataRequest()
+		req.Topics = []kmsg.MetadataRequestTopic{topic}
+		req.AllowAutoTopicCreation, _ = d.client.OptValue(kgo.AllowAutoTopicCreation).(bool)
+		resp, err := req.RequestWith(ctx, d.client)
+		if err != nil || len(resp.Topics) == 0 { // polls and Health report why
+			continue
+		}
+		err = kerr.ErrorForCode(resp.Topics[0].ErrorCode)
+		if err == nil || kerr.IsRetriable(err) && !isUnknownTopic(err) {
+			return nil
+		}
+		refusals++
+		if refusals == missingTopicChecks {
+			return fmt.Errorf("rcworker: DeadLetterTopic %q: %w", d.topic, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,279 @@
+package rcworker_test
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+	"unicode/utf8"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcworker"
+)
+
+// headerOf returns the last value of a header.
+func headerOf(r *kgo.Record, key string) string {
+	for _, h := range slices.Backward(r.Headers) {
+		if h.Key == key {
+			return string(h.Value)
+		}
+	}
+	return ""
+}
+
+// readAll returns the records of a topic with one partition.
+func readAll(t *testing.T, c *kafkatest.Cluster, topic string) (records []*kgo.Record) {
+	end, err := c.HW(t.Context(), topic, 0)
+	require.NoError(t, err)
+	client := c.Client(t, kgo.ConsumeTopics(topic))
+	for int64(len(records)) < end {
+		fetches := client.PollFetches(t.Context())
+		require.NoError(t, fetches.Err())
+		records = append(records, fetches.Records()...)
+	}
+	return records
+}
+
+func (f *fixture) deadOffsets() (offsets []string) {
+	for _, r := range readAll(f.t, f.Cluster, deadTopic) {
+		offsets = append(offsets, headerOf(r, rcworker.HeaderOffset))
+	}
+	return offsets
+}
+
+func withDeadLetters(t *testing.T, test func(*testing.T, *fixture)) {
+	t.Helper()
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.createTopic(deadTopic, 1)
+		test(t, f)
+	})
+}
+
+// batchHandler fails with err for a batch that has the key "x", and records the others.
+func (j *journal) batchHandler(calls *atomic.Int32, err error) func(context.Context, []*kgo.Record) error {
+	return func(ctx context.Context, records []*kgo.Record) error {
+		calls.Add(1)
+		time.Sleep(10 * time.Millisecond)
+		if slices.ContainsFunc(records, func(r *kgo.Record) bool { return string(r.Key) == "x" }) {
+			return err
+		}
+		for _, r := range records {
+			_ = j.handle(ctx, r)
+			r.Offset = 999 // as producing the record does
+		}
+		return nil
+	}
+}
+
+func TestDeadLetterHasTheRecordAndItsOrigin(t *testing.T) {
+	withDeadLetters(t, func(t *testing.T, f *fixture) {
+		own, written := kgo.RecordHeader{Key: "trace", Value: []byte("7")}, time.Now().Add(-time.Hour)
+		f.produce(0, "a")
+		require.NoError(t, f.Client(t).ProduceSync(t.Context(),
+			&kgo.Record{Topic: topic, Key: []byte("x"), Headers: []kgo.RecordHeader{own}, Timestamp: written}).FirstErr())
+		m := f.start(rcworker.Config{Retries: 2, DeadLetterTopic: deadTopic, Handle: func(_ context.Context, r *kgo.Record) error {
+			if r.Offset == 0 {
+				return nil
+			}
+			return errors.New("bad" + strings.Repeat("é", 5000))
+		}})
+		f.awaitCommit(0, 2)
+		require.Equal(t, rcworker.Stats{Handled: 1, Failures: 3, DeadLettered: 1}, m.Stats())
+		require.Contains(t, m.log.String(), `dead-letter topic" topic=orders partition=0 offset=1 attempts=3`)
+
+		dead := readAll(t, f.Cluster, deadTopic)[0]
+		require.Equal(t, "x", string(dead.Key))
+		require.Nil(t, dead.Value, "a tombstone stays one")
+		require.Equal(t, own, dead.Headers[0])
+		require.WithinDuration(t, time.Now(), dead.Timestamp, time.Minute)
+		for key, want := range map[string]string{
+			rcworker.HeaderTopic: topic, rcworker.HeaderPartition: "0", rcworker.HeaderOffset: "1", rcworker.HeaderGroup: group,
+			rcworker.HeaderTimestamp: fmt.Sprint(written.UnixMilli()), rcworker.HeaderError: "bad" + strings.Repeat("é", 510),
+		} {
+			require.Equal(t, want, headerOf(dead, key))
+		}
+		require.True(t, utf8.ValidString(headerOf(dead, rcworker.HeaderError)))
+	})
+}
+
+func TestHalvingFindsTheBadRecordsOfABatch(t *testing.T) {
+	for name, test := range map[string]struct {
+		err      error
+		order    rcworker.Order
+		retries  int
+		maxCalls int32
+	}{
+		"no retries": {errHandler, rcworker.ByKey, 0, 33},
+		"retries":    {errHandler, rcworker.ByKey, 3, 33 + 4*3},
+		"unordered":  {errHandler, rcworker.Unordered, 3, 33 + 4*3},
+		"permanent":  {fmt.Errorf("row: %w", rcworker.Permanent(errHandler)), rcworker.ByKey, math.MaxInt, 33},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withDeadLetters(t, func(t *testing.T, f *fixture) {
+				f.produce(0, strings.Repeat("a", 11)+"xx"+strings.Repeat("a", 80)+"x"+strings.Repeat("a", 7))
+				var j journal
+				var calls atomic.Int32
+				f.start(rcworker.Config{
+					HandleBatch: j.batchHandler(&calls, test.err), BatchSize: 101, Concurrency: 4, Order: test.order,
+					Retries: test.retries, DeadLetterTopic: deadTopic,
+				})
+				f.awaitCommit(0, 101)
+				require.Equal(t, []string{"11", "12", "93"}, f.deadOffsets())
+				require.Equal(t, slices.DeleteFunc(upTo(101), func(o int64) bool { return o == 11 || o == 12 || o == 93 }), j.of(0))
+				require.LessOrEqual(t, calls.Load(), test.maxCalls)
+			})
+		})
+	}
+}
+
+func TestHalvingDoesNotMultiplyTheCallsInAnOutage(t *testing.T) {
+	for retries, maxCalls := range map[int]int32{0: 250, 3: 65} { // healthy: 1,000; retries of whole batches: 54
+		t.Run(fmt.Sprint(retries, " retries"), func(t *testing.T) {
+			withDeadLetters(t, func(t *testing.T, f *fixture) {
+				f.produce(0, strings.Repeat("x", 5000))
+				var calls atomic.Int32
+				m := f.start(rcworker.Config{HandleBatch: new(journal).batchHandler(&calls, errHandler), Concurrency: 8, Retries: retries, DeadLetterTopic: deadTopic})
+				f.await("a call", func() bool { return calls.Load() > 0 })
+				time.Sleep(10 * time.Second)
+				require.LessOrEqual(t, calls.Load(), maxCalls)
+
+				began := time.Now()
+				require.NoError(t, m.stop())
+				require.Less(t, time.Since(began), time.Second, "a stop interrupts it")
+				require.EqualValues(t, len(f.deadOffsets()), f.committed(0))
+			})
+		})
+	}
+}
+
+func TestOutageDuringAHalvingGivesUpNoGoodRecord(t *testing.T) {
+	withDeadLetters(t, func(t *testing.T, f *fixture) {
+		f.produce(0, "aaaaaaax")
+		var j journal
+		var calls atomic.Int32
+		handle, until := j.batchHandler(&calls, rcworker.Permanent(errHandler)), time.Now().Add(30*time.Second)
+		f.start(rcworker.Config{Retries: math.MaxInt, DeadLetterTopic: deadTopic, HandleBatch: func(ctx context.Context, records []*kgo.Record) error {
+			if calls.Load() > 0 && time.Now().Before(until) {
+				return errHandler
+			}
+			return handle(ctx, records)
+		}})
+		f.awaitCommit(0, 8)
+		require.Equal(t, []string{"7"}, f.deadOffsets())
+	})
+}
+
+func TestPermanentFailuresDoNotSlowTheirPartition(t *testing.T) {
+	withDeadLetters(t, func(t *testing.T, f *fixture) {
+		f.Produce(t, topic, 0, keyedRecords(3000, 3000, "x"))
+		f.createTopic(otherTopic, 63) // leaves it a share of one handler
+		m := f.start(rcworker.Config{Concurrency: 64, Retries: math.MaxInt, DeadLetterTopic: deadTopic, Handle: func(context.Context, *kgo.Record) error {
+			time.Sleep(50 * time.Millisecond)
+			return rcworker.Permanent(errHandler)
+		}}, kgo.ConsumeTopics(topic, otherTopic))
+		f.await("a failure", func() bool { return m.Stats().Failures > 0 })
+		time.Sleep(4 * time.Second)
+		require.Equal(t, rcworker.Stats{Failures: 3000, DeadLettered: 3000}, m.Stats())
+		require.Less(t, strings.Count(m.log.String(), "\n"), 6)
+	})
+}
+
+func TestPermanentFailureStopsRunByDefault(t *testing.T) {
+	require.NoError(t, rcworker.Permanent(nil))
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.produce(0, "a")
+		m := f.start(rcworker.Config{Retries: 9, Handle: func(context.Context, *kgo.Record) error { return rcworker.Permanent(errHandler) }})
+		require.ErrorIs(t, m.wait(), errHandler)
+		require.EqualError(t, m.wait(), "handling topic orders partition 0 offset 0, attempt 1: the database is down")
+	})
+}
+
+func TestUnusableDeadLetterTopicStopsRun(t *testing.T) {
+	for name, test := range map[string]struct {
+		keys    string
+		prepare func(*fixture, *member)
+		want    string
+	}{
+		"missing": {"", func(f *fixture, _ *member) { require.NoError(f.t, f.Fake().DeleteTopic(deadTopic)) }, `DeadLetterTopic "orders.dead": UNKNOWN_TOPIC`},
+		"no ACL": {"x", func(f *fixture, _ *member) {
+			f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.TopicAuthorizationFailed, Count: -1})
+		}, "offset 0, attempt 1: the database is down; DeadLetterTopic: writing to orders.dead: TOPIC_AUTHORIZATION_FAILED"},
+		"consumed later": {"", func(f *fixture, m *member) {
+			f.Produce(f.t, deadTopic, 0, batchOf("x"))
+			m.Consumer().AddConsumeTopics(deadTopic)
+		}, "must not consume its DeadLetterTopic"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withDeadLetters(t, func(t *testing.T, f *fixture) {
+				if test.keys != "" {
+					f.produce(0, test.keys)
+				}
+				m := f.start(rcworker.Config{Handle: failAt("x"), DeadLetterTopic: deadTopic})
+				test.prepare(f, m)
+				require.ErrorContains(t, m.wait(), test.want)
+				require.LessOrEqual(t, f.committed(0), int64(0))
+			})
+		})
+	}
+}
+
+func TestStopKeepsItsDeadlineWhileADeadLetterIsInFlight(t *testing.T) {
+	withDeadLetters(t, func(t *testing.T, f *fixture) {
+		f.produce(0, "xx")
+		m := f.start(rcworker.Config{DeadLetterTopic: deadTopic, Handle: func(ctx context.Context, r *kgo.Record) error {
+			return errors.Join(work(ctx, time.Duration(r.Offset)*5*time.Second), errHandler)
+		}})
+		f.await("a dead letter", func() bool { return m.Stats().DeadLettered == 1 })
+		for node := range f.Fake().ListenAddrs() {
+			defer f.Silence(int32(node))()
+		}
+		began := time.Now()
+		require.Error(t, m.stop())
+		require.LessOrEqual(t, time.Since(began), 29*time.Second)
+		require.EqualValues(t, 1, m.Stats().DeadLettered)
+	})
+}
+
+// The broker's default limit for a batch is 1,048,588 bytes, of which a record's value can have all but 72.
+func TestRealLargeDeadLetters(t *testing.T) {
+	const largest = 1_048_588 - 72
+	c := kafkatest.Real(t, kafkatest.Config{})
+	input := c.Topic(t, kafkatest.TopicConfig{Partitions: 1, Config: map[string]string{"max.message.bytes": "2000000"}})
+	dead := c.Topic(t, kafkatest.TopicConfig{Partitions: 1})
+	producer := c.Client(t, kgo.ProducerBatchMaxBytes(2_000_000), kgo.DefaultProduceTopic(input))
+	headersBySize := map[int]int{1: 6, 600_000: 6, 700_000: 6, 1_020_000: 6, largest - 300: 3, largest: 0}
+	write := func(size int) {
+		value := make([]byte, size)
+		_, _ = rand.Read(value) // never fails
+		require.NoError(t, producer.ProduceSync(t.Context(), &kgo.Record{Value: value}).FirstErr())
+	}
+	for size := range headersBySize {
+		write(size)
+	}
+	write(largest + 1)
+
+	f := &fixture{c, t}
+	m := f.start(rcworker.Config{Concurrency: 8, Order: rcworker.Unordered, DeadLetterTopic: dead, Handle: func(context.Context, *kgo.Record) error {
+		return errors.New(strings.Repeat("long ", 1000))
+	}}, kgo.ConsumeTopics(input), kgo.ConsumerGroup(input))
+	require.ErrorIs(t, m.wait(), kerr.MessageTooLarge)
+	require.ErrorContains(t, m.wait(), "partition 0 offset 6,")
+	got := map[int]int{}
+	for _, r := range readAll(t, c, dead) {
+		got[len(r.Value)] = len(r.Headers)
+	}
+	require.Equal(t, headersBySize, got)
+	require.Equal(t, 2, strings.Count(m.log.String(), "lacks some headers"))
+}

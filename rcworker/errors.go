@@ -1,0 +1,74 @@
+package rcworker
+
+import (
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcworker/internal/tracker"
+)
+
+// HandlerError reports a record or batch whose last attempt has failed.
+type HandlerError struct {
+	Topic     string
+	Partition int32
+	Offset    int64         // of the first record
+	Records   []*kgo.Record // one, unless it is from HandleBatch
+	Attempts  int
+	Err       error // from the handler, or a [*PanicError]
+}
+
+func (e *HandlerError) Error() string {
+	return fmt.Sprintf("handling topic %s partition %d offset %d, attempt %d: %v", e.Topic, e.Partition, e.Offset, e.Attempts, e.Err)
+}
+
+func (e *HandlerError) Unwrap() error { return e.Err }
+
+// keyvals describes the failure for the log.
+func (e *HandlerError) keyvals() []any {
+	return []any{"topic", e.Topic, "partition", e.Partition, "offset", e.Offset, "attempts", e.Attempts, "err", e.Err}
+}
+
+// PanicError reports a panic in a function of [Config].
+type PanicError struct {
+	Value any // the argument of panic
+	Stack string
+}
+
+func (e *PanicError) Error() string { return fmt.Sprintf("panic: %v\n\n%s", e.Value, e.Stack) }
+
+var errGoexit = errors.New("the handler has called runtime.Goexit")
+
+// Permanent marks a handler's error as one that the record has caused, such as a malformed value. The
+// record is not retried, and the failure does not slow its partition as an outage does. The result may
+// be wrapped further, and wraps err. Permanent(nil) is nil.
+func Permanent(err error) error {
+	if err == nil {
+		return nil
+	}
+	return permanentError{err}
+}
+
+type permanentError struct{ error }
+
+func (e permanentError) Unwrap() error { return e.error }
+
+func isPermanent(err error) bool { return errors.As(err, new(permanentError)) }
+
+func newHandlerError(j *tracker.Job, err error) *HandlerError {
+	k := j.Partition.Key()
+	return &HandlerError{Topic: k.Topic, Partition: k.Partition, Offset: j.Offset, Records: slices.Clone(j.Records), Attempts: j.Attempts, Err: err}
+}
+
+// recovering calls fn, and turns a panic into an error.
+func recovering(fn func() error) (err error) {
+	defer func() {
+		if v := recover(); v != nil {
+			err = &PanicError{Value: v, Stack: string(debug.Stack())}
+		}
+	}()
+	return fn()
+}

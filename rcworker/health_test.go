@@ -1,0 +1,140 @@
+package rcworker_test
+
+import (
+	"context"
+	"log/slog"
+	"math"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcworker"
+)
+
+// probe returns the body of Healthz, and requires that the worker is ready and live.
+func (m *member) probe(t *testing.T) (body string) {
+	for _, url := range []string{"/", "/?live=1"} {
+		response := httptest.NewRecorder()
+		m.Healthz().ServeHTTP(response, httptest.NewRequest(http.MethodGet, url, nil))
+		body = response.Body.String()
+		require.Equal(t, http.StatusOK, response.Code, body)
+	}
+	return body
+}
+
+func TestHealthzNamesStuckHandlers(t *testing.T) {
+	withFixture(t, 2, func(t *testing.T, f *fixture) {
+		f.produce(0, "as")
+		f.produce(1, "s")
+		m := f.start(rcworker.Config{Concurrency: 2, Handle: slowAt("s", 90*time.Second)})
+		time.Sleep(55 * time.Second)
+		require.Contains(t, m.probe(t), `"reasons":[]`)
+		time.Sleep(10 * time.Second)
+		require.Regexp(t, `"cause":"handler_stuck".*"age_seconds":6\d.*"count":2,"text":"handlers are stuck: .*orders/0 \(offset 1\)`, m.probe(t))
+		require.Len(t, m.Health().Reasons, 1)
+		f.awaitCommit(0, 2)
+		require.Contains(t, m.probe(t), `"reasons":[]`)
+	})
+}
+
+func TestHealthzReportsAnOutageUntilItEnds(t *testing.T) {
+	for name, cfg := range map[string]rcworker.Config{
+		"one handler": {Retries: math.MaxInt},
+		"no retries":  {Concurrency: 4, OnFailure: acceptAll},
+		"retries":     {Concurrency: 4, Retries: math.MaxInt},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, 1, func(t *testing.T, f *fixture) {
+				f.Produce(t, topic, 0, keyedRecords(500, math.MaxInt, "0"))
+				until := time.Now().Add(30 * time.Second)
+				cfg.Handle = func(context.Context, *kgo.Record) error {
+					if time.Now().After(until) {
+						return nil
+					}
+					time.Sleep(time.Second)
+					return errHandler
+				}
+				m := f.start(cfg, rcconsumer.MaxPollInterval(10*time.Second))
+				time.Sleep(25 * time.Second)
+				require.Regexp(t, `"cause":"handler_failing".*"text":"records keep failing: orders/0`, m.probe(t))
+				require.NotContains(t, m.probe(t), errHandler.Error())
+				f.awaitCommit(0, 500)
+				require.Contains(t, m.probe(t), `"reasons":[]`)
+			})
+		})
+	}
+}
+
+// defaultLog collects the lines of slog.Default. The test must not be parallel.
+func defaultLog(t *testing.T) *syncLog {
+	log, old := new(syncLog), slog.Default()
+	slog.SetDefault(slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug})))
+	t.Cleanup(func() { slog.SetDefault(old) })
+	return log
+}
+
+func TestConsumersWarningsGoToTheDefaultLogger(t *testing.T) {
+	kafkatest.NeedsSynctests(t)
+	log := defaultLog(t)
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		f := &fixture{c, t}
+		f.createTopic(topic, 1)
+		f.produce(0, "a")
+		m := f.start(rcworker.Config{Handle: failAt("")})
+		f.awaitCommit(0, 1)
+		require.NoError(t, m.stop())
+		f.produce(0, "bcd")
+		f.DeleteRecords(t, topic, 0, 3)
+		f.start(rcworker.Config{Handle: failAt("")}, rcconsumer.WithSlog(nil))
+		f.awaitCommit(0, 4)
+	})
+	require.Regexp(t, `^\S+ level=WARN msg="partition offset was reset" topic=orders partition=0 from=1 to=3\n$`, log.String())
+}
+
+func TestUnreachableClusterIsAWarning(t *testing.T) {
+	kafkatest.NeedsSynctests(t)
+	for name, dial := range map[string]func(context.Context, string, string) (net.Conn, error){
+		"refused": func(context.Context, string, string) (net.Conn, error) {
+			return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
+		},
+		"no response": func(ctx context.Context, _, _ string) (net.Conn, error) { return nil, work(ctx, time.Hour) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			log := defaultLog(t)
+			synctest.Test(t, func(t *testing.T) {
+				defer time.Sleep(time.Hour)
+				w, err := rcworker.New(rcworker.Config{Handle: failAt(""), DeadLetterTopic: deadTopic}, kgo.Dialer(dial), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic))
+				require.NoError(t, err)
+				ctx, stop := context.WithTimeout(t.Context(), 9*time.Second)
+				defer stop()
+				require.NoError(t, w.Run(ctx))
+			})
+			require.Regexp(t, `cluster unreachable|no broker has responded`, log.String())
+		})
+	}
+}
+
+func TestClusterThatStopsRespondingIsAWarning(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.produce(0, "a")
+		m := f.start(rcworker.Config{Handle: failAt("")})
+		f.awaitCommit(0, 1)
+		for node := range f.Fake().ListenAddrs() {
+			defer f.Silence(int32(node))()
+		}
+		time.Sleep(10 * time.Second)
+		require.Contains(t, m.log.String(), "cause=answer_late")
+		time.Sleep(5 * time.Minute)
+		require.InDelta(t, 6, strings.Count(m.log.String(), "cause=cluster_unreachable"), 2)
+	})
+}

@@ -1,0 +1,117 @@
+package tracker
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// This file copies the records that wait long.
+//
+// A polled record keeps its whole Fetch response reachable. That costs little while records finish in
+// about the order of polls, but those behind a stuck key would each keep another response.
+
+// copySchedule measures progress in weights; see weightOf.
+type copySchedule struct {
+	polled    int64  // all records that were added
+	checkAt   int64  // the value of polled at which copyOvertaken next looks at the jobs
+	seqAtTick uint64 // Tracker.seq at the previous Tick
+}
+
+const (
+	// recordOverhead is about the size of a kgo.Record.
+	recordOverhead = 160
+	// stallFactor is how many times the usual time a job takes before it stalls its partition.
+	stallFactor = 8
+)
+
+// weightOf returns the memory that polled records take.
+func weightOf(a Amount) int64 { return a.Bytes + a.Records*recordOverhead }
+
+// copyOvertaken follows a poll. It copies a job once later ones have finished that weigh a quarter of
+// MaxUnfinished, which bounds the memory at any speed.
+func (t *Tracker) copyOvertaken(added Amount) {
+	c := &t.copies
+	c.polled += weightOf(added)
+	if c.polled < c.checkAt {
+		return
+	}
+	allowed := min(t.cfg.MaxUnfinished.Bytes/4, 1<<40)
+	c.checkAt = c.polled + allowed/4
+	overtaken := c.polled - weightOf(t.unfinished) - allowed
+	for _, p := range t.parts {
+		for j := p.first; j != nil && j.polledBefore < overtaken; j = j.next {
+			j.copyRecords()
+		}
+	}
+}
+
+// copyIfStalled copies the jobs that have waited since the previous Tick behind one that fails or hangs.
+// It covers the responses whose rest is never polled, because it is aborted or its partitions are paused.
+func (t *Tracker) copyIfStalled(p *Partition, now time.Duration) {
+	j := p.first
+	if j == nil || !j.hasFailed() && (j.state != running || (now-j.attemptAt)/stallFactor < max(t.jobTime.get(), TickInterval/2)) {
+		return
+	}
+	for ; j != nil && j.seq <= t.copies.seqAtTick; j = j.next {
+		j.copyRecords()
+	}
+}
+
+func (j *Job) copyRecords() {
+	if j.copied || j.state == running {
+		return
+	}
+	j.copied = true
+	for i, r := range j.Records {
+		j.Records[i] = copyRecord(r)
+	}
+}
+
+// copyRecord returns a new record, because r shares its allocation with the others of its batch. Topic
+// stays; see mark.
+func copyRecord(r *kgo.Record) *kgo.Record {
+	c := *r
+	c.Key = slices.Clone(r.Key)
+	c.Value = slices.Clone(r.Value)
+	c.Headers = slices.Clone(r.Headers)
+	for i, h := range c.Headers {
+		c.Headers[i] = kgo.RecordHeader{Key: strings.Clone(h.Key), Value: slices.Clone(h.Value)}
+	}
+	if r.Context != nil && r.Context.Value(recycleKey) != nil {
+		c.Context = unpooledContext{r.Context}
+		r.Recycle()
+	}
+	return &c
+}
+
+// unpooledContext makes Record.Recycle do nothing. With kgo.WithPools, that would panic for a copy.
+type unpooledContext struct{ context.Context }
+
+func (c unpooledContext) Value(key any) any {
+	if key == recycleKey {
+		return nil
+	}
+	return c.Context.Value(key)
+}
+
+// recycleKey is kgo's private key for a record's pools.
+var recycleKey = func() any {
+	spy := &keySpy{Context: context.Background()}
+	(&kgo.Record{Context: spy}).Recycle()
+	return spy.key
+}()
+
+// keySpy remembers the key of the latest call of Value.
+type keySpy struct {
+	context.Context
+	key any
+}
+
+func (s *keySpy) Value(key any) any {
+	s.key = key
+	return nil
+}

@@ -1,0 +1,119 @@
+package tracker
+
+import (
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// mark is the part of a record that a commit needs. The consumer recognizes the record's log by the
+// address of topic, so that must be the record's own string.
+type mark struct {
+	topic  string
+	offset int64
+	epoch  int32
+}
+
+type jobState uint8
+
+const (
+	waiting jobState = iota // for an earlier job of its key, or to be queued
+	// ready is in Tracker.ready, Tracker.suspects or a queue of the brake, unless the partition's limit
+	// excludes it.
+	ready
+	running
+	backingOff
+	failed
+)
+
+// Job is a record, or a batch of consecutive ones. It is invalid after Finish.
+type Job struct {
+	// The caller may read these while the job is running:
+	Records   []*kgo.Record
+	Partition *Partition
+	Offset    int64 // of the first record, which a handler may change
+	Attempts  int   // including the current one, and those of the batch that it was split from
+	KeyErr    error // from its OrderKey
+
+	// seq is its place in the order of polls. A batch leaves a number for each record, for Split.
+	seq  uint64
+	key  uint64 // a hash; keys that collide merely share an order
+	size Amount
+
+	state   jobState
+	pass    pass
+	suspect bool // its latest attempt came from Tracker.suspects
+	copied  bool // Records share no memory with a response
+
+	splitAt      int           // Attempts at its latest split, or 0
+	startedAt    time.Duration // of the first attempt
+	attemptAt    time.Duration // of the latest
+	retryAt      time.Duration // valid while it is backing off
+	polledBefore int64         // copySchedule.polled when it was added
+
+	prev, next *Job // among the partition's unfinished jobs
+	successor  *Job // the next job of its key, or the next part of its batch
+	nextReady  *Job
+
+	// The finished records between this job and next need only these two:
+	mark          mark // the last of them, or else the job's own last record
+	finishedAfter Amount
+
+	marks  []mark         // of each record, if Config.Splits is set; a handler may change the records
+	single [1]*kgo.Record // backs Records
+}
+
+// IsPart reports whether the job is a result of Split.
+func (j *Job) IsPart() bool { return j.splitAt > 0 }
+
+// OwnAttempts is Attempts without those of the batch that the job was split from.
+func (j *Job) OwnAttempts() int { return j.Attempts - j.splitAt }
+
+// failures counts its own attempts that have ended.
+func (j *Job) failures() int {
+	if j.state == running {
+		return j.OwnAttempts() - 1
+	}
+	return j.OwnAttempts()
+}
+
+// hasFailed reports whether an attempt with its records has ended.
+func (j *Job) hasFailed() bool { return j.IsPart() || j.failures() > 0 }
+
+// Split is like BackOff for a job of several records, and halves it. j keeps the first half. The second
+// runs once the first has finished, so that a batch never needs more than one handler.
+func (t *Tracker) Split(j *Job, result Result, now, delay time.Duration) {
+	if !t.endAttempt(j) {
+		return
+	}
+	t.recordResult(j, result, now)
+	part := j.cut(len(j.Records) / 2)
+	if part.next == nil {
+		j.Partition.last = part
+	} else {
+		part.next.prev = part
+	}
+	t.enqueueAfter(j, part)
+	t.awaitRetry(j, now, delay)
+}
+
+// cut moves the records from index n on to a new job, which becomes j.next.
+func (j *Job) cut(n int) *Job {
+	kept := Amount{Records: int64(n), Bytes: j.size.Bytes / j.size.Records * int64(n)}
+	part := &Job{
+		Records: slices.Clone(j.Records[n:]), Partition: j.Partition, Offset: j.marks[n].offset, Attempts: j.Attempts,
+		seq: j.seq + uint64(n), key: j.key, size: j.size, state: waiting, copied: j.copied,
+		splitAt: j.Attempts, startedAt: j.startedAt, polledBefore: j.polledBefore,
+		prev: j, next: j.next, mark: j.mark, finishedAfter: j.finishedAfter, marks: j.marks[n:],
+	}
+	part.size.sub(kept)
+	j.Records = slices.Clone(j.Records[:n]) // neither half keeps the other's records reachable
+	j.marks = j.marks[:n]
+	j.size = kept
+	j.splitAt = j.Attempts
+	j.next = part
+	j.mark = j.marks[n-1]
+	j.finishedAfter = Amount{}
+	return part
+}

@@ -1,0 +1,187 @@
+package rcworker
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer"
+)
+
+// logger writes the worker's warnings.
+type logger struct {
+	// At most one of these is set.
+	slog *slog.Logger
+	kgo  kgo.Logger
+
+	retries, deadLetters, pollErrors, laterFailures frequentWarning
+}
+
+func newLogger(opts *rcconsumer.Options) *logger {
+	l := &logger{slog: optValue[*slog.Logger](opts, "WithSlog")}
+	if l.slog == nil {
+		l.kgo = optValue[kgo.Logger](opts, "WithLogger")
+	}
+	l.retries = frequentWarning{log: l, msg: "retrying a record"}
+	l.deadLetters = frequentWarning{log: l, msg: "a record was written to the dead-letter topic"}
+	l.pollErrors = frequentWarning{log: l, msg: "the consumer continues after an error"}
+	l.laterFailures = frequentWarning{log: l, msg: "another failure during the stop"}
+	return l
+}
+
+func (l *logger) warn(msg string, keyvals ...any) {
+	switch {
+	case l.kgo == nil:
+		cmp.Or(l.slog, slog.Default()).Warn(msg, keyvals...)
+	case l.kgo.Level() >= kgo.LogLevelWarn:
+		l.kgo.Log(kgo.LogLevelWarn, msg, keyvals...)
+	}
+}
+
+// flush ends a reportInterval.
+func (l *logger) flush() {
+	for _, f := range []*frequentWarning{&l.retries, &l.deadLetters, &l.pollErrors, &l.laterFailures} {
+		f.flush()
+	}
+}
+
+// consumerOptions gives the consumer a logger if the application has not.
+func (l *logger) consumerOptions() []kgo.Opt {
+	if l.slog != nil || l.kgo != nil {
+		return nil
+	}
+	return []kgo.Opt{rcconsumer.WithSlog(slog.New(defaultWarnings{}))}
+}
+
+// defaultWarnings passes warnings and errors to the current slog.Default.
+type defaultWarnings struct{}
+
+func (defaultWarnings) Enabled(ctx context.Context, level slog.Level) bool {
+	return level >= slog.LevelWarn && slog.Default().Enabled(ctx, level)
+}
+
+func (defaultWarnings) Handle(ctx context.Context, r slog.Record) error {
+	return slog.Default().Handler().Handle(ctx, r)
+}
+
+func (defaultWarnings) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return slog.Default().Handler().WithAttrs(attrs)
+}
+
+func (defaultWarnings) WithGroup(name string) slog.Handler {
+	return slog.Default().Handler().WithGroup(name)
+}
+
+// frequentWarning is logged about once in each reportInterval. A line describes the latest event, and
+// counts those since the previous line.
+type frequentWarning struct {
+	log *logger
+	msg string
+
+	mu      sync.Mutex
+	events  int   // that no line has counted
+	pending []any // describes one of them; nil unless muted
+	muted   bool  // a line was written at or after the latest flush
+}
+
+// count adds an event that needs no line of its own.
+func (f *frequentWarning) count() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.events++
+}
+
+func (f *frequentWarning) warn(keyvals ...any) {
+	f.mu.Lock()
+	f.events++
+	f.pending = keyvals
+	var line []any
+	if !f.muted {
+		line = f.takeLineLocked()
+	}
+	f.mu.Unlock()
+	f.write(line)
+}
+
+func (f *frequentWarning) flush() {
+	f.mu.Lock()
+	line := f.takeLineLocked()
+	f.mu.Unlock()
+	f.write(line)
+}
+
+// takeLineLocked returns nil if no line is pending.
+func (f *frequentWarning) takeLineLocked() (keyvals []any) {
+	f.muted = f.pending != nil
+	if f.pending == nil {
+		return nil
+	}
+	keyvals = append(f.pending, "count", f.events)
+	f.pending = nil
+	f.events = 0
+	return keyvals
+}
+
+func (f *frequentWarning) write(keyvals []any) {
+	if keyvals != nil {
+		f.log.warn(f.msg, keyvals...)
+	}
+}
+
+const (
+	reportInterval = time.Second
+	// A problem of the consumer is logged once it has lasted problemDelay, and again after problemRepeat.
+	problemDelay  = 5 * time.Second
+	problemRepeat = time.Minute
+	// maxStuckLines limits the partitions of one report.
+	maxStuckLines = 10
+)
+
+// report logs the problems that last.
+func (w *Worker) report(ctx context.Context) {
+	tick, stuck := time.NewTicker(reportInterval), time.NewTicker(w.cfg.StuckAfter/2)
+	defer tick.Stop()
+	defer stuck.Stop()
+	loggedAt := make(map[rcconsumer.Cause]time.Time)
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-stuck.C:
+			w.logStuck()
+		case now := <-tick.C:
+			w.log.flush()
+			for _, r := range w.consumer.Health().Details {
+				last := loggedAt[r.Cause]
+				if w.deservesWarning(r) && (last.Before(r.Since) || now.Sub(last) >= problemRepeat) {
+					loggedAt[r.Cause] = now
+					w.log.warn("the consumer has a problem", "cause", string(r.Cause), "detail", r.Text)
+				}
+			}
+		}
+	}
+}
+
+func (w *Worker) deservesWarning(r rcconsumer.Reason) bool {
+	switch r.Cause {
+	case rcconsumer.CauseStarting: // a join can take long, and a dial without a response fails only after 10 s
+		return r.Age >= problemDelay && len(w.consumer.DiscoveredBrokers()) == 0
+	case rcconsumer.CauseNotPolled: // the handlers are busy; logStuck names the slow ones
+		return false
+	default:
+		return r.Age >= problemDelay
+	}
+}
+
+func (w *Worker) logStuck() {
+	stuck := slices.DeleteFunc(w.Stats().Oldest, func(p Pending) bool { return p.Age < w.cfg.StuckAfter })
+	for _, p := range stuck[:min(len(stuck), maxStuckLines)] {
+		w.log.warn("a record is stuck in its handler", "topic", p.Topic, "partition", p.Partition, "offset", p.Offset,
+			"age", p.Age.Round(time.Millisecond), "attempts", p.Attempts, "stuck_partitions", len(stuck))
+	}
+}

@@ -1,0 +1,347 @@
+package rcworker_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/rcworker"
+)
+
+const (
+	handlerTime    = 50 * time.Millisecond
+	outageBatch    = 5
+	outageRetries  = 3
+	backlogSeconds = 4 // of work for all handlers
+)
+
+// outageHistory is one member that works on a backlog while its dependency has a fault. Unlike a
+// history, it checks rates and delays. A stop or a rebalance may interrupt the fault.
+type outageHistory struct {
+	*fixture
+	cfg        rcworker.Config
+	backoff    time.Duration // or 0 for the default
+	batch      int
+	partitions int32
+	records    int    // of each partition
+	event      string // "", "stop" or "rebalance"
+	member     *member
+
+	mu     sync.Mutex
+	chance *rand.Rand
+	db     dependency
+	polled map[*kgo.Record]bool
+	states map[recordID]*recordState
+	// These count jobs of the main topic:
+	failedCalls, failing, mostFailing, givenUp int
+	started, finished                          []int // records, by partition
+	recoveredAt                                []time.Time
+	running                                    int
+	interrupted                                bool      // the event has begun
+	otherStartedAt                             time.Time // the latest record of the other topic
+}
+
+type recordState struct {
+	failures int
+	failedAt time.Time
+	finished bool
+}
+
+func TestRandomOutages(t *testing.T) {
+	for i, seed := range testseed.Series(t, *histories) {
+		t.Run(fmt.Sprint("history ", i), func(t *testing.T) {
+			r := rand.New(rand.NewPCG(seed, 0))
+			partitions := oneOf[int32](r, 1, 3, 12)
+			withFixture(t, partitions, func(t *testing.T, f *fixture) {
+				h := newOutageHistory(f, r, partitions)
+				t.Logf("%v; %d partitions, %d handlers, order %d, batches of %d, %d retries, backoff %v, event %q",
+					&h.db, partitions, h.cfg.Concurrency, h.cfg.Order, h.batch, h.cfg.Retries, h.backoff, h.event)
+				h.run()
+			})
+		})
+	}
+}
+
+func newOutageHistory(f *fixture, r *rand.Rand, partitions int32) *outageHistory {
+	h := &outageHistory{
+		fixture: f, chance: r, db: drawDependency(r), partitions: partitions,
+		backoff: oneOf(r, 0, 0, 0, 5*time.Minute), batch: oneOf(r, 1, 1, outageBatch), event: oneOf(r, "", "", "stop", "rebalance"),
+		cfg: rcworker.Config{
+			Concurrency: oneOf(r, 1, 4, 16, 64), Order: oneOf(r, rcworker.ByKey, rcworker.ByKey, rcworker.ByPartition, rcworker.Unordered),
+			Retries: oneOf(r, outageRetries, math.MaxInt),
+		},
+		polled: map[*kgo.Record]bool{}, states: map[recordID]*recordState{},
+		started: make([]int, partitions), finished: make([]int, partitions), recoveredAt: make([]time.Time, partitions),
+	}
+	h.records = poisonStart + h.handlers()*h.batch*int(backlogSeconds*time.Second/handlerTime)/int(partitions)
+	h.cfg.OnFailure = h.giveUp
+	if h.backoff > 0 {
+		h.cfg.Backoff = func(int) time.Duration { return h.backoff }
+	}
+	if h.batch > 1 {
+		h.cfg.BatchSize = h.batch
+		h.cfg.HandleBatch = h.handle
+	} else {
+		h.cfg.Handle = func(ctx context.Context, r *kgo.Record) error { return h.handle(ctx, []*kgo.Record{r}) }
+	}
+	return h
+}
+
+// serial reports whether a partition has one job at a time.
+func (h *outageHistory) serial() bool {
+	return h.cfg.Concurrency == 1 || h.cfg.Order == rcworker.ByPartition || h.cfg.Order == rcworker.ByKey && h.batch > 1
+}
+
+// handlers returns how many the backlog can keep busy.
+func (h *outageHistory) handlers() int {
+	if h.serial() {
+		return min(h.cfg.Concurrency, int(h.partitions))
+	}
+	return h.cfg.Concurrency
+}
+
+func (h *outageHistory) OnFetchRecordBuffered(r *kgo.Record) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.polled[r] = true
+}
+
+func (h *outageHistory) locked(fn func()) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	fn()
+}
+
+func (h *outageHistory) run() {
+	h.createTopic(otherTopic, 1)
+	for p := range h.partitions {
+		h.Produce(h.t, topic, p, keyedRecords(h.records, 100, "a"))
+	}
+	opts := []kgo.Opt{kgo.ConsumeTopics(topic, otherTopic), kgo.WithHooks(h)}
+	h.member = h.start(h.cfg, opts...)
+	h.await("a record", func() bool { return h.member.Stats().Handled > 0 })
+	h.locked(func() { h.db.from = time.Now() })
+
+	h.watchFault()
+	h.checkLog()
+	switch h.event {
+	case "stop":
+		h.checkStop()
+		h.member = h.start(h.cfg, opts...)
+	case "rebalance":
+		h.start(h.cfg, opts...)
+	default:
+		h.watchRecovery()
+	}
+	kafkatest.WaitWithTimeout(h.t, 3*time.Hour, "a lag of 0", func(context.Context) (string, bool) {
+		time.Sleep(time.Second)
+		for p := range h.partitions {
+			if h.committed(p) != int64(h.records) {
+				return fmt.Sprintf("%+v", h.member.Stats()), false
+			}
+		}
+		return "", true
+	})
+	h.locked(func() {
+		for p := range h.partitions {
+			assert.Equal(h.t, h.records, h.finished[p], "a record is lost")
+		}
+	})
+}
+
+// watchFault returns at the end of the fault, or at the time of the event.
+func (h *outageHistory) watchFault() {
+	end := h.db.until()
+	if h.event != "" {
+		end = h.db.from.Add(h.db.duration / 2)
+	}
+	for wait := 300 * time.Millisecond; time.Until(end) > wait+time.Second; wait *= 2 {
+		time.Sleep(wait)
+		h.checkOtherTopic()
+	}
+	time.Sleep(time.Until(end))
+	h.locked(func() {
+		h.interrupted = h.event != ""
+		if h.db.kind == outage {
+			h.checkBrake(time.Since(h.db.from))
+		} else {
+			h.checkOthersGoOn(time.Since(h.db.from))
+		}
+	})
+}
+
+// checkOtherTopic requires that an outage does not delay a record that needs no database. Calls that
+// hang are no evidence until they have failed in each partition, and a single handler cannot avoid them.
+func (h *outageHistory) checkOtherTopic() {
+	if h.db.kind != outage || h.db.failAfter == hangTime && (h.cfg.Concurrency == 1 || time.Since(h.db.from) < time.Duration(h.partitions+1)*2*hangTime) {
+		return
+	}
+	written := time.Now()
+	h.Produce(h.t, otherTopic, 0, batchOf("x"))
+	time.Sleep(time.Second)
+	h.locked(func() { assert.True(h.t, h.otherStartedAt.After(written), "the other topic waits") })
+}
+
+// checkBrake compares an outage with loops that retry in place, one for each handler or partition.
+func (h *outageHistory) checkBrake(elapsed time.Duration) {
+	seconds, partitions := int(elapsed/time.Second)+1, int(h.partitions)
+	loops, probes := h.cfg.Concurrency+partitions, partitions*seconds
+	onset := 3*h.cfg.Concurrency + 8*partitions // the failures that show the outage
+	cycles, callsPerCycle := 1, 8+seconds/10
+	if h.cfg.Retries == outageRetries {
+		cycles = int(elapsed/(700*time.Millisecond)) + 1
+		callsPerCycle = outageRetries + 1
+	}
+	assert.LessOrEqual(h.t, h.mostFailing, loops+onset+probes, "jobs that fail at once")
+	assert.LessOrEqual(h.t, h.givenUp, loops*cycles+probes/outageRetries, "jobs given up")
+	assert.LessOrEqual(h.t, h.failedCalls, loops*cycles*callsPerCycle+onset+probes, "calls")
+}
+
+// checkOthersGoOn requires that quick and occasional failures leave the handlers busy.
+func (h *outageHistory) checkOthersGoOn(elapsed time.Duration) {
+	if h.serial() || h.db.failAfter == hangTime || h.db.kind == poisonRun || h.db.kind == flaky && (h.db.share > 0.1 || h.backoff > 0) {
+		return
+	}
+	possible := min(h.cfg.Concurrency*h.batch*int(elapsed/handlerTime), h.records*int(h.partitions))
+	if h.db.kind == stuckKey && h.batch > 1 {
+		possible -= possible * h.batch / 100
+	}
+	assert.GreaterOrEqual(h.t, int(h.member.Stats().Handled), possible*9/10)
+}
+
+func (h *outageHistory) checkLog() {
+	lines := strings.Count(h.member.log.String(), "\n") - strings.Count(h.member.log.String(), "stuck in its handler")
+	assert.LessOrEqual(h.t, lines, 2+int(time.Since(h.db.from)/time.Second), "log lines")
+}
+
+// watchRecovery requires that all handlers work a second after a partition's first success.
+func (h *outageHistory) watchRecovery() {
+	if h.db.kind != outage || h.serial() {
+		return
+	}
+	var recovered time.Time
+	h.await("a success", func() bool {
+		h.locked(func() { recovered = h.recoveredAt[0] })
+		return !recovered.IsZero() || h.committed(0) == int64(h.records)
+	})
+	time.Sleep(time.Until(recovered.Add(time.Second + handlerTime/3)))
+	h.locked(func() {
+		if unstarted := h.records - h.started[0]; !recovered.IsZero() && unstarted > h.records/50 { // the rest may wait for their key
+			assert.Equal(h.t, h.cfg.Concurrency, h.running, "%d records are held back", unstarted)
+		}
+	})
+}
+
+// checkStop requires that Run's result is true, and that it waits for no retry after its deadline.
+func (h *outageHistory) checkStop() {
+	began := time.Now()
+	err := h.member.stop()
+	var committed, finished int
+	h.locked(func() {
+		for p := range h.partitions {
+			committed += int(max(0, h.committed(p)))
+			finished += h.finished[p]
+		}
+	})
+	switch {
+	case finished > committed:
+		require.ErrorIs(h.t, err, rcworker.ErrDrainTimeout, "%d records will repeat", finished-committed)
+	case h.db.failAfter == refusalTime && h.db.kind != flaky:
+		require.NoError(h.t, err)
+	}
+	if h.backoff > 0 && h.db.duration <= time.Minute && h.db.failAfter == refusalTime {
+		assert.Less(h.t, time.Since(began), 11*time.Second, "the stop has waited for a retry")
+	}
+}
+
+func (h *outageHistory) handle(ctx context.Context, records []*kgo.Record) error {
+	d, fails := h.begin(records)
+	err := work(ctx, d)
+	if err == nil && fails {
+		err = errHandler
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.running--
+	first := records[0]
+	switch {
+	case first.Topic != topic:
+	case err == nil:
+		h.finish(records)
+		if at := &h.recoveredAt[first.Partition]; at.IsZero() && !h.db.from.IsZero() && time.Now().After(h.db.until()) {
+			*at = time.Now()
+		}
+	case errors.Is(err, errHandler):
+		state := h.states[recordID{first.Partition, first.Offset}]
+		state.failures++
+		state.failedAt = time.Now()
+		h.failedCalls++
+		if state.failures == 1 {
+			h.failing++
+			h.mostFailing = max(h.mostFailing, h.failing)
+		}
+	}
+	return err
+}
+
+// begin checks the start of a call, and decides its result.
+func (h *outageHistory) begin(records []*kgo.Record) (d time.Duration, fails bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.running++
+	first := records[0]
+	if first.Topic != topic {
+		h.otherStartedAt = time.Now()
+		return handlerTime, false
+	}
+	for _, r := range records {
+		if id := (recordID{r.Partition, r.Offset}); h.states[id] == nil {
+			h.states[id] = new(recordState)
+			h.started[r.Partition]++
+		}
+	}
+	if state := h.states[recordID{first.Partition, first.Offset}]; state.failures > 0 && !h.interrupted {
+		waited := time.Since(state.failedAt)
+		assert.GreaterOrEqual(h.t, waited, max(h.backoff, min(100*time.Millisecond<<min(state.failures-1, 10), 10*time.Second)), "a backoff is shortened")
+		assert.False(h.t, waited > 2*time.Second && h.polled[first] && h.db.kind == outage, "a waiting record keeps its response")
+	}
+	assert.False(h.t, h.db.from.IsZero() && !h.polled[first], "the healthy path copies")
+	if h.db.fails(h.chance, records) {
+		return h.db.failAfter, true
+	}
+	return handlerTime, false
+}
+
+func (h *outageHistory) giveUp(_ context.Context, e *rcworker.HandlerError) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.givenUp++
+	h.finish(e.Records)
+	return nil
+}
+
+func (h *outageHistory) finish(records []*kgo.Record) {
+	for _, r := range records {
+		state := h.states[recordID{r.Partition, r.Offset}]
+		if state.finished {
+			continue
+		}
+		state.finished = true
+		h.finished[r.Partition]++
+		if state.failures > 0 {
+			h.failing--
+		}
+	}
+}
