@@ -1,3 +1,4 @@
+import io.confluent.parallelconsumer.PCRetriableException;
 import io.confluent.parallelconsumer.ParallelConsumerOptions;
 import io.confluent.parallelconsumer.ParallelConsumerOptions.ProcessingOrder;
 import io.confluent.parallelconsumer.ParallelStreamProcessor;
@@ -24,7 +25,8 @@ public final class Parallel {
 
     private final Scanner in = new Scanner(System.in);
     private final String brokers = in.next(), topic = in.next(), group = in.next();
-    private final long records = in.nextLong(), windowNanos = in.nextLong(), waitNanos = in.nextLong(), slowEvery = in.nextLong();
+    private final long records = in.nextLong(), windowNanos = in.nextLong(), waitNanos = in.nextLong();
+    private final long slowEvery = in.nextLong(), failEvery = in.nextLong();
     private final boolean hangs = in.nextBoolean(), byPartition = in.nextBoolean(), stops = in.nextBoolean();
 
     private final AtomicLong calls = new AtomicLong(), finished = new AtomicLong();
@@ -79,7 +81,11 @@ public final class Parallel {
     private void handle() {
         if (begun.getCount() > 0) begin();
         try {
-            if (waitNanos > 0) pause(calls.incrementAndGet());
+            if (waitNanos > 0) {
+                long call = calls.incrementAndGet();
+                pause(call);
+                if (failEvery > 0 && call % failEvery == 0) throw new PCRetriableException("the call has failed");
+            }
         } catch (InterruptedException e) {
             throw new IllegalStateException(e);
         }

@@ -3,16 +3,21 @@ package main
 import (
 	"context"
 	"hash/maphash"
+	"io"
+	"log/slog"
+	"math"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker"
 )
 
 // contestant passes the task's records to handle until ctx is done, and then commits and leaves the group.
-type contestant func(ctx context.Context, t task, handle func(*kgo.Record)) error
+type contestant func(ctx context.Context, t task, handle func(*kgo.Record) error) error
 
 var goContestants = map[string]contestant{"rcworker": runWorker, "kgo": runSplitPolls}
 
@@ -20,15 +25,12 @@ func (t task) options(more ...kgo.Opt) []kgo.Opt {
 	return append(more, kgo.SeedBrokers(t.brokers), kgo.ConsumerGroup(t.group), kgo.ConsumeTopics(t.topic))
 }
 
-func runWorker(ctx context.Context, t task, handle func(*kgo.Record)) error {
-	cfg := rcworker.Config{Concurrency: concurrency, Handle: func(_ context.Context, r *kgo.Record) error {
-		handle(r)
-		return nil
-	}}
+func runWorker(ctx context.Context, t task, handle func(*kgo.Record) error) error {
+	cfg := rcworker.Config{Concurrency: concurrency, Retries: math.MaxInt, Handle: func(_ context.Context, r *kgo.Record) error { return handle(r) }}
 	if t.byPartition {
 		cfg.Order = rcworker.ByPartition
 	}
-	w, err := rcworker.New(cfg, t.options()...)
+	w, err := rcworker.New(cfg, t.options(rcconsumer.WithSlog(slog.New(slog.NewTextHandler(io.Discard, nil))))...)
 	if err != nil {
 		return err
 	}
@@ -40,10 +42,12 @@ const (
 	pollRecords = 32_768
 	// laneCount is far above the number of goroutines, so that they finish a poll at about the same time.
 	laneCount = 16 * concurrency
+	// retryBackoff is the first of rcworker.
+	retryBackoff = 100 * time.Millisecond
 )
 
 // runSplitPolls splits each of kgo's polls into lanes, and finishes them all before the next poll.
-func runSplitPolls(ctx context.Context, t task, handle func(*kgo.Record)) error {
+func runSplitPolls(ctx context.Context, t task, handle func(*kgo.Record) error) error {
 	client, err := kgo.NewClient(t.options(kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.BlockRebalanceOnPoll())...)
 	if err != nil {
 		return err
@@ -73,15 +77,17 @@ func runSplitPolls(ctx context.Context, t task, handle func(*kgo.Record)) error 
 	return client.CommitUncommittedOffsets(context.WithoutCancel(ctx))
 }
 
-// emptyLanes handles the lanes concurrently, and the records of each in order.
-func emptyLanes(lanes [][]*kgo.Record, handle func(*kgo.Record)) {
+// emptyLanes handles the lanes concurrently, and the records of each in order. It retries in place.
+func emptyLanes(lanes [][]*kgo.Record, handle func(*kgo.Record) error) {
 	var taken atomic.Int64
 	var running sync.WaitGroup
 	for range concurrency {
 		running.Go(func() {
 			for i := taken.Add(1) - 1; i < laneCount; i = taken.Add(1) - 1 {
 				for _, r := range lanes[i] {
-					handle(r)
+					for handle(r) != nil {
+						time.Sleep(retryBackoff)
+					}
 				}
 				clear(lanes[i])
 				lanes[i] = lanes[i][:0]

@@ -1,6 +1,6 @@
 // Command worker measures three ways to run 256 handlers at once, in order by key, against a real broker:
 //
-//   - rcworker, with its defaults;
+//   - rcworker, with its defaults and endless retries;
 //   - kgo, with each poll split by key and finished before the next;
 //   - parallel, which is Confluent's Parallel Consumer with its defaults.
 //

@@ -33,6 +33,7 @@ var rows = []row{
 	{"steady-10x", "10 ms, 10× the backlog", backlog10, load{wait: wait}, 25_600, "the memory of steady"},
 	{"slow", "10 ms, 1 in 1,000 takes 1 s", backlog, load{wait: wait, slowEvery: 1000}, 23_300, "85% of the limit"},
 	{"hang", "10 ms, one record hangs", backlog, load{wait: wait, hangs: true}, 25_500, "85% of the limit"},
+	{"fail", "10 ms, 1% of the calls fail", backlog, load{wait: wait, failEvery: 100}, 25_344, "85% of the limit"},
 	{"no-wait", "no wait", backlog, load{}, 0, "half of kgo's speed"},
 	{"no-wait-10x", "no wait, 10× the backlog", backlog10, load{}, 0, "half of kgo's speed, the memory of no-wait"},
 	{"by-partition", "10 ms, in order by partition", backlog, load{wait: wait, byPartition: true}, 600, "90% of the limit"},

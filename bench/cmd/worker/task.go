@@ -26,6 +26,7 @@ const (
 type load struct {
 	wait        time.Duration
 	slowEvery   int64 // each call with a multiple of this number takes slowWait
+	failEvery   int64 // each call with a multiple of this number fails after its wait
 	hangs       bool  // the first call lasts until the window ends
 	byPartition bool
 	stops       bool // the stop after the window is timed
@@ -40,11 +41,11 @@ type task struct {
 }
 
 func (t task) line() string {
-	return fmt.Sprintln(t.brokers, t.topic, t.group, t.records, int64(t.window), int64(t.wait), t.slowEvery, t.hangs, t.byPartition, t.stops)
+	return fmt.Sprintln(t.brokers, t.topic, t.group, t.records, int64(t.window), int64(t.wait), t.slowEvery, t.failEvery, t.hangs, t.byPartition, t.stops)
 }
 
 func readTask(in io.Reader) (t task, err error) {
-	_, err = fmt.Fscan(in, &t.brokers, &t.topic, &t.group, &t.records, &t.window, &t.wait, &t.slowEvery, &t.hangs, &t.byPartition, &t.stops)
+	_, err = fmt.Fscan(in, &t.brokers, &t.topic, &t.group, &t.records, &t.window, &t.wait, &t.slowEvery, &t.failEvery, &t.hangs, &t.byPartition, &t.stops)
 	return t, err
 }
 
@@ -69,18 +70,25 @@ type meter struct {
 	calls, finished, waits, waited atomic.Int64
 }
 
-func (m *meter) handle(*kgo.Record) {
+var errCall = errors.New("the call has failed")
+
+func (m *meter) handle(*kgo.Record) error {
 	m.begin.Do(func() {
 		m.startCPU = usage.CPU()
 		m.start = time.Now()
 		close(m.begun)
 	})
 	if m.wait > 0 {
-		m.pause(m.calls.Add(1))
+		call := m.calls.Add(1)
+		m.pause(call)
+		if m.failEvery > 0 && call%m.failEvery == 0 {
+			return errCall
+		}
 	}
 	if m.finished.Add(1) == m.records {
 		close(m.emptied)
 	}
+	return nil
 }
 
 func (m *meter) pause(call int64) {

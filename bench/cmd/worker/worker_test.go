@@ -36,9 +36,10 @@ func TestGoContestantsHandleEveryRecordInOrder(t *testing.T) {
 				defer stop()
 				var mu sync.Mutex
 				var handled, misordered int
+				failed := make(map[int32]bool)
 				next := make(map[string]int64)
 				job := task{brokers: at.Brokers, topic: topic.Topic(), group: group, load: load{byPartition: byPartition}}
-				require.NoError(t, consume(ctx, job, func(r *kgo.Record) {
+				require.NoError(t, consume(ctx, job, func(r *kgo.Record) error {
 					if r.Offset%100 == 0 {
 						time.Sleep(time.Millisecond) // lets a later record overtake, if it can
 					}
@@ -48,6 +49,10 @@ func TestGoContestantsHandleEveryRecordInOrder(t *testing.T) {
 					}
 					mu.Lock()
 					defer mu.Unlock()
+					if r.Offset == 50 && !failed[r.Partition] {
+						failed[r.Partition] = true
+						return errCall
+					}
 					if r.Offset < next[sequence] {
 						misordered++
 					}
@@ -56,6 +61,7 @@ func TestGoContestantsHandleEveryRecordInOrder(t *testing.T) {
 					if handled == topic.Records {
 						stop()
 					}
+					return nil
 				}))
 				assert.Equal(t, topic.Records, handled)
 				assert.Zero(t, misordered)
@@ -65,10 +71,10 @@ func TestGoContestantsHandleEveryRecordInOrder(t *testing.T) {
 }
 
 func TestMeterCountsTheWindowFromTheFirstCall(t *testing.T) {
-	serial := func(ctx context.Context, _ task, handle func(*kgo.Record)) error {
+	serial := func(ctx context.Context, _ task, handle func(*kgo.Record) error) error {
 		time.Sleep(time.Minute)
 		for ctx.Err() == nil {
-			handle(nil)
+			_ = handle(nil) // the next call stands for the retry
 		}
 		return nil
 	}
@@ -81,6 +87,7 @@ func TestMeterCountsTheWindowFromTheFirstCall(t *testing.T) {
 		{load{wait: wait / 2}, 300, 300 * wait / 2}, // the topic ends
 		{load{wait: wait}, 200, window},
 		{load{wait: wait, slowEvery: 100}, 101, window},
+		{load{wait: wait, failEvery: 100}, 198, window},
 		{load{wait: wait, hangs: true}, 0, window},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -94,7 +101,7 @@ func TestMeterCountsTheWindowFromTheFirstCall(t *testing.T) {
 }
 
 func TestTaskSurvivesItsLine(t *testing.T) {
-	want := task{"broker:1", "topic", "group", 7, time.Second, load{wait: wait, slowEvery: 3, hangs: true, stops: true}}
+	want := task{"broker:1", "topic", "group", 7, time.Second, load{wait: wait, slowEvery: 3, failEvery: 5, hangs: true, stops: true}}
 	got, err := readTask(strings.NewReader(want.line()))
 	require.NoError(t, err)
 	require.Equal(t, want, got)
