@@ -2,6 +2,7 @@ package rcworker_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"strings"
@@ -138,11 +139,73 @@ func TestSingleHandlerServesAnotherTopicWhileCallsHang(t *testing.T) {
 			time.Sleep(hangTime)
 			return errHandler
 		}}, kgo.ConsumeTopics(topic, otherTopic))
-		time.Sleep(time.Minute)
+		time.Sleep(2 * time.Minute)
 		f.Produce(t, otherTopic, 0, keyedRecords(1000, 1, "a"))
 		time.Sleep(time.Minute)
 		require.InDelta(t, 300, m.Stats().Handled, 40)
 	})
+}
+
+func TestHangingRetriesDoNotBlockThoseOfAnotherPartition(t *testing.T) {
+	for name, failAfter := range map[string]time.Duration{"refusals": refusalTime, "timeouts": hangTime} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, 12, func(t *testing.T, f *fixture) {
+				var calls [2]atomic.Int32
+				m := f.start(rcworker.Config{Concurrency: 2, Retries: math.MaxInt, Handle: func(ctx context.Context, r *kgo.Record) error {
+					if calls[r.Partition].Add(1) <= 2 {
+						time.Sleep(failAfter)
+						return errHandler
+					}
+					return slowAt("s", time.Hour)(ctx, r)
+				}})
+				f.produce(0, "s")
+				f.await("the call that hangs", func() bool { return calls[0].Load() == 3 })
+				f.produce(1, "aaa")
+				time.Sleep(time.Second + 25*failAfter)
+				require.EqualValues(t, 3, m.Stats().Handled)
+			})
+		})
+	}
+}
+
+func TestKeysThatAlwaysFailDoNotBrakeABusyPartitionAmongIdleOnes(t *testing.T) {
+	withFixture(t, 48, func(t *testing.T, f *fixture) {
+		var b kafkatest.Batch
+		for i := range 20_000 {
+			b.Records = append(b.Records, kafkatest.Record{Key: []byte{byte(i % 100)}})
+		}
+		f.Produce(t, topic, 0, b)
+		m := f.start(rcworker.Config{
+			Concurrency: 16, Retries: 3, OnFailure: acceptAll, Backoff: func(n int) time.Duration { return 50 * time.Millisecond << n },
+			Handle: func(ctx context.Context, r *kgo.Record) error {
+				if r.Key[0]%10 == 0 {
+					return errHandler
+				}
+				return work(ctx, 100*time.Millisecond)
+			},
+		})
+		time.Sleep(time.Minute)
+		require.Greater(t, m.Stats().Handled, int64(16*600*85/100))
+	})
+}
+
+func TestStopWhileCallsTimeOutTakesOneTimeout(t *testing.T) {
+	for _, after := range []time.Duration{12 * time.Second, 31 * time.Second, 64 * time.Second, 304 * time.Second} {
+		t.Run(after.String(), func(t *testing.T) {
+			withFixture(t, 6, func(t *testing.T, f *fixture) {
+				for p := range int32(6) {
+					f.Produce(t, topic, p, keyedRecords(2000, math.MaxInt, "0"))
+				}
+				m := f.start(rcworker.Config{Concurrency: 64, Retries: math.MaxInt, Handle: func(ctx context.Context, _ *kgo.Record) error {
+					return errors.Join(work(ctx, hangTime), errHandler)
+				}})
+				time.Sleep(after)
+				began := time.Now()
+				require.NoError(t, m.stop())
+				require.Less(t, time.Since(began), hangTime+time.Second)
+			})
+		})
+	}
 }
 
 func TestDrainDoesNotWaitForALateRetry(t *testing.T) {
@@ -182,7 +245,13 @@ func TestStopSoonAfterTheStartFitsTheDrain(t *testing.T) {
 				for _, key := range "abcdefgh" {
 					f.produce(0, strings.Repeat(string(key), 8))
 				}
-				m := f.start(rcworker.Config{Concurrency: 8, Handle: func(ctx context.Context, _ *kgo.Record) error { return work(ctx, 5*time.Second) }})
+				var failed atomic.Bool
+				m := f.start(rcworker.Config{Concurrency: 8, Retries: 1, Handle: func(ctx context.Context, _ *kgo.Record) error {
+					if !failed.Swap(true) {
+						return errHandler
+					}
+					return work(ctx, 5*time.Second)
+				}})
 				f.await("a handler", func() bool { return m.Stats().Running > 0 })
 				time.Sleep(after)
 				require.NoError(t, m.stop())

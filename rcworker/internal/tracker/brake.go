@@ -46,7 +46,7 @@ type brake struct {
 	on    bool
 	since time.Duration // when it went on
 	// debt is the recent failures, less the credit for successes. It is positive while the brake is on.
-	// While that is off, retries do not count: a few records that always fail are no outage.
+	// While that is off, retries and bad keys do not count: a few keys that always fail are no outage.
 	debt int
 	// releaseAt is never, unless a success has followed the latest failure of a first attempt.
 	releaseAt time.Duration
@@ -64,12 +64,14 @@ type brake struct {
 func (t *Tracker) mustHold(j *Job, now time.Duration) bool {
 	p := j.Partition
 	if len(t.brakesSinceSuccess) > 0 && !p.brake.on && t.brakesSinceSuccess[p.key.Topic] >= topicOutage {
-		p.brake.turnOn(now)
+		t.applyBrake(p, now)
 	}
 	return p.brake.on && j.pass == noPass
 }
 
-func (b *brake) turnOn(now time.Duration) {
+func (t *Tracker) applyBrake(p *Partition, now time.Duration) {
+	b := &p.brake
+	t.braked++
 	b.on = true
 	b.since = now
 	b.debt = brakeDebt
@@ -158,7 +160,7 @@ func (t *Tracker) updateBrake(j *Job, result Result, now time.Duration) {
 		j.pass = noPass
 		b.probing--
 		// Many failing partitions together send at most a probe for each handler.
-		b.probeAt = now + probeInterval*time.Duration(max(1, t.failing/t.cfg.Concurrency))
+		b.probeAt = now + probeInterval*time.Duration(max(1, t.braked/t.cfg.Concurrency))
 		if result == Rejected { // it has shown nothing
 			b.probes++
 		}
@@ -186,7 +188,7 @@ func (b *brake) recordSuccess(now time.Duration) {
 func (t *Tracker) recordFailure(j *Job, now time.Duration) {
 	p := j.Partition
 	b := &p.brake
-	first := j.OwnAttempts() == 1
+	first := j.OwnAttempts() == 1 && !j.badKey
 	if first {
 		b.releaseAt = never
 	}
@@ -194,7 +196,7 @@ func (t *Tracker) recordFailure(j *Job, now time.Duration) {
 	case b.on:
 		b.debt = min(b.debt+1, brakeDebt)
 	case !first:
-	case now-j.attemptAt >= max(TickInterval, 2*t.jobTime.mean):
+	case t.isTimeout(j, now):
 		t.addDebt(p, timeoutDebt, brakeDebt, now)
 	default: // quick failures overtake successes, so a few say little while many attempts are running
 		t.addDebt(p, 1, max(brakeDebt, p.running/2), now)
@@ -205,7 +207,7 @@ func (t *Tracker) recordFailure(j *Job, now time.Duration) {
 func (t *Tracker) addDebt(p *Partition, debt, limit int, now time.Duration) {
 	p.brake.debt += debt
 	if p.brake.debt >= limit {
-		p.brake.turnOn(now)
+		t.applyBrake(p, now)
 		t.brakesSinceSuccess[p.key.Topic]++
 	}
 }
@@ -227,8 +229,9 @@ func (t *Tracker) tickBrake(p *Partition, now time.Duration) {
 // releaseBrake turns the brake off. Jobs keep their passes.
 func (t *Tracker) releaseBrake(p *Partition) {
 	b := &p.brake
-	for _, j := range slices.Backward(slices.Concat(b.retries, b.fresh)) { // the cheaper order for ready
-		t.ready.push(j)
+	if b.on {
+		t.braked--
 	}
+	t.ready.pushAll(slices.Concat(b.retries, b.fresh))
 	*b = brake{seated: b.seated, probing: b.probing}
 }

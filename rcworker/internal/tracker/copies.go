@@ -22,14 +22,14 @@ type copySchedule struct {
 }
 
 const (
-	// recordOverhead is about the size of a kgo.Record.
-	recordOverhead = 160
+	// RecordOverhead is about the size of a kgo.Record.
+	RecordOverhead = 160
 	// stallFactor is how many times the usual time a job takes before it stalls its partition.
 	stallFactor = 8
 )
 
 // weightOf returns the memory that polled records take.
-func weightOf(a Amount) int64 { return a.Bytes + a.Records*recordOverhead }
+func weightOf(a Amount) int64 { return a.Bytes + a.Records*RecordOverhead }
 
 // copyOvertaken follows a poll. It copies a job once later ones have finished that weigh a quarter of
 // MaxUnfinished, which bounds the memory at any speed.

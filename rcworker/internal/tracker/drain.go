@@ -4,34 +4,61 @@ import "time"
 
 // This file ends the work on a partition, so that one commit covers exactly the handled records.
 
+// drain belongs to a partition.
+type drain struct {
+	deadline time.Duration // it only falls, and is never until Stop
+
+	// cautious is set from the Stop of a braked partition until a success or a Fail. The running jobs
+	// will then probably fail, so those before them wait unless a finished job follows them. Otherwise each
+	// would begin another attempt that the drain must wait for.
+	cautious bool
+	needed   uint64 // the jobs up to here have a finished one after them
+	deferred []*Job // ready, and above needed; empty unless cautious
+}
+
+// defers reports whether it has set a ready job aside.
+func (d *drain) defers(j *Job) bool {
+	if !d.cautious || j.seq <= d.needed {
+		return false
+	}
+	d.deferred = append(d.deferred, j)
+	return true
+}
+
 // Stop lets a partition finish only the jobs up to its last running or finished one, and only those
 // before a retry that is due after the deadline.
 func (t *Tracker) Stop(p *Partition, deadline time.Duration) {
-	p.deadline = min(p.deadline, deadline)
-	j := p.last
-	for j != nil && j.state != running && j.finishedAfter.Records == 0 {
-		j = j.prev
-	}
-	var limit uint64
-	if j != nil {
-		limit = j.seq + uint64(j.size.Records) - 1 // covers its parts after a Split
-	}
-	for ; j != nil; j = j.prev {
-		if j.state == backingOff && j.retryAt >= p.deadline {
-			limit = j.seq - 1
+	d := &p.drain
+	d.deadline = min(d.deadline, deadline)
+	d.cautious = d.cautious || p.brake.on
+	d.needed = 0
+	var started uint64
+	late := uint64(noLimit)
+	for j := p.first; j != nil; j = j.next {
+		end := j.seq + uint64(j.size.Records) - 1 // covers its parts after a Split
+		if j.finishedAfter.Records > 0 {
+			d.needed = end
+		}
+		switch {
+		case j.state == running:
+			started = end
+		case j.state == backingOff && j.retryAt >= d.deadline:
+			late = min(late, j.seq-1)
 		}
 	}
-	t.limitTo(p, limit)
+	t.limitTo(p, min(max(started, d.needed), late))
 }
 
 // Abort lets a partition start no further job.
 func (t *Tracker) Abort(p *Partition) { t.limitTo(p, 0) }
 
-// limitTo stops a partition. Its remaining jobs wait for nothing but their keys and backoffs.
+// limitTo stops a partition. Its remaining jobs no longer wait for the brake or for other partitions.
 func (t *Tracker) limitTo(p *Partition, seq uint64) {
 	p.limit = min(p.limit, seq)
 	t.releaseBrake(p)
 	t.clearSuspects(p)
+	t.ready.pushAll(p.drain.deferred)
+	p.drain.deferred = nil
 }
 
 // Stopped reports whether Stop, Abort, Fail or Remove has limited the partition's jobs.

@@ -19,7 +19,7 @@ type jobState uint8
 
 const (
 	waiting jobState = iota // for an earlier job of its key, or to be queued
-	// ready is in Tracker.ready, Tracker.suspects or a queue of the brake, unless the partition's limit
+	// ready is in Tracker.ready, Tracker.suspects or a queue of the brake or the drain, unless the partition's limit
 	// excludes it.
 	ready
 	running
@@ -35,6 +35,7 @@ type Job struct {
 	Offset    int64 // of the first record, which a handler may change
 	Attempts  int   // including the current one, and those of the batch that it was split from
 	KeyErr    error // from its OrderKey
+	Number    int64 // counts the partition's earlier jobs from Add
 
 	// seq is its place in the order of polls. A batch leaves a number for each record, for Split.
 	seq  uint64
@@ -44,6 +45,7 @@ type Job struct {
 	state   jobState
 	pass    pass
 	suspect bool // its latest attempt came from Tracker.suspects
+	badKey  bool // the previous job of its key was given up
 	copied  bool // Records share no memory with a response
 
 	splitAt      int           // Attempts at its latest split, or 0
@@ -63,6 +65,9 @@ type Job struct {
 	marks  []mark         // of each record, if Config.Splits is set; a handler may change the records
 	single [1]*kgo.Record // backs Records
 }
+
+// Size returns the amount of its records, as they were polled.
+func (j *Job) Size() Amount { return j.size }
 
 // IsPart reports whether the job is a result of Split.
 func (j *Job) IsPart() bool { return j.splitAt > 0 }

@@ -129,13 +129,13 @@ func (t *Tracker) enqueueAfter(j, part *Job) {
 	p.queues[j.key] = q
 }
 
-// tickKeyQueues applies the current estimate to a full queue. A key that fails, or that outlasts any
+// tickKeyQueues applies the current estimate to a full queue. A key that keeps failing, or that outlasts any
 // drain, ends the caution: it would hold up the other keys, and yield no sample.
 func (t *Tracker) tickKeyQueues(p *Partition, now time.Duration) {
 	if p.unqueued == nil {
 		return
 	}
-	if j := p.first; j.hasFailed() || j.state == running && now-j.attemptAt > 2*t.cfg.MaxKeyQueue {
+	if j := p.first; j.failures() >= persistentFailures || j.Attempts > 0 && now-j.startedAt > 2*t.cfg.MaxKeyQueue {
 		t.jobTime.guess = 0
 	}
 	t.enqueueWaiting(p)

@@ -281,7 +281,7 @@ func (m *model) checkAmounts() {
 
 // checkBrakes compares the counters of the brakes and suspects with the jobs.
 func (m *model) checkBrakes() {
-	var failing, suspects int
+	var braked, timingOut, suspects int
 	for _, a := range m.current {
 		passes := map[pass]int{}
 		for j := a.first; j != nil; j = j.next {
@@ -295,13 +295,16 @@ func (m *model) checkBrakes() {
 		if len(b.fresh)+len(b.retries) > 0 {
 			require.True(m.t, b.on && b.seated == m.seats() && b.probes == 0 && !a.Stopped(), "a job is held without a reason")
 		}
-		require.False(m.t, a.suspects > 0 && (!a.failing || a.Stopped()))
+		require.False(m.t, a.suspects > 0 && (!a.streak.timingOut() || a.Stopped()))
 		suspects += a.suspects
-		if a.failing {
-			failing++
+		if a.streak.timingOut() {
+			timingOut++
+		}
+		if b.on {
+			braked++
 		}
 	}
-	require.Equal(m.t, failing, m.failing)
+	require.Equal(m.t, [2]int{braked, timingOut}, [2]int{m.braked, m.timingOut})
 	require.Len(m.t, m.suspects.jobs, suspects)
 }
 

@@ -32,6 +32,13 @@ func (q *readyQueue) push(j *Job) {
 	q.fresh++
 }
 
+// pushAll is quickest for jobs that are in the order of polls.
+func (q *readyQueue) pushAll(jobs []*Job) {
+	for _, j := range slices.Backward(jobs) {
+		q.push(j)
+	}
+}
+
 // pop removes and returns the oldest job, or nil.
 func (q *readyQueue) pop() *Job {
 	if n := len(q.late); n > 0 && (q.first == nil || q.late[n-1].seq < q.first.seq) {

@@ -37,7 +37,8 @@ const (
 	// minLookahead keeps polls from becoming so small that they limit a fast handler.
 	minLookahead = 64
 	// maxShare bounds the records that wait for their keys, or for the brake, in one partition.
-	maxShare = 256
+	maxShare      = 256
+	outputSamples = 16
 )
 
 // Running returns the number of running jobs.
@@ -74,14 +75,41 @@ func (t *Tracker) PollIsUrgent() bool { return t.unstarted < t.lookahead() || t.
 // previous ones.
 func (t *Tracker) PollSize() int {
 	n := t.share()
+	if t.cfg.Outputs && !t.hasOutput { // they may be far larger than the inputs
+		n = min(n, int64(t.cfg.Concurrency))
+	}
 	if !t.hasIdleHandler() { // a poll of one record still shows the consumer that handlers make progress
 		n = min(n, max(1, 2*t.lookahead()-t.unstarted))
 	}
-	return int(max(0, min(n, t.room(t.unfinished, t.cfg.MaxUnfinished), t.room(t.Uncommitted(), t.cfg.MaxUncommitted))))
+	return int(max(0, min(n,
+		t.room(t.projected(t.unfinished), t.cfg.MaxUnfinished, t.outputBytes), t.room(t.Uncommitted(), t.cfg.MaxUncommitted, 0))))
+}
+
+// projected adds the outputs that unfinished records will probably have.
+func (t *Tracker) projected(unfinished Amount) Amount {
+	unfinished.Bytes += unfinished.Records * t.outputBytes
+	return unfinished
+}
+
+// AddOutput counts the output of a record as unfinished, until RemoveOutput or Remove.
+func (t *Tracker) AddOutput(p *Partition, bytes int64) {
+	p.unfinished.Bytes += bytes
+	t.unfinished.Bytes += bytes
+	if !t.hasOutput {
+		t.hasOutput = true
+		t.outputBytes = bytes
+	}
+	t.outputBytes += (bytes - t.outputBytes) / outputSamples
+}
+
+// RemoveOutput frees the bytes of outputs.
+func (t *Tracker) RemoveOutput(p *Partition, bytes int64) {
+	p.unfinished.Bytes -= bytes
+	t.unfinished.Bytes -= bytes
 }
 
 // room returns how many records one poll may add to total. They may all be of one partition.
-func (t *Tracker) room(total, limit Amount) int64 {
+func (t *Tracker) room(total, limit Amount, outputBytes int64) int64 {
 	if total.Records >= limit.Records || total.Bytes >= limit.Bytes {
 		return 0
 	}
@@ -92,7 +120,7 @@ func (t *Tracker) room(total, limit Amount) int64 {
 	free.sub(total)
 	shared.sub(total)
 	own := t.reserved(limit)
-	records := func(a Amount) int64 { return min(a.Records, a.Bytes/t.recordBytes) }
+	records := func(a Amount) int64 { return min(a.Records, a.Bytes/(t.recordBytes+outputBytes)) }
 	return max(1, min(records(free), max(records(shared), records(own)/2)))
 }
 
@@ -109,7 +137,8 @@ func (t *Tracker) exceedsRoom(p *Partition, scale int64) bool {
 		blocked = p.unstarted
 	}
 	return blocked > t.share()/scale ||
-		exceeds(p.unfinished, t.unfinished, t.cfg.MaxUnfinished) || exceeds(p.held, t.Uncommitted(), t.cfg.MaxUncommitted)
+		exceeds(t.projected(p.unfinished), t.projected(t.unfinished), t.cfg.MaxUnfinished) ||
+		exceeds(p.held, t.Uncommitted(), t.cfg.MaxUncommitted)
 }
 
 // Pause reports whether the caller must now pause a partition to which it has added records.

@@ -37,6 +37,8 @@ type Config struct {
 	MaxKeyQueue time.Duration
 	// Splits allows Split.
 	Splits bool
+	// Outputs is set if the caller uses AddOutput.
+	Outputs bool
 }
 
 // Key identifies a partition.
@@ -60,14 +62,17 @@ type Tracker struct {
 	free     *Job // finished jobs for reuse, linked by next
 
 	running int // jobs, including orphans
-	// These four are sums over parts.
-	failing          int   // partitions
-	unstarted        int64 // records before their first attempt
-	unfinished, held Amount
+	// These five are sums over parts.
+	braked, timingOut int   // partitions
+	unstarted         int64 // records before their first attempt
+	unfinished, held  Amount
 	// acknowledged is the finished records that a mark covers, until Committed.
 	acknowledged Amount
 	// recordBytes is the mean size in the latest Add, or 0 before the first.
 	recordBytes int64
+	// outputBytes is the moving average of the arguments of AddOutput, which has been called if hasOutput is set.
+	outputBytes int64
+	hasOutput   bool
 	jobTime     jobTimeEstimate
 	copies      copySchedule
 
@@ -83,24 +88,24 @@ type Partition struct {
 	key Key
 	// first and last delimit the unfinished jobs, in the order of polls.
 	first, last *Job
+	jobs        int64 // that Add has created
 	// unqueued is the first job that is in no key's queue, or nil. No later one is in a queue.
 	unqueued *Job
 	queues   map[uint64]keyQueue // by key; none is empty
 	// No job above limit starts. It only falls, and is noLimit until the partition is stopped.
-	limit uint64
-	// deadline is the end of the drain. It only falls, and is never until Stop.
-	deadline time.Duration
-	removed  bool
+	limit   uint64
+	drain   drain
+	removed bool
 
-	failing bool // the latest result, apart from Rejected ones, is Failed
-	brake   brake
-	// suspects counts its jobs in Tracker.suspects. It is 0 unless the partition is failing and not stopped.
+	streak streak
+	brake  brake
+	// suspects counts its jobs in Tracker.suspects. It is 0 unless the partition is timing out and not stopped.
 	suspects int
 
-	running    int   // jobs
-	unstarted  int64 // records before their first attempt
-	waiting    int64 // those of them in the state waiting
-	unfinished Amount
+	running    int    // jobs
+	unstarted  int64  // records before their first attempt
+	waiting    int64  // those of them in the state waiting
+	unfinished Amount // its bytes include outputs; see AddOutput
 	// held adds the finished records that follow an unfinished one.
 	held Amount
 
@@ -116,6 +121,9 @@ const (
 // Key returns the partition's name.
 func (p *Partition) Key() Key { return p.key }
 
+// Removed reports whether the assignment has ended.
+func (p *Partition) Removed() bool { return p.removed }
+
 // New returns a tracker without partitions.
 func New(cfg Config) *Tracker {
 	return &Tracker{
@@ -130,7 +138,7 @@ func (t *Tracker) Assign(k Key) *Partition {
 	if p := t.parts[k]; p != nil {
 		return p
 	}
-	p := &Partition{key: k, queues: make(map[uint64]keyQueue), limit: noLimit, deadline: never}
+	p := &Partition{key: k, queues: make(map[uint64]keyQueue), limit: noLimit, drain: drain{deadline: never}}
 	for _, j := range t.orphans[k] {
 		p.queues[j.key] = keyQueue{last: j, jobs: 1}
 	}
@@ -190,7 +198,8 @@ func (t *Tracker) appendJob(p *Partition, r *kgo.Record, key OrderKey) *Job {
 	}
 	t.free = j.next
 	t.seq += uint64(t.cfg.BatchSize)
-	*j = Job{Partition: p, Offset: r.Offset, KeyErr: key.Err, seq: t.seq, key: key.hash, polledBefore: t.copies.polled, prev: p.last}
+	*j = Job{Partition: p, Offset: r.Offset, KeyErr: key.Err, Number: p.jobs, seq: t.seq, key: key.hash, polledBefore: t.copies.polled, prev: p.last}
+	p.jobs++
 	if t.cfg.BatchSize == 1 { // a batch handler may keep its slice
 		j.Records = j.single[:0]
 	}
@@ -210,7 +219,7 @@ func (t *Tracker) appendJob(p *Partition, r *kgo.Record, key OrderKey) *Job {
 // Runnable reports whether Start may return a job.
 func (t *Tracker) Runnable() bool { return t.ready.len() > 0 || t.suspectMayStart() }
 
-// Start returns the next job to run, or nil. That is the oldest, unless its partition is failing.
+// Start returns the next job to run, or nil. That is the oldest, unless its partition fails.
 func (t *Tracker) Start(now time.Duration) *Job {
 	j := t.next(now)
 	if j == nil {
@@ -234,7 +243,7 @@ func (t *Tracker) Start(now time.Duration) *Job {
 func (t *Tracker) next(now time.Duration) *Job {
 	for {
 		if t.suspectMayStart() && (t.ready.len() == 0 || now >= t.suspects.yieldUntil) {
-			return t.takeSuspect()
+			return t.takeSuspect(now)
 		}
 		j := t.ready.pop()
 		if j == nil {
@@ -244,11 +253,13 @@ func (t *Tracker) next(now time.Duration) *Job {
 		switch {
 		case j.seq > j.Partition.limit:
 		case j.Partition.Stopped():
-			return j
+			if !j.Partition.drain.defers(j) {
+				return j
+			}
 		case t.mustHold(j, now):
 			t.hold(j)
 		case isSuspect(j):
-			t.addSuspect(j)
+			t.addSuspect(j, now)
 		default:
 			return j
 		}
@@ -276,6 +287,9 @@ func (t *Tracker) Finish(j *Job, result Result, now time.Duration) {
 	p := j.Partition
 	t.recordResult(j, result, now)
 	t.vacate(j)
+	if result != Succeeded && j.successor != nil && t.cfg.Order == ByKey {
+		j.successor.badKey = true
+	}
 	t.releaseKey(p, j)
 	p.unfinished.sub(j.size)
 	t.unfinished.sub(j.size)
@@ -297,6 +311,10 @@ func (t *Tracker) Finish(j *Job, result Result, now time.Duration) {
 	}
 	*j = Job{next: t.free}
 	t.free = j
+	if p.drain.cautious {
+		p.drain.cautious = result != Succeeded
+		t.Stop(p, never)
+	}
 }
 
 // acknowledge moves the mark over records that no unfinished one precedes.
@@ -325,7 +343,7 @@ func (t *Tracker) awaitRetry(j *Job, now, delay time.Duration) {
 	j.retryAt = now + min(delay, never-now)
 	t.offerSeat(j)
 	if p := j.Partition; p.Stopped() {
-		t.Stop(p, p.deadline)
+		t.Stop(p, never)
 	}
 }
 
@@ -344,23 +362,23 @@ func (t *Tracker) Fail(j *Job) {
 		return
 	}
 	j.state = failed
+	j.Partition.drain.cautious = false
 	t.limitTo(j.Partition, j.seq-1)
 }
 
 // recordResult follows endAttempt.
 func (t *Tracker) recordResult(j *Job, result Result, now time.Duration) {
 	p := j.Partition
-	if result == Succeeded {
+	switch result {
+	case Succeeded:
 		delete(t.brakesSinceSuccess, p.key.Topic)
-		if !p.failing && p.brake.debt == 0 && j.pass == noPass {
+		if p.streak.failures == 0 && p.brake.debt == 0 && j.pass == noPass {
 			return
 		}
-	}
-	if result != Rejected {
-		t.setFailing(p, result == Failed)
-	}
-	if result == Failed && j.suspect {
-		t.suspects.yield(j, now)
+		t.endStreak(p)
+	case Failed:
+		t.extendStreak(j, now)
+	case Rejected:
 	}
 	t.updateBrake(j, result, now)
 }
@@ -392,7 +410,7 @@ func (t *Tracker) Remove(p *Partition) (wasPaused bool) {
 	}
 	p.removed = true
 	t.limitTo(p, 0)
-	t.setFailing(p, false)
+	t.endStreak(p)
 	delete(t.brakesSinceSuccess, p.key.Topic)
 	delete(t.parts, p.key)
 	t.unstarted -= p.unstarted
@@ -437,4 +455,5 @@ func (t *Tracker) Tick(now time.Duration) {
 		t.copyIfStalled(p, now)
 	}
 	t.copies.seqAtTick = t.seq
+	t.suspects.tick(now)
 }
