@@ -12,7 +12,7 @@ func (c *Consumer) newPartitionEnv() partition.Env {
 	cfg := &c.cfg
 	return partition.Env{
 		Config: partition.Config{
-			InGroup: cfg.group != "", Regex: cfg.regex, ResetPolicy: cfg.reset, Restart: kgoopt.ParseOffset(cfg.rawRestart),
+			InGroup: cfg.group != "", InSession: cfg.session, Regex: cfg.regex, ResetPolicy: cfg.reset, Restart: kgoopt.ParseOffset(cfg.rawRestart),
 			CommitsStart: cfg.commitsStart(), CommitRecordsOnly: cfg.commitRecordsOnly,
 			ReadUncommitted: cfg.readUncommitted, KeepControl: cfg.keepControl, KeepRetryable: cfg.keepRetryable, SkipCRC: cfg.skipCRC,
 			FailOnAnomaly: cfg.anomalyPolicy == AnomalyFail, ReportAborted: implements[HookAbortedBatch](cfg.hooks),

@@ -3,7 +3,9 @@ package rcconsumer
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -23,11 +25,24 @@ type transaction struct {
 	s *GroupTransactSession
 	c *Consumer
 
+	scope   transactionScope
+	records []*kgo.Record // for givenRecords
+
 	offsets pendingOffsets
-	idle    bool // it has no work of the application
+	stale   map[*kgo.Record]bool // those of records that cannot be committed
 	req     *kmsg.TxnOffsetCommitRequest
 	veto    error // from kgo.PreTxnCommitFnContext
 }
+
+// transactionScope says which records a transaction acknowledges. It also has the offsets that
+// acknowledge none.
+type transactionScope uint8
+
+const (
+	polledRecords transactionScope = iota // End
+	givenRecords                          // EndAfter
+	noRecords                             // an idle commit
+)
 
 var errRevoked = fmt.Errorf("a partition was revoked: %w", kerr.RebalanceInProgress)
 
@@ -50,7 +65,7 @@ func (t *transaction) commit(ctx context.Context) error {
 	if err := t.prepare(); err != nil {
 		return err
 	}
-	if t.s.revoked.Load() { // after prepare, so that the offsets belong to the assignment that was polled
+	if t.scope == polledRecords && t.s.revoked.Load() { // after prepare, so that the offsets belong to the assignment that was polled
 		return errRevoked
 	}
 	t.req.ProducerID = id
@@ -80,7 +95,7 @@ func (s *GroupTransactSession) commitIdle(ctx context.Context, idleFor time.Dura
 		cm.failures.Fail(err, time.Now())
 		return
 	}
-	t := transaction{s: s, c: s.c, idle: true}
+	t := transaction{s: s, c: s.c, scope: noRecords}
 	if tried, err := t.commitIdle(ctx, idleFor); tried {
 		req, resp := asOffsetCommit(t.req, err)
 		cm.recordResult(t.offsets, req, resp, err)
@@ -113,19 +128,23 @@ func (t *transaction) commitIdle(ctx context.Context, idleFor time.Duration) (tr
 	return tried, err
 }
 
-// prepare builds the offset commit. An idle one omits partitions with uncommitted records.
-// It reads the generation first, so that a later one fences the commit.
+// prepare builds the offset commit. It reads the generation before it checks the ownership of
+// partitions, so that a later generation fences the commit.
 func (t *transaction) prepare() error {
 	t.req = kmsg.NewPtrTxnOffsetCommitRequest()
 	t.req.TransactionalID = t.s.transactionalID
 	t.req.Group = t.c.cfg.group
 	t.req.InstanceID = t.s.instanceID
 	t.req.MemberID, t.req.Generation = t.c.cl.GroupMetadata()
-	selection := partition.SelectTransaction
-	if t.idle {
-		selection = partition.SelectIdleTransaction
+	selection := partition.SelectIdleTransaction
+	if t.scope == polledRecords {
+		selection = partition.SelectTransaction
 	}
 	t.offsets = t.c.group.committer.gather(selection)
+	t.addRecords()
+	if len(t.stale) > 0 {
+		return errRevoked
+	}
 	topicIDs := t.offsets.topicIDs(&t.c.groupTopics)
 	for k, po := range t.offsets {
 		switch {
@@ -133,6 +152,7 @@ func (t *transaction) prepare() error {
 		case po.Optional:
 			delete(t.offsets, k)
 		default:
+			t.markDeleted(k)
 			return k.RecreatedError()
 		}
 	}
@@ -155,6 +175,42 @@ func (t *transaction) prepare() error {
 		t.req.Topics = append(t.req.Topics, rt)
 	}
 	return nil
+}
+
+// addRecords adds the offsets that acknowledge the given records, and finds the stale ones.
+func (t *transaction) addRecords() {
+	t.stale = make(map[*kgo.Record]bool)
+	for _, r := range t.records {
+		var po partition.Commit
+		own := false
+		if p := t.c.partition(r.Topic, r.Partition); p != nil {
+			po, own = p.CommitForOwnRecord(r)
+		}
+		k := partition.Key{Topic: r.Topic, Partition: r.Partition}
+		switch other, ok := t.offsets[k]; {
+		case !own:
+			t.stale[r] = true
+		case !ok || other.Optional || po.At.Offset >= other.At.Offset:
+			t.offsets[k] = po
+		}
+	}
+}
+
+// markDeleted records that a partition's offset belongs to a deleted topic.
+func (t *transaction) markDeleted(k partition.Key) {
+	for _, r := range t.records {
+		if r.Topic == k.Topic && r.Partition == k.Partition {
+			t.stale[r] = true
+		}
+	}
+}
+
+// staleError returns nil if no record is known to be stale.
+func (t *transaction) staleError() error {
+	if len(t.stale) == 0 {
+		return nil
+	}
+	return &StaleRecordsError{slices.DeleteFunc(slices.Clone(t.records), func(r *kgo.Record) bool { return !t.stale[r] })}
 }
 
 func (t *transaction) toCommit() txncommit.Offsets {
@@ -202,7 +258,7 @@ func (t *transaction) verifyTopics(ctx context.Context, needed pendingOffsets) (
 			topics = append(topics, rt.Topic)
 		}
 	}
-	awaited := func() bool { return !t.idle || t.s.producer.Used() }
+	awaited := func() bool { return t.scope != noRecords || t.s.producer.Used() }
 	verdicts, abandoned, err := t.c.group.committer.verifier.verifyOrAbandon(ctx, topics, needed, awaited)
 	if err != nil {
 		return nil, err
@@ -228,6 +284,9 @@ func (t *transaction) verifyTopics(ctx context.Context, needed pendingOffsets) (
 			failures[at] = missing[k.Topic]
 		case topicid.Differ(verdict.id, po.TopicID):
 			failures[at] = k.RecreatedError()
+		}
+		if errors.Is(failures[at], txncommit.ErrDeleted) || errors.Is(failures[at], txncommit.ErrRecreated) {
+			t.markDeleted(k)
 		}
 	}
 	return failures, nil

@@ -3,6 +3,7 @@ package partition
 import (
 	"cmp"
 	"math"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -158,6 +159,22 @@ func (p *State) CommitForRecord(r *kgo.Record) (Commit, error) {
 		return Commit{}, p.Key().RecreatedError()
 	}
 	return p.commitOfLocked(p.extendCommitLocked(at)), nil
+}
+
+// CommitForOwnRecord is like CommitForRecord for a session's transaction. ok is false unless this
+// assignment has returned r, may still commit, and has not committed r.
+func (p *State) CommitForOwnRecord(r *kgo.Record) (po Commit, ok bool) {
+	p.lock()
+	defer p.unlock()
+	own := slices.ContainsFunc(p.group.recordTopics, func(topic string) bool { return sameCopy(topic, r.Topic) })
+	if !own || p.group.lost() || p.closed {
+		return Commit{}, false
+	}
+	at, ok := p.commitOffsetLocked(r)
+	if !ok || p.group.tracker.WouldRewind(kgo.EpochOffset{Offset: min(r.Offset, at.Offset)}) { // at is lower after a truncation
+		return Commit{}, false
+	}
+	return p.commitOfLocked(p.extendCommitLocked(at)), true
 }
 
 func (p *State) commitOfLocked(at kgo.EpochOffset) Commit {

@@ -29,8 +29,9 @@ type Env struct {
 
 // Config holds the consumer's options that affect a partition.
 type Config struct {
-	InGroup bool
-	Regex   bool // the topics are matched, so a deleted one is no error
+	InGroup   bool
+	InSession bool // of transactions
+	Regex     bool // the topics are matched, so a deleted one is no error
 
 	ResetPolicy kgoopt.Offset // kgo.ConsumeResetOffset
 	Restart     kgoopt.Offset // where a recreated topic starts

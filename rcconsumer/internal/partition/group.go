@@ -34,6 +34,8 @@ type groupState struct {
 	ownCommit GroupCommit
 	// recordTopic caches Origins.topicName for the current log; empty if not yet needed.
 	recordTopic string
+	// recordTopics holds the values that recordTopic has had. In a session, no other assignment shares one.
+	recordTopics []string
 	// highestNext is the highest position before any seek or reset.
 	highestNext int64
 	// pendingSeek is the target of a SetOffsets call in cursor.Initializing. It overrides the

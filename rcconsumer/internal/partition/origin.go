@@ -55,11 +55,16 @@ func NewGroupCommit(at kgo.EpochOffset, metadata *string) GroupCommit {
 // maxOrigins is the number of versions remembered per partition.
 const maxOrigins = 64
 
-// topicName returns the Record.Topic for records of the partition's current log.
-func (o *Origins) topicName(k Key, topicID topicid.ID) string {
+// topicName returns the Record.Topic for records of the partition's current log. If renew is set, it
+// is a new copy, and the log's earlier records are of unknown origin.
+func (o *Origins) topicName(k Key, topicID topicid.ID, renew bool) string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.currentLocked(k, topicID).topic
+	log := o.currentLocked(k, topicID)
+	if renew {
+		log.topic = strings.Clone(k.Topic)
+	}
+	return log.topic
 }
 
 // currentLocked returns the partition's latest log, which it adds if necessary.
@@ -214,7 +219,8 @@ func (p *State) recordTopicLocked() string {
 		return p.topic
 	}
 	if p.group.recordTopic == "" {
-		p.group.recordTopic = p.env.Origins.topicName(p.Key(), p.topicID.ID())
+		p.group.recordTopic = p.env.Origins.topicName(p.Key(), p.topicID.ID(), p.env.InSession && len(p.group.recordTopics) == 0)
+		p.group.recordTopics = append(p.group.recordTopics[max(0, len(p.group.recordTopics)+1-maxOrigins):], p.group.recordTopic)
 	}
 	return p.group.recordTopic
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
@@ -339,9 +340,10 @@ func (p *Producer) confirm(ctx context.Context, err error) error {
 	return unconfirmedError{fmt.Errorf("EndTxn: %w", err)}
 }
 
-// resend repeats EndTxn while err is one of codes. kgo repeats it after retriable errors.
+// resend repeats EndTxn while err is one of codes, or an outage that kgo takes for a wrong setting. kgo
+// repeats it after other retriable errors.
 func (p *Producer) resend(ctx context.Context, try kgo.TransactionEndTry, err error, codes ...error) error {
-	for tries := 1; isOneOf(err, codes...); tries++ {
+	for tries := 1; isOneOf(err, codes...) || broker.IsRetriable(err) && !broker.IsRetriableAtStart(err); tries++ {
 		notify.Sleep(ctx, retryBackoff(p.cl, tries), p.cl.Context().Done())
 		if ctx.Err() != nil {
 			return fmt.Errorf("%w; the last response was %v", ctx.Err(), err) //nolint:errorlint // it is not a result
