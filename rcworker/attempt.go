@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"example.com/readcommitted/rcworker/internal/outbox"
 	"example.com/readcommitted/rcworker/internal/tracker"
 )
 
@@ -14,6 +15,7 @@ type outcome uint8
 
 const (
 	handled      outcome = iota
+	transformed          // its outputs await a transaction
 	accepted             // by OnFailure
 	deadLettered         // written to DeadLetterTopic
 	retried              // after a backoff
@@ -25,8 +27,9 @@ const (
 type attemptResult struct {
 	outcome  outcome
 	evidence tracker.Result
-	backoff  time.Duration // if retried or halved
-	err      error         // if failed
+	backoff  time.Duration  // if retried or halved
+	err      error          // if failed
+	outputs  outbox.Outputs // only with Transform
 }
 
 // attempt runs all of the application's code for one attempt of a job.
@@ -38,11 +41,11 @@ func (w *Worker) attempt(partitionCtx context.Context, j *tracker.Job) attemptRe
 		}
 	}()
 	ctx := partitionCtx
-	if r := j.Records[0]; w.cfg.Handle != nil && r.Context != nil {
+	if r := j.Records[0]; w.cfg.HandleBatch == nil && r.Context != nil {
 		ctx = recordContext{partitionCtx, context.WithoutCancel(r.Context)}
 	}
 	result := attemptResult{outcome: handled, evidence: tracker.Succeeded}
-	if err := recovering(func() error { return w.callHandler(ctx, j) }); err != nil {
+	if err := recovering(func() error { return w.callHandler(ctx, j, &result) }); err != nil {
 		evidence := tracker.Failed
 		if isPermanent(err) {
 			evidence = tracker.Rejected
@@ -54,14 +57,17 @@ func (w *Worker) attempt(partitionCtx context.Context, j *tracker.Job) attemptRe
 	return result
 }
 
-func (w *Worker) callHandler(ctx context.Context, j *tracker.Job) error {
+// callHandler replaces result after a successful Transform.
+func (w *Worker) callHandler(ctx context.Context, j *tracker.Job, result *attemptResult) error {
 	switch {
 	case j.KeyErr != nil:
 		return j.KeyErr
 	case w.cfg.Handle != nil:
 		return w.cfg.Handle(ctx, j.Records[0])
-	default:
+	case w.cfg.HandleBatch != nil:
 		return w.cfg.HandleBatch(ctx, slices.Clone(j.Records)) // it may filter or sort them in place
+	default:
+		return w.transactor.transform(ctx, j, result)
 	}
 }
 
@@ -80,6 +86,8 @@ func (w *Worker) afterFailure(ctx context.Context, j *tracker.Job, failure *Hand
 		return w.backOff(halved, failure, 1)
 	case hasRetry:
 		return w.backOff(retried, failure, j.OwnAttempts())
+	case w.deadLetters != nil && w.transactor != nil:
+		return w.transactor.deadLetter(ctx, failure)
 	case w.deadLetters != nil:
 		return giveUp(ctx, failure, deadLettered, "DeadLetterTopic", w.deadLetters.write)
 	case w.cfg.OnFailure != nil:

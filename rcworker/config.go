@@ -15,7 +15,8 @@ import (
 	"example.com/readcommitted/rcworker/internal/tracker"
 )
 
-// Config describes how to handle records. Set Handle or HandleBatch; each other zero value selects a default.
+// Config describes how to handle records. Set Handle, HandleBatch or Transform; each other zero value
+// selects a default.
 type Config struct {
 	// Handle handles one record, which is finished if it returns nil. A panic counts as an error.
 	//
@@ -28,6 +29,14 @@ type Config struct {
 	// HandleBatch is like Handle for up to BatchSize consecutive records of one partition, which succeed
 	// or fail together. It does not wait for a batch to fill. Its context has no record's values.
 	HandleBatch func(context.Context, []*kgo.Record) error
+	// Transform is like Handle, and returns the records to produce. The worker commits them in one
+	// transaction with the input's offset, so a read_committed consumer sees them exactly once, and those
+	// of one input partition in input order. It requires kgo.TransactionalID.
+	//
+	// Transform itself can run again after a crash. It must not produce through [Worker.Consumer]. An output
+	// needs a Topic, unless kgo.DefaultProduceTopic is set, and must not take it from the input. The worker
+	// copies the outputs, so they may share memory with the input. Run stops if one can never be written.
+	Transform func(context.Context, *kgo.Record) ([]*kgo.Record, error)
 	// BatchSize is for HandleBatch. The default is 100.
 	BatchSize int
 
@@ -37,7 +46,7 @@ type Config struct {
 	// Order applies if Concurrency is above 1.
 	Order Order
 	// Key returns the key for ByKey, in place of the record's own. It orders only the records of one
-	// partition, and requires Handle. It is called once for each record, from the goroutine that polls, so
+	// partition, and is not for batches. It is called once for each record, from the goroutine that polls, so
 	// it must be quick. A panic fails the record like a [Permanent] error.
 	Key func(*kgo.Record) []byte
 
@@ -55,7 +64,7 @@ type Config struct {
 	//
 	// A failed batch is halved until its bad records are alone, so the handler gets the others again. Each
 	// half has one attempt, and a single record has Retries. A half waits for Backoff(1), unless the error
-	// was Permanent.
+	// was Permanent. A drain interrupts this, unless later batches have finished; see [Unordered].
 	//
 	// Run stops if the topic does not exist or rejects a record. The worker must not consume the topic.
 	// It cannot be combined with OnFailure.
@@ -79,11 +88,12 @@ type Config struct {
 
 	// MaxUnfinished limits the records that are polled and not finished. The default is 64 MiB, and 32,768
 	// records or more if the handlers need them. A slow partition is paused before it takes the room of
-	// the others.
+	// the others. The outputs of Transform count towards the bytes until they are committed, with 160 bytes
+	// of overhead each.
 	MaxUnfinished Limit
 	// MaxUncommitted limits the records that are polled and not committed, and so the repeats after a
 	// crash. The worker commits early to stay below it, and waits while commits fail. The default is 512
-	// MiB, and 262,144 records or more. Finished records take no memory.
+	// MiB, and 262,144 records or more. Finished records take no memory, or with Transform about 100 bytes.
 	MaxUncommitted Limit
 }
 
@@ -121,9 +131,11 @@ func defaultBackoff(n int) time.Duration {
 
 func (c *Config) validate(drainLimit time.Duration) error {
 	switch {
-	case (c.Handle == nil) == (c.HandleBatch == nil):
-		return errors.New("set either Handle or HandleBatch")
-	case c.Handle != nil && c.BatchSize != 0:
+	case c.Transform != nil && (c.Handle != nil || c.HandleBatch != nil):
+		return errors.New("set Transform without Handle and HandleBatch")
+	case c.Transform == nil && (c.Handle == nil) == (c.HandleBatch == nil):
+		return errors.New("set either Handle or HandleBatch, or else Transform")
+	case c.HandleBatch == nil && c.BatchSize != 0:
 		return errors.New("BatchSize requires HandleBatch")
 	case c.BatchSize < 0 || c.BatchSize > maxBatchSize:
 		return fmt.Errorf("BatchSize %d is not between 1 and %d", c.BatchSize, maxBatchSize)
@@ -131,8 +143,8 @@ func (c *Config) validate(drainLimit time.Duration) error {
 		return fmt.Errorf("a Concurrency of %d is not between 1 and %d", c.Concurrency, maxConcurrency)
 	case c.Order > Unordered:
 		return fmt.Errorf("unknown Order %d", c.Order)
-	case c.Key != nil && (c.Handle == nil || c.Order != ByKey):
-		return errors.New("a Key function requires Handle and the order ByKey")
+	case c.Key != nil && (c.HandleBatch != nil || c.Order != ByKey):
+		return errors.New("a Key function requires the order ByKey, and is not for HandleBatch")
 	case c.DeadLetterTopic != "" && c.OnFailure != nil:
 		return errors.New("set either DeadLetterTopic or OnFailure")
 	case c.Retries < 0:
@@ -150,7 +162,7 @@ func (c *Config) validate(drainLimit time.Duration) error {
 
 func (c *Config) setDefaults(drainLimit time.Duration) {
 	c.BatchSize = cmp.Or(c.BatchSize, defaultBatchSize)
-	if c.Handle != nil {
+	if c.HandleBatch == nil {
 		c.BatchSize = 1
 	}
 	c.Concurrency = cmp.Or(c.Concurrency, 1)
@@ -173,6 +185,7 @@ func (c *Config) trackerConfig() tracker.Config {
 	return tracker.Config{
 		Order:       map[Order]tracker.Order{ByKey: tracker.ByKey, ByPartition: tracker.ByPartition, Unordered: tracker.Unordered}[c.Order],
 		Concurrency: c.Concurrency, BatchSize: c.BatchSize, MaxKeyQueue: c.DrainTimeout / 2, Splits: c.BatchSize > 1 && c.DeadLetterTopic != "",
+		Outputs:       c.Transform != nil,
 		MaxUnfinished: tracker.Amount(c.MaxUnfinished), MaxUncommitted: tracker.Amount(c.MaxUncommitted),
 	}
 }
@@ -190,7 +203,7 @@ func drainLimitOf(opts *rcconsumer.Options) time.Duration {
 }
 
 // checkOptions rejects the consumer's options that would break the worker's guarantees.
-func checkOptions(opts *rcconsumer.Options) error {
+func checkOptions(opts *rcconsumer.Options, transforms bool) error {
 	var conflicts []string
 	reject := func(set bool, why string) {
 		if set {
@@ -199,7 +212,9 @@ func checkOptions(opts *rcconsumer.Options) error {
 	}
 	transactional := optValue[string](opts, "TransactionalID") != ""
 	reject(optValue[string](opts, "ConsumerGroup") == "", "kgo.ConsumerGroup is required")
-	reject(transactional, "kgo.TransactionalID: use rcconsumer.NewGroupTransactSession for exactly-once processing")
+	reject(transactional && !transforms, "kgo.TransactionalID: set Transform for exactly-once processing")
+	reject(transforms && !transactional, "Transform requires kgo.TransactionalID, unique to this instance and the same after a restart")
+	reject(transforms && optValue[bool](opts, "CommitDespiteProduceErrors"), "rcconsumer.CommitDespiteProduceErrors: it would lose outputs")
 	reject(optValue[bool](opts, "DisableAutoCommit") && !transactional, "kgo.DisableAutoCommit: the worker commits the finished records")
 	reject(optValue[bool](opts, "GreedyAutoCommit"), "kgo.GreedyAutoCommit: it would commit unfinished records")
 	reject(optValue[bool](opts, "BlockRebalanceOnPoll"), "kgo.BlockRebalanceOnPoll: the worker finishes revoked partitions while the others go on")

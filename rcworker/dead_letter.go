@@ -33,8 +33,11 @@ const (
 
 const (
 	originHeaders = 3
+	allHeaders    = 6
 	maxErrorBytes = 1024
 )
+
+const trimmedDeadLetter = "a large dead letter lacks some headers"
 
 // checkDeadLetterOptions rejects the options with which a dead letter would return, be lost or never be sent.
 func checkDeadLetterOptions(topic string, opts *rcconsumer.Options) error {
@@ -166,7 +169,7 @@ func (d *deadLetterWriter) writeTogether(ctx context.Context, letters []*deadLet
 	records := make([]*kgo.Record, len(letters))
 	byRecord := make(map[*kgo.Record]*deadLetter, len(letters))
 	for i, letter := range letters {
-		records[i] = d.recordOf(letter, len(letter.headers))
+		records[i] = d.recordOf(letter, allHeaders)
 		byRecord[records[i]] = letter
 	}
 	var rejected []*deadLetter
@@ -182,23 +185,24 @@ func (d *deadLetterWriter) writeTogether(ctx context.Context, letters []*deadLet
 	}
 }
 
-// writeAlone adds as many headers as fit. Without any, a record is as large as it was in its own topic.
+// writeAlone adds as many headers as fit. Without any, a record is as large as it was in its own topic,
+// apart from compression.
 func (d *deadLetterWriter) writeAlone(ctx context.Context, letter *deadLetter) error {
 	var result kgo.ProduceResult
-	for _, headers := range []int{len(letter.headers), originHeaders, 0} {
+	for _, headers := range []int{allHeaders, originHeaders, 0} {
 		if err := letter.ctx.Err(); err != nil {
 			return err
 		}
 		result = d.produce(ctx, d.recordOf(letter, headers))[0]
-		if result.Err == nil && headers < len(letter.headers) {
-			d.log.warn("a large dead letter lacks some headers",
+		if result.Err == nil && headers < allHeaders {
+			d.log.warn(trimmedDeadLetter,
 				append(letter.failure.keyvals(), "dead_letter_partition", result.Record.Partition, "dead_letter_offset", result.Record.Offset)...)
 		}
 		if !isTooLarge(result.Err) {
-			break
+			return result.Err
 		}
 	}
-	return result.Err
+	return fmt.Errorf("%w; raise the topic's max.message.bytes, or set kgo.ProducerBatchCompression to the input's codec", result.Err)
 }
 
 // produce returns when ctx is done. kgo does not abandon a request in flight before it is closed.

@@ -33,15 +33,20 @@ func headerOf(r *kgo.Record, key string) string {
 	return ""
 }
 
-// readAll returns the records of a topic with one partition.
+// readAll returns the committed records of a topic with one partition, once its transactions have ended.
 func readAll(t *testing.T, c *kafkatest.Cluster, topic string) (records []*kgo.Record) {
-	end, err := c.HW(t.Context(), topic, 0)
-	require.NoError(t, err)
-	client := c.Client(t, kgo.ConsumeTopics(topic))
-	for int64(len(records)) < end {
+	end := c.WaitEndOffsets(t, topic, 1)[0]
+	client := c.Client(t, kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords())
+	defer client.Close()
+	for next := int64(0); next < end; {
 		fetches := client.PollFetches(t.Context())
 		require.NoError(t, fetches.Err())
-		records = append(records, fetches.Records()...)
+		for r := range fetches.RecordsAll() {
+			next = r.Offset + 1
+			if !r.Attrs.IsControl() {
+				records = append(records, r)
+			}
+		}
 	}
 	return records
 }
@@ -248,6 +253,14 @@ func TestStopKeepsItsDeadlineWhileADeadLetterIsInFlight(t *testing.T) {
 
 // The broker's default limit for a batch is 1,048,588 bytes, of which a record's value can have all but 72.
 func TestRealLargeDeadLetters(t *testing.T) {
+	fail := func(context.Context, *kgo.Record) error { return errors.New(strings.Repeat("long ", 1000)) }
+	t.Run("Handle", func(t *testing.T) { testLargeDeadLetters(t, rcworker.Config{Handle: fail}) })
+	t.Run("Transform", func(t *testing.T) {
+		testLargeDeadLetters(t, rcworker.Config{Transform: copyAfter(fail)}, kgo.TransactionalID(kafkatest.Name(t)))
+	})
+}
+
+func testLargeDeadLetters(t *testing.T, cfg rcworker.Config, opts ...kgo.Opt) {
 	const largest = 1_048_588 - 72
 	c := kafkatest.Real(t, kafkatest.Config{})
 	input := c.Topic(t, kafkatest.TopicConfig{Partitions: 1, Config: map[string]string{"max.message.bytes": "2000000"}})
@@ -265,15 +278,16 @@ func TestRealLargeDeadLetters(t *testing.T) {
 	write(largest + 1)
 
 	f := &fixture{c, t}
-	m := f.start(rcworker.Config{Concurrency: 8, Order: rcworker.Unordered, DeadLetterTopic: dead, Handle: func(context.Context, *kgo.Record) error {
-		return errors.New(strings.Repeat("long ", 1000))
-	}}, kgo.ConsumeTopics(input), kgo.ConsumerGroup(input))
+	cfg.Concurrency = 8
+	cfg.Order = rcworker.Unordered
+	cfg.DeadLetterTopic = dead
+	m := f.start(cfg, append(opts, kgo.ConsumeTopics(input), kgo.ConsumerGroup(input))...)
 	require.ErrorIs(t, m.wait(), kerr.MessageTooLarge)
-	require.ErrorContains(t, m.wait(), "partition 0 offset 6,")
+	require.ErrorContains(t, m.wait(), "partition 0 offset 6")
 	got := map[int]int{}
 	for _, r := range readAll(t, c, dead) {
 		got[len(r.Value)] = len(r.Headers)
 	}
 	require.Equal(t, headersBySize, got)
-	require.Equal(t, 2, strings.Count(m.log.String(), "lacks some headers"))
+	require.Contains(t, m.log.String(), "lacks some headers")
 }

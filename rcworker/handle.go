@@ -61,7 +61,7 @@ func (w *Worker) runJobs() {
 		result := w.attempt(ctx, j)
 		now = w.now()
 		w.mu.Lock()
-		w.endAttemptLocked(j, result, now)
+		w.endAttemptLocked(j, &result, now)
 	}
 	w.mu.Unlock()
 }
@@ -71,15 +71,20 @@ func (w *Worker) exitHandler(j *tracker.Job) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.handlers.started--
-	w.endAttemptLocked(j, attemptResult{outcome: failed, err: newHandlerError(j, errGoexit)}, w.now())
+	w.endAttemptLocked(j, &attemptResult{outcome: failed, err: newHandlerError(j, errGoexit)}, w.now())
 	w.wakeHandlerLocked()
 }
 
-func (w *Worker) endAttemptLocked(j *tracker.Job, result attemptResult, now time.Duration) {
+func (w *Worker) endAttemptLocked(j *tracker.Job, result *attemptResult, now time.Duration) {
 	p := j.Partition
 	w.counts.add(result.outcome, len(j.Records))
 	switch result.outcome {
-	case handled, accepted, deadLettered:
+	case transformed, accepted, deadLettered:
+		if w.transactor != nil {
+			w.transactor.keepLocked(j, result.outputs)
+		}
+		fallthrough
+	case handled:
 		w.tracker.Finish(j, result.evidence, now)
 		w.progressLocked(p)
 	case retried:

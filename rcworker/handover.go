@@ -44,7 +44,6 @@ func (w *Worker) groupOptions(opts *rcconsumer.Options) []kgo.Opt {
 		}
 	}
 	return []kgo.Opt{
-		kgo.AutoCommitMarks(),
 		rcconsumer.OnPartitionsAssigned(then(w.onAssigned, "OnPartitionsAssigned")),
 		rcconsumer.OnPartitionsRevoked(then(w.onRevoked, "OnPartitionsRevoked")),
 		rcconsumer.OnPartitionsLost(then(w.onLost, "OnPartitionsLost")),
@@ -79,9 +78,12 @@ func (w *Worker) onRevoked(ctx context.Context, revoked map[string][]int32) {
 			}
 		}
 	}
-	drainErr := w.drainLocked(partitions)
+	err := w.drainLocked(partitions, requestTimeout)
 	w.mu.Unlock()
-	if err := errors.Join(drainErr, w.commitMarks(ctx)); err != nil {
+	if w.transactor == nil {
+		err = errors.Join(err, w.commitMarks(ctx))
+	}
+	if err != nil {
 		w.handoverFailed(err)
 	}
 }
@@ -109,8 +111,9 @@ func (w *Worker) onLost(context.Context, map[string][]int32) {
 	w.useRoomLocked()
 }
 
-// drainLocked finishes partitions up to their last started records, marks them, and removes them.
-func (w *Worker) drainLocked(partitions []*tracker.Partition) (err error) {
+// drainLocked finishes partitions up to their last started records, marks them, and removes them. With
+// Transform it commits them first, for which it has commitTime and any time that the handlers leave.
+func (w *Worker) drainLocked(partitions []*tracker.Partition, commitTime time.Duration) (err error) {
 	deadline := w.now() + w.cfg.DrainTimeout
 	for _, p := range partitions {
 		w.tracker.Stop(p, deadline)
@@ -126,6 +129,10 @@ func (w *Worker) drainLocked(partitions []*tracker.Partition) (err error) {
 		w.awaitDrainedLocked(late, w.cancelGrace)
 	}
 	w.markLocked()
+	var commitErr error
+	if w.transactor != nil {
+		commitErr = w.transactor.flushLocked(partitions, max(0, deadline-w.now())+commitTime)
+	}
 	for _, p := range partitions {
 		if offset, ok := p.AbandonedRetry(); ok && err == nil {
 			err = fmt.Errorf("%w (%v): the retry of topic %s partition %d offset %d is due later, so the records after it will be repeated",
@@ -135,7 +142,7 @@ func (w *Worker) drainLocked(partitions []*tracker.Partition) (err error) {
 	}
 	w.changed.Broadcast()
 	w.useRoomLocked()
-	return err
+	return errors.Join(err, commitErr)
 }
 
 // awaitDrainedLocked returns the partitions that are not drained within the timeout.
@@ -186,6 +193,9 @@ func (w *Worker) removeLocked(p *tracker.Partition, cause error) {
 	if pc, ok := w.contexts[p]; ok {
 		pc.cancel(cause)
 		delete(w.contexts, p)
+	}
+	if w.transactor != nil {
+		w.transactor.outbox.Remove(p)
 	}
 	if wasPaused := w.tracker.Remove(p); wasPaused {
 		w.consumer.ResumeFetchPartitions(listOf(p)) // a pause outlasts the assignment

@@ -25,7 +25,7 @@ const (
 // Health returns the consumer's health, followed by the problems of the handlers. Those affect neither
 // readiness nor liveness, because a restart does not end an outage of the service's database.
 func (w *Worker) Health() rcconsumer.Health {
-	h := w.consumer.Health()
+	h := w.clientHealth()
 	w.mu.Lock()
 	now := w.now()
 	stuck, failing := w.tracker.Stuck(now-w.cfg.StuckAfter), w.tracker.Failing(now-w.cfg.StuckAfter)
@@ -39,6 +39,23 @@ func (w *Worker) Health() rcconsumer.Health {
 	}
 	add(CauseHandlerStuck, "handlers are stuck", stuck)
 	add(CauseHandlerFailing, "records keep failing", failing)
+	return h
+}
+
+// clientHealth adds a transaction that does not commit. The consumer cannot see that outputs wait for a broker.
+func (w *Worker) clientHealth() rcconsumer.Health {
+	h := w.consumer.Health()
+	if w.transactor == nil || slices.ContainsFunc(h.Details, func(r rcconsumer.Reason) bool { return r.Cause == rcconsumer.CauseCommit }) {
+		return h
+	}
+	w.mu.Lock()
+	since := w.transactor.writingSince
+	w.mu.Unlock()
+	if age := time.Since(since); !since.IsZero() && age >= problemDelay {
+		text := "outputs are not committed; check the transaction coordinator and the output topics' leaders; since " + since.UTC().Format(time.RFC3339)
+		h.Details = append(h.Details, rcconsumer.Reason{Cause: rcconsumer.CauseCommit, Since: since, Age: age, Count: 1, Text: text})
+		h.Reasons = append(h.Reasons, text)
+	}
 	return h
 }
 

@@ -1,6 +1,7 @@
 package rcworker_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -70,10 +71,12 @@ type history struct {
 	cfg      rcworker.Config
 	batches  bool
 	protocol int
-	producer *kafkatest.Producer
-	members  []*historyMember
-	warned   bool // a member has reported that records will repeat
-	ends     [historyPartitions]int64
+	// transforms is nil unless the members use Transform.
+	transforms *transformHistory
+	producer   *kafkatest.Producer
+	members    []*historyMember
+	warned     bool // a member has reported that records will repeat
+	ends       [historyPartitions]int64
 
 	mu      sync.Mutex
 	chance  *rand.Rand // for handlers
@@ -92,6 +95,7 @@ type memberLane struct {
 // historyMember has a network of its own.
 type historyMember struct {
 	*member
+	transactionalID string
 	// These are guarded by history.mu:
 	conns        []net.Conn
 	cut, crashed bool
@@ -102,6 +106,10 @@ func TestRandomHistories(t *testing.T) {
 		t.Run(fmt.Sprint("history ", i), func(t *testing.T) {
 			withFixture(t, historyPartitions-1, func(t *testing.T, f *fixture) {
 				h := newHistory(f, seed)
+				if !h.batches && h.r.IntN(2) == 0 {
+					h.transforms = newTransformHistory(h)
+				}
+				t.Logf("transforms %t", h.transforms != nil)
 				t.Logf("clean %t, protocol %d, batches %t, %v, %+v", h.clean, h.protocol, h.batches, &h.db, h.cfg)
 				h.run()
 			})
@@ -112,7 +120,7 @@ func TestRandomHistories(t *testing.T) {
 func newHistory(f *fixture, seed uint64) *history {
 	r := rand.New(rand.NewPCG(seed, 0))
 	f.createTopic(otherTopic, 1)
-	f.createTopic(deadTopic, 2)
+	f.createTopic(deadTopic, 1)
 	return &history{
 		db:      drawDependency(r),
 		fixture: f, r: r, chance: rand.New(rand.NewPCG(seed, 1)), faulty: true,
@@ -134,6 +142,9 @@ func (h *history) run() {
 	if !h.clean {
 		steps = append(steps, h.crash, h.loseSession)
 	}
+	if h.transforms != nil {
+		steps = append(steps, h.transforms.steps()...)
+	}
 	h.join()
 	faultAt := h.r.IntN(25)
 	for step := range 25 {
@@ -152,15 +163,23 @@ func (h *history) run() {
 	if !h.clean { // its members may stop at a failure
 		time.Sleep(time.Until(h.db.until()) + hangTime)
 	}
-	h.members = append(h.members, h.startMember())
+	h.members = append(h.members, h.startMember(""))
 	kafkatest.WaitWithTimeout(h.t, time.Hour, "a lag of 0", func(context.Context) (string, bool) {
 		time.Sleep(time.Second)
 		committed := h.checkCommits()
-		last := h.members[len(h.members)-1]
-		return fmt.Sprintf("%v of %v\n%+v\n%v\n%s", committed, h.ends, last.Stats(), last.Consumer().Health().Reasons, &last.log), committed == h.ends
+		state := fmt.Sprintf("%v of %v", committed, h.ends)
+		if committed != h.ends {
+			for _, m := range h.members {
+				state += fmt.Sprintf("\n%+v\n%v", m.Stats(), m.Health().Reasons)
+			}
+		}
+		return state, committed == h.ends
 	})
 	for len(h.members) > 0 {
 		h.leave()
+	}
+	if h.transforms != nil {
+		h.transforms.checkOutput()
 	}
 	for id, n := range h.handled {
 		require.False(h.t, h.clean && !h.warned && n > 1, "%v was repeated", id)
@@ -206,16 +225,25 @@ func (h *history) write() {
 
 func (h *history) join() {
 	if len(h.members) < 4 {
-		h.members = append(h.members, h.startMember())
+		h.members = append(h.members, h.startMember(""))
 	}
 }
 
-func (h *history) startMember() *historyMember {
+// startMember uses a new transactional ID, if it needs one and gets none.
+func (h *history) startMember(transactionalID string) *historyMember {
 	m, cfg := new(historyMember), h.cfg
-	if h.batches {
+	opts := append(slices.Clone(protocols[h.protocol]), rcconsumer.ReadAheadConnections(0), kgo.ConsumeTopics(topic, otherTopic), kgo.WithHooks(h))
+	switch {
+	case h.transforms != nil:
+		m.transactionalID = cmp.Or(transactionalID, fmt.Sprint("member-", h.r.Uint64()))
+		opts = append(opts, kgo.TransactionalID(m.transactionalID))
+		cfg.Transform = func(ctx context.Context, r *kgo.Record) ([]*kgo.Record, error) {
+			return outputsOf(r), h.handle(ctx, m, []*kgo.Record{r})
+		}
+	case h.batches:
 		cfg.BatchSize = 7
 		cfg.HandleBatch = func(ctx context.Context, records []*kgo.Record) error { return h.handle(ctx, m, records) }
-	} else {
+	default:
 		cfg.Handle = func(ctx context.Context, r *kgo.Record) error { return h.handle(ctx, m, []*kgo.Record{r}) }
 	}
 	cfg.Retries = math.MaxInt
@@ -238,10 +266,12 @@ func (h *history) startMember() *historyMember {
 			return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
 		}
 		m.conns = append(m.conns, conn)
+		if h.transforms != nil {
+			return &lossyConn{Conn: conn, loses: h.transforms.losesResponse}, nil
+		}
 		return conn, nil
 	})
-	m.member = h.start(cfg, append(slices.Clone(protocols[h.protocol]), dial, rcconsumer.ReadAheadConnections(0),
-		kgo.ConsumeTopics(topic, otherTopic), kgo.WithHooks(h))...)
+	m.member = h.start(cfg, append(opts, dial)...)
 	return m
 }
 
@@ -344,7 +374,7 @@ func (h *history) begin(at memberLane, records []*kgo.Record) (d time.Duration, 
 		}
 		h.running[at] = true
 		for _, earlier := range h.lanes[at.lane] {
-			if earlier < offset && h.handled[recordID{at.partition, earlier}] == 0 {
+			if earlier < offset && h.handled[recordID{at.partition, earlier}] == 0 && h.seesDeadLetters() {
 				h.t.Errorf("%v: offset %d precedes %d", at.lane, offset, earlier)
 			}
 		}
@@ -363,16 +393,26 @@ func (h *history) begin(at memberLane, records []*kgo.Record) (d time.Duration, 
 	}
 }
 
+// seesDeadLetters is false if a record can be finished before its dead letter is written.
+func (h *history) seesDeadLetters() bool { return h.transforms == nil || h.cfg.DeadLetterTopic == "" }
+
 // OnProduceRecordUnbuffered counts a dead letter once the broker has acknowledged it.
 func (h *history) OnProduceRecordUnbuffered(r *kgo.Record, err error) {
-	if err != nil {
-		return
-	}
-	partition, _ := strconv.Atoi(headerOf(r, rcworker.HeaderPartition))
-	offset, _ := strconv.Atoi(headerOf(r, rcworker.HeaderOffset))
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.handled[recordID{numberOf(headerOf(r, rcworker.HeaderTopic), int32(partition)), int64(offset)}]++
+	switch {
+	case err != nil, r.Topic != deadTopic:
+	case h.transforms == nil:
+		h.handled[originOf(r)]++
+	default: // it is written again after an abort
+		h.handled[originOf(r)] = max(1, h.handled[originOf(r)])
+	}
+}
+
+func originOf(deadLetter *kgo.Record) recordID {
+	partition, _ := strconv.Atoi(headerOf(deadLetter, rcworker.HeaderPartition))
+	offset, _ := strconv.Atoi(headerOf(deadLetter, rcworker.HeaderOffset))
+	return recordID{numberOf(headerOf(deadLetter, rcworker.HeaderTopic), int32(partition)), int64(offset)}
 }
 
 // checkCommits requires that no commit has passed an unhandled record.

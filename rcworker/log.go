@@ -19,7 +19,7 @@ type logger struct {
 	slog *slog.Logger
 	kgo  kgo.Logger
 
-	retries, deadLetters, pollErrors, laterFailures frequentWarning
+	retries, deadLetters, pollErrors, laterFailures, aborts frequentWarning
 }
 
 func newLogger(opts *rcconsumer.Options) *logger {
@@ -28,9 +28,10 @@ func newLogger(opts *rcconsumer.Options) *logger {
 		l.kgo = optValue[kgo.Logger](opts, "WithLogger")
 	}
 	l.retries = frequentWarning{log: l, msg: "retrying a record"}
-	l.deadLetters = frequentWarning{log: l, msg: "a record was written to the dead-letter topic"}
+	l.deadLetters = frequentWarning{log: l, msg: "a record goes to the dead-letter topic"}
 	l.pollErrors = frequentWarning{log: l, msg: "the consumer continues after an error"}
 	l.laterFailures = frequentWarning{log: l, msg: "another failure during the stop"}
+	l.aborts = frequentWarning{log: l, msg: "a transaction has failed; its outputs are written again"}
 	return l
 }
 
@@ -45,7 +46,7 @@ func (l *logger) warn(msg string, keyvals ...any) {
 
 // flush ends a reportInterval.
 func (l *logger) flush() {
-	for _, f := range []*frequentWarning{&l.retries, &l.deadLetters, &l.pollErrors, &l.laterFailures} {
+	for _, f := range []*frequentWarning{&l.retries, &l.deadLetters, &l.pollErrors, &l.laterFailures, &l.aborts} {
 		f.flush()
 	}
 }
@@ -156,7 +157,7 @@ func (w *Worker) report(ctx context.Context) {
 			w.logStuck()
 		case now := <-tick.C:
 			w.log.flush()
-			for _, r := range w.consumer.Health().Details {
+			for _, r := range w.clientHealth().Details {
 				last := loggedAt[r.Cause]
 				if w.deservesWarning(r) && (last.Before(r.Since) || now.Sub(last) >= problemRepeat) {
 					loggedAt[r.Cause] = now

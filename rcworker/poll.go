@@ -131,6 +131,9 @@ func (w *Worker) addLocked(fp *polledPartition) {
 			ctx, cancel := context.WithCancelCause(w.base)
 			w.contexts[p] = partitionContext{ctx, cancel}
 		}
+		if w.transactor != nil {
+			w.transactor.outbox.Add(p, fp.Records)
+		}
 		w.tracker.Add(p, fp.Records, fp.keys)
 		if w.tracker.Pause(p) {
 			w.consumer.PauseFetchPartitions(listOf(p))

@@ -5,7 +5,8 @@ import "time"
 // Stats is the result of [Worker.Stats]. Later versions may add fields.
 type Stats struct {
 	// Handled counts the records for which a handler has returned nil, and Accepted those for which
-	// OnFailure has. Failures counts the records of failed attempts.
+	// OnFailure has. Failures counts the records of failed attempts. With Transform, these and
+	// DeadLettered count a record before its transaction.
 	Handled, Accepted, Failures int64
 	// DeadLettered counts the records that were written to [Config.DeadLetterTopic].
 	DeadLettered int64
@@ -30,7 +31,7 @@ type counts struct{ handled, accepted, deadLettered, failures int64 }
 
 func (c *counts) add(o outcome, records int) {
 	switch n := int64(records); o {
-	case handled:
+	case handled, transformed:
 		c.handled += n
 	case accepted:
 		c.accepted += n

@@ -23,7 +23,8 @@ type Worker struct {
 	log      *logger
 	// deadLetters is nil without Config.DeadLetterTopic.
 	deadLetters *deadLetterWriter
-	created     time.Time // the zero of the tracker's clock
+	transactor  *transactor // nil without Config.Transform
+	created     time.Time   // the zero of the tracker's clock
 	// cancelGrace is how long a drain waits for handlers after it has ended their context.
 	cancelGrace time.Duration
 	ran         atomic.Bool
@@ -64,9 +65,12 @@ type partitionContext struct {
 // must include kgo.ConsumerGroup. Call Run, which also closes the consumer.
 //
 // The worker commits by marks, and sets rcconsumer.CommitStartOffset by default. New rejects other commit
-// styles, kgo.TransactionalID, kgo.BlockRebalanceOnPoll, rcconsumer.ReuseRecords, and kgo.WithContext with
-// a context that can end. The application's OnPartitionsRevoked runs after the worker has finished and
-// committed those partitions.
+// styles, kgo.BlockRebalanceOnPoll, rcconsumer.ReuseRecords, and kgo.WithContext with a context that can
+// end. The application's OnPartitionsRevoked runs after the worker has finished and committed those
+// partitions.
+//
+// With Transform, and only then, opts must include kgo.TransactionalID. The worker then commits in
+// transactions, and retries their requests for at least kgo.TransactionTimeout.
 //
 // The worker and its consumer log warnings to the logger in opts, or else to slog.Default.
 func New(cfg Config, opts ...kgo.Opt) (*Worker, error) {
@@ -75,13 +79,13 @@ func New(cfg Config, opts ...kgo.Opt) (*Worker, error) {
 		return nil, err
 	}
 	drainLimit := drainLimitOf(values)
-	if err := errors.Join(cfg.validate(drainLimit), checkOptions(values), checkDeadLetterOptions(cfg.DeadLetterTopic, values)); err != nil {
+	if err := errors.Join(cfg.validate(drainLimit), checkOptions(values, cfg.Transform != nil), checkDeadLetterOptions(cfg.DeadLetterTopic, values)); err != nil {
 		return nil, fmt.Errorf("rcworker: %w", err)
 	}
 	cfg.setDefaults(drainLimit)
 	w := &Worker{
 		cfg: cfg, log: newLogger(values), created: time.Now(), cancelGrace: min(time.Second, (drainLimit-cfg.DrainTimeout)/2),
-		progressed: make(chan struct{}, 1), commitDue: make(chan struct{}, 1),
+		stop: func() {}, progressed: make(chan struct{}, 1), commitDue: make(chan struct{}, 1),
 		tracker: tracker.New(cfg.trackerConfig()), contexts: make(map[*tracker.Partition]partitionContext),
 	}
 	w.changed.L = &w.mu
@@ -92,7 +96,12 @@ func New(cfg Config, opts ...kgo.Opt) (*Worker, error) {
 	defaults := []kgo.Opt{rcconsumer.CommitStartOffset(true)}
 	own := slices.Concat(w.groupOptions(values), w.log.consumerOptions(), deadLetterOptions(cfg.DeadLetterTopic, values))
 	w.mu.Lock()
-	w.consumer, err = rcconsumer.New(slices.Concat(defaults, opts, own)...)
+	if cfg.Transform == nil {
+		w.consumer, err = rcconsumer.New(slices.Concat(defaults, opts, own, []kgo.Opt{kgo.AutoCommitMarks()})...)
+	} else {
+		w.transactor = newTransactor(w, values)
+		w.consumer, err = w.transactor.connect(values, slices.Concat(defaults, opts, own))
+	}
 	w.mu.Unlock()
 	if err != nil {
 		return nil, err
@@ -109,7 +118,7 @@ func New(cfg Config, opts ...kgo.Opt) (*Worker, error) {
 
 // Consumer returns the worker's consumer, for metrics, producing and pausing topics. Do not use
 // it to poll, seek, commit or pause single partitions. In a handler, use ProduceSync: a commit does not
-// wait for buffered records.
+// wait for buffered records. With Transform, producing through it stops Run.
 func (w *Worker) Consumer() *rcconsumer.Consumer { return w.consumer }
 
 // requestTimeout limits a commit of the worker. The final one has at least that, together with leaving the group.
@@ -123,6 +132,7 @@ const requestTimeout = 8 * time.Second
 //
 //   - a [*HandlerError];
 //   - the reason why [Config.DeadLetterTopic] cannot be used;
+//   - with Transform, an [*OutputError] or the failure of a transaction, after which a restart is safe;
 //   - a poll error for which [rcconsumer.NeedsAction] is true;
 //   - [ErrDrainTimeout], in which case a handler that ignores its context may still be running;
 //   - [ErrPartitionLost], or the failure of the last commit or a timeout after it.
@@ -138,12 +148,19 @@ func (w *Worker) Run(ctx context.Context) error {
 	w.mu.Lock()
 	w.base = base
 	w.stop = stop
+	if w.failure != nil {
+		stop()
+	}
 	w.mu.Unlock()
 
 	background, stopBackground := context.WithCancel(base)
 	var running sync.WaitGroup
 	running.Go(func() { w.keepHouse(background) })
-	running.Go(func() { w.commitEarly(background) })
+	if w.transactor == nil {
+		running.Go(func() { w.commitEarly(background) })
+	} else {
+		w.transactor.start(base)
+	}
 	running.Go(func() { w.report(background) })
 	if w.deadLetters != nil {
 		running.Go(func() { w.deadLetters.run(background) })
@@ -159,9 +176,12 @@ func (w *Worker) Run(ctx context.Context) error {
 	defer cancel()
 	w.mu.Lock()
 	w.stopping = true
-	drainErr := w.drainLocked(w.tracker.Partitions())
+	drainErr := w.drainLocked(w.tracker.Partitions(), lastTransactionDelay)
 	w.handlers.close()
 	w.mu.Unlock()
+	if w.transactor != nil {
+		w.transactor.stop(final)
+	}
 	stopBackground()
 
 	shutdownErr := w.shutdown(final)

@@ -1,0 +1,184 @@
+// Package outbox keeps the outputs of a transform until a transaction has committed them. It selects the
+// finished prefix of each partition, in input order. It does no I/O, reads no clock and takes no lock.
+package outbox
+
+import (
+	"slices"
+	"unsafe"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcworker/internal/tracker"
+)
+
+// Outputs are the records that one input has yielded.
+type Outputs struct {
+	Records []kgo.Record
+	Bytes   int64 // the memory that they take; 0 only without records
+}
+
+// Input is a polled record. Only its Records may change once it is finished.
+type Input struct {
+	Outputs
+	Offset int64
+
+	topic    string // the record's own string; see sameLog
+	epoch    int32
+	finished bool
+	bytes    int64 // as the tracker counts the record
+}
+
+// queue holds the uncommitted inputs of an assignment, in the order of polls.
+type queue struct {
+	partition *tracker.Partition
+	inputs    []Input
+	first     int64 // the Job.Number of inputs[0]
+	// ready is the length of the finished prefix. The tracker has acknowledged exactly those inputs.
+	ready int
+}
+
+// Outbox is not safe for concurrent use.
+type Outbox struct {
+	tracker *tracker.Tracker
+	queues  map[*tracker.Partition]*queue
+	// turns holds the queues with a finished prefix, in the order in which they get a transaction.
+	turns      []*queue
+	readyBytes int64 // of the outputs of those prefixes
+}
+
+// New returns an outbox that counts its memory in t.
+func New(t *tracker.Tracker) *Outbox {
+	return &Outbox{tracker: t, queues: make(map[*tracker.Partition]*queue)}
+}
+
+// Add takes the arguments of each Tracker.Add, whose jobs must be single records.
+func (o *Outbox) Add(p *tracker.Partition, records []*kgo.Record) {
+	q := o.queues[p]
+	if q == nil {
+		q = &queue{partition: p}
+		o.queues[p] = q
+	}
+	for _, r := range records {
+		q.inputs = append(q.inputs, Input{Offset: r.Offset, topic: r.Topic, epoch: r.LeaderEpoch})
+	}
+}
+
+// Finish precedes each Tracker.Finish. It drops the outputs of a removed partition.
+func (o *Outbox) Finish(j *tracker.Job, outputs Outputs) {
+	q := o.queues[j.Partition]
+	if q == nil {
+		return
+	}
+	in := &q.inputs[j.Number-q.first]
+	in.Outputs = outputs
+	in.finished = true
+	in.bytes = j.Size().Bytes
+	o.tracker.AddOutput(q.partition, outputs.Bytes)
+	for q.ready < len(q.inputs) && q.inputs[q.ready].finished {
+		if q.ready == 0 {
+			o.turns = append(o.turns, q)
+		}
+		o.readyBytes += q.inputs[q.ready].Bytes
+		q.ready++
+	}
+}
+
+// Empty reports whether Take would return nothing.
+func (o *Outbox) Empty() bool { return len(o.turns) == 0 }
+
+// ReadyBytes returns the size of the outputs that Take can return.
+func (o *Outbox) ReadyBytes() int64 { return o.readyBytes }
+
+// HasReady reports whether Take can return inputs of p.
+func (o *Outbox) HasReady(p *tracker.Partition) bool {
+	q := o.queues[p]
+	return q != nil && q.ready > 0
+}
+
+// Prefix is the first uncommitted inputs of a partition. They are finished, and all of one log. The caller may
+// use it without a lock until Settle.
+type Prefix struct {
+	Inputs []Input // not empty
+	queue  *queue
+}
+
+// Partition returns the inputs' partition.
+func (p Prefix) Partition() tracker.Key { return p.queue.partition.Key() }
+
+// Last returns the record that a commit needs.
+func (p Prefix) Last() *kgo.Record {
+	in := &p.Inputs[len(p.Inputs)-1]
+	return &kgo.Record{Topic: in.topic, Partition: p.Partition().Partition, Offset: in.Offset, LeaderEpoch: in.epoch}
+}
+
+// Take returns the inputs of the next transaction, and the size of their outputs. That is at most
+// maxBytes, unless only one input has any. The inputs stay in the outbox until Settle.
+func (o *Outbox) Take(maxBytes int64) (prefixes []Prefix, bytes int64) {
+	for _, q := range o.turns {
+		n, full := 0, false
+		for ; n < q.ready && sameLog(q.inputs[n].topic, q.inputs[0].topic); n++ {
+			size := q.inputs[n].Bytes
+			if size > 0 && bytes > 0 && bytes+size > maxBytes {
+				full = true
+				break
+			}
+			bytes += size
+		}
+		if n > 0 {
+			prefixes = append(prefixes, Prefix{q.inputs[:n], q})
+		}
+		if full {
+			break
+		}
+	}
+	return prefixes, bytes
+}
+
+// sameLog compares the Topic strings of polled records. Their addresses differ after a truncation, a
+// recreation or a new assignment, and the consumer may refuse the earlier records but not the later ones.
+func sameLog(a, b string) bool { return unsafe.StringData(a) == unsafe.StringData(b) }
+
+// Settle forgets prefixes of the latest Take, which were committed or never can be. Their partitions
+// go last in the next one.
+func (o *Outbox) Settle(prefixes []Prefix) {
+	settled := make(map[*queue]bool, len(prefixes))
+	var again []*queue
+	for _, p := range prefixes {
+		q, n := p.queue, len(p.Inputs)
+		if o.queues[q.partition] != q {
+			continue
+		}
+		o.release(q, n)
+		clear(q.inputs[:n])
+		q.inputs = q.inputs[n:]
+		q.first += int64(n)
+		q.ready -= n
+		settled[q] = true
+		if q.ready > 0 {
+			again = append(again, q)
+		}
+	}
+	o.turns = append(slices.DeleteFunc(o.turns, func(q *queue) bool { return settled[q] }), again...)
+}
+
+// Remove precedes Tracker.Remove. It drops the partition's outputs, but leaves a Prefix intact.
+func (o *Outbox) Remove(p *tracker.Partition) {
+	if q := o.queues[p]; q != nil {
+		o.release(q, q.ready)
+		delete(o.queues, p)
+		o.turns = slices.DeleteFunc(o.turns, func(other *queue) bool { return other == q })
+	}
+}
+
+// release frees the room of the first n inputs, which are ready.
+func (o *Outbox) release(q *queue, n int) {
+	inputs := tracker.Amount{Records: int64(n)}
+	var outputBytes int64
+	for i := range q.inputs[:n] {
+		inputs.Bytes += q.inputs[i].bytes
+		outputBytes += q.inputs[i].Bytes
+	}
+	o.readyBytes -= outputBytes
+	o.tracker.RemoveOutput(q.partition, outputBytes)
+	o.tracker.Committed(inputs)
+}

@@ -1,0 +1,165 @@
+package rcworker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"unsafe"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcworker/internal/outbox"
+	"example.com/readcommitted/rcworker/internal/tracker"
+)
+
+// This file turns the results of Config.Transform into outputs. It runs in the handlers' goroutines.
+
+// OutputError reports an input of [Config.Transform] with an output that cannot be written. The input is
+// not committed.
+type OutputError struct {
+	Topic     string
+	Partition int32
+	Offset    int64
+	Err       error
+}
+
+func (e *OutputError) Error() string {
+	return fmt.Sprintf("the output of topic %s partition %d offset %d cannot be written: %v", e.Topic, e.Partition, e.Offset, e.Err)
+}
+
+func (e *OutputError) Unwrap() error { return e.Err }
+
+// transform sets result unless the application's function fails. An invalid output is a bug that
+// concerns all records, so it gets neither a retry nor a dead letter.
+func (t *transactor) transform(ctx context.Context, j *tracker.Job, result *attemptResult) error {
+	r := j.Records[0]
+	inputTopic := r.Topic
+	records, err := t.w.cfg.Transform(ctx, r)
+	if err != nil {
+		return err
+	}
+	k := j.Partition.Key()
+	for _, o := range records {
+		if err := t.checkOutput(o, k.Topic, inputTopic); err != nil {
+			result.outcome = failed
+			result.err = &OutputError{Topic: k.Topic, Partition: k.Partition, Offset: j.Offset, Err: err}
+			return nil
+		}
+	}
+	result.outcome = transformed
+	result.outputs = t.copyOutputs(records)
+	return nil
+}
+
+// checkOutput allows the input's topic if the application has named it, but not if the name is the
+// input record's own string.
+func (t *transactor) checkOutput(o *kgo.Record, inputTopic, polledName string) error {
+	switch {
+	case o == nil:
+		return errors.New("it is nil")
+	case t.overridesTopic:
+		return nil
+	case o.Topic == "" && !t.hasDefaultTopic:
+		return errors.New("it has no Topic, and kgo.DefaultProduceTopic is not set")
+	case o.Topic == inputTopic && unsafe.StringData(o.Topic) == unsafe.StringData(polledName):
+		return errors.New("it still has the input's Topic, and so would be consumed again; return a new record")
+	default:
+		return nil
+	}
+}
+
+// copyOutputs returns records that share no memory with the input's Fetch response, or with buffers that
+// the application reuses.
+func (t *transactor) copyOutputs(records []*kgo.Record) (outputs outbox.Outputs) {
+	if len(records) == 0 {
+		return outputs
+	}
+	size := 0
+	for _, r := range records {
+		size += len(r.Key) + len(r.Value)
+		for _, h := range r.Headers {
+			size += len(h.Value)
+			outputs.Bytes += int64(len(h.Key))
+		}
+	}
+	outputs.Bytes += int64(size + len(records)*tracker.RecordOverhead)
+	buffer := make([]byte, 0, size)
+	keep := func(b []byte) []byte {
+		if b == nil {
+			return nil
+		}
+		start := len(buffer)
+		buffer = append(buffer, b...)
+		return slices.Clip(buffer[start:])
+	}
+	outputs.Records = make([]kgo.Record, len(records))
+	for i, r := range records {
+		o := &outputs.Records[i]
+		*o = kgo.Record{Topic: r.Topic, Partition: r.Partition, Timestamp: r.Timestamp, Key: keep(r.Key), Value: keep(r.Value), Context: plainOutput}
+		o.Headers = slices.Clone(r.Headers)
+		for h, header := range o.Headers {
+			o.Headers[h] = kgo.RecordHeader{Key: strings.Clone(header.Key), Value: keep(header.Value)}
+		}
+		if r.Context != nil { // for a trace; its end would fail the record
+			o.Context = markOutput(context.WithoutCancel(r.Context))
+		}
+	}
+	return outputs
+}
+
+// deadLetter makes a failed record its own output.
+func (t *transactor) deadLetter(ctx context.Context, failure *HandlerError) (result attemptResult) {
+	d := t.w.deadLetters
+	var record *kgo.Record
+	result = giveUp(ctx, failure, deadLettered, "DeadLetterTopic", func(ctx context.Context, failure *HandlerError) error {
+		record = d.recordOf(&deadLetter{ctx: ctx, failure: failure, headers: d.headersOf(failure)}, allHeaders)
+		return nil
+	})
+	if result.outcome == deadLettered {
+		record.Context = context.WithValue(record.Context, ownHeadersKey{}, len(failure.Records[0].Headers))
+		result.outputs = t.copyOutputs([]*kgo.Record{record})
+		t.w.log.deadLetters.warn(failure.keyvals()...)
+	}
+	return result
+}
+
+// ownHeadersKey is in the context of a dead letter. Its value is the number of the original's headers.
+type ownHeadersKey struct{}
+
+// trimDeadLetter removes the next of the worker's optional headers, and reports whether r had any.
+func trimDeadLetter(r *kgo.Record) bool {
+	own, ok := r.Context.Value(ownHeadersKey{}).(int)
+	if !ok {
+		return false
+	}
+	for _, first := range []string{HeaderTimestamp, HeaderTopic} {
+		if i := slices.IndexFunc(r.Headers[own:], func(h kgo.RecordHeader) bool { return h.Key == first }); i >= 0 {
+			r.Headers = r.Headers[:own+i]
+			return true
+		}
+	}
+	return false
+}
+
+// outputKey is in the context of each record that the worker produces.
+type outputKey struct{}
+
+func markOutput(ctx context.Context) context.Context {
+	return context.WithValue(ctx, outputKey{}, true)
+}
+
+var plainOutput = markOutput(context.Background())
+
+// foreignRecordGuard stops the worker if the application produces through its client. Such a record
+// would join whichever transaction is open, and not the one with its input's offset.
+type foreignRecordGuard struct{ t *transactor }
+
+// OnProduceRecordBuffered implements kgo.HookProduceRecordBuffered.
+func (g foreignRecordGuard) OnProduceRecordBuffered(r *kgo.Record) {
+	if r.Context.Value(outputKey{}) == nil {
+		g.t.fail(fmt.Errorf("a record for topic %q was produced through Worker.Consumer, which is not exactly once; return it from Transform", r.Topic))
+		r.Topic = "" // kgo fails it
+	}
+}
