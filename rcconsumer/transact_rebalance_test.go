@@ -35,6 +35,41 @@ func TestTransactSessionAbortsAfterRevocation(t *testing.T) {
 	}, kgo.Balancers(kgo.RangeBalancer()), count)
 }
 
+func TestEndAfterCommitsOnlyTheGivenRecordsOfTheCurrentAssignment(t *testing.T) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
+		commit := func(r *kgo.Record) (bool, error) {
+			require.NoError(t, e.Begin())
+			e.Produce(t.Context(), &kgo.Record{Value: r.Value}, nil)
+			return e.EndAfter(t.Context(), r)
+		}
+		requireResult := func(r *kgo.Record, want bool, wantErr error) {
+			t.Helper()
+			committed, err := commit(r)
+			require.Equal(t, wantErr, err)
+			require.Equal(t, want, committed)
+		}
+		requireStale := func(r *kgo.Record) {
+			t.Helper()
+			requireResult(r, false, &rcconsumer.StaleRecordsError{Records: []*kgo.Record{r}})
+		}
+		old := e.PollFetches(t.Context()).Records()
+		e.Fail(kmsg.TxnOffsetCommit, kerr.IllegalGeneration, 1)
+		requireResult(old[0], false, nil)
+		require.Empty(t, e.PollFetches(nil), "an abort rewinds nothing") //nolint:staticcheck // a nil context does not wait
+		requireResult(old[0], true, nil)
+		e.WaitCommitted(1)
+		requireStale(old[0])
+
+		e.Client().ForceRebalance()
+		current := e.PollFetches(t.Context()).Records()
+		require.EqualValues(t, 1, current[0].Offset)
+		requireStale(old[1])
+		requireResult(current[0], true, nil)
+		requireResult(current[1], true, nil)
+		e.RequireOutput("abc")
+	}, kgo.Balancers(kgo.RangeBalancer()))
+}
+
 func TestTransactSessionAbortsAfterLocalUnassignment(t *testing.T) {
 	for name, unassign := range map[string]func(*rctest.ETL){
 		"MaxPollInterval": func(*rctest.ETL) { time.Sleep(20 * time.Second) },

@@ -57,7 +57,7 @@ type Config struct {
 	// and tries one other each second. It is back at full speed within a second of a success.
 	Retries int
 	// Backoff returns the least delay after a record's nth failure. The default doubles from 100 ms to 10 s,
-	// and adds up to a quarter at random.
+	// and adds up to a tenth at random.
 	Backoff func(n int) time.Duration
 	// DeadLetterTopic receives a record after its last attempt, which finishes it. The record keeps its key,
 	// value and headers, as the handler has left them, and gets the headers that begin with [HeaderTopic].
@@ -123,10 +123,11 @@ const (
 	maxBatchSize   = 1_000_000
 )
 
-// defaultBackoff only adds jitter, so that a number of retries outlasts a known time.
+// defaultBackoff only adds jitter, so that a number of retries outlasts a known time. It adds little,
+// because a key that keeps failing sets the pace of its partition.
 func defaultBackoff(n int) time.Duration {
 	d := min(100*time.Millisecond<<min(n-1, 10), 10*time.Second)
-	return d + rand.N(d/4)
+	return d + rand.N(d/10)
 }
 
 func (c *Config) validate(drainLimit time.Duration) error {

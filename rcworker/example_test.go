@@ -1,6 +1,7 @@
 package rcworker_test
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -16,7 +17,7 @@ import (
 	"example.com/readcommitted/rcworker"
 )
 
-// The README and docs/worker.md show these examples.
+// The README, docs/worker.md and docs/exactly-once.md show these examples.
 
 // This is the main function of a service.
 func Example() {
@@ -56,6 +57,25 @@ func Example_deadLetterTopic() {
 	}
 	if err := w.Run(ctx); err != nil {
 		log.Fatal(err)
+	}
+}
+
+// This is the main function of a service that transforms a topic exactly once.
+func Example_transform() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	enrich := func(ctx context.Context, r *kgo.Record) ([]*kgo.Record, error) {
+		value := bytes.ToUpper(r.Value) // or call a database
+		return []*kgo.Record{{Topic: "enriched", Key: r.Key, Value: value}}, nil
+	}
+	w, err := rcworker.New(rcworker.Config{Transform: enrich, Concurrency: 256, Retries: math.MaxInt},
+		kgo.SeedBrokers(os.Getenv("BROKER")), kgo.ConsumerGroup("enricher"), kgo.ConsumeTopics("orders"),
+		kgo.TransactionalID("enricher-"+os.Getenv("POD_NAME"))) // unique, and the same after a restart
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := w.Run(ctx); err != nil {
+		log.Fatal(err) // a restart is safe
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"os"
 	"regexp"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/kafkatest"
 )
@@ -25,8 +27,10 @@ func TestGuideShowsTheExamples(t *testing.T) {
 		return strings.ReplaceAll(string(text), "\t", "")
 	}
 	examples := regexp.MustCompile(`func Example\w*`).ReplaceAllString(read("example_test.go"), "func main")
-	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(read("../docs/worker.md"), -1)
+	code := regexp.MustCompile("(?s)```go\n(.*?)```")
+	blocks := code.FindAllStringSubmatch(read("../docs/worker.md"), -1)
 	require.NotEmpty(t, blocks)
+	blocks = append(blocks, code.FindStringSubmatch(read("../docs/exactly-once.md")))
 	for _, block := range blocks {
 		require.Contains(t, examples, block[1])
 		require.LessOrEqual(t, strings.Count(block[1], "\n"), 25)
@@ -92,4 +96,19 @@ func TestServiceRetriesAnOutageAndSetsAMalformedRecordAside(t *testing.T) {
 	dead := readAll(t, c, deadTopic)
 	require.Len(t, dead, 1)
 	require.Equal(t, "malformed", string(dead[0].Value))
+}
+
+func TestTransformServiceCommitsItsOutput(t *testing.T) {
+	c := kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{kfake.SeedTopics(1, topic, outputTopic)}})
+	t.Setenv("BROKER", c.Addrs()[0])
+	c.Produce(t, topic, 0, kafkatest.Values("paid"))
+	var once sync.Once
+	c.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Observe: true, When: func(kmsg.Request) bool {
+		once.Do(func() { assert.NoError(t, syscall.Kill(os.Getpid(), syscall.SIGTERM)) })
+		return false
+	}})
+	Example_transform()
+
+	require.EqualValues(t, 1, c.Fake().GroupInfo("enricher").Commits[topic][0].Offset)
+	require.Equal(t, "PAID", (&fixture{c, t}).output())
 }

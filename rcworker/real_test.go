@@ -36,7 +36,8 @@ const (
 	realPartitions = 6
 )
 
-// runChild makes the test binary a service that prints each record once it has handled it.
+// runChild makes the test binary a service that prints each record once it has handled it. With two
+// more arguments, an output topic and a transactional ID, it transforms the records instead.
 func runChild() bool {
 	args := strings.Fields(os.Getenv(childEnv))
 	if len(args) == 0 {
@@ -52,7 +53,12 @@ func runChild() bool {
 		_, err := fmt.Printf("%d %d %q\n", r.Partition, r.Offset, r.Key)
 		return err
 	}
-	w, err := rcworker.New(rcworker.Config{Handle: handle, Concurrency: 32}, append(protocols[protocol],
+	cfg, opts := rcworker.Config{Handle: handle, Concurrency: 32}, protocols[protocol]
+	if len(args) > 3 {
+		cfg = rcworker.Config{Transform: transformTo(args[3]), Concurrency: 32}
+		opts = append(opts, kgo.TransactionalID(args[4]), kgo.TransactionTimeout(realTransactionTimeout))
+	}
+	w, err := rcworker.New(cfg, append(opts,
 		kgo.SeedBrokers(args[0]), kgo.ConsumeTopics(args[1]), kgo.ConsumerGroup(args[1]),
 		kgo.SessionTimeout(6*time.Second), kgo.HeartbeatInterval(500*time.Millisecond), kgo.AutoCommitInterval(time.Second))...)
 	if err == nil {
@@ -73,10 +79,13 @@ type service struct {
 	output   *os.File
 }
 
-func (s *service) startChild() *exec.Cmd {
+func (s *service) startChild(more ...string) *exec.Cmd {
 	cmd := exec.CommandContext(s.t.Context(), os.Args[0])
-	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%s %s %d", childEnv, s.Addrs()[0], s.topic, s.protocol), "GORACE=halt_on_error=1 atexit_sleep_ms=0")
-	cmd.Stdout = s.output
+	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%s %s %d %s", childEnv, s.Addrs()[0], s.topic, s.protocol, strings.Join(more, " ")),
+		"GORACE=halt_on_error=1 atexit_sleep_ms=0")
+	if s.output != nil {
+		cmd.Stdout = s.output
+	}
 	cmd.Stderr = s.t.Output()
 	require.NoError(s.t, cmd.Start())
 	return cmd
@@ -112,8 +121,8 @@ func (s *service) stableMembers(ctx context.Context) int {
 	return 0
 }
 
-// oracle returns the records that Kafka's console consumer prints, up to a last one of each partition.
-func (s *service) oracle(last map[recordID]bool) map[recordID]bool {
+// oracle returns the keys of the records that Kafka's console consumer prints, up to a last one of each partition.
+func (s *service) oracle(topic string, last map[recordID]bool) map[recordID]string {
 	ctx, cancel := context.WithTimeout(s.t.Context(), 3*time.Minute)
 	r, w := io.Pipe()
 	var tool sync.WaitGroup
@@ -122,15 +131,15 @@ func (s *service) oracle(last map[recordID]bool) map[recordID]bool {
 	defer cancel()
 	tool.Go(func() {
 		w.CloseWithError(s.Local().RunTool(ctx, nil, w, "org.apache.kafka.tools.consumer.ConsoleConsumer",
-			"--bootstrap-server", s.Addrs()[0], "--topic", s.topic, "--from-beginning", "--isolation-level", "read_committed",
-			"--property", "print.partition=true", "--property", "print.offset=true", "--property", "print.value=false"))
+			"--bootstrap-server", s.Addrs()[0], "--topic", topic, "--from-beginning", "--isolation-level", "read_committed",
+			"--property", "print.partition=true", "--property", "print.offset=true", "--property", "print.key=true", "--property", "print.value=false"))
 	})
-	printed := map[recordID]bool{}
+	printed := map[recordID]string{}
 	lines := bufio.NewScanner(r)
 	for len(last) > 0 && lines.Scan() {
 		var id recordID
 		if _, err := fmt.Sscanf(lines.Text(), "Partition:%d\tOffset:%d", &id.partition, &id.offset); err == nil { // it also prints warnings
-			printed[id] = true
+			printed[id] = lines.Text()[strings.LastIndex(lines.Text(), "\t")+1:]
 			delete(last, id)
 		}
 	}
@@ -169,6 +178,30 @@ func (s *service) requireNoLag() {
 	require.Len(s.t, regexp.MustCompile(`(?m)^\S+ +\S+ +\d+ +\d+ +\d+ +0 `).FindAllString(out, -1), realPartitions, out)
 }
 
+// finish ends the input with an aborted transaction, and waits for a lag of 0. It returns the last record of each partition.
+func (s *service) finish(load *kafkatest.Load) map[recordID]bool {
+	t, c := s.t, s.Cluster
+	load.Stop(t)
+	c.WaitEndOffsets(t, s.topic, realPartitions)
+	last := map[recordID]bool{}
+	tail := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
+	for partition := range int32(realPartitions) {
+		last[recordID{partition, c.Produce(t, s.topic, partition, batchOf("z"))}] = true
+		tail.Produce(t, s.topic, partition, batchOf("x"))
+	}
+	tail.Abort(t)
+	ends := c.WaitEndOffsets(t, s.topic, realPartitions)
+	kafkatest.WaitWithTimeout(t, 3*time.Minute, "the commits", func(ctx context.Context) (string, bool) {
+		offsets, _ := c.Admin().FetchOffsets(ctx, s.topic)
+		behind := 0
+		for partition, end := range ends {
+			behind += int(end - offsets[s.topic][partition].At)
+		}
+		return fmt.Sprint(behind), behind == 0
+	})
+	return last
+}
+
 func TestRealProcessesComeAndGo(t *testing.T) {
 	seed := testseed.Add(t, 1)
 	for name, test := range map[string]struct {
@@ -194,30 +227,17 @@ func TestRealProcessesComeAndGo(t *testing.T) {
 				s.stopChild(children[0], test.signal)
 				children = children[1:]
 			}
-			load.Stop(t)
-			c.WaitEndOffsets(t, s.topic, realPartitions)
-			last := map[recordID]bool{}
-			tail := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
-			for partition := range int32(realPartitions) {
-				last[recordID{partition, c.Produce(t, s.topic, partition, batchOf("z"))}] = true
-				tail.Produce(t, s.topic, partition, batchOf("x"))
-			}
-			tail.Abort(t)
-			ends := c.WaitEndOffsets(t, s.topic, realPartitions)
-			kafkatest.WaitWithTimeout(t, 3*time.Minute, "the commits", func(ctx context.Context) (string, bool) {
-				offsets, _ := c.Admin().FetchOffsets(ctx, s.topic)
-				behind := 0
-				for partition, end := range ends {
-					behind += int(end - offsets[s.topic][partition].At)
-				}
-				return fmt.Sprint(behind), behind == 0
-			})
+			last := s.finish(load)
 			s.stopChild(children[0], syscall.SIGTERM)
 
 			s.requireNoLag()
 			handled, repeats := s.handled()
 			t.Logf("%d records, %d repeats", len(handled), repeats)
-			require.Equal(t, s.oracle(last), handled)
+			inputs := map[recordID]bool{}
+			for id := range s.oracle(s.topic, last) {
+				inputs[id] = true
+			}
+			require.Equal(t, inputs, handled)
 			require.False(t, repeats > 0 && test.signal != syscall.SIGKILL, "%d repeats", repeats)
 		})
 	}

@@ -102,7 +102,7 @@ func TestDefaultBackoffHasJitter(t *testing.T) {
 		defer mu.Unlock()
 		require.Greater(t, len(delays), 3)
 		for d := range delays {
-			require.True(t, d >= 100*time.Millisecond && d < 125*time.Millisecond, d)
+			require.True(t, d >= 100*time.Millisecond && d < 110*time.Millisecond, d)
 		}
 	})
 }
