@@ -4,8 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcworker/internal/outbox"
 	"example.com/readcommitted/rcworker/internal/tracker"
@@ -20,7 +21,7 @@ const (
 	deadLettered         // written to DeadLetterTopic
 	retried              // after a backoff
 	halved               // and retried
-	cancelled            // the partition is being given up
+	cancelled            // a partition is being given up
 	failed
 )
 
@@ -32,25 +33,25 @@ type attemptResult struct {
 	outputs  outbox.Outputs // only with Transform
 }
 
-// attempt runs all of the application's code for one attempt of a job.
-func (w *Worker) attempt(partitionCtx context.Context, j *tracker.Job) attemptResult {
+// attempt runs all of the application's code for one attempt of the jobs of a call.
+func (w *Worker) attempt(partitionCtx context.Context, jobs []*tracker.Job) attemptResult {
 	returned := false
 	defer func() {
 		if !returned { // as from t.FailNow
-			w.exitHandler(j)
+			w.exitHandler(jobs)
 		}
 	}()
 	ctx := partitionCtx
-	if r := j.Records[0]; w.cfg.HandleBatch == nil && r.Context != nil {
+	if r := jobs[0].Records[0]; w.cfg.HandleBatch == nil && r.Context != nil {
 		ctx = recordContext{partitionCtx, context.WithoutCancel(r.Context)}
 	}
 	result := attemptResult{outcome: handled, evidence: tracker.Succeeded}
-	if err := recovering(func() error { return w.callHandler(ctx, j, &result) }); err != nil {
+	if err := recovering(func() error { return w.callHandler(ctx, jobs, &result) }); err != nil {
 		evidence := tracker.Failed
 		if isPermanent(err) {
 			evidence = tracker.Rejected
 		}
-		result = w.afterFailure(ctx, j, newHandlerError(j, err), evidence == tracker.Rejected)
+		result = w.afterFailure(ctx, jobs[0], newHandlerError(jobs, err), evidence == tracker.Rejected)
 		result.evidence = evidence
 	}
 	returned = true
@@ -58,22 +59,31 @@ func (w *Worker) attempt(partitionCtx context.Context, j *tracker.Job) attemptRe
 }
 
 // callHandler replaces result after a successful Transform.
-func (w *Worker) callHandler(ctx context.Context, j *tracker.Job, result *attemptResult) error {
-	switch {
+func (w *Worker) callHandler(ctx context.Context, jobs []*tracker.Job, result *attemptResult) error {
+	switch j := jobs[0]; {
 	case j.KeyErr != nil:
 		return j.KeyErr
 	case w.cfg.Handle != nil:
 		return w.cfg.Handle(ctx, j.Records[0])
 	case w.cfg.HandleBatch != nil:
-		return w.cfg.HandleBatch(ctx, slices.Clone(j.Records)) // it may filter or sort them in place
+		return w.cfg.HandleBatch(ctx, recordsOf(jobs))
 	default:
 		return w.transactor.transform(ctx, j, result)
 	}
 }
 
-// afterFailure decides what follows a failed attempt, and gives the records up after the last.
+// recordsOf returns a new slice, which a handler may filter or sort in place.
+func recordsOf(jobs []*tracker.Job) (records []*kgo.Record) {
+	for _, j := range jobs {
+		records = append(records, j.Records...)
+	}
+	return records
+}
+
+// afterFailure decides what follows a failed attempt, and gives the records up after the last. j is the
+// call's first job.
 func (w *Worker) afterFailure(ctx context.Context, j *tracker.Job, failure *HandlerError, permanent bool) attemptResult {
-	divisible := w.deadLetters != nil && len(j.Records) > 1
+	divisible := w.deadLetters != nil && len(failure.Records) > 1
 	hasRetry := !permanent && j.OwnAttempts() <= w.cfg.Retries
 	switch {
 	case ctx.Err() != nil && !errors.As(failure.Err, new(*PanicError)):

@@ -27,7 +27,7 @@ type Config struct {
 	// A record that waits long is copied, so a retry may get another pointer.
 	Handle func(context.Context, *kgo.Record) error
 	// HandleBatch is like Handle for up to BatchSize consecutive records of one partition, which succeed
-	// or fail together. It does not wait for a batch to fill. Its context has no record's values.
+	// or fail together. By default it does not wait for a batch to fill. Its context has no record's values.
 	HandleBatch func(context.Context, []*kgo.Record) error
 	// Transform is like Handle, and returns the records to produce. The worker commits them in one
 	// transaction with the input's offset, so a read_committed consumer sees them exactly once, and those
@@ -39,6 +39,16 @@ type Config struct {
 	Transform func(context.Context, *kgo.Record) ([]*kgo.Record, error)
 	// BatchSize is for HandleBatch. The default is 100.
 	BatchSize int
+	// BatchWait lets a batch wait until it is full, or its oldest record has waited this long since its
+	// poll. A stop, a rebalance or a full limit ends the wait. The default limits on the number of records
+	// leave room for a full batch of each partition; those on bytes stay.
+	BatchWait time.Duration
+	// MixPartitions lets a batch have records of several partitions and topics, each partition's together
+	// and in offset order. No partition is in two running batches, unless Order is Unordered.
+	//
+	// Such a batch succeeds, fails and is retried as a whole. Its context ends with that of any of its
+	// partitions. After an error, the handler then gets the other records again, without using up a retry.
+	MixPartitions bool
 
 	// Concurrency is the most handlers that run at once. The default is 1, which handles each partition
 	// in offset order.
@@ -138,6 +148,10 @@ func (c *Config) validate(drainLimit time.Duration) error {
 		return errors.New("set either Handle or HandleBatch, or else Transform")
 	case c.HandleBatch == nil && c.BatchSize != 0:
 		return errors.New("BatchSize requires HandleBatch")
+	case c.HandleBatch == nil && (c.BatchWait != 0 || c.MixPartitions):
+		return errors.New("BatchWait and MixPartitions require HandleBatch")
+	case c.BatchWait < 0:
+		return fmt.Errorf("negative BatchWait %v", c.BatchWait)
 	case c.BatchSize < 0 || c.BatchSize > maxBatchSize:
 		return fmt.Errorf("BatchSize %d is not between 1 and %d", c.BatchSize, maxBatchSize)
 	case c.Concurrency < 0 || c.Concurrency > maxConcurrency:
@@ -175,20 +189,33 @@ func (c *Config) setDefaults(drainLimit time.Duration) {
 	}
 	c.DrainTimeout = cmp.Or(c.DrainTimeout, min(defaultDrainTimeout, drainLimit/2))
 	c.StuckAfter = cmp.Or(c.StuckAfter, defaultStuckAfter)
-
-	handlers := int64(c.Concurrency)
-	records := max(1<<15, 128*handlers, 16*handlers*int64(c.BatchSize))
-	c.MaxUnfinished = Limit{cmp.Or(c.MaxUnfinished.Records, records), cmp.Or(c.MaxUnfinished.Bytes, 64<<20)}
-	c.MaxUncommitted = Limit{cmp.Or(c.MaxUncommitted.Records, 8*records), cmp.Or(c.MaxUncommitted.Bytes, 512<<20)}
+	c.MaxUnfinished.Bytes = cmp.Or(c.MaxUnfinished.Bytes, 64<<20)
+	c.MaxUncommitted.Bytes = cmp.Or(c.MaxUncommitted.Bytes, 512<<20)
 }
 
+// trackerConfig also sets the default limits on the number of records, which depend on the assignment.
 func (c *Config) trackerConfig() tracker.Config {
-	return tracker.Config{
+	cfg := tracker.Config{
 		Order:       map[Order]tracker.Order{ByKey: tracker.ByKey, ByPartition: tracker.ByPartition, Unordered: tracker.Unordered}[c.Order],
-		Concurrency: c.Concurrency, BatchSize: c.BatchSize, MaxKeyQueue: c.DrainTimeout / 2, Splits: c.BatchSize > 1 && c.DeadLetterTopic != "",
-		Outputs:       c.Transform != nil,
+		Concurrency: c.Concurrency, BatchSize: c.BatchSize, BatchWait: c.BatchWait, Mix: c.MixPartitions, MaxKeyQueue: c.DrainTimeout / 2,
+		Splits: c.BatchSize > 1 && c.DeadLetterTopic != "", Outputs: c.Transform != nil,
 		MaxUnfinished: tracker.Amount(c.MaxUnfinished), MaxUncommitted: tracker.Amount(c.MaxUncommitted),
 	}
+	handlers := int64(c.Concurrency)
+	records := max(1<<15, 128*handlers, 16*handlers*int64(c.BatchSize))
+	var perPartition int64
+	if c.BatchWait > 0 && !c.MixPartitions {
+		perPartition = 4 * int64(c.BatchSize) // a partition is paused above a quarter of this
+	}
+	if cfg.MaxUnfinished.Records == 0 {
+		cfg.MaxUnfinished.Records = records
+		cfg.UnfinishedPerPartition = perPartition
+	}
+	if cfg.MaxUncommitted.Records == 0 {
+		cfg.MaxUncommitted.Records = 8 * records
+		cfg.UncommittedPerPartition = 8 * perPartition
+	}
+	return cfg
 }
 
 // optValue returns the value of an option, or the zero value if it is not set.

@@ -58,7 +58,7 @@ func (d *dependency) isFaulty() bool {
 
 // fails reports whether a call that begins now fails.
 func (d *dependency) fails(chance *rand.Rand, records []*kgo.Record) bool {
-	if !d.isFaulty() || records[0].Topic != topic {
+	if !d.isFaulty() || !slices.ContainsFunc(records, func(r *kgo.Record) bool { return r.Topic == topic }) {
 		return false
 	}
 	switch d.kind {

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
-	"slices"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -13,12 +12,14 @@ import (
 
 // HandlerError reports a record or batch whose last attempt has failed.
 type HandlerError struct {
+	// These three are of the first record:
 	Topic     string
 	Partition int32
-	Offset    int64         // of the first record
-	Records   []*kgo.Record // one, unless it is from HandleBatch
-	Attempts  int
-	Err       error // from the handler, or a [*PanicError]
+	Offset    int64
+
+	Records  []*kgo.Record // one, unless it is from HandleBatch
+	Attempts int
+	Err      error // from the handler, or a [*PanicError]
 }
 
 func (e *HandlerError) Error() string {
@@ -58,9 +59,10 @@ func (e permanentError) Unwrap() error { return e.error }
 
 func isPermanent(err error) bool { return errors.As(err, new(permanentError)) }
 
-func newHandlerError(j *tracker.Job, err error) *HandlerError {
+func newHandlerError(jobs []*tracker.Job, err error) *HandlerError {
+	j := jobs[0]
 	k := j.Partition.Key()
-	return &HandlerError{Topic: k.Topic, Partition: k.Partition, Offset: j.Offset, Records: slices.Clone(j.Records), Attempts: j.Attempts, Err: err}
+	return &HandlerError{Topic: k.Topic, Partition: k.Partition, Offset: j.Offset, Records: recordsOf(jobs), Attempts: j.Attempts, Err: err}
 }
 
 // recovering calls fn, and turns a panic into an error.

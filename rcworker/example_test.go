@@ -79,6 +79,20 @@ func Example_transform() {
 	}
 }
 
+// bulkWriter returns a worker that inserts up to 5,000 rows a call.
+func bulkWriter(insert func(context.Context, [][]byte) error, opts ...kgo.Opt) (*rcworker.Worker, error) {
+	write := func(ctx context.Context, records []*kgo.Record) error {
+		rows := make([][]byte, len(records))
+		for i, r := range records {
+			rows[i] = r.Value
+		}
+		return insert(ctx, rows)
+	}
+	return rcworker.New(rcworker.Config{
+		HandleBatch: write, BatchSize: 5000, BatchWait: time.Second, MixPartitions: true, Retries: math.MaxInt,
+	}, append(opts, kgo.ConsumerGroup("warehouse"), kgo.ConsumeTopics("orders"))...)
+}
+
 type Order struct{ ID int }
 
 // db stands for the service's database.

@@ -1,6 +1,7 @@
 package rcworker
 
 import (
+	"context"
 	"sync"
 	"time"
 
@@ -16,10 +17,15 @@ type handlers struct {
 	// next, so a handler that needs only CPU time does not wake them all.
 	waking bool
 	closed bool
+	// batchDue ends the wait of a batch. It is nil without Config.BatchWait.
+	batchDue *time.Timer
 }
 
 func (h *handlers) close() {
 	h.closed = true
+	if h.batchDue != nil {
+		h.batchDue.Stop()
+	}
 	h.work.Broadcast()
 }
 
@@ -45,10 +51,15 @@ func (w *Worker) runJobs() {
 	now := w.now()
 	w.mu.Lock()
 	h.waking = false
+	var jobs []*tracker.Job
 	for !h.closed {
-		j := w.tracker.Start(now)
+		clear(jobs) // an idle goroutine keeps no records reachable
+		jobs = w.tracker.Start(jobs[:0], now)
 		w.wakePollerLocked()
-		if j == nil {
+		if w.cfg.BatchWait > 0 {
+			w.scheduleBatchLocked()
+		}
+		if len(jobs) == 0 {
 			h.idle++
 			h.work.Wait()
 			h.waking = false
@@ -56,60 +67,118 @@ func (w *Worker) runJobs() {
 			continue
 		}
 		w.wakeHandlerLocked()
-		ctx := w.contexts[j.Partition].ctx
+		ctx, release := w.contextLocked(jobs)
 		w.mu.Unlock()
-		result := w.attempt(ctx, j)
+		result := w.attempt(ctx, jobs)
+		release()
 		now = w.now()
 		w.mu.Lock()
-		w.endAttemptLocked(j, &result, now)
+		w.endAttemptLocked(jobs, &result, now)
 	}
 	w.mu.Unlock()
 }
 
-// exitHandler accounts for a goroutine that ends in the middle of a job.
-func (w *Worker) exitHandler(j *tracker.Job) {
+// scheduleBatchLocked wakes a handler when the next batch has waited for Config.BatchWait.
+func (w *Worker) scheduleBatchLocked() {
+	h := &w.handlers
+	switch at, ok := w.tracker.NextDue(); {
+	case !ok:
+	case h.batchDue != nil:
+		h.batchDue.Reset(at - w.now())
+	default:
+		h.batchDue = time.AfterFunc(at-w.now(), func() {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.tracker.Expire()
+			w.wakeHandlerLocked()
+		})
+	}
+}
+
+// contextLocked returns a context that ends with that of any job's partition.
+func (w *Worker) contextLocked(jobs []*tracker.Job) (_ context.Context, release func()) {
+	first := w.contexts[jobs[0].Partition].ctx
+	if len(jobs) == 1 {
+		return first, func() {}
+	}
+	ctx, cancel := context.WithCancelCause(first)
+	var stops []func() bool
+	for _, j := range jobs[1:] {
+		other := w.contexts[j.Partition].ctx
+		stops = append(stops, context.AfterFunc(other, func() { cancel(context.Cause(other)) }))
+	}
+	return ctx, func() {
+		for _, stop := range stops {
+			stop()
+		}
+		cancel(nil)
+	}
+}
+
+// exitHandler accounts for a goroutine that ends in the middle of a call.
+func (w *Worker) exitHandler(jobs []*tracker.Job) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.handlers.started--
-	w.endAttemptLocked(j, &attemptResult{outcome: failed, err: newHandlerError(j, errGoexit)}, w.now())
+	w.endAttemptLocked(jobs, &attemptResult{outcome: failed, err: newHandlerError(jobs, errGoexit)}, w.now())
 	w.wakeHandlerLocked()
 }
 
-func (w *Worker) endAttemptLocked(j *tracker.Job, result *attemptResult, now time.Duration) {
-	p := j.Partition
-	w.counts.add(result.outcome, len(j.Records))
+func (w *Worker) endAttemptLocked(jobs []*tracker.Job, result *attemptResult, now time.Duration) {
+	stopped := false
+	for _, j := range jobs {
+		w.counts.add(result.outcome, len(j.Records))
+		stopped = stopped || j.Partition.Stopped()
+	}
 	switch result.outcome {
 	case transformed, accepted, deadLettered:
 		if w.transactor != nil {
-			w.transactor.keepLocked(j, result.outputs)
+			w.transactor.keepLocked(jobs[0], result.outputs)
 		}
 		fallthrough
 	case handled:
-		w.tracker.Finish(j, result.evidence, now)
-		w.progressLocked(p)
+		for _, j := range jobs {
+			p := j.Partition
+			w.tracker.Finish(j, result.evidence, now)
+			w.progressLocked(p)
+		}
 	case retried:
-		w.tracker.BackOff(j, now, result.backoff)
-		w.retryAfter(j, result.backoff)
+		w.retryAfter(w.tracker.BackOff(jobs, now, result.backoff), result.backoff)
 	case halved:
-		w.tracker.Split(j, result.evidence, now, result.backoff)
-		w.retryAfter(j, result.backoff)
+		w.retryAfter(w.tracker.Split(jobs, result.evidence, now, result.backoff), result.backoff)
 	case cancelled:
-		w.tracker.Fail(j)
+		w.cancelLocked(jobs)
 	case failed:
-		w.tracker.Fail(j)
+		for _, j := range jobs {
+			w.tracker.Fail(j)
+		}
 		w.failLocked(result.err)
+		stopped = true
 	}
-	if p.Stopped() {
+	if stopped {
 		w.changed.Broadcast()
 	}
 }
 
-func (w *Worker) retryAfter(j *tracker.Job, backoff time.Duration) {
+// cancelLocked gives up the jobs whose context has ended. The others of a mixed batch run again.
+func (w *Worker) cancelLocked(jobs []*tracker.Job) {
+	var others []*tracker.Job
+	for _, j := range jobs {
+		if pc, ok := w.contexts[j.Partition]; ok && pc.ctx.Err() == nil {
+			others = append(others, j)
+		} else {
+			w.tracker.Fail(j)
+		}
+	}
+	w.tracker.Requeue(others)
+}
+
+func (w *Worker) retryAfter(jobs []*tracker.Job, backoff time.Duration) {
 	signal(w.progressed) // a handler that fails is no reason to stop polling
 	time.AfterFunc(backoff, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		w.tracker.Retry(j)
+		w.tracker.Retry(jobs)
 		w.wakeHandlerLocked()
 	})
 }

@@ -106,6 +106,10 @@ func TestRandomHistories(t *testing.T) {
 		t.Run(fmt.Sprint("history ", i), func(t *testing.T) {
 			withFixture(t, historyPartitions-1, func(t *testing.T, f *fixture) {
 				h := newHistory(f, seed)
+				if h.batches {
+					h.cfg.BatchWait = oneOf(h.r, 0, 200*time.Millisecond, 5*time.Second)
+					h.cfg.MixPartitions = h.r.IntN(3) > 0
+				}
 				if !h.batches && h.r.IntN(2) == 0 {
 					h.transforms = newTransformHistory(h)
 				}
@@ -124,7 +128,7 @@ func newHistory(f *fixture, seed uint64) *history {
 	return &history{
 		db:      drawDependency(r),
 		fixture: f, r: r, chance: rand.New(rand.NewPCG(seed, 1)), faulty: true,
-		clean: r.IntN(2) == 0, batches: r.IntN(5) == 0, protocol: r.IntN(len(protocols)),
+		clean: r.IntN(2) == 0, batches: r.IntN(3) == 0, protocol: r.IntN(len(protocols)),
 		cfg: rcworker.Config{
 			Concurrency: oneOf(r, 1, 4, 32), Order: oneOf(r, rcworker.ByKey, rcworker.ByKey, rcworker.ByPartition, rcworker.Unordered),
 			MaxUnfinished:   rcworker.Limit{Records: oneOf[int64](r, 0, 0, 30)},
@@ -241,7 +245,7 @@ func (h *history) startMember(transactionalID string) *historyMember {
 			return outputsOf(r), h.handle(ctx, m, []*kgo.Record{r})
 		}
 	case h.batches:
-		cfg.BatchSize = 7
+		cfg.BatchSize = oneOf(h.r, 7, 50)
 		cfg.HandleBatch = func(ctx context.Context, records []*kgo.Record) error { return h.handle(ctx, m, records) }
 	default:
 		cfg.Handle = func(ctx context.Context, r *kgo.Record) error { return h.handle(ctx, m, []*kgo.Record{r}) }
@@ -335,13 +339,13 @@ func (h *history) loseSession() {
 }
 
 func (h *history) handle(ctx context.Context, m *historyMember, records []*kgo.Record) error {
-	partition := numberOf(records[0].Topic, records[0].Partition)
-	at := memberLane{m, h.laneOf(partition, records[0].Key)}
-	d, fault := h.begin(at, records)
+	lanes, d, fault := h.begin(m, records)
 	err := work(ctx, d)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	delete(h.running, at)
+	for _, at := range lanes {
+		delete(h.running, at)
+	}
 	switch {
 	case err != nil:
 		return err
@@ -353,6 +357,7 @@ func (h *history) handle(ctx context.Context, m *historyMember, records []*kgo.R
 		return rcworker.Permanent(errHandler)
 	}
 	for _, r := range records {
+		partition := numberOf(r.Topic, r.Partition)
 		h.handled[recordID{partition, r.Offset}]++
 		if !slices.Contains(h.lanes[h.laneOf(partition, r.Key)], r.Offset) {
 			h.t.Errorf("%d@%d is aborted", partition, r.Offset)
@@ -364,20 +369,25 @@ func (h *history) handle(ctx context.Context, m *historyMember, records []*kgo.R
 func isMalformed(r *kgo.Record) bool { return r.Offset%41 == 40 }
 
 // begin checks the start of a handler, and draws its duration and its fault.
-func (h *history) begin(at memberLane, records []*kgo.Record) (d time.Duration, fault int) {
-	offset := records[0].Offset
+func (h *history) begin(m *historyMember, records []*kgo.Record) (lanes []memberLane, d time.Duration, fault int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.ordered() {
-		if h.running[at] {
-			h.t.Errorf("%v is in two handlers of a member", at.lane)
+	latest := map[int32]int64{}
+	for _, r := range records {
+		partition := numberOf(r.Topic, r.Partition)
+		previous, seen := latest[partition]
+		latest[partition] = r.Offset
+		switch {
+		case seen && previous >= r.Offset:
+			h.t.Errorf("partition %d is out of order in a batch", partition)
+		case !seen && h.ordered():
+			at := memberLane{m, h.laneOf(partition, r.Key)}
+			h.enterLane(at, r.Offset)
+			lanes = append(lanes, at)
 		}
-		h.running[at] = true
-		for _, earlier := range h.lanes[at.lane] {
-			if earlier < offset && h.handled[recordID{at.partition, earlier}] == 0 && h.seesDeadLetters() {
-				h.t.Errorf("%v: offset %d precedes %d", at.lane, offset, earlier)
-			}
-		}
+	}
+	if len(latest) > 1 && !h.cfg.MixPartitions {
+		h.t.Errorf("a batch has %d partitions", len(latest))
 	}
 	d = oneOf(h.chance, 0, time.Millisecond, 10*time.Millisecond, 30*time.Millisecond)
 	if h.chance.IntN(100) == 0 {
@@ -385,11 +395,23 @@ func (h *history) begin(at memberLane, records []*kgo.Record) (d time.Duration, 
 	}
 	switch {
 	case h.db.fails(h.chance, records):
-		return h.db.failAfter, 0
+		return lanes, h.db.failAfter, 0
 	case !h.faulty:
-		return d, -1
+		return lanes, d, -1
 	default:
-		return d, h.chance.IntN(50)
+		return lanes, d, h.chance.IntN(50)
+	}
+}
+
+func (h *history) enterLane(at memberLane, offset int64) {
+	if h.running[at] {
+		h.t.Errorf("%v is in two handlers of a member", at.lane)
+	}
+	h.running[at] = true
+	for _, earlier := range h.lanes[at.lane] {
+		if earlier < offset && h.handled[recordID{at.partition, earlier}] == 0 && h.seesDeadLetters() {
+			h.t.Errorf("%v: offset %d precedes %d", at.lane, offset, earlier)
+		}
 	}
 }
 

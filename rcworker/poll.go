@@ -134,7 +134,7 @@ func (w *Worker) addLocked(fp *polledPartition) {
 		if w.transactor != nil {
 			w.transactor.outbox.Add(p, fp.Records)
 		}
-		w.tracker.Add(p, fp.Records, fp.keys)
+		w.tracker.Add(p, fp.Records, fp.keys, w.now())
 		if w.tracker.Pause(p) {
 			w.consumer.PauseFetchPartitions(listOf(p))
 		}

@@ -60,7 +60,7 @@ func (p *pipeline) freeze(child *exec.Cmd) {
 		return "", len(exited) > 0 || p.stableMembers(ctx) == 2
 	})
 	_ = child.Process.Signal(syscall.SIGTERM) // it fails if the process has exited
-	<-exited
+	p.t.Logf("a frozen process has ended with: %v", <-exited)
 }
 
 func TestRealTransformsAreKilledFrozenAndStopped(t *testing.T) {

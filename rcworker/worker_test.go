@@ -477,6 +477,8 @@ func TestNewNamesWhatItRejects(t *testing.T) {
 		"requires kgo.TransactionalID": {rcworker.Config{Transform: copyAfter(handle)}, []kgo.Opt{member}},
 		"Transform without":            {rcworker.Config{Transform: copyAfter(handle), Handle: handle}, []kgo.Opt{member, kgo.TransactionalID("x")}},
 		"DespiteProduceErrors":         {rcworker.Config{Transform: copyAfter(handle)}, []kgo.Opt{member, kgo.TransactionalID("x"), rcconsumer.CommitDespiteProduceErrors()}},
+		"require HandleBatch":          {rcworker.Config{Handle: handle, MixPartitions: true}, []kgo.Opt{member}},
+		"negative BatchWait":           {rcworker.Config{HandleBatch: batch, BatchWait: -1}, []kgo.Opt{member}},
 		"Key function":                 {rcworker.Config{HandleBatch: batch, Key: func(*kgo.Record) []byte { return nil }}, []kgo.Opt{member}},
 		"or OnFailure":                 {rcworker.Config{Handle: handle, DeadLetterTopic: deadTopic, OnFailure: acceptAll}, []kgo.Opt{member}},
 		`Topic "orders"`:               {rcworker.Config{Handle: handle, DeadLetterTopic: topic}, []kgo.Opt{member}},

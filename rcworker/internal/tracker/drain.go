@@ -49,14 +49,25 @@ func (t *Tracker) Stop(p *Partition, deadline time.Duration) {
 	t.limitTo(p, min(max(started, d.needed), late))
 }
 
+// stopAgain follows the end of an attempt of jobs that have not finished.
+func (t *Tracker) stopAgain(jobs []*Job) {
+	for _, j := range jobs {
+		if j.Partition.Stopped() {
+			t.Stop(j.Partition, never)
+		}
+	}
+}
+
 // Abort lets a partition start no further job.
 func (t *Tracker) Abort(p *Partition) { t.limitTo(p, 0) }
 
-// limitTo stops a partition. Its remaining jobs no longer wait for the brake or for other partitions.
+// limitTo stops a partition. Its remaining jobs no longer wait for the brake, more records or other partitions.
 func (t *Tracker) limitTo(p *Partition, seq uint64) {
 	p.limit = min(p.limit, seq)
 	t.releaseBrake(p)
 	t.clearSuspects(p)
+	t.ungather(p)
+	t.leaveBatches(p)
 	t.ready.pushAll(p.drain.deferred)
 	p.drain.deferred = nil
 }

@@ -19,11 +19,12 @@ type jobState uint8
 
 const (
 	waiting jobState = iota // for an earlier job of its key, or to be queued
-	// ready is in Tracker.ready, Tracker.suspects or a queue of the brake or the drain, unless the partition's limit
-	// excludes it.
+	// ready is in Tracker.ready, Tracker.suspects, Tracker.gathered or a queue of the brake or the drain,
+	// unless the partition's limit excludes it or it follows another job of a mixedBatch.
 	ready
 	running
 	backingOff
+	parked // in mixedBatch.later
 	failed
 )
 
@@ -44,6 +45,7 @@ type Job struct {
 
 	state   jobState
 	pass    pass
+	leads   bool // it is running, and the first job of its call
 	suspect bool // its latest attempt came from Tracker.suspects
 	badKey  bool // the previous job of its key was given up
 	copied  bool // Records share no memory with a response
@@ -57,13 +59,15 @@ type Job struct {
 	prev, next *Job // among the partition's unfinished jobs
 	successor  *Job // the next job of its key, or the next part of its batch
 	nextReady  *Job
+	batch      *mixedBatch // nil unless it has failed together with others
 
 	// The finished records between this job and next need only these two:
 	mark          mark // the last of them, or else the job's own last record
 	finishedAfter Amount
 
-	marks  []mark         // of each record, if Config.Splits is set; a handler may change the records
-	single [1]*kgo.Record // backs Records
+	marks    []mark         // of each record, with Config.Splits or Config.Mix; a handler may change the records
+	arrivals []arrival      // with Config.BatchWait; the first has index 0
+	single   [1]*kgo.Record // backs Records
 }
 
 // Size returns the amount of its records, as they were polled.
@@ -86,37 +90,25 @@ func (j *Job) failures() int {
 // hasFailed reports whether an attempt with its records has ended.
 func (j *Job) hasFailed() bool { return j.IsPart() || j.failures() > 0 }
 
-// Split is like BackOff for a job of several records, and halves it. j keeps the first half. The second
-// runs once the first has finished, so that a batch never needs more than one handler.
-func (t *Tracker) Split(j *Job, result Result, now, delay time.Duration) {
-	if !t.endAttempt(j) {
-		return
-	}
-	t.recordResult(j, result, now)
-	part := j.cut(len(j.Records) / 2)
-	if part.next == nil {
-		j.Partition.last = part
-	} else {
-		part.next.prev = part
-	}
-	t.enqueueAfter(j, part)
-	t.awaitRetry(j, now, delay)
-}
-
 // cut moves the records from index n on to a new job, which becomes j.next.
 func (j *Job) cut(n int) *Job {
 	kept := Amount{Records: int64(n), Bytes: j.size.Bytes / j.size.Records * int64(n)}
 	part := &Job{
 		Records: slices.Clone(j.Records[n:]), Partition: j.Partition, Offset: j.marks[n].offset, Attempts: j.Attempts,
 		seq: j.seq + uint64(n), key: j.key, size: j.size, state: waiting, copied: j.copied,
-		splitAt: j.Attempts, startedAt: j.startedAt, polledBefore: j.polledBefore,
+		splitAt: j.splitAt, startedAt: j.startedAt, polledBefore: j.polledBefore,
 		prev: j, next: j.next, mark: j.mark, finishedAfter: j.finishedAfter, marks: j.marks[n:],
 	}
 	part.size.sub(kept)
+	part.arrivals = j.arrivalsFrom(n)
+	if part.next == nil {
+		j.Partition.last = part
+	} else {
+		part.next.prev = part
+	}
 	j.Records = slices.Clone(j.Records[:n]) // neither half keeps the other's records reachable
-	j.marks = j.marks[:n]
+	j.marks = slices.Clip(j.marks[:n])
 	j.size = kept
-	j.splitAt = j.Attempts
 	j.next = part
 	j.mark = j.marks[n-1]
 	j.finishedAfter = Amount{}

@@ -1,6 +1,7 @@
 package tracker
 
 import (
+	"flag"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -12,6 +13,8 @@ import (
 	"example.com/readcommitted/internal/testseed"
 )
 
+var modelCases = flag.Uint64("cases", 300, "number of random cases")
+
 const recordBytes = 10
 
 func oneOf[T any](r *rand.Rand, values ...T) T { return values[r.IntN(len(values))] }
@@ -20,6 +23,7 @@ func oneOf[T any](r *rand.Rand, values ...T) T { return values[r.IntN(len(values
 type entry struct {
 	key               byte
 	running, finished bool
+	polledAt          time.Duration
 }
 
 // assignment is the model of a partition, which remembers every record.
@@ -39,10 +43,11 @@ func (a *assignment) finishedPrefix() int {
 	return len(a.entries)
 }
 
-type attempt struct {
-	job     *Job
-	of      *assignment
-	entries []*entry
+// call is the model of a handler's call, or of its retry.
+type call struct {
+	jobs    []*Job
+	of      []*assignment // of each job
+	entries [][]*entry
 	retryAt time.Duration
 }
 
@@ -53,9 +58,10 @@ type model struct {
 	*Tracker
 	keys              int
 	current           []*assignment // by partition
-	running, sleeping []attempt
+	running, sleeping []call
 	now               time.Duration
-	failures          int // the percentage of results that are failures
+	limitWasFull      bool // at the latest Start
+	failures          int  // the percentage of results that are failures
 }
 
 func newModel(t *testing.T, r *rand.Rand) *model {
@@ -64,6 +70,8 @@ func newModel(t *testing.T, r *rand.Rand) *model {
 	if cfg.Order != ByKey {
 		cfg.BatchSize = oneOf(r, 1, 4, 7)
 		cfg.Splits = true
+		cfg.BatchWait = oneOf(r, 0, time.Second)
+		cfg.Mix = r.IntN(2) == 0
 	}
 	cfg.MaxUnfinished = Amount{oneOf[int64](r, 1, 40, 1000), oneOf[int64](r, 300, 1<<20)}
 	cfg.MaxUncommitted = Amount{oneOf[int64](r, 1, 90, 4000), oneOf[int64](r, 2000, 1<<20)}
@@ -83,13 +91,13 @@ func (m *model) poll() {
 	var records []*kgo.Record
 	for range oneOf(m.r, n, 1+m.r.IntN(n)) {
 		a.offset += oneOf[int64](m.r, 1, 1, 1, 1, 1, 1, 5, -3) // markers and truncations
-		e := &entry{key: byte(m.r.IntN(m.keys))}
+		e := &entry{key: byte(m.r.IntN(m.keys)), polledAt: m.now}
 		records = append(records, &kgo.Record{
 			Topic: "t", Offset: a.offset, LeaderEpoch: int32(len(a.entries)), Key: []byte{e.key}, Value: make([]byte, recordBytes-1),
 		})
 		a.entries = append(a.entries, e)
 	}
-	m.Add(a.Partition, records, nil)
+	m.Add(a.Partition, records, nil, m.now)
 	a.paused = m.Pause(a.Partition)
 }
 
@@ -102,51 +110,79 @@ func (m *model) start() bool {
 		return false
 	}
 	runnable := m.Runnable()
-	j := m.Start(m.now)
-	if j == nil {
+	m.limitWasFull = m.PollSize() == 0
+	c := call{jobs: m.Start(nil, m.now)}
+	if len(c.jobs) == 0 {
 		require.False(m.t, m.Runnable(), "an idle handler would spin")
+		due, waits := m.NextDue()
+		require.False(m.t, waits && due <= m.now, "a batch has waited too long")
 		return false
 	}
 	require.True(m.t, runnable, "no handler would have been woken")
-	a := m.current[j.Partition.Key().Partition]
-	require.Same(m.t, a.Partition, j.Partition, "a job of a removed partition has started")
-	require.LessOrEqual(m.t, len(j.Records), m.cfg.BatchSize)
-	first := int(j.Records[0].LeaderEpoch)
-	require.Equal(m.t, j.Records[0].Offset, j.Offset)
-	at := attempt{job: j, of: a, entries: a.entries[first : first+len(j.Records)]}
-	for i, e := range at.entries {
-		require.EqualValues(m.t, first+i, j.Records[i].LeaderEpoch, "a batch is not consecutive")
-		require.False(m.t, e.running || e.finished, "a record is repeated")
-		require.False(m.t, slices.ContainsFunc(a.entries[:first], func(o *entry) bool { return !o.finished && m.conflict(o, e) }), "out of order")
-		for _, other := range m.running {
-			require.False(m.t, other.of.Key() == a.Key() && m.conflict(other.entries[0], e), "a key is in two handlers")
-		}
-		e.running = true
+	require.True(m.t, len(c.jobs) == 1 || m.cfg.Mix)
+	for _, j := range c.jobs {
+		a := m.current[j.Partition.Key().Partition]
+		require.False(m.t, slices.Contains(c.of, a), "a partition is twice in a batch")
+		c.of = append(c.of, a)
+		c.entries = append(c.entries, m.checkStart(j, a))
 	}
-	m.running = append(m.running, at)
+	m.checkBatch(c)
+	m.expireIfDue()
+	m.running = append(m.running, c)
 	return true
 }
 
-func (m *model) takeRandom(from *[]attempt) (attempt, bool) {
+func (m *model) checkStart(j *Job, a *assignment) []*entry {
+	require.Same(m.t, a.Partition, j.Partition, "a job of a removed partition has started")
+	require.Equal(m.t, j.Records[0].Offset, j.Offset)
+	first := int(j.Records[0].LeaderEpoch)
+	entries := a.entries[first : first+len(j.Records)]
+	for i, e := range entries {
+		require.EqualValues(m.t, first+i, j.Records[i].LeaderEpoch, "a batch is not consecutive")
+		require.False(m.t, e.running || e.finished, "a record is repeated")
+		require.False(m.t, slices.ContainsFunc(a.entries[:first], func(o *entry) bool { return !o.finished && m.conflict(o, e) }), "out of order")
+		for _, c := range m.running {
+			for k, other := range c.of {
+				require.False(m.t, other.Key() == a.Key() && m.conflict(c.entries[k][0], e), "a key is in two handlers")
+			}
+		}
+		e.running = true
+	}
+	return entries
+}
+
+// checkBatch requires a reason for a first attempt that is not full.
+func (m *model) checkBatch(c call) {
+	entries := slices.Concat(c.entries...)
+	require.LessOrEqual(m.t, len(entries), m.cfg.BatchSize)
+	due := slices.ContainsFunc(entries, func(e *entry) bool { return e.polledAt+m.cfg.BatchWait <= m.now })
+	cannotWait := func(j *Job) bool {
+		return j.Attempts > 1 || j.suspect || j.Partition.Stopped() || m.paused[j.Partition] || j.next != nil
+	}
+	require.True(m.t, len(entries) == m.cfg.BatchSize || due || m.limitWasFull || slices.ContainsFunc(c.jobs, cannotWait), "a batch has not waited")
+}
+
+func (m *model) takeRandom(from *[]call) (call, bool) {
 	if len(*from) == 0 {
-		return attempt{}, false
+		return call{}, false
 	}
 	i := m.r.IntN(len(*from))
-	at := (*from)[i]
+	c := (*from)[i]
 	*from = slices.Delete(*from, i, i+1)
-	for _, e := range at.entries {
+	for _, e := range slices.Concat(c.entries...) {
 		e.running = false
 	}
-	return at, true
+	return c, true
 }
 
 func (m *model) finishAs(result Result) {
-	if at, ok := m.takeRandom(&m.running); ok {
-		for _, e := range at.entries {
+	c, _ := m.takeRandom(&m.running)
+	for i, j := range c.jobs {
+		for _, e := range c.entries[i] {
 			e.finished = true
 		}
-		m.Finish(at.job, result, m.now)
-		at.of.paused = at.of.paused && !m.Resume(at.of.Partition)
+		m.Finish(j, result, m.now)
+		c.of[i].paused = c.of[i].paused && !m.Resume(c.of[i].Partition)
 	}
 }
 
@@ -155,18 +191,18 @@ func (m *model) finish() { m.finishAs(Succeeded) }
 func (m *model) giveUp() { m.finishAs(oneOf(m.r, Failed, Rejected)) }
 
 func (m *model) backOff() {
-	at, ok := m.takeRandom(&m.running)
+	c, ok := m.takeRandom(&m.running)
 	if !ok {
 		return
 	}
 	delay := oneOf(m.r, 0, time.Second, time.Second, time.Hour)
-	if len(at.entries) > 1 && m.r.IntN(2) == 0 {
-		m.Split(at.job, oneOf(m.r, Failed, Rejected), m.now, delay)
+	retry := call{retryAt: m.now + delay}
+	if len(slices.Concat(c.entries...)) > 1 && m.r.IntN(2) == 0 {
+		retry.jobs = m.Split(c.jobs, oneOf(m.r, Failed, Rejected), m.now, delay)
 	} else {
-		m.BackOff(at.job, m.now, delay)
+		retry.jobs = m.BackOff(c.jobs, m.now, delay)
 	}
-	at.retryAt = m.now + delay
-	m.sleeping = append(m.sleeping, at)
+	m.sleeping = append(m.sleeping, retry)
 }
 
 // end ends an attempt as the model's handler does.
@@ -181,19 +217,34 @@ func (m *model) end() {
 func (m *model) tick() {
 	m.now += TickInterval
 	m.Tick(m.now)
+	m.expireIfDue()
+}
+
+// expireIfDue stands for the timer that each Start sets.
+func (m *model) expireIfDue() {
+	if due, ok := m.NextDue(); ok && due <= m.now {
+		m.Expire()
+	}
 }
 
 func (m *model) retry() {
-	if at, ok := m.takeRandom(&m.sleeping); ok {
-		m.Retry(at.job)
-	}
+	c, _ := m.takeRandom(&m.sleeping)
+	m.Retry(c.jobs)
 }
 
+// fail fails at least one job of a call, and requeues the others.
 func (m *model) fail() {
-	if at, ok := m.takeRandom(&m.running); ok {
-		m.Fail(at.job)
-		at.of.mayRepeat = true
+	c, _ := m.takeRandom(&m.running)
+	var others []*Job
+	for i, j := range c.jobs {
+		if !j.Partition.Removed() && m.r.IntN(2) == 0 && len(others) < len(c.jobs)-1 {
+			others = append(others, j)
+			continue
+		}
+		m.Fail(j)
+		c.of[i].mayRepeat = true
 	}
+	m.Requeue(others)
 }
 
 func (m *model) mark() {
@@ -223,17 +274,22 @@ func (m *model) handOver() {
 		m.Abort(a.Partition)
 		a.mayRepeat = true
 	}
-	isLate := func(at attempt) bool { return at.of == a && at.retryAt >= deadline }
-	late := slices.ContainsFunc(m.sleeping, isLate)
+	late := false
+	checkLate := func() {
+		for _, c := range m.sleeping {
+			for _, j := range c.jobs {
+				if j.Partition == a.Partition && c.retryAt >= deadline {
+					late = true
+					require.Less(m.t, a.limit, j.seq, "the drain waits for a retry after its deadline")
+				}
+			}
+		}
+	}
+	checkLate()
 	for steps := 0; !a.Drained(); steps++ {
 		require.Less(m.t, steps, 1_000_000, "the drain does not end")
 		oneOf(m.r, m.poll, m.startAll, m.finish, m.finish, m.retry, m.retry, m.backOff)() // no tick: the brake must be off
-		for _, at := range m.sleeping {
-			if isLate(at) {
-				late = true
-				require.Less(m.t, a.limit, at.job.seq, "the drain waits for a retry after its deadline")
-			}
-		}
+		checkLate()
 	}
 	m.mark()
 	if !a.mayRepeat {
@@ -315,7 +371,10 @@ func (m *model) settle() {
 			m.reassign(a)
 		}
 	}
-	for m.startAll(); len(m.running)+len(m.sleeping) > 0; m.startAll() {
+	for m.startAll(); len(m.running)+len(m.sleeping)+len(m.gathered.jobs) > 0; m.startAll() {
+		if len(m.gathered.jobs) > 0 {
+			m.tick()
+		}
 		m.retry()
 		m.finish()
 	}
@@ -335,7 +394,7 @@ func (m *model) settle() {
 }
 
 func TestTrackerMatchesItsModel(t *testing.T) {
-	for _, seed := range testseed.Series(t, 300) {
+	for _, seed := range testseed.Series(t, *modelCases) {
 		m := newModel(t, rand.New(rand.NewPCG(seed, 0)))
 		often := []func(){m.poll, func() { m.start() }, m.startAll, m.end, m.end, m.end}
 		sometimes := []func(){m.retry, m.retry, m.tick, m.mark, m.commit}
@@ -376,10 +435,10 @@ func TestSlowPartitionsLeaveRoomForAnother(t *testing.T) {
 					records[i] = &kgo.Record{Offset: int64(polled), Key: []byte{byte(polled), byte(polled >> 8)}}
 					polled++
 				}
-				tr.Add(p, records, nil)
+				tr.Add(p, records, nil, 0)
 				paused = tr.Pause(p)
-				for j := tr.Start(0); j != nil; j = tr.Start(0) {
-					if j.Offset > 0 || id == partitions-1 {
+				for jobs := tr.Start(nil, 0); len(jobs) > 0; jobs = tr.Start(nil, 0) {
+					if j := jobs[0]; j.Offset > 0 || id == partitions-1 {
 						tr.Finish(j, Succeeded, 0)
 					}
 				}

@@ -54,3 +54,14 @@ func (q *readyQueue) pop() *Job {
 	}
 	return j
 }
+
+// makeReadyAgain moves a partition's jobs from a list to the ready queue, and returns the others.
+func (t *Tracker) makeReadyAgain(jobs []*Job, p *Partition) []*Job {
+	ofPartition := func(j *Job) bool { return j.Partition == p }
+	for _, j := range jobs {
+		if ofPartition(j) {
+			t.ready.push(j)
+		}
+	}
+	return slices.DeleteFunc(jobs, ofPartition)
+}

@@ -41,7 +41,7 @@ const (
 	outputSamples = 16
 )
 
-// Running returns the number of running jobs.
+// Running returns the number of running calls.
 func (t *Tracker) Running() int { return t.running }
 
 // Unfinished returns the records that were added and have not finished.
@@ -52,6 +52,12 @@ func (t *Tracker) Uncommitted() Amount {
 	total := t.held
 	total.add(t.acknowledged)
 	return total
+}
+
+func (t *Tracker) scaleLimits() {
+	n := int64(len(t.parts))
+	t.cfg.MaxUnfinished.Records = max(t.base.MaxUnfinished.Records, n*t.cfg.UnfinishedPerPartition)
+	t.cfg.MaxUncommitted.Records = max(t.base.MaxUncommitted.Records, n*t.cfg.UncommittedPerPartition)
 }
 
 // lookahead returns the number of unstarted records below which a poll is urgent.
@@ -81,8 +87,11 @@ func (t *Tracker) PollSize() int {
 	if !t.hasIdleHandler() { // a poll of one record still shows the consumer that handlers make progress
 		n = min(n, max(1, 2*t.lookahead()-t.unstarted))
 	}
-	return int(max(0, min(n,
-		t.room(t.projected(t.unfinished), t.cfg.MaxUnfinished, t.outputBytes), t.room(t.Uncommitted(), t.cfg.MaxUncommitted, 0))))
+	room := t.room(t.projected(t.unfinished), t.cfg.MaxUnfinished, t.outputBytes)
+	if room == 0 && t.hasIdleHandler() { // the records may be stuck, and so never correct the projection
+		room = min(1, t.room(t.unfinished, t.cfg.MaxUnfinished, 0))
+	}
+	return int(min(n, room, t.room(t.Uncommitted(), t.cfg.MaxUncommitted, 0)))
 }
 
 // projected adds the outputs that unfinished records will probably have.

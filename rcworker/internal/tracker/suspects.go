@@ -1,7 +1,6 @@
 package tracker
 
 import (
-	"slices"
 	"time"
 )
 
@@ -104,7 +103,7 @@ func (q *suspectQueue) move(now time.Duration) {
 func (q *suspectQueue) tick(now time.Duration) { q.overdue = now-q.movedAt >= maxSuspectWait }
 
 func (q *suspectQueue) endAttempt(j *Job) {
-	if j.suspect {
+	if j.suspect && j.leads {
 		q.running--
 	}
 }
@@ -114,12 +113,6 @@ func (t *Tracker) clearSuspects(p *Partition) {
 	if p.suspects == 0 {
 		return
 	}
-	ofPartition := func(j *Job) bool { return j.Partition == p }
-	for _, j := range t.suspects.jobs {
-		if ofPartition(j) {
-			t.ready.push(j)
-		}
-	}
-	t.suspects.jobs = slices.DeleteFunc(t.suspects.jobs, ofPartition)
+	t.suspects.jobs = t.makeReadyAgain(t.suspects.jobs, p)
 	p.suspects = 0
 }

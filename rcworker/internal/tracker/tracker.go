@@ -1,9 +1,10 @@
 // Package tracker is the bookkeeping of a worker. It decides which record a handler gets next, how far
 // a partition may be committed, and how much to poll. It does no I/O, reads no clock and takes no lock.
 //
-// The caller adds polled records with [Tracker.Add], and takes jobs with [Tracker.Start]. It ends each
-// attempt with [Tracker.Finish], [Tracker.BackOff], [Tracker.Split] or [Tracker.Fail], and calls
-// [Tracker.Tick] at every [TickInterval]. All times are on one monotonic clock.
+// The caller adds polled records with [Tracker.Add], and takes the jobs of a call with [Tracker.Start].
+// It ends their attempt with [Tracker.BackOff] or [Tracker.Split], or that of each with [Tracker.Finish],
+// [Tracker.Fail] or [Tracker.Requeue]. It calls [Tracker.Tick] at every [TickInterval]. All times are on
+// one monotonic clock.
 //
 // Only the order of polls counts. Offsets have gaps, and go back after a truncation.
 package tracker
@@ -28,7 +29,7 @@ const (
 	Unordered
 )
 
-// Config holds the limits. All are positive.
+// Config holds the limits. All but BatchWait are positive.
 type Config struct {
 	Order                         Order
 	Concurrency, BatchSize        int
@@ -39,6 +40,11 @@ type Config struct {
 	Splits bool
 	// Outputs is set if the caller uses AddOutput.
 	Outputs bool
+	// BatchWait and Mix decide when a batch starts, and whether it has jobs of several partitions.
+	BatchWait time.Duration
+	Mix       bool
+	// The limits on records grow to these numbers for each assigned partition. They may be 0.
+	UnfinishedPerPartition, UncommittedPerPartition int64
 }
 
 // Key identifies a partition.
@@ -49,7 +55,8 @@ type Key struct {
 
 // Tracker is not safe for concurrent use.
 type Tracker struct {
-	cfg   Config
+	cfg   Config // its limits grow with the partitions
+	base  Config // as passed to New
 	seed  maphash.Seed
 	parts map[Key]*Partition
 	// orphans holds the running jobs of removed partitions. They still block their keys, in case the
@@ -59,9 +66,10 @@ type Tracker struct {
 	seq      uint64 // of the latest job
 	ready    readyQueue
 	suspects suspectQueue
+	gathered gatheredJobs
 	free     *Job // finished jobs for reuse, linked by next
 
-	running int // jobs, including orphans
+	running int // calls, including those of orphans
 	// These five are sums over parts.
 	braked, timingOut int   // partitions
 	unstarted         int64 // records before their first attempt
@@ -127,7 +135,7 @@ func (p *Partition) Removed() bool { return p.removed }
 // New returns a tracker without partitions.
 func New(cfg Config) *Tracker {
 	return &Tracker{
-		cfg: cfg, seed: maphash.MakeSeed(), jobTime: newJobTimeEstimate(cfg.MaxKeyQueue),
+		cfg: cfg, base: cfg, seed: maphash.MakeSeed(), jobTime: newJobTimeEstimate(cfg.MaxKeyQueue),
 		parts: make(map[Key]*Partition), orphans: make(map[Key][]*Job), paused: make(map[*Partition]bool),
 		brakesSinceSuccess: make(map[string]int),
 	}
@@ -143,6 +151,7 @@ func (t *Tracker) Assign(k Key) *Partition {
 		p.queues[j.key] = keyQueue{last: j, jobs: 1}
 	}
 	t.parts[k] = p
+	t.scaleLimits()
 	return p
 }
 
@@ -153,7 +162,7 @@ func (t *Tracker) Partition(k Key) *Partition { return t.parts[k] }
 func (t *Tracker) Partitions() []*Partition { return slices.Collect(maps.Values(t.parts)) }
 
 // Add appends polled records to an assigned partition. keys is nil, or replaces the key of each record.
-func (t *Tracker) Add(p *Partition, records []*kgo.Record, keys []OrderKey) {
+func (t *Tracker) Add(p *Partition, records []*kgo.Record, keys []OrderKey, now time.Duration) {
 	var added Amount
 	for i, r := range records {
 		size := sizeOf(r)
@@ -162,11 +171,14 @@ func (t *Tracker) Add(p *Partition, records []*kgo.Record, keys []OrderKey) {
 		if j == nil || !t.extends(j, r) {
 			j = t.appendJob(p, r, t.orderKey(r, keys, i))
 		}
+		if t.cfg.BatchWait > 0 {
+			j.recordArrival(now)
+		}
 		j.Records = append(j.Records, r)
 		j.copied = false
 		j.size.add(size)
 		j.mark = mark{r.Topic, r.Offset, r.LeaderEpoch}
-		if t.cfg.Splits {
+		if t.cfg.Splits || t.cfg.Mix {
 			j.marks = append(j.marks, j.mark)
 		}
 		if j.state == waiting {
@@ -187,7 +199,7 @@ func (t *Tracker) Add(p *Partition, records []*kgo.Record, keys []OrderKey) {
 
 // extends reports whether r can join the batch j, which is its partition's last job.
 func (t *Tracker) extends(j *Job, r *kgo.Record) bool {
-	return len(j.Records) < t.cfg.BatchSize && j.Attempts == 0 && j.finishedAfter.Records == 0 && r.Offset > j.mark.offset
+	return len(j.Records) < t.jobCapacity() && j.Attempts == 0 && j.finishedAfter.Records == 0 && r.Offset > j.mark.offset
 }
 
 // appendJob adds an empty job that is to begin with r.
@@ -197,7 +209,7 @@ func (t *Tracker) appendJob(p *Partition, r *kgo.Record, key OrderKey) *Job {
 		j = new(Job)
 	}
 	t.free = j.next
-	t.seq += uint64(t.cfg.BatchSize)
+	t.seq += uint64(t.jobCapacity())
 	*j = Job{Partition: p, Offset: r.Offset, KeyErr: key.Err, Number: p.jobs, seq: t.seq, key: key.hash, polledBefore: t.copies.polled, prev: p.last}
 	p.jobs++
 	if t.cfg.BatchSize == 1 { // a batch handler may keep its slice
@@ -217,26 +229,39 @@ func (t *Tracker) appendJob(p *Partition, r *kgo.Record, key OrderKey) *Job {
 }
 
 // Runnable reports whether Start may return a job.
-func (t *Tracker) Runnable() bool { return t.ready.len() > 0 || t.suspectMayStart() }
+func (t *Tracker) Runnable() bool {
+	return t.ready.len() > 0 || t.suspectMayStart() || t.gatheredMayStart()
+}
 
-// Start returns the next job to run, or nil. That is the oldest, unless its partition fails.
-func (t *Tracker) Start(now time.Duration) *Job {
-	j := t.next(now)
-	if j == nil {
-		return nil
+// Start appends the jobs of the next call, if there is one, to an empty slice. They are the oldest, unless
+// their partitions fail or they wait for more records. There are several only with Config.Mix.
+func (t *Tracker) Start(jobs []*Job, now time.Duration) []*Job {
+	if t.cfg.Mix || t.cfg.BatchWait > 0 {
+		jobs = t.nextBatch(jobs, now)
+	} else if j := t.next(now); j != nil {
+		jobs = append(jobs, j)
 	}
+	for _, j := range jobs {
+		t.start(j, now)
+	}
+	if len(jobs) > 0 {
+		jobs[0].leads = true
+		t.running++
+	}
+	return jobs
+}
+
+func (t *Tracker) start(j *Job, now time.Duration) {
 	p := j.Partition
 	j.state = running
 	j.attemptAt = now
 	p.running++
-	t.running++
 	j.Attempts++
 	if j.Attempts == 1 {
 		j.startedAt = now
 		p.unstarted -= j.size.Records
 		t.unstarted -= j.size.Records
 	}
-	return j
 }
 
 // next takes a job that may run from the queues, and sets aside those before it that may not.
@@ -266,57 +291,6 @@ func (t *Tracker) next(now time.Duration) *Job {
 	}
 }
 
-// Result is the handler's result, as evidence of its partition's health.
-type Result uint8
-
-// The results.
-const (
-	Succeeded Result = iota
-	Failed           // the cause may be an outage
-	Rejected         // the cause is the record
-)
-
-// Finish records that a running job needs no further attempt.
-func (t *Tracker) Finish(j *Job, result Result, now time.Duration) {
-	if !t.endAttempt(j) {
-		return
-	}
-	if result == Succeeded && j.Attempts == 1 {
-		t.jobTime.add(min(now-j.startedAt, t.cfg.MaxKeyQueue))
-	}
-	p := j.Partition
-	t.recordResult(j, result, now)
-	t.vacate(j)
-	if result != Succeeded && j.successor != nil && t.cfg.Order == ByKey {
-		j.successor.badKey = true
-	}
-	t.releaseKey(p, j)
-	p.unfinished.sub(j.size)
-	t.unfinished.sub(j.size)
-
-	finished := j.size
-	finished.add(j.finishedAfter)
-	if j.prev != nil {
-		j.prev.mark = j.mark
-		j.prev.finishedAfter.add(finished)
-		j.prev.next = j.next
-	} else {
-		t.acknowledge(p, j.mark, finished)
-		p.first = j.next
-	}
-	if j.next != nil {
-		j.next.prev = j.prev
-	} else {
-		p.last = j.prev
-	}
-	*j = Job{next: t.free}
-	t.free = j
-	if p.drain.cautious {
-		p.drain.cautious = result != Succeeded
-		t.Stop(p, never)
-	}
-}
-
 // acknowledge moves the mark over records that no unfinished one precedes.
 func (t *Tracker) acknowledge(p *Partition, m mark, records Amount) {
 	p.held.sub(records)
@@ -327,79 +301,6 @@ func (t *Tracker) acknowledge(p *Partition, m mark, records Amount) {
 		p.hasMark = true
 		t.marked = append(t.marked, p)
 	}
-}
-
-// BackOff records that a running job has failed, and will run again after Retry, which the caller
-// calls after delay. Its key waits meanwhile.
-func (t *Tracker) BackOff(j *Job, now, delay time.Duration) {
-	if t.endAttempt(j) {
-		t.recordResult(j, Failed, now)
-		t.awaitRetry(j, now, delay)
-	}
-}
-
-func (t *Tracker) awaitRetry(j *Job, now, delay time.Duration) {
-	j.state = backingOff
-	j.retryAt = now + min(delay, never-now)
-	t.offerSeat(j)
-	if p := j.Partition; p.Stopped() {
-		t.Stop(p, never)
-	}
-}
-
-// Retry ends the backoff of a job.
-func (t *Tracker) Retry(j *Job) {
-	if j.state == backingOff {
-		j.state = ready
-		t.ready.push(j)
-	}
-}
-
-// Fail records that a running job has failed for good. No commit can pass it, so its partition starts
-// no later job.
-func (t *Tracker) Fail(j *Job) {
-	if !t.endAttempt(j) {
-		return
-	}
-	j.state = failed
-	j.Partition.drain.cautious = false
-	t.limitTo(j.Partition, j.seq-1)
-}
-
-// recordResult follows endAttempt.
-func (t *Tracker) recordResult(j *Job, result Result, now time.Duration) {
-	p := j.Partition
-	switch result {
-	case Succeeded:
-		delete(t.brakesSinceSuccess, p.key.Topic)
-		if p.streak.failures == 0 && p.brake.debt == 0 && j.pass == noPass {
-			return
-		}
-		t.endStreak(p)
-	case Failed:
-		t.extendStreak(j, now)
-	case Rejected:
-	}
-	t.updateBrake(j, result, now)
-}
-
-// endAttempt returns false for an orphan, which it disposes of.
-func (t *Tracker) endAttempt(j *Job) bool {
-	t.running--
-	t.suspects.endAttempt(j)
-	p := j.Partition
-	if !p.removed {
-		p.running--
-		return true
-	}
-	t.orphans[p.key] = slices.DeleteFunc(t.orphans[p.key], func(other *Job) bool { return other == j })
-	if len(t.orphans[p.key]) == 0 {
-		delete(t.orphans, p.key)
-	}
-	if current := t.parts[p.key]; current != nil {
-		t.releaseKey(current, j)
-	}
-	return false
 }
 
 // Remove forgets a partition, including a mark that was not taken. It reports whether the caller must
@@ -413,6 +314,7 @@ func (t *Tracker) Remove(p *Partition) (wasPaused bool) {
 	t.endStreak(p)
 	delete(t.brakesSinceSuccess, p.key.Topic)
 	delete(t.parts, p.key)
+	t.scaleLimits()
 	t.unstarted -= p.unstarted
 	t.unfinished.sub(p.unfinished)
 	t.held.sub(p.held)

@@ -1,0 +1,213 @@
+package rcworker_test
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcworker"
+)
+
+// batchLog records the calls of a batch handler.
+type batchLog struct {
+	mu    sync.Mutex
+	sizes []int
+}
+
+func (l *batchLog) handle(ctx context.Context, records []*kgo.Record) error {
+	err := work(ctx, 50*time.Millisecond)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.sizes = append(l.sizes, len(records))
+	return err
+}
+
+func (l *batchLog) batchSizes() []int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Clone(l.sizes)
+}
+
+func TestBulkWriterFillsItsBatchesFromLiveRecords(t *testing.T) {
+	withFixture(t, 96, func(t *testing.T, f *fixture) {
+		var calls, rows atomic.Int32
+		var late atomic.Bool
+		w, err := bulkWriter(func(ctx context.Context, values [][]byte) error {
+			calls.Add(1)
+			rows.Add(int32(len(values)))
+			err := work(ctx, 50*time.Millisecond)
+			for _, value := range values {
+				if written, _ := time.Parse(time.RFC3339Nano, string(value)); time.Since(written) > 1300*time.Millisecond {
+					late.Store(true)
+				}
+			}
+			return err
+		}, f.Options()...)
+		require.NoError(t, err)
+		ctx, stop := context.WithCancel(t.Context())
+		result := make(chan error, 1)
+		go func() { result <- w.Run(ctx) }()
+		f.await("the join", func() bool { return len(w.Consumer().Lag()) == 96 })
+		time.Sleep(time.Second)
+
+		producer := f.Client(t, kgo.DefaultProduceTopic(topic), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
+		for range 5000 {
+			producer.Produce(t.Context(), kgo.StringRecord(time.Now().Format(time.RFC3339Nano)), nil)
+			time.Sleep(2 * time.Millisecond)
+		}
+		f.await("the rows", func() bool { return rows.Load() == 5000 })
+		stop()
+		require.NoError(t, <-result)
+		require.LessOrEqual(t, calls.Load(), int32(11))
+		require.False(t, late.Load())
+	})
+}
+
+func TestBatchesOfABacklogAreFull(t *testing.T) {
+	for name, cfg := range map[string]rcworker.Config{
+		"mixed":     {MixPartitions: true, BatchWait: time.Second},
+		"unordered": {MixPartitions: true, BatchWait: time.Second, Concurrency: 4, Order: rcworker.Unordered},
+		"unmixed":   {BatchWait: time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, 48, func(t *testing.T, f *fixture) {
+				var l batchLog
+				cfg.HandleBatch = l.handle
+				cfg.BatchSize = 1000
+				for p := range int32(48) {
+					f.Produce(t, topic, p, keyedRecords(900, 1, "a"))
+				}
+				m := f.start(cfg)
+				time.Sleep(500 * time.Millisecond)
+				for p := range int32(48) {
+					f.Produce(t, topic, p, keyedRecords(1100, 1, "a"))
+				}
+				f.await("the records", func() bool { return m.Stats().Handled == 96_000 })
+				require.Equal(t, slices.Repeat([]int{1000}, 96), l.batchSizes())
+			})
+		})
+	}
+}
+
+func TestBatchWaitEndsOnTimeAndForAFullLimitOrAStop(t *testing.T) {
+	for _, mix := range []bool{false, true} {
+		t.Run(fmt.Sprint("mixed ", mix), func(t *testing.T) {
+			withFixture(t, 1, func(t *testing.T, f *fixture) {
+				var l batchLog
+				m := f.start(rcworker.Config{HandleBatch: l.handle, BatchWait: 30 * time.Second, MixPartitions: mix, MaxUnfinished: rcworker.Limit{Records: 20}})
+				f.produce(0, "ab")
+				time.Sleep(29 * time.Second)
+				f.produce(0, "c")
+				require.Empty(t, l.batchSizes())
+				time.Sleep(2 * time.Second)
+				require.Equal(t, []int{3}, l.batchSizes())
+
+				f.produce(0, strings.Repeat("a", 200))
+				time.Sleep(2 * time.Second)
+				require.Greater(t, m.Stats().Handled, int64(190))
+				f.produce(0, "z")
+				began := time.Now()
+				require.NoError(t, m.stop())
+				require.Less(t, time.Since(began), time.Second)
+				require.Equal(t, m.Stats().Handled, f.committed(0))
+			})
+		})
+	}
+}
+
+func TestBacklogDoesNotStarveAPartitionOfMixedBatches(t *testing.T) {
+	withFixture(t, 2, func(t *testing.T, f *fixture) {
+		f.Produce(t, topic, 0, keyedRecords(20_000, 1, "a"))
+		var seen atomic.Bool
+		f.start(rcworker.Config{MixPartitions: true, HandleBatch: func(ctx context.Context, records []*kgo.Record) error {
+			seen.CompareAndSwap(false, slices.ContainsFunc(records, func(r *kgo.Record) bool { return r.Partition == 1 }))
+			return work(ctx, time.Second)
+		}})
+		time.Sleep(5 * time.Second)
+		f.produce(1, "b")
+		time.Sleep(4 * time.Second)
+		require.True(t, seen.Load())
+	})
+}
+
+func TestMixedBatchRetriesAsAWholeAndIsHalvedInSequence(t *testing.T) {
+	withFixture(t, 8, func(t *testing.T, f *fixture) {
+		f.createTopic(deadTopic, 1)
+		for p := range int32(8) {
+			f.produce(p, map[bool]string{true: "axa", false: "aaa"}[p == 5])
+		}
+		var j journal
+		var l batchLog
+		var calls, running atomic.Int32
+		handle := j.batchHandler(&calls, errHandler)
+		m := f.start(rcworker.Config{
+			MixPartitions: true, BatchWait: time.Second, Concurrency: 8, Retries: 2, DeadLetterTopic: deadTopic,
+			HandleBatch: func(ctx context.Context, records []*kgo.Record) error {
+				defer running.Add(-1)
+				if running.Add(1) > 1 {
+					t.Error("halves run at once")
+				}
+				_ = l.handle(ctx, records)
+				return handle(ctx, records)
+			},
+		})
+		f.await("the records", func() bool { return m.Stats().Handled == 23 })
+		require.Equal(t, []int{24, 24, 24, 12}, l.batchSizes()[:4])
+		require.LessOrEqual(t, len(l.batchSizes()), 3+2*5+2)
+		dead := readAll(t, f.Cluster, deadTopic)
+		require.Len(t, dead, 1)
+		require.Equal(t, recordID{5, 1}, originOf(dead[0]))
+	})
+}
+
+func TestDrainTimeoutOfOnePartitionDoesNotFailTheRestOfItsBatch(t *testing.T) {
+	withFixture(t, 2, func(t *testing.T, f *fixture) {
+		f.produce(0, "a")
+		f.produce(1, "a")
+		var j journal
+		var calls atomic.Int32
+		cfg := rcworker.Config{MixPartitions: true, BatchWait: time.Second, HandleBatch: func(ctx context.Context, records []*kgo.Record) error {
+			if len(records) == 2 {
+				return work(ctx, time.Hour)
+			}
+			return j.batchHandler(&calls, nil)(ctx, records)
+		}}
+		first := f.start(cfg)
+		f.await("the batch", func() bool { return first.Stats().Running == 1 })
+		f.start(cfg)
+		f.awaitCommit(0, 1)
+		f.awaitCommit(1, 1)
+		require.Equal(t, rcworker.Stats{Handled: 1}, first.Stats())
+		require.Contains(t, first.log.String(), rcworker.ErrDrainTimeout.Error())
+	})
+}
+
+func TestMixedBatchesStayCalmInAnOutage(t *testing.T) {
+	for _, order := range []rcworker.Order{rcworker.ByPartition, rcworker.Unordered} {
+		t.Run(fmt.Sprint("order ", order), func(t *testing.T) {
+			withFixture(t, 6, func(t *testing.T, f *fixture) {
+				for p := range int32(6) {
+					f.Produce(t, topic, p, keyedRecords(5000, math.MaxInt, "0"))
+				}
+				db := &database{callTime: 50 * time.Millisecond}
+				m := f.start(rcworker.Config{
+					MixPartitions: true, BatchSize: 7, Concurrency: 16, Order: order, Retries: 3, OnFailure: acceptAll,
+					HandleBatch: func(ctx context.Context, _ []*kgo.Record) error { return db.handle(ctx, nil) },
+				})
+				f.await("records", func() bool { return m.Stats().Handled > 100 })
+				require.Less(t, db.failFor(10), int64(16*20))
+				require.Less(t, m.Stats().Accepted, int64(7*22*15))
+				f.awaitCommit(5, 5000)
+			})
+		})
+	}
+}

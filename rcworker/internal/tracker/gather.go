@@ -1,0 +1,167 @@
+package tracker
+
+import (
+	"slices"
+	"time"
+)
+
+// This file fills batches, with Config.BatchWait or Config.Mix.
+//
+// A job that could have its first attempt is gathered instead. Add still extends it. Without Mix, it starts
+// alone once it is full or due. With Mix, a partition's unstarted records form one long job, and a call
+// cuts from those what it needs.
+
+// gatheredJobs are ready, have had no attempt, and belong to partitions that are not stopped.
+type gatheredJobs struct {
+	jobs []*Job // in the order of their turns; a partition's last job follows its others
+	// expired is set from Expire until the next Start.
+	expired bool
+}
+
+// arrival is the time at which a job got the records from an index on.
+type arrival struct {
+	index int
+	at    time.Duration
+}
+
+// recordArrival precedes a new record.
+func (j *Job) recordArrival(now time.Duration) {
+	if n := len(j.arrivals); n == 0 || j.arrivals[n-1].at != now {
+		j.arrivals = append(j.arrivals, arrival{len(j.Records), now})
+	}
+}
+
+// arrivalsFrom returns the arrivals of a job that has the records from index n on.
+func (j *Job) arrivalsFrom(n int) (arrivals []arrival) {
+	for _, a := range j.arrivals {
+		if a.index <= n {
+			arrivals = arrivals[:0]
+		}
+		arrivals = append(arrivals, arrival{max(0, a.index-n), a.at})
+	}
+	return arrivals
+}
+
+// mixedJobBatches bounds the length of a job with Config.Mix. A partition is paused long before.
+const mixedJobBatches = 16
+
+// jobCapacity returns the most records of a job.
+func (t *Tracker) jobCapacity() int {
+	if t.cfg.Mix {
+		return mixedJobBatches * t.cfg.BatchSize
+	}
+	return t.cfg.BatchSize
+}
+
+// nextBatch is like next for the jobs of a call.
+func (t *Tracker) nextBatch(jobs []*Job, now time.Duration) []*Job {
+	t.gathered.expired = false
+	for j := t.next(now); j != nil; j = t.next(now) {
+		switch {
+		case j.Attempts > 0:
+			return j.appendCall(jobs)
+		case j.Partition.Stopped(), j.suspect, !t.cfg.Mix && t.cannotGrow(j):
+			t.shorten(j, t.cfg.BatchSize)
+			return append(jobs, j)
+		case j.next != nil:
+			t.gathered.jobs = slices.Insert(t.gathered.jobs, 0, j)
+		default:
+			t.gathered.jobs = append(t.gathered.jobs, j)
+		}
+	}
+	i := t.startable(now)
+	switch {
+	case i < 0:
+		return jobs
+	case !t.cfg.Mix:
+		jobs = append(jobs, t.gathered.jobs[i])
+		t.gathered.jobs = slices.Delete(t.gathered.jobs, i, i+1)
+		return jobs
+	}
+	return t.takeMixed(jobs)
+}
+
+// takeMixed takes at most one job of each partition, so that halves can run in any order.
+func (t *Tracker) takeMixed(jobs []*Job) []*Job {
+	room := t.cfg.BatchSize
+	taken := make(map[*Partition]bool)
+	var left []*Job
+	for _, j := range t.gathered.jobs {
+		if room == 0 || taken[j.Partition] {
+			left = append(left, j)
+			continue
+		}
+		t.shorten(j, room)
+		room -= len(j.Records)
+		taken[j.Partition] = true
+		jobs = append(jobs, j)
+	}
+	t.gathered.jobs = left
+	return jobs
+}
+
+// shorten leaves the records of an unstarted job from index n on to a new one, which has its turn after
+// those of the other partitions.
+func (t *Tracker) shorten(j *Job, n int) {
+	if len(j.Records) <= n {
+		return
+	}
+	rest := j.cut(n)
+	if rest.next == nil && !rest.Partition.Stopped() {
+		t.seq += uint64(t.jobCapacity())
+		rest.seq = t.seq
+		rest.polledBefore = t.copies.polled - weightOf(rest.size)
+	}
+	if t.cfg.Order == Unordered {
+		rest.state = ready
+		t.ready.push(rest)
+	} else {
+		t.enqueueAfter(j, rest)
+	}
+}
+
+// cannotGrow reports whether waiting would add no record to a job.
+func (t *Tracker) cannotGrow(j *Job) bool {
+	return len(j.Records) >= t.cfg.BatchSize || j.next != nil || t.paused[j.Partition]
+}
+
+// dueAt returns when a gathered job has waited for BatchWait.
+func (t *Tracker) dueAt(j *Job) time.Duration {
+	if len(j.arrivals) == 0 {
+		return 0
+	}
+	at := j.arrivals[0].at
+	return at + min(t.cfg.BatchWait, never-at)
+}
+
+// startable returns the index of a gathered job that must not wait longer, or -1.
+func (t *Tracker) startable(now time.Duration) int {
+	if len(t.gathered.jobs) == 0 {
+		return -1
+	}
+	if t.PollSize() == 0 {
+		return 0
+	}
+	records := 0
+	return slices.IndexFunc(t.gathered.jobs, func(j *Job) bool {
+		records += len(j.Records)
+		return t.dueAt(j) <= now || t.cannotGrow(j) || t.cfg.Mix && records >= t.cfg.BatchSize
+	})
+}
+
+func (t *Tracker) gatheredMayStart() bool { return t.gathered.expired || t.startable(0) >= 0 }
+
+// NextDue returns the time at which the caller must call Expire, unless it calls Start before.
+func (t *Tracker) NextDue() (at time.Duration, ok bool) {
+	at = never
+	for _, j := range t.gathered.jobs {
+		at = min(at, t.dueAt(j))
+	}
+	return at, at != never
+}
+
+// Expire makes the tracker runnable.
+func (t *Tracker) Expire() { t.gathered.expired = true }
+
+// ungather returns a partition's jobs to the ready queue.
+func (t *Tracker) ungather(p *Partition) { t.gathered.jobs = t.makeReadyAgain(t.gathered.jobs, p) }
