@@ -66,8 +66,9 @@
 //
 // Idle, blocked and failing partitions cause a bounded request rate. A forbidden,
 // deleted or leaderless topic, or an unresponsive broker, does not delay other
-// records or their commits. As in kgo, an unresponsive broker can delay a join, the
-// first commit after it, and a Fetch under kgo.MaxConcurrentFetches.
+// records or their commits. An unresponsive broker can delay a join, the first commit
+// after it, and a Fetch under kgo.MaxConcurrentFetches. The first join can take longer
+// than with kgo; docs/performance.md lists where kgo is better.
 //
 // The batch CRC does not cover the base offset or the leader epoch, so corruption
 // there goes undetected. Message formats v0 and v1 are decoded by kgo.
