@@ -2,13 +2,9 @@ package main
 
 import (
 	"context"
-	"hash/maphash"
 	"io"
 	"log/slog"
 	"math"
-	"sync"
-	"sync/atomic"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -37,14 +33,8 @@ func runWorker(ctx context.Context, t task, handle func(*kgo.Record) error) erro
 	return w.Run(ctx)
 }
 
-const (
-	// pollRecords is as many records as rcworker holds by default.
-	pollRecords = 32_768
-	// laneCount is far above the number of goroutines, so that they finish a poll at about the same time.
-	laneCount = 16 * concurrency
-	// retryBackoff is the first of rcworker.
-	retryBackoff = 100 * time.Millisecond
-)
+// pollRecords is as many records as rcworker holds by default.
+const pollRecords = 32_768
 
 // runSplitPolls splits each of kgo's polls into lanes, and finishes them all before the next poll.
 func runSplitPolls(ctx context.Context, t task, handle func(*kgo.Record) error) error {
@@ -57,42 +47,15 @@ func runSplitPolls(ctx context.Context, t task, handle func(*kgo.Record) error) 
 	if t.byPartition {
 		size = 0 // no limit, because a limited poll has only some of the partitions
 	}
-	seed := maphash.MakeSeed()
-	lanes := make([][]*kgo.Record, laneCount)
+	lanes := newLanes(t.byPartition)
 	for ctx.Err() == nil {
 		fetches := client.PollRecords(ctx, size)
 		if err := fetches.Err(); err != nil && ctx.Err() == nil {
 			return err
 		}
-		for r := range fetches.RecordsAll() {
-			lane := uint64(r.Partition)
-			if !t.byPartition {
-				lane = maphash.Bytes(seed, r.Key)
-			}
-			lanes[lane%laneCount] = append(lanes[lane%laneCount], r)
-		}
-		emptyLanes(lanes, handle)
+		lanes.add(fetches)
+		lanes.empty(handle)
 		client.AllowRebalance()
 	}
 	return client.CommitUncommittedOffsets(context.WithoutCancel(ctx))
-}
-
-// emptyLanes handles the lanes concurrently, and the records of each in order. It retries in place.
-func emptyLanes(lanes [][]*kgo.Record, handle func(*kgo.Record) error) {
-	var taken atomic.Int64
-	var running sync.WaitGroup
-	for range concurrency {
-		running.Go(func() {
-			for i := taken.Add(1) - 1; i < laneCount; i = taken.Add(1) - 1 {
-				for _, r := range lanes[i] {
-					for handle(r) != nil {
-						time.Sleep(retryBackoff)
-					}
-				}
-				clear(lanes[i])
-				lanes[i] = lanes[i][:0]
-			}
-		})
-	}
-	running.Wait()
 }
