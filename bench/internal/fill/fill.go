@@ -60,6 +60,12 @@ func (w *Writer) Exists(ctx context.Context, name string) (bool, error) {
 	return topics.Has(name), err
 }
 
+// Delete deletes a topic.
+func (w *Writer) Delete(ctx context.Context, name string) error {
+	_, err := w.admin.DeleteTopic(ctx, name)
+	return err
+}
+
 func (w *Writer) open(ctx context.Context, name string, partitions int32, configs map[string]*string) (*Topic, error) {
 	cluster, err := w.admin.BrokerMetadata(ctx)
 	if err != nil {
