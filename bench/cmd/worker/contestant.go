@@ -21,12 +21,14 @@ func (t task) options(more ...kgo.Opt) []kgo.Opt {
 	return append(more, kgo.SeedBrokers(t.brokers), kgo.ConsumerGroup(t.group), kgo.ConsumeTopics(t.topic))
 }
 
+func discardLog() kgo.Opt { return rcconsumer.WithSlog(slog.New(slog.NewTextHandler(io.Discard, nil))) }
+
 func runWorker(ctx context.Context, t task, handle func(*kgo.Record) error) error {
 	cfg := rcworker.Config{Concurrency: concurrency, Retries: math.MaxInt, Handle: func(_ context.Context, r *kgo.Record) error { return handle(r) }}
 	if t.byPartition {
 		cfg.Order = rcworker.ByPartition
 	}
-	w, err := rcworker.New(cfg, t.options(rcconsumer.WithSlog(slog.New(slog.NewTextHandler(io.Discard, nil))))...)
+	w, err := rcworker.New(cfg, t.options(discardLog())...)
 	if err != nil {
 		return err
 	}

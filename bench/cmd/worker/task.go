@@ -20,6 +20,8 @@ import (
 const (
 	concurrency = 256
 	slowWait    = time.Second
+	// commitWait lets a contestant commit the last outputs of a topic at its own pace.
+	commitWait = 2 * time.Second
 )
 
 // load describes the handler, and what is asked of the contestant.
@@ -30,6 +32,7 @@ type load struct {
 	hangs       bool  // the first call lasts until the window ends
 	byPartition bool
 	stops       bool // the stop after the window is timed
+	outputs     int  // for each input, in a transaction; 0 for a handler that writes nothing
 }
 
 // task is the input of a contestant's process.
@@ -37,27 +40,35 @@ type task struct {
 	brokers, topic, group string
 	records               int64
 	window                time.Duration
+	pollSize              int // of kgo's session
 	load
 }
 
+// line ends with the derived names, for the JVM.
 func (t task) line() string {
-	return fmt.Sprintln(t.brokers, t.topic, t.group, t.records, int64(t.window), int64(t.wait), t.slowEvery, t.failEvery, t.hangs, t.byPartition, t.stops)
+	return fmt.Sprintln(t.brokers, t.topic, t.group, t.records, int64(t.window), int64(t.wait), t.slowEvery, t.failEvery, t.hangs, t.byPartition, t.stops,
+		t.outputs, t.pollSize, t.outputTopic(), t.transactionalID())
 }
 
 func readTask(in io.Reader) (t task, err error) {
-	_, err = fmt.Fscan(in, &t.brokers, &t.topic, &t.group, &t.records, &t.window, &t.wait, &t.slowEvery, &t.failEvery, &t.hangs, &t.byPartition, &t.stops)
+	_, err = fmt.Fscan(in, &t.brokers, &t.topic, &t.group, &t.records, &t.window, &t.wait, &t.slowEvery, &t.failEvery, &t.hangs, &t.byPartition, &t.stops,
+		&t.outputs, &t.pollSize)
 	return t, err
 }
 
 // report is the output of a contestant's process, in JSON.
 type report struct {
-	Records       int64 // that finished in the window
+	Start         time.Time // of the window
+	Records       int64     // that finished in the window
 	Wall, CPU     time.Duration
 	MeanWait      time.Duration // of the calls that are neither slow nor hanging
 	PeakKiB       int64         // from the start of the process to the end of the window
 	Stop          time.Duration
 	DrainTimedOut bool
 }
+
+// microsPerRecord returns the CPU time for each finished record.
+func (r report) microsPerRecord() float64 { return r.CPU.Seconds() * 1e6 / float64(r.Records) }
 
 // meter is the handler. Its window starts with the first call, and ends early with the topic's last record.
 type meter struct {
@@ -121,10 +132,13 @@ func (t task) measure(consume contestant) (report, error) {
 	case err := <-returned:
 		return report{}, err
 	case <-m.emptied:
+		if t.outputs > 0 {
+			time.Sleep(commitWait)
+		}
 	case <-time.After(time.Until(m.start.Add(t.window))):
 	}
 	r := report{
-		Records: m.finished.Load(), Wall: time.Since(m.start), CPU: usage.CPU() - m.startCPU,
+		Start: m.start, Records: m.finished.Load(), Wall: time.Since(m.start), CPU: usage.CPU() - m.startCPU,
 		MeanWait: time.Duration(m.waited.Load() / max(1, m.waits.Load())), PeakKiB: usage.PeakKiB(os.Getpid()),
 	}
 	close(m.ended)

@@ -101,7 +101,7 @@ func TestMeterCountsTheWindowFromTheFirstCall(t *testing.T) {
 }
 
 func TestTaskSurvivesItsLine(t *testing.T) {
-	want := task{"broker:1", "topic", "group", 7, time.Second, load{wait: wait, slowEvery: 3, failEvery: 5, hangs: true, stops: true}}
+	want := task{"broker:1", "topic", "group", 7, time.Second, 11, load{wait: wait, slowEvery: 3, failEvery: 5, hangs: true, stops: true, outputs: 2}}
 	got, err := readTask(strings.NewReader(want.line()))
 	require.NoError(t, err)
 	require.Equal(t, want, got)
