@@ -9,6 +9,12 @@
 // -h lists the rows:
 //
 //	go run ./cmd/worker
+//
+// In the transform rows, the contestants commit outputs and offsets in transactions: rcworker with
+// Transform, kgo with GroupTransactSession at three poll sizes, and parallel in its transactional mode.
+// This process measures them by reading the output topic:
+//
+//	go run ./cmd/worker -rows 'transform*'
 package main
 
 import (
@@ -20,6 +26,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"path"
 	"slices"
 	"strings"
 	"syscall"
@@ -42,7 +49,8 @@ const (
 type options struct {
 	rows        []row
 	contestants []string
-	window      time.Duration
+	window      time.Duration // 0 for the row's default
+	rate        int           // of live input, in records/s
 }
 
 func main() {
@@ -54,7 +62,7 @@ func main() {
 
 func run(args []string) (err error) {
 	if len(args) == 2 && args[0] == childArg && goContestants[args[1]] != nil {
-		return runChild(goContestants[args[1]])
+		return runChild(args[1])
 	}
 	o, err := parseOptions(args)
 	if err != nil {
@@ -79,10 +87,14 @@ func run(args []string) (err error) {
 	return o.printTable(ctx, at, commands)
 }
 
-func runChild(consume contestant) error {
+func runChild(name string) error {
 	t, err := readTask(os.Stdin)
 	if err != nil {
 		return fmt.Errorf("read the task: %w", err)
+	}
+	consume := goContestants[name]
+	if t.outputs > 0 {
+		consume = goTransformers[name]
 	}
 	r, err := t.measure(consume)
 	if err != nil {
@@ -92,29 +104,39 @@ func runChild(consume contestant) error {
 }
 
 func parseOptions(args []string) (o options, err error) {
-	var names []string
 	var help strings.Builder
-	for _, r := range rows {
-		names = append(names, r.name)
-		fmt.Fprintf(&help, "%-13s %-37s rcworker's goal: %s\n", r.name, r.title, r.goal)
+	for _, r := range slices.Concat(rows, transformRows) {
+		fmt.Fprintf(&help, "%-25s %-37s rcworker's goal: %s\n", r.name, r.title, r.goal)
 	}
 	flags := flag.NewFlagSet("worker", flag.ExitOnError)
-	chosen := flags.String("rows", strings.Join(names, ","), "run these `NAMES`:\n"+help.String())
+	chosen := flags.String("rows", "*", "run these `NAMES`, in which * matches any text:\n"+help.String())
 	contestants := flags.String("contestants", "rcworker,kgo,"+javaContestant, "compare these `NAMES`")
-	flags.DurationVar(&o.window, "window", 5*time.Second, "measure for this `TIME`, or three times as long without a wait, unless the backlog ends first")
+	flags.DurationVar(&o.window, "window", 0, "measure for this `TIME`, or three times as long without a wait, unless the backlog ends first (default 5s; 10s for a transform)")
+	flags.IntVar(&o.rate, "rate", 2000, "write live input at this `NUMBER` of records a second")
 	_ = flags.Parse(args) // exits on error
 	if flags.NArg() > 0 {
 		return o, fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	}
-	if o.window <= 0 {
-		return o, errors.New("-window must be positive")
+	flags.Visit(func(f *flag.Flag) {
+		if f.Name == "window" && o.window <= 0 {
+			err = errors.New("-window must be positive")
+		}
+	})
+	if err != nil {
+		return o, err
+	}
+	if o.rate <= 0 {
+		return o, errors.New("-rate must be positive")
 	}
 	for name := range strings.SplitSeq(*chosen, ",") {
-		i := slices.Index(names, name)
-		if i < 0 {
+		matching := slices.DeleteFunc(slices.Concat(rows, transformRows), func(r row) bool {
+			matches, _ := path.Match(name, r.name) // a malformed pattern matches nothing
+			return !matches
+		})
+		if len(matching) == 0 {
 			return o, fmt.Errorf("-rows: unknown row %q; -h lists them", name)
 		}
-		o.rows = append(o.rows, rows[i])
+		o.rows = append(o.rows, matching...)
 	}
 	o.contestants = strings.Split(*contestants, ",")
 	if slices.ContainsFunc(o.contestants, func(name string) bool { return name != javaContestant && goContestants[name] == nil }) {
@@ -145,30 +167,52 @@ func (o options) build(ctx context.Context, dir string) (map[string][]string, er
 
 // printTable prints each line once it is measured. A contestant's failure does not stop the others.
 func (o options) printTable(ctx context.Context, at *site.Site, commands map[string][]string) (failures error) {
-	fmt.Printf("%s; Apache Kafka %s on the same machine\n\n%s\n", usage.Machine(), localkafka.DefaultVersion, header)
+	fmt.Printf("%s; Apache Kafka %s on the same machine\n", usage.Machine(), localkafka.DefaultVersion)
 	for i, r := range o.rows {
-		if err := at.Writer.Keyed(ctx, r.topic); err != nil {
-			return errors.Join(failures, err)
+		if i == 0 || r.header() != o.rows[i-1].header() {
+			fmt.Printf("\n%s\n", r.header())
 		}
-		t := task{brokers: at.Brokers, topic: r.topic.Topic(), records: int64(r.topic.Records), window: o.window, load: r.load}
-		if t.wait == 0 {
-			t.window *= 3 // enough for the Go contestants to reach the end
+		if !r.live() {
+			if err := at.Writer.Keyed(ctx, r.topic); err != nil {
+				return errors.Join(failures, err)
+			}
 		}
-		for j, name := range o.contestants {
-			t.group = fmt.Sprintf("%s-%d-%d", name, i, j) // a name may be repeated
-			m, err := runProcess(ctx, commands[name], t)
+		t := task{brokers: at.Brokers, topic: r.topic.Topic(), records: int64(r.topic.Records), window: r.window(o.window), load: r.load}
+		for j, e := range r.entries(o.contestants) {
+			t.group = fmt.Sprintf("%s-%d-%d", e.contestant, i, j) // a name may be repeated
+			t.pollSize = e.pollSize
+			line, err := o.measureLine(ctx, at, r, e, t, func(ctx context.Context, t task) (report, error) {
+				return runProcess(ctx, commands[e.contestant], t)
+			})
 			switch {
 			case ctx.Err() != nil:
 				return errors.Join(failures, ctx.Err())
 			case err != nil:
-				fmt.Printf("| %s | %s | failed | | | | | |\n", r.title, name)
-				failures = errors.Join(failures, fmt.Errorf("%s, %s: %w", r.name, name, err))
+				fmt.Printf("| %s | %s | failed | | | | | |\n", r.title, e)
+				failures = errors.Join(failures, fmt.Errorf("%s, %s: %w", r.name, e, err))
 			default:
-				fmt.Println(r.line(name, m))
+				fmt.Println(line)
 			}
 		}
 	}
 	return failures
+}
+
+// runner runs a contestant until the end of the task's window.
+type runner func(context.Context, task) (report, error)
+
+func (o options) measureLine(ctx context.Context, at *site.Site, r row, e entry, t task, run runner) (string, error) {
+	switch {
+	case r.live():
+		m, delays, err := measureDelays(ctx, at.Writer, r.topic, o.rate, t, run)
+		return r.liveLine(e, o.rate, m, delays), err
+	case t.outputs > 0:
+		m, c, err := measureCommits(ctx, at.Writer, t, run)
+		return r.transformLine(e, m, c), err
+	default:
+		m, err := run(ctx, t)
+		return r.line(e.String(), m), err
+	}
 }
 
 func runProcess(ctx context.Context, command []string, t task) (r report, err error) {

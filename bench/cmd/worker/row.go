@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -41,7 +42,33 @@ var rows = []row{
 	{"hot-key", "10 ms, one key has 2% of the records", skewed, load{wait: wait, stops: true}, 25_600, "none"},
 }
 
-const header = `| Row | Contestant | Records/s | Of the limit | Mean wait, ms | CPU, µs/record | Peak MiB | Stop, s |
+// live reports whether the input is written during the run.
+func (r row) live() bool { return r.topic.Records == 0 }
+
+// window returns the length of the row's window, given the option.
+func (r row) window(chosen time.Duration) time.Duration {
+	window := cmp.Or(chosen, 5*time.Second)
+	if r.load.outputs > 0 {
+		window = cmp.Or(chosen, 10*time.Second) // the commits trail a slow record by a second
+	}
+	if r.load.wait == 0 {
+		return 3 * window // enough for the Go contestants to reach the end
+	}
+	return window
+}
+
+func (r row) header() string {
+	switch {
+	case r.live():
+		return liveHeader
+	case r.load.outputs > 0:
+		return transformHeader
+	default:
+		return handleHeader
+	}
+}
+
+const handleHeader = `| Row | Contestant | Records/s | Of the limit | Mean wait, ms | CPU, µs/record | Peak MiB | Stop, s |
 |---|---|--:|--:|--:|--:|--:|--:|`
 
 // line returns the table's line for a contestant.
@@ -58,6 +85,5 @@ func (r row) line(contestant string, m report) string {
 	if m.DrainTimedOut {
 		stop += ", timed out"
 	}
-	cpu := m.CPU.Seconds() * 1e6 / float64(m.Records)
-	return fmt.Sprintf("| %s | %s | %.0f | %s | %s | %.2f | %d | %s |", r.title, contestant, rate, share, meanWait, cpu, m.PeakKiB>>10, stop)
+	return fmt.Sprintf("| %s | %s | %.0f | %s | %s | %.2f | %d | %s |", r.title, contestant, rate, share, meanWait, m.microsPerRecord(), m.PeakKiB>>10, stop)
 }

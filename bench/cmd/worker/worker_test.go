@@ -11,20 +11,13 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/bench/internal/fill"
-	"example.com/readcommitted/bench/internal/site"
 )
 
 func TestGoContestantsHandleEveryRecordInOrder(t *testing.T) {
-	cluster, err := kfake.NewCluster(kfake.NumBrokers(1))
-	require.NoError(t, err)
-	defer cluster.Close()
-	at, err := site.Connect(cluster.ListenAddrs()[0])
-	require.NoError(t, err)
-	defer at.Close()
+	at := fakeSite(t)
 	topic := fill.Keyed{Partitions: 6, Records: pollRecords + 1000, Keys: 500, HotPercent: 2}
 	require.NoError(t, at.Writer.Keyed(t.Context(), topic))
 
@@ -108,7 +101,7 @@ func TestTaskSurvivesItsLine(t *testing.T) {
 }
 
 func TestInvalidOptions(t *testing.T) {
-	for _, args := range []string{"-rows x", "-contestants x", "-window 0", "x"} {
+	for _, args := range []string{"-rows x", "-contestants x", "-window 0", "-rate 0", "-rows [", "x"} {
 		_, err := parseOptions(strings.Fields(args))
 		require.Error(t, err, args)
 	}
