@@ -1,6 +1,7 @@
 package fill
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -11,17 +12,18 @@ import (
 	"example.com/readcommitted/bench/internal/dataset"
 )
 
-// Keyed describes a topic of 100-byte values with random keys, which select the partitions.
+// Keyed describes a topic of records with random keys, which select the partitions.
 type Keyed struct {
 	Partitions int32
 	Records    int
 	Keys       int
 	HotPercent int // of the records have the same key
+	ValueBytes int // the default is 100
 }
 
 // Topic returns the topic's name.
 func (k Keyed) Topic() string {
-	return fmt.Sprintf("keyed-%d-%d-%d-%d", k.Partitions, k.Records, k.Keys, k.HotPercent)
+	return fmt.Sprintf("keyed-%d-%d-%d-%d-%d", k.Partitions, k.Records, k.Keys, k.HotPercent, k.ValueBytes)
 }
 
 // Keyed fills the topic in committed transactions, unless it has records.
@@ -40,7 +42,7 @@ func (w *Writer) Keyed(ctx context.Context, k Keyed) error {
 	random := rand.New(rand.NewPCG(1, 2))
 	values := make([][]byte, txnRecords)
 	for i := range values {
-		values[i] = dataset.Value(random, 100)
+		values[i] = dataset.Value(random, cmp.Or(k.ValueBytes, 100))
 	}
 	for left := k.Records; left > 0; left -= txnRecords {
 		records := make([]*kgo.Record, min(left, txnRecords))

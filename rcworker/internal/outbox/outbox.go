@@ -138,6 +138,9 @@ func (o *Outbox) Take(maxBytes int64) (prefixes []Prefix, bytes int64) {
 // recreation or a new assignment, and the consumer may refuse the earlier records but not the later ones.
 func sameLog(a, b string) bool { return unsafe.StringData(a) == unsafe.StringData(b) }
 
+// spareInputs is the capacity that is not worth freeing.
+const spareInputs = 256
+
 // Settle forgets prefixes of the latest Take, which were committed or never can be. Their partitions
 // go last in the next one.
 func (o *Outbox) Settle(prefixes []Prefix) {
@@ -149,8 +152,11 @@ func (o *Outbox) Settle(prefixes []Prefix) {
 			continue
 		}
 		o.release(q, n)
-		clear(q.inputs[:n])
-		q.inputs = q.inputs[n:]
+		oversized := cap(q.inputs) > 4*len(q.inputs)+spareInputs
+		q.inputs = slices.Delete(q.inputs, 0, n) // keeps the storage, which each poll would otherwise grow again
+		if oversized {
+			q.inputs = slices.Clone(q.inputs)
+		}
 		q.first += int64(n)
 		q.ready -= n
 		settled[q] = true
