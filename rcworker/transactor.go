@@ -62,9 +62,10 @@ type transactor struct {
 	failed       bool      // no further transaction commits
 
 	// These are used only by the goroutine:
-	aborts      int       // consecutive ones
-	errorsSince time.Time // the first of the consecutive errors, or zero
-	oneByOne    bool      // each output gets a batch of its own
+	aborts      int          // consecutive ones
+	errorsSince time.Time    // the first of the consecutive errors, or zero
+	oneByOne    bool         // each output gets a batch of its own
+	records     []kgo.Record // the storage of transaction.records
 }
 
 func newTransactor(w *Worker, opts *rcconsumer.Options) *transactor {
@@ -224,6 +225,7 @@ func (t *transactor) pause(d time.Duration, wake <-chan struct{}) bool {
 // transaction is one attempt to commit some prefixes.
 type transaction struct {
 	prefixes []outbox.Prefix
+	records  []kgo.Record // their outputs, from write until the next one
 	bytes    int64
 	cut      bool // the size limit has left out finished inputs
 
@@ -262,23 +264,37 @@ func (t *transactor) write(ctx context.Context, txn *transaction) (committed boo
 			txn.recordFailure(r, err)
 		}
 	}
-	var last []*kgo.Record
-	for _, p := range txn.prefixes {
-		last = append(last, p.Last())
-		for i := range p.Inputs {
-			records := p.Inputs[i].Records
-			pending.Add(len(records))
-			for k := range records {
-				t.session.Produce(ctx, &records[k], promise)
-				if t.oneByOne {
-					_ = t.session.Client().Flush(ctx) // EndAfter reports the end of ctx
-				}
-			}
+	last := t.unpack(txn)
+	pending.Add(len(txn.records))
+	for i := range txn.records {
+		r := &txn.records[i]
+		r.Context = outputContext(r.Context)
+		t.session.Produce(ctx, r, promise)
+		if t.oneByOne {
+			_ = t.session.Client().Flush(ctx) // EndAfter reports the end of ctx
 		}
 	}
 	committed, err = t.session.EndAfter(ctx, last...)
 	pending.Wait()
 	return committed, err
+}
+
+// unpack sets txn.records, and returns the last input of each prefix.
+func (t *transactor) unpack(txn *transaction) (last []*kgo.Record) {
+	now := time.Now()
+	clear(t.records)
+	txn.records = t.records[:0]
+	for _, p := range txn.prefixes {
+		last = append(last, p.Last())
+		for i := range p.Inputs {
+			txn.records = p.Inputs[i].Unpack(txn.records, now)
+		}
+	}
+	t.records = txn.records
+	if len(txn.prefixes) == 0 {
+		t.records = nil // an idle worker needs no storage
+	}
+	return last
 }
 
 func (txn *transaction) recordFailure(r *kgo.Record, err error) {
@@ -290,20 +306,21 @@ func (txn *transaction) recordFailure(r *kgo.Record, err error) {
 	}
 }
 
-// outputError names the input of the failed output, and counts the inputs and outputs of the transaction.
-func (txn *transaction) outputError() (e *OutputError, inputs, outputs int) {
+// failedInput returns the input of the failed output, and an error that names it.
+func (txn *transaction) failedInput() (*outbox.Input, *OutputError) {
+	records := txn.records
 	for _, p := range txn.prefixes {
-		for _, in := range p.Inputs {
-			inputs += min(1, len(in.Records))
-			outputs += len(in.Records)
-			for i := range in.Records {
-				if &in.Records[i] == txn.failed {
-					e = &OutputError{p.Partition().Topic, p.Partition().Partition, in.Offset, fmt.Errorf("topic %s: %w", txn.failed.Topic, txn.failure)}
+		for i := range p.Inputs {
+			in := &p.Inputs[i]
+			for k := range records[:in.Count] {
+				if &records[k] == txn.failed {
+					return in, &OutputError{p.Partition().Topic, p.Partition().Partition, in.Offset, fmt.Errorf("topic %s: %w", txn.failed.Topic, txn.failure)}
 				}
 			}
+			records = records[in.Count:]
 		}
 	}
-	return e, inputs, outputs
+	return nil, nil // not for a transaction with a failure
 }
 
 // settle applies the result of a transaction. It returns an error if Run must stop.
@@ -329,7 +346,7 @@ func (t *transactor) settle(txn *transaction, committed bool, err error, took ti
 	lasts := t.began.Load() && time.Since(t.errorsSince) > 2*t.timeout // at the start, wait for the cluster
 	switch {
 	case txn.failure != nil && (lasts || err != nil && concernsOutput(txn.failure)):
-		e, _, _ := txn.outputError()
+		_, e := txn.failedInput()
 		return e
 	case lasts || err != nil && !mayPass(err):
 		return restartError(err)
@@ -377,12 +394,12 @@ func (t *transactor) dropStale(txn *transaction, records []*kgo.Record) {
 // narrow follows an error that any record of a batch, or their sum, may have caused. It makes the next
 // transaction smaller, until one output has failed alone.
 func (t *transactor) narrow(txn *transaction) error {
-	e, inputs, outputs := txn.outputError()
+	in, e := txn.failedInput()
 	switch {
-	case inputs > 1:
-	case outputs > 1 && !t.oneByOne:
+	case len(txn.records) > in.Count:
+	case in.Count > 1 && !t.oneByOne:
 		t.oneByOne = true
-	case isTooLarge(txn.failure) && trimDeadLetter(txn.failed):
+	case isTooLarge(txn.failure) && (in.OmitHeaders(allHeaders-originHeaders) || in.OmitHeaders(allHeaders)):
 		t.w.log.warn(trimmedDeadLetter, "topic", e.Topic, "partition", e.Partition, "offset", e.Offset)
 	default:
 		return e

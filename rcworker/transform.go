@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 	"unsafe"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -49,7 +47,7 @@ func (t *transactor) transform(ctx context.Context, j *tracker.Job, result *atte
 		}
 	}
 	result.outcome = transformed
-	result.outputs = t.copyOutputs(records)
+	result.outputs = outbox.Pack(records)
 	return nil
 }
 
@@ -70,45 +68,6 @@ func (t *transactor) checkOutput(o *kgo.Record, inputTopic, polledName string) e
 	}
 }
 
-// copyOutputs returns records that share no memory with the input's Fetch response, or with buffers that
-// the application reuses.
-func (t *transactor) copyOutputs(records []*kgo.Record) (outputs outbox.Outputs) {
-	if len(records) == 0 {
-		return outputs
-	}
-	size := 0
-	for _, r := range records {
-		size += len(r.Key) + len(r.Value)
-		for _, h := range r.Headers {
-			size += len(h.Value)
-			outputs.Bytes += int64(len(h.Key))
-		}
-	}
-	outputs.Bytes += int64(size + len(records)*tracker.RecordOverhead)
-	buffer := make([]byte, 0, size)
-	keep := func(b []byte) []byte {
-		if b == nil {
-			return nil
-		}
-		start := len(buffer)
-		buffer = append(buffer, b...)
-		return slices.Clip(buffer[start:])
-	}
-	outputs.Records = make([]kgo.Record, len(records))
-	for i, r := range records {
-		o := &outputs.Records[i]
-		*o = kgo.Record{Topic: r.Topic, Partition: r.Partition, Timestamp: r.Timestamp, Key: keep(r.Key), Value: keep(r.Value), Context: plainOutput}
-		o.Headers = slices.Clone(r.Headers)
-		for h, header := range o.Headers {
-			o.Headers[h] = kgo.RecordHeader{Key: strings.Clone(header.Key), Value: keep(header.Value)}
-		}
-		if r.Context != nil { // for a trace; its end would fail the record
-			o.Context = markOutput(context.WithoutCancel(r.Context))
-		}
-	}
-	return outputs
-}
-
 // deadLetter makes a failed record its own output.
 func (t *transactor) deadLetter(ctx context.Context, failure *HandlerError) (result attemptResult) {
 	d := t.w.deadLetters
@@ -118,39 +77,24 @@ func (t *transactor) deadLetter(ctx context.Context, failure *HandlerError) (res
 		return nil
 	})
 	if result.outcome == deadLettered {
-		record.Context = context.WithValue(record.Context, ownHeadersKey{}, len(failure.Records[0].Headers))
-		result.outputs = t.copyOutputs([]*kgo.Record{record})
+		result.outputs = outbox.PackDeadLetter(record)
 		t.w.log.deadLetters.warn(failure.keyvals()...)
 	}
 	return result
 }
 
-// ownHeadersKey is in the context of a dead letter. Its value is the number of the original's headers.
-type ownHeadersKey struct{}
-
-// trimDeadLetter removes the next of the worker's optional headers, and reports whether r had any.
-func trimDeadLetter(r *kgo.Record) bool {
-	own, ok := r.Context.Value(ownHeadersKey{}).(int)
-	if !ok {
-		return false
-	}
-	for _, first := range []string{HeaderTimestamp, HeaderTopic} {
-		if i := slices.IndexFunc(r.Headers[own:], func(h kgo.RecordHeader) bool { return h.Key == first }); i >= 0 {
-			r.Headers = r.Headers[:own+i]
-			return true
-		}
-	}
-	return false
-}
-
 // outputKey is in the context of each record that the worker produces.
 type outputKey struct{}
 
-func markOutput(ctx context.Context) context.Context {
-	return context.WithValue(ctx, outputKey{}, true)
-}
+var plainOutput = context.WithValue(context.Background(), outputKey{}, true)
 
-var plainOutput = markOutput(context.Background())
+// outputContext keeps the values of an output's own context, such as a trace. Its end would fail the record.
+func outputContext(own context.Context) context.Context {
+	if own == nil {
+		return plainOutput
+	}
+	return context.WithValue(context.WithoutCancel(own), outputKey{}, true)
+}
 
 // foreignRecordGuard stops the worker if the application produces through its client. Such a record
 // would join whichever transaction is open, and not the one with its input's offset.

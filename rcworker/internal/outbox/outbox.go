@@ -11,13 +11,7 @@ import (
 	"example.com/readcommitted/rcworker/internal/tracker"
 )
 
-// Outputs are the records that one input has yielded.
-type Outputs struct {
-	Records []kgo.Record
-	Bytes   int64 // the memory that they take; 0 only without records
-}
-
-// Input is a polled record. Only its Records may change once it is finished.
+// Input is a polled record. It does not change once it is finished.
 type Input struct {
 	Outputs
 	Offset int64

@@ -25,7 +25,8 @@ func (a Amount) div(n int64) Amount { return Amount{a.Records / n, a.Bytes / n} 
 
 func (a Amount) exceeds(b Amount) bool { return a.Records > b.Records || a.Bytes > b.Bytes }
 
-func sizeOf(r *kgo.Record) Amount {
+// SizeOf counts the bytes of the key, the value and the headers.
+func SizeOf(r *kgo.Record) Amount {
 	bytes := len(r.Key) + len(r.Value)
 	for _, h := range r.Headers {
 		bytes += len(h.Key) + len(h.Value)

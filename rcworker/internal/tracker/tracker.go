@@ -165,7 +165,7 @@ func (t *Tracker) Partitions() []*Partition { return slices.Collect(maps.Values(
 func (t *Tracker) Add(p *Partition, records []*kgo.Record, keys []OrderKey, now time.Duration) {
 	var added Amount
 	for i, r := range records {
-		size := sizeOf(r)
+		size := SizeOf(r)
 		added.add(size)
 		j := p.last
 		if j == nil || !t.extends(j, r) {

@@ -1,0 +1,28 @@
+package outbox
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+func TestOutputsSurvivePacking(t *testing.T) {
+	now := time.UnixMilli(5)
+	headers := []kgo.RecordHeader{{Key: "", Value: nil}, {Key: "k", Value: []byte{}}, {Key: "k", Value: []byte("v")}}
+	want := []kgo.Record{
+		{Topic: "t", Partition: -1, Timestamp: time.UnixMilli(0), Key: []byte{}, Value: make([]byte, 1<<21), Headers: headers},
+		{Timestamp: time.UnixMilli(1_800_000_000_000), Partition: 300, Key: []byte("key"), Context: t.Context()},
+		{},
+	}
+	o := Pack([]*kgo.Record{&want[0], &want[1], &want[2]})
+	want[2].Timestamp = now
+	require.Equal(t, want, o.Unpack(nil, now))
+	require.False(t, o.OmitHeaders(1), "it is no dead letter")
+
+	dead := PackDeadLetter(&want[0])
+	require.True(t, dead.OmitHeaders(2))
+	require.False(t, dead.OmitHeaders(2))
+	require.Equal(t, headers[:1], dead.Unpack(nil, now)[0].Headers)
+}
