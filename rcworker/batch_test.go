@@ -124,19 +124,26 @@ func TestBatchWaitEndsOnTimeAndForAFullLimitOrAStop(t *testing.T) {
 	}
 }
 
-func TestBacklogDoesNotStarveAPartitionOfMixedBatches(t *testing.T) {
-	withFixture(t, 2, func(t *testing.T, f *fixture) {
-		f.Produce(t, topic, 0, keyedRecords(20_000, 1, "a"))
-		var seen atomic.Bool
-		f.start(rcworker.Config{MixPartitions: true, HandleBatch: func(ctx context.Context, records []*kgo.Record) error {
-			seen.CompareAndSwap(false, slices.ContainsFunc(records, func(r *kgo.Record) bool { return r.Partition == 1 }))
-			return work(ctx, time.Second)
-		}})
-		time.Sleep(5 * time.Second)
-		f.produce(1, "b")
-		time.Sleep(4 * time.Second)
-		require.True(t, seen.Load())
-	})
+func TestBacklogDoesNotStarveAPartition(t *testing.T) {
+	for name, cfg := range map[string]rcworker.Config{
+		"mixed": {MixPartitions: true}, "small mixed": {MixPartitions: true, BatchSize: 5}, "waiting": {BatchWait: time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, 2, func(t *testing.T, f *fixture) {
+				f.Produce(t, topic, 0, keyedRecords(20_000, 1, "a"))
+				var seen atomic.Bool
+				cfg.HandleBatch = func(ctx context.Context, records []*kgo.Record) error {
+					seen.CompareAndSwap(false, slices.ContainsFunc(records, func(r *kgo.Record) bool { return r.Partition == 1 }))
+					return work(ctx, time.Second)
+				}
+				f.start(cfg)
+				time.Sleep(5 * time.Second)
+				f.produce(1, "b")
+				time.Sleep(6 * time.Second)
+				require.True(t, seen.Load())
+			})
+		})
+	}
 }
 
 func TestMixedBatchRetriesAsAWholeAndIsHalvedInSequence(t *testing.T) {

@@ -120,7 +120,8 @@ const (
 )
 
 // Limit bounds records by number, and by the size of their keys, values and headers. If records suddenly
-// become larger, one poll can exceed the size by up to 16 MB.
+// become larger, one poll can exceed the size by up to 16 MB. If the outputs of Transform do, those of
+// the records that are already polled can exceed it.
 type Limit struct{ Records, Bytes int64 }
 
 const (
@@ -242,6 +243,7 @@ func checkOptions(opts *rcconsumer.Options, transforms bool) error {
 	reject(optValue[string](opts, "ConsumerGroup") == "", "kgo.ConsumerGroup is required")
 	reject(transactional && !transforms, "kgo.TransactionalID: set Transform for exactly-once processing")
 	reject(transforms && !transactional, "Transform requires kgo.TransactionalID, unique to this instance and the same after a restart")
+	reject(transforms && optValue[bool](opts, "ManualFlushing"), "kgo.ManualFlushing: a full buffer would drop outputs")
 	reject(transforms && optValue[bool](opts, "CommitDespiteProduceErrors"), "rcconsumer.CommitDespiteProduceErrors: it would lose outputs")
 	reject(optValue[bool](opts, "DisableAutoCommit") && !transactional, "kgo.DisableAutoCommit: the worker commits the finished records")
 	reject(optValue[bool](opts, "GreedyAutoCommit"), "kgo.GreedyAutoCommit: it would commit unfinished records")

@@ -45,7 +45,7 @@ func (w *Worker) Health() rcconsumer.Health {
 // clientHealth adds a transaction that does not commit. The consumer cannot see that outputs wait for a broker.
 func (w *Worker) clientHealth() rcconsumer.Health {
 	h := w.consumer.Health()
-	if w.transactor == nil || slices.ContainsFunc(h.Details, func(r rcconsumer.Reason) bool { return r.Cause == rcconsumer.CauseCommit }) {
+	if w.transactor == nil || !h.Live || hasCause(h, rcconsumer.CauseCommit) {
 		return h
 	}
 	w.mu.Lock()
@@ -57,6 +57,10 @@ func (w *Worker) clientHealth() rcconsumer.Health {
 		h.Reasons = append(h.Reasons, text)
 	}
 	return h
+}
+
+func hasCause(h rcconsumer.Health, cause rcconsumer.Cause) bool {
+	return slices.ContainsFunc(h.Details, func(r rcconsumer.Reason) bool { return r.Cause == cause })
 }
 
 // Healthz is like [rcconsumer.Consumer.Healthz] for [Worker.Health].

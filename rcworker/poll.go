@@ -141,13 +141,18 @@ func (w *Worker) addLocked(fp *polledPartition) {
 	}
 	switch err := fp.Err; {
 	case err == nil, errors.Is(err, context.Canceled):
-	case !rcconsumer.NeedsAction(err):
+	case !rcconsumer.NeedsAction(err), w.transactor != nil && isUnknownTopic(err) && !w.hasStoppedPartition():
 		w.log.pollErrors.warn("topic", fp.Topic, "partition", fp.Partition, "err", err)
 	case fp.Topic == "":
 		w.failLocked(fmt.Errorf("polling: %w", err))
 	default:
 		w.failLocked(fmt.Errorf("polling topic %s partition %d: %w", fp.Topic, fp.Partition, err))
 	}
+}
+
+// hasStoppedPartition is true after a topic was recreated under kgo.NoResetOffset, for example.
+func (w *Worker) hasStoppedPartition() bool {
+	return hasCause(w.consumer.Health(), rcconsumer.CauseStopped)
 }
 
 // listOf returns a partition in the form that the consumer takes.

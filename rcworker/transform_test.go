@@ -162,13 +162,14 @@ func TestLostPartitionsOutputsAreDroppedAlsoIfItReturns(t *testing.T) {
 }
 
 func TestOutputsOfADeletedInputTopicAreDropped(t *testing.T) {
-	for _, recreate := range []bool{false, true} {
-		t.Run(fmt.Sprint("recreated ", recreate), func(t *testing.T) {
+	regex, named := []kgo.Opt{kgo.ConsumeRegex(), kgo.ConsumeTopics("^orders$", "^audit$")}, []kgo.Opt{kgo.ConsumeTopics(topic, otherTopic)}
+	for name, opts := range map[string][]kgo.Opt{"deleted match": regex, "recreated match": regex, "deleted name": named, "recreated name": named} {
+		recreate := strings.HasPrefix(name, "recreated")
+		t.Run(name, func(t *testing.T) {
 			withOutput(t, 1, func(t *testing.T, f *fixture) {
 				f.createTopic(otherTopic, 1)
 				f.Produce(t, otherTopic, 0, batchOf("sx"))
-				m := f.startTransform(rcworker.Config{Concurrency: 4, Transform: copyAfter(slowAt("s", 3*time.Second))},
-					kgo.ConsumeRegex(), kgo.ConsumeTopics("^orders$", "^audit$"))
+				m := f.startTransform(rcworker.Config{Concurrency: 4, Transform: copyAfter(slowAt("s", 3*time.Second))}, opts...)
 				f.await("the fast record", func() bool { return m.Stats().Handled == 1 })
 				require.NoError(t, f.Fake().DeleteTopic(otherTopic))
 				want := "a0"
@@ -209,6 +210,7 @@ func TestInvalidOutputStopsRunAndNamesItsInput(t *testing.T) {
 				m := f.startTransform(rcworker.Config{Retries: math.MaxInt, DeadLetterTopic: deadTopic, Transform: func(_ context.Context, r *kgo.Record) ([]*kgo.Record, error) {
 					outputs := []*kgo.Record{{Topic: outputTopic, Value: r.Key}}
 					if r.Offset == 2 {
+						outputs = slices.Repeat(outputs, 5000)
 						outputs = append(outputs, output(r))
 					}
 					return outputs, nil
@@ -322,6 +324,29 @@ func TestTransformsStopKeepsItsDeadlineWithASilentBroker(t *testing.T) {
 		require.Error(t, m.stop())
 		require.LessOrEqual(t, time.Since(began), 29*time.Second)
 	})
+}
+
+func TestTransactionWhoseOutputIsRefusedEnds(t *testing.T) {
+	for _, stops := range []bool{true, false} {
+		t.Run(fmt.Sprint("stop ", stops), func(t *testing.T) {
+			withOutput(t, 1, func(t *testing.T, f *fixture) {
+				f.createTopic(otherTopic, 1)
+				code := map[bool]*kerr.Error{true: kerr.NotEnoughReplicas, false: kerr.RequestTimedOut}[stops]
+				refusals := f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: otherTopic, Err: code, Count: -1})
+				f.produce(0, "a")
+				m := f.startTransform(rcworker.Config{Transform: func(context.Context, *kgo.Record) ([]*kgo.Record, error) {
+					return []*kgo.Record{{Topic: outputTopic}, {Topic: otherTopic}}, nil
+				}})
+				f.await("a refusal", func() bool { return refusals.Hits() > 0 })
+				if stops {
+					require.ErrorContains(t, m.stop(), "the last outputs were not committed")
+				} else {
+					require.ErrorContains(t, m.wait(), "a restart is safe")
+				}
+				f.requireNoOpenTransaction()
+			})
+		})
+	}
 }
 
 // The topic accepts each output but one, and no batch of them all.

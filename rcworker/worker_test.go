@@ -479,6 +479,7 @@ func TestNewNamesWhatItRejects(t *testing.T) {
 		"DespiteProduceErrors":         {rcworker.Config{Transform: copyAfter(handle)}, []kgo.Opt{member, kgo.TransactionalID("x"), rcconsumer.CommitDespiteProduceErrors()}},
 		"require HandleBatch":          {rcworker.Config{Handle: handle, MixPartitions: true}, []kgo.Opt{member}},
 		"negative BatchWait":           {rcworker.Config{HandleBatch: batch, BatchWait: -1}, []kgo.Opt{member}},
+		"would drop outputs":           {rcworker.Config{Transform: copyAfter(handle)}, []kgo.Opt{member, kgo.TransactionalID("x"), kgo.ManualFlushing()}},
 		"Key function":                 {rcworker.Config{HandleBatch: batch, Key: func(*kgo.Record) []byte { return nil }}, []kgo.Opt{member}},
 		"or OnFailure":                 {rcworker.Config{Handle: handle, DeadLetterTopic: deadTopic, OnFailure: acceptAll}, []kgo.Opt{member}},
 		`Topic "orders"`:               {rcworker.Config{Handle: handle, DeadLetterTopic: topic}, []kgo.Opt{member}},

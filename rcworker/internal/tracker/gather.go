@@ -13,7 +13,7 @@ import (
 
 // gatheredJobs are ready, have had no attempt, and belong to partitions that are not stopped.
 type gatheredJobs struct {
-	jobs []*Job // in the order of their turns; a partition's last job follows its others
+	jobs []*Job // in the order of their turns; those of a partition are in the order of polls
 	// expired is set from Expire until the next Start.
 	expired bool
 }
@@ -42,7 +42,7 @@ func (j *Job) arrivalsFrom(n int) (arrivals []arrival) {
 	return arrivals
 }
 
-// mixedJobBatches bounds the length of a job with Config.Mix. A partition is paused long before.
+// mixedJobBatches bounds the length of a job with Config.Mix.
 const mixedJobBatches = 16
 
 // jobCapacity returns the most records of a job.
@@ -56,29 +56,49 @@ func (t *Tracker) jobCapacity() int {
 // nextBatch is like next for the jobs of a call.
 func (t *Tracker) nextBatch(jobs []*Job, now time.Duration) []*Job {
 	t.gathered.expired = false
-	for j := t.next(now); j != nil; j = t.next(now) {
+	for {
+		if i := t.startableAlone(now); i >= 0 { // before the full batches of a backlog
+			jobs = append(jobs, t.gathered.jobs[i])
+			t.gathered.jobs = slices.Delete(t.gathered.jobs, i, i+1)
+			return jobs
+		}
+		j := t.gatherReady(now)
 		switch {
-		case j.Attempts > 0:
+		case j != nil && j.Attempts > 0:
 			return j.appendCall(jobs)
-		case j.Partition.Stopped(), j.suspect, !t.cfg.Mix && t.cannotGrow(j):
+		case j != nil:
 			t.shorten(j, t.cfg.BatchSize)
 			return append(jobs, j)
-		case j.next != nil:
-			t.gathered.jobs = slices.Insert(t.gathered.jobs, 0, j)
-		default:
-			t.gathered.jobs = append(t.gathered.jobs, j)
+		case t.startable(now) < 0:
+			return jobs
+		case t.cfg.Mix:
+			return t.takeMixed(jobs)
 		}
 	}
-	i := t.startable(now)
-	switch {
-	case i < 0:
-		return jobs
-	case !t.cfg.Mix:
-		jobs = append(jobs, t.gathered.jobs[i])
-		t.gathered.jobs = slices.Delete(t.gathered.jobs, i, i+1)
-		return jobs
+}
+
+func (t *Tracker) startableAlone(now time.Duration) int {
+	if t.cfg.Mix {
+		return -1
 	}
-	return t.takeMixed(jobs)
+	return t.startable(now)
+}
+
+// gatherReady gathers jobs until it finds one that must start without others, or none is ready.
+func (t *Tracker) gatherReady(now time.Duration) *Job {
+	for {
+		j := t.next(now)
+		if j == nil || j.Attempts > 0 || j.Partition.Stopped() || j.suspect || !t.cfg.Mix && (t.cannotGrow(j) || t.dueAt(j) <= now) {
+			return j
+		}
+		at := len(t.gathered.jobs)
+		if j.next != nil {
+			if i := slices.IndexFunc(t.gathered.jobs, func(other *Job) bool { return other.Partition == j.Partition && other.seq > j.seq }); i >= 0 {
+				at = i
+			}
+		}
+		t.gathered.jobs = slices.Insert(t.gathered.jobs, at, j)
+	}
 }
 
 // takeMixed takes at most one job of each partition, so that halves can run in any order.

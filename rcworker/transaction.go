@@ -1,0 +1,152 @@
+package rcworker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcworker/internal/outbox"
+	"example.com/readcommitted/rcworker/internal/tracker"
+)
+
+// This file writes one transaction.
+
+// transaction is one attempt to commit some prefixes.
+type transaction struct {
+	prefixes []outbox.Prefix
+	records  []kgo.Record   // their outputs, from write until the next one
+	groups   [][]kgo.Record // of records; each is flushed before the next
+	bytes    int64
+	cut      bool // the size limit has left out finished inputs
+
+	// failed is the first output that kgo has failed, with failure.
+	mu      sync.Mutex
+	failed  *kgo.Record
+	failure error
+}
+
+// take returns nil after a failure.
+func (t *transactor) take(now time.Time) *transaction {
+	t.w.mu.Lock()
+	defer t.w.mu.Unlock()
+	if t.failed {
+		return nil
+	}
+	txn := new(transaction)
+	txn.prefixes, txn.bytes = t.outbox.Take(t.maxBytes)
+	txn.cut = txn.bytes < t.outbox.ReadyBytes()
+	if len(txn.prefixes) > 0 {
+		t.writingSince = cmp.Or(t.writingSince, now)
+	}
+	return txn
+}
+
+// write runs a transaction. When it returns, kgo has none of its records.
+func (t *transactor) write(ctx context.Context, txn *transaction) (committed bool, err error) {
+	if err := t.session.Begin(); err != nil {
+		return false, err
+	}
+	t.began.Store(true)
+	var pending sync.WaitGroup
+	promise := func(r *kgo.Record, err error) {
+		defer pending.Done()
+		if err != nil {
+			txn.recordFailure(r, err)
+		}
+	}
+	last := t.unpack(txn)
+	// kgo retries a batch without end, and cannot abandon one that the broker may have written.
+	defer time.AfterFunc(2*t.timeout, func() { t.fail(restartError(errOutputsStuck)) }).Stop()
+	pending.Add(len(txn.records))
+	txn.groups = t.flushGroups(txn.records)
+	for _, group := range txn.groups {
+		for i := range group {
+			group[i].Context = outputContext(group[i].Context)
+			t.session.Produce(ctx, &group[i], promise)
+		}
+		if t.flushBytes > 0 {
+			_ = t.session.Client().Flush(ctx) // EndAfter reports the end of ctx
+		}
+	}
+	committed, err = t.session.EndAfter(ctx, last...)
+	if !committed && ctx.Err() != nil {
+		_ = t.session.Begin() // completes the abort if it can
+	}
+	pending.Wait()
+	return committed, err
+}
+
+var errOutputsStuck = errors.New("it has not ended within twice kgo.TransactionTimeout; check the brokers, or on a slow link lower kgo.ProducerBatchMaxBytes")
+
+// flushGroups splits records by flushBytes. A larger record is alone.
+func (t *transactor) flushGroups(records []kgo.Record) [][]kgo.Record {
+	if t.flushBytes == 0 {
+		return [][]kgo.Record{records}
+	}
+	var groups [][]kgo.Record
+	start, bytes := 0, int64(0)
+	for i := range records {
+		size := tracker.SizeOf(&records[i]).Bytes + tracker.RecordOverhead
+		if i > start && bytes+size > t.flushBytes {
+			groups = append(groups, records[start:i])
+			start = i
+			bytes = 0
+		}
+		bytes += size
+	}
+	return append(groups, records[start:])
+}
+
+// unpack sets txn.records, and returns the last input of each prefix.
+func (t *transactor) unpack(txn *transaction) (last []*kgo.Record) {
+	now := time.Now()
+	clear(t.records)
+	txn.records = t.records[:0]
+	for _, p := range txn.prefixes {
+		last = append(last, p.Last())
+		for i := range p.Inputs {
+			txn.records = p.Inputs[i].Unpack(txn.records, now)
+		}
+	}
+	t.records = txn.records
+	if len(txn.prefixes) == 0 {
+		t.records = nil // an idle worker needs no storage
+	}
+	return last
+}
+
+func (txn *transaction) recordFailure(r *kgo.Record, err error) {
+	txn.mu.Lock()
+	defer txn.mu.Unlock()
+	if txn.failed == nil && !errors.Is(err, kgo.ErrAborting) {
+		txn.failed = r
+		txn.failure = err
+	}
+}
+
+// failedInput returns the input of the failed output, and an error that names it.
+func (txn *transaction) failedInput() (*outbox.Input, *OutputError) {
+	records := txn.records
+	for _, p := range txn.prefixes {
+		for i := range p.Inputs {
+			in := &p.Inputs[i]
+			for k := range records[:in.Count] {
+				if &records[k] == txn.failed {
+					return in, &OutputError{p.Partition().Topic, p.Partition().Partition, in.Offset, fmt.Errorf("topic %s: %w", txn.failed.Topic, txn.failure)}
+				}
+			}
+			records = records[in.Count:]
+		}
+	}
+	return nil, nil // not for a transaction with a failure
+}
+
+func (txn *transaction) failedAlone() bool {
+	return slices.ContainsFunc(txn.groups, func(group []kgo.Record) bool { return len(group) == 1 && &group[0] == txn.failed })
+}

@@ -1,0 +1,140 @@
+package rcworker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcworker/internal/outbox"
+	"example.com/readcommitted/rcworker/internal/tracker"
+)
+
+// This file decides what follows a transaction.
+
+// settle applies the result of a transaction. It returns an error if Run must stop.
+func (t *transactor) settle(txn *transaction, committed bool, err error, took time.Duration) error {
+	if committed {
+		t.release(txn.prefixes)
+		t.resize(txn, took)
+		return nil
+	}
+	if stale, ok := errors.AsType[*rcconsumer.StaleRecordsError](err); ok {
+		t.dropStale(txn, stale.Records)
+		return nil
+	}
+	if rejectsBatch(txn.failure) {
+		return t.narrow(txn)
+	}
+	t.aborts++
+	if err == nil && txn.failure == nil { // as in a rebalance; the session has logged it
+		t.errorsSince = time.Time{}
+		return nil
+	}
+	t.errorsSince = cmp.Or(t.errorsSince, time.Now())
+	lasts := t.began.Load() && time.Since(t.errorsSince) > 2*t.timeout // at the start, wait for the cluster
+	switch {
+	case txn.failure != nil && (lasts || err != nil && concernsOutput(txn.failure)):
+		_, e := txn.failedInput()
+		return e
+	case lasts || err != nil && !mayPass(err):
+		return restartError(err)
+	}
+	t.w.log.aborts.warn("err", cmp.Or(err, txn.failure))
+	t.resize(txn, took)
+	return nil
+}
+
+// release frees the room of prefixes that were committed or dropped.
+func (t *transactor) release(prefixes []outbox.Prefix) {
+	t.aborts = 0
+	t.errorsSince = time.Time{}
+	t.flushBytes = 0
+	t.w.mu.Lock()
+	defer t.w.mu.Unlock()
+	t.writingSince = time.Time{}
+	t.outbox.Settle(prefixes)
+	t.w.useRoomLocked()
+	t.w.changed.Broadcast()
+}
+
+// resize keeps transactions far below their timeout.
+func (t *transactor) resize(txn *transaction, took time.Duration) {
+	t.w.mu.Lock()
+	defer t.w.mu.Unlock()
+	switch slow := t.timeout / slowTransactionDivisor; {
+	case took > slow:
+		t.maxBytes = max(txn.bytes/2, minSlowTransactionBytes)
+	case txn.cut && took < slow/2 && t.aborts == 0:
+		t.maxBytes = min(max(t.maxBytes, txn.bytes)*2, maxTransactionBytes)
+	}
+}
+
+func (t *transactor) dropStale(txn *transaction, records []*kgo.Record) {
+	stale := make(map[tracker.Key]bool)
+	for _, r := range records {
+		stale[tracker.Key{Topic: r.Topic, Partition: r.Partition}] = true
+	}
+	t.w.log.warn("dropping the outputs of records whose topic was deleted, or whose partition was lost",
+		"topic", records[0].Topic, "partition", records[0].Partition, "offset", records[0].Offset, "partitions", len(records))
+	t.release(slices.DeleteFunc(txn.prefixes, func(p outbox.Prefix) bool { return !stale[p.Partition()] }))
+}
+
+// narrow follows an error that any record of a batch, or their sum, may have caused. It makes the next
+// transaction smaller, and then its batches, until one output has failed alone.
+func (t *transactor) narrow(txn *transaction) error {
+	in, e := txn.failedInput()
+	switch {
+	case len(txn.records) > in.Count:
+	case isTooLarge(txn.failure) && !txn.failedAlone():
+		t.flushBytes = cmp.Or(t.flushBytes, txn.bytes)/2 + 1
+	case isTooLarge(txn.failure) && (in.OmitHeaders(allHeaders-originHeaders) || in.OmitHeaders(allHeaders)):
+		t.w.log.warn(trimmedDeadLetter, "topic", e.Topic, "partition", e.Partition, "offset", e.Offset)
+	default:
+		return e
+	}
+	t.w.log.aborts.warn("err", e.Err)
+	t.w.mu.Lock()
+	defer t.w.mu.Unlock()
+	t.maxBytes = txn.bytes / 2
+	return nil
+}
+
+func rejectsBatch(err error) bool {
+	return isTooLarge(err) || errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.InvalidTimestamp)
+}
+
+// concernsOutput reports whether a record has failed for its topic or its own fields, and not for an
+// outage or the state of the producer.
+func concernsOutput(err error) bool {
+	if _, fromBroker := errors.AsType[*kerr.Error](err); fromBroker {
+		return isUnknownTopic(err) || errors.Is(err, kerr.TopicAuthorizationFailed) || errors.Is(err, kerr.InvalidTopicException)
+	}
+	outage := errors.Is(err, kgo.ErrRecordTimeout) || errors.Is(err, kgo.ErrRecordRetries) || errors.Is(err, context.DeadlineExceeded) ||
+		kgo.IsRetryableBrokerErr(err) || errors.As(err, new(net.Error)) || errors.As(err, new(*kgo.ErrFirstReadEOF))
+	return !outage
+}
+
+// mayPass reports whether a later transaction may succeed. Errors of the network have many types.
+func mayPass(err error) bool {
+	code, fromBroker := errors.AsType[*kerr.Error](err)
+	if errors.Is(err, rcconsumer.ErrTransactionOutcomeUnknown) {
+		return false
+	}
+	return !fromBroker || code.Retriable || code == kerr.ConcurrentTransactions || code == kerr.UnknownServerError
+}
+
+func restartError(err error) error {
+	hint := ""
+	if errors.Is(err, kerr.ProducerFenced) || errors.Is(err, kerr.InvalidProducerEpoch) {
+		hint = "; another instance has this kgo.TransactionalID, or a transaction has timed out"
+	}
+	return fmt.Errorf("a transaction has failed: %w%s; a restart is safe, and neither loses nor repeats an output", err, hint)
+}
