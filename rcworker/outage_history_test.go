@@ -21,10 +21,11 @@ import (
 )
 
 const (
-	handlerTime    = 50 * time.Millisecond
-	outageBatch    = 5
-	outageRetries  = 3
-	backlogSeconds = 4 // of work for all handlers
+	handlerTime       = 50 * time.Millisecond
+	outageBatch       = 5
+	outageRetries     = 3
+	defaultUnfinished = 32_768
+	backlogSeconds    = 4 // of work for all handlers
 )
 
 // outageHistory is one member that works on a backlog while its dependency has a fault. Unlike a
@@ -237,6 +238,9 @@ func (h *outageHistory) watchRecovery() {
 		return !recovered.IsZero() || h.committed(0) == int64(h.records)
 	})
 	time.Sleep(time.Until(recovered.Add(time.Second + handlerTime/3)))
+	if h.backoff > 0 && h.member.Stats().Unfinished.Records > defaultUnfinished/4 { // records in their backoff keep the partition paused
+		return
+	}
 	h.locked(func() {
 		if unstarted := h.records - h.started[0]; !recovered.IsZero() && unstarted > h.records/50 { // the rest may wait for their key
 			assert.Equal(h.t, h.cfg.Concurrency, h.running, "%d records are held back", unstarted)
