@@ -235,14 +235,19 @@ func (r *endOffsetRefresher) verifyAtLeader(ctx context.Context, leader int32, t
 // listEndOffsets requests the LSO before the high watermark, so that the LSO is
 // never the higher of the two.
 func (r *endOffsetRefresher) listEndOffsets(ctx context.Context, leader int32, targets []partition.EndOffsetsQuery) (lso, hwm listResults, err error) {
-	queries := make([]listQuery, 0, len(targets))
-	for _, target := range targets {
-		queries = append(queries, listQuery{key: target.Partition.Key(), epoch: target.Epoch, timestamp: broker.Latest})
-	}
+	queries := latestOffsetsOf(targets)
 	if lso, err = r.c.listOffsetsBackground(ctx, leader, isolationCommitted, queries); err == nil {
 		hwm, err = r.c.listOffsetsBackground(ctx, leader, isolationUncommitted, queries)
 	}
 	return lso, hwm, err
+}
+
+func latestOffsetsOf(targets []partition.EndOffsetsQuery) []listQuery {
+	queries := make([]listQuery, 0, len(targets))
+	for _, target := range targets {
+		queries = append(queries, listQuery{key: target.Partition.Key(), epoch: target.Epoch, timestamp: broker.Latest})
+	}
+	return queries
 }
 
 // done schedules the leader's next refresh.

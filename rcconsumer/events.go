@@ -104,6 +104,12 @@ func (c *Consumer) dispatch(p *partition.State, ev *partition.Events) {
 		c.bufferFreed(p)
 	}
 	c.pollQueue.notify(p, ev.Ready, ev.Live, ev.Moved)
+	if ev.Outdated {
+		c.pacing.outdatedAt.Set(c.monitor.Start, time.Now())
+	}
+	if ev.Refreshed {
+		c.endsRefreshed()
+	}
 	if ev.FetchNow {
 		c.fetchNow(p)
 	}

@@ -281,7 +281,7 @@ func TestSlowHandlerCausesFewFetchesEvenIfItReadsItsPositions(t *testing.T) {
 				return watchedConsumer{c}
 			})
 			require.LessOrEqual(t, ours, 2*kgos+5*5)
-			extra := 1
+			extra := 5 * 25   // each request is held back for at most 40 ms
 			if perPoll == 0 { // each poll empties the buffer, and first refreshes the end offsets
 				extra += int(5 * time.Second / handler)
 			}

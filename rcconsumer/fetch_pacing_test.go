@@ -1,6 +1,7 @@
 package rcconsumer_test
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"sync"
@@ -232,5 +233,112 @@ func TestEndOffsetStaysOutdatedAcrossALeaderMove(t *testing.T) {
 			read += rctest.Poll(c, time.Second).NumRecords()
 		}
 		require.Equal(t, 40, read)
+	})
+}
+
+// requireSingleQuestions reads a backlog with each loop that calls CaughtUp only for the partition that it
+// has just handled. work stands for the handler.
+func requireSingleQuestions(t *testing.T, partitions, records int, start func() *rcconsumer.Consumer, work func(records int)) {
+	type handler func(partition int32, records int) (done bool)
+	for name, loop := range map[string]func(context.Context, *rcconsumer.Consumer, handler){
+		"Records": func(ctx context.Context, c *rcconsumer.Consumer, handle handler) {
+			for r, err := range c.Records(ctx) {
+				if err != nil || handle(r.Partition, 1) {
+					return
+				}
+			}
+		},
+		"EachPartition": func(ctx context.Context, c *rcconsumer.Consumer, handle handler) {
+			for done := false; !done && ctx.Err() == nil; {
+				c.PollFetches(ctx).EachPartition(func(fp kgo.FetchTopicPartition) { done = handle(fp.Partition, len(fp.Records)) })
+			}
+		},
+	} {
+		c := start()
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		read, ended := 0, make(map[int32]bool)
+		loop(ctx, c, func(partition int32, n int) bool {
+			work(n)
+			read += n
+			for _, m := range c.Metrics().Partitions {
+				if m.Partition == partition && m.CaughtUp() {
+					ended[partition] = true
+				}
+			}
+			return len(ended) == partitions
+		})
+		cancel()
+		c.Close()
+		require.Equal(t, records, read, name)
+		require.Len(t, ended, partitions, name)
+	}
+}
+
+func TestLoopThatAsksOncePerPartitionEnds(t *testing.T) {
+	t.Parallel()
+	for name, opt := range map[string]kgo.Opt{
+		"defaults": kgo.WithHooks(), "BufferBytes": rcconsumer.BufferBytes(rctest.MiB), "PrefetchBytes": rcconsumer.PrefetchBytes(rctest.MiB),
+		"one fetch": kgo.MaxConcurrentFetches(1), "on demand": kgo.MaxConcurrentFetches(0),
+	} {
+		for partitions, batches := range map[int]int{1: 20, 6: 14} {
+			t.Run(fmt.Sprint(name, " ", partitions), func(t *testing.T) {
+				rctest.WithEnv(t, 2, int32(partitions), func(t *testing.T, env *rctest.Env) {
+					for p := range int32(partitions) {
+						env.Stub(p, rctest.BatchesOf(int64(batches), 100, 1000, batchtest.None)...)
+					}
+					start := func() *rcconsumer.Consumer {
+						_, c := newBacklog(env, nearby, opt)
+						return c
+					}
+					requireSingleQuestions(t, partitions, partitions*batches*100, start, func(n int) { time.Sleep(time.Duration(n) * 100 * time.Microsecond) })
+				})
+			})
+		}
+	}
+}
+
+func TestQuietPartitionBesideAFullBufferIsCaughtUpOnlyUntilAWrite(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(*rctest.Env, *rctest.StubPartition, *backlog){
+		"a record": func(env *rctest.Env, quiet *rctest.StubPartition, _ *backlog) {
+			env.AppendLog(quiet, batchtest.Data(0, 0))
+		},
+		"a marker": func(env *rctest.Env, quiet *rctest.StubPartition, _ *backlog) {
+			env.AppendLog(quiet, batchtest.Commit(0, 1))
+		},
+		"an outage": func(_ *rctest.Env, _ *rctest.StubPartition, b *backlog) { b.link.Disconnect() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+				env.Stub(0, rctest.BatchesOf(10, 10, 10_000, batchtest.None)...)
+				quiet := env.Stub(1)
+				b, c := newBacklog(env, nearby, rcconsumer.BufferBytes(100_000))
+				for _, wait := range []time.Duration{time.Second, 10 * time.Millisecond, 77 * time.Millisecond} {
+					env.Sleep(wait)
+					require.True(t, caughtUp(c, 1))
+				}
+				change(env, quiet, b)
+				env.Sleep(50 * time.Millisecond)
+				require.False(t, caughtUp(c, 1))
+			})
+		})
+	}
+}
+
+func TestLeftOutPartitionsCauseFewRequestsInTheLongRun(t *testing.T) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		env.Stub(0, rctest.BatchesOf(10, 10, 10_000, batchtest.None)...)
+		env.Stub(1)
+		b, c := newBacklog(env, nearby, rcconsumer.BufferBytes(100_000))
+		perSecond := func() int {
+			env.Sleep(time.Minute)
+			before := env.ListOffsetsCount()
+			env.Sleep(20 * time.Second)
+			return (env.ListOffsetsCount() - before) / 20
+		}
+		b.Poll(t, c, 1)
+		require.LessOrEqual(t, perSecond(), 4, "without polls")
+		c.PauseFetchTopics(rctest.Topic)
+		require.Zero(t, perSecond(), "paused")
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/rcconsumer/internal/fetchplan"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
+	"example.com/readcommitted/rcconsumer/internal/notify"
 	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/readahead"
 )
@@ -45,6 +46,7 @@ func (f *fetcher) planActive(now time.Time, scope fetchsched.Scope) fetchplan.Pl
 		case partition.ReplicaExpired:
 			expired = append(expired, p)
 		case partition.Skipped:
+			notify.Signal(f.leftOut)
 		}
 		if pl.Probe() {
 			break

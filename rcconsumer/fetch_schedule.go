@@ -30,12 +30,13 @@ func (f *fetcher) snapshot(now time.Time) fetchsched.Snapshot {
 			Responses: f.buffered.count.Load(), Bytes: f.buffered.bytes.Load(), UnpolledBytes: f.buffered.unpolledBytes.Load(),
 			LiveBytes: f.bufferedLive.bytes.Load(), AnyPaused: !c.pauses.Empty(),
 		},
-		Changes:      f.longPolls.snapshot(),
-		ReadAhead:    f.ahead.Snapshot(now),
-		Polls:        c.activity.count(),
-		PolledAt:     c.activity.lastPoll(now),
-		Busy:         f.pacer.busy(),
-		EndsOutdated: f.pacer.outdated(),
+		Changes:        f.longPolls.snapshot(),
+		ReadAhead:      f.ahead.Snapshot(now),
+		Polls:          c.activity.count(),
+		PolledAt:       c.activity.lastPoll(now),
+		Busy:           f.pacer.busy(),
+		Held:           f.Held(),
+		ReadsPositions: c.pacing.everLooked.Load(),
 	}
 	if snap.Buffer.AnyPaused && snap.BufferFull() != "" { // this visits every partition
 		snap.Buffer.OnlyPaused = !slices.ContainsFunc(f.Partitions(), (*partition.State).Pollable)

@@ -63,6 +63,11 @@ type fetcher struct {
 	ahead *aheadfetch.Reader
 	pacer pacer
 
+	leftOut chan struct{} // capacity 1; wakes listLeftOut
+	// waitingSince is when the fetcher began to wait without a request in flight. It is zero unless it
+	// waits, and during a wait for a busy handler or after a failure.
+	waitingSince monitor.AtomicTime
+
 	// The rest is used only by the run goroutine.
 
 	schedule fetchsched.Schedule
@@ -78,6 +83,7 @@ func newFetcher(c *Consumer, id int32) *fetcher {
 	f := &fetcher{c: c, id: id, wake: make(chan struct{}, 1), parked: parkedSet{byKey: make(map[fetchplan.Key]*parkedPartition)}}
 	f.ahead = aheadfetch.New(&c.aheadEnv, id, f)
 	f.pacer.c = c
+	f.leftOut = make(chan struct{}, 1)
 	return f
 }
 
@@ -105,11 +111,8 @@ func (f *fetcher) Remove(p *partition.State) {
 	f.mu.Unlock()
 }
 
-// EndsOutdated implements partition.Fetcher.
-func (f *fetcher) EndsOutdated() bool { return f.pacer.outdated() }
-
-// OutdateEnds implements partition.Fetcher.
-func (f *fetcher) OutdateEnds() { f.pacer.outdate() }
+// Held implements partition.Fetcher.
+func (f *fetcher) Held() bool { return f.pacer.held.Load() }
 
 // Failing implements aheadfetch.Fetcher.
 func (f *fetcher) Failing() bool { return f.failures.Load().Active() }
@@ -188,9 +191,9 @@ func (f *fetcher) step(ctx context.Context) fetchsched.Wait {
 		f.unreserve(lease)
 		switch wait.Until {
 		case fetchsched.UntilDemand:
-			f.pacer.hold(f.wake)
+			f.pacer.hold(f.wake, snap.ReadsPositions)
 		case fetchsched.UntilPartition:
-			f.pacer.refreshed()
+			f.pacer.held.Store(false)
 		default:
 		}
 		return wait
@@ -215,6 +218,7 @@ func (f *fetcher) sleep(ctx context.Context, wait fetchsched.Wait) {
 	if wait.For <= 0 {
 		return
 	}
+	f.setWaiting(wait.Until != fetchsched.UntilDemand && wait.Until != fetchsched.UntilRetry)
 	f.reasonLog.wait(f.c.report, f.id, wait)
 	if wait.Until == fetchsched.UntilRetry { // electing a new leader takes time
 		defer f.c.meta.refreshAfter(electionRefreshInterval, f.failures.Load().Since)()
@@ -224,6 +228,18 @@ func (f *fetcher) sleep(ctx context.Context, wait fetchsched.Wait) {
 		wake = nil
 	}
 	notify.Sleep(ctx, wait.For, wake)
+}
+
+// setWaiting updates waitingSince.
+func (f *fetcher) setWaiting(waiting bool) {
+	if !waiting {
+		f.waitingSince.Clear()
+		return
+	}
+	if !f.waitingSince.IsSet() {
+		f.waitingSince.Set(f.c.monitor.Start, time.Now())
+	}
+	notify.Signal(f.leftOut)
 }
 
 // reserve returns a lease, or queues the fetcher at the budget. See [fetchbuf.Budget.Reserve].
@@ -244,6 +260,7 @@ func (f *fetcher) unreserve(lease *fetchbuf.Lease) {
 func (f *fetcher) send(
 	ctx context.Context, pl *fetchplan.Plan, req *fetchsched.Request, seen fetchsched.Changes, lease *fetchbuf.Lease,
 ) (result fetchsched.Result, err error) {
+	f.setWaiting(false)
 	pl.PreferLag(f.c.cfg.preferLag)
 	ctx = f.longPolls.begin(ctx, req, seen)
 	f.reasonLog.request(f.c.report, f.id, req)
@@ -280,7 +297,7 @@ func (f *fetcher) send(
 		FetchResponse: resp, Plan: pl, Incremental: session != nil && !session.IsFull(),
 		Info: partition.ResponseInfo{
 			Version: resp.Version, Fetcher: f, Broker: f.id, Lease: lease, MaxBytes: req.MaxBytes.Value, Probe: pl.Probe(),
-			Received: result.EndedAt, TotalBytes: fetchplan.RecordBytes(resp), OthersTurns: f.c.othersTurns(),
+			Received: result.EndedAt, TotalBytes: fetchplan.RecordBytes(resp),
 			AheadLimits: f.c.aheadLimits(), KnownBrokers: f.c.listedBrokers(),
 		},
 	}, &result)
@@ -307,7 +324,7 @@ func (f *fetcher) receive(r *fetchplan.Response, result *fetchsched.Result) erro
 		f.pacer.received(r.Info.Lease, r.Plan.HasBacklog())
 	}
 	if (r.ThrottleMillis == 0 || r.Info.TotalBytes > 0) && !r.Plan.Probe() { // otherwise it says nothing about the other partitions
-		f.pacer.refreshed()
+		f.pacer.held.Store(false)
 	}
 	result.Bytes = int64(r.Info.TotalBytes)
 	result.QuotaPause = f.ahead.Observe(r, samples, result.EndedAt.Sub(result.SentAt))
@@ -333,7 +350,7 @@ func (f *fetcher) countBuffered(l *fetchbuf.Lease, scope fetchsched.Scope) {
 	buffered.bytes.Add(size)
 	buffered.unpolledBytes.Add(size)
 	l.OnPolled = func() {
-		if buffered.unpolledBytes.Add(-size)+size >= fetchsched.MinFullBytes || f.pacer.outdated() {
+		if buffered.unpolledBytes.Add(-size)+size >= fetchsched.MinFullBytes || f.Held() {
 			f.Wakeup()
 		}
 	}

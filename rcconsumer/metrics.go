@@ -45,12 +45,13 @@ type TopicTotals struct {
 // Metrics returns a snapshot for a metrics exporter, such as package rcprom. It
 // sends no requests and may be called at any time from any goroutine.
 func (c *Consumer) Metrics() Metrics {
+	c.look()
 	m := Metrics{LastDelivery: c.activity.lastDelivery()}
 	open := c.ctx.Err() == nil
 	for _, p := range c.allPartitions() {
 		p.FlushTotals()
 		if s := p.Snapshot(); open && !s.Revoked && !s.Closed {
-			m.Partitions = append(m.Partitions, metricsOf(p.Key(), &s, time.Now()))
+			m.Partitions = append(m.Partitions, c.metricsOf(p, &s, time.Now()))
 		}
 	}
 	topics, anomalies := c.totals.Snapshot()
@@ -62,8 +63,8 @@ func (c *Consumer) Metrics() Metrics {
 	return m
 }
 
-func metricsOf(k partition.Key, s *partition.Snapshot, now time.Time) PartitionMetrics {
-	m := PartitionMetrics{PartitionLag: lagOf(k, s, now)}
+func (c *Consumer) metricsOf(p *partition.State, s *partition.Snapshot, now time.Time) PartitionMetrics {
+	m := PartitionMetrics{PartitionLag: c.lagOf(p, s, now)}
 	if !s.HeldSince.IsZero() {
 		m.HeldBackFor = now.Sub(s.HeldSince)
 	}

@@ -241,3 +241,53 @@ func TestResumeIsFastIfTheLeaderMovedDuringABriefPause(t *testing.T) {
 		require.Equal(t, 1, rctest.Poll(c, 10*time.Millisecond).NumRecords())
 	})
 }
+
+func TestPauseAroundEachHandlerCallStarvesNoBacklogBesideALiveStream(t *testing.T) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		env.Stub(0, rctest.BatchesOf(10, 1, rctest.MiB/2, batchtest.None)...)
+		stream := newLiveStream(env, 1, 2)
+		b, c := newBacklog(env, nearby)
+		for polls := 0; b.Next[0] < 10; polls++ {
+			require.Less(t, polls, 20)
+			b.Poll(t, c, 0)
+			c.PauseFetchTopics(rctest.Topic)
+			stream.send(20)
+			c.ResumeFetchTopics(rctest.Topic)
+		}
+	})
+}
+
+// handlePaused reads n records. It keeps polling while the topic is paused for each call of the handler.
+func handlePaused(t *testing.T, c *rcconsumer.Consumer, topic string, n int) (fetched, delivered int64) {
+	for n > 0 {
+		fetches := c.PollRecords(t.Context(), min(n, 2000))
+		require.NoError(t, fetches.Err())
+		n -= fetches.NumRecords()
+		c.PauseFetchTopics(topic)
+		rctest.RequireEmptyPoll(t, c, time.Second)
+		c.ResumeFetchTopics(topic)
+	}
+	for _, s := range c.Stats()[topic] {
+		fetched += s.FetchedBytes
+		delivered += s.DeliveredBytes
+	}
+	return fetched, delivered
+}
+
+func TestPausedRecordsAreNotEvictedForPausedPartitions(t *testing.T) {
+	t.Parallel()
+	const partitions, bufferBytes = 96, 4 * rctest.MiB
+	for name, opt := range map[string]kgo.Opt{"bytes": kgo.WithHooks(), "slots": kgo.MaxConcurrentFetches(1)} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 3, partitions, func(t *testing.T, env *rctest.Env) {
+				log := rctest.BatchesOf(20, 10, 1000, batchtest.None)
+				for p := range int32(partitions) {
+					env.Stub(p, log...)
+				}
+				_, c := newBacklog(env, nearby, rcconsumer.BufferBytes(bufferBytes), opt)
+				fetched, delivered := handlePaused(t, c, rctest.Topic, 8000)
+				require.LessOrEqual(t, fetched, delivered*13/10+bufferBytes)
+			})
+		})
+	}
+}

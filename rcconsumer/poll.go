@@ -121,8 +121,8 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 	if ctx != nil && ctx.Err() != nil {
 		return kgo.NewErrFetch(ctx.Err())
 	}
-	if first := ctx != nil && c.activity.count() == 0; takeFlag(&c.pacing.looked) || first {
-		c.refreshEnds(ctx, int64(c.cfg.pollLimit(maxRecords).Records))
+	if takeFlag(&c.pacing.looked) {
+		c.awaitEnds(ctx, int64(c.cfg.pollLimit(maxRecords).Records))
 	}
 	var fetches kgo.Fetches
 	err := c.pollUntil(ctx, func() (done bool) {
@@ -290,7 +290,6 @@ func (c *Consumer) endProcessing() {
 // beginPoll and endPoll record poll activity for MaxPollInterval and Health.
 func (c *Consumer) beginPoll() {
 	c.activity.begin()
-	c.pacing.beginPoll()
 	c.suspendPollTimer()
 }
 

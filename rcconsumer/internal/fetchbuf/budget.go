@@ -237,6 +237,13 @@ func (b *Budget) Full() bool {
 	return b.responses >= b.slots || b.held > 0 && b.limit-b.held < b.minReservation()
 }
 
+// Ample reports whether buffered data leaves three quarters of the bytes, and a slot.
+func (b *Budget) Ample() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.responses < b.slots && b.held <= b.limit/4
+}
+
 // Slots returns the limit on requests in flight plus buffered responses.
 func (b *Budget) Slots() int { return b.slots }
 

@@ -20,7 +20,7 @@ const (
 	// UntilWakeup is any event that may change the decision, such as a poll that frees memory, a seek
 	// or a new partition.
 	UntilWakeup Until = iota
-	// UntilDemand adds the end of Snapshot.Busy. The end offsets become outdated meanwhile.
+	// UntilDemand adds the end of Snapshot.Busy.
 	UntilDemand
 	// UntilPartition is like UntilWakeup, when no partition needs a response at all.
 	UntilPartition
@@ -109,8 +109,8 @@ func (s *Schedule) Delay() (wait Wait, delayed bool) {
 		wait = s.idleWait()
 	case plan.skippedFull && now.Before(s.pacedUntil):
 		wait = Wait{For: s.pacedUntil.Sub(now), Why: PartitionFull}
-	case s.surplus() && now.Before(s.surplusAt):
-		wait = Wait{For: s.surplusAt.Sub(now), Why: HandlerBusy, Until: UntilDemand}
+	case s.surplus() && now.Before(s.surplusDue()):
+		wait = Wait{For: s.surplusDue().Sub(now), Why: HandlerBusy, Until: UntilDemand}
 	default:
 		return Wait{}, false
 	}

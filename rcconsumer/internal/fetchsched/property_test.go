@@ -53,7 +53,8 @@ func (w *world) change() {
 	w.Polls += oneOf[uint64](w, 0, 1, 300)
 	w.PolledAt = oneOf(w, w.PolledAt, w.Now)
 	w.Busy = oneOf(w, false, true)
-	w.EndsOutdated = w.rarely()
+	w.Held = w.rarely()
+	w.ReadsPositions = w.rarely()
 	w.ReadAhead = oneOf(w, ReadAhead{}, ReadAhead{Running: true, Anywhere: true, LinkBytes: miB}, ReadAhead{QuotaBytes: 1})
 	w.Buffer = oneOf(w, w.Buffer, Buffer{}, Buffer{Responses: 2, Bytes: 2 * miB, UnpolledBytes: miB, AnyPaused: w.rarely()})
 	w.Buffer.LiveBytes = oneOf[int64](w, 0, 0, miB)
@@ -141,9 +142,12 @@ func TestLiveStreamCausesFewRequestsWithoutAPoll(t *testing.T) {
 	eachHistory(t, func(w *world) {
 		w.partitions = []Partition{live}
 		w.Buffer.LiveBytes = 0
-		began := w.Now
+		began, pace := w.Now, minIdlePace
+		if w.ReadsPositions {
+			pace = briefHold
+		}
 		w.stream(20)
-		require.GreaterOrEqual(t, w.Now.Sub(began), 10*minIdlePace)
+		require.GreaterOrEqual(t, w.Now.Sub(began), 10*pace)
 	})
 }
 

@@ -88,6 +88,8 @@ const (
 	// surplusBurst is the number of surplus requests that may be sent at any pace, so that
 	// occasional records never wait.
 	surplusBurst = 8
+	// briefHold is the longest time between surplus requests that keeps the end offsets current.
+	briefHold = 40 * time.Millisecond
 
 	// slowAfter is how long a full buffer lasts with a slow application. A faster one makes room
 	// sooner, and would then have to wait for a LivePoll.
@@ -230,6 +232,14 @@ func (s *Schedule) handled(req *Request, r *Result) {
 // surplus reports whether the plan only asks for new records, although the application has not
 // reached the previous ones. One later request could fetch them all.
 func (s *Schedule) surplus() bool { return s.plan.caughtUp() && s.snap.Busy }
+
+// surplusDue returns the earliest time of a surplus request.
+func (s *Schedule) surplusDue() time.Time {
+	if brief := s.sentAt.Add(briefHold); s.snap.ReadsPositions && brief.Before(s.surplusAt) {
+		return brief
+	}
+	return s.surplusAt
+}
 
 // recordProgress makes a surplus request take a token from a bucket of surplusBurst, which refills
 // at the idle pace.

@@ -156,7 +156,7 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 	case plan.scope == LivePoll: // the backlog waits for it, so it must end well before the application runs dry
 		wait.lower(min(s.slowFor()/2, maxLivePoll), OnlyLive)
 	}
-	if s.snap.EndsOutdated { // the next record may be close, and an early empty response would delay it
+	if s.snap.Held { // the next record may be close, and an early empty response would delay it
 		wait.lower(shortPoll, Confirming)
 	}
 	if !plan.retryAt.IsZero() {

@@ -34,8 +34,10 @@ type Snapshot struct {
 	// Busy is set if no poll has reached the latest records of caught-up partitions, and the
 	// application waits neither for other records nor for end offsets.
 	Busy bool
-	// EndsOutdated is set from a wait for HandlerBusy until the next response.
-	EndsOutdated bool
+	// Held is set from a wait for HandlerBusy until the next response.
+	Held bool
+	// ReadsPositions is set if the application may rely on the end offsets.
+	ReadsPositions bool
 }
 
 // Buffer describes the responses of this broker that still have records. Each counts in full.

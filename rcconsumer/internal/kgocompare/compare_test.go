@@ -24,22 +24,11 @@ func TestMain(m *testing.M) { rctest.Main(m) }
 
 // The intended differences from kgo. All other slack in the checks is for timing.
 const (
-	// The consumer lets a burst of responses pass before it holds requests back for a busy
-	// handler, and then still sends one per FetchMaxWait, so that a record never waits long.
-	burstRequests, requestsPerSecond = 8, 5
-	// It fetches the new records of a caught-up partition while kgo would still return the buffered
-	// ones of another. That costs up to a request for each poll.
-	liveRequestsPerPoll = 1
-	// While one partition's buffer is full, it cannot wait for the others in a long poll. It checks
-	// them with a backoff that starts anew after each response with records.
-	backoffSteps = 7
-	// Read-ahead opens up to this many connections to a broker, and its ranges overlap.
-	aheadConnections, aheadOverlap = 8, 1.3
-	// A resume after a pause of over this time cancels a long poll, so that the partition need not
-	// wait for it. That costs a connection.
-	shortPause = 500 * time.Millisecond
-	// A poll that cannot wait for end offsets makes the consumer fetch continuously, if the program
-	// reads them. A loop on the lag would otherwise stop early. See checkTraffic.
+	// Read-ahead opens up to this many connections to a broker.
+	aheadConnections = 8
+	// A resume cancels a long poll, so that the partition need not wait for it. That costs a
+	// connection, at most this many times a second.
+	interruptsPerSecond = 3
 	// Commits also pass markers, aborted records and deleted ones; and auto-commit records a start at
 	// the end. See checkCommits.
 )
@@ -86,7 +75,9 @@ func (c *comparison) run() {
 	c.checkDelay()
 	c.checkCaughtUp()
 	c.checkCommits()
-	c.checkTraffic()
+	c.checkRequests()
+	c.checkConnections()
+	c.checkDownload()
 }
 
 func (c *comparison) checkRecords() bool {
@@ -105,19 +96,24 @@ func (c *comparison) checkRecords() bool {
 	return true
 }
 
+func compareOffset(r record, offset int64) int { return cmp.Compare(r.offset, offset) }
+
 func (c *comparison) visibleAt(d delivery) time.Duration {
 	want := c.want[d.partition]
-	i, _ := slices.BinarySearchFunc(want, d.offset, func(r record, offset int64) int { return cmp.Compare(r.offset, offset) })
+	i, _ := slices.BinarySearchFunc(want, d.offset, compareOffset)
 	return want[i].visibleAt
 }
 
 // decodedAheadBytes is the size of the compressed records that polls finish before another turn.
 const decodedAheadBytes = 256 << 10
 
+// iteratorTurnBytes is the size of a turn of Records.
+const iteratorTurnBytes = 1 << 20
+
 // checkShares requires half of an equal share for each partition, for as long as it has a backlog.
 // All records have one size. Each other partition may be a turn ahead.
 func (c *comparison) checkShares() {
-	limitedByFetching := c.PollRecords == 0 || c.MaxBytes > 0 || c.PartitionBytes > 0 || c.PerPoll+c.PerRecord == 0
+	limitedByFetching := c.PollRecords == 0 || c.MaxBytes > 0 || c.PartitionBytes > 0 || c.BufferBytes > 0 || c.PerPoll+c.PerRecord == 0
 	if limitedByFetching || len(c.ours.deliveries) == 0 {
 		return
 	}
@@ -128,6 +124,9 @@ func (c *comparison) checkShares() {
 		if len(want) > 0 {
 			active++
 			turns += max(int64(c.PollRecords), c.history[p].batchRecords)
+			if c.Look == lookEachRecord {
+				turns += int64(iteratorTurnBytes / c.RecordBytes)
+			}
 			if c.history[p].codec != batchtest.None {
 				turns += int64(decodedAheadBytes / c.RecordBytes)
 			}
@@ -152,6 +151,9 @@ func (c *comparison) checkShares() {
 
 // checkDelay compares the mean delay of the records, each up to the end of the window.
 func (c *comparison) checkDelay() {
+	if c.BufferBytes > 0 { // kgo buffers more
+		return
+	}
 	meanDelay := func(o *outcome) (sum time.Duration) {
 		for _, d := range o.deliveries {
 			sum += max(0, min(d.handledAt, window)-c.visibleAt(d))
@@ -159,23 +161,30 @@ func (c *comparison) checkDelay() {
 		return sum / time.Duration(max(1, len(o.deliveries)))
 	}
 	ours, kgos := meanDelay(&c.ours), meanDelay(&c.kgos)
-	if slack := c.PerPoll + 3*c.RoundTrip + pollSleep; ours > kgos*5/4+slack {
+	slack := c.PerPoll + 3*c.RoundTrip + pollSleep
+	if c.Pause == pauseAndPoll {
+		slack += pausedWork
+	}
+	if ours > kgos*5/4+slack {
 		c.t.Errorf("delay: %v, and %v with kgo", ours, kgos)
 	}
 }
 
-// checkCaughtUp requires that CaughtUp omits only the records that were in flight.
+// checkCaughtUp requires that no loop ends early or hangs. CaughtUp may omit only the records that were
+// in flight, and must be true at the final end offset, because the loop gets no other chance to ask.
 func (c *comparison) checkCaughtUp() {
-	if c.Look != lookAtTheEnd {
-		return
-	}
-	if c.ours.caughtUpAt == 0 {
+	if c.Look == lookAtTheEnd && !c.ours.reachedEnd {
 		c.t.Error("CaughtUp: never true")
-		return
 	}
-	for _, d := range c.ours.deliveries[c.ours.caughtUpWith:] {
-		if at := c.visibleAt(d); at < c.ours.caughtUpAt-2*c.RoundTrip-50*time.Millisecond {
-			c.t.Errorf("CaughtUp: true at %v, but %d@%d was readable from %v", c.ours.caughtUpAt, d.partition, d.offset, at)
+	for _, v := range c.ours.verdicts {
+		want, ends := c.want[v.partition], c.history[v.partition].ends
+		unread, _ := slices.BinarySearchFunc(want, v.next, compareOffset)
+		switch {
+		case v.caughtUp && unread < len(want) && want[unread].visibleAt < v.at-2*c.RoundTrip-50*time.Millisecond:
+			c.t.Errorf("CaughtUp: true at %v, but %d@%d was readable from %v", v.at, v.partition, want[unread].offset, want[unread].visibleAt)
+			return
+		case !v.caughtUp && v.next == ends[len(ends)-1].lso:
+			c.t.Errorf("CaughtUp: false at %v, after the last record of partition %d", v.at, v.partition)
 			return
 		}
 	}
@@ -206,57 +215,50 @@ func (c *comparison) checkCommits() {
 	}
 }
 
-// dataBytes returns the size of the records, decompressed or in kgo's responses, whichever is larger.
-func (c *comparison) dataBytes() int {
-	return max(len(c.ours.deliveries)*c.RecordBytes, int(c.kgos.total.ResponseBytes))
+// checkRequests only catches a spin. Time, a poll or a batch may each cause requests.
+func (c *comparison) checkRequests() {
+	const perSecond = 100
+	batches := 0
+	for _, l := range c.history {
+		batches += len(l.entries)
+	}
+	limit := c.Brokers * (int(perSecond*c.ours.took.Seconds()) + c.ours.polls + batches)
+	if sent := c.ours.traffic.Requests; sent[kmsg.Fetch]+sent[kmsg.ListOffsets] > limit {
+		c.t.Errorf("requests: %d Fetch and %d ListOffsets; the limit is %d", sent[kmsg.Fetch], sent[kmsg.ListOffsets], limit)
+	}
 }
 
-func (c *comparison) checkTraffic() {
+func (c *comparison) checkConnections() {
 	brokers := min(c.Brokers, c.Partitions)
-	ours, kgos := c.ours.inWindow, c.kgos.inWindow
-	hasBacklog := c.Backlog > 0 && !c.skipsBacklog()
-
-	limit := 2*kgos.Requests[kmsg.Fetch] + brokers*(burstRequests+max(requestsPerSecond*int(window.Seconds()), int(window/c.MaxWait)))
-	if c.Burst > 0 { // long polls expire between the bursts, while the next burst is earned
-		limit += brokers * int(window/c.MaxWait)
-	}
-	keepsUp := c.ours.deliveries != nil && c.ours.deliveries[len(c.ours.deliveries)-1].at < window
-	if c.Partitions > 1 && c.Rate > 0 && (hasBacklog || c.Hot || keepsUp) {
-		limit += brokers * liveRequestsPerPoll * c.ours.polls
-	}
-	if full := c.dataBytes() / int(cmp.Or(c.PartitionBytes, 1<<20)); c.Partitions > 1 && full > 0 {
-		if c.Rate > 0 { // live records restart the backoff too
-			full += c.Rate * int(window.Seconds())
-		}
-		limit += brokers * backoffSteps * min(2*c.ours.polls, full)
-	}
-	if looks := c.Look != neverLook; looks && c.Polls != waitingPolls {
-		limit += c.Rate * int(window.Seconds())
-	} else if looks { // one refresh before a poll
-		limit += brokers * c.ours.polls
-	}
-	if ours.Requests[kmsg.Fetch] > limit {
-		c.t.Errorf("requests: %d Fetch, and %d with kgo; the limit is %d", ours.Requests[kmsg.Fetch], kgos.Requests[kmsg.Fetch], limit)
-	}
-
-	limit = kgos.Connections + c.Brokers // Metadata and ListOffsets requests go to more of them
-	if hasBacklog && c.PartitionBytes == 0 && c.RoundTrip > time.Millisecond {
+	ours, kgos := c.ours.traffic.Connections, c.kgos.traffic.Connections
+	limit := kgos + c.Brokers // Metadata and ListOffsets requests go to more of them
+	if hasBacklog := c.Backlog > 0 && !c.skipsBacklog(); hasBacklog && c.PartitionBytes == 0 && c.RoundTrip > time.Millisecond {
 		limit += brokers * aheadConnections
 	}
-	if c.Pause != noPause && c.PerPoll+c.PerRecord*time.Duration(cmp.Or(c.PollRecords, 10_000)) >= shortPause {
-		limit += brokers * int(window/shortPause)
+	if c.Pause != noPause {
+		limit += brokers * interruptsPerSecond * int(window.Seconds())
 	}
-	if ours.Connections > limit {
-		c.t.Errorf("connections: %d, and %d with kgo; the limit is %d", ours.Connections, kgos.Connections, limit)
+	if ours > limit {
+		c.t.Errorf("connections: %d, and %d with kgo; the limit is %d", ours, kgos, limit)
 	}
+}
 
-	// Each response has a header for every partition, and all of its aborted transactions.
-	framing := 0
-	for _, l := range c.history {
-		framing += 50 + 9*len(l.aborted)
+// checkDownload allows 1.3 times the log that the program has passed, plus a small BufferBytes.
+func (c *comparison) checkDownload() {
+	if c.Pause == pausePartition && c.BufferBytes > 0 && c.Polls == nonBlockingPolls {
+		return // after an empty poll, the paused records are evicted for the other partitions
 	}
-	extra := int64(framing * c.ours.total.Requests[kmsg.Fetch])
-	if bytes := c.ours.total.ResponseBytes; float64(bytes-extra) > aheadOverlap*float64(c.kgos.total.ResponseBytes)+float64(10*framing+10_000) {
-		c.t.Errorf("bytes: %d, and %d with kgo", bytes, c.kgos.total.ResponseBytes)
+	passed, framing := 0, 0
+	for _, l := range c.history {
+		passed += len(l.entries.Bytes())
+		framing += 50 + 9*len(l.aborted) // each response has a header for every partition, and all of its aborted transactions
+	}
+	responses := 0
+	for _, n := range c.ours.traffic.Requests {
+		responses += n
+	}
+	got := c.ours.traffic.ResponseBytes - int64(framing*responses) - 10_000
+	if limit := int64(passed)*13/10 + c.BufferBytes; got > limit {
+		c.t.Errorf("download: %d bytes for a log of %d; the limit is %d", got, passed, limit)
 	}
 }

@@ -48,15 +48,15 @@ type workload struct {
 func drawWorkload(r *rand.Rand) workload {
 	w := workload{
 		Brokers:      oneOf(r, 1, 1, 3),
-		Partitions:   oneOf(r, 1, 2, 2, 3, 6, 6, 48, 1+r.IntN(200)),
+		Partitions:   oneOf(r, 1, 2, 2, 3, 6, 6, 48, 96, 1+r.IntN(200)),
 		RecordBytes:  oneOf(r, 20, 200, 1000, 1000, 20_000),
 		Burst:        oneOf(r, 0, 0, 700*time.Millisecond),
 		Hot:          oneOf(r, false, false, true),
 		Transactions: oneOf(r, noTransactions, noTransactions, shortTransactions, longTransactions, stuckTransaction),
 	}
-	w.Backlog = min(oneOf(r, 0, 500, 12_000), maxBacklogBytes/w.RecordBytes)
+	w.Backlog = min(oneOf(r, 0, 500, 2000, 12_000), maxBacklogBytes/w.RecordBytes)
 	w.BacklogPartitions = min(w.Partitions, oneOf(r, 1, 2, 4, w.Partitions))
-	w.Rate = min(oneOf(r, 0, 5, 200, 200, 600), maxLiveBytes/w.RecordBytes/int((writesUntil-writesFrom).Seconds()))
+	w.Rate = min(oneOf(r, 0, 0, 5, 200, 200, 600), maxLiveBytes/w.RecordBytes/int((writesUntil-writesFrom).Seconds()))
 	return w
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -40,7 +41,11 @@ const (
 	noPause        pauseStyle = "none"
 	pausePartition pauseStyle = "partition 0" // around each call of the handler
 	pauseTopic     pauseStyle = "topic"
+	pauseAndPoll   pauseStyle = "topic, while polls go on and a goroutine handles the records"
 )
+
+// pausedWork is the least time of that goroutine.
+const pausedWork = time.Second
 
 type commitStyle string
 
@@ -70,7 +75,42 @@ const (
 	lookAtTheEnd   lookStyle = "CaughtUp after each poll, once the writes have ended"
 	lookEachPoll   lookStyle = "Lag after each poll"
 	lookEachSecond lookStyle = "Positions each second, on another goroutine"
+	// These loops never see an empty poll.
+	lookEachPartition lookStyle = "CaughtUp for each partition of a poll"
+	lookEachRecord    lookStyle = "CaughtUp for the partition of each record of Records"
 )
+
+// getter is the source of a Position.
+type getter string
+
+const (
+	byPosition  getter = "Position"
+	byPositions getter = "Positions"
+	byLag       getter = "Lag"
+	byMetrics   getter = "Metrics"
+)
+
+// positions returns at least those of the given partitions.
+func (g getter) positions(c *rcconsumer.Consumer, partitions ...int32) map[int32]rcconsumer.Position {
+	all := make(map[int32]rcconsumer.Position)
+	switch g {
+	case byPosition:
+		for _, p := range partitions {
+			all[p], _ = c.Position(rctest.Topic, p)
+		}
+	case byPositions:
+		return c.Positions()[rctest.Topic]
+	case byLag:
+		for _, l := range c.Lag() {
+			all[l.Partition] = l.Position
+		}
+	case byMetrics:
+		for _, m := range c.Metrics().Partitions {
+			all[m.Partition] = m.Position
+		}
+	}
+	return all
+}
 
 // program describes an application, and its network.
 type program struct {
@@ -81,28 +121,38 @@ type program struct {
 	Commits            commitStyle
 	Start              startStyle
 	Look               lookStyle
+	Getter             getter
+	LooksFirst         bool // before the handler, in a loop that asks for single partitions
 
 	MaxWait                  time.Duration
 	MaxBytes, PartitionBytes int32 // 0 is the default
+	BufferBytes              int64 // likewise; kgo has no such limit
 	RoundTrip                time.Duration
 }
 
 func drawProgram(r *rand.Rand) program {
 	const ms = time.Millisecond
-	return program{
+	p := program{
 		PollRecords:    oneOf(r, 0, 0, 1, 1, 10, 100, 1000),
 		PerPoll:        oneOf(r, 0, 0, ms, 20*ms, 100*ms, 350*ms),
 		PerRecord:      oneOf(r, 0, 0, 0, ms/10, 2*ms),
 		Polls:          oneOf(r, waitingPolls, waitingPolls, timedPolls, nonBlockingPolls),
-		Pause:          oneOf(r, noPause, noPause, noPause, pausePartition, pauseTopic),
+		Pause:          oneOf(r, noPause, noPause, noPause, pausePartition, pauseTopic, pauseAndPoll),
 		Commits:        oneOf(r, noGroup, noGroup, noGroup, autoCommit, markRecords, commitRecords, neverMark, neverCommit),
 		Start:          oneOf(r, fromStart, fromStart, fromStart, fromStart, fromEnd, resetStart, resetEnd),
-		Look:           oneOf(r, neverLook, lookAtTheEnd, lookEachPoll, lookEachSecond),
+		Look:           oneOf(r, neverLook, lookAtTheEnd, lookEachPoll, lookEachSecond, lookEachPartition, lookEachRecord),
+		Getter:         oneOf(r, byPosition, byPositions, byLag, byMetrics),
+		LooksFirst:     oneOf(r, false, true),
 		MaxWait:        oneOf(r, 500*ms, 500*ms, 100*ms, 5*time.Second),
 		MaxBytes:       oneOf[int32](r, 0, 0, 0, 1<<20),
 		PartitionBytes: oneOf[int32](r, 0, 0, 0, 100_000),
+		BufferBytes:    oneOf[int64](r, 0, 0, 1<<20, 2<<20),
 		RoundTrip:      oneOf(r, ms, ms, 20*ms, 80*ms),
 	}
+	if p.Look == lookEachRecord { // kgo has no iterator
+		p.PollRecords = 1
+	}
+	return p
 }
 
 func (p program) skipsBacklog() bool  { return p.Start == fromEnd || p.Start == resetEnd }
@@ -142,17 +192,25 @@ type delivery struct {
 	handledAt time.Duration // after the earlier records of that poll
 }
 
+// verdict is a result of CaughtUp.
+type verdict struct {
+	partition int32
+	at        time.Duration
+	next      int64
+	caughtUp  bool
+}
+
 // outcome is what a program has observed and caused.
 type outcome struct {
 	deliveries []delivery
 	errors     []string
 	commits    []int64 // by partition, after Close
-	inWindow   rctest.Traffic
-	total      rctest.Traffic
-	polls      int // with records, in the window
+	traffic    rctest.Traffic
+	took       time.Duration
+	polls      int // with records
 
-	caughtUpAt   time.Duration // the first time that all partitions were CaughtUp; 0 if never
-	caughtUpWith int           // deliveries until then
+	verdicts   []verdict
+	reachedEnd bool // all partitions were CaughtUp at once
 }
 
 // execution is a run of a program with one client.
@@ -162,6 +220,9 @@ type execution struct {
 	env      *rctest.Env
 	client   client
 	consumer *rcconsumer.Consumer // nil with kgo
+
+	partitions []int32
+	background sync.WaitGroup
 }
 
 // run runs the program until it has the wanted number of records.
@@ -174,28 +235,33 @@ func (p program) run(t *testing.T, w workload, h history, wanted int, withKgo bo
 		link := env.NewLink()
 		link.SetShape(rctest.Shape{RoundTrip: p.RoundTrip})
 		x := &execution{program: p, env: env}
+		for _, l := range h {
+			x.partitions = append(x.partitions, l.id)
+		}
 		if opts := append(p.options(), link.Option()); withKgo {
 			x.client = env.KgoClient(opts...)
 		} else {
+			if p.BufferBytes > 0 {
+				opts = append(opts, rcconsumer.BufferBytes(p.BufferBytes))
+			}
 			x.consumer = env.Consumer(opts...)
 			x.client = x.consumer
 		}
 
-		var background sync.WaitGroup
-		background.Go(func() {
+		x.background.Go(func() {
 			for env.Elapsed() < window {
 				time.Sleep(time.Second)
 				if x.consumer != nil && p.Look == lookEachSecond {
 					x.consumer.Positions()
 				}
 			}
-			x.inWindow = link.Traffic()
 		})
 		x.pollUntil(window, func() bool { return false })
-		background.Wait()
+		x.background.Wait()
 		x.pollUntil(env.Elapsed()+drainTime, func() bool { return len(x.deliveries) >= wanted })
 		x.pollUntil(env.Elapsed()+time.Second+p.MaxWait, func() bool { return false }) // kgo may have yet to fetch an aborted tail
-		x.total = link.Traffic()
+		x.traffic = link.Traffic()
+		x.took = env.Elapsed()
 		x.client.Close()
 		for partition := range int32(w.Partitions) {
 			x.commits = append(x.commits, env.Committed(partition))
@@ -217,21 +283,55 @@ func (x *execution) pollUntil(end time.Duration, done func() bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), end-x.env.Elapsed())
 	defer cancel()
 	for x.env.Elapsed() < end && !done() {
-		fetches := x.poll(ctx)
-		fetches.EachError(func(_ string, _ int32, err error) {
-			if !errors.Is(err, context.DeadlineExceeded) {
-				x.errors = append(x.errors, err.Error())
-			}
-		})
-		records := fetches.Records()
-		now := x.env.Elapsed()
-		for i, r := range records {
-			x.deliveries = append(x.deliveries, delivery{r.Partition, r.Offset, now, now + time.Duration(i)*x.PerRecord})
+		if x.Look == lookEachRecord && x.consumer != nil {
+			x.iterate(ctx, func() bool { return x.env.Elapsed() >= end || done() })
+		} else {
+			x.process(x.poll(ctx))
 		}
-		x.look()
-		if len(records) > 0 {
-			x.handle(records)
+	}
+}
+
+// iterate runs one loop over Records.
+func (x *execution) iterate(ctx context.Context, done func() bool) {
+	if x.Polls == nonBlockingPolls {
+		ctx = rctest.NoWait
+	}
+	for r, err := range x.consumer.Records(ctx) {
+		if err != nil {
+			x.process(kgo.NewErrFetch(err))
+			continue
 		}
+		x.process(kgo.Fetches{{Topics: []kgo.FetchTopic{{Partitions: []kgo.FetchPartition{{Partition: r.Partition, Records: []*kgo.Record{r}}}}}}})
+		if done() {
+			return
+		}
+	}
+	if x.Polls == nonBlockingPolls {
+		time.Sleep(pollSleep)
+	}
+}
+
+func (x *execution) process(fetches kgo.Fetches) {
+	fetches.EachError(func(_ string, _ int32, err error) {
+		if !errors.Is(err, context.DeadlineExceeded) {
+			x.errors = append(x.errors, err.Error())
+		}
+	})
+	records := fetches.Records()
+	now := x.env.Elapsed()
+	for i, r := range records {
+		x.deliveries = append(x.deliveries, delivery{r.Partition, r.Offset, now, now + time.Duration(i)*x.PerRecord})
+	}
+	x.look()
+	if len(records) == 0 {
+		return
+	}
+	if x.LooksFirst {
+		x.lookAtPartitions(fetches)
+	}
+	x.handle(records)
+	if !x.LooksFirst {
+		x.lookAtPartitions(fetches)
 	}
 }
 
@@ -257,15 +357,28 @@ func (x *execution) look() {
 	case x.consumer == nil:
 	case x.Look == lookEachPoll && x.env.Elapsed() < window:
 		x.consumer.Lag()
-	case x.Look == lookAtTheEnd && x.env.Elapsed() > writesUntil && x.caughtUpAt == 0:
-		for _, pos := range x.consumer.Positions()[rctest.Topic] {
-			if !pos.CaughtUp() {
-				return
-			}
+	case x.Look == lookAtTheEnd && x.env.Elapsed() > writesUntil && !x.reachedEnd:
+		positions := x.Getter.positions(x.consumer, x.partitions...)
+		if slices.ContainsFunc(x.partitions, func(p int32) bool { return !positions[p].CaughtUp() }) {
+			return
 		}
-		x.caughtUpAt = x.env.Elapsed()
-		x.caughtUpWith = len(x.deliveries)
+		x.reachedEnd = true
+		for p, pos := range positions {
+			x.verdicts = append(x.verdicts, verdict{p, x.env.Elapsed(), pos.Next, true})
+		}
 	}
+}
+
+func (x *execution) lookAtPartitions(fetches kgo.Fetches) {
+	if x.consumer == nil || x.Look != lookEachPartition && x.Look != lookEachRecord {
+		return
+	}
+	fetches.EachPartition(func(fp kgo.FetchTopicPartition) {
+		if len(fp.Records) > 0 {
+			pos := x.Getter.positions(x.consumer, fp.Partition)[fp.Partition]
+			x.verdicts = append(x.verdicts, verdict{fp.Partition, x.env.Elapsed(), pos.Next, pos.CaughtUp()})
+		}
+	})
 }
 
 func (x *execution) handlerTime(records int) time.Duration {
@@ -274,8 +387,8 @@ func (x *execution) handlerTime(records int) time.Duration {
 
 func (x *execution) handle(records []*kgo.Record) {
 	inWindow := x.env.Elapsed() < window
+	x.polls++
 	if inWindow {
-		x.polls++
 		x.work(min(x.handlerTime(len(records)), window-x.env.Elapsed()))
 	}
 	switch x.Commits {
@@ -297,6 +410,13 @@ func (x *execution) work(d time.Duration) {
 	case pauseTopic:
 		x.client.PauseFetchTopics(rctest.Topic)
 		defer x.client.ResumeFetchTopics(rctest.Topic)
+	case pauseAndPoll:
+		x.client.PauseFetchTopics(rctest.Topic)
+		x.background.Go(func() {
+			time.Sleep(min(max(d, pausedWork), window-x.env.Elapsed()))
+			x.client.ResumeFetchTopics(rctest.Topic)
+		})
+		return
 	case noPause:
 	}
 	time.Sleep(d)

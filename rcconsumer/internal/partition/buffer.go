@@ -70,11 +70,11 @@ func (p *State) Pollable() bool {
 
 func (p *State) pollableLocked() bool { return p.queue.Deliverable() && !p.paused() }
 
-// Buffered returns the number of buffered records, and whether the broker has more.
-func (p *State) Buffered() (records int64, backlog bool) {
+// Buffered returns the number of buffered records.
+func (p *State) Buffered() int64 {
 	p.lockPassive()
 	defer p.unlock()
-	return p.queue.Records(), p.hasValidOffsetLocked() && p.cursor.ExpectsData(p.pos.end())
+	return p.queue.Records()
 }
 
 // Evict drops the buffered records, to be fetched again.
@@ -87,7 +87,6 @@ func (p *State) Evict() {
 func (p *State) evictLocked() {
 	if first := slices.IndexFunc(p.queue.All(), (*fetchbuf.CompletedFetch).HasRecords); first >= 0 {
 		p.refetchLocked(first)
-		p.fetchedUntil = time.Now() // a brief pause would fetch them again at once
 	}
 }
 

@@ -104,7 +104,7 @@ type EndOffsetsQuery struct {
 func (p *State) EndOffsetsQuery(confirmedSince, failingSince time.Time) EndOffsetsQuery {
 	p.lockPassive()
 	defer p.unlock()
-	q := EndOffsetsQuery{Partition: p, Leader: p.leader, Epoch: p.leaderEpoch, End: p.pos.HighWatermark, logVersion: p.logVersion}
+	q := p.endOffsetsQueryLocked()
 	q.UpdatedAt = latest(p.pos.UpdatedAt, p.startedAt)
 	q.SeenAt = q.UpdatedAt
 	if at := p.topicID.ConfirmedAt(); p.topicID.Unguarded() && at.Before(q.SeenAt) {
@@ -115,6 +115,10 @@ func (p *State) EndOffsetsQuery(confirmedSince, failingSince time.Time) EndOffse
 		q.VerifyID = false
 	}
 	return q
+}
+
+func (p *State) endOffsetsQueryLocked() EndOffsetsQuery {
+	return EndOffsetsQuery{Partition: p, Leader: p.leader, Epoch: p.leaderEpoch, End: p.pos.HighWatermark, logVersion: p.logVersion}
 }
 
 // ApplyEndOffsets records the response to q, unless the leader or the log has changed since.
@@ -128,38 +132,4 @@ func (p *State) ApplyEndOffsets(q EndOffsetsQuery, sentAt time.Time, lso, highWa
 	p.events.LSOChanged = p.updateEndOffsetsLocked(q.Epoch, -1, lso, highWatermark, time.Now())
 	p.pos.UpdatedAt = latest(p.pos.UpdatedAt, sentAt) // the offsets may be as old as the request
 	p.events.Moved = !wasCaughtUp && p.positionLocked().CaughtUp()
-}
-
-// MaxRequestGap is the time within which a partition with new records is requested again, unless
-// back pressure leaves it out.
-const MaxRequestGap = 50 * time.Millisecond
-
-// leftOutLocked reports whether the partition has gone unwatched for a while. More may have been
-// written since.
-func (p *State) leftOutLocked(now time.Time) bool {
-	return !p.unwatchedSince.IsZero() && now.Sub(p.unwatchedSince) >= MaxRequestGap
-}
-
-// leaveOutLocked makes the end offsets outdated until a response has the partition.
-func (p *State) leaveOutLocked() { p.unwatchedSince = time.Now().Add(-MaxRequestGap) }
-
-// keepOutdatedLocked is for a partition that its fetcher's response will not refresh.
-func (p *State) keepOutdatedLocked() {
-	if p.fetcher != nil && p.fetcher.EndsOutdated() {
-		p.leaveOutLocked()
-	}
-}
-
-// recordEndsLocked records that a response has the partition's end offsets.
-func (p *State) recordEndsLocked(pr *Response) {
-	p.unwatchedSince = time.Time{}
-	if len(pr.Part.RecordBatches) > 0 {
-		p.unwatchedSince = pr.Received.Add(pr.OthersTurns)
-	}
-}
-
-// endsOutdatedLocked reports whether the fetcher has held back or left out the partition since its
-// end offsets came.
-func (p *State) endsOutdatedLocked(now time.Time) bool {
-	return p.fetcher != nil && p.fetcher.EndsOutdated() || p.leftOutLocked(now) && !p.paused()
 }

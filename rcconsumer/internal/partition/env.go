@@ -82,10 +82,8 @@ type Fetcher interface {
 	// Park leaves an idle partition to the fetch session, or returns nil. version is that of the
 	// response. replicaDeadline is zero unless the broker is a follower.
 	Park(t Target, version int16, replicaDeadline time.Time) Parking
-	// EndsOutdated reports whether the fetcher has held back a request since its latest response.
-	EndsOutdated() bool
-	// OutdateEnds makes that true until the next response.
-	OutdateEnds()
+	// Held reports whether the fetcher has held back a request since its latest response.
+	Held() bool
 }
 
 // Errors creates the errors whose types are part of the consumer's API.
@@ -105,6 +103,8 @@ type Events struct {
 	Live   bool // the records are few, and the partition had caught up before them
 	Moved  bool // the position moved or caught up
 	Decode bool // there are batches for DecodeAhead
+	// The end offsets have become outdated, or current again.
+	Outdated, Refreshed bool
 
 	// For fetchers:
 	Reroute     bool // the partition may need another fetcher; call Route

@@ -66,8 +66,7 @@ func (*fixture) GroupTopicID(string) topicid.ID { return topicid.None }
 
 func (*fixture) Remove(*State)                         {}
 func (*fixture) Park(Target, int16, time.Time) Parking { return nil }
-func (*fixture) EndsOutdated() bool                    { return false }
-func (*fixture) OutdateEnds()                          {}
+func (*fixture) Held() bool                            { return false }
 
 func (*fixture) OutOfRange(Key, int64, int64, int64) error { return errOutOfRange }
 func (*fixture) Truncation(Key, int64, int32) error        { return errTruncated }

@@ -167,6 +167,7 @@ func (s *Stream) Deliver(pr *Response, extent readahead.Extent, offset int64) (a
 		}
 		p.applyEndOffsetsLocked(pr, false)
 		p.scanLocked(pr)
+		p.setOutdatedLocked(!p.cursor.ExpectsData(p.pos.end()) && time.Since(pr.Received) > MaxEndsAge)
 		p.extent = extent
 		p.ahead.record(s.Target.gen, len(pr.Part.RecordBatches))
 		ok = p.cursor.Offset() == extent.End

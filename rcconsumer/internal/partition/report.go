@@ -11,7 +11,7 @@ import (
 // Snapshot is a consistent view of a partition.
 type Snapshot struct {
 	Position Position
-	// EndsOutdated is set if the fetcher has held back or left out the partition since the end offsets came.
+	// EndsOutdated is set if the end offsets are outdated, and the partition is neither paused nor has anything for a poll.
 	EndsOutdated bool
 	// HeldSince is when an open transaction began to block the current LSO, or zero if none does.
 	HeldSince time.Time
@@ -31,9 +31,10 @@ func (p *State) Snapshot() Snapshot {
 	p.lockPassive()
 	defer p.unlock()
 	s := Snapshot{
-		Position: p.positionLocked(), EndsOutdated: p.endsOutdatedLocked(time.Now()), HeldSince: p.heldSince, Stats: p.stats,
+		Position: p.positionLocked(), HeldSince: p.heldSince, Stats: p.stats,
 		Leader: p.leader, LeaderEpoch: p.leaderEpoch, Revoked: p.group.revoked(), Lost: p.group.lost(), Closed: p.closed,
 	}
+	s.EndsOutdated = p.outdatedLocked() && !p.queue.Deliverable() && !p.paused()
 	s.OldestTimestamp, s.HasRecords = p.oldestTimestampLocked()
 	return s
 }

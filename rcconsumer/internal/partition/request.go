@@ -1,7 +1,6 @@
 package partition
 
 import (
-	"math"
 	"time"
 
 	"example.com/readcommitted/rcconsumer/internal/cursor"
@@ -57,28 +56,17 @@ func (p *State) Offer(broker int32, now time.Time, plan *fetchsched.Plan) (Targe
 	return p.offerLocked(broker, now, plan)
 }
 
-// noGen is plannedGen after a plan could not include the partition. A resume then
-// interrupts a long poll, even if the plan came just before the pause was known to be brief.
-const noGen = math.MaxUint64
-
 func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) (Target, OfferResult) {
 	if p.sourceLocked() != broker {
 		return Target{}, Skipped
 	}
 	p.planned = false
-	if !p.fetchableLocked(now) {
-		p.plannedGen = noGen
+	if !p.fetchableLocked(now) || p.readsAheadLocked() {
 		return Target{}, Skipped
 	}
-	if p.readsAheadLocked() {
-		return Target{}, Skipped
-	}
-	snap := p.scheduleInputLocked(now)
+	snap := p.scheduleInputLocked()
 	if !plan.Add(&snap) {
 		return Target{}, Skipped
-	}
-	if !p.leftOutLocked(now) {
-		p.unwatchedSince = time.Time{}
 	}
 	p.plannedGen = p.cursor.Gen()
 	p.planned = true
@@ -89,9 +77,9 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 	}, Selected
 }
 
-func (p *State) scheduleInputLocked(now time.Time) fetchsched.Partition {
+func (p *State) scheduleInputLocked() fetchsched.Partition {
 	backlog := p.cursor.ExpectsData(p.pos.end())
-	endAwaited := p.env.ReturnOnProgress && p.pos.end() < 0 || !backlog && p.leftOutLocked(now)
+	endAwaited := p.env.ReturnOnProgress && p.pos.end() < 0 || !backlog && p.outdatedLocked()
 	return fetchsched.Partition{
 		Backlog:         backlog,
 		EndUnknown:      p.pos.end() < 0,
@@ -110,9 +98,14 @@ func (p *State) liveLocked() bool {
 	return !p.cursor.ExpectsData(p.pos.end() - fetchsched.LiveOffsets(p.extent.Estimate(1)))
 }
 
-// fetchableLocked reports whether the partition has a valid offset, and is paused at most briefly.
+// briefPause is how long a paused partition stays in requests. A program that pauses around each call of
+// its handler would otherwise leave no time to fetch. It needs ample memory, because paused records
+// must not be evicted to fetch others that are paused.
+const briefPause = 500 * time.Millisecond
+
+// fetchableLocked reports whether the partition has a valid offset, and no pause keeps it out of requests.
 func (p *State) fetchableLocked(now time.Time) bool {
-	return p.hasValidOffsetLocked() && (now.Before(p.fetchedUntil) || !p.paused())
+	return p.hasValidOffsetLocked() && (!p.paused() || now.Sub(p.pausedAt) < briefPause && p.env.Budget.Ample())
 }
 
 func (p *State) hasValidOffsetLocked() bool {
@@ -130,7 +123,7 @@ func (p *State) Route() {
 		f = p.env.Owner.Attach(p, source)
 	}
 	if p.fetcher != nil && p.fetcher != f {
-		p.keepOutdatedLocked()
+		p.outdateIfHeldLocked()
 		p.fetcher.Remove(p)
 	}
 	p.fetcher = f
@@ -158,30 +151,22 @@ func (p *State) FetchState() FetchState {
 	return FetchState{Broker: p.routedTo, Backlog: p.cursor.ExpectsData(p.pos.end()), Missed: due && !planned}
 }
 
-// Pause precedes the partition's addition to the pauses. It stays in requests until the given time,
-// provided that it was fetched before, or that the application has polled.
-func (p *State) Pause(until time.Time, polled bool) {
+// Pause precedes the partition's addition to the pauses. polled is set if the application has polled.
+func (p *State) Pause(now time.Time, polled bool) {
 	p.lock()
 	defer p.unlock()
-	if p.fetchedUntil.IsZero() && (polled || p.topicID.Fetched()) {
-		p.fetchedUntil = until
+	if p.pausedAt.IsZero() && (polled || p.topicID.Fetched()) {
+		p.pausedAt = now
 	}
 }
 
-// Resume follows the partition's removal from the pauses. It reports whether the partition has stayed
-// in requests throughout its pause, without a seek. The caller must wake the fetcher.
-func (p *State) Resume() (brief bool) {
+// Resume follows the partition's removal from the pauses. The caller must wake the fetcher.
+func (p *State) Resume() {
 	p.lock()
 	defer p.unlock()
-	brief = time.Now().Before(p.fetchedUntil) && p.plannedGen == p.cursor.Gen()
 	if p.paused() { // with its topic
-		return brief
+		return
 	}
 	p.events.Ready = true
-	if !p.fetchedUntil.IsZero() && !brief && !p.planned && p.fetcher != nil {
-		p.leaveOutLocked()
-		p.fetcher.OutdateEnds()
-	}
-	p.fetchedUntil = time.Time{}
-	return brief
+	p.endPauseLocked()
 }

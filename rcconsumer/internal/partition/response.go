@@ -34,7 +34,6 @@ type ResponseInfo struct {
 	Probe    bool
 
 	// Of the consumer:
-	OthersTurns  time.Duration // for how long requests to other brokers keep this one from the next
 	AheadLimits  readahead.Limits
 	KnownBrokers map[int32]bool // in the latest metadata
 	Scanner      *pass.Scanner
@@ -89,7 +88,9 @@ func (p *State) MissFetch(target *Target, r *ResponseInfo, throttled bool) {
 }
 
 func (p *State) handleResponseLocked(pr *Response) FetchResult {
-	p.keepOutdatedLocked() // unless the end offsets are applied below
+	if p.cursor.Gen() != pr.Target.gen || pr.Part.ErrorCode != 0 { // the response has no end offsets for it
+		p.outdateIfHeldLocked()
+	}
 	if p.cursor.Gen() != pr.Target.gen {
 		return FetchResult{}
 	}
@@ -109,7 +110,7 @@ func (p *State) handleResponseLocked(pr *Response) FetchResult {
 	p.retry.unknownTopicIDs = 0
 	p.applyEndOffsetsLocked(pr, wasCaughtUp)
 	redirected := p.adoptPreferredReplicaLocked(pr)
-	p.recordEndsLocked(pr)
+	p.setOutdatedLocked(false)
 	if len(pr.Part.RecordBatches) > 0 {
 		few := len(pr.Part.RecordBatches) <= fetchsched.FewBytes || pr.end(p.env.ReadUncommitted)-pr.Target.Offset <= fetchsched.FewOffsets
 		p.events.Live = pr.Target.live && few && !p.queue.Deliverable()

@@ -72,15 +72,14 @@ type State struct {
 	// plannedGen. Otherwise an idle long poll must be interrupted to fetch it.
 	planned    bool
 	plannedGen uint64
-	// unwatchedSince is the time of the latest response if that had records, unless a plan has
-	// included the partition right after it. See also leaveOutLocked. Otherwise it is zero.
-	unwatchedSince time.Time
-	// fetchedUntil is when a pause takes the partition out of requests. It is zero unless the
-	// partition was paused after its first response or the first poll.
-	fetchedUntil time.Time
-	retry        retryState
-	failures     failures
-	ahead        aheadState
+	// outdatedAt is when the end offsets became outdated, or zero if they are current.
+	outdatedAt time.Time
+	// pausedAt is when the current pause began. It is zero if that was before both the first response and
+	// the first poll.
+	pausedAt time.Time
+	retry    retryState
+	failures failures
+	ahead    aheadState
 	// extent is the measure of the bytes per offset and per batch. It describes the latest response
 	// that advanced the fetch offset, and is empty before the first.
 	extent readahead.Extent

@@ -1,0 +1,107 @@
+package partition
+
+import "time"
+
+// The end offsets are outdated if the broker may have records beyond the fetch offset, and no request
+// would have found out. State.outdatedAt is the only record of that, and changes only in this file.
+
+// MaxEndsAge is about how far current end offsets may be behind the log, apart from the network's delay.
+const MaxEndsAge = 50 * time.Millisecond
+
+func (p *State) outdatedLocked() bool { return !p.outdatedAt.IsZero() }
+
+// setOutdatedLocked keeps the time of a partition that is outdated already.
+func (p *State) setOutdatedLocked(outdated bool) {
+	if outdated == p.outdatedLocked() {
+		return
+	}
+	p.outdatedAt = time.Time{}
+	if outdated {
+		p.outdatedAt = time.Now()
+	}
+	p.events.Outdated = outdated
+	p.events.Refreshed = !outdated
+}
+
+// endPauseLocked lets polls await a partition that became outdated during its pause.
+func (p *State) endPauseLocked() {
+	if !p.pausedAt.IsZero() && !p.outdatedAt.Before(p.pausedAt) {
+		p.outdatedAt = time.Now()
+		p.events.Outdated = true
+	}
+	p.pausedAt = time.Time{}
+}
+
+// Outdate makes the end offsets outdated until the next response.
+func (p *State) Outdate() {
+	p.lock()
+	defer p.unlock()
+	p.setOutdatedLocked(true)
+}
+
+// OutdateIfHeld is like Outdate if the fetcher has held back a request since its latest response.
+func (p *State) OutdateIfHeld() {
+	p.lockPassive()
+	defer p.unlock()
+	p.outdateIfHeldLocked()
+}
+
+func (p *State) outdateIfHeldLocked() {
+	if p.fetcher != nil && p.fetcher.Held() {
+		p.unparkLocked()
+		p.setOutdatedLocked(true)
+	}
+}
+
+// respondsLocked reports whether a request for the partition would be sent, and probably succeed.
+func (p *State) respondsLocked(now time.Time) bool {
+	return p.hasValidOffsetLocked() && p.leader != NoLeader && !p.failures.fetch.Active() && !p.cursor.BackoffUntil().After(now)
+}
+
+// LeftOutQuery returns a request for the end offset if the fetch offset has reached it, and no Fetch
+// watches the partition. all is set if none watches any. A pause of maxPause outdates it instead.
+func (p *State) LeftOutQuery(now time.Time, all bool, maxPause time.Duration) (q EndOffsetsQuery, due bool) {
+	p.lockPassive()
+	defer p.unlock()
+	watched := p.planned && !all && !p.outdatedLocked()
+	if watched || p.cursor.ExpectsData(p.pos.end()) {
+		return EndOffsetsQuery{}, false
+	}
+	due = p.pos.end() >= 0 && p.respondsLocked(now)
+	if p.paused() && (!due || now.Sub(p.pausedAt) >= maxPause) {
+		p.unparkLocked()
+		p.setOutdatedLocked(true)
+		due = false
+	}
+	return p.endOffsetsQueryLocked(), due
+}
+
+// ApplyEnd records the response to a LeftOutQuery: the end offset for the isolation level. If that
+// has moved, the partition is outdated until a Fetch shows whether there are records.
+func (p *State) ApplyEnd(q EndOffsetsQuery, end int64) {
+	p.lockPassive()
+	defer p.unlock()
+	if p.logVersion != q.logVersion {
+		return
+	}
+	if end > p.pos.end() {
+		p.unparkLocked()
+		lso := end
+		if p.env.ReadUncommitted {
+			lso = -1
+		}
+		p.events.LSOChanged = p.updateEndOffsetsLocked(p.endOffsetsEpoch, -1, lso, end, time.Now())
+	}
+	p.setOutdatedLocked(p.cursor.ExpectsData(p.pos.end()))
+}
+
+// AwaitsEnds reports whether the partition became outdated after since, has at most that many records
+// buffered, and is about to be refreshed. With a backlog that takes a Fetch, so mayFetch must be set.
+func (p *State) AwaitsEnds(since time.Time, records int64, mayFetch bool) bool {
+	p.lockPassive()
+	defer p.unlock()
+	if !p.outdatedAt.After(since) || p.paused() || !p.respondsLocked(time.Now()) || p.queue.Records() > records {
+		return false
+	}
+	return !p.cursor.ExpectsData(p.pos.end()) || mayFetch && p.hasRoomLocked()
+}
