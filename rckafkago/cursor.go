@@ -31,6 +31,8 @@ type cursor struct {
 	last atomic.Int64
 	// reported is the latest result of Offset since that message, or 0.
 	reported atomic.Int64
+	// warnedOfRepeat is set once the log has explained an ambiguous SetOffset.
+	warnedOfRepeat atomic.Bool
 
 	// peeked holds the results of the next calls of FetchMessage that Lag or ReadLag has polled.
 	// Only the last may be an error.
@@ -173,13 +175,19 @@ func (r *Reader) startEarly() {
 // records after it.
 //
 // If Offset has passed exactly one marker, SetOffset(m.Offset+1) is the same
-// number, and so repeats the message too. A reader advances by itself, so remove
-// such a call.
+// number, and so repeats the message too, which ErrorLogger reports once. A reader
+// advances by itself, so remove such a call.
 func (r *Reader) SetOffset(offset int64) error {
 	if r.cursor == nil {
 		return errHasGroup
 	}
-	return r.seek(r.cursor.seekTarget(offset))
+	target := r.cursor.seekTarget(offset)
+	if target == offset-1 && !r.cursor.warnedOfRepeat.Swap(true) {
+		r.monitor.logger.Log(kgo.LogLevelWarn, "SetOffset repeats the last message: Offset has passed the transaction marker after it, so "+
+			"m.Offset+1 is also Offset()-1. A reader advances by itself, so unless you meant to retry the message, remove that call",
+			"topic", r.config.Topic, "partition", r.config.Partition, "offset", target)
+	}
+	return r.seek(target)
 }
 
 func (r *Reader) seek(offset int64) error {

@@ -111,8 +111,11 @@ func (r *Reader) checkTails() (lags []rcconsumer.PartitionLag, checked bool) {
 		return []rcconsumer.PartitionLag{lag}, false
 	}
 	defer r.polling.unlock()
+	pos := r.position()
+	c.checkFloor(pos)
+	belowFloor := c.floor.Load() > 0 && pos.HighWatermark >= 0 // the first response may yet clear the floor
 	// A peeked error would overtake one of the monitor.
-	if c.floor.Load() > 0 && len(c.peeked) == 0 && r.open.Err() == nil && r.monitor.dueError() == nil {
+	if belowFloor && len(c.peeked) == 0 && r.open.Err() == nil && r.monitor.dueError() == nil {
 		r.dropBelowFloorLocked()
 	}
 	lag.Position = r.position()

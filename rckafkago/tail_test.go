@@ -246,6 +246,34 @@ func TestSetOffsetToTheOneBeforeOffsetRepeatsTheMessage(t *testing.T) {
 	})
 }
 
+func TestAmbiguousSetOffsetIsLoggedOnce(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		var log logLines
+		r := f.reader(kafka.ReaderConfig{ErrorLogger: &log})
+		for _, offset := range []int64{0, 1, 6, 6, 6} {
+			m := f.fetch(r, offset)[0]
+			r.Offset()
+			require.NoError(t, r.SetOffset(m.Offset+1))
+			require.Equal(t, offset == 6, len(log.all()) > 0)
+			time.Sleep(time.Minute)
+		}
+		require.Len(t, log.all(), 1)
+		require.Len(t, log.containing("remove that call"), 1)
+	})
+}
+
+func TestOffsetAfterSetOffsetFetchesNothingTwice(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		r := f.reader(kafka.ReaderConfig{})
+		for _, offset := range []int64{6, 1, 6} {
+			require.NoError(t, r.SetOffset(offset))
+			require.Equal(t, offset, r.Offset())
+			f.fetch(r, offset)
+			require.EqualValues(t, 1, r.Consumer().Stats()[f.topic][0].DeliveredRecords)
+		}
+	})
+}
+
 func TestAnOutageDelaysOneCallOfOffset(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		restore := f.Silence(0)
