@@ -38,6 +38,9 @@ const minStableOffsetInterval = 100 * time.Millisecond
 // the leader is unknown or slow to respond, the offsets can be older than d; see
 // Position.UpdatedAt. LogStartOffset is not refreshed and comes from the last
 // Fetch response.
+//
+// While a full buffer or a recent pause keeps a partition without a backlog out of
+// Fetch requests, its end offset is also listed up to 40 times a second, for [Position.CaughtUp].
 func StableOffsetInterval(d time.Duration) kgo.Opt {
 	return newOption("StableOffsetInterval", func(o *ownOptions) error {
 		if d < minStableOffsetInterval {

@@ -52,13 +52,13 @@ func (c *Consumer) look() {
 	c.pacing.looked.Store(true)
 	c.pacing.firstLook.Do(func() {
 		c.pacing.everLooked.Store(true)
-		c.outdateHeld()
+		c.outdateHeld(c.allPartitions())
 	})
 }
 
 // outdateHeld outdates the partitions whose request was held back, and has it sent.
-func (c *Consumer) outdateHeld() {
-	for _, p := range c.allPartitions() {
+func (c *Consumer) outdateHeld(partitions []*partition.State) {
+	for _, p := range partitions {
 		p.OutdateIfHeld()
 	}
 	c.pacing.demand.Signal()
@@ -150,7 +150,8 @@ func (c *Consumer) awaitEnds(ctx context.Context, records int64) {
 		return
 	}
 	if c.anyHeld() && c.BufferedFetchRecords() <= records {
-		c.outdateHeld()
+		// The response covers the other partitions too, for which another goroutine may call CaughtUp meanwhile.
+		c.outdateHeld(slices.DeleteFunc(c.allPartitions(), func(p *partition.State) bool { return !p.Pollable() }))
 	}
 	since := time.Now().Add(-maxEndsWait)
 	if c.pacing.outdatedAt.Get(c.monitor.Start).Before(since) { // the usual case, which must not visit every partition

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -261,7 +263,7 @@ func requireSingleQuestions(t *testing.T, partitions, records int, start func() 
 			work(n)
 			read += n
 			for _, m := range c.Metrics().Partitions {
-				if m.Partition == partition && m.CaughtUp() {
+				if pos, _ := c.Position(m.Topic, m.Partition); m.Partition == partition && m.CaughtUp() && pos.CaughtUp() {
 					ended[partition] = true
 				}
 			}
@@ -341,4 +343,36 @@ func TestLeftOutPartitionsCauseFewRequestsInTheLongRun(t *testing.T) {
 		c.PauseFetchTopics(rctest.Topic)
 		require.Zero(t, perSecond(), "paused")
 	})
+}
+
+// realBacklog returns a topic with that many batches of 100 kB in each partition.
+func realBacklog(t *testing.T, cluster *kafkatest.Cluster, partitions int32, batches int) (topic string) {
+	topic = cluster.Topic(t, kafkatest.TopicConfig{Partitions: partitions})
+	batch := kafkatest.Values(slices.Repeat([]string{strings.Repeat("x", 1000)}, 100)...)
+	for p := range partitions {
+		for range batches {
+			cluster.Produce(t, topic, p, batch)
+		}
+	}
+	return topic
+}
+
+func realConsumer(t *testing.T, cluster *kafkatest.Cluster, opts ...kgo.Opt) *rcconsumer.Consumer {
+	c, err := rcconsumer.New(slices.Concat(cluster.Options(), opts)...)
+	require.NoError(t, err)
+	t.Cleanup(c.Close)
+	return c
+}
+
+func TestRealLoopThatAsksOncePerPartitionEnds(t *testing.T) {
+	cluster := kafkatest.Real(t, kafkatest.Config{})
+	for partitions, batches := range map[int]int{1: 20, 6: 14} {
+		topic := realBacklog(t, cluster, int32(partitions), batches)
+		start := func() *rcconsumer.Consumer { return realConsumer(t, cluster, kgo.ConsumeTopics(topic)) }
+		var handled int
+		requireSingleQuestions(t, partitions, partitions*batches*100, start, func(n int) {
+			time.Sleep(time.Duration((handled+n)/100-handled/100) * 10 * time.Millisecond) // shorter sleeps are inexact
+			handled += n
+		})
+	}
 }

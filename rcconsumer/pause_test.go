@@ -258,16 +258,16 @@ func TestPauseAroundEachHandlerCallStarvesNoBacklogBesideALiveStream(t *testing.
 }
 
 // handlePaused reads n records. It keeps polling while the topic is paused for each call of the handler.
-func handlePaused(t *testing.T, c *rcconsumer.Consumer, topic string, n int) (fetched, delivered int64) {
+func handlePaused(t *testing.T, c *rcconsumer.Consumer, n int) (fetched, delivered int64) {
 	for n > 0 {
 		fetches := c.PollRecords(t.Context(), min(n, 2000))
 		require.NoError(t, fetches.Err())
 		n -= fetches.NumRecords()
-		c.PauseFetchTopics(topic)
+		c.PauseFetchTopics(rctest.Topic)
 		rctest.RequireEmptyPoll(t, c, time.Second)
-		c.ResumeFetchTopics(topic)
+		c.ResumeFetchTopics(rctest.Topic)
 	}
-	for _, s := range c.Stats()[topic] {
+	for _, s := range c.Stats()[rctest.Topic] {
 		fetched += s.FetchedBytes
 		delivered += s.DeliveredBytes
 	}
@@ -285,7 +285,7 @@ func TestPausedRecordsAreNotEvictedForPausedPartitions(t *testing.T) {
 					env.Stub(p, log...)
 				}
 				_, c := newBacklog(env, nearby, rcconsumer.BufferBytes(bufferBytes), opt)
-				fetched, delivered := handlePaused(t, c, rctest.Topic, 8000)
+				fetched, delivered := handlePaused(t, c, 8000)
 				require.LessOrEqual(t, fetched, delivered*13/10+bufferBytes)
 			})
 		})

@@ -109,8 +109,8 @@ func (c *Consumer) PollFetches(ctx context.Context) kgo.Fetches { return c.PollR
 // wait behind the backlog as in kgo.
 //
 // While the application is busy between polls, the next Fetch waits until a poll
-// has reached the previous response, or for kgo.FetchMaxWait (within 100-500 ms). A
-// burst of up to 8 responses is not delayed.
+// has reached the previous response, or for kgo.FetchMaxWait (within 100-500 ms; 40 ms
+// once you have read a [Position]). A burst of up to 8 responses is not delayed.
 func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches {
 	c.report.pollStart(ctx)
 	c.beginPoll()
