@@ -83,7 +83,7 @@ func (f *fetcher) listLeftOutOnce(ctx context.Context) time.Duration {
 // listEnds refreshes the end offsets for the isolation level, or else outdates them and returns false.
 func (c *Consumer) listEnds(ctx context.Context, leader int32, targets []partition.EndOffsetsQuery) (ok bool) {
 	defer time.AfterFunc(maxListDelay, func() { outdate(targets) }).Stop()
-	var isolation int8 = broker.ReadCommitted
+	isolation := broker.ReadCommitted
 	if c.cfg.readUncommitted {
 		isolation = broker.ReadUncommitted
 	}
