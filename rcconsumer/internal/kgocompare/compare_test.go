@@ -149,10 +149,16 @@ func (c *comparison) checkShares() {
 	}
 }
 
+// largeResponseBytes is the size from which a poll returns only one response of a partition.
+const largeResponseBytes = 256 << 10
+
 // checkDelay compares the mean delay of the records, each up to the end of the window.
 func (c *comparison) checkDelay() {
 	if c.BufferBytes > 0 { // kgo buffers more
 		return
+	}
+	if burst := float64(c.Rate*c.RecordBytes) * c.Burst.Seconds(); c.Pause == pauseAndPoll && burst >= largeResponseBytes {
+		return // each poll takes longer than the time between two bursts
 	}
 	meanDelay := func(o *outcome) (sum time.Duration) {
 		for _, d := range o.deliveries {
