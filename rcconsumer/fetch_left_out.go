@@ -49,16 +49,16 @@ func (f *fetcher) listLeftOut(ctx context.Context) {
 func (f *fetcher) listLeftOutOnce(ctx context.Context) time.Duration {
 	c, now := f.c, time.Now()
 	since, lastPoll, lastDelivery := f.waitingSince.Get(c.monitor.Start), c.activity.lastPoll(now), c.activity.lastDelivery()
-	// In an idle consumer, a fetcher waits only briefly, or for its turn under kgo.MaxConcurrentFetches.
-	idle := c.budget.Buffered() == 0 && lastPoll.Sub(lastDelivery) >= idleAfter
-	all := !idle && !since.IsZero() && now.Sub(since) >= listInterval
-	var maxPause time.Duration
+	state := partition.LeftOut{
+		Waiting: !since.IsZero() && now.Sub(since) >= listInterval,
+		Idle:    c.budget.Buffered() == 0 && lastPoll.Sub(lastDelivery) >= idleAfter,
+	}
 	if now.Sub(lastDelivery) < inactiveAfter {
-		maxPause = inactiveAfter
+		state.MaxPause = inactiveAfter
 	}
 	byLeader := make(map[int32][]partition.EndOffsetsQuery)
 	for _, p := range f.Partitions() {
-		if q, due := p.LeftOutQuery(now, all, maxPause); due {
+		if q, due := p.LeftOutQuery(now, state); due {
 			byLeader[q.Leader] = append(byLeader[q.Leader], q)
 		}
 	}

@@ -58,17 +58,24 @@ func (p *State) respondsLocked(now time.Time) bool {
 	return p.hasValidOffsetLocked() && p.leader != NoLeader && !p.failures.fetch.Active() && !p.cursor.BackoffUntil().After(now)
 }
 
-// LeftOutQuery returns a request for the end offset if the fetch offset has reached it, and no Fetch
-// watches the partition. all is set if none watches any. A pause of maxPause outdates it instead.
-func (p *State) LeftOutQuery(now time.Time, all bool, maxPause time.Duration) (q EndOffsetsQuery, due bool) {
+// LeftOut describes the consumer for LeftOutQuery.
+type LeftOut struct {
+	Waiting  bool          // the fetcher has no request in flight, so it leaves out every partition
+	Idle     bool          // there is no back pressure, so an unpaused partition will get its turn
+	MaxPause time.Duration // a longer pause outdates the partition
+}
+
+// LeftOutQuery returns a request for the end offset if the fetch offset has reached it, and it is
+// outdated or no Fetch watches it.
+func (p *State) LeftOutQuery(now time.Time, l LeftOut) (q EndOffsetsQuery, due bool) {
 	p.lockPassive()
 	defer p.unlock()
-	watched := p.planned && !all && !p.outdatedLocked()
-	if watched || p.cursor.ExpectsData(p.pos.end()) {
+	watched := p.planned && !l.Waiting || l.Idle && !p.paused()
+	if watched && !p.outdatedLocked() || p.cursor.ExpectsData(p.pos.end()) {
 		return EndOffsetsQuery{}, false
 	}
 	due = p.pos.end() >= 0 && p.respondsLocked(now)
-	if p.paused() && (!due || now.Sub(p.pausedAt) >= maxPause) {
+	if p.paused() && (!due || now.Sub(p.pausedAt) >= l.MaxPause) {
 		p.unparkLocked()
 		p.setOutdatedLocked(true)
 		due = false
