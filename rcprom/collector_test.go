@@ -86,6 +86,21 @@ func TestUnknownValuesAreAbsent(t *testing.T) {
 	})
 }
 
+// CaughtUp is false until the next response, which must not leave a gap in a graph.
+func TestReadableLagAfterLongPause(t *testing.T) {
+	virtual(t, func(t *testing.T, cluster *kafkatest.Cluster) {
+		const readable = `partition_readable_lag_records{partition="0",topic="t"}`
+		c := newConsumer(t, cluster, kgo.ConsumeTopics("t"))
+		scrape := inProcess(t, register(c))
+		scrape.await(t, samples{readable: 0})
+
+		c.PauseFetchTopics("t")
+		time.Sleep(2 * time.Minute) // virtual
+		c.ResumeFetchTopics("t")
+		require.Subset(t, scrape(), samples{readable: 0})
+	})
+}
+
 func TestCountersSurviveRebalancesAndClose(t *testing.T) {
 	virtual(t, func(t *testing.T, cluster *kafkatest.Cluster) {
 		member := func() *rcconsumer.Consumer {

@@ -34,7 +34,7 @@ var partitionGauges = []struct {
 	{
 		metric: partitionGauge("readable_lag_records", "Offsets that can be consumed now, including those of markers and aborted records."),
 		value: func(p partition) (float64, bool) {
-			return float64(p.ReadableLag()), p.Next >= 0 && (p.ReadableLag() > 0 || p.CaughtUp())
+			return float64(p.ReadableLag()), p.Next >= 0 && (p.ReadableLag() > 0 || p.OldestUnread == 0) // CaughtUp is false until a refresh
 		},
 		merge: sum,
 	},
