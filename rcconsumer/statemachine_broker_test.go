@@ -27,7 +27,7 @@ type smReplica struct {
 	compacted []smRange
 	corrupt   []int64     // base offsets
 	follower  *smFollower // nil while the follower is in sync
-	// listed holds the aborted transactions that a response has had with both their entry and their marker.
+	// listed holds the aborted transactions that a response has listed, up to their marker or that response's end.
 	listed map[smRange]bool
 }
 
@@ -265,7 +265,11 @@ func (l *smLink) partitionResponseLocked(f *smFetch, p *smFetched, upstream *kms
 // reports whether the stale index has lost an aborted transaction.
 func (r *smReplica) editBatches(rp *kmsg.FetchResponseTopicPartition, staleIndex bool) (omitted bool) {
 	const controlBit = 1 << 5
-	var kept []byte
+	var (
+		kept  []byte
+		end   int64                  // of kept
+		ended = make(map[int64]bool) // the first offsets of the listed transactions whose marker is kept
+	)
 	rp.AbortedTransactions = slices.DeleteFunc(rp.AbortedTransactions, func(a kmsg.FetchResponseTopicPartitionAbortedTransaction) bool {
 		return r.skipCompacted(a.FirstOffset) != a.FirstOffset
 	})
@@ -277,6 +281,7 @@ func (r *smReplica) editBatches(rp *kmsg.FetchResponseTopicPartition, staleIndex
 			continue
 		}
 		kept = append(kept, raw...)
+		end = b.FirstOffset + int64(b.LastOffsetDelta) + 1
 		if slices.Contains(r.corrupt, b.FirstOffset) {
 			kept[len(kept)-1]++
 		}
@@ -291,6 +296,12 @@ func (r *smReplica) editBatches(rp *kmsg.FetchResponseTopicPartition, staleIndex
 			omitted = true
 		default:
 			r.recordListed(smRange{rp.AbortedTransactions[i].FirstOffset, b.FirstOffset})
+			ended[rp.AbortedTransactions[i].FirstOffset] = true
+		}
+	}
+	for _, a := range rp.AbortedTransactions {
+		if !ended[a.FirstOffset] {
+			r.recordListed(smRange{a.FirstOffset, end})
 		}
 	}
 	rp.RecordBatches = kept
