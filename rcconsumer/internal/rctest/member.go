@@ -52,9 +52,9 @@ func (env *Env) JoinAs(name string, work func(*Member, kgo.Fetches), opts ...kgo
 
 func (m *Member) run(ctx context.Context, work func(*Member, kgo.Fetches)) {
 	defer close(m.done)
-	for {
+	for ctx.Err() == nil {
 		fs := m.PollRecords(ctx, 10)
-		if ctx.Err() != nil || fs.IsClientClosed() {
+		if fs.NumRecords() == 0 && (ctx.Err() != nil || fs.IsClientClosed()) { // a later commit covers every polled record
 			return
 		}
 		m.record(fs)
