@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -220,6 +221,9 @@ func (r *diffRun) receive(ctx context.Context, call diffCall) bool {
 		receive = r.reader.ReadMessage
 	}
 	m, err := receive(ctx)
+	if err != nil && strings.HasPrefix(err.Error(), "committing message") {
+		r.allowCommit(r.fetched...) // like a failed CommitMessages, it has asked to commit the earlier messages
+	}
 	if !r.succeeded(ctx, err) {
 		return false
 	}
