@@ -237,7 +237,7 @@ func (m *model) fail() {
 	c, _ := m.takeRandom(&m.running)
 	var others []*Job
 	for i, j := range c.jobs {
-		if !j.Partition.Removed() && m.r.IntN(2) == 0 && len(others) < len(c.jobs)-1 {
+		if !j.Partition.removed && m.r.IntN(2) == 0 && len(others) < len(c.jobs)-1 {
 			others = append(others, j)
 			continue
 		}

@@ -129,9 +129,6 @@ const (
 // Key returns the partition's name.
 func (p *Partition) Key() Key { return p.key }
 
-// Removed reports whether the assignment has ended.
-func (p *Partition) Removed() bool { return p.removed }
-
 // New returns a tracker without partitions.
 func New(cfg Config) *Tracker {
 	return &Tracker{
