@@ -114,9 +114,7 @@ func TestRealDemoFindsNoDifference(t *testing.T) {
 	require.Empty(t, report.Differences)
 	require.Equal(t, demo.Counts{Delivered: 28, Dropped: 10, Markers: 6}, report.ReadCommitted)
 	require.Equal(t, demo.Counts{Delivered: 38, Markers: 6}, report.ReadUncommitted)
-	topics, err := cluster.Admin().ListTopics(t.Context())
-	require.NoError(t, err)
-	require.NotContains(t, topics.Names(), report.Topic)
+	cluster.WaitDeleted(t, report.Topic)
 	require.Len(t, report.Groups, 3)
 	for i, want := range []demo.GroupLag{
 		{Title: "after billing aborted", HighWatermark: 28, LastStableOffset: 28, Committed: 28, Lag: 0, KgoCommitted: 23, KgoLag: 5},

@@ -10,7 +10,6 @@ import (
 	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kerr"
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/internal/localkafka"
@@ -94,9 +93,7 @@ func TestExternalClusterIsUsedAndCleanedUp(t *testing.T) {
 		require.True(t, strings.HasPrefix(topic, "kafkatest-"))
 		require.Zero(t, c.Produce(t, topic, 1, kafkatest.Values("a")))
 	})
-	topics, err := own.Admin().ListTopics(t.Context(), topic)
-	require.NoError(t, err)
-	require.ErrorIs(t, topics[topic].Err, kerr.UnknownTopicOrPartition)
+	own.WaitDeleted(t, topic)
 	require.Contains(t, callReal(t, kafkatest.Config{Nodes: 2}).skipped, "needs 2 brokers")
 }
 

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"go.uber.org/goleak"
@@ -139,10 +138,7 @@ func TestSharedBrokersAreRestored(t *testing.T) {
 	t.Run("use", func(t *testing.T) {
 		c := kafkatest.Real(t, config)
 		c.Produce(t, c.Topic(t, kafkatest.TopicConfig{}), 0, kafkatest.Values("a"))
-		p := c.Admin()
-		topics, err := p.ListTopics(t.Context(), topic)
-		require.NoError(t, err)
-		require.ErrorIs(t, topics[topic].Err, kerr.UnknownTopicOrPartition, "cleanup deletes the topic")
+		c.WaitDeleted(t, topic) // by the cleanup
 	})
 }
 

@@ -181,6 +181,16 @@ func (c *Cluster) WaitISR(t testing.TB, topic string, partition int32, want ...i
 	})
 }
 
+// WaitDeleted waits until a topic is missing from metadata. The controller responds to
+// DeleteTopics before the brokers have applied the deletion.
+func (c *Cluster) WaitDeleted(t testing.TB, topic string) {
+	t.Helper()
+	Wait(t, "deletion of "+topic, func(ctx context.Context) (string, bool) {
+		topics, err := c.admin.ListTopics(ctx, topic)
+		return fmt.Sprint(topics, err), errors.Is(topics[topic].Err, kerr.UnknownTopicOrPartition)
+	})
+}
+
 // Partition returns a partition's current metadata.
 func (c *Cluster) Partition(t testing.TB, topic string, partition int32) kmsg.MetadataResponseTopicPartition {
 	t.Helper()

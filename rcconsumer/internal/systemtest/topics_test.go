@@ -39,10 +39,7 @@ func deleteTopic(t *testing.T, c *kafkatest.Cluster, topic string) {
 	t.Helper()
 	_, err := c.Admin().DeleteTopic(t.Context(), topic)
 	require.NoError(t, err)
-	kafkatest.Wait(t, "deletion of "+topic, func(ctx context.Context) (string, bool) {
-		topics, err := c.Admin().ListTopics(ctx, topic)
-		return fmt.Sprint(topics, err), err == nil && !topics.Has(topic)
-	})
+	c.WaitDeleted(t, topic)
 }
 
 func TestRealRecreatedTopicIsReadFromItsStart(t *testing.T) {
