@@ -257,6 +257,40 @@ func TestPauseAroundEachHandlerCallStarvesNoBacklogBesideALiveStream(t *testing.
 	})
 }
 
+func TestPollsDuringAPauseCostNoPartitionItsTurn(t *testing.T) {
+	t.Parallel()
+	const partitions, rounds = 4, 5
+	all := map[string][]int32{rctest.Topic: {0, 1, 2, 3}}
+	for name, x := range map[string]struct{ pause, resume func(*rcconsumer.Consumer) }{
+		"topic": {
+			func(c *rcconsumer.Consumer) { c.PauseFetchTopics(rctest.Topic) },
+			func(c *rcconsumer.Consumer) { c.ResumeFetchTopics(rctest.Topic) },
+		},
+		"partitions": {
+			func(c *rcconsumer.Consumer) { c.PauseFetchPartitions(all) },
+			func(c *rcconsumer.Consumer) { c.ResumeFetchPartitions(all) },
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
+				for p := range int32(partitions) {
+					env.Stub(p, rctest.BatchesOf(20, 10, 1000, batchtest.None)...)
+				}
+				_, c := newBacklog(env, nearby)
+				env.Sleep(time.Second)
+				turns := make([]int, partitions)
+				for range partitions * rounds {
+					turns[c.PollRecords(t.Context(), 10).Records()[0].Partition]++
+					x.pause(c)
+					time.AfterFunc(time.Second, func() { x.resume(c) }) // during the next poll
+				}
+				require.Equal(t, slices.Repeat([]int{rounds}, partitions), turns)
+				env.Sleep(time.Second)
+			})
+		})
+	}
+}
+
 // handlePaused reads n records. It keeps polling while the topic is paused for each call of the handler.
 func handlePaused(t *testing.T, c *rcconsumer.Consumer, n int) (fetched, delivered int64) {
 	for n > 0 {

@@ -40,6 +40,17 @@ func (q *pollQueue) notify(p *partition.State, ready, live, moved bool) {
 	}
 }
 
+// addAll queues partitions together. Otherwise a blocked poll could always take the first.
+func (q *pollQueue) addAll(ready []*partition.State) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, p := range ready {
+		if q.turns.Add(p, false) {
+			q.changed.Broadcast()
+		}
+	}
+}
+
 // maxInjected limits the queued errors. The oldest is dropped first.
 const maxInjected = 100
 

@@ -73,6 +73,14 @@ func TestSeekToThePositionKeepsTheBuffer(t *testing.T) {
 	require.EqualValues(t, 2, f.take(1)[0].Offset)
 }
 
+func TestResumeReportsBufferedRecords(t *testing.T) {
+	f := newFixture(t, Config{}, exactly(0))
+	f.fetch(data(0, 4))
+	require.True(t, f.p.Resume())
+	f.take(5)
+	require.False(t, f.p.Resume())
+}
+
 // Otherwise a waiting poll would stall.
 func TestPollsAreNotifiedOfAnythingToTake(t *testing.T) {
 	for name, transition := range map[string]func(*fixture){
@@ -81,11 +89,6 @@ func TestPollsAreNotifiedOfAnythingToTake(t *testing.T) {
 		"a stop":       func(f *fixture) { f.fail(kerr.OffsetOutOfRange); f.list(8, 9, 9) },
 		"a truncation": func(f *fixture) { f.p.SetLeader(testLeader, 4); f.validate(EpochEnd{Epoch: 3, End: 2}) },
 		"a recreation": func(f *fixture) { f.fail(kerr.UnknownTopicID); f.p.ObserveTopicID(topicid.ID{2}) },
-		"a resume": func(f *fixture) {
-			f.fetch(data(5, 6))
-			f.events = nil
-			f.p.Resume()
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t, Config{ResetPolicy: kgoopt.Offset{NoReset: true}}, exactly(0))

@@ -160,13 +160,14 @@ func (p *State) Pause(now time.Time, polled bool) {
 	}
 }
 
-// Resume follows the partition's removal from the pauses. The caller must wake the fetcher.
-func (p *State) Resume() {
+// Resume follows the partition's removal from the pauses. The caller must wake the fetcher, and
+// queue the partition for polls if it is pollable.
+func (p *State) Resume() (pollable bool) {
 	p.lock()
 	defer p.unlock()
 	if p.paused() { // with its topic
-		return
+		return false
 	}
-	p.events.Ready = true
 	p.endPauseLocked()
+	return p.queue.Deliverable()
 }

@@ -24,7 +24,8 @@ type TurnOrder struct {
 	live  List
 
 	// clock is the highest total with which a turn has begun. A partition that had nothing to
-	// return starts from there, so it saves up no turns.
+	// return starts from there, so it saves up no turns. Empty turns do not count, or polls
+	// during a pause would level all totals.
 	clock int64
 	// arrivals counts the additions to ready.
 	arrivals uint64
@@ -35,6 +36,7 @@ type TurnOrder struct {
 // turnState is a partition's place in a TurnOrder.
 type turnState struct {
 	total   int64  // the cost of its turns that were not live
+	began   int64  // its total when Next last returned it
 	arrival uint64 // orders equal totals
 	place   int    // its index in TurnOrder.ready plus 1, or 0
 }
@@ -115,7 +117,7 @@ func (o *TurnOrder) Next(ceiling int64) (p *State, live bool) {
 	}
 	p = o.ready[0]
 	o.removeReady(p)
-	o.clock = max(o.clock, p.turn.total)
+	p.turn.began = p.turn.total
 	return p, false
 }
 
@@ -127,6 +129,9 @@ func (o *TurnOrder) Charge(p *State, live bool, cost int64, full FullTurn) (tota
 			o.liveCredit -= cost
 		}
 		return p.turn.total
+	}
+	if cost > 0 {
+		o.clock = max(o.clock, p.turn.began)
 	}
 	p.turn.total += cost
 	ready := int64(len(o.ready))
