@@ -32,3 +32,9 @@ func Parked(c *Consumer) (n int) {
 	}
 	return n
 }
+
+// IgnorePositions has the effect of records that no getter has followed.
+func IgnorePositions(c *Consumer) {
+	c.pacing.looked.Store(false)
+	c.pacing.followsLook()
+}

@@ -43,11 +43,10 @@ func (s *liveStream) send(n int) {
 	}
 }
 
-// startService polls as a service does, without a look at the end offsets.
-func startService(c rctest.Poller) {
-	for range 2 {
-		rctest.Poll(c, time.Second)
-	}
+// startService waits for the first requests of a service that never looks at the end offsets.
+func startService(c *rcconsumer.Consumer) {
+	rctest.Poll(c, 2*time.Second)
+	rcconsumer.IgnorePositions(c)
 }
 
 // tailCost is what an application with a busy handler needs for a live stream.
@@ -58,7 +57,7 @@ type tailCost struct {
 
 // tail sends n records while c polls, and sleeps for handler after each poll.
 func (s *liveStream) tail(c rctest.DirectClient, n, perPoll int, handler time.Duration) tailCost {
-	startService(c)
+	rctest.Poll(c, 2*time.Second)
 	var sender sync.WaitGroup
 	defer sender.Wait()
 	before, began := s.env.FetchCount(), time.Now()
@@ -99,7 +98,8 @@ func TestBusyHandlerCausesAboutAsManyFetchesAsWithKgo(t *testing.T) {
 				stream := newLiveStream(env, 0, partitions)
 				kgos = stream.tail(newKgoBacklog(env, shape, kgo.DisableFetchSessions()), records, test.perPoll, test.handler)
 			})
-			surplus := test.brokers * (8 + int(2*ours.took.Seconds())) // a burst, and then two a second
+			// A burst, 25 a second while a getter may follow the first records, and then two a second.
+			surplus := test.brokers * (8 + int(25*test.handler.Seconds()) + int(2*ours.took.Seconds()))
 			require.LessOrEqual(t, ours.fetches, kgos.fetches*5/4+surplus)
 			require.LessOrEqual(t, ours.took, kgos.took+test.handler+test.roundTrip)
 		})
@@ -245,7 +245,7 @@ func streamFetches(t *testing.T, perPoll int, handler time.Duration, start func(
 	rctest.WithSerialEnv(t, 1, 6, func(t *testing.T, env *rctest.Env) {
 		stream := newLiveStream(env, 0, 6)
 		c := start(env)
-		startService(c)
+		rctest.Poll(c, 2*time.Second)
 		var sender sync.WaitGroup
 		defer sender.Wait()
 		before := env.FetchCount()

@@ -18,8 +18,8 @@ import (
 // fetchsched.HandlerBusy. A loop that reads to the end must not stop early, and may call
 // Position.CaughtUp only once after a partition's last record:
 //
-//   - Once a getter of positions has been called, a request is held back too briefly to outdate the end
-//     offsets. fetch_left_out.go keeps them current for the partitions that requests leave out.
+//   - A request is held back too briefly to outdate the end offsets, unless the application ignores
+//     positions. fetch_left_out.go keeps them current for the partitions that requests leave out.
 //   - A poll that follows a getter awaits held requests and outdated end offsets before it empties the buffer.
 //   - If an end offset is outdated all the same, CaughtUp returns false. Its refresh then ends a waiting
 //     poll, because no further record may come.
@@ -29,15 +29,33 @@ type pacing struct {
 	stableWaits atomic.Int32   // calls of WaitStable in progress
 	demand      notify.Waiters // the fetchers that hold back
 
-	// looked is set at the start and by each getter. Each poll and each step of Records clears it.
-	looked     atomic.Bool
-	everLooked atomic.Bool // set by firstLook
-	firstLook  sync.Once
+	// looked is set at the start and by each getter, and cleared by the next records.
+	looked    atomic.Bool
+	use       atomic.Int32 // of positions; it only grows
+	firstLook sync.Once
 
 	outdatedAt monitor.AtomicTime // when the latest partition became outdated
 	// asked is set from a CaughtUp that could not tell until the next refresh. answered is set
 	// from that refresh until a poll returns.
 	asked, answered atomic.Bool
+}
+
+// The values of pacing.use.
+const (
+	positionsUndecided = iota
+	positionsIgnored   // no getter has followed the first records
+	positionsRead
+)
+
+func (pc *pacing) ignoresPositions() bool { return pc.use.Load() == positionsIgnored }
+
+// followsLook precedes an attempt to return records, and reports whether a getter may follow them.
+func (pc *pacing) followsLook() bool {
+	looked := pc.looked.Load()
+	if !looked && pc.use.Load() == positionsUndecided {
+		pc.use.CompareAndSwap(positionsUndecided, positionsIgnored)
+	}
+	return looked
 }
 
 // beginStableWait keeps fetchers from holding back until end is called.
@@ -51,8 +69,9 @@ func (pc *pacing) beginStableWait() (end func()) {
 func (c *Consumer) look() {
 	c.pacing.looked.Store(true)
 	c.pacing.firstLook.Do(func() {
-		c.pacing.everLooked.Store(true)
-		c.outdateHeld(c.allPartitions())
+		if c.pacing.use.Swap(positionsRead) == positionsIgnored {
+			c.outdateHeld(c.allPartitions())
+		}
 	})
 }
 
@@ -132,7 +151,7 @@ func (pr *pacer) busy() bool {
 func (pr *pacer) hold(wake chan<- struct{}, brief bool) {
 	pr.held.Store(true)
 	pr.c.pacing.demand.Add(wake)
-	if !pr.busy() || !brief && pr.c.pacing.everLooked.Load() {
+	if !pr.busy() || !brief && !pr.c.pacing.ignoresPositions() {
 		notify.Signal(wake)
 	}
 }
@@ -140,18 +159,27 @@ func (pr *pacer) hold(wake chan<- struct{}, brief bool) {
 // maxEndsWait bounds how long an outdated partition delays polls, in all.
 const maxEndsWait = 500 * time.Millisecond
 
-// awaitEnds waits for the outdated partitions that a poll for that many records may leave empty.
-// ctx is nil if the poll must not wait.
-func (c *Consumer) awaitEnds(ctx context.Context, records int64) {
+// mayAwaitEnds reports whether a poll has time for a refresh. ctx is nil if it must not wait.
+func (c *Consumer) mayAwaitEnds(ctx context.Context) bool {
 	if ctx == nil {
-		return
+		return false
 	}
-	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < partition.MaxEndsAge+c.monitor.RoundTrip() {
-		return
-	}
-	if c.anyHeld() && c.BufferedFetchRecords() <= records {
+	deadline, ok := ctx.Deadline()
+	return !ok || time.Until(deadline) >= partition.MaxEndsAge+c.monitor.RoundTrip()
+}
+
+// releaseHeld makes awaitEnds wait for the held requests, if a poll for that many records may empty the buffer.
+func (c *Consumer) releaseHeld(ctx context.Context, records int64) {
+	if c.mayAwaitEnds(ctx) && c.anyHeld() && c.BufferedFetchRecords() <= records {
 		// The response covers the other partitions too, for which another goroutine may call CaughtUp meanwhile.
 		c.outdateHeld(slices.DeleteFunc(c.allPartitions(), func(p *partition.State) bool { return !p.Pollable() }))
+	}
+}
+
+// awaitEnds waits for the outdated partitions that a poll for that many records may leave empty.
+func (c *Consumer) awaitEnds(ctx context.Context, records int64) {
+	if !c.mayAwaitEnds(ctx) {
+		return
 	}
 	since := time.Now().Add(-maxEndsWait)
 	if c.pacing.outdatedAt.Get(c.monitor.Start).Before(since) { // the usual case, which must not visit every partition

@@ -299,6 +299,37 @@ func TestLoopThatAsksOncePerPartitionEnds(t *testing.T) {
 	}
 }
 
+func TestQuietPartitionIsCaughtUpAfterTheFirstCallOfTheHandler(t *testing.T) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		env.Stub(0, batchtest.Data(0, 0))
+		stream := newLiveStream(env, 1, 2)
+		b, c := newBacklog(env, nearby, longPolls)
+		b.Poll(t, c, 0)
+		stream.send(15)
+		require.True(t, caughtUp(c, 0))
+	})
+}
+
+func TestLastRecordsAfterALongPauseAreCaughtUp(t *testing.T) {
+	t.Parallel()
+	for name, pollTimeout := range map[string]time.Duration{"one poll": time.Hour, "timed polls": 700 * time.Millisecond} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				env.Stub(0, batchtest.Data(0, 1))
+				b, c := newBacklog(env, nearby, longPolls)
+				b.Poll(t, c, 1)
+				require.False(t, caughtUp(c, 0))
+				c.PauseFetchTopics(rctest.Topic)
+				time.AfterFunc(time.Minute, func() { c.ResumeFetchTopics(rctest.Topic) })
+				for rctest.Poll(c, pollTimeout).NumRecords() == 0 {
+					require.Less(t, env.Elapsed(), 2*time.Minute)
+				}
+				require.True(t, caughtUp(c, 0))
+			})
+		})
+	}
+}
+
 func TestQuietPartitionBesideAFullBufferIsCaughtUpOnlyUntilAWrite(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*rctest.Env, *rctest.StubPartition, *backlog){

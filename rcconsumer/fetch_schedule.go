@@ -36,7 +36,7 @@ func (f *fetcher) snapshot(now time.Time) fetchsched.Snapshot {
 		PolledAt:       c.activity.lastPoll(now),
 		Busy:           f.pacer.busy(),
 		Held:           f.Held(),
-		ReadsPositions: c.pacing.everLooked.Load(),
+		ReadsPositions: !c.pacing.ignoresPositions(),
 	}
 	if snap.Buffer.AnyPaused && snap.BufferFull() != "" { // this visits every partition
 		snap.Buffer.OnlyPaused = !slices.ContainsFunc(f.Partitions(), (*partition.State).Pollable)

@@ -120,8 +120,9 @@ func (c *Consumer) PollFetches(ctx context.Context) kgo.Fetches { return c.PollR
 // wait behind the backlog as in kgo.
 //
 // While the application is busy between polls, the next Fetch waits until a poll
-// has reached the previous response, or for kgo.FetchMaxWait (within 100-500 ms; 40 ms
-// once you have read a [Position]). A burst of up to 8 responses is not delayed.
+// has reached the previous response, or for kgo.FetchMaxWait (within 100-500 ms). The limit is
+// 40 ms until the poll after the first records, and once you have read a [Position]. A burst of
+// up to 8 responses is not delayed.
 func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches {
 	c.report.pollStart(ctx)
 	c.beginPoll()
@@ -132,8 +133,9 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 	if ctx != nil && ctx.Err() != nil {
 		return kgo.NewErrFetch(ctx.Err())
 	}
-	if takeFlag(&c.pacing.looked) {
-		c.awaitEnds(ctx, int64(c.cfg.pollLimit(maxRecords).Records))
+	looked, limit := c.pacing.followsLook(), int64(c.cfg.pollLimit(maxRecords).Records)
+	if looked {
+		c.releaseHeld(ctx, limit)
 	}
 	var fetches kgo.Fetches
 	err := c.pollUntil(ctx, func() (done bool) {
@@ -141,11 +143,17 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 		if len(fetches) > 0 {
 			return true
 		}
+		if looked { // at each attempt, because a resume can outdate a partition during the poll
+			c.awaitEnds(ctx, limit)
+		}
 		c.gated(false, func() bool {
 			fetches = c.take(maxRecords)
 			delivered = !fetches.Empty()
 			return delivered
 		})
+		if looked && delivered {
+			c.pacing.looked.Store(false)
+		}
 		moved := c.cfg.returnOnProgress && c.pollQueue.takeMoved() // also cleared by a poll that returns records
 		answered := takeFlag(&c.pacing.answered)
 		return len(fetches) > 0 || moved || answered
