@@ -1,6 +1,7 @@
 package rcconsumer
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -27,8 +28,6 @@ const (
 	inactiveAfter = 30 * time.Second
 	// idleAfter is how long polls find no records before the consumer counts as idle.
 	idleAfter = time.Second
-	// maxListDelay is how long the end offsets count as current without the response.
-	maxListDelay = time.Second
 )
 
 // listLeftOut runs until ctx is done. A signal on f.leftOut makes it look for such partitions.
@@ -68,9 +67,8 @@ func (f *fetcher) listLeftOutOnce(ctx context.Context) time.Duration {
 	pause := listInterval
 	for leader, targets := range byLeader {
 		pause += time.Duration(len(targets)) * listIntervalPerPartition
-		if f.Failing() { // more failures would only cause more dials and Metadata requests
-			outdate(targets)
-		} else if !c.listEnds(ctx, leader, targets) {
+		retrying := f.Failing() && !state.Waiting // more failures would only cause more dials and Metadata requests
+		if retrying || !f.listEnds(ctx, leader, targets) {
 			pause = slowListInterval
 		}
 	}
@@ -80,9 +78,10 @@ func (f *fetcher) listLeftOutOnce(ctx context.Context) time.Duration {
 	return min(pause, slowListInterval)
 }
 
-// listEnds refreshes the end offsets for the isolation level, or else outdates them and returns false.
-func (c *Consumer) listEnds(ctx context.Context, leader int32, targets []partition.EndOffsetsQuery) (ok bool) {
-	defer time.AfterFunc(maxListDelay, func() { outdate(targets) }).Stop()
+// listEnds refreshes the end offsets for the isolation level, and reports whether it got them all. As
+// after a failed Fetch, an outage does not outdate them: a loop may have no later chance to ask.
+func (f *fetcher) listEnds(ctx context.Context, leader int32, targets []partition.EndOffsetsQuery) (ok bool) {
+	c := f.c
 	isolation := broker.ReadCommitted
 	if c.cfg.readUncommitted {
 		isolation = broker.ReadUncommitted
@@ -90,23 +89,19 @@ func (c *Consumer) listEnds(ctx context.Context, leader int32, targets []partiti
 	ends, err := c.listOffsetsBackground(ctx, leader, isolation, latestOffsetsOf(targets))
 	if err != nil {
 		c.report.log(kgo.LogLevelDebug, "ListOffsets for end offsets failed", "broker", leader, "err", err)
-		outdate(targets)
-		return false
 	}
 	ok = true
 	for _, target := range targets {
-		if end := ends[target.Partition.Key()]; end.Err == nil {
-			target.Partition.ApplyEnd(target, end.Offset)
-		} else {
-			target.Partition.Outdate()
+		p := target.Partition
+		end := ends[p.Key()]
+		if failure := cmp.Or(err, end.Err); failure != nil {
 			ok = false
+			if broker.IsPermanent(failure) {
+				p.Outdate()
+			}
+		} else if backlog := p.ApplyEnd(target, end.Offset); backlog {
+			notify.Signal(f.wake) // it may now be worth an eviction
 		}
 	}
 	return ok
-}
-
-func outdate(targets []partition.EndOffsetsQuery) {
-	for _, target := range targets {
-		target.Partition.Outdate()
-	}
 }

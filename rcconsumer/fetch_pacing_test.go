@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/kafkatest"
@@ -299,6 +301,28 @@ func TestLoopThatAsksOncePerPartitionEnds(t *testing.T) {
 	}
 }
 
+func TestLoopThatAsksOncePerPartitionEndsInAnOutage(t *testing.T) {
+	t.Parallel()
+	for name, fail := range map[string]func(*rctest.Link){
+		"refused": func(l *rctest.Link) { l.Disconnect() },
+		"silent":  func(l *rctest.Link) { l.SetDelay(func(rctest.Request) time.Duration { return 5 * time.Second }) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				env.Stub(0, rctest.BatchesOf(18, 100, 1000, batchtest.None)...)
+				start := func() *rcconsumer.Consumer {
+					b, c := newBacklog(env, nearby)
+					env.Sleep(time.Second) // two responses fill the partition's buffer
+					fail(b.link)
+					return c
+				}
+				requireSingleQuestions(t, 1, 1800, start, func(n int) { time.Sleep(time.Duration(n) * 2 * time.Millisecond) })
+				env.Sleep(time.Minute) // for the delayed requests
+			})
+		})
+	}
+}
+
 func TestQuietPartitionIsCaughtUpAfterTheFirstCallOfTheHandler(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 0))
@@ -339,7 +363,13 @@ func TestQuietPartitionBesideAFullBufferIsCaughtUpOnlyUntilAWrite(t *testing.T) 
 		"a marker": func(env *rctest.Env, quiet *rctest.StubPartition, _ *backlog) {
 			env.AppendLog(quiet, batchtest.Commit(0, 1))
 		},
-		"an outage": func(_ *rctest.Env, _ *rctest.StubPartition, b *backlog) { b.link.Disconnect() },
+		"a refusal": func(env *rctest.Env, _ *rctest.StubPartition, _ *backlog) {
+			env.Locked(func() {
+				env.EditListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+					resp.Topics[0].Partitions[0].ErrorCode = kerr.TopicAuthorizationFailed.Code
+				}
+			})
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {

@@ -28,7 +28,7 @@ func (f *fetcher) snapshot(now time.Time) fetchsched.Snapshot {
 		RoundTrip: c.monitor.RoundTrip(),
 		Buffer: fetchsched.Buffer{
 			Responses: f.buffered.count.Load(), Bytes: f.buffered.bytes.Load(), UnpolledBytes: f.buffered.unpolledBytes.Load(),
-			LiveBytes: f.bufferedLive.bytes.Load(), AnyPaused: !c.pauses.Empty(),
+			LiveBytes: f.bufferedLive.bytes.Load(), AnyPaused: !c.pauses.Empty(), PartitionShare: c.partitionShare(now),
 		},
 		Changes:        f.longPolls.snapshot(),
 		ReadAhead:      f.ahead.Snapshot(now),

@@ -181,6 +181,10 @@ func (f *fetcher) step(ctx context.Context) fetchsched.Wait {
 	if lease == nil && !mayEvict {
 		return fetchsched.AwaitBudget()
 	}
+	if mayEvict && !f.mayHaveRecords(snap.Now) { // listLeftOut watches for them
+		f.unreserve(nil)
+		return fetchsched.AwaitBudget()
+	}
 
 	pl := f.plan(&snap, admission.Scope)
 	f.schedule.Planned(pl.Plan)

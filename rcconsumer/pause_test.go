@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
@@ -306,6 +307,82 @@ func handlePaused(t *testing.T, c *rcconsumer.Consumer, n int) (fetched, deliver
 		delivered += s.DeliveredBytes
 	}
 	return fetched, delivered
+}
+
+// withFullPausedBuffer has a backlog on 12 paused partitions, and an idle partition 12.
+func withFullPausedBuffer(t *testing.T, opt kgo.Opt, test func(*testing.T, *rctest.Env, *backlog, *rcconsumer.Consumer, *rctest.StubPartition)) {
+	const paused = 12
+	rctest.WithEnv(t, 2, paused+1, func(t *testing.T, env *rctest.Env) {
+		var ids []int32
+		for p := range int32(paused) {
+			env.Stub(p, rctest.BatchesOf(20, 10, 10_000, batchtest.None)...)
+			ids = append(ids, p)
+		}
+		idle := env.Stub(paused)
+		b, c := newBacklog(env, nearby, opt)
+		env.Sleep(time.Second)
+		c.PauseFetchPartitions(map[string][]int32{rctest.Topic: ids})
+		rctest.RequireEmptyPoll(t, c, 3*time.Second) // the first Fetch of the idle partition may need an eviction
+		c.ResumeFetchPartitions(map[string][]int32{rctest.Topic: ids})
+		env.Sleep(time.Second)
+		c.PauseFetchPartitions(map[string][]int32{rctest.Topic: ids})
+		env.Sleep(time.Second)
+		test(t, env, b, c, idle)
+	})
+}
+
+func TestPausedRecordsAreEvictedOnlyOnceAnIdlePartitionHasARecord(t *testing.T) {
+	t.Parallel()
+	for name, opt := range map[string]kgo.Opt{"bytes": rcconsumer.BufferBytes(rctest.MiB), "slots": kgo.MaxConcurrentFetches(1)} {
+		t.Run(name, func(t *testing.T) {
+			withFullPausedBuffer(t, opt, func(t *testing.T, env *rctest.Env, _ *backlog, c *rcconsumer.Consumer, idle *rctest.StubPartition) {
+				buffered := c.BufferedFetchRecords()
+				require.Positive(t, buffered)
+				rctest.RequireEmptyPoll(t, c, time.Minute+100*time.Millisecond)
+				require.Equal(t, buffered, c.BufferedFetchRecords())
+				time.AfterFunc(10*time.Millisecond, func() { env.AppendLog(idle, batchtest.Data(0, 0)) })
+				require.Equal(t, 1, rctest.Poll(c, 100*time.Millisecond).NumRecords())
+			})
+		})
+	}
+}
+
+func TestIdlePartitionBesidePausedRecordsIsFetchedUnlessListOffsetsConfirmsItsEnd(t *testing.T) {
+	t.Parallel()
+	for name, fault := range map[string]func(*rctest.Env){
+		"no response": func(env *rctest.Env) { env.HangListOffsets = map[int32]bool{0: true, 1: true} },
+		"a lower end": func(env *rctest.Env) {
+			env.EditListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+				for i := range resp.Topics[0].Partitions {
+					resp.Topics[0].Partitions[i].Offset = -1
+				}
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFullPausedBuffer(t, rcconsumer.BufferBytes(rctest.MiB), func(t *testing.T, env *rctest.Env, _ *backlog, c *rcconsumer.Consumer, idle *rctest.StubPartition) {
+				env.Locked(func() { fault(env) })
+				env.AppendLog(idle, batchtest.Data(0, 0))
+				require.Equal(t, 1, rctest.Poll(c, 2*time.Second).NumRecords())
+			})
+		})
+	}
+}
+
+func TestLimitAfterAnEvictionEndsWithTheBacklogs(t *testing.T) {
+	withFullPausedBuffer(t, rcconsumer.BufferBytes(rctest.MiB), func(t *testing.T, env *rctest.Env, b *backlog, c *rcconsumer.Consumer, idle *rctest.StubPartition) {
+		env.AppendLog(idle, batchtest.Data(0, 0))
+		b.Poll(t, c, 0)
+		before := env.FetchCount()
+		c.ResumeFetchPartitions(c.PauseFetchPartitions(nil))
+		for b.Total <= 12*200 {
+			b.Poll(t, c, 0)
+		}
+		rctest.RequireEmptyPoll(t, c, 3*time.Second)
+		limits := env.PartitionLimits(before)
+		require.LessOrEqual(t, limits[0], int32(rctest.MiB/12/3))
+		require.Greater(t, limits[len(limits)-1], int32(rctest.MiB/4))
+	})
 }
 
 func TestPausedRecordsAreNotEvictedForPausedPartitions(t *testing.T) {

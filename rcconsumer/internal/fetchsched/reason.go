@@ -36,6 +36,7 @@ const (
 	PrefetchShare        Reason = "the broker's share of PrefetchBytes"
 	BudgetLeft           Reason = "the free part of BufferBytes"
 	AfterTimeout         Reason = "a request has timed out"
+	AfterEviction        Reason = "backlogs share BufferBytes after an eviction"
 	OnlyLive             Reason = "the buffer is full, so only live partitions are fetched"
 	CheckingLive         Reason = "checking for live records beside a backlog"
 	MeasuringLink        Reason = "read-ahead is measuring the link"

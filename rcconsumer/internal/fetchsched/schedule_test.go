@@ -269,6 +269,7 @@ func TestSizes(t *testing.T) {
 		"and a slow handler":  {func(f *fetcher) { f.PrefetchBytes = 1_200_000; f.fill(40 * ms); f.Buffer = Buffer{} }, 600_000, 200_000, PrefetchShare},
 		"a tiny one":          {func(f *fetcher) { f.PrefetchBytes = 1 }, 192 << 10, 192 << 10, PrefetchShare},
 		"a timeout":           {func(f *fetcher) { f.respond(Result{Outcome: TimedOut}) }, miB, miB, AfterTimeout},
+		"an eviction":         {func(f *fetcher) { f.Buffer.PartitionShare = 1000 }, 50 * miB, 1000, OptionMaxBytes},
 		"a full buffer":       {func(f *fetcher) { f.fill(0) }, miB, miB, OnlyLive},
 		"a quota":             {func(f *fetcher) { f.ReadAhead.QuotaBytes = 1000 }, 1000, miB, QuotaUsedUp},
 		"a distant link":      {func(f *fetcher) { f.ReadAhead.LinkBytes = miB }, miB, miB, MeasuringLink},

@@ -119,6 +119,9 @@ func (s *Schedule) maxBytes(size Limit[int64]) Limit[int64] {
 func (s *Schedule) partitionBytes(reserved Limit[int64]) Limit[int64] {
 	size := Limit[int64]{s.snap.PartitionBytes, OptionPartitionBytes}
 	size.lower(reserved.Value, reserved.Why)
+	if share := s.snap.Buffer.PartitionShare; share > 0 {
+		size.lower(share, AfterEviction)
+	}
 	// Under PrefetchBytes one partition can fill the response, and the others would wait long for a
 	// slow application. Each share may end in a truncated batch, so it has room for two.
 	if plan := &s.plan; s.snap.PrefetchBytes > 0 && s.wasSlow && plan.scope == AllPartitions && plan.batchBytes > 0 {

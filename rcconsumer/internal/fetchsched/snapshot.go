@@ -50,6 +50,8 @@ type Buffer struct {
 
 	AnyPaused  bool // the consumer has a paused topic or partition
 	OnlyPaused bool // the records are all paused; needed only if the buffer would be full otherwise
+	// PartitionShare limits each partition's part of a response after an eviction. 0 is no limit.
+	PartitionShare int64
 }
 
 // ReadAhead describes the requests over extra connections, which package readahead decides.

@@ -59,7 +59,7 @@ func (p *State) dropUnreadLocked() (offset int64, epoch int32) {
 }
 
 // hasRoomLocked reports whether the partition's buffer admits another response.
-func (p *State) hasRoomLocked() bool { return p.queue.HasRoom(int(p.env.Limits.Get().Partition)) }
+func (p *State) hasRoomLocked() bool { return p.queue.HasRoom(int(p.env.Limits.partitionBytes())) }
 
 // Pollable reports whether Take would return records or an error.
 func (p *State) Pollable() bool {
@@ -69,6 +69,13 @@ func (p *State) Pollable() bool {
 }
 
 func (p *State) pollableLocked() bool { return p.queue.Deliverable() && !p.paused() }
+
+// NeedsBuffer reports whether the partition has records in the buffer, or may have some on the broker.
+func (p *State) NeedsBuffer() bool {
+	p.lockPassive()
+	defer p.unlock()
+	return p.queue.Deliverable() || p.pos.end() < 0 || p.cursor.ExpectsData(p.pos.end())
+}
 
 // Buffered returns the number of buffered records.
 func (p *State) Buffered() int64 {

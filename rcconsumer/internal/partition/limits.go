@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"cmp"
 	"math"
 	"sync/atomic"
 )
@@ -21,8 +22,29 @@ func (l Limits) turnBytes() int64 {
 	return int64(l.Partition)
 }
 
-// SharedLimits holds limits that UpdateFetchMaxBytes changes at run time.
-type SharedLimits struct{ current atomic.Pointer[Limits] }
+// SharedLimits holds limits that change at run time.
+type SharedLimits struct {
+	current atomic.Pointer[Limits] // from the options or UpdateFetchMaxBytes
+	share   atomic.Int64           // 0, or below the limit per partition at the time of SetShare
+}
+
+// Share returns a lower limit per partition, or 0.
+func (s *SharedLimits) Share() int64 { return s.share.Load() }
+
+// SetShare sets that limit, or removes it if it is not lower.
+func (s *SharedLimits) SetShare(bytes int64) {
+	if bytes >= int64(s.Get().Partition) {
+		s.share.Store(0)
+	} else {
+		s.share.Store(max(1, bytes))
+	}
+}
+
+// partitionBytes returns the lower of the two limits per partition.
+func (s *SharedLimits) partitionBytes() int64 {
+	limit := int64(s.Get().Partition)
+	return min(limit, cmp.Or(s.Share(), limit))
+}
 
 // Get returns the limits.
 func (s *SharedLimits) Get() Limits { return *s.current.Load() }

@@ -85,11 +85,15 @@ func (p *State) LeftOutQuery(now time.Time, l LeftOut) (q EndOffsetsQuery, due b
 
 // ApplyEnd records the response to a LeftOutQuery: the end offset for the isolation level. If that
 // has moved, the partition is outdated until a Fetch shows whether there are records.
-func (p *State) ApplyEnd(q EndOffsetsQuery, end int64) {
+func (p *State) ApplyEnd(q EndOffsetsQuery, end int64) (backlog bool) {
 	p.lockPassive()
 	defer p.unlock()
 	if p.logVersion != q.logVersion {
-		return
+		return false
+	}
+	now := time.Now()
+	if end >= p.pos.end() { // only a Fetch can explain a lower one
+		p.listedAt = now
 	}
 	if end > p.pos.end() {
 		p.unparkLocked()
@@ -97,9 +101,22 @@ func (p *State) ApplyEnd(q EndOffsetsQuery, end int64) {
 		if p.env.ReadUncommitted {
 			lso = -1
 		}
-		p.events.LSOChanged = p.updateEndOffsetsLocked(p.endOffsetsEpoch, -1, lso, end, time.Now())
+		p.events.LSOChanged = p.updateEndOffsetsLocked(p.endOffsetsEpoch, -1, lso, end, now)
 	}
-	p.setOutdatedLocked(p.cursor.ExpectsData(p.pos.end()))
+	backlog = p.cursor.ExpectsData(p.pos.end())
+	p.setOutdatedLocked(backlog)
+	return backlog
+}
+
+// maxIdleAge is how long an end offset shows that a Fetch would find nothing.
+const maxIdleAge = time.Second
+
+// MayHaveRecords reports whether the partition is unpaused, and not known to be at its end offset.
+func (p *State) MayHaveRecords(now time.Time) bool {
+	p.lockPassive()
+	defer p.unlock()
+	idle := p.pos.end() >= 0 && !p.cursor.ExpectsData(p.pos.end()) && !p.outdatedLocked() && !p.mustConfirmStartLocked()
+	return !p.paused() && p.hasValidOffsetLocked() && (!idle || now.Sub(latest(p.pos.UpdatedAt, p.listedAt)) > maxIdleAge)
 }
 
 // AwaitsEnds reports whether the partition became outdated after since, has at most that many records

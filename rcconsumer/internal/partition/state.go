@@ -74,6 +74,8 @@ type State struct {
 	plannedGen uint64
 	// outdatedAt is when the end offsets became outdated, or zero if they are current.
 	outdatedAt time.Time
+	// listedAt is when ApplyEnd last confirmed the end offset. UpdatedAt is for both of them.
+	listedAt time.Time
 	// pausedAt is when the current pause began. It is zero if that was before both the first response and
 	// the first poll.
 	pausedAt time.Time
