@@ -380,7 +380,7 @@ func TestLimitAfterAnEvictionEndsWithTheBacklogs(t *testing.T) {
 		}
 		rctest.RequireEmptyPoll(t, c, 3*time.Second)
 		limits := env.PartitionLimits(before)
-		require.LessOrEqual(t, limits[0], int32(rctest.MiB/12/3))
+		require.LessOrEqual(t, limits[0], int32(130_000), "a batch and a quarter")
 		require.Greater(t, limits[len(limits)-1], int32(rctest.MiB/4))
 	})
 }

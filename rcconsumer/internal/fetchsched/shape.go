@@ -119,8 +119,9 @@ func (s *Schedule) maxBytes(size Limit[int64]) Limit[int64] {
 func (s *Schedule) partitionBytes(reserved Limit[int64]) Limit[int64] {
 	size := Limit[int64]{s.snap.PartitionBytes, OptionPartitionBytes}
 	size.lower(reserved.Value, reserved.Why)
+	// Below the size of a batch, a whole response would have only one.
 	if share := s.snap.Buffer.PartitionShare; share > 0 {
-		size.lower(share, AfterEviction)
+		size.lower(max(share, s.plan.batchBytes*5/4), AfterEviction)
 	}
 	// Under PrefetchBytes one partition can fill the response, and the others would wait long for a
 	// slow application. Each share may end in a truncated batch, so it has room for two.
