@@ -309,7 +309,7 @@ func handlePaused(t *testing.T, c *rcconsumer.Consumer, n int) (fetched, deliver
 	return fetched, delivered
 }
 
-// withFullPausedBuffer has a backlog on 12 paused partitions, and an idle partition 12.
+// withFullPausedBuffer has a backlog on 12 paused partitions, and an idle partition 12 that ends at offset 1.
 func withFullPausedBuffer(t *testing.T, opt kgo.Opt, test func(*testing.T, *rctest.Env, *backlog, *rcconsumer.Consumer, *rctest.StubPartition)) {
 	const paused = 12
 	rctest.WithEnv(t, 2, paused+1, func(t *testing.T, env *rctest.Env) {
@@ -318,8 +318,9 @@ func withFullPausedBuffer(t *testing.T, opt kgo.Opt, test func(*testing.T, *rcte
 			env.Stub(p, rctest.BatchesOf(20, 10, 10_000, batchtest.None)...)
 			ids = append(ids, p)
 		}
-		idle := env.Stub(paused)
+		idle := env.Stub(paused, batchtest.Commit(0, 1))
 		b, c := newBacklog(env, nearby, opt)
+		b.Next = map[int32]int64{paused: 1}
 		env.Sleep(time.Second)
 		c.PauseFetchPartitions(map[string][]int32{rctest.Topic: ids})
 		rctest.RequireEmptyPoll(t, c, 3*time.Second) // the first Fetch of the idle partition may need an eviction
@@ -340,7 +341,7 @@ func TestPausedRecordsAreEvictedOnlyOnceAnIdlePartitionHasARecord(t *testing.T) 
 				require.Positive(t, buffered)
 				rctest.RequireEmptyPoll(t, c, time.Minute+100*time.Millisecond)
 				require.Equal(t, buffered, c.BufferedFetchRecords())
-				time.AfterFunc(10*time.Millisecond, func() { env.AppendLog(idle, batchtest.Data(0, 0)) })
+				time.AfterFunc(10*time.Millisecond, func() { env.AppendLog(idle, batchtest.Data(1, 1)) })
 				require.Equal(t, 1, rctest.Poll(c, 100*time.Millisecond).NumRecords())
 			})
 		})
@@ -354,7 +355,7 @@ func TestIdlePartitionBesidePausedRecordsIsFetchedUnlessListOffsetsConfirmsItsEn
 		"a lower end": func(env *rctest.Env) {
 			env.EditListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 				for i := range resp.Topics[0].Partitions {
-					resp.Topics[0].Partitions[i].Offset = -1
+					resp.Topics[0].Partitions[i].Offset = 0
 				}
 			}
 		},
@@ -362,7 +363,7 @@ func TestIdlePartitionBesidePausedRecordsIsFetchedUnlessListOffsetsConfirmsItsEn
 		t.Run(name, func(t *testing.T) {
 			withFullPausedBuffer(t, rcconsumer.BufferBytes(rctest.MiB), func(t *testing.T, env *rctest.Env, _ *backlog, c *rcconsumer.Consumer, idle *rctest.StubPartition) {
 				env.Locked(func() { fault(env) })
-				env.AppendLog(idle, batchtest.Data(0, 0))
+				env.AppendLog(idle, batchtest.Data(1, 1))
 				require.Equal(t, 1, rctest.Poll(c, 2*time.Second).NumRecords())
 			})
 		})
@@ -371,7 +372,7 @@ func TestIdlePartitionBesidePausedRecordsIsFetchedUnlessListOffsetsConfirmsItsEn
 
 func TestLimitAfterAnEvictionEndsWithTheBacklogs(t *testing.T) {
 	withFullPausedBuffer(t, rcconsumer.BufferBytes(rctest.MiB), func(t *testing.T, env *rctest.Env, b *backlog, c *rcconsumer.Consumer, idle *rctest.StubPartition) {
-		env.AppendLog(idle, batchtest.Data(0, 0))
+		env.AppendLog(idle, batchtest.Data(1, 1))
 		b.Poll(t, c, 0)
 		before := env.FetchCount()
 		c.ResumeFetchPartitions(c.PauseFetchPartitions(nil))
