@@ -67,7 +67,7 @@ type Producer struct {
 func NewProducer(group string, ownHooks kgo.Opt, overrides []kgo.Opt, opts ...kgo.Opt) (p *Producer, err error) {
 	p = new(Producer)
 	// kgo calls hooks in order, and the application's must not see a blank topic; see rejections.
-	before := []kgo.Opt{kgo.WithHooks(&p.output, &p.requests), ownHooks}
+	before := append(refreshDefaults(opts), kgo.WithHooks(&p.output, &p.requests), ownHooks)
 	after := append([]kgo.Opt{kgo.WithHooks(gateHook{&p.Gate}), kgo.ConsumerGroup(group)}, overrides...)
 	p.session, err = kgo.NewGroupTransactSession(slices.Concat(before, opts, after)...)
 	if err != nil {
