@@ -105,7 +105,13 @@ func (cr *commitRequest) verify(ctx context.Context) error {
 	// One response may be stale.
 	missing := unconfirmed.filter(func(k partition.Key, _ partition.Commit) bool { return cr.verdicts.missing(k.Topic) })
 	maps.DeleteFunc(cr.verdicts, func(topic string, _ topicVerdict) bool { return cr.verdicts.missing(topic) })
-	return cr.verifyOnce(ctx, missing)
+	err := cr.verifyOnce(ctx, missing)
+	for topic, verdict := range cr.verdicts {
+		if verdict.fallback && cr.verdicts.missing(topic) { // a caller may take an unknown topic's offsets for obsolete
+			cr.verdicts[topic] = topicVerdict{err: kerr.CoordinatorNotAvailable}
+		}
+	}
+	return err
 }
 
 // verifyOnce adds the verdicts for the topics of offsets, or abandons the offsets; see verifyOrAbandon.

@@ -225,7 +225,7 @@ func (f *fetcher) sleep(ctx context.Context, wait fetchsched.Wait) {
 	f.setWaiting(wait.Until != fetchsched.UntilDemand && wait.Until != fetchsched.UntilRetry)
 	f.reasonLog.wait(f.c.report, f.id, wait)
 	if wait.Until == fetchsched.UntilRetry { // electing a new leader takes time
-		defer f.c.meta.refreshAfter(electionRefreshInterval, f.failures.Load().Since)()
+		defer f.c.meta.refreshWhileWaiting(f.failures.Load().Since)()
 	}
 	wake := f.wake
 	if wait.Until.Fixed() {

@@ -94,7 +94,7 @@ func (r *resetter) resolve(ctx context.Context, leader int32, jobs []*partition.
 
 // verifyTopics fails the jobs whose offset is out of range because the topic was
 // recreated, which a Fetch by name does not show. A reset within the new log could skip
-// its first records.
+// its first records. Only the leader knows which log it serves.
 func (r *resetter) verifyTopics(ctx context.Context, leader int32, jobs []*partition.ResetJob) {
 	var topics []string
 	for _, j := range jobs {
@@ -102,7 +102,10 @@ func (r *resetter) verifyTopics(ctx context.Context, leader int32, jobs []*parti
 			topics = append(topics, j.Partition.Key().Topic)
 		}
 	}
-	verdicts, err := r.c.verifyTopicIDs(ctx, leader, topics)
+	verdicts, err := r.c.verifyTopicIDsWith(topics, func(topics []string) (*kmsg.MetadataResponse, error) {
+		defer r.c.meta.refreshWhileWaiting(time.Time{})()
+		return newMetadataRequest(topics).RequestWith(ctx, r.c.cl.Broker(int(leader)))
+	})
 	for _, j := range jobs {
 		switch verdict := verdicts[j.Partition.Key().Topic]; {
 		case j.UnverifiedID == topicid.None:
@@ -135,7 +138,7 @@ func (c *Consumer) runResetQuery(ctx context.Context, leader int32, q partition.
 	}
 	defer c.listThrottles.Acquire(ctx, leader, true)()
 	if q < partition.QueryNewest { // a search by timestamp may be slow on a healthy leader
-		defer c.meta.refreshAfter(time.Second, failingSince)()
+		defer c.meta.refreshWhileWaiting(failingSince)()
 	}
 	results, err := c.listOffsets(ctx, leader, isolation, queries)
 	for _, j := range jobs {
@@ -160,7 +163,7 @@ func (r *resetter) validate(ctx context.Context, leader int32, validations []*pa
 	for _, v := range validations {
 		failingSince = later(failingSince, v.FailingSince)
 	}
-	stop := r.c.meta.refreshAfter(time.Second, failingSince) // the leader may have moved or died
+	stop := r.c.meta.refreshWhileWaiting(failingSince) // the leader may have moved or died
 	r.c.requestEpochEnds(ctx, leader, validations)
 	stop()
 	if ctx.Err() != nil {

@@ -66,14 +66,14 @@ func failureInterval(age, first, limit time.Duration) time.Duration {
 	return min(age+first, limit)
 }
 
-// refreshAfter calls refreshFailing after d and then every second, until done is called. It
+// refreshWhileWaiting calls refreshFailing every second, until done is called. It
 // detects a leader change while a request to the old leader hangs. failingSince is zero
 // unless that request is a retry.
-func (s *metadataSchedule) refreshAfter(d time.Duration, failingSince time.Time) (done func()) {
+func (s *metadataSchedule) refreshWhileWaiting(failingSince time.Time) (done func()) {
 	if failingSince.IsZero() {
-		failingSince = time.Now().Add(d)
+		failingSince = time.Now().Add(electionRefreshInterval)
 	}
-	return notify.Repeat(d, electionRefreshInterval, func() { s.refreshFailing(failingSince) })
+	return notify.Repeat(electionRefreshInterval, electionRefreshInterval, func() { s.refreshFailing(failingSince) })
 }
 
 // dueWithin reports whether a request is scheduled for the next d.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -222,6 +223,29 @@ func TestRealGroupCommitsNothingAfterMissedRebalance(t *testing.T) {
 			}
 		}
 		require.Zero(t, c.PollFetches(nil).NumRecords(), "buffered records of the lost assignment") //nolint:staticcheck // nil does not wait
+		e.RequireOutput("abc")
+	})
+}
+
+func TestWrongVerdictOfADeletionSkipsNoRecord(t *testing.T) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
+		commit := func(records ...*kgo.Record) error {
+			require.NoError(t, e.Begin())
+			for _, r := range records {
+				e.Produce(t.Context(), &kgo.Record{Value: r.Value}, nil)
+			}
+			_, err := e.EndAfter(t.Context(), records...)
+			return err
+		}
+		first := e.PollFetches(t.Context()).Records()
+		require.NoError(t, commit(first[0]))
+		stale := e.Cluster.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata, kmsg.TxnOffsetCommit}, Topic: e.In, Err: kerr.UnknownTopicOrPartition, Count: -1})
+		require.Equal(t, &rcconsumer.StaleRecordsError{Records: first[1:2]}, commit(first[1]))
+		stale.Remove()
+		require.Equal(t, &rcconsumer.StaleRecordsError{Records: first[2:]}, commit(first[2]), "it would pass the dropped record")
+		time.Sleep(5 * time.Second) // so would an idle commit
+		e.WaitCommitted(1)
+		require.NoError(t, commit(e.PollFetches(t.Context()).Records()...))
 		e.RequireOutput("abc")
 	})
 }

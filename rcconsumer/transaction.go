@@ -46,6 +46,9 @@ const (
 
 var errRevoked = fmt.Errorf("a partition was revoked: %w", kerr.RebalanceInProgress)
 
+// errMayBeDeleted follows a topicVerdict.fallback. The topic's records are read again if it still exists.
+var errMayBeDeleted = fmt.Errorf("%w: a broker that may be stale reports a deletion", txncommit.ErrAborted)
+
 // commit commits the application's transaction. The caller aborts it after an error.
 func (t *transaction) commit(ctx context.Context) error {
 	switch failure, err := t.s.producer.Flush(ctx); {
@@ -196,13 +199,24 @@ func (t *transaction) addRecords() {
 	}
 }
 
-// markDeleted records that a partition's offset belongs to a deleted topic.
+// markDeleted records that a partition's offset seems to belong to a deleted topic. That may be wrong; see disownStale.
 func (t *transaction) markDeleted(k partition.Key) {
 	for _, r := range t.records {
 		if r.Topic == k.Topic && r.Partition == k.Partition {
 			t.stale[r] = true
 		}
 	}
+}
+
+// disownStale keeps later commits from passing the stale records, whose output the application drops.
+func (t *transaction) disownStale() {
+	var rewound []*partition.State
+	for r := range t.stale {
+		if p := t.c.partition(r.Topic, r.Partition); p != nil && p.Disown(r) {
+			rewound = append(rewound, p)
+		}
+	}
+	t.c.fetchMoved(rewound)
 }
 
 // staleError returns nil if no record is known to be stale.
@@ -282,10 +296,12 @@ func (t *transaction) verifyTopics(ctx context.Context, needed pendingOffsets) (
 				missing[k.Topic] = t.missingTopicError(ctx, po.Partition)
 			}
 			failures[at] = missing[k.Topic]
+		case topicid.Differ(verdict.id, po.TopicID) && verdict.fallback:
+			failures[at] = fmt.Errorf("topic %s: %w", k.Topic, errMayBeDeleted)
 		case topicid.Differ(verdict.id, po.TopicID):
 			failures[at] = k.RecreatedError()
 		}
-		if errors.Is(failures[at], txncommit.ErrDeleted) || errors.Is(failures[at], txncommit.ErrRecreated) {
+		if err := failures[at]; errors.Is(err, txncommit.ErrDeleted) || errors.Is(err, txncommit.ErrRecreated) || errors.Is(err, errMayBeDeleted) {
 			t.markDeleted(k)
 		}
 	}
@@ -298,7 +314,11 @@ func (t *transaction) verifyTopics(ctx context.Context, needed pendingOffsets) (
 func (t *transaction) missingTopicError(ctx context.Context, p *partition.State) error {
 	var err error = kerr.UnknownTopicOrPartition
 	topic := p.Key().Topic
-	if verdicts, _ := t.c.verifyTopicIDs(ctx, p.Snapshot().Leader, []string{topic}); verdicts.missing(topic) {
+	switch verdicts, _ := t.c.verifyTopicIDs(ctx, p.Snapshot().Leader, []string{topic}); {
+	case !verdicts.missing(topic):
+	case verdicts[topic].fallback:
+		err = errMayBeDeleted
+	default:
 		err = txncommit.ErrDeleted
 	}
 	return fmt.Errorf("topic %s: %w", topic, err)

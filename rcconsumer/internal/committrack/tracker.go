@@ -298,6 +298,9 @@ func (t *Tracker) WouldRewind(to kgo.EpochOffset) bool {
 func (t *Tracker) RecordCommit(at kgo.EpochOffset, moves int) {
 	t.committed = at
 	if moves != t.moves {
+		if !t.userSeek && t.rollback.Offset < at.Offset { // a reset must not let Rollback repeat committed records
+			t.rollback = kgo.EpochOffset{Epoch: -1, Offset: max(t.rollback.Offset, min(at.Offset, t.start))}
+		}
 		return
 	}
 	t.mayRewind = false

@@ -166,3 +166,16 @@ func TestForwardResetKeepsRecordsInProcessing(t *testing.T) {
 	tr.RecordCommit(offset(30), 1) // selected before the reset
 	require.True(t, tr.NeedsCommit(offset(25)))
 }
+
+func TestRollbackKeepsACommitThatAResetHasOvertaken(t *testing.T) {
+	for truncatedAt, want := range map[int64]int64{8: 5, 3: 3} {
+		tr := trackerAt(0)
+		tr.BeginProcessing(offset(0))
+		tr.AddReturned(0, 9, 0, -1)
+		moves := tr.Moves()
+		tr.Reset(10, offset(truncatedAt))
+		tr.RecordCommit(offset(5), moves)
+		to, _ := tr.Rollback()
+		require.Equal(t, want, to.Offset)
+	}
+}

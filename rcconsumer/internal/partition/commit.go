@@ -166,6 +166,10 @@ func (p *State) CommitForRecord(r *kgo.Record) (Commit, error) {
 func (p *State) CommitForOwnRecord(r *kgo.Record) (po Commit, ok bool) {
 	p.lock()
 	defer p.unlock()
+	return p.commitForOwnRecordLocked(r)
+}
+
+func (p *State) commitForOwnRecordLocked(r *kgo.Record) (po Commit, ok bool) {
 	own := slices.ContainsFunc(p.group.recordTopics, func(topic string) bool { return sameCopy(topic, r.Topic) })
 	if !own || p.group.lost() || p.closed {
 		return Commit{}, false

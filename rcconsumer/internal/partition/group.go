@@ -81,6 +81,12 @@ func (g *groupState) reset(next int64, to kgo.EpochOffset) {
 	g.leave(next)
 }
 
+// disown gives later records a new Topic string, and forgets the earlier ones.
+func (g *groupState) disown() {
+	g.recordTopic = ""
+	g.recordTopics = nil
+}
+
 func (g *groupState) revoke(lost bool) {
 	g.ownership = partitionRevoked
 	if lost {
@@ -151,6 +157,22 @@ func (p *State) EndTransaction(committed bool) (rewound bool) {
 	}
 	p.lock()
 	defer p.unlock()
+	return p.rollBackLocked()
+}
+
+// Disown follows the refusal of a commit of r. If CommitForOwnRecord still accepts r, a later commit could
+// pass it. Disown then makes that refuse all returned records, and rewinds as after an abort.
+func (p *State) Disown(r *kgo.Record) (rewound bool) {
+	p.lock()
+	defer p.unlock()
+	if _, own := p.commitForOwnRecordLocked(r); !own {
+		return false
+	}
+	p.group.disown()
+	return p.rollBackLocked()
+}
+
+func (p *State) rollBackLocked() (rewound bool) {
 	to, ok := p.group.tracker.Rollback()
 	if !ok || p.group.revoked() {
 		return false
