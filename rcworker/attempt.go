@@ -42,8 +42,8 @@ func (w *Worker) attempt(partitionCtx context.Context, jobs []*tracker.Job) atte
 		}
 	}()
 	ctx := partitionCtx
-	if r := jobs[0].Records[0]; w.cfg.HandleBatch == nil && r.Context != nil {
-		ctx = recordContext{partitionCtx, context.WithoutCancel(r.Context)}
+	if w.cfg.HandleBatch == nil {
+		ctx = withValuesOf(partitionCtx, jobs[0].Records[0])
 	}
 	result := attemptResult{outcome: handled, evidence: tracker.Succeeded}
 	if err := recovering(func() error { return w.callHandler(ctx, jobs, &result) }); err != nil {
@@ -135,7 +135,14 @@ func giveUp(ctx context.Context, failure *HandlerError, taken outcome, setting s
 	}
 }
 
-// recordContext adds the values of a record's context, which come first.
+// withValuesOf adds the values of a record's context, which come first.
+func withValuesOf(ctx context.Context, r *kgo.Record) context.Context {
+	if r.Context == nil {
+		return ctx
+	}
+	return recordContext{ctx, context.WithoutCancel(r.Context)}
+}
+
 type recordContext struct {
 	context.Context
 	values context.Context

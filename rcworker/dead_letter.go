@@ -2,6 +2,7 @@ package rcworker
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
@@ -16,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcworker/internal/tracker"
 )
 
 // The headers that follow a dead letter's own, in this order. Their values are text. If the broker
@@ -92,9 +94,11 @@ func deadLetterOptions(deadLetterTopic string, opts *rcconsumer.Options) []kgo.O
 // its whole batch and those after it, so only a record that was written alone is known to be the cause.
 type deadLetterWriter struct {
 	topic, group string
-	client       *rcconsumer.Consumer
-	log          *logger
-	queue        chan *deadLetter
+	// batchBytes limits the dead letters that are written together, since kgo does not; see deadLetterOptions.
+	batchBytes int64
+	client     *rcconsumer.Consumer
+	log        *logger
+	queue      chan *deadLetter
 }
 
 type deadLetter struct {
@@ -104,9 +108,11 @@ type deadLetter struct {
 	result  chan error         // capacity 1
 }
 
-func newDeadLetterWriter(topic string, client *rcconsumer.Consumer, log *logger) *deadLetterWriter {
-	group, _ := client.OptValue(kgo.ConsumerGroup).(string)
-	return &deadLetterWriter{topic: topic, group: group, client: client, log: log, queue: make(chan *deadLetter)}
+func newDeadLetterWriter(topic string, opts *rcconsumer.Options, client *rcconsumer.Consumer, log *logger) *deadLetterWriter {
+	return &deadLetterWriter{
+		topic: topic, group: optValue[string](opts, "ConsumerGroup"), client: client, log: log, queue: make(chan *deadLetter),
+		batchBytes: int64(optValue[func(string) int32](opts, "ProducerBatchMaxBytesFn")(topic)),
+	}
 }
 
 // write writes the one record of a failure. kgo retries while the cluster is unavailable.
@@ -149,7 +155,10 @@ func (d *deadLetterWriter) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case first := <-d.queue:
-			d.writeTogether(ctx, d.takeWaiting(first))
+			sizeOf := func(letter **deadLetter) int64 { return encodedSize(d.recordOf(*letter, allHeaders)) }
+			for _, letters := range splitBySize(d.takeWaiting(first), d.batchBytes, sizeOf) {
+				d.writeTogether(ctx, letters)
+			}
 		}
 	}
 }
@@ -163,6 +172,26 @@ func (d *deadLetterWriter) takeWaiting(first *deadLetter) []*deadLetter {
 			return letters
 		}
 	}
+}
+
+// splitBySize returns consecutive groups of at most limit bytes. A larger item is alone.
+func splitBySize[T any](items []T, limit int64, sizeOf func(*T) int64) (groups [][]T) {
+	start, bytes := 0, int64(0)
+	for i := range items {
+		size := sizeOf(&items[i])
+		if size > 0 && bytes > 0 && bytes+size > limit {
+			groups = append(groups, items[start:i])
+			start = i
+			bytes = 0
+		}
+		bytes += size
+	}
+	return append(groups, items[start:])
+}
+
+// encodedSize is no less than the size of a batch with only r.
+func encodedSize(r *kgo.Record) int64 {
+	return tracker.SizeOf(r).Bytes + tracker.RecordOverhead + int64(len(r.Headers))*2*binary.MaxVarintLen32
 }
 
 func (d *deadLetterWriter) writeTogether(ctx context.Context, letters []*deadLetter) {
@@ -223,13 +252,13 @@ func isTooLarge(err error) bool {
 	return errors.Is(err, kerr.MessageTooLarge) || errors.Is(err, kerr.RecordListTooLarge)
 }
 
-// recordOf returns a new record with the first n of the worker's headers. Its context never ends, which
-// would fail the records of other handlers too.
+// recordOf returns a new record with the first n of the worker's headers. Its context has the values of
+// the original's, such as a trace. It never ends, which would fail the records of other handlers too.
 func (d *deadLetterWriter) recordOf(letter *deadLetter, n int) *kgo.Record {
 	r := letter.failure.Records[0]
 	return &kgo.Record{
 		Topic: d.topic, Key: r.Key, Value: r.Value, Headers: slices.Concat(r.Headers, letter.headers[:n]),
-		Context: context.WithoutCancel(letter.ctx),
+		Context: context.WithoutCancel(withValuesOf(letter.ctx, r)),
 	}
 }
 

@@ -291,3 +291,44 @@ func testLargeDeadLetters(t *testing.T, cfg rcworker.Config, opts ...kgo.Opt) {
 	require.Equal(t, headersBySize, got)
 	require.Contains(t, m.log.String(), "lacks some headers")
 }
+
+// failedWrites counts the records that kgo has failed.
+type failedWrites struct{ atomic.Int32 }
+
+func (w *failedWrites) OnProduceRecordUnbuffered(_ *kgo.Record, err error) {
+	if err != nil {
+		w.Add(1)
+	}
+}
+
+func TestManyDeadLettersFormNoOversizedBatch(t *testing.T) {
+	reject := func(ctx context.Context, _ *kgo.Record) error {
+		return rcworker.Permanent(errors.Join(work(ctx, time.Millisecond), errHandler))
+	}
+	for name, cfg := range map[string]rcworker.Config{"Handle": {Handle: reject}, "Transform": {Transform: copyAfter(reject)}} {
+		t.Run(name, func(t *testing.T) {
+			withDeadLetters(t, func(t *testing.T, f *fixture) {
+				batch := keyedRecords(50, 50, "first")
+				for i := range batch.Records {
+					batch.Records[i].Value = make([]byte, 10_000)
+				}
+				for range 30 {
+					f.Produce(t, topic, 0, batch)
+				}
+				cfg.Concurrency = 256
+				cfg.Order = rcworker.Unordered
+				cfg.DeadLetterTopic = deadTopic
+				start := f.start
+				if cfg.Transform != nil {
+					start = f.startTransform
+				}
+				var failed failedWrites
+				m := start(cfg, kgo.WithHooks(&failed), kgo.ProducerBatchCompression(kgo.NoCompression()))
+				f.awaitCommit(0, 1500)
+				require.NoError(t, m.stop())
+				require.Zero(t, failed.Load())
+				require.Len(t, f.deadOffsets(), 1500)
+			})
+		})
+	}
+}

@@ -118,8 +118,11 @@ func (w *Worker) drainLocked(partitions []*tracker.Partition, commitTime time.Du
 	for _, p := range partitions {
 		w.tracker.Stop(p, deadline)
 	}
+	w.drains++
 	w.wakeHandlerLocked()
-	if late := w.awaitDrainedLocked(partitions, w.cfg.DrainTimeout); len(late) > 0 {
+	late := w.awaitDrainedLocked(partitions, w.cfg.DrainTimeout)
+	w.drains--
+	if len(late) > 0 {
 		err = w.drainErrorLocked(late)
 		for _, p := range late {
 			w.tracker.Abort(p)

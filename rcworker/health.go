@@ -45,22 +45,30 @@ func (w *Worker) Health() rcconsumer.Health {
 // clientHealth adds a transaction that does not commit. The consumer cannot see that outputs wait for a broker.
 func (w *Worker) clientHealth() rcconsumer.Health {
 	h := w.consumer.Health()
-	if w.transactor == nil || !h.Live || hasCause(h, rcconsumer.CauseCommit) {
+	if w.transactor == nil || !h.Live {
 		return h
 	}
 	w.mu.Lock()
 	since := w.transactor.writingSince
 	w.mu.Unlock()
-	if age := time.Since(since); !since.IsZero() && age >= problemDelay {
-		text := "outputs are not committed; check the transaction coordinator and the output topics' leaders; since " + since.UTC().Format(time.RFC3339)
-		h.Details = append(h.Details, rcconsumer.Reason{Cause: rcconsumer.CauseCommit, Since: since, Age: age, Count: 1, Text: text})
-		h.Reasons = append(h.Reasons, text)
+	age := time.Since(since)
+	if since.IsZero() || age < problemDelay {
+		return h
 	}
+	advice := w.transactor.pending.advice()
+	if i := indexOfCause(h, rcconsumer.CauseCommit); i >= 0 {
+		h.Details[i].Text += "; " + advice
+		h.Reasons[i] = h.Details[i].Text
+		return h
+	}
+	text := fmt.Sprintf("outputs are not committed; %s; since %s", advice, since.UTC().Format(time.RFC3339))
+	h.Details = append(h.Details, rcconsumer.Reason{Cause: rcconsumer.CauseCommit, Since: since, Age: age, Count: 1, Text: text})
+	h.Reasons = append(h.Reasons, text)
 	return h
 }
 
-func hasCause(h rcconsumer.Health, cause rcconsumer.Cause) bool {
-	return slices.ContainsFunc(h.Details, func(r rcconsumer.Reason) bool { return r.Cause == cause })
+func indexOfCause(h rcconsumer.Health, cause rcconsumer.Cause) int {
+	return slices.IndexFunc(h.Details, func(r rcconsumer.Reason) bool { return r.Cause == cause })
 }
 
 // Healthz is like [rcconsumer.Consumer.Healthz] for [Worker.Health].
@@ -68,24 +76,27 @@ func (w *Worker) Healthz() http.Handler {
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) { w.Health().ServeHTTP(rw, r) })
 }
 
-// maxNamedRecords is the number of records that a reason lists.
-const maxNamedRecords = 3
+// maxNames is the number of records or partitions that a reason lists.
+const maxNames = 3
+
+func listFirst(names []string) string {
+	if more := len(names) - maxNames; more > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNames], ", "), more)
+	}
+	return strings.Join(names, ", ")
+}
 
 // reasonOf omits the handler's error, which may contain record data or credentials.
 func (w *Worker) reasonOf(cause rcconsumer.Cause, summary string, attempts []tracker.Attempt, now time.Duration) rcconsumer.Reason {
 	sortOldestFirst(attempts)
 	var names []string
-	for _, a := range attempts[:min(len(attempts), maxNamedRecords)] {
+	for _, a := range attempts {
 		names = append(names, fmt.Sprintf("%s/%d (offset %d)", a.Topic, a.Partition, a.Offset))
-	}
-	list := strings.Join(names, ", ")
-	if more := len(attempts) - len(names); more > 0 {
-		list = fmt.Sprintf("%s and %d more", list, more)
 	}
 	since := w.created.Add(attempts[0].Since)
 	return rcconsumer.Reason{
 		Cause: cause, Since: since, Age: now - attempts[0].Since, Count: len(attempts),
-		Text: fmt.Sprintf("%s: %s; since %s", summary, list, since.UTC().Format(time.RFC3339)),
+		Text: fmt.Sprintf("%s: %s; since %s", summary, listFirst(names), since.UTC().Format(time.RFC3339)),
 	}
 }
 

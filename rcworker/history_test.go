@@ -237,6 +237,9 @@ func (h *history) join() {
 func (h *history) startMember(transactionalID string) *historyMember {
 	m, cfg := new(historyMember), h.cfg
 	opts := append(slices.Clone(protocols[h.protocol]), rcconsumer.ReadAheadConnections(0), kgo.ConsumeTopics(topic, otherTopic), kgo.WithHooks(h))
+	if h.clean { // unlike Kafka, kfake expires a member that waits for its JoinGroup response during another's drain
+		opts = append(opts, kgo.SessionTimeout(45*time.Second))
+	}
 	switch {
 	case h.transforms != nil:
 		m.transactionalID = cmp.Or(transactionalID, fmt.Sprint("member-", h.r.Uint64()))

@@ -83,7 +83,7 @@ func (w *Worker) orderKeys(records []*kgo.Record) []tracker.OrderKey {
 // awaitRoomLocked returns the size of the next poll, or 0 once ctx is done.
 func (w *Worker) awaitRoomLocked(ctx context.Context) int {
 	for ctx.Err() == nil {
-		if n := w.tracker.PollSize(); n > 0 && (w.poller.topUp || w.tracker.PollIsUrgent()) {
+		if n := w.tracker.PollSize(); n > 0 && !w.outputsPileUpLocked() && (w.poller.topUp || w.tracker.PollIsUrgent()) {
 			w.poller.topUp = false
 			return n
 		}
@@ -152,7 +152,7 @@ func (w *Worker) addLocked(fp *polledPartition) {
 
 // hasStoppedPartition is true after a topic was recreated under kgo.NoResetOffset, for example.
 func (w *Worker) hasStoppedPartition() bool {
-	return hasCause(w.consumer.Health(), rcconsumer.CauseStopped)
+	return indexOfCause(w.consumer.Health(), rcconsumer.CauseStopped) >= 0
 }
 
 // listOf returns a partition in the form that the consumer takes.

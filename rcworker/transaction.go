@@ -12,7 +12,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcworker/internal/outbox"
-	"example.com/readcommitted/rcworker/internal/tracker"
 )
 
 // This file writes one transaction.
@@ -23,7 +22,7 @@ type transaction struct {
 	records  []kgo.Record   // their outputs, from write until the next one
 	groups   [][]kgo.Record // of records; each is flushed before the next
 	bytes    int64
-	cut      bool // the size limit has left out finished inputs
+	cut      bool // a size limit has left out finished inputs
 
 	// failed is the first output that kgo has failed, with failure.
 	mu      sync.Mutex
@@ -39,8 +38,11 @@ func (t *transactor) take(now time.Time) *transaction {
 		return nil
 	}
 	txn := new(transaction)
-	txn.prefixes, txn.bytes = t.outbox.Take(t.maxBytes)
+	t.backlogBytes = t.rate.bound(now)
+	txn.prefixes, txn.bytes = t.outbox.Take(min(t.maxBytes, t.backlogBytes))
 	txn.cut = txn.bytes < t.outbox.ReadyBytes()
+	t.writingBytes = txn.bytes
+	t.w.useRoomLocked()
 	if len(txn.prefixes) > 0 {
 		t.writingSince = cmp.Or(t.writingSince, now)
 	}
@@ -58,19 +60,22 @@ func (t *transactor) write(ctx context.Context, txn *transaction) (committed boo
 		defer pending.Done()
 		if err != nil {
 			txn.recordFailure(r, err)
+		} else {
+			t.pending.acknowledge(r)
 		}
 	}
+	t.pending.reset()
 	last := t.unpack(txn)
 	// kgo retries a batch without end, and cannot abandon one that the broker may have written.
-	defer time.AfterFunc(2*t.timeout, func() { t.fail(restartError(errOutputsStuck)) }).Stop()
+	defer time.AfterFunc(2*t.timeout, func() { t.fail(restartError(t.stuckError())) }).Stop()
 	pending.Add(len(txn.records))
 	txn.groups = t.flushGroups(txn.records)
-	for _, group := range txn.groups {
+	for n, group := range txn.groups {
 		for i := range group {
 			group[i].Context = outputContext(group[i].Context)
 			t.session.Produce(ctx, &group[i], promise)
 		}
-		if t.flushBytes > 0 {
+		if n < len(txn.groups)-1 {
 			_ = t.session.Client().Flush(ctx) // EndAfter reports the end of ctx
 		}
 	}
@@ -82,25 +87,25 @@ func (t *transactor) write(ctx context.Context, txn *transaction) (committed boo
 	return committed, err
 }
 
-var errOutputsStuck = errors.New("it has not ended within twice kgo.TransactionTimeout; check the brokers, or on a slow link lower kgo.ProducerBatchMaxBytes")
+func (t *transactor) stuckError() error {
+	return fmt.Errorf("it has not ended within twice kgo.TransactionTimeout; %s, or on a slow link lower kgo.ProducerBatchMaxBytes", t.pending.advice())
+}
 
-// flushGroups splits records by flushBytes. A larger record is alone.
+// flushGroups splits records by flushBytes, or else so that the dead letters of a group fit in a batch.
 func (t *transactor) flushGroups(records []kgo.Record) [][]kgo.Record {
-	if t.flushBytes == 0 {
+	switch d := t.w.deadLetters; {
+	case t.flushBytes > 0:
+		return splitBySize(records, t.flushBytes, encodedSize)
+	case d != nil:
+		return splitBySize(records, d.batchBytes, func(r *kgo.Record) int64 {
+			if r.Topic != d.topic {
+				return 0
+			}
+			return encodedSize(r)
+		})
+	default:
 		return [][]kgo.Record{records}
 	}
-	var groups [][]kgo.Record
-	start, bytes := 0, int64(0)
-	for i := range records {
-		size := tracker.SizeOf(&records[i]).Bytes + tracker.RecordOverhead
-		if i > start && bytes+size > t.flushBytes {
-			groups = append(groups, records[start:i])
-			start = i
-			bytes = 0
-		}
-		bytes += size
-	}
-	return append(groups, records[start:])
 }
 
 // unpack sets txn.records, and returns the last input of each prefix.

@@ -22,6 +22,7 @@ import (
 // settle applies the result of a transaction. It returns an error if Run must stop.
 func (t *transactor) settle(txn *transaction, committed bool, err error, took time.Duration) error {
 	if committed {
+		t.recordRate(txn)
 		t.release(txn.prefixes)
 		t.resize(txn, took)
 		return nil
@@ -41,6 +42,11 @@ func (t *transactor) settle(txn *transaction, committed bool, err error, took ti
 	t.errorsSince = cmp.Or(t.errorsSince, time.Now())
 	lasts := t.began.Load() && time.Since(t.errorsSince) > 2*t.timeout // at the start, wait for the cluster
 	switch {
+	case mayFollowOldMetadata(txn.failure) && time.Since(t.errorsSince) < oldMetadataTime:
+		t.w.consumer.ForceMetadataRefresh()
+	case errors.Is(txn.failure, kerr.InvalidProducerEpoch) && !errors.Is(err, kerr.ProducerFenced) && !lasts:
+		// A stale broker also returns that. The coordinator refuses the abort of a producer that is fenced,
+		// and no transaction begins until it has confirmed the abort.
 	case txn.failure != nil && (lasts || err != nil && concernsOutput(txn.failure)):
 		_, e := txn.failedInput()
 		return e
@@ -52,6 +58,14 @@ func (t *transactor) settle(txn *transaction, committed bool, err error, took ti
 	return nil
 }
 
+func (t *transactor) recordRate(txn *transaction) {
+	t.w.mu.Lock()
+	defer t.w.mu.Unlock()
+	now := time.Now()
+	t.rate.add(txn.bytes, t.throttle.take(), now)
+	t.backlogBytes = t.rate.bound(now)
+}
+
 // release frees the room of prefixes that were committed or dropped.
 func (t *transactor) release(prefixes []outbox.Prefix) {
 	t.aborts = 0
@@ -60,6 +74,7 @@ func (t *transactor) release(prefixes []outbox.Prefix) {
 	t.w.mu.Lock()
 	defer t.w.mu.Unlock()
 	t.writingSince = time.Time{}
+	t.writingBytes = 0
 	t.outbox.Settle(prefixes)
 	t.w.useRoomLocked()
 	t.w.changed.Broadcast()
@@ -84,7 +99,24 @@ func (t *transactor) dropStale(txn *transaction, records []*kgo.Record) {
 	}
 	t.w.log.warn("dropping the outputs of records whose topic was deleted, or whose partition was lost",
 		"topic", records[0].Topic, "partition", records[0].Partition, "offset", records[0].Offset, "partitions", len(records))
-	t.release(slices.DeleteFunc(txn.prefixes, func(p outbox.Prefix) bool { return !stale[p.Partition()] }))
+	dropped := slices.DeleteFunc(txn.prefixes, func(p outbox.Prefix) bool { return !stale[p.Partition()] })
+	t.removeRewound(dropped)
+	t.release(dropped)
+}
+
+// removeRewound forgets all inputs of the partitions that polls return again from their prefixes on. Each
+// would otherwise be transformed in vain, and abort a transaction of the other partitions.
+func (t *transactor) removeRewound(prefixes []outbox.Prefix) {
+	w := t.w
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.awaitPollLocked()
+	for _, p := range prefixes {
+		k := p.Partition()
+		if at, assigned := w.consumer.Position(k.Topic, k.Partition); assigned && 0 <= at.Next && at.Next <= p.Inputs[0].Offset {
+			w.removeLocked(p.Assignment(), context.Canceled)
+		}
+	}
 }
 
 // narrow follows an error that any record of a batch, or their sum, may have caused. It makes the next
@@ -122,6 +154,14 @@ func concernsOutput(err error) bool {
 	return !outage
 }
 
+// oldMetadataTime is how long an output may name a partition that the producer does not know.
+const oldMetadataTime = 10 * time.Second
+
+// mayFollowOldMetadata reports whether kgo itself has failed a record, as for a partition that was just added.
+func mayFollowOldMetadata(err error) bool {
+	return err != nil && concernsOutput(err) && !errors.As(err, new(*kerr.Error)) && !errors.Is(err, context.Canceled) && !errors.Is(err, kgo.ErrClientClosed)
+}
+
 // mayPass reports whether a later transaction may succeed. Errors of the network have many types.
 func mayPass(err error) bool {
 	code, fromBroker := errors.AsType[*kerr.Error](err)
@@ -133,8 +173,11 @@ func mayPass(err error) bool {
 
 func restartError(err error) error {
 	hint := ""
-	if errors.Is(err, kerr.ProducerFenced) || errors.Is(err, kerr.InvalidProducerEpoch) {
+	switch {
+	case errors.Is(err, kerr.ProducerFenced), errors.Is(err, kerr.InvalidProducerEpoch):
 		hint = "; another instance has this kgo.TransactionalID, or a transaction has timed out"
+	case errors.Is(err, kerr.InvalidProducerIDMapping):
+		hint = "; the kgo.TransactionalID has expired, as it does after the broker's transactional.id.expiration.ms without a transaction"
 	}
 	return fmt.Errorf("a transaction has failed: %w%s; a restart is safe, and neither loses nor repeats an output", err, hint)
 }

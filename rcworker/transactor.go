@@ -50,9 +50,15 @@ type transactor struct {
 	cancel         context.CancelFunc
 	began          atomic.Bool // a Begin has succeeded, and so fenced the previous instance
 
+	throttle throttleHook
+	pending  pendingOutputs
+
 	// These are guarded by Worker.mu:
 	outbox       *outbox.Outbox
-	maxBytes     int64     // of the next transaction
+	maxBytes     int64 // of the next transaction
+	rate         commitRate
+	backlogBytes int64     // rate's bound, at the start or the end of the latest transaction
+	writingBytes int64     // the outputs of the current transaction, which stay in the outbox
 	flushes      int       // drains that wait for a commit
 	writingSince time.Time // the start of the first transaction since the latest commit; zero while idle
 	failed       bool      // no further transaction commits
@@ -69,7 +75,7 @@ func newTransactor(w *Worker, opts *rcconsumer.Options) *transactor {
 		w: w, timeout: optValue[time.Duration](opts, "TransactionTimeout"),
 		hasDefaultTopic: optValue[string](opts, "DefaultProduceTopic") != "", overridesTopic: optValue[bool](opts, "DefaultProduceTopicAlways"),
 		ready: make(chan struct{}, 1), stopping: make(chan struct{}), done: make(chan struct{}),
-		outbox: outbox.New(w.tracker), maxBytes: initialTransactionBytes,
+		outbox: outbox.New(w.tracker), maxBytes: initialTransactionBytes, backlogBytes: initialTransactionBytes,
 	}
 }
 
@@ -77,7 +83,7 @@ func newTransactor(w *Worker, opts *rcconsumer.Options) *transactor {
 // up on the transaction, which leaves its outcome unknown.
 func (t *transactor) connect(values *rcconsumer.Options, opts []kgo.Opt) (_ *rcconsumer.Consumer, err error) {
 	timeoutOf := optValue[func(int16) time.Duration](values, "RetryTimeoutFn")
-	before := []kgo.Opt{kgo.WithHooks(foreignRecordGuard{t}), kgo.RequestRetries(math.MaxInt32)}
+	before := []kgo.Opt{kgo.WithHooks(foreignRecordGuard{t}, &t.throttle, &t.pending), kgo.RequestRetries(math.MaxInt32)}
 	patience := kgo.RetryTimeoutFn(func(key int16) time.Duration {
 		limit := timeoutOf(key)
 		if limit > 0 && kmsg.Key(key) == kmsg.EndTxn {
@@ -129,8 +135,11 @@ func (t *transactor) keepLocked(j *tracker.Job, outputs outbox.Outputs) {
 // urgentLocked reports whether a drain or the room of the limits waits for a transaction.
 func (t *transactor) urgentLocked() bool {
 	room := t.w.cfg.MaxUnfinished.Bytes - t.w.tracker.Unfinished().Bytes
-	return t.flushes > 0 || t.outbox.ReadyBytes() >= min(t.maxBytes, room/3) || t.w.tracker.CommitDue()
+	return t.flushes > 0 || t.fullLocked() || t.outbox.ReadyBytes() >= min(t.maxBytes, room/3) || t.w.tracker.CommitDue()
 }
+
+// fullLocked reports whether enough outputs wait for the next transaction.
+func (t *transactor) fullLocked() bool { return t.outbox.Backlog()-t.writingBytes >= t.backlogBytes }
 
 // flushLocked waits until the finished prefixes of drained partitions are committed.
 func (t *transactor) flushLocked(partitions []*tracker.Partition, timeout time.Duration) error {

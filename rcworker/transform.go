@@ -1,6 +1,7 @@
 package rcworker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/rcworker/internal/detach"
 	"example.com/readcommitted/rcworker/internal/outbox"
 	"example.com/readcommitted/rcworker/internal/tracker"
 )
@@ -33,7 +35,7 @@ func (e *OutputError) Unwrap() error { return e.Err }
 // concerns all records, so it gets neither a retry nor a dead letter.
 func (t *transactor) transform(ctx context.Context, j *tracker.Job, result *attemptResult) error {
 	r := j.Records[0]
-	inputTopic := r.Topic
+	inputTopic, polledCtx := r.Topic, r.Context // Recycle clears them
 	records, err := t.w.cfg.Transform(ctx, r)
 	if err != nil {
 		return err
@@ -47,7 +49,7 @@ func (t *transactor) transform(ctx context.Context, j *tracker.Job, result *atte
 		}
 	}
 	result.outcome = transformed
-	result.outputs = outbox.Pack(records)
+	result.outputs = outbox.Pack(records, detach.Context(cmp.Or(r.Context, polledCtx)))
 	return nil
 }
 
@@ -77,6 +79,7 @@ func (t *transactor) deadLetter(ctx context.Context, failure *HandlerError) (res
 		return nil
 	})
 	if result.outcome == deadLettered {
+		record.Context = detach.Context(record.Context)
 		result.outputs = outbox.PackDeadLetter(record)
 		t.w.log.deadLetters.warn(failure.keyvals()...)
 	}

@@ -370,3 +370,95 @@ func TestRealOutputsOfATopicWithALowLimit(t *testing.T) {
 	require.ErrorContains(t, m.wait(), "partition 0 offset 30 cannot")
 	require.Len(t, readAll(t, c, output), 30+3)
 }
+
+func TestEpochErrorOfAStaleBrokerOnlyAborts(t *testing.T) {
+	for name, version := range map[string]kgo.Opt{"1": transactionVersion1(), "2": kgo.MaxVersions(nil)} {
+		for _, fenced := range []bool{false, true} {
+			t.Run(fmt.Sprint("version ", name, " fenced ", fenced), func(t *testing.T) {
+				withOutput(t, 1, func(t *testing.T, f *fixture) {
+					f.produce(0, "a")
+					m := f.startTransform(rcworker.Config{Transform: copyAfter(slowAt("", 0))}, version)
+					f.awaitCommit(0, 1)
+					if !fenced {
+						f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: outputTopic, Err: kerr.InvalidProducerEpoch})
+						f.produce(0, "b")
+						f.awaitCommit(0, 2)
+						require.NoError(t, m.stop())
+						require.Equal(t, "a0 b1", f.output())
+						return
+					}
+					successor := f.Producer(t, kafkatest.ProducerConfig{TransactionalID: "enricher"})
+					f.produce(0, "b")
+					require.ErrorContains(t, m.wait(), "another instance has this kgo.TransactionalID")
+					successor.Produce(t, outputTopic, 0, kafkatest.Values("new"))
+					successor.Commit(t)
+					require.Equal(t, "a0 new", f.output())
+				})
+			})
+		}
+	}
+}
+
+func TestExpiredTransactionalIDIsNamed(t *testing.T) {
+	withOutput(t, 1, func(t *testing.T, f *fixture) {
+		f.produce(0, "a")
+		f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce, kmsg.EndTxn}, Err: kerr.InvalidProducerIDMapping, Count: -1})
+		m := f.startTransform(rcworker.Config{Transform: copyAfter(slowAt("", 0))})
+		require.ErrorContains(t, m.wait(), "the kgo.TransactionalID has expired")
+	})
+}
+
+func TestUnknownOutputTopicIsAwaitedBriefly(t *testing.T) {
+	for _, key := range []kmsg.Key{kmsg.Produce, kmsg.Metadata} {
+		t.Run(key.Name(), func(t *testing.T) {
+			withOutput(t, 1, func(t *testing.T, f *fixture) {
+				unknown := kfake.Fault{Keys: []kmsg.Key{key}, Topic: outputTopic, Err: kerr.UnknownTopicOrPartition, Count: -1}
+				f.produce(0, "a")
+				time.AfterFunc(11*time.Second, f.Fake().Fault(unknown).Remove)
+				m := f.startTransform(rcworker.Config{Transform: copyAfter(slowAt("", 0))})
+				f.awaitCommit(0, 1)
+				require.NoError(t, m.stop())
+
+				f.produce(0, "b")
+				f.Fake().Fault(unknown)
+				began := time.Now()
+				require.ErrorAs(t, f.startTransform(rcworker.Config{Transform: copyAfter(slowAt("", 0))}).wait(), new(*rcworker.OutputError))
+				require.Less(t, time.Since(began), 15*time.Second)
+			})
+		})
+	}
+}
+
+func TestOutputGoesToAPartitionThatWasJustAdded(t *testing.T) {
+	withOutput(t, 1, func(t *testing.T, f *fixture) {
+		f.produce(0, "0")
+		m := f.startTransform(rcworker.Config{Transform: func(_ context.Context, r *kgo.Record) ([]*kgo.Record, error) {
+			return []*kgo.Record{{Topic: outputTopic, Partition: int32(r.Key[0] - '0')}}, nil
+		}}, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+		f.awaitCommit(0, 1)
+		_, err := f.Admin().UpdatePartitions(t.Context(), 4, outputTopic)
+		require.NoError(t, err)
+		f.produce(0, "3")
+		f.awaitCommit(0, 2)
+		f.produce(0, "4")
+		began := time.Now()
+		require.ErrorContains(t, m.wait(), "offset 2 cannot be written")
+		require.Less(t, time.Since(began), 15*time.Second)
+	})
+}
+
+func TestOfflineOutputPartitionIsNamed(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.createTopic(outputTopic, 3)
+		offline := f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata, kmsg.Produce}, Topic: outputTopic, Partitions: []int32{2}, Err: kerr.LeaderNotAvailable, Count: -1})
+		f.produce(0, "a")
+		m := f.startTransform(rcworker.Config{Transform: func(context.Context, *kgo.Record) ([]*kgo.Record, error) {
+			return []*kgo.Record{{Topic: outputTopic, Partition: 1}, {Topic: outputTopic, Partition: 2}}, nil
+		}}, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+		f.await("the warning", func() bool { return strings.Contains(m.log.String(), "of enriched/2;") })
+		require.Contains(t, m.probe(t), "of enriched/2;")
+		offline.Remove()
+		f.awaitCommit(0, 1)
+		require.NoError(t, m.stop())
+	})
+}

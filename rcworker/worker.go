@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcworker/internal/detach"
 	"example.com/readcommitted/rcworker/internal/tracker"
 )
 
@@ -47,6 +48,7 @@ type Worker struct {
 	stop    context.CancelFunc
 	// stopping is set once they have ended.
 	stopping bool
+	drains   int // that wait for handlers
 	// handoverErr is the first loss or failed handover since the last assignment that preceded the stop.
 	handoverErr error
 
@@ -94,6 +96,9 @@ func New(cfg Config, opts ...kgo.Opt) (*Worker, error) {
 
 	// A group callback may run before New returns. It needs the consumer only once it has the lock.
 	defaults := []kgo.Opt{rcconsumer.CommitStartOffset(true)}
+	if cfg.Transform != nil && len(optValue[[]kgo.Pool](values, "WithPools")) > 0 {
+		defaults = append(defaults, kgo.WithHooks(detach.PoolsHook{}))
+	}
 	own := slices.Concat(w.groupOptions(values), w.log.consumerOptions(), deadLetterOptions(cfg.DeadLetterTopic, values))
 	w.mu.Lock()
 	if cfg.Transform == nil {
@@ -111,7 +116,7 @@ func New(cfg Config, opts ...kgo.Opt) (*Worker, error) {
 		return nil, errors.New("rcworker: conflicting options: kgo.WithContext: its end would prevent the final commit; pass the context to Run")
 	}
 	if cfg.DeadLetterTopic != "" {
-		w.deadLetters = newDeadLetterWriter(cfg.DeadLetterTopic, w.consumer, w.log)
+		w.deadLetters = newDeadLetterWriter(cfg.DeadLetterTopic, values, w.consumer, w.log)
 	}
 	return w, nil
 }

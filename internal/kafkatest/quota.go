@@ -28,10 +28,21 @@ func (c *Cluster) ThrottleFetches(n int, throttle time.Duration) {
 // ClientWithQuota returns a new client ID that has a consumer_byte_rate on a real cluster.
 func (c *Cluster) ClientWithQuota(t testing.TB, bytesPerSecond float64) string {
 	t.Helper()
+	return c.clientWithQuota(t, "consumer_byte_rate", bytesPerSecond)
+}
+
+// ClientWithProduceQuota is like ClientWithQuota for a producer_byte_rate.
+func (c *Cluster) ClientWithProduceQuota(t testing.TB, bytesPerSecond float64) string {
+	t.Helper()
+	return c.clientWithQuota(t, "producer_byte_rate", bytesPerSecond)
+}
+
+func (c *Cluster) clientWithQuota(t testing.TB, key string, bytesPerSecond float64) string {
+	t.Helper()
 	id := Name(t)
 	altered, err := c.admin.AlterClientQuotas(t.Context(), []kadm.AlterClientQuotaEntry{{
 		Entity: kadm.ClientQuotaEntity{{Type: "client-id", Name: &id}},
-		Ops:    []kadm.AlterClientQuotaOp{{Key: "consumer_byte_rate", Value: bytesPerSecond}},
+		Ops:    []kadm.AlterClientQuotaOp{{Key: key, Value: bytesPerSecond}},
 	}})
 	require.NoError(t, err)
 	require.NoError(t, altered[0].Err)

@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"slices"
@@ -36,15 +37,15 @@ type extras struct {
 // fieldBytes is room for a varint of the usual size.
 const fieldBytes = 3
 
-// Pack copies records.
-func Pack(records []*kgo.Record) (o Outputs) {
+// Pack copies records. Those without a context get inherited, which may be nil.
+func Pack(records []*kgo.Record, inherited context.Context) (o Outputs) { //nolint:revive // the context is data
 	o.Count = len(records)
 	framing := 0
 	for i, r := range records {
 		o.Bytes += tracker.SizeOf(r).Bytes
 		framing += len(r.Topic) + (6+2*len(r.Headers))*fieldBytes
-		if r.Context != nil {
-			o.ensureExtras().contexts[i] = r.Context
+		if ctx := cmp.Or(r.Context, inherited); ctx != nil {
+			o.ensureExtras().contexts[i] = ctx
 		}
 	}
 	o.data = make([]byte, 0, o.Bytes+int64(framing))
@@ -57,7 +58,7 @@ func Pack(records []*kgo.Record) (o Outputs) {
 
 // PackDeadLetter is like Pack for a record whose last headers are optional.
 func PackDeadLetter(r *kgo.Record) Outputs {
-	o := Pack([]*kgo.Record{r})
+	o := Pack([]*kgo.Record{r}, r.Context)
 	o.ensureExtras().deadLetter = true
 	return o
 }

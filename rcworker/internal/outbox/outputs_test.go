@@ -16,7 +16,7 @@ func TestOutputsSurvivePacking(t *testing.T) {
 		{Timestamp: time.UnixMilli(1_800_000_000_000), Partition: 300, Key: []byte("key"), Context: t.Context()},
 		{},
 	}
-	o := Pack([]*kgo.Record{&want[0], &want[1], &want[2]})
+	o := Pack([]*kgo.Record{&want[0], &want[1], &want[2]}, nil)
 	want[2].Timestamp = now
 	require.Equal(t, want, o.Unpack(nil, now))
 	require.False(t, o.OmitHeaders(1), "it is no dead letter")

@@ -1,0 +1,70 @@
+package rcworker
+
+import (
+	"math"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// commitRate bounds the outputs that wait for a transaction, and so the time that a drain needs for them.
+//
+// Kafka's quotas allow a burst of 10 s, and delay only the requests that follow it. The speed of one
+// transaction therefore says little, and the bound follows the bytes of the last seconds instead.
+type commitRate struct {
+	recent float64 // committed bytes, which fade with rateMemory
+	// These two are of the latest commit:
+	at        time.Time
+	throttled bool
+}
+
+const (
+	// backlogTime is the bound at a steady rate. While the bound limits quicker transactions, each is up
+	// to a third larger than the one before.
+	backlogTime = 2500 * time.Millisecond
+	rateMemory  = 3 * backlogTime
+	// throttleMemory replaces rateMemory for a throttle time. The burst before it was above the quota.
+	throttleMemory = time.Second
+)
+
+// add records a transaction that has committed, and the longest throttle time that it has caused.
+func (r *commitRate) add(bytes int64, throttle time.Duration, now time.Time) {
+	r.recent = r.recent*fade(now.Sub(r.at), rateMemory) + float64(bytes)
+	r.recent *= fade(throttle, throttleMemory)
+	r.at = now
+	r.throttled = throttle >= throttleMemory
+}
+
+func (r *commitRate) bound(now time.Time) int64 {
+	least := int64(initialTransactionBytes)
+	if r.throttled {
+		least = minSlowTransactionBytes
+	}
+	rate := r.recent * fade(now.Sub(r.at), rateMemory) / rateMemory.Seconds()
+	return max(least, int64(rate*backlogTime.Seconds()))
+}
+
+func fade(age, memory time.Duration) float64 { return math.Exp(-age.Seconds() / memory.Seconds()) }
+
+// throttleHook keeps the longest throttle time of the Produce responses since take. kgo does not name a
+// throttled request, but reports it right after the response. A rare confusion only changes one bound.
+type throttleHook struct {
+	afterProduce atomic.Bool
+	longest      atomic.Int64
+}
+
+// OnBrokerRead implements kgo.HookBrokerRead.
+func (h *throttleHook) OnBrokerRead(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
+	h.afterProduce.Store(key == kmsg.Produce.Int16())
+}
+
+// OnBrokerThrottle implements kgo.HookBrokerThrottle.
+func (h *throttleHook) OnBrokerThrottle(_ kgo.BrokerMetadata, d time.Duration, _ bool) {
+	if h.afterProduce.Load() {
+		h.longest.Store(max(h.longest.Load(), int64(d)))
+	}
+}
+
+func (h *throttleHook) take() time.Duration { return time.Duration(h.longest.Swap(0)) }
