@@ -64,8 +64,8 @@ func (t *transactor) write(ctx context.Context, txn *transaction) (committed boo
 			t.pending.acknowledge(r)
 		}
 	}
-	t.pending.reset()
 	last := t.unpack(txn)
+	t.pending.track(txn.records)
 	// kgo retries a batch without end, and cannot abandon one that the broker may have written.
 	defer time.AfterFunc(2*t.timeout, func() { t.fail(restartError(t.stuckError())) }).Stop()
 	pending.Add(len(txn.records))
@@ -111,6 +111,7 @@ func (t *transactor) flushGroups(records []kgo.Record) [][]kgo.Record {
 // unpack sets txn.records, and returns the last input of each prefix.
 func (t *transactor) unpack(txn *transaction) (last []*kgo.Record) {
 	now := time.Now()
+	t.pending.track(nil)
 	clear(t.records)
 	txn.records = t.records[:0]
 	for _, p := range txn.prefixes {
