@@ -43,7 +43,8 @@ type TopicTotals struct {
 }
 
 // Metrics returns a snapshot for a metrics exporter, such as package rcprom. It
-// sends no requests and may be called at any time from any goroutine.
+// waits for no request, and may be called at any time from any goroutine. Like any getter of positions, its
+// first call makes a busy consumer keep its end offsets current, which takes more Fetch requests.
 func (c *Consumer) Metrics() Metrics {
 	c.look()
 	m := Metrics{LastDelivery: c.activity.lastDelivery()}

@@ -337,7 +337,8 @@ func CommitThroughMarkers(through bool) kgo.Opt {
 // the log or from the clock, as soon as it is known. It applies to partitions without a
 // commit. Otherwise, as in kgo, a rebalance or restart before the first commit resolves the
 // start again, and skips the records written in between. The same holds for an offset reset
-// that skips readable records, such as one to the end.
+// that skips readable records, such as one to the end. From any start, the member also commits
+// past markers and aborted records that precede its first record, so that the group's lag reaches 0.
 //
 // The default is true if the consumer auto-commits the returned records, and in a
 // [GroupTransactSession]. It is false with kgo.DisableAutoCommit, kgo.AutoCommitMarks or

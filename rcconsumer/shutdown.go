@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+
 	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
@@ -14,7 +16,7 @@ import (
 // It commits the offsets that auto-commit would: the marked records with kgo.AutoCommitMarks, and by
 // default the records of all polls but the latest. With manual commits or transactions, it commits no
 // record. It calls AllowRebalance after the commit, and does not flush produced records. Its result
-// does not cover partitions that were lost before, or an earlier call's commit.
+// does not cover deleted topics, partitions that were lost before, or an earlier call's commit.
 //
 // Do not pass the context that has ended the poll loop. Like Close, Shutdown must not be called from a
 // hook or group callback.
@@ -23,11 +25,11 @@ func (c *Consumer) Shutdown(ctx context.Context) error {
 		ctx = context.Background()
 	}
 	pending := c.finalOffsets()
-	committed, closed := make(chan error, 1), make(chan struct{})
+	committed, closed := make(chan finalCommit, 1), make(chan struct{})
 	go func() {
 		defer close(closed)
 		if len(pending) > 0 {
-			committed <- c.group.committer.commitAndWait(ctx, pending)
+			committed <- c.commitFinally(ctx, pending)
 		}
 		c.AllowRebalance()
 		if c.group != nil && c.ctx.Err() == nil {
@@ -43,18 +45,40 @@ func (c *Consumer) Shutdown(ctx context.Context) error {
 		c.cancel() // ends the commits of the last revocation
 	}
 
-	commitErr := closeErr
+	commit := finalCommit{pending, closeErr}
 	if len(committed) > 0 {
-		commitErr = <-committed
+		commit = <-committed
 	}
 	switch {
-	case commitErr != nil && !pending.allCommitted(): // a revocation commits them too
-		return fmt.Errorf("the final commit: %w", commitErr)
+	case commit.err != nil && !commit.needed.allCommitted(): // a revocation commits them too
+		return fmt.Errorf("the final commit: %w", commit.err)
 	case closeErr != nil:
 		return fmt.Errorf("leaving the group and closing: %w", closeErr)
 	default:
 		return nil
 	}
+}
+
+// finalCommit is the result of Shutdown's commit.
+type finalCommit struct {
+	needed pendingOffsets // omits those of deleted topics, whose records cannot be repeated
+	err    error
+}
+
+func (c *Consumer) commitFinally(ctx context.Context, pending pendingOffsets) finalCommit {
+	err := c.group.committer.commitAndWait(ctx, pending)
+	if !hasErrorCode(err, kerr.UnknownTopicID, kerr.UnknownTopicOrPartition) {
+		return finalCommit{pending, err}
+	}
+	// The coordinator may be stale, but a leader has known the topic.
+	verdicts := make(map[string]topicVerdicts)
+	return finalCommit{pending.filter(func(k partition.Key, po partition.Commit) bool {
+		if _, asked := verdicts[k.Topic]; !asked {
+			verdicts[k.Topic], _ = c.verifyTopicIDs(ctx, po.Partition.Snapshot().Leader, []string{k.Topic}) // an error proves nothing
+		}
+		vs := verdicts[k.Topic]
+		return !vs.deleted(k.Topic, po.TopicID) || vs[k.Topic].fallback
+	}), err}
 }
 
 // finalOffsets returns the offsets that Shutdown must commit, or nil.

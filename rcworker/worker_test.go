@@ -602,3 +602,35 @@ func TestStopWaitsForAnotherMembersDrainToLeaveTheGroup(t *testing.T) {
 		require.Len(t, f.Fake().GroupInfo(group).Members, 1)
 	})
 }
+
+func TestNewGroupWhoseInputIsAllAbortedReachesALagOfZero(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		p := f.Producer(t, kafkatest.ProducerConfig{TransactionalID: "p"})
+		p.Produce(t, topic, 0, batchOf("xy"))
+		p.Abort(t)
+		m := f.start(rcworker.Config{Handle: failAt("x")})
+		f.awaitCommit(0, 3)
+		require.NoError(t, m.stop())
+	})
+}
+
+func TestStopJustAfterATopicsDeletionSucceeds(t *testing.T) {
+	for name, deleted := range map[string]bool{"deleted": true, "unknown to the coordinator": false} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, 1, func(t *testing.T, f *fixture) {
+				f.createTopic(otherTopic, 1)
+				f.produce(0, "a")
+				f.Produce(t, otherTopic, 0, batchOf("b"))
+				m := f.start(rcworker.Config{Handle: slowAt("", 0)}, kgo.ConsumeRegex(), kgo.ConsumeTopics("^orders$", "^audit$"))
+				f.await("both records", func() bool { return m.Stats().Handled == 2 })
+				if deleted {
+					require.NoError(t, f.Fake().DeleteTopic(otherTopic))
+				} else {
+					f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Topic: otherTopic, Err: kerr.UnknownTopicID, Count: -1})
+				}
+				require.Equal(t, deleted, m.stop() == nil, m.wait())
+				require.EqualValues(t, 1, f.committed(0))
+			})
+		})
+	}
+}

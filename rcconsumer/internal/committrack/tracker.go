@@ -263,6 +263,12 @@ func (t *Tracker) AllCommitted() bool {
 	return t.committed.Offset >= 0 && t.committed.Offset >= t.end && !predatesMove
 }
 
+// PassedNoRecord reports whether the group has no commit, and the position next has advanced from the
+// start over nothing but markers and aborted data.
+func (t *Tracker) PassedNoRecord(next kgo.EpochOffset) bool {
+	return t.committed.Offset < 0 && t.moves == 0 && t.end == t.base && next.Offset > t.start
+}
+
 // UncommittedReset reports whether a forward reset has passed the committed offset.
 func (t *Tracker) UncommittedReset() bool { return t.start > max(t.base, t.committed.Offset) }
 

@@ -225,7 +225,9 @@ func (p *State) extendCommitLocked(at kgo.EpochOffset) kgo.EpochOffset {
 // committed and the position has since passed markers, aborted data or deleted records.
 func (p *State) trailingCommitLocked() (at kgo.EpochOffset, ok bool) {
 	at = p.commitPositionLocked()
-	return at, !p.env.CommitRecordsOnly && p.group.tracker.AllCommitted() && at.Offset > p.group.tracker.Committed().Offset
+	tracker := &p.group.tracker
+	first := p.env.CommitsStart && tracker.PassedNoRecord(at) // no record will cause the group's first commit
+	return at, !p.env.CommitRecordsOnly && (tracker.AllCommitted() || first) && at.Offset > tracker.Committed().Offset
 }
 
 // commitTopicIDLocked returns the ID of the topic that the partition's offsets belong
