@@ -176,8 +176,11 @@ func (f *fetcher) step(ctx context.Context) fetchsched.Wait {
 		return wait
 	}
 
-	lease, needsRoom := f.reserve(admission)
-	mayEvict := needsRoom && f.c.onlyPausedBuffered()
+	lease, mayEvict := f.reserve(admission)
+	if live, due := f.schedule.AdmitLive(); due && lease == nil && !mayEvict {
+		admission = live
+		lease = f.c.budget.ReserveLive(f.wake, live.Bytes)
+	}
 	if lease == nil && !mayEvict {
 		return fetchsched.AwaitBudget()
 	}
@@ -246,9 +249,14 @@ func (f *fetcher) setWaiting(waiting bool) {
 	notify.Signal(f.leftOut)
 }
 
-// reserve returns a lease, or queues the fetcher at the budget. See [fetchbuf.Budget.Reserve].
-func (f *fetcher) reserve(a fetchsched.Admission) (lease *fetchbuf.Lease, needsRoom bool) {
-	return f.c.budget.Reserve(f.wake, a.Bytes, a.Oversized)
+// reserve returns a lease, or queues the fetcher at the budget. mayEvict is set if a poll is waiting,
+// and only the bytes of paused records block the request.
+func (f *fetcher) reserve(a fetchsched.Admission) (lease *fetchbuf.Lease, mayEvict bool) {
+	lease, needsRoom := f.c.budget.Reserve(f.wake, a.Bytes, a.Oversized)
+	if !needsRoom || !f.c.onlyPausedBuffered() {
+		return lease, false
+	}
+	return f.c.budget.ReserveBesidePaused(f.wake, a.Bytes, a.Oversized)
 }
 
 // unreserve undoes reserve. lease may be nil.

@@ -34,6 +34,8 @@ type Budget struct {
 	inFlight  int
 	responses int
 	waiters   []chan<- struct{} // wake channels of the waiting fetchers
+	// away holds those that have a lease from ReserveLive. They keep their places, but hold up no other.
+	away map[chan<- struct{}]bool
 
 	largeSent time.Time // send time of the in-flight request that exceeds the free bytes; zero if none
 
@@ -49,7 +51,7 @@ const largeRequestTimeout = 500 * time.Millisecond
 
 // NewBudget returns a budget. maxConcurrent is the value of kgo.MaxConcurrentFetches.
 func NewBudget(limit int64, maxConcurrent int) *Budget {
-	b := &Budget{limit: limit, slots: max(1, maxConcurrent), onDemand: maxConcurrent == 0}
+	b := &Budget{limit: limit, slots: max(1, maxConcurrent), onDemand: maxConcurrent == 0, away: make(map[chan<- struct{}]bool)}
 	if maxConcurrent < 0 {
 		b.slots = math.MaxInt
 	}
@@ -63,6 +65,18 @@ func NewBudget(limit int64, maxConcurrent int) *Budget {
 func (b *Budget) Reserve(wake chan<- struct{}, want, expected int64) (l *Lease, needsRoom bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	return b.reserveLocked(wake, want, expected, b.responses)
+}
+
+// ReserveBesidePaused is Reserve for a buffer that has only paused records. They take no slot from a
+// waiting poll, because each request would then evict them.
+func (b *Budget) ReserveBesidePaused(wake chan<- struct{}, want, expected int64) (l *Lease, needsRoom bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.reserveLocked(wake, want, expected, 0)
+}
+
+func (b *Budget) reserveLocked(wake chan<- struct{}, want, expected int64, bufferedSlots int) (l *Lease, needsRoom bool) {
 	if !slices.Contains(b.waiters, wake) {
 		b.waiters = append(b.waiters, wake)
 	}
@@ -70,10 +84,10 @@ func (b *Budget) Reserve(wake chan<- struct{}, want, expected int64) (l *Lease, 
 	large := expected > 0 && expected > free
 	demand := !b.starvedSince.IsZero()
 	switch {
-	case b.waiters[0] != wake, b.onDemand && !demand:
+	case b.firstWaiterLocked() != wake, b.onDemand && !demand:
 		return nil, false
-	case b.inFlight+b.responses >= b.slots:
-		return nil, demand && b.inFlight == 0
+	case b.inFlight+bufferedSlots >= b.slots:
+		return nil, demand && b.inFlight < b.slots
 	case b.held > 0 && free < max(expected, min(want, b.minReservation())):
 		// Reservations alone never block a request, because every idle long poll
 		// holds one.
@@ -103,6 +117,20 @@ func (b *Budget) ReserveAhead(want int64) *Lease {
 	return &Lease{budget: b, bytes: want}
 }
 
+// ReserveLive admits a small request beyond the limit, for a fetcher that Reserve has queued. It returns
+// nil unless buffered bytes are the reason. The caller bounds the sum of these requests.
+func (b *Budget) ReserveLive(wake chan<- struct{}, want int64) *Lease {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.slots != math.MaxInt || b.held == 0 || b.limit-b.held-b.reserved >= b.minReservation() {
+		return nil
+	}
+	b.reserved += want
+	b.inFlight++
+	b.away[wake] = true
+	return &Lease{budget: b, slots: 1, bytes: want, waiter: wake}
+}
+
 // minReservation returns the free bytes that a request needs, unless it wants
 // fewer. This keeps a nearly full buffer from degrading into single-batch
 // fetches.
@@ -123,9 +151,18 @@ func (b *Budget) withdrawLocked(wake chan<- struct{}) {
 }
 
 func (b *Budget) wakeLocked() {
-	if len(b.waiters) > 0 {
-		notify.Signal(b.waiters[0])
+	if first := b.firstWaiterLocked(); first != nil {
+		notify.Signal(first)
 	}
+}
+
+func (b *Budget) firstWaiterLocked() chan<- struct{} {
+	for _, wake := range b.waiters {
+		if !b.away[wake] {
+			return wake
+		}
+	}
+	return nil
 }
 
 // AddWaitingPolls counts polls that start (1) or stop (-1) waiting for records.
@@ -262,6 +299,7 @@ type Lease struct {
 	bytes     int64
 	slots     int // 0 for read-ahead, otherwise 1
 	large     bool
+	waiter    chan<- struct{} // set by ReserveLive
 	estimated bool            // see RetainedSize
 	Buffer    *recycle.Buffer // the memory of the response if it is reusable, otherwise nil
 	OnRelease func()          // called when the last reference is released; may be nil
@@ -284,6 +322,7 @@ func (l *Lease) unreserveLocked() {
 	b := l.budget
 	b.reserved -= l.bytes
 	b.inFlight -= l.slots
+	delete(b.away, l.waiter)
 	if l.large {
 		b.largeSent = time.Time{}
 	}

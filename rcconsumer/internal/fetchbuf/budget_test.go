@@ -81,3 +81,24 @@ func TestIndexEstimateIsCorrectedAfterScan(t *testing.T) {
 	l.Release()
 	require.Zero(t, b.Buffered())
 }
+
+func TestLiveRequestKeepsItsFetchersPlaceButHoldsUpNoOther(t *testing.T) {
+	b := NewBudget(100, -1)
+	first, second := make(chan struct{}, 1), make(chan struct{}, 1)
+	admits := func(wake chan struct{}) *Lease {
+		l, _ := b.Reserve(wake, 100, 0)
+		return l
+	}
+	require.Nil(t, b.ReserveLive(first, 3), "there is room")
+	full := admits(first)
+	require.True(t, full.Fill(100))
+	require.Nil(t, admits(first))
+	require.Nil(t, admits(second))
+
+	live := b.ReserveLive(first, 3)
+	full.Release()
+	admits(second).Cancel()
+	live.Cancel()
+	require.Nil(t, admits(second))
+	require.NotNil(t, admits(first))
+}

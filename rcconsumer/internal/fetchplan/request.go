@@ -67,7 +67,7 @@ func (pl *Plan) Request(o Options, session *fetchsession.Session, limits *fetchs
 		p.Partition = k.Partition
 		p.CurrentLeaderEpoch = target.Epoch
 		p.FetchOffset = target.Offset
-		p.PartitionMaxBytes = int32(limits.PartitionBytes.Value)
+		p.PartitionMaxBytes = int32(limits.LimitOf(target.Earned))
 		if session != nil {
 			var changed bool
 			target.Cached, changed = session.Add(k.Topic, target.TopicID, &p)

@@ -101,6 +101,21 @@ func (s *Schedule) liveCheckAt() time.Time {
 // is buffered, room for Admission.Oversized and for Admission.Bytes or an eighth of BufferBytes.
 func AwaitBudget() Wait { return Wait{For: recheckInterval, Why: BudgetUsedUp} }
 
+const (
+	// liveBudgetDivisor bounds the live requests of all fetchers beyond BufferBytes. Each may buffer two.
+	liveBudgetDivisor = 32
+	// minLiveOnlyInterval is the time between two of them.
+	minLiveOnlyInterval = 250 * time.Millisecond
+)
+
+// AdmitLive returns a LiveCheck for a fetcher that waits for the budget, if one is due. Backlogs on several
+// brokers can fill the budget, and a slow application frees none of it for long.
+func (s *Schedule) AdmitLive() (a Admission, due bool) {
+	bytes := min(maxLiveBytes, s.snap.BufferBytes/int64(liveBudgetDivisor*max(1, s.snap.Fetchers)))
+	due = s.snap.Polls != s.plannedPolls && s.snap.Now.Sub(s.plannedAt) >= minLiveOnlyInterval && s.snap.Buffer.LiveBytes < bytes && s.oversized == 0
+	return Admission{Scope: LiveCheck, Bytes: bytes}, due
+}
+
 // Delay returns false if the plan is to be sent. Otherwise the step ends with the wait.
 func (s *Schedule) Delay() (wait Wait, delayed bool) {
 	now, plan := s.snap.Now, &s.plan

@@ -40,6 +40,8 @@ type Partition struct {
 	// or give an end offset for which the application may wait.
 	ResponseAwaited bool
 	BatchBytes      int64 // the mean in its latest response with records; 0 before the first
+	// Earned is the size that it may fetch in spite of Buffer.PartitionShare. It grows from the latest pause on.
+	Earned int64
 }
 
 const (
@@ -79,6 +81,7 @@ type Plan struct {
 	// Of the selected partitions:
 	partitions, backlogs, unknownEnds int
 	batchBytes                        int64 // the largest
+	earned                            int64 // the lowest
 	probe, responseAwaited            bool
 
 	// Of the skipped ones:
@@ -111,6 +114,9 @@ func (pl *Plan) Add(p *Partition) (selected bool) {
 		return false
 	case p.Probe:
 		*pl = Plan{now: pl.now, scope: pl.scope, probe: true}
+	}
+	if pl.partitions == 0 || p.Earned < pl.earned {
+		pl.earned = p.Earned
 	}
 	pl.partitions++
 	if p.Backlog {

@@ -7,7 +7,7 @@
 //  1. [Schedule.Observe] records a [Snapshot] of the consumer.
 //  2. [Schedule.Admit] returns a Wait, or the [Scope] of the request and the bytes to reserve.
 //  3. The consumer's memory budget grants those bytes, or as many as are free. If it grants
-//     none, the fetcher takes [AwaitBudget].
+//     none, the fetcher tries [Schedule.AdmitLive], and otherwise takes [AwaitBudget].
 //  4. [Plan.Add] selects the partitions, and [Schedule.Planned] records the plan.
 //  5. [Schedule.Delay] returns a Wait if the plan is empty or too early.
 //  6. [Schedule.Shape] returns the limits of the [Request], which the fetcher sends.
@@ -61,8 +61,9 @@ type Schedule struct {
 	// displaced is set from a response that left out the records of a live partition until the
 	// next plan. Only AllPartitions sets it, so that a backlog cannot starve.
 	displaced bool
-	// plannedPolls is Snapshot.Polls at the latest plan.
+	// plannedPolls and plannedAt are Snapshot.Polls and Now at the latest plan.
 	plannedPolls uint64
+	plannedAt    time.Time
 
 	// These describe the latest requests:
 	sentAt     time.Time
@@ -138,6 +139,7 @@ func (s *Schedule) Planned(plan Plan) {
 	}
 	s.plan = plan
 	s.plannedPolls = s.snap.Polls
+	s.plannedAt = s.snap.Now
 	s.displaced = false
 }
 

@@ -18,8 +18,10 @@ func (l *Limit[T]) lower(value T, why Reason) {
 type Request struct {
 	MaxWait                  Limit[time.Duration]
 	MaxBytes, PartitionBytes Limit[int64] // a broker exceeds them to return one batch
-	MinBytes                 int64
-	Timeout                  time.Duration // for the whole response
+	// EarnedBytes is the highest limit that a partition can earn, if an eviction has lowered PartitionBytes.
+	EarnedBytes int64
+	MinBytes    int64
+	Timeout     time.Duration // for the whole response
 
 	// Interruptible is set if a change must cancel the request.
 	Interruptible bool
@@ -62,12 +64,22 @@ func (s *Schedule) Shape(granted int64) Request {
 		Timeout:        s.timeout(),
 		Reserved:       reserved.Value,
 	}
+	req.EarnedBytes = req.PartitionBytes.Value
+	// Below the size of a batch, a whole response would have only one.
+	if share := s.snap.Buffer.PartitionShare; share > 0 {
+		req.PartitionBytes.lower(max(share, s.plan.batchBytes*5/4, s.plan.earned), AfterEviction)
+	}
 	req.MinBytes = s.minBytes(&req)
 	req.Interruptible = s.mayIdle() && req.MaxWait.Value > max(shortPoll, reconnectRoundTrips*s.snap.RoundTrip)
 	if req.Interruptible && (s.changed() || !s.snap.Changes.mayInterrupt(s.snap.Now)) {
 		req.Shorten()
 	}
 	return req
+}
+
+// LimitOf returns the limit of a partition, given its Partition.Earned.
+func (r *Request) LimitOf(earned int64) int64 {
+	return max(r.PartitionBytes.Value, min(earned, r.EarnedBytes))
 }
 
 // Shorten turns an Interruptible request into a short poll. The fetcher calls it too, if a change
@@ -119,10 +131,6 @@ func (s *Schedule) maxBytes(size Limit[int64]) Limit[int64] {
 func (s *Schedule) partitionBytes(reserved Limit[int64]) Limit[int64] {
 	size := Limit[int64]{s.snap.PartitionBytes, OptionPartitionBytes}
 	size.lower(reserved.Value, reserved.Why)
-	// Below the size of a batch, a whole response would have only one.
-	if share := s.snap.Buffer.PartitionShare; share > 0 {
-		size.lower(max(share, s.plan.batchBytes*5/4), AfterEviction)
-	}
 	// Under PrefetchBytes one partition can fill the response, and the others would wait long for a
 	// slow application. Each share may end in a truncated batch, so it has room for two.
 	if plan := &s.plan; s.snap.PrefetchBytes > 0 && s.wasSlow && plan.scope == AllPartitions && plan.batchBytes > 0 {

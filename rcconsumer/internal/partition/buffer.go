@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -59,7 +60,21 @@ func (p *State) dropUnreadLocked() (offset int64, epoch int32) {
 }
 
 // hasRoomLocked reports whether the partition's buffer admits another response.
-func (p *State) hasRoomLocked() bool { return p.queue.HasRoom(int(p.env.Limits.partitionBytes())) }
+func (p *State) hasRoomLocked() bool {
+	return p.queue.HasRoom(int(p.env.Limits.partitionBytes(p.earnedLocked())))
+}
+
+// earnedLocked returns fetchsched.Partition.Earned. Only a pause risks an eviction. That drops two
+// responses, and so at most half of the bytes that the partition has passed since the previous pause.
+func (p *State) earnedLocked() int64 {
+	if p.passedAtPause == nil {
+		return math.MaxInt64
+	}
+	return max(0, p.passedBytesLocked()-*p.passedAtPause) / 4
+}
+
+// passedBytesLocked counts the batches that polls have reached, and those that they need not.
+func (p *State) passedBytesLocked() int64 { return p.stats.DeliveredBytes + p.stats.AbortedBytes }
 
 // Pollable reports whether Take would return records or an error.
 func (p *State) Pollable() bool {

@@ -40,10 +40,10 @@ func (s *SharedLimits) SetShare(bytes int64) {
 	}
 }
 
-// partitionBytes returns the lower of the two limits per partition.
-func (s *SharedLimits) partitionBytes() int64 {
+// partitionBytes returns the limit of a partition, given its fetchsched.Partition.Earned.
+func (s *SharedLimits) partitionBytes(earned int64) int64 {
 	limit := int64(s.Get().Partition)
-	return min(limit, cmp.Or(s.Share(), limit))
+	return min(limit, max(earned, cmp.Or(s.Share(), limit)))
 }
 
 // Get returns the limits.

@@ -18,6 +18,7 @@ type Target struct {
 	TopicID   topicid.ID
 	// OmitRack keeps the leader from redirecting to a follower.
 	OmitRack bool
+	Earned   int64 // see fetchsched.Partition
 
 	gen          uint64 // of the cursor; a response to another is stale
 	backlog      bool   // the fetch offset is below the end offset
@@ -72,7 +73,7 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 	p.planned = true
 	return Target{
 		Partition: p, gen: p.cursor.Gen(), Offset: p.cursor.Offset(), Epoch: p.leaderEpoch, TopicID: p.topicID.ID(),
-		Lag: max(0, p.pos.HighWatermark-p.cursor.Offset()), backlog: snap.Backlog, live: snap.Live,
+		Lag: max(0, p.pos.HighWatermark-p.cursor.Offset()), Earned: snap.Earned, backlog: snap.Backlog, live: snap.Live,
 		fromFollower: p.leader != broker, OmitRack: p.leader == broker && p.readReplica.Suspended(now),
 	}, Selected
 }
@@ -90,6 +91,7 @@ func (p *State) scheduleInputLocked() fetchsched.Partition {
 		Probe:           p.cursor.ProbeDue(),
 		ResponseAwaited: p.mustConfirmStartLocked() || endAwaited,
 		BatchBytes:      p.extent.BatchBytes(),
+		Earned:          p.earnedLocked(),
 	}
 }
 
@@ -99,13 +101,13 @@ func (p *State) liveLocked() bool {
 }
 
 // briefPause is how long a paused partition stays in requests. A program that pauses around each call of
-// its handler would otherwise leave no time to fetch. It needs ample memory, because paused records
-// must not be evicted to fetch others that are paused.
+// its handler would otherwise leave no time to fetch. A backlog needs ample memory, because paused
+// records must not be evicted to fetch others that are paused.
 const briefPause = 500 * time.Millisecond
 
 // fetchableLocked reports whether the partition has a valid offset, and no pause keeps it out of requests.
 func (p *State) fetchableLocked(now time.Time) bool {
-	return p.hasValidOffsetLocked() && (!p.paused() || now.Sub(p.pausedAt) < briefPause && p.env.Budget.Ample())
+	return p.hasValidOffsetLocked() && (!p.paused() || now.Sub(p.pausedAt) < briefPause && (p.liveLocked() || p.env.Budget.Ample()))
 }
 
 func (p *State) hasValidOffsetLocked() bool {
@@ -155,6 +157,7 @@ func (p *State) FetchState() FetchState {
 func (p *State) Pause(now time.Time, polled bool) {
 	p.lock()
 	defer p.unlock()
+	p.passedAtPause = new(p.passedBytesLocked())
 	if p.pausedAt.IsZero() && (polled || p.topicID.Fetched()) {
 		p.pausedAt = now
 	}

@@ -79,9 +79,11 @@ type State struct {
 	// pausedAt is when the current pause began. It is zero if that was before both the first response and
 	// the first poll.
 	pausedAt time.Time
-	retry    retryState
-	failures failures
-	ahead    aheadState
+	// passedAtPause is passedBytesLocked at the latest pause, or nil before the first.
+	passedAtPause *int64
+	retry         retryState
+	failures      failures
+	ahead         aheadState
 	// extent is the measure of the bytes per offset and per batch. It describes the latest response
 	// that advanced the fetch offset, and is empty before the first.
 	extent readahead.Extent
