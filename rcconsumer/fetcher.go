@@ -166,6 +166,9 @@ func (f *fetcher) run(ctx context.Context) {
 func (f *fetcher) step(ctx context.Context) fetchsched.Wait {
 	snap := f.snapshot(time.Now())
 	f.schedule.Observe(snap)
+	if snap.Buffer.AnyPaused && snap.LiveRoomUsed() {
+		f.evictLive(snap.Now)
+	}
 
 	admission, wait := f.schedule.Admit()
 	if wait.Until.Fixed() {
@@ -355,7 +358,8 @@ func (f *fetcher) roundTrip(ctx context.Context, req fetchplan.Request, wait tim
 func (f *fetcher) countBuffered(l *fetchbuf.Lease, scope fetchsched.Scope) {
 	size := l.Bytes()
 	buffered := &f.buffered
-	if scope.LiveOnly() {
+	l.LiveOnly = scope.LiveOnly()
+	if l.LiveOnly {
 		buffered = &f.bufferedLive
 	}
 	buffered.count.Add(1)

@@ -403,3 +403,38 @@ func TestPausedRecordsAreNotEvictedForPausedPartitions(t *testing.T) {
 		})
 	}
 }
+
+func TestPausedLiveRecordsLeaveRoomForOthersBesideAFullBuffer(t *testing.T) {
+	const backlogs, live, all = 30, 30, 54
+	rctest.WithEnv(t, 3, all, func(t *testing.T, env *rctest.Env) {
+		log := rctest.BatchesOf(120, 16, 1000, batchtest.None)
+		var stubs []*rctest.StubPartition
+		var others []int32
+		for p := range int32(all) {
+			stubs = append(stubs, env.Stub(p))
+			switch {
+			case p < backlogs:
+				env.AppendLog(stubs[p], log...)
+			case p > live:
+				others = append(others, p)
+			}
+		}
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), rcconsumer.BufferBytes(16*rctest.MiB))
+		// pollUntil is a slow handler, which frees none of the buffer.
+		pollUntil := func(wanted func(*kgo.Record) bool) {
+			for began := time.Now(); !slices.ContainsFunc(c.PollRecords(t.Context(), 20).Records(), wanted); time.Sleep(100 * time.Millisecond) {
+				require.Less(t, time.Since(began), 2*time.Second)
+			}
+		}
+		pollUntil(func(*kgo.Record) bool { return env.Elapsed() > time.Second })
+		for _, p := range others {
+			env.AppendLog(stubs[p], rctest.BatchesOf(15, 4, 1000, batchtest.None)...)
+		}
+		pollUntil(func(r *kgo.Record) bool { return r.Partition > live })
+		c.PauseFetchPartitions(map[string][]int32{rctest.Topic: others})
+		for offset := range int64(5) {
+			env.AppendLog(stubs[live], batchtest.Data(offset, offset))
+			pollUntil(func(r *kgo.Record) bool { return r.Partition == live })
+		}
+	})
+}

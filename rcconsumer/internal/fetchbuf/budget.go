@@ -301,6 +301,7 @@ type Lease struct {
 	large     bool
 	waiter    chan<- struct{} // set by ReserveLive
 	estimated bool            // see RetainedSize
+	LiveOnly  bool            // the request was only for live partitions
 	Buffer    *recycle.Buffer // the memory of the response if it is reusable, otherwise nil
 	OnRelease func()          // called when the last reference is released; may be nil
 	OnPolled  func()          // called once, when a poll reaches the response or it is released; may be nil

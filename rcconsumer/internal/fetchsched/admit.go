@@ -111,9 +111,8 @@ const (
 // AdmitLive returns a LiveCheck for a fetcher that waits for the budget, if one is due. Backlogs on several
 // brokers can fill the budget, and a slow application frees none of it for long.
 func (s *Schedule) AdmitLive() (a Admission, due bool) {
-	bytes := min(maxLiveBytes, s.snap.BufferBytes/int64(liveBudgetDivisor*max(1, s.snap.Fetchers)))
-	due = s.snap.Polls != s.plannedPolls && s.snap.Now.Sub(s.plannedAt) >= minLiveOnlyInterval && s.snap.Buffer.LiveBytes < bytes && s.oversized == 0
-	return Admission{Scope: LiveCheck, Bytes: bytes}, due
+	due = s.snap.Polls != s.plannedPolls && s.snap.Now.Sub(s.plannedAt) >= minLiveOnlyInterval && s.snap.Buffer.LiveBytes < s.snap.liveShare() && s.oversized == 0
+	return Admission{Scope: LiveCheck, Bytes: s.snap.liveShare()}, due
 }
 
 // Delay returns false if the plan is to be sent. Otherwise the step ends with the wait.

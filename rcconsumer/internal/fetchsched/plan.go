@@ -40,7 +40,7 @@ type Partition struct {
 	// or give an end offset for which the application may wait.
 	ResponseAwaited bool
 	BatchBytes      int64 // the mean in its latest response with records; 0 before the first
-	// Earned is the size that it may fetch in spite of Buffer.PartitionShare. It grows from the latest pause on.
+	// Earned is the size that it may fetch in spite of Buffer.PartitionShare. It starts over at each pause.
 	Earned int64
 }
 

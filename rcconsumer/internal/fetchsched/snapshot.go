@@ -105,6 +105,16 @@ func (s *Snapshot) liveBufferFull() bool {
 	return s.Buffer.LiveBytes >= min(maxLiveBytes, s.prefetchShare())
 }
 
+// liveShare returns the size of a request for live partitions beyond BufferBytes.
+func (s *Snapshot) liveShare() int64 {
+	return min(maxLiveBytes, s.BufferBytes/int64(liveBudgetDivisor*max(1, s.Fetchers)))
+}
+
+// LiveRoomUsed reports whether the buffered responses for live partitions may prevent the next.
+func (s *Snapshot) LiveRoomUsed() bool {
+	return s.Buffer.LiveBytes > 0 && (s.liveBufferFull() || s.Buffer.LiveBytes >= s.liveShare())
+}
+
 // prefetchShare returns the size of a response under PrefetchBytes. Each fetcher buffers two.
 func (s *Snapshot) prefetchShare() int64 {
 	if s.PrefetchBytes == 0 {

@@ -87,8 +87,7 @@ func drawPauseProgram(r *rand.Rand) pauseProgram {
 		PreferLag:         r.IntN(6) == 0,
 		Reuse:             r.IntN(6) == 0,
 	}
-	// A smaller backlog of a partition would count as live, and the live records must fit the buffer.
-	p.BacklogBytes = max(min(oneOf[int64](r, 1, 6)*p.BufferBytes, 48*mib), int64(p.Partitions)*200_000)
+	p.BacklogBytes = min(oneOf[int64](r, 1, 6, 12)*p.BufferBytes, 48*mib)
 	if p.ConcurrentFetches >= 0 && p.Brokers > 1 { // the brokers take turns, each for a long poll
 		p.MaxWait = 100 * ms
 	}
@@ -129,7 +128,7 @@ func TestRandomProgramsWithPauses(t *testing.T) {
 	}
 }
 
-// These have the default buffer, and so take too long for many random cases.
+// These need logs that are too large or too particular for random cases.
 func TestLargeBacklogsWithPauses(t *testing.T) {
 	kafkatest.NeedsSynctests(t)
 	for name, edit := range map[string]func(*pauseProgram){
@@ -140,6 +139,19 @@ func TestLargeBacklogsWithPauses(t *testing.T) {
 			p.BacklogBytes = 200 << 20
 			p.UnpausedBytes = 60 << 20
 			p.RoundTrip = 20 * time.Millisecond
+		},
+		"deep backlogs": func(p *pauseProgram) {
+			p.Partitions = 100
+			p.BufferBytes = 8 << 20
+			p.Work = time.Second
+		},
+		"short backlogs": func(p *pauseProgram) {
+			p.Policy = pauseForGood
+			p.Partitions = 200
+			p.BacklogBytes = 200 * 60_000
+			p.BatchRecords = 4
+			p.PollRecords = 4
+			p.BufferBytes = 2 << 20
 		},
 		"one fetch":   func(p *pauseProgram) { p.ConcurrentFetches = 1 },
 		"two fetches": func(p *pauseProgram) { p.ConcurrentFetches = 2 },
@@ -184,7 +196,8 @@ func liveAt(offset int) time.Duration { return writesFrom + time.Duration(offset
 
 func (p pauseProgram) checkLive(t *testing.T, o *pauseOutcome) {
 	// Brokers take turns under MaxConcurrentFetches, and a broker waits for FetchMinBytes.
-	if !p.Live || p.ConcurrentFetches >= 0 || p.MinBytes > 0 {
+	// Short backlogs count as live too, and would not fit the room for live records.
+	if !p.Live || p.ConcurrentFetches >= 0 || p.MinBytes > 0 || p.BacklogBytes < int64(p.Partitions)*200_000 {
 		return
 	}
 	for offset := 0; liveAt(offset) < pauseWindow; offset++ {

@@ -1,7 +1,6 @@
 package partition
 
 import (
-	"math"
 	"slices"
 	"time"
 
@@ -66,12 +65,7 @@ func (p *State) hasRoomLocked() bool {
 
 // earnedLocked returns fetchsched.Partition.Earned. Only a pause risks an eviction. That drops two
 // responses, and so at most half of the bytes that the partition has passed since the previous pause.
-func (p *State) earnedLocked() int64 {
-	if p.passedAtPause == nil {
-		return math.MaxInt64
-	}
-	return max(0, p.passedBytesLocked()-*p.passedAtPause) / 4
-}
+func (p *State) earnedLocked() int64 { return (p.passedBytesLocked() - p.passedAtPause) / 4 }
 
 // passedBytesLocked counts the batches that polls have reached, and those that they need not.
 func (p *State) passedBytesLocked() int64 { return p.stats.DeliveredBytes + p.stats.AbortedBytes }
@@ -104,6 +98,19 @@ func (p *State) Evict() {
 	p.lock()
 	defer p.unlock()
 	p.evictLocked()
+}
+
+// EvictLive is like Evict if a long pause has kept records of a response for live partitions.
+func (p *State) EvictLive(now time.Time) {
+	p.lock()
+	defer p.unlock()
+	first := slices.IndexFunc(p.queue.All(), (*fetchbuf.CompletedFetch).HasRecords)
+	if first < 0 || !p.paused() || now.Sub(p.pausedAt) < briefPause {
+		return
+	}
+	if lease := p.queue.All()[first].Lease; lease != nil && lease.LiveOnly {
+		p.refetchLocked(first)
+	}
 }
 
 func (p *State) evictLocked() {

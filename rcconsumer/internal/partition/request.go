@@ -101,13 +101,20 @@ func (p *State) liveLocked() bool {
 }
 
 // briefPause is how long a paused partition stays in requests. A program that pauses around each call of
-// its handler would otherwise leave no time to fetch. A backlog needs ample memory, because paused
-// records must not be evicted to fetch others that are paused.
+// its handler would otherwise leave no time to fetch. Paused records must not be evicted to fetch
+// others that are paused. So a backlog needs ample memory, and after an eviction a live partition does too.
 const briefPause = 500 * time.Millisecond
 
 // fetchableLocked reports whether the partition has a valid offset, and no pause keeps it out of requests.
 func (p *State) fetchableLocked(now time.Time) bool {
-	return p.hasValidOffsetLocked() && (!p.paused() || now.Sub(p.pausedAt) < briefPause && (p.liveLocked() || p.env.Budget.Ample()))
+	switch {
+	case !p.hasValidOffsetLocked():
+		return false
+	case !p.paused():
+		return true
+	default:
+		return now.Sub(p.pausedAt) < briefPause && (p.liveLocked() && p.env.Limits.Share() == 0 || p.env.Budget.Ample())
+	}
 }
 
 func (p *State) hasValidOffsetLocked() bool {
@@ -157,7 +164,7 @@ func (p *State) FetchState() FetchState {
 func (p *State) Pause(now time.Time, polled bool) {
 	p.lock()
 	defer p.unlock()
-	p.passedAtPause = new(p.passedBytesLocked())
+	p.passedAtPause = p.passedBytesLocked()
 	if p.pausedAt.IsZero() && (polled || p.topicID.Fetched()) {
 		p.pausedAt = now
 	}

@@ -79,8 +79,8 @@ type State struct {
 	// pausedAt is when the current pause began. It is zero if that was before both the first response and
 	// the first poll.
 	pausedAt time.Time
-	// passedAtPause is passedBytesLocked at the latest pause, or nil before the first.
-	passedAtPause *int64
+	// passedAtPause is passedBytesLocked at the latest pause, or 0 before the first.
+	passedAtPause int64
 	retry         retryState
 	failures      failures
 	ahead         aheadState
