@@ -218,3 +218,25 @@ func TestMixedBatchesStayCalmInAnOutage(t *testing.T) {
 		})
 	}
 }
+
+func TestDefaultBatchesKeepUpWithASkewedTopic(t *testing.T) {
+	withFixture(t, 12, func(t *testing.T, f *fixture) {
+		m := f.start(rcworker.Config{HandleBatch: func(ctx context.Context, _ []*kgo.Record) error { return work(ctx, 20*time.Millisecond) }})
+		producer := f.Client(t, kgo.DefaultProduceTopic(topic), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0))
+		var written int64
+		write := func(partition int32) {
+			producer.Produce(t.Context(), &kgo.Record{Partition: partition}, nil)
+			written++
+		}
+		for step := range int32(2000) {
+			for range 10 {
+				write(0)
+			}
+			for p := 1 + step%10; p < 12; p += 10 {
+				write(p)
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+		require.Greater(t, m.Stats().Handled, written-1500)
+	})
+}

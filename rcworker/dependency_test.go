@@ -24,6 +24,7 @@ type dependency struct {
 	duration time.Duration
 	// failAfter is the time that a failing call takes: a refusal is quick, and a hang ends with a timeout.
 	failAfter time.Duration
+	uneven    bool    // calls take up to a twentieth more
 	share     float64 // if flaky
 	run       int64   // if a poisonRun
 	from      time.Time
@@ -41,12 +42,21 @@ func drawDependency(r *rand.Rand) dependency {
 		duration:  oneOf(r, time.Second, 10*time.Second, time.Minute, 10*time.Minute),
 		failAfter: oneOf(r, refusalTime, refusalTime, hangTime),
 		share:     oneOf(r, 0.001, 0.01, 0.1, 0.5),
+		uneven:    r.IntN(2) == 0,
 		run:       oneOf[int64](r, 3, 30),
 	}
 }
 
 func (d *dependency) String() string {
-	return fmt.Sprintf("%s for %v, failing after %v (share %v, run %d)", d.kind, d.duration, d.failAfter, d.share, d.run)
+	return fmt.Sprintf("%s for %v, failing after %v (share %v, run %d, uneven %t)", d.kind, d.duration, d.failAfter, d.share, d.run, d.uneven)
+}
+
+// vary returns the time of a call.
+func (d *dependency) vary(chance *rand.Rand, usual time.Duration) time.Duration {
+	if !d.uneven {
+		return usual
+	}
+	return usual + time.Duration(chance.Int64N(int64(usual/20)))
 }
 
 func (d *dependency) until() time.Time { return d.from.Add(d.duration) }

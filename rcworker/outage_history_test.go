@@ -50,8 +50,8 @@ type outageHistory struct {
 	started, finished                          []int // records, by partition
 	recoveredAt                                []time.Time
 	running                                    int
-	interrupted                                bool      // the event has begun
-	otherStartedAt                             time.Time // the latest record of the other topic
+	interrupted                                bool  // the event has begun
+	otherStarted                               int64 // records of the other topic
 }
 
 type recordState struct {
@@ -64,7 +64,7 @@ func TestRandomOutages(t *testing.T) {
 	for i, seed := range testseed.Series(t, *histories) {
 		t.Run(fmt.Sprint("history ", i), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 0))
-			partitions := oneOf[int32](r, 1, 3, 12)
+			partitions := oneOf[int32](r, 1, 3, 12, 1+r.Int32N(100))
 			withFixture(t, partitions, func(t *testing.T, f *fixture) {
 				h := newOutageHistory(f, r, partitions)
 				t.Logf("%v; %d partitions, %d handlers, order %d, batches of %d, %d retries, backoff %v, event %q",
@@ -168,8 +168,7 @@ func (h *outageHistory) watchFault() {
 	if h.event != "" {
 		end = h.db.from.Add(h.db.duration / 2)
 	}
-	for wait := 300 * time.Millisecond; time.Until(end) > wait+time.Second; wait *= 2 {
-		time.Sleep(wait)
+	for h.db.kind == outage && time.Until(end) > time.Second {
 		h.checkOtherTopic()
 	}
 	time.Sleep(time.Until(end))
@@ -183,16 +182,21 @@ func (h *outageHistory) watchFault() {
 	})
 }
 
-// checkOtherTopic requires that an outage does not delay a record that needs no database. Calls that
-// hang are no evidence until they have failed in each partition, and a single handler cannot avoid them.
+// checkOtherTopic writes a second of records that need no database, and requires that an outage does not
+// delay them. Calls that hang are no evidence until some have failed in each partition, and a single handler
+// cannot avoid them.
 func (h *outageHistory) checkOtherTopic() {
-	if h.db.kind != outage || h.db.failAfter == hangTime && (h.cfg.Concurrency == 1 || time.Since(h.db.from) < time.Duration(h.partitions+1)*2*hangTime) {
-		return
+	keys := "abcdefghijklmnop"[:max(1, h.cfg.Concurrency/4)]
+	if h.serial() {
+		keys = keys[:min(len(keys), 4)]
 	}
-	written := time.Now()
-	h.Produce(h.t, otherTopic, 0, batchOf("x"))
+	onset := hangTime * time.Duration(4+4*int(h.partitions)/h.cfg.Concurrency)
+	hangs := h.db.failAfter == hangTime && (h.cfg.Concurrency == 1 || time.Since(h.db.from) < onset)
+	end := h.Produce(h.t, otherTopic, 0, batchOf(keys)) + int64(len(keys))
 	time.Sleep(time.Second)
-	h.locked(func() { assert.True(h.t, h.otherStartedAt.After(written), "the other topic waits") })
+	h.locked(func() {
+		assert.True(h.t, hangs || h.otherStarted == end, "the other topic waits after %v", time.Since(h.db.from))
+	})
 }
 
 // checkBrake compares an outage with loops that retry in place, one for each handler or partition.
@@ -200,6 +204,9 @@ func (h *outageHistory) checkBrake(elapsed time.Duration) {
 	seconds, partitions := int(elapsed/time.Second)+1, int(h.partitions)
 	loops, probes := h.cfg.Concurrency+partitions, partitions*seconds
 	onset := 3*h.cfg.Concurrency + 8*partitions // the failures that show the outage
+	if h.db.uneven {                            // the last successes come between them
+		onset += h.cfg.Concurrency
+	}
 	cycles, callsPerCycle := 1, 8+seconds/10
 	if h.cfg.Retries == outageRetries {
 		cycles = int(elapsed/(700*time.Millisecond)) + 1
@@ -264,6 +271,9 @@ func (h *outageHistory) checkStop() {
 		require.ErrorIs(h.t, err, rcworker.ErrDrainTimeout, "%d records will repeat", finished-committed)
 	case h.db.failAfter == refusalTime && h.db.kind != flaky:
 		require.NoError(h.t, err)
+	case h.db.kind == outage && h.db.duration >= time.Minute && h.cfg.Retries > outageRetries:
+		require.NoError(h.t, err)
+		require.Less(h.t, time.Since(began), hangTime+time.Second, "one call's timeout")
 	}
 	if h.backoff > 0 && h.db.duration <= time.Minute && h.db.failAfter == refusalTime {
 		assert.Less(h.t, time.Since(began), 11*time.Second, "the stop has waited for a retry")
@@ -307,7 +317,9 @@ func (h *outageHistory) begin(records []*kgo.Record) (d time.Duration, fails boo
 	h.running++
 	first := records[0]
 	if first.Topic != topic {
-		h.otherStartedAt = time.Now()
+		for _, r := range records {
+			h.otherStarted = max(h.otherStarted, r.Offset+1)
+		}
 		return handlerTime, false
 	}
 	for _, r := range records {
@@ -323,9 +335,9 @@ func (h *outageHistory) begin(records []*kgo.Record) (d time.Duration, fails boo
 	}
 	assert.False(h.t, h.db.from.IsZero() && !h.polled[first], "the healthy path copies")
 	if h.db.fails(h.chance, records) {
-		return h.db.failAfter, true
+		return h.db.vary(h.chance, h.db.failAfter), true
 	}
-	return handlerTime, false
+	return h.db.vary(h.chance, handlerTime), false
 }
 
 func (h *outageHistory) giveUp(_ context.Context, e *rcworker.HandlerError) error {

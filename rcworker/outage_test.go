@@ -189,20 +189,49 @@ func TestKeysThatAlwaysFailDoNotBrakeABusyPartitionAmongIdleOnes(t *testing.T) {
 	})
 }
 
+// timeOut is a call that fails after 5 to 5.25 s.
+func timeOut(ctx context.Context, r *kgo.Record) error {
+	return errors.Join(work(ctx, 5*time.Second+time.Duration(r.Offset*37%250)*time.Millisecond), errHandler)
+}
+
 func TestStopWhileCallsTimeOutTakesOneTimeout(t *testing.T) {
-	for _, after := range []time.Duration{12 * time.Second, 31 * time.Second, 64 * time.Second, 304 * time.Second} {
-		t.Run(after.String(), func(t *testing.T) {
+	for _, after := range []time.Duration{3, 7, 9, 11, 12, 31, 64, 304} {
+		t.Run((after * time.Second).String(), func(t *testing.T) {
 			withFixture(t, 6, func(t *testing.T, f *fixture) {
 				for p := range int32(6) {
 					f.Produce(t, topic, p, keyedRecords(2000, math.MaxInt, "0"))
 				}
-				m := f.start(rcworker.Config{Concurrency: 64, Retries: math.MaxInt, Handle: func(ctx context.Context, _ *kgo.Record) error {
-					return errors.Join(work(ctx, hangTime), errHandler)
-				}})
-				time.Sleep(after)
+				m := f.start(rcworker.Config{Concurrency: 64, Retries: math.MaxInt, Handle: timeOut})
+				time.Sleep(after * time.Second)
 				began := time.Now()
 				require.NoError(t, m.stop())
-				require.Less(t, time.Since(began), hangTime+time.Second)
+				require.Less(t, time.Since(began), 5500*time.Millisecond)
+			})
+		})
+	}
+}
+
+func TestTopicThatTimesOutDoesNotDelayAnother(t *testing.T) {
+	for _, partitions := range []int32{12, 96, 100} {
+		t.Run(fmt.Sprint(partitions, " partitions"), func(t *testing.T) {
+			withFixture(t, partitions, func(t *testing.T, f *fixture) {
+				f.createTopic(otherTopic, 1)
+				for p := range partitions {
+					f.Produce(t, topic, p, keyedRecords(500, math.MaxInt, "0"))
+				}
+				m := f.start(rcworker.Config{Concurrency: 64, Retries: math.MaxInt, Handle: func(ctx context.Context, r *kgo.Record) error {
+					if r.Topic == topic {
+						return timeOut(ctx, r)
+					}
+					return work(ctx, 50*time.Millisecond)
+				}}, kgo.ConsumeTopics(topic, otherTopic))
+				for i := range int64(180 * 5) {
+					f.Produce(t, otherTopic, 0, batchOf("abcdefghij"))
+					time.Sleep(200 * time.Millisecond)
+					if i >= 60*5 {
+						require.Equal(t, (i+1)*10, m.Stats().Handled, "a record has waited for 150 ms")
+					}
+				}
 			})
 		})
 	}

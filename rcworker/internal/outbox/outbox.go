@@ -28,22 +28,8 @@ type queue struct {
 	inputs    []Input
 	first     int64 // the Job.Number of inputs[0]
 	// ready is the length of the finished prefix. The tracker has acknowledged exactly those inputs.
-	ready int
-	// heldBytes is the size of the outputs after that prefix. heldTicks counts the ticks since it was 0.
-	heldBytes int64
-	heldTicks int
-}
-
-// slowTicks is the number of ticks after which held outputs wait for a slow record, and not just for a
-// goroutine that was preempted.
-const slowTicks = 2
-
-// backlog returns the queue's part of Outbox.heldBacklog.
-func (q *queue) backlog() int64 {
-	if q.heldTicks >= slowTicks {
-		return 0
-	}
-	return q.heldBytes
+	ready     int
+	heldBytes int64 // of the outputs after that prefix
 }
 
 // Outbox is not safe for concurrent use.
@@ -51,9 +37,8 @@ type Outbox struct {
 	tracker *tracker.Tracker
 	queues  map[*tracker.Partition]*queue
 	// turns holds the queues with a finished prefix, in the order in which they get a transaction.
-	turns       []*queue
-	readyBytes  int64 // of the outputs of those prefixes
-	heldBacklog int64 // the sum of queue.backlog
+	turns      []*queue
+	readyBytes int64 // of the outputs of those prefixes
 }
 
 // New returns an outbox that counts its memory in t.
@@ -84,7 +69,6 @@ func (o *Outbox) Finish(j *tracker.Job, outputs Outputs) {
 	in.finished = true
 	in.bytes = j.Size().Bytes
 	o.tracker.AddOutput(q.partition, outputs.Bytes)
-	o.heldBacklog -= q.backlog()
 	q.heldBytes += outputs.Bytes
 	for q.ready < len(q.inputs) && q.inputs[q.ready].finished {
 		if q.ready == 0 {
@@ -94,26 +78,15 @@ func (o *Outbox) Finish(j *tracker.Job, outputs Outputs) {
 		q.heldBytes -= q.inputs[q.ready].Bytes
 		q.ready++
 	}
-	if q.heldBytes == 0 {
-		q.heldTicks = 0
-	}
-	o.heldBacklog += q.backlog()
 }
 
-// Tick measures how long outputs are held. The caller calls it several times a second.
-func (o *Outbox) Tick() {
-	o.heldBacklog = 0
-	for _, q := range o.queues {
-		if q.heldBytes > 0 {
-			q.heldTicks++
-		}
-		o.heldBacklog += q.backlog()
+// HeldBytes returns the size of a partition's outputs that wait for an earlier input.
+func (o *Outbox) HeldBytes(p *tracker.Partition) int64 {
+	if q := o.queues[p]; q != nil {
+		return q.heldBytes
 	}
+	return 0
 }
-
-// Backlog returns the size of the outputs that wait for transactions. It omits those behind a slow record,
-// which must not hold up other partitions.
-func (o *Outbox) Backlog() int64 { return o.readyBytes + o.heldBacklog }
 
 // Empty reports whether Take would return nothing.
 func (o *Outbox) Empty() bool { return len(o.turns) == 0 }
@@ -206,7 +179,6 @@ func (o *Outbox) Settle(prefixes []Prefix) {
 func (o *Outbox) Remove(p *tracker.Partition) {
 	if q := o.queues[p]; q != nil {
 		o.release(q, q.ready)
-		o.heldBacklog -= q.backlog()
 		delete(o.queues, p)
 		o.turns = slices.DeleteFunc(o.turns, func(other *queue) bool { return other == q })
 	}

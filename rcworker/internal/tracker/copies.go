@@ -1,12 +1,9 @@
 package tracker
 
 import (
-	"context"
-	"slices"
-	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
+	"example.com/readcommitted/rcworker/internal/detach"
 )
 
 // This file copies the records that wait long.
@@ -53,7 +50,7 @@ func (t *Tracker) copyOvertaken(added Amount) {
 // It covers the responses whose rest is never polled, because it is aborted or its partitions are paused.
 func (t *Tracker) copyIfStalled(p *Partition, now time.Duration) {
 	j := p.first
-	if j == nil || !j.hasFailed() && (j.state != running || (now-j.attemptAt)/stallFactor < max(t.jobTime.get(), TickInterval/2)) {
+	if j == nil || !j.hasFailed() && (j.state != running || (now-j.attemptAt)/stallFactor < max(t.jobTime.Cautious(), TickInterval/2)) {
 		return
 	}
 	for ; j != nil && j.seq <= t.copies.seqAtTick; j = j.next {
@@ -67,51 +64,6 @@ func (j *Job) copyRecords() {
 	}
 	j.copied = true
 	for i, r := range j.Records {
-		j.Records[i] = copyRecord(r)
+		j.Records[i] = detach.Record(r)
 	}
-}
-
-// copyRecord returns a new record, because r shares its allocation with the others of its batch. Topic
-// stays; see mark.
-func copyRecord(r *kgo.Record) *kgo.Record {
-	c := *r
-	c.Key = slices.Clone(r.Key)
-	c.Value = slices.Clone(r.Value)
-	c.Headers = slices.Clone(r.Headers)
-	for i, h := range c.Headers {
-		c.Headers[i] = kgo.RecordHeader{Key: strings.Clone(h.Key), Value: slices.Clone(h.Value)}
-	}
-	if r.Context != nil && r.Context.Value(recycleKey) != nil {
-		c.Context = unpooledContext{r.Context}
-		r.Recycle()
-	}
-	return &c
-}
-
-// unpooledContext makes Record.Recycle do nothing. With kgo.WithPools, that would panic for a copy.
-type unpooledContext struct{ context.Context }
-
-func (c unpooledContext) Value(key any) any {
-	if key == recycleKey {
-		return nil
-	}
-	return c.Context.Value(key)
-}
-
-// recycleKey is kgo's private key for a record's pools.
-var recycleKey = func() any {
-	spy := &keySpy{Context: context.Background()}
-	(&kgo.Record{Context: spy}).Recycle()
-	return spy.key
-}()
-
-// keySpy remembers the key of the latest call of Value.
-type keySpy struct {
-	context.Context
-	key any
-}
-
-func (s *keySpy) Value(key any) any {
-	s.key = key
-	return nil
 }

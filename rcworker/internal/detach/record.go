@@ -1,0 +1,54 @@
+package detach
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// Record returns a copy of r, which shares its allocation with the others of its batch, and recycles r.
+// Topic stays, because the consumer recognizes the record's log by its address.
+func Record(r *kgo.Record) *kgo.Record {
+	c := *r
+	c.Key = slices.Clone(r.Key)
+	c.Value = slices.Clone(r.Value)
+	c.Headers = slices.Clone(r.Headers)
+	for i, h := range c.Headers {
+		c.Headers[i] = kgo.RecordHeader{Key: strings.Clone(h.Key), Value: slices.Clone(h.Value)}
+	}
+	if r.Context != nil && r.Context.Value(recycleKey) != nil {
+		c.Context = unpooledContext{r.Context}
+		r.Recycle()
+	}
+	return &c
+}
+
+// unpooledContext makes Record.Recycle do nothing. With kgo.WithPools, that would panic for a copy.
+type unpooledContext struct{ context.Context }
+
+func (c unpooledContext) Value(key any) any {
+	if key == recycleKey {
+		return nil
+	}
+	return c.Context.Value(key)
+}
+
+// recycleKey is kgo's private key for a record's pools.
+var recycleKey = func() any {
+	spy := &keySpy{Context: context.Background()}
+	(&kgo.Record{Context: spy}).Recycle()
+	return spy.key
+}()
+
+// keySpy remembers the key of the latest call of Value.
+type keySpy struct {
+	context.Context
+	key any
+}
+
+func (s *keySpy) Value(key any) any {
+	s.key = key
+	return nil
+}

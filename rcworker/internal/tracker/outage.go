@@ -1,0 +1,61 @@
+package tracker
+
+import (
+	"time"
+
+	"example.com/readcommitted/rcworker/internal/brake"
+)
+
+// This file gives the brakes their evidence.
+
+const (
+	probeInterval = time.Second
+	// topicOutage is the count in Tracker.brakesSinceSuccess from which a topic's other partitions begin
+	// with the brake on. Each would otherwise get all idle handlers before its first failure.
+	topicOutage = 2
+)
+
+// recordResult follows endAttempt.
+func (t *Tracker) recordResult(j *Job, result Result, now time.Duration) {
+	p := j.Partition
+	switch result {
+	case Succeeded:
+		delete(t.brakesSinceSuccess, p.key.Topic)
+		if recovered := p.brake.Succeeded(j.Attempts > 1, now); recovered {
+			t.turns.pace.Reset()
+		}
+	case Failed:
+		f := brake.Failure{First: j.OwnAttempts() == 1 && !j.badKey, Took: now - j.attemptAt, Running: p.running}
+		f.TimedOut = f.Took >= max(TickInterval, 2*t.jobTime.Mean())
+		if applied := p.brake.Failed(f, now); applied {
+			t.brakesSinceSuccess[p.key.Topic]++
+		}
+	case Rejected:
+		p.brake.Rejected()
+	}
+	t.wake(p)
+}
+
+// joinsOutage reports whether it has turned the brake on, because the partition's topic is failing.
+func (t *Tracker) joinsOutage(p *Partition) bool {
+	if len(t.brakesSinceSuccess) == 0 || p.brake.On() || t.brakesSinceSuccess[p.key.Topic] < topicOutage {
+		return false
+	}
+	p.brake.Apply()
+	return true
+}
+
+// tickBrakes lets many failing partitions together send at most a probe for each handler.
+func (t *Tracker) tickBrakes(now time.Duration) {
+	braked := 0
+	for _, p := range t.parts {
+		if p.brake.On() {
+			braked++
+		}
+	}
+	t.turns.now = now
+	for _, p := range t.parts {
+		p.brake.Tick(now, probeInterval*time.Duration(max(1, braked/t.cfg.Concurrency)))
+		t.wake(p)
+	}
+}

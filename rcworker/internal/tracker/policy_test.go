@@ -1,0 +1,337 @@
+package tracker
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// Each test is for one rule of policy. The model checks only that no policy loses or reorders a record.
+
+func TestOldestJobStartsFirst(t *testing.T) {
+	d := newDriver(t, Config{Concurrency: 8})
+	ps := d.topic("a", 3)
+	for _, id := range []int{2, 2, 0, 1, 2, 0} {
+		d.add(ps[id], 1)
+	}
+	d.Retry(d.fail(d.start(1)))
+	require.Equal(t, []int32{2, 2, 0, 1, 2, 0}, partitionsOf(d.startAll()))
+}
+
+// withOutage has a braked partition, of two, whose first eight jobs back off.
+func withOutage(t *testing.T) (d *driver, p *Partition, failed []*Job) {
+	d = newDriver(t, Config{Concurrency: 8})
+	p = d.topic("a", 2)[0]
+	d.add(p, 100)
+	return d, p, d.fail(d.start(8))
+}
+
+func TestBrakeLeavesTheShareOfTheHandlersAndAProbeEachSecond(t *testing.T) {
+	d, _, failed := withOutage(t)
+	d.Retry(failed)
+	d.requireStarts(0, 1, 2, 3, 8)
+	d.pass(time.Second - TickInterval)
+	d.requireStarts()
+	d.pass(TickInterval)
+	d.requireStarts(9)
+}
+
+func TestRejectedProbeIsReplaced(t *testing.T) {
+	d, _, _ := withOutage(t)
+	d.finish(d.requireStarts(8), Rejected)
+	d.requireStarts(9)
+}
+
+func TestBrakedPartitionIsPausedAndLeavesItsHandlersToOthers(t *testing.T) {
+	d, p, _ := withOutage(t)
+	require.True(t, d.PollIsUrgent())
+	require.False(t, d.Pause(p))
+	d.add(p, maxShare)
+	require.True(t, d.Pause(p))
+}
+
+func TestHeldOrStoppedPartitionLeavesItsHandlersToOthers(t *testing.T) {
+	for _, narrow := range []func(*driver, *Partition){
+		func(d *driver, p *Partition) { d.Hold(p, true) },
+		func(d *driver, p *Partition) { d.Stop(p, never) },
+	} {
+		d := newDriver(t, Config{Concurrency: 8})
+		p := d.topic("a", 1)[0]
+		d.add(p, 100)
+		require.False(t, d.PollIsUrgent())
+		narrow(d, p)
+		require.True(t, d.PollIsUrgent())
+	}
+}
+
+func TestProbesReachEveryRetry(t *testing.T) {
+	d := newDriver(t, Config{Concurrency: 1})
+	d.add(d.topic("a", 1)[0], 10)
+	d.Retry(d.fail(d.startAll()))
+	tried := make(map[int64]bool)
+	for range 100 {
+		jobs := d.startAll()
+		for _, offset := range offsetsOf(jobs) {
+			tried[offset] = true
+		}
+		d.Retry(d.fail(jobs))
+		d.pass(time.Second)
+	}
+	require.Len(t, tried, 10)
+}
+
+func TestManyPartitionsSendAtMostAProbeForEachHandler(t *testing.T) {
+	d := newDriver(t, Config{Concurrency: 4})
+	for _, p := range d.topic("a", 16) {
+		d.add(p, 100)
+		d.fail(d.start(9))
+	}
+	probes := 0
+	for range 8 {
+		d.pass(time.Second)
+		probes += len(d.fail(d.startAll()))
+	}
+	require.Equal(t, 8*4, probes)
+}
+
+func TestPartitionsOfAFailingTopicBeginWithTheBrakeOnUntilASuccess(t *testing.T) {
+	d := newDriver(t, Config{Concurrency: 5})
+	ps, other := d.topic("a", 4), d.topic("b", 1)[0]
+	for _, p := range ps[:2] {
+		d.add(p, 8)
+		d.fail(d.startAll())
+	}
+	d.add(ps[2], 3)
+	probe := d.requireStarts(0)
+	d.add(other, 3)
+	d.requireStarts(0, 1, 2)
+	d.finish(probe, Succeeded)
+	d.startAll()
+	d.add(ps[3], 3)
+	d.requireStarts(0, 1, 2)
+}
+
+func TestNewAssignmentOfAFailingTopicBeginsWithTheBrakeOff(t *testing.T) {
+	d := newDriver(t, Config{Concurrency: 1})
+	for _, p := range d.topic("a", 2) {
+		d.add(p, 8)
+		d.fail(d.startAll())
+	}
+	d.Remove(d.topic("a", 1)[0])
+	d.add(d.topic("a", 1)[0], 3)
+	require.Len(t, d.startAll(), 3)
+}
+
+func TestKeyWhoseRecordsAreGivenUpIsNoOutage(t *testing.T) {
+	d := newDriver(t, Config{Concurrency: 1})
+	p := d.topic("a", 1)[0]
+	d.addKeys(p, slices.Repeat([]string{"bad"}, 20)...)
+	for range 10 {
+		d.finish(d.startAll(), Failed)
+	}
+	d.add(p, 3)
+	d.requireStarts(10, 20, 21, 22)
+}
+
+func TestTimeoutIsLongBothAbsolutelyAndForItsHandler(t *testing.T) {
+	for success, failure := range map[time.Duration]time.Duration{callTimeout: callTimeout, time.Millisecond: 100 * time.Millisecond} {
+		d := newDriver(t, Config{Concurrency: 1})
+		for range 200 {
+			d.jobTime.Add(success)
+		}
+		d.add(d.topic("a", 1)[0], 5)
+		jobs := d.start(2)
+		d.now += failure
+		d.fail(jobs)
+		d.requireStarts(2, 3, 4)
+	}
+}
+
+// withTimeouts has three partitions whose first two calls have timed out, and are ready again.
+func withTimeouts(t *testing.T) *driver {
+	d := newDriver(t, Config{Concurrency: 2})
+	ps := d.topic("a", 3)
+	for _, p := range ps {
+		d.add(p, 2)
+	}
+	d.Retry(d.timeOut(d.startAll()))
+	return d
+}
+
+func TestPartitionsThatTimeOutTakeTurnsInHalfOfTheHandlersTime(t *testing.T) {
+	d := withTimeouts(t)
+	var turns []int32
+	for range 6 {
+		jobs := d.startAll()
+		require.Len(t, jobs, 1)
+		turns = append(turns, partitionsOf(jobs)...)
+		d.Retry(d.timeOut(jobs))
+	}
+	require.Equal(t, []int32{0, 1, 2, 0, 1, 2}, turns)
+}
+
+func TestRecoveryOfOnePartitionGivesTheNextItsTurn(t *testing.T) {
+	d := withTimeouts(t)
+	d.finish(d.startAll(), Succeeded)
+	require.Contains(t, partitionsOf(d.startAll()), int32(1))
+}
+
+func TestRecordsThatKeepTimingOutDelayNoFirstAttempt(t *testing.T) {
+	d := newDriver(t, Config{Concurrency: 2})
+	p := d.topic("a", 1)[0]
+	d.add(p, 1)
+	for range 3 {
+		d.Retry(d.timeOut(d.requireStarts(0)))
+	}
+	d.Retry(d.fail(d.requireStarts(0)))
+	d.add(p, 2)
+	d.requireStarts(1, 2)
+}
+
+func TestBatchOfAPartitionThatTimesOutIsNotMixed(t *testing.T) {
+	d := newDriver(t, Config{Order: Unordered, Concurrency: 2, BatchSize: 2, Mix: true})
+	p, other := d.topic("a", 1)[0], d.topic("b", 1)[0]
+	d.add(p, 4)
+	d.timeOut(d.startAll())
+	d.add(p, 1)
+	d.add(other, 1)
+	require.Len(t, d.Start(nil, d.now), 1)
+}
+
+func TestDrainWaitsForNeitherTheBrakeNorThePace(t *testing.T) {
+	d := newDriver(t, Config{Concurrency: 1})
+	p := d.topic("a", 1)[0]
+	d.add(p, 5)
+	jobs := d.start(4)
+	d.finish(jobs[3:], Succeeded)
+	d.Retry(d.timeOut(jobs[:3]))
+	d.Stop(p, never)
+	d.requireStarts(0, 1, 2)
+}
+
+func TestHealthyDrainStartsTheJobsBeforeARunningOne(t *testing.T) {
+	d := newDriver(t, Config{Concurrency: 2})
+	p := d.topic("a", 1)[0]
+	d.addKeys(p, "a", "a", "b", "c")
+	jobs := d.start(2)
+	d.Stop(p, never)
+	d.finish(jobs[:1], Succeeded)
+	d.requireStarts(1)
+}
+
+func TestJobsBeforeOneThatHasFailedForGoodGoOn(t *testing.T) {
+	d := newDriver(t, Config{Concurrency: 2})
+	d.add(d.topic("a", 1)[0], 2)
+	jobs := d.startAll()
+	d.Retry(d.fail(jobs[:1]))
+	d.Fail(jobs[1])
+	d.requireStarts(0)
+}
+
+func TestDrainRetriesNothingForTheSakeOfACallThatWillProbablyFail(t *testing.T) {
+	for _, result := range []Result{Succeeded, Failed} {
+		d := newDriver(t, Config{Concurrency: 2})
+		p := d.topic("a", 1)[0]
+		d.add(p, 2)
+		jobs := d.startAll()
+		d.Stop(p, never)
+		d.Retry(d.timeOut(jobs[:1]))
+		d.requireStarts()
+		if result == Succeeded {
+			d.finish(jobs[1:], Succeeded)
+			d.requireStarts(0)
+		} else {
+			d.fail(jobs[1:])
+			require.True(t, p.Drained())
+		}
+	}
+}
+
+func TestCautiousDrainRetriesAJobOnceALaterOneIsGivenUp(t *testing.T) {
+	d := newDriver(t, Config{Concurrency: 3})
+	p := d.topic("a", 1)[0]
+	d.add(p, 3)
+	jobs := d.startAll()
+	d.Stop(p, never)
+	d.Retry(d.fail(jobs[:1]))
+	d.finish(jobs[1:2], Failed)
+	d.requireStarts(0)
+}
+
+func TestHoldStartsOnlyJobsThatPrecedeAStartedOne(t *testing.T) {
+	for _, all := range []bool{true, false} {
+		d := newDriver(t, Config{Concurrency: 3})
+		ps := d.topic("a", 2)
+		hold := func(hold bool) {
+			d.HoldAll(hold && all)
+			d.Hold(ps[0], hold && !all)
+		}
+		d.addKeys(ps[0], "a", "a", "b", "c")
+		jobs := d.start(2)
+		hold(true)
+		d.finish(jobs, Succeeded)
+		d.requireStarts(1)
+		d.add(ps[1], 1)
+		require.Equal(t, all, len(d.startAll()) == 0)
+		hold(false)
+		require.Contains(t, offsetsOf(d.startAll()), int64(3))
+	}
+}
+
+func TestFullQueueOfAKeyHoldsUpLaterRecords(t *testing.T) {
+	d := newDriver(t, Config{Concurrency: 2})
+	d.addKeys(d.topic("a", 1)[0], append(slices.Repeat([]string{"hot"}, 201), "other")...)
+	d.finish(d.requireStarts(0), Succeeded)
+	d.requireStarts(1, 201)
+}
+
+func TestStuckFirstKeyEndsTheCaution(t *testing.T) {
+	for _, hangs := range []bool{true, false} {
+		d := newDriver(t, Config{Concurrency: 2})
+		d.Tracker = New(d.cfg) // it has no sample
+		d.addKeys(d.topic("a", 1)[0], "x", "x", "x", "x", "other")
+		for range 2 {
+			d.Retry(d.fail(d.requireStarts(0)))
+		}
+		if third := d.requireStarts(0); hangs {
+			d.pass(2 * d.cfg.MaxKeyQueue)
+		} else {
+			d.fail(third)
+		}
+		d.pass(TickInterval)
+		d.requireStarts(4)
+	}
+}
+
+func TestRecordThatBacksOffIsCopied(t *testing.T) {
+	d := newDriver(t, Config{Concurrency: 1})
+	d.add(d.topic("a", 1)[0], 1)
+	j := d.fail(d.startAll())[0]
+	polled := j.Records[0]
+	d.pass(2 * TickInterval)
+	require.NotSame(t, polled, j.Records[0])
+}
+
+func TestWaitingRecordIsCopied(t *testing.T) {
+	for name, wait := range map[string]func(*driver, *Partition){
+		"behind a call that hangs": func(d *driver, _ *Partition) { d.pass(2 * time.Second) },
+		"once many have overtaken it": func(d *driver, p *Partition) {
+			for range 100 {
+				d.add(p, 100)
+				d.finish(d.startAll(), Succeeded)
+			}
+		},
+	} {
+		d := newDriver(t, Config{Concurrency: 2, MaxUnfinished: Amount{1000, 1 << 20}})
+		p := d.topic("a", 1)[0]
+		polled := []*kgo.Record{{Offset: 0}, {Offset: 1}}
+		d.Add(p, polled, nil, 0)
+		first := d.requireStarts(0)
+		wait(d, p)
+		d.finish(first, Succeeded)
+		require.NotSame(t, polled[1], d.requireStarts(1)[0].Records[0], name)
+	}
+}
