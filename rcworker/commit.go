@@ -42,24 +42,19 @@ func (w *Worker) keepHouse(ctx context.Context) {
 		case <-tick.C:
 			w.mu.Lock()
 			w.tracker.Tick(w.now())
-			w.tickOutboxLocked()
+			if w.transactor != nil && w.transactor.fullLocked() { // MaxPollInterval is for stuck handlers
+				w.topUpLocked()
+			}
 			w.useRoomLocked()
 			w.mu.Unlock()
 		case <-w.progressed:
 			sleep(ctx, markDelay)
 			w.mu.Lock()
 			w.markLocked()
-			w.tickOutboxLocked()
 			w.useRoomLocked()
 			w.mu.Unlock()
 			w.topUp()
 		}
-	}
-}
-
-func (w *Worker) tickOutboxLocked() {
-	if w.transactor != nil {
-		w.transactor.outbox.Tick()
 	}
 }
 

@@ -14,17 +14,18 @@ import (
 // Kafka's quotas allow a burst of 10 s, and delay only the requests that follow it. The speed of one
 // transaction therefore says little, and the bound follows the bytes of the last seconds instead.
 type commitRate struct {
-	recent float64 // committed bytes, which fade with rateMemory
-	// These two are of the latest commit:
-	at        time.Time
-	throttled bool
+	recent float64   // committed bytes, which fade with rateMemory
+	at     time.Time // of the latest commit
+	// peak is the highest value of recent. No quota is below it, so it is 0 for quotaMemory after a throttle.
+	peak        float64
+	throttledAt time.Time // of the latest commit that was throttled
 }
 
 const (
-	// backlogTime is the bound at a steady rate. While the bound limits quicker transactions, each is up
-	// to a third larger than the one before.
-	backlogTime = 2500 * time.Millisecond
-	rateMemory  = 3 * backlogTime
+	rateMemory  = 7500 * time.Millisecond
+	quotaMemory = time.Minute
+	// quotaBacklog is the bound under a quota, at a steady rate.
+	quotaBacklog = 2500 * time.Millisecond
 	// throttleMemory replaces rateMemory for a throttle time. The burst before it was above the quota.
 	throttleMemory = time.Second
 )
@@ -34,16 +35,21 @@ func (r *commitRate) add(bytes int64, throttle time.Duration, now time.Time) {
 	r.recent = r.recent*fade(now.Sub(r.at), rateMemory) + float64(bytes)
 	r.recent *= fade(throttle, throttleMemory)
 	r.at = now
-	r.throttled = throttle >= throttleMemory
+	if throttle > 0 {
+		r.throttledAt = now
+	}
+	r.peak = max(r.peak, r.recent)
+	if now.Sub(r.throttledAt) < quotaMemory {
+		r.peak = 0
+	}
 }
 
 func (r *commitRate) bound(now time.Time) int64 {
-	least := int64(initialTransactionBytes)
-	if r.throttled {
-		least = minSlowTransactionBytes
+	if r.peak > 0 || r.throttledAt.IsZero() {
+		return max(initialTransactionBytes, int64(r.peak))
 	}
 	rate := r.recent * fade(now.Sub(r.at), rateMemory) / rateMemory.Seconds()
-	return max(least, int64(rate*backlogTime.Seconds()))
+	return max(minSlowTransactionBytes, int64(rate*quotaBacklog.Seconds()))
 }
 
 func fade(age, memory time.Duration) float64 { return math.Exp(-age.Seconds() / memory.Seconds()) }

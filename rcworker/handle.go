@@ -33,7 +33,7 @@ func (h *handlers) close() {
 func (w *Worker) wakeHandlerLocked() {
 	h := &w.handlers
 	switch {
-	case h.waking || h.closed || !w.tracker.Runnable() || !w.mayStartLocked():
+	case h.waking || h.closed || !w.tracker.Runnable():
 	case h.idle > 0:
 		h.idle--
 		h.waking = true
@@ -45,12 +45,6 @@ func (w *Worker) wakeHandlerLocked() {
 	}
 }
 
-// mayStartLocked lets a drain start the calls that it needs, although transactions lag behind.
-func (w *Worker) mayStartLocked() bool { return w.drains > 0 || !w.outputsPileUpLocked() }
-
-// outputsPileUpLocked reports whether polls and calls wait for the next transaction.
-func (w *Worker) outputsPileUpLocked() bool { return w.transactor != nil && w.transactor.fullLocked() }
-
 // runJobs is the goroutine of one handler.
 func (w *Worker) runJobs() {
 	h := &w.handlers
@@ -60,10 +54,7 @@ func (w *Worker) runJobs() {
 	var jobs []*tracker.Job
 	for !h.closed {
 		clear(jobs) // an idle goroutine keeps no records reachable
-		jobs = jobs[:0]
-		if w.mayStartLocked() {
-			jobs = w.tracker.Start(jobs, now)
-		}
+		jobs = w.tracker.Start(jobs[:0], now)
 		w.wakePollerLocked()
 		if w.cfg.BatchWait > 0 {
 			w.scheduleBatchLocked()

@@ -118,11 +118,8 @@ func (w *Worker) drainLocked(partitions []*tracker.Partition, commitTime time.Du
 	for _, p := range partitions {
 		w.tracker.Stop(p, deadline)
 	}
-	w.drains++
 	w.wakeHandlerLocked()
-	late := w.awaitDrainedLocked(partitions, w.cfg.DrainTimeout)
-	w.drains--
-	if len(late) > 0 {
+	if late := w.awaitDrainedLocked(partitions, w.cfg.DrainTimeout); len(late) > 0 {
 		err = w.drainErrorLocked(late)
 		for _, p := range late {
 			w.tracker.Abort(p)
@@ -199,6 +196,7 @@ func (w *Worker) removeLocked(p *tracker.Partition, cause error) {
 	}
 	if w.transactor != nil {
 		w.transactor.outbox.Remove(p)
+		w.transactor.holdLocked()
 	}
 	if wasPaused := w.tracker.Remove(p); wasPaused {
 		w.consumer.ResumeFetchPartitions(listOf(p)) // a pause outlasts the assignment

@@ -83,7 +83,7 @@ func (w *Worker) orderKeys(records []*kgo.Record) []tracker.OrderKey {
 // awaitRoomLocked returns the size of the next poll, or 0 once ctx is done.
 func (w *Worker) awaitRoomLocked(ctx context.Context) int {
 	for ctx.Err() == nil {
-		if n := w.tracker.PollSize(); n > 0 && !w.outputsPileUpLocked() && (w.poller.topUp || w.tracker.PollIsUrgent()) {
+		if n := w.tracker.PollSize(); n > 0 && (w.poller.topUp || w.tracker.PollIsUrgent()) {
 			w.poller.topUp = false
 			return n
 		}
@@ -96,6 +96,10 @@ func (w *Worker) awaitRoomLocked(ctx context.Context) int {
 func (w *Worker) topUp() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.topUpLocked()
+}
+
+func (w *Worker) topUpLocked() {
 	w.poller.topUp = true
 	w.poller.wanted.Signal()
 }

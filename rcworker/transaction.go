@@ -42,6 +42,7 @@ func (t *transactor) take(now time.Time) *transaction {
 	txn.prefixes, txn.bytes = t.outbox.Take(min(t.maxBytes, t.backlogBytes))
 	txn.cut = txn.bytes < t.outbox.ReadyBytes()
 	t.writingBytes = txn.bytes
+	t.holdLocked()
 	t.w.useRoomLocked()
 	if len(txn.prefixes) > 0 {
 		t.writingSince = cmp.Or(t.writingSince, now)

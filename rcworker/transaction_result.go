@@ -76,6 +76,7 @@ func (t *transactor) release(prefixes []outbox.Prefix) {
 	t.writingSince = time.Time{}
 	t.writingBytes = 0
 	t.outbox.Settle(prefixes)
+	t.holdLocked()
 	t.w.useRoomLocked()
 	t.w.changed.Broadcast()
 }

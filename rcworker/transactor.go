@@ -28,6 +28,8 @@ const (
 	initialTransactionBytes = 256 << 10
 	maxTransactionBytes     = 16 << 20
 	minSlowTransactionBytes = 64 << 10
+	// The outputs behind a slow record may have this size, although transactions have had less.
+	minHeldBytes = 2 << 20
 	// A transaction is slow if it takes this fraction of kgo.TransactionTimeout.
 	slowTransactionDivisor = 8
 	// Of the requestTimeout that follows a stop's drain, a transaction may begin in the first
@@ -124,6 +126,8 @@ func (t *transactor) stop(ctx context.Context) {
 func (t *transactor) keepLocked(j *tracker.Job, outputs outbox.Outputs) {
 	wasEmpty := t.outbox.Empty()
 	t.outbox.Finish(j, outputs)
+	t.holdLocked()
+	t.w.tracker.Hold(j.Partition, t.outbox.HeldBytes(j.Partition) >= max(t.backlogBytes, minHeldBytes))
 	if wasEmpty && !t.outbox.Empty() {
 		signal(t.ready)
 	}
@@ -139,7 +143,10 @@ func (t *transactor) urgentLocked() bool {
 }
 
 // fullLocked reports whether enough outputs wait for the next transaction.
-func (t *transactor) fullLocked() bool { return t.outbox.Backlog()-t.writingBytes >= t.backlogBytes }
+func (t *transactor) fullLocked() bool { return t.outbox.ReadyBytes()-t.writingBytes >= t.backlogBytes }
+
+// holdLocked follows any change of fullLocked.
+func (t *transactor) holdLocked() { t.w.tracker.HoldAll(t.fullLocked()) }
 
 // flushLocked waits until the finished prefixes of drained partitions are committed.
 func (t *transactor) flushLocked(partitions []*tracker.Partition, timeout time.Duration) error {

@@ -16,6 +16,7 @@ import (
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker"
 )
 
@@ -31,6 +32,7 @@ type backlogPipeline struct {
 	outputBytes                    int
 	cfg                            rcworker.Config
 	callTime                       time.Duration
+	slowCall                       time.Duration // is added for every 1,000th record
 }
 
 func newBacklogPipeline(t *testing.T, c *kafkatest.Cluster, records int) *backlogPipeline {
@@ -68,6 +70,9 @@ func (p *backlogPipeline) start(opts ...kgo.Opt) *member {
 	cfg := p.cfg
 	cfg.Transform = func(ctx context.Context, r *kgo.Record) ([]*kgo.Record, error) {
 		output := &kgo.Record{Topic: p.output, Key: strconv.AppendInt(nil, r.Offset, 10), Value: make([]byte, p.outputBytes)}
+		if r.Offset%1000 == 100 {
+			return []*kgo.Record{output}, work(ctx, p.callTime+p.slowCall)
+		}
 		return []*kgo.Record{output}, work(ctx, p.callTime)
 	}
 	return p.fixture.start(cfg, append(opts, p.faults.dialer(), kgo.ConsumerGroup(p.name), kgo.ConsumeTopics(p.input),
@@ -178,6 +183,7 @@ func TestRealProduceQuotaAllowsACleanStop(t *testing.T) {
 		const rate = 500_000
 		p := newBacklogPipeline(t, c, 100_000)
 		p.outputBytes = 1000
+		p.slowCall = 300 * time.Millisecond
 		clientID := "limited"
 		if c.Fake() == nil {
 			clientID = c.ClientWithProduceQuota(t, rate)
@@ -195,6 +201,32 @@ func TestRealProduceQuotaAllowsACleanStop(t *testing.T) {
 	})
 }
 
+func TestBurstAfterAQuietTimeNeedsFewTransactions(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		p := newBacklogPipeline(t, f.Cluster, 10_000)
+		p.outputBytes = 1000
+		p.start()
+		p.awaitCommitted(p.records)
+		time.Sleep(time.Minute)
+		commits := f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.EndTxn}, Observe: true, Count: -1})
+		f.Produce(t, p.input, 0, keyedRecords(10_000, 10_000, "first"))
+		p.awaitCommitted(20_000)
+		require.LessOrEqual(t, commits.Hits(), 5)
+	})
+}
+
+func TestOutageOfTheOutputDoesNotStopThePolls(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		p := newBacklogPipeline(t, f.Cluster, 3000)
+		p.outputBytes = 1000
+		outage := f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: p.output, Err: kerr.NotEnoughReplicas, Count: -1})
+		time.AfterFunc(25*time.Second, outage.Remove)
+		m := p.start(rcconsumer.MaxPollInterval(10 * time.Second))
+		p.awaitCommitted(p.records)
+		require.Equal(t, p.records, m.Stats().Handled)
+	})
+}
+
 // In these histories the handlers work, and the brokers are slow, stale or unavailable.
 func TestRandomHistoriesOnABusyCluster(t *testing.T) {
 	kafkatest.NeedsSynctests(t)
@@ -206,6 +238,7 @@ func TestRandomHistoriesOnABusyCluster(t *testing.T) {
 				p := newBacklogPipeline(t, c, 1500)
 				p.outputBytes = oneOf(r, 10, 1000, 4000)
 				p.callTime = oneOf(r, 0, 20*time.Millisecond, 400*time.Millisecond)
+				p.slowCall = oneOf(r, 0, time.Second)
 				p.cfg.Concurrency = oneOf(r, 1, 16, 64)
 				p.faults.quotaRate = oneOf(r, 0, 0, 100_000, 500_000)
 				version := oneOf(r, transactionVersion1(), kgo.MaxVersions(nil))

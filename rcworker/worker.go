@@ -48,7 +48,6 @@ type Worker struct {
 	stop    context.CancelFunc
 	// stopping is set once they have ended.
 	stopping bool
-	drains   int // that wait for handlers
 	// handoverErr is the first loss or failed handover since the last assignment that preceded the stop.
 	handoverErr error
 
