@@ -119,6 +119,11 @@ func (c *Consumer) usesMarks() bool {
 // Marks never move backward. A record ahead of the current position, such as one
 // returned before a seek or in an earlier assignment, is ignored. So is a record
 // of a topic that has since been recreated, which is logged as a warning.
+//
+// If a record's Context is from kgo.PreCommitFnContext, that function sets the
+// metadata of its partition's commits, automatic ones included, until the next mark.
+// It gets a request with only that partition, and its other changes are ignored. Such
+// a mark is committed once even if the group has its offset.
 func (c *Consumer) MarkCommitRecords(rs ...*kgo.Record) {
 	if !c.usesMarks() {
 		return

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
@@ -160,7 +161,7 @@ type commitContext struct {
 	commit *commitRequest
 }
 
-type preCommitFunc = func(*kmsg.OffsetCommitRequest) error
+type preCommitFunc = kgoopt.PreCommitFn
 
 // preCommitProbe has a value for kgo's private pre-commit key and for no other.
 var preCommitProbe = kgo.PreCommitFnContext(context.Background(), func(*kmsg.OffsetCommitRequest) error { return nil })
@@ -188,6 +189,9 @@ func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRe
 			if po.Derived {
 				rp.Metadata = cmp.Or(po.Partition.MetadataToKeep(rp.Offset), rp.Metadata)
 			}
+			if err := annotate(po.Annotate, *req, *t, rp); err != nil {
+				return err
+			}
 		}
 	}
 	if userFn != nil {
@@ -206,6 +210,18 @@ func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRe
 	err := cr.sendMixed(ctx, req)
 	cr.restored = restored
 	cr.sent = slices.Clone(req.Topics)
+	return err
+}
+
+// annotate lets the function of a mark set the metadata of rp, which is in topic t of req. fn may be nil.
+func annotate(fn preCommitFunc, req kmsg.OffsetCommitRequest, t kmsg.OffsetCommitRequestTopic, rp *kmsg.OffsetCommitRequestTopicPartition) error {
+	if fn == nil {
+		return nil
+	}
+	t.Partitions = []kmsg.OffsetCommitRequestTopicPartition{*rp}
+	req.Topics = []kmsg.OffsetCommitRequestTopic{t}
+	err := fn(&req)
+	rp.Metadata = t.Partitions[0].Metadata
 	return err
 }
 

@@ -95,7 +95,7 @@ func (c *Consumer) finalOffsets() pendingOffsets {
 // allCommitted reports whether the group has all offsets that are not optional.
 func (pending pendingOffsets) allCommitted() bool {
 	for _, po := range pending {
-		if c, _ := po.Partition.SelectCommit(partition.SelectCommitted); !po.Optional && (c.Partition == nil || c.At.Offset != po.At.Offset) {
+		if c, _ := po.Partition.SelectCommit(partition.SelectCommitted); !po.Optional && !c.Covers(po) {
 			return false
 		}
 	}

@@ -59,7 +59,15 @@ func (w *Worker) keepHouse(ctx context.Context) {
 }
 
 // markLocked passes the finished records to the consumer, which commits them at its interval.
-func (w *Worker) markLocked() { w.consumer.MarkCommitRecords(w.tracker.TakeMarks()...) }
+func (w *Worker) markLocked() {
+	marks := w.tracker.TakeMarks()
+	for _, mark := range marks {
+		if d, _, ok := w.tracker.Describe(w.tracker.Partition(tracker.Key{Topic: mark.Topic, Partition: mark.Partition})); ok {
+			w.describer.annotate(mark, d, w.tracker.MetadataLimit())
+		}
+	}
+	w.consumer.MarkCommitRecords(marks...)
+}
 
 // useRoomLocked follows a change that may have freed room or handlers for any partition.
 func (w *Worker) useRoomLocked() {
@@ -74,12 +82,15 @@ func (w *Worker) useRoomLocked() {
 // counts a record as uncommitted until one of these covers it.
 func (w *Worker) commitEarly(ctx context.Context) {
 	for {
+		commit := w.commitIfDue
 		select {
 		case <-ctx.Done():
 			return
 		case <-w.commitDue:
+		case <-w.commitAgain:
+			commit = w.commitMarks
 		}
-		if err := w.commitIfDue(ctx); err != nil && ctx.Err() == nil {
+		if err := commit(ctx); err != nil && ctx.Err() == nil {
 			w.log.warn("a commit has failed; the worker waits once it reaches MaxUncommitted", "err", err)
 			sleep(ctx, commitBackoff)
 			signal(w.commitDue)
@@ -110,35 +121,29 @@ func (w *Worker) commitIfDue(ctx context.Context) error {
 func (w *Worker) commitMarks(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	marked := w.consumer.MarkedOffsets()
-	if err := w.consumer.CommitMarkedOffsets(ctx); !isUnknownTopic(err) {
+	if err := w.commitShortening(ctx); !isUnknownTopic(err) {
 		return err
 	}
 	// That is only the first error. Another topic may have been rejected for another reason.
-	committed := w.consumer.CommittedOffsets()
-	for topic, offsets := range marked {
-		if covers(committed[topic], offsets) {
-			continue
-		}
-		if err := w.consumer.CommitMarkedOffsets(onlyTopic(ctx, topic)); err != nil && !isUnknownTopic(err) {
+	for topic := range w.consumer.MarkedOffsets() {
+		if err := w.commitShortening(onlyTopic(ctx, topic)); err != nil && !isUnknownTopic(err) {
 			return err
 		}
 	}
 	return nil
 }
 
-func isUnknownTopic(err error) bool {
-	return errors.Is(err, kerr.UnknownTopicOrPartition) || errors.Is(err, kerr.UnknownTopicID)
-}
-
-// covers reports whether each marked offset of a topic is committed.
-func covers(committed, marked map[int32]kgo.EpochOffset) bool {
-	for id, mark := range marked {
-		if at, ok := committed[id]; !ok || at.Offset < mark.Offset {
-			return false
+// commitShortening commits the marks, with as much metadata as the broker takes.
+func (w *Worker) commitShortening(ctx context.Context) error {
+	for {
+		if err := w.consumer.CommitMarkedOffsets(ctx); !w.shortenMetadata(err) {
+			return err
 		}
 	}
-	return true
+}
+
+func isUnknownTopic(err error) bool {
+	return errors.Is(err, kerr.UnknownTopicOrPartition) || errors.Is(err, kerr.UnknownTopicID)
 }
 
 // onlyTopic returns a context that removes the other topics from a commit.

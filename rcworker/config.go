@@ -54,12 +54,20 @@ type Config struct {
 	// Concurrency is the most handlers that run at once. The default is 1, which handles each partition
 	// in offset order.
 	Concurrency int
-	// Order applies if Concurrency is above 1.
+	// Order applies if Concurrency is above 1, or with IsolateKeys.
 	Order Order
 	// Key returns the key for ByKey, in place of the record's own. It orders only the records of one
 	// partition, and is not for batches. It is called once for each record, from the goroutine that polls, so
 	// it must be quick. A panic fails the record like a [Permanent] error.
 	Key func(*kgo.Record) []byte
+	// IsolateKeys lets other keys pass one that fails, hangs or has a burst, until its partition has its part of
+	// MaxUnfinished or MaxUncommitted. It is for Handle in the order ByKey, at any Concurrency, and cannot be
+	// combined with Key or kgo.AdjustFetchOffsetsFn. No hook may change a record's key.
+	//
+	// The committed offset stays at the first unfinished record, and the commit's metadata says which later
+	// ones are finished. A next owner with this option skips those, so a drain waits only for running calls.
+	// Any other consumer repeats them.
+	IsolateKeys bool
 
 	// Retries is how often a failed handler is called again, unless its error is [Permanent]. The default
 	// is 0; math.MaxInt outlasts any outage. The records that Order puts after the failed one wait meanwhile.
@@ -91,7 +99,7 @@ type Config struct {
 	// of those if that is less. A drain does not wait for a retry that is due after this time.
 	//
 	// So that a drain fits, other keys get ahead of a busy one by at most half of this time, judged by the
-	// handler's average.
+	// handler's average. IsolateKeys lifts that limit.
 	DrainTimeout time.Duration
 	// StuckAfter is how long a record may take, including retries, before the log and [Worker.Health]
 	// report it. The default is a minute.
@@ -162,6 +170,10 @@ func (c *Config) validate(drainLimit time.Duration) error {
 		return fmt.Errorf("unknown Order %d", c.Order)
 	case c.Key != nil && (c.HandleBatch != nil || c.Order != ByKey):
 		return errors.New("a Key function requires the order ByKey, and is not for HandleBatch")
+	case c.IsolateKeys && (c.Handle == nil || c.Order != ByKey):
+		return errors.New("IsolateKeys requires Handle, in the order ByKey")
+	case c.IsolateKeys && c.Key != nil:
+		return errors.New("IsolateKeys cannot be combined with Key: a changed function would hide unfinished records")
 	case c.DeadLetterTopic != "" && c.OnFailure != nil:
 		return errors.New("set either DeadLetterTopic or OnFailure")
 	case c.Retries < 0:
@@ -183,7 +195,7 @@ func (c *Config) setDefaults(drainLimit time.Duration) {
 		c.BatchSize = 1
 	}
 	c.Concurrency = cmp.Or(c.Concurrency, 1)
-	if c.Concurrency == 1 || c.Order == ByKey && c.HandleBatch != nil {
+	if c.Concurrency == 1 && !c.IsolateKeys || c.Order == ByKey && c.HandleBatch != nil {
 		c.Order = ByPartition
 	}
 	if c.Backoff == nil {
@@ -200,7 +212,7 @@ func (c *Config) trackerConfig() tracker.Config {
 	cfg := tracker.Config{
 		Order:       map[Order]tracker.Order{ByKey: tracker.ByKey, ByPartition: tracker.ByPartition, Unordered: tracker.Unordered}[c.Order],
 		Concurrency: c.Concurrency, BatchSize: c.BatchSize, BatchWait: c.BatchWait, Mix: c.MixPartitions, MaxKeyQueue: c.DrainTimeout / 2,
-		Splits: c.BatchSize > 1 && c.DeadLetterTopic != "", Outputs: c.Transform != nil,
+		Splits: c.BatchSize > 1 && c.DeadLetterTopic != "", Outputs: c.Transform != nil, Isolate: c.IsolateKeys, MaxMetadata: maxMetadataBytes,
 		MaxUnfinished: tracker.Amount(c.MaxUnfinished), MaxUncommitted: tracker.Amount(c.MaxUncommitted),
 	}
 	handlers := int64(c.Concurrency)
@@ -233,8 +245,9 @@ func drainLimitOf(opts *rcconsumer.Options) time.Duration {
 }
 
 // checkOptions rejects the consumer's options that would break the worker's guarantees.
-func checkOptions(opts *rcconsumer.Options, transforms bool) error {
+func checkOptions(opts *rcconsumer.Options, cfg *Config) error {
 	var conflicts []string
+	transforms := cfg.Transform != nil
 	reject := func(set bool, why string) {
 		if set {
 			conflicts = append(conflicts, why)
@@ -250,6 +263,8 @@ func checkOptions(opts *rcconsumer.Options, transforms bool) error {
 	reject(optValue[bool](opts, "GreedyAutoCommit"), "kgo.GreedyAutoCommit: it would commit unfinished records")
 	reject(optValue[bool](opts, "BlockRebalanceOnPoll"), "kgo.BlockRebalanceOnPoll: the worker finishes revoked partitions while the others go on")
 	reject(optValue[bool](opts, "ReuseRecords"), "rcconsumer.ReuseRecords: handlers keep records beyond the next poll")
+	adjusts := optValue[func(context.Context, map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error)](opts, "AdjustFetchOffsetsFn") != nil
+	reject(cfg.IsolateKeys && adjusts, "AdjustFetchOffsetsFn: IsolateKeys would skip records that it asks for")
 	if len(conflicts) > 0 {
 		return errors.New("conflicting options: " + strings.Join(conflicts, "; "))
 	}

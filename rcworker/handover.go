@@ -81,7 +81,7 @@ func (w *Worker) onRevoked(ctx context.Context, revoked map[string][]int32) {
 	err := w.drainLocked(partitions, requestTimeout)
 	w.mu.Unlock()
 	if w.transactor == nil {
-		err = errors.Join(err, w.commitMarks(ctx))
+		err = errors.Join(err, w.commitMarks(ctx), w.describer.forget(revoked))
 	}
 	if err != nil {
 		w.handoverFailed(err)
@@ -97,7 +97,8 @@ func (w *Worker) handoverFailed(err error) {
 }
 
 // onLost gives up all partitions, as the consumer does. The list may omit some.
-func (w *Worker) onLost(context.Context, map[string][]int32) {
+func (w *Worker) onLost(_ context.Context, lost map[string][]int32) {
+	_ = w.describer.forget(lost) // the loss is the reason for repeats
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.awaitPollLocked()

@@ -149,6 +149,7 @@ func (w *Worker) report(ctx context.Context) {
 	defer tick.Stop()
 	defer stuck.Stop()
 	loggedAt := make(map[rcconsumer.Cause]time.Time)
+	var limits limitLog
 	for {
 		select {
 		case <-ctx.Done():
@@ -157,6 +158,9 @@ func (w *Worker) report(ctx context.Context) {
 			w.logStuck()
 		case now := <-tick.C:
 			w.log.flush()
+			if w.cfg.IsolateKeys {
+				limits = w.logLimits(limits, now)
+			}
 			for _, r := range w.clientHealth().Details {
 				last := loggedAt[r.Cause]
 				if w.deservesWarning(r) && (last.Before(r.Since) || now.Sub(last) >= problemRepeat) {

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcworker/internal/progress"
 	"example.com/readcommitted/rcworker/internal/tracker"
 )
 
@@ -54,16 +55,21 @@ func (w *Worker) poll(ctx context.Context) {
 // polledPartition is a part of a poll's result.
 type polledPartition struct {
 	kgo.FetchTopicPartition
-	keys []tracker.OrderKey // nil without Config.Key
+	topicID progress.TopicID
+	keys    []tracker.OrderKey // nil without Config.Key
 }
 
 // pollUnlocked releases the lock while it polls and calls Config.Key.
 func (w *Worker) pollUnlocked(ctx context.Context, n int) (polled []polledPartition) {
 	w.mu.Unlock()
 	defer w.mu.Lock()
-	w.consumer.PollRecords(ctx, n).EachPartition(func(fp kgo.FetchTopicPartition) {
-		polled = append(polled, polledPartition{fp, w.orderKeys(fp.Records)})
-	})
+	for _, fetch := range w.consumer.PollRecords(ctx, n) {
+		for _, t := range fetch.Topics {
+			for _, fp := range t.Partitions {
+				polled = append(polled, polledPartition{kgo.FetchTopicPartition{Topic: t.Topic, FetchPartition: fp}, t.TopicID, w.orderKeys(fp.Records)})
+			}
+		}
+	}
 	return polled
 }
 
@@ -138,7 +144,11 @@ func (w *Worker) addLocked(fp *polledPartition) {
 		if w.transactor != nil {
 			w.transactor.outbox.Add(p, fp.Records)
 		}
+		p.Log().From(progress.Source{TopicID: fp.topicID, LogStartOffset: fp.LogStartOffset})
 		w.tracker.Add(p, fp.Records, fp.keys, w.now())
+		if w.cfg.IsolateKeys { // it may have skipped records
+			w.progressLocked(p)
+		}
 		if w.tracker.Pause(p) {
 			w.consumer.PauseFetchPartitions(listOf(p))
 		}

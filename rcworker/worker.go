@@ -30,9 +30,12 @@ type Worker struct {
 	cancelGrace time.Duration
 	ran         atomic.Bool
 
-	// Both have capacity 1.
-	progressed chan struct{} // an attempt has ended
-	commitDue  chan struct{}
+	describer describer
+
+	// These have capacity 1.
+	progressed  chan struct{} // an attempt has ended
+	commitDue   chan struct{}
+	commitAgain chan struct{} // an auto-commit may succeed with less metadata
 
 	// mu guards the rest. It is held while the consumer marks, pauses or resumes, so that those calls
 	// have the order of the tracker's decisions. It is not held during a handler or a request.
@@ -80,14 +83,15 @@ func New(cfg Config, opts ...kgo.Opt) (*Worker, error) {
 		return nil, err
 	}
 	drainLimit := drainLimitOf(values)
-	if err := errors.Join(cfg.validate(drainLimit), checkOptions(values, cfg.Transform != nil), checkDeadLetterOptions(cfg.DeadLetterTopic, values)); err != nil {
+	if err := errors.Join(cfg.validate(drainLimit), checkOptions(values, &cfg), checkDeadLetterOptions(cfg.DeadLetterTopic, values)); err != nil {
 		return nil, fmt.Errorf("rcworker: %w", err)
 	}
 	cfg.setDefaults(drainLimit)
 	w := &Worker{
 		cfg: cfg, log: newLogger(values), created: time.Now(), cancelGrace: min(time.Second, (drainLimit-cfg.DrainTimeout)/2),
-		stop: func() {}, progressed: make(chan struct{}, 1), commitDue: make(chan struct{}, 1),
-		tracker: tracker.New(cfg.trackerConfig()), contexts: make(map[*tracker.Partition]partitionContext),
+		stop: func() {}, progressed: make(chan struct{}, 1), commitDue: make(chan struct{}, 1), commitAgain: make(chan struct{}, 1),
+		describer: describer{limit: maxMetadataBytes, cut: make(map[tracker.Key]bool)},
+		tracker:   tracker.New(cfg.trackerConfig()), contexts: make(map[*tracker.Partition]partitionContext),
 	}
 	w.changed.L = &w.mu
 	w.poller.wanted.L = &w.mu
@@ -98,7 +102,7 @@ func New(cfg Config, opts ...kgo.Opt) (*Worker, error) {
 	if cfg.Transform != nil && len(optValue[[]kgo.Pool](values, "WithPools")) > 0 {
 		defaults = append(defaults, kgo.WithHooks(detach.PoolsHook{}))
 	}
-	own := slices.Concat(w.groupOptions(values), w.log.consumerOptions(), deadLetterOptions(cfg.DeadLetterTopic, values))
+	own := slices.Concat(w.groupOptions(values), w.isolationOptions(values), w.log.consumerOptions(), deadLetterOptions(cfg.DeadLetterTopic, values))
 	w.mu.Lock()
 	if cfg.Transform == nil {
 		w.consumer, err = rcconsumer.New(slices.Concat(defaults, opts, own, []kgo.Opt{kgo.AutoCommitMarks()})...)

@@ -9,6 +9,7 @@ import (
 
 	"example.com/readcommitted/rcconsumer/internal/committrack"
 	"example.com/readcommitted/rcconsumer/internal/cursor"
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
@@ -33,6 +34,15 @@ type Commit struct {
 	// Optional is set if the offset only passes markers, aborted data and deleted records,
 	// so that kgo would not commit it.
 	Optional bool
+
+	// Annotate sets the metadata. It is nil unless the offset is derived from a mark that had one.
+	Annotate kgoopt.PreCommitFn
+	revision uint64 // annotation.revision when the offset was selected
+}
+
+// Covers reports whether the group's commit c, from SelectCommitted, makes po unnecessary.
+func (c Commit) Covers(po Commit) bool {
+	return c.Partition != nil && c.At.Offset == po.At.Offset && (po.Annotate == nil || c.revision >= po.revision)
 }
 
 // Selection says which offset SelectCommit returns.
@@ -79,7 +89,11 @@ func (p *State) SelectCommit(selection Selection) (Commit, bool) {
 	}
 	po := p.commitOfLocked(at)
 	po.Derived = true
-	po.Optional = p.group.tracker.AcknowledgesNothing(at, p.positionOffsetLocked())
+	po.Optional = !p.group.annotation.pending() && p.group.tracker.AcknowledgesNothing(at, p.positionOffsetLocked())
+	po.Annotate = p.group.annotation.fn
+	if selection == SelectCommitted {
+		po.revision = p.group.annotation.committed
+	}
 	return po, true
 }
 
@@ -182,7 +196,7 @@ func (p *State) commitForOwnRecordLocked(r *kgo.Record) (po Commit, ok bool) {
 }
 
 func (p *State) commitOfLocked(at kgo.EpochOffset) Commit {
-	return Commit{Partition: p, At: at, moves: p.group.tracker.Moves(), TopicID: p.commitTopicIDLocked()}
+	return Commit{Partition: p, At: at, moves: p.group.tracker.Moves(), TopicID: p.commitTopicIDLocked(), revision: p.group.annotation.revision}
 }
 
 // commitPositionLocked returns the offset that acknowledges all returned records.
@@ -209,7 +223,7 @@ func (p *State) markedOffsetLocked() (at kgo.EpochOffset, ok bool) {
 		return committrack.NoOffset, false
 	}
 	at = p.extendCommitLocked(mark)
-	return at, p.needsCommitLocked(at)
+	return at, p.needsCommitLocked(at) || p.group.annotation.pending() && !p.group.tracker.WouldRewind(at)
 }
 
 // extendCommitLocked advances at past markers, aborted data and compacted
@@ -239,11 +253,15 @@ func (p *State) commitTopicIDLocked() topicid.ID {
 // MarkRecord marks the offset after r, unless it is ahead of the position. It returns
 // false if r belongs to a deleted topic.
 func (p *State) MarkRecord(r *kgo.Record) bool {
+	annotate := kgoopt.PreCommitFnOf(r.Context)
 	p.lock()
 	defer p.unlock()
 	at, ok := p.commitOffsetLocked(r)
 	if ok {
 		p.group.tracker.SetMark(at, p.pos.Next)
+	}
+	if ok && sameCopy(r.Topic, p.group.recordTopic) && at.Offset <= p.pos.Next {
+		p.group.annotation.set(annotate)
 	}
 	return ok
 }
@@ -296,6 +314,8 @@ func (p *State) CheckCommit(po Commit, auto bool) CommitAction {
 		return RejectCommit // the group's offset is unknown, so the commit could rewind it
 	case moved && auto, !moved && !po.Exact && p.group.tracker.WouldRewind(po.At):
 		return SkipCommit
+	case po.Annotate != nil && po.revision < p.group.annotation.committed:
+		return SkipCommit
 	default:
 		return SendCommit
 	}
@@ -306,7 +326,7 @@ func (p *State) CheckCommit(po Commit, auto bool) CommitAction {
 func (p *State) RecordCommit(po Commit, at kgo.EpochOffset, metadata *string) {
 	p.lock()
 	defer p.unlock()
-	p.group.committed(at, metadata, po.moves)
+	p.group.committed(at, metadata, &po)
 	p.pos.Committed = at.Offset
 	if p.closed {
 		p.recordOriginLocked()

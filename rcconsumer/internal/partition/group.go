@@ -26,8 +26,9 @@ const (
 // groupState is the state of a partition that matters only in a group. It is guarded by the
 // partition's lock.
 type groupState struct {
-	ownership ownership
-	tracker   committrack.Tracker
+	ownership  ownership
+	tracker    committrack.Tracker
+	annotation annotation
 	// metadata belongs to the group's committed offset.
 	metadata string
 	// ownCommit is the latest commit of this assignment; zero if none.
@@ -59,9 +60,10 @@ func (g *groupState) initialize(commit GroupCommit, resumes bool) {
 // deferSeek records a seek that precedes initialize.
 func (g *groupState) deferSeek(to kgo.EpochOffset) { g.pendingSeek = &to }
 
-// committed records a commit that was selected after the given number of moves.
-func (g *groupState) committed(at kgo.EpochOffset, metadata *string, moves int) {
-	g.tracker.RecordCommit(at, moves)
+// committed records a commit that was selected as po.
+func (g *groupState) committed(at kgo.EpochOffset, metadata *string, po *Commit) {
+	g.tracker.RecordCommit(at, po.moves)
+	g.annotation.committed = po.revision
 	g.ownCommit = NewGroupCommit(at, metadata)
 	g.metadata = g.ownCommit.metadata
 }
@@ -76,6 +78,7 @@ func (g *groupState) reached(next int64) int64 { return max(g.highestNext, next)
 func (g *groupState) reset(next int64, to kgo.EpochOffset) {
 	if to.Offset < next {
 		g.recordTopic = ""
+		g.annotation.set(nil)
 	}
 	g.tracker.Reset(next, to)
 	g.leave(next)

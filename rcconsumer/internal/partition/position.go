@@ -174,6 +174,7 @@ func (p *State) userSeekLocked(to kgo.EpochOffset) {
 		p.cursor.RequireValidation()
 	}
 	p.group.tracker.Move(to, true)
+	p.group.annotation.set(nil)
 }
 
 // continuesAtLocked reports whether a seek would only fetch the buffered records again.

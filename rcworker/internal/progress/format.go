@@ -1,0 +1,179 @@
+// Package progress describes the finished records beyond a partition's committed offset, so that the next
+// owner can skip them. It does no I/O, reads no clock and takes no lock.
+//
+// docs/architecture.md specifies the stored format. On any doubt, a description covers less.
+package progress
+
+import (
+	"cmp"
+	"encoding/base64"
+	"encoding/binary"
+	"hash/crc32"
+	"math"
+	"slices"
+	"strings"
+)
+
+// Key stands for a record's key. Keys that collide share an order, and so their unfinished records.
+type Key uint32
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// KeyOf is part of the format.
+func KeyOf(key []byte) Key { return Key(crc32.Checksum(key, castagnoli)) }
+
+// TopicID is zero if the brokers have no IDs.
+type TopicID = [16]byte
+
+// span is a range of offsets that an owner has read, and whose records have one leader epoch. Two logs
+// with a record at the same offset and epoch are equal up to it. So a span must end at a record that was
+// seen, and not where the next epoch begins.
+type span struct {
+	start, end int64 // start < end
+	epoch      int32
+}
+
+// Unfinished is the first unfinished offset of a key.
+type Unfinished struct {
+	Key    Key
+	Offset int64
+}
+
+// Description says that each record in its spans is finished, apart from those of its keys, each from its
+// offset on. It is immutable. The zero value covers nothing.
+type Description struct {
+	topicID TopicID
+	spans   []span       // ascending and disjoint
+	keys    []Unfinished // distinct, and below the end of the last span
+}
+
+const (
+	prefix        = "rcworker/1:"
+	checksumBytes = 4
+	keyBytes      = 4
+	// maxSpans leaves most of the room to the keys.
+	maxSpans = 32
+)
+
+var encoding = base64.RawStdEncoding.Strict()
+
+// Encode returns at most limit bytes of metadata for a commit of the offset base, or "" if it would cover
+// nothing. complete is false if it had to leave out finished records.
+func (d Description) Encode(base int64, limit int) (metadata string, complete bool) {
+	spans := clip(d.spans, base, math.MaxInt64)
+	if len(spans) == 0 {
+		return "", true
+	}
+	wanted := spans[len(spans)-1].end
+	spans = spans[:min(len(spans), maxSpans)]
+	room := encoding.DecodedLen(max(0, limit-len(prefix))) - len(d.appendHead(nil, base, spans)) - checksumBytes
+	end := spans[len(spans)-1].end
+	var keys []byte
+	previous := base
+	for _, k := range slices.SortedFunc(slices.Values(d.keys), compareUnfinished) {
+		offset := max(k.Offset, base)
+		longer := binary.AppendUvarint(binary.BigEndian.AppendUint32(keys, uint32(k.Key)), uint64(offset-previous))
+		if offset >= end || len(longer) > room {
+			end = min(end, offset)
+			break
+		}
+		keys = longer
+		previous = offset
+	}
+	spans = clip(spans, base, end) // the head does not grow
+	if len(spans) == 0 || room < 0 {
+		return "", false
+	}
+	payload := append(d.appendHead(nil, base, spans), keys...)
+	payload = binary.BigEndian.AppendUint32(payload, crc32.Checksum(payload, castagnoli))
+	return prefix + encoding.EncodeToString(payload), end == wanted
+}
+
+func compareUnfinished(a, b Unfinished) int {
+	return cmp.Or(cmp.Compare(a.Offset, b.Offset), cmp.Compare(a.Key, b.Key))
+}
+
+// clip returns the parts of the spans from start to before end, in a new slice.
+func clip(spans []span, start, end int64) (clipped []span) {
+	for _, s := range spans {
+		s.start = max(s.start, start)
+		s.end = min(s.end, end)
+		if s.start < s.end {
+			clipped = append(clipped, s)
+		}
+	}
+	return clipped
+}
+
+func (d Description) appendHead(b []byte, base int64, spans []span) []byte {
+	b = append(b, d.topicID[:]...)
+	b = binary.AppendUvarint(b, uint64(base))
+	b = binary.AppendUvarint(b, uint64(len(spans)))
+	previous := base
+	for _, s := range spans {
+		b = binary.AppendUvarint(b, uint64(s.start-previous))
+		b = binary.AppendUvarint(b, uint64(s.end-s.start))
+		b = binary.AppendUvarint(b, uint64(s.epoch))
+		previous = s.end
+	}
+	return b
+}
+
+// Decode returns the zero value unless the metadata is intact, and was written for the committed offset.
+func Decode(metadata string, committed int64) Description {
+	text, known := strings.CutPrefix(metadata, prefix)
+	payload, err := encoding.DecodeString(text)
+	size := len(payload) - checksumBytes
+	if !known || err != nil || size < len(TopicID{}) || crc32.Checksum(payload[:size], castagnoli) != binary.BigEndian.Uint32(payload[size:]) {
+		return Description{}
+	}
+	d := Description{topicID: TopicID(payload)}
+	in := reader{unread: payload[len(d.topicID):size]}
+	base := in.after(0)
+	for n, previous := in.after(0), base; n > 0 && !in.failed; n-- {
+		s := span{start: in.after(previous)}
+		s.end = in.after(s.start)
+		epoch := in.after(0)
+		s.epoch = int32(epoch)
+		in.failed = in.failed || s.end == s.start || epoch > math.MaxInt32
+		d.spans = append(d.spans, s)
+		previous = s.end
+	}
+	for previous := base; len(in.unread) > 0 && !in.failed; {
+		k := Unfinished{Key: in.key()}
+		k.Offset = in.after(previous)
+		d.keys = append(d.keys, k)
+		previous = k.Offset
+	}
+	if in.failed || base != committed || d.topicID == (TopicID{}) {
+		return Description{}
+	}
+	return d
+}
+
+// reader returns arbitrary values once it has failed.
+type reader struct {
+	unread []byte
+	failed bool
+}
+
+// after returns the sum of previous, which is not negative, and the next number.
+func (r *reader) after(previous int64) int64 {
+	n, size := binary.Uvarint(r.unread)
+	if size <= 0 || n > uint64(math.MaxInt64-previous) {
+		r.failed = true
+		return 0
+	}
+	r.unread = r.unread[size:]
+	return previous + int64(n)
+}
+
+func (r *reader) key() Key {
+	if len(r.unread) < keyBytes {
+		r.failed = true
+		return 0
+	}
+	k := binary.BigEndian.Uint32(r.unread)
+	r.unread = r.unread[keyBytes:]
+	return Key(k)
+}
