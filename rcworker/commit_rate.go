@@ -44,8 +44,11 @@ func (r *commitRate) add(bytes int64, throttle time.Duration, now time.Time) {
 	}
 }
 
+// limited reports whether a quota has lately throttled the commits.
+func (r *commitRate) limited() bool { return r.peak == 0 && !r.throttledAt.IsZero() }
+
 func (r *commitRate) bound(now time.Time) int64 {
-	if r.peak > 0 || r.throttledAt.IsZero() {
+	if !r.limited() {
 		return max(initialTransactionBytes, int64(r.peak))
 	}
 	rate := r.recent * fade(now.Sub(r.at), rateMemory) / rateMemory.Seconds()

@@ -28,8 +28,8 @@ const (
 	initialTransactionBytes = 256 << 10
 	maxTransactionBytes     = 16 << 20
 	minSlowTransactionBytes = 64 << 10
-	// The outputs behind a slow record may have this size, although transactions have had less.
-	minHeldBytes = 2 << 20
+	// Without a quota, the outputs behind slow records may have this size, although transactions have had less.
+	minHeldBytes = 8 << 20
 	// A transaction is slow if it takes this fraction of kgo.TransactionTimeout.
 	slowTransactionDivisor = 8
 	// Of the requestTimeout that follows a stop's drain, a transaction may begin in the first
@@ -127,7 +127,7 @@ func (t *transactor) keepLocked(j *tracker.Job, outputs outbox.Outputs) {
 	wasEmpty := t.outbox.Empty()
 	t.outbox.Finish(j, outputs)
 	t.holdLocked()
-	t.w.tracker.Hold(j.Partition, t.outbox.HeldBytes(j.Partition) >= max(t.backlogBytes, minHeldBytes))
+	t.w.tracker.Hold(j.Partition, t.outbox.HeldBytes(j.Partition) >= t.heldLimitLocked())
 	if wasEmpty && !t.outbox.Empty() {
 		signal(t.ready)
 	}
@@ -144,6 +144,14 @@ func (t *transactor) urgentLocked() bool {
 
 // fullLocked reports whether enough outputs wait for the next transaction.
 func (t *transactor) fullLocked() bool { return t.outbox.ReadyBytes()-t.writingBytes >= t.backlogBytes }
+
+// heldLimitLocked returns the size of a partition's outputs that may wait for a slow record.
+func (t *transactor) heldLimitLocked() int64 {
+	if t.rate.limited() {
+		return t.backlogBytes
+	}
+	return max(t.backlogBytes, minHeldBytes/int64(max(1, t.outbox.Partitions())))
+}
 
 // holdLocked follows any change of fullLocked.
 func (t *transactor) holdLocked() { t.w.tracker.HoldAll(t.fullLocked()) }

@@ -117,6 +117,16 @@ func TestTimingOut(t *testing.T) {
 	require.True(t, b.Succeeded(false, 0), "a probe has succeeded")
 }
 
+func TestOccasionalTimeoutsAreNotTimingOut(t *testing.T) {
+	var b Brake
+	for range 10 {
+		b.fail(1, timeout)
+		b.Succeeded(false, 0)
+		b.Succeeded(false, 0)
+	}
+	require.False(t, b.TimingOut())
+}
+
 func TestOutage(t *testing.T) {
 	var b Brake
 	for i := range time.Duration(8) {

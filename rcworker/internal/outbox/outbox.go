@@ -80,6 +80,9 @@ func (o *Outbox) Finish(j *tracker.Job, outputs Outputs) {
 	}
 }
 
+// Partitions returns the number of partitions that have had inputs.
+func (o *Outbox) Partitions() int { return len(o.queues) }
+
 // HeldBytes returns the size of a partition's outputs that wait for an earlier input.
 func (o *Outbox) HeldBytes(p *tracker.Partition) int64 {
 	if q := o.queues[p]; q != nil {

@@ -311,7 +311,7 @@ func TestProbeNeedNotTryEachBadKeyFirst(t *testing.T) {
 	d, p := newIsolatingDriver(t, Config{Concurrency: 1})
 	d.add(p, 200)
 	d.fail(d.start(8))
-	for probes := 0; d.start(1)[0].Offset < 100; probes++ {
+	for probes := 0; d.fail(d.start(1))[0].Offset < 100; probes++ {
 		require.Less(t, probes, 10)
 		d.pass(time.Second)
 	}

@@ -9,7 +9,8 @@ import (
 // This file gives the brakes their evidence.
 
 const (
-	probeInterval = time.Second
+	// The longer interval applies while a probe is running, because probes that hang would take all handlers.
+	probeInterval, runningProbeInterval = time.Second, 30 * time.Second
 	// topicOutage is the count in Tracker.brakesSinceSuccess from which a topic's other partitions begin
 	// with the brake on. Each would otherwise get all idle handlers before its first failure.
 	topicOutage = 2
@@ -22,7 +23,7 @@ func (t *Tracker) recordResult(j *Job, result Result, now time.Duration) {
 	case Succeeded:
 		delete(t.brakesSinceSuccess, p.key.Topic)
 		if recovered := p.brake.Succeeded(j.Attempts > 1, now); recovered {
-			t.turns.pace.Reset()
+			t.turns.recover(p)
 		}
 	case Failed:
 		f := brake.Failure{First: j.OwnAttempts() == 1 && !j.badKey, Took: now - j.attemptAt, Running: p.running}
@@ -53,9 +54,13 @@ func (t *Tracker) tickBrakes(now time.Duration) {
 			braked++
 		}
 	}
-	t.turns.now = now
+	t.turns.tick(now, t.running == 0 && len(t.gathered.jobs) == 0)
 	for _, p := range t.parts {
-		p.brake.Tick(now, probeInterval*time.Duration(max(1, braked/t.cfg.Concurrency)))
+		interval := probeInterval * time.Duration(max(1, braked/t.cfg.Concurrency))
+		if p.probing > 0 {
+			interval = max(interval, runningProbeInterval)
+		}
+		p.brake.Tick(now, interval)
 		t.wake(p)
 	}
 }

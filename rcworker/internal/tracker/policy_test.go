@@ -32,8 +32,17 @@ func withOutage(t *testing.T) (d *driver, p *Partition, failed []*Job) {
 func TestBrakeLeavesTheShareOfTheHandlersAndAProbeEachSecond(t *testing.T) {
 	d, _, failed := withOutage(t)
 	d.Retry(failed)
-	d.requireStarts(0, 1, 2, 3, 8)
+	d.fail(d.requireStarts(0, 1, 2, 3, 8))
 	d.pass(time.Second - TickInterval)
+	d.requireStarts()
+	d.pass(TickInterval)
+	d.requireStarts(9)
+}
+
+func TestProbeThatHangsDelaysTheNext(t *testing.T) {
+	d, _, _ := withOutage(t)
+	d.requireStarts(8)
+	d.pass(runningProbeInterval - TickInterval)
 	d.requireStarts()
 	d.pass(TickInterval)
 	d.requireStarts(9)
@@ -170,7 +179,34 @@ func TestPartitionsThatTimeOutTakeTurnsInHalfOfTheHandlersTime(t *testing.T) {
 		turns = append(turns, partitionsOf(jobs)...)
 		d.Retry(d.timeOut(jobs))
 	}
-	require.Equal(t, []int32{0, 1, 2, 0, 1, 2}, turns)
+	require.Equal(t, []int32{2, 1, 0, 2, 1, 0}, turns)
+}
+
+func TestPartitionThatBeginsToTimeOutGetsTheNextTurn(t *testing.T) {
+	d := withTimeouts(t)
+	p := d.topic("b", 4)[3]
+	d.add(p, 2)
+	for range 2 { // the second time after a recovery
+		jobs := slices.DeleteFunc(d.startAll(), func(j *Job) bool { return j.Partition != p })
+		d.Retry(d.timeOut(jobs))
+		first := d.start(1)
+		require.Equal(t, []int32{3}, partitionsOf(first))
+		d.finish(first, Succeeded)
+		for range 4 { // they release the brake
+			d.add(p, 1)
+			d.finish(slices.DeleteFunc(d.startAll(), func(j *Job) bool { return j.Partition != p }), Succeeded)
+		}
+		d.add(p, 2)
+	}
+}
+
+func TestIdleWorkerDoesNotWaitForThePace(t *testing.T) {
+	d := withTimeouts(t)
+	d.Retry(d.fail(d.startAll()))
+	d.pass(TickInterval)
+	d.requireStarts()
+	d.pass(TickInterval)
+	require.Len(t, d.startAll(), 1)
 }
 
 func TestRecoveryOfOnePartitionGivesTheNextItsTurn(t *testing.T) {
@@ -218,7 +254,8 @@ func TestHealthyDrainStartsTheJobsBeforeARunningOne(t *testing.T) {
 	d.addKeys(p, "a", "a", "b", "c")
 	jobs := d.start(2)
 	d.Stop(p, never)
-	d.finish(jobs[:1], Succeeded)
+	d.Retry(d.fail(jobs[:1])) // one quick failure is no outage
+	d.finish(d.requireStarts(0), Succeeded)
 	d.requireStarts(1)
 }
 
@@ -226,7 +263,7 @@ func TestJobsBeforeOneThatHasFailedForGoodGoOn(t *testing.T) {
 	d := newDriver(t, Config{Concurrency: 2})
 	d.add(d.topic("a", 1)[0], 2)
 	jobs := d.startAll()
-	d.Retry(d.fail(jobs[:1]))
+	d.Retry(d.timeOut(jobs[:1]))
 	d.Fail(jobs[1])
 	d.requireStarts(0)
 }
@@ -256,29 +293,37 @@ func TestCautiousDrainRetriesAJobOnceALaterOneIsGivenUp(t *testing.T) {
 	d.add(p, 3)
 	jobs := d.startAll()
 	d.Stop(p, never)
-	d.Retry(d.fail(jobs[:1]))
+	d.Retry(d.timeOut(jobs[:1]))
 	d.finish(jobs[1:2], Failed)
 	d.requireStarts(0)
 }
 
 func TestHoldStartsOnlyJobsThatPrecedeAStartedOne(t *testing.T) {
-	for _, all := range []bool{true, false} {
-		d := newDriver(t, Config{Concurrency: 3})
-		ps := d.topic("a", 2)
-		hold := func(hold bool) {
-			d.HoldAll(hold && all)
-			d.Hold(ps[0], hold && !all)
-		}
-		d.addKeys(ps[0], "a", "a", "b", "c")
-		jobs := d.start(2)
-		hold(true)
-		d.finish(jobs, Succeeded)
-		d.requireStarts(1)
-		d.add(ps[1], 1)
-		require.Equal(t, all, len(d.startAll()) == 0)
-		hold(false)
-		require.Contains(t, offsetsOf(d.startAll()), int64(3))
-	}
+	d := newDriver(t, Config{Concurrency: 3})
+	ps := d.topic("a", 2)
+	d.addKeys(ps[0], "a", "a", "b", "c")
+	jobs := d.start(2)
+	d.Hold(ps[0], true)
+	d.finish(jobs, Succeeded)
+	d.add(ps[1], 1)
+	d.requireStarts(0, 1)
+	d.Hold(ps[0], false)
+	d.requireStarts(3)
+}
+
+func TestHoldAllStartsOnlyTheJobsOfADrain(t *testing.T) {
+	d := newDriver(t, Config{Concurrency: 3})
+	ps := d.topic("a", 2)
+	d.addKeys(ps[0], "a", "a", "b", "c")
+	d.add(ps[1], 1)
+	jobs := d.start(2)
+	d.HoldAll(true)
+	d.finish(jobs, Succeeded)
+	d.requireStarts()
+	d.Stop(ps[0], never)
+	d.requireStarts(1)
+	d.HoldAll(false)
+	d.requireStarts(0)
 }
 
 func TestFullQueueOfAKeyHoldsUpLaterRecords(t *testing.T) {
