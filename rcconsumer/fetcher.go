@@ -166,7 +166,7 @@ func (f *fetcher) run(ctx context.Context) {
 func (f *fetcher) step(ctx context.Context) fetchsched.Wait {
 	snap := f.snapshot(time.Now())
 	f.schedule.Observe(snap)
-	if snap.Buffer.AnyPaused && snap.LiveRoomUsed() {
+	if snap.Buffer.AnyPaused && snap.LiveRoomUsed() && !f.c.onlyPausedBuffered() {
 		f.evictLive(snap.Now)
 	}
 
@@ -300,6 +300,9 @@ func (f *fetcher) send(
 		result.Oversized = size
 	}
 	if !lease.Fill(size) {
+		if !f.c.pauses.Empty() { // as after an eviction, paused partitions must fetch less
+			f.c.shareBuffer(result.EndedAt)
+		}
 		memory.Release()
 		f.session.Discard(resp)
 		result.Outcome = fetchsched.Discarded

@@ -111,7 +111,7 @@ const (
 // AdmitLive returns a LiveCheck for a fetcher that waits for the budget, if one is due. Backlogs on several
 // brokers can fill the budget, and a slow application frees none of it for long.
 func (s *Schedule) AdmitLive() (a Admission, due bool) {
-	due = s.snap.Polls != s.plannedPolls && s.snap.Now.Sub(s.plannedAt) >= minLiveOnlyInterval && s.snap.Buffer.LiveBytes < s.snap.liveShare() && s.oversized == 0
+	due = s.snap.Polls != s.plannedPolls && s.snap.Now.Sub(s.sentAt) >= minLiveOnlyInterval && s.snap.Buffer.LiveBytes < s.snap.liveShare() && s.oversized == 0
 	return Admission{Scope: LiveCheck, Bytes: s.snap.liveShare()}, due
 }
 

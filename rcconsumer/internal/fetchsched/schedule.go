@@ -61,9 +61,8 @@ type Schedule struct {
 	// displaced is set from a response that left out the records of a live partition until the
 	// next plan. Only AllPartitions sets it, so that a backlog cannot starve.
 	displaced bool
-	// plannedPolls and plannedAt are Snapshot.Polls and Now at the latest plan.
+	// plannedPolls is Snapshot.Polls at the latest plan.
 	plannedPolls uint64
-	plannedAt    time.Time
 
 	// These describe the latest requests:
 	sentAt     time.Time
@@ -139,7 +138,6 @@ func (s *Schedule) Planned(plan Plan) {
 	}
 	s.plan = plan
 	s.plannedPolls = s.snap.Polls
-	s.plannedAt = s.snap.Now
 	s.displaced = false
 }
 

@@ -1,6 +1,7 @@
 package kgocompare
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -170,10 +171,10 @@ func TestLargeBacklogsWithPauses(t *testing.T) {
 
 // pauseOutcome is what a pauseProgram has observed.
 type pauseOutcome struct {
-	pollsAt         []time.Duration // the start of each
-	liveServedBy    []int           // an index of pollsAt for each live record so far
-	unpausedTook    time.Duration
-	fetched, passed int64
+	pollsAt                    []time.Duration // the start of each
+	liveServedBy               []int           // an index of pollsAt for each live record so far
+	unpausedFrom, unpausedTook time.Duration   // from its first record on
+	fetched, passed            int64
 }
 
 func (p pauseProgram) check(t *testing.T) {
@@ -187,8 +188,15 @@ func (p pauseProgram) check(t *testing.T) {
 	if p.UnpausedBytes > 0 {
 		alone := p
 		alone.BacklogBytes = 0
-		// The broker may hold a request that the backlog's first records do not end.
-		require.LessOrEqual(t, o.unpausedTook, 2*alone.run(t).unpausedTook+200*time.Millisecond+10*p.RoundTrip, "the unpaused backlog")
+		control := alone.run(t)
+		require.LessOrEqual(t, o.unpausedFrom, control.unpausedFrom+time.Second, "the first record of the unpaused backlog")
+		// After an eviction, its limit takes some requests to grow.
+		const requests = 30
+		request := p.RoundTrip + 3*time.Millisecond
+		if p.ConcurrentFetches >= 0 { // the other brokers have their turns between them
+			request += time.Duration(p.Brokers-1) * p.MaxWait
+		}
+		require.LessOrEqual(t, o.unpausedTook, 2*control.unpausedTook+requests*request, "the unpaused backlog")
 	}
 }
 
@@ -267,6 +275,9 @@ func (p pauseProgram) run(t *testing.T) (o pauseOutcome) {
 			time.AfterFunc(time.Second, func() { c.PauseFetchPartitions(last) })
 			time.AfterFunc(writesFrom, func() { c.ResumeFetchPartitions(last) })
 		}
+		if p.Policy == pauseForGood { // a small buffer may not have reached them all
+			time.AfterFunc(writesFrom/2, func() { c.PauseFetchPartitions(idsFrom(0, p.live())) })
+		}
 		next := make(map[int32]int64)
 		for ctx.Err() == nil && (env.Elapsed() < pauseWindow || unpausedLeft > 0) {
 			o.pollsAt = append(o.pollsAt, env.Elapsed())
@@ -283,7 +294,8 @@ func (p pauseProgram) run(t *testing.T) (o pauseOutcome) {
 					o.liveServedBy = append(o.liveServedBy, len(o.pollsAt)-1)
 				case r.Partition > p.live():
 					unpausedLeft--
-					o.unpausedTook = env.Elapsed() - writesFrom
+					o.unpausedFrom = cmp.Or(o.unpausedFrom, env.Elapsed())
+					o.unpausedTook = env.Elapsed() - o.unpausedFrom
 				}
 			}
 			p.handle(c, fetches, &handlers)
