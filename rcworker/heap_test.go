@@ -2,10 +2,13 @@ package rcworker_test
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"math"
 	"runtime"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -45,10 +48,13 @@ func TestRealHeapBehindAStuckKey(t *testing.T) {
 			c.Produce(t, topic, p, batch)
 		}
 	}
-	for name, handle := range map[string]func(context.Context, *kgo.Record) error{"fails": failAt("stuck0"), "hangs": slowAt("stuck0", time.Hour)} {
+	for name, handle := range map[string]func(context.Context, *kgo.Record) error{
+		"fails": failAt("stuck0"), "hangs": slowAt("stuck0", time.Hour), "isolated": failAt("stuck0"),
+	} {
 		before := liveHeap()
 		m := f.start(rcworker.Config{
-			Handle: handle, Concurrency: 64, Retries: math.MaxInt, DrainTimeout: 2 * time.Second, MaxUnfinished: rcworker.Limit{Bytes: maxUnfinished},
+			IsolateKeys: name == "isolated",
+			Handle:      handle, Concurrency: 64, Retries: math.MaxInt, DrainTimeout: 2 * time.Second, MaxUnfinished: rcworker.Limit{Bytes: maxUnfinished},
 		}, kgo.ConsumeTopics(topic), kgo.ConsumerGroup(topic+name), rcconsumer.BufferBytes(bufferBytes))
 		var most int64
 		kafkatest.WaitWithTimeout(t, 5*time.Minute, "the other keys", func(context.Context) (string, bool) {
@@ -58,6 +64,20 @@ func TestRealHeapBehindAStuckKey(t *testing.T) {
 		})
 		t.Logf("a key %s: at most %d MiB, and %d MiB at the end", name, most>>20, (liveHeap()-before)>>20)
 		require.Less(t, most, int64(bufferBytes+maxUnfinished+2*responseBytes))
-		require.ErrorIs(t, m.stop(), rcworker.ErrDrainTimeout)
+		require.Equal(t, name != "isolated", errors.Is(m.stop(), rcworker.ErrDrainTimeout))
 	}
+
+	// Small records without keys all wait in one queue of each partition.
+	keyless := c.Topic(t, kafkatest.TopicConfig{Partitions: 2})
+	for i := range int32(100) {
+		c.Produce(t, keyless, i%2, kafkatest.Values(slices.Repeat([]string{strings.Repeat("v", 100)}, 5000)...))
+	}
+	before := liveHeap()
+	m := f.start(rcworker.Config{Handle: failAt(""), Concurrency: 64, Retries: math.MaxInt, IsolateKeys: true},
+		kgo.ConsumeTopics(keyless), kgo.ConsumerGroup(keyless), rcconsumer.BufferBytes(bufferBytes))
+	f.await("the limit", func() bool { return strings.Contains(m.log.String(), "limit=MaxUnfinished") })
+	held := liveHeap() - before
+	t.Logf("no keys: %d MiB for %+v", held>>20, m.Stats().Unfinished)
+	require.Less(t, held, int64(bufferBytes+maxUnfinished))
+	require.NoError(t, m.stop())
 }

@@ -71,6 +71,8 @@ type history struct {
 	cfg      rcworker.Config
 	batches  bool
 	protocol int
+	// With cfg.IsolateKeys, someIsolate leaves it off in half of the members, which then repeat records.
+	someIsolate, lowMetadataLimit bool
 	// transforms is nil unless the members use Transform.
 	transforms *transformHistory
 	producer   *kafkatest.Producer
@@ -186,14 +188,15 @@ func (h *history) run() {
 		h.transforms.checkOutput()
 	}
 	for id, n := range h.handled {
-		require.False(h.t, h.clean && !h.warned && n > 1, "%v was repeated", id)
+		require.False(h.t, h.clean && !h.warned && !h.someIsolate && n > 1, "%v was repeated", id)
 	}
+	require.False(h.t, h.clean && h.warned && h.cfg.IsolateKeys && !h.someIsolate && !h.lowMetadataLimit, "a drain of isolated keys has failed")
 	// Only a long fault can outlast a drain.
-	require.False(h.t, h.clean && h.warned && h.db.duration == time.Second, "a drain has failed")
+	require.False(h.t, h.clean && h.warned && h.db.duration == time.Second && !h.lowMetadataLimit, "a drain has failed")
 }
 
 func (h *history) laneOf(partition int32, key []byte) lane {
-	if h.cfg.Concurrency == 1 || h.cfg.Order == rcworker.ByPartition || h.cfg.Order == rcworker.ByKey && h.batches {
+	if h.cfg.Concurrency == 1 && !h.cfg.IsolateKeys || h.cfg.Order == rcworker.ByPartition || h.cfg.Order == rcworker.ByKey && h.batches {
 		return lane{partition, ""}
 	}
 	return lane{partition, string(key)}
@@ -252,6 +255,9 @@ func (h *history) startMember(transactionalID string) *historyMember {
 		cfg.HandleBatch = func(ctx context.Context, records []*kgo.Record) error { return h.handle(ctx, m, records) }
 	default:
 		cfg.Handle = func(ctx context.Context, r *kgo.Record) error { return h.handle(ctx, m, []*kgo.Record{r}) }
+	}
+	if h.someIsolate {
+		cfg.IsolateKeys = h.r.IntN(2) == 0
 	}
 	cfg.Retries = math.MaxInt
 	if cfg.DeadLetterTopic != "" {

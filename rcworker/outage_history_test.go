@@ -50,7 +50,8 @@ type outageHistory struct {
 	started, finished                          []int // records, by partition
 	recoveredAt                                []time.Time
 	running                                    int
-	interrupted                                bool  // the event has begun
+	interrupted                                bool // the event has begun
+	mustNotRepeat                              bool
 	otherStarted                               int64 // records of the other topic
 }
 
@@ -67,8 +68,8 @@ func TestRandomOutages(t *testing.T) {
 			partitions := oneOf[int32](r, 1, 3, 12, 1+r.Int32N(100))
 			withFixture(t, partitions, func(t *testing.T, f *fixture) {
 				h := newOutageHistory(f, r, partitions)
-				t.Logf("%v; %d partitions, %d handlers, order %d, batches of %d, %d retries, backoff %v, event %q",
-					&h.db, partitions, h.cfg.Concurrency, h.cfg.Order, h.batch, h.cfg.Retries, h.backoff, h.event)
+				t.Logf("%v; %d partitions, %d handlers, order %d, batches of %d, %d retries, backoff %v, event %q, isolated %t",
+					&h.db, partitions, h.cfg.Concurrency, h.cfg.Order, h.batch, h.cfg.Retries, h.backoff, h.event, h.cfg.IsolateKeys)
 				h.run()
 			})
 		})
@@ -86,6 +87,7 @@ func newOutageHistory(f *fixture, r *rand.Rand, partitions int32) *outageHistory
 		polled: map[*kgo.Record]bool{}, states: map[recordID]*recordState{},
 		started: make([]int, partitions), finished: make([]int, partitions), recoveredAt: make([]time.Time, partitions),
 	}
+	h.cfg.IsolateKeys = h.cfg.Order == rcworker.ByKey && h.batch == 1 && r.IntN(2) == 0
 	h.records = poisonStart + h.handlers()*h.batch*int(backlogSeconds*time.Second/handlerTime)/int(partitions)
 	h.cfg.OnFailure = h.giveUp
 	if h.backoff > 0 {
@@ -102,7 +104,7 @@ func newOutageHistory(f *fixture, r *rand.Rand, partitions int32) *outageHistory
 
 // serial reports whether a partition has one job at a time.
 func (h *outageHistory) serial() bool {
-	return h.cfg.Concurrency == 1 || h.cfg.Order == rcworker.ByPartition || h.cfg.Order == rcworker.ByKey && h.batch > 1
+	return h.cfg.Concurrency == 1 && !h.cfg.IsolateKeys || h.cfg.Order == rcworker.ByPartition || h.cfg.Order == rcworker.ByKey && h.batch > 1
 }
 
 // handlers returns how many the backlog can keep busy.
@@ -267,6 +269,8 @@ func (h *outageHistory) checkStop() {
 		}
 	})
 	switch {
+	case h.cfg.IsolateKeys && err == nil:
+		h.locked(func() { h.mustNotRepeat = true })
 	case finished > committed:
 		require.ErrorIs(h.t, err, rcworker.ErrDrainTimeout, "%d records will repeat", finished-committed)
 	case h.db.failAfter == refusalTime && h.db.kind != flaky:
@@ -352,6 +356,7 @@ func (h *outageHistory) finish(records []*kgo.Record) {
 	for _, r := range records {
 		state := h.states[recordID{r.Partition, r.Offset}]
 		if state.finished {
+			assert.False(h.t, h.mustNotRepeat, "%d@%d is repeated after a clean stop", r.Partition, r.Offset)
 			continue
 		}
 		state.finished = true

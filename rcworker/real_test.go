@@ -7,8 +7,10 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"log"
+	"math"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -54,7 +56,18 @@ func runChild() bool {
 		return err
 	}
 	cfg, opts := rcworker.Config{Handle: handle, Concurrency: 32}, protocols[protocol]
-	if len(args) > 3 {
+	if len(args) == 4 { // a file, until whose removal one key in eight fails
+		cfg.IsolateKeys = true
+		cfg.Retries = math.MaxInt
+		cfg.Backoff = func(int) time.Duration { return time.Second }
+		cfg.Handle = func(ctx context.Context, r *kgo.Record) error {
+			if _, err := os.Stat(args[3]); err == nil && crc32.ChecksumIEEE(r.Key)%8 == 0 {
+				return errHandler
+			}
+			return handle(ctx, r)
+		}
+	}
+	if len(args) > 4 {
 		cfg = rcworker.Config{Transform: transformTo(args[3]), Concurrency: 32}
 		opts = append(opts, kgo.TransactionalID(args[4]), kgo.TransactionTimeout(realTransactionTimeout))
 	}
@@ -207,9 +220,11 @@ func TestRealProcessesComeAndGo(t *testing.T) {
 	for name, test := range map[string]struct {
 		protocol int
 		signal   syscall.Signal
+		badKeys  bool
 	}{
-		"eager, stopped": {0, syscall.SIGTERM}, "cooperative, stopped": {1, syscall.SIGTERM}, "KIP-848, stopped": {2, syscall.SIGTERM},
-		"cooperative, killed": {1, syscall.SIGKILL},
+		"eager, stopped": {0, syscall.SIGTERM, false}, "cooperative, stopped": {1, syscall.SIGTERM, false}, "KIP-848, stopped": {2, syscall.SIGTERM, false},
+		"cooperative, killed": {1, syscall.SIGKILL, false},
+		"bad keys, stopped":   {1, syscall.SIGTERM, true}, "bad keys, killed": {0, syscall.SIGKILL, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -220,13 +235,20 @@ func TestRealProcessesComeAndGo(t *testing.T) {
 			s := &service{Cluster: c, t: t, topic: c.Topic(t, kafkatest.TopicConfig{Partitions: realPartitions}), protocol: test.protocol, output: output}
 			load := c.StartLoad(t, kafkatest.LoadConfig{Topic: s.topic, Partitions: realPartitions, Transactional: 3, Seed: seed})
 
-			children := []*exec.Cmd{s.startChild()}
+			var args []string
+			fault := t.TempDir() + "/fault"
+			require.NoError(t, os.WriteFile(fault, nil, 0o600))
+			if test.badKeys {
+				args = append(args, fault)
+			}
+			children := []*exec.Cmd{s.startChild(args...)}
 			for range *restarts {
-				children = append(children, s.startChild())
+				children = append(children, s.startChild(args...))
 				s.awaitWork(2)
 				s.stopChild(children[0], test.signal)
 				children = children[1:]
 			}
+			require.NoError(t, os.Remove(fault))
 			last := s.finish(load)
 			s.stopChild(children[0], syscall.SIGTERM)
 

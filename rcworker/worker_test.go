@@ -455,6 +455,9 @@ func TestNewNamesWhatItRejects(t *testing.T) {
 	handle, member := failAt(""), kgo.ConsumerGroup(group)
 	batch := func(context.Context, []*kgo.Record) error { return nil }
 	noNetwork := kgo.Dialer(func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed })
+	adjust := kgo.AdjustFetchOffsetsFn(func(_ context.Context, all map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
+		return all, nil
+	})
 	for want, test := range map[string]struct {
 		cfg  rcworker.Config
 		opts []kgo.Opt
@@ -481,6 +484,11 @@ func TestNewNamesWhatItRejects(t *testing.T) {
 		"negative BatchWait":           {rcworker.Config{HandleBatch: batch, BatchWait: -1}, []kgo.Opt{member}},
 		"would drop outputs":           {rcworker.Config{Transform: copyAfter(handle)}, []kgo.Opt{member, kgo.TransactionalID("x"), kgo.ManualFlushing()}},
 		"Key function":                 {rcworker.Config{HandleBatch: batch, Key: func(*kgo.Record) []byte { return nil }}, []kgo.Opt{member}},
+		"IsolateKeys requires":         {rcworker.Config{HandleBatch: batch, IsolateKeys: true}, []kgo.Opt{member}},
+		"requires Handle, in":          {rcworker.Config{Transform: copyAfter(handle), IsolateKeys: true}, []kgo.Opt{member, kgo.TransactionalID("x")}},
+		"in the order ByKey":           {rcworker.Config{Handle: handle, IsolateKeys: true, Order: rcworker.Unordered}, []kgo.Opt{member}},
+		"combined with Key":            {rcworker.Config{Handle: handle, IsolateKeys: true, Key: func(*kgo.Record) []byte { return nil }}, []kgo.Opt{member}},
+		"AdjustFetchOffsetsFn":         {rcworker.Config{Handle: handle, IsolateKeys: true}, []kgo.Opt{member, adjust}},
 		"or OnFailure":                 {rcworker.Config{Handle: handle, DeadLetterTopic: deadTopic, OnFailure: acceptAll}, []kgo.Opt{member}},
 		`Topic "orders"`:               {rcworker.Config{Handle: handle, DeadLetterTopic: topic}, []kgo.Opt{member}},
 		`Topic "orders.dead"`:          {rcworker.Config{Handle: handle, DeadLetterTopic: deadTopic}, []kgo.Opt{member, kgo.ConsumeRegex()}},

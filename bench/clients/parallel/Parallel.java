@@ -29,6 +29,7 @@ import org.apache.kafka.common.serialization.StringSerializer;
  */
 public final class Parallel {
     private static final int CONCURRENCY = 256, SLOW_MS = 1000, COMMIT_WAIT_MS = 2000;
+    private static final int TENANT_HANDLERS = 64, TENANT_BUFFER = 32_768;
 
     private final Scanner in = new Scanner(System.in);
     private final String brokers = in.next(), topic = in.next(), group = in.next();
@@ -36,6 +37,7 @@ public final class Parallel {
     private final long slowEvery = in.nextLong(), failEvery = in.nextLong();
     private final boolean hangs = in.nextBoolean(), byPartition = in.nextBoolean(), stops = in.nextBoolean();
     private final int outputs = in.nextInt(), unusedPollSize = in.nextInt();
+    private final boolean tenants = in.nextBoolean(), badKeyFails = in.nextBoolean();
     private final String outputTopic = in.next(), transactionalId = in.next();
 
     private final AtomicLong calls = new AtomicLong(), finished = new AtomicLong();
@@ -57,7 +59,11 @@ public final class Parallel {
     private String measure() throws Exception {
         var processor = open();
         if (outputs == 0) {
-            processor.poll(context -> handle());
+            processor.poll(context -> {
+                handle();
+                if (badKeyFails && context.key().equals("bad")) throw new PCRetriableException("the key has failed");
+                if (tenants) System.out.println("handled " + context.getSingleRecord().partition() + " " + context.offset());
+            });
         } else {
             processor.pollAndProduceMany(context -> {
                 handle();
@@ -90,7 +96,8 @@ public final class Parallel {
         var options = ParallelConsumerOptions.<String, byte[]>builder()
             .consumer(new KafkaConsumer<>(config, new StringDeserializer(), new ByteArrayDeserializer()))
             .ordering(byPartition ? ProcessingOrder.PARTITION : ProcessingOrder.KEY)
-            .maxConcurrency(CONCURRENCY);
+            .maxConcurrency(tenants ? TENANT_HANDLERS : CONCURRENCY);
+        if (tenants) options.messageBufferSize(TENANT_BUFFER);
         if (outputs > 0) options.producer(openProducer()).commitMode(CommitMode.PERIODIC_TRANSACTIONAL_PRODUCER);
         var processor = ParallelStreamProcessor.createEosStreamProcessor(options.build());
         processor.subscribe(List.of(topic));

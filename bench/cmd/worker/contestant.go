@@ -15,7 +15,7 @@ import (
 // contestant passes the task's records to handle until ctx is done, and then commits and leaves the group.
 type contestant func(ctx context.Context, t task, handle func(*kgo.Record) error) error
 
-var goContestants = map[string]contestant{"rcworker": runWorker, "kgo": runSplitPolls}
+var goContestants = map[string]contestant{"rcworker": workerWith(rcworker.Config{}), isolatedContestant: workerWith(rcworker.Config{IsolateKeys: true}), "kgo": runSplitPolls}
 
 func (t task) options(more ...kgo.Opt) []kgo.Opt {
 	return append(more, kgo.SeedBrokers(t.brokers), kgo.ConsumerGroup(t.group), kgo.ConsumeTopics(t.topic))
@@ -23,16 +23,24 @@ func (t task) options(more ...kgo.Opt) []kgo.Opt {
 
 func discardLog() kgo.Opt { return rcconsumer.WithSlog(slog.New(slog.NewTextHandler(io.Discard, nil))) }
 
-func runWorker(ctx context.Context, t task, handle func(*kgo.Record) error) error {
-	cfg := rcworker.Config{Concurrency: concurrency, Retries: math.MaxInt, Handle: func(_ context.Context, r *kgo.Record) error { return handle(r) }}
-	if t.byPartition {
-		cfg.Order = rcworker.ByPartition
+func workerWith(base rcworker.Config) contestant {
+	return func(ctx context.Context, t task, handle func(*kgo.Record) error) error {
+		cfg := base
+		cfg.Concurrency = concurrency
+		cfg.Retries = math.MaxInt
+		cfg.Handle = func(_ context.Context, r *kgo.Record) error { return handle(r) }
+		if t.byPartition {
+			cfg.Order = rcworker.ByPartition
+		}
+		if t.tenants {
+			cfg.Concurrency = tenantHandlers
+		}
+		w, err := rcworker.New(cfg, t.options(discardLog())...)
+		if err != nil {
+			return err
+		}
+		return w.Run(ctx)
 	}
-	w, err := rcworker.New(cfg, t.options(discardLog())...)
-	if err != nil {
-		return err
-	}
-	return w.Run(ctx)
 }
 
 // pollRecords is as many records as rcworker holds by default.

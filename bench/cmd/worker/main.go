@@ -1,6 +1,7 @@
-// Command worker measures three ways to run 256 handlers at once, in order by key, against a real broker:
+// Command worker measures four ways to run 256 handlers at once, in order by key, against a real broker:
 //
 //   - rcworker, with its defaults and endless retries;
+//   - isolated, which also sets IsolateKeys;
 //   - kgo, with each poll split by key and finished before the next;
 //   - parallel, which is Confluent's Parallel Consumer with its defaults.
 //
@@ -9,6 +10,9 @@
 // -h lists the rows:
 //
 //	go run ./cmd/worker
+//
+// The rows key-fails and key-burst have 64 handlers and live input, and Parallel Consumer gets a buffer of
+// 32,768 records.
 //
 // In the transform rows, the contestants commit outputs and offsets in transactions: rcworker with
 // Transform, kgo with GroupTransactSession at three poll sizes, and parallel in its transactional mode.
@@ -23,6 +27,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -105,13 +110,13 @@ func runChild(name string) error {
 
 func parseOptions(args []string) (o options, err error) {
 	var help strings.Builder
-	for _, r := range slices.Concat(rows, transformRows) {
+	for _, r := range slices.Concat(rows, tenantRows, transformRows) {
 		fmt.Fprintf(&help, "%-25s %-37s rcworker's goal: %s\n", r.name, r.title, r.goal)
 	}
 	flags := flag.NewFlagSet("worker", flag.ExitOnError)
 	chosen := flags.String("rows", "*", "run these `NAMES`, in which * matches any text:\n"+help.String())
-	contestants := flags.String("contestants", "rcworker,kgo,"+javaContestant, "compare these `NAMES`")
-	flags.DurationVar(&o.window, "window", 0, "measure for this `TIME`, or three times as long without a wait, unless the backlog ends first (default 5s; 10s for a transform)")
+	contestants := flags.String("contestants", "rcworker,"+isolatedContestant+",kgo,"+javaContestant, "compare these `NAMES`")
+	flags.DurationVar(&o.window, "window", 0, "measure for this `TIME`, or three times as long without a wait, unless the backlog ends first (default 5s; 10s for a transform; 70s for key-*)")
 	flags.IntVar(&o.rate, "rate", 2000, "write live input at this `NUMBER` of records a second")
 	_ = flags.Parse(args) // exits on error
 	if flags.NArg() > 0 {
@@ -129,7 +134,7 @@ func parseOptions(args []string) (o options, err error) {
 		return o, errors.New("-rate must be positive")
 	}
 	for name := range strings.SplitSeq(*chosen, ",") {
-		matching := slices.DeleteFunc(slices.Concat(rows, transformRows), func(r row) bool {
+		matching := slices.DeleteFunc(slices.Concat(rows, tenantRows, transformRows), func(r row) bool {
 			matches, _ := path.Match(name, r.name) // a malformed pattern matches nothing
 			return !matches
 		})
@@ -140,7 +145,7 @@ func parseOptions(args []string) (o options, err error) {
 	}
 	o.contestants = strings.Split(*contestants, ",")
 	if slices.ContainsFunc(o.contestants, func(name string) bool { return name != javaContestant && goContestants[name] == nil }) {
-		return o, errors.New("-contestants: want rcworker, kgo or " + javaContestant)
+		return o, errors.New("-contestants: want rcworker, isolated, kgo or " + javaContestant)
 	}
 	return o, nil
 }
@@ -203,6 +208,8 @@ type runner func(context.Context, task) (report, error)
 
 func (o options) measureLine(ctx context.Context, at *site.Site, r row, e entry, t task, run runner) (string, error) {
 	switch {
+	case t.tenants:
+		return r.measureTenants(ctx, at.Writer, e, t, run)
 	case r.live():
 		m, delays, err := measureDelays(ctx, at.Writer, r.topic, o.rate, t, run)
 		return r.liveLine(e, o.rate, m, delays), err
@@ -221,11 +228,15 @@ func runProcess(ctx context.Context, command []string, t task) (r report, err er
 	child := exec.CommandContext(ctx, command[0], command[1:]...)
 	child.Stdin = strings.NewReader(t.line())
 	child.Stderr = os.Stderr
-	text, err := child.Output()
-	if err != nil {
+	var text strings.Builder
+	child.Stdout = &text
+	if t.progress != nil {
+		child.Stdout = io.MultiWriter(&text, t.progress)
+	}
+	if err := child.Run(); err != nil {
 		return r, errors.Join(err, ctx.Err())
 	}
-	for line := range strings.Lines(string(text)) {
+	for line := range strings.Lines(text.String()) {
 		if strings.HasPrefix(line, "{") { // the JVM also logs to standard output
 			err := json.Unmarshal([]byte(line), &r)
 			return r, err

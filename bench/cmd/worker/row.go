@@ -51,6 +51,9 @@ func (r row) window(chosen time.Duration) time.Duration {
 	if r.load.outputs > 0 {
 		window = cmp.Or(chosen, 10*time.Second) // the commits trail a slow record by a second
 	}
+	if r.load.tenants {
+		window = cmp.Or(chosen, 70*time.Second)
+	}
 	if r.load.wait == 0 {
 		return 3 * window // enough for the Go contestants to reach the end
 	}
@@ -59,6 +62,8 @@ func (r row) window(chosen time.Duration) time.Duration {
 
 func (r row) header() string {
 	switch {
+	case r.load.tenants:
+		return tenantHeader
 	case r.live():
 		return liveHeader
 	case r.load.outputs > 0:
@@ -80,10 +85,7 @@ func (r row) line(contestant string, m report) string {
 		meanWait = fmt.Sprintf("%.2f", m.MeanWait.Seconds()*1e3)
 	}
 	if r.load.stops {
-		stop = fmt.Sprintf("%.1f", m.Stop.Seconds())
-	}
-	if m.DrainTimedOut {
-		stop += ", timed out"
+		stop = m.stopText()
 	}
 	return fmt.Sprintf("| %s | %s | %.0f | %s | %s | %.2f | %d | %s |", r.title, contestant, rate, share, meanWait, m.microsPerRecord(), m.PeakKiB>>10, stop)
 }

@@ -33,6 +33,8 @@ type load struct {
 	byPartition bool
 	stops       bool // the stop after the window is timed
 	outputs     int  // for each input, in a transaction; 0 for a handler that writes nothing
+	tenants     bool // see tenants.go
+	badKeyFails bool
 }
 
 // task is the input of a contestant's process.
@@ -42,17 +44,18 @@ type task struct {
 	window                time.Duration
 	pollSize              int // of kgo's session
 	load
+	progress io.Writer // gets a copy of the process's output, unless it is nil
 }
 
 // line ends with the derived names, for the JVM.
 func (t task) line() string {
 	return fmt.Sprintln(t.brokers, t.topic, t.group, t.records, int64(t.window), int64(t.wait), t.slowEvery, t.failEvery, t.hangs, t.byPartition, t.stops,
-		t.outputs, t.pollSize, t.outputTopic(), t.transactionalID())
+		t.outputs, t.pollSize, t.tenants, t.badKeyFails, t.outputTopic(), t.transactionalID())
 }
 
 func readTask(in io.Reader) (t task, err error) {
 	_, err = fmt.Fscan(in, &t.brokers, &t.topic, &t.group, &t.records, &t.window, &t.wait, &t.slowEvery, &t.failEvery, &t.hangs, &t.byPartition, &t.stops,
-		&t.outputs, &t.pollSize)
+		&t.outputs, &t.pollSize, &t.tenants, &t.badKeyFails)
 	return t, err
 }
 
@@ -70,6 +73,14 @@ type report struct {
 // microsPerRecord returns the CPU time for each finished record.
 func (r report) microsPerRecord() float64 { return r.CPU.Seconds() * 1e6 / float64(r.Records) }
 
+func (r report) stopText() string {
+	text := fmt.Sprintf("%.1f", r.Stop.Seconds())
+	if r.DrainTimedOut {
+		text += ", timed out"
+	}
+	return text
+}
+
 // meter is the handler. Its window starts with the first call, and ends early with the topic's last record.
 type meter struct {
 	task
@@ -83,7 +94,7 @@ type meter struct {
 
 var errCall = errors.New("the call has failed")
 
-func (m *meter) handle(*kgo.Record) error {
+func (m *meter) handle(r *kgo.Record) error {
 	m.begin.Do(func() {
 		m.startCPU = usage.CPU()
 		m.start = time.Now()
@@ -92,9 +103,12 @@ func (m *meter) handle(*kgo.Record) error {
 	if m.wait > 0 {
 		call := m.calls.Add(1)
 		m.pause(call)
-		if m.failEvery > 0 && call%m.failEvery == 0 {
+		if m.failEvery > 0 && call%m.failEvery == 0 || m.badKeyFails && string(r.Key) == badKey {
 			return errCall
 		}
+	}
+	if m.tenants {
+		fmt.Printf(handledPrefix+"%d %d\n", r.Partition, r.Offset)
 	}
 	if m.finished.Add(1) == m.records {
 		close(m.emptied)

@@ -45,6 +45,9 @@ func (r row) entries(contestants []string) (entries []entry) {
 		if name == "kgo" && r.load.outputs > 0 {
 			sizes = sessionPollSizes
 		}
+		if name == "kgo" && r.load.tenants || name == isolatedContestant && (r.load.outputs > 0 || r.load.byPartition) {
+			continue // kgo would retry the key for ever
+		}
 		for _, size := range sizes {
 			entries = append(entries, entry{name, size})
 		}

@@ -23,6 +23,9 @@ func TestGoContestantsHandleEveryRecordInOrder(t *testing.T) {
 
 	for name, consume := range goContestants {
 		for _, byPartition := range []bool{false, true} {
+			if byPartition && name == isolatedContestant {
+				continue
+			}
 			group := fmt.Sprintf("%s,byPartition=%t", name, byPartition)
 			t.Run(group, func(t *testing.T) {
 				ctx, stop := context.WithTimeout(t.Context(), time.Minute)
@@ -94,10 +97,25 @@ func TestMeterCountsTheWindowFromTheFirstCall(t *testing.T) {
 }
 
 func TestTaskSurvivesItsLine(t *testing.T) {
-	want := task{"broker:1", "topic", "group", 7, time.Second, 11, load{wait: wait, slowEvery: 3, failEvery: 5, hangs: true, stops: true, outputs: 2}}
+	want := task{"broker:1", "topic", "group", 7, time.Second, 11, load{wait: wait, slowEvery: 3, failEvery: 5, hangs: true, stops: true, outputs: 2, tenants: true}, nil}
 	got, err := readTask(strings.NewReader(want.line()))
 	require.NoError(t, err)
 	require.Equal(t, want, got)
+}
+
+func TestLedgerCountsLateAndRepeatedRecords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger()
+		for offset := range int64(4) {
+			l.written[recordID{1, offset}] = time.Now()
+		}
+		fmt.Fprint(l, "a warning\nhandled 1 0\nhandled 1 1\nhandled 1 ")
+		time.Sleep(lateAfter + 1)
+		fmt.Fprint(l, "2\nhandled 1 0\n")
+		l.written[recordID{1, 4}] = time.Now()
+		require.InDelta(t, 0.5, l.late(time.Now()), 0)
+		require.Equal(t, 1, l.repeats)
+	})
 }
 
 func TestInvalidOptions(t *testing.T) {

@@ -1,0 +1,413 @@
+package rcworker_test
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcworker"
+)
+
+var hourRate = flag.Int("hour-rate", 50, "records a second while a key fails for an hour")
+
+const (
+	tenantPartitions = 3
+	goodTenants      = 500
+	badPrefix        = "bad"
+)
+
+// tenants is live traffic of 100-byte values, in which some keys fail.
+type tenants struct {
+	*fixture
+	cfg       rcworker.Config
+	opts      []kgo.Opt
+	perSecond int
+	badKeys   int // together they have 2 % of the records
+	failAfter time.Duration
+	written   int
+
+	mu      sync.Mutex
+	mended  bool
+	outage  bool
+	waiting map[recordID]time.Time // the good records, from their write until their success
+	worst   time.Duration          // of those waits
+	bad     int                    // records that are written and not handled
+	latest  map[lane]int64         // the offset after each key's latest success
+	repeats int
+}
+
+func newTenants(f *fixture) *tenants {
+	s := &tenants{fixture: f, perSecond: 1000, badKeys: 1, failAfter: 10 * time.Millisecond, waiting: map[recordID]time.Time{}, latest: map[lane]int64{}}
+	s.cfg = rcworker.Config{Handle: s.handle, Concurrency: 64, Retries: math.MaxInt, IsolateKeys: true}
+	return s
+}
+
+func (s *tenants) locked(fn func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	fn()
+}
+
+func (s *tenants) deploy() *member { return s.start(s.cfg, s.opts...) }
+
+func (s *tenants) handle(ctx context.Context, r *kgo.Record) error {
+	isBad := strings.HasPrefix(string(r.Key), badPrefix)
+	var fails bool
+	s.locked(func() { fails = s.outage || isBad && !s.mended })
+	if fails {
+		_ = work(ctx, s.failAfter)
+		return errHandler
+	}
+	if err := work(ctx, 10*time.Millisecond); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	id, l := recordID{r.Partition, r.Offset}, lane{r.Partition, string(r.Key)}
+	switch {
+	case r.Offset < s.latest[l]:
+		s.repeats++
+		return nil
+	case isBad:
+		s.bad--
+	default:
+		s.worst = max(s.worst, time.Since(s.waiting[id]))
+		delete(s.waiting, id)
+	}
+	s.latest[l] = r.Offset + 1
+	return nil
+}
+
+// write writes n records. A key's number decides its partition.
+func (s *tenants) write(n int, keyOf func() (prefix string, number int)) {
+	var batches [tenantPartitions]kafkatest.Batch
+	for range n {
+		prefix, number := keyOf()
+		b := &batches[number%tenantPartitions]
+		b.Records = append(b.Records, kafkatest.Record{Key: fmt.Append(nil, prefix, number), Value: make([]byte, 100)})
+	}
+	for p, b := range batches {
+		if len(b.Records) == 0 {
+			continue
+		}
+		base := s.Produce(s.t, topic, int32(p), b)
+		s.mu.Lock()
+		for i, r := range b.Records {
+			switch offset := base + int64(i); {
+			case strings.HasPrefix(string(r.Key), badPrefix):
+				s.bad++
+			case offset >= s.latest[lane{int32(p), string(r.Key)}]:
+				s.waiting[recordID{int32(p), offset}] = time.Now()
+			}
+		}
+		s.mu.Unlock()
+	}
+}
+
+func (s *tenants) flow(d time.Duration) {
+	for range d / (500 * time.Millisecond) {
+		s.write(s.perSecond/2, func() (string, int) {
+			s.written++
+			if s.written%50 == 0 {
+				return badPrefix, s.written / 50 % s.badKeys
+			}
+			return "good", s.written * 7 % goodTenants
+		})
+		time.Sleep(500 * time.Millisecond)
+	}
+}
+
+// longestWait returns the longest wait of a good record since its previous call.
+func (s *tenants) longestWait() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	worst := s.worst
+	s.worst = 0
+	for _, since := range s.waiting {
+		worst = max(worst, time.Since(since))
+	}
+	return worst
+}
+
+// requireQuickStop allows for a failing call.
+func (s *tenants) requireQuickStop(m *member) {
+	began := time.Now()
+	require.NoError(s.t, m.stop())
+	require.Less(s.t, time.Since(began), time.Second+s.failAfter)
+}
+
+// finish mends the bad keys, and requires that each record was handled once. One that is overtaken counts as a repeat.
+func (s *tenants) finish() {
+	s.locked(func() { s.mended = true })
+	kafkatest.WaitWithTimeout(s.t, time.Hour, "all records", func(context.Context) (state string, done bool) {
+		time.Sleep(time.Second)
+		s.locked(func() { state, done = fmt.Sprint(s.bad, len(s.waiting)), s.bad == 0 && len(s.waiting) == 0 })
+		return state, done
+	})
+	s.locked(func() { require.Zero(s.t, s.repeats) })
+}
+
+func TestOtherKeysPassOneThatFails(t *testing.T) {
+	for name, test := range map[string]struct {
+		outage time.Duration
+		change func(*tenants)
+	}{
+		"default limits": {5 * time.Minute, func(*tenants) {}},
+		"raised limits": {time.Hour, func(s *tenants) {
+			s.perSecond = *hourRate
+			s.cfg.MaxUnfinished.Records = 200 * int64(*hourRate)
+			s.cfg.MaxUncommitted.Records = 3000 * int64(*hourRate)
+		}},
+		"one handler": {time.Minute, func(s *tenants) {
+			s.perSecond = 50
+			s.cfg.Concurrency = 0
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, tenantPartitions, func(t *testing.T, f *fixture) {
+				s := newTenants(f)
+				test.change(s)
+				m := s.deploy()
+				s.flow(test.outage)
+				require.Less(t, s.longestWait(), 5*time.Second)
+				s.requireQuickStop(m)
+				s.deploy()
+				s.flow(15 * time.Second)
+				require.Less(t, s.longestWait(), 10*time.Second)
+				s.finish()
+			})
+		})
+	}
+}
+
+func TestOtherKeysPassABurst(t *testing.T) {
+	withFixture(t, tenantPartitions, func(t *testing.T, f *fixture) {
+		s := newTenants(f)
+		s.mended = true
+		m := s.deploy()
+		s.flow(5 * time.Second)
+		s.write(6000, func() (string, int) { return badPrefix, 0 })
+		s.flow(20 * time.Second)
+		s.requireQuickStop(m)
+		s.deploy()
+		s.flow(20 * time.Second)
+		require.Less(t, s.longestWait(), 5*time.Second)
+		s.finish()
+	})
+}
+
+func TestRandomBadKeys(t *testing.T) {
+	for i, seed := range testseed.Series(t, *histories/4) {
+		t.Run(fmt.Sprint("history ", i), func(t *testing.T) {
+			withFixture(t, tenantPartitions, func(t *testing.T, f *fixture) {
+				r, s := rand.New(rand.NewPCG(seed, 0)), newTenants(f)
+				s.badKeys = oneOf(r, 1, 100, 1+r.IntN(100))
+				s.perSecond = oneOf(r, 50, 400)
+				s.failAfter = oneOf(r, refusalTime, refusalTime, hangTime)
+				s.opts = append([]kgo.Opt{kgo.SessionTimeout(45 * time.Second)}, oneOf(r, protocols...)...)
+				t.Logf("%d bad keys, failing after %v; %d records a second", s.badKeys, s.failAfter, s.perSecond)
+				m := s.deploy()
+				events := map[string]func(){
+					"a deploy": func() {
+						s.requireQuickStop(m)
+						m = s.deploy()
+					},
+					"a rolling deploy": func() {
+						old := m
+						m = s.deploy()
+						s.flow(2 * time.Second)
+						require.NoError(t, old.stop())
+					},
+					"a quiet minute": func() { time.Sleep(time.Minute) },
+					"an outage": func() {
+						s.locked(func() { s.outage = true })
+						s.flow(20 * time.Second)
+						s.locked(func() { s.outage = false })
+					},
+				}
+				s.flow(20 * time.Second)
+				for range 3 {
+					event := oneOf(r, "a deploy", "a rolling deploy", "a quiet minute", "an outage")
+					t.Log(event)
+					events[event]()
+					s.flow(20 * time.Second) // the longest backoff, and the onset of timeouts
+					s.longestWait()
+					s.flow(10 * time.Second)
+					require.Less(t, s.longestWait(), 5*time.Second, "after %s", event)
+				}
+				s.finish()
+			})
+		})
+	}
+}
+
+func TestRandomHistoriesWithIsolatedKeys(t *testing.T) {
+	for i, seed := range testseed.Series(t, *histories/2) {
+		t.Run(fmt.Sprint("history ", i), func(t *testing.T) {
+			withFixture(t, historyPartitions-1, func(t *testing.T, f *fixture) {
+				h := newHistory(f, seed)
+				h.batches = false
+				h.cfg.Order = rcworker.ByKey
+				h.cfg.IsolateKeys = true
+				h.someIsolate = h.r.IntN(3) == 0
+				h.db.kind = oneOf(h.r, h.db.kind, stuckKey)
+				h.lowMetadataLimit = h.r.IntN(5) == 0
+				if h.lowMetadataLimit {
+					f.limitMetadata(70)
+				}
+				t.Logf("clean %t, protocol %d, mixed %t, low limit %t, %v, %+v", h.clean, h.protocol, h.someIsolate, h.lowMetadataLimit, &h.db, h.cfg)
+				h.run()
+			})
+		})
+	}
+}
+
+func TestPartitionAtALimitWaitsAndNamesIt(t *testing.T) {
+	for limit, cfg := range map[string]rcworker.Config{
+		"MaxUnfinished":  {MaxUnfinished: rcworker.Limit{Records: 200}},
+		"MaxUncommitted": {MaxUncommitted: rcworker.Limit{Records: 1000}},
+	} {
+		t.Run(limit, func(t *testing.T) {
+			withFixture(t, 2, func(t *testing.T, f *fixture) {
+				cfg.Handle = failAt("hot")
+				cfg.Concurrency = 8
+				cfg.Retries = math.MaxInt
+				cfg.IsolateKeys = true
+				f.produce(0, "ab")
+				f.Produce(t, topic, 0, keyedRecords(5000, 10, "hot"))
+				m := f.start(cfg)
+				f.await("the log", func() bool { return strings.Contains(m.log.String(), "partition=0 offset=2 limit="+limit) })
+				require.Less(t, m.Stats().Handled, int64(2000))
+				f.produce(1, strings.Repeat("abcde", 1000))
+				f.awaitCommit(1, 5000)
+				require.NoError(t, m.stop())
+			})
+		})
+	}
+}
+
+// isolated handles the records of any key but x.
+func isolated(j *journal) rcworker.Config {
+	return rcworker.Config{Handle: j.after(failAt("x")), Retries: math.MaxInt, IsolateKeys: true}
+}
+
+func TestOnlyAnOwnerWithTheOptionSkipsFinishedRecords(t *testing.T) {
+	reset := func(f *fixture) {
+		req := kmsg.NewPtrOffsetCommitRequest()
+		req.Group = group
+		rp := kmsg.NewOffsetCommitRequestTopicPartition()
+		rp.Offset = 2
+		rp.Metadata = new(f.Fake().GroupInfo(group).Commits[topic][0].Metadata)
+		req.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: topic, TopicID: f.Fake().TopicInfo(topic).TopicID, Partitions: []kmsg.OffsetCommitRequestTopicPartition{rp}}}
+		_, err := req.RequestWith(f.t.Context(), f.Client(f.t))
+		require.NoError(f.t, err)
+		f.awaitCommit(0, 2)
+	}
+	for name, test := range map[string]struct {
+		isolates bool
+		between  func(*fixture)
+		want     []int64
+	}{
+		"with":                     {true, func(*fixture) {}, []int64{1, 3}},
+		"without":                  {false, func(*fixture) {}, []int64{1, 2, 3, 4}},
+		"after a reset that keeps": {true, reset, []int64{2, 3, 4}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, 1, func(t *testing.T, f *fixture) {
+				var first, second journal
+				f.produce(0, "axbxc")
+				m := f.start(isolated(&first))
+				f.await("the other keys", func() bool { return len(first.of(0)) == 3 })
+				require.NoError(t, m.stop())
+				require.EqualValues(t, 1, f.committed(0))
+				test.between(f)
+				f.start(rcworker.Config{Handle: second.handle, IsolateKeys: test.isolates})
+				f.awaitCommit(0, 5)
+				require.Equal(t, test.want, second.of(0))
+			})
+		})
+	}
+}
+
+func TestIsolationCallsTheApplicationAndCommitsNothingWhileIdle(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		var j journal
+		var fetches, commits atomic.Int32
+		f.produce(0, "xabc")
+		f.start(isolated(&j),
+			rcconsumer.OnOffsetsFetched(func(context.Context, *rcconsumer.Consumer, *kmsg.OffsetFetchResponse) error {
+				fetches.Add(1)
+				return nil
+			}),
+			rcconsumer.AutoCommitCallback(func(_ *rcconsumer.Consumer, req *kmsg.OffsetCommitRequest, _ *kmsg.OffsetCommitResponse, err error) {
+				assert.NoError(t, err)
+				commits.Add(int32(len(req.Topics)))
+			}))
+		time.Sleep(time.Minute)
+		require.EqualValues(t, 1, fetches.Load())
+		require.EqualValues(t, 1, commits.Load())
+
+		f.produce(0, "d") // the offset stays, and the metadata changes
+		time.Sleep(time.Minute)
+		require.EqualValues(t, 2, commits.Load())
+		require.Zero(t, f.committed(0))
+	})
+}
+
+// limitMetadata acts as a lower offset.metadata.max.bytes.
+func (f *fixture) limitMetadata(bytes int) {
+	f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.OffsetMetadataTooLarge, Count: -1, When: func(r kmsg.Request) bool {
+		req, _ := r.(*kmsg.OffsetCommitRequest)
+		return slices.ContainsFunc(req.Topics, func(t kmsg.OffsetCommitRequestTopic) bool {
+			return slices.ContainsFunc(t.Partitions, func(p kmsg.OffsetCommitRequestTopicPartition) bool { return len(*p.Metadata) > bytes })
+		})
+	}})
+}
+
+func TestKeysThatDoNotFitACommitAreReported(t *testing.T) {
+	for name, test := range map[string]struct{ keys, brokerLimit int }{"too many keys": {2000, 4096}, "a low limit": {100, 200}, "no metadata": {1, 45}} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, 1, func(t *testing.T, f *fixture) {
+				f.limitMetadata(test.brokerLimit)
+				f.Produce(t, topic, 0, keyedRecords(10*test.keys+5, 1<<20, "first"))
+				var first, second journal
+				cfg := isolated(&first)
+				cfg.Concurrency = 64
+				cfg.Handle = first.after(func(_ context.Context, r *kgo.Record) error {
+					if r.Offset%10 == 5 {
+						return errHandler
+					}
+					return nil
+				})
+				m := f.start(cfg)
+				f.await("the other keys", func() bool { return len(first.of(0)) == 9*test.keys+5 })
+				f.awaitCommit(0, 5)
+				require.ErrorIs(t, m.stop(), rcworker.ErrDrainTimeout)
+				require.Equal(t, test.brokerLimit < 4096, strings.Contains(m.log.String(), "offset.metadata.max.bytes"))
+
+				f.start(rcworker.Config{Handle: second.handle, IsolateKeys: true})
+				f.awaitCommit(0, int64(10*test.keys+5))
+				require.Subset(t, append(first.of(0), second.of(0)...), upTo(int64(10*test.keys+5)))
+				require.Equal(t, test.keys > 1, len(second.of(0)) < 10*test.keys, "the keys that fit")
+			})
+		})
+	}
+}
