@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -45,16 +46,39 @@ func (w *Worker) attempt(partitionCtx context.Context, jobs []*tracker.Job) atte
 	if w.cfg.HandleBatch == nil {
 		ctx = withValuesOf(partitionCtx, jobs[0].Records[0])
 	}
-	result := attemptResult{outcome: handled, evidence: tracker.Succeeded}
-	if err := recovering(func() error { return w.callHandler(ctx, jobs, &result) }); err != nil {
-		evidence := tracker.Failed
-		if isPermanent(err) {
-			evidence = tracker.Rejected
-		}
-		result = w.afterFailure(ctx, jobs[0], newHandlerError(jobs, err), evidence == tracker.Rejected)
-		result.evidence = evidence
-	}
+	result := w.callWithoutBadRecords(ctx, jobs)
 	returned = true
+	return result
+}
+
+// callWithoutBadRecords calls the handler until it names no further bad record.
+func (w *Worker) callWithoutBadRecords(ctx context.Context, jobs []*tracker.Job) attemptResult {
+	for slices.ContainsFunc(jobs, func(j *tracker.Job) bool { return j.Remaining() > 0 }) {
+		result := attemptResult{outcome: handled, evidence: tracker.Succeeded}
+		err := recovering(func() error { return w.callHandler(ctx, jobs, &result) })
+		if err == nil {
+			return result
+		}
+		switch named := namedBy(err, jobs); {
+		case len(named) == 0, ctx.Err() != nil:
+			return w.afterError(ctx, jobs, err, isPermanent(err))
+		case w.cfg.BatchSize == 1:
+			return w.afterError(ctx, jobs, named[0].failure.Err, true)
+		default:
+			if result, ok := w.giveUpNamed(ctx, named); !ok {
+				return result
+			}
+		}
+	}
+	return attemptResult{outcome: handled, evidence: tracker.Rejected}
+}
+
+func (w *Worker) afterError(ctx context.Context, jobs []*tracker.Job, err error, permanent bool) attemptResult {
+	result := w.afterFailure(ctx, jobs[0], newHandlerError(jobs, err), permanent)
+	result.evidence = tracker.Failed
+	if permanent {
+		result.evidence = tracker.Rejected
+	}
 	return result
 }
 
@@ -77,7 +101,7 @@ func recordsOf(jobs []*tracker.Job) (records []*kgo.Record) {
 	for _, j := range jobs {
 		records = append(records, j.Records...)
 	}
-	return records
+	return slices.DeleteFunc(records, func(r *kgo.Record) bool { return r == nil })
 }
 
 // afterFailure decides what follows a failed attempt, and gives the records up after the last. j is the

@@ -41,12 +41,14 @@ func TestBulkWriterFillsItsBatchesFromLiveRecords(t *testing.T) {
 	withFixture(t, 96, func(t *testing.T, f *fixture) {
 		var calls, rows atomic.Int32
 		var late atomic.Bool
-		w, err := bulkWriter(func(ctx context.Context, values [][]byte) error {
+		began := time.Now()
+		f.createTopic(deadTopic, 1)
+		w, err := bulkWriter(func(ctx context.Context, orders []Order) error {
 			calls.Add(1)
-			rows.Add(int32(len(values)))
+			rows.Add(int32(len(orders)))
 			err := work(ctx, 50*time.Millisecond)
-			for _, value := range values {
-				if written, _ := time.Parse(time.RFC3339Nano, string(value)); time.Since(written) > 1300*time.Millisecond {
+			for _, order := range orders { // an ID is the time of its write
+				if time.Since(began)-time.Duration(order.ID)*time.Millisecond > 1300*time.Millisecond {
 					late.Store(true)
 				}
 			}
@@ -61,7 +63,7 @@ func TestBulkWriterFillsItsBatchesFromLiveRecords(t *testing.T) {
 
 		producer := f.Client(t, kgo.DefaultProduceTopic(topic), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
 		for range 5000 {
-			producer.Produce(t.Context(), kgo.StringRecord(time.Now().Format(time.RFC3339Nano)), nil)
+			producer.Produce(t.Context(), kgo.StringRecord(fmt.Sprintf(`{"ID": %d}`, time.Since(began).Milliseconds())), nil)
 			time.Sleep(2 * time.Millisecond)
 		}
 		f.await("the rows", func() bool { return rows.Load() == 5000 })

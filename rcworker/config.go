@@ -28,6 +28,7 @@ type Config struct {
 	Handle func(context.Context, *kgo.Record) error
 	// HandleBatch is like Handle for up to BatchSize consecutive records of one partition, which succeed
 	// or fail together. By default it does not wait for a batch to fill. Its context has no record's values.
+	// It can return [BadRecords].
 	HandleBatch func(context.Context, []*kgo.Record) error
 	// Transform is like Handle, and returns the records to produce. The worker commits them in one
 	// transaction with the input's offset, so a read_committed consumer sees them exactly once, and those
@@ -40,6 +41,9 @@ type Config struct {
 	Transform func(context.Context, *kgo.Record) ([]*kgo.Record, error)
 	// BatchSize is for HandleBatch. The default is 100.
 	BatchSize int
+	// BatchBytes also makes a batch full at this size of keys, values and headers. No batch exceeds it,
+	// unless it is one record. 0 means no limit.
+	BatchBytes int64
 	// BatchWait lets a batch wait until it is full, or its oldest record has waited this long since its
 	// poll. A stop, a rebalance or a full limit ends the wait. The default limits on the number of records
 	// leave room for a full batch of each partition; those on bytes stay.
@@ -81,9 +85,9 @@ type Config struct {
 	// DeadLetterTopic receives a record after its last attempt, which finishes it. The record keeps its key,
 	// value and headers, as the handler has left them, and gets the headers that begin with [HeaderTopic].
 	//
-	// A failed batch is halved until its bad records are alone, so the handler gets the others again. Each
-	// half has one attempt, and a single record has Retries. A half waits for Backoff(1), unless the error
-	// was Permanent. A drain interrupts this, unless later batches have finished; see [Unordered].
+	// Without [BadRecords], a failed batch is halved until its bad records are alone, so the handler gets the
+	// others again. Each half has one attempt, and a single record has Retries. A half waits for Backoff(1),
+	// unless the error was Permanent. A drain interrupts this, unless later batches have finished.
 	//
 	// Run stops if the topic does not exist or rejects a record. The worker must not consume the topic.
 	// It cannot be combined with OnFailure.
@@ -158,6 +162,10 @@ func (c *Config) validate(drainLimit time.Duration) error {
 		return errors.New("set either Handle or HandleBatch, or else Transform")
 	case c.HandleBatch == nil && c.BatchSize != 0:
 		return errors.New("BatchSize requires HandleBatch")
+	case c.HandleBatch == nil && c.BatchBytes != 0:
+		return errors.New("BatchBytes requires HandleBatch")
+	case c.BatchBytes < 0:
+		return fmt.Errorf("negative BatchBytes %d", c.BatchBytes)
 	case c.HandleBatch == nil && (c.BatchWait != 0 || c.MixPartitions):
 		return errors.New("BatchWait and MixPartitions require HandleBatch")
 	case c.BatchWait < 0:
@@ -211,8 +219,8 @@ func (c *Config) setDefaults(drainLimit time.Duration) {
 func (c *Config) trackerConfig() tracker.Config {
 	cfg := tracker.Config{
 		Order:       map[Order]tracker.Order{ByKey: tracker.ByKey, ByPartition: tracker.ByPartition, Unordered: tracker.Unordered}[c.Order],
-		Concurrency: c.Concurrency, BatchSize: c.BatchSize, BatchWait: c.BatchWait, Mix: c.MixPartitions, MaxKeyQueue: c.DrainTimeout / 2,
-		Splits: c.BatchSize > 1 && c.DeadLetterTopic != "", Outputs: c.Transform != nil, Isolate: c.IsolateKeys, MaxMetadata: maxMetadataBytes,
+		Concurrency: c.Concurrency, BatchSize: c.BatchSize, BatchBytes: c.BatchBytes, BatchWait: c.BatchWait, Mix: c.MixPartitions, MaxKeyQueue: c.DrainTimeout / 2,
+		Outputs: c.Transform != nil, Isolate: c.IsolateKeys, MaxMetadata: maxMetadataBytes,
 		MaxUnfinished: tracker.Amount(c.MaxUnfinished), MaxUncommitted: tracker.Amount(c.MaxUncommitted),
 	}
 	handlers := int64(c.Concurrency)

@@ -98,7 +98,7 @@ type deadLetterWriter struct {
 	batchBytes int64
 	client     *rcconsumer.Consumer
 	log        *logger
-	queue      chan *deadLetter
+	queue      chan []*deadLetter
 }
 
 type deadLetter struct {
@@ -110,28 +110,44 @@ type deadLetter struct {
 
 func newDeadLetterWriter(topic string, opts *rcconsumer.Options, client *rcconsumer.Consumer, log *logger) *deadLetterWriter {
 	return &deadLetterWriter{
-		topic: topic, group: optValue[string](opts, "ConsumerGroup"), client: client, log: log, queue: make(chan *deadLetter),
+		topic: topic, group: optValue[string](opts, "ConsumerGroup"), client: client, log: log, queue: make(chan []*deadLetter),
 		batchBytes: int64(optValue[func(string) int32](opts, "ProducerBatchMaxBytesFn")(topic)),
 	}
 }
 
 // write writes the one record of a failure. kgo retries while the cluster is unavailable.
 func (d *deadLetterWriter) write(ctx context.Context, failure *HandlerError) error {
-	letter := &deadLetter{ctx: ctx, failure: failure, headers: d.headersOf(failure), result: make(chan error, 1)}
+	letter := d.letterOf(ctx, failure)
+	if err := d.submit(ctx, []*deadLetter{letter}); err != nil {
+		return err
+	}
+	return d.await(letter)
+}
+
+func (d *deadLetterWriter) letterOf(ctx context.Context, failure *HandlerError) *deadLetter {
+	return &deadLetter{ctx: ctx, failure: failure, headers: d.headersOf(failure), result: make(chan error, 1)}
+}
+
+// submit begins to write the letters, in order. It has begun none if it returns an error.
+func (d *deadLetterWriter) submit(ctx context.Context, letters []*deadLetter) error {
 	select {
-	case d.queue <- letter:
+	case d.queue <- letters:
+		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+func (d *deadLetterWriter) await(letter *deadLetter) error {
 	select {
 	case err := <-letter.result:
 		if err != nil {
 			return fmt.Errorf("writing to %s: %w", d.topic, err)
 		}
-		d.log.deadLetters.warn(failure.keyvals()...)
+		d.log.deadLetters.warn(letter.failure.keyvals()...)
 		return nil
-	case <-ctx.Done():
-		return ctx.Err()
+	case <-letter.ctx.Done():
+		return letter.ctx.Err()
 	}
 }
 
@@ -163,11 +179,11 @@ func (d *deadLetterWriter) run(ctx context.Context) {
 	}
 }
 
-func (d *deadLetterWriter) takeWaiting(first *deadLetter) []*deadLetter {
-	for letters := []*deadLetter{first}; ; {
+func (d *deadLetterWriter) takeWaiting(first []*deadLetter) []*deadLetter {
+	for letters := slices.Clip(first); ; {
 		select {
 		case next := <-d.queue:
-			letters = append(letters, next)
+			letters = append(letters, next...)
 		default:
 			return letters
 		}

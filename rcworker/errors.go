@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -59,10 +60,16 @@ func (e permanentError) Unwrap() error { return e.error }
 
 func isPermanent(err error) bool { return errors.As(err, new(permanentError)) }
 
+// newHandlerError describes the records of a call that have not been given up.
 func newHandlerError(jobs []*tracker.Job, err error) *HandlerError {
-	j := jobs[0]
+	j := jobs[max(0, slices.IndexFunc(jobs, func(j *tracker.Job) bool { return j.Remaining() > 0 }))]
+	first := max(0, slices.IndexFunc(j.Records, func(r *kgo.Record) bool { return r != nil }))
+	return handlerErrorAt(j, first, recordsOf(jobs), err)
+}
+
+func handlerErrorAt(j *tracker.Job, index int, records []*kgo.Record, err error) *HandlerError {
 	k := j.Partition.Key()
-	return &HandlerError{Topic: k.Topic, Partition: k.Partition, Offset: j.Offset, Records: recordsOf(jobs), Attempts: j.Attempts, Err: err}
+	return &HandlerError{Topic: k.Topic, Partition: k.Partition, Offset: j.OffsetAt(index), Records: records, Attempts: j.Attempts, Err: err}
 }
 
 // recovering calls fn, and turns a panic into an error.

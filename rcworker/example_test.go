@@ -50,7 +50,7 @@ func Example_deadLetterTopic() {
 		defer cancel()
 		return db.Charge(ctx, order) // retried until it succeeds
 	}
-	cfg := rcworker.Config{Handle: bill, Concurrency: 64, Retries: math.MaxInt, DeadLetterTopic: "orders.dead"}
+	cfg := rcworker.Config{Handle: bill, Concurrency: 64, IsolateKeys: true, Retries: math.MaxInt, DeadLetterTopic: "orders.dead"}
 	w, err := rcworker.New(cfg, kgo.SeedBrokers(os.Getenv("BROKER")), kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"))
 	if err != nil {
 		log.Fatal(err)
@@ -80,17 +80,23 @@ func Example_transform() {
 }
 
 // bulkWriter returns a worker that inserts up to 5,000 rows a call.
-func bulkWriter(insert func(context.Context, [][]byte) error, opts ...kgo.Opt) (*rcworker.Worker, error) {
+func bulkWriter(insert func(context.Context, []Order) error, opts ...kgo.Opt) (*rcworker.Worker, error) {
 	write := func(ctx context.Context, records []*kgo.Record) error {
-		rows := make([][]byte, len(records))
+		rows, bad := make([]Order, len(records)), rcworker.BadRecords{}
 		for i, r := range records {
-			rows[i] = r.Value
+			if err := json.Unmarshal(r.Value, &rows[i]); err != nil {
+				bad[r] = err
+			}
+		}
+		if len(bad) > 0 {
+			return bad // the worker sets these aside, and calls again with the others
 		}
 		return insert(ctx, rows)
 	}
 	return rcworker.New(rcworker.Config{
-		HandleBatch: write, BatchSize: 5000, BatchWait: time.Second, MixPartitions: true, Retries: math.MaxInt,
-	}, append(opts, kgo.ConsumerGroup("warehouse"), kgo.ConsumeTopics("orders"))...)
+		HandleBatch: write, BatchSize: 5000, BatchBytes: 8 << 20, BatchWait: time.Second, MixPartitions: true,
+		Retries: math.MaxInt, DeadLetterTopic: "orders.dead",
+	}, append([]kgo.Opt{kgo.ConsumerGroup("warehouse"), kgo.ConsumeTopics("orders")}, opts...)...)
 }
 
 type Order struct{ ID int }

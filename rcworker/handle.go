@@ -127,7 +127,7 @@ func (w *Worker) exitHandler(jobs []*tracker.Job) {
 func (w *Worker) endAttemptLocked(jobs []*tracker.Job, result *attemptResult, now time.Duration) {
 	stopped := false
 	for _, j := range jobs {
-		w.counts.add(result.outcome, len(j.Records))
+		w.counts.add(result.outcome, j.Remaining())
 		stopped = stopped || j.Partition.Stopped()
 	}
 	switch result.outcome {

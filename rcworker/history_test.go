@@ -71,6 +71,7 @@ type history struct {
 	cfg      rcworker.Config
 	batches  bool
 	protocol int
+	namesBad int // the most malformed records that a call names, or 0 for Permanent
 	// With cfg.IsolateKeys, someIsolate leaves it off in half of the members, which then repeat records.
 	someIsolate, lowMetadataLimit bool
 	// transforms is nil unless the members use Transform.
@@ -111,11 +112,13 @@ func TestRandomHistories(t *testing.T) {
 				if h.batches {
 					h.cfg.BatchWait = oneOf(h.r, 0, 200*time.Millisecond, 5*time.Second)
 					h.cfg.MixPartitions = h.r.IntN(3) > 0
+					h.cfg.BatchBytes = oneOf[int64](h.chance, 0, 4, 20, 100) // a record has 6
+					h.namesBad = oneOf(h.chance, 0, 1, math.MaxInt)
 				}
 				if !h.batches && h.r.IntN(2) == 0 {
 					h.transforms = newTransformHistory(h)
 				}
-				t.Logf("transforms %t", h.transforms != nil)
+				t.Logf("transforms %t, names %d bad records", h.transforms != nil, h.namesBad)
 				t.Logf("clean %t, protocol %d, batches %t, %v, %+v", h.clean, h.protocol, h.batches, &h.db, h.cfg)
 				h.run()
 			})
@@ -363,7 +366,7 @@ func (h *history) handle(ctx context.Context, m *historyMember, records []*kgo.R
 	case fault == 1:
 		panic("a bug")
 	case h.cfg.DeadLetterTopic != "" && slices.ContainsFunc(records, isMalformed):
-		return rcworker.Permanent(errHandler)
+		return h.rejection(records)
 	}
 	for _, r := range records {
 		partition := numberOf(r.Topic, r.Partition)
@@ -375,6 +378,19 @@ func (h *history) handle(ctx context.Context, m *historyMember, records []*kgo.R
 	return nil
 }
 
+func (h *history) rejection(records []*kgo.Record) error {
+	if h.namesBad == 0 {
+		return rcworker.Permanent(errHandler)
+	}
+	bad := rcworker.BadRecords{}
+	for _, r := range records {
+		if isMalformed(r) && len(bad) < h.namesBad {
+			bad[r] = errHandler
+		}
+	}
+	return bad
+}
+
 func isMalformed(r *kgo.Record) bool { return r.Offset%41 == 40 }
 
 // begin checks the start of a handler, and draws its duration and its fault.
@@ -382,7 +398,9 @@ func (h *history) begin(m *historyMember, records []*kgo.Record) (lanes []member
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	latest := map[int32]int64{}
+	bytes := 0
 	for _, r := range records {
+		bytes += len(r.Key) + len(r.Value)
 		partition := numberOf(r.Topic, r.Partition)
 		previous, seen := latest[partition]
 		latest[partition] = r.Offset
@@ -397,6 +415,9 @@ func (h *history) begin(m *historyMember, records []*kgo.Record) (lanes []member
 	}
 	if len(latest) > 1 && !h.cfg.MixPartitions {
 		h.t.Errorf("a batch has %d partitions", len(latest))
+	}
+	if len(records) == 0 || len(records) > 1 && h.cfg.BatchBytes > 0 && int64(bytes) > h.cfg.BatchBytes {
+		h.t.Errorf("a batch has %d records and %d bytes", len(records), bytes)
 	}
 	d = oneOf(h.chance, 0, time.Millisecond, 10*time.Millisecond, 30*time.Millisecond)
 	if h.chance.IntN(100) == 0 {

@@ -75,7 +75,7 @@ func (t *transactor) deadLetter(ctx context.Context, failure *HandlerError) (res
 	d := t.w.deadLetters
 	var record *kgo.Record
 	result = giveUp(ctx, failure, deadLettered, "DeadLetterTopic", func(ctx context.Context, failure *HandlerError) error {
-		record = d.recordOf(&deadLetter{ctx: ctx, failure: failure, headers: d.headersOf(failure)}, allHeaders)
+		record = d.recordOf(d.letterOf(ctx, failure), allHeaders)
 		return nil
 	})
 	if result.outcome == deadLettered {

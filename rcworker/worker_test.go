@@ -474,6 +474,8 @@ func TestNewNamesWhatItRejects(t *testing.T) {
 		"either Handle":                {rcworker.Config{}, []kgo.Opt{member}},
 		"or HandleBatch":               {rcworker.Config{Handle: handle, HandleBatch: batch}, []kgo.Opt{member}},
 		"BatchSize":                    {rcworker.Config{Handle: handle, BatchSize: 5}, []kgo.Opt{member}},
+		"BatchBytes requires":          {rcworker.Config{Handle: handle, BatchBytes: 5}, []kgo.Opt{member}},
+		"negative BatchBytes":          {rcworker.Config{HandleBatch: batch, BatchBytes: -1}, []kgo.Opt{member}},
 		"Concurrency":                  {rcworker.Config{Handle: handle, Concurrency: -1}, []kgo.Opt{member}},
 		"Order":                        {rcworker.Config{Handle: handle, Order: 9}, []kgo.Opt{member}},
 		"Retries":                      {rcworker.Config{Handle: handle, Retries: -1}, []kgo.Opt{member}},

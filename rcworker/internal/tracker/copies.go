@@ -64,6 +64,8 @@ func (j *Job) copyRecords() {
 	}
 	j.copied = true
 	for i, r := range j.Records {
-		j.Records[i] = detach.Record(r)
+		if r != nil {
+			j.Records[i] = detach.Record(r)
+		}
 	}
 }

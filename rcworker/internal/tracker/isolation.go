@@ -25,7 +25,7 @@ func (t *Tracker) skips(p *Partition, r *kgo.Record, key OrderKey) bool {
 		p.held.add(size)
 		t.held.add(size)
 		t.copies.polled += weightOf(size)
-		t.finishAfter(p, p.last, markOf(r), size)
+		t.finishAfter(p, p.last, markOf(r, size), size)
 		return true
 	case progress.Moved:
 		p.isolation.movedAt = t.seq
