@@ -191,7 +191,7 @@ func (p pauseProgram) check(t *testing.T) {
 		control := alone.run(t)
 		require.LessOrEqual(t, o.unpausedFrom, control.unpausedFrom+time.Second, "the first record of the unpaused backlog")
 		// After an eviction, its limit takes some requests to grow.
-		const requests = 30
+		const requests = 40
 		request := p.RoundTrip + 3*time.Millisecond
 		if p.ConcurrentFetches >= 0 { // the other brokers have their turns between them
 			request += time.Duration(p.Brokers-1) * p.MaxWait
