@@ -18,7 +18,7 @@ import (
 // retry. So a handler may return at its first bad record, and a sink that has stored the others gets them twice.
 //
 // An entry with a nil error names no record. BadRecords that names none of the call is an ordinary failure.
-type BadRecords map[*kgo.Record]error
+type BadRecords map[*kgo.Record]error //nolint:errname // a handler builds it as a collection
 
 // Error describes the record with the lowest offset.
 func (b BadRecords) Error() string {
