@@ -22,6 +22,7 @@ const (
 	deadLettered         // written to DeadLetterTopic
 	retried              // after a backoff
 	halved               // and retried
+	narrowed             // by BadRecords; the other records follow at once
 	cancelled            // a partition is being given up
 	failed
 )
@@ -46,31 +47,29 @@ func (w *Worker) attempt(partitionCtx context.Context, jobs []*tracker.Job) atte
 	if w.cfg.HandleBatch == nil {
 		ctx = withValuesOf(partitionCtx, jobs[0].Records[0])
 	}
-	result := w.callWithoutBadRecords(ctx, jobs)
+	result := w.call(ctx, jobs)
 	returned = true
 	return result
 }
 
-// callWithoutBadRecords calls the handler until it names no further bad record.
-func (w *Worker) callWithoutBadRecords(ctx context.Context, jobs []*tracker.Job) attemptResult {
-	for slices.ContainsFunc(jobs, func(j *tracker.Job) bool { return j.Remaining() > 0 }) {
-		result := attemptResult{outcome: handled, evidence: tracker.Succeeded}
-		err := recovering(func() error { return w.callHandler(ctx, jobs, &result) })
-		if err == nil {
-			return result
-		}
-		switch named := namedBy(err, jobs); {
-		case len(named) == 0, ctx.Err() != nil:
-			return w.afterError(ctx, jobs, err, isPermanent(err))
-		case w.cfg.BatchSize == 1:
-			return w.afterError(ctx, jobs, named[0].failure.Err, true)
-		default:
-			if result, ok := w.giveUpNamed(ctx, named); !ok {
-				return result
-			}
-		}
+// call calls the handler once, unless all of the records have been given up.
+func (w *Worker) call(ctx context.Context, jobs []*tracker.Job) attemptResult {
+	if !slices.ContainsFunc(jobs, func(j *tracker.Job) bool { return j.Remaining() > 0 }) {
+		return attemptResult{outcome: narrowed}
 	}
-	return attemptResult{outcome: handled, evidence: tracker.Rejected}
+	result := attemptResult{outcome: handled, evidence: tracker.Succeeded}
+	err := recovering(func() error { return w.callHandler(ctx, jobs, &result) })
+	if err == nil {
+		return result
+	}
+	switch named := namedBy(err, jobs); {
+	case len(named) == 0, ctx.Err() != nil:
+		return w.afterError(ctx, jobs, err, isPermanent(err))
+	case w.cfg.BatchSize == 1:
+		return w.afterError(ctx, jobs, named[0].failure.Err, true)
+	default:
+		return w.giveUpNamed(ctx, named)
+	}
 }
 
 func (w *Worker) afterError(ctx context.Context, jobs []*tracker.Job, err error, permanent bool) attemptResult {

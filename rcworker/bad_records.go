@@ -48,8 +48,11 @@ type badRecord struct {
 
 // namedBy returns the records that err names, in the order of the call.
 func namedBy(err error, jobs []*tracker.Job) (named []badRecord) {
-	bad, ok := errors.AsType[BadRecords](err)
-	if !ok {
+	bad, _ := errors.AsType[BadRecords](err)
+	if pointer, _ := errors.AsType[*BadRecords](err); pointer != nil {
+		bad = *pointer
+	}
+	if len(bad) == 0 {
 		return nil
 	}
 	for _, j := range jobs {
@@ -62,10 +65,10 @@ func namedBy(err error, jobs []*tracker.Job) (named []badRecord) {
 	return named
 }
 
-// giveUpNamed takes the records out of their jobs. Unless ok is set, result ends the attempt.
-func (w *Worker) giveUpNamed(callCtx context.Context, named []badRecord) (result attemptResult, ok bool) {
+// giveUpNamed takes the records out of their jobs.
+func (w *Worker) giveUpNamed(callCtx context.Context, named []badRecord) attemptResult {
 	if w.deadLetters == nil && w.cfg.OnFailure == nil {
-		return attemptResult{outcome: failed, err: named[0].failure}, false
+		return attemptResult{outcome: failed, err: named[0].failure}
 	}
 	contexts := w.partitionContexts(callCtx, named)
 	take := func(i int) attemptResult {
@@ -73,18 +76,21 @@ func (w *Worker) giveUpNamed(callCtx context.Context, named []badRecord) (result
 	}
 	if w.deadLetters != nil {
 		letters := make([]*deadLetter, len(named))
-		for i, bad := range named {
-			letters[i] = w.deadLetters.letterOf(contexts[i], bad.failure)
+		submitAll := func(ctx context.Context, _ *HandlerError) error {
+			for i, bad := range named {
+				letters[i] = w.deadLetters.letterOf(contexts[i], bad.failure)
+			}
+			return w.deadLetters.submit(ctx, letters)
 		}
-		if w.deadLetters.submit(callCtx, letters) != nil {
-			return attemptResult{outcome: cancelled}, false
+		if result := giveUp(callCtx, named[0].failure, narrowed, "DeadLetterTopic", submitAll); result.outcome != narrowed {
+			return result
 		}
 		take = func(i int) attemptResult {
 			await := func(context.Context, *HandlerError) error { return w.deadLetters.await(letters[i]) }
 			return giveUp(contexts[i], named[i].failure, deadLettered, "DeadLetterTopic", await)
 		}
 	}
-	ok = true
+	result := attemptResult{outcome: narrowed}
 	for i, bad := range named {
 		taken := attemptResult{outcome: cancelled}
 		if contexts[i].Err() == nil {
@@ -92,9 +98,9 @@ func (w *Worker) giveUpNamed(callCtx context.Context, named []badRecord) (result
 		}
 		switch taken.outcome {
 		case failed:
-			return taken, false
+			return taken
 		case cancelled:
-			ok = false
+			result = taken
 		default:
 			w.mu.Lock()
 			w.counts.add(taken.outcome, 1)
@@ -102,8 +108,7 @@ func (w *Worker) giveUpNamed(callCtx context.Context, named []badRecord) (result
 			w.mu.Unlock()
 		}
 	}
-	signal(w.progressed) // the call goes on, and so do the polls
-	return attemptResult{outcome: cancelled}, ok && callCtx.Err() == nil
+	return result
 }
 
 // partitionContexts returns the context of each record's partition. That of a mixed batch also ends with

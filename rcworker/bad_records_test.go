@@ -18,13 +18,12 @@ import (
 	"example.com/readcommitted/rcworker"
 )
 
-// startBulkWriter runs the guide's writer with inserts of 200 ms, and counts their calls and rows.
-func (f *fixture) startBulkWriter() (w *rcworker.Worker, calls, rows *atomic.Int64) {
+// startBulkWriter runs the guide's writer with inserts of 200 ms, and counts their rows.
+func (f *fixture) startBulkWriter() (w *rcworker.Worker, rows *atomic.Int64) {
 	f.createTopic(otherTopic, 1)
 	f.createTopic(deadTopic, 1)
-	calls, rows = new(atomic.Int64), new(atomic.Int64)
+	rows = new(atomic.Int64)
 	w, err := bulkWriter(func(ctx context.Context, orders []Order) error {
-		calls.Add(1)
 		defer rows.Add(int64(len(orders)))
 		return work(ctx, 200*time.Millisecond)
 	}, append(f.Options(), kgo.ConsumeTopics(topic, otherTopic))...)
@@ -36,12 +35,12 @@ func (f *fixture) startBulkWriter() (w *rcworker.Worker, calls, rows *atomic.Int
 		stop()
 		require.NoError(f.t, <-result)
 	})
-	return w, calls, rows
+	return w, rows
 }
 
 func TestTopicOfBadRowsStarvesNoOther(t *testing.T) {
 	withFixture(t, 1, func(t *testing.T, f *fixture) {
-		w, _, rows := f.startBulkWriter()
+		w, rows := f.startBulkWriter()
 		for second := range int64(20) {
 			f.Produce(t, otherTopic, 0, kafkatest.Values(slices.Repeat([]string{"malformed"}, 2000)...))
 			f.Produce(t, topic, 0, kafkatest.Values(slices.Repeat([]string{"{}"}, 200)...))
@@ -118,8 +117,10 @@ func TestBadRecordIsGivenUpOnceBeforeAnOutage(t *testing.T) {
 					},
 				})
 				time.Sleep(time.Minute)
+				require.EqualValues(t, 1, m.Stats().Oldest[0].Offset)
 				if stops {
-					require.ErrorIs(t, m.stop(), rcworker.ErrDrainTimeout, "the next owner gives them up again")
+					require.ErrorIs(t, m.stop(), rcworker.ErrDrainTimeout, "the next owner gives the second up again")
+					require.EqualValues(t, 1, f.committed(0))
 				} else {
 					mended.Store(true)
 					f.awaitCommit(0, 5)
@@ -141,6 +142,18 @@ func TestBadRecordsWithoutAPlaceStopRun(t *testing.T) {
 	}{
 		"a batch":    {rcworker.Config{HandleBatch: withoutBad(9, nil), BatchWait: time.Second}, "offset 1, attempt 1: row 1"},
 		"none named": {rcworker.Config{HandleBatch: foreign, BatchWait: time.Second}, "offset 0, attempt 3: bad records: 1"},
+		"a pointer": {
+			rcworker.Config{HandleBatch: func(_ context.Context, records []*kgo.Record) error {
+				return &rcworker.BadRecords{records[0]: errHandler}
+			}},
+			"offset 0, attempt 1",
+		},
+		"an error that panics": {
+			rcworker.Config{DeadLetterTopic: deadTopic, HandleBatch: func(_ context.Context, records []*kgo.Record) error {
+				return rcworker.BadRecords{records[0]: (*rcworker.HandlerError)(nil)}
+			}},
+			"DeadLetterTopic: panic",
+		},
 		"one record": {
 			rcworker.Config{Handle: func(_ context.Context, r *kgo.Record) error { return rcworker.BadRecords{r: errors.New("own")} }},
 			"offset 0, attempt 1: own",
@@ -148,6 +161,7 @@ func TestBadRecordsWithoutAPlaceStopRun(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withFixture(t, 1, func(t *testing.T, f *fixture) {
+				f.createTopic(deadTopic, 1)
 				f.produce(0, "axbx")
 				test.cfg.Retries = 2
 				require.ErrorContains(t, f.start(test.cfg).wait(), test.want)
@@ -155,6 +169,45 @@ func TestBadRecordsWithoutAPlaceStopRun(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestStopDoesNotWaitForAllBadRecordsOfABatch(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.createTopic(deadTopic, 1)
+		f.Produce(t, topic, 0, keyedRecords(5000, 5, "x"))
+		handle := withoutBad(1, new(batchLog).handle)
+		m := f.start(rcworker.Config{
+			BatchSize: 5000, BatchWait: time.Second, DeadLetterTopic: deadTopic, StuckAfter: time.Second,
+			HandleBatch: func(ctx context.Context, records []*kgo.Record) error {
+				return errors.Join(work(ctx, 200*time.Millisecond), handle(ctx, records))
+			},
+		})
+		time.Sleep(30 * time.Second)
+		require.Empty(t, m.Health().Reasons)
+		began := time.Now()
+		require.NoError(t, m.stop())
+		require.Less(t, time.Since(began), time.Second)
+		require.Greater(t, m.Stats().DeadLettered, int64(100))
+		require.Equal(t, m.Stats().DeadLettered+m.Stats().Handled, f.committed(0))
+	})
+}
+
+func TestBacklogOfSmallBatchesStarvesNoOtherTopic(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.createTopic(otherTopic, 1)
+		for range 20 {
+			f.Produce(t, otherTopic, 0, kafkatest.Values(slices.Repeat([]string{strings.Repeat("v", 1000)}, 500)...))
+		}
+		var live atomic.Bool
+		f.start(rcworker.Config{BatchSize: 5000, BatchBytes: 50_000, HandleBatch: func(ctx context.Context, records []*kgo.Record) error {
+			live.CompareAndSwap(false, records[0].Topic == topic)
+			return work(ctx, 200*time.Millisecond)
+		}}, kgo.ConsumeTopics(topic, otherTopic))
+		time.Sleep(3 * time.Second)
+		f.produce(0, "a")
+		time.Sleep(3 * time.Second)
+		require.True(t, live.Load())
+	})
 }
 
 func TestBatchIsFullAtBatchBytes(t *testing.T) {

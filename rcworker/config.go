@@ -65,8 +65,9 @@ type Config struct {
 	// it must be quick. A panic fails the record like a [Permanent] error.
 	Key func(*kgo.Record) []byte
 	// IsolateKeys lets other keys pass one that fails, hangs or has a burst, until its partition has its part of
-	// MaxUnfinished or MaxUncommitted. It is for Handle in the order ByKey, at any Concurrency, and cannot be
-	// combined with Key or kgo.AdjustFetchOffsetsFn. No hook may change a record's key.
+	// MaxUnfinished or MaxUncommitted. A key that hangs or has a burst takes one handler, so leave Concurrency to
+	// spare. It is for Handle in the order ByKey, and cannot be combined with Key, kgo.AdjustFetchOffsetsFn or
+	// kgo.ReadUncommitted. No hook may change a record's key.
 	//
 	// The committed offset stays at the first unfinished record, and the commit's metadata says which later
 	// ones are finished. A next owner with this option skips those, so a drain waits only for running calls.
@@ -273,6 +274,7 @@ func checkOptions(opts *rcconsumer.Options, cfg *Config) error {
 	reject(optValue[bool](opts, "ReuseRecords"), "rcconsumer.ReuseRecords: handlers keep records beyond the next poll")
 	adjusts := optValue[func(context.Context, map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error)](opts, "AdjustFetchOffsetsFn") != nil
 	reject(cfg.IsolateKeys && adjusts, "AdjustFetchOffsetsFn: IsolateKeys would skip records that it asks for")
+	reject(cfg.IsolateKeys && optValue[int8](opts, "FetchIsolationLevel") == 0, "kgo.ReadUncommitted: IsolateKeys would skip aborted records that it asks for")
 	if len(conflicts) > 0 {
 		return errors.New("conflicting options: " + strings.Join(conflicts, "; "))
 	}

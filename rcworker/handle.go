@@ -146,6 +146,10 @@ func (w *Worker) endAttemptLocked(jobs []*tracker.Job, result *attemptResult, no
 		w.retryAfter(w.tracker.BackOff(jobs, now, result.backoff), result.backoff)
 	case halved:
 		w.retryAfter(w.tracker.Split(jobs, result.evidence, now, result.backoff), result.backoff)
+	case narrowed:
+		first := jobs[0].Partition
+		w.tracker.Continue(jobs, now)
+		w.progressLocked(first) // it also leads to the marks and resumes of the others
 	case cancelled:
 		w.cancelLocked(jobs)
 	case failed:

@@ -159,7 +159,10 @@ func (s *tenants) finish() {
 	s.locked(func() { s.mended = true })
 	kafkatest.WaitWithTimeout(s.t, time.Hour, "all records", func(context.Context) (state string, done bool) {
 		time.Sleep(time.Second)
-		s.locked(func() { state, done = fmt.Sprint(s.bad, len(s.waiting)), s.bad == 0 && len(s.waiting) == 0 })
+		s.locked(func() {
+			state = fmt.Sprint(s.bad, len(s.waiting))
+			done = s.bad == 0 && len(s.waiting) == 0
+		})
 		return state, done
 	})
 	s.locked(func() { require.Zero(s.t, s.repeats) })

@@ -491,6 +491,7 @@ func TestNewNamesWhatItRejects(t *testing.T) {
 		"in the order ByKey":           {rcworker.Config{Handle: handle, IsolateKeys: true, Order: rcworker.Unordered}, []kgo.Opt{member}},
 		"combined with Key":            {rcworker.Config{Handle: handle, IsolateKeys: true, Key: func(*kgo.Record) []byte { return nil }}, []kgo.Opt{member}},
 		"AdjustFetchOffsetsFn":         {rcworker.Config{Handle: handle, IsolateKeys: true}, []kgo.Opt{member, adjust}},
+		"ReadUncommitted":              {rcworker.Config{Handle: handle, IsolateKeys: true}, []kgo.Opt{member, kgo.FetchIsolationLevel(kgo.ReadUncommitted())}},
 		"or OnFailure":                 {rcworker.Config{Handle: handle, DeadLetterTopic: deadTopic, OnFailure: acceptAll}, []kgo.Opt{member}},
 		`Topic "orders"`:               {rcworker.Config{Handle: handle, DeadLetterTopic: topic}, []kgo.Opt{member}},
 		`Topic "orders.dead"`:          {rcworker.Config{Handle: handle, DeadLetterTopic: deadTopic}, []kgo.Opt{member, kgo.ConsumeRegex()}},

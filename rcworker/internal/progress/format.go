@@ -51,8 +51,9 @@ const (
 	prefix        = "rcworker/1:"
 	checksumBytes = 4
 	keyBytes      = 4
-	// maxSpans leaves most of the room to the keys.
-	maxSpans = 32
+	// A description has minSpans, or one span for each spanShare bytes. That leaves most of the room to the keys.
+	spanShare = 32
+	minSpans  = 32
 )
 
 var encoding = base64.RawStdEncoding.Strict()
@@ -65,7 +66,7 @@ func (d Description) Encode(base int64, limit int) (metadata string, complete bo
 		return "", true
 	}
 	wanted := spans[len(spans)-1].end
-	spans = spans[:min(len(spans), maxSpans)]
+	spans = spans[:min(len(spans), max(minSpans, limit/spanShare))]
 	room := encoding.DecodedLen(max(0, limit-len(prefix))) - len(d.appendHead(nil, base, spans)) - checksumBytes
 	end := spans[len(spans)-1].end
 	var keys []byte

@@ -59,6 +59,16 @@ func TestDescriptionCoversNothingBelowTheOffsetThatIsSent(t *testing.T) {
 	require.True(t, complete)
 }
 
+func TestManyLeaderChangesFit(t *testing.T) {
+	d := Description{topicID: testID}
+	for epoch := range int32(128) {
+		d.spans = append(d.spans, span{int64(epoch) * 1000, int64(epoch)*1000 + 999, epoch})
+	}
+	metadata, complete := d.Encode(0, 4096)
+	require.True(t, complete)
+	require.Equal(t, d, Decode(metadata, 0))
+}
+
 func TestEndIsLoweredUntilTheDescriptionFits(t *testing.T) {
 	d := Description{topicID: testID}
 	for i := range int64(1000) {
@@ -72,7 +82,7 @@ func TestEndIsLoweredUntilTheDescriptionFits(t *testing.T) {
 		for _, limit := range []int{0, 11, 50, 64, 300, 4096, 10_000} {
 			metadata, complete := d.Encode(0, limit)
 			require.LessOrEqual(t, len(metadata), limit)
-			require.Equal(t, limit == 10_000 && spans == 1, complete)
+			require.Equal(t, limit == 10_000, complete)
 			if got := Decode(metadata, 0); metadata != "" {
 				require.Equal(t, d.keys[:got.spans[len(got.spans)-1].end/10], got.keys)
 			}
