@@ -193,7 +193,11 @@ func (h *outageHistory) checkOtherTopic() {
 		keys = keys[:min(len(keys), 4)]
 	}
 	onset := hangTime * time.Duration(4+4*int(h.partitions)/h.cfg.Concurrency)
-	hangs := h.db.failAfter == hangTime && (h.cfg.Concurrency == 1 || time.Since(h.db.from) < onset)
+	elapsed := time.Since(h.db.from)
+	if h.serial() && elapsed >= h.backoff { // the second timeout of a partition is that of its first retry
+		elapsed -= h.backoff
+	}
+	hangs := h.db.failAfter == hangTime && (h.cfg.Concurrency == 1 || elapsed < onset)
 	end := h.Produce(h.t, otherTopic, 0, batchOf(keys)) + int64(len(keys))
 	time.Sleep(time.Second)
 	h.locked(func() {
@@ -335,7 +339,8 @@ func (h *outageHistory) begin(records []*kgo.Record) (d time.Duration, fails boo
 	if state := h.states[recordID{first.Partition, first.Offset}]; state.failures > 0 && !h.interrupted {
 		waited := time.Since(state.failedAt)
 		assert.GreaterOrEqual(h.t, waited, max(h.backoff, min(100*time.Millisecond<<min(state.failures-1, 10), 10*time.Second)), "a backoff is shortened")
-		assert.False(h.t, waited > 2*time.Second && h.polled[first] && h.db.kind == outage, "a waiting record keeps its response")
+		stalled := h.db.kind == outage && (!h.cfg.IsolateKeys || h.db.isFaulty()) // afterwards, a probe waits with the backlog before it
+		assert.False(h.t, waited > 2*time.Second && h.polled[first] && stalled, "a waiting record keeps its response")
 	}
 	assert.False(h.t, h.db.from.IsZero() && !h.polled[first], "the healthy path copies")
 	if h.db.fails(h.chance, records) {

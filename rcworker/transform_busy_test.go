@@ -248,11 +248,22 @@ func TestRandomHistoriesOnABusyCluster(t *testing.T) {
 					for range 1 + r.IntN(3) {
 						p.runFault(r, m)
 					}
+					if p.outgrowsQuota() && m.stop() != nil {
+						require.ErrorContains(t, m.stop(), "the last outputs were not committed")
+						m = p.start(version)
+						p.awaitCommitted(p.records)
+					}
 					p.requireCleanStop(m)
 				}
 			})
 		})
 	}
+}
+
+// outgrowsQuota reports whether the outputs that wait for a slow record can outlast a drain. They are finished
+// before the broker has shown its quota.
+func (p *backlogPipeline) outgrowsQuota() bool {
+	return p.slowCall > 0 && p.faults.quotaRate > 0 && int(p.records)*p.outputBytes > 30*p.faults.quotaRate
 }
 
 // runFault requires that commits go on, apart from an outage and the requests that it has left in flight.

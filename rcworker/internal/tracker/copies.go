@@ -50,7 +50,11 @@ func (t *Tracker) copyOvertaken(added Amount) {
 // It covers the responses whose rest is never polled, because it is aborted or its partitions are paused.
 func (t *Tracker) copyIfStalled(p *Partition, now time.Duration) {
 	j := p.first
-	if j == nil || !j.hasFailed() && (j.state != running || (now-j.attemptAt)/stallFactor < max(t.jobTime.Cautious(), TickInterval/2)) {
+	if j == nil {
+		return
+	}
+	hangs := j.state == running && (now-j.attemptAt)/stallFactor >= max(t.jobTime.Cautious(), TickInterval/2)
+	if !hangs && !j.hasFailed() && !p.brake.Failing() { // a probe may have passed j
 		return
 	}
 	for ; j != nil && j.seq <= t.copies.seqAtTick; j = j.next {

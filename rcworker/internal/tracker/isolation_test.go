@@ -339,3 +339,14 @@ func TestManyPartitionsShareTheSizeOfACommit(t *testing.T) {
 	d.topic("a", 1000)
 	require.Less(t, 1000*d.MetadataLimit(), 600_000)
 }
+
+func TestJobsAreCopiedWhileOnlyProbesFail(t *testing.T) {
+	d := newDriver(t, Config{Concurrency: 1, Isolate: true, MaxMetadata: 4096})
+	p := d.topic("t", 1)[0]
+	d.add(p, 1000)
+	p.brake.Apply()
+	probe := d.fail(d.start(1))[0]
+	require.NotSame(t, p.first, probe)
+	d.pass(time.Second)
+	require.True(t, probe.copied)
+}
