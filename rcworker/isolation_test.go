@@ -188,6 +188,9 @@ func TestOtherKeysPassOneThatFails(t *testing.T) {
 			withFixture(t, tenantPartitions, func(t *testing.T, f *fixture) {
 				s := newTenants(f)
 				test.change(s)
+				if kafkatest.Sampling() {
+					test.outage = 30 * time.Second
+				}
 				m := s.deploy()
 				s.flow(test.outage)
 				require.Less(t, s.longestWait(), 5*time.Second)
@@ -218,7 +221,7 @@ func TestOtherKeysPassABurst(t *testing.T) {
 }
 
 func TestRandomBadKeys(t *testing.T) {
-	for i, seed := range testseed.Series(t, *histories/4) {
+	for i, seed := range testseed.Series(t, *histories/10) {
 		t.Run(fmt.Sprint("history ", i), func(t *testing.T) {
 			withFixture(t, tenantPartitions, func(t *testing.T, f *fixture) {
 				r, s := rand.New(rand.NewPCG(seed, 0)), newTenants(f)

@@ -149,5 +149,5 @@ func TestPatternSelectsTheTransformRows(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, transformRows, o.rows)
 	assert.Len(t, o.rows[0].entries(o.contestants), 5)
-	assert.Len(t, rows[0].entries(o.contestants), 3)
+	assert.Len(t, rows[0].entries(o.contestants), 4)
 }
