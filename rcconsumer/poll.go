@@ -2,6 +2,7 @@ package rcconsumer
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -351,8 +352,21 @@ func (c *Consumer) forwardGroupErrors(ctx context.Context) {
 		if ctx.Err() != nil || c.cl.Context().Err() != nil {
 			return
 		}
-		c.pollQueue.addGroupErrors(errs)
+		c.pollQueue.addGroupErrors(c.limitLoginErrors(errs))
 	}
+}
+
+// limitLoginErrors passes the refused logins of kgo's own Metadata requests to reportAuthFailure, and
+// returns the other errors. kgo reports those from 1.22.5 on, and polls would get each twice.
+func (c *Consumer) limitLoginErrors(errs kgo.Fetches) kgo.Fetches {
+	return slices.DeleteFunc(errs, func(f kgo.Fetch) bool {
+		all := kgo.Fetches{f}.Errors()
+		if len(all) != 1 || all[0].Topic != "" || !isAuthenticationError(all[0].Err) || errors.As(all[0].Err, new(*kgo.ErrGroupSession)) {
+			return false
+		}
+		c.reportAuthFailure(all[0].Err)
+		return true
+	})
 }
 
 func (q *pollQueue) addGroupErrors(errs kgo.Fetches) {

@@ -308,10 +308,10 @@ func (cmp *comparison) masked(ref, ours *kgo.Record) kgo.Record {
 			r.Attrs = ours.Attrs
 		}
 	}
-	return masked(&r)
+	return asKgo(&r)
 }
 
-// asKgo converts r to kgo's representation. kgo computes timestamps as int64
+// asKgo converts r to kgo's representation. Up to 1.22.4, kgo computes timestamps as int64
 // nanoseconds, which overflow more than 292 years from 1970.
 func asKgo(r *kgo.Record) kgo.Record {
 	m := masked(r)
