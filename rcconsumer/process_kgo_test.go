@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -115,9 +114,9 @@ type difference struct {
 	applies func(cmp *comparison) bool
 }
 
-// differences lists the permitted disagreements with kgo. Four more are
-// normalized away: distinct and alignToBatches adjust kgo's input, masked clears
-// attribute bits 6 and 7, and asKgo adjusts extreme timestamps.
+// differences lists the permitted disagreements with kgo. Three more are
+// normalized away: distinct and alignToBatches adjust kgo's input, and masked clears
+// attribute bits 6 and 7.
 var differences = []difference{
 	// If the aborted transactions contradict the markers in the response, this
 	// package trusts the markers.
@@ -246,7 +245,7 @@ func requireAgreement(t testing.TB, cmp *comparison) {
 	}
 	require.LessOrEqual(t, len(ours), len(ref))
 	for i, r := range ours {
-		require.Equal(t, cmp.masked(ref[i], r), asKgo(r))
+		require.Equal(t, cmp.masked(ref[i], r), masked(r))
 	}
 	var e *batchdecode.Error
 	if errors.As(cmp.ours.fp.Err, &e) && cmp.kgo.fp.Err == nil {
@@ -278,7 +277,7 @@ func requireCommonRecordsAgree(t testing.TB, cmp *comparison) {
 	}
 	for _, r := range cmp.ours.fp.Records {
 		if other := all[r.Offset]; other != nil {
-			require.Equal(t, cmp.masked(other, r), asKgo(r))
+			require.Equal(t, cmp.masked(other, r), masked(r))
 		}
 	}
 }
@@ -304,22 +303,11 @@ func (cmp *comparison) masked(ref, ours *kgo.Record) kgo.Record {
 	r := *ref
 	for _, b := range cmp.batches {
 		if b.Attributes()&0x80 != 0 && b.Magic() == 2 && b.BaseOffset() <= r.Offset && r.Offset <= b.LastOffset() {
-			r.Timestamp = asKgo(ours).Timestamp
+			r.Timestamp = ours.Timestamp
 			r.Attrs = ours.Attrs
 		}
 	}
-	return asKgo(&r)
-}
-
-// asKgo converts r to kgo's representation. Up to 1.22.4, kgo computes timestamps as int64
-// nanoseconds, which overflow more than 292 years from 1970.
-func asKgo(r *kgo.Record) kgo.Record {
-	m := masked(r)
-	whole := r.Timestamp.Nanosecond()%1e6 == 0 // otherwise kgo already converted it (format v1)
-	if !r.Timestamp.IsZero() && whole {        // format v0 has no timestamp
-		m.Timestamp = time.Unix(0, r.Timestamp.UnixMilli()*1e6)
-	}
-	return m
+	return masked(&r)
 }
 
 // An obsolete entry in differences could hide bugs, so each needs an example
