@@ -329,6 +329,8 @@ func summarizeKnown(err error) string {
 		return "broker not in cluster metadata"
 	case broker.IsConnectionDead(err):
 		return "connection closed"
+	case broker.IsDialerError(err): // a custom dialer's error may have credentials
+		return "dial failed; the log has the error"
 	}
 	for _, known := range []error{partition.ErrOmitted, broker.ErrOmitted, broker.ErrNegativeOffset, partition.ErrDiverging, partition.ErrNoCommittedOffset, errNoGroupOffset, monitor.ErrNoResponse} {
 		if errors.Is(err, known) {

@@ -352,16 +352,16 @@ func (c *Consumer) forwardGroupErrors(ctx context.Context) {
 		if ctx.Err() != nil || c.cl.Context().Err() != nil {
 			return
 		}
-		c.pollQueue.addGroupErrors(c.limitLoginErrors(errs))
+		c.pollQueue.addGroupErrors(c.withoutMetadataErrors(errs))
 	}
 }
 
-// limitLoginErrors passes the refused logins of kgo's own Metadata requests to reportAuthFailure, and
-// returns the other errors. kgo reports those from 1.22.5 on, and polls would get each twice.
-func (c *Consumer) limitLoginErrors(errs kgo.Fetches) kgo.Fetches {
+// withoutMetadataErrors removes the failures of kgo's own Metadata requests. kgo takes an outage behind a
+// proxy for a wrong setting; the consumer's own requests meet the same failures, and classify them.
+func (c *Consumer) withoutMetadataErrors(errs kgo.Fetches) kgo.Fetches {
 	return slices.DeleteFunc(errs, func(f kgo.Fetch) bool {
 		all := kgo.Fetches{f}.Errors()
-		if len(all) != 1 || all[0].Topic != "" || !isAuthenticationError(all[0].Err) || errors.As(all[0].Err, new(*kgo.ErrGroupSession)) {
+		if len(all) != 1 || all[0].Topic != "" || all[0].Partition != -1 || errors.Is(all[0].Err, kgo.ErrClientClosed) {
 			return false
 		}
 		c.reportAuthFailure(all[0].Err)

@@ -139,7 +139,7 @@ func (g *rebalanceGate) drainErrors() kgo.Fetches {
 		return nil
 	}
 	var none context.Context
-	return g.c.limitLoginErrors(g.c.cl.PollFetches(none))
+	return g.c.withoutMetadataErrors(g.c.cl.PollFetches(none))
 }
 
 // activePolls lets a revoke callback wait for polls that are collecting records.

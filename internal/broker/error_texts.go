@@ -32,9 +32,9 @@ func IsDialCancelled(err error) bool { return hasText(err, "operation was cancel
 // as part of the dial.
 func IsDial(err error) bool { return hasText(err, "dial") }
 
-// isDialerError reports whether the dialer failed with an error that is not from crypto/tls or
+// IsDialerError reports whether the dialer failed with an error that is not from crypto/tls or
 // crypto/x509.
-func isDialerError(err error) bool {
+func IsDialerError(err error) bool {
 	return hasText(err, "unable to dial: ") && !hasText(err, "tls: ") && !hasText(err, "x509: ")
 }
 

@@ -33,7 +33,7 @@ func (e *VersionError) Error() string {
 // library returns those to its application; a command retries them until its timeout.
 func IsRetriable(err error) bool {
 	_, closed := errors.AsType[*kgo.ErrFirstReadEOF](err)
-	return IsRetriableAtStart(err) || (closed || isDialerError(err)) && !IsPermanent(err)
+	return IsRetriableAtStart(err) || (closed || IsDialerError(err)) && !IsPermanent(err)
 }
 
 // IsRetriableAtStart is like [IsRetriable], for a client to which no broker has responded yet. It
