@@ -372,11 +372,16 @@ func TestIdlePartitionBesidePausedRecordsIsFetchedUnlessListOffsetsConfirmsItsEn
 
 func TestLimitAfterAnEvictionEndsWithTheBacklogs(t *testing.T) {
 	withFullPausedBuffer(t, rcconsumer.BufferBytes(rctest.MiB), func(t *testing.T, env *rctest.Env, b *backlog, c *rcconsumer.Consumer, idle *rctest.StubPartition) {
-		env.AppendLog(idle, batchtest.Data(1, 1))
-		b.Poll(t, c, 0)
+		var live int64
+		for buffered := c.BufferedFetchRecords(); c.BufferedFetchRecords() >= buffered; { // a Fetch in flight needs no eviction
+			live++
+			require.Less(t, live, int64(5), "no eviction")
+			env.AppendLog(idle, batchtest.Data(live, live))
+			b.Poll(t, c, 0)
+		}
 		before := env.FetchCount()
 		c.ResumeFetchPartitions(c.PauseFetchPartitions(nil))
-		for b.Total <= 12*200 {
+		for int64(b.Total) < 12*200+live {
 			b.Poll(t, c, 0)
 		}
 		rctest.RequireEmptyPoll(t, c, 3*time.Second)
