@@ -18,6 +18,7 @@ type outcome uint8
 const (
 	handled      outcome = iota
 	transformed          // its outputs await a transaction
+	stale                // its outputs would be dropped, so it has had no call
 	accepted             // by OnFailure
 	deadLettered         // written to DeadLetterTopic
 	retried              // after a backoff

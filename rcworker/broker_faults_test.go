@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"io"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -36,6 +37,8 @@ type brokerFaults struct {
 	deaf                  []net.Conn        // have lost a request or a response
 	quotas                map[string]*quota // by address
 	quotaRate             int               // bytes a second; 0 for none
+	// requestThrottle is the throttle time of a quota on request time, which the client exceeds by far.
+	requestThrottle time.Duration
 }
 
 func (b *brokerFaults) dialer() kgo.Opt {
@@ -103,6 +106,15 @@ func (b *brokerFaults) edit(address string, req sentRequest, body []byte) []byte
 		}
 		resp.ThrottleMillis = int32(b.quotas[address].throttle(req.bytes, b.quotaRate).Milliseconds())
 		return resp.AppendTo(nil)
+	case b.requestThrottle > 0 && slices.Contains([]kmsg.Key{kmsg.Produce, kmsg.TxnOffsetCommit, kmsg.EndTxn}, req.key):
+		resp, _ := req.key.Response().(kmsg.SetThrottleResponse)
+		whole, _ := resp.(kmsg.Response)
+		whole.SetVersion(req.version)
+		if whole.ReadFrom(body) != nil {
+			return body
+		}
+		resp.SetThrottle(int32(b.requestThrottle.Milliseconds()))
+		return whole.AppendTo(nil)
 	default:
 		return body
 	}

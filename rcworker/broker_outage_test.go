@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -25,6 +26,9 @@ type outageCluster struct {
 	handled      atomic.Int64 // records, by all workers
 	lookupFailed atomic.Bool
 }
+
+// proxyOutages are those that kgo takes for a wrong setting, at a start or after a minute.
+var proxyOutages = []kafkatest.Outage{{}, {Dial: errors.New("502 Bad Gateway")}}
 
 const outageTopic, outageGroup = "invoices", "accounting"
 
@@ -109,5 +113,41 @@ func TestRunOutlastsABrokerBehindAClosingProxy(t *testing.T) {
 				c.awaitHandled(2)
 			})
 		})
+	}
+}
+
+// The first record that needs the producer fails during the outage.
+func TestRunOutlastsALongOutageBehindAProxy(t *testing.T) {
+	slowFailure := func(ctx context.Context, r *kgo.Record) error {
+		return errors.Join(work(ctx, time.Second), failAt("x")(ctx, r))
+	}
+	for name, cfg := range map[string]rcworker.Config{
+		"dead letters": {Handle: slowFailure, DeadLetterTopic: outputTopic},
+		"transform":    {Transform: copyAfter(slowAt("x", time.Second))},
+	} {
+		for i, outage := range proxyOutages {
+			for _, atStart := range []bool{false, true} {
+				t.Run(fmt.Sprint(name, " ", i, " at the start ", atStart), func(t *testing.T) {
+					withOutput(t, 1, func(t *testing.T, f *fixture) {
+						f.produce(0, "x")
+						opts := []kgo.Opt{kgo.SessionTimeout(5 * time.Minute), kgo.ServerSideBalancer()}
+						if cfg.Transform != nil {
+							opts = append(opts, kgo.TransactionalID("enricher"), kgo.TransactionTimeout(time.Minute))
+						}
+						m := f.start(cfg, opts...)
+						if !atStart {
+							f.await("the call", func() bool { return m.Stats().Running > 0 })
+						}
+						end := f.Interrupt(0, outage)
+						time.Sleep(100 * time.Second)
+						require.Regexp(t, "cluster unreachable: (dial failed|.*closed)", strings.Join(m.Health().Reasons, "\n"))
+						end()
+						f.awaitCommit(0, 1)
+						require.NoError(t, m.stop(), &m.log)
+						require.NotEmpty(t, f.output())
+					})
+				})
+			}
+		}
 	}
 }

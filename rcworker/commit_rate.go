@@ -57,23 +57,39 @@ func (r *commitRate) bound(now time.Time) int64 {
 
 func fade(age, memory time.Duration) float64 { return math.Exp(-age.Seconds() / memory.Seconds()) }
 
+// maxRequestThrottle is the longest throttle time of a quota on request time, with Kafka's default window.
+const maxRequestThrottle = time.Second
+
 // throttleHook keeps the longest throttle time of the Produce responses since take. kgo does not name a
-// throttled request, but reports it right after the response. A rare confusion only changes one bound.
+// throttled request, but reports it right after the response. A rare confusion only changes some bounds.
 type throttleHook struct {
-	afterProduce atomic.Bool
-	longest      atomic.Int64
+	key     atomic.Int32 // of the latest response
+	longest atomic.Int64
+	// requestQuotaAt is the time of the latest throttle that no byte quota explains, or nil.
+	requestQuotaAt atomic.Pointer[time.Time]
 }
 
 // OnBrokerRead implements kgo.HookBrokerRead.
 func (h *throttleHook) OnBrokerRead(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
-	h.afterProduce.Store(key == kmsg.Produce.Int16())
+	h.key.Store(int32(key))
 }
 
 // OnBrokerThrottle implements kgo.HookBrokerThrottle.
 func (h *throttleHook) OnBrokerThrottle(_ kgo.BrokerMetadata, d time.Duration, _ bool) {
-	if h.afterProduce.Load() {
+	switch kmsg.Key(h.key.Load()) {
+	case kmsg.Produce:
 		h.longest.Store(max(h.longest.Load(), int64(d)))
+	case kmsg.Heartbeat, kmsg.ConsumerGroupHeartbeat, kmsg.TxnOffsetCommit, kmsg.EndTxn:
+		h.requestQuotaAt.Store(new(time.Now()))
+	default:
 	}
 }
 
-func (h *throttleHook) take() time.Duration { return time.Duration(h.longest.Swap(0)) }
+// take ignores a throttle that a quota on request time explains. Smaller transactions would need more requests.
+func (h *throttleHook) take() time.Duration {
+	d := time.Duration(h.longest.Swap(0))
+	if at := h.requestQuotaAt.Load(); at != nil && time.Since(*at) < quotaMemory && d <= maxRequestThrottle {
+		return 0
+	}
+	return d
+}

@@ -219,7 +219,7 @@ func (d *deadLetterWriter) writeTogether(ctx context.Context, letters []*deadLet
 	}
 	var rejected []*deadLetter
 	for _, result := range d.produce(ctx, records...) {
-		if letter := byRecord[result.Record]; isTooLarge(result.Err) || errors.Is(result.Err, kerr.InvalidRecord) {
+		if letter := byRecord[result.Record]; isTooLarge(result.Err) || errors.Is(result.Err, kerr.InvalidRecord) || mayBeOutage(result.Err) {
 			rejected = append(rejected, letter)
 		} else {
 			letter.result <- result.Err
@@ -238,7 +238,7 @@ func (d *deadLetterWriter) writeAlone(ctx context.Context, letter *deadLetter) e
 		if err := letter.ctx.Err(); err != nil {
 			return err
 		}
-		result = d.produce(ctx, d.recordOf(letter, headers))[0]
+		result = d.produceOne(ctx, letter, headers)
 		if result.Err == nil && headers < allHeaders {
 			d.log.warn(trimmedDeadLetter,
 				append(letter.failure.keyvals(), "dead_letter_partition", result.Record.Partition, "dead_letter_offset", result.Record.Offset)...)
@@ -248,6 +248,27 @@ func (d *deadLetterWriter) writeAlone(ctx context.Context, letter *deadLetter) e
 		}
 	}
 	return fmt.Errorf("%w; raise the topic's max.message.bytes, or set kgo.ProducerBatchCompression to the input's codec", result.Err)
+}
+
+// maxOutages bounds the attempts of produceOne, in case the cause is another, such as a faulty partitioner.
+const maxOutages = 5
+
+// produceOne waits for the cluster after an outage that has made kgo fail the record.
+func (d *deadLetterWriter) produceOne(ctx context.Context, letter *deadLetter, headers int) kgo.ProduceResult {
+	for outages := 0; ; outages++ {
+		result := d.produce(ctx, d.recordOf(letter, headers))[0]
+		if !mayBeOutage(result.Err) || outages == maxOutages || d.checkTopic(ctx) != nil || letter.ctx.Err() != nil {
+			return result
+		}
+	}
+}
+
+// mayBeOutage reports whether kgo may have failed a record for its Metadata requests. It does so if a proxy
+// closes their connections, or a dialer or a SASL mechanism fails. Those errors have any type.
+func mayBeOutage(err error) bool {
+	isErr := func(other error) bool { return errors.Is(err, other) }
+	return err != nil && !errors.As(err, new(*kerr.Error)) &&
+		!slices.ContainsFunc([]error{kgo.ErrRecordTimeout, kgo.ErrRecordRetries, kgo.ErrClientClosed, context.Canceled}, isErr)
 }
 
 // produce returns when ctx is done. kgo does not abandon a request in flight before it is closed.

@@ -33,7 +33,9 @@ type dependency struct {
 const (
 	refusalTime = time.Millisecond
 	hangTime    = 3 * time.Second
-	poisonStart = 40
+	// shortHangTime is a timeout only beside quick calls, or before the first success.
+	shortHangTime = time.Second
+	poisonStart   = 40
 )
 
 func drawDependency(r *rand.Rand) dependency {
@@ -50,6 +52,8 @@ func drawDependency(r *rand.Rand) dependency {
 func (d *dependency) String() string {
 	return fmt.Sprintf("%s for %v, failing after %v (share %v, run %d, uneven %t)", d.kind, d.duration, d.failAfter, d.share, d.run, d.uneven)
 }
+
+func (d *dependency) hangs() bool { return d.failAfter > refusalTime }
 
 // vary returns the time of a call.
 func (d *dependency) vary(chance *rand.Rand, usual time.Duration) time.Duration {

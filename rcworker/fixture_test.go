@@ -86,12 +86,16 @@ func (f *fixture) createTopic(name string, partitions int32) {
 func (f *fixture) committed(partition int32) int64 { return f.committedIn(topic, partition) }
 
 func (f *fixture) committedIn(topic string, partition int32) int64 {
+	return f.commitOf(topic, partition).Offset
+}
+
+func (f *fixture) commitOf(topic string, partition int32) kfake.GroupCommit {
 	if g := f.Fake().GroupInfo(group); g != nil {
 		if c, ok := g.Commits[topic][partition]; ok {
-			return c.Offset
+			return c
 		}
 	}
-	return -1
+	return kfake.GroupCommit{Offset: -1, LeaderEpoch: -1}
 }
 
 func (f *fixture) await(what string, condition func() bool) {

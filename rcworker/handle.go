@@ -66,6 +66,10 @@ func (w *Worker) runJobs() {
 			now = w.now()
 			continue
 		}
+		if w.transactor != nil && w.transactor.outbox.IsStale(jobs[0]) {
+			w.endAttemptLocked(jobs, &attemptResult{outcome: stale, evidence: tracker.Rejected}, now)
+			continue
+		}
 		w.wakeHandlerLocked()
 		ctx, release := w.contextLocked(jobs)
 		w.mu.Unlock()
@@ -131,7 +135,7 @@ func (w *Worker) endAttemptLocked(jobs []*tracker.Job, result *attemptResult, no
 		stopped = stopped || j.Partition.Stopped()
 	}
 	switch result.outcome {
-	case transformed, accepted, deadLettered:
+	case transformed, stale, accepted, deadLettered:
 		if w.transactor != nil {
 			w.transactor.keepLocked(jobs[0], result.outputs)
 		}

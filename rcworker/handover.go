@@ -195,6 +195,7 @@ func (w *Worker) removeLocked(p *tracker.Partition, cause error) {
 		pc.cancel(cause)
 		delete(w.contexts, p)
 	}
+	delete(w.erasures, p)
 	if w.transactor != nil {
 		w.transactor.outbox.Remove(p)
 		w.transactor.holdLocked()

@@ -80,6 +80,7 @@ type history struct {
 	members    []*historyMember
 	warned     bool // a member has reported that records will repeat
 	ends       [historyPartitions]int64
+	logChanges
 
 	mu      sync.Mutex
 	chance  *rand.Rand // for handlers
@@ -88,6 +89,10 @@ type history struct {
 	lanes   map[lane][]int64
 	handled map[recordID]int // a dead letter counts too
 	running map[memberLane]bool
+	// lastFinished has the offset of each key's latest successful call or dead letter.
+	lastFinished map[lane]int64
+	notRepeated  []recordID // each would have been its key's last record, had the log ended there
+	sessionLost  bool       // so two members may have handled a key at once
 }
 
 type memberLane struct {
@@ -142,14 +147,23 @@ func newHistory(f *fixture, seed uint64) *history {
 			DeadLetterTopic: oneOf(r, "", deadTopic),
 		},
 		producer: f.Producer(f.t, kafkatest.ProducerConfig{TransactionalID: "p"}),
-		lanes:    map[lane][]int64{}, handled: map[recordID]int{}, running: map[memberLane]bool{},
+		lanes:    map[lane][]int64{}, handled: map[recordID]int{}, running: map[memberLane]bool{}, lastFinished: map[lane]int64{},
 	}
 }
 
 func (h *history) run() {
 	steps := []func(){h.write, h.write, h.write, h.join, h.join, h.leave}
 	if !h.clean {
-		steps = append(steps, h.crash, h.loseSession)
+		steps = append(steps, h.crash)
+	}
+	if !h.clean && h.r.IntN(3) > 0 {
+		steps = append(steps, h.loseSession, h.interruptCluster)
+	}
+	if h.r.IntN(2) == 0 {
+		steps = append(steps, h.truncate, h.recreateOtherTopic)
+	}
+	if h.someIsolate {
+		steps = append(steps, h.deploy, h.deploy, h.deploy)
 	}
 	if h.transforms != nil {
 		steps = append(steps, h.transforms.steps()...)
@@ -190,12 +204,40 @@ func (h *history) run() {
 	if h.transforms != nil {
 		h.transforms.checkOutput()
 	}
+	h.checkLastCalls()
 	for id, n := range h.handled {
-		require.False(h.t, h.clean && !h.warned && !h.someIsolate && n > 1, "%v was repeated", id)
+		require.False(h.t, h.clean && !h.warned && !h.someIsolate && !h.voidsDescriptions(id.partition) && n > 1, "%v was repeated", id)
 	}
-	require.False(h.t, h.clean && h.warned && h.cfg.IsolateKeys && !h.someIsolate && !h.lowMetadataLimit, "a drain of isolated keys has failed")
+	require.False(h.t, h.clean && h.warned && h.cfg.IsolateKeys && !h.someIsolate && !h.lowMetadataLimit && !h.logChanged, "a drain of isolated keys has failed")
 	// Only a long fault can outlast a drain.
 	require.False(h.t, h.clean && h.warned && h.db.duration == time.Second && !h.lowMetadataLimit, "a drain has failed")
+}
+
+// voidsDescriptions reports whether IsolateKeys may repeat a partition's records, as documented.
+func (h *history) voidsDescriptions(partition int32) bool {
+	return h.cfg.IsolateKeys && len(h.truncations[partition]) > 0
+}
+
+// checkLastCalls requires that each key's last call was for its last record, as an upsert needs.
+func (h *history) checkLastCalls() {
+	if h.sessionLost || !h.ordered() || h.transforms != nil || h.namesBad > 0 { // a named record is given up before its batch
+		return
+	}
+	require.Empty(h.t, h.notRepeated, "records were skipped after a repeat of an earlier one of their key")
+	for l, offsets := range h.lanes {
+		require.Equal(h.t, offsets[len(offsets)-1], h.lastFinished[l], "the last call of %v", l)
+	}
+}
+
+// finish records a successful call or a dead letter. It needs the lock.
+func (h *history) finish(id recordID, key []byte) {
+	h.handled[id]++
+	l := h.laneOf(id.partition, key)
+	previous, seen := h.lastFinished[l]
+	if i, _ := slices.BinarySearch(h.lanes[l], id.offset); seen && i > 0 && h.lanes[l][i-1] > previous {
+		h.notRepeated = append(h.notRepeated, recordID{id.partition, h.lanes[l][i-1]})
+	}
+	h.lastFinished[l] = id.offset
 }
 
 func (h *history) laneOf(partition int32, key []byte) lane {
@@ -208,19 +250,29 @@ func (h *history) laneOf(partition int32, key []byte) lane {
 func (h *history) ordered() bool { return h.cfg.Concurrency == 1 || h.cfg.Order != rcworker.Unordered }
 
 // write writes a transaction, of which a quarter abort.
-func (h *history) write() {
-	commits := h.r.IntN(4) > 0
+func (h *history) write() { h.writeTransaction(h.r.IntN(4) > 0) }
+
+func (h *history) drawKeys() string {
+	keys := make([]byte, 1+h.r.IntN(60))
+	for i := range keys {
+		keys[i] = 'a' + byte(h.r.IntN(1+h.r.IntN(26)))
+	}
+	return string(keys)
+}
+
+func (h *history) writeTransaction(commits bool) {
 	for partition := range int32(historyPartitions) {
-		keys := make([]byte, 1+h.r.IntN(60))
-		for i := range keys {
-			keys[i] = 'a' + byte(h.r.IntN(1+h.r.IntN(26)))
+		keys := h.drawKeys()
+		batch := batchOf(keys)
+		for i := range batch.Records {
+			batch.Records[i].Value = []byte(h.valueOf(partition))
 		}
 		name, id := partitionOf(partition)
-		base := h.producer.Produce(h.t, name, id, batchOf(string(keys)))
+		base := h.producer.Produce(h.t, name, id, batch)
 		h.ends[partition] = base + int64(len(keys)) + 1
 		h.mu.Lock()
 		for i := range keys {
-			if l := h.laneOf(partition, keys[i:i+1]); commits {
+			if l := h.laneOf(partition, []byte{keys[i]}); commits {
 				h.lanes[l] = append(h.lanes[l], base+int64(i))
 			}
 		}
@@ -243,6 +295,11 @@ func (h *history) join() {
 func (h *history) startMember(transactionalID string) *historyMember {
 	m, cfg := new(historyMember), h.cfg
 	opts := append(slices.Clone(protocols[h.protocol]), rcconsumer.ReadAheadConnections(0), kgo.ConsumeTopics(topic, otherTopic), kgo.WithHooks(h))
+	opts = append(opts, rcconsumer.OnPartitionsLost(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.sessionLost = h.sessionLost || !m.crashed
+	}))
 	if h.clean { // unlike Kafka, kfake expires a member that waits for its JoinGroup response during another's drain
 		opts = append(opts, kgo.SessionTimeout(45*time.Second))
 	}
@@ -306,8 +363,17 @@ func (h *history) leave() {
 		err := m.stop()
 		timedOut := errors.Is(err, rcworker.ErrDrainTimeout)
 		require.False(h.t, h.clean && err != nil && !timedOut, "%v\n%s", err, &m.log)
+		require.NotRegexp(h.t, "polling|DeadLetterTopic|cannot be written", fmt.Sprint(err), "no fault of a history needs action")
 		h.warned = h.warned || timedOut || strings.Contains(m.log.String(), rcworker.ErrDrainTimeout.Error())
 	}
+}
+
+func (h *history) deploy() {
+	for len(h.members) > 0 {
+		h.leave()
+	}
+	h.join()
+	time.Sleep(time.Second)
 }
 
 func (h *history) setCut(m *historyMember, cut, crashed bool) {
@@ -344,10 +410,33 @@ func (h *history) loseSession() {
 	h.awaitJoins()
 	if len(h.members) > 0 {
 		m := oneOf(h.r, h.members...)
+		h.expectLostSession()
 		h.setCut(m, true, false)
 		time.Sleep(8 * time.Second)
 		h.setCut(m, false, false)
 	}
+}
+
+// interruptCluster cuts all members off for longer than kgo takes a closed connection for a restart.
+func (h *history) interruptCluster() {
+	h.awaitJoins()
+	h.write()
+	h.expectLostSession()
+	defer h.Interrupt(0, oneOf(h.r, proxyOutages...))()
+	oneOf(h.r, h.join, func() {})()
+	time.Sleep(75 * time.Second)
+}
+
+// expectLostSession precedes a loss that its member may never report.
+func (h *history) expectLostSession() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.sessionLost = true
+}
+
+// isGone reports whether a record, or the origin of a dead letter, is of an earlier log. It needs the lock.
+func (h *history) isGone(partition int32, r *kgo.Record) bool {
+	return string(r.Value) != h.valueOf(partition)
 }
 
 func (h *history) handle(ctx context.Context, m *historyMember, records []*kgo.Record) error {
@@ -370,7 +459,10 @@ func (h *history) handle(ctx context.Context, m *historyMember, records []*kgo.R
 	}
 	for _, r := range records {
 		partition := numberOf(r.Topic, r.Partition)
-		h.handled[recordID{partition, r.Offset}]++
+		if h.isGone(partition, r) {
+			continue
+		}
+		h.finish(recordID{partition, r.Offset}, r.Key)
 		if !slices.Contains(h.lanes[h.laneOf(partition, r.Key)], r.Offset) {
 			h.t.Errorf("%d@%d is aborted", partition, r.Offset)
 		}
@@ -409,7 +501,7 @@ func (h *history) begin(m *historyMember, records []*kgo.Record) (lanes []member
 			h.t.Errorf("partition %d is out of order in a batch", partition)
 		case !seen && h.ordered():
 			at := memberLane{m, h.laneOf(partition, r.Key)}
-			h.enterLane(at, r.Offset)
+			h.enterLane(at, r)
 			lanes = append(lanes, at)
 		}
 	}
@@ -423,6 +515,12 @@ func (h *history) begin(m *historyMember, records []*kgo.Record) (lanes []member
 	if h.chance.IntN(100) == 0 {
 		d = time.Second
 	}
+	if r := records[0]; string(r.Value) == lostValue { // the call outlasts the change of the log
+		d = time.Duration(h.chance.Int64N(int64(400 * time.Millisecond)))
+		if string(r.Key) == slowKey {
+			d = 2 * time.Second
+		}
+	}
 	switch {
 	case h.db.fails(h.chance, records):
 		return lanes, h.db.failAfter, 0
@@ -433,14 +531,14 @@ func (h *history) begin(m *historyMember, records []*kgo.Record) (lanes []member
 	}
 }
 
-func (h *history) enterLane(at memberLane, offset int64) {
+func (h *history) enterLane(at memberLane, r *kgo.Record) {
 	if h.running[at] {
 		h.t.Errorf("%v is in two handlers of a member", at.lane)
 	}
 	h.running[at] = true
 	for _, earlier := range h.lanes[at.lane] {
-		if earlier < offset && h.handled[recordID{at.partition, earlier}] == 0 && h.seesDeadLetters() {
-			h.t.Errorf("%v: offset %d precedes %d", at.lane, offset, earlier)
+		if earlier < r.Offset && h.handled[recordID{at.partition, earlier}] == 0 && h.seesDeadLetters() && !h.isGone(at.partition, r) {
+			h.t.Errorf("%v: offset %d precedes %d", at.lane, r.Offset, earlier)
 		}
 	}
 }
@@ -452,12 +550,12 @@ func (h *history) seesDeadLetters() bool { return h.transforms == nil || h.cfg.D
 func (h *history) OnProduceRecordUnbuffered(r *kgo.Record, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	switch {
-	case err != nil, r.Topic != deadTopic:
+	switch id := originOf(r); {
+	case err != nil, r.Topic != deadTopic, h.isGone(id.partition, r):
 	case h.transforms == nil:
-		h.handled[originOf(r)]++
+		h.finish(id, r.Key)
 	default: // it is written again after an abort
-		h.handled[originOf(r)] = max(1, h.handled[originOf(r)])
+		h.handled[id] = max(1, h.handled[id])
 	}
 }
 
@@ -469,15 +567,15 @@ func originOf(deadLetter *kgo.Record) recordID {
 
 // checkCommits requires that no commit has passed an unhandled record.
 func (h *history) checkCommits() (committed [historyPartitions]int64) {
-	for partition := range committed {
-		committed[partition] = max(0, h.committedIn(partitionOf(int32(partition))))
+	for partition := range int32(historyPartitions) {
+		committed[partition] = max(0, h.resumesAt(partition, h.commitOf(partitionOf(partition))))
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for l, offsets := range h.lanes {
 		for _, offset := range offsets {
 			if offset < committed[l.partition] && h.handled[recordID{l.partition, offset}] == 0 {
-				h.t.Fatalf("%d@%d is lost: the commit is %d", l.partition, offset, committed[l.partition])
+				h.t.Fatalf("%d@%d is lost: the commit is %+v", l.partition, offset, h.commitOf(partitionOf(l.partition)))
 			}
 		}
 	}

@@ -78,17 +78,24 @@ func (d *describer) forget(partitions map[string][]int32) (err error) {
 
 // isolationOptions returns the options that follow the application's, and call its callbacks.
 func (w *Worker) isolationOptions(opts *rcconsumer.Options) []kgo.Opt {
-	if !w.cfg.IsolateKeys {
-		return nil
-	}
 	onFetched := optValue[func(context.Context, *rcconsumer.Consumer, *kmsg.OffsetFetchResponse) error](opts, "OnOffsetsFetched")
+	if onFetched == nil {
+		onFetched = func(context.Context, *rcconsumer.Consumer, *kmsg.OffsetFetchResponse) error { return nil }
+	}
+	switch {
+	case w.cfg.Transform != nil: // it commits each output with its offset
+		return nil
+	case !w.cfg.IsolateKeys:
+		return []kgo.Opt{rcconsumer.OnOffsetsFetched(func(ctx context.Context, c *rcconsumer.Consumer, resp *kmsg.OffsetFetchResponse) error {
+			w.eachMetadata(resp, w.holdForErasureLocked)
+			return onFetched(ctx, c, resp)
+		})}
+	}
 	onCommit := optValue[func(*rcconsumer.Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error)](opts, "AutoCommitCallback")
 	return []kgo.Opt{
-		rcconsumer.OnOffsetsFetched(func(ctx context.Context, c *rcconsumer.Consumer, resp *kmsg.OffsetFetchResponse) (err error) {
-			if onFetched != nil {
-				err = onFetched(ctx, c, resp) // it may edit the response
-			}
-			w.inherit(resp)
+		rcconsumer.OnOffsetsFetched(func(ctx context.Context, c *rcconsumer.Consumer, resp *kmsg.OffsetFetchResponse) error {
+			err := onFetched(ctx, c, resp) // it may edit the response
+			w.eachMetadata(resp, func(p *tracker.Partition, metadata string, offset int64) { p.Log().Inherit(metadata, offset) })
 			return err
 		}),
 		rcconsumer.AutoCommitCallback(func(c *rcconsumer.Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
@@ -121,14 +128,15 @@ func errorsOf(resp *kmsg.OffsetCommitResponse) (errs []error) {
 	return errs
 }
 
-func (w *Worker) inherit(resp *kmsg.OffsetFetchResponse) {
+// eachMetadata passes the commit of each assigned partition to fn, which has the lock.
+func (w *Worker) eachMetadata(resp *kmsg.OffsetFetchResponse, fn func(p *tracker.Partition, metadata string, offset int64)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, g := range resp.Groups {
 		for _, t := range g.Topics {
 			for _, rp := range t.Partitions {
 				if p := w.tracker.Partition(tracker.Key{Topic: t.Topic, Partition: rp.Partition}); p != nil && rp.Metadata != nil && rp.ErrorCode == 0 {
-					p.Log().Inherit(*rp.Metadata, rp.Offset)
+					fn(p, *rp.Metadata, rp.Offset)
 				}
 			}
 		}

@@ -273,8 +273,12 @@ func TestRandomHistoriesWithIsolatedKeys(t *testing.T) {
 				h.batches = false
 				h.cfg.Order = rcworker.ByKey
 				h.cfg.IsolateKeys = true
-				h.someIsolate = h.r.IntN(3) == 0
+				h.someIsolate = h.r.IntN(2) == 0
 				h.db.kind = oneOf(h.r, h.db.kind, stuckKey)
+				if h.someIsolate && h.clean { // descriptions then outlast several owners
+					h.db.kind = stuckKey
+					h.db.duration = 5 * time.Minute
+				}
 				h.lowMetadataLimit = h.r.IntN(5) == 0
 				if h.lowMetadataLimit {
 					f.limitMetadata(70)
@@ -413,6 +417,26 @@ func TestKeysThatDoNotFitACommitAreReported(t *testing.T) {
 				f.awaitCommit(0, int64(10*test.keys+5))
 				require.Subset(t, append(first.of(0), second.of(0)...), upTo(int64(10*test.keys+5)))
 				require.Equal(t, test.keys > 1, len(second.of(0)) < 10*test.keys, "the keys that fit")
+			})
+		})
+	}
+}
+
+func TestTruncationBeforeTheFirstMarkIsSurvived(t *testing.T) {
+	for delay := time.Duration(0); delay < 150*time.Millisecond; delay += 25 * time.Millisecond {
+		t.Run(delay.String(), func(t *testing.T) {
+			withFixture(t, 1, func(t *testing.T, f *fixture) {
+				var j journal
+				m := f.start(rcworker.Config{IsolateKeys: true, Concurrency: 4, Handle: j.after(func(ctx context.Context, r *kgo.Record) error {
+					return work(ctx, map[string]time.Duration{"s": 5 * time.Second, "a": delay}[string(r.Key)])
+				})})
+				time.Sleep(time.Second)
+				_, reveal := f.electUnclean(topic, 0, "a", func() { f.produce(0, "s") })
+				f.produce(0, "b")
+				reveal()
+				f.awaitCommit(0, 2)
+				require.NoError(t, m.stop())
+				require.Equal(t, []int64{1, 1, 0}, j.of(0))
 			})
 		})
 	}

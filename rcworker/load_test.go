@@ -2,8 +2,10 @@ package rcworker_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testseed"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker"
 )
@@ -57,4 +61,39 @@ func TestBurstDoesNotStopThePolls(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		require.Empty(t, m.log.String())
 	})
+}
+
+// The quickest calls finish first, and each burst of starts lowers the mean further.
+func TestStopWithSkewedKeysAndUnevenCallsFitsTheDrain(t *testing.T) {
+	const partitions = 12
+	seed := testseed.Add(t, 1)
+	for name, draw := range map[string]func(*rand.Rand) float64{"uniform": func(r *rand.Rand) float64 { return 2 * r.Float64() }, "exponential": (*rand.Rand).ExpFloat64} {
+		for _, after := range []time.Duration{5 * time.Second, 15 * time.Second, 27 * time.Second, time.Minute} {
+			t.Run(fmt.Sprint(name, " ", after), func(t *testing.T) {
+				withFixture(t, partitions, func(t *testing.T, f *fixture) {
+					r := rand.New(rand.NewPCG(seed, uint64(after)))
+					keys := rand.NewZipf(r, 1.1, 1, 100_000)
+					var batches [partitions]kafkatest.Batch
+					for range 100_000 {
+						key := keys.Uint64()
+						callTime := time.Duration(draw(r) * float64(200*time.Millisecond))
+						b := &batches[key%partitions]
+						b.Records = append(b.Records, kafkatest.Record{Key: fmt.Append(nil, key), Value: []byte(callTime.String())})
+					}
+					for p, b := range batches {
+						f.Produce(t, topic, int32(p), b)
+					}
+					m := f.start(rcworker.Config{Concurrency: 256, Handle: func(ctx context.Context, r *kgo.Record) error {
+						callTime, err := time.ParseDuration(string(r.Value))
+						return errors.Join(err, work(ctx, callTime))
+					}})
+					time.Sleep(after)
+					began, handled := time.Now(), m.Stats().Handled
+					err := m.stop()
+					t.Logf("%d records before a stop of %v", handled, time.Since(began))
+					require.NoError(t, err)
+				})
+			})
+		}
+	}
 }

@@ -38,6 +38,7 @@ type outageHistory struct {
 	partitions int32
 	records    int    // of each partition
 	event      string // "", "stop" or "rebalance"
+	startsIn   bool   // the fault precedes the member's first call
 	member     *member
 
 	mu     sync.Mutex
@@ -68,8 +69,8 @@ func TestRandomOutages(t *testing.T) {
 			partitions := oneOf[int32](r, 1, 3, 12, 1+r.Int32N(100))
 			withFixture(t, partitions, func(t *testing.T, f *fixture) {
 				h := newOutageHistory(f, r, partitions)
-				t.Logf("%v; %d partitions, %d handlers, order %d, batches of %d, %d retries, backoff %v, event %q, isolated %t",
-					&h.db, partitions, h.cfg.Concurrency, h.cfg.Order, h.batch, h.cfg.Retries, h.backoff, h.event, h.cfg.IsolateKeys)
+				t.Logf("%v; %d partitions, %d handlers, order %d, batches of %d, %d retries, backoff %v, event %q, isolated %t, starts in it %t",
+					&h.db, partitions, h.cfg.Concurrency, h.cfg.Order, h.batch, h.cfg.Retries, h.backoff, h.event, h.cfg.IsolateKeys, h.startsIn)
 				h.run()
 			})
 		})
@@ -88,6 +89,8 @@ func newOutageHistory(f *fixture, r *rand.Rand, partitions int32) *outageHistory
 		started: make([]int, partitions), finished: make([]int, partitions), recoveredAt: make([]time.Time, partitions),
 	}
 	h.cfg.IsolateKeys = h.cfg.Order == rcworker.ByKey && h.batch == 1 && r.IntN(2) == 0
+	h.startsIn = r.IntN(3) == 0
+	h.db.failAfter = oneOf(r, h.db.failAfter, h.db.failAfter, h.db.failAfter, shortHangTime)
 	h.records = poisonStart + h.handlers()*h.batch*int(backlogSeconds*time.Second/handlerTime)/int(partitions)
 	h.cfg.OnFailure = h.giveUp
 	if h.backoff > 0 {
@@ -134,8 +137,16 @@ func (h *outageHistory) run() {
 	}
 	opts := []kgo.Opt{kgo.ConsumeTopics(topic, otherTopic), kgo.WithHooks(h)}
 	h.member = h.start(h.cfg, opts...)
-	h.await("a record", func() bool { return h.member.Stats().Handled > 0 })
-	h.locked(func() { h.db.from = time.Now() })
+	h.await("the fault", func() (began bool) {
+		handled := h.member.Stats().Handled > 0
+		h.locked(func() {
+			if handled && !h.startsIn {
+				h.db.from = time.Now()
+			}
+			began = !h.db.from.IsZero()
+		})
+		return began
+	})
 
 	h.watchFault()
 	h.checkLog()
@@ -192,12 +203,12 @@ func (h *outageHistory) checkOtherTopic() {
 	if h.serial() {
 		keys = keys[:min(len(keys), 4)]
 	}
-	onset := hangTime * time.Duration(4+4*int(h.partitions)/h.cfg.Concurrency)
+	onset := h.db.failAfter * time.Duration(4+4*int(h.partitions)/h.cfg.Concurrency)
 	elapsed := time.Since(h.db.from)
 	if h.serial() && elapsed >= h.backoff { // the second timeout of a partition is that of its first retry
 		elapsed -= h.backoff
 	}
-	hangs := h.db.failAfter == hangTime && (h.cfg.Concurrency == 1 || elapsed < onset)
+	hangs := h.db.hangs() && (h.cfg.Concurrency == 1 || elapsed < onset)
 	end := h.Produce(h.t, otherTopic, 0, batchOf(keys)) + int64(len(keys))
 	time.Sleep(time.Second)
 	h.locked(func() {
@@ -225,7 +236,7 @@ func (h *outageHistory) checkBrake(elapsed time.Duration) {
 
 // checkOthersGoOn requires that quick and occasional failures leave the handlers busy.
 func (h *outageHistory) checkOthersGoOn(elapsed time.Duration) {
-	if h.serial() || h.db.failAfter == hangTime || h.db.kind == poisonRun || h.db.kind == flaky && (h.db.share > 0.1 || h.backoff > 0) {
+	if h.serial() || h.db.hangs() || h.db.kind == poisonRun || h.db.kind == flaky && (h.db.share > 0.1 || h.backoff > 0) {
 		return
 	}
 	possible := min(h.cfg.Concurrency*h.batch*int(elapsed/handlerTime), h.records*int(h.partitions))
@@ -323,6 +334,9 @@ func (h *outageHistory) begin(records []*kgo.Record) (d time.Duration, fails boo
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.running++
+	if h.startsIn && h.db.from.IsZero() {
+		h.db.from = time.Now()
+	}
 	first := records[0]
 	if first.Topic != topic {
 		for _, r := range records {

@@ -237,6 +237,29 @@ func TestTopicThatTimesOutDoesNotDelayAnother(t *testing.T) {
 	}
 }
 
+func TestStartWhileATopicTimesOutDoesNotStarveAnother(t *testing.T) {
+	withFixture(t, 60, func(t *testing.T, f *fixture) {
+		f.createTopic(otherTopic, 1)
+		for p := range int32(60) {
+			f.Produce(t, topic, p, keyedRecords(500, math.MaxInt, "0"))
+		}
+		m := f.start(rcworker.Config{Concurrency: 32, Retries: math.MaxInt, Handle: func(ctx context.Context, r *kgo.Record) error {
+			if r.Topic == topic {
+				return errors.Join(work(ctx, time.Second), errHandler)
+			}
+			return work(ctx, 10*time.Millisecond)
+		}}, kgo.ConsumeTopics(topic, otherTopic))
+		time.Sleep(2 * time.Second)
+		for i := range int64(60) {
+			f.Produce(t, otherTopic, 0, batchOf("abcdefghij"))
+			time.Sleep(time.Second)
+			if i >= 28 {
+				require.Equal(t, (i+1)*10, m.Stats().Handled, "a record has waited for a second")
+			}
+		}
+	})
+}
+
 func TestDrainDoesNotWaitForALateRetry(t *testing.T) {
 	for backoff, want := range map[time.Duration]error{5 * time.Minute: rcworker.ErrDrainTimeout, math.MaxInt64: rcworker.ErrDrainTimeout, 15 * time.Second: nil} {
 		t.Run(backoff.String(), func(t *testing.T) {

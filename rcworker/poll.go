@@ -144,6 +144,7 @@ func (w *Worker) addLocked(fp *polledPartition) {
 		if w.transactor != nil {
 			w.transactor.outbox.Add(p, fp.Records)
 		}
+		w.scheduleErasureLocked(p, fp.Records[0])
 		p.Log().From(progress.Source{TopicID: fp.topicID, LogStartOffset: fp.LogStartOffset})
 		w.tracker.Add(p, fp.Records, fp.keys, w.now())
 		if w.cfg.IsolateKeys { // it may have skipped records

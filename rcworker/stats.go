@@ -41,7 +41,7 @@ func (c *counts) add(o outcome, records int) {
 		c.failures += n
 	case retried, halved, failed:
 		c.failures += n
-	case narrowed, cancelled:
+	case stale, narrowed, cancelled:
 	}
 }
 

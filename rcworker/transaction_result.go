@@ -2,11 +2,10 @@ package rcworker
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -27,8 +26,8 @@ func (t *transactor) settle(txn *transaction, committed bool, err error, took ti
 		t.resize(txn, took)
 		return nil
 	}
-	if stale, ok := errors.AsType[*rcconsumer.StaleRecordsError](err); ok {
-		t.dropStale(txn, stale.Records)
+	if refusal, ok := errors.AsType[*rcconsumer.StaleRecordsError](err); ok {
+		t.dropStale(txn, refusal.Records)
 		return nil
 	}
 	if rejectsBatch(txn.failure) {
@@ -94,30 +93,17 @@ func (t *transactor) resize(txn *transaction, took time.Duration) {
 }
 
 func (t *transactor) dropStale(txn *transaction, records []*kgo.Record) {
-	stale := make(map[tracker.Key]bool)
+	refused := make(map[tracker.Key]bool)
 	for _, r := range records {
-		stale[tracker.Key{Topic: r.Topic, Partition: r.Partition}] = true
+		refused[tracker.Key{Topic: r.Topic, Partition: r.Partition}] = true
 	}
 	t.w.log.warn("dropping the outputs of records whose topic was deleted, or whose partition was lost",
 		"topic", records[0].Topic, "partition", records[0].Partition, "offset", records[0].Offset, "partitions", len(records))
-	dropped := slices.DeleteFunc(txn.prefixes, func(p outbox.Prefix) bool { return !stale[p.Partition()] })
-	t.removeRewound(dropped)
+	dropped := slices.DeleteFunc(txn.prefixes, func(p outbox.Prefix) bool { return !refused[p.Partition()] })
+	t.w.mu.Lock()
+	t.outbox.MarkStale(dropped)
+	t.w.mu.Unlock()
 	t.release(dropped)
-}
-
-// removeRewound forgets all inputs of the partitions that polls return again from their prefixes on. Each
-// would otherwise be transformed in vain, and abort a transaction of the other partitions.
-func (t *transactor) removeRewound(prefixes []outbox.Prefix) {
-	w := t.w
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.awaitPollLocked()
-	for _, p := range prefixes {
-		k := p.Partition()
-		if at, assigned := w.consumer.Position(k.Topic, k.Partition); assigned && 0 <= at.Next && at.Next <= p.Inputs[0].Offset {
-			w.removeLocked(p.Assignment(), context.Canceled)
-		}
-	}
 }
 
 // narrow follows an error that any record of a batch, or their sum, may have caused. It makes the next
@@ -150,17 +136,16 @@ func concernsOutput(err error) bool {
 	if _, fromBroker := errors.AsType[*kerr.Error](err); fromBroker {
 		return isUnknownTopic(err) || errors.Is(err, kerr.TopicAuthorizationFailed) || errors.Is(err, kerr.InvalidTopicException)
 	}
-	outage := errors.Is(err, kgo.ErrRecordTimeout) || errors.Is(err, kgo.ErrRecordRetries) || errors.Is(err, context.DeadlineExceeded) ||
-		kgo.IsRetryableBrokerErr(err) || errors.As(err, new(net.Error)) || errors.As(err, new(*kgo.ErrFirstReadEOF))
-	return !outage
+	return mayFollowOldMetadata(err)
 }
 
 // oldMetadataTime is how long an output may name a partition that the producer does not know.
 const oldMetadataTime = 10 * time.Second
 
-// mayFollowOldMetadata reports whether kgo itself has failed a record, as for a partition that was just added.
+// mayFollowOldMetadata reports whether kgo does not know a record's partition, which may just have been added.
+// That error has no type. Nor have those of an outage, which a dialer or a SASL mechanism may return.
 func mayFollowOldMetadata(err error) bool {
-	return err != nil && concernsOutput(err) && !errors.As(err, new(*kerr.Error)) && !errors.Is(err, context.Canceled) && !errors.Is(err, kgo.ErrClientClosed)
+	return err != nil && strings.Contains(err.Error(), "invalid record partitioning choice")
 }
 
 // mayPass reports whether a later transaction may succeed. Errors of the network have many types.

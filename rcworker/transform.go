@@ -53,6 +53,9 @@ func (t *transactor) transform(ctx context.Context, j *tracker.Job, result *atte
 	return nil
 }
 
+// maxTopicLength is Kafka's limit on a topic's name.
+const maxTopicLength = 249
+
 // checkOutput allows the input's topic if the application has named it, but not if the name is the
 // input record's own string.
 func (t *transactor) checkOutput(o *kgo.Record, inputTopic, polledName string) error {
@@ -61,6 +64,8 @@ func (t *transactor) checkOutput(o *kgo.Record, inputTopic, polledName string) e
 		return errors.New("it is nil")
 	case t.overridesTopic:
 		return nil
+	case len(o.Topic) > maxTopicLength:
+		return fmt.Errorf("its Topic has over %d bytes", maxTopicLength)
 	case o.Topic == "" && !t.hasDefaultTopic:
 		return errors.New("it has no Topic, and kgo.DefaultProduceTopic is not set")
 	case o.Topic == inputTopic && unsafe.StringData(o.Topic) == unsafe.StringData(polledName):

@@ -201,6 +201,26 @@ func TestRealProduceQuotaAllowsACleanStop(t *testing.T) {
 	})
 }
 
+// A smaller transaction has as many requests, so it must not follow a throttle for their time.
+func TestRealRequestQuotaKeepsTransactionsLarge(t *testing.T) {
+	t.Parallel()
+	onBothClusters(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		p := newBacklogPipeline(t, c, 100_000)
+		p.outputBytes = 10_000
+		clientID := "limited"
+		if c.Fake() == nil {
+			clientID = c.ClientWithRequestQuota(t, 0.2)
+		} else {
+			p.faults.requestThrottle = time.Second
+		}
+		m := p.start(kgo.ClientID(clientID))
+		p.awaitCommitted(400)
+		p.requireCleanStop(m)
+		transactions := c.WaitEndOffsets(t, p.output, 1)[0] - p.committed() // their markers
+		require.Greater(t, p.committed()/transactions, int64(20), "6 outputs fill the smallest transaction")
+	})
+}
+
 func TestBurstAfterAQuietTimeNeedsFewTransactions(t *testing.T) {
 	withFixture(t, 1, func(t *testing.T, f *fixture) {
 		p := newBacklogPipeline(t, f.Cluster, 10_000)

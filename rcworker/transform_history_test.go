@@ -4,9 +4,12 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"slices"
 	"sync/atomic"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -21,18 +24,47 @@ var transactionalKeys = []kmsg.Key{kmsg.InitProducerID, kmsg.Produce, kmsg.AddPa
 type transformHistory struct {
 	*history
 	lossPercent int
+	// offsetsSentAt has the transactional IDs whose offsets await an EndTxn request. It is guarded by history.mu.
+	offsetsSentAt map[string]time.Time
 }
 
 func newTransformHistory(h *history) *transformHistory {
 	h.createTopic(outputTopic, 1)
-	return &transformHistory{history: h, lossPercent: oneOf(h.r, 0, 3, 15)}
+	th := &transformHistory{history: h, lossPercent: oneOf(h.r, 0, 3, 15), offsetsSentAt: map[string]time.Time{}}
+	h.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.TxnOffsetCommit, kmsg.EndTxn}, Count: -1, When: th.observe})
+	return th
+}
+
+func (h *transformHistory) observe(r kmsg.Request) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	switch req := r.(type) {
+	case *kmsg.TxnOffsetCommitRequest:
+		h.offsetsSentAt[req.TransactionalID] = time.Now()
+	case *kmsg.EndTxnRequest:
+		delete(h.offsetsSentAt, req.TransactionalID)
+	}
+	return false
+}
+
+// awaitNoPendingOffsets precedes the deletion of a topic. Kafka then drops its pending offsets, and kfake does not.
+func (h *transformHistory) awaitNoPendingOffsets() {
+	const transactionTimeout = 40 * time.Second
+	for pending := true; pending; {
+		time.Sleep(time.Millisecond)
+		synctest.Wait()
+		h.mu.Lock()
+		maps.DeleteFunc(h.offsetsSentAt, func(_ string, at time.Time) bool { return time.Since(at) > transactionTimeout })
+		pending = len(h.offsetsSentAt) > 0
+		h.mu.Unlock()
+	}
 }
 
 func outputCount(offset int64) int { return int(offset % 3) }
 
 func outputsOf(r *kgo.Record) (outputs []*kgo.Record) {
 	for i := range outputCount(r.Offset) {
-		outputs = append(outputs, &kgo.Record{Topic: outputTopic, Value: fmt.Appendln(nil, numberOf(r.Topic, r.Partition), r.Offset, i)})
+		outputs = append(outputs, &kgo.Record{Topic: outputTopic, Key: fmt.Appendln(nil, numberOf(r.Topic, r.Partition), r.Offset, i), Value: r.Value})
 	}
 	return outputs
 }
@@ -75,7 +107,10 @@ func (h *transformHistory) checkOutput() {
 	}
 	for _, r := range readAll(h.t, h.Cluster, deadTopic) {
 		id := originOf(r)
-		require.Contains(h.t, inputs[id.partition], id.offset, "a dead letter of partition %d is repeated", id.partition)
+		if h.isGone(id.partition, r) {
+			continue
+		}
+		require.Contains(h.t, inputs[id.partition], id.offset, "the dead letter of %v is repeated", id)
 		inputs[id.partition] = slices.DeleteFunc(inputs[id.partition], func(offset int64) bool { return offset == id.offset })
 	}
 	want, got := map[int][]string{}, map[int][]string{}
@@ -90,9 +125,12 @@ func (h *transformHistory) checkOutput() {
 	for _, r := range readAll(h.t, h.Cluster, outputTopic) {
 		var id recordID
 		var i int
-		_, err := fmt.Sscan(string(r.Value), &id.partition, &id.offset, &i)
+		_, err := fmt.Sscan(string(r.Key), &id.partition, &id.offset, &i)
 		require.NoError(h.t, err)
-		got[int(id.partition)] = append(got[int(id.partition)], string(r.Value))
+		if h.isGone(id.partition, r) {
+			continue
+		}
+		got[int(id.partition)] = append(got[int(id.partition)], string(r.Key))
 		transaction := fmt.Sprint(r.ProducerID, r.ProducerEpoch) // each has its own epoch (KIP-890)
 		require.True(h.t, i == 0 || epochs[id] == transaction, "%v is in two transactions", id)
 		epochs[id] = transaction

@@ -196,6 +196,7 @@ func TestInvalidOutputStopsRunAndNamesItsInput(t *testing.T) {
 	for want, output := range map[string]func(*kgo.Record) *kgo.Record{
 		"it is nil":                  func(*kgo.Record) *kgo.Record { return nil },
 		"it has no Topic":            func(*kgo.Record) *kgo.Record { return &kgo.Record{} },
+		"over 249 bytes":             func(*kgo.Record) *kgo.Record { return &kgo.Record{Topic: strings.Repeat("a", 250)} },
 		"it still has the input's":   func(r *kgo.Record) *kgo.Record { return r },
 		"UNKNOWN_TOPIC":              func(*kgo.Record) *kgo.Record { return &kgo.Record{Topic: "missing"} },
 		"TOPIC_AUTHORIZATION_FAILED": func(*kgo.Record) *kgo.Record { return &kgo.Record{Topic: otherTopic} },

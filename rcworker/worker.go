@@ -36,6 +36,7 @@ type Worker struct {
 	progressed  chan struct{} // an attempt has ended
 	commitDue   chan struct{}
 	commitAgain chan struct{} // an auto-commit may succeed with less metadata
+	erasureDue  chan struct{}
 
 	// mu guards the rest. It is held while the consumer marks, pauses or resumes, so that those calls
 	// have the order of the tracker's decisions. It is not held during a handler or a request.
@@ -45,6 +46,8 @@ type Worker struct {
 	contexts map[*tracker.Partition]partitionContext
 	base     context.Context // their parent; nil before Run
 	counts   counts
+	// erasures has the partitions that are on hold for a description. A value is nil before the partition's first record.
+	erasures map[*tracker.Partition]*kgo.Record
 
 	// failure is the first error that has stopped Run, and stop ends Run's polls.
 	failure error
@@ -90,6 +93,7 @@ func New(cfg Config, opts ...kgo.Opt) (*Worker, error) {
 	w := &Worker{
 		cfg: cfg, log: newLogger(values), created: time.Now(), cancelGrace: min(time.Second, (drainLimit-cfg.DrainTimeout)/2),
 		stop: func() {}, progressed: make(chan struct{}, 1), commitDue: make(chan struct{}, 1), commitAgain: make(chan struct{}, 1),
+		erasureDue: make(chan struct{}, 1), erasures: make(map[*tracker.Partition]*kgo.Record),
 		describer: describer{limit: maxMetadataBytes, cut: make(map[tracker.Key]bool)},
 		tracker:   tracker.New(cfg.trackerConfig()), contexts: make(map[*tracker.Partition]partitionContext),
 	}
@@ -166,6 +170,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	running.Go(func() { w.keepHouse(background) })
 	if w.transactor == nil {
 		running.Go(func() { w.commitEarly(background) })
+		running.Go(func() { w.eraseDescriptions(ctx) })
 	} else {
 		w.transactor.start(base)
 	}

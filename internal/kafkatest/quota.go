@@ -37,12 +37,18 @@ func (c *Cluster) ClientWithProduceQuota(t testing.TB, bytesPerSecond float64) s
 	return c.clientWithQuota(t, "producer_byte_rate", bytesPerSecond)
 }
 
-func (c *Cluster) clientWithQuota(t testing.TB, key string, bytesPerSecond float64) string {
+// ClientWithRequestQuota is like ClientWithQuota for a request_percentage.
+func (c *Cluster) ClientWithRequestQuota(t testing.TB, percentage float64) string {
+	t.Helper()
+	return c.clientWithQuota(t, "request_percentage", percentage)
+}
+
+func (c *Cluster) clientWithQuota(t testing.TB, key string, limit float64) string {
 	t.Helper()
 	id := Name(t)
 	altered, err := c.admin.AlterClientQuotas(t.Context(), []kadm.AlterClientQuotaEntry{{
 		Entity: kadm.ClientQuotaEntity{{Type: "client-id", Name: &id}},
-		Ops:    []kadm.AlterClientQuotaOp{{Key: key, Value: bytesPerSecond}},
+		Ops:    []kadm.AlterClientQuotaOp{{Key: key, Value: limit}},
 	}})
 	require.NoError(t, err)
 	require.NoError(t, altered[0].Err)

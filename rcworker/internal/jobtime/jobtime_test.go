@@ -21,12 +21,12 @@ func TestQueuesGrowWithTheEvidence(t *testing.T) {
 	stuck.EndCaution()
 	require.Equal(t, 16, stuck.queueLength())
 
-	e.Add(100 * time.Millisecond)
+	e.Add(100*time.Millisecond, 0)
 	require.Equal(t, 4, e.queueLength(), "the quickest job finishes first")
 	for range 100 {
-		e.Add(100 * time.Millisecond)
+		e.Add(100*time.Millisecond, 0)
 	}
 	require.Equal(t, 100, e.queueLength())
-	e.Add(time.Hour)
+	e.Add(time.Hour, 0)
 	require.Equal(t, 14, e.queueLength(), "one outlier")
 }

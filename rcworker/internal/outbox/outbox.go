@@ -30,6 +30,8 @@ type queue struct {
 	// ready is the length of the finished prefix. The tracker has acknowledged exactly those inputs.
 	ready     int
 	heldBytes int64 // of the outputs after that prefix
+	// No transaction can commit the inputs below the Job.Number staleEnd.
+	staleEnd int64
 }
 
 // Outbox is not safe for concurrent use.
@@ -113,18 +115,46 @@ type Prefix struct {
 // Partition returns the inputs' partition.
 func (p Prefix) Partition() tracker.Key { return p.queue.partition.Key() }
 
-// Assignment returns the tracker's partition, which may have been removed.
-func (p Prefix) Assignment() *tracker.Partition { return p.queue.partition }
-
 // Last returns the record that a commit needs.
 func (p Prefix) Last() *kgo.Record {
 	in := &p.Inputs[len(p.Inputs)-1]
 	return &kgo.Record{Topic: in.topic, Partition: p.Partition().Partition, Offset: in.Offset, LeaderEpoch: in.epoch}
 }
 
+// MarkStale takes prefixes of the latest Take that the consumer has refused. It would also refuse the later
+// inputs of their logs: those are lost or deleted, or a poll returns them again with another Topic string.
+// The inputs of later logs stay.
+func (o *Outbox) MarkStale(prefixes []Prefix) {
+	for _, p := range prefixes {
+		q, n := p.queue, len(p.Inputs)
+		for n < len(q.inputs) && sameLog(q.inputs[n].topic, q.inputs[0].topic) {
+			n++
+		}
+		q.staleEnd = q.first + int64(n)
+	}
+}
+
+// IsStale reports whether a job needs no call, because its outputs would be dropped.
+func (o *Outbox) IsStale(j *tracker.Job) bool {
+	q := o.queues[j.Partition]
+	return q != nil && j.Number < q.staleEnd
+}
+
+// settleStale forgets the stale inputs that are ready. Each would abort a transaction of the other partitions.
+func (o *Outbox) settleStale() {
+	var stale []Prefix
+	for _, q := range o.turns {
+		if n := min(int64(q.ready), q.staleEnd-q.first); n > 0 {
+			stale = append(stale, Prefix{q.inputs[:n], q})
+		}
+	}
+	o.Settle(stale)
+}
+
 // Take returns the inputs of the next transaction, and the size of their outputs. That is at most
 // maxBytes, unless only one input has any. The inputs stay in the outbox until Settle.
 func (o *Outbox) Take(maxBytes int64) (prefixes []Prefix, bytes int64) {
+	o.settleStale()
 	for _, q := range o.turns {
 		n, full := 0, false
 		for ; n < q.ready && sameLog(q.inputs[n].topic, q.inputs[0].topic); n++ {

@@ -48,7 +48,8 @@ type Description struct {
 }
 
 const (
-	prefix        = "rcworker/1:"
+	family        = "rcworker/"
+	prefix        = family + "1:"
 	checksumBytes = 4
 	keyBytes      = 4
 	// A description has minSpans, or one span for each spanShare bytes. That leaves most of the room to the keys.
@@ -119,6 +120,9 @@ func (d Description) appendHead(b []byte, base int64, spans []span) []byte {
 	}
 	return b
 }
+
+// IsDescription reports whether metadata claims to be a description, of any version.
+func IsDescription(metadata string) bool { return strings.HasPrefix(metadata, family) }
 
 // Decode returns the zero value unless the metadata is intact, and was written for the committed offset.
 func Decode(metadata string, committed int64) Description {

@@ -55,6 +55,7 @@ type groupModel struct {
 	owner             *Tracker
 	p                 *Partition
 	topic             string
+	truncatedAt       map[*byte]int64 // by the address of an earlier topic
 	position          int64
 	running, sleeping []*Job
 	now               time.Duration
@@ -96,8 +97,12 @@ func (m *groupModel) truncate() {
 	}
 	m.start = min(m.start, m.end)
 	m.exact = false
+	for topic, end := range m.truncatedAt {
+		m.truncatedAt[topic] = min(end, m.end)
+	}
 	if m.position > m.end {
 		m.position = m.end
+		m.truncatedAt[unsafe.StringData(m.topic)] = m.end
 		m.topic = strings.Clone(m.topic)
 	}
 	m.write()
@@ -134,9 +139,10 @@ func (m *groupModel) assign() {
 	}
 	m.exact = m.exact && (cfg.Isolate || m.metadata == "")
 	m.owner = New(cfg)
-	m.p = m.owner.Assign(Key{"t", 0})
+	m.p = m.owner.Assign(Key{"topic", 0})
 	m.p.Log().Inherit(m.metadata, m.committed)
 	m.topic = strings.Clone("topic")
+	m.truncatedAt = map[*byte]int64{}
 	m.position = m.start
 	m.running = nil
 	m.sleeping = nil
@@ -206,11 +212,12 @@ func (m *groupModel) work(bad, others int) {
 
 func (m *groupModel) commit() {
 	for _, mark := range m.owner.TakeMarks() {
-		d, _, described := m.owner.Describe(m.p)
-		if unsafe.StringData(mark.Topic) != unsafe.StringData(m.topic) { // the consumer caps it at the truncation; here nothing is committed
-			continue
-		}
+		d, _, described := m.owner.Describe(m.owner.Partition(Key{mark.Topic, mark.Partition}))
 		m.committed = mark.Offset + 1
+		if end, truncated := m.truncatedAt[unsafe.StringData(mark.Topic)]; truncated { // the consumer then ignores its metadata
+			m.committed = min(m.committed, end)
+			described = false
+		}
 		if unread := m.from(m.committed); len(unread) > 0 && m.r.IntN(2) == 0 {
 			m.committed = min(unread[0].offset, m.position)
 		}

@@ -1,0 +1,85 @@
+package rcworker
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcworker/internal/progress"
+	"example.com/readcommitted/rcworker/internal/tracker"
+)
+
+// This file erases the descriptions that a worker without Config.IsolateKeys inherits. It may repeat a key's
+// earlier records and not its later ones, which a next owner with the option must then not skip.
+
+func (w *Worker) holdForErasureLocked(p *tracker.Partition, metadata string, _ int64) {
+	if progress.IsDescription(metadata) {
+		w.erasures[p] = nil
+		w.tracker.Hold(p, true)
+	}
+}
+
+// scheduleErasureLocked takes the first record of a poll. The erasure is an ordinary commit up to the
+// assignment's first record, so the consumer checks its ownership and its log, and later commits can follow a rewind.
+func (w *Worker) scheduleErasureLocked(p *tracker.Partition, first *kgo.Record) {
+	if before, held := w.erasures[p]; held && before == nil {
+		w.erasures[p] = &kgo.Record{Topic: first.Topic, Partition: first.Partition, Offset: first.Offset - 1, LeaderEpoch: first.LeaderEpoch}
+		signal(w.erasureDue)
+	}
+}
+
+// eraseDescriptions retries until ctx is done. Meanwhile the other partitions go on.
+func (w *Worker) eraseDescriptions(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-w.erasureDue:
+		}
+		var errs []error
+		for _, partitions := range w.dueErasures() {
+			errs = append(errs, w.erase(ctx, partitions))
+		}
+		if err := errors.Join(errs...); err != nil && ctx.Err() == nil {
+			w.log.warn("partitions wait for a commit that erases the metadata of IsolateKeys", "err", err)
+			sleep(ctx, commitBackoff)
+			signal(w.erasureDue)
+		}
+	}
+}
+
+// dueErasures groups them by topic, because a commit returns only its first error.
+func (w *Worker) dueErasures() map[string]map[*tracker.Partition]*kgo.Record {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	due := make(map[string]map[*tracker.Partition]*kgo.Record)
+	for p, before := range w.erasures {
+		if before == nil {
+			continue
+		}
+		if due[before.Topic] == nil {
+			due[before.Topic] = make(map[*tracker.Partition]*kgo.Record)
+		}
+		due[before.Topic][p] = before
+	}
+	return due
+}
+
+func (w *Worker) erase(ctx context.Context, partitions map[*tracker.Partition]*kgo.Record) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	err := w.consumer.CommitRecords(ctx, slices.Collect(maps.Values(partitions))...)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for p := range partitions {
+		if at, _ := w.consumer.Position(p.Key().Topic, p.Key().Partition); err == nil || at.Committed < 0 { // its topic was recreated
+			delete(w.erasures, p)
+			w.tracker.Hold(p, false)
+		}
+	}
+	w.useRoomLocked()
+	return err
+}
