@@ -37,7 +37,8 @@ type Config struct {
 	// Transform itself can run again after a crash. It must not produce through [Worker.Consumer]. An output
 	// needs a Topic, unless kgo.DefaultProduceTopic is set, and must not take it from the input. The worker
 	// copies the outputs, so they may share memory with the input. Run stops if one can never be written.
-	// One without a Context gets the input's, and so continues its trace.
+	// The context also ends if the input's log has changed; an input that is still in it then gets another call.
+	// An output without a Context gets the input's, and so continues its trace.
 	Transform func(context.Context, *kgo.Record) ([]*kgo.Record, error)
 	// BatchSize is for HandleBatch. The default is 100.
 	BatchSize int

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcworker/internal/progress"
@@ -72,14 +73,15 @@ func (w *Worker) erase(ctx context.Context, partitions map[*tracker.Partition]*k
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	err := w.consumer.CommitRecords(ctx, slices.Collect(maps.Values(partitions))...)
+	if err != nil && !errors.Is(err, kerr.UnknownTopicID) { // a deleted topic has no commits
+		return err
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for p := range partitions {
-		if at, _ := w.consumer.Position(p.Key().Topic, p.Key().Partition); err == nil || at.Committed < 0 { // its topic was recreated
-			delete(w.erasures, p)
-			w.tracker.Hold(p, false)
-		}
+		delete(w.erasures, p)
+		w.tracker.Hold(p, false)
 	}
 	w.useRoomLocked()
-	return err
+	return nil
 }

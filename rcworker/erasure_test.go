@@ -110,13 +110,15 @@ func TestErasureEndsWithItsTopic(t *testing.T) {
 		f.leaveDescription(kgo.ServerSideBalancer())
 		fault := f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.UnknownServerError, Count: -1})
 		var j journal
-		f.start(rcworker.Config{Handle: j.handle}, kgo.ServerSideBalancer())
+		f.start(rcworker.Config{Handle: j.handle}, kgo.ServerSideBalancer(),
+			kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd())) // the new topic gets a commit at once
 		time.Sleep(2 * time.Second)
 		f.await("an attempt", func() bool { return fault.Hits() > 0 })
 		f.recreate(topic, group)
 		fault.Remove()
+		time.Sleep(time.Second)
 		f.produce(0, "n")
-		time.Sleep(3 * time.Second)
+		time.Sleep(2 * time.Second)
 		require.Contains(t, j.of(0), int64(0))
 	})
 }

@@ -183,10 +183,22 @@ func (w *Worker) cancelLocked(jobs []*tracker.Job) {
 
 func (w *Worker) retryAfter(jobs []*tracker.Job, backoff time.Duration) {
 	signal(w.progressed) // a handler that fails is no reason to stop polling
-	time.AfterFunc(backoff, func() {
+	retry := func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.tracker.Retry(jobs)
 		w.wakeHandlerLocked()
-	})
+	}
+	switch {
+	case w.transactor == nil || len(jobs) == 0:
+		time.AfterFunc(backoff, retry)
+	case w.transactor.outbox.IsStale(jobs[0]):
+		w.tracker.Retry(jobs)
+	default: // markStale may end the backoff
+		ctx, cancel := context.WithTimeout(w.contexts[jobs[0].Partition].ctx, backoff)
+		context.AfterFunc(ctx, func() {
+			cancel()
+			retry()
+		})
+	}
 }

@@ -3,6 +3,7 @@ package rcworker_test
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"regexp"
@@ -221,6 +222,23 @@ func TestInputsThatAreReturnedAgainAreNotTransformedInVain(t *testing.T) {
 		require.Less(t, p.watch(time.Minute), 8*time.Second)
 		require.Equal(t, 1, strings.Count(m.log.String(), "dropping the outputs"), &m.log)
 		p.requireCleanStop(m)
+	})
+}
+
+func TestStaleInputsWaitNeitherForTheirCallsNorForTheirBackoffs(t *testing.T) {
+	withOutput(t, 1, func(t *testing.T, f *fixture) {
+		f.produce(0, "sxh")
+		backoff := func(int) time.Duration { return time.Hour }
+		m := f.startTransform(rcworker.Config{Concurrency: 8, Retries: 1, Backoff: backoff, Transform: copyAfter(func(ctx context.Context, r *kgo.Record) error {
+			d := map[string]time.Duration{"s": 1500 * time.Millisecond, "h": time.Hour, "n": time.Second}[string(r.Key)]
+			return errors.Join(work(ctx, d), failAt("x")(ctx, r))
+		})}, kgo.ServerSideBalancer())
+		time.Sleep(time.Second)
+		f.recreate(topic, group)
+		f.produce(0, "n")
+		time.Sleep(2500 * time.Millisecond)
+		require.Equal(t, "n0", f.output())
+		require.EqualValues(t, 1, m.Stats().Failures)
 	})
 }
 

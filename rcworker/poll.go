@@ -138,8 +138,7 @@ func (w *Worker) addLocked(fp *polledPartition) {
 	if len(fp.Records) > 0 {
 		p := w.tracker.Assign(tracker.Key{Topic: fp.Topic, Partition: fp.Partition})
 		if _, ok := w.contexts[p]; !ok {
-			ctx, cancel := context.WithCancelCause(w.base)
-			w.contexts[p] = partitionContext{ctx, cancel}
+			w.newContextLocked(p)
 		}
 		if w.transactor != nil {
 			w.transactor.outbox.Add(p, fp.Records)
@@ -163,6 +162,11 @@ func (w *Worker) addLocked(fp *polledPartition) {
 	default:
 		w.failLocked(fmt.Errorf("polling topic %s partition %d: %w", fp.Topic, fp.Partition, err))
 	}
+}
+
+func (w *Worker) newContextLocked(p *tracker.Partition) {
+	ctx, cancel := context.WithCancelCause(w.base)
+	w.contexts[p] = partitionContext{ctx, cancel}
 }
 
 // hasStoppedPartition is true after a topic was recreated under kgo.NoResetOffset, for example.

@@ -100,10 +100,24 @@ func (t *transactor) dropStale(txn *transaction, records []*kgo.Record) {
 	t.w.log.warn("dropping the outputs of records whose topic was deleted, or whose partition was lost",
 		"topic", records[0].Topic, "partition", records[0].Partition, "offset", records[0].Offset, "partitions", len(records))
 	dropped := slices.DeleteFunc(txn.prefixes, func(p outbox.Prefix) bool { return !refused[p.Partition()] })
-	t.w.mu.Lock()
-	t.outbox.MarkStale(dropped)
-	t.w.mu.Unlock()
+	t.markStale(dropped)
 	t.release(dropped)
+}
+
+var errStaleInput = errors.New("the partition's log has changed, or it is read again")
+
+// markStale also ends the calls and backoffs of later inputs that are stale, which would delay the others.
+func (t *transactor) markStale(prefixes []outbox.Prefix) {
+	w := t.w
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, p := range prefixes {
+		unfinished := t.outbox.MarkStale(p)
+		if pc, assigned := w.contexts[p.Assignment()]; unfinished && assigned && pc.ctx.Err() == nil {
+			w.newContextLocked(p.Assignment()) // a call that is not stale then runs again
+			pc.cancel(errStaleInput)
+		}
+	}
 }
 
 // narrow follows an error that any record of a batch, or their sum, may have caused. It makes the next

@@ -115,23 +115,25 @@ type Prefix struct {
 // Partition returns the inputs' partition.
 func (p Prefix) Partition() tracker.Key { return p.queue.partition.Key() }
 
+// Assignment returns the tracker's partition, which may have been removed.
+func (p Prefix) Assignment() *tracker.Partition { return p.queue.partition }
+
 // Last returns the record that a commit needs.
 func (p Prefix) Last() *kgo.Record {
 	in := &p.Inputs[len(p.Inputs)-1]
 	return &kgo.Record{Topic: in.topic, Partition: p.Partition().Partition, Offset: in.Offset, LeaderEpoch: in.epoch}
 }
 
-// MarkStale takes prefixes of the latest Take that the consumer has refused. It would also refuse the later
-// inputs of their logs: those are lost or deleted, or a poll returns them again with another Topic string.
-// The inputs of later logs stay.
-func (o *Outbox) MarkStale(prefixes []Prefix) {
-	for _, p := range prefixes {
-		q, n := p.queue, len(p.Inputs)
-		for n < len(q.inputs) && sameLog(q.inputs[n].topic, q.inputs[0].topic) {
-			n++
-		}
-		q.staleEnd = q.first + int64(n)
+// MarkStale takes a prefix of the latest Take that the consumer has refused. It would also refuse the later
+// inputs of that log: those are lost or deleted, or a poll returns them again with another Topic string.
+// The inputs of later logs stay. MarkStale reports whether a stale input is unfinished.
+func (o *Outbox) MarkStale(p Prefix) (unfinished bool) {
+	q, n := p.queue, len(p.Inputs)
+	for n < len(q.inputs) && sameLog(q.inputs[n].topic, q.inputs[0].topic) {
+		n++
 	}
+	q.staleEnd = q.first + int64(n)
+	return q.ready < n
 }
 
 // IsStale reports whether a job needs no call, because its outputs would be dropped.
