@@ -58,8 +58,8 @@ type Schedule struct {
 	// roundTrip is how long the latest empty LivePoll took beyond its max wait, or 0 before the
 	// first. Unlike the network's, it includes a busy broker's delay.
 	roundTrip time.Duration
-	// displaced is set from a response that left out the records of a live partition until the
-	// next plan. Only AllPartitions sets it, so that a backlog cannot starve.
+	// displaced is set from a response that may have left out the records of a live partition, as that
+	// to a probe does, until the next plan. Only AllPartitions sets it, so that a backlog cannot starve.
 	displaced bool
 	// plannedPolls is Snapshot.Polls at the latest plan.
 	plannedPolls uint64
@@ -212,7 +212,7 @@ func (s *Schedule) handled(req *Request, r *Result) {
 	took := r.EndedAt.Sub(r.SentAt)
 	s.recovery.Received(r.Bytes, took, req.Timeout)
 	s.hold(r.EndedAt.Add(r.QuotaPause), holdCause{QuotaUsedUp, UntilTime})
-	s.displaced = r.Displaced && s.plan.scope == AllPartitions
+	s.displaced = (r.Displaced || s.plan.probe) && s.plan.scope == AllPartitions
 	switch wait := req.MaxWait.Value; {
 	case r.Progressed:
 		s.earlyEmpty = emptyCounts{}

@@ -208,7 +208,13 @@ func TestSelectedPartitions(t *testing.T) {
 	require.Equal(t, []int{0, 1, 3}, f.next().selected)
 	f.fill(0)
 	require.Equal(t, []int{1}, f.next().selected)
-	require.Equal(t, []int{1}, newFetcher(backlog, Partition{Probe: true}, live).next().selected)
+
+	f = newFetcher(backlog, Partition{Probe: true}, live)
+	for _, want := range []int{1, 2, 1, 2} {
+		d := f.next()
+		require.Equal(t, []int{want}, d.selected, "a series of probes must not keep a live partition waiting")
+		f.finish(d, 0, Result{Progressed: true})
+	}
 }
 
 func TestMaxWait(t *testing.T) {
