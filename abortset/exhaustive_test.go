@@ -3,7 +3,6 @@ package abortset_test
 import (
 	"flag"
 	"fmt"
-	"os"
 	"slices"
 	"testing"
 
@@ -22,18 +21,15 @@ func skipLongLogs(t *testing.T, length, full int) {
 }
 
 // maxLogLength returns the longest log that a test enumerates. Each extra batch
-// multiplies the run time by 10 or more, so only KAFKA_TEST=local runs use the
-// test's full length.
+// multiplies the run time by 10 or more, so -short omits the last.
 func maxLogLength(full int) int {
 	switch {
 	case *exhaustive > 0:
 		return *exhaustive
-	case raceDetector:
-		return 4
-	case os.Getenv("KAFKA_TEST") == "local":
-		return full
+	case testing.Short():
+		return full - 1
 	}
-	return full - 1
+	return full
 }
 
 // wantWindows is the expected number of checks for each log length. It guards

@@ -69,7 +69,7 @@ func TestAbortedTxnFaultsDetectedWithSlowStorage(t *testing.T) {
 }
 
 func TestSlowStoragePasses(t *testing.T) {
-	kafkatest.LocalTier(t, "runs many scenarios")
+	kafkatest.SkipIfShort(t, "runs many scenarios")
 	t.Parallel()
 	for _, r := range runProxied(t, slowStorage(harness.LongMaxWait, mutant.Fault{}), abortedTxnScenarios...).Results {
 		require.Equal(t, Pass, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))

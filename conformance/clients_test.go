@@ -29,7 +29,7 @@ func runWithConsumer(t *testing.T, f consumerBug, scenarios ...string) (results 
 
 // TestStandardProfilePassesThroughProxy covers this on real brokers.
 func TestCorrectConsumerPasses(t *testing.T) {
-	kafkatest.LocalTier(t, "runs all consumer scenarios")
+	kafkatest.SkipIfShort(t, "runs all consumer scenarios")
 	t.Parallel()
 	results := runWithConsumer(t, "", "C")
 	for _, r := range results {
@@ -41,7 +41,7 @@ func TestCorrectConsumerPasses(t *testing.T) {
 }
 
 func TestConsumerBugsAreAttributedToConsumer(t *testing.T) {
-	kafkatest.LocalTier(t, "runs many scenarios for each fault")
+	kafkatest.SkipIfShort(t, "runs many scenarios for each fault")
 	t.Parallel()
 	for _, test := range []struct {
 		bug       consumerBug

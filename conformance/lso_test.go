@@ -90,7 +90,7 @@ func laggingLSO(delay time.Duration) mutant.Fault {
 
 // Throttling, latency and an LSO that advances asynchronously are all legal.
 func TestSlowAndThrottledClustersPass(t *testing.T) {
-	kafkatest.LocalTier(t, "runs many scenarios")
+	kafkatest.SkipIfShort(t, "runs many scenarios")
 	t.Parallel()
 	few := []string{"L-02", "L-07", "L-14"}
 	for _, c := range []struct {

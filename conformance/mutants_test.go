@@ -162,7 +162,7 @@ func requireOutcomes(t *testing.T, report *Report, legal ...Outcome) {
 // If only the consumer receives faulty responses, scenarios must attribute the
 // failure to the consumer.
 func TestConsumerOnlyMutantsAreKilled(t *testing.T) {
-	kafkatest.LocalTier(t, "runs many scenarios for each fault")
+	kafkatest.SkipIfShort(t, "runs many scenarios for each fault")
 	t.Parallel()
 	for _, m := range mutant.All() {
 		if !m.ConsumerOnly {
@@ -186,7 +186,7 @@ func TestConsumerOnlyMutantsAreKilled(t *testing.T) {
 }
 
 func TestClusterFaultsAreAttributedToCluster(t *testing.T) {
-	kafkatest.LocalTier(t, "runs many scenarios for each fault")
+	kafkatest.SkipIfShort(t, "runs many scenarios for each fault")
 	t.Parallel()
 	for _, m := range mutant.All() {
 		if m.Number != 1 && m.Number != 4 {

@@ -40,7 +40,7 @@ func everyNth(n int, match func(*kmsg.FetchRequest) bool, edit fetchEditor) fetc
 func inSession(req *kmsg.FetchRequest) bool { return req.SessionEpoch > 0 }
 
 func TestLegalFetchVariationsDoNotFail(t *testing.T) {
-	kafkatest.LocalTier(t, "runs many scenarios for each fault")
+	kafkatest.SkipIfShort(t, "runs many scenarios for each fault")
 	t.Parallel()
 	sessions := []string{"P-07"}
 	for _, test := range []struct {

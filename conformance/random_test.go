@@ -16,7 +16,7 @@ import (
 )
 
 func TestRandomHistoriesPass(t *testing.T) {
-	kafkatest.LocalTier(t, "runs full-size random histories")
+	kafkatest.SkipIfShort(t, "runs full-size random histories")
 	t.Parallel()
 	seed := testseed.Add(t, 1)
 	for _, id := range []string{"X-01", "X-02", "X-03"} {
@@ -38,7 +38,7 @@ func TestRandomHistoriesPass(t *testing.T) {
 
 // The soak repeats histories until its time is up, and keeps only the latest topic.
 func TestSoakRepeatsHistories(t *testing.T) {
-	kafkatest.LocalTier(t, "runs full-size random histories")
+	kafkatest.SkipIfShort(t, "runs full-size random histories")
 	t.Parallel()
 	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		const soakTime = 25 * time.Second
@@ -69,7 +69,7 @@ func TestSoakEndsAtFirstFailure(t *testing.T) {
 }
 
 func TestOneHistoryDetectsIntermittentFaults(t *testing.T) {
-	kafkatest.LocalTier(t, "runs full-size random histories")
+	kafkatest.SkipIfShort(t, "runs full-size random histories")
 	t.Parallel()
 	seed := testseed.Add(t, 1)
 	for _, m := range mutant.All() {
@@ -111,7 +111,7 @@ func TestFailingPlansAreShrunk(t *testing.T) {
 }
 
 func TestRandomHistoriesDetectConsumerBugs(t *testing.T) {
-	kafkatest.LocalTier(t, "runs full-size random histories")
+	kafkatest.SkipIfShort(t, "runs full-size random histories")
 	t.Parallel()
 	for _, f := range []consumerBug{leaksAborted, losesRecord, duplicatesRecord, altersValue} {
 		t.Run(string(f), func(t *testing.T) {
@@ -131,7 +131,7 @@ func TestRandomHistoriesDetectConsumerBugs(t *testing.T) {
 
 // Pausing, stopping and killing brokers must not cause findings.
 func TestRandomHistoriesPassWithBrokerFaults(t *testing.T) {
-	kafkatest.LocalTier(t, "runs full-size random histories")
+	kafkatest.SkipIfShort(t, "runs full-size random histories")
 	t.Parallel()
 	seed := testseed.Add(t, 1)
 	kafkatest.Virtual(t, kafkatest.Config{Nodes: 3}, func(t *testing.T, c *kafkatest.Cluster) {

@@ -32,7 +32,7 @@ const (
 )
 
 func TestReplayReproducesInvariantViolations(t *testing.T) {
-	kafkatest.LocalTier(t, "runs every core mutant")
+	kafkatest.SkipIfShort(t, "runs every core mutant")
 	t.Parallel()
 	found := map[string]bool{}
 	for _, m := range mutant.All() {

@@ -347,11 +347,7 @@ func (m *assignmentModel) finish() {
 // record once and in order.
 func TestRandomAssignmentChangesMatchModel(t *testing.T) {
 	t.Parallel()
-	seeds := uint64(30)
-	if raceDetector {
-		seeds = 6
-	}
-	for _, seed := range testseed.Series(t, seeds) {
+	for _, seed := range testseed.Series(t, 30) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rctest.WithEnv(t, 2, 1, func(t *testing.T, env *rctest.Env) {
 				m := newAssignmentModel(t, env, seed)

@@ -169,11 +169,7 @@ func variedLog(uncommitted bool) (log []batchtest.Entry, aborted []int64, visibl
 // once and in order, and its position never decreases.
 func TestFaultyResponsesCauseNoLossOrDuplicates(t *testing.T) {
 	t.Parallel()
-	seeds := uint64(20)
-	if raceDetector {
-		seeds = 5
-	}
-	for _, seed := range testseed.Series(t, seeds) {
+	for _, seed := range testseed.Series(t, 20) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 				readFromFaultyBroker(t, env, seed, false)

@@ -372,7 +372,7 @@ func TestSeekClearsListOffsetsFailure(t *testing.T) {
 
 // A slow loop over Records is healthy, no matter how rarely Health is called.
 func TestSlowRecordsLoopIsHealthy(t *testing.T) {
-	kafkatest.LocalTier(t, "fetches for 40 minutes of virtual time")
+	kafkatest.SkipIfShort(t, "fetches for 40 minutes of virtual time")
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 99))
 		c := env.Consumer(rctest.StartAt(0))

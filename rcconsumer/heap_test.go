@@ -74,7 +74,7 @@ func testResponsesAreNotRetained(t *testing.T, mode kgo.Opt) {
 }
 
 func TestBufferBytesBoundsTheLiveHeap(t *testing.T) {
-	kafkatest.LocalTier(t, "reads large logs, and cannot run in parallel")
+	kafkatest.SkipIfShort(t, "reads large logs, and cannot run in parallel")
 	rctest.InBothModes(t, testLiveHeapBound)
 }
 
@@ -145,7 +145,7 @@ func batchWithValue(first, n int64, v []byte, c batchtest.Codec) batchtest.Batch
 }
 
 func TestHeapBoundWithUnevenBatchSizes(t *testing.T) {
-	kafkatest.LocalTier(t, "moves a lot of data")
+	kafkatest.SkipIfShort(t, "moves a lot of data")
 	rctest.InBothModes(t, func(t *testing.T, mode kgo.Opt) {
 		rctest.WithSerialEnv(t, 4, 4, func(t *testing.T, env *rctest.Env) {
 			const limit = 4 * rctest.MiB
@@ -163,7 +163,7 @@ func TestHeapBoundWithUnevenBatchSizes(t *testing.T) {
 }
 
 func TestHeapBoundWhileResponsesAreReplaced(t *testing.T) {
-	kafkatest.LocalTier(t, "moves a lot of data")
+	kafkatest.SkipIfShort(t, "moves a lot of data")
 	rctest.InBothModes(t, func(t *testing.T, mode kgo.Opt) {
 		rctest.WithSerialEnv(t, 3, 3, func(t *testing.T, env *rctest.Env) {
 			const limit = 16 * rctest.MiB
@@ -187,7 +187,7 @@ func TestHeapBoundWhileResponsesAreReplaced(t *testing.T) {
 
 // Each round, every partition gets one small record, and about two get 200 kB instead.
 func TestHeapBoundWithOccasionalLargeBatches(t *testing.T) {
-	kafkatest.LocalTier(t, "moves a lot of data")
+	kafkatest.SkipIfShort(t, "moves a lot of data")
 	rctest.InBothModes(t, func(t *testing.T, mode kgo.Opt) {
 		const limit, parts, rounds = 4 * rctest.MiB, 200, 100
 		rctest.WithSerialEnv(t, 1, parts, func(t *testing.T, env *rctest.Env) {
@@ -227,7 +227,7 @@ func TestHeapBoundWithOccasionalLargeBatches(t *testing.T) {
 }
 
 func TestHeapBoundWithLegacyMessageSets(t *testing.T) {
-	kafkatest.LocalTier(t, "moves a lot of data")
+	kafkatest.SkipIfShort(t, "moves a lot of data")
 	rctest.InBothModes(t, func(t *testing.T, mode kgo.Opt) {
 		rctest.WithSerialEnv(t, 4, 4, func(t *testing.T, env *rctest.Env) {
 			const limit = 4 * rctest.MiB

@@ -14,6 +14,7 @@ import (
 
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/internal/testseed"
 	"example.com/readcommitted/rcconsumer"
 )
@@ -74,10 +75,7 @@ func checkResponse(t *testing.T, o rcconsumer.PassOptions, rp *kmsg.FetchRespons
 func TestProcessFetchPartitionMatchesKgoOnRandomLogs(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(testseed.Add(t, 5), 6))
-	randomLogs := 3_000
-	if raceDetector {
-		randomLogs = 200 // ten times as slow, and there is no concurrency to check
-	}
+	randomLogs := kafkatest.ByTier(300, 3_000, 3_000)
 	same, different := 0, 0
 	for range randomLogs {
 		instructions := make([]byte, random.IntN(120))

@@ -43,7 +43,7 @@ type backlog struct {
 
 func skipLargeBacklog(t *testing.T) {
 	t.Helper()
-	kafkatest.LocalTier(t, "moves hundreds of megabytes")
+	kafkatest.SkipIfShort(t, "moves hundreds of megabytes")
 }
 
 func stubBacklog(env *rctest.Env, partitions int32, records int64) {

@@ -333,7 +333,7 @@ func TestSeekKeepsPreferredReplica(t *testing.T) {
 // The rack ID applies to a whole Fetch request. Partitions that omit it to avoid
 // a failing follower must not keep other partitions on the leader.
 func TestFailingFollowersDoNotDisableRackForOthers(t *testing.T) {
-	kafkatest.LocalTier(t, "fetches for 20 minutes of virtual time")
+	kafkatest.SkipIfShort(t, "fetches for 20 minutes of virtual time")
 	const partitions, fails = 30, 20 * time.Minute
 	rctest.WithEnv(t, 3, partitions, func(t *testing.T, env *rctest.Env) {
 		from := map[int32]kgo.Offset{0: kgo.NewOffset().At(0)}

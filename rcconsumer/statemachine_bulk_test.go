@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -88,7 +87,7 @@ type bulkMachine struct {
 
 // check runs the given number of cases. They are few, so each has every action, in any order.
 func (k bulkKind) check(t *testing.T, cases int) {
-	smSetFlag(t, "rapid.checks", strconv.Itoa(max(1, cases)))
+	smSetCases(t, cases)
 	var runs rctest.AheadRuns
 	failures := make(map[string]*bulkMachine) // as in smCheck
 	smRapidCheck(t, func(rt *rapid.T) {

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -97,7 +96,7 @@ var isoActions = []func(*isoMachine, int){
 }
 
 func isoCheck(t *testing.T) {
-	smSetFlag(t, "rapid.checks", strconv.Itoa(max(1, *smCases/2)))
+	smSetCases(t, *smCases/2)
 	groups := slices.Sorted(maps.Keys(rctest.BalancerOpts))
 	failures := make(map[string]*isoMachine) // as in smCheck
 	smRapidCheck(t, func(rt *rapid.T) {

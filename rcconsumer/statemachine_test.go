@@ -24,7 +24,7 @@ import (
 )
 
 var (
-	smCases  = flag.Int("statemachine-cases", 36, "number of step sequences that TestStateMachine runs")
+	smCases  = flag.Int("statemachine-cases", 0, "number of step sequences that TestStateMachine runs; 0 is the tier's")
 	smSeed   = flag.String("statemachine-seed", "", "seed of the first case of TestStateMachine, instead of 1 + TEST_SEED; 0 picks a random one")
 	smIgnore = flag.String("statemachine-ignore", "", "comma-separated parts of the names of invariants that TestStateMachine ignores")
 )
@@ -60,12 +60,12 @@ const (
 //	go test -tags synctests ./rcconsumer -run TestStateMachine -statemachine-cases 5000 -statemachine-seed 0
 func TestStateMachine(t *testing.T) {
 	smChooseSeed(t)
-	if raceDetector && kafkatest.Sampling() {
-		smSetFlag(t, "statemachine-cases", strconv.Itoa(*smCases/2))
+	if *smCases == 0 {
+		smSetFlag(t, "statemachine-cases", strconv.Itoa(kafkatest.ByTier(10, 50, 200)))
 	}
 	groups := slices.Sorted(maps.Keys(rctest.BalancerOpts))
 	t.Run("fake clock", func(t *testing.T) {
-		smSetFlag(t, "rapid.checks", strconv.Itoa(*smCases))
+		smSetCases(t, *smCases)
 		coverage := smCheck(t, func(t *rapid.T) smConfig {
 			return smDrawConfig(t, smDrawGroup(t, groups), false)
 		})
@@ -77,7 +77,8 @@ func TestStateMachine(t *testing.T) {
 	// These cases cover what allowsTwoMembers rules out on the fake clock. They
 	// mostly wait, so they run concurrently regardless of -parallel.
 	t.Run("real clock", func(t *testing.T) {
-		smSetFlag(t, "rapid.checks", strconv.Itoa(max(1, *smCases/30)))
+		kafkatest.SkipIfShort(t, "waits for rebalances")
+		smSetCases(t, *smCases/30)
 		var wg sync.WaitGroup
 		for i, group := range slices.DeleteFunc(groups, func(g string) bool { return g == smKIP848 }) {
 			config := func(t *rapid.T) smConfig {
@@ -88,6 +89,15 @@ func TestStateMachine(t *testing.T) {
 		}
 		wg.Wait()
 	})
+}
+
+// smSetCases makes rapid run that many cases, and at least one.
+func smSetCases(t *testing.T, cases int) {
+	cases = max(1, cases)
+	if testing.Short() {
+		cases *= 5 // rapid then runs a fifth
+	}
+	smSetFlag(t, "rapid.checks", strconv.Itoa(cases))
 }
 
 func smChooseSeed(t *testing.T) {
@@ -142,7 +152,7 @@ func smNextSeed(previous, index uint64) uint64 { return previous + index }
 func TestReplaySeedsMatchRapid(t *testing.T) {
 	draw := func(seed uint64, cases int) (values []uint64) {
 		smSetFlag(t, "rapid.seed", fmt.Sprint(seed))
-		smSetFlag(t, "rapid.checks", fmt.Sprint(cases))
+		smSetCases(t, cases)
 		series := make(map[*rapid.T]bool)
 		rapid.Check(t, func(rt *rapid.T) {
 			series[rt] = true

@@ -88,7 +88,7 @@ func TestRealTransactSessionReportsTrueOutcome(t *testing.T) {
 					}
 					t.Run(fmt.Sprintf("%s/%s/%s/%s %d", protocol, kind, name, step.key.Name(), step.nth), func(t *testing.T) {
 						if protocol != "newest" || kind != "output" {
-							kafkatest.LocalTier(t, "the whole matrix takes 10 s")
+							kafkatest.SkipIfShort(t, "the whole matrix takes 10 s")
 						}
 						test := func(t *testing.T, c *kafkatest.Cluster) {
 							testOutcome(t, c, kgo.MaxVersions(versions), kind, step, fault)
@@ -199,7 +199,7 @@ func TestTransactSessionEndIsBounded(t *testing.T) {
 			for _, deadline := range []time.Duration{0, time.Second, 10 * time.Minute} {
 				t.Run(fmt.Sprintf("%s commit=%t deadline=%v", key.Name(), try, deadline), func(t *testing.T) {
 					if deadline != time.Second {
-						kafkatest.LocalTier(t, "retries for over a minute of virtual time")
+						kafkatest.SkipIfShort(t, "retries for over a minute of virtual time")
 					}
 					rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 						e.Read("a")

@@ -13,7 +13,9 @@ import (
 
 const (
 	diffDefaultCases = 32
-	diffLocalCases   = 400
+	diffShortCases   = 6
+	diffGateCases    = 100
+	diffFullCases    = 400
 )
 
 var (
@@ -32,6 +34,10 @@ func TestDifferential(t *testing.T) {
 		return
 	}
 	first := testseed.Add(t, *diffSeed)
+	if testing.Short() {
+		diffRunSeeds(t, *diffSeed, diffShortCases)
+		return
+	}
 	covered := diffRunSeeds(t, *diffSeed, diffDefaultCases) // chosen to cover every kind
 	for _, kind := range diffRequiredKinds() {
 		if covered[kind] == 0 {
@@ -39,8 +45,7 @@ func TestDifferential(t *testing.T) {
 		}
 	}
 	t.Run("more", func(t *testing.T) {
-		kafkatest.LocalTier(t, "hundreds of programs")
-		diffRunSeeds(t, first+diffDefaultCases, diffLocalCases)
+		diffRunSeeds(t, first+diffDefaultCases, kafkatest.ByTier[uint64](0, diffGateCases, diffFullCases))
 	})
 }
 

@@ -76,7 +76,6 @@ func (c *outageCluster) interrupt() (end func()) {
 }
 
 func TestRunOutlastsABrokerBehindAClosingProxy(t *testing.T) {
-	kafkatest.NeedsSynctests(t)
 	t.Parallel()
 	for name, scenario := range map[string]func(*outageCluster) (stop func() error){
 		"start": func(c *outageCluster) func() error {

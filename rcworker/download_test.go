@@ -18,6 +18,7 @@ import (
 
 // The worker pauses each partition of which it holds many records, and keeps polling.
 func TestBacklogOnManyPartitionsIsDownloadedAboutOnce(t *testing.T) {
+	kafkatest.SkipIfShort(t, "moves hundreds of megabytes")
 	t.Run("one broker", func(t *testing.T) { requireOneDownload(t, 1, rcconsumer.DefaultBufferBytes) })
 	t.Run("three brokers", func(t *testing.T) { requireOneDownload(t, 3, rcconsumer.DefaultBufferBytes) })
 	t.Run("a small buffer", func(t *testing.T) { requireOneDownload(t, 3, 32<<20) })

@@ -22,7 +22,7 @@ import (
 
 func TestRealRollbackOfIsolateKeysLeavesNoKeyAtAnOldValue(t *testing.T) {
 	t.Parallel()
-	onBothClusters(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+	kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		f, name := &fixture{c, t}, c.Topic(t, kafkatest.TopicConfig{})
 		opts := []kgo.Opt{kgo.ConsumeTopics(name), kgo.ConsumerGroup(name)}
 		c.Produce(t, name, 0, batchOf("xkk"))

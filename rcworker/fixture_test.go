@@ -21,6 +21,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	kafkatest.EnsureSynctests() // a commit may wait for another
 	if !runChild() {
 		goleak.VerifyTestMain(m, kafkatest.LeakOptions()...)
 	}
@@ -38,7 +39,6 @@ type fixture struct {
 	t *testing.T
 }
 
-// withFixture needs the synctests tag, because a commit may wait for another.
 func withFixture(t *testing.T, partitions int32, test func(*testing.T, *fixture)) {
 	t.Helper()
 	withBrokers(t, 1, partitions, test)
@@ -46,7 +46,6 @@ func withFixture(t *testing.T, partitions int32, test func(*testing.T, *fixture)
 
 func withBrokers(t *testing.T, brokers int, partitions int32, test func(*testing.T, *fixture)) {
 	t.Helper()
-	kafkatest.NeedsSynctests(t)
 	t.Parallel()
 	settings := kfake.BrokerConfigs(map[string]string{"group.consumer.heartbeat.interval.ms": "500", "group.consumer.session.timeout.ms": "6000"})
 	kafkatest.Virtual(t, kafkatest.Config{Nodes: brokers, Fake: []kfake.Opt{kfake.SeedTopics(partitions, topic), settings}}, func(t *testing.T, c *kafkatest.Cluster) {

@@ -2,12 +2,15 @@ package rcworker_test
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"math"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -75,6 +78,50 @@ func TestHealthzReportsAnOutageUntilItEnds(t *testing.T) {
 	}
 }
 
+func TestStatsListTheOldestRecordFirst(t *testing.T) {
+	withFixture(t, 5, func(t *testing.T, f *fixture) {
+		m := f.start(rcworker.Config{Concurrency: 8, Handle: slowAt("s", 20*time.Second)})
+		order := []int32{3, 0, 4, 2, 1}
+		for i, partition := range order {
+			f.produce(partition, "s")
+			f.await("the call", func() bool { return m.Stats().Running == i+1 })
+		}
+		for i, pending := range m.Stats().Oldest {
+			require.Equal(t, order[i], pending.Partition)
+		}
+	})
+}
+
+func TestWarningIsLoggedOnceToOneLogger(t *testing.T) {
+	for _, hasSlog := range []bool{true, false} {
+		t.Run(fmt.Sprint("WithSlog=", hasSlog), func(t *testing.T) {
+			withFixture(t, 1, func(t *testing.T, f *fixture) {
+				kgoLog := new(syncLog)
+				opts := []kgo.Opt{kgo.WithLogger(kgo.BasicLogger(kgoLog, kgo.LogLevelWarn, nil))}
+				if !hasSlog {
+					opts = append(opts, rcconsumer.WithSlog(nil))
+				}
+				f.produce(0, "a")
+				var calls atomic.Int32
+				m := f.start(rcworker.Config{Retries: 1, Handle: func(context.Context, *kgo.Record) error {
+					if calls.Add(1) == 1 {
+						return errors.New("once")
+					}
+					return nil
+				}}, opts...)
+				f.awaitCommit(0, 1)
+				time.Sleep(5 * time.Second)
+				used, unused := kgoLog, &m.log
+				if hasSlog {
+					used, unused = unused, used
+				}
+				require.Equal(t, 1, strings.Count(used.String(), "retrying a record"), used)
+				require.NotContains(t, unused.String(), "retrying a record")
+			})
+		})
+	}
+}
+
 // defaultLog collects the lines of slog.Default. The test must not be parallel.
 func defaultLog(t *testing.T) *syncLog {
 	log, old := new(syncLog), slog.Default()
@@ -84,7 +131,6 @@ func defaultLog(t *testing.T) *syncLog {
 }
 
 func TestConsumersWarningsGoToTheDefaultLogger(t *testing.T) {
-	kafkatest.NeedsSynctests(t)
 	log := defaultLog(t)
 	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		f := &fixture{c, t}
@@ -102,7 +148,6 @@ func TestConsumersWarningsGoToTheDefaultLogger(t *testing.T) {
 }
 
 func TestUnreachableClusterIsAWarning(t *testing.T) {
-	kafkatest.NeedsSynctests(t)
 	for name, dial := range map[string]func(context.Context, string, string) (net.Conn, error){
 		"refused": func(context.Context, string, string) (net.Conn, error) {
 			return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}

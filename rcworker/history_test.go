@@ -66,6 +66,7 @@ type (
 // member has said so.
 type history struct {
 	*fixture
+	*testseed.Case
 	r        *rand.Rand // only for the test's goroutine
 	clean    bool
 	cfg      rcworker.Config
@@ -110,10 +111,14 @@ type historyMember struct {
 }
 
 func TestRandomHistories(t *testing.T) {
+	coverage := testseed.NewCoverage(t, map[string]int{
+		"no repeats": 10, "no failed drain": 2, "last calls": 5, "order": 20, "exactly once": 8, "a log change": 10, "a long outage": 5,
+	})
 	for i, seed := range testseed.Series(t, *histories) {
 		t.Run(fmt.Sprint("history ", i), func(t *testing.T) {
 			withFixture(t, historyPartitions-1, func(t *testing.T, f *fixture) {
 				h := newHistory(f, seed)
+				h.Case = coverage.NewCase()
 				if h.batches {
 					h.cfg.BatchWait = oneOf(h.r, 0, 200*time.Millisecond, 5*time.Second)
 					h.cfg.MixPartitions = h.r.IntN(3) > 0
@@ -201,16 +206,23 @@ func (h *history) run() {
 	for len(h.members) > 0 {
 		h.leave()
 	}
-	if h.transforms != nil {
+	if h.Applies("exactly once", h.transforms != nil) {
 		h.transforms.checkOutput()
 	}
 	h.checkLastCalls()
-	for id, n := range h.handled {
-		require.False(h.t, h.clean && !h.warned && !h.someIsolate && !h.voidsDescriptions(id.partition) && n > 1, "%v was repeated", id)
+	h.checkHandovers()
+}
+
+func (h *history) checkHandovers() {
+	if h.Applies("no repeats", h.clean && !h.warned && !h.someIsolate) {
+		for id, n := range h.handled {
+			require.False(h.t, n > 1 && !h.voidsDescriptions(id.partition), "%v was repeated", id)
+		}
 	}
-	require.False(h.t, h.clean && h.warned && h.cfg.IsolateKeys && !h.someIsolate && !h.lowMetadataLimit && !h.logChanged, "a drain of isolated keys has failed")
-	// Only a long fault can outlast a drain.
-	require.False(h.t, h.clean && h.warned && h.db.duration == time.Second && !h.lowMetadataLimit, "a drain has failed")
+	described := h.cfg.IsolateKeys && !h.someIsolate && !h.logChanged
+	if h.Applies("no failed drain", h.clean && !h.lowMetadataLimit && (described || h.db.duration == time.Second)) { // only a long fault can outlast one
+		require.False(h.t, h.warned, "a drain has failed")
+	}
 }
 
 // voidsDescriptions reports whether IsolateKeys may repeat a partition's records, as documented.
@@ -220,9 +232,10 @@ func (h *history) voidsDescriptions(partition int32) bool {
 
 // checkLastCalls requires that each key's last call was for its last record, as an upsert needs.
 func (h *history) checkLastCalls() {
-	if h.sessionLost || !h.ordered() || h.transforms != nil || h.namesBad > 0 { // a named record is given up before its batch
+	if !h.Applies("last calls", !h.sessionLost && h.ordered() && h.transforms == nil && h.namesBad == 0) { // a named record is given up before its batch
 		return
 	}
+	h.Applies("last calls beside members without IsolateKeys", h.someIsolate)
 	require.Empty(h.t, h.notRepeated, "records were skipped after a repeat of an earlier one of their key")
 	for l, offsets := range h.lanes {
 		require.Equal(h.t, offsets[len(offsets)-1], h.lastFinished[l], "the last call of %v", l)
@@ -419,6 +432,7 @@ func (h *history) loseSession() {
 
 // interruptCluster cuts all members off for longer than kgo takes a closed connection for a restart.
 func (h *history) interruptCluster() {
+	h.Applies("a long outage", true)
 	h.awaitJoins()
 	h.write()
 	h.expectLostSession()
@@ -532,6 +546,7 @@ func (h *history) begin(m *historyMember, records []*kgo.Record) (lanes []member
 }
 
 func (h *history) enterLane(at memberLane, r *kgo.Record) {
+	h.Applies("order", h.seesDeadLetters())
 	if h.running[at] {
 		h.t.Errorf("%v is in two handlers of a member", at.lane)
 	}

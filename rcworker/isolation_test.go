@@ -1,6 +1,7 @@
 package rcworker_test
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -169,6 +170,7 @@ func (s *tenants) finish() {
 }
 
 func TestOtherKeysPassOneThatFails(t *testing.T) {
+	const afterDeploy = 15 * time.Second
 	for name, test := range map[string]struct {
 		outage time.Duration
 		change func(*tenants)
@@ -188,15 +190,19 @@ func TestOtherKeysPassOneThatFails(t *testing.T) {
 			withFixture(t, tenantPartitions, func(t *testing.T, f *fixture) {
 				s := newTenants(f)
 				test.change(s)
-				if kafkatest.Sampling() {
-					test.outage = 30 * time.Second
+				if kafkatest.Sampling() { // the limits are as near as after the whole outage
+					const outage = 30 * time.Second
+					scale := (outage + afterDeploy).Seconds() / (test.outage + afterDeploy).Seconds()
+					s.cfg.MaxUnfinished.Records = int64(scale * float64(cmp.Or(s.cfg.MaxUnfinished.Records, defaultUnfinished)))
+					s.cfg.MaxUncommitted.Records = int64(scale * float64(cmp.Or(s.cfg.MaxUncommitted.Records, 8*defaultUnfinished)))
+					test.outage = outage
 				}
 				m := s.deploy()
 				s.flow(test.outage)
 				require.Less(t, s.longestWait(), 5*time.Second)
 				s.requireQuickStop(m)
 				s.deploy()
-				s.flow(15 * time.Second)
+				s.flow(afterDeploy)
 				require.Less(t, s.longestWait(), 10*time.Second)
 				s.finish()
 			})
@@ -254,7 +260,10 @@ func TestRandomBadKeys(t *testing.T) {
 					event := oneOf(r, "a deploy", "a rolling deploy", "a quiet minute", "an outage")
 					t.Log(event)
 					events[event]()
-					s.flow(20 * time.Second) // the longest backoff, and the onset of timeouts
+					if event == "an outage" {
+						s.flow(10 * time.Second) // the longest backoff
+					}
+					s.flow(10 * time.Second)
 					s.longestWait()
 					s.flow(10 * time.Second)
 					require.Less(t, s.longestWait(), 5*time.Second, "after %s", event)
@@ -266,10 +275,14 @@ func TestRandomBadKeys(t *testing.T) {
 }
 
 func TestRandomHistoriesWithIsolatedKeys(t *testing.T) {
-	for i, seed := range testseed.Series(t, *histories/2) {
+	coverage := testseed.NewCoverage(t, map[string]int{
+		"no repeats": 5, "no failed drain": 1, "last calls": 15, "last calls beside members without IsolateKeys": 5, "order": 50, "a log change": 10, "a long outage": 5,
+	})
+	for i, seed := range testseed.Series(t, *histories) {
 		t.Run(fmt.Sprint("history ", i), func(t *testing.T) {
 			withFixture(t, historyPartitions-1, func(t *testing.T, f *fixture) {
 				h := newHistory(f, seed)
+				h.Case = coverage.NewCase()
 				h.batches = false
 				h.cfg.Order = rcworker.ByKey
 				h.cfg.IsolateKeys = true
@@ -395,6 +408,9 @@ func (f *fixture) limitMetadata(bytes int) {
 func TestKeysThatDoNotFitACommitAreReported(t *testing.T) {
 	for name, test := range map[string]struct{ keys, brokerLimit int }{"too many keys": {2000, 4096}, "a low limit": {100, 200}, "no metadata": {1, 45}} {
 		t.Run(name, func(t *testing.T) {
+			if test.keys > 1000 {
+				kafkatest.SkipIfShort(t, "retries thousands of records")
+			}
 			withFixture(t, 1, func(t *testing.T, f *fixture) {
 				f.limitMetadata(test.brokerLimit)
 				f.Produce(t, topic, 0, keyedRecords(10*test.keys+5, 1<<20, "first"))

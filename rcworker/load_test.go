@@ -66,9 +66,9 @@ func TestBurstDoesNotStopThePolls(t *testing.T) {
 // The quickest calls finish first, and each burst of starts lowers the mean further.
 func TestStopWithSkewedKeysAndUnevenCallsFitsTheDrain(t *testing.T) {
 	const partitions = 12
-	seed := testseed.Add(t, 1)
+	seed, times := testseed.Add(t, 1), []time.Duration{5 * time.Second, 15 * time.Second, 27 * time.Second, time.Minute}
 	for name, draw := range map[string]func(*rand.Rand) float64{"uniform": func(r *rand.Rand) float64 { return 2 * r.Float64() }, "exponential": (*rand.Rand).ExpFloat64} {
-		for _, after := range []time.Duration{5 * time.Second, 15 * time.Second, 27 * time.Second, time.Minute} {
+		for _, after := range times[:kafkatest.ByTier(1, len(times), len(times))] {
 			t.Run(fmt.Sprint(name, " ", after), func(t *testing.T) {
 				withFixture(t, partitions, func(t *testing.T, f *fixture) {
 					r := rand.New(rand.NewPCG(seed, uint64(after)))

@@ -152,7 +152,7 @@ func delayHeartbeats(fake *kfake.Cluster, deleted [16]byte) {
 
 func TestRealTransformLosesNothingOfARecreatedTopic(t *testing.T) {
 	t.Parallel()
-	onBothClusters(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+	kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		p := newBacklogPipeline(t, c, 100)
 		p.cfg.DrainTimeout = time.Second
 		gate := make(chan struct{})
@@ -301,7 +301,7 @@ func (h *history) recreateOtherTopic() {
 
 // beginNewLog calls begun after the first transaction, which may abort.
 func (h *history) beginNewLog(begun func()) {
-	h.logChanged = true
+	h.logChanged = h.Applies("a log change", true)
 	h.writeTransaction(h.r.IntN(2) == 0)
 	begun()
 	time.Sleep(oneOf(h.r, 0, 700*time.Millisecond, 2200*time.Millisecond))

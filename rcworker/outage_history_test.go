@@ -32,6 +32,7 @@ const (
 // history, it checks rates and delays. A stop or a rebalance may interrupt the fault.
 type outageHistory struct {
 	*fixture
+	*testseed.Case
 	cfg        rcworker.Config
 	backoff    time.Duration // or 0 for the default
 	batch      int
@@ -63,12 +64,19 @@ type recordState struct {
 }
 
 func TestRandomOutages(t *testing.T) {
+	coverage := testseed.NewCoverage(t, map[string]int{
+		"the brake": 7, "the other topic": 5, "the others go on": 25, "full speed after a success": 2, "the stop's result": 2, "backoffs": 20, "copies": 5,
+	})
 	for i, seed := range testseed.Series(t, *histories) {
 		t.Run(fmt.Sprint("history ", i), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 0))
 			partitions := oneOf[int32](r, 1, 3, 12, 1+r.Int32N(100))
 			withFixture(t, partitions, func(t *testing.T, f *fixture) {
 				h := newOutageHistory(f, r, partitions)
+				for seed%4 == 0 && !h.othersGoOn() || seed%8 == 1 && !h.recoversAtOnce() { // few draws have these preconditions
+					h = newOutageHistory(f, r, partitions)
+				}
+				h.Case = coverage.NewCase()
 				t.Logf("%v; %d partitions, %d handlers, order %d, batches of %d, %d retries, backoff %v, event %q, isolated %t, starts in it %t",
 					&h.db, partitions, h.cfg.Concurrency, h.cfg.Order, h.batch, h.cfg.Retries, h.backoff, h.event, h.cfg.IsolateKeys, h.startsIn)
 				h.run()
@@ -184,12 +192,16 @@ func (h *outageHistory) watchFault() {
 	for h.db.kind == outage && time.Until(end) > time.Second {
 		h.checkOtherTopic()
 	}
+	if h.Applies("the others go on", h.othersGoOn()) {
+		time.Sleep(min(time.Until(end), (backlogSeconds-1)*time.Second))
+		h.checkOthersGoOn(time.Since(h.db.from))
+	}
 	time.Sleep(time.Until(end))
 	h.locked(func() {
 		h.interrupted = h.event != ""
-		if h.db.kind == outage {
+		if h.Applies("the brake", h.db.kind == outage) {
 			h.checkBrake(time.Since(h.db.from))
-		} else {
+		} else if h.othersGoOn() {
 			h.checkOthersGoOn(time.Since(h.db.from))
 		}
 	})
@@ -212,7 +224,7 @@ func (h *outageHistory) checkOtherTopic() {
 	end := h.Produce(h.t, otherTopic, 0, batchOf(keys)) + int64(len(keys))
 	time.Sleep(time.Second)
 	h.locked(func() {
-		assert.True(h.t, hangs || h.otherStarted == end, "the other topic waits after %v", time.Since(h.db.from))
+		assert.True(h.t, !h.Applies("the other topic", !hangs) || h.otherStarted == end, "the other topic waits after %v", time.Since(h.db.from))
 	})
 }
 
@@ -234,11 +246,12 @@ func (h *outageHistory) checkBrake(elapsed time.Duration) {
 	assert.LessOrEqual(h.t, h.failedCalls, loops*cycles*callsPerCycle+onset+probes, "calls")
 }
 
-// checkOthersGoOn requires that quick and occasional failures leave the handlers busy.
+// othersGoOn reports whether the failures are quick and occasional, so that the handlers must stay busy.
+func (h *outageHistory) othersGoOn() bool {
+	return !h.serial() && !h.db.hangs() && (h.db.kind == stuckKey || h.db.kind == flaky && h.db.share <= 0.1 && h.backoff == 0)
+}
+
 func (h *outageHistory) checkOthersGoOn(elapsed time.Duration) {
-	if h.serial() || h.db.hangs() || h.db.kind == poisonRun || h.db.kind == flaky && (h.db.share > 0.1 || h.backoff > 0) {
-		return
-	}
 	possible := min(h.cfg.Concurrency*h.batch*int(elapsed/handlerTime), h.records*int(h.partitions))
 	if h.db.kind == stuckKey && h.batch > 1 {
 		possible -= possible * h.batch / 100
@@ -251,9 +264,13 @@ func (h *outageHistory) checkLog() {
 	assert.LessOrEqual(h.t, lines, 2+int(time.Since(h.db.from)/time.Second), "log lines")
 }
 
+func (h *outageHistory) recoversAtOnce() bool {
+	return h.db.kind == outage && !h.serial() && h.event == ""
+}
+
 // watchRecovery requires that all handlers work a second after a partition's first success.
 func (h *outageHistory) watchRecovery() {
-	if h.db.kind != outage || h.serial() {
+	if !h.recoversAtOnce() {
 		return
 	}
 	var recovered time.Time
@@ -266,7 +283,7 @@ func (h *outageHistory) watchRecovery() {
 		return
 	}
 	h.locked(func() {
-		if unstarted := h.records - h.started[0]; !recovered.IsZero() && unstarted > h.records/50 { // the rest may wait for their key
+		if unstarted := h.records - h.started[0]; h.Applies("full speed after a success", !recovered.IsZero() && unstarted > h.records/50) { // the rest may wait for their key
 			assert.Equal(h.t, h.cfg.Concurrency, h.running, "%d records are held back", unstarted)
 		}
 	})
@@ -274,6 +291,7 @@ func (h *outageHistory) watchRecovery() {
 
 // checkStop requires that Run's result is true, and that it waits for no retry after its deadline.
 func (h *outageHistory) checkStop() {
+	h.Applies("the stop's result", true)
 	began := time.Now()
 	err := h.member.stop()
 	var committed, finished int
@@ -350,11 +368,11 @@ func (h *outageHistory) begin(records []*kgo.Record) (d time.Duration, fails boo
 			h.started[r.Partition]++
 		}
 	}
-	if state := h.states[recordID{first.Partition, first.Offset}]; state.failures > 0 && !h.interrupted {
+	if state := h.states[recordID{first.Partition, first.Offset}]; h.Applies("backoffs", state.failures > 0 && !h.interrupted) {
 		waited := time.Since(state.failedAt)
 		assert.GreaterOrEqual(h.t, waited, max(h.backoff, min(100*time.Millisecond<<min(state.failures-1, 10), 10*time.Second)), "a backoff is shortened")
 		stalled := h.db.kind == outage && (!h.cfg.IsolateKeys || h.db.isFaulty()) // afterwards, a probe waits with the backlog before it
-		assert.False(h.t, waited > 2*time.Second && h.polled[first] && stalled, "a waiting record keeps its response")
+		assert.False(h.t, h.Applies("copies", waited > 2*time.Second && stalled) && h.polled[first], "a waiting record keeps its response")
 	}
 	assert.False(h.t, h.db.from.IsZero() && !h.polled[first], "the healthy path copies")
 	if h.db.fails(h.chance, records) {

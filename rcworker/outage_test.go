@@ -83,7 +83,7 @@ func testOutageOnABacklog(t *testing.T, f *fixture, topic string, partitions int
 }
 
 func TestOutageOnABacklog(t *testing.T) {
-	for _, partitions := range []int32{1, 6, 24, 96} {
+	for _, partitions := range kafkatest.ByTier([]int32{6}, []int32{1, 6, 96}, []int32{1, 6, 24, 96}) {
 		t.Run(fmt.Sprint(partitions, " partitions"), func(t *testing.T) {
 			withFixture(t, partitions, func(t *testing.T, f *fixture) { testOutageOnABacklog(t, f, topic, partitions, 600) })
 		})
@@ -212,7 +212,7 @@ func TestStopWhileCallsTimeOutTakesOneTimeout(t *testing.T) {
 }
 
 func TestTopicThatTimesOutDoesNotDelayAnother(t *testing.T) {
-	for _, partitions := range []int32{12, 96, 100} {
+	for _, partitions := range kafkatest.ByTier([]int32{12}, []int32{12, 100}, []int32{12, 96, 100}) {
 		t.Run(fmt.Sprint(partitions, " partitions"), func(t *testing.T) {
 			withFixture(t, partitions, func(t *testing.T, f *fixture) {
 				f.createTopic(otherTopic, 1)

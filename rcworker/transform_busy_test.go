@@ -85,12 +85,12 @@ func (p *backlogPipeline) committed() int64 {
 	return max(0, at.At)
 }
 
-// watch returns the longest time without a commit, until the backlog is committed or d has passed.
+// watch returns the longest time without a commit, until the backlog is committed or a commit follows d.
 func (p *backlogPipeline) watch(d time.Duration) (longest time.Duration) {
 	end, offset, since := time.Now().Add(d), p.committed(), time.Now()
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
-	for offset < p.records && time.Now().Before(end) {
+	for offset < p.records && since.Before(end) && longest < 2*time.Minute {
 		<-tick.C
 		longest = max(longest, time.Since(since))
 		if now := p.committed(); now > offset {
@@ -120,19 +120,9 @@ func (p *backlogPipeline) requireCleanStop(m *member) {
 	})
 }
 
-// onBothClusters runs a test on virtual time, and on real Kafka.
-func onBothClusters(t *testing.T, config kafkatest.Config, test func(*testing.T, *kafkatest.Cluster)) {
-	t.Helper()
-	t.Run("kfake", func(t *testing.T) {
-		kafkatest.NeedsSynctests(t)
-		kafkatest.Virtual(t, config, test)
-	})
-	t.Run("kafka", func(t *testing.T) { test(t, kafkatest.Real(t, config)) })
-}
-
 func TestRealStaleBrokerLosesNoOutput(t *testing.T) {
 	t.Parallel()
-	onBothClusters(t, kafkatest.Config{Nodes: 3, Private: true}, func(t *testing.T, c *kafkatest.Cluster) {
+	kafkatest.EachVirtual(t, kafkatest.Config{Nodes: 3, Private: true}, func(t *testing.T, c *kafkatest.Cluster) {
 		p := newBacklogPipeline(t, c, 4000)
 		p.callTime = 80 * time.Millisecond
 		m := p.start(transactionVersion1())
@@ -159,7 +149,7 @@ func (p *backlogPipeline) slowMarkers(d time.Duration) *kfake.FaultHandle {
 func TestRealSlowMarkersDoNotHaltTransforms(t *testing.T) {
 	t.Parallel()
 	config := kafkatest.Config{Private: true, Settings: map[string]string{"add.partitions.to.txn.retry.backoff.max.ms": "0"}}
-	onBothClusters(t, config, func(t *testing.T, c *kafkatest.Cluster) {
+	kafkatest.EachVirtual(t, config, func(t *testing.T, c *kafkatest.Cluster) {
 		p := newBacklogPipeline(t, c, 30_000)
 		p.outputBytes = 100
 		if c.Fake() != nil {
@@ -179,7 +169,7 @@ func TestRealSlowMarkersDoNotHaltTransforms(t *testing.T) {
 
 func TestRealProduceQuotaAllowsACleanStop(t *testing.T) {
 	t.Parallel()
-	onBothClusters(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+	kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		const rate = 500_000
 		p := newBacklogPipeline(t, c, 100_000)
 		p.outputBytes = 1000
@@ -201,10 +191,27 @@ func TestRealProduceQuotaAllowsACleanStop(t *testing.T) {
 	})
 }
 
+// A stop must write the outputs that wait behind a slow record.
+func TestFewOutputsWaitBehindASlowRecordUnderAQuota(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		p := newBacklogPipeline(t, f.Cluster, 20_000)
+		p.outputBytes = 2000
+		p.slowCall = 5 * time.Second
+		p.faults.quotaRate = 200_000
+		m := p.start()
+		time.Sleep(time.Minute) // the outputs from before the first throttle are written
+		for range 20 {
+			time.Sleep(time.Second)
+			require.Less(t, m.Stats().Handled-p.committed(), int64(1000), "10 s of the quota")
+		}
+		p.requireCleanStop(m)
+	})
+}
+
 // A smaller transaction has as many requests, so it must not follow a throttle for their time.
 func TestRealRequestQuotaKeepsTransactionsLarge(t *testing.T) {
 	t.Parallel()
-	onBothClusters(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+	kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		p := newBacklogPipeline(t, c, 100_000)
 		p.outputBytes = 10_000
 		clientID := "limited"
@@ -249,14 +256,15 @@ func TestOutageOfTheOutputDoesNotStopThePolls(t *testing.T) {
 
 // In these histories the handlers work, and the brokers are slow, stale or unavailable.
 func TestRandomHistoriesOnABusyCluster(t *testing.T) {
-	kafkatest.NeedsSynctests(t)
+	coverage := testseed.NewCoverage(t, map[string]int{"commits go on": 20, "commits follow an outage": 10, "a clean stop": 50})
 	for i, seed := range testseed.Series(t, *histories) {
 		t.Run(fmt.Sprint("history ", i), func(t *testing.T) {
 			t.Parallel()
-			kafkatest.Virtual(t, kafkatest.Config{Nodes: 3}, func(t *testing.T, c *kafkatest.Cluster) {
+			kafkatest.Virtual(t, kafkatest.Config{Nodes: 3}, func(t *testing.T, cluster *kafkatest.Cluster) {
 				r := rand.New(rand.NewPCG(seed, 0))
-				p := newBacklogPipeline(t, c, 1500)
+				p := newBacklogPipeline(t, cluster, 1500)
 				p.outputBytes = oneOf(r, 10, 1000, 4000)
+				c := coverage.NewCase()
 				p.callTime = oneOf(r, 0, 20*time.Millisecond, 400*time.Millisecond)
 				p.slowCall = oneOf(r, 0, time.Second)
 				p.cfg.Concurrency = oneOf(r, 1, 16, 64)
@@ -266,9 +274,9 @@ func TestRandomHistoriesOnABusyCluster(t *testing.T) {
 				for range 1 + r.IntN(2) {
 					m := p.start(version, oneOf(r, protocols[:2]...)[0])
 					for range 1 + r.IntN(3) {
-						p.runFault(r, m)
+						p.runFault(r, c, m)
 					}
-					if p.outgrowsQuota() && m.stop() != nil {
+					if !c.Applies("a clean stop", !p.outgrowsQuota()) && m.stop() != nil {
 						require.ErrorContains(t, m.stop(), "the last outputs were not committed")
 						m = p.start(version)
 						p.awaitCommitted(p.records)
@@ -287,7 +295,7 @@ func (p *backlogPipeline) outgrowsQuota() bool {
 }
 
 // runFault requires that commits go on, apart from an outage and the requests that it has left in flight.
-func (p *backlogPipeline) runFault(r *rand.Rand, m *member) {
+func (p *backlogPipeline) runFault(r *rand.Rand, c *testseed.Case, m *member) {
 	allowed := 3 * time.Second
 	if p.faults.quotaRate > 0 {
 		allowed = 15 * time.Second
@@ -298,6 +306,7 @@ func (p *backlogPipeline) runFault(r *rand.Rand, m *member) {
 		time.Sleep(d)
 		end()
 		from, began := p.committed(), time.Now()
+		c.Applies("commits follow an outage", from < p.records)
 		p.awaitCommitted(min(from+1, p.records))
 		require.Less(p.t, time.Since(began), allowed+5*time.Second, &m.log)
 	}
@@ -312,5 +321,6 @@ func (p *backlogPipeline) runFault(r *rand.Rand, m *member) {
 		p.t.Log("slow markers")
 		defer p.slowMarkers(oneOf(r, 150*time.Millisecond, time.Second)).Remove()
 	}
+	c.Applies("commits go on", p.committed() < p.records)
 	require.Less(p.t, p.watch(oneOf(r, time.Second, 8*time.Second, 20*time.Second)), allowed, &m.log)
 }

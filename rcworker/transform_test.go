@@ -230,10 +230,19 @@ func TestInvalidOutputStopsRunAndNamesItsInput(t *testing.T) {
 func TestProducingThroughTheConsumerStopsATransform(t *testing.T) {
 	withOutput(t, 1, func(t *testing.T, f *fixture) {
 		var m atomic.Pointer[member]
-		m.Store(f.startTransform(rcworker.Config{Transform: copyAfter(func(ctx context.Context, _ *kgo.Record) error {
+		m.Store(f.startTransform(rcworker.Config{Concurrency: 2, Transform: copyAfter(func(ctx context.Context, r *kgo.Record) error {
+			if string(r.Key) == "s" {
+				time.Sleep(10 * time.Second) // the stop leaves time for a transaction
+				return nil
+			}
+			time.Sleep(time.Second)
 			m.Load().Consumer().Produce(ctx, &kgo.Record{Topic: outputTopic}, nil)
 			return nil
 		})}))
+		f.createTopic(otherTopic, 1)
+		m.Load().Consumer().AddConsumeTopics(otherTopic)
+		f.Produce(t, otherTopic, 0, batchOf("s"))
+		f.await("the slow call", func() bool { return m.Load().Stats().Running == 1 })
 		f.produce(0, "a")
 		require.ErrorContains(t, m.Load().wait(), `a record for topic "enriched" was produced through Worker.Consumer`)
 		require.Empty(t, f.output())

@@ -18,7 +18,7 @@ jobs:
       - uses: actions/setup-go@v5
         with:
           go-version-file: go.mod
-      - run: go test work
+      - run: go test -short -tags synctests work
 
   run:
     strategy:

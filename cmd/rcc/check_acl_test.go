@@ -105,7 +105,7 @@ func restrictedRealUser(c *kafkatest.SecuredCluster) restrictedUser {
 }
 
 func TestCheckNeedsPlannedACLs(t *testing.T) {
-	kafkatest.LocalTier(t, "runs the checker once for each ACL")
+	kafkatest.SkipIfShort(t, "runs the checker once for each ACL")
 	t.Parallel()
 	requirePlanACLs(t, restrictedFakeUser, aclScenarios)
 }

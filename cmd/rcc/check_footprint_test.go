@@ -50,7 +50,7 @@ func TestFootprintsAreKnown(t *testing.T) {
 }
 
 func TestFootprintsAreCurrent(t *testing.T) {
-	kafkatest.LocalTier(t, "runs the smoke profile")
+	kafkatest.SkipIfShort(t, "runs the smoke profile")
 	t.Parallel()
 	results := measureFootprints(t, "--profile", "smoke", "--slow", "3")
 	require.Len(t, results, len(conformance.OfProfile(conformance.Smoke)))

@@ -174,7 +174,7 @@ func TestShippedKnownFailingFilesHaveReasons(t *testing.T) {
 // Every scenario in kfake's known-failing file still fails, unless it is marked
 // as flaky.
 func TestKfakeKnownFailuresStillFail(t *testing.T) {
-	kafkatest.LocalTier(t, "runs every known-failing scenario")
+	kafkatest.SkipIfShort(t, "runs every known-failing scenario")
 	t.Parallel()
 	known, mayPass, err := checkreport.ReadKnownFailing(knownDirectory + "kfake.txt")
 	require.NoError(t, err)

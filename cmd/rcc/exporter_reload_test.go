@@ -36,7 +36,7 @@ func requireCollecting(t *testing.T, exporter *consumeRun, broker *testServer, t
 
 func TestExporterPicksUpANewPassword(t *testing.T) {
 	t.Parallel()
-	kafkatest.LocalTier(t, "waits for several collections")
+	kafkatest.SkipIfShort(t, "waits for several collections")
 	broker := fakeBroker(t, kfake.EnableSASL(), kfake.Superuser("SCRAM-SHA-256", "alice", "first"))
 	file := filepath.Join(t.TempDir(), "client.properties")
 	const login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\nsasl.username=alice\nsasl.password="
@@ -67,7 +67,7 @@ func TestExporterPicksUpANewPassword(t *testing.T) {
 
 func TestExporterPicksUpNewCertificates(t *testing.T) {
 	t.Parallel()
-	kafkatest.LocalTier(t, "waits for several collections")
+	kafkatest.SkipIfShort(t, "waits for several collections")
 	dir := t.TempDir()
 	caFile, certificateFile, keyFile := filepath.Join(dir, "ca"), filepath.Join(dir, "certificate"), filepath.Join(dir, "key")
 	var brokerTLS atomic.Pointer[tls.Config]

@@ -138,7 +138,7 @@ func ordersProducer(t *testing.T, cluster *kfake.Cluster) func(partitions int32,
 // A bounded read without partitions waits for an assignment, and exits when that
 // assignment is finished.
 func TestBoundedMemberWaitsForAssignment(t *testing.T) {
-	kafkatest.LocalTier(t, "waits 7 s of real time")
+	kafkatest.SkipIfShort(t, "waits 7 s of real time")
 	t.Parallel()
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, "orders"))
 	require.NoError(t, err)

@@ -19,7 +19,6 @@ import (
 // The subtests share a broker of their own: one needs its certificates, and the
 // other a cluster without internal topics.
 func TestRealNewCluster(t *testing.T) {
-	kafkatest.SkipIfSampling(t, "needs a broker of its own, and runs Java clients")
 	ca := tlstest.NewAuthority(t, "ca")
 	certificates := []certificateCase{
 		{"matching CN", kafkatest.TLS, ca.Issue(t, "localhost"), "localhost", true},

@@ -181,6 +181,7 @@ func TestBlockedPrintsOneBlockForEachTransaction(t *testing.T) {
 }
 
 func TestConsumePointsToPendingOffsetCommit(t *testing.T) {
+	kafkatest.SkipIfShort(t, "waits for a notice")
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	c.Fake().Fault(kfake.Fault{

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/internal/kafkatest"
 )
 
 func writeFiles(t *testing.T, files map[string]string) {
@@ -89,6 +91,7 @@ func TestMain() { _ = "` + up + `/testdata/logs" }`,
 }
 
 func TestSelect(t *testing.T) {
+	kafkatest.SkipIfShort(t, "runs the go command")
 	const everything = "cli core lib programs setup"
 	enterModule(t, sampleRepository)
 	dir, err := os.Getwd()
@@ -170,7 +173,6 @@ func TestFault(t *testing.T) {
 	case "fail": t.Error("wrong value")
 	case "hang": t.Log("last words"); select {}
 	case "exit": os.Exit(3)
-	case "rename": t.Run(fmt.Sprint(os.Getpid()), needsTier)
 	}
 }`
 
@@ -186,22 +188,19 @@ func outcomes(t *testing.T, file string) (all []string) {
 }
 
 func TestRun(t *testing.T) {
+	kafkatest.SkipIfShort(t, "runs the go command")
 	enterModule(t, map[string]string{"p/p_test.go": sampleTests, "broken/b_test.go": "package b\nvar _ = missing"})
 	run := func(results string, args ...string) (string, error) {
 		return citest(append([]string{"run", "-results", results}, args...)...)
 	}
 
-	t.Run("each test runs once", func(t *testing.T) {
+	t.Run("each test must run in some step", func(t *testing.T) {
 		out, err := run("first", "go", "test", "./p")
 		require.NoError(t, err)
 		require.NotContains(t, out, "quiet")
 		t.Setenv("TIER", "1")
-		_, err = run("second", "-skipped-in", "first", "go", "test", "./p")
+		_, err = run("second", "go", "test", "./p")
 		require.NoError(t, err)
-		require.Equal(t, []string{"TestBoth pass", "TestBoth/a_(b)|c/real pass", "TestSlow pass", "TestSlow/child pass", "TestSlowest skip"}, outcomes(t, "second"))
-		_, err = run("third", "-skipped-in", "first", "go", "test", "-run=Slow", "-skip=est$", "./p")
-		require.NoError(t, err)
-		require.Equal(t, []string{"TestSlow pass", "TestSlow/child pass"}, outcomes(t, "third"))
 
 		writeFiles(t, map[string]string{"none": "# nothing\n", "listed": "p TestSlowest takes hours\n", "bare": "p TestSlowest\n"})
 		out, err = citest("skipped", "none", "first", "second")
@@ -216,8 +215,8 @@ func TestRun(t *testing.T) {
 	})
 
 	t.Run("selection", func(t *testing.T) {
-		writeFiles(t, map[string]string{"selection": `{"m/p": {"Names": ["TestFast"]}}`})
-		_, err := run("selected", "-selection", "selection", "go", "test", "./...")
+		writeFiles(t, map[string]string{"selection": `{"m/p": {"Names": ["TestFast", "TestFault", "TestSlow"]}}`})
+		_, err := run("selected", "-selection", "selection", "go", "test", "-run=Fa", "-skip=ult$", "./...")
 		require.NoError(t, err)
 		require.Equal(t, []string{"TestFast pass"}, outcomes(t, "selected"))
 	})
@@ -243,13 +242,5 @@ func TestRun(t *testing.T) {
 		out, err := run("compiled", "go", "test", "./broken")
 		require.Error(t, err)
 		require.Contains(t, out, "undefined: missing")
-	})
-
-	t.Run("a subtest changes its name", func(t *testing.T) {
-		t.Setenv("FAULT", "rename")
-		_, err := run("named", "go", "test", "-run=Fault", "./p")
-		require.NoError(t, err)
-		_, err = run("renamed", "-skipped-in", "named", "go", "test", "./p")
-		require.ErrorContains(t, err, "did not start")
 	})
 }

@@ -1,15 +1,14 @@
 // Command citest selects and runs the tests of .ci/run.
 //
 //	citest select REV FILE
-//	citest run [-selection FILE] [-skipped-in FILE] [-broker] -results FILE go test [-flag=value ...] PACKAGE...
+//	citest run [-selection FILE] [-broker] -results FILE go test [-flag=value ...] PACKAGE...
 //	citest skipped LIST FILE...
 //
 // select writes the tests that the changes since a revision can affect, and prints the others.
 //
 // run runs a "go test" command, and appends the outcome of each test to the results. It prints
 // the output of failed tests only. With -selection, it runs only the tests that select wrote.
-// With -skipped-in, it runs only the tests and subtests that an earlier run skipped. With
-// -broker, the tests that only use a default broker share one; see package kafkatest.
+// With -broker, the tests that only use a default broker share one; see package kafkatest.
 //
 // skipped fails if the results have a test that never ran, unless LIST gives a reason.
 package main

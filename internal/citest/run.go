@@ -22,13 +22,11 @@ type goTest struct {
 	run      string   // matches top-level tests
 	skip     string   // matches top-level tests
 	packages []string // patterns
-	required []testID // must be reported, because a subtest whose name changes would vanish
 }
 
 func runCommand(args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("run", flag.ContinueOnError)
 	selectionFile := flags.String("selection", "", "run only the tests that select wrote to `FILE`")
-	earlierFile := flags.String("skipped-in", "", "run only the tests that the results in `FILE` skipped")
 	resultsFile := flags.String("results", "", "append the results to `FILE`")
 	sharesBroker := flags.Bool("broker", false, "start one broker for the tests of all packages")
 	if err := flags.Parse(args); err != nil {
@@ -39,14 +37,10 @@ func runCommand(args []string, out io.Writer) error {
 		return err
 	}
 	commands := []goTest{command}
-	switch {
-	case *earlierFile != "": // the earlier run applied the selection
-		commands, err = command.restrict(skippedSelection(*earlierFile))
-	case *selectionFile != "":
-		commands, err = command.restrict(readSelection(*selectionFile))
-	}
-	if err != nil {
-		return err
+	if *selectionFile != "" {
+		if commands, err = command.restrict(*selectionFile); err != nil {
+			return err
+		}
 	}
 	if len(commands) == 0 {
 		printf(out, "no test is selected\n")
@@ -97,20 +91,10 @@ func readSelection(file string) (selected selection, err error) {
 	return selected, json.Unmarshal(text, &selected)
 }
 
-func skippedSelection(file string) (selection, error) {
-	results, err := readResults(file)
-	selected := selection{}
-	for _, r := range results {
-		if r.Outcome == skipped {
-			selected.add(r.Package, testSet{Names: []string{r.Test}})
-		}
-	}
-	return selected, err
-}
-
 // restrict returns the commands that run the selected tests among those of c: one for all
 // whole packages, and one for each other package.
-func (c goTest) restrict(selected selection, err error) ([]goTest, error) {
+func (c goTest) restrict(selectionFile string) ([]goTest, error) {
+	selected, err := readSelection(selectionFile)
 	if err != nil {
 		return nil, err
 	}
@@ -130,7 +114,7 @@ func (c goTest) restrict(selected selection, err error) ([]goTest, error) {
 			return nil, err
 		}
 		if len(names) > 0 {
-			commands = append(commands, c.only(importPath, names))
+			commands = append(commands, goTest{flags: c.flags, run: "^(" + strings.Join(names, "|") + ")$", packages: []string{importPath}})
 		}
 	}
 	if len(whole.packages) > 0 {
@@ -146,24 +130,9 @@ func (c goTest) matching(names []string) ([]string, error) {
 	if err := errors.Join(runErr, skipErr); err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
-		test, _, _ := strings.Cut(name, "/")
+	return slices.DeleteFunc(slices.Clone(names), func(test string) bool {
 		return !run.MatchString(test) || c.skip != "" && skip.MatchString(test)
 	}), nil
-}
-
-// only returns a command for the named tests and subtests of a package.
-func (c goTest) only(importPath string, names []string) goTest {
-	narrowed := goTest{flags: c.flags, packages: []string{importPath}}
-	var patterns []string
-	for _, name := range names {
-		patterns = append(patterns, "^"+strings.ReplaceAll(regexp.QuoteMeta(name), "/", "$/^")+"$")
-		if strings.Contains(name, "/") {
-			narrowed.required = append(narrowed.required, testID{importPath, name})
-		}
-	}
-	narrowed.run = strings.Join(patterns, "|")
-	return narrowed
 }
 
 func (c goTest) execute(env []string, out io.Writer) ([]result, error) {
@@ -189,11 +158,5 @@ func (c goTest) execute(env []string, out io.Writer) ([]result, error) {
 	if err := errors.Join(readErr, cmd.Wait()); err != nil {
 		return results, fmt.Errorf("go test: %w", err)
 	}
-	var errs []error
-	for _, id := range c.required {
-		if !slices.ContainsFunc(results, func(r result) bool { return r.testID == id }) {
-			errs = append(errs, fmt.Errorf("%s %s did not start; its name must be the same in every run", id.Package, id.Test))
-		}
-	}
-	return results, errors.Join(errs...)
+	return results, nil
 }

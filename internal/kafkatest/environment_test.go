@@ -57,7 +57,8 @@ func TestRealSkipsOrFailsWithAReason(t *testing.T) {
 		{name: "external, control", brokers: "127.0.0.1:1", config: kafkatest.Config{Control: true}, skipped: "KAFKA_TEST=local"},
 		{name: "external, settings", brokers: "127.0.0.1:1", config: kafkatest.Config{Settings: kafkatest.HangSettings()}, skipped: "KAFKA_TEST=local"},
 		{name: "external, version", brokers: "127.0.0.1:1", config: kafkatest.Config{Version: "3.9.2"}, skipped: "KAFKA_TEST=local"},
-		{name: "local, no Java", mode: "local", config: kafkatest.Config{Private: true}, failed: "install Java 17"},
+		{name: "local, private", mode: "local", config: kafkatest.Config{Private: true}, skipped: "KAFKA_TEST=full"},
+		{name: "full, no Java", mode: "full", config: kafkatest.Config{Private: true}, failed: "install Java 17"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Setenv("KAFKA_TEST", test.mode)

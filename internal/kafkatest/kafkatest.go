@@ -4,7 +4,7 @@
 // [Fake] starts kfake in-process, and [Virtual] does so on virtual time.
 // [Real] depends on the environment:
 //
-//   - KAFKA_TEST=local starts Apache Kafka brokers on loopback. Tests in one
+//   - KAFKA_TEST=local or full starts Apache Kafka on loopback. Tests in one
 //     binary share brokers if their configurations are equal. The brokers stop
 //     when the binary exits, even if it is killed. KAFKA_VERSION selects the
 //     version. Under .ci/run, the binaries of a step also share one default
@@ -68,7 +68,7 @@ type Config struct {
 	// Such tests never use an external cluster.
 	Tools bool
 
-	// Private starts dedicated brokers that stop when the test ends.
+	// Private starts dedicated brokers that stop when the test ends. It needs KAFKA_TEST=full.
 	Private bool
 
 	// NamedListeners advertises the listeners of [Secured] as localhost instead of
@@ -110,46 +110,17 @@ func Real(t testing.TB, config Config) *Cluster {
 	switch mode := os.Getenv("KAFKA_TEST"); {
 	case external != "" && !config.needsLocal():
 		return newExternal(t, config, strings.Split(external, ","))
-	case mode == "local":
+	case mode == modeLocal && config.Private:
+		t.Skip("starts brokers of its own: run with KAFKA_TEST=full")
+	case startsBrokers():
 		return newLocal(t, config)
 	case mode != "":
-		t.Fatalf("KAFKA_TEST=%s, want local", mode)
+		t.Fatalf("KAFKA_TEST=%s, want local or full", mode)
 	case external != "":
 		t.Skip("needs local brokers for custom settings or restarts: run with KAFKA_TEST=local")
 	}
 	t.Skip("needs a real Kafka: run with KAFKA_TEST=local (Java 17, Maven), or with KAFKA_BROKERS=host:port,...")
 	return nil
-}
-
-// LocalTier skips a slow test unless KAFKA_TEST=local is set, as it is in CI.
-func LocalTier(t testing.TB, reason string) {
-	t.Helper()
-	requireRealTime(t)
-	if os.Getenv("KAFKA_TEST") != "local" {
-		t.Skip(reason + ": run with KAFKA_TEST=local")
-	}
-}
-
-// Sampling reports whether costly tests run only a sample of their cases, as in CI
-// without --full. -short would also weaken every property test.
-func Sampling() bool { return os.Getenv("KAFKA_TEST_SAMPLE") != "" }
-
-// SkipIfSampling skips a costly test if [Sampling] is true.
-func SkipIfSampling(t testing.TB, reason string) {
-	t.Helper()
-	requireRealTime(t)
-	if Sampling() {
-		t.Skip(reason + ": run without KAFKA_TEST_SAMPLE")
-	}
-}
-
-// requireRealTime rejects a skip in a synctest bubble, whose clock starts in 2000. "go test"
-// would report a pass, and CI would never run the test.
-func requireRealTime(t testing.TB) {
-	t.Helper()
-	if time.Now().UTC().Year() == 2000 {
-		t.Fatal("choose the test's tier before it enters virtual time")
-	}
 }
 
 // Fake returns a kfake cluster that is closed when the test ends. It uses only

@@ -40,7 +40,7 @@ func newLocal(t testing.TB, config Config) *Cluster {
 	if config.Control && !config.Private {
 		// A parallel test would stop the brokers of another. Setenv panics in a parallel
 		// test, and makes a later Parallel panic.
-		t.Setenv("KAFKA_TEST", "local")
+		t.Setenv("KAFKA_TEST", os.Getenv("KAFKA_TEST"))
 	}
 	attached := os.Getenv(localkafka.SharedVariable) != "" && config.isDefaultBroker()
 	switch {

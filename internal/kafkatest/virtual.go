@@ -2,9 +2,7 @@ package kafkatest
 
 import (
 	"cmp"
-	"runtime/debug"
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -38,21 +36,6 @@ func Virtual(t *testing.T, config Config, test func(*testing.T, *Cluster)) {
 		c.connect(t)
 		test(t, c)
 	})
-}
-
-// NeedsSynctests skips a test unless it is built with kgo's synctests tag. Otherwise a commit
-// that waits for a join or for another commit stops virtual time.
-func NeedsSynctests(t testing.TB) {
-	t.Helper()
-	requireRealTime(t)
-	if info, ok := debug.ReadBuildInfo(); ok {
-		for _, setting := range info.Settings {
-			if setting.Key == "-tags" && slices.Contains(strings.Split(setting.Value, ","), "synctests") {
-				return
-			}
-		}
-	}
-	t.Skip("kgo's mutexes would stop virtual time: run with -tags synctests")
 }
 
 // EachVirtual is like [Each], but runs the "kfake" subtest with [Virtual].

@@ -103,7 +103,6 @@ func TestBrokerTempFilesStayInClusterDir(t *testing.T) {
 }
 
 func TestLeaderFailover(t *testing.T) {
-	kafkatest.SkipIfSampling(t, "needs three brokers of its own")
 	c := kafkatest.Real(t, kafkatest.Config{Nodes: 3, Racks: []string{"a", "b", "c"}, Private: true})
 	topic := c.Topic(t, kafkatest.TopicConfig{Replication: 3})
 	c.Produce(t, topic, 0, kafkatest.Values("a"))

@@ -65,7 +65,7 @@ func read(d *pass.Decoder, o pass.Options, s *batchtest.Scenario, records []byte
 
 // A response truncated at any byte must yield a prefix of the full result. Small responses
 // are tested at every byte. Large ones are sampled at about 100 points, and at up to 1,000
-// with KAFKA_TEST=local.
+// without -short.
 func TestTruncatedScenarios(t *testing.T) {
 	for _, s := range scenarios(t) {
 		size := len(s.Records)
@@ -75,7 +75,7 @@ func TestTruncatedScenarios(t *testing.T) {
 		}
 		t.Run(s.Name, func(t *testing.T) { requirePrefixes(t, s, size/100) })
 		t.Run(s.Name+" densely", func(t *testing.T) {
-			kafkatest.LocalTier(t, "tests 1,000 truncation points")
+			kafkatest.SkipIfShort(t, "tests 1,000 truncation points")
 			requirePrefixes(t, s, 1+size/1_000)
 		})
 	}

@@ -44,9 +44,13 @@ func Add(t testing.TB, fixed uint64) uint64 {
 	return fixed + offset
 }
 
-// Series returns n consecutive seeds from TEST_SEED on, and prints the replay command.
+// Series returns n consecutive seeds from TEST_SEED on, and prints the replay command. Under -short it returns
+// a fifth of them, as rapid does, but at least one.
 func Series(t testing.TB, n uint64) []uint64 {
 	t.Helper()
+	if testing.Short() {
+		n = (n + 4) / 5
+	}
 	first := Add(t, 0)
 	seeds := make([]uint64, n)
 	for i := range n {
@@ -101,7 +105,7 @@ var startDir, _ = os.Getwd()
 // and flags, followed by the given flags. It works in the repository's root.
 func Command(t testing.TB, flags ...string) string {
 	var words []string
-	for _, name := range []string{variable, "KAFKA_TEST", "KAFKA_TEST_SAMPLE", "KAFKA_VERSION", "KAFKA_BROKERS"} {
+	for _, name := range []string{variable, "KAFKA_TEST", "KAFKA_VERSION", "KAFKA_BROKERS"} {
 		if value := os.Getenv(name); value != "" {
 			words = append(words, name+"="+escape.Shell(value))
 		}
@@ -125,9 +129,12 @@ func packageDir() string {
 }
 
 func buildFlags() (flags []string) {
+	if testing.Short() {
+		flags = append(flags, "-short")
+	}
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
-		return nil
+		return flags
 	}
 	for _, setting := range info.Settings {
 		if setting.Key == "-race" || setting.Key == "-tags" {

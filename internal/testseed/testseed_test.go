@@ -18,10 +18,11 @@ var fault = flag.String("fault", "", "how TestVictim ends: fail, crash, hang or 
 func TestSeedsAreFixedUnlessTheVariableIsSet(t *testing.T) {
 	t.Setenv(variable, "")
 	require.EqualValues(t, 7, Add(t, 7))
-	require.Equal(t, []uint64{0, 1}, Series(t, 2))
+	require.Equal(t, []uint64{0, 1}, Series(t, 10)[:2])
 	t.Setenv(variable, "100")
 	require.EqualValues(t, 107, Add(t, 7))
-	require.Equal(t, []uint64{100, 101}, Series(t, 2))
+	require.Equal(t, []uint64{100, 101}, Series(t, 10)[:2])
+	require.Equal(t, testing.Short(), len(Series(t, 10)) == 2)
 }
 
 // TestVictim is a random test with a fault. Without one, it only draws.
@@ -52,6 +53,9 @@ func TestVictim(t *testing.T) {
 }
 
 func TestPrintedCommandReplaysTheCases(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs the go command: run without -short")
+	}
 	draw := regexp.MustCompile(`drew \d+`)
 	draws := map[string]bool{}
 	for seed, test := range []struct{ fault, command string }{

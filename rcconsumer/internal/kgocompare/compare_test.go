@@ -20,7 +20,10 @@ import (
 
 var programs = flag.Uint64("programs", 60, "number of random programs")
 
-func TestMain(m *testing.M) { rctest.Main(m) }
+func TestMain(m *testing.M) {
+	kafkatest.EnsureSynctests()
+	rctest.Main(m)
+}
 
 // The intended differences from kgo. All other slack in the checks is for timing.
 const (
@@ -34,13 +37,13 @@ const (
 )
 
 func TestRandomProgramsMatchKgo(t *testing.T) {
-	kafkatest.NeedsSynctests(t)
+	coverage := testseed.NewCoverage(t, map[string]int{"shares": 3, "delay": 20, "CaughtUp": 10, "commits": 10, "download": 50})
 	for i, seed := range testseed.Series(t, *programs) {
 		t.Run(fmt.Sprint("program ", i), func(t *testing.T) {
 			t.Parallel()
 			defer testseed.Watch(t)()
 			r := rand.New(rand.NewPCG(seed, 0))
-			c := comparison{t: t, workload: drawWorkload(r), program: drawProgram(r)}
+			c := comparison{t: t, Case: coverage.NewCase(), workload: drawWorkload(r), program: drawProgram(r)}
 			c.history = c.workload.history(r)
 			t.Logf("%+v\n%+v", c.workload, c.program)
 			c.run()
@@ -50,6 +53,7 @@ func TestRandomProgramsMatchKgo(t *testing.T) {
 
 type comparison struct {
 	t *testing.T
+	*testseed.Case
 	workload
 	program
 	history history
@@ -114,7 +118,7 @@ const iteratorTurnBytes = 1 << 20
 // All records have one size. Each other partition may be a turn ahead.
 func (c *comparison) checkShares() {
 	limitedByFetching := c.PollRecords == 0 || c.MaxBytes > 0 || c.PartitionBytes > 0 || c.BufferBytes > 0 || c.PerPoll+c.PerRecord == 0
-	if limitedByFetching || len(c.ours.deliveries) == 0 {
+	if !c.Applies("shares", !limitedByFetching && len(c.ours.deliveries) > 0) {
 		return
 	}
 	var active, turns int64
@@ -160,6 +164,7 @@ func (c *comparison) checkDelay() {
 	if burst := float64(c.Rate*c.RecordBytes) * c.Burst.Seconds(); c.Pause == pauseAndPoll && burst >= largeResponseBytes {
 		return // each poll takes longer than the time between two bursts
 	}
+	c.Applies("delay", true)
 	meanDelay := func(o *outcome) (sum time.Duration) {
 		for _, d := range o.deliveries {
 			sum += max(0, min(d.handledAt, window)-c.visibleAt(d))
@@ -182,6 +187,7 @@ func (c *comparison) checkCaughtUp() {
 	if c.Look == lookAtTheEnd && !c.ours.reachedEnd {
 		c.t.Error("CaughtUp: never true")
 	}
+	c.Applies("CaughtUp", len(c.ours.verdicts) > 0)
 	for _, v := range c.ours.verdicts {
 		want, ends := c.want[v.partition], c.history[v.partition].ends
 		unread, _ := slices.BinarySearchFunc(want, v.next, compareOffset)
@@ -214,6 +220,7 @@ func (c *comparison) checkCommits() {
 		case c.Commits == autoCommit && c.skipsBacklog() && len(c.want[p]) == 0:
 			kgos = l.hw
 		}
+		c.Applies("commits", kgos > 0)
 		if unread(ours) != unread(kgos) {
 			c.t.Errorf("commits: %d for partition %d, want %d", ours, p, kgos)
 			return
@@ -254,8 +261,14 @@ func (c *comparison) checkDownload() {
 	if c.Pause == pausePartition && c.BufferBytes > 0 && c.Polls == nonBlockingPolls {
 		return // after an empty poll, the paused records are evicted for the other partitions
 	}
-	passed, framing := 0, 0
+	c.Applies("download", true)
+	passed, framing, percent := 0, 0, int64(130)
 	for _, l := range c.history {
+		// A broker returns one batch in spite of any limit. If other brokers have filled the buffer
+		// meanwhile, that response is discarded, and the next request reserves its size.
+		if c.BufferBytes > 0 && c.Brokers > 1 && l.batchRecords*int64(c.RecordBytes) > c.BufferBytes/int64(c.Brokers+1) {
+			percent = 200
+		}
 		passed += len(l.entries.Bytes())
 		framing += 50 + 9*len(l.aborted) // each response has a header for every partition, and all of its aborted transactions
 	}
@@ -264,7 +277,7 @@ func (c *comparison) checkDownload() {
 		responses += n
 	}
 	got := c.ours.traffic.ResponseBytes - int64(framing*responses) - 10_000
-	if limit := int64(passed)*13/10 + c.BufferBytes; got > limit {
+	if limit := int64(passed)*percent/100 + c.BufferBytes; got > limit {
 		c.t.Errorf("download: %d bytes for a log of %d; the limit is %d", got, passed, limit)
 	}
 }

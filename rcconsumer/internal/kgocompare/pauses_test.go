@@ -70,7 +70,7 @@ func drawPauseProgram(r *rand.Rand) pauseProgram {
 		Brokers:      oneOf(r, 1, 1, 3),
 		Partitions:   oneOf(r, 2, 12, 32, 200),
 		BatchRecords: oneOf[int64](r, 4, 16, 100),
-		Live:         r.IntN(4) > 0,
+		Live:         r.IntN(8) > 0,
 		Policy:       oneOf(r, pauseAllAroundWork, pauseBacklogAroundWork, pauseEachUntilHandled, pauseForGood),
 		Work:         oneOf(r, 20*ms, 100*ms, 700*ms),
 		PollRecords:  oneOf(r, 0, 100, 100, 1000),
@@ -82,7 +82,7 @@ func drawPauseProgram(r *rand.Rand) pauseProgram {
 		PartitionBytes:    oneOf[int32](r, 0, 0, 0, 200_000),
 		BufferBytes:       oneOf[int64](r, 2*mib, 8*mib, 8*mib, 32*mib),
 		PrefetchBytes:     oneOf[int64](r, 0, 0, 0, mib),
-		ConcurrentFetches: oneOf(r, -1, -1, -1, 0, 1, 2),
+		ConcurrentFetches: oneOf(r, -1, -1, oneOf(r, -1, 0, 1, 2)),
 		ReadAhead:         oneOf(r, -1, -1, 0, 4),
 		NoSessions:        r.IntN(4) == 0,
 		PreferLag:         r.IntN(6) == 0,
@@ -93,7 +93,7 @@ func drawPauseProgram(r *rand.Rand) pauseProgram {
 		p.MaxWait = 100 * ms
 	}
 	if p.Policy == pauseForGood {
-		p.UnpausedBytes = 12 * mib
+		p.UnpausedBytes = 36 * mib
 		p.PausedBefore = r.IntN(3) == 0
 	}
 	return p
@@ -119,19 +119,19 @@ func (p pauseProgram) options() []kgo.Opt {
 }
 
 func TestRandomProgramsWithPauses(t *testing.T) {
-	kafkatest.NeedsSynctests(t)
+	coverage := testseed.NewCoverage(t, map[string]int{"download": 30, "live records": 25, "half as fast": 6})
 	for i, seed := range testseed.Series(t, *programs) {
 		t.Run(fmt.Sprint("program ", i), func(t *testing.T) {
 			t.Parallel()
 			defer testseed.Watch(t)()
-			drawPauseProgram(rand.New(rand.NewPCG(seed, 1))).check(t)
+			drawPauseProgram(rand.New(rand.NewPCG(seed, 1))).check(t, coverage.NewCase())
 		})
 	}
 }
 
 // These need logs that are too large or too particular for random cases.
 func TestLargeBacklogsWithPauses(t *testing.T) {
-	kafkatest.NeedsSynctests(t)
+	kafkatest.SkipIfShort(t, "moves hundreds of megabytes")
 	for name, edit := range map[string]func(*pauseProgram){
 		"a live partition": func(p *pauseProgram) { p.Policy = pauseAllAroundWork },
 		"an unpaused backlog": func(p *pauseProgram) {
@@ -154,6 +154,15 @@ func TestLargeBacklogsWithPauses(t *testing.T) {
 			p.PollRecords = 4
 			p.BufferBytes = 2 << 20
 		},
+		"batches above the limit after an eviction": func(p *pauseProgram) {
+			p.Partitions = 200
+			p.BacklogBytes = 48 << 20
+			p.BatchRecords = 100
+			p.BufferBytes = 8 << 20
+			p.PrefetchBytes = 1 << 20
+			p.Work = 700 * time.Millisecond
+			p.RoundTrip = 20 * time.Millisecond
+		},
 		"one fetch":   func(p *pauseProgram) { p.ConcurrentFetches = 1 },
 		"two fetches": func(p *pauseProgram) { p.ConcurrentFetches = 2 },
 	} {
@@ -164,7 +173,7 @@ func TestLargeBacklogsWithPauses(t *testing.T) {
 				MaxWait: 500 * time.Millisecond, BufferBytes: rcconsumer.DefaultBufferBytes, ConcurrentFetches: -1, ReadAhead: -1,
 			}
 			edit(&p)
-			p.check(t)
+			p.check(t, nil)
 		})
 	}
 }
@@ -174,18 +183,23 @@ type pauseOutcome struct {
 	pollsAt                    []time.Duration // the start of each
 	liveServedBy               []int           // an index of pollsAt for each live record so far
 	unpausedFrom, unpausedTook time.Duration   // from its first record on
+	secondHalfTook             time.Duration
 	fetched, passed            int64
 }
 
-func (p pauseProgram) check(t *testing.T) {
+func (p pauseProgram) check(t *testing.T, c *testseed.Case) {
 	t.Logf("%+v", p)
 	o := p.run(t)
 	t.Logf("%d bytes for %d handled, %d live records, the unpaused backlog in %v", o.fetched, o.passed, len(o.liveServedBy), o.unpausedTook)
-	if holdsABatchOfEach := p.BufferBytes >= int64(p.Partitions)*p.BatchRecords*pausedRecordBytes; holdsABatchOfEach {
+	if holdsABatchOfEach := p.BufferBytes >= int64(p.Partitions)*p.BatchRecords*pausedRecordBytes; c.Applies("download", holdsABatchOfEach) {
 		require.LessOrEqual(t, o.fetched, o.passed*3/2+3*p.BufferBytes, "download")
 	}
-	p.checkLive(t, &o)
-	if p.UnpausedBytes > 0 {
+	// Short backlogs count as live too, and would not fit the room for live records. As in kgo, a
+	// response takes one of MaxConcurrentFetches until it is polled.
+	if c.Applies("live records", p.Live && p.ConcurrentFetches < 0 && p.BacklogBytes >= int64(p.Partitions)*200_000) {
+		p.checkLive(t, &o)
+	}
+	if c.Applies("half as fast", p.UnpausedBytes > 0) {
 		alone := p
 		alone.BacklogBytes = 0
 		control := alone.run(t)
@@ -197,19 +211,19 @@ func (p pauseProgram) check(t *testing.T) {
 			request += time.Duration(p.Brokers-1) * p.MaxWait
 		}
 		require.LessOrEqual(t, o.unpausedTook, 2*control.unpausedTook+requests*request, "the unpaused backlog")
+		require.LessOrEqual(t, o.secondHalfTook, 2*control.secondHalfTook+request, "the second half of the unpaused backlog")
 	}
 }
 
 func liveAt(offset int) time.Duration { return writesFrom + time.Duration(offset)*liveInterval }
 
 func (p pauseProgram) checkLive(t *testing.T, o *pauseOutcome) {
-	// Brokers take turns under MaxConcurrentFetches, and a broker waits for FetchMinBytes.
-	// Short backlogs count as live too, and would not fit the room for live records.
-	if !p.Live || p.ConcurrentFetches >= 0 || p.MinBytes > 0 || p.BacklogBytes < int64(p.Partitions)*200_000 {
-		return
+	wait := time.Second
+	if p.MinBytes > 0 { // a broker waits for more
+		wait += p.MaxWait
 	}
 	for offset := 0; liveAt(offset) < pauseWindow; offset++ {
-		first, _ := slices.BinarySearch(o.pollsAt, liveAt(offset)+time.Second)
+		first, _ := slices.BinarySearch(o.pollsAt, liveAt(offset)+wait)
 		servedBy := len(o.pollsAt)
 		if offset < len(o.liveServedBy) {
 			servedBy = o.liveServedBy[offset]
@@ -266,6 +280,7 @@ func (p pauseProgram) run(t *testing.T) (o pauseOutcome) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		unpausedLeft := p.serve(ctx, env)
+		half, halfAt := unpausedLeft/2, time.Duration(0)
 		link := env.NewLink()
 		link.SetShape(rctest.Shape{RoundTrip: p.RoundTrip})
 		c := env.Consumer(append(p.options(), link.Option())...)
@@ -296,6 +311,10 @@ func (p pauseProgram) run(t *testing.T) (o pauseOutcome) {
 					unpausedLeft--
 					o.unpausedFrom = cmp.Or(o.unpausedFrom, env.Elapsed())
 					o.unpausedTook = env.Elapsed() - o.unpausedFrom
+					if unpausedLeft >= half {
+						halfAt = env.Elapsed()
+					}
+					o.secondHalfTook = env.Elapsed() - halfAt
 				}
 			}
 			p.handle(c, fetches, &handlers)

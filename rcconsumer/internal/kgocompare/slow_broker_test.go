@@ -111,7 +111,6 @@ func slowClusters() (all []slowCluster) {
 }
 
 func TestMemberKeepsItsSessionOnSlowBrokers(t *testing.T) {
-	kafkatest.NeedsSynctests(t)
 	for _, s := range slowClusters() {
 		t.Run(fmt.Sprintf("%+v", s), func(t *testing.T) {
 			t.Parallel()

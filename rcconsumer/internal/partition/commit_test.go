@@ -86,6 +86,31 @@ func TestStartAtTheEndIsCommittedOnce(t *testing.T) {
 	require.EqualValues(t, noCommit, f.selected(SelectStart))
 }
 
+func TestIdleTransactionCommitsTheStartButNoReturnedRecord(t *testing.T) {
+	f := newFixture(t, Config{InGroup: true, CommitsStart: true}, kgoopt.Offset{At: kgoopt.AwaitGroup})
+	f.p.Initialize(kgoopt.Offset{At: kgoopt.AtEnd}, GroupCommit{At: committrack.NoOffset}, false)
+	f.list(0, 20, 20)
+	f.fetch(data(20, 22))
+	f.take(2)
+	require.EqualValues(t, 20, f.selected(SelectIdleTransaction))
+	require.EqualValues(t, 22, f.selected(SelectTransaction))
+}
+
+func TestMetadataIsKeptOnlyByACommitThatPassesNoRecord(t *testing.T) {
+	f := newFixture(t, Config{InGroup: true}, kgoopt.Offset{At: kgoopt.AwaitGroup})
+	f.p.Initialize(exactly(10), NewGroupCommit(at(10), new("theirs")), false)
+	f.fetch(aborted(10, 14), data(15, 16))
+	f.take(1)
+	for offset, want := range map[int64]*string{9: nil, 10: new("theirs"), 15: new("theirs"), 16: nil} {
+		require.Equal(t, want, f.p.MetadataToKeep(offset), offset)
+	}
+
+	f = newFixture(t, Config{InGroup: true}, kgoopt.Offset{At: kgoopt.AwaitGroup})
+	f.p.Initialize(exactly(0), GroupCommit{At: committrack.NoOffset}, false)
+	f.fetch(aborted(0, 4))
+	require.Nil(t, f.p.MetadataToKeep(5), "the group has no commit")
+}
+
 func TestOwnerLearnsOfUncommittedRecordsAtARevocation(t *testing.T) {
 	f := newMember(t, Config{})
 	f.fetch(data(10, 11))

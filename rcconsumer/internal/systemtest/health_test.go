@@ -111,7 +111,6 @@ func TestRealHealthWithOpenTransaction(t *testing.T) {
 
 // Health reports a dead coordinator, but the consumer stays ready and live.
 func TestRealHealthDuringCoordinatorOutage(t *testing.T) {
-	kafkatest.SkipIfSampling(t, "needs three brokers of its own")
 	checkGoroutineLeaks(t)
 	cluster := kafkatest.Real(t, kafkatest.Config{Nodes: 3, Control: true, Private: true})
 	l := newExpectedLog(t, cluster, kafkatest.TopicConfig{Partitions: 6, Replication: 3})

@@ -67,7 +67,6 @@ func TestRealForbiddenTopicDoesNotStopCommitsByName(t *testing.T) {
 
 // The moved broker leads no partition of the session, so no Fetch or Produce fails.
 func TestRealTransactSessionFollowsAMovedGroupCoordinator(t *testing.T) {
-	kafkatest.SkipIfSampling(t, "needs three brokers of its own")
 	c := kafkatest.Real(t, kafkatest.Config{Nodes: 3, Control: true, Private: true, Settings: map[string]string{
 		"offsets.topic.replication.factor": "1", "transaction.state.log.replication.factor": "1", "transaction.state.log.min.isr": "1",
 	}})

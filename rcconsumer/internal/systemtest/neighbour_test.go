@@ -76,7 +76,6 @@ func (o *openConnections) highest() int {
 
 // At max.connections, a plaintext client hangs in ApiVersions, and one with TLS in its dial.
 func TestRealReadAheadGivesWayAtMaxConnections(t *testing.T) {
-	kafkatest.SkipIfSampling(t, "it starts a broker of its own")
 	t.Parallel()
 	rooms := map[kafkatest.Listener]int{kafkatest.TLS: 11, kafkatest.SASL: 7}
 	settings := make(map[string]string)
@@ -116,7 +115,6 @@ func TestRealReadAheadGivesWayAtMaxConnections(t *testing.T) {
 
 // The consumer cannot see that a plain kgo client is waiting.
 func TestRealConnectionsOfASingleBacklogLeaveRoomForAnotherClient(t *testing.T) {
-	kafkatest.SkipIfSampling(t, "it starts a broker of its own")
 	t.Parallel()
 	const room, records = 11, 200
 	setting := "listener.name." + strings.ToLower(string(kafkatest.TLS)) + ".max.connections"

@@ -78,7 +78,6 @@ func (bt *brokerTraffic) recordsFrom(node int32) (from, others int) {
 
 // Source: KIP-392.
 func TestRealFetchFromFollowerInRack(t *testing.T) {
-	kafkatest.SkipIfSampling(t, "needs three brokers of its own")
 	checkGoroutineLeaks(t)
 	cluster := kafkatest.Real(t, kafkatest.Config{Nodes: 3, Racks: []string{"a", "b", "c"}, Control: true, Private: true})
 	sameRack := cluster.Local().Node(1) // leads a third of the partitions

@@ -59,6 +59,19 @@ func TestDescriptionCoversNothingBelowTheOffsetThatIsSent(t *testing.T) {
 	require.True(t, complete)
 }
 
+// Keys take most of the room in the metadata.
+func TestDescriptionOmitsKeysAfterTheLastFinishedRecord(t *testing.T) {
+	var l Log
+	l.From(Source{TopicID: testID})
+	r := kgo.Record{Topic: "t"}
+	for ; r.Offset < 4; r.Offset++ {
+		l.Add(&r, Key(r.Offset))
+	}
+	l.Finish(1)
+	got := l.Describe(0, []Unfinished{{0, 0}, {2, 2}, {3, 3}})
+	require.Equal(t, Description{testID, []span{{0, 2, 0}}, []Unfinished{{0, 0}}}, got)
+}
+
 func TestManyLeaderChangesFit(t *testing.T) {
 	d := Description{topicID: testID}
 	for epoch := range int32(128) {

@@ -37,6 +37,7 @@ func (s *stored) settled() bool { return s.finished > 0 || s.passed }
 type groupModel struct {
 	t *testing.T
 	r *rand.Rand
+	*testseed.Case
 
 	all, log []*stored
 	source   progress.Source
@@ -171,6 +172,7 @@ func (m *groupModel) startAll() {
 			return
 		}
 		s := m.all[call[0].Records[0].ProducerID]
+		m.Applies("no repeats after a description", m.exact && m.metadata != "")
 		require.False(m.t, m.exact && s.finished > 0, "%+v is repeated", s)
 		if i := slices.Index(m.log, s); i >= 0 {
 			require.False(m.t, slices.ContainsFunc(m.log[:i], func(o *stored) bool { return o.key == s.key && !o.settled() }), "%+v is out of order", s)
@@ -244,7 +246,7 @@ func (m *groupModel) handOver() {
 	running := len(m.running)
 	fits := m.owner.described(m.p) && m.owner.cfg.MaxMetadata == 4096 && m.keys < 100
 	for steps := 0; !m.p.Drained(); steps++ {
-		require.False(m.t, fits && steps >= running, "the drain has started a call")
+		require.False(m.t, m.Applies("a drain starts no call", fits) && steps >= running, "the drain has started a call")
 		m.work(50, 10)
 	}
 	_, repeats := m.p.AbandonedRetry()
@@ -269,9 +271,11 @@ func (m *groupModel) catchUp() {
 
 func TestOwnersSkipOnlyFinishedRecords(t *testing.T) {
 	require.Equal(t, progress.KeyOf([]byte(collidingKeys[0])), progress.KeyOf([]byte(collidingKeys[1])))
+	coverage := testseed.NewCoverage(t, map[string]int{"no repeats after a description": 25, "a drain starts no call": 15})
 	for _, seed := range testseed.Series(t, *modelCases) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		m := &groupModel{t: t, r: r, keys: oneOf(r, 3, 50, 5000), exact: true, epochEnd: map[int32]int64{}, source: progress.Source{TopicID: progress.TopicID{1}}}
+		m.Case = coverage.NewCase()
 		m.assign()
 		failures := oneOf(r, 0, 10, 50)
 		work := func() { m.work(100, failures) }

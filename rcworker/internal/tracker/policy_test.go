@@ -2,11 +2,14 @@ package tracker
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcworker/internal/progress"
 )
 
 // Each test is for one rule of policy. The model checks only that no policy loses or reorders a record.
@@ -19,6 +22,34 @@ func TestOldestJobStartsFirst(t *testing.T) {
 	}
 	d.Retry(d.fail(d.start(1)))
 	require.Equal(t, []int32{2, 2, 0, 1, 2, 0}, partitionsOf(d.startAll()))
+}
+
+func TestPollSizeFollowsTheSizeOfTheLatestRecords(t *testing.T) {
+	d := newDriver(t, Config{Concurrency: 64, MaxUnfinished: Amount{1 << 15, 100_000}})
+	p := d.topic("a", 1)[0]
+	require.Equal(t, 1, d.PollSize(), "the size is unknown")
+	d.add(p, 1)
+	require.Greater(t, d.PollSize(), 50)
+	d.addKeys(p, strings.Repeat("k", 10_000))
+	require.InDelta(t, 3, d.PollSize(), 1)
+}
+
+func TestSkippedRecordsAllowLargePolls(t *testing.T) {
+	r := &kgo.Record{Topic: "a", Key: []byte("k")}
+	source := progress.Source{TopicID: progress.TopicID{1}}
+	var previous progress.Log
+	previous.From(source)
+	previous.Add(r, progress.KeyOf(r.Key))
+	previous.Finish(0)
+	metadata, _ := previous.Describe(0, nil).Encode(0, 4096)
+
+	d := newDriver(t, Config{Concurrency: 64, Isolate: true})
+	p := d.topic("a", 1)[0]
+	p.Log().Inherit(metadata, 0)
+	p.Log().From(source)
+	d.Add(p, []*kgo.Record{r}, nil, 0)
+	d.requireStarts()
+	require.Greater(t, d.PollSize(), 50)
 }
 
 // withOutage has a braked partition, of two, whose first eight jobs back off.

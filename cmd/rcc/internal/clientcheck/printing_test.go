@@ -16,6 +16,7 @@ import (
 
 	"example.com/readcommitted/conformance"
 	"example.com/readcommitted/internal/clientcase"
+	"example.com/readcommitted/internal/kafkatest"
 )
 
 // loggedConn passes each read with a record to a debug log.
@@ -86,6 +87,7 @@ func (q quirks) print(r *kgo.Record, out io.Writer) bool {
 }
 
 func TestNoWayOfPrintingGivesAFalseVerdict(t *testing.T) {
+	kafkatest.SkipIfShort(t, "starts a program for each way and case")
 	t.Parallel()
 	type client struct{ quirk, caseName, fault string }
 	clients := map[string]client{

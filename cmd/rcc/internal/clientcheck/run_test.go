@@ -12,6 +12,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/checkreport"
 	"example.com/readcommitted/conformance"
 	"example.com/readcommitted/internal/clientcase"
+	"example.com/readcommitted/internal/kafkatest"
 )
 
 // testSlow halves the timeouts.
@@ -106,6 +107,7 @@ func TestCrashNeedNotRecurAtTheSameRecord(t *testing.T) {
 }
 
 func TestHabitsAreNoFault(t *testing.T) {
+	kafkatest.SkipIfShort(t, "starts a program for each habit and case")
 	t.Parallel()
 	concurrently(t, map[string]bool{
 		"prints to stderr": true, "buffers": true, "prints twice, on several lines": true, "starts slowly": true, "handles slowly": true,
@@ -133,6 +135,7 @@ func TestCasesThatDoNotApplyAreSkipped(t *testing.T) {
 }
 
 func TestNoVerdictWithoutTheControlCase(t *testing.T) {
+	kafkatest.SkipIfShort(t, "waits for timeouts")
 	t.Parallel()
 	type test struct {
 		command []string
@@ -156,6 +159,7 @@ func TestNoVerdictWithoutTheControlCase(t *testing.T) {
 }
 
 func TestUnprovedFaultsAreNoFailure(t *testing.T) {
+	kafkatest.SkipIfShort(t, "waits for timeouts")
 	t.Parallel()
 	type test struct {
 		want     string
@@ -181,6 +185,7 @@ func TestUnprovedFaultsAreNoFailure(t *testing.T) {
 }
 
 func TestOutputIsBounded(t *testing.T) {
+	kafkatest.SkipIfShort(t, "prints more than 64 MiB in each attempt")
 	t.Parallel()
 	const untilTheLimit = 30 // no timeout ends the attempt first
 	r := check(t, command("floods"), untilTheLimit, "markers")
@@ -189,6 +194,7 @@ func TestOutputIsBounded(t *testing.T) {
 }
 
 func TestSlowProgramThatBuffersHasNotStalled(t *testing.T) {
+	kafkatest.SkipIfShort(t, "waits for a slow program")
 	t.Parallel()
 	r := check(t, command("buffers", "handles slowly"), testSlow, "tiered")
 	require.NotEqual(t, 3, r.ExitCode, text(r))

@@ -1,5 +1,0 @@
-//go:build race
-
-package abortset_test
-
-const raceDetector = true
