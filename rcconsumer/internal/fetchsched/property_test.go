@@ -159,9 +159,10 @@ func TestBusyHandlerDelaysNoRequestDuringAPoll(t *testing.T) {
 }
 
 func TestDecisionsAreValidAndHaveReasons(t *testing.T) {
+	coverage := testseed.NewCoverage(t, map[string]int{"a valid request": 5})
 	eachHistory(t, func(w *world) {
 		d := w.step()
-		if !d.sent {
+		if !coverage.NewCase().Applies("a valid request", d.sent) {
 			require.True(t, d.wait == Wait{} || d.wait.For > 0 && d.wait.Why != "", d.wait)
 			return
 		}

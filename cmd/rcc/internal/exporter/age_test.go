@@ -192,9 +192,10 @@ func ageBounds(unread []agedRecord) (least, greatest, provable float64) {
 // The log of each run has some of these: timestamps that are missing, far or a little in the future, or old.
 func TestAgesFollowTheModel(t *testing.T) {
 	const history, collections, slack = 40, 25, 2 // slack is in seconds
+	coverage := testseed.NewCoverage(t, map[string]int{"a proved age is kept": 5})
 	for _, seed := range testseed.Series(t, 10**modelSeeds) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			rng := rand.New(rand.NewPCG(seed, 2))
+			c, rng := coverage.NewCase(), rand.New(rand.NewPCG(seed, 2))
 			o := options{classify: []lag.Limit{-1, lag.DefaultClassify, lag.DefaultClassify}[rng.IntN(3)]}
 			skews := slices.DeleteFunc([]time.Duration{-1, -1, 1000 * time.Hour, 20 * time.Minute, -3 * time.Hour}, func(time.Duration) bool { return rng.IntN(2) == 0 })
 			skews = append(skews, make([]time.Duration, 1+rng.IntN(12))...)
@@ -237,7 +238,7 @@ func TestAgesFollowTheModel(t *testing.T) {
 						state := fmt.Sprintf("collection %d, %+v: %v", i, log[commit], s.with(labels))
 						require.LessOrEqual(t, age, greatest+slack, state)
 						require.GreaterOrEqual(t, age+tolerance+slack, least, state)
-						if math.IsInf(tolerance, 1) && o.classify > 0 {
+						if c.Applies("a proved age is kept", math.IsInf(tolerance, 1) && o.classify > 0) {
 							kept := min(previous[g], provable)
 							require.GreaterOrEqual(t, age+slack, min(kept/1.1, kept-30), "it was %v; %s", previous[g], state)
 						}

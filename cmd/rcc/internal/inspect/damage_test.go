@@ -21,7 +21,7 @@ import (
 	"example.com/readcommitted/internal/testseed"
 )
 
-var damageCases = flag.Uint64("damage-cases", 15, "random logs for TestDamageNeverGivesWrongAnswer")
+var damageCases = flag.Uint64("damage-cases", 100, "random logs for TestDamageNeverGivesWrongAnswer")
 
 type damageKind string
 
@@ -346,6 +346,7 @@ func TestDamageNeverGivesWrongAnswer(t *testing.T) {
 	t.Chdir(t.TempDir())
 	obeyPermissions(t)
 	tally := make(map[string]int)
+	coverage := testseed.NewCoverage(t, map[string]int{"no wrong answer": 25, "the exact answer": 3})
 	for _, seed := range testseed.Series(t, *damageCases) {
 		d := newDamaged(rand.New(rand.NewPCG(seed, 0)))
 		want, why := d.lookalike()
@@ -354,12 +355,13 @@ func TestDamageNeverGivesWrongAnswer(t *testing.T) {
 			why = cmp.Or(why, startAtRestart)
 		}
 		tally[cmp.Or(why, "detectable")]++
-		if want == nil {
+		c := coverage.NewCase()
+		if !c.Applies("no wrong answer", want != nil) {
 			continue
 		}
 		d.write(t)
 		tr := &trial{
-			damaged: d, t: t, want: want, tally: tally, strict: d.kind == intact && d.isUnambiguous(),
+			damaged: d, t: t, want: want, tally: tally, strict: c.Applies("the exact answer", d.kind == intact && d.isUnambiguous()),
 			name: fmt.Sprintf("TEST_SEED=%d (%s %s at %d %v)", seed, d.kind, d.path, d.at, d.named),
 		}
 		paths := []string{modelDir}
