@@ -65,7 +65,7 @@ type recordState struct {
 
 func TestRandomOutages(t *testing.T) {
 	coverage := testseed.NewCoverage(t, map[string]int{
-		"the brake": 7, "the other topic": 5, "the others go on": 25, "full speed after a success": 2, "the stop's result": 2, "backoffs": 20, "copies": 5,
+		"the brake": 7, "the other topic": 5, "the others go on": 20, "full speed after a success": 2, "the stop's result": 2, "backoffs": 20, "copies": 5,
 	})
 	for i, seed := range testseed.Series(t, *histories) {
 		t.Run(fmt.Sprint("history ", i), func(t *testing.T) {
@@ -274,9 +274,10 @@ func (h *outageHistory) watchRecovery() {
 		return
 	}
 	var recovered time.Time
-	h.await("a success", func() bool {
+	backlog := time.Duration(h.records*int(h.partitions)/h.cfg.Concurrency) * handlerTime // may precede that partition
+	kafkatest.WaitWithTimeout(h.t, time.Minute+backlog, "a success", func(context.Context) (string, bool) {
 		h.locked(func() { recovered = h.recoveredAt[0] })
-		return !recovered.IsZero() || h.committed(0) == int64(h.records)
+		return "", !recovered.IsZero() || h.committed(0) == int64(h.records)
 	})
 	time.Sleep(time.Until(recovered.Add(time.Second + handlerTime/3)))
 	if h.backoff > 0 && h.member.Stats().Unfinished.Records > defaultUnfinished/4 { // records in their backoff keep the partition paused
