@@ -155,6 +155,17 @@ func TestTransactSessionFollowsAMovedCoordinator(t *testing.T) {
 	}
 }
 
+func TestAbortWithoutOutputSendsNoRequest(t *testing.T) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
+		e.Copy("a")
+		e.RequireCommit()
+		requests := e.Cluster.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.EndTxn, kmsg.InitProducerID}, Observe: true, Count: -1})
+		e.Read("b")
+		e.RequireEnd(kgo.TryAbort, false, nil)
+		require.Zero(t, requests.Hits())
+	}, kgo.MaxVersions(kversion.V3_9_0()))
+}
+
 func TestTransactSessionFailsAtOnceForADeletedInputTopic(t *testing.T) {
 	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 		e.Copy("a")

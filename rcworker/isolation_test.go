@@ -303,6 +303,32 @@ func TestRandomHistoriesWithIsolatedKeys(t *testing.T) {
 	}
 }
 
+func TestPartitionsAtALimitAreLoggedTenASecond(t *testing.T) {
+	withFixture(t, 15, func(t *testing.T, f *fixture) {
+		for p := range int32(15) {
+			f.produce(p, strings.Repeat("h", 100))
+		}
+		m := f.start(rcworker.Config{Handle: failAt("h"), Retries: math.MaxInt, IsolateKeys: true, MaxUnfinished: rcworker.Limit{Records: 300}})
+		lines := func() int { return strings.Count(m.log.String(), "a partition waits for the key") }
+		time.Sleep(time.Second / 2) // between two reports
+		for range 20 {
+			before := lines()
+			time.Sleep(time.Second)
+			require.LessOrEqual(t, lines()-before, 10)
+		}
+		require.Greater(t, lines(), 10)
+	})
+}
+
+func TestRefusedMetadataIsShortenedWithoutWaitingForTheNextCommit(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.limitMetadata(45)
+		f.produce(0, "ahb")
+		f.start(rcworker.Config{Handle: failAt("h"), Retries: math.MaxInt, IsolateKeys: true}, kgo.AutoCommitInterval(40*time.Second))
+		f.awaitCommit(0, 1)
+	})
+}
+
 func TestPartitionAtALimitWaitsAndNamesIt(t *testing.T) {
 	for limit, cfg := range map[string]rcworker.Config{
 		"MaxUnfinished":  {MaxUnfinished: rcworker.Limit{Records: 200}},

@@ -457,6 +457,15 @@ func TestOutputGoesToAPartitionThatWasJustAdded(t *testing.T) {
 	})
 }
 
+func TestUnavailableTransactionCoordinatorIsNamed(t *testing.T) {
+	withOutput(t, 1, func(t *testing.T, f *fixture) {
+		f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.EndTxn}, Err: kerr.CoordinatorLoadInProgress, Count: 100})
+		f.produce(0, "a")
+		m := f.startTransform(rcworker.Config{Transform: copyAfter(slowAt("", 0))})
+		f.await("the warning", func() bool { return strings.Contains(m.log.String(), "check the transaction coordinator") })
+	})
+}
+
 func TestOfflineOutputPartitionIsNamed(t *testing.T) {
 	withFixture(t, 1, func(t *testing.T, f *fixture) {
 		f.createTopic(outputTopic, 3)
