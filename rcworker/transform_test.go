@@ -439,6 +439,21 @@ func TestUnknownOutputTopicIsAwaitedBriefly(t *testing.T) {
 	}
 }
 
+func TestOutputErrorNamesItsInputAmongOthers(t *testing.T) {
+	withOutput(t, 1, func(t *testing.T, f *fixture) {
+		f.produce(0, "abxc")
+		m := f.startTransform(rcworker.Config{Transform: func(_ context.Context, r *kgo.Record) ([]*kgo.Record, error) {
+			if string(r.Key) == "x" {
+				return []*kgo.Record{{Topic: outputTopic}, {Topic: "missing"}}, nil
+			}
+			return []*kgo.Record{{Topic: outputTopic}}, nil
+		}})
+		var failure *rcworker.OutputError
+		require.ErrorAs(t, m.wait(), &failure)
+		require.EqualValues(t, 2, failure.Offset)
+	})
+}
+
 func TestOutputGoesToAPartitionThatWasJustAdded(t *testing.T) {
 	withOutput(t, 1, func(t *testing.T, f *fixture) {
 		f.produce(0, "0")

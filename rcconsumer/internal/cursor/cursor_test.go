@@ -101,3 +101,13 @@ func TestEmptyResponses(t *testing.T) {
 		})
 	}
 }
+
+func TestUnexplainedEmptyProbeIsNotRepeated(t *testing.T) {
+	c, later := New(), start.Add(maxDisplaced)
+	c.SeekTo(10, -1)
+	c.OnEmpty(Empty{End: 20, Displaced: true}, start)
+	c.OnEmpty(Empty{End: 20, Displaced: true}, later)
+	require.True(t, c.ProbeDue())
+	c.OnEmpty(Empty{End: 20, Probe: true}, later)
+	require.False(t, c.ProbeDue(), "tiered storage may be slow, and other partitions would wait")
+}

@@ -5,6 +5,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer/internal/committrack"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
@@ -121,4 +123,20 @@ func TestOwnerLearnsOfUncommittedRecordsAtARevocation(t *testing.T) {
 	f.p.Close()
 	require.Equal(t, RejectCommit, f.p.CheckCommit(c, false))
 	require.Equal(t, []bool{true}, f.revoking)
+}
+
+func TestGroupsCommitCoversNoLaterMetadataAtItsOffset(t *testing.T) {
+	f := newMember(t, Config{})
+	f.fetch(data(10, 11))
+	r := f.take(1)[0]
+	r.Context = kgo.PreCommitFnContext(t.Context(), func(*kmsg.OffsetCommitRequest) error { return nil })
+	for range 2 {
+		f.p.MarkRecord(r)
+		marked, _ := f.p.SelectCommit(SelectMarked)
+		before, _ := f.p.SelectCommit(SelectCommitted)
+		f.p.RecordCommit(marked, marked.At, nil)
+		after, _ := f.p.SelectCommit(SelectCommitted)
+		require.False(t, before.Covers(marked))
+		require.True(t, after.Covers(marked))
+	}
 }

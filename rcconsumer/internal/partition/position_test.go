@@ -102,3 +102,21 @@ func TestPollsAreNotifiedOfAnythingToTake(t *testing.T) {
 		})
 	}
 }
+
+func TestTakingTheLastRecordOfAResponseReportsFreeMemory(t *testing.T) {
+	f := newFixture(t, Config{}, exactly(10))
+	f.fetch(data(10, 11))
+	for _, want := range []bool{false, true} {
+		f.events = nil
+		f.take(1)
+		require.Equal(t, want, slices.ContainsFunc(f.events, func(ev Events) bool { return ev.Freed }))
+	}
+}
+
+func TestTotalsCountAbortedRecordsAndMarkers(t *testing.T) {
+	f := newFixture(t, Config{}, exactly(10))
+	f.fetch(data(10, 11), aborted(12, 14), batchtest.Commit(15, 8), batchtest.Commit(16, 9))
+	topics, _ := f.p.env.Totals.Snapshot()
+	got := topics["t"]
+	require.Equal(t, []int64{2, 2, 1}, []int64{got.AbortedRecords, got.CommitMarkers, got.AbortMarkers})
+}

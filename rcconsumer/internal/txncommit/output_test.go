@@ -2,6 +2,7 @@ package txncommit
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -37,4 +38,25 @@ func TestCommitMustIncludeAcknowledgedRecords(t *testing.T) {
 			require.NoError(t, o.take().check(identity{7, 3}), "the next transaction")
 		})
 	}
+}
+
+func TestRejectionLeavesOtherRecordsAlone(t *testing.T) {
+	var rs rejections
+	rejected, other := &kgo.Record{Topic: "a"}, &kgo.Record{Topic: "b"}
+	rs.add(rejected, errPurged)
+	require.True(t, rs.blankTopic(rejected))
+	require.False(t, rs.blankTopic(other))
+	require.NoError(t, rs.restoreTopic(other))
+	require.ErrorIs(t, rs.restoreTopic(rejected), errPurged)
+	require.Equal(t, []string{"a", "b"}, []string{rejected.Topic, other.Topic})
+}
+
+func TestHistoryForgetsTopicsThatBrokersHaveForgotten(t *testing.T) {
+	h := history{topics: map[string]*topicHistory{
+		"idle":   {written: time.Now().Add(-producerRetention - time.Minute)},
+		"recent": {written: time.Now().Add(-producerRetention + time.Minute), last: map[int32]int64{0: 1}},
+	}}
+	written := map[partition]offsetRange{{topic: "recent"}: {first: 2, last: 2}}
+	require.NoError(t, h.add(t.Context(), nil, results{written: written}))
+	require.NotContains(t, h.topics, "idle")
 }
