@@ -86,9 +86,11 @@ func TestStatsListTheOldestRecordFirst(t *testing.T) {
 			f.produce(partition, "s")
 			f.await("the call", func() bool { return m.Stats().Running == i+1 })
 		}
-		for i, pending := range m.Stats().Oldest {
-			require.Equal(t, order[i], pending.Partition)
+		var listed []int32
+		for _, pending := range m.Stats().Oldest {
+			listed = append(listed, pending.Partition)
 		}
+		require.Equal(t, order, listed)
 	})
 }
 

@@ -346,7 +346,7 @@ func TestDamageNeverGivesWrongAnswer(t *testing.T) {
 	t.Chdir(t.TempDir())
 	obeyPermissions(t)
 	tally := make(map[string]int)
-	coverage := testseed.NewCoverage(t, map[string]int{"no wrong answer": 25, "the exact answer": 3})
+	coverage := testseed.NewCoverage(t, map[string]int{"no wrong result": 25, "the exact result": 3})
 	for _, seed := range testseed.Series(t, *damageCases) {
 		d := newDamaged(rand.New(rand.NewPCG(seed, 0)))
 		want, why := d.lookalike()
@@ -356,12 +356,12 @@ func TestDamageNeverGivesWrongAnswer(t *testing.T) {
 		}
 		tally[cmp.Or(why, "detectable")]++
 		c := coverage.NewCase()
-		if !c.Applies("no wrong answer", want != nil) {
+		if !c.Applies("no wrong result", want != nil) {
 			continue
 		}
 		d.write(t)
 		tr := &trial{
-			damaged: d, t: t, want: want, tally: tally, strict: c.Applies("the exact answer", d.kind == intact && d.isUnambiguous()),
+			damaged: d, t: t, want: want, tally: tally, strict: c.Applies("the exact result", d.kind == intact && d.isUnambiguous()),
 			name: fmt.Sprintf("TEST_SEED=%d (%s %s at %d %v)", seed, d.kind, d.path, d.at, d.named),
 		}
 		paths := []string{modelDir}
