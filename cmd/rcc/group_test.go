@@ -280,10 +280,12 @@ func TestReassignmentWithoutCommitKeepsStartOffset(t *testing.T) {
 	m := startConsume(t, append(args, "--from", "end")...)
 	m.waitForStderr(t, "assigned: orders/0 from 1")
 
-	joins := cluster.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup}, Group: "g", Err: kerr.UnknownMemberID, Count: -1})
+	// After UNKNOWN_MEMBER_ID, kgo would join as a new member, and wait for the session timeout of the old one.
+	joins := cluster.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup}, Group: "g", Err: kerr.CoordinatorLoadInProgress, Count: -1})
 	cluster.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat}, Group: "g", Err: kerr.UnknownMemberID, Count: 1})
 	m.waitForStderr(t, "lost: orders/0")
 	cluster.Produce(t, "orders", 0, kafkatest.Values("meanwhile"))
+	require.NoError(t, joins.Wait(t.Context(), 1))
 	joins.Remove()
 
 	m.waitForRecords(t, 1)
