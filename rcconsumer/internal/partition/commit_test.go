@@ -140,3 +140,135 @@ func TestGroupsCommitCoversNoLaterMetadataAtItsOffset(t *testing.T) {
 		require.True(t, after.Covers(marked))
 	}
 }
+
+func TestCommitIsOptionalIfItAcknowledgesNothing(t *testing.T) {
+	f := newMember(t, Config{})
+	f.fetch(aborted(10, 14), data(15, 16))
+	for _, optional := range []bool{true, false} {
+		for _, s := range []Selection{SelectReturned, SelectTransaction} {
+			c, _ := f.p.SelectCommit(s)
+			require.Equal(t, []bool{optional, true, false}, []bool{c.Optional, c.Derived, c.Exact})
+		}
+		c := f.p.CommitFor(at(f.position()))
+		require.Equal(t, []bool{optional, false, true}, []bool{c.Optional, c.Derived, c.Exact})
+		f.take(1)
+	}
+	require.False(t, f.p.CommitFor(at(10)).Optional, "the application repeats the group's offset")
+}
+
+func TestCommitRecordsOnlyPassesNothingElse(t *testing.T) {
+	f := newMember(t, Config{CommitRecordsOnly: true})
+	f.fetch(data(10, 10), aborted(11, 14), data(15, 15))
+	c, _ := f.p.CommitForRecord(f.take(2)[0])
+	require.EqualValues(t, 11, c.At.Offset)
+
+	f = newMember(t, Config{CommitRecordsOnly: true})
+	f.fail(kerr.OffsetOutOfRange)
+	f.list(50, 50, 50)
+	require.EqualValues(t, noCommit, f.selected(SelectReturned))
+}
+
+func TestSelectResetNeedsAReset(t *testing.T) {
+	f := newMember(t, Config{})
+	f.fetch(aborted(10, 14))
+	require.EqualValues(t, noCommit, f.selected(SelectReset))
+	f.fail(kerr.OffsetOutOfRange)
+	f.list(50, 50, 50)
+	require.EqualValues(t, 50, f.selected(SelectReset))
+}
+
+func TestFirstCommitOverAbortedDataNeedsCommitStart(t *testing.T) {
+	for commitsStart, want := range map[bool]int64{false: noCommit, true: 5} {
+		f := newAssignment(t, Config{CommitsStart: commitsStart})
+		f.p.Initialize(exactly(0), GroupCommit{At: committrack.NoOffset}, false)
+		f.fetch(aborted(0, 4), data(5, 6))
+		require.Equal(t, want, f.selected(SelectTrailing))
+		f.take(1)
+		require.EqualValues(t, noCommit, f.selected(SelectTrailing))
+	}
+}
+
+func TestOnlyAMovingStartWithoutACommitIsCommitted(t *testing.T) {
+	for name, test := range map[string]struct {
+		commitsStart     bool
+		start, committed int64
+	}{"without the option": {false, kgoopt.AtEnd, -1}, "the log start": {true, kgoopt.AtStart, -1}, "a commit": {true, kgoopt.AtEnd, 0}} {
+		f := newAssignment(t, Config{CommitsStart: test.commitsStart})
+		f.p.Initialize(kgoopt.Offset{At: test.start}, GroupCommit{At: at(test.committed)}, false)
+		require.Equal(t, Events{Moved: true, FetchNow: true}, f.eventsOf(func() { f.list(5, 9, 9) }), name)
+		require.EqualValues(t, noCommit, f.selected(SelectStart), name)
+	}
+}
+
+func TestOffset0IsACommit(t *testing.T) {
+	f := newAssignment(t, Config{})
+	f.p.Initialize(exactly(0), NewGroupCommit(at(0), new("theirs")), false)
+	require.Zero(t, f.selected(SelectCommitted))
+	require.Equal(t, new("theirs"), f.p.MetadataToKeep(0))
+}
+
+func TestMarkOffsetNeedsACommitOrProgress(t *testing.T) {
+	f := newAssignment(t, Config{})
+	f.p.Initialize(exactly(0), GroupCommit{At: committrack.NoOffset}, false)
+	f.fetch(data(0, 1))
+	for _, want := range []int64{noCommit, 7} {
+		require.True(t, f.p.MarkOffset(at(7)))
+		require.Equal(t, want, f.selected(SelectMarked))
+		f.take(1)
+	}
+}
+
+func annotated(t *testing.T, r *kgo.Record) *kgo.Record {
+	withContext := *r
+	withContext.Context = kgo.PreCommitFnContext(t.Context(), func(*kmsg.OffsetCommitRequest) error { return nil })
+	return &withContext
+}
+
+func TestMarkSetsMetadataUntil(t *testing.T) {
+	for name, test := range map[string]struct {
+		then func(*fixture, *kgo.Record)
+		want bool
+	}{
+		"nothing follows":         {func(*fixture, *kgo.Record) {}, true},
+		"a mark without it":       {func(f *fixture, r *kgo.Record) { f.p.MarkRecord(r) }, false},
+		"one of a foreign copy":   {func(f *fixture, r *kgo.Record) { f.p.MarkRecord(&kgo.Record{Topic: "t", Offset: r.Offset}) }, true},
+		"one beyond the position": {func(f *fixture, r *kgo.Record) { f.p.MarkRecord(&kgo.Record{Topic: r.Topic, Offset: 11}) }, true},
+		"a seek":                  {func(f *fixture, _ *kgo.Record) { f.p.Seek(at(3)) }, false},
+	} {
+		f := newMember(t, Config{})
+		f.fetch(data(10, 11))
+		r := f.take(1)[0]
+		f.p.MarkRecord(annotated(t, r))
+		test.then(f, r)
+		require.Equal(t, test.want, f.commit(SelectMarked).Annotate != nil, name)
+		require.EqualValues(t, noCommit, f.selected(SelectMarked), name)
+	}
+}
+
+func TestCheckCommit(t *testing.T) {
+	seek := func(f *fixture, _ *Commit) { f.p.Seek(at(3)) }
+	overtake := func(f *fixture, _ *Commit) { f.take(1); f.commit(SelectReturned) }
+	for name, test := range map[string]struct {
+		then func(*fixture, *Commit)
+		auto bool
+		want CommitAction
+	}{
+		"an auto-commit":             {func(*fixture, *Commit) {}, true, SendCommit},
+		"one before a seek":          {seek, true, SkipCommit},
+		"a manual one before it":     {seek, false, SendCommit},
+		"a higher offset came first": {overtake, false, SkipCommit},
+		"an explicit offset":         {func(f *fixture, c *Commit) { overtake(f, c); c.Exact = true }, false, SendCommit},
+		"a repeat":                   {func(f *fixture, _ *Commit) { f.commit(SelectMarked) }, false, SendCommit},
+		"newer metadata came first": {func(f *fixture, _ *Commit) {
+			f.p.MarkRecord(annotated(t, &kgo.Record{Topic: f.p.group.recordTopic, Offset: 10}))
+			f.commit(SelectMarked)
+		}, false, SkipCommit},
+	} {
+		f := newMember(t, Config{})
+		f.fetch(data(10, 11))
+		f.p.MarkRecord(annotated(t, f.take(1)[0]))
+		c, _ := f.p.SelectCommit(SelectMarked)
+		test.then(f, &c)
+		require.Equal(t, test.want, f.p.CheckCommit(c, test.auto), name)
+	}
+}

@@ -2,6 +2,7 @@ package partition
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -84,4 +85,54 @@ func TestHealthOmitsFailuresThatAreNotRetried(t *testing.T) {
 	require.Equal(t, []bool{true, true, false, true}, []bool{h.Owned, h.Failing, h.Fetch.Active(), h.Stop.Active()})
 	f.p.Revoke(false)
 	require.False(t, f.p.Health().Owned)
+}
+
+func TestEndOffsetsGoBackOnlyWithANewEpoch(t *testing.T) {
+	type offsets struct{ start, lso, highWatermark int64 }
+	for name, test := range map[string]struct {
+		epoch          int32
+		response, want offsets
+	}{
+		"higher":                 {3, offsets{6, 21, 31}, offsets{6, 21, 31}},
+		"lower":                  {3, offsets{4, 19, 29}, offsets{5, 20, 30}},
+		"lower in a new epoch":   {4, offsets{0, 0, 0}, offsets{0, 0, 0}},
+		"unknown in a new epoch": {4, offsets{-1, -1, -1}, offsets{5, 20, 30}},
+	} {
+		f := newFixture(t, Config{}, exactly(20))
+		respond := func(o offsets) {
+			f.respond(records(o.lso), func(pr *Response) { pr.Part.LogStartOffset = o.start; pr.Part.HighWatermark = o.highWatermark })
+		}
+		respond(offsets{5, 20, 30})
+		f.p.SetLeader(testLeader, test.epoch)
+		respond(test.response)
+		pos := f.p.Snapshot().Position
+		require.Equal(t, test.want, offsets{pos.LogStartOffset, pos.LastStableOffset, pos.HighWatermark}, name)
+	}
+}
+
+func TestHeldSinceIsWhenTheLSOBeganToBeBlocked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, Config{}, exactly(10))
+		began := time.Now()
+		second := func(n int) time.Time {
+			return map[bool]time.Time{true: began.Add(time.Duration(n) * time.Second)}[n >= 0]
+		}
+		for i, step := range []struct {
+			lso, highWatermark     int64
+			stableSince, heldSince int
+			heldBack               int64
+		}{{-1, 4, -1, -1, 0}, {0, 4, 1, 1, 4}, {5, 5, 2, -1, 0}, {5, 8, 2, 3, 3}, {5, 9, 2, 3, 4}, {10, 12, 5, 5, 2}, {11, 12, 6, 6, 1}} {
+			ev := f.eventsOf(func() {
+				f.p.ApplyEndOffsets(f.p.EndOffsetsQuery(began, began), time.Now(), step.lso, step.highWatermark)
+			})
+			require.Equal(t, step.lso == 10, ev.Moved, "it has caught up")
+			s := f.p.Snapshot()
+			require.Equal(t, []time.Time{second(step.stableSince), second(step.heldSince)}, []time.Time{s.Position.StableSince, s.HeldSince}, i)
+			require.Equal(t, step.heldBack, s.Position.HeldBack(), i)
+			time.Sleep(time.Second)
+		}
+		f.fail(kerr.OffsetOutOfRange)
+		f.list(50, 50, 50)
+		require.Zero(t, f.p.Snapshot().HeldSince)
+	})
 }

@@ -119,3 +119,42 @@ func TestTotalsCountAbortedRecordsAndMarkers(t *testing.T) {
 	got := topics["t"]
 	require.Equal(t, []int64{2, 2, 1}, []int64{got.AbortedRecords, got.CommitMarkers, got.AbortMarkers})
 }
+
+// The epoch is committed with the offset, and the next owner validates it.
+func TestPositionHasTheEpochOfTheBatchBeforeIt(t *testing.T) {
+	for name, test := range map[string]struct {
+		then func(*fixture)
+		want kgo.EpochOffset
+	}{
+		"a buffered batch": {func(f *fixture) { f.fetch(data(10, 11).LeaderEpoch(4)) }, kgo.EpochOffset{Epoch: 3, Offset: 10}},
+		"a gap":            {func(f *fixture) { f.fetch(data(15, 16).LeaderEpoch(4)) }, kgo.EpochOffset{Epoch: 3, Offset: 15}},
+		"a marker":         {func(f *fixture) { f.fetch(batchtest.Commit(10, 7).LeaderEpoch(0), data(11, 12)) }, kgo.EpochOffset{Offset: 11}},
+		"a seek":           {func(f *fixture) { f.p.Seek(kgo.EpochOffset{Epoch: 2, Offset: 4}) }, kgo.EpochOffset{Epoch: 2, Offset: 4}},
+		"one without it":   {func(f *fixture) { f.p.Seek(kgo.EpochOffset{Offset: 4}) }, at(4)},
+		"a reset":          {func(f *fixture) { f.fail(kerr.OffsetOutOfRange); f.list(50, 50, 50) }, at(50)},
+	} {
+		f := caughtUp(t, Config{})
+		test.then(f)
+		pos := f.p.Snapshot().Position
+		require.Equal(t, test.want, kgo.EpochOffset{Epoch: pos.NextEpoch, Offset: pos.Next}, name)
+		require.Equal(t, name == "a seek", f.lookups().Validation != nil, name)
+	}
+}
+
+func TestSeekToThePositionDiscardsAnError(t *testing.T) {
+	f := newFixture(t, Config{}, exactly(0))
+	f.fetch(data(0, 4))
+	f.fail(kerr.TopicAuthorizationFailed)
+	f.p.Seek(at(0))
+	require.False(t, f.p.Pollable())
+}
+
+func TestPositionIsNotCaughtUpBeforeAReset(t *testing.T) {
+	f := newFixture(t, Config{}, exactly(5))
+	f.omit(0, 0)
+	require.True(t, f.p.Snapshot().Position.ResetPending, "it is beyond the end")
+	f = caughtUp(t, Config{})
+	f.p.SetLeader(2, 4)
+	f.validate(EpochEnd{Epoch: 3, End: 4})
+	require.True(t, f.p.Snapshot().Position.ResetPending, "no poll has returned the error")
+}
