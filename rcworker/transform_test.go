@@ -125,6 +125,24 @@ func TestTransactionsArePacedUnlessTheLimitsAreFull(t *testing.T) {
 	}
 }
 
+func TestStopDoesNotWaitForTheNextTransaction(t *testing.T) {
+	withOutput(t, 1, func(t *testing.T, f *fixture) {
+		f.produce(0, "sb")
+		last := make(chan struct{})
+		m := f.startTransform(rcworker.Config{Transform: copyAfter(func(ctx context.Context, r *kgo.Record) error {
+			if r.Offset == 1 {
+				close(last)
+			}
+			return slowAt("s", time.Second)(ctx, r)
+		})})
+		<-last // the transaction of s is beginning
+		began := time.Now()
+		require.NoError(t, m.stop())
+		require.Less(t, time.Since(began), 50*time.Millisecond)
+		require.Equal(t, "s0 b1", f.output())
+	})
+}
+
 func TestOutputsCountTowardsMaxUnfinished(t *testing.T) {
 	withOutput(t, 1, func(t *testing.T, f *fixture) {
 		const limit = 2 << 20
