@@ -62,6 +62,8 @@ linters:
         worker-uses-public-api:
           list-mode: lax
           files: ["${config-path}/rcworker/**", "!$test"]
+          allow:
+            - example.com/readcommitted/internal/progress$ # the worker's own format, which rcc reads too
           deny:
             - pkg: example.com/readcommitted/internal/
               desc: use the public API of rcconsumer

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/rcworker/internal/progress"
+	"example.com/readcommitted/internal/progress"
 	"example.com/readcommitted/rcworker/internal/tracker"
 )
 

@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/progress"
 	"example.com/readcommitted/rcconsumer"
-	"example.com/readcommitted/rcworker/internal/progress"
 	"example.com/readcommitted/rcworker/internal/tracker"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/progress"
 	"example.com/readcommitted/rcconsumer"
-	"example.com/readcommitted/rcworker/internal/progress"
 	"example.com/readcommitted/rcworker/internal/tracker"
 )
 

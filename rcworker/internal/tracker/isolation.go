@@ -3,7 +3,7 @@ package tracker
 import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/rcworker/internal/progress"
+	"example.com/readcommitted/internal/progress"
 )
 
 // This file implements Config.Isolate, under which a commit also describes the finished records after it.

@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/progress"
 	"example.com/readcommitted/internal/testseed"
-	"example.com/readcommitted/rcworker/internal/progress"
 )
 
 // collidingKeys have one hash.

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/rcworker/internal/progress"
+	"example.com/readcommitted/internal/progress"
 )
 
 // Each test is for one rule of policy. The model checks only that no policy loses or reorders a record.
