@@ -75,9 +75,13 @@ func (w *Worker) call(ctx context.Context, jobs []*tracker.Job) attemptResult {
 
 func (w *Worker) afterError(ctx context.Context, jobs []*tracker.Job, err error, permanent bool) attemptResult {
 	result := w.afterFailure(ctx, jobs[0], newHandlerError(jobs, err), permanent)
-	result.evidence = tracker.Failed
-	if permanent {
+	switch {
+	case permanent:
 		result.evidence = tracker.Rejected
+	case errors.As(err, new(keyError)):
+		result.evidence = tracker.KeyFailed
+	default:
+		result.evidence = tracker.Failed
 	}
 	return result
 }

@@ -31,12 +31,16 @@ const (
 // tenants is live traffic of 100-byte values, in which some keys fail.
 type tenants struct {
 	*fixture
+	topic     string // and group
 	cfg       rcworker.Config
 	opts      []kgo.Opt
 	perSecond int
 	badKeys   int // together they have 2 % of the records
 	failAfter time.Duration
-	written   int
+	// blamesKeys makes the handler return KeyFailure for a bad key.
+	blamesKeys bool
+	written    int
+	mayRepeat  bool // a member has reported that
 
 	mu      sync.Mutex
 	mended  bool
@@ -49,7 +53,7 @@ type tenants struct {
 }
 
 func newTenants(f *fixture) *tenants {
-	s := &tenants{fixture: f, perSecond: 1000, badKeys: 1, failAfter: 10 * time.Millisecond, waiting: map[recordID]time.Time{}, latest: map[lane]int64{}}
+	s := &tenants{fixture: f, topic: topic, perSecond: 1000, badKeys: 1, failAfter: 10 * time.Millisecond, waiting: map[recordID]time.Time{}, latest: map[lane]int64{}}
 	s.cfg = rcworker.Config{Handle: s.handle, Concurrency: 64, Retries: math.MaxInt, IsolateKeys: true}
 	return s
 }
@@ -60,15 +64,24 @@ func (s *tenants) locked(fn func()) {
 	fn()
 }
 
-func (s *tenants) deploy() *member { return s.start(s.cfg, s.opts...) }
+func (s *tenants) deploy() *member {
+	return s.start(s.cfg, append([]kgo.Opt{kgo.ConsumeTopics(s.topic), kgo.ConsumerGroup(s.topic)}, s.opts...)...)
+}
 
 func (s *tenants) handle(ctx context.Context, r *kgo.Record) error {
 	isBad := strings.HasPrefix(string(r.Key), badPrefix)
-	var fails bool
-	s.locked(func() { fails = s.outage || isBad && !s.mended })
-	if fails {
+	var failure error
+	s.locked(func() {
+		switch {
+		case s.outage, isBad && !s.mended && !s.blamesKeys:
+			failure = errHandler
+		case isBad && !s.mended:
+			failure = fmt.Errorf("calling the tenant: %w", rcworker.KeyFailure(errHandler))
+		}
+	})
+	if failure != nil {
 		_ = work(ctx, s.failAfter)
-		return errHandler
+		return failure
 	}
 	if err := work(ctx, 10*time.Millisecond); err != nil {
 		return err
@@ -102,7 +115,7 @@ func (s *tenants) write(n int, keyOf func() (prefix string, number int)) {
 		if len(b.Records) == 0 {
 			continue
 		}
-		base := s.Produce(s.t, topic, int32(p), b)
+		base := s.Produce(s.t, s.topic, int32(p), b)
 		s.mu.Lock()
 		for i, r := range b.Records {
 			switch offset := base + int64(i); {
@@ -114,6 +127,23 @@ func (s *tenants) write(n int, keyOf func() (prefix string, number int)) {
 		}
 		s.mu.Unlock()
 	}
+}
+
+// writeBadKeys writes a record for each bad key, with some good ones before each.
+func (s *tenants) writeBadKeys(goodBetween int) {
+	n, step := -1, goodBetween+1
+	s.write(s.badKeys*step, func() (string, int) {
+		n++
+		if n%step == goodBetween {
+			return badPrefix, n / step
+		}
+		return "good", n % goodTenants
+	})
+}
+
+// firstAttempts returns the time that a call for each bad key takes on half of the handlers.
+func (s *tenants) firstAttempts() time.Duration {
+	return time.Duration(s.badKeys) * s.failAfter / time.Duration(s.cfg.Concurrency/2)
 }
 
 func (s *tenants) flow(d time.Duration) {
@@ -159,7 +189,7 @@ func (s *tenants) finish() {
 		})
 		return state, done
 	})
-	s.locked(func() { require.Zero(s.t, s.repeats) })
+	s.locked(func() { require.True(s.t, s.repeats == 0 || s.mayRepeat, "%d repeats", s.repeats) })
 }
 
 func TestOtherKeysPassOneThatFails(t *testing.T) {
@@ -219,27 +249,203 @@ func TestOtherKeysPassABurst(t *testing.T) {
 	})
 }
 
+// withRealTenants runs on real time, so its limits only tell a wait from a stall.
+func withRealTenants(t *testing.T, test func(*tenants)) {
+	s := newTenants(&fixture{kafkatest.Real(t, kafkatest.Config{}), t})
+	s.topic = s.Topic(t, kafkatest.TopicConfig{Partitions: tenantPartitions})
+	test(s)
+}
+
+// passKeysInARow returns the longest wait of the good records that follow the bad keys.
+func (s *tenants) passKeysInARow(keys int, watch time.Duration) time.Duration {
+	s.badKeys = keys
+	s.perSecond = 100
+	s.deploy()
+	s.writeBadKeys(0)
+	s.flow(watch)
+	return s.longestWait()
+}
+
+func TestKeysInARowAreNoOutageIfTheHandlerSaysSo(t *testing.T) {
+	for name, test := range map[string]struct {
+		keys            int
+		failAfter, wait time.Duration
+	}{"that fail": {2000, 10 * time.Millisecond, 5 * time.Second}, "that time out": {400, hangTime, 400 * hangTime / 32}} {
+		for _, blamesKeys := range []bool{true, false} {
+			t.Run(fmt.Sprint(name, ", KeyFailure ", blamesKeys), func(t *testing.T) {
+				withFixture(t, tenantPartitions, func(t *testing.T, f *fixture) {
+					s := newTenants(f)
+					s.failAfter = test.failAfter
+					s.blamesKeys = blamesKeys
+					wait := s.passKeysInARow(test.keys, 2*test.wait)
+					t.Log(wait)
+					require.Equal(t, blamesKeys, wait <= test.wait, wait)
+					s.finish()
+				})
+			})
+		}
+	}
+}
+
+func TestRealKeysInARowAreNoOutageIfTheHandlerSaysSo(t *testing.T) {
+	withRealTenants(t, func(s *tenants) {
+		s.blamesKeys = true
+		s.passKeysInARow(2000, 5*time.Second)
+		s.awaitGoodRecords()
+	})
+}
+
+// awaitGoodRecords logs their longest wait.
+func (s *tenants) awaitGoodRecords() {
+	kafkatest.WaitWithTimeout(s.t, 30*time.Second, "the good records", func(context.Context) (string, bool) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return fmt.Sprint(len(s.waiting)), len(s.waiting) == 0
+	})
+	s.t.Log("the longest wait:", s.longestWait())
+}
+
+func TestPermanentTakesPrecedenceOverKeyFailure(t *testing.T) {
+	require.NoError(t, rcworker.KeyFailure(nil))
+	for name, err := range map[string]error{
+		"outside": rcworker.Permanent(rcworker.KeyFailure(errHandler)), "inside": rcworker.KeyFailure(rcworker.Permanent(errHandler)),
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, 1, func(t *testing.T, f *fixture) {
+				f.produce(0, "a")
+				m := f.start(rcworker.Config{Retries: math.MaxInt, Handle: func(context.Context, *kgo.Record) error { return err }})
+				require.ErrorIs(t, m.wait(), errHandler)
+			})
+		})
+	}
+}
+
+var handovers = map[string]func(*tenants, *member){
+	"a deploy": func(s *tenants, old *member) {
+		require.NoError(s.t, old.stop())
+		s.deploy()
+	},
+	"a scale-out": func(s *tenants, _ *member) { s.deploy() },
+}
+
+// handOverScatteredKeys hands over that many bad keys in each partition, whose errors are plain.
+func (s *tenants) handOverScatteredKeys(keys int, handOver func(*tenants, *member)) {
+	s.badKeys = keys * tenantPartitions
+	s.perSecond = 100
+	m := s.deploy()
+	s.writeBadKeys(4)
+	s.flow(2 * time.Second)
+	s.awaitGoodRecords()
+	handOver(s, m)
+	s.flow(8 * time.Second)
+}
+
+func TestInheritedKeysAreNoOutage(t *testing.T) {
+	for name, handOver := range handovers {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, tenantPartitions, func(t *testing.T, f *fixture) {
+				s := newTenants(f)
+				s.handOverScatteredKeys(450, handOver)
+				require.Less(t, s.longestWait(), 5*time.Second)
+				s.finish()
+			})
+		})
+	}
+}
+
+func TestRealInheritedKeysAreNoOutage(t *testing.T) {
+	for name, handOver := range handovers {
+		t.Run(name, func(t *testing.T) {
+			withRealTenants(t, func(s *tenants) {
+				s.opts = []kgo.Opt{kgo.SessionTimeout(45 * time.Second)}
+				s.handOverScatteredKeys(450, handOver)
+				s.awaitGoodRecords()
+			})
+		})
+	}
+}
+
+func TestHandoverDoesNotWaitForKeysThatDoNotFit(t *testing.T) {
+	const cause = "do not fit the metadata"
+	for name, failAfter := range map[string]time.Duration{"that fail": 10 * time.Millisecond, "that time out": hangTime} {
+		for _, event := range []string{"a stop", "a scale-out"} {
+			t.Run(event+" beside keys "+name, func(t *testing.T) {
+				withFixture(t, tenantPartitions, func(t *testing.T, f *fixture) {
+					s := newTenants(f)
+					s.badKeys = 1200
+					s.failAfter = failAfter
+					s.cfg.StuckAfter = 3 * time.Second
+					s.opts = []kgo.Opt{kgo.Balancers(kgo.RangeBalancer())} // it revokes all partitions
+					n := 0
+					s.write(5*s.badKeys, func() (string, int) {
+						n++
+						return map[bool]string{true: badPrefix, false: "good"}[n%5 == 0], n * tenantPartitions
+					})
+					s.blamesKeys = failAfter == hangTime
+					m := s.deploy()
+					kafkatest.WaitWithTimeout(t, time.Hour, "the good records", func(context.Context) (_ string, done bool) {
+						s.locked(func() { done = len(s.waiting) == 0 })
+						return "", done
+					})
+					time.Sleep(s.cfg.StuckAfter)
+					require.Contains(t, m.log.String(), cause)
+					began := time.Now()
+					if event == "a stop" {
+						err := m.stop()
+						require.ErrorIs(t, err, rcworker.ErrDrainTimeout)
+						require.Equal(t, 1, strings.Count(err.Error(), cause), err)
+						require.NotContains(t, err.Error(), "retry")
+					} else {
+						s.deploy()
+						f.await("the handover", func() bool { return strings.Contains(m.log.String(), "the next owner of a partition may repeat") })
+					}
+					require.Less(t, time.Since(began), 5*time.Second)
+				})
+			})
+		}
+	}
+}
+
 func TestRandomBadKeys(t *testing.T) {
+	coverage := testseed.NewCoverage(t, map[string]int{"a handover": 50, "keys that do not fit": 1})
 	for i, seed := range testseed.Series(t, *histories/10) {
 		t.Run(fmt.Sprint("history ", i), func(t *testing.T) {
 			withFixture(t, tenantPartitions, func(t *testing.T, f *fixture) {
-				r, s := rand.New(rand.NewPCG(seed, 0)), newTenants(f)
-				s.badKeys = oneOf(r, 1, 100, 1+r.IntN(100))
-				s.perSecond = oneOf(r, 50, 400)
+				r, s, c := rand.New(rand.NewPCG(seed, 0)), newTenants(f), coverage.NewCase()
+				s.badKeys = oneOf(r, 1, 100, 1+r.IntN(100), 1+r.IntN(2000), 2000)
 				s.failAfter = oneOf(r, refusalTime, refusalTime, hangTime)
+				goodBetween := oneOf(r, 0, 4, 9)
+				looksLikeAnOutage := goodBetween == 0 || s.failAfter == hangTime
+				s.blamesKeys = r.IntN(2) == 0 || looksLikeAnOutage && s.badKeys > 100
+				s.perSecond = oneOf(r, 50, 400)
+				if s.firstAttempts() > 10*time.Second {
+					s.perSecond = 50
+				}
 				s.opts = append([]kgo.Opt{kgo.SessionTimeout(45 * time.Second)}, oneOf(r, protocols...)...)
-				t.Logf("%d bad keys, failing after %v; %d records a second", s.badKeys, s.failAfter, s.perSecond)
+				t.Logf("%d bad keys, %d good ones between, failing after %v, KeyFailure %t; %d records a second", s.badKeys, goodBetween, s.failAfter, s.blamesKeys, s.perSecond)
 				m := s.deploy()
+				stop := func(m *member) {
+					began := time.Now()
+					err := m.stop()
+					if c.Applies("keys that do not fit", err != nil && s.badKeys > 500*tenantPartitions) {
+						require.ErrorContains(t, err, "do not fit the metadata")
+						require.Less(t, time.Since(began), 5*time.Second+s.failAfter)
+						return
+					}
+					require.NoError(t, err)
+					require.Less(t, time.Since(began), 2*time.Second+s.failAfter)
+				}
+				s.mayRepeat = s.badKeys > 500*tenantPartitions
 				events := map[string]func(){
 					"a deploy": func() {
-						s.requireQuickStop(m)
+						stop(m)
 						m = s.deploy()
 					},
 					"a rolling deploy": func() {
 						old := m
 						m = s.deploy()
 						s.flow(2 * time.Second)
-						require.NoError(t, old.stop())
+						stop(old)
 					},
 					"a quiet minute": func() { time.Sleep(time.Minute) },
 					"an outage": func() {
@@ -248,16 +454,23 @@ func TestRandomBadKeys(t *testing.T) {
 						s.locked(func() { s.outage = false })
 					},
 				}
-				s.flow(20 * time.Second)
+				if s.blamesKeys || !looksLikeAnOutage {
+					s.writeBadKeys(goodBetween)
+				}
+				s.flow(20*time.Second + s.firstAttempts())
 				for range 3 {
 					event := oneOf(r, "a deploy", "a rolling deploy", "a quiet minute", "an outage")
 					t.Log(event)
+					s.longestWait()
 					events[event]()
 					if event == "an outage" {
 						s.flow(10 * time.Second) // the longest backoff
 					}
-					s.flow(10 * time.Second)
-					s.longestWait()
+					s.flow(10*time.Second + s.firstAttempts())
+					wait := s.longestWait()
+					if c.Applies("a handover", strings.HasSuffix(event, "deploy")) && !s.mayRepeat {
+						require.Less(t, wait, 5*time.Second+2*s.failAfter+s.firstAttempts(), "during %s", event)
+					}
 					s.flow(10 * time.Second)
 					require.Less(t, s.longestWait(), 5*time.Second, "after %s", event)
 				}
@@ -266,4 +479,3 @@ func TestRandomBadKeys(t *testing.T) {
 		})
 	}
 }
-

@@ -62,8 +62,8 @@ func (w *Worker) keepHouse(ctx context.Context) {
 func (w *Worker) markLocked() {
 	marks := w.tracker.TakeMarks()
 	for _, mark := range marks {
-		if d, _, ok := w.tracker.Describe(w.tracker.Partition(tracker.Key{Topic: mark.Topic, Partition: mark.Partition})); ok {
-			w.describer.annotate(mark, d, w.tracker.MetadataLimit())
+		if w.cfg.IsolateKeys {
+			w.annotateLocked(mark)
 		}
 	}
 	w.consumer.MarkCommitRecords(marks...)

@@ -79,7 +79,8 @@ type Config struct {
 	// is 0; math.MaxInt outlasts any outage. The records that Order puts after the failed one wait meanwhile.
 	//
 	// While most attempts of a partition fail, it retries only as many records as its share of Concurrency,
-	// and tries one other each second. It is back at full speed within a second of a success.
+	// and tries one other each second. It is back at full speed within a second of a success. A [KeyFailure]
+	// does not count for that.
 	Retries int
 	// Backoff returns the least delay after a record's nth failure. The default doubles from 100 ms to 10 s,
 	// and adds up to a tenth at random.

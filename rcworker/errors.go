@@ -60,6 +60,25 @@ func (e permanentError) Unwrap() error { return e.error }
 
 func isPermanent(err error) bool { return errors.As(err, new(permanentError)) }
 
+// KeyFailure marks a handler's error as one that only the record's key, or some keys, can cause, such as
+// an outage of one customer's endpoint. The record is retried as usual, but the failure does not slow its
+// partition, however many keys fail. Calls that time out still share half of the handlers' time.
+//
+// Return a plain error if something fails that all keys need, such as the service's own database. Otherwise the
+// worker would call it at full speed during its outage. Combine KeyFailure with [Config.IsolateKeys].
+//
+// The result may be wrapped further, and wraps err. [Permanent] takes precedence. KeyFailure(nil) is nil.
+func KeyFailure(err error) error {
+	if err == nil {
+		return nil
+	}
+	return keyError{err}
+}
+
+type keyError struct{ error }
+
+func (e keyError) Unwrap() error { return e.error }
+
 // newHandlerError describes the records of a call that have not been given up.
 func newHandlerError(jobs []*tracker.Job, err error) *HandlerError {
 	j := jobs[max(0, slices.IndexFunc(jobs, func(j *tracker.Job) bool { return j.Remaining() > 0 }))]

@@ -147,7 +147,7 @@ func (w *Worker) endAttemptLocked(jobs []*tracker.Job, result *attemptResult, no
 			w.progressLocked(p)
 		}
 	case retried:
-		w.retryAfter(w.tracker.BackOff(jobs, now, result.backoff), result.backoff)
+		w.retryAfter(w.tracker.BackOff(jobs, result.evidence, now, result.backoff), result.backoff)
 	case halved:
 		w.retryAfter(w.tracker.Split(jobs, result.evidence, now, result.backoff), result.backoff)
 	case narrowed:

@@ -17,7 +17,8 @@ import (
 // The causes with which a handler's context ends; see [context.Cause].
 var (
 	// ErrDrainTimeout means that handlers did not finish a partition within [Config.DrainTimeout], or
-	// could not, because a retry was due after that.
+	// could not, because a retry was due after that. With [Config.IsolateKeys], it also means that the
+	// unfinished keys did not fit the metadata of the commit.
 	ErrDrainTimeout = errors.New("handlers did not finish within DrainTimeout")
 	// ErrPartitionLost means that another member may already own the partition. Handlers go on until kgo
 	// reports the loss, so two members can handle one key at once:
@@ -98,13 +99,14 @@ func (w *Worker) handoverFailed(err error) {
 
 // onLost gives up all partitions, as the consumer does. The list may omit some.
 func (w *Worker) onLost(_ context.Context, lost map[string][]int32) {
-	_ = w.describer.forget(lost) // the loss is the reason for repeats
+	cut := w.describer.forget(lost)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.awaitPollLocked()
 	if len(w.contexts) > 0 {
 		w.handoverErr = cmp.Or(w.handoverErr, ErrPartitionLost)
 	}
+	w.handoverErr = cmp.Or(w.handoverErr, cut) // a stop has drained the partitions before
 	for _, p := range w.tracker.Partitions() {
 		w.removeLocked(p, ErrPartitionLost)
 	}

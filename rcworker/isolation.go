@@ -4,16 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/internal/progress"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker/internal/tracker"
 )
@@ -21,59 +18,22 @@ import (
 // This file stores and restores the descriptions of Config.IsolateKeys. They go with the marks, so each
 // commit has them.
 
-// maxMetadataBytes is Kafka's default for offset.metadata.max.bytes.
-const maxMetadataBytes = 4096
-
-// describer encodes descriptions while kgo sends a commit. It is safe for concurrent use.
-type describer struct {
-	mu      sync.Mutex
-	limit   int // it only falls
-	largest int // of the metadata since it has last fallen
-	// cut has the partitions whose latest metadata has left out finished records.
-	cut map[tracker.Key]bool
-}
-
-// annotate makes a mark's commits have a description, of at most limit bytes.
-func (d *describer) annotate(mark *kgo.Record, description progress.Description, limit int) {
+// annotateLocked makes a mark's commits have a description. Only a commit builds it, because marks are frequent.
+func (w *Worker) annotateLocked(mark *kgo.Record) {
 	k := tracker.Key{Topic: mark.Topic, Partition: mark.Partition}
+	describe, ok := w.tracker.Describer(w.tracker.Partition(k))
+	if !ok {
+		return
+	}
+	limit := w.tracker.MetadataLimit()
 	mark.Context = kgo.PreCommitFnContext(context.Background(), func(req *kmsg.OffsetCommitRequest) error {
-		d.mu.Lock()
-		defer d.mu.Unlock()
 		rp := &req.Topics[0].Partitions[0]
-		metadata, complete := description.Encode(rp.Offset, min(limit, d.limit))
-		d.largest = max(d.largest, len(metadata))
-		d.cut[k] = !complete
-		rp.Metadata = new(cmp.Or(metadata, req.MemberID))
+		w.mu.Lock()
+		description := describe(rp.Offset)
+		w.mu.Unlock()
+		rp.Metadata = new(cmp.Or(w.describer.encode(k, description, rp.Offset, limit), req.MemberID))
 		return nil
 	})
-}
-
-// halve returns the new limit, unless no description was sent under the old one.
-func (d *describer) halve() (limit int, ok bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.largest == 0 {
-		return 0, false
-	}
-	d.limit = d.largest / 2
-	d.largest = 0
-	return d.limit, true
-}
-
-// forget follows the last commit of partitions. It returns an error if their next owner repeats records.
-func (d *describer) forget(partitions map[string][]int32) (err error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for topic, ids := range partitions {
-		for _, id := range ids {
-			k := tracker.Key{Topic: topic, Partition: id}
-			if d.cut[k] {
-				err = fmt.Errorf("%w: the unfinished keys of topic %s partition %d do not fit a commit, so records will be repeated", ErrDrainTimeout, topic, id)
-			}
-			delete(d.cut, k)
-		}
-	}
-	return err
 }
 
 // isolationOptions returns the options that follow the application's, and call its callbacks.
@@ -143,39 +103,53 @@ func (w *Worker) eachMetadata(resp *kmsg.OffsetFetchResponse, fn func(p *tracker
 	}
 }
 
-// shortenMetadata reports whether a commit that has failed with err may succeed with less metadata.
-func (w *Worker) shortenMetadata(err error) bool {
-	if !errors.Is(err, kerr.OffsetMetadataTooLarge) && !errors.Is(err, kerr.InvalidCommitOffsetSize) {
-		return false
-	}
-	limit, ok := w.describer.halve()
-	if ok {
-		w.log.warn("the broker has refused the metadata of IsolateKeys, so more records may repeat; raise offset.metadata.max.bytes to 4096",
-			"new_limit", limit, "err", err)
+// shortenMetadata takes the result of each commit, and reports whether another may succeed with less metadata.
+func (w *Worker) shortenMetadata(err error) (again bool) {
+	again, lowered := w.describer.learn(err)
+	if lowered != nil {
+		w.log.warn("the broker has refused the metadata of IsolateKeys, so more records may repeat; raise "+lowered.setting,
+			"new_limit", lowered.bytes, "err", lowered.cause)
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		w.tracker.LowerMetadataLimit(limit)
+		w.tracker.LowerMetadataLimit(lowered.bytes)
 	}
-	return ok
+	return again
 }
 
-// limitLog reports the partitions that wait for a key at a limit. It holds the time of each one's next line.
-type limitLog map[tracker.Key]time.Time
+// limitLog reports the partitions that stay at a limit.
+type limitLog struct {
+	msg   string
+	delay time.Duration
+	list  func() []tracker.AtLimit  // needs Worker.mu
+	due   map[tracker.Key]time.Time // the next line of each partition in the latest list
+}
 
-func (w *Worker) logLimits(previous limitLog, now time.Time) limitLog {
+func (w *Worker) newLimitLogs() []*limitLog {
+	if !w.cfg.IsolateKeys {
+		return nil
+	}
+	return []*limitLog{
+		{msg: "a partition waits for the key of this record; to let other keys go on, raise the limit", delay: problemDelay, list: w.tracker.AtLimits},
+		{
+			msg:   "the unfinished keys of a partition do not fit the metadata of a commit, so its next owner will repeat records",
+			delay: w.cfg.StuckAfter - reportInterval, list: w.tracker.Undescribed, // the list may be that late
+		},
+	}
+}
+
+func (w *Worker) logLimits(l *limitLog, now time.Time) {
 	w.mu.Lock()
-	blocked := w.tracker.AtLimits()
+	blocked := l.list()
 	w.mu.Unlock()
-	next, lines := make(limitLog, len(blocked)), 0
+	due, lines := make(map[tracker.Key]time.Time, len(blocked)), 0
 	for _, b := range blocked {
-		next[b.Key] = cmp.Or(previous[b.Key], now.Add(problemDelay))
-		if now.Before(next[b.Key]) || lines == maxStuckLines {
+		due[b.Key] = cmp.Or(l.due[b.Key], now.Add(l.delay))
+		if now.Before(due[b.Key]) || lines == maxStuckLines {
 			continue
 		}
-		next[b.Key] = now.Add(problemRepeat)
+		due[b.Key] = now.Add(problemRepeat)
 		lines++
-		w.log.warn("a partition waits for the key of this record; to let other keys go on, raise the limit",
-			"topic", b.Topic, "partition", b.Partition, "offset", b.Offset, "limit", b.Limit)
+		w.log.warn(l.msg, "topic", b.Topic, "partition", b.Partition, "offset", b.Offset, "limit", b.Limit)
 	}
-	return next
+	l.due = due
 }

@@ -183,9 +183,6 @@ func (f *fixture) limitMetadata(bytes int) {
 func TestKeysThatDoNotFitACommitAreReported(t *testing.T) {
 	for name, test := range map[string]struct{ keys, brokerLimit int }{"too many keys": {2000, 4096}, "a low limit": {100, 200}, "no metadata": {1, 45}} {
 		t.Run(name, func(t *testing.T) {
-			if test.keys > 1000 {
-				kafkatest.SkipIfShort(t, "retries thousands of records")
-			}
 			withFixture(t, 1, func(t *testing.T, f *fixture) {
 				f.limitMetadata(test.brokerLimit)
 				f.Produce(t, topic, 0, keyedRecords(10*test.keys+5, 1<<20, "first"))
@@ -206,7 +203,8 @@ func TestKeysThatDoNotFitACommitAreReported(t *testing.T) {
 
 				f.start(rcworker.Config{Handle: second.handle, IsolateKeys: true})
 				f.awaitCommit(0, int64(10*test.keys+5))
-				require.Subset(t, append(first.of(0), second.of(0)...), upTo(int64(10*test.keys+5)))
+				handled := slices.Sorted(slices.Values(append(first.of(0), second.of(0)...)))
+				require.Equal(t, upTo(int64(10*test.keys+5)), slices.Compact(handled))
 				require.Equal(t, test.keys > 1, len(second.of(0)) < 10*test.keys, "the keys that fit")
 			})
 		})
@@ -230,5 +228,70 @@ func TestTruncationBeforeTheFirstMarkIsSurvived(t *testing.T) {
 				require.Equal(t, []int64{1, 1, 0}, j.of(0))
 			})
 		})
+	}
+}
+
+// failCommits makes commits fail as they do in Kafka 4 above message.max.bytes. A negative count means all.
+func (f *fixture) failCommits(aboveBytes, count int) *kfake.FaultHandle {
+	return f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.UnknownServerError, Count: count, When: func(r kmsg.Request) bool {
+		return len(r.AppendTo(nil)) > aboveBytes
+	}})
+}
+
+// failEverySecond blames the key of each record with an odd offset.
+func failEverySecond(_ context.Context, r *kgo.Record) error {
+	if r.Offset%2 == 1 {
+		return rcworker.KeyFailure(errHandler)
+	}
+	return nil
+}
+
+func TestUnknownServerErrorShortensMetadataOnlyIfThatHelps(t *testing.T) {
+	const partitions, badKeys = 8, 370
+	for name, test := range map[string]struct {
+		fail      func(*fixture)
+		shortened bool
+	}{
+		"a size limit": {func(f *fixture) { f.failCommits(6000, -1) }, true},
+		"one error":    {func(f *fixture) { f.failCommits(0, 1) }, false},
+		"an outage":    {func(f *fixture) { time.AfterFunc(12*time.Second, f.failCommits(0, -1).Remove) }, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, partitions, func(t *testing.T, f *fixture) {
+				for p := range int32(partitions) {
+					f.Produce(t, topic, p, keyedRecords(2*badKeys+1, 1<<20, "first"))
+				}
+				test.fail(f)
+				m := f.start(rcworker.Config{Handle: failEverySecond, Retries: 1, Backoff: func(int) time.Duration { return time.Hour }, IsolateKeys: true})
+				for p := range int32(partitions) {
+					f.awaitCommit(p, 1)
+					require.True(t, strings.HasPrefix(f.commitOf(topic, p).Metadata, "rcworker/1:"))
+				}
+				require.Equal(t, test.shortened, m.stop() != nil)
+				require.Equal(t, test.shortened, strings.Contains(m.log.String(), "raise message.max.bytes"), m.log.String())
+			})
+		})
+	}
+}
+
+func TestRealCommitAboveMessageMaxBytesGetsLessMetadata(t *testing.T) {
+	const partitions, badKeys = 64, 370
+	f := &fixture{kafkatest.Real(t, kafkatest.Config{Private: true, Settings: map[string]string{"message.max.bytes": "131072"}}), t}
+	name := f.Topic(t, kafkatest.TopicConfig{Partitions: partitions})
+	for p := range int32(partitions) {
+		f.Produce(t, name, p, keyedRecords(2*badKeys+1, 1<<20, "first"))
+	}
+	m := f.start(rcworker.Config{
+		Handle: failEverySecond, Retries: 1, Backoff: func(int) time.Duration { return time.Hour }, IsolateKeys: true, MaxUnfinished: rcworker.Limit{Records: 1 << 20},
+	}, kgo.ConsumeTopics(name), kgo.SessionTimeout(45*time.Second), kgo.AutoCommitInterval(time.Hour))
+	f.await("the other keys", func() bool { return m.Stats().Handled == partitions*(badKeys+1) })
+	require.ErrorContains(t, m.stop(), "do not fit the metadata")
+	t.Log(m.log.String())
+	offsets, err := f.Admin().FetchOffsets(t.Context(), group)
+	require.NoError(t, err)
+	require.Len(t, offsets[name], partitions)
+	for _, o := range offsets[name] {
+		require.EqualValues(t, 1, o.At)
+		require.Greater(t, len(o.Metadata), 1000)
 	}
 }

@@ -149,7 +149,7 @@ func (w *Worker) report(ctx context.Context) {
 	defer tick.Stop()
 	defer stuck.Stop()
 	loggedAt := make(map[rcconsumer.Cause]time.Time)
-	var limits limitLog
+	limitLogs := w.newLimitLogs()
 	for {
 		select {
 		case <-ctx.Done():
@@ -158,8 +158,8 @@ func (w *Worker) report(ctx context.Context) {
 			w.logStuck()
 		case now := <-tick.C:
 			w.log.flush()
-			if w.cfg.IsolateKeys {
-				limits = w.logLimits(limits, now)
+			for _, l := range limitLogs {
+				w.logLimits(l, now)
 			}
 			for _, r := range w.clientHealth().Details {
 				last := loggedAt[r.Cause]

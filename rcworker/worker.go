@@ -30,7 +30,7 @@ type Worker struct {
 	cancelGrace time.Duration
 	ran         atomic.Bool
 
-	describer describer
+	describer *describer
 
 	// These have capacity 1.
 	progressed  chan struct{} // an attempt has ended
@@ -94,7 +94,7 @@ func New(cfg Config, opts ...kgo.Opt) (*Worker, error) {
 		cfg: cfg, log: newLogger(values), created: time.Now(), cancelGrace: min(time.Second, (drainLimit-cfg.DrainTimeout)/2),
 		stop: func() {}, progressed: make(chan struct{}, 1), commitDue: make(chan struct{}, 1), commitAgain: make(chan struct{}, 1),
 		erasureDue: make(chan struct{}, 1), erasures: make(map[*tracker.Partition]*kgo.Record),
-		describer: describer{limit: maxMetadataBytes, cut: make(map[tracker.Key]bool)},
+		describer: newDescriber(),
 		tracker:   tracker.New(cfg.trackerConfig()), contexts: make(map[*tracker.Partition]partitionContext),
 	}
 	w.changed.L = &w.mu

@@ -53,6 +53,7 @@ type Verdict uint8
 const (
 	Handle Verdict = iota
 	Skip           // an owner has finished it
+	Left           // like Handle, and the previous owner has left its key unfinished
 	Moved          // like Handle, but the position has gone back or the log has changed
 	// Unidentified is like Moved for a record without a topic ID or a leader epoch. It counts as an earlier one.
 	Unidentified
@@ -85,15 +86,18 @@ func (l *Log) Add(r *kgo.Record, key Key) Verdict {
 	} else {
 		l.own = append(l.own, span{r.Offset, l.next, r.LeaderEpoch})
 	}
-	if l.wasFinished(r, key) {
-		l.Finish(r.Offset)
-		return Skip
+	if !l.inherits(r) {
+		return verdict
 	}
-	return verdict
+	if first, listed := l.unfinished[key]; listed && r.Offset >= first {
+		return Left
+	}
+	l.Finish(r.Offset)
+	return Skip
 }
 
-// wasFinished drops the inherited description at the first record that it does not know.
-func (l *Log) wasFinished(r *kgo.Record, key Key) bool {
+// inherits drops the inherited description at the first record that it does not know.
+func (l *Log) inherits(r *kgo.Record) bool {
 	spans := l.inherited.spans
 	for len(spans) > 0 && spans[0].end <= r.Offset {
 		spans = spans[1:]
@@ -104,8 +108,7 @@ func (l *Log) wasFinished(r *kgo.Record, key Key) bool {
 		return false
 	}
 	l.inherited.spans = spans
-	first, listed := l.unfinished[key]
-	return !listed || r.Offset < first
+	return true
 }
 
 // Finish records that a record is finished.
@@ -121,8 +124,8 @@ func (l *Log) Before(offset int64) *kgo.Record {
 	return &kgo.Record{Topic: l.topic, Offset: offset - 1, LeaderEpoch: l.own[i].epoch}
 }
 
-// Describe takes the first unfinished record of each key, and keeps the slice. from is the lowest of those
-// offsets, or else Next. It never falls.
+// Describe takes the first unfinished record of each key, and keeps the slice. from is at most the lowest of
+// those offsets and Next. The log forgets the records before it.
 func (l *Log) Describe(from int64, keys []Unfinished) Description {
 	for len(l.own) > 1 && l.own[0].end <= from {
 		l.own = l.own[1:]

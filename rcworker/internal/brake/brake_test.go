@@ -152,7 +152,7 @@ func TestPaceAllowsHalfOfTheHandlersTime(t *testing.T) {
 		p := NewPace(handlers, tick)
 		for now := time.Minute; now < time.Minute+d; now += tick {
 			for ; p.Open(now); n++ {
-				p.Take(b, now)
+				p.Take(b.FailureTime(), now)
 			}
 		}
 		return n

@@ -84,7 +84,7 @@ func (d *driver) pass(duration time.Duration) {
 // fail lets the jobs back off.
 func (d *driver) fail(jobs []*Job) []*Job {
 	for _, j := range jobs {
-		d.BackOff([]*Job{j}, d.now, time.Second)
+		d.BackOff([]*Job{j}, Failed, d.now, time.Second)
 	}
 	return jobs
 }

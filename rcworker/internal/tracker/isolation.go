@@ -12,28 +12,34 @@ import (
 type isolation struct {
 	progress.Log
 	movedAt uint64 // the jobs up to this seq precede the latest progress.Moved
+	moves   int
+}
+
+func (i *isolation) move(seq uint64) {
+	i.movedAt = seq
+	i.moves++
 }
 
 // Log returns the partition's log, for progress.Log.Inherit and From.
 func (p *Partition) Log() *progress.Log { return &p.isolation.Log }
 
-// skips reports whether a polled record was finished by an earlier owner, and so needs no job.
-func (t *Tracker) skips(p *Partition, r *kgo.Record, key OrderKey) bool {
-	switch p.isolation.Add(r, progress.Key(key.hash)) {
+// consultLog passes a polled record to the log. One that an earlier owner has finished needs no job.
+func (t *Tracker) consultLog(p *Partition, r *kgo.Record, key OrderKey) progress.Verdict {
+	verdict := p.isolation.Add(r, progress.Key(key.hash))
+	switch verdict {
 	case progress.Skip:
 		size := SizeOf(r)
 		p.held.add(size)
 		t.held.add(size)
 		t.copies.polled += weightOf(size)
 		t.finishAfter(p, p.last, markOf(r, size), size)
-		return true
 	case progress.Moved:
-		p.isolation.movedAt = t.seq
+		p.isolation.move(t.seq)
 	case progress.Unidentified:
-		p.isolation.movedAt = t.seq + 1
-	case progress.Handle:
+		p.isolation.move(t.seq + 1)
+	case progress.Handle, progress.Left:
 	}
-	return false
+	return verdict
 }
 
 // describable is false while a record from before a move is unfinished.
@@ -41,20 +47,36 @@ func (t *Tracker) describable(p *Partition) bool {
 	return t.cfg.Isolate && (p.first == nil || p.first.seq > p.isolation.movedAt)
 }
 
-// Describe returns the finished records from the first unfinished offset on, and that offset.
-func (t *Tracker) Describe(p *Partition) (d progress.Description, from int64, ok bool) {
-	if !t.describable(p) {
-		return d, 0, false
+// Describer returns, if the latest mark can have a description, the function that builds it for the commit of
+// an offset. That function belongs to the tracker. It may be called at any later time, also after Remove, and then
+// includes the records that have finished meanwhile. After a move, its result covers nothing.
+func (t *Tracker) Describer(p *Partition) (describe func(offset int64) progress.Description, ok bool) {
+	moves := p.isolation.moves
+	return func(offset int64) progress.Description {
+		if p.isolation.moves != moves {
+			return progress.Description{}
+		}
+		return p.describe(min(offset, p.firstUnfinished()))
+	}, t.describable(p)
+}
+
+// firstUnfinished needs a describable partition.
+func (p *Partition) firstUnfinished() int64 {
+	if p.first != nil {
+		return p.first.Offset
 	}
-	from = p.isolation.Next()
+	return p.isolation.Next()
+}
+
+// describe returns the finished records from an offset on.
+func (p *Partition) describe(from int64) progress.Description {
 	keys := make([]progress.Unfinished, 0, len(p.queues))
 	for key, q := range p.queues {
 		if q.first != nil {
 			keys = append(keys, progress.Unfinished{Key: progress.Key(key), Offset: q.first.Offset})
-			from = min(from, q.first.Offset)
 		}
 	}
-	return p.isolation.Describe(from, keys), from, true
+	return p.isolation.Describe(from, keys)
 }
 
 // maxCommitMetadata leaves room for the rest of a commit, which Kafka limits to about 1 MB.
@@ -70,20 +92,31 @@ func (t *Tracker) LowerMetadataLimit(bytes int) { t.cfg.MaxMetadata = min(t.cfg.
 
 // described reports whether a commit can name all finished records.
 func (t *Tracker) described(p *Partition) (complete bool) {
-	if d, from, ok := t.Describe(p); ok {
-		_, complete = d.Encode(from, t.MetadataLimit())
+	if t.describable(p) {
+		from := p.firstUnfinished()
+		_, complete = p.describe(from).Encode(from, t.MetadataLimit())
 	}
 	return complete
 }
 
-// AtLimit is a partition that is paused for a limit, with the first unfinished record of the key that causes it.
+// Undescribed returns the partitions whose first unfinished record has failed, and whose unfinished keys do not fit.
+func (t *Tracker) Undescribed() (all []AtLimit) {
+	for _, p := range t.parts {
+		if p.first != nil && p.first.hasFailed() && t.describable(p) && !t.described(p) {
+			all = append(all, AtLimit{p.key, p.first.Offset, "metadata"})
+		}
+	}
+	return all
+}
+
+// AtLimit is a partition that has reached a limit, with the first unfinished record of the key that causes it.
 type AtLimit struct {
 	Key
 	Offset int64
 	Limit  string
 }
 
-// AtLimits returns those partitions.
+// AtLimits returns the partitions that are paused for a limit.
 func (t *Tracker) AtLimits() (all []AtLimit) {
 	for p := range t.paused {
 		limit := t.exceededLimit(p, t.held, 1)

@@ -196,7 +196,7 @@ func (m *groupModel) endCall(bad, others int) {
 	for _, j := range m.take(&m.running) {
 		s := m.all[j.Records[0].ProducerID]
 		if chance := m.r.IntN(100); chance < others || s.key == "bad" && chance < bad {
-			m.sleeping = append(m.sleeping, m.owner.BackOff([]*Job{j}, m.now, time.Second)...)
+			m.sleeping = append(m.sleeping, m.owner.BackOff([]*Job{j}, oneOf(m.r, Failed, KeyFailed), m.now, time.Second)...)
 			return
 		}
 		s.finished++
@@ -214,7 +214,11 @@ func (m *groupModel) work(bad, others int) {
 
 func (m *groupModel) commit() {
 	for _, mark := range m.owner.TakeMarks() {
-		d, _, described := m.owner.Describe(m.owner.Partition(Key{mark.Topic, mark.Partition}))
+		describe, described := m.owner.Describer(m.owner.Partition(Key{mark.Topic, mark.Partition}))
+		if !m.p.Stopped() && m.r.IntN(2) == 0 { // the commit is later than its mark
+			m.poll()
+			m.work(100, 0)
+		}
 		m.committed = mark.Offset + 1
 		if end, truncated := m.truncatedAt[unsafe.StringData(mark.Topic)]; truncated { // the consumer then ignores its metadata
 			m.committed = min(m.committed, end)
@@ -226,7 +230,7 @@ func (m *groupModel) commit() {
 		m.start = m.committed
 		m.metadata = ""
 		if described {
-			m.metadata, _ = d.Encode(m.committed, m.owner.MetadataLimit())
+			m.metadata, _ = describe(m.committed).Encode(m.committed, m.owner.MetadataLimit())
 		}
 	}
 	m.owner.Committed(m.owner.Acknowledged())
@@ -360,4 +364,111 @@ func TestJobsAreCopiedWhileOnlyProbesFail(t *testing.T) {
 	require.NotSame(t, p.first, probe)
 	d.pass(time.Second)
 	require.True(t, probe.copied)
+}
+
+func TestEndOfACallInADrainBuildsNoDescription(t *testing.T) {
+	for name, end := range map[string]func(*driver, []*Job){
+		"a success": func(d *driver, jobs []*Job) { d.finish(jobs, Succeeded) },
+		"a failure": func(d *driver, jobs []*Job) { d.fail(jobs) },
+	} {
+		d, p := newIsolatingDriver(t, Config{Concurrency: 1000})
+		d.add(p, 1000)
+		jobs := d.startAll()
+		d.Stop(p, time.Minute)
+		allocations := testing.AllocsPerRun(100, func() {
+			end(d, jobs[len(jobs)-1:])
+			jobs = jobs[:len(jobs)-1]
+		})
+		require.LessOrEqual(t, allocations, 2.0, name)
+	}
+}
+
+// The description has room for about 20 keys.
+func TestDrainAbandonsOnlyFutileRetries(t *testing.T) {
+	for name, test := range map[string]struct {
+		fail     func(*driver, []*Job)
+		restarts bool
+	}{
+		"two failures":  {func(d *driver, jobs []*Job) { d.failKeys(jobs, 2, 0) }, true},
+		"three":         {func(d *driver, jobs []*Job) { d.failKeys(jobs, 3, 0) }, false},
+		"a key timeout": {func(d *driver, jobs []*Job) { d.failKeys(jobs, 1, callTimeout) }, false},
+	} {
+		for _, bad := range []int{10, 30} {
+			d, p := newIsolatingDriver(t, Config{Concurrency: 64})
+			d.LowerMetadataLimit(180)
+			d.add(p, bad)
+			badJobs := d.startAll()
+			test.fail(d, badJobs)
+			d.Retry(badJobs[:bad/2])
+			d.add(p, 31)
+			var others []*Job
+			for range 31 { // as if the handlers had been busy
+				others = append(others, p.fresh.pop())
+				d.Tracker.start(others[len(others)-1], d.now)
+			}
+			d.finish(others[30:], Succeeded)
+			d.Requeue(others[:30])
+
+			d.Stop(p, d.now+time.Minute)
+			d.Retry(badJobs[bad/2:])
+			require.False(t, p.Drained(), name)
+			jobs := d.startAll()
+			require.Len(t, jobs, map[bool]int{true: 30 + bad, false: 30}[test.restarts], name)
+			d.finish(jobs, Succeeded)
+			require.True(t, p.Drained(), name)
+			require.Equal(t, test.restarts || bad == 10, d.described(p), name)
+		}
+	}
+}
+
+// failKeys lets running jobs fail n times, each after the given time, and leaves them in their backoff.
+func (d *driver) failKeys(jobs []*Job, n int, after time.Duration) {
+	for i := range n {
+		if i > 0 {
+			d.Retry(jobs)
+			require.Len(d.t, d.startAll(), len(jobs))
+		}
+		d.pass(after)
+		for _, j := range jobs {
+			d.BackOff([]*Job{j}, KeyFailed, d.now, time.Second)
+		}
+	}
+}
+
+func TestKeysThatTimeOutArePacedApartFromOtherRetries(t *testing.T) {
+	d, p := newIsolatingDriver(t, Config{Concurrency: 20})
+	d.add(p, 200)
+	bad := d.startAll()
+	d.failKeys(bad, 1, callTimeout)
+	d.Retry(bad)
+	d.add(p, 3)
+	first := d.startAll()
+	require.Len(t, first, 1+3)
+	d.Retry(d.fail(first[1:]))
+	d.requireStarts(200, 201, 202)
+
+	started := 0
+	for range callTimeout / TickInterval {
+		d.pass(TickInterval)
+		started += len(d.startAll())
+	}
+	require.InDelta(t, 10, started, 1, "half of the handlers")
+
+	d.pass(time.Second)
+	for range 100 { // the keys have recovered
+		jobs := d.start(1)
+		require.Len(t, jobs, 1)
+		d.finish(jobs, Succeeded)
+	}
+}
+
+func TestKeyFailureOfAProbeAllowsAnother(t *testing.T) {
+	d, p := newIsolatingDriver(t, Config{Concurrency: 1})
+	d.add(p, 200)
+	d.fail(d.start(8))
+	for range 100 {
+		probe := d.startAll()
+		require.Len(t, probe, 1)
+		d.failKeys(probe, 1, 0)
+	}
 }

@@ -18,23 +18,39 @@ const (
 
 // recordResult follows endAttempt.
 func (t *Tracker) recordResult(j *Job, result Result, now time.Duration) {
-	p := j.Partition
+	p, took := j.Partition, now-j.attemptAt
 	switch result {
 	case Succeeded:
+		if j.keyTimeout > took { // its key has recovered, and others may have too
+			t.turns.pace.Refund(j.keyTimeout - took)
+		}
 		delete(t.brakesSinceSuccess, p.key.Topic)
 		if recovered := p.brake.Succeeded(j.Attempts > 1, now); recovered {
 			t.turns.recover(p)
 		}
 	case Failed:
-		f := brake.Failure{First: j.OwnAttempts() == 1 && !j.badKey, Took: now - j.attemptAt, Running: p.running}
-		f.TimedOut = f.Took >= max(TickInterval, 2*t.jobTime.Mean())
+		f := brake.Failure{First: j.OwnAttempts() == 1 && !j.badKey, Took: took, TimedOut: t.isTimeout(took), Running: p.running}
 		if applied := p.brake.Failed(f, now); applied {
 			t.brakesSinceSuccess[p.key.Topic]++
 		}
+	case KeyFailed:
+		j.keyTimeout = 0
+		if t.isTimeout(took) {
+			j.keyTimeout = took
+		}
+		if j.Attempts == 1 { // as a probe, it has shown nothing
+			p.brake.Rejected()
+		}
 	case Rejected:
+		j.keyTimeout = 0
 		p.brake.Rejected()
 	}
 	t.wake(p)
+}
+
+// isTimeout reports whether a failure has taken far longer than a success.
+func (t *Tracker) isTimeout(took time.Duration) bool {
+	return took >= max(TickInterval, 2*t.jobTime.Mean())
 }
 
 // joinsOutage reports whether it has turned the brake on, because the partition's topic is failing.
