@@ -116,22 +116,22 @@ func TestUndecodableBatchIsRetriedUntilItDecodes(t *testing.T) {
 }
 
 // incompressible returns a compressed batch with one record of the given size.
-func incompressible(offset int64, size int) batchtest.Batch {
+func incompressible(size int) batchtest.Batch {
 	value := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(value)
-	return data(offset, offset).With(batchtest.Record{Offset: offset, Value: value}).Codec(batchtest.Snappy)
+	return data(0, 0).With(batchtest.Record{Value: value}).Codec(batchtest.Snappy)
 }
 
 func TestTooLargeBatchStopsThePartition(t *testing.T) {
 	f := newFixture(t, Config{MaxDecompressed: 100}, exactly(0))
-	f.fetch(incompressible(0, 200))
+	f.fetch(incompressible(200))
 	f.requireError(errBatch)
 	require.ErrorIs(t, f.p.Health().Stop.Err, errBatch)
 	require.False(t, f.fetchable())
 }
 
 func TestDecodeAhead(t *testing.T) {
-	large := incompressible(0, minAheadBytes)
+	large := incompressible(minAheadBytes)
 	for name, test := range map[string]struct {
 		cfg            Config
 		batch          batchtest.Batch
@@ -139,8 +139,8 @@ func TestDecodeAhead(t *testing.T) {
 		tried, decoded bool
 	}{
 		"a large compressed batch": {Config{}, large, false, true, true},
-		"a small one":              {Config{}, incompressible(0, 100), false, false, false},
-		"one above the share":      {Config{}, incompressible(0, 1<<19), false, true, false},
+		"a small one":              {Config{}, incompressible(100), false, false, false},
+		"one above the share":      {Config{}, incompressible(1 << 19), false, true, false},
 		"a custom decompressor":    {Config{Decompressor: kgo.DefaultDecompressor()}, large, false, false, false},
 		"a pause":                  {Config{}, large, true, false, false},
 	} {
@@ -165,7 +165,7 @@ func TestPollWaitsForTheChunkThatIsBeingDecoded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, Config{}, exactly(0))
 		f.p.env.Budget = fetchbuf.NewBudget(4<<20, -1)
-		f.fetch(incompressible(0, minAheadBytes))
+		f.fetch(incompressible(minAheadBytes))
 		polled := make(chan []*kgo.Record, 1)
 		f.trim = func() {
 			go func() {

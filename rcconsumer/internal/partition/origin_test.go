@@ -116,7 +116,9 @@ func TestCommitOfATruncatedRecord(t *testing.T) {
 func TestHighestPerLog(t *testing.T) {
 	first, second := strings.Clone("topic"), strings.Clone("topic")
 	rs := []*kgo.Record{
-		{Topic: first, Offset: 1}, {Topic: first, Offset: 7}, {Topic: first, Offset: 3},
+		{Topic: first, Offset: 1},
+		{Topic: first, Offset: 7},
+		{Topic: first, Offset: 3},
 		{Topic: second, Offset: 2},
 		{Topic: second, Partition: 1},
 	}

@@ -110,7 +110,7 @@ func TestApplyEnd(t *testing.T) {
 			f := caughtUp(t, test.cfg)
 			time.Sleep(maxIdleAge)
 			require.False(t, f.p.MayHaveRecords(time.Now()))
-			time.Sleep(1)
+			time.Sleep(time.Nanosecond)
 			q, _ := f.p.LeftOutQuery(time.Now(), LeftOut{Waiting: true})
 			if test.newLeader {
 				f.p.SetLeader(2, 3)
@@ -145,7 +145,7 @@ func TestAwaitsEnds(t *testing.T) {
 			f := caughtUp(t, Config{})
 			test.then(f)
 			since := time.Now()
-			time.Sleep(1)
+			time.Sleep(time.Nanosecond)
 			f.p.Outdate()
 			require.Equal(t, test.want, f.p.AwaitsEnds(since, 2, test.mayFetch))
 		})

@@ -34,7 +34,7 @@ func TestPausedPartitionIsFetchedOnlyBriefly(t *testing.T) {
 			time.Sleep(briefPause - 1)
 			f.pause() // does not prolong it
 			require.Equal(t, test.want, f.fetchable())
-			time.Sleep(1)
+			time.Sleep(time.Nanosecond)
 			require.False(t, f.fetchable())
 			require.False(t, f.p.FetchState().Missed)
 			f.resume()
