@@ -127,9 +127,12 @@ func IsDescription(metadata string) bool { return strings.HasPrefix(metadata, fa
 // Decode returns the zero value unless the metadata is intact, and was written for the committed offset.
 func Decode(metadata string, committed int64) Description {
 	text, known := strings.CutPrefix(metadata, prefix)
+	if !known {
+		return Description{}
+	}
 	payload, err := encoding.DecodeString(text)
 	size := len(payload) - checksumBytes
-	if !known || err != nil || size < len(TopicID{}) || crc32.Checksum(payload[:size], castagnoli) != binary.BigEndian.Uint32(payload[size:]) {
+	if err != nil || size < len(TopicID{}) || crc32.Checksum(payload[:size], castagnoli) != binary.BigEndian.Uint32(payload[size:]) {
 		return Description{}
 	}
 	d := Description{topicID: TopicID(payload)}
@@ -154,6 +157,32 @@ func Decode(metadata string, committed int64) Description {
 		return Description{}
 	}
 	return d
+}
+
+// Summary describes a description to a lag report.
+type Summary struct {
+	Offsets int64 // of records that are finished, or wait for one of the keys
+	Keys    int64 // that are unfinished
+}
+
+// Summarize counts within the offsets from start to before end, in a log with the given topic ID and current leader
+// epoch, which is -1 if unknown. ok is false if a worker would not use the description in that log.
+func (d Description) Summarize(topicID TopicID, leaderEpoch int32, start, end int64) (sum Summary, ok bool) {
+	if len(d.spans) == 0 || d.topicID != topicID {
+		return Summary{}, false
+	}
+	for _, s := range clip(d.spans, start, end) {
+		if leaderEpoch >= 0 && s.epoch > leaderEpoch {
+			return Summary{}, false
+		}
+		sum.Offsets += s.end - s.start
+	}
+	keys := make(map[Key]bool, len(d.keys))
+	for _, k := range d.keys {
+		keys[k.Key] = true
+	}
+	sum.Keys = int64(len(keys))
+	return sum, true
 }
 
 // reader returns arbitrary values once it has failed.

@@ -49,6 +49,27 @@ func TestDoubtfulMetadataIsIgnored(t *testing.T) {
 	}
 }
 
+func TestSummarize(t *testing.T) {
+	for name, test := range map[string]struct {
+		id         TopicID
+		epoch      int32
+		start, end int64
+		want       Summary
+	}{
+		"the whole log":     {testID, 4, 0, 100_000, Summary{Offsets: 88_998, Keys: 2}},
+		"a part":            {testID, -1, 1400, 1600, Summary{Offsets: 198, Keys: 2}},
+		"an end before all": {testID, 4, 2000, 1000, Summary{Keys: 2}},
+		"another topic":     {TopicID{9}, 4, 0, 100_000, Summary{}},
+		"an earlier epoch":  {testID, 3, 0, 100_000, Summary{}},
+	} {
+		got, ok := sample.Summarize(test.id, test.epoch, test.start, test.end)
+		require.Equal(t, test.want, got, name)
+		require.Equal(t, test.want != Summary{}, ok, name)
+	}
+	_, ok := Description{}.Summarize(TopicID{}, 0, 0, 1)
+	require.False(t, ok)
+}
+
 func TestDescriptionCoversNothingBelowTheOffsetThatIsSent(t *testing.T) {
 	metadata, _ := sample.Encode(1501, 4096)
 	got := Decode(metadata, 1501)
@@ -117,6 +138,8 @@ func FuzzDecode(f *testing.F) {
 			require.True(t, previous <= s.start && s.start < s.end && s.epoch >= 0)
 			previous = s.end
 		}
+		sum, _ := Decode(metadata, committed).Summarize(testID, -1, 0, math.MaxInt64)
+		require.True(t, sum.Offsets == 0 || sum.Offsets > 0 && sum.Offsets <= math.MaxInt64-committed)
 		var l Log
 		l.Inherit(metadata, committed)
 		l.From(Source{TopicID: testID})

@@ -78,6 +78,14 @@ var rowGauges = []gauge[*lag.Row]{
 		func(r *lag.Row) reading { return optional(r.SecondsTolerance != nil, orZero(r.SecondsTolerance)) }, highest,
 	},
 	{
+		"rcc_group_described_lag_records", "Present with rcworker's IsolateKeys: the readable lag that is finished, or waits for an unfinished key.",
+		func(r *lag.Row) reading { return optional(r.Described != nil, float64(orZero(r.Described))) }, sum,
+	},
+	{
+		"rcc_group_unfinished_keys", "Present with rcworker's IsolateKeys: the keys that the commit lists as unfinished.",
+		func(r *lag.Row) reading { return optional(r.UnfinishedKeys != nil, float64(orZero(r.UnfinishedKeys))) }, sum,
+	},
+	{
 		"rcc_group_no_commit_records", "Present if the group has no commit: offsets from the log start to the last stable offset.",
 		func(r *lag.Row) reading {
 			return optional(r.CommitKnown && r.Committed == nil && r.LSO != nil, float64(max(0, orZero(r.LSO)-orZero(r.LogStart))))

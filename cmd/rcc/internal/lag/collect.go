@@ -15,6 +15,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
+	"example.com/readcommitted/internal/progress"
 )
 
 const (
@@ -278,6 +279,10 @@ func (g *group) row(p *leader.Partition) *Row {
 	}
 	if r.Readable != nil && *r.Readable == 0 {
 		r.Seconds = new(0.0)
+	}
+	if sum, ok := progress.Decode(c.description, c.offset).Summarize(p.TopicID, p.LeaderEpoch, p.LogStart, p.LSO); ok && r.Readable != nil {
+		r.Described = new(sum.Offsets)
+		r.UnfinishedKeys = new(sum.Keys)
 	}
 	return r
 }

@@ -31,6 +31,11 @@ HELD-BACK is the number of offsets from the LSO to the high watermark (HW), whic
 wait for a transaction.
 AGE is the age of the first deliverable record, by its timestamp.
 
+A worker with rcworker's IsolateKeys commits its oldest unfinished record, and
+describes the later ones in the metadata. STATUS then has the number of
+unfinished keys, and the described part of READABLE: the offsets that are
+finished, or wait for such a key. The limits still count all of READABLE.
+
 An offset commit in an open transaction is shown as pending and does not count.
 A member that starts on its partition waits until the transaction ends.
 
@@ -74,6 +79,7 @@ DESCRIBE on the topics replaces READ.
                  readable_lag_seconds, assigned (to a member or an active
                  Streams task), deleted_unread (if more than one offset), and
                  with --max-age held_back_seconds
+  both           described_lag and unfinished_keys, only with IsolateKeys
   warnings       where ACLs may hide rows, and the groups that are not covered
   next_commands  the commands that find the blocking transactions
 

@@ -12,6 +12,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/progress"
 )
 
 // commit is a group's committed offset on one partition.
@@ -20,6 +21,7 @@ type commit struct {
 	leaderEpoch int32
 	pending     bool // an open transaction holds a newer one
 	err         error
+	description string // the metadata, if it is from rcworker's IsolateKeys
 }
 
 var errCommitOmitted = cli.WrapRequestError("OffsetFetch", broker.ErrOmitted)
@@ -39,7 +41,11 @@ func (g *group) setCommit(topic string, partition int32, c commit) {
 }
 
 func newCommit(p kmsg.OffsetFetchResponseGroupTopicPartition) commit {
-	return commit{offset: p.Offset, leaderEpoch: p.LeaderEpoch, err: cli.WrapRequestError("OffsetFetch", kerr.ErrorForCode(p.ErrorCode))}
+	c := commit{offset: p.Offset, leaderEpoch: p.LeaderEpoch, err: cli.WrapRequestError("OffsetFetch", kerr.ErrorForCode(p.ErrorCode))}
+	if p.Metadata != nil && progress.IsDescription(*p.Metadata) {
+		c.description = *p.Metadata
+	}
+	return c
 }
 
 // loadCommits fetches all commits, without regard to open transactions. If topics is not

@@ -70,6 +70,10 @@ type Row struct {
 	// HeldBackSeconds is the age of the first held-back record. Only --max-age reads it.
 	HeldBackSeconds *float64 `json:"held_back_seconds,omitempty"`
 	Assigned        *bool    `json:"assigned"`
+	// These two are set if the commit has the metadata of rcworker's IsolateKeys. Described is the part of
+	// Readable whose records are finished, or wait for an unfinished key.
+	Described      *int64 `json:"described_lag,omitempty"`
+	UnfinishedKeys *int64 `json:"unfinished_keys,omitempty"`
 	// CommitKnown means that Committed and PendingCommit are as the coordinator has them.
 	CommitKnown bool `json:"-"`
 
@@ -115,6 +119,8 @@ func (r *Row) fail(err error) *Row {
 	r.Readable = nil
 	r.Seconds = nil
 	r.SecondsTolerance = nil
+	r.Described = nil
+	r.UnfinishedKeys = nil
 	r.err = err
 	return r
 }
@@ -136,6 +142,9 @@ type total struct {
 	OverMaxAge bool     `json:"over_max_age"`
 	State      *string  `json:"state"`
 	Members    *int     `json:"members"`
+	// These two are nil unless a row has them.
+	Described      *int64 `json:"described_lag,omitempty"`
+	UnfinishedKeys *int64 `json:"unfinished_keys,omitempty"`
 
 	// withoutCommit is the part of Readable that is counted from the log start for lack of a commit.
 	// The group may have started later, so it cannot exceed a limit.
@@ -264,6 +273,10 @@ func (t *total) add(r *Row, l limits) {
 		t.Seconds = nil
 	} else {
 		*t.Seconds = max(*t.Seconds, *r.Seconds)
+	}
+	if r.Described != nil {
+		t.Described = new(orZero(t.Described) + *r.Described)
+		t.UnfinishedKeys = new(orZero(t.UnfinishedKeys) + *r.UnfinishedKeys)
 	}
 	if r.Status == unknown {
 		t.Unknown++

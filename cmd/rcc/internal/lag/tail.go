@@ -183,6 +183,9 @@ func (t *tail) updateRow(r *Row, now time.Time) {
 		verdict = r.statusAtLSO()
 		*r.Readable = 0
 		r.Seconds = new(0.0)
+		if r.Described != nil {
+			*r.Described = 0
+		}
 		r.Markers = t.markers
 		r.Aborted = t.aborted
 	case t.end == 0:

@@ -31,6 +31,10 @@ func (r report) text(connectionFlags []string) string {
 	if topics := r.heldBackTopics(); len(topics) > 0 {
 		fmt.Fprintln(&b, "to find the open transactions, run:", txns.Command("blocked", topics, connectionFlags...))
 	}
+	if slices.ContainsFunc(r.Groups, func(t total) bool { return orZero(t.UnfinishedKeys) > 0 }) {
+		fmt.Fprintln(&b, "with rcworker's IsolateKeys, the commit and AGE stay at the oldest unfinished record; if its key fails, the worker's log names it")
+		fmt.Fprintln(&b, "described offsets are finished or wait for an unfinished key, so more members would not reduce them")
+	}
 	if r.hasPendingCommit() {
 		fmt.Fprintln(&b, "members that start get UNSTABLE_OFFSET_COMMIT while an offset commit is pending")
 		fmt.Fprintln(&b, "if it stays pending, run:", txns.Command("blocked", []string{leader.OffsetsTopic}, connectionFlags...))
@@ -113,6 +117,9 @@ func (r *Row) statusText() string {
 	if r.Aborted > 0 {
 		details = append(details, cli.Plural(r.Aborted, "aborted record"))
 	}
+	if r.Described != nil {
+		details = append(details, fmt.Sprintf("%s, %d described", cli.Plural(*r.UnfinishedKeys, "unfinished key"), *r.Described))
+	}
 	if r.HeldBackSeconds != nil {
 		details = append(details, "first held-back record "+formatAge(r.HeldBackSeconds)+" old")
 	}
@@ -130,6 +137,9 @@ func (t total) String() string {
 	text := fmt.Sprintf("%d readable, %d held back", t.Readable, t.HeldBack)
 	if t.withoutCommit > 0 {
 		text = fmt.Sprintf("%d readable, up to %d more without a commit, %d held back", t.Readable-t.withoutCommit, t.withoutCommit, t.HeldBack)
+	}
+	if t.Described != nil {
+		text += fmt.Sprintf("; %d of the readable are described, with %s", *t.Described, cli.Plural(*t.UnfinishedKeys, "unfinished key"))
 	}
 	if t.PendingCommits > 0 {
 		text += ", " + cli.Plural(int64(t.PendingCommits), "pending offset commit")
