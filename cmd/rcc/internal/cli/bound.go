@@ -89,7 +89,7 @@ var (
 
 // boundHints explains the words that could be meant in another way than as a bound.
 var boundHints = map[string]string{
-	"last":      "use --from -1 for the last offset, or --from end for new records only",
+	"last":      "use --from -1 for the last offset, --from end for new records only, or rcc consume --last 1 for the last record",
 	"stored":    "with -g GROUP, rcc consume starts at the committed offsets",
 	"committed": "with -g GROUP, rcc consume starts at the committed offsets; --until stable stops at the last stable offset",
 	"json":      "-o is short for --from; use -J for JSON",
@@ -115,6 +115,9 @@ func UntilFlag() *BoundFlag {
 }
 
 func (v *BoundFlag) String() string { return v.Text }
+
+// Given reports whether the command line has set the bound.
+func (v *BoundFlag) Given() bool { return v.given }
 
 // Type returns the syntax for the help text.
 func (v *BoundFlag) Type() string {

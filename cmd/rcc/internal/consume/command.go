@@ -27,6 +27,9 @@ const consumeHelp = `Print the records of topics. The default isolation level is
   --from   start, end, OFFSET, -N (N offsets before the end), or @TIME
   --until  stable (last stable offset), hw (high watermark), OFFSET, @TIME, or
            never; exclusive, and resolved once per partition at startup
+  --last   in place of --from: the last N records of each partition, whatever
+           markers and aborted records lie between them. It counts back from
+           --until, once the log has reached that, or else from the current end
 
 ` + cli.TimeHelp + `
 
@@ -75,7 +78,7 @@ type consumeFlags struct {
 	from, until *cli.BoundFlag
 	partitions  cli.PartitionsFlag
 	group       string
-	count       int64
+	count, last int64
 	format      string
 	isolation   cli.Choice
 	markers     bool
@@ -97,7 +100,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 		Short: "print the records of topics",
 		Long:  consumeHelp + cli.CreatesOffsetsTopicHelp,
 		Example: `  rcc consume orders --until stable
-  rcc consume orders -o -100 -e hw -J | jq .value
+  rcc consume orders --last 100 -e stable -J | jq .value
   rcc consume orders -p 0,3 -o @-1h -n 10 -f '%o %v\n'
   rcc consume orders payments -g billing --until stable`,
 		ValidArgsFunction: cobra.NoFileCompletions,
@@ -107,6 +110,11 @@ func NewCommand(a *cli.App) *cobra.Command {
 			}
 			if f.group == "" && cmd.Flags().Changed("group") {
 				return &cli.UsageError{Err: fmt.Errorf("--group must not be empty")}
+			}
+			if cmd.Flags().Changed("last") {
+				if err := f.validateLast(); err != nil {
+					return err
+				}
 			}
 			if f.fromBeginning && f.from.Kind != cli.FromStart {
 				return &cli.UsageError{Err: fmt.Errorf("--from-beginning contradicts --from %s", f.from)}
@@ -130,6 +138,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 
 func (f *consumeFlags) register(flags *pflag.FlagSet) {
 	flags.VarP(f.from, "from", "o", "start position")
+	flags.Int64Var(&f.last, "last", 0, "start at the last `N` records of each partition")
 	flags.VarP(f.until, "until", "e", "end position, exclusive")
 	flags.VarP(&f.partitions, "partitions", "p", "read only these partitions of each topic")
 	flags.StringVarP(&f.group, "group", "g", "", "join consumer group `GROUP` and commit the printed records")
@@ -150,6 +159,19 @@ func rejectFormatterProperties(properties []string) error {
 		}
 	}
 	return nil
+}
+
+func (f *consumeFlags) validateLast() error {
+	switch {
+	case f.last < 1:
+		return &cli.UsageError{Err: fmt.Errorf("--last %d: must be at least 1", f.last)}
+	case f.from.Given() || f.fromBeginning:
+		return &cli.UsageError{Err: errors.New("--last and --from are mutually exclusive"), Hint: "both choose the start; remove one"}
+	case f.group != "":
+		return &cli.UsageError{Err: errors.New("--last and --group are mutually exclusive"), Hint: "a group starts at its committed offsets; remove --last or -g"}
+	default:
+		return nil
+	}
 }
 
 // validate checks the flags and arguments without connecting.
@@ -179,8 +201,11 @@ func consume(ctx context.Context, a *cli.App, f *consumeFlags) error {
 	}
 	spec := readSpec{
 		topics: f.selection.Topics, partitions: f.selection.Partitions,
-		from: f.from.Bound, until: f.until.Bound,
+		from: f.from.Bound, until: f.until.Bound, last: f.last,
 		uncommitted: f.isolation.Value == "read_uncommitted",
+	}
+	if f.last > 0 {
+		spec.from = cli.Bound{Kind: cli.FromEnd}
 	}
 	if f.group != "" {
 		return consumeAsMember(ctx, a, f, format, seeds, spec)
@@ -199,7 +224,12 @@ func consumeRanges(ctx context.Context, a *cli.App, f *consumeFlags, format reco
 	defer client.Close()
 	blocked := newBlockedReporter(a, client, spec)
 	var failed failures
-	ranges, err := resolveRanges(ctx, newLeaders(client), spec, &failed)
+	last := &lastFinder{app: a, leaders: newLeaders(client), spec: spec}
+	last.leaders.MaxPartitionBytes = a.Config.MaxPartitionBytes
+	ranges, err := resolveRanges(ctx, last.leaders, spec, &failed)
+	if err == nil && spec.last > 0 {
+		ranges, err = last.start(ctx, ranges, &failed)
+	}
 	if err == nil && (len(ranges) == 0 || spec.until.Kind == cli.Never) {
 		err = failed.Err()
 	}
@@ -230,6 +260,8 @@ func consumeRanges(ctx context.Context, a *cli.App, f *consumeFlags, format reco
 	r.uncommitted = spec.uncommitted
 	r.auth = auth
 	r.failures = failed
+	r.rewind = func(ranges []*offsetRange) map[*offsetRange]error { return last.rewind(ctx, consumer, ranges) }
+	r.suggestsLast = spec.from.Kind == cli.BeforeEnd
 	return readAll(ctx, a, r, blocked)
 }
 

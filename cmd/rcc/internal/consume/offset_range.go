@@ -29,6 +29,11 @@ type offsetRange struct {
 	committed   int64 // the group's committed offset, if hasCommit
 	hasCommit   bool
 	note        string // warning to print if the start offset was adjusted
+
+	// These are for --last:
+	leader *leader.Partition
+	// awaitsEnd is set until the log reaches until. Meanwhile from is the end of the log, and nothing is printed.
+	awaitsEnd bool
 }
 
 func (rng offsetRange) name() string { return fmt.Sprintf("%s/%d", rng.topic, rng.partition) }
@@ -44,6 +49,9 @@ func (rng offsetRange) empty() bool {
 func (rng offsetRange) commitBeyond(high int64) bool { return rng.hasCommit && rng.committed > high }
 
 func (rng offsetRange) String() string {
+	if rng.awaitsEnd {
+		return fmt.Sprintf("%s once it reaches %d", rng.name(), rng.until)
+	}
 	if rng.until == noEnd {
 		return fmt.Sprintf("%s from %d", rng.name(), rng.from)
 	}
@@ -55,7 +63,15 @@ type readSpec struct {
 	topics      []string
 	partitions  map[string][]int32 // as in [cli.Selection]
 	from, until cli.Bound          // a committed offset overrides from
+	last        int64              // 0 without --last; from is then the end
 	uncommitted bool
+}
+
+func (spec readSpec) isolation() string {
+	if spec.uncommitted {
+		return "read_uncommitted"
+	}
+	return "read_committed"
 }
 
 func newLeaders(client *kgo.Client) *leader.Client {
@@ -107,6 +123,7 @@ func resolveOffsets(
 			continue
 		}
 		rng := chosen[i]
+		rng.leader = p
 		rng.logStart = p.LogStart
 		rng.lastStable = p.LSO
 		rng.highWatermark = p.HW

@@ -2,7 +2,7 @@ package consume
 
 import "example.com/readcommitted/cmd/rcc/internal/cli"
 
-// newProgressBar returns nil if the read is unbounded or records are printed to a
+// newProgressBar returns nil if the size of the read is unknown, or records are printed to a
 // terminal.
 func newProgressBar(a *cli.App, partitions []*partitionState) *cli.ProgressBar {
 	if cli.IsTerminal(a.Stdout) {
@@ -10,7 +10,7 @@ func newProgressBar(a *cli.App, partitions []*partitionState) *cli.ProgressBar {
 	}
 	var total int64
 	for _, p := range partitions {
-		if p.until == noEnd {
+		if p.until == noEnd || p.awaitsEnd {
 			return nil
 		}
 		total += max(0, p.until-p.from)

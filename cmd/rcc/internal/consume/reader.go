@@ -70,6 +70,10 @@ type reader struct {
 	stallAfter    time.Duration
 	stallReported bool // the current stall has been reported
 
+	// rewind moves the ranges that have awaited their ends to their last records.
+	rewind       func([]*offsetRange) map[*offsetRange]error
+	suggestsLast bool // --from counts offsets back from the end
+
 	failures  failures
 	onFailure func() // called after a failure, if other partitions remain; may be nil
 
@@ -138,6 +142,7 @@ func (r *reader) run(ctx context.Context) error {
 		if err := r.auth.err(); err != nil {
 			return err
 		}
+		r.rewindAtEnds()
 		r.updateProgress()
 		if r.onFailure != nil && len(r.failures.Failures) > 0 && !r.finished() {
 			r.onFailure()
@@ -151,7 +156,7 @@ func (r *reader) recordOutputFailure(fetches kgo.Fetches) {
 	r.outputFailed = true
 	fetches.EachRecord(func(record *kgo.Record) {
 		p := r.byName[record.Topic][record.Partition]
-		if p == nil || p.unwritten != nil {
+		if p == nil || p.unwritten != nil || p.awaitsEnd {
 			return
 		}
 		beforeEnd := p.until == noEnd || record.Offset < p.until
@@ -245,7 +250,7 @@ func (r *reader) reportStall() {
 // print prints the partition's records, up to the end of its range or --count.
 func (r *reader) print(f kgo.FetchTopicPartition) error {
 	p := r.byName[f.Topic][f.Partition]
-	if p == nil || p.failed {
+	if p == nil || p.failed || p.awaitsEnd {
 		return nil
 	}
 	for _, record := range f.Records {
@@ -311,6 +316,26 @@ func (r *reader) describeError(e kgo.FetchError) error {
 	return fmt.Errorf("%s/%d: %w", e.Topic, e.Partition, e.Err)
 }
 
+// rewindAtEnds starts the ranges that have awaited their ends, once the log has reached those.
+func (r *reader) rewindAtEnds() {
+	var reached []*offsetRange
+	for _, p := range r.partitions {
+		if !p.awaitsEnd || p.failed {
+			continue
+		}
+		if pos, ok := r.source.Position(p.topic, p.partition); ok && r.endOffset(pos) >= p.until {
+			p.awaitsEnd = false
+			reached = append(reached, &p.offsetRange)
+		}
+	}
+	if len(reached) == 0 {
+		return
+	}
+	for rng, err := range r.rewind(reached) {
+		r.leaveOut(kgo.FetchError{Topic: rng.topic, Partition: rng.partition, Err: err})
+	}
+}
+
 // updateProgress pauses finished partitions and updates the progress bar. It
 // uses positions instead of record offsets, because a range may end in markers,
 // aborted records or a compaction gap.
@@ -319,7 +344,7 @@ func (r *reader) updateProgress() {
 	var consumed int64
 	for _, p := range r.partitions {
 		pos, ok := r.source.Position(p.topic, p.partition)
-		if ok && p.active() && p.until != noEnd && !p.commitBeyond(max(p.highWatermark, pos.HighWatermark)) {
+		if ok && p.active() && p.until != noEnd && !p.awaitsEnd && !p.commitBeyond(max(p.highWatermark, pos.HighWatermark)) {
 			p.done = pos.Next >= p.until || pos.CaughtUp() && r.endOffset(pos) >= p.until
 			if p.done {
 				pause[p.topic] = append(pause[p.topic], p.partition)

@@ -23,6 +23,7 @@ func printSummary(a *cli.App, r *reader) {
 	stats := r.source.Stats()
 	var sum partitionSummary
 	var lines []string
+	foundNoRecord := false // in a partition that had markers or aborted records
 	for _, p := range r.partitions {
 		s := p.stats
 		if !p.unassigned {
@@ -32,6 +33,7 @@ func printSummary(a *cli.App, r *reader) {
 		unprinted := s.DeliveredRecords > p.printed // a write to stdout failed
 		summary := partitionSummary{printed: p.printed, overfetched: unprinted || r.fetchedPastEnd(p, pos), PartitionStats: s}
 		sum.add(summary)
+		foundNoRecord = foundNoRecord || p.printed == 0 && s.AbortedRecords+s.ControlBatches > 0
 		seen := p.printed + p.markers
 		if !summary.overfetched {
 			seen += s.AbortedRecords + s.ControlBatches
@@ -52,6 +54,9 @@ func printSummary(a *cli.App, r *reader) {
 	}
 	if len(r.partitions) > 1 {
 		a.Infof("%d partitions: %s", len(r.partitions), sum)
+	}
+	if r.suggestsLast && foundNoRecord && r.remaining != 0 && !r.outputFailed {
+		a.Infof("--from -N counts markers and aborted records too; for the last N records, use --last N")
 	}
 	if r.member != nil {
 		r.member.printSummary(r)
