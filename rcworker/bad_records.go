@@ -17,6 +17,9 @@ import (
 // else by stopping Run. It then calls the handler again with the others, at once and without using up a
 // retry. So a handler may return at its first bad record, and a sink that has stored the others gets them twice.
 //
+// A commit can pass a named record only once the records before it are finished. After a stop during an outage,
+// Run therefore reports a failed drain, and the next owner gives the named records up again.
+//
 // An entry with a nil error names no record. BadRecords that names none of the call is an ordinary failure.
 type BadRecords map[*kgo.Record]error //nolint:errname // a handler builds it as a collection
 

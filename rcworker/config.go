@@ -39,6 +39,10 @@ type Config struct {
 	// copies the outputs, so they may share memory with the input. Run stops if one can never be written.
 	// The context also ends if the input's log has changed; an input that is still in it then gets another call.
 	// An output without a Context gets the input's, and so continues its trace.
+	//
+	// A partition pauses once the outputs behind a slow record exceed both its part of 8 MiB and the most that was
+	// committed in a few seconds. A stop can time out if the running calls alone yield more than it can commit, or soon
+	// after a produce quota first applies. The next owner then transforms those inputs again.
 	Transform func(context.Context, *kgo.Record) ([]*kgo.Record, error)
 	// BatchSize is for HandleBatch. The default is 100.
 	BatchSize int
@@ -46,7 +50,8 @@ type Config struct {
 	// unless it is one record. 0 means no limit.
 	BatchBytes int64
 	// BatchWait lets a batch wait until it is full, or its oldest record has waited this long since its
-	// poll. A stop, a rebalance or a full limit ends the wait. The default limits on the number of records
+	// poll. A stop or a rebalance ends the wait, as does a partition's pause at half of MaxUnfinished.
+	// The default limits on the number of records
 	// leave room for a full batch of each partition; those on bytes stay.
 	BatchWait time.Duration
 	// MixPartitions lets a batch have records of several partitions and topics, each partition's together
@@ -65,22 +70,36 @@ type Config struct {
 	// partition, and is not for batches. It is called once for each record, from the goroutine that polls, so
 	// it must be quick. A panic fails the record like a [Permanent] error.
 	Key func(*kgo.Record) []byte
-	// IsolateKeys lets other keys pass one that fails, hangs or has a burst, until its partition has its part of
-	// MaxUnfinished or MaxUncommitted. A key that hangs or has a burst takes one handler, so leave Concurrency to
-	// spare. It is for Handle in the order ByKey, and cannot be combined with Key, kgo.AdjustFetchOffsetsFn or
+	// IsolateKeys lets other keys pass one that fails, hangs or has a burst, until MaxUnfinished or MaxUncommitted
+	// is half full: by default for 131,072 records. A key that hangs or has a burst takes one handler, so leave
+	// Concurrency to spare. It is for Handle in the order ByKey, and cannot be combined with Key, kgo.AdjustFetchOffsetsFn or
 	// kgo.ReadUncommitted. No hook may change a record's key.
 	//
 	// The committed offset stays at the first unfinished record, and the commit's metadata says which later
 	// ones are finished. A next owner with this option skips those, so a drain waits only for running calls.
-	// Any other consumer repeats them.
+	// The partition's other keys wait for a call that hangs meanwhile. A copy of the group's commits that keeps
+	// the metadata skips them too. Any other consumer repeats them. They also repeat after a reset past the unfinished
+	// record, after a truncation, and on brokers without topic IDs.
+	//
+	// About 500 unfinished keys of a partition, and 128 leader changes, fit in Kafka's offset.metadata.max.bytes of
+	// 4,096. Fewer do if a member has over 128 partitions, or if the broker has a lower limit or refuses the commit for
+	// its message.max.bytes, which the worker logs. If they do not fit, a drain finishes the keys that it can. It
+	// starts no retry of a record that has failed three times, or whose [KeyFailure] was a timeout.
+	//
+	// A worker without this option erases the metadata before its first call. Earlier releases and other clients
+	// cannot, so a key's last call could be for an old record. After those, stop the group and run Kafka's
+	// kafka-consumer-groups.sh --reset-offsets --to-current before you turn the option on again.
 	IsolateKeys bool
 
 	// Retries is how often a failed handler is called again, unless its error is [Permanent]. The default
 	// is 0; math.MaxInt outlasts any outage. The records that Order puts after the failed one wait meanwhile.
 	//
 	// While most attempts of a partition fail, it retries only as many records as its share of Concurrency,
-	// and tries one other each second. It is back at full speed within a second of a success. A [KeyFailure]
-	// does not count for that.
+	// and tries one other each second. It is back at full speed within a second of a success, although each record
+	// still waits for its own backoff. A [KeyFailure] does not count for that.
+	//
+	// With 3 retries, an outage so gives up about 1.4 records a second for each handler or each partition, whichever
+	// are more. Many bad records in a row look like an outage unless they are Permanent, and are given up as slowly.
 	Retries int
 	// Backoff returns the least delay after a record's nth failure. The default doubles from 100 ms to 10 s,
 	// and adds up to a tenth at random.
@@ -90,9 +109,11 @@ type Config struct {
 	//
 	// Without [BadRecords], a failed batch is halved until its bad records are alone, so the handler gets the
 	// others again. Each half has one attempt, and a single record has Retries. A half waits for Backoff(1),
-	// unless the error was Permanent. A drain interrupts this, unless later batches have finished.
+	// unless the error was Permanent. A drain leaves the remaining halves to the next owner, unless later batches
+	// have finished, as they can with Unordered.
 	//
-	// Run stops if the topic does not exist or rejects a record. The worker must not consume the topic.
+	// Run stops if the topic does not exist or rejects a record. If records fit it only when compressed, set
+	// kgo.ProducerBatchCompression to their codec. The worker must not consume the topic.
 	// It cannot be combined with OnFailure.
 	DeadLetterTopic string
 	// OnFailure is called in place of a further retry, with the handler's context. If it returns nil,
@@ -103,7 +124,8 @@ type Config struct {
 	// DrainTimeout is how long handlers may take to finish a partition at a rebalance or a stop. Their
 	// context then ends, and the records from the first unfinished one on are repeated. It must be
 	// shorter than kgo.RebalanceTimeout and any rcconsumer.MaxPollInterval. The default is 20 s, or half
-	// of those if that is less. A drain does not wait for a retry that is due after this time.
+	// of those if that is less. A drain does not wait for a retry that is due after this time. In an outage, it
+	// fails only if a finished record follows a failing one. A failure that stops Run likewise repeats the later records.
 	//
 	// So that a drain fits, other keys get ahead of a busy one by at most half of this time, judged by the
 	// handler's average. IsolateKeys lifts that limit.

@@ -22,6 +22,7 @@ import (
 
 // The headers that follow a dead letter's own, in this order. Their values are text. If the broker
 // rejects the record as too large, the worker omits the last three, or else all, and logs the origin.
+// If a dead letter is replayed and fails again, its last headers are the newest.
 const (
 	HeaderTopic     = "rcworker.topic"
 	HeaderPartition = "rcworker.partition"

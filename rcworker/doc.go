@@ -15,7 +15,8 @@
 //     so the next owner repeats nothing. See [Config.DrainTimeout].
 //   - A crash, a lost partition or a failure repeats the records since the last commit.
 //
-// With [Config.IsolateKeys], one failing key holds up no other. With [Config.Transform], it writes each record's outputs to Kafka exactly once.
+// With [Config.IsolateKeys], one failing key holds up no other, until a limit is reached. With [Config.Transform],
+// it writes each record's outputs to Kafka exactly once.
 //
 // docs/worker.md and docs/exactly-once.md are the guides.
 package rcworker

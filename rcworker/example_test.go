@@ -10,8 +10,10 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcworker"
@@ -23,11 +25,11 @@ import (
 func Example() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	bill := func(ctx context.Context, r *kgo.Record) error {
+	show := func(ctx context.Context, r *kgo.Record) error {
 		_, err := fmt.Printf("%s\n", r.Value)
 		return err
 	}
-	w, err := rcworker.New(rcworker.Config{Handle: bill, Concurrency: 64},
+	w, err := rcworker.New(rcworker.Config{Handle: show, Concurrency: 64},
 		kgo.SeedBrokers(os.Getenv("BROKER")), kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"))
 	if err != nil {
 		log.Fatal(err)
@@ -41,22 +43,52 @@ func Example() {
 func Example_deadLetterTopic() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	bill := func(ctx context.Context, r *kgo.Record) error {
-		var order Order
-		if err := json.Unmarshal(r.Value, &order); err != nil {
-			return rcworker.Permanent(err) // no retry can help
-		}
-		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-		defer cancel()
-		return db.Charge(ctx, order) // retried until it succeeds
-	}
 	cfg := rcworker.Config{Handle: bill, Concurrency: 64, IsolateKeys: true, Retries: math.MaxInt, DeadLetterTopic: "orders.dead"}
 	w, err := rcworker.New(cfg, kgo.SeedBrokers(os.Getenv("BROKER")), kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"))
 	if err != nil {
 		log.Fatal(err)
 	}
-	if err := w.Run(ctx); err != nil {
+	if err := w.Run(ctx); err != nil { // nil after a clean stop
 		log.Fatal(err)
+	}
+}
+
+func bill(ctx context.Context, r *kgo.Record) error {
+	var order Order
+	if err := json.Unmarshal(r.Value, &order); err != nil {
+		return rcworker.Permanent(err) // no retry can help
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	return db.Charge(ctx, order) // retried until it succeeds
+}
+
+func billForAnHour(ctx context.Context, r *kgo.Record) error {
+	err := bill(ctx, r)
+	if err != nil && time.Since(r.Timestamp) > time.Hour {
+		return rcworker.Permanent(err) // to the dead-letter topic
+	}
+	return err
+}
+
+func TestBill(t *testing.T) {
+	db = fakeDB{} // your own
+	cluster := kfake.MustCluster(kfake.SeedTopics(1, "orders"))
+	defer cluster.Close()
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	defer stop()
+	handle := func(ctx context.Context, r *kgo.Record) error {
+		stop() // Run still finishes this record
+		return bill(ctx, r)
+	}
+	w, err := rcworker.New(rcworker.Config{Handle: handle},
+		kgo.SeedBrokers(cluster.ListenAddrs()...), kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.Consumer().Produce(ctx, &kgo.Record{Topic: "orders", Value: []byte(`{"ID": 7}`)}, nil)
+	if err := w.Run(ctx); err != nil || w.Stats().Handled != 1 {
+		t.Fatal(err, w.Stats())
 	}
 }
 
@@ -105,3 +137,7 @@ type Order struct{ ID int }
 var db interface {
 	Charge(context.Context, Order) error
 }
+
+type fakeDB struct{}
+
+func (fakeDB) Charge(context.Context, Order) error { return nil }

@@ -4,12 +4,14 @@ package rcworker_test
 
 import (
 	"context"
+	"math"
 	"os"
 	"regexp"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -96,6 +98,20 @@ func TestServiceRetriesAnOutageAndSetsAMalformedRecordAside(t *testing.T) {
 	dead := readAll(t, c, deadTopic)
 	require.Len(t, dead, 1)
 	require.Equal(t, "malformed", string(dead[0].Value))
+}
+
+func TestRecordIsGivenUpByItsAge(t *testing.T) {
+	db = &flakyBank{refusals: math.MaxInt}
+	kafkatest.Virtual(t, kafkatest.Config{Fake: []kfake.Opt{kfake.SeedTopics(1, topic, deadTopic)}}, func(t *testing.T, c *kafkatest.Cluster) {
+		f := &fixture{c, t}
+		order := &kgo.Record{Topic: topic, Value: []byte(`{"ID": 7}`), Timestamp: time.Now().Add(-59 * time.Minute)}
+		require.NoError(t, c.Client(t).ProduceSync(t.Context(), order).FirstErr())
+		m := f.start(rcworker.Config{Handle: billForAnHour, Retries: math.MaxInt, DeadLetterTopic: deadTopic})
+		time.Sleep(55 * time.Second)
+		require.Zero(t, m.Stats().DeadLettered)
+		time.Sleep(20 * time.Second)
+		require.Len(t, readAll(t, c, deadTopic), 1)
+	})
 }
 
 func TestTransformServiceCommitsItsOutput(t *testing.T) {

@@ -83,6 +83,12 @@ func TestManualLinksResolve(t *testing.T) {
 	}
 }
 
+func TestManualShowsThePictureOfTheDemo(t *testing.T) {
+	t.Parallel()
+	picture, _, _ := strings.Cut(string(requireExit(t, 0, "demo")), "\n\n")
+	require.Contains(t, readManualPage(t, "../../README.md").text, "```\n"+picture+"\n```")
+}
+
 // A flag on a command line must belong to that command, and one on its own to any command.
 func TestManualFlagsExist(t *testing.T) {
 	commandLine := regexp.MustCompile(`(?m)^\s*(?:\$ )?rcc ([a-z][^#|;\n]*)`)
