@@ -64,6 +64,9 @@ func outageKinds() map[string]outageKind {
 		"within the SASL login":    {Outage: kafkatest.Outage{After: 10}, afterAPIVersions: true, security: security{password: "secret"}},
 	} {
 		kinds["close "+when] = kind
+		if testing.Short() && when != "at once" {
+			continue
+		}
 		kind.Reset = true
 		kinds["reset "+when] = kind
 	}

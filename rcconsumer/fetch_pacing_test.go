@@ -279,6 +279,7 @@ func requireSingleQuestions(t *testing.T, partitions, records int, start func() 
 }
 
 func TestLoopThatAsksOncePerPartitionEnds(t *testing.T) {
+	kafkatest.SkipIfShort(t, "reads 50 MB")
 	t.Parallel()
 	for name, opt := range map[string]kgo.Opt{
 		"defaults": kgo.WithHooks(), "BufferBytes": rcconsumer.BufferBytes(rctest.MiB), "PrefetchBytes": rcconsumer.PrefetchBytes(rctest.MiB),

@@ -8,11 +8,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestSlowLinkDeliversEveryRecord(t *testing.T) {
+	kafkatest.SkipIfShort(t, "transfers 60 MB")
 	t.Parallel()
 	for name, test := range map[string]struct {
 		partitions int32 // each has one batch of a megabyte

@@ -8,11 +8,13 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestStateOfDeletedTopicsIsBounded(t *testing.T) {
+	kafkatest.SkipIfShort(t, "creates hundreds of topics")
 	const rounds, perRound = 3, 100
 	for name, opts := range map[string][]kgo.Opt{"direct": nil, "group": {kgo.ConsumerGroup("g"), rctest.ManualCommit}} {
 		t.Run(name, func(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -48,6 +49,7 @@ func readShares(t *testing.T, c *rcconsumer.Consumer, n, poll int) map[int32]int
 }
 
 func TestBacklogsGetEqualSharesWhateverTheirBatches(t *testing.T) {
+	kafkatest.SkipIfShort(t, "encodes 140 MB")
 	t.Parallel()
 	const records = 6000
 	for name, shapes := range map[string][]batchShape{

@@ -168,6 +168,7 @@ func TestManyPartitionsAreNoSlowerThanWithKgo(t *testing.T) {
 }
 
 func TestReadAheadWithLargeBatches(t *testing.T) {
+	kafkatest.SkipIfShort(t, "reads batches of megabytes")
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		const batches, records = 120, 10
 		env.Stub(0, rctest.BatchesOf(batches, records, backlogRecordBytes, batchtest.None)...)

@@ -39,7 +39,7 @@ func TestFollowerErrorFallsBackToLeader(t *testing.T) {
 				require.Less(t, time.Since(began), time.Second)
 				require.ErrorIs(t, errHook.First(), code)
 				before := env.FetchesAt(stub, rctest.Follower)
-				rctest.RequireEmptyPoll(t, c, 10*time.Minute)
+				rctest.RequireEmptyPoll(t, c, kafkatest.ByTier(time.Minute, 10*time.Minute, 10*time.Minute))
 				require.Empty(t, resets.All())
 				again := len(env.FetchesAt(stub, rctest.Follower)) - len(before)
 				require.Positive(t, again, "the follower must be retried")

@@ -210,7 +210,11 @@ func (b Batch) section(baseTimestamp int64) []byte {
 	if b.payload != nil {
 		return b.payload
 	}
-	var plain []byte
+	size := b.trailing
+	for _, r := range b.records {
+		size += len(r.Key) + len(r.Value) + recordOverhead
+	}
+	plain := make([]byte, 0, size)
 	for i, r := range b.records {
 		plain = append(plain, b.applyFaults(i, r.encode(b.base, baseTimestamp))...)
 	}

@@ -1,6 +1,7 @@
 package batchtest
 
 import (
+	"encoding/binary"
 	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kbin"
@@ -49,9 +50,16 @@ func (r Record) encode(baseOffset, baseTimestamp int64) []byte {
 // EncodeRecord encodes a record with its true length.
 func EncodeRecord(r kmsg.Record) []byte {
 	r.Length = 0
-	body := r.AppendTo(nil)[1:] // a zero length takes one byte
-	return prefixed(int32(len(body)), body)
+	const room = binary.MaxVarintLen32                                               // for the length
+	wire := r.AppendTo(make([]byte, room-1, len(r.Key)+len(r.Value)+recordOverhead)) // a zero length takes one byte
+	length := kbin.AppendVarint(nil, int32(len(wire)-room))
+	wire = wire[room-len(length):]
+	copy(wire, length)
+	return wire
 }
+
+// recordOverhead usually covers the bytes of a record beside its key and value. It only saves copies.
+const recordOverhead = 24
 
 // prefixed prepends length, which may be wrong, to a record body.
 func prefixed(length int32, body []byte) []byte {

@@ -86,13 +86,13 @@ func (hc *HealthConsumer) StopPolling() {
 // contains the optional text.
 func (hc *HealthConsumer) WaitForCause(t *testing.T, cause rcconsumer.Cause, text ...string) (h rcconsumer.Health, r rcconsumer.Reason) {
 	t.Helper()
-	for deadline := time.Now().Add(5 * Timeout); ; time.Sleep(10 * time.Millisecond) {
+	for began := time.Now(); ; pause(began, 10*time.Millisecond) {
 		h = hc.Health()
 		CheckHealth(t, h)
 		if found, ok := FindReason(h, cause); ok && strings.Contains(found.Text, strings.Join(text, "")) {
 			return h, found
 		}
-		require.True(t, time.Now().Before(deadline), "timed out waiting for cause %s: %q", cause, h.Reasons)
+		require.True(t, time.Since(began) < 5*Timeout, "timed out waiting for cause %s: %q", cause, h.Reasons)
 	}
 }
 
@@ -100,13 +100,13 @@ func (hc *HealthConsumer) WaitForCause(t *testing.T, cause rcconsumer.Cause, tex
 func (hc *HealthConsumer) WaitHealthy(t *testing.T) {
 	t.Helper()
 	var h rcconsumer.Health
-	for deadline := time.Now().Add(5 * Timeout); ; time.Sleep(10 * time.Millisecond) {
+	for began := time.Now(); ; pause(began, 10*time.Millisecond) {
 		h = hc.Health()
 		if h.Ready && len(h.Details) == 0 {
 			require.True(t, h.Live)
 			return
 		}
-		require.True(t, time.Now().Before(deadline), "timed out waiting for a healthy consumer: %+v", h)
+		require.True(t, time.Since(began) < 5*Timeout, "timed out waiting for a healthy consumer: %+v", h)
 	}
 }
 

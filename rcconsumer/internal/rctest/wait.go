@@ -21,16 +21,19 @@ const LongIdle = 11 * time.Minute
 // Eventually waits until a condition holds.
 func Eventually(t *testing.T, desc string, condition func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(Timeout); !condition(); time.Sleep(time.Millisecond) {
-		require.True(t, time.Now().Before(deadline), "timed out after %v waiting for %s", Timeout, desc)
+	for began := time.Now(); !condition(); pause(began, time.Millisecond) {
+		require.True(t, time.Since(began) < Timeout, "timed out after %v waiting for %s", Timeout, desc)
 	}
 }
+
+// pause separates the checks of a wait. It grows with the wait, because on virtual time the checks are its whole cost.
+func pause(began time.Time, least time.Duration) { time.Sleep(max(least, time.Since(began)/200)) }
 
 // EventuallyWithin is like [Eventually], with a custom timeout.
 func EventuallyWithin(t *testing.T, limit time.Duration, desc string, condition func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(limit); !condition(); time.Sleep(10 * time.Millisecond) {
-		require.True(t, time.Now().Before(deadline), "timed out after %v waiting for %s", limit, desc)
+	for began := time.Now(); !condition(); pause(began, 10*time.Millisecond) {
+		require.True(t, time.Since(began) < limit, "timed out after %v waiting for %s", limit, desc)
 	}
 }
 
