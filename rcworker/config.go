@@ -86,6 +86,8 @@ type Config struct {
 	// its message.max.bytes, which the worker logs. If they do not fit, a drain finishes the keys that it can. It
 	// starts no retry of a record that has failed three times, or whose [KeyFailure] was a timeout.
 	//
+	// The keys that the previous owner has left unfinished are no sign of an outage, whatever their error.
+	//
 	// A worker without this option erases the metadata before its first call. Earlier releases and other clients
 	// cannot, so a key's last call could be for an old record. After those, stop the group and run Kafka's
 	// kafka-consumer-groups.sh --reset-offsets --to-current before you turn the option on again.

@@ -54,13 +54,13 @@ func Example_deadLetterTopic() {
 }
 
 func bill(ctx context.Context, r *kgo.Record) error {
-	var order Order
-	if err := json.Unmarshal(r.Value, &order); err != nil {
+	var invoice Invoice
+	if err := json.Unmarshal(r.Value, &invoice); err != nil {
 		return rcworker.Permanent(err) // no retry can help
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	return db.Charge(ctx, order) // retried until it succeeds
+	return db.Charge(ctx, invoice) // retried until it succeeds
 }
 
 func billForAnHour(ctx context.Context, r *kgo.Record) error {
@@ -72,13 +72,13 @@ func billForAnHour(ctx context.Context, r *kgo.Record) error {
 }
 
 func TestBill(t *testing.T) {
-	db = fakeDB{} // your own
+	db = fakeDB{} // a global of an interface type
 	cluster := kfake.MustCluster(kfake.SeedTopics(1, "orders"))
 	defer cluster.Close()
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
 	handle := func(ctx context.Context, r *kgo.Record) error {
-		stop() // Run still finishes this record
+		stop() // ends Run after this record; the handler's own ctx stays valid
 		return bill(ctx, r)
 	}
 	w, err := rcworker.New(rcworker.Config{Handle: handle},
@@ -112,16 +112,16 @@ func Example_transform() {
 }
 
 // bulkWriter returns a worker that inserts up to 5,000 rows a call.
-func bulkWriter(insert func(context.Context, []Order) error, opts ...kgo.Opt) (*rcworker.Worker, error) {
+func bulkWriter(insert func(context.Context, []Invoice) error, opts ...kgo.Opt) (*rcworker.Worker, error) {
 	write := func(ctx context.Context, records []*kgo.Record) error {
-		rows, bad := make([]Order, len(records)), rcworker.BadRecords{}
+		rows, bad := make([]Invoice, len(records)), rcworker.BadRecords{}
 		for i, r := range records {
 			if err := json.Unmarshal(r.Value, &rows[i]); err != nil {
 				bad[r] = err
 			}
 		}
 		if len(bad) > 0 {
-			return bad // the worker sets these aside, and calls again with the others
+			return bad // these become dead letters, and the next call has the others
 		}
 		return insert(ctx, rows)
 	}
@@ -131,13 +131,13 @@ func bulkWriter(insert func(context.Context, []Order) error, opts ...kgo.Opt) (*
 	}, append([]kgo.Opt{kgo.ConsumerGroup("warehouse"), kgo.ConsumeTopics("orders")}, opts...)...)
 }
 
-type Order struct{ ID int }
+type Invoice struct{ ID int }
 
 // db stands for the service's database.
 var db interface {
-	Charge(context.Context, Order) error
+	Charge(context.Context, Invoice) error
 }
 
 type fakeDB struct{}
 
-func (fakeDB) Charge(context.Context, Order) error { return nil }
+func (fakeDB) Charge(context.Context, Invoice) error { return nil }

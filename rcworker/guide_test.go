@@ -20,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcworker"
 )
 
 func TestGuideShowsTheExamples(t *testing.T) {
@@ -73,15 +74,15 @@ func TestServiceCommitsWhatItPrintsAndStopsAtASignal(t *testing.T) {
 // flakyBank refuses the first charges, and stops the service after one has succeeded.
 type flakyBank struct {
 	refusals int
-	charged  []Order
+	charged  []Invoice
 }
 
-func (b *flakyBank) Charge(_ context.Context, order Order) error {
+func (b *flakyBank) Charge(_ context.Context, invoice Invoice) error {
 	if b.refusals > 0 {
 		b.refusals--
 		return errHandler
 	}
-	b.charged = append(b.charged, order)
+	b.charged = append(b.charged, invoice)
 	return syscall.Kill(os.Getpid(), syscall.SIGTERM)
 }
 
@@ -93,7 +94,7 @@ func TestServiceRetriesAnOutageAndSetsAMalformedRecordAside(t *testing.T) {
 	db = bank
 	Example_deadLetterTopic()
 
-	require.Equal(t, []Order{{ID: 7}}, bank.charged)
+	require.Equal(t, []Invoice{{ID: 7}}, bank.charged)
 	require.EqualValues(t, 2, c.Fake().GroupInfo(group).Commits[topic][0].Offset)
 	dead := readAll(t, c, deadTopic)
 	require.Len(t, dead, 1)
