@@ -3,6 +3,7 @@ package rcworker_test
 import (
 	"cmp"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"math"
@@ -404,6 +405,108 @@ func TestHandoverDoesNotWaitForKeysThatDoNotFit(t *testing.T) {
 			})
 		}
 	}
+}
+
+// flowBeside writes five healthy records a second to partition 1, and calls each before each second. It returns
+// their longest wait after the first 20 s.
+func flowBeside(f *fixture, cfg rcworker.Config, fail func(context.Context) error, each func()) time.Duration {
+	var mu sync.Mutex
+	var worst time.Duration
+	written := make(map[int64]time.Time)
+	cfg.Handle = func(ctx context.Context, r *kgo.Record) error {
+		if r.Partition == 0 {
+			return fail(ctx)
+		}
+		mu.Lock()
+		if at, measured := written[r.Offset]; measured {
+			worst = max(worst, time.Since(at))
+			delete(written, r.Offset)
+		}
+		mu.Unlock()
+		return work(ctx, 10*time.Millisecond)
+	}
+	f.start(cfg)
+	for second := range int64(60) {
+		each()
+		mu.Lock()
+		if second >= 20 && second < 45 {
+			written[5*second] = time.Now()
+		}
+		mu.Unlock()
+		f.produce(1, "abcde")
+		time.Sleep(time.Second)
+	}
+	mu.Lock()
+	defer mu.Unlock()
+	require.Empty(f.t, written)
+	return worst
+}
+
+func TestKeyFailuresStarveNoOtherPartition(t *testing.T) {
+	for name, test := range map[string]struct {
+		concurrency, keys, newKeys int
+		failAfter, wait            time.Duration
+	}{
+		"one handler":            {1, 300, 0, 50 * time.Millisecond, time.Second},
+		"slow refusals":          {8, 500, 0, 200 * time.Millisecond, time.Second},
+		"new keys that time out": {64, 1, 10, 10 * time.Second, 11 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, 2, func(t *testing.T, f *fixture) {
+				f.Produce(t, topic, 0, keyedRecords(test.keys, 1<<20, "first"))
+				fail := func(ctx context.Context) error {
+					_ = work(ctx, test.failAfter)
+					return rcworker.KeyFailure(errHandler)
+				}
+				second := 0
+				addKeys := func() {
+					second++
+					for i := range test.newKeys {
+						f.Produce(t, topic, 0, keyedRecords(1, 1, fmt.Sprint(second, "/", i)))
+					}
+				}
+				cfg := rcworker.Config{Concurrency: test.concurrency, Retries: math.MaxInt, IsolateKeys: true}
+				require.Less(t, flowBeside(f, cfg, fail, addKeys), test.wait)
+			})
+		})
+	}
+}
+
+// leaveKeys stops a member that has left 400 keys of partition 0 unfinished, each with that many records.
+func leaveKeys(f *fixture, records int) {
+	for range records {
+		f.Produce(f.t, topic, 0, keyedRecords(400, 1<<20, "first"))
+	}
+	f.produce(0, "z")
+	m := f.start(rcworker.Config{Concurrency: 8, Retries: math.MaxInt, IsolateKeys: true, Handle: func(_ context.Context, r *kgo.Record) error {
+		return map[bool]error{false: rcworker.KeyFailure(errHandler)}[string(r.Key) == "z"]
+	}})
+	f.await("the last record", func() bool { return m.Stats().Handled == 1 })
+	require.NoError(f.t, m.stop())
+}
+
+func TestInheritedKeysThatTimeOutStarveNoOtherPartition(t *testing.T) {
+	withFixture(t, 2, func(t *testing.T, f *fixture) {
+		leaveKeys(f, 1)
+		hang := func(ctx context.Context) error {
+			_ = work(ctx, 5*time.Second)
+			return errHandler
+		}
+		require.Less(t, flowBeside(f, rcworker.Config{Concurrency: 8, Retries: math.MaxInt, IsolateKeys: true}, hang, func() {}), time.Second)
+	})
+}
+
+func TestOutageAfterADeployGivesUpInheritedKeysSlowly(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		leaveKeys(f, 10)
+		m := f.start(rcworker.Config{
+			Concurrency: 8, Retries: 3, IsolateKeys: true,
+			Handle:    func(ctx context.Context, _ *kgo.Record) error { return errors.Join(work(ctx, refusalTime), errHandler) },
+			OnFailure: func(context.Context, *rcworker.HandlerError) error { return nil },
+		})
+		time.Sleep(30 * time.Second)
+		require.InDelta(t, 1.4*8*30, m.Stats().Accepted, 60, "as in any outage")
+	})
 }
 
 func TestRandomBadKeys(t *testing.T) {

@@ -23,7 +23,7 @@ func (f *fixture) startBulkWriter() (w *rcworker.Worker, rows *atomic.Int64) {
 	f.createTopic(otherTopic, 1)
 	f.createTopic(deadTopic, 1)
 	rows = new(atomic.Int64)
-	w, err := bulkWriter(func(ctx context.Context, orders []Order) error {
+	w, err := bulkWriter(func(ctx context.Context, orders []Invoice) error {
 		defer rows.Add(int64(len(orders)))
 		return work(ctx, 200*time.Millisecond)
 	}, append(f.Options(), kgo.ConsumeTopics(topic, otherTopic))...)

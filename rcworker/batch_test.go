@@ -43,7 +43,7 @@ func TestBulkWriterFillsItsBatchesFromLiveRecords(t *testing.T) {
 		var late atomic.Bool
 		began := time.Now()
 		f.createTopic(deadTopic, 1)
-		w, err := bulkWriter(func(ctx context.Context, orders []Order) error {
+		w, err := bulkWriter(func(ctx context.Context, orders []Invoice) error {
 			calls.Add(1)
 			rows.Add(int32(len(orders)))
 			err := work(ctx, 50*time.Millisecond)

@@ -86,7 +86,8 @@ type Config struct {
 	// its message.max.bytes, which the worker logs. If they do not fit, a drain finishes the keys that it can. It
 	// starts no retry of a record that has failed three times, or whose [KeyFailure] was a timeout.
 	//
-	// The keys that the previous owner has left unfinished are no sign of an outage, whatever their error.
+	// With 10 or more Retries, the keys that the previous owner has left unfinished are no sign of an outage,
+	// whatever their error.
 	//
 	// A worker without this option erases the metadata before its first call. Earlier releases and other clients
 	// cannot, so a key's last call could be for an old record. After those, stop the group and run Kafka's
@@ -168,6 +169,7 @@ const (
 	defaultBatchSize    = 100
 	defaultDrainTimeout = 20 * time.Second
 	defaultStuckAfter   = time.Minute
+	manyRetries         = 10 // they take over 40 s
 	minStuckAfter       = 10 * time.Millisecond
 	// maxConcurrency and maxBatchSize reject a mistake before it exhausts the memory.
 	maxConcurrency = 100_000
@@ -247,7 +249,7 @@ func (c *Config) trackerConfig() tracker.Config {
 	cfg := tracker.Config{
 		Order:       map[Order]tracker.Order{ByKey: tracker.ByKey, ByPartition: tracker.ByPartition, Unordered: tracker.Unordered}[c.Order],
 		Concurrency: c.Concurrency, BatchSize: c.BatchSize, BatchBytes: c.BatchBytes, BatchWait: c.BatchWait, Mix: c.MixPartitions, MaxKeyQueue: c.DrainTimeout / 2,
-		Outputs: c.Transform != nil, Isolate: c.IsolateKeys, MaxMetadata: maxMetadataBytes,
+		Outputs: c.Transform != nil, Isolate: c.IsolateKeys, MaxMetadata: maxMetadataBytes, ManyRetries: c.Retries >= manyRetries,
 		MaxUnfinished: tracker.Amount(c.MaxUnfinished), MaxUncommitted: tracker.Amount(c.MaxUncommitted),
 	}
 	handlers := int64(c.Concurrency)

@@ -27,9 +27,11 @@ type describer struct {
 	latest  map[tracker.Key]sentMetadata
 
 	// Kafka 4 refuses a commit above message.max.bytes with UNKNOWN_SERVER_ERROR, which has other causes too.
-	// So that lowers the limit only if it occurs twice, and a commit with less metadata then succeeds.
-	unexplained int // such errors since the latest success, or since a commit without descriptions has failed too
-	trial       int // in force instead of limit while unexplained is above 1
+	// So that lowers the limit only if it occurs twice, a commit with less metadata succeeds, and all of that
+	// then happens again.
+	unexplained int  // such errors since the latest success, or since a commit without descriptions has failed too
+	trial       int  // in force instead of limit while unexplained is above 1
+	confirming  bool // the latest success needed a trial
 }
 
 type sentMetadata struct {
@@ -62,17 +64,20 @@ type loweredLimit struct {
 	cause   error
 }
 
-// learn takes the result of a commit, and reports whether another should follow at once.
+// learn takes the result of a commit, and reports whether another should follow at once. After a success,
+// that one needs new marks.
 func (d *describer) learn(err error) (again bool, lowered *loweredLimit) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
 	case err == nil:
-		if d.unexplained > 1 {
+		shortened := d.unexplained > 1
+		if shortened && d.confirming {
 			lowered = d.lowerLocked(d.trial, "message.max.bytes", kerr.UnknownServerError)
 		}
 		d.unexplained = 0
-		return false, lowered
+		d.confirming = shortened && !d.confirming
+		return d.confirming, lowered
 	case d.largest == 0: // no description is to blame
 		d.unexplained = 0
 		return false, nil

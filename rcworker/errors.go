@@ -62,7 +62,8 @@ func isPermanent(err error) bool { return errors.As(err, new(permanentError)) }
 
 // KeyFailure marks a handler's error as one that only the record's key, or some keys, can cause, such as
 // an outage of one customer's endpoint. The record is retried as usual, but the failure does not slow its
-// partition, however many keys fail. Calls that time out still share half of the handlers' time.
+// partition, however many keys fail. These retries share half of the handlers' time, and a partition whose first
+// attempts fail so lets the others go first.
 //
 // Return a plain error if something fails that all keys need, such as the service's own database. Otherwise the
 // worker would call it at full speed during its outage. Combine KeyFailure with [Config.IsolateKeys].

@@ -106,6 +106,13 @@ func (w *Worker) eachMetadata(resp *kmsg.OffsetFetchResponse, fn func(p *tracker
 // shortenMetadata takes the result of each commit, and reports whether another may succeed with less metadata.
 func (w *Worker) shortenMetadata(err error) (again bool) {
 	again, lowered := w.describer.learn(err)
+	if again && err == nil {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.tracker.MarkAgain()
+		w.markLocked()
+		return true
+	}
 	if lowered != nil {
 		w.log.warn("the broker has refused the metadata of IsolateKeys, so more records may repeat; raise "+lowered.setting,
 			"new_limit", lowered.bytes, "err", lowered.cause)

@@ -254,6 +254,7 @@ func TestUnknownServerErrorShortensMetadataOnlyIfThatHelps(t *testing.T) {
 	}{
 		"a size limit": {func(f *fixture) { f.failCommits(6000, -1) }, true},
 		"one error":    {func(f *fixture) { f.failCommits(0, 1) }, false},
+		"two errors":   {func(f *fixture) { f.failCommits(0, 2) }, false},
 		"an outage":    {func(f *fixture) { time.AfterFunc(12*time.Second, f.failCommits(0, -1).Remove) }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -267,6 +268,7 @@ func TestUnknownServerErrorShortensMetadataOnlyIfThatHelps(t *testing.T) {
 					f.awaitCommit(p, 1)
 					require.True(t, strings.HasPrefix(f.commitOf(topic, p).Metadata, "rcworker/1:"))
 				}
+				time.Sleep(time.Second) // a shortened commit is repeated at full size
 				require.Equal(t, test.shortened, m.stop() != nil)
 				require.Equal(t, test.shortened, strings.Contains(m.log.String(), "raise message.max.bytes"), m.log.String())
 			})

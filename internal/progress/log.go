@@ -53,7 +53,7 @@ type Verdict uint8
 const (
 	Handle Verdict = iota
 	Skip           // an owner has finished it
-	Left           // like Handle, and the previous owner has left its key unfinished
+	Left           // like Handle, for the first record of a key that the previous owner has left unfinished
 	Moved          // like Handle, but the position has gone back or the log has changed
 	// Unidentified is like Moved for a record without a topic ID or a leader epoch. It counts as an earlier one.
 	Unidentified
@@ -89,11 +89,15 @@ func (l *Log) Add(r *kgo.Record, key Key) Verdict {
 	if !l.inherits(r) {
 		return verdict
 	}
-	if first, listed := l.unfinished[key]; listed && r.Offset >= first {
+	switch first, listed := l.unfinished[key]; {
+	case !listed || r.Offset < first:
+		l.Finish(r.Offset)
+		return Skip
+	case r.Offset == first:
 		return Left
+	default:
+		return Handle
 	}
-	l.Finish(r.Offset)
-	return Skip
 }
 
 // inherits drops the inherited description at the first record that it does not know.

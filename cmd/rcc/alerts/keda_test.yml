@@ -16,7 +16,7 @@ tests:
       - expr: &query |
           last_over_time(max(
             sum by (job, instance) (
-              clamp_min(rcc_group_readable_lag_records{group="billing"} - rcc_group_described_lag_records, 1)
+              clamp_min((rcc_group_readable_lag_records{group="billing"} > 0) - rcc_group_described_lag_records, 1)
               or rcc_group_readable_lag_records{group="billing"}
             )
             and on (job, instance) rcc_group_unknown_rows{group="billing"} == 0
@@ -33,6 +33,7 @@ tests:
       - {series: 'rcc_group_readable_lag_records{instance="a",group="billing",partition="0"}', values: 20002x3 25002x3 25002x3}
       - {series: 'rcc_group_described_lag_records{instance="a",group="billing",partition="0"}', values: 20002x7 stale}
       - {series: 'rcc_group_readable_lag_records{instance="a",group="billing",partition="1"}', values: 0x3 30x7}
+      - {series: 'rcc_group_described_lag_records{instance="a",group="billing",partition="1"}', values: 0x11}
       - {series: 'rcc_group_unknown_rows{instance="a",group="billing"}', values: 0x11}
       - {series: 'rcc_group_described_lag_records{instance="a",group="other",partition="1"}', values: 30x11}
     promql_expr_test:

@@ -90,6 +90,15 @@ func (t *Tracker) MetadataLimit() int {
 // LowerMetadataLimit lowers Config.MaxMetadata.
 func (t *Tracker) LowerMetadataLimit(bytes int) { t.cfg.MaxMetadata = min(t.cfg.MaxMetadata, bytes) }
 
+// MarkAgain makes TakeMarks return each partition whose commit may have a description.
+func (t *Tracker) MarkAgain() {
+	for _, p := range t.parts {
+		if p.first != nil && t.describable(p) {
+			t.scheduleMark(p)
+		}
+	}
+}
+
 // described reports whether a commit can name all finished records.
 func (t *Tracker) described(p *Partition) (complete bool) {
 	if t.describable(p) {

@@ -135,7 +135,7 @@ func (m *groupModel) recreate() {
 
 func (m *groupModel) assign() {
 	cfg := Config{
-		Concurrency: oneOf(m.r, 1, 4, 32), BatchSize: 1, MaxKeyQueue: time.Hour, Isolate: m.r.IntN(8) > 0, MaxMetadata: oneOf(m.r, 4096, 4096, 100),
+		Concurrency: oneOf(m.r, 1, 4, 32), BatchSize: 1, MaxKeyQueue: time.Hour, Isolate: m.r.IntN(8) > 0, MaxMetadata: oneOf(m.r, 4096, 4096, 100), ManyRetries: true,
 		MaxUnfinished: Amount{oneOf[int64](m.r, 100, 10_000), 1 << 20}, MaxUncommitted: Amount{10_000, 1 << 20},
 	}
 	m.exact = m.exact && (cfg.Isolate || m.metadata == "")

@@ -19,33 +19,48 @@ const (
 // recordResult follows endAttempt.
 func (t *Tracker) recordResult(j *Job, result Result, now time.Duration) {
 	p, took := j.Partition, now-j.attemptAt
+	if result != Failed || j.inherited {
+		t.turns.pace.Refund(max(0, j.charged-took))
+	}
+	j.charged = 0
 	switch result {
 	case Succeeded:
-		if j.keyTimeout > took { // its key has recovered, and others may have too
-			t.turns.pace.Refund(j.keyTimeout - took)
-		}
 		delete(t.brakesSinceSuccess, p.key.Topic)
 		if recovered := p.brake.Succeeded(j.Attempts > 1, now); recovered {
 			t.turns.recover(p)
 		}
 	case Failed:
-		f := brake.Failure{First: j.OwnAttempts() == 1 && !j.badKey, Took: took, TimedOut: t.isTimeout(took), Running: p.running}
+		if !t.isTimeout(j.keyFailure) {
+			j.keyFailure = 0
+		}
+		if j.inherited && j.Attempts == 1 {
+			p.inheritedTime = took
+		}
+		f := brake.Failure{First: j.OwnAttempts() == 1 && !j.badKey && !j.inherited, Took: took, TimedOut: t.isTimeout(took), Running: p.running}
 		if applied := p.brake.Failed(f, now); applied {
 			t.brakesSinceSuccess[p.key.Topic]++
 		}
 	case KeyFailed:
-		j.keyTimeout = 0
-		if t.isTimeout(took) {
-			j.keyTimeout = took
-		}
-		if j.Attempts == 1 { // as a probe, it has shown nothing
-			p.brake.Rejected()
+		j.keyFailure = max(1, took)
+		if j.Attempts == 1 {
+			t.recordNewKeyFailure(j, now)
 		}
 	case Rejected:
-		j.keyTimeout = 0
+		j.keyFailure = 0
 		p.brake.Rejected()
 	}
 	t.wake(p)
+}
+
+// recordNewKeyFailure follows a first attempt, which no pace could hold back unless the job is inherited.
+func (t *Tracker) recordNewKeyFailure(j *Job, now time.Duration) {
+	p := j.Partition
+	p.brake.Rejected() // as a probe, it has shown nothing
+	if j.inherited {
+		p.inheritedTime = j.keyFailure
+	} else {
+		p.yieldsUntil = now + max(j.keyFailure, TickInterval)
+	}
 }
 
 // isTimeout reports whether a failure has taken far longer than a success.

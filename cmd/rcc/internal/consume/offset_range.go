@@ -192,6 +192,9 @@ func describeRanges(ranges []offsetRange) string {
 		if rng.until == noEnd {
 			return fmt.Sprintf("%d partitions, no end", len(ranges))
 		}
+		if rng.awaitsEnd {
+			return fmt.Sprintf("%d partitions, each once it reaches its end", len(ranges))
+		}
 		offsets += max(0, rng.until-rng.from)
 	}
 	return fmt.Sprintf("%d partitions, %d offsets", len(ranges), offsets)
