@@ -140,6 +140,7 @@ func TestMutantNumbersAndScenariosAreValid(t *testing.T) {
 // This is the control for the mutant tests. It injects no fault, enables the
 // invariants and uses a correct consumer.
 func TestStandardProfilePassesThroughProxy(t *testing.T) {
+	kafkatest.SkipIfSampling(t, "runs the standard profile a second time")
 	c := kafkatest.Real(t, kafkatest.Config{})
 	proxy := harnesstest.NewProxy(t, c, mutant.Fault{})
 	report, err := Run(t.Context(), Config{

@@ -1,6 +1,7 @@
 package rcworker_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -20,7 +21,7 @@ import (
 	"example.com/readcommitted/rcworker"
 )
 
-var heapBacklog = flag.Int("heap-backlog", 480, "megabytes that the heap test writes")
+var heapBacklog = flag.Int("heap-backlog", 0, "megabytes that the heap test writes; 0 lets the tier choose")
 
 func liveHeap() int64 {
 	runtime.GC()
@@ -38,7 +39,7 @@ func TestRealHeapBehindAStuckKey(t *testing.T) {
 	)
 	c := kafkatest.Real(t, kafkatest.Config{})
 	f, topic := &fixture{c, t}, c.Topic(t, kafkatest.TopicConfig{Partitions: partitions})
-	batches := *heapBacklog / partitions
+	batches := cmp.Or(*heapBacklog, kafkatest.ByTier(240, 240, 480)) / partitions
 	for p := range int32(partitions) {
 		batch := keyedRecords(batchRecords, batchRecords, fmt.Sprint("stuck", p))
 		for i := range batch.Records {

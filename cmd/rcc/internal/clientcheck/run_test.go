@@ -185,7 +185,7 @@ func TestUnprovedFaultsAreNoFailure(t *testing.T) {
 }
 
 func TestOutputIsBounded(t *testing.T) {
-	kafkatest.SkipIfShort(t, "prints more than 64 MiB in each attempt")
+	kafkatest.SkipIfSampling(t, "prints more than 64 MiB in each attempt")
 	t.Parallel()
 	const untilTheLimit = 30 // no timeout ends the attempt first
 	r := check(t, command("floods"), untilTheLimit, "markers")
