@@ -74,7 +74,7 @@ func (f *lastFinder) rewind(ctx context.Context, consumer *rcconsumer.Consumer, 
 
 // find moves the start of each range to the first of its last records, and returns the errors by range.
 func (f *lastFinder) find(ctx context.Context, ranges []*offsetRange) map[*offsetRange]error {
-	isolation := int8(broker.ReadCommitted)
+	isolation := broker.ReadCommitted
 	if f.spec.uncommitted {
 		isolation = broker.ReadUncommitted
 	}
