@@ -291,7 +291,7 @@ func TestKeysInARowAreNoOutageIfTheHandlerSaysSo(t *testing.T) {
 func TestRealKeysInARowAreNoOutageIfTheHandlerSaysSo(t *testing.T) {
 	withRealTenants(t, func(s *tenants) {
 		s.blamesKeys = true
-		s.passKeysInARow(2000, 5*time.Second)
+		t.Log("the longest wait so far:", s.passKeysInARow(2000, 5*time.Second))
 		s.awaitGoodRecords()
 	})
 }

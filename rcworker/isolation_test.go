@@ -288,7 +288,6 @@ func TestRealCommitAboveMessageMaxBytesGetsLessMetadata(t *testing.T) {
 	}, kgo.ConsumeTopics(name), kgo.SessionTimeout(45*time.Second), kgo.AutoCommitInterval(time.Hour))
 	f.await("the other keys", func() bool { return m.Stats().Handled == partitions*(badKeys+1) })
 	require.ErrorContains(t, m.stop(), "do not fit the metadata")
-	t.Log(m.log.String())
 	offsets, err := f.Admin().FetchOffsets(t.Context(), group)
 	require.NoError(t, err)
 	require.Len(t, offsets[name], partitions)
