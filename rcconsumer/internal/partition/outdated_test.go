@@ -93,6 +93,23 @@ func TestEmptyLogHasAnEndOffset(t *testing.T) {
 	}
 }
 
+func TestMayHaveRecordsRightAfterAResponse(t *testing.T) {
+	for name, test := range map[string]struct {
+		then func(*fixture)
+		want bool
+	}{
+		"at the end": {func(*fixture) {}, false},
+		"a backlog":  {func(f *fixture) { f.respond(records(20, data(10, 11))); f.take(2) }, true},
+		"outdated":   {func(f *fixture) { f.p.Outdate() }, true},
+	} {
+		subtest(t, name, func(t *testing.T) {
+			f := caughtUp(t, Config{})
+			test.then(f)
+			require.Equal(t, test.want, f.p.MayHaveRecords(time.Now()))
+		})
+	}
+}
+
 func TestApplyEnd(t *testing.T) {
 	for name, test := range map[string]struct {
 		cfg                     Config

@@ -79,6 +79,17 @@ func countPollErrors(p rctest.Poller, topic string) map[string]int {
 	return counts
 }
 
+// countFromFirstError is countPollErrors with a window that begins at the first error, because
+// the login alone can outlast it on a busy machine.
+func countFromFirstError(p rctest.Poller, topic string) map[string]int {
+	first := formatPollErrors(rctest.Poll(p, rctest.Timeout), topic)
+	counts := countPollErrors(p, topic)
+	for _, text := range first {
+		counts[text]++
+	}
+	return counts
+}
+
 func TestRealMissingACLIsReportedUntilGranted(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Secured(t, kafkatest.Config{})
@@ -102,16 +113,19 @@ func (m missingACL) check(t *testing.T, c *kafkatest.SecuredCluster, opts []kgo.
 	kgoRec := newClientRecorder()
 	client := c.Client(t, slices.Concat(kgoRec.opts(), login, ref)...)
 
-	kgoErrsCh := make(chan map[string]int)
-	go func() { kgoErrsCh <- countPollErrors(client, l.topic) }()
-	pollErrs, kgoErrs := countPollErrors(consumer, l.topic), <-kgoErrsCh
-	t.Logf("rcconsumer %v in %v: %s; hook %v", pollErrs, deniedWindow, rec.requestSummary(), rec.failures())
-	t.Logf("kgo %v in %v: %s", kgoErrs, deniedWindow, kgoRec.requestSummary())
+	began := time.Now()
+	kgoErrsCh := make(chan map[string]int, 1)
+	go func() { kgoErrsCh <- countFromFirstError(client, l.topic) }()
+	pollErrs := countFromFirstError(consumer, l.topic)
+	took := time.Since(began)
+	t.Logf("rcconsumer %v in %v: %s; hook %v", pollErrs, took, rec.requestSummary(), rec.failures())
 	require.Equal(t, []string{m.want}, slices.Collect(maps.Keys(pollErrs)))
-	require.Contains(t, kgoErrs, m.want, "kgo must return the same error") // kgo reports it twice for a directly assigned partition
-	require.LessOrEqual(t, rec.sent(), maxDeniedRequestRate*int(deniedWindow.Seconds()))
+	require.LessOrEqual(t, rec.sent(), maxDeniedRequestRate*int(took.Seconds()))
 	require.LessOrEqual(t, rec.fetches(), 8, "expected fetches at 0, 0.25, 0.75, 1.75 and 3.75 s")
 	require.LessOrEqual(t, rec.connections(), 8)
+	kgoErrs := <-kgoErrsCh
+	t.Logf("kgo %v: %s", kgoErrs, kgoRec.requestSummary())
+	require.Contains(t, kgoErrs, m.want, "kgo must return the same error") // kgo reports it twice for a directly assigned partition
 
 	m.grant(t, c, user, l.topic, group, kadm.OpRead, kadm.OpRead)
 	col := rctest.NewCollector(consumer)

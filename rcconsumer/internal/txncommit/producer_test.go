@@ -130,6 +130,25 @@ func TestProtocolIsPredictedAsInKgo(t *testing.T) {
 	}
 }
 
+// An explicit add costs a round trip in every transaction.
+func TestOffsetsAreAddedExplicitlyOnlyWithoutKIP890(t *testing.T) {
+	forEachProtocol(t, func(t *testing.T, p *testProducer) {
+		require.NoError(t, p.transact(1, "x"))
+		require.Equal(t, p.coordinator.protocol == protocolExplicit, p.requests.addsSent.Load() > 0)
+		require.Equal(t, p.coordinator.protocol == protocolExplicit, p.coordinator.version(p.offsets(1).Request) == lastExplicitAdd)
+	})
+}
+
+// An upgraded cluster makes kgo leave out its add, while the coordinator still sends its own.
+func TestProtocolFollowsKgoInATransactionWithoutOutput(t *testing.T) {
+	withProducer(t, func(t *testing.T, p *testProducer) {
+		require.NoError(t, p.Begin(t.Context()))
+		p.coordinator.protocol = protocolExplicit
+		require.NoError(t, p.end(1))
+		require.Equal(t, protocolImplicit, p.coordinator.protocol)
+	})
+}
+
 // After each failure, the next transaction commits its own offset and not the failed one.
 func TestFailedRequestOfATransaction(t *testing.T) {
 	for name, test := range map[string]struct {
