@@ -74,6 +74,13 @@ func (o *openConnections) highest() int {
 	return o.most
 }
 
+// distantBroker keeps latency the bottleneck on a busy machine too. Read-ahead opens no
+// connection that the CPU cannot fill.
+const distantBroker = fetchLatency(600 * time.Millisecond)
+
+// beforeDialTimeout is half of kgo's 10 s, which a client waits if no connection closes.
+const beforeDialTimeout = 5 * time.Second
+
 // At max.connections, a plaintext client hangs in ApiVersions, and one with TLS in its dial.
 func TestRealReadAheadGivesWayAtMaxConnections(t *testing.T) {
 	t.Parallel()
@@ -94,7 +101,7 @@ func TestRealReadAheadGivesWayAtMaxConnections(t *testing.T) {
 			t.Parallel()
 			open := &openConnections{conns: make(map[net.Conn]bool)}
 			consumer, rec := newRecordedConsumer(t, c, slices.Concat(listenerOpts(c, l, security[l]), []kgo.Opt{
-				consumeFrom(topic, 0, rctest.Exactly(0)), kgo.WithHooks(open, fetchLatency(200*time.Millisecond)),
+				consumeFrom(topic, 0, rctest.Exactly(0)), kgo.WithHooks(open, distantBroker),
 				rcconsumer.ReadAheadConnections(12), kgo.FetchMaxPartitionBytes(110_000),
 			})...)
 			pollInBackground(t, consumer, func(fs kgo.Fetches) {
@@ -107,7 +114,7 @@ func TestRealReadAheadGivesWayAtMaxConnections(t *testing.T) {
 			began := time.Now()
 			require.NoError(t, consumer.ProduceSync(t.Context(), &kgo.Record{Topic: output}).FirstErr())
 			t.Logf("ProduceSync took %v", time.Since(began))
-			require.Less(t, time.Since(began), 2*time.Second)
+			require.Less(t, time.Since(began), beforeDialTimeout)
 			require.Equal(t, "[]", rec.failures())
 		})
 	}
@@ -123,7 +130,7 @@ func TestRealConnectionsOfASingleBacklogLeaveRoomForAnotherClient(t *testing.T) 
 	connection := listenerOpts(c, kafkatest.TLS, kgo.DialTLSConfig(kafkatest.ClientTLS(c.Certificates.CA)))
 	open := &openConnections{conns: make(map[net.Conn]bool)}
 	consumer, _ := newRecordedConsumer(t, c, slices.Concat(connection, []kgo.Opt{
-		consumeFrom(topic, 0, rctest.Exactly(0)), kgo.WithHooks(open, fetchLatency(200*time.Millisecond)),
+		consumeFrom(topic, 0, rctest.Exactly(0)), kgo.WithHooks(open, distantBroker),
 		rcconsumer.ReadAheadConnections(8), kgo.FetchMaxPartitionBytes(110_000),
 	})...)
 	rctest.CollectRecords(t, consumer, records)
@@ -135,7 +142,7 @@ func TestRealConnectionsOfASingleBacklogLeaveRoomForAnotherClient(t *testing.T) 
 	began := time.Now()
 	require.NoError(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: output}).FirstErr())
 	t.Logf("ProduceSync took %v", time.Since(began))
-	require.Less(t, time.Since(began), 3*time.Second)
+	require.Less(t, time.Since(began), beforeDialTimeout)
 }
 
 // eventTimes records when events happen. It is a hook for throttles.
