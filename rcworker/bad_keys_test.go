@@ -271,20 +271,24 @@ func TestKeysInARowAreNoOutageIfTheHandlerSaysSo(t *testing.T) {
 	for name, test := range map[string]struct {
 		keys            int
 		failAfter, wait time.Duration
-	}{"that fail": {2000, 10 * time.Millisecond, 5 * time.Second}, "that time out": {400, hangTime, 400 * hangTime / 32}} {
-		for _, blamesKeys := range []bool{true, false} {
-			t.Run(fmt.Sprint(name, ", KeyFailure ", blamesKeys), func(t *testing.T) {
-				withFixture(t, tenantPartitions, func(t *testing.T, f *fixture) {
-					s := newTenants(f)
-					s.failAfter = test.failAfter
-					s.blamesKeys = blamesKeys
-					wait := s.passKeysInARow(test.keys, 2*test.wait)
-					t.Log(wait)
-					require.Equal(t, blamesKeys, wait <= test.wait, wait)
-					s.finish()
-				})
+		blamesKeys      bool
+	}{
+		"that fail":     {2000, 10 * time.Millisecond, 5 * time.Second, true},
+		"that time out": {400, hangTime, 400 * hangTime / 32, true},
+		// Timeouts have no such control: within their limit, random probes can find the good records.
+		"with plain errors": {2000, 10 * time.Millisecond, 5 * time.Second, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, tenantPartitions, func(t *testing.T, f *fixture) {
+				s := newTenants(f)
+				s.failAfter = test.failAfter
+				s.blamesKeys = test.blamesKeys
+				wait := s.passKeysInARow(test.keys, 2*test.wait)
+				t.Log(wait)
+				require.Equal(t, test.blamesKeys, wait <= test.wait, wait)
+				s.finish()
 			})
-		}
+		})
 	}
 }
 

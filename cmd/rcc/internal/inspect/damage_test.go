@@ -148,7 +148,8 @@ func (d *damaged) lookalike() (_ *model, why string) {
 		return &other, otherStart
 	case d.path == epochsFile && d.kind == flipped && (!hasStart || !d.settled):
 		var entries, epoch int
-		if _, err := fmt.Sscanf(string(d.files[d.path]), "0\n%d\n%d %d", &entries, &epoch, &other.start); err == nil && (other.start > d.start || other.start < d.start && !hasStart) {
+		if _, err := fmt.Sscanf(string(d.files[d.path]), "0\n%d\n%d %d\n", &entries, &epoch, &other.start); err == nil && (other.start > d.start || other.start < d.start && !hasStart) {
+			other.start = max(other.start, d.retained)
 			return &other, otherStart
 		}
 	case d.path == segmentPath(d.retained, ".snapshot") && d.kind == removed && d.lsoAt(d.end) < d.retained && len(d.bases) == 1 && !d.stopped:
