@@ -207,11 +207,14 @@ func (p pauseProgram) check(t *testing.T, c *testseed.Case) {
 		// After an eviction, its limit takes some requests to grow.
 		const requests = 40
 		request := p.RoundTrip + 3*time.Millisecond
-		if p.ConcurrentFetches >= 0 { // the other brokers have their turns between them
-			request += time.Duration(p.Brokers-1) * p.MaxWait
+		// As in kgo, idle brokers have their turns between them, each for a long poll. A partition that has
+		// started slowly pays for those at its end, once the other has finished.
+		var idleTurns time.Duration
+		if p.ConcurrentFetches >= 0 {
+			idleTurns = requests * time.Duration(p.Brokers-1) * p.MaxWait
 		}
-		require.LessOrEqual(t, o.unpausedTook, 2*control.unpausedTook+requests*request, "the unpaused backlog")
-		require.LessOrEqual(t, o.secondHalfTook, 2*control.secondHalfTook+request, "the second half of the unpaused backlog")
+		require.LessOrEqual(t, o.unpausedTook, 2*control.unpausedTook+requests*request+idleTurns, "the unpaused backlog")
+		require.LessOrEqual(t, o.secondHalfTook, 2*control.secondHalfTook+request+idleTurns, "the second half of the unpaused backlog")
 	}
 }
 
