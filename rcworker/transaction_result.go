@@ -76,6 +76,9 @@ func (t *transactor) release(prefixes []outbox.Prefix) {
 	t.writingBytes = 0
 	t.outbox.Settle(prefixes)
 	t.holdLocked()
+	for p := range t.w.contexts {
+		t.holdPartitionLocked(p)
+	}
 	t.w.useRoomLocked()
 	t.w.changed.Broadcast()
 }

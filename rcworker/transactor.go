@@ -127,7 +127,7 @@ func (t *transactor) keepLocked(j *tracker.Job, outputs outbox.Outputs) {
 	wasEmpty := t.outbox.Empty()
 	t.outbox.Finish(j, outputs)
 	t.holdLocked()
-	t.w.tracker.Hold(j.Partition, t.outbox.HeldBytes(j.Partition) >= t.heldLimitLocked())
+	t.holdPartitionLocked(j.Partition)
 	if wasEmpty && !t.outbox.Empty() {
 		signal(t.ready)
 	}
@@ -143,18 +143,28 @@ func (t *transactor) urgentLocked() bool {
 }
 
 // fullLocked reports whether enough outputs wait for the next transaction.
-func (t *transactor) fullLocked() bool { return t.outbox.ReadyBytes()-t.writingBytes >= t.backlogBytes }
+func (t *transactor) fullLocked() bool { return t.backlogRoomLocked() <= 0 }
 
-// heldLimitLocked returns the size of a partition's outputs that may wait for a slow record.
+func (t *transactor) backlogRoomLocked() int64 {
+	return t.backlogBytes - (t.outbox.ReadyBytes() - t.writingBytes)
+}
+
+// heldLimitLocked returns the size of a partition's outputs that may wait for a slow record. Until a broker
+// shows a quota, the bounds are wide, so the ready outputs count too: a stop must commit both kinds.
 func (t *transactor) heldLimitLocked() int64 {
 	if t.rate.limited() {
 		return t.backlogBytes
 	}
-	return max(t.backlogBytes, minHeldBytes/int64(max(1, t.outbox.Partitions())))
+	share := (minHeldBytes - t.outbox.ReadyBytes()) / int64(max(1, t.outbox.Partitions()))
+	return max(t.backlogRoomLocked(), share, initialTransactionBytes)
 }
 
 // holdLocked follows any change of fullLocked.
 func (t *transactor) holdLocked() { t.w.tracker.HoldAll(t.fullLocked()) }
+
+func (t *transactor) holdPartitionLocked(p *tracker.Partition) {
+	t.w.tracker.Hold(p, t.outbox.HeldBytes(p) >= t.heldLimitLocked())
+}
 
 // flushLocked waits until the finished prefixes of drained partitions are committed.
 func (t *transactor) flushLocked(partitions []*tracker.Partition, timeout time.Duration) error {

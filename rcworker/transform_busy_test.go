@@ -191,6 +191,42 @@ func TestRealProduceQuotaAllowsACleanStop(t *testing.T) {
 	})
 }
 
+// A broker shows its quota only after a burst of 10 s. A stop has 22 s for the outputs that are finished by then.
+func TestOutputsBeforeTheFirstThrottleFitAStop(t *testing.T) {
+	t.Parallel()
+	for _, latency := range []time.Duration{20 * time.Millisecond, 60 * time.Millisecond} {
+		t.Run(latency.String(), func(t *testing.T) {
+			t.Parallel()
+			kafkatest.Virtual(t, kafkatest.Config{Latency: latency}, func(t *testing.T, c *kafkatest.Cluster) {
+				p := newBacklogPipeline(t, c, 25_000)
+				p.outputBytes = 1000
+				p.slowCall = 300 * time.Millisecond
+				p.faults.quotaRate = 500_000
+				m := p.start()
+				var most int64
+				for range 100 {
+					time.Sleep(100 * time.Millisecond)
+					most = max(most, m.Stats().Handled-p.committed())
+				}
+				require.Less(t, most, int64(11_000), "22 s of the quota")
+				p.requireCleanStop(m)
+			})
+		})
+	}
+}
+
+func TestCommitsMakeRoomBehindASlowRecord(t *testing.T) {
+	t.Parallel()
+	kafkatest.Virtual(t, kafkatest.Config{Latency: 60 * time.Millisecond}, func(t *testing.T, c *kafkatest.Cluster) {
+		p := newBacklogPipeline(t, c, 5000)
+		p.outputBytes = 4000
+		p.slowCall = time.Minute
+		m := p.start()
+		time.Sleep(110 * time.Second) // the second slow calls still run
+		require.Greater(t, m.Stats().Handled-p.committed(), int64(1750), "7 MB")
+	})
+}
+
 // A stop must write the outputs that wait behind a slow record.
 func TestFewOutputsWaitBehindASlowRecordUnderAQuota(t *testing.T) {
 	withFixture(t, 1, func(t *testing.T, f *fixture) {
