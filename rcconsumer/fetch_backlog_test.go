@@ -101,6 +101,24 @@ func TestLiveRecordThatAFullResponseLeftOutPrecedesTheBacklog(t *testing.T) {
 	}
 }
 
+// The backlogs leave room for two live records in each response.
+func TestLiveRecordsThatAFullResponseCutShortPrecedeTheBacklog(t *testing.T) {
+	const liveRecords = 20
+	backlog, live := rctest.BatchesOf(4, 1000, 1000, batchtest.None), rctest.SingleRecordBatches(0, liveRecords)
+	limit := len(backlog[:1].Bytes()) + len(live[:2].Bytes())
+	rctest.WithEnv(t, 1, 4, func(t *testing.T, env *rctest.Env) {
+		for p := range int32(3) {
+			env.Stub(p, backlog...)
+		}
+		env.Stub(3, live...)
+		b, c := newBacklog(env, nearby, kgo.FetchMaxBytes(int32(limit)))
+		for ; b.Next[3] < liveRecords; env.Sleep(100 * time.Microsecond) {
+			require.Less(t, b.Total, 50+liveRecords)
+			b.Poll(t, c, 1)
+		}
+	})
+}
+
 func TestLiveRecordOvertakesTheBacklogOfAFastHandler(t *testing.T) {
 	t.Run("a full partition", func(t *testing.T) { testOvertakesFastHandler(t, rctest.BatchesOf(6, 5000, 100, batchtest.None)) })
 	t.Run("a backlogged fetcher", func(t *testing.T) { testOvertakesFastHandler(t, rctest.BatchesOf(3, 10_000, 100, batchtest.None)) })

@@ -28,7 +28,7 @@ type Partition struct {
 	Backlog    bool // the fetch offset is below the end offset
 	EndUnknown bool // so it may have a backlog; it counts as live
 	Live       bool // it lacks at most LiveOffsets
-	Buffered   bool // it has records or an error for a poll
+	Buffered   bool // it has records or an error for a poll, and they are not just the first of its live records
 	// Full is set if it has buffered two or more responses, and Options.PartitionBytes in all.
 	Full bool
 	// BackoffUntil follows RetryBackoff, StuckBackoff, or an empty response that was not at the end

@@ -85,7 +85,7 @@ func (p *State) scheduleInputLocked() fetchsched.Partition {
 		Backlog:         backlog,
 		EndUnknown:      p.pos.end() < 0,
 		Live:            p.liveLocked(),
-		Buffered:        p.queue.Deliverable(),
+		Buffered:        p.queue.Deliverable() && !p.cutShort,
 		Full:            !p.hasRoomLocked(),
 		BackoffUntil:    p.cursor.BackoffUntil(),
 		Probe:           p.cursor.ProbeDue(),

@@ -56,7 +56,7 @@ type FetchResult struct {
 	Progressed bool // the fetch offset advanced, or the leader named a read replica
 	Served     bool // the partition moves to the end of the fetch order
 	Buffered   bool // the response has records for polls
-	Displaced  bool // the partition is live, and other partitions kept its records out of the response
+	Displaced  bool // the partition is live, and other partitions kept some of its records out of the response
 	// Sample is empty unless the response has many records, and the broker has more.
 	Sample readahead.Extent
 }
@@ -111,12 +111,15 @@ func (p *State) handleResponseLocked(pr *Response) FetchResult {
 	p.applyEndOffsetsLocked(pr, wasCaughtUp)
 	redirected := p.adoptPreferredReplicaLocked(pr)
 	p.setOutdatedLocked(false)
+	p.cutShort = false
 	if len(pr.Part.RecordBatches) > 0 {
 		few := len(pr.Part.RecordBatches) <= fetchsched.FewBytes || pr.end(p.env.ReadUncommitted)-pr.Target.Offset <= fetchsched.FewOffsets
 		p.events.Live = pr.Target.live && few && !p.queue.Deliverable()
 		result := p.scanLocked(pr)
 		if result.Progressed {
 			result.Sample = p.measureLocked(pr)
+			p.cutShort = p.events.Live && p.displacedLocked(pr)
+			result.Displaced = p.cutShort
 		}
 		return result
 	}
@@ -126,8 +129,12 @@ func (p *State) handleResponseLocked(pr *Response) FetchResult {
 		return FetchResult{Progressed: true, Served: true}
 	}
 	served := p.handleEmptyLocked(pr)
-	displaced := pr.TotalBytes > 0 && p.cursor.ExpectsData(p.pos.end()) && p.liveLocked()
-	return FetchResult{Served: served, Displaced: displaced}
+	return FetchResult{Served: served, Displaced: p.displacedLocked(pr)}
+}
+
+// displacedLocked reports whether the partition is live, and lacks records after a response with those of others.
+func (p *State) displacedLocked(pr *Response) bool {
+	return pr.TotalBytes > len(pr.Part.RecordBatches) && p.cursor.ExpectsData(p.pos.end()) && p.liveLocked()
 }
 
 // handleEmptyLocked handles a partition response with no records and no error. It

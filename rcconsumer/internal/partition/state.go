@@ -79,6 +79,9 @@ type State struct {
 	// pausedAt is when the current pause began. It is zero if that was before both the first response and
 	// the first poll.
 	pausedAt time.Time
+	// cutShort is set if the latest response had room for only some of the live records. The rest must
+	// not wait for a poll, or the partition would fall behind.
+	cutShort bool
 	// passedAtPause is passedBytesLocked at the latest pause, or 0 before the first.
 	passedAtPause int64
 	retry         retryState
