@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -23,7 +24,8 @@ import (
 // kgo drops its buffer at a pause, and so is no control for these programs. They have invariants of their own:
 //
 //   - A live partition is served within two polls plus a second.
-//   - An unpaused backlog is read at least half as fast as alone.
+//   - An unpaused backlog is read at least half as fast as alone without read-ahead, within the memory that
+//     paused records leave.
 //   - Little is downloaded twice.
 
 // pausePolicy says when a program pauses the partitions of its large backlog.
@@ -183,8 +185,9 @@ type pauseOutcome struct {
 	pollsAt                    []time.Duration // the start of each
 	liveServedBy               []int           // an index of pollsAt for each live record so far
 	unpausedFrom, unpausedTook time.Duration   // from its first record on
-	secondHalfTook             time.Duration
+	secondHalfTook             time.Duration   // of the slower partition
 	fetched, passed            int64
+	pausedBytes                int64 // buffered at the end
 }
 
 func (p pauseProgram) check(t *testing.T, c *testseed.Case) {
@@ -202,6 +205,11 @@ func (p pauseProgram) check(t *testing.T, c *testseed.Case) {
 	if c.Applies("half as fast", p.UnpausedBytes > 0) {
 		alone := p
 		alone.BacklogBytes = 0
+		alone.ReadAhead = 0 // it evicts nothing, and paused partitions keep their part of it for some seconds
+		if o.pausedBytes > p.BufferBytes/4 {
+			// Those stay while an eighth of the buffer is free, which is over half of a fifth.
+			alone.MaxBytes = min(cmp.Or(p.MaxBytes, math.MaxInt32), int32(p.BufferBytes/5))
+		}
 		control := alone.run(t)
 		require.LessOrEqual(t, o.unpausedFrom, control.unpausedFrom+time.Second, "the first record of the unpaused backlog")
 		// After an eviction, its limit takes some requests to grow.
@@ -283,7 +291,7 @@ func (p pauseProgram) run(t *testing.T) (o pauseOutcome) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		unpausedLeft := p.serve(ctx, env)
-		half, halfAt := unpausedLeft/2, time.Duration(0)
+		half, halfAt := unpausedLeft/4, make(map[int32]time.Duration) // of each partition
 		link := env.NewLink()
 		link.SetShape(rctest.Shape{RoundTrip: p.RoundTrip})
 		c := env.Consumer(append(p.options(), link.Option())...)
@@ -314,15 +322,16 @@ func (p pauseProgram) run(t *testing.T) (o pauseOutcome) {
 					unpausedLeft--
 					o.unpausedFrom = cmp.Or(o.unpausedFrom, env.Elapsed())
 					o.unpausedTook = env.Elapsed() - o.unpausedFrom
-					if unpausedLeft >= half {
-						halfAt = env.Elapsed()
+					if r.Offset <= half {
+						halfAt[r.Partition] = env.Elapsed()
 					}
-					o.secondHalfTook = env.Elapsed() - halfAt
+					o.secondHalfTook = max(o.secondHalfTook, env.Elapsed()-halfAt[r.Partition])
 				}
 			}
 			p.handle(c, fetches, &handlers)
 		}
 		require.Zero(t, unpausedLeft)
+		o.pausedBytes = c.BufferedFetchBytes()
 		for _, s := range c.Stats()[rctest.Topic] {
 			o.fetched += s.FetchedBytes
 			o.passed += s.DeliveredBytes
