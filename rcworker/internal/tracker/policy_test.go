@@ -213,6 +213,20 @@ func TestPartitionsThatTimeOutTakeTurnsInHalfOfTheHandlersTime(t *testing.T) {
 	require.Equal(t, []int32{2, 1, 0, 2, 1, 0}, turns)
 }
 
+func TestPartitionThatJoinsAnOutageWithTimeoutsStartsItsProbeAtOnce(t *testing.T) {
+	d := newDriver(t, Config{Concurrency: 2})
+	ps := d.topic("a", 3)
+	d.add(ps[2], 1)
+	d.Retry(d.timeOut(d.start(1)))
+	d.timeOut(d.start(1))
+	for _, p := range ps[:topicOutage] {
+		d.add(p, 8)
+		d.fail(d.startAll())
+	}
+	d.add(ps[2], 1)
+	require.Equal(t, []int32{2}, partitionsOf(d.start(1)))
+}
+
 func TestPartitionThatBeginsToTimeOutGetsTheNextTurn(t *testing.T) {
 	d := withTimeouts(t)
 	p := d.topic("b", 4)[3]
