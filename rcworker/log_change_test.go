@@ -215,10 +215,14 @@ func TestInputsThatAreReturnedAgainAreNotTransformedInVain(t *testing.T) {
 		p.cfg.Concurrency = 1
 		p.callTime = 400 * time.Millisecond
 		m := p.start(transactionVersion1())
-		p.awaitCommitted(10)
-		end := p.faults.stall(p.coordinator, p.input)
-		time.Sleep(11 * time.Second)
-		end()
+		// Now and then the commit outlasts a stall without a verdict, and nothing is returned again.
+		for stalls := 0; !strings.Contains(m.log.String(), "dropping the outputs"); stalls++ {
+			require.Less(t, stalls, 6, &m.log)
+			p.awaitCommitted(max(0, p.committed()) + 10)
+			end := p.faults.stall(p.coordinator, p.input)
+			time.Sleep(11 * time.Second)
+			end()
+		}
 		require.Less(t, p.watch(time.Minute), 8*time.Second)
 		require.Equal(t, 1, strings.Count(m.log.String(), "dropping the outputs"), &m.log)
 		p.requireCleanStop(m)
