@@ -425,3 +425,15 @@ func TestWaitingRecordIsCopied(t *testing.T) {
 		require.NotSame(t, polled[1], d.requireStarts(1)[0].Records[0], name)
 	}
 }
+
+func TestHoldPassesTheRestOfAMixedJobThatPrecedesFinishedRecords(t *testing.T) {
+	d := newDriver(t, Config{Order: Unordered, Concurrency: 2, BatchSize: 2, Mix: true})
+	p := d.topic("a", 1)[0]
+	d.add(p, 4)
+	// A later job has started and finished.
+	p.started = p.first.lastSeq() + 1
+	p.first.finishedAfter = Amount{Records: 1}
+	require.Equal(t, []int64{0}, offsetsOf(d.start(1)))
+	d.Hold(p, true)
+	d.requireStarts(2)
+}
