@@ -147,13 +147,13 @@ func (n *Node) Kill() error {
 	return n.current().kill()
 }
 
-// Pause suspends the broker with SIGSTOP. Connections stay open, but requests
-// get no response.
+// Pause suspends the broker with SIGSTOP, and waits until it has stopped.
+// Connections stay open, but requests get no response.
 func (n *Node) Pause() error {
 	n.lifecycleMu.Lock()
 	defer n.lifecycleMu.Unlock()
 	n.setPaused(true)
-	return n.current().signal(sigPause)
+	return n.current().pause()
 }
 
 // Continue resumes the broker with SIGCONT. It does nothing if the broker is not

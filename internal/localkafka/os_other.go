@@ -20,6 +20,8 @@ func newProcessGroup() *syscall.SysProcAttr { return nil }
 
 func dieWithParent() *syscall.SysProcAttr { return nil }
 
+func awaitStop(int) error { return errUnsupported }
+
 func lockFile(context.Context, string) (func(), error) { return nil, errUnsupported }
 
 func tryLockFile(string) (func(), bool) { return nil, false }

@@ -187,6 +187,14 @@ func (p *process) signal(s os.Signal) error {
 	return nil
 }
 
+// pause sends SIGSTOP and waits until the process has stopped or exited.
+func (p *process) pause() error {
+	if err := p.signal(sigPause); err != nil || !p.running() {
+		return err
+	}
+	return awaitStop(p.cmd.Process.Pid)
+}
+
 // kill sends SIGKILL and waits until the process is reaped.
 func (p *process) kill() error {
 	err := p.signal(os.Kill)
