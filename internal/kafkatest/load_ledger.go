@@ -97,7 +97,11 @@ func (a *Comparison) addViolation(count *int, format string, args ...any) {
 // messages.
 func (l *Ledger) Compare(logs map[int32]*PartitionLog, when func(partition int32, offset int64) string) *Comparison {
 	a := &Comparison{when: when}
-	outcomes := map[txnKey]TxnOutcome{}
+	type located struct {
+		LogRecord
+		partition int32
+	}
+	latest := map[txnKey]located{}
 	for p, log := range logs {
 		a.Markers += log.Markers
 		for _, e := range log.Records {
@@ -107,18 +111,18 @@ func (l *Ledger) Compare(logs map[int32]*PartitionLog, when func(partition int32
 				continue
 			}
 			k := txnKey{e.Writer, e.Txn}
-			if before, ok := outcomes[k]; ok && before != e.Outcome {
-				a.addViolation(&a.Torn, "torn transaction: partition %d offset %d (%v) is %q, but another record is %q; written %s",
-					p, e.Offset, e.Stamp, e.Outcome, before, a.when(p, e.Offset))
+			if before, ok := latest[k]; ok && before.Outcome != e.Outcome {
+				a.addViolation(&a.Torn, "torn transaction in Kafka's log: %s, but %s; written %s",
+					before.ending(before.partition), e.ending(p), a.when(p, e.Offset))
 			}
-			outcomes[k] = e.Outcome
+			latest[k] = located{e, p}
 		}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.compareAcknowledged(a, logs)
-	for k, outcome := range outcomes {
-		a.checkTxn(k, l.txns[k], outcome)
+	for k, record := range latest {
+		a.checkTxn(k, l.txns[k], record.Outcome)
 	}
 	return a
 }

@@ -5,12 +5,14 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestLedgerCompare(t *testing.T) {
 	logs := map[int32]*PartitionLog{
-		0: {Records: []LogRecord{{Entry{0, Stamp{1, 0, 1}}, 7, Committed}, {Entry{1, Stamp{2, 0, 1}}, 8, Aborted}}},
-		1: {Records: []LogRecord{{Entry{0, Stamp{1, 1, 1}}, 7, Committed}}},
+		0: {Records: []LogRecord{{Entry: Entry{0, Stamp{1, 0, 1}}, Outcome: Committed}, {Entry: Entry{1, Stamp{2, 0, 1}}, Outcome: Aborted}}},
+		1: {Records: []LogRecord{{Entry: Entry{0, Stamp{1, 1, 1}}, Outcome: Committed}}},
 	}
 	first, second := txnKey{1, 1}, txnKey{2, 1}
 	consistent := func() *Ledger {
@@ -44,6 +46,23 @@ func TestLedgerCompare(t *testing.T) {
 	require.Equal(t, 1, compare(l).LostAcknowledged)
 	logs[1].Records[0].Outcome = Aborted
 	require.Equal(t, 1, compare(consistent()).Torn)
+}
+
+// Chaos runs cannot be repeated exactly, so the message must tell a lost marker from a late one.
+func TestTornTransactionNamesBothMarkers(t *testing.T) {
+	logs := map[int32]*PartitionLog{}
+	for p, marker := range map[int32]struct {
+		kind  kmsg.ControlRecordKeyType
+		epoch int16
+	}{0: {kmsg.ControlRecordKeyTypeCommit, 5}, 1: {kmsg.ControlRecordKeyTypeAbort, 6}} {
+		key := kmsg.ControlRecordKey{Type: marker.kind}
+		logs[p] = &PartitionLog{}
+		require.NoError(t, logs[p].add(&kgo.Record{Value: Stamp{Txn: 1}.Value(0), ProducerEpoch: 4, Attrs: kgo.NewRecordAttrs(kgo.RecordAttrsOpts{Transactional: true})}))
+		require.NoError(t, logs[p].addMarker(&kgo.Record{Key: key.AppendTo(nil), Offset: 9, ProducerEpoch: marker.epoch}))
+	}
+	torn := newLedger().Compare(logs, func(int32, int64) string { return "" }).Violations[0]
+	require.Contains(t, torn, `partition 0 offset 0 (writer 0, transaction 1, record 0; epoch 4) has the marker "commit" at offset 9 (epoch 5)`)
+	require.Contains(t, torn, `partition 1 offset 0 (writer 0, transaction 1, record 0; epoch 4) has the marker "abort" at offset 9 (epoch 6)`)
 }
 
 func TestLedgerConfirmed(t *testing.T) {

@@ -67,7 +67,7 @@ func (l *PartitionLog) add(r *kgo.Record) error {
 	if err != nil {
 		return fmt.Errorf("offset %d: %w", r.Offset, err)
 	}
-	e := LogRecord{Entry: Entry{r.Offset, s}, ProducerID: r.ProducerID, Outcome: Plain}
+	e := LogRecord{Entry: Entry{r.Offset, s}, ProducerID: r.ProducerID, Outcome: Plain, epoch: r.ProducerEpoch}
 	if r.Attrs.IsTransactional() {
 		e.Outcome = Open
 		if l.open == nil {
@@ -94,6 +94,8 @@ func (l *PartitionLog) addMarker(r *kgo.Record) error {
 	}
 	for _, i := range l.open[r.ProducerID] {
 		l.Records[i].Outcome = outcome
+		l.Records[i].markerOffset = r.Offset
+		l.Records[i].markerEpoch = r.ProducerEpoch
 	}
 	delete(l.open, r.ProducerID)
 	l.Markers++

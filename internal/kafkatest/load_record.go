@@ -68,6 +68,17 @@ type LogRecord struct {
 	Entry
 	ProducerID int64
 	Outcome    TxnOutcome
+
+	// With transaction.version 2, a marker's epoch is one more than that of its records.
+	// Any other difference shows that the marker belongs to another transaction.
+	epoch, markerEpoch int16
+	markerOffset       int64
+}
+
+// ending describes the record and the marker that has ended its transaction.
+func (l LogRecord) ending(partition int32) string {
+	return fmt.Sprintf("partition %d offset %d (%v; epoch %d) has the marker %q at offset %d (epoch %d)",
+		partition, l.Offset, l.Stamp, l.epoch, l.Outcome, l.markerOffset, l.markerEpoch)
 }
 
 // Visible reports whether a read_committed consumer returns the record.
