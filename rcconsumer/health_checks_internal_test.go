@@ -3,20 +3,20 @@ package rcconsumer
 import (
 	"io"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/bubble"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
 )
 
 // kgo stops dialing seeds once it knows a broker, so no successful dial would
 // clear the failure.
 func TestResponseClearsSeedFailure(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		mon := monitor.New(func() {})
 		seed := kgo.BrokerMetadata{NodeID: -7, Host: "::1", Port: 9092}
 		snapshot := func() []Reason {
@@ -40,7 +40,7 @@ func TestResponseClearsSeedFailure(t *testing.T) {
 
 // A request to a hung broker takes at least ten seconds to time out.
 func TestOverdueRequestStartsOutage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		mon := monitor.New(func() {})
 		read := func() { mon.OnBrokerRead(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 1, 0, 0, nil) }
 		time.Sleep(time.Hour)
@@ -67,7 +67,7 @@ func TestOverdueRequestStartsOutage(t *testing.T) {
 
 // Metadata requests go to any broker, so not every broker needs a dial failure.
 func TestMetadataFailureConfirmsOutage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := &Consumer{monitor: monitor.New(func() {})}
 		c.meta = newMetadata(c)
 		known := map[int32]bool{1: true, 2: true}
@@ -103,7 +103,7 @@ func textsOf(reasons []Reason) (texts []string) {
 
 // A prompt retry keeps the start time. A much later attempt resets it.
 func TestOffsetFetchWaitSpansRetries(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := &group{c: &Consumer{monitor: monitor.New(func() {})}}
 		since := func() time.Duration {
 			at, overdue := g.offsetFetchPending(time.Now())

@@ -13,12 +13,12 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/bubble"
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker"
@@ -158,7 +158,7 @@ func TestUnreachableClusterIsAWarning(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			log := defaultLog(t)
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				defer time.Sleep(time.Hour)
 				w, err := rcworker.New(rcworker.Config{Handle: failAt(""), DeadLetterTopic: deadTopic}, kgo.Dialer(dial), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic))
 				require.NoError(t, err)

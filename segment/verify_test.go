@@ -5,12 +5,12 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	bt "example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/bubble"
 )
 
 func TestVerifyNamesEachDifference(t *testing.T) {
@@ -88,7 +88,7 @@ func TestVerifyOffsetIndex(t *testing.T) {
 }
 
 func TestVerifyWaitsForEntryOfLastMarker(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l := files{"0.log": log(txn(1, 0, 0), bt.Abort(1, 1), zeros(99))}.open(t)
 		requireVerify(t, l, "corrupt .*no entry\nnote .*preallocated")
 		time.AfterFunc(maxIndexDelay/2, func() { require.NoError(t, os.WriteFile(l.path(0, ".txnindex"), index(1, 0, 1, 2), 0o600)) })

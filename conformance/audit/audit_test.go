@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -22,6 +21,7 @@ import (
 	"example.com/readcommitted/conformance/audit"
 	"example.com/readcommitted/conformance/internal/model"
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/bubble"
 	"example.com/readcommitted/internal/kafkatest"
 )
 
@@ -512,7 +512,7 @@ func TestRejectedConnectionsAreNotRetried(t *testing.T) {
 		kerr.SaslAuthenticationFailed,
 		noToken,
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			client, err := kgo.NewClient(kgo.RequestRetries(0), kgo.Dialer(func(context.Context, string, string) (net.Conn, error) { return nil, rejection }))
 			require.NoError(t, err)
 			defer client.Close()

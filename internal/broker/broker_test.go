@@ -10,7 +10,6 @@ import (
 	"net"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -19,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/bubble"
 )
 
 // stub has one response of each kind, and fails other requests.
@@ -164,7 +164,7 @@ func TestOnlyAResponseWithoutPartitionsIsThrottled(t *testing.T) {
 }
 
 func TestThrottles(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var throttles broker.Throttles
 		waitAfter := func(r broker.FetchResult, node int32) time.Duration {
 			require.NoError(t, throttles.Record(node, r))

@@ -7,10 +7,10 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
+	"example.com/readcommitted/internal/bubble"
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/internal/localkafka"
 )
@@ -77,7 +77,7 @@ func TestRealSkipsOrFailsWithAReason(t *testing.T) {
 
 func TestSkipOnVirtualTimeFails(t *testing.T) {
 	t.Setenv("KAFKA_TEST", "")
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		require.Contains(t, callReal(t, kafkatest.Config{}).failed, "virtual time")
 	})
 }

@@ -4,14 +4,15 @@ import (
 	"cmp"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/bubble"
 )
 
-// Virtual runs test in a [synctest] bubble with a kfake cluster on an in-memory
+// Virtual runs test in a [testing/synctest] bubble with a kfake cluster on an in-memory
 // network. Timeouts take no real time and do not depend on the machine's speed.
 // It uses only config.Nodes, config.Fake and config.Latency.
 //
@@ -23,7 +24,7 @@ import (
 //     from outside and crashes the process.
 func Virtual(t *testing.T, config Config, test func(*testing.T, *Cluster)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		// The clock stops when the test ends, so let sleeping goroutines finish first.
 		t.Cleanup(func() { time.Sleep(time.Hour) })
 		network := newVirtualNetwork(cmp.Or(config.Latency, time.Millisecond))

@@ -3,14 +3,15 @@ package kafkatest
 import (
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/internal/bubble"
 )
 
 func TestLoopOfRefusedDialsLetsTheClockAdvance(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		network, began := newVirtualNetwork(-1), time.Now()
 		for range maxInstantRefusals + 5 {
 			_, err := network.dial(t.Context(), "tcp", "127.0.0.1:1")

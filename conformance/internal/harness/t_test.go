@@ -3,10 +3,11 @@ package harness
 import (
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/internal/bubble"
 )
 
 // newRunningT is like newOfflineT, but the T has a context, so it can wait and
@@ -26,7 +27,7 @@ func TestConcurrentlyWaitsForAll(t *testing.T) {
 }
 
 func TestConcurrentlyReportsFirstStop(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		tr := newRunningT(t)
 		begin := time.Now()
 		end := tr.Try(func() {
@@ -43,7 +44,7 @@ func TestConcurrentlyReportsFirstStop(t *testing.T) {
 }
 
 func TestWaitUntilChecksAfterLastSleep(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		tr := newRunningT(t)
 		checks := 0
 		require.True(t, tr.WaitUntil(time.Nanosecond, "x", func() bool { checks++; time.Sleep(time.Millisecond); return true }))

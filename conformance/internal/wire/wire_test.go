@@ -10,7 +10,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -19,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/conformance/internal/wire"
+	"example.com/readcommitted/internal/bubble"
 )
 
 func TestExchangeErrors(t *testing.T) {
@@ -44,7 +44,7 @@ func TestExchangeErrors(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				config, dials := inMemory(withVersions(func(f []byte) ([]byte, bool) {
 					time.Sleep(time.Millisecond) // makes the latency measurable
 					return c.handler(f)
@@ -314,7 +314,7 @@ func TestLanes(t *testing.T) {
 }
 
 func TestTimeoutExcludesFetchMaxWait(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		config, _ := inMemory(withVersions(func(f []byte) ([]byte, bool) {
 			time.Sleep(600 * time.Millisecond)
 			return emptyFetch(f)
@@ -340,7 +340,7 @@ func TestObserverSeesFailedExchange(t *testing.T) {
 // Brokers close idle connections (connections.max.idle.ms). The next request
 // must reconnect instead of failing with an indeterminate error.
 func TestReconnectAfterIdleClose(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var received atomic.Int32
 		config, dials := inMemory(withVersions(func(frame []byte) ([]byte, bool) {
 			response, _ := metadata(frame)

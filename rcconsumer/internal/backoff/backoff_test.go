@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/internal/bubble"
 )
 
 func TestExponential(t *testing.T) {
@@ -25,7 +27,7 @@ func TestLogLimiterSuppressesRepeats(t *testing.T) {
 }
 
 func TestThrottleDelaysOnlyItsBroker(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var throttles Throttles
 		start := time.Now()
 		throttles.Record(1, time.Minute)
@@ -39,7 +41,7 @@ func TestThrottleDelaysOnlyItsBroker(t *testing.T) {
 }
 
 func TestUrgentRequestGoesFirst(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var throttles Throttles
 		throttles.Record(1, time.Second)
 		release := throttles.Acquire(t.Context(), 1, false)

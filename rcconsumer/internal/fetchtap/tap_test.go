@@ -22,17 +22,18 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"example.com/readcommitted/internal/bubble"
 	"example.com/readcommitted/internal/tlstest"
 )
 
-func bubble(t *testing.T, name string, fn func(*testing.T)) {
-	t.Run(name, func(t *testing.T) { synctest.Test(t, fn) })
+func runInBubble(t *testing.T, name string, fn func(*testing.T)) {
+	t.Run(name, func(t *testing.T) { bubble.Test(t, fn) })
 }
 
 func TestVersionsAndThrottling(t *testing.T) {
 	for version := int16(4); version <= fetchOf(0).MaxVersion(); version++ {
 		for _, size := range []int{1, 5000, 15000, large} {
-			bubble(t, fmt.Sprintf("v%d size %d", version, size), func(t *testing.T) {
+			runInBubble(t, fmt.Sprintf("v%d size %d", version, size), func(t *testing.T) {
 				resp := responseOf(version, size)
 				resp.ThrottleMillis = 1000
 				s := script{replies: [][]byte{encode(0, resp), encode(1, resp)}}
@@ -51,7 +52,7 @@ func TestVersionsAndThrottling(t *testing.T) {
 
 func TestFragmentedReads(t *testing.T) {
 	for _, fragment := range []int{1, 7, 1460} {
-		bubble(t, fmt.Sprint(fragment), func(t *testing.T) {
+		runInBubble(t, fmt.Sprint(fragment), func(t *testing.T) {
 			s := script{replies: [][]byte{encode(0, responseOf(12, 9)), encode(1, responseOf(12, large))}, fragment: fragment}
 			_, buf := s.compare(t, 12, fetchOf(large), time.Hour)
 			require.NotNil(t, buf)
@@ -77,7 +78,7 @@ func TestUnusualResponses(t *testing.T) {
 		"HTTP":           {[]byte("HTTP"), "broker port"},
 		"TLS alert":      {[]byte{21, 3, 3, 0, 2, 2, 70}, "tls endpoint"},
 	} {
-		bubble(t, name, func(t *testing.T) {
+		runInBubble(t, name, func(t *testing.T) {
 			got, _ := script{replies: [][]byte{tc.reply}, hang: true}.compare(t, 12, fetchOf(large), time.Hour)
 			if tc.err == "" {
 				require.NoError(t, got.err)
@@ -97,7 +98,7 @@ func (wrappedFetch) SetTimeout(int32)  {}
 func TestIncompleteResponses(t *testing.T) {
 	first, second := encode(0, responseOf(12, large)), encode(1, responseOf(12, large))
 	for _, n := range []int{0, 1, 4, 5, 8, 9, 10, readAhead, len(second) - 1} {
-		bubble(t, fmt.Sprint(n), func(t *testing.T) {
+		runInBubble(t, fmt.Sprint(n), func(t *testing.T) {
 			s := script{replies: [][]byte{first, second[:n]}}
 			cut, _ := s.compare(t, 12, fetchOf(large), time.Hour)
 			require.ErrorContains(t, cut.err, "EOF")
@@ -116,7 +117,7 @@ func TestIncompleteResponses(t *testing.T) {
 // A request that was queued behind another returns on cancellation without
 // waiting for kgo's reader.
 func TestCancelPipelinedFetch(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var conns atomic.Int32
 		c := newClient(t, true, onlyFetch(12), serve(func(c net.Conn) {
 			reply := encode(0, responseOf(12, large))
@@ -144,7 +145,7 @@ func TestCancelPipelinedFetch(t *testing.T) {
 }
 
 func TestSharedClient(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var network kfake.VirtualNetwork
 		seeds := newCluster(t, kfake.ListenFn(network.Listen), kfake.SeedTopics(1, "t"))
 		c := newClient(t, true, seeds, kgo.Dialer(network.DialContext), kgo.RequiredAcks(kgo.NoAck()), kgo.DisableIdempotentWrite())
@@ -194,7 +195,7 @@ func TestTLSWithSCRAM(t *testing.T) {
 
 func TestRawSASLTokens(t *testing.T) {
 	for _, size := range []int{0, 2, large} {
-		bubble(t, fmt.Sprint(size), func(t *testing.T) {
+		runInBubble(t, fmt.Sprint(size), func(t *testing.T) {
 			s := script{replies: [][]byte{frame(make([]byte, size)), encode(0, responseOf(12, large))}}
 			newClient(t, true, s.dialer(nil), onlyFetch(12), kgo.SASL(plain.Auth{User: "u", Pass: "p"}.AsMechanism())).requireTapped(t)
 		})
@@ -202,7 +203,7 @@ func TestRawSASLTokens(t *testing.T) {
 }
 
 func TestReauthentication(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		versions := &kmsg.ApiVersionsResponse{Version: 3, ApiKeys: []kmsg.ApiVersionsResponseApiKey{
 			{ApiKey: kmsg.Fetch.Int16(), MaxVersion: 12},
 			{ApiKey: kmsg.SASLHandshake.Int16(), MaxVersion: 1},
@@ -257,7 +258,7 @@ func FuzzResponse(f *testing.F) {
 		f.Add(uint8(version-4), reply[:9], uint16(10), true)
 	}
 	f.Fuzz(func(t *testing.T, version uint8, start []byte, padding uint16, hang bool) {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			s := script{replies: [][]byte{slices.Concat(start, make([]byte, padding))}, hang: hang}
 			s.compare(t, 4+int16(version%15), fetchOf(large), time.Hour)
 		})

@@ -6,12 +6,13 @@ import (
 	"fmt"
 	"io"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/bubble"
 )
 
 func TestCancelledDialIsIgnored(t *testing.T) {
@@ -49,7 +50,7 @@ func TestAllFailing(t *testing.T) {
 }
 
 func TestShortSessionDoesNotResetGroupFailure(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := New(func() {})
 		failure, began := errors.New("failure"), time.Now()
 		m.OnGroupManageError(failure)
@@ -69,7 +70,7 @@ func TestShortSessionDoesNotResetGroupFailure(t *testing.T) {
 }
 
 func TestStreakLastsUntilReset(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		first, second := errors.New("first"), errors.New("second")
 		var s SharedStreak
 		s.Reset()
@@ -87,7 +88,7 @@ func TestStreakLastsUntilReset(t *testing.T) {
 }
 
 func TestRoundsReportLastCompletedRound(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var r Rounds[string]
 		a, b, failure := "a", "b", errors.New("failure")
 		snapshot := func() map[string]time.Time {

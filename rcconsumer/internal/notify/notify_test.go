@@ -3,14 +3,15 @@ package notify
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/internal/bubble"
 )
 
 func TestSleepEndsOnSignalTimeoutOrCancel(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		wake, start := make(chan struct{}, 1), time.Now()
 		Signal(wake)
 		Signal(wake)
@@ -28,7 +29,7 @@ func TestSleepEndsOnSignalTimeoutOrCancel(t *testing.T) {
 }
 
 func TestBroadcastWakesOnlyCurrentWaiters(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var b Broadcaster
 		first, second := b.Wait(), b.Wait()
 		b.Broadcast()

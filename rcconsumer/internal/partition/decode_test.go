@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/bubble"
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 )
@@ -93,7 +94,7 @@ func TestSeekWhileThePollHasReleasedTheLock(t *testing.T) {
 }
 
 func TestUndecodableBatchIsRetriedUntilItDecodes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		f := newFixture(t, Config{}, exactly(0))
 		began := time.Now()
 		f.fetch(data(0, 1))
@@ -162,7 +163,7 @@ func TestDecodeAhead(t *testing.T) {
 }
 
 func TestPollWaitsForTheChunkThatIsBeingDecoded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		f := newFixture(t, Config{}, exactly(0))
 		f.p.env.Budget = fetchbuf.NewBudget(4<<20, -1)
 		f.fetch(incompressible(minAheadBytes))

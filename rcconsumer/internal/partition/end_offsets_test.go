@@ -2,12 +2,12 @@ package partition
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"example.com/readcommitted/internal/bubble"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
@@ -111,7 +111,7 @@ func TestEndOffsetsGoBackOnlyWithANewEpoch(t *testing.T) {
 }
 
 func TestHeldSinceIsWhenTheLSOBeganToBeBlocked(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		f := newFixture(t, Config{}, exactly(10))
 		began := time.Now()
 		second := func(n int) time.Time {

@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/bubble"
 	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
@@ -55,7 +55,7 @@ func TestLeaderErrors(t *testing.T) {
 }
 
 func TestRepeatedErrorIsLoggedOnceASecond(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		f := newFixture(t, Config{}, exactly(0))
 		logged := func() error { return f.eventsOf(func() { f.fail(kerr.KafkaStorageError) }).Err }
 		require.Error(t, logged())
@@ -83,7 +83,7 @@ func TestUnknownTopicIDIsReturnedOnceItLasts(t *testing.T) {
 }
 
 func TestPartialBatchIsReturnedAsAnErrorOnceItLasts(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		f := newFixture(t, Config{}, exactly(0))
 		partial := func() { f.fetch(data(0, 1).Cut(20)) }
 		require.ErrorIs(t, f.eventsOf(partial).Err, errNoProgress)
@@ -141,7 +141,7 @@ func (f *fixture) failLookup(err error) Events {
 }
 
 func TestResetWaitsForTheThrottleTime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		f := newFixture(t, Config{}, kgoopt.Offset{At: kgoopt.AtEnd})
 		var throttles backoff.Throttles
 		throttles.Record(testLeader, time.Second)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -13,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/bubble"
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
@@ -64,7 +64,7 @@ func (s *session) Unpark()                                   { s.parked = false 
 
 // subtest runs a case on virtual time, so that it can compare times exactly.
 func subtest(t *testing.T, name string, body func(*testing.T)) {
-	t.Run(name, func(t *testing.T) { synctest.Test(t, body) })
+	t.Run(name, func(t *testing.T) { bubble.Test(t, body) })
 }
 
 func newFixture(t *testing.T, cfg Config, start kgoopt.Offset) *fixture {

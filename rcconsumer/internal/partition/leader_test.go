@@ -3,12 +3,12 @@ package partition
 import (
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"example.com/readcommitted/internal/bubble"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 	"example.com/readcommitted/rcconsumer/internal/readreplica"
 )
@@ -160,7 +160,7 @@ func TestFollowerErrors(t *testing.T) {
 }
 
 func TestFollowerGetsTimeToLearnTheEpoch(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		f := newFixture(t, Config{}, exactly(0))
 		f.redirect()
 		for n := range maxFollowerEpochRetries {

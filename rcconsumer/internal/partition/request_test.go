@@ -2,11 +2,11 @@ package partition
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"example.com/readcommitted/internal/bubble"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
@@ -47,7 +47,7 @@ func TestPausedPartitionIsFetchedOnlyBriefly(t *testing.T) {
 
 func TestPauseBeforeTheStartPreventsTheFirstFetch(t *testing.T) {
 	for _, polled := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			f := newFixture(t, Config{}, exactly(0))
 			f.p.Pause(time.Now(), polled)
 			f.p.env.Pauses.SetTopics([]string{"t"}, true)

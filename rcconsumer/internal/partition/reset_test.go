@@ -2,13 +2,13 @@ package partition
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/bubble"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
@@ -155,7 +155,7 @@ func TestResetJob(t *testing.T) {
 }
 
 func TestLookbackInAnEmptyLogCountsFromNow(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		j := ResetJob{strategy: resetStrategy{spec: kgoopt.Offset{At: kgoopt.AtLookback, Lookback: time.Hour}}}
 		j.SetResult(QueryNewest, ListedOffset{Timestamp: -1})
 		require.Equal(t, time.Now().Add(-time.Hour).UnixMilli(), j.Timestamp(QueryTime))
@@ -177,7 +177,7 @@ func TestOnlyAStartOptionBeyondTheLogGoesToItsEnd(t *testing.T) {
 }
 
 func TestSpuriousOutOfRangeIsRetriedWithBackoff(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		f := caughtUp(t, Config{})
 		for _, step := range []struct {
 			start, end int64

@@ -3,12 +3,12 @@ package partition
 import (
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/bubble"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 )
 
@@ -89,7 +89,7 @@ func TestMissingPartitionIsAFailureUnlessThrottledOrStale(t *testing.T) {
 }
 
 func TestCorruptBatchIsFetchedAgainAfterTheRecordsBeforeIt(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		f := newFixture(t, Config{}, exactly(0))
 		f.fetch(data(0, 1), data(2, 3).Flip(70), data(4, 5))
 		polled, err := f.poll(9)
@@ -144,7 +144,7 @@ func (f *fixture) probe(end int64) Events {
 }
 
 func TestCompactedTailIsCaughtUpAfterTwoProbes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		f := newFixture(t, Config{}, exactly(0))
 		f.respond(records(15, data(0, 9)))
 		f.probeDue(15)

@@ -3,12 +3,12 @@ package partition
 import (
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"example.com/readcommitted/internal/bubble"
 	"example.com/readcommitted/rcconsumer/internal/cursor"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
@@ -164,7 +164,7 @@ func TestConfirmsTopicID(t *testing.T) {
 }
 
 func TestEndOffsetsByNameAreAsOldAsTheID(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		f := newFixture(t, Config{}, exactly(0))
 		f.version = MaxVersionWithoutIDs
 		confirmed := time.Now()

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/bubble"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/neighbour"
 )
@@ -70,7 +71,7 @@ func WithEnv(t *testing.T, brokers int, partitions int32, test func(*testing.T, 
 // WithSerialEnv is like [WithEnv], but does not mark the test as parallel.
 func WithSerialEnv(t *testing.T, brokers int, partitions int32, test func(*testing.T, *Env), opts ...kfake.Opt) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		test(t, NewEnv(t, brokers, partitions, synctest.Wait, opts...))
 	})
 }

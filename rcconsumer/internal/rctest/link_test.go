@@ -10,13 +10,13 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/bubble"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
@@ -141,7 +141,7 @@ func TestLinkDownloadTimes(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				took := downloadTimes(t, newLink(test.shape), test.sizes...)
 				for i, want := range test.want {
 					require.InDelta(t, want, took[i], float64(want)/100, "connection %d took %v", i, took[i])
@@ -158,14 +158,14 @@ func TestLinkSharesBandwidthOnRealTime(t *testing.T) {
 }
 
 func TestLinkSmallResponseOvertakesLargeOne(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		took := downloadTimes(t, newLink(rctest.Shape{Bandwidth: 10 * megabyte}), 10*megabyte, kB)
 		require.Less(t, took[1], 2*time.Millisecond)
 	})
 }
 
 func TestLinkShapeAppliesToDownloadInProgress(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		link := newLink(rctest.Shape{Bandwidth: megabyte})
 		time.AfterFunc(time.Second, func() { link.SetShape(rctest.Shape{Bandwidth: 100 * kB}) })
 		require.InEpsilon(t, 11*time.Second, downloadTimes(t, link, 2*megabyte)[0], 0.01)
@@ -173,7 +173,7 @@ func TestLinkShapeAppliesToDownloadInProgress(t *testing.T) {
 }
 
 func TestLinkDelaysOverlapAndKeepTheOrder(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		link := newLink(rctest.Shape{})
 		conn := connect(t, link)
 		began := time.Now()
@@ -199,7 +199,7 @@ func TestLinkReadEndsAtDeadlineOrClose(t *testing.T) {
 		"close":    {net.Conn.Close, net.ErrClosed},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				conn := connect(t, newLink(rctest.Shape{RoundTrip: time.Minute, Window: kB}))
 				const at = 90 * time.Second // while the window is full
 				time.AfterFunc(at, func() { assert.NoError(t, test.interrupt(conn)) })

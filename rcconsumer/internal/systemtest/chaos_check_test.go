@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"example.com/readcommitted/internal/bubble"
 	"example.com/readcommitted/internal/kafkatest"
 )
 
@@ -303,7 +303,7 @@ func (r *fixedReader) name() string     { return "fixed" }
 func (r *fixedReader) next(int32) int64 { return r.at }
 
 func TestChaosWatcherReportsStall(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var failures []string
 		x := &chaos{t: t, fail: func(format string, args ...any) { failures = append(failures, fmt.Sprintf(format, args...)) }}
 		r := &fixedReader{at: 5}

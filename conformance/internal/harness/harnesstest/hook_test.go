@@ -5,10 +5,11 @@ import (
 	"net"
 	"os"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/internal/bubble"
 )
 
 func TestPausedReadWakesImmediately(t *testing.T) {
@@ -25,7 +26,7 @@ func TestPausedReadWakesImmediately(t *testing.T) {
 		"client closes":       {func(c *fakeConn, _ net.Conn) { _ = c.Close() }, net.ErrClosed},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				inner, broker := net.Pipe()
 				defer func() {
 					_ = inner.Close()
@@ -46,7 +47,7 @@ func TestPausedReadWakesImmediately(t *testing.T) {
 }
 
 func TestPausedReadTimesOut(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		inner, broker := net.Pipe()
 		defer func() {
 			_ = inner.Close()
