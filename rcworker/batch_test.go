@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker"
 )
 
@@ -98,6 +99,40 @@ func TestBatchesOfABacklogAreFull(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The next poll reads another partition, so the end of a poll must not split a batch.
+func TestBacklogFillsBatchesWithoutBatchWait(t *testing.T) {
+	const partitions, batches = 12, 20
+	for _, order := range []rcworker.Order{rcworker.ByKey, rcworker.Unordered} {
+		for _, handlers := range []int{1, 4, 64} {
+			for _, size := range []int{5, 100} {
+				t.Run(fmt.Sprintf("order %d, %d handlers, batches of %d", order, handlers, size), func(t *testing.T) {
+					withFixture(t, partitions, func(t *testing.T, f *fixture) {
+						for p := range int32(partitions) {
+							f.Produce(t, topic, p, keyedRecords(batches*size, 1, "a"))
+						}
+						var l batchLog
+						m := f.start(rcworker.Config{HandleBatch: l.handle, BatchSize: size, Concurrency: handlers, Order: order})
+						f.await("the records", func() bool { return m.Stats().Handled == int64(partitions*batches*size) })
+						require.LessOrEqual(t, len(l.batchSizes()), partitions*batches+3, "the first poll has one record")
+					})
+				})
+			}
+		}
+	}
+}
+
+// The first polls take far more than the handler needs, so the next records are not needed for minutes.
+func TestBurstOfBatchesDoesNotStopThePolls(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.produce(0, strings.Repeat("a", 600))
+		slow := func(ctx context.Context, _ []*kgo.Record) error { return work(ctx, 2*time.Second) }
+		m := f.start(rcworker.Config{HandleBatch: slow, BatchSize: 2, Concurrency: 2, Order: rcworker.Unordered}, rcconsumer.MaxPollInterval(10*time.Second))
+		time.Sleep(5 * time.Minute)
+		f.awaitCommit(0, 600)
+		require.Empty(t, m.log.String())
+	})
 }
 
 func TestBatchWaitEndsOnTimeAndForAFullLimitOrAStop(t *testing.T) {

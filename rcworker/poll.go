@@ -38,6 +38,10 @@ func (w *Worker) poll(ctx context.Context) {
 		}
 		pollCtx, interrupt := context.WithCancel(ctx)
 		w.poller.interrupt = interrupt
+		// A top-up would begin a batch that it cannot fill. An interrupted poll takes nothing, and still counts.
+		if w.cfg.BatchSize > 1 && !w.tracker.PollIsUrgent() {
+			interrupt()
+		}
 		polled := w.pollUnlocked(pollCtx, n)
 		interrupt()
 		if ctx.Err() == nil {
