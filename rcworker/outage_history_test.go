@@ -252,6 +252,9 @@ func (h *outageHistory) othersGoOn() bool {
 }
 
 func (h *outageHistory) checkOthersGoOn(elapsed time.Duration) {
+	if h.db.uneven { // n calls take longer than n times handlerTime
+		elapsed--
+	}
 	possible := min(h.cfg.Concurrency*h.batch*int(elapsed/handlerTime), h.records*int(h.partitions))
 	if h.db.kind == stuckKey && h.batch > 1 {
 		possible -= possible * h.batch / 100
