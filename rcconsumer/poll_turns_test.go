@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/kafkatest"
@@ -81,6 +82,23 @@ func TestLargeRecordsGetHalfOfSmallPolls(t *testing.T) {
 		env.Stub(1, batchShape{1, 10_000, batchtest.None}.log(100)...)
 		_, c := newBacklog(env, rctest.Shape{})
 		require.InDelta(t, 50, readShares(t, c, 100, 1)[1], 2)
+	})
+}
+
+func TestErrorPrecedesTheBacklogsOfOthers(t *testing.T) {
+	const denied = 4
+	rctest.WithEnv(t, 1, denied+1, func(t *testing.T, env *rctest.Env) {
+		for p := range int32(denied) {
+			env.Stub(p, batchShape{500, 200, batchtest.None}.log(2000)...)
+		}
+		stub := env.Stub(denied)
+		b, c := newBacklog(env, rctest.Shape{})
+		b.Poll(t, c, 10)
+		env.Sleep(time.Second)
+		b.Poll(t, c, 10)
+		env.Update(func() { stub.Handler = rctest.Always(rctest.ErrorPartition(kerr.TopicAuthorizationFailed)) })
+		env.Sleep(5 * time.Second)
+		require.ErrorIs(t, c.PollRecords(t.Context(), 10).Err(), kerr.TopicAuthorizationFailed)
 	})
 }
 

@@ -16,8 +16,9 @@ func (p *State) appendLocked(cf *fetchbuf.CompletedFetch) {
 	}
 }
 
-// queueErrorLocked queues an error after the buffered records.
+// queueErrorLocked queues an error after the buffered records. Without any, it waits for no backlog.
 func (p *State) queueErrorLocked(err error) {
+	p.events.Live = p.events.Live || !p.queue.Deliverable()
 	p.appendLocked(&fetchbuf.CompletedFetch{
 		End: -1, EndEpoch: -1, Err: err, // an error must not move the position, which may still be unknown
 		HighWatermark: p.pos.HighWatermark, LastStableOffset: p.pos.LastStableOffset, LogStartOffset: p.pos.LogStartOffset,

@@ -100,7 +100,7 @@ type Errors interface {
 type Events struct {
 	// For polls:
 	Ready  bool // a poll would return records or an error
-	Live   bool // the records are few, and the partition had caught up before them
+	Live   bool // it would return only an error, or a few records of a partition that had caught up
 	Moved  bool // the position moved or caught up
 	Decode bool // there are batches for DecodeAhead
 	// The end offsets have become outdated, or current again.
