@@ -115,12 +115,27 @@ func TestBacklogFillsBatchesWithoutBatchWait(t *testing.T) {
 						var l batchLog
 						m := f.start(rcworker.Config{HandleBatch: l.handle, BatchSize: size, Concurrency: handlers, Order: order})
 						f.await("the records", func() bool { return m.Stats().Handled == int64(partitions*batches*size) })
-						require.LessOrEqual(t, len(l.batchSizes()), partitions*batches+3, "the first poll has one record")
+						require.LessOrEqual(t, len(l.batchSizes()), partitions*(batches+1), "the first poll has one record")
 					})
 				})
 			}
 		}
 	}
+}
+
+// With full batches, the handler has twice the capacity that it needs.
+func TestBatchesGrowWhenTheHandlerFallsBehind(t *testing.T) {
+	const partitions, seconds = 32, 200
+	withFixture(t, partitions, func(t *testing.T, f *fixture) {
+		m := f.start(rcworker.Config{HandleBatch: func(ctx context.Context, _ []*kgo.Record) error { return work(ctx, 250*time.Millisecond) }})
+		for range seconds / 2 {
+			for p := range int32(partitions) {
+				f.produce(p, strings.Repeat("a", 12))
+			}
+			time.Sleep(2 * time.Second)
+		}
+		require.Greater(t, m.Stats().Handled, int64(partitions*seconds*6*9/10))
+	})
 }
 
 // The first polls take far more than the handler needs, so the next records are not needed for minutes.

@@ -38,8 +38,7 @@ func (w *Worker) poll(ctx context.Context) {
 		}
 		pollCtx, interrupt := context.WithCancel(ctx)
 		w.poller.interrupt = interrupt
-		// A top-up would begin a batch that it cannot fill. An interrupted poll takes nothing, and still counts.
-		if w.cfg.BatchSize > 1 && !w.tracker.PollIsUrgent() {
+		if w.tracker.PollShouldWait() { // it then takes nothing, and still counts for MaxPollInterval
 			interrupt()
 		}
 		polled := w.pollUnlocked(pollCtx, n)

@@ -34,6 +34,27 @@ func TestPollSizeFollowsTheSizeOfTheLatestRecords(t *testing.T) {
 	require.InDelta(t, 3, d.PollSize(), 1)
 }
 
+func TestTopUpWaitsForAWholeBatchUnlessOnlyRetriesRun(t *testing.T) {
+	d := newDriver(t, Config{Concurrency: 1, BatchSize: 100})
+	ps := d.topic("a", 2)
+	d.add(ps[0], 40)
+	require.Equal(t, 200, d.PollSize())
+	d.add(ps[1], 400)
+	call := d.start(1)
+	require.True(t, d.PollShouldWait())
+
+	d.Retry(d.fail(call))
+	call = d.start(1)
+	require.False(t, d.PollShouldWait())
+	d.finish(call, Succeeded)
+
+	d.start(1)
+	require.False(t, d.PollShouldWait())
+	require.Equal(t, 100, d.PollSize())
+	d.add(ps[0], 1)
+	require.True(t, d.PollShouldWait())
+}
+
 func TestSkippedRecordsAllowLargePolls(t *testing.T) {
 	r := &kgo.Record{Topic: "a", Key: []byte("k")}
 	source := progress.Source{TopicID: progress.TopicID{1}}
