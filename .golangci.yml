@@ -115,7 +115,7 @@ linters:
           list-mode: lax
           files:
             - "!$test"
-            - "!**/{batchtest,clitest,harnesstest,kafkatest,rctest,testseed,tlstest}/*.go"
+            - "!**/{batchtest,bubble,clitest,harnesstest,kafkatest,rctest,testseed,tlstest}/*.go"
             - "!**/bench/internal/fill/*.go" # encodes benchmark data with batchtest
           deny:
             - { pkg: example.com/readcommitted/cmd/rcc/internal/clitest, desc: only for tests }
