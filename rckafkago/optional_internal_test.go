@@ -4,16 +4,17 @@ import (
 	"net"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/segmentio/kafka-go"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/bubble"
 )
 
 func TestOptionalConnectionsGetTimeToGiveWay(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := newMonitor(&kafka.ReaderConfig{Brokers: []string{"b"}, MaxAttempts: 1}, new(kafka.ConsumerGroupConfig), func() {})
 		refuse := func(hook kgo.HookBrokerConnect) error {
 			for range 3 {

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -21,6 +20,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/clitest"
 	"example.com/readcommitted/conformance"
+	"example.com/readcommitted/internal/bubble"
 	"example.com/readcommitted/internal/kafkatest"
 )
 
@@ -134,7 +134,7 @@ func TestProgressOnTerminal(t *testing.T) {
 }
 
 func TestReadLimitIsSharedByConnections(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		limiter := newReadLimiter(1)
 		begin := time.Now()
 		var wg sync.WaitGroup

@@ -6,12 +6,12 @@ import (
 	"io"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/internal/bubble"
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 )
@@ -54,7 +54,7 @@ func TestReadReportsNoWaitWithoutLastingFailure(t *testing.T) {
 }
 
 func TestWaitReportsAreLimited(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		src := &fakeSource{}
 		r := newReader(src, nil, byOffset, io.Discard, 0)
 		reports := 0
@@ -72,7 +72,7 @@ func TestWaitReportsAreLimited(t *testing.T) {
 }
 
 func TestMemberReportsEachStepThatItWaitsFor(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var stderr strings.Builder
 		a := cli.NewApp(nil, io.Discard, &stderr)
 		starting := rcconsumer.Reason{Cause: rcconsumer.CauseStarting, Age: stallAfter, Text: "not joined"}
