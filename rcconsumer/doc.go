@@ -52,7 +52,9 @@
 //
 // At read_committed, an aborted record is never returned if the broker lists its
 // transaction as aborted, or if the abort marker follows in the same response
-// with no offset gap in between.
+// with no offset gap in between. Apache Kafka omits some transactions after a
+// replica has caught up. If a response ends inside one that may be such, its
+// records wait for the next response, which is requested at once.
 //
 // A committed record is never skipped. The position advances past an offset only
 // if a complete, valid batch ends at or after it, or through an offset reset,

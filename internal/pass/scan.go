@@ -34,14 +34,23 @@ type (
 
 // Options configures a scan.
 type Options struct {
-	Offset          int64 // fetch offset; records below it are dropped
+	Offset          int64 // the previous Result.Next; records below it are dropped
 	ReadUncommitted bool  // keep aborted data and ignore the list of aborted transactions
 	KeepControl     bool  // keep control batches as well
 	SkipCRC         bool  // do not verify CRCs
 
 	Audit   *abortset.Audit // if not nil, checks markers against earlier responses
 	Aborted bool            // collect the aborted batches in Result.Aborted
+
+	// Undecided is that of the previous Result. If HoldBelow is positive, and the response ends
+	// below it, the scan may leave up to HoldBytes undecided.
+	Undecided Undecided
+	HoldBelow int64
+	HoldBytes int
 }
+
+// FetchOffset returns the offset at which the response was fetched.
+func (o *Options) FetchOffset() int64 { return o.Undecided.End(o.Offset) }
 
 // Kept is a batch whose records are to be delivered. It aliases the scanned
 // bytes.
@@ -105,8 +114,11 @@ type Result struct {
 
 	CompressedBytes int // size of the kept v2 batches that are compressed
 
-	Next      int64 // next fetch offset, never below Options.Offset
-	NextEpoch int32 // partition leader epoch of the last complete batch; -1 if unknown or none
+	// Next follows the last decided batch, and is never below Options.Offset. It is the next fetch
+	// offset, unless Undecided has batches.
+	Next      int64
+	NextEpoch int32 // partition leader epoch of that batch; -1 if unknown or none
+	Undecided Undecided
 	Counts    Counts
 	Markers   Markers
 
@@ -143,6 +155,25 @@ type scratch struct {
 	headers  []abortset.Batch // one per batch
 	list     []abortset.AbortedTransaction
 	response abortset.Response
+
+	bytes     int // of batches
+	lastAbort int // the index of the last abort marker, or -1
+}
+
+// firstFrom returns the index of the first batch that reaches an offset.
+func (s *scratch) firstFrom(offset int64) (i int) {
+	for i < len(s.headers) && s.headers[i].LastOffset < offset {
+		i++
+	}
+	return i
+}
+
+// sizeOf returns the bytes of the batches between two indexes.
+func (s *scratch) sizeOf(from, to int) (n int) {
+	for _, b := range s.batches[from:to] {
+		n += int(b.size)
+	}
+	return n
 }
 
 // scanned holds the header fields that [abortset.Batch] lacks. It has no pointers,
@@ -155,7 +186,7 @@ type scanned struct {
 }
 
 // Scan decides which batches to keep. records and list are the record batches
-// and aborted transactions of one partition, fetched at o.Offset.
+// and aborted transactions of one partition, fetched at o.FetchOffset.
 //
 // Scan follows the Java client (CompletedFetch.java), except that markers in the
 // response override the list. See [abortset.Response].
@@ -185,17 +216,29 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	res := Result{Next: o.Offset, NextEpoch: -1}
 	s.batches = s.batches[:0]
 	s.headers = s.headers[:0]
-	res.Err = s.readHeaders(&o, records)
+	s.bytes = 0
+	s.lastAbort = -1
+	in := input{o.Undecided.before(records), records}
+	_ = s.readHeaders(&o, in.undecided, batchdecode.NextUnchecked) // an earlier scan has validated them
+	next := batchdecode.Next
+	if o.SkipCRC {
+		next = batchdecode.NextUnchecked
+	}
+	res.Err = s.readHeaders(&o, records, next)
+	if res.Err == nil && o.Undecided.Bytes() > 0 && s.firstFrom(o.FetchOffset()) == len(s.headers) {
+		res.Undecided = o.Undecided // the response has nothing new
+		return res
+	}
 
 	verdicts, anomalies := s.verdicts(&o, list)
-	first := 0 // earlier batches end below the fetch offset
-	for ; first < len(s.headers) && s.headers[first].LastOffset < o.Offset; first++ {
-		records = records[s.batches[first].size:]
+	first, end := s.firstFrom(o.Offset), len(s.headers)
+	if o.HoldBelow > 0 && res.Err == nil { // an error must follow all records before it
+		end, res.Undecided = s.holdBack(&o, in, first, verdicts)
 	}
-	all := decidedBatches{records, s.batches[first:], s.headers[first:], verdicts[first:]}
+	all := decidedBatches{in, s.sizeOf(0, first), s.batches[first:end], s.headers[first:end], verdicts[first:end]}
 	res.Kept = make([]Kept, all.count(&o, &res))
 	all.index(&o, &res)
-	res.Anomalies = s.audit(&o, first, verdicts, anomalies)
+	res.Anomalies = s.audit(&o, first, &all, anomalies)
 	return res
 }
 
@@ -203,14 +246,13 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 // them; decoding reports an unknown codec.
 const codecBits = 0x07
 
-// readHeaders fills s.batches and s.headers, stopping at the first truncated or
+// readHeaders appends to s.batches and s.headers, stopping at the first truncated or
 // invalid batch.
-func (s *scratch) readHeaders(o *Options, records []byte) error {
-	next := batchdecode.Next
-	if o.SkipCRC {
-		next = batchdecode.NextUnchecked
-	}
+func (s *scratch) readHeaders(o *Options, records []byte, next func([]byte) (batchdecode.Batch, []byte, error)) error {
 	last := int64(-1)
+	if n := len(s.headers); n > 0 {
+		last = s.headers[n-1].LastOffset
+	}
 	for len(records) > 0 {
 		b, rest, err := next(records)
 		if err != nil && errors.Is(err, batchdecode.ErrTruncated) {
@@ -231,7 +273,11 @@ func (s *scratch) readHeaders(o *Options, records []byte) error {
 			if h.Kind, err = controlKind(b, o.ReadUncommitted); err != nil {
 				return err
 			}
+			if h.Kind == abortset.Abort {
+				s.lastAbort = len(s.headers)
+			}
 		}
+		s.bytes += int(e.size)
 		s.batches = append(s.batches, e)
 		s.headers = append(s.headers, h)
 		last = h.LastOffset
@@ -300,15 +346,15 @@ func (s *scratch) verdicts(o *Options, list []kmsg.FetchResponseTopicPartitionAb
 	return s.response.Judge(s.headers, s.list)
 }
 
-// audit passes the batches from index first on to o.Audit and appends the
+// audit passes the decided batches, which begin at index first, to o.Audit and appends the
 // anomalies that it reports. Earlier batches were already observed, or are below
 // the consumer's start offset.
-func (s *scratch) audit(o *Options, first int, verdicts []abortset.Verdict, anomalies []abortset.Anomaly) []abortset.Anomaly {
+func (s *scratch) audit(o *Options, first int, d *decidedBatches, anomalies []abortset.Anomaly) []abortset.Anomaly {
 	if o.Audit == nil || o.ReadUncommitted {
 		return anomalies
 	}
 	known := len(anomalies)
-	anomalies = o.Audit.ObserveAll(anomalies, s.headers[first:], verdicts[first:])
+	anomalies = o.Audit.ObserveAll(anomalies, d.headers, d.verdicts)
 	for i := known; i < len(anomalies); i++ {
 		anomalies[i].Batch += first
 	}

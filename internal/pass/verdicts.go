@@ -1,14 +1,12 @@
 package pass
 
-import (
-	"example.com/readcommitted/abortset"
-	"example.com/readcommitted/batchdecode"
-)
+import "example.com/readcommitted/abortset"
 
 // decidedBatches holds the batches of a scan that end at or above the fetch offset, with
 // their verdicts. The last three slices have one element per batch.
 type decidedBatches struct {
-	records  []byte // begins with the first batch
+	input    input
+	start    int // the position of the first batch in input
 	batches  []scanned
 	headers  []abortset.Batch
 	verdicts []abortset.Verdict
@@ -50,7 +48,7 @@ func (d *decidedBatches) count(o *Options, r *Result) (kept int) {
 // It assigns fields individually because copying a struct would trigger the
 // garbage collector's bulk write barrier.
 func (d *decidedBatches) index(o *Options, r *Result) {
-	kept, at := 0, 0
+	kept, at := 0, d.start
 	for i, v := range d.verdicts {
 		b, last := &d.batches[i], d.headers[i].LastOffset
 		switch {
@@ -64,19 +62,13 @@ func (d *decidedBatches) index(o *Options, r *Result) {
 			k.Compressed = b.compressed
 			k.Control = v == abortset.Control
 			k.skipCRC = o.SkipCRC
-			k.Batch = d.batchAt(at)
+			k.Batch = d.input.batchAt(at)
 			kept++
 		case v == abortset.Drop && o.Aborted:
-			r.Aborted = append(r.Aborted, d.batchAt(at))
+			r.Aborted = append(r.Aborted, d.input.batchAt(at))
 		}
 		r.Next = last + 1
 		r.NextEpoch = b.epoch
 		at += int(b.size)
 	}
-}
-
-// batchAt returns the batch at a position in d.records.
-func (d *decidedBatches) batchAt(at int) batchdecode.Batch {
-	b, _, _ := batchdecode.NextUnchecked(d.records[at:]) // readHeaders has validated it
-	return b
 }

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/internal/pass"
 )
 
 var start = time.Unix(1000, 0)
@@ -35,7 +37,7 @@ func TestTransitions(t *testing.T) {
 		apply func(*Cursor)
 		want  result
 	}{
-		"Advance":              {func(c *Cursor) { c.Advance(15, 3) }, result{Fetching, 15, 0, false, true, true}},
+		"Advance":              {func(c *Cursor) { c.Advance(15, 3, pass.Undecided{}) }, result{Fetching, 15, 0, false, true, true}},
 		"Invalidate":           {(*Cursor).Invalidate, result{Fetching, 10, 0, true, true, true}},
 		"Rewind":               {func(c *Cursor) { c.Rewind(5, 2) }, result{Fetching, 5, 0, true, true, true}},
 		"Rewind without epoch": {func(c *Cursor) { c.Rewind(5, -1) }, result{Fetching, 5, 0, true, false, true}},
@@ -64,13 +66,13 @@ func TestOnlyASeekEndsAStop(t *testing.T) {
 		want  State
 	}{
 		{func() { c.Rewind(4, -1) }, Fetching},
-		{func() { c.Advance(9, -1) }, Fetching},
-		{func() { c.Advance(12, -1) }, Stopped},
+		{func() { c.Advance(9, -1, pass.Undecided{}) }, Fetching},
+		{func() { c.Advance(12, -1, pass.Undecided{}) }, Stopped},
 		{func() { c.Rewind(10, -1) }, Stopped},
 		{func() { c.AwaitReset(); c.Resume() }, Stopped},
 		{func() { c.Reset(50, -1) }, Stopped},
 		{func() { c.SeekTo(50, -1) }, Fetching},
-		{func() { c.Advance(60, -1) }, Fetching},
+		{func() { c.Advance(60, -1, pass.Undecided{}) }, Fetching},
 	} {
 		step.apply()
 		require.Equal(t, step.want, c.State(), "at offset %d", c.Offset())

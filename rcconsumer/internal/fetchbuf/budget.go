@@ -26,6 +26,10 @@ type Budget struct {
 
 	pollRecords, pollBytes atomic.Int64 // the limit of the latest poll
 
+	// undecided is the bytes that wait for another response. They are no part of held, because they
+	// must not keep that response from being requested.
+	undecided atomic.Int64
+
 	mu        sync.Mutex
 	reserved  int64 // bytes reserved by requests in flight
 	held      int64 // bytes of responses and decoded batches
@@ -280,6 +284,17 @@ func (b *Budget) Ample() bool {
 	defer b.mu.Unlock()
 	return b.responses < b.slots && b.held <= b.limit/4
 }
+
+// minUndecidedBytes is the limit of undecided batches, if a tenth of the budget is less.
+const minUndecidedBytes = 1 << 20
+
+// UndecidedRoom returns the bytes by which the undecided batches may grow.
+func (b *Budget) UndecidedRoom() int {
+	return int(min(math.MaxInt32/2, max(0, max(b.limit/10, minUndecidedBytes)-b.undecided.Load())))
+}
+
+// AddUndecided charges undecided batches, or frees them if n is negative.
+func (b *Budget) AddUndecided(n int) { b.undecided.Add(int64(n)) }
 
 // Slots returns the limit on requests in flight plus buffered responses.
 func (b *Budget) Slots() int { return b.slots }

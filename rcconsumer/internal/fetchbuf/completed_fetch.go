@@ -34,6 +34,7 @@ type CompletedFetch struct {
 	Bytes    int    // record bytes of this partition in the response
 	Extended bool   // End and Bytes include later responses that had nothing to return
 	Resumed  bool   // some records of Batches[0] were returned
+	joined   bool   // Batches begin with those of earlier responses
 
 	Chunks      []*Chunk // the decoded form of Batches[:decoded]
 	decoded     int
@@ -158,11 +159,23 @@ func (l *Lease) ChargeIndex(records []byte, index []pass.Kept) {
 	if !l.estimated {
 		return
 	}
-	if n := int64((cap(index) - estimateBatches(records, sampledBatches)) * indexEntrySize); n != 0 {
+	l.charge(int64((cap(index) - estimateBatches(records, sampledBatches)) * indexEntrySize))
+}
+
+func (l *Lease) charge(n int64) {
+	if n != 0 {
 		l.budget.mu.Lock()
 		defer l.budget.mu.Unlock()
 		l.bytes += n
 		l.budget.held += n
+	}
+}
+
+// Join charges the bytes that earlier responses had left undecided.
+func (cf *CompletedFetch) Join(bytes int) {
+	if bytes > 0 && cf.HasRecords() {
+		cf.joined = true
+		cf.Lease.charge(int64(bytes))
 	}
 }
 

@@ -33,6 +33,11 @@ func (q *Queue) Head() *CompletedFetch {
 // Deliverable reports whether records or an error are buffered.
 func (q *Queue) Deliverable() bool { return len(q.fetches) > 0 && !q.fetches[0].Empty() }
 
+// Joined reports whether a fetch has batches from several responses.
+func (q *Queue) Joined() bool {
+	return slices.ContainsFunc(q.fetches, func(cf *CompletedFetch) bool { return cf.joined })
+}
+
 // MidChunk reports whether an open chunk has records left.
 func (q *Queue) MidChunk() bool { return len(q.fetches) > 0 && q.fetches[0].HasOpenChunk() }
 

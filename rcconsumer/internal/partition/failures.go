@@ -62,8 +62,12 @@ func (p *State) backOffAtOffsetLocked() {
 	p.backOffLocked(fetchsched.StuckBackoff(p.retry.stuckCount))
 }
 
-// failLocked queues an error for polls and retries the Fetch with backoff.
+// failLocked queues an error for polls and retries the Fetch with backoff. Undecided batches are
+// fetched again first, because an application may seek past the offset in the error.
 func (p *State) failLocked(err error) {
+	if p.cursor.TrustList() {
+		return
+	}
 	p.failures.fetch.Fail(err, time.Now())
 	p.backOffAtOffsetLocked()
 	p.queueErrorLocked(err)
@@ -110,6 +114,9 @@ const noProgressThreshold = 3
 // handleNoProgressLocked handles a response with data but no complete batch at
 // or after the fetch offset.
 func (p *State) handleNoProgressLocked(size int) {
+	if p.cursor.TrustList() { // as in failLocked
+		return
+	}
 	err := p.noProgressError(size)
 	p.failures.fetch.Fail(err, time.Now())
 	p.backOffAtOffsetLocked()

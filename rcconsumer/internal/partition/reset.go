@@ -52,7 +52,7 @@ func (p *State) awaitResetLocked(strategy resetStrategy) {
 // bounds. Buffered records remain valid and are kept.
 func (p *State) handleOutOfRangeLocked() {
 	tries := 0
-	if p.reset.outOfRange && p.reset.from == p.cursor.Offset() {
+	if p.reset.outOfRange && p.reset.from == p.cursor.Decided() {
 		tries = p.reset.tries + 1
 	}
 	p.cursor.AwaitReset()

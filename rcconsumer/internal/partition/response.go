@@ -145,6 +145,9 @@ func (p *State) handleEmptyLocked(pr *Response) (served bool) {
 		Displaced: !pr.First && pr.TotalBytes > 0, Full: int64(pr.TotalBytes) >= pr.MaxBytes/2,
 	}
 	effect := p.cursor.OnEmpty(e, pr.Received)
+	if effect == cursor.Compacted && p.cursor.TrustList() { // no response will decide them
+		return true
+	}
 	p.events.LookupDue = p.events.LookupDue || effect == cursor.CheckTail
 	p.events.Moved = p.events.Moved || effect == cursor.Compacted
 	if limit, limited := p.cursor.Limit(); limited && effect == cursor.Compacted && limit <= p.cursor.CompactedTo() {
@@ -167,34 +170,39 @@ func (pr *Response) end(readUncommitted bool) int64 {
 
 // scanLocked filters the batches of a response and buffers the visible ones.
 func (p *State) scanLocked(pr *Response) FetchResult {
-	res := pr.Scanner.Scan(p.passOptionsLocked(), pr.Part.RecordBatches, pr.Part.AbortedTransactions)
+	res := pr.Scanner.Scan(p.passOptionsLocked(pr), pr.Part.RecordBatches, pr.Part.AbortedTransactions)
 	p.stats.AddScan(res.Counts, len(pr.Part.RecordBatches))
 	if len(res.Aborted)+len(res.Anomalies) > 0 {
 		p.events.Scan = &ScanReport{Anomalies: p.anomaliesOf(res.Anomalies), Aborted: batchInfos(res.Aborted)}
 	}
 	p.stats.Anomalies += int64(len(res.Anomalies))
 	p.env.Totals.addScan(p.topic, &res)
-	if res.Err == nil && res.Next == p.cursor.Offset() && pr.Target.fromFollower {
+	decided := res.Next > p.cursor.Decided()
+	progressed := decided || res.Undecided.End(res.Next) > p.cursor.Offset()
+	if res.Err == nil && !progressed && pr.Target.fromFollower {
 		p.fallBackToLeaderLocked(p.noProgressError(len(pr.Part.RecordBatches)))
 		return FetchResult{Served: true}
 	}
-	if res.Err == nil && res.Next == p.cursor.Offset() {
+	if res.Err == nil && !progressed {
 		p.handleNoProgressLocked(len(pr.Part.RecordBatches))
 		return FetchResult{Served: true}
 	}
 	cf := &fetchbuf.CompletedFetch{
-		Batches: res.Kept, End: res.Next, EndEpoch: res.NextEpoch, Lease: pr.Lease, Bytes: len(pr.Part.RecordBatches),
+		Batches: res.Kept, End: res.Next, Lease: pr.Lease, Bytes: len(pr.Part.RecordBatches),
 		Broker: pr.Broker, DecodeAhead: p.env.mayDecodeAhead(&res),
 		HighWatermark: pr.Part.HighWatermark, LastStableOffset: pr.Part.LastStableOffset, LogStartOffset: pr.Part.LogStartOffset,
 	}
 	buffered := cf.HasRecords()
 	pr.Lease.Retain()
 	pr.Lease.ChargeIndex(pr.Part.RecordBatches, res.Kept)
-	progressed := res.Next > p.cursor.Offset()
+	if decided {
+		cf.Join(p.cursor.Undecided().Bytes())
+	}
 	if i := firstHarmful(res.Anomalies, pr.Scanner); i >= 0 && p.env.FailOnAnomaly {
 		p.stopAtAnomalyLocked(pr.Scanner.OffsetOf(res.Anomalies[i]), p.events.Scan.Anomalies[i])
 	}
-	p.cursor.Advance(res.Next, res.NextEpoch)
+	p.cursor.Advance(res.Next, res.NextEpoch, res.Undecided)
+	cf.EndEpoch = p.cursor.Epoch()
 	p.readReplica.Current(pr.Received)
 	switch {
 	case p.cursor.State() == cursor.Stopped:
@@ -215,16 +223,26 @@ func (p *State) scanLocked(pr *Response) FetchResult {
 	return FetchResult{Progressed: progressed, Served: true, Buffered: buffered}
 }
 
-// passOptionsLocked returns the options for scanning the next response.
-func (p *State) passOptionsLocked() pass.Options {
-	return pass.Options{
-		Offset:          p.cursor.Offset(),
+// passOptionsLocked returns the options for scanning a response.
+func (p *State) passOptionsLocked(pr *Response) pass.Options {
+	o := pass.Options{
+		Offset:          p.cursor.Decided(),
 		ReadUncommitted: p.env.ReadUncommitted,
 		KeepControl:     p.env.KeepControl,
 		SkipCRC:         p.env.SkipCRC,
 		Audit:           p.cursor.Audit(),
 		Aborted:         p.env.ReportAborted,
+		Undecided:       *p.cursor.Undecided(),
 	}
+	if p.env.ReadUncommitted {
+		return o
+	}
+	o.HoldBytes = o.Undecided.Bytes() + p.env.Budget.UndecidedRoom()
+	o.HoldBelow = pr.Part.LastStableOffset // only there is another response certain to follow
+	if limit, limited := p.cursor.Limit(); limited {
+		o.HoldBelow = min(o.HoldBelow, limit)
+	}
+	return o
 }
 
 // firstHarmful returns the index of the anomaly with the lowest offset, or -1.
@@ -243,7 +261,7 @@ func firstHarmful(anomalies []pass.Anomaly, s *pass.Scanner) int {
 // sooner.
 func (p *State) stopAtAnomalyLocked(at int64, an Anomaly) {
 	if limit, limited := p.cursor.Limit(); !limited || at < limit {
-		p.cursor.StopAt(max(at, p.cursor.Offset()))
+		p.cursor.StopAt(max(at, p.cursor.Decided()))
 		p.failures.stopped.Fail(p.env.Errors.Anomaly(an), time.Now())
 	}
 }

@@ -41,6 +41,8 @@ type State struct {
 	// cursor holds the fetch offset. A response is applied only if the cursor has the generation
 	// with which it was requested.
 	cursor cursor.Cursor
+	// undecidedBytes is charged to the budget. It is the cursor's whenever mu is free.
+	undecidedBytes int
 	// start is the start offset, or the target of the latest seek.
 	start kgoopt.Offset
 	// reset says how to find the fetch offset. It has a meaning only in cursor.AwaitReset.
@@ -91,7 +93,7 @@ type State struct {
 	// that advanced the fetch offset, and is empty before the first.
 	extent readahead.Extent
 
-	// queue holds, in offset order, everything from pos.Next up to the fetch offset, with the
+	// queue holds, in offset order, everything from pos.Next up to cursor.Decided, with the
 	// errors and resets in between.
 	queue   fetchbuf.Queue
 	decoded sync.Cond // signalled when the decoding of a chunk ends
@@ -162,6 +164,10 @@ func (p *State) lockPassive() {
 
 // unlock dispatches the events since lock. It is the only way to release p.mu, so none can be lost.
 func (p *State) unlock() {
+	if n := p.cursor.Undecided().Bytes(); n != p.undecidedBytes {
+		p.env.Budget.AddUndecided(n - p.undecidedBytes)
+		p.undecidedBytes = n
+	}
 	if p.events == (Events{}) {
 		p.mu.Unlock()
 		return

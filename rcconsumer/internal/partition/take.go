@@ -78,7 +78,7 @@ func (p *State) Take(turn Turn, out *Taken) (cost Cost, ok bool) {
 // takeChunksLocked appends the records of a turn to parts. It also returns the size of the last chunk.
 func (p *State) takeChunksLocked(turn Turn, parts [][]*kgo.Record, fp *kgo.FetchPartition) (_ [][]*kgo.Record, chunkBytes int64) {
 	limit := turn.Limit
-	maxBytes := p.env.Limits.Get().turnBytes()
+	maxBytes := p.env.Limits.Get().turnBytes(p.queue.Joined())
 	delivered := p.stats.DeliveredBytes
 	for !limit.Reached() && !p.paused() {
 		limit.Fetched = maxBytes - (p.stats.DeliveredBytes - delivered)

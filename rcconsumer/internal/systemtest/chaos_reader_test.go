@@ -163,7 +163,15 @@ type chaosHooks struct {
 	label string
 }
 
-func (h *chaosHooks) OnAnomaly(a rcconsumer.Anomaly) { h.x.errorf("%s: anomaly %+v", h.label, a) }
+// OnAnomaly accepts an entry that is missing, which Kafka causes on a replica that has caught up.
+// The comparison with the log shows whether its records were dropped.
+func (h *chaosHooks) OnAnomaly(a rcconsumer.Anomaly) {
+	if a.Kind == rcconsumer.AnomalyKindMissing {
+		h.x.t.Logf("%s: anomaly %+v", h.label, a)
+	} else {
+		h.x.errorf("%s: anomaly %+v", h.label, a)
+	}
+}
 
 func (h *chaosHooks) OnOffsetReset(_ string, partition int32, from, to int64) {
 	h.x.errorf("%s: partition %d was reset from %d to %d", h.label, partition, from, to)

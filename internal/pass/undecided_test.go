@@ -1,0 +1,72 @@
+package pass_test
+
+import (
+	"cmp"
+	"math"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/pass"
+)
+
+func TestScanHoldsBackOnlyADoubtfulTransaction(t *testing.T) {
+	type log = batchtest.Log
+	const mib = 1 << 20
+	plain := func(offset int64) batchtest.Batch { return batchtest.Data(offset, offset) }
+	txn := func(offset, producer int64) batchtest.Batch { return plain(offset).Txn(producer) }
+	commit, abort := batchtest.Commit, batchtest.Abort
+	for name, test := range map[string]struct {
+		responses       []log
+		list            []int64
+		room            int
+		fromZero        bool
+		decided, offset int64
+	}{
+		"after the start":          {responses: []log{{plain(1), txn(2, 7), plain(3), txn(4, 7)}}, decided: 2, offset: 5},
+		"only the last one":        {responses: []log{{txn(1, 7), commit(2, 7), txn(3, 7)}}, decided: 3, offset: 4},
+		"through a response":       {responses: []log{{txn(1, 7)}, {plain(2)}, {txn(3, 7)}}, decided: 1, offset: 4},
+		"from the log's beginning": {responses: []log{{txn(0, 7), txn(1, 7)}}, fromZero: true, decided: 2, offset: 2},
+		"its marker":               {responses: []log{{txn(1, 7)}, {commit(2, 7), plain(3)}}, decided: 4, offset: 4},
+		"listed":                   {responses: []log{{txn(1, 7)}}, list: []int64{7, 1}, decided: 2, offset: 2},
+		"another producer earlier": {responses: []log{{txn(1, 8)}, {txn(2, 7), commit(3, 7)}, {txn(4, 7)}}, decided: 5, offset: 5},
+		"another producer's abort": {responses: []log{{txn(1, 8), txn(2, 7), abort(3, 8), txn(4, 7)}}, decided: 5, offset: 5},
+
+		"almost 1 MiB after the start": {responses: []log{{plain(1).Size(mib - 500), txn(2, 7)}}, decided: 2, offset: 3},
+		"1 MiB after the start":        {responses: []log{{txn(1, 7)}, {plain(2).Size(mib)}}, decided: 3, offset: 3},
+		"1 MiB with a truncated batch": {responses: []log{{txn(1, 7), plain(2).Size(2 * mib).Cut(mib)}}, decided: 2, offset: 2},
+		"almost 10 MiB after an abort": {responses: []log{{abort(1, 7)}, {plain(2).Size(10*mib - 500)}, {txn(3, 7)}}, decided: 3, offset: 4},
+		"10 MiB after an abort":        {responses: []log{{abort(1, 7)}, {plain(2).Size(10 * mib)}, {txn(3, 7)}}, decided: 4, offset: 4},
+
+		"no room, so fetch it again": {responses: []log{{plain(1), txn(2, 7)}}, room: 1, decided: 2, offset: 2},
+		"no room, and no progress":   {responses: []log{{txn(1, 7), txn(2, 7)}}, room: 1, decided: 3, offset: 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			o := pass.Options{Offset: 1, HoldBelow: math.MaxInt64, HoldBytes: cmp.Or(test.room, math.MaxInt)}
+			if test.fromZero {
+				o.Offset = 0
+			}
+			for _, response := range test.responses {
+				res := scan(o, response, test.list...)
+				require.NoError(t, res.Err)
+				o.Offset = res.Next
+				o.Undecided = res.Undecided
+			}
+			require.Equal(t, []int64{test.decided, test.offset}, []int64{o.Offset, o.FetchOffset()})
+		})
+	}
+}
+
+func TestUndecidedBatchesOutliveTheirResponse(t *testing.T) {
+	var s pass.Scanner
+	o := pass.Options{Offset: 1, HoldBelow: 10, HoldBytes: math.MaxInt}
+	response := batchtest.Data(1, 2).Txn(7).Bytes()
+	o.Undecided = s.Scan(o, response, nil).Undecided
+	clear(response) // as by ReuseRecords
+
+	records, err := decode(pass.NewDecoder("t", 0), s.Scan(o, batchtest.Log{batchtest.Commit(3, 7), batchtest.Data(4, 4)}.Bytes(), nil))
+	require.NoError(t, err)
+	require.Equal(t, []int64{1, 2, 4}, offsets(records))
+	require.Equal(t, batchtest.Value(1), records[0].Value)
+}
