@@ -53,8 +53,9 @@
 // At read_committed, an aborted record is never returned if the broker lists its
 // transaction as aborted, or if the abort marker follows in the same response
 // with no offset gap in between. Apache Kafka omits some transactions after a
-// replica has caught up. If a response ends inside one that may be such, its
-// records wait for the next response, which is requested at once.
+// replica has caught up. If a response ends below the LSO and inside a transaction
+// that may be one of them, the consumer reads up to 1 MiB further before it
+// returns those records.
 //
 // A committed record is never skipped. The position advances past an offset only
 // if a complete, valid batch ends at or after it, or through an offset reset,

@@ -83,10 +83,10 @@ func ReadUncommitted() kgo.Opt { return kgo.FetchIsolationLevel(kgo.ReadUncommit
 // limit. The default is [DefaultBufferBytes]; n must be at least 1.
 //
 // The limit does not cover the spare capacity of pooled buffers, or an oversized
-// response while it is being received. Transactions that wait for the next response
-// may take another tenth of n, or 1 MiB if that is more. kgo.MaxDecompressBatchBytes limits
-// decompression, except by a custom decompressor. With one, or with kgo.WithPools,
-// batches are decoded during polls, never in the background.
+// response while it is being received. Transactions whose outcome is in doubt may
+// take another tenth of n, or 1 MiB if that is more. kgo.MaxDecompressBatchBytes
+// limits decompression, except by a custom decompressor. With one, or with
+// kgo.WithPools, batches are decoded during polls, never in the background.
 func BufferBytes(n int64) kgo.Opt {
 	return newOption("BufferBytes", func(o *ownOptions) error {
 		if n < 1 {

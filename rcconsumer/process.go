@@ -31,6 +31,9 @@ type PassOptions struct {
 // headers and decodes the rest. It is the counterpart of
 // kgo.ProcessFetchPartition, for benchmarks, fuzzing and other clients.
 //
+// It sees only one response, so it trusts the list of aborted transactions if a
+// marker is in a later one.
+//
 // It returns the records in offset order, the next fetch offset, and statistics.
 // Keys and values of uncompressed batches alias rp.RecordBatches.
 //

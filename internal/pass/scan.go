@@ -42,8 +42,8 @@ type Options struct {
 	Audit   *abortset.Audit // if not nil, checks markers against earlier responses
 	Aborted bool            // collect the aborted batches in Result.Aborted
 
-	// Undecided is that of the previous Result. If HoldBelow is positive, and the response ends
-	// below it, the scan may leave up to HoldBytes undecided.
+	// Undecided is that of the previous Result. If the response ends below HoldBelow, the scan may
+	// leave its last transaction undecided, and copy up to HoldBytes of it.
 	Undecided Undecided
 	HoldBelow int64
 	HoldBytes int
@@ -115,7 +115,7 @@ type Result struct {
 	CompressedBytes int // size of the kept v2 batches that are compressed
 
 	// Next follows the last decided batch, and is never below Options.Offset. It is the next fetch
-	// offset, unless Undecided has batches.
+	// offset, unless Undecided is pending.
 	Next      int64
 	NextEpoch int32 // partition leader epoch of that batch; -1 if unknown or none
 	Undecided Undecided
@@ -218,14 +218,14 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	s.headers = s.headers[:0]
 	s.bytes = 0
 	s.lastAbort = -1
-	in := input{o.Undecided.before(records), records}
-	_ = s.readHeaders(&o, in.undecided, batchdecode.NextUnchecked) // an earlier scan has validated them
+	in := input{records: records}
+	in.undecided, in.complete = s.readUndecided(&o, records)
 	next := batchdecode.Next
 	if o.SkipCRC {
 		next = batchdecode.NextUnchecked
 	}
 	res.Err = s.readHeaders(&o, records, next)
-	if res.Err == nil && o.Undecided.Bytes() > 0 && s.firstFrom(o.FetchOffset()) == len(s.headers) {
+	if res.Err == nil && o.Undecided.Pending() && s.firstFrom(o.FetchOffset()) == len(s.headers) {
 		res.Undecided = o.Undecided // the response has nothing new
 		return res
 	}
@@ -234,6 +234,9 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	first, end := s.firstFrom(o.Offset), len(s.headers)
 	if o.HoldBelow > 0 && res.Err == nil { // an error must follow all records before it
 		end, res.Undecided = s.holdBack(&o, in, first, verdicts)
+	}
+	if !in.complete && end > 0 {
+		return Result{Next: o.Offset, NextEpoch: -1, Undecided: o.Undecided.Settle(verdicts[0] == abortset.Drop)}
 	}
 	all := decidedBatches{in, s.sizeOf(0, first), s.batches[first:end], s.headers[first:end], verdicts[first:end]}
 	res.Kept = make([]Kept, all.count(&o, &res))
@@ -343,6 +346,7 @@ func (s *scratch) verdicts(o *Options, list []kmsg.FetchResponseTopicPartitionAb
 		list = nil
 	}
 	s.filterAborted(list)
+	s.listKnown(o)
 	return s.response.Judge(s.headers, s.list)
 }
 

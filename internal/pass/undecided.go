@@ -16,82 +16,94 @@ import (
 //   - only that marker's producer has written transactional data since.
 //
 // A marker in the response corrects the list. That leaves the transaction in which the response
-// ends. A scan holds it back, and decides it together with the next response.
+// ends. A scan holds it back until a later response has its marker, its entry or a complete list.
 //
 // Source: UnifiedLog.append, ProducerStateManager.lastStableOffset and
-// TransactionIndex.collectAbortedTxns in Kafka 3.9.2 and 4.4.0.
-const (
-	// usualAppendBytes is the default of replica.fetch.max.bytes. It is the doubt at the start of a
-	// read, which an abort marker may precede.
-	usualAppendBytes = 1 << 20
-	// maxAppendBytes is the default of replica.fetch.response.max.bytes. It is the doubt after an
-	// abort marker.
-	maxAppendBytes = 10 << 20
-)
+// TransactionIndex.collectAbortedTxns in Kafka.
+
+// appendBytes is the default of replica.fetch.max.bytes, which limits an append.
+const appendBytes = 1 << 20
 
 // Undecided is the state that one scan of a partition passes to the next. The zero value is for
 // the start of a read.
 type Undecided struct {
-	// batches is a copy of the complete batches from [Result.Next] up to end. They begin with data
-	// of a transaction whose marker is not among them, and have no data of another transaction.
+	// The batches from [Result.Next] up to end are undecided, unless end is 0. They have no offset
+	// gap, and begin with data of a transaction of producer. They have neither its marker nor data
+	// of another transaction.
+	end      int64
+	producer int64
+	// batches is a copy of them. Without one, they are fetched again once the outcome is known.
 	batches []byte
-	end     int64
 
 	doubt doubt // at the end of the scanned batches, including the undecided ones
-	// trustBelow is the offset below which the list decides in any case.
-	trustBelow int64
+	known outcome
 }
 
-// TrustingList returns a state without the undecided batches, in which they are not held back again.
-func (u *Undecided) TrustingList() Undecided { return Undecided{trustBelow: u.end} }
+// outcome is that of a transaction whose batches are being fetched again.
+type outcome struct {
+	below    int64 // the end of those batches, or 0
+	producer int64
+	aborted  bool // otherwise the list decides
+}
 
-// Bytes returns the size of the undecided batches.
+// Pending reports whether any batches are undecided.
+func (u *Undecided) Pending() bool { return u.end > 0 }
+
+// Bytes returns the size of their copy.
 func (u *Undecided) Bytes() int { return len(u.batches) }
 
 // End returns the next fetch offset, given the end of the decided batches.
-func (u *Undecided) End(decided int64) int64 {
-	if len(u.batches) > 0 {
-		return u.end
-	}
-	return decided
+func (u *Undecided) End(decided int64) int64 { return max(u.end, decided) }
+
+// Settle returns a state in which the undecided batches are fetched again, and not held back.
+func (u *Undecided) Settle(aborted bool) Undecided {
+	return Undecided{known: outcome{below: u.end, producer: u.producer, aborted: aborted}}
 }
 
-// before returns the undecided batches that records does not repeat.
-func (u *Undecided) before(records []byte) []byte {
-	if len(u.batches) == 0 {
-		return nil
+// readUndecided reads the headers of the undecided batches that records does not repeat, and
+// returns their copy. If there is none, one header stands for them all, and it returns false.
+func (s *scratch) readUndecided(o *Options, records []byte) (batches []byte, copied bool) {
+	u := &o.Undecided
+	if !u.Pending() {
+		return nil, true
 	}
-	first, _, err := batchdecode.NextUnchecked(records)
-	if err != nil || first.BaseOffset() >= u.end {
-		return u.batches
+	end := u.end
+	if b, _, err := batchdecode.NextUnchecked(records); err == nil {
+		end = min(end, b.BaseOffset())
 	}
-	rest := u.batches
-	for len(rest) > 0 {
-		b, next, _ := batchdecode.NextUnchecked(rest) // an earlier scan has validated it
-		if b.LastOffset() >= first.BaseOffset() {
-			break
-		}
-		rest = next
+	if u.batches == nil && end > o.Offset {
+		s.headers = append(s.headers, abortset.Batch{BaseOffset: o.Offset, LastOffset: end - 1, ProducerID: u.producer, Kind: abortset.Transactional})
+		s.batches = append(s.batches, scanned{})
+		return nil, false
 	}
-	return u.batches[:len(u.batches)-len(rest)]
+	_ = s.readHeaders(o, u.batches, batchdecode.NextUnchecked) // an earlier scan has validated them
+	n := s.firstFrom(end)
+	s.headers = s.headers[:n]
+	s.batches = s.batches[:n]
+	s.bytes = s.sizeOf(0, n)
+	return u.batches[:s.bytes], true
 }
 
-// doubt describes the log since the last abort marker, or else since the start of the read.
+// listKnown adds the entry that the broker may omit again.
+func (s *scratch) listKnown(o *Options) {
+	known := &o.Undecided.known
+	entry := abortset.AbortedTransaction{ProducerID: known.producer, FirstOffset: o.Offset}
+	if known.aborted && o.Offset < known.below && !slices.Contains(s.list, entry) {
+		s.list = append(s.list, entry)
+	}
+}
+
+// doubt describes the log since the last abort marker, or else since the start of the read, which
+// such a marker may precede.
 type doubt struct {
 	over        bool // the list is complete until the next abort marker
-	afterAbort  bool
 	bytes       int
 	producer    int64 // of all transactional data, if hasProducer is set
 	hasProducer bool
 }
 
 // lasts reports whether the list may still be incomplete after more bytes.
-func (d *doubt) lasts(more int) bool {
-	if d.afterAbort {
-		return !d.over && d.bytes+more < maxAppendBytes
-	}
-	return !d.over && d.bytes+more < usualAppendBytes
-}
+func (d *doubt) lasts(more int) bool { return !d.over && d.bytes+more < appendBytes }
 
 // add extends d by a batch other than an abort marker.
 func (d *doubt) add(h *abortset.Batch, size int) {
@@ -111,7 +123,7 @@ func (d *doubt) add(h *abortset.Batch, size int) {
 // doubtAfter extends d by the batches from index first on.
 func (s *scratch) doubtAfter(d doubt, first int) doubt {
 	if s.lastAbort >= first {
-		d = doubt{afterAbort: true}
+		d = doubt{}
 		first = s.lastAbort + 1
 	}
 	for i := first; i < len(s.headers) && d.lasts(0); i++ {
@@ -131,15 +143,17 @@ func (s *scratch) openTransaction(verdicts []abortset.Verdict) int {
 	if last < 0 || verdicts[last] != abortset.Deliver {
 		return none
 	}
-	first := none
+	first, producer := none, s.headers[last].ProducerID
 	for i := none - 1; i >= 0; i-- {
 		switch h := &s.headers[i]; {
+		case i+1 < none && h.LastOffset+1 != s.headers[i+1].BaseOffset: // compaction may have removed a marker
+			return first
 		case h.Kind == abortset.Plain || h.Kind == abortset.OtherControl:
-		case h.Kind == abortset.Transactional && h.ProducerID != s.headers[last].ProducerID:
+		case h.Kind == abortset.Transactional && h.ProducerID != producer:
 			return none
 		case h.Kind == abortset.Transactional:
 			first = i
-		case h.ProducerID == s.headers[last].ProducerID: // its latest marker
+		case h.ProducerID == producer: // its latest marker
 			return first
 		}
 	}
@@ -147,31 +161,34 @@ func (s *scratch) openTransaction(verdicts []abortset.Verdict) int {
 }
 
 // holdBack returns the index of the first undecided batch, and the state for the next scan. The
-// batches below index first end below the fetch offset.
+// batches below index first end below o.Offset.
 func (s *scratch) holdBack(o *Options, in input, first int, verdicts []abortset.Verdict) (int, Undecided) {
 	n := len(s.headers)
-	u := Undecided{doubt: s.doubtAfter(o.Undecided.doubt, s.firstFrom(o.FetchOffset())), trustBelow: o.Undecided.trustBelow}
+	u := Undecided{doubt: s.doubtAfter(o.Undecided.doubt, s.firstFrom(o.FetchOffset())), known: o.Undecided.known}
 	if first == n || s.headers[n-1].LastOffset+1 >= o.HoldBelow || !u.doubt.lasts(in.len()-s.bytes) {
 		return n, u
 	}
-	cut := max(first, s.openTransaction(verdicts))
-	size := s.sizeOf(cut, n)
-	switch {
-	case cut == n, s.headers[cut].BaseOffset < u.trustBelow:
-		cut = n
-	case size <= o.HoldBytes:
-		u.batches = in.copyOf(s.bytes-size, s.bytes)
-		u.end = s.headers[n-1].LastOffset + 1
-	case cut > first: // the next response repeats them
-		u = Undecided{}
-	default: // it would be the same response
-		cut = n
+	open := s.openTransaction(verdicts)
+	cut := max(first, open)
+	if cut == n || s.headers[cut].BaseOffset < u.known.below {
+		return n, u
 	}
+	switch size := s.sizeOf(cut, n); {
+	case in.complete && size <= o.HoldBytes:
+		u.batches = in.copyOf(s.bytes-size, s.bytes)
+	case cut > first: // the next response repeats them, and probably has the marker
+		return cut, Undecided{}
+	}
+	u.end = s.headers[n-1].LastOffset + 1
+	u.producer = s.headers[open].ProducerID
 	return cut, u
 }
 
 // input is the bytes of a scan: undecided batches, followed by those of the response.
-type input struct{ undecided, records []byte }
+type input struct {
+	undecided, records []byte
+	complete           bool // otherwise the first header has no bytes
+}
 
 func (in input) len() int { return len(in.undecided) + len(in.records) }
 

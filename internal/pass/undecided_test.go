@@ -28,6 +28,8 @@ func TestScanHoldsBackOnlyADoubtfulTransaction(t *testing.T) {
 		"only the last one":        {responses: []log{{txn(1, 7), commit(2, 7), txn(3, 7)}}, decided: 3, offset: 4},
 		"through a response":       {responses: []log{{txn(1, 7)}, {plain(2)}, {txn(3, 7)}}, decided: 1, offset: 4},
 		"from the log's beginning": {responses: []log{{txn(0, 7), txn(1, 7)}}, fromZero: true, decided: 2, offset: 2},
+		"after a gap":              {responses: []log{{txn(1, 7), txn(3, 7)}}, decided: 2, offset: 4},
+		"a plain batch of its own": {responses: []log{{txn(1, 7), plain(2).Idempotent(7)}}, decided: 1, offset: 3},
 		"its marker":               {responses: []log{{txn(1, 7)}, {commit(2, 7), plain(3)}}, decided: 4, offset: 4},
 		"listed":                   {responses: []log{{txn(1, 7)}}, list: []int64{7, 1}, decided: 2, offset: 2},
 		"another producer earlier": {responses: []log{{txn(1, 8)}, {txn(2, 7), commit(3, 7)}, {txn(4, 7)}}, decided: 5, offset: 5},
@@ -36,11 +38,12 @@ func TestScanHoldsBackOnlyADoubtfulTransaction(t *testing.T) {
 		"almost 1 MiB after the start": {responses: []log{{plain(1).Size(mib - 500), txn(2, 7)}}, decided: 2, offset: 3},
 		"1 MiB after the start":        {responses: []log{{txn(1, 7)}, {plain(2).Size(mib)}}, decided: 3, offset: 3},
 		"1 MiB with a truncated batch": {responses: []log{{txn(1, 7), plain(2).Size(2 * mib).Cut(mib)}}, decided: 2, offset: 2},
-		"almost 10 MiB after an abort": {responses: []log{{abort(1, 7)}, {plain(2).Size(10*mib - 500)}, {txn(3, 7)}}, decided: 3, offset: 4},
-		"10 MiB after an abort":        {responses: []log{{abort(1, 7)}, {plain(2).Size(10 * mib)}, {txn(3, 7)}}, decided: 4, offset: 4},
+		"after a later abort":          {responses: []log{{plain(1).Size(mib)}, {abort(2, 7)}, {txn(3, 7)}}, decided: 3, offset: 4},
 
 		"no room, so fetch it again": {responses: []log{{plain(1), txn(2, 7)}}, room: 1, decided: 2, offset: 2},
-		"no room, and no progress":   {responses: []log{{txn(1, 7), txn(2, 7)}}, room: 1, decided: 3, offset: 3},
+		"no room, so search on":      {responses: []log{{txn(1, 7)}, {txn(2, 7)}}, room: 1, decided: 1, offset: 3},
+		"no room, and its marker":    {responses: []log{{txn(1, 7)}, {commit(2, 7)}}, room: 1, decided: 1, offset: 1},
+		"no room, and fetched again": {responses: []log{{txn(1, 7)}, {commit(2, 7)}, {txn(1, 7)}}, room: 1, decided: 2, offset: 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			o := pass.Options{Offset: 1, HoldBelow: math.MaxInt64, HoldBytes: cmp.Or(test.room, math.MaxInt)}

@@ -82,7 +82,7 @@ func (s *stream) request(o fetchplan.Options, r *readahead.Range, timeout time.D
 	return pl.Request(o, nil, &limits, timeout), pl
 }
 
-// deliver moves a cached range to the partition's buffer. It returns false if the range was not used up.
+// deliver moves a cached range to the partition's buffer. It returns false if the fetcher must take over.
 func (s *stream) deliver(rf *rangeFetch) (ok bool) {
 	rf.response.Scanner = pass.GetScanner()
 	defer pass.PutScanner(rf.response.Scanner)

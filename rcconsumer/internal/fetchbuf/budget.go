@@ -26,7 +26,7 @@ type Budget struct {
 
 	pollRecords, pollBytes atomic.Int64 // the limit of the latest poll
 
-	// undecided is the bytes that wait for another response. They are no part of held, because they
+	// undecided is the bytes of batches that wait for another response. They are no part of held, because they
 	// must not keep that response from being requested.
 	undecided atomic.Int64
 

@@ -62,15 +62,17 @@ func (p *State) backOffAtOffsetLocked() {
 	p.backOffLocked(fetchsched.StuckBackoff(p.retry.stuckCount))
 }
 
-// failLocked queues an error for polls and retries the Fetch with backoff. Undecided batches are
-// fetched again first, because an application may seek past the offset in the error.
+// failLocked queues an error for polls and retries the Fetch with backoff.
 func (p *State) failLocked(err error) {
-	if p.cursor.TrustList() {
-		return
-	}
 	p.failures.fetch.Fail(err, time.Now())
 	p.backOffAtOffsetLocked()
 	p.queueErrorLocked(err)
+}
+
+// stuckBehindUndecidedLocked reports whether the fetch offset has failed before, and follows undecided
+// batches. They are then fetched again, because no response may ever decide them.
+func (p *State) stuckBehindUndecidedLocked() bool {
+	return p.retry.stuckCount > 0 && p.retry.stuckOffset == p.cursor.Offset() && p.cursor.TrustList()
 }
 
 // retryLocked backs off after a retriable error. A new leader cancels the backoff.
@@ -114,7 +116,7 @@ const noProgressThreshold = 3
 // handleNoProgressLocked handles a response with data but no complete batch at
 // or after the fetch offset.
 func (p *State) handleNoProgressLocked(size int) {
-	if p.cursor.TrustList() { // as in failLocked
+	if p.stuckBehindUndecidedLocked() {
 		return
 	}
 	err := p.noProgressError(size)
@@ -172,7 +174,9 @@ func (p *State) handleLeaderErrorLocked(err error) {
 	case !kerr.IsRetriable(err), errors.Is(err, kerr.CorruptMessage):
 		// CORRUPT_MESSAGE is retriable, but means that the broker cannot read its
 		// log. Silent retries would look like an unexplained stall.
-		p.failLocked(p.wrapFetchError(err))
+		if errors.Is(err, kerr.TopicAuthorizationFailed) || !p.stuckBehindUndecidedLocked() {
+			p.failLocked(p.wrapFetchError(err))
+		}
 		return
 	}
 	p.retryLocked(err)

@@ -155,8 +155,8 @@ func (s *Stream) validLocked() bool {
 
 // Deliver scans a cached range into the buffer, as if it had been fetched at offset, provided that
 // this is still the fetch offset. The batches below it take part, because a marker among them ends
-// an aborted transaction in the list. It returns false if the range was not used up, for example
-// because of a corrupt batch.
+// an aborted transaction in the list. It returns false if the range was stale, useless or
+// corrupt. The fetch offset goes back if undecided batches must be fetched again.
 func (s *Stream) Deliver(pr *Response, extent readahead.Extent, offset int64) (after StreamState, ok bool) {
 	p := s.Target.Partition
 	p.lock()
@@ -166,11 +166,11 @@ func (s *Stream) Deliver(pr *Response, extent readahead.Extent, offset int64) (a
 			p.topicID.FetchSucceeded(pr.byName(), pr.Received)
 		}
 		p.applyEndOffsetsLocked(pr, false)
-		p.scanLocked(pr)
+		result := p.scanLocked(pr)
+		ok = result.Progressed && !result.BadBatch
 		p.setOutdatedLocked(!p.cursor.ExpectsData(p.pos.end()) && time.Since(pr.Received) > MaxEndsAge)
 		p.extent = extent
 		p.ahead.record(s.Target.gen, len(pr.Part.RecordBatches))
-		ok = p.cursor.Offset() == extent.End
 	}
 	p.events.Decode = p.nextToDecodeLocked() != nil
 	return s.stateLocked(time.Now()), ok

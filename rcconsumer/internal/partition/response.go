@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/rcconsumer/internal/cursor"
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
@@ -53,10 +54,11 @@ type Response struct {
 
 // FetchResult is the effect of a partition response on its fetcher.
 type FetchResult struct {
-	Progressed bool // the fetch offset advanced, or the leader named a read replica
+	Progressed bool // the fetch offset moved, or the leader named a read replica
 	Served     bool // the partition moves to the end of the fetch order
 	Buffered   bool // the response has records for polls
 	Displaced  bool // the partition is live, and other partitions kept some of its records out of the response
+	BadBatch   bool // the scan ended at an unusable batch
 	// Sample is empty unless the response has many records, and the broker has more.
 	Sample readahead.Extent
 }
@@ -178,7 +180,7 @@ func (p *State) scanLocked(pr *Response) FetchResult {
 	p.stats.Anomalies += int64(len(res.Anomalies))
 	p.env.Totals.addScan(p.topic, &res)
 	decided := res.Next > p.cursor.Decided()
-	progressed := decided || res.Undecided.End(res.Next) > p.cursor.Offset()
+	progressed := decided || res.Undecided.End(res.Next) != p.cursor.Offset()
 	if res.Err == nil && !progressed && pr.Target.fromFollower {
 		p.fallBackToLeaderLocked(p.noProgressError(len(pr.Part.RecordBatches)))
 		return FetchResult{Served: true}
@@ -203,6 +205,9 @@ func (p *State) scanLocked(pr *Response) FetchResult {
 	}
 	p.cursor.Advance(res.Next, res.NextEpoch, res.Undecided)
 	cf.EndEpoch = p.cursor.Epoch()
+	if p.lastTimestamp.IsZero() && res.Undecided.Pending() {
+		p.lastTimestamp = timestampOfFirstBatch(pr.Part.RecordBatches)
+	}
 	p.readReplica.Current(pr.Received)
 	switch {
 	case p.cursor.State() == cursor.Stopped:
@@ -220,7 +225,13 @@ func (p *State) scanLocked(pr *Response) FetchResult {
 		p.failures.fetch.Reset()
 	}
 	p.appendLocked(cf)
-	return FetchResult{Progressed: progressed, Served: true, Buffered: buffered}
+	return FetchResult{Progressed: progressed, Served: true, Buffered: buffered, BadBatch: res.Err != nil}
+}
+
+// timestampOfFirstBatch requires a valid batch.
+func timestampOfFirstBatch(records []byte) time.Time {
+	b, _, _ := batchdecode.NextUnchecked(records)
+	return time.UnixMilli(b.MaxTimestamp())
 }
 
 // passOptionsLocked returns the options for scanning a response.

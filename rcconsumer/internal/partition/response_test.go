@@ -42,7 +42,7 @@ func TestFetchResult(t *testing.T) {
 	}{
 		"records":                    {records(12, data(10, 11)), 0, false, FetchResult{Progressed: true, Served: true, Buffered: true}},
 		"aborted records":            {records(13, aborted(10, 12)), 0, false, FetchResult{Progressed: true, Served: true}},
-		"a corrupt batch":            {records(12, data(10, 11).Flip(70)), 0, false, FetchResult{Served: true}},
+		"a corrupt batch":            {records(12, data(10, 11).Flip(70)), 0, false, FetchResult{Served: true, BadBatch: true}},
 		"at the end":                 {records(10), 100, false, FetchResult{Served: true}},
 		"displaced":                  {records(11), 100, false, FetchResult{Displaced: true}},
 		"cut short":                  {records(13, data(10, 11)), 1000, false, FetchResult{Progressed: true, Served: true, Buffered: true, Displaced: true}},

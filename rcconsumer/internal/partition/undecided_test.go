@@ -14,6 +14,7 @@ import (
 	"example.com/readcommitted/internal/testseed"
 	"example.com/readcommitted/rcconsumer/internal/cursor"
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
 // replica models the log of a Kafka follower that has appended all of it at once. Each batch has
@@ -123,6 +124,9 @@ func TestIncompleteListLeaksNothing(t *testing.T) {
 		l := newReplica(r)
 		start, end := r.Int64N(40), int64(len(l.batches))
 		f := newFixture(t, Config{}, exactly(start))
+		if r.IntN(2) == 0 { // other partitions leave little room
+			f.p.env.Budget.AddUndecided(f.p.env.Budget.UndecidedRoom() - r.IntN(400))
+		}
 		room := f.p.env.Budget.UndecidedRoom()
 		var got []int64
 		for step := 0; f.position() < end; step++ {
@@ -220,15 +224,33 @@ func TestUndecidedRecordsPrecedeAnObstacle(t *testing.T) {
 				}
 				got, err := f.poll(10)
 				polled += len(got)
-				if err != nil || f.p.Snapshot().Position.CaughtUp() {
+				if polled == 2 && (err != nil || f.p.Snapshot().Position.CaughtUp()) {
 					require.ErrorIs(t, err, test.want)
-					require.Equal(t, 2, polled)
 					return
 				}
 			}
-			require.Fail(t, "a silent stall")
+			require.Fail(t, "the records or the error are missing")
 		})
 	}
+}
+
+func TestPassingErrorsDecideNothing(t *testing.T) {
+	f := newUndecided(t, Config{})
+	for _, err := range []*kerr.Error{kerr.UnknownServerError, kerr.TopicAuthorizationFailed, kerr.TopicAuthorizationFailed} {
+		f.fail(err)
+		f.requireError(err)
+	}
+	f.respond(records(20, batchtest.Abort(14, 7)))
+	f.requireError(nil)
+	require.EqualValues(t, 15, f.position())
+}
+
+func TestRetentionBehindUndecidedBatchesSkipsNoMore(t *testing.T) {
+	f := newFixture(t, Config{ResetPolicy: kgoopt.Offset{At: kgoopt.AtEnd}}, exactly(11))
+	f.respond(records(20, undecidedLog[1:]...))
+	f.fail(kerr.OffsetOutOfRange)
+	f.list(16, 20, 20)
+	require.EqualValues(t, 16, f.position())
 }
 
 func TestUndecidedBatchesAreNoPartOfThePosition(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/internal/broker"
@@ -85,7 +86,9 @@ func (f *lastFinder) find(ctx context.Context, ranges []*offsetRange) map[*offse
 		if end == noEnd {
 			end = rng.from
 		}
-		all = append(all, &backwardSearch{finder: f, partition: rng.leader, from: end, hi: end, missing: f.spec.last, step: f.spec.last})
+		all = append(all, &backwardSearch{
+			finder: f, partition: rng.leader, from: end, hi: end, missing: f.spec.last, step: f.spec.last, aborted: map[int64]bool{},
+		})
 		total += max(0, end-rng.leader.LogStart)
 	}
 	defer f.showProgress(ctx, total)()
@@ -168,6 +171,10 @@ type backwardSearch struct {
 	floor       int64
 	offsetBytes float64 // in the latest window that had any
 
+	// aborted has the producers whose first marker from hi on is an abort. Kafka may omit their
+	// transactions from its responses, as package pass explains.
+	aborted map[int64]bool
+
 	window window
 }
 
@@ -180,8 +187,12 @@ type window struct {
 	abandoned bool        // it seems too large, or has a corrupt batch that may not be needed
 }
 
-// offsetRun is the offsets of consecutive records.
-type offsetRun struct{ first, count int64 }
+// offsetRun is the offsets of consecutive records of a batch. A marker has none.
+type offsetRun struct {
+	first, count int64
+	kind         abortset.Kind
+	producer     int64
+}
 
 func (s *backwardSearch) done() bool {
 	return s.missing == 0 || s.hi <= s.partition.LogStart || s.partition.Err != nil
@@ -218,7 +229,7 @@ func (s *backwardSearch) consume(fetched *leader.Fetched) error {
 	}
 	err := result.Err
 	for _, k := range result.Kept {
-		if !w.include(k.Batch.BaseOffset(), k.Last, len(k.Batch.Bytes())) || k.Control {
+		if !w.include(k.Batch.BaseOffset(), k.Last, len(k.Batch.Bytes())) || k.Control && s.finder.spec.uncommitted {
 			continue
 		}
 		if decodeErr := w.addRecords(k); decodeErr != nil {
@@ -255,11 +266,16 @@ func (w *window) include(base, last int64, bytes int) bool {
 
 // addRecords decodes only a batch from which compaction has removed records, or one of an old format.
 func (w *window) addRecords(k pass.Kept) error {
+	kind, _ := pass.KindOf(k.Batch) // the scan has validated it
+	if k.Control {
+		w.records = append(w.records, offsetRun{kind: kind, producer: k.Batch.ProducerID()})
+		return nil
+	}
 	add := func(first, end int64) {
 		first = max(first, w.start)
 		end = min(end, w.End)
 		if first < end {
-			w.records = append(w.records, offsetRun{first, end - first})
+			w.records = append(w.records, offsetRun{first, end - first, kind, k.Batch.ProducerID()})
 		}
 	}
 	if base := k.Batch.BaseOffset(); int64(k.Records) == k.Last-base+1 {
@@ -293,7 +309,13 @@ func (s *backwardSearch) endWindow() {
 
 func (s *backwardSearch) count(w *window) {
 	for _, run := range slices.Backward(w.records) {
-		if n := min(run.count, s.missing); n > 0 {
+		switch n := min(run.count, s.missing); {
+		case run.kind == abortset.Abort:
+			s.aborted[run.producer] = true
+		case run.kind == abortset.Commit:
+			delete(s.aborted, run.producer)
+		case run.kind == abortset.Transactional && s.aborted[run.producer]:
+		case n > 0:
 			s.missing -= n
 			s.from = run.first + run.count - n
 		}

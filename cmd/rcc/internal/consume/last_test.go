@@ -41,6 +41,13 @@ func (l *forgedLog) gap(offsets int64) *forgedLog {
 	return l
 }
 
+// unlisted appends a transaction of n batches that no response lists.
+func (l *forgedLog) unlisted(n int, marker func(offset, producerID int64) batchtest.Batch) *forgedLog {
+	const producer = abortedProducer + 1
+	l.add(n, 10, 1000, func(b batchtest.Batch) batchtest.Batch { return b.Txn(producer) })
+	return l.add(1, 1, 0, func(batchtest.Batch) batchtest.Batch { return marker(l.end, producer) })
+}
+
 func plain(b batchtest.Batch) batchtest.Batch   { return b }
 func aborted(b batchtest.Batch) batchtest.Batch { return b.Txn(abortedProducer) }
 func corrupt(b batchtest.Batch) batchtest.Batch { return b.Flip(70) }
@@ -123,6 +130,7 @@ func TestSearchFetchesLittleMoreThanTheLogThatIsNeeded(t *testing.T) {
 		"aborted records":     {func(l *forgedLog) { l.add(100, 10, 1000, aborted) }, 3, 3997},
 		"much smaller ones":   {func(l *forgedLog) { l.add(200, 100, 1, aborted) }, 3, 3997},
 		"much larger batches": {func(l *forgedLog) { l.add(5, 200, 1000, aborted) }, 3, 3997},
+		"an unlisted abort":   {func(l *forgedLog) { l.unlisted(20, batchtest.Commit).unlisted(50, batchtest.Abort) }, 150, 4050},
 		"a gap":               {func(l *forgedLog) { l.gap(1<<40).add(1, 1, 100, plain) }, 500, 3501},
 		"a compacted tail":    {func(l *forgedLog) { l.gap(1 << 20) }, 500, 3500},
 		"a compacted batch": {func(l *forgedLog) {
