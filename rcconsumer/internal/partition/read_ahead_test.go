@@ -154,6 +154,14 @@ func TestCorruptRangeIsLeftToTheFetcher(t *testing.T) {
 	f.requireError(nil)
 }
 
+func TestStreamOutlastsBatchesThatAreFetchedAgain(t *testing.T) {
+	f := withBacklog(t)
+	f.p.env.Budget.AddUndecided(f.p.env.Budget.UndecidedRoom())
+	state, ok := f.deliver(f.handOver(), 1, 0, records(100, batchtest.Abort(1, 7), sample(2).Txn(7)))
+	require.True(t, ok)
+	require.EqualValues(t, 2, state.Offset)
+}
+
 func TestOldRangeThatReachesTheEndIsOutdated(t *testing.T) {
 	for name, test := range map[string]struct {
 		offset int64
