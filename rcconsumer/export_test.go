@@ -13,6 +13,14 @@ func HoldsRanges(c *Consumer) bool {
 	return false
 }
 
+// FetchOffset returns a partition's fetch offset, or -1 if it is not assigned.
+func FetchOffset(c *Consumer, topic string, id int32) int64 {
+	if p := c.partition(topic, id); p != nil {
+		return p.Health().Offset
+	}
+	return -1
+}
+
 // Evict drops a partition's buffered records, as memory pressure does.
 func Evict(c *Consumer, topic string, id int32) { c.partition(topic, id).Evict() }
 

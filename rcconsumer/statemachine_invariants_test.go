@@ -110,7 +110,8 @@ func (m *smMachine) omitsRecords(p int32, pos rcconsumer.Position) bool {
 }
 
 // checkStalls follows a poll of each member. A member that has not advanced
-// in a partition with unread records for smStallTime needs a Health reason.
+// in a partition with unread records for smStallTime needs a Health reason. A new highest
+// fetch offset is an advance, because a transaction may wait for later responses.
 func (m *smMachine) checkStalls() {
 	limit := smStallTime
 	if m.link.currentFaults().slowLink {
@@ -123,12 +124,14 @@ func (m *smMachine) checkStalls() {
 		for p := range int32(smPartitions) {
 			state, log := &c.partitions[p], m.log(p)
 			pos, assigned := c.Position(rctest.Topic, p)
+			fetched := rcconsumer.FetchOffset(c.Consumer, rctest.Topic, p)
 			switch {
 			case !assigned || state.paused || log.records(pos.Next, log.lso()) == 0 || len(c.Health().Reasons) > 0:
 				state.waitingSince = time.Time{}
-			case state.waitingSince.IsZero() || state.waitingAt != pos.Next:
+			case state.waitingSince.IsZero() || state.waitingAt != pos.Next || fetched > state.waitingFetched:
 				state.waitingSince = time.Now()
 				state.waitingAt = pos.Next
+				state.waitingFetched = fetched
 			case time.Since(state.waitingSince) >= limit:
 				m.fail("truth: a stalled consumer has no Health reason", m.describe(p))
 			}

@@ -52,6 +52,7 @@ type smPartition struct {
 	resumeAt       *int64    // where to seek to handle the latest poll error
 	waitingSince   time.Time // since when the position has been waitingAt although a record is due
 	waitingAt      int64
+	waitingFetched int64 // the highest fetch offset at that position
 }
 
 func (m *smMachine) newMember(name string) *smMember {

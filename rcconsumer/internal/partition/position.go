@@ -179,7 +179,8 @@ func (p *State) userSeekLocked(to kgo.EpochOffset) {
 
 // continuesAtLocked reports whether a seek would only fetch the buffered records again.
 func (p *State) continuesAtLocked(to kgo.EpochOffset) bool {
-	return p.cursor.State() == cursor.Fetching && !p.failures.stopped.Active() && to == p.positionOffsetLocked() && p.queue.Deliverable() &&
+	buffered := p.queue.Deliverable() || p.cursor.Undecided().Pending()
+	return p.cursor.State() == cursor.Fetching && !p.failures.stopped.Active() && to == p.positionOffsetLocked() && buffered &&
 		!slices.ContainsFunc(p.queue.All(), func(cf *fetchbuf.CompletedFetch) bool { return cf.Err != nil || cf.Reset })
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/testseed"
@@ -139,7 +140,7 @@ func TestIncompleteListLeaksNothing(t *testing.T) {
 					got = append(got, record.Offset)
 				}
 			case n < 14:
-				f.interrupt(r.IntN(5), end)
+				f.interrupt(r.IntN(6), end)
 			default:
 				offset := f.p.Health().Offset
 				overlap := r.Int64N(2) * r.Int64N(8) // as in a range of read-ahead
@@ -155,7 +156,7 @@ func TestIncompleteListLeaksNothing(t *testing.T) {
 	}
 }
 
-// interrupt applies one of five events that must not change the delivered records. A request is in flight
+// interrupt applies one of six events that must not change the delivered records. A request is in flight
 // meanwhile, whose response is forged if it has become stale.
 func (f *fixture) interrupt(kind int, end int64) {
 	inFlight := f.request()
@@ -172,6 +173,8 @@ func (f *fixture) interrupt(kind int, end int64) {
 	case 3:
 		f.fail(kerr.OffsetOutOfRange)
 		f.list(0, end, end)
+	case 4:
+		f.p.cursor.ChangeBroker()
 	default:
 		f.fail(kerr.KafkaStorageError)
 	}
@@ -232,6 +235,19 @@ func TestUndecidedRecordsPrecedeAnObstacle(t *testing.T) {
 			require.Fail(t, "the records or the error are missing")
 		})
 	}
+}
+
+func TestRoutineEventsKeepUndecidedBatches(t *testing.T) {
+	f := newUndecided(t, Config{})
+	f.respond(records(20), func(pr *Response) { pr.Part.PreferredReadReplica = testFollower })
+	f.p.Route()
+	require.EqualValues(t, testFollower, f.p.Health().Source)
+	f.p.FallBackToLeader(func(int32) bool { return true }, nil)
+	f.p.Seek(kgo.EpochOffset{Epoch: 3, Offset: 11})
+	require.EqualValues(t, 14, f.request().Offset)
+
+	f.p.SetLeader(testFollower, -1)
+	require.EqualValues(t, 11, f.request().Offset)
 }
 
 func TestPassingErrorsDecideNothing(t *testing.T) {
