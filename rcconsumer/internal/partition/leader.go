@@ -55,7 +55,7 @@ func (p *State) setLeaderLocked(leader, epoch int32) bool {
 	}
 	p.logVersion++
 	p.cursor.DropUndecided() // the LSO may not pass them again
-	p.readReplica.Clear() // the new leader may prefer another replica
+	p.readReplica.Clear()    // the new leader may prefer another replica
 	p.cursor.ChangeBroker()
 	return true
 }
