@@ -4,7 +4,9 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/hex"
+	"fmt"
 	"regexp"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -76,4 +78,24 @@ func (c *Cluster) DeleteRecords(t testing.TB, topic string, partition int32, off
 	offsets.AddOffset(topic, partition, offset, -1)
 	_, err := c.admin.DeleteRecords(ctx, offsets)
 	require.NoError(t, err, "delete records of %s/%d before %d", topic, partition, offset)
+}
+
+// Reassign moves a partition to the given replicas, and waits until all of them are in sync.
+// It retries every error, because the controller may have just restarted.
+func (c *Cluster) Reassign(t testing.TB, topic string, partition int32, replicas []int32) {
+	t.Helper()
+	var req kadm.AlterPartitionAssignmentsReq
+	req.Assign(topic, partition, replicas)
+	description := fmt.Sprintf("replicas %v of %s/%d", replicas, topic, partition)
+	Wait(t, description+" to be accepted", func(ctx context.Context) (string, bool) {
+		resp, err := c.admin.AlterPartitionAssignments(ctx, req)
+		if err == nil {
+			err = resp.Error()
+		}
+		return fmt.Sprint(err), err == nil
+	})
+	WaitWithTimeout(t, 2*Timeout, description, func(context.Context) (string, bool) {
+		p := c.Partition(t, topic, partition)
+		return fmt.Sprintf("replicas %v, in sync %v", p.Replicas, p.ISR), slices.Equal(p.Replicas, replicas) && len(p.ISR) == len(replicas)
+	})
 }

@@ -249,7 +249,7 @@ func (p *State) passOptionsLocked(pr *Response) pass.Options {
 		return o
 	}
 	o.HoldBytes = o.Undecided.Bytes() + p.env.Budget.UndecidedRoom()
-	o.HoldBelow = pr.Part.LastStableOffset // only there is another response certain to follow
+	o.HoldBelow = pr.Part.LastStableOffset // only below it is another response certain to follow
 	if limit, limited := p.cursor.Limit(); limited {
 		o.HoldBelow = min(o.HoldBelow, limit)
 	}

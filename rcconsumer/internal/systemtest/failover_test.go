@@ -140,11 +140,7 @@ func moveLeaders(t *testing.T, l *expectedLog, _ *rctest.Collector) {
 		if p < loadedPartitions-1 {
 			replicas = append(replicas, old.Replicas[0])
 		}
-		var to kadm.AlterPartitionAssignmentsReq
-		to.Assign(l.topic, p, replicas)
-		resp, err := l.c.Admin().AlterPartitionAssignments(t.Context(), to)
-		require.NoError(t, err)
-		require.NoError(t, resp.Error())
+		l.c.Reassign(t, l.topic, p, replicas)
 		kafkatest.Wait(t, "another leader", func(ctx context.Context) (string, bool) {
 			var s kadm.TopicsSet
 			s.Add(l.topic, p)

@@ -2,13 +2,10 @@ package systemtest
 
 import (
 	"bytes"
-	"context"
-	"fmt"
 	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/kafkatest"
@@ -58,14 +55,6 @@ func (l *expectedLog) moveToAnotherBroker(t *testing.T, partition int32) {
 	require.NoError(t, err)
 	old := l.c.WaitLeader(t, l.topic, partition, kafkatest.AnyLeader)
 	to := slices.DeleteFunc(brokers.NodeIDs(), func(id int32) bool { return id == old })[:1]
-	var req kadm.AlterPartitionAssignmentsReq
-	req.Assign(l.topic, partition, to)
-	resp, err := l.c.Admin().AlterPartitionAssignments(t.Context(), req)
-	require.NoError(t, err)
-	require.NoError(t, resp.Error())
-	kafkatest.Wait(t, "the reassignment", func(context.Context) (string, bool) {
-		p := l.c.Partition(t, l.topic, partition)
-		return fmt.Sprint(p.Replicas), p.Leader == to[0] && slices.Equal(p.Replicas, to)
-	})
+	l.c.Reassign(t, l.topic, partition, to)
 	l.waitStable(t, partition)
 }
