@@ -217,8 +217,53 @@ func hangRequests(env *rctest.Env, keys ...kmsg.Key) {
 	}
 }
 
-// If a member leaves during a revocation, the final callback lists only the
-// remaining partitions. The member must still stop consuming all of them.
+// If a membership ends during a rebalance, kgo's last callback lists the next assignment, which the
+// application has not received.
+func TestLastCallbackListsOwnedPartitions(t *testing.T) {
+	endings := map[string]func(*rctest.Env, *rcconsumer.Consumer, context.CancelFunc){
+		"Close":      func(_ *rctest.Env, c *rcconsumer.Consumer, _ context.CancelFunc) { c.Close() },
+		"LeaveGroup": func(_ *rctest.Env, c *rcconsumer.Consumer, _ context.CancelFunc) { c.LeaveGroup() },
+		"context":    func(_ *rctest.Env, _ *rcconsumer.Consumer, cancel context.CancelFunc) { cancel() },
+		"lost": func(env *rctest.Env, _ *rcconsumer.Consumer, _ context.CancelFunc) {
+			env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat, kmsg.ConsumerGroupHeartbeat}, Err: kerr.GroupAuthorizationFailed, Count: -1})
+		},
+	}
+	for name, end := range endings {
+		for _, grows := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s/grows=%v", name, grows), func(t *testing.T) {
+				rctest.ForEachBalancer(t, 4, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+					var log rctest.CallbackLog
+					var armed, revoking atomic.Bool
+					ctx, cancel := context.WithCancel(context.Background())
+					defer cancel()
+					slowRevoke := rcconsumer.OnPartitionsRevoked(func(_ context.Context, _ *rcconsumer.Consumer, ids map[string][]int32) {
+						log.Add("revoked", ids)
+						if armed.Swap(false) {
+							revoking.Store(true)
+							time.Sleep(12 * time.Second) // longer than two heartbeat intervals
+						}
+					})
+					c := env.Consumer(rctest.InGroup(slices.Concat(opts, log.Options(), []kgo.Opt{slowRevoke, kgo.WithContext(ctx)})...)...)
+					rctest.WaitForBalance(t, 4, c)
+					armed.Store(!grows)
+					other := env.Join(nil, opts...)
+					if grows {
+						rctest.WaitForBalance(t, 4, c, other.Consumer)
+						armed.Store(true)
+						other.Leave()
+					}
+					rctest.Eventually(t, "the callback", revoking.Load)
+					end(env, c, cancel)
+					env.Sleep(30 * time.Second)
+					c.Close()
+					require.ElementsMatch(t, log.Partitions("assigned"), append(log.Partitions("revoked"), log.Partitions("lost")...), "%v", log.All())
+				}, "range", "cooperative", "KIP-848")
+			})
+		}
+	}
+}
+
+// A member that leaves during a revocation must stop consuming all its partitions.
 func TestLeaveDuringRebalanceStopsConsuming(t *testing.T) {
 	rctest.ForEachBalancer(t, 4, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		var busy atomic.Bool

@@ -57,8 +57,10 @@
 //   - CommitRecords between an assignment and its OffsetFetch is rejected with
 //     REBALANCE_IN_PROGRESS.
 //
-// Buffers, hooks and requests:
+// Callbacks, buffers, hooks and requests:
 //
+//   - If a member leaves or loses its session during a rebalance, its callback lists
+//     the partitions that it owns. kgo can list the next assignment instead.
 //   - A paused partition keeps its buffered records, unless a waiting poll needs
 //     the memory.
 //   - OnFetchRecordBuffered and OnFetchBatchRead are called when a poll reaches the
