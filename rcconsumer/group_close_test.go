@@ -263,6 +263,31 @@ func TestLastCallbackListsOwnedPartitions(t *testing.T) {
 	}
 }
 
+// If a rebalance is waiting for AllowRebalance, kgo calls back twice during Close. The second call can
+// repeat a commit that failed in the first.
+func TestCloseDuringRebalanceCommitsInEachCallback(t *testing.T) {
+	rctest.ForEachBalancer(t, 4, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		var records []*kgo.Record
+		var errs []error
+		commit := rcconsumer.OnPartitionsRevoked(func(ctx context.Context, c *rcconsumer.Consumer, _ map[string][]int32) {
+			errs = append(errs, c.CommitRecords(ctx, records...))
+		})
+		env.Produce(rctest.Topic, 0, "1")
+		c := env.Consumer(rctest.InGroup(slices.Concat(opts, []kgo.Opt{commit, kgo.BlockRebalanceOnPoll(), kgo.DisableAutoCommit()})...)...)
+		records = c.PollFetches(t.Context()).Records()
+		require.Len(t, records, 1)
+		env.Consumer(rctest.InGroup(slices.Concat(opts, []kgo.Opt{kgo.DisableAutoCommit()})...)...)
+		env.Sleep(12 * time.Second) // until a heartbeat reports the rebalance
+		env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.UnknownServerError, Count: 1})
+
+		c.CloseAllowingRebalance()
+		require.GreaterOrEqual(t, len(errs), 2)
+		require.ErrorIs(t, errs[0], kerr.UnknownServerError)
+		require.NoError(t, errs[1])
+		require.EqualValues(t, 1, env.Committed(0))
+	}, "cooperative", "KIP-848")
+}
+
 // A member that leaves during a revocation must stop consuming all its partitions.
 func TestLeaveDuringRebalanceStopsConsuming(t *testing.T) {
 	rctest.ForEachBalancer(t, 4, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {

@@ -97,7 +97,7 @@ func (w *Worker) handoverFailed(err error) {
 	w.handoverErr = cmp.Or(w.handoverErr, err)
 }
 
-// onLost gives up all partitions, as the consumer does. The list may omit some.
+// onLost gives up all partitions, as the consumer does.
 func (w *Worker) onLost(_ context.Context, lost map[string][]int32) {
 	cut := w.describer.forget(lost)
 	w.mu.Lock()
