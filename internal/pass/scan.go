@@ -225,9 +225,16 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 		next = batchdecode.NextUnchecked
 	}
 	res.Err = s.readHeaders(&o, records, next)
-	if res.Err == nil && o.Undecided.Pending() && s.firstFrom(o.FetchOffset()) == len(s.headers) {
-		res.Undecided = o.Undecided // the response has nothing new
-		return res
+	if o.Undecided.Pending() && s.firstFrom(o.FetchOffset()) == len(s.headers) { // the response has nothing new
+		if res.Err == nil {
+			res.Undecided = o.Undecided
+			return res
+		}
+		// Without a batch header, nothing shows which offsets the list covers, so it must not decide.
+		// A lasting error returns after the undecided batches have been fetched again.
+		if _, _, err := batchdecode.NextUnchecked(records); err != nil {
+			return Result{Next: o.Offset, NextEpoch: -1, Undecided: o.Undecided.Settle(false)}
+		}
 	}
 
 	verdicts, anomalies := s.verdicts(&o, list)

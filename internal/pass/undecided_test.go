@@ -73,3 +73,24 @@ func TestUndecidedBatchesOutliveTheirResponse(t *testing.T) {
 	require.Equal(t, []int64{1, 2, 4}, offsets(records))
 	require.Equal(t, batchtest.Value(1), records[0].Value)
 }
+
+// The list belongs to earlier offsets, at which the producer aborted another transaction.
+func TestResponseWithoutABatchHeaderDecidesNothing(t *testing.T) {
+	var s pass.Scanner
+	o := pass.Options{Offset: 5, HoldBelow: 10, HoldBytes: math.MaxInt}
+	committed := batchtest.Data(5, 5).Txn(7).Bytes()
+	zeros := make([]byte, 100)
+	o.Undecided = s.Scan(o, committed, nil).Undecided
+
+	res := s.Scan(o, zeros, batchtest.Aborted(7, 1))
+	require.NoError(t, res.Err, "the error must follow the record")
+	o.Offset = res.Next
+	o.Undecided = res.Undecided
+	require.EqualValues(t, 5, o.FetchOffset())
+
+	res = s.Scan(o, committed, nil)
+	require.Len(t, res.Kept, 1, "the batch is not held back again")
+	o.Offset = res.Next
+	o.Undecided = res.Undecided
+	require.Error(t, s.Scan(o, zeros, nil).Err)
+}
