@@ -96,6 +96,8 @@ func (c *Cluster) Reassign(t testing.TB, topic string, partition int32, replicas
 	})
 	WaitWithTimeout(t, 2*Timeout, description, func(context.Context) (string, bool) {
 		p := c.Partition(t, topic, partition)
-		return fmt.Sprintf("replicas %v, in sync %v", p.Replicas, p.ISR), slices.Equal(p.Replicas, replicas) && len(p.ISR) == len(replicas)
+		isr := slices.Sorted(slices.Values(p.ISR))
+		return fmt.Sprintf("replicas %v, in sync %v", p.Replicas, isr),
+			slices.Equal(p.Replicas, replicas) && slices.Equal(isr, slices.Sorted(slices.Values(replicas)))
 	})
 }

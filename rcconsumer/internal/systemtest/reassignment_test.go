@@ -56,5 +56,6 @@ func (l *expectedLog) moveToAnotherBroker(t *testing.T, partition int32) {
 	old := l.c.WaitLeader(t, l.topic, partition, kafkatest.AnyLeader)
 	to := slices.DeleteFunc(brokers.NodeIDs(), func(id int32) bool { return id == old })[:1]
 	l.c.Reassign(t, l.topic, partition, to)
+	l.c.WaitLeader(t, l.topic, partition, to[0])
 	l.waitStable(t, partition)
 }
