@@ -18,6 +18,7 @@ import (
 // commitModel drives a group member with random actions and tracks which offsets
 // it may commit.
 type commitModel struct {
+	*testseed.Case
 	t    *testing.T
 	env  *rctest.Env
 	c    *rcconsumer.Consumer
@@ -165,16 +166,16 @@ func (m *commitModel) step() {
 // check verifies the group's committed offset against the model.
 func (m *commitModel) check() {
 	committed := m.env.Committed(0)
-	if committed == m.committed {
+	if !m.Applies("a commit", committed != m.committed) {
 		return
 	}
 	m.trace = append(m.trace, fmt.Sprintf("committed offset is %d", committed))
 	require.LessOrEqual(m.t, committed, m.commitLimit(m.processed), "committed an unprocessed record: %s", m.trace)
 	require.LessOrEqual(m.t, committed, m.commitLimit(m.returned), "committed a record that no poll returned: %s", m.trace)
-	if committed < m.committed {
+	if m.Applies("a lower commit", committed < m.committed) {
 		require.True(m.t, m.seeked, "committed offset decreased without a seek: %s", m.trace)
 	}
-	if m.mode == "manual" && committed > m.commitLimit(m.start) {
+	if m.Applies("a manual commit", m.mode == "manual" && committed > m.commitLimit(m.start)) {
 		require.True(m.t, m.committedManually, "committed a record without a manual commit: %s", m.trace)
 	}
 	require.Equal(m.t, committed, rctest.Position(m.c).Committed)
@@ -202,6 +203,7 @@ func (m *commitModel) finish() {
 func TestRandomCommitsMatchModel(t *testing.T) {
 	t.Parallel()
 	seeds := testseed.Series(t, 5)
+	coverage := testseed.NewCoverage(t, map[string]int{"a commit": 50, "a manual commit": 10, "a lower commit": 5})
 	modes := map[string][]kgo.Opt{
 		"auto": nil, "greedy": {kgo.GreedyAutoCommit()}, "marks": {kgo.AutoCommitMarks()}, "manual": {rctest.ManualCommit},
 	}
@@ -210,6 +212,7 @@ func TestRandomCommitsMatchModel(t *testing.T) {
 			t.Run(fmt.Sprint(mode, " ", i), func(t *testing.T) {
 				rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 					m := &commitModel{t: t, env: env, r: rand.New(rand.NewPCG(seed, testseed.Salt(mode))), mode: mode, committed: -1}
+					m.Case = coverage.NewCase()
 					for range 5 {
 						m.trace = append(m.trace, m.write())
 					}

@@ -515,11 +515,11 @@ func TestOutageAfterADeployGivesUpInheritedKeysSlowly(t *testing.T) {
 
 func TestRandomBadKeys(t *testing.T) {
 	coverage := testseed.NewCoverage(t, map[string]int{"a handover": 50, "keys that do not fit": 1})
-	for i, seed := range testseed.Series(t, *histories/10) {
+	for i, seed := range testseed.Series(t, *histories/kafkatest.ByTier[uint64](10, 2, 2)) {
 		t.Run(fmt.Sprint("history ", i), func(t *testing.T) {
 			withFixture(t, tenantPartitions, func(t *testing.T, f *fixture) {
 				r, s, c := rand.New(rand.NewPCG(seed, 0)), newTenants(f), coverage.NewCase()
-				s.badKeys = oneOf(r, 1, 100, 1+r.IntN(100), 1+r.IntN(2000), 2000)
+				s.badKeys = []int{1 + r.IntN(2000), 2000, 1, 100, 1 + r.IntN(100)}[seed%5] // in turn, so that every run has each
 				s.failAfter = oneOf(r, refusalTime, refusalTime, hangTime)
 				goodBetween := oneOf(r, 0, 4, 9)
 				looksLikeAnOutage := goodBetween == 0 || s.failAfter == hangTime

@@ -183,6 +183,7 @@ func TestRestartedClockStartsOver(t *testing.T) {
 // number hold.
 func TestLoginsStayWithinTheirLimits(t *testing.T) {
 	testseed.Rapid(t)
+	coverage := testseed.NewCoverage(t, map[string]int{"an admission": 20, "logins a minute": 3})
 	rapid.Check(t, func(t *rapid.T) {
 		const limit = 8
 		f := newFixture()
@@ -198,8 +199,8 @@ func TestLoginsStayWithinTheirLimits(t *testing.T) {
 			holders[i].Holder = f.join(sasl)
 		}
 		var lastLogin, lastFailure time.Time
-		total := 0
-		for range rapid.IntRange(1, 400).Draw(t, "steps") {
+		total, c := 0, coverage.NewCase()
+		for range rapid.IntRange(200, 400).Draw(t, "steps") {
 			f.sleep(time.Duration(rapid.IntRange(0, 1200).Draw(t, "pause")) * ms)
 			h := &holders[rapid.IntRange(0, len(holders)-1).Draw(t, "holder")]
 			switch rapid.IntRange(0, 60).Draw(t, "action") {
@@ -215,7 +216,7 @@ func TestLoginsStayWithinTheirLimits(t *testing.T) {
 				total -= h.open
 				h.open = 0
 			default:
-				if admitted, _ := h.Admit(limit, f.now); !admitted {
+				if admitted, _ := h.Admit(limit, f.now); !c.Applies("an admission", admitted) {
 					continue
 				}
 				require.GreaterOrEqual(t, f.now.Sub(lastLogin), interval)
@@ -225,7 +226,7 @@ func TestLoginsStayWithinTheirLimits(t *testing.T) {
 				h.open++
 				total++
 				require.LessOrEqual(t, total, 64)
-				if n := len(h.logins); n > 2*limit {
+				if n := len(h.logins); c.Applies("logins a minute", n > 2*limit) {
 					require.Greater(t, f.now.Sub(h.logins[n-1-2*limit]), time.Minute)
 				}
 			}

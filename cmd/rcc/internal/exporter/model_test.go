@@ -109,7 +109,7 @@ func since(earlier time.Time, holds bool) time.Time {
 func lasts(since time.Time, d time.Duration) bool { return !since.IsZero() && time.Since(since) >= d }
 
 // check compares the series of a group with the model, and reports whether its alert fires.
-func (m *lagModel) check(g *modelGroup, s series) (fires bool) {
+func (m *lagModel) check(g *modelGroup, s series, c *testseed.Case) (fires bool) {
 	labels := fmt.Sprint(" ", g.name, " audit ", g.partition)
 	unread := m.logs[g.partition].unread(g.commit)
 	require.Empty(m.t, m.log.String())
@@ -120,10 +120,10 @@ func (m *lagModel) check(g *modelGroup, s series) (fires bool) {
 	g.pendingSince = since(g.pendingSince, s["group_readable_lag_seconds"+labels] > alertAge.Seconds())
 	fires = lasts(g.pendingSince, alertAge)
 	// A future timestamp hides the past from a new exporter, which then has to see the age grow.
-	if lasts(g.behindSince, alertAge+modelInterval) && lasts(m.startedAt, 2*alertAge+2*modelInterval) {
+	if c.Applies("an alert", lasts(g.behindSince, alertAge+modelInterval) && lasts(m.startedAt, 2*alertAge+2*modelInterval)) {
 		require.True(m.t, fires, "%+v has not read offset %d: %v", g, unread[0].offset, s.with(labels))
 	}
-	if len(unread) == 0 && g.delay == 0 {
+	if c.Applies("no alert", len(unread) == 0 && g.delay == 0) {
 		require.False(m.t, fires, "%+v keeps up: %v", g, s.with(labels))
 	}
 	return fires
@@ -131,6 +131,7 @@ func (m *lagModel) check(g *modelGroup, s series) (fires bool) {
 
 func TestAlertsFollowTheModel(t *testing.T) {
 	const collections = 45
+	coverage := testseed.NewCoverage(t, map[string]int{"an alert": 1, "no alert": 20}) // of the checks
 	for _, seed := range testseed.Series(t, *modelSeeds) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 1))
@@ -168,7 +169,7 @@ func TestAlertsFollowTheModel(t *testing.T) {
 					s, fetched := f.after(modelInterval)
 					require.LessOrEqual(t, fetched, o.readBudget*1e6+modelBatchBytes)
 					for _, g := range m.groups {
-						if m.check(g, s) {
+						if m.check(g, s, coverage.NewCase()) {
 							fired++
 						}
 					}
