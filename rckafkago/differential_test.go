@@ -1,6 +1,7 @@
 package rckafkago_test
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"maps"
@@ -12,6 +13,7 @@ import (
 )
 
 const (
+	diffFixedSeed    = 1
 	diffDefaultCases = 32
 	diffShortCases   = 6
 	diffGateCases    = 100
@@ -19,7 +21,7 @@ const (
 )
 
 var (
-	diffSeed   = flag.Uint64("differential-seed", 1, "first seed of TestDifferential")
+	diffSeed   = flag.Uint64("differential-seed", 0, "first seed of -differential-cases; 0 is TEST_SEED + 1")
 	diffCases  = flag.Uint64("differential-cases", 0, "number of seeds that TestDifferential runs; 0 is the fixed set")
 	diffReduce = flag.Bool("differential-reduce", true, "remove the steps that a failure of TestDifferential does not need")
 )
@@ -28,17 +30,16 @@ var (
 // cluster, and requires ours to be no worse. See diffInvariant for the meaning of that.
 func TestDifferential(t *testing.T) {
 	kafkatest.NeedsSynctests(t)
+	first := testseed.Add(t, diffFixedSeed)
 	if *diffCases > 0 {
-		testseed.Announce(t)
-		diffRunSeeds(t, *diffSeed, *diffCases)
+		diffRunSeeds(t, cmp.Or(*diffSeed, first), *diffCases)
 		return
 	}
-	first := testseed.Add(t, *diffSeed)
 	if testing.Short() {
-		diffRunSeeds(t, *diffSeed, diffShortCases)
+		diffRunSeeds(t, first, diffShortCases)
 		return
 	}
-	covered := diffRunSeeds(t, *diffSeed, diffDefaultCases) // chosen to cover every kind
+	covered := diffRunSeeds(t, diffFixedSeed, diffDefaultCases) // chosen to cover every kind
 	for _, kind := range diffRequiredKinds() {
 		if covered[kind] == 0 {
 			t.Errorf("no default seed covers %q", kind)
