@@ -45,6 +45,22 @@ func LocalTier(t testing.TB, reason string) {
 	}
 }
 
+// RunNoneWithoutBrokers is for the TestMain of a package whose tests nearly all need a real Kafka. Without one,
+// "go test" then reports "no tests to run" instead of a bare "ok". It has no effect beside -run or -skip.
+func RunNoneWithoutBrokers() {
+	flag.Parse()
+	hasBrokers := os.Getenv("KAFKA_TEST") != "" || os.Getenv("KAFKA_BROKERS") != ""
+	hasFilter := flag.Lookup("test.run").Value.String() != "" || flag.Lookup("test.skip").Value.String() != ""
+	if hasBrokers || hasFilter {
+		return
+	}
+	fmt.Println("these tests need a real Kafka: run with KAFKA_TEST=local or full")
+	// The test log does not record the variables that TestMain reads. Without a log, the result is not cached.
+	if err := errors.Join(flag.Set("test.run", "^$"), flag.Set("test.testlogfile", "")); err != nil {
+		panic(err)
+	}
+}
+
 // Sampling reports whether the costliest tests run only a sample of their cases.
 func Sampling() bool { return os.Getenv("KAFKA_TEST") != modeFull }
 
@@ -89,7 +105,8 @@ func NeedsSynctests(t testing.TB) {
 }
 
 // EnsureSynctests is for the TestMain of a package whose tests nearly all need the synctests tag. If the
-// build lacks it, it builds the tests again with the tag, runs those instead, and exits.
+// build lacks it, it builds the tests again with the tag, runs those instead, and exits. That build
+// has only -tags, -race and GOFLAGS: a binary cannot see flags such as -overlay or -modfile.
 func EnsureSynctests() {
 	if hasSynctests() {
 		return

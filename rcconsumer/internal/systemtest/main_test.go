@@ -3,6 +3,7 @@ package systemtest
 import (
 	"testing"
 
+	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
@@ -10,5 +11,6 @@ func TestMain(m *testing.M) {
 	if runKilledApp() || runCopierApp() { // tests start this binary as their child processes
 		return
 	}
+	kafkatest.RunNoneWithoutBrokers()
 	rctest.Main(m)
 }

@@ -1,0 +1,17 @@
+package tagged
+
+import (
+	"testing"
+
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+func TestMain(m *testing.M) {
+	kafkatest.EnsureSynctests()
+	m.Run()
+}
+
+func TestFails(t *testing.T) {
+	kafkatest.NeedsSynctests(t)
+	t.Fatal("the test has run")
+}
