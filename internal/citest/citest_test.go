@@ -160,7 +160,7 @@ func TestSelect(t *testing.T) {
 
 const sampleTests = `package p
 import ("fmt"; "os"; "testing")
-func needsTier(t *testing.T) { if os.Getenv("TIER") == "" { t.Skip("needs the tier") } }
+func needsTier(t *testing.T) { if os.Getenv("TIER") == "" { t.Skip("slow: run with KAFKA_TEST=full") } }
 func TestFast(t *testing.T) { t.Log("quiet"); fmt.Println("TestFault has started; replay it with: seed 7") }
 func TestSlow(t *testing.T) { needsTier(t); t.Run("child", func(*testing.T) {}) }
 func TestSlowest(t *testing.T) { t.Skip("by hand") }
@@ -208,6 +208,11 @@ func TestRun(t *testing.T) {
 		require.Regexp(t, `m/p TestSlowest\n.*by hand`, out)
 		_, err = citest("skipped", "listed", "first", "second")
 		require.NoError(t, err)
+		t.Setenv("KAFKA_TEST", "local")
+		out, err = citest("skipped", "none", "first")
+		require.ErrorContains(t, err, "1 tests were skipped in every step")
+		require.Contains(t, out, "2 are left to --full")
+		t.Setenv("KAFKA_TEST", "full")
 		_, err = citest("skipped", "listed", "first")
 		require.ErrorContains(t, err, "2 tests were skipped in every step")
 		_, err = citest("skipped", "bare", "first", "second")

@@ -10,7 +10,8 @@
 // the output of failed tests only. With -selection, it runs only the tests that select wrote.
 // With -broker, the tests that only use a default broker share one; see package kafkatest.
 //
-// skipped fails if the results have a test that never ran, unless LIST gives a reason.
+// skipped fails if the results have a test that never ran, unless LIST gives a reason, or the
+// test needs KAFKA_TEST=full and that is not set.
 package main
 
 import (

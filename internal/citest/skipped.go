@@ -43,22 +43,29 @@ func skippedCommand(list string, files []string, out io.Writer) error {
 			reasons[r.testID] = append(reasons[r.testID], r.Reason)
 		}
 	}
-	var listed, unlisted int
+	var listed, deferred, unlisted int
 	for _, id := range order {
 		switch {
 		case ran[id]:
 		case slices.ContainsFunc(excuses, func(e excuse) bool { return e.covers(id) }):
 			listed++
+		case slices.ContainsFunc(reasons[id], isLeftToFullTier):
+			deferred++
 		default:
 			unlisted++
 			printf(out, "%s %s\n\t%s\n", id.Package, id.Test, strings.Join(reasons[id], "\n\t"))
 		}
 	}
-	printf(out, "%d tests and subtests ran; %d were skipped for a reason in %s\n", len(ran), listed, list)
+	printf(out, "%d tests and subtests ran; %d were skipped for a reason in %s, and %d are left to --full\n", len(ran), listed, list, deferred)
 	if unlisted > 0 {
 		return fmt.Errorf("%d tests were skipped in every step, and are not in %s", unlisted, list)
 	}
 	return nil
+}
+
+// isLeftToFullTier reports whether a skip's reason names the full tier, and this run is of a lower one.
+func isLeftToFullTier(reason string) bool {
+	return os.Getenv("KAFKA_TEST") != "full" && strings.HasSuffix(reason, "run with KAFKA_TEST=full")
 }
 
 // readExcuses parses lines of a package's directory, a pattern for the whole name of a test,
