@@ -26,15 +26,19 @@
 //
 // This is the Java client's algorithm, and [Set] implements it. The list is
 // unordered and often includes transactions that start before the fetch offset
-// or after the last batch. Every response carries a complete list, so no state
-// is kept between responses.
+// or after the last batch. Every response carries its own list, so the set
+// is not kept between responses.
 //
 // [Response] also verifies the list against the transaction markers. If a
 // transaction's marker is in the same response as its data, and compaction
 // cannot have removed an earlier marker, the marker overrides the list and any
-// mismatch is reported as an [Anomaly]. With a correct broker, Set and Response
+// mismatch is reported as an [Anomaly]. With a correct list, Set and Response
 // return the same verdicts. [Audit] tracks a partition across responses and
 // checks markers that arrive in a later response than their data.
+//
+// Apache Kafka's list can be incomplete once a replica has caught up. Set alone
+// then delivers aborted data, and so does Response if the marker is in a later
+// response. [Doubt] finds the batches that must wait for one.
 //
 // The types in this package are not safe for concurrent use.
 //

@@ -4,9 +4,9 @@ package abortset
 // transactions and the log.
 type AnomalyKind uint8
 
-// Anomaly kinds. A correct broker causes none of them, even on compacted topics,
-// because Kafka's log cleaner removes a transaction index entry no later than
-// its abort marker. An entry that outlives its marker is indistinguishable from
+// Anomaly kinds. Apache Kafka can cause Missing and Leaked; see [Doubt]. Compaction
+// causes none, because the log cleaner removes a transaction index entry no later
+// than its abort marker. An entry that outlives its marker is indistinguishable from
 // a spurious entry, and both make the Java client lose committed data.
 //
 // Source: LogCleaner.scala, CleanedTransactionMetadata.

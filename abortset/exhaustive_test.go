@@ -82,3 +82,102 @@ func (c *windowChecker) check(t *testing.T, m *modelLog, from, to, bound int) {
 		}
 	}
 }
+
+// The test divides every small log into appends in every way, and builds Kafka's transaction index for
+// each. Every batch has one byte, so the longest append is exactly the limit. No certain verdict may be
+// wrong, whether the doubt begins with the window or before it.
+func TestAllSmallLogsOfAFollower(t *testing.T) {
+	var c followerChecker
+	for length := 1; length <= maxLogLength(6); length++ {
+		eachLog(length, 1, func(m *modelLog) {
+			if len(m.aborted) < 2 { // no entry can hide another
+				return
+			}
+			for division := range 1 << (length - 1) {
+				lsos, longest := m.indexedLSOs(division)
+				m.eachWindow(func(from, to int) { c.check(t, m, lsos, longest, from, to) })
+			}
+		})
+	}
+	require.Positive(t, c.hidden, "windows in which Response alone delivers aborted data")
+}
+
+// indexedLSOs returns the LSO in the index entry of each aborted transaction, and the length of the longest
+// append. Bit i of division is set if an append ends after position i.
+func (m *modelLog) indexedLSOs(division int) (lsos []int, longest int) {
+	var ongoing []int // the positions at which the transactions begin
+	var open [3]bool
+	begin := 0
+	for end := 1; end <= len(m.log); end++ {
+		if end < len(m.log) && division&(1<<(end-1)) == 0 {
+			continue
+		}
+		for i := begin; i < end; i++ {
+			e := m.log[i]
+			if e.kind() == abortset.Transactional && !open[e.producer()] {
+				ongoing = append(ongoing, i)
+			}
+			open[e.producer()] = e.kind() == abortset.Transactional
+		}
+		for i := begin; i < end; i++ {
+			e := m.log[i]
+			own := slices.IndexFunc(ongoing, func(first int) bool { return m.log[first].producer() == e.producer() && first < i })
+			if !e.isMarker() || own < 0 {
+				continue
+			}
+			lso := i + 1
+			if other := slices.IndexFunc(ongoing, func(first int) bool { return m.log[first].producer() != e.producer() }); other >= 0 {
+				lso = ongoing[other]
+			}
+			if e.kind() == abortset.Abort {
+				lsos = append(lsos, lso)
+			}
+			ongoing = slices.Delete(ongoing, own, own+1)
+		}
+		longest = max(longest, end-begin)
+		begin = end
+	}
+	return lsos, longest
+}
+
+type followerChecker struct {
+	response abortset.Response
+	list     []abortset.AbortedTransaction
+	hidden   int
+}
+
+func (c *followerChecker) check(t *testing.T, m *modelLog, lsos []int, appendBytes, from, to int) {
+	c.list = c.list[:0]
+	for i, txn := range m.aborted {
+		if txn.marker >= from && txn.first < to {
+			c.list = append(c.list, abortset.AbortedTransaction{ProducerID: txn.producer, FirstOffset: int64(txn.first)})
+		}
+		if lsos[i] >= to {
+			break
+		}
+	}
+	batches, want := m.batches[from:to], m.want[from:to]
+	verdicts, _ := c.response.Judge(batches, c.list)
+	if !slices.Equal(want, verdicts) {
+		c.hidden++
+	}
+	checkFrom := func(start int, fullSize bool) {
+		d := abortset.Doubt{ReplicaFetchBytes: appendBytes}
+		if fullSize {
+			d.Dismiss()
+		}
+		for _, b := range m.batches[start:to] {
+			d.Observe(b, 1)
+		}
+		n := d.CertainEnd(batches, verdicts, 0)
+		if !slices.Equal(want[:n], verdicts[:n]) || fullSize && n == 0 {
+			require.Fail(t, "Doubt", "%v with LSOs %v from %d to %d, observed from %d: %v", m.log, lsos, from, to, start, verdicts[:n])
+		}
+	}
+	for start := range from + 1 {
+		checkFrom(start, false)
+	}
+	if to-from >= appendBytes {
+		checkFrom(from, true)
+	}
+}
