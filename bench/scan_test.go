@@ -22,7 +22,7 @@ func BenchmarkScan(b *testing.B) {
 			b.Run(c.String(), func(b *testing.B) {
 				rp := c.response()
 				var scanner pass.Scanner
-				o := pass.Options{Audit: new(pass.Audit), HoldBelow: rp.LastStableOffset}
+				o := pass.Options{Audit: new(pass.Audit), Hold: pass.Hold{Below: rp.LastStableOffset, Outcomes: new(pass.Outcomes)}}
 				scan := func() { sink += scanner.Scan(o, rp.RecordBatches, rp.AbortedTransactions).Next }
 				require.Equal(b, rp.HighWatermark, scanner.Scan(o, rp.RecordBatches, rp.AbortedTransactions).Next)
 

@@ -83,6 +83,7 @@ func (c *config) requestOptions() fetchplan.Options {
 // splitOptions separates this package's options from kgo's.
 func splitOptions(opts []kgo.Opt) (o ownOptions, kgoOpts []kgo.Opt, err error) {
 	o.bufferBytes = DefaultBufferBytes
+	o.replicaFetchBytes = DefaultReplicaFetchBytes
 	o.stableInterval = DefaultStableOffsetInterval
 	o.blockedAfter = DefaultBlockedAfter
 	o.aheadPool = processAheadPool

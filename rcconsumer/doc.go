@@ -54,8 +54,9 @@
 // transaction as aborted, or if the abort marker follows in the same response
 // with no offset gap in between. Apache Kafka omits some transactions after a
 // replica has caught up. If a response ends below the LSO and inside a transaction
-// that may be one of them, the consumer reads up to 1 MiB further before it
-// returns those records.
+// that may be one of them, the consumer reads on to its marker before it returns
+// those records, for at most [ReplicaFetchBytes]. Set that option if the brokers'
+// replica.fetch.max.bytes is raised.
 //
 // A committed record is never skipped. The position advances past an offset only
 // if a complete, valid batch ends at or after it, or through an offset reset,

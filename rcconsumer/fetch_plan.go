@@ -17,7 +17,7 @@ import (
 func (f *fetcher) plan(snap *fetchsched.Snapshot, scope fetchsched.Scope) fetchplan.Plan {
 	f.unparkIfOutdated(snap)
 	pl := f.planActive(snap.Now, scope)
-	if pl.ByName && !pl.Probe() && len(f.parked.byKey) > 0 { // the request cannot use the session
+	if pl.ByName && !pl.Dedicated() && len(f.parked.byKey) > 0 { // the request cannot use the session
 		f.unparkAll()
 		return f.planActive(snap.Now, scope)
 	}
@@ -36,7 +36,7 @@ func (f *fetcher) planActive(now time.Time, scope fetchsched.Scope) fetchplan.Pl
 		f.planTargets = nil
 	}
 	f.planTargets = slices.Grow(f.planTargets[:0], len(f.planParts))
-	pl := fetchplan.Plan{Plan: fetchsched.NewPlan(now, scope, len(f.parked.byKey) > 0), Targets: f.planTargets}
+	pl := fetchplan.Plan{Plan: f.schedule.NewPlan(scope, len(f.parked.byKey) > 0), Targets: f.planTargets}
 	var expired []*partition.State
 	for _, p := range f.planParts {
 		f.ahead.HandOver(p, now)
@@ -56,9 +56,9 @@ func (f *fetcher) planActive(now time.Time, scope fetchsched.Scope) fetchplan.Pl
 	return pl
 }
 
-// handleResponse applies each partition of a request, and adds their effects to result. It reports
-// whether there are records for polls, and returns samples of the backlogs by topic.
-func (f *fetcher) handleResponse(r *fetchplan.Response, result *fetchsched.Result) (buffered bool, samples map[string]readahead.Extent) {
+// handleResponse applies each partition of a request, and adds their effects to result. It returns
+// samples of the backlogs by topic.
+func (f *fetcher) handleResponse(r *fetchplan.Response, result *fetchsched.Result) (samples map[string]readahead.Extent) {
 	if r.Incremental {
 		f.unparkListed(r)
 	}
@@ -70,7 +70,11 @@ func (f *fetcher) handleResponse(r *fetchplan.Response, result *fetchsched.Resul
 		o := p.ApplyFetch(pr)
 		result.Progressed = result.Progressed || o.Progressed
 		result.Displaced = result.Displaced || o.Displaced
-		buffered = buffered || o.Buffered
+		if o.Searching {
+			result.Searched += int64(len(pr.Part.RecordBatches))
+		}
+		result.Decided = result.Decided || o.Progressed && o.Served
+		result.Buffered = result.Buffered || o.Buffered
 		if o.Served && !pr.Omitted {
 			served[p] = true
 		}
@@ -88,5 +92,5 @@ func (f *fetcher) handleResponse(r *fetchplan.Response, result *fetchsched.Resul
 			target.Partition.MissFetch(target, &r.Info, r.ThrottleMillis > 0)
 		}
 	}
-	return buffered, samples
+	return samples
 }

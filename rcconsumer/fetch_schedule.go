@@ -20,7 +20,7 @@ func (f *fetcher) snapshot(now time.Time) fetchsched.Snapshot {
 	snap := fetchsched.Snapshot{
 		Options: fetchsched.Options{
 			MaxWait: c.cfg.maxWait, MinBytes: int64(c.cfg.minBytes), MaxBytes: int64(limits.Response), PartitionBytes: int64(limits.Partition),
-			BufferBytes: c.cfg.bufferBytes, PrefetchBytes: c.cfg.prefetchBytes, PrefetchFloor: c.cfg.prefetchFloor,
+			BufferBytes: c.budget.Limit(), PrefetchBytes: c.cfg.prefetchBytes, PrefetchFloor: c.cfg.prefetchFloor,
 			TimeoutOverhead: c.cfg.requestTimeout, RetryBackoff: c.cfg.backoff,
 		},
 		Now:       now,
@@ -29,6 +29,7 @@ func (f *fetcher) snapshot(now time.Time) fetchsched.Snapshot {
 		Buffer: fetchsched.Buffer{
 			Responses: f.buffered.count.Load(), Bytes: f.buffered.bytes.Load(), UnpolledBytes: f.buffered.unpolledBytes.Load(),
 			LiveBytes: f.bufferedLive.bytes.Load(), AnyPaused: !c.pauses.Empty(), PartitionShare: c.partitionShare(now),
+			UndecidedRoom: c.budget.UndecidedRoom(false),
 		},
 		Changes:        f.longPolls.snapshot(),
 		ReadAhead:      f.ahead.Snapshot(now),

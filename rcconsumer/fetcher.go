@@ -337,11 +337,11 @@ func (f *fetcher) receive(r *fetchplan.Response, result *fetchsched.Result) erro
 	f.failures.Reset()
 	f.ahead.StartIfEarned()
 	result.Outcome = fetchsched.Handled
-	buffered, samples := f.handleResponse(r, result)
-	if buffered {
+	samples := f.handleResponse(r, result)
+	if result.Buffered {
 		f.pacer.received(r.Info.Lease, r.Plan.HasBacklog())
 	}
-	if (r.ThrottleMillis == 0 || r.Info.TotalBytes > 0) && !r.Plan.Probe() { // otherwise it says nothing about the other partitions
+	if (r.ThrottleMillis == 0 || r.Info.TotalBytes > 0) && !r.Plan.Dedicated() { // otherwise it says nothing about the other partitions
 		f.pacer.held.Store(false)
 	}
 	result.Bytes = int64(r.Info.TotalBytes)
@@ -387,7 +387,7 @@ const lateResponseGrace = 5 * time.Second
 // sessionFor returns the fetch session if the plan qualifies for it, or nil. A
 // sessionless request does not affect an existing session.
 func (f *fetcher) sessionFor(pl *fetchplan.Plan) *fetchsession.Session {
-	if pl.ByName || pl.Probe() || f.c.cfg.noSessions || !f.session.ShouldUse(len(pl.Targets), time.Now()) {
+	if pl.ByName || pl.Dedicated() || f.c.cfg.noSessions || !f.session.ShouldUse(len(pl.Targets), time.Now()) {
 		return nil
 	}
 	return &f.session

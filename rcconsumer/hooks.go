@@ -125,8 +125,17 @@ func (r *reporter) pollStart(ctx context.Context) {
 	eachHook(r.cfg.kgoHooks, func(h kgo.HookPollStart) { h.OnPollStart(ctx) })
 }
 
+const replicaFetchHint = "; if the brokers' replica.fetch.max.bytes is raised, set ReplicaFetchBytes to it"
+
 func (r *reporter) anomaly(a Anomaly) {
-	r.log(kgo.LogLevelWarn, "aborted transactions in Fetch response contradict the log",
+	message := "aborted transactions in Fetch response contradict the log"
+	switch a.Kind {
+	case AnomalyKindMissing:
+		message += "; this consumer follows the abort marker, but other clients of this topic may get aborted records" + replicaFetchHint
+	case AnomalyKindLeaked:
+		message += "; this consumer has returned aborted records" + replicaFetchHint
+	}
+	r.log(kgo.LogLevelWarn, message,
 		"kind", a.Kind, "topic", a.Topic, "partition", a.Partition, "offset", a.Offset, "producer_id", a.ProducerID, "detail", a.Detail)
 	eachHook(r.cfg.hooks, func(h HookAnomaly) { h.OnAnomaly(a) })
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/neighbour"
@@ -32,6 +33,7 @@ type ownOptions struct {
 	bufferBytes       int64
 	prefetchBytes     int64 // 0 if not set
 	prefetchFloor     int64 // fetchsched.MinPrefetchShare, except in tests
+	replicaFetchBytes int32
 	returnOnProgress  bool
 	reuseRecords      bool
 	hooks             []Hook // hooks that implement an interface of this package, in option order
@@ -83,9 +85,11 @@ func ReadUncommitted() kgo.Opt { return kgo.FetchIsolationLevel(kgo.ReadUncommit
 // limit. The default is [DefaultBufferBytes]; n must be at least 1.
 //
 // The limit does not cover the spare capacity of pooled buffers, or an oversized
-// response while it is being received. Transactions whose outcome is in doubt may
-// take another tenth of n, or 1 MiB if that is more. kgo.MaxDecompressBatchBytes
-// limits decompression, except by a custom decompressor. With one, or with
+// response while it is being received. Transactions whose outcome is in doubt
+// ([ReplicaFetchBytes]) may take another tenth of n, or 1 MiB if that is more, and
+// then up to half of n itself. Each partition with aborts keeps up to 6 kB of their
+// outcomes. kgo.MaxDecompressBatchBytes limits decompression,
+// except by a custom decompressor. With one, or with
 // kgo.WithPools, batches are decoded during polls, never in the background.
 func BufferBytes(n int64) kgo.Opt {
 	return newOption("BufferBytes", func(o *ownOptions) error {
@@ -115,6 +119,30 @@ func PrefetchBytes(n int64) kgo.Opt {
 		o.prefetchBytes = n
 		o.prefetchFloor = fetchsched.MinPrefetchShare
 		o.aheadPool = smallAheadPool
+		return nil
+	})
+}
+
+// DefaultReplicaFetchBytes is the default of [ReplicaFetchBytes], and of Kafka.
+const DefaultReplicaFetchBytes = abortset.DefaultReplicaFetchBytes
+
+// ReplicaFetchBytes gives the consumer the brokers' replica.fetch.max.bytes. Set it if that
+// is above Kafka's default of 1 MiB, as it often is for large messages, or aborted records can be
+// returned. Use the highest value that any broker has had since the oldest record was written.
+//
+// A replica that has caught up can omit an aborted transaction from its responses, within that
+// many bytes after an abort marker; see [abortset.Doubt]. So after an abort marker, a start or a
+// seek, the consumer reads on to a transaction's marker, or for n bytes, before it returns the
+// transaction's records. A higher value delays the first records of larger transactions. These
+// requests may exceed kgo.FetchMaxPartitionBytes, but not kgo.FetchMaxBytes or [BufferBytes].
+//
+// The default is [DefaultReplicaFetchBytes]; n must be at least 1.
+func ReplicaFetchBytes(n int32) kgo.Opt {
+	return newOption("ReplicaFetchBytes", func(o *ownOptions) error {
+		if n < 1 {
+			return fmt.Errorf("ReplicaFetchBytes(%d): must be at least 1", n)
+		}
+		o.replicaFetchBytes = n
 		return nil
 	})
 }
@@ -212,6 +240,9 @@ const (
 	// AnomalyFail returns the records before the anomaly and then an
 	// [*AnomalyError]. The partition stops until SetOffsets is called. A
 	// "duplicate" anomaly is harmless and causes no error.
+	//
+	// A healthy Apache Kafka cluster can trigger it: after a restart or a
+	// reassignment, a replica can cause "missing" anomalies, which [AnomalyLog] corrects.
 	AnomalyFail
 )
 
@@ -423,6 +454,8 @@ func (c *config) ownValue(name string) (v any, ok bool) {
 		return c.commitDespiteProduceErrors, true
 	case "WithSlog":
 		return c.slog, true
+	case "ReplicaFetchBytes":
+		return c.replicaFetchBytes, true
 	case "OnAnomalyDo":
 		return c.anomalyPolicy, true
 	case "CommitThroughMarkers":

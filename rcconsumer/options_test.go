@@ -48,6 +48,7 @@ func TestNewRejectsUnsupportedOptions(t *testing.T) {
 		{"ShareGroup", []kgo.Opt{kgo.ShareGroup("g"), kgo.ConsumeTopics("x")}},
 
 		{"BufferBytes", []kgo.Opt{rcconsumer.BufferBytes(0)}},
+		{"ReplicaFetchBytes", []kgo.Opt{rcconsumer.ReplicaFetchBytes(0)}},
 		{"PrefetchBytes", []kgo.Opt{rcconsumer.PrefetchBytes(0)}},
 		{"OnAnomalyDo", []kgo.Opt{rcconsumer.OnAnomalyDo(7)}},
 		{"WithHooks", []kgo.Opt{rcconsumer.WithHooks(struct{}{})}},
@@ -231,6 +232,7 @@ func TestOptValueReturnsCallerValues(t *testing.T) {
 			{kgo.WithContext, c.Kgo().OptValue(kgo.WithContext)},
 			{rcconsumer.BufferBytes, int64(7)},
 			{rcconsumer.PrefetchBytes, int64(0)},
+			{rcconsumer.ReplicaFetchBytes, int32(1 << 20)},
 			{rcconsumer.ReturnOnProgress, false},
 			{rcconsumer.CommitThroughMarkers, true},
 			{rcconsumer.OnAnomalyDo, rcconsumer.AnomalyLog},

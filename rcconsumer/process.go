@@ -24,6 +24,15 @@ type PassOptions struct {
 	// <= 0 selects kgo's default of 1 GiB. As in kgo, the limit does not apply to
 	// Decompressor.
 	MaxDecompressBatchBytes int32
+
+	// ReplicaFetchBytes, if positive, stops the pass before a last transaction that
+	// Kafka may have omitted from the list. Set it to the brokers'
+	// replica.fetch.max.bytes, by default [DefaultReplicaFetchBytes].
+	ReplicaFetchBytes int32
+	// FetchedAlone states that the request had only this partition, and that its
+	// MaxBytes and PartitionMaxBytes were at least ReplicaFetchBytes. The
+	// transaction at Offset is then not in doubt.
+	FetchedAlone bool
 }
 
 // ProcessFetchPartition filters and decodes one partition of a Fetch response as
@@ -31,8 +40,15 @@ type PassOptions struct {
 // headers and decodes the rest. It is the counterpart of
 // kgo.ProcessFetchPartition, for benchmarks, fuzzing and other clients.
 //
-// It sees only one response, so it trusts the list of aborted transactions if a
-// marker is in a later one.
+// It sees only one response, so by default it trusts the list of aborted
+// transactions if a marker is in a later one. That can return aborted records,
+// because Apache Kafka's list can be incomplete; see [abortset.Doubt]. With
+// PassOptions.ReplicaFetchBytes, the next fetch offset is the start of such a
+// transaction. If that leaves the offset unchanged, fetch the partition alone and
+// set FetchedAlone, as the example does. This decides one transaction; a later one
+// may be in doubt again. A quota defeats it if the client may not receive
+// ReplicaFetchBytes in the broker's quota window, because the broker then lowers the
+// limits without a sign. So does a lower fetch.max.bytes on the broker.
 //
 // It returns the records in offset order, the next fetch offset, and statistics.
 // Keys and values of uncompressed batches alias rp.RecordBatches.
@@ -50,9 +66,11 @@ func ProcessFetchPartition(o PassOptions, rp *kmsg.FetchResponseTopicPartition) 
 	var stats partition.Stats
 	scanner := pass.GetScanner()
 	defer pass.PutScanner(scanner)
-	res := scanner.Scan(pass.Options{
-		Offset: o.Offset, ReadUncommitted: o.ReadUncommitted, KeepControl: o.KeepControlRecords,
-	}, rp.RecordBatches, rp.AbortedTransactions)
+	opts := pass.Options{Offset: o.Offset, ReadUncommitted: o.ReadUncommitted, KeepControl: o.KeepControlRecords}
+	if o.ReplicaFetchBytes > 0 {
+		opts.Hold = pass.Hold{Below: rp.LastStableOffset, ReplicaFetchBytes: int(o.ReplicaFetchBytes), FullSize: o.FetchedAlone}
+	}
+	res := scanner.Scan(opts, rp.RecordBatches, rp.AbortedTransactions)
 	stats.AddScan(res.Counts, len(rp.RecordBatches))
 	stats.Anomalies = int64(len(res.Anomalies))
 	next, err := decodeAll(o, &fp, res, &stats)

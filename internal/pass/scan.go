@@ -42,11 +42,8 @@ type Options struct {
 	Audit   *abortset.Audit // if not nil, checks markers against earlier responses
 	Aborted bool            // collect the aborted batches in Result.Aborted
 
-	// Undecided is that of the previous Result. If the response ends below HoldBelow, the scan may
-	// leave its last transaction undecided, and copy up to HoldBytes of it.
-	Undecided Undecided
-	HoldBelow int64
-	HoldBytes int
+	Hold      Hold      // ignored with ReadUncommitted
+	Undecided Undecided // that of the previous Result
 }
 
 // FetchOffset returns the offset at which the response was fetched.
@@ -155,6 +152,7 @@ type scratch struct {
 	headers  []abortset.Batch // one per batch
 	list     []abortset.AbortedTransaction
 	response abortset.Response
+	spans    []span // for Outcomes
 
 	bytes     int // of batches
 	lastAbort int // the index of the last abort marker, or -1
@@ -233,17 +231,17 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 		// Without a batch header, nothing shows which offsets the list covers, so it must not decide.
 		// A lasting error returns after the undecided batches have been fetched again.
 		if _, _, err := batchdecode.NextUnchecked(records); err != nil {
-			return Result{Next: o.Offset, NextEpoch: -1, Undecided: o.Undecided.Settle(false)}
+			return Result{Next: o.Offset, NextEpoch: -1, Undecided: o.Undecided.TrustList()}
 		}
 	}
 
 	verdicts, anomalies := s.verdicts(&o, list)
 	first, end := s.firstFrom(o.Offset), len(s.headers)
-	if o.HoldBelow > 0 && res.Err == nil { // an error must follow all records before it
-		end, res.Undecided = s.holdBack(&o, in, first, verdicts)
+	if o.Hold != (Hold{}) && !o.ReadUncommitted {
+		end, res.Undecided = s.holdBack(&o, in, first, verdicts, res.Err != nil)
 	}
-	if !in.complete && end > 0 {
-		return Result{Next: o.Offset, NextEpoch: -1, Undecided: o.Undecided.Settle(verdicts[0] == abortset.Drop)}
+	if !in.complete {
+		return Result{Next: o.Offset, NextEpoch: -1, Undecided: res.Undecided}
 	}
 	all := decidedBatches{in, s.sizeOf(0, first), s.batches[first:end], s.headers[first:end], verdicts[first:end]}
 	res.Kept = make([]Kept, all.count(&o, &res))
@@ -353,7 +351,6 @@ func (s *scratch) verdicts(o *Options, list []kmsg.FetchResponseTopicPartitionAb
 		list = nil
 	}
 	s.filterAborted(list)
-	s.listKnown(o)
 	return s.response.Judge(s.headers, s.list)
 }
 

@@ -7,25 +7,27 @@ import (
 	"example.com/readcommitted/batchdecode"
 )
 
-// Apache Kafka can leave an aborted transaction out of a response's list. Each entry of its
-// transaction index has an LSO, and the search ends at the first one beyond the response. A
-// follower that appends many batches at once computes that LSO without the later transactions of
-// the same producer. So once that replica serves consumers, the list can be incomplete if
-//
-//   - the response ends within the same append as an abort marker, and
-//   - only that marker's producer has written transactional data since.
-//
-// A marker in the response corrects the list. That leaves the transaction in which the response
-// ends. A scan holds it back until a later response has its marker, its entry or a complete list.
-//
-// Source: UnifiedLog.append, ProducerStateManager.lastStableOffset and
-// TransactionIndex.collectAbortedTxns in Kafka.
+// Hold makes a scan hold back a transaction that Kafka may have omitted from the list; see
+// [abortset.Doubt]. The scans of the following responses search for its outcome. The zero value
+// holds nothing back.
+type Hold struct {
+	// Below is the offset below which another response is certain to follow. The list decides a
+	// response that reaches it.
+	Below int64
+	// ReplicaFetchBytes is that of abortset.Doubt, and FullSize calls its Dismiss.
+	ReplicaFetchBytes int
+	FullSize          bool
 
-// appendBytes is the default of replica.fetch.max.bytes, which limits an append.
-const appendBytes = 1 << 20
+	// CopyBytes limits the copy of the undecided batches. If they exceed it, they are fetched again,
+	// and the search continues without a copy if they still do. NoCopy does that at once.
+	CopyBytes int
+	NoCopy    bool
 
-// Undecided is the state that one scan of a partition passes to the next. The zero value is for
-// the start of a read.
+	// Outcomes is read and extended. Only a scan that no other follows may leave it nil.
+	Outcomes *Outcomes
+}
+
+// Undecided is the search that one scan of a partition passes to the next. The zero value is none.
 type Undecided struct {
 	// The batches from [Result.Next] up to end are undecided, unless end is 0. They have no offset
 	// gap, and begin with data of a transaction of producer. They have neither its marker nor data
@@ -35,30 +37,54 @@ type Undecided struct {
 	// batches is a copy of them. Without one, they are fetched again once the outcome is known.
 	batches []byte
 
-	doubt doubt // at the end of the scanned batches, including the undecided ones
-	known outcome
-}
+	// searched is their size, also if end is 0 because there was no room for a copy. A response from
+	// the fetch offset on is certain to decide them if it has missing bytes.
+	searched, missing int
+	// searching is set if they were most of the latest response.
+	searching bool
 
-// outcome is that of a transaction whose batches are being fetched again.
-type outcome struct {
-	below    int64 // the end of those batches, or 0
-	producer int64
-	aborted  bool // otherwise the list decides
+	// listDecidesBelow is the end of batches that no response could decide.
+	listDecidesBelow int64
 }
 
 // Pending reports whether any batches are undecided.
 func (u *Undecided) Pending() bool { return u.end > 0 }
 
-// Bytes returns the size of their copy.
-func (u *Undecided) Bytes() int { return len(u.batches) }
+// Searching reports whether the transaction is so large that further ordinary responses may not
+// decide it soon.
+func (u *Undecided) Searching() bool { return u.searching }
+
+const (
+	// searchGrowth ends a search in few requests, which together read about this many times the
+	// transaction at most.
+	searchGrowth  = 4
+	minSearchStep = 64 << 10
+)
+
+// Missing returns the size of a response that is certain to end the search.
+func (u *Undecided) Missing() int { return u.missing }
+
+// Step returns the bytes to fetch next.
+func (u *Undecided) Step() int {
+	step := searchGrowth * int64(u.searched)
+	if u.Pending() {
+		step -= int64(u.searched)
+	}
+	step = max(step, minSearchStep)
+	if step+step/2 >= int64(u.missing) { // the rest is not worth a request
+		return u.missing
+	}
+	return int(step)
+}
+
+// Bytes returns the memory of the copy.
+func (u *Undecided) Bytes() int { return cap(u.batches) }
 
 // End returns the next fetch offset, given the end of the decided batches.
 func (u *Undecided) End(decided int64) int64 { return max(u.end, decided) }
 
-// Settle returns a state in which the undecided batches are fetched again, and not held back.
-func (u *Undecided) Settle(aborted bool) Undecided {
-	return Undecided{known: outcome{below: u.end, producer: u.producer, aborted: aborted}}
-}
+// TrustList returns a state in which the undecided batches are fetched again, and not held back.
+func (u *Undecided) TrustList() Undecided { return Undecided{listDecidesBelow: u.end} }
 
 // readUndecided reads the headers of the undecided batches that records does not repeat, and
 // returns their copy. If there is none, one header stands for them all, and it returns false.
@@ -73,7 +99,7 @@ func (s *scratch) readUndecided(o *Options, records []byte) (batches []byte, cop
 	}
 	if u.batches == nil && end > o.Offset {
 		s.headers = append(s.headers, abortset.Batch{BaseOffset: o.Offset, LastOffset: end - 1, ProducerID: u.producer, Kind: abortset.Transactional})
-		s.batches = append(s.batches, scanned{})
+		s.batches = append(s.batches, scanned{size: uint32(max(0, u.searched-bytesBelow(records, u.end))), records: -1})
 		return nil, false
 	}
 	_ = s.readHeaders(o, u.batches, batchdecode.NextUnchecked) // an earlier scan has validated them
@@ -84,104 +110,93 @@ func (s *scratch) readUndecided(o *Options, records []byte) (batches []byte, cop
 	return u.batches[:s.bytes], true
 }
 
-// listKnown adds the entry that the broker may omit again.
-func (s *scratch) listKnown(o *Options) {
-	known := &o.Undecided.known
-	entry := abortset.AbortedTransaction{ProducerID: known.producer, FirstOffset: o.Offset}
-	if known.aborted && o.Offset < known.below && !slices.Contains(s.list, entry) {
-		s.list = append(s.list, entry)
+// bytesBelow returns the size of the leading batches that end below an offset.
+func bytesBelow(records []byte, offset int64) int {
+	rest := records
+	for {
+		b, next, err := batchdecode.NextUnchecked(rest)
+		if err != nil || b.LastOffset() >= offset {
+			return len(records) - len(rest)
+		}
+		rest = next
 	}
 }
 
-// doubt describes the log since the last abort marker, or else since the start of the read, which
-// such a marker may precede.
-type doubt struct {
-	over        bool // the list is complete until the next abort marker
-	bytes       int
-	producer    int64 // of all transactional data, if hasProducer is set
-	hasProducer bool
-}
-
-// lasts reports whether the list may still be incomplete after more bytes.
-func (d *doubt) lasts(more int) bool { return !d.over && d.bytes+more < appendBytes }
-
-// add extends d by a batch other than an abort marker.
-func (d *doubt) add(h *abortset.Batch, size int) {
-	d.bytes += size
-	switch {
-	case h.BaseOffset == 0: // no marker precedes it
-		d.over = true
-	case h.Kind != abortset.Transactional:
-	case d.hasProducer && d.producer != h.ProducerID:
-		d.over = true
-	default:
-		d.producer = h.ProducerID
-		d.hasProducer = true
+// doubtBefore returns the doubt after the batches from index first up to end.
+func (s *scratch) doubtBefore(o *Options, first, end int) abortset.Doubt {
+	doubt := abortset.Doubt{ReplicaFetchBytes: o.Hold.ReplicaFetchBytes}
+	if o.Hold.FullSize {
+		doubt.Dismiss()
 	}
-}
-
-// doubtAfter extends d by the batches from index first on.
-func (s *scratch) doubtAfter(d doubt, first int) doubt {
-	if s.lastAbort >= first {
-		d = doubt{}
-		first = s.lastAbort + 1
-	}
-	for i := first; i < len(s.headers) && d.lasts(0); i++ {
-		d.add(&s.headers[i], int(s.batches[i].size))
-	}
-	return d
-}
-
-// openTransaction returns the index of the first batch of the transaction in which the response
-// ends. It returns len(verdicts) if there is none, or if the list is certain about it.
-func (s *scratch) openTransaction(verdicts []abortset.Verdict) int {
-	none := len(verdicts)
-	last := none - 1
-	for last >= 0 && s.headers[last].Kind != abortset.Transactional {
-		last--
-	}
-	if last < 0 || verdicts[last] != abortset.Deliver {
-		return none
-	}
-	first, producer := none, s.headers[last].ProducerID
-	for i := none - 1; i >= 0; i-- {
-		switch h := &s.headers[i]; {
-		case i+1 < none && h.LastOffset+1 != s.headers[i+1].BaseOffset: // compaction may have removed a marker
-			return first
-		case h.Kind == abortset.Plain || h.Kind == abortset.OtherControl:
-		case h.Kind == abortset.Transactional && h.ProducerID != producer:
-			return none
-		case h.Kind == abortset.Transactional:
+	if m := o.Hold.Outcomes; m != nil && m.doubtAt > 0 && m.doubtAt >= o.Offset {
+		if i := s.firstFrom(m.doubtAt); m.doubtAt == o.Offset || first < i && i <= end && s.headers[i-1].LastOffset+1 == m.doubtAt {
+			doubt = m.doubt
 			first = i
-		case h.ProducerID == producer: // its latest marker
-			return first
 		}
 	}
-	return first
+	for i := first; i < end && (i <= s.lastAbort || doubt.Remaining() > 0); i++ {
+		doubt.Observe(s.headers[i], int(s.batches[i].size))
+	}
+	return doubt
 }
 
-// holdBack returns the index of the first undecided batch, and the state for the next scan. The
-// batches below index first end below o.Offset.
-func (s *scratch) holdBack(o *Options, in input, first int, verdicts []abortset.Verdict) (int, Undecided) {
+// holdBack returns the index of the first undecided batch, and the state for the next scan. It
+// corrects the verdicts by the known outcomes, and adds to those. The batches below index first end
+// below o.Offset. The list decides if the scan has failed, because an error follows all records
+// before it.
+func (s *scratch) holdBack(o *Options, in input, first int, verdicts []abortset.Verdict, failed bool) (int, Undecided) {
+	n, m := len(s.headers), o.Hold.Outcomes
+	u := Undecided{listDecidesBelow: o.Undecided.listDecidesBelow}
+	if first == n {
+		return n, u
+	}
+	doubt, truncated := s.doubtBefore(o, first, n), 0
+	if !failed {
+		truncated = in.len() - s.bytes
+	}
+	certain := max(first, doubt.CertainEnd(s.headers, verdicts, truncated))
+	if m != nil && m.recall(s.headers[certain:], verdicts[certain:]) {
+		certain = n
+	}
+	end := s.headers[n-1].LastOffset + 1
+	cut := certain
+	if cut < n && (failed || end >= o.Hold.Below || s.headers[cut].BaseOffset < u.listDecidesBelow) {
+		cut = n
+	}
+	if cut < n {
+		u = s.undecidedFrom(o, in, first, cut, doubt.Remaining())
+		doubt = s.doubtBefore(o, first, cut)
+	}
+	if m != nil && cut > first {
+		s.spans = m.remember(&decidedBatches{batches: s.batches[first:certain], headers: s.headers[first:certain], verdicts: verdicts[first:certain]}, s.spans)
+		m.rememberDoubt(doubt, s.headers[cut-1].LastOffset+1)
+	}
+	if !in.complete && cut > 0 { // the search is over, and its batches are fetched again
+		u = Undecided{}
+		if certain == 0 {
+			u = o.Undecided.TrustList()
+		}
+	}
+	return cut, u
+}
+
+// undecidedFrom returns the search for the batches from index cut on.
+func (s *scratch) undecidedFrom(o *Options, in input, first, cut, missing int) Undecided {
 	n := len(s.headers)
-	u := Undecided{doubt: s.doubtAfter(o.Undecided.doubt, s.firstFrom(o.FetchOffset())), known: o.Undecided.known}
-	if first == n || s.headers[n-1].LastOffset+1 >= o.HoldBelow || !u.doubt.lasts(in.len()-s.bytes) {
-		return n, u
-	}
-	open := s.openTransaction(verdicts)
-	cut := max(first, open)
-	if cut == n || s.headers[cut].BaseOffset < u.known.below {
-		return n, u
-	}
-	switch size := s.sizeOf(cut, n); {
-	case in.complete && size <= o.HoldBytes:
+	size := s.sizeOf(cut, n)
+	u := Undecided{searched: size, missing: missing, searching: size >= len(in.records)/2}
+	switch {
+	case o.Hold.NoCopy || !in.complete:
+	case size <= o.Hold.CopyBytes:
 		u.batches = in.copyOf(s.bytes-size, s.bytes)
-	case cut > first: // the next response repeats them, and probably has the marker
-		return cut, Undecided{}
+	case cut > first || !o.Undecided.searching:
+		u.missing += size
+		u.searching = u.searching || cut == first // the next scan must advance
+		return u
 	}
 	u.end = s.headers[n-1].LastOffset + 1
-	u.producer = s.headers[open].ProducerID
-	return cut, u
+	u.producer = s.headers[cut].ProducerID
+	return u
 }
 
 // input is the bytes of a scan: undecided batches, followed by those of the response.

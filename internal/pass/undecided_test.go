@@ -11,6 +11,10 @@ import (
 	"example.com/readcommitted/internal/pass"
 )
 
+func hold(below int64, copyBytes int) pass.Hold {
+	return pass.Hold{Below: below, CopyBytes: copyBytes, Outcomes: new(pass.Outcomes)}
+}
+
 func TestScanHoldsBackOnlyADoubtfulTransaction(t *testing.T) {
 	type log = batchtest.Log
 	const mib = 1 << 20
@@ -34,6 +38,7 @@ func TestScanHoldsBackOnlyADoubtfulTransaction(t *testing.T) {
 		"listed":                   {responses: []log{{txn(1, 7)}}, list: []int64{7, 1}, decided: 2, offset: 2},
 		"another producer earlier": {responses: []log{{txn(1, 8)}, {txn(2, 7), commit(3, 7)}, {txn(4, 7)}}, decided: 5, offset: 5},
 		"another producer's abort": {responses: []log{{txn(1, 8), txn(2, 7), abort(3, 8), txn(4, 7)}}, decided: 5, offset: 5},
+		"after another's abort":    {responses: []log{{txn(1, 8), abort(2, 8), txn(3, 7)}}, decided: 4, offset: 4},
 
 		"almost 1 MiB after the start": {responses: []log{{plain(1).Size(mib - 500), txn(2, 7)}}, decided: 2, offset: 3},
 		"1 MiB after the start":        {responses: []log{{txn(1, 7)}, {plain(2).Size(mib)}}, decided: 3, offset: 3},
@@ -41,12 +46,13 @@ func TestScanHoldsBackOnlyADoubtfulTransaction(t *testing.T) {
 		"after a later abort":          {responses: []log{{plain(1).Size(mib)}, {abort(2, 7)}, {txn(3, 7)}}, decided: 3, offset: 4},
 
 		"no room, so fetch it again": {responses: []log{{plain(1), txn(2, 7)}}, room: 1, decided: 2, offset: 2},
-		"no room, so search on":      {responses: []log{{txn(1, 7)}, {txn(2, 7)}}, room: 1, decided: 1, offset: 3},
-		"no room, and its marker":    {responses: []log{{txn(1, 7)}, {commit(2, 7)}}, room: 1, decided: 1, offset: 1},
-		"no room, and fetched again": {responses: []log{{txn(1, 7)}, {commit(2, 7)}, {txn(1, 7)}}, room: 1, decided: 2, offset: 2},
+		"no room, so wait for it":    {responses: []log{{txn(1, 7)}}, room: 1, decided: 1, offset: 1},
+		"no room, so search on":      {responses: []log{{txn(1, 7)}, {txn(1, 7)}, {txn(2, 7)}}, room: 1, decided: 1, offset: 3},
+		"no room, and its marker":    {responses: []log{{txn(1, 7)}, {txn(1, 7)}, {commit(2, 7)}}, room: 1, decided: 1, offset: 1},
+		"no room, and fetched again": {responses: []log{{txn(1, 7)}, {txn(1, 7)}, {commit(2, 7)}, {txn(1, 7)}}, room: 1, decided: 2, offset: 2},
 	} {
 		t.Run(name, func(t *testing.T) {
-			o := pass.Options{Offset: 1, HoldBelow: math.MaxInt64, HoldBytes: cmp.Or(test.room, math.MaxInt)}
+			o := pass.Options{Offset: 1, Hold: hold(math.MaxInt64, cmp.Or(test.room, math.MaxInt))}
 			if test.fromZero {
 				o.Offset = 0
 			}
@@ -63,7 +69,7 @@ func TestScanHoldsBackOnlyADoubtfulTransaction(t *testing.T) {
 
 func TestUndecidedBatchesOutliveTheirResponse(t *testing.T) {
 	var s pass.Scanner
-	o := pass.Options{Offset: 1, HoldBelow: 10, HoldBytes: math.MaxInt}
+	o := pass.Options{Offset: 1, Hold: hold(10, math.MaxInt)}
 	response := batchtest.Data(1, 2).Txn(7).Bytes()
 	o.Undecided = s.Scan(o, response, nil).Undecided
 	clear(response) // as by ReuseRecords
@@ -77,7 +83,7 @@ func TestUndecidedBatchesOutliveTheirResponse(t *testing.T) {
 // The list belongs to earlier offsets, at which the producer aborted another transaction.
 func TestResponseWithoutABatchHeaderDecidesNothing(t *testing.T) {
 	var s pass.Scanner
-	o := pass.Options{Offset: 5, HoldBelow: 10, HoldBytes: math.MaxInt}
+	o := pass.Options{Offset: 5, Hold: hold(10, math.MaxInt)}
 	committed := batchtest.Data(5, 5).Txn(7).Bytes()
 	zeros := make([]byte, 100)
 	o.Undecided = s.Scan(o, committed, nil).Undecided

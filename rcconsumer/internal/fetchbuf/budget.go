@@ -27,7 +27,7 @@ type Budget struct {
 	pollRecords, pollBytes atomic.Int64 // the limit of the latest poll
 
 	// undecided is the bytes of batches that wait for another response. They are no part of held, because they
-	// must not keep that response from being requested.
+	// must not keep that response from being requested. See Limit.
 	undecided atomic.Int64
 
 	mu        sync.Mutex
@@ -84,7 +84,7 @@ func (b *Budget) reserveLocked(wake chan<- struct{}, want, expected int64, buffe
 	if !slices.Contains(b.waiters, wake) {
 		b.waiters = append(b.waiters, wake)
 	}
-	free := b.limit - b.held - b.reserved
+	free := b.freeLocked()
 	large := expected > 0 && expected > free
 	demand := !b.starvedSince.IsZero()
 	switch {
@@ -114,7 +114,7 @@ func (b *Budget) reserveLocked(wake chan<- struct{}, want, expected int64, buffe
 func (b *Budget) ReserveAhead(want int64) *Lease {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.limit-b.held-b.reserved-want < b.minReservation() {
+	if b.freeLocked()-want < b.minReservation() {
 		return nil
 	}
 	b.reserved += want
@@ -126,7 +126,7 @@ func (b *Budget) ReserveAhead(want int64) *Lease {
 func (b *Budget) ReserveLive(wake chan<- struct{}, want int64) *Lease {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.slots != math.MaxInt || b.held == 0 || b.limit-b.held-b.reserved >= b.minReservation() {
+	if b.slots != math.MaxInt || b.held == 0 || b.freeLocked() >= b.minReservation() {
 		return nil
 	}
 	b.reserved += want
@@ -231,7 +231,7 @@ func (b *Budget) addDecoded(n int64, records int) {
 }
 
 // exceedsLocked reports whether n more bytes would exceed the limit by over 10 %.
-func (b *Budget) exceedsLocked(n int64) bool { return b.held+n-b.limit > b.limit/10 }
+func (b *Budget) exceedsLocked(n int64) bool { return b.held+n-b.Limit() > b.limit/10 }
 
 // TooMuchDecoded reports whether decoded batches must be freed before another is
 // decoded.
@@ -275,7 +275,7 @@ func (b *Budget) CanDecodeAhead(n int) bool {
 func (b *Budget) Full() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.responses >= b.slots || b.held > 0 && b.limit-b.held < b.minReservation()
+	return b.responses >= b.slots || b.held > 0 && b.Limit()-b.held < b.minReservation()
 }
 
 // Ample reports whether buffered data leaves three quarters of the bytes, and a slot.
@@ -285,12 +285,30 @@ func (b *Budget) Ample() bool {
 	return b.responses < b.slots && b.held <= b.limit/4
 }
 
-// minUndecidedBytes is the limit of undecided batches, if a tenth of the budget is less.
+// minUndecidedBytes is the least value of undecidedExtra.
 const minUndecidedBytes = 1 << 20
 
-// UndecidedRoom returns the bytes by which the undecided batches may grow.
-func (b *Budget) UndecidedRoom() int {
-	return int(min(math.MaxInt32/2, max(0, max(b.limit/10, minUndecidedBytes)-b.undecided.Load())))
+// undecidedExtra returns the bytes of undecided batches that are no part of the limit.
+func (b *Budget) undecidedExtra() int64 { return max(b.limit/10, minUndecidedBytes) }
+
+// Limit returns the bytes for responses. Undecided batches can borrow up to half of them.
+func (b *Budget) Limit() int64 {
+	return b.limit - min(b.limit/2, max(0, b.undecided.Load()-b.undecidedExtra()))
+}
+
+func (b *Budget) freeLocked() int64 { return b.Limit() - b.held - b.reserved }
+
+// UndecidedRoom returns the bytes by which the undecided batches may grow. Only a partition that is
+// searching gets the last of them, so that those which wait cannot take the room that it needs.
+func (b *Budget) UndecidedRoom(searching bool) int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	used := b.undecided.Load()
+	room := b.undecidedExtra() + max(0, min(b.limit/2, b.limit-b.held-b.reserved)) - used
+	if !searching && used > 0 {
+		room -= minUndecidedBytes
+	}
+	return min(math.MaxInt32/4, max(0, room))
 }
 
 // AddUndecided charges undecided batches, or frees them if n is negative.

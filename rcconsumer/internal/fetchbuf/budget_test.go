@@ -102,3 +102,17 @@ func TestLiveRequestKeepsItsFetchersPlaceButHoldsUpNoOther(t *testing.T) {
 	require.Nil(t, admits(second))
 	require.NotNil(t, admits(first))
 }
+
+func TestUndecidedBatchesBorrowHalfOfTheLimit(t *testing.T) {
+	const mib = 1 << 20
+	b := NewBudget(100*mib, -1)
+	require.EqualValues(t, 60*mib, b.UndecidedRoom(false))
+	b.AddUndecided(59 * mib)
+	require.Zero(t, b.UndecidedRoom(false))
+	require.EqualValues(t, mib, b.UndecidedRoom(true))
+
+	lease, _ := b.Reserve(make(chan struct{}, 1), 100*mib, 0)
+	require.EqualValues(t, 51*mib, lease.Bytes())
+	b.AddUndecided(-59 * mib)
+	require.EqualValues(t, (10+49)*mib, b.UndecidedRoom(true), "only free bytes can be borrowed")
+}

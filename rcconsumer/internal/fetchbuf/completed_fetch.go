@@ -34,7 +34,7 @@ type CompletedFetch struct {
 	Bytes    int    // record bytes of this partition in the response
 	Extended bool   // End and Bytes include later responses that had nothing to return
 	Resumed  bool   // some records of Batches[0] were returned
-	joined   bool   // Batches begin with those of earlier responses
+	joined   bool   // Batches end a search, and so may exceed the limit per partition
 
 	Chunks      []*Chunk // the decoded form of Batches[:decoded]
 	decoded     int
@@ -171,9 +171,9 @@ func (l *Lease) charge(n int64) {
 	}
 }
 
-// Join charges the bytes that earlier responses had left undecided.
+// Join marks the end of a search, and charges the bytes that earlier responses had left undecided.
 func (cf *CompletedFetch) Join(bytes int) {
-	if bytes > 0 && cf.HasRecords() {
+	if cf.HasRecords() {
 		cf.joined = true
 		cf.Lease.charge(int64(bytes))
 	}

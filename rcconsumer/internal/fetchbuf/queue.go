@@ -33,7 +33,7 @@ func (q *Queue) Head() *CompletedFetch {
 // Deliverable reports whether records or an error are buffered.
 func (q *Queue) Deliverable() bool { return len(q.fetches) > 0 && !q.fetches[0].Empty() }
 
-// Joined reports whether a fetch has batches from several responses.
+// Joined reports whether a fetch may exceed the limit per partition.
 func (q *Queue) Joined() bool {
 	return slices.ContainsFunc(q.fetches, func(cf *CompletedFetch) bool { return cf.joined })
 }

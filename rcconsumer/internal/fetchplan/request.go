@@ -67,7 +67,7 @@ func (pl *Plan) Request(o Options, session *fetchsession.Session, limits *fetchs
 		p.Partition = k.Partition
 		p.CurrentLeaderEpoch = target.Epoch
 		p.FetchOffset = target.Offset
-		p.PartitionMaxBytes = int32(limits.LimitOf(target.Earned))
+		p.PartitionMaxBytes = int32(limits.LimitOf(target.Earned, target.Search.Bytes))
 		if session != nil {
 			var changed bool
 			target.Cached, changed = session.Add(k.Topic, target.TopicID, &p)

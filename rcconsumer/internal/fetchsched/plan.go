@@ -18,10 +18,12 @@ const (
 	// LiveCheck is for the live partitions too. It does not wait for records, because the backlog
 	// may soon need the connection.
 	LiveCheck
+	// Search is for partitions that search, if AllPartitions has no room for them; see search.go.
+	Search
 )
 
 // LiveOnly reports whether the scope is limited to live partitions.
-func (s Scope) LiveOnly() bool { return s != AllPartitions }
+func (s Scope) LiveOnly() bool { return s == LivePoll || s == LiveCheck }
 
 // Partition describes a partition that has a valid fetch offset, and is neither paused nor read ahead.
 type Partition struct {
@@ -42,6 +44,16 @@ type Partition struct {
 	BatchBytes      int64 // the mean in its latest response with records; 0 before the first
 	// Earned is the size that it may fetch in spite of Buffer.PartitionShare. It starts over at each pause.
 	Earned int64
+	// Search is zero unless it searches. It then has a backlog, and is neither live nor a probe.
+	Search SearchStep
+}
+
+// SearchStep is the next request of a partition that searches for the outcome of a large transaction.
+type SearchStep struct {
+	Bytes   int64 // the size that it wants; Plan.Add changes that to its limit
+	Missing int64 // the size that is certain to decide the transaction
+	Limit   int64 // its ordinary limit
+	NoCopy  bool  // set by Plan.Add if the batches are to be fetched again once their outcome is known
 }
 
 const (
@@ -79,14 +91,16 @@ type Plan struct {
 	parked bool
 
 	// Of the selected partitions:
-	partitions, backlogs, unknownEnds int
-	batchBytes                        int64 // the largest
-	earned                            int64 // the lowest
-	probe, responseAwaited            bool
+	partitions, backlogs, unknownEnds, searches int
+	batchBytes                                  int64 // the largest
+	earned                                      int64 // the lowest
+	probe, responseAwaited                      bool
+	search                                      searchRoom
 
 	// Of the skipped ones:
-	skippedFull bool
-	retryAt     time.Time // the first end of a backoff; zero if none
+	skippedFull     bool
+	skippedSearches int       // each could be in a request of scope Search
+	retryAt         time.Time // the first end of a backoff; zero if none
 
 	live bool // a selected or skipped partition is live
 }
@@ -102,7 +116,7 @@ func NewPlan(now time.Time, scope Scope, parked bool) Plan {
 func (pl *Plan) Add(p *Partition) (selected bool) {
 	pl.live = pl.live || p.Live
 	switch {
-	case pl.scope.LiveOnly() && (!p.Live || p.Buffered):
+	case pl.scope.LiveOnly() && (!p.Live || p.Buffered), pl.scope == Search && p.Search.Bytes == 0:
 		return false
 	case p.BackoffUntil.After(pl.now):
 		if pl.retryAt.IsZero() || p.BackoffUntil.Before(pl.retryAt) {
@@ -111,6 +125,9 @@ func (pl *Plan) Add(p *Partition) (selected bool) {
 		return false
 	case p.Full:
 		pl.skippedFull = true
+		return false
+	case p.Search.Bytes > 0 && !pl.addSearch(p):
+		pl.skippedSearches++
 		return false
 	case p.Probe:
 		*pl = Plan{now: pl.now, scope: pl.scope, probe: true}
@@ -136,6 +153,10 @@ func (pl *Plan) Scope() Scope { return pl.scope }
 // Probe reports whether the plan is a probe.
 func (pl *Plan) Probe() bool { return pl.probe }
 
+// Dedicated reports whether the plan is a probe or a search. It then uses no fetch session, in which
+// the broker would choose the order, and its response says nothing about the other partitions.
+func (pl *Plan) Dedicated() bool { return pl.probe || pl.scope == Search }
+
 // HasBacklog reports whether a selected partition has a backlog.
 func (pl *Plan) HasBacklog() bool { return pl.backlogs > 0 }
 
@@ -144,9 +165,11 @@ func (pl *Plan) HasBacklog() bool { return pl.backlogs > 0 }
 func (pl *Plan) HasLive() bool { return pl.live || pl.parked }
 
 // Idle reports whether the selected partitions only wait for new records.
-func (pl *Plan) Idle() bool { return pl.backlogs == 0 && !pl.probe && !pl.responseAwaited }
+func (pl *Plan) Idle() bool {
+	return pl.backlogs == 0 && !pl.probe && !pl.responseAwaited && pl.skippedSearches == 0
+}
 
 // caughtUp is like Idle, but false if a selected partition may have a backlog.
 func (pl *Plan) caughtUp() bool { return pl.Idle() && pl.unknownEnds == 0 }
 
-func (pl *Plan) empty() bool { return pl.partitions == 0 && !pl.parked }
+func (pl *Plan) empty() bool { return pl.partitions == 0 && (!pl.parked || pl.scope == Search) }

@@ -58,12 +58,13 @@ func (w *world) change() {
 	w.ReadAhead = oneOf(w, ReadAhead{}, ReadAhead{Running: true, Anywhere: true, LinkBytes: miB}, ReadAhead{QuotaBytes: 1})
 	w.Buffer = oneOf(w, w.Buffer, Buffer{}, Buffer{Responses: 2, Bytes: 2 * miB, UnpolledBytes: miB, AnyPaused: w.rarely()})
 	w.Buffer.LiveBytes = oneOf[int64](w, 0, 0, miB)
+	w.Buffer.UndecidedRoom = oneOf[int64](w, 0, 10*miB)
 	if w.rarely() {
 		w.Changes.Add(w.Now, !w.rarely())
 	}
 	w.partitions = nil
 	for range w.random.IntN(5) {
-		p := oneOf(w, live, backlog, full, Partition{Live: true, EndUnknown: true, ResponseAwaited: w.rarely(), Probe: w.rarely()})
+		p := oneOf(w, live, backlog, full, searching, Partition{Live: true, EndUnknown: true, ResponseAwaited: w.rarely(), Probe: w.rarely()})
 		if w.rarely() {
 			p.BackoffUntil = w.Now.Add(oneOf(w, ms, time.Second))
 		}
@@ -72,7 +73,7 @@ func (w *world) change() {
 }
 
 func (w *world) result() Result {
-	r := Result{Progressed: w.rarely(), Displaced: w.rarely(), Cancelled: w.rarely(), Bytes: oneOf[int64](w, 0, miB)}
+	r := Result{Progressed: w.rarely(), Displaced: w.rarely(), Cancelled: w.rarely(), Searched: oneOf[int64](w, 0, miB), Decided: w.rarely(), Bytes: oneOf[int64](w, 0, miB)}
 	if w.rarely() {
 		r.Outcome = oneOf(w, Discarded, SessionLost, Rejected, Failed, TimedOut, TooSlow)
 	}
@@ -98,7 +99,7 @@ func (w *world) timeToFetch(t *testing.T, p Partition) time.Duration {
 			w.partitions[i].Probe = false
 		}
 		if d.sent {
-			w.finish(d, 0, Result{Progressed: true, Displaced: true})
+			w.finish(d, 0, Result{Progressed: true, Displaced: true, Buffered: true})
 		}
 		if changing {
 			w.interrupt(1)
@@ -113,6 +114,14 @@ func TestBacklogIsFetchedSoonAfterTheBufferHasRoom(t *testing.T) {
 	eachHistory(t, func(w *world) {
 		w.Buffer = Buffer{LiveBytes: w.Buffer.LiveBytes}
 		require.Less(t, w.timeToFetch(t, backlog), 520*ms, "the longest backoff or throttle")
+	})
+}
+
+func TestSearchContinuesSoonAfterTheBufferHasRoom(t *testing.T) {
+	eachHistory(t, func(w *world) {
+		w.Buffer = Buffer{LiveBytes: w.Buffer.LiveBytes}
+		w.partitions = slices.DeleteFunc(w.partitions, func(p Partition) bool { return p.Search.Bytes > 0 })
+		require.Less(t, w.timeToFetch(t, searching), 520*ms, "the longest backoff or throttle")
 	})
 }
 

@@ -8,7 +8,7 @@
 //  2. [Schedule.Admit] returns a Wait, or the [Scope] of the request and the bytes to reserve.
 //  3. The consumer's memory budget grants those bytes, or as many as are free. If it grants
 //     none, the fetcher tries [Schedule.AdmitLive], and otherwise takes [AwaitBudget].
-//  4. [Plan.Add] selects the partitions, and [Schedule.Planned] records the plan.
+//  4. [Schedule.NewPlan] and [Plan.Add] select the partitions, and [Schedule.Planned] records the plan.
 //  5. [Schedule.Delay] returns a Wait if the plan is empty or too early.
 //  6. [Schedule.Shape] returns the limits of the [Request], which the fetcher sends.
 //  7. [Schedule.Done] records the [Result].
@@ -51,7 +51,8 @@ type Schedule struct {
 
 	// fullSince is when the buffer became full, or zero if it is not.
 	fullSince time.Time
-	// wasSlow is set if the buffer was full until this snapshot, and the application slow.
+	// wasSlow is set if the buffer was full until this snapshot, and the application slow. It lasts
+	// while searches take turns.
 	wasSlow bool
 	// livePollAt is the earliest time of a LivePoll. It has a meaning only with fullSince.
 	livePollAt time.Time
@@ -63,6 +64,7 @@ type Schedule struct {
 	displaced bool
 	// plannedPolls is Snapshot.Polls at the latest plan.
 	plannedPolls uint64
+	search       searchTurns
 
 	// These describe the latest requests:
 	sentAt     time.Time
@@ -123,7 +125,7 @@ func (s *Schedule) Observe(snap Snapshot) {
 	s.lingering = false
 	switch {
 	case snap.BufferFull() == "":
-		s.wasSlow = s.slowFor() >= slowAfter
+		s.wasSlow = s.slowFor() >= slowAfter || s.wasSlow && s.search.takingTurns()
 		s.fullSince = time.Time{}
 	case s.fullSince.IsZero():
 		s.fullSince = snap.Now
@@ -139,6 +141,7 @@ func (s *Schedule) Planned(plan Plan) {
 	s.plan = plan
 	s.plannedPolls = s.snap.Polls
 	s.displaced = false
+	s.search.planned(&plan)
 }
 
 // Outcome says how a request has ended.
@@ -169,6 +172,9 @@ type Result struct {
 	Bytes      int64         // of records
 	Progressed bool          // a fetch offset has advanced, or the leader has named a read replica
 	Displaced  bool          // other partitions have kept the records of a live one out of it
+	Searched   int64         // the part of Bytes from partitions that search on
+	Decided    bool          // a partition of it has advanced, and not only within a search
+	Buffered   bool          // it has records for polls
 	QuotaPause time.Duration // not 0 while read-ahead has used up a quota
 }
 
@@ -213,11 +219,13 @@ func (s *Schedule) handled(req *Request, r *Result) {
 	s.recovery.Received(r.Bytes, took, req.Timeout)
 	s.hold(r.EndedAt.Add(r.QuotaPause), holdCause{QuotaUsedUp, UntilTime})
 	s.displaced = (r.Displaced || s.plan.probe) && s.plan.scope == AllPartitions
+	s.search.measure(&s.plan, req, r, s.snap.RoundTrip)
+	s.search.handled(&s.plan, req, r)
 	switch wait := req.MaxWait.Value; {
 	case r.Progressed:
 		s.earlyEmpty = emptyCounts{}
 		s.recordProgress(r.EndedAt)
-	case s.plan.scope == LiveCheck:
+	case s.plan.scope == LiveCheck, s.plan.scope == AllPartitions && s.plan.skippedSearches > 0:
 	case s.plan.scope == LivePoll:
 		s.roundTrip = clamp(took-wait, 0, maxRoundTrip)
 		interval := clamp(r.EndedAt.Sub(s.fullSince)/4, minLivePollInterval, maxLivePollInterval)

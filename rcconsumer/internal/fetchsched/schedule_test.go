@@ -14,9 +14,10 @@ const (
 )
 
 var (
-	live    = Partition{Live: true}
-	backlog = Partition{Backlog: true, BatchBytes: 10_000}
-	full    = Partition{Backlog: true, Buffered: true, Full: true}
+	live      = Partition{Live: true}
+	backlog   = Partition{Backlog: true, BatchBytes: 10_000}
+	searching = Partition{Backlog: true, Search: SearchStep{Bytes: 300_000, Missing: miB, Limit: 100_000}}
+	full      = Partition{Backlog: true, Buffered: true, Full: true}
 )
 
 // fetcher takes the steps of the package comment.
@@ -31,9 +32,10 @@ type fetcher struct {
 // decision has a wait, or else a request.
 type decision struct {
 	Request
-	sent     bool
-	selected []int
-	wait     Wait
+	sent        bool
+	selected    []int
+	searchBytes []int64 // of the selected partitions
+	wait        Wait
 }
 
 // newFetcher returns a fetcher with the default options.
@@ -50,10 +52,11 @@ func (f *fetcher) step() (d decision) {
 	if wait.For > 0 {
 		return decision{wait: wait}
 	}
-	plan := NewPlan(f.Now, admission.Scope, f.parked)
-	for i := range f.partitions {
-		if plan.Add(&f.partitions[i]) {
+	plan := f.schedule.NewPlan(admission.Scope, f.parked)
+	for i, p := range f.partitions {
+		if plan.Add(&p) {
 			d.selected = append(d.selected, i)
+			d.searchBytes = append(d.searchBytes, p.Search.Bytes)
 		}
 		if plan.Probe() {
 			d.selected = []int{i}

@@ -77,9 +77,9 @@ func (s *Schedule) Shape(granted int64) Request {
 	return req
 }
 
-// LimitOf returns the limit of a partition, given its Partition.Earned.
-func (r *Request) LimitOf(earned int64) int64 {
-	return max(r.PartitionBytes.Value, min(earned, r.EarnedBytes))
+// LimitOf returns the limit of a partition, given its Partition.Earned and SearchStep.Bytes.
+func (r *Request) LimitOf(earned, search int64) int64 {
+	return max(r.PartitionBytes.Value, min(earned, r.EarnedBytes), min(search, r.MaxBytes.Value))
 }
 
 // Shorten turns an Interruptible request into a short poll. The fetcher calls it too, if a change
@@ -111,7 +111,7 @@ func (s *Schedule) reservation(scope Scope) Limit[int64] {
 		size.lower(maxLiveBytes, OnlyLive)
 	case LiveCheck:
 		size.lower(maxLiveBytes, CheckingLive)
-	case AllPartitions:
+	case AllPartitions, Search:
 	}
 	return size
 }
@@ -133,11 +133,16 @@ func (s *Schedule) partitionBytes(reserved Limit[int64]) Limit[int64] {
 	size.lower(reserved.Value, reserved.Why)
 	// Under PrefetchBytes one partition can fill the response, and the others would wait long for a
 	// slow application. Each share may end in a truncated batch, so it has room for two.
-	if plan := &s.plan; s.snap.PrefetchBytes > 0 && s.wasSlow && plan.scope == AllPartitions && plan.batchBytes > 0 {
-		size.lower(max(reserved.Value/int64(max(1, plan.backlogs)), 2*plan.batchBytes), SharedResponse)
+	if plan := &s.plan; s.sharesResponse() && !plan.scope.LiveOnly() && plan.batchBytes > 0 {
+		size.lower(max(reserved.Value/int64(max(1, plan.backlogs+plan.skippedSearches)), 2*plan.batchBytes), SharedResponse)
+	}
+	if s.plan.scope == Search && s.plan.partitions > 1 { // each has its own limit
+		size.lower(1, Searching)
 	}
 	return size
 }
+
+func (s *Schedule) sharesResponse() bool { return s.snap.PrefetchBytes > 0 && s.wasSlow }
 
 func (s *Schedule) minBytes(req *Request) int64 {
 	switch {
@@ -157,6 +162,8 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 	switch {
 	case plan.probe: // the other partitions are waiting
 		wait.lower(0, Probing)
+	case plan.scope == Search, plan.skippedSearches > 0: // they take turns with the others
+		wait.lower(0, Searching)
 	case plan.responseAwaited: // a long poll would hide a recreated topic, or delay CaughtUp
 		wait.lower(0, Confirming)
 	case plan.skippedFull: // a poll may make room at any time

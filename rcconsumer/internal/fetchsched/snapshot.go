@@ -11,7 +11,7 @@ type Options struct {
 	MinBytes       int64         // kgo.FetchMinBytes; 1
 	MaxBytes       int64         // kgo.FetchMaxBytes; DefaultMaxBytes
 	PartitionBytes int64         // kgo.FetchMaxPartitionBytes; 1 MiB
-	BufferBytes    int64         // 128 MiB
+	BufferBytes    int64         // 128 MiB, less the part that undecided batches have borrowed
 	PrefetchBytes  int64         // 0 if it is not set
 	PrefetchFloor  int64         // MinPrefetchShare, except in tests
 
@@ -52,6 +52,8 @@ type Buffer struct {
 	OnlyPaused bool // the records are all paused; needed only if the buffer would be full otherwise
 	// PartitionShare limits each partition's part of a response after an eviction. 0 is no limit.
 	PartitionShare int64
+	// UndecidedRoom is the consumer's free memory for copies of undecided batches.
+	UndecidedRoom int64
 }
 
 // ReadAhead describes the requests over extra connections, which package readahead decides.

@@ -37,10 +37,16 @@ func (p *State) updateHeldSinceLocked(lsoChanged bool, now time.Time) {
 	}
 }
 
+// changeLogLocked records that the log may differ from the one that earlier responses described.
+func (p *State) changeLogLocked() {
+	p.logVersion++
+	p.cursor.ForgetOutcomes()
+}
+
 // resetEndOffsetsLocked replaces the log's bounds and clears the LSO after a
 // reset, truncation or topic recreation.
 func (p *State) resetEndOffsetsLocked(start, hw int64) {
-	p.logVersion++
+	p.changeLogLocked()
 	p.pos.LogStartOffset = start
 	p.pos.LastStableOffset = -1
 	p.pos.HighWatermark = hw

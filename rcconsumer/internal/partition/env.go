@@ -39,6 +39,8 @@ type Config struct {
 	CommitsStart      bool // CommitStartOffset is in effect
 	CommitRecordsOnly bool // CommitThroughMarkers(false)
 
+	ReplicaFetchBytes int // the brokers' replica.fetch.max.bytes; 0 is the default
+
 	ReadUncommitted  bool
 	KeepControl      bool
 	KeepRetryable    bool

@@ -133,7 +133,11 @@ func (*fixture) FetchVersion(_, _ int16) error             { return errVersion }
 func (*fixture) Anomaly(Anomaly) error                     { return errAnomaly }
 
 func (f *fixture) offer(now time.Time) (Target, OfferResult) {
-	plan := fetchsched.NewPlan(now, fetchsched.AllPartitions, false)
+	scope := fetchsched.AllPartitions
+	if f.p.scheduleInputLocked().Search.Bytes > 0 {
+		scope = fetchsched.Search
+	}
+	plan := fetchsched.NewPlan(now, scope, false)
 	return f.p.Offer(f.p.Health().Source, now, &plan)
 }
 

@@ -53,7 +53,7 @@ func (p *State) setLeaderLocked(leader, epoch int32) bool {
 	if newEpoch {
 		p.cursor.RequireValidation()
 	}
-	p.logVersion++
+	p.changeLogLocked()      // validation finds no truncation above the fetch offset
 	p.cursor.DropUndecided() // the LSO may not pass them again
 	p.readReplica.Clear()    // the new leader may prefer another replica
 	p.cursor.ChangeBroker()

@@ -17,6 +17,8 @@ import (
 //   - It passes the markers, aborted batches and gaps that precede the next buffered record (advanceLocked).
 //   - An offset reset moves it once polls have returned the records that were buffered before (advanceLocked).
 //   - A seek, a start offset or the rollback of a transaction sets it at once (seekLocked).
+//   - A seek back over only markers and aborted records keeps the fetch offset. The position then passes
+//     them again at the next response or poll (userSeekLocked).
 //   - A recreated topic makes it unknown (restartAtLocked).
 //
 // A Fetch response moves the fetch offset, which is in the cursor. It never moves the position past a record.
@@ -107,6 +109,7 @@ func (p *State) advanceLocked() (moved bool) {
 			}
 			p.pos.Next = cf.ResetOffset
 			p.pos.NextEpoch = cf.ResetEpoch
+			p.invisibleFrom = p.positionOffsetLocked()
 		}
 		p.queue.Pop()
 	}
@@ -152,8 +155,8 @@ func (p *State) restartAtLocked(spec kgoopt.Offset, from int64) {
 }
 
 // Seek implements SetOffsets; see seekLocked for what it discards. Its target becomes the mark. A seek
-// before Initialize takes effect then, and one to the position keeps the buffer. The caller must wake
-// the fetcher and the lookups, once it has moved all its partitions.
+// before Initialize takes effect then, and one that changes no record keeps the buffer. The caller must
+// wake the fetcher and the lookups, once it has moved all its partitions.
 func (p *State) Seek(to kgo.EpochOffset) {
 	p.lock()
 	defer p.unlock()
@@ -169,7 +172,11 @@ func (p *State) userSeekLocked(to kgo.EpochOffset) {
 		to.Epoch = -1
 	}
 	p.start = kgoopt.Offset{At: to.Offset, Epoch: -1, Stored: true}
-	if !p.continuesAtLocked(to) {
+	if p.continuesAtLocked(to) {
+		p.group.leave(p.pos.Next)
+		p.pos.Next = to.Offset
+		p.pos.NextEpoch = to.Epoch
+	} else {
 		p.seekLocked(to.Offset, to.Epoch)
 		p.cursor.RequireValidation()
 	}
@@ -177,11 +184,22 @@ func (p *State) userSeekLocked(to kgo.EpochOffset) {
 	p.group.annotation.set(nil)
 }
 
-// continuesAtLocked reports whether a seek would only fetch the buffered records again.
+// continuesAtLocked reports whether a seek would only fetch the same records again. A program that seeks
+// to its stored offset before each poll must not restart a read that takes longer than a poll.
 func (p *State) continuesAtLocked(to kgo.EpochOffset) bool {
-	buffered := p.queue.Deliverable() || p.cursor.Undecided().Pending()
-	return p.cursor.State() == cursor.Fetching && !p.failures.stopped.Active() && to == p.positionOffsetLocked() && buffered &&
+	mayHaveBacklog := p.pos.end() < 0 || p.cursor.ExpectsData(p.pos.end())
+	failing := p.failures.fetch.Active() || p.failures.list.Active() || p.failures.decode.Active()
+	reading := p.queue.Deliverable() || p.cursor.Undecided().Pending() || mayHaveBacklog && !failing
+	return p.cursor.State() == cursor.Fetching && !p.failures.stopped.Active() && reading && p.leadsToPositionLocked(to) &&
 		!slices.ContainsFunc(p.queue.All(), func(cf *fetchbuf.CompletedFetch) bool { return cf.Err != nil || cf.Reset })
+}
+
+// leadsToPositionLocked reports whether no record lies between an offset and the position, and its
+// epoch needs no validation of its own.
+func (p *State) leadsToPositionLocked(from kgo.EpochOffset) bool {
+	validEpoch := from.Epoch == -1 || from.Epoch == p.pos.NextEpoch || from == p.invisibleFrom
+	invisible := p.invisibleFrom.Offset <= from.Offset && from.Offset <= p.pos.Next
+	return from == p.positionOffsetLocked() || invisible && validEpoch && !p.cursor.Unvalidated()
 }
 
 // seekLocked moves the position and the fetch offset. It discards the buffered records, errors and
@@ -196,6 +214,7 @@ func (p *State) seekLocked(at int64, epoch int32) {
 	p.group.leave(p.pos.Next)
 	p.pos.NextEpoch = p.cursor.Epoch()
 	p.pos.Next = at
+	p.invisibleFrom = p.positionOffsetLocked()
 	p.lastTimestamp = time.Time{}
 	p.retry = retryState{}
 	p.failures.list.Reset()

@@ -156,7 +156,7 @@ func TestCorruptRangeIsLeftToTheFetcher(t *testing.T) {
 
 func TestStreamOutlastsBatchesThatAreFetchedAgain(t *testing.T) {
 	f := withBacklog(t)
-	f.p.env.Budget.AddUndecided(f.p.env.Budget.UndecidedRoom())
+	f.leaveRoom(0)
 	state, ok := f.deliver(f.handOver(), 1, 0, records(100, batchtest.Abort(1, 7), sample(2).Txn(7)))
 	require.True(t, ok)
 	require.EqualValues(t, 2, state.Offset)

@@ -19,6 +19,7 @@ type Target struct {
 	// OmitRack keeps the leader from redirecting to a follower.
 	OmitRack bool
 	Earned   int64 // see fetchsched.Partition
+	Search   fetchsched.SearchStep
 
 	gen          uint64 // of the cursor; a response to another is stale
 	backlog      bool   // the fetch offset is below the end offset
@@ -73,7 +74,7 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 	p.planned = true
 	return Target{
 		Partition: p, gen: p.cursor.Gen(), Offset: p.cursor.Offset(), Epoch: p.leaderEpoch, TopicID: p.topicID.ID(),
-		Lag: max(0, p.pos.HighWatermark-p.cursor.Offset()), Earned: snap.Earned, backlog: snap.Backlog, live: snap.Live,
+		Lag: max(0, p.pos.HighWatermark-p.cursor.Offset()), Earned: snap.Earned, Search: snap.Search, backlog: snap.Backlog, live: snap.Live,
 		fromFollower: p.leader != broker, OmitRack: p.leader == broker && p.readReplica.Suspended(now),
 	}, Selected
 }
@@ -81,7 +82,7 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 func (p *State) scheduleInputLocked() fetchsched.Partition {
 	backlog := p.cursor.ExpectsData(p.pos.end())
 	endAwaited := p.env.ReturnOnProgress && p.pos.end() < 0 || !backlog && p.outdatedLocked()
-	return fetchsched.Partition{
+	in := fetchsched.Partition{
 		Backlog:         backlog,
 		EndUnknown:      p.pos.end() < 0,
 		Live:            p.liveLocked(),
@@ -93,6 +94,11 @@ func (p *State) scheduleInputLocked() fetchsched.Partition {
 		BatchBytes:      p.extent.BatchBytes(),
 		Earned:          p.earnedLocked(),
 	}
+	if u := p.cursor.Undecided(); u.Searching() && !in.Live && !in.Probe {
+		limit := max(in.BatchBytes*5/4, p.env.Limits.partitionBytes(in.Earned))
+		in.Search = fetchsched.SearchStep{Bytes: int64(u.Step()), Missing: int64(u.Missing()), Limit: limit}
+	}
+	return in
 }
 
 // liveLocked reports whether the partition is caught up, or lacks only a few records.

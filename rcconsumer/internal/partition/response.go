@@ -58,6 +58,7 @@ type FetchResult struct {
 	Served     bool // the partition moves to the end of the fetch order
 	Buffered   bool // the response has records for polls
 	Displaced  bool // the partition is live, and other partitions kept some of its records out of the response
+	Searching  bool // it has no records for polls, but the start or more of a large transaction
 	BadBatch   bool // the scan ended at an unusable batch
 	// Sample is empty unless the response has many records, and the broker has more.
 	Sample readahead.Extent
@@ -127,6 +128,10 @@ func (p *State) handleResponseLocked(pr *Response) FetchResult {
 	}
 	p.retry.attempts = 0
 	p.failures.fetch.Reset()
+	if p.queue.Head() == nil && p.pos.Next < p.cursor.Decided() { // after a seek that has kept the fetch offset
+		p.advanceToLocked(p.cursor.Decided(), p.cursor.Epoch())
+		p.events.Moved = true
+	}
 	if redirected {
 		return FetchResult{Progressed: true, Served: true}
 	}
@@ -180,7 +185,8 @@ func (p *State) scanLocked(pr *Response) FetchResult {
 	p.stats.Anomalies += int64(len(res.Anomalies))
 	p.env.Totals.addScan(p.topic, &res)
 	decided := res.Next > p.cursor.Decided()
-	progressed := decided || res.Undecided.End(res.Next) != p.cursor.Offset()
+	searching := res.Undecided.Searching()
+	progressed := decided || res.Undecided.End(res.Next) != p.cursor.Offset() || searching != p.cursor.Undecided().Searching()
 	if res.Err == nil && !progressed && pr.Target.fromFollower {
 		p.fallBackToLeaderLocked(p.noProgressError(len(pr.Part.RecordBatches)))
 		return FetchResult{Served: true}
@@ -197,7 +203,7 @@ func (p *State) scanLocked(pr *Response) FetchResult {
 	buffered := cf.HasRecords()
 	pr.Lease.Retain()
 	pr.Lease.ChargeIndex(pr.Part.RecordBatches, res.Kept)
-	if decided {
+	if decided && (p.cursor.Undecided().Pending() || p.cursor.Undecided().Searching()) {
 		cf.Join(p.cursor.Undecided().Bytes())
 	}
 	if i := firstHarmful(res.Anomalies, pr.Scanner); i >= 0 && p.env.FailOnAnomaly {
@@ -225,7 +231,8 @@ func (p *State) scanLocked(pr *Response) FetchResult {
 		p.failures.fetch.Reset()
 	}
 	p.appendLocked(cf)
-	return FetchResult{Progressed: progressed, Served: true, Buffered: buffered, BadBatch: res.Err != nil}
+	served := decided || !searching // a whole search is one turn
+	return FetchResult{Progressed: progressed, Served: served, Buffered: buffered, Searching: searching && !buffered, BadBatch: res.Err != nil}
 }
 
 // timestampOfFirstBatch requires a valid batch.
@@ -248,10 +255,14 @@ func (p *State) passOptionsLocked(pr *Response) pass.Options {
 	if p.env.ReadUncommitted {
 		return o
 	}
-	o.HoldBytes = o.Undecided.Bytes() + p.env.Budget.UndecidedRoom()
-	o.HoldBelow = pr.Part.LastStableOffset // only below it is another response certain to follow
+	o.Hold = pass.Hold{
+		Below: pr.Part.LastStableOffset, ReplicaFetchBytes: p.env.ReplicaFetchBytes, Outcomes: p.cursor.Outcomes(),
+	}
+	if !pr.Target.Search.NoCopy {
+		o.Hold.CopyBytes = o.Undecided.Bytes() + int(p.env.Budget.UndecidedRoom(o.Undecided.Searching()))
+	}
 	if limit, limited := p.cursor.Limit(); limited {
-		o.HoldBelow = min(o.HoldBelow, limit)
+		o.Hold.Below = min(o.Hold.Below, limit)
 	}
 	return o
 }

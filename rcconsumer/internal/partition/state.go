@@ -4,6 +4,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"example.com/readcommitted/rcconsumer/internal/cursor"
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
@@ -101,6 +103,9 @@ type State struct {
 	// pos.Next never passes a record that no poll has returned, except by a seek or a reported
 	// reset. The end offsets in pos go back only with a newer endOffsetsEpoch or a new logVersion.
 	pos Position
+	// invisibleFrom follows the last returned record, or is the target of the latest seek or reset that
+	// has moved the fetch offset. No offset from there up to pos.Next has a record for polls.
+	invisibleFrom kgo.EpochOffset
 	// endOffsetsEpoch is the highest leader epoch under which end offsets were received.
 	endOffsetsEpoch int32
 	// logVersion grows with each new leader, reset, truncation and recreation. A ListOffsets

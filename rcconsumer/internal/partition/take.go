@@ -154,6 +154,7 @@ func (p *State) takeRecordsLocked(limit *fetchbuf.Limit) []*kgo.Record {
 	if n > 0 {
 		p.group.tracker.BeginProcessing(p.commitPositionLocked())
 		p.lastTimestamp = records[n-1].Timestamp
+		p.invisibleFrom = kgo.EpochOffset{Epoch: records[n-1].LeaderEpoch, Offset: records[n-1].Offset + 1}
 	}
 	p.recordReturnedLocked(cf, records)
 	if len(chunk.Counts) == 0 {

@@ -3,7 +3,6 @@ package partition
 import (
 	"math"
 	"math/rand/v2"
-	"slices"
 	"testing"
 	"time"
 
@@ -18,140 +17,91 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
-// replica models the log of a Kafka follower that has appended all of it at once. Each batch has
-// one offset.
-type replica struct {
-	batches   []batchtest.Entry
-	txns      []*replicaTxn // by first offset
-	index     []*replicaTxn // the aborted ones, by marker
-	committed []int64
+// leaveRoom makes other partitions take all but n bytes of the memory for copies.
+func (f *fixture) leaveRoom(n int) {
+	b := f.p.env.Budget
+	b.AddUndecided(int(b.UndecidedRoom(true)) - n)
 }
 
-type replicaTxn struct {
-	producer, marker int64
-	offsets          []int64
-}
-
-// newReplica draws a log in which a producer mostly continues, and all transactions end.
-func newReplica(r *rand.Rand) *replica {
+// randomReplica draws a log in which a producer mostly continues, and all transactions end.
+func randomReplica(r *rand.Rand, appendBytes int) *batchtest.Replica {
 	const producers = 3
-	l, open := new(replica), map[int64]*replicaTxn{}
+	l := &batchtest.Replica{LeaderEpoch: 3}
 	producer := int64(0)
-	for len(l.batches) < 80 {
+	for range 80 {
 		if r.IntN(8) == 0 {
 			if r.IntN(3) > 0 {
-				l.end(producer, open, r.IntN(2) == 0)
+				l.EndTxn(producer, r.IntN(2) == 0)
 			}
 			producer = r.Int64N(producers)
 		}
-		offset := int64(len(l.batches))
 		switch n := r.IntN(10); {
 		case n == 0:
-			l.batches = append(l.batches, data(offset, offset))
-			l.committed = append(l.committed, offset)
+			l.Write(batchtest.NoTxn, 1, 1+r.IntN(5000))
 		case n == 1: // also of a transaction without data in this partition
-			l.end(r.Int64N(producers), open, r.IntN(2) == 0)
+			l.EndTxn(r.Int64N(producers), r.IntN(2) == 0)
 		case n < 4:
-			l.end(producer, open, r.IntN(2) == 0)
+			l.EndTxn(producer, r.IntN(2) == 0)
 		default:
-			if open[producer] == nil {
-				open[producer] = &replicaTxn{producer: producer}
-				l.txns = append(l.txns, open[producer])
-			}
-			open[producer].offsets = append(open[producer].offsets, offset)
-			l.batches = append(l.batches, data(offset, offset).Txn(producer))
+			l.Write(producer, 1+r.IntN(2), 1+r.IntN(5000))
 		}
 	}
 	for producer := range int64(producers) {
-		l.end(producer, open, r.IntN(2) == 0)
+		l.EndTxn(producer, r.IntN(2) == 0)
 	}
-	slices.Sort(l.committed)
+	l.Replicate(func() int { return min(appendBytes, r.IntN(4*appendBytes)) })
 	return l
 }
 
-func (l *replica) end(producer int64, open map[int64]*replicaTxn, commit bool) {
-	offset, marker := int64(len(l.batches)), batchtest.Abort
-	if commit {
-		marker = batchtest.Commit
-	}
-	l.batches = append(l.batches, marker(offset, producer).LeaderEpoch(3))
-	txn := open[producer]
-	if txn == nil {
-		return
-	}
-	delete(open, producer)
-	txn.marker = offset
-	if commit {
-		l.committed = append(l.committed, txn.offsets...)
-	} else {
-		l.index = append(l.index, txn)
-	}
-}
-
-// indexedLSO is that of Kafka's index entry. It overlooks the later transactions of the same producer.
-func (l *replica) indexedLSO(aborted *replicaTxn) int64 {
-	for _, txn := range l.txns {
-		if txn.producer != aborted.producer && txn.marker > aborted.marker {
-			return txn.offsets[0]
-		}
-	}
-	return aborted.marker + 1
-}
-
-// fetch returns the offsets [from, to). hidden is set if the response has data of an aborted
-// transaction, but neither its entry nor its marker.
-func (l *replica) fetch(from, to int64) (pr Response, hidden bool) {
-	pr = records(int64(len(l.batches)), l.batches[from:to]...)
-	var list []int64
-	searching := true
-	for _, txn := range l.index {
-		if txn.marker >= from && txn.offsets[0] < to {
-			if searching {
-				list = append(list, txn.producer, txn.offsets[0])
-			}
-			hidden = hidden || !searching && txn.marker >= to
-		}
-		searching = searching && l.indexedLSO(txn) < to
-	}
-	pr.Part.AbortedTransactions = batchtest.Aborted(list...)
-	return pr, hidden
-}
-
-func TestIncompleteListLeaksNothing(t *testing.T) {
-	const hides = "a response hides an aborted transaction"
-	coverage := testseed.NewCoverage(t, map[string]int{hides: 15})
+func TestIncompleteListLeaksNothingAndIsSearchedOnce(t *testing.T) {
+	const hides, repeats = "a response hides an aborted transaction", "a hidden transaction is fetched again"
+	coverage := testseed.NewCoverage(t, map[string]int{hides: 10, repeats: 2})
 	for _, seed := range testseed.Series(t, 2000) {
 		r, c := rand.New(rand.NewPCG(seed, 0)), coverage.NewCase()
-		l := newReplica(r)
-		start, end := r.Int64N(40), int64(len(l.batches))
-		f := newFixture(t, Config{}, exactly(start))
-		if r.IntN(2) == 0 { // other partitions leave little room
-			f.p.env.Budget.AddUndecided(f.p.env.Budget.UndecidedRoom() - r.IntN(400))
+		appendBytes := 20_000 << r.IntN(5)
+		l := randomReplica(r, appendBytes)
+		start, end := r.Int64N(40), l.End()
+		f := newFixture(t, Config{ReplicaFetchBytes: appendBytes}, exactly(start))
+		if r.IntN(2) == 0 {
+			f.leaveRoom(r.IntN(3) * r.IntN(1<<20+20_000))
 		}
-		room := f.p.env.Budget.UndecidedRoom()
-		var got []int64
+		room := f.p.env.Budget.UndecidedRoom(true)
+		want := l.Committed(start)
+		decidedFrom, decidedTo, logVersion := start, start, f.p.logVersion
 		for step := 0; f.position() < end; step++ {
 			require.Less(t, step, 10_000, "seed %d: stalled at %d", seed, f.position())
-			switch n := r.IntN(30); {
-			case n < 10 || f.p.Health().Full || f.p.Health().Offset == end:
+			switch n := r.IntN(60); {
+			case n == 0:
+				to := max(start, f.position()-r.Int64N(30))
+				f.p.Seek(at(to))
+				want = l.Committed(to)
+			case n < 20 || f.p.Health().Full || f.p.Health().Offset == end:
 				polled, err := f.poll(1 + r.IntN(5))
 				require.NoError(t, err)
 				for _, record := range polled {
-					got = append(got, record.Offset)
+					require.True(t, len(want) > 0 && want[0] == record.Offset, "seed %d: got %d, want %v", seed, record.Offset, want)
+					want = want[1:]
 				}
-			case n < 14:
+			case n < 28:
 				f.interrupt(r.IntN(6), end)
 			default:
-				offset := f.p.Health().Offset
-				overlap := r.Int64N(2) * r.Int64N(8) // as in a range of read-ahead
-				pr, hidden := l.fetch(max(0, offset-overlap), min(end, offset+1+r.Int64N(8)))
+				offset, decided := f.p.Health().Offset, f.p.cursor.Decided()
+				from := max(0, offset-r.Int64N(2)*r.Int64N(8)) // as in a range of read-ahead
+				part, hidden := l.Fetch(from, l.BytesFrom(from)-l.BytesFrom(offset+1)+10_200+r.IntN(2)*r.IntN(20_000), true)
+				require.True(t, f.respond(Response{Part: part}).Progressed, "seed %d", seed)
+				if logVersion != f.p.logVersion || decided < decidedFrom {
+					decidedFrom = decided
+					decidedTo = decided
+					logVersion = f.p.logVersion
+				}
 				c.Applies(hides, hidden)
-				require.True(t, f.respond(pr).Progressed)
+				c.Applies(repeats, hidden && f.p.cursor.Offset() <= decidedTo)
+				require.False(t, f.p.cursor.Undecided().Pending() && f.p.cursor.Decided() < decidedTo, "seed %d: searched twice", seed)
+				decidedTo = max(decidedTo, f.p.cursor.Decided())
 			}
 		}
-		first, _ := slices.BinarySearch(l.committed, start)
-		require.True(t, slices.Equal(l.committed[first:], got), "seed %d:\nwant %v\ngot  %v", seed, l.committed[first:], got)
-		require.Equal(t, room, f.p.env.Budget.UndecidedRoom())
+		require.Empty(t, want, "seed %d", seed)
+		require.Equal(t, room, f.p.env.Budget.UndecidedRoom(true))
 		require.Zero(t, f.p.env.Budget.Buffered())
 	}
 }
@@ -185,8 +135,7 @@ func (f *fixture) interrupt(kind int, end int64) {
 	}
 }
 
-// undecidedLog has a record, and then a transaction whose marker is beyond offset 14. The abort
-// marker renews the doubt whenever it is fetched.
+// undecidedLog has a record, and then a transaction whose marker is beyond offset 14.
 var undecidedLog = []batchtest.Entry{data(10, 10), data(11, 12).Txn(7), batchtest.Abort(13, 8).LeaderEpoch(3)}
 
 // newUndecided returns a fixture that has polled offset 10 of undecidedLog.
@@ -278,7 +227,7 @@ func TestUndecidedBatchesAreNoPartOfThePosition(t *testing.T) {
 	require.Equal(t, []int64{12, 3}, []int64{position.Next, int64(position.NextEpoch)})
 
 	f.p.Close()
-	require.Equal(t, fetchbuf.NewBudget(1<<20, -1).UndecidedRoom(), f.p.env.Budget.UndecidedRoom())
+	require.Equal(t, fetchbuf.NewBudget(1<<20, -1).UndecidedRoom(true), f.p.env.Budget.UndecidedRoom(true))
 }
 
 func TestNothingIsUndecidedAtAnEnd(t *testing.T) {
@@ -313,16 +262,89 @@ func TestJoinedResponsesAreChargedAndPolledInParts(t *testing.T) {
 	f := newFixture(t, Config{}, exactly(10))
 	size := len(data(10, 19).Txn(7).Bytes())
 	f.p.env.Limits.Set(Limits{Response: 1 << 20, Partition: int32(size), PartitionSet: true})
-	room := f.p.env.Budget.UndecidedRoom()
+	room := f.p.env.Budget.UndecidedRoom(true)
 	for first := int64(10); first < 50; first += 10 {
 		f.respond(records(60, data(first, first+9).Txn(7)))
 	}
-	require.Equal(t, room-4*size, f.p.env.Budget.UndecidedRoom())
+	require.LessOrEqual(t, f.p.env.Budget.UndecidedRoom(true), room-int64(4*size))
 
 	f.respond(records(60, batchtest.Commit(50, 7)))
-	require.Equal(t, room, f.p.env.Budget.UndecidedRoom())
+	require.Equal(t, room, f.p.env.Budget.UndecidedRoom(true))
 	require.GreaterOrEqual(t, f.p.env.Budget.Buffered(), int64(4*size))
 	polled, err := f.poll(100)
 	require.NoError(t, err)
 	require.Len(t, polled, 10)
+}
+
+func TestOutcomesLastUntilTheLogMayHaveChanged(t *testing.T) {
+	for name, test := range map[string]struct {
+		event      func(*fixture)
+		remembered bool
+	}{
+		"a seek":       {func(*fixture) {}, true},
+		"a new leader": {func(f *fixture) { f.p.SetLeader(testLeader, 4) }, false},
+		"a truncation": {func(f *fixture) {
+			f.respond(records(20), func(pr *Response) {
+				pr.Part.DivergingEpoch.Epoch = 3
+				pr.Part.DivergingEpoch.EndOffset = 10
+			})
+		}, false},
+		"a reset": {func(f *fixture) {
+			f.fail(kerr.OffsetOutOfRange)
+			f.list(0, 5, 5)
+		}, false},
+		"a new topic ID": {func(f *fixture) {
+			f.p.lock()
+			f.p.restartRecreatedLocked()
+			f.p.unlock()
+			f.p.SetLeader(testLeader, 3)
+		}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, Config{}, exactly(10))
+			f.respond(records(20, data(10, 11).Txn(7), batchtest.Abort(12, 7), data(13, 13)))
+			f.take(1)
+			test.event(f)
+			f.p.Seek(at(10))
+			f.respond(records(20, data(10, 11).Txn(7)))
+			f.requireError(nil)
+			require.Equal(t, test.remembered, f.position() == 12)
+		})
+	}
+}
+
+func TestDoubtStaysOverAfterASeekBack(t *testing.T) {
+	f := newFixture(t, Config{ReplicaFetchBytes: 1000}, exactly(10))
+	f.respond(records(20, data(10, 10).Txn(7).Size(1000), data(11, 11).Txn(7)))
+	f.take(2)
+	f.p.Seek(at(11))
+	f.respond(records(20, data(11, 11).Txn(7), batchtest.Commit(12, 7), data(13, 13).Txn(7)))
+	f.take(2)
+}
+
+func TestSeekOverInvisibleOffsetsKeepsTheRead(t *testing.T) {
+	for name, test := range map[string]struct {
+		to        kgo.EpochOffset
+		continues bool
+	}{
+		"after the record":    {kgo.EpochOffset{Epoch: 3, Offset: 11}, true},
+		"without an epoch":    {at(12), true},
+		"to the record":       {at(10), false},
+		"beyond the position": {at(15), false},
+		"with another epoch":  {kgo.EpochOffset{Epoch: 2, Offset: 11}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, Config{}, exactly(10))
+			f.respond(records(20, data(10, 10), aborted(11, 13)))
+			f.take(1)
+			inFlight := f.request()
+			f.p.Seek(test.to)
+			require.Equal(t, test.to.Offset, f.position())
+			require.Equal(t, test.continues, f.p.cursor.Gen() == inFlight.gen)
+			if test.continues {
+				f.respond(records(20))
+				require.EqualValues(t, 14, f.position(), "also without another batch")
+			}
+		})
+	}
 }

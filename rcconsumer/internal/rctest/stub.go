@@ -18,6 +18,9 @@ type StubPartition struct {
 	MaxBatches     int             // per response; 0 means unlimited
 	ReplicaEnds    map[int32]int64 // log end offsets of lagging followers
 
+	// Replica serves a Fetch instead of Log and Aborted, unless it is nil.
+	Replica *batchtest.Replica
+
 	// Handler overrides the fields above. A non-nil result is sent immediately,
 	// and a nil result falls back to the log.
 	Handler func(PartitionFetch) *kmsg.FetchResponseTopicPartition
@@ -38,6 +41,13 @@ func (env *Env) Stub(partition int32, entries ...batchtest.Entry) *StubPartition
 	stub := &StubPartition{Log: entries}
 	stub.LSO = stub.Log.End()
 	stub.HW = stub.LSO
+	env.Update(func() { env.Stubs[partition] = stub })
+	return stub
+}
+
+// StubReplica serves a partition as a replica of Apache Kafka does. Partitions may share one.
+func (env *Env) StubReplica(partition int32, r *batchtest.Replica) *StubPartition {
+	stub := &StubPartition{Replica: r, LSO: r.End(), HW: r.End()}
 	env.Update(func() { env.Stubs[partition] = stub })
 	return stub
 }
@@ -112,6 +122,10 @@ func (stub *StubPartition) fetch(pf PartitionFetch, remaining int, first bool) (
 	}
 	if pf.Offset < stub.Start || pf.Offset > hw {
 		return ErrorPartition(kerr.OffsetOutOfRange), true
+	}
+	if stub.Replica != nil {
+		sp, _ = stub.Replica.Fetch(pf.Offset, remaining, first)
+		return sp, len(sp.RecordBatches) > 0
 	}
 	bound := hw
 	if pf.Isolation == 1 {

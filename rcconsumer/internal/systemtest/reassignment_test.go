@@ -2,19 +2,22 @@ package systemtest
 
 import (
 	"bytes"
+	"math/rand/v2"
 	"slices"
+	"strconv"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testseed"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // A new replica copies many batches at once, and then omits aborted transactions from its
-// responses. Package pass explains why.
+// responses. abortset.Doubt explains why.
 func TestRealReassignedPartitionLeaksNothing(t *testing.T) {
 	t.Parallel()
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{Nodes: 2}), kafkatest.TopicConfig{Replication: 1})
@@ -58,4 +61,81 @@ func (l *expectedLog) moveToAnotherBroker(t *testing.T, partition int32) {
 	l.c.Reassign(t, l.topic, partition, to)
 	l.c.WaitLeader(t, l.topic, partition, to[0])
 	l.waitStable(t, partition)
+}
+
+// The followers of these brokers append up to 10 MiB at once.
+func TestRealRaisedReplicaFetchBytes(t *testing.T) {
+	t.Parallel()
+	const partitions, raised = 3, 10 << 20
+	c := kafkatest.Real(t, kafkatest.Config{Nodes: 2, Private: true, Settings: map[string]string{"replica.fetch.max.bytes": strconv.Itoa(raised)}})
+	// Each writes about 20 MB to a partition, in batches of 100 kB.
+	for name, write := range map[string]func(t *testing.T, writers []*writer, partition int32, r *rand.Rand){
+		"producers take turns": func(t *testing.T, writers []*writer, partition int32, r *rand.Rand) {
+			for _, w := range writers {
+				for _, outcome := range []txnOutcome{commit, abort, abort} {
+					w.writeTxn(t, partition, outcome, slices.Repeat([]int{5}, 10+r.IntN(30))...)
+				}
+				w.l.waitStable(t, partition)
+			}
+		},
+		"one producer retries": func(t *testing.T, writers []*writer, partition int32, r *rand.Rand) {
+			for i := range 100 {
+				outcome := commit
+				if r.IntN(10) == 0 || i%30 == 20 {
+					outcome = abort
+				}
+				writers[0].writeTxn(t, partition, outcome, 5, 5)
+				if i%30 == 29 {
+					writers[0].l.waitStable(t, partition)
+					writers[1].writeTxn(t, partition, commit, 1)
+				}
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := rand.New(rand.NewPCG(testseed.Add(t, 1), 0))
+			l := newExpectedLog(t, c, kafkatest.TopicConfig{Partitions: partitions, Replication: 1})
+			var writers []*writer
+			for _, name := range []string{"a", "b", "c"} {
+				w := l.writer(t, name, kafkatest.ProducerConfig{})
+				w.paddingKey = bytes.Repeat([]byte{'k'}, 20_000)
+				writers = append(writers, w)
+			}
+			for p := range int32(partitions) {
+				write(t, writers, p, r)
+				l.waitStable(t, p)
+				l.moveToAnotherBroker(t, p)
+			}
+			leaks := 0
+			for i := range 12 {
+				limit := []kgo.Opt{kgo.WithHooks(), kgo.FetchMaxPartitionBytes(64 << 10), rcconsumer.BufferBytes(4 << 20)}[i%3]
+				starts := make(map[int32]int64)
+				for p := range int32(partitions) {
+					starts[p] = r.Int64N(l.end(p)/2) * int64(min(1, i/3))
+				}
+				require.Zero(t, l.countLeaks(t, starts, limit, rcconsumer.ReplicaFetchBytes(raised)), "read %d from %v", i, starts)
+				leaks += l.countLeaks(t, starts, limit)
+			}
+			t.Logf("without the option, the reads returned %d aborted records", leaks)
+			require.NotZero(t, leaks, "this Kafka version omits no transaction, so the test shows nothing")
+		})
+	}
+}
+
+// countLeaks reads partitions to their ends, requires all committed records, and counts the others.
+func (l *expectedLog) countLeaks(t *testing.T, starts map[int32]int64, opts ...kgo.Opt) (leaks int) {
+	from := make(map[int32]kgo.Offset)
+	for p, start := range starts {
+		from[p] = rctest.Exactly(start)
+	}
+	c := rctest.NewConsumer(t, l.c, append(opts, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{l.topic: from}))...)
+	defer c.Close()
+	collector := rctest.NewCollector(c)
+	for p, start := range starts {
+		got := collector.PollTo(t, l.topic, p, l.end(p))
+		committed := slices.DeleteFunc(slices.Clone(got), func(r rctest.LogRecord) bool { return !isCommitted(r) })
+		require.True(t, slices.Equal(l.visible(p, false, start, l.end(p)), committed), "partition %d from %d", p, start)
+		leaks += len(got) - len(committed)
+	}
+	return leaks
 }

@@ -1,0 +1,54 @@
+package pass
+
+import (
+	"math/rand/v2"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/abortset"
+	"example.com/readcommitted/internal/testseed"
+)
+
+// Scans of random parts of a log with gaps leave a bounded memory that has their first verdicts, and no wrong one.
+func TestOutcomesAreTrueAndBounded(t *testing.T) {
+	for _, seed := range testseed.Series(t, 50) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		var log decidedBatches
+		dropped := map[int64]bool{} // by offset; a gap has no entry
+		for offset := range int64(3000) {
+			if r.IntN(50) == 0 {
+				continue
+			}
+			h, verdict := abortset.Batch{BaseOffset: offset, LastOffset: offset, ProducerID: r.Int64N(2), Kind: abortset.Transactional}, abortset.Deliver
+			if r.IntN(4) == 0 {
+				verdict = abortset.Drop
+			}
+			log.headers = append(log.headers, h)
+			log.batches = append(log.batches, scanned{records: 1})
+			log.verdicts = append(log.verdicts, verdict)
+			dropped[offset] = verdict == abortset.Drop
+		}
+		var m Outcomes
+		for range 50 {
+			from := r.IntN(len(log.headers))
+			to := min(len(log.headers), from+1+r.IntN(600))
+			m.remember(&decidedBatches{batches: log.batches[from:to], headers: log.headers[from:to], verdicts: log.verdicts[from:to]}, nil)
+			require.LessOrEqual(t, cap(m.spans), maxSpans)
+			for _, h := range log.headers[from:min(to, from+maxScanSpans)] {
+				_, known := m.find(h.BaseOffset)
+				require.True(t, known, "seed %d", seed)
+			}
+			end := int64(0)
+			for _, sp := range m.spans {
+				require.True(t, end <= sp.first && sp.first < sp.end, "seed %d", seed)
+				end = sp.end
+				for offset := sp.first; offset < sp.end; offset++ {
+					if drop, exists := dropped[offset]; !exists || drop != m.Aborted(offset) {
+						require.Fail(t, "a wrong span", "seed %d, offset %d", seed, offset)
+					}
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,159 @@
+package fetchsched
+
+import "time"
+
+// A partition searches if its responses hold mostly one transaction whose outcome is in doubt. It
+// returns nothing until it has read on to the marker, or for up to replica.fetch.max.bytes, so it gets
+// a higher limit, as far as the link allows. An ordinary request has as many such partitions as fit the
+// response and the memory for their copies. If others remain, requests of scope Search take turns with
+// the ordinary ones. They end a few searches at a time: if all advanced in step, none would end before
+// all had filled the memory.
+
+const (
+	// searchTurn is the time for which searches may keep the other partitions waiting, apart from round trips.
+	searchTurn = 150 * time.Millisecond
+	// Searches add at most minSearchBytes to a response, or as much as ordinary limits would give all
+	// backlogs. The link may have slowed down since it was measured, and a quota shows only once it is exceeded.
+	minSearchBytes = 2 << 20
+	// maxSharedSearch is the largest step while backlogs share the responses for a slow application. A
+	// search that wants more keeps no copy, because the others would wait for polls to take all its records.
+	maxSharedSearch = 2 * FewBytes
+)
+
+// searchTurns decides when and how much to search.
+type searchTurns struct {
+	// At most one of these is set. It selects the scope of the next request for backlogs. Without one, a
+	// plan for AllPartitions gives way to a search that it has skipped.
+	searchDue, ordinaryDue bool
+
+	// These describe the latest request for AllPartitions:
+	beganAt    time.Time // its end, from which the turn is counted
+	backlogs   int       // including skipped searches, and partitions with an unknown end
+	spareBytes int64     // the unused part of its size limit
+	// urgent is set from a response that was mostly searches until one of them has ended. A single
+	// partition searches meanwhile, so that the application gets records soon.
+	urgent bool
+
+	linkBytes int64 // the size of a response that takes about a turn
+	// latency is the time of the latest response to a search at the ordinary limit, or of a faster one
+	// since. A slow broker would otherwise look like a slow link, and keep all searches small.
+	latency time.Duration
+}
+
+// searchRoom is the bytes that a request has left for partitions that search.
+type searchRoom struct {
+	link     int64 // beyond the ordinary limits, unless the scope is Search
+	response int64
+	copies   int64
+	shared   bool // see maxSharedSearch
+}
+
+// addSearch reports whether the request gets a partition that searches, and sets its Search.Bytes to fit.
+func (pl *Plan) addSearch(p *Partition) bool {
+	room, search := &pl.search, &p.Search
+	first := pl.scope == Search && pl.partitions == 0 // it always goes on, so that searches end
+	if room.shared && search.Bytes > maxSharedSearch {
+		search.Bytes = maxSharedSearch
+		search.NoCopy = true
+	}
+	search.Bytes = max(search.Bytes, p.BatchBytes*5/4)
+	onLink := search.Bytes
+	switch {
+	case first:
+		onLink = min(search.Bytes, max(search.Limit, room.link))
+		search.Bytes = onLink
+	case pl.scope != Search:
+		onLink = max(0, min(search.Bytes-search.Limit, room.link))
+		search.Bytes = search.Limit + onLink
+	}
+	var copies int64
+	if search.Bytes < search.Missing && !search.NoCopy {
+		copies = search.Bytes
+	}
+	if !first && (onLink > room.link || search.Bytes > room.response || copies > max(0, room.copies)) {
+		return false
+	}
+	room.link -= onLink
+	room.response -= search.Bytes
+	room.copies -= copies
+	pl.searches++
+	return true
+}
+
+// NewPlan is like the function, and gives the plan its room for searches.
+func (s *Schedule) NewPlan(scope Scope, parked bool) Plan {
+	t, pl := &s.search, NewPlan(s.snap.Now, scope, parked)
+	pl.search = searchRoom{
+		link:     min(t.linkBytes, max(minSearchBytes, int64(t.backlogs)*s.snap.PartitionBytes)),
+		response: t.spareBytes, copies: s.snap.Buffer.UndecidedRoom, shared: s.sharesResponse(),
+	}
+	switch {
+	case t.urgent:
+		pl.search.response = 0
+	case scope == Search:
+		pl.search.response = s.reservation(scope).Value
+	case t.ordinaryDue: // the searches have just had the link
+		pl.search.link = 0
+	}
+	return pl
+}
+
+// takingTurns reports whether searches are waiting, or have just had their turn.
+func (t *searchTurns) takingTurns() bool { return t.searchDue || t.ordinaryDue }
+
+// planned passes the turn to the other scope if the plan is not to be sent.
+func (t *searchTurns) planned(plan *Plan) {
+	switch {
+	case plan.scope == AllPartitions && plan.skippedSearches > 0 && (!t.ordinaryDue || plan.empty()):
+		t.giveTurn(Search)
+	case plan.scope == Search && plan.empty():
+		t.giveTurn(AllPartitions)
+	}
+}
+
+func (t *searchTurns) giveTurn(scope Scope) {
+	t.searchDue = scope == Search
+	t.ordinaryDue = scope == AllPartitions
+}
+
+func (t *searchTurns) handled(plan *Plan, req *Request, r *Result) {
+	if plan.scope == Search && r.Decided {
+		t.urgent = false
+	}
+	switch {
+	case plan.scope.LiveOnly():
+		if r.Displaced { // live records still wait, so the turn has only one request
+			t.beganAt = time.Time{}
+		}
+	case r.Throttle > 0 && r.Bytes == 0 && plan.backlogs > 0: // otherwise a quota could always hit the same scope
+		t.giveTurn(plan.scope)
+	case plan.scope == AllPartitions:
+		t.searchDue = plan.skippedSearches > 0
+		t.ordinaryDue = false
+		t.beganAt = r.EndedAt
+		t.backlogs = plan.backlogs + plan.unknownEnds + plan.skippedSearches
+		t.spareBytes = req.MaxBytes.Value - r.Bytes
+		t.urgent = r.Searched > r.Bytes/2 || t.urgent && t.searchDue
+	case r.Buffered || !r.Progressed || r.EndedAt.Sub(t.beganAt) >= searchTurn:
+		t.giveTurn(AllPartitions)
+	}
+}
+
+// measure updates linkBytes. A small response shows only the latency, so only a slow one lowers it.
+func (t *searchTurns) measure(plan *Plan, req *Request, r *Result, roundTrip time.Duration) {
+	took := max(time.Microsecond, r.EndedAt.Sub(r.SentAt))
+	t.latency = min(t.latency, took)
+	if r.Throttle > 0 && r.Bytes == 0 { // a smaller response may fit the quota sooner
+		t.linkBytes = 0
+	}
+	if r.Bytes == 0 || r.Searched == 0 && plan.searches == 0 {
+		return
+	}
+	if plan.scope == Search && r.Bytes <= max(req.PartitionBytes.Value, plan.batchBytes*5/4) {
+		t.latency = took
+	}
+	turn := max(searchTurn+2*roundTrip, 2*t.latency)
+	if bytes := int64(float64(r.Bytes) * turn.Seconds() / took.Seconds()); took > turn || bytes > t.linkBytes {
+		t.linkBytes = bytes
+	}
+}
