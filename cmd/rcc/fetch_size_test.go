@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/kafkatest"
 )
 
@@ -37,5 +38,35 @@ func TestFetchesKeepToTheConfiguredLimits(t *testing.T) {
 				require.LessOrEqual(t, largest.Load(), int32(3000), command)
 			}
 		})
+	}
+}
+
+// The replica has copied the whole log in one append.
+func TestReplicaFetchBytesIsAProperty(t *testing.T) {
+	t.Parallel()
+	var log batchtest.Replica
+	log.WriteTxn(7, false, 1, 1, 100)
+	log.WriteTxn(7, false, 30, 1, 100_000)
+	log.WriteTxn(8, false, 1, 1, 100)
+	log.Replicate(func() int { return 10 << 20 })
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	topic := c.Topic(t, kafkatest.TopicConfig{})
+	c.Produce(t, topic, 0, kafkatest.Values(make([]string, log.End())...))
+	var commit kadm.Offsets
+	commit.AddOffset(topic, 0, 0, -1)
+	require.NoError(t, c.Admin().CommitAllOffsets(t.Context(), "g", commit))
+	c.Fake().ControlKey(kmsg.Fetch.Int16(), func(r kmsg.Request) (kmsg.Response, error, bool) {
+		c.Fake().KeepControl()
+		resp := r.ResponseKind().(*kmsg.FetchResponse)
+		for _, asked := range r.(*kmsg.FetchRequest).Topics {
+			p, _ := log.Fetch(asked.Partitions[0].FetchOffset, int(min(asked.Partitions[0].PartitionMaxBytes, 500_000)), true)
+			resp.Topics = append(resp.Topics, kmsg.FetchResponseTopic{Topic: topic, TopicID: asked.TopicID, Partitions: []kmsg.FetchResponseTopicPartition{*p}})
+		}
+		return resp, nil, true
+	})
+	for command, leak := range map[string]string{"lag -g g": "lagging", "consume -e stable -f offset%o": "offset2"} {
+		args := append(strings.Fields(command), topic, "-b", c.Addrs()[0])
+		require.Contains(t, string(requireExit(t, 0, args...)), leak)
+		require.NotContains(t, string(requireExit(t, 0, append(args, "-X", "replica.fetch.max.bytes=10485760")...)), leak)
 	}
 }

@@ -36,6 +36,8 @@ type Config struct {
 	// MaxPartitionBytes is max.partition.fetch.bytes. It is 0 if unset, which a kgo client
 	// cannot tell from its default.
 	MaxPartitionBytes int32
+	// ReplicaFetchBytes is the brokers' replica.fetch.max.bytes, or 0 if unset.
+	ReplicaFetchBytes int32
 
 	Warnings []string  // insecure or suspicious settings
 	Ignored  []Ignored // properties that have no effect, by file

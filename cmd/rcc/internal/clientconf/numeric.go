@@ -8,12 +8,15 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer"
 )
 
 const (
 	fetchMaxBytes     = "fetch.max.bytes"
 	partitionMaxBytes = "max.partition.fetch.bytes"
 	receiveMaxBytes   = "receive.message.max.bytes"
+	replicaFetchBytes = "replica.fetch.max.bytes"
 	setupTimeout      = "socket.connection.setup.timeout.ms"
 	requestTimeout    = "request.timeout.ms"
 	maxIdle           = "connections.max.idle.ms"
@@ -34,6 +37,7 @@ var numericProperties = []struct {
 	{fetchMaxBytes, 1, 512 << 20, fetchBytesOptions},
 	{partitionMaxBytes, 1, 512 << 20, func(n int64) []kgo.Opt { return []kgo.Opt{kgo.FetchMaxPartitionBytes(int32(n))} }},
 	{receiveMaxBytes, 1000, 1 << 30, func(n int64) []kgo.Opt { return []kgo.Opt{kgo.BrokerMaxReadBytes(int32(max(n, 1<<10)))} }},
+	{replicaFetchBytes, 1, math.MaxInt32, func(n int64) []kgo.Opt { return []kgo.Opt{rcconsumer.ReplicaFetchBytes(int32(n))} }},
 	{"fetch.max.wait.ms", 10, 300_000, func(n int64) []kgo.Opt { return []kgo.Opt{kgo.FetchMaxWait(milliseconds(n))} }},
 	{requestTimeout, 100, 900_000, func(n int64) []kgo.Opt { return []kgo.Opt{kgo.RequestTimeoutOverhead(milliseconds(n))} }},
 	{maxIdle, 100, 900_000, func(n int64) []kgo.Opt { return []kgo.Opt{kgo.ConnIdleTimeout(milliseconds(n))} }},
@@ -109,6 +113,7 @@ func (l *loader) configureNumeric() {
 	l.config.DialTimeout = milliseconds(l.numbers[setupTimeout])
 	l.config.RequestTimeout = milliseconds(l.numbers[requestTimeout])
 	l.config.MaxPartitionBytes = int32(l.numbers[partitionMaxBytes])
+	l.config.ReplicaFetchBytes = int32(l.numbers[replicaFetchBytes])
 	l.fitFetchSize()
 }
 

@@ -81,6 +81,8 @@ type Collector struct {
 	Selection
 	Leaders *leader.Client
 
+	replicaFetchBytes int // 0 is Kafka's default
+
 	memory     memory
 	fetched    int64    // bytes, in all attempts of the current collection
 	overBudget bool     // the previous collection left reads undone
@@ -89,7 +91,10 @@ type Collector struct {
 
 // NewCollector returns a collector. client needs [ClientOptions].
 func NewCollector(a *cli.App, client *kgo.Client, sel Selection) *Collector {
-	return &Collector{Selection: sel, Leaders: &leader.Client{Kgo: client, RetryTimeout: retryTimeout, MaxPartitionBytes: a.Config.MaxPartitionBytes}}
+	return &Collector{
+		Selection: sel, Leaders: &leader.Client{Kgo: client, RetryTimeout: retryTimeout, MaxPartitionBytes: a.Config.MaxPartitionBytes},
+		replicaFetchBytes: int(a.Config.ReplicaFetchBytes),
+	}
 }
 
 // ClientOptions returns the options of a collector's client.

@@ -60,6 +60,7 @@ func respond(c *kafkatest.Cluster, responses ...[]byte) *atomic.Int32 {
 
 func TestClassify(t *testing.T) {
 	marker := func(offset int64) []byte { return batchtest.Commit(offset, 7).Bytes() }
+	doubtful := batchtest.Data(1, 2).Txn(7).Bytes()
 	for name, tt := range map[string]struct {
 		responses [][]byte
 		want      string
@@ -70,7 +71,10 @@ func TestClassify(t *testing.T) {
 		"compacted":          {[][]byte{batchtest.Data(0, 3).Keep(0).Bytes()}, "^caught up$"},
 		"partly compacted":   {[][]byte{batchtest.Data(0, 3).Keep(2).Bytes()}, "^lagging$"},
 		"corrupt":            {[][]byte{batchtest.Flip(marker(3), -1)}, "^unknown"},
-		"unlisted abort":     {[][]byte{batchtest.Log{batchtest.Data(1, 2).Txn(7), batchtest.Abort(3, 7)}.Bytes()}, "^unknown: .* contradicts"},
+		"unlisted abort":     {[][]byte{batchtest.Log{batchtest.Data(1, 2).Txn(7), batchtest.Abort(3, 7)}.Bytes()}, "^caught up: 1 marker, 2 aborted records$"},
+		"late commit":        {[][]byte{doubtful, marker(3)}, "^lagging$"},
+		"late abort":         {[][]byte{doubtful, batchtest.Abort(3, 7).Bytes(), doubtful, batchtest.Abort(3, 7).Bytes()}, "^caught up: 1 marker, 2 aborted records$"},
+		"corrupt marker":     {[][]byte{doubtful, batchtest.Flip(marker(3), -1)}, "^lagging$"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {

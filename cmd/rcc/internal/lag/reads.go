@@ -75,6 +75,7 @@ func (rs *reads) runAt(ctx context.Context, isolation int8, positions []position
 		due = append(due, t)
 		if byLog[t.log] == nil {
 			byLog[t.log] = newSearch(pos.partition, t.lso)
+			byLog[t.log].replicaFetchBytes = rs.replicaFetchBytes
 			searches = append(searches, byLog[t.log])
 		}
 		byLog[t.log].add(t)

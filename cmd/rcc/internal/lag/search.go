@@ -20,7 +20,8 @@ type search struct {
 	leader.Cursor
 	tails []*tail // unfinished
 	// waitingSince is the earliest of the tails.
-	waitingSince int
+	waitingSince      int
+	replicaFetchBytes int
 }
 
 // newSearch copies p, whose offsets stay valid if the read fails.
@@ -32,7 +33,7 @@ func newSearch(p *leader.Partition, end int64) *search {
 
 func (s *search) add(t *tail) {
 	s.tails = append(s.tails, t)
-	s.Next = min(s.Next, t.next)
+	s.Next = min(s.Next, t.fetchOffset())
 }
 
 // takeTurns sets waitingSince. If the budget is short and some tails have waited since an earlier
@@ -55,19 +56,19 @@ func (s *search) takeTurns(short bool) {
 
 func (s *search) consume(fetched *leader.Fetched) error {
 	var scanner pass.Scanner
-	slices.SortFunc(s.tails, func(a, b *tail) int { return cmp.Compare(a.next, b.next) })
+	slices.SortFunc(s.tails, func(a, b *tail) int { return cmp.Compare(a.fetchOffset(), b.fetchOffset()) })
 	var unfinished []*tail
 	covered, long := s.Next+1, false
 	for i, t := range s.tails {
-		if t.next >= covered {
+		from := t.fetchOffset()
+		if from >= covered {
 			unfinished = append(unfinished, s.tails[i:]...)
 			break
 		}
-		result := scanner.Scan(pass.Options{Offset: t.next, ReadUncommitted: t.uncommitted, KeepControl: true, Aborted: true}, fetched.RecordBatches, fetched.AbortedTransactions)
-		covered = max(covered, result.Next)
 		t.served()
 		t.bytes += int64(len(fetched.RecordBatches))
-		t.err = t.account(result)
+		covered = max(covered, t.scan(&scanner, fetched, s.replicaFetchBytes))
+		s.Rewound = s.Rewound || !t.found && t.fetchOffset() < from
 		if t.err == nil && !t.found && t.next < t.end && t.bytes < maxTailBytes {
 			unfinished = append(unfinished, t)
 			long = long || i == 0
@@ -87,7 +88,13 @@ func (s *search) consume(fetched *leader.Fetched) error {
 // finish ends the tails that the read left undecided.
 func (s *search) finish() {
 	for _, t := range s.tails {
-		if s.CompactedTail {
+		switch {
+		case !s.CompactedTail:
+		case t.doubt != nil && t.doubt.undecided.Pending(): // no marker is left, so the list decides
+			t.doubt.undecided = t.doubt.undecided.TrustList()
+			t.acceptDoubted()
+			t.served()
+		default:
 			t.next = s.End
 			t.served()
 		}

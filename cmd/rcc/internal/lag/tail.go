@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/internal/pass"
@@ -49,7 +50,8 @@ type tail struct {
 	// at next is.
 	next      int64
 	found     bool
-	timestamp int64 // of the record that was found, in Unix milliseconds; negative if unknown
+	timestamp int64  // of the record that was found, in Unix milliseconds; negative if unknown
+	doubt     *doubt // nil until a transaction at next was in doubt, and once a record is found
 	// The offsets before next:
 	markers, aborted int64
 	deleted          int64 // by retention, before the search had passed them
@@ -91,6 +93,7 @@ func (t *tail) resume(p *leader.Partition, collection int) {
 	if t.next < p.LogStart {
 		t.deleted += p.LogStart - t.next
 		t.next = p.LogStart
+		t.doubt = nil
 		t.found = false
 	}
 }
@@ -99,6 +102,7 @@ func (t *tail) resume(p *leader.Partition, collection int) {
 func (t *tail) restart(logStart int64) {
 	t.next = max(t.start, min(t.next, logStart))
 	t.found = false
+	t.doubt = nil
 	t.markers = 0
 	t.aborted = 0
 }
@@ -127,7 +131,7 @@ func (t *tail) decided() bool { return t.found || t.next >= t.lso }
 
 // account adds the batches of a response that start below t.end.
 func (t *tail) account(result pass.Result) error {
-	if slices.ContainsFunc(result.Anomalies, func(a pass.Anomaly) bool { return !pass.IsHarmless(a) }) {
+	if slices.ContainsFunc(result.Anomalies, func(a pass.Anomaly) bool { return a.Kind == abortset.Contradicted }) {
 		return errors.New("the broker's list of aborted transactions contradicts the log")
 	}
 	t.end = min(t.lso, t.end+max(0, firstOffsetOf(result)-t.next)) // compacted offsets cost nothing
@@ -144,6 +148,7 @@ func (t *tail) account(result pass.Result) error {
 		}
 		if t.found {
 			t.next = max(t.next, k.First())
+			t.doubt = nil
 			return nil
 		}
 	}

@@ -32,9 +32,11 @@ type Cursor struct {
 	// Needed is the offset up to which the read is certain to continue. Requests for the
 	// offsets below it grow beyond Size if the link is the bottleneck.
 	Needed int64
-	// Consume takes a response that starts with a whole batch, and raises Next. Its
-	// error ends the read. Calls for different cursors are concurrent.
+	// Consume takes a response that starts with a whole batch, and raises Next or sets
+	// Rewound. Its error ends the read. Calls for different cursors are concurrent.
 	Consume func(*Fetched) error
+	// Rewound is set by a call of Consume that has gone back on purpose.
+	Rewound bool
 	// CompactedTail is set if the read ended because compaction has removed all records
 	// from Next to End.
 	CompactedTail bool
@@ -228,10 +230,11 @@ func (cur *Cursor) apply(f *Fetched, shared bool) error {
 		return nil
 	}
 	from := cur.Next
+	cur.Rewound = false
 	if err := cur.Consume(f); err != nil {
 		return finalError{err}
 	}
-	if cur.Next <= from && cur.active() {
+	if cur.Next <= from && !cur.Rewound && cur.active() {
 		return errNoAdvance
 	}
 	cur.stalled = 0

@@ -1,0 +1,75 @@
+package lag
+
+import (
+	"example.com/readcommitted/cmd/rcc/internal/leader"
+	"example.com/readcommitted/internal/pass"
+)
+
+// doubt is a tail's search for the outcome of a transaction that Kafka may have omitted from its
+// list. It keeps no batches, so those of an aborted one are fetched again to be counted.
+type doubt struct {
+	undecided pass.Undecided
+	outcomes  pass.Outcomes
+	// These are the tail's results if that transaction is committed.
+	next, timestamp int64
+	found           bool
+}
+
+// fetchOffset returns the offset that the tail needs next.
+func (t *tail) fetchOffset() int64 {
+	if t.doubt == nil {
+		return t.next
+	}
+	return t.doubt.undecided.End(t.next)
+}
+
+// scan applies a response that covers fetchOffset, and returns the end of the batches that it has read.
+func (t *tail) scan(scanner *pass.Scanner, fetched *leader.Fetched, replicaFetchBytes int) (end int64) {
+	listed := pass.Options{Offset: t.next, ReadUncommitted: t.uncommitted, KeepControl: true, Aborted: true}
+	o := listed
+	if !t.dated {
+		o.Hold = pass.Hold{Below: t.lso, ReplicaFetchBytes: replicaFetchBytes, NoCopy: true}
+	}
+	if t.doubt != nil {
+		o.Hold.Outcomes = &t.doubt.outcomes
+		o.Undecided = t.doubt.undecided
+		t.doubt.undecided = pass.Undecided{}
+	}
+	result := scanner.Scan(o, fetched.RecordBatches, fetched.AbortedTransactions)
+	end = max(o.FetchOffset(), result.Undecided.End(result.Next))
+	if o.Undecided.Pending() && result.Next == t.next {
+		t.doubt.undecided = result.Undecided
+		t.err = result.Err
+		if !result.Undecided.Pending() && !t.doubt.outcomes.Aborted(t.next) {
+			t.acceptDoubted()
+		}
+		return end
+	}
+	t.err = t.account(result)
+	if t.found || t.next != result.Next || t.doubt == nil && !result.Undecided.Pending() {
+		return end
+	}
+	if t.doubt == nil {
+		t.doubt = new(doubt)
+	}
+	t.doubt.undecided = result.Undecided
+	if result.Undecided.Pending() {
+		committed := *t
+		listed.Offset = t.next
+		_ = committed.account(scanner.Scan(listed, fetched.RecordBatches, fetched.AbortedTransactions)) // the first scan has reported any error
+		t.doubt.next = committed.next
+		t.doubt.timestamp = committed.timestamp
+		t.doubt.found = committed.found
+	}
+	return end
+}
+
+// acceptDoubted takes the first record of the doubted transaction, if its first response had one.
+func (t *tail) acceptDoubted() {
+	if d := t.doubt; d.found {
+		t.next = d.next
+		t.timestamp = d.timestamp
+		t.found = true
+		t.doubt = nil
+	}
+}

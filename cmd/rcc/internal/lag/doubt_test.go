@@ -1,0 +1,63 @@
+package lag
+
+import (
+	"math/rand/v2"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/cmd/rcc/internal/leader"
+	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/testseed"
+)
+
+// Several groups share the responses of a replica that omits aborted transactions.
+func TestOmittedTransactionIsNoReadableRecord(t *testing.T) {
+	const hides = "a response hides an aborted transaction"
+	coverage := testseed.NewCoverage(t, map[string]int{hides: 15})
+	for _, seed := range testseed.Series(t, 300) {
+		r, c, log := rand.New(rand.NewPCG(seed, 0)), coverage.NewCase(), new(batchtest.Replica)
+		for i := range int64(12) {
+			log.WriteTxn(i/4, r.IntN(6) == 0, 1+r.IntN(20), 2, 1+r.IntN(3000))
+		}
+		appendBytes := 50_000 << r.IntN(4)
+		log.Replicate(func() int { return appendBytes })
+		s := newSearch(new(leader.Partition), log.End())
+		s.replicaFetchBytes = appendBytes
+		tails := make([]*tail, 1+r.IntN(3))
+		for i := range tails {
+			start := r.Int64N(log.End())
+			tails[i] = &tail{tailKey: tailKey{start: start}, next: start, end: log.End(), lso: log.End()}
+			s.add(tails[i])
+		}
+		for requests := 0; len(s.tails) > 0; requests++ {
+			require.Less(t, requests, 1000, "seed %d", seed)
+			from := s.Next
+			fetched, hidden := log.Fetch(from, r.IntN(20_000), true)
+			c.Applies(hides, hidden)
+			s.Rewound = false
+			require.NoError(t, s.consume(fetched))
+			require.True(t, s.Next > from || s.Rewound, "seed %d", seed)
+		}
+		for _, tail := range tails {
+			require.NoError(t, tail.err)
+			want := log.Committed(tail.start)
+			require.Equal(t, len(want) > 0, tail.found, "seed %d", seed)
+			if tail.found {
+				require.Equal(t, []int64{want[0], batchtest.Timestamp(want[0])}, []int64{tail.next, tail.timestamp}, "seed %d", seed)
+			} else {
+				require.Equal(t, log.End()-tail.start, tail.markers+tail.aborted, "seed %d", seed)
+			}
+		}
+	}
+}
+
+func TestDoubtfulTransactionBeforeACompactedTailIsReadable(t *testing.T) {
+	s, doubtful := newSearch(new(leader.Partition), 10), &tail{next: 1, end: 10, lso: 10}
+	s.add(doubtful)
+	require.NoError(t, s.consume(&leader.Fetched{RecordBatches: batchtest.Data(1, 2).Txn(7).Bytes()}))
+	require.False(t, doubtful.found)
+	s.CompactedTail = true
+	s.finish()
+	require.True(t, doubtful.found)
+}
