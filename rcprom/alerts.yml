@@ -29,11 +29,20 @@ groups:
       # The second half catches anomalies that precede the first scrape. Duplicates are harmless.
       - alert: KafkaTransactionAnomaly
         expr: |
-          increase(rcconsumer_anomalies_total{rule!="duplicate"}[15m]) > 0
-          or (rcconsumer_anomalies_total{rule!="duplicate"} > 0 unless rcconsumer_anomalies_total offset 15m)
+          increase(rcconsumer_anomalies_total{rule!~"duplicate|missing"}[15m]) > 0
+          or (rcconsumer_anomalies_total{rule!~"duplicate|missing"} > 0 unless rcconsumer_anomalies_total offset 15m)
         labels: {severity: critical}
         annotations:
           summary: A broker's aborted transactions contradict its log ({{ $labels.rule }}).
+
+      # A healthy Kafka cluster can cause this, and the consumer has dropped the records.
+      - alert: KafkaAbortedTransactionOmitted
+        expr: |
+          increase(rcconsumer_anomalies_total{rule="missing"}[15m]) > 0
+          or (rcconsumer_anomalies_total{rule="missing"} > 0 unless rcconsumer_anomalies_total offset 15m)
+        labels: {severity: warning}
+        annotations:
+          summary: A broker has omitted an aborted transaction, so other clients of the same topic may get aborted records.
 
       - alert: KafkaConsumerUnhealthy
         expr: rcconsumer_health_cause_age_seconds{cause!="blocked_by_transaction"} > 300

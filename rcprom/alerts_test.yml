@@ -50,14 +50,22 @@ tests:
     interval: 1m
     input_series:
       - {series: 'rcconsumer_anomalies_total{rule="missing"}', values: 1+0x40}
+      - {series: 'rcconsumer_anomalies_total{rule="contradicted"}', values: 1+0x40}
       - {series: 'rcconsumer_anomalies_total{rule="leaked"}', values: 0+0x19 1+0x20}
       - {series: 'rcconsumer_anomalies_total{rule="duplicate"}', values: 1+1x40}
     alert_rule_test:
       - alertname: KafkaTransactionAnomaly
         eval_time: 1m
         exp_alerts:
-          - exp_labels: {severity: critical, rule: missing}
-            exp_annotations: {summary: A broker's aborted transactions contradict its log (missing).}
+          - exp_labels: {severity: critical, rule: contradicted}
+            exp_annotations: {summary: A broker's aborted transactions contradict its log (contradicted).}
+      - alertname: KafkaAbortedTransactionOmitted
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: warning, rule: missing}
+            exp_annotations:
+              summary: A broker has omitted an aborted transaction, so other clients of the same topic may get aborted records.
+      - {alertname: KafkaAbortedTransactionOmitted, eval_time: 20m}
       - alertname: KafkaTransactionAnomaly
         eval_time: 20m
         exp_alerts:
