@@ -14,7 +14,11 @@ import (
 type GroupTransactSession = kgo.GroupTransactSession
 
 // NewGroupTransactSession is like [kgo.NewGroupTransactSession], but the
-// isolation level defaults to read_committed. Prefer [NewTransactSession].
+// isolation level defaults to read_committed.
+//
+// The session is kgo's, so it can return aborted records: a Kafka replica can omit
+// a transaction from its responses, and kgo trusts them. Use [NewTransactSession],
+// which does not; see [rcconsumer.ReplicaFetchBytes].
 //
 // Because the session uses a kgo client, it rejects options that apply only to a
 // [Client]: this package's callbacks, and rcconsumer's hooks and options. The
