@@ -88,9 +88,9 @@ func ReadUncommitted() kgo.Opt { return kgo.FetchIsolationLevel(kgo.ReadUncommit
 // response while it is being received. Transactions whose outcome is in doubt
 // ([ReplicaFetchBytes]) may take another tenth of n, or 1 MiB if that is more, and
 // then up to half of n itself. Each partition with aborts keeps up to 6 kB of their
-// outcomes. kgo.MaxDecompressBatchBytes limits decompression,
-// except by a custom decompressor. With one, or with
-// kgo.WithPools, batches are decoded during polls, never in the background.
+// outcomes. kgo.MaxDecompressBatchBytes limits decompression, except by a custom
+// decompressor. With one, or with kgo.WithPools, batches are decoded during polls,
+// never in the background.
 func BufferBytes(n int64) kgo.Opt {
 	return newOption("BufferBytes", func(o *ownOptions) error {
 		if n < 1 {

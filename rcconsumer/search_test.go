@@ -181,14 +181,15 @@ func TestStartInsideLargeTransactionsOnManyPartitions(t *testing.T) {
 	for name, test := range map[string]struct {
 		opts          []kgo.Opt
 		firstResponse int
+		downloads     float64 // small limits truncate more batches
 	}{
-		"small responses":         {[]kgo.Opt{kgo.FetchMaxBytes(512 << 10)}, 512 << 10},
-		"kafka-go's limits":       {kafkaGo, 768 << 10},
-		"64 KiB":                  {[]kgo.Opt{smallPartitions}, partitions * 64 << 10},
-		"512 KiB":                 {[]kgo.Opt{kgo.FetchMaxPartitionBytes(512 << 10)}, partitions * 512 << 10},
-		"small responses, raised": {[]kgo.Opt{kgo.FetchMaxBytes(512 << 10), raisedAppends}, 512 << 10},
-		"64 KiB, raised":          {[]kgo.Opt{smallPartitions, raisedAppends}, partitions * 64 << 10},
-		"64 KiB, and little room": {[]kgo.Opt{smallPartitions, rcconsumer.BufferBytes(2 << 20)}, 1 << 20},
+		"small responses":         {[]kgo.Opt{kgo.FetchMaxBytes(512 << 10)}, 512 << 10, 1.1},
+		"kafka-go's limits":       {kafkaGo, 768 << 10, 1.1},
+		"64 KiB":                  {[]kgo.Opt{smallPartitions}, partitions * 64 << 10, 1.3},
+		"512 KiB":                 {[]kgo.Opt{kgo.FetchMaxPartitionBytes(512 << 10)}, partitions * 512 << 10, 1.3},
+		"small responses, raised": {[]kgo.Opt{kgo.FetchMaxBytes(512 << 10), raisedAppends}, 512 << 10, 1.1},
+		"64 KiB, raised":          {[]kgo.Opt{smallPartitions, raisedAppends}, partitions * 64 << 10, 1.3},
+		"64 KiB, and little room": {[]kgo.Opt{smallPartitions, rcconsumer.BufferBytes(2 << 20)}, 1 << 20, 1.3},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name != "small responses" {
@@ -205,7 +206,7 @@ func TestStartInsideLargeTransactionsOnManyPartitions(t *testing.T) {
 				require.Less(t, r.downloaded(), test.firstResponse+3_000_000)
 				require.Less(t, env.Elapsed(), time.Duration(test.firstResponse)*time.Second/20_000_000+450*time.Millisecond)
 				r.finish(c)
-				require.Less(t, r.downloads(), 1.1)
+				require.Less(t, r.downloads(), test.downloads)
 			})
 		})
 	}

@@ -35,7 +35,7 @@ func TestSearchesTakeTurns(t *testing.T) {
 		"a throttle ends no turn": {undecided, 10 * miB, DefaultMaxBytes, []step{
 			{[]int{0}, searchTurn, throttled}, {[]int{0}, ms, undecided}, {[]int{3}, ms, throttled}, {[]int{3}, ms, undecided},
 		}},
-		"room for two copies": {decided, 600_000, DefaultMaxBytes, []step{{[]int{0, 1}, ms, decided}, {[]int{0, 1, 3}, ms, decided}}},
+		"room for two copies": {decided, 600_000, DefaultMaxBytes, []step{{[]int{0, 1}, ms, decided}, {all, ms, decided}}},
 		"room for none":       {decided, 0, DefaultMaxBytes, []step{{[]int{0}, ms, decided}, {[]int{3}, ms, decided}, {[]int{0}, ms, decided}}},
 		"full responses":      {decided, 10 * miB, miB, []step{{[]int{0, 1, 2}, ms, decided}, {[]int{3}, ms, decided}}},
 	} {

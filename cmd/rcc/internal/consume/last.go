@@ -172,7 +172,7 @@ type backwardSearch struct {
 	offsetBytes float64 // in the latest window that had any
 
 	// aborted has the producers whose first marker from hi on is an abort. Kafka may omit their
-	// transactions from its responses, as package pass explains.
+	// transactions from its responses, as abortset.Doubt explains.
 	aborted map[int64]bool
 
 	window window
