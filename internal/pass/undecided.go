@@ -23,7 +23,8 @@ type Hold struct {
 	CopyBytes int
 	NoCopy    bool
 
-	// Outcomes is read and extended. Only a scan that no other follows may leave it nil.
+	// Outcomes is read and extended. It may be nil unless Options.Undecided is pending, but the
+	// next scan is then in doubt as at a start.
 	Outcomes *Outcomes
 }
 
@@ -165,9 +166,11 @@ func (s *scratch) holdBack(o *Options, in input, first int, verdicts []abortset.
 	}
 	if cut < n {
 		u = s.undecidedFrom(o, in, first, cut, doubt.Remaining())
-		doubt = s.doubtBefore(o, first, cut)
 	}
 	if m != nil && cut > first {
+		if cut < n {
+			doubt = s.doubtBefore(o, first, cut)
+		}
 		s.spans = m.remember(&decidedBatches{batches: s.batches[first:certain], headers: s.headers[first:certain], verdicts: verdicts[first:certain]}, s.spans)
 		m.rememberDoubt(doubt, s.headers[cut-1].LastOffset+1)
 	}
