@@ -20,10 +20,14 @@ type Cluster struct {
 
 // Topic is the leaders of a topic's partitions, or the reason why they are unknown.
 type Topic struct {
-	ID      [16]byte // zero if the cluster has none
-	Leaders []Leader // by partition; empty if and only if Err is set
-	Err     error
+	ID       [16]byte   // zero if the cluster has none
+	Leaders  []Leader   // by partition; empty if and only if Err is set
+	Replicas []Replicas // parallel to Leaders
+	Err      error
 }
+
+// Replicas is the brokers that hold a partition.
+type Replicas struct{ All, InSync []int32 }
 
 // Leader is the leader of a partition.
 type Leader struct {
@@ -102,17 +106,19 @@ func newTopic(meta kmsg.MetadataResponseTopic) Topic {
 	if err := kerr.ErrorForCode(meta.ErrorCode); err != nil {
 		return Topic{Err: err}
 	}
-	listed := make(map[int32]Leader, len(meta.Partitions))
-	for _, p := range meta.Partitions {
-		listed[p.Partition] = Leader{ID: p.Leader, Epoch: p.LeaderEpoch}
+	listed := make(map[int32]*kmsg.MetadataResponseTopicPartition, len(meta.Partitions))
+	for i, p := range meta.Partitions {
+		listed[p.Partition] = &meta.Partitions[i]
 	}
 	leaders := make([]Leader, max(1, len(listed)))
+	replicas := make([]Replicas, len(leaders))
 	for i := range leaders {
-		leader, ok := listed[int32(i)]
+		p, ok := listed[int32(i)]
 		if !ok {
 			return Topic{Err: fmt.Errorf("partition %d is %w", i, ErrOmitted)}
 		}
-		leaders[i] = leader
+		leaders[i] = Leader{ID: p.Leader, Epoch: p.LeaderEpoch}
+		replicas[i] = Replicas{All: p.Replicas, InSync: p.ISR}
 	}
-	return Topic{ID: meta.TopicID, Leaders: leaders}
+	return Topic{ID: meta.TopicID, Leaders: leaders, Replicas: replicas}
 }
