@@ -122,7 +122,7 @@ func TestAuditReportsLeakWithoutPayload(t *testing.T) {
 	}
 }
 
-// writeKeyedTransactions commits and aborts transactions on few keys until the test ends.
+// writeKeyedTransactions commits and aborts transactions on few keys, with tombstones, until the test ends.
 func writeKeyedTransactions(t *testing.T, c *kafkatest.Cluster, topic string, producers int) {
 	t.Helper()
 	seed := testseed.Add(t, 0)
@@ -134,7 +134,11 @@ func writeKeyedTransactions(t *testing.T, c *kafkatest.Cluster, topic string, pr
 			for ctx := t.Context(); ctx.Err() == nil; {
 				err := client.BeginTransaction()
 				for n := 1 + random.IntN(8*i+2); n > 0 && err == nil; n-- {
-					err = client.ProduceSync(ctx, kgo.KeyStringRecord(fmt.Sprint(random.IntN(200)), "v")).FirstErr()
+					r := kgo.KeyStringRecord(fmt.Sprint(random.IntN(200)), "v")
+					if random.IntN(5) == 0 {
+						r.Value = nil
+					}
+					err = client.ProduceSync(ctx, r).FirstErr()
 				}
 				if err == nil {
 					err = client.EndTransaction(ctx, random.IntN(3) > 0)
@@ -170,6 +174,7 @@ func TestRealAuditUnderLoadWithReadACLOnly(t *testing.T) {
 	audits, compacted, began := 0, 0, time.Now()
 	kafkatest.WaitWithTimeout(t, *auditFor+2*kafkatest.Timeout, "audits of a compacted log", func(context.Context) (string, bool) {
 		p := auditJSON(t, cli.ExitOK, args...).Partitions[0]
+		auditJSON(t, cli.ExitOK, append(args, "--replicas")...)
 		audits++
 		if p.Aborted > 0 && p.Records < p.Until/2 {
 			compacted++

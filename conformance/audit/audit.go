@@ -9,6 +9,9 @@
 // The log may change during an audit. A contradiction is reported only if the leader
 // and the affected batch are unchanged afterwards; otherwise the range is read again.
 //
+// Only leaders are read, unless [Options.Replicas] is set. Several known faults of Apache
+// Kafka affect single replicas; see [KnownFault].
+//
 // Memory use depends on the batch size and the number of concurrent transactions, not
 // on the size of the window. If round trips limit the speed, up to 16 MiB per partition
 // are read ahead. The chunks and their read_committed requests stay the same.
@@ -42,6 +45,10 @@ const (
 type Options struct {
 	// Parallel is the number of partitions that are read at a time.
 	Parallel int
+	// Replicas audits every in-sync replica, probes each for [OmittedTransactions], and
+	// compares their logs. It needs Fetch v11. A replica that cannot be read or is out of
+	// sync makes the result [Inconclusive].
+	Replicas bool
 	// Timeout limits the retries of one request. The time that a quota makes it wait
 	// does not count.
 	Timeout time.Duration
@@ -60,63 +67,17 @@ type Options struct {
 	IsFatal func(error) bool
 }
 
-// Verdict is the result of an audit.
-type Verdict string
-
-// Verdicts.
-const (
-	Pass         Verdict = "pass"
-	Fail         Verdict = "fail"
-	Inconclusive Verdict = "inconclusive"
-	Empty        Verdict = "empty" // the window has no offsets, or is in a compacted tail
-)
-
-// MaxFindings is the number of findings after which the audit of a partition stops.
-const MaxFindings = 10
-
-// Result is the audit of one partition. It holds no record keys, values or headers.
-type Result struct {
-	// Window is the requested window, limited to the offsets that existed when the
-	// partition's audit began.
-	Window
-	Verdict  Verdict   `json:"verdict"`
-	Findings []Finding `json:"findings,omitempty"`
-	// Undecided explains each part of the window that has no verdict.
-	Undecided []string `json:"undecided,omitempty"`
-
-	// Records, Committed and Aborted count only data below the LSO.
-	Records   int64 `json:"records"`
-	Committed int64 `json:"committed_transactions"`
-	Aborted   int64 `json:"aborted_transactions"`
-	// HeldBack counts the offsets at or above the LSO. The audit checks only that they
-	// are not delivered.
-	HeldBack int64 `json:"held_back_offsets"`
-	// Responses counts the read_committed responses that were checked.
-	Responses int64 `json:"responses"`
-	// Bytes counts the record data received at both isolation levels.
-	Bytes int64 `json:"bytes"`
-}
-
-// Finding is a wrong response.
-type Finding struct {
-	// Rule is the ID of the violated invariant, such as U3, or of the conformance
-	// scenario that states the requirement.
-	Rule        string `json:"rule"`
-	Broker      int32  `json:"broker"`
-	Offset      int64  `json:"offset"`
-	Consequence string `json:"consequence"`
-	Expected    string `json:"expected"`
-	Observed    string `json:"observed"`
-}
-
-// Run audits the windows at their partitions' leaders and returns the results in the
-// same order. Failed requests and the end of ctx make a result [Inconclusive].
+// Run audits the windows and returns the results in the same order.
+// Failed requests and the end of ctx make a result [Inconclusive].
 func Run(ctx context.Context, client *kgo.Client, windows []Window, options Options) []Result {
 	options.Timeout = cmp.Or(options.Timeout, DefaultTimeout)
-	shared := &cluster{client: client, options: options, unresponsive: map[int32]bool{}, topics: map[string]describedTopic{}}
+	shared := &cluster{client: client, options: options, unresponsive: map[target]outage{}, topics: map[string]describedTopic{}}
 	shared.allowed = limits{maxBytes: client.OptValue(kgo.FetchMaxBytes).(int32), partitionMaxBytes: math.MaxInt32}
 	if options.MaxPartitionBytes > 0 {
 		shared.allowed.partitionMaxBytes = options.MaxPartitionBytes
+	}
+	if options.OnProgress == nil {
+		shared.options.OnProgress = func(int64) {}
 	}
 	results := make([]Result, len(windows))
 	slots := make(chan struct{}, max(1, cmp.Or(options.Parallel, DefaultParallel)))
@@ -125,25 +86,13 @@ func Run(ctx context.Context, client *kgo.Client, windows []Window, options Opti
 		slots <- struct{}{}
 		running.Go(func() {
 			defer func() { <-slots }()
-			results[i] = newAuditor(shared, w).run(ctx)
+			if options.Replicas {
+				results[i] = auditReplicas(ctx, newSource(shared, w))
+			} else {
+				results[i] = auditLeader(ctx, newSource(shared, w))
+			}
 		})
 	}
 	running.Wait()
 	return results
-}
-
-// Overall combines the verdicts of several partitions. It is [Inconclusive] if all are
-// empty, because nothing was checked.
-func Overall(results []Result) Verdict {
-	seen := map[Verdict]bool{}
-	for i := range results {
-		seen[results[i].Verdict] = true
-	}
-	switch {
-	case seen[Fail]:
-		return Fail
-	case seen[Inconclusive], !seen[Pass]:
-		return Inconclusive
-	}
-	return Pass
 }

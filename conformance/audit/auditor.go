@@ -31,10 +31,12 @@ var (
 	errCorrupt        = errors.New("stopped at a corrupt batch")
 )
 
-// auditor audits one partition.
+// auditor audits one log of a partition.
 type auditor struct {
 	source
-	result Result
+	result     Result
+	err        error // that ended the audit early
+	onProgress func(offsets int64)
 
 	position int64 // of the next chunk
 	counted  int64 // offsets below this are in the result's counts
@@ -50,59 +52,51 @@ type auditor struct {
 	claims map[claimKey]claim
 	stable []stableClaim // ascending
 	lso    int64         // the latest reported by Fetch
+
+	markers markerWatch // has seen the batches since the latest reread
+	runs    abortRuns
+	// runProbesSpent is set once a run was left out because runProbes had reached maxRunProbes.
+	runProbes      int
+	runProbesSpent bool
 }
 
-func newAuditor(c *cluster, w Window) *auditor {
+func newAuditor(s source, onProgress func(offsets int64)) *auditor {
+	w := s.window
 	return &auditor{
-		source: source{cluster: c, window: w, leader: -1, epoch: -1},
+		source: s, onProgress: onProgress,
 		result: Result{Window: w}, position: w.From, counted: w.From, claims: map[claimKey]claim{}, lso: math.MaxInt64,
 	}
 }
 
-func (a *auditor) run(ctx context.Context) Result {
+// auditLeader audits whichever replica leads.
+func auditLeader(ctx context.Context, s source) Result {
+	a := newAuditor(s, s.options.OnProgress)
+	a.run(ctx)
+	a.result.UncheckedReplicas = max(0, len(a.replicas.All)-1)
+	return a.result
+}
+
+// run completes the result.
+func (a *auditor) run(ctx context.Context) {
 	r := &a.result
-	var err error
 	if r.From < r.Until {
-		err = a.readWithRereads(ctx)
+		a.err = a.readWithRereads(ctx)
 	}
 	switch {
-	case err != nil && ctx.Err() != nil:
-		a.undecided(a.settled(), r.Until, "interrupted")
-	case err != nil:
-		a.undecided(a.settled(), r.Until, err.Error())
+	case a.err != nil:
+		r.undecided(a.settled(), r.Until, reasonOf(ctx, a.err))
 	case 2*r.HeldBack > r.Until-r.From && (a.endedHeldBack || r.HeldBack == r.Until-r.From):
-		a.undecided(r.Until-r.HeldBack, r.Until, "held back by the last stable offset")
+		r.undecided(r.Until-r.HeldBack, r.Until, "held back by the last stable offset")
 	}
 	a.advance(a.window.Until)
 	r.Bytes = a.bytes
-	switch {
-	case len(r.Findings) > 0:
-		r.Verdict = Fail
-	case len(r.Undecided) > 0:
-		r.Verdict = Inconclusive
-	case r.From >= r.Until, a.compactedAway:
-		r.Verdict = Empty
-	default:
-		r.Verdict = Pass
-	}
-	return *r
-}
-
-// undecided records that [from, until) has no verdict.
-func (a *auditor) undecided(from, until int64, reason string) {
-	if from < until {
-		reason = fmt.Sprintf("offsets %d to %d: %s", from, until-1, reason)
-	}
-	if len(a.result.Undecided) > MaxFindings {
-		a.result.Undecided = a.result.Undecided[:MaxFindings] // the last entry tells how the audit ended
-	}
-	a.result.Undecided = append(a.result.Undecided, reason)
+	r.decide(r.From >= r.Until || a.compactedAway)
 }
 
 // advance reports progress up to an offset.
 func (a *auditor) advance(offset int64) {
-	if n := min(offset, a.window.Until) - a.counted; n > 0 && a.options.OnProgress != nil {
-		a.options.OnProgress(n)
+	if n := min(offset, a.window.Until) - a.counted; n > 0 {
+		a.onProgress(n)
 	}
 	a.counted = max(a.counted, offset)
 }
@@ -131,6 +125,7 @@ func (a *auditor) readWithRereads(ctx context.Context) error {
 		}
 		a.position = a.settled()
 		a.open = nil
+		a.markers = markerWatch{}
 		clear(a.claims)
 		if a.position > from {
 			from = a.position
@@ -154,12 +149,16 @@ func (a *auditor) read(ctx context.Context) error {
 			return err
 		}
 	}
+	a.runs.finish()
+	if err := a.probeRuns(ctx); err != nil {
+		return err
+	}
 	return a.checkLSOAdvances(ctx)
 }
 
 // locate fits the window and the position to the log, and samples the LSO.
 func (a *auditor) locate(ctx context.Context) error {
-	start, err := a.listOffset(ctx, model.ReadUncommitted, broker.Earliest)
+	start, err := a.startOffset(ctx)
 	if err != nil {
 		return err
 	}
@@ -173,7 +172,7 @@ func (a *auditor) locate(ctx context.Context) error {
 		r.From = max(r.From, start)
 		r.Until = max(r.From, min(r.Until, high))
 	} else if start > a.position && a.position < r.Until {
-		a.undecided(a.position, min(start, r.Until), "deleted during the audit")
+		r.undecided(a.position, min(start, r.Until), "deleted during the audit")
 	}
 	a.position = max(a.position, start)
 	a.advance(a.position)
@@ -181,12 +180,12 @@ func (a *auditor) locate(ctx context.Context) error {
 		return nil
 	}
 	for began := time.Now(); ; {
-		lso, err := a.listOffset(ctx, model.ReadCommitted, broker.Latest)
+		lso, request, err := a.stableOffset(ctx)
 		if err != nil {
 			return err
 		}
 		if lso > r.From+(r.Until-r.From)/2 || lso >= r.Until || time.Since(began) > heldBackWait {
-			return a.claimStable(ctx, min(lso, high), lso, "ListOffsets at read_committed")
+			return a.claimStable(ctx, min(lso, high), lso, request)
 		}
 		if err := sleep(ctx, retryBackoff); err != nil {
 			return err
@@ -205,6 +204,12 @@ func (a *auditor) checkChunk(ctx context.Context) error {
 	}
 	a.ahead.estimateBacklog(chunk, a.result.Until)
 	a.compactedAway = a.compactedAway || a.chunks == 0 && chunk.compactedTail
+	if err := a.checkMarkers(ctx, chunk); err != nil {
+		return err
+	}
+	for i := range chunk.all {
+		a.runs.observe(&chunk.all[i], a.result.Until)
+	}
 	start := a.position
 	if len(chunk.Batches) > 0 {
 		start = min(start, chunk.Batches[0].Base)
@@ -227,11 +232,11 @@ func (a *auditor) checkChunk(ctx context.Context) error {
 	if err := a.settle(ctx, log); err != nil {
 		return err
 	}
-	a.setUnresponsive(a.leader, false)
+	a.endOutage(a.target())
 	a.count(log, readable, end)
 	a.position = chunk.end
 	a.chunks++
-	return nil
+	return a.probeRuns(ctx)
 }
 
 // checkRange reads [position, end) at read_committed, as a consumer would. It returns

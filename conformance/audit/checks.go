@@ -25,21 +25,27 @@ type claimKey struct {
 	delivered   bool
 }
 
-// report records a violation, unless the leader has changed or it is already known.
 func (a *auditor) report(ctx context.Context, v model.Violation) error {
-	if slices.ContainsFunc(a.result.Findings, func(f Finding) bool { return f.Rule == v.Invariant && f.Offset == v.Offset }) {
+	return a.reportFinding(ctx, Finding{Rule: v.Invariant, Offset: v.Offset, Consequence: v.Consequence, Expected: v.Expected, Observed: v.Observed})
+}
+
+// reportFinding records a finding, unless the leader has changed or it is already known.
+func (a *auditor) reportFinding(ctx context.Context, f Finding) error {
+	f.Broker = a.target().node
+	if a.result.has(f) {
 		return nil
 	}
 	if err := a.findLeader(ctx, 0); err != nil {
 		return err
 	}
-	a.result.Findings = append(a.result.Findings, Finding{
-		Rule: v.Invariant, Broker: a.leader, Offset: v.Offset, Consequence: v.Consequence, Expected: v.Expected, Observed: v.Observed,
-	})
-	if len(a.result.Findings) == MaxFindings {
-		return errEnoughFindings
+	if f.Rule == "U3" {
+		f.See = seeFaults
+		if txn, exposed := a.runs.find(f.Offset); exposed && a.options.Replicas && a.showsOmission(ctx, txn) {
+			f.KnownFault = OmittedTransactions
+			f.See = seeOmitted
+		}
 	}
-	return nil
+	return a.result.add(f)
 }
 
 // newFailure returns the first failure of a rule that has no finding yet. A fault in
@@ -91,9 +97,13 @@ func (a *auditor) fetchChecked(ctx context.Context, spec fetchSpec, heldBackAt i
 	if len(corrupt) > 0 {
 		return nil, errCorrupt
 	}
-	r.Batches = slices.DeleteFunc(r.Batches, func(b model.Batch) bool { return b.Count == 0 && !b.Control() })
+	if slices.ContainsFunc(r.all, isEmptied) {
+		r.Batches = slices.DeleteFunc(slices.Clone(r.all), isEmptied)
+	}
 	return r, nil
 }
+
+func isEmptied(b model.Batch) bool { return b.Count == 0 && !b.Control() }
 
 // checkCommitted checks one read_committed response against a chunk.
 func (a *auditor) checkCommitted(ctx context.Context, log *model.Log, spec fetchSpec, heldBackAt int64) (*response, error) {
@@ -103,9 +113,7 @@ func (a *auditor) checkCommitted(ctx context.Context, log *model.Log, spec fetch
 	}
 	a.result.Responses++
 	a.lso = r.LastStableOffset
-	// Kafka can report an LSO that skips a transaction if the high watermark advances
-	// during the request. Such an LSO exceeds the high watermark of the same response.
-	stable := min(r.LastStableOffset, r.HighWatermark)
+	stable := r.stable()
 	evidence := fmt.Sprintf("Fetch at %d", spec.offset)
 	if !r.isEmpty() && r.end > stable {
 		stable = r.end
@@ -248,6 +256,11 @@ func (a *auditor) refute(ctx context.Context, c claim, rule, consequence, expect
 	return a.report(ctx, model.Violation{Invariant: rule, Offset: c.batch.Base, Consequence: consequence, Expected: expected, Observed: c.evidence})
 }
 
+// refuteDelivery reports a delivered batch that has an abort marker.
+func (a *auditor) refuteDelivery(ctx context.Context, c claim, marker int64) error {
+	return a.refute(ctx, c, "U3", leakedRecords, fmt.Sprintf("the batch is covered by abortedTransactions, because pid %d aborted at offset %d", c.batch.ProducerID, marker))
+}
+
 // settle verifies the claims about the transactions of a chunk, and carries the open
 // ones over to the next chunk.
 func (a *auditor) settle(ctx context.Context, log *model.Log) error {
@@ -292,7 +305,7 @@ func (a *auditor) checkOutcome(ctx context.Context, txn *model.Transaction) erro
 	case !wrong, txn.Outcome == model.Open:
 		return nil
 	case txn.Outcome == model.Aborted:
-		return a.refute(ctx, c, "U3", leakedRecords, fmt.Sprintf("the batch is covered by abortedTransactions, because pid %d aborted at offset %d", txn.ProducerID, txn.Marker))
+		return a.refuteDelivery(ctx, c, txn.Marker)
 	}
 	return a.refute(ctx, c, "U13", lostRecords, fmt.Sprintf("the batch is delivered, because pid %d committed at offset %d", txn.ProducerID, txn.Marker))
 }

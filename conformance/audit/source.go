@@ -6,11 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/conformance/internal/model"
@@ -30,77 +28,36 @@ var (
 	errRecreated     = errors.New("the topic was recreated")
 )
 
-// cluster is the state that the audits of all partitions share.
-type cluster struct {
-	client  *kgo.Client
-	options Options
-	allowed limits // by the user
-
-	throttles broker.Throttles
-
-	mu sync.Mutex
-	// unresponsive holds the brokers that have served no chunk since a timeout. Their
-	// requests are retried only briefly, so that an outage does not cost a full timeout
-	// for each partition.
-	unresponsive map[int32]bool
-	// topics holds the latest metadata without an error, so that the partitions of a topic
-	// need not each request it.
-	topics map[string]describedTopic
-}
-
-type describedTopic struct {
-	broker.Topic
-	requestedAt time.Time
-}
-
-// describe returns metadata that is at most maxAge old.
-func (c *cluster) describe(ctx context.Context, name string, maxAge time.Duration) broker.Topic {
-	now := time.Now()
-	c.mu.Lock()
-	cached, ok := c.topics[name]
-	c.mu.Unlock()
-	if ok && now.Sub(cached.requestedAt) < maxAge {
-		return cached.Topic
-	}
-	described, err := broker.AnyMetadata(ctx, c.client, name)
-	if err != nil {
-		return broker.Topic{Err: err}
-	}
-	topic := described.Topics[name]
-	if topic.Err == nil {
-		c.mu.Lock()
-		c.topics[name] = describedTopic{topic, now}
-		c.mu.Unlock()
-	}
-	return topic
-}
-
-func (c *cluster) retryTime(node int32) time.Duration {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.unresponsive[node] {
-		return c.options.Timeout / 20
-	}
-	return c.options.Timeout
-}
-
-func (c *cluster) setUnresponsive(node int32, unresponsive bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.unresponsive[node] = unresponsive
-}
-
-// source sends requests to the leader of one partition. Every request carries the
-// leader epoch, so all responses between two errLeaderChanged come from one replica. Before
+// source sends requests for one partition. Every request carries the leader epoch,
+// so all responses between two errLeaderChanged come from one replica. Before
 // Kafka 2.4 there is no reliable epoch, and only the leader's ID is compared.
 type source struct {
 	*cluster
 	window        Window
 	topicID       [16]byte
-	leader, epoch int32 // -1 until known
-	logStart      int64 // the highest reported
+	leader, epoch int32           // -1 until known
+	replicas      broker.Replicas // as of the latest refresh
+	replica       int32           // receives the Fetch requests; -1 stands for whichever leads
+	logStart      int64           // the highest reported
 	bytes         int64
 	ahead         readAhead
+}
+
+func newSource(c *cluster, w Window) source {
+	return source{cluster: c, window: w, leader: -1, epoch: -1, replica: -1}
+}
+
+// pinned returns a new source that fetches from one replica.
+func (s *source) pinned(replica int32) source {
+	return source{cluster: s.cluster, window: s.window, topicID: s.topicID, leader: s.leader, epoch: s.epoch, replica: replica}
+}
+
+// target returns the broker that receives the Fetch requests.
+func (s *source) target() target {
+	if s.replica < 0 {
+		return target{node: s.leader}
+	}
+	return target{s.replica, s.replica != s.leader}
 }
 
 func (s *source) key() broker.TopicPartition {
@@ -109,12 +66,15 @@ func (s *source) key() broker.TopicPartition {
 
 func (s *source) toLeader() kmsg.Requestor { return s.client.Broker(int(s.leader)) }
 
+func (s *source) toTarget() kmsg.Requestor { return s.client.Broker(int(s.target().node)) }
+
 // refresh looks up the leader in metadata that is at most maxAge old.
 func (s *source) refresh(ctx context.Context, maxAge time.Duration) error {
 	topic := s.describe(ctx, s.window.Topic, maxAge)
 	if s.window.Partition < 0 || int(s.window.Partition) >= len(topic.Leaders) {
 		return cmp.Or(topic.Err, fmt.Errorf("the partition is %w", broker.ErrOmitted))
 	}
+	s.replicas = topic.Replicas[s.window.Partition]
 	leader, known := topic.Leaders[s.window.Partition], s.leader >= 0
 	switch {
 	case known && topic.ID != s.topicID:
@@ -135,13 +95,16 @@ func (s *source) refresh(ctx context.Context, maxAge time.Duration) error {
 
 // findLeader is like refresh, with retries.
 func (s *source) findLeader(ctx context.Context, maxAge time.Duration) error {
-	return s.retry(ctx, "Metadata", func(ctx context.Context) error { return s.refresh(ctx, maxAge) })
+	return s.retry(ctx, target{node: s.leader}, "Metadata", func(ctx context.Context) error { return s.refresh(ctx, maxAge) })
 }
 
 // retry repeats a request until it succeeds, fails permanently or times out.
-func (s *source) retry(parent context.Context, name string, request func(context.Context) error) error {
+func (s *source) retry(parent context.Context, to target, name string, request func(context.Context) error) error {
 	began := time.Now()
-	retryTime := s.retryTime(s.leader)
+	retryTime, err := s.retryTime(to)
+	if err != nil {
+		return fmt.Errorf("%s: not sent, because the broker is unreachable: %w", name, err)
+	}
 	warned := false
 	ctx, cancel := context.WithTimeout(parent, s.options.Timeout)
 	defer cancel()
@@ -169,7 +132,7 @@ func (s *source) retry(parent context.Context, name string, request func(context
 	if err := parent.Err(); err != nil {
 		return err
 	}
-	s.setUnresponsive(s.leader, true)
+	s.recordOutage(to, last)
 	return fmt.Errorf("%s: no progress for %s: %w", name, time.Since(began).Round(time.Second), last)
 }
 
@@ -192,17 +155,6 @@ func sleep(ctx context.Context, d time.Duration) error {
 	case <-time.After(d):
 		return nil
 	}
-}
-
-// listOffset returns the earliest or the latest offset.
-func (s *source) listOffset(ctx context.Context, isolation int8, timestamp int64) (offset int64, err error) {
-	err = s.retry(ctx, "ListOffsets", func(ctx context.Context) error {
-		query := broker.OffsetQuery{TopicPartition: s.key(), LeaderEpoch: s.epoch, Timestamp: timestamp}
-		listed, _, _ := broker.ListOffsets(ctx, s.toLeader(), isolation, []broker.OffsetQuery{query}) // the result has the request's error
-		offset = listed[0].Offset
-		return listed[0].Err
-	})
-	return offset, err
 }
 
 // fetchSpec describes a Fetch request.
@@ -236,6 +188,7 @@ var (
 // response is one partition of a Fetch response, without its v0 and v1 messages.
 type response struct {
 	*model.FetchObservation
+	all  []model.Batch // Batches, also those that compaction has emptied
 	spec fetchSpec
 	end  int64 // the offset after all returned data, or the fetch offset
 
@@ -278,10 +231,14 @@ func (s *source) fetch(ctx context.Context, spec fetchSpec, heldBackAt int64) (r
 		}
 		return nil
 	}
+	name := fmt.Sprintf("Fetch at offset %d", spec.offset)
+	if to := s.target(); to.follower {
+		name += fmt.Sprintf(" from follower %d", to.node)
+	}
 	for {
-		err = s.throttles.Wait(ctx, s.leader)
+		err = s.throttles.Wait(ctx, s.target().node)
 		if err == nil {
-			err = s.retry(ctx, fmt.Sprintf("Fetch at offset %d", spec.offset), attempt)
+			err = s.retry(ctx, s.target(), name, attempt)
 		}
 		if !errors.Is(err, broker.ErrThrottled) {
 			break
@@ -308,7 +265,7 @@ type fetched struct {
 // fetchOnce sends one request. It does not change s.
 func (s *source) fetchOnce(ctx context.Context, spec fetchSpec) (*fetched, error) {
 	spec.limits = spec.limits.within(s.allowed)
-	result, err := broker.Fetch(ctx, s.toLeader(), broker.FetchRequest{
+	result, err := broker.Fetch(ctx, s.toTarget(), broker.FetchRequest{
 		Isolation: spec.isolation, MaxBytes: spec.limits.maxBytes, MaxWait: fetchMaxWait,
 		Partitions: []broker.FetchQuery{{
 			TopicPartition: s.key(), TopicID: s.topicID, LeaderEpoch: s.epoch, Offset: spec.offset, MaxBytes: spec.limits.partitionMaxBytes,
@@ -317,7 +274,7 @@ func (s *source) fetchOnce(ctx context.Context, spec fetchSpec) (*fetched, error
 	if err != nil {
 		return nil, err
 	}
-	if err := s.throttles.Record(s.leader, result); err != nil {
+	if err := s.throttles.Record(s.target().node, result); err != nil {
 		return nil, err
 	}
 	p, err := result.Partition(s.key())
@@ -339,5 +296,5 @@ func (s *source) observe(spec fetchSpec, p *fetched) *response {
 		v.Batches, v.PartialBytes, v.ParseErr = model.Parse(rest)
 	}
 	s.logStart = max(s.logStart, v.LogStartOffset)
-	return &response{FetchObservation: v, spec: spec, end: max(v.End(), legacyEnd)}
+	return &response{FetchObservation: v, all: v.Batches, spec: spec, end: max(v.End(), legacyEnd)}
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"example.com/readcommitted/conformance/internal/model"
 	"example.com/readcommitted/internal/broker"
 )
@@ -14,6 +16,16 @@ var (
 	errLocal  = errors.New("the broker returns no data below the end offset, although the offset is in its local log")
 )
 
+// asDebugger sends ListOffsets with the replica ID that makes a follower respond. It needs no further ACL.
+type asDebugger struct{ to kmsg.Requestor }
+
+func (d asDebugger) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	if list, ok := req.(*kmsg.ListOffsetsRequest); ok {
+		list.ReplicaID = -2
+	}
+	return d.to.Request(ctx, req)
+}
+
 // explainEmpty returns nil if compaction has removed all records from the fetch offset
 // to the high watermark. Tiered storage also sends empty responses, so they prove that
 // only together with other evidence.
@@ -23,7 +35,11 @@ func (s *source) explainEmpty(ctx context.Context, series *broker.EmptySeries, r
 	}
 	if series.Add() {
 		query := broker.TailQuery{TopicPartition: s.key(), LeaderEpoch: s.epoch, Offset: r.FetchOffset}
-		series.Tail = broker.CheckTails(ctx, s.toLeader(), []broker.TailQuery{query})[0]
+		to := s.toTarget()
+		if s.target().follower {
+			to = asDebugger{to}
+		}
+		series.Tail = broker.CheckTails(ctx, to, []broker.TailQuery{query})[0]
 	}
 	switch {
 	case series.Tail == broker.TailUnproven:

@@ -16,6 +16,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/checkreport"
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
+	"example.com/readcommitted/conformance"
 	"example.com/readcommitted/conformance/audit"
 	"example.com/readcommitted/internal/txns"
 )
@@ -30,6 +31,11 @@ transactions, the last stable offset (LSO) and the batches with those outcomes.
 It transfers two to three times the size of a large window. Reports hold no
 keys, values or headers.
 
+With --replicas, it audits every in-sync replica, and compares their logs. That
+finds two faults of Apache Kafka on replicas that have been away: omitted
+transactions and lost markers. docs/kafka-faults.md has the repairs. It then
+transfers three to four times the window from each replica.
+
 The rules, which "rcc check about" explains:
   U3               an aborted batch is delivered
   U13              a committed batch is absent or dropped
@@ -38,9 +44,11 @@ The rules, which "rcc check about" explains:
                    transaction
   L-02             the LSO stays for 10 s where no transaction is open
   U7, U8, U9, U11  a batch is corrupt, or differs between the isolation levels
+  AU1              a transaction's marker is missing
+  AU2, AU3         replicas differ in a committed record or in the LSO
 
 The order of the aborted transactions, and extra ones that do not affect
-consumers, are ignored. The audit of a partition stops after 10 findings or at a
+consumers, are ignored. The audit of a replica stops after 10 findings or at a
 corrupt batch.
 
 A finding counts only if the leader epoch (before Kafka 2.4, the leader) and the
@@ -49,12 +57,14 @@ batch are unchanged; otherwise the range is read again. A range is inconclusive:
     responses;
   - if retention deletes it during the partition's audit;
   - if the whole window stays held back for 5 s, or over half of it does and
-    that part contains finished transactions; or
-  - after a rejected login, or for a missing topic, partition or ACL.
+    that part contains finished transactions;
+  - after a rejected login, or for a missing topic, partition or ACL; or
+  - with --replicas, if one is out of sync or refuses consumers, after 10,000
+    probes of one replica, or if 500,000 keys differ at once.
 
 The audit buffers 1 MiB for each of the --parallel partitions, or up to 16 MiB
 if network latency limits throughput. To stay at 1 MiB, pass -X
-max.partition.fetch.bytes=1048576.
+max.partition.fetch.bytes=1048576. With --replicas, that applies to each replica.
 
 The window ends at the high watermark as of the start, unless --until sets an
 earlier end. To find a transaction's marker, the audit may read further.
@@ -69,6 +79,25 @@ Exit codes, in order of precedence:
   1    any other error
   0    passed`
 
+// auditRules are the rules that only the audit applies.
+var auditRules = []conformance.Invariant{
+	{
+		ID: "AU1", Name: "marker-kept",
+		Requirement: "a replica that holds a transaction's records also holds its marker, once the producer's later batches or another replica show that it has ended",
+		Consequence: "the producer's next marker decides instead, so every client may deliver aborted records, skip committed ones or stall",
+	},
+	{
+		ID: "AU2", Name: "same-records",
+		Requirement: "from the highest log start offset, replicas hold the same committed records, except for tombstones and records that a later committed one of their key replaces",
+		Consequence: "consumers get different records, depending on the replica that serves them",
+	},
+	{
+		ID: "AU3", Name: "same-lso",
+		Requirement: "an in-sync replica's last stable offset reaches that of every other replica within 10 s",
+		Consequence: "read_committed consumers stall when that replica serves them",
+	},
+}
+
 // auditFlags holds the flags of rcc check audit.
 type auditFlags struct {
 	from, until *cli.BoundFlag
@@ -76,6 +105,7 @@ type auditFlags struct {
 	selection   cli.Selection // of the arguments and -p
 	rate        float64
 	parallel    int
+	replicas    bool
 	reports     []string
 }
 
@@ -88,6 +118,7 @@ func newAuditCommand(a *cli.App) *cobra.Command {
 		Short: "check existing topics, with read access only",
 		Long:  auditHelp,
 		Example: `  rcc check audit orders -b kafka-1:9092
+  rcc check audit orders -b kafka-1:9092 --replicas
   rcc check audit orders payments -F client.properties \
     --from @-1h --rate 20 --report audit.md`,
 		ValidArgsFunction: cobra.NoFileCompletions,
@@ -100,6 +131,7 @@ func newAuditCommand(a *cli.App) *cobra.Command {
 	flags.VarP(f.from, "from", "o", "where the window starts")
 	flags.VarP(f.until, "until", "e", "where the window ends, exclusive; never is not allowed")
 	flags.VarP(&f.partitions, "partitions", "p", "audit only these partitions of each topic")
+	flags.BoolVar(&f.replicas, "replicas", false, "audit every in-sync replica, and compare them")
 	flags.Float64Var(&f.rate, "rate", 0, "limit reads to `MB/s` across all partitions")
 	flags.IntVar(&f.parallel, "parallel", audit.DefaultParallel, "audit up to `N` partitions concurrently")
 	flags.StringArrayVar(&f.reports, "report", nil, "also write the report to `FILE` (.json or .md); may be repeated")
@@ -157,6 +189,7 @@ func runAudit(ctx context.Context, a *cli.App, f *auditFlags, topics []string, v
 	bar := a.NewProgressBar(total, "offsets")
 	results := audit.Run(ctx, client, windows, audit.Options{
 		Parallel:          f.parallel,
+		Replicas:          f.replicas,
 		Timeout:           max(audit.DefaultTimeout, cli.Timeout(client)),
 		MaxPartitionBytes: a.Config.MaxPartitionBytes,
 		IsFatal:           cli.IsSASLError,

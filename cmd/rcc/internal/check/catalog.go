@@ -154,13 +154,19 @@ type scenarioDetails struct {
 type invariantDetails struct {
 	conformance.Invariant
 	Sources []string `json:"sources"`
+	checked string
 }
 
 // findInvariants returns the invariant with the given ID, or all of them for "U".
 func findInvariants(word string) (found []invariantDetails) {
 	for _, i := range conformance.Invariants() {
 		if strings.EqualFold(word, "U") || strings.EqualFold(strings.ReplaceAll(word, "-", ""), i.ID) {
-			found = append(found, invariantDetails{i, i.Sources()})
+			found = append(found, invariantDetails{i, i.Sources(), "in every scenario"})
+		}
+	}
+	for _, i := range auditRules {
+		if strings.EqualFold(word, i.ID) {
+			found = append(found, invariantDetails{i, []string{"docs/kafka-faults.md"}, "by rcc check audit"})
 		}
 	}
 	return found
@@ -168,7 +174,7 @@ func findInvariants(word string) (found []invariantDetails) {
 
 func (i *invariantDetails) text(width int) string {
 	b := &checkreport.Block{Width: width}
-	b.Line(i.ID + " " + i.Name + "   invariant, checked in every scenario")
+	b.Line(i.ID + " " + i.Name + "   invariant, checked " + i.checked)
 	b.Field("requirement", i.Requirement, 0)
 	b.Field("consequence", i.Consequence, 0)
 	b.Rows("sources", i.Sources, 0)

@@ -51,12 +51,14 @@ func NewAudit(results []audit.Result, began time.Time, version string, interrupt
 
 func (r *Audit) summary(took time.Duration) string {
 	var total audit.Result
-	var findings int64
+	var findings, replicas int64
 	verdicts := map[audit.Verdict]int{}
 	for i := range r.Partitions {
 		p := &r.Partitions[i]
 		verdicts[p.Verdict]++
 		findings += int64(len(p.Findings))
+		replicas += int64(len(p.Replicas))
+		total.UncheckedReplicas += p.UncheckedReplicas
 		total.Aborted += p.Aborted
 		total.HeldBack += p.HeldBack
 		total.Responses += p.Responses
@@ -71,6 +73,12 @@ func (r *Audit) summary(took time.Duration) string {
 		parts = append(parts, "nothing to check in this window")
 	case r.Verdict == audit.Pass && total.Aborted == 0:
 		parts = append(parts, "no aborted transaction was checked, so a missing list entry could not show")
+	}
+	switch unchecked := int64(total.UncheckedReplicas); {
+	case replicas > 0:
+		parts = append(parts, fmt.Sprintf("%d of %s audited", replicas, cli.Plural(replicas+unchecked, "replica")))
+	case unchecked > 0:
+		parts = append(parts, cli.Plural(unchecked, "follower")+" not checked (add --replicas)")
 	}
 	if total.HeldBack > 0 {
 		parts = append(parts, cli.Plural(total.HeldBack, "offset")+" held back by the last stable offset")
@@ -121,6 +129,8 @@ func (r *Audit) details(width int) string {
 			b.Field("consequence", f.Consequence, 0)
 			b.Field("expected", f.Expected, 0)
 			b.Field("observed", f.Observed, 0)
+			b.Field("known fault", string(f.KnownFault), 0)
+			b.Field("see", f.See, 0)
 			out.WriteString("\n" + b.String())
 		}
 		for _, reason := range p.Undecided {

@@ -1,0 +1,98 @@
+package audit
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/broker"
+)
+
+// cluster is the state that the audits of all partitions share.
+type cluster struct {
+	client  *kgo.Client
+	options Options
+	allowed limits // by the user
+
+	throttles broker.Throttles
+
+	mu sync.Mutex
+	// unresponsive holds the brokers that have served no chunk since a timeout. Their
+	// requests are retried only briefly, so that an outage does not cost a full timeout
+	// for each partition.
+	unresponsive map[target]outage
+	// topics holds the latest metadata without an error, so that the partitions of a topic
+	// need not each request it.
+	topics map[string]describedTopic
+}
+
+type describedTopic struct {
+	broker.Topic
+	requestedAt time.Time
+}
+
+// describe returns metadata that is at most maxAge old.
+func (c *cluster) describe(ctx context.Context, name string, maxAge time.Duration) broker.Topic {
+	now := time.Now()
+	c.mu.Lock()
+	cached, ok := c.topics[name]
+	c.mu.Unlock()
+	if ok && now.Sub(cached.requestedAt) < maxAge {
+		return cached.Topic
+	}
+	described, err := broker.AnyMetadata(ctx, c.client, name)
+	if err != nil {
+		return broker.Topic{Err: err}
+	}
+	topic := described.Topics[name]
+	if topic.Err == nil {
+		c.mu.Lock()
+		c.topics[name] = describedTopic{topic, now}
+		c.mu.Unlock()
+	}
+	return topic
+}
+
+// target is a broker in one role. A broker may serve consumers only as a leader.
+type target struct {
+	node     int32
+	follower bool
+}
+
+// outage is the latest timeout of a target.
+type outage struct {
+	at    time.Time
+	cause error
+}
+
+// retryTime returns how long a request is retried. It fails for a follower that was just found
+// unreachable, because each attempt would delay the audit of partitions that other brokers lead.
+func (c *cluster) retryTime(to target) (time.Duration, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	o, ok := c.unresponsive[to]
+	_, responded := errors.AsType[*kerr.Error](o.cause)
+	switch {
+	case !ok:
+		return c.options.Timeout, nil
+	case to.follower && !responded && broker.IsRetriable(o.cause) && time.Since(o.at) < c.options.Timeout:
+		return 0, o.cause
+	}
+	return c.options.Timeout / 20, nil
+}
+
+func (c *cluster) recordOutage(of target, cause error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.unresponsive[of] = outage{time.Now(), cause}
+}
+
+func (c *cluster) endOutage(of target) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.unresponsive, of)
+}

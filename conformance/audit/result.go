@@ -1,0 +1,166 @@
+package audit
+
+import (
+	"context"
+	"fmt"
+	"slices"
+)
+
+// Verdict is the result of an audit.
+type Verdict string
+
+// Verdicts.
+const (
+	Pass         Verdict = "pass"
+	Fail         Verdict = "fail"
+	Inconclusive Verdict = "inconclusive"
+	Empty        Verdict = "empty" // the window has no offsets, or is in a compacted tail
+)
+
+// MaxFindings is the number of findings after which the audit of a replica stops. So
+// does the comparison of a partition's replicas.
+const MaxFindings = 10
+
+// Result is the audit of one partition. It holds no record keys, values or headers.
+type Result struct {
+	// Window is the requested window, limited to the offsets that existed when the
+	// partition's audit began.
+	Window
+	Verdict  Verdict   `json:"verdict"`
+	Findings []Finding `json:"findings,omitempty"`
+	// Undecided explains each part of the window that has no verdict.
+	Undecided []string `json:"undecided,omitempty"`
+	// Replicas lists the brokers that were audited under [Options.Replicas], the leader first.
+	Replicas []int32 `json:"replicas,omitempty"`
+	// UncheckedReplicas counts the replicas that were left out.
+	UncheckedReplicas int `json:"unchecked_replicas,omitempty"`
+
+	// Records, Committed and Aborted count only the leader's data below the LSO.
+	Records   int64 `json:"records"`
+	Committed int64 `json:"committed_transactions"`
+	Aborted   int64 `json:"aborted_transactions"`
+	// HeldBack counts the offsets at or above the LSO. The audit checks only that they
+	// are not delivered.
+	HeldBack int64 `json:"held_back_offsets"`
+	// Responses counts the read_committed responses that were checked.
+	Responses int64 `json:"responses"`
+	// Bytes counts the record data received at both isolation levels.
+	Bytes int64 `json:"bytes"`
+}
+
+// Finding is a wrong response.
+type Finding struct {
+	// Rule is the ID of the violated invariant, such as U3, or of the conformance
+	// scenario that states the requirement. AU1 is a missing marker, AU2 a record on
+	// which replicas differ, and AU3 an LSO that stays behind another replica's.
+	Rule        string `json:"rule"`
+	Broker      int32  `json:"broker"`
+	Offset      int64  `json:"offset"`
+	Consequence string `json:"consequence"`
+	Expected    string `json:"expected"`
+	Observed    string `json:"observed"`
+	// KnownFault is set only if the responses give evidence of that fault.
+	KnownFault KnownFault `json:"known_fault,omitempty"`
+	// See is the page of the manual on the known faults that could be the cause, if any.
+	See string `json:"see,omitempty"`
+}
+
+// KnownFault is a fault of Apache Kafka that arises when a replica has been away.
+type KnownFault string
+
+const (
+	// OmittedTransactions means that a replica wrote a wrong transaction index while it
+	// caught up. It omits aborted transactions from some responses.
+	OmittedTransactions KnownFault = "omitted-transactions"
+	// LostMarker means that compaction removed a marker before a replica had fetched it.
+	LostMarker KnownFault = "lost-marker"
+)
+
+// Sections of the manual, for [Finding.See].
+const (
+	seeFaults     = "docs/kafka-faults.md"
+	seeOmitted    = seeFaults + "#omitted-transactions"
+	seeLostMarker = seeFaults + "#a-lost-marker"
+	seeDifferent  = seeFaults + "#replicas-that-differ"
+)
+
+// has reports whether a finding is already known.
+func (r *Result) has(f Finding) bool {
+	return slices.ContainsFunc(r.Findings, func(known Finding) bool {
+		return known.Rule == f.Rule && known.Broker == f.Broker && known.Offset == f.Offset
+	})
+}
+
+// add records a new finding. It returns errEnoughFindings for the last one.
+func (r *Result) add(f Finding) error {
+	if !r.has(f) {
+		r.Findings = append(r.Findings, f)
+	}
+	if len(r.Findings) >= MaxFindings {
+		return errEnoughFindings
+	}
+	return nil
+}
+
+// undecided records that [from, until) has no verdict.
+func (r *Result) undecided(from, until int64, reason string) {
+	if from < until {
+		reason = fmt.Sprintf("offsets %d to %d: %s", from, until-1, reason)
+	}
+	if len(r.Undecided) > MaxFindings {
+		r.Undecided = r.Undecided[:MaxFindings] // the last entry tells how the audit ended
+	}
+	r.Undecided = append(r.Undecided, reason)
+}
+
+// include adds the findings, the undecided ranges and the traffic of a named part of the audit.
+func (r *Result) include(part *Result, name string) {
+	for _, f := range part.Findings {
+		if !r.has(f) {
+			r.Findings = append(r.Findings, f)
+		}
+	}
+	for _, reason := range part.Undecided {
+		r.Undecided = append(r.Undecided, name+": "+reason)
+	}
+	r.Responses += part.Responses
+	r.Bytes += part.Bytes
+}
+
+// decide sets the verdict. empty means that the window has nothing to check.
+func (r *Result) decide(empty bool) {
+	switch {
+	case len(r.Findings) > 0:
+		r.Verdict = Fail
+	case len(r.Undecided) > 0:
+		r.Verdict = Inconclusive
+	case empty:
+		r.Verdict = Empty
+	default:
+		r.Verdict = Pass
+	}
+}
+
+// reasonOf returns the text of the error that ended a part of an audit.
+func reasonOf(ctx context.Context, err error) string {
+	if ctx.Err() != nil {
+		return "interrupted"
+	}
+	return err.Error()
+}
+
+// Overall combines the verdicts of several partitions. It is [Inconclusive] if all are
+// empty, because nothing was checked.
+func Overall(results []Result) Verdict {
+	seen := map[Verdict]bool{}
+	for i := range results {
+		seen[results[i].Verdict] = true
+	}
+	switch {
+	case seen[Fail]:
+		return Fail
+	case seen[Inconclusive], !seen[Pass]:
+		return Inconclusive
+	}
+	return Pass
+}
