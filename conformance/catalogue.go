@@ -15,6 +15,7 @@ import (
 	"example.com/readcommitted/conformance/internal/suite/markers"
 	"example.com/readcommitted/conformance/internal/suite/protocol"
 	"example.com/readcommitted/conformance/internal/suite/random"
+	"example.com/readcommitted/conformance/internal/suite/replicas"
 	"example.com/readcommitted/conformance/internal/suite/share"
 	"example.com/readcommitted/conformance/internal/suite/storage"
 	"example.com/readcommitted/conformance/internal/suite/timeout"
@@ -26,6 +27,7 @@ import (
 var families = [][]*harness.Case{
 	protocol.Cases, lso.Cases, aborted.Cases, markers.Cases, describe.Cases, fencing.Cases,
 	timeout.Cases, txnv2.Cases, txnoffsets.Cases, storage.Cases, failover.Cases, clients.Cases, random.Cases, share.Cases,
+	replicas.Cases,
 }
 
 // Scenarios returns all scenarios in catalogue order: by family, then by number.
@@ -88,6 +90,7 @@ var familyNames = map[string]string{
 	"C": "clients",
 	"X": "random histories",
 	"G": "share groups",
+	"N": "new and returning replicas",
 }
 
 // FamilyName returns the title of the family with the given letter, or "" if the

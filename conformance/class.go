@@ -35,8 +35,10 @@ const (
 )
 
 // Profile is a named set of scenarios. Standard includes Smoke, and Extended
-// includes Standard. Destructive contains only the scenarios that need
+// includes Standard. Destructive contains only scenarios that need
 // [Config.Hook], Soak only the long-running ones, and Share only those of share groups.
+// Replicas checks replicas that have copied, truncated or recovered their log. Its
+// scenarios are in no other profile, and need [Config.Hook] or [Config.AllowAdmin].
 type Profile string
 
 // Available profiles.
@@ -47,10 +49,11 @@ const (
 	Destructive Profile = "destructive"
 	Soak        Profile = "soak"
 	Share       Profile = "share"
+	Replicas    Profile = "replicas"
 )
 
 // Profiles lists all profiles, starting with the smallest.
-var Profiles = []Profile{Smoke, Standard, Extended, Destructive, Soak, Share}
+var Profiles = []Profile{Smoke, Standard, Extended, Destructive, Soak, Share, Replicas}
 
 // ParseProfile returns the profile with the given name, ignoring case.
 func ParseProfile(name string) (Profile, error) {
@@ -59,7 +62,7 @@ func ParseProfile(name string) (Profile, error) {
 			return p, nil
 		}
 	}
-	return "", fmt.Errorf("profile %q: want smoke, standard, extended, destructive, soak or share", name)
+	return "", fmt.Errorf("profile %q: want smoke, standard, extended, destructive, soak, share or replicas", name)
 }
 
 // Level is the transaction version that a scenario's producers use. Version 1

@@ -22,6 +22,9 @@ var onlyMutants = flag.String("mutants.only", "", "comma-separated `numbers` of 
 func runMutant(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant, config Config) *Report {
 	t.Helper()
 	config.Slow = m.TimeoutScale
+	if m.Replicas {
+		config.Hook = c.Local().Apply
+	}
 	if m.ConsumerOnly {
 		return runProxiedConsumer(t, c, m.NewFault(), config)
 	}
@@ -31,7 +34,7 @@ func runMutant(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant, config Confi
 // Every scenario in a mutant's Kills and Warns lists must detect its fault.
 func TestMutantsAreKilled(t *testing.T) {
 	mutants := slices.DeleteFunc(mutant.All(), func(m mutant.Mutant) bool {
-		return !mutantSelected(m.Number) || m.Tiered // see TestTieredStorageScenario
+		return !mutantSelected(m.Number) || m.Tiered || m.Replicas // these have their own brokers and tests
 	})
 	if kafkatest.Sampling() {
 		dropRepeatedKills(mutants)
@@ -140,7 +143,6 @@ func TestMutantNumbersAndScenariosAreValid(t *testing.T) {
 // This is the control for the mutant tests. It injects no fault, enables the
 // invariants and uses a correct consumer.
 func TestStandardProfilePassesThroughProxy(t *testing.T) {
-	kafkatest.SkipIfSampling(t, "runs the standard profile a second time")
 	c := kafkatest.Real(t, kafkatest.Config{})
 	proxy := harnesstest.NewProxy(t, c, mutant.Fault{})
 	report, err := Run(t.Context(), Config{

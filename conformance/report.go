@@ -15,8 +15,8 @@ import (
 // fields are only added.
 const ReportSchema = "readcommitted.check/1"
 
-// SuiteVersion is the version of the scenario catalogue. It changes when a
-// scenario is added or a requirement changes.
+// SuiteVersion is the version of the scenario catalogue. It changes when an
+// existing profile gains a scenario, or a requirement changes.
 const SuiteVersion = "0.1"
 
 // Report holds the results of a run.

@@ -49,6 +49,7 @@ const (
 	ReasonFailFast      = "fail-fast"
 	ReasonNoTiering     = "no-tiered-storage"
 	ReasonNoShareGroups = "no-share-groups"
+	ReasonOneLogDir     = "one-log-dir"
 	ReasonNotBuilt      = "not-built" // only in reports from earlier versions
 )
 

@@ -13,9 +13,9 @@ const sourceRevision = "apache/kafka@1eb7644349"
 // behaviour, with the scenarios and invariants that each supports.
 var sources = []struct{ citation, ids string }{
 	{"KIP-98", "A-10 C-01 C-08 F-07 F-08 M-02 M-09 O-02 O-08 R-05 X-01 X-02 X-03 X-04 X-05 U8"},
-	{"KIP-405", "S-08"},
+	{"KIP-405", "N-08 S-08"},
 	{"KIP-890", "V-03 V-04 V-05 V-07 V-08 V-09"},
-	{"KIP-932", "G-01 G-02 G-03 G-04 G-05 G-06 G-07 G-08 G-09 G-10 G-11 G-12"},
+	{"KIP-932", "G-01 G-02 G-03 G-04 G-05 G-06 G-07 G-08 G-09 G-10 G-11 G-12 N-09"},
 	{"KIP-1206", "G-04"},
 	{"KIP-1226", "G-12"},
 
@@ -27,9 +27,10 @@ var sources = []struct{ citation, ids string }{
 
 	{"UnifiedLog.read", "L-01 L-03 P-02 P-05 U2 U2b U6"},
 	{"UnifiedLog.lastStableOffset", "L-01 L-11 S-07 U1 U2b"},
-	{"UnifiedLog.append", "M-03 P-11 R-01 R-02 U11"},
+	{"UnifiedLog.append", "M-03 N-01 N-02 N-03 N-10 P-11 R-01 R-02 U11"},
 	{"UnifiedLog.analyzeAndValidateProducerState", "F-07"},
-	{"UnifiedLog.loadProducerState", "R-04"},
+	{"UnifiedLog.loadProducerState", "N-07 R-04"},
+	{"UnifiedLog.truncateTo", "N-05 N-06"},
 	{"UnifiedLog.maybeIncrementHighWatermark", "L-11 U10"},
 	{"UnifiedLog.maybeIncrementLogStartOffset", "S-05 S-07 U1 U10"},
 	{"UnifiedLog.delete", "S-09"},
@@ -44,7 +45,7 @@ var sources = []struct{ citation, ids string }{
 	{"ProducerAppendInfo.checkProducerEpoch", "F-02 T-02 U9"},
 	{"ProducerAppendInfo.checkSequence", "F-08"},
 	{"CleanedTransactionMetadata.onBatchRead", "S-03"},
-	{"CleanedTransactionMetadata.onControlBatchRead", "S-04"},
+	{"CleanedTransactionMetadata.onControlBatchRead", "N-04 S-04"},
 	{"RemoteLogManager.collectAbortedTransactions", "S-08"},
 
 	{"Partition.fetchOffsetForTimestamp", "L-05 U12"},

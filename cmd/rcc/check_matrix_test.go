@@ -24,7 +24,7 @@ type matrixBroker struct {
 
 func TestBrokerMatrix(t *testing.T) {
 	if !*updateMatrix {
-		t.Skip("takes about 20 minutes: run with -matrix.update")
+		t.Skip("takes about 30 minutes: run with -matrix.update")
 	}
 	kafka := func(version string) matrixBroker { return matrixBroker{name: "Kafka " + version, local: version} }
 	kfake := matrixBroker{name: "kfake", local: "kfake"}
@@ -33,6 +33,9 @@ func TestBrokerMatrix(t *testing.T) {
 			matrixBroker{name: "Tansu 0.6.0", start: startTansu}, matrixBroker{name: "librdkafka 2.16.1 mock", start: startMock})
 	})
 	t.Run("share", func(t *testing.T) { rewriteMatrix(t, "share", "3", kafka("4.2.1"), kafka("4.4.0"), kfake) })
+	t.Run("replicas", func(t *testing.T) {
+		rewriteMatrix(t, "replicas", "3", kafka("3.9.0"), kafka("4.2.1"), kafka("4.4.0"))
+	})
 }
 
 // rewriteMatrix replaces the generated part of matrixPage for a profile.

@@ -195,6 +195,21 @@ func TestKfakeKnownFailuresStillFail(t *testing.T) {
 	require.Equal(t, cli.ExitFindings, code, "without --known-failing")
 }
 
+func TestRealReplicasFailAsKnown(t *testing.T) {
+	kafkatest.SkipIfSampling(t, "restarts brokers of its own")
+	known, _, err := checkreport.ReadKnownFailing(knownDirectory + "kafka-4.4.0.txt")
+	require.NoError(t, err)
+	_, results := checkResults(t, []string{"--profile", "replicas", "--seed", "1"}, []string{"--local", "4.4.0", "--local-nodes", "3"})
+	require.NotEmpty(t, results)
+	for id, r := range results {
+		want := conformance.Pass
+		if known[id] != "" {
+			want = conformance.Fail
+		}
+		require.Equal(t, want, r.Outcome, "%s: %s", id, r.Why())
+	}
+}
+
 // Python wheels that contain third-party brokers known to violate
 // read_committed. The checker must fail these brokers. Each wheel has a
 // requirements file in testdata/wheels.

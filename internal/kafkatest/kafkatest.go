@@ -71,6 +71,9 @@ type Config struct {
 	// Private starts dedicated brokers that stop when the test ends. It needs KAFKA_TEST=full.
 	Private bool
 
+	// TieredStorage and TwoLogDirs are those of [localkafka.Config]. They need Private.
+	TieredStorage, TwoLogDirs bool
+
 	// NamedListeners advertises the listeners of [Secured] as localhost instead of
 	// 127.0.0.1.
 	NamedListeners bool
@@ -84,7 +87,6 @@ type Config struct {
 	Latency time.Duration
 
 	listeners map[string]string // set by [Secured]
-	tiered    bool              // set by [Tiered]
 }
 
 // Cluster is one test's handle to a cluster.

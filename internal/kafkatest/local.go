@@ -131,7 +131,7 @@ func (c Config) local() localkafka.Config {
 	}
 	return localkafka.Config{
 		Version: version, Nodes: max(c.Nodes, 1), Racks: c.Racks, Settings: c.Settings, Listeners: c.listeners,
-		NamedListeners: c.NamedListeners, TieredStorage: c.tiered, CacheClasses: true,
+		NamedListeners: c.NamedListeners, TieredStorage: c.TieredStorage, TwoLogDirs: c.TwoLogDirs, CacheClasses: true,
 	}
 }
 

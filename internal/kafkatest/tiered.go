@@ -19,7 +19,7 @@ const SlowRemoteRead = 700 * time.Millisecond
 // of 1 MiB/s, or skips the test as [Real] does.
 func Tiered(t testing.TB) *Cluster {
 	t.Helper()
-	return Real(t, Config{Private: true, tiered: true, Settings: map[string]string{
+	return Real(t, Config{Private: true, TieredStorage: true, Settings: map[string]string{
 		"remote.log.manager.fetch.max.bytes.per.second": "1048576",
 		// The default of 11 one-second samples allows a burst of 10 MiB.
 		"remote.log.manager.fetch.quota.window.num": "2",

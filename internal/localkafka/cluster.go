@@ -68,6 +68,9 @@ type Config struct {
 	// because the storage plugin is compiled at start.
 	TieredStorage bool
 
+	// TwoLogDirs gives each node a second log directory. It needs Kafka 3.7.
+	TwoLogDirs bool
+
 	// ProductionLike favours peak speed over startup time and footprint, for
 	// benchmarks: full JIT, G1 with a 1 GiB heap, and Kafka's default thread counts
 	// and background intervals.

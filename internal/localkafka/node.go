@@ -58,7 +58,20 @@ func (n *Node) Addr() string {
 // PartitionDir returns the node's log directory for a partition. The directory
 // exists once the node hosts a replica.
 func (n *Node) PartitionDir(topic string, partition int32) string {
-	return filepath.Join(n.dataDir(), topic+"-"+strconv.Itoa(int(partition)))
+	name := topic + "-" + strconv.Itoa(int(partition))
+	for _, dir := range n.logDirs() {
+		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
+			return filepath.Join(dir, name)
+		}
+	}
+	return filepath.Join(n.dataDir(), name)
+}
+
+func (n *Node) logDirs() []string {
+	if n.cluster.config.TwoLogDirs {
+		return []string{n.dataDir(), n.dataDir() + "2"}
+	}
+	return []string{n.dataDir()}
 }
 
 // LogTail returns up to the given number of lines from the end of the broker's

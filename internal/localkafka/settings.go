@@ -82,7 +82,7 @@ func (n *Node) membershipSettings() map[string]string {
 		"inter.broker.listener.name":     clientListener,
 		"listener.security.protocol.map": strings.Join(protocols, ","),
 		"listeners":                      strings.Join(append(advertised, controller), ","),
-		"log.dirs":                       n.dataDir(),
+		"log.dirs":                       strings.Join(n.logDirs(), ","),
 		"node.id":                        strconv.Itoa(int(n.ID())),
 		"process.roles":                  "broker,controller",
 	}

@@ -54,6 +54,8 @@ var RequiredACLs = map[string][]ACL{
 	"WriteTxnMarkers":               {{ResourceCluster, "ClusterAction"}},
 	"ElectLeaders":                  {{ResourceCluster, "Alter"}},
 	"AlterPartitionAssignments":     {{ResourceCluster, "Alter"}},
+	"AlterReplicaLogDirs":           {{ResourceCluster, "Alter"}},
+	"DescribeLogDirs":               {{ResourceCluster, "Alter"}}, // which implies Describe, and which the move needs
 	"ListPartitionReassignments":    {{ResourceCluster, "Describe"}},
 }
 

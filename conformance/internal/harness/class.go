@@ -44,7 +44,7 @@ func Worse(a, b Outcome) Outcome {
 
 // Profile is a set of scenarios. Standard includes Smoke, and Extended includes
 // Standard. Destructive contains only the scenarios that need a broker hook,
-// Soak only the long-running ones, and Share only those of share groups.
+// Soak only the long-running ones, Share only family G, and Replicas only family N.
 type Profile string
 
 // Scenario profiles.
@@ -55,14 +55,15 @@ const (
 	Destructive Profile = "destructive"
 	Soak        Profile = "soak"
 	Share       Profile = "share"
+	Replicas    Profile = "replicas"
 )
 
 // profiles lists all profiles, smallest first.
-var profiles = []Profile{Smoke, Standard, Extended, Destructive, Soak, Share}
+var profiles = []Profile{Smoke, Standard, Extended, Destructive, Soak, Share, Replicas}
 
 // Includes reports whether p runs the scenarios of the given profile.
 func (p Profile) Includes(other Profile) bool {
-	if p == Destructive || p == Soak || p == Share {
+	if p == Destructive || p == Soak || p == Share || p == Replicas {
 		return other == p
 	}
 	return slices.Index(profiles, other) <= slices.Index(profiles, p)

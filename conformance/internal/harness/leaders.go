@@ -21,7 +21,7 @@ const adminTimeoutMillis = 10_000
 func (t *T) MoveLeader(p model.Partition, to int32) {
 	t.setPreferredLeader(p, to)
 	if !t.WaitUntil(t.Scale(ReplicaSyncTimeout), "a new leader of "+p.String(), func() bool {
-		t.electPreferredLeader(p)
+		t.ElectPreferredLeader(p)
 		return t.RefreshLeader(p) == to
 	}) {
 		t.Inconclusivef("the leader of %s is still broker %d after a preferred leader election for broker %d", p, t.Leader(p), to)
@@ -42,12 +42,17 @@ func (t *T) Replicas(p model.Partition) []int32 {
 
 // AssignedReplicas returns the replicas of p in assignment order.
 func (t *T) AssignedReplicas(p model.Partition) []int32 {
+	return slices.Clone(t.partitionMetadata(p).Replicas)
+}
+
+// partitionMetadata returns the zero value if the response lacks p.
+func (t *T) partitionMetadata(p model.Partition) kmsg.MetadataResponseTopicPartition {
 	for _, partition := range t.TopicMetadata(p.Topic).Partitions {
 		if partition.Partition == p.Index {
-			return slices.Clone(partition.Replicas)
+			return partition
 		}
 	}
-	return nil
+	return kmsg.MetadataResponseTopicPartition{}
 }
 
 // setPreferredLeader moves a replica to the front of the assignment of p. The replica set
@@ -59,12 +64,17 @@ func (t *T) setPreferredLeader(p model.Partition, first int32) {
 			order = append(order, b)
 		}
 	}
+	t.StartReassignment(p, order...)
+}
+
+// StartReassignment requests new replicas for p, with the preferred leader first.
+func (t *T) StartReassignment(p model.Partition, replicas ...int32) {
 	req := kmsg.NewPtrAlterPartitionAssignmentsRequest()
 	req.Version = t.APIVersion(kmsg.AlterPartitionAssignments, AnyVersion)
 	req.TimeoutMillis = adminTimeoutMillis
 	partition := kmsg.NewAlterPartitionAssignmentsRequestTopicPartition()
 	partition.Partition = p.Index
-	partition.Replicas = order
+	partition.Replicas = replicas
 	topic := kmsg.NewAlterPartitionAssignmentsRequestTopic()
 	topic.Topic = p.Topic
 	topic.Partitions = append(topic.Partitions, partition)
@@ -85,9 +95,9 @@ func (t *T) setPreferredLeader(p model.Partition, first int32) {
 	}
 }
 
-// electPreferredLeader triggers a preferred leader election for p. It ignores
+// ElectPreferredLeader triggers a preferred leader election for p. It ignores
 // ELECTION_NOT_NEEDED and PREFERRED_LEADER_NOT_AVAILABLE.
-func (t *T) electPreferredLeader(p model.Partition) {
+func (t *T) ElectPreferredLeader(p model.Partition) {
 	req := kmsg.NewPtrElectLeadersRequest()
 	req.Version = t.APIVersion(kmsg.ElectLeaders, AnyVersion)
 	req.TimeoutMillis = adminTimeoutMillis

@@ -39,6 +39,7 @@ const (
 	ReasonFailFast       = "fail-fast"
 	ReasonNoTiering      = "no-tiered-storage"
 	ReasonNoShareGroups  = "no-share-groups"
+	ReasonOneLogDir      = "one-log-dir"
 )
 
 // RequiresAPI requires support for an API at the given version or later.

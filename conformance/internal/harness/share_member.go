@@ -94,7 +94,8 @@ func (m *ShareMember) heartbeat() {
 // ShareLimit limits the records that one ShareFetch acquires.
 type ShareLimit struct {
 	Records int32
-	Exact   bool // split a batch instead of exceeding the limit
+	Exact   bool  // split a batch instead of exceeding the limit
+	Bytes   int32 // of the response; default 1 MiB
 }
 
 // ShareFetchResult is the partition of a ShareFetch response. It is empty if the response omits it.
@@ -147,7 +148,7 @@ func (m *ShareMember) tryFetch(limit ShareLimit) (ShareFetchResult, Response) {
 	req.ShareSessionEpoch = m.sessionEpoch
 	req.MaxWaitMillis = int32(shareMaxWait.Milliseconds())
 	req.MinBytes = 1
-	req.MaxBytes = 1 << 20
+	req.MaxBytes = cmp.Or(limit.Bytes, 1<<20)
 	req.MaxRecords = limit.Records
 	req.BatchSize = limit.Records
 	if limit.Exact {

@@ -20,6 +20,8 @@ type Mutant struct {
 	RequiresTV2 bool
 	// Tiered is true if the fault is observable only with tiered storage.
 	Tiered bool
+	// Replicas is true if the scenarios need the hook and the storage of family N.
+	Replicas bool
 	// Brokers is the required cluster size. The default is 1.
 	Brokers int
 	// TimeoutScale multiplies the scenario timeouts, to speed up mutants that are detected
@@ -34,5 +36,5 @@ type Mutant struct {
 
 // All returns every mutant, grouped by subject.
 func All() []Mutant {
-	return slices.Concat(abortedListMutants, lsoMutants, protocolMutants, batchMutants, requestMutants, markerMutants, fencingMutants, txnV2Mutants, txnOffsetMutants, storageMutants, failoverMutants, intermittentMutants, consumerMutants, shareMutants)
+	return slices.Concat(abortedListMutants, lsoMutants, protocolMutants, batchMutants, requestMutants, markerMutants, fencingMutants, txnV2Mutants, txnOffsetMutants, storageMutants, failoverMutants, intermittentMutants, consumerMutants, shareMutants, replicaMutants)
 }

@@ -204,7 +204,13 @@ func (l chanWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func TestLocalClusterIsTieredOnlyForS08(t *testing.T) {
+func TestLocalClusterHasOnlyTheStorageThatItNeeds(t *testing.T) {
+	replicas := conformance.Config{Profile: conformance.Replicas, AllowAdmin: true}
+	require.True(t, needsTiering(replicas, "4.4.0"))
+	require.True(t, needsTwoLogDirs(replicas, "4.4.0"))
+	require.False(t, needsTwoLogDirs(replicas, "3.6.2"))
+	require.False(t, needsTwoLogDirs(conformance.Config{AllowAdmin: true}, "4.4.0"))
+
 	extended := conformance.Config{Profile: conformance.Extended}
 	require.True(t, needsTiering(extended, "4.0.1"))
 	require.True(t, needsTiering(conformance.Config{Select: []string{"s"}}, "3.7.2"))

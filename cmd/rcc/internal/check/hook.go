@@ -17,36 +17,11 @@ import (
 // nodeHook returns a hook that controls the brokers of a local cluster.
 func nodeHook(cluster *localkafka.Cluster) func(context.Context, string, int32) error {
 	return func(ctx context.Context, action string, broker int32) error {
-		if err := applyNodeAction(ctx, cluster, action, broker); err != nil {
+		if err := cluster.Apply(ctx, action, broker); err != nil {
 			return fmt.Errorf("%.*s", maxHookOutput, cli.OneLine(err.Error())) // the error can contain the entire broker log
 		}
 		return nil
 	}
-}
-
-func applyNodeAction(ctx context.Context, cluster *localkafka.Cluster, action string, broker int32) error {
-	for _, node := range cluster.Nodes() {
-		if node.ID() != broker {
-			continue
-		}
-		switch action {
-		case "kill":
-			return node.Kill()
-		case "stop":
-			return node.Stop(ctx)
-		case "start":
-			if node.Running() { // an earlier attempt already started the process
-				return node.Continue()
-			}
-			return node.Start(ctx)
-		case "pause":
-			return node.Pause()
-		case "resume":
-			return node.Continue()
-		}
-		return fmt.Errorf("unknown action %q", action)
-	}
-	return fmt.Errorf("unknown broker %d", broker)
 }
 
 // hookWaitDelay limits the wait for background processes that keep a hook's

@@ -29,6 +29,8 @@ selects the scenarios:
   destructive  kills and pauses brokers; needs --hook or --local VERSION
   soak         long-running scenarios; takes minutes, or --soak-time
   share        the broker's own filter for share groups; needs Kafka 4.2
+  replicas     replicas that have copied, truncated or recovered their log;
+               needs three brokers, --allow-admin and --hook to run in full
 
 Without --yes, rcc prints the plan and prompts for confirmation on the terminal.
 --local starts temporary brokers, and implies --yes and --allow-admin.
@@ -48,8 +50,8 @@ names the resource, because the broker may yet create it.
 For the share profile, a single broker needs
 share.coordinator.state.topic.replication.factor=1 and
 share.coordinator.state.topic.min.isr=1, which --local sets. --local also
-enables tiered storage if S-08 is selected. G-07 needs two replicas and
---allow-admin.
+enables tiered storage for S-08 and N-08, and a second log directory for N-03.
+G-07 needs two replicas and --allow-admin.
 
 The report goes to stdout, as JSON with -J. --report also saves it to a file.
 
@@ -205,7 +207,7 @@ func openTarget(ctx context.Context, a *cli.App, f *runFlags, config *conformanc
 		seeds, err = useSeeds(a, config, f.rate)
 		return seeds, func() {}, err
 	}
-	cluster, err := startLocal(ctx, a, f.local, f.localNodes, needsTiering(*config, f.local))
+	cluster, err := startLocal(ctx, a, f.local, f.localNodes, *config)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -106,7 +106,7 @@ type localCluster struct {
 var kfakeConfig = map[string]string{"log.cleaner.backoff.ms": "200"}
 
 // startLocal starts a cluster of the given Apache Kafka version, or of kfake.
-func startLocal(ctx context.Context, a *cli.App, version string, nodes int, tiered bool) (*localCluster, error) {
+func startLocal(ctx context.Context, a *cli.App, version string, nodes int, config conformance.Config) (*localCluster, error) {
 	if version == inProcess {
 		fake, err := kfake.NewCluster(kfake.NumBrokers(nodes), kfake.BrokerConfigs(kfakeConfig))
 		if err != nil {
@@ -114,7 +114,10 @@ func startLocal(ctx context.Context, a *cli.App, version string, nodes int, tier
 		}
 		return &localCluster{addrs: fake.ListenAddrs(), close: func() error { fake.Close(); return nil }}, nil
 	}
-	cluster, err := localkafka.Start(ctx, localkafka.Config{Version: version, Nodes: nodes, Racks: racks(nodes), TieredStorage: tiered, Log: infoWriter{a}})
+	cluster, err := localkafka.Start(ctx, localkafka.Config{
+		Version: version, Nodes: nodes, Racks: racks(nodes), Log: infoWriter{a},
+		TieredStorage: needsTiering(config, version), TwoLogDirs: needsTwoLogDirs(config, version),
+	})
 	if err != nil {
 		return nil, localStartError(ctx, err)
 	}
@@ -133,17 +136,26 @@ func localStartError(ctx context.Context, err error) error {
 	}
 }
 
-// needsTiering reports whether the run includes the scenario for tiered storage,
+// needsTiering reports whether the run includes a scenario for tiered storage,
 // and this version of Apache Kafka has that feature.
 func needsTiering(config conformance.Config, version string) bool {
+	return versionAtLeast(version, 3, 6) && (runs(config, "S-08") || runs(config, "N-08"))
+}
+
+// needsTwoLogDirs is like needsTiering for a move between log directories.
+func needsTwoLogDirs(config conformance.Config, version string) bool {
+	return versionAtLeast(version, 3, 7) && runs(config, "N-03")
+}
+
+func versionAtLeast(version string, wantMajor, wantMinor int) bool {
 	var major, minor int
 	_, err := fmt.Sscanf(version, "%d.%d", &major, &minor)
-	tooOld := major < 3 || major == 3 && minor < 6
-	if err != nil || tooOld {
-		return false
-	}
+	return err == nil && slices.Compare([]int{major, minor}, []int{wantMajor, wantMinor}) >= 0
+}
+
+func runs(config conformance.Config, id string) bool {
 	outline, err := conformance.Outline(config)
-	return err == nil && slices.Contains(outline.Running(), conformance.Find("S-08"))
+	return err == nil && slices.Contains(outline.Running(), conformance.Find(id))
 }
 
 // racks puts each broker in a separate rack, so that consumers can fetch from

@@ -186,7 +186,28 @@ func (r *Report) verdictText() string {
 	if len(r.Judgement.Expected) > 0 {
 		text += "; known failures: " + abbreviate(r.labels(r.Judgement.Expected))
 	}
-	return text
+	return text + r.replicasText()
+}
+
+// replicasText qualifies a profile's verdict on several brokers, whose replicas can differ.
+func (r *Report) replicasText() string {
+	if r.Program != nil || len(r.Selected) > 0 || len(r.Cluster.Brokers) < 2 || r.Profile == conformance.Replicas {
+		return ""
+	}
+	if slices.ContainsFunc(r.resultsOf(conformance.Replicas), (*conformance.Result).Decided) {
+		return ""
+	}
+	return "; replicas that catch up were not tested (see --profile replicas)"
+}
+
+// resultsOf returns the results of the scenarios whose smallest profile is the given one.
+func (r *Report) resultsOf(profile conformance.Profile) (results []*conformance.Result) {
+	for i := range r.Results {
+		if s := conformance.Find(r.Results[i].ID); s != nil && s.Profile == profile {
+			results = append(results, &r.Results[i])
+		}
+	}
+	return results
 }
 
 // nothingDecidedText explains a verdict whose Nothing field is set.

@@ -304,3 +304,16 @@ func TestSummaryNamesExtendedProfileWithIDs(t *testing.T) {
 func TestMarkdownEscapesMarkup(t *testing.T) {
 	require.Equal(t, `\<b\>\|x`, inline("<b>|x"))
 }
+
+func TestSummarySaysIfReplicasWereNotTested(t *testing.T) {
+	const text = "replicas that catch up were not tested"
+	r := sampleWithTerms(conformance.Terms{})
+	r.Results = append(r.Results, conformance.Result{ID: "N-02", Outcome: conformance.Skip})
+	require.Contains(t, r.summaryLine(), text)
+	r.Results = append(r.Results, conformance.Result{ID: "N-01", Outcome: conformance.Pass})
+	require.NotContains(t, r.summaryLine(), text)
+
+	r = sampleWithTerms(conformance.Terms{})
+	r.Cluster.Brokers = []int32{1}
+	require.NotContains(t, r.summaryLine(), text)
+}

@@ -105,16 +105,16 @@ func NewStatement(report *Report, impl *Implementation) *Statement {
 	return s
 }
 
-// suiteSize counts the suite's scenarios. Those of share groups are optional, and count only
-// if the report has one, so that the statement of any other report does not depend on them.
+// suiteSize counts the suite's scenarios. The share and replicas profiles are optional. Each counts
+// only if the report has one of its scenarios, so that no other statement depends on it.
 func suiteSize(report *Report) int {
-	all, share := conformance.Scenarios(), conformance.OfProfile(conformance.Share)
-	for _, scenario := range share {
-		if slices.ContainsFunc(report.Results, func(r conformance.Result) bool { return r.ID == scenario.ID }) {
-			return len(all)
+	size := len(conformance.Scenarios())
+	for _, profile := range []conformance.Profile{conformance.Share, conformance.Replicas} {
+		if len(report.resultsOf(profile)) == 0 {
+			size -= len(conformance.OfProfile(profile))
 		}
 	}
-	return len(all) - len(share)
+	return size
 }
 
 // evaluate counts the results and records everything that rules out conformance.

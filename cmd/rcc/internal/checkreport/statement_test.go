@@ -87,9 +87,11 @@ func TestNonDefaultSettingsAreReported(t *testing.T) {
 	}
 }
 
-func TestSuiteIncludesShareGroupsIfTheReportDoes(t *testing.T) {
+func TestSuiteIncludesOptionalProfilesIfTheReportDoes(t *testing.T) {
 	report := passedReport(conformance.Conditions{Slow: 1}, 0)
 	report.Results = append(report.Results, conformance.Result{ID: "G-02", Outcome: conformance.Pass})
+	require.Equal(t, 129, NewStatement(report, &Implementation{}).Scenarios.InSuite, "as in released statements")
+	report.Results = append(report.Results, conformance.Result{ID: "N-01", Outcome: conformance.Pass})
 	require.Equal(t, len(conformance.Scenarios()), NewStatement(report, &Implementation{}).Scenarios.InSuite)
 }
 
@@ -98,7 +100,7 @@ func TestStatementRequiresCompleteProfile(t *testing.T) {
 	s := NewStatement(whole(), &Implementation{})
 	require.Empty(t, s.Undecided)
 	require.Contains(t, yamlText(t, s), fmt.Sprintf("conformant: true\nscenarios:\n  decided: %d\n  in_report: %[1]d\n  in_suite: %d\n",
-		len(conformance.OfProfile(conformance.Standard)), len(conformance.Scenarios())-len(conformance.OfProfile(conformance.Share))))
+		len(conformance.OfProfile(conformance.Standard)), 117))
 
 	named := whole()
 	named.Selected = []string{"P", "L"}

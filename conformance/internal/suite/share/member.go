@@ -127,3 +127,14 @@ func (m *member) hold() { m.acquireAll(func() {}) }
 func (m *member) drain() { m.acquireAll(m.accept) }
 
 func (m *member) accept() { m.acknowledge(accept) }
+
+// ReadBatchByBatch creates a partition, which prepare fills, and checks a share group that reads it
+// with one batch in each response. It returns the broker of the last response.
+func ReadBatchByBatch(t *harness.T, topicConfigs []string, prepare func(*harness.ExpectedLog)) int32 {
+	q := newQueue(t, queueOptions{topicConfigs: topicConfigs})
+	prepare(q.ExpectedLog)
+	m := q.join()
+	m.limit.Bytes = 1
+	m.drain()
+	return m.broker
+}

@@ -35,9 +35,10 @@ type queue struct {
 }
 
 type queueOptions struct {
-	uncommitted bool
-	compacted   bool
-	awaitsLocks bool // records may arrive only when their locks have expired
+	uncommitted  bool
+	compacted    bool
+	awaitsLocks  bool     // records may arrive only when their locks have expired
+	topicConfigs []string // unless it is compacted
 }
 
 func newQueue(t *harness.T, o queueOptions) *queue {
@@ -52,7 +53,7 @@ func newQueue(t *harness.T, o queueOptions) *queue {
 	if o.compacted {
 		q.Partition, q.segmentBytes = t.NewCompactedPartition("delete.retention.ms=86400000")
 	} else {
-		q.Partition = t.NewPartition()
+		q.Partition = t.NewPartition(o.topicConfigs...)
 	}
 	return q
 }
