@@ -16,7 +16,7 @@ const (
 	Undecided Outcome = iota // no marker yet
 	Committed
 	Aborted
-	Unknown // the marker may be in a corrupt or missing part of the log
+	Unknown // the marker is missing, or may be in a corrupt or missing part of the log
 )
 
 // String returns "open", "committed", "aborted" or "unknown".
@@ -40,10 +40,20 @@ type Transaction struct {
 
 	Records, Bytes int64 // of its data from the log start offset on
 
+	// MarkerProblem is set if a later batch of the producer shows that the marker is missing.
+	// The outcome is then [Unknown]. Fetched batches also look like that if the cleaner
+	// overtakes the read, so confirm that the batch at LastOffset still has records.
+	MarkerProblem *Problem
+
+	lastEpoch    int16 // of its last data batch
+	adopted      int64 // how far before FirstOffset it begins for the broker, which lacks a marker
 	firstSeen    int64 // base offset of its first scanned data batch
 	number       int   // in order of appearance
 	older, newer *Transaction
 }
+
+// openSince returns the first offset in the broker's view.
+func (t *Transaction) openSince() int64 { return t.FirstOffset - t.adopted }
 
 // Visitor receives the contents of a log. Any field may be nil. An error stops the
 // scan and is returned.
@@ -54,7 +64,7 @@ type Visitor struct {
 	Batch func(b *Batch, t *Transaction) error
 	// Transaction is called when a transaction ends, and finally for the open ones.
 	Transaction func(t *Transaction) error
-	// Problem is called for each irregularity in a directory.
+	// Problem is called for each irregularity in a directory, and for a missing marker.
 	Problem func(Problem)
 }
 
@@ -72,24 +82,26 @@ type Summary struct {
 	Batches, Bytes, AbortedBytes int64
 }
 
-// Classifier derives transactions from a partition's batches, as a broker does. It
-// holds only the open transactions.
+// Classifier derives transactions from a partition's batches, as a broker does, except
+// that it detects a [MissingMarker]. It holds only the open transactions.
 type Classifier struct {
-	visitor Visitor
-	summary Summary
+	visitor   Visitor
+	summary   Summary
+	verifying bool // a missing marker counts as corruption
 
 	open           map[int64]*Transaction // by producer ID
-	oldest, newest *Transaction           // the same, linked by first offset
+	oldest, newest *Transaction           // the same, linked in the order of openSince
 	begun          int
 
 	next       int64 // the offset after the last batch
 	lastUnseen int64 // no offset above it was removed or skipped
+	lastGap    int64 // the highest offset that compaction left in no batch, or -1
 	inherited  bool  // an open transaction may be known only from a snapshot
 }
 
 // NewClassifier returns a classifier that counts records from startOffset on.
 func NewClassifier(startOffset int64, v Visitor) *Classifier {
-	return &Classifier{visitor: v, summary: Summary{StartOffset: startOffset}, open: make(map[int64]*Transaction), lastUnseen: -1}
+	return &Classifier{visitor: v, summary: Summary{StartOffset: startOffset}, open: make(map[int64]*Transaction), lastUnseen: -1, lastGap: -1}
 }
 
 // Add classifies the next batch. Offsets must increase, and only compaction may
@@ -100,7 +112,13 @@ func (c *Classifier) Add(b *Batch) error {
 	} else if b.FirstOffset > c.next {
 		c.compactedThrough(b.FirstOffset - 1)
 	}
+	if b.FirstOffset > c.next {
+		c.lastGap = b.FirstOffset - 1
+	}
 	c.next = b.LastOffset() + 1
+	if err := c.checkMarker(b); err != nil {
+		return err
+	}
 	t := c.account(b)
 	if c.visitor.Batch != nil {
 		if err := c.visitor.Batch(b, t); err != nil {
@@ -141,6 +159,7 @@ func (c *Classifier) account(b *Batch) (t *Transaction) {
 			t.firstSeen = b.FirstOffset
 		}
 		t.LastOffset = b.LastOffset()
+		t.lastEpoch = b.ProducerEpoch()
 		t.Records += records
 		t.Bytes += size
 	default:
@@ -166,6 +185,10 @@ func (c *Classifier) Finish(endOffset int64) (Summary, error) {
 }
 
 func (c *Classifier) emit(t *Transaction) error {
+	if t.MarkerProblem != nil {
+		t.Outcome = Unknown
+		c.visitor.report(*t.MarkerProblem)
+	}
 	switch t.Outcome {
 	case Committed:
 		c.summary.Committed += t.Records
@@ -211,8 +234,8 @@ func (c *Classifier) resume(offset int64, s snapshot) error {
 	}
 	c.oldest = nil
 	c.newest = nil
-	for _, t := range slices.SortedFunc(maps.Values(c.open), func(a, b *Transaction) int { return cmp.Compare(a.FirstOffset, b.FirstOffset) }) {
-		c.link(t)
+	for _, t := range slices.SortedFunc(maps.Values(c.open), func(a, b *Transaction) int { return cmp.Compare(a.openSince(), b.openSince()) }) {
+		c.linkAfter(c.newest, t)
 	}
 	return nil
 }
@@ -247,36 +270,52 @@ func (c *Classifier) stableOffset() int64 {
 	if c.oldest == nil {
 		return c.next
 	}
-	return c.oldest.FirstOffset
+	return c.oldest.openSince()
 }
 
 // transactionOf returns the producer's open transaction, or begins one at offset.
 func (c *Classifier) transactionOf(producerID int64, epoch int16, offset int64) *Transaction {
 	t := c.open[producerID]
 	if t == nil {
-		t = &Transaction{
-			ProducerID: producerID, ProducerEpoch: epoch, FirstOffset: offset, LastOffset: -1, MarkerOffset: -1, LastStableOffset: -1, number: c.begun,
-		}
-		c.open[producerID] = t
-		c.begun++
-		c.link(t)
+		t = c.begin(producerID, epoch, offset)
+		c.linkAfter(c.newest, t)
 	}
 	return t
 }
 
-func (c *Classifier) link(t *Transaction) {
-	t.older = c.newest
-	t.newer = nil
-	if t.older == nil {
+// begin returns the producer's new open transaction, which is not yet linked.
+func (c *Classifier) begin(producerID int64, epoch int16, offset int64) *Transaction {
+	t := &Transaction{
+		ProducerID: producerID, ProducerEpoch: epoch, FirstOffset: offset, LastOffset: -1, MarkerOffset: -1, LastStableOffset: -1, number: c.begun,
+	}
+	c.open[producerID] = t
+	c.begun++
+	return t
+}
+
+// linkAfter inserts t after older, which is nil only if the list is empty.
+func (c *Classifier) linkAfter(older, t *Transaction) {
+	t.older = older
+	if older == nil {
+		t.newer = nil
 		c.oldest = t
 	} else {
-		t.older.newer = t
+		t.newer = older.newer
+		older.newer = t
 	}
-	c.newest = t
+	if t.newer == nil {
+		c.newest = t
+	} else {
+		t.newer.older = t
+	}
 }
 
 func (c *Classifier) remove(t *Transaction) {
 	delete(c.open, t.ProducerID)
+	c.unlink(t)
+}
+
+func (c *Classifier) unlink(t *Transaction) {
 	if t.older == nil {
 		c.oldest = t.newer
 	} else {

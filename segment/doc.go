@@ -9,7 +9,8 @@
 // that derives them also accepts batches from Fetch responses.
 //
 // A corrupt file is not an error: it is reported as a [Problem], and the other files
-// are read. A transaction whose marker may have been lost is [Unknown]. A problem
+// are read. A transaction whose marker may have been lost is [Unknown], as is one
+// whose producer's later batches show that this replica never got the marker. A problem
 // that proves no corruption but makes the result uncertain, such as an unreadable
 // file or an unexplained gap, has a [Doubt].
 //

@@ -29,8 +29,8 @@ type IndexEntry struct {
 
 // IndexEntry returns the entry that a broker writes for t, if it writes one.
 func (t *Transaction) IndexEntry() (e IndexEntry, ok bool) {
-	e = IndexEntry{ProducerID: t.ProducerID, FirstOffset: t.FirstOffset, LastOffset: t.MarkerOffset, LastStableOffset: t.LastStableOffset}
-	return e, t.Outcome == Aborted && t.FirstOffset < t.MarkerOffset
+	e = IndexEntry{ProducerID: t.ProducerID, FirstOffset: t.openSince(), LastOffset: t.MarkerOffset, LastStableOffset: t.LastStableOffset}
+	return e, t.Outcome == Aborted && e.FirstOffset < t.MarkerOffset
 }
 
 // AppendTo appends the entry in the format of a .txnindex file.

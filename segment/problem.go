@@ -13,7 +13,8 @@ type Problem struct {
 	// Corrupt is false for states that a healthy broker can leave, such as a torn tail.
 	Corrupt bool
 	Reason  string
-	Effect  string // on consumers; set for index problems
+	Effect  string // on consumers; set for index problems and missing markers
+	Repair  string // set for the known faults of Apache Kafka
 	// Doubt is what the problem leaves unproved. A result is certain only if no problem
 	// is corrupt or has a doubt.
 	Doubt Doubt
@@ -24,11 +25,12 @@ type Doubt uint8
 
 // The doubts.
 const (
-	Unreadable   Doubt = 1 << iota // a file could not be read, and may be intact
-	MissingData                    // batches or checkpoint entries may be lost
-	NotRead                        // offsets are in unnamed files or in tiered storage
-	UnknownStart                   // the log start offset is ambiguous
-	UnknownLSO                     // a transaction may have begun or ended in an unread part
+	Unreadable    Doubt = 1 << iota // a file could not be read, and may be intact
+	MissingData                     // batches or checkpoint entries may be lost
+	NotRead                         // offsets are in unnamed files or in tiered storage
+	UnknownStart                    // the log start offset is ambiguous
+	UnknownLSO                      // a transaction may have begun or ended in an unread part
+	MissingMarker                   // a transaction has ended without a marker in this replica; see [Transaction.MarkerProblem]
 )
 
 func unreadable(path string, position int64, err error) *Problem {
@@ -49,6 +51,9 @@ func (p Problem) String() string {
 	text += ": " + p.Reason
 	if p.Effect != "" {
 		text += "; effect: " + p.Effect
+	}
+	if p.Repair != "" {
+		text += "; repair: " + p.Repair
 	}
 	return text
 }

@@ -20,6 +20,7 @@ type scan struct {
 	lostTail   bool         // the current segment's end is unreadable
 	index      *indexCheck  // nil unless the index is verified
 
+	lostBatches   bool // a batch of any segment was corrupt or unreadable
 	verifyOffsets bool // check the offset indexes
 }
 
@@ -39,7 +40,11 @@ func (s *scan) run(ctx context.Context) (Summary, error) {
 			return Summary{}, err
 		}
 	}
-	return s.classifier.Finish(s.reader.next)
+	summary, err := s.classifier.Finish(s.reader.next)
+	if err == nil {
+		s.index.finish()
+	}
+	return summary, err
 }
 
 func (s *scan) readSegments(ctx context.Context) error {
@@ -141,6 +146,7 @@ func (s *scan) readSegment(ctx context.Context, seg *logSegment) error {
 			s.visitor.report(*problem)
 			s.lostTail = problem.losesData()
 			if s.lostTail {
+				s.lostBatches = true
 				offsets.stop()
 			}
 			continue

@@ -22,7 +22,7 @@ type openProducer struct {
 
 func (s snapshot) has(t *Transaction) bool {
 	p, ok := s[t.ProducerID]
-	return ok && p.firstOffset <= t.FirstOffset
+	return ok && p.firstOffset <= t.openSince()
 }
 
 // snapshotAt returns nil unless a valid .snapshot file exists. A broker writes one

@@ -11,15 +11,20 @@ import (
 // leads to the right batches. It accepts an entry that refers to
 // data that was compacted or deleted. Its memory grows only with the number of
 // producers and files.
+//
+// The wrong LSOs and harmless differences of a segment are one problem, which is reported
+// last. It is corrupt only if it hides an aborted transaction. A marker that is certainly
+// missing is corrupt too.
 func (l *Log) Verify(ctx context.Context, v Visitor) (Summary, error) {
 	return l.newVerifyingScan(v, true).run(ctx)
 }
 
 func (l *Log) newVerifyingScan(v Visitor, strict bool) *scan {
-	c := &indexCheck{strict: strict, committedTo: make(map[int64]int64)}
+	c := &indexCheck{strict: strict, committedTo: make(map[int64]int64), abortedTo: make(map[int64]int64)}
 	c.scan = l.newScan(v.withTransaction(c.check))
 	c.scan.index = c
 	c.scan.verifyOffsets = strict
+	c.scan.classifier.verifying = strict
 	return c.scan
 }
 
@@ -29,7 +34,10 @@ type indexCheck struct {
 	scan        *scan
 	strict      bool            // differences count as corruption
 	committedTo map[int64]int64 // the end of each producer's committed data
+	abortedTo   map[int64]int64 // the offset after each producer's last abort marker
+	wrong       []*wrongEntries // in the order of their segments
 
+	segment     *logSegment
 	reader      *indexReader
 	next, limit int64 // bounds of the next entry's last offset
 	entry       IndexEntry
@@ -48,6 +56,7 @@ func (c *indexCheck) report(p *Problem) {
 func (c *indexCheck) begin(segment int) {
 	if c != nil {
 		s := c.scan.segments[segment]
+		c.segment = s
 		c.reader = s.newIndexReader()
 		c.next = s.base
 		c.limit = c.scan.limit(segment)
@@ -128,9 +137,15 @@ func (c *indexCheck) check(t *Transaction) {
 		c.committedTo[t.ProducerID] = t.LastOffset + 1
 	}
 	c.rejectBelow(t.MarkerOffset)
-	if t.Outcome != Aborted || c.reader.failed {
-		return
+	c.checkHidden(t)
+	if t.Outcome == Aborted && !c.reader.failed {
+		c.match(t)
+		c.abortedTo[t.ProducerID] = t.MarkerOffset + 1
 	}
+}
+
+// match checks the entry of an aborted transaction.
+func (c *indexCheck) match(t *Transaction) {
 	if !c.pending && t.Records > 0 && c.scan.reader.active {
 		c.awaitEntry()
 	}
@@ -181,22 +196,27 @@ func (c *indexCheck) close() {
 
 // compare accepts lower offsets than the recomputed ones if the log no longer has them.
 func (c *indexCheck) compare(e IndexEntry, t *Transaction) {
-	differs := func(field string, got, want int64, effect string) {
-		c.report(e.problem(fmt.Sprintf("the entry for the marker at offset %d has %s %d instead of %d", e.LastOffset, field, got, want), effect))
+	differs := func(field string, got, want int64, effect string) *Problem {
+		return e.problem(fmt.Sprintf("the entry for the marker at offset %d has %s %d instead of %d", e.LastOffset, field, got, want), effect)
 	}
 	lastUnseen := c.scan.classifier.lastUnseen
+	var wrong *Problem
 	switch {
 	case t.LastOffset >= 0 && e.FirstOffset > t.firstSeen:
-		differs("first offset", e.FirstOffset, t.FirstOffset, leakEffect(t, e.FirstOffset-1))
+		c.report(differs("first offset", e.FirstOffset, t.FirstOffset, leakEffect(t, e.FirstOffset-1)))
 	case e.FirstOffset < c.committedTo[e.ProducerID]:
-		differs("first offset", e.FirstOffset, t.FirstOffset, skipEffect(e))
-	case e.FirstOffset < t.FirstOffset && e.FirstOffset > lastUnseen:
-		differs("first offset", e.FirstOffset, t.FirstOffset, "no committed record is affected")
+		c.report(differs("first offset", e.FirstOffset, t.FirstOffset, skipEffect(e)))
+	case e.FirstOffset >= t.FirstOffset || e.FirstOffset <= lastUnseen:
+	case e.FirstOffset < c.abortedTo[e.ProducerID] && t.Records > 0: // a consumer drops the entry at the earlier marker
+		c.report(differs("first offset", e.FirstOffset, t.FirstOffset, leakEffect(t, t.LastOffset)))
+	default:
+		wrong = differs("first offset", e.FirstOffset, t.FirstOffset, "")
 	}
-	switch {
-	case e.LastStableOffset > t.LastStableOffset:
-		differs("LSO", e.LastStableOffset, t.LastStableOffset, "the broker may omit later entries, and consumers then receive aborted records")
-	case e.LastStableOffset < t.LastStableOffset && (e.LastStableOffset > lastUnseen || e.LastStableOffset < 0):
-		differs("LSO", e.LastStableOffset, t.LastStableOffset, "none; the broker searches more entries")
+	tooLow := e.LastStableOffset < t.LastStableOffset && (e.LastStableOffset > lastUnseen || e.LastStableOffset < 0)
+	if tooLow || e.LastStableOffset > t.LastStableOffset {
+		wrong = differs("LSO", e.LastStableOffset, t.LastStableOffset, "")
+	}
+	if wrong != nil {
+		c.addWrongEntry(e, wrong, t.LastStableOffset)
 	}
 }

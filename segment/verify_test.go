@@ -25,9 +25,9 @@ func TestVerifyNamesEachDifference(t *testing.T) {
 		"missing":        {nil, leak},
 		"late start":     {index(1, 14, 15, 13), "corrupt .* at byte 0: .*first offset 14 instead of 12.*offsets 12 to 13"},
 		"early start":    {index(1, 10, 15, 13), "corrupt .*skip committed records of producer 1 from offset 10"},
-		"harmless start": {index(1, 11, 15, 13), "corrupt .*no committed record"},
+		"harmless start": {index(1, 11, 15, 13), "note .*first offset 11 instead of 12; effect: none"},
 		"high LSO":       {index(1, 12, 15, 16), "corrupt .*LSO 16 instead of 13.*receive aborted"},
-		"low LSO":        {index(1, 12, 15, 12), "corrupt .*effect: none"},
+		"low LSO":        {index(1, 12, 15, 12), "note .*effect: none"},
 		"deleted LSO":    {index(1, 12, 15, 4), ""},
 		"other producer": {index(9, 12, 15, 13), leak + "\ncorrupt .*no abort marker of producer 9"},
 		"commit marker":  {index(1, 10, 11, 12, 1, 12, 15, 13), "corrupt .*offset 11 is no abort marker.*skip committed"},
@@ -45,6 +45,11 @@ func TestVerifyNamesEachDifference(t *testing.T) {
 			require.Equal(t, []int64{10}, offsets)
 		})
 	}
+}
+
+func TestVerifyFirstOffsetBeforeEarlierAbort(t *testing.T) {
+	data := log(txn(1, 0, 0), bt.Abort(1, 1), txn(1, 2, 2), bt.Abort(3, 1))
+	requireVerify(t, files{"0.log": data, "0.txnindex": index(1, 0, 1, 2, 1, 1, 3, 4)}.open(t), "corrupt .*aborted records of producer 1 at offsets 2 to 2")
 }
 
 func requireVerify(t *testing.T, l *Log, pattern string) {

@@ -106,6 +106,9 @@ func explain(ctx context.Context, src source, offset int64) (*explanation, error
 }
 
 func (s *search) problem(p segment.Problem) {
+	if p.Doubt == segment.MissingMarker { // it concerns only its transaction
+		return
+	}
 	s.afterProblem = true
 	s.afterLoss = s.afterLoss || p.Corrupt || p.Doubt&(segment.MissingData|segment.Unreadable) != 0
 	if p.Doubt&segment.UnknownLSO == 0 {
@@ -174,6 +177,10 @@ func (s *search) gap() status {
 func (s *search) transaction(t *segment.Transaction) error {
 	if t == s.txn {
 		s.Status = status(t.Outcome.String())
+		if p := t.MarkerProblem; p != nil {
+			s.Reason = p.Reason
+			s.MarkerMissing = true
+		}
 	}
 	s.lsoUnknown = s.lsoUnknown || s.skipped && t.FirstOffset <= s.Offset
 	s.stable = s.stable || t.LastStableOffset > s.Offset

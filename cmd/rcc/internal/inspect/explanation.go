@@ -58,6 +58,8 @@ type explanation struct {
 	End    *int64  `json:"end_offset"`
 	Batch  *header `json:"batch"`
 	Marker *header `json:"marker"`
+	// MarkerMissing means that the status is unknown because of a [segment.MissingMarker].
+	MarkerMissing bool `json:"marker_missing,omitempty"`
 
 	live            bool
 	connectionFlags []string

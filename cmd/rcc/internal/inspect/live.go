@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,19 +46,21 @@ func (l *live) run(ctx context.Context, spec scanSpec) (segment.Summary, error) 
 	bar.ProgressBar = l.app.NewProgressBar(s.End-s.Next, "offsets")
 	defer bar.Close()
 	l.client.Read(ctx, broker.ReadUncommitted, []*leader.Cursor{&s.Cursor})
-	return s.finish()
+	return s.finish(ctx)
 }
 
 // liveScan classifies the batches that a cursor reads.
 type liveScan struct {
 	leader.Cursor
-	source *live
-	holes  *holeCheck
+	source   *live
+	holes    *holeCheck
+	unmarked []*segment.Transaction // at most maxUnmarked, each with a MarkerProblem
 }
 
 func (l *live) newScan(spec scanSpec, bar *progress) *liveScan {
 	from := min(max(spec.from, l.sampled.start), l.sampled.hw)
-	s := &liveScan{leader.Cursor{Partition: l.at, Next: from, End: l.sampled.hw, Size: minFetchBytes, Needed: spec.needed}, l, l.newHoleCheck(from, spec.visitor)}
+	s := &liveScan{Cursor: leader.Cursor{Partition: l.at, Next: from, End: l.sampled.hw, Size: minFetchBytes, Needed: spec.needed}, source: l}
+	s.holes = l.newHoleCheck(from, s.watchMarkers(spec.visitor))
 	s.Consume = func(f *leader.Fetched) error {
 		next, err := l.classify(s.holes, f.RecordBatches, s.Next)
 		bar.add(next - s.Next)
@@ -69,12 +72,15 @@ func (l *live) newScan(spec scanSpec, bar *progress) *liveScan {
 }
 
 // finish returns the result of the read, and clears the partition's error.
-func (s *liveScan) finish() (summary segment.Summary, err error) {
+func (s *liveScan) finish(ctx context.Context) (summary segment.Summary, err error) {
 	if s.Err != nil {
 		err = fmt.Errorf("reading offset %d: %w", s.Next, s.Err)
 		s.Err = nil
 	} else {
 		summary, err = s.holes.finish(s.End)
+	}
+	if err == nil || errors.Is(err, errDone) {
+		err = cmp.Or(s.confirmUnmarked(ctx), err)
 	}
 	if hole := s.holes.unexplained; hole != nil && (err == nil || errors.Is(err, errDone)) {
 		s.source.problems.Report(*hole)

@@ -76,14 +76,14 @@ func (lt *liveTopic) read(p *leader.Partition, f func(*live) error) error {
 	return f(newLive(lt, p))
 }
 
-// reread takes the result of a partition's first read. It starts over after retention
-// or truncation, because skipping offsets could pair records with the wrong marker.
+// reread takes the result of a partition's first read. It starts over after retention,
+// compaction or truncation, because skipping offsets could pair records with the wrong marker.
 func (lt *liveTopic) reread(ctx context.Context, p *leader.Partition, err error, f func(*live) error) error {
-	for reads := 1; errors.Is(err, kerr.OffsetOutOfRange) || errors.Is(err, errRewritten); reads++ {
+	for reads := 1; errors.Is(err, kerr.OffsetOutOfRange) || errors.Is(err, errRewritten) || errors.Is(err, errCompacted); reads++ {
 		if reads == maxReads {
-			return fmt.Errorf("retention or truncation overtook %d reads: %w", reads, err)
+			return fmt.Errorf("retention, compaction or truncation overtook %d reads: %w", reads, err)
 		}
-		lt.app.Infof("%s: retention or truncation overtook the read; starting again", p)
+		lt.app.Infof("%s: retention, compaction or truncation overtook the read; starting again", p)
 		lt.resample(ctx, p)
 		err = lt.read(p, f)
 	}

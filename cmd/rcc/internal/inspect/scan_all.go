@@ -47,7 +47,7 @@ func (lt *liveTopic) scanAll(ctx context.Context, plan scanPlan) []partitionScan
 	bar.Close()
 	for i, p := range lt.partitions {
 		if scans[i] != nil {
-			results[i].summary, results[i].err = scans[i].finish()
+			results[i].summary, results[i].err = scans[i].finish(ctx)
 		}
 		results[i] = lt.finishScan(ctx, p, results[i], plan)
 	}

@@ -28,7 +28,11 @@ A read of a topic follows leader changes, and fails after a minute without
 progress. If retention deletes unread offsets, it restarts, at most twice. If
 the broker skips offsets without evidence of compaction, transactions that were
 open at the gap are unknown. If a partition fails, count and timeline print the
-others and exit with its error; timeline -J lists it in failed_partitions.`
+others and exit with its error; timeline -J lists it in failed_partitions.
+
+A transaction is also unknown if its producer's later batches show that its
+marker is missing. On a topic, its last batch is read again to confirm that; if
+compaction has removed the batch meanwhile, the read restarts.`
 
 const allPartitions = cli.AllPartitions
 

@@ -33,7 +33,9 @@ Exit codes by state of the directory:
      .cleaned, .swap and .deleted files, treated as by a restarting broker
   1  an unreadable file given as an argument, or no readable segment
   3  a corrupt batch, a truncated earlier segment, or an index without its .log;
-     for verify, also a missing or wrong .txnindex, or a wrong .index
+     for verify, also a missing or wrong .txnindex, unless the difference is
+     harmless, or a wrong .index
+  4  a missing marker, but 3 for verify if that is certain
   4  a gap between segments with no sign of compaction (see --compacted);
      a log that ends below a snapshot or a checkpoint; an incomplete last batch
      in a file outside a partition directory; any other unreadable file

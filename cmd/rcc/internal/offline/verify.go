@@ -18,6 +18,11 @@ func (s *session) verifyCommand() *cobra.Command {
 from the log, and print each difference with its effect on consumers. Records
 are not decompressed, and the time index is not checked.
 
+Two faults of Apache Kafka are reported with their repair:
+  - LSOs in a .txnindex that are too high. They are one problem per segment, and
+    only a warning unless they hide an aborted transaction.
+  - A missing marker, which the producer's later batches show by their epoch.
+
 This damage leaves the same files as a healthy partition, and is not detected.
 The parent directory's checkpoint files make the first three cases less likely.
   - The active segment loses a tail above the checkpointed high watermark and
@@ -30,7 +35,9 @@ The parent directory's checkpoint files make the first three cases less likely.
   - In the compacted part, a segment is missing with all its files, or a corrupt
     base offset still falls in the gap between its neighbours.
   - The only snapshot is removed while a transaction whose data was deleted is
-    open.`,
+    open.
+  - A marker is missing, and its producer has written nothing since, or has kept
+    its epoch, as in transaction version 1. Use rcc check audit --replicas.`,
 		Example: "  rcc segment verify /var/lib/kafka/data",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			const harmless = segment.NotRead | segment.UnknownStart | segment.UnknownLSO // intact files can leave these
@@ -65,7 +72,7 @@ func (s *session) verify(ctx context.Context, l *segment.Log) (segment.Summary, 
 			}
 			*count++
 			s.problems.Doubts |= p.Doubt
-			_ = s.print(problemLine{typed("problem"), location{p.File, p.Position}, severity, p.Reason, p.Effect, p.Doubt&^s.problems.Harmless != 0, p}) // the next write repeats the error
+			_ = s.print(problemLine{typed("problem"), location{p.File, p.Position}, severity, p.Reason, p.Effect, p.Repair, p.Doubt&^s.problems.Harmless != 0, p}) // the next write repeats the error
 		},
 	})
 	s.problems.Corrupt += r.Corrupt
@@ -84,6 +91,7 @@ type problemLine struct {
 	Severity string `json:"severity"`
 	Reason   string `json:"reason"`
 	Effect   string `json:"effect,omitempty"`
+	Repair   string `json:"repair,omitempty"`
 	// Inconclusive means that a part of the log could not be verified.
 	Inconclusive bool `json:"inconclusive,omitempty"`
 

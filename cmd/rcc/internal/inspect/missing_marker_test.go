@@ -1,0 +1,70 @@
+package inspect
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	bt "example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+// lostMarker lacks the marker at offset 1.
+var lostMarker = bt.Log{bt.Data(0, 0).Txn(7), bt.Data(2, 2).Txn(7).Epoch(1), bt.Commit(3, 7).Epoch(2)}
+
+// requireMissingMarker checks each command on a source whose only unknown record is at an offset.
+func requireMissingMarker(t *testing.T, source string, offset int64, flag string) {
+	t.Helper()
+	e := rccJSON[explanation](t, 4, "explain", fmt.Sprint(source, "@", offset), flag)
+	require.Equal(t, unknown, e.Status)
+	require.True(t, e.MarkerMissing, e.Reason)
+	require.Nil(t, e.Marker)
+	require.EqualValues(t, 1, rccJSON[countReport](t, 4, "count", source, flag).Total.Unknown)
+	out, errs := rcc(t, 4, "timeline", source, flag, "-J")
+	require.Contains(t, out, `"unknown":1`)
+	require.Contains(t, errs, "a marker is missing")
+}
+
+func TestMissingMarkerInDirectory(t *testing.T) {
+	writeLog(t, map[int]bt.Log{0: lostMarker})
+	requireMissingMarker(t, "orders-0", 0, "-q")
+	require.Equal(t, compacted, rccJSON[explanation](t, 0, "explain", "orders-0@1").Status)
+	require.True(t, rccJSON[explanation](t, 0, "explain", "orders-0@2").Delivered)
+	out, _ := rcc(t, 4, "segment", "read", "orders-0", "-f", "%o ")
+	require.Equal(t, "2 ", out)
+	out, _ = rcc(t, 4, "segment", "txns", "orders-0")
+	require.Regexp(t, "@0 unknown .*\n.*@2 committed", out)
+	out, _ = rcc(t, 3, "segment", "verify", "orders-0", "-J")
+	require.Regexp(t, `a marker is missing.*"repair":`, out)
+	rcc(t, 0, "segment", "dump", "orders-0")
+}
+
+func TestMissingMarkerInTopic(t *testing.T) {
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	topic := fourRecords(t, c, "compact").topic
+	respond(c, batches(lostMarker...))
+	requireMissingMarker(t, topic+"/0", 0, "-b"+c.Addrs()[0])
+}
+
+func TestCleanerOvertakesTheRead(t *testing.T) {
+	head, rest := batches(lostMarker[0]), batches(lostMarker[1:]...)
+	for name, tt := range map[string]struct {
+		responses []fetched
+		code      int
+		want      string
+	}{
+		"removed":    {[]fetched{head, rest}, 0, "compaction removed the record"},
+		"emptied":    {[]fetched{head, rest, batches(bt.Empty(0, 0).Txn(7))}, 0, "compaction removed the record"},
+		"every time": {[]fetched{head, rest, rest, head, rest, rest, head, rest}, 4, "overtook 3 reads"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := kafkatest.Fake(t, kafkatest.Config{})
+			topic := fourRecords(t, c, "compact").topic
+			respond(c, tt.responses...)
+			out, errs := rcc(t, tt.code, "explain", topic+"/0@0", "-b", c.Addrs()[0])
+			require.Contains(t, out+errs, tt.want)
+			require.NotContains(t, out+errs, "is missing")
+		})
+	}
+}
