@@ -52,6 +52,10 @@ func (f Finding) Next(flags ...string) Step {
 	case Hanging:
 		abort := Command("abort", []string{fmt.Sprintf("%s@%d", f.Name(), f.StartOffset)}, flags...)
 		var conditions []string
+		if ended := f.EndedOn(); len(ended) > 0 {
+			conditions = append(conditions, fmt.Sprintf("make broker %d the leader and rebuild the replica on broker %d, "+
+				"as in docs/kafka-faults.md#a-lost-marker; an abort does not repair it, but if you cannot wait", ended[0], f.Leader))
+		}
 		if f.committed || f.forgotten {
 			conditions = append(conditions, "make sure that the records were not meant to commit")
 		}

@@ -57,7 +57,8 @@ type Finding struct {
 	Verdict Verdict
 	Reason  string
 
-	err error // from the leader
+	err       error // from the leader
+	followers followers
 	watch
 }
 

@@ -116,6 +116,7 @@ func (in *Inspector) decide(ctx context.Context, found []Finding) []Finding {
 
 // confirm rechecks findings that were observed at least ConfirmAfter ago.
 func (in *Inspector) confirm(ctx context.Context, found []Finding) []Finding {
+	in.compareReplicas(ctx, found)
 	found = in.recheck(ctx, found)
 	for i := range found {
 		found[i].conclude()
@@ -175,6 +176,9 @@ func (f *Finding) update(current []Finding) bool {
 		case c.ProducerID == f.ProducerID && c.StartOffset == f.StartOffset:
 			// An offset commit has no sequence number, and a timestamp can repeat.
 			f.wrote = f.wrote || c.ProducerEpoch != f.ProducerEpoch || c.lastSequence != f.lastSequence || c.LastTimestamp != f.LastTimestamp
+			if c.Leader != f.Leader {
+				f.followers.onNewLeader()
+			}
 			f.Leader = c.Leader
 			f.LastStableOffset = c.LastStableOffset
 			f.HighWatermark = c.HighWatermark

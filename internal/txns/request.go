@@ -102,7 +102,7 @@ func wrap(key kmsg.Key, node int32, err error) error {
 }
 
 // eachBroker calls query for the brokers concurrently and concatenates the results.
-func eachBroker[T Finding | Transaction | string](brokers []int32, query func(int32) ([]T, error)) (all []T, first error) {
+func eachBroker[T Finding | Transaction | followerState | string](brokers []int32, query func(int32) ([]T, error)) (all []T, first error) {
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	slots := make(chan struct{}, maxInFlight)

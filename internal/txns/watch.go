@@ -61,6 +61,7 @@ func (f *Finding) conclude() {
 		} else if f.forgotten {
 			f.Reason += "; a restart or a fence erased its producer's last outcome: if that committed these records, an abort tears it"
 		}
+		f.Reason += f.followers.note(f.Leader)
 	}
 }
 

@@ -70,6 +70,9 @@ func (s *session) abort(ctx context.Context, tp txns.TopicPartition, start int64
 		if f.Unfenced() {
 			r.addText("", "it first fences the producer, whose next request then fails")
 		}
+		if len(f.EndedOn()) > 0 {
+			r.addText("", "it does not repair this replica; see docs/kafka-faults.md#a-lost-marker")
+		}
 		r.addStep("", "to write the abort marker", f.Next(append(s.nextFlags(f), "--yes")...).Command)
 		return s.print(r)
 	}

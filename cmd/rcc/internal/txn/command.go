@@ -37,7 +37,9 @@ DESCRIBE on __transaction_state.
 
 Limits:
   - Deny rules that an authorizer keeps outside Kafka's ACLs cannot be seen.
-  - Only leaders are inspected.
+  - Only leaders are scanned. A hanging transaction on a compacted topic is then
+    looked up on the in-sync followers. If it has ended there, the leader has
+    lost its marker, and -J lists those followers in ended_on_brokers.
   - If a producer runs transactions back to back and each outlasts the 5 s
     check, its hanging transaction stays unknown until it restarts.
   - prepared is recognised by the timeout of 2^31-1 ms. It is tested only with

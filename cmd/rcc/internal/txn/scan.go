@@ -169,6 +169,7 @@ type finding struct {
 	Reason           string       `json:"reason"`
 	NextCommand      string       `json:"next_command"`
 	NextAdvice       string       `json:"next_advice"` // to follow before the command
+	EndedOn          []int32      `json:"ended_on_brokers,omitempty"`
 
 	// Set only by rcc txn blocked:
 	Behind           []finding `json:"behind,omitempty"`            // the partition's later open transactions
@@ -185,7 +186,7 @@ func (s *session) newFinding(f txns.Finding) finding {
 		TransactionalID: f.TransactionalID, ProducerID: f.ProducerID, ProducerEpoch: f.ProducerEpoch, StartOffset: f.StartOffset,
 		LastTimestamp: f.LastTimestamp, AgeMillis: millis(f.Age), TimeoutMillis: millis(f.Timeout),
 		Coordinator: f.Coordinator, CoordinatorEpoch: f.CoordinatorEpoch,
-		Verdict: f.Verdict, Reason: f.Reason, NextCommand: next.Command, NextAdvice: next.Advice, source: f,
+		Verdict: f.Verdict, Reason: f.Reason, NextCommand: next.Command, NextAdvice: next.Advice, EndedOn: f.EndedOn(), source: f,
 	}
 }
 

@@ -1,0 +1,109 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/localkafka"
+	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/segment"
+)
+
+func TestRealToolsOnAffectedReplica(t *testing.T) {
+	c := kafkatest.Real(t, kafkatest.Config{Nodes: 3, Private: true, Control: true})
+	healthy, affected := c.Local().Node(0), c.Local().Node(2)
+	brokers := "-b" + healthy.Addr()
+
+	t.Run("omitted transactions", func(t *testing.T) {
+		topic := c.OmitTransactions(t, rand.New(rand.NewPCG(testseed.Add(t, 0), 0)), healthy.ID(), affected.ID())
+		dir := affected.PartitionDir(topic, 0)
+		require.Contains(t, string(requireExit(t, 0, "segment", "verify", healthy.PartitionDir(topic, 0))), "0 warnings")
+		omitted := unlistedAborts(t, c, affected, topic)
+		if len(omitted) == 0 { // before Kafka 3.9.1
+			t.Logf("%s", requireExit(t, 0, "segment", "verify", dir))
+			return
+		}
+		out := string(requireExit(t, 3, "segment", "verify", dir))
+		t.Log(omitted, out)
+		require.Regexp(t, fmt.Sprintf(`offsets (\d+, )*%d\b`, omitted[0]), out)
+
+		require.NoError(t, affected.Stop(t.Context()))
+		for _, name := range regexp.MustCompile(`\d+\.index`).FindAllString(out, -1) {
+			require.NoError(t, os.Remove(filepath.Join(dir, name)))
+		}
+		require.NoError(t, affected.Start(t.Context()))
+		require.Empty(t, unlistedAborts(t, c, affected, topic))
+		requireExit(t, 0, "segment", "verify", dir)
+	})
+
+	t.Run("lost marker", func(t *testing.T) {
+		if c.Local().Version() < "4" {
+			t.Skip("it needs transaction version 2")
+		}
+		adopted, stuck := &kafkatest.LostMarker{Before: 3}, &kafkatest.LostMarker{Stuck: true}
+		c.LoseMarkers(t, affected, adopted, stuck)
+		dir := affected.PartitionDir(adopted.Topic, 0)
+		requireExit(t, 0, "count", adopted.Topic, brokers)
+		require.Contains(t, string(requireExit(t, 3, "segment", "verify", dir)), "a marker is missing")
+		require.NotContains(t, string(requireExit(t, 4, "segment", "read", dir)), "ABORTED")
+		electFirstReplica(t, c, adopted.Topic, 3, 1, 2)
+		for _, source := range []string{dir, adopted.Topic + "/0"} {
+			out := string(requireExit(t, 4, "explain", fmt.Sprint(source, "@", adopted.Offset), brokers))
+			require.Contains(t, out, "has an unknown outcome: a marker is missing")
+			requireExit(t, 4, "count", source, brokers)
+		}
+
+		electFirstReplica(t, c, stuck.Topic, 3, 1, 2)
+		out := string(requireExit(t, 3, "txn", "blocked", stuck.Topic, brokers))
+		t.Log(out)
+		require.Contains(t, out, "only this replica, broker 3")
+		out = string(requireExit(t, 0, "txn", "abort", fmt.Sprint(stuck.Topic, "/0@", stuck.Offset), brokers, "-J"))
+		require.Contains(t, out, `"ended_on_brokers":[1,2]`)
+		electFirstReplica(t, c, stuck.Topic, 1, 2, 3)
+		requireExit(t, 0, "txn", "blocked", stuck.Topic, brokers)
+
+		electFirstReplica(t, c, stuck.Topic, 3, 1, 2)
+		out = string(requireExit(t, 0, "txn", "abort", fmt.Sprint(stuck.Topic, "/0@", stuck.Offset), brokers, "--yes"))
+		require.Contains(t, out, "the LSO moved")
+		c.Produce(t, stuck.Topic, 0, kafkatest.Batch{Records: []kafkatest.Record{{Key: []byte("k")}}})
+		require.Len(t, c.Partition(t, stuck.Topic, 0).ISR, 3, "the followers accept a marker of an old epoch")
+	})
+}
+
+// unlistedAborts returns the first offsets of the aborted transactions that a replica omits
+// from a response of one batch.
+func unlistedAborts(t *testing.T, c *kafkatest.Cluster, node *localkafka.Node, topic string) (omitted []int64) {
+	log, err := segment.Open(node.PartitionDir(topic, 0))
+	require.NoError(t, err)
+	defer log.Close()
+	for e, problem := range log.Index() {
+		require.Nil(t, problem)
+		var p kmsg.FetchResponseTopicPartition
+		kafkatest.Wait(t, "the follower's response", func(context.Context) (string, bool) {
+			p = c.FetchPartition(t, kafkatest.FetchSpec{Topic: topic, Broker: node.ID(), Offset: e.FirstOffset, Isolation: kafkatest.ReadCommitted, PartitionMaxBytes: 1})
+			return fmt.Sprint("error code ", p.ErrorCode), len(p.RecordBatches) > 0
+		})
+		if !slices.ContainsFunc(p.AbortedTransactions, func(a kmsg.FetchResponseTopicPartitionAbortedTransaction) bool { return a.FirstOffset == e.FirstOffset }) {
+			omitted = append(omitted, e.FirstOffset)
+		}
+	}
+	return omitted
+}
+
+func electFirstReplica(t *testing.T, c *kafkatest.Cluster, topic string, replicas ...int32) {
+	c.Reassign(t, topic, 0, replicas)
+	_, err := c.Admin().ElectLeaders(t.Context(), kadm.ElectPreferredReplica, kadm.TopicsSet{topic: {0: {}}})
+	require.NoError(t, err)
+	c.WaitLeader(t, topic, 0, replicas[0])
+}
