@@ -24,7 +24,7 @@ func (c *Classifier) markerEvidence(t *Transaction, b *Batch) (evidence string, 
 		return "a gap and data", true
 	case b.Kind == abortset.Commit && rise > 1:
 		return "a gap and a commit marker", true
-	case b.Kind == abortset.Abort && rise > 1: // some coordinators raise the epoch twice when they fence
+	case b.Kind == abortset.Abort && rise > 1: // Kafka 4.0.0 raises the epoch twice when it fences
 		return "a gap and an abort marker", false
 	}
 	return "", false
