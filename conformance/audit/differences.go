@@ -130,7 +130,7 @@ func (c *comparison) compareLSOs(ctx context.Context) error {
 		}
 		ends[i] = r
 		// Retention moves the LSO into an open transaction, on each replica at its own time.
-		if r.stable() > r.LogStartOffset && (ahead < 0 || r.stable() > ends[ahead].stable()) {
+		if !l.lsoTooHigh && r.stable() > r.LogStartOffset && (ahead < 0 || r.stable() > ends[ahead].stable()) {
 			ahead = i
 		}
 	}

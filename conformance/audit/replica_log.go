@@ -15,6 +15,8 @@ import (
 // leader change, which does not alter a log below the high watermark.
 type replicaLog struct {
 	source
+	lsoTooHigh bool // by the replica's own audit, so others need not reach it
+
 	batches []model.Batch // fetched, and not yet taken; none is an emptied data batch
 	next    int64         // the offset after those
 

@@ -46,7 +46,8 @@ func auditReplicas(ctx context.Context, s source) Result {
 	for _, a := range auditors {
 		total.include(&a.result, fmt.Sprintf("broker %d", a.replica))
 		if a.err == nil || errors.Is(a.err, errEnoughFindings) {
-			readable = append(readable, &replicaLog{source: a.pinned(a.replica)})
+			tooHigh := slices.ContainsFunc(a.result.Findings, func(f Finding) bool { return f.Rule == "U2b" })
+			readable = append(readable, &replicaLog{source: a.pinned(a.replica), lsoTooHigh: tooHigh})
 		}
 	}
 	total.include(compareReplicas(ctx, s.window, readable, progress.add), "comparison of the replicas")

@@ -167,6 +167,10 @@ func TestReplicaVerdicts(t *testing.T) {
 			r.elect(2)
 		}, findings: "AU3 2@1 lost-marker", undecided: "held back"},
 		{name: "stuck without a transaction", others: log{k}, third: log{k}, change: stuck, findings: "L-02 2@1, AU3 2@1", undecided: "held back"},
+		{name: "follower passes an open transaction", others: log{put(0, "a"), lost}, third: log{put(0, "a"), lost}, change: func(r *replicated) {
+			r.brokers[0].lso = 1
+			r.brokers[1].lso = 1
+		}, findings: "U2b 2@1"},
 		{name: "retention has moved the LSO of others", others: log{lost}, third: log{lost}, change: func(r *replicated) {
 			stuck(r)
 			for i := range 2 {
