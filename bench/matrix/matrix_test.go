@@ -31,8 +31,8 @@ func TestGoPrograms(t *testing.T) {
 		notPassed map[string]string // by case
 	}{
 		{"kafkago", exitFailed, kafkaGoResults()},
-		{"sarama", exitFailed, map[string]string{"latest": "FAIL LOST", "tail": "WARN LAG"}},
-		{"kgo", exitPassed, map[string]string{"tail": "WARN LAG"}},
+		{"sarama", exitFailed, map[string]string{"latest": "FAIL LOST", "tail": "WARN LAG", "omitted": "WARN LEAK"}},
+		{"kgo", exitPassed, map[string]string{"tail": "WARN LAG", "omitted": "WARN LEAK"}},
 		{"rcconsumer", exitPassed, map[string]string{}},
 		{"rckafkago", exitPassed, map[string]string{}},
 		{"rcc consume {topic} -b {bootstrap} -g {group} --offset {reset} -J", exitPassed, map[string]string{}},
@@ -59,6 +59,7 @@ func kafkaGoResults() map[string]string {
 		"latest":        "FAIL LOST",
 		"emptied":       "FAIL CRASH",
 		"emptied-split": "FAIL REPEAT+STALL",
+		"omitted":       "WARN LEAK",
 	}
 	for _, name := range []string{
 		"abort", "gzip", "sandwich", "two-aborts", "nested", "tiered", "fenced", "empty-abort",

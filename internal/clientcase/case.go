@@ -37,6 +37,7 @@ const (
 	FinalCommit              // the commit should pass the markers at the end of the log
 	OpenCommit               // no commit may pass the LSO of the first phase
 	SlowHandler              // the output is blocked, and no commit should pass it
+	Omission                 // the broker omits an aborted transaction, so any fault is only a warning
 )
 
 // All returns the cases in the order of their IDs. The first is the [Control].

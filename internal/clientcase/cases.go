@@ -11,6 +11,7 @@ import "strings"
 //	/         the end of the first phase: the program starts here, and the rest follows once it waits
 //	roll      from here on, each batch starts a segment
 //	tier      a wait until the first segment is read from tiered storage
+//	move      a reassignment to another broker, which copies the log in appends of up to 1 MiB
 //	clean:X   compaction, until the log has holes, an abort marker whose data is gone, an empty
 //	          batch, or an empty marker
 //
@@ -148,6 +149,13 @@ var cases = []*Case{
 		ID: "K-27", Name: "slow-handler", Script: "a24:wide a+ n", Focus: SlowHandler,
 		Requirement: "while the handler is blocked, no commit should pass the records that it has yet to get",
 		Known:       "librdkafka #3400",
+	},
+	{
+		// The second append starts at offset 3, so the index entry of the abort at 5 gets the LSO 9.
+		// That hides the transaction at 6, in which a response of 1 MiB from offset 2 ends.
+		ID: "K-28", Name: "omitted", Script: "n2:big n:big n:big a a- a:big a:big a- b b+ n move", Start: 2, Focus: Omission,
+		Requirement: "an aborted transaction should be dropped, although a replica that has caught up omits it from the response's list",
+		Known:       "Apache Kafka since 3.9.1, in the broker; see docs/kafka-faults.md#omitted-transactions",
 	},
 }
 

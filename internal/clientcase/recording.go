@@ -5,6 +5,7 @@ import (
 	"embed"
 	"encoding/json"
 	"fmt"
+	"slices"
 )
 
 //go:embed recordings/*.json.gz
@@ -39,10 +40,36 @@ type Snapshot struct {
 	Responses [2][]Response `json:"responses"`
 }
 
-// Response is a partition in a Fetch response without a size limit.
+// Response is a partition in a Fetch response. A recorded one has no size limit.
 type Response struct {
-	Batches []int64              `json:"batches"` // base offsets; never empty
+	Batches []int64              `json:"batches"` // base offsets; never empty in a recording
 	Aborted []AbortedTransaction `json:"aborted"` // in Kafka's order; nil if the array was null
+	// Limited has the list for each size limit: Limited[i] is that of a response whose last byte is
+	// in Batches[i]. Only an [Omission] case has it, at read_committed.
+	Limited [][]AbortedTransaction `json:"limited,omitempty"`
+}
+
+// Limit returns a response as it is under a size limit: its whole batches, and its list.
+func (s *Snapshot) Limit(r Response, bytes int) Response {
+	limited := Response{Aborted: r.Aborted}
+	for i := 0; i < len(r.Batches) && bytes > 0; i++ {
+		if r.Limited != nil {
+			limited.Aborted = r.Limited[i]
+		}
+		bytes -= len(s.Batches[r.Batches[i]])
+		if bytes >= 0 {
+			limited.Batches = r.Batches[:i+1]
+		}
+	}
+	return limited
+}
+
+// Omits reports whether a limited response has data of a transaction that only the response
+// without a limit lists.
+func (r Response) Omits(unlimited Response) bool {
+	return len(r.Batches) > 0 && slices.ContainsFunc(unlimited.Aborted, func(a AbortedTransaction) bool {
+		return a.FirstOffset <= r.Batches[len(r.Batches)-1] && !slices.Contains(r.Aborted, a)
+	})
 }
 
 // AbortedTransaction is an element of a response's abortedTransactions.

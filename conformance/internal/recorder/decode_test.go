@@ -43,16 +43,15 @@ func decodeSnapshot(t *testing.T, partition int32, snap clientcase.Snapshot) pha
 	}
 	p := phase{Snapshot: snap, log: model.NewLog(model.Partition{Index: partition}, 0, snap.HighWatermark, batches)}
 	for isolation, responses := range snap.Responses {
-		for offset := range responses {
-			p.fetches[isolation] = append(p.fetches[isolation], p.observe(t, int8(isolation), int64(offset)))
+		for offset, r := range responses {
+			p.fetches[isolation] = append(p.fetches[isolation], p.observe(t, int8(isolation), int64(offset), r))
 		}
 	}
 	return p
 }
 
-func (p phase) observe(t *testing.T, isolation int8, offset int64) *model.FetchObservation {
+func (p phase) observe(t *testing.T, isolation int8, offset int64, r clientcase.Response) *model.FetchObservation {
 	t.Helper()
-	r := p.Responses[isolation][offset]
 	v := &model.FetchObservation{
 		Partition: p.log.Partition, Isolation: isolation, FetchOffset: offset, Quiescent: true,
 		LastStableOffset: p.LastStableOffset, HighWatermark: p.HighWatermark, AbortedTxnsNull: r.Aborted == nil,

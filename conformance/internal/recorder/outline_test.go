@@ -42,6 +42,9 @@ func (o *outliner) phase(p phase) {
 	for isolation, responses := range p.Responses {
 		for offset, r := range responses {
 			fmt.Fprintf(o, "fetch at %d, isolation %d: batches %v, aborted %s\n", offset, isolation, r.Batches, o.aborted(r.Aborted))
+			for i, list := range r.Limited {
+				fmt.Fprintf(o, "  up to batch %d: aborted %s\n", r.Batches[i], o.aborted(list))
+			}
 		}
 	}
 }

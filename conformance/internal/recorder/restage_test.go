@@ -16,16 +16,23 @@ import (
 
 var update = flag.Bool("recordings.update", false, "rewrite internal/clientcase/recordings from a run on Apache Kafka")
 
+// affectedVersion is a release whose replicas omit aborted transactions.
+const affectedVersion = "4.4.0"
+
 func TestMain(m *testing.M) {
 	kafkatest.RaiseParallelism()
 	m.Run()
 }
 
 func TestRealKafkaSendsTheRecordedResponses(t *testing.T) {
-	cluster := kafkatest.Tiered(t)
+	tiered := kafkatest.Tiered(t)
 	for _, c := range recordedCases() {
 		t.Run(c.Name, func(t *testing.T) {
 			t.Parallel()
+			cluster := tiered
+			if parseScript(t, c.Script).has(move) {
+				cluster = kafkatest.Real(t, kafkatest.Config{Private: true, Nodes: 2, Version: affectedVersion})
+			}
 			staged := stage(t, cluster, c)
 			checkInvariants(t, c, staged)
 			checkShape(t, c, staged)

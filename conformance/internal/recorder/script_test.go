@@ -23,6 +23,7 @@ const (
 	endPhase     action = "/"
 	roll         action = "roll"
 	tier         action = "tier"
+	move         action = "move"
 	clean        action = "clean"
 )
 
@@ -54,7 +55,7 @@ func parseScript(t *testing.T, text string) (s script) {
 func parseStep(t *testing.T, word string) step {
 	t.Helper()
 	head, option, _ := strings.Cut(word, ":")
-	if slices.Contains([]action{endPhase, roll, tier, clean}, action(head)) {
+	if slices.Contains([]action{endPhase, roll, tier, move, clean}, action(head)) {
 		return step{action: action(head), option: option}
 	}
 	match := producerStep.FindStringSubmatch(head)

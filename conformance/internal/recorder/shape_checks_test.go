@@ -72,3 +72,21 @@ func oneProducer(t *testing.T, s subject) {
 func startsInsideBatch(t *testing.T, s subject) {
 	require.Less(t, s.responses[0].Batches[0].Base, s.start)
 }
+
+// omissionsMatchTheModel requires that, at each offset and size limit, a response omits a
+// transaction exactly if it violates U3.
+func omissionsMatchTheModel(t *testing.T, s subject) {
+	p := s.initial
+	for offset, unlimited := range p.Responses[model.ReadCommitted] {
+		require.Len(t, unlimited.Limited, len(unlimited.Batches))
+		size := 0
+		for _, base := range unlimited.Batches {
+			size += len(p.Batches[base])
+			for _, limit := range []int{size, size + 1} {
+				limited := p.Limit(unlimited, limit)
+				violations := model.U3(p.observe(t, model.ReadCommitted, int64(offset), limited), p.log)
+				require.Equal(t, len(violations) > 0, limited.Omits(unlimited), "%d bytes at offset %d", limit, offset)
+			}
+		}
+	}
+}

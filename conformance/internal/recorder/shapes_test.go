@@ -111,6 +111,12 @@ var shapes = map[string]shape{
 		}
 		require.Len(t, lists, 3)
 	},
+	"omitted": all(listed(2), omissionsMatchTheModel, func(t *testing.T, s subject) {
+		unlimited := s.initial.Responses[model.ReadCommitted][s.start]
+		limited := s.initial.Limit(unlimited, 1<<20)
+		require.Equal(t, "nna-a", s.pattern(s.responses[0].Batches[:len(limited.Batches)]))
+		require.True(t, limited.Omits(unlimited))
+	}),
 	"slow-handler": all(firstResponse(`^c\+n$`), func(t *testing.T, s subject) {
 		const pipeBytes = 64 << 10
 		require.Greater(t, len(s.log.Batches[0].Raw), 8*pipeBytes)

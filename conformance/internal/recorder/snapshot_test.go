@@ -36,11 +36,30 @@ func (s *stager) snapshot(partition int32) clientcase.Snapshot {
 			v := s.fetch(partition, int8(isolation), offset)
 			require.Equal(s.t, []int64{0, snap.LastStableOffset, snap.HighWatermark},
 				[]int64{v.LogStartOffset, v.LastStableOffset, v.HighWatermark}, "log start offset, LSO and high watermark")
-			snap.Responses[isolation] = append(snap.Responses[isolation], newResponse(v))
+			r := newResponse(v)
+			if s.script.has(move) && int8(isolation) == model.ReadCommitted {
+				r.Limited = s.limitedLists(partition, offset, v.Batches)
+			}
+			snap.Responses[isolation] = append(snap.Responses[isolation], r)
 			s.keepBatches(snap.Batches, v.Batches)
 		}
 	}
 	return snap
+}
+
+// limitedLists returns the list of a response that ends in each of the batches. One list per batch
+// is only right if it is the same at the batch's first byte and at its last.
+func (s *stager) limitedLists(partition int32, offset int64, batches []model.Batch) (lists [][]clientcase.AbortedTransaction) {
+	list := func(maxBytes int) []clientcase.AbortedTransaction {
+		return newResponse(s.fetchUpTo(partition, model.ReadCommitted, offset, maxBytes)).Aborted
+	}
+	size := 0
+	for i, b := range batches {
+		lists = append(lists, list(size+1))
+		size += len(b.Raw)
+		require.Equal(s.t, lists[i], list(size), "fetch at %d that ends in the batch at %d", offset, b.Base)
+	}
+	return lists
 }
 
 // endOffsets returns the end of each isolation level.
@@ -71,16 +90,22 @@ func newResponse(v *model.FetchObservation) (r clientcase.Response) {
 	return r
 }
 
-// fetch returns a response with batches. It retries because a slow remote read has none.
-func (s *stager) fetch(partition int32, isolation int8, offset int64) (v *model.FetchObservation) {
-	spec := kafkatest.FetchSpec{Topic: s.topic, Partition: partition, Offset: offset, Isolation: isolation, PartitionMaxBytes: fetchBytes}
+// fetch returns a response with only whole batches.
+func (s *stager) fetch(partition int32, isolation int8, offset int64) *model.FetchObservation {
+	v := s.fetchUpTo(partition, isolation, offset, fetchBytes)
+	require.Zero(s.t, v.PartialBytes, "bytes of a truncated batch")
+	return v
+}
+
+// fetchUpTo returns a response with batches. It retries because a slow remote read has none.
+func (s *stager) fetchUpTo(partition int32, isolation int8, offset int64, maxBytes int) (v *model.FetchObservation) {
+	spec := kafkatest.FetchSpec{Topic: s.topic, Partition: partition, Offset: offset, Isolation: isolation, PartitionMaxBytes: int32(maxBytes)}
 	kafkatest.Wait(s.t, fmt.Sprintf("batches for %+v", spec), func(context.Context) (string, bool) {
 		response := s.cluster.FetchPartition(s.t, spec)
 		v = model.NewFetchObservation(model.Partition{Index: partition}, &response)
 		return fmt.Sprintf("error %v", kerr.ErrorForCode(v.ErrorCode)), v.ErrorCode == 0 && len(response.RecordBatches) > 0
 	})
 	require.Nil(s.t, v.ParseErr)
-	require.Zero(s.t, v.PartialBytes, "bytes of a truncated batch")
 	return v
 }
 

@@ -73,6 +73,8 @@ func (s *stager) run(st step) {
 		s.rolling = true
 	case tier:
 		s.waitTiered()
+	case move:
+		s.move()
 	case clean:
 		s.compact(st.option)
 	}

@@ -43,6 +43,12 @@ func (s *stager) waitTiered() {
 	})
 }
 
+// move reassigns partition 0 to the other of the brokers 1 and 2.
+func (s *stager) move() {
+	target := 3 - s.cluster.Partition(s.t, s.topic, 0).Leader
+	s.cluster.Reassign(s.t, s.topic, 0, []int32{target})
+}
+
 // cleanerPasses lists, for each goal of a clean step, what shows that each pass of the cleaner has
 // made its last change.
 var cleanerPasses = map[string][]logPredicate{

@@ -44,6 +44,11 @@ the case alone and waits 10 s for progress. The failure counts if it recurs at
 the same record, or for a CRASH at any record. To test for AHEAD, rcc blocks the
 program's output, which imitates a slow handler.
 
+The case "omitted" replays a fault of Apache Kafka: a replica that has caught up
+omits an aborted transaction. Any failure there is a warning, which --strict
+counts only if you name the case. It is skipped if no response omits the
+transaction at the program's fetch size.
+
 A case is inconclusive if the program:
   - logs the IDs of records that it may not have delivered;
   - prints no line of its own for a marker (the cases markers and abort), which
@@ -119,7 +124,7 @@ func newClientCommand(a *cli.App) *cobra.Command {
 	flags := cmd.Flags()
 	flags.IntVar(&f.parallel, "parallel", clientcheck.DefaultParallel, "run up to `N` cases concurrently")
 	flags.Float64Var(&f.slow, "slow", 1, "multiply all timeouts by `N`")
-	flags.BoolVar(&f.strict, "strict", false, "treat warnings as failures")
+	flags.BoolVar(&f.strict, "strict", false, `treat warnings as failures; in the case "omitted", only if it is named`)
 	flags.StringVar(&f.knownFailingFile, "known-failing", "", "read the cases that are expected to fail from `FILE`")
 	flags.StringArrayVar(&f.reports, "report", nil, "also write the report to `FILE` (.json, .md, or .xml for JUnit); may be repeated")
 	flags.StringVar(&f.serve, "serve", "", "keep the broker of `CASE` up for a debugger, and run no program")

@@ -36,6 +36,17 @@ func FamilyName(letter string) string {
 	return conformance.FamilyName(letter)
 }
 
+// judge is [conformance.Report.Judge], except that a case about a fault of the broker fails a
+// strict run only if the user has selected it.
+func judge(report *conformance.Report, terms conformance.Terms) conformance.Verdict {
+	v := report.Judge(terms)
+	v.Failed = slices.DeleteFunc(v.Failed, func(id string) bool {
+		c := clientcase.Find(id)
+		return c != nil && c.Focus == clientcase.Omission && !slices.Contains(terms.Require, id)
+	})
+	return v
+}
+
 func (r *Report) programSummary() string {
 	line := fmt.Sprintf("rcc check client, suite %s, %s: %s; %s", r.Suite, strings.Join(append([]string{r.selection()}, r.conditions()...), " "), r.verdictText(), r.counts())
 	if r.Program.ReadUncommitted {

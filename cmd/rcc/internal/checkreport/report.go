@@ -54,7 +54,7 @@ type Options struct {
 // New computes the verdict, exit code and summary of a run.
 func New(report *conformance.Report, opts Options) *Report {
 	r := &Report{
-		Report: report, RCCVersion: opts.RCCVersion, Strict: opts.Terms.Strict, Judgement: report.Judge(opts.Terms),
+		Report: report, RCCVersion: opts.RCCVersion, Strict: opts.Terms.Strict, Judgement: judge(report, opts.Terms),
 		KnownReason: opts.Terms.KnownFailing, MayPass: opts.Terms.MayPass,
 		Selected: opts.Selected, Rate: opts.Rate, Repeat: map[string]string{}, Program: opts.Program,
 	}

@@ -36,6 +36,13 @@ type activity struct {
 	fetchVersion int16
 	uncommitted  bool // a Fetch had the isolation level read_uncommitted
 	partitions   []partitionActivity
+	omission     *omission // the first, or nil; never modified
+}
+
+// omission is a response whose list lacked an aborted transaction.
+type omission struct {
+	fetchOffset int64
+	response    clientcase.Response
 }
 
 type partitionActivity struct {
@@ -149,6 +156,12 @@ func (p *partitionActivity) serve(batches []int64) {
 
 // servedAgain reports whether an offset may have been in more than one response.
 func (p *partitionActivity) servedAgain(offset int64) bool { return offset >= p.servedTwice }
+
+func (a *activity) omit(fetchOffset int64, response clientcase.Response) {
+	if a.omission == nil {
+		a.omission = &omission{fetchOffset, response}
+	}
+}
 
 func (a *activity) release(now time.Time) {
 	a.held = false

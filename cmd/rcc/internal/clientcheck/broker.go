@@ -178,12 +178,6 @@ func (b *broker) read(req *kmsg.FetchRequest, t *kmsg.FetchRequestTopic, want *k
 	}
 	recorded := responses[want.FetchOffset]
 	b.record(func(a *activity) { a.partitions[want.Partition].serve(recorded.Batches) })
-	if recorded.Aborted != nil {
-		p.AbortedTransactions = []kmsg.FetchResponseTopicPartitionAbortedTransaction{}
-	}
-	for _, a := range recorded.Aborted {
-		p.AbortedTransactions = append(p.AbortedTransactions, kmsg.FetchResponseTopicPartitionAbortedTransaction{ProducerID: a.ProducerID, FirstOffset: a.FirstOffset})
-	}
 	for _, base := range recorded.Batches {
 		p.RecordBatches = append(p.RecordBatches, log.Batches[base]...)
 	}
@@ -195,6 +189,16 @@ func (b *broker) read(req *kmsg.FetchRequest, t *kmsg.FetchRequestTopic, want *k
 		}
 	}
 	p.RecordBatches = p.RecordBatches[:min(limit, len(p.RecordBatches))]
+	sent := log.Limit(recorded, limit)
+	if sent.Omits(recorded) {
+		b.record(func(a *activity) { a.omit(want.FetchOffset, sent) })
+	}
+	if sent.Aborted != nil {
+		p.AbortedTransactions = []kmsg.FetchResponseTopicPartitionAbortedTransaction{}
+	}
+	for _, a := range sent.Aborted {
+		p.AbortedTransactions = append(p.AbortedTransactions, kmsg.FetchResponseTopicPartitionAbortedTransaction{ProducerID: a.ProducerID, FirstOffset: a.FirstOffset})
+	}
 	return p
 }
 

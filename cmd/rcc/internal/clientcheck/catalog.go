@@ -9,7 +9,7 @@ import (
 
 // Class returns a case's class in reports.
 func Class(c *clientcase.Case) conformance.Class {
-	if c.Focus == clientcase.SlowHandler {
+	if c.Focus == clientcase.SlowHandler || c.Focus == clientcase.Omission {
 		return conformance.Should
 	}
 	return conformance.Must
@@ -34,6 +34,8 @@ func Consequence(c *clientcase.Case) string {
 		return consequences[kindCommit]
 	case clientcase.SlowHandler:
 		return consequences[kindAhead]
+	case clientcase.Omission:
+		return consequences[kindLeak]
 	default:
 		return "the application gets aborted records or markers, misses committed ones, or stops"
 	}

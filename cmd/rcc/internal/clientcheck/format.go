@@ -68,8 +68,11 @@ func (t *trial) formatResponse(at clientcase.Record) string {
 	if at.Offset < 0 || at.Offset >= int64(len(responses)) {
 		return ""
 	}
-	r := responses[at.Offset]
-	text := fmt.Sprintf("the response for offset %d has batches at %v, and lists", at.Offset, strings.Trim(fmt.Sprint(r.Batches), "[]"))
+	return describeResponse(at.Offset, responses[at.Offset])
+}
+
+func describeResponse(fetchOffset int64, r clientcase.Response) string {
+	text := fmt.Sprintf("the response for offset %d has batches at %v, and lists", fetchOffset, strings.Trim(fmt.Sprint(r.Batches), "[]"))
 	if len(r.Aborted) == 0 {
 		return text + " no aborted transactions"
 	}

@@ -47,6 +47,12 @@ func (q quirks) options() []kgo.Opt {
 	if q.has("starts at the end") || os.Getenv("RCC_RESET") == "latest" && !q.has("no group") {
 		opts = append(opts, kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd()))
 	}
+	if q.has("fetches single batches") {
+		opts = append(opts, kgo.FetchMaxPartitionBytes(1))
+	}
+	if q.has("fetches 700 KB") {
+		opts = append(opts, kgo.FetchMaxPartitionBytes(700_000))
+	}
 	name := os.Getenv("RCC_TOPIC")
 	if q.has("wrong topic") {
 		name = "orders"

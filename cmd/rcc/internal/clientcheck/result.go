@@ -15,13 +15,19 @@ import (
 // reasonNotApplicable is the reason of a case that cannot test the program.
 const reasonNotApplicable = "not-applicable"
 
+const omissionNote = "that list lacks an aborted transaction, which is a fault of Apache Kafka: see docs/kafka-faults.md#omitted-transactions"
+
 // inapplicable explains why a finished attempt without faults proves nothing, or returns "".
 func (t *trial) inapplicable(seen *observation) string {
 	switch {
+	case seen.activity.omission != nil: // the start offset only serves to cause it
+		return ""
 	case t.ignoresStart(seen) && t.Focus == clientcase.Latest:
 		return "the program did not start at the end; give it {reset}"
 	case t.ignoresStart(seen):
 		return fmt.Sprintf("the program did not start at offset %d; give it {group} or {offset}", t.Start)
+	case t.Focus == clientcase.Omission:
+		return "no response omitted a transaction at the program's fetch size; use 1 MiB"
 	case t.readsOnePartition(seen):
 		return "the program reads only one partition"
 	case seen.activity.held:
@@ -49,6 +55,9 @@ func (t *trial) result() conformance.Result {
 	switch {
 	case t.Focus != clientcase.Control && slices.ContainsFunc(proved, func(f fault) bool { return !f.kind.isWarning() }):
 		r.Outcome = conformance.Fail
+		if t.Focus == clientcase.Omission {
+			r.Outcome = conformance.Warn
+		}
 	case seen.ending == interrupted:
 		return inconclusive(r, conformance.CauseInterrupted, undecided)
 	case seen.values.raw, len(seen.partial) > 0 && t.doubt(seen) != "":
@@ -176,7 +185,9 @@ func (t *trial) finding(outcome conformance.Outcome, seen *observation, faults [
 		}
 		f.Log = t.recording.Partitions[f.Partition].Log
 		fetched := clientcase.Record{Partition: f.Partition, Offset: seen.activity.partitions[f.Partition].fetchOffsetOf(f.Offset)}
-		if response := t.formatResponse(fetched); response != "" && !seen.activity.uncommitted {
+		if o := seen.activity.omission; o != nil {
+			f.Exchanges = append(f.Exchanges, describeResponse(o.fetchOffset, o.response), omissionNote)
+		} else if response := t.formatResponse(fetched); response != "" && !seen.activity.uncommitted {
 			f.Exchanges = append(f.Exchanges, response)
 		}
 	}

@@ -19,7 +19,7 @@ import (
 )
 
 // SuiteVersion changes when a case is added or a requirement changes.
-const SuiteVersion = "client-1"
+const SuiteVersion = "client-2"
 
 // DefaultParallel is the default of [Config.Parallel]. Programs mostly wait.
 const DefaultParallel = 6
@@ -151,7 +151,7 @@ func (r *run) finish(t *trial) conformance.Outcome {
 	if len(result.Findings) > 0 && t.needsStdout() {
 		r.program.Stdout[t.ID] = t.last().stdout.lastLines()
 	}
-	if result.Outcome == conformance.Fail {
+	if result.Outcome == conformance.Fail || result.Outcome == conformance.Warn {
 		if lines := t.leakLines(); lines != nil {
 			r.program.Leaked[t.ID] = lines
 		}

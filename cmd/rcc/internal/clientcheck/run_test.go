@@ -58,12 +58,40 @@ func concurrently[Test any](t *testing.T, tests map[string]Test, run func(*testi
 	running.Wait()
 }
 
-func TestCorrectProgramPassesEveryCase(t *testing.T) {
+func TestProgramThatTrustsTheListPassesAllButOmitted(t *testing.T) {
 	t.Parallel()
 	r := check(t, command("commits markers"), testSlow)
 	require.Len(t, r.Results, len(clientcase.All()))
-	require.Empty(t, notPassed(r), text(r))
+	require.Equal(t, map[string]string{"omitted": "WARN LEAK"}, notPassed(r), text(r))
 	require.Zero(t, r.ExitCode)
+}
+
+func TestOmittedFailsOnlyAStrictRunThatNamesIt(t *testing.T) {
+	t.Parallel()
+	type test struct {
+		quirks         []string
+		want, evidence string
+		named          int // the exit code
+	}
+	const skipped = "SKIP " + reasonNotApplicable
+	concurrently(t, map[string]test{
+		"1 MiB":          {nil, "WARN LEAK", `(?s)delivered: 6\n.*offset 2 has batches at 2 3 4 5 6, and lists as aborted: pid \d+ from 4\n.*fault of Apache Kafka.*RCC6Z`, 3},
+		"single batches": {[]string{"no group", "fetches single batches"}, "WARN LEAK", `offset 6 has batches at 6, and lists no aborted`, 3},
+		"a lucky size":   {[]string{"fetches 700 KB"}, skipped, "use 1 MiB", 4},
+		"a lucky start":  {[]string{"no group"}, skipped, "did not start at offset 2", 4},
+		"a crash":        {[]string{"crashes"}, "WARN CRASH", "exit status 7", 3},
+	}, func(t *testing.T, _ string, test test) {
+		r := check(t, command(test.quirks...), testSlow, "omitted")
+		require.Equal(t, map[string]string{"omitted": test.want}, notPassed(r), text(r))
+		require.Regexp(t, test.evidence, text(r))
+		strictExitCode := func(named ...string) int {
+			terms := conformance.Terms{Subject: checkreport.OfProgram, Strict: true, Require: named}
+			return checkreport.New(r.Report, checkreport.Options{Program: r.Program, Terms: terms, RepeatCommand: func(string) string { return "" }}).ExitCode
+		}
+		require.Zero(t, r.ExitCode)
+		require.Zero(t, strictExitCode())
+		require.Equal(t, test.named, strictExitCode("K-28"))
+	})
 }
 
 func TestEachKindOfFault(t *testing.T) {
