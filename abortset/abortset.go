@@ -40,6 +40,9 @@
 // then delivers aborted data, and so does Response if the marker is in a later
 // response. [Doubt] finds the batches that must wait for one.
 //
+// No type here detects a marker that a replica has lost. The producer's next marker
+// then decides, and the list agrees with it; see docs/kafka-faults.md in the repository.
+//
 // The types in this package are not safe for concurrent use.
 //
 // Source: KIP-98; Kafka's CompletedFetch.java.

@@ -1,7 +1,7 @@
 package abortset
 
-// maxAuditedProducers is the maximum number of producers that an Audit tracks. With a
-// correct broker it tracks one per open transaction in the partition.
+// maxAuditedProducers is the maximum number of producers that an Audit tracks. It
+// normally tracks one per open transaction in the partition.
 const maxAuditedProducers = 1 << 14
 
 // Audit detects wrong verdicts across the responses for one partition. For each

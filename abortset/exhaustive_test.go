@@ -37,7 +37,7 @@ func maxLogLength(full int) int {
 var wantWindows = map[int]int{1: 5, 2: 136, 3: 2085, 4: 25760, 5: 283717, 6: 2903880, 7: 28208693, 8: 263326912}
 
 // The test enumerates every fetch window of every small two-producer log, with
-// the shortest and the longest list that a correct broker may send. Set and
+// the shortest and the longest complete list. Set and
 // Response must match the transaction outcomes and report no anomaly.
 func TestAllSmallLogs(t *testing.T) {
 	for length := 1; length <= max(6, *exhaustive); length++ {

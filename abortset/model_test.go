@@ -104,7 +104,7 @@ func (m *modelLog) end(marker event, i, first int) {
 	}
 }
 
-// list appends the aborted transactions that a correct broker returns for a
+// list appends the complete list of aborted transactions for a
 // fetch at position from: those that end at or after from and start below bound.
 func (m *modelLog) list(dst []abortset.AbortedTransaction, from, bound int) []abortset.AbortedTransaction {
 	for _, t := range m.aborted {

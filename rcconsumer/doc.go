@@ -62,6 +62,12 @@
 // if a complete, valid batch ends at or after it, or through an offset reset,
 // which is reported.
 //
+// Both guarantees need the replica's log to have the transaction's marker. On a
+// compacted topic, an Apache Kafka replica that is away for longer than
+// delete.retention.ms can lose one, and the producer's next marker decides instead.
+// Every client, this one too, can then return aborted records or drop committed
+// ones, and no [Anomaly] is reported. See docs/kafka-faults.md#a-lost-marker.
+//
 // The consumer detects log truncation (KIP-320). It validates its offset after
 // each leader change, and when a start offset has a leader epoch. If returned
 // records were truncated, a poll returns a *kgo.ErrDataLoss and consumption

@@ -66,7 +66,8 @@ type BatchInfo struct {
 // The values of [Anomaly.Kind].
 const (
 	// AnomalyKindMissing means that the response has an abort marker for a
-	// transaction that it does not list. The records were dropped.
+	// transaction that it does not list. The records were dropped. Apache Kafka causes
+	// this after a replica has caught up; see docs/kafka-faults.md#omitted-transactions.
 	AnomalyKindMissing = "missing"
 	// AnomalyKindContradicted means that the response has a commit marker for
 	// records that it lists as aborted, so the entry is stale, shifted or spurious.
@@ -125,15 +126,16 @@ func (r *reporter) pollStart(ctx context.Context) {
 	eachHook(r.cfg.kgoHooks, func(h kgo.HookPollStart) { h.OnPollStart(ctx) })
 }
 
-const replicaFetchHint = "; if the brokers' replica.fetch.max.bytes is raised, set ReplicaFetchBytes to it"
+const omissionHint = "; Apache Kafka can cause this after a replica has caught up (docs/kafka-faults.md)" +
+	"; if the brokers' replica.fetch.max.bytes is raised, set ReplicaFetchBytes to it"
 
 func (r *reporter) anomaly(a Anomaly) {
 	message := "aborted transactions in Fetch response contradict the log"
 	switch a.Kind {
 	case AnomalyKindMissing:
-		message += "; this consumer follows the abort marker, but other clients of this topic may get aborted records" + replicaFetchHint
+		message += "; this consumer follows the abort marker, but other clients of this topic may get aborted records" + omissionHint
 	case AnomalyKindLeaked:
-		message += "; this consumer has returned aborted records" + replicaFetchHint
+		message += "; this consumer has returned aborted records" + omissionHint
 	}
 	r.log(kgo.LogLevelWarn, message,
 		"kind", a.Kind, "topic", a.Topic, "partition", a.Partition, "offset", a.Offset, "producer_id", a.ProducerID, "detail", a.Detail)

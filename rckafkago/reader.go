@@ -1,6 +1,6 @@
 // Package rckafkago is a drop-in for the Reader of github.com/segmentio/kafka-go that
-// reads at read_committed. It returns no aborted records and no transaction markers, and
-// commits past both.
+// reads at read_committed. It drops aborted records and transaction markers, and commits
+// past both. The guarantees of package rcconsumer apply, and so do their limits.
 //
 // Replace kafka.NewReader with [NewReader], and *kafka.Reader with [*Reader]. Messages,
 // configs, dialers and errors remain kafka-go's. Old and new members can share a group.

@@ -35,7 +35,8 @@ groups:
         annotations:
           summary: A broker's aborted transactions contradict its log ({{ $labels.rule }}).
 
-      # A healthy Kafka cluster can cause this, and the consumer has dropped the records.
+      # Apache Kafka can cause this after a replica has caught up. The consumer has dropped the records.
+      # To find and repair the replica, see docs/kafka-faults.md#omitted-transactions.
       - alert: KafkaAbortedTransactionOmitted
         expr: |
           increase(rcconsumer_anomalies_total{rule="missing"}[15m]) > 0

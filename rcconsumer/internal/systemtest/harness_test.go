@@ -30,7 +30,7 @@ func (l *expectedLog) read(t *testing.T, partition int32, start, end int64, opts
 	got := rctest.NewCollector(c).PollTo(t, l.topic, partition, end)
 	pos, _ := c.Position(l.topic, partition)
 	require.Equal(t, end, pos.Next, "position at the end")
-	require.Zero(t, c.Stats()[l.topic][partition].Anomalies, "a correct broker causes no anomalies")
+	require.Zero(t, c.Stats()[l.topic][partition].Anomalies, "complete lists cause no anomalies")
 	return got
 }
 
