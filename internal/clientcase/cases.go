@@ -151,9 +151,9 @@ var cases = []*Case{
 		Known:       "librdkafka #3400",
 	},
 	{
-		// The second append starts at offset 3, so the index entry of the abort at 5 gets the LSO 9.
-		// That hides the transaction at 6, in which a response of 1 MiB from offset 2 ends.
-		ID: "K-28", Name: "omitted", Script: "n2:big n:big n:big a a- a:big a:big a- b b+ n move", Start: 2, Focus: Omission,
+		// The second append starts at offset 3, so the index entry of the abort at 5 gets the LSO 10.
+		// That hides the transaction at 6, in which a response ends at almost any fetch size up to 1 MiB.
+		ID: "K-28", Name: "omitted", Script: "n2:big n:big n:big a a- a a:big a:big a- b b+ n move", Start: 2, Focus: Omission,
 		Requirement: "an aborted transaction should be dropped, although a replica that has caught up omits it from the response's list",
 		Known:       "Apache Kafka since 3.9.1, in the broker; see docs/kafka-faults.md#omitted-transactions",
 	},

@@ -90,3 +90,19 @@ func omissionsMatchTheModel(t *testing.T, s subject) {
 		}
 	}
 }
+
+// omitsAtRoundFetchSizes requires that a consumer meets an omission at any multiple of 1 KiB.
+func omitsAtRoundFetchSizes(t *testing.T, s subject) {
+	p := s.initial
+	for size := 1 << 10; size <= 1<<20; size += 1 << 10 {
+		for offset := s.start; ; {
+			require.Less(t, offset, p.LastStableOffset, "no omission at a fetch size of %d", size)
+			unlimited := p.Responses[model.ReadCommitted][offset]
+			limited := p.Limit(unlimited, max(size, len(p.Batches[unlimited.Batches[0]])))
+			if limited.Omits(unlimited) {
+				break
+			}
+			offset = p.fetches[model.ReadCommitted][offset].Batches[len(limited.Batches)-1].Last + 1
+		}
+	}
+}

@@ -111,10 +111,10 @@ var shapes = map[string]shape{
 		}
 		require.Len(t, lists, 3)
 	},
-	"omitted": all(listed(2), omissionsMatchTheModel, func(t *testing.T, s subject) {
+	"omitted": all(listed(2), omissionsMatchTheModel, omitsAtRoundFetchSizes, func(t *testing.T, s subject) {
 		unlimited := s.initial.Responses[model.ReadCommitted][s.start]
 		limited := s.initial.Limit(unlimited, 1<<20)
-		require.Equal(t, "nna-a", s.pattern(s.responses[0].Batches[:len(limited.Batches)]))
+		require.Equal(t, "nna-aa", s.pattern(s.responses[0].Batches[:len(limited.Batches)]))
 		require.True(t, limited.Omits(unlimited))
 	}),
 	"slow-handler": all(firstResponse(`^c\+n$`), func(t *testing.T, s subject) {

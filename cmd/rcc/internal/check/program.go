@@ -47,7 +47,7 @@ program's output, which imitates a slow handler.
 The case "omitted" replays a fault of Apache Kafka: a replica that has caught up
 omits an aborted transaction. Any failure there is a warning, which --strict
 counts only if you name the case. It is skipped if no response omits the
-transaction at the program's fetch size.
+transaction at the program's fetch offsets and sizes.
 
 A case is inconclusive if the program:
   - logs the IDs of records that it may not have delivered;

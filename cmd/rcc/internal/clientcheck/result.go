@@ -27,7 +27,7 @@ func (t *trial) inapplicable(seen *observation) string {
 	case t.ignoresStart(seen):
 		return fmt.Sprintf("the program did not start at offset %d; give it {group} or {offset}", t.Start)
 	case t.Focus == clientcase.Omission:
-		return "no response omitted a transaction at the program's fetch size; use 1 MiB"
+		return "no response omitted a transaction at the program's fetch offsets and sizes; use a fetch size of 1 MiB"
 	case t.readsOnePartition(seen):
 		return "the program reads only one partition"
 	case seen.activity.held:

@@ -75,9 +75,9 @@ func TestOmittedFailsOnlyAStrictRunThatNamesIt(t *testing.T) {
 	}
 	const skipped = "SKIP " + reasonNotApplicable
 	concurrently(t, map[string]test{
-		"1 MiB":          {nil, "WARN LEAK", `(?s)delivered: 6\n.*offset 2 has batches at 2 3 4 5 6, and lists as aborted: pid \d+ from 4\n.*fault of Apache Kafka.*RCC6Z`, 3},
+		"1 MiB":          {nil, "WARN LEAK", `(?s)delivered: 6 7\n.*offset 2 has batches at 2 3 4 5 6 7, and lists as aborted: pid \d+ from 4\n.*fault of Apache Kafka.*RCC6Z`, 3},
 		"single batches": {[]string{"no group", "fetches single batches"}, "WARN LEAK", `offset 6 has batches at 6, and lists no aborted`, 3},
-		"a lucky size":   {[]string{"fetches 700 KB"}, skipped, "use 1 MiB", 4},
+		"700 KB":         {[]string{"fetches 700 KB"}, "WARN LEAK", `delivered: 6\n`, 3},
 		"a lucky start":  {[]string{"no group"}, skipped, "did not start at offset 2", 4},
 		"a crash":        {[]string{"crashes"}, "WARN CRASH", "exit status 7", 3},
 	}, func(t *testing.T, _ string, test test) {
@@ -92,6 +92,21 @@ func TestOmittedFailsOnlyAStrictRunThatNamesIt(t *testing.T) {
 		require.Zero(t, strictExitCode())
 		require.Equal(t, test.named, strictExitCode("K-28"))
 	})
+}
+
+// A program that varies its fetch size can get only complete lists.
+func TestOmittedIsPassedOnlyAfterAnOmission(t *testing.T) {
+	c := clientcase.Find("omitted")
+	recording, err := c.Recording()
+	require.NoError(t, err)
+	seen := &observation{activity: newActivity(recording), values: printed{counts: map[clientcase.Record]int{}}}
+	trial := &trial{Case: c, recording: recording, attempts: []*observation{seen}}
+	for _, r := range trial.expected(seen) {
+		seen.values.counts[r] = 1
+	}
+	require.Equal(t, conformance.Skip, trial.result().Outcome)
+	seen.activity.omit(c.Start, clientcase.Response{})
+	require.Equal(t, conformance.Pass, trial.result().Outcome)
 }
 
 func TestEachKindOfFault(t *testing.T) {
