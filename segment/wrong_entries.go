@@ -34,6 +34,7 @@ type wrongEntries struct {
 	ranges      []string // of the first maxHiddenRanges
 	first, last int64    // of all hidden offsets
 	mayHide     bool     // a transaction without an outcome begins below reach
+	beyondEnd   bool     // reach is above the log end offset, as after a truncation
 }
 
 // addWrongEntry counts an entry of the current segment. lso is the recomputed one.
@@ -97,9 +98,10 @@ func (c *indexCheck) finish() {
 		if w.count > 1 {
 			p.Reason = fmt.Sprintf("%d entries are wrong; for example, %s", w.count, p.Reason)
 		}
+		w.beyondEnd = w.reach > c.scan.reader.next
 		p.Corrupt = w.hidden > 0
 		p.Effect = w.effect()
-		if p.Corrupt {
+		if p.Corrupt || w.beyondEnd {
 			p.Repair = w.repair(c.scan.lostBatches)
 		}
 		c.report(&p)
@@ -108,6 +110,8 @@ func (c *indexCheck) finish() {
 
 func (w *wrongEntries) effect() string {
 	switch {
+	case w.hidden == 0 && w.beyondEnd:
+		return fmt.Sprintf("none so far, but new aborted transactions below offset %d will be hidden", w.reach)
 	case w.hidden == 0 && w.mayHide:
 		return "none so far, but a transaction without a marker will be hidden if it aborts; verify again when it has ended"
 	case w.hidden == 0:

@@ -55,6 +55,11 @@ func TestHighLSOMattersOnlyIfItHides(t *testing.T) {
 	}
 }
 
+func TestLSOBeyondATruncatedLogIsNotHarmless(t *testing.T) {
+	l := files{"0.log": log(txn(1, 0, 0), bt.Abort(1, 1)), "0.txnindex": index(1, 0, 1, 1002)}.open(t)
+	requireVerify(t, l, "note .*below offset 1002 will be hidden; repair: ")
+}
+
 // searchModel is a log of one record per batch, with some random LSOs in its index.
 type searchModel struct {
 	files   files
