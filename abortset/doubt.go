@@ -17,6 +17,9 @@ const DefaultReplicaFetchBytes = 1 << 20
 // the response ends. It is doubtful until a response has its marker or its entry, or ends beyond
 // the append.
 //
+// Doubt does not cover an entry that has survived a truncation of its append, or a replica that has
+// started from tiered storage. Those can omit any transaction.
+//
 // The zero value is for the start of a read, which an abort marker may precede. Use it for a single
 // response, or keep it while the responses of a partition follow each other. A copy is a snapshot.
 //

@@ -56,7 +56,8 @@
 // replica has caught up. If a response ends below the LSO and inside a transaction
 // that may be one of them, the consumer reads on to its marker before it returns
 // those records, for at most [ReplicaFetchBytes]. Set that option if the brokers'
-// replica.fetch.max.bytes is raised.
+// replica.fetch.max.bytes is raised. This does not cover a replica that was truncated
+// just after it had caught up, or that started from tiered storage.
 //
 // A committed record is never skipped. The position advances past an offset only
 // if a complete, valid batch ends at or after it, or through an offset reset,
