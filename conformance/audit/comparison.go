@@ -57,6 +57,9 @@ type comparison struct {
 	open map[txnKey]*comparedTxn
 	// awaited counts the open transactions that have inWindow set.
 	awaited int
+
+	// firstLone is the first record of the range that some replica lacks. Its lacking is empty if there is none.
+	firstLone version
 }
 
 // txnKey is a producer on the replica with an index in logs.
@@ -87,7 +90,7 @@ func (c *comparison) run(ctx context.Context) error {
 		return err
 	}
 	unsettled := func() bool { return c.keys.size() > 0 || c.awaited > 0 }
-	if !unsettled() {
+	if !unsettled() && c.firstLone.lacking == 0 {
 		return nil
 	}
 	// A cleaner stays below the LSO. So if a record has replaced one that was absent just now, it
@@ -99,7 +102,7 @@ func (c *comparison) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return c.reportLoneRecords(ctx)
+	return c.checkLoneRecords(ctx, end)
 }
 
 // merge compares the batches below end, while more is true.
@@ -236,6 +239,9 @@ func (c *comparison) compareRecords(ctx context.Context, b *model.Batch, copies 
 		counted := lacking
 		if r.Offset < c.from || r.Offset >= c.until {
 			counted = 0
+		}
+		if c.firstLone.lacking == 0 {
+			c.firstLone = version{offset: r.Offset, lacking: counted}
 		}
 		for i := range records {
 			if lacking.has(i) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -131,12 +132,11 @@ func TestRandomCompaction(t *testing.T) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		written, end := randomKeyedLog(random)
 		logs := [3]modelLog{written, written, written}
-		until, want := end-random.Int64N(end/2), ""
+		until, node, want := end-random.Int64N(end/2), random.IntN(len(logs)), "^$"
 		if lost := written.latest(end)["0"]; lost.Value != nil && random.IntN(2) == 0 {
-			node := random.IntN(len(logs))
 			logs[node] = written.without(func(_ modelBatch, r batchtest.Record) bool { return string(r.Key) == "0" })
 			if lost.Offset < until {
-				want = fmt.Sprintf("AU2 %d@%d", node, lost.Offset)
+				want = fmt.Sprintf("^AU2 .@%d$", lost.Offset)
 			}
 		}
 		r := replicate(func() broker { return broker{lso: end, hw: end, policy: "compact"} })
@@ -155,7 +155,11 @@ func TestRandomCompaction(t *testing.T) {
 			}
 		}
 		result := r.audit(t, true, 0, until)
-		require.Equal(t, want, outline(result), "seed %d: %+v", seed, result)
+		require.Regexp(t, want, outline(result), "seed %d: %+v", seed, result)
+		for _, f := range result.Findings {
+			require.Contains(t, f.Observed, fmt.Sprintf("[%d] lack it", node))
+			require.Equal(t, f.Broker != int32(node), strings.Contains(f.Observed, "cannot tell"))
+		}
 		require.NotEqual(t, audit.Inconclusive, result.Verdict, "seed %d: %+v", seed, result)
 	}
 }

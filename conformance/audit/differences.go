@@ -1,6 +1,6 @@
 package audit
 
-// This file confirms the differences between replicas by a second read, and reports them.
+// This file confirms and reports the differences in markers, contents and LSOs.
 
 import (
 	"cmp"
@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"example.com/readcommitted/conformance/internal/model"
-	"example.com/readcommitted/internal/broker"
 )
 
 const differentRecords = "consumers get different records, depending on the replica that serves them"
@@ -61,62 +60,6 @@ func (c *comparison) reportDivergence(ctx context.Context, offset int64, copies 
 		return err
 	}
 	return &replicaError{c.logs[k], errDiverged}
-}
-
-// reportLoneRecords applies AU2 to the records that remain in the ledger.
-func (c *comparison) reportLoneRecords(ctx context.Context) error {
-	for _, l := range c.logs {
-		l.seek(c.from)
-	}
-	reported := int64(-1)
-	for _, r := range c.keys.unexplained() {
-		if r.offset == reported {
-			continue
-		}
-		var holders, lacking []int32
-		for i, l := range c.logs {
-			switch state, err := l.holds(ctx, r.offset); {
-			case err != nil:
-				return err
-			case state == present:
-				holders = append(holders, l.replica)
-			case state == absent && r.lacking.has(i):
-				lacking = append(lacking, l.replica)
-			}
-		}
-		if len(lacking) == 0 || !slices.Contains(holders, c.logs[r.holder].replica) {
-			continue
-		}
-		reported = r.offset
-		if err := c.reportLoneRecord(ctx, r, holders, lacking); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// reportLoneRecord names the smaller side. It names no known fault, because a missed tombstone looks the same.
-func (c *comparison) reportLoneRecord(ctx context.Context, r loneRecord, holders, lacking []int32) error {
-	l := c.logs[r.holder]
-	f := Finding{
-		Rule: "AU2", Broker: l.replica, Offset: r.offset, Consequence: differentRecords, See: seeDifferent,
-		Expected: "every replica holds a committed record until a later one of its key replaces it",
-		Observed: fmt.Sprintf("broker %d delivers the record and broker %d lacks it, in two reads; neither has a later committed record of its key", l.replica, lacking[0]),
-	}
-	if len(lacking) < len(holders) {
-		f.Broker = lacking[0]
-	}
-	if r.keyless { // the cleaner discards these
-		storage, _ := broker.DescribeStorage(ctx, l.toTarget(), l.window.Topic)
-		switch s, known := storage[l.window.Topic]; {
-		case !known:
-			c.result.undecided(r.offset, r.offset+1, fmt.Sprintf("broker %d lacks this record without a key, which is a fault unless the topic is compacted; its config cannot be read", lacking[0]))
-			return nil
-		case s.Compacted:
-			return nil
-		}
-	}
-	return c.result.add(f)
 }
 
 // compareLSOs applies AU3. It also updates the log start offsets.

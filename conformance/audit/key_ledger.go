@@ -17,15 +17,16 @@ func (s replicaSet) has(i int) bool { return s&(1<<i) != 0 }
 
 // version is one record of a key on one replica.
 type version struct {
-	offset  int64
-	lacking replicaSet // the replicas without it; empty if that needs no explanation
+	offset                  int64
+	lacking                 replicaSet // the replicas without it; empty if that needs no explanation
+	hasValue, transactional bool
 }
 
 // keyState follows one key, from a record on that only some replicas hold.
 type keyState struct {
 	hash   uint64
 	latest []version // the latest committed record, by replica; the zero value if none
-	open   int       // the number of txnWrites that have this key
+	open   int       // the number of txnWrites that have this key, and 1 if it is pinned
 }
 
 // unexplained returns the replicas that lack a holder's latest record, and have no later one.
@@ -42,7 +43,7 @@ func (k *keyState) unexplained(holder int) (lacking replicaSet) {
 // txnWrites holds the latest record of each followed key in an open transaction on one replica.
 type txnWrites map[*keyState]version
 
-// keyLedger finds the committed records whose absence from a replica compaction does not explain.
+// keyLedger finds the committed records whose absence from a replica no later record explains.
 // It follows a key only while the key has such a record, or one in an open transaction.
 //
 // Keys are hashed. A collision could hide a record, but not add one. Records without a key count
@@ -61,6 +62,15 @@ func newKeyLedger(replicas int) *keyLedger {
 	return &keyLedger{replicas: replicas, seed: maphash.MakeSeed(), keys: map[uint64]*keyState{}}
 }
 
+// pinned returns a ledger for one replica, which follows the keys of some records to its end.
+func (l *keyLedger) pinned(records []*loneRecord) *keyLedger {
+	p := &keyLedger{replicas: 1, seed: l.seed, keys: map[uint64]*keyState{}}
+	for _, r := range records {
+		p.keys[r.key] = &keyState{hash: r.key, latest: make([]version, 1), open: 1}
+	}
+	return p
+}
+
 // size returns the number of entries in memory.
 func (l *keyLedger) size() int { return len(l.keys) + l.writes }
 
@@ -71,9 +81,6 @@ func (l *keyLedger) add(replica int, txn txnWrites, r *model.Record, lacking rep
 	switch {
 	case r.Key != nil:
 		hash = maphash.Bytes(l.seed, r.Key)
-		if r.Value == nil { // tombstones expire
-			lacking = 0
-		}
 	case lacking == 0:
 		return
 	}
@@ -85,7 +92,7 @@ func (l *keyLedger) add(replica int, txn txnWrites, r *model.Record, lacking rep
 		k = &keyState{hash: hash, latest: make([]version, l.replicas)}
 		l.keys[hash] = k
 	}
-	v := version{r.Offset, lacking}
+	v := version{r.Offset, lacking, r.Value != nil, txn != nil}
 	if txn == nil {
 		k.latest[replica] = v
 		l.release(k)
@@ -123,16 +130,19 @@ func (l *keyLedger) release(k *keyState) {
 // loneRecord is a committed record that a replica holds and others lack.
 type loneRecord struct {
 	version
-	holder  int
-	keyless bool
+	holder int
+	key    uint64 // the hash
 }
+
+func (r *loneRecord) isTombstone() bool { return !r.hasValue && r.key != noKey }
 
 // unexplained returns the remaining records, in offset order.
 func (l *keyLedger) unexplained() (records []loneRecord) {
 	for _, k := range l.keys {
 		for holder, v := range k.latest {
-			if lacking := k.unexplained(holder); lacking != 0 {
-				records = append(records, loneRecord{version{v.offset, lacking}, holder, k.hash == noKey})
+			v.lacking = k.unexplained(holder)
+			if v.lacking != 0 {
+				records = append(records, loneRecord{v, holder, k.hash})
 			}
 		}
 	}

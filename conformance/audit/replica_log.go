@@ -19,6 +19,9 @@ type replicaLog struct {
 
 	batches []model.Batch // fetched, and not yet taken; none is an emptied data batch
 	next    int64         // the offset after those
+	taken   int64         // the offset after the latest batch that was taken
+	// gapEnd is the end of the latest offsets without a record or marker that were passed.
+	gapEnd int64
 
 	// offsets are the records of batches[0], if [replicaLog.holds] has decoded it.
 	offsets []int64
@@ -66,6 +69,7 @@ func (l *replicaLog) seek(offset int64) {
 	l.batches = nil
 	l.offsets = nil
 	l.next = offset
+	l.taken = offset
 }
 
 // peek returns the next batch, or nil if none begins below end.
@@ -83,6 +87,13 @@ func (l *replicaLog) peek(ctx context.Context, end int64) (*model.Batch, error) 
 
 // take passes the batch that peek has returned.
 func (l *replicaLog) take() {
+	b := &l.batches[0]
+	if int64(b.Count) <= b.Last-b.Base {
+		l.gapEnd = max(l.gapEnd, b.Last+1)
+	} else if b.Base > l.taken {
+		l.gapEnd = max(l.gapEnd, b.Base)
+	}
+	l.taken = b.Last + 1
 	l.batches = l.batches[1:]
 	l.offsets = nil
 }

@@ -129,7 +129,7 @@ func TestReplicaVerdicts(t *testing.T) {
 	sameEpoch := log{put(5, "n").Txn(7).Epoch(0), commit(6, 7).Epoch(0)}
 	keyless := data(1, 1).With(batchtest.Record{Offset: 1, Value: []byte("v")})
 	stuck := func(r *replicated) { r.brokers[2].lso = 1 }
-	policy := func(p string) func(*replicated) { return func(r *replicated) { r.brokers[2].policy = p } }
+	policy := func(p string) func(*replicated) { return func(r *replicated) { r.brokers[0].policy = p } }
 	// inComparison changes broker 2 when the comparison has read its first record.
 	inComparison := func(change func(*replicated)) func(*replicated) {
 		return func(r *replicated) {
@@ -180,8 +180,13 @@ func TestReplicaVerdicts(t *testing.T) {
 		}, undecided: "held back"},
 
 		{name: "missed tombstone", third: log{k}, findings: "AU2 2@1"},
-		{name: "follower lacks a record", others: log{k}, findings: "AU2 2@1"},
-		{name: "follower lacks a part of a batch", others: log{data(1, 3)}, third: log{data(1, 3).Keep(1, 3)}, findings: "AU2 2@2"},
+		{name: "follower lacks a record", others: log{put(18, "k")}, findings: "AU2 2@18"},
+		{name: "two have missed a tombstone", others: log{k}, findings: "AU2 0@1"},
+		{name: "missed tombstone that others still hold", others: log{tombstone(2, "k")}, third: log{k}, findings: "AU2 2@2"},
+		{name: "aborted tombstone", others: append(log{k}, sameEpoch...), third: append(log{k, tombstone(2, "k").Txn(7).Epoch(0)}, sameEpoch...), findings: "AU2 2@2"},
+		{name: "aborted tombstone, compacted", others: append(log{k}, sameEpoch...), third: append(log{tombstone(2, "k").Txn(7).Epoch(0)}, sameEpoch...), findings: "AU2 2@2"},
+		{name: "replaced, but not compacted", others: log{k, put(9, "k")}, third: log{put(9, "k")}, change: policy("delete"), undecided: "broker 2 lacks records"},
+		{name: "follower lacks a part of a batch", others: log{data(16, 18)}, third: log{data(16, 18).Keep(16, 18)}, findings: "AU2 2@17"},
 		{name: "that part is before the window", others: log{data(1, 3)}, third: log{data(1, 3).Keep(1, 3)}, from: 3},
 		{name: "replaced beyond the window", others: log{put(9, "k")}, third: log{k, put(9, "k")}, until: 3},
 		{name: "replaced by an aborted record", third: log{k, put(2, "k").Txn(7), abort(3, 7)}, change: func(r *replicated) {
@@ -198,7 +203,7 @@ func TestReplicaVerdicts(t *testing.T) {
 		})},
 		{name: "election during the comparison", third: log{k}, change: inComparison(func(r *replicated) { r.elect(1) }), findings: "AU2 2@1"},
 		{name: "no key, compacted", third: log{keyless}},
-		{name: "no key, not compacted", third: log{keyless}, change: policy("delete"), findings: "AU2 2@1"},
+		{name: "no key, not compacted", others: log{keyless}, change: policy("delete"), findings: "AU2 2@1"},
 		{name: "no key, unknown policy", third: log{keyless}, change: policy("denied"), undecided: "without a key"},
 		{name: "other record", others: log{k}, third: log{put(1, "x")}, findings: "AU2 2@1", undecided: "diverge"},
 		{name: "other batch", others: log{k}, third: log{data(0, 2)}, findings: "AU2 2@1", undecided: "diverge"},
@@ -229,6 +234,16 @@ func TestReplicaVerdicts(t *testing.T) {
 			require.Contains(t, fmt.Sprint(result.Undecided), tt.undecided)
 			require.Equal(t, tt.findings+tt.undecided == "", result.Verdict == audit.Pass)
 		})
+	}
+}
+
+func TestUnreadablePolicyIsReportedAsAnAssumption(t *testing.T) {
+	for policy, assumed := range map[string]bool{"compact": false, "denied": true} {
+		r := &replicated{brokers: [3]broker{holding(nil), holding(nil), holding(log{put(1, "end")})}}
+		r.brokers[0].policy = policy
+		result := r.audit(t, true, 0, 20)
+		require.Equal(t, audit.Pass, result.Verdict)
+		require.Equal(t, assumed, result.AssumedCompaction)
 	}
 }
 
@@ -279,7 +294,7 @@ func TestTooManyDifferentKeysAreInconclusive(t *testing.T) {
 			return batchtest.Record{Offset: r.Offset, Key: fmt.Append(nil, r.Offset%keys), Value: []byte{}}
 		}).Bytes()
 	}
-	r := replicate(func() broker { return broker{lso: 2 * keys, hw: 2 * keys} })
+	r := replicate(func() broker { return broker{lso: 2 * keys, hw: 2 * keys, policy: "compact"} })
 	r.fetch = func(node int32, req *kmsg.FetchRequest) partition {
 		offset := req.Topics[0].Partitions[0].FetchOffset
 		if node < 2 { // these have compacted the first half

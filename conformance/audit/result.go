@@ -34,6 +34,9 @@ type Result struct {
 	Replicas []int32 `json:"replicas,omitempty"`
 	// UncheckedReplicas counts the replicas that were left out.
 	UncheckedReplicas int `json:"unchecked_replicas,omitempty"`
+	// AssumedCompaction means that replicas differ as after compaction, and that the topic's
+	// config could not be read. If it is not compacted, a replica has lost records.
+	AssumedCompaction bool `json:"assumed_compaction,omitempty"`
 
 	// Records, Committed and Aborted count only the leader's data below the LSO.
 	Records   int64 `json:"records"`
@@ -123,6 +126,7 @@ func (r *Result) include(part *Result, name string) {
 	for _, reason := range part.Undecided {
 		r.Undecided = append(r.Undecided, name+": "+reason)
 	}
+	r.AssumedCompaction = r.AssumedCompaction || part.AssumedCompaction
 	r.Responses += part.Responses
 	r.Bytes += part.Bytes
 }

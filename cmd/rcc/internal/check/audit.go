@@ -88,7 +88,7 @@ var auditRules = []conformance.Invariant{
 	},
 	{
 		ID: "AU2", Name: "same-records",
-		Requirement: "from the highest log start offset, replicas hold the same committed records, except for tombstones and records that a later committed one of their key replaces",
+		Requirement: "from the highest log start offset, replicas hold the same committed records, except for expired tombstones and records that a later committed one of their key replaces",
 		Consequence: "consumers get different records, depending on the replica that serves them",
 	},
 	{

@@ -80,6 +80,9 @@ func (r *Audit) summary(took time.Duration) string {
 	case unchecked > 0:
 		parts = append(parts, cli.Plural(unchecked, "follower")+" not checked (add --replicas)")
 	}
+	if slices.ContainsFunc(r.Partitions, func(p audit.Result) bool { return p.AssumedCompaction }) {
+		parts = append(parts, "differences between replicas were taken for compaction (grant DESCRIBE_CONFIGS to verify that)")
+	}
 	if total.HeldBack > 0 {
 		parts = append(parts, cli.Plural(total.HeldBack, "offset")+" held back by the last stable offset")
 	}
