@@ -237,3 +237,16 @@ func TestRequestTimeoutAppliesToLeftovers(t *testing.T) {
 		require.Empty(t, leftovers.Hints)
 	})
 }
+
+func TestShareGroupDeletionIsRepeatedAfterItsTimeout(t *testing.T) {
+	t.Parallel()
+	first := true
+	_, report := runWithFault(t, mutant.Fault{Keys: []kmsg.Key{kmsg.DeleteGroups}, Request: func(c *mutant.Call) {
+		if first {
+			first = false
+			time.Sleep(16 * time.Second) // on virtual time
+			c.Response = c.Request.ResponseKind()
+		}
+	}}, nil, "G-02")
+	require.Empty(t, report.Left)
+}

@@ -85,7 +85,13 @@ func (a *Admin) CleanUp(ctx context.Context) (left []string) {
 		left = append(left, fmt.Sprintf("group %s: deleting its configs: %v", name, err))
 	}
 	groups = slices.DeleteFunc(groups, func(name string) bool { return configErrs[name] != nil }) // so that a later cleanup finds them
-	report(kindGroup, groups, deleteStep(groups, a.deleteGroups))
+	groupErrs := deleteStep(groups, a.deleteGroups)
+	// Until Kafka's group coordinator learns that a topic is gone, a request to delete its share
+	// group hangs for about 15 s. Several groups get their second attempt when the batch is split.
+	if len(groups) == 1 && errors.Is(groupErrs[groups[0]], wire.ErrTimeout) {
+		groupErrs = deleteStep(groups, a.deleteGroups)
+	}
+	report(kindGroup, groups, groupErrs)
 	return slices.Sorted(slices.Values(left))
 }
 
