@@ -209,6 +209,7 @@ func TestLocalClusterHasOnlyTheStorageThatItNeeds(t *testing.T) {
 	require.True(t, needsTiering(replicas, "4.4.0"))
 	require.True(t, needsTwoLogDirs(replicas, "4.4.0"))
 	require.False(t, needsTwoLogDirs(replicas, "3.6.2"))
+	require.False(t, needsTwoLogDirs(replicas, "3.7.2"), "beside tiered storage")
 	require.False(t, needsTwoLogDirs(conformance.Config{AllowAdmin: true}, "4.4.0"))
 
 	extended := conformance.Config{Profile: conformance.Extended}

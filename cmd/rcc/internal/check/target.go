@@ -142,9 +142,11 @@ func needsTiering(config conformance.Config, version string) bool {
 	return versionAtLeast(version, 3, 6) && (runs(config, "S-08") || runs(config, "N-08"))
 }
 
-// needsTwoLogDirs is like needsTiering for a move between log directories.
+// needsTwoLogDirs is like needsTiering for a move between log directories. Kafka 3.7
+// cannot have both.
 func needsTwoLogDirs(config conformance.Config, version string) bool {
-	return versionAtLeast(version, 3, 7) && runs(config, "N-03")
+	supported := versionAtLeast(version, 3, 8) || versionAtLeast(version, 3, 7) && !needsTiering(config, version)
+	return supported && runs(config, "N-03")
 }
 
 func versionAtLeast(version string, wantMajor, wantMinor int) bool {
