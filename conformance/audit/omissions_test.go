@@ -1,6 +1,7 @@
 package audit_test
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -90,6 +91,24 @@ func TestRandomOmissionsAreFound(t *testing.T) {
 	}
 	t.Logf("%d of %d logs were faulty", faulty, len(seeds))
 	require.GreaterOrEqual(t, faulty, len(seeds)/16)
+}
+
+// The last append grows until it hides one transaction, which lies before the last entry of the offset index.
+func TestOnlyOmissionOfALongRunIsFound(t *testing.T) {
+	var log batchtest.Replica
+	for range 700 {
+		log.WriteTxn(1, false, 1, 1, 1)
+	}
+	log.WriteTxn(2, true, 2, 1, 5000)
+	first := log.End() - 3
+	for hidden := false; !hidden; {
+		first -= 2
+		log.Replicate(func() int { return log.BytesFrom(0) - log.BytesFrom(first-1) })
+		_, hidden = log.Fetch(first, 1, true)
+	}
+	r := indexed(&log)
+	r.inSync = []int32{0}
+	require.Equal(t, fmt.Sprintf("U3 0@%d omitted-transactions", first), outline(r.audit(t, true, 0, log.End())))
 }
 
 // A wrong entry has survived a truncation, and hides one transaction among many. No producer has a run.

@@ -171,6 +171,21 @@ func TestReplicaVerdicts(t *testing.T) {
 			r.brokers[0].lso = 1
 			r.brokers[1].lso = 1
 		}, findings: "U2b 2@1"},
+		{name: "follower's high watermark lags", third: log{k}, others: log{k}, until: 2, change: func(r *replicated) {
+			r.brokers[2].after = onCommitted(80, func(p *partition) {
+				p.HighWatermark = 2
+				p.LastStableOffset = 2
+			})
+		}},
+		{name: "emptied during the comparison", others: log{commit(2, 7)}, third: log{lost, commit(2, 7)}, change: inComparison(func(r *replicated) {
+			r.brokers[2] = holding(log{batchtest.Empty(1, 1).Txn(7)})
+		})},
+		{name: "aborted value is compacted during the search for it", others: append(log{tombstone(3, "k")}, sameEpoch...), third: append(log{lost, abort(2, 7)}, sameEpoch...), change: func(r *replicated) {
+			r.brokers[2].aborted = []abortedTxn{{7, 1, 2}}
+			inComparison(func(r *replicated) {
+				r.brokers[2].before = when(false, 2, func(b *broker) { *b = holding(sameEpoch) })
+			})(r)
+		}},
 		{name: "retention has moved the LSO of others", others: log{lost}, third: log{lost}, change: func(r *replicated) {
 			stuck(r)
 			for i := range 2 {
