@@ -132,7 +132,8 @@ func (c *comparison) merge(ctx context.Context, end int64, more func() bool) err
 // takeCopies fills copies with the batch that has the lowest offset, and returns one of them or nil.
 func (c *comparison) takeCopies(ctx context.Context, end int64, copies []*model.Batch) (lowest *model.Batch, err error) {
 	for i, l := range c.logs {
-		if copies[i], err = l.peek(ctx, end); err != nil {
+		copies[i], err = l.peek(ctx, end)
+		if err != nil {
 			return nil, err
 		}
 		if b := copies[i]; b != nil && (lowest == nil || b.Base < lowest.Base || b.Base == lowest.Base && b.Count > lowest.Count) {
@@ -265,7 +266,10 @@ func decodeCopies(copies []*model.Batch) (records [][]model.Record, err error) {
 		}
 		if twin := slices.IndexFunc(copies[:i], func(other *model.Batch) bool { return other != nil && other.CRC == b.CRC }); twin >= 0 {
 			records[i] = records[twin]
-		} else if records[i], err = b.Records(); err != nil {
+			continue
+		}
+		records[i], err = b.Records()
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -208,7 +208,7 @@ func TestReplicaVerdicts(t *testing.T) {
 			r.brokers[2].aborted = []abortedTxn{{7, 2, 3}}
 		}, findings: "AU2 2@1"},
 		{name: "replaced before its commit", others: log{put(2, "k")}, third: log{lost, put(2, "k"), commit(3, 7)}},
-		{name: "expired tombstone", third: log{k, tombstone(2, "k")}},
+		{name: "expired tombstone", third: log{k, tombstone(2, "k"), tombstone(3, "j")}},
 		{name: "below another log start", third: log{k}, change: func(r *replicated) { r.brokers[1].start = 2 }},
 		{name: "compacted during the comparison", third: log{k, tombstone(2, "k")}, change: inComparison(func(r *replicated) { r.brokers[2] = holding(nil) })},
 		{name: "expired during the comparison", third: log{k}, change: inComparison(func(r *replicated) { r.brokers[2].start = 5 })},
