@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/broker"
@@ -70,18 +69,16 @@ func nameBrokers(ids []int32) string {
 // transaction that has just ended is no difference.
 func (in *Inspector) compareReplicas(ctx context.Context, found []Finding) {
 	var suspects []*Finding
-	var topics []string
 	for i := range found {
 		if f := &found[i]; f.untracked > 0 {
 			f.followers = followers{}
 			suspects = append(suspects, f)
-			topics = append(topics, f.Topic)
 		}
 	}
 	if len(suspects) == 0 {
 		return
 	}
-	storage, _ := broker.DescribeStorage(ctx, in.node(suspects[0].Leader), topics...) // it needs another ACL
+	storage, _ := broker.DescribeStorage(ctx, in.node(suspects[0].Leader), suspectTopics(suspects)...) // it needs another ACL
 	suspects = slices.DeleteFunc(suspects, func(f *Finding) bool {
 		s, known := storage[f.Topic]
 		return known && !s.Compacted
@@ -99,20 +96,29 @@ func (in *Inspector) compareReplicas(ctx context.Context, found []Finding) {
 	}
 }
 
+func suspectTopics(suspects []*Finding) (topics []string) {
+	for _, f := range suspects {
+		topics = append(topics, f.Topic)
+	}
+	return topics
+}
+
 // groupByFollower returns the findings whose first offset each broker is known to have. It
 // records why the other replicas are left out.
 func (in *Inspector) groupByFollower(ctx context.Context, suspects []*Finding) map[int32][]*Finding {
-	partitions, err := in.replicas(ctx, suspects)
+	cluster, err := broker.Metadata(ctx, in.node(suspects[0].Leader), suspectTopics(suspects)...)
 	byFollower := make(map[int32][]*Finding)
 	for _, f := range suspects {
-		p, ok := partitions[f.TopicPartition]
-		if !ok {
-			f.followers.unchecked = wrap(kmsg.Metadata, AnyBroker, cmp.Or(err, broker.ErrOmitted))
+		topic := cluster.Topics[f.Topic]
+		if f.Partition < 0 || int(f.Partition) >= len(topic.Replicas) {
+			f.followers.unchecked = wrap(kmsg.Metadata, AnyBroker, cmp.Or(err, topic.Err, broker.ErrOmitted))
+			continue
 		}
-		for _, id := range p.Replicas {
+		replicas := topic.Replicas[f.Partition]
+		for _, id := range replicas.All {
 			switch {
 			case id == f.Leader:
-			case !slices.Contains(p.ISR, id):
+			case !slices.Contains(replicas.InSync, id):
 				f.followers.unchecked = fmt.Errorf("broker %d is not in sync", id)
 			case f.StartOffset < f.LastStableOffset, f.StartOffset >= f.HighWatermark:
 				f.followers.unchecked = fmt.Errorf("offset %d is deleted or not yet replicated", f.StartOffset)
@@ -122,30 +128,6 @@ func (in *Inspector) groupByFollower(ctx context.Context, suspects []*Finding) m
 		}
 	}
 	return byFollower
-}
-
-// replicas returns the partitions of the findings' topics. An error may concern only one topic.
-func (in *Inspector) replicas(ctx context.Context, suspects []*Finding) (map[TopicPartition]kmsg.MetadataResponseTopicPartition, error) {
-	req := kmsg.NewPtrMetadataRequest()
-	for i, f := range suspects {
-		if i == 0 || f.Topic != suspects[i-1].Topic {
-			req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: new(f.Topic)})
-		}
-	}
-	resp, err := req.RequestWith(ctx, in.node(suspects[0].Leader))
-	if err != nil {
-		return nil, err
-	}
-	partitions := make(map[TopicPartition]kmsg.MetadataResponseTopicPartition)
-	for _, t := range resp.Topics {
-		err = cmp.Or(err, kerr.ErrorForCode(t.ErrorCode))
-		for _, p := range t.Partitions {
-			if t.Topic != nil {
-				partitions[TopicPartition{*t.Topic, p.Partition}] = p
-			}
-		}
-	}
-	return partitions, err
 }
 
 // followerState is one follower's producers in the partition of a finding.
