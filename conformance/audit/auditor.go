@@ -54,7 +54,7 @@ type auditor struct {
 	lso    int64         // the latest reported by Fetch
 
 	markers markerWatch // has seen the batches since the latest reread
-	runs    abortRuns
+	runs    abortRuns   // stays empty without [Options.Replicas]
 	// runProbesSpent is set once a run was left out because runProbes had reached maxRunProbes.
 	runProbes      int
 	runProbesSpent bool
@@ -207,8 +207,10 @@ func (a *auditor) checkChunk(ctx context.Context) error {
 	if err := a.checkMarkers(ctx, chunk); err != nil {
 		return err
 	}
-	for i := range chunk.all {
-		a.runs.observe(&chunk.all[i], a.result.Until)
+	if a.options.Replicas {
+		for i := range chunk.all {
+			a.runs.observe(&chunk.all[i], a.result.Until)
+		}
 	}
 	start := a.position
 	if len(chunk.Batches) > 0 {

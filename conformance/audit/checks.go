@@ -40,7 +40,7 @@ func (a *auditor) reportFinding(ctx context.Context, f Finding) error {
 	}
 	if f.Rule == "U3" {
 		f.See = seeFaults
-		if txn, exposed := a.runs.find(f.Offset); exposed && a.options.Replicas && a.showsOmission(ctx, txn) {
+		if txn, exposed := a.runs.find(f.Offset); exposed && a.showsOmission(ctx, txn) {
 			f.KnownFault = OmittedTransactions
 			f.See = seeOmitted
 		}

@@ -13,7 +13,7 @@ const maxRunProbes = 10_000
 
 // probeRuns searches the runs that have ended. After an error, it continues with the same run.
 func (a *auditor) probeRuns(ctx context.Context) error {
-	for a.options.Replicas && !a.runProbesSpent && len(a.runs.due) > 0 {
+	for !a.runProbesSpent && len(a.runs.due) > 0 {
 		run := a.runs.due[0]
 		if a.runProbes >= maxRunProbes {
 			a.runProbesSpent = true
