@@ -34,11 +34,12 @@ const (
 	partitionHint = "select a partition with TOPIC/PARTITION"
 )
 
-// flagHints has advice for the flags of Kafka's tools, rpk and kcat that have no
+// flagHints has advice for the flags of Kafka's tools, rpk, kcat and kafkactl that have no
 // alias. The first row that matches the flag and the start of the command applies.
 var flagHints = []struct{ command, flags, hint string }{
 	{"rcc consume", "-C", "remove -C; rcc consume always consumes"},
 	{"rcc consume", "-c", "use -n to limit the number of records"},
+	{"rcc consume", "--tail", "use --last N for the last N records of each partition"},
 	{"rcc consume", "--timeout-ms", "to exit at the end, use --until stable or --until hw"},
 	{"rcc consume", "--read-committed", "remove it; read_committed is the default"},
 	{"rcc consume", "-r --regex --include --whitelist", "patterns are not supported; list the topics as arguments"},
