@@ -15,7 +15,13 @@ import (
 // contestant passes the task's records to handle until ctx is done, and then commits and leaves the group.
 type contestant func(ctx context.Context, t task, handle func(*kgo.Record) error) error
 
-var goContestants = map[string]contestant{"rcworker": workerWith(rcworker.Config{}), isolatedContestant: workerWith(rcworker.Config{IsolateKeys: true}), "kgo": runSplitPolls}
+// batchContestant is rcworker with HandleBatch.
+const batchContestant = "batch"
+
+var goContestants = map[string]contestant{
+	"rcworker": workerWith(rcworker.Config{}), isolatedContestant: workerWith(rcworker.Config{IsolateKeys: true}),
+	batchContestant: runBatches, "kgo": runSplitPolls,
+}
 
 func (t task) options(more ...kgo.Opt) []kgo.Opt {
 	return append(more, kgo.SeedBrokers(t.brokers), kgo.ConsumerGroup(t.group), kgo.ConsumeTopics(t.topic))
@@ -35,12 +41,23 @@ func workerWith(base rcworker.Config) contestant {
 		if t.tenants {
 			cfg.Concurrency = tenantHandlers
 		}
-		w, err := rcworker.New(cfg, t.options(discardLog())...)
-		if err != nil {
-			return err
-		}
-		return w.Run(ctx)
+		return t.runWorker(ctx, cfg)
 	}
+}
+
+func runBatches(ctx context.Context, t task, handle func(*kgo.Record) error) error {
+	return t.runWorker(ctx, rcworker.Config{Concurrency: concurrency, HandleBatch: func(_ context.Context, records []*kgo.Record) error {
+		handleInOrder(records, handle)
+		return nil
+	}})
+}
+
+func (t task) runWorker(ctx context.Context, cfg rcworker.Config) error {
+	w, err := rcworker.New(cfg, t.options(discardLog())...)
+	if err != nil {
+		return err
+	}
+	return w.Run(ctx)
 }
 
 // pollRecords is as many records as rcworker holds by default.

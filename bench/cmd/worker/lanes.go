@@ -37,22 +37,27 @@ func (l *lanes) add(fetches kgo.Fetches) {
 	}
 }
 
-// empty handles the lanes concurrently, and the records of each in order. It retries in place.
+// empty handles the lanes concurrently, and the records of each in order.
 func (l *lanes) empty(handle func(*kgo.Record) error) {
 	var taken atomic.Int64
 	var running sync.WaitGroup
 	for range concurrency {
 		running.Go(func() {
 			for i := taken.Add(1) - 1; i < laneCount; i = taken.Add(1) - 1 {
-				for _, r := range l.records[i] {
-					for handle(r) != nil {
-						time.Sleep(retryBackoff)
-					}
-				}
+				handleInOrder(l.records[i], handle)
 				clear(l.records[i])
 				l.records[i] = l.records[i][:0]
 			}
 		})
 	}
 	running.Wait()
+}
+
+// handleInOrder retries in place.
+func handleInOrder(records []*kgo.Record, handle func(*kgo.Record) error) {
+	for _, r := range records {
+		for handle(r) != nil {
+			time.Sleep(retryBackoff)
+		}
+	}
 }

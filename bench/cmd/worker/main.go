@@ -11,6 +11,8 @@
 //
 //	go run ./cmd/worker
 //
+// The no-wait rows add the contestant batch, which is rcworker with HandleBatch.
+//
 // The rows key-fails and key-burst have 64 handlers and live input, and Parallel Consumer gets a buffer of
 // 32,768 records.
 //
@@ -115,7 +117,7 @@ func parseOptions(args []string) (o options, err error) {
 	}
 	flags := flag.NewFlagSet("worker", flag.ExitOnError)
 	chosen := flags.String("rows", "*", "run these `NAMES`, in which * matches any text:\n"+help.String())
-	contestants := flags.String("contestants", "rcworker,"+isolatedContestant+",kgo,"+javaContestant, "compare these `NAMES`")
+	contestants := flags.String("contestants", "rcworker,"+isolatedContestant+","+batchContestant+",kgo,"+javaContestant, "compare these `NAMES`")
 	flags.DurationVar(&o.window, "window", 0, "measure for this `TIME`, or three times as long without a wait, unless the backlog ends first (default 5s; 10s for a transform; 70s for key-*)")
 	flags.IntVar(&o.rate, "rate", 2000, "write live input at this `NUMBER` of records a second")
 	_ = flags.Parse(args) // exits on error
@@ -145,7 +147,7 @@ func parseOptions(args []string) (o options, err error) {
 	}
 	o.contestants = strings.Split(*contestants, ",")
 	if slices.ContainsFunc(o.contestants, func(name string) bool { return name != javaContestant && goContestants[name] == nil }) {
-		return o, errors.New("-contestants: want rcworker, isolated, kgo or " + javaContestant)
+		return o, errors.New("-contestants: want rcworker, isolated, batch, kgo or " + javaContestant)
 	}
 	return o, nil
 }

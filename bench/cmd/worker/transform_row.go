@@ -48,6 +48,9 @@ func (r row) entries(contestants []string) (entries []entry) {
 		if name == "kgo" && r.load.tenants || name == isolatedContestant && (r.load.outputs > 0 || r.load.byPartition) {
 			continue // kgo would retry the key for ever
 		}
+		if name == batchContestant && r.load != (load{}) {
+			continue // it is for a handler that takes no time
+		}
 		for _, size := range sizes {
 			entries = append(entries, entry{name, size})
 		}
