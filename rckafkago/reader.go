@@ -19,7 +19,7 @@
 //     UnknownTopicID.
 //   - With OffsetOutOfRangeError set, the error is returned once, and the reader
 //     then continues as if the field were false.
-//   - A missing topic is never created.
+//   - A missing topic is created only with the option kgo.AllowAutoTopicCreation.
 //   - A corrupt batch returns an [rcconsumer.BatchError] at every retry, and is not
 //     skipped.
 //   - If a balancer's UserData fails, the reader logs that, and joins without the
@@ -31,9 +31,10 @@
 //
 // Settings:
 //
-//   - Responses are limited to MaxBytes and to 1 MiB, or one larger batch. With a
-//     MaxBytes of 1 MB (the default) or more, a backlog is read over extra
-//     connections; see [rcconsumer.ReadAheadConnections].
+//   - A Fetch requests the lesser of MaxBytes and 1 MiB for each partition.
+//     It can get more: one larger batch, or the records that the search for an omitted
+//     transaction needs. With a MaxBytes of 1 MB (the default) or more, a backlog is
+//     read over extra connections; see [rcconsumer.ReadAheadConnections].
 //   - MaxWait is limited to between 10 ms and 5 s, and PartitionWatchInterval to
 //     between 10 ms and 1 h. SessionTimeout and RebalanceTimeout are at least 100
 //     ms, and HeartbeatInterval is at most SessionTimeout.
