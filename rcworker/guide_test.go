@@ -29,7 +29,7 @@ func TestGuideShowsTheExamples(t *testing.T) {
 		require.NoError(t, err)
 		return strings.ReplaceAll(string(text), "\t", "")
 	}
-	examples := regexp.MustCompile(`func Example\w*`).ReplaceAllString(read("example_test.go"), "func main")
+	examples := regexp.MustCompile(`func Example\w*`).ReplaceAllString(read("example_test.go")+read("example_recipes_test.go"), "func main")
 	code := regexp.MustCompile("(?s)```go\n(.*?)```")
 	blocks := code.FindAllStringSubmatch(read("../docs/worker.md"), -1)
 	require.NotEmpty(t, blocks)
