@@ -44,8 +44,8 @@ func TestRecipeBillsOnceWhenDueAcrossDeploys(t *testing.T) {
 		invoices int
 		shuffled bool
 	}{
-		"due in offset order":          {invoices: 3000}, // more keys than IsolateKeys could hand over
-		"in any order, isolating keys": {invoices: 600, shuffled: true},
+		"due in offset order":          {invoices: kafkatest.ByTier(200, 3000, 3000)}, // more keys than IsolateKeys could hand over
+		"in any order, isolating keys": {invoices: kafkatest.ByTier(60, 600, 600), shuffled: true},
 	} {
 		t.Run(name, func(t *testing.T) { // not in parallel, because db is global
 			kafkatest.Virtual(t, kafkatest.Config{Fake: []kfake.Opt{kfake.SeedTopics(2, topic, deadTopic)}}, func(t *testing.T, c *kafkatest.Cluster) {
