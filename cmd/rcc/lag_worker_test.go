@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"testing"
 
@@ -83,5 +84,23 @@ func TestLagToolsReadTheWorkersMetadata(t *testing.T) {
 
 		c.DeleteRecords(t, topic, 0, 1500)
 		require.Contains(t, requireLag(t, 0, lagBrokers(c), "-g", group), " 504 0 below log start: offsets below 1500 were deleted, 1 unfinished key, 501 described\n")
+	})
+}
+
+func TestAbortedRecordsAfterAFailingKeyAreNoLag(t *testing.T) {
+	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		topic, group := c.Topic(t, kafkatest.TopicConfig{}), kafkatest.Name(t)
+		stickAtSecondRecord(t, c, group, topic, 3)
+		producer := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: group})
+		producer.Produce(t, topic, 0, kafkatest.Values(slices.Repeat([]string{"v"}, 3000)...))
+		producer.Abort(t)
+		c.WaitLSO(t, topic, 0, 3004)
+		require.Contains(t, requireLag(t, 0, lagBrokers(c), "-g", group, "--max-readable", "2"),
+			" 1 3004 3004 2 0 lagging: nothing deliverable after the described part, 1 unfinished key, 2 described\n")
+		require.Contains(t, requireLag(t, 0, lagBrokers(c), "-g", group, "--classify", "100"),
+			" 3003 0 lagging: after the described part, nothing deliverable below offset 103; raise --classify")
+
+		exporter := startExporter(t, "-b", c.Addrs()[0], "--group", group, "--no-partition-labels")
+		waitForMetric(t, exporter, fmt.Sprintf("rcc_group_readable_lag_records{group=%q,topic=%q} 2", group, topic))
 	})
 }

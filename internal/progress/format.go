@@ -161,21 +161,27 @@ func Decode(metadata string, committed int64) Description {
 
 // Summary describes a description to a lag report.
 type Summary struct {
-	Offsets int64 // of records that are finished, or wait for one of the keys
+	Offsets int64 // in a row, whose records are finished, or wait for one of the keys
+	End     int64 // follows those offsets; 0 if there are none
 	Keys    int64 // that are unfinished
 }
 
 // Summarize counts within the offsets from start to before end, in a log with the given topic ID and current leader
 // epoch, which is -1 if unknown. ok is false if a worker would not use the description in that log.
+//
+// start must be at least the log start offset. A gap between the remaining spans then counts too: it is not from an
+// offset reset, so the owner has read it and found nothing to deliver.
 func (d Description) Summarize(topicID TopicID, leaderEpoch int32, start, end int64) (sum Summary, ok bool) {
 	if len(d.spans) == 0 || d.topicID != topicID {
 		return Summary{}, false
 	}
-	for _, s := range clip(d.spans, start, end) {
+	spans := clip(d.spans, start, end)
+	for _, s := range spans {
 		if leaderEpoch >= 0 && s.epoch > leaderEpoch {
 			return Summary{}, false
 		}
-		sum.Offsets += s.end - s.start
+		sum.Offsets = s.end - spans[0].start
+		sum.End = s.end
 	}
 	keys := make(map[Key]bool, len(d.keys))
 	for _, k := range d.keys {

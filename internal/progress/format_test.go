@@ -56,8 +56,9 @@ func TestSummarize(t *testing.T) {
 		start, end int64
 		want       Summary
 	}{
-		"the whole log":     {testID, 4, 0, 100_000, Summary{Offsets: 88_998, Keys: 2}},
-		"a part":            {testID, -1, 1400, 1600, Summary{Offsets: 198, Keys: 2}},
+		"the whole log":     {testID, 4, 0, 100_000, Summary{Offsets: 89_000, End: 90_000, Keys: 2}},
+		"a part":            {testID, -1, 1400, 1600, Summary{Offsets: 200, End: 1600, Keys: 2}},
+		"a start in a gap":  {testID, -1, 1501, 1600, Summary{Offsets: 98, End: 1600, Keys: 2}},
 		"an end before all": {testID, 4, 2000, 1000, Summary{Keys: 2}},
 		"another topic":     {TopicID{9}, 4, 0, 100_000, Summary{}},
 		"an earlier epoch":  {testID, 3, 0, 100_000, Summary{}},

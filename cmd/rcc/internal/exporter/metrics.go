@@ -66,7 +66,8 @@ type gauge[T partitionState | *lag.Row] struct {
 var rowGauges = []gauge[*lag.Row]{
 	{
 		"rcc_group_readable_lag_records",
-		"Upper bound of the deliverable records: offsets from the commit to the last stable offset, or 0 if none holds one.",
+		"Upper bound of the deliverable records: offsets from the commit to the last stable offset, or 0 if none holds one. " +
+			"It ends with the described lag if none follows that.",
 		func(r *lag.Row) reading { return lagReading(r, r.Readable) }, sum,
 	},
 	{

@@ -15,6 +15,8 @@ type position struct {
 	tail      *tail // nil if the row has no readable offsets
 	// nextDated is the search for a later timestamp, if the group's age collapses at a record without one.
 	nextDated *tail
+	// rest is the search after the described offsets. It is nil unless there are some, and they end below the LSO.
+	rest *tail
 }
 
 // offset returns the first offset that may be deliverable. The position must have a tail.
@@ -40,7 +42,7 @@ func (c *Collector) classify(ctx context.Context, s *Snapshot) {
 	if c.monitors() {
 		s.ProbeErr = reads.monitor(ctx, positions, now)
 	} else {
-		reads.run(ctx, positions, func(pos position) *tail { return pos.tail })
+		reads.run(ctx, positions, func(pos position) *tail { return pos.tail }, func(pos position) *tail { return pos.rest })
 	}
 	s.Deferred = reads.deferred
 
@@ -55,6 +57,9 @@ func (c *Collector) classify(ctx context.Context, s *Snapshot) {
 		}
 		if pos.tail != nil && *pos.row.Readable > 0 {
 			pos.tail.updateRow(pos.row, now)
+		}
+		if pos.rest != nil && orZero(pos.row.Readable) > 0 {
+			pos.rest.trimRow(pos.row)
 		}
 		if c.monitors() {
 			pos.estimateAge(now)
@@ -79,6 +84,10 @@ func (c *Collector) locate(r *Row, p *leader.Partition, now time.Time) position 
 	if orZero(r.Readable) > 0 || r.Status == belowLogStart {
 		pos.tail = pos.log.tailAt(tailKey{start: start, uncommitted: r.Status == aboveLSO}, p)
 		pos.tail.addGroup(r.Group)
+	}
+	if r.describedEnd > 0 && r.describedEnd < p.LSO {
+		pos.rest = pos.log.tailAt(tailKey{start: r.describedEnd}, p)
+		pos.rest.addGroup(r.Group)
 	}
 	return pos
 }

@@ -288,6 +288,7 @@ func (g *group) row(p *leader.Partition) *Row {
 	if sum, ok := progress.Decode(c.description, c.offset).Summarize(p.TopicID, p.LeaderEpoch, p.LogStart, p.LSO); ok && r.Readable != nil {
 		r.Described = new(sum.Offsets)
 		r.UnfinishedKeys = new(sum.Keys)
+		r.describedEnd = sum.End
 	}
 	return r
 }

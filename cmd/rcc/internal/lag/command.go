@@ -34,7 +34,8 @@ AGE is the age of the first deliverable record, by its timestamp.
 A worker with rcworker's IsolateKeys commits its oldest unfinished record, and
 describes the later ones in the metadata. STATUS then has the number of
 unfinished keys, and the described part of READABLE: the offsets that are
-finished, or wait for such a key. The limits still count all of READABLE.
+finished, or wait for such a key. If only markers and aborted records follow that
+part, READABLE ends with it. The limits still count all of READABLE.
 
 An offset commit in an open transaction is shown as pending and does not count.
 A member that starts on its partition waits until the transaction ends.

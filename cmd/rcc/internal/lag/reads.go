@@ -23,62 +23,68 @@ type reads struct {
 
 // monitor dates the positions with as few reads as it can. It returns a failure of a lookup by time.
 func (rs *reads) monitor(ctx context.Context, positions []position, now time.Time) error {
-	tailIf := func(due func(position, time.Time) bool) func(position) *tail {
-		return func(pos position) *tail {
-			if pos.tail == nil || !due(pos, now) {
-				return nil
-			}
-			return pos.tail
-		}
-	}
 	prober := prober{leaders: rs.Leaders, now: now}
 	prober.lookUp(ctx, slices.DeleteFunc(slices.Clone(positions), func(pos position) bool { return !pos.firstSight() }), 1)
-	rs.run(ctx, positions, tailIf(position.standsStill))
+	rs.run(ctx, positions, func(pos position) *tail { return pos.ifStill(pos.tail, now) })
 	prober.lookUp(ctx, positions, lookupsPerCollection)
-	rs.run(ctx, positions, tailIf(position.doubtful))
+	rs.run(ctx, positions, func(pos position) *tail {
+		if pos.tail == nil || !pos.doubtful(now) {
+			return nil
+		}
+		return pos.tail
+	})
 	for i, pos := range positions {
 		if pos.collapses(now) && pos.undatedRecord(now) {
 			positions[i].nextDated = pos.log.tailAt(tailKey{start: pos.offset(), uncommitted: pos.tail.uncommitted, dated: true}, pos.partition)
 		}
 	}
 	rs.run(ctx, positions, func(pos position) *tail { return pos.nextDated })
+	// Alerts depend on the ages, so those get the budget first.
+	rs.run(ctx, positions, func(pos position) *tail { return pos.ifStill(pos.rest, now) })
 	return prober.err
 }
 
 func (pos position) firstSight() bool { return pos.log.createdIn == pos.log.usedIn }
 
-// standsStill reports whether the commit stands still. At first sight, that is likely if nothing has
-// been written lately.
-func (pos position) standsStill(now time.Time) bool {
-	return pos.tail.standsStill ||
-		pos.firstSight() && (*pos.row.Readable <= shortTail || pos.log.times.apparentAge(pos.partition.LSO-1, now) >= firstLookupAge.Seconds())
+// ifStill returns one of the position's searches if its start stands still, and otherwise nil. At first
+// sight, that is likely if nothing has been written lately.
+func (pos position) ifStill(t *tail, now time.Time) *tail {
+	if t == nil || t.standsStill {
+		return t
+	}
+	if pos.firstSight() && (t.lso-t.next <= shortTail || pos.log.times.apparentAge(pos.partition.LSO-1, now) >= firstLookupAge.Seconds()) {
+		return t
+	}
+	return nil
 }
 
-// run runs the search that tailOf returns for each position, unless it is nil, is decided or has run.
-func (rs *reads) run(ctx context.Context, positions []position, tailOf func(position) *tail) {
+// run runs the search that each of tailsOf returns for each position, unless it is nil, is decided or has run.
+func (rs *reads) run(ctx context.Context, positions []position, tailsOf ...func(position) *tail) {
 	if rs.Classify > 0 {
-		rs.runAt(ctx, broker.ReadCommitted, positions, tailOf)
-		rs.runAt(ctx, broker.ReadUncommitted, positions, tailOf)
+		rs.runAt(ctx, broker.ReadCommitted, positions, tailsOf)
+		rs.runAt(ctx, broker.ReadUncommitted, positions, tailsOf)
 	}
 }
 
-func (rs *reads) runAt(ctx context.Context, isolation int8, positions []position, tailOf func(position) *tail) {
+func (rs *reads) runAt(ctx context.Context, isolation int8, positions []position, tailsOf []func(position) *tail) {
 	byLog := map[*logMemory]*search{}
 	var searches []*search
 	var due []*tail
 	for _, pos := range positions {
-		t := tailOf(pos)
-		if t == nil || t.uncommitted != (isolation == broker.ReadUncommitted) || t.decided() || t.end > 0 {
-			continue
+		for _, tailOf := range tailsOf {
+			t := tailOf(pos)
+			if t == nil || t.uncommitted != (isolation == broker.ReadUncommitted) || t.decided() || t.end > 0 {
+				continue
+			}
+			t.schedule(int64(rs.Classify))
+			due = append(due, t)
+			if byLog[t.log] == nil {
+				byLog[t.log] = newSearch(pos.partition, t.lso)
+				byLog[t.log].replicaFetchBytes = rs.replicaFetchBytes
+				searches = append(searches, byLog[t.log])
+			}
+			byLog[t.log].add(t)
 		}
-		t.schedule(int64(rs.Classify))
-		due = append(due, t)
-		if byLog[t.log] == nil {
-			byLog[t.log] = newSearch(pos.partition, t.lso)
-			byLog[t.log].replicaFetchBytes = rs.replicaFetchBytes
-			searches = append(searches, byLog[t.log])
-		}
-		byLog[t.log].add(t)
 	}
 
 	for _, s := range searches {

@@ -77,7 +77,8 @@ type Row struct {
 	// CommitKnown means that Committed and PendingCommit are as the coordinator has them.
 	CommitKnown bool `json:"-"`
 
-	err error
+	describedEnd int64 // follows the described offsets, and is at most the LSO; 0 if there are none
+	err          error
 }
 
 // Err returns why the row is unknown, or nil.

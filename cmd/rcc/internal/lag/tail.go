@@ -41,8 +41,8 @@ func compareBools(a, b bool) int {
 // maxDoublings bounds the growth of a search's limit.
 const maxDoublings = 20
 
-// tail is a search for the first deliverable record after a commit. Its results stay true while
-// the log grows, so a later collection resumes it.
+// tail is a search for the first deliverable record after a commit, or after the offsets that it describes.
+// Its results stay true while the log grows, so a later collection resumes it.
 type tail struct {
 	tailKey
 	log *logMemory
@@ -60,7 +60,7 @@ type tail struct {
 	usedIn, servedIn int
 	waitingSince     int // when it became due without getting a response; 0 if it is not waiting
 	doublings        int // of its limit: one for each collection in which it has reached that
-	// The groups whose commit is at the start, in collection usedIn and in the one that used it before.
+	// The groups that are at the start, in collection usedIn and in the one that used it before.
 	groups, earlierGroups []string
 
 	// The rest belongs to collection usedIn.
@@ -120,7 +120,7 @@ func (t *tail) served() {
 	t.waitingSince = 0
 }
 
-// addGroup records a group whose commit is at the start of the search.
+// addGroup records a group whose commit, or the end of whose description, is at the start of the search.
 func (t *tail) addGroup(name string) {
 	t.groups = append(t.groups, name)
 	t.standsStill = t.standsStill || slices.Contains(t.earlierGroups, name)
@@ -195,15 +195,43 @@ func (t *tail) updateRow(r *Row, now time.Time) {
 		r.Aborted = t.aborted
 	case t.end == 0:
 		verdict = unclassified
-	case t.next == t.end:
-		verdict = unclassified
-		reason = fmt.Sprintf("nothing deliverable below offset %d; raise --classify", t.next)
 	default:
 		verdict = unclassified
-		reason = fmt.Sprintf("nothing deliverable below offset %d; stopped after %s", t.next, cli.FormatBytes(t.bytes))
+		reason = t.whyUndecided()
 	}
 	if r.Status == unclassified { // the other statuses say more
 		r.Status = verdict
 		r.Reason = reason
 	}
+}
+
+// trimRow applies the search after a row's described offsets. If that has failed, the row stays known,
+// because its age is right and its lag is still an upper bound.
+func (t *tail) trimRow(r *Row) {
+	var result string
+	switch {
+	case t.err != nil:
+		result = cli.OneLine(fmt.Sprintf("reading offset %d: %v", t.next, t.err))
+	case t.found:
+		return
+	case t.decided():
+		*r.Readable -= t.lso - t.start
+		result = "nothing deliverable after the described part"
+	case t.end == 0:
+		return
+	default:
+		result = "after the described part, " + t.whyUndecided()
+	}
+	if r.Reason != "" {
+		r.Reason += ", "
+	}
+	r.Reason += result
+}
+
+// whyUndecided names the limit at which the search has stopped.
+func (t *tail) whyUndecided() string {
+	if t.next == t.end {
+		return fmt.Sprintf("nothing deliverable below offset %d; raise --classify", t.next)
+	}
+	return fmt.Sprintf("nothing deliverable below offset %d; stopped after %s", t.next, cli.FormatBytes(t.bytes))
 }
