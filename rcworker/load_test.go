@@ -97,3 +97,26 @@ func TestStopWithSkewedKeysAndUnevenCallsFitsTheDrain(t *testing.T) {
 		}
 	}
 }
+
+func TestOtherKeysPassABurstSoonAfterAStall(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		stallEnd := time.Now().Add(13 * time.Second)
+		started := make(chan time.Time, 1)
+		f.start(rcworker.Config{Concurrency: 64, Handle: func(ctx context.Context, r *kgo.Record) error {
+			if string(r.Key) == "z" {
+				started <- time.Now()
+			}
+			if left := time.Until(stallEnd); left > 0 && left <= 8*time.Second {
+				return work(ctx, left)
+			}
+			return work(ctx, 20*time.Millisecond)
+		}})
+		for key := 0; time.Since(stallEnd) < 10*time.Second; key++ {
+			f.Produce(t, topic, 0, keyedRecords(1, 1, fmt.Sprint(key)))
+			time.Sleep(time.Second / 20)
+		}
+		written := time.Now()
+		f.produce(0, strings.Repeat("h", 200)+"z")
+		require.WithinDuration(t, written, <-started, 200*time.Millisecond)
+	})
+}

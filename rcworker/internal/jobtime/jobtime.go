@@ -4,8 +4,8 @@ package jobtime
 import "time"
 
 const (
-	// The lengths of the two moving averages.
-	shortMemory, longMemory = 16, 512
+	// The lengths of the moving average and of the history.
+	shortMemory, longMemory = 16, 1024
 	// fadeSamples is the least number of samples over which the guess falls to about a third.
 	fadeSamples = 8
 	// Before the first sample, a key's queue holds cautiousQueue jobs, or stuckQueue after EndCaution.
@@ -19,7 +19,7 @@ type Estimate struct {
 	mean      time.Duration // it follows a change quickly
 	// longMean bridges a dip of mean, which would admit a burst of jobs whose quickest deepen the dip.
 	longMean time.Duration
-	samples  int // their number, up to the length of longMean
+	history  history // it gives longMean, from the first sample on
 	// guess is a cautious estimate. It fades as the running jobs end, because the quickest finish first.
 	guess time.Duration
 }
@@ -31,11 +31,11 @@ func New(queueTime time.Duration) Estimate {
 
 // Add records the time of a job that has ended beside running others. One that has outlasted a whole queue
 // does not count for more.
-func (e *Estimate) Add(sample time.Duration, running int) {
+func (e *Estimate) Add(sample time.Duration, running int, now time.Duration) {
 	sample = min(sample, e.queueTime)
-	e.samples = min(e.samples+1, max(longMemory, running))
-	e.mean += (sample - e.mean) / time.Duration(min(e.samples, shortMemory))
-	e.longMean += (sample - e.longMean) / time.Duration(e.samples)
+	e.history.add(sample, max(longMemory, 2*running), e.queueTime, now)
+	e.mean += (sample - e.mean) / time.Duration(min(e.history.all.samples, shortMemory))
+	e.longMean = e.history.mean()
 	e.guess -= e.guess / time.Duration(max(fadeSamples, running))
 }
 

@@ -201,7 +201,7 @@ func TestTimeoutIsLongBothAbsolutelyAndForItsHandler(t *testing.T) {
 	for success, failure := range map[time.Duration]time.Duration{callTimeout: callTimeout, time.Millisecond: 100 * time.Millisecond} {
 		d := newDriver(t, Config{Concurrency: 1})
 		for range 200 {
-			d.jobTime.Add(success, 0)
+			d.jobTime.Add(success, 0, 0)
 		}
 		d.add(d.topic("a", 1)[0], 5)
 		jobs := d.start(2)
@@ -301,6 +301,26 @@ func TestBatchOfAPartitionThatTimesOutIsNotMixed(t *testing.T) {
 	d.add(p, 1)
 	d.add(other, 1)
 	require.Len(t, d.Start(nil, d.now), 1)
+}
+
+func TestDrainTakesItsJobFromTheWaitingHalfOfAMixedBatch(t *testing.T) {
+	d := newDriver(t, Config{Order: Unordered, Concurrency: 2, BatchSize: 4, Mix: true})
+	ps := d.topic("a", 4)
+	for _, p := range ps {
+		d.add(p, 1)
+	}
+	call := d.Start(nil, d.now)
+	d.add(ps[3], 1)
+	d.finish(d.requireStarts(1), Succeeded)
+	first := d.Split(call, Failed, d.now, time.Second)
+	d.Stop(ps[3], never)
+	d.finish(d.requireStarts(0), Succeeded)
+	require.True(t, ps[3].Drained())
+	d.Retry(first)
+	require.Equal(t, first, d.Start(nil, d.now))
+	d.requireStarts()
+	d.finish(first, Succeeded)
+	require.Equal(t, []int32{2}, partitionsOf(d.Start(nil, d.now)))
 }
 
 func TestDrainWaitsForNeitherTheBrakeNorThePace(t *testing.T) {
