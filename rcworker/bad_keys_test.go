@@ -500,6 +500,36 @@ func TestInheritedKeysThatTimeOutStarveNoOtherPartition(t *testing.T) {
 	})
 }
 
+func TestMendedInheritedKeysPassThoseThatTimeOut(t *testing.T) {
+	for name, test := range map[string]struct {
+		timesOut func(offset int64) bool
+		mended   int
+		limit    time.Duration
+	}{
+		"1 in 50":     {func(o int64) bool { return o%50 == 0 }, 392, 7 * time.Second},
+		"1 in 5":      {func(o int64) bool { return o%5 == 0 }, 320, 40 * time.Second},
+		"the first":   {func(o int64) bool { return o < 20 }, 380, 12 * time.Second},
+		"at each end": {func(o int64) bool { return o < 20 || o >= 200 }, 180, 12 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, 1, func(t *testing.T, f *fixture) {
+				leaveKeys(f, 1)
+				m := f.start(rcworker.Config{Concurrency: 16, Retries: math.MaxInt, IsolateKeys: true, Handle: func(ctx context.Context, r *kgo.Record) error {
+					if r.Offset < 400 && test.timesOut(r.Offset) {
+						return errors.Join(work(ctx, 2*time.Second), errHandler)
+					}
+					return work(ctx, 100*time.Millisecond)
+				}})
+				time.Sleep(test.limit)
+				require.EqualValues(t, test.mended, m.Stats().Handled)
+				f.produce(0, "z")
+				time.Sleep(time.Second)
+				require.EqualValues(t, test.mended+1, m.Stats().Handled, "a healthy key")
+			})
+		})
+	}
+}
+
 func TestOutageAfterADeployGivesUpInheritedKeysSlowly(t *testing.T) {
 	withFixture(t, 1, func(t *testing.T, f *fixture) {
 		leaveKeys(f, 10)

@@ -19,7 +19,11 @@ const (
 // recordResult follows endAttempt.
 func (t *Tracker) recordResult(j *Job, result Result, now time.Duration) {
 	p, took := j.Partition, now-j.attemptAt
-	if result != Failed || j.inherited {
+	switch {
+	case j.charged == 0:
+	case result == Succeeded && 2*len(t.turns.spare) < t.cfg.Concurrency:
+		t.turns.spare = append(t.turns.spare, spareTurn{p, j.charged})
+	case result != Failed || j.inherited:
 		t.turns.pace.Refund(max(0, j.charged-took))
 	}
 	j.charged = 0
