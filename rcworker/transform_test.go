@@ -268,6 +268,34 @@ func TestProducingThroughTheConsumerStopsATransform(t *testing.T) {
 	})
 }
 
+// onOutput runs while the transaction of an output is open.
+type onOutput func()
+
+func (h onOutput) OnProduceRecordBuffered(r *kgo.Record) {
+	if r.Topic == outputTopic {
+		h()
+	}
+}
+
+func TestForeignRecordJoinsNoOpenTransaction(t *testing.T) {
+	withOutput(t, 1, func(t *testing.T, f *fixture) {
+		f.createTopic(otherTopic, 1)
+		open, resume := make(chan struct{}), make(chan struct{})
+		m := f.startTransform(rcworker.Config{Transform: copyAfter(slowAt("", 0))}, kgo.WithHooks(onOutput(func() {
+			close(open)
+			<-resume
+		})))
+		f.produce(0, "a")
+		<-open
+		result := make(chan error, 1)
+		m.Consumer().Produce(t.Context(), &kgo.Record{Topic: otherTopic}, func(_ *kgo.Record, err error) { result <- err })
+		close(resume)
+		require.Error(t, <-result)
+		require.ErrorContains(t, m.wait(), "produced through Worker.Consumer")
+		require.Empty(t, readAll(t, f.Cluster, otherTopic))
+	})
+}
+
 func TestFencedWorkerStops(t *testing.T) {
 	withOutput(t, 1, func(t *testing.T, f *fixture) {
 		f.produce(0, "a")

@@ -506,6 +506,21 @@ func TestNewNamesWhatItRejects(t *testing.T) {
 	}
 }
 
+func TestLossDropsTheRecordsOfAPollInProgress(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.produce(0, "a")
+		m := f.start(rcworker.Config{Concurrency: 2, Handle: slowAt("a", time.Second), Key: func(r *kgo.Record) []byte {
+			f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat}, Err: kerr.UnknownMemberID, Count: 1})
+			f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup}, Err: kerr.CoordinatorNotAvailable, Count: -1})
+			time.Sleep(3 * time.Second)
+			return r.Key
+		}})
+		time.Sleep(10 * time.Second)
+		require.Zero(t, m.Stats().Handled)
+		require.ErrorIs(t, m.stop(), rcworker.ErrPartitionLost)
+	})
+}
+
 func TestStopAfterALossSaysThatRecordsMayRepeat(t *testing.T) {
 	withFixture(t, 1, func(t *testing.T, f *fixture) {
 		f.produce(0, "abc")
