@@ -89,6 +89,8 @@ type Plan struct {
 	now    time.Time
 	scope  Scope
 	parked bool
+	// With noProbe, a partition that needs a probe is selected like any other, and sets postponedProbe.
+	noProbe, postponedProbe bool
 
 	// Of the selected partitions:
 	partitions, backlogs, unknownEnds, searches int
@@ -129,6 +131,8 @@ func (pl *Plan) Add(p *Partition) (selected bool) {
 	case p.Search.Bytes > 0 && !pl.addSearch(p):
 		pl.skippedSearches++
 		return false
+	case p.Probe && pl.noProbe:
+		pl.postponedProbe = true
 	case p.Probe:
 		*pl = Plan{now: pl.now, scope: pl.scope, probe: true}
 	}
@@ -166,7 +170,7 @@ func (pl *Plan) HasLive() bool { return pl.live || pl.parked }
 
 // Idle reports whether the selected partitions only wait for new records.
 func (pl *Plan) Idle() bool {
-	return pl.backlogs == 0 && !pl.probe && !pl.responseAwaited && pl.skippedSearches == 0
+	return pl.backlogs == 0 && !pl.probe && !pl.postponedProbe && !pl.responseAwaited && pl.skippedSearches == 0
 }
 
 // caughtUp is like Idle, but false if a selected partition may have a backlog.

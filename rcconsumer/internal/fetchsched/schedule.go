@@ -24,6 +24,7 @@
 package fetchsched
 
 import (
+	"cmp"
 	"time"
 
 	"example.com/readcommitted/internal/fetchsize"
@@ -59,9 +60,11 @@ type Schedule struct {
 	// roundTrip is how long the latest empty LivePoll took beyond its max wait, or 0 before the
 	// first. Unlike the network's, it includes a busy broker's delay.
 	roundTrip time.Duration
-	// displaced is set from a response that may have left out the records of a live partition, as that
-	// to a probe does, until the next plan. Only AllPartitions sets it, so that a backlog cannot starve.
+	// displaced is set from a response that has left out the records of a live partition, until the
+	// next plan. Only AllPartitions sets it, so that a backlog cannot starve.
 	displaced bool
+	// probingSince is when the first probe was sent since the other partitions had a request, or zero.
+	probingSince time.Time
 	// plannedPolls is Snapshot.Polls at the latest plan.
 	plannedPolls uint64
 	search       searchTurns
@@ -84,6 +87,8 @@ const (
 	changeLinger = time.Millisecond
 	// minFailureBackoff keeps a kgo.RetryBackoffFn that returns 0 from causing a busy loop.
 	minFailureBackoff = 20 * time.Millisecond
+	// probeTurn is how long probes may follow each other. Each has one partition, so all others wait.
+	probeTurn = 100 * time.Millisecond
 
 	// The backoff after early empty responses doubles from firstEmptyBackoff up to the idle pace.
 	firstEmptyBackoff = 5 * time.Millisecond
@@ -218,14 +223,15 @@ func (s *Schedule) handled(req *Request, r *Result) {
 	took := r.EndedAt.Sub(r.SentAt)
 	s.recovery.Received(r.Bytes, took, req.Timeout)
 	s.hold(r.EndedAt.Add(r.QuotaPause), holdCause{QuotaUsedUp, UntilTime})
-	s.displaced = (r.Displaced || s.plan.probe) && s.plan.scope == AllPartitions
+	s.displaced = r.Displaced && s.plan.scope == AllPartitions
+	s.recordProbing(r.SentAt)
 	s.search.measure(&s.plan, req, r, s.snap.RoundTrip)
 	s.search.handled(&s.plan, req, r)
 	switch wait := req.MaxWait.Value; {
 	case r.Progressed:
 		s.earlyEmpty = emptyCounts{}
 		s.recordProgress(r.EndedAt)
-	case s.plan.scope == LiveCheck, s.plan.scope == AllPartitions && s.plan.skippedSearches > 0:
+	case s.plan.scope == LiveCheck, s.plan.postponedProbe, s.plan.scope == AllPartitions && s.plan.skippedSearches > 0:
 	case s.plan.scope == LivePoll:
 		s.roundTrip = clamp(took-wait, 0, maxRoundTrip)
 		interval := clamp(r.EndedAt.Sub(s.fullSince)/4, minLivePollInterval, maxLivePollInterval)
@@ -235,6 +241,21 @@ func (s *Schedule) handled(req *Request, r *Result) {
 	default:
 		s.backOffEmpty(r.EndedAt)
 	}
+}
+
+// recordProbing begins or ends the turn of the probes.
+func (s *Schedule) recordProbing(sentAt time.Time) {
+	switch {
+	case s.plan.probe:
+		s.probingSince = cmp.Or(s.probingSince, sentAt)
+	case s.plan.postponedProbe, s.plan.scope == AllPartitions:
+		s.probingSince = time.Time{}
+	}
+}
+
+// probeTurnOver reports whether the other partitions must have a request before the next probe.
+func (s *Schedule) probeTurnOver() bool {
+	return !s.probingSince.IsZero() && s.snap.Now.Sub(s.probingSince) >= probeTurn
 }
 
 // surplus reports whether the plan only asks for new records, although the application has not

@@ -211,12 +211,34 @@ func TestSelectedPartitions(t *testing.T) {
 	require.Equal(t, []int{0, 1, 3}, f.next().selected)
 	f.fill(0)
 	require.Equal(t, []int{1}, f.next().selected)
+}
 
-	f = newFetcher(backlog, Partition{Probe: true}, live)
-	for _, want := range []int{1, 2, 1, 2} {
-		d := f.next()
-		require.Equal(t, []int{want}, d.selected, "a series of probes must not keep a live partition waiting")
-		f.finish(d, 0, Result{Progressed: true})
+func TestProbesTakeTurnsWithTheOtherPartitions(t *testing.T) {
+	for name, test := range map[string]struct {
+		first, probed Partition
+		bufferFull    bool
+		between       []int
+	}{
+		"beside a backlog":       {backlog, Partition{Probe: true}, false, []int{0, 1, 2}},
+		"beside idle partitions": {live, Partition{Probe: true}, false, []int{0, 1, 2}},
+		"of a live partition":    {backlog, Partition{Probe: true, Live: true}, false, []int{0, 1, 2}},
+		"with a full buffer":     {backlog, Partition{Probe: true, Live: true}, true, []int{1, 2}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFetcher(test.first, test.probed, live)
+			if test.bufferFull {
+				f.fill(time.Second)
+			}
+			for range 3 {
+				for _, want := range [][]int{{1}, {1}, test.between} {
+					d := f.step()
+					require.Equal(t, want, d.selected)
+					require.Zero(t, d.MaxWait.Value)
+					require.False(t, f.schedule.plan.Idle())
+					f.finish(d, probeTurn/2, Result{Progressed: len(want) == 1})
+				}
+			}
+		})
 	}
 }
 

@@ -80,9 +80,10 @@ func (pl *Plan) addSearch(p *Partition) bool {
 	return true
 }
 
-// NewPlan is like the function, and gives the plan its room for searches.
+// NewPlan is like the function, and gives the plan its room for probes and searches.
 func (s *Schedule) NewPlan(scope Scope, parked bool) Plan {
 	t, pl := &s.search, NewPlan(s.snap.Now, scope, parked)
+	pl.noProbe = s.probeTurnOver()
 	pl.search = searchRoom{
 		link:     min(t.linkBytes, max(minSearchBytes, int64(t.backlogs)*s.snap.PartitionBytes)),
 		response: t.spareBytes, copies: s.snap.Buffer.UndecidedRoom, shared: s.sharesResponse(),

@@ -160,7 +160,7 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 	wait := Limit[time.Duration]{s.snap.MaxWait, OptionMaxWait}
 	wait.lower(MaxLongPoll, LongestPoll)
 	switch {
-	case plan.probe: // the other partitions are waiting
+	case plan.probe, plan.postponedProbe: // probes take turns with the other partitions
 		wait.lower(0, Probing)
 	case plan.scope == Search, plan.skippedSearches > 0: // they take turns with the others
 		wait.lower(0, Searching)
