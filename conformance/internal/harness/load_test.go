@@ -94,8 +94,9 @@ func writeAtRandom(t *harness.T, ps []model.Partition, seed uint64, end time.Tim
 			w.Commit()
 		}
 		if rnd.IntN(8) == 0 {
-			short := t.NewProducerWithID(t.NewTransactionalID(), 500*time.Millisecond) // left open for the coordinator to abort
-			short.Write(ps[rnd.IntN(len(ps))], 1)
+			// It is left open for the coordinator to abort. On a busy machine, that can precede the write.
+			short := t.NewProducerWithID(t.NewTransactionalID(), 500*time.Millisecond)
+			short.WriteUnlessTimedOut(ps[rnd.IntN(len(ps))])
 		}
 	}
 	w.Init()

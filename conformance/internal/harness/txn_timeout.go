@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"example.com/readcommitted/conformance/internal/cluster"
+	"example.com/readcommitted/conformance/internal/model"
 )
 
 // ShortTxnTimeout is the timeout of transactions that are meant to expire.
@@ -66,6 +67,22 @@ func (t *T) checkReducedTimeouts() {
 	if found && name != "" {
 		t.Precondition(false, "a transaction of %s may have exceeded the cluster's maximum timeout of %v", name, time.Duration(t.run.maxTxnTimeout.Load()))
 	}
+}
+
+// WriteUnlessTimedOut writes one record to each partition and reports whether it finished
+// before the transaction timed out.
+func (w *Producer) WriteUnlessTimedOut(ps ...model.Partition) bool {
+	for _, p := range ps {
+		if w.TxnVersion < TV2 {
+			if r := w.TryAddPartitions(p); !r.OK() {
+				return w.RequireTimedOut("AddPartitionsToTxn", r)
+			}
+		}
+		if r := w.TryWrite(p, 1); !r.OK() {
+			return w.RequireTimedOut("Produce to "+p.String(), r)
+		}
+	}
+	return true
 }
 
 // RequireTimedOut stops the scenario unless a transaction timeout explains the

@@ -198,25 +198,9 @@ func openIdleTxn(t *harness.T, partitions int32, timeout time.Duration) ([]model
 	for {
 		ps := t.NewPartitions(partitions)
 		w := t.NewProducerWithID(t.NewTransactionalID(), timeout)
-		if writeToAll(w, ps) {
+		if w.WriteUnlessTimedOut(ps...) {
 			return ps, w
 		}
 		timeout *= 4
 	}
-}
-
-// writeToAll writes one record to each partition and reports whether it finished
-// before the transaction timed out.
-func writeToAll(w *harness.Producer, ps []model.Partition) bool {
-	for _, p := range ps {
-		if w.TxnVersion < harness.TV2 {
-			if r := w.TryAddPartitions(p); !r.OK() {
-				return w.RequireTimedOut("AddPartitionsToTxn", r)
-			}
-		}
-		if r := w.TryWrite(p, 1); !r.OK() {
-			return w.RequireTimedOut("Produce to "+p.String(), r)
-		}
-	}
-	return true
 }
