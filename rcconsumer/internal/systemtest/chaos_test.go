@@ -5,6 +5,9 @@ import (
 	"flag"
 	"fmt"
 	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -81,8 +84,29 @@ func TestRealChaos(t *testing.T) {
 		Nodes: chaosNodes, Control: true, Private: true,
 		Settings: map[string]string{"group.consumer.min.session.timeout.ms": "1000", "group.consumer.min.heartbeat.interval.ms": "100"},
 	})
-	t.Run("ExactlyOnce", func(t *testing.T) { newChaos(t, cluster).testExactlyOnce() })
-	t.Run("ConsumedRecordsMatchLog", func(t *testing.T) { newChaos(t, cluster).testReaders() })
+	t.Run("ExactlyOnce", func(t *testing.T) {
+		defer keepLogsIfFailed(t, cluster)
+		newChaos(t, cluster).testExactlyOnce()
+	})
+	t.Run("ConsumedRecordsMatchLog", func(t *testing.T) {
+		defer keepLogsIfFailed(t, cluster)
+		newChaos(t, cluster).testReaders()
+	})
+}
+
+// keepLogsIfFailed saves the brokers' segments and output, because a seed does not repeat the timing
+// of a failure. It must run before the cleanup deletes the topics.
+func keepLogsIfFailed(t *testing.T, cluster *kafkatest.Cluster) {
+	t.Helper()
+	if !t.Failed() {
+		return
+	}
+	archive := filepath.Join(os.TempDir(), kafkatest.Name(t)+".tar.gz")
+	output, err := exec.CommandContext(t.Context(), "tar", "-czSf", archive, "-C", cluster.Local().Dir(), ".").CombinedOutput()
+	t.Logf("the brokers' files are in %s", archive)
+	if err != nil { // also if a broker has appended meanwhile
+		t.Logf("tar: %v: %s", err, output)
+	}
 }
 
 func (x *chaos) testReaders() {
