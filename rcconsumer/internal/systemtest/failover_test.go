@@ -67,6 +67,15 @@ func TestRealConsumerResumesAfterBrokerRestart(t *testing.T) {
 // one additional, idle partition.
 const loadedPartitions = 3
 
+// onlyMissingEntries fails the test on any anomaly but the one that Kafka causes on a replica that has caught up.
+type onlyMissingEntries struct{ t *testing.T }
+
+func (h onlyMissingEntries) OnAnomaly(a rcconsumer.Anomaly) {
+	if a.Kind != rcconsumer.AnomalyKindMissing {
+		h.t.Errorf("anomaly %+v", a)
+	}
+}
+
 // consumeDuringFault calls disturb while producers and a consumer are running,
 // and then compares the consumed records with the produced ones.
 func consumeDuringFault(t *testing.T, cluster *kafkatest.Cluster, disturb func(*testing.T, *expectedLog, *rctest.Collector), opts ...kgo.Opt) {
@@ -77,7 +86,7 @@ func consumeDuringFault(t *testing.T, cluster *kafkatest.Cluster, disturb func(*
 	load := randomLoad{l: l, partitions: loadedPartitions, brokerFaults: true}
 	load.run(t, 1, 4, 0)
 	t.Cleanup(load.stop) // in case the test fails early
-	col := rctest.NewCollector(rctest.NewConsumer(t, cluster, append(opts, kgo.ConsumeTopics(l.topic))...))
+	col := rctest.NewCollector(rctest.NewConsumer(t, cluster, append(opts, kgo.ConsumeTopics(l.topic), rcconsumer.WithHooks(onlyMissingEntries{t}))...))
 	col.Timeout = 3 * time.Minute // ending a dead broker's transactions can take over a minute
 	col.PollUntil(t, "records before the fault", func() bool { return col.Total() > 300 })
 	disturb(t, l, col)
@@ -96,7 +105,6 @@ func consumeDuringFault(t *testing.T, cluster *kafkatest.Cluster, disturb func(*
 			continue
 		}
 		require.Equal(t, want, l.kgoRead(t, p, 0, want[len(want)-1].Offset, kgo.ReadCommitted()), "partition %d, kgo", p)
-		require.Zero(t, col.Consumer.Stats()[l.topic][p].Anomalies)
 	}
 	t.Logf("%d records delivered", col.Total())
 }
