@@ -147,26 +147,26 @@ func testOvertakesFastHandler(t *testing.T, log batchtest.Log) {
 
 // A response has only one such batch, so most partitions wait long enough to need a probe.
 func TestLivePartitionBesideBatchesAboveThePartitionLimit(t *testing.T) {
-	const partitions, batches, records = 150, 3, 10
+	const partitions, batches = 150, 3
 	t.Parallel()
 	for name, test := range map[string]struct {
-		roundTrip  time.Duration
-		batchBytes int
+		roundTrip time.Duration
+		records   int // of 1 kB in each batch
 	}{
-		"backlogs":                 {20 * time.Millisecond, 100_000},
-		"nearly caught up":         {20 * time.Millisecond, 5000},
-		"on a very distant broker": {150 * time.Millisecond, 5000},
+		"backlogs":                 {20 * time.Millisecond, 70},
+		"nearly caught up":         {20 * time.Millisecond, 5},
+		"on a very distant broker": {150 * time.Millisecond, 5},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, partitions+1, func(t *testing.T, env *rctest.Env) {
-				log := rctest.BatchesOf(batches, records, test.batchBytes/records, batchtest.None)
+				log := rctest.BatchesOf(batches, int64(test.records), 1000, batchtest.None)
 				for p := range int32(partitions) {
 					env.Stub(p, log...)
 				}
 				live := env.Stub(partitions)
 				b, c := newBacklog(env, rctest.Shape{RoundTrip: test.roundTrip}, kgo.FetchMaxPartitionBytes(4096))
 				b.readTo(1)
-				for offset := int64(0); b.Total-int(offset) < partitions*batches*records; offset++ {
+				for offset := int64(0); b.Total-int(offset) < partitions*batches*test.records; offset++ {
 					env.AppendLog(live, batchtest.Data(offset, offset))
 					appended := time.Now()
 					for b.Next[partitions] <= offset {
