@@ -405,7 +405,7 @@ func (h *history) setCut(m *historyMember, cut, crashed bool) {
 func (h *history) awaitJoins() {
 	kafkatest.WaitWithTimeout(h.t, 5*time.Minute, "the joins", func(context.Context) (string, bool) {
 		g := h.Fake().GroupInfo(group)
-		return "", g == nil || !strings.HasSuffix(g.State, "Rebalance")
+		return fmt.Sprintf("%+v", g), g == nil || !strings.HasSuffix(g.State, "Rebalance")
 	})
 }
 
