@@ -1,79 +1,89 @@
 package jobtime
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
-const periodLength = time.Second
+const (
+	// A job is slow if it took over slowFactor times the recent mean. A stall is a series of at least
+	// stallJobs of them. A series lasts until a quick job ends stallGap or more after its latest one.
+	slowFactor = 2
+	stallJobs  = 4
+	stallGap   = time.Second
 
-// sum is a number of samples and their total.
+	reviewInterval = time.Second
+)
+
+type job struct{ took, endedAt time.Duration }
+
+// sum is a number of jobs and their total time.
 type sum struct {
-	samples int
-	total   time.Duration
+	jobs  int
+	total time.Duration
 }
 
-func (s sum) plus(o sum) sum      { return sum{s.samples + o.samples, s.total + o.total} }
-func (s sum) minus(o sum) sum     { return sum{s.samples - o.samples, s.total - o.total} }
-func (s sum) mean() time.Duration { return s.total / time.Duration(max(1, s.samples)) }
+func (s sum) with(j job) sum      { return sum{s.jobs + 1, s.total + j.took} }
+func (s sum) plus(o sum) sum      { return sum{s.jobs + o.jobs, s.total + o.total} }
+func (s sum) mean() time.Duration { return s.total / time.Duration(max(1, s.jobs)) }
 
-// period holds the samples of the jobs that have ended in a span of time.
-type period struct {
-	sum
-	end time.Duration
-}
-
-// history is the mean of many samples, apart from a stall that is over. It cannot forget all of them by
-// time: at a low rate, it would lose the rare slow jobs that make up most of a long queue's time.
+// history is the mean of many jobs, in which a stall counts only while it is recent. It cannot forget all
+// jobs by time: at a low rate, it would lose the rare slow ones that make up most of a long queue's time.
 type history struct {
-	periods []period // oldest first; none is empty
-	all     sum      // of periods
-	stall   sum      // a part of all, as of the start of the latest period
+	recentTime time.Duration
+	jobs       []job // oldest first
+
+	// A review computes both sums. Each job since then counts in both.
+	recent, usual sum
+	reviewAt      time.Duration
 }
 
-func (h *history) mean() time.Duration { return h.all.minus(h.stall).mean() }
+func (h *history) mean() time.Duration { return max(h.recent.mean(), h.usual.mean()) }
 
-// add keeps the periods that have the latest samples, up to that length.
-func (h *history) add(sample time.Duration, length int, queueTime, now time.Duration) {
-	if n := len(h.periods); n == 0 || now >= h.periods[n-1].end {
-		for len(h.periods) > 0 && h.all.samples-h.periods[0].samples >= length {
-			h.all = h.all.minus(h.periods[0].sum)
-			h.periods = h.periods[1:]
-		}
-		h.stall = h.pastStall(queueTime, now)
-		h.periods = append(h.periods, period{end: now + periodLength})
+// add keeps between length and twice as many jobs.
+func (h *history) add(j job, length int) {
+	if j.endedAt >= h.reviewAt || len(h.jobs) >= 2*length {
+		h.jobs = slices.Delete(h.jobs, 0, max(0, len(h.jobs)-length))
+		h.recent = sumSince(h.jobs, j.endedAt-h.recentTime)
+		h.usual = sumWithoutStalls(h.jobs, slowFactor*h.recent.mean())
+		h.reviewAt = j.endedAt + reviewInterval
 	}
-	latest := &h.periods[len(h.periods)-1]
-	latest.sum = latest.plus(sum{1, sample})
-	h.all = h.all.plus(sum{1, sample})
+	h.jobs = append(h.jobs, j)
+	h.recent = h.recent.with(j)
+	h.usual = h.usual.with(j)
 }
 
-// pastStall returns the slowest span if it is over, is more than one slow job, and alone has doubled the mean.
-func (h *history) pastStall(queueTime, now time.Duration) sum {
-	s := h.slowestSpan()
-	rest := h.all.minus(s.sum)
-	over := now-s.end >= queueTime/2 && rest.samples >= shortMemory
-	if over && s.total > queueTime && rest.mean() < h.all.mean()/2 {
-		return s.sum
+// sumSince includes earlier jobs if it would have fewer than shortMemory.
+func sumSince(jobs []job, since time.Duration) (s sum) {
+	for _, j := range slices.Backward(jobs) {
+		if j.endedAt < since && s.jobs >= shortMemory {
+			break
+		}
+		s = s.with(j)
 	}
-	return sum{}
+	return s
 }
 
-// slowestSpan returns the consecutive periods above the mean that have the highest total. It adds the samples
-// of the next period, in which the last slow jobs may have ended among many quick ones.
-func (h *history) slowestSpan() (slowest period) {
-	var span period
-	for _, p := range h.periods {
-		slow := p.mean() > h.all.mean()
-		if slow {
-			span.end = p.end
+func sumWithoutStalls(jobs []job, slow time.Duration) (s sum) {
+	var series sum // of slow jobs
+	var seriesEnd time.Duration
+	endSeries := func() {
+		if series.jobs < stallJobs {
+			s = s.plus(series)
 		}
-		if slow || span.samples > 0 {
-			span.sum = span.plus(p.sum)
+		series = sum{}
+	}
+	for _, j := range jobs {
+		if j.took > slow {
+			series = series.with(j)
+			seriesEnd = j.endedAt
+			continue
 		}
-		if span.total > slowest.total {
-			slowest = span
-		}
-		if !slow {
-			span = period{}
+		s = s.with(j)
+		if j.endedAt-seriesEnd >= stallGap {
+			endSeries()
 		}
 	}
-	return slowest
+	endSeries()
+	return s
 }

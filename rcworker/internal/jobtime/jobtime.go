@@ -26,15 +26,18 @@ type Estimate struct {
 
 // New returns an estimate for queues whose jobs may take queueTime in all.
 func New(queueTime time.Duration) Estimate {
-	return Estimate{queueTime: queueTime, longMean: queueTime/stuckQueue + 1, guess: queueTime/cautiousQueue + 1}
+	return Estimate{
+		queueTime: queueTime, history: history{recentTime: queueTime / 2},
+		longMean: queueTime/stuckQueue + 1, guess: queueTime/cautiousQueue + 1,
+	}
 }
 
 // Add records the time of a job that has ended beside running others. One that has outlasted a whole queue
 // does not count for more.
 func (e *Estimate) Add(sample time.Duration, running int, now time.Duration) {
 	sample = min(sample, e.queueTime)
-	e.history.add(sample, max(longMemory, 2*running), e.queueTime, now)
-	e.mean += (sample - e.mean) / time.Duration(min(e.history.all.samples, shortMemory))
+	e.history.add(job{sample, now}, max(longMemory, 2*running))
+	e.mean += (sample - e.mean) / time.Duration(min(len(e.history.jobs), shortMemory))
 	e.longMean = e.history.mean()
 	e.guess -= e.guess / time.Duration(max(fadeSamples, running))
 }

@@ -71,6 +71,21 @@ func TestStallCountsOnlyForAFewSeconds(t *testing.T) {
 	}
 }
 
+func TestEachOfSeveralStallsIsForgotten(t *testing.T) {
+	f := traffic{Estimate: New(10 * time.Second), perSecond: 20}
+	for _, jobs := range []int{64, 64, stallJobs, 2 * longMemory, 16} {
+		f.stall(jobs, 8*time.Second)
+		f.flow(10, quick)
+		require.InDelta(t, 500, f.queueLength(), 10, "%d jobs", jobs)
+	}
+}
+
+func TestHistoryIsBoundedAtAnyRate(t *testing.T) {
+	f := traffic{Estimate: New(10 * time.Second), perSecond: 100_000}
+	f.flow(1, quick)
+	require.LessOrEqual(t, len(f.history.jobs), 2*longMemory)
+}
+
 func TestSlowSpellIsForgottenWithItsLastJob(t *testing.T) {
 	f := traffic{Estimate: New(10 * time.Second), perSecond: 20}
 	f.flow(10, 3*time.Second)
