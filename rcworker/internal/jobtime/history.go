@@ -6,11 +6,12 @@ import (
 )
 
 const (
-	// A job is slow if it took over slowFactor times the recent mean. A stall is a series of at least
-	// stallJobs of them. A series lasts until a quick job ends stallGap or more after its latest one.
-	slowFactor = 2
-	stallJobs  = 4
-	stallGap   = time.Second
+	// A job is slow if it took over slowFactor times the recent mean.
+	slowFactor = 3
+	// A series of slow jobs lasts until a quick one ends seriesGap after its latest.
+	seriesGap = time.Second
+	// stallJobs is the shortest series that can be a stall.
+	stallJobs = 4
 
 	reviewInterval = time.Second
 )
@@ -64,26 +65,40 @@ func sumSince(jobs []job, since time.Duration) (s sum) {
 	return s
 }
 
-func sumWithoutStalls(jobs []job, slow time.Duration) (s sum) {
-	var series sum // of slow jobs
-	var seriesEnd time.Duration
-	endSeries := func() {
-		if series.jobs < stallJobs {
-			s = s.plus(series)
-		}
-		series = sum{}
-	}
+func sumWithoutStalls(jobs []job, slowAbove time.Duration) (s sum) {
+	var slow series
 	for _, j := range jobs {
-		if j.took > slow {
-			series = series.with(j)
-			seriesEnd = j.endedAt
+		if j.took > slowAbove {
+			slow.add(j)
 			continue
 		}
 		s = s.with(j)
-		if j.endedAt-seriesEnd >= stallGap {
-			endSeries()
+		if j.endedAt-slow.end >= seriesGap {
+			s = s.plus(slow.unlessStall())
+			slow = series{}
 		}
 	}
-	endSeries()
-	return s
+	return s.plus(slow.unlessStall())
+}
+
+// series holds slow jobs that have ended close together.
+type series struct {
+	sum
+	start, end time.Duration
+}
+
+func (s *series) add(j job) {
+	if s.jobs == 0 {
+		s.start = j.endedAt - j.took
+	}
+	s.sum = s.with(j)
+	s.end = j.endedAt
+}
+
+// unlessStall returns no jobs if several have overlapped. Those of one slow key never do, and it may come back.
+func (s *series) unlessStall() sum {
+	if s.jobs >= stallJobs && s.total > (s.end-s.start)*3/2 {
+		return sum{}
+	}
+	return s.sum
 }

@@ -80,6 +80,13 @@ func TestEachOfSeveralStallsIsForgotten(t *testing.T) {
 	}
 }
 
+func TestBurstOfOneSlowKeyIsNoStall(t *testing.T) {
+	f := traffic{Estimate: New(10 * time.Second), perSecond: 2}
+	f.flow(50, 500*time.Millisecond)
+	f.flow(50, quick)
+	require.InDelta(t, 39, f.queueLength(), 1)
+}
+
 func TestHistoryIsBoundedAtAnyRate(t *testing.T) {
 	f := traffic{Estimate: New(10 * time.Second), perSecond: 100_000}
 	f.flow(1, quick)
