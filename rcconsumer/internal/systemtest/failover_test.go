@@ -104,7 +104,8 @@ func consumeDuringFault(t *testing.T, cluster *kafkatest.Cluster, disturb func(*
 		if len(want) == 0 {
 			continue
 		}
-		require.Equal(t, want, l.kgoRead(t, p, 0, want[len(want)-1].Offset, kgo.ReadCommitted()), "partition %d, kgo", p)
+		wholeLog := kgo.FetchMaxPartitionBytes(32 << 20) // a replica can omit aborted transactions from a shorter response
+		require.Equal(t, want, l.kgoRead(t, p, 0, want[len(want)-1].Offset, kgo.ReadCommitted(), wholeLog), "partition %d, kgo", p)
 	}
 	t.Logf("%d records delivered", col.Total())
 }

@@ -35,10 +35,10 @@ func (l *expectedLog) read(t *testing.T, partition int32, start, end int64, opts
 }
 
 // kgoRead reads a partition with a kgo.Client, from start through last.
-func (l *expectedLog) kgoRead(t *testing.T, partition int32, start, last int64, isolation kgo.IsolationLevel) []rctest.LogRecord {
+func (l *expectedLog) kgoRead(t *testing.T, partition int32, start, last int64, isolation kgo.IsolationLevel, opts ...kgo.Opt) []rctest.LogRecord {
 	t.Helper()
-	cl := l.c.Client(t, consumeFrom(l.topic, partition, rctest.Exactly(start)), kgo.FetchIsolationLevel(isolation), kgo.FetchMaxWait(200*time.Millisecond),
-		kgo.FetchMaxPartitionBytes(32<<20)) // a replica can omit aborted transactions from a response that ends within a segment
+	opts = append(opts, consumeFrom(l.topic, partition, rctest.Exactly(start)), kgo.FetchIsolationLevel(isolation), kgo.FetchMaxWait(200*time.Millisecond))
+	cl := l.c.Client(t, opts...)
 	defer cl.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), kafkatest.Timeout)
 	defer cancel()
