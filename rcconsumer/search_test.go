@@ -386,3 +386,22 @@ func (r *replicaRead) transact(s *rcconsumer.GroupTransactSession, d time.Durati
 		r.stored = before
 	}
 }
+
+// Each response has one batch. These partitions lack so little that a search gets no higher limit.
+func TestSearchNearTheLogEndKeepsNoLivePartitionWaiting(t *testing.T) {
+	log := new(batchtest.Replica)
+	log.WriteTxn(1, true, 40, 1, 1000)
+	log.Replicate(func() int { return 1 << 20 })
+	rctest.WithEnv(t, 1, 5, func(t *testing.T, env *rctest.Env) {
+		r := newReplicaRead(t, env, rctest.Shape{RoundTrip: 20 * time.Millisecond})
+		r.add(4, log, 1)
+		live := r.addLive()
+		c := r.consumer(kgo.FetchMaxPartitionBytes(1))
+		for !r.done() {
+			require.Less(t, env.Elapsed(), time.Minute)
+			r.poll(c, 50*time.Millisecond, 0)
+			live.check()
+		}
+		require.Less(t, live.longestWait(), 300*time.Millisecond)
+	})
+}

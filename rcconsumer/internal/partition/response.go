@@ -231,7 +231,8 @@ func (p *State) scanLocked(pr *Response) FetchResult {
 		p.failures.fetch.Reset()
 	}
 	p.appendLocked(cf)
-	served := decided || !searching // a whole search is one turn
+	// A whole search is one turn, except that of a live partition, which gets no higher limit to end it soon.
+	served := decided || !searching || p.liveLocked()
 	return FetchResult{Progressed: progressed, Served: served, Buffered: buffered, Searching: searching && !buffered, BadBatch: res.Err != nil}
 }
 
