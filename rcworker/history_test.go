@@ -19,6 +19,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/internal/testseed"
@@ -160,6 +161,7 @@ func (h *history) run() {
 	steps := []func(){h.write, h.write, h.write, h.join, h.join, h.leave}
 	if !h.clean {
 		steps = append(steps, h.crash)
+		h.delayFollowerSyncs()
 	}
 	if !h.clean && h.r.IntN(3) > 0 {
 		steps = append(steps, h.loseSession, h.interruptCluster)
@@ -406,6 +408,26 @@ func (h *history) awaitJoins() {
 	kafkatest.WaitWithTimeout(h.t, 5*time.Minute, "the joins", func(context.Context) (string, bool) {
 		g := h.Fake().GroupInfo(group)
 		return fmt.Sprintf("%+v", g), g == nil || !strings.HasSuffix(g.State, "Rebalance")
+	})
+}
+
+// delayFollowerSyncs lets followers wait for a dead leader outside the group. If kfake expires a member that
+// waits for its SyncGroup response, it counts one join too few, and the next rebalance may never end.
+func (h *history) delayFollowerSyncs() {
+	fake := h.Fake()
+	awaitsLeader := func() bool {
+		g := fake.GroupInfo(group)
+		return g != nil && g.State == "CompletingRebalance"
+	}
+	fake.ControlKey(kmsg.SyncGroup.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		if len(req.(*kmsg.SyncGroupRequest).GroupAssignment) == 0 {
+			fake.SleepControl(func() {
+				for h.t.Context().Err() == nil && awaitsLeader() {
+					_ = work(h.t.Context(), 10*time.Millisecond)
+				}
+			})
+		}
+		return nil, nil, false
 	})
 }
 
