@@ -80,7 +80,8 @@ type history struct {
 	transforms *transformHistory
 	producer   *kafkatest.Producer
 	members    []*historyMember
-	warned     bool // a member has reported that records will repeat
+	started    []*historyMember // also those that have left or crashed
+	warned     bool             // a member has reported that records will repeat
 	ends       [historyPartitions]int64
 	logChanges
 
@@ -207,6 +208,10 @@ func (h *history) run() {
 	})
 	for len(h.members) > 0 {
 		h.leave()
+	}
+	for _, m := range h.started {
+		_ = m.wait()
+		m.Consumer().Close() // a crashed member may still run callbacks, and the checks take no lock
 	}
 	if h.Applies("exactly once", h.transforms != nil) {
 		h.transforms.checkOutput()
@@ -360,6 +365,7 @@ func (h *history) startMember(transactionalID string) *historyMember {
 		return conn, nil
 	})
 	m.member = h.start(cfg, append(opts, dial)...)
+	h.started = append(h.started, m)
 	return m
 }
 

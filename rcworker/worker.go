@@ -137,8 +137,9 @@ func (w *Worker) Consumer() *rcconsumer.Consumer { return w.consumer }
 const requestTimeout = 8 * time.Second
 
 // Run handles records until ctx is done or something fails. It then finishes the started records,
-// commits, leaves the group and closes the consumer. That takes at most DrainTimeout plus 9 s. It may be
-// called once.
+// commits, leaves the group and closes the consumer. That takes at most DrainTimeout plus 9 s. After a
+// timeout, the close goes on in the background and may run a group callback; Consumer().Close waits for
+// it. Run may be called once.
 //
 // It returns nil if ctx has stopped it and no record will be repeated. Otherwise its error may wrap:
 //
