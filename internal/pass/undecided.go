@@ -155,7 +155,7 @@ func (s *scratch) holdBack(o *Options, in input, first int, verdicts []abortset.
 	if !failed {
 		truncated = in.len() - s.bytes
 	}
-	certain := max(first, doubt.CertainEnd(s.headers, verdicts, truncated))
+	certain := first + doubt.CertainEnd(s.headers[first:], verdicts[first:], truncated)
 	if m != nil && m.recall(s.headers[certain:], verdicts[certain:]) {
 		certain = n
 	}

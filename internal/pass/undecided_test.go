@@ -100,3 +100,38 @@ func TestResponseWithoutABatchHeaderDecidesNothing(t *testing.T) {
 	o.Undecided = res.Undecided
 	require.Error(t, s.Scan(o, zeros, nil).Err)
 }
+
+// A range of read-ahead can begin below the fetch offset, and so with an earlier batch of the transaction.
+func TestSearchBeginsAtDataOfItsTransaction(t *testing.T) {
+	txn := func(offset int64) batchtest.Batch { return batchtest.Data(offset, offset).Txn(7) }
+	for name, test := range map[string]struct {
+		between batchtest.Batch
+		want    []int64
+	}{
+		"after a plain batch":    {batchtest.Data(2, 2), []int64{2}},
+		"after another's commit": {batchtest.Commit(2, 8), nil},
+		"after another's abort":  {batchtest.Abort(2, 8), nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			log := batchtest.Log{txn(1), test.between, txn(3), txn(4), batchtest.Commit(5, 8), batchtest.Abort(6, 7)}
+			o := pass.Options{Offset: 2, Hold: hold(math.MaxInt64, 0)}
+			o.Hold.NoCopy = true
+			var kept []int64
+			for step := 0; o.Offset < 7; step++ {
+				require.Less(t, step, 20, "stalled at %d", o.Offset)
+				response := log[o.FetchOffset()-1 : o.FetchOffset()]
+				if step == 0 {
+					response = log[:3]
+				}
+				res := scan(o, response)
+				require.NoError(t, res.Err)
+				for _, k := range res.Kept {
+					kept = append(kept, k.Last)
+				}
+				o.Offset = res.Next
+				o.Undecided = res.Undecided
+			}
+			require.Equal(t, test.want, kept)
+		})
+	}
+}
