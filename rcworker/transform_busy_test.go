@@ -301,7 +301,8 @@ func TestRandomHistoriesOnABusyCluster(t *testing.T) {
 				p := newBacklogPipeline(t, cluster, 1500)
 				p.outputBytes = oneOf(r, 10, 1000, 4000)
 				c := coverage.NewCase()
-				p.callTime = oneOf(r, 0, 20*time.Millisecond, 400*time.Millisecond)
+				// Never 0: while the scheduler delays one such call, all others can finish, as behind a slow record.
+				p.callTime = oneOf(r, time.Microsecond, 20*time.Millisecond, 400*time.Millisecond)
 				p.slowCall = oneOf(r, 0, time.Second)
 				p.cfg.Concurrency = oneOf(r, 1, 16, 64)
 				p.faults.quotaRate = oneOf(r, 0, 0, 100_000, 500_000)
