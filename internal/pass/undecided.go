@@ -30,11 +30,11 @@ type Hold struct {
 
 // Undecided is the search that one scan of a partition passes to the next. The zero value is none.
 type Undecided struct {
-	// The batches from [Result.Next] up to end are undecided, unless end is 0. They have no offset
-	// gap, and begin with data of a transaction of producer. They have neither its marker nor data
-	// of another transaction.
-	end      int64
-	producer int64
+	// The batches from first up to end are undecided, unless end is 0. They have no offset gap, and
+	// begin with data of a transaction of producer. They have neither its marker nor data of another
+	// transaction. first is [Result.Next], or follows a gap there.
+	first, end int64
+	producer   int64
 	// batches is a copy of them. Without one, they are fetched again once the outcome is known.
 	batches []byte
 
@@ -98,8 +98,8 @@ func (s *scratch) readUndecided(o *Options, records []byte) (batches []byte, cop
 	if b, _, err := batchdecode.NextUnchecked(records); err == nil {
 		end = min(end, b.BaseOffset())
 	}
-	if u.batches == nil && end > o.Offset {
-		s.headers = append(s.headers, abortset.Batch{BaseOffset: o.Offset, LastOffset: end - 1, ProducerID: u.producer, Kind: abortset.Transactional})
+	if u.batches == nil && end > u.first {
+		s.headers = append(s.headers, abortset.Batch{BaseOffset: u.first, LastOffset: end - 1, ProducerID: u.producer, Kind: abortset.Transactional})
 		s.batches = append(s.batches, scanned{size: uint32(max(0, u.searched-bytesBelow(records, u.end))), records: -1})
 		return nil, false
 	}
@@ -197,6 +197,7 @@ func (s *scratch) undecidedFrom(o *Options, in input, first, cut, missing int) U
 		u.searching = u.searching || cut == first // the next scan must advance
 		return u
 	}
+	u.first = max(o.Offset, s.headers[cut].BaseOffset)
 	u.end = s.headers[n-1].LastOffset + 1
 	u.producer = s.headers[cut].ProducerID
 	return u

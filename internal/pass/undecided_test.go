@@ -135,3 +135,15 @@ func TestSearchBeginsAtDataOfItsTransaction(t *testing.T) {
 		})
 	}
 }
+
+// Another replica may still have aborted data where compaction has removed it from this one.
+func TestSearchDecidesNoGapBeforeItsTransaction(t *testing.T) {
+	o := pass.Options{Offset: 1, Hold: hold(math.MaxInt64, 0)}
+	o.Hold.NoCopy = true
+	for _, response := range []batchtest.Log{{batchtest.Data(3, 3).Txn(7)}, {batchtest.Commit(4, 7)}} {
+		o.Undecided = scan(o, response).Undecided
+	}
+	require.EqualValues(t, 1, o.FetchOffset())
+	require.Empty(t, scan(o, batchtest.Log{batchtest.Data(1, 1).Txn(8)}).Kept, "offset 1 is in doubt")
+	require.Len(t, scan(o, batchtest.Log{batchtest.Data(3, 3).Txn(7)}).Kept, 1, "offset 3 is not")
+}
