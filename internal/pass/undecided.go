@@ -41,7 +41,8 @@ type Undecided struct {
 	// searched is their size, also if end is 0 because there was no room for a copy. A response from
 	// the fetch offset on is certain to decide them if it has missing bytes.
 	searched, missing int
-	// searching is set if they were most of the latest response.
+	// searching is set if they were most of the latest response, or if that has decided nothing. So it
+	// lasts until a decision, and a search starts over at most once for lack of room.
 	searching bool
 
 	// listDecidesBelow is the end of batches that no response could decide.
@@ -187,14 +188,13 @@ func (s *scratch) holdBack(o *Options, in input, first int, verdicts []abortset.
 func (s *scratch) undecidedFrom(o *Options, in input, first, cut, missing int) Undecided {
 	n := len(s.headers)
 	size := s.sizeOf(cut, n)
-	u := Undecided{searched: size, missing: missing, searching: size >= len(in.records)/2}
+	u := Undecided{searched: size, missing: missing, searching: cut == first || size >= len(in.records)/2}
 	switch {
 	case o.Hold.NoCopy || !in.complete:
 	case size <= o.Hold.CopyBytes:
 		u.batches = in.copyOf(s.bytes-size, s.bytes)
 	case cut > first || !o.Undecided.searching:
 		u.missing += size
-		u.searching = u.searching || cut == first // the next scan must advance
 		return u
 	}
 	u.first = max(o.Offset, s.headers[cut].BaseOffset)

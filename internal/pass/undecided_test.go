@@ -147,3 +147,20 @@ func TestSearchDecidesNoGapBeforeItsTransaction(t *testing.T) {
 	require.Empty(t, scan(o, batchtest.Log{batchtest.Data(1, 1).Txn(8)}).Kept, "offset 1 is in doubt")
 	require.Len(t, scan(o, batchtest.Log{batchtest.Data(3, 3).Txn(7)}).Kept, 1, "offset 3 is not")
 }
+
+// Only a partition that searches gets the last memory for copies.
+func TestSearchThatLacksRoomStartsOverOnlyOnce(t *testing.T) {
+	small, large := batchtest.Data(1, 1).Txn(7), batchtest.Data(2, 2).Txn(7).Size(5000)
+	responses := map[int64]batchtest.Log{1: {small, large.Cut(4000)}, 2: {large}, 3: {batchtest.Commit(3, 7)}}
+	o := pass.Options{Offset: 1, Hold: hold(math.MaxInt64, 0)}
+	for step := 0; o.Offset < 4; step++ {
+		require.Less(t, step, 6, "stalled at %d", o.Offset)
+		o.Hold.CopyBytes = 1000
+		if o.Undecided.Searching() {
+			o.Hold.CopyBytes = math.MaxInt
+		}
+		res := scan(o, responses[o.FetchOffset()])
+		o.Offset = res.Next
+		o.Undecided = res.Undecided
+	}
+}

@@ -68,6 +68,7 @@ func TestIncompleteListLeaksNothingAndIsSearchedOnce(t *testing.T) {
 		room := f.p.env.Budget.UndecidedRoom(true)
 		want := l.Committed(start)
 		decidedFrom, decidedTo, logVersion := start, start, f.p.logVersion
+		restarts := 0 // of the search, since the latest decision or interruption
 		for step := 0; f.position() < end; step++ {
 			require.Less(t, step, 10_000, "seed %d: stalled at %d", seed, f.position())
 			switch n := r.IntN(60); {
@@ -75,6 +76,7 @@ func TestIncompleteListLeaksNothingAndIsSearchedOnce(t *testing.T) {
 				to := max(start, f.position()-r.Int64N(30))
 				f.p.Seek(at(to))
 				want = l.Committed(to)
+				restarts = 0
 			case n < 20 || f.p.Health().Full || f.p.Health().Offset == end:
 				polled, err := f.poll(1 + r.IntN(5))
 				require.NoError(t, err)
@@ -84,6 +86,7 @@ func TestIncompleteListLeaksNothingAndIsSearchedOnce(t *testing.T) {
 				}
 			case n < 28:
 				f.interrupt(r.IntN(6), end)
+				restarts = 0
 			default:
 				offset, decided := f.p.Health().Offset, f.p.cursor.Decided()
 				from := max(0, offset-r.Int64N(2)*r.Int64N(8)) // as in a range of read-ahead
@@ -98,6 +101,13 @@ func TestIncompleteListLeaksNothingAndIsSearchedOnce(t *testing.T) {
 				c.Applies(repeats, hidden && f.p.cursor.Offset() <= decidedTo)
 				require.False(t, f.p.cursor.Undecided().Pending() && f.p.cursor.Decided() < decidedTo, "seed %d: searched twice", seed)
 				decidedTo = max(decidedTo, f.p.cursor.Decided())
+				switch {
+				case f.p.cursor.Decided() > decided:
+					restarts = 0
+				case !f.p.cursor.Undecided().Pending():
+					restarts++
+				}
+				require.LessOrEqual(t, restarts, 2, "seed %d: once for lack of room, and once with the outcome", seed)
 			}
 		}
 		require.Empty(t, want, "seed %d", seed)
