@@ -40,7 +40,7 @@ func (t *tail) scan(scanner *pass.Scanner, fetched *leader.Fetched, replicaFetch
 	if o.Undecided.Pending() && result.Next == t.next {
 		t.doubt.undecided = result.Undecided
 		t.err = result.Err
-		if !result.Undecided.Pending() && !t.doubt.outcomes.Aborted(t.next) {
+		if !result.Undecided.Pending() && !t.doubt.outcomes.Aborted(t.doubt.next) {
 			t.acceptDoubted()
 		}
 		return end

@@ -52,6 +52,41 @@ func TestOmittedTransactionIsNoReadableRecord(t *testing.T) {
 	}
 }
 
+// The group's offset is 1. The list omits the transaction, and its marker is in a later response.
+func TestDoubtfulTransactionAfterCompactedOffsets(t *testing.T) {
+	type log = batchtest.Log
+	data, plain := batchtest.Data(4, 4).Txn(7), batchtest.Data(4, 4)
+	emptied := batchtest.Data(3, 3).Txn(7).Keep()
+	for name, test := range map[string]struct {
+		log  log
+		next int64 // 0 if no record is readable
+	}{
+		"aborted":                {log{data, batchtest.Abort(5, 7)}, 0},
+		"committed":              {log{data, batchtest.Commit(5, 7)}, 4},
+		"emptied, and aborted":   {log{emptied, data, batchtest.Abort(5, 7)}, 0},
+		"emptied, and committed": {log{emptied, data, batchtest.Commit(5, 7)}, 4},
+		"around a plain record":  {log{emptied, plain, batchtest.Abort(5, 7)}, 4},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, group := newSearch(new(leader.Partition), 6), &tail{next: 1, end: 6, lso: 6}
+			s.add(group)
+			for requests := 0; len(s.tails) > 0; requests++ {
+				require.Less(t, requests, 10)
+				response := test.log[:len(test.log)-1]
+				if s.Next == 5 {
+					response = test.log[len(response):]
+				}
+				require.NoError(t, s.consume(&leader.Fetched{RecordBatches: response.Bytes()}))
+			}
+			require.NoError(t, group.err)
+			require.Equal(t, test.next > 0, group.found)
+			if group.found {
+				require.Equal(t, test.next, group.next)
+			}
+		})
+	}
+}
+
 func TestDoubtfulTransactionBeforeACompactedTailIsReadable(t *testing.T) {
 	s, doubtful := newSearch(new(leader.Partition), 10), &tail{next: 1, end: 10, lso: 10}
 	s.add(doubtful)
