@@ -17,12 +17,13 @@ const (
 )
 
 // Outcomes remembers the certain verdicts of recent scans of one log, so that no later scan must
-// search for them again. It is true of every replica, at any fetch offset. The zero value knows
+// search for them again. They are true of every replica, at any fetch offset. The zero value knows
 // nothing, and must replace it if the log may have been truncated or recreated.
 type Outcomes struct {
 	spans []span // in offset order, without overlap
 
-	// doubt is that at offset doubtAt, where a scan has last ended outside the spans.
+	// doubt is that at offset doubtAt, where a scan has last ended outside the spans. It is true of
+	// one replica, because another may still have an abort marker that compaction has removed here.
 	doubt   abortset.Doubt
 	doubtAt int64
 }
@@ -33,6 +34,9 @@ type span struct {
 	first, end int64
 	abortedBy  int64 // the producer of all these batches, or noProducer
 }
+
+// ChangeReplica keeps the verdicts, and leaves the next scan in doubt as at a start.
+func (m *Outcomes) ChangeReplica() { *m = Outcomes{spans: m.spans} }
 
 // Aborted reports whether the transactional batch at an offset is known to be aborted.
 func (m *Outcomes) Aborted(offset int64) bool {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/pass"
 )
 
@@ -55,6 +56,23 @@ func TestTransitions(t *testing.T) {
 			require.Equal(t, test.want, result{c.State(), c.Offset(), c.CompactedTo(), c.Gen() != gen, c.Unvalidated(), c.BackoffUntil().After(start)})
 		})
 	}
+}
+
+// The first replica has compacted offsets 5 and 6 away. The second may still have an abort marker
+// there, whose index entry hides the transaction at 7.
+func TestOnlyTheDoubtStartsOverOnAnotherReplica(t *testing.T) {
+	txn := func(offset, producer int64) batchtest.Batch { return batchtest.Data(offset, offset).Txn(producer) }
+	c := new(New())
+	held := func(offset int64, response batchtest.Log, list ...int64) bool {
+		o := pass.Options{Offset: offset, Hold: pass.Hold{Below: 10, CopyBytes: 1000, Outcomes: c.Outcomes()}}
+		res := new(pass.Scanner).Scan(o, response.Bytes(), batchtest.Aborted(list...))
+		require.NoError(t, res.Err)
+		return res.Undecided.Pending()
+	}
+	require.False(t, held(1, batchtest.Log{txn(1, 8), batchtest.Commit(2, 8), txn(3, 7), batchtest.Commit(4, 7), txn(7, 7)}, 7, 7))
+	c.ChangeBroker()
+	require.True(t, held(8, batchtest.Log{txn(8, 7)}))
+	require.False(t, held(3, batchtest.Log{txn(3, 7)}), "its outcome is known")
 }
 
 func TestOnlyASeekEndsAStop(t *testing.T) {
