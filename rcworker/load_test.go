@@ -98,25 +98,43 @@ func TestStopWithSkewedKeysAndUnevenCallsFitsTheDrain(t *testing.T) {
 	}
 }
 
-func TestOtherKeysPassABurstSoonAfterAStall(t *testing.T) {
-	withFixture(t, 1, func(t *testing.T, f *fixture) {
-		stallEnd := time.Now().Add(13 * time.Second)
-		started := make(chan time.Time, 1)
-		f.start(rcworker.Config{Concurrency: 64, Handle: func(ctx context.Context, r *kgo.Record) error {
-			if string(r.Key) == "z" {
-				started <- time.Now()
-			}
-			if left := time.Until(stallEnd); left > 0 && left <= 8*time.Second {
-				return work(ctx, left)
-			}
-			return work(ctx, 20*time.Millisecond)
-		}})
-		for key := 0; time.Since(stallEnd) < 10*time.Second; key++ {
-			f.Produce(t, topic, 0, keyedRecords(1, 1, fmt.Sprint(key)))
-			time.Sleep(time.Second / 20)
-		}
-		written := time.Now()
-		f.produce(0, strings.Repeat("h", 200)+"z")
-		require.WithinDuration(t, written, <-started, 200*time.Millisecond)
-	})
+// A worker that has forgotten the slow calls of one import queues more of the next than a drain can finish.
+func TestStopDuringASecondImportFitsTheDrain(t *testing.T) {
+	const partitions, importKeys = 8, "abcd" // each partition has these keys
+	for name, c := range map[string]struct {
+		firstPerKey int
+		callTime    time.Duration
+	}{
+		"equal imports":                {firstPerKey: 50, callTime: 500 * time.Millisecond},
+		"the first looks like a stall": {firstPerKey: 1, callTime: 2 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, partitions, func(t *testing.T, f *fixture) {
+				m := f.start(rcworker.Config{Concurrency: 64, Handle: func(ctx context.Context, r *kgo.Record) error {
+					if strings.Contains(importKeys, string(r.Key)) {
+						return work(ctx, c.callTime)
+					}
+					return work(ctx, 20*time.Millisecond)
+				}})
+				trickle := func(d time.Duration) {
+					const interval = time.Second / 5
+					for i := range int32(d / interval) {
+						f.produce(i%partitions, "q")
+						time.Sleep(interval)
+					}
+				}
+				produceImport := func(perKey int) {
+					for p := range int32(partitions) {
+						f.produce(p, strings.Repeat(importKeys, perKey))
+					}
+				}
+				trickle(10 * time.Second)
+				produceImport(c.firstPerKey)
+				trickle(time.Duration(c.firstPerKey)*c.callTime + 15*time.Second)
+				produceImport(50)
+				trickle(2 * time.Second)
+				require.NoError(t, m.stop())
+			})
+		})
+	}
 }

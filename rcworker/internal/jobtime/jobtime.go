@@ -4,8 +4,8 @@ package jobtime
 import "time"
 
 const (
-	// The lengths of the moving average and of the history.
-	shortMemory, longMemory = 16, 1024
+	// The lengths of the two moving averages.
+	shortMemory, longMemory = 16, 512
 	// fadeSamples is the least number of samples over which the guess falls to about a third.
 	fadeSamples = 8
 	// Before the first sample, a key's queue holds cautiousQueue jobs, or stuckQueue after EndCaution.
@@ -18,27 +18,26 @@ type Estimate struct {
 	queueTime time.Duration
 	mean      time.Duration // it follows a change quickly
 	// longMean bridges a dip of mean, which would admit a burst of jobs whose quickest deepen the dip.
+	// A past stall keeps queues short, but it looks like a burst of slow jobs, which may return and must then
+	// fit a drain. So only later samples make longMean forget, and time does not.
 	longMean time.Duration
-	history  history // it gives longMean, from the first sample on
+	samples  int // their number, up to the length of longMean
 	// guess is a cautious estimate. It fades as the running jobs end, because the quickest finish first.
 	guess time.Duration
 }
 
 // New returns an estimate for queues whose jobs may take queueTime in all.
 func New(queueTime time.Duration) Estimate {
-	return Estimate{
-		queueTime: queueTime, history: history{recentTime: queueTime / 2},
-		longMean: queueTime/stuckQueue + 1, guess: queueTime/cautiousQueue + 1,
-	}
+	return Estimate{queueTime: queueTime, longMean: queueTime/stuckQueue + 1, guess: queueTime/cautiousQueue + 1}
 }
 
 // Add records the time of a job that has ended beside running others. One that has outlasted a whole queue
 // does not count for more.
-func (e *Estimate) Add(sample time.Duration, running int, now time.Duration) {
+func (e *Estimate) Add(sample time.Duration, running int) {
 	sample = min(sample, e.queueTime)
-	e.history.add(job{sample, now}, max(longMemory, 2*running))
-	e.mean += (sample - e.mean) / time.Duration(min(len(e.history.jobs), shortMemory))
-	e.longMean = e.history.mean()
+	e.samples = min(e.samples+1, max(longMemory, running))
+	e.mean += (sample - e.mean) / time.Duration(min(e.samples, shortMemory))
+	e.longMean += (sample - e.longMean) / time.Duration(e.samples)
 	e.guess -= e.guess / time.Duration(max(fadeSamples, running))
 }
 

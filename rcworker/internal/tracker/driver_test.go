@@ -32,7 +32,7 @@ func newDriver(t *testing.T, cfg Config) *driver {
 	}
 	d := &driver{Tracker: New(cfg), t: t, offsets: make(map[*Partition]int64)}
 	for range 100 {
-		d.jobTime.Add(50*time.Millisecond, 0, 0)
+		d.jobTime.Add(50*time.Millisecond, 0)
 	}
 	return d
 }

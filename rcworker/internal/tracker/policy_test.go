@@ -201,7 +201,7 @@ func TestTimeoutIsLongBothAbsolutelyAndForItsHandler(t *testing.T) {
 	for success, failure := range map[time.Duration]time.Duration{callTimeout: callTimeout, time.Millisecond: 100 * time.Millisecond} {
 		d := newDriver(t, Config{Concurrency: 1})
 		for range 200 {
-			d.jobTime.Add(success, 0, 0)
+			d.jobTime.Add(success, 0)
 		}
 		d.add(d.topic("a", 1)[0], 5)
 		jobs := d.start(2)
