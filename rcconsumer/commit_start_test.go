@@ -49,6 +49,40 @@ func TestWhichStartOffsetsAreCommitted(t *testing.T) {
 	}
 }
 
+// No poll returns a record, and no marker follows the start.
+func TestAnAdjustedStartIsCommittedIfItIsAhead(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		commit, start, logStart, want int64
+		off                           bool
+	}{
+		"ahead":               {commit: 2, start: 5, want: 5},
+		"without a commit":    {commit: -1, start: 5, want: 5},
+		"passed by retention": {commit: 4, start: 3, logStart: 5, want: 5},
+		"behind":              {commit: 4, start: 3, want: 4},
+		"beyond the end":      {commit: 2, start: 9, want: 2},
+		"turned off":          {commit: 2, start: 5, want: 2, off: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				env.Produce(rctest.Topic, 0, rctest.Values(5)...)
+				env.StoreCommit(test.commit, "")
+				require.NoError(t, env.DeleteRecords(rctest.Topic, 0, test.logStart))
+				opts := []kgo.Opt{kgo.AutoCommitMarks(), rcconsumer.CommitStartOffset(!test.off)}
+				if test.start > 5 {
+					opts = append(opts, kgo.ConsumeResetOffset(kgo.NoResetOffset())) // so that it stays there
+				}
+				type offsets = map[string]map[int32]kgo.Offset
+				env.JoinedConsumer(append(opts, kgo.AdjustFetchOffsetsFn(func(context.Context, offsets) (offsets, error) {
+					return offsets{rctest.Topic: {0: kgo.NewOffset().At(test.start)}}, nil
+				}))...)
+				env.Sleep(3 * rctest.CommitInterval)
+				require.Equal(t, test.want, env.Committed(0))
+			})
+		})
+	}
+}
+
 func TestTheNextOwnerContinuesFromAStartAtTheEnd(t *testing.T) {
 	t.Parallel()
 	for name, failures := range map[string]int{"at once": 0, "on revoke": 1} {

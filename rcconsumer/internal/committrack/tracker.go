@@ -263,10 +263,11 @@ func (t *Tracker) AllCommitted() bool {
 	return t.committed.Offset >= 0 && t.committed.Offset >= t.end && !predatesMove
 }
 
-// PassedNoRecord reports whether the group has no commit, and the position next has advanced from the
-// start over nothing but markers and aborted data.
-func (t *Tracker) PassedNoRecord(next kgo.EpochOffset) bool {
-	return t.committed.Offset < 0 && t.moves == 0 && t.end == t.base && next.Offset > t.start
+// PassedNoRecord reports whether no record will cause the first commit, although the position next needs one:
+// it has advanced from the start over nothing but markers, aborted data and deleted records, or it is ahead,
+// which means that the application has chosen a start above the group's commit.
+func (t *Tracker) PassedNoRecord(next kgo.EpochOffset, ahead bool) bool {
+	return t.committed.Offset < 0 && !t.mayRewind && t.end == t.base && (next.Offset > t.base || ahead)
 }
 
 // UncommittedReset reports whether a forward reset has passed the committed offset.

@@ -301,12 +301,12 @@ func TestCommittedRangesAreForgotten(t *testing.T) {
 // The group's commit is 0, and offsets 0 to 2 are markers.
 func TestCommitsThatAcknowledgeNothing(t *testing.T) {
 	tr := trackerAt(0)
-	require.False(t, tr.PassedNoRecord(offset(0)))
-	require.True(t, tr.PassedNoRecord(offset(3)))
+	require.False(t, tr.PassedNoRecord(offset(0), false))
+	require.True(t, tr.PassedNoRecord(offset(3), false))
 	require.True(t, tr.IsImplicitStart(offset(0)))
 	require.False(t, tr.IsImplicitStart(offset(3)))
 	tr.SetCommitted(offset(0))
-	require.Equal(t, []bool{false, true, true}, []bool{tr.PassedNoRecord(offset(3)), tr.AllCommitted(), tr.CanMark(0)})
+	require.Equal(t, []bool{false, true, true}, []bool{tr.PassedNoRecord(offset(3), false), tr.AllCommitted(), tr.CanMark(0)})
 	tr.poll(3, 4)
 	for at, want := range map[int64]bool{-1: false, 0: true, 3: true, 4: false} {
 		require.Equal(t, want, tr.AcknowledgesNothing(offset(at), offset(5)), at)
