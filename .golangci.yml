@@ -31,7 +31,7 @@ linters:
           files:
             - "!$test"
             # other modules
-            - "!${config-path}/{bench,cmd/rcc,internal/installtest,rckafkago,rckgo/programs,rcprom}/**"
+            - "!${config-path}/{bench,cmd/rcc,examples,internal/installtest,rckafkago,rckgo/programs,rcprom}/**"
             # test helpers
             - "!**/{batchtest,harnesstest,kafkatest,rctest,testseed,tlstest}/*.go"
           allow:
@@ -67,6 +67,13 @@ linters:
           deny:
             - pkg: example.com/readcommitted/internal/
               desc: use the public API of rcconsumer
+        # An example still builds when it is copied to another module.
+        examples-use-public-api:
+          list-mode: lax
+          files: ["${config-path}/examples/**", "!**/exampletest/*.go", "!$test"]
+          deny:
+            - { pkg: example.com/readcommitted/internal/, desc: use the public API }
+            - { pkg: example.com/readcommitted/examples/, desc: each example stands alone }
         # A bug in the consumer's filter must not be in the checker too, directly or through a shared package.
         independent-checker:
           list-mode: lax
@@ -115,7 +122,7 @@ linters:
           list-mode: lax
           files:
             - "!$test"
-            - "!**/{batchtest,bubble,clitest,harnesstest,kafkatest,rctest,testseed,tlstest}/*.go"
+            - "!**/{batchtest,bubble,clitest,exampletest,harnesstest,kafkatest,rctest,testseed,tlstest}/*.go"
             - "!**/bench/internal/fill/*.go" # encodes benchmark data with batchtest
           deny:
             - { pkg: example.com/readcommitted/cmd/rcc/internal/clitest, desc: only for tests }

@@ -20,19 +20,13 @@ func TestDevelopmentGuideShowsTheWalkthrough(t *testing.T) {
 	require.Contains(t, string(guide), "```go\n"+test+"```\n")
 }
 
-func TestGuidesShowCodeThatIsRun(t *testing.T) {
+func TestPackageCommentShowsCodeThatIsRun(t *testing.T) {
 	read := func(path string) string {
 		text, err := os.ReadFile(path)
 		require.NoError(t, err)
 		return strings.ReplaceAll(string(text), "\t", "")
 	}
-	examples := read("example_guide_test.go") + read("example_test.go")
-	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(read("../docs/consumer.md"), -1)
-	require.NotEmpty(t, blocks)
-	for _, block := range blocks {
-		require.Contains(t, examples, block[1])
-	}
-
+	examples := read("example_guide_test.go")
 	packageComment := strings.ReplaceAll(read("doc.go"), "\n//", "\n")
 	program := regexp.MustCompile(`(?s)func printOrders.*?\n}\n\n `).FindString(packageComment)
 	require.NotEmpty(t, program)

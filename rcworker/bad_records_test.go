@@ -18,39 +18,6 @@ import (
 	"example.com/readcommitted/rcworker"
 )
 
-// startBulkWriter runs the guide's writer with inserts of 200 ms, and counts their rows.
-func (f *fixture) startBulkWriter() (w *rcworker.Worker, rows *atomic.Int64) {
-	f.createTopic(otherTopic, 1)
-	f.createTopic(deadTopic, 1)
-	rows = new(atomic.Int64)
-	w, err := bulkWriter(func(ctx context.Context, orders []Invoice) error {
-		defer rows.Add(int64(len(orders)))
-		return work(ctx, 200*time.Millisecond)
-	}, append(f.Options(), kgo.ConsumeTopics(topic, otherTopic))...)
-	require.NoError(f.t, err)
-	ctx, stop := context.WithCancel(context.Background())
-	result := make(chan error, 1)
-	go func() { result <- w.Run(ctx) }()
-	f.t.Cleanup(func() {
-		stop()
-		require.NoError(f.t, <-result)
-	})
-	return w, rows
-}
-
-func TestTopicOfBadRowsStarvesNoOther(t *testing.T) {
-	withFixture(t, 1, func(t *testing.T, f *fixture) {
-		w, rows := f.startBulkWriter()
-		for second := range int64(20) {
-			f.Produce(t, otherTopic, 0, kafkatest.Values(slices.Repeat([]string{"malformed"}, 2000)...))
-			f.Produce(t, topic, 0, kafkatest.Values(slices.Repeat([]string{"{}"}, 200)...))
-			time.Sleep(time.Second)
-			require.GreaterOrEqual(t, rows.Load(), 200*(second-3))
-		}
-		f.await("the dead letters", func() bool { return w.Stats().DeadLettered == 40_000 && rows.Load() == 4000 })
-	})
-}
-
 // withoutBad returns a handler that names up to n records with the key x, and otherwise calls next.
 func withoutBad(n int, next func(context.Context, []*kgo.Record) error) func(context.Context, []*kgo.Record) error {
 	return func(ctx context.Context, records []*kgo.Record) error {

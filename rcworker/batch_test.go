@@ -38,43 +38,6 @@ func (l *batchLog) batchSizes() []int {
 	return slices.Clone(l.sizes)
 }
 
-func TestBulkWriterFillsItsBatchesFromLiveRecords(t *testing.T) {
-	withFixture(t, 96, func(t *testing.T, f *fixture) {
-		var calls, rows atomic.Int32
-		var late atomic.Bool
-		began := time.Now()
-		f.createTopic(deadTopic, 1)
-		w, err := bulkWriter(func(ctx context.Context, orders []Invoice) error {
-			calls.Add(1)
-			rows.Add(int32(len(orders)))
-			err := work(ctx, 50*time.Millisecond)
-			for _, order := range orders { // an ID is the time of its write
-				if time.Since(began)-time.Duration(order.ID)*time.Millisecond > 1300*time.Millisecond {
-					late.Store(true)
-				}
-			}
-			return err
-		}, f.Options()...)
-		require.NoError(t, err)
-		ctx, stop := context.WithCancel(t.Context())
-		result := make(chan error, 1)
-		go func() { result <- w.Run(ctx) }()
-		f.await("the join", func() bool { return len(w.Consumer().Lag()) == 96 })
-		time.Sleep(time.Second)
-
-		producer := f.Client(t, kgo.DefaultProduceTopic(topic), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
-		for range 5000 {
-			producer.Produce(t.Context(), kgo.StringRecord(fmt.Sprintf(`{"ID": %d}`, time.Since(began).Milliseconds())), nil)
-			time.Sleep(2 * time.Millisecond)
-		}
-		f.await("the rows", func() bool { return rows.Load() == 5000 })
-		stop()
-		require.NoError(t, <-result)
-		require.LessOrEqual(t, calls.Load(), int32(11))
-		require.False(t, late.Load())
-	})
-}
-
 func TestBatchesOfABacklogAreFull(t *testing.T) {
 	for name, cfg := range map[string]rcworker.Config{
 		"mixed":     {MixPartitions: true, BatchWait: time.Second},

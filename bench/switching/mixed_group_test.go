@@ -17,14 +17,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer"
 )
 
 // TestMixedGroup replaces a member that has a client's default config with one that has the
-// options of rcconsumer/example_switching_test.go, while transactions are written.
+// options of docs/switching.md, while transactions are written.
 func TestMixedGroup(t *testing.T) {
-	atEnd := kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd())
-	fromSarama := []kgo.Opt{kgo.Balancers(kgo.RangeBalancer()), atEnd, kgo.AutoCommitMarks(), kgo.AutoCommitInterval(time.Second)}
-	fromConfluent := []kgo.Opt{kgo.Balancers(kgo.RangeBalancer(), kgo.RoundRobinBalancer()), atEnd}
+	fromSarama := []kgo.Opt{
+		kgo.Balancers(kgo.RangeBalancer()), kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd()), kgo.AutoCommitInterval(time.Second),
+		kgo.AutoCommitMarks(), rcconsumer.CommitStartOffset(true),
+	}
+	fromConfluent := slices.Concat(fromSarama, []kgo.Opt{kgo.Balancers(kgo.RangeBalancer(), kgo.RoundRobinBalancer())})
 	for _, from := range []replacement{
 		{name: "sarama", old: saramaClient(sarama.NewConfig()), opts: fromSarama},
 		// Close polls and drops messages. By default it also commits them, even without our member.

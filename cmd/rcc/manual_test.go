@@ -32,7 +32,7 @@ func readManualPage(t *testing.T, path string) manualPage {
 }
 
 func readManual(t *testing.T) (pages []manualPage) {
-	for _, pattern := range []string{"README.md", "CHANGELOG.md", "docs/*.md"} {
+	for _, pattern := range []string{"README.md", "CHANGELOG.md", "docs/*.md", "examples/README.md"} {
 		paths, err := filepath.Glob(filepath.Join(repositoryRoot, pattern))
 		require.NoError(t, err)
 		require.NotEmpty(t, paths, pattern)
@@ -87,6 +87,20 @@ func TestManualShowsThePictureOfTheDemo(t *testing.T) {
 	t.Parallel()
 	picture, _, _ := strings.Cut(string(requireExit(t, 0, "demo")), "\n\n")
 	require.Contains(t, readManualPage(t, "../../README.md").text, "```\n"+picture+"\n```")
+}
+
+func TestManualQuotesCodeThatIsTested(t *testing.T) {
+	t.Parallel()
+	sources := slices.Concat(goSources(t, "examples", true), goSources(t, "rcconsumer", true), goSources(t, "rckafkago", true))
+	code := strings.ReplaceAll(strings.Join(sources, ""), "\t", "")
+	for _, guide := range []string{"consumer", "exactly-once", "switching", "worker"} {
+		page := readManualPage(t, filepath.Join(repositoryRoot, "docs", guide+".md"))
+		blocks := captures(regexp.MustCompile("(?s)```go\n(.*?)```"), page.text)
+		require.NotEmpty(t, blocks, guide)
+		for _, block := range blocks {
+			assert.True(t, strings.Contains(code, strings.ReplaceAll(block, "\t", "")), "%s:\n%s", page.path, block)
+		}
+	}
 }
 
 // A flag on a command line must belong to that command, and one on its own to any command.

@@ -1,0 +1,77 @@
+//go:build linux
+
+package main
+
+import (
+	"flag"
+	"math/rand/v2"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/examples/internal/exampletest"
+	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testseed"
+)
+
+var chaosFor = flag.Duration("chaos", 2*time.Minute, "how long TestRealChaos injects faults")
+
+// Faults overlap: a member stays frozen, or the database down, until that fault is drawn again.
+func TestRealChaos(t *testing.T) {
+	kafkatest.SkipIfSampling(t, "takes minutes")
+	random := rand.New(rand.NewPCG(testseed.Add(t, 1), 0))
+	b := newBank(t)
+	b.db.Set("synchronous_commit", "off")
+	styles := []string{asWorker, asWorker, asPollLoop}
+	members, frozen := make([]*exampletest.Process, len(styles)), make([]bool, len(styles))
+	var all []*exampletest.Process
+	start := func(i int) {
+		members[i] = b.start(styles[i])
+		frozen[i] = false
+		all = append(all, members[i])
+	}
+	for i := range members {
+		start(i)
+	}
+
+	faults := map[string]int{}
+	ticks := time.Tick(100 * time.Millisecond)
+	for end := time.Now().Add(*chaosFor); (<-ticks).Before(end); {
+		b.pay(1 + random.IntN(20))
+		i, draw := random.IntN(len(members)), random.IntN(200)
+		require.True(t, members[i].Running(), "a member has exited by itself")
+		switch {
+		case draw == 0:
+			members[i].Kill()
+			start(i)
+			faults["kills"]++
+		case draw < 8 && frozen[i]:
+			members[i].Signal(syscall.SIGCONT)
+			frozen[i] = false
+		case draw < 3:
+			members[i].Signal(syscall.SIGSTOP)
+			frozen[i] = true
+			faults["freezes"]++
+		case draw >= 190 && !b.db.Running():
+			b.db.Start()
+		case draw == 199:
+			b.db.Kill()
+			faults["database crashes"]++
+		}
+	}
+
+	if !b.db.Running() {
+		b.db.Start()
+	}
+	for _, m := range members {
+		m.Signal(syscall.SIGCONT)
+	}
+	b.requireExact()
+	for _, m := range all {
+		faults["noticed losses of commits"] += strings.Count(m.Output(), `offsets cause="`+errWentBack.Error())
+	}
+	t.Logf("%d payments and %d rejects are exact after %v", b.payments, b.rejects, faults)
+}

@@ -1,0 +1,37 @@
+package recipes
+
+import (
+	"context"
+	"errors"
+	"math"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcworker"
+)
+
+// Handler is the type of rcworker.Config.Handle.
+type Handler = func(context.Context, *kgo.Record) error
+
+// GiveUpAfter ends the retries of a record once it is older than age.
+func GiveUpAfter(age time.Duration, handle Handler) Handler {
+	return func(ctx context.Context, r *kgo.Record) error {
+		err := handle(ctx, r)
+		if err != nil && time.Since(r.Timestamp) > age {
+			return rcworker.Permanent(err) // to the dead-letter topic
+		}
+		return err
+	}
+}
+
+// WhenDue configures a worker that handles each record once it is as old as delay.
+func WhenDue(delay time.Duration, handle Handler) rcworker.Config {
+	ifDue := func(ctx context.Context, r *kgo.Record) error {
+		if time.Since(r.Timestamp) < delay {
+			return rcworker.KeyFailure(errors.New("not due yet")) // not an outage
+		}
+		return handle(ctx, r)
+	}
+	return rcworker.Config{Handle: ifDue, Concurrency: 64, Order: rcworker.ByPartition, Retries: math.MaxInt, DeadLetterTopic: "orders.dead"}
+}
