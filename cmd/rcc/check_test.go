@@ -295,7 +295,7 @@ func TestCheckNamesUnreachableBroker(t *testing.T) {
 	code, stdout, stderr := runCheck(t.Context(), "run", "--yes", "-b", cluster.ListenAddrs()[0])
 	require.Equal(t, cli.ExitUndecided, code, stdout+stderr)
 	require.Contains(t, stderr, "error: broker 7 advertised at 127.0.0.1:1: unreachable: ")
-	require.Contains(t, stderr, "refused\nrcc: check the host and port: nothing is listening there\n")
+	require.Contains(t, stderr, "refused\nrcc: check advertised.listeners of broker 7")
 }
 
 func TestCheckWithWrongPassword(t *testing.T) {

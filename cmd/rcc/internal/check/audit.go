@@ -203,6 +203,7 @@ func runAudit(ctx context.Context, a *cli.App, f *auditFlags, topics []string, v
 		OnStall: func(w audit.Window, err error) {
 			bar.Close()
 			a.Infof("%s/%d: retrying: %v", w.Topic, w.Partition, err)
+			a.WarnUnreachable()
 		},
 	})
 	bar.Close()

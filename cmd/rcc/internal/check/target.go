@@ -70,23 +70,20 @@ func examine(ctx context.Context, a *cli.App, f *planFlags) (*conformance.Examin
 // clusterError converts a failure to probe or check the cluster into an error
 // with exit code 4, or into [cli.ErrInterrupted] if ctx is done.
 func clusterError(ctx context.Context, a *cli.App, seeds []string, err error) error {
+	failed, isBrokerError := errors.AsType[*conformance.BrokerError](err)
 	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
 		return cli.ErrInterrupted
-	case isBrokerError(err): // the error already names the unreachable broker
+	case isBrokerError: // the error already names the unreachable broker
+		a.RecordBrokerFailure(failed.ID, failed.Address, failed.Err)
 	case conformance.IsUnreadable(err):
 		err = cli.NotKafkaError(seeds, err)
 	case conformance.IsUnreachable(err), cli.IsSASLError(err), broker.IsTLS(err):
 		err = a.ConnectError(seeds, err)
 	}
 	return &cli.UndecidedError{Err: err}
-}
-
-func isBrokerError(err error) bool {
-	_, ok := errors.AsType[*conformance.BrokerError](err)
-	return ok
 }
 
 // inProcess is the --local value that selects in-process brokers.

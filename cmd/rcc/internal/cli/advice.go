@@ -46,7 +46,7 @@ func NotKafkaError(seeds []string, err error) error {
 
 // advice returns a troubleshooting hint for err, or "" if there is none.
 func (a *App) advice(err error) string {
-	for _, advise := range []func(error) string{a.aclAdvice, a.saslAdvice, a.tlsAdvice, a.networkAdvice} {
+	for _, advise := range []func(error) string{a.aclAdvice, a.saslAdvice, a.tlsAdvice, a.advertisedAdvice, a.networkAdvice} {
 		if text := advise(err); text != "" {
 			return text
 		}

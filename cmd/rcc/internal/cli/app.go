@@ -32,6 +32,7 @@ type App struct {
 	connState      connState
 	quota          quotaWatcher
 	timeouts       timeoutWatcher
+	advertised     advertisedWatcher
 
 	Brokers       []string
 	Properties    []string // -X
@@ -59,6 +60,7 @@ func NewApp(stdin io.Reader, stdout, stderr io.Writer) *App {
 		color:  Choice{Allowed: []string{"auto", "always", "never"}, Value: "auto"},
 	}
 	a.quota.app = a
+	a.advertised.reached = make(map[string]bool)
 	return a
 }
 

@@ -34,7 +34,7 @@ func (a *App) ClientOptions(command string, seeds []string) []kgo.Opt {
 		kgo.SeedBrokers(seeds...),
 		kgo.ClientID(a.clientID(command)),
 		kgo.DialTimeout(dialTimeout),
-		kgo.WithHooks(&a.quota, &a.timeouts),
+		kgo.WithHooks(&a.quota, &a.timeouts, &a.advertised),
 	}
 	if a.Verbose {
 		opts = append(opts, kgo.WithLogger(a.debugLogger()))

@@ -87,7 +87,7 @@ func (a *App) Exit(ctx context.Context, err error) int {
 		return ExitInterrupted
 	case errors.As(err, &exitCode):
 		if exitCode.Code != ExitOK {
-			a.printHint(a.withTimeoutHint(""))
+			a.printHint(a.withTimeoutHint(a.advertised.hint()))
 		}
 		return exitCode.Code
 	case errors.As(err, &properties):
@@ -103,6 +103,7 @@ func (a *App) Exit(ctx context.Context, err error) int {
 	a.PrintError(err)
 	hint := a.advice(err)
 	if hinted, ok := errors.AsType[*HintError](err); ok {
+		a.WarnUnreachable() // it may be the cause, which the command's own hint does not name
 		hint = hinted.Hint
 	}
 	a.recordTimeout(err)

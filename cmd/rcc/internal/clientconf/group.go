@@ -16,6 +16,13 @@ var assignors = map[string]func() kgo.GroupBalancer{
 	"COOPERATIVE_STICKY": kgo.CooperativeStickyBalancer, "COOPERATIVESTICKYASSIGNOR": kgo.CooperativeStickyBalancer,
 }
 
+// SupportsAssignor reports whether partition.assignment.strategy can select the assignor
+// that has this name in the group protocol.
+func SupportsAssignor(protocol string) bool {
+	balancer, ok := assignors[normalize(protocol)]
+	return ok && balancer().ProtocolName() == protocol
+}
+
 // kgo's defaults.
 const (
 	defaultSessionTimeout    = 45 * time.Second

@@ -368,6 +368,7 @@ func waitLogger(a *cli.App) func(rcconsumer.Reason) {
 	hinted := false
 	return func(reason rcconsumer.Reason) {
 		a.Infof("waiting: %s [%s]", reason.Text, reason.Cause)
+		a.WarnUnreachable()
 		if !hinted && a.TakeTimeout() {
 			hinted = true
 			a.Infof("%s", cli.TimeoutHint)
@@ -403,7 +404,8 @@ func consumeAsMember(ctx context.Context, a *cli.App, f *consumeFlags, format re
 	r.uncommitted = spec.uncommitted
 	r.member = m
 	r.auth = auth
-	return readAll(ctx, a, r, newBlockedReporter(a, client, spec))
+	err = readAll(ctx, a, r, newBlockedReporter(a, client, spec))
+	return withStrategyHint(ctx, client, f.group, err)
 }
 
 const retryBackoff = 200 * time.Millisecond

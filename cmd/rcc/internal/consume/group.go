@@ -235,6 +235,7 @@ func (m *membership) recovers(err error) bool {
 	if text := session.Err.Error(); text != m.lastError { // report a repeated error only once
 		m.lastError = text
 		m.app.Warnf("group %s: %v; rejoining", m.group, session.Err)
+		m.app.WarnUnreachable()
 	}
 	return true
 }

@@ -33,6 +33,7 @@ func (l *connectLog) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _
 	default:
 		if _, logged := l.failing.LoadOrStore(address, true); !logged {
 			l.app.Warnf("%s cannot connect to the broker at %s: %s", time.Now().UTC().Format(time.RFC3339), address, cli.OneLine(cli.NameTimeout(err).Error()))
+			l.app.WarnUnreachable()
 		}
 	}
 }

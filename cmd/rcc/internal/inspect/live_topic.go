@@ -34,7 +34,10 @@ type liveTopic struct {
 func (t *target) openTopic(ctx context.Context, client *kgo.Client) (*liveTopic, error) {
 	lt := &liveTopic{app: t.app, problems: &t.problems, client: &leader.Client{
 		Kgo: client, RetryTimeout: stallTimeout, Throttle: t.throttle, MaxPartitionBytes: t.app.Config.MaxPartitionBytes,
-		OnStall: func(p *leader.Partition) { t.app.Infof("%s: retrying: %v", p, p.Err) },
+		OnStall: func(p *leader.Partition) {
+			t.app.Infof("%s: retrying: %v", p, p.Err)
+			t.app.WarnUnreachable()
+		},
 	}}
 	lt.atTime = map[time.Time]map[*leader.Partition]int64{}
 	lt.policy = lazyPolicy(ctx, lt.client, t.topic)

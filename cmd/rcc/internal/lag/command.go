@@ -250,6 +250,7 @@ func watch(ctx context.Context, a *cli.App, collector *Collector, l limits) erro
 		if err := writeReport(a, r, header, "\n"); err != nil {
 			return err
 		}
+		a.WarnUnreachable()
 		select {
 		case <-ctx.Done():
 			return cli.ErrInterrupted
@@ -265,6 +266,7 @@ func noteTimeout(ctx context.Context, a *cli.App) (stop func()) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for cli.Sleep(ctx, timeoutCheckInterval) {
+			a.WarnUnreachable()
 			if a.TakeTimeout() {
 				a.Warnf("waiting: the next report is late: %s", cli.TimeoutHint)
 				return
