@@ -25,7 +25,12 @@ consumer, the other a plain kgo client.
 By default the demo starts an in-process broker and needs no installation. With
 -b, or bootstrap.servers in -X or -F, it runs on that cluster, where it creates a
 topic and two groups and deletes them afterwards. RCC_BROKERS is ignored, so that
-the demo never writes to a cluster by accident.`
+the demo never writes to a cluster by accident.
+
+With --serve, it instead keeps an in-process broker on loopback until Ctrl-C, for
+other commands and programs to use. It writes committed, aborted and open
+transactions to the topic orders, and prints commands to try. Each partition keeps
+its last 4 MiB, in memory. -b, -X and -F are errors with --serve.`
 
 // readTimeouts is the number of request timeouts that a consumer may take to catch up.
 const readTimeouts = 3
@@ -56,9 +61,14 @@ var Steps = []Step{
 // abortedTailSteps is the number of [Steps] before the first lag measurement.
 const abortedTailSteps = 11
 
+type options struct {
+	keep, serve bool
+	port        int
+}
+
 // NewCommand returns the rcc demo command.
 func NewCommand(a *cli.App) *cobra.Command {
-	var keep bool
+	var o options
 	cmd := &cobra.Command{
 		Use:   "demo",
 		Short: "demonstrate read_committed; needs no cluster",
@@ -72,9 +82,19 @@ func NewCommand(a *cli.App) *cobra.Command {
 			}
 			return nil
 		},
-		RunE: func(cmd *cobra.Command, _ []string) error { return runDemo(cmd.Context(), a, keep) },
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if o.serve {
+				return serve(cmd.Context(), a, o)
+			}
+			if cmd.Flags().Changed("port") {
+				return &cli.UsageError{Err: errors.New("--port needs --serve")}
+			}
+			return runDemo(cmd.Context(), a, o.keep)
+		},
 	}
-	cmd.Flags().BoolVar(&keep, "keep", false, "keep the topic and groups created on the cluster (with -b)")
+	cmd.Flags().BoolVar(&o.keep, "keep", false, "keep the topic and groups created on the cluster (with -b)")
+	cmd.Flags().BoolVar(&o.serve, "serve", false, "run a broker with sample transactions until Ctrl-C")
+	cmd.Flags().IntVar(&o.port, "port", defaultPort, "with --serve, listen on `PORT` of 127.0.0.1; 0 takes a free one")
 	return cmd
 }
 

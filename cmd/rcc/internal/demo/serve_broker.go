@@ -1,0 +1,68 @@
+package demo
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"net"
+	"strconv"
+
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+)
+
+const (
+	ordersTopic      = "orders"
+	servedPartitions = 3
+	// retentionBytes limits each partition. It must hold an hour of orders, also of their
+	// dead letters and transformed copies, which are larger.
+	retentionBytes = 4 << 20
+	// retainedSegments is the number of segments in a full partition. kfake frees only whole ones.
+	retainedSegments = 16
+)
+
+var servedTopics = []string{ordersTopic, "orders.dead", "enriched"}
+
+// startBroker starts a broker on loopback, with the topics of the examples. Each partition
+// keeps its last retention bytes, also in the topics that clients create.
+func startBroker(ctx context.Context, port, retention int) (*kfake.Cluster, error) {
+	fake, err := kfake.NewCluster(
+		kfake.Ports(port),
+		kfake.ListenFn(func(network, address string) (net.Listener, error) { return listen(ctx, network, address) }),
+		kfake.DefaultNumPartitions(servedPartitions),
+		kfake.BrokerConfigs(map[string]string{
+			"log.retention.bytes":    strconv.Itoa(retention),
+			"log.segment.bytes":      strconv.Itoa(retention / retainedSegments),
+			"log.cleaner.backoff.ms": "1000", // kfake applies retention at this interval
+		}),
+	)
+	if err != nil {
+		return nil, &cli.HintError{Err: fmt.Errorf("starting in-process broker: %w", err), Hint: "choose another port with --port; --port 0 takes a free one"}
+	}
+	fake.ControlKey(kmsg.Fetch.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		limitByPartition(req.(*kmsg.FetchRequest))
+		return nil, nil, false
+	})
+	for _, topic := range servedTopics {
+		// kfake applies no retention unless some topic has a limit of its own.
+		if err := fake.CreateTopic(topic, servedPartitions, map[string]string{"retention.bytes": strconv.Itoa(retention)}); err != nil {
+			fake.Close()
+			return nil, fmt.Errorf("create topic %s: %w", topic, err)
+		}
+	}
+	return fake, nil
+}
+
+// limitByPartition applies the size limit of a response to each of its partitions instead.
+// When a response reaches its limit, kfake omits the aborted transactions of the last
+// partition, and clients deliver their records.
+func limitByPartition(req *kmsg.FetchRequest) {
+	for _, topic := range req.Topics {
+		for i, p := range topic.Partitions {
+			topic.Partitions[i].PartitionMaxBytes = min(p.PartitionMaxBytes, req.MaxBytes)
+		}
+	}
+	req.MaxBytes = math.MaxInt32
+}
