@@ -5,15 +5,12 @@ import (
 	"fmt"
 	"io"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/assert"
-	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer"
-	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestNeedsAction(t *testing.T) {
@@ -34,32 +31,5 @@ func TestNeedsAction(t *testing.T) {
 		for _, err := range errs {
 			assert.Equal(t, want, rcconsumer.NeedsAction(err), "%#v", err)
 		}
-	}
-}
-
-func TestInconsistentGroupProtocolSuggestsABalancer(t *testing.T) {
-	eager := kgo.Balancers(kgo.RangeBalancer())
-	for name, tt := range map[string]struct {
-		group, member kgo.Opt
-		want          string
-	}{
-		"default":              {eager, kgo.WithHooks(), "kgo.Balancers(kgo.RangeBalancer())"},
-		"BlockRebalanceOnPoll": {eager, kgo.BlockRebalanceOnPoll(), "kgo.Balancers(kgo.RangeBalancer())"},
-		"range":                {kgo.WithHooks(), eager, "kgo.Balancers(kgo.CooperativeStickyBalancer())"},
-		"both": {
-			kgo.Balancers(kgo.RoundRobinBalancer()), kgo.Balancers(kgo.RangeBalancer(), kgo.CooperativeStickyBalancer()),
-			"offers range, cooperative-sticky; set kgo.Balancers",
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-				env.JoinedConsumer(tt.group)
-				err := rctest.Poll(env.Consumer(rctest.InGroup(tt.member)...), time.Minute).Err()
-				require.ErrorContains(t, err, tt.want)
-				require.IsType(t, &kgo.ErrGroupSession{}, err)
-				require.ErrorIs(t, err, kerr.InconsistentGroupProtocol)
-				require.True(t, rcconsumer.NeedsAction(err))
-			})
-		})
 	}
 }

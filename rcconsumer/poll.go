@@ -339,9 +339,9 @@ func (c *Consumer) groupErrors() kgo.Fetches {
 		return kgo.NewErrFetch(late)
 	}
 	if c.cfg.blockOnPoll {
-		return c.withBalancerHints(c.group.gate.drainErrors())
+		return c.group.gate.drainErrors()
 	}
-	return c.withBalancerHints(c.pollQueue.takeGroupErrors())
+	return c.pollQueue.takeGroupErrors()
 }
 
 // forwardGroupErrors passes kgo's group session, OffsetFetch and metadata errors on to polls.

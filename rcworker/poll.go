@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/progress"
@@ -160,6 +161,8 @@ func (w *Worker) addLocked(fp *polledPartition) {
 	case err == nil, errors.Is(err, context.Canceled):
 	case !rcconsumer.NeedsAction(err), w.transactor != nil && isUnknownTopic(err) && !w.hasStoppedPartition():
 		w.log.pollErrors.warn("topic", fp.Topic, "partition", fp.Partition, "err", err)
+	case errors.Is(err, kerr.InconsistentGroupProtocol):
+		w.failLocked(fmt.Errorf("polling: %w (%s)", err, w.balancerHint()))
 	case fp.Topic == "":
 		w.failLocked(fmt.Errorf("polling: %w", err))
 	default:

@@ -13,8 +13,8 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/clientconf"
 )
 
-// withStrategyHint adds the setting that joins the group to INCONSISTENT_GROUP_PROTOCOL. It drops
-// the consumer's own hint, which names a Go option, and returns other errors unchanged.
+// withStrategyHint adds the setting that joins the group to INCONSISTENT_GROUP_PROTOCOL. It returns
+// other errors unchanged.
 func withStrategyHint(ctx context.Context, client *kgo.Client, group string, err error) error {
 	if !errors.Is(err, kerr.InconsistentGroupProtocol) {
 		return err

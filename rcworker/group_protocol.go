@@ -1,0 +1,26 @@
+package rcworker
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// balancerHint is the remedy for INCONSISTENT_GROUP_PROTOCOL. It suggests the most common strategy that
+// the member does not offer yet.
+func (w *Worker) balancerHint() string {
+	balancers, _ := w.consumer.OptValue(kgo.Balancers).([]kgo.GroupBalancer)
+	var offered []string
+	for _, b := range balancers {
+		offered = append(offered, b.ProtocolName())
+	}
+	hint := "this member offers " + strings.Join(offered, ", ") + "; set kgo.Balancers to the other members' partition.assignment.strategy"
+	switch {
+	case !slices.Contains(offered, "range"):
+		return hint + ": for the defaults of librdkafka and Sarama, kgo.Balancers(kgo.RangeBalancer())"
+	case !slices.Contains(offered, "cooperative-sticky"):
+		return hint + ": for kgo's default, kgo.Balancers(kgo.CooperativeStickyBalancer())"
+	}
+	return hint + ", which kafka-consumer-groups.sh --describe --state shows"
+}
