@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 )
@@ -28,7 +29,13 @@ var servedTopics = []string{ordersTopic, "orders.dead", "enriched"}
 // startBroker starts a broker on loopback, with the topics of the examples. Each partition
 // keeps its last retention bytes, also in the topics that clients create.
 func startBroker(ctx context.Context, port, retention int) (*kfake.Cluster, error) {
+	// Kafka's tools fail on a null list in kfake's response. Without that API, they use Metadata. Likewise,
+	// CreateTopics has no list of configs before version 5.
+	versions := kversion.Tip()
+	versions.SetMaxKeyVersion(kmsg.DescribeTopicPartitions.Int16(), -1)
+	versions.SetMaxKeyVersion(kmsg.CreateTopics.Int16(), 4)
 	fake, err := kfake.NewCluster(
+		kfake.MaxVersions(versions),
 		kfake.Ports(port),
 		kfake.ListenFn(func(network, address string) (net.Listener, error) { return listen(ctx, network, address) }),
 		kfake.DefaultNumPartitions(servedPartitions),

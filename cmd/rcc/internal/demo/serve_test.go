@@ -131,3 +131,12 @@ func TestOtherProtocolsAreDisconnected(t *testing.T) {
 	}
 	s.tickTo(t, 1)
 }
+
+func TestRealKafkaToolsCreateAndDescribeATopic(t *testing.T) {
+	tools, s := kafkatest.Real(t, kafkatest.Config{Tools: true}).Local(), newServed(t, retentionBytes)
+	for _, action := range []string{"--create", "--describe"} {
+		output, err := tools.Tool(t.Context(), "org.apache.kafka.tools.TopicCommand", "--bootstrap-server", s.Addrs()[0], action, "--topic", "mine")
+		require.NoError(t, err)
+		require.Contains(t, output, "mine")
+	}
+}
