@@ -59,6 +59,7 @@ func TestAnAdjustedStartIsCommittedIfItIsAhead(t *testing.T) {
 		"ahead":               {commit: 2, start: 5, want: 5},
 		"without a commit":    {commit: -1, start: 5, want: 5},
 		"passed by retention": {commit: 4, start: 3, logStart: 5, want: 5},
+		"the end, not exact":  {commit: 2, start: -1, want: 2},
 		"behind":              {commit: 4, start: 3, want: 4},
 		"beyond the end":      {commit: 2, start: 9, want: 2},
 		"turned off":          {commit: 2, start: 5, want: 2, off: true},
@@ -72,10 +73,10 @@ func TestAnAdjustedStartIsCommittedIfItIsAhead(t *testing.T) {
 				if test.start > 5 {
 					opts = append(opts, kgo.ConsumeResetOffset(kgo.NoResetOffset())) // so that it stays there
 				}
-				type offsets = map[string]map[int32]kgo.Offset
-				env.JoinedConsumer(append(opts, kgo.AdjustFetchOffsetsFn(func(context.Context, offsets) (offsets, error) {
-					return offsets{rctest.Topic: {0: kgo.NewOffset().At(test.start)}}, nil
-				}))...)
+				adjust := func(offsets map[string]map[int32]kgo.Offset) {
+					offsets[rctest.Topic][0] = kgo.NewOffset().At(test.start)
+				}
+				env.JoinedConsumer(append(opts, rctest.AdjustOffsets(adjust))...)
 				env.Sleep(3 * rctest.CommitInterval)
 				require.Equal(t, test.want, env.Committed(0))
 			})

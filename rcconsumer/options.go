@@ -371,7 +371,7 @@ func CommitThroughMarkers(through bool) kgo.Opt {
 // start again, and skips the records written in between. The same holds for an offset reset
 // that skips readable records, such as one to the end. From any start, the member also commits
 // past markers and aborted records that precede its first record, so that the group's lag reaches 0.
-// With marks or manual commits, it likewise commits a start from kgo.AdjustFetchOffsetsFn that is above the
+// With marks or manual commits, it likewise commits an exact start from kgo.AdjustFetchOffsetsFn that is above the
 // group's commit, as an offset from a database is after a crash.
 //
 // The default is true if the consumer auto-commits the returned records, and in a

@@ -240,7 +240,8 @@ func (p *State) extendCommitLocked(at kgo.EpochOffset) kgo.EpochOffset {
 func (p *State) trailingCommitLocked() (at kgo.EpochOffset, ok bool) {
 	at = p.commitPositionLocked()
 	tracker := &p.group.tracker
-	ahead := p.start.Stored && p.pos.Committed < at.Offset && at.Offset <= p.pos.HighWatermark
+	_, exact := p.start.Exact()
+	ahead := exact && p.start.Stored && p.pos.Committed < at.Offset && at.Offset <= p.pos.HighWatermark
 	first := p.env.CommitsStart && tracker.PassedNoRecord(at, ahead)
 	return at, !p.env.CommitRecordsOnly && (tracker.AllCommitted() || first) && at.Offset > tracker.Committed().Offset
 }
