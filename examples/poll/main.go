@@ -64,7 +64,9 @@ func handlePoll(ctx context.Context, consumer *rcconsumer.Consumer, handle func(
 		if rcconsumer.NeedsAction(e.Err) {
 			return fmt.Errorf("polling %s/%d: %w", e.Topic, e.Partition, e.Err)
 		}
-		log.Print(e.Err)
+		if ctx.Err() == nil {
+			log.Print(e.Err)
+		}
 	}
 	return nil
 }

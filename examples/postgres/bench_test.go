@@ -49,7 +49,7 @@ func BenchmarkStoredOffsets(b *testing.B) {
 
 // timeBacklog measures from the first write to the last.
 func (b *bank) timeBacklog(sink Sink, storesOffsets bool) (took time.Duration) {
-	b.db.Exec(sink.Schema + "TRUNCATE kafka_offsets, payments, balances, rejects")
+	b.db.Exec("TRUNCATE kafka_offsets, payments, balances, rejects")
 	b.db.Exec("CHECKPOINT")
 	ctx, stop := context.WithCancel(b.t.Context())
 	defer stop()

@@ -92,24 +92,16 @@ func TestRealCrashUndoesCommitsDuringABacklog(t *testing.T) {
 
 func TestRealLaggingStandbyIsPromotedWhileIdle(t *testing.T) {
 	t.Parallel()
-	for name, test := range map[string]struct {
-		style     string
-		hasTables bool
-	}{"worker": {asWorker, true}, "poll loop": {asPollLoop, true}, "without the tables": {asWorker, false}} {
-		t.Run(name, func(t *testing.T) {
+	for _, style := range []string{asWorker, asPollLoop} {
+		t.Run(style, func(t *testing.T) {
 			t.Parallel()
 			b := newBank(t)
 			standby := b.db.StartStandby()
 			b.url = exampletest.URL(b.db, standby)
-			if !test.hasTables {
-				standby.Kill()
-			}
-			m := b.start(test.style)
+			m := b.start(style)
 			b.pay(10)
-			if test.hasTables {
-				standby.Await("SELECT count(*) = 80 FROM payments")
-				standby.Kill()
-			}
+			standby.Await("SELECT count(*) = 80 FROM payments")
+			standby.Kill()
 			b.payPlain(3, 20)
 			b.requireExact()
 
@@ -122,6 +114,35 @@ func TestRealLaggingStandbyIsPromotedWhileIdle(t *testing.T) {
 			m.Stop()
 		})
 	}
+}
+
+func TestRealSwitchoverLeavesTheOldPrimaryReadOnly(t *testing.T) {
+	eachStyle(t, func(t *testing.T, b *bank, style string) {
+		standby := b.db.StartStandby()
+		b.url = exampletest.URL(b.db, standby)
+		b.start(style)
+		b.pay(10)
+		standby.Await("SELECT count(*) = 80 FROM payments")
+
+		b.db.Set("default_transaction_read_only", "on")
+		b.db = standby
+		standby.Exec("SELECT pg_promote()")
+		b.pay(10)
+		b.requireExact()
+	})
+}
+
+func TestRealTablesAreAwayDuringARestore(t *testing.T) {
+	eachStyle(t, func(t *testing.T, b *bank, style string) {
+		m := b.start(style)
+		b.pay(10)
+		b.requireExact()
+		b.db.Exec("ALTER SCHEMA public RENAME TO dump; CREATE SCHEMA public")
+		b.pay(10)
+		m.AwaitOutput("cannot check")
+		b.db.Exec("DROP SCHEMA public RESTRICT; ALTER SCHEMA dump RENAME TO public")
+		b.requireExact()
+	})
 }
 
 func TestRealKillBeforeTheCommitLeavesNoLag(t *testing.T) {
@@ -143,7 +164,7 @@ func TestRealOutageAtTheStartAndAtARebalance(t *testing.T) {
 		b.pay(10)
 		b.db.Kill()
 		m, other := b.start(style), b.start(style)
-		m.AwaitOutput("starting again")
+		m.AwaitOutput("waiting for the database")
 		b.db.Start()
 		b.awaitMembers(2)
 		b.requireExact()

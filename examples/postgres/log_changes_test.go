@@ -32,9 +32,13 @@ func TestRealRetentionPassesAQuietPartition(t *testing.T) {
 
 func TestRealRecreatedTopicStopsUntilTheRemedy(t *testing.T) {
 	eachStyle(t, func(t *testing.T, b *bank, style string) {
+		// Partition 0 has a row from an upgrade, and gets no write.
+		b.kafka.Produce(t, b.topic, 0, b.batch(5, false))
+		b.db.Exec(OffsetsTable + "INSERT INTO kafka_offsets (group_id, topic, partition, next_offset) VALUES ('" + b.topic + "', '" + b.topic + "', 0, 5)")
 		running := b.start(style)
-		b.pay(10)
+		b.payPlain(1, 10)
 		b.requireExact()
+		require.Equal(t, "1", b.db.Exec("SELECT count(DISTINCT topic_id) FROM kafka_offsets"))
 		applied := b.db.Exec("SELECT count(*) FROM payments")
 
 		_, err := b.kafka.Admin().DeleteTopic(t.Context(), b.topic)
@@ -68,8 +72,12 @@ func TestRealStoredOffsetBeyondTheEndStops(t *testing.T) {
 	b.db.Exec("UPDATE kafka_offsets SET next_offset = 20")
 	b.db.Exec(b.remedyOf(b.start(), "/2 was truncated"))
 	b.payPlain(2, 15)
-	b.start()
+	m = b.start()
 	b.requireExact()
+	m.Stop()
+
+	b.db.Exec("UPDATE kafka_offsets SET next_offset = 26, leader_epoch = -1")
+	require.Contains(t, b.remedyOf(b.start(), "/2 was truncated"), "next_offset = <", "the log start would repeat all records")
 }
 
 func TestRealUncleanElectionStopsUntilTheRemedy(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -36,12 +37,12 @@ func main() {
 
 func balances(db *pgxpool.Pool) Sink {
 	return Sink{
-		DB: db, Schema: OffsetsTable + paymentTables, Group: "balances", BatchSize: 1000, Timeout: 5 * time.Second,
+		DB: db, Group: "balances", BatchSize: 1000, Timeout: 5 * time.Second,
 		Apply: applyPayments, // func(context.Context, pgx.Tx, []*kgo.Record) error
 	}
 }
 
-// connect fails for a wrong URL, login or database name, but not for an outage.
+// connect also creates the tables. It waits during an outage, but fails for a wrong URL, login or database name.
 func connect(ctx context.Context, url string) (*pgxpool.Pool, error) {
 	if url == "" {
 		return nil, errors.New("set DATABASE_URL, for example to postgres://localhost/bank")
@@ -56,10 +57,29 @@ func connect(ctx context.Context, url string) (*pgxpool.Pool, error) {
 	if err != nil {
 		return nil, err
 	}
-	const loginClass, unknownDatabase = "28", "3D000"
-	if e, ok := errors.AsType[*pgconn.PgError](db.Ping(ctx)); ok && (strings.HasPrefix(e.Code, loginClass) || e.Code == unknownDatabase) {
-		db.Close()
-		return nil, e
+	const loginClass, unknownDatabase, noPrivilege = "28", "3D000", "42501"
+	for {
+		err := createTables(ctx, db)
+		if e, ok := errors.AsType[*pgconn.PgError](err); ok && (strings.HasPrefix(e.Code, loginClass) || e.Code == unknownDatabase || e.Code == noPrivilege) {
+			db.Close()
+			return nil, e
+		}
+		if err == nil || ctx.Err() != nil {
+			return db, nil
+		}
+		log.Print("waiting for the database: ", err)
+		pause(ctx)
 	}
-	return db, nil
+}
+
+// createTables runs only at the start. If the tables vanish later, a dump may be about to restore them.
+func createTables(ctx context.Context, db *pgxpool.Pool) error {
+	return balances(db).transact(ctx, func(ctx context.Context, tx pgx.Tx) error {
+		var exist bool // the role may then lack the privilege to create them
+		if err := tx.QueryRow(ctx, "SELECT num_nulls(to_regclass('kafka_offsets'), to_regclass('payments')) = 0").Scan(&exist); err != nil || exist {
+			return err
+		}
+		_, err := tx.Exec(ctx, "SET LOCAL synchronous_commit = on;"+OffsetsTable+paymentTables)
+		return err
+	})
 }

@@ -35,7 +35,7 @@ import (
 	"example.com/readcommitted/rcworker"
 )
 
-// OffsetsTable creates the table of a Sink. A partition without a row starts at the beginning of its log.
+// OffsetsTable creates the table that a Sink needs. A partition without a row starts at the beginning of its log.
 const OffsetsTable = `CREATE TABLE IF NOT EXISTS kafka_offsets (
 	group_id text, topic text, partition integer, PRIMARY KEY (group_id, topic, partition),
 	next_offset bigint NOT NULL DEFAULT 0, leader_epoch integer NOT NULL DEFAULT -1, topic_id text NOT NULL DEFAULT '');`
@@ -46,16 +46,17 @@ var ErrLogChanged = errors.New("the stored offsets do not match Kafka's log")
 // Sink writes the records of a consumer group to PostgreSQL.
 type Sink struct {
 	DB        *pgxpool.Pool // its size limits the number of concurrent batches
-	Schema    string        // runs before each start; it includes OffsetsTable, unless a migration does
 	Group     string
 	BatchSize int
 	Timeout   time.Duration // of one transaction
-	// Apply writes the results of one partition's records, only through tx. An error is retried without end.
-	Apply   func(ctx context.Context, tx pgx.Tx, records []*kgo.Record) error
-	Started func(*rcworker.Worker) // optional: it gets each new worker, for health and metrics
+	// Apply writes the results of one partition's records, only through tx. A plain error is retried without end.
+	Apply func(ctx context.Context, tx pgx.Tx, records []*kgo.Record) error
+	// Started is optional. It gets each new worker, which replaces the previous one for health and metrics.
+	Started func(*rcworker.Worker)
 }
 
 // Run is like rcworker's Run, and can also fail with ErrLogChanged. opts name the brokers and the topics.
+// Run replaces their start offsets, and their callbacks for revoked and lost partitions.
 func (s Sink) Run(ctx context.Context, opts ...kgo.Opt) error {
 	return s.runMembers(ctx, func(ctx context.Context, m *member) error {
 		w, err := rcworker.New(rcworker.Config{
@@ -121,6 +122,7 @@ type partition struct {
 type assignment struct {
 	topicID  string
 	expected atomic.Int64
+	failures int // of the current batch
 }
 
 type storedOffset struct {
@@ -133,7 +135,7 @@ func (m *member) run(ctx context.Context, consume func(context.Context, *member)
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	context.AfterFunc(m.valid, stop)
-	if err := m.transact(ctx, func(ctx context.Context, tx pgx.Tx) error { _, err := tx.Exec(ctx, m.Schema); return err }); err != nil {
+	if _, err := m.read(ctx); err != nil { // wait outside the group
 		return m.fail(err)
 	}
 	go func() {
@@ -173,7 +175,7 @@ func (m *member) options() []kgo.Opt {
 	}
 }
 
-// load replaces the group's offsets with the stored ones. It waits for no lock.
+// load replaces the group's offsets with the stored ones.
 func (m *member) load(ctx context.Context, starts map[string]map[int32]kgo.Offset) error {
 	stored, err := m.read(ctx)
 	if err != nil {
@@ -184,12 +186,11 @@ func (m *member) load(ctx context.Context, starts map[string]map[int32]kgo.Offse
 		if err != nil {
 			return fmt.Errorf("getting the ID of topic %s: %w", topic, err)
 		}
+		if err := m.matchTopic(ctx, topic, topicID, stored); err != nil {
+			return err
+		}
 		for id := range partitions {
 			at := stored[partition{topic, id}]
-			if at.topicID != "" && at.topicID != topicID {
-				return fmt.Errorf("%w: topic %s was recreated. To apply all of the new topic, stop all members and run: DELETE FROM kafka_offsets WHERE %s AND topic_id = '%s'",
-					ErrLogChanged, topic, m.where(topic), at.topicID)
-			}
 			partitions[id] = kgo.NewOffset().AtStart()
 			if at.next > 0 {
 				partitions[id] = kgo.NewOffset().At(at.next).WithEpoch(at.epoch) // the epoch reveals a truncation
@@ -202,9 +203,28 @@ func (m *member) load(ctx context.Context, starts map[string]map[int32]kgo.Offse
 	return nil
 }
 
+// matchTopic fails if a row belongs to an earlier topic of that name. A row that was inserted by hand gets the ID.
+func (m *member) matchTopic(ctx context.Context, topic, topicID string, stored map[partition]storedOffset) error {
+	complete := true
+	for p, at := range stored {
+		if p.topic == topic && at.topicID != topicID && at.topicID != "" {
+			return fmt.Errorf("%w: topic %s was recreated. To apply all of the new topic, stop all members and run: DELETE FROM kafka_offsets WHERE %s AND topic_id <> '%s'",
+				ErrLogChanged, topic, m.where(topic), topicID)
+		}
+		complete = complete && (p.topic != topic || at.topicID == topicID)
+	}
+	if complete {
+		return nil
+	}
+	return m.transact(ctx, func(ctx context.Context, tx pgx.Tx) error {
+		_, err := tx.Exec(ctx, `UPDATE kafka_offsets SET topic_id = $3 WHERE (group_id, topic, topic_id) = ($1, $2, '')`, m.Group, topic, topicID)
+		return err
+	})
+}
+
 // write applies those records of one partition's next batch that the database lacks.
 func (m *member) write(ctx context.Context, records []*kgo.Record) error {
-	first, last := records[0], records[len(records)-1]
+	first := records[0]
 	owned, ok := m.owned.Load(partition{first.Topic, first.Partition})
 	if !ok || ctx.Err() != nil { // ctx ends before the next assignment, which a late call must not use
 		return rcworker.ErrPartitionLost
@@ -213,32 +233,45 @@ func (m *member) write(ctx context.Context, records []*kgo.Record) error {
 	if m.valid.Err() != nil || first.Offset < a.expected.Load() {
 		return m.fail(errors.New("the consumer has gone back"))
 	}
-	err := m.transact(ctx, func(ctx context.Context, tx pgx.Tx) error {
-		var at storedOffset
-		const lock = `INSERT INTO kafka_offsets (group_id, topic, partition) VALUES ($1, $2, $3)
-			ON CONFLICT (group_id, topic, partition) DO UPDATE SET next_offset = kafka_offsets.next_offset RETURNING next_offset, leader_epoch`
-		if err := tx.QueryRow(ctx, lock, m.Group, first.Topic, first.Partition).Scan(&at.next, &at.epoch); err != nil {
+	for done := false; !done; {
+		size := max(1, len(records)>>a.failures) // the whole batch may never fit the timeout
+		if err := m.transact(ctx, func(ctx context.Context, tx pgx.Tx) (err error) {
+			done, err = m.applyNext(ctx, tx, a, records, size)
 			return err
+		}); err != nil {
+			a.failures++
+			return fmt.Errorf("writing %d records within %v: %w", size, m.Timeout, err)
 		}
-		skip := sort.Search(len(records), func(i int) bool { return records[i].Offset >= at.next })
-		switch {
-		case at.next < a.expected.Load():
-			return m.fail(errWentBack)
-		case skip > 0 && records[skip-1].LeaderEpoch > at.epoch:
-			return m.fail(errors.New("another member has stored an offset of another log")) // the next start validates it
-		case skip == len(records):
-			return nil
-		}
-		const advance = `UPDATE kafka_offsets SET next_offset = $4, leader_epoch = $5, topic_id = $6 WHERE (group_id, topic, partition) = ($1, $2, $3)`
-		if _, err := tx.Exec(ctx, advance, m.Group, first.Topic, first.Partition, last.Offset+1, last.LeaderEpoch, a.topicID); err != nil {
-			return err
-		}
-		return m.Apply(ctx, tx, records[skip:])
-	})
-	if err == nil {
-		a.expected.Store(last.Offset + 1)
 	}
-	return err
+	a.failures = 0
+	a.expected.Store(records[len(records)-1].Offset + 1)
+	return nil
+}
+
+// applyNext applies up to size records from the stored offset on, and reports whether none remains.
+func (m *member) applyNext(ctx context.Context, tx pgx.Tx, a *assignment, records []*kgo.Record, size int) (done bool, err error) {
+	var at storedOffset
+	const lock = `INSERT INTO kafka_offsets (group_id, topic, partition, topic_id) VALUES ($1, $2, $3, $4)
+		ON CONFLICT (group_id, topic, partition) DO UPDATE SET next_offset = kafka_offsets.next_offset RETURNING next_offset, leader_epoch`
+	if err := tx.QueryRow(ctx, lock, m.Group, records[0].Topic, records[0].Partition, a.topicID).Scan(&at.next, &at.epoch); err != nil {
+		return false, err
+	}
+	skip := sort.Search(len(records), func(i int) bool { return records[i].Offset >= at.next })
+	switch {
+	case at.next < a.expected.Load():
+		return false, m.fail(errWentBack)
+	case skip > 0 && records[skip-1].LeaderEpoch > at.epoch:
+		return false, m.fail(errors.New("another member has stored an offset of another log")) // the next start validates it
+	case skip == len(records):
+		return true, nil
+	}
+	end := min(skip+size, len(records))
+	last := records[end-1]
+	const advance = `UPDATE kafka_offsets SET next_offset = $4, leader_epoch = $5 WHERE (group_id, topic, partition) = ($1, $2, $3)`
+	if _, err := tx.Exec(ctx, advance, m.Group, last.Topic, last.Partition, last.Offset+1, last.LeaderEpoch); err != nil {
+		return false, err
+	}
+	return end == len(records), m.Apply(ctx, tx, records[skip:end])
 }
 
 var errWentBack = errors.New("the database has lost committed transactions")
@@ -250,9 +283,7 @@ func (m *member) check(ctx context.Context) {
 		expected[p.(partition)] = a.(*assignment).expected.Load()
 	}
 	stored, err := m.read(ctx)
-	if e, ok := errors.AsType[*pgconn.PgError](err); ok && e.Code == "42P01" { // even the table is gone
-		m.invalidate(err)
-	} else if err != nil && ctx.Err() == nil {
+	if err != nil && ctx.Err() == nil {
 		slog.Warn("cannot check the stored offsets", "err", err)
 	}
 	for p, next := range expected {
@@ -267,8 +298,12 @@ func (m *member) OnNewClient(c *rcconsumer.Consumer) { m.consumer = c }
 // OnOffsetReset notices a truncation, after which Kafka gives used offsets to new records.
 func (m *member) OnOffsetReset(topic string, id int32, from, to int64) {
 	if a, ok := m.owned.Load(partition{topic, id}); ok && to < a.(*assignment).expected.Load() {
-		m.invalidate(fmt.Errorf("%w: %s/%d was truncated. Review the results of its offsets from %d on. To apply the present log from there, "+
-			"stop all members and run: UPDATE kafka_offsets SET next_offset = %[4]d, leader_epoch = -1 WHERE %[5]s AND partition = %[3]d", ErrLogChanged, topic, id, to, m.where(topic)))
+		first := fmt.Sprint(to)
+		if p, _ := m.consumer.Position(topic, id); to <= p.LogStartOffset { // Kafka cannot tell where the logs diverge
+			first = "<the first offset that was not applied>"
+		}
+		m.invalidate(fmt.Errorf("%w: %s/%d was truncated. Review the results of its offsets from %d on. To continue in the present log, stop all members "+
+			"and run: UPDATE kafka_offsets SET next_offset = %s, leader_epoch = -1 WHERE %s AND partition = %[3]d", ErrLogChanged, topic, id, to, first, m.where(topic)))
 	} else if to < from {
 		m.invalidate(errors.New("polled records were truncated"))
 	}
@@ -307,5 +342,9 @@ func (s Sink) transact(ctx context.Context, fn func(context.Context, pgx.Tx) err
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
 	begin := fmt.Sprintf("BEGIN; SET LOCAL idle_in_transaction_session_timeout = %d; SET LOCAL statement_timeout = %[1]d", s.Timeout.Milliseconds())
-	return pgx.BeginTxFunc(ctx, s.DB, pgx.TxOptions{BeginQuery: begin}, func(tx pgx.Tx) error { return fn(ctx, tx) })
+	err := pgx.BeginTxFunc(ctx, s.DB, pgx.TxOptions{BeginQuery: begin}, func(tx pgx.Tx) error { return fn(ctx, tx) })
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok && e.Code == "25006" { // read-only, as after a switchover
+		s.DB.Reset()
+	}
+	return err
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -20,11 +21,24 @@ func TestWrite(t *testing.T) {
 	db, err := connect(t.Context(), exampletest.URL(server))
 	require.NoError(t, err)
 	defer db.Close()
-	server.Exec(balances(db).Schema)
 	var records []*kgo.Record
 	for _, offset := range []int64{12, 13, 17} {
 		records = append(records, &kgo.Record{Topic: "orders", Offset: offset, LeaderEpoch: 1, Value: fmt.Appendf(nil, `{"id":%d,"account":"a","cents":1}`, offset)})
 	}
+
+	t.Run("too slow for one transaction", func(t *testing.T) {
+		m := &member{Sink: balances(db), valid: t.Context()}
+		m.owned.Store(partition{"orders", 0}, new(assignment))
+		m.Apply = func(ctx context.Context, tx pgx.Tx, records []*kgo.Record) error {
+			if len(records) > 2 {
+				return context.DeadlineExceeded
+			}
+			return applyPayments(ctx, tx, records)
+		}
+		require.ErrorContains(t, m.write(t.Context(), records), "3 records within 5s")
+		require.NoError(t, m.write(t.Context(), records))
+		require.Equal(t, "12\n13\n17", server.Exec("SELECT id FROM payments ORDER BY id"))
+	})
 
 	for name, test := range map[string]struct {
 		expected, stored, epoch int64

@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"errors"
+	"log"
 	"slices"
 	"time"
 
@@ -25,11 +26,7 @@ func pollLoop(ctx context.Context, m *member, opts []kgo.Opt) error {
 	}
 	for err == nil && ctx.Err() == nil {
 		consumer.PollRecords(ctx, m.BatchSize).EachPartition(func(p kgo.FetchTopicPartition) {
-			if len(p.Records) > 0 {
-				if failure := m.write(context.WithoutCancel(ctx), p.Records); failure != nil {
-					err = m.fail(failure)
-					return
-				}
+			if len(p.Records) > 0 && writeWithRetries(ctx, m, p.Records) {
 				consumer.MarkCommitRecords(p.Records...)
 			}
 			if rcconsumer.NeedsAction(p.Err) {
@@ -41,4 +38,17 @@ func pollLoop(ctx context.Context, m *member, opts []kgo.Opt) error {
 	final, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	return errors.Join(err, consumer.Shutdown(final))
+}
+
+// writeWithRetries fails only once ctx has ended, so no later records of the partition can pass these.
+func writeWithRetries(ctx context.Context, m *member, records []*kgo.Record) (written bool) {
+	for ctx.Err() == nil {
+		err := m.write(ctx, records)
+		if err == nil {
+			return true
+		}
+		log.Print(err)
+		pause(ctx)
+	}
+	return false
 }
