@@ -7,54 +7,81 @@ import (
 	"example.com/readcommitted/batchdecode"
 )
 
-// Hold makes a scan hold back a transaction that Kafka may have omitted from the list; see
-// [abortset.Doubt]. The scans of the following responses search for its outcome. The zero value
-// holds nothing back.
+// A replica can omit an aborted transaction from a response's list; [abortset.Doubt] says when. A marker in
+// the same response corrects that, so only the transaction in which the response ends is at risk:
+//
+//	producer 7    x x A  x x x x x x x A  = = C      x aborted, = committed, A and C markers
+//	responses     [-----------] [------------]
+//	                     ^      ^
+//	           Result.Next      Undecided.End
+//
+// The first response has neither the second transaction's entry nor its marker, so its records look committed.
+// The scan therefore holds them back as undecided. The next response is fetched after them, and scanned
+// together with them. This is a search. It ends at the marker, at the entry, or where the doubt ends.
+
+// Hold makes a scan hold back such a transaction. The zero value holds nothing back.
 type Hold struct {
 	// Below is the offset below which another response is certain to follow. The list decides a
 	// response that reaches it.
 	Below int64
-	// ReplicaFetchBytes is that of abortset.Doubt, and FullSize calls its Dismiss.
+	// ReplicaFetchBytes is the brokers' replica.fetch.max.bytes, after which a doubt ends.
 	ReplicaFetchBytes int
-	FullSize          bool
+	// FullSize is set if the request had only this partition, and allowed ReplicaFetchBytes. An abort marker
+	// before the response then cannot affect its list.
+	FullSize bool
 
 	// CopyBytes limits the copy of the undecided batches. If they exceed it, they are fetched again,
-	// and the search continues without a copy if they still do. NoCopy does that at once.
-	CopyBytes int
-	NoCopy    bool
+	// and the search continues without a copy if they still do. OutcomeOnly searches without one at once.
+	CopyBytes   int
+	OutcomeOnly bool
 
 	// Outcomes is read and extended. It may be nil unless Options.Undecided is pending, but the
 	// next scan is then in doubt as at a start.
 	Outcomes *Outcomes
 }
 
+// searchState says where the undecided batches are. Any state leads to noSearch once they are decided.
+type searchState uint8
+
+const (
+	// noSearch has no undecided batch.
+	noSearch searchState = iota
+	// copied has them in memory, and the next response follows them.
+	copied
+	// refetching had no room for a copy, so the next response begins with them again. It may bring their
+	// marker, or find room. Otherwise it leads to uncopied.
+	refetching
+	// uncopied knows only their offsets, and the next response follows them. They are fetched again once
+	// Outcomes has their verdict.
+	uncopied
+	// trustingList has given up, because no response could decide them. They are fetched again, and
+	// the list decides.
+	trustingList
+)
+
 // Undecided is the search that one scan of a partition passes to the next. The zero value is none.
 type Undecided struct {
-	// The batches from first up to end are undecided, unless end is 0. They have no offset gap, and
-	// begin with data of a transaction of producer. They have neither its marker nor data of another
-	// transaction. first is [Result.Next], or follows a gap there.
+	state searchState
+	// The batches from first up to end are undecided. They have no offset gap, and begin with data of a
+	// transaction of producer. They have neither its marker nor data of another transaction. first is
+	// [Result.Next], or follows a gap there.
 	first, end int64
 	producer   int64
-	// batches is a copy of them. Without one, they are fetched again once the outcome is known.
-	batches []byte
+	batches    []byte // in state copied
 
-	// searched is their size, also if end is 0 because there was no room for a copy. A response from
-	// the fetch offset on is certain to decide them if it has missing bytes.
+	// searched is their size. A response from the fetch offset on is certain to decide them if it has missing bytes.
 	searched, missing int
-	// searching is set if they were most of the latest response, or if that has decided nothing. So it
+	// large is set if they were most of the latest response, or if that has decided nothing. So it
 	// lasts until a decision, and a search starts over at most once for lack of room.
-	searching bool
-
-	// listDecidesBelow is the end of batches that no response could decide.
-	listDecidesBelow int64
+	large bool
 }
 
-// Pending reports whether any batches are undecided.
-func (u *Undecided) Pending() bool { return u.end > 0 }
+// Pending reports whether the next response follows undecided batches.
+func (u *Undecided) Pending() bool { return u.state == copied || u.state == uncopied }
 
 // Searching reports whether the transaction is so large that further ordinary responses may not
 // decide it soon.
-func (u *Undecided) Searching() bool { return u.searching }
+func (u *Undecided) Searching() bool { return u.large }
 
 const (
 	// searchGrowth ends a search in few requests, which together read about this many times the
@@ -83,10 +110,15 @@ func (u *Undecided) Step() int {
 func (u *Undecided) Bytes() int { return cap(u.batches) }
 
 // End returns the next fetch offset, given the end of the decided batches.
-func (u *Undecided) End(decided int64) int64 { return max(u.end, decided) }
+func (u *Undecided) End(decided int64) int64 {
+	if u.Pending() {
+		return max(u.end, decided)
+	}
+	return decided
+}
 
 // TrustList returns a state in which the undecided batches are fetched again, and not held back.
-func (u *Undecided) TrustList() Undecided { return Undecided{listDecidesBelow: u.end} }
+func (u *Undecided) TrustList() Undecided { return Undecided{state: trustingList, end: u.end} }
 
 // readUndecided reads the headers of the undecided batches that records does not repeat, and
 // returns their copy. If there is none, one header stands for them all, and it returns false.
@@ -99,7 +131,7 @@ func (s *scratch) readUndecided(o *Options, records []byte) (batches []byte, cop
 	if b, _, err := batchdecode.NextUnchecked(records); err == nil {
 		end = min(end, b.BaseOffset())
 	}
-	if u.batches == nil && end > u.first {
+	if u.state == uncopied && end > u.first {
 		s.headers = append(s.headers, abortset.Batch{BaseOffset: u.first, LastOffset: end - 1, ProducerID: u.producer, Kind: abortset.Transactional})
 		s.batches = append(s.batches, scanned{size: uint32(max(0, u.searched-bytesBelow(records, u.end))), records: -1})
 		return nil, false
@@ -142,13 +174,13 @@ func (s *scratch) doubtBefore(o *Options, first, end int) abortset.Doubt {
 	return doubt
 }
 
-// holdBack returns the index of the first undecided batch, and the state for the next scan. It
-// corrects the verdicts by the known outcomes, and adds to those. The batches below index first end
-// below o.Offset. The list decides if the scan has failed, because an error follows all records
-// before it.
-func (s *scratch) holdBack(o *Options, in input, first int, verdicts []abortset.Verdict, failed bool) (int, Undecided) {
-	n, m := len(s.headers), o.Hold.Outcomes
-	u := Undecided{listDecidesBelow: o.Undecided.listDecidesBelow}
+// holdBack returns the index of the first undecided batch, and the state for the next scan. The batches
+// below index first end below o.Offset. failed is set if the scan has ended at an unusable batch.
+func (s *scratch) holdBack(o *Options, in input, first int, verdicts []abortset.Verdict, failed bool) (cut int, u Undecided) {
+	n := len(s.headers)
+	if o.Undecided.state == trustingList {
+		u = o.Undecided
+	}
 	if first == n {
 		return n, u
 	}
@@ -156,50 +188,73 @@ func (s *scratch) holdBack(o *Options, in input, first int, verdicts []abortset.
 	if !failed {
 		truncated = in.len() - s.bytes
 	}
-	certain := first + doubt.CertainEnd(s.headers[first:], verdicts[first:], truncated)
-	if m != nil && m.recall(s.headers[certain:], verdicts[certain:]) {
-		certain = n
-	}
-	end := s.headers[n-1].LastOffset + 1
-	cut := certain
-	if cut < n && (failed || end >= o.Hold.Below || s.headers[cut].BaseOffset < u.listDecidesBelow) {
-		cut = n
-	}
-	if cut < n {
+	certain := s.certainEnd(o, &doubt, first, verdicts, truncated)
+	cut = n
+	if certain < n && !failed && s.maySearchFrom(o, certain) { // an error must follow all records before it
+		cut = certain
 		u = s.undecidedFrom(o, in, first, cut, doubt.Remaining())
 	}
-	if m != nil && cut > first {
-		if cut < n {
-			doubt = s.doubtBefore(o, first, cut)
-		}
-		s.spans = m.remember(&decidedBatches{batches: s.batches[first:certain], headers: s.headers[first:certain], verdicts: verdicts[first:certain]}, s.spans)
-		m.rememberDoubt(doubt, s.headers[cut-1].LastOffset+1)
+	s.rememberDecided(o, doubt, first, cut, verdicts[first:certain])
+	switch {
+	case in.complete, cut == 0:
+		return cut, u
+	case certain == 0: // a search without a copy has ended without an outcome
+		return cut, o.Undecided.TrustList()
+	default: // it has found one, and its batches are fetched again
+		return cut, Undecided{}
 	}
-	if !in.complete && cut > 0 { // the search is over, and its batches are fetched again
-		u = Undecided{}
-		if certain == 0 {
-			u = o.Undecided.TrustList()
-		}
+}
+
+// certainEnd returns the index of the first batch whose verdict is in doubt. If an earlier scan has found
+// that outcome, it corrects the verdicts instead.
+func (s *scratch) certainEnd(o *Options, doubt *abortset.Doubt, first int, verdicts []abortset.Verdict, truncated int) int {
+	certain := first + doubt.CertainEnd(s.headers[first:], verdicts[first:], truncated)
+	if m := o.Hold.Outcomes; m != nil && m.recall(s.headers[certain:], verdicts[certain:]) {
+		return len(s.headers)
 	}
-	return cut, u
+	return certain
+}
+
+// maySearchFrom reports whether another response can decide the batches from index i on.
+func (s *scratch) maySearchFrom(o *Options, i int) bool {
+	givenUp := o.Undecided.state == trustingList && s.headers[i].BaseOffset < o.Undecided.end
+	return !givenUp && s.headers[len(s.headers)-1].LastOffset+1 < o.Hold.Below
+}
+
+// rememberDecided stores the certain verdicts, which begin at index first, and the doubt at index cut.
+// doubt is that at the end of the response.
+func (s *scratch) rememberDecided(o *Options, doubt abortset.Doubt, first, cut int, certain []abortset.Verdict) {
+	m, end := o.Hold.Outcomes, first+len(certain)
+	if m == nil || cut == first {
+		return
+	}
+	if cut < len(s.headers) {
+		doubt = s.doubtBefore(o, first, cut)
+	}
+	s.spans = m.remember(&decidedBatches{batches: s.batches[first:end], headers: s.headers[first:end], verdicts: certain}, s.spans)
+	m.rememberDoubt(doubt, s.headers[cut-1].LastOffset+1)
 }
 
 // undecidedFrom returns the search for the batches from index cut on.
 func (s *scratch) undecidedFrom(o *Options, in input, first, cut, missing int) Undecided {
 	n := len(s.headers)
 	size := s.sizeOf(cut, n)
-	u := Undecided{searched: size, missing: missing, searching: cut == first || size >= len(in.records)/2}
-	switch {
-	case o.Hold.NoCopy || !in.complete:
-	case size <= o.Hold.CopyBytes:
-		u.batches = in.copyOf(s.bytes-size, s.bytes)
-	case cut > first || !o.Undecided.searching:
-		u.missing += size
-		return u
+	u := Undecided{
+		first: max(o.Offset, s.headers[cut].BaseOffset), end: s.headers[n-1].LastOffset + 1, producer: s.headers[cut].ProducerID,
+		searched: size, missing: missing, large: cut == first || size >= len(in.records)/2,
 	}
-	u.first = max(o.Offset, s.headers[cut].BaseOffset)
-	u.end = s.headers[n-1].LastOffset + 1
-	u.producer = s.headers[cut].ProducerID
+	switch {
+	case o.Hold.OutcomeOnly || !in.complete:
+		u.state = uncopied
+	case size <= o.Hold.CopyBytes:
+		u.state = copied
+		u.batches = in.copyOf(s.bytes-size, s.bytes)
+	case cut > first || !o.Undecided.large:
+		u.state = refetching
+		u.missing += size
+	default:
+		u.state = uncopied
+	}
 	return u
 }
 

@@ -115,7 +115,7 @@ func TestSearchBeginsAtDataOfItsTransaction(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			log := batchtest.Log{txn(1), test.between, txn(3), txn(4), batchtest.Commit(5, 8), batchtest.Abort(6, 7)}
 			o := pass.Options{Offset: 2, Hold: hold(math.MaxInt64, 0)}
-			o.Hold.NoCopy = true
+			o.Hold.OutcomeOnly = true
 			var kept []int64
 			for step := 0; o.Offset < 7; step++ {
 				require.Less(t, step, 20, "stalled at %d", o.Offset)
@@ -139,7 +139,7 @@ func TestSearchBeginsAtDataOfItsTransaction(t *testing.T) {
 // Another replica may still have aborted data where compaction has removed it from this one.
 func TestSearchDecidesNoGapBeforeItsTransaction(t *testing.T) {
 	o := pass.Options{Offset: 1, Hold: hold(math.MaxInt64, 0)}
-	o.Hold.NoCopy = true
+	o.Hold.OutcomeOnly = true
 	for _, response := range []batchtest.Log{{batchtest.Data(3, 3).Txn(7)}, {batchtest.Commit(4, 7)}} {
 		o.Undecided = scan(o, response).Undecided
 	}

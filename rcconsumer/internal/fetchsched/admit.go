@@ -73,7 +73,7 @@ func (s *Schedule) scope() (Scope, Wait) {
 		return AllPartitions, Wait{For: s.heldUntil.Sub(now), Why: s.heldFor.why, Until: s.heldFor.until}
 	case s.displaced && !s.snap.liveBufferFull():
 		return LiveCheck, Wait{}
-	case full == "" && s.search.searchDue:
+	case full == "" && s.search.turn == searchesTurn:
 		return Search, Wait{}
 	case full == "":
 		return AllPartitions, Wait{}
@@ -122,7 +122,7 @@ func (s *Schedule) Delay() (wait Wait, delayed bool) {
 	now, plan := s.snap.Now, &s.plan
 	switch {
 	case plan.scope == Search || plan.skippedSearches > 0: // it is sent at once, or else the other scope is
-		return Wait{}, s.search.searchDue != (plan.scope == Search)
+		return Wait{}, (s.search.turn == searchesTurn) != (plan.scope == Search)
 	case plan.empty():
 		wait = s.idleWait()
 	case plan.skippedFull && now.Before(s.pacedUntil):

@@ -20,19 +20,40 @@ const (
 	maxSharedSearch = 2 * FewBytes
 )
 
+// turn selects the scope of the next request for backlogs.
+type turn uint8
+
+const (
+	// sharedTurn puts the searches into the ordinary requests. A plan that must skip one leads to searchesTurn.
+	sharedTurn turn = iota
+	// searchesTurn sends requests of scope Search. Records for a poll, a response without progress, or the
+	// end of searchTurn lead to ordinaryTurn.
+	searchesTurn
+	// ordinaryTurn sends one request for AllPartitions, even if it skips searches. It leads to searchesTurn if it
+	// has, and otherwise to sharedTurn.
+	ordinaryTurn
+)
+
+// breadth says how many partitions search at once.
+type breadth uint8
+
+const (
+	// allThatFit is as many as the response and the memory allow.
+	allThatFit breadth = iota
+	// onlyOne follows a response that was mostly searches, and so has left the application without records.
+	// It lasts until one of them has ended.
+	onlyOne
+)
+
 // searchTurns decides when and how much to search.
 type searchTurns struct {
-	// At most one of these is set. It selects the scope of the next request for backlogs. Without one, a
-	// plan for AllPartitions gives way to a search that it has skipped.
-	searchDue, ordinaryDue bool
+	turn    turn
+	breadth breadth
 
 	// These describe the latest request for AllPartitions:
 	beganAt    time.Time // its end, from which the turn is counted
 	backlogs   int       // including skipped searches, and partitions with an unknown end
 	spareBytes int64     // the unused part of its size limit
-	// urgent is set from a response that was mostly searches until one of them has ended. A single
-	// partition searches meanwhile, so that the application gets records soon.
-	urgent bool
 
 	linkBytes int64 // the size of a response that takes about a turn
 	// latency is the time of the latest response to a search at the ordinary limit, or of a faster one
@@ -89,23 +110,23 @@ func (s *Schedule) NewPlan(scope Scope, parked bool) Plan {
 		response: t.spareBytes, copies: s.snap.Buffer.UndecidedRoom, shared: s.sharesResponse(),
 	}
 	switch {
-	case t.urgent:
+	case t.breadth == onlyOne:
 		pl.search.response = 0
 	case scope == Search:
 		pl.search.response = s.reservation(scope).Value
-	case t.ordinaryDue: // the searches have just had the link
+	case t.turn == ordinaryTurn: // the searches have just had the link
 		pl.search.link = 0
 	}
 	return pl
 }
 
 // takingTurns reports whether searches are waiting, or have just had their turn.
-func (t *searchTurns) takingTurns() bool { return t.searchDue || t.ordinaryDue }
+func (t *searchTurns) takingTurns() bool { return t.turn != sharedTurn }
 
 // planned passes the turn to the other scope if the plan is not to be sent.
 func (t *searchTurns) planned(plan *Plan) {
 	switch {
-	case plan.scope == AllPartitions && plan.skippedSearches > 0 && (!t.ordinaryDue || plan.empty()):
+	case plan.scope == AllPartitions && plan.skippedSearches > 0 && (t.turn != ordinaryTurn || plan.empty()):
 		t.giveTurn(Search)
 	case plan.scope == Search && plan.empty():
 		t.giveTurn(AllPartitions)
@@ -113,13 +134,15 @@ func (t *searchTurns) planned(plan *Plan) {
 }
 
 func (t *searchTurns) giveTurn(scope Scope) {
-	t.searchDue = scope == Search
-	t.ordinaryDue = scope == AllPartitions
+	t.turn = ordinaryTurn
+	if scope == Search {
+		t.turn = searchesTurn
+	}
 }
 
 func (t *searchTurns) handled(plan *Plan, req *Request, r *Result) {
 	if plan.scope == Search && r.Decided {
-		t.urgent = false
+		t.breadth = allThatFit
 	}
 	switch {
 	case plan.scope.LiveOnly():
@@ -129,15 +152,24 @@ func (t *searchTurns) handled(plan *Plan, req *Request, r *Result) {
 	case r.Throttle > 0 && r.Bytes == 0 && plan.backlogs > 0: // otherwise a quota could always hit the same scope
 		t.giveTurn(plan.scope)
 	case plan.scope == AllPartitions:
-		t.searchDue = plan.skippedSearches > 0
-		t.ordinaryDue = false
-		t.beganAt = r.EndedAt
-		t.backlogs = plan.backlogs + plan.unknownEnds + plan.skippedSearches
-		t.spareBytes = req.MaxBytes.Value - r.Bytes
-		t.urgent = r.Searched > r.Bytes/2 || t.urgent && t.searchDue
+		t.handledOrdinary(plan, req, r)
 	case r.Buffered || !r.Progressed || r.EndedAt.Sub(t.beganAt) >= searchTurn:
 		t.giveTurn(AllPartitions)
 	}
+}
+
+func (t *searchTurns) handledOrdinary(plan *Plan, req *Request, r *Result) {
+	t.turn = searchesTurn
+	if plan.skippedSearches == 0 {
+		t.turn = sharedTurn
+		t.breadth = allThatFit
+	}
+	if r.Searched > r.Bytes/2 {
+		t.breadth = onlyOne
+	}
+	t.beganAt = r.EndedAt
+	t.backlogs = plan.backlogs + plan.unknownEnds + plan.skippedSearches
+	t.spareBytes = req.MaxBytes.Value - r.Bytes
 }
 
 // measure updates linkBytes. A small response shows only the latency, so only a slow one lowers it.

@@ -259,7 +259,7 @@ func (p *State) passOptionsLocked(pr *Response) pass.Options {
 	o.Hold = pass.Hold{
 		Below: pr.Part.LastStableOffset, ReplicaFetchBytes: p.env.ReplicaFetchBytes, Outcomes: p.cursor.Outcomes(),
 	}
-	if !pr.Target.Search.NoCopy { // Hold.NoCopy would also search for a small transaction that follows
+	if !pr.Target.Search.NoCopy { // Hold.OutcomeOnly would also search for a small transaction that follows
 		o.Hold.CopyBytes = o.Undecided.Bytes() + int(p.env.Budget.UndecidedRoom(o.Undecided.Searching()))
 	}
 	if limit, limited := p.cursor.Limit(); limited {

@@ -28,7 +28,7 @@ func (t *tail) scan(scanner *pass.Scanner, fetched *leader.Fetched, replicaFetch
 	listed := pass.Options{Offset: t.next, ReadUncommitted: t.uncommitted, KeepControl: true, Aborted: true}
 	o := listed
 	if !t.dated {
-		o.Hold = pass.Hold{Below: t.lso, ReplicaFetchBytes: replicaFetchBytes, NoCopy: true}
+		o.Hold = pass.Hold{Below: t.lso, ReplicaFetchBytes: replicaFetchBytes, OutcomeOnly: true}
 	}
 	if t.doubt != nil {
 		o.Hold.Outcomes = &t.doubt.outcomes
