@@ -58,6 +58,8 @@ func anomalyCases() []anomalyCase {
 	entry := func(kind string) rcconsumer.Anomaly {
 		return rcconsumer.Anomaly{Kind: kind, Topic: rctest.Topic, Offset: 2, ProducerID: 1}
 	}
+	leaked := entry(rcconsumer.AnomalyKindLeaked)
+	leaked.MarkerOffset = 4
 	return []anomalyCase{
 		{
 			name: "missing",
@@ -89,7 +91,7 @@ func anomalyCases() []anomalyCase {
 				batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1), batchtest.Data(5, 5),
 			},
 			aborted: batchtest.Aborted(), maxBatches: 1, want: []int64{0, 1, 2, 3, 5}, next: 6,
-			anomaly: entry(rcconsumer.AnomalyKindLeaked), wantBeforeFailure: []int64{0, 1, 2, 3},
+			anomaly: leaked, wantBeforeFailure: []int64{0, 1, 2, 3},
 		},
 	}
 }

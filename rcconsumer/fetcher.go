@@ -218,7 +218,7 @@ func (f *fetcher) step(ctx context.Context) fetchsched.Wait {
 	req := f.schedule.Shape(lease.Bytes())
 	result, err := f.send(ctx, &pl, &req, snap.Changes, lease)
 	if failed := f.schedule.Done(&req, &result); failed {
-		f.handleFailure(err)
+		f.handleFailure(err, &pl)
 	}
 	f.handleThrottle(result.Throttle)
 	return fetchsched.Wait{}
@@ -425,7 +425,7 @@ func isUnreachable(err error) bool {
 }
 
 // handleFailure reports a failed request, and looks for another broker.
-func (f *fetcher) handleFailure(err error) {
+func (f *fetcher) handleFailure(err error, pl *fetchplan.Plan) {
 	now := time.Now()
 	f.failures.Fail(err, now)
 	f.c.meta.refreshFailing(f.failures.Load().Since)
@@ -438,7 +438,7 @@ func (f *fetcher) handleFailure(err error) {
 		f.c.report.fetchError("", -1, err)
 	}
 	f.c.reportAuthFailure(err)
-	if broker.IsTooLarge(err) {
+	if broker.IsTooLarge(err) && !pl.HasSearch() {
 		f.c.injectError("", -1, err) // a retry would fail in the same way
 	}
 }

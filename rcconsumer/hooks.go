@@ -71,7 +71,7 @@ const (
 	AnomalyKindMissing = "missing"
 	// AnomalyKindContradicted means that the response has a commit marker for
 	// records that it lists as aborted, so the entry is stale, shifted or spurious.
-	// The records were delivered.
+	// The records were delivered, unless [Anomaly.MarkerOffset] is set.
 	AnomalyKindContradicted = "contradicted"
 	// AnomalyKindDuplicate means that a transaction is listed more than once. This
 	// is harmless.
@@ -87,9 +87,14 @@ const (
 type Anomaly struct {
 	Kind, Topic string
 	Partition   int32
-	Offset      int64 // offset of the batch or marker that revealed the anomaly
+	Offset      int64 // base offset of the first affected batch; for a duplicate, the first offset of the entry
 	ProducerID  int64
 	Detail      string
+	// MarkerOffset is 0 unless the consumer has filtered records wrongly, because their marker came in a later
+	// response. It is then the offset of that marker. The producer's batch at Offset, and perhaps others up to the
+	// marker, were kept although aborted ("leaked"), or dropped although committed ("contradicted"). Polls
+	// may not have reached them yet.
+	MarkerOffset int64
 }
 
 func isHook(h any) bool {

@@ -379,6 +379,15 @@ func (s *Scanner) OffsetOf(a abortset.Anomaly) int64 {
 	return a.Offset
 }
 
+// LateMarkerOf returns the offset of the marker that has disproved the verdict of an earlier scan. It
+// returns 0 for any other anomaly.
+func (s *Scanner) LateMarkerOf(a abortset.Anomaly) int64 {
+	if at := s.OffsetOf(a); !IsHarmless(a) && at > a.Offset {
+		return at
+	}
+	return 0
+}
+
 // offsetsOf copies the offsets that [Scanner.OffsetOf] needs, so that s can be
 // released.
 func (s *scratch) offsetsOf(anomalies []abortset.Anomaly) map[int]int64 {

@@ -79,6 +79,9 @@ type Undecided struct {
 // Pending reports whether the next response follows undecided batches.
 func (u *Undecided) Pending() bool { return u.state == copied || u.state == uncopied }
 
+// HeldBack reports whether the scan has left batches undecided, even if they are to be fetched again.
+func (u *Undecided) HeldBack() bool { return u.Pending() || u.state == refetching }
+
 // Searching reports whether the transaction is so large that further ordinary responses may not
 // decide it soon.
 func (u *Undecided) Searching() bool { return u.large }

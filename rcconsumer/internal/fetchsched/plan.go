@@ -117,6 +117,9 @@ func NewPlan(now time.Time, scope Scope, parked bool) Plan {
 // ends the plan.
 func (pl *Plan) Add(p *Partition) (selected bool) {
 	pl.live = pl.live || p.Live
+	if pl.search.ordinary {
+		p.Search = SearchStep{}
+	}
 	switch {
 	case pl.scope.LiveOnly() && (!p.Live || p.Buffered), pl.scope == Search && p.Search.Bytes == 0:
 		return false
@@ -163,6 +166,9 @@ func (pl *Plan) Dedicated() bool { return pl.probe || pl.scope == Search }
 
 // HasBacklog reports whether a selected partition has a backlog.
 func (pl *Plan) HasBacklog() bool { return pl.backlogs > 0 }
+
+// HasSearch reports whether a selected partition may exceed its ordinary limit. After a failure, none will.
+func (pl *Plan) HasSearch() bool { return pl.searches > 0 }
 
 // HasLive reports whether the broker has a live partition. The fetcher must then take a step when
 // the polls reach the next multiple of LiveCheckPolls.

@@ -209,6 +209,9 @@ func (s *Schedule) Done(req *Request, r *Result) (failed bool) {
 		s.failures++
 		s.hold(r.EndedAt.Add(max(minFailureBackoff, s.snap.RetryBackoff(s.failures))), holdCause{FailureBackoff, UntilRetry})
 	}
+	if failed && s.plan.HasSearch() {
+		s.search.ordinaryUntil = s.heldUntil.Add(ordinaryAfterFailure)
+	}
 	return failed
 }
 

@@ -18,6 +18,9 @@ const (
 	// maxSharedSearch is the largest step while backlogs share the responses for a slow application. A
 	// search that wants more keeps no copy, because the others would wait for polls to take all its records.
 	maxSharedSearch = 2 * FewBytes
+	// A proxy or kgo.BrokerMaxReadBytes can fail a response for its size, and would fail each retry. So after
+	// a request with a search has failed, all partitions keep their ordinary limits for ordinaryAfterFailure.
+	ordinaryAfterFailure = time.Minute
 )
 
 // turn selects the scope of the next request for backlogs.
@@ -49,6 +52,8 @@ const (
 type searchTurns struct {
 	turn    turn
 	breadth breadth
+	// ordinaryUntil is the end of ordinaryAfterFailure.
+	ordinaryUntil time.Time
 
 	// These describe the latest request for AllPartitions:
 	beganAt    time.Time // its end, from which the turn is counted
@@ -67,6 +72,7 @@ type searchRoom struct {
 	response int64
 	copies   int64
 	shared   bool // see maxSharedSearch
+	ordinary bool // see ordinaryAfterFailure
 }
 
 // addSearch reports whether the request gets a partition that searches, and sets its Search.Bytes to fit.
@@ -108,6 +114,7 @@ func (s *Schedule) NewPlan(scope Scope, parked bool) Plan {
 	pl.search = searchRoom{
 		link:     min(t.linkBytes, max(minSearchBytes, int64(t.backlogs)*s.snap.PartitionBytes)),
 		response: t.spareBytes, copies: s.snap.Buffer.UndecidedRoom, shared: s.sharesResponse(),
+		ordinary: s.snap.Now.Before(t.ordinaryUntil),
 	}
 	switch {
 	case t.breadth == onlyOne:

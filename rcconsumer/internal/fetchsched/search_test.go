@@ -48,7 +48,7 @@ func TestSearchesTakeTurns(t *testing.T) {
 			for i, s := range test.steps {
 				d := f.next()
 				require.Equal(t, s.selected, d.selected, "step %d", i)
-				require.True(t, len(d.selected) == len(all) || d.MaxWait.Value == 0, "a partition waits for the response")
+				require.Positive(t, d.MaxWait.Value, "a remote read needs the time")
 				f.finish(d, s.took, s.result)
 			}
 		})

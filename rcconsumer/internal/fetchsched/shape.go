@@ -162,7 +162,7 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 	switch {
 	case plan.probe, plan.postponedProbe: // probes take turns with the other partitions
 		wait.lower(0, Probing)
-	case plan.scope == Search, plan.skippedSearches > 0: // they take turns with the others
+	case (plan.scope == Search || plan.skippedSearches > 0) && s.mayIdle(): // they take turns; a backlog needs the time only for a remote read
 		wait.lower(0, Searching)
 	case plan.responseAwaited: // a long poll would hide a recreated topic, or delay CaughtUp
 		wait.lower(0, Confirming)

@@ -17,5 +17,5 @@
 //   - leader.go, topic_id.go and end_offsets.go apply metadata and end offsets.
 //   - group.go has the assignment, commit.go chooses commits, and origin.go traces a record to its log.
 //   - read_ahead.go lends a partition to read-ahead.
-//   - report.go, stats.go and hooks.go report.
+//   - report.go, anomalies.go, stats.go and hooks.go report.
 package partition

@@ -141,11 +141,12 @@ type ScanReport struct {
 
 // Anomaly has the fields of the consumer's Anomaly.
 type Anomaly struct {
-	Kind, Topic string
-	Partition   int32
-	Offset      int64
-	ProducerID  int64
-	Detail      string
+	Kind, Topic  string
+	Partition    int32
+	Offset       int64
+	ProducerID   int64
+	Detail       string
+	MarkerOffset int64
 }
 
 // AbortedBatch has the fields of the consumer's BatchInfo.

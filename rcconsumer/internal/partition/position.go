@@ -190,7 +190,7 @@ func (p *State) continuesAtLocked(to kgo.EpochOffset) bool {
 	mayHaveBacklog := p.pos.end() < 0 || p.cursor.ExpectsData(p.pos.end())
 	failing := p.failures.fetch.Active() || p.failures.list.Active() || p.failures.decode.Active()
 	reading := p.queue.Deliverable() || p.cursor.Undecided().Pending() || mayHaveBacklog && !failing
-	return p.cursor.State() == cursor.Fetching && !p.failures.stopped.Active() && reading && p.leadsToPositionLocked(to) &&
+	return p.cursor.State() == cursor.Fetching && !p.failures.stopped.Active() && reading && !p.misjudged && p.leadsToPositionLocked(to) &&
 		!slices.ContainsFunc(p.queue.All(), func(cf *fetchbuf.CompletedFetch) bool { return cf.Err != nil || cf.Reset })
 }
 
@@ -215,6 +215,7 @@ func (p *State) seekLocked(at int64, epoch int32) {
 	p.pos.NextEpoch = p.cursor.Epoch()
 	p.pos.Next = at
 	p.invisibleFrom = p.positionOffsetLocked()
+	p.misjudged = false
 	p.lastTimestamp = time.Time{}
 	p.retry = retryState{}
 	p.failures.list.Reset()

@@ -1,7 +1,6 @@
 package partition
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -179,11 +178,7 @@ func (pr *Response) end(readUncommitted bool) int64 {
 func (p *State) scanLocked(pr *Response) FetchResult {
 	res := pr.Scanner.Scan(p.passOptionsLocked(pr), pr.Part.RecordBatches, pr.Part.AbortedTransactions)
 	p.stats.AddScan(res.Counts, len(pr.Part.RecordBatches))
-	if len(res.Aborted)+len(res.Anomalies) > 0 {
-		p.events.Scan = &ScanReport{Anomalies: p.anomaliesOf(res.Anomalies), Aborted: batchInfos(res.Aborted)}
-	}
-	p.stats.Anomalies += int64(len(res.Anomalies))
-	p.env.Totals.addScan(p.topic, &res)
+	p.reportScanLocked(&res, pr.Scanner)
 	decided := res.Next > p.cursor.Decided()
 	searching := res.Undecided.Searching()
 	progressed := decided || res.Undecided.End(res.Next) != p.cursor.Offset() || searching != p.cursor.Undecided().Searching()
@@ -211,7 +206,7 @@ func (p *State) scanLocked(pr *Response) FetchResult {
 	}
 	p.cursor.Advance(res.Next, res.NextEpoch, res.Undecided)
 	cf.EndEpoch = p.cursor.Epoch()
-	if p.lastTimestamp.IsZero() && res.Undecided.Pending() {
+	if p.lastTimestamp.IsZero() && res.Undecided.HeldBack() {
 		p.lastTimestamp = timestampOfFirstBatch(pr.Part.RecordBatches)
 	}
 	p.readReplica.Current(pr.Received)
@@ -266,56 +261,4 @@ func (p *State) passOptionsLocked(pr *Response) pass.Options {
 		o.Hold.Below = min(o.Hold.Below, limit)
 	}
 	return o
-}
-
-// firstHarmful returns the index of the anomaly with the lowest offset, or -1.
-// It ignores duplicates, which are harmless.
-func firstHarmful(anomalies []pass.Anomaly, s *pass.Scanner) int {
-	first := -1
-	for i, a := range anomalies {
-		if !pass.IsHarmless(a) && (first < 0 || s.OffsetOf(a) < s.OffsetOf(anomalies[first])) {
-			first = i
-		}
-	}
-	return first
-}
-
-// stopAtAnomalyLocked makes the partition stop before an anomaly, unless it is to stop
-// sooner.
-func (p *State) stopAtAnomalyLocked(at int64, an Anomaly) {
-	if limit, limited := p.cursor.Limit(); !limited || at < limit {
-		p.cursor.StopAt(max(at, p.cursor.Decided()))
-		p.failures.stopped.Fail(p.env.Errors.Anomaly(an), time.Now())
-	}
-}
-
-func (p *State) anomaliesOf(found []pass.Anomaly) []Anomaly {
-	if len(found) == 0 {
-		return nil
-	}
-	out := make([]Anomaly, 0, len(found))
-	for _, a := range found {
-		detail := "transaction not listed"
-		if a.FirstOffset >= 0 {
-			detail = fmt.Sprintf("transaction listed with first offset %d", a.FirstOffset)
-		}
-		out = append(out, Anomaly{
-			Kind: a.Kind.String(), Topic: p.topic, Partition: p.id, Offset: a.Offset, ProducerID: a.ProducerID, Detail: detail,
-		})
-	}
-	return out
-}
-
-func batchInfos(batches []pass.Batch) []AbortedBatch {
-	if len(batches) == 0 {
-		return nil
-	}
-	infos := make([]AbortedBatch, 0, len(batches))
-	for _, b := range batches {
-		infos = append(infos, AbortedBatch{
-			BaseOffset: b.BaseOffset(), LastOffset: b.LastOffset(), Records: int(b.RecordCount()), Bytes: len(b.Bytes()),
-			ProducerID: b.ProducerID(), ProducerEpoch: b.ProducerEpoch(),
-		})
-	}
-	return infos
 }

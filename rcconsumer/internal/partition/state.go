@@ -106,6 +106,8 @@ type State struct {
 	// invisibleFrom follows the last returned record, or is the target of the latest seek or reset that
 	// has moved the fetch offset. No offset from there up to pos.Next has a record for polls.
 	invisibleFrom kgo.EpochOffset
+	// misjudged is set if a marker has disproved a verdict since that seek, so invisibleFrom and the queue may be wrong.
+	misjudged bool
 	// endOffsetsEpoch is the highest leader epoch under which end offsets were received.
 	endOffsetsEpoch int32
 	// logVersion grows with each new leader, reset, truncation and recreation. A ListOffsets

@@ -84,7 +84,7 @@ func (t *Totals) addDelivered(topic string, records, bytes int64) {
 	t.topics[topic] = sum
 }
 
-func (t *Totals) addScan(topic string, res *pass.Result) {
+func (t *Totals) addScan(topic string, res *pass.Result, anomalies []Anomaly) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	sum := t.topics[topic]
@@ -92,8 +92,8 @@ func (t *Totals) addScan(topic string, res *pass.Result) {
 	sum.CommitMarkers += res.Markers.Commit
 	sum.AbortMarkers += res.Markers.Abort
 	t.topics[topic] = sum
-	for _, a := range res.Anomalies {
-		t.anomalies[a.Kind.String()]++
+	for _, a := range anomalies {
+		t.anomalies[a.Kind]++
 	}
 }
 

@@ -1,0 +1,77 @@
+package partition
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"example.com/readcommitted/internal/pass"
+)
+
+// reportScanLocked counts and reports the findings of a scan. If a marker has disproved an earlier verdict, a
+// seek back must not get that verdict again, from the known outcomes or from the buffer.
+func (p *State) reportScanLocked(res *pass.Result, s *pass.Scanner) {
+	anomalies := p.anomaliesOf(res.Anomalies, s)
+	if len(res.Aborted)+len(anomalies) > 0 {
+		p.events.Scan = &ScanReport{Anomalies: anomalies, Aborted: batchInfos(res.Aborted)}
+	}
+	p.stats.Anomalies += int64(len(anomalies))
+	p.env.Totals.addScan(p.topic, res, anomalies)
+	if slices.ContainsFunc(anomalies, func(a Anomaly) bool { return a.MarkerOffset > 0 }) {
+		p.cursor.ForgetOutcomes()
+		p.misjudged = true
+	}
+}
+
+// firstHarmful returns the index of the anomaly with the lowest offset, or -1.
+// It ignores duplicates, which are harmless.
+func firstHarmful(anomalies []pass.Anomaly, s *pass.Scanner) int {
+	first := -1
+	for i, a := range anomalies {
+		if !pass.IsHarmless(a) && (first < 0 || s.OffsetOf(a) < s.OffsetOf(anomalies[first])) {
+			first = i
+		}
+	}
+	return first
+}
+
+// stopAtAnomalyLocked makes the partition stop before an anomaly, unless it is to stop
+// sooner.
+func (p *State) stopAtAnomalyLocked(at int64, an Anomaly) {
+	if limit, limited := p.cursor.Limit(); !limited || at < limit {
+		p.cursor.StopAt(max(at, p.cursor.Decided()))
+		p.failures.stopped.Fail(p.env.Errors.Anomaly(an), time.Now())
+	}
+}
+
+func (p *State) anomaliesOf(found []pass.Anomaly, s *pass.Scanner) []Anomaly {
+	if len(found) == 0 {
+		return nil
+	}
+	out := make([]Anomaly, 0, len(found))
+	for _, a := range found {
+		detail := "transaction not listed"
+		if a.FirstOffset >= 0 {
+			detail = fmt.Sprintf("transaction listed with first offset %d", a.FirstOffset)
+		}
+		out = append(out, Anomaly{
+			Kind: a.Kind.String(), Topic: p.topic, Partition: p.id, Offset: a.Offset, ProducerID: a.ProducerID, Detail: detail,
+			MarkerOffset: s.LateMarkerOf(a),
+		})
+	}
+	return out
+}
+
+func batchInfos(batches []pass.Batch) []AbortedBatch {
+	if len(batches) == 0 {
+		return nil
+	}
+	infos := make([]AbortedBatch, 0, len(batches))
+	for _, b := range batches {
+		infos = append(infos, AbortedBatch{
+			BaseOffset: b.BaseOffset(), LastOffset: b.LastOffset(), Records: int(b.RecordCount()), Bytes: len(b.Bytes()),
+			ProducerID: b.ProducerID(), ProducerEpoch: b.ProducerEpoch(),
+		})
+	}
+	return infos
+}
