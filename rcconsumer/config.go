@@ -232,6 +232,9 @@ func (c *config) compile() error {
 	if c.reuseRecords && len(c.pools) > 0 {
 		return errors.New("ReuseRecords cannot be combined with WithPools")
 	}
+	if c.requireMarkers && c.readUncommitted {
+		return errors.New("RequireMarkers cannot be combined with read_uncommitted")
+	}
 	if err := c.checkCallbacks(); err != nil {
 		return err
 	}

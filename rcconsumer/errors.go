@@ -121,7 +121,7 @@ func (e *VersionError) Error() string {
 }
 
 // AnomalyError is the error that polls return for an [Anomaly] under
-// [AnomalyFail].
+// [AnomalyFail], and for one of [AnomalyKindUndecidable] under any policy.
 type AnomalyError struct{ Anomaly Anomaly }
 
 func (e *AnomalyError) Error() string {

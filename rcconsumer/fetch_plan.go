@@ -19,7 +19,10 @@ func (f *fetcher) plan(snap *fetchsched.Snapshot, scope fetchsched.Scope) fetchp
 	pl := f.planActive(snap.Now, scope)
 	if pl.ByName && !pl.Dedicated() && len(f.parked.byKey) > 0 { // the request cannot use the session
 		f.unparkAll()
-		return f.planActive(snap.Now, scope)
+		pl = f.planActive(snap.Now, scope)
+	}
+	if lookAhead, due := f.schedule.LookAheadPlan(&pl.Plan); due {
+		return f.offerActive(snap.Now, lookAhead)
 	}
 	return pl
 }
@@ -36,7 +39,12 @@ func (f *fetcher) planActive(now time.Time, scope fetchsched.Scope) fetchplan.Pl
 		f.planTargets = nil
 	}
 	f.planTargets = slices.Grow(f.planTargets[:0], len(f.planParts))
-	pl := fetchplan.Plan{Plan: f.schedule.NewPlan(scope, len(f.parked.byKey) > 0), Targets: f.planTargets}
+	return f.offerActive(now, f.schedule.NewPlan(scope, len(f.parked.byKey) > 0))
+}
+
+// offerActive offers the partitions that planActive has collected to an empty plan.
+func (f *fetcher) offerActive(now time.Time, empty fetchsched.Plan) fetchplan.Plan {
+	pl := fetchplan.Plan{Plan: empty, Targets: f.planTargets}
 	var expired []*partition.State
 	for _, p := range f.planParts {
 		f.ahead.HandOver(p, now)

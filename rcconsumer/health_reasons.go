@@ -226,6 +226,7 @@ var causeSummaries = []struct {
 	{CauseFetch, "fetch failed"},
 	{CauseUnreadable, "unreadable data"},
 	{CauseNoData, "the broker returns no records below the end offset"},
+	{CauseNoMarker, "records wait for a transaction marker that is not in the log"},
 	{CauseStopped, "partition stopped until SetOffsets"},
 	{CauseNotPolled, "buffered records are not being polled"},
 	{CauseBlocked, "blocked by an open transaction"},

@@ -79,11 +79,14 @@ const (
 	// AnomalyKindLeaked means that an abort marker ends a transaction that an earlier
 	// response failed to list. Aborted records from that response were delivered.
 	AnomalyKindLeaked = "leaked"
+	// AnomalyKindUndecidable means that a compacted log may have lost a batch's marker. Only
+	// [RequireMarkers] reports it, and stops the partition before that batch.
+	AnomalyKindUndecidable = "undecidable"
 )
 
 // Anomaly is an inconsistency between the aborted transactions in a Fetch
 // response and the markers in the log. Kind is [AnomalyKindMissing],
-// [AnomalyKindContradicted], [AnomalyKindDuplicate] or [AnomalyKindLeaked].
+// [AnomalyKindContradicted], [AnomalyKindDuplicate], [AnomalyKindLeaked] or [AnomalyKindUndecidable].
 type Anomaly struct {
 	Kind, Topic string
 	Partition   int32
@@ -131,16 +134,25 @@ func (r *reporter) pollStart(ctx context.Context) {
 	eachHook(r.cfg.kgoHooks, func(h kgo.HookPollStart) { h.OnPollStart(ctx) })
 }
 
-const omissionHint = "; Apache Kafka can cause this after a replica has caught up (docs/kafka-faults.md)" +
-	"; if the brokers' replica.fetch.max.bytes is raised, set ReplicaFetchBytes to it"
+const (
+	omissionHint = "; Apache Kafka can cause this after a replica has caught up (docs/kafka-faults.md)"
+	searchHint   = "; if the brokers' replica.fetch.max.bytes is raised, set ReplicaFetchBytes to it"
+)
 
 func (r *reporter) anomaly(a Anomaly) {
 	message := "aborted transactions in Fetch response contradict the log"
-	switch a.Kind {
-	case AnomalyKindMissing:
+	switch {
+	case a.Kind == AnomalyKindUndecidable:
+		message = "the partition stops before a batch whose transaction marker may be lost"
+	case a.Kind == AnomalyKindMissing:
 		message += "; this consumer follows the abort marker, but other clients of this topic may get aborted records" + omissionHint
-	case AnomalyKindLeaked:
-		message += "; this consumer has returned aborted records" + omissionHint
+		if !r.cfg.requireMarkers {
+			message += searchHint
+		}
+	case a.Kind == AnomalyKindLeaked:
+		message += "; this consumer has returned aborted records, which the option RequireMarkers prevents" + omissionHint + searchHint
+	case a.MarkerOffset > 0:
+		message += "; this consumer has dropped committed records, which the option RequireMarkers prevents"
 	}
 	r.log(kgo.LogLevelWarn, message,
 		"kind", a.Kind, "topic", a.Topic, "partition", a.Partition, "offset", a.Offset, "producer_id", a.ProducerID, "detail", a.Detail)

@@ -16,8 +16,8 @@ type Metrics struct {
 	// were deleted or purged over a minute ago, only the latest 100 keep their entries.
 	// The others are added up under the name "", so sums over all topics never decrease.
 	Topics map[string]TopicTotals
-	// Anomalies counts the anomalies since New by Kind; see [Anomaly]. Every kind
-	// has an entry.
+	// Anomalies counts the anomalies since New by Kind; see [Anomaly]. Every kind that
+	// the options allow has an entry.
 	Anomalies map[string]int64
 	// LastDelivery is when a poll last returned records, or zero. [Consumer.Records]
 	// does not read the clock for each record, so its time may be as late as the

@@ -34,6 +34,7 @@ type ownOptions struct {
 	prefetchBytes     int64 // 0 if not set
 	prefetchFloor     int64 // fetchsched.MinPrefetchShare, except in tests
 	replicaFetchBytes int32
+	requireMarkers    bool
 	returnOnProgress  bool
 	reuseRecords      bool
 	hooks             []Hook // hooks that implement an interface of this package, in option order
@@ -86,9 +87,9 @@ func ReadUncommitted() kgo.Opt { return kgo.FetchIsolationLevel(kgo.ReadUncommit
 //
 // The limit does not cover the spare capacity of pooled buffers, or an oversized
 // response while it is being received. Transactions whose outcome is in doubt
-// ([ReplicaFetchBytes]) may take another tenth of n, or 1 MiB if that is more, and
+// ([ReplicaFetchBytes], [RequireMarkers]) may take another tenth of n, or 1 MiB if that is more, and
 // then up to half of n itself. Each partition with aborts keeps up to 6 kB of their
-// outcomes. kgo.MaxDecompressBatchBytes limits decompression, except by a custom
+// outcomes, or 32 KiB with RequireMarkers. kgo.MaxDecompressBatchBytes limits decompression, except by a custom
 // decompressor. With one, or with kgo.WithPools, batches are decoded during polls,
 // never in the background.
 func BufferBytes(n int64) kgo.Opt {
@@ -145,6 +146,28 @@ func ReplicaFetchBytes(n int32) kgo.Opt {
 		o.replicaFetchBytes = n
 		return nil
 	})
+}
+
+// RequireMarkers makes the consumer decide each transaction by its marker, instead of trusting the
+// broker's list of aborted transactions and its LSO. A transactional record is returned only after its commit
+// marker has been read, and is passed only after its abort marker has. Later records of its partition wait.
+//
+// Use it if one aborted record would do harm: several faults of Kafka and other brokers leak them otherwise.
+// It costs little if transactions are small. Batches that do not fit about half of [BufferBytes] while they
+// wait are downloaded twice. So are those beyond the LSO, which the consumer reads at read_uncommitted
+// if overlapping transactions put a marker there; that also delays records by a round trip.
+//
+// It never guesses:
+//
+//   - If a marker is not in the log, the partition waits, and Health reports [CauseNoMarker].
+//   - If a compacted log shows that a marker may be lost, the partition stops with an [*AnomalyError]
+//     of [AnomalyKindUndecidable], under any [AnomalyPolicy].
+//   - If a corrupt batch precedes a marker, polls return its [*BatchError] before the waiting records. Its
+//     LastOffset is then -1, because a seek past that batch would skip those records too.
+//
+// [ReplicaFetchBytes] has no effect with this option. New rejects it at read_uncommitted.
+func RequireMarkers() kgo.Opt {
+	return newOption("RequireMarkers", func(o *ownOptions) error { o.requireMarkers = true; return nil })
 }
 
 // ReadAheadConnections sets how many extra connections to each broker may fetch a
@@ -458,6 +481,8 @@ func (c *config) ownValue(name string) (v any, ok bool) {
 		return c.slog, true
 	case "ReplicaFetchBytes":
 		return c.replicaFetchBytes, true
+	case "RequireMarkers":
+		return c.requireMarkers, true
 	case "OnAnomalyDo":
 		return c.anomalyPolicy, true
 	case "CommitThroughMarkers":

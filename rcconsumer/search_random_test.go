@@ -22,7 +22,7 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/readahead"
 )
 
-var searchCases = flag.Uint64("search-cases", 0, "number of cases in TestRandomReplicas (0 uses the tier's default)")
+var searchCases = flag.Uint64("search-cases", 0, "number of cases in TestRandomReplicas and TestRandomWrongLists (0 uses the tier's default)")
 
 // searchCase is a program that reads random logs from replicas that have caught up.
 type searchCase struct {
@@ -142,7 +142,7 @@ func (sc *searchCase) run(t *testing.T, seed uint64, control bool) (cost searchC
 		if control {
 			opts = append(opts, rcconsumer.ReplicaFetchBytes(1))
 		}
-		step := sc.program(r, rand.New(rand.NewPCG(seed, 1)), opts)
+		step := sc.program(r, newRandom(seed), opts)
 		for n := 0; !r.done(); n++ {
 			require.Less(t, env.Elapsed(), 30*time.Minute, "stalled at %v", r.stored)
 			step(n)

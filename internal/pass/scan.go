@@ -44,6 +44,10 @@ type Options struct {
 
 	Hold      Hold      // ignored with ReadUncommitted
 	Undecided Undecided // that of the previous Result
+
+	// Wait, unless it is nil, decides in place of the list, Audit and Hold. The response was fetched at its FetchOffset.
+	Wait  *MarkerWait
+	Input WaitInput
 }
 
 // FetchOffset returns the offset at which the response was fetched.
@@ -116,6 +120,7 @@ type Result struct {
 	Next      int64
 	NextEpoch int32 // partition leader epoch of that batch; -1 if unknown or none
 	Undecided Undecided
+	Wait      WaitResult // with Options.Wait
 	Counts    Counts
 	Markers   Markers
 
@@ -154,6 +159,10 @@ type scratch struct {
 	response abortset.Response
 	spans    []span // for Outcomes
 
+	// For MarkerWait:
+	set          abortset.Set
+	listVerdicts []abortset.Verdict
+
 	bytes     int // of batches
 	lastAbort int // the index of the last abort marker, or -1
 }
@@ -167,20 +176,16 @@ func (s *scratch) firstFrom(offset int64) (i int) {
 }
 
 // sizeOf returns the bytes of the batches between two indexes.
-func (s *scratch) sizeOf(from, to int) (n int) {
-	for _, b := range s.batches[from:to] {
-		n += int(b.size)
-	}
-	return n
-}
+func (s *scratch) sizeOf(from, to int) int { return sizeOf(s.batches[from:to]) }
 
 // scanned holds the header fields that [abortset.Batch] lacks. It has no pointers,
 // so the scratch memory needs no write barriers and cannot retain a response.
 type scanned struct {
-	size       uint32
-	epoch      int32
-	records    int32
-	compressed bool
+	size          uint32
+	epoch         int32
+	records       int32
+	producerEpoch int16
+	compressed    bool
 }
 
 // Scan decides which batches to keep. records and list are the record batches
@@ -197,7 +202,10 @@ func (s *Scanner) Scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 		work = new(scratch)
 	}
 	res := work.scan(o, records, list)
-	s.anomalyOffsets = work.offsetsOf(res.Anomalies)
+	s.anomalyOffsets = nil
+	if o.Wait == nil {
+		s.anomalyOffsets = work.offsetsOf(res.Anomalies)
+	}
 
 	s.scratch = nil
 	switch size := max(cap(work.batches), cap(work.list)); {
@@ -223,6 +231,10 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 		next = batchdecode.NextUnchecked
 	}
 	res.Err = s.readHeaders(&o, records, next)
+	if o.Wait != nil {
+		o.Wait.scan(s, &o, records, list, &res)
+		return res
+	}
 	if o.Undecided.Pending() && s.firstFrom(o.FetchOffset()) == len(s.headers) { // the response has nothing new
 		if res.Err == nil {
 			res.Undecided = o.Undecided
@@ -243,9 +255,9 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	if !in.complete {
 		return Result{Next: o.Offset, NextEpoch: -1, Undecided: res.Undecided}
 	}
-	all := decidedBatches{in, s.sizeOf(0, first), s.batches[first:end], s.headers[first:end], verdicts[first:end]}
+	all := decidedBatches{in, s.sizeOf(0, first), 0, s.batches[first:end], s.headers[first:end], verdicts[first:end]}
 	res.Kept = make([]Kept, all.count(&o, &res))
-	all.index(&o, &res)
+	all.index(&o, &res, 0)
 	res.Anomalies = s.audit(&o, first, &all, anomalies)
 	return res
 }
@@ -272,7 +284,7 @@ func (s *scratch) readHeaders(o *Options, records []byte, next func([]byte) (bat
 		h := abortset.Batch{BaseOffset: b.BaseOffset(), LastOffset: b.LastOffset(), ProducerID: b.ProducerID(), Kind: dataKind(b)}
 		e := scanned{
 			size: uint32(len(b.Bytes())), epoch: b.PartitionLeaderEpoch(), records: b.RecordCount(),
-			compressed: b.Attributes()&codecBits != 0,
+			producerEpoch: b.ProducerEpoch(), compressed: b.Attributes()&codecBits != 0,
 		}
 		if h.BaseOffset <= last {
 			return offsetOrderError(b, last)

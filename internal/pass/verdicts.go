@@ -1,15 +1,56 @@
 package pass
 
-import "example.com/readcommitted/abortset"
+import (
+	"slices"
+
+	"example.com/readcommitted/abortset"
+)
 
 // decidedBatches holds the batches of a scan that end at or above the fetch offset, with
 // their verdicts. The last three slices have one element per batch.
 type decidedBatches struct {
 	input    input
 	start    int // the position of the first batch in input
+	memory   int // of the clone that these batches are a part of, or 0
 	batches  []scanned
 	headers  []abortset.Batch
 	verdicts []abortset.Verdict
+}
+
+// end returns the offset after the last batch.
+func (d *decidedBatches) end() int64 { return d.headers[len(d.headers)-1].LastOffset + 1 }
+
+func (d *decidedBatches) size() int { return sizeOf(d.batches) }
+
+func sizeOf(batches []scanned) (n int) {
+	for i := range batches {
+		n += int(batches[i].size)
+	}
+	return n
+}
+
+// needsMarker reports whether batch i has records of a transaction.
+func (d *decidedBatches) needsMarker(i int) bool {
+	return d.headers[i].Kind == abortset.Transactional && d.batches[i].records != 0
+}
+
+// split returns the first n batches, and the others.
+func (d *decidedBatches) split(n int) (first, rest decidedBatches) {
+	first = decidedBatches{d.input, d.start, d.memory, d.batches[:n], d.headers[:n], d.verdicts[:n]}
+	return first, decidedBatches{d.input, d.start + first.size(), d.memory, d.batches[n:], d.headers[n:], d.verdicts[n:]}
+}
+
+// clone returns a copy that refers neither to the response nor to the scanner.
+func (d *decidedBatches) clone(memory int) decidedBatches {
+	records := d.input.copyOf(d.start, d.start+d.size())
+	return decidedBatches{input{records: records}, 0, memory, slices.Clone(d.batches), slices.Clone(d.headers), slices.Clone(d.verdicts)}
+}
+
+// appendTo adds the batches to a result that may have earlier ones.
+func (d *decidedBatches) appendTo(o *Options, r *Result) {
+	earlier := len(r.Kept)
+	r.Kept = append(r.Kept, make([]Kept, d.count(o, r))...)
+	d.index(o, r, earlier)
 }
 
 // shouldKeep reports whether the batch may hold records to deliver.
@@ -42,13 +83,13 @@ func (d *decidedBatches) count(o *Options, r *Result) (kept int) {
 	return kept
 }
 
-// index fills r.Kept, which has the length that count returned, and r.Aborted. It
+// index fills r.Kept from index kept on, for as many batches as count returned, and r.Aborted. It
 // advances r.Next past the batches.
 //
 // It assigns fields individually because copying a struct would trigger the
 // garbage collector's bulk write barrier.
-func (d *decidedBatches) index(o *Options, r *Result) {
-	kept, at := 0, d.start
+func (d *decidedBatches) index(o *Options, r *Result, kept int) {
+	at := d.start
 	for i, v := range d.verdicts {
 		b, last := &d.batches[i], d.headers[i].LastOffset
 		switch {

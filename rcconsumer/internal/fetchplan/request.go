@@ -1,6 +1,7 @@
 package fetchplan
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"time"
@@ -52,7 +53,7 @@ func (pl *Plan) Request(o Options, session *fetchsession.Session, limits *fetchs
 	if !pl.omitRack {
 		req.Rack = o.Rack
 	}
-	if !o.ReadUncommitted {
+	if !o.ReadUncommitted && !pl.LookAhead() {
 		req.IsolationLevel = broker.ReadCommitted
 	}
 	if session != nil {
@@ -67,7 +68,7 @@ func (pl *Plan) Request(o Options, session *fetchsession.Session, limits *fetchs
 		p.Partition = k.Partition
 		p.CurrentLeaderEpoch = target.Epoch
 		p.FetchOffset = target.Offset
-		p.PartitionMaxBytes = int32(limits.LimitOf(target.Earned, target.Search.Bytes))
+		p.PartitionMaxBytes = int32(min(limits.LimitOf(target.Earned, target.Search.Bytes), cmp.Or(target.UsefulBytes, math.MaxInt32)))
 		if session != nil {
 			var changed bool
 			target.Cached, changed = session.Add(k.Topic, target.TopicID, &p)

@@ -123,6 +123,8 @@ func (s *Schedule) Delay() (wait Wait, delayed bool) {
 	switch {
 	case plan.scope == Search || plan.skippedSearches > 0: // it is sent at once, or else the other scope is
 		return Wait{}, (s.search.turn == searchesTurn) != (plan.scope == Search)
+	case plan.lookAhead || plan.skippedLookAhead: // a seek may have emptied it
+		return Wait{}, plan.empty()
 	case plan.empty():
 		wait = s.idleWait()
 	case plan.skippedFull && now.Before(s.pacedUntil):

@@ -38,6 +38,8 @@ type Partition struct {
 	BackoffUntil time.Time
 	// Probe is set if it must be fetched alone, to explain empty responses below its end offset.
 	Probe bool
+	// LookAhead is set if it must be fetched at read_uncommitted; see look_ahead.go.
+	LookAhead bool
 	// ResponseAwaited is set if a response must show that its start offset belongs to its topic ID,
 	// or give an end offset for which the application may wait.
 	ResponseAwaited bool
@@ -86,9 +88,10 @@ func StuckBackoff(n int) time.Duration {
 // Plan selects the partitions of a request. The fetcher offers them in the order of the request:
 // those that a response has served go last, because a broker fills it from the front.
 type Plan struct {
-	now    time.Time
-	scope  Scope
-	parked bool
+	now       time.Time
+	scope     Scope
+	parked    bool
+	lookAhead bool
 	// With noProbe, a partition that needs a probe is selected like any other, and sets postponedProbe.
 	noProbe, postponedProbe bool
 
@@ -100,9 +103,10 @@ type Plan struct {
 	search                                      searchRoom
 
 	// Of the skipped ones:
-	skippedFull     bool
-	skippedSearches int       // each could be in a request of scope Search
-	retryAt         time.Time // the first end of a backoff; zero if none
+	skippedFull      bool
+	skippedLookAhead bool      // one could be in a look-ahead
+	skippedSearches  int       // each could be in a request of scope Search
+	retryAt          time.Time // the first end of a backoff; zero if none
 
 	live bool // a selected or skipped partition is live
 }
@@ -130,6 +134,9 @@ func (pl *Plan) Add(p *Partition) (selected bool) {
 		return false
 	case p.Full:
 		pl.skippedFull = true
+		return false
+	case p.LookAhead != pl.lookAhead:
+		pl.skippedLookAhead = pl.skippedLookAhead || p.LookAhead
 		return false
 	case p.Search.Bytes > 0 && !pl.addSearch(p):
 		pl.skippedSearches++
@@ -160,9 +167,9 @@ func (pl *Plan) Scope() Scope { return pl.scope }
 // Probe reports whether the plan is a probe.
 func (pl *Plan) Probe() bool { return pl.probe }
 
-// Dedicated reports whether the plan is a probe or a search. It then uses no fetch session, in which
+// Dedicated reports whether the plan is a probe, a search or a look-ahead. It then uses no fetch session, in which
 // the broker would choose the order, and its response says nothing about the other partitions.
-func (pl *Plan) Dedicated() bool { return pl.probe || pl.scope == Search }
+func (pl *Plan) Dedicated() bool { return pl.probe || pl.scope == Search || pl.lookAhead }
 
 // HasBacklog reports whether a selected partition has a backlog.
 func (pl *Plan) HasBacklog() bool { return pl.backlogs > 0 }
@@ -176,7 +183,7 @@ func (pl *Plan) HasLive() bool { return pl.live || pl.parked }
 
 // Idle reports whether the selected partitions only wait for new records.
 func (pl *Plan) Idle() bool {
-	return pl.backlogs == 0 && !pl.probe && !pl.postponedProbe && !pl.responseAwaited && pl.skippedSearches == 0
+	return pl.backlogs == 0 && !pl.probe && !pl.postponedProbe && !pl.responseAwaited && pl.skippedSearches == 0 && !pl.skippedLookAhead
 }
 
 // caughtUp is like Idle, but false if a selected partition may have a backlog.

@@ -43,6 +43,7 @@ const (
 	SharedResponse       Reason = "backlogs share the response for a slow application"
 	Probing              Reason = "probing a partition with empty responses"
 	Searching            Reason = "searching for the outcome of a large transaction"
+	LookingAhead         Reason = "a partition needs a marker beyond the LSO"
 	Confirming           Reason = "confirming a start offset or the end offsets"
 	AfterOversized       Reason = "the last response exceeded its limit"
 	Changing             Reason = "seeks or partition changes are frequent"

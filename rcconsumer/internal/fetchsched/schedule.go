@@ -70,12 +70,13 @@ type Schedule struct {
 	search       searchTurns
 
 	// These describe the latest requests:
-	sentAt     time.Time
-	cancelled  bool // the last one was interrupted, which has closed its connection
-	failures   int  // since the last response
-	earlyEmpty emptyCounts
-	oversized  int64 // Result.Oversized of the last response
-	recovery   fetchsize.Recovery
+	sentAt      time.Time
+	lookedAhead bool // the last one was a look-ahead
+	cancelled   bool // the last one was interrupted, which has closed its connection
+	failures    int  // since the last response
+	earlyEmpty  emptyCounts
+	oversized   int64 // Result.Oversized of the last response
+	recovery    fetchsize.Recovery
 }
 
 // emptyCounts counts the consecutive responses that came early and without progress. Those beside a
@@ -189,6 +190,7 @@ func (s *Schedule) Done(req *Request, r *Result) (failed bool) {
 	reconnecting := s.cancelled // the request may have met the closed connection
 	s.cancelled = r.Cancelled
 	s.sentAt = r.SentAt
+	s.passTurn(r)
 	switch r.Outcome {
 	case Handled:
 		s.responded(r)
@@ -226,6 +228,9 @@ func (s *Schedule) handled(req *Request, r *Result) {
 	took := r.EndedAt.Sub(r.SentAt)
 	s.recovery.Received(r.Bytes, took, req.Timeout)
 	s.hold(r.EndedAt.Add(r.QuotaPause), holdCause{QuotaUsedUp, UntilTime})
+	if s.plan.lookAhead { // its partitions pace themselves
+		return
+	}
 	s.displaced = r.Displaced && s.plan.scope == AllPartitions
 	s.recordProbing(r.SentAt)
 	s.search.measure(&s.plan, req, r, s.snap.RoundTrip)
@@ -234,7 +239,7 @@ func (s *Schedule) handled(req *Request, r *Result) {
 	case r.Progressed:
 		s.earlyEmpty = emptyCounts{}
 		s.recordProgress(r.EndedAt)
-	case s.plan.scope == LiveCheck, s.plan.postponedProbe, s.plan.scope == AllPartitions && s.plan.skippedSearches > 0:
+	case s.plan.scope == LiveCheck, s.plan.postponedProbe, s.plan.skippedLookAhead, s.plan.scope == AllPartitions && s.plan.skippedSearches > 0:
 	case s.plan.scope == LivePoll:
 		s.roundTrip = clamp(took-wait, 0, maxRoundTrip)
 		interval := clamp(r.EndedAt.Sub(s.fullSince)/4, minLivePollInterval, maxLivePollInterval)

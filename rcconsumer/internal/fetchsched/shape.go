@@ -164,6 +164,8 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 		wait.lower(0, Probing)
 	case (plan.scope == Search || plan.skippedSearches > 0) && s.mayIdle(): // they take turns; a backlog needs the time only for a remote read
 		wait.lower(0, Searching)
+	case plan.lookAhead, plan.skippedLookAhead && s.mayIdle():
+		wait.lower(0, LookingAhead)
 	case plan.responseAwaited: // a long poll would hide a recreated topic, or delay CaughtUp
 		wait.lower(0, Confirming)
 	case plan.skippedFull: // a poll may make room at any time

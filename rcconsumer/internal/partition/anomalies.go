@@ -5,13 +5,17 @@ import (
 	"slices"
 	"time"
 
+	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/internal/pass"
 )
 
 // reportScanLocked counts and reports the findings of a scan. If a marker has disproved an earlier verdict, a
 // seek back must not get that verdict again, from the known outcomes or from the buffer.
-func (p *State) reportScanLocked(res *pass.Result, s *pass.Scanner) {
-	anomalies := p.anomaliesOf(res.Anomalies, s)
+func (p *State) reportScanLocked(res *pass.Result, pr *Response) {
+	anomalies := p.anomaliesOf(res.Anomalies, pr.Scanner)
+	if u := res.Wait.Undecidable; u != nil {
+		anomalies = append(anomalies, p.undecidableAnomaly(u, pr.Broker))
+	}
 	if len(res.Aborted)+len(anomalies) > 0 {
 		p.events.Scan = &ScanReport{Anomalies: anomalies, Aborted: batchInfos(res.Aborted)}
 	}
@@ -53,6 +57,8 @@ func (p *State) anomaliesOf(found []pass.Anomaly, s *pass.Scanner) []Anomaly {
 		detail := "transaction not listed"
 		if a.FirstOffset >= 0 {
 			detail = fmt.Sprintf("transaction listed with first offset %d", a.FirstOffset)
+		} else if a.Kind == abortset.Contradicted {
+			detail = "transaction listed as aborted"
 		}
 		out = append(out, Anomaly{
 			Kind: a.Kind.String(), Topic: p.topic, Partition: p.id, Offset: a.Offset, ProducerID: a.ProducerID, Detail: detail,

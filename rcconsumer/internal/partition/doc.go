@@ -16,6 +16,7 @@
 //   - lookup.go, reset.go, reset_job.go and validation.go find and check the fetch offset.
 //   - leader.go, topic_id.go and end_offsets.go apply metadata and end offsets.
 //   - group.go has the assignment, commit.go chooses commits, and origin.go traces a record to its log.
+//   - markers.go waits for markers, under RequireMarkers.
 //   - read_ahead.go lends a partition to read-ahead.
 //   - report.go, anomalies.go, stats.go and hooks.go report.
 package partition

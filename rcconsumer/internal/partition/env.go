@@ -41,6 +41,7 @@ type Config struct {
 
 	ReplicaFetchBytes int // the brokers' replica.fetch.max.bytes; 0 is the default
 
+	RequireMarkers   bool // never with ReadUncommitted
 	ReadUncommitted  bool
 	KeepControl      bool
 	KeepRetryable    bool

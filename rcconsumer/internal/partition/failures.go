@@ -143,6 +143,8 @@ func (p *State) handleErrorLocked(pr *Response, err error) FetchResult {
 	rejectsID := errors.Is(err, kerr.UnknownTopicID) || errors.Is(err, kerr.InconsistentTopicID) || errors.Is(err, kerr.UnknownTopicOrPartition)
 	p.topicID.FetchFailed(pr.byName(), rejectsID)
 	switch {
+	case errors.Is(err, kerr.OffsetOutOfRange) && p.cursor.Wait().Pending():
+		p.handleWaitOutOfRangeLocked(err)
 	case errors.Is(err, kerr.OffsetOutOfRange):
 		p.handleOutOfRangeLocked()
 		p.events.LookupDue = true

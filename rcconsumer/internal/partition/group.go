@@ -231,5 +231,6 @@ func (p *State) Stop() {
 
 func (p *State) stopLocked() {
 	p.clearBufferLocked()
+	p.cursor.ForgetOutcomes()
 	p.cursor.Stop()
 }

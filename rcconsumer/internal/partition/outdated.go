@@ -115,7 +115,7 @@ const maxIdleAge = time.Second
 func (p *State) MayHaveRecords(now time.Time) bool {
 	p.lockPassive()
 	defer p.unlock()
-	idle := p.pos.end() >= 0 && !p.cursor.ExpectsData(p.pos.end()) && !p.outdatedLocked() && !p.mustConfirmStartLocked()
+	idle := p.pos.end() >= 0 && !p.cursor.ExpectsData(p.pos.end()) && !p.outdatedLocked() && !p.mustConfirmStartLocked() && !p.cursor.Wait().Pending()
 	return !p.paused() && p.hasValidOffsetLocked() && (!idle || now.Sub(latest(p.pos.UpdatedAt, p.listedAt)) > maxIdleAge)
 }
 

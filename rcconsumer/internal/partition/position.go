@@ -189,7 +189,7 @@ func (p *State) userSeekLocked(to kgo.EpochOffset) {
 func (p *State) continuesAtLocked(to kgo.EpochOffset) bool {
 	mayHaveBacklog := p.pos.end() < 0 || p.cursor.ExpectsData(p.pos.end())
 	failing := p.failures.fetch.Active() || p.failures.list.Active() || p.failures.decode.Active()
-	reading := p.queue.Deliverable() || p.cursor.Undecided().Pending() || mayHaveBacklog && !failing
+	reading := p.queue.Deliverable() || p.cursor.HasUndecided() || mayHaveBacklog && !failing
 	return p.cursor.State() == cursor.Fetching && !p.failures.stopped.Active() && reading && !p.misjudged && p.leadsToPositionLocked(to) &&
 		!slices.ContainsFunc(p.queue.All(), func(cf *fetchbuf.CompletedFetch) bool { return cf.Err != nil || cf.Reset })
 }

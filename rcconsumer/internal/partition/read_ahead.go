@@ -16,6 +16,25 @@ type aheadState struct {
 	scanned   int64
 	gen       uint64
 	notBefore time.Time // after a range that brought no records
+	// sinceJump is the bytes that the fetcher has read since a wait for markers last moved the fetch offset
+	// within a backlog, if jumped is set. Each such jump wastes the ranges that were read ahead.
+	sinceJump int64
+	jumped    bool
+}
+
+// steadyWindows is the number of read-ahead's windows that must follow a jump.
+const steadyWindows = 8
+
+func (pa *aheadState) recordJump(jumped bool, bytes int) {
+	pa.sinceJump += int64(bytes)
+	if jumped {
+		pa.jumped = true
+		pa.sinceJump = 0
+	}
+}
+
+func (pa *aheadState) steady(l readahead.Limits) bool {
+	return !pa.jumped || pa.sinceJump >= steadyWindows*l.Window
 }
 
 // record adds a response of the given bytes that was scanned under generation gen.
@@ -69,7 +88,7 @@ func (p *State) Backlog(l readahead.Limits, topicSample readahead.Extent, now ti
 func (p *State) backlogLocked(l readahead.Limits, topicSample readahead.Extent, now time.Time) Backlog {
 	expectsData := p.cursor.ExpectsData(p.pos.end())
 	b := Backlog{Sample: p.sampleLocked(l, topicSample), Buffered: p.queue.Deliverable(), Earned: expectsData && p.earnedAheadLocked()}
-	fetchable := p.hasValidOffsetLocked() && !p.paused()
+	fetchable := p.hasValidOffsetLocked() && !p.paused() && p.ahead.steady(l) && !p.cursor.Wait().LooksAhead()
 	if !expectsData || !fetchable || p.topicID.Suspect() || p.failures.fetch.Active() || now.Before(p.ahead.notBefore) {
 		return b
 	}
@@ -167,7 +186,9 @@ func (s *Stream) Deliver(pr *Response, extent readahead.Extent, offset int64) (a
 		}
 		p.applyEndOffsetsLocked(pr, false)
 		result := p.scanLocked(pr)
-		ok = result.Progressed && !result.BadBatch
+		// After a jump back, a cached range could be older than the markers that would decide it.
+		ok = result.Progressed && !result.BadBatch && !result.jumped
+		p.ahead.recordJump(result.jumped && p.cursor.ExpectsData(p.pos.end()), 0)
 		p.setOutdatedLocked(!p.cursor.ExpectsData(p.pos.end()) && time.Since(pr.Received) > MaxEndsAge)
 		p.extent = extent
 		p.ahead.record(s.Target.gen, len(pr.Part.RecordBatches))

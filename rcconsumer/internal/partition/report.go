@@ -82,6 +82,7 @@ type Health struct {
 	BehindSince  time.Time // Source is a follower that is behind the leader
 	HeldSince    time.Time // an open transaction blocks the LSO
 	WaitingSince time.Time // a poll would return records or an error
+	NoMarker     NoMarker
 
 	Full bool // the buffer admits no further response
 }
@@ -95,7 +96,7 @@ func (p *State) Health() Health {
 		Position: p.positionLocked(), Offset: p.cursor.Offset(),
 		Stop: p.failures.stopped.Load(), Failing: p.failures.fetch.Active() || p.failures.list.Active(),
 		UpdatedAt: latest(p.pos.UpdatedAt, p.startedAt), EmptySince: p.cursor.EmptySince(), BehindSince: p.readReplica.BehindSince(),
-		HeldSince: p.heldSince, Full: !p.hasRoomLocked(),
+		HeldSince: p.heldSince, NoMarker: p.noMarkerLocked(), Full: !p.hasRoomLocked(),
 	}
 	if !h.Paused && h.State != cursor.Stopped {
 		h.Fetch = p.failures.fetch.Load()

@@ -20,6 +20,8 @@ type Target struct {
 	OmitRack bool
 	Earned   int64 // see fetchsched.Partition
 	Search   fetchsched.SearchStep
+	// UsefulBytes lowers the limit of the partition, unless it is 0; see pass.MarkerWait.
+	UsefulBytes int64
 
 	gen          uint64 // of the cursor; a response to another is stale
 	backlog      bool   // the fetch offset is below the end offset
@@ -59,7 +61,7 @@ func (p *State) Offer(broker int32, now time.Time, plan *fetchsched.Plan) (Targe
 }
 
 func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) (Target, OfferResult) {
-	if p.sourceLocked() != broker {
+	if p.sourceLocked() != broker || plan.LookAhead() && !p.cursor.Wait().LooksAhead() {
 		return Target{}, Skipped
 	}
 	p.planned = false
@@ -75,7 +77,7 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 	return Target{
 		Partition: p, gen: p.cursor.Gen(), Offset: p.cursor.Offset(), Epoch: p.leaderEpoch, TopicID: p.topicID.ID(),
 		Lag: max(0, p.pos.HighWatermark-p.cursor.Offset()), Earned: snap.Earned, Search: snap.Search, backlog: snap.Backlog, live: snap.Live,
-		fromFollower: p.leader != broker, OmitRack: p.leader == broker && p.readReplica.Suspended(now),
+		UsefulBytes: p.usefulBytesLocked(), fromFollower: p.leader != broker, OmitRack: p.leader == broker && (p.readReplica.Suspended(now) || snap.LookAhead),
 	}, Selected
 }
 
@@ -90,6 +92,7 @@ func (p *State) scheduleInputLocked() fetchsched.Partition {
 		Full:            !p.hasRoomLocked(),
 		BackoffUntil:    p.cursor.BackoffUntil(),
 		Probe:           p.cursor.ProbeDue(),
+		LookAhead:       p.cursor.Wait().LooksAhead(),
 		ResponseAwaited: p.mustConfirmStartLocked() || endAwaited,
 		BatchBytes:      p.extent.BatchBytes(),
 		Earned:          p.earnedLocked(),

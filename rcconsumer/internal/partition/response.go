@@ -59,6 +59,7 @@ type FetchResult struct {
 	Displaced  bool // the partition is live, and other partitions kept some of its records out of the response
 	Searching  bool // it has no records for polls, but the start or more of a large transaction
 	BadBatch   bool // the scan ended at an unusable batch
+	jumped     bool // see pass.WaitResult
 	// Sample is empty unless the response has many records, and the broker has more.
 	Sample readahead.Extent
 }
@@ -86,6 +87,9 @@ func (p *State) MissFetch(target *Target, r *ResponseInfo, throttled bool) {
 	}
 	if !throttled && p.cursor.Gen() == target.gen {
 		p.failures.fetch.Fail(ErrOmitted, r.Received)
+		if p.cursor.Wait().LooksAhead() { // the fetcher does not pace those
+			p.backOffAtOffsetLocked()
+		}
 	}
 }
 
@@ -114,12 +118,13 @@ func (p *State) handleResponseLocked(pr *Response) FetchResult {
 	redirected := p.adoptPreferredReplicaLocked(pr)
 	p.setOutdatedLocked(false)
 	p.cutShort = false
-	if len(pr.Part.RecordBatches) > 0 {
+	if len(pr.Part.RecordBatches) > 0 && pr.Target.Offset == p.cursor.Offset() { // a redirect drops the batches that wait for markers
 		few := len(pr.Part.RecordBatches) <= fetchsched.FewBytes || pr.end(p.env.ReadUncommitted)-pr.Target.Offset <= fetchsched.FewOffsets
 		p.events.Live = pr.Target.live && few && !p.queue.Deliverable()
 		result := p.scanLocked(pr)
 		if result.Progressed {
 			result.Sample = p.measureLocked(pr)
+			p.ahead.recordJump(result.jumped && p.cursor.ExpectsData(p.pos.end()), len(pr.Part.RecordBatches))
 			p.cutShort = p.events.Live && p.displacedLocked(pr)
 			result.Displaced = p.cutShort
 		}
@@ -146,6 +151,9 @@ func (p *State) displacedLocked(pr *Response) bool {
 // handleEmptyLocked handles a partition response with no records and no error. It
 // returns false if other partitions may have filled the response.
 func (p *State) handleEmptyLocked(pr *Response) (served bool) {
+	if p.cursor.Wait().LooksAhead() {
+		return p.handleEmptyLookAheadLocked(pr)
+	}
 	e := cursor.Empty{
 		End: pr.end(p.env.ReadUncommitted), Redirected: pr.Part.PreferredReadReplica >= 0, Probe: pr.Probe,
 		Displaced: !pr.First && pr.TotalBytes > 0, Full: int64(pr.TotalBytes) >= pr.MaxBytes/2,
@@ -153,6 +161,9 @@ func (p *State) handleEmptyLocked(pr *Response) (served bool) {
 	effect := p.cursor.OnEmpty(e, pr.Received)
 	if effect == cursor.Compacted && p.cursor.TrustList() { // no response will decide them
 		return true
+	}
+	if p.env.RequireMarkers && (effect == cursor.Compacted || pr.Target.Offset >= e.End) {
+		p.cursor.ReachEnd(p.pos.Next)
 	}
 	p.events.LookupDue = p.events.LookupDue || effect == cursor.CheckTail
 	p.events.Moved = p.events.Moved || effect == cursor.Compacted
@@ -178,10 +189,13 @@ func (pr *Response) end(readUncommitted bool) int64 {
 func (p *State) scanLocked(pr *Response) FetchResult {
 	res := pr.Scanner.Scan(p.passOptionsLocked(pr), pr.Part.RecordBatches, pr.Part.AbortedTransactions)
 	p.stats.AddScan(res.Counts, len(pr.Part.RecordBatches))
-	p.reportScanLocked(&res, pr.Scanner)
+	p.reportScanLocked(&res, pr)
 	decided := res.Next > p.cursor.Decided()
 	searching := res.Undecided.Searching()
 	progressed := decided || res.Undecided.End(res.Next) != p.cursor.Offset() || searching != p.cursor.Undecided().Searching()
+	if p.env.RequireMarkers {
+		progressed = res.Wait.Advanced
+	}
 	if res.Err == nil && !progressed && pr.Target.fromFollower {
 		p.fallBackToLeaderLocked(p.noProgressError(len(pr.Part.RecordBatches)))
 		return FetchResult{Served: true}
@@ -201,12 +215,16 @@ func (p *State) scanLocked(pr *Response) FetchResult {
 	if decided && (p.cursor.Undecided().Pending() || p.cursor.Undecided().Searching()) {
 		cf.Join(p.cursor.Undecided().Bytes())
 	}
+	if res.Wait.Released > 0 {
+		cf.Join(res.Wait.Released)
+	}
 	if i := firstHarmful(res.Anomalies, pr.Scanner); i >= 0 && p.env.FailOnAnomaly {
 		p.stopAtAnomalyLocked(pr.Scanner.OffsetOf(res.Anomalies[i]), p.events.Scan.Anomalies[i])
 	}
+	p.applyWaitLocked(&res)
 	p.cursor.Advance(res.Next, res.NextEpoch, res.Undecided)
 	cf.EndEpoch = p.cursor.Epoch()
-	if p.lastTimestamp.IsZero() && res.Undecided.HeldBack() {
+	if p.lastTimestamp.IsZero() && (res.Undecided.HeldBack() || res.Wait.HeldBack) {
 		p.lastTimestamp = timestampOfFirstBatch(pr.Part.RecordBatches)
 	}
 	p.readReplica.Current(pr.Received)
@@ -228,7 +246,7 @@ func (p *State) scanLocked(pr *Response) FetchResult {
 	p.appendLocked(cf)
 	// A whole search is one turn, except that of a live partition, which gets no higher limit to end it soon.
 	served := decided || !searching || p.liveLocked()
-	return FetchResult{Progressed: progressed, Served: served, Buffered: buffered, Searching: searching && !buffered, BadBatch: res.Err != nil}
+	return FetchResult{Progressed: progressed, Served: served, Buffered: buffered, Searching: searching && !buffered, BadBatch: res.Err != nil, jumped: res.Wait.Jumped}
 }
 
 // timestampOfFirstBatch requires a valid batch.
@@ -248,7 +266,11 @@ func (p *State) passOptionsLocked(pr *Response) pass.Options {
 		Aborted:         p.env.ReportAborted,
 		Undecided:       *p.cursor.Undecided(),
 	}
-	if p.env.ReadUncommitted {
+	if p.env.RequireMarkers {
+		o.Wait = p.cursor.Wait()
+		o.Input = p.waitInputLocked(pr)
+	}
+	if p.env.ReadUncommitted || p.env.RequireMarkers {
 		return o
 	}
 	o.Hold = pass.Hold{

@@ -116,6 +116,8 @@ type State struct {
 	// heldSince is when an open transaction began to block the current LSO. It is zero if the
 	// LSO has reached the high watermark.
 	heldSince time.Time
+	// noMarkerSince is when the latest wait for a marker first reached the end of the log.
+	noMarkerSince time.Time
 	// startedAt is when the partition was added, or initialized by its group.
 	startedAt time.Time
 	// lastTimestamp belongs to the last record returned since the last seek, or else to a response
@@ -139,6 +141,9 @@ func New(env *Env, key Key, start kgoopt.Offset) *State {
 		ReadUncommitted: env.ReadUncommitted,
 	}
 	p.decoded.L = locker{p}
+	if env.RequireMarkers {
+		p.cursor.RequireMarkers()
+	}
 	p.startAtLocked(start) // no other goroutine can reach p yet
 	return p
 }
@@ -172,7 +177,7 @@ func (p *State) lockPassive() {
 
 // unlock dispatches the events since lock. It is the only way to release p.mu, so none can be lost.
 func (p *State) unlock() {
-	if n := p.cursor.Undecided().Bytes(); n != p.undecidedBytes {
+	if n := p.cursor.UndecidedBytes(); n != p.undecidedBytes {
 		p.env.Budget.AddUndecided(n - p.undecidedBytes)
 		p.undecidedBytes = n
 	}

@@ -75,6 +75,9 @@ func NewTotals() *Totals {
 	}
 }
 
+// RequireMarkers adds the anomaly that only this option reports.
+func (t *Totals) RequireMarkers() { t.anomalies[kindUndecidable] = 0 }
+
 func (t *Totals) addDelivered(topic string, records, bytes int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -123,13 +123,14 @@ func (stub *StubPartition) fetch(pf PartitionFetch, remaining int, first bool) (
 	if pf.Offset < stub.Start || pf.Offset > hw {
 		return ErrorPartition(kerr.OffsetOutOfRange), true
 	}
-	if stub.Replica != nil {
-		sp, _ = stub.Replica.Fetch(pf.Offset, remaining, first)
-		return sp, len(sp.RecordBatches) > 0
-	}
 	bound := hw
 	if pf.Isolation == 1 {
 		bound = lso
+	}
+	if r := stub.Replica; r != nil {
+		sp, _ = r.Fetch(pf.Offset, min(remaining, r.BytesFrom(pf.Offset)-r.BytesFrom(bound)), first && pf.Offset < bound)
+		sp.LastStableOffset = lso
+		return sp, len(sp.RecordBatches) > 0
 	}
 	sp = batchtest.Log{}.Partition(stub.Aborted)
 	sp.LogStartOffset = stub.Start

@@ -1,0 +1,359 @@
+package pass
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"unsafe"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/abortset"
+	"example.com/readcommitted/batchdecode"
+)
+
+// A broker's list of aborted transactions, and its LSO, can be wrong in ways that no response shows. Only the
+// marker is the outcome. So a transactional batch waits until its producer's next marker has been read, and all
+// later batches wait behind it. That marker can be far away, even beyond the LSO:
+//
+//	producer 7    = = C   ? ?   ? ?   ?     ?     C
+//	producer 8          x     A     ?   ? C     .     .
+//	                      ^           ^       ^ ^
+//	                      head    buffered  seen LSO
+//
+// The batches from the head on wait in memory while there is room. Beyond that, and beyond the LSO, the read
+// keeps only the outcomes, and those batches are fetched again later.
+//
+// Compaction removes a transaction's records first, and its marker later. If both happen between two responses,
+// the producer's next marker belongs to another transaction, and an offset gap or an emptied marker is the only
+// sign. A marker after such a sign therefore decides only a batch that was read with it, or after it. If that
+// batch still has records, its own marker cannot have been removed, unless the replica has lost it.
+
+// waitState says where the next response of a MarkerWait begins.
+type waitState uint8
+
+const (
+	// nothingWaits reads on at the decided offset.
+	nothingWaits waitState = iota
+	// buffering reads on after the waiting batches, and adds to them. Without room it leads to skimming,
+	// and at the LSO to lookingAhead.
+	buffering
+	// skimming reads on after the last batch seen, and keeps only outcomes. It lasts until no batch waits, or the LSO.
+	skimming
+	// lookingAhead does the same at read_uncommitted, which reaches the high watermark.
+	lookingAhead
+)
+
+// MarkerWait decides the batches of one partition by their markers alone. Pass it to each scan in
+// Options.Wait. The zero value has read nothing. It is not safe for concurrent use.
+type MarkerWait struct {
+	state waitState
+	// head is the first undecided batch, unless nothing waits.
+	head abortset.Batch
+	// waiting holds copies of the batches from head on, without a break, or is empty. Their verdicts are the lists'.
+	waiting []decidedBatches
+	// copyBytes is the memory of waiting.
+	copyBytes int
+
+	ledger  txnLedger
+	replica int32 // whose log the ledger describes
+
+	// misses counts the look-aheads that found no marker for head, while the decided offset was missedFrom.
+	misses     int
+	missedFrom int64
+}
+
+// WaitInput describes a response to a MarkerWait.
+type WaitInput struct {
+	Replica                         int32
+	LastStableOffset, HighWatermark int64
+
+	Position int64 // a seek or an eviction is unlikely to go below it
+	Room     int   // the bytes by which the wait may grow
+}
+
+// WaitResult is the effect of a response on a MarkerWait.
+type WaitResult struct {
+	Advanced bool // it had a complete batch at or after the fetch offset
+	HeldBack bool // some of its batches are undecided
+	Jumped   bool // the next request is a look-ahead, or does not begin where this response has ended
+	Released int  // the size of the decided batches that earlier responses had brought
+	// Misses is positive if the response has reached the end of the log without the marker. It counts such responses.
+	Misses int
+	// Undecidable is the batch at Result.Next, if the log cannot show its outcome.
+	Undecidable *Undecidable
+}
+
+// Undecidable is a batch whose marker may be lost.
+type Undecidable struct {
+	abortset.Batch
+	Reason string
+}
+
+const (
+	// The outcomes of a partition take at most maxLedgerBytes. They get minLedgerBytes even without room,
+	// because a read of many overlapping transactions would otherwise start over for each.
+	minLedgerBytes, maxLedgerBytes = 32 << 10, 1 << 20
+	// rereadMisses is the number of misses after which head is read again, in case it has been deleted.
+	rereadMisses = 64
+)
+
+// Pending reports whether a batch waits for its marker. It is false for nil.
+func (w *MarkerWait) Pending() bool { return w != nil && w.state != nothingWaits }
+
+// LooksAhead reports whether the next request must be at read_uncommitted. It is false for nil.
+func (w *MarkerWait) LooksAhead() bool { return w != nil && w.state == lookingAhead }
+
+// FetchOffset returns the offset of the next request, given the end of the decided batches.
+func (w *MarkerWait) FetchOffset(decided int64) int64 {
+	switch w.state {
+	case nothingWaits:
+		return decided
+	case buffering:
+		return w.waiting[len(w.waiting)-1].end()
+	default:
+		return w.ledger.seen
+	}
+}
+
+// UsefulBytes limits a request for batches that were seen before, or returns 0. Those of an open transaction need
+// room, or they would be downloaded a third time. size estimates the bytes of a number of offsets.
+func (w *MarkerWait) UsefulBytes(decided int64, size func(offsets int64) int64, room func() int64) int64 {
+	offset, l := w.FetchOffset(decided), &w.ledger
+	if offset >= l.seen {
+		return 0
+	}
+	switch open := l.firstOpen(); {
+	case open == l.seen:
+		return 0
+	case open < l.gapEnd: // they will be read again in any case
+		return 1 + size(max(0, open-offset))
+	default:
+		return 1 + size(max(0, open-offset)) + room()
+	}
+}
+
+// Bytes returns the memory of the waiting batches and the outcomes.
+func (w *MarkerWait) Bytes() int { return w.copyBytes + w.ledger.bytes }
+
+// Missing returns the batch after the decided offset, if it has no marker up to the end of the log.
+func (w *MarkerWait) Missing(decided int64) (head abortset.Batch, missing bool) {
+	return w.head, w.misses > 0 && w.missedFrom == decided
+}
+
+// Drop has the waiting batches fetched again. The outcomes stay known.
+func (w *MarkerWait) Drop() {
+	w.state = nothingWaits
+	w.waiting = nil
+	w.copyBytes = 0
+}
+
+// Empty applies a response without records that was at the end of the readable log. It returns WaitResult.Misses.
+func (w *MarkerWait) Empty(decided, position int64) (misses int) {
+	switch w.state {
+	case nothingWaits:
+		w.misses = 0
+		w.ledger.trim(position, maxLedgerBytes, &w.head)
+	case buffering, skimming:
+		w.state = lookingAhead
+	case lookingAhead:
+		return w.miss(decided)
+	}
+	return 0
+}
+
+// miss handles a look-ahead that has reached the end of the log. Compaction may have removed head with its marker,
+// so the first one has it read again.
+func (w *MarkerWait) miss(decided int64) (misses int) {
+	if w.misses%rereadMisses == 0 {
+		w.Drop()
+	}
+	w.misses++
+	w.missedFrom = decided
+	return w.misses
+}
+
+// scan applies a response whose headers are in s.
+func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction, res *Result) {
+	fetchOffset, lookedAhead := w.FetchOffset(o.Offset), w.LooksAhead()
+	response := s.listed(records, list)
+	_, response = response.split(s.firstFrom(fetchOffset))
+	if len(response.headers) == 0 {
+		res.Err = w.explain(res.Err)
+		return
+	}
+	if w.replica != o.Input.Replica {
+		w.replica = o.Input.Replica
+		w.ledger.changeReplica()
+	}
+	if fetchOffset > w.ledger.seen { // after a seek
+		w.ledger.restart(fetchOffset)
+	}
+	w.ledger.observe(&response)
+
+	keeps := w.state == nothingWaits || w.state == buffering
+	var tail decidedBatches
+	if keeps {
+		tail = response
+	}
+	waits := w.decide(o, &tail, res)
+	if res.Next != w.missedFrom {
+		w.misses = 0
+	}
+	room := o.Input.Room + w.ledger.bytes
+	w.ledger.trim(o.Input.Position, min(max(room, minLedgerBytes), maxLedgerBytes), &w.head)
+	switch {
+	case !waits:
+		w.Drop()
+	case keeps:
+		w.state = w.hold(&tail, room-w.ledger.bytes, tail.start-response.start, response.end() >= o.Input.LastStableOffset)
+	default:
+		w.state = skimming
+	}
+	if w.state == skimming && w.ledger.seen >= o.Input.LastStableOffset {
+		w.state = lookingAhead
+	}
+	if lookedAhead && w.Pending() && w.ledger.seen >= o.Input.HighWatermark {
+		res.Wait.Misses = w.miss(res.Next)
+	}
+
+	continues := w.FetchOffset(res.Next) == response.end()
+	res.Wait.Advanced = true
+	res.Wait.HeldBack = res.Next < response.end()
+	res.Wait.Jumped = !continues || w.LooksAhead()
+	res.Err = w.explain(res.Err)
+	if !continues { // a later response finds it again
+		res.Err = nil
+	}
+}
+
+// decide moves the leading batches whose outcomes are known to res: first from w.waiting, and then from fresh,
+// which is of this response. It reports whether w.head must wait for its marker.
+func (w *MarkerWait) decide(o *Options, fresh *decidedBatches, res *Result) (waits bool) {
+	if len(w.waiting) == 0 && len(fresh.headers) == 0 { // head had no room
+		_, waits = w.ledger.find(&w.head)
+		return waits
+	}
+	for {
+		d := fresh
+		if len(w.waiting) > 0 {
+			d = &w.waiting[0]
+		}
+		var decided decidedBatches
+		decided, *d = d.split(w.judge(d, d == fresh, res))
+		decided.appendTo(o, res)
+		if d != fresh {
+			res.Wait.Released += d.start - decided.start
+		}
+		switch {
+		case len(d.headers) > 0:
+			w.head = d.headers[0]
+			if ended, open := w.ledger.find(&w.head); open || ended != nil { // an ended one is undecidable, or must be read again
+				return open
+			}
+			w.observeAgain(fresh)
+		case d == fresh:
+			return false
+		default:
+			w.copyBytes -= d.memory
+			w.waiting = slices.Delete(w.waiting, 0, 1)
+		}
+	}
+}
+
+// observeAgain teaches the ledger the transaction of head, which it has forgotten.
+func (w *MarkerWait) observeAgain(fresh *decidedBatches) {
+	w.ledger.restart(w.head.BaseOffset)
+	for i := range w.waiting {
+		w.ledger.observe(&w.waiting[i])
+	}
+	w.ledger.observe(fresh)
+}
+
+// judge replaces the list's verdicts with the markers', and returns the index of the first batch that it
+// cannot decide. fresh is set if no marker was read later than the batches.
+func (w *MarkerWait) judge(d *decidedBatches, fresh bool, res *Result) int {
+	for i := range d.headers {
+		if !d.needsMarker(i) {
+			continue
+		}
+		h := &d.headers[i]
+		t, _ := w.ledger.find(h)
+		if t == nil {
+			return i
+		}
+		verdict, anomaly := abortset.Deliver, abortset.Contradicted
+		if t.ending == aborted {
+			verdict = abortset.Drop
+			anomaly = abortset.Missing
+		}
+		broken := h.BaseOffset < t.unbrokenFrom
+		switch {
+		case broken && !fresh:
+			return i
+		case t.ending == markerGone:
+			res.Wait.Undecidable = &Undecidable{*h, fmt.Sprintf("the producer's batch at offset %d shows that the transaction has ended, but its marker is gone", t.end)}
+			return i
+		case verdict == d.verdicts[i]:
+		case broken:
+			res.Wait.Undecidable = &Undecidable{*h, fmt.Sprintf("the broker's list contradicts the marker at offset %d, and compaction may have removed an earlier marker", t.end)}
+			return i
+		case h.BaseOffset <= t.reportedAt:
+			t.reportedAt = h.BaseOffset
+			res.Anomalies = append(res.Anomalies, Anomaly{Kind: anomaly, ProducerID: h.ProducerID, Offset: h.BaseOffset, FirstOffset: -1, Batch: -1})
+		}
+		d.verdicts[i] = verdict
+	}
+	return len(d.headers)
+}
+
+// hold copies the undecided tail of a response if that is of use, and returns the next state.
+// decidedBytes is the size of the batches before it.
+func (w *MarkerWait) hold(tail *decidedBatches, room, decidedBytes int, atLSO bool) waitState {
+	size := tail.size()
+	memory := size + len(tail.headers)*batchMemory
+	mustReread := w.head.BaseOffset < w.ledger.gapEnd
+	if mustReread {
+		w.Drop()
+	}
+	if !mustReread && memory <= room {
+		w.waiting = append(w.waiting, tail.clone(memory))
+		w.copyBytes += memory
+		if atLSO || w.misses > 0 {
+			return skimming
+		}
+		return buffering
+	}
+	// The next response will probably have a short tail together with its marker.
+	if size < decidedBytes/2 && !atLSO && w.ledger.seen == tail.end() {
+		return nothingWaits
+	}
+	return skimming
+}
+
+// batchMemory is the size of a waiting batch beyond its bytes.
+const batchMemory = int(unsafe.Sizeof(abortset.Batch{}) + unsafe.Sizeof(scanned{}) + unsafe.Sizeof(abortset.Deliver))
+
+// explain adapts the error of an unusable batch that follows head. It withholds the batch's last offset,
+// because an application that seeks past that would also skip the waiting records.
+func (w *MarkerWait) explain(err error) error {
+	cause, ok := errors.AsType[*batchdecode.Error](err)
+	if !ok || !w.Pending() {
+		return err
+	}
+	e := *cause
+	e.LastOffset = -1
+	e.Err = fmt.Errorf("%w; it may hide the marker for which the records from offset %d on wait: repair the replica, or read them without RequireMarkers", e.Err, w.head.BaseOffset)
+	return &e
+}
+
+// listed returns the batches in s with the verdicts of the list alone.
+func (s *scratch) listed(records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) decidedBatches {
+	s.filterAborted(list)
+	s.set.Reset(s.list)
+	s.listVerdicts = s.listVerdicts[:0]
+	for _, h := range s.headers {
+		s.listVerdicts = append(s.listVerdicts, s.set.Judge(h))
+	}
+	return decidedBatches{input: input{records: records}, batches: s.batches, headers: s.headers, verdicts: s.listVerdicts}
+}

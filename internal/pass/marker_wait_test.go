@@ -1,0 +1,210 @@
+package pass_test
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/internal/testseed"
+)
+
+// modelTxn is a transaction of a modelLog.
+type modelTxn struct {
+	producer, first, marker int64
+	epoch                   int16
+	aborted                 bool
+}
+
+// modelEntry is a batch of one offset: a record, or the marker of txn.
+type modelEntry struct {
+	offset  int64
+	txn     *modelTxn // nil outside transactions
+	emptied bool
+}
+
+func (e modelEntry) isMarker() bool { return e.txn != nil && e.txn.marker == e.offset }
+
+func (e modelEntry) visible() bool {
+	return !e.emptied && !e.isMarker() && (e.txn == nil || !e.txn.aborted)
+}
+
+// modelLog is a healthy replica, which the cleaner may change between two responses.
+type modelLog []modelEntry
+
+// drawModelLog draws overlapping transactions that all end. With bumps, it has the epochs of transaction version 2.
+func drawModelLog(r *rand.Rand, batches int, producers int64, bumps bool) (l modelLog) {
+	open, epochs, length := map[int64]*modelTxn{}, map[int64]int16{}, 2+r.IntN(8)
+	for len(l) < batches || len(open) > 0 {
+		offset, id := int64(len(l)), r.Int64N(producers)
+		switch t := open[id]; {
+		case t != nil && (r.IntN(length) == 0 || len(l) >= batches):
+			t.marker = offset
+			l = append(l, modelEntry{offset: offset, txn: t})
+			delete(open, id)
+		case len(l) >= batches:
+		case r.IntN(8) == 0:
+			l = append(l, modelEntry{offset: offset})
+		case t != nil:
+			l = append(l, modelEntry{offset: offset, txn: t})
+		default:
+			if bumps {
+				epochs[id]++
+			}
+			open[id] = &modelTxn{producer: id, first: offset, marker: -1, epoch: epochs[id], aborted: r.IntN(2) == 0}
+			l = append(l, modelEntry{offset: offset, txn: open[id]})
+		}
+	}
+	return append(l, modelEntry{offset: int64(len(l))})
+}
+
+// clean removes or empties the records of a transaction, or some of them. The marker can follow once none is left.
+func (l modelLog) clean(r *rand.Rand) modelLog {
+	t, all, left := l[r.IntN(len(l))].txn, r.IntN(2) == 0, false
+	var out modelLog
+	for i, e := range l {
+		if e.txn == t && i < len(l)-1 && (all || r.IntN(2) == 0) && (!e.isMarker() || !left) {
+			if r.IntN(3) > 0 {
+				continue
+			}
+			e.emptied = true
+		}
+		left = left || e.txn == t && !e.emptied
+		out = append(out, e)
+	}
+	return out
+}
+
+// fetch returns up to n batches below end, and the list.
+func (l modelLog) fetch(offset, end int64, n int) (records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) {
+	for _, e := range l {
+		if e.offset >= offset && e.isMarker() && e.txn.aborted && !e.emptied {
+			list = append(list, batchtest.Aborted(e.txn.producer, e.txn.first)...)
+		}
+		if e.offset >= offset && e.offset < end && n > 0 {
+			records = append(records, e.batch().Bytes()...)
+			n--
+		}
+	}
+	return records, list
+}
+
+func (e modelEntry) batch() batchtest.Batch {
+	b := batchtest.Data(e.offset, e.offset)
+	if e.emptied {
+		b = batchtest.Empty(e.offset, e.offset)
+	}
+	switch t := e.txn; {
+	case t == nil:
+		return b
+	case !e.isMarker():
+		return b.Txn(t.producer).Epoch(t.epoch)
+	case e.emptied:
+		b = batchtest.EmptyControl(e.offset, t.producer)
+	case t.aborted:
+		b = batchtest.Abort(e.offset, t.producer)
+	default:
+		b = batchtest.Commit(e.offset, t.producer)
+	}
+	return b.Epoch(e.txn.epoch + min(e.txn.epoch, 1))
+}
+
+// waitReader is the loop of a consumer around a MarkerWait.
+type waitReader struct {
+	wait    pass.MarkerWait
+	scanner pass.Scanner
+	in      pass.WaitInput
+	next    int64
+	fetched int // bytes
+}
+
+// step applies one response of up to n batches. Without lists, the broker omits every aborted transaction.
+func (w *waitReader) step(l modelLog, n int, lists bool) pass.Result {
+	end := w.in.LastStableOffset
+	if w.wait.LooksAhead() {
+		end = w.in.HighWatermark
+	}
+	records, list := l.fetch(w.wait.FetchOffset(w.next), end, n)
+	if len(records) == 0 {
+		w.wait.Empty(w.next, w.next)
+		return pass.Result{Next: w.next}
+	}
+	if !lists {
+		list = nil
+	}
+	w.in.Position = w.next
+	res := w.scanner.Scan(pass.Options{Offset: w.next, Wait: &w.wait, Input: w.in}, records, list)
+	w.next = res.Next
+	w.fetched += len(records)
+	return res
+}
+
+// Two replicas are cleaned independently, while the reader seeks, changes the replica and runs out of room.
+func TestMarkerWaitIsExactOnHealthyLogs(t *testing.T) {
+	for _, seed := range testseed.Series(t, 5000) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		original := drawModelLog(r, 10+r.IntN(60), 1+r.Int64N(4), r.IntN(2) == 0)
+		replicas, end, cleans := []modelLog{original, original}, int64(len(original)), r.IntN(3) > 0
+		w := waitReader{next: r.Int64N(end), in: pass.WaitInput{HighWatermark: end}}
+		for step := 0; w.next < end; step++ {
+			require.Less(t, step, 2000, "seed %d: stalled at %d", seed, w.next)
+			switch n := r.IntN(30); {
+			case n == 0 && step < 100:
+				w.next = r.Int64N(end)
+				w.wait.Drop()
+			case n == 1:
+				w.in.Replica = r.Int32N(2)
+				w.wait.Drop()
+			case n < 15 && cleans:
+				replicas[w.in.Replica] = replicas[w.in.Replica].clean(r)
+			}
+			l, from := replicas[w.in.Replica], w.next
+			if !slices.ContainsFunc(l, func(e modelEntry) bool { return e.offset >= from && e.offset < w.in.LastStableOffset }) {
+				w.in.LastStableOffset = min(end, w.in.LastStableOffset+r.Int64N(30))
+			}
+			w.in.Room = r.IntN(3) * r.IntN(2000)
+			res := w.step(l, 1+r.IntN(8), cleans)
+			require.NoError(t, res.Err)
+			require.Nil(t, res.Wait.Undecidable, "seed %d", seed)
+			require.True(t, !cleans || len(res.Anomalies) == 0, "seed %d: %v", seed, res.Anomalies)
+			require.LessOrEqual(t, res.Next, max(from, w.in.LastStableOffset))
+
+			kept := map[int64]bool{}
+			for _, k := range res.Kept {
+				at := k.Batch.BaseOffset()
+				require.True(t, original[at].visible() && at >= from && at < res.Next && !kept[at], "seed %d: returned %d", seed, at)
+				kept[at] = true
+			}
+			for _, e := range l {
+				require.False(t, e.offset >= from && e.offset < res.Next && e.visible() && !kept[e.offset], "seed %d: skipped %d", seed, e.offset)
+			}
+		}
+	}
+}
+
+// The outcomes of the short transactions do not fit while the long one waits.
+func TestMarkerWaitBoundsItsOutcomes(t *testing.T) {
+	long := &modelTxn{producer: 0, marker: 20_001}
+	l, want := modelLog{{txn: long}}, 1
+	for offset := int64(1); offset < long.marker; offset += 2 {
+		short := &modelTxn{producer: 1 + offset%2000, first: offset, marker: offset + 1, aborted: offset%3 == 0}
+		l = append(l, modelEntry{offset: offset, txn: short}, modelEntry{offset: offset + 1, txn: short})
+		if !short.aborted {
+			want++
+		}
+	}
+	l = append(l, modelEntry{offset: long.marker, txn: long})
+	end := long.marker + 1
+	w, kept := waitReader{in: pass.WaitInput{LastStableOffset: end, HighWatermark: end}}, 0
+	for w.next < end {
+		kept += len(w.step(l, 500, false).Kept)
+		require.LessOrEqual(t, w.wait.Bytes(), 32<<10)
+	}
+	all, _ := l.fetch(0, end, len(l))
+	require.Equal(t, want, kept)
+	require.Less(t, float64(w.fetched), 2.05*float64(len(all)))
+}

@@ -1,0 +1,203 @@
+package pass
+
+import (
+	"maps"
+	"slices"
+	"sort"
+	"unsafe"
+
+	"example.com/readcommitted/abortset"
+)
+
+// ending is how a transaction has ended in the log.
+type ending uint8
+
+const (
+	stillOpen ending = iota
+	committed
+	aborted
+	// markerGone is an emptied marker, or a later producer epoch after an offset gap. Compaction causes
+	// both, but only once it has removed the transaction's records.
+	markerGone
+)
+
+// txn is a producer's data from offset first up to end. No marker of that producer was read in between.
+type txn struct {
+	first, end int64
+	// unbrokenFrom follows the last offset gap before end. A batch below it may have had an earlier marker.
+	unbrokenFrom int64
+	reportedAt   int64 // the batch at which the list has contradicted the marker, or end
+	ending       ending
+}
+
+// producerTxns holds the transactions of one producer.
+type producerTxns struct {
+	ended []txn // in offset order
+	// If hasOpen is set, the producer's batches from first to last have no marker yet.
+	hasOpen     bool
+	epoch       int16 // of the last
+	first, last int64
+}
+
+// txnLedger records where and how the transactions of one replica's log end. It is a cache: it may forget any
+// transaction, and learns it again after a restart at one of its batches. The zero value is empty.
+type txnLedger struct {
+	producers map[int64]*producerTxns
+	peak      int   // the largest size of producers, whose memory never shrinks
+	seen      int64 // follows the last observed batch
+	gapEnd    int64 // follows the last offset gap below seen
+	bytes     int   // as of the latest retain
+}
+
+// restart makes the observation continue at an offset. Only ended transactions stay known.
+func (l *txnLedger) restart(offset int64) {
+	for _, p := range l.producers {
+		p.hasOpen = false
+	}
+	l.seen = offset
+	l.gapEnd = 0
+}
+
+// observe records the batches that reach seen. They must come from a read that began at or below it.
+func (l *txnLedger) observe(d *decidedBatches) {
+	for i := range d.headers {
+		h := &d.headers[i]
+		if h.LastOffset < l.seen {
+			continue
+		}
+		if h.BaseOffset > l.seen {
+			l.gapEnd = h.BaseOffset
+		}
+		l.seen = h.LastOffset + 1
+		if h.Kind == abortset.Plain || h.Kind == abortset.OtherControl {
+			continue
+		}
+		p, epoch := l.producers[h.ProducerID], d.batches[i].producerEpoch
+		if p != nil && p.hasOpen {
+			l.endIfShown(p, h, epoch)
+		}
+		if d.needsMarker(i) {
+			l.addData(p, h, epoch)
+		}
+	}
+}
+
+// endIfShown ends a producer's open transaction if its next batch shows an end. With transaction version 2,
+// a marker has the next epoch, and fencing can raise that of an abort marker further.
+func (l *txnLedger) endIfShown(p *producerTxns, h *abortset.Batch, epoch int16) {
+	t := txn{first: p.first, end: h.BaseOffset, unbrokenFrom: l.gapEnd, reportedAt: h.BaseOffset}
+	rise := int(epoch) - int(p.epoch)
+	laterTxn := h.Kind == abortset.Transactional && rise > 0 || h.Kind == abortset.Commit && rise > 1
+	switch {
+	case h.Kind == abortset.EmptyControl, laterTxn && l.gapEnd > p.last:
+		t.ending = markerGone
+		t.unbrokenFrom = t.end
+	case h.Kind == abortset.Commit:
+		t.ending = committed
+	case h.Kind == abortset.Abort:
+		t.ending = aborted
+	default:
+		return
+	}
+	p.hasOpen = false
+	p.ended = slices.Replace(p.ended, p.firstAfter(t.first), p.firstAfter(t.end), t) // after a restart, it may be known
+}
+
+func (l *txnLedger) addData(p *producerTxns, h *abortset.Batch, epoch int16) {
+	if p == nil {
+		if l.producers == nil {
+			l.producers = make(map[int64]*producerTxns)
+		}
+		p = new(producerTxns)
+		l.producers[h.ProducerID] = p
+	}
+	if !p.hasOpen {
+		p.hasOpen = true
+		p.first = h.BaseOffset
+	}
+	p.last = h.BaseOffset
+	p.epoch = epoch
+}
+
+// firstAfter returns the index of the first transaction that ends above an offset.
+func (p *producerTxns) firstAfter(offset int64) int {
+	if n := len(p.ended); n == 0 || p.ended[n-1].end <= offset {
+		return n
+	}
+	return sort.Search(len(p.ended), func(i int) bool { return p.ended[i].end > offset })
+}
+
+// find returns the transaction of a data batch if it has ended. Otherwise open reports that it
+// has no marker below seen. With neither, the ledger does not know the batch.
+func (l *txnLedger) find(h *abortset.Batch) (ended *txn, open bool) {
+	p := l.producers[h.ProducerID]
+	if p == nil {
+		return nil, false
+	}
+	if i := p.firstAfter(h.BaseOffset); i < len(p.ended) && p.ended[i].first <= h.BaseOffset {
+		return &p.ended[i], false
+	}
+	return nil, p.hasOpen && p.first <= h.BaseOffset
+}
+
+// firstOpen returns the lowest offset of an open transaction, or seen.
+func (l *txnLedger) firstOpen() int64 {
+	first := l.seen
+	for _, p := range l.producers {
+		if p.hasOpen {
+			first = min(first, p.first)
+		}
+	}
+	return first
+}
+
+// changeReplica keeps the part of each transaction that has no offset gap. In a gap, another replica may
+// still have a marker.
+func (l *txnLedger) changeReplica() {
+	for _, p := range l.producers {
+		p.first = max(p.first, l.gapEnd)
+		p.hasOpen = p.hasOpen && p.first <= p.last
+		for i := range p.ended {
+			p.ended[i].first = max(p.ended[i].first, p.ended[i].unbrokenFrom)
+		}
+	}
+}
+
+// trim forgets the transactions that end below an offset. Beyond limit bytes it forgets the shortest too,
+// which cost least to read again, but never that of the batch keep.
+func (l *txnLedger) trim(below int64, limit int, keep *abortset.Batch) {
+	const openBonus = 1 << 32 // an open transaction has no length yet
+	for shortest := int64(1); shortest > 0; shortest <<= 3 {
+		l.retain(func(producer int64, t txn) bool {
+			needed := producer == keep.ProducerID && t.first <= keep.BaseOffset && keep.BaseOffset < t.end
+			long := t.end-t.first >= shortest || t.ending == stillOpen && t.end-t.first >= shortest/openBonus
+			return needed || long && t.end >= below
+		})
+		if l.bytes <= limit {
+			return
+		}
+	}
+}
+
+// retain forgets the other transactions, and frees their memory.
+func (l *txnLedger) retain(keep func(producer int64, t txn) bool) {
+	const producerBytes = int(unsafe.Sizeof(producerTxns{})) + 64 // with its share of the map
+	l.peak = max(l.peak, len(l.producers))
+	l.bytes = 0
+	for id, p := range l.producers {
+		p.hasOpen = p.hasOpen && keep(id, txn{first: p.first, end: l.seen})
+		p.ended = slices.DeleteFunc(p.ended, func(t txn) bool { return !keep(id, t) })
+		if len(p.ended) < cap(p.ended)/4 {
+			p.ended = slices.Clone(p.ended)
+		}
+		if !p.hasOpen && len(p.ended) == 0 {
+			delete(l.producers, id)
+			continue
+		}
+		l.bytes += producerBytes + cap(p.ended)*int(unsafe.Sizeof(txn{}))
+	}
+	if len(l.producers) < l.peak/2 {
+		l.producers = maps.Collect(maps.All(l.producers))
+		l.peak = 0
+	}
+}

@@ -1,0 +1,96 @@
+package partition
+
+import (
+	"fmt"
+	"time"
+
+	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/rcconsumer/internal/backoff"
+)
+
+// This file connects pass.MarkerWait, which has the rule of RequireMarkers, to the partition.
+
+// waitInputLocked describes a response to the wait. A short wait saves the most per byte, so only a new one
+// gets the last of the room.
+func (p *State) waitInputLocked(pr *Response) pass.WaitInput {
+	return pass.WaitInput{
+		Replica: pr.Broker, LastStableOffset: pr.Part.LastStableOffset, HighWatermark: pr.Part.HighWatermark,
+		Position: p.pos.Next, Room: int(p.env.Budget.UndecidedRoom(p.undecidedBytes <= len(pr.Part.RecordBatches))),
+	}
+}
+
+// usefulBytesLocked returns Target.UsefulBytes. A further batch shows the wait where its next transaction begins.
+func (p *State) usefulBytesLocked() int64 {
+	if !p.env.RequireMarkers {
+		return 0
+	}
+	n := p.cursor.Wait().UsefulBytes(p.cursor.Decided(), p.extent.Estimate, func() int64 { return p.env.Budget.UndecidedRoom(false) })
+	if n == 0 {
+		return 0
+	}
+	return max(n+p.extent.BatchBytes()*5/4, minUsefulBytes)
+}
+
+// minUsefulBytes keeps a wrong estimate from causing many small requests.
+const minUsefulBytes = 64 << 10
+
+// applyWaitLocked acts on the wait's part of a scan.
+func (p *State) applyWaitLocked(res *pass.Result) {
+	p.backOffAfterMissLocked(res.Wait.Misses)
+	if res.Wait.Undecidable != nil {
+		anomalies := p.events.Scan.Anomalies
+		p.stopAtAnomalyLocked(res.Next, anomalies[len(anomalies)-1])
+		p.cursor.ForgetOutcomes() // a seek may follow a repair
+	}
+}
+
+func (p *State) undecidableAnomaly(u *pass.Undecidable, broker int32) Anomaly {
+	return Anomaly{
+		Kind: kindUndecidable, Topic: p.topic, Partition: p.id, Offset: u.BaseOffset, ProducerID: u.ProducerID,
+		Detail: fmt.Sprintf("%s; run \"rcc check audit %s --replicas\" and repair the replica on broker %d (docs/kafka-faults.md), or seek to offset %d to give up this batch",
+			u.Reason, p.topic, broker, u.LastOffset+1),
+	}
+}
+
+const kindUndecidable = "undecidable"
+
+// backOffAfterMissLocked paces the look-aheads for a marker that is not in the log yet.
+func (p *State) backOffAfterMissLocked(misses int) {
+	if misses == 1 {
+		p.noMarkerSince = time.Now()
+	} else if misses > 1 {
+		p.backOffLocked(backoff.Exponential(misses-1, 20*time.Millisecond, 500*time.Millisecond))
+	}
+}
+
+// handleEmptyLookAheadLocked is handleEmptyLocked for a look-ahead.
+func (p *State) handleEmptyLookAheadLocked(pr *Response) (served bool) {
+	if !pr.First && pr.TotalBytes > 0 && pr.Target.Offset < pr.Part.HighWatermark { // others may have filled the response
+		return false
+	}
+	p.backOffAfterMissLocked(p.cursor.ReachEnd(p.pos.Next))
+	return true
+}
+
+// handleWaitOutOfRangeLocked handles OFFSET_OUT_OF_RANGE beyond a waiting batch. Only a Fetch at the
+// decided offset can show whether that needs a reset.
+func (p *State) handleWaitOutOfRangeLocked(err error) {
+	p.failures.fetch.Fail(p.wrapFetchError(err), time.Now())
+	p.cursor.ForgetOutcomes()
+	p.backOffAtOffsetLocked()
+}
+
+// NoMarker describes a batch whose marker is not in the log.
+type NoMarker struct {
+	Since              time.Time // zero if there is none
+	Offset, ProducerID int64
+}
+
+func (p *State) noMarkerLocked() NoMarker {
+	if w := p.cursor.Wait(); w != nil {
+		if head, missing := w.Missing(p.cursor.Decided()); missing {
+			return NoMarker{Since: p.noMarkerSince, Offset: head.BaseOffset, ProducerID: head.ProducerID}
+		}
+	}
+	return NoMarker{}
+}
