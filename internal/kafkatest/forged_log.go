@@ -1,0 +1,73 @@
+package kafkatest
+
+import (
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/batchtest"
+)
+
+// ForgeLog makes a fake cluster serve a log in place of a topic's only partition. Each Fetch response has one
+// batch and the given aborted transactions, and the LSO is the end of the log, even inside a transaction.
+// A request for the topic must have no other.
+func (c *Cluster) ForgeLog(
+	t testing.TB, topic string, aborted []kmsg.FetchResponseTopicPartitionAbortedTransaction, log ...batchtest.Entry,
+) (appendToLog func(...batchtest.Entry)) {
+	t.Helper()
+	fake, id := c.Fake(), c.TopicID(t, topic)
+	var mu sync.Mutex
+	current := func() batchtest.Log {
+		mu.Lock()
+		defer mu.Unlock()
+		return log
+	}
+	fake.ControlKey(kmsg.ListOffsets.Int16(), func(r kmsg.Request) (kmsg.Response, error, bool) {
+		fake.KeepControl()
+		req, _ := r.(*kmsg.ListOffsetsRequest)
+		if len(req.Topics) != 1 || req.Topics[0].Topic != topic {
+			return nil, nil, false
+		}
+		part := kmsg.NewListOffsetsResponseTopicPartition()
+		part.Offset = 0
+		if req.Topics[0].Partitions[0].Timestamp == -1 {
+			part.Offset = current().End()
+		}
+		return &kmsg.ListOffsetsResponse{Version: req.Version, Topics: []kmsg.ListOffsetsResponseTopic{
+			{Topic: topic, Partitions: []kmsg.ListOffsetsResponseTopicPartition{part}},
+		}}, nil, true
+	})
+	fake.ControlKey(kmsg.Fetch.Int16(), func(r kmsg.Request) (kmsg.Response, error, bool) {
+		fake.KeepControl()
+		req, _ := r.(*kmsg.FetchRequest)
+		if len(req.Topics) != 1 || req.Topics[0].Topic != topic && req.Topics[0].TopicID != id {
+			return nil, nil, false
+		}
+		offset := req.Topics[0].Partitions[0].FetchOffset
+		if offset >= current().End() {
+			fake.SleepControl(func() {
+				select {
+				case <-time.After(time.Duration(min(req.MaxWaitMillis, 100)) * time.Millisecond):
+				case <-t.Context().Done():
+				}
+			})
+		}
+		served := current()
+		part := served.Partition(aborted)
+		part.RecordBatches = nil
+		if i := slices.IndexFunc(served, func(e batchtest.Entry) bool { return batchtest.Log{e}.End() > offset }); i >= 0 {
+			part.RecordBatches = served[i].Bytes()
+		}
+		return &kmsg.FetchResponse{Version: req.Version, Topics: []kmsg.FetchResponseTopic{
+			{Topic: topic, TopicID: id, Partitions: []kmsg.FetchResponseTopicPartition{*part}},
+		}}, nil, true
+	})
+	return func(more ...batchtest.Entry) {
+		mu.Lock()
+		defer mu.Unlock()
+		log = slices.Concat(log, more)
+	}
+}

@@ -1,0 +1,35 @@
+package rckafkago_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/segmentio/kafka-go"
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/rcconsumer"
+)
+
+func TestRequireMarkersKeepsTheLagWhileABatchWaits(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		appendToLog := f.ForgeLog(t, f.topic, nil, batchtest.Data(0, 0), batchtest.Data(1, 1).Txn(7), batchtest.Data(2, 2))
+		f.fetch(f.reader(kafka.ReaderConfig{}), 0, 1, 2) // the default leaks
+
+		r := f.reader(kafka.ReaderConfig{}, rcconsumer.RequireMarkers())
+		member := f.reader(kafka.ReaderConfig{GroupID: f.group}, rcconsumer.RequireMarkers())
+		f.fetch(r, 0)
+		require.NoError(t, member.CommitMessages(t.Context(), f.fetch(member, 0)...))
+		lag, err := r.ReadLag(f.within(time.Minute))
+		require.NoError(t, err)
+		require.Equal(t, []int64{2, 2, 2, 2}, []int64{lag, r.Lag(), r.Stats().Lag, member.Stats().Lag})
+		require.ErrorIs(t, f.fetchError(r), context.DeadlineExceeded)
+		require.Equal(t, []int64{1, 1}, []int64{r.Offset(), f.committed()})
+
+		appendToLog(batchtest.Abort(3, 7))
+		require.Equal(t, []int64{2}, f.readWhile(r, func() bool { return r.Lag() > 0 }))
+		require.Equal(t, []int64{2}, f.readWhile(member, func() bool { return member.Stats().Lag > 0 }))
+		require.EqualValues(t, 4, r.Offset())
+	})
+}
