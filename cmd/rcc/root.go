@@ -60,6 +60,8 @@ missing topic, partition, path or ACL. Special cases:
   - txn abort exits with 4 if it connects but cannot inspect the partition.
   - --from or @OFFSET beyond the end gives 4 for a verdict, and otherwise 0.
   - A corrupt batch gives 3, but 4 for lag, whose 3 means high lag.
+  - consume exits with 3 if it has printed aborted records or skipped committed
+    ones, and with 4 if --require-markers cannot decide a batch.
   - A path that is not a Kafka log gives 4.
   - An unresponsive broker can fail the lookup of a coordinator on another
     broker, until the cluster removes it from its metadata. This affects lag,

@@ -47,6 +47,14 @@ If a topic or partition fails, a read with --until finishes the others before it
 exits with the error. A read without an end, or with -g, exits at once. So
 does any read if a named topic or partition does not exist.
 
+A broker's list of aborted transactions or its last stable offset can be wrong. If
+a later marker shows that rcc has printed aborted records or skipped committed
+ones, it names them on stderr, also with -q, finishes, and exits with 3.
+--require-markers prevents this: a transaction's records wait for its marker, and
+large transactions are downloaded twice. If the marker is not in the log, rcc says
+so and waits. If a compacted log may have lost it, the partition fails, and rcc
+exits with 4.
+
 With -g, rcc joins a consumer group and starts at the committed offsets. --from
 applies only to partitions without a committed offset. Both bounds are resolved
 when a partition is first assigned. rcc exits when all currently assigned
@@ -74,6 +82,12 @@ These flags of Kafka's console consumer, rpk and kcat also work: -t, --topic,
 For kcat's %T, %S, %R and %h, write %d, %V, %V{big32} and %h{%k=%v,}. The length
 of null is 0, not -1.`
 
+// The advice for the two cases in which --require-markers cannot decide a batch.
+const (
+	noMarkerHint    = "--require-markers waits until the transaction ends; if it has ended, look for a lost marker with rcc check audit TOPIC --replicas"
+	undecidableHint = "--require-markers cannot decide this batch; to seek past it, read TOPIC/PARTITION with --from OFFSET, or with -g change the group's committed offset"
+)
+
 type consumeFlags struct {
 	from, until *cli.BoundFlag
 	partitions  cli.PartitionsFlag
@@ -82,6 +96,8 @@ type consumeFlags struct {
 	format      string
 	isolation   cli.Choice
 	markers     bool
+
+	requireMarkers bool
 
 	topics        []string // --topic
 	fromBeginning bool
@@ -128,6 +144,9 @@ func NewCommand(a *cli.App) *cobra.Command {
 			if a.Config.Isolation != "" && !cmd.Flags().Changed("isolation-level") {
 				f.isolation.Value = a.Config.Isolation
 			}
+			if f.requireMarkers && f.isolation.Value == "read_uncommitted" {
+				return &cli.UsageError{Err: errors.New("--require-markers and read_uncommitted are mutually exclusive"), Hint: "remove the flag, or use --isolation-level read_committed"}
+			}
 			return consume(cmd.Context(), a, f)
 		},
 	}
@@ -145,6 +164,7 @@ func (f *consumeFlags) register(flags *pflag.FlagSet) {
 	flags.Int64VarP(&f.count, "count", "n", 0, "exit after `COUNT` records")
 	flags.Var(&f.isolation, "isolation-level", "transaction isolation level")
 	flags.BoolVar(&f.markers, "markers", false, "also print commit and abort markers")
+	flags.BoolVar(&f.requireMarkers, "require-markers", false, "print a transaction only after reading its commit marker")
 	flags.StringSliceVarP(&f.topics, "topic", "t", nil, "read `TOPIC`, instead of an argument")
 	flags.BoolVar(&f.fromBeginning, "from-beginning", false, "the same as --from start")
 }
@@ -202,7 +222,7 @@ func consume(ctx context.Context, a *cli.App, f *consumeFlags) error {
 	spec := readSpec{
 		topics: f.selection.Topics, partitions: f.selection.Partitions,
 		from: f.from.Bound, until: f.until.Bound, last: f.last,
-		uncommitted: f.isolation.Value == "read_uncommitted",
+		uncommitted: f.isolation.Value == "read_uncommitted", requireMarkers: f.requireMarkers,
 	}
 	if f.last > 0 {
 		spec.from = cli.Bound{Kind: cli.FromEnd}
@@ -250,19 +270,25 @@ func consumeRanges(ctx context.Context, a *cli.App, f *consumeFlags, format reco
 		return failed.Err()
 	}
 	auth := &authWatcher{}
-	opts = append(opts, rcconsumer.WithHooks(auth))
+	verdicts := new(wrongVerdicts)
+	verdicts.begin(ranges...)
+	opts = append(opts, rcconsumer.WithHooks(auth, verdicts))
 	consumer, err := rcconsumer.New(append(opts, readerOptions(spec, ranges, f.markers)...)...)
 	if err != nil {
 		return err
 	}
-	defer consumer.Close()
 	r := newReader(consumer, ranges, format, a.Stdout, f.count)
 	r.uncommitted = spec.uncommitted
 	r.auth = auth
+	r.verdicts = verdicts
 	r.failures = failed
-	r.rewind = func(ranges []*offsetRange) map[*offsetRange]error { return last.rewind(ctx, consumer, ranges) }
+	r.rewind = func(ranges []*offsetRange) map[*offsetRange]error {
+		return last.rewind(ctx, consumer, verdicts, ranges)
+	}
 	r.suggestsLast = spec.from.Kind == cli.BeforeEnd
-	return readAll(ctx, a, r, blocked)
+	err = readAll(ctx, a, r, blocked)
+	consumer.Close()
+	return cmp.Or(err, verdicts.finish(a))
 }
 
 // readerOptions returns the options that assign the non-empty ranges to a
@@ -292,6 +318,9 @@ func commonOptions(spec readSpec, markers bool) []kgo.Opt {
 	if markers {
 		opts = append(opts, kgo.KeepControlRecords())
 	}
+	if spec.requireMarkers {
+		opts = append(opts, rcconsumer.RequireMarkers())
+	}
 	if spec.uncommitted {
 		opts = append(opts, rcconsumer.ReadUncommitted())
 	}
@@ -304,6 +333,7 @@ func readAll(ctx context.Context, a *cli.App, r *reader, blocked *blockedReporte
 	r.onStall = func(p *partitionState, pos rcconsumer.Position) { logStall(a, p, pos) }
 	r.onWait = waitLogger(a)
 	r.onFailure = func() { r.failures.warn(a) }
+	r.onPrinted = func() { r.verdicts.warn(a) }
 	progress := newProgressBar(a, r.partitions)
 	r.progress = progress
 	stop := blocked.watch(ctx, r.source)
@@ -362,11 +392,16 @@ func logStall(a *cli.App, p *partitionState, pos rcconsumer.Position) {
 
 // waitLogger returns a function that prints a reason for waiting, and the timeout hint at most once.
 func waitLogger(a *cli.App) func(rcconsumer.Reason) {
-	if a.Quiet {
-		return nil
-	}
 	hinted := false
 	return func(reason rcconsumer.Reason) {
+		if reason.Cause == rcconsumer.CauseNoMarker { // also with -q, because it may never end on a cluster that seems healthy
+			a.Warnf("waiting: %s [%s]", reason.Text, reason.Cause)
+			a.Warnf("%s", noMarkerHint)
+			return
+		}
+		if a.Quiet {
+			return
+		}
 		a.Infof("waiting: %s [%s]", reason.Text, reason.Cause)
 		a.WarnUnreachable()
 		if !hinted && a.TakeTimeout() {
@@ -394,17 +429,21 @@ func consumeAsMember(ctx context.Context, a *cli.App, f *consumeFlags, format re
 	a.NoteTimes(spec.from, spec.until)
 	m := &membership{app: a, group: f.group, leaders: leaders, spec: spec, starts: make(startOffsets)}
 	auth := &authWatcher{}
-	opts = append(opts, rcconsumer.WithHooks(auth))
+	opts = append(opts, rcconsumer.WithHooks(auth, &m.verdicts))
 	m.consumer, err = rcconsumer.New(append(opts, m.options(f.markers)...)...)
 	if err != nil {
 		return err
 	}
-	defer m.consumer.CloseAllowingRebalance()
 	r := newReader(m.consumer, nil, format, a.Stdout, f.count)
 	r.uncommitted = spec.uncommitted
 	r.member = m
+	r.verdicts = &m.verdicts
 	r.auth = auth
 	err = readAll(ctx, a, r, newBlockedReporter(a, client, spec))
+	m.consumer.CloseAllowingRebalance()
+	if wrong := m.verdicts.finish(a); err == nil && !m.pipeClosed.Load() {
+		return wrong
+	}
 	return withStrategyHint(ctx, client, f.group, err)
 }
 

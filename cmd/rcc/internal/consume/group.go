@@ -32,6 +32,7 @@ type membership struct {
 	spec    readSpec
 	starts  startOffsets // used only by adjustOffsets, which kgo never calls concurrently
 
+	verdicts   wrongVerdicts
 	consumer   *rcconsumer.Consumer
 	rebalances int64 // assignments after the first one
 	joined     bool
@@ -102,6 +103,7 @@ func (m *membership) adjustOffsets(ctx context.Context, offsets map[string]map[i
 			offsets[rng.topic][rng.partition] = kgo.NewOffset().At(rng.from)
 		}
 	}
+	m.verdicts.begin(ranges...)
 	m.queueEvent(groupEvent{assigned: ranges})
 	return offsets, nil
 }
@@ -158,6 +160,7 @@ func (m *membership) queueRemoved(c *rcconsumer.Consumer, partitions map[string]
 	for topic, ids := range partitions {
 		for _, id := range ids {
 			pos, _ := c.Position(topic, id)
+			m.verdicts.revoke(topic, id, pos.Committed)
 			removed = append(removed, removedPartition{topic: topic, partition: id, lost: lost, position: pos, stats: stats[topic][id]})
 		}
 	}

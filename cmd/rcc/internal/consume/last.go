@@ -65,9 +65,10 @@ func (f *lastFinder) start(ctx context.Context, ranges []offsetRange, failed *fa
 }
 
 // rewind is like start for ranges whose end the log has reached since. It moves the consumer.
-func (f *lastFinder) rewind(ctx context.Context, consumer *rcconsumer.Consumer, ranges []*offsetRange) map[*offsetRange]error {
+func (f *lastFinder) rewind(ctx context.Context, consumer *rcconsumer.Consumer, verdicts *wrongVerdicts, ranges []*offsetRange) map[*offsetRange]error {
 	errs := f.find(ctx, ranges)
 	for _, rng := range ranges {
+		verdicts.begin(*rng)
 		consumer.SetOffsets(map[string]map[int32]kgo.EpochOffset{rng.topic: {rng.partition: {Offset: rng.from, Epoch: -1}}})
 	}
 	return errs
@@ -88,6 +89,7 @@ func (f *lastFinder) find(ctx context.Context, ranges []*offsetRange) map[*offse
 		}
 		all = append(all, &backwardSearch{
 			finder: f, partition: rng.leader, from: end, hi: end, missing: f.spec.last, step: f.spec.last, aborted: map[int64]bool{},
+			lookedAhead: end,
 		})
 		total += max(0, end-rng.leader.LogStart)
 	}
@@ -100,6 +102,9 @@ func (f *lastFinder) find(ctx context.Context, ranges []*offsetRange) map[*offse
 		}
 		f.leaders.Read(ctx, isolation, cursors)
 		f.followRetention(ctx, active)
+		if f.spec.requireMarkers {
+			f.lookAhead(ctx, active)
+		}
 		for _, s := range active {
 			s.endWindow()
 		}
@@ -107,6 +112,9 @@ func (f *lastFinder) find(ctx context.Context, ranges []*offsetRange) map[*offse
 	}
 	failed := make(map[*offsetRange]error)
 	for i, s := range all {
+		if f.spec.requireMarkers && s.missing > 0 { // the consumer may find that an abort marker is not the batch's own
+			s.from = min(s.from, s.partition.LogStart)
+		}
 		ranges[i].from = max(s.from, s.partition.LogStart)
 		if err := s.partition.Err; err != nil {
 			failed[ranges[i]] = fmt.Errorf("searching %s for its last records, at offset %d: %w", s.partition, s.window.Next, err)
@@ -171,9 +179,11 @@ type backwardSearch struct {
 	floor       int64
 	offsetBytes float64 // in the latest window that had any
 
-	// aborted has the producers whose first marker from hi on is an abort. Kafka may omit their
+	// aborted says whether a producer's first marker from hi on, if known, is an abort. Kafka may omit such
 	// transactions from its responses, as abortset.Doubt explains.
 	aborted map[int64]bool
+	// A look-ahead for more markers reads between these offsets.
+	lookedAhead, highWatermark int64
 
 	window window
 }
@@ -223,7 +233,12 @@ func (s *backwardSearch) sizeNextFetch() {
 func (s *backwardSearch) consume(fetched *leader.Fetched) error {
 	w := &s.window
 	opts := pass.Options{Offset: w.Next, ReadUncommitted: s.finder.spec.uncommitted, KeepControl: true, Aborted: true}
-	result := new(pass.Scanner).Scan(opts, fetched.RecordBatches, fetched.AbortedTransactions)
+	list := fetched.AbortedTransactions
+	if s.finder.spec.requireMarkers {
+		list = nil
+	}
+	s.highWatermark = fetched.HighWatermark
+	result := new(pass.Scanner).Scan(opts, fetched.RecordBatches, list)
 	for _, b := range result.Aborted {
 		w.include(b.BaseOffset(), b.LastOffset(), len(b.Bytes()))
 	}
@@ -310,10 +325,8 @@ func (s *backwardSearch) endWindow() {
 func (s *backwardSearch) count(w *window) {
 	for _, run := range slices.Backward(w.records) {
 		switch n := min(run.count, s.missing); {
-		case run.kind == abortset.Abort:
-			s.aborted[run.producer] = true
-		case run.kind == abortset.Commit:
-			delete(s.aborted, run.producer)
+		case isMarker(run.kind):
+			s.aborted[run.producer] = run.kind == abortset.Abort
 		case run.kind == abortset.Transactional && s.aborted[run.producer]:
 		case n > 0:
 			s.missing -= n

@@ -65,6 +65,8 @@ type readSpec struct {
 	from, until cli.Bound          // a committed offset overrides from
 	last        int64              // 0 without --last; from is then the end
 	uncommitted bool
+
+	requireMarkers bool
 }
 
 func (spec readSpec) isolation() string {

@@ -74,6 +74,9 @@ type reader struct {
 	rewind       func([]*offsetRange) map[*offsetRange]error
 	suggestsLast bool // --from counts offsets back from the end
 
+	verdicts  *wrongVerdicts
+	onPrinted func() // called after each poll's records are printed; may be nil
+
 	failures  failures
 	onFailure func() // called after a failure, if other partitions remain; may be nil
 
@@ -101,6 +104,7 @@ func newReader(src source, ranges []offsetRange, format recordfmt.Append, out io
 		byName:    make(map[string]map[int32]*partitionState),
 		out:       printer{out: out, format: format},
 		remaining: count,
+		verdicts:  new(wrongVerdicts),
 		waits:     make(map[rcconsumer.Cause]reportedWait),
 
 		stallAfter: stallAfter,
@@ -130,9 +134,14 @@ func (r *reader) run(ctx context.Context) error {
 		r.applyGroupEvents()
 		if err := r.printAll(fetches); err != nil {
 			r.recordOutputFailure(fetches)
+			r.recordCovered()
 			return err
 		}
+		r.recordCovered()
 		r.markPrinted()
+		if r.onPrinted != nil {
+			r.onPrinted()
+		}
 		if ctx.Err() != nil {
 			return cli.ErrInterrupted
 		}
@@ -225,7 +234,7 @@ func (r *reader) reportWaits() {
 // messages of their own.
 func (r *reader) isWait(reason rcconsumer.Reason) bool {
 	switch reason.Cause {
-	case rcconsumer.CauseNoData: // the consumer has already waited
+	case rcconsumer.CauseNoData, rcconsumer.CauseNoMarker: // the consumer has already waited
 		return true
 	case rcconsumer.CauseUnreachable, rcconsumer.CauseStarting, rcconsumer.CauseBroker, rcconsumer.CauseLate, rcconsumer.CauseLeader,
 		rcconsumer.CauseGroup, rcconsumer.CauseListOffsets, rcconsumer.CauseFetch:
@@ -274,11 +283,26 @@ func (r *reader) handleErrors(fetches kgo.Fetches) error {
 		if e.Partition < 0 && (errors.Is(e.Err, context.DeadlineExceeded) || errors.Is(e.Err, context.Canceled)) {
 			continue
 		}
-		if !r.member.recovers(e.Err) && !r.leaveOut(e) {
+		if !r.member.recovers(e.Err) && !r.endsBeforeStop(e) && !r.leaveOut(e) {
 			return r.describeError(e)
 		}
 	}
 	return nil
+}
+
+// endsBeforeStop reports whether an error is about an undecidable batch that the read does not need, and
+// if so finishes its range.
+func (r *reader) endsBeforeStop(e kgo.FetchError) bool {
+	stop, ok := errors.AsType[*rcconsumer.AnomalyError](e.Err)
+	p := r.byName[e.Topic][e.Partition]
+	if !ok || p == nil {
+		return false
+	}
+	if p.until == noEnd || stop.Anomaly.Offset < p.until {
+		return r.remaining == 0
+	}
+	p.done = !p.awaitsEnd && !p.failed // the position may stay in a gap below the end
+	return true
 }
 
 // leaveOut ends the partitions that an error is about, and reports whether the others
@@ -307,6 +331,9 @@ func (r *reader) leaveOut(e kgo.FetchError) bool {
 
 // describeError adds the partition and its position to an error.
 func (r *reader) describeError(e kgo.FetchError) error {
+	if _, ok := errors.AsType[*rcconsumer.AnomalyError](e.Err); ok {
+		return &cli.HintError{Err: &cli.UndecidedError{Err: e.Err}, Hint: undecidableHint}
+	}
 	if e.Topic == "" || strings.Contains(e.Err.Error(), e.Topic) {
 		return r.member.wrapError(e.Err) // the error has no partition or already names it
 	}
@@ -347,6 +374,7 @@ func (r *reader) updateProgress() {
 		if ok && p.active() && p.until != noEnd && !p.awaitsEnd && !p.commitBeyond(max(p.highWatermark, pos.HighWatermark)) {
 			p.done = pos.Next >= p.until || pos.CaughtUp() && r.endOffset(pos) >= p.until
 			if p.done {
+				r.recordPassed(p, pos) // it may have moved since recordCovered
 				pause[p.topic] = append(pause[p.topic], p.partition)
 			}
 		}

@@ -1,0 +1,102 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/clitest"
+	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+// forgeOrders serves a log whose responses list producer 8 as aborted, and no other. It returns the
+// arguments of a quiet read that prints offsets.
+func forgeOrders(t *testing.T, log batchtest.Log, flags string) (args []string, appendToLog func(...batchtest.Entry)) {
+	t.Helper()
+	cluster, _ := ordersCluster(t, 1)
+	args = append([]string{"consume", "orders", "-q", "-b", cluster.Addrs()[0], "-f", "%o "}, strings.Fields(flags)...)
+	return args, cluster.ForgeLog(t, "orders", batchtest.Aborted(8, 1), log...)
+}
+
+var (
+	unlistedAbort = batchtest.Log{batchtest.Data(0, 0), batchtest.Data(1, 3).Txn(7), batchtest.Abort(4, 7), batchtest.Data(5, 5)}
+	listedCommit  = batchtest.Log{batchtest.Data(0, 0), batchtest.Data(1, 3).Txn(8), batchtest.Commit(4, 8), batchtest.Data(5, 5)}
+	lostMarker    = batchtest.Log{batchtest.Data(0, 0), batchtest.Data(2, 2).Txn(7), batchtest.Abort(4, 7), batchtest.Data(5, 5)}
+)
+
+func TestConsumeWithAWrongList(t *testing.T) {
+	t.Parallel()
+	const (
+		leaked    = `^rcc: wrong output: orders/0: printed aborted records of producer 7 within offsets 1 to 3; .* offset 4\n.*--require-markers\n$`
+		skipped   = `skipped committed records of producer 8 within offsets 1 to 3`
+		undecided = `offset 2: .*producer 7: .*seek to offset 3 .*\n.*--from OFFSET`
+	)
+	for _, test := range []struct {
+		log           batchtest.Log
+		flags, stdout string
+		code          int
+		stderr        string
+	}{
+		{unlistedAbort, "-e stable", "0 1 2 3 5 ", cli.ExitFindings, leaked},
+		{unlistedAbort, "-e stable -g g", "0 1 2 3 5 ", cli.ExitFindings, leaked},
+		{unlistedAbort[:3], "-e stable", "0 1 2 3 ", cli.ExitFindings, leaked},
+		{unlistedAbort, "-e stable --last 2", "0 1 2 3 5 ", cli.ExitFindings, leaked},
+		{unlistedAbort, "-e stable -o 2", "5 ", cli.ExitOK, "^$"}, // the search corrects the first transaction of a read
+		{listedCommit, "-e stable -o 2", "5 ", cli.ExitFindings, "offsets 2 to 3"},
+		{listedCommit, "-e stable", "0 5 ", cli.ExitFindings, skipped},
+		{listedCommit, "-n 2 -g g", "0 5 ", cli.ExitFindings, skipped},
+
+		{unlistedAbort, "--require-markers -e stable", "0 5 ", cli.ExitOK, "^$"},
+		{unlistedAbort, "--require-markers -e stable -g g", "0 5 ", cli.ExitOK, "^$"},
+		{unlistedAbort, "--require-markers -e 3 --last 1", "0 ", cli.ExitOK, "^$"},
+		{listedCommit, "--require-markers -e 3 --last 1", "2 ", cli.ExitOK, "^$"},
+		{listedCommit, "--require-markers -e stable --last 2", "3 5 ", cli.ExitOK, "^$"},
+		{lostMarker, "--require-markers -e stable", "0 ", cli.ExitUndecided, undecided},
+		{lostMarker, "--require-markers -g g", "0 ", cli.ExitUndecided, undecided},
+		{lostMarker[1:], "--require-markers -e stable --last 2", "", cli.ExitUndecided, undecided},
+		{lostMarker, "--require-markers -e 2", "0 ", cli.ExitOK, "^$"},
+		{lostMarker, "--require-markers -e stable -o 3", "5 ", cli.ExitOK, "^$"},
+		{nil, "--require-markers --isolation-level read_uncommitted", "", cli.ExitUsage, "mutually exclusive"},
+		{nil, "--require-markers -X isolation.level=read_uncommitted", "", cli.ExitUsage, "mutually exclusive"},
+	} {
+		t.Run(test.flags, func(t *testing.T) {
+			t.Parallel()
+			args, _ := forgeOrders(t, test.log, test.flags)
+			rcc := startCommand(t, args...)
+			require.Equal(t, test.code, rcc.exitCode(t), "%s\n%s", &rcc.out, &rcc.errs)
+			require.Equal(t, test.stdout, rcc.out.String())
+			require.Regexp(t, test.stderr, rcc.errs.String())
+		})
+	}
+}
+
+func TestSignalAndClosedPipeKeepTheirCodesAfterALeak(t *testing.T) {
+	t.Parallel()
+	args, appendToLog := forgeOrders(t, unlistedAbort[:2], "")
+	rcc := startCommand(t, args...)
+	rcc.waitForRecords(t, 4)
+	appendToLog(unlistedAbort[2:]...)
+	rcc.waitForStderr(t, "wrong output")
+	rcc.stop()
+	require.Equal(t, cli.ExitInterrupted, rcc.exitCode(t))
+
+	var stderr safeBuffer
+	require.Equal(t, cli.ExitOK, run(t.Context(), args, nil, &clitest.ShortPipe{Capacity: len("0 1 2 3 ")}, &stderr))
+	require.Contains(t, stderr.String(), "wrong output")
+}
+
+func TestConsumeWaitsForAMissingMarker(t *testing.T) {
+	kafkatest.SkipIfShort(t, "waits 5 s for the report")
+	t.Parallel()
+	args, appendToLog := forgeOrders(t, listedCommit[:2], "--require-markers -e stable --last 4")
+	rcc := startCommand(t, args...)
+	rcc.waitForStderr(t, "--require-markers waits")
+	require.Regexp(t, "waiting: .*offset 1, producer 8", rcc.errs.String())
+	require.Equal(t, "0 ", rcc.out.String())
+	appendToLog(listedCommit[2:]...)
+	require.Equal(t, cli.ExitOK, rcc.exitCode(t))
+	require.Equal(t, "0 1 2 3 ", rcc.out.String())
+}
