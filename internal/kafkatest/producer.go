@@ -58,7 +58,7 @@ func (c *Cluster) Producer(t testing.TB, config ProducerConfig) *Producer {
 		config.Timeout = time.Minute
 	}
 	if config.TransactionVersion == 0 {
-		config.TransactionVersion = c.transactionVersion(t)
+		config.TransactionVersion = c.TransactionVersion(t)
 	}
 	p := c.newProducer(config)
 	p.client = c.ownClient(t, kgo.MaxVersions(producerVersions(config.TransactionVersion)))
@@ -296,9 +296,9 @@ func (p *Producer) init(t testing.TB) (id int64, epoch int16) {
 	return id, epoch
 }
 
-// transactionVersion returns the finalized level of the transaction.version
+// TransactionVersion returns the finalized level of the transaction.version
 // feature, or 1 if the cluster lacks it.
-func (c *Cluster) transactionVersion(t testing.TB) int16 {
+func (c *Cluster) TransactionVersion(t testing.TB) int16 {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 	defer cancel()

@@ -45,28 +45,34 @@ func (c *Cluster) OmitTransactions(t testing.TB, random *rand.Rand, leader, foll
 	return topic
 }
 
-// LostMarker describes an aborted transaction whose marker one replica misses.
+// LostMarker describes a transaction whose marker one replica misses. By default it aborts.
 type LostMarker struct {
 	// TransactionVersion is as in [ProducerConfig].
 	TransactionVersion int16
 	// Stuck leaves the transaction open on that replica, and needs version 2. Otherwise the
 	// producer commits another one, and the replica takes both for committed.
 	Stuck bool
+	// Commit reverses the outcomes: the transaction commits, its record is overwritten, and the next one aborts.
+	Commit bool
 	// Before is the number of transactions that the producer commits first.
 	Before int
 
-	// [Cluster.LoseMarkers] sets these to the place of the aborted record, in partition 0.
+	// [Cluster.LoseMarkers] sets these to the place of the transaction's record, in partition 0.
 	Topic  string
 	Offset int64
 }
 
+// FillerValue is the value of the records that [Cluster.LoseMarkers] writes to keep the cleaner going.
+const FillerValue = "rolls the segment"
+
 // LoseMarkers creates a compacted topic for each case on three brokers. It stops one follower
-// while the transactions abort and the others compact them away, and returns once it is in sync.
+// while the transactions end and the others compact them away, and returns once it is in sync.
 func (c *Cluster) LoseMarkers(t testing.TB, follower *localkafka.Node, cases ...*LostMarker) {
 	t.Helper()
 	keyed := func(key, value string) Batch {
 		return Batch{Records: []Record{{Key: []byte(key), Value: []byte(value)}}}
 	}
+	values := map[bool]string{true: "committed", false: "ABORTED"}
 	others := slices.DeleteFunc([]int32{1, 2, 3}, func(id int32) bool { return id == follower.ID() })
 	all := slices.Concat(others, []int32{follower.ID()})
 	producers := make([]*Producer, len(cases))
@@ -80,23 +86,30 @@ func (c *Cluster) LoseMarkers(t testing.TB, follower *localkafka.Node, cases ...
 			p.Produce(t, lost.Topic, 0, keyed(fmt.Sprint(k%5), "committed"))
 			p.Commit(t)
 		}
-		lost.Offset = p.Produce(t, lost.Topic, 0, keyed("0", "ABORTED"))
+		lost.Offset = p.Produce(t, lost.Topic, 0, keyed("0", values[lost.Commit]))
 		producers[i] = p
 	}
 	require.NoError(t, follower.Stop(t.Context()))
 	for i, lost := range cases {
-		producers[i].Abort(t)
+		producers[i].end(t, lost.Commit)
 		c.WaitLSO(t, lost.Topic, 0, lost.Offset+2)
+		if lost.Commit {
+			c.Produce(t, lost.Topic, 0, keyed("0", "overwrites"))
+		}
 		if !lost.Stuck {
-			producers[i].Produce(t, lost.Topic, 0, keyed("next", "committed"))
-			producers[i].Commit(t)
+			producers[i].Produce(t, lost.Topic, 0, keyed("next", values[!lost.Commit]))
+			producers[i].end(t, !lost.Commit)
 		}
 	}
 	WaitWithTimeout(t, 3*Timeout, "compaction of the markers", func(context.Context) (string, bool) {
 		var left []string
 		for _, lost := range cases {
-			if slices.ContainsFunc(others, func(id int32) bool { return c.holds(t, id, lost.Topic, lost.Offset+1) }) {
-				c.Produce(t, lost.Topic, 0, keyed("filler", "rolls the segment"))
+			emptiesNext := lost.Commit && !lost.Stuck && lost.TransactionVersion == 2 // the abort marker has a new epoch
+			holdsMarker := func(id int32) bool {
+				return c.holds(t, id, lost.Topic, lost.Offset+1) || emptiesNext && c.holds(t, id, lost.Topic, lost.Offset+4)
+			}
+			if slices.ContainsFunc(others, holdsMarker) {
+				c.Produce(t, lost.Topic, 0, keyed("filler", FillerValue))
 				left = append(left, lost.Topic)
 			}
 		}

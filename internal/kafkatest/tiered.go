@@ -54,12 +54,18 @@ func (c *Cluster) TieredTopic(t testing.TB, partitions int32, transactions int) 
 		}
 	}
 	for p, end := range c.WaitEndOffsets(t, topic, partitions) {
-		Wait(t, fmt.Sprintf("local log start %d of %s/%d", end, topic, p), func(ctx context.Context) (string, bool) {
-			start, err := partitionOffset(topic, p)(c.admin.ListLocalLogStartOffsets(ctx, topic))
-			return fmt.Sprintf("got %d, error %v", start, err), err == nil && start >= end
-		})
+		c.WaitTiered(t, topic, p, end)
 	}
 	return topic, committed
+}
+
+// WaitTiered waits until the records below an offset are in remote storage only.
+func (c *Cluster) WaitTiered(t testing.TB, topic string, partition int32, end int64) {
+	t.Helper()
+	Wait(t, fmt.Sprintf("local log start %d of %s/%d", end, topic, partition), func(ctx context.Context) (string, bool) {
+		start, err := partitionOffset(topic, partition)(c.admin.ListLocalLogStartOffsets(ctx, topic))
+		return fmt.Sprintf("got %d, error %v", start, err), err == nil && start >= end
+	})
 }
 
 // RequireKgoReads checks that plain kgo at read_committed returns exactly these

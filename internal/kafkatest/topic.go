@@ -80,21 +80,26 @@ func (c *Cluster) DeleteRecords(t testing.TB, topic string, partition int32, off
 	require.NoError(t, err, "delete records of %s/%d before %d", topic, partition, offset)
 }
 
-// Reassign moves a partition to the given replicas, and waits until all of them are in sync.
+// StartReassignment begins to move a partition to the given replicas.
 // It retries every error, because the controller may have just restarted.
-func (c *Cluster) Reassign(t testing.TB, topic string, partition int32, replicas []int32) {
+func (c *Cluster) StartReassignment(t testing.TB, topic string, partition int32, replicas []int32) {
 	t.Helper()
 	var req kadm.AlterPartitionAssignmentsReq
 	req.Assign(topic, partition, replicas)
-	description := fmt.Sprintf("replicas %v of %s/%d", replicas, topic, partition)
-	Wait(t, description+" to be accepted", func(ctx context.Context) (string, bool) {
+	Wait(t, fmt.Sprintf("replicas %v of %s/%d to be accepted", replicas, topic, partition), func(ctx context.Context) (string, bool) {
 		resp, err := c.admin.AlterPartitionAssignments(ctx, req)
 		if err == nil {
 			err = resp.Error()
 		}
 		return fmt.Sprint(err), err == nil
 	})
-	WaitWithTimeout(t, 2*Timeout, description, func(context.Context) (string, bool) {
+}
+
+// Reassign moves a partition to the given replicas, and waits until all of them are in sync.
+func (c *Cluster) Reassign(t testing.TB, topic string, partition int32, replicas []int32) {
+	t.Helper()
+	c.StartReassignment(t, topic, partition, replicas)
+	WaitWithTimeout(t, 2*Timeout, fmt.Sprintf("replicas %v of %s/%d", replicas, topic, partition), func(context.Context) (string, bool) {
 		p := c.Partition(t, topic, partition)
 		isr := slices.Sorted(slices.Values(p.ISR))
 		return fmt.Sprintf("replicas %v, in sync %v", p.Replicas, isr),

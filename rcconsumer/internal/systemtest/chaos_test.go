@@ -159,6 +159,8 @@ func (x *chaos) startReaders() []chaosReader {
 		x.startDirect("direct", 0),
 		x.startDirect("small buffer", 50, kgo.FetchMaxPartitionBytes(5_000), rcconsumer.BufferBytes(50_000)),
 		x.startDirect("ReuseRecords", 0, rcconsumer.ReuseRecords()),
+		x.startDirect("RequireMarkers", 0, rcconsumer.RequireMarkers()),
+		x.startDirect("RequireMarkers, small buffer", 50, rcconsumer.RequireMarkers(), kgo.FetchMaxPartitionBytes(5_000), rcconsumer.BufferBytes(50_000)),
 		uncommitted,
 		x.replay,
 		x.startGroup("group"),
@@ -235,7 +237,7 @@ func (x *chaos) finish() {
 	ends := x.cluster.WaitEndOffsets(x.t, x.topic, chaosPartitions)
 	x.catchUp("the end of the load")
 	fresh := x.startDirect("started after the load", 0)
-	x.readers = append(x.readers, fresh)
+	x.readers = append(x.readers, fresh, x.startDirect("RequireMarkers, started after the load", 0, rcconsumer.RequireMarkers()))
 	x.catchUp("a new reader's start")
 	for _, g := range x.groups() {
 		x.waitForCommits(g.group, ends)

@@ -26,6 +26,7 @@ const (
 	commit     txnOutcome = "commit"
 	abort      txnOutcome = "abort"
 	txnTimeout txnOutcome = "timeout" // aborted by the coordinator
+	fenced     txnOutcome = "fenced"  // aborted by a new producer with the same transactional ID
 )
 
 func isCommitted(l rctest.LogRecord) bool {

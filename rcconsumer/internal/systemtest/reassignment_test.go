@@ -16,6 +16,8 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
+const faultIsAbsent = "this Kafka version omits no transaction, so the test shows nothing"
+
 // A new replica copies many batches at once, and then omits aborted transactions from its
 // responses. abortset.Doubt explains why.
 func TestRealReassignedPartitionLeaksNothing(t *testing.T) {
@@ -39,6 +41,7 @@ func TestRealReassignedPartitionLeaksNothing(t *testing.T) {
 		kgoLeaks += len(l.kgoRead(t, 0, start, want[len(want)-1].Offset, kgo.ReadCommitted())) - len(want)
 		for name, opt := range map[string]kgo.Opt{
 			"defaults": kgo.WithHooks(), "single batches": kgo.FetchMaxPartitionBytes(1), "small buffer": rcconsumer.BufferBytes(200_000),
+			"RequireMarkers": rcconsumer.RequireMarkers(),
 		} {
 			c := rctest.NewConsumer(t, l.c, consumeFrom(l.topic, 0, rctest.Exactly(start)), opt)
 			require.Equal(t, want, rctest.NewCollector(c).PollTo(t, l.topic, 0, end), "%s from %d", name, start)
@@ -47,7 +50,7 @@ func TestRealReassignedPartitionLeaksNothing(t *testing.T) {
 	}
 	t.Logf("kgo returned %d aborted records", kgoLeaks)
 	if l.c.Local() != nil {
-		require.NotZero(t, kgoLeaks, "this Kafka version omits no transaction, so the test shows nothing")
+		require.NotZero(t, kgoLeaks, faultIsAbsent)
 	}
 }
 
@@ -58,9 +61,51 @@ func (l *expectedLog) moveToAnotherBroker(t *testing.T, partition int32) {
 	require.NoError(t, err)
 	old := l.c.WaitLeader(t, l.topic, partition, kafkatest.AnyLeader)
 	to := slices.DeleteFunc(brokers.NodeIDs(), func(id int32) bool { return id == old })[:1]
-	l.c.Reassign(t, l.topic, partition, to)
-	l.c.WaitLeader(t, l.topic, partition, to[0])
-	l.waitStable(t, partition)
+	l.moveTo(t, partition, to...)
+}
+
+// moveTo reassigns a partition, and waits until the first replica serves the whole log.
+// The others must not include the leader.
+func (l *expectedLog) moveTo(t *testing.T, partition int32, replicas ...int32) {
+	t.Helper()
+	l.c.Reassign(t, l.topic, partition, replicas)
+	l.c.WaitLeader(t, l.topic, partition, replicas[0])
+	l.c.WaitHW(t, l.topic, partition, l.end(partition))
+}
+
+// The new replica omits the second transaction of a, and no read_committed response can have its marker:
+//
+//	a    x A ? ? ? ?   A or C
+//	b                .
+//	                 ^ LSO
+func TestRealRequireMarkersReadsBeyondLSO(t *testing.T) {
+	t.Parallel()
+	c := kafkatest.Real(t, kafkatest.Config{Nodes: 2})
+	for _, outcome := range []txnOutcome{abort, commit} {
+		t.Run(string(outcome), func(t *testing.T) {
+			l := newExpectedLog(t, c, kafkatest.TopicConfig{})
+			a, b := l.writer(t, "a", kafkatest.ProducerConfig{}), l.writer(t, "b", kafkatest.ProducerConfig{Timeout: 5 * kafkatest.Timeout})
+			a.paddingKey = bytes.Repeat([]byte{'k'}, 20_000)
+			a.writeTxn(t, 0, commit, 2)
+			a.writeTxn(t, 0, abort, 2)
+			a.begin(outcome)
+			for range 4 {
+				a.batch(t, 0, 2)
+			}
+			lso := l.end(0)
+			b.begin(commit).batch(t, 0, 1)
+			a.end(t)
+			c.WaitLSO(t, l.topic, 0, lso)
+			l.moveToAnotherBroker(t, 0)
+
+			leaks := l.requireExactWithMarkers(t, lso, 0)
+			if outcome == abort && c.Local() != nil {
+				require.NotZero(t, leaks, faultIsAbsent)
+			}
+			c.WaitLSO(t, l.topic, 0, lso)
+			b.end(t)
+		})
+	}
 }
 
 // The followers of these brokers append up to 10 MiB at once.
@@ -114,10 +159,11 @@ func TestRealRaisedReplicaFetchBytes(t *testing.T) {
 					starts[p] = r.Int64N(l.end(p)/2) * int64(min(1, i/3))
 				}
 				require.Zero(t, l.countLeaks(t, starts, limit, rcconsumer.ReplicaFetchBytes(raised)), "read %d from %v", i, starts)
+				require.Zero(t, l.countLeaks(t, starts, limit, rcconsumer.RequireMarkers()), "read %d from %v with RequireMarkers", i, starts)
 				leaks += l.countLeaks(t, starts, limit)
 			}
-			t.Logf("without the option, the reads returned %d aborted records", leaks)
-			require.NotZero(t, leaks, "this Kafka version omits no transaction, so the test shows nothing")
+			t.Logf("without either option, the reads returned %d aborted records", leaks)
+			require.NotZero(t, leaks, faultIsAbsent)
 		})
 	}
 }

@@ -45,6 +45,7 @@ type copierConfig struct {
 	Brokers                  []string
 	In, Out, Group, Protocol string
 	ID                       string // transactional ID, and instance ID if Static
+	RequireMarkers           bool
 	Static                   bool
 	Replay                   bool // repeat some commit requests at random times
 	Process                  int  // unique in a run
@@ -175,6 +176,9 @@ func (a *copierApp) newSession(opts ...kgo.Opt) {
 	}
 	if a.Static {
 		opts = append(opts, kgo.InstanceID(a.ID))
+	}
+	if a.RequireMarkers {
+		opts = append(opts, rcconsumer.RequireMarkers())
 	}
 	link := rctest.NewLink(new(net.Dialer).DialContext)
 	link.SetRule(a.onRequest)
