@@ -3,11 +3,12 @@ package fetchsched
 // With RequireMarkers, a partition may need a marker beyond the LSO, which only a request at read_uncommitted
 // returns. The isolation level is per request, so such partitions get one of their own: a look-ahead. It takes the
 // place of a plan that has skipped them, with the same scope and limits. The two kinds take turns, and neither
-// waits for new records while a look-ahead is due.
+// waits for new records while a look-ahead is due. Each scope has its own turns, or the requests for live
+// partitions could take all those of one kind.
 
 // LookAheadPlan returns an empty plan to replace pl, if it is the turn of a look-ahead.
 func (s *Schedule) LookAheadPlan(pl *Plan) (next Plan, due bool) {
-	return Plan{now: pl.now, scope: pl.scope, lookAhead: true, live: pl.HasLive()}, pl.skippedLookAhead && (!s.lookedAhead || pl.empty())
+	return Plan{now: pl.now, scope: pl.scope, lookAhead: true, live: pl.HasLive()}, pl.skippedLookAhead && (!s.lookedAhead[pl.scope] || pl.empty())
 }
 
 // LookAhead reports whether the request is at read_uncommitted.
@@ -16,6 +17,6 @@ func (pl *Plan) LookAhead() bool { return pl.lookAhead }
 // passTurn follows each request. A quota could otherwise always empty the responses of one kind.
 func (s *Schedule) passTurn(r *Result) {
 	if r.Throttle == 0 || r.Bytes > 0 {
-		s.lookedAhead = s.plan.lookAhead
+		s.lookedAhead[s.plan.scope] = s.plan.lookAhead
 	}
 }

@@ -15,6 +15,8 @@ import (
 type world struct {
 	*fetcher
 	random *rand.Rand
+	// With requireMarkers, partitions look ahead and never search.
+	requireMarkers bool
 }
 
 func oneOf[T any](w *world, values ...T) T { return values[w.random.IntN(len(values))] }
@@ -26,7 +28,8 @@ func eachHistory(t *testing.T, test func(*world)) {
 	var seed uint64
 	defer func() { t.Log("last seed:", seed) }()
 	for _, seed = range testseed.Series(t, 3000) {
-		w := &world{newFetcher(), rand.New(rand.NewPCG(seed, 0))}
+		w := &world{fetcher: newFetcher(), random: rand.New(rand.NewPCG(seed, 0))}
+		w.requireMarkers = oneOf(w, false, false, true)
 		w.MaxWait = oneOf(w, 10*ms, 500*ms, time.Hour)
 		w.MinBytes = oneOf[int64](w, 1, miB)
 		w.MaxBytes = oneOf[int64](w, 1, miB, DefaultMaxBytes)
@@ -65,6 +68,10 @@ func (w *world) change() {
 	w.partitions = nil
 	for range w.random.IntN(5) {
 		p := oneOf(w, live, backlog, full, searching, Partition{Live: true, EndUnknown: true, ResponseAwaited: w.rarely(), Probe: w.rarely()})
+		if w.requireMarkers {
+			p.Search = SearchStep{}
+			p.LookAhead = !p.Probe && oneOf(w, false, true)
+		}
 		if w.rarely() {
 			p.BackoffUntil = w.Now.Add(oneOf(w, ms, time.Second))
 		}
@@ -74,6 +81,9 @@ func (w *world) change() {
 
 func (w *world) result() Result {
 	r := Result{Progressed: w.rarely(), Displaced: w.rarely(), Cancelled: w.rarely(), Searched: oneOf[int64](w, 0, miB), Decided: w.rarely(), Bytes: oneOf[int64](w, 0, miB)}
+	if w.requireMarkers {
+		r.Searched = 0
+	}
 	if w.rarely() {
 		r.Outcome = oneOf(w, Discarded, SessionLost, Rejected, Failed, TimedOut, TooSlow)
 	}
@@ -120,8 +130,19 @@ func TestBacklogIsFetchedSoonAfterTheBufferHasRoom(t *testing.T) {
 func TestSearchContinuesSoonAfterTheBufferHasRoom(t *testing.T) {
 	eachHistory(t, func(w *world) {
 		w.Buffer = Buffer{LiveBytes: w.Buffer.LiveBytes}
-		w.partitions = slices.DeleteFunc(w.partitions, func(p Partition) bool { return p.Search.Bytes > 0 })
+		w.partitions = slices.DeleteFunc(w.partitions, func(p Partition) bool { return p.Search.Bytes > 0 || p.LookAhead })
 		require.Less(t, w.timeToFetch(t, searching), 520*ms, "the longest backoff or throttle")
+	})
+}
+
+func TestLookAheadIsSentSoonAfterTheBufferHasRoom(t *testing.T) {
+	eachHistory(t, func(w *world) {
+		if !w.requireMarkers {
+			return
+		}
+		w.Buffer = Buffer{LiveBytes: w.Buffer.LiveBytes}
+		p := Partition{LookAhead: true, Live: w.rarely(), Buffered: w.rarely()}
+		require.Less(t, w.timeToFetch(t, p), 520*ms, "the longest backoff or throttle")
 	})
 }
 
@@ -140,6 +161,11 @@ func TestNoScheduleSpins(t *testing.T) {
 			d := w.step()
 			if d.sent {
 				w.finish(d, 0, result)
+			}
+			if d.lookAhead && result.Outcome == Handled { // its partitions pace themselves
+				for _, i := range d.selected {
+					w.partitions[i].BackoffUntil = w.Now.Add(500 * ms)
+				}
 			}
 			w.pass(d.wait.For)
 		}
@@ -168,12 +194,20 @@ func TestBusyHandlerDelaysNoRequestDuringAPoll(t *testing.T) {
 }
 
 func TestDecisionsAreValidAndHaveReasons(t *testing.T) {
-	coverage := testseed.NewCoverage(t, map[string]int{"a valid request": 5})
+	coverage := testseed.NewCoverage(t, map[string]int{"a valid request": 5, "a look-ahead": 1})
 	eachHistory(t, func(w *world) {
 		d := w.step()
-		if !coverage.NewCase().Applies("a valid request", d.sent) {
+		c := coverage.NewCase()
+		if !c.Applies("a valid request", d.sent) {
 			require.True(t, d.wait == Wait{} || d.wait.For > 0 && d.wait.Why != "", d.wait)
 			return
+		}
+		for _, i := range d.selected {
+			require.Equal(t, w.partitions[i].LookAhead, d.lookAhead, "the isolation level of partition %d", i)
+		}
+		if c.Applies("a look-ahead", d.lookAhead) {
+			require.NotEmpty(t, d.selected)
+			require.Zero(t, d.MaxWait.Value)
 		}
 		require.Equal(t, d.Request, w.schedule.Shape(d.Reserved), "a query changes nothing")
 		require.NotContains(t, []Reason{d.MaxWait.Why, d.MaxBytes.Why, d.PartitionBytes.Why}, Reason(""))

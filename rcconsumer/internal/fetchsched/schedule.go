@@ -71,9 +71,9 @@ type Schedule struct {
 
 	// These describe the latest requests:
 	sentAt      time.Time
-	lookedAhead bool // the last one was a look-ahead
-	cancelled   bool // the last one was interrupted, which has closed its connection
-	failures    int  // since the last response
+	lookedAhead [Search + 1]bool // the last one of each scope was a look-ahead
+	cancelled   bool             // the last one was interrupted, which has closed its connection
+	failures    int              // since the last response
 	earlyEmpty  emptyCounts
 	oversized   int64 // Result.Oversized of the last response
 	recovery    fetchsize.Recovery

@@ -18,6 +18,8 @@ var (
 	backlog   = Partition{Backlog: true, BatchBytes: 10_000}
 	searching = Partition{Backlog: true, Search: SearchStep{Bytes: 300_000, Missing: miB, Limit: 100_000}}
 	full      = Partition{Backlog: true, Buffered: true, Full: true}
+	// lookingAhead needs a marker beyond the LSO.
+	lookingAhead = Partition{Live: true, LookAhead: true}
 )
 
 // fetcher takes the steps of the package comment.
@@ -33,6 +35,7 @@ type fetcher struct {
 type decision struct {
 	Request
 	sent        bool
+	lookAhead   bool
 	selected    []int
 	searchBytes []int64 // of the selected partitions
 	wait        Wait
@@ -53,6 +56,22 @@ func (f *fetcher) step() (d decision) {
 		return decision{wait: wait}
 	}
 	plan := f.schedule.NewPlan(admission.Scope, f.parked)
+	d = f.offer(&plan)
+	if lookAhead, due := f.schedule.LookAheadPlan(&plan); due {
+		plan = lookAhead
+		d = f.offer(&plan)
+	}
+	f.schedule.Planned(plan)
+	if wait, delayed := f.schedule.Delay(); delayed {
+		return decision{wait: wait}
+	}
+	d.Request = f.schedule.Shape(max(admission.Oversized, min(admission.Bytes, cmp.Or(f.free, admission.Bytes))))
+	d.sent = true
+	return d
+}
+
+// offer adds the partitions to an empty plan.
+func (f *fetcher) offer(plan *Plan) (d decision) {
 	for i, p := range f.partitions {
 		if plan.Add(&p) {
 			d.selected = append(d.selected, i)
@@ -63,12 +82,7 @@ func (f *fetcher) step() (d decision) {
 			break
 		}
 	}
-	f.schedule.Planned(plan)
-	if wait, delayed := f.schedule.Delay(); delayed {
-		return decision{wait: wait}
-	}
-	d.Request = f.schedule.Shape(max(admission.Oversized, min(admission.Bytes, cmp.Or(f.free, admission.Bytes))))
-	d.sent = true
+	d.lookAhead = plan.LookAhead()
 	return d
 }
 
