@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/internal/batchtest"
@@ -70,6 +71,68 @@ func TestLookAheadGoesToTheReplicaOfTheBatch(t *testing.T) {
 		require.Equal(t, []int64{1, 2}, rctest.ReadOffsets(t, env.Consumer(rctest.StartAt(0), requireMarkers, kgo.Rack(rctest.Rack)), 2))
 		require.True(t, slices.ContainsFunc(env.FetchesAt(stub, rctest.Follower), isLookAhead))
 		require.False(t, slices.ContainsFunc(env.FetchesAt(stub, rctest.Leader), isLookAhead))
+	})
+}
+
+func TestReplicaRecheckLetsASlowTransactionThrough(t *testing.T) {
+	rctest.WithEnv(t, 2, 1, func(t *testing.T, env *rctest.Env) {
+		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, rctest.Leader))
+		const records = 100 // take 10 s
+		var log batchtest.Log
+		for offset := range int64(records) {
+			log = append(log, recordOf(offset, 7))
+		}
+		stub := rctest.StubPreferredReplica(env, rctest.Follower, append(log, batchtest.Commit(records, 7)), nil)
+		env.Update(func() { stub.MaxBatches = 1 })
+		link := env.NewLink()
+		link.SetShape(rctest.Shape{RoundTrip: 100 * time.Millisecond})
+		c := env.Consumer(rctest.StartAt(0), requireMarkers, link.Option(), kgo.Rack(rctest.Rack), kgo.RecheckPreferredReplicaInterval(7*time.Second))
+		require.Len(t, rctest.ReadOffsets(t, c, records), records)
+		rctest.RequireEmptyPoll(t, c, time.Second)
+		require.Len(t, env.FetchesAt(stub, rctest.Leader), 2, "the recheck follows the marker")
+	})
+}
+
+func TestFetchByNameMixesNoMarkersOfARecreatedTopic(t *testing.T) {
+	committed := batchtest.Log{recordOf(0, 7), batchtest.Commit(1, 7), batchtest.Data(2, 2)}
+	aborted := batchtest.Log{recordOf(0, 7), batchtest.Abort(1, 7), batchtest.Data(2, 2)}
+	byName := []kgo.Opt{rctest.StartAt(0), requireMarkers, kgo.MaxVersions(kversion.V2_8_0())}
+	t.Run("an old marker and a new batch", func(t *testing.T) {
+		rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+			stub := env.Stub(0, committed...)
+			c := env.Consumer(byName...)
+			env.Sleep(time.Second)
+			env.Update(func() {
+				stub.Log = aborted
+				stub.Aborted = batchtest.Aborted(7, 0)
+			})
+			rcconsumer.Evict(c, rctest.Topic, 0)
+			require.Equal(t, []int64{2}, rctest.ReadOffsets(t, c, 1))
+		})
+	})
+	t.Run("an old batch and a new marker", func(t *testing.T) {
+		rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+			stub := env.Stub(0, batchtest.Empty(0, 0).Txn(7), committed[1], committed[2])
+			env.Update(func() {
+				stub.Handler = func(f rctest.PartitionFetch) (p *kmsg.FetchResponseTopicPartition) {
+					if f.Nth == 0 {
+						p = aborted.Partition(batchtest.Aborted(7, 0))
+						p.RecordBatches = aborted[0].Bytes()
+					}
+					return p
+				}
+			})
+			require.Equal(t, []int64{2}, rctest.ReadOffsets(t, env.Consumer(byName...), 1))
+		})
+	})
+	t.Run("a marker still overrules a wrong list", func(t *testing.T) {
+		rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+			stub := env.Stub(0, aborted...)
+			env.Update(func() { stub.MaxBatches = 1 })
+			c := env.Consumer(byName...)
+			require.Equal(t, []int64{2}, rctest.ReadOffsets(t, c, 1))
+			require.EqualValues(t, 1, c.Metrics().Anomalies[rcconsumer.AnomalyKindMissing])
+		})
 	})
 }
 

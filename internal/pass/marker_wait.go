@@ -28,6 +28,9 @@ import (
 // the producer's next marker belongs to another transaction, and an offset gap or an emptied marker is the only
 // sign. A marker after such a sign therefore decides only a batch that was read with it, or after it. If that
 // batch still has records, its own marker cannot have been removed, unless the replica has lost it.
+//
+// A Fetch by name does not show that the topic was recreated, so a batch and a marker of different responses may
+// be of different logs. Before such a marker overrules the list, both are read again.
 
 // waitState says where the next response of a MarkerWait begins.
 type waitState uint8
@@ -58,6 +61,12 @@ type MarkerWait struct {
 	ledger  txnLedger
 	replica int32 // whose log the ledger describes
 
+	// byName is of the latest response, which was the first to show the offsets from newFrom on.
+	byName  bool
+	newFrom int64
+	// rereadTo follows the markers that have been doubted once.
+	rereadTo int64
+
 	// misses counts the look-aheads that found no marker for head, while the decided offset was missedFrom.
 	misses     int
 	missedFrom int64
@@ -66,6 +75,7 @@ type MarkerWait struct {
 // WaitInput describes a response to a MarkerWait.
 type WaitInput struct {
 	Replica                         int32
+	ByName                          bool // the request had no topic ID
 	LastStableOffset, HighWatermark int64
 
 	Position int64 // a seek or an eviction is unlikely to go below it
@@ -82,6 +92,8 @@ type WaitResult struct {
 	Misses int
 	// Undecidable is the batch at Result.Next, if the log cannot show its outcome.
 	Undecidable *Undecidable
+
+	doubted bool // the batch at Result.Next and its marker may be of different topics
 }
 
 // Undecidable is a batch whose marker may be lost.
@@ -189,6 +201,8 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 	if fetchOffset > w.ledger.seen { // after a seek
 		w.ledger.restart(fetchOffset)
 	}
+	w.byName = o.Input.ByName
+	w.newFrom = w.ledger.seen
 	w.ledger.observe(&response)
 
 	keeps := w.state == nothingWaits || w.state == buffering
@@ -197,6 +211,9 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 		tail = response
 	}
 	waits := w.decide(o, &tail, res)
+	if res.Wait.doubted {
+		w.ledger = txnLedger{}
+	}
 	if res.Next != w.missedFrom {
 		w.misses = 0
 	}
@@ -295,6 +312,10 @@ func (w *MarkerWait) judge(d *decidedBatches, fresh bool, res *Result) int {
 			res.Wait.Undecidable = &Undecidable{*h, fmt.Sprintf("the producer's batch at offset %d shows that the transaction has ended, but its marker is gone", t.end)}
 			return i
 		case verdict == d.verdicts[i]:
+		case w.byName && t.end >= w.rereadTo && (!fresh || t.end < w.newFrom):
+			w.rereadTo = max(w.ledger.seen, t.end+1)
+			res.Wait.doubted = true
+			return i
 		case broken:
 			res.Wait.Undecidable = &Undecidable{*h, fmt.Sprintf("the broker's list contradicts the marker at offset %d, and compaction may have removed an earlier marker", t.end)}
 			return i

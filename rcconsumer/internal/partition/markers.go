@@ -14,7 +14,7 @@ import (
 // gets the last of the room.
 func (p *State) waitInputLocked(pr *Response) pass.WaitInput {
 	return pass.WaitInput{
-		Replica: pr.Broker, LastStableOffset: pr.Part.LastStableOffset, HighWatermark: pr.Part.HighWatermark,
+		Replica: pr.Broker, ByName: pr.byName(), LastStableOffset: pr.Part.LastStableOffset, HighWatermark: pr.Part.HighWatermark,
 		Position: p.pos.Next, Room: int(p.env.Budget.UndecidedRoom(p.undecidedBytes <= len(pr.Part.RecordBatches))),
 	}
 }
@@ -61,6 +61,12 @@ func (p *State) backOffAfterMissLocked(misses int) {
 	} else if misses > 1 {
 		p.backOffLocked(backoff.Exponential(misses-1, 20*time.Millisecond, 500*time.Millisecond))
 	}
+}
+
+// readsTowardsMarkerLocked reports whether a batch waits for a marker that may be in the log. A recheck of the
+// read replica drops that batch, so a transaction that takes longer than the interval would never get through.
+func (p *State) readsTowardsMarkerLocked() bool {
+	return p.cursor.Wait().Pending() && p.noMarkerLocked().Since.IsZero()
 }
 
 // handleEmptyLookAheadLocked is handleEmptyLocked for a look-ahead.

@@ -69,8 +69,11 @@ type FetchResult struct {
 func (p *State) ApplyFetch(pr *Response) FetchResult {
 	p.lock()
 	defer p.unlock()
+	decided := p.cursor.Decided()
 	result := p.handleResponseLocked(pr)
-	if result.Served && pr.Target.fromFollower {
+	if p.cursor.Decided() == decided && p.readsTowardsMarkerLocked() {
+		p.readReplica.Prolong()
+	} else if result.Served && pr.Target.fromFollower {
 		p.readReplica.Served()
 	}
 	p.events.Decode = p.nextToDecodeLocked() != nil

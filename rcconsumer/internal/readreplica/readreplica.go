@@ -84,6 +84,9 @@ func (s *State) Current(at time.Time) {
 // TTL does not end the selection, because the partition would come back last in the fetch order.
 func (s *State) Served() { s.served = s.selected }
 
+// Prolong undoes Served, for a read that would have to start over at another broker.
+func (s *State) Prolong() { s.served = false }
+
 // Behind records that the follower lacks records which the leader has.
 func (s *State) Behind(now time.Time) {
 	if s.selected && s.behindSince.IsZero() {
