@@ -25,7 +25,7 @@ const (
 type smReplica struct {
 	start     int64
 	compacted []smRange
-	corrupt   []int64     // base offsets
+	corrupt   []smRange   // batches
 	follower  *smFollower // nil while the follower is in sync
 	// listed holds the aborted transactions that a response has listed, up to their marker or that response's end.
 	listed map[smRange]bool
@@ -45,6 +45,11 @@ func (r *smReplica) skipCompacted(offset int64) int64 {
 		}
 	}
 	return offset
+}
+
+// corruptAt returns the index of the corrupt batch with a base offset, or -1.
+func (r *smReplica) corruptAt(base int64) int {
+	return slices.IndexFunc(r.corrupt, func(batch smRange) bool { return batch.first == base })
 }
 
 // smFetchKey has the topic's name or its ID, depending on the Fetch version.
@@ -177,6 +182,9 @@ func (l *smLink) findSessionLocked(f *smFetch) *kerr.Error {
 	return nil
 }
 
+// smLooksAhead reports whether a request fetches records at read_uncommitted.
+func smLooksAhead(req *kmsg.FetchRequest) bool { return req.IsolationLevel == 0 && len(req.Topics) > 0 }
+
 // smUrgent reports whether a partition completes a Fetch before the max wait.
 func smUrgent(rp kmsg.FetchResponseTopicPartition) bool {
 	return len(rp.RecordBatches) > 0 || rp.ErrorCode != 0 || rp.PreferredReadReplica >= 0
@@ -253,7 +261,11 @@ func (l *smLink) partitionResponseLocked(f *smFetch, p *smFetched, upstream *kms
 				rp.ErrorCode = kerr.OffsetOutOfRange.Code
 			}
 		}
-		if r.editBatches(&rp, l.faults.staleIndex) {
+		bound := rp.LastStableOffset
+		if smLooksAhead(f.req) {
+			bound = rp.HighWatermark
+		}
+		if r.editBatches(&rp, bound, l.faults.staleIndex) {
 			l.faults.staleIndex = false
 			l.omittedAbort = true
 		}
@@ -261,9 +273,9 @@ func (l *smLink) partitionResponseLocked(f *smFetch, p *smFetched, upstream *kms
 	return rp
 }
 
-// editBatches leaves the batches that the replica has below the response's LSO. It
+// editBatches leaves the batches that the replica has below bound. It
 // reports whether the stale index has lost an aborted transaction.
-func (r *smReplica) editBatches(rp *kmsg.FetchResponseTopicPartition, staleIndex bool) (omitted bool) {
+func (r *smReplica) editBatches(rp *kmsg.FetchResponseTopicPartition, bound int64, staleIndex bool) (omitted bool) {
 	const controlBit = 1 << 5
 	var (
 		kept  []byte
@@ -277,12 +289,12 @@ func (r *smReplica) editBatches(rp *kmsg.FetchResponseTopicPartition, staleIndex
 		raw := rest[:12+binary.BigEndian.Uint32(rest[8:])]
 		rest = rest[len(raw):]
 		var b kmsg.RecordBatch
-		if b.ReadFrom(raw) != nil || b.FirstOffset >= rp.LastStableOffset || r.skipCompacted(b.FirstOffset) != b.FirstOffset {
+		if b.ReadFrom(raw) != nil || b.FirstOffset >= bound || r.skipCompacted(b.FirstOffset) != b.FirstOffset {
 			continue
 		}
 		kept = append(kept, raw...)
 		end = b.FirstOffset + int64(b.LastOffsetDelta) + 1
-		if slices.Contains(r.corrupt, b.FirstOffset) {
+		if r.corruptAt(b.FirstOffset) >= 0 {
 			kept[len(kept)-1]++
 		}
 		// A marker overrides the list only if nothing before it is unreadable.

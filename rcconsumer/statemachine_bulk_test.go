@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -100,14 +101,18 @@ func (k bulkKind) check(t *testing.T, cases int) {
 			steps = append(steps, bulkStep{action, smDrawUniform(rt, 360, "n")})
 		}
 		steps = rapid.Permutation(steps).Draw(rt, "steps")
-		key := fmt.Sprint(shape, steps)
+		kind, markers := k, smDrawRequireMarkers(rt)
+		if markers { // the backlog has no transactions, so the same limits hold
+			kind.options = append(slices.Clone(k.options), rcconsumer.RequireMarkers())
+		}
+		key := fmt.Sprint(shape, markers, steps)
 		m := failures[key]
 		if m == nil {
-			rctest.WithSerialEnv(t, 1, 2, func(_ *testing.T, env *rctest.Env) { m = k.run(env, shape, steps, &runs) })
+			rctest.WithSerialEnv(t, 1, 2, func(_ *testing.T, env *rctest.Env) { m = kind.run(env, shape, steps, &runs) })
 		}
 		if m != nil && m.violation != "" {
 			failures[key] = m
-			rt.Logf("%+v\n%s", shape, strings.Join(m.trace, "\n"))
+			rt.Logf("%+v, RequireMarkers: %t\n%s", shape, markers, strings.Join(m.trace, "\n"))
 			rt.Fatal(m.violation)
 		}
 	})

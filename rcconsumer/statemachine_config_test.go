@@ -79,6 +79,7 @@ type smConfig struct {
 	blockRebalance  bool
 	anomalyFail     bool
 	prefetch        bool // PrefetchBytes
+	requireMarkers  bool
 
 	latency time.Duration // of a response with records
 	ahead   smAheadConfig
@@ -126,6 +127,7 @@ func smDrawConfig(t *rapid.T, group string, realClock bool) smConfig {
 		reset:       smAtStart,
 		anomalyFail: rapid.Bool().Draw(t, "AnomalyFail"),
 	}
+	c.requireMarkers = smDrawRequireMarkers(t)
 	c.blockRebalance = group != smNoGroup && oneIn(3, "BlockRebalanceOnPoll")
 	if c.followers && rapid.Bool().Draw(t, "RecheckPreferredReplicaInterval") {
 		c.replicaRecheck = 7 * time.Second
@@ -153,6 +155,8 @@ func smDrawConfig(t *rapid.T, group string, realClock bool) smConfig {
 	c.prefetch = !c.ahead.catchUp && oneIn(4, "PrefetchBytes") // it slows a catch-up
 	return c
 }
+
+func smDrawRequireMarkers(t *rapid.T) bool { return smDrawUniform(t, 3, "RequireMarkers") == 2 }
 
 func (c *smConfig) drawReadAhead(t *rapid.T) {
 	c.latency = rapid.SampledFrom([]time.Duration{20 * time.Millisecond, 100 * time.Millisecond}).Draw(t, "latency")
@@ -188,6 +192,7 @@ func (c smConfig) consumerOptions(name string) []kgo.Opt {
 	add(c.padding > 0, kgo.ConsumeTopics(rctest.Topic, smPaddingTopic))
 	add(c.bufferBytes > 0, rcconsumer.BufferBytes(c.bufferBytes))
 	add(c.prefetch, rcconsumer.TinyPrefetch(300))
+	add(c.requireMarkers, rcconsumer.RequireMarkers())
 	add(c.reuse, rcconsumer.ReuseRecords())
 	add(c.maxFetches >= 0, kgo.MaxConcurrentFetches(c.maxFetches))
 	add(c.oneBatch, kgo.FetchMaxPartitionBytes(1))

@@ -6,8 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// smCoverage counts the cases that have read ahead, so that a change of the consumer's policy
-// cannot leave read-ahead untested.
+// smCoverage counts the cases that have read or looked ahead, so that a change of the consumer's policy
+// cannot leave either untested.
 type smCoverage struct {
 	cases int
 	// Cases in which a run delivered ranges: at all, and with followers.
@@ -16,6 +16,8 @@ type smCoverage struct {
 	// duringRun counts them by action.
 	interrupted int
 	duringRun   map[string]int
+	// Cases with RequireMarkers: all, and those with a look-ahead.
+	requiredMarkers, lookedAhead int
 }
 
 func (c *smCoverage) add(m *smMachine) {
@@ -28,6 +30,12 @@ func (c *smCoverage) add(m *smMachine) {
 	}
 	if len(m.duringRun) > 0 {
 		c.interrupted++
+	}
+	if m.config.requireMarkers {
+		c.requiredMarkers++
+	}
+	if m.link.seenLookAheads().all > 0 {
+		c.lookedAhead++
 	}
 	for name := range m.duringRun {
 		c.duringRun[name]++
@@ -43,11 +51,13 @@ const (
 func (c *smCoverage) check(t *testing.T) {
 	t.Logf("of %d cases, %d delivered ranges (%d with followers), and %d had steps during a run: %v",
 		c.cases, c.delivered, c.withFollowers, c.interrupted, c.duringRun)
+	t.Logf("%d cases required markers, and %d of them looked ahead", c.requiredMarkers, c.lookedAhead)
 	if c.cases < smCasesForShare {
 		return
 	}
 	require.GreaterOrEqual(t, c.delivered, c.cases/10, "cases that delivered ranges")
 	require.GreaterOrEqual(t, c.interrupted, c.cases/10, "cases with steps during a run")
+	require.GreaterOrEqual(t, c.lookedAhead, c.cases/30, "cases with a look-ahead")
 	if c.cases < smCasesForActions {
 		return
 	}

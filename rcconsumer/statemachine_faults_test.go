@@ -151,7 +151,7 @@ func (m *smMachine) produceUndecodable(s smStep) {
 		log.entries[o].undecodable = true
 	}
 	if corrupt {
-		m.link.update(func() { replica.corrupt = append(replica.corrupt, base) })
+		m.link.update(func() { replica.corrupt = append(replica.corrupt, smRange{base, log.end()}) })
 	} else {
 		batch.Records[0].Headers = []kmsg.Header{{Key: "padding", Value: make([]byte, smMaxBatchBytes)}}
 		batch = batch.With(kgo.SnappyCompression())
@@ -171,16 +171,36 @@ func (m *smMachine) produceUnlistedAbort(s smStep) {
 }
 
 // handleErrors is an application that skips undecodable batches, and restarts
-// stopped partitions.
+// stopped partitions. A batch that it cannot skip is repaired.
 func (m *smMachine) handleErrors(smStep) {
 	for _, c := range m.members {
 		for p := range int32(smPartitions) {
+			if at := c.partitions[p].repairAt; at != nil {
+				c.partitions[p].repairAt = nil
+				m.repair(p, *at)
+			}
 			if at, log := c.partitions[p].resumeAt, m.log(p); at != nil {
 				c.partitions[p].resumeAt = nil
 				m.seekTo(c, p, min(max(*at, log.start), log.end()))
 			}
 		}
 	}
+}
+
+// repair makes the corrupt batch at an offset readable, if there still is one.
+func (m *smMachine) repair(p int32, base int64) {
+	log, replica := m.log(p), &m.link.replicas[p]
+	i := replica.corruptAt(base)
+	if i < 0 {
+		return
+	}
+	m.addTrace(fmt.Sprintf("the batch at p%d:%d is repaired", p, base))
+	for o := base; o < replica.corrupt[i].end; o++ {
+		log.entries[o].undecodable = false
+		log.entries[o].repaired = true
+	}
+	m.link.update(func() { replica.corrupt = slices.Delete(replica.corrupt, i, i+1) })
+	m.disturb(0) // Health reports the batch until its backoff ends
 }
 
 // closeInOutage restarts a member, and no broker responds while it closes. For an

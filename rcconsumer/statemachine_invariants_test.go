@@ -51,6 +51,9 @@ func (m *smMachine) check() {
 	if m.link.sawBusyLoop() {
 		m.fail("economy: a busy loop", fmt.Sprint(m.link.takeTraffic()))
 	}
+	if seen := m.link.seenLookAheads(); seen.stray > 0 {
+		m.fail("an ordinary Fetch was at read_uncommitted", fmt.Sprintf("%+v", seen))
+	}
 	if m.config.realClock {
 		return
 	}

@@ -59,6 +59,8 @@ type isoConfig struct {
 	regex        bool
 	group        string // also decides the coordinators
 	outputLeader int32
+
+	requireMarkers bool
 }
 
 func isoDrawConfig(t *rapid.T, balancers []string) isoConfig {
@@ -72,6 +74,7 @@ func isoDrawConfig(t *rapid.T, balancers []string) isoConfig {
 		group:        fmt.Sprint("group-", smDrawUniform(t, 30, "group")),
 		outputLeader: int32(smDrawUniform(t, isoBrokers, "leader of the output")),
 	}
+	c.requireMarkers = smDrawRequireMarkers(t)
 	if c.balancer == smKIP848 && c.versions != "by ID" {
 		c.balancer = "cooperative"
 	}
@@ -96,6 +99,9 @@ func (c isoConfig) cluster() kafkatest.Config {
 
 func (c isoConfig) options(member int) []kgo.Opt {
 	opts := []kgo.Opt{kgo.ConsumeTopics(isoHealthy, isoFailing), kgo.DisableClientMetrics()}
+	if c.requireMarkers {
+		opts = append(opts, rcconsumer.RequireMarkers())
+	}
 	if c.regex {
 		opts = append(opts, kgo.ConsumeRegex())
 	}

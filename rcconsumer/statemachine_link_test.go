@@ -53,6 +53,7 @@ type smLink struct {
 	batchBytes map[smBatchKey]int
 	// omittedAbort is set once a stale index has had an effect.
 	omittedAbort bool
+	lookAheads   smLookAheads
 
 	traffic   smTraffic
 	instant   time.Time // of the latest request
@@ -74,6 +75,12 @@ type smFaults struct {
 type smTraffic struct {
 	dials    int
 	requests map[string]int // by API name
+}
+
+// smLookAheads counts the Fetch requests at read_uncommitted.
+type smLookAheads struct {
+	all   int
+	stray int // without RequireMarkers, in a fetch session, or on an extra connection
 }
 
 func (l *smLink) update(change func()) {
@@ -110,6 +117,12 @@ func (l *smLink) hasOmittedAbort() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.omittedAbort
+}
+
+func (l *smLink) seenLookAheads() smLookAheads {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.lookAheads
 }
 
 // option connects a member, whose connections are counted in usage.

@@ -50,6 +50,7 @@ type smPartition struct {
 
 	paused, sought bool
 	resumeAt       *int64    // where to seek to handle the latest poll error
+	repairAt       *int64    // a corrupt batch that no seek can skip, because it may hide a marker
 	waitingSince   time.Time // since when the position has been waitingAt although a record is due
 	waitingAt      int64
 	waitingFetched int64 // the highest fetch offset at that position
@@ -214,7 +215,7 @@ func (m *smMachine) followLookups(c *smMember) {
 func (m *smMachine) endLookups(c *smMember) {
 	for p := range int32(smPartitions) {
 		state := &c.partitions[p]
-		if state.paused || state.resumeAt != nil || c.anomaly(p) != nil {
+		if state.paused || state.resumeAt != nil || state.repairAt != nil || c.anomaly(p) != nil {
 			continue
 		}
 		state.mayResetLate = false
@@ -310,6 +311,11 @@ func (m *smMachine) checkError(c *smMember, p int32, err error) {
 		anomaly *rcconsumer.AnomalyError
 	)
 	switch {
+	case errors.As(err, &batch) && m.wasUndecodable(p, batch.BaseOffset) && batch.LastOffset < 0:
+		if !m.mayHideMarker(p, batch.BaseOffset) {
+			m.fail("truth: a BatchError withholds its last offset", err.Error())
+		}
+		c.partitions[p].repairAt = &batch.BaseOffset
 	case errors.As(err, &batch) && m.wasUndecodable(p, batch.BaseOffset):
 		c.partitions[p].resumeAt = new(batch.LastOffset + 1)
 	case errors.As(err, &anomaly) && m.config.anomalyFail:
@@ -321,6 +327,13 @@ func (m *smMachine) checkError(c *smMember, p int32, err error) {
 	case m.incarnation() == 0:
 		m.fail("a poll failed without a cause", err.Error())
 	}
+}
+
+// mayHideMarker reports whether records may wait for a marker beyond the batch at an offset. Their
+// transaction spans that batch, or is of a deleted topic.
+func (m *smMachine) mayHideMarker(p int32, offset int64) bool {
+	inTxn := offset > 0 && !slices.Contains(m.log(p).boundaries, offset)
+	return m.config.requireMarkers && (inTxn || m.incarnation() > 0)
 }
 
 // sessionMayFail reports whether the case explains an error that ended a group session.
@@ -339,6 +352,6 @@ func (m *smMachine) sessionMayFail(err error) bool {
 
 func (m *smMachine) wasUndecodable(p int32, offset int64) bool {
 	return slices.ContainsFunc(m.logs, func(logs *[smPartitions]smLog) bool {
-		return offset >= 0 && offset < logs[p].end() && logs[p].entries[offset].undecodable
+		return offset >= 0 && offset < logs[p].end() && (logs[p].entries[offset].undecodable || logs[p].entries[offset].repaired)
 	})
 }

@@ -38,6 +38,7 @@ type smEntry struct {
 	visibility             smVisibility
 	producer               int // set for undecided records
 	undecodable, compacted bool
+	repaired               bool      // it was undecodable
 	stableAt               time.Time // when the LSO passed the offset; zero until then
 
 	delivered, acknowledged, skipped bool

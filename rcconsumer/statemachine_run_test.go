@@ -270,7 +270,7 @@ func (m *smMachine) pollUntil(invariant string, done func(partition int32) bool)
 	}
 	for p := range int32(smPartitions) {
 		deadline, undelivered := time.Now().Add(timeout), m.log(p).firstUndelivered()
-		furthest := m.progressFor(p)
+		furthest, fetched := m.progressFor(p), m.furthestFetch(p)
 		// A JoinGroup that began during a fault may time out after it. The member then restarts at its
 		// commit, and a slow link may need minutes to regain its position. A second rewind gets no more time.
 		mayRewind := m.grouped() && m.linkFailed
@@ -286,6 +286,10 @@ func (m *smMachine) pollUntil(invariant string, done func(partition int32) bool)
 			if next := m.log(p).firstUndelivered(); next != undelivered {
 				deadline = time.Now().Add(timeout)
 				undelivered = next
+			}
+			if next := m.furthestFetch(p); next > fetched && m.config.requireMarkers { // a marker may be minutes away
+				deadline = time.Now().Add(timeout)
+				fetched = next
 			}
 			if time.Now().After(deadline) {
 				m.fail(invariant, m.describe(p))
@@ -317,6 +321,13 @@ func (m *smMachine) furthestPosition(p int32) (furthest int64) {
 	for _, c := range m.members {
 		pos, _ := c.Position(rctest.Topic, p)
 		furthest = max(furthest, pos.Next)
+	}
+	return furthest
+}
+
+func (m *smMachine) furthestFetch(p int32) (furthest int64) {
+	for _, c := range m.members {
+		furthest = max(furthest, rcconsumer.FetchOffset(c.Consumer, rctest.Topic, p))
 	}
 	return furthest
 }

@@ -65,6 +65,16 @@ func (m *smMachine) endTxn(s smStep) {
 	}
 }
 
+// endTxnBeyondLSO ends a transaction while a later one holds the LSO below its marker. Single steps
+// rarely form this sequence.
+func (m *smMachine) endTxnBeyondLSO(s smStep) {
+	later := smStep{actor: 1 - s.actor, partition: s.partition, n: s.n / 2}
+	m.produceInTxn(s)
+	m.endTxn(later)
+	m.produceInTxn(later)
+	m.endTxn(s)
+}
+
 // endAllTxns aborts the first producer's transaction and commits the second's.
 func (m *smMachine) endAllTxns() {
 	for i := range m.producers {

@@ -54,6 +54,8 @@ const (
 //     read-ahead, and the wait of a live record beside a backlog;
 //   - isolation: a failing topic or broker holds up only the work that needs it.
 //
+// About a third of the cases use RequireMarkers.
+//
 // kgo's synctests build tag lets faults reach the group protocol as well; see
 // smConfig.sparesGroupProtocol. For a longer run:
 //
@@ -253,6 +255,7 @@ var smActions = []smAction{
 
 	{(*smMachine).produceInTxn, 3, nil},
 	{(*smMachine).endTxn, 3, nil},
+	{(*smMachine).endTxnBeyondLSO, 3, func(c smConfig) bool { return c.requireMarkers }},
 	{(*smMachine).seek, 2, nil},
 	{(*smMachine).pause, 2, nil},
 	{(*smMachine).resume, 2, nil},

@@ -31,6 +31,12 @@ func (c *smConn) countFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 		c.usage.extraConns[c.broker]++
 		c.usage.extraLogins[c.broker] = append(c.usage.extraLogins[c.broker], time.Now())
 	}
+	if smLooksAhead(req) {
+		l.lookAheads.all++
+		if !l.config.requireMarkers || req.SessionEpoch >= 0 || c.extra {
+			l.lookAheads.stray++
+		}
+	}
 	if c.extra {
 		c.usage.lastRange = time.Now()
 	}
@@ -155,9 +161,13 @@ func (m *smMachine) checkCatchUp() {
 	m.pollUntil("progress: the consumer did not reach the LSO", m.reachedLSO)
 	delivered += m.link.logBytes(p, smRange{start, m.log(p).end()})
 
+	downloads := 1.0
+	if m.config.requireMarkers && m.config.bufferBytes > 0 && m.config.bufferBytes < int64(m.config.ahead.rangeBytes) {
+		downloads = 2 // no batch has room to wait for its marker
+	}
 	fetched := m.link.usageOf(c).recordBytes - before
 	spare := (smWindowRanges + smRangesPerRetry*m.config.ahead.retries) * m.config.ahead.rangeBytes
-	if limit := int((1+smOverlapShare)*float64(delivered)) + spare; fetched > limit && m.calm() {
+	if limit := int((downloads+smOverlapShare)*float64(delivered)) + spare; fetched > limit && m.calm() {
 		m.fail("cost: too many bytes were fetched", fmt.Sprintf("%d for %d delivered, the limit is %d", fetched, delivered, limit))
 	}
 }
@@ -180,9 +190,14 @@ func (m *smMachine) waitsOnlyForLink() bool {
 func (m *smMachine) checkSteadyFlow(p int32) {
 	const handOver = 200 * time.Millisecond
 	for next := m.furthestPosition(p); m.violation == "" && m.log(p).records(next, m.log(p).end()) > 0; {
-		began := time.Now()
+		began, from := time.Now(), m.furthestFetch(p)
 		next = m.pollPast(p, next+1)
-		if waited, limit := time.Since(began), 4*m.config.latency+handOver; waited > limit && m.calm() {
+		limit := 4*m.config.latency + handOver
+		if m.config.requireMarkers { // the log up to a marker comes first; any two responses exceed a range
+			responses := 2 * m.link.logBytes(p, smRange{from, m.furthestFetch(p)}) / m.config.ahead.rangeBytes
+			limit += time.Duration(responses) * m.config.latency
+		}
+		if waited := time.Since(began); waited > limit && m.calm() {
 			m.fail("cost: a backlog stopped flowing", fmt.Sprintf("p%d reached %d after %v, the limit is %v", p, next, waited, limit))
 		}
 	}
