@@ -57,7 +57,8 @@
 // that may be one of them, the consumer reads on to its marker before it returns
 // those records, for at most [ReplicaFetchBytes]. Set that option if the brokers'
 // replica.fetch.max.bytes is raised. This does not cover a replica that was truncated
-// just after it had caught up, or that started from tiered storage.
+// just after it had caught up, or that started from tiered storage. [RequireMarkers] does,
+// because it trusts no list.
 //
 // A committed record is never skipped. The position advances past an offset only
 // if a complete, valid batch ends at or after it, or through an offset reset,
@@ -67,7 +68,8 @@
 // compacted topic, an Apache Kafka replica that is away for longer than
 // delete.retention.ms can lose one, and the producer's next marker decides instead.
 // Every client, this one too, can then return aborted records or drop committed
-// ones, and no [Anomaly] is reported. See docs/kafka-faults.md#a-lost-marker.
+// ones, and no [Anomaly] is reported. With RequireMarkers, the partition stops instead if
+// the log shows the loss. See docs/kafka-faults.md#a-lost-marker.
 //
 // The consumer detects log truncation (KIP-320). It validates its offset after
 // each leader change, and when a start offset has a leader epoch. If returned

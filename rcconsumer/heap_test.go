@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/kafkatest"
@@ -250,5 +252,39 @@ func TestHeapBoundWithLegacyMessageSets(t *testing.T) {
 			live := meter.live()
 			require.Less(t, live, int64(limit*12/10+50000))
 		})
+	})
+}
+
+// Each partition's transaction is larger than the buffer. At first, no marker can be read.
+func TestHeapBoundWhileBatchesWaitForMarkers(t *testing.T) {
+	kafkatest.SkipIfShort(t, "reads large logs, and cannot run in parallel")
+	const limit, partitions, batches = 12 * rctest.MiB, 6, 140
+	rctest.WithSerialEnv(t, 2, partitions, func(t *testing.T, env *rctest.Env) {
+		meter := stubAll(env, partitions, func(int32) (log batchtest.Log) {
+			for offset := range int64(batches) {
+				log = append(log, recordOf(offset, 7).Size(100_000))
+			}
+			return append(log, batchtest.Commit(batches, 7))
+		})
+		failFrom := func(offset int64) {
+			env.UpdateOffsets(func() {
+				for _, stub := range env.Stubs {
+					stub.Handler = func(f rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
+						if f.Offset < offset {
+							return nil
+						}
+						return rctest.ErrorPartition(kerr.KafkaStorageError)
+					}
+				}
+			})
+		}
+		failFrom(batches - 20)
+		c := env.Consumer(meter.opts(requireMarkers, rcconsumer.BufferBytes(limit))...)
+		require.InDelta(t, limit/2, meter.live(), limit/5, "waiting")
+
+		failFrom(2 * batches)
+		require.Less(t, meter.live(), int64(limit*12/10), "decided")
+		new(rctest.OrderCheck).ReadTo(t, c, partitions*batches)
+		require.Less(t, meter.live(), int64(rctest.MiB), "returned")
 	})
 }
