@@ -432,6 +432,11 @@ func (f *fetcher) handleFailure(err error, pl *fetchplan.Plan) {
 	if isUnreachable(err) {
 		f.c.monitor.RequestFailed(err)
 	}
+	if pl.LookAhead() {
+		for i := range pl.Targets {
+			pl.Targets[i].Partition.FailLookAhead(err)
+		}
+	}
 	f.fallBackToLeader()
 	err = fmt.Errorf("fetch from broker %d: %w", f.id, err)
 	if f.logLimiter.Allow(err, now) {

@@ -91,7 +91,7 @@ func TestCauseSummariesAreUnique(t *testing.T) {
 		seen[c.summary] = true
 		seen[string(c.cause)] = true
 	}
-	require.Len(t, causeSummaries, 22)
+	require.Len(t, causeSummaries, 23)
 }
 
 func TestErrorCauseAndSummary(t *testing.T) {

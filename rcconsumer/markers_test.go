@@ -188,6 +188,18 @@ func TestFailingLookAheadResetsNothingAndHoldsUpNoOther(t *testing.T) {
 	}
 }
 
+func TestLookAheadThatFailsAsAWholeBacksOff(t *testing.T) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		stub := env.Stub(0, recordOf(0, 7), recordOf(1, 8).Size(1<<20), batchtest.Commit(2, 7))
+		env.Update(func() { stub.LSO = 1 })
+		env.Stub(1, rctest.BatchesOf(100, 1, 60_000, batchtest.None)...)
+		c := env.Consumer(rctest.FirstPartitions(2), requireMarkers, smallPartitions, kgo.FetchMaxBytes(256<<10), kgo.BrokerMaxReadBytes(512<<10))
+		rctest.ReadIgnoringErrors(t, c, 100)
+		require.Less(t, env.Elapsed(), 3*time.Second)
+		require.NotEmpty(t, c.Health().Reasons)
+	})
+}
+
 func TestLSOAboveAnOpenTransactionWaitsForItsEnd(t *testing.T) {
 	open := batchtest.Log{batchtest.Data(0, 0), recordOf(1, 7), batchtest.Data(2, 2)}
 	for name, test := range map[string]struct {

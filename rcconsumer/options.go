@@ -88,8 +88,9 @@ func ReadUncommitted() kgo.Opt { return kgo.FetchIsolationLevel(kgo.ReadUncommit
 // The limit does not cover the spare capacity of pooled buffers, or an oversized
 // response while it is being received. Transactions whose outcome is in doubt
 // ([ReplicaFetchBytes], [RequireMarkers]) may take another tenth of n, or 1 MiB if that is more, and
-// then up to half of n itself. Each partition with aborts keeps up to 6 kB of their
-// outcomes, or 32 KiB with RequireMarkers. kgo.MaxDecompressBatchBytes limits decompression, except by a custom
+// then up to half of n itself. Each partition with aborts keeps up to 8 kB of their
+// outcomes. With RequireMarkers, they can exceed the limit by 32 KiB for each partition, and 384 bytes
+// for each transaction that is open at once. kgo.MaxDecompressBatchBytes limits decompression, except by a custom
 // decompressor. With one, or with kgo.WithPools, batches are decoded during polls,
 // never in the background.
 func BufferBytes(n int64) kgo.Opt {

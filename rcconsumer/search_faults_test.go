@@ -46,7 +46,7 @@ func TestSearchLeavesTimeForARemoteRead(t *testing.T) {
 	rctest.WithEnv(t, 1, 4, func(t *testing.T, env *rctest.Env) {
 		r := newReplicaRead(t, env, modestLink)
 		r.add(4, transactions("cac", 1_200_000, 1<<20), insideFirstTxn)
-		r.finish(r.consumer(smallPartitions))
+		r.finish(r.consumer(smallPartitions, kgo.FetchMinBytes(2)))
 		for _, f := range env.FetchesSince(0) {
 			require.True(t, f.Bytes == 0 || f.Req.MaxWaitMillis > 0, "%d bytes without a max wait", f.Bytes)
 		}
@@ -75,6 +75,21 @@ func TestSeekAfterAWrongVerdictReadsAgain(t *testing.T) {
 	}
 }
 
+func TestSeekBeforeTheMarkerForgetsAListedAbort(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		stub := env.Stub(0, recordOf(1, 7), batchtest.Data(2, 2))
+		env.Update(func() {
+			stub.Aborted = batchtest.Aborted(7, 1)
+			stub.MaxBatches = 1
+		})
+		c := env.Consumer(rctest.StartAt(1))
+		require.Equal(t, []int64{2}, rctest.ReadOffsets(t, c, 1))
+		env.Update(func() { stub.Aborted = nil })
+		rctest.Seek(c, 1)
+		require.Equal(t, []int64{1, 2}, rctest.ReadOffsets(t, c, 2))
+	})
+}
+
 func TestSeekAfterALeakSearches(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(0, 0), batchtest.Data(1, 1).Txn(7), batchtest.Abort(2, 7), batchtest.Data(3, 3))
@@ -92,6 +107,17 @@ func TestRetentionAfterAnUndecidedResponseSkipsNothingElse(t *testing.T) {
 		stub := env.Stub(0, batchtest.Data(1, 1).Txn(7).Size(2<<20), batchtest.Commit(2, 7), batchtest.Data(3, 4))
 		env.Update(func() { env.EditFetch = func(*kmsg.FetchRequest, *kmsg.FetchResponse) { stub.Start = 3 } })
 		c := env.Consumer(rctest.StartAt(1), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()), rcconsumer.BufferBytes(300<<10), raisedAppends)
+		require.Equal(t, []int64{3, 4}, rctest.ReadOffsets(t, c, 2))
+	})
+}
+
+func TestRetentionAfterAnEvictionSkipsNothingElse(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		stub := env.Stub(0, batchtest.Data(1, 2), batchtest.Data(3, 4))
+		c := env.Consumer(rctest.StartAt(1), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))
+		rctest.Eventually(t, "the records", func() bool { return c.BufferedFetchRecords() == 4 })
+		env.Update(func() { stub.Start = 3 })
+		rcconsumer.Evict(c, rctest.Topic, 0)
 		require.Equal(t, []int64{3, 4}, rctest.ReadOffsets(t, c, 2))
 	})
 }

@@ -103,8 +103,7 @@ type Undecidable struct {
 }
 
 const (
-	// The outcomes of a partition take at most maxLedgerBytes. They get minLedgerBytes even without room,
-	// because a read of many overlapping transactions would otherwise start over for each.
+	// These bound the room for the outcomes of a partition; see txnLedger.trim.
 	minLedgerBytes, maxLedgerBytes = 32 << 10, 1 << 20
 	// rereadMisses is the number of misses after which head is read again, in case it has been deleted.
 	rereadMisses = 64

@@ -202,9 +202,18 @@ func TestMarkerWaitBoundsItsOutcomes(t *testing.T) {
 	w, kept := waitReader{in: pass.WaitInput{LastStableOffset: end, HighWatermark: end}}, 0
 	for w.next < end {
 		kept += len(w.step(l, 500, false).Kept)
-		require.LessOrEqual(t, w.wait.Bytes(), 32<<10)
+		require.LessOrEqual(t, w.wait.Bytes(), 33<<10)
 	}
 	all, _ := l.fetch(0, end, len(l))
 	require.Equal(t, want, kept)
 	require.Less(t, float64(w.fetched), 2.05*float64(len(all)))
+}
+
+func TestMarkerWaitReadsManyOverlappingTransactionsAFewTimes(t *testing.T) {
+	l := drawModelLog(rand.New(rand.NewPCG(1, 1)), 20_000, 600, true)
+	end := int64(len(l))
+	all, _ := l.fetch(0, end, len(l))
+	for w := (waitReader{in: pass.WaitInput{LastStableOffset: end, HighWatermark: end}}); w.next < end; w.step(l, 200, false) {
+		require.Less(t, w.fetched, 3*len(all))
+	}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// maxSpans bounds the memory of a partition at about 6 kB. Forgotten offsets are in doubt again.
+	// maxSpans bounds the memory of a partition at about 8 kB. Forgotten offsets are in doubt again.
 	maxSpans = 256
 	// maxScanSpans keeps one response of many small transactions from displacing all others.
 	maxScanSpans = maxSpans / 2
@@ -33,10 +33,22 @@ type Outcomes struct {
 type span struct {
 	first, end int64
 	abortedBy  int64 // the producer of all these batches, or noProducer
+	markedTo   int64 // follows that producer's last abort marker among them, or is 0
 }
 
 // ChangeReplica keeps the verdicts, and leaves the next scan in doubt as at a start.
 func (m *Outcomes) ChangeReplica() { *m = Outcomes{spans: m.spans} }
+
+// ForgetListedAborts keeps only the aborts that a marker has confirmed. After a seek, the marker that disproves a
+// list may never be linked to its batches, and each later read would skip them again.
+func (m *Outcomes) ForgetListedAborts() {
+	for i, sp := range m.spans {
+		if sp.abortedBy != noProducer {
+			m.spans[i].end = min(sp.end, sp.markedTo)
+		}
+	}
+	m.spans = slices.DeleteFunc(m.spans, func(sp span) bool { return sp.end <= sp.first })
+}
 
 // Aborted reports whether the transactional batch at an offset is known to be aborted.
 func (m *Outcomes) Aborted(offset int64) bool {
@@ -97,6 +109,9 @@ func (m *Outcomes) remember(d *decidedBatches, buf []span) []span {
 		}
 		if extends && h.BaseOffset == last.end && abortedBy == last.abortedBy && !emptied {
 			last.end = h.LastOffset + 1
+			if h.Kind == abortset.Abort && h.ProducerID == abortedBy {
+				last.markedTo = last.end
+			}
 			continue
 		}
 		if extends {
@@ -121,6 +136,7 @@ func (m *Outcomes) insert(spans []span) {
 	if to < len(m.spans) && m.spans[to].first <= last.end {
 		if rest := &m.spans[to]; rest.abortedBy == last.abortedBy {
 			last.end = rest.end
+			last.markedTo = max(last.markedTo, rest.markedTo)
 			to++
 		} else {
 			rest.first = last.end

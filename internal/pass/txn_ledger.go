@@ -44,6 +44,7 @@ type producerTxns struct {
 type txnLedger struct {
 	producers map[int64]*producerTxns
 	peak      int   // the largest size of producers, whose memory never shrinks
+	overlap   int   // the most open transactions, while the ledger has had that many producers
 	seen      int64 // follows the last observed batch
 	gapEnd    int64 // follows the last offset gap below seen
 	bytes     int   // as of the latest retain
@@ -163,8 +164,12 @@ func (l *txnLedger) changeReplica() {
 	}
 }
 
+// overlapBytes holds a producer and a few of its transactions.
+const overlapBytes, maxOverlap = 384, 1 << 14
+
 // trim forgets the transactions that end below an offset. Beyond limit bytes it forgets the shortest too,
-// which cost least to read again, but never that of the batch keep.
+// which cost least to read again, but never that of the batch keep. Overlapping transactions raise the limit: if
+// they did not fit, the log would be read once for each.
 func (l *txnLedger) trim(below int64, limit int, keep *abortset.Batch) {
 	const openBonus = 1 << 32 // an open transaction has no length yet
 	for shortest := int64(1); shortest > 0; shortest <<= 3 {
@@ -173,7 +178,7 @@ func (l *txnLedger) trim(below int64, limit int, keep *abortset.Batch) {
 			long := t.end-t.first >= shortest || t.ending == stillOpen && t.end-t.first >= shortest/openBonus
 			return needed || long && t.end >= below
 		})
-		if l.bytes <= limit {
+		if l.bytes <= limit+overlapBytes*min(l.overlap, maxOverlap) {
 			return
 		}
 	}
@@ -184,6 +189,7 @@ func (l *txnLedger) retain(keep func(producer int64, t txn) bool) {
 	const producerBytes = int(unsafe.Sizeof(producerTxns{})) + 64 // with its share of the map
 	l.peak = max(l.peak, len(l.producers))
 	l.bytes = 0
+	open := 0
 	for id, p := range l.producers {
 		p.hasOpen = p.hasOpen && keep(id, txn{first: p.first, end: l.seen})
 		p.ended = slices.DeleteFunc(p.ended, func(t txn) bool { return !keep(id, t) })
@@ -194,8 +200,12 @@ func (l *txnLedger) retain(keep func(producer int64, t txn) bool) {
 			delete(l.producers, id)
 			continue
 		}
+		if p.hasOpen {
+			open++
+		}
 		l.bytes += producerBytes + cap(p.ended)*int(unsafe.Sizeof(txn{}))
 	}
+	l.overlap = min(max(l.overlap, open), len(l.producers))
 	if len(l.producers) < l.peak/2 {
 		l.producers = maps.Collect(maps.All(l.producers))
 		l.peak = 0

@@ -14,9 +14,11 @@ func (s *Schedule) LookAheadPlan(pl *Plan) (next Plan, due bool) {
 // LookAhead reports whether the request is at read_uncommitted.
 func (pl *Plan) LookAhead() bool { return pl.lookAhead }
 
-// passTurn follows each request. A quota could otherwise always empty the responses of one kind.
+// passTurn follows each request. One whose records were discarded or withheld keeps the turn, because the
+// budget or a quota could otherwise always hit the same kind.
 func (s *Schedule) passTurn(r *Result) {
-	if r.Throttle == 0 || r.Bytes > 0 {
+	withheld := r.Throttle > 0 && r.Bytes == 0 && (s.plan.lookAhead || s.plan.backlogs > 0)
+	if !withheld && r.Outcome != Discarded {
 		s.lookedAhead[s.plan.scope] = s.plan.lookAhead
 	}
 }

@@ -47,15 +47,20 @@ func TestLookAheadsTakeTurns(t *testing.T) {
 			partitions: []Partition{lookingAhead, backlog},
 			steps:      []step{lookAhead, longPoll, lookAhead},
 		},
-		"an empty, throttled response ends no turn": {
-			partitions: []Partition{lookingAhead, live},
+		"withheld or discarded records end no turn": {
+			partitions: []Partition{lookingAhead, backlog},
 			steps: []step{
 				{lookAhead: true, selected: []int{0}, result: throttled},
+				{lookAhead: true, selected: []int{0}, result: Result{Outcome: Discarded}},
 				lookAhead,
-				{selected: []int{1}, result: throttled},
-				{selected: []int{1}, result: Result{Throttle: 100 * ms, Bytes: 1}},
+				{selected: []int{1}, maxWait: 500 * ms, result: throttled},
+				longPoll,
 				lookAhead,
 			},
+		},
+		"a throttle keeps no turn for an idle partition": {
+			partitions: []Partition{lookingAhead, live},
+			steps:      []step{lookAhead, {selected: []int{1}, result: throttled}, lookAhead},
 		},
 		"none is due during a backoff": {
 			partitions: []Partition{{LookAhead: true, BackoffUntil: newFetcher().Now.Add(time.Second)}, live},

@@ -186,6 +186,11 @@ func (pl *Plan) Idle() bool {
 	return pl.backlogs == 0 && !pl.probe && !pl.postponedProbe && !pl.responseAwaited && pl.skippedSearches == 0 && !pl.skippedLookAhead
 }
 
+// takesTurns reports whether the request alternates with those of other partitions.
+func (pl *Plan) takesTurns() bool {
+	return pl.scope == Search || pl.skippedSearches > 0 || pl.skippedLookAhead
+}
+
 // caughtUp is like Idle, but false if a selected partition may have a backlog.
 func (pl *Plan) caughtUp() bool { return pl.Idle() && pl.unknownEnds == 0 }
 

@@ -96,7 +96,9 @@ func (s *Schedule) timeout() time.Duration {
 }
 
 // mayIdle reports whether the broker may hold the request for its whole max wait.
-func (s *Schedule) mayIdle() bool { return s.plan.backlogs == 0 || s.snap.MinBytes > 1 }
+func (s *Schedule) mayIdle() bool {
+	return s.plan.backlogs == 0 || s.snap.MinBytes > 1 && !s.plan.takesTurns()
+}
 
 // reservation returns the size limits that are known before the plan.
 func (s *Schedule) reservation(scope Scope) Limit[int64] {
@@ -146,6 +148,8 @@ func (s *Schedule) sharesResponse() bool { return s.snap.PrefetchBytes > 0 && s.
 
 func (s *Schedule) minBytes(req *Request) int64 {
 	switch {
+	case s.plan.takesTurns(): // the others wait for this request
+		return min(s.snap.MinBytes, 1)
 	case s.snap.PrefetchBytes == 0:
 		return s.snap.MinBytes
 	case s.plan.backlogs > 0: // small responses split a backlog, and its last piece must not wait
@@ -162,9 +166,9 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 	switch {
 	case plan.probe, plan.postponedProbe: // probes take turns with the other partitions
 		wait.lower(0, Probing)
-	case (plan.scope == Search || plan.skippedSearches > 0) && s.mayIdle(): // they take turns; a backlog needs the time only for a remote read
+	case plan.skippedSearches > 0 && !plan.HasBacklog(): // they take turns; a backlog needs the time only for a remote read
 		wait.lower(0, Searching)
-	case plan.lookAhead, plan.skippedLookAhead && s.mayIdle():
+	case plan.lookAhead, plan.skippedLookAhead && !plan.HasBacklog():
 		wait.lower(0, LookingAhead)
 	case plan.responseAwaited: // a long poll would hide a recreated topic, or delay CaughtUp
 		wait.lower(0, Confirming)

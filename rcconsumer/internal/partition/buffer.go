@@ -124,6 +124,9 @@ func (p *State) evictLocked() {
 // to the first of their records. Two kinds of error survive, because the log may look
 // intact when it is fetched again: data loss, and the error that stopped the partition.
 func (p *State) refetchLocked(first int) {
+	if p.lastTimestamp.IsZero() { // a reset must still treat the partition as fetched
+		p.lastTimestamp = time.UnixMilli(p.queue.All()[first].Batches[0].Batch.MaxTimestamp())
+	}
 	dropped := p.queue.Cut(first)
 	p.discardLocked(dropped)
 	from, epoch := p.firstUnreadLocked()

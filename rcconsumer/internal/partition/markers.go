@@ -78,6 +78,22 @@ func (p *State) handleEmptyLookAheadLocked(pr *Response) (served bool) {
 	return true
 }
 
+// FailLookAhead follows a look-ahead that has failed as a whole. Each such failure delays the broker's
+// other partitions, and its cause may be a batch that only the look-ahead reaches.
+func (p *State) FailLookAhead(err error) {
+	p.lock()
+	defer p.unlock()
+	p.failures.fetch.Fail(err, time.Now()) // the other requests may succeed
+	p.backOffLookAheadLocked()
+}
+
+// backOffLookAheadLocked is needed because the fetcher does not pace look-aheads.
+func (p *State) backOffLookAheadLocked() {
+	if p.cursor.Wait().LooksAhead() {
+		p.backOffAtOffsetLocked()
+	}
+}
+
 // handleWaitOutOfRangeLocked handles OFFSET_OUT_OF_RANGE beyond a waiting batch. Only a Fetch at the
 // decided offset can show whether that needs a reset.
 func (p *State) handleWaitOutOfRangeLocked(err error) {

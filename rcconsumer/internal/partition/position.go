@@ -179,6 +179,7 @@ func (p *State) userSeekLocked(to kgo.EpochOffset) {
 	} else {
 		p.seekLocked(to.Offset, to.Epoch)
 		p.cursor.RequireValidation()
+		p.cursor.Outcomes().ForgetListedAborts()
 	}
 	p.group.tracker.Move(to, true)
 	p.group.annotation.set(nil)

@@ -90,9 +90,7 @@ func (p *State) MissFetch(target *Target, r *ResponseInfo, throttled bool) {
 	}
 	if !throttled && p.cursor.Gen() == target.gen {
 		p.failures.fetch.Fail(ErrOmitted, r.Received)
-		if p.cursor.Wait().LooksAhead() { // the fetcher does not pace those
-			p.backOffAtOffsetLocked()
-		}
+		p.backOffLookAheadLocked()
 	}
 }
 

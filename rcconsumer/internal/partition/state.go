@@ -121,7 +121,7 @@ type State struct {
 	// startedAt is when the partition was added, or initialized by its group.
 	startedAt time.Time
 	// lastTimestamp belongs to the last record returned since the last seek, or else to a response
-	// with undecided batches; zero if none.
+	// with undecided or evicted batches; zero if none.
 	lastTimestamp time.Time
 	// flushed is the part of stats that has been added to totals.
 	stats, flushed Stats

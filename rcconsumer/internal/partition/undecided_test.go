@@ -3,6 +3,7 @@ package partition
 import (
 	"math"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -99,7 +100,8 @@ func TestIncompleteListLeaksNothingAndIsSearchedOnce(t *testing.T) {
 				}
 				c.Applies(hides, hidden)
 				c.Applies(repeats, hidden && f.p.cursor.Offset() <= decidedTo)
-				require.False(t, f.p.cursor.Undecided().Pending() && f.p.cursor.Decided() < decidedTo, "seed %d: searched twice", seed)
+				forgotten := f.p.start.Stored && !slices.Contains(l.Committed(0), f.p.cursor.Decided()) // a seek forgets listed aborts
+				require.False(t, f.p.cursor.Undecided().Pending() && f.p.cursor.Decided() < decidedTo && !forgotten, "seed %d: searched twice", seed)
 				decidedTo = max(decidedTo, f.p.cursor.Decided())
 				switch {
 				case f.p.cursor.Decided() > decided:
