@@ -64,9 +64,12 @@ func TestReplicaFetchBytesIsAProperty(t *testing.T) {
 		}
 		return resp, nil, true
 	})
-	for command, leak := range map[string]string{"lag -g g": "lagging", "consume -e stable -f offset%o": "offset2"} {
+	for command, leak := range map[string]struct {
+		text string
+		exit int
+	}{"lag -g g": {"lagging", 0}, "consume -e stable -f offset%o": {"offset2", 3}} {
 		args := append(strings.Fields(command), topic, "-b", c.Addrs()[0])
-		require.Contains(t, string(requireExit(t, 0, args...)), leak)
-		require.NotContains(t, string(requireExit(t, 0, append(args, "-X", "replica.fetch.max.bytes=10485760")...)), leak)
+		require.Contains(t, string(requireExit(t, leak.exit, args...)), leak.text)
+		require.NotContains(t, string(requireExit(t, 0, append(args, "-X", "replica.fetch.max.bytes=10485760")...)), leak.text)
 	}
 }
