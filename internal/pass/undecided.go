@@ -204,7 +204,7 @@ func (s *scratch) holdBack(o *Options, in input, first int, verdicts []abortset.
 	case certain == 0: // a search without a copy has ended without an outcome
 		return cut, o.Undecided.TrustList()
 	default: // it has found one, and its batches are fetched again
-		return cut, Undecided{}
+		return cut, Undecided{state: noSearch}
 	}
 }
 
