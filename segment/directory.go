@@ -73,7 +73,7 @@ func (l *Log) openEntries(entries []os.DirEntry) error {
 			hasIndex := has(".index") || has(".timeindex") || has(".txnindex")
 			if !has(".log.deleted") && hasIndex {
 				l.missing = append(l.missing, base)
-				l.problems = append(l.problems, Problem{File: l.path(base, log), Position: -1, Corrupt: true, Reason: "missing, although its index exists"})
+				l.problems = append(l.problems, Problem{File: l.path(base, log), Position: -1, Corrupt: true, Kind: KindMissingSegment, Reason: "missing, although its index exists"})
 			}
 			continue
 		case !has(index) && has(".txnindex.swap") && base < firstCleaned: // the log was renamed first

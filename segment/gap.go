@@ -17,7 +17,7 @@ func (s *scan) checkGap(previous *logSegment, base int64) (broken bool) {
 	from, cause := s.reader.next, "a missing segment"
 	if indexed := previous.lastTimeIndexed(); from <= indexed && indexed < base && !s.reader.zeroTail {
 		s.visitor.report(Problem{
-			File: previous.log.path, Position: s.reader.position, Corrupt: true,
+			File: previous.log.path, Position: s.reader.position, Corrupt: true, Kind: KindCorruptBatch,
 			Reason: fmt.Sprintf("truncated: it ends before offset %d, but its time index refers to offset %d", from, indexed),
 		})
 		return true
@@ -35,11 +35,13 @@ func (s *scan) checkGap(previous *logSegment, base int64) (broken bool) {
 		}
 		cause = "a missing segment, a truncated one, or compaction"
 	}
+	var kind ProblemKind
 	if s.reader.zeroTail {
+		kind = KindCorruptBatch
 		cause = "the previous segment ends in zeros"
 	}
 	s.visitor.report(Problem{
-		File: next.log.path, Position: -1, Corrupt: s.reader.zeroTail, Doubt: MissingData | s.lsoDoubt(base),
+		File: next.log.path, Position: -1, Corrupt: s.reader.zeroTail, Kind: kind, Doubt: MissingData | s.lsoDoubt(base),
 		Reason: fmt.Sprintf("offsets %d to %d before it are absent: %s", from, base-1, cause),
 	})
 	return lost || s.reader.zeroTail || s.CleanedOffset > 0 || !s.reader.compacted

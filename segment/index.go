@@ -134,5 +134,5 @@ func (r *indexReader) peekLastOffset() int64 {
 }
 
 func (e IndexEntry) problem(reason, effect string) *Problem {
-	return &Problem{File: e.File, Position: e.Position, Corrupt: true, Reason: reason, Effect: effect}
+	return &Problem{File: e.File, Position: e.Position, Corrupt: true, Reason: reason, Effect: effect, Kind: KindWrongIndex, Index: newIndexFault(e.File)}
 }

@@ -151,6 +151,9 @@ func (l *Log) Size() (segments int, bytes int64) {
 	return len(l.segments), bytes
 }
 
+// Dir returns the directory of the files, as it was given to [Open].
+func (l *Log) Dir() string { return l.dir }
+
 // BaseOffset returns the base offset of the first segment.
 func (l *Log) BaseOffset() int64 { return l.segments[0].base }
 

@@ -56,7 +56,7 @@ func (c *Classifier) markerProblem(t *Transaction, b *Batch) *Problem {
 		state = "is missing"
 	}
 	p := &Problem{
-		File: b.File, Position: b.Position, Doubt: MissingMarker,
+		File: b.File, Position: b.Position, Doubt: MissingMarker, Kind: KindMissingMarker,
 		Reason: fmt.Sprintf("a marker %s: producer %d wrote offsets %d to %d in epoch %d, followed by %s of epoch %d at offset %d",
 			state, t.ProducerID, t.firstSeen, t.LastOffset, t.lastEpoch, evidence, b.ProducerEpoch(), b.FirstOffset),
 		Effect: "this replica waits for the producer's next marker and applies that, so consumers may receive aborted records or skip committed ones",

@@ -165,6 +165,7 @@ func (c *offsetIndexCheck) reject(reason string) {
 	c.in = nil
 	c.visitor.report(Problem{
 		File: c.path, Position: c.read - offsetEntryLen, Corrupt: true, Reason: reason, Effect: "fetches may fail or skip records",
+		Kind: KindWrongIndex, Index: newIndexFault(c.path),
 	})
 }
 

@@ -18,7 +18,22 @@ type Problem struct {
 	// Doubt is what the problem leaves unproved. A result is certain only if no problem
 	// is corrupt or has a doubt.
 	Doubt Doubt
+	// Kind is set for every corrupt problem, and for the warnings of the same kinds.
+	Kind ProblemKind
+	// Index is set if the segment's indexes should be rebuilt.
+	Index *IndexFault
 }
+
+// ProblemKind tells apart the problems that need different repairs.
+type ProblemKind string
+
+// The kinds of problems.
+const (
+	KindCorruptBatch   ProblemKind = "corrupt_batch"   // a .log file has an invalid batch, or has lost its end
+	KindWrongIndex     ProblemKind = "wrong_index"     // a .txnindex or .index does not match the log
+	KindMissingSegment ProblemKind = "missing_segment" // an index has no .log file
+	KindMissingMarker  ProblemKind = "missing_marker"  // see [MissingMarker]
+)
 
 // Doubt is a set of reasons why a result may differ from what a consumer would get.
 type Doubt uint8

@@ -86,7 +86,7 @@ func (r *recordReader) readBatch(b *Batch, t *Transaction) (err error) {
 	}
 	defer r.decoder.Arena.Reset()
 	if r.records, err = r.decoder.Append(r.records[:0], pass.Kept{Batch: b.Batch, From: r.summary.StartOffset}); err != nil {
-		r.visitor.report(Problem{File: b.File, Position: b.Position, Corrupt: true, Reason: err.Error()})
+		r.visitor.report(Problem{File: b.File, Position: b.Position, Corrupt: true, Kind: KindCorruptBatch, Reason: err.Error()})
 	}
 	for _, record := range r.records {
 		if err := r.deliver(record); err != nil {

@@ -201,14 +201,14 @@ func (r *batchReader) recover(cause error) *Problem {
 		if errors.Is(cause, batchdecode.ErrTruncated) {
 			cause = fmt.Errorf("truncated batch or corrupt length: %d bytes declared", size)
 		}
+		p.Corrupt = true
+		p.Kind = KindCorruptBatch
 		r.skip(size)
 		if r.parse() == nil {
-			p.Corrupt = true
 			p.Reason = fmt.Sprintf("%v; %d bytes skipped", cause, size)
 			r.next = r.batch.FirstOffset
 			return p
 		}
-		p.Corrupt = true
 		p.Reason = fmt.Sprintf("%v; the last %d bytes of the file are skipped", cause, left)
 	}
 	r.size = end

@@ -10,7 +10,7 @@ import (
 // each difference with its effect on consumers. It checks that the offset index
 // leads to the right batches. It accepts an entry that refers to
 // data that was compacted or deleted. Its memory grows only with the number of
-// producers and files.
+// producers, files and hidden transactions.
 //
 // The wrong LSOs and harmless differences of a segment are one problem, which is reported
 // last. It is corrupt only if it hides an aborted transaction. A marker that is certainly
@@ -128,8 +128,14 @@ func skipEffect(e IndexEntry) string {
 	return fmt.Sprintf("consumers may skip committed records of producer %d from offset %d", e.ProducerID, e.FirstOffset)
 }
 
-func leakEffect(t *Transaction, last int64) string {
-	return fmt.Sprintf("consumers may receive aborted records of producer %d at offsets %d to %d", t.ProducerID, t.firstSeen, min(last, t.LastOffset))
+// reportLeak reports a problem that exposes the records of t up to an offset.
+func (c *indexCheck) reportLeak(p *Problem, t *Transaction, upTo int64) {
+	first, last := max(t.firstSeen, c.scan.StartOffset), min(upTo, t.LastOffset)
+	if first <= last {
+		p.Index.Hidden = []HiddenRange{{t.ProducerID, first, last}}
+	}
+	p.Effect = fmt.Sprintf("consumers may receive aborted records of producer %d at offsets %d to %d", t.ProducerID, t.firstSeen, last)
+	c.report(p)
 }
 
 func (c *indexCheck) check(t *Transaction) {
@@ -162,7 +168,7 @@ func (c *indexCheck) match(t *Transaction) {
 			at.Position = -1
 			reason = "the file is missing, so there is " + reason
 		}
-		c.report(at.problem(reason, leakEffect(t, t.LastOffset)))
+		c.reportLeak(at.problem(reason, ""), t, t.LastOffset)
 	}
 }
 
@@ -203,12 +209,12 @@ func (c *indexCheck) compare(e IndexEntry, t *Transaction) {
 	var wrong *Problem
 	switch {
 	case t.LastOffset >= 0 && e.FirstOffset > t.firstSeen:
-		c.report(differs("first offset", e.FirstOffset, t.FirstOffset, leakEffect(t, e.FirstOffset-1)))
+		c.reportLeak(differs("first offset", e.FirstOffset, t.FirstOffset, ""), t, e.FirstOffset-1)
 	case e.FirstOffset < c.committedTo[e.ProducerID]:
 		c.report(differs("first offset", e.FirstOffset, t.FirstOffset, skipEffect(e)))
 	case e.FirstOffset >= t.FirstOffset || e.FirstOffset <= lastUnseen:
 	case e.FirstOffset < c.abortedTo[e.ProducerID] && t.Records > 0: // a consumer drops the entry at the earlier marker
-		c.report(differs("first offset", e.FirstOffset, t.FirstOffset, leakEffect(t, t.LastOffset)))
+		c.reportLeak(differs("first offset", e.FirstOffset, t.FirstOffset, ""), t, t.LastOffset)
 	default:
 		wrong = differs("first offset", e.FirstOffset, t.FirstOffset, "")
 	}

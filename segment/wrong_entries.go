@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// maxHiddenRanges limits the ranges of offsets that a problem lists.
+// maxHiddenRanges limits the ranges of offsets that the text of a problem lists.
 const maxHiddenRanges = 5
 
 // wrongEntries sums up the entries of one .txnindex that differ from the log, but
@@ -30,11 +30,12 @@ type wrongEntries struct {
 	highest           *Problem
 	highestLSO, reach int64
 
-	hidden      int      // aborted transactions
-	ranges      []string // of the first maxHiddenRanges
-	first, last int64    // of all hidden offsets
-	mayHide     bool     // a transaction without an outcome begins below reach
-	beyondEnd   bool     // reach is above the log end offset, as after a truncation
+	hidden      int           // aborted transactions
+	ranges      []string      // of the first maxHiddenRanges
+	all         []HiddenRange // only for Verify, so that a read needs no memory for them
+	first, last int64         // of all hidden offsets
+	mayHide     bool          // a transaction without an outcome begins below reach
+	beyondEnd   bool          // reach is above the log end offset, as after a truncation
 }
 
 // addWrongEntry counts an entry of the current segment. lso is the recomputed one.
@@ -63,7 +64,11 @@ func (c *indexCheck) checkHidden(t *Transaction) {
 			return
 		case first >= w.reach:
 		case t.Outcome == Aborted:
-			w.hide(first, min(t.LastOffset, w.reach-1))
+			last := min(t.LastOffset, w.reach-1)
+			w.hide(first, last)
+			if c.strict {
+				w.all = append(w.all, HiddenRange{t.ProducerID, first, last})
+			}
 		default:
 			w.mayHide = true
 		}
@@ -103,6 +108,10 @@ func (c *indexCheck) finish() {
 		p.Effect = w.effect()
 		if p.Corrupt || w.beyondEnd {
 			p.Repair = w.repair(c.scan.lostBatches)
+		}
+		p.Index.Hidden = w.all
+		if !p.Corrupt && !w.beyondEnd && !w.mayHide {
+			p.Index = nil
 		}
 		c.report(&p)
 	}

@@ -34,13 +34,13 @@ func TestRealToolsOnAffectedReplica(t *testing.T) {
 			t.Logf("%s", requireExit(t, 0, "segment", "verify", dir))
 			return
 		}
-		out := string(requireExit(t, 3, "segment", "verify", dir))
+		out := string(requireExit(t, 3, "segment", "verify", filepath.Dir(dir)))
 		t.Log(omitted, out)
 		require.Regexp(t, fmt.Sprintf(`offsets (\d+, )*%d\b`, omitted[0]), out)
 
 		require.NoError(t, affected.Stop(t.Context()))
-		for _, name := range regexp.MustCompile(`\d+\.index`).FindAllString(out, -1) {
-			require.NoError(t, os.Remove(filepath.Join(dir, name)))
+		for _, listed := range regexp.MustCompile(`(?m)^  (.*\.index)$`).FindAllStringSubmatch(out, -1) {
+			require.NoError(t, os.Remove(listed[1]))
 		}
 		require.NoError(t, affected.Start(t.Context()))
 		require.Empty(t, unlistedAborts(t, c, affected, topic))

@@ -74,6 +74,9 @@ func (ps *LogProblems) Report(p segment.Problem) {
 		count = &ps.Corrupt
 		label = "corrupt"
 	}
+	if p.Corrupt && p.Kind == segment.KindWrongIndex {
+		label = "wrong index"
+	}
 	*count++
 	if *count <= maxProblems {
 		ps.App.Warnf("%s: %s", label, p)

@@ -27,7 +27,7 @@ func requireAll(t *testing.T, code int, path string, offset int, pattern string)
 	for _, line := range []string{"segment read %s", "segment txns %s", "segment verify %s", "count %s", "timeline %s", "explain %s@" + fmt.Sprint(offset)} {
 		stdout, stderr := rcc(t, code, strings.Fields(fmt.Sprintf(line, path))...)
 		require.Regexp(t, pattern, stdout+stderr, line)
-		require.Equal(t, code == 3, strings.Contains(stdout+stderr, "corrupt: "), "%s: %s%s", line, stdout, stderr)
+		require.Equal(t, code == 3, regexp.MustCompile("(?m)^(rcc: corrupt|corrupt batch|missing segment): ").MatchString(stdout+stderr), "%s: %s%s", line, stdout, stderr)
 	}
 }
 

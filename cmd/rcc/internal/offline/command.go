@@ -66,12 +66,14 @@ type session struct {
 	out      *bufio.Writer
 	problems cli.LogProblems
 	failed   bool
+	plan     repairPlan // of verify
 }
 
 // job is what a subcommand does with its arguments.
 type job struct {
-	log   func(context.Context, *segment.Log) (segment.Summary, error)
-	index func(path string) error // receives the .txnindex arguments, unless it is nil
+	log    func(context.Context, *segment.Log) (segment.Summary, error)
+	index  func(path string) error // receives the .txnindex arguments, unless it is nil
+	ending func() string           // returns the end of the text, unless it is nil
 
 	harmless    segment.Doubt // these do not affect its result
 	allReplicas bool          // it takes the -future and -stray directories of a log directory
@@ -97,7 +99,7 @@ func (s *session) eachLog(ctx context.Context, args []string, j job) error {
 		}
 		if writeErr := s.out.Flush(); writeErr != nil { // bufio keeps the first error
 			s.report(ctx, &cli.OutputError{Err: writeErr})
-			break
+			return s.exitCode()
 		}
 		if _, usage := errors.AsType[*cli.UsageError](err); usage {
 			return err
@@ -106,6 +108,12 @@ func (s *session) eachLog(ctx context.Context, args []string, j job) error {
 			return cli.ErrInterrupted
 		}
 		s.report(ctx, err)
+	}
+	if j.ending != nil && !s.WantJSON() {
+		_, _ = s.out.WriteString(j.ending()) // Flush repeats the error
+		if err := s.out.Flush(); err != nil {
+			s.report(ctx, &cli.OutputError{Err: err})
+		}
 	}
 	return s.exitCode()
 }

@@ -3,6 +3,7 @@ package offline
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -17,6 +18,11 @@ func (s *session) verifyCommand() *cobra.Command {
 		Long: `Check CRCs, offset order and the offset index, recompute the transaction index
 from the log, and print each difference with its effect on consumers. Records
 are not decompressed, and the time index is not checked.
+
+A "wrong index" can be rebuilt from the log, but a "corrupt batch" cannot. The
+text ends with the .index files to delete while the broker is stopped, so that it
+rebuilds their segments' indexes. It lists none for a partition that has a
+corrupt batch or was not verified whole, and says why.
 
 Two faults of Apache Kafka are reported with their repair:
   - LSOs in a .txnindex that are too high. They are one problem per segment, and
@@ -41,7 +47,8 @@ The parent directory's checkpoint files make the first three cases less likely.
 		Example: "  rcc segment verify /var/lib/kafka/data",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			const harmless = segment.NotRead | segment.UnknownStart | segment.UnknownLSO // intact files can leave these
-			return s.eachLog(cmd.Context(), args, job{log: s.verify, harmless: harmless, allReplicas: true})
+			ending := func() string { return s.plan.text(s.failed) }
+			return s.eachLog(cmd.Context(), args, job{log: s.verify, ending: ending, harmless: harmless, allReplicas: true})
 		},
 	}
 }
@@ -52,6 +59,8 @@ func (s *session) verify(ctx context.Context, l *segment.Log) (segment.Summary, 
 	bar := s.NewProgressBar(r.Bytes/1e6, "MB")
 	scanned := int64(0)
 	defer bar.Close()
+	repair := &indexRepair{log: l}
+	var held []problemLine // a later batch can be corrupt, so a line that may name a file waits for the end
 	summary, err := l.Verify(ctx, segment.Visitor{
 		Batch: func(b *segment.Batch, t *segment.Transaction) error {
 			scanned += int64(len(b.Bytes()))
@@ -65,16 +74,27 @@ func (s *session) verify(ctx context.Context, l *segment.Log) (segment.Summary, 
 			return nil
 		},
 		Problem: func(p segment.Problem) {
-			severity, count := "warning", &r.Warnings
 			if p.Corrupt {
-				severity = "corrupt"
-				count = &r.Corrupt
+				r.Corrupt++
+			} else {
+				r.Warnings++
 			}
-			*count++
 			s.problems.Doubts |= p.Doubt
-			_ = s.print(problemLine{typed("problem"), location{p.File, p.Position}, severity, p.Reason, p.Effect, p.Repair, p.Doubt&^s.problems.Harmless != 0, p}) // the next write repeats the error
+			s.plan.faults.add(p)
+			repair.observe(p)
+			if line := s.newProblemLine(l, p); repair.needed {
+				held = append(held, line)
+			} else {
+				_ = s.print(line) // the next write repeats the error
+			}
 		},
 	})
+	repair.finished = err == nil
+	s.plan.add(repair, held)
+	for _, line := range held {
+		_ = s.print(line) // the next write repeats the error
+	}
+	r.faults = repair.faults
 	s.problems.Corrupt += r.Corrupt
 	if err != nil {
 		return summary, err
@@ -87,18 +107,53 @@ func (s *session) verify(ctx context.Context, l *segment.Log) (segment.Summary, 
 
 type problemLine struct {
 	lineType
+	partition
 	location
-	Severity string `json:"severity"`
-	Reason   string `json:"reason"`
-	Effect   string `json:"effect,omitempty"`
-	Repair   string `json:"repair,omitempty"`
+	Severity string              `json:"severity"`
+	Kind     segment.ProblemKind `json:"kind,omitempty"`
+	Reason   string              `json:"reason"`
+	Effect   string              `json:"effect,omitempty"`
+	Repair   string              `json:"repair,omitempty"`
 	// Inconclusive means that a part of the log could not be verified.
-	Inconclusive bool `json:"inconclusive,omitempty"`
+	Inconclusive bool          `json:"inconclusive,omitempty"`
+	DeleteFile   string        `json:"delete_file,omitempty"`
+	Hidden       []hiddenRange `json:"hidden,omitempty"`
 
 	problem segment.Problem
 }
 
-func (l problemLine) String() string { return l.Severity + ": " + l.problem.String() }
+type hiddenRange struct {
+	ProducerID  int64 `json:"producer_id"`
+	FirstOffset int64 `json:"first_offset"`
+	LastOffset  int64 `json:"last_offset"`
+}
+
+func (s *session) newProblemLine(log *segment.Log, p segment.Problem) problemLine {
+	l := problemLine{
+		lineType: typed("problem"), partition: partitionOf(log), location: location{p.File, p.Position}, Severity: "warning", Kind: p.Kind,
+		Reason: p.Reason, Effect: p.Effect, Repair: p.Repair, Inconclusive: p.Doubt&^s.problems.Harmless != 0, problem: p,
+	}
+	if p.Corrupt {
+		l.Severity = "corrupt"
+	}
+	if p.Index != nil {
+		for _, hidden := range p.Index.Hidden {
+			l.Hidden = append(l.Hidden, hiddenRange(hidden))
+		}
+	}
+	return l
+}
+
+func (l problemLine) String() string {
+	p := l.problem
+	if p.Index != nil { // the end of the text has the repair
+		p.Repair = ""
+	}
+	if p.Corrupt {
+		return strings.ReplaceAll(string(p.Kind), "_", " ") + ": " + p.String()
+	}
+	return "warning: " + p.String()
+}
 
 type verifyLine struct {
 	lineType
@@ -112,9 +167,11 @@ type verifyLine struct {
 	StartOffset      int64 `json:"log_start_offset"`
 	LastStableOffset int64 `json:"last_stable_offset"`
 	EndOffset        int64 `json:"log_end_offset"`
+
+	faults faultCounts
 }
 
 func (l verifyLine) String() string {
-	return fmt.Sprintf("%s: %d corrupt, %s; %s, %s, %s; log start %d, LSO %d, log end %d", l.name(), l.Corrupt, cli.Plural(l.Warnings, "warning"),
+	return fmt.Sprintf("%s: %s, %s; %s, %s, %s; log start %d, LSO %d, log end %d", l.name(), &l.faults, cli.Plural(l.Warnings, "warning"),
 		cli.Plural(int64(l.Segments), "segment"), cli.FormatBytes(l.Bytes), cli.Plural(l.AbortMarkers, "abort marker"), l.StartOffset, l.LastStableOffset, l.EndOffset)
 }
