@@ -44,9 +44,11 @@ func (e IndexEntry) AppendTo(dst []byte) []byte {
 
 // Index iterates over the entries of all .txnindex files, unchecked. An unreadable
 // entry yields a problem instead.
-func (l *Log) Index() iter.Seq2[IndexEntry, *Problem] {
+func (l *Log) Index() iter.Seq2[IndexEntry, *Problem] { return indexEntries(l.segments) }
+
+func indexEntries(segments []*logSegment) iter.Seq2[IndexEntry, *Problem] {
 	return func(yield func(IndexEntry, *Problem) bool) {
-		for _, s := range l.segments {
+		for _, s := range segments {
 			if !s.newIndexReader().each(yield) {
 				return
 			}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"sort"
 	"strconv"
 	"strings"
 	"time"
@@ -156,6 +157,11 @@ func (l *Log) Dir() string { return l.dir }
 
 // BaseOffset returns the base offset of the first segment.
 func (l *Log) BaseOffset() int64 { return l.segments[0].base }
+
+// segmentOf returns the index of the segment for an offset, or -1 below the first.
+func (l *Log) segmentOf(offset int64) int {
+	return sort.Search(len(l.segments), func(i int) bool { return l.segments[i].base > offset }) - 1
+}
 
 // limit returns the offset at which segment i must end.
 func (l *Log) limit(i int) int64 {

@@ -47,36 +47,39 @@ func (s *logSegment) lastTimeIndexed() int64 {
 	return s.base + int64(binary.BigEndian.Uint32(entry[8:]))
 }
 
+// offsetEntry returns entry i of f, the segment's .index. ok is false beyond the last one.
+func (s *logSegment) offsetEntry(f file, i int) (offset, position int64, ok bool) {
+	var entry [offsetEntryLen]byte
+	_, err := f.f.ReadAt(entry[:], int64(i)*offsetEntryLen)
+	position = int64(binary.BigEndian.Uint32(entry[4:]))
+	preallocated := position == 0
+	return s.base + int64(binary.BigEndian.Uint32(entry[:])), position, err == nil && !preallocated
+}
+
 // searchBound returns the highest upper bound up to offset with which a broker can search the
 // transaction index. It takes its bounds from the offset index and the segments' base offsets.
 // Beyond the last entry any bound counts as possible, because a copied index may be incomplete.
 //
 // Source: LogSegment.fetchUpperBoundOffset.
 func (l *Log) searchBound(offset int64) int64 {
-	later := sort.Search(len(l.segments), func(i int) bool { return l.segments[i].base > offset })
-	if later == 0 {
+	at := l.segmentOf(offset)
+	if at < 0 {
 		return offset
 	}
-	s := l.segments[later-1]
+	s := l.segments[at]
 	f := s.openCompanion(".index")
 	defer f.close()
-	entryAt := func(i int) (indexed int64, ok bool) {
-		var entry [offsetEntryLen]byte
-		_, err := f.f.ReadAt(entry[:], int64(i)*offsetEntryLen)
-		preallocated := binary.BigEndian.Uint32(entry[4:]) == 0
-		return s.base + int64(binary.BigEndian.Uint32(entry[:])), err == nil && !preallocated
-	}
 	above := sort.Search(int(f.size/offsetEntryLen), func(i int) bool {
-		indexed, ok := entryAt(i)
+		indexed, _, ok := s.offsetEntry(f, i)
 		return !ok || indexed > offset
 	})
-	if _, ok := entryAt(above); !ok {
+	if _, _, ok := s.offsetEntry(f, above); !ok {
 		return offset
 	}
 	if above == 0 {
 		return s.base
 	}
-	if bound, ok := entryAt(above - 1); ok {
+	if bound, _, ok := s.offsetEntry(f, above-1); ok {
 		return bound
 	}
 	return offset

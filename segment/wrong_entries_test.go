@@ -3,6 +3,7 @@ package segment
 import (
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -108,20 +109,19 @@ func newSearchModel(r *rand.Rand) *searchModel {
 	return m
 }
 
-// leaks fetches each aborted record alone, and reports whether a search stops before its entry.
-func (m *searchModel) leaks() bool {
+// leaks fetches each aborted record alone, and reports by offset whether a search stops before its entry.
+func (m *searchModel) leaks() map[int64]bool {
+	leaks := map[int64]bool{}
 	for i, own := range m.entries {
 		for _, offset := range m.data[own.LastOffset] {
 			above, _ := slices.BinarySearch(m.bounds, offset+1)
 			stops := func(e IndexEntry) bool {
 				return e.LastOffset >= offset-offset%modelSegmentOffsets && e.LastStableOffset >= m.bounds[above]
 			}
-			if slices.ContainsFunc(m.entries[:i], stops) {
-				return true
-			}
+			leaks[offset] = slices.ContainsFunc(m.entries[:i], stops)
 		}
 	}
-	return false
+	return leaks
 }
 
 func TestVerifyAgreesWithModelOfSearch(t *testing.T) {
@@ -131,10 +131,35 @@ func TestVerifyAgreesWithModelOfSearch(t *testing.T) {
 		m := newSearchModel(rand.New(rand.NewPCG(seed, i)))
 		l := m.files.open(t)
 		corrupt := false
-		_, err := l.Verify(t.Context(), Visitor{Problem: func(p Problem) { corrupt = corrupt || p.Corrupt }})
+		leaks := m.leaks()
+		var hidden []HiddenRange
+		producers := map[int64]int64{} // by offset
+		_, err := l.Verify(t.Context(), Visitor{
+			Problem: func(p Problem) {
+				corrupt = corrupt || p.Corrupt
+				if p.Index != nil {
+					hidden = append(hidden, p.Index.Hidden...)
+				}
+			},
+			Batch: func(b *Batch, _ *Transaction) error {
+				producers[b.FirstOffset] = b.ProducerID()
+				if leak, aborted := leaks[b.FirstOffset]; aborted {
+					e, err := l.ListedEntry(b.ProducerID(), b.LastOffset(), b.Position+int64(len(b.Bytes())))
+					require.NoError(t, err)
+					require.Equal(t, leak, e == nil, "log %d, offset %d", i, b.FirstOffset)
+				}
+				return nil
+			},
+		})
 		l.Close()
 		require.NoError(t, err)
-		require.Equal(t, m.leaks(), corrupt, "log %d", i)
+		require.Equal(t, slices.Contains(slices.Collect(maps.Values(leaks)), true), corrupt, "log %d", i)
+		for offset, leak := range leaks {
+			covers := func(h HiddenRange) bool {
+				return h.ProducerID == producers[offset] && h.FirstOffset <= offset && offset <= h.LastOffset
+			}
+			require.Equal(t, leak, slices.ContainsFunc(hidden, covers), "log %d, offset %d", i, offset)
+		}
 		results[corrupt]++
 	}
 	require.Greater(t, min(results[true], results[false]), 50, results)

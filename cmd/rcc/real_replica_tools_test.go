@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/kafkatest"
@@ -37,6 +38,10 @@ func TestRealToolsOnAffectedReplica(t *testing.T) {
 		out := string(requireExit(t, 3, "segment", "verify", filepath.Dir(dir)))
 		t.Log(omitted, out)
 		require.Regexp(t, fmt.Sprintf(`offsets (\d+, )*%d\b`, omitted[0]), out)
+		require.Empty(t, exposedAborts(t, c, healthy, topic))
+		electFirstReplica(t, c, topic, affected.ID(), healthy.ID())
+		require.Equal(t, omitted, exposedAborts(t, c, affected, topic))
+		electFirstReplica(t, c, topic, healthy.ID(), affected.ID())
 
 		require.NoError(t, affected.Stop(t.Context()))
 		for _, listed := range regexp.MustCompile(`(?m)^  (.*\.index)$`).FindAllStringSubmatch(out, -1) {
@@ -99,6 +104,49 @@ func unlistedAborts(t *testing.T, c *kafkatest.Cluster, node *localkafka.Node, t
 		}
 	}
 	return omitted
+}
+
+// exposedAborts returns the first offsets of the aborted transactions that plain kgo gets from the
+// leader. rcc explain must say the same of the topic and of the leader's directory.
+func exposedAborts(t *testing.T, c *kafkatest.Cluster, leader *localkafka.Node, topic string) (exposed []int64) {
+	dir := leader.PartitionDir(topic, 0)
+	log, err := segment.Open(dir)
+	require.NoError(t, err)
+	defer log.Close()
+	for e := range log.Index() {
+		want := "clients drop it"
+		if kgoGets(t, c, topic, e.FirstOffset) {
+			want = "clients can get it"
+			exposed = append(exposed, e.FirstOffset)
+		}
+		for _, source := range []string{topic + "/0", dir} {
+			out := string(requireExit(t, 0, "explain", fmt.Sprint(source, "@", e.FirstOffset), "-b"+leader.Addr()))
+			t.Log(out)
+			require.Contains(t, out, want)
+		}
+	}
+	return exposed
+}
+
+// kgoGets reports whether kgo returns an offset at read_committed, with any of several starts and
+// fetch sizes. A committed record must follow it.
+func kgoGets(t *testing.T, c *kafkatest.Cluster, topic string, offset int64) (got bool) {
+	ctx, cancel := context.WithTimeout(t.Context(), kafkatest.Timeout)
+	defer cancel()
+	for start, size := range map[int64]int32{offset: 1, offset - 1: 3000, offset - 2: 6000, offset - 4: 20_000} {
+		client := c.Client(t, kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxPartitionBytes(size),
+			kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().At(start)}}))
+		for last := int64(-1); last < offset; {
+			fetches := client.PollFetches(ctx)
+			require.NoError(t, fetches.Err())
+			for _, r := range fetches.Records() {
+				got = got || r.Offset == offset
+				last = r.Offset
+			}
+		}
+		client.Close()
+	}
+	return got
 }
 
 func electFirstReplica(t *testing.T, c *kafkatest.Cluster, topic string, replicas ...int32) {

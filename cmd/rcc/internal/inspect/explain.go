@@ -15,7 +15,11 @@ import (
 
 const explainHelp = `Explain why a read_committed consumer does or does not get an offset, with the
 header of its batch and the marker that decides it. The exit code is 0 either way,
-and 4 if the outcome is unknown.`
+and 4 if the outcome is unknown.
+
+A faulty replica lets other clients get aborted records. For such a record,
+explain checks the leader's list of aborted transactions, or the directory's
+transaction index. It checks no other replica, and the exit code stays 0.`
 
 // NewExplainCommand returns the rcc explain command.
 func NewExplainCommand(a *cli.App) *cobra.Command {
@@ -69,11 +73,13 @@ type search struct {
 	// skipped means that the scan has passed a part in which transactions may have begun
 	// or ended. lsoUnknown means that one of them may hold the record back.
 	skipped, lsoUnknown bool
+	// earlierAborts has the offset of each producer's last abort marker before the record.
+	earlierAborts map[int64]int64
 }
 
 func explain(ctx context.Context, src source, offset int64) (*explanation, error) {
 	o := src.info()
-	s := search{log: o.log, explanation: &explanation{
+	s := search{log: o.log, earlierAborts: map[int64]int64{}, explanation: &explanation{
 		Schema: "readcommitted.explain/1", Topic: o.topic, Partition: o.partition, Offset: offset, Start: o.start, live: o.live,
 	}}
 	lowest, highest := o.start, o.start
@@ -101,8 +107,11 @@ func explain(ctx context.Context, src source, offset int64) (*explanation, error
 		s.Reason = reasons[s.Status] + ", but a transaction in an unread part of the log may hold it back"
 		s.Status = unknown
 	}
+	if s.Status == aborted {
+		s.Exposure = s.checkExposure(ctx, src)
+	}
 	s.conclude()
-	return s.explanation, nil
+	return s.explanation, ctx.Err()
 }
 
 func (s *search) problem(p segment.Problem) {
@@ -130,6 +139,7 @@ func (s *search) batch(b *segment.Batch, t *segment.Transaction) (err error) {
 	case b.LastOffset() < s.Offset:
 		s.afterProblem = false
 		s.afterLoss = false
+		s.noteAbort(b)
 	case s.Status == "":
 		s.Status, err = s.classify(b, t)
 	case t != nil && t == s.txn && b.IsControl():

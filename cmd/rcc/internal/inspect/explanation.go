@@ -60,6 +60,8 @@ type explanation struct {
 	Marker *header `json:"marker"`
 	// MarkerMissing means that the status is unknown because of a [segment.MissingMarker].
 	MarkerMissing bool `json:"marker_missing,omitempty"`
+	// Exposure is set for an aborted record.
+	Exposure *exposure `json:"exposure,omitempty"`
 
 	live            bool
 	connectionFlags []string
@@ -87,6 +89,8 @@ func (e *explanation) conclude() {
 
 func (e *explanation) verdict() string {
 	switch {
+	case e.Exposure != nil:
+		return e.Exposure.verdict()
 	case e.Delivered:
 		return "is delivered"
 	case e.HeldBack:
@@ -99,7 +103,7 @@ func (e *explanation) verdict() string {
 
 func (e *explanation) text() string {
 	name := fmt.Sprintf("%s/%d", escape.Printable(e.Topic), e.Partition)
-	text := fmt.Sprintf("%s@%d %s: %s\n", name, e.Offset, e.verdict(), e.Reason) + e.Batch.text("batch") + e.Marker.text("marker")
+	text := fmt.Sprintf("%s@%d %s: %s\n", name, e.Offset, e.verdict(), e.Reason) + e.Batch.text("batch") + e.Marker.text("marker") + e.Exposure.text()
 	text += fmt.Sprintf("log     start %d", e.Start)
 	if e.End != nil {
 		text += fmt.Sprintf(", LSO %d, %s %d", *e.LSO, endName(e.live), *e.End)

@@ -160,6 +160,10 @@ func explainAll(t *testing.T, c *kafkatest.Cluster, topic string) string {
 		}
 		for offset := range chart.EndOffset + 1 {
 			e := rccJSON[explanation](t, 0, "explain", fmt.Sprint(arg, "@", offset), brokers)
+			if e.Status == aborted && offset < count.Partitions[0].LSO {
+				require.Equal(t, filtered, e.Exposure.Status, e.Exposure.Reason)
+			}
+			e.Exposure = nil
 			e.Reason = ""
 			e.LSO = nil
 			e.End = nil
