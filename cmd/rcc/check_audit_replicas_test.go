@@ -53,6 +53,13 @@ func TestRealAuditFindsReplicaFaultsUntilRepaired(t *testing.T) {
 		require.Equal(t, want, findings[0].KnownFault)
 		require.Contains(t, text, string(want))
 		require.Contains(t, text, "docs/kafka-faults.md#")
+
+		next := regexp.MustCompile(`\n3 .* follower .* rcc (.*) LOG_DIR/(.*)`).FindStringSubmatch(text)
+		require.NotNil(t, next)
+		var stdout, stderr bytes.Buffer
+		run(t.Context(), append(strings.Fields(next[1]), filepath.Join(follower.PartitionDir(topic, 0), "..", next[2])), nil, &stdout, &stderr)
+		t.Log(&stdout, &stderr)
+		require.Contains(t, stdout.String()+stderr.String(), "transaction")
 		return findings[0]
 	}
 

@@ -80,12 +80,12 @@ func Run(ctx context.Context, client *kgo.Client, windows []Window, options Opti
 		shared.options.OnProgress = func(int64) {}
 	}
 	results := make([]Result, len(windows))
-	slots := make(chan struct{}, max(1, cmp.Or(options.Parallel, DefaultParallel)))
+	shared.slots = make(slots, max(1, cmp.Or(options.Parallel, DefaultParallel)))
 	var running sync.WaitGroup
 	for i, w := range windows {
-		slots <- struct{}{}
+		shared.slots.acquire()
 		running.Go(func() {
-			defer func() { <-slots }()
+			defer shared.slots.release()
 			if options.Replicas {
 				results[i] = auditReplicas(ctx, newSource(shared, w))
 			} else {
@@ -94,5 +94,6 @@ func Run(ctx context.Context, client *kgo.Client, windows []Window, options Opti
 		})
 	}
 	running.Wait()
+	shared.setLeaders(ctx, results)
 	return results
 }

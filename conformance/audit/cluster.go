@@ -17,6 +17,7 @@ type cluster struct {
 	client  *kgo.Client
 	options Options
 	allowed limits // by the user
+	slots   slots
 
 	throttles broker.Throttles
 
@@ -55,6 +56,29 @@ func (c *cluster) describe(ctx context.Context, name string, maxAge time.Duratio
 		c.mu.Unlock()
 	}
 	return topic
+}
+
+// setLeaders sets [Result.Leader]. An election may follow a finding at any time, so it runs after all audits.
+func (c *cluster) setLeaders(ctx context.Context, results []Result) {
+	var failed []*Result
+	var topics []string
+	for i := range results {
+		if r := &results[i]; r.Verdict == Fail {
+			failed = append(failed, r)
+			topics = append(topics, r.Topic)
+		}
+	}
+	if len(failed) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.options.Timeout)
+	defer cancel()
+	described, _ := broker.AnyMetadata(ctx, c.client, topics...) // the leaders then stay unknown
+	for _, r := range failed {
+		if leaders := described.Topics[r.Topic].Leaders; int(r.Partition) < len(leaders) && leaders[r.Partition].ID >= 0 {
+			r.Leader = new(leaders[r.Partition].ID)
+		}
+	}
 }
 
 // target is a broker in one role. A broker may serve consumers only as a leader.

@@ -163,3 +163,25 @@ func TestRandomCompaction(t *testing.T) {
 		require.NotEqual(t, audit.Inconclusive, result.Verdict, "seed %d: %+v", seed, result)
 	}
 }
+
+// Three audits and the comparison each make a quarter of the progress.
+func TestComparisonReportsProgress(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{Nodes: 3}, func(t *testing.T, c *kafkatest.Cluster) {
+		r := replicate(func() broker { return holding(log{data(0, 15)}) })
+		var last int64
+		windows := []audit.Window{{Topic: r.serve(t, c), Until: 20}}
+		audit.Run(t.Context(), c.Client(t), windows, audit.Options{Replicas: true, OnProgress: func(n int64) { last = n }})
+		require.EqualValues(t, 1, last, "a quarter of the offsets 16 to 19")
+	})
+}
+
+// The cleaner keeps a producer's last batch without its records, and that needs no marker.
+func TestComparisonIgnoresEmptiedBatches(t *testing.T) {
+	r := replicate(func() broker { return holding(log{batchtest.Empty(1, 1).Txn(7), data(2, 2), data(3, 3), data(4, 4)}) })
+	r.brokers[2].before = func(_ *broker, _ bool, offset int64) {
+		if offset == 4 {
+			t.Error("the comparison searched for a marker beyond the window")
+		}
+	}
+	require.Equal(t, audit.Pass, r.audit(t, true, 0, 3).Verdict)
+}

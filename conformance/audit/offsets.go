@@ -13,7 +13,7 @@ import (
 
 // listOffset returns the leader's earliest or latest offset.
 func (s *source) listOffset(ctx context.Context, isolation int8, timestamp int64) (offset int64, err error) {
-	err = s.retry(ctx, target{node: s.leader}, "ListOffsets", func(ctx context.Context) error {
+	err = s.retryYielding(ctx, "ListOffsets", func(ctx context.Context) error {
 		query := broker.OffsetQuery{TopicPartition: s.key(), LeaderEpoch: s.epoch, Timestamp: timestamp}
 		listed, _, _ := broker.ListOffsets(ctx, s.toLeader(), isolation, []broker.OffsetQuery{query}) // the result has the request's error
 		offset = listed[0].Offset

@@ -151,3 +151,18 @@ func TestTooManyRunsAreInconclusive(t *testing.T) {
 	require.Empty(t, result.Findings)
 	require.Contains(t, result.Undecided[0], "broker 0: offsets 40002 to 40003: not probed")
 }
+
+// Each change of the producer ends a run, but must not probe the earlier runs again.
+func TestRunIsProbedOnce(t *testing.T) {
+	const commits = 200
+	var log batchtest.Replica
+	log.WriteTxn(1, false, 1, 1, 1)
+	log.WriteTxn(1, false, 1, 1, 1)
+	for i := range int64(commits) {
+		log.WriteTxn(i%2, true, 1, 1, 1)
+	}
+	log.Replicate(func() int { return 0 })
+	r := indexed(&log)
+	r.inSync = []int32{0}
+	require.Equal(t, r.audit(t, false, 0, log.End()).Responses+1, r.audit(t, true, 0, log.End()).Responses)
+}

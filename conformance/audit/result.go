@@ -32,6 +32,9 @@ type Result struct {
 	Undecided []string `json:"undecided,omitempty"`
 	// Replicas lists the brokers that were audited under [Options.Replicas], the leader first.
 	Replicas []int32 `json:"replicas,omitempty"`
+	// Leader is the broker that led when [Run] ended, which after an election is not the first of
+	// Replicas. It is nil if there are no findings, or if no leader was found.
+	Leader *int32 `json:"leader,omitempty"`
 	// UncheckedReplicas counts the replicas that were left out.
 	UncheckedReplicas int `json:"unchecked_replicas,omitempty"`
 	// AssumedCompaction means that replicas differ as after compaction, and that the topic's

@@ -95,7 +95,7 @@ func (s *source) refresh(ctx context.Context, maxAge time.Duration) error {
 
 // findLeader is like refresh, with retries.
 func (s *source) findLeader(ctx context.Context, maxAge time.Duration) error {
-	return s.retry(ctx, target{node: s.leader}, "Metadata", func(ctx context.Context) error { return s.refresh(ctx, maxAge) })
+	return s.retryYielding(ctx, "Metadata", func(ctx context.Context) error { return s.refresh(ctx, maxAge) })
 }
 
 // retry repeats a request until it succeeds, fails permanently or times out.

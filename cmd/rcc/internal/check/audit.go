@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -35,6 +34,13 @@ With --replicas, it audits every in-sync replica, and compares their logs. That
 finds two faults of Apache Kafka on replicas that have been away: omitted
 transactions and lost markers. docs/kafka-faults.md has the repairs. It then
 transfers three to four times the window from each replica.
+
+--all-topics audits every topic that you may read, apart from internal ones. The
+summary counts the visible topics without READ, which do not change the exit
+code. ACLs may hide others. It takes no TOPIC, -p or OFFSET.
+
+The text shows examples of the findings, and a row for each faulty replica with
+the next command. -J and --report have all findings.
 
 The rules, which "rcc check about" explains:
   U3               an aborted batch is delivered
@@ -75,7 +81,7 @@ Exit codes, in order of precedence:
   130  interrupted; the report is partial
   2    usage error
   3    a broker sent a wrong response
-  4    no verdict for a part of the window, or all windows are empty
+  4    no verdict for a part of the window, or nothing to check
   1    any other error
   0    passed`
 
@@ -106,6 +112,7 @@ type auditFlags struct {
 	rate        float64
 	parallel    int
 	replicas    bool
+	allTopics   bool
 	reports     []string
 }
 
@@ -114,23 +121,24 @@ func newAuditCommand(a *cli.App) *cobra.Command {
 	f.from.Until = f.until
 	f.until.Bound = cli.Bound{Kind: cli.AtHigh, Text: "hw"}
 	cmd := &cobra.Command{
-		Use:   "audit TOPIC[/PARTITION]...",
+		Use:   "audit TOPIC[/PARTITION]... | --all-topics",
 		Short: "check existing topics, with read access only",
 		Long:  auditHelp,
 		Example: `  rcc check audit orders -b kafka-1:9092
-  rcc check audit orders -b kafka-1:9092 --replicas
+  rcc check audit --all-topics -b kafka-1:9092 --replicas
   rcc check audit orders payments -F client.properties \
     --from @-1h --rate 20 --report audit.md`,
 		ValidArgsFunction: cobra.NoFileCompletions,
 		Args:              func(_ *cobra.Command, args []string) error { return f.validate(args) },
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return runAudit(cmd.Context(), a, f, f.selection.Topics, cmd.Root().Version)
+			return runAudit(cmd.Context(), a, f, cmd.Root().Version)
 		},
 	}
 	flags := cmd.Flags()
 	flags.VarP(f.from, "from", "o", "where the window starts")
 	flags.VarP(f.until, "until", "e", "where the window ends, exclusive; never is not allowed")
 	flags.VarP(&f.partitions, "partitions", "p", "audit only these partitions of each topic")
+	flags.BoolVar(&f.allTopics, "all-topics", false, "audit every readable topic, apart from internal ones")
 	flags.BoolVar(&f.replicas, "replicas", false, "audit every in-sync replica, and compare them")
 	flags.Float64Var(&f.rate, "rate", 0, "limit reads to `MB/s` across all partitions")
 	flags.IntVar(&f.parallel, "parallel", audit.DefaultParallel, "audit up to `N` partitions concurrently")
@@ -139,9 +147,10 @@ func newAuditCommand(a *cli.App) *cobra.Command {
 }
 
 func (f *auditFlags) validate(topics []string) (err error) {
+	if err := f.validateTopics(topics); err != nil {
+		return err
+	}
 	switch {
-	case len(topics) == 0:
-		return &cli.UsageError{Err: errors.New("no topic given"), Hint: "pass one or more topics: rcc check audit TOPIC..."}
 	case f.until.Kind == cli.Never:
 		return &cli.UsageError{Err: errors.New("an audit needs an end"), Hint: "use --until hw, stable, OFFSET or @TIME"}
 	case f.parallel < 1:
@@ -156,7 +165,7 @@ func (f *auditFlags) validate(topics []string) (err error) {
 	return cmp.Or(cli.ValidateBounds(f.from.Bound, f.until.Bound), err)
 }
 
-func runAudit(ctx context.Context, a *cli.App, f *auditFlags, topics []string, version string) error {
+func runAudit(ctx context.Context, a *cli.App, f *auditFlags, version string) error {
 	throttle, err := cli.NewThrottle(f.rate)
 	if err != nil {
 		return err
@@ -177,16 +186,24 @@ func runAudit(ctx context.Context, a *cli.App, f *auditFlags, topics []string, v
 	defer client.Close()
 
 	began := time.Now()
+	topics, scope, err := f.topics(ctx, client)
+	if err != nil {
+		return err
+	}
+	subject := strings.Join(topics, ", ")
+	if f.allTopics {
+		subject = cli.Plural(int64(len(topics)), "topic")
+	}
 	windows, unreadable := f.windows(ctx, client, topics)
-	var total, done int64
+	var total int64
 	for _, w := range windows {
 		total += w.Until - w.From
 	}
-	a.Announce("auditing %s at both isolation levels: %s in %s", strings.Join(topics, ", "), cli.Plural(total, "offset"), cli.Plural(int64(len(windows)), "partition"))
+	a.Announce("auditing %s at both isolation levels: %s in %s", subject, cli.Plural(total, "offset"), cli.Plural(int64(len(windows)), "partition"))
 	a.NoteTimes(f.from.Bound, f.until.Bound)
 
-	var barMu sync.Mutex
-	bar := a.NewProgressBar(total, "offsets")
+	progress := &auditProgress{app: a, total: total}
+	stopProgress := progress.start(ctx, f.allTopics)
 	results := audit.Run(ctx, client, windows, audit.Options{
 		Parallel:          f.parallel,
 		Replicas:          f.replicas,
@@ -194,23 +211,17 @@ func runAudit(ctx context.Context, a *cli.App, f *auditFlags, topics []string, v
 		MaxPartitionBytes: a.Config.MaxPartitionBytes,
 		IsFatal:           cli.IsSASLError,
 		OnResponse:        func(ctx context.Context, bytes int) { _ = throttle.Wait(ctx, bytes) }, // the next request sees the end of ctx
-		OnProgress: func(offsets int64) {
-			barMu.Lock()
-			defer barMu.Unlock()
-			done += offsets
-			bar.Set(done)
-		},
-		OnStall: func(w audit.Window, err error) {
-			bar.Close()
-			a.Infof("%s/%d: retrying: %v", w.Topic, w.Partition, err)
-			a.WarnUnreachable()
-		},
+		OnProgress:        progress.add,
+		OnStall:           progress.stall,
 	})
-	bar.Close()
+	stopProgress()
 
-	report := checkreport.NewAudit(append(results, unreadable...), began, version, ctx.Err() != nil)
+	report := checkreport.NewScopedAudit(scope, append(results, unreadable...), began, version, ctx.Err() != nil)
 	err = publish(a, report, f.reports, false)
 	if topics := report.HeldBackTopics(); len(topics) > 0 {
+		if f.allTopics {
+			topics = nil // there may be hundreds, and the default is every topic
+		}
 		a.Infof("to find the open transactions, run: %s", txns.Command("blocked", topics, a.ConnectionFlags()...))
 	}
 	return report.Err(a, err)

@@ -28,15 +28,21 @@ type Audit struct {
 	Verdict    audit.Verdict  `json:"verdict"`
 	ExitCode   int            `json:"exit_code"`
 	Summary    string         `json:"summary"`
+	AllTopics  *AuditScope    `json:"all_topics,omitempty"`
 	Partitions []audit.Result `json:"partitions"`
 }
 
 // NewAudit sorts the results and derives the verdict and the exit code.
 func NewAudit(results []audit.Result, began time.Time, version string, interrupted bool) *Audit {
+	return NewScopedAudit(nil, results, began, version, interrupted)
+}
+
+// NewScopedAudit is like [NewAudit]. The scope is nil without --all-topics.
+func NewScopedAudit(scope *AuditScope, results []audit.Result, began time.Time, version string, interrupted bool) *Audit {
 	slices.SortFunc(results, func(x, y audit.Result) int {
 		return cmp.Or(cmp.Compare(x.Topic, y.Topic), cmp.Compare(x.Partition, y.Partition))
 	})
-	r := &Audit{Schema: AuditSchema, RCCVersion: version, Began: began.UTC(), Verdict: audit.Overall(results), Partitions: results}
+	r := &Audit{Schema: AuditSchema, RCCVersion: version, Began: began.UTC(), Verdict: audit.Overall(results), AllTopics: scope, Partitions: results}
 	switch {
 	case interrupted:
 		r.ExitCode = cli.ExitInterrupted
@@ -68,7 +74,12 @@ func (r *Audit) summary(took time.Duration) string {
 		fmt.Sprintf("rcc check audit: %s, %s", strings.ToUpper(string(r.Verdict)), cli.Plural(findings, "finding")),
 		fmt.Sprintf("partitions: %d pass, %d fail, %d inconclusive, %d empty", verdicts[audit.Pass], verdicts[audit.Fail], verdicts[audit.Inconclusive], verdicts[audit.Empty]),
 	}
+	if r.AllTopics != nil {
+		parts = append(parts, r.AllTopics.summary())
+	}
 	switch {
+	case len(r.Partitions) == 0:
+		parts = append(parts, "no topic to check")
 	case verdicts[audit.Empty] == len(r.Partitions):
 		parts = append(parts, "nothing to check in this window")
 	case r.Verdict == audit.Pass && total.Aborted == 0:
@@ -107,11 +118,11 @@ func partitionName(w audit.Window) string {
 	return fmt.Sprintf("%s/%d", w.Topic, w.Partition)
 }
 
-// rows returns a heading and a row for each partition.
-func (r *Audit) rows() [][]string {
+// auditRows returns a heading and a row for each partition.
+func auditRows(partitions []audit.Result) [][]string {
 	rows := [][]string{{"PARTITION", "VERDICT", "FROM", "UNTIL", "RECORDS", "COMMITS", "ABORTS", "HELD-BACK"}}
-	for i := range r.Partitions {
-		p := &r.Partitions[i]
+	for i := range partitions {
+		p := &partitions[i]
 		row := []string{partitionName(p.Window), string(p.Verdict)}
 		for _, n := range []int64{p.From, p.Until, p.Records, p.Committed, p.Aborted, p.HeldBack} {
 			row = append(row, fmt.Sprint(n))
@@ -121,11 +132,11 @@ func (r *Audit) rows() [][]string {
 	return rows
 }
 
-// details formats the findings and the undecided ranges.
-func (r *Audit) details(width int) string {
+// auditDetails formats the findings and the undecided ranges.
+func auditDetails(partitions []audit.Result, width int) string {
 	var out strings.Builder
-	for i := range r.Partitions {
-		p := &r.Partitions[i]
+	for i := range partitions {
+		p := &partitions[i]
 		for _, f := range p.Findings {
 			b := Block{Width: width}
 			b.Line(fmt.Sprintf("FAIL %s@%d  broker %d  %s", partitionName(p.Window), f.Offset, f.Broker, f.Rule))
@@ -146,13 +157,6 @@ func (r *Audit) details(width int) string {
 	return out.String()
 }
 
-// Text formats the report: a table of the partitions, the details and the summary.
-func (r *Audit) Text(style Style) string {
-	var b strings.Builder
-	_ = cli.WriteTable(&b, r.rows()) // a Builder cannot fail
-	return b.String() + r.details(style.Width) + "\n" + r.Summary + "\n"
-}
-
 // WriteJSON writes the report on one line.
 func (r *Audit) WriteJSON(w io.Writer) error { return cli.WriteJSON(w, r) }
 
@@ -160,16 +164,20 @@ func (r *Audit) writeMarkdown(w io.Writer) error {
 	var m markdown
 	m.WriteString("# rcc check audit: " + string(r.Verdict) + "\n")
 	m.code(strings.ReplaceAll(r.Summary, "; ", "\n"))
-	if details := r.details(markdownWidth); details != "" {
+	if details := r.skippedTopics(markdownWidth, 0) + auditDetails(r.Partitions, markdownWidth); details != "" {
 		m.WriteString("\n## Details\n")
 		m.code(details)
 	}
 	m.WriteString("\n## Partitions\n")
-	rows := r.rows()
+	rows := auditRows(r.Partitions)
 	m.table(rows[0]...)
 	for _, row := range rows[1:] {
 		row[0] = inline(row[0])
 		m.row(row...)
+	}
+	if table := r.replicaTable(); table != "" {
+		m.WriteString("\n## Faulty replicas\n")
+		m.code(table)
 	}
 	_, err := io.WriteString(w, m.String())
 	return err

@@ -1,0 +1,90 @@
+package checkreport
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/conformance/audit"
+	"example.com/readcommitted/internal/escape"
+)
+
+// faultyReplica is the findings of one partition on one broker.
+type faultyReplica struct {
+	broker    int32
+	partition *audit.Result
+	findings  []audit.Finding
+}
+
+// faultyReplicas sorts by broker, and then by partition.
+func (r *Audit) faultyReplicas() (replicas []faultyReplica) {
+	for i := range r.Partitions {
+		p := &r.Partitions[i]
+		byBroker := map[int32][]audit.Finding{}
+		for _, f := range p.Findings {
+			byBroker[f.Broker] = append(byBroker[f.Broker], f)
+		}
+		for broker, findings := range byBroker {
+			replicas = append(replicas, faultyReplica{broker, p, findings})
+		}
+	}
+	slices.SortStableFunc(replicas, func(x, y faultyReplica) int { return cmp.Compare(x.broker, y.broker) })
+	return replicas
+}
+
+func (r faultyReplica) role() string {
+	switch leader := r.partition.Leader; {
+	case leader == nil:
+		return "unknown"
+	case *leader == r.broker:
+		return "leader"
+	}
+	return "follower"
+}
+
+// fault names the known faults, and the violated rules that none of them accounts for.
+func (r faultyReplica) fault() string {
+	var names []string
+	for _, f := range r.findings {
+		if f.KnownFault != "" {
+			names = append(names, string(f.KnownFault))
+		} else if !slices.ContainsFunc(r.findings, func(other audit.Finding) bool { return other.Rule == f.Rule && other.KnownFault != "" }) {
+			names = append(names, f.Rule)
+		}
+	}
+	return strings.Join(cli.Unique(names), ",")
+}
+
+// nextCommand reads the replica's files, because a command with -b would see only the leader.
+// Verifying them shows wrong indexes and corrupt batches. Markers, LSOs and differences between
+// replicas need the transaction at an offset instead. They come first, because no index repair mends them.
+func (r faultyReplica) nextCommand() string {
+	dir := fmt.Sprintf("%s-%d", r.partition.Topic, r.partition.Partition)
+	for _, f := range r.findings {
+		if slices.Contains([]string{"AU1", "AU2", "AU3", "U2b", "U9", "L-02"}, f.Rule) {
+			return fmt.Sprintf("rcc explain LOG_DIR/%s@%d", escape.Shell(dir), f.Offset)
+		}
+	}
+	return "rcc segment verify LOG_DIR/" + escape.Shell(dir)
+}
+
+// replicaTable formats a row for each faulty replica, or returns "".
+func (r *Audit) replicaTable() string {
+	replicas := r.faultyReplicas()
+	if len(replicas) == 0 {
+		return ""
+	}
+	var b strings.Builder
+	fmt.Fprintf(&b, "\n%s. Run each command on its broker, with LOG_DIR from log.dirs.\n", cli.Plural(int64(len(replicas)), "faulty replica"))
+	if slices.ContainsFunc(replicas, func(r faultyReplica) bool { return r.fault() == "AU2" }) {
+		b.WriteString("AU2 alone means that replicas differ, and this one may be right: run it on the others too.\n")
+	}
+	rows := [][]string{{"BROKER", "PARTITION", "ROLE", "FAULT", "NEXT"}}
+	for _, replica := range replicas {
+		rows = append(rows, []string{fmt.Sprint(replica.broker), partitionName(replica.partition.Window), replica.role(), replica.fault(), replica.nextCommand()})
+	}
+	_ = cli.WriteTable(&b, rows) // a Builder cannot fail
+	return b.String()
+}
