@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/bench/internal/delay"
 	"example.com/readcommitted/bench/internal/job"
 	"example.com/readcommitted/bench/internal/stats"
@@ -114,7 +115,27 @@ func (l markersLog) write(b *testing.B, c *kafkatest.Cluster) (topic string, rec
 		ended++
 	}
 	c.WaitEndOffsets(b, topic, l.partitions)
+	if l.compacted {
+		l.awaitCleaner(b, c, topic)
+	}
 	return topic, records
+}
+
+// awaitCleaner waits until the middle of each partition has lost its aborted records, and so has an offset gap.
+func (l markersLog) awaitCleaner(b *testing.B, c *kafkatest.Cluster, topic string) {
+	for p, end := range c.WaitEndOffsets(b, topic, l.partitions) {
+		kafkatest.Wait(b, "the cleaner", func(context.Context) (string, bool) {
+			rest := c.FetchPartition(b, kafkatest.FetchSpec{Topic: topic, Partition: p, Offset: end / 2}).RecordBatches
+			for next := end / 2; ; {
+				batch, after, err := batchdecode.Next(rest)
+				if err != nil || batch.BaseOffset() > next {
+					return fmt.Sprint("no gap below ", next), err == nil
+				}
+				next = batch.LastOffset() + 1
+				rest = after
+			}
+		})
+	}
 }
 
 func overlappingProducers(b *testing.B, c *kafkatest.Cluster, topic string, n int) (producers []*kafkatest.Producer) {

@@ -37,6 +37,27 @@ func TestRequireMarkersNeedsReadCommitted(t *testing.T) {
 	require.ErrorContains(t, err, "RequireMarkers")
 }
 
+func TestRequireMarkersChangesNoRequestWithoutTransactions(t *testing.T) {
+	t.Parallel()
+	var requests [2][]kmsg.FetchRequest
+	for i, opt := range []kgo.Opt{kgo.WithHooks(), requireMarkers} {
+		rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+			env.Stub(0, rctest.BatchesOf(100, 10, 1000, batchtest.None)...)
+			link := env.NewLink()
+			link.SetShape(modestLink)
+			c := env.Consumer(rctest.StartAt(5), smallPartitions, link.Option(), opt)
+			rctest.Read(t, c, 995)
+			rctest.RequireEmptyPoll(t, c, 3*time.Second)
+			for _, f := range env.FetchesSince(0) {
+				req := f.Req
+				req.Topics = []kmsg.FetchRequestTopic{{Partitions: req.Topics[0].Partitions}} // without the random ID
+				requests[i] = append(requests[i], req)
+			}
+		})
+	}
+	require.Equal(t, requests[0], requests[1])
+}
+
 func TestLookAheadTakesOneRoundTripBesideIdlePartitions(t *testing.T) {
 	rctest.WithEnv(t, 1, rctest.SessionPartitions, func(t *testing.T, env *rctest.Env) {
 		endFirst, endSecond := env.BeginTxn(rctest.Topic, 0, "aborted"), env.BeginTxn(rctest.Topic, 0, "a", "b")

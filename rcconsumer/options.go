@@ -86,13 +86,15 @@ func ReadUncommitted() kgo.Opt { return kgo.FetchIsolationLevel(kgo.ReadUncommit
 // limit. The default is [DefaultBufferBytes]; n must be at least 1.
 //
 // The limit does not cover the spare capacity of pooled buffers, or an oversized
-// response while it is being received. Transactions whose outcome is in doubt
-// ([ReplicaFetchBytes], [RequireMarkers]) may take another tenth of n, or 1 MiB if that is more, and
-// then up to half of n itself. Each partition with aborts keeps up to 8 kB of their
-// outcomes. With RequireMarkers, they can exceed the limit by 32 KiB for each partition, and 384 bytes
-// for each transaction that is open at once. kgo.MaxDecompressBatchBytes limits decompression, except by a custom
-// decompressor. With one, or with kgo.WithPools, batches are decoded during polls,
-// never in the background.
+// response while it is being received. kgo.MaxDecompressBatchBytes limits
+// decompression, except by a custom decompressor. With one, or with kgo.WithPools,
+// batches are decoded during polls, never in the background.
+//
+// Batches that wait for the outcome of their transaction ([ReplicaFetchBytes],
+// [RequireMarkers]) may take another tenth of n, or 1 MiB if that is more, and then
+// up to half of n itself. Known outcomes take up to 8 kB for each partition with
+// aborts. With RequireMarkers, they can exceed the limit by 32 KiB for each
+// partition, and by 384 bytes for each transaction that is open at once.
 func BufferBytes(n int64) kgo.Opt {
 	return newOption("BufferBytes", func(o *ownOptions) error {
 		if n < 1 {

@@ -193,16 +193,7 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 		res.Err = w.explain(res.Err)
 		return
 	}
-	if w.replica != o.Input.Replica {
-		w.replica = o.Input.Replica
-		w.ledger.changeReplica()
-	}
-	if fetchOffset > w.ledger.seen { // after a seek
-		w.ledger.restart(fetchOffset)
-	}
-	w.byName = o.Input.ByName
-	w.newFrom = w.ledger.seen
-	w.ledger.observe(&response)
+	w.observe(&response, fetchOffset, &o.Input)
 
 	keeps := w.state == nothingWaits || w.state == buffering
 	var tail decidedBatches
@@ -241,6 +232,20 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 	if !continues { // a later response finds it again
 		res.Err = nil
 	}
+}
+
+// observe adds a response to the ledger.
+func (w *MarkerWait) observe(response *decidedBatches, fetchOffset int64, in *WaitInput) {
+	if w.replica != in.Replica {
+		w.replica = in.Replica
+		w.ledger.changeReplica()
+	}
+	if fetchOffset > w.ledger.seen { // after a seek
+		w.ledger.restart(fetchOffset)
+	}
+	w.byName = in.ByName
+	w.newFrom = w.ledger.seen
+	w.ledger.observe(response)
 }
 
 // decide moves the leading batches whose outcomes are known to res: first from w.waiting, and then from fresh,

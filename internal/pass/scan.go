@@ -255,7 +255,7 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	if !in.complete {
 		return Result{Next: o.Offset, NextEpoch: -1, Undecided: res.Undecided}
 	}
-	all := decidedBatches{in, s.sizeOf(0, first), 0, s.batches[first:end], s.headers[first:end], verdicts[first:end]}
+	all := decidedBatches{input: in, start: s.sizeOf(0, first), batches: s.batches[first:end], headers: s.headers[first:end], verdicts: verdicts[first:end]}
 	res.Kept = make([]Kept, all.count(&o, &res))
 	all.index(&o, &res, 0)
 	res.Anomalies = s.audit(&o, first, &all, anomalies)

@@ -36,14 +36,24 @@ func (d *decidedBatches) needsMarker(i int) bool {
 
 // split returns the first n batches, and the others.
 func (d *decidedBatches) split(n int) (first, rest decidedBatches) {
-	first = decidedBatches{d.input, d.start, d.memory, d.batches[:n], d.headers[:n], d.verdicts[:n]}
-	return first, decidedBatches{d.input, d.start + first.size(), d.memory, d.batches[n:], d.headers[n:], d.verdicts[n:]}
+	first = d.slice(0, n, d.start)
+	return first, d.slice(n, len(d.headers), d.start+first.size())
+}
+
+// slice returns the batches between two indexes. start is the position of the first in input.
+func (d *decidedBatches) slice(from, to, start int) decidedBatches {
+	return decidedBatches{
+		input: d.input, start: start, memory: d.memory,
+		batches: d.batches[from:to], headers: d.headers[from:to], verdicts: d.verdicts[from:to],
+	}
 }
 
 // clone returns a copy that refers neither to the response nor to the scanner.
 func (d *decidedBatches) clone(memory int) decidedBatches {
-	records := d.input.copyOf(d.start, d.start+d.size())
-	return decidedBatches{input{records: records}, 0, memory, slices.Clone(d.batches), slices.Clone(d.headers), slices.Clone(d.verdicts)}
+	return decidedBatches{
+		input: input{records: d.input.copyOf(d.start, d.start+d.size())}, memory: memory,
+		batches: slices.Clone(d.batches), headers: slices.Clone(d.headers), verdicts: slices.Clone(d.verdicts),
+	}
 }
 
 // appendTo adds the batches to a result that may have earlier ones.
