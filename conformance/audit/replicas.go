@@ -51,6 +51,11 @@ func auditReplicas(ctx context.Context, s source) Result {
 		}
 	}
 	total.include(compareReplicas(ctx, s.window, readable, progress.add), "comparison of the replicas")
+	for _, a := range auditors {
+		if a.result.Verdict == Pass && !slices.ContainsFunc(total.Findings, func(f Finding) bool { return f.Broker == a.replica }) {
+			total.PassedReplicas = append(total.PassedReplicas, a.replica)
+		}
+	}
 	for _, node := range s.replicas.All {
 		if !slices.Contains(nodes, node) {
 			total.UncheckedReplicas++

@@ -123,6 +123,22 @@ func holding(entries log) broker {
 	return b
 }
 
+// An operator makes these replicas lead.
+func TestOnlyHealthyReplicasHavePassed(t *testing.T) {
+	for name, change := range map[string]func(*replicated){
+		"its own finding":          func(r *replicated) { r.brokers[2] = holding(log{put(0, "k").Txn(7), abort(1, 7)}) },
+		"the comparison's finding": func(r *replicated) { r.brokers[2] = holding(log{put(0, "k")}) },
+		"out of sync":              func(r *replicated) { r.inSync = []int32{0, 1} },
+		"inconclusive": func(r *replicated) {
+			r.brokers[2].after = func(_ bool, p *partition) { p.ErrorCode = kerr.KafkaStorageError.Code }
+		},
+	} {
+		r := replicate(func() broker { return holding(nil) })
+		change(r)
+		require.Equal(t, []int32{0, 1}, r.audit(t, true, 0, 20).PassedReplicas, name)
+	}
+}
+
 func TestReplicaVerdicts(t *testing.T) {
 	k, lost := put(1, "k"), put(1, "k").Txn(7).Epoch(0)
 	next := log{put(5, "n").Txn(7).Epoch(1), commit(6, 7).Epoch(2)}

@@ -32,6 +32,9 @@ type Result struct {
 	Undecided []string `json:"undecided,omitempty"`
 	// Replicas lists the brokers that were audited under [Options.Replicas], the leader first.
 	Replicas []int32 `json:"replicas,omitempty"`
+	// PassedReplicas lists those of Replicas whose own audit has passed, and that no finding of their
+	// comparison names. A replica without a finding may be inconclusive instead.
+	PassedReplicas []int32 `json:"passed_replicas,omitempty"`
 	// Leader is the broker that led when [Run] ended, which after an election is not the first of
 	// Replicas. It is nil if there are no findings, or if no leader was found.
 	Leader *int32 `json:"leader,omitempty"`

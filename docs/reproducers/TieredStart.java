@@ -17,6 +17,7 @@ public class TieredStart {
         try (Admin admin = Admin.create(Map.of("bootstrap.servers", boot));
              var p = new KafkaProducer<>(Map.<String, Object>of("bootstrap.servers", boot, "transactional.id", topic), new StringSerializer(), new ByteArraySerializer())) {
             var ids = admin.describeCluster().nodes().get().stream().map(n -> n.id()).toList();
+            if (ids.size() < 3) throw new IllegalStateException("start three brokers: by default, the transaction log needs three replicas");
             admin.createTopics(List.of(new NewTopic(topic, Map.of(0, List.of(ids.get(0))))
                 .configs(Map.of("remote.storage.enable", "true", "segment.bytes", "1048576", "local.retention.bytes", "1")))).all().get();
             p.initTransactions();
@@ -24,11 +25,11 @@ public class TieredStart {
             for (int i = 0; i < 2; i++) p.send(new ProducerRecord<>(topic, 0, "ABORTED", new byte[600_000])).get(); // one in each segment
             p.abortTransaction();
             while (admin.listOffsets(Map.of(partition, OffsetSpec.earliestLocal())).all().get().get(partition).offset() == 0) Thread.sleep(500);
-            System.out.println(topic + " before the move: " + read());
+            System.out.println("before the move: " + read());
             admin.alterPartitionReassignments(Map.of(partition, Optional.of(new NewPartitionReassignment(List.of(ids.get(1)))))).all().get();
             while (!admin.listPartitionReassignments().reassignments().get().isEmpty()) Thread.sleep(200);
             Thread.sleep(2000);
-            System.out.println(topic + " after the move:  " + read());
+            System.out.println("after the move:  " + read());
         }
     }
 
