@@ -47,7 +47,7 @@ type Transaction struct {
 
 	lastEpoch    int16 // of its last data batch
 	adopted      int64 // how far before FirstOffset it begins for the broker, which lacks a marker
-	firstSeen    int64 // base offset of its first scanned data batch
+	firstSeen    int64 // base offset of its first data batch that reaches the log start, or else of its last
 	number       int   // in order of appearance
 	older, newer *Transaction
 }
@@ -155,7 +155,7 @@ func (c *Classifier) account(b *Batch) (t *Transaction) {
 		c.summary.Markers += records
 	case b.Kind == abortset.Transactional && b.ProducerID() >= 0:
 		t = c.transactionOf(b.ProducerID(), b.ProducerEpoch(), b.FirstOffset)
-		if t.LastOffset < 0 {
+		if t.LastOffset < max(0, c.summary.StartOffset) {
 			t.firstSeen = b.FirstOffset
 		}
 		t.LastOffset = b.LastOffset()

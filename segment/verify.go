@@ -208,7 +208,7 @@ func (c *indexCheck) compare(e IndexEntry, t *Transaction) {
 	lastUnseen := c.scan.classifier.lastUnseen
 	var wrong *Problem
 	switch {
-	case t.LastOffset >= 0 && e.FirstOffset > t.firstSeen:
+	case t.LastOffset >= c.scan.StartOffset && e.FirstOffset > t.firstSeen: // a rebuilt index omits deleted batches
 		c.reportLeak(differs("first offset", e.FirstOffset, t.FirstOffset, ""), t, e.FirstOffset-1)
 	case e.FirstOffset < c.committedTo[e.ProducerID]:
 		c.report(differs("first offset", e.FirstOffset, t.FirstOffset, skipEffect(e)))

@@ -56,6 +56,17 @@ func TestHighLSOMattersOnlyIfItHides(t *testing.T) {
 	}
 }
 
+// A broker rebuilds an index without the segments below the log start, even if they are still on disk.
+func TestIndexRebuiltAfterDeleteRecordsHidesNothing(t *testing.T) {
+	l := files{
+		"0.log":      log(txn(1, 0, 1)),
+		"2.log":      log(txn(2, 2, 2), bt.Abort(3, 2), txn(1, 4, 4), bt.Abort(5, 1)),
+		"2.txnindex": append(index(2, 2, 3, 4), index(1, 4, 5, 6)...),
+	}.open(t)
+	l.SetStartOffset(2)
+	requireVerify(t, l, "note .*effect: none;")
+}
+
 func TestLSOBeyondATruncatedLogIsNotHarmless(t *testing.T) {
 	l := files{"0.log": log(txn(1, 0, 0), bt.Abort(1, 1)), "0.txnindex": index(1, 0, 1, 1002)}.open(t)
 	requireVerify(t, l, "note .*below offset 1002 will be hidden; repair: ")

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -109,13 +110,24 @@ func (s *session) eachLog(ctx context.Context, args []string, j job) error {
 		}
 		s.report(ctx, err)
 	}
-	if j.ending != nil && !s.WantJSON() {
-		_, _ = s.out.WriteString(j.ending()) // Flush repeats the error
-		if err := s.out.Flush(); err != nil {
-			s.report(ctx, &cli.OutputError{Err: err})
-		}
+	if j.ending != nil {
+		s.printEnding(ctx, j.ending())
 	}
 	return s.exitCode()
+}
+
+// printEnding uses stderr with -J, so that an operator who saves the JSON still sees the partitions that were left out.
+func (s *session) printEnding(ctx context.Context, text string) {
+	if s.WantJSON() {
+		for line := range strings.Lines(strings.TrimSpace(text)) {
+			s.Infof("%s", strings.TrimSuffix(line, "\n"))
+		}
+		return
+	}
+	_, _ = s.out.WriteString(text) // Flush repeats the error
+	if err := s.out.Flush(); err != nil {
+		s.report(ctx, &cli.OutputError{Err: err})
+	}
 }
 
 // report prints err, if any, and records its exit code.

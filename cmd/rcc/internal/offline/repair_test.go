@@ -42,8 +42,13 @@ func writeFaulty(t *testing.T, dir string, changes files) {
 
 func runVerify(t *testing.T, code int, args ...string) string {
 	t.Helper()
+	return runVerifyWithStderr(t, io.Discard, code, args...)
+}
+
+func runVerifyWithStderr(t *testing.T, stderr io.Writer, code int, args ...string) string {
+	t.Helper()
 	var out strings.Builder
-	a := cli.NewApp(nil, &out, io.Discard)
+	a := cli.NewApp(nil, &out, stderr)
 	root := &cobra.Command{SilenceErrors: true, SilenceUsage: true}
 	a.RegisterFlags(root.PersistentFlags())
 	root.AddCommand(NewCommand(a))
@@ -67,6 +72,10 @@ func TestVerifyEndsWithTheFilesOfAllPartitions(t *testing.T) {
 	}
 	_, list, _ := strings.Cut(out, "delete 3 files, and start it:\n")
 	require.Equal(t, fmt.Sprintf("  './-my data/a-0/%[1]s00.index'\n  './-my data/a-0/%[1]s16.index'\n  './-my data/c-0/%[1]s00.index'\n", stem), list)
+
+	var stderr strings.Builder
+	require.NotContains(t, runVerifyWithStderr(t, &stderr, 3, "-J", "--", "-my data"), "delete nothing")
+	require.Contains(t, stderr.String(), "rcc: delete nothing in '-my data/b-0': it has a corrupt batch")
 }
 
 func TestVerifyJSONHasTheFileAndAllRanges(t *testing.T) {
