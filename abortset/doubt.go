@@ -26,8 +26,9 @@ const DefaultReplicaFetchBytes = 1 << 20
 // Source: UnifiedLog.append, ProducerStateManager.lastStableOffset and
 // TransactionIndex.collectAbortedTxns in Kafka.
 type Doubt struct {
-	// ReplicaFetchBytes is the brokers' replica.fetch.max.bytes, which limits an append. A value
-	// <= 0 selects [DefaultReplicaFetchBytes].
+	// ReplicaFetchBytes is the brokers' replica.fetch.max.bytes, which limits an append. Use the
+	// highest value since the oldest record was written. A value <= 0 selects
+	// [DefaultReplicaFetchBytes].
 	ReplicaFetchBytes int
 
 	// over is set if every list is complete until the next abort marker.

@@ -136,7 +136,7 @@ func (r *reporter) pollStart(ctx context.Context) {
 
 const (
 	omissionHint = "; Apache Kafka can cause this after a replica has caught up (docs/kafka-faults.md)"
-	searchHint   = "; if the brokers' replica.fetch.max.bytes is raised, set ReplicaFetchBytes to it"
+	searchHint   = "; if the brokers' replica.fetch.max.bytes was ever raised, set ReplicaFetchBytes to its highest value since the oldest record was written"
 )
 
 func (r *reporter) anomaly(a Anomaly) {

@@ -131,7 +131,7 @@ func PrefetchBytes(n int64) kgo.Opt {
 const DefaultReplicaFetchBytes = abortset.DefaultReplicaFetchBytes
 
 // ReplicaFetchBytes gives the consumer the brokers' replica.fetch.max.bytes. Set it if that
-// is above Kafka's default of 1 MiB, as it often is for large messages, or aborted records can be
+// is or was above Kafka's default of 1 MiB, as it often is for large messages, or aborted records can be
 // returned. Use the highest value that any broker has had since the oldest record was written.
 //
 // A replica that has caught up can omit an aborted transaction from its responses, within that
@@ -139,6 +139,10 @@ const DefaultReplicaFetchBytes = abortset.DefaultReplicaFetchBytes
 // seek, the consumer reads on to a transaction's marker, or for n bytes, before it returns the
 // transaction's records. A higher value delays the first records of larger transactions. These
 // requests may exceed kgo.FetchMaxPartitionBytes, but not kgo.FetchMaxBytes or [BufferBytes].
+//
+// The consumer reads on only if a response ends below the LSO and inside such a transaction. That does
+// not protect against a replica that was truncated just after it had caught up, or that started from
+// tiered storage. [RequireMarkers] does, because it does not trust the list of aborted transactions.
 //
 // The default is [DefaultReplicaFetchBytes]; n must be at least 1.
 func ReplicaFetchBytes(n int32) kgo.Opt {
@@ -167,6 +171,11 @@ func ReplicaFetchBytes(n int32) kgo.Opt {
 //     of [AnomalyKindUndecidable], under any [AnomalyPolicy].
 //   - If a corrupt batch precedes a marker, polls return its [*BatchError] before the waiting records. Its
 //     LastOffset is then -1, because a seek past that batch would skip those records too.
+//
+// On a compacted topic, an Apache Kafka replica that is away for longer than delete.retention.ms can
+// lose a marker, and the producer's next marker then decides the transaction. Every client, this one
+// too, can then return aborted records or drop committed ones, and no [Anomaly] is reported. This option
+// stops the partition instead, but only if the log shows the loss. See docs/kafka-faults.md#a-lost-marker.
 //
 // [ReplicaFetchBytes] has no effect with this option. New rejects it at read_uncommitted.
 func RequireMarkers() kgo.Opt {

@@ -26,8 +26,9 @@ type PassOptions struct {
 	MaxDecompressBatchBytes int32
 
 	// ReplicaFetchBytes, if positive, stops the pass before a last transaction that
-	// Kafka may have omitted from the list. Set it to the brokers'
-	// replica.fetch.max.bytes, by default [DefaultReplicaFetchBytes].
+	// Kafka may have omitted from the list. Set it to the brokers' highest
+	// replica.fetch.max.bytes since the oldest record was written. Kafka's default is
+	// [DefaultReplicaFetchBytes].
 	ReplicaFetchBytes int32
 	// FetchedAlone states that the request had only this partition, and that its
 	// MaxBytes and PartitionMaxBytes were at least ReplicaFetchBytes. The

@@ -1,4 +1,4 @@
-// Package rckgo is a drop-in replacement for franz-go's kgo package that
+// Package rckgo has the API of franz-go's kgo package, with a [Client] that
 // consumes with [rcconsumer.Consumer]. Its default isolation level is
 // read_committed, whereas kgo's is read_uncommitted.
 //
@@ -9,6 +9,9 @@
 // with
 //
 //	import kgo "example.com/readcommitted/rckgo"
+//
+// A program that calls [NewGroupTransactSession] must also change that call to
+// [NewTransactSession]. The old name compiles, but still consumes with kgo.
 //
 // The package declares every exported name of kgo. Its types are aliases, so
 // existing records, fetches, options, hooks, balancers and plugins remain

@@ -16,13 +16,13 @@ type GroupTransactSession = kgo.GroupTransactSession
 // NewGroupTransactSession is like [kgo.NewGroupTransactSession], but the
 // isolation level defaults to read_committed.
 //
-// The session is kgo's, so it can return aborted records: a Kafka replica can omit
-// a transaction from its responses, and kgo trusts them. Use [NewTransactSession],
-// which does not; see [rcconsumer.ReplicaFetchBytes].
-//
 // Because the session uses a kgo client, it rejects options that apply only to a
 // [Client]: this package's callbacks, and rcconsumer's hooks and options. The
 // error names them. Hooks and callbacks from package kgo are supported.
+//
+// Deprecated: Use [NewTransactSession]. This function still returns kgo's session,
+// which can return aborted records: a Kafka replica can omit an aborted transaction
+// from its responses, and kgo trusts them. See [rcconsumer.ReplicaFetchBytes].
 func NewGroupTransactSession(opts ...kgo.Opt) (*GroupTransactSession, error) {
 	if err := rcconsumer.CheckKgoOptions(opts...); err != nil {
 		return nil, fmt.Errorf("GroupTransactSession uses a kgo client; call NewTransactSession, or use callbacks from package kgo and remove rcconsumer options: %w", err)

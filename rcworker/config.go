@@ -70,28 +70,36 @@ type Config struct {
 	// partition, and is not for batches. It is called once for each record, from the goroutine that polls, so
 	// it must be quick. A panic fails the record like a [Permanent] error.
 	Key func(*kgo.Record) []byte
-	// IsolateKeys lets other keys pass one that fails, hangs or has a burst, until MaxUnfinished or MaxUncommitted
-	// is half full: by default for 131,072 records. A key that hangs or has a burst takes one handler, so leave
-	// Concurrency to spare. It is for Handle in the order ByKey, and cannot be combined with Key, kgo.AdjustFetchOffsetsFn or
-	// kgo.ReadUncommitted. No hook may change a record's key.
+	// IsolateKeys keeps a key that fails, hangs or has a burst from delaying the other keys of its partition.
+	// The other keys continue until MaxUnfinished or MaxUncommitted is half full. With the default limits, the
+	// partition pauses at 16,384 unfinished records, such as those of failing keys, or 131,072 records after
+	// its committed offset. The default is false.
+	//
+	// The option is for Handle in the order ByKey, and cannot be combined with Key, kgo.AdjustFetchOffsetsFn
+	// or kgo.ReadUncommitted. No hook may change a record's key. A key that hangs or has a burst occupies one
+	// handler, so leave Concurrency to spare.
 	//
 	// The committed offset stays at the first unfinished record, and the commit's metadata says which later
-	// ones are finished. A next owner with this option skips those, so a drain waits only for running calls.
-	// The partition's other keys wait for a call that hangs meanwhile. A copy of the group's commits that keeps
-	// the metadata skips them too. Any other consumer repeats them. They also repeat after a reset past the unfinished
-	// record, after a truncation, and on brokers without topic IDs.
+	// records are finished. The partition's next owner skips those if it has this option, so a stop or a
+	// rebalance waits only for running calls. If one of those calls hangs, the partition's other keys wait
+	// too.
 	//
-	// About 500 unfinished keys of a partition, and 128 leader changes, fit in Kafka's offset.metadata.max.bytes of
-	// 4,096. Fewer do if a member has over 128 partitions, or if the broker has a lower limit or refuses the commit for
-	// its message.max.bytes, which the worker logs. If they do not fit, a drain finishes the keys that it can. It
-	// starts no retry of a record that has failed three times, or whose [KeyFailure] was a timeout.
+	// Rare cases:
 	//
-	// With 10 or more Retries, the keys that the previous owner has left unfinished are no sign of an outage,
-	// whatever their error.
-	//
-	// A worker without this option erases the metadata before its first call. Earlier releases and other clients
-	// cannot, so a key's last call could be for an old record. After those, stop the group and run Kafka's
-	// kafka-consumer-groups.sh --reset-offsets --to-current before you turn the option on again.
+	//   - Finished records are handled again by a consumer without this option, after an offset reset past the
+	//     unfinished record, after a truncation, and on brokers without topic IDs. They are still skipped if
+	//     you copy the group's commits with their metadata.
+	//   - A commit can list about 500 unfinished keys and 128 leader changes for each partition, given Kafka's
+	//     offset.metadata.max.bytes of 4,096. It lists fewer if a member has over 128 partitions, or if the
+	//     broker has a lower limit or refuses the commit for its message.max.bytes, which the worker logs. If
+	//     the keys do not fit, a stop or a rebalance finishes those that it can, but starts no retry of a
+	//     record that has failed three times, or whose [KeyFailure] was a timeout.
+	//   - With 10 or more Retries, the worker does not count failures of the keys that the previous owner has
+	//     left unfinished as a sign of an outage, whatever their error.
+	//   - A worker without this option erases the metadata before its first call. Earlier releases and other
+	//     clients do not, and with stale metadata a key's last call could be for an old record. If one of them
+	//     has consumed in the group, stop the group and run kafka-consumer-groups.sh --reset-offsets
+	//     --to-current before you turn the option on again.
 	IsolateKeys bool
 
 	// Retries is how often a failed handler is called again, unless its error is [Permanent]. The default

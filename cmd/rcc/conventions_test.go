@@ -90,3 +90,33 @@ func TestHelpFits80Columns(t *testing.T) {
 	}
 	require.Empty(t, strings.Join(wide, "\n"))
 }
+
+func TestHelpStartsWithPurposeExamplesAndCommands(t *testing.T) {
+	const screenLines = 24
+	for _, cmd := range allCommands(newTestCommandLine()) {
+		t.Run(cmd.CommandPath(), func(t *testing.T) {
+			lines := strings.Split(string(requireExit(t, cli.ExitOK, append(commandWords(cmd), "--help")...)), "\n")
+			screen := strings.Join(lines[:min(len(lines), screenLines)], "\n")
+			require.Regexp(t, `^(\S.*\n)+\nUsage:`, screen, "one paragraph states the purpose")
+			require.Contains(t, cmd.Example, cmd.CommandPath())
+			require.Contains(t, screen, cmd.Example)
+			for _, sub := range cmd.Commands() {
+				require.Contains(t, screen, "\n  "+sub.Name()+" ")
+			}
+		})
+	}
+}
+
+func TestHelpTopics(t *testing.T) {
+	root := string(requireExit(t, cli.ExitOK, "--help"))
+	for _, topic := range helpTopics {
+		require.Contains(t, root, "rcc help "+topic.name)
+		require.Equal(t, topic.text+"\n", string(requireExit(t, cli.ExitOK, "help", topic.name)))
+		require.NotRegexp(t, `.{81}`, topic.text)
+		requireExit(t, cli.ExitUsage, topic.name)
+
+		var stderr bytes.Buffer
+		require.Equal(t, cli.ExitUsage, run(t.Context(), []string{"help", topic.name + "x"}, nil, &stderr, &stderr))
+		require.Contains(t, stderr.String(), cli.DidYouMean(topic.name))
+	}
+}

@@ -23,7 +23,8 @@ import (
 const auditHelp = `Check the read_committed responses for the data that topics already hold.
 The audit needs only READ on the topics. It creates nothing and joins no group.
 
-It reads each partition's window from the leader at read_uncommitted, where the
+The window is the range of offsets to audit: the whole log, or --from to --until.
+The audit reads each partition's window from the leader at read_uncommitted, where the
 markers give the outcome of every transaction. It then fetches the same offsets at
 read_committed, from several start offsets, and compares the lists of aborted
 transactions, the last stable offset (LSO) and the batches with those outcomes.
@@ -65,8 +66,8 @@ batch are unchanged; otherwise the range is read again. A range is inconclusive:
   - if the whole window stays held back for 5 s, or over half of it does and
     that part contains finished transactions;
   - after a rejected login, or for a missing topic, partition or ACL; or
-  - with --replicas, if one is out of sync or refuses consumers, after 10,000
-    probes of one replica, or if 500,000 keys differ at once.
+  - with --replicas, if a replica is out of sync or refuses consumers, after
+    10,000 test fetches from one replica, or if 500,000 keys differ at once.
 
 The audit buffers 1 MiB for each of the --parallel partitions, or up to 16 MiB
 if network latency limits throughput. To stay at 1 MiB, pass -X

@@ -44,7 +44,7 @@ func newListCommand(a *cli.App) *cobra.Command {
 	var cases []*clientcase.Case
 	cmd := &cobra.Command{
 		Use:   "list [ID...]",
-		Short: "list scenarios with their class, profile, duration and prerequisites",
+		Short: "list scenarios with class, profile, duration and prerequisites",
 		Long: `List all scenarios, or select them by profile, family or ID. Given a broker
 address, the list also shows which scenarios would be skipped on that cluster,
 and why. The cluster is not modified. Family K, the cases of rcc check client,

@@ -200,8 +200,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 		Example: `  rcc check -b kafka-1:9092
   rcc check run -b kafka-1:9092 --yes
   rcc check run --local 4.4.0
-  rcc check run A L-07 -b kafka-1:9092 --yes \
-    --report check.json --report check.xml
+  rcc check run A L-07 -b kafka-1:9092 --yes --report a.json --report a.xml
   rcc check audit orders -b kafka-1:9092
   rcc check about A-02`,
 		Args: cobra.ArbitraryArgs,

@@ -58,7 +58,7 @@ A case is inconclusive if the program:
   - prints more than 64 MiB, or times out after more than 4 MiB; or
   - skips records in only one of two attempts, or different records in each.
 
-Cases that depend on it are skipped if the program ignores its start offset or
+A case is skipped if it needs something that the program does not do: if the program ignores its start offset or
 {reset}, reads only one partition, has no group, does not commit within 6 s, or
 exits when idle. A program that prints the bytes of Fetch responses among its
 values gets no verdict. One that buffers its output and fetches at

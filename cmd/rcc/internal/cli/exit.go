@@ -12,7 +12,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/clientconf"
 )
 
-// The exit codes. Scripts rely on them, and "rcc help" lists them.
+// The exit codes. Scripts rely on them, and "rcc help exit-codes" lists them.
 const (
 	ExitOK          = 0
 	ExitError       = 1

@@ -32,17 +32,18 @@ create __transaction_state.`
 
 // WriteHelp is a cobra help function whose output fits 80 columns. It wraps prose and
 // flags; indented lines and examples must fit as they are.
+//
+// The first paragraph of cmd.Long must state the purpose. The other paragraphs follow the
+// examples and subcommands, so that those are on the first screen.
 func WriteHelp(cmd *cobra.Command, _ []string) {
-	sections := []string{reflow(strings.TrimSpace(cmp.Or(cmd.Long, cmd.Short)))}
+	purpose, details, _ := strings.Cut(reflow(strings.TrimSpace(cmp.Or(cmd.Long, cmd.Short))), "\n\n")
+	sections := []string{purpose}
 	add := func(title, body string) {
 		if body != "" {
 			sections = append(sections, title+":\n"+strings.TrimRight(body, "\n"))
 		}
 	}
 	usage := "  " + cmd.UseLine()
-	if !cmd.Runnable() {
-		usage = ""
-	}
 	var commands []helpRow
 	for _, sub := range cmd.Commands() {
 		if sub.IsAvailableCommand() || sub.Name() == "help" {
@@ -50,7 +51,7 @@ func WriteHelp(cmd *cobra.Command, _ []string) {
 		}
 	}
 	if len(commands) > 0 {
-		usage = strings.TrimPrefix(usage+"\n  "+cmd.CommandPath()+" [command]", "\n")
+		usage = "  " + cmd.CommandPath() + " [command] [flags]"
 	}
 	add("Usage", usage)
 	if len(cmd.Aliases) > 0 {
@@ -58,6 +59,9 @@ func WriteHelp(cmd *cobra.Command, _ []string) {
 	}
 	add("Examples", cmd.Example)
 	add("Available Commands", helpTable(commands))
+	if details != "" {
+		sections = append(sections, details)
+	}
 	add("Flags", helpTable(flagRows(cmd.LocalFlags())))
 	add("Global Flags", helpTable(flagRows(cmd.InheritedFlags())))
 	if len(commands) > 0 {

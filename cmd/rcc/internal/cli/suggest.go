@@ -118,9 +118,9 @@ func NewGroupCommand(name, short, long string) *cobra.Command {
 	}}
 }
 
-// UnknownCommand returns a usage error that lists root's subcommands and
-// suggests the one closest to word.
-func UnknownCommand(root *cobra.Command, word string) error {
+// UnknownCommand returns a usage error that lists root's subcommands and any
+// helpTopics, and suggests the one closest to word.
+func UnknownCommand(root *cobra.Command, word string, helpTopics ...string) error {
 	if err := RejectBareProperty(word); err != nil {
 		return err
 	}
@@ -130,6 +130,7 @@ func UnknownCommand(root *cobra.Command, word string) error {
 			names = append(names, c.Name())
 		}
 	}
+	names = append(names, helpTopics...)
 	return &UsageError{
 		Err:  fmt.Errorf("unknown command %q, want one of %s", word, strings.Join(names, ", ")),
 		Hint: DidYouMean(cmp.Or(nestedCommand(root, word), Nearest(word, names))),

@@ -55,6 +55,10 @@ large transactions are downloaded twice. If the marker is not in the log, rcc sa
 so and waits. If a compacted log may have lost it, the partition fails, and rcc
 exits with 4.
 
+rcc names up to 16 wrongly printed or skipped transactions. Records that were
+only prefetched do not count. An error, a signal or a closed pipe keeps its own
+exit code. --last also trusts the broker's list when it chooses its start.
+
 With -g, rcc joins a consumer group and starts at the committed offsets. --from
 applies only to partitions without a committed offset. Both bounds are resolved
 when a partition is first assigned. rcc exits when all currently assigned

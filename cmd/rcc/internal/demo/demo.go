@@ -30,7 +30,11 @@ the demo never writes to a cluster by accident.
 With --serve, it instead keeps an in-process broker on loopback until Ctrl-C, for
 other commands and programs to use. It writes committed, aborted and open
 transactions to the topic orders, and prints commands to try. Each partition keeps
-its last 4 MiB, in memory. -b, -X and -F are errors with --serve.`
+its last 4 MiB, in memory. -b, -X and -F are errors with --serve.
+
+4 MiB is 2 hours of orders. With all three topics full, the process takes about
+300 MiB. Nothing is compacted. A restart begins with new topics, no groups, and
+order 1. Ctrl-C exits with 0, and a port in use is an error.`
 
 // readTimeouts is the number of request timeouts that a consumer may take to catch up.
 const readTimeouts = 3
@@ -70,9 +74,10 @@ type options struct {
 func NewCommand(a *cli.App) *cobra.Command {
 	var o options
 	cmd := &cobra.Command{
-		Use:   "demo",
-		Short: "demonstrate read_committed; needs no cluster",
-		Long:  demoHelp,
+		Use:     "demo",
+		Short:   "demonstrate read_committed; needs no cluster",
+		Long:    demoHelp,
+		Example: "  rcc demo\n  rcc demo --serve\n  rcc demo -b kafka-1:9092",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				if err := cli.RejectBareProperty(args[0]); err != nil {

@@ -23,7 +23,7 @@ block partitions, as Prometheus metrics on /metrics. The groups may use any
 client. rcc only reads, and a scrape sends nothing to Kafka.
 
 Readable lag is an upper bound, and 0 if only markers and aborted records
-remain. rcc reads records only behind a commit that stands still or to check a
+remain. rcc reads records only at a committed offset that has stopped advancing, or to check a
 doubtful age, and estimates the other ages from end offsets. A value that is not
 known is absent. rcc keeps running through an outage, which shows in
 rcc_exporter_unknown_rows, and exits with 0 on SIGTERM.
@@ -39,10 +39,9 @@ maximum of ages and omits rcc_group_committed_offset; the result is absent if
 the value of any partition is unknown.
 
 If a commit is above the last stable offset, readable lag counts to the high
-watermark. Without a commit or an assignment, it is absent. For records written
+watermark. Without a commit or an assignment, readable lag is absent. For records written
 before rcc started, an estimated age is usually within 10 % or 30 s, but its
-error has no bound. rcc_group_readable_lag_error_seconds is +Inf where there is
-none. With --classify off, markers count as lag, so an idle group can trigger an
+error has no bound. rcc_group_readable_lag_error_seconds is +Inf for such an estimate. With --classify off, markers count as lag, so an idle group can trigger an
 alert. DESCRIBE_CONFIGS on the topics lets rcc recognise that compaction has
 removed a partition's last records.
 

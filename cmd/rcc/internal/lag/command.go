@@ -31,17 +31,18 @@ HELD-BACK is the number of offsets from the LSO to the high watermark (HW), whic
 wait for a transaction.
 AGE is the age of the first deliverable record, by its timestamp.
 
-A worker with rcworker's IsolateKeys commits its oldest unfinished record, and
-describes the later ones in the metadata. STATUS then has the number of
-unfinished keys, and the described part of READABLE: the offsets that are
-finished, or wait for such a key. If only markers and aborted records follow that
-part, READABLE ends with it. The limits still count all of READABLE.
+A worker with rcworker's IsolateKeys commits the offset of its oldest unfinished
+record, and the commit's metadata says which later records are finished. STATUS
+then shows the number of unfinished keys and the "described" lag: the offsets of
+READABLE that are finished, or wait for an unfinished key. If only markers and
+aborted records follow those offsets, they do not count as lag. --max-readable
+and --max-age still apply to all of READABLE, including the described lag.
 
 An offset commit in an open transaction is shown as pending and does not count.
 A member that starts on its partition waits until the transaction ends.
 
 Brokers omit groups and topics that you may not describe. If that can affect the
-report, rcc warns, and a limit is unknown. In alerts, name both the groups and
+report, rcc warns, and the result of a limit (--max-readable or --max-age) is unknown. In alerts, name both the groups and
 their topics.
 
 The exit code is 3 if a group exceeds --max-readable or --max-age, or else 4 if

@@ -54,6 +54,7 @@ partition is -1. Every segment needs up to two open files.`
 // NewCommand returns the segment command.
 func NewCommand(a *cli.App) *cobra.Command {
 	cmd := cli.NewGroupCommand("segment", "read and verify a partition's files without a broker", help)
+	cmd.Example = "  rcc segment read /var/lib/kafka/data/orders-0\n  rcc segment verify /var/lib/kafka/data"
 	s := &session{App: a, problems: cli.LogProblems{App: a}}
 	s.flags.Register(cmd.PersistentFlags())
 	cmd.AddCommand(s.readCommand(), s.dumpCommand(), s.txnsCommand(), s.verifyCommand())

@@ -20,8 +20,8 @@ func (s *session) abortCommand() *cobra.Command {
 		Long: `Write an abort marker for the hanging transaction whose first offset is START.
 read_committed consumers then skip its records. This cannot be undone.
 
-Any other verdict is refused, because a marker would abort only one partition of
-a running transaction. Use "rcc txn terminate" for those.
+A transaction whose verdict is not "hanging" is refused, because a marker would abort only one partition of
+a running transaction. Use "rcc txn terminate" for a running transaction.
 
 If the producer could still commit these records, it is fenced first, which
 needs WRITE on its transactional ID. If it is running other transactions, the

@@ -50,6 +50,7 @@ Limits:
 // NewCommand returns the txn command.
 func NewCommand(a *cli.App) *cobra.Command {
 	cmd := cli.NewGroupCommand("txn", "find and end the transactions that block consumers", help)
+	cmd.Example = "  rcc txn blocked -b kafka-1:9092\n  rcc txn describe checkout-7 -b kafka-1:9092"
 	s := &session{App: a}
 	cmd.AddCommand(s.blockedCommand(), s.hangingCommand(), s.listCommand(), s.describeCommand(), s.producersCommand(),
 		s.abortCommand(), s.terminateCommand())

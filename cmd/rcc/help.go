@@ -1,0 +1,148 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+)
+
+// helpTopics are the pages of "rcc help TOPIC". They are not cobra commands, so that
+// "rcc TOPIC" is a usage error like any other unknown command.
+var helpTopics = []struct{ name, summary, text string }{
+	{"exit-codes", "exit codes, their special cases, and signals", exitCodesHelp},
+	{"internal-topics", "which reads can make Kafka create a topic", internalTopicsHelp},
+	{"output", "stdout, stderr and the debug log", outputHelp},
+	{"properties", "brokers, TLS, SASL and other client properties", propertiesHelp},
+	{"syntax", "durations, rates and repeated flags", syntaxHelp},
+}
+
+const exitCodesHelp = `Exit codes:
+  0    success
+  1    error
+  2    usage error
+  3    findings: a failed check, blocked partition, high lag or corrupt data
+  4    no verdict: the evidence is incomplete
+  130  interrupted
+
+lag, txn blocked, txn hanging and check give a verdict: 0 or 3. An unreachable
+cluster, a rejected login, or a missing topic, partition, path or ACL prevents a
+verdict, so these commands then exit with 4. Other commands exit with 1.
+
+Special cases:
+  - If an ACL is missing, txn list, describe and producers print the permitted
+    results and exit with 4.
+  - txn abort exits with 4 if it connects but cannot inspect the partition.
+  - If --from or @OFFSET is beyond the end of the log, a command that gives a
+    verdict exits with 4, and any other with 0.
+  - A corrupt batch gives 3. lag exits with 4, because its 3 means high lag.
+  - consume exits with 3 if it has printed aborted records or skipped committed
+    ones, and with 4 if --require-markers cannot decide a batch.
+  - A path that is not a Kafka log gives 4.
+  - Until the cluster removes an unresponsive broker from its metadata, the
+    lookup of a coordinator can fail, even if the coordinator is another broker.
+    This affects lag, consume -g, and txn list, describe and terminate.
+
+On SIGINT, SIGTERM or SIGHUP, rcc commits and cleans up before it exits. Under
+nohup it ignores SIGHUP.`
+
+const internalTopicsHelp = `Kafka creates its internal topics on first use. On a new cluster, rcc lag -g can
+therefore create __consumer_offsets, and rcc txn describe and the dry run of rcc
+txn terminate can create __transaction_state. Other reads create nothing.`
+
+const outputHelp = `Data goes to stdout and everything else to stderr. Control characters in records
+are escaped, unless -f writes to a file or pipe.
+
+-q omits notes and progress. -v prints a debug log of the Kafka client, but
+"rcc -v" without a command prints the version.`
+
+const propertiesHelp = `-F reads client properties from a file, like kcat -F or Java's --command-config,
+and -X sets a single property. Both accept librdkafka and Java client names.
+-b overrides -X, which overrides -F, which overrides RCC_BROKERS. Keep secrets
+in a file with mode 0600, because other users can see command lines.
+
+Examples:
+  rcc consume orders -b kafka-1:9093 -F client.properties
+  rcc consume orders -F client.properties -X isolation.level=read_uncommitted
+  rcc check -b kafka-1:9093 -F client.properties
+
+  where client.properties contains:
+    bootstrap.servers=kafka-1:9093,kafka-2:9093
+    security.protocol=SASL_SSL
+    ssl.ca.location=/etc/kafka/ca.pem
+    sasl.mechanism=SCRAM-SHA-256
+    sasl.username=alice
+    sasl.password=...
+
+If the brokers' replica.fetch.max.bytes is or was above 1 MiB, pass that
+property to consume, lag and exporter, or they can take aborted records for
+committed ones. Use the highest value since the oldest record was written.`
+
+const syntaxHelp = `Values of flags:
+  choice    in upper or lower case, with - or _: read_committed, READ-COMMITTED
+  integer   may have leading zeros
+  duration  90s, 1d12h, 2w or "5 minutes"
+  rate      a number of MB/s, or with a unit: 500kB/s, 20MiB/s
+
+If you repeat a flag that takes a list, the lists are joined. A later -F or -X
+overrides an earlier one. Any other flag must have the same value each time.
+
+"rcc completion --help" explains how to set up shell completion.`
+
+func helpTopicList() string {
+	var b strings.Builder
+	b.WriteString("Help Topics:")
+	for _, topic := range helpTopics {
+		fmt.Fprintf(&b, "\n  rcc help %-15s  %s", topic.name, topic.summary)
+	}
+	return b.String()
+}
+
+// newHelpCommand replaces cobra's help command, which prints the root help for
+// an unknown command instead of failing.
+func newHelpCommand(a *cli.App, root *cobra.Command) *cobra.Command {
+	return &cobra.Command{
+		Use:     "help [COMMAND | TOPIC]",
+		Short:   "show help for a command or a help topic",
+		Long:    "Show help for a command or a help topic.\n\n" + helpTopicList(),
+		Example: "  rcc help txn blocked\n  rcc help exit-codes",
+		RunE: func(_ *cobra.Command, args []string) error {
+			var topics []string
+			for _, topic := range helpTopics {
+				if len(args) == 1 && args[0] == topic.name {
+					return a.WriteOutput(func(w io.Writer) error {
+						_, err := fmt.Fprintln(w, topic.text)
+						return err
+					})
+				}
+				topics = append(topics, topic.name)
+			}
+			cmd, rest, err := root.Find(args)
+			if err != nil {
+				return err
+			}
+			if len(rest) > 0 {
+				return cli.UnknownCommand(root, rest[0], topics...)
+			}
+			return cmd.Help()
+		},
+	}
+}
+
+// addCompletionExamples gives examples to cobra's completion commands, which have none.
+func addCompletionExamples(root *cobra.Command) {
+	examples := map[string]string{
+		"bash":       "  source <(rcc completion bash)",
+		"fish":       "  rcc completion fish | source",
+		"powershell": "  rcc completion powershell | Out-String | Invoke-Expression",
+		"zsh":        "  source <(rcc completion zsh)",
+	}
+	completion, _, _ := root.Find([]string{"completion"}) // the caller has added it
+	completion.Example = examples["bash"]
+	for _, shell := range completion.Commands() {
+		shell.Example = examples[shell.Name()]
+	}
+}
