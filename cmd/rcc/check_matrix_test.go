@@ -53,7 +53,10 @@ func rewriteMatrix(t *testing.T, profile, nodes string, brokers ...matrixBroker)
 			t.Log(stdout, stderr)
 		})
 	}
-	tables := requireExit(t, cli.ExitOK, matrix...) // fails if a report is missing
+	markdown := requireExit(t, cli.ExitOK, matrix...) // fails if a report is missing
+
+	// The sections after the table list scenario IDs, for which the page links conformance/known.
+	table, _, _ := strings.Cut(string(markdown), "\n## ")
 
 	begin, end := "<!-- Generated from the "+profile+" profile; see development.md. -->\n\n", "\n<!-- End of the generated part. -->\n"
 	page, err := os.ReadFile(matrixPage)
@@ -61,5 +64,5 @@ func rewriteMatrix(t *testing.T, profile, nodes string, brokers ...matrixBroker)
 	before, rest, _ := strings.Cut(string(page), begin)
 	_, after, found := strings.Cut(rest, end)
 	require.True(t, found, "%s lacks %q or %q", matrixPage, begin, end)
-	require.NoError(t, os.WriteFile(matrixPage, []byte(before+begin+strings.ReplaceAll(string(tables), "\n## ", "\n### ")+end+after), 0o644))
+	require.NoError(t, os.WriteFile(matrixPage, []byte(before+begin+table+end+after), 0o644))
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -9,8 +10,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// kedaQuery returns the query that promtool tests.
-func kedaQuery(t *testing.T) string {
+// kedaQueries returns the queries that promtool tests: for IsolateKeys, and for ordinary groups.
+func kedaQueries(t *testing.T) (long, short string) {
 	t.Helper()
 	text, err := os.ReadFile("alerts/keda_test.yml")
 	require.NoError(t, err)
@@ -20,12 +21,16 @@ func kedaQuery(t *testing.T) string {
 		}
 	}
 	require.NoError(t, yaml.Unmarshal(text, &file))
-	return file.Tests[0].Queries[0].Expr
+	queries := slices.Compact(file.Tests[0].Queries)
+	require.Len(t, queries, 2)
+	return queries[0].Expr, queries[1].Expr
 }
 
-func TestManualHasTheTestedKEDAQuery(t *testing.T) {
+func TestManualHasTheTestedKEDAQueries(t *testing.T) {
 	manual, err := os.ReadFile("../../docs/exporter.md")
 	require.NoError(t, err)
 	unindent := func(text string) string { return strings.Join(strings.Fields(text), " ") }
-	require.Contains(t, unindent(string(manual)), "query: | "+unindent(kedaQuery(t))+" threshold:")
+	long, short := kedaQueries(t)
+	require.Contains(t, unindent(string(manual)), "query: | "+unindent(short)+" threshold:")
+	require.Contains(t, unindent(string(manual)), "query: | "+unindent(long)+" ```")
 }

@@ -159,7 +159,9 @@ func TestRealPrometheusScrapesTheExporter(t *testing.T) {
 	server := startPrometheus(t, program, exporter)
 	server.waitFor(t, `rcc_group_conventional_lag_records{group=%q} == 4 and rcc_group_readable_lag_records == 0 and on(group) rcc_group_members == 1`, idle)
 	server.waitFor(t, `rcc_group_readable_lag_records{group=%q} == 6`, slow)
-	server.waitFor(t, "%s == 6", strings.ReplaceAll(kedaQuery(t), "billing", slow))
+	longQuery, shortQuery := kedaQueries(t)
+	server.waitFor(t, "%s == 6", strings.ReplaceAll(longQuery, "billing", slow))
+	server.waitFor(t, "%s == 6", strings.ReplaceAll(shortQuery, "billing", slow))
 
 	const alert = `ALERTS{alertname="KafkaTransactionHanging",alertstate="firing"}`
 	c.Hang(t, topic, 0, kafkatest.Values("h"))

@@ -1,4 +1,4 @@
-# Tests the KEDA query of docs/exporter.md. Run with: promtool test rules keda_test.yml
+# Tests the KEDA queries of docs/exporter.md. Run with: promtool test rules keda_test.yml
 evaluation_interval: 1m
 tests:
   - name: instances do not add up, an incomplete sum never counts, and a short gap keeps the value
@@ -34,6 +34,26 @@ tests:
       - {expr: *query, eval_time: 3m, exp_samples: [{labels: "{}", value: 40}]}
       - {expr: *query, eval_time: 4m, exp_samples: []}
       - {expr: *query, eval_time: 6m, exp_samples: [{labels: "{}", value: 0}]}
+      - expr: &short |
+          last_over_time(max(
+            sum by (job, instance) (rcc_group_readable_lag_records{group="billing"})
+            and on (job, instance) rcc_group_unknown_rows{group="billing"} == 0
+          )[2m:10s])
+        eval_time: 0m
+        exp_samples: [{labels: "{}", value: 30}]
+      - {expr: *short, eval_time: 1m, exp_samples: [{labels: "{}", value: 40}]}
+      - {expr: *short, eval_time: 3m, exp_samples: [{labels: "{}", value: 40}]}
+      - {expr: *short, eval_time: 4m, exp_samples: []}
+      - {expr: *short, eval_time: 6m, exp_samples: [{labels: "{}", value: 0}]}
+  - name: an exporter that has not started, or is gone, gives no value instead of 0
+    interval: 1m
+    input_series:
+      - {series: 'rcc_group_readable_lag_records{instance="a",group="billing",partition="0"}', values: _ 10 stale}
+      - {series: 'rcc_group_unknown_rows{instance="a",group="billing"}', values: _ 0 stale}
+    promql_expr_test:
+      - {expr: *short, eval_time: 0m, exp_samples: []}
+      - {expr: *short, eval_time: 3m, exp_samples: [{labels: "{}", value: 10}]}
+      - {expr: *short, eval_time: 4m, exp_samples: []}
   - name: lag behind an unfinished key adds no member, but keeps one
     interval: 1m
     input_series:
@@ -46,6 +66,7 @@ tests:
     promql_expr_test:
       - {expr: *query, eval_time: 3m, exp_samples: [{labels: "{}", value: 1}]}
       - {expr: *query, eval_time: 7m, exp_samples: [{labels: "{}", value: 5030}]}
+      - {expr: *short, eval_time: 3m, exp_samples: [{labels: "{}", value: 20002}]} # why IsolateKeys needs the long query
       - {expr: *query, eval_time: 11m, exp_samples: [{labels: "{}", value: 25032}]}
   - name: a paused partition counts as 1 after 3 minutes, and in full as soon as its key is mended
     interval: 1m
