@@ -91,3 +91,73 @@ func TestPrefetchBytesKeepsReadAhead(t *testing.T) {
 		b.readTo(records)
 	})
 }
+
+func TestPrefetchGrowsOnlyForAFastApplicationNearItsBroker(t *testing.T) {
+	const least, most, records = 400_000, 1_600_000, 900
+	for name, test := range map[string]struct {
+		link           rctest.Shape
+		handler, flush time.Duration // after each record, and after each 120
+		live           int32
+		opts           []kgo.Opt
+		want           int32
+	}{
+		"fast":                  {link: nearby, want: most / 2},
+		"a slow application":    {link: nearby, handler: time.Millisecond, want: least / 2},
+		"fast only in bursts":   {link: nearby, flush: time.Second, want: least / 2},
+		"a live partition":      {link: nearby, live: 1, want: least / 2},
+		"a slow link":           {link: tcp(5 * time.Millisecond), opts: []kgo.Opt{rcconsumer.ReadAheadConnections(0)}, want: least / 2},
+		"a later PrefetchBytes": {link: nearby, opts: []kgo.Opt{rcconsumer.PrefetchBytes(least)}, want: least / 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1+test.live, func(t *testing.T, env *rctest.Env) {
+				env.Stub(test.live)
+				env.Stub(0, rctest.BatchesOf(records, 1, 10_000, batchtest.None)...)
+				opts := append([]kgo.Opt{rcconsumer.GrowingPrefetchBytes(least, most)}, test.opts...)
+				b, c := newBacklog(env, test.link, append(opts, rcconsumer.SeparateProcess())...)
+				for b.Total < records {
+					b.Poll(t, c, 1)
+					env.Sleep(test.handler)
+					if b.Total%120 == 0 {
+						env.Sleep(test.flush)
+					}
+				}
+				largest := int32(0)
+				for _, f := range env.FetchesSince(0) {
+					largest = max(largest, f.Req.MaxBytes)
+				}
+				require.Equal(t, test.want, largest)
+				env.Sleep(time.Second)
+				require.False(t, rcconsumer.HoldsRanges(c), "an idle consumer has no loan")
+			})
+		})
+	}
+}
+
+func TestGrownPrefetchEnds(t *testing.T) {
+	for name, end := range map[string]func(*testing.T, *rctest.Env, *rcconsumer.Consumer){
+		"at Close": func(_ *testing.T, _ *rctest.Env, c *rcconsumer.Consumer) { c.Close() },
+		"when the application slows down": func(t *testing.T, env *rctest.Env, c *rcconsumer.Consumer) {
+			for range 300 {
+				require.Len(t, c.PollRecords(t.Context(), 1).Records(), 1)
+				env.Sleep(time.Millisecond)
+			}
+			require.Less(t, c.BufferedFetchBytes(), int64(500_000))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 3, func(t *testing.T, env *rctest.Env) {
+				for p := range int32(3) {
+					env.Stub(p, rctest.BatchesOf(500, 1, 10_000, batchtest.None)...)
+				}
+				b, c := newBacklog(env, nearby, rcconsumer.GrowingPrefetchBytes(400_000, 1_600_000), rcconsumer.SeparateProcess())
+				b.readTo(800)
+				env.Sleep(time.Second)
+				require.True(t, rcconsumer.HoldsRanges(c))
+				latest := &env.FetchesSince(env.FetchCount() - 1)[0].Req
+				require.Equal(t, latest.MaxBytes/3, latest.Topics[0].Partitions[0].PartitionMaxBytes, "the backlogs share it")
+				end(t, env, c)
+				require.False(t, rcconsumer.HoldsRanges(c))
+			})
+		})
+	}
+}

@@ -11,6 +11,7 @@ import (
 
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 	"example.com/readcommitted/rcconsumer/internal/partition"
+	"example.com/readcommitted/rcconsumer/internal/readahead"
 )
 
 // This file gathers the inputs of package fetchsched, and logs its reasons.
@@ -21,7 +22,7 @@ func (f *fetcher) snapshot(now time.Time) fetchsched.Snapshot {
 		Options: fetchsched.Options{
 			MaxWait: c.cfg.maxWait, MinBytes: int64(c.cfg.minBytes), MaxBytes: int64(limits.Response), PartitionBytes: int64(limits.Partition),
 			BufferBytes: c.budget.Limit(), PrefetchBytes: c.cfg.prefetchBytes, PrefetchFloor: c.cfg.prefetchFloor,
-			TimeoutOverhead: c.cfg.requestTimeout, RetryBackoff: c.cfg.backoff,
+			MaxPrefetchBytes: c.cfg.maxPrefetchBytes, TimeoutOverhead: c.cfg.requestTimeout, RetryBackoff: c.cfg.backoff,
 		},
 		Now:       now,
 		Fetchers:  c.activeFetchers(),
@@ -49,6 +50,33 @@ func (f *fetcher) snapshot(now time.Time) fetchsched.Snapshot {
 type bufferedResponses struct {
 	count, bytes  atomic.Int64
 	unpolledBytes atomic.Int64 // responses that no poll has reached
+}
+
+// prefetchLoan is memory of the process's pool, for a response that exceeds PrefetchBytes. The zero value is none.
+type prefetchLoan struct {
+	pool  *readahead.Pool
+	bytes int64
+}
+
+// borrow returns n, or 0 if the pool cannot spare that.
+func (l *prefetchLoan) borrow(pool *readahead.Pool, n int64) int64 {
+	if n > 0 && pool.Lend(n) {
+		*l = prefetchLoan{pool, n}
+	}
+	return l.bytes
+}
+
+// transfer leaves the repayment to the caller.
+func (l *prefetchLoan) transfer() prefetchLoan {
+	moved := *l
+	*l = prefetchLoan{}
+	return moved
+}
+
+func (l *prefetchLoan) repay() {
+	if due := l.transfer(); due.bytes > 0 {
+		due.pool.Repay(due.bytes)
+	}
 }
 
 // interrupter keeps a seek, a resume or a new partition from waiting for an idle long poll. It is

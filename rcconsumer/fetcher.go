@@ -59,6 +59,7 @@ type fetcher struct {
 	// Each response is counted in one of these from its arrival until its lease is released;
 	// in the second if it is only for live partitions.
 	buffered, bufferedLive bufferedResponses
+	loan                   prefetchLoan // of the current step
 
 	ahead *aheadfetch.Reader
 	pacer pacer
@@ -165,6 +166,8 @@ func (f *fetcher) run(ctx context.Context) {
 // step sends one Fetch if the schedule allows it. Package fetchsched has all rules.
 func (f *fetcher) step(ctx context.Context) fetchsched.Wait {
 	snap := f.snapshot(time.Now())
+	snap.BorrowedBytes = f.loan.borrow(f.c.cfg.aheadPool, f.schedule.WantedPrefetch(&snap))
+	defer f.loan.repay()
 	f.schedule.Observe(snap)
 	if snap.Buffer.AnyPaused && snap.LiveRoomUsed() && !f.c.onlyPausedBuffered() {
 		f.evictLive(snap.Now)
@@ -283,10 +286,12 @@ func (f *fetcher) send(
 	session := f.sessionFor(pl)
 	fetch := pl.Request(f.c.cfg.requestOptions(), session, req, req.Timeout-f.c.cfg.requestTimeout)
 
+	starved := f.c.budget.Starved()
 	result.SentAt = time.Now()
 	resp, memory, err := f.roundTrip(ctx, fetch, req.MaxWait.Value)
 	result.EndedAt = time.Now()
 	result.Cancelled = ctx.Err() != nil
+	result.Awaited = f.c.budget.Starved() - starved
 	if err != nil {
 		lease.Cancel()
 		f.session.Reset(err)
@@ -373,7 +378,9 @@ func (f *fetcher) countBuffered(l *fetchbuf.Lease, scope fetchsched.Scope) {
 			f.Wakeup()
 		}
 	}
+	loan := f.loan.transfer()
 	l.OnRelease = func() {
+		loan.repay()
 		buffered.count.Add(-1)
 		buffered.bytes.Add(-size)
 		f.Wakeup()

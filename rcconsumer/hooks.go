@@ -128,10 +128,15 @@ func implements[T any, H any](hooks []H) bool {
 }
 
 // reporter sends the consumer's events to the logger and hooks.
-type reporter struct{ cfg *config }
+type reporter struct {
+	cfg         *config
+	hasPollHook bool // it spares each poll the type assertions
+}
 
 func (r *reporter) pollStart(ctx context.Context) {
-	eachHook(r.cfg.kgoHooks, func(h kgo.HookPollStart) { h.OnPollStart(ctx) })
+	if r.hasPollHook {
+		eachHook(r.cfg.kgoHooks, func(h kgo.HookPollStart) { h.OnPollStart(ctx) })
+	}
 }
 
 const (

@@ -32,6 +32,7 @@ const maxReadAheadConnections = 32
 type ownOptions struct {
 	bufferBytes       int64
 	prefetchBytes     int64 // 0 if not set
+	maxPrefetchBytes  int64 // 0 unless it may grow
 	prefetchFloor     int64 // fetchsched.MinPrefetchShare, except in tests
 	replicaFetchBytes int32
 	requireMarkers    bool
@@ -120,11 +121,31 @@ func PrefetchBytes(n int64) kgo.Opt {
 		if n < 1 {
 			return fmt.Errorf("PrefetchBytes(%d): must be at least 1", n)
 		}
-		o.prefetchBytes = n
-		o.prefetchFloor = fetchsched.MinPrefetchShare
-		o.aheadPool = smallAheadPool
+		o.setPrefetch(n, 0)
 		return nil
 	})
+}
+
+// GrowingPrefetchBytes is like [PrefetchBytes](least), but prefetches up to about most bytes while
+// the application reads a backlog faster than a nearby broker responds. Slow and idle consumers
+// keep to least, and so does a broker with a partition that has caught up, whose new records would
+// wait longer. The growth takes up to 8 MiB for the whole process, out of the 16 MiB for
+// read-ahead. If both options are given, the later one applies.
+func GrowingPrefetchBytes(least, most int64) kgo.Opt {
+	return newOption("GrowingPrefetchBytes", func(o *ownOptions) error {
+		if least < 1 || most < least {
+			return fmt.Errorf("GrowingPrefetchBytes(%d, %d): the first must be at least 1, and at most the second", least, most)
+		}
+		o.setPrefetch(least, least+min(most-least, smallAheadBytes/2))
+		return nil
+	})
+}
+
+func (o *ownOptions) setPrefetch(least, most int64) {
+	o.prefetchBytes = least
+	o.maxPrefetchBytes = most
+	o.prefetchFloor = fetchsched.MinPrefetchShare
+	o.aheadPool = smallAheadPool
 }
 
 // DefaultReplicaFetchBytes is the default of [ReplicaFetchBytes], and of Kafka.
@@ -481,6 +502,8 @@ func (c *config) ownValue(name string) (v any, ok bool) {
 		return true, c.group != "" && c.commitMode.isTransactional()
 	case "BufferBytes":
 		return c.bufferBytes, true
+	case "GrowingPrefetchBytes":
+		return c.maxPrefetchBytes, true
 	case "PrefetchBytes":
 		return c.prefetchBytes, true
 	case "ReturnOnProgress":

@@ -50,6 +50,7 @@ func TestNewRejectsUnsupportedOptions(t *testing.T) {
 		{"BufferBytes", []kgo.Opt{rcconsumer.BufferBytes(0)}},
 		{"ReplicaFetchBytes", []kgo.Opt{rcconsumer.ReplicaFetchBytes(0)}},
 		{"PrefetchBytes", []kgo.Opt{rcconsumer.PrefetchBytes(0)}},
+		{"GrowingPrefetchBytes", []kgo.Opt{rcconsumer.GrowingPrefetchBytes(2, 1)}},
 		{"OnAnomalyDo", []kgo.Opt{rcconsumer.OnAnomalyDo(7)}},
 		{"WithHooks", []kgo.Opt{rcconsumer.WithHooks(struct{}{})}},
 		{"ReuseRecords", []kgo.Opt{rcconsumer.ReuseRecords(), kgo.WithPools(new(allKindsPool))}},

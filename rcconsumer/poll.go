@@ -129,9 +129,16 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 	c.beginPoll()
 	delivered := false
 	defer func() { c.endPoll(delivered) }()
+	cancelled := ctx != nil && ctx.Err() != nil
+	if !cancelled {
+		if fetches := c.continueBatch(maxRecords); fetches != nil {
+			delivered = true
+			return fetches
+		}
+	}
 	c.endProcessing()
 	c.recycleRecords()
-	if ctx != nil && ctx.Err() != nil {
+	if cancelled {
 		return kgo.NewErrFetch(ctx.Err())
 	}
 	looked, limit := c.pacing.followsLook(), int64(c.cfg.pollLimit(maxRecords).Records)

@@ -28,13 +28,16 @@ type pollActivity struct {
 
 func (a *pollActivity) begin() { a.inProgress.Add(1) }
 
+// isOnlyPoll reports whether no poll but the caller's is in progress.
+func (a *pollActivity) isOnlyPoll() bool { return a.inProgress.Load() == 1 }
+
 func (a *pollActivity) end(delivered bool) {
 	a.record(delivered)
 	a.inProgress.Add(-1)
 }
 
 func (a *pollActivity) record(delivered bool) {
-	now := time.Now()
+	now := a.start.Add(time.Since(a.start)) // time.Now would read the wall clock too
 	a.endedAt.Set(a.start, now)
 	if delivered {
 		a.deliveredAt.Set(a.start, now)

@@ -93,6 +93,16 @@ func (t *pollTimer) endPoll() {
 	t.lastPoll = time.Now()
 }
 
+// hasError reports whether takeError would return one.
+func (t *pollTimer) hasError() bool {
+	if t.limit == 0 {
+		return false
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.pendingErr != nil
+}
+
 // takeError returns the expiry error, if any. It clears the error unless the
 // member has left the group.
 func (t *pollTimer) takeError() error {

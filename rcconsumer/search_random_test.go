@@ -97,14 +97,14 @@ func drawReplica(r *rand.Rand, logBytes, appendBytes int) *batchtest.Replica {
 
 func (sc *searchCase) options() (opts []kgo.Opt) {
 	for opt, set := range map[*kgo.Opt]bool{
-		new(kgo.Opt(kgo.FetchMaxPartitionBytes(sc.PartitionBytes))): sc.PartitionBytes > 0,
-		new(kgo.Opt(kgo.FetchMaxBytes(sc.ResponseBytes))):           sc.ResponseBytes > 0,
-		new(kgo.Opt(kgo.MaxConcurrentFetches(1))):                   sc.OneFetch,
-		new(rcconsumer.BufferBytes(sc.BufferBytes)):                 sc.BufferBytes > 0,
-		new(rcconsumer.PrefetchBytes(sc.PrefetchBytes)):             sc.PrefetchBytes > 0,
-		new(rcconsumer.ReuseRecords()):                              sc.Reuse,
-		new(rcconsumer.ReadAheadConnections(0)):                     !sc.ReadAhead,
-		new(rcconsumer.ReadAheadConnections(4)):                     sc.ReadAhead,
+		new(kgo.Opt(kgo.FetchMaxPartitionBytes(sc.PartitionBytes))):   sc.PartitionBytes > 0,
+		new(kgo.Opt(kgo.FetchMaxBytes(sc.ResponseBytes))):             sc.ResponseBytes > 0,
+		new(kgo.Opt(kgo.MaxConcurrentFetches(1))):                     sc.OneFetch,
+		new(rcconsumer.BufferBytes(sc.BufferBytes)):                   sc.BufferBytes > 0,
+		new(rcconsumer.GrowingPrefetchBytes(sc.PrefetchBytes, 6<<20)): sc.PrefetchBytes > 0,
+		new(rcconsumer.ReuseRecords()):                                sc.Reuse,
+		new(rcconsumer.ReadAheadConnections(0)):                       !sc.ReadAhead,
+		new(rcconsumer.ReadAheadConnections(4)):                       sc.ReadAhead,
 	} {
 		if set {
 			opts = append(opts, *opt)

@@ -68,6 +68,7 @@ type Schedule struct {
 	// plannedPolls is Snapshot.Polls at the latest plan.
 	plannedPolls uint64
 	search       searchTurns
+	growth       prefetchGrowth
 
 	// These describe the latest requests:
 	sentAt      time.Time
@@ -181,6 +182,7 @@ type Result struct {
 	Searched   int64         // the part of Bytes from partitions that search on
 	Decided    bool          // a partition of it has advanced, and not only within a search
 	Buffered   bool          // it has records for polls
+	Awaited    time.Duration // how long the application has waited for records during the request
 	QuotaPause time.Duration // not 0 while read-ahead has used up a quota
 }
 
@@ -232,6 +234,9 @@ func (s *Schedule) handled(req *Request, r *Result) {
 		return
 	}
 	s.displaced = r.Displaced && s.plan.scope == AllPartitions
+	if s.plan.scope == AllPartitions {
+		s.growth.record(r, s.snap.shareOf(s.snap.MaxPrefetchBytes))
+	}
 	s.recordProbing(r.SentAt)
 	s.search.measure(&s.plan, req, r, s.snap.RoundTrip)
 	s.search.handled(&s.plan, req, r)

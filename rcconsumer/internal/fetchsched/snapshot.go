@@ -15,6 +15,8 @@ type Options struct {
 	PrefetchBytes  int64         // 0 if it is not set
 	PrefetchFloor  int64         // MinPrefetchShare, except in tests
 
+	MaxPrefetchBytes int64 // to which PrefetchBytes may grow, or 0; see prefetch.go
+
 	TimeoutOverhead time.Duration                    // kgo.RequestTimeoutOverhead; 10 s
 	RetryBackoff    func(failures int) time.Duration // kgo.RetryBackoffFn
 }
@@ -28,6 +30,8 @@ type Snapshot struct {
 	Buffer    Buffer
 	Changes   Changes
 	ReadAhead ReadAhead
+	// BorrowedBytes raise the share of PrefetchBytes for this step; see Schedule.WantedPrefetch.
+	BorrowedBytes int64
 
 	Polls    uint64    // by the application, so far
 	PolledAt time.Time // the end of the latest poll, or Now during one
@@ -122,7 +126,11 @@ func (s *Snapshot) prefetchShare() int64 {
 	if s.PrefetchBytes == 0 {
 		return math.MaxInt32
 	}
-	return min(math.MaxInt32, max(s.PrefetchFloor, s.PrefetchBytes/int64(2*max(1, s.Fetchers))))
+	return s.shareOf(s.PrefetchBytes) + s.BorrowedBytes
+}
+
+func (s *Snapshot) shareOf(prefetchBytes int64) int64 {
+	return min(math.MaxInt32, max(s.PrefetchFloor, prefetchBytes/int64(2*max(1, s.Fetchers))))
 }
 
 // bufferShare returns the size of a response under BufferBytes. Each fetcher gets an equal share,

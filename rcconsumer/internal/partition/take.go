@@ -127,6 +127,24 @@ func (p *State) TakeOne() *kgo.Record {
 	return r
 }
 
+// TakeWithinBatch is like EndProcessing and then Take, for n records that neither begin nor end their batch.
+// It does nothing and returns false for any others, or if hooks need the records.
+func (p *State) TakeWithinBatch(n int, out *Taken) bool {
+	p.lock()
+	defer p.unlock()
+	cf := p.queue.Head()
+	if p.polling || p.env.Hooks.wantsRecords || !p.queue.MidChunk() || !cf.Resumed || cf.Chunks[0].Counts[0] <= n || p.paused() {
+		return false
+	}
+	p.group.tracker.EndProcessing()
+	out.TopicID = p.topicID.ID()
+	out.Fetched = kgo.FetchPartition{
+		Partition: p.id, HighWatermark: cf.HighWatermark, LastStableOffset: cf.LastStableOffset, LogStartOffset: cf.LogStartOffset,
+		Records: p.takeRecordsLocked(&fetchbuf.Limit{Records: n}),
+	}
+	return true
+}
+
 // EndProcessing makes the records that polls have taken eligible for auto-commit.
 func (p *State) EndProcessing() {
 	p.lock()

@@ -63,6 +63,9 @@ const NoCeiling = math.MaxInt64
 // Empty reports whether no partition is queued.
 func (o *TurnOrder) Empty() bool { return len(o.ready) == 0 && o.live.Len() == 0 }
 
+// HasLive reports whether a live partition is queued.
+func (o *TurnOrder) HasLive() bool { return o.live.Len() > 0 }
+
 // Add queues a partition that has something new to return, and reports whether its place is new.
 func (o *TurnOrder) Add(p *State, live bool) bool {
 	if !live && p.turn.place == 0 {

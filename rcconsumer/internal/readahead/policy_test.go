@@ -268,3 +268,14 @@ func TestPoolSharesItsMemory(t *testing.T) {
 	p.Release(4 * miB)
 	require.True(t, p.Join())
 }
+
+func TestLoansLeaveRoomForARun(t *testing.T) {
+	pool := readahead.NewPool(4 * readahead.RangeBytes)
+	require.True(t, pool.Lend(2*readahead.RangeBytes))
+	require.False(t, pool.Lend(1))
+	require.True(t, pool.Join())
+	require.EqualValues(t, 2*readahead.RangeBytes, pool.Share())
+	pool.Repay(2 * readahead.RangeBytes)
+	require.EqualValues(t, 4*readahead.RangeBytes, pool.Share())
+	require.False(t, pool.Lend(1))
+}

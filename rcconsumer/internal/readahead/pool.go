@@ -9,6 +9,7 @@ type Pool struct {
 	mu           sync.Mutex
 	runs         int64
 	used         int64 // at most limit
+	lent         int64 // the part of used that is for no run
 	joinAttempts uint64
 }
 
@@ -57,7 +58,7 @@ func (p *Pool) Leave() {
 func (p *Pool) Share() int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.limit / max(1, p.runs)
+	return (p.limit - p.lent) / max(1, p.runs)
 }
 
 // Acquire takes n bytes, if they are free.
@@ -76,4 +77,25 @@ func (p *Pool) Release(n int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.used -= n
+}
+
+// Lend is like Acquire, for an ordinary response. That stays buffered for as long as its application stalls, so
+// at least half of the pool remains for runs, and nothing is lent during one.
+func (p *Pool) Lend(n int64) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.runs > 0 || p.used+n > p.limit/2 {
+		return false
+	}
+	p.used += n
+	p.lent += n
+	return true
+}
+
+// Repay undoes Lend.
+func (p *Pool) Repay(n int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.used -= n
+	p.lent -= n
 }

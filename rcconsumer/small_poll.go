@@ -1,0 +1,55 @@
+package rcconsumer
+
+import (
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/partition"
+)
+
+// A program that polls for one record at a time would spend most of its time on the locks of a whole poll.
+// But most such polls only continue the batch in which the previous one has ended. They decode nothing, free
+// nothing and pass no turn, so they can skip those steps. The result is that of a whole poll.
+
+// continueBatch returns the result of such a poll, or nil if a whole one is needed.
+func (c *Consumer) continueBatch(maxRecords int) kgo.Fetches {
+	if maxRecords <= 0 || c.cfg.blockOnPoll || c.session != nil || c.ctx.Err() != nil || c.group != nil && c.group.pollTimer.hasError() {
+		return nil
+	}
+	out := polledPartition{p: c.pollQueue.onlyMidChunk()}
+	if out.p == nil || c.pacing.followsLook() || !out.p.TakeWithinBatch(maxRecords, &out.Taken) {
+		return nil
+	}
+	limit := c.cfg.pollLimit(maxRecords)
+	c.budget.ExpectPoll(limit)
+	c.activity.countTake()
+	c.pollQueue.continued(out.p, maxRecords, partition.FullTurnOf(limit), c.group != nil)
+	takeFlag(&c.pacing.answered)
+	if c.cfg.reuseRecords && c.activity.isOnlyPoll() {
+		return out.fetches(&c.reusedFetch)
+	}
+	return out.fetches(new(singleFetch))
+}
+
+// onlyMidChunk returns the partition inside whose chunk the latest poll ended, unless a poll has other work first.
+func (q *pollQueue) onlyMidChunk() *partition.State {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	othersProcessing := len(q.processing) > 1 || len(q.processing) == 1 && q.processing[0] != q.midChunk
+	if othersProcessing || q.turns.HasLive() || len(q.injected)+len(q.groupErrs) > 0 {
+		return nil
+	}
+	return q.midChunk
+}
+
+// continued records a poll that has returned records of p, and has left it inside its chunk.
+func (q *pollQueue) continued(p *partition.State, records int, full partition.FullTurn, inGroup bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.turns.Charge(p, false, int64(records), full)
+	q.moved = false
+	if inGroup && !slices.Contains(q.processing, p) {
+		q.processing = append(q.processing, p)
+	}
+}
