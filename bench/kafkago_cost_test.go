@@ -13,10 +13,12 @@ import (
 
 	"github.com/segmentio/kafka-go"
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/bench/internal/dataset"
 	"example.com/readcommitted/bench/internal/delay"
 	"example.com/readcommitted/bench/internal/fill"
+	"example.com/readcommitted/bench/internal/stats"
 	"example.com/readcommitted/bench/internal/usage"
 	"example.com/readcommitted/internal/kafkatest"
 )
@@ -60,17 +62,14 @@ func BenchmarkReaderCost(b *testing.B) {
 	row("turns/0s", "msgs-between", small, func(r *costRun) float64 { return r.longestTurnGap(0) })
 	row("turns/20µs", "msgs-between", small, func(r *costRun) float64 { return r.longestTurnGap(20 * time.Microsecond) })
 
-	one := dataset.Shape{Partitions: 1, Records: 200_000, BatchRecords: 16, ValueBytes: 1000, Codec: "none"}
 	twelve := dataset.Shape{Partitions: 12, Records: 360_000, BatchRecords: 16, ValueBytes: 1000, Codec: "none"}
-	for _, d := range []time.Duration{0, 20 * time.Millisecond} {
-		row(fmt.Sprintf("speed/%v/1-partition", d), "MB/s", one, func(r *costRun) float64 { return r.speed(d, 1, false) }, adapterBig)
-		row(fmt.Sprintf("speed/%v/1-member", d), "MB/s", twelve, func(r *costRun) float64 { return r.speed(d, 1, true) }, adapterBig)
-		row(fmt.Sprintf("speed/%v/12-partition-readers", d), "MB/s", twelve, func(r *costRun) float64 { return r.speed(d, 12, false) }, adapterBig)
-	}
-	row("peak-heap/20ms/1-member", "MiB", twelve, func(r *costRun) float64 { return r.peakHeap(1, true) }, adapterBig)
-	row("peak-heap/20ms/12-partition-readers", "MiB", twelve, func(r *costRun) float64 { return r.peakHeap(12, false) }, adapterBig)
+	row("quiet/12x1kB/0s/at-full-speed", "µs", twelve, (*costRun).quietAtFullSpeed)
+	row("slow/12-members", "%core", twelve, (*costRun).slowCPU)
+	row("peak-heap/20ms/1-member", "MiB", twelve, func(r *costRun) float64 { return r.peakHeap(1, true) })
+	row("peak-heap/20ms/12-partition-readers", "MiB", twelve, func(r *costRun) float64 { return r.peakHeap(12, false) })
 
 	idle := dataset.Shape{Partitions: 1, Records: 1, BatchRecords: 1, ValueBytes: 100, Codec: "none"}
+	row("heap/idle/64-groups", "MiB", idle, (*costRun).idleHeap)
 	row("idle/64-partition-readers", "%core", idle, func(r *costRun) float64 { return r.idleCPU(false) }, plainKgo)
 	row("idle/64-groups", "%core", idle, func(r *costRun) float64 { return r.idleCPU(true) }, plainKgo)
 }
@@ -166,24 +165,22 @@ func (r *costRun) peakHeap(readers int, group bool) (most float64) {
 			time.Sleep(50 * time.Millisecond)
 		}
 	})
-	r.speed(20*time.Millisecond, readers, group)
+	r.catchUp(20*time.Millisecond, readers, group)
 	done.Store(true)
 	sampler.Wait()
 	return most
 }
 
-// speed returns the MB/s from the constructor to the last message, with a delay for each request.
-func (r *costRun) speed(d time.Duration, readers int, group bool) float64 {
+// catchUp reads the topic, with a delay for each request.
+func (r *costRun) catchUp(d time.Duration, readers int, group bool) {
 	proxy, err := delay.Start(r.config.Brokers[0], d)
 	require.NoError(r.b, err)
 	defer proxy.Close()
 	r.config.Brokers = []string{proxy.Addr()}
 	r.config.MaxWait = 500 * time.Millisecond // kafka-go's Close waits for it
-	began := time.Now()
 	r.open(readers, group)
 	defer r.close()
 	r.each(func(reader messageReader) { r.skip(reader, r.shape.Records/readers) })
-	return float64(r.shape.Records*r.shape.ValueBytes) / 1e6 / time.Since(began).Seconds()
 }
 
 // work stands in for a handler. A sleep would be too coarse.
@@ -235,6 +232,34 @@ func (r *costRun) quietLater(handler, stall time.Duration) (most float64) {
 	return most
 }
 
+// quietAtFullSpeed returns the median time from the write of a message on another topic to its read.
+func (r *costRun) quietAtFullSpeed() float64 {
+	quiet := r.addQuietTopic()
+	producer, reader := r.cluster.Client(r.b, kgo.DefaultProduceTopic(quiet), kgo.ProducerLinger(0)), r.open(1, true)
+	var waits []float64
+	for left := r.shape.Records; left > 50_000; {
+		r.skip(reader, 10_000)
+		written := time.Now()
+		producer.Produce(r.b.Context(), kgo.StringRecord("new"), nil)
+		left -= 10_000 + int(r.countUntil(reader, quiet, 0))
+		waits = append(waits, float64(time.Since(written).Microseconds()))
+	}
+	return stats.Percentile(waits, 50)
+}
+
+// slowCPU returns the percentage of a core for 12 members that each take a message every 2 ms.
+func (r *costRun) slowCPU() float64 {
+	r.open(12, true)
+	r.each(func(reader messageReader) { r.skip(reader, 1) })
+	began, before := time.Now(), usage.CPU()
+	r.each(func(reader messageReader) {
+		for tick := time.Tick(2 * time.Millisecond); time.Since(began) < 5*time.Second; <-tick {
+			r.skip(reader, 1)
+		}
+	})
+	return 100 * (usage.CPU() - before).Seconds() / time.Since(began).Seconds()
+}
+
 // longestTurnGap returns the most messages between two of one partition.
 func (r *costRun) longestTurnGap(handler time.Duration) float64 {
 	last := make([]int, r.shape.Partitions)
@@ -248,6 +273,16 @@ func (r *costRun) longestTurnGap(handler time.Duration) float64 {
 		return read < 200_000
 	})
 	return float64(longest)
+}
+
+// idleHeap returns the live heap of 64 groups that have caught up.
+func (r *costRun) idleHeap() float64 {
+	before := liveMiB()
+	for range 64 {
+		r.open(1, true)
+	}
+	r.each(func(reader messageReader) { r.skip(reader, 1) })
+	return liveMiB() - before
 }
 
 // idleCPU returns the percentage of a core that 64 waiting readers use.

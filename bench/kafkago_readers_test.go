@@ -23,9 +23,9 @@ type messageReader interface {
 type readerKind string
 
 const (
-	kafkaGo    readerKind = "kafka-go"
-	adapter    readerKind = "rc"
-	adapterBig readerKind = "rc-16MiB" // of PrefetchBytes
+	kafkaGo     readerKind = "kafka-go"
+	adapter     readerKind = "rc"
+	adapterWide readerKind = "rc-16" // ReadAheadConnections
 	// plainKgo is the floor for commits and idle readers, because the adapter sends its requests
 	// through kgo.
 	plainKgo readerKind = "kgo"
@@ -38,8 +38,8 @@ func (k readerKind) open(b *testing.B, config kafka.ReaderConfig) messageReader 
 		return kafka.NewReader(config)
 	case plainKgo:
 		return newKgoReader(b, config)
-	case adapterBig:
-		opts = []kgo.Opt{rcconsumer.PrefetchBytes(16 << 20), kgo.FetchMaxPartitionBytes(4 << 20)}
+	case adapterWide:
+		opts = []kgo.Opt{rcconsumer.ReadAheadConnections(16)}
 	case adapter:
 	}
 	reader, err := rckafkago.NewReaderWithOptions(config, opts...)

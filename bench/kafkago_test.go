@@ -19,8 +19,8 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// BenchmarkKafkaGo compares the CPU time per message on a real broker, from the constructor to the
-// last message. The topics have no transactions, so all readers must return the same messages.
+// BenchmarkKafkaGo compares the CPU time to read and commit each message on a real broker, from the constructor to the
+// last message. The topic has no transactions, so all readers must return the same messages.
 func BenchmarkKafkaGo(b *testing.B) {
 	if usage.CPU() == 0 {
 		b.Skip("this platform does not report CPU time")
@@ -32,58 +32,22 @@ func BenchmarkKafkaGo(b *testing.B) {
 	var closing sync.WaitGroup
 	defer closing.Wait()
 
-	for _, row := range readerRows() {
-		b.Run(row.name, func(b *testing.B) {
-			require.NoError(b, writer.Backlog(b.Context(), row.shape))
-			job := readerJob{readerRow: row, brokers: c.Addrs(), closing: &closing}
-			job.want, _ = row.shape.Sums()
-			compareReaders(b, "cpu-ns/msg", row.others, func(kind readerKind) float64 { return job.run(b, kind) })
-		})
-	}
-}
-
-type readerRow struct {
-	name           string
-	shape          dataset.Shape
-	group          bool
-	commitInterval time.Duration
-	others         []readerKind
-}
-
-func readerRows() (rows []readerRow) {
-	for _, values := range []struct {
-		name  string
-		shape dataset.Shape
-	}{
-		{"100B", dataset.Shape{Records: 300_000, BatchRecords: 100, ValueBytes: 100, Codec: "none"}},
-		{"100B-lz4", dataset.Shape{Records: 300_000, BatchRecords: 100, ValueBytes: 100, Codec: "lz4"}},
-		{"1kB", dataset.Shape{Records: 100_000, BatchRecords: 16, ValueBytes: 1000, Codec: "none"}},
-	} {
-		one, four := values.shape, values.shape
-		one.Partitions = 1
-		four.Partitions = 4
-		rows = append(rows,
-			readerRow{name: "partition/" + values.name, shape: one},
-			readerRow{name: "group/" + values.name, shape: four, group: true, commitInterval: time.Second},
-		)
-	}
-	short := dataset.Shape{Partitions: 4, Records: 2000, BatchRecords: 100, ValueBytes: 100, Codec: "none"}
-	return append(rows, readerRow{name: "sync-commit/100B", shape: short, group: true, others: []readerKind{plainKgo}})
+	shape := dataset.Shape{Partitions: 4, Records: 2000, BatchRecords: 100, ValueBytes: 100, Codec: "none"}
+	require.NoError(b, writer.Backlog(b.Context(), shape))
+	job := readerJob{shape: shape, brokers: c.Addrs(), closing: &closing}
+	job.want, _ = shape.Sums()
+	compareReaders(b, "cpu-ns/msg", []readerKind{plainKgo}, func(kind readerKind) float64 { return job.run(b, kind) })
 }
 
 type readerJob struct {
-	readerRow
+	shape   dataset.Shape
 	brokers []string
 	want    checksum.Sum
 	closing *sync.WaitGroup
 }
 
 func (j readerJob) newReader(b *testing.B, kind readerKind) messageReader {
-	config := kafka.ReaderConfig{Brokers: j.brokers, Topic: j.shape.Topic(), CommitInterval: j.commitInterval}
-	if j.group {
-		config.GroupID = kafkatest.Name(b)
-	}
-	return kind.open(b, config)
+	return kind.open(b, kafka.ReaderConfig{Brokers: j.brokers, Topic: j.shape.Topic(), GroupID: kafkatest.Name(b)})
 }
 
 // run reads the topic, and returns the CPU time per message in nanoseconds.
@@ -95,13 +59,9 @@ func (j readerJob) run(b *testing.B, kind readerKind) float64 {
 
 	reader := j.newReader(b, kind)
 	defer j.closing.Go(func() { _ = reader.Close() }) // kafka-go waits up to 10 s for its last fetch
-	next := reader.FetchMessage
-	if j.group {
-		next = reader.ReadMessage
-	}
 	var sum checksum.Sum
 	for sum.Records < j.want.Records {
-		m, err := next(ctx)
+		m, err := reader.ReadMessage(ctx)
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -124,7 +84,7 @@ func BenchmarkKafkaGoCommits(b *testing.B) {
 	require.NoError(b, writer.Backlog(b.Context(), shape))
 	var closing sync.WaitGroup
 	defer closing.Wait()
-	job := readerJob{readerRow: readerRow{shape: shape, group: true}, brokers: c.Addrs(), closing: &closing}
+	job := readerJob{shape: shape, brokers: c.Addrs(), closing: &closing}
 
 	samples := make(map[string][]float64) // by unit
 	for b.Loop() {

@@ -1,17 +1,11 @@
 package rckafkago
 
 import (
-	"maps"
 	"sync"
 
 	"github.com/segmentio/kafka-go"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
-
-type topicPartition struct {
-	topic     string
-	partition int
-}
 
 // ack is the part of an acknowledged message that a commit needs.
 type ack struct {
@@ -46,12 +40,12 @@ type pendingAcks struct {
 	added chan struct{}
 
 	mu     sync.Mutex
-	set    ackSet
+	set    partitionMap[partitionAcks]
 	closed bool // set no longer grows
 }
 
 func newPendingAcks() *pendingAcks {
-	return &pendingAcks{added: make(chan struct{}, 1), set: ackSet{}}
+	return &pendingAcks{added: make(chan struct{}, 1)}
 }
 
 // add returns false after close.
@@ -61,7 +55,7 @@ func (p *pendingAcks) add(messages []kafka.Message) bool {
 	if p.closed {
 		return false
 	}
-	if len(p.set) == 0 {
+	if len(p.set.values) == 0 {
 		select {
 		case p.added <- struct{}{}:
 		default:
@@ -69,13 +63,11 @@ func (p *pendingAcks) add(messages []kafka.Message) bool {
 	}
 	for i := range messages {
 		m := &messages[i]
-		k := topicPartition{m.Topic, m.Partition}
-		acks, known := p.set[k]
+		acks, known := p.set.getOrAdd(topicPartition{m.Topic, m.Partition})
 		acks.latest = ack{m.Topic, m.Offset}
 		if !known || m.Offset >= acks.highest.offset {
 			acks.highest = acks.latest
 		}
-		p.set[k] = acks
 	}
 	return true
 }
@@ -83,7 +75,11 @@ func (p *pendingAcks) add(messages []kafka.Message) bool {
 func (p *pendingAcks) snapshot() ackSet {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return maps.Clone(p.set)
+	all := make(ackSet, len(p.set.values))
+	for k, acks := range p.set.values {
+		all[k] = *acks
+	}
+	return all
 }
 
 // remove forgets the messages of a snapshot, and keeps those that were added since.
@@ -91,11 +87,12 @@ func (p *pendingAcks) remove(done ackSet) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for k, was := range done {
-		switch now := p.set[k]; {
-		case now == was:
-			delete(p.set, k)
+		switch now := p.set.values[k]; {
+		case now == nil:
+		case *now == was:
+			p.set.remove(k)
 		case now.highest == was.highest:
-			p.set[k] = partitionAcks{now.latest, now.latest}
+			now.highest = now.latest
 		}
 	}
 }
@@ -103,7 +100,7 @@ func (p *pendingAcks) remove(done ackSet) {
 func (p *pendingAcks) empty() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.set) == 0
+	return len(p.set.values) == 0
 }
 
 func (p *pendingAcks) close() {

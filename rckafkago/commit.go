@@ -36,7 +36,7 @@ var (
 // that another member has taken over, which reads the message again. In an outage, it fails by the
 // MaxAttempts rule of the package comment. It returns io.ErrClosedPipe after Close.
 func (r *Reader) CommitMessages(ctx context.Context, msgs ...kafka.Message) error {
-	r.usage.commits.Store(true)
+	setFlag(&r.usage.commits, true)
 	switch {
 	case r.group == nil:
 		return errNeedsGroup

@@ -67,9 +67,10 @@ func clientOptions(c *kafka.ReaderConfig) []kgo.Opt {
 	const (
 		// kafka-go reads a response from the socket as the program needs it, so a large MaxBytes
 		// costs no memory there. These limits keep a reader with a backlog to a few MiB.
-		partitionBytes = 1 << 20
-		prefetchBytes  = 1536 << 10
-		bufferBytes    = 32 << 20
+		partitionBytes   = 1 << 20
+		prefetchBytes    = 1536 << 10
+		maxPrefetchBytes = 6 << 20
+		bufferBytes      = 32 << 20
 		// endOffsetAge is kafka-go's default of MaxWait. The long polls of an idle reader then keep
 		// its end offsets fresh, with no ListOffsets requests.
 		endOffsetAge = 10 * time.Second
@@ -83,7 +84,7 @@ func clientOptions(c *kafka.ReaderConfig) []kgo.Opt {
 		kgo.FetchMinBytes(int32(min(c.MinBytes, math.MaxInt32))),
 		kgo.FetchMaxWait(min(max(c.MaxWait, minMaxWait), maxMaxWait)),
 		kgo.FetchMaxPartitionBytes(int32(min(c.MaxBytes, partitionBytes))),
-		rcconsumer.PrefetchBytes(prefetchBytes),
+		rcconsumer.GrowingPrefetchBytes(prefetchBytes, maxPrefetchBytes),
 		rcconsumer.BufferBytes(bufferBytes),
 		rcconsumer.StableOffsetInterval(endOffsetAge),
 		rcconsumer.ReuseRecords(), // messages are copies

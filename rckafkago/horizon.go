@@ -8,7 +8,7 @@ import "github.com/twmb/franz-go/pkg/kgo"
 // guards it.
 type horizons struct {
 	maxBytes    int
-	byPartition map[topicPartition]*horizon
+	byPartition partitionMap[horizon]
 }
 
 // horizon is the end offsets of a response, for which later ones stand in.
@@ -18,9 +18,7 @@ type horizon struct {
 	bytes                     int   // of the messages since the response
 }
 
-func newHorizons(maxBytes int) *horizons {
-	return &horizons{maxBytes: maxBytes, byPartition: map[topicPartition]*horizon{}}
-}
+func newHorizons(maxBytes int) *horizons { return &horizons{maxBytes: maxBytes} }
 
 // assumedCompression is a high ratio, so that a horizon lasts at least as long as kafka-go's response.
 const assumedCompression = 8
@@ -37,12 +35,7 @@ func wireSize(record *kgo.Record) int {
 // apply replaces a message's end offsets with those of its partition's horizon, or starts a new one.
 func (hs *horizons) apply(p *polled) {
 	m := &p.message
-	k := topicPartition{m.Topic, m.Partition}
-	h := hs.byPartition[k]
-	if h == nil {
-		h = new(horizon)
-		hs.byPartition[k] = h
-	}
+	h, _ := hs.byPartition.getOrAdd(topicPartition{m.Topic, m.Partition})
 	continues := h.offset < m.Offset && m.Offset < h.lastStable && h.lastStable <= p.end
 	if !continues || h.bytes >= hs.maxBytes {
 		*h = horizon{highWatermark: m.HighWaterMark, lastStable: p.end}
@@ -55,10 +48,10 @@ func (hs *horizons) apply(p *polled) {
 
 // end returns the last stable offset of a partition's latest message, or 0 before the first.
 func (hs *horizons) end(k topicPartition) int64 {
-	if h := hs.byPartition[k]; h != nil {
+	if h := hs.byPartition.values[k]; h != nil {
 		return h.lastStable
 	}
 	return 0
 }
 
-func (hs *horizons) reset() { clear(hs.byPartition) }
+func (hs *horizons) reset() { hs.byPartition = partitionMap[horizon]{} }

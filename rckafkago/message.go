@@ -1,30 +1,33 @@
 package rckafkago
 
 import (
+	"bytes"
+
 	"github.com/segmentio/kafka-go"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// newMessage copies a record, as kafka-go does, so that a message keeps no response alive. Only
-// a null key or value is nil; in kafka-go, an empty value looks like a tombstone.
-func newMessage(record *kgo.Record, highWatermark int64) kafka.Message {
-	size := len(record.Key) + len(record.Value)
+// copyRecord fills an empty message. It copies the bytes, as kafka-go does, so that a message keeps no
+// response alive. Only a null key or value is nil; in kafka-go, an empty value looks like a tombstone.
+func copyRecord(m *kafka.Message, record *kgo.Record, highWatermark int64) {
+	parts := append(make([][]byte, 0, 8), record.Key, record.Value)
 	for _, h := range record.Headers {
-		size += len(h.Value)
+		parts = append(parts, h.Value)
 	}
-	buffer := make([]byte, 0, size)
-	clone := func(b []byte) []byte {
-		if b == nil {
-			return nil
+	rest := bytes.Join(parts, nil) // unlike make, it does not clear the memory first
+	nextCopy := func(original []byte) (part []byte) {
+		if n := len(original); original != nil {
+			part = rest[:n:n]
+			rest = rest[n:]
 		}
-		buffer = append(buffer, b...)
-		return buffer[len(buffer)-len(b) : len(buffer) : len(buffer)]
+		return part
 	}
-	m := kafka.Message{
-		Topic:     record.Topic, // its address tells a recreated topic from the old one
-		Partition: int(record.Partition), Offset: record.Offset, HighWaterMark: highWatermark,
-		Key: clone(record.Key), Value: clone(record.Value),
-	}
+	m.Topic = record.Topic // its address tells a recreated topic from the old one
+	m.Partition = int(record.Partition)
+	m.Offset = record.Offset
+	m.HighWaterMark = highWatermark
+	m.Key = nextCopy(record.Key)
+	m.Value = nextCopy(record.Value)
 	if record.Timestamp.UnixMilli() > 0 {
 		m.Time = record.Timestamp.UTC()
 	}
@@ -32,7 +35,6 @@ func newMessage(record *kgo.Record, highWatermark int64) kafka.Message {
 		m.Headers = make([]kafka.Header, len(record.Headers))
 	}
 	for i, h := range record.Headers {
-		m.Headers[i] = kafka.Header{Key: h.Key, Value: clone(h.Value)}
+		m.Headers[i] = kafka.Header{Key: h.Key, Value: nextCopy(h.Value)}
 	}
-	return m
 }

@@ -149,7 +149,7 @@ func (m *monitor) nextOutage() context.Context {
 }
 
 func (m *monitor) delivered(message *kafka.Message) {
-	m.failing.Store(false)
+	setFlag(&m.failing, false)
 	m.messages.Add(1)
 	m.bytes.Add(int64(len(message.Key) + len(message.Value)))
 	m.offset.Store(message.Offset + 1)

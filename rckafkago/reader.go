@@ -43,9 +43,13 @@
 //   - The buffer is sized in bytes. QueueCapacity only limits the messages that Lag
 //     queues outside it to find the end of the log.
 //   - IsolationLevel, ReadBackoffMin, ReadBatchTimeout, ReadLagInterval,
-//     RetentionTime, Dialer.TransactionalID and Dialer.DualStack have no effect.
-//   - NewReader panics at a non-numeric port, an empty name in GroupTopics, or a
-//     ClientID above 256 bytes.
+//     Dialer.TransactionalID and Dialer.DualStack have no effect.
+//   - Neither has RetentionTime, and NewReader logs that. The brokers'
+//     offsets.retention.minutes applies instead.
+//   - The entries of Brokers are trimmed. An empty or malformed one is logged and
+//     skipped.
+//   - NewReader panics if no broker has a numeric port, at an empty name in
+//     GroupTopics, or at a ClientID above 256 bytes.
 //
 // # Outages
 //
@@ -123,8 +127,7 @@ func NewReader(config kafka.ReaderConfig) *Reader {
 // options (kgo.GroupOpt), kgo.ConsumeRegex, kgo.KeepControlRecords and read_uncommitted are
 // rejected.
 //
-// To read a backlog faster, with more memory, pass rcconsumer.PrefetchBytes(16<<20)
-// and kgo.FetchMaxPartitionBytes(4<<20).
+// To read a backlog faster from distant brokers, pass rcconsumer.ReadAheadConnections(16).
 func NewReaderWithOptions(config kafka.ReaderConfig, opts ...kgo.Opt) (*Reader, error) {
 	config, groupConfig, err := withDefaults(config)
 	if err != nil {
@@ -134,6 +137,8 @@ func NewReaderWithOptions(config kafka.ReaderConfig, opts ...kgo.Opt) (*Reader, 
 		return nil, errors.New("cannot create a kafka reader: group options belong in the ReaderConfig")
 	}
 	r := &Reader{config: config, polling: newPollLock(), horizons: newHorizons(config.MaxBytes)}
+	var skippedBrokers []string
+	config.Brokers, skippedBrokers = usableBrokers(config.Brokers) // Config returns them as given
 	r.monitor = newMonitor(&config, &groupConfig, r.polling.interrupt)
 	r.open, r.close = context.WithCancel(context.Background())
 	running, abort := context.WithCancel(context.Background())
@@ -154,6 +159,7 @@ func NewReaderWithOptions(config kafka.ReaderConfig, opts ...kgo.Opt) (*Reader, 
 		abort()
 		return nil, fmt.Errorf("cannot create a kafka reader: %w", err)
 	}
+	r.warnOfIgnoredConfig(skippedBrokers)
 	r.background.Go(func() { newWatchdog(r).run(r.open) })
 	if r.committer != nil && config.CommitInterval > 0 {
 		r.background.Go(func() { r.committer.run(r.open) })
@@ -194,20 +200,21 @@ func (r *Reader) Close() error {
 // If the commit fails because ctx is done, the reader is closed or the topic was
 // deleted, the message is returned at once instead.
 func (r *Reader) ReadMessage(ctx context.Context) (kafka.Message, error) {
-	r.usage.commits.Store(true)
-	next := r.fetch(ctx)
-	m, err := next.message, next.err
+	setFlag(&r.usage.commits, true)
+	var next polled
+	r.fetch(ctx, &next)
+	m, err := &next.message, next.err
 	if err != nil {
 		return kafka.Message{}, fmt.Errorf("fetching message: %w", err)
 	}
 	if r.group == nil {
-		return m, nil
+		return *m, nil
 	}
 	// An interrupted commit may have succeeded, and one for a deleted topic never will. In both
 	// cases the caller must get the message.
-	switch err = r.CommitMessages(ctx, m); {
+	switch err = r.CommitMessages(ctx, *m); {
 	case err == nil || r.open.Err() != nil || isMissingTopic(err):
-		return m, nil
+		return *m, nil
 	case ctx.Err() != nil:
 		err = r.monitor.takeFailure() // a short timeout must not hide an outage
 	}
@@ -215,36 +222,40 @@ func (r *Reader) ReadMessage(ctx context.Context) (kafka.Message, error) {
 		r.group.putBack(next)
 		return kafka.Message{}, fmt.Errorf("committing message: %w", err)
 	}
-	return m, nil
+	return *m, nil
 }
 
 // FetchMessage waits for the next committed message, and does not commit it. It returns io.EOF
 // after Close.
 func (r *Reader) FetchMessage(ctx context.Context) (kafka.Message, error) {
-	next := r.fetch(ctx)
+	var next polled
+	r.fetch(ctx, &next)
 	return next.message, next.err
 }
 
-func (r *Reader) fetch(ctx context.Context) polled {
+// fetch sets next, which must be empty. It and its callees take a pointer, because the result is
+// large enough for its copies to show in a profile.
+func (r *Reader) fetch(ctx context.Context, next *polled) {
 	r.fetches.Add(1)
 	defer r.fetches.Add(-1)
 	if r.cursor != nil && len(r.cursor.searching) > 0 {
 		r.polling.interrupt()
 	}
 	for r.open.Err() == nil {
-		if err := r.polling.lock(ctx); err != nil {
-			return polled{err: err}
+		next.err = r.polling.lock(ctx)
+		if next.err != nil {
+			return
 		}
-		next := r.nextLocked(ctx)
+		r.nextLocked(ctx, next)
 		if next.ok {
-			r.deliverLocked(&next)
+			r.deliverLocked(next)
 		}
 		r.polling.unlock()
 		if next.found() {
-			return next
+			return
 		}
 	}
-	return polled{err: io.EOF}
+	next.err = io.EOF
 }
 
 // polled is a message, an error, or neither.
@@ -262,32 +273,31 @@ type polled struct {
 func (p *polled) found() bool { return p.ok || p.err != nil }
 
 // nextLocked waits for a message or an error, unless it is interrupted.
-func (r *Reader) nextLocked(ctx context.Context) (next polled) {
-	if r.group != nil {
-		next = r.group.takeBack()
-	} else {
+func (r *Reader) nextLocked(ctx context.Context, next *polled) {
+	if r.cursor != nil {
 		r.cursor.start(r)
-		next = r.cursor.takePeeked()
+		*next = r.cursor.takePeeked()
+	} else if r.config.CommitInterval == 0 { // no other commit makes ReadMessage keep a message
+		*next = r.group.takeBack()
+	}
+	if !next.found() {
+		next.err = r.monitor.takeUrgent()
+	}
+	if !next.found() {
+		r.pollIntoLocked(noWait, next)
 	}
 	if next.found() {
-		return next
-	}
-	if err := r.monitor.takeUrgent(); err != nil {
-		return polled{err: err}
-	}
-	next = r.pollLocked(noWait)
-	if next.found() {
-		return next
+		return
 	}
 	waiting, cancel := r.polling.interruptible(ctx)
 	defer cancel()
-	if err := r.monitor.takeUrgent(); err != nil {
-		return polled{err: err}
+	next.err = r.monitor.takeUrgent()
+	if next.err == nil {
+		next.err = r.monitor.takeFailure()
 	}
-	if err := r.monitor.takeFailure(); err != nil || r.open.Err() != nil {
-		return polled{err: err}
+	if next.err == nil && r.open.Err() == nil {
+		r.pollIntoLocked(waiting, next)
 	}
-	return r.pollLocked(waiting)
 }
 
 // noWait makes a poll return at once.
@@ -295,28 +305,34 @@ var noWait context.Context
 
 // pollLocked returns the next record, or else the first error that kafka-go would return. Errors
 // that matter repeat.
-func (r *Reader) pollLocked(ctx context.Context) polled {
+func (r *Reader) pollLocked(ctx context.Context) (next polled) {
+	r.pollIntoLocked(ctx, &next)
+	return next
+}
+
+// pollIntoLocked is like pollLocked. next must be empty.
+func (r *Reader) pollIntoLocked(ctx context.Context, next *polled) {
 	for {
-		next := r.convert(r.consumer.PollRecords(ctx, 1))
+		r.convert(r.consumer.PollRecords(ctx, 1), next)
 		switch {
 		case r.cursor == nil:
-			if next.ok && r.config.CommitInterval == 0 { // no other commit makes ReadMessage keep a message
+			if next.ok && r.config.CommitInterval == 0 {
 				next.repeatsTo = r.group.advance(&next.message)
 			}
-			return next
+			return
 		case !next.ok:
 			pos := r.position()
 			r.cursor.checkFloor(pos)
 			r.passTailLocked(pos)
-			return next
+			return
 		case r.cursor.accept(next.message.Offset):
-			return next
+			return
 		}
+		*next = polled{}
 	}
 }
 
-func (r *Reader) convert(fetches kgo.Fetches) polled {
-	var next polled
+func (r *Reader) convert(fetches kgo.Fetches, next *polled) {
 	var firstErr error
 	for _, f := range fetches {
 		for _, t := range f.Topics {
@@ -326,7 +342,10 @@ func (r *Reader) convert(fetches kgo.Fetches) polled {
 					firstErr = r.pollError(p.Err)
 				}
 				if len(p.Records) > 0 {
-					next = polled{message: newMessage(p.Records[0], p.HighWatermark), ok: true, end: p.LastStableOffset, size: wireSize(p.Records[0])}
+					copyRecord(&next.message, p.Records[0], p.HighWatermark)
+					next.ok = true
+					next.end = p.LastStableOffset
+					next.size = wireSize(p.Records[0])
 				}
 			}
 		}
@@ -334,7 +353,6 @@ func (r *Reader) convert(fetches kgo.Fetches) polled {
 	if !next.ok {
 		next.err = firstErr
 	}
-	return next
 }
 
 func (r *Reader) deliverLocked(next *polled) {
@@ -342,9 +360,16 @@ func (r *Reader) deliverLocked(next *polled) {
 	if r.cursor != nil {
 		r.cursor.advance(next.message.Offset, next.end)
 	}
-	r.tails.unseen.Store(false)
-	r.usage.reliesOnStart.Store(true)
+	setFlag(&r.tails.unseen, false)
+	setFlag(&r.usage.reliesOnStart, true)
 	r.monitor.delivered(&next.message)
+}
+
+// setFlag is for a flag that each message sets. A load is far cheaper than a store.
+func setFlag(flag *atomic.Bool, to bool) {
+	if flag.Load() != to {
+		flag.Store(to)
+	}
 }
 
 // pollError returns nil for an error that kafka-go would only log.
