@@ -15,7 +15,8 @@ import (
 // rejects the whole list for one malformed entry. So such entries are skipped, unless no other is left.
 func usableBrokers(brokers []string) (usable, skipped []string) {
 	for _, entry := range brokers {
-		if entry = strings.TrimSpace(entry); entry != "" && kgo.ValidateOpts(kgo.SeedBrokers(entry)) == nil {
+		entry = strings.TrimSpace(entry)
+		if entry != "" && kgo.ValidateOpts(kgo.SeedBrokers(entry)) == nil {
 			usable = append(usable, entry)
 		} else {
 			skipped = append(skipped, entry)

@@ -39,8 +39,10 @@ func TestRetentionTimeIsLoggedOnce(t *testing.T) {
 		var own logLines
 		f := newFixture(t, c)
 		for _, config := range []kafka.ReaderConfig{
-			{GroupID: "silent", RetentionTime: time.Hour}, {GroupID: "logged", RetentionTime: time.Hour, ErrorLogger: &own},
-			{GroupID: "default", RetentionTime: -time.Millisecond}, {RetentionTime: time.Hour},
+			{GroupID: "silent", RetentionTime: time.Hour},
+			{GroupID: "logged", RetentionTime: time.Hour, ErrorLogger: &own},
+			{GroupID: "default", RetentionTime: -time.Millisecond},
+			{RetentionTime: time.Hour},
 		} {
 			f.fetch(f.reader(config), 0)
 		}
