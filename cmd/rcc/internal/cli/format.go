@@ -6,10 +6,13 @@ import (
 	"unicode/utf8"
 )
 
-// Plural formats a count and a regular noun: "1 topic", "2 topics".
+// Plural formats a count and a regular noun: "1 topic", "2 topics", "2 batches".
 func Plural(n int64, noun string) string {
 	if n == 1 {
 		return "1 " + noun
+	}
+	if strings.HasSuffix(noun, "tch") || strings.HasSuffix(noun, "x") {
+		return fmt.Sprintf("%d %ses", n, noun)
 	}
 	return fmt.Sprintf("%d %ss", n, noun)
 }

@@ -1,8 +1,6 @@
 package offline
 
 import (
-	"fmt"
-
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/segment"
 )
@@ -35,7 +33,7 @@ func (c *faultCounts) add(p segment.Problem) {
 func (c *faultCounts) found() bool { return c.batches+c.segments+c.markers > 0 || len(c.indexes) > 0 }
 
 func (c *faultCounts) String() string {
-	text := pluralES(c.batches, "corrupt batch") + ", " + pluralES(int64(len(c.indexes)), "wrong index")
+	text := cli.Plural(c.batches, "corrupt batch") + ", " + cli.Plural(int64(len(c.indexes)), "wrong index")
 	if c.segments > 0 {
 		text += ", " + cli.Plural(c.segments, "missing segment")
 	}
@@ -43,11 +41,4 @@ func (c *faultCounts) String() string {
 		text += ", " + cli.Plural(c.markers, "missing marker")
 	}
 	return text
-}
-
-func pluralES(n int64, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ses", n, noun)
 }
