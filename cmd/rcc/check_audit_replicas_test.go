@@ -33,7 +33,7 @@ func TestAuditSummaryCountsReplicas(t *testing.T) {
 	require.NotContains(t, auditJSON(t, cli.ExitOK, single, "-b", c.Addrs()[0]).Summary, "follower")
 	require.Contains(t, auditJSON(t, cli.ExitOK, triple, "-b", c.Addrs()[0]).Summary, "2 followers not checked (add --replicas)")
 	require.Contains(t, auditJSON(t, cli.ExitOK, single, "-b", c.Addrs()[0], "--replicas").Summary, "1 of 1 replica audited")
-	require.Contains(t, checkreport.NewAudit([]audit.Result{{AssumedCompaction: true}}, time.Now(), "", false).Summary, "taken for compaction")
+	require.Contains(t, checkreport.NewAudit(nil, []audit.Result{{AssumedCompaction: true}}, time.Now(), "", false).Summary, "taken for compaction")
 	require.Equal(t, 3, bytes.Count(requireExit(t, cli.ExitOK, "check", "about", "AU1", "au2", "AU3"), []byte("checked by rcc check audit")))
 }
 

@@ -217,7 +217,7 @@ func TestReleasedAuditLoadsWithoutLoss(t *testing.T) {
 		require.NoError(t, err)
 		require.JSONEq(t, string(want), string(got))
 
-		again := checkreport.NewAudit(report.Partitions, report.Began, report.RCCVersion, false)
+		again := checkreport.NewAudit(nil, report.Partitions, report.Began, report.RCCVersion, false)
 		require.Equal(t, report.Schema, again.Schema)
 		require.Equal(t, report.Verdict, again.Verdict)
 		require.Equal(t, report.ExitCode, again.ExitCode)

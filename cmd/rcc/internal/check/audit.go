@@ -217,7 +217,7 @@ func runAudit(ctx context.Context, a *cli.App, f *auditFlags, version string) er
 	})
 	stopProgress()
 
-	report := checkreport.NewScopedAudit(scope, append(results, unreadable...), began, version, ctx.Err() != nil)
+	report := checkreport.NewAudit(scope, append(results, unreadable...), began, version, ctx.Err() != nil)
 	err = publish(a, report, f.reports, false)
 	if topics := report.HeldBackTopics(); len(topics) > 0 {
 		if f.allTopics {

@@ -32,13 +32,8 @@ type Audit struct {
 	Partitions []audit.Result `json:"partitions"`
 }
 
-// NewAudit sorts the results and derives the verdict and the exit code.
-func NewAudit(results []audit.Result, began time.Time, version string, interrupted bool) *Audit {
-	return NewScopedAudit(nil, results, began, version, interrupted)
-}
-
-// NewScopedAudit is like [NewAudit]. The scope is nil without --all-topics.
-func NewScopedAudit(scope *AuditScope, results []audit.Result, began time.Time, version string, interrupted bool) *Audit {
+// NewAudit sorts the results and derives the verdict and the exit code. The scope is nil without --all-topics.
+func NewAudit(scope *AuditScope, results []audit.Result, began time.Time, version string, interrupted bool) *Audit {
 	slices.SortFunc(results, func(x, y audit.Result) int {
 		return cmp.Or(cmp.Compare(x.Topic, y.Topic), cmp.Compare(x.Partition, y.Partition))
 	})

@@ -12,7 +12,7 @@ import (
 )
 
 func TestAuditEndsWithFaultyReplicas(t *testing.T) {
-	r := NewAudit([]audit.Result{
+	r := NewAudit(nil, []audit.Result{
 		{Window: audit.Window{Topic: "a", Partition: 3}, Replicas: []int32{10, 2}, Leader: new(int32(2)), Findings: []audit.Finding{
 			{Broker: 10, Rule: "U3"},
 			{Broker: 10, Rule: "U3", KnownFault: audit.OmittedTransactions},
@@ -52,7 +52,7 @@ func TestAuditTextOfManyTopicsIsShort(t *testing.T) {
 			p.Undecided = []string{fmt.Sprintf("broker %d: offsets 0 to %d: no progress", i%2, i)}
 		}
 	}
-	r := NewScopedAudit(&AuditScope{Selected: 300, WithoutRead: []string{"payroll"}}, results, time.Now(), "", false)
+	r := NewAudit(&AuditScope{Selected: 300, WithoutRead: []string{"payroll"}}, results, time.Now(), "", false)
 	text := r.Text(Style{Width: DefaultWidth})
 	require.Less(t, strings.Count(text, "\n"), 80, text)
 	require.Contains(t, text, "Not listed: 280 partitions")
