@@ -30,7 +30,8 @@ the demo never writes to a cluster by accident.
 With --serve, it instead keeps an in-process broker on loopback until Ctrl-C, for
 other commands and programs to use. It writes committed, aborted and open
 transactions to the topic orders, and prints commands to try. Each partition keeps
-its last 4 MiB, in memory. -b, -X and -F are errors with --serve.
+its last 4 MiB, in memory. Up to 32 other topics are created at their first use.
+-b, -X and -F are errors with --serve.
 
 4 MiB is 2 hours of orders. With all three topics full, the process takes about
 300 MiB. Nothing is compacted. A restart begins with new topics, no groups, and

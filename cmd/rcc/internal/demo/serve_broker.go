@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"math"
 	"net"
+	"regexp"
+	"slices"
 	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kfake"
@@ -22,6 +24,8 @@ const (
 	retentionBytes = 4 << 20
 	// retainedSegments is the number of segments in a full partition. kfake frees only whole ones.
 	retainedSegments = 16
+	// maxAutoTopics bounds the memory of the topics that are created at their first use.
+	maxAutoTopics = 32
 )
 
 var servedTopics = []string{ordersTopic, "orders.dead", "enriched"}
@@ -52,6 +56,11 @@ func startBroker(ctx context.Context, port, retention int) (*kfake.Cluster, erro
 		limitByPartition(req.(*kmsg.FetchRequest))
 		return nil, nil, false
 	})
+	creator := topicCreator{fake: fake}
+	fake.ControlKey(kmsg.Metadata.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		creator.createRequested(req.(*kmsg.MetadataRequest))
+		return nil, nil, false
+	})
 	for _, topic := range servedTopics {
 		// kfake applies no retention unless some topic has a limit of its own.
 		if err := fake.CreateTopic(topic, servedPartitions, map[string]string{"retention.bytes": strconv.Itoa(retention)}); err != nil {
@@ -60,6 +69,30 @@ func startBroker(ctx context.Context, port, retention int) (*kfake.Cluster, erro
 		}
 	}
 	return fake, nil
+}
+
+// topicCreator implements auto.create.topics.enable. kfake's own option has no limit, and accepts any name.
+type topicCreator struct {
+	fake    *kfake.Cluster
+	created []string
+}
+
+var topicName = regexp.MustCompile(`^[a-zA-Z0-9._-]{1,249}$`)
+
+func (c *topicCreator) createRequested(req *kmsg.MetadataRequest) {
+	if !req.AllowAutoTopicCreation && req.Version >= 4 { // earlier versions lack the field, and always create
+		return
+	}
+	c.created = slices.DeleteFunc(c.created, func(topic string) bool { return c.fake.TopicInfo(topic) == nil })
+	for _, t := range req.Topics {
+		valid := t.Topic != nil && topicName.MatchString(*t.Topic) && *t.Topic != "." && *t.Topic != ".."
+		if !valid || len(c.created) == maxAutoTopics {
+			continue
+		}
+		if err := c.fake.CreateTopic(*t.Topic, servedPartitions, nil); err == nil { // otherwise it exists
+			c.created = append(c.created, *t.Topic)
+		}
+	}
 }
 
 // limitByPartition applies the size limit of a response to each of its partitions instead.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/kafkatest"
 )
@@ -139,4 +140,23 @@ func TestRealKafkaToolsCreateAndDescribeATopic(t *testing.T) {
 		require.NoError(t, err)
 		require.Contains(t, output, "mine")
 	}
+}
+
+func TestTopicsAreCreatedAtFirstUse(t *testing.T) {
+	s := newServed(t, retentionBytes)
+	client := s.Client(t, kgo.AllowAutoTopicCreation())
+	require.NoError(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: "test"}).FirstErr())
+	exists := func(topic string, create bool) bool {
+		req := kmsg.MetadataRequest{AllowAutoTopicCreation: create, Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}}
+		resp, err := req.RequestWith(t.Context(), client)
+		require.NoError(t, err)
+		return resp.Topics[0].ErrorCode == 0
+	}
+	require.False(t, exists("only-read", false))
+	require.False(t, exists("no spaces", true))
+	for i := 1; i <= maxAutoTopics; i++ {
+		require.Equal(t, i < maxAutoTopics, exists(fmt.Sprint("topic-", i), true))
+	}
+	require.NoError(t, s.Fake().DeleteTopic("topic-1"))
+	require.True(t, exists("another", true))
 }
