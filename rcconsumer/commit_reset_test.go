@@ -6,7 +6,10 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -150,4 +153,52 @@ func TestRecordAfterAResetToTheEndCommitsThroughMarkers(t *testing.T) {
 		rctest.RequireEmptyPoll(t, c, 3*rctest.CommitInterval)
 		require.EqualValues(t, 102, env.Committed(0))
 	})
+}
+
+func TestResetBelowTheCommitIsCommittedAtOnce(t *testing.T) {
+	t.Parallel()
+	on, toEnd := rcconsumer.CommitStartOffset(true), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd())
+	for name, test := range map[string]struct {
+		opts []kgo.Opt
+		want int64
+	}{
+		"auto":                 {nil, 0},
+		"greedy":               {[]kgo.Opt{kgo.GreedyAutoCommit()}, 0},
+		"marks":                {[]kgo.Opt{kgo.AutoCommitMarks(), on}, 0},
+		"marks, to the end":    {[]kgo.Opt{kgo.AutoCommitMarks(), on, toEnd}, 10},
+		"manual":               {[]kgo.Opt{rctest.ManualCommit, on}, 0},
+		"commits like kgo's":   {[]kgo.Opt{rcconsumer.CommitThroughMarkers(false), on}, 0},
+		"marks, by default":    {[]kgo.Opt{kgo.AutoCommitMarks()}, 100},
+		"manual, by default":   {[]kgo.Opt{rctest.ManualCommit}, 100},
+		"a transactional one":  {[]kgo.Opt{kgo.TransactionalID("tx"), on}, 100},
+		"a policy of no reset": {[]kgo.Opt{kgo.ConsumeResetOffset(kgo.NoResetOffset())}, 100},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				env.Produce(rctest.Topic, 0, rctest.Values(10)...)
+				env.StoreCommit(100, "")
+				c := env.JoinedConsumer(append(test.opts, kgo.AutoCommitInterval(time.Hour))...)
+				require.Equal(t, test.want, env.Committed(0))
+				c.Close()
+				require.Equal(t, test.want, env.Committed(0))
+			})
+		})
+	}
+}
+
+func TestLateCommitOfAResetPassesNoReturnedRecord(t *testing.T) {
+	for name, style := range map[string]kgo.Opt{"marks": kgo.AutoCommitMarks(), "manual": rctest.ManualCommit} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				env.Produce(rctest.Topic, 0, rctest.Values(10)...)
+				env.StoreCommit(100, "")
+				env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.UnknownServerError, Count: 1})
+				c := env.JoinedConsumer(style, rcconsumer.CommitStartOffset(true), kgo.AutoCommitInterval(time.Hour))
+				rctest.Read(t, c, 10)
+				require.EqualValues(t, 100, env.Committed(0))
+				c.Close()
+				require.Zero(t, env.Committed(0))
+			})
+		})
+	}
 }

@@ -113,7 +113,7 @@ func (cm *committer) run(ctx context.Context) {
 	}
 }
 
-// commitStarts commits the start offsets that have no commit yet.
+// commitStarts commits the start offsets that have no commit yet, and the resets below a commit.
 func (cm *committer) commitStarts(ctx context.Context) {
 	if !cm.c.cfg.commitsStart() {
 		return

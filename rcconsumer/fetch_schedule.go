@@ -22,7 +22,7 @@ func (f *fetcher) snapshot(now time.Time) fetchsched.Snapshot {
 		Options: fetchsched.Options{
 			MaxWait: c.cfg.maxWait, MinBytes: int64(c.cfg.minBytes), MaxBytes: int64(limits.Response), PartitionBytes: int64(limits.Partition),
 			BufferBytes: c.budget.Limit(), PrefetchBytes: c.cfg.prefetchBytes, PrefetchFloor: c.cfg.prefetchFloor,
-			MaxPrefetchBytes: c.cfg.maxPrefetchBytes, TimeoutOverhead: c.cfg.requestTimeout, RetryBackoff: c.cfg.backoff,
+			MaxPrefetchBytes: c.cfg.prefetchGrowthLimit(), TimeoutOverhead: c.cfg.requestTimeout, RetryBackoff: c.cfg.backoff,
 		},
 		Now:       now,
 		Fetchers:  c.activeFetchers(),

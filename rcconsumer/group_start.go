@@ -79,6 +79,7 @@ func (g *group) startOf(k partition.Key, fetched kgo.Offset) groupStart {
 		return s
 	}
 	s.offset = g.c.cfg.rawStart
+	s.commit.Obsolete = s.commit.At.Offset >= 0
 	s.commit.At = committrack.NoOffset
 	s.recreated = t.wasRecreated(k.Partition)
 	if s.recreated {

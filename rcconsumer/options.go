@@ -136,9 +136,14 @@ func GrowingPrefetchBytes(least, most int64) kgo.Opt {
 		if least < 1 || most < least {
 			return fmt.Errorf("GrowingPrefetchBytes(%d, %d): the first must be at least 1, and at most the second", least, most)
 		}
-		o.setPrefetch(least, least+min(most-least, smallAheadBytes/2))
+		o.setPrefetch(least, most)
 		return nil
 	})
+}
+
+// prefetchGrowthLimit returns maxPrefetchBytes as far as the process allows it.
+func (o *ownOptions) prefetchGrowthLimit() int64 {
+	return o.prefetchBytes + min(o.maxPrefetchBytes-o.prefetchBytes, smallAheadBytes/2)
 }
 
 func (o *ownOptions) setPrefetch(least, most int64) {
@@ -430,6 +435,9 @@ func CommitThroughMarkers(through bool) kgo.Opt {
 // With marks or manual commits, it likewise commits an exact start from kgo.AdjustFetchOffsetsFn that is above the
 // group's commit, as an offset from a database is after a crash.
 //
+// If a reset or a truncation moves the position below the group's commit, the member lowers that
+// commit at once. Otherwise a later start could accept the old commit, and skip the new records before it.
+//
 // The default is true if the consumer auto-commits the returned records, and in a
 // [GroupTransactSession]. It is false with kgo.DisableAutoCommit, kgo.AutoCommitMarks or
 // CommitThroughMarkers(false). With kgo.TransactionalID outside a session, the option has no
@@ -465,6 +473,9 @@ func (c *Consumer) OptValue(opt any) any {
 func (c *Consumer) OptValues(opt any) []any {
 	name := kgoopt.Name(opt)
 	if v, ok := c.cfg.ownValue(name); ok {
+		if name == "GrowingPrefetchBytes" {
+			return []any{v, c.cfg.maxPrefetchBytes}
+		}
 		return []any{v}
 	}
 	switch name {
@@ -481,7 +492,7 @@ func (c *Consumer) OptValues(opt any) []any {
 	}
 }
 
-// ownValue returns the value of an option that this package defines or replaces.
+// ownValue returns the first value of an option that this package defines or replaces.
 func (c *config) ownValue(name string) (v any, ok bool) {
 	switch name {
 	case "OnPartitionsAssigned":
@@ -503,7 +514,7 @@ func (c *config) ownValue(name string) (v any, ok bool) {
 	case "BufferBytes":
 		return c.bufferBytes, true
 	case "GrowingPrefetchBytes":
-		return c.maxPrefetchBytes, true
+		return min(c.prefetchBytes, c.maxPrefetchBytes), true // 0 with PrefetchBytes
 	case "PrefetchBytes":
 		return c.prefetchBytes, true
 	case "ReturnOnProgress":

@@ -351,3 +351,11 @@ func TestReadOptsReturnsValuesAndDefaults(t *testing.T) {
 	_, err = rcconsumer.ReadOpts(rcconsumer.BufferBytes(-1))
 	require.ErrorContains(t, err, "BufferBytes")
 }
+
+func TestOptValuesOfGrowingPrefetchBytes(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		growing := rcconsumer.GrowingPrefetchBytes(1<<20, 1<<30)
+		require.Equal(t, []any{int64(1 << 20), int64(1 << 30)}, env.Consumer(growing).OptValues(rcconsumer.GrowingPrefetchBytes))
+		require.Equal(t, []any{int64(0), int64(0)}, env.Consumer(growing, rcconsumer.PrefetchBytes(1)).OptValues(rcconsumer.GrowingPrefetchBytes))
+	})
+}

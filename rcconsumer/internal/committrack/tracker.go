@@ -27,6 +27,9 @@ type Tracker struct {
 	// It is NoOffset unless set by SetMovingStart, and after any move.
 	movingStart kgo.EpochOffset
 
+	// rewoundTo is the lowest target of a backward reset since the last commit or seek, or NoOffset.
+	rewoundTo kgo.EpochOffset
+
 	// beforePoll is the position before the latest poll. It is valid while
 	// processing is set.
 	beforePoll kgo.EpochOffset
@@ -65,7 +68,7 @@ const maxRanges = 1024
 
 // New returns a tracker whose start offset is not known yet.
 func New(committed kgo.EpochOffset) Tracker {
-	return Tracker{start: -1, base: -1, end: -1, trackedFrom: -1, returned: NoOffset, committed: committed, movingStart: NoOffset}
+	return Tracker{start: -1, base: -1, end: -1, trackedFrom: -1, returned: NoOffset, committed: committed, movingStart: NoOffset, rewoundTo: NoOffset}
 }
 
 // Start sets the start offset. Unlike Move, it does not allow a commit to rewind.
@@ -90,6 +93,20 @@ func (t *Tracker) UncommittedStart() (at kgo.EpochOffset, ok bool) {
 	return t.movingStart, t.movingStart != NoOffset && t.committed.Offset < 0
 }
 
+// UncommittedRewind returns the offset that must replace the group's commit, if a reset has moved the position
+// below that. Once the log has grown past the old commit, the next owner would accept it, and skip the records
+// before it. The result passes no uncommitted record.
+func (t *Tracker) UncommittedRewind(groupCommit int64) (at kgo.EpochOffset, ok bool) {
+	switch {
+	case t.rewoundTo == NoOffset, t.rewoundTo.Offset >= groupCommit:
+		return NoOffset, false
+	case t.uncommitted && t.rollback.Offset < t.rewoundTo.Offset:
+		return t.rollback, true
+	default:
+		return t.rewoundTo, true
+	}
+}
+
 // Move records a change of position and discards the mark. If byUser is set, the
 // new position becomes the mark.
 func (t *Tracker) Move(at kgo.EpochOffset, byUser bool) {
@@ -112,6 +129,9 @@ func (t *Tracker) Move(at kgo.EpochOffset, byUser bool) {
 	t.userSeek = byUser
 	t.mayRewind = true
 	t.confirmed = false
+	if byUser { // the application now decides where the group continues
+		t.rewoundTo = NoOffset
+	}
 }
 
 // Reset records an automatic offset reset. After a forward reset, the earlier records still
@@ -124,6 +144,9 @@ func (t *Tracker) Reset(from int64, to kgo.EpochOffset) {
 		t.marked = true
 	}
 	if to.Offset < from {
+		if t.rewoundTo == NoOffset || to.Offset < t.rewoundTo.Offset {
+			t.rewoundTo = to
+		}
 		return
 	}
 	t.base = old.base
@@ -311,6 +334,7 @@ func (t *Tracker) RecordCommit(at kgo.EpochOffset, moves int) {
 		return
 	}
 	t.mayRewind = false
+	t.rewoundTo = NoOffset
 	t.userSeek = false
 	t.rollback = at
 	t.uncommitted = at.Offset < t.returned.Offset

@@ -66,7 +66,7 @@ const (
 	SelectMarkedOrTrailing
 	// SelectReset is SelectTrailing, but only after a forward reset.
 	SelectReset
-	// SelectStart is a start offset that the next owner would resolve to a later one.
+	// SelectStart is a start offset that the next owner would resolve to a later one, or a reset below the group's commit.
 	SelectStart
 	// SelectTransaction is for a session's transaction: SelectReturned, or else SelectStart.
 	SelectTransaction
@@ -126,16 +126,44 @@ func (p *State) selectLocked(selection Selection) (at kgo.EpochOffset, ok bool) 
 		at, ok = p.trailingCommitLocked()
 		return at, ok && tracker.UncommittedReset()
 	case SelectStart:
-		return tracker.UncommittedStart()
+		return p.uncommittedStartLocked()
 	default:
 		return tracker.Committed(), tracker.Committed().Offset >= 0
+	}
+}
+
+func (p *State) uncommittedStartLocked() (at kgo.EpochOffset, ok bool) {
+	if at, ok := p.uncommittedRewindLocked(); ok {
+		return at, true
+	}
+	return p.group.tracker.UncommittedStart()
+}
+
+// uncommittedRewindLocked returns the commit that must follow a reset below the group's commit.
+func (p *State) uncommittedRewindLocked() (at kgo.EpochOffset, ok bool) {
+	at, ok = p.group.tracker.UncommittedRewind(p.pos.Committed)
+	if !ok || !p.env.CommitsStart {
+		return committrack.NoOffset, false
+	}
+	// A lower mark follows a seek back, whose records the application wants again. In a session, only the
+	// application's transaction may commit that seek, or an abort would repeat committed records.
+	if mark, marked := p.group.tracker.Mark(); marked && mark.Offset < at.Offset && !p.env.InSession {
+		return mark, true
+	}
+	return at, true
+}
+
+// scheduleRewindCommitLocked follows a reset, and each commit, which may have been in flight during one.
+func (p *State) scheduleRewindCommitLocked() {
+	if _, due := p.uncommittedRewindLocked(); due {
+		p.events.CommitStart = true
 	}
 }
 
 func (p *State) selectForTransactionLocked(idle bool) (Commit, bool) {
 	tracker := &p.group.tracker
 	at, settled := p.commitPositionLocked(), tracker.Settled()
-	start, needsStart := tracker.UncommittedStart()
+	start, needsStart := p.uncommittedStartLocked()
 	if needsStart && (!p.needsCommitLocked(at) || idle && !settled) {
 		at = start
 		settled = true
@@ -219,8 +247,8 @@ func (p *State) needsCommitLocked(at kgo.EpochOffset) bool {
 
 func (p *State) markedOffsetLocked() (at kgo.EpochOffset, ok bool) {
 	mark, marked := p.group.tracker.Mark()
-	if !marked {
-		return committrack.NoOffset, false
+	if !marked { // the reset counts as a mark, so that the final commit retries it and reports its failure
+		return p.uncommittedRewindLocked()
 	}
 	at = p.extendCommitLocked(mark)
 	return at, p.needsCommitLocked(at) || p.group.annotation.pending() && !p.group.tracker.WouldRewind(at)
@@ -330,6 +358,7 @@ func (p *State) RecordCommit(po Commit, at kgo.EpochOffset, metadata *string) {
 	defer p.unlock()
 	p.group.committed(at, metadata, &po)
 	p.pos.Committed = at.Offset
+	p.scheduleRewindCommitLocked()
 	if p.closed {
 		p.recordOriginLocked()
 	}

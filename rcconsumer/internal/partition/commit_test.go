@@ -272,3 +272,50 @@ func TestCheckCommit(t *testing.T) {
 		require.Equal(t, test.want, f.p.CheckCommit(c, test.auto), name)
 	}
 }
+
+func TestCommitAfterABackwardReset(t *testing.T) {
+	resetTo := func(f *fixture, end int64) {
+		f.fail(kerr.OffsetOutOfRange)
+		f.list(0, end, end)
+		_, _ = f.poll(1) // takes the *kgo.ErrDataLoss, if there is one
+	}
+	read := func(f *fixture, first, last int64) { f.fetch(data(first, last)); f.take(int(last - first + 1)) }
+	for name, test := range map[string]struct {
+		inSession bool
+		then      func(*fixture)
+		want      int64
+	}{
+		"below the commit":      {false, func(f *fixture) { read(f, 10, 19); resetTo(f, 5) }, 5},
+		"above it":              {false, func(f *fixture) { read(f, 10, 19); resetTo(f, 15) }, noCommit},
+		"twice":                 {false, func(f *fixture) { resetTo(f, 2); read(f, 2, 8); resetTo(f, 5) }, 2},
+		"after a seek back":     {false, func(f *fixture) { f.p.Seek(at(2)); read(f, 2, 8); resetTo(f, 5) }, 2},
+		"the same in a session": {true, func(f *fixture) { f.p.Seek(at(2)); read(f, 2, 8); resetTo(f, 5) }, 5},
+		"before a seek":         {false, func(f *fixture) { resetTo(f, 5); f.p.Seek(at(2)) }, noCommit},
+		"before a later commit": {false, func(f *fixture) { resetTo(f, 5); f.p.RecordCommit(f.p.CommitFor(at(7)), at(7), nil) }, noCommit},
+		"below a commit in flight": {false, func(f *fixture) {
+			read(f, 10, 19)
+			inFlight := f.p.CommitFor(at(20))
+			resetTo(f, 15)
+			require.True(t, f.eventsOf(func() { f.p.RecordCommit(inFlight, at(20), nil) }).CommitStart)
+		}, 15},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newMember(t, Config{CommitsStart: true, InSession: test.inSession})
+			test.then(f)
+			require.Equal(t, test.want, f.selected(SelectStart))
+		})
+	}
+	t.Run("after an adjusted start", func(t *testing.T) {
+		f := newFixture(t, Config{InGroup: true, CommitsStart: true, ResetPolicy: kgoopt.Offset{At: kgoopt.AtEnd}}, kgoopt.Offset{At: kgoopt.AwaitGroup})
+		f.p.Initialize(exactly(2), GroupCommit{At: at(10)}, false)
+		read(f, 2, 8)
+		resetTo(f, 5)
+		require.EqualValues(t, 2, f.selected(SelectStart))
+	})
+	t.Run("over the commit of a deleted topic", func(t *testing.T) {
+		f := newFixture(t, Config{InGroup: true, CommitsStart: true}, kgoopt.Offset{At: kgoopt.AwaitGroup})
+		f.p.Initialize(kgoopt.Offset{At: kgoopt.AtStart}, GroupCommit{At: committrack.NoOffset, Obsolete: true}, true)
+		f.list(0, 0, 0)
+		require.Zero(t, f.selected(SelectStart))
+	})
+}

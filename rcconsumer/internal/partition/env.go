@@ -117,7 +117,7 @@ type Events struct {
 
 	// For other goroutines:
 	LookupDue   bool // NextLookups has work
-	CommitStart bool // a start offset was resolved, and must be committed
+	CommitStart bool // SelectStart has an offset
 	LSOChanged  bool
 	FirstFetch  bool // a leader has accepted the topic's ID for the first time
 	SuspectID   bool // only Metadata responses can tell whether the topic was recreated

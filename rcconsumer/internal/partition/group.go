@@ -145,6 +145,7 @@ func (p *State) initializeLocked(start kgoopt.Offset, commit GroupCommit, recrea
 		p.startAtLocked(start)
 		p.reset.recreated = recreated && !start.Stored
 		p.reset.from = -1
+		p.reset.replacesCommit = commit.Obsolete
 	}
 	return true
 }

@@ -42,6 +42,8 @@ type origin struct {
 type GroupCommit struct {
 	At       kgo.EpochOffset
 	metadata string
+	// Obsolete is set if At is unknown because the group's commit belongs to a deleted topic.
+	Obsolete bool
 }
 
 // NewGroupCommit returns a commit. metadata may be nil.
@@ -49,7 +51,7 @@ func NewGroupCommit(at kgo.EpochOffset, metadata *string) GroupCommit {
 	if metadata == nil {
 		return GroupCommit{At: at}
 	}
-	return GroupCommit{at, *metadata}
+	return GroupCommit{At: at, metadata: *metadata}
 }
 
 // maxOrigins is the number of versions remembered per partition.

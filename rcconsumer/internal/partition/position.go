@@ -110,6 +110,7 @@ func (p *State) advanceLocked() (moved bool) {
 			p.pos.Next = cf.ResetOffset
 			p.pos.NextEpoch = cf.ResetEpoch
 			p.invisibleFrom = p.positionOffsetLocked()
+			p.scheduleRewindCommitLocked()
 		}
 		p.queue.Pop()
 	}

@@ -35,6 +35,8 @@ type resetStrategy struct {
 	// corrects is set if the old topic ID may only have been stale. If spec then yields at
 	// least from, from remains the start. Less proves a recreation.
 	corrects bool
+	// replacesCommit is set if the group still has a commit of the old topic. Another member would start there.
+	replacesCommit bool
 }
 
 // awaitResetLocked suspends fetching until ApplyReset has the offset.
@@ -125,7 +127,7 @@ func (p *State) applyResetLocked(j *ResetJob) {
 		p.seekLocked(to.Offset, to.Epoch)
 		p.group.tracker.Start(p.positionOffsetLocked())
 		p.events.Moved = true
-		if p.env.CommitsStart && j.strategy.spec.IsMoving() && p.pos.Committed < 0 {
+		if p.env.CommitsStart && (j.strategy.spec.IsMoving() || j.strategy.replacesCommit) && p.pos.Committed < 0 {
 			p.group.tracker.SetMovingStart()
 			p.events.CommitStart = true
 		}
