@@ -289,6 +289,10 @@ func drainLimitOf(opts *rcconsumer.Options) time.Duration {
 	return min(limit, cmp.Or(optValue[time.Duration](opts, "MaxPollInterval"), limit))
 }
 
+func adjustsOffsets(opts *rcconsumer.Options) bool {
+	return optValue[func(context.Context, map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error)](opts, "AdjustFetchOffsetsFn") != nil
+}
+
 // checkOptions rejects the consumer's options that would break the worker's guarantees.
 func checkOptions(opts *rcconsumer.Options, cfg *Config) error {
 	var conflicts []string
@@ -308,8 +312,7 @@ func checkOptions(opts *rcconsumer.Options, cfg *Config) error {
 	reject(optValue[bool](opts, "GreedyAutoCommit"), "kgo.GreedyAutoCommit: it would commit unfinished records")
 	reject(optValue[bool](opts, "BlockRebalanceOnPoll"), "kgo.BlockRebalanceOnPoll: the worker finishes revoked partitions while the others go on")
 	reject(optValue[bool](opts, "ReuseRecords"), "rcconsumer.ReuseRecords: handlers keep records beyond the next poll")
-	adjusts := optValue[func(context.Context, map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error)](opts, "AdjustFetchOffsetsFn") != nil
-	reject(cfg.IsolateKeys && adjusts, "AdjustFetchOffsetsFn: IsolateKeys would skip records that it asks for")
+	reject(cfg.IsolateKeys && adjustsOffsets(opts), "AdjustFetchOffsetsFn: IsolateKeys would skip records that it asks for")
 	reject(cfg.IsolateKeys && optValue[int8](opts, "FetchIsolationLevel") == 0, "kgo.ReadUncommitted: IsolateKeys would skip aborted records that it asks for")
 	if len(conflicts) > 0 {
 		return errors.New("conflicting options: " + strings.Join(conflicts, "; "))

@@ -10,11 +10,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker/internal/tracker"
@@ -100,6 +99,8 @@ type deadLetterWriter struct {
 	client     *rcconsumer.Consumer
 	log        *logger
 	queue      chan []*deadLetter
+	// endsAtPurge has the partitions without a write since reopenTopic. It belongs to the goroutine.
+	endsAtPurge map[int32]kadm.ListedOffset
 }
 
 type deadLetter struct {
@@ -220,14 +221,18 @@ func (d *deadLetterWriter) writeTogether(ctx context.Context, letters []*deadLet
 	}
 	var rejected []*deadLetter
 	for _, result := range d.produce(ctx, records...) {
-		if letter := byRecord[result.Record]; isTooLarge(result.Err) || errors.Is(result.Err, kerr.InvalidRecord) || mayBeOutage(result.Err) {
+		if letter := byRecord[result.Record]; isTooLarge(result.Err) || errors.Is(result.Err, kerr.InvalidRecord) || mayBeOutage(result.Err) || isUnknownTopic(result.Err) {
 			rejected = append(rejected, letter)
 		} else {
 			letter.result <- result.Err
 		}
 	}
+	var err error
 	for _, letter := range rejected {
-		letter.result <- d.writeAlone(ctx, letter)
+		if !isUnknownTopic(err) { // otherwise each letter would wait for the missing topic in turn
+			err = d.writeAlone(ctx, letter)
+		}
+		letter.result <- err
 	}
 }
 
@@ -251,14 +256,23 @@ func (d *deadLetterWriter) writeAlone(ctx context.Context, letter *deadLetter) e
 	return fmt.Errorf("%w; raise the topic's max.message.bytes, or set kgo.ProducerBatchCompression to the input's codec", result.Err)
 }
 
-// maxOutages bounds the attempts of produceOne, in case the cause is another, such as a faulty partitioner.
-const maxOutages = 5
+// maxOutages bounds the attempts of produceOne, in case the cause is another, such as a faulty partitioner. It
+// allows for a purge, and for the five batches that a broker can then discard.
+const maxOutages = 7
 
-// produceOne waits for the cluster after an outage that has made kgo fail the record.
+// produceOne waits for the cluster after an outage or a new topic ID that has made kgo fail the record.
 func (d *deadLetterWriter) produceOne(ctx context.Context, letter *deadLetter, headers int) kgo.ProduceResult {
 	for outages := 0; ; outages++ {
 		result := d.produce(ctx, d.recordOf(letter, headers))[0]
-		if !mayBeOutage(result.Err) || outages == maxOutages || d.checkTopic(ctx) != nil || letter.ctx.Err() != nil {
+		again := false
+		switch {
+		case outages == maxOutages:
+		case isUnknownTopic(result.Err):
+			again = d.reopenTopic(ctx) == nil
+		case mayBeOutage(result.Err):
+			again = d.checkTopic(ctx) == nil
+		}
+		if !again || letter.ctx.Err() != nil {
 			return result
 		}
 	}
@@ -278,6 +292,11 @@ func (d *deadLetterWriter) produce(ctx context.Context, records ...*kgo.Record) 
 	go func() { done <- d.client.ProduceSync(ctx, records...) }()
 	select {
 	case results = <-done:
+		for i, result := range results {
+			if result.Err == nil {
+				results[i].Err = d.checkAppended(result.Record)
+			}
+		}
 	case <-ctx.Done():
 		for _, r := range records {
 			results = append(results, kgo.ProduceResult{Record: r, Err: ctx.Err()})
@@ -298,34 +317,4 @@ func (d *deadLetterWriter) recordOf(letter *deadLetter, n int) *kgo.Record {
 		Topic: d.topic, Key: r.Key, Value: r.Value, Headers: slices.Concat(r.Headers, letter.headers[:n]),
 		Context: context.WithoutCancel(withValuesOf(letter.ctx, r)),
 	}
-}
-
-const (
-	// A topic is missing after missingTopicChecks responses, because a broker may not know a new one yet.
-	missingTopicChecks = 4
-	topicCheckInterval = 500 * time.Millisecond
-)
-
-// checkTopic returns an error if the topic is missing or forbidden. It waits for the cluster until ctx is done.
-func (d *deadLetterWriter) checkTopic(ctx context.Context) error {
-	topic := kmsg.NewMetadataRequestTopic()
-	topic.Topic = &d.topic
-	for refusals := 0; ctx.Err() == nil; sleep(ctx, topicCheckInterval) {
-		req := kmsg.NewPtrMetadataRequest()
-		req.Topics = []kmsg.MetadataRequestTopic{topic}
-		req.AllowAutoTopicCreation, _ = d.client.OptValue(kgo.AllowAutoTopicCreation).(bool)
-		resp, err := req.RequestWith(ctx, d.client)
-		if err != nil || len(resp.Topics) == 0 { // polls and Health report why
-			continue
-		}
-		err = kerr.ErrorForCode(resp.Topics[0].ErrorCode)
-		if err == nil || kerr.IsRetriable(err) && !isUnknownTopic(err) {
-			return nil
-		}
-		refusals++
-		if refusals == missingTopicChecks {
-			return fmt.Errorf("rcworker: DeadLetterTopic %q: %w", d.topic, err)
-		}
-	}
-	return nil
 }

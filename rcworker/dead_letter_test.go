@@ -201,7 +201,7 @@ func TestPermanentFailureStopsRunByDefault(t *testing.T) {
 		f.produce(0, "a")
 		m := f.start(rcworker.Config{Retries: 9, Handle: func(context.Context, *kgo.Record) error { return rcworker.Permanent(errHandler) }})
 		require.ErrorIs(t, m.wait(), errHandler)
-		require.EqualError(t, m.wait(), "handling topic orders partition 0 offset 0, attempt 1: the database is down")
+		require.ErrorContains(t, m.wait(), "handling topic orders partition 0 offset 0, attempt 1: the database is down")
 	})
 }
 
@@ -331,4 +331,45 @@ func TestManyDeadLettersFormNoOversizedBatch(t *testing.T) {
 			})
 		})
 	}
+}
+
+func rejectAll(context.Context, *kgo.Record) error { return rcworker.Permanent(errHandler) }
+
+func TestRealDeadLettersFollowARecreatedTopic(t *testing.T) {
+	kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		f := &fixture{c, t}
+		in, dead := c.Topic(t, kafkatest.TopicConfig{}), c.Topic(t, kafkatest.TopicConfig{Partitions: 3})
+		m := f.start(rcworker.Config{Handle: rejectAll, Concurrency: 8, DeadLetterTopic: dead}, kgo.ConsumeTopics(in), kgo.ConsumerGroup(in))
+		c.Produce(t, in, 0, batchOf("abcde"))
+		f.await("the first letters", func() bool { return m.Stats().DeadLettered == 5 })
+
+		_, err := c.Admin().DeleteTopic(t.Context(), dead)
+		require.NoError(t, err)
+		c.WaitDeleted(t, dead)
+		_, err = c.Admin().CreateTopic(t.Context(), 1, 1, nil, dead)
+		require.NoError(t, err)
+		c.Produce(t, in, 0, batchOf("abcde"))
+		f.await("the later letters", func() bool { return m.Stats().DeadLettered == 10 })
+		require.NoError(t, m.stop())
+		require.Len(t, readAll(t, c, dead), 5)
+	})
+}
+
+// One Metadata response is from another cluster. The log still knows the sequence numbers that a purge restarts.
+func TestNoDeadLetterIsDiscardedAsADuplicate(t *testing.T) {
+	withDeadLetters(t, func(t *testing.T, f *fixture) {
+		f.produce(0, "abcde")
+		m := f.start(rcworker.Config{Handle: rejectAll, DeadLetterTopic: deadTopic})
+		f.awaitCommit(0, 5)
+		forged, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), f.Client(t))
+		require.NoError(t, err)
+		forged.Topics[slices.IndexFunc(forged.Topics, func(t kmsg.MetadataResponseTopic) bool { return *t.Topic == deadTopic })].TopicID[0]++
+		f.Fake().ControlKey(kmsg.Metadata.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) { return forged, nil, true })
+		m.Consumer().Kgo().ForceMetadataRefresh()
+		time.Sleep(time.Minute) // virtual
+
+		f.produce(0, "fg")
+		f.awaitCommit(0, 7)
+		require.Equal(t, strings.Split("0123456", ""), f.deadOffsets())
+	})
 }

@@ -127,10 +127,13 @@ func (f *fixture) start(cfg rcworker.Config, opts ...kgo.Opt) *member {
 	m.Worker, err = rcworker.New(cfg, slices.Concat(f.Options(), defaults, opts)...)
 	require.NoError(f.t, err)
 	ctx, cancel := context.WithCancel(context.Background())
-	result := make(chan error, 1)
-	go func() { result <- m.Run(ctx) }()
+	var running sync.WaitGroup
+	running.Go(func() { err = m.Run(ctx) })
 	m.cancel = cancel
-	m.wait = sync.OnceValue(func() error { return <-result })
+	m.wait = func() error {
+		running.Wait()
+		return err
+	}
 	f.t.Cleanup(func() {
 		_ = m.stop() // a test that cares has checked it
 		m.Consumer().Close()

@@ -87,6 +87,7 @@ func (w *Worker) onRevoked(ctx context.Context, revoked map[string][]int32) {
 	if err != nil {
 		w.handoverFailed(err)
 	}
+	w.judgeSkip(revoked)
 }
 
 // handoverFailed reports that the next owner of a partition may repeat records.
@@ -106,7 +107,10 @@ func (w *Worker) onLost(_ context.Context, lost map[string][]int32) {
 	if len(w.contexts) > 0 {
 		w.handoverErr = cmp.Or(w.handoverErr, ErrPartitionLost)
 	}
-	w.handoverErr = cmp.Or(w.handoverErr, cut) // a stop has drained the partitions before
+	w.handoverErr = cmp.Or(w.handoverErr, cut)           // a stop has drained the partitions before
+	if r := w.stopCause.awaitingCommit(lost); r != nil { // a later assignment may read another log
+		r.skip = skipUnproven
+	}
 	for _, p := range w.tracker.Partitions() {
 		w.removeLocked(p, ErrPartitionLost)
 	}

@@ -81,6 +81,7 @@ type history struct {
 	producer   *kafkatest.Producer
 	members    []*historyMember
 	started    []*historyMember // also those that have left or crashed
+	stops      sync.WaitGroup   // the checks of their results
 	warned     bool             // a member has reported that records will repeat
 	ends       [historyPartitions]int64
 	logChanges
@@ -213,6 +214,7 @@ func (h *history) run() {
 		_ = m.wait()
 		m.Consumer().Close() // a crashed member may still run callbacks, and the checks take no lock
 	}
+	h.stops.Wait()
 	if h.Applies("exactly once", h.transforms != nil) {
 		h.transforms.checkOutput()
 	}
@@ -366,6 +368,7 @@ func (h *history) startMember(transactionalID string) *historyMember {
 	})
 	m.member = h.start(cfg, append(opts, dial)...)
 	h.started = append(h.started, m)
+	h.stops.Go(func() { h.checkSkipAdvice(m.wait()) })
 	return m
 }
 

@@ -142,6 +142,7 @@ func (w *Worker) addLocked(fp *polledPartition) {
 	if len(fp.Records) > 0 {
 		p := w.tracker.Assign(tracker.Key{Topic: fp.Topic, Partition: fp.Partition})
 		if _, ok := w.contexts[p]; !ok {
+			w.contexts[p] = partitionContext{firstOffset: fp.Records[0].Offset}
 			w.newContextLocked(p)
 		}
 		if w.transactor != nil {
@@ -157,6 +158,9 @@ func (w *Worker) addLocked(fp *polledPartition) {
 			w.consumer.PauseFetchPartitions(listOf(p))
 		}
 	}
+	if loss, ok := errors.AsType[*kgo.ErrDataLoss](fp.Err); ok {
+		w.recordTruncationLocked(loss)
+	}
 	switch err := fp.Err; {
 	case err == nil, errors.Is(err, context.Canceled):
 	case !rcconsumer.NeedsAction(err), w.transactor != nil && isUnknownTopic(err) && !w.hasStoppedPartition():
@@ -171,8 +175,17 @@ func (w *Worker) addLocked(fp *polledPartition) {
 }
 
 func (w *Worker) newContextLocked(p *tracker.Partition) {
-	ctx, cancel := context.WithCancelCause(w.base)
-	w.contexts[p] = partitionContext{ctx, cancel}
+	pc := w.contexts[p]
+	pc.ctx, pc.cancel = context.WithCancelCause(w.base)
+	w.contexts[p] = pc
+}
+
+func (w *Worker) recordTruncationLocked(loss *kgo.ErrDataLoss) {
+	p := w.tracker.Partition(tracker.Key{Topic: loss.Topic, Partition: loss.Partition})
+	if pc, ok := w.contexts[p]; ok {
+		pc.reusedBelow = max(pc.reusedBelow, loss.ConsumedTo)
+		w.contexts[p] = pc
+	}
 }
 
 // hasStoppedPartition is true after a topic was recreated under kgo.NoResetOffset, for example.

@@ -180,7 +180,7 @@ func restartError(err error) error {
 	case errors.Is(err, kerr.ProducerFenced), errors.Is(err, kerr.InvalidProducerEpoch):
 		hint = "; another instance has this kgo.TransactionalID, or a transaction has timed out"
 	case errors.Is(err, kerr.InvalidProducerIDMapping):
-		hint = "; the kgo.TransactionalID has expired, as it does after the broker's transactional.id.expiration.ms without a transaction"
+		hint = "; the coordinator does not know this producer, as after a failover to another cluster, or after the broker's transactional.id.expiration.ms without a transaction"
 	}
 	return fmt.Errorf("a transaction has failed: %w%s; a restart is safe, and neither loses nor repeats an output", err, hint)
 }

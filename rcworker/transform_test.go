@@ -455,12 +455,12 @@ func TestEpochErrorOfAStaleBrokerOnlyAborts(t *testing.T) {
 	}
 }
 
-func TestExpiredTransactionalIDIsNamed(t *testing.T) {
+func TestUnknownProducerNamesBothCauses(t *testing.T) {
 	withOutput(t, 1, func(t *testing.T, f *fixture) {
 		f.produce(0, "a")
 		f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce, kmsg.EndTxn}, Err: kerr.InvalidProducerIDMapping, Count: -1})
 		m := f.startTransform(rcworker.Config{Transform: copyAfter(slowAt("", 0))})
-		require.ErrorContains(t, m.wait(), "the kgo.TransactionalID has expired")
+		require.Regexp(t, "failover .*, or .*transactional.id.expiration.ms", m.wait())
 	})
 }
 

@@ -28,7 +28,9 @@ type Worker struct {
 	created     time.Time   // the zero of the tracker's clock
 	// cancelGrace is how long a drain waits for handlers after it has ended their context.
 	cancelGrace time.Duration
-	ran         atomic.Bool
+	// skipsSingleRecords is set if a failure concerns one record, and the committed offset alone decides the next start.
+	skipsSingleRecords bool
+	ran                atomic.Bool
 
 	describer *describer
 
@@ -49,9 +51,9 @@ type Worker struct {
 	// erasures has the partitions that are on hold for a description. A value is nil before the partition's first record.
 	erasures map[*tracker.Partition]*kgo.Record
 
-	// failure is the first error that has stopped Run, and stop ends Run's polls.
-	failure error
-	stop    context.CancelFunc
+	stopCause stopCause
+	// stop ends Run's polls.
+	stop context.CancelFunc
 	// stopping is set once they have ended.
 	stopping bool
 	// handoverErr is the first loss or failed handover since the last assignment that preceded the stop.
@@ -66,6 +68,9 @@ type Worker struct {
 type partitionContext struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
+
+	firstOffset int64 // of the assignment's first record
+	reusedBelow int64 // after a truncation, a lower offset may belong to two records
 }
 
 // New returns a worker whose consumer joins its group at once. opts are those of [rcconsumer.New], and
@@ -94,8 +99,8 @@ func New(cfg Config, opts ...kgo.Opt) (*Worker, error) {
 		cfg: cfg, log: newLogger(values), created: time.Now(), cancelGrace: min(time.Second, (drainLimit-cfg.DrainTimeout)/2),
 		stop: func() {}, progressed: make(chan struct{}, 1), commitDue: make(chan struct{}, 1), commitAgain: make(chan struct{}, 1),
 		erasureDue: make(chan struct{}, 1), erasures: make(map[*tracker.Partition]*kgo.Record),
-		describer: newDescriber(),
-		tracker:   tracker.New(cfg.trackerConfig()), contexts: make(map[*tracker.Partition]partitionContext),
+		describer: newDescriber(), skipsSingleRecords: cfg.HandleBatch == nil && !cfg.IsolateKeys && !adjustsOffsets(values),
+		tracker: tracker.New(cfg.trackerConfig()), contexts: make(map[*tracker.Partition]partitionContext),
 	}
 	w.changed.L = &w.mu
 	w.poller.wanted.L = &w.mu
@@ -143,7 +148,8 @@ const requestTimeout = 8 * time.Second
 //
 // It returns nil if ctx has stopped it and no record will be repeated. Otherwise its error may wrap:
 //
-//   - a [*HandlerError];
+//   - a [*HandlerError], for the lowest failed record of the partition that failed first. The text then says
+//     whether the group can be moved past that record without losing others;
 //   - the reason why [Config.DeadLetterTopic] cannot be used;
 //   - with Transform, an [*OutputError] or the failure of a transaction, after which a restart is safe;
 //   - a poll error for which [rcconsumer.NeedsAction] is true;
@@ -161,7 +167,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	w.mu.Lock()
 	w.base = base
 	w.stop = stop
-	if w.failure != nil {
+	if w.stopCause.err != nil {
 		stop()
 	}
 	w.mu.Unlock()
@@ -206,7 +212,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	if drainErr == nil && !w.awaitLocked(w.cfg.DrainTimeout-time.Since(stoppedAt), func() bool { return w.tracker.Running() == 0 }) {
 		drainErr = fmt.Errorf("%w (%v): a partition that the member no longer has", ErrDrainTimeout, w.cfg.DrainTimeout)
 	}
-	return errors.Join(w.failure, drainErr, cmp.Or(shutdownErr, w.handoverErr))
+	return errors.Join(w.stopCause.err, w.stopCause.advice(), drainErr, cmp.Or(shutdownErr, w.handoverErr))
 }
 
 // shutdown commits the marks, leaves the group and closes the consumer.
@@ -218,25 +224,6 @@ func (w *Worker) shutdown(ctx context.Context) error {
 		return nil
 	}
 	return err
-}
-
-// fail stops Run, unless err is nil.
-func (w *Worker) fail(err error) {
-	if err != nil {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.failLocked(err)
-	}
-}
-
-// failLocked stops Run. Only the first error is returned, so it logs the others.
-func (w *Worker) failLocked(err error) {
-	if w.failure != nil {
-		w.log.laterFailures.warn("err", err)
-		return
-	}
-	w.failure = err
-	w.stop()
 }
 
 // now reads the tracker's clock.
