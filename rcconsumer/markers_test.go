@@ -274,7 +274,7 @@ func TestLostMarkerStopsThePartition(t *testing.T) {
 					c := env.Consumer(rctest.StartAt(1), requireMarkers)
 					var stop *rcconsumer.AnomalyError
 					require.ErrorAs(t, rctest.PollError(t, c).Err, &stop)
-					require.Regexp(t, `offset 1: .*\(undecidable\), producer 7: .*repair the replica.*seek to offset 2 `, stop.Error())
+					require.Regexp(t, `offset 1: .*\(undecidable\), producer 7: .*if another replica is intact, repair the replica.*may not help: seek to offset 2 `, stop.Error())
 					rctest.RequireEmptyPoll(t, c, time.Minute)
 					require.EqualValues(t, 1, rctest.Position(c).Next)
 					require.EqualValues(t, 1, c.Metrics().Anomalies[rcconsumer.AnomalyKindUndecidable])

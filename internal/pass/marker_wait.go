@@ -57,6 +57,8 @@ type MarkerWait struct {
 	waiting []decidedBatches
 	// copyBytes is the memory of waiting.
 	copyBytes int
+	// decidedLittle is set if the latest response has decided less than half as many bytes as it had.
+	decidedLittle bool
 
 	ledger  txnLedger
 	replica int32 // whose log the ledger describes
@@ -80,6 +82,8 @@ type WaitInput struct {
 
 	Position int64 // a seek or an eviction is unlikely to go below it
 	Room     int   // the bytes by which the wait may grow
+	// CopyLimit ends the buffering of new batches at this many bytes of them, unless it is 0.
+	CopyLimit int
 }
 
 // WaitResult is the effect of a response on a MarkerWait.
@@ -112,6 +116,10 @@ const (
 // Pending reports whether a batch waits for its marker. It is false for nil.
 func (w *MarkerWait) Pending() bool { return w != nil && w.state != nothingWaits }
 
+// Stalled reports whether a batch waits, and the latest response has mostly added to the undecided ones.
+// It is false for nil.
+func (w *MarkerWait) Stalled() bool { return w.Pending() && w.decidedLittle }
+
 // LooksAhead reports whether the next request must be at read_uncommitted. It is false for nil.
 func (w *MarkerWait) LooksAhead() bool { return w != nil && w.state == lookingAhead }
 
@@ -130,14 +138,14 @@ func (w *MarkerWait) FetchOffset(decided int64) int64 {
 // UsefulBytes limits a request for batches that were seen before, or returns 0. Those of an open transaction need
 // room, or they would be downloaded a third time. size estimates the bytes of a number of offsets.
 func (w *MarkerWait) UsefulBytes(decided int64, size func(offsets int64) int64, room func() int64) int64 {
-	offset, l := w.FetchOffset(decided), &w.ledger
-	if offset >= l.seen {
+	if w.state == skimming || w.state == lookingAhead { // it keeps no batches
 		return 0
 	}
-	switch open := l.firstOpen(); {
-	case open == l.seen:
+	offset := w.FetchOffset(decided)
+	switch open, broken, found := w.ledger.firstOpenAhead(offset); {
+	case !found:
 		return 0
-	case open < l.gapEnd: // they will be read again in any case
+	case broken: // they will be read again in any case
 		return 1 + size(max(0, open-offset))
 	default:
 		return 1 + size(max(0, open-offset)) + room()
@@ -145,7 +153,7 @@ func (w *MarkerWait) UsefulBytes(decided int64, size func(offsets int64) int64, 
 }
 
 // Bytes returns the memory of the waiting batches and the outcomes.
-func (w *MarkerWait) Bytes() int { return w.copyBytes + w.ledger.bytes }
+func (w *MarkerWait) Bytes() int { return w.copyBytes + w.ledger.bytes + w.ledger.bookmarkBytes() }
 
 // Missing returns the batch after the decided offset, if it has no marker up to the end of the log.
 func (w *MarkerWait) Missing(decided int64) (head abortset.Batch, missing bool) {
@@ -200,7 +208,9 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 	if keeps {
 		tail = response
 	}
+	tailStart := tail.start
 	waits := w.decide(o, &tail, res)
+	w.decidedLittle = res.Wait.Released+(tail.start-tailStart) < response.size()/2
 	if res.Wait.doubted {
 		w.ledger = txnLedger{}
 	}
@@ -213,9 +223,16 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 	case !waits:
 		w.Drop()
 	case keeps:
-		w.state = w.hold(&tail, room-w.ledger.bytes, tail.start-response.start, response.end() >= o.Input.LastStableOffset)
+		room -= w.ledger.bytes
+		if o.Input.CopyLimit > 0 && fetchOffset >= w.newFrom { // batches that were seen before would be downloaded a third time
+			room = min(room, o.Input.CopyLimit-w.copyBytes)
+		}
+		w.state = w.hold(&tail, room, tail.start-response.start, response.end() >= o.Input.LastStableOffset)
 	default:
 		w.state = skimming
+	}
+	if w.state == skimming {
+		w.ledger.skipAhead(&w.head)
 	}
 	if w.state == skimming && w.ledger.seen >= o.Input.LastStableOffset {
 		w.state = lookingAhead
@@ -284,6 +301,7 @@ func (w *MarkerWait) decide(o *Options, fresh *decidedBatches, res *Result) (wai
 
 // observeAgain teaches the ledger the transaction of head, which it has forgotten.
 func (w *MarkerWait) observeAgain(fresh *decidedBatches) {
+	w.ledger.addBookmark()
 	w.ledger.restart(w.head.BaseOffset)
 	for i := range w.waiting {
 		w.ledger.observe(&w.waiting[i])
@@ -337,7 +355,7 @@ func (w *MarkerWait) judge(d *decidedBatches, fresh bool, res *Result) int {
 func (w *MarkerWait) hold(tail *decidedBatches, room, decidedBytes int, atLSO bool) waitState {
 	size := tail.size()
 	memory := size + len(tail.headers)*batchMemory
-	mustReread := w.head.BaseOffset < w.ledger.gapEnd
+	mustReread := w.ledger.gapFollows(&w.head)
 	if mustReread {
 		w.Drop()
 	}
@@ -349,8 +367,8 @@ func (w *MarkerWait) hold(tail *decidedBatches, room, decidedBytes int, atLSO bo
 		}
 		return buffering
 	}
-	// The next response will probably have a short tail together with its marker.
-	if size < decidedBytes/2 && !atLSO && w.ledger.seen == tail.end() {
+	// The next response will probably have a short tail together with its marker, unless an earlier read has found none.
+	if size < decidedBytes/2 && !atLSO && w.ledger.seen == tail.end() && w.ledger.bookmarkOf(&w.head) == nil {
 		return nothingWaits
 	}
 	return skimming

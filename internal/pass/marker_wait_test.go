@@ -143,7 +143,8 @@ func (w *waitReader) step(l modelLog, n int, lists bool) pass.Result {
 	return res
 }
 
-// Two replicas are cleaned independently, while the reader seeks, changes the replica and runs out of room.
+// Two replicas are cleaned independently, while the reader seeks, changes the replica and runs out of room,
+// for batches and for outcomes.
 func TestMarkerWaitIsExactOnHealthyLogs(t *testing.T) {
 	for _, seed := range testseed.Series(t, 5000) {
 		r := rand.New(rand.NewPCG(seed, 0))
@@ -161,6 +162,8 @@ func TestMarkerWaitIsExactOnHealthyLogs(t *testing.T) {
 				w.wait.Drop()
 			case n < 15 && cleans:
 				replicas[w.in.Replica] = replicas[w.in.Replica].clean(r)
+			case n >= 22 && step < 200:
+				w.wait.ForgetEnded(func(first int64) bool { return (first+int64(step))%3 > 0 })
 			}
 			l, from := replicas[w.in.Replica], w.next
 			if !slices.ContainsFunc(l, func(e modelEntry) bool { return e.offset >= from && e.offset < w.in.LastStableOffset }) {
@@ -215,5 +218,82 @@ func TestMarkerWaitReadsManyOverlappingTransactionsAFewTimes(t *testing.T) {
 	all, _ := l.fetch(0, end, len(l))
 	for w := (waitReader{in: pass.WaitInput{LastStableOffset: end, HighWatermark: end}}); w.next < end; w.step(l, 200, false) {
 		require.Less(t, w.fetched, 3*len(all))
+	}
+}
+
+// staggered returns rounds of long transactions of one record by each producer. Between the starts of two of
+// them lie the given number of short ones.
+func staggered(producers, rounds, shorts int) (l modelLog) {
+	begin := func(producer int) *modelTxn {
+		t := &modelTxn{producer: int64(producer), first: int64(len(l)), aborted: len(l)%3 == 0}
+		l = append(l, modelEntry{offset: t.first, txn: t})
+		return t
+	}
+	end := func(t *modelTxn) {
+		t.marker = int64(len(l))
+		l = append(l, modelEntry{offset: t.marker, txn: t})
+	}
+	open := make([]*modelTxn, producers)
+	for i := range producers * (rounds + 1) {
+		if i >= producers {
+			end(open[i%producers])
+		}
+		if i < producers*rounds {
+			open[i%producers] = begin(i % producers)
+		}
+		for range shorts {
+			end(begin(producers))
+		}
+	}
+	return l
+}
+
+// The outcomes of the short transactions do not fit, so the ledger goes back after each long one.
+func TestMarkerWaitSkimsOnceForOverlappingLongTransactions(t *testing.T) {
+	l := staggered(16, 1, 250)
+	end := int64(len(l))
+	all, _ := l.fetch(0, end, len(l))
+	w, kept := waitReader{in: pass.WaitInput{LastStableOffset: end, HighWatermark: end}}, 0
+	for w.next < end {
+		kept += len(w.step(l, 100, false).Kept)
+		require.LessOrEqual(t, w.wait.Bytes(), 40<<10)
+	}
+	require.Less(t, float64(w.fetched)/float64(len(all)), 2.2)
+	require.Len(t, slices.DeleteFunc(l, func(e modelEntry) bool { return !e.visible() }), kept)
+}
+
+// One replica has lost the marker at offset 5, in the offsets that a bookmark skips:
+//
+//	producer 7    =           C
+//	producer 8      = C
+//	producer 9          = = C   x A
+func TestBookmarkHidesNoLostMarker(t *testing.T) {
+	long, short := &modelTxn{producer: 7, marker: 6}, &modelTxn{producer: 8, first: 1, marker: 2}
+	lost, next := &modelTxn{producer: 9, first: 3, marker: 5}, &modelTxn{producer: 9, first: 7, marker: 8, aborted: true}
+	var intact modelLog
+	for offset, txn := range []*modelTxn{long, short, short, lost, lost, lost, long, next, next} {
+		intact = append(intact, modelEntry{offset: int64(offset), txn: txn})
+	}
+	faulty := slices.Concat(intact[:5], intact[6:])
+	for replica, then := range []modelLog{faulty, intact} {
+		w := waitReader{in: pass.WaitInput{LastStableOffset: 9, HighWatermark: 9}}
+		for w.next < short.first {
+			w.step(faulty, 1, false)
+		}
+		w.wait.ForgetEnded(func(int64) bool { return true })
+		for w.next < lost.first {
+			w.step(faulty, 1, false)
+		}
+
+		w.in.Replica = int32(replica)
+		var res pass.Result
+		for w.next == lost.first && res.Wait.Undecidable == nil {
+			res = w.step(then, 1, false)
+		}
+		if replica == 0 {
+			require.NotNil(t, res.Wait.Undecidable)
+		} else {
+			require.Len(t, res.Kept, 1)
+		}
 	}
 }

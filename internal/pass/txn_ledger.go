@@ -48,6 +48,8 @@ type txnLedger struct {
 	seen      int64 // follows the last observed batch
 	gapEnd    int64 // follows the last offset gap below seen
 	bytes     int   // as of the latest retain
+
+	bookmarks []bookmark // above seen, the farthest first
 }
 
 // restart makes the observation continue at an offset. Only ended transactions stay known.
@@ -81,6 +83,7 @@ func (l *txnLedger) observe(d *decidedBatches) {
 			l.addData(p, h, epoch)
 		}
 	}
+	l.dropReachedBookmarks()
 }
 
 // endIfShown ends a producer's open transaction if its next batch shows an end. With transaction version 2,
@@ -104,13 +107,22 @@ func (l *txnLedger) endIfShown(p *producerTxns, h *abortset.Batch, epoch int16) 
 	p.ended = slices.Replace(p.ended, p.firstAfter(t.first), p.firstAfter(t.end), t) // after a restart, it may be known
 }
 
-func (l *txnLedger) addData(p *producerTxns, h *abortset.Batch, epoch int16) {
+// producer returns the entry of a producer, which it adds if necessary.
+func (l *txnLedger) producer(id int64) *producerTxns {
+	p := l.producers[id]
 	if p == nil {
 		if l.producers == nil {
 			l.producers = make(map[int64]*producerTxns)
 		}
 		p = new(producerTxns)
-		l.producers[h.ProducerID] = p
+		l.producers[id] = p
+	}
+	return p
+}
+
+func (l *txnLedger) addData(p *producerTxns, h *abortset.Batch, epoch int16) {
+	if p == nil {
+		p = l.producer(h.ProducerID)
 	}
 	if !p.hasOpen {
 		p.hasOpen = true
@@ -155,6 +167,7 @@ func (l *txnLedger) firstOpen() int64 {
 // changeReplica keeps the part of each transaction that has no offset gap. In a gap, another replica may
 // still have a marker.
 func (l *txnLedger) changeReplica() {
+	l.bookmarks = nil
 	for _, p := range l.producers {
 		p.first = max(p.first, l.gapEnd)
 		p.hasOpen = p.hasOpen && p.first <= p.last

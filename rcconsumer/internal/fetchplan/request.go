@@ -1,7 +1,6 @@
 package fetchplan
 
 import (
-	"cmp"
 	"context"
 	"math"
 	"time"
@@ -68,7 +67,7 @@ func (pl *Plan) Request(o Options, session *fetchsession.Session, limits *fetchs
 		p.Partition = k.Partition
 		p.CurrentLeaderEpoch = target.Epoch
 		p.FetchOffset = target.Offset
-		p.PartitionMaxBytes = int32(min(limits.LimitOf(target.Earned, target.Search.Bytes), cmp.Or(target.UsefulBytes, math.MaxInt32)))
+		p.PartitionMaxBytes = int32(partitionBytes(target, limits))
 		if session != nil {
 			var changed bool
 			target.Cached, changed = session.Add(k.Topic, target.TopicID, &p)
@@ -91,6 +90,16 @@ func (pl *Plan) Request(o Options, session *fetchsession.Session, limits *fetchs
 		req.Topics[at].Partitions = append(req.Topics[at].Partitions, p)
 	}
 	return Request{req, pl.ByName, timeout}
+}
+
+// partitionBytes returns the size limit of a target.
+func partitionBytes(target *partition.Target, limits *fetchsched.Request) int64 {
+	limit := limits.LimitOf(target.Earned, target.Search.Bytes)
+	if target.UsefulBytes == 0 {
+		return limit
+	}
+	// A broker counts only the bytes within this limit towards the minimum, and the other partitions may be idle.
+	return min(limit, max(target.UsefulBytes, limits.MinBytes))
 }
 
 // Send uses a kgo client's single fetch connection to the broker. A broker serves a

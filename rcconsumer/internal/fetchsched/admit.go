@@ -77,6 +77,8 @@ func (s *Schedule) scope() (Scope, Wait) {
 		return Search, Wait{}
 	case full == "":
 		return AllPartitions, Wait{}
+	case s.markerReadDue():
+		return s.markerTurn(!s.snap.liveBufferFull()), Wait{}
 	case s.snap.liveBufferFull():
 		return LivePoll, Wait{For: recheckInterval, Why: LiveBuffered}
 	case s.liveCheckDue() && untilCheck < untilPoll:
@@ -110,10 +112,14 @@ const (
 	minLiveOnlyInterval = 250 * time.Millisecond
 )
 
-// AdmitLive returns a LiveCheck for a fetcher that waits for the budget, if one is due. Backlogs on several
+// AdmitLive returns a LiveCheck or a MarkerRead for a fetcher that waits for the budget, if one is due. Backlogs on several
 // brokers can fill the budget, and a slow application frees none of it for long.
 func (s *Schedule) AdmitLive() (a Admission, due bool) {
-	due = s.snap.Polls != s.plannedPolls && s.snap.Now.Sub(s.sentAt) >= minLiveOnlyInterval && s.snap.Buffer.LiveBytes < s.snap.liveShare() && s.oversized == 0
+	liveRoom := s.snap.Buffer.LiveBytes < s.snap.liveShare()
+	if s.plan.stalled && s.markers.mayExceedBudget() && s.oversized == 0 {
+		return Admission{Scope: s.markerTurn(liveRoom), Bytes: s.snap.liveShare()}, true
+	}
+	due = s.snap.Polls != s.plannedPolls && s.snap.Now.Sub(s.sentAt) >= minLiveOnlyInterval && liveRoom && s.oversized == 0
 	return Admission{Scope: LiveCheck, Bytes: s.snap.liveShare()}, due
 }
 
@@ -123,7 +129,7 @@ func (s *Schedule) Delay() (wait Wait, delayed bool) {
 	switch {
 	case plan.scope == Search || plan.skippedSearches > 0: // it is sent at once, or else the other scope is
 		return Wait{}, (s.search.turn == searchesTurn) != (plan.scope == Search)
-	case plan.lookAhead || plan.skippedLookAhead: // a seek may have emptied it
+	case plan.lookAhead || plan.skippedLookAhead || plan.scope == MarkerRead: // a marker or a seek may have emptied it
 		return Wait{}, plan.empty()
 	case plan.empty():
 		wait = s.idleWait()
@@ -134,7 +140,7 @@ func (s *Schedule) Delay() (wait Wait, delayed bool) {
 	default:
 		return Wait{}, false
 	}
-	if plan.scope == LiveCheck {
+	if plan.scope == LiveCheck || s.markerReadDue() {
 		return Wait{}, true // the other partitions may be due
 	}
 	return wait, true

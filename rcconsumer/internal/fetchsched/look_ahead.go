@@ -8,7 +8,8 @@ package fetchsched
 
 // LookAheadPlan returns an empty plan to replace pl, if it is the turn of a look-ahead.
 func (s *Schedule) LookAheadPlan(pl *Plan) (next Plan, due bool) {
-	return Plan{now: pl.now, scope: pl.scope, lookAhead: true, live: pl.HasLive()}, pl.skippedLookAhead && (!s.lookedAhead[pl.scope] || pl.empty())
+	next = Plan{now: pl.now, scope: pl.scope, lookAhead: true, live: pl.HasLive(), stalled: pl.stalled, leavesStalled: pl.leavesStalled}
+	return next, pl.skippedLookAhead && (!s.lookedAhead[pl.scope] || pl.empty())
 }
 
 // LookAhead reports whether the request is at read_uncommitted.

@@ -20,10 +20,15 @@ const (
 	LiveCheck
 	// Search is for partitions that search, if AllPartitions has no room for them; see search.go.
 	Search
+	// MarkerRead is for stalled partitions, while the buffer is full; see marker_read.go.
+	MarkerRead
 )
 
 // LiveOnly reports whether the scope is limited to live partitions.
 func (s Scope) LiveOnly() bool { return s == LivePoll || s == LiveCheck }
+
+// readsOn reports whether the scope is limited to partitions that read on for the outcome of a transaction.
+func (s Scope) readsOn() bool { return s == Search || s == MarkerRead }
 
 // Partition describes a partition that has a valid fetch offset, and is neither paused nor read ahead.
 type Partition struct {
@@ -40,6 +45,10 @@ type Partition struct {
 	Probe bool
 	// LookAhead is set if it must be fetched at read_uncommitted; see look_ahead.go.
 	LookAhead bool
+	// Stalled is set if it has nothing for a poll before a marker that may be far away; see marker_read.go.
+	Stalled bool
+	// Overdue is set if it has a backlog, and a wait for markers has held back records of an earlier response.
+	Overdue bool
 	// ResponseAwaited is set if a response must show that its start offset belongs to its topic ID,
 	// or give an end offset for which the application may wait.
 	ResponseAwaited bool
@@ -94,12 +103,15 @@ type Plan struct {
 	lookAhead bool
 	// With noProbe, a partition that needs a probe is selected like any other, and sets postponedProbe.
 	noProbe, postponedProbe bool
+	// With leavesStalled, a request for live partitions leaves the stalled ones to a MarkerRead.
+	leavesStalled bool
+	prefetchBytes int64 // see CopyLimit
 
 	// Of the selected partitions:
 	partitions, backlogs, unknownEnds, searches int
 	batchBytes                                  int64 // the largest
 	earned                                      int64 // the lowest
-	probe, responseAwaited                      bool
+	probe, responseAwaited, overdue             bool
 	search                                      searchRoom
 
 	// Of the skipped ones:
@@ -108,7 +120,8 @@ type Plan struct {
 	skippedSearches  int       // each could be in a request of scope Search
 	retryAt          time.Time // the first end of a backoff; zero if none
 
-	live bool // a selected or skipped partition is live
+	live    bool // a selected or skipped partition is live
+	stalled bool // one could be in a MarkerRead
 }
 
 // NewPlan returns an empty plan. parked is set if the fetch session has idle partitions that are
@@ -121,11 +134,17 @@ func NewPlan(now time.Time, scope Scope, parked bool) Plan {
 // ends the plan.
 func (pl *Plan) Add(p *Partition) (selected bool) {
 	pl.live = pl.live || p.Live
+	stalled := p.Stalled && !p.Probe && !p.Full && !p.BackoffUntil.After(pl.now)
+	pl.stalled = pl.stalled || stalled
 	if pl.search.ordinary {
 		p.Search = SearchStep{}
 	}
 	switch {
 	case pl.scope.LiveOnly() && (!p.Live || p.Buffered), pl.scope == Search && p.Search.Bytes == 0:
+		return false
+	case pl.scope == MarkerRead && !stalled:
+		return false
+	case pl.scope.LiveOnly() && stalled && pl.leavesStalled: // it is live at the LSO, but looks far beyond that
 		return false
 	case p.BackoffUntil.After(pl.now):
 		if pl.retryAt.IsZero() || p.BackoffUntil.Before(pl.retryAt) {
@@ -158,6 +177,7 @@ func (pl *Plan) Add(p *Partition) (selected bool) {
 	}
 	pl.batchBytes = max(pl.batchBytes, p.BatchBytes)
 	pl.responseAwaited = pl.responseAwaited || p.ResponseAwaited
+	pl.overdue = pl.overdue || p.Overdue
 	return true
 }
 
@@ -167,9 +187,9 @@ func (pl *Plan) Scope() Scope { return pl.scope }
 // Probe reports whether the plan is a probe.
 func (pl *Plan) Probe() bool { return pl.probe }
 
-// Dedicated reports whether the plan is a probe, a search or a look-ahead. It then uses no fetch session, in which
+// Dedicated reports whether the plan is a probe, a search, a MarkerRead or a look-ahead. It then uses no fetch session, in which
 // the broker would choose the order, and its response says nothing about the other partitions.
-func (pl *Plan) Dedicated() bool { return pl.probe || pl.scope == Search || pl.lookAhead }
+func (pl *Plan) Dedicated() bool { return pl.probe || pl.scope.readsOn() || pl.lookAhead }
 
 // HasBacklog reports whether a selected partition has a backlog.
 func (pl *Plan) HasBacklog() bool { return pl.backlogs > 0 }
@@ -188,10 +208,10 @@ func (pl *Plan) Idle() bool {
 
 // takesTurns reports whether the request alternates with those of other partitions.
 func (pl *Plan) takesTurns() bool {
-	return pl.scope == Search || pl.skippedSearches > 0 || pl.skippedLookAhead
+	return pl.scope.readsOn() || pl.skippedSearches > 0 || pl.skippedLookAhead
 }
 
 // caughtUp is like Idle, but false if a selected partition may have a backlog.
 func (pl *Plan) caughtUp() bool { return pl.Idle() && pl.unknownEnds == 0 }
 
-func (pl *Plan) empty() bool { return pl.partitions == 0 && (!pl.parked || pl.scope == Search) }
+func (pl *Plan) empty() bool { return pl.partitions == 0 && (!pl.parked || pl.scope.readsOn()) }

@@ -71,6 +71,7 @@ func (w *world) change() {
 		if w.requireMarkers {
 			p.Search = SearchStep{}
 			p.LookAhead = !p.Probe && oneOf(w, false, true)
+			p.Stalled = !p.Buffered && (p.Backlog || p.LookAhead) && oneOf(w, false, true)
 		}
 		if w.rarely() {
 			p.BackoffUntil = w.Now.Add(oneOf(w, ms, time.Second))

@@ -44,6 +44,7 @@ const (
 	Probing              Reason = "probing a partition with empty responses"
 	Searching            Reason = "searching for the outcome of a large transaction"
 	LookingAhead         Reason = "a partition needs a marker beyond the LSO"
+	ReadingToMarker      Reason = "a partition reads on to a distant marker"
 	Confirming           Reason = "confirming a start offset or the end offsets"
 	AfterOversized       Reason = "the last response exceeded its limit"
 	Changing             Reason = "seeks or partition changes are frequent"

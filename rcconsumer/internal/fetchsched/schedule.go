@@ -17,7 +17,8 @@
 //
 // A partition has a backlog if the broker has records for it. It is live if it is caught up or
 // nearly so. The buffer is full if the fetcher is far enough ahead of the application. The fetcher
-// then fetches only live partitions, so that their records do not wait for another's backlog.
+// then fetches only live partitions, so that their records do not wait for another's backlog,
+// and those that a distant marker has stalled.
 //
 // A request is surplus if its partitions are caught up, and no poll has reached their previous
 // records. Few are sent, so a busy application causes at most about one request per poll.
@@ -68,13 +69,14 @@ type Schedule struct {
 	// plannedPolls is Snapshot.Polls at the latest plan.
 	plannedPolls uint64
 	search       searchTurns
+	markers      markerReads
 	growth       prefetchGrowth
 
 	// These describe the latest requests:
 	sentAt      time.Time
-	lookedAhead [Search + 1]bool // the last one of each scope was a look-ahead
-	cancelled   bool             // the last one was interrupted, which has closed its connection
-	failures    int              // since the last response
+	lookedAhead [MarkerRead + 1]bool // the last one of each scope was a look-ahead
+	cancelled   bool                 // the last one was interrupted, which has closed its connection
+	failures    int                  // since the last response
 	earlyEmpty  emptyCounts
 	oversized   int64 // Result.Oversized of the last response
 	recovery    fetchsize.Recovery
@@ -193,6 +195,7 @@ func (s *Schedule) Done(req *Request, r *Result) (failed bool) {
 	s.cancelled = r.Cancelled
 	s.sentAt = r.SentAt
 	s.passTurn(r)
+	s.markers.record(&s.plan, r)
 	switch r.Outcome {
 	case Handled:
 		s.responded(r)
@@ -231,6 +234,9 @@ func (s *Schedule) handled(req *Request, r *Result) {
 	s.recovery.Received(r.Bytes, took, req.Timeout)
 	s.hold(r.EndedAt.Add(r.QuotaPause), holdCause{QuotaUsedUp, UntilTime})
 	if s.plan.lookAhead { // its partitions pace themselves
+		return
+	}
+	if s.plan.scope == MarkerRead { // it says nothing about the others, so it must not change their pace
 		return
 	}
 	s.displaced = r.Displaced && s.plan.scope == AllPartitions

@@ -97,7 +97,7 @@ func (s *Schedule) timeout() time.Duration {
 
 // mayIdle reports whether the broker may hold the request for its whole max wait.
 func (s *Schedule) mayIdle() bool {
-	return s.plan.backlogs == 0 || s.snap.MinBytes > 1 && !s.plan.takesTurns()
+	return s.plan.backlogs == 0 || (s.snap.MinBytes > 1 && !s.plan.takesTurns() && !s.plan.overdue)
 }
 
 // reservation returns the size limits that are known before the plan.
@@ -113,6 +113,8 @@ func (s *Schedule) reservation(scope Scope) Limit[int64] {
 		size.lower(maxLiveBytes, OnlyLive)
 	case LiveCheck:
 		size.lower(maxLiveBytes, CheckingLive)
+	case MarkerRead:
+		size.lower(maxMarkerReadBytes, ReadingToMarker)
 	case AllPartitions, Search:
 	}
 	return size
@@ -153,13 +155,22 @@ func (s *Schedule) minBytes(req *Request) int64 {
 	switch {
 	case s.plan.takesTurns(): // the others wait for this request
 		return min(s.snap.MinBytes, 1)
-	case s.snap.PrefetchBytes == 0:
+	case s.plan.overdue: // its records have already waited for the minimum once
+		return min(s.snap.MinBytes, 1)
+	case s.snap.PrefetchBytes == 0 && !s.loweredBelowMinBytes(req):
 		return s.snap.MinBytes
 	case s.plan.backlogs > 0: // small responses split a backlog, and its last piece must not wait
 		return 1
 	default: // the broker would wait for more than the response can hold
 		return min(s.snap.MinBytes, req.MaxBytes.Value, req.PartitionBytes.Value)
 	}
+}
+
+// loweredBelowMinBytes reports whether a limit of the consumer's own may keep a response below kgo.FetchMinBytes.
+// Where kgo's options alone do that, the request waits, as in kgo.
+func (s *Schedule) loweredBelowMinBytes(req *Request) bool {
+	least := min(s.snap.MinBytes, s.snap.MaxBytes)
+	return req.MaxBytes.Value < least || req.PartitionBytes.Value < min(least, s.snap.PartitionBytes)
 }
 
 func (s *Schedule) maxWait() Limit[time.Duration] {
@@ -181,6 +192,8 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 		wait.lower(0, AfterOversized)
 	case plan.scope == LiveCheck:
 		wait.lower(0, CheckingLive)
+	case plan.scope == LivePoll && s.markerReadDue(): // they take turns
+		wait.lower(0, ReadingToMarker)
 	case plan.scope == LivePoll: // the backlog waits for it, so it must end well before the application runs dry
 		wait.lower(min(s.slowFor()/2, maxLivePoll), OnlyLive)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/rcconsumer/internal/backoff"
+	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 )
 
 // This file connects pass.MarkerWait, which has the rule of RequireMarkers, to the partition.
@@ -16,6 +17,7 @@ func (p *State) waitInputLocked(pr *Response) pass.WaitInput {
 	return pass.WaitInput{
 		Replica: pr.Broker, ByName: pr.byName(), LastStableOffset: pr.Part.LastStableOffset, HighWatermark: pr.Part.HighWatermark,
 		Position: p.pos.Next, Room: int(p.env.Budget.UndecidedRoom(p.undecidedBytes <= len(pr.Part.RecordBatches))),
+		CopyLimit: int(pr.Target.copyLimit),
 	}
 }
 
@@ -34,6 +36,18 @@ func (p *State) usefulBytesLocked() int64 {
 // minUsefulBytes keeps a wrong estimate from causing many small requests.
 const minUsefulBytes = 64 << 10
 
+// stalledLocked returns fetchsched.Partition.Stalled.
+func (p *State) stalledLocked() bool {
+	w := p.cursor.Wait()
+	if !w.Stalled() || p.queue.Deliverable() {
+		return false
+	}
+	if !w.LooksAhead() {
+		return !p.liveLocked() // a request for live partitions brings the few offsets that are left
+	}
+	return p.cursor.ExpectsData(p.pos.HighWatermark - fetchsched.LiveOffsets(p.extent.Estimate(1)))
+}
+
 // applyWaitLocked acts on the wait's part of a scan.
 func (p *State) applyWaitLocked(res *pass.Result) {
 	p.backOffAfterMissLocked(res.Wait.Misses)
@@ -47,7 +61,8 @@ func (p *State) applyWaitLocked(res *pass.Result) {
 func (p *State) undecidableAnomaly(u *pass.Undecidable, broker int32) Anomaly {
 	return Anomaly{
 		Kind: kindUndecidable, Topic: p.topic, Partition: p.id, Offset: u.BaseOffset, ProducerID: u.ProducerID,
-		Detail: fmt.Sprintf("%s; run \"rcc check audit %s --replicas\" and repair the replica on broker %d (docs/kafka-faults.md), or seek to offset %d to give up this batch",
+		Detail: fmt.Sprintf("%s; run \"rcc check audit %s --replicas\": if another replica is intact, repair the replica on broker %d (docs/kafka-faults.md); "+
+			"if all are alike, as when a batch has arrived after its abort marker, a repair may not help: seek to offset %d to give up this batch",
 			u.Reason, p.topic, broker, u.LastOffset+1),
 	}
 }

@@ -27,6 +27,7 @@ type Target struct {
 	backlog      bool   // the fetch offset is below the end offset
 	live         bool   // it is at or near the end offset
 	fromFollower bool
+	copyLimit    int64 // see fetchsched.Plan.CopyLimit
 
 	// These are for the sender of the request:
 	Cached  *fetchsession.Partition // nil without a session
@@ -69,6 +70,8 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 		return Target{}, Skipped
 	}
 	snap := p.scheduleInputLocked()
+	usefulBytes := p.usefulBytesLocked()
+	snap.Overdue = snap.Backlog && (p.cursor.Wait().Pending() || usefulBytes > 0)
 	if !plan.Add(&snap) {
 		return Target{}, Skipped
 	}
@@ -77,7 +80,8 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 	return Target{
 		Partition: p, gen: p.cursor.Gen(), Offset: p.cursor.Offset(), Epoch: p.leaderEpoch, TopicID: p.topicID.ID(),
 		Lag: max(0, p.pos.HighWatermark-p.cursor.Offset()), Earned: snap.Earned, Search: snap.Search, backlog: snap.Backlog, live: snap.Live,
-		UsefulBytes: p.usefulBytesLocked(), fromFollower: p.leader != broker, OmitRack: p.leader == broker && (p.readReplica.Suspended(now) || snap.LookAhead),
+		UsefulBytes: usefulBytes, fromFollower: p.leader != broker, OmitRack: p.leader == broker && (p.readReplica.Suspended(now) || snap.LookAhead),
+		copyLimit: plan.CopyLimit(),
 	}, Selected
 }
 
@@ -93,6 +97,7 @@ func (p *State) scheduleInputLocked() fetchsched.Partition {
 		BackoffUntil:    p.cursor.BackoffUntil(),
 		Probe:           p.cursor.ProbeDue(),
 		LookAhead:       p.cursor.Wait().LooksAhead(),
+		Stalled:         p.stalledLocked(),
 		ResponseAwaited: p.mustConfirmStartLocked() || endAwaited,
 		BatchBytes:      p.extent.BatchBytes(),
 		Earned:          p.earnedLocked(),

@@ -1,0 +1,63 @@
+package fetchsched
+
+import "math"
+
+// With RequireMarkers, a partition is stalled if it has no records for polls until it has read on to a distant
+// marker. Ordinary requests follow the application's progress through the other backlogs, so a marker that is
+// 40 responses away would take 40 such rounds. While the buffer is full, stalled partitions therefore get requests
+// of scope MarkerRead. Those add nothing to the buffer until one has the marker.
+//
+// A stalled partition is not simply fetched with the live ones. It would displace their records, and the response
+// with its marker would take their room until polls had returned all the records that have waited.
+
+// maxMarkerReadBytes limits a MarkerRead, because the other partitions wait for its response.
+const maxMarkerReadBytes = 2 << 20
+
+// CopyLimit returns the bytes of waiting batches beyond which a partition of the request keeps only outcomes, or 0
+// for no limit. The response with the marker stays buffered until polls have taken all those batches. Under
+// PrefetchBytes, two such responses would keep all other backlogs waiting for a slow application.
+func (pl *Plan) CopyLimit() int64 {
+	if pl.scope != MarkerRead {
+		return 0
+	}
+	return min(pl.prefetchBytes, math.MaxInt32)
+}
+
+// markerReads describes the requests of scope MarkerRead since the latest response for AllPartitions.
+type markerReads struct {
+	bufferedBytes int64 // of the responses that had records for polls
+	fruitless     bool  // one has failed or made no progress, so a repeat could be a busy loop
+}
+
+func (m *markerReads) record(plan *Plan, r *Result) {
+	switch {
+	case plan.scope == AllPartitions && r.Outcome == Handled:
+		*m = markerReads{}
+	case plan.scope != MarkerRead:
+	case r.Outcome != Handled || !r.Progressed:
+		m.fruitless = true
+	case r.Buffered:
+		m.bufferedBytes += r.Bytes
+	}
+}
+
+// mayExceedBudget reports whether a MarkerRead is admitted beyond BufferBytes. Only one such response may
+// stay in the buffer, until an ordinary request has shown that the budget has room again.
+func (m *markerReads) mayExceedBudget() bool { return !m.fruitless && m.bufferedBytes == 0 }
+
+// markerReadDue reports whether stalled partitions are to be fetched although the buffer is full.
+func (s *Schedule) markerReadDue() bool {
+	// A fast application soon makes room for an ordinary request, which would have to wait for this one.
+	slow := !s.fullSince.IsZero() && s.snap.Now.Sub(s.fullSince) >= slowAfter
+	// Many stalled partitions must not defeat the back pressure, so together they add about one response.
+	hasRoom := s.markers.bufferedBytes <= s.reservation(AllPartitions).Value/2
+	return s.plan.stalled && slow && hasRoom && !s.markers.fruitless
+}
+
+// markerTurn returns the next scope while a MarkerRead is due. Live partitions get every other request if they have room.
+func (s *Schedule) markerTurn(liveRoom bool) Scope {
+	if s.plan.scope == MarkerRead && s.plan.HasLive() && liveRoom {
+		return LiveCheck
+	}
+	return MarkerRead
+}

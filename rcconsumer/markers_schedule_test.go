@@ -1,0 +1,159 @@
+package rcconsumer_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
+)
+
+// The tests of this file cover the timing and the sizes of requests with RequireMarkers.
+
+// plainLog returns records of 20 kB. With inTxn, a transaction of one record spans all but the last 2 MB.
+func plainLog(megabytes int, inTxn bool) *batchtest.Replica {
+	log := new(batchtest.Replica)
+	if inTxn {
+		log.Write(7, 1, 20_000)
+	}
+	for i := range megabytes * 50 {
+		if inTxn && i == (megabytes-2)*50 {
+			log.EndTxn(7, true)
+		}
+		log.Write(batchtest.NoTxn, 1, 20_000)
+	}
+	log.Replicate(func() int { return 0 })
+	return log
+}
+
+// The program handles 2 MB a second.
+func TestDistantMarkerWaitsForNoOtherBacklog(t *testing.T) {
+	const backlogs = 3
+	distant, backlog := plainLog(42, true), plainLog(15, false)
+	for name, test := range map[string]struct {
+		waiting   int
+		lso       int64 // of the first partition, unless it is 0
+		pollLimit int
+		opts      []kgo.Opt
+		first     time.Duration // until each waiting partition has returned a record
+	}{
+		"one partition":          {waiting: 1, first: 2 * time.Second},
+		"small polls":            {waiting: 1, pollLimit: 5, first: time.Second},
+		"several partitions":     {waiting: 4, first: 2 * time.Second},
+		"beyond the LSO":         {waiting: 1, lso: 500, first: 2 * time.Second},
+		"PrefetchBytes":          {waiting: 1, pollLimit: 5, opts: kafkaGo, first: 2 * time.Second},
+		"PrefetchBytes, several": {waiting: 4, pollLimit: 5, opts: kafkaGo, first: 5 * time.Second},
+		"a used-up budget":       {waiting: 1, pollLimit: 5, opts: []kgo.Opt{rcconsumer.BufferBytes(4 << 20)}, first: 2 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if name != "one partition" {
+				kafkatest.SkipIfShort(t, "moves up to 200 MB")
+			}
+			rctest.WithEnv(t, 1, int32(test.waiting+backlogs+1), func(t *testing.T, env *rctest.Env) {
+				r := newReplicaRead(t, env, rctest.Shape{RoundTrip: time.Millisecond})
+				r.add(test.waiting, distant, 0)
+				if test.lso > 0 {
+					env.Update(func() { env.Stubs[0].LSO = test.lso })
+				}
+				r.add(backlogs, backlog, 0)
+				live := r.addLive()
+				c := r.consumer(append([]kgo.Opt{requireMarkers}, test.opts...)...)
+				for env.Elapsed() < test.first+3*time.Second {
+					for p := range int32(test.waiting) {
+						require.True(t, r.stored[p] > 0 || env.Elapsed() < test.first, "partition %d starves", p)
+					}
+					records := r.poll(c, time.Second, test.pollLimit)
+					live.check()
+					env.Sleep(time.Duration(len(records)) * 10 * time.Millisecond)
+				}
+				if test.pollLimit > 0 { // otherwise the handling of one poll takes longer
+					require.Less(t, live.longestWait(), time.Second)
+				}
+			})
+		})
+	}
+}
+
+func TestSlowProgramWithPrefetchBytesDownloadsNoBatchThreeTimes(t *testing.T) {
+	kafkatest.SkipIfShort(t, "moves 300 MB")
+	log, backlog := overlapping(1<<20, 20<<20), plainLog(50, false)
+	rctest.WithEnv(t, 1, 7, func(t *testing.T, env *rctest.Env) {
+		r := newReplicaRead(t, env, rctest.Shape{RoundTrip: time.Millisecond})
+		r.add(4, log, 0)
+		r.add(3, backlog, 0)
+		c := r.consumer(append([]kgo.Opt{requireMarkers}, kafkaGo...)...)
+		for !r.done() {
+			require.Less(t, env.Elapsed(), 10*time.Minute, "stalled at %v", r.stored)
+			env.Sleep(time.Duration(len(r.poll(c, time.Second, 0))) * 10 * time.Millisecond)
+		}
+		require.Less(t, float64(r.downloaded()-3*backlog.BytesFrom(0))/float64(4*log.BytesFrom(0)), 2.2)
+	})
+}
+
+func TestRequestsForSeenBatchesAllowTheirMinimum(t *testing.T) {
+	log := overlapping(3<<20, 16<<20)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		r := newReplicaRead(t, env, rctest.Shape{RoundTrip: time.Millisecond})
+		r.add(1, log, 0)
+		r.finish(r.consumer(requireMarkers, rcconsumer.BufferBytes(4<<20), kgo.FetchMinBytes(1e6), kgo.FetchMaxWait(2*time.Second)))
+		for _, f := range env.FetchesSince(0) {
+			require.LessOrEqual(t, f.Req.MinBytes, min(f.Req.MaxBytes, f.Req.Topics[0].Partitions[0].PartitionMaxBytes))
+		}
+		require.Less(t, r.downloads(), 2.2)
+	})
+}
+
+// After the look-ahead, the partition waits at the LSO, where an offset gap makes few bytes useful.
+func TestLongPollAtSeenBatchesKeepsAndAllowsItsMinimum(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		stub := env.Stub(0, recordOf(0, 7), recordOf(1, 8), batchtest.Commit(3, 7))
+		env.Update(func() { stub.LSO = 1 })
+		c := env.Consumer(rctest.StartAt(0), requireMarkers, kgo.FetchMinBytes(1e6))
+		rctest.Read(t, c, 1)
+		rctest.RequireEmptyPoll(t, c, 2*time.Second)
+		req := env.FetchesSince(env.FetchCount() - 1)[0].Req
+		require.Equal(t, []int32{1e6, 1e6}, []int32{req.MinBytes, req.Topics[0].Partitions[0].PartitionMaxBytes})
+	})
+}
+
+// Each of 16 overlapping transactions spans 40,000 small ones, whose outcomes do not fit the memory.
+func TestLongTransactionsOverManySmallOnesAreDownloadedTwice(t *testing.T) {
+	kafkatest.SkipIfShort(t, "moves 800 MB")
+	const long, span = 16, 40_000
+	for name, test := range map[string]struct {
+		valueBytes, partitions int
+		buffer                 int64
+	}{
+		"the default buffer": {2000, 1, 128 << 20},
+		"a small buffer":     {100, 1, 4 << 20},
+		"several partitions": {100, 4, 4 << 20},
+	} {
+		t.Run(name, func(t *testing.T) {
+			log := new(batchtest.Replica)
+			for i := range int64(3 * long) {
+				if i >= long {
+					log.EndTxn(i%long, i%3 > 0)
+				}
+				if i < 2*long {
+					log.Write(i%long, 1, test.valueBytes)
+				}
+				for range span / long {
+					log.WriteTxn(long, true, 1, 1, test.valueBytes)
+				}
+			}
+			log.Replicate(func() int { return 0 })
+			rctest.WithEnv(t, 1, int32(test.partitions), func(t *testing.T, env *rctest.Env) {
+				r := newReplicaRead(t, env, rctest.Shape{RoundTrip: time.Millisecond})
+				r.add(test.partitions, log, 0)
+				r.finish(r.consumer(requireMarkers, rcconsumer.BufferBytes(test.buffer)))
+				t.Logf("%.2f downloads", r.downloads())
+				require.Less(t, r.downloads(), 2.2)
+			})
+		})
+	}
+}
