@@ -100,7 +100,7 @@ func (c *Consumer) refreshAddresses(ctx context.Context, cl *kgo.Client, wake, u
 		case c.meta.failures.Load().Active(): // no broker responds, and metadata.run retries
 		case cl == c.cl && c.meta.dueWithin(pause): // that response has the addresses too
 		default:
-			requestAddresses(ctx, cl)
+			c.requestAddresses(ctx, cl)
 		}
 		notify.Sleep(ctx, pause, urgent)
 	}
@@ -109,10 +109,11 @@ func (c *Consumer) refreshAddresses(ctx context.Context, cl *kgo.Client, wake, u
 // requestAddresses sends a Metadata request without topics. kgo applies the response, and fails
 // the requests in flight to an old address. A failure is reported by the request that needs
 // the address.
-func requestAddresses(ctx context.Context, cl *kgo.Client) {
+func (c *Consumer) requestAddresses(ctx context.Context, cl *kgo.Client) {
 	ctx, cancel := context.WithTimeout(ctx, addressTimeout)
 	defer cancel()
-	_, _ = broker.HedgeSlow(ctx, func(ctx context.Context) (*kmsg.MetadataResponse, error) {
+	resp, _ := broker.HedgeSlow(ctx, func(ctx context.Context) (*kmsg.MetadataResponse, error) {
 		return newMetadataRequest(nil).RequestWith(ctx, cl)
 	})
+	c.report.observeCluster(resp)
 }

@@ -70,6 +70,9 @@ func (c *Consumer) reportEvents(k partition.Key, ev *partition.Events) {
 			c.report.anomaly(Anomaly(a))
 		}
 	}
+	if ev.Loss != nil {
+		c.report.loss(k, *ev.Loss)
+	}
 	if ev.Reset != nil {
 		c.report.offsetReset(k.Topic, k.Partition, ev.Reset.From, ev.Reset.To)
 	}

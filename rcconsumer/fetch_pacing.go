@@ -49,6 +49,15 @@ const (
 
 func (pc *pacing) ignoresPositions() bool { return pc.use.Load() == positionsIgnored }
 
+// holdsMayBeLong reports whether a held request may have left end offsets behind, and no getter has marked them as outdated.
+func (pc *pacing) holdsMayBeLong() bool {
+	use := pc.use.Load()
+	if use == positionsRead {
+		pc.firstLook.Do(func() {}) // waits for a first getter that is still marking them
+	}
+	return use == positionsIgnored
+}
+
 // followsLook precedes an attempt to return records, and reports whether a getter may follow them.
 func (pc *pacing) followsLook() bool {
 	looked := pc.looked.Load()

@@ -438,3 +438,35 @@ func TestRealLoopThatAsksOncePerPartitionEnds(t *testing.T) {
 		})
 	}
 }
+
+func TestScrapesDoNotChangeTheFetching(t *testing.T) {
+	t.Parallel()
+	fetches := make(map[bool]int)
+	for _, scrapes := range []bool{false, true} {
+		rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+			stream := newLiveStream(env, 0, 1)
+			b, c := newBacklog(env, nearby)
+			startService(c)
+			for range 10 {
+				stream.send(100)
+				if scrapes {
+					require.WithinDuration(t, time.Now(), c.Metrics().Partitions[0].UpdatedAt, 5*time.Second)
+				}
+				b.Poll(t, c, 0)
+			}
+			fetches[scrapes] = env.FetchCount()
+		})
+	}
+	require.InEpsilon(t, fetches[false], fetches[true], 0.1)
+}
+
+func TestCaughtUpOfMetricsIsTrueOnlyAtTheEnd(t *testing.T) {
+	afterBusyHandler(t, func(t *testing.T, b *backlog, c *rcconsumer.Consumer, records int) {
+		b.Poll(t, c, 0)
+		require.False(t, c.Metrics().Partitions[0].CaughtUp(), "it cannot tell")
+		for !c.Metrics().Partitions[0].CaughtUp() {
+			b.Poll(t, c, 0)
+		}
+		require.Equal(t, records, b.Total)
+	})
+}

@@ -38,7 +38,7 @@ func (g *group) onOffsetFetch(ctx context.Context, _ *kgo.Client, resp *kmsg.Off
 			if slices.ContainsFunc(t.Partitions, rejectsTopicID) {
 				g.rejectedTopics = append(g.rejectedTopics, t.Topic)
 			} else {
-				g.observe(t.Topic, t.TopicID)
+				g.observeTopicID(t.Topic, t.TopicID)
 			}
 			for _, rp := range t.Partitions {
 				g.fetchedCommits[partition.Key{Topic: t.Topic, Partition: rp.Partition}] = fetchedCommit{rp.Metadata, t.TopicID}

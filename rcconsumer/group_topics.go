@@ -51,10 +51,31 @@ func (gt *groupTopics) update(topic string, change func(*groupTopic)) {
 
 func (gt *groupTopics) topicID(topic string) topicid.ID { return gt.get(topic).id }
 
-// observe records the ID of a subscribed topic, and reports whether it has changed.
-func (gt *groupTopics) observe(topic string, id topicid.ID) (changed bool) {
+// observeTopicID records the ID of a subscribed topic, and reports whether it has changed.
+func (g *group) observeTopicID(topic string, id topicid.ID) (changed bool) {
+	changed, recreated := g.observe(topic, id)
+	if !recreated {
+		return changed
+	}
+	partitions := g.c.partitionsOf(topic)
+	for _, p := range partitions {
+		pos := p.Snapshot().Position
+		first := pos.Next
+		if pos.Committed >= 0 { // the application may drop the records that it has polled and not yet handled
+			first = min(first, pos.Committed)
+		}
+		g.c.report.loss(p.Key(), partition.Loss{Cause: partition.LossTopicRecreated, First: first, End: pos.HighWatermark})
+	}
+	if len(partitions) == 0 { // the deletion may have revoked them from every member
+		g.c.report.loss(partition.Key{Topic: topic, Partition: -1}, partition.Loss{Cause: partition.LossTopicRecreated, First: -1, End: -1})
+	}
+	return true
+}
+
+// observe implements observeTopicID. recreated is false if the change may only correct stale metadata.
+func (gt *groupTopics) observe(topic string, id topicid.ID) (changed, recreated bool) {
 	if id == topicid.None {
-		return false
+		return false, false
 	}
 	gt.update(topic, func(t *groupTopic) {
 		if t.id == topicid.None {
@@ -65,9 +86,10 @@ func (gt *groupTopics) observe(topic string, id topicid.ID) (changed bool) {
 			t.size = 0
 		}
 		t.id = id
-		t.recreated = t.recreated || changed && !time.Now().Before(t.settledAt)
+		recreated = changed && !time.Now().Before(t.settledAt)
+		t.recreated = t.recreated || recreated
 	})
-	return changed
+	return changed, recreated
 }
 
 // recordSize records the partition count of a recreated topic.

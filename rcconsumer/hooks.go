@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -131,6 +133,12 @@ func implements[T any, H any](hooks []H) bool {
 type reporter struct {
 	cfg         *config
 	hasPollHook bool // it spares each poll the type assertions
+
+	losses lossCounts
+
+	mu sync.Mutex
+	// defaultLogAt is the time of the latest line to slog.Default. It is guarded by mu.
+	defaultLogAt time.Time
 }
 
 func (r *reporter) pollStart(ctx context.Context) {
@@ -159,9 +167,25 @@ func (r *reporter) anomaly(a Anomaly) {
 	case a.MarkerOffset > 0:
 		message += "; this consumer has dropped committed records, which the option RequireMarkers prevents"
 	}
-	r.log(kgo.LogLevelWarn, message,
-		"kind", a.Kind, "topic", a.Topic, "partition", a.Partition, "offset", a.Offset, "producer_id", a.ProducerID, "detail", a.Detail)
+	keyvals := []any{"kind", a.Kind, "topic", a.Topic, "partition", a.Partition, "offset", a.Offset, "producer_id", a.ProducerID, "detail", a.Detail}
+	r.log(kgo.LogLevelWarn, message, keyvals...)
+	if a.MarkerOffset > 0 && r.mayUseDefaultLog() { // a proven leak or skip must not be silent
+		slog.Warn(message, keyvals...)
+	}
 	eachHook(r.cfg.hooks, func(h HookAnomaly) { h.OnAnomaly(a) })
+}
+
+const defaultLogInterval = time.Minute
+
+// mayUseDefaultLog reports whether the application has set no logger, and a line is due.
+func (r *reporter) mayUseDefaultLog() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.cfg.slog != nil || r.cfg.logger != nil || time.Since(r.defaultLogAt) < defaultLogInterval {
+		return false
+	}
+	r.defaultLogAt = time.Now()
+	return true
 }
 
 func (r *reporter) fetchError(topic string, partition int32, err error) {

@@ -19,6 +19,11 @@ type Metrics struct {
 	// Anomalies counts the anomalies since New by Kind; see [Anomaly]. Every kind that
 	// the options allow has an entry.
 	Anomalies map[string]int64
+	// LossEvents counts the events since New that may have lost records, once for each affected
+	// partition. Every cause has an entry.
+	LossEvents map[LossCause]int64
+	// ClusterID is from the latest Metadata response, or empty. The members of a group must agree on it.
+	ClusterID string
 	// LastDelivery is when a poll last returned records, or zero. [Consumer.Records]
 	// does not read the clock for each record, so its time may be as late as the
 	// next call of Metrics or Health.
@@ -43,15 +48,19 @@ type TopicTotals struct {
 }
 
 // Metrics returns a snapshot for a metrics exporter, such as package rcprom. It
-// waits for no request, and may be called at any time from any goroutine. Like any getter of positions, its
-// first call makes a busy consumer keep its end offsets current, which takes more Fetch requests.
+// waits for no request, and may be called at any time from any goroutine.
+//
+// It does not change the fetching, so the end offsets of a busy consumer may be as old as
+// [StableOffsetInterval]. CaughtUp is then false, and calling that counts as a call of [Consumer.Position].
 func (c *Consumer) Metrics() Metrics {
-	c.look()
 	m := Metrics{LastDelivery: c.activity.lastDelivery()}
+	m.LossEvents, m.ClusterID = c.report.losses.snapshot()
+	holdsOutdate := c.pacing.holdsMayBeLong()
 	open := c.ctx.Err() == nil
 	for _, p := range c.allPartitions() {
 		p.FlushTotals()
 		if s := p.Snapshot(); open && !s.Revoked && !s.Closed {
+			s.EndsOutdated = s.EndsOutdated || (holdsOutdate && s.FetchHeld)
 			m.Partitions = append(m.Partitions, c.metricsOf(p, &s, time.Now()))
 		}
 	}
@@ -66,6 +75,7 @@ func (c *Consumer) Metrics() Metrics {
 
 func (c *Consumer) metricsOf(p *partition.State, s *partition.Snapshot, now time.Time) PartitionMetrics {
 	m := PartitionMetrics{PartitionLag: c.lagOf(p, s, now)}
+	m.scrapedFrom = c
 	if !s.HeldSince.IsZero() {
 		m.HeldBackFor = now.Sub(s.HeldSince)
 	}

@@ -282,7 +282,9 @@ func ReturnOnProgress() kgo.Opt {
 }
 
 // WithSlog logs the consumer's retries, offset resets and anomalies to l. By
-// default they go to the kgo.WithLogger logger, if any.
+// default they go to the kgo.WithLogger logger. Without either, the consumer logs only
+// that it has returned aborted records or dropped committed ones: to slog.Default, at
+// most once a minute.
 //
 // At the debug level, the consumer logs the reason for the size and timing of each
 // broker's next Fetch whenever it changes.

@@ -27,6 +27,14 @@ func newLogger(info, errors kafka.Logger) *logger {
 	return &logger{info: info, errors: errors, warnedAt: map[string]time.Time{}}
 }
 
+// options sets no logger if the config has none. The consumer then reports a proven leak to slog.Default.
+func (l *logger) options() []kgo.Opt {
+	if l.Level() == kgo.LogLevelNone {
+		return nil
+	}
+	return []kgo.Opt{kgo.WithLogger(l)}
+}
+
 func (l *logger) Level() kgo.LogLevel {
 	switch {
 	case l.info != nil:

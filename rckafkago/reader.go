@@ -144,7 +144,7 @@ func NewReaderWithOptions(config kafka.ReaderConfig, opts ...kgo.Opt) (*Reader, 
 	running, abort := context.WithCancel(context.Background())
 	r.abort = abort
 
-	opts = slices.Concat(clientOptions(&config), []kgo.Opt{kgo.WithLogger(r.monitor.logger), rcconsumer.CommitStartOffset(true)}, opts)
+	opts = slices.Concat(clientOptions(&config), r.monitor.logger.options(), []kgo.Opt{rcconsumer.CommitStartOffset(true)}, opts)
 	opts = append(opts, kgo.WithContext(running), kgo.WithHooks(r.monitor), kgo.ConsumeTopics(), kgo.ConsumePartitions(nil))
 	if config.GroupID == "" {
 		r.cursor = newCursor()

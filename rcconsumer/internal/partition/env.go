@@ -128,6 +128,7 @@ type Events struct {
 	Err          error // an error that is being retried
 	LoginRefused bool  // an error for a refused login was queued
 	Reset        *ResetEvent
+	Loss         *Loss
 	Scan         *ScanReport
 }
 

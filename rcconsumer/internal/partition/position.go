@@ -135,6 +135,10 @@ func (p *State) startAtLocked(spec kgoopt.Offset) {
 	}
 	if at, ok := spec.Exact(); ok {
 		p.seekLocked(at, spec.Epoch)
+		p.offsetSource = chosen
+		if spec.Stored {
+			p.offsetSource = resumed
+		}
 		p.group.tracker.Start(p.positionOffsetLocked())
 		p.cursor.RequireValidation() // the log may have been truncated since the epoch was stored
 		return
@@ -173,6 +177,9 @@ func (p *State) userSeekLocked(to kgo.EpochOffset) {
 		to.Epoch = -1
 	}
 	p.start = kgoopt.Offset{At: to.Offset, Epoch: -1, Stored: true}
+	if to.Offset < p.invisibleFrom.Offset || to.Offset > p.pos.Next || p.pos.Next < 0 { // a program may seek to where it is before each poll
+		p.offsetSource = chosen
+	}
 	if p.continuesAtLocked(to) {
 		p.group.leave(p.pos.Next)
 		p.pos.Next = to.Offset

@@ -13,6 +13,8 @@ type Snapshot struct {
 	Position Position
 	// EndsOutdated is set if the end offsets are outdated, and the partition is neither paused nor has anything for a poll.
 	EndsOutdated bool
+	// FetchHeld is like EndsOutdated if the fetcher has held back a request since its latest response.
+	FetchHeld bool
 	// HeldSince is when an open transaction began to block the current LSO, or zero if none does.
 	HeldSince time.Time
 	// OldestTimestamp belongs to the oldest buffered record, if HasRecords is set. It is in
@@ -34,7 +36,10 @@ func (p *State) Snapshot() Snapshot {
 		Position: p.positionLocked(), HeldSince: p.heldSince, Stats: p.stats,
 		Leader: p.leader, LeaderEpoch: p.leaderEpoch, Revoked: p.group.revoked(), Lost: p.group.lost(), Closed: p.closed,
 	}
-	s.EndsOutdated = p.outdatedLocked() && !p.queue.Deliverable() && !p.paused()
+	if !p.queue.Deliverable() && !p.paused() {
+		s.EndsOutdated = p.outdatedLocked()
+		s.FetchHeld = p.fetcher != nil && p.fetcher.Held()
+	}
 	s.OldestTimestamp, s.HasRecords = p.oldestTimestampLocked()
 	return s
 }

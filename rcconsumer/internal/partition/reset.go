@@ -22,9 +22,11 @@ type resetStrategy struct {
 	// outOfRange is set if a Fetch at offset from failed with OFFSET_OUT_OF_RANGE.
 	outOfRange  bool
 	from        int64
-	consumed    time.Time // timestamp of the last fetched record; zero if none
-	startOption bool      // from is the exact offset of kgo.ConsumeStartOffset, and was never in range
-	tries       int       // consecutive lookups that found the offset to be in range
+	source      offsetSource // of from
+	compactedTo int64        // no record was left from there up to this offset
+	consumed    time.Time    // timestamp of the last fetched record; zero if none
+	startOption bool         // from is the exact offset of kgo.ConsumeStartOffset, and was never in range
+	tries       int          // consecutive lookups that found the offset to be in range
 
 	// diverged is set if the leader does not know epoch, the leader epoch of the
 	// last fetched record. The offset is then invalid even if it is in range.
@@ -57,8 +59,11 @@ func (p *State) handleOutOfRangeLocked() {
 	if p.reset.outOfRange && p.reset.from == p.cursor.Decided() {
 		tries = p.reset.tries + 1
 	}
+	compactedTo := p.cursor.CompactedTo()
 	p.cursor.AwaitReset()
-	p.reset = resetStrategy{outOfRange: true, from: p.cursor.Offset(), consumed: p.lastFetchedTimestampLocked(), tries: tries}
+	p.reset = resetStrategy{
+		outOfRange: true, from: p.cursor.Offset(), source: p.offsetSource, compactedTo: compactedTo, consumed: p.lastFetchedTimestampLocked(), tries: tries,
+	}
 	_, exact := p.start.Exact()
 	p.reset.startOption = exact && p.start.IsStartOption() && !p.topicID.Fetched()
 }
@@ -118,13 +123,14 @@ func (p *State) applyResetLocked(j *ResetJob) {
 	if !j.strategy.outOfRange {
 		to := j.resolve(j.strategy.spec)
 		if s := j.strategy; s.corrects && to.Offset < s.from {
-			p.restartByPolicyLocked(s.from)
+			p.restartByPolicyLocked(s.from, -1)
 			return
 		} else if s.corrects {
 			to = ListedOffset{Offset: s.from, Epoch: -1}
 		}
 		p.retry.attempts = 0
 		p.seekLocked(to.Offset, to.Epoch)
+		p.offsetSource = inLog
 		p.group.tracker.Start(p.positionOffsetLocked())
 		p.events.Moved = true
 		if p.env.CommitsStart && (j.strategy.spec.IsMoving() || j.strategy.replacesCommit) && p.pos.Committed < 0 {
@@ -157,6 +163,7 @@ func (p *State) resolveOutOfRangeLocked(j *ResetJob) {
 		p.stopWithErrorLocked(err)
 		p.resetEndOffsetsLocked(start, end)
 		p.queueErrorLocked(err)
+		p.events.Loss = j.strategy.outOfRangeLoss(start, min(max(from, start), end))
 		return
 	}
 	to, lost := j.outOfRangeTarget(start, end)
@@ -170,6 +177,7 @@ func (p *State) resolveOutOfRangeLocked(j *ResetJob) {
 	p.resetEndOffsetsLocked(start, end)
 	p.queueResetLocked(to, err)
 	p.events.Reset = &ResetEvent{From: from, To: to.Offset}
+	p.events.Loss = j.strategy.outOfRangeLoss(start, to.Offset)
 }
 
 // outOfRangeError returns the error for a partition under kgo.NoResetOffset.
@@ -185,6 +193,7 @@ func (p *State) outOfRangeError(s *resetStrategy, start, end int64) error {
 func (p *State) queueResetLocked(to ListedOffset, err error) {
 	p.retry = retryState{}
 	p.reset = resetStrategy{}
+	p.offsetSource = inLog
 	cf := &fetchbuf.CompletedFetch{
 		End: p.cursor.Offset(), EndEpoch: p.cursor.Epoch(), Err: err, Reset: true, ResetOffset: to.Offset, ResetEpoch: to.Epoch,
 		HighWatermark: p.pos.HighWatermark, LastStableOffset: p.pos.LastStableOffset, LogStartOffset: p.pos.LogStartOffset,

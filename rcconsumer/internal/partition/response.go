@@ -115,6 +115,7 @@ func (p *State) handleResponseLocked(pr *Response) FetchResult {
 	p.events.FirstFetch = p.env.InGroup && !p.topicID.Fetched()
 	p.topicID.FetchSucceeded(pr.byName(), pr.Received)
 	p.retry.unknownTopicIDs = 0
+	p.offsetSource = inLog
 	p.applyEndOffsetsLocked(pr, wasCaughtUp)
 	redirected := p.adoptPreferredReplicaLocked(pr)
 	p.setOutdatedLocked(false)

@@ -46,7 +46,8 @@ type State struct {
 	// undecidedBytes is charged to the budget. It is the cursor's whenever mu is free.
 	undecidedBytes int
 	// start is the start offset, or the target of the latest seek.
-	start kgoopt.Offset
+	start        kgoopt.Offset
+	offsetSource offsetSource
 	// reset says how to find the fetch offset. It has a meaning only in cursor.AwaitReset.
 	reset resetStrategy
 

@@ -54,10 +54,10 @@ func (p *State) restartRecreatedLocked() {
 	p.leaderEpoch = -1 // leader epochs restart too
 	p.endOffsetsEpoch = -1
 	p.readReplica.Clear()
+	from, end := p.pos.Next, p.pos.HighWatermark
 	p.resetEndOffsetsLocked(-1, -1)
-	from := p.pos.Next
 	if p.env.ResetPolicy.NoReset || !p.firstIDMayBeStaleLocked() {
-		p.restartByPolicyLocked(from)
+		p.restartByPolicyLocked(from, end)
 		return
 	}
 	corrects := p.mustConfirmStartLocked() && from >= 0
@@ -65,8 +65,9 @@ func (p *State) restartRecreatedLocked() {
 	p.reset.corrects = corrects
 }
 
-// restartByPolicyLocked applies the reset policy. from is the position in the old topic.
-func (p *State) restartByPolicyLocked(from int64) {
+// restartByPolicyLocked applies the reset policy. from and end are the position and the high watermark in the old topic.
+func (p *State) restartByPolicyLocked(from, end int64) {
+	p.events.Loss = &Loss{LossTopicRecreated, from, end}
 	if p.env.ResetPolicy.NoReset {
 		p.stopRecreatedLocked()
 	} else {

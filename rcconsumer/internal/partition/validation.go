@@ -84,6 +84,7 @@ func (p *State) wrapEpochError(err error) error {
 // If only buffered records were lost, it fetches again from the position. The
 // position's epoch may be older, so it is validated first.
 func (p *State) handleTruncationLocked(epoch int32, end int64) {
+	p.events.Loss = &Loss{LossTruncated, end, p.cursor.Offset()} // also of records that no poll has returned
 	from, fromEpoch := p.dropUnreadLocked()
 	p.resetEndOffsetsLocked(p.pos.LogStartOffset, -1)
 	p.events.LookupDue = true

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strconv"
 	"strings"
@@ -38,6 +39,8 @@ func (a *App) ClientOptions(command string, seeds []string) []kgo.Opt {
 	}
 	if a.Verbose {
 		opts = append(opts, kgo.WithLogger(a.debugLogger()))
+	} else { // a consumer without a logger would repeat a command's own report of a leak
+		opts = append(opts, kgo.WithLogger(kgo.BasicLogger(io.Discard, kgo.LogLevelNone, nil)))
 	}
 	return append(opts, a.Config.Options()...)
 }
