@@ -37,7 +37,7 @@ func NewCollector(consumer *rcconsumer.Consumer, opts ...Option) prometheus.Coll
 }
 
 func newCollector(consumer *rcconsumer.Consumer, metrics []*metric, opts []Option) *collector {
-	c := &collector{consumer: consumer, config: config{namespace: "rcconsumer"}, descs: make(map[*metric]*prometheus.Desc)}
+	c := &collector{consumer: consumer, created: time.Now(), config: config{namespace: "rcconsumer"}, descs: make(map[*metric]*prometheus.Desc)}
 	for _, opt := range opts {
 		opt(&c.config)
 	}
@@ -50,6 +50,7 @@ func newCollector(consumer *rcconsumer.Consumer, metrics []*metric, opts []Optio
 type collector struct {
 	config
 	consumer *rcconsumer.Consumer
+	created  time.Time
 	descs    map[*metric]*prometheus.Desc
 }
 
@@ -72,6 +73,10 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 		s.sendByPartition(m.Partitions)
 	}
 	s.sendCounters(m)
+	s.send(startTime, float64(c.created.Unix()))
+	if m.ClusterID != "" {
+		s.send(clusterInfo, 1, m.ClusterID)
+	}
 	s.sendHealth(c.consumer.Health())
 	s.send(bufferedRecords, float64(c.consumer.BufferedFetchRecords()))
 	s.send(bufferedBytes, float64(c.consumer.BufferedFetchBytes()))
@@ -104,6 +109,9 @@ func (s scrape) sendCounters(m rcconsumer.Metrics) {
 	}
 	for kind, n := range m.Anomalies {
 		s.send(anomalies, float64(n), kind)
+	}
+	for cause, n := range m.LossEvents {
+		s.send(lossEvents, float64(n), string(cause))
 	}
 }
 

@@ -23,6 +23,11 @@ var (
 	recordsAborted   = counter("records_aborted_total", "Records of aborted transactions that were fetched and dropped.", "topic")
 	markers          = counter("txn_markers_total", "Transaction markers fetched at read_committed.", "topic", "result")
 	anomalies        = counter("anomalies_total", "Inconsistencies between a Fetch response's aborted transactions and the log's markers.", "rule")
+	lossEvents       = counter("loss_events_total", "Events that may have lost records, such as retention of unread offsets.", "cause")
+
+	// Its label avoids the name cluster_id, which a program may have in ConstLabels.
+	clusterInfo = gauge("cluster_info", "1 for the cluster ID in the latest Metadata response.", "reported_id")
+	startTime   = gauge("start_timestamp_seconds", "Unix time at which the collector was created.")
 
 	// These names differ from kprom's buffered_fetch_*, so that both can share a namespace.
 	bufferedRecords = gauge("buffered_records", "Records fetched but not yet returned.")
@@ -38,6 +43,8 @@ var (
 var (
 	workerRecords        = counter("worker_records_finished_total", "Records that were handled, accepted by OnFailure, or written to the dead-letter topic.", "result")
 	workerFailures       = counter("worker_record_failures_total", "Records of failed attempts.")
+	workerCalls          = counter("worker_handler_calls_total", "Calls of the handler that have returned.")
+	workerSeconds        = counter("worker_handler_seconds_total", "Total time of those calls.")
 	workerRunning        = gauge("worker_running_handlers", "Handlers that are running.")
 	workerUnfinished     = gauge("worker_unfinished_records", "Records polled but not yet finished.")
 	workerOldestAge      = gauge("worker_oldest_record_age_seconds", "Time since the first attempt of the oldest unfinished record.", "topic", "partition")
@@ -46,12 +53,12 @@ var (
 )
 
 func workerMetrics() []*metric {
-	return []*metric{workerRecords, workerFailures, workerRunning, workerUnfinished, workerOldestAge, workerOldestOffset, workerOldestAttempts}
+	return []*metric{workerRecords, workerFailures, workerCalls, workerSeconds, workerRunning, workerUnfinished, workerOldestAge, workerOldestOffset, workerOldestAttempts}
 }
 
 func consumerMetrics() []*metric {
 	all := []*metric{
-		recordsDelivered, bytesDelivered, recordsAborted, markers, anomalies,
+		recordsDelivered, bytesDelivered, recordsAborted, markers, anomalies, lossEvents, clusterInfo, startTime,
 		bufferedRecords, bufferedBytes, lastPoll, ready, live, causeAge, causeResources,
 	}
 	for _, g := range partitionGauges {

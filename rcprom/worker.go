@@ -29,6 +29,9 @@ func (c workerCollector) Collect(ch chan<- prometheus.Metric) {
 	s.send(workerRecords, float64(stats.Accepted), "accepted")
 	s.send(workerRecords, float64(stats.DeadLettered), "dead_lettered")
 	s.send(workerFailures, float64(stats.Failures))
+	handler := c.worker.HandlerStats()
+	s.send(workerCalls, float64(handler.Calls))
+	s.send(workerSeconds, handler.Seconds)
 	s.send(workerRunning, float64(stats.Running))
 	s.send(workerUnfinished, float64(stats.Unfinished.Records))
 

@@ -68,6 +68,7 @@ func TestWorkerShowsItsStuckRecords(t *testing.T) {
 
 		close(release)
 		require.Empty(t, scrape.await(t, samples{"worker_unfinished_records": 0}).containing("worker_oldest"))
+		require.InDelta(t, 60, scrape.await(t, samples{"worker_handler_calls_total": 6})["worker_handler_seconds_total"], 2)
 		stop()
 		require.NoError(t, <-result)
 		scrape.await(t, samples{`worker_records_finished_total{result="handled"}`: 4, "live": 0})

@@ -34,6 +34,9 @@ type attemptResult struct {
 	backoff  time.Duration  // if retried or halved
 	err      error          // if failed
 	outputs  outbox.Outputs // only with Transform
+
+	called   bool          // the handler has run
+	failedAt time.Duration // when it returned an error, or 0; a dead letter or OnFailure then takes more time
 }
 
 // attempt runs all of the application's code for one attempt of the jobs of a call.
@@ -59,13 +62,19 @@ func (w *Worker) call(ctx context.Context, jobs []*tracker.Job) attemptResult {
 		return attemptResult{outcome: narrowed}
 	}
 	result := attemptResult{outcome: handled, evidence: tracker.Succeeded}
-	err := recovering(func() error { return w.callHandler(ctx, jobs, &result) })
-	if err == nil {
-		return result
+	if err := recovering(func() error { return w.callHandler(ctx, jobs, &result) }); err != nil {
+		failedAt := w.now()
+		result = w.afterFailedCall(ctx, jobs, err)
+		result.failedAt = failedAt
 	}
+	result.called = jobs[0].KeyErr == nil
+	return result
+}
+
+func (w *Worker) afterFailedCall(ctx context.Context, jobs []*tracker.Job, err error) attemptResult {
 	switch named := namedBy(err, jobs); {
 	case len(named) == 0, ctx.Err() != nil:
-		return w.afterError(ctx, jobs, err, isPermanent(err))
+		return w.afterError(ctx, jobs, err, IsPermanent(err))
 	case w.cfg.BatchSize == 1:
 		return w.afterError(ctx, jobs, named[0].failure.Err, true)
 	default:
@@ -78,7 +87,7 @@ func (w *Worker) afterError(ctx context.Context, jobs []*tracker.Job, err error,
 	switch {
 	case permanent:
 		result.evidence = tracker.Rejected
-	case errors.As(err, new(keyError)):
+	case IsKeyFailure(err):
 		result.evidence = tracker.KeyFailed
 	default:
 		result.evidence = tracker.Failed

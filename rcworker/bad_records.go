@@ -49,12 +49,17 @@ type badRecord struct {
 	failure *HandlerError
 }
 
+func badRecordsOf(err error) BadRecords {
+	if pointer, _ := errors.AsType[*BadRecords](err); pointer != nil {
+		return *pointer
+	}
+	bad, _ := errors.AsType[BadRecords](err)
+	return bad
+}
+
 // namedBy returns the records that err names, in the order of the call.
 func namedBy(err error, jobs []*tracker.Job) (named []badRecord) {
-	bad, _ := errors.AsType[BadRecords](err)
-	if pointer, _ := errors.AsType[*BadRecords](err); pointer != nil {
-		bad = *pointer
-	}
+	bad := badRecordsOf(err)
 	if len(bad) == 0 {
 		return nil
 	}

@@ -8,8 +8,6 @@ import (
 	"math"
 	"regexp"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -19,34 +17,14 @@ import (
 	"example.com/readcommitted/rcworker/internal/tracker"
 )
 
-// The headers that follow a dead letter's own, in this order. Their values are text. If the broker
-// rejects the record as too large, the worker omits the last three, or else all, and logs the origin.
-// If a dead letter is replayed and fails again, its last headers are the newest.
-const (
-	HeaderTopic     = "rcworker.topic"
-	HeaderPartition = "rcworker.partition"
-	HeaderOffset    = "rcworker.offset"
-	// HeaderTimestamp is the original's, in Unix milliseconds. A dead letter has the time of its write,
-	// so that retention does not delete it at once.
-	HeaderTimestamp = "rcworker.timestamp"
-	HeaderGroup     = "rcworker.group"
-	HeaderError     = "rcworker.error" // at most 1,024 bytes
-)
-
-const (
-	originHeaders = 3
-	allHeaders    = 6
-	maxErrorBytes = 1024
-)
-
 const trimmedDeadLetter = "a large dead letter lacks some headers"
 
 // checkDeadLetterOptions rejects the options with which a dead letter would return, be lost or never be sent.
-func checkDeadLetterOptions(topic string, opts *rcconsumer.Options) error {
+func checkDeadLetterOptions(topic string, opts *rcconsumer.Options, replays bool) error {
 	switch {
 	case topic == "":
 		return nil
-	case subscribes(opts, topic):
+	case subscribes(opts, topic) && !replays:
 		return consumesDeadLettersError(topic)
 	case optValue[bool](opts, "DefaultProduceTopicAlways"):
 		return errors.New("conflicting options: kgo.DefaultProduceTopicAlways: it would replace DeadLetterTopic")
@@ -94,6 +72,7 @@ func deadLetterOptions(deadLetterTopic string, opts *rcconsumer.Options) []kgo.O
 // its whole batch and those after it, so only a record that was written alone is known to be the cause.
 type deadLetterWriter struct {
 	topic, group string
+	replays      bool // the failed records are dead letters themselves
 	// batchBytes limits the dead letters that are written together, since kgo does not; see deadLetterOptions.
 	batchBytes int64
 	client     *rcconsumer.Consumer
@@ -127,7 +106,15 @@ func (d *deadLetterWriter) write(ctx context.Context, failure *HandlerError) err
 }
 
 func (d *deadLetterWriter) letterOf(ctx context.Context, failure *HandlerError) *deadLetter {
-	return &deadLetter{ctx: ctx, failure: failure, headers: d.headersOf(failure), result: make(chan error, 1)}
+	group := d.group
+	if d.replays { // the new letter keeps the first origin
+		o, _ := originOf(failure.Records[0]) // only a letter with an origin gets a call
+		group = o.group
+		failure = &HandlerError{
+			Topic: o.topic, Partition: o.partition, Offset: o.offset, Records: []*kgo.Record{o.restore(failure.Records[0])}, Attempts: failure.Attempts, Err: failure.Err,
+		}
+	}
+	return &deadLetter{ctx: ctx, failure: failure, headers: headersOf(failure, group), result: make(chan error, 1)}
 }
 
 // submit begins to write the letters, in order. It has begun none if it returns an error.
@@ -150,20 +137,6 @@ func (d *deadLetterWriter) await(letter *deadLetter) error {
 		return nil
 	case <-letter.ctx.Done():
 		return letter.ctx.Err()
-	}
-}
-
-func (d *deadLetterWriter) headersOf(failure *HandlerError) []kgo.RecordHeader {
-	number := func(n int64) []byte { return strconv.AppendInt(nil, n, 10) }
-	text := strings.ToValidUTF8(failure.Err.Error(), "?")
-	text = strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], "")
-	return []kgo.RecordHeader{
-		{Key: HeaderTopic, Value: []byte(failure.Topic)},
-		{Key: HeaderPartition, Value: number(int64(failure.Partition))},
-		{Key: HeaderOffset, Value: number(failure.Offset)},
-		{Key: HeaderTimestamp, Value: number(failure.Records[0].Timestamp.UnixMilli())},
-		{Key: HeaderGroup, Value: []byte(d.group)},
-		{Key: HeaderError, Value: []byte(text)},
 	}
 }
 
@@ -243,6 +216,10 @@ func (d *deadLetterWriter) writeAlone(ctx context.Context, letter *deadLetter) e
 	for _, headers := range []int{allHeaders, originHeaders, 0} {
 		if err := letter.ctx.Err(); err != nil {
 			return err
+		}
+		if d.replays && headers < allHeaders { // the next replay needs them all, and they have fitted before
+			headers = allHeaders
+			letter.headers[allHeaders-1].Value = []byte{}
 		}
 		result = d.produceOne(ctx, letter, headers)
 		if result.Err == nil && headers < allHeaders {

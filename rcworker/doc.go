@@ -16,7 +16,7 @@
 //   - A crash, a lost partition or a failure repeats the records since the last commit.
 //
 // With [Config.IsolateKeys], one failing key holds up no other, until a limit is reached. With [Config.Transform],
-// it writes each record's outputs to Kafka exactly once.
+// it writes each record's outputs to Kafka exactly once. [Replay] runs the handler on its dead letters.
 //
 // docs/worker.md and docs/exactly-once.md are the guides.
 package rcworker

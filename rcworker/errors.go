@@ -58,7 +58,8 @@ type permanentError struct{ error }
 
 func (e permanentError) Unwrap() error { return e.error }
 
-func isPermanent(err error) bool { return errors.As(err, new(permanentError)) }
+// IsPermanent reports whether err is or wraps a result of [Permanent], for the tests of a handler.
+func IsPermanent(err error) bool { return errors.As(err, new(permanentError)) }
 
 // KeyFailure marks a handler's error as one that only the record's key, or some keys, can cause, such as
 // an outage of one customer's endpoint. The record is retried as usual, but the failure does not slow its
@@ -79,6 +80,9 @@ func KeyFailure(err error) error {
 type keyError struct{ error }
 
 func (e keyError) Unwrap() error { return e.error }
+
+// IsKeyFailure reports whether err is or wraps a result of [KeyFailure]. If [IsPermanent] is true as well, the worker follows that.
+func IsKeyFailure(err error) bool { return errors.As(err, new(keyError)) }
 
 // newHandlerError describes the records of a call that have not been given up.
 func newHandlerError(jobs []*tracker.Job, err error) *HandlerError {

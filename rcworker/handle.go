@@ -1,6 +1,7 @@
 package rcworker
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -75,8 +76,12 @@ func (w *Worker) runJobs() {
 		w.mu.Unlock()
 		result := w.attempt(ctx, jobs)
 		release()
+		began := now
 		now = w.now()
 		w.mu.Lock()
+		if result.called {
+			w.counts.addCall(cmp.Or(result.failedAt, now) - began)
+		}
 		w.endAttemptLocked(jobs, &result, now)
 	}
 	w.mu.Unlock()

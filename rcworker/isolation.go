@@ -36,9 +36,11 @@ func (w *Worker) annotateLocked(mark *kgo.Record) {
 	})
 }
 
+type offsetsCallback = func(context.Context, *rcconsumer.Consumer, *kmsg.OffsetFetchResponse) error
+
 // isolationOptions returns the options that follow the application's, and call its callbacks.
 func (w *Worker) isolationOptions(opts *rcconsumer.Options) []kgo.Opt {
-	onFetched := optValue[func(context.Context, *rcconsumer.Consumer, *kmsg.OffsetFetchResponse) error](opts, "OnOffsetsFetched")
+	onFetched := optValue[offsetsCallback](opts, "OnOffsetsFetched")
 	if onFetched == nil {
 		onFetched = func(context.Context, *rcconsumer.Consumer, *kmsg.OffsetFetchResponse) error { return nil }
 	}

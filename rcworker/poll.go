@@ -135,7 +135,9 @@ func (w *Worker) awaitPollLocked() {
 }
 
 func (w *Worker) addLocked(fp *polledPartition) {
-	if len(fp.Records) > 0 && fp.Topic == w.cfg.DeadLetterTopic { // it was added after New
+	if w.replay != nil {
+		w.dropNewLettersLocked(fp)
+	} else if len(fp.Records) > 0 && fp.Topic == w.cfg.DeadLetterTopic { // it was added after New
 		w.failLocked(consumesDeadLettersError(fp.Topic))
 		return
 	}

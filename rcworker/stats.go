@@ -27,7 +27,30 @@ type Pending struct {
 	Attempts  int           // including a running one
 }
 
-type counts struct{ handled, accepted, deadLettered, failures int64 }
+// HandlerStats is the result of [Worker.HandlerStats]. Later versions may add fields.
+type HandlerStats struct {
+	// Calls counts the calls of Handle, HandleBatch or Transform that have returned, with any result.
+	Calls int64
+	// Seconds is their total time. If it grows by about Concurrency each second, the handler is the bottleneck.
+	Seconds float64
+}
+
+// HandlerStats tells a slow handler from a slow fetch. It sends no request.
+func (w *Worker) HandlerStats() HandlerStats {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.counts.handler
+}
+
+type counts struct {
+	handled, accepted, deadLettered, failures int64
+	handler                                   HandlerStats
+}
+
+func (c *counts) addCall(took time.Duration) {
+	c.handler.Calls++
+	c.handler.Seconds += took.Seconds() // a Duration would overflow within months at a high Concurrency
+}
 
 func (c *counts) add(o outcome, records int) {
 	switch n := int64(records); o {

@@ -25,6 +25,7 @@ type Worker struct {
 	// deadLetters is nil without Config.DeadLetterTopic.
 	deadLetters *deadLetterWriter
 	transactor  *transactor // nil without Config.Transform
+	replay      *replay     // nil except in Replay
 	created     time.Time   // the zero of the tracker's clock
 	// cancelGrace is how long a drain waits for handlers after it has ended their context.
 	cancelGrace time.Duration
@@ -85,18 +86,20 @@ type partitionContext struct {
 // transactions, and retries their requests for at least kgo.TransactionTimeout.
 //
 // The worker and its consumer log warnings to the logger in opts, or else to slog.Default.
-func New(cfg Config, opts ...kgo.Opt) (*Worker, error) {
+func New(cfg Config, opts ...kgo.Opt) (*Worker, error) { return newWorker(cfg, nil, opts) }
+
+func newWorker(cfg Config, replay *replay, opts []kgo.Opt) (*Worker, error) {
 	values, err := rcconsumer.ReadOpts(opts...)
 	if err != nil {
 		return nil, err
 	}
 	drainLimit := drainLimitOf(values)
-	if err := errors.Join(cfg.validate(drainLimit), checkOptions(values, &cfg), checkDeadLetterOptions(cfg.DeadLetterTopic, values)); err != nil {
+	if err := errors.Join(cfg.validate(drainLimit), checkOptions(values, &cfg), checkDeadLetterOptions(cfg.DeadLetterTopic, values, replay != nil)); err != nil {
 		return nil, fmt.Errorf("rcworker: %w", err)
 	}
 	cfg.setDefaults(drainLimit)
 	w := &Worker{
-		cfg: cfg, log: newLogger(values), created: time.Now(), cancelGrace: min(time.Second, (drainLimit-cfg.DrainTimeout)/2),
+		cfg: cfg, replay: replay, log: newLogger(values), created: time.Now(), cancelGrace: min(time.Second, (drainLimit-cfg.DrainTimeout)/2),
 		stop: func() {}, progressed: make(chan struct{}, 1), commitDue: make(chan struct{}, 1), commitAgain: make(chan struct{}, 1),
 		erasureDue: make(chan struct{}, 1), erasures: make(map[*tracker.Partition]*kgo.Record),
 		describer: newDescriber(), skipsSingleRecords: cfg.HandleBatch == nil && !cfg.IsolateKeys && !adjustsOffsets(values),
@@ -129,6 +132,7 @@ func New(cfg Config, opts ...kgo.Opt) (*Worker, error) {
 	}
 	if cfg.DeadLetterTopic != "" {
 		w.deadLetters = newDeadLetterWriter(cfg.DeadLetterTopic, values, w.consumer, w.log)
+		w.deadLetters.replays = replay != nil
 	}
 	return w, nil
 }

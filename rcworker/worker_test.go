@@ -3,6 +3,7 @@ package rcworker_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"net"
 	"runtime"
@@ -659,4 +660,23 @@ func TestStopJustAfterATopicsDeletionSucceeds(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestErrorKindsSurviveWrapping(t *testing.T) {
+	for err, want := range map[error][2]bool{errHandler: {}, rcworker.Permanent(errHandler): {true, false}, rcworker.KeyFailure(errHandler): {false, true}} {
+		wrapped := fmt.Errorf("billing: %w", err)
+		require.Equal(t, want, [2]bool{rcworker.IsPermanent(wrapped), rcworker.IsKeyFailure(wrapped)})
+	}
+}
+
+func TestHandlerTimeExcludesBackoffsAndOnFailure(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.produce(0, "a")
+		m := f.start(rcworker.Config{
+			Retries: 1, Handle: func(ctx context.Context, _ *kgo.Record) error { return errors.Join(work(ctx, time.Second), errHandler) },
+			OnFailure: func(ctx context.Context, _ *rcworker.HandlerError) error { return work(ctx, 10*time.Second) },
+		})
+		f.awaitCommit(0, 1)
+		require.Equal(t, rcworker.HandlerStats{Calls: 2, Seconds: 2}, m.HandlerStats())
+	})
 }

@@ -2,6 +2,7 @@
 //
 //	BROKER=localhost:9092 go run ./worker
 //	curl localhost:2112/healthz localhost:2112/metrics
+//	BROKER=localhost:9092 go run ./worker -replay 24h   # bills the dead letters of that time, and exits
 //
 // It posts each invoice to BILLING_URL, or prints it if that is not set. LISTEN sets the address of the endpoints.
 package main
@@ -9,6 +10,8 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
+	"flag"
 	"log"
 	"math"
 	"net"
@@ -16,6 +19,7 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -26,25 +30,38 @@ import (
 )
 
 func main() {
+	replayAge := flag.Duration("replay", 0, "bill the dead letters of up to this `age`, and exit")
+	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	b := biller{charge: printInvoice}
 	if url := os.Getenv("BILLING_URL"); url != "" {
 		b.charge = postTo(url)
 	}
+	cfg, opts := settings(cmp.Or(os.Getenv("BROKER"), "localhost:9092"), b)
+	if flag.NFlag() > 0 {
+		if err := replay(ctx, cfg, opts, *replayAge); err != nil {
+			log.Fatal(err)
+		}
+		return
+	}
 	listener, err := net.Listen("tcp", cmp.Or(os.Getenv("LISTEN"), "localhost:2112"))
 	if err != nil {
 		log.Fatal(err)
 	}
 	log.Printf("serving /healthz and /metrics at http://%s", listener.Addr())
-	if err := serve(ctx, cmp.Or(os.Getenv("BROKER"), "localhost:9092"), b, listener); err != nil {
+	if err := serve(ctx, cfg, opts, listener); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func serve(ctx context.Context, broker string, b biller, listener net.Listener) error {
+func settings(broker string, b biller) (rcworker.Config, []kgo.Opt) {
 	cfg := rcworker.Config{Handle: b.bill, Concurrency: 64, IsolateKeys: true, Retries: math.MaxInt, DeadLetterTopic: "orders.dead"}
-	w, err := rcworker.New(cfg, kgo.SeedBrokers(broker), kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"))
+	return cfg, []kgo.Opt{kgo.SeedBrokers(broker), kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders")}
+}
+
+func serve(ctx context.Context, cfg rcworker.Config, opts []kgo.Opt, listener net.Listener) error {
+	w, err := rcworker.New(cfg, opts...)
 	if err != nil {
 		return err
 	}
@@ -53,4 +70,16 @@ func serve(ctx context.Context, broker string, b biller, listener net.Listener) 
 	http.Handle("/healthz", w.Healthz())
 	go func() { log.Print(http.Serve(listener, nil)) }()
 	return w.Run(ctx) // nil after a clean stop
+}
+
+func replay(ctx context.Context, cfg rcworker.Config, opts []kgo.Opt, age time.Duration) error {
+	if age <= 0 {
+		return errors.New("-replay needs a positive age, such as 24h")
+	}
+	stats, err := rcworker.Replay(ctx, cfg, time.Now().Add(-age), opts...)
+	log.Printf("replayed: %+v", stats)
+	if err == nil && stats.DeadLettered > 0 {
+		return errors.New("some letters have failed again, and wait for the next replay")
+	}
+	return err
 }

@@ -11,6 +11,17 @@ import (
 // Record returns a copy of r, which shares its allocation with the others of its batch, and recycles r.
 // Topic stays, because the consumer recognizes the record's log by its address.
 func Record(r *kgo.Record) *kgo.Record {
+	c := Copy(r)
+	if isPooled(r) {
+		r.Recycle()
+	}
+	return c
+}
+
+func isPooled(r *kgo.Record) bool { return r.Context != nil && r.Context.Value(recycleKey) != nil }
+
+// Copy is like Record, but leaves r as it is.
+func Copy(r *kgo.Record) *kgo.Record {
 	c := *r
 	c.Key = slices.Clone(r.Key)
 	c.Value = slices.Clone(r.Value)
@@ -18,9 +29,8 @@ func Record(r *kgo.Record) *kgo.Record {
 	for i, h := range c.Headers {
 		c.Headers[i] = kgo.RecordHeader{Key: strings.Clone(h.Key), Value: slices.Clone(h.Value)}
 	}
-	if r.Context != nil && r.Context.Value(recycleKey) != nil {
+	if isPooled(r) {
 		c.Context = unpooledContext{r.Context}
-		r.Recycle()
 	}
 	return &c
 }

@@ -1,0 +1,126 @@
+package rcworker
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync/atomic"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// letterHandler is the handler of a replay's worker. It gets dead letters, and calls the service's handler with their records.
+type letterHandler struct {
+	cfg   Config // the service's
+	group string // likewise
+	log   *logger
+
+	handled, otherGroups, unknown atomic.Int64
+}
+
+func (h *letterHandler) workerConfig() Config {
+	cfg := h.cfg
+	cfg.Retries = min(cfg.Retries, maxReplayRetries)
+	cfg.IsolateKeys = false // no key fails for long, and the committed offset must show the progress
+	cfg.BatchWait = 0       // no further letter will come
+	if cfg.Order == ByPartition || (cfg.Order == ByKey && cfg.HandleBatch != nil) {
+		cfg.Concurrency = 1 // the letters of one partition are in any partition of the dead-letter topic
+	}
+	if cfg.Key != nil {
+		cfg.Key = h.key
+	}
+	if cfg.HandleBatch != nil {
+		cfg.HandleBatch = h.handleBatch
+	} else {
+		cfg.Handle = func(ctx context.Context, letter *kgo.Record) error { return h.handleBatch(ctx, []*kgo.Record{letter}) }
+	}
+	return cfg
+}
+
+func (h *letterHandler) key(letter *kgo.Record) []byte {
+	if o, ok := originOf(letter); ok && o.group == h.group {
+		return h.cfg.Key(o.restore(letter))
+	}
+	return letter.Key
+}
+
+// openLetter is a letter with its record.
+type openLetter struct{ letter, record *kgo.Record }
+
+func comparePartitions(a, b openLetter) int {
+	return cmp.Or(cmp.Compare(a.record.Topic, b.record.Topic), cmp.Compare(a.record.Partition, b.record.Partition))
+}
+
+// handleBatch makes one call for each original partition, unless the service mixes them.
+func (h *letterHandler) handleBatch(ctx context.Context, letters []*kgo.Record) error {
+	open := h.open(letters)
+	slices.SortStableFunc(open, func(a, b openLetter) int {
+		return cmp.Or(comparePartitions(a, b), cmp.Compare(a.record.Offset, b.record.Offset))
+	})
+	for len(open) > 0 {
+		n := slices.IndexFunc(open, func(l openLetter) bool { return comparePartitions(open[0], l) != 0 })
+		if n < 0 || h.cfg.MixPartitions {
+			n = len(open)
+		}
+		if err := h.call(ctx, open[:n]); err != nil {
+			return err
+		}
+		open = open[n:]
+	}
+	return nil
+}
+
+// open returns the service's unsettled letters, and passes the others.
+func (h *letterHandler) open(letters []*kgo.Record) (open []openLetter) {
+	for _, letter := range letters {
+		switch o, ok := originOf(letter); {
+		case isSettled(letter), letter.Attrs.IsControl():
+		case !ok:
+			h.log.warn("a dead letter names no group, and is not replayed", "topic", letter.Topic, "partition", letter.Partition, "offset", letter.Offset)
+			settle(letter, &h.unknown)
+		case o.group != h.group:
+			settle(letter, &h.otherGroups)
+		default:
+			open = append(open, openLetter{letter, o.restore(letter)})
+		}
+	}
+	return open
+}
+
+func (h *letterHandler) call(ctx context.Context, open []openLetter) (err error) {
+	if h.cfg.HandleBatch == nil {
+		err = h.cfg.Handle(ctx, open[0].record)
+	} else {
+		records := make([]*kgo.Record, len(open))
+		for i, l := range open {
+			records[i] = l.record
+		}
+		err = h.cfg.HandleBatch(ctx, records)
+	}
+
+	badRecords, badLetters := badRecordsOf(err), BadRecords{}
+	for _, l := range open {
+		if err == nil {
+			settle(l.letter, &h.handled)
+		} else if cause := badRecords[l.record]; cause != nil {
+			badLetters[l.letter] = cause
+		}
+	}
+	if len(badLetters) > 0 {
+		return badLetters
+	}
+	return err
+}
+
+// settledKey is in the context of a letter that is handled or passed. The worker retries a whole batch if one of
+// its calls fails, and such a letter must then be neither handled nor counted again.
+type settledKey struct{}
+
+func settle(letter *kgo.Record, count *atomic.Int64) {
+	letter.Context = context.WithValue(cmp.Or(letter.Context, context.Background()), settledKey{}, true)
+	count.Add(1)
+}
+
+func isSettled(letter *kgo.Record) bool {
+	return letter.Context != nil && letter.Context.Value(settledKey{}) != nil
+}

@@ -1,0 +1,166 @@
+package rcworker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcworker/internal/tracker"
+)
+
+// This file decides where a replay starts and ends.
+
+const replayCheckInterval = 500 * time.Millisecond
+
+// replay is the range of the dead-letter topic that one call of Replay covers.
+type replay struct {
+	topic, group string
+	since        time.Time
+	log          *logger
+
+	// planned is closed once the rest is set. The replay is done when its group has committed goals. It handles the letters
+	// below limits, which were listed later. With a single listing, two replays could each wait for a letter
+	// that the other one owns and finds too new.
+	planned               chan struct{}
+	starts, goals, limits map[int32]kadm.ListedOffset
+}
+
+// sinceMillis avoids the negative timestamps, which have other meanings.
+func (r *replay) sinceMillis() int64 { return max(1, r.since.UnixMilli()) }
+
+func (r *replay) run(ctx context.Context, w *Worker) error {
+	admin := kadm.NewClient(w.consumer.Kgo())
+	if err := r.plan(ctx, admin); err != nil {
+		final, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
+		defer cancel()
+		return errors.Join(err, w.shutdown(final))
+	}
+
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	result := make(chan error, 1)
+	go func() {
+		result <- w.Run(running)
+		stop()
+	}()
+	done, err := r.awaitGoals(running, admin)
+	stop()
+	if !done && ctx.Err() != nil {
+		err = fmt.Errorf("interrupted before the end: %w", ctx.Err())
+	}
+	return errors.Join(err, <-result)
+}
+
+func (r *replay) plan(ctx context.Context, admin *kadm.Client) error {
+	if r.isCompacted(ctx, admin) {
+		return errors.New("the topic is compacted, so a letter that is appended again would delete newer ones of its key")
+	}
+	listSince := func(ctx context.Context, topics ...string) (kadm.ListedOffsets, error) {
+		return admin.ListOffsetsAfterMilli(ctx, r.sinceMillis(), topics...)
+	}
+	var err error
+	if r.goals, err = r.list(ctx, admin.ListCommittedOffsets); err != nil { // the last stable offsets
+		return err
+	}
+	// Without a letter since that time, kadm lists the end in a second request. A letter may have arrived
+	// in between, but not below the goal.
+	if r.starts, err = r.list(ctx, listSince); err != nil {
+		return err
+	}
+	ends, err := r.list(ctx, admin.ListEndOffsets)
+	if err != nil {
+		return err
+	}
+	if r.limits, err = r.list(ctx, admin.ListCommittedOffsets); err != nil {
+		return err
+	}
+	for id, limit := range r.limits {
+		if limit.Offset < ends[id].Offset {
+			r.log.warn("an open transaction holds back later letters, which are left for the next replay", "topic", r.topic, "partition", id, "offset", limit.Offset)
+		}
+	}
+	close(r.planned)
+	return nil
+}
+
+// isCompacted is false if the policy cannot be read, as without the DESCRIBE_CONFIGS ACL.
+func (r *replay) isCompacted(ctx context.Context, admin *kadm.Client) bool {
+	topics, _ := admin.DescribeTopicConfigs(ctx, r.topic)
+	return len(topics) > 0 && slices.ContainsFunc(topics[0].Configs, func(c kadm.Config) bool {
+		return c.Key == "cleanup.policy" && strings.Contains(c.MaybeValue(), "compact")
+	})
+}
+
+func (r *replay) list(ctx context.Context, list func(context.Context, ...string) (kadm.ListedOffsets, error)) (map[int32]kadm.ListedOffset, error) {
+	listed, err := list(ctx, r.topic)
+	if err := cmp.Or(err, listed.Error()); err != nil {
+		return nil, fmt.Errorf("listing its offsets: %w", err)
+	}
+	return listed[r.topic], nil
+}
+
+// chooseStarts implements kgo.AdjustFetchOffsetsFn.
+func (r *replay) chooseStarts(ctx context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
+	select {
+	case <-r.planned:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	for id, offset := range offsets[r.topic] {
+		commit, byTime := offset.EpochOffset().Offset, min(r.starts[id].Offset, r.goals[id].Offset)
+		if offset == kgo.NewOffset().AfterMilli(r.sinceMillis()) { // the start option
+			commit = -1
+		}
+		msg := "the replay starts at its group's commit, which is not before the given time"
+		if commit < byTime {
+			msg = "the replay starts at the given time, and passes any earlier letters"
+			offsets[r.topic][id] = kgo.NewOffset().At(byTime)
+		}
+		r.log.warn(msg, "topic", r.topic, "partition", id, "commit", commit, "offset_at_time", byTime, "end", r.goals[id].Offset)
+	}
+	return offsets, nil
+}
+
+// awaitGoals asks the coordinator, because another replay may own some partitions. It retries until ctx is done.
+func (r *replay) awaitGoals(ctx context.Context, admin *kadm.Client) (done bool, err error) {
+	for ; ctx.Err() == nil; sleep(ctx, replayCheckInterval) {
+		commits, commitsErr := admin.FetchOffsets(ctx, r.group)
+		ends, endsErr := r.list(ctx, admin.ListEndOffsets) // after the commits, so that no valid one is beyond them
+		if commitsErr != nil || endsErr != nil {           // the worker reports the cause, and stops if that needs action
+			continue
+		}
+		done = true
+		for id, goal := range r.goals {
+			if end, exists := ends[id]; !exists || end.Offset < goal.Offset {
+				return false, fmt.Errorf("partition %d no longer reaches offset %d: it was truncated or recreated", id, goal.Offset)
+			}
+			commit, ok := commits.Lookup(r.topic, id)
+			done = done && ok && commit.Err == nil && goal.Offset <= commit.At && commit.At <= ends[id].Offset
+		}
+		if done {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// dropNewLettersLocked leaves the letters from the limit on to the next replay, including those that this one has appended.
+func (w *Worker) dropNewLettersLocked(fp *polledPartition) {
+	limit := w.replay.limits[fp.Partition].Offset
+	n := slices.IndexFunc(fp.Records, func(r *kgo.Record) bool { return r.Offset >= limit })
+	if n < 0 {
+		return
+	}
+	fp.Records = fp.Records[:n]
+	if _, hadLetters := w.contexts[w.tracker.Partition(tracker.Key{Topic: fp.Topic, Partition: fp.Partition})]; n == 0 && !hadLetters {
+		// No finished letter will take the commit to the goal, and the consumer commits no start once it has returned a record.
+		w.consumer.MarkCommitRecords(&kgo.Record{Topic: fp.Topic, Partition: fp.Partition, Offset: limit - 1, LeaderEpoch: -1})
+	}
+}
