@@ -31,9 +31,9 @@ linters:
           files:
             - "!$test"
             # other modules
-            - "!${config-path}/{bench,cmd/rcc,examples,internal/installtest,rckafkago,rckgo/programs,rcprom}/**"
+            - "!${config-path}/{bench,cmd/rcc,examples,internal/installtest,rckafkago,rckgo/programs,rcpostgres,rcprom}/**"
             # test helpers
-            - "!**/{batchtest,harnesstest,kafkatest,rctest,testseed,tlstest}/*.go"
+            - "!**/{batchtest,harnesstest,kafkatest,rctest,servicetest,testseed,tlstest}/*.go"
           allow:
             - $gostd
             - example.com/readcommitted/abortset
@@ -67,10 +67,10 @@ linters:
           deny:
             - pkg: example.com/readcommitted/internal/
               desc: use the public API of rcconsumer
-        # An example still builds when it is copied to another module.
+        # An example still builds when it is copied to another module, and the sink with a newer library.
         examples-use-public-api:
           list-mode: lax
-          files: ["${config-path}/examples/**", "!**/exampletest/*.go", "!$test"]
+          files: ["${config-path}/{examples,rcpostgres}/**", "!$test"]
           deny:
             - { pkg: example.com/readcommitted/internal/, desc: use the public API }
             - { pkg: example.com/readcommitted/examples/, desc: each example stands alone }
@@ -122,7 +122,7 @@ linters:
           list-mode: lax
           files:
             - "!$test"
-            - "!**/{batchtest,bubble,clitest,exampletest,harnesstest,kafkatest,rctest,testseed,tlstest}/*.go"
+            - "!**/{batchtest,bubble,clitest,harnesstest,kafkatest,rctest,servicetest,testseed,tlstest}/*.go"
             - "!**/bench/internal/fill/*.go" # encodes benchmark data with batchtest
           deny:
             - { pkg: example.com/readcommitted/cmd/rcc/internal/clitest, desc: only for tests }
@@ -130,6 +130,7 @@ linters:
             - { pkg: example.com/readcommitted/conformance/internal/mutant, desc: only for tests }
             - { pkg: example.com/readcommitted/internal/batchtest, desc: only for tests }
             - { pkg: example.com/readcommitted/internal/kafkatest, desc: only for tests }
+            - { pkg: example.com/readcommitted/internal/servicetest, desc: only for tests }
             - { pkg: example.com/readcommitted/internal/testseed, desc: only for tests }
             - { pkg: example.com/readcommitted/internal/tlstest, desc: only for tests }
             - { pkg: example.com/readcommitted/rcconsumer/internal/rctest, desc: only for tests }

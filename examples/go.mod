@@ -4,6 +4,7 @@ go 1.26.0
 
 require (
 	example.com/readcommitted v0.2.0
+	example.com/readcommitted/rcpostgres v0.0.0
 	example.com/readcommitted/rcprom v0.0.0
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/prometheus/client_golang v1.25.0
@@ -37,3 +38,5 @@ require (
 replace example.com/readcommitted => ../
 
 replace example.com/readcommitted/rcprom => ../rcprom
+
+replace example.com/readcommitted/rcpostgres => ../rcpostgres

@@ -33,10 +33,26 @@ import (
 // minute, the counts of earlier ones move to the series without a topic label, so
 // sums over all topics never decrease.
 func NewCollector(consumer *rcconsumer.Consumer, opts ...Option) prometheus.Collector {
-	return newCollector(consumer, consumerMetrics(), opts)
+	if consumer == nil {
+		return newCollector(nil, nil, opts)
+	}
+	return newCollector(consumerSource{consumer}, consumerMetrics(), opts)
 }
 
-func newCollector(consumer *rcconsumer.Consumer, metrics []*metric, opts []Option) *collector {
+// source has the values of consumerMetrics.
+type source interface {
+	Metrics() rcconsumer.Metrics
+	Health() rcconsumer.Health
+	Buffered() (records, bytes int64)
+}
+
+type consumerSource struct{ *rcconsumer.Consumer }
+
+func (c consumerSource) Buffered() (records, bytes int64) {
+	return c.BufferedFetchRecords(), c.BufferedFetchBytes()
+}
+
+func newCollector(consumer source, metrics []*metric, opts []Option) *collector {
 	c := &collector{consumer: consumer, created: time.Now(), config: config{namespace: "rcconsumer"}, descs: make(map[*metric]*prometheus.Desc)}
 	for _, opt := range opts {
 		opt(&c.config)
@@ -49,7 +65,7 @@ func newCollector(consumer *rcconsumer.Consumer, metrics []*metric, opts []Optio
 
 type collector struct {
 	config
-	consumer *rcconsumer.Consumer
+	consumer source
 	created  time.Time
 	descs    map[*metric]*prometheus.Desc
 }
@@ -78,8 +94,9 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 		s.send(clusterInfo, 1, m.ClusterID)
 	}
 	s.sendHealth(c.consumer.Health())
-	s.send(bufferedRecords, float64(c.consumer.BufferedFetchRecords()))
-	s.send(bufferedBytes, float64(c.consumer.BufferedFetchBytes()))
+	records, bytes := c.consumer.Buffered()
+	s.send(bufferedRecords, float64(records))
+	s.send(bufferedBytes, float64(bytes))
 	if seconds, known := timestamp(m.LastDelivery); known {
 		s.send(lastPoll, seconds)
 	}

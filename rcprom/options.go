@@ -2,7 +2,7 @@ package rcprom
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// Option configures [NewCollector] or [NewWorkerCollector].
+// Option configures a collector.
 type Option func(*config)
 
 type config struct {

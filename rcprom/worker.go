@@ -5,6 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker"
 )
 
@@ -14,12 +15,33 @@ func NewWorkerCollector(worker *rcworker.Worker, opts ...Option) prometheus.Coll
 	if worker == nil {
 		return NewCollector(nil)
 	}
-	return workerCollector{newCollector(worker.Consumer(), append(consumerMetrics(), workerMetrics()...), opts), worker}
+	return workerCollector{newCollector(consumerSource{worker.Consumer()}, append(consumerMetrics(), workerMetrics()...), opts), worker}
+}
+
+// Sink has the methods of *rcpostgres.Sink that a collector needs, so that this module does not depend on a database driver.
+type Sink interface {
+	Metrics() rcconsumer.Metrics
+	Health() rcconsumer.Health
+	Buffered() (records, bytes int64)
+	Stats() rcworker.Stats
+	HandlerStats() rcworker.HandlerStats
+}
+
+// NewSinkCollector is like [NewWorkerCollector] for a sink. Its series outlast the restarts of the sink's worker.
+// Rejected records have the result "accepted".
+func NewSinkCollector(sink Sink, opts ...Option) prometheus.Collector {
+	if sink == nil {
+		return NewCollector(nil)
+	}
+	return workerCollector{newCollector(sink, append(consumerMetrics(), workerMetrics()...), opts), sink}
 }
 
 type workerCollector struct {
 	*collector
-	worker *rcworker.Worker
+	worker interface {
+		Stats() rcworker.Stats
+		HandlerStats() rcworker.HandlerStats
+	}
 }
 
 func (c workerCollector) Collect(ch chan<- prometheus.Metric) {

@@ -13,20 +13,20 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/examples/internal/exampletest"
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/servicetest"
 	"example.com/readcommitted/rcconsumer"
 )
 
-func TestMain(m *testing.M) { exampletest.Main(m, main) }
+func TestMain(m *testing.M) { servicetest.Main(m, main) }
 
 func TestServiceCommitsItsOutputAtASignal(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{kfake.SeedTopics(1, "orders")}})
 	c.Produce(t, "orders", 0, kafkatest.Values("paid"))
-	p := exampletest.Start(t, "BROKER="+c.Addrs()[0])
+	p := servicetest.Start(t, "BROKER="+c.Addrs()[0])
 	p.AwaitOutput("paid\n")
 	p.Stop()
-	exampletest.AwaitNoLag(t, c, "billing", "orders")
+	servicetest.AwaitNoLag(t, c, "billing", "orders")
 }
 
 // docs/switching.md shows these options.
@@ -63,7 +63,7 @@ func TestNextRunBeginsWithTheFailedRecord(t *testing.T) {
 		first := make(chan error, 1)
 		go func() { first <- failAt("a") }()
 		consumer := <-created
-		exampletest.Await(t, "the start", func() bool { p, _ := consumer.Position(topic, 0); return p.Next == 1 })
+		servicetest.Await(t, "the start", func() bool { p, _ := consumer.Position(topic, 0); return p.Next == 1 })
 		c.Produce(t, topic, 0, kafkatest.Values("a", "b", "c"))
 		require.ErrorIs(t, <-first, failure)
 		require.ErrorIs(t, failAt("b"), failure)

@@ -8,6 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcworker"
 )
 
 // A balance is numeric, so that no payment can overflow it.
@@ -22,15 +24,13 @@ WITH added AS (INSERT INTO payments SELECT * FROM unnest($1::bigint[], $2::text[
 INSERT INTO balances SELECT account, sum(cents) FROM added GROUP BY account ORDER BY account
 ON CONFLICT (account) DO UPDATE SET cents = balances.cents + excluded.cents`
 
-const addRejects = `INSERT INTO rejects SELECT $1, $2, * FROM unnest($3::bigint[], $4::bytea[], $5::bytea[], $6::text[])`
-
 // payment is a record's value, such as {"id":7,"account":"acct-3","cents":1250}.
 type payment struct {
 	ID, Cents *int64
 	Account   string
 }
 
-// parsePayment rejects all values that PostgreSQL would, because a failing batch holds up its partition.
+// parsePayment rejects all values that PostgreSQL would, because a record that is retried holds up its partition.
 func parsePayment(value []byte) (p payment, err error) {
 	switch err := json.Unmarshal(value, &p); {
 	case err != nil:
@@ -44,35 +44,24 @@ func parsePayment(value []byte) (p payment, err error) {
 	}
 }
 
-// applyPayments passes whole columns, so that a batch needs at most two statements.
+// applyPayments passes whole columns, so that a batch needs one statement.
 func applyPayments(ctx context.Context, tx pgx.Tx, records []*kgo.Record) error {
-	var good struct {
-		ids, cents []int64
-		accounts   []string
-	}
-	var bad struct {
-		offsets      []int64
-		keys, values [][]byte
-		reasons      []string
-	}
+	var ids, cents []int64
+	var accounts []string
 	for _, r := range records {
 		p, err := parsePayment(r.Value)
 		if err != nil {
-			bad.offsets = append(bad.offsets, r.Offset)
-			bad.keys = append(bad.keys, r.Key)
-			bad.values = append(bad.values, r.Value)
-			bad.reasons = append(bad.reasons, err.Error())
-			continue
+			return rcworker.BadRecords{r: err}
 		}
-		good.ids = append(good.ids, *p.ID)
-		good.accounts = append(good.accounts, p.Account)
-		good.cents = append(good.cents, *p.Cents)
+		ids = append(ids, *p.ID)
+		accounts = append(accounts, p.Account)
+		cents = append(cents, *p.Cents)
 	}
-	if len(bad.offsets) > 0 {
-		if _, err := tx.Exec(ctx, addRejects, records[0].Topic, records[0].Partition, bad.offsets, bad.keys, bad.values, bad.reasons); err != nil {
-			return err
-		}
-	}
-	_, err := tx.Exec(ctx, addPayments, good.ids, good.accounts, good.cents)
+	_, err := tx.Exec(ctx, addPayments, ids, accounts, cents)
+	return err
+}
+
+func rejectPayment(ctx context.Context, tx pgx.Tx, r *kgo.Record, cause error) error {
+	_, err := tx.Exec(ctx, "INSERT INTO rejects VALUES ($1, $2, $3, $4, $5, $6)", r.Topic, r.Partition, r.Offset, r.Key, r.Value, cause.Error())
 	return err
 }

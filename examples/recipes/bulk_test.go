@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/examples/internal/exampletest"
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/servicetest"
 )
 
 func TestBulkWriterFillsItsBatchesFromLiveRecords(t *testing.T) {
@@ -31,7 +31,7 @@ func TestBulkWriterFillsItsBatchesFromLiveRecords(t *testing.T) {
 			}
 			return err
 		}))
-		exampletest.Await(t, "the join", func() bool { return len(w.Consumer().Lag()) == 96 })
+		servicetest.Await(t, "the join", func() bool { return len(w.Consumer().Lag()) == 96 })
 		require.NoError(t, work(t.Context(), time.Second))
 
 		producer := f.Client(t, kgo.DefaultProduceTopic(topic), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
@@ -39,7 +39,7 @@ func TestBulkWriterFillsItsBatchesFromLiveRecords(t *testing.T) {
 			producer.Produce(t.Context(), kgo.StringRecord(fmt.Sprintf(`{"ID": %d}`, time.Since(began).Milliseconds())), nil)
 			require.NoError(t, work(t.Context(), 2*time.Millisecond))
 		}
-		exampletest.Await(t, "the rows", func() bool { return rows.Load() == 5000 })
+		servicetest.Await(t, "the rows", func() bool { return rows.Load() == 5000 })
 		require.NoError(t, w.stop())
 		require.LessOrEqual(t, calls.Load(), int32(11))
 		require.False(t, late.Load())
@@ -60,7 +60,7 @@ func TestTopicOfBadRowsStarvesNoOther(t *testing.T) {
 			require.NoError(t, work(t.Context(), time.Second))
 			require.GreaterOrEqual(t, rows.Load(), 200*(second-3))
 		}
-		exampletest.Await(t, "the dead letters", func() bool { return w.Stats().DeadLettered == 40_000 && rows.Load() == 4000 })
+		servicetest.Await(t, "the dead letters", func() bool { return w.Stats().DeadLettered == 40_000 && rows.Load() == 4000 })
 		require.NoError(t, w.stop())
 	})
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/examples/internal/exampletest"
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/servicetest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker"
 )
@@ -89,7 +89,7 @@ func TestRecipeSucceedsOnlyIfCaughtUp(t *testing.T) {
 		}, context.DeadlineExceeded},
 		"another member has a partition": {func(f *fixture, _ *rcworker.Config) {
 			m := f.start(rcworker.Config{Handle: failAt("a"), Retries: math.MaxInt})
-			exampletest.Await(f.t, "its first call", func() bool { return m.Stats().Failures > 0 })
+			servicetest.Await(f.t, "its first call", func() bool { return m.Stats().Failures > 0 })
 		}, context.DeadlineExceeded},
 		"commits time out": {func(f *fixture, _ *rcworker.Config) {
 			f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.RequestTimedOut, Count: 10})

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/examples/internal/exampletest"
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/servicetest"
 	"example.com/readcommitted/rcworker"
 )
 
@@ -45,14 +45,14 @@ func TestRecipesOutlastALostResponseAndARestartBeforeTheFirstCommit(t *testing.T
 				c.Produce(t, input, 0, kafkatest.Values(`{"ID": 1}`))
 				var before, after muteStore
 				m := start(&before)
-				exampletest.Await(t, "the start", func() bool { p, _ := m.Consumer().Position(input, 0); return p.Next == 1 })
+				servicetest.Await(t, "the start", func() bool { p, _ := m.Consumer().Position(input, 0); return p.Next == 1 })
 				c.Produce(t, input, 0, kafkatest.Values(`{"ID": 2}`))
-				exampletest.Await(t, "the first call", before.called.Load)
+				servicetest.Await(t, "the first call", before.called.Load)
 				require.ErrorIs(t, m.stop(), rcworker.ErrDrainTimeout)
 
 				c.Produce(t, input, 0, kafkatest.Values(`{"ID": 3}`))
 				m = start(&after)
-				exampletest.AwaitNoLag(t, c, input, input)
+				servicetest.AwaitNoLag(t, c, input, input)
 				require.NoError(t, m.stop())
 				require.Equal(t, []Invoice{{2}, {3}}, after.rows)
 			})

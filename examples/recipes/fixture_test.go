@@ -14,8 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/examples/internal/exampletest"
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/servicetest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker"
 )
@@ -59,7 +59,7 @@ func (f *fixture) committed(partition int32) int64 {
 }
 
 func (f *fixture) awaitCommit(partition int32, offset int64) {
-	exampletest.Await(f.t, "a commit", func() bool { return f.committed(partition) == offset })
+	servicetest.Await(f.t, "a commit", func() bool { return f.committed(partition) == offset })
 }
 
 // member is a running worker.

@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/examples/internal/exampletest"
+	"example.com/readcommitted/internal/servicetest"
 	"example.com/readcommitted/rcworker"
 )
 
@@ -75,12 +75,12 @@ func TestRecipeKeepsStateThroughRevocationAndLoss(t *testing.T) {
 						return handle(ctx, r)
 					}
 					m := f.start(cfg, append(opts, protocol)...)
-					exampletest.Await(f.t, "the new member's calls", func() bool { return m.Stats().Handled > 10 })
+					servicetest.Await(f.t, "the new member's calls", func() bool { return m.Stats().Handled > 10 })
 					return m
 				}
 				first := start()
 				require.NoError(t, start().stop()) // its partitions return to the first
-				exampletest.Await(f.t, "the loss", func() bool { return lateCalls.Load() > 1 })
+				servicetest.Await(f.t, "the loss", func() bool { return lateCalls.Load() > 1 })
 				for p := range int32(partitions) {
 					f.awaitCommit(p, records)
 					require.EqualValues(t, records, stored[p].Load())

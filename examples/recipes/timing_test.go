@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/examples/internal/exampletest"
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/servicetest"
 	"example.com/readcommitted/rcworker"
 )
 
@@ -100,6 +100,6 @@ func TestRecordIsGivenUpByItsAge(t *testing.T) {
 		require.NoError(t, work(t.Context(), 55*time.Second))
 		require.Zero(t, m.Stats().DeadLettered)
 		require.NoError(t, work(t.Context(), 20*time.Second))
-		require.Len(t, exampletest.Values(t, f.Cluster, deadTopic), 1)
+		require.Len(t, servicetest.Values(t, f.Cluster, deadTopic), 1)
 	})
 }

@@ -14,15 +14,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/examples/internal/exampletest"
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/servicetest"
 )
 
-func TestMain(m *testing.M) { exampletest.Main(m, main) }
+func TestMain(m *testing.M) { servicetest.Main(m, main) }
 
 // Each instance is killed as soon as it has written an output, which is usually before its first commit.
 func TestKillsNeitherLoseNorRepeatAnOutput(t *testing.T) {
-	exampletest.EachCluster(t, []string{"orders", "enriched"}, func(t *testing.T, c *kafkatest.Cluster) {
+	servicetest.EachCluster(t, []string{"orders", "enriched"}, func(t *testing.T, c *kafkatest.Cluster) {
 		var want []string
 		for range 4 {
 			var values []string
@@ -34,7 +34,7 @@ func TestKillsNeitherLoseNorRepeatAnOutput(t *testing.T) {
 			end, err := c.HW(t.Context(), "enriched", 0)
 			require.NoError(t, err)
 			output := c.Client(t, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"enriched": {0: kgo.NewOffset().At(end)}}))
-			p := exampletest.Start(t, "BROKER="+c.Addrs()[0])
+			p := servicetest.Start(t, "BROKER="+c.Addrs()[0])
 			beforeTheSessionExpires, cancel := context.WithTimeout(t.Context(), 35*time.Second)
 			defer cancel()
 			require.NoError(t, output.PollRecords(beforeTheSessionExpires, 1).Err())
@@ -45,9 +45,9 @@ func TestKillsNeitherLoseNorRepeatAnOutput(t *testing.T) {
 			fake.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: "enriched", Err: kerr.RequestTimedOut}) // the write succeeds
 		}
 		c.Produce(t, "orders", 0, kafkatest.Values("last"))
-		p := exampletest.Start(t, "BROKER="+c.Addrs()[0])
-		exampletest.AwaitNoLag(t, c, "enricher", "orders")
+		p := servicetest.Start(t, "BROKER="+c.Addrs()[0])
+		servicetest.AwaitNoLag(t, c, "enricher", "orders")
 		p.Stop()
-		require.Equal(t, append(want, "LAST"), exampletest.Values(t, c, "enriched"))
+		require.Equal(t, append(want, "LAST"), servicetest.Values(t, c, "enriched"))
 	})
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcprom"
 	"example.com/readcommitted/rcworker"
 )
@@ -57,7 +58,7 @@ func main() {
 
 func settings(broker string, b biller) (rcworker.Config, []kgo.Opt) {
 	cfg := rcworker.Config{Handle: b.bill, Concurrency: 64, IsolateKeys: true, Retries: math.MaxInt, DeadLetterTopic: "orders.dead"}
-	return cfg, []kgo.Opt{kgo.SeedBrokers(broker), kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders")}
+	return cfg, []kgo.Opt{kgo.SeedBrokers(broker), kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"), rcconsumer.RequireMarkers()}
 }
 
 func serve(ctx context.Context, cfg rcworker.Config, opts []kgo.Opt, listener net.Listener) error {

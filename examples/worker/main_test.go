@@ -3,23 +3,20 @@
 package main
 
 import (
-	"context"
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"regexp"
 	"strconv"
-	"strings"
 	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
-	"example.com/readcommitted/examples/internal/exampletest"
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/servicetest"
 )
 
-func TestMain(m *testing.M) { exampletest.Main(m, main) }
+func TestMain(m *testing.M) { servicetest.Main(m, main) }
 
 // billingAPI counts the requests for each idempotency key. It charges invoice 1 at once, but never responds to that request.
 type billingAPI struct {
@@ -41,7 +38,7 @@ func (api *billingAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func TestServiceOutlastsFailuresAndADeploy(t *testing.T) {
-	exampletest.EachCluster(t, []string{"orders", "orders.dead"}, func(t *testing.T, c *kafkatest.Cluster) {
+	servicetest.EachCluster(t, []string{"orders", "orders.dead"}, func(t *testing.T, c *kafkatest.Cluster) {
 		var api billingAPI
 		api.down.Store(true)
 		server := httptest.NewServer(&api)
@@ -50,34 +47,20 @@ func TestServiceOutlastsFailuresAndADeploy(t *testing.T) {
 			c.Produce(t, "orders", 0, kafkatest.Batch{Records: []kafkatest.Record{{Key: []byte(value), Value: []byte(value)}}})
 		}
 		settings := []string{"BROKER=" + c.Addrs()[0], "BILLING_URL=" + server.URL, "LISTEN=127.0.0.1:0"}
-		p := exampletest.Start(t, settings...)
-		awaitPage(t, p, "/metrics", `result="handled"} 2`)
-		awaitPage(t, p, "/healthz", "handler_failing")
+		p := servicetest.Start(t, settings...)
+		p.AwaitPage("/metrics", `result="handled"} 2`)
+		p.AwaitPage("/healthz", "handler_failing")
 		p.Stop()
 
 		api.down.Store(false)
-		p = exampletest.Start(t, settings...)
-		awaitPage(t, p, "/metrics", `result="handled"} 1`)
+		p = servicetest.Start(t, settings...)
+		p.AwaitPage("/metrics", `result="handled"} 1`)
 		p.Stop()
-		exampletest.AwaitNoLag(t, c, "billing", "orders")
+		servicetest.AwaitNoLag(t, c, "billing", "orders")
 		require.Equal(t, []int32{0, 2, 1}, []int32{api.requests[0].Load(), api.requests[1].Load(), api.requests[4].Load()})
-		require.ElementsMatch(t, []string{"malformed", "{}", `{"id":3}`}, exampletest.Values(t, c, "orders.dead"))
+		require.ElementsMatch(t, []string{"malformed", "{}", `{"id":3}`}, servicetest.Values(t, c, "orders.dead"))
 
 		c.Produce(t, "orders", 0, kafkatest.Values(`{"id":7,"account":"a","cents":12}`))
-		exampletest.Start(t, append(settings, "BILLING_URL=")...).AwaitOutput(`invoice 7: 12 cents from "a"`)
-	})
-}
-
-func awaitPage(t *testing.T, p *exampletest.Process, path, text string) {
-	t.Helper()
-	p.AwaitOutput("http://")
-	url := regexp.MustCompile(`http://\S+`).FindString(p.Output()) + path
-	kafkatest.Wait(t, text, func(context.Context) (string, bool) {
-		resp, err := http.Get(url)
-		require.NoError(t, err)
-		defer resp.Body.Close()
-		page, err := io.ReadAll(resp.Body)
-		require.NoError(t, err)
-		return string(page), strings.Contains(string(page), text)
+		servicetest.Start(t, append(settings, "BILLING_URL=")...).AwaitOutput(`invoice 7: 12 cents from "a"`)
 	})
 }

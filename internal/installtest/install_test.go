@@ -67,7 +67,7 @@ func TestInstallByVersion(t *testing.T) {
 		require.Equal(t, cobra+" v1.8.1\n"+aws+" v1.36.3\n", r.run(t, dir, "go", "list", "-m", cobra, aws))
 	})
 
-	for _, module := range []string{"/rcprom", "/rckafkago"} {
+	for _, module := range []string{"/rcpostgres", "/rcprom", "/rckafkago"} {
 		t.Run(module[1:]+" alone", func(t *testing.T) {
 			dir := newProgram(t, library+module)
 			r.run(t, dir, "go", "get", library+module+"@"+r.version)

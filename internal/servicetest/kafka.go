@@ -1,5 +1,5 @@
-// Package exampletest runs the examples, and their PostgreSQL servers, as processes that a test can kill.
-package exampletest
+// Package servicetest runs services, and their PostgreSQL servers, as processes that a test can kill.
+package servicetest
 
 import (
 	"context"

@@ -1,6 +1,6 @@
 //go:build linux
 
-package exampletest
+package servicetest
 
 import (
 	"context"
@@ -14,7 +14,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/internal/kafkatest"
@@ -97,26 +96,18 @@ func URL(servers ...*Postgres) string {
 	return "user=postgres dbname=postgres port=5432 target_session_attrs=read-write host=" + strings.Join(hosts, ",")
 }
 
-// Connect opens a connection, which the caller closes.
-func (s *Postgres) Connect(ctx context.Context) (*pgx.Conn, error) {
-	return pgx.Connect(ctx, URL(s)+" target_session_attrs=any")
-}
-
-// Query runs statements, and returns the rows of all as text: one on each line, with spaces between the columns.
+// Query runs statements, and returns the rows of all as text: one on each line, with spaces between the columns. It uses
+// psql, so that the library's go.mod has no driver.
 func (s *Postgres) Query(ctx context.Context, sql string) (string, error) {
-	conn, err := s.Connect(ctx)
+	cmd := exec.CommandContext(ctx, filepath.Join(s.programs, "psql"), "-XqAt", "-F", " ", "-v", "ON_ERROR_STOP=1", URL(s)+" target_session_attrs=any client_encoding=UTF8")
+	var stderr strings.Builder
+	cmd.Stdin = strings.NewReader(sql)
+	cmd.Stderr = &stderr
+	output, err := cmd.Output()
 	if err != nil {
-		return "", err
+		return "", fmt.Errorf("%w: %s", err, &stderr)
 	}
-	defer func() { _ = conn.Close(ctx) }()
-	results, err := conn.PgConn().Exec(ctx, sql).ReadAll()
-	var lines []string
-	for _, result := range results {
-		for _, row := range result.Rows {
-			lines = append(lines, strings.Trim(fmt.Sprintf("%s", row), "[]"))
-		}
-	}
-	return strings.Join(lines, "\n"), err
+	return strings.TrimSuffix(string(output), "\n"), nil
 }
 
 // Exec is Query for statements that must succeed.

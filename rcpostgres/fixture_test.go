@@ -1,70 +1,31 @@
 //go:build linux
 
-package main
+package rcpostgres
 
 import (
-	"context"
 	"fmt"
-	"log"
 	"maps"
-	"os"
-	"os/signal"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/examples/internal/exampletest"
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/servicetest"
 )
-
-func TestMain(m *testing.M) { exampletest.Main(m, child) }
 
 const (
 	partitions     = 8
 	sessionTimeout = 6 * time.Second
-
-	// Settings of a child.
-	asWorker, asPollLoop = "STYLE=worker", "STYLE=poll"
-	neverCommits         = "COMMITS=never"
 )
 
-// child is main with a test's own topic and group, small batches and a short session.
-func child() {
-	topic := os.Getenv("TOPIC")
-	if topic == "" {
-		main()
-		return
-	}
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
-	defer stop()
-	db, err := connect(ctx, os.Getenv("DATABASE_URL"))
-	if err != nil {
-		log.Fatal(err)
-	}
-	sink := balances(db)
-	sink.Group = topic
-	sink.BatchSize = 37
-	opts := []kgo.Opt{
-		kgo.SeedBrokers(strings.Split(os.Getenv("BROKER"), ",")...), kgo.ConsumeTopics(topic),
-		kgo.SessionTimeout(sessionTimeout), kgo.HeartbeatInterval(500 * time.Millisecond), kgo.AutoCommitInterval(500 * time.Millisecond),
-	}
-	if slices.Contains(os.Environ(), neverCommits) {
-		opts = append(opts, kgo.AutoCommitInterval(time.Hour))
-	}
-	if slices.Contains(os.Environ(), asPollLoop) {
-		err = runPollLoop(ctx, sink, opts)
-	} else {
-		err = sink.Run(ctx, opts...)
-	}
-	if err != nil {
-		log.Fatal(err)
-	}
-}
+// releasedSchema is the table as the first release with it has created it.
+const releasedSchema = `CREATE TABLE kafka_offsets (
+	group_id text, topic text, partition integer, PRIMARY KEY (group_id, topic, partition),
+	next_offset bigint NOT NULL DEFAULT 0, leader_epoch integer NOT NULL DEFAULT -1, topic_id text NOT NULL DEFAULT '');`
 
 // bank is a topic of payments, a database, and the rows that it must get.
 type bank struct {
@@ -72,9 +33,10 @@ type bank struct {
 	kafka    *kafkatest.Cluster
 	topic    string // also the group
 	producer *kafkatest.Producer
-	db       *exampletest.Postgres
+	db       *servicetest.Postgres
 	url      string
 
+	wellFormed        bool // no record is malformed
 	lastID            int64
 	payments, rejects int
 	balances          map[string]int64
@@ -88,23 +50,24 @@ func newBank(t testing.TB) *bank {
 }
 
 func bankOn(t testing.TB, c *kafkatest.Cluster, topic string) *bank {
-	db := exampletest.StartPostgres(t)
-	return &bank{t: t, kafka: c, topic: topic, db: db, url: exampletest.URL(db), balances: map[string]int64{}}
+	db := servicetest.StartPostgres(t)
+	db.Exec(releasedSchema + paymentTables)
+	return &bank{t: t, kafka: c, topic: topic, db: db, url: servicetest.URL(db), balances: map[string]int64{}}
 }
 
-// eachStyle runs a test with a worker, and in the full tier with a poll loop too.
-func eachStyle(t *testing.T, test func(t *testing.T, b *bank, style string)) {
+// eachDriver runs a test with pgx, and in the full tier with database/sql too.
+func eachDriver(t *testing.T, test func(t *testing.T, b *bank, driver string)) {
 	t.Parallel()
-	for _, style := range []string{asWorker, asPollLoop}[:kafkatest.ByTier(1, 1, 2)] {
-		t.Run(style, func(t *testing.T) {
+	for _, driver := range []string{withPgx, withSQL}[:kafkatest.ByTier(1, 1, 2)] {
+		t.Run(driver, func(t *testing.T) {
 			t.Parallel()
-			test(t, newBank(t), style)
+			test(t, newBank(t), driver)
 		})
 	}
 }
 
-func (b *bank) start(settings ...string) *exampletest.Process {
-	return exampletest.Start(b.t, append([]string{"BROKER=" + strings.Join(b.kafka.Addrs(), ","), "TOPIC=" + b.topic, "DATABASE_URL=" + b.url}, settings...)...)
+func (b *bank) start(settings ...string) *servicetest.Process {
+	return servicetest.Start(b.t, append([]string{"BROKER=" + strings.Join(b.kafka.Addrs(), ","), "TOPIC=" + b.topic, "DATABASE_URL=" + b.url}, settings...)...)
 }
 
 // batch returns new payments. All partitions share the accounts, and one record in 97 is malformed.
@@ -116,7 +79,7 @@ func (b *bank) batch(records int, committed bool) kafkatest.Batch {
 		value := fmt.Sprintf(`{"id":%d,"account":%q,"cents":%d}`, b.lastID, account, cents)
 		switch {
 		case !committed:
-		case b.lastID%97 == 0:
+		case b.lastID%97 == 0 && !b.wellFormed:
 			value = value[1:]
 			b.rejects++
 		default:
@@ -164,13 +127,13 @@ func (b *bank) awaitRows() {
 func (b *bank) requireExact() {
 	b.t.Helper()
 	b.awaitRows()
-	exampletest.AwaitNoLag(b.t, b.kafka, b.topic, b.topic)
+	servicetest.AwaitNoLag(b.t, b.kafka, b.topic, b.topic)
 	b.awaitRows()
 }
 
 // lock holds the locks of a statement until release is called.
 func (b *bank) lock(sql string) (release func()) {
-	conn, err := b.db.Connect(b.t.Context())
+	conn, err := pgx.Connect(b.t.Context(), servicetest.URL(b.db))
 	require.NoError(b.t, err)
 	_, err = conn.Exec(b.t.Context(), "BEGIN; "+sql)
 	require.NoError(b.t, err)
@@ -183,7 +146,7 @@ func (b *bank) awaitBlockedWrite() {
 
 // awaitMembers waits until that many members have partitions.
 func (b *bank) awaitMembers(want int) {
-	exampletest.Await(b.t, "the members", func() bool {
+	servicetest.Await(b.t, "the members", func() bool {
 		groups, _ := b.kafka.Admin().DescribeGroups(b.t.Context(), b.topic)
 		owners := 0
 		for _, m := range groups[b.topic].Members {
@@ -196,11 +159,14 @@ func (b *bank) awaitMembers(want int) {
 }
 
 // remedyOf requires that a member fails for a reason, and returns the statement that it suggests.
-func (b *bank) remedyOf(p *exampletest.Process, reason string) string {
+func (b *bank) remedyOf(p *servicetest.Process, reason string) string {
 	b.t.Helper()
 	require.Equal(b.t, 1, p.ExitCode())
-	lines := strings.Split(strings.TrimSpace(p.Output()), "\n")
-	message, sql, _ := strings.Cut(lines[len(lines)-1], "run: ")
-	require.Contains(b.t, message, reason)
-	return sql
+	for _, line := range slices.Backward(strings.Split(p.Output(), "\n")) {
+		if message, statement, ok := strings.Cut(line, "run: "); ok && strings.Contains(message, reason) {
+			return statement
+		}
+	}
+	b.t.Fatalf("no statement follows %q", reason)
+	return ""
 }

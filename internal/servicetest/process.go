@@ -1,11 +1,15 @@
 //go:build linux
 
-package exampletest
+package servicetest
 
 import (
+	"context"
+	"io"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -15,7 +19,7 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-const childVariable = "EXAMPLETEST_CHILD"
+const childVariable = "SERVICETEST_CHILD"
 
 // Main runs the tests, or program if Start has started this process.
 func Main(m *testing.M, program func()) {
@@ -112,4 +116,20 @@ func (p *Process) Stop() {
 	p.t.Helper()
 	p.Signal(syscall.SIGTERM)
 	require.Zero(p.t, p.ExitCode())
+}
+
+// AwaitPage waits until a page has a text, at the first URL that the process has printed.
+func (p *Process) AwaitPage(path, text string) {
+	t := p.t
+	t.Helper()
+	p.AwaitOutput("http://")
+	url := regexp.MustCompile(`http://\S+`).FindString(p.Output()) + path
+	kafkatest.Wait(t, text, func(context.Context) (string, bool) {
+		resp, err := http.Get(url)
+		require.NoError(t, err)
+		defer func() { _ = resp.Body.Close() }()
+		page, err := io.ReadAll(resp.Body)
+		require.NoError(t, err)
+		return string(page), strings.Contains(string(page), text)
+	})
 }

@@ -1,6 +1,6 @@
 //go:build linux
 
-package main
+package rcpostgres
 
 import (
 	"flag"
@@ -12,8 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"example.com/readcommitted/examples/internal/exampletest"
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/servicetest"
 	"example.com/readcommitted/internal/testseed"
 )
 
@@ -25,11 +25,11 @@ func TestRealChaos(t *testing.T) {
 	random := rand.New(rand.NewPCG(testseed.Add(t, 1), 0))
 	b := newBank(t)
 	b.db.Set("synchronous_commit", "off")
-	styles := []string{asWorker, asWorker, asPollLoop}
-	members, frozen := make([]*exampletest.Process, len(styles)), make([]bool, len(styles))
-	var all []*exampletest.Process
+	drivers := []string{withPgx, withSQL, withPgx + " " + concurrent, withSQL + " " + concurrent}
+	members, frozen := make([]*servicetest.Process, len(drivers)), make([]bool, len(drivers))
+	var all []*servicetest.Process
 	start := func(i int) {
-		members[i] = b.start(styles[i])
+		members[i] = b.start(append(strings.Fields(drivers[i]), allPermanent)...)
 		frozen[i] = false
 		all = append(all, members[i])
 	}
@@ -71,6 +71,7 @@ func TestRealChaos(t *testing.T) {
 	}
 	b.requireExact()
 	for _, m := range all {
+		faults["restarts"] += strings.Count(m.Output(), "starting again")
 		faults["noticed losses of commits"] += strings.Count(m.Output(), `offsets cause="`+errWentBack.Error())
 	}
 	t.Logf("%d payments and %d rejects are exact after %v", b.payments, b.rejects, faults)

@@ -1,0 +1,170 @@
+package rcpostgres
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"math"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// This file has all that differs between pgx and database/sql.
+
+type database interface {
+	open(context.Context) (closeDatabase func(), err error)
+	// begin starts a transaction, and runs setup in it.
+	begin(ctx context.Context, level sql.IsolationLevel, setup string) (transaction, error)
+}
+
+// transaction ends with commit or rollback, and then release.
+type transaction interface {
+	// queryRow is for statements that return exactly one row.
+	queryRow(ctx context.Context, statement string, args ...any) pgx.Row
+	apply(context.Context, []*kgo.Record) error
+	reject(context.Context, *kgo.Record, error) error
+
+	commit(context.Context) error
+	rollback(context.Context) error
+	// release returns the connection to its pool. suspect is set if its server may no longer be the primary.
+	release(suspect bool)
+}
+
+var beginStatements = map[sql.IsolationLevel]string{
+	sql.LevelDefault:        "BEGIN",
+	sql.LevelReadCommitted:  "BEGIN ISOLATION LEVEL READ COMMITTED",
+	sql.LevelRepeatableRead: "BEGIN ISOLATION LEVEL REPEATABLE READ",
+	sql.LevelSerializable:   "BEGIN ISOLATION LEVEL SERIALIZABLE",
+}
+
+// connectTimeout keeps a host that does not respond from delaying the URL's next host for minutes.
+const connectTimeout = 3 * time.Second
+
+type pgxDatabase struct {
+	poolConfig *pgxpool.Config
+	cfg        Config[pgx.Tx]
+	pool       *pgxpool.Pool // nil before open
+}
+
+func newPgxDatabase(poolConfig *pgxpool.Config, cfg Config[pgx.Tx], concurrency int) *pgxDatabase {
+	c := poolConfig.Copy()
+	c.ConnConfig.ConnectTimeout = cmp.Or(c.ConnConfig.ConnectTimeout, connectTimeout)
+	// pgx takes 15 s to close a silent connection, which counts against the limit meanwhile.
+	c.MaxConns = int32(min(4*(concurrency+1), math.MaxInt32))
+	c.MinConns = 0
+	c.MinIdleConns = 0
+	return &pgxDatabase{poolConfig: c, cfg: cfg}
+}
+
+func (d *pgxDatabase) open(ctx context.Context) (closeDatabase func(), err error) {
+	d.pool, err = pgxpool.NewWithConfig(ctx, d.poolConfig)
+	return func() { // neither a silent connection nor a stuck Apply may delay the stop
+		closed, done := context.WithCancel(context.Background())
+		go func() {
+			d.pool.Close()
+			done()
+		}()
+		pause(closed, time.Second)
+	}, err
+}
+
+func (d *pgxDatabase) begin(ctx context.Context, level sql.IsolationLevel, setup string) (transaction, error) {
+	conn, err := d.pool.Acquire(ctx)
+	if err != nil {
+		if d.pool.Stat().IdleConns() > 0 { // its ping has found a silent one; otherwise a reset would discard those being opened
+			d.pool.Reset()
+		}
+		return nil, err
+	}
+	t := &pgxTransaction{db: d, conn: conn}
+	if t.tx, err = conn.BeginTx(ctx, pgx.TxOptions{BeginQuery: beginStatements[level] + "; " + setup}); err != nil {
+		t.release(true)
+		return nil, err
+	}
+	return t, nil
+}
+
+type pgxTransaction struct {
+	db   *pgxDatabase
+	conn *pgxpool.Conn
+	tx   pgx.Tx
+}
+
+func (t *pgxTransaction) queryRow(ctx context.Context, statement string, args ...any) pgx.Row {
+	return t.tx.QueryRow(ctx, statement, args...)
+}
+
+func (t *pgxTransaction) apply(ctx context.Context, records []*kgo.Record) error {
+	return t.db.cfg.Apply(ctx, t.tx, records)
+}
+
+func (t *pgxTransaction) reject(ctx context.Context, r *kgo.Record, cause error) error {
+	return t.db.cfg.Reject(ctx, t.tx, r, cause)
+}
+
+func (t *pgxTransaction) commit(ctx context.Context) error   { return t.tx.Commit(ctx) }
+func (t *pgxTransaction) rollback(ctx context.Context) error { return t.tx.Rollback(ctx) }
+
+func (t *pgxTransaction) release(suspect bool) {
+	if suspect { // each of the other connections would cost another timeout
+		t.db.pool.Reset()
+	}
+	t.conn.Release()
+}
+
+type sqlDatabase struct {
+	db  *sql.DB
+	cfg Config[*sql.Tx]
+}
+
+func (*sqlDatabase) open(context.Context) (closeDatabase func(), err error) { return func() {}, nil }
+
+func (d *sqlDatabase) begin(ctx context.Context, level sql.IsolationLevel, setup string) (transaction, error) {
+	conn, err := d.db.Conn(ctx)
+	if err != nil {
+		return nil, err
+	}
+	t := &sqlTransaction{cfg: &d.cfg, conn: conn}
+	if t.tx, err = conn.BeginTx(ctx, &sql.TxOptions{Isolation: level}); err != nil {
+		t.release(true)
+		return nil, err
+	}
+	if _, err := t.tx.ExecContext(ctx, setup); err != nil {
+		_ = t.tx.Rollback() // the connection is discarded in any case
+		t.release(true)
+		return nil, err
+	}
+	return t, nil
+}
+
+type sqlTransaction struct {
+	cfg  *Config[*sql.Tx]
+	conn *sql.Conn
+	tx   *sql.Tx
+}
+
+func (t *sqlTransaction) queryRow(ctx context.Context, statement string, args ...any) pgx.Row {
+	return t.tx.QueryRowContext(ctx, statement, args...)
+}
+
+func (t *sqlTransaction) apply(ctx context.Context, records []*kgo.Record) error {
+	return t.cfg.Apply(ctx, t.tx, records)
+}
+
+func (t *sqlTransaction) reject(ctx context.Context, r *kgo.Record, cause error) error {
+	return t.cfg.Reject(ctx, t.tx, r, cause)
+}
+
+func (t *sqlTransaction) commit(context.Context) error   { return t.tx.Commit() }
+func (t *sqlTransaction) rollback(context.Context) error { return t.tx.Rollback() }
+
+func (t *sqlTransaction) release(suspect bool) {
+	if suspect {
+		_ = t.conn.Raw(func(any) error { return driver.ErrBadConn }) // the only way to have it discarded
+	}
+	_ = t.conn.Close() // it fails if the connection was discarded
+}

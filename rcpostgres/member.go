@@ -1,0 +1,211 @@
+package rcpostgres
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcworker"
+)
+
+// A transaction stores a batch's results with the offset after it. That alone is not enough: a COMMIT can
+// succeed after its timeout, an old owner can write beside the new one, and a crash or a failover can undo
+// commits. Offsets have gaps, so a record's offset cannot show which of these has happened. Each member
+// therefore remembers the offset that it expects: the loaded one, and then the end of its last transaction.
+//
+//	stored == expected   apply the batch
+//	stored >  expected   an earlier attempt, another member or an idle advance has moved it: skip the records below stored
+//	stored <  expected   the database has gone back: start again, at the stored offsets
+
+var errWentBack = errors.New("the database has lost committed transactions")
+
+// member is one worker of a sink, and the offsets that it expects.
+type member struct {
+	*Sink
+	consumer *rcconsumer.Consumer
+	// Once valid has ended, the member starts no write, and its worker stops.
+	valid      context.Context
+	invalidate context.CancelCauseFunc
+
+	mu    sync.Mutex
+	owned map[partition]*assignment
+}
+
+// assignment is the state of a partition from its load until its revocation.
+type assignment struct {
+	partition
+	topicID  string
+	expected atomic.Int64
+
+	// mu is held during a write or an idle advance, and guards the rest.
+	mu sync.Mutex
+	// stored counts the polled records that the database has.
+	stored int64
+	sizer  sizer
+	// deferred is the result of the next write; see there.
+	deferred    error
+	adviceAt    time.Time // when the log last had the statement that skips the first unstored record
+	rejectedEnd int64     // follows the last record that was counted as rejected
+}
+
+func newMember(s *Sink) *member {
+	m := &member{Sink: s, owned: make(map[partition]*assignment)}
+	m.valid, m.invalidate = context.WithCancelCause(context.Background())
+	return m
+}
+
+func (m *member) run(ctx context.Context) error {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	context.AfterFunc(m.valid, stop)
+	w, err := rcworker.New(rcworker.Config{
+		HandleBatch: m.write, OnFailure: acceptStored, Retries: math.MaxInt,
+		BatchSize: m.batchSize, BatchBytes: batchBytes, Order: rcworker.ByPartition, Concurrency: m.concurrency,
+	}, slices.Concat(m.opts, m.options(ctx))...)
+	if err != nil {
+		return err
+	}
+	m.status.setWorker(w)
+	defer m.status.retireWorker()
+
+	var checks sync.WaitGroup
+	checks.Go(func() {
+		for pause(ctx, checkInterval) {
+			m.check(ctx)
+		}
+	})
+	err = w.Run(ctx)
+	stop()
+	checks.Wait()
+	return err
+}
+
+type (
+	startOffsets  = map[string]map[int32]kgo.Offset
+	groupCallback = func(context.Context, *rcconsumer.Consumer, map[string][]int32)
+)
+
+// options follow the application's. running ends when the worker stops.
+func (m *member) options(running context.Context) []kgo.Opt {
+	forgetBefore := func(name string) groupCallback {
+		theirs := optValue[groupCallback](m.values, name)
+		return func(ctx context.Context, c *rcconsumer.Consumer, partitions map[string][]int32) {
+			if running.Err() != nil { // there may be no next owner before the log expires
+				m.advanceAtStop(ctx)
+			}
+			m.forget(partitions)
+			if theirs != nil {
+				theirs(ctx, c, partitions)
+			}
+		}
+	}
+	load := func(ctx context.Context, starts startOffsets) (startOffsets, error) {
+		err := m.load(ctx, starts)
+		if err != nil && ctx.Err() == nil { // a rebalance ends ctx, and loads again
+			m.invalidate(err)
+		}
+		return starts, err
+	}
+	return []kgo.Opt{
+		kgo.AdjustFetchOffsetsFn(load), rcconsumer.WithHooks(m), kgo.ConsumeResetOffset(m.reset),
+		rcconsumer.OnPartitionsRevoked(forgetBefore("OnPartitionsRevoked")), rcconsumer.OnPartitionsLost(forgetBefore("OnPartitionsLost")),
+	}
+}
+
+// load replaces the group's offsets with the stored ones. It waits for the database, and only reads, so no lock delays it.
+func (m *member) load(ctx context.Context, starts startOffsets) error {
+	if len(starts) == 0 {
+		return nil
+	}
+	var stored map[partition]row
+	if err := m.awaitDatabase(ctx, isMissingGrant, func(ctx context.Context, tx transaction) (err error) {
+		stored, err = m.readRows(ctx, tx)
+		return err
+	}); err != nil {
+		return cmp.Or(ctx.Err(), err)
+	}
+	topics, err := describeTopics(ctx, m.consumer, slices.Collect(maps.Keys(starts)))
+	if err != nil {
+		return fmt.Errorf("getting the topic IDs: %w", err)
+	}
+	topicIDs := make(map[string]string)
+	for _, t := range topics {
+		topicIDs[*t.Topic] = topicIDOf(&t)
+	}
+	for _, r := range stored { // also of other members' partitions, because ours may have no row
+		if id, assigned := topicIDs[r.Topic]; assigned && r.TopicID != "" && r.TopicID != id {
+			return m.recreatedError(r.Topic, id)
+		}
+	}
+
+	loaded := make(map[partition]*assignment)
+	for topic, partitions := range starts {
+		topicID, exists := topicIDs[topic]
+		if !exists {
+			return fmt.Errorf("topic %s: %w", topic, kerr.UnknownTopicOrPartition)
+		}
+		for id := range partitions {
+			p := partition{topic, id}
+			if m.assignmentOf(p) != nil { // the worker may still have records of the earlier assignment
+				return fmt.Errorf("%v was assigned again", p)
+			}
+			r := stored[p]
+			partitions[id] = r.start()
+			loaded[p] = &assignment{partition: p, topicID: topicID}
+			loaded[p].expected.Store(r.Next)
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	maps.Copy(m.owned, loaded)
+	return nil
+}
+
+func (m *member) forget(partitions map[string][]int32) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for topic, ids := range partitions {
+		for _, id := range ids {
+			delete(m.owned, partition{topic, id})
+		}
+	}
+}
+
+// assignmentOf returns nil if the member does not own the partition.
+func (m *member) assignmentOf(p partition) *assignment {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.owned[p]
+}
+
+func (m *member) assignments() []*assignment {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Collect(maps.Values(m.owned))
+}
+
+// OnNewClient implements rcconsumer.HookNewClient.
+func (m *member) OnNewClient(c *rcconsumer.Consumer) { m.consumer = c }
+
+// OnOffsetReset notices a truncation, after which Kafka gives used offsets to new records.
+func (m *member) OnOffsetReset(topic string, id int32, from, to int64) {
+	if a := m.assignmentOf(partition{topic, id}); a != nil && to < a.expected.Load() {
+		if pos, _ := m.consumer.Position(topic, id); to <= pos.LogStartOffset { // the reset policy has chosen it
+			to = unknownOffset
+		}
+		m.invalidate(m.truncatedError(a.partition, to, a.expected.Load(), from))
+	} else if to < from {
+		m.invalidate(errors.New("polled records were truncated"))
+	}
+}

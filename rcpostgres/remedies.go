@@ -1,0 +1,104 @@
+package rcpostgres
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"unicode"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer"
+)
+
+// This file writes the statements that an operator runs. Each does nothing once the rows have moved on, so it is safe to run
+// one late or twice. Each ends its line, so that it can be copied.
+
+// literal quotes a name for SQL. It escapes all that a shell, a log or a terminal would interpret.
+func literal(name string) string {
+	var escaped strings.Builder
+	for _, r := range name {
+		if unicode.IsPrint(r) && !strings.ContainsRune("'\"\\$`!", r) {
+			escaped.WriteRune(r)
+		} else {
+			fmt.Fprintf(&escaped, "' || chr(%d) || '", r)
+		}
+	}
+	return "'" + escaped.String() + "'"
+}
+
+func (s *settings) whereTopic(topic string) string {
+	return fmt.Sprintf("WHERE group_id = %s AND topic = %s", literal(s.group), literal(topic))
+}
+
+func (s *settings) where(p partition) string {
+	return fmt.Sprintf("%s AND partition = %d", s.whereTopic(p.Topic), p.ID)
+}
+
+const insertRows = "INSERT INTO kafka_offsets (group_id, topic, partition, next_offset) VALUES "
+
+func (s *settings) rowValues(p partition, next int64) string {
+	return fmt.Sprintf("(%s, %s, %d, %d)", literal(s.group), literal(p.Topic), p.ID, next)
+}
+
+// skipStatement passes r, which is the first record from the stored offset on.
+func (s *settings) skipStatement(stored row, r *kgo.Record) string {
+	set := fmt.Sprintf("SET next_offset = %d, leader_epoch = %d", r.Offset+1, r.LeaderEpoch)
+	if stored.Next == 0 && stored.TopicID == "" { // the rollback may have removed the row
+		return fmt.Sprintf("%s%s ON CONFLICT (group_id, topic, partition) DO UPDATE %s WHERE kafka_offsets.next_offset = 0", insertRows, s.rowValues(stored.partition, r.Offset+1), set)
+	}
+	return fmt.Sprintf("UPDATE kafka_offsets %s %s AND next_offset = %d", set, s.where(stored.partition), stored.Next)
+}
+
+// noRowsError does not choose, because an adopted group and a restored database look the same.
+func (s *settings) noRowsError(commits []kadm.OffsetResponse) error {
+	var atCommits, atStart []string
+	for _, c := range commits {
+		atCommits = append(atCommits, s.rowValues(partition{c.Topic, c.Partition}, c.At))
+		atStart = append(atStart, s.rowValues(partition{c.Topic, c.Partition}, 0))
+	}
+	return fmt.Errorf("%w. Stop its other consumers first, and start again for their last commits. Then choose:\n"+
+		"If the database has the results of all committed records, continue at the commits; run: %s%s ON CONFLICT DO NOTHING\n"+
+		"If it has none of them, as after a restore, start over at the log start; run: %[2]s%[4]s ON CONFLICT DO NOTHING",
+		ErrNoStoredOffsets, insertRows, strings.Join(atCommits, ", "), strings.Join(atStart, ", "))
+}
+
+// recreatedError keeps the rows. Without any, the group would count as new, and start at kgo.ConsumeStartOffset.
+func (s *settings) recreatedError(topic, topicID string) error {
+	return fmt.Errorf("%w: topic %s was recreated, or this is another cluster. On a mirror, this statement would apply every record again; see docs/postgres.md. "+
+		"To apply all of a new topic, stop all members and run: UPDATE kafka_offsets SET next_offset = 0, leader_epoch = -1, topic_id = '' %s AND topic_id NOT IN ('', '%s')",
+		ErrLogChanged, topic, s.whereTopic(topic), topicID)
+}
+
+const unknownOffset = -1
+
+// truncatedError takes the offset at which the logs diverge, if Kafka can tell, and the range in which the row can be.
+func (s *settings) truncatedError(p partition, divergesAt, lowest, highest int64) error {
+	where := fmt.Sprintf("%s AND next_offset BETWEEN %d AND %d", s.where(p), lowest, highest)
+	if divergesAt == unknownOffset { // the log start would repeat all records
+		return fmt.Errorf("%w: %v was truncated, or its next_offset was raised beyond the end of the log. Stop all members and run: "+
+			"UPDATE kafka_offsets SET next_offset = <the first offset that was not applied>, leader_epoch = -1 %s", ErrLogChanged, p, where)
+	}
+	return fmt.Errorf("%w: %v has the leader_epoch of an earlier offset. There are two causes.\n"+
+		"If someone has raised its next_offset, clear the epoch; run: UPDATE kafka_offsets SET leader_epoch = -1 %s\n"+
+		"Otherwise %[2]v was truncated. Review the results of its offsets from %[4]d on. To continue in the present log, stop all members and run: "+
+		"UPDATE kafka_offsets SET next_offset = %[4]d, leader_epoch = -1 %[3]s", ErrLogChanged, p, where, divergesAt)
+}
+
+// explainReset adds the remedy to an error with which kgo.NoResetOffset has stopped the worker.
+func (s *settings) explainReset(err error) error {
+	if e, ok := errors.AsType[*rcconsumer.LogTruncationError](err); ok {
+		return errors.Join(err, s.truncatedError(partition{e.Topic, e.Partition}, unknownOffset, 0, e.Offset))
+	}
+	e, ok := errors.AsType[*rcconsumer.OffsetOutOfRangeError](err)
+	if !ok {
+		return err
+	}
+	p := partition{e.Topic, e.Partition}
+	if e.Offset >= e.Start {
+		return errors.Join(err, s.truncatedError(p, unknownOffset, e.End, e.Offset))
+	}
+	return errors.Join(err, fmt.Errorf("%w: the records of %v from its next_offset up to %d were deleted before they were applied. To give them up, run: "+
+		"UPDATE kafka_offsets SET next_offset = %[3]d, leader_epoch = -1 %[4]s AND next_offset < %[3]d", ErrLogChanged, p, e.Start, s.where(p)))
+}

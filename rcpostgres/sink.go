@@ -1,0 +1,126 @@
+// Package rcpostgres applies the records of a consumer group to PostgreSQL, exactly once.
+//
+//	sink, err := rcpostgres.New(poolConfig, rcpostgres.Config[pgx.Tx]{Apply: applyPayments},
+//		kgo.SeedBrokers("localhost:9092"), kgo.ConsumerGroup("balances"), kgo.ConsumeTopics("orders"))
+//	if err != nil {
+//		return err
+//	}
+//	return sink.Run(ctx) // nil after a clean stop
+//
+// Each transaction stores a batch's results together with the offset after it, in the table of [Schema]. Those
+// offsets alone decide where the group continues. docs/postgres.md is the guide.
+package rcpostgres
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// Errors of [Sink.Run] that need a decision. Their text has the SQL statement for each choice.
+var (
+	// ErrLogChanged means that a topic was recreated or truncated, or, with kgo.NoResetOffset, that retention has
+	// deleted unread records.
+	ErrLogChanged = errors.New("the stored offsets do not match Kafka's log")
+	// ErrNoStoredOffsets means that the group has commits in Kafka, but no row in the database.
+	ErrNoStoredOffsets = errors.New("the group has commits in Kafka, but no row in kafka_offsets")
+)
+
+// Sink writes the records of one group member to PostgreSQL. It is safe for concurrent use.
+type Sink struct {
+	settings
+	db  database
+	ran atomic.Bool
+
+	status status
+}
+
+// New returns a sink whose Apply gets a pgx.Tx. opts are those of [rcworker.New], and name the brokers, the group and the
+// topics. It connects to nothing before Run.
+//
+// The sink opens a pool of its own from a copy of pool, which comes from pgxpool.ParseConfig or Pool.Config. It
+// uses Concurrency + 1 connections, and gives up on a host after 3 s unless the config has a connect timeout.
+//
+// kgo.ConsumeStartOffset applies to a new group; the default is the log start. If retention deletes unread records, the sink
+// continues at the log start, or stops with kgo.NoResetOffset. It rejects any other kgo.ConsumeResetOffset.
+func New(pool *pgxpool.Config, cfg Config[pgx.Tx], opts ...kgo.Opt) (*Sink, error) {
+	if pool == nil || pool.ConnConfig == nil {
+		return nil, errors.New("rcpostgres: the pool's config must come from pgxpool.ParseConfig")
+	}
+	s, err := settingsOf(&cfg, opts)
+	if err != nil {
+		return nil, fmt.Errorf("rcpostgres: %w", err)
+	}
+	return newSink(s, newPgxDatabase(pool, cfg, s.concurrency)), nil
+}
+
+// NewSQL is like [New] for a *sql.Tx, which GORM, sqlx and ent can wrap. The sink takes up to Concurrency + 1
+// connections from db, and does not close it. It cannot bound a connection attempt, so set connect_timeout in the URL.
+func NewSQL(db *sql.DB, cfg Config[*sql.Tx], opts ...kgo.Opt) (*Sink, error) {
+	if db == nil {
+		return nil, errors.New("rcpostgres: the database is nil")
+	}
+	s, err := settingsOf(&cfg, opts)
+	if err != nil {
+		return nil, fmt.Errorf("rcpostgres: %w", err)
+	}
+	return newSink(s, &sqlDatabase{db, cfg}), nil
+}
+
+func newSink(s settings, db database) *Sink {
+	return &Sink{settings: s, db: db, status: status{since: time.Now()}}
+}
+
+// Run applies records until ctx is done, and then returns as [rcworker.Worker.Run] does. It outlasts outages of Kafka and of the
+// database. It may be called once. Its error may also wrap:
+//
+//   - [ErrNoStoredOffsets] or [ErrLogChanged];
+//   - an [*rcworker.HandlerError] for a record that can never succeed, if there is no [Config.Reject];
+//   - the driver's error for a missing GRANT, or at the start for a rejected login or a missing table.
+func (s *Sink) Run(ctx context.Context) error {
+	if s.ran.Swap(true) {
+		return errors.New("rcpostgres: Run was called before")
+	}
+	defer s.status.close()
+	closeDatabase, err := s.db.open(ctx)
+	if err != nil {
+		return fmt.Errorf("rcpostgres: %w", err)
+	}
+	defer closeDatabase()
+	if err := s.ensureStarts(ctx); err != nil && ctx.Err() == nil {
+		return fmt.Errorf("rcpostgres: %w", err)
+	}
+
+	// A worker cannot go back, so a new one replaces it whenever the offsets must be loaded again.
+	for ; ctx.Err() == nil; pause(ctx, retryInterval) {
+		m := newMember(s)
+		err := m.run(ctx)
+		switch cause := context.Cause(m.valid); {
+		case cause == nil:
+			return s.explainReset(err)
+		case errors.Is(cause, ErrLogChanged), isMissingGrant(cause):
+			return fmt.Errorf("rcpostgres: %w", cause)
+		case ctx.Err() == nil:
+			s.warn("starting again at the stored offsets", "cause", cause)
+		}
+	}
+	return nil
+}
+
+const retryInterval = time.Second
+
+// pause returns false if ctx has ended.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return ctx.Err() == nil
+}

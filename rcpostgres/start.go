@@ -1,0 +1,185 @@
+package rcpostgres
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer"
+)
+
+// A group with commits and no row may have used another consumer before, or its database may have been restored. One must
+// continue at the commits and the other must start over, so the sink refuses both. A new group must never look like
+// that, so it stores its starts before any member joins. Later, a partition without a row starts at the log start.
+
+// ensureStarts returns nil once the group has rows.
+func (s *Sink) ensureStarts(ctx context.Context) error {
+	if has, err := s.hasRows(ctx); has || err != nil {
+		return err
+	}
+	scout, err := rcconsumer.New(s.scoutOptions()...)
+	if err != nil {
+		return err
+	}
+	defer scout.Close()
+	s.status.setScout(scout)
+	defer s.status.setScout(nil)
+
+	commits, err := awaitKafka(ctx, s, scout, s.readCommits)
+	if err != nil {
+		return fmt.Errorf("reading the group's commits: %w", err)
+	}
+	// The rows are read after the commits, because another new member may have stored rows and committed meanwhile.
+	if has, err := s.hasRows(ctx); has || err != nil {
+		return err
+	}
+	if len(commits) > 0 {
+		return s.noRowsError(commits)
+	}
+
+	starts, err := awaitKafka(ctx, s, scout, s.resolveStarts)
+	if err != nil {
+		return fmt.Errorf("finding the start offsets: %w", err)
+	}
+	return s.awaitDatabase(ctx, isSetupError, func(ctx context.Context, tx transaction) error { return s.storeStarts(ctx, tx, starts) })
+}
+
+func (s *Sink) hasRows(ctx context.Context) (has bool, err error) {
+	err = s.awaitDatabase(ctx, isSetupError, func(ctx context.Context, tx transaction) error {
+		if err := s.advanceRows(ctx, tx, nil); err != nil { // it changes nothing, but needs every privilege
+			return fmt.Errorf("checking the table of rcpostgres.Schema: %w", err)
+		}
+		stored, err := s.readRows(ctx, tx)
+		has = len(stored) > 0
+		return err
+	})
+	return has, err
+}
+
+// scoutOptions are for a consumer outside the group. It is never polled, so its positions are the resolved starts.
+func (s *Sink) scoutOptions() []kgo.Opt {
+	opts := slices.DeleteFunc(slices.Clone(s.opts), func(opt kgo.Opt) bool {
+		_, ofGroup := opt.(kgo.GroupOpt)
+		return ofGroup
+	})
+	return append(opts, kgo.ConsumeStartOffset(s.start), kgo.ConsumeResetOffset(defaultResetOffset()), rcconsumer.ReadAheadConnections(0))
+}
+
+// awaitKafka repeats a query until it succeeds, ctx ends, or an operator must act.
+func awaitKafka[T any](ctx context.Context, s *Sink, scout *rcconsumer.Consumer, query func(context.Context, *rcconsumer.Consumer) (T, error)) (T, error) {
+	for attempt := 1; ; attempt++ {
+		result, err := query(ctx, scout)
+		if code, ok := errors.AsType[*kerr.Error](err); err == nil || ctx.Err() != nil || (ok && !code.Retriable) {
+			return result, err
+		}
+		for _, r := range scout.Health().Details {
+			if r.Cause == rcconsumer.CauseAuthentication || r.Cause == rcconsumer.CauseMissingRight {
+				return result, errors.New(r.Text)
+			}
+		}
+		if attempt&(attempt-1) == 0 { // ever more rarely
+			s.warn("a group without stored offsets waits for Kafka", "err", err)
+		}
+		pause(ctx, retryInterval)
+	}
+}
+
+func (s *Sink) readCommits(ctx context.Context, scout *rcconsumer.Consumer) ([]kadm.OffsetResponse, error) {
+	commits, err := kadm.NewClient(scout.Kgo()).FetchOffsets(ctx, s.group)
+	if err := cmp.Or(err, commits.Error()); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+		return nil, err
+	}
+	return slices.DeleteFunc(commits.Sorted(), func(c kadm.OffsetResponse) bool { return c.At < 0 }), nil
+}
+
+// resolveTimeout is how long the scout may take before the sink logs that, and lists the partitions again.
+const resolveTimeout = 5 * time.Second
+
+func (s *Sink) resolveStarts(ctx context.Context, scout *rcconsumer.Consumer) (starts []advance, err error) {
+	topics, err := s.subscribedTopics(ctx, scout)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
+	defer cancel()
+	for _, t := range topics {
+		for _, meta := range t.Partitions {
+			p := partition{*t.Topic, meta.Partition}
+			next, ok := awaitPosition(ctx, scout, p)
+			if !ok {
+				scout.ForceMetadataRefresh() // the partition may be new
+				return nil, fmt.Errorf("%v has no start offset yet: %v", p, scout.Health().Reasons)
+			}
+			starts = append(starts, advance{row: row{p, next, -1, topicIDOf(&t)}})
+		}
+	}
+	if len(starts) == 0 { // no topic exists yet; this row means the same as none, but shows that the group is the sink's
+		starts = append(starts, advance{row: row{partition: partition{Topic: optValue[[]string](s.values, "ConsumeTopics")[0]}, Epoch: -1}})
+	}
+	return starts, nil
+}
+
+func awaitPosition(ctx context.Context, scout *rcconsumer.Consumer, p partition) (next int64, ok bool) {
+	for {
+		pos, _ := scout.Position(p.Topic, p.ID)
+		if max(0, pos.LogStartOffset) <= pos.Next && pos.Next <= pos.HighWatermark { // an exact start may still be out of range
+			return pos.Next, true
+		}
+		if !pause(ctx, 10*time.Millisecond) {
+			return 0, false
+		}
+	}
+}
+
+// subscribedTopics omits the topics that do not exist.
+func (s *Sink) subscribedTopics(ctx context.Context, c *rcconsumer.Consumer) ([]kmsg.MetadataResponseTopic, error) {
+	included := optValue[[]string](s.values, "ConsumeTopics")
+	if !optValue[bool](s.values, "ConsumeRegex") {
+		return describeTopics(ctx, c, included)
+	}
+	all, err := describeTopics(ctx, c, nil)
+	return slices.DeleteFunc(all, func(t kmsg.MetadataResponseTopic) bool {
+		matches := func(pattern string) bool { return regexp.MustCompile(pattern).MatchString(*t.Topic) } // the scout has compiled it
+		return t.IsInternal || !slices.ContainsFunc(included, matches) || slices.ContainsFunc(optValue[[]string](s.values, "ConsumeExcludeTopics"), matches)
+	}), err
+}
+
+// describeTopics returns those of the topics that exist, or all for nil. kadm's cache could have the ID of a deleted topic.
+func describeTopics(ctx context.Context, c *rcconsumer.Consumer, names []string) (topics []kmsg.MetadataResponseTopic, err error) {
+	var req kmsg.MetadataRequest
+	for _, name := range names {
+		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
+	}
+	resp, err := req.RequestWith(ctx, c.Kgo())
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range resp.Topics {
+		switch err := kerr.ErrorForCode(t.ErrorCode); {
+		case t.Topic == nil, errors.Is(err, kerr.UnknownTopicOrPartition):
+		case err != nil:
+			return nil, fmt.Errorf("topic %s: %w", *t.Topic, err)
+		default:
+			topics = append(topics, t)
+		}
+	}
+	return topics, nil
+}
+
+// topicIDOf returns "" before Kafka 2.8.
+func topicIDOf(t *kmsg.MetadataResponseTopic) string {
+	if t.TopicID == [16]byte{} {
+		return ""
+	}
+	return hex.EncodeToString(t.TopicID[:])
+}

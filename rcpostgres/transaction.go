@@ -1,0 +1,134 @@
+package rcpostgres
+
+import (
+	"context"
+	"crypto/sha256"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"runtime/debug"
+
+	"github.com/jackc/pgx/v5"
+
+	"example.com/readcommitted/rcworker"
+)
+
+// This file runs the sink's transactions, and keeps a frozen member's from blocking the others.
+//
+// The server ends a session that is idle in a transaction, or whose statement is slow. A client that freezes inside COPY or
+// a pipeline is neither, and keeps its locks. So each transaction has a tag with its group and its deadline, in
+// application_name, which every role can read. Any member ends the sessions of its group that are past theirs.
+
+// setupStatement also makes the wait for a row of kafka_offsets short, because other partitions wait for the handler meanwhile.
+const setupStatement = `SELECT set_config('idle_in_transaction_session_timeout', '%[1]d', true), set_config('statement_timeout', '%[1]d', true),
+	set_config('rcpostgres.lock_timeout', current_setting('lock_timeout'), true), set_config('lock_timeout', '%[2]d', true),
+	set_config('application_name', '%[3]s ' || (date_part('epoch', now()) * 1000 + %[4]d)::bigint, true)`
+
+// restoreLockTimeout is an expression that undoes the short wait before the application's statements.
+const restoreLockTimeout = `set_config('lock_timeout', current_setting('rcpostgres.lock_timeout'), true)`
+
+// tag has a hash, because application_name is cut at 63 bytes.
+func (s *settings) tag() string {
+	return fmt.Sprintf("rcpostgres-%.8x", sha256.Sum256([]byte(s.group)))
+}
+
+var (
+	errTimeout        = errors.New("the transaction has timed out")
+	errConnectionLost = errors.New("the connection is lost")
+)
+
+// transact commits if fn succeeds. Its error also wraps errTimeout or errConnectionLost, if that is the cause.
+func (s *Sink) transact(ctx context.Context, level sql.IsolationLevel, fn func(context.Context, transaction) error) error {
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+	ms := s.timeout.Milliseconds()
+	tx, err := s.db.begin(ctx, level, fmt.Sprintf(setupStatement, ms, max(1, ms/20), s.tag(), 2*ms))
+	if err != nil {
+		return err
+	}
+
+	// An error's type cannot show a lost connection: a record that is cut short causes an unexpected EOF too.
+	var endErr error
+	err = recovering(func() error { return fn(ctx, tx) })
+	if err == nil {
+		endErr = tx.commit(ctx)
+		err = endErr
+	} else {
+		endErr = tx.rollback(ctx)
+	}
+	endedByApply := ctx.Err() == nil && (errors.Is(endErr, pgx.ErrTxCommitRollback) || errors.Is(endErr, pgx.ErrTxClosed) || errors.Is(endErr, sql.ErrTxDone))
+	lost := endErr != nil && sqlState(endErr) == "" && !endedByApply
+	tx.release(lost || sqlState(err) == readOnly)
+
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return fmt.Errorf("%w (%v): %w", errTimeout, s.timeout, err)
+	case lost, isOutage(endErr):
+		return fmt.Errorf("%w: %w", errConnectionLost, err)
+	default:
+		return err
+	}
+}
+
+func recovering(fn func() error) (err error) {
+	defer func() {
+		if v := recover(); v != nil {
+			err = &rcworker.PanicError{Value: v, Stack: string(debug.Stack())}
+		}
+	}()
+	return fn()
+}
+
+// maintain runs a transaction without the application's statements, and records its result for Health. At a stricter
+// isolation level, its reads would make the writes of all partitions conflict.
+func (s *Sink) maintain(ctx context.Context, fn func(context.Context, transaction) error) error {
+	err := s.transact(ctx, sql.LevelReadCommitted, fn)
+	if ctx.Err() == nil && s.status.recordDatabase(err) {
+		s.warn("cannot check the stored offsets; waiting for the database", "err", err)
+	}
+	return err
+}
+
+// awaitDatabase repeats maintain until it succeeds, ctx ends or its error is final.
+func (s *Sink) awaitDatabase(ctx context.Context, isFinal func(error) bool, fn func(context.Context, transaction) error) error {
+	for {
+		err := s.maintain(ctx, fn)
+		if err == nil || isFinal(err) || !pause(ctx, retryInterval) {
+			return err
+		}
+	}
+}
+
+// frozenSessions spares a session that waits for a standby. The state of another role's session is hidden.
+const frozenSessions = `FROM pg_stat_activity WHERE datname = current_database() AND (wait_event_type = 'Client' OR state IS NULL)
+	AND substring(application_name FROM '^' || $1::text || ' ([0-9]{1,18})$')::bigint < date_part('epoch', now()) * 1000`
+
+func (s *Sink) findFrozen(ctx context.Context, tx transaction) (pids []int32, err error) {
+	return queryList[int32](ctx, tx, "SELECT json_agg(pid) "+frozenSessions, s.tag())
+}
+
+// endFrozen checks the tag again, because a pooler may have given the session to another client.
+func (s *Sink) endFrozen(ctx context.Context, pid int32) {
+	var ended int
+	err := s.transact(ctx, sql.LevelReadCommitted, func(ctx context.Context, tx transaction) error {
+		return tx.queryRow(ctx, "SELECT count(pg_terminate_backend(pid)) "+frozenSessions+" AND pid = $2", s.tag(), pid).Scan(&ended)
+	})
+	if err != nil && ctx.Err() == nil {
+		s.warn("a frozen member's transaction keeps its locks, and cannot be ended; call pg_terminate_backend on its PID", "pid", pid, "err", err)
+	} else if ended > 0 {
+		s.warn("ended the transaction of a frozen member", "pid", pid)
+	}
+}
+
+// queryList runs a statement that returns the result of json_agg. Every driver can scan that.
+func queryList[T any](ctx context.Context, tx transaction, statement, arg string) (list []T, err error) {
+	var text []byte
+	if err := tx.queryRow(ctx, statement, arg).Scan(&text); err != nil || text == nil {
+		return nil, err
+	}
+	err = json.Unmarshal(text, &list)
+	return list, err
+}

@@ -1,0 +1,231 @@
+package rcpostgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sort"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcworker"
+)
+
+// This file writes one partition's batch, in as many transactions as its failures need.
+
+// errStored marks the records that a failed write has stored.
+var errStored = errors.New("the record is stored")
+
+// acceptStored is the worker's OnFailure. Any other failure that reaches it stops the worker.
+func acceptStored(_ context.Context, failure *rcworker.HandlerError) error {
+	if errors.Is(failure.Err, errStored) {
+		return nil
+	}
+	return failure
+}
+
+// write is the worker's HandleBatch.
+//
+// The worker's log, health and metrics name the first record of a failing batch, and an operator will skip that one. So
+// if a write fails after it has stored some records, it first has the worker finish those, through BadRecords and
+// acceptStored. The worker calls again at once with the others, and then gets the error.
+func (m *member) write(ctx context.Context, records []*kgo.Record) error {
+	a := m.assignmentOf(partition{records[0].Topic, records[0].Partition})
+	if a == nil || ctx.Err() != nil { // ctx ends before the next assignment, which a late call must not use
+		return rcworker.ErrPartitionLost
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if err := a.deferred; err != nil {
+		a.deferred = nil
+		return err
+	}
+	if records[0].Offset < a.expected.Load() {
+		m.invalidate(errors.New("the consumer has gone back"))
+	}
+
+	w := batchWrite{member: m, a: a, rest: records}
+	var err error
+	for err == nil && len(w.rest) > 0 {
+		err = w.applyNext(ctx)
+	}
+	if err == nil || len(w.rest) == len(records) {
+		return err
+	}
+	a.deferred = err
+	stored := make(rcworker.BadRecords)
+	for _, r := range records[:len(records)-len(w.rest)] {
+		stored[r] = errStored
+	}
+	return stored
+}
+
+// batchWrite is one call of write.
+type batchWrite struct {
+	*member
+	a    *assignment
+	rest []*kgo.Record // not yet stored
+	row  row           // as of its latest lock
+}
+
+// applyNext runs one transaction with Apply. It returns nil if the next may follow at once.
+func (w *batchWrite) applyNext(ctx context.Context) error {
+	var given []*kgo.Record // nil unless Apply is called
+	n := w.a.sizer.next(len(w.rest))
+	err := w.pass(ctx, n, func(ctx context.Context, tx transaction) error {
+		given = copiesOf(w.rest[:n])
+		return tx.apply(ctx, slices.Clone(given))
+	})
+	if err == nil {
+		w.status.handled.Add(int64(len(given)))
+		return nil
+	}
+
+	named, cause := firstNamed(err, given)
+	permanent := named >= 0 || rcworker.IsPermanent(err)
+	switch {
+	case given == nil, isOutage(err), isOutage(cause), isMissingGrant(err) && !permanent: // no record has caused it
+		return w.retry(err)
+	case isOverload(err), isOverload(cause):
+		w.a.sizer.overloaded(n)
+		return w.retry(fmt.Errorf("writing %d records: %w", n, err))
+	case named >= 0:
+		w.a.sizer.failedAt(named)
+	default:
+		w.a.sizer.failedAmong(n)
+	}
+
+	switch {
+	case n > 1:
+		return nil
+	case permanent && w.rejects:
+		return w.rejectNext(ctx, cause)
+	case permanent:
+		return rcworker.Permanent(fmt.Errorf("%w; all earlier records are stored. To give up only this one, run: %s", cause, w.adviseSkip(cause)))
+	default:
+		w.adviseSkip(err)
+		return w.retry(err)
+	}
+}
+
+func (w *batchWrite) rejectNext(ctx context.Context, cause error) error {
+	r, refused := w.rest[0], false
+	err := w.pass(ctx, 1, func(ctx context.Context, tx transaction) error {
+		if err := tx.reject(ctx, copiesOf(w.rest[:1])[0], cause); err != nil {
+			refused = true
+			return err
+		}
+		if r.Offset >= w.a.rejectedEnd { // before the COMMIT, which can succeed unnoticed
+			w.a.rejectedEnd = r.Offset + 1
+			if total := w.status.rejected.Add(1); w.status.mayLogReject() {
+				w.warn("rejecting a record", "topic", r.Topic, "partition", r.Partition, "offset", r.Offset, "err", cause, "total", total)
+			}
+		}
+		return nil
+	})
+	if err == nil {
+		w.a.sizer.failedAt(0) // bad records often come in a row, and each would need its own search
+		return nil
+	}
+	if refused && !isOutage(err) && !isOverload(err) && !isMissingGrant(err) {
+		w.adviseSkip(err)
+	}
+	return w.retry(fmt.Errorf("rejecting the record: %w", err))
+}
+
+// pass runs a transaction that moves the row past the next n records, and has store write their results. If the row has
+// passed any records already, it only drops those.
+func (w *batchWrite) pass(ctx context.Context, n int, store func(context.Context, transaction) error) error {
+	if w.valid.Err() != nil {
+		return context.Cause(w.valid)
+	}
+	began := time.Now()
+	err := w.transact(ctx, w.isolation, func(ctx context.Context, tx transaction) (err error) {
+		if w.row, err = w.lockRow(ctx, tx, w.a.partition); err != nil {
+			return fmt.Errorf("locking the row in kafka_offsets: %w", err)
+		}
+		passed, err := w.passedByRow()
+		if err != nil {
+			w.invalidate(err)
+			return err
+		}
+		if passed > 0 {
+			n = passed
+			return nil
+		}
+		last := w.rest[n-1]
+		if err := w.storeRow(ctx, tx, row{w.a.partition, last.Offset + 1, last.LeaderEpoch, w.a.topicID}); err != nil {
+			return err
+		}
+		return store(ctx, tx)
+	})
+	if err != nil {
+		return err
+	}
+
+	w.a.expected.Store(w.rest[n-1].Offset + 1)
+	w.a.stored += int64(n)
+	w.a.sizer.passed(n, time.Since(began) < w.timeout/4)
+	w.a.adviceAt = time.Time{}
+	w.rest = w.rest[n:]
+	return nil
+}
+
+// passedByRow returns the number of records below the locked row, or why the member must load its offsets again.
+func (w *batchWrite) passedByRow() (int, error) {
+	passed := sort.Search(len(w.rest), func(i int) bool { return w.rest[i].Offset >= w.row.Next })
+	otherTopic := w.row.TopicID != "" && w.row.TopicID != w.a.topicID
+	switch {
+	case w.row.Next < w.a.expected.Load():
+		return 0, errWentBack
+	case otherTopic, passed > 0 && w.rest[passed-1].LeaderEpoch > w.row.Epoch:
+		return 0, errors.New("the stored offset was set by hand, or is of another log") // the next start validates it
+	default:
+		return passed, nil
+	}
+}
+
+// retry returns the error after which the worker backs off and calls again.
+func (w *batchWrite) retry(err error) error {
+	w.stopAtMissingGrant(err)
+	if w.valid.Err() != nil { // retries would only delay the worker's stop
+		return rcworker.Permanent(err)
+	}
+	return errors.New(err.Error()) // without the Permanent that Apply may have put around an outage
+}
+
+// adviseSkip returns the statement that skips the next record, and logs it once a minute.
+func (w *batchWrite) adviseSkip(err error) string {
+	r := w.rest[0]
+	statement := w.skipStatement(w.row, r)
+	if time.Since(w.a.adviceAt) >= time.Minute {
+		w.a.adviceAt = time.Now()
+		w.warn("one record fails, and all earlier ones are stored; fix the cause, or give up only this record with the statement",
+			"topic", r.Topic, "partition", r.Partition, "offset", r.Offset, "err", err, "statement", statement)
+	}
+	return statement
+}
+
+// copiesOf protects the offsets of records from the application.
+func copiesOf(records []*kgo.Record) []*kgo.Record {
+	copies, pointers := make([]kgo.Record, len(records)), make([]*kgo.Record, len(records))
+	for i, r := range records {
+		copies[i] = *r
+		pointers[i] = &copies[i]
+	}
+	return pointers
+}
+
+// firstNamed returns the first record that err names as BadRecords, with its own error, or else -1 and err.
+func firstNamed(err error, given []*kgo.Record) (index int, cause error) {
+	bad, _ := errors.AsType[rcworker.BadRecords](err)
+	if pointer, _ := errors.AsType[*rcworker.BadRecords](err); pointer != nil {
+		bad = *pointer
+	}
+	if i := slices.IndexFunc(given, func(r *kgo.Record) bool { return bad[r] != nil }); i >= 0 {
+		return i, bad[given[i]]
+	}
+	return -1, err
+}

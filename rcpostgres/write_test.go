@@ -1,0 +1,205 @@
+//go:build linux
+
+package rcpostgres
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/servicetest"
+	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcworker"
+)
+
+// writer calls write as a worker does, without Kafka.
+type writer struct {
+	*member
+	a    *assignment
+	rest []*kgo.Record
+}
+
+func newWriter(t *testing.T, server *servicetest.Postgres, s service, offsets ...int64) *writer {
+	server.Exec("DELETE FROM kafka_offsets; DELETE FROM payments; DELETE FROM rejects")
+	sink, err := s.newSink(poolConfig(t, servicetest.URL(server)), "orders", rcconsumer.WithSlog(slog.New(slog.DiscardHandler)))
+	require.NoError(t, err)
+	closeDatabase, err := sink.db.open(t.Context())
+	require.NoError(t, err)
+	t.Cleanup(closeDatabase)
+	w := &writer{member: newMember(sink), a: &assignment{partition: partition{"orders", 0}}}
+	w.owned[w.a.partition] = w.a
+	for _, offset := range offsets {
+		w.rest = append(w.rest, &kgo.Record{Topic: "orders", Offset: offset, LeaderEpoch: 1, Value: fmt.Appendf(nil, `{"id":%d,"account":"a","cents":1}`, offset)})
+	}
+	return w
+}
+
+func (w *writer) attempt(ctx context.Context) error {
+	err := w.write(ctx, w.rest)
+	if stored, ok := errors.AsType[rcworker.BadRecords](err); ok {
+		w.rest = w.rest[len(stored):]
+		return w.write(ctx, w.rest)
+	}
+	return err
+}
+
+// These cases depend on timing in a whole service, where the periodic check or the hook usually comes first.
+func TestWrite(t *testing.T) {
+	t.Parallel()
+	server := servicetest.StartPostgres(t)
+	server.Exec(Schema + paymentTables)
+	server.Set("synchronous_commit", "off")
+	server.Set("lock_timeout", "7s")
+	for _, driver := range []string{withPgx, withSQL} {
+		for name, test := range map[string]func(*testing.T, *servicetest.Postgres, string){
+			"offsets": testStoredOffsets, "sizes": testSizesAfterFailures, "random": testRandomFailures, "settings": testSettings, "statements": testStatements,
+		} {
+			t.Run(driver+" "+name, func(t *testing.T) { test(t, server, driver) })
+		}
+	}
+}
+
+func testStoredOffsets(t *testing.T, server *servicetest.Postgres, driver string) {
+	for name, test := range map[string]struct {
+		expected, stored, epoch int64
+		truncatedAt             int64
+		want                    string // the applied offsets, and then the stored one
+		restarts                bool
+	}{
+		"after a gap":                  {expected: 10, stored: 10, epoch: 1, want: "12\n13\n17\n18"},
+		"partly written":               {expected: 10, stored: 13, epoch: 1, want: "13\n17\n18"},
+		"overtaken":                    {expected: 10, stored: 30, epoch: 1, want: "30"},
+		"overtaken in an earlier log":  {expected: 10, stored: 14, epoch: 0, want: "14", restarts: true},
+		"the database has gone back":   {expected: 10, stored: 9, epoch: 1, want: "9", restarts: true},
+		"the consumer has gone back":   {expected: 13, stored: 13, epoch: 1, want: "13", restarts: true},
+		"polled records are truncated": {expected: 10, stored: 10, epoch: 1, truncatedAt: 13, want: "10", restarts: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWriter(t, server, service{settings: []string{driver}, apply: applyPayments}, 12, 13, 17)
+			server.Exec(fmt.Sprintf("INSERT INTO kafka_offsets VALUES ('orders', 'orders', 0, %d, %d)", test.stored, test.epoch))
+			w.a.expected.Store(test.expected)
+			if test.truncatedAt > 0 {
+				w.OnOffsetReset("orders", 0, 18, test.truncatedAt)
+			}
+
+			err := w.attempt(t.Context())
+			require.Equal(t, test.restarts, err != nil, err)
+			require.Equal(t, test.restarts, w.valid.Err() != nil)
+			require.NotErrorIs(t, context.Cause(w.valid), ErrLogChanged)
+			require.Equal(t, test.want, server.Exec("SELECT id FROM payments ORDER BY id; SELECT next_offset FROM kafka_offsets"))
+		})
+	}
+}
+
+func raise(code string) string { return "DO $$ BEGIN RAISE SQLSTATE '" + code + "'; END $$" }
+
+const disconnect = "SELECT pg_terminate_backend(pg_backend_pid())"
+
+func testSizesAfterFailures(t *testing.T, server *servicetest.Postgres, driver string) {
+	for failure, want := range map[string][]int{ // the sizes of the first calls, of which all but the last fail
+		disconnect:            {8, 8, 8, 8},
+		raise(readOnly):       {8, 8, 8, 8},
+		"TABLE missing":       {8, 8, 8, 8},
+		raise("40P01"):        {8, 4, 2, 1, 1, 1},
+		"SELECT pg_sleep(60)": {8, 4},
+	} {
+		var sizes []int
+		w := newWriter(t, server, service{settings: []string{driver, allPermanent}, apply: func(exec execFunc, records []*kgo.Record) error {
+			sizes = append(sizes, len(records))
+			if len(sizes) < len(want) {
+				return exec(failure)
+			}
+			return applyPayments(exec, records)
+		}}, 0, 1, 2, 3, 4, 5, 6, 7)
+		servicetest.Await(t, "the batch", func() bool { return w.attempt(t.Context()) == nil })
+		require.Equal(t, want, sizes[:len(want)], failure)
+		require.Less(t, len(sizes), len(want)+7, "the size grows again")
+		require.Equal(t, "8", server.Exec("SELECT count(*) FROM payments; TABLE rejects"), failure)
+	}
+}
+
+func testRandomFailures(t *testing.T, server *servicetest.Postgres, driver string) {
+	r := rand.New(rand.NewPCG(testseed.Add(t, 1), 0))
+	for range kafkatest.ByTier(3, 10, 30) {
+		var offsets, good []int64
+		var want []string
+		badShare := r.Float64() * r.Float64()
+		for offset := int64(0); offset < 80; offset += 1 + r.Int64N(3) {
+			offsets = append(offsets, offset)
+			if r.Float64() > badShare {
+				good = append(good, offset)
+			}
+			want = append(want, fmt.Sprint(offset, " ", slices.Contains(good, offset)))
+		}
+		w := newWriter(t, server, service{settings: []string{driver}, apply: func(exec execFunc, records []*kgo.Record) error {
+			i := slices.IndexFunc(records, func(r *kgo.Record) bool { return !slices.Contains(good, r.Offset) })
+			require.NoError(t, applyPayments(exec, slices.Clone(records)))
+			switch draw := r.IntN(40); {
+			case draw == 0:
+				panic("a bug")
+			case draw == 1:
+				return rcworker.BadRecords{records[0]: exec(disconnect)}
+			case draw == 2:
+				return rcworker.Permanent(exec(raise("40001")))
+			case draw == 3:
+				_ = exec("TABLE missing") // a swallowed error fails the COMMIT
+				return nil
+			case draw == 4 && len(records) > 1:
+				return rcworker.BadRecords{records[0]: errors.New("only beside the others")}
+			case i < 0:
+				return nil
+			case draw%2 == 0:
+				return rcworker.BadRecords{records[i]: io.ErrUnexpectedEOF}
+			default:
+				return rcworker.Permanent(io.ErrUnexpectedEOF)
+			}
+		}}, offsets...)
+		for attempts := 0; w.attempt(t.Context()) != nil; attempts++ {
+			require.Less(t, attempts, 100)
+		}
+		require.Equal(t, strings.Join(want, "\n"), server.Exec("SELECT id, 'true' FROM payments UNION ALL SELECT record_offset, 'false' FROM rejects ORDER BY 1"))
+		require.Equal(t, rcworker.Stats{Handled: int64(len(good)), Accepted: int64(len(offsets) - len(good))}, w.Stats())
+	}
+}
+
+func testSettings(t *testing.T, server *servicetest.Postgres, driver string) {
+	w := newWriter(t, server, service{settings: []string{driver}, level: sql.LevelRepeatableRead, timeout: time.Minute, apply: func(exec execFunc, _ []*kgo.Record) error {
+		return exec("INSERT INTO rejects SELECT 0, current_setting(name) FROM unnest('{transaction_isolation,lock_timeout,statement_timeout}'::text[]) name")
+	}}, 0)
+	require.NoError(t, w.attempt(t.Context()))
+	require.Equal(t, "1min\n7s\nrepeatable read", server.Exec("SELECT reason FROM rejects ORDER BY 1"))
+}
+
+func testStatements(t *testing.T, server *servicetest.Postgres, driver string) {
+	w := newWriter(t, server, service{settings: []string{driver, noReject}, apply: func(execFunc, []*kgo.Record) error { return rcworker.Permanent(io.EOF) }}, 4)
+	w.group = "a'; \\ \x1b\"$(é)"
+	_, skip, _ := strings.Cut(w.attempt(t.Context()).Error(), "run: ")
+	require.False(t, strings.ContainsAny(skip, "\x1b\"$"))
+	require.Equal(t, w.group+" 5", server.Exec(skip+" RETURNING group_id, next_offset"), "the row did not exist")
+
+	store := func(change func(context.Context, transaction, []advance) error, id int32, from, to int64) string {
+		require.NoError(t, w.maintain(t.Context(), func(ctx context.Context, tx transaction) error {
+			return change(ctx, tx, []advance{{row{partition{"orders", id}, to, 1, "id"}, from}})
+		}))
+		return server.Exec("SELECT next_offset FROM kafka_offsets ORDER BY partition")
+	}
+	require.Equal(t, "5", store(w.storeStarts, 1, 0, 9), "the first writer wins")
+	require.Equal(t, "5", store(w.advanceRows, 0, 6, 9), "the database has gone back")
+	require.Equal(t, "5", store(w.advanceRows, 1, 6, 9), "also to before the row")
+	require.Equal(t, "5", store(w.advanceRows, 0, 2, 4), "another member is ahead")
+	require.Equal(t, "9", store(w.advanceRows, 0, 5, 9))
+	require.Equal(t, "9\n3", store(w.advanceRows, 1, 0, 3))
+}
