@@ -116,11 +116,18 @@ const (
 // brokers can fill the budget, and a slow application frees none of it for long.
 func (s *Schedule) AdmitLive() (a Admission, due bool) {
 	liveRoom := s.snap.Buffer.LiveBytes < s.snap.liveShare()
-	if s.plan.stalled && s.markers.mayExceedBudget() && s.oversized == 0 {
-		return Admission{Scope: s.markerTurn(liveRoom), Bytes: s.snap.liveShare()}, true
+	a = Admission{Scope: LiveCheck, Bytes: s.snap.liveShare()}
+	switch {
+	case s.oversized > 0:
+		return a, false
+	case s.displaced && liveRoom:
+		return a, true
+	case s.plan.stalled && s.markers.mayExceedBudget():
+		a.Scope = s.markerTurn(liveRoom)
+		return a, true
+	default:
+		return a, liveRoom && s.snap.Polls != s.plannedPolls && s.snap.Now.Sub(s.sentAt) >= minLiveOnlyInterval
 	}
-	due = s.snap.Polls != s.plannedPolls && s.snap.Now.Sub(s.sentAt) >= minLiveOnlyInterval && liveRoom && s.oversized == 0
-	return Admission{Scope: LiveCheck, Bytes: s.snap.liveShare()}, due
 }
 
 // Delay returns false if the plan is to be sent. Otherwise the step ends with the wait.

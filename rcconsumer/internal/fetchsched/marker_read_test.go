@@ -80,6 +80,16 @@ func TestOnlyOneMarkerReadIsBufferedBeyondTheBudget(t *testing.T) {
 	}
 }
 
+func TestDisplacedLiveRecordDoesNotWaitForTheBudget(t *testing.T) {
+	for name, other := range map[string]Partition{"a backlog": backlog, "a stalled partition": stalled} {
+		f := newFetcher(other, live)
+		f.respond(Result{Bytes: miB, Progressed: true, Displaced: true})
+		admission, due := f.schedule.AdmitLive()
+		require.True(t, due, name)
+		require.Equal(t, LiveCheck, admission.Scope, name)
+	}
+}
+
 func TestMinBytesFollowsTheConsumersOwnLimits(t *testing.T) {
 	const least = 1_000_000
 	for name, test := range map[string]struct {
