@@ -161,7 +161,7 @@ func (w *Worker) addLocked(fp *polledPartition) {
 		}
 	}
 	if loss, ok := errors.AsType[*kgo.ErrDataLoss](fp.Err); ok {
-		w.recordTruncationLocked(loss)
+		w.recordTruncationLocked(tracker.Key{Topic: loss.Topic, Partition: loss.Partition}, loss.ConsumedTo)
 	}
 	switch err := fp.Err; {
 	case err == nil, errors.Is(err, context.Canceled):
@@ -180,14 +180,6 @@ func (w *Worker) newContextLocked(p *tracker.Partition) {
 	pc := w.contexts[p]
 	pc.ctx, pc.cancel = context.WithCancelCause(w.base)
 	w.contexts[p] = pc
-}
-
-func (w *Worker) recordTruncationLocked(loss *kgo.ErrDataLoss) {
-	p := w.tracker.Partition(tracker.Key{Topic: loss.Topic, Partition: loss.Partition})
-	if pc, ok := w.contexts[p]; ok {
-		pc.reusedBelow = max(pc.reusedBelow, loss.ConsumedTo)
-		w.contexts[p] = pc
-	}
 }
 
 // hasStoppedPartition is true after a topic was recreated under kgo.NoResetOffset, for example.

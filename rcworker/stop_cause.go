@@ -102,6 +102,29 @@ func (w *Worker) failLocked(err error) {
 	w.stop()
 }
 
+// truncationHook sees the truncations that no poll returns, as during a drain or while the worker has no room.
+type truncationHook struct{ w *Worker }
+
+func (h truncationHook) OnOffsetReset(topic string, partition int32, from, to int64) {
+	if to < from {
+		h.w.mu.Lock()
+		defer h.w.mu.Unlock()
+		h.w.recordTruncationLocked(tracker.Key{Topic: topic, Partition: partition}, from)
+	}
+}
+
+// recordTruncationLocked notes that the offsets below consumedTo may now belong to other records.
+func (w *Worker) recordTruncationLocked(key tracker.Key, consumedTo int64) {
+	p := w.tracker.Partition(key)
+	if pc, ok := w.contexts[p]; ok {
+		pc.reusedBelow = max(pc.reusedBelow, consumedTo)
+		w.contexts[p] = pc
+	}
+	if r := w.stopCause.record; r != nil && r.key == key {
+		r.skip = skipUnproven
+	}
+}
+
 // judgeSkip follows the last commit of revoked partitions, while the consumer still knows it.
 func (w *Worker) judgeSkip(revoked map[string][]int32) {
 	w.mu.Lock()

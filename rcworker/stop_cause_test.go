@@ -151,6 +151,35 @@ func TestStopWarnsOfASkipThatIsNotProvenSafe(t *testing.T) {
 	}
 }
 
+// The offset of the failed record now belongs to another, and no poll has returned that news.
+func TestStopWarnsOfASkipAfterAnUnpolledTruncation(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		lostKeys  string
+		failsFrom time.Duration
+	}{
+		"during the drain":      {lostKeys: "sx"},
+		"in a paused partition": {lostKeys: strings.Repeat("x", 3000), failsFrom: 8 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, 1, func(t *testing.T, f *fixture) {
+				f.produce(0, "aa")
+				m := f.start(rcworker.Config{Concurrency: 4, Handle: func(ctx context.Context, r *kgo.Record) error {
+					if string(r.Key) == "x" {
+						return rcworker.Permanent(errors.Join(errHandler, work(ctx, test.failsFrom)))
+					}
+					return slowAt("s", 8*time.Second)(ctx, r)
+				}})
+				f.awaitCommit(0, 2)
+				_, reveal := f.electUnclean(topic, 0, test.lostKeys, func() { f.produce(0, "a") })
+				f.produce(0, "bbb")
+				reveal()
+				require.ErrorContains(t, m.wait(), unsafeSkip)
+			})
+		})
+	}
+}
+
 // checkSkipAdvice takes the result of a member's Run as soon as it is known.
 func (h *history) checkSkipAdvice(err error) {
 	failure, ok := errors.AsType[*rcworker.HandlerError](err)

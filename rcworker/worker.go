@@ -110,7 +110,7 @@ func newWorker(cfg Config, replay *replay, opts []kgo.Opt) (*Worker, error) {
 	w.handlers.work.L = &w.mu
 
 	// A group callback may run before New returns. It needs the consumer only once it has the lock.
-	defaults := []kgo.Opt{rcconsumer.CommitStartOffset(true)}
+	defaults := []kgo.Opt{rcconsumer.CommitStartOffset(true), rcconsumer.WithHooks(truncationHook{w})}
 	if cfg.Transform != nil && len(optValue[[]kgo.Pool](values, "WithPools")) > 0 {
 		defaults = append(defaults, kgo.WithHooks(detach.PoolsHook{}))
 	}
