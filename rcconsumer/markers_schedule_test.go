@@ -48,6 +48,7 @@ func TestDistantMarkerWaitsForNoOtherBacklog(t *testing.T) {
 		"beyond the LSO":         {waiting: 1, lso: 500, first: 2 * time.Second},
 		"PrefetchBytes":          {waiting: 1, pollLimit: 5, opts: kafkaGo, first: 2 * time.Second},
 		"PrefetchBytes, several": {waiting: 4, pollLimit: 5, opts: kafkaGo, first: 5 * time.Second},
+		"PrefetchBytes, the LSO": {waiting: 4, lso: 500, pollLimit: 5, opts: kafkaGo, first: 6 * time.Second},
 		"a used-up budget":       {waiting: 1, pollLimit: 5, opts: []kgo.Opt{rcconsumer.BufferBytes(4 << 20)}, first: 2 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -92,6 +93,20 @@ func TestSlowProgramWithPrefetchBytesDownloadsNoBatchThreeTimes(t *testing.T) {
 			env.Sleep(time.Duration(len(r.poll(c, time.Second, 0))) * 10 * time.Millisecond)
 		}
 		require.Less(t, float64(r.downloaded()-3*backlog.BytesFrom(0))/float64(4*log.BytesFrom(0)), 2.2)
+	})
+}
+
+func TestSlowProgramWithPrefetchBytesDownloadsOrdinaryTransactionsOnce(t *testing.T) {
+	log := overlapping(512<<10, 6<<20)
+	rctest.WithEnv(t, 1, 4, func(t *testing.T, env *rctest.Env) {
+		r := newReplicaRead(t, env, rctest.Shape{RoundTrip: time.Millisecond})
+		r.add(4, log, 0)
+		c := r.consumer(append([]kgo.Opt{requireMarkers}, kafkaGo...)...)
+		for !r.done() {
+			require.Less(t, env.Elapsed(), time.Minute, "stalled at %v", r.stored)
+			env.Sleep(time.Duration(len(r.poll(c, time.Second, 16))) * 10 * time.Millisecond)
+		}
+		require.Less(t, r.downloads(), 1.15)
 	})
 }
 

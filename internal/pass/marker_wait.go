@@ -82,7 +82,7 @@ type WaitInput struct {
 
 	Position int64 // a seek or an eviction is unlikely to go below it
 	Room     int   // the bytes by which the wait may grow
-	// CopyLimit ends the buffering of new batches at this many bytes of them, unless it is 0.
+	// CopyLimit bounds the waiting batches, unless it is 0. Beyond it or Room, only those of the first response stay.
 	CopyLimit int
 }
 
@@ -224,8 +224,10 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 		w.Drop()
 	case keeps:
 		room -= w.ledger.bytes
-		if o.Input.CopyLimit > 0 && fetchOffset >= w.newFrom { // batches that were seen before would be downloaded a third time
-			room = min(room, o.Input.CopyLimit-w.copyBytes)
+		tooLong := o.Input.CopyLimit > 0 && tail.copyMemory() > min(room, o.Input.CopyLimit-w.copyBytes)
+		if tooLong && fetchOffset >= w.newFrom { // batches that were seen before would be downloaded a third time
+			w.keepFirstCopy()
+			room = 0
 		}
 		w.state = w.hold(&tail, room, tail.start-response.start, response.end() >= o.Input.LastStableOffset)
 	default:
@@ -354,7 +356,7 @@ func (w *MarkerWait) judge(d *decidedBatches, fresh bool, res *Result) int {
 // decidedBytes is the size of the batches before it.
 func (w *MarkerWait) hold(tail *decidedBatches, room, decidedBytes int, atLSO bool) waitState {
 	size := tail.size()
-	memory := size + len(tail.headers)*batchMemory
+	memory := tail.copyMemory()
 	mustReread := w.ledger.gapFollows(&w.head)
 	if mustReread {
 		w.Drop()
@@ -373,6 +375,17 @@ func (w *MarkerWait) hold(tail *decidedBatches, room, decidedBytes int, atLSO bo
 	}
 	return skimming
 }
+
+// keepFirstCopy has the later waiting batches fetched again. The first ones give polls records right after the marker.
+func (w *MarkerWait) keepFirstCopy() {
+	if len(w.waiting) > 1 {
+		w.waiting = slices.Delete(w.waiting, 1, len(w.waiting))
+		w.copyBytes = w.waiting[0].memory
+	}
+}
+
+// copyMemory returns the memory that the batches would take while they wait.
+func (d *decidedBatches) copyMemory() int { return d.size() + len(d.headers)*batchMemory }
 
 // batchMemory is the size of a waiting batch beyond its bytes.
 const batchMemory = int(unsafe.Sizeof(abortset.Batch{}) + unsafe.Sizeof(scanned{}) + unsafe.Sizeof(abortset.Deliver))

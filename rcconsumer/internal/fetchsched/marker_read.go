@@ -13,15 +13,18 @@ import "math"
 // maxMarkerReadBytes limits a MarkerRead, because the other partitions wait for its response.
 const maxMarkerReadBytes = 2 << 20
 
-// CopyLimit returns the bytes of waiting batches beyond which a partition of the request keeps only outcomes, or 0
+// CopyLimit returns the bytes of waiting batches beyond which a partition of the request drops most of them, or 0
 // for no limit. The response with the marker stays buffered until polls have taken all those batches. Under
 // PrefetchBytes, two such responses would keep all other backlogs waiting for a slow application.
 func (pl *Plan) CopyLimit() int64 {
 	if pl.scope != MarkerRead {
 		return 0
 	}
-	return min(pl.prefetchBytes, math.MaxInt32)
+	return copiedPrefetches * min(pl.prefetchBytes, math.MaxInt32/copiedPrefetches)
 }
+
+// copiedPrefetches leaves room for ordinary transactions that overlap, which would otherwise be downloaded twice.
+const copiedPrefetches = 4
 
 // markerReads describes the requests of scope MarkerRead since the latest response for AllPartitions.
 type markerReads struct {
