@@ -41,9 +41,9 @@ const (
 // A record gets Retries, but at most three. It is then appended again, with its first origin and the new error.
 // That is no error of Replay; see [ReplayStats.DeadLettered].
 //
-// Replay returns an error if ctx or a failure ends it early; the next run continues there. It also does if letters
-// lack their group, as a large one can; the log has their offsets. It refuses a compacted topic, Transform,
-// kgo.AdjustFetchOffsetsFn and rebalance callbacks.
+// Replay returns an error if ctx or a failure ends it early; the next run with the same time continues there. It also
+// does if letters expire during the run, or lack their group, as a large one can; the log has their offsets. It refuses a
+// compacted topic, Transform, kgo.AdjustFetchOffsetsFn and rebalance callbacks.
 func Replay(ctx context.Context, cfg Config, since time.Time, opts ...kgo.Opt) (ReplayStats, error) {
 	values, err := rcconsumer.ReadOpts(opts...)
 	if err != nil {
@@ -65,6 +65,10 @@ func Replay(ctx context.Context, cfg Config, since time.Time, opts ...kgo.Opt) (
 	}
 	if stats.Unknown > 0 {
 		err = errors.Join(err, fmt.Errorf("letters that name no group were passed: %d; the log has their offsets", stats.Unknown))
+	}
+	// Nobody scrapes a replay's metrics, so no alert would report this.
+	if losses := w.consumer.Metrics().LossEvents; losses[rcconsumer.LossDeleted]+losses[rcconsumer.LossSkipped]+losses[rcconsumer.LossOneOffsetAtStart] > 0 {
+		err = errors.Join(err, errors.New("letters were deleted before they could be read, as by retention; the log has their offsets"))
 	}
 	if err != nil {
 		return stats, fmt.Errorf("rcworker: Replay of %s: %w", r.topic, err)

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
@@ -80,7 +81,7 @@ func TestReplayRestoresARecordAndKeepsItsOrigin(t *testing.T) {
 		f.awaitCommit(0, 1)
 
 		describe := func(r *kgo.Record) string {
-			return fmt.Sprint(r.Topic, r.Partition, r.Offset, r.Timestamp.UnixMilli(), r.Key, r.Value, r.Headers)
+			return fmt.Sprint(r.Topic, r.Partition, r.Offset, r.Timestamp.UnixMilli(), string(r.Key), string(r.Value), r.Headers)
 		}
 		result, calls := errors.New("new"), 0
 		r := replayer{fixture: f, opts: []kgo.Opt{
@@ -248,6 +249,23 @@ func TestReplayFailsIfItsTopicIsRecreated(t *testing.T) {
 		}}}
 		_, err := r.run(longAgo, time.Minute)
 		require.ErrorContains(t, err, "truncated or recreated")
+	})
+}
+
+func TestReplayReportsLettersThatExpireDuringIt(t *testing.T) {
+	withDeadLetters(t, func(t *testing.T, f *fixture) {
+		f.write(lettersOf(0, 10)...)
+		f.Fake().ControlKey(kmsg.Fetch.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+			f.Fake().DropControl()
+			assert.NoError(t, f.Fake().DeleteRecords(deadTopic, 0, 4))
+			return nil, nil, false
+		})
+		r := replayer{fixture: f, cfg: rcworker.Config{Handle: slowAt("", 0)}}
+		stats, err := r.run(longAgo, time.Minute)
+		require.Equal(t, rcworker.ReplayStats{Handled: 6}, stats)
+		require.ErrorContains(t, err, "deleted before")
+		require.Contains(t, r.log.String(), "first_offset=0 end_offset=4")
+		r.require(longAgo, rcworker.ReplayStats{})
 	})
 }
 
