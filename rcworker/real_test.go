@@ -43,7 +43,7 @@ const (
 func runChild() bool {
 	args := strings.Fields(os.Getenv(childEnv))
 	if len(args) == 0 {
-		return false
+		return runReplayChild()
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
