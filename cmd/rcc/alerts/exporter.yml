@@ -26,6 +26,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: An open transaction blocks {{ $labels.topic }}. Run `rcc txn blocked` to find its producer.
+          runbook: docs/runbook.md#kafkapartitionstuck
 
       # The series also ends with a repair, which shows as a partition whose offsets and verdict are known.
       - alert: KafkaTransactionHanging
@@ -47,13 +48,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A transaction in {{ $labels.topic }} will never end. Run `rcc txn blocked` for the repair.
+          runbook: docs/runbook.md#kafkatransactionhanging
 
+      # The group of rcworker.Replay runs only on demand, and its lag includes the dead letters of other groups.
       - alert: KafkaGroupFallingBehind
         expr: |
           max without (partition) (
             max without (instance, pod, node, pod_template_hash, controller_revision_hash, helm_sh_chart,
               app_kubernetes_io_version, statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index
-            ) (rcc_group_readable_lag_seconds)
+            ) (rcc_group_readable_lag_seconds{group!~".+[.]replay"})
             or (
               max without (instance, pod, node, pod_template_hash, controller_revision_hash, helm_sh_chart,
                 app_kubernetes_io_version, statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index
@@ -65,6 +68,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The oldest unread record of {{ $labels.topic }} is over 5 minutes old.
+          runbook: docs/runbook.md#kafkagroupfallingbehind
 
       # An exporter that starts after the deletion cannot tell whether the offsets were aborted.
       - alert: KafkaGroupMissedRecords
@@ -75,6 +79,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Retention has deleted offsets of {{ $labels.topic }} that {{ $labels.group }} had not read.
+          runbook: docs/runbook.md#kafkagroupmissedrecords
 
       # The other alerts are silent about values that stay absent.
       - alert: KafkaExporterBlind
@@ -88,6 +93,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: rcc exporter cannot tell the lag of some groups. See its log.
+          runbook: docs/runbook.md#kafkaexporterblind
 
       # A target is an exporter if it has served these metrics, whatever its job is called. One that
       # leaves service discovery has no up series, so the second part counts the targets. Its last
@@ -116,3 +122,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: An instance of rcc exporter cannot be scraped, or has gone.
+          runbook: docs/runbook.md#kafkaexporterdown

@@ -12,7 +12,9 @@ tests:
         eval_time: 6m
         exp_alerts:
           - exp_labels: {severity: critical, topic: orders, partition: "0"}
-            exp_annotations: {summary: An open transaction blocks orders. Run `rcc txn blocked` to find its producer.}
+            exp_annotations:
+              summary: An open transaction blocks orders. Run `rcc txn blocked` to find its producer.
+              runbook: docs/runbook.md#kafkapartitionstuck
       - {alertname: KafkaPartitionStuck, eval_time: 7m}
 
   - name: only the verdict hanging fires
@@ -26,7 +28,9 @@ tests:
         eval_time: 1m
         exp_alerts:
           - exp_labels: {severity: critical, topic: orders, verdict: hanging}
-            exp_annotations: {summary: A transaction in orders will never end. Run `rcc txn blocked` for the repair.}
+            exp_annotations:
+              summary: A transaction in orders will never end. Run `rcc txn blocked` for the repair.
+              runbook: docs/runbook.md#kafkatransactionhanging
       - {alertname: KafkaTransactionHanging, eval_time: 2m}
 
   - name: one slow partition fires for its group, and conventional lag does not
@@ -34,6 +38,7 @@ tests:
     input_series:
       - {series: 'rcc_group_readable_lag_seconds{group="slow",topic="orders",partition="0"}', values: 0+60x11}
       - {series: 'rcc_group_readable_lag_seconds{group="slow",topic="orders",partition="1"}', values: 0+0x11}
+      - {series: 'rcc_group_readable_lag_seconds{group="slow.replay",topic="orders.dead",partition="0"}', values: 0+60x11}
       - {series: 'rcc_group_readable_lag_seconds{group="idle",topic="orders",partition="0"}', values: 0+0x11}
       - {series: 'rcc_group_conventional_lag_records{group="idle",topic="orders",partition="0"}', values: 9000+0x11}
     alert_rule_test:
@@ -42,7 +47,9 @@ tests:
         eval_time: 11m
         exp_alerts:
           - exp_labels: {severity: warning, group: slow, topic: orders}
-            exp_annotations: {summary: The oldest unread record of orders is over 5 minutes old.}
+            exp_annotations:
+              summary: The oldest unread record of orders is over 5 minutes old.
+              runbook: docs/runbook.md#kafkagroupfallingbehind
 
   - name: unknown rows, an old collection and no collection fire, and a short outage does not
     interval: 1m
@@ -59,7 +66,9 @@ tests:
         eval_time: 11m
         exp_alerts:
           - exp_labels: {severity: warning, instance: denied}
-            exp_annotations: &blind {summary: rcc exporter cannot tell the lag of some groups. See its log.}
+            exp_annotations: &blind
+              summary: rcc exporter cannot tell the lag of some groups. See its log.
+              runbook: docs/runbook.md#kafkaexporterblind
           - {exp_labels: {severity: warning, instance: frozen}, exp_annotations: *blind}
           - {exp_labels: {severity: warning, instance: hidden}, exp_annotations: *blind}
           - {exp_labels: {severity: warning, instance: new}, exp_annotations: *blind}
@@ -145,7 +154,9 @@ tests:
         eval_time: 15m
         exp_alerts: &b
           - exp_labels: {severity: warning, job: pods, instance: b}
-            exp_annotations: &down {summary: "An instance of rcc exporter cannot be scraped, or has gone."}
+            exp_annotations: &down
+              summary: "An instance of rcc exporter cannot be scraped, or has gone."
+              runbook: docs/runbook.md#kafkaexporterdown
       - {alertname: KafkaExporterDown, eval_time: 68m, exp_alerts: *b}
       - {alertname: KafkaExporterDown, eval_time: 90m, exp_alerts: *b}
 
@@ -181,7 +192,9 @@ tests:
         eval_time: 1m
         exp_alerts:
           - exp_labels: {severity: warning, group: late, topic: orders}
-            exp_annotations: {summary: Retention has deleted offsets of orders that late had not read.}
+            exp_annotations:
+              summary: Retention has deleted offsets of orders that late had not read.
+              runbook: docs/runbook.md#kafkagroupmissedrecords
 
   # The job kubernetes-pods of the community Helm chart copies every label of a pod, and adds its node.
   - name: a rollout that changes a pod's labels raises no alert, and a lost replica does
