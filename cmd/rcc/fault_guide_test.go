@@ -35,7 +35,8 @@ func TestRealFaultGuideEndsTheLeaks(t *testing.T) {
 	for range 12 {
 		topics = append(topics, c.Topic(t, kafkatest.TopicConfig{Replication: 3}))
 	}
-	o := newOperator(t, c, startBurstLoad(t, c, topics))
+	o := newOperator(t, c, "../../docs/kafka-faults.md")
+	o.load = startBurstLoad(t, c, topics)
 	o.rebuild(topics[0])
 	for i, topic := range topics { // a faulty replica leads, and half of the topics have no healthy one
 		c.Reassign(t, topic, 0, []int32{1})
@@ -76,17 +77,18 @@ type operator struct {
 const operatorTools = `set -o pipefail
 tool() { "$JAVA" -XX:TieredStopAtLevel=1 "org.apache.kafka.tools.$1" "${@:2}"; }
 kafka-topics.sh() { tool TopicCommand "$@"; }
+kafka-consumer-groups.sh() { tool consumer.group.ConsumerGroupCommand "$@"; }
 kafka-leader-election.sh() { tool LeaderElectionCommand "$@"; }
 kafka-reassign-partitions.sh() { tool reassign.ReassignPartitionsCommand "$@"; }
 systemctl() { echo "systemctl $1"; read -r; }
 `
 
-func newOperator(t *testing.T, c *kafkatest.Cluster, load *burstLoad) *operator {
+func newOperator(t *testing.T, c *kafkatest.Cluster, path string) *operator {
 	java, classPath, err := localkafka.Java(t.Context(), localkafka.DefaultVersion)
 	require.NoError(t, err)
-	page := readManualPage(t, "../../docs/kafka-faults.md")
+	page := readManualPage(t, path)
 	return &operator{
-		t: t, cluster: c, load: load, dir: t.TempDir(), host: c.Local().Node(0),
+		t: t, cluster: c, dir: t.TempDir(), host: c.Local().Node(0),
 		blocks: captures(regexp.MustCompile("(?s)```sh\n(.*?)```"), page.text),
 		env:    append(os.Environ(), "JAVA="+java, "CLASSPATH="+classPath, "RCC_BROKERS="+strings.Join(c.Addrs(), ",")),
 	}
