@@ -70,7 +70,8 @@ func (s *Sink) hasRows(ctx context.Context) (has bool, err error) {
 func (s *Sink) scoutOptions() []kgo.Opt {
 	opts := slices.DeleteFunc(slices.Clone(s.opts), func(opt kgo.Opt) bool {
 		_, ofGroup := opt.(kgo.GroupOpt)
-		return ofGroup
+		// MaxPollInterval needs a group too, but has no such type.
+		return ofGroup || (rcconsumer.ValidateOpts(opt) != nil && rcconsumer.ValidateOpts(opt, kgo.ConsumerGroup(s.group)) == nil)
 	})
 	return append(opts, kgo.ConsumeStartOffset(s.start), kgo.ConsumeResetOffset(defaultResetOffset()), rcconsumer.ReadAheadConnections(0))
 }

@@ -86,7 +86,7 @@ func recovering(fn func() error) (err error) {
 // isolation level, its reads would make the writes of all partitions conflict.
 func (s *Sink) maintain(ctx context.Context, fn func(context.Context, transaction) error) error {
 	err := s.transact(ctx, sql.LevelReadCommitted, fn)
-	if ctx.Err() == nil && s.status.recordDatabase(err) {
+	if ctx.Err() == nil && !isMissingGrant(err) && s.status.recordDatabase(err) {
 		s.warn("cannot check the stored offsets; waiting for the database", "err", err)
 	}
 	return err
