@@ -148,11 +148,11 @@ func TestRealOffsetIsRaisedPastALeaderChange(t *testing.T) {
 	b.payPlain(0, 10)
 	b.requireExact()
 	m.Stop()
-	require.NoError(t, c.Local().Node(0).Kill())
-	require.NoError(t, c.Local().Node(0).Start(t.Context()))
+	c.Restart(t, c.Local().Node(0))
 	c.WaitLeader(t, b.topic, 0, kafkatest.AnyLeader)
-	c.Produce(t, b.topic, 0, b.batch(5, false))
-	b.payPlain(0, 10)
+	producer := c.Producer(t, kafkatest.ProducerConfig{Idempotent: true}) // the restart has closed the plain one's connection
+	producer.Produce(t, b.topic, 0, b.batch(5, false))
+	producer.Produce(t, b.topic, 0, b.batch(10, true))
 
 	b.db.Exec("UPDATE kafka_offsets SET next_offset = 15")
 	b.db.Exec(b.remedyOf(b.start(), "has raised its next_offset"))
