@@ -52,3 +52,18 @@ func TestOutcomesAreTrueAndBounded(t *testing.T) {
 		}
 	}
 }
+
+func TestSpanOfAPlainBatchDecidesNoTransaction(t *testing.T) {
+	m := Outcomes{spans: []span{{first: 2, end: 3, abortedBy: noProducer}}}
+	headers := []abortset.Batch{
+		{BaseOffset: 1, LastOffset: 1, ProducerID: 7, Kind: abortset.Transactional},
+		{BaseOffset: 2, LastOffset: 2, Kind: abortset.Plain},
+	}
+	require.False(t, m.recall(headers, make([]abortset.Verdict, 2)))
+}
+
+func TestNewSpanShortensOneWithAnotherOutcome(t *testing.T) {
+	m := Outcomes{spans: []span{{first: 2, end: 6, abortedBy: noProducer}}}
+	m.insert([]span{{first: 1, end: 4, abortedBy: 7}})
+	require.Equal(t, []span{{first: 1, end: 4, abortedBy: 7}, {first: 4, end: 6, abortedBy: noProducer}}, m.spans)
+}

@@ -164,3 +164,72 @@ func TestSearchThatLacksRoomStartsOverOnlyOnce(t *testing.T) {
 		o.Undecided = res.Undecided
 	}
 }
+
+// scanOn scans a response with an empty list, and prepares o for the next one.
+func scanOn(o *pass.Options, records []byte) pass.Result {
+	res := new(pass.Scanner).Scan(*o, records, nil)
+	o.Offset = res.Next
+	o.Undecided = res.Undecided
+	return res
+}
+
+func TestUndecidedBytesCountOnceTowardsTheEndOfTheDoubt(t *testing.T) {
+	o := pass.Options{Offset: 1, Hold: hold(100, math.MaxInt)}
+	o.Hold.ReplicaFetchBytes = 1500
+	scanOn(&o, batchtest.Log{plainAt(1), txnAt(2, 7).Size(1000)}.Bytes())
+	require.Empty(t, scanOn(&o, txnAt(3, 7).Bytes()).Kept)
+}
+
+func TestCorruptBatchMakesNoVerdictCertain(t *testing.T) {
+	o := pass.Options{Offset: 1, Hold: hold(100, math.MaxInt)}
+	o.Hold.ReplicaFetchBytes = 1500
+	res := scanOn(&o, withBadCRC(txnAt(1, 7), plainAt(2).Size(2000)))
+	require.Error(t, res.Err)
+	require.Len(t, res.Kept, 1, "the error follows the records before it")
+
+	o.Offset = 1
+	require.Empty(t, scanOn(&o, txnAt(1, 7).Bytes()).Kept, "a later read searches")
+}
+
+func TestSearchWithoutAnOutcomeIsNotRepeated(t *testing.T) {
+	o := pass.Options{Offset: 1, Hold: hold(4, 0)}
+	o.Hold.OutcomeOnly = true
+	for _, offset := range []int64{1, 2, 3, 1, 2, 3} {
+		require.Equal(t, offset, o.FetchOffset())
+		scanOn(&o, txnAt(offset, 7).Bytes())
+	}
+	require.EqualValues(t, 4, o.Offset)
+}
+
+// Another replica may still have the records, and omit their transaction from its list.
+func TestEmptiedBatchLeavesNoOutcome(t *testing.T) {
+	o := pass.Options{Offset: 1, Hold: hold(100, math.MaxInt)}
+	scanOn(&o, batchtest.Log{batchtest.Empty(1, 1).Txn(7), txnAt(2, 8), batchtest.Commit(3, 8)}.Bytes())
+
+	o.Hold.Outcomes.ChangeReplica()
+	o.Offset = 1
+	require.Empty(t, scanOn(&o, txnAt(1, 7).Bytes()).Kept)
+}
+
+func TestSearchWithoutACopyBeginsNoneWhenThereIsRoom(t *testing.T) {
+	o := pass.Options{Offset: 1, Hold: hold(100, math.MaxInt)}
+	o.Hold.OutcomeOnly = true
+	scanOn(&o, txnAt(1, 7).Bytes())
+
+	o.Hold.OutcomeOnly = false
+	scanOn(&o, txnAt(2, 7).Bytes())
+	scanOn(&o, batchtest.Commit(3, 7).Bytes())
+	require.EqualValues(t, 1, o.FetchOffset())
+}
+
+func TestSeekBackKeepsConfirmedAbortsAndTheEndOfTheDoubt(t *testing.T) {
+	o := pass.Options{Offset: 1, Hold: hold(100, math.MaxInt)}
+	scanOn(&o, batchtest.Log{txnAt(1, 7), batchtest.Abort(2, 7), txnAt(3, 8), batchtest.Commit(4, 8)}.Bytes())
+
+	o.Hold.Outcomes.ForgetListedAborts()
+	require.True(t, o.Hold.Outcomes.Aborted(1))
+
+	o.Offset = 3
+	scanOn(&o, txnAt(3, 8).Bytes())
+	require.Len(t, scanOn(&o, batchtest.Log{batchtest.Commit(4, 8), txnAt(5, 8)}.Bytes()).Kept, 1)
+}
