@@ -44,6 +44,7 @@ func (l *txnLedger) addBookmark() {
 	if len(b.open) == 0 {
 		return
 	}
+
 	if len(l.bookmarks) == maxBookmarks { // the farthest is the least likely to be needed
 		l.bookmarks = slices.Delete(l.bookmarks, 0, 1)
 	}
@@ -55,7 +56,8 @@ func (l *txnLedger) dropReachedBookmarks() {
 	l.bookmarks = slices.DeleteFunc(l.bookmarks, func(b bookmark) bool { return b.seen <= l.seen })
 }
 
-// bookmarkOf returns the farthest bookmark at which the transaction of a batch was still open, or nil.
+// bookmarkOf returns the farthest bookmark at which the transaction of a batch was still open, or nil. A later
+// transaction of the same producer does not count, because skipping to its bookmark would pass the batch's marker.
 func (l *txnLedger) bookmarkOf(h *abortset.Batch) *bookmark {
 	for i, b := range l.bookmarks {
 		if slices.ContainsFunc(b.open, func(t openTxn) bool { return t.producer == h.ProducerID && t.first <= h.BaseOffset }) {
@@ -71,7 +73,9 @@ func (l *txnLedger) skipAhead(h *abortset.Batch) {
 	if b == nil {
 		return
 	}
+
 	l.restart(b.seen) // the other open transactions may end in the skipped offsets
+	// A gap in the skipped offsets may hide a lost marker. If it were forgotten, a later marker would decide.
 	l.gapEnd = b.gapEnd
 	for _, t := range b.open {
 		p := l.producer(t.producer)
@@ -80,6 +84,7 @@ func (l *txnLedger) skipAhead(h *abortset.Batch) {
 		p.last = t.last
 		p.epoch = t.epoch
 	}
+
 	l.dropReachedBookmarks()
 	l.retain(func(int64, txn) bool { return true }) // counts the memory of those producers
 }
@@ -98,6 +103,7 @@ func (l *txnLedger) firstOpenAhead(offset int64) (first int64, broken, found boo
 		broken = first < l.gapEnd
 		found = first < l.seen
 	}
+
 	for _, b := range l.bookmarks {
 		for _, t := range b.open {
 			if offset < b.seen && (!found || t.first <= first) {

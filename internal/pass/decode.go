@@ -125,6 +125,7 @@ func (d *Decoder) appendRecords(dst []*kgo.Record, records *batchdecode.Records,
 	)
 	millis := int64(0)
 	timestamp := time.UnixMilli(0)
+
 	for records.Next(&r) {
 		if r.Offset < k.From {
 			continue
@@ -137,6 +138,7 @@ func (d *Decoder) appendRecords(dst []*kgo.Record, records *batchdecode.Records,
 			millis = r.Timestamp
 			timestamp = time.UnixMilli(r.Timestamp)
 		}
+
 		rec := &slab[0]
 		rec.Key = r.Key
 		rec.Value = r.Value
@@ -157,6 +159,7 @@ func (d *Decoder) appendRecords(dst []*kgo.Record, records *batchdecode.Records,
 			headers = headers[n:]
 			d.fillHeaders(rec.Headers, &r)
 		}
+
 		slab = slab[1:]
 		dst = append(dst, rec)
 	}

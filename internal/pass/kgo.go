@@ -62,6 +62,7 @@ func (d *Decoder) appendThroughKgo(dst []*kgo.Record, k Kept, decompressor kgo.D
 		Partition:            d.Partition,
 		Pools:                d.Pools,
 	}
+
 	rp := kmsg.NewFetchResponseTopicPartition()
 	rp.Partition = d.Partition
 	rp.RecordBatches = b.Bytes()
@@ -71,6 +72,7 @@ func (d *Decoder) appendThroughKgo(dst []*kgo.Record, k Kept, decompressor kgo.D
 			d.Read(m)
 		}
 	})
+
 	if fp.Err != nil {
 		Recycle(fp.Records)
 		return dst, wrapKgoError(b, fp.Err)
@@ -86,6 +88,7 @@ func (d *Decoder) appendThroughKgo(dst []*kgo.Record, k Kept, decompressor kgo.D
 		Recycle(fp.Records)
 		return dst, wrapKgoError(b, fmt.Errorf("%w: offset %d in a message set that ends at %d", batchdecode.ErrCorrupt, last, b.LastOffset()))
 	}
+
 	for _, r := range fp.Records {
 		d.size += int64(len(r.Headers)) * headerSize
 	}

@@ -63,10 +63,11 @@ type MarkerWait struct {
 	ledger  txnLedger
 	replica int32 // whose log the ledger describes
 
-	// byName is of the latest response, which was the first to show the offsets from newFrom on.
-	byName  bool
+	// byName is set if the latest Fetch had no topic ID, so its response may be from a recreated topic.
+	byName bool
+	// newFrom is the lowest offset that no response before the latest had shown.
 	newFrom int64
-	// rereadTo follows the markers that have been doubted once.
+	// rereadTo follows the markers that have been read again because of byName. They are trusted from then on.
 	rereadTo int64
 
 	// misses counts the look-aheads that found no marker for head, while the decided offset was missedFrom.
@@ -138,14 +139,17 @@ func (w *MarkerWait) FetchOffset(decided int64) int64 {
 // UsefulBytes limits a request for batches that were seen before, or returns 0. Those of an open transaction need
 // room, or they would be downloaded a third time. size estimates the bytes of a number of offsets.
 func (w *MarkerWait) UsefulBytes(decided int64, size func(offsets int64) int64, room func() int64) int64 {
-	if w.state == skimming || w.state == lookingAhead { // it keeps no batches
+	if w.state == skimming || w.state == lookingAhead {
+		// A skim keeps no batches, so a limit would only add requests.
 		return 0
 	}
+
 	offset := w.FetchOffset(decided)
 	switch open, broken, found := w.ledger.firstOpenAhead(offset); {
 	case !found:
 		return 0
-	case broken: // they will be read again in any case
+	case broken:
+		// Batches before an offset gap are read again after their marker in any case, so room does not help.
 		return 1 + size(max(0, open-offset))
 	default:
 		return 1 + size(max(0, open-offset)) + room()
@@ -171,9 +175,12 @@ func (w *MarkerWait) Drop() {
 func (w *MarkerWait) Empty(decided, position int64) (misses int) {
 	switch w.state {
 	case nothingWaits:
+		// An idle partition has no scan to clean up. Missing would keep reporting a batch that compaction has removed,
+		// and the outcomes would keep their memory.
 		w.misses = 0
 		w.ledger.trim(position, maxLedgerBytes, &w.head)
 	case buffering, skimming:
+		// The marker is not below the LSO. At read_committed, the wait would last as long as any open transaction.
 		w.state = lookingAhead
 	case lookingAhead:
 		return w.miss(decided)
@@ -181,10 +188,11 @@ func (w *MarkerWait) Empty(decided, position int64) (misses int) {
 	return 0
 }
 
-// miss handles a look-ahead that has reached the end of the log. Compaction may have removed head with its marker,
-// so the first one has it read again.
+// miss handles a look-ahead that has reached the end of the log without the marker.
 func (w *MarkerWait) miss(decided int64) (misses int) {
 	if w.misses%rereadMisses == 0 {
+		// Compaction may have removed head together with its marker, and the wait would then never end. Only a Fetch at
+		// head shows that.
 		w.Drop()
 	}
 	w.misses++
@@ -203,6 +211,8 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 	}
 	w.observe(&response, fetchOffset, &o.Input)
 
+	// A response to a skim or a look-ahead gives only outcomes. Returning its batches would skip the records between
+	// the waiting batches and the response, or return records beyond the LSO.
 	keeps := w.state == nothingWaits || w.state == buffering
 	var tail decidedBatches
 	if keeps {
@@ -211,21 +221,29 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 	tailStart := tail.start
 	waits := w.decide(o, &tail, res)
 	w.decidedLittle = res.Wait.Released+(tail.start-tailStart) < response.size()/2
+
 	if res.Wait.doubted {
+		// Any outcome may be from the deleted topic, and could release an aborted batch of the new one.
 		w.ledger = txnLedger{}
 	}
 	if res.Next != w.missedFrom {
+		// The next transaction must not inherit the backoff, or wait up to rereadMisses for its own second read.
 		w.misses = 0
 	}
+
 	room := o.Input.Room + w.ledger.bytes
 	w.ledger.trim(o.Input.Position, min(max(room, minLedgerBytes), maxLedgerBytes), &w.head)
+
 	switch {
 	case !waits:
+		// Any copies that remain cannot be decided as they are, so the next Fetch must begin at res.Next.
 		w.Drop()
 	case keeps:
 		room -= w.ledger.bytes
 		tooLong := o.Input.CopyLimit > 0 && tail.copyMemory() > min(room, o.Input.CopyLimit-w.copyBytes)
-		if tooLong && fetchOffset >= w.newFrom { // batches that were seen before would be downloaded a third time
+		// The response with the marker stays buffered until polls have taken all copies, and keeps other backlogs
+		// waiting. But batches that were seen before are kept, or they would be downloaded a third time.
+		if tooLong && fetchOffset >= w.newFrom {
 			w.keepFirstCopy()
 			room = 0
 		}
@@ -233,13 +251,20 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 	default:
 		w.state = skimming
 	}
+
 	if w.state == skimming {
+		// Otherwise the same offsets would be skimmed once for each overlapping transaction. This may reach the LSO, so
+		// it precedes that check.
 		w.ledger.skipAhead(&w.head)
 	}
 	if w.state == skimming && w.ledger.seen >= o.Input.LastStableOffset {
+		// A Fetch at read_committed would return nothing, and only after its max wait.
 		w.state = lookingAhead
 	}
+
 	if lookedAhead && w.Pending() && w.ledger.seen >= o.Input.HighWatermark {
+		// While other producers write, no look-ahead is empty, so Empty never counts a miss. Without one, the
+		// look-aheads would not back off, Missing would report nothing, and head would not be read again.
 		res.Wait.Misses = w.miss(res.Next)
 	}
 
@@ -247,8 +272,11 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 	res.Wait.Advanced = true
 	res.Wait.HeldBack = res.Next < response.end()
 	res.Wait.Jumped = !continues || w.LooksAhead()
+
 	res.Err = w.explain(res.Err)
-	if !continues { // a later response finds it again
+	if !continues {
+		// The next Fetch does not begin at the unusable batch, so records before it may be unreturned. An application
+		// that seeks past the error would lose them. A later response has the error again.
 		res.Err = nil
 	}
 }
@@ -256,12 +284,18 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 // observe adds a response to the ledger.
 func (w *MarkerWait) observe(response *decidedBatches, fetchOffset int64, in *WaitInput) {
 	if w.replica != in.Replica {
+		// The new replica may have markers in the offset gaps of the old one, so the outcomes across gaps are
+		// forgotten. If that happened at every response, batches before a gap would never be decided.
 		w.replica = in.Replica
 		w.ledger.changeReplica()
 	}
-	if fetchOffset > w.ledger.seen { // after a seek
+
+	if fetchOffset > w.ledger.seen {
+		// A seek has skipped offsets, which may have the markers of the open transactions. Those would be matched with
+		// later markers, and a seek back could find a healthy log undecidable.
 		w.ledger.restart(fetchOffset)
 	}
+
 	w.byName = in.ByName
 	w.newFrom = w.ledger.seen
 	w.ledger.observe(response)
@@ -270,27 +304,35 @@ func (w *MarkerWait) observe(response *decidedBatches, fetchOffset int64, in *Wa
 // decide moves the leading batches whose outcomes are known to res: first from w.waiting, and then from fresh,
 // which is of this response. It reports whether w.head must wait for its marker.
 func (w *MarkerWait) decide(o *Options, fresh *decidedBatches, res *Result) (waits bool) {
-	if len(w.waiting) == 0 && len(fresh.headers) == 0 { // head had no room
+	if len(w.waiting) == 0 && len(fresh.headers) == 0 {
+		// head had no room for a copy. The loop would find nothing undecided and end the skim, so the same batches
+		// would be fetched forever.
 		_, waits = w.ledger.find(&w.head)
 		return waits
 	}
+
 	for {
+		// The waiting batches have the lower offsets. res.Next must not pass them, or their records are lost.
 		d := fresh
 		if len(w.waiting) > 0 {
 			d = &w.waiting[0]
 		}
+
 		var decided decidedBatches
 		decided, *d = d.split(w.judge(d, d == fresh, res))
 		decided.appendTo(o, res)
 		if d != fresh {
 			res.Wait.Released += d.start - decided.start
 		}
+
 		switch {
 		case len(d.headers) > 0:
 			w.head = d.headers[0]
-			if ended, open := w.ledger.find(&w.head); open || ended != nil { // an ended one is undecidable, or must be read again
+			if ended, open := w.ledger.find(&w.head); open || ended != nil {
+				// If its transaction has ended, head is undecidable or must be read again. Reading on would not help.
 				return open
 			}
+			// The ledger may have passed the marker and forgotten it, so reading on would never find it.
 			w.observeAgain(fresh)
 		case d == fresh:
 			return false
@@ -303,6 +345,7 @@ func (w *MarkerWait) decide(o *Options, fresh *decidedBatches, res *Result) (wai
 
 // observeAgain teaches the ledger the transaction of head, which it has forgotten.
 func (w *MarkerWait) observeAgain(fresh *decidedBatches) {
+	// Without the bookmark, each overlapping transaction would be skimmed from its start.
 	w.ledger.addBookmark()
 	w.ledger.restart(w.head.BaseOffset)
 	for i := range w.waiting {
@@ -316,6 +359,8 @@ func (w *MarkerWait) observeAgain(fresh *decidedBatches) {
 func (w *MarkerWait) judge(d *decidedBatches, fresh bool, res *Result) int {
 	for i := range d.headers {
 		if !d.needsMarker(i) {
+			// A batch that compaction has emptied does not wait either. Its marker may be gone, so it could wait
+			// forever.
 			continue
 		}
 		h := &d.headers[i]
@@ -323,6 +368,7 @@ func (w *MarkerWait) judge(d *decidedBatches, fresh bool, res *Result) int {
 		if t == nil {
 			return i
 		}
+
 		verdict, anomaly := abortset.Deliver, abortset.Contradicted
 		if t.ending == aborted {
 			verdict = abortset.Drop
@@ -331,19 +377,32 @@ func (w *MarkerWait) judge(d *decidedBatches, fresh bool, res *Result) int {
 		broken := h.BaseOffset < t.unbrokenFrom
 		switch {
 		case broken && !fresh:
+			// Compaction may have removed this batch and its own marker since we read it. The marker that we found
+			// would then belong to a later transaction, so read the batch again. This case is first, because the others
+			// could return aborted records, or stop a partition whose log is healthy.
 			return i
 		case t.ending == markerGone:
+			// The batch still has records, so the replica has lost its marker. The next case would take it for
+			// committed if the list omits it, and could return aborted records.
 			res.Wait.Undecidable = &Undecidable{*h, fmt.Sprintf("the producer's batch at offset %d shows that the transaction has ended, but its marker is gone", t.end)}
 			return i
 		case verdict == d.verdicts[i]:
+			// The list and the marker agree, which is enough even across an offset gap. The cases below are for
+			// disagreements, and would stop a compacted partition or report a false anomaly.
 		case w.byName && t.end >= w.rereadTo && (!fresh || t.end < w.newFrom):
+			// The batch and the marker came in different responses, and the topic may have been recreated in between. A
+			// commit marker of one log must not release an aborted batch of the other, so read both again. Do so only
+			// once, or a list that is really wrong would stall the partition.
 			w.rereadTo = max(w.ledger.seen, t.end+1)
 			res.Wait.doubted = true
 			return i
 		case broken:
+			// Either the list is wrong, or the batch's own marker was in the gap. Trusting either source could return
+			// aborted records or skip committed ones.
 			res.Wait.Undecidable = &Undecidable{*h, fmt.Sprintf("the broker's list contradicts the marker at offset %d, and compaction may have removed an earlier marker", t.end)}
 			return i
 		case h.BaseOffset <= t.reportedAt:
+			// The marker overrules the list. Report that for the transaction's first batch, and not for each.
 			t.reportedAt = h.BaseOffset
 			res.Anomalies = append(res.Anomalies, Anomaly{Kind: anomaly, ProducerID: h.ProducerID, Offset: h.BaseOffset, FirstOffset: -1, Batch: -1})
 		}
@@ -357,19 +416,27 @@ func (w *MarkerWait) judge(d *decidedBatches, fresh bool, res *Result) int {
 func (w *MarkerWait) hold(tail *decidedBatches, room, decidedBytes int, atLSO bool) waitState {
 	size := tail.size()
 	memory := tail.copyMemory()
+
 	mustReread := w.ledger.gapFollows(&w.head)
 	if mustReread {
+		// judge accepts no copy that was read before a marker beyond a gap, so the copies only waste memory.
 		w.Drop()
 	}
+
 	if !mustReread && memory <= room {
 		w.waiting = append(w.waiting, tail.clone(memory))
 		w.copyBytes += memory
 		if atLSO || w.misses > 0 {
+			// No batch is left below the LSO, or a look-ahead has already found no marker in those that are. Buffering
+			// would wait for an empty response, or download them again.
 			return skimming
 		}
 		return buffering
 	}
-	// The next response will probably have a short tail together with its marker, unless an earlier read has found none.
+
+	// A skim downloads the following batches twice. Fetching a short tail again is cheaper, and will probably bring
+	// its marker, unless that is beyond the LSO or an earlier read has found none. A tail that is the whole
+	// response would be fetched forever.
 	if size < decidedBytes/2 && !atLSO && w.ledger.seen == tail.end() && w.ledger.bookmarkOf(&w.head) == nil {
 		return nothingWaits
 	}
@@ -397,6 +464,7 @@ func (w *MarkerWait) explain(err error) error {
 	if !ok || !w.Pending() {
 		return err
 	}
+
 	e := *cause
 	e.LastOffset = -1
 	e.Err = fmt.Errorf("%w; it may hide the marker for which the records from offset %d on wait: repair the replica, or read them without RequireMarkers", e.Err, w.head.BaseOffset)

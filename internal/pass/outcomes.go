@@ -36,7 +36,8 @@ type span struct {
 	markedTo   int64 // follows that producer's last abort marker among them, or is 0
 }
 
-// ChangeReplica keeps the verdicts, and leaves the next scan in doubt as at a start.
+// ChangeReplica keeps the verdicts, and leaves the next scan in doubt as at a start. The previous replica's
+// responses do not show that the new one's list is complete, so keeping the doubt could leak aborted records.
 func (m *Outcomes) ChangeReplica() { *m = Outcomes{spans: m.spans} }
 
 // ForgetListedAborts keeps only the aborts that a marker has confirmed. After a seek, the marker that disproves a
@@ -74,9 +75,11 @@ func (m *Outcomes) recall(headers []abortset.Batch, verdicts []abortset.Verdict)
 		sp, ok := m.find(h.LastOffset)
 		switch {
 		case !ok || h.Kind != abortset.Transactional:
+			// A span also covers the plain batches after its transaction, which say nothing about this one.
 		case sp.abortedBy == noProducer:
 			return true
 		case sp.abortedBy == h.ProducerID:
+			// The list has omitted the transaction, so its batches would otherwise be returned.
 			for i := range headers {
 				if headers[i].Kind == abortset.Transactional {
 					verdicts[i] = abortset.Drop
@@ -94,12 +97,13 @@ func (m *Outcomes) remember(d *decidedBatches, buf []span) []span {
 	if len(d.headers) == 0 {
 		return buf
 	}
+
 	last, extends := m.find(d.headers[0].BaseOffset - 1)
 	last.end = d.headers[0].BaseOffset
 	for i := 0; i < len(d.headers) && len(buf) < maxScanSpans; i++ {
 		h := &d.headers[i]
 		hasData := h.Kind == abortset.Transactional
-		emptied := hasData && d.batches[i].records == 0 // by compaction, which is like a gap
+		emptied := hasData && d.batches[i].records == 0
 		abortedBy := last.abortedBy
 		if hasData {
 			abortedBy = noProducer
@@ -107,19 +111,25 @@ func (m *Outcomes) remember(d *decidedBatches, buf []span) []span {
 		if d.verdicts[i] == abortset.Drop {
 			abortedBy = h.ProducerID
 		}
+
+		// A span ends at an offset gap, and at a batch that compaction has emptied. Another replica may still have
+		// aborted records there, which a committed span would release.
 		if extends && h.BaseOffset == last.end && abortedBy == last.abortedBy && !emptied {
 			last.end = h.LastOffset + 1
 			if h.Kind == abortset.Abort && h.ProducerID == abortedBy {
+				// Up to here the abort survives ForgetListedAborts, so a seek back needs no new search.
 				last.markedTo = last.end
 			}
 			continue
 		}
+
 		if extends {
 			buf = append(buf, last)
 		}
 		last = span{first: h.BaseOffset, end: h.LastOffset + 1, abortedBy: abortedBy}
 		extends = hasData && !emptied
 	}
+
 	if extends {
 		buf = append(buf, last)
 	}
@@ -139,21 +149,24 @@ func (m *Outcomes) insert(spans []span) {
 			last.markedTo = max(last.markedTo, rest.markedTo)
 			to++
 		} else {
-			rest.first = last.end
+			rest.first = last.end // the binary search in find needs spans without overlap
 		}
 	}
+
 	before, after := from, len(m.spans)-to
 	excess := max(0, before+len(spans)+after-maxSpans)
 	dropBefore := min(max((before-after+excess)/2, 0), excess)
 	m.spans = slices.Delete(m.spans, len(m.spans)-(excess-dropBefore), len(m.spans))
 	m.spans = slices.Delete(m.spans, 0, dropBefore)
+
 	if size := len(m.spans) - (to - from) + len(spans); size > cap(m.spans) { // append would exceed the bound
 		m.spans = append(make([]span, 0, min(maxSpans, 2*size)), m.spans...)
 	}
 	m.spans = slices.Replace(m.spans, from-dropBefore, to-dropBefore, spans...)
 }
 
-// rememberDoubt records the doubt at the end of a scan. Within the spans, the next scan needs none.
+// rememberDoubt records the doubt at the end of a scan. Within the spans, the next scan needs none. The doubt at
+// their end is kept instead, or a read after a seek back would search again from there.
 func (m *Outcomes) rememberDoubt(doubt abortset.Doubt, at int64) {
 	if _, known := m.find(at); !known {
 		m.doubt = doubt

@@ -201,6 +201,7 @@ func (s *Scanner) Scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	if work == nil {
 		work = new(scratch)
 	}
+
 	res := work.scan(o, records, list)
 	s.anomalyOffsets = nil
 	if o.Wait == nil {
@@ -212,7 +213,7 @@ func (s *Scanner) Scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	case size <= maxOwnedScratch:
 		s.scratch = work
 	case size <= maxPooledScratch:
-		res.Anomalies = slices.Clone(res.Anomalies) // they alias work
+		res.Anomalies = slices.Clone(res.Anomalies) // they alias work, which another goroutine may take from the pool
 		largeScratch.Put(work)
 	}
 	return res
@@ -224,6 +225,7 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	s.headers = s.headers[:0]
 	s.bytes = 0
 	s.lastAbort = -1
+
 	in := input{records: records}
 	in.undecided, in.complete = s.readUndecided(&o, records)
 	next := batchdecode.Next
@@ -231,16 +233,19 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 		next = batchdecode.NextUnchecked
 	}
 	res.Err = s.readHeaders(&o, records, next)
+
 	if o.Wait != nil {
 		o.Wait.scan(s, &o, records, list, &res)
 		return res
 	}
+
 	if o.Undecided.Pending() && s.firstFrom(o.FetchOffset()) == len(s.headers) { // the response has nothing new
 		if res.Err == nil {
+			// The list need not cover the undecided batches, so it must not decide them. The search stays as it is.
 			res.Undecided = o.Undecided
 			return res
 		}
-		// Without a batch header, nothing shows which offsets the list covers, so it must not decide.
+		// Without a batch header, nothing shows which offsets the list covers. It could drop committed records.
 		// A lasting error returns after the undecided batches have been fetched again.
 		if _, _, err := batchdecode.NextUnchecked(records); err != nil {
 			return Result{Next: o.Offset, NextEpoch: -1, Undecided: o.Undecided.TrustList()}
@@ -253,8 +258,11 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 		end, res.Undecided = s.holdBack(&o, in, first, verdicts, res.Err != nil)
 	}
 	if !in.complete {
+		// One header without bytes stands for the undecided batches. Advancing past it would lose their records, so the
+		// position stays until they have been fetched again.
 		return Result{Next: o.Offset, NextEpoch: -1, Undecided: res.Undecided}
 	}
+
 	all := decidedBatches{input: in, start: s.sizeOf(0, first), batches: s.batches[first:end], headers: s.headers[first:end], verdicts: verdicts[first:end]}
 	res.Kept = make([]Kept, all.count(&o, &res))
 	all.index(&o, &res, 0)
@@ -276,17 +284,20 @@ func (s *scratch) readHeaders(o *Options, records []byte, next func([]byte) (bat
 	for len(records) > 0 {
 		b, rest, err := next(records)
 		if err != nil && errors.Is(err, batchdecode.ErrTruncated) {
+			// A broker cuts the last batch at the size limit. The next Fetch begins with it.
 			return nil
 		}
 		if err != nil {
 			return err
 		}
+
 		h := abortset.Batch{BaseOffset: b.BaseOffset(), LastOffset: b.LastOffset(), ProducerID: b.ProducerID(), Kind: dataKind(b)}
 		e := scanned{
 			size: uint32(len(b.Bytes())), epoch: b.PartitionLeaderEpoch(), records: b.RecordCount(),
 			producerEpoch: b.ProducerEpoch(), compressed: b.Attributes()&codecBits != 0,
 		}
 		if h.BaseOffset <= last {
+			// The CRC does not cover the base offset. A corrupt one would move the position back, and repeat records.
 			return offsetOrderError(b, last)
 		}
 		if b.IsControl() {
@@ -294,9 +305,11 @@ func (s *scratch) readHeaders(o *Options, records []byte, next func([]byte) (bat
 				return err
 			}
 			if h.Kind == abortset.Abort {
+				// An abort marker begins a new doubt, so doubtBefore must not stop before it.
 				s.lastAbort = len(s.headers)
 			}
 		}
+
 		s.bytes += int(e.size)
 		s.batches = append(s.batches, e)
 		s.headers = append(s.headers, h)
@@ -373,6 +386,7 @@ func (s *scratch) audit(o *Options, first int, d *decidedBatches, anomalies []ab
 	if o.Audit == nil || o.ReadUncommitted {
 		return anomalies
 	}
+
 	known := len(anomalies)
 	anomalies = o.Audit.ObserveAll(anomalies, d.headers, d.verdicts)
 	for i := known; i < len(anomalies); i++ {

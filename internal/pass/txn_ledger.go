@@ -55,6 +55,8 @@ type txnLedger struct {
 // restart makes the observation continue at an offset. Only ended transactions stay known.
 func (l *txnLedger) restart(offset int64) {
 	for _, p := range l.producers {
+		// An open transaction would take a later marker for its own after a jump forwards. After a jump back, the
+		// producer's earlier batches would open no transaction, and MarkerWait.decide would loop forever.
 		p.hasOpen = false
 	}
 	l.seen = offset
@@ -66,12 +68,17 @@ func (l *txnLedger) observe(d *decidedBatches) {
 	for i := range d.headers {
 		h := &d.headers[i]
 		if h.LastOffset < l.seen {
+			// A batch that is fetched again must not move seen back, or open its ended transaction again.
 			continue
 		}
+
 		if h.BaseOffset > l.seen {
+			// A marker may have been in the gap. Without this note, the producer's next marker would decide the earlier
+			// batches, and could release aborted records.
 			l.gapEnd = h.BaseOffset
 		}
 		l.seen = h.LastOffset + 1
+
 		if h.Kind == abortset.Plain || h.Kind == abortset.OtherControl {
 			continue
 		}
@@ -83,6 +90,7 @@ func (l *txnLedger) observe(d *decidedBatches) {
 			l.addData(p, h, epoch)
 		}
 	}
+
 	l.dropReachedBookmarks()
 }
 
@@ -94,7 +102,11 @@ func (l *txnLedger) endIfShown(p *producerTxns, h *abortset.Batch, epoch int16) 
 	laterTxn := h.Kind == abortset.Transactional && rise > 0 || h.Kind == abortset.Commit && rise > 1
 	switch {
 	case h.Kind == abortset.EmptyControl, laterTxn && l.gapEnd > p.last:
+		// The transaction's own marker is gone. If it stayed open, the outcome of the producer's next transaction would
+		// decide its records. A higher epoch without a gap shows no loss, and must not stop the partition.
 		t.ending = markerGone
+		// On a healthy log, compaction has removed the records too. So every copy of them must be read again before it
+		// counts as undecidable.
 		t.unbrokenFrom = t.end
 	case h.Kind == abortset.Commit:
 		t.ending = committed
@@ -103,6 +115,7 @@ func (l *txnLedger) endIfShown(p *producerTxns, h *abortset.Batch, epoch int16) 
 	default:
 		return
 	}
+
 	p.hasOpen = false
 	p.ended = slices.Replace(p.ended, p.firstAfter(t.first), p.firstAfter(t.end), t) // after a restart, it may be known
 }
@@ -153,7 +166,8 @@ func (l *txnLedger) find(h *abortset.Batch) (ended *txn, open bool) {
 	return nil, p.hasOpen && p.first <= h.BaseOffset
 }
 
-// firstOpen returns the lowest offset of an open transaction, or seen.
+// firstOpen returns the lowest offset of an open transaction, or seen. A request for batches that were seen before
+// should end there, because those that find no room to wait would be downloaded a third time.
 func (l *txnLedger) firstOpen() int64 {
 	first := l.seen
 	for _, p := range l.producers {
@@ -165,11 +179,15 @@ func (l *txnLedger) firstOpen() int64 {
 }
 
 // changeReplica keeps the part of each transaction that has no offset gap. In a gap, another replica may
-// still have a marker.
+// still have a marker, so the marker after the gap could give the earlier batches the wrong outcome, or make
+// them undecidable on a healthy log.
 func (l *txnLedger) changeReplica() {
+	// A bookmark would skip offsets at which only the new replica has the marker.
 	l.bookmarks = nil
 	for _, p := range l.producers {
 		p.first = max(p.first, l.gapEnd)
+		// If all its batches precede the gap, nothing is left of the transaction. No marker might ever end it, so it
+		// would keep its memory, and make UsefulBytes limit requests for no reason.
 		p.hasOpen = p.hasOpen && p.first <= p.last
 		for i := range p.ended {
 			p.ended[i].first = max(p.ended[i].first, p.ended[i].unbrokenFrom)
@@ -184,9 +202,17 @@ const overlapBytes, maxOverlap = 384, 1 << 14
 // which cost least to read again, but never that of the batch keep. Overlapping transactions raise the limit: if
 // they did not fit, the log would be read once for each.
 func (l *txnLedger) trim(below int64, limit int, keep *abortset.Batch) {
-	const openBonus = 1 << 32 // an open transaction has no length yet
-	for shortest := int64(1); shortest > 0; shortest <<= 3 {
+	const (
+		// An open transaction has no final length yet, so it is forgotten after the ended ones.
+		openBonus = 1 << 32
+		// Each round multiplies the shortest length that stays by 8. The last reaches 1<<60, the highest such
+		// value in an int64, and ends the loop even if the ledger is still above the limit.
+		rounds = 21
+	)
+	for round := range rounds {
+		shortest := int64(1) << (3 * round)
 		l.retain(func(producer int64, t txn) bool {
+			// If the transaction of keep were forgotten, its wait would start over, and might never end.
 			needed := producer == keep.ProducerID && t.first <= keep.BaseOffset && keep.BaseOffset < t.end
 			long := t.end-t.first >= shortest || t.ending == stillOpen && t.end-t.first >= shortest/openBonus
 			return needed || long && t.end >= below
@@ -209,6 +235,7 @@ func (l *txnLedger) retain(keep func(producer int64, t txn) bool) {
 		if len(p.ended) < cap(p.ended)/4 {
 			p.ended = slices.Clone(p.ended)
 		}
+
 		if !p.hasOpen && len(p.ended) == 0 {
 			delete(l.producers, id)
 			continue
@@ -218,6 +245,7 @@ func (l *txnLedger) retain(keep func(producer int64, t txn) bool) {
 		}
 		l.bytes += producerBytes + cap(p.ended)*int(unsafe.Sizeof(txn{}))
 	}
+
 	l.overlap = min(max(l.overlap, open), len(l.producers))
 	if len(l.producers) < l.peak/2 {
 		l.producers = maps.Collect(maps.All(l.producers))

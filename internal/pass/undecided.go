@@ -130,15 +130,20 @@ func (s *scratch) readUndecided(o *Options, records []byte) (batches []byte, cop
 	if !u.Pending() {
 		return nil, true
 	}
+
+	// A range of read-ahead can begin below the fetch offset. The batches that it repeats are left out here, or
+	// readHeaders would report them as corrupt for being out of order.
 	end := u.end
 	if b, _, err := batchdecode.NextUnchecked(records); err == nil {
 		end = min(end, b.BaseOffset())
 	}
+
 	if u.state == uncopied && end > u.first {
 		s.headers = append(s.headers, abortset.Batch{BaseOffset: u.first, LastOffset: end - 1, ProducerID: u.producer, Kind: abortset.Transactional})
 		s.batches = append(s.batches, scanned{size: uint32(max(0, u.searched-bytesBelow(records, u.end))), records: -1})
 		return nil, false
 	}
+
 	_ = s.readHeaders(o, u.batches, batchdecode.NextUnchecked) // an earlier scan has validated them
 	n := s.firstFrom(end)
 	s.headers = s.headers[:n]
@@ -165,12 +170,19 @@ func (s *scratch) doubtBefore(o *Options, first, end int) abortset.Doubt {
 	if o.Hold.FullSize {
 		doubt.Dismiss()
 	}
+
+	// Continue with the doubt of an earlier scan, or each response would be searched like the first. That is valid only
+	// where that scan ended: any offsets in between may have had an abort marker, which begins a new doubt.
 	if m := o.Hold.Outcomes; m != nil && m.doubtAt > 0 && m.doubtAt >= o.Offset {
-		if i := s.firstFrom(m.doubtAt); m.doubtAt == o.Offset || first < i && i <= end && s.headers[i-1].LastOffset+1 == m.doubtAt {
+		i := s.firstFrom(m.doubtAt)
+		endedInResponse := first < i && i <= end && s.headers[i-1].LastOffset+1 == m.doubtAt
+		if m.doubtAt == o.Offset || endedInResponse {
 			doubt = m.doubt
 			first = i
 		}
 	}
+
+	// Once the doubt is over, only an abort marker can change it. Missing one would let an omitted transaction leak.
 	for i := first; i < end && (i <= s.lastAbort || doubt.Remaining() > 0); i++ {
 		doubt.Observe(s.headers[i], int(s.batches[i].size))
 	}
@@ -182,34 +194,47 @@ func (s *scratch) doubtBefore(o *Options, first, end int) abortset.Doubt {
 func (s *scratch) holdBack(o *Options, in input, first int, verdicts []abortset.Verdict, failed bool) (cut int, u Undecided) {
 	n := len(s.headers)
 	if o.Undecided.state == trustingList {
+		// Fetching the batches again may take several responses. If the state ended with the first, the search that has
+		// failed would begin again.
 		u = o.Undecided
 	}
 	if first == n {
 		return n, u
 	}
+
 	doubt, truncated := s.doubtBefore(o, first, n), 0
 	if !failed {
+		// A truncated batch counts towards the end of the doubt. The bytes after a corrupt batch prove nothing, and
+		// must not make a verdict certain.
 		truncated = in.len() - s.bytes
 	}
 	certain := s.certainEnd(o, &doubt, first, verdicts, truncated)
+
 	cut = n
-	if certain < n && !failed && s.maySearchFrom(o, certain) { // an error must follow all records before it
+	// No search can pass an unusable batch, so the list decides. The error must follow all records before it, or an
+	// application that seeks past it would lose them.
+	if certain < n && !failed && s.maySearchFrom(o, certain) {
 		cut = certain
 		u = s.undecidedFrom(o, in, first, cut, doubt.Remaining())
 	}
+	// A verdict that only the list has given is not stored, because a later read could then leak without a search.
 	s.rememberDecided(o, doubt, first, cut, verdicts[first:certain])
+
 	switch {
 	case in.complete, cut == 0:
 		return cut, u
-	case certain == 0: // a search without a copy has ended without an outcome
+	case certain == 0:
+		// A search without a copy has ended without an outcome. Another would end alike, and so on forever.
 		return cut, o.Undecided.TrustList()
-	default: // it has found one, and its batches are fetched again
+	default:
+		// It has found the outcome, which Outcomes supplies when the batches are fetched again.
 		return cut, Undecided{state: noSearch}
 	}
 }
 
 // certainEnd returns the index of the first batch whose verdict is in doubt. If an earlier scan has found
-// that outcome, it corrects the verdicts instead.
+// that outcome, it corrects the verdicts instead. Otherwise a search without a copy would begin again each time
+// that its batches are fetched again.
 func (s *scratch) certainEnd(o *Options, doubt *abortset.Doubt, first int, verdicts []abortset.Verdict, truncated int) int {
 	certain := first + doubt.CertainEnd(s.headers[first:], verdicts[first:], truncated)
 	if m := o.Hold.Outcomes; m != nil && m.recall(s.headers[certain:], verdicts[certain:]) {
@@ -218,7 +243,8 @@ func (s *scratch) certainEnd(o *Options, doubt *abortset.Doubt, first int, verdi
 	return certain
 }
 
-// maySearchFrom reports whether another response can decide the batches from index i on.
+// maySearchFrom reports whether another response can decide the batches from index i on. Otherwise a search would
+// stall them: it has failed before, or the response has reached Hold.Below and may be the last.
 func (s *scratch) maySearchFrom(o *Options, i int) bool {
 	givenUp := o.Undecided.state == trustingList && s.headers[i].BaseOffset < o.Undecided.end
 	return !givenUp && s.headers[len(s.headers)-1].LastOffset+1 < o.Hold.Below
@@ -231,7 +257,10 @@ func (s *scratch) rememberDecided(o *Options, doubt abortset.Doubt, first, cut i
 	if m == nil || cut == first {
 		return
 	}
+
 	if cut < len(s.headers) {
+		// The next scan observes the undecided batches again. If their bytes counted twice, the doubt would end early,
+		// and an omitted transaction could leak.
 		doubt = s.doubtBefore(o, first, cut)
 	}
 	s.spans = m.remember(&decidedBatches{batches: s.batches[first:end], headers: s.headers[first:end], verdicts: certain}, s.spans)
@@ -242,20 +271,26 @@ func (s *scratch) rememberDecided(o *Options, doubt abortset.Doubt, first, cut i
 func (s *scratch) undecidedFrom(o *Options, in input, first, cut, missing int) Undecided {
 	n := len(s.headers)
 	size := s.sizeOf(cut, n)
+	// The search begins at its first batch, and not in an offset gap before that. The gap would be remembered with this
+	// outcome, although another replica may have aborted data there.
 	u := Undecided{
 		first: max(o.Offset, s.headers[cut].BaseOffset), end: s.headers[n-1].LastOffset + 1, producer: s.headers[cut].ProducerID,
 		searched: size, missing: missing, large: cut == first || size >= len(in.records)/2,
 	}
+
 	switch {
 	case o.Hold.OutcomeOnly || !in.complete:
+		// Once a search has dropped batches, a copy would lack them, even if there is room now.
 		u.state = uncopied
 	case size <= o.Hold.CopyBytes:
 		u.state = copied
 		u.batches = in.copyOf(s.bytes-size, s.bytes)
 	case cut > first || !o.Undecided.large:
+		// A response that begins with these batches may have their marker, and a search gets more room for its copy.
 		u.state = refetching
 		u.missing += size
 	default:
+		// They have been fetched again, and still have no room. Doing so once more would never make progress.
 		u.state = uncopied
 	}
 	return u

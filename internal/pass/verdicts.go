@@ -6,8 +6,8 @@ import (
 	"example.com/readcommitted/abortset"
 )
 
-// decidedBatches holds the batches of a scan that end at or above the fetch offset, with
-// their verdicts. The last three slices have one element per batch.
+// decidedBatches holds consecutive batches of a scan. The last three slices have one element per batch.
+// While the batches wait in a MarkerWait, their verdicts are only the list's, and must not be applied.
 type decidedBatches struct {
 	input    input
 	start    int // the position of the first batch in input
@@ -29,7 +29,8 @@ func sizeOf(batches []scanned) (n int) {
 	return n
 }
 
-// needsMarker reports whether batch i has records of a transaction.
+// needsMarker reports whether batch i has records of a transaction. Compaction can keep an emptied batch longer
+// than its marker.
 func (d *decidedBatches) needsMarker(i int) bool {
 	return d.headers[i].Kind == abortset.Transactional && d.batches[i].records != 0
 }
@@ -48,7 +49,7 @@ func (d *decidedBatches) slice(from, to, start int) decidedBatches {
 	}
 }
 
-// clone returns a copy that refers neither to the response nor to the scanner.
+// clone returns a copy that refers neither to the response nor to the scanner, whose memory may be reused.
 func (d *decidedBatches) clone(memory int) decidedBatches {
 	return decidedBatches{
 		input: input{records: d.input.copyOf(d.start, d.start+d.size())}, memory: memory,
@@ -83,6 +84,7 @@ func (d *decidedBatches) count(o *Options, r *Result) (kept int) {
 			r.Markers.add(d.headers[i].Kind)
 		case abortset.Deliver:
 		}
+
 		if shouldKeep(o, b, v) {
 			kept++
 			if b.compressed && b.records > 0 {
@@ -118,6 +120,9 @@ func (d *decidedBatches) index(o *Options, r *Result, kept int) {
 		case v == abortset.Drop && o.Aborted:
 			r.Aborted = append(r.Aborted, d.input.batchAt(at))
 		}
+
+		// Aborted, empty and control batches advance the offset too, or a response with only those would repeat
+		// forever.
 		r.Next = last + 1
 		r.NextEpoch = b.epoch
 		at += int(b.size)
