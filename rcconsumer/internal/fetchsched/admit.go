@@ -70,18 +70,26 @@ func (s *Schedule) scope() (Scope, Wait) {
 	untilCheck := max(0, s.liveCheckAt().Sub(now))
 	switch {
 	case s.held():
+		// This is first, because no scope may bypass a throttle or a backoff.
 		return AllPartitions, Wait{For: s.heldUntil.Sub(now), Why: s.heldFor.why, Until: s.heldFor.until}
 	case s.displaced && !s.snap.liveBufferFull():
+		// Backlogs have kept a live record out of the last response, and could fill the following ones too.
 		return LiveCheck, Wait{}
 	case full == "" && s.search.turn == searchesTurn:
+		// Delay sends no ordinary plan that skips searches during their turn, so without this the fetcher would spin
+		// and the searches starve.
 		return Search, Wait{}
 	case full == "":
 		return AllPartitions, Wait{}
 	case s.markerReadDue():
+		// Otherwise a stalled partition would advance by one response each time that the buffer has room. It needs no
+		// room for live records, so this precedes that check.
 		return s.markerTurn(!s.snap.liveBufferFull()), Wait{}
 	case s.snap.liveBufferFull():
+		// Bursts on live partitions would otherwise be buffered without back pressure.
 		return LivePoll, Wait{For: recheckInterval, Why: LiveBuffered}
 	case s.liveCheckDue() && untilCheck < untilPoll:
+		// A fast application makes room before a LivePoll is due, so a live record would wait behind its backlog.
 		return LiveCheck, Wait{For: untilCheck, Why: full}
 	default:
 		return LivePoll, Wait{For: untilPoll, Why: full}
@@ -119,13 +127,19 @@ func (s *Schedule) AdmitLive() (a Admission, due bool) {
 	a = Admission{Scope: LiveCheck, Bytes: s.snap.liveShare()}
 	switch {
 	case s.oversized > 0:
+		// A broker returns a large batch whatever the limit. Without a reservation of that size, it would be downloaded
+		// and discarded again and again.
 		return a, false
 	case s.displaced && liveRoom:
+		// The response that left the record out has also restarted minLiveOnlyInterval, so it would wait twice. This
+		// precedes the MarkerRead, whose plan would clear displaced.
 		return a, true
 	case s.plan.stalled && s.markers.mayExceedBudget():
+		// A stalled partition would otherwise wait until the application had handled the other backlogs.
 		a.Scope = s.markerTurn(liveRoom)
 		return a, true
 	default:
+		// An application that does not poll has no use for records beyond its budget.
 		return a, liveRoom && s.snap.Polls != s.plannedPolls && s.snap.Now.Sub(s.sentAt) >= minLiveOnlyInterval
 	}
 }
@@ -134,21 +148,28 @@ func (s *Schedule) AdmitLive() (a Admission, due bool) {
 func (s *Schedule) Delay() (wait Wait, delayed bool) {
 	now, plan := s.snap.Now, &s.plan
 	switch {
-	case plan.scope == Search || plan.skippedSearches > 0: // it is sent at once, or else the other scope is
+	case plan.scope == Search || plan.skippedSearches > 0:
+		// Planned may have passed the turn to the other scope, and the fetcher then plans again at once. Sending this
+		// plan would starve the searches, and a wait would stall partitions that have a backlog.
 		return Wait{}, (s.search.turn == searchesTurn) != (plan.scope == Search)
-	case plan.lookAhead || plan.skippedLookAhead || plan.scope == MarkerRead: // a marker or a seek may have emptied it
+	case plan.lookAhead || plan.skippedLookAhead || plan.scope == MarkerRead:
+		// These plans leave out partitions that are due, so they must not wait. If a marker or a seek has emptied one,
+		// the idle wait would stall those partitions.
 		return Wait{}, plan.empty()
 	case plan.empty():
 		wait = s.idleWait()
 	case plan.skippedFull && now.Before(s.pacedUntil):
+		// Such a request has no max wait, so it would be a busy loop while the other partitions are idle.
 		wait = Wait{For: s.pacedUntil.Sub(now), Why: PartitionFull}
 	case s.surplus() && now.Before(s.surplusDue()):
 		wait = Wait{For: s.surplusDue().Sub(now), Why: HandlerBusy, Until: UntilDemand}
 	default:
 		return Wait{}, false
 	}
+
 	if plan.scope == LiveCheck || s.markerReadDue() {
-		return Wait{}, true // the other partitions may be due
+		// The plan had only some partitions. Its wait must not delay the backlogs or the stalled partitions.
+		return Wait{}, true
 	}
 	return wait, true
 }
@@ -158,6 +179,7 @@ func (s *Schedule) idleWait() Wait {
 	wait := Wait{For: idleInterval}
 	switch {
 	case !s.plan.retryAt.IsZero():
+		// No event marks the end of a backoff, so the partition would wait for idleInterval.
 		wait = Wait{For: s.plan.retryAt.Sub(s.snap.Now), Why: PartitionBackoff}
 	case s.plan.skippedFull:
 		wait.Why = PartitionFull
@@ -167,7 +189,10 @@ func (s *Schedule) idleWait() Wait {
 		wait.Why = NoPartitions
 		wait.Until = UntilPartition
 	}
+
 	if s.plan.scope.LiveOnly() {
+		// The plan has left out the backlogs, which need a request once the buffer has room. Not every event that makes
+		// room wakes the fetcher.
 		wait = Wait{For: min(wait.For, recheckInterval), Why: s.snap.BufferFull()}
 	}
 	return wait

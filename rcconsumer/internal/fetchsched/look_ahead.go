@@ -9,6 +9,7 @@ package fetchsched
 // LookAheadPlan returns an empty plan to replace pl, if it is the turn of a look-ahead.
 func (s *Schedule) LookAheadPlan(pl *Plan) (next Plan, due bool) {
 	next = Plan{now: pl.now, scope: pl.scope, lookAhead: true, live: pl.HasLive(), stalled: pl.stalled, leavesStalled: pl.leavesStalled}
+	// An empty plan is not sent, so it would never pass the turn back, and the fetcher would spin.
 	return next, pl.skippedLookAhead && (!s.lookedAhead[pl.scope] || pl.empty())
 }
 
@@ -18,6 +19,7 @@ func (pl *Plan) LookAhead() bool { return pl.lookAhead }
 // passTurn follows each request. One whose records were discarded or withheld keeps the turn, because the
 // budget or a quota could otherwise always hit the same kind.
 func (s *Schedule) passTurn(r *Result) {
+	// Idle partitions have no records to withhold. If they kept the turn, a lasting throttle would starve look-aheads.
 	withheld := r.Throttle > 0 && r.Bytes == 0 && (s.plan.lookAhead || s.plan.backlogs > 0)
 	if !withheld && r.Outcome != Discarded {
 		s.lookedAhead[s.plan.scope] = s.plan.lookAhead

@@ -35,6 +35,7 @@ type markerReads struct {
 func (m *markerReads) record(plan *Plan, r *Result) {
 	switch {
 	case plan.scope == AllPartitions && r.Outcome == Handled:
+		// The buffer has had room. Without this reset, one failure or marker would end the MarkerReads for good.
 		*m = markerReads{}
 	case plan.scope != MarkerRead:
 	case r.Outcome != Handled || !r.Progressed:

@@ -134,17 +134,24 @@ func NewPlan(now time.Time, scope Scope, parked bool) Plan {
 // ends the plan.
 func (pl *Plan) Add(p *Partition) (selected bool) {
 	pl.live = pl.live || p.Live
+	// A partition that is full or in backoff must not make a MarkerRead due, or the fetcher would spin on empty plans.
+	// One that needs a probe would take over the request.
 	stalled := p.Stalled && !p.Probe && !p.Full && !p.BackoffUntil.After(pl.now)
 	pl.stalled = pl.stalled || stalled
 	if pl.search.ordinary {
+		// A request with a search has failed, perhaps for its size, and the same request would fail forever.
 		p.Search = SearchStep{}
 	}
+
 	switch {
 	case pl.scope.LiveOnly() && (!p.Live || p.Buffered), pl.scope == Search && p.Search.Bytes == 0:
+		// A request for live partitions bypasses the full buffer, so it must add neither a backlog nor more records to
+		// a partition that already has some.
 		return false
 	case pl.scope == MarkerRead && !stalled:
 		return false
-	case pl.scope.LiveOnly() && stalled && pl.leavesStalled: // it is live at the LSO, but looks far beyond that
+	case pl.scope.LiveOnly() && stalled && pl.leavesStalled:
+		// It is live at the LSO, but looks far beyond that, and would take the room of the other live partitions.
 		return false
 	case p.BackoffUntil.After(pl.now):
 		if pl.retryAt.IsZero() || p.BackoffUntil.Before(pl.retryAt) {
@@ -155,16 +162,22 @@ func (pl *Plan) Add(p *Partition) (selected bool) {
 		pl.skippedFull = true
 		return false
 	case p.LookAhead != pl.lookAhead:
+		// The isolation level is per request. An ordinary partition must not be read at read_uncommitted, and at
+		// read_committed a look-ahead would never reach its marker.
 		pl.skippedLookAhead = pl.skippedLookAhead || p.LookAhead
 		return false
 	case p.Search.Bytes > 0 && !pl.addSearch(p):
 		pl.skippedSearches++
 		return false
 	case p.Probe && pl.noProbe:
+		// A long series of probes would keep all other partitions waiting.
 		pl.postponedProbe = true
 	case p.Probe:
+		// A broker exceeds its limits only for the first partition with records. So only an empty response to a
+		// partition alone shows that it has none, and not a batch that is too large.
 		*pl = Plan{now: pl.now, scope: pl.scope, probe: true}
 	}
+
 	if pl.partitions == 0 || p.Earned < pl.earned {
 		pl.earned = p.Earned
 	}
@@ -214,4 +227,6 @@ func (pl *Plan) takesTurns() bool {
 // caughtUp is like Idle, but false if a selected partition may have a backlog.
 func (pl *Plan) caughtUp() bool { return pl.Idle() && pl.unknownEnds == 0 }
 
+// empty reports whether a request would fetch nothing. Parked partitions need one to get their new records, but a
+// Search or a MarkerRead has no fetch session, and so does not include them.
 func (pl *Plan) empty() bool { return pl.partitions == 0 && (!pl.parked || pl.scope.readsOn()) }

@@ -120,9 +120,12 @@ const (
 func (s *Schedule) Observe(snap Snapshot) {
 	s.snap = snap
 	if s.held() {
+		// No request follows this step. Ending the linger here would let further changes postpone the request again.
 		return
 	}
+
 	if s.changed() {
+		// A seek or a new partition must not wait for the pace of a full one.
 		s.pacedUntil = time.Time{}
 	}
 	if s.changed() && !s.lingering {
@@ -132,8 +135,10 @@ func (s *Schedule) Observe(snap Snapshot) {
 		return
 	}
 	s.lingering = false
+
 	switch {
 	case snap.BufferFull() == "":
+		// Searches must not use up the note that the application is slow, or one backlog could fill the next response.
 		s.wasSlow = s.slowFor() >= slowAfter || s.wasSlow && s.search.takingTurns()
 		s.fullSince = time.Time{}
 	case s.fullSince.IsZero():
@@ -147,9 +152,10 @@ func (s *Schedule) Planned(plan Plan) {
 	if at := s.liveCheckAt(); s.liveCheckDue() && at.Before(s.pacedUntil) {
 		s.pacedUntil = at // a full partition must not delay the live ones either
 	}
+
 	s.plan = plan
 	s.plannedPolls = s.snap.Polls
-	s.displaced = false
+	s.displaced = false // even if the plan is empty, or LiveChecks would repeat and starve the backlogs
 	s.search.planned(&plan)
 }
 
@@ -196,6 +202,7 @@ func (s *Schedule) Done(req *Request, r *Result) (failed bool) {
 	s.sentAt = r.SentAt
 	s.passTurn(r)
 	s.markers.record(&s.plan, r)
+
 	switch r.Outcome {
 	case Handled:
 		s.responded(r)
@@ -206,16 +213,20 @@ func (s *Schedule) Done(req *Request, r *Result) (failed bool) {
 		s.responded(r)
 		failed = !r.Cancelled
 	case TimedOut, TooSlow:
+		// On a slow link, a request of the same size would time out forever.
 		largest := min(req.MaxBytes.Value, int64(max(1, s.plan.partitions))*req.PartitionBytes.Value)
 		s.recovery.TimedOut(largest, r.Outcome == TooSlow)
 		fallthrough
 	case Failed:
+		// The consumer's own interrupt is no fault of the broker, and a backoff would delay the seek that caused it.
 		failed = !r.Cancelled && !reconnecting
 	}
+
 	if failed {
 		s.failures++
 		s.hold(r.EndedAt.Add(max(minFailureBackoff, s.snap.RetryBackoff(s.failures))), holdCause{FailureBackoff, UntilRetry})
 	}
+	// The response may have been too large for a proxy or kgo.BrokerMaxReadBytes, and so would each retry.
 	if failed && s.plan.HasSearch() {
 		s.search.ordinaryUntil = s.heldUntil.Add(ordinaryAfterFailure)
 	}
@@ -233,12 +244,15 @@ func (s *Schedule) handled(req *Request, r *Result) {
 	took := r.EndedAt.Sub(r.SentAt)
 	s.recovery.Received(r.Bytes, took, req.Timeout)
 	s.hold(r.EndedAt.Add(r.QuotaPause), holdCause{QuotaUsedUp, UntilTime})
-	if s.plan.lookAhead { // its partitions pace themselves
+
+	if s.plan.lookAhead {
+		// Its partitions back off on their own. The backoff after an empty response would delay all others too.
 		return
 	}
 	if s.plan.scope == MarkerRead { // it says nothing about the others, so it must not change their pace
 		return
 	}
+
 	s.displaced = r.Displaced && s.plan.scope == AllPartitions
 	if s.plan.scope == AllPartitions {
 		s.growth.record(r, s.snap.shareOf(s.snap.MaxPrefetchBytes))
@@ -246,12 +260,16 @@ func (s *Schedule) handled(req *Request, r *Result) {
 	s.recordProbing(r.SentAt)
 	s.search.measure(&s.plan, req, r, s.snap.RoundTrip)
 	s.search.handled(&s.plan, req, r)
+
 	switch wait := req.MaxWait.Value; {
 	case r.Progressed:
 		s.earlyEmpty = emptyCounts{}
 		s.recordProgress(r.EndedAt)
 	case s.plan.scope == LiveCheck, s.plan.postponedProbe, s.plan.skippedLookAhead, s.plan.scope == AllPartitions && s.plan.skippedSearches > 0:
+		// These requests have no max wait, so an early empty response is normal. A backoff would delay the backlog,
+		// probe, look-ahead or search whose turn is next.
 	case s.plan.scope == LivePoll:
+		// LivePolls that followed each other at once would occupy the connection when the backlog needs it.
 		s.roundTrip = clamp(took-wait, 0, maxRoundTrip)
 		interval := clamp(r.EndedAt.Sub(s.fullSince)/4, minLivePollInterval, maxLivePollInterval)
 		s.livePollAt = r.SentAt.Add(max(interval, liveRoundTrips*s.roundTrip))
@@ -303,6 +321,7 @@ func (s *Schedule) recordProgress(now time.Time) {
 func (s *Schedule) backOffEmpty(now time.Time) {
 	after := func(n int) time.Time { return now.Add(backoff.Exponential(n, firstEmptyBackoff, s.snap.idlePace())) }
 	if s.plan.skippedFull {
+		// Unlike a hold, this lets the full partition be fetched as soon as a poll has made room.
 		s.earlyEmpty.besideFull++
 		s.pacedUntil = after(s.earlyEmpty.besideFull)
 	} else {

@@ -78,12 +78,16 @@ type searchRoom struct {
 // addSearch reports whether the request gets a partition that searches, and sets its Search.Bytes to fit.
 func (pl *Plan) addSearch(p *Partition) bool {
 	room, search := &pl.search, &p.Search
-	first := pl.scope == Search && pl.partitions == 0 // it always goes on, so that searches end
+	// The first partition of a Search is selected even without room. Otherwise no search could end and free any.
+	first := pl.scope == Search && pl.partitions == 0
 	if room.shared && search.Bytes > maxSharedSearch {
 		search.Bytes = maxSharedSearch
 		search.NoCopy = true
 	}
+	// Below the size of a batch, a broker returns records only for the first partition, so the others would not
+	// advance.
 	search.Bytes = max(search.Bytes, p.BatchBytes*5/4)
+
 	onLink := search.Bytes
 	switch {
 	case first:
@@ -93,6 +97,7 @@ func (pl *Plan) addSearch(p *Partition) bool {
 		onLink = max(0, min(search.Bytes-search.Limit, room.link))
 		search.Bytes = search.Limit + onLink
 	}
+
 	var copies int64
 	if search.Bytes < search.Missing && !search.NoCopy {
 		copies = search.Bytes
@@ -100,6 +105,7 @@ func (pl *Plan) addSearch(p *Partition) bool {
 	if !first && (onLink > room.link || search.Bytes > room.response || copies > max(0, room.copies)) {
 		return false
 	}
+
 	room.link -= onLink
 	room.response -= search.Bytes
 	room.copies -= copies
@@ -118,6 +124,7 @@ func (s *Schedule) NewPlan(scope Scope, parked bool) Plan {
 		response: t.spareBytes, copies: s.snap.Buffer.UndecidedRoom, shared: s.sharesResponse(),
 		ordinary: s.snap.Now.Before(t.ordinaryUntil),
 	}
+
 	switch {
 	case t.breadth == onlyOne:
 		pl.search.response = 0
@@ -136,8 +143,11 @@ func (t *searchTurns) takingTurns() bool { return t.turn != sharedTurn }
 func (t *searchTurns) planned(plan *Plan) {
 	switch {
 	case plan.scope == AllPartitions && plan.skippedSearches > 0 && (t.turn != ordinaryTurn || plan.empty()):
+		// In ordinaryTurn the plan is sent, or searches would starve the other partitions. But an empty plan gets no
+		// response that could pass the turn on.
 		t.giveTurn(Search)
 	case plan.scope == Search && plan.empty():
+		// The searches have ended, as by a seek or a pause. Keeping their turn would stall all other partitions.
 		t.giveTurn(AllPartitions)
 	}
 }
@@ -153,6 +163,7 @@ func (t *searchTurns) handled(plan *Plan, req *Request, r *Result) {
 	if plan.scope == Search && r.Decided {
 		t.breadth = allThatFit
 	}
+
 	switch {
 	case plan.scope.LiveOnly():
 		if r.Displaced { // live records still wait, so the turn has only one request
@@ -163,6 +174,7 @@ func (t *searchTurns) handled(plan *Plan, req *Request, r *Result) {
 	case plan.scope == AllPartitions:
 		t.handledOrdinary(plan, req, r)
 	case r.Buffered || !r.Progressed || r.EndedAt.Sub(t.beganAt) >= searchTurn:
+		// A long or stuck search must not starve the other partitions. Nor may searches alone fill the buffer.
 		t.giveTurn(AllPartitions)
 	}
 }
@@ -176,6 +188,7 @@ func (t *searchTurns) handledOrdinary(plan *Plan, req *Request, r *Result) {
 	if r.Searched > r.Bytes/2 {
 		t.breadth = onlyOne
 	}
+
 	t.beganAt = r.EndedAt
 	t.backlogs = plan.backlogs + plan.unknownEnds + plan.skippedSearches
 	t.spareBytes = req.MaxBytes.Value - r.Bytes
@@ -191,6 +204,7 @@ func (t *searchTurns) measure(plan *Plan, req *Request, r *Result, roundTrip tim
 	if r.Bytes == 0 || r.Searched == 0 && plan.searches == 0 {
 		return
 	}
+
 	if plan.scope == Search && r.Bytes <= max(req.PartitionBytes.Value, plan.batchBytes*5/4) {
 		t.latency = took
 	}

@@ -64,14 +64,17 @@ func (s *Schedule) Shape(granted int64) Request {
 		Timeout:        s.timeout(),
 		Reserved:       reserved.Value,
 	}
+
 	req.EarnedBytes = req.PartitionBytes.Value
 	// Below the size of a batch, a whole response would have only one.
 	if share := s.snap.Buffer.PartitionShare; share > 0 {
 		req.PartitionBytes.lower(max(share, s.plan.batchBytes*5/4, s.plan.earned), AfterEviction)
 	}
 	req.MinBytes = s.minBytes(&req)
+
 	req.Interruptible = s.mayIdle() && req.MaxWait.Value > max(shortPoll, reconnectRoundTrips*s.snap.RoundTrip)
 	if req.Interruptible && (s.changed() || !s.snap.Changes.mayInterrupt(s.snap.Now)) {
+		// No interrupt would end this long poll, so a seek or a new partition would wait for all of it.
 		req.Shorten()
 	}
 	return req
@@ -177,6 +180,7 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 	plan := &s.plan
 	wait := Limit[time.Duration]{s.snap.MaxWait, OptionMaxWait}
 	wait.lower(MaxLongPoll, LongestPoll)
+
 	switch {
 	case plan.probe, plan.postponedProbe: // probes take turns with the other partitions
 		wait.lower(0, Probing)
@@ -197,6 +201,7 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 	case plan.scope == LivePoll: // the backlog waits for it, so it must end well before the application runs dry
 		wait.lower(min(s.slowFor()/2, maxLivePoll), OnlyLive)
 	}
+
 	if s.snap.Held { // the next record may be close, and an early empty response would delay it
 		wait.lower(shortPoll, Confirming)
 	}
