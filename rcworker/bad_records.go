@@ -78,6 +78,7 @@ func (w *Worker) giveUpNamed(callCtx context.Context, named []badRecord) attempt
 	if w.deadLetters == nil && w.cfg.OnFailure == nil {
 		return attemptResult{outcome: failed, err: named[0].failure}
 	}
+
 	contexts := w.partitionContexts(callCtx, named)
 	take := func(i int) attemptResult {
 		return giveUp(contexts[i], named[i].failure, accepted, "OnFailure", w.cfg.OnFailure)
@@ -98,6 +99,7 @@ func (w *Worker) giveUpNamed(callCtx context.Context, named []badRecord) attempt
 			return giveUp(contexts[i], named[i].failure, deadLettered, "DeadLetterTopic", await)
 		}
 	}
+
 	result := attemptResult{outcome: narrowed}
 	for i, bad := range named {
 		taken := attemptResult{outcome: cancelled}

@@ -52,6 +52,7 @@ func (w *Worker) runJobs() {
 	now := w.now()
 	w.mu.Lock()
 	h.waking = false
+
 	var jobs []*tracker.Job
 	for !h.closed {
 		clear(jobs) // an idle goroutine keeps no records reachable
@@ -71,6 +72,7 @@ func (w *Worker) runJobs() {
 			w.endAttemptLocked(jobs, &attemptResult{outcome: stale, evidence: tracker.Rejected}, now)
 			continue
 		}
+
 		w.wakeHandlerLocked()
 		ctx, release := w.contextLocked(jobs)
 		w.mu.Unlock()
@@ -78,6 +80,7 @@ func (w *Worker) runJobs() {
 		release()
 		began := now
 		now = w.now()
+
 		w.mu.Lock()
 		if result.called {
 			w.counts.addCall(cmp.Or(result.failedAt, now) - began)
@@ -139,6 +142,7 @@ func (w *Worker) endAttemptLocked(jobs []*tracker.Job, result *attemptResult, no
 		w.counts.add(result.outcome, j.Remaining())
 		stopped = stopped || j.Partition.Stopped()
 	}
+
 	switch result.outcome {
 	case transformed, stale, accepted, deadLettered:
 		if w.transactor != nil {
@@ -168,6 +172,7 @@ func (w *Worker) endAttemptLocked(jobs []*tracker.Job, result *attemptResult, no
 		w.failLocked(result.err)
 		stopped = true
 	}
+
 	if stopped {
 		w.changed.Broadcast()
 	}

@@ -56,8 +56,11 @@ func (w *Worker) onAssigned(_ context.Context, assigned map[string][]int32) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.stopping {
+		// The member has rejoined, so an earlier loss must not fail a later clean stop. During a stop, Run must still
+		// report that records may be repeated.
 		w.handoverErr = nil
 	}
+
 	for topic, ids := range assigned {
 		for _, id := range ids {
 			w.tracker.Assign(tracker.Key{Topic: topic, Partition: id})
@@ -69,7 +72,9 @@ func (w *Worker) onRevoked(ctx context.Context, revoked map[string][]int32) {
 	if len(revoked) == 0 {
 		return
 	}
+
 	w.mu.Lock()
+	// Records of a poll in progress would otherwise arrive after the drain, and be handled beside the next owner.
 	w.awaitPollLocked()
 	var partitions []*tracker.Partition
 	for topic, ids := range revoked {
@@ -81,7 +86,10 @@ func (w *Worker) onRevoked(ctx context.Context, revoked map[string][]int32) {
 	}
 	err := w.drainLocked(partitions, requestTimeout)
 	w.mu.Unlock()
+
 	if w.transactor == nil {
+		// The next owner starts at the committed offset once this callback returns, and would repeat the drained
+		// records. With Transform, the drain has committed them in a transaction.
 		err = errors.Join(err, w.commitMarks(ctx), w.describer.forget(revoked))
 	}
 	if err != nil {
@@ -103,14 +111,22 @@ func (w *Worker) onLost(_ context.Context, lost map[string][]int32) {
 	cut := w.describer.forget(lost)
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	// Records of a poll in progress would otherwise add a lost partition to the tracker again.
 	w.awaitPollLocked()
+
 	if len(w.contexts) > 0 {
+		// Handled records may be uncommitted, so Run must not report a clean stop.
 		w.handoverErr = cmp.Or(w.handoverErr, ErrPartitionLost)
 	}
-	w.handoverErr = cmp.Or(w.handoverErr, cut)           // a stop has drained the partitions before
-	if r := w.stopCause.awaitingCommit(lost); r != nil { // a later assignment may read another log
+	// After the drain of a stop, no context is left, but its description may not have fitted the commit.
+	w.handoverErr = cmp.Or(w.handoverErr, cut)
+	if r := w.stopCause.awaitingCommit(lost); r != nil {
+		// No commit has shown that the failed record can be skipped safely, and a later assignment may read another
+		// log.
 		r.skip = skipUnproven
 	}
+
+	// There is no drain and no commit, because another member may already own the partitions.
 	for _, p := range w.tracker.Partitions() {
 		w.removeLocked(p, ErrPartitionLost)
 	}
@@ -125,23 +141,32 @@ func (w *Worker) drainLocked(partitions []*tracker.Partition, commitTime time.Du
 	for _, p := range partitions {
 		w.tracker.Stop(p, deadline)
 	}
+	// Stop has released jobs that waited for the brake or a hold. They would otherwise start only at the next tick.
 	w.wakeHandlerLocked()
+
 	if late := w.awaitDrainedLocked(partitions, w.cfg.DrainTimeout); len(late) > 0 {
 		err = w.drainErrorLocked(late)
 		for _, p := range late {
+			// Otherwise further jobs would start, with a context that has already ended.
 			w.tracker.Abort(p)
 			w.contexts[p].cancel(ErrDrainTimeout)
 		}
 		w.changed.Broadcast()
+		// Give the cancelled handlers time to return, so that they do not overlap with the next owner.
 		w.awaitDrainedLocked(late, w.cancelGrace)
 	}
+
+	// Removal discards a partition's mark and outputs. So this comes first, also after a timeout, or the next owner
+	// would repeat the finished records.
 	w.markLocked()
 	var commitErr error
 	if w.transactor != nil {
 		commitErr = w.transactor.flushLocked(partitions, max(0, deadline-w.now())+commitTime)
 	}
+
 	for _, p := range partitions {
 		if offset, ok := p.AbandonedRetry(); ok && err == nil {
+			// The drain has ended early and without a timeout, but Run must still report the repeats.
 			err = fmt.Errorf("%w (%v): the retry of topic %s partition %d offset %d is due later, so the records after it will be repeated",
 				ErrDrainTimeout, w.cfg.DrainTimeout, p.Key().Topic, p.Key().Partition, offset)
 		}
@@ -174,6 +199,7 @@ func (w *Worker) awaitLocked(timeout time.Duration, condition func() bool) bool 
 		w.changed.Broadcast()
 	})
 	defer timer.Stop()
+
 	for !condition() && !expired {
 		w.changed.Wait()
 	}
@@ -202,11 +228,16 @@ func (w *Worker) removeLocked(p *tracker.Partition, cause error) {
 		delete(w.contexts, p)
 	}
 	delete(w.erasures, p)
+
 	if w.transactor != nil {
+		// Its outputs can no longer be committed. If they kept their room in the outbox, or the hold were not lifted, a
+		// full outbox would stall the jobs of all partitions.
 		w.transactor.outbox.Remove(p)
 		w.transactor.holdLocked()
 	}
+
 	if wasPaused := w.tracker.Remove(p); wasPaused {
-		w.consumer.ResumeFetchPartitions(listOf(p)) // a pause outlasts the assignment
+		// A pause outlasts the assignment, so the partition would never be fetched if it returned.
+		w.consumer.ResumeFetchPartitions(listOf(p))
 	}
 }

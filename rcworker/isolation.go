@@ -44,6 +44,7 @@ func (w *Worker) isolationOptions(opts *rcconsumer.Options) []kgo.Opt {
 	if onFetched == nil {
 		onFetched = func(context.Context, *rcconsumer.Consumer, *kmsg.OffsetFetchResponse) error { return nil }
 	}
+
 	switch {
 	case w.cfg.Transform != nil: // it commits each output with its offset
 		return nil
@@ -53,6 +54,7 @@ func (w *Worker) isolationOptions(opts *rcconsumer.Options) []kgo.Opt {
 			return onFetched(ctx, c, resp)
 		})}
 	}
+
 	onCommit := optValue[func(*rcconsumer.Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error)](opts, "AutoCommitCallback")
 	return []kgo.Opt{
 		rcconsumer.OnOffsetsFetched(func(ctx context.Context, c *rcconsumer.Consumer, resp *kmsg.OffsetFetchResponse) error {

@@ -141,6 +141,7 @@ func (w *Worker) addLocked(fp *polledPartition) {
 		w.failLocked(consumesDeadLettersError(fp.Topic))
 		return
 	}
+
 	if len(fp.Records) > 0 {
 		p := w.tracker.Assign(tracker.Key{Topic: fp.Topic, Partition: fp.Partition})
 		if _, ok := w.contexts[p]; !ok {
@@ -160,6 +161,7 @@ func (w *Worker) addLocked(fp *polledPartition) {
 			w.consumer.PauseFetchPartitions(listOf(p))
 		}
 	}
+
 	if loss, ok := errors.AsType[*kgo.ErrDataLoss](fp.Err); ok {
 		w.recordTruncationLocked(tracker.Key{Topic: loss.Topic, Partition: loss.Partition}, loss.ConsumedTo)
 	}

@@ -62,6 +62,7 @@ func (r *replay) plan(ctx context.Context, admin *kadm.Client) error {
 	if r.isCompacted(ctx, admin) {
 		return errors.New("the topic is compacted, so a letter that is appended again would delete newer ones of its key")
 	}
+
 	listSince := func(ctx context.Context, topics ...string) (kadm.ListedOffsets, error) {
 		return admin.ListOffsetsAfterMilli(ctx, r.sinceMillis(), topics...)
 	}
@@ -74,6 +75,7 @@ func (r *replay) plan(ctx context.Context, admin *kadm.Client) error {
 	if r.starts, err = r.list(ctx, listSince); err != nil {
 		return err
 	}
+
 	ends, err := r.list(ctx, admin.ListEndOffsets)
 	if err != nil {
 		return err

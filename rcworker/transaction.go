@@ -56,6 +56,7 @@ func (t *transactor) write(ctx context.Context, txn *transaction) (committed boo
 		return false, err
 	}
 	t.began.Store(true)
+
 	var pending sync.WaitGroup
 	promise := func(r *kgo.Record, err error) {
 		defer pending.Done()
@@ -65,6 +66,7 @@ func (t *transactor) write(ctx context.Context, txn *transaction) (committed boo
 			t.pending.acknowledge(r)
 		}
 	}
+
 	last := t.unpack(txn)
 	t.pending.track(txn.records)
 	// kgo retries a batch without end, and cannot abandon one that the broker may have written.
@@ -80,6 +82,7 @@ func (t *transactor) write(ctx context.Context, txn *transaction) (committed boo
 			_ = t.session.Client().Flush(ctx) // EndAfter reports the end of ctx
 		}
 	}
+
 	committed, err = t.session.EndAfter(ctx, last...)
 	if !committed && ctx.Err() != nil {
 		_ = t.session.Begin() // completes the abort if it can

@@ -33,11 +33,13 @@ func (t *transactor) settle(txn *transaction, committed bool, err error, took ti
 	if rejectsBatch(txn.failure) {
 		return t.narrow(txn)
 	}
+
 	t.aborts++
 	if err == nil && txn.failure == nil { // as in a rebalance; the session has logged it
 		t.errorsSince = time.Time{}
 		return nil
 	}
+
 	t.errorsSince = cmp.Or(t.errorsSince, time.Now())
 	lasts := t.began.Load() && time.Since(t.errorsSince) > 2*t.timeout // at the start, wait for the cluster
 	switch {
@@ -52,6 +54,7 @@ func (t *transactor) settle(txn *transaction, committed bool, err error, took ti
 	case lasts || err != nil && !mayPass(err):
 		return restartError(err)
 	}
+
 	t.w.log.aborts.warn("err", cmp.Or(err, txn.failure))
 	t.resize(txn, took)
 	return nil

@@ -27,6 +27,7 @@ func (t *Tracker) recordResult(j *Job, result Result, now time.Duration) {
 		t.turns.pace.Refund(max(0, j.charged-took))
 	}
 	j.charged = 0
+
 	switch result {
 	case Succeeded:
 		delete(t.brakesSinceSuccess, p.key.Topic)
