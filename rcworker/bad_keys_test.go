@@ -553,7 +553,7 @@ func TestRandomBadKeys(t *testing.T) {
 				s.failAfter = oneOf(r, refusalTime, refusalTime, hangTime)
 				goodBetween := oneOf(r, 0, 4, 9)
 				looksLikeAnOutage := goodBetween == 0 || s.failAfter == hangTime
-				s.blamesKeys = r.IntN(2) == 0 || looksLikeAnOutage && s.badKeys > 100
+				s.blamesKeys = r.IntN(2) == 0 || (looksLikeAnOutage && s.badKeys > 100)
 				s.perSecond = oneOf(r, 50, 400)
 				if s.firstAttempts() > 10*time.Second {
 					s.perSecond = 50

@@ -32,7 +32,7 @@ func (b BadRecords) Error() string {
 			continue
 		}
 		count++
-		if first == nil || r.Offset < first.Offset || r.Offset == first.Offset && r.Partition < first.Partition {
+		if first == nil || r.Offset < first.Offset || (r.Offset == first.Offset && r.Partition < first.Partition) {
 			first = r
 		}
 	}

@@ -240,7 +240,7 @@ func (c *Config) setDefaults(drainLimit time.Duration) {
 		c.BatchSize = 1
 	}
 	c.Concurrency = cmp.Or(c.Concurrency, 1)
-	if c.Concurrency == 1 && !c.IsolateKeys || c.Order == ByKey && c.HandleBatch != nil {
+	if (c.Concurrency == 1 && !c.IsolateKeys) || (c.Order == ByKey && c.HandleBatch != nil) {
 		c.Order = ByPartition
 	}
 	if c.Backoff == nil {

@@ -87,6 +87,6 @@ func (d *dependency) fails(chance *rand.Rand, records []*kgo.Record) bool {
 
 // isBad reports whether the fault concerns a particular record.
 func (d *dependency) isBad(r *kgo.Record) bool {
-	return d.kind == poisonRun && r.Offset >= poisonStart && r.Offset < poisonStart+d.run ||
-		d.kind == stuckKey && string(r.Key) == "a"
+	return (d.kind == poisonRun && r.Offset >= poisonStart && r.Offset < poisonStart+d.run) ||
+		(d.kind == stuckKey && string(r.Key) == "a")
 }

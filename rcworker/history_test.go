@@ -263,7 +263,7 @@ func (h *history) finish(id recordID, key []byte) {
 }
 
 func (h *history) laneOf(partition int32, key []byte) lane {
-	if h.cfg.Concurrency == 1 && !h.cfg.IsolateKeys || h.cfg.Order == rcworker.ByPartition || h.cfg.Order == rcworker.ByKey && h.batches {
+	if (h.cfg.Concurrency == 1 && !h.cfg.IsolateKeys) || h.cfg.Order == rcworker.ByPartition || (h.cfg.Order == rcworker.ByKey && h.batches) {
 		return lane{partition, ""}
 	}
 	return lane{partition, string(key)}
@@ -553,7 +553,7 @@ func (h *history) begin(m *historyMember, records []*kgo.Record) (lanes []member
 	if len(latest) > 1 && !h.cfg.MixPartitions {
 		h.t.Errorf("a batch has %d partitions", len(latest))
 	}
-	if len(records) == 0 || len(records) > 1 && h.cfg.BatchBytes > 0 && int64(bytes) > h.cfg.BatchBytes {
+	if len(records) == 0 || (len(records) > 1 && h.cfg.BatchBytes > 0 && int64(bytes) > h.cfg.BatchBytes) {
 		h.t.Errorf("a batch has %d records and %d bytes", len(records), bytes)
 	}
 	d = oneOf(h.chance, 0, time.Millisecond, 10*time.Millisecond, 30*time.Millisecond)

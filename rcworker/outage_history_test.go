@@ -73,7 +73,7 @@ func TestRandomOutages(t *testing.T) {
 			partitions := oneOf[int32](r, 1, 3, 12, 1+r.Int32N(100))
 			withFixture(t, partitions, func(t *testing.T, f *fixture) {
 				h := newOutageHistory(f, r, partitions)
-				for seed%4 == 0 && !h.othersGoOn() || seed%8 == 1 && !h.recoversAtOnce() { // few draws have these preconditions
+				for (seed%4 == 0 && !h.othersGoOn()) || (seed%8 == 1 && !h.recoversAtOnce()) { // few draws have these preconditions
 					h = newOutageHistory(f, r, partitions)
 				}
 				h.Case = coverage.NewCase()
@@ -115,7 +115,7 @@ func newOutageHistory(f *fixture, r *rand.Rand, partitions int32) *outageHistory
 
 // serial reports whether a partition has one job at a time.
 func (h *outageHistory) serial() bool {
-	return h.cfg.Concurrency == 1 && !h.cfg.IsolateKeys || h.cfg.Order == rcworker.ByPartition || h.cfg.Order == rcworker.ByKey && h.batch > 1
+	return (h.cfg.Concurrency == 1 && !h.cfg.IsolateKeys) || h.cfg.Order == rcworker.ByPartition || (h.cfg.Order == rcworker.ByKey && h.batch > 1)
 }
 
 // handlers returns how many the backlog can keep busy.
@@ -248,7 +248,7 @@ func (h *outageHistory) checkBrake(elapsed time.Duration) {
 
 // othersGoOn reports whether the failures are quick and occasional, so that the handlers must stay busy.
 func (h *outageHistory) othersGoOn() bool {
-	return !h.serial() && !h.db.hangs() && (h.db.kind == stuckKey || h.db.kind == flaky && h.db.share <= 0.1 && h.backoff == 0)
+	return !h.serial() && !h.db.hangs() && (h.db.kind == stuckKey || (h.db.kind == flaky && h.db.share <= 0.1 && h.backoff == 0))
 }
 
 func (h *outageHistory) checkOthersGoOn(elapsed time.Duration) {

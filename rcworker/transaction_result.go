@@ -48,10 +48,10 @@ func (t *transactor) settle(txn *transaction, committed bool, err error, took ti
 	case errors.Is(txn.failure, kerr.InvalidProducerEpoch) && !errors.Is(err, kerr.ProducerFenced) && !lasts:
 		// A stale broker also returns that. The coordinator refuses the abort of a producer that is fenced,
 		// and no transaction begins until it has confirmed the abort.
-	case txn.failure != nil && (lasts || err != nil && concernsOutput(txn.failure)):
+	case txn.failure != nil && (lasts || (err != nil && concernsOutput(txn.failure))):
 		_, e := txn.failedInput()
 		return e
-	case lasts || err != nil && !mayPass(err):
+	case lasts || (err != nil && !mayPass(err)):
 		return restartError(err)
 	}
 

@@ -73,7 +73,7 @@ func (l modelLog) clean(r *rand.Rand) modelLog {
 			}
 			e.emptied = true
 		}
-		left = left || e.txn == t && !e.emptied
+		left = left || (e.txn == t && !e.emptied)
 		out = append(out, e)
 	}
 	return out

@@ -99,7 +99,7 @@ func (l *txnLedger) observe(d *decidedBatches) {
 func (l *txnLedger) endIfShown(p *producerTxns, h *abortset.Batch, epoch int16) {
 	t := txn{first: p.first, end: h.BaseOffset, unbrokenFrom: l.gapEnd, reportedAt: h.BaseOffset}
 	rise := int(epoch) - int(p.epoch)
-	laterTxn := h.Kind == abortset.Transactional && rise > 0 || h.Kind == abortset.Commit && rise > 1
+	laterTxn := (h.Kind == abortset.Transactional && rise > 0) || (h.Kind == abortset.Commit && rise > 1)
 	switch {
 	case h.Kind == abortset.EmptyControl, laterTxn && l.gapEnd > p.last:
 		// The transaction's own marker is gone. If it stayed open, the outcome of the producer's next transaction would
@@ -214,8 +214,8 @@ func (l *txnLedger) trim(below int64, limit int, keep *abortset.Batch) {
 		l.retain(func(producer int64, t txn) bool {
 			// If the transaction of keep were forgotten, its wait would start over, and might never end.
 			needed := producer == keep.ProducerID && t.first <= keep.BaseOffset && keep.BaseOffset < t.end
-			long := t.end-t.first >= shortest || t.ending == stillOpen && t.end-t.first >= shortest/openBonus
-			return needed || long && t.end >= below
+			long := t.end-t.first >= shortest || (t.ending == stillOpen && t.end-t.first >= shortest/openBonus)
+			return needed || (long && t.end >= below)
 		})
 		if l.bytes <= limit+overlapBytes*min(l.overlap, maxOverlap) {
 			return

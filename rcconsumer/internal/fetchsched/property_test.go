@@ -200,7 +200,7 @@ func TestDecisionsAreValidAndHaveReasons(t *testing.T) {
 		d := w.step()
 		c := coverage.NewCase()
 		if !c.Applies("a valid request", d.sent) {
-			require.True(t, d.wait == Wait{} || d.wait.For > 0 && d.wait.Why != "", d.wait)
+			require.True(t, d.wait == Wait{} || (d.wait.For > 0 && d.wait.Why != ""), d.wait)
 			return
 		}
 		for _, i := range d.selected {

@@ -139,7 +139,7 @@ func (s *Schedule) Observe(snap Snapshot) {
 	switch {
 	case snap.BufferFull() == "":
 		// Searches must not use up the note that the application is slow, or one backlog could fill the next response.
-		s.wasSlow = s.slowFor() >= slowAfter || s.wasSlow && s.search.takingTurns()
+		s.wasSlow = s.slowFor() >= slowAfter || (s.wasSlow && s.search.takingTurns())
 		s.fullSince = time.Time{}
 	case s.fullSince.IsZero():
 		s.fullSince = snap.Now

@@ -201,7 +201,7 @@ func (t *searchTurns) measure(plan *Plan, req *Request, r *Result, roundTrip tim
 	if r.Throttle > 0 && r.Bytes == 0 { // a smaller response may fit the quota sooner
 		t.linkBytes = 0
 	}
-	if r.Bytes == 0 || r.Searched == 0 && plan.searches == 0 {
+	if r.Bytes == 0 || (r.Searched == 0 && plan.searches == 0) {
 		return
 	}
 

@@ -195,7 +195,7 @@ func (m *groupModel) take(from *[]*Job) []*Job {
 func (m *groupModel) endCall(bad, others int) {
 	for _, j := range m.take(&m.running) {
 		s := m.all[j.Records[0].ProducerID]
-		if chance := m.r.IntN(100); chance < others || s.key == "bad" && chance < bad {
+		if chance := m.r.IntN(100); chance < others || (s.key == "bad" && chance < bad) {
 			m.sleeping = append(m.sleeping, m.owner.BackOff([]*Job{j}, oneOf(m.r, Failed, KeyFailed), m.now, time.Second)...)
 			return
 		}
