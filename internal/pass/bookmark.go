@@ -97,10 +97,10 @@ func (l *txnLedger) gapFollows(h *abortset.Batch) bool {
 
 // firstOpenAhead returns the lowest offset of a transaction that a read beyond offset has left open, and whether
 // an offset gap follows it.
-func (l *txnLedger) firstOpenAhead(offset int64) (first int64, broken, found bool) {
+func (l *txnLedger) firstOpenAhead(offset int64) (first int64, beforeGap, found bool) {
 	if offset < l.seen {
 		first = l.firstOpen()
-		broken = first < l.gapEnd
+		beforeGap = first < l.gapEnd
 		found = first < l.seen
 	}
 
@@ -108,12 +108,12 @@ func (l *txnLedger) firstOpenAhead(offset int64) (first int64, broken, found boo
 		for _, t := range b.open {
 			if offset < b.seen && (!found || t.first <= first) {
 				first = t.first
-				broken = first < b.gapEnd
+				beforeGap = first < b.gapEnd
 				found = true
 			}
 		}
 	}
-	return first, broken, found
+	return first, beforeGap, found
 }
 
 // bookmarkBytes returns the memory of the bookmarks. Each is a fraction of a ledger that trim has bounded.

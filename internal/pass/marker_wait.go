@@ -54,7 +54,7 @@ type MarkerWait struct {
 	// head is the first undecided batch, unless nothing waits.
 	head abortset.Batch
 	// waiting holds copies of the batches from head on, without a break, or is empty. Their verdicts are the lists'.
-	waiting []decidedBatches
+	waiting []scannedBatches
 	// copyBytes is the memory of waiting.
 	copyBytes int
 	// decidedLittle is set if the latest response has decided less than half as many bytes as it had.
@@ -89,16 +89,16 @@ type WaitInput struct {
 
 // WaitResult is the effect of a response on a MarkerWait.
 type WaitResult struct {
-	Advanced bool // it had a complete batch at or after the fetch offset
-	HeldBack bool // some of its batches are undecided
-	Jumped   bool // the next request is a look-ahead, or does not begin where this response has ended
-	Released int  // the size of the decided batches that earlier responses had brought
+	Advanced      bool // it had a complete batch at or after the fetch offset
+	LeftUndecided bool // some of its batches are undecided
+	Jumped        bool // the next request is a look-ahead, or does not begin where this response has ended
+	Released      int  // the size of the decided batches that earlier responses had brought
 	// Misses is positive if the response has reached the end of the log without the marker. It counts such responses.
 	Misses int
 	// Undecidable is the batch at Result.Next, if the log cannot show its outcome.
 	Undecidable *Undecidable
 
-	doubted bool // the batch at Result.Next and its marker may be of different topics
+	mayMixTopics bool // the batch at Result.Next and its marker may be of different topics
 }
 
 // Undecidable is a batch whose marker may be lost.
@@ -145,10 +145,10 @@ func (w *MarkerWait) UsefulBytes(decided int64, size func(offsets int64) int64, 
 	}
 
 	offset := w.FetchOffset(decided)
-	switch open, broken, found := w.ledger.firstOpenAhead(offset); {
+	switch open, beforeGap, found := w.ledger.firstOpenAhead(offset); {
 	case !found:
 		return 0
-	case broken:
+	case beforeGap:
 		// Batches before an offset gap are read again after their marker in any case, so room does not help.
 		return 1 + size(max(0, open-offset))
 	default:
@@ -214,7 +214,7 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 	// A response to a skim or a look-ahead gives only outcomes. Returning its batches would skip the records between
 	// the waiting batches and the response, or return records beyond the LSO.
 	keeps := w.state == nothingWaits || w.state == buffering
-	var tail decidedBatches
+	var tail scannedBatches
 	if keeps {
 		tail = response
 	}
@@ -222,7 +222,7 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 	waits := w.decide(o, &tail, res)
 	w.decidedLittle = res.Wait.Released+(tail.start-tailStart) < response.size()/2
 
-	if res.Wait.doubted {
+	if res.Wait.mayMixTopics {
 		// Any outcome may be from the deleted topic, and could release an aborted batch of the new one.
 		w.ledger = txnLedger{}
 	}
@@ -270,7 +270,7 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 
 	continues := w.FetchOffset(res.Next) == response.end()
 	res.Wait.Advanced = true
-	res.Wait.HeldBack = res.Next < response.end()
+	res.Wait.LeftUndecided = res.Next < response.end()
 	res.Wait.Jumped = !continues || w.LooksAhead()
 
 	res.Err = w.explain(res.Err)
@@ -282,7 +282,7 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 }
 
 // observe adds a response to the ledger.
-func (w *MarkerWait) observe(response *decidedBatches, fetchOffset int64, in *WaitInput) {
+func (w *MarkerWait) observe(response *scannedBatches, fetchOffset int64, in *WaitInput) {
 	if w.replica != in.Replica {
 		// The new replica may have markers in the offset gaps of the old one, so the outcomes across gaps are
 		// forgotten. If that happened at every response, batches before a gap would never be decided.
@@ -303,7 +303,7 @@ func (w *MarkerWait) observe(response *decidedBatches, fetchOffset int64, in *Wa
 
 // decide moves the leading batches whose outcomes are known to res: first from w.waiting, and then from fresh,
 // which is of this response. It reports whether w.head must wait for its marker.
-func (w *MarkerWait) decide(o *Options, fresh *decidedBatches, res *Result) (waits bool) {
+func (w *MarkerWait) decide(o *Options, fresh *scannedBatches, res *Result) (waits bool) {
 	if len(w.waiting) == 0 && len(fresh.headers) == 0 {
 		// head had no room for a copy. The loop would find nothing undecided and end the skim, so the same batches
 		// would be fetched forever.
@@ -313,38 +313,38 @@ func (w *MarkerWait) decide(o *Options, fresh *decidedBatches, res *Result) (wai
 
 	for {
 		// The waiting batches have the lower offsets. res.Next must not pass them, or their records are lost.
-		d := fresh
+		sb := fresh
 		if len(w.waiting) > 0 {
-			d = &w.waiting[0]
+			sb = &w.waiting[0]
 		}
 
-		var decided decidedBatches
-		decided, *d = d.split(w.judge(d, d == fresh, res))
+		var decided scannedBatches
+		decided, *sb = sb.split(w.judge(sb, sb == fresh, res))
 		decided.appendTo(o, res)
-		if d != fresh {
-			res.Wait.Released += d.start - decided.start
+		if sb != fresh {
+			res.Wait.Released += sb.start - decided.start
 		}
 
 		switch {
-		case len(d.headers) > 0:
-			w.head = d.headers[0]
+		case len(sb.headers) > 0:
+			w.head = sb.headers[0]
 			if ended, open := w.ledger.find(&w.head); open || ended != nil {
 				// If its transaction has ended, head is undecidable or must be read again. Reading on would not help.
 				return open
 			}
 			// The ledger may have passed the marker and forgotten it, so reading on would never find it.
 			w.observeAgain(fresh)
-		case d == fresh:
+		case sb == fresh:
 			return false
 		default:
-			w.copyBytes -= d.memory
+			w.copyBytes -= sb.memory
 			w.waiting = slices.Delete(w.waiting, 0, 1)
 		}
 	}
 }
 
 // observeAgain teaches the ledger the transaction of head, which it has forgotten.
-func (w *MarkerWait) observeAgain(fresh *decidedBatches) {
+func (w *MarkerWait) observeAgain(fresh *scannedBatches) {
 	// Without the bookmark, each overlapping transaction would be skimmed from its start.
 	w.ledger.addBookmark()
 	w.ledger.restart(w.head.BaseOffset)
@@ -356,14 +356,14 @@ func (w *MarkerWait) observeAgain(fresh *decidedBatches) {
 
 // judge replaces the list's verdicts with the markers', and returns the index of the first batch that it
 // cannot decide. fresh is set if no marker was read later than the batches.
-func (w *MarkerWait) judge(d *decidedBatches, fresh bool, res *Result) int {
-	for i := range d.headers {
-		if !d.needsMarker(i) {
+func (w *MarkerWait) judge(sb *scannedBatches, fresh bool, res *Result) int {
+	for i := range sb.headers {
+		if !sb.needsMarker(i) {
 			// A batch that compaction has emptied does not wait either. Its marker may be gone, so it could wait
 			// forever.
 			continue
 		}
-		h := &d.headers[i]
+		h := &sb.headers[i]
 		t, _ := w.ledger.find(h)
 		if t == nil {
 			return i
@@ -374,9 +374,9 @@ func (w *MarkerWait) judge(d *decidedBatches, fresh bool, res *Result) int {
 			verdict = abortset.Drop
 			anomaly = abortset.Missing
 		}
-		broken := h.BaseOffset < t.unbrokenFrom
+		beforeGap := h.BaseOffset < t.unbrokenFrom
 		switch {
-		case broken && !fresh:
+		case beforeGap && !fresh:
 			// Compaction may have removed this batch and its own marker since we read it. The marker that we found
 			// would then belong to a later transaction, so read the batch again. This case is first, because the others
 			// could return aborted records, or stop a partition whose log is healthy.
@@ -386,7 +386,7 @@ func (w *MarkerWait) judge(d *decidedBatches, fresh bool, res *Result) int {
 			// committed if the list omits it, and could return aborted records.
 			res.Wait.Undecidable = &Undecidable{*h, fmt.Sprintf("the producer's batch at offset %d shows that the transaction has ended, but its marker is gone", t.end)}
 			return i
-		case verdict == d.verdicts[i]:
+		case verdict == sb.verdicts[i]:
 			// The list and the marker agree, which is enough even across an offset gap. The cases below are for
 			// disagreements, and would stop a compacted partition or report a false anomaly.
 		case w.byName && t.end >= w.rereadTo && (!fresh || t.end < w.newFrom):
@@ -394,9 +394,9 @@ func (w *MarkerWait) judge(d *decidedBatches, fresh bool, res *Result) int {
 			// commit marker of one log must not release an aborted batch of the other, so read both again. Do so only
 			// once, or a list that is really wrong would stall the partition.
 			w.rereadTo = max(w.ledger.seen, t.end+1)
-			res.Wait.doubted = true
+			res.Wait.mayMixTopics = true
 			return i
-		case broken:
+		case beforeGap:
 			// Either the list is wrong, or the batch's own marker was in the gap. Trusting either source could return
 			// aborted records or skip committed ones.
 			res.Wait.Undecidable = &Undecidable{*h, fmt.Sprintf("the broker's list contradicts the marker at offset %d, and compaction may have removed an earlier marker", t.end)}
@@ -406,14 +406,14 @@ func (w *MarkerWait) judge(d *decidedBatches, fresh bool, res *Result) int {
 			t.reportedAt = h.BaseOffset
 			res.Anomalies = append(res.Anomalies, Anomaly{Kind: anomaly, ProducerID: h.ProducerID, Offset: h.BaseOffset, FirstOffset: -1, Batch: -1})
 		}
-		d.verdicts[i] = verdict
+		sb.verdicts[i] = verdict
 	}
-	return len(d.headers)
+	return len(sb.headers)
 }
 
 // hold copies the undecided tail of a response if that is of use, and returns the next state.
 // decidedBytes is the size of the batches before it.
-func (w *MarkerWait) hold(tail *decidedBatches, room, decidedBytes int, atLSO bool) waitState {
+func (w *MarkerWait) hold(tail *scannedBatches, room, decidedBytes int, atLSO bool) waitState {
 	size := tail.size()
 	memory := tail.copyMemory()
 
@@ -452,7 +452,7 @@ func (w *MarkerWait) keepFirstCopy() {
 }
 
 // copyMemory returns the memory that the batches would take while they wait.
-func (d *decidedBatches) copyMemory() int { return d.size() + len(d.headers)*batchMemory }
+func (sb *scannedBatches) copyMemory() int { return sb.size() + len(sb.headers)*batchMemory }
 
 // batchMemory is the size of a waiting batch beyond its bytes.
 const batchMemory = int(unsafe.Sizeof(abortset.Batch{}) + unsafe.Sizeof(scanned{}) + unsafe.Sizeof(abortset.Deliver))
@@ -472,12 +472,12 @@ func (w *MarkerWait) explain(err error) error {
 }
 
 // listed returns the batches in s with the verdicts of the list alone.
-func (s *scratch) listed(records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) decidedBatches {
+func (s *scratch) listed(records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) scannedBatches {
 	s.filterAborted(list)
 	s.set.Reset(s.list)
 	s.listVerdicts = s.listVerdicts[:0]
 	for _, h := range s.headers {
 		s.listVerdicts = append(s.listVerdicts, s.set.Judge(h))
 	}
-	return decidedBatches{input: input{records: records}, batches: s.batches, headers: s.headers, verdicts: s.listVerdicts}
+	return scannedBatches{input: input{records: records}, batches: s.batches, headers: s.headers, verdicts: s.listVerdicts}
 }

@@ -92,23 +92,23 @@ func (m *Outcomes) recall(headers []abortset.Batch, verdicts []abortset.Verdict)
 }
 
 // remember adds the verdicts of batches. It returns the scratch memory of buf.
-func (m *Outcomes) remember(d *decidedBatches, buf []span) []span {
+func (m *Outcomes) remember(sb *scannedBatches, buf []span) []span {
 	buf = buf[:0]
-	if len(d.headers) == 0 {
+	if len(sb.headers) == 0 {
 		return buf
 	}
 
-	last, extends := m.find(d.headers[0].BaseOffset - 1)
-	last.end = d.headers[0].BaseOffset
-	for i := 0; i < len(d.headers) && len(buf) < maxScanSpans; i++ {
-		h := &d.headers[i]
+	last, extends := m.find(sb.headers[0].BaseOffset - 1)
+	last.end = sb.headers[0].BaseOffset
+	for i := 0; i < len(sb.headers) && len(buf) < maxScanSpans; i++ {
+		h := &sb.headers[i]
 		hasData := h.Kind == abortset.Transactional
-		emptied := hasData && d.batches[i].records == 0
+		emptied := hasData && sb.batches[i].records == 0
 		abortedBy := last.abortedBy
 		if hasData {
 			abortedBy = noProducer
 		}
-		if d.verdicts[i] == abortset.Drop {
+		if sb.verdicts[i] == abortset.Drop {
 			abortedBy = h.ProducerID
 		}
 

@@ -14,7 +14,7 @@ import (
 func TestOutcomesAreTrueAndBounded(t *testing.T) {
 	for _, seed := range testseed.Series(t, 50) {
 		r := rand.New(rand.NewPCG(seed, 0))
-		var log decidedBatches
+		var log scannedBatches
 		dropped := map[int64]bool{} // by offset; a gap has no entry
 		for offset := range int64(3000) {
 			if r.IntN(50) == 0 {
@@ -33,7 +33,7 @@ func TestOutcomesAreTrueAndBounded(t *testing.T) {
 		for range 50 {
 			from := r.IntN(len(log.headers))
 			to := min(len(log.headers), from+1+r.IntN(600))
-			m.remember(&decidedBatches{batches: log.batches[from:to], headers: log.headers[from:to], verdicts: log.verdicts[from:to]}, nil)
+			m.remember(&scannedBatches{batches: log.batches[from:to], headers: log.headers[from:to], verdicts: log.verdicts[from:to]}, nil)
 			require.LessOrEqual(t, cap(m.spans), maxSpans)
 			for _, h := range log.headers[from:min(to, from+maxScanSpans)] {
 				_, known := m.find(h.BaseOffset)

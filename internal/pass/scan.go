@@ -263,7 +263,7 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 		return Result{Next: o.Offset, NextEpoch: -1, Undecided: res.Undecided}
 	}
 
-	all := decidedBatches{input: in, start: s.sizeOf(0, first), batches: s.batches[first:end], headers: s.headers[first:end], verdicts: verdicts[first:end]}
+	all := scannedBatches{input: in, start: s.sizeOf(0, first), batches: s.batches[first:end], headers: s.headers[first:end], verdicts: verdicts[first:end]}
 	res.Kept = make([]Kept, all.count(&o, &res))
 	all.index(&o, &res, 0)
 	res.Anomalies = s.audit(&o, first, &all, anomalies)
@@ -382,13 +382,13 @@ func (s *scratch) verdicts(o *Options, list []kmsg.FetchResponseTopicPartitionAb
 // audit passes the decided batches, which begin at index first, to o.Audit and appends the
 // anomalies that it reports. Earlier batches were already observed, or are below
 // the consumer's start offset.
-func (s *scratch) audit(o *Options, first int, d *decidedBatches, anomalies []abortset.Anomaly) []abortset.Anomaly {
+func (s *scratch) audit(o *Options, first int, sb *scannedBatches, anomalies []abortset.Anomaly) []abortset.Anomaly {
 	if o.Audit == nil || o.ReadUncommitted {
 		return anomalies
 	}
 
 	known := len(anomalies)
-	anomalies = o.Audit.ObserveAll(anomalies, d.headers, d.verdicts)
+	anomalies = o.Audit.ObserveAll(anomalies, sb.headers, sb.verdicts)
 	for i := known; i < len(anomalies); i++ {
 		anomalies[i].Batch += first
 	}

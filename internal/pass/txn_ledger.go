@@ -64,9 +64,9 @@ func (l *txnLedger) restart(offset int64) {
 }
 
 // observe records the batches that reach seen. They must come from a read that began at or below it.
-func (l *txnLedger) observe(d *decidedBatches) {
-	for i := range d.headers {
-		h := &d.headers[i]
+func (l *txnLedger) observe(sb *scannedBatches) {
+	for i := range sb.headers {
+		h := &sb.headers[i]
 		if h.LastOffset < l.seen {
 			// A batch that is fetched again must not move seen back, or open its ended transaction again.
 			continue
@@ -82,11 +82,11 @@ func (l *txnLedger) observe(d *decidedBatches) {
 		if h.Kind == abortset.Plain || h.Kind == abortset.OtherControl {
 			continue
 		}
-		p, epoch := l.producers[h.ProducerID], d.batches[i].producerEpoch
+		p, epoch := l.producers[h.ProducerID], sb.batches[i].producerEpoch
 		if p != nil && p.hasOpen {
 			l.endIfShown(p, h, epoch)
 		}
-		if d.needsMarker(i) {
+		if sb.needsMarker(i) {
 			l.addData(p, h, epoch)
 		}
 	}

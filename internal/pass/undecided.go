@@ -79,8 +79,8 @@ type Undecided struct {
 // Pending reports whether the next response follows undecided batches.
 func (u *Undecided) Pending() bool { return u.state == copied || u.state == uncopied }
 
-// HeldBack reports whether the scan has left batches undecided, even if they are to be fetched again.
-func (u *Undecided) HeldBack() bool { return u.Pending() || u.state == refetching }
+// HasBatches reports whether the scan has left batches undecided, even if they are to be fetched again.
+func (u *Undecided) HasBatches() bool { return u.Pending() || u.state == refetching }
 
 // Searching reports whether the transaction is so large that further ordinary responses may not
 // decide it soon.
@@ -263,7 +263,7 @@ func (s *scratch) rememberDecided(o *Options, doubt abortset.Doubt, first, cut i
 		// and an omitted transaction could leak.
 		doubt = s.doubtBefore(o, first, cut)
 	}
-	s.spans = m.remember(&decidedBatches{batches: s.batches[first:end], headers: s.headers[first:end], verdicts: certain}, s.spans)
+	s.spans = m.remember(&scannedBatches{batches: s.batches[first:end], headers: s.headers[first:end], verdicts: certain}, s.spans)
 	m.rememberDoubt(doubt, s.headers[cut-1].LastOffset+1)
 }
 

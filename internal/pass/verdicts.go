@@ -6,9 +6,9 @@ import (
 	"example.com/readcommitted/abortset"
 )
 
-// decidedBatches holds consecutive batches of a scan. The last three slices have one element per batch.
+// scannedBatches holds consecutive batches of a scan. The last three slices have one element per batch.
 // While the batches wait in a MarkerWait, their verdicts are only the list's, and must not be applied.
-type decidedBatches struct {
+type scannedBatches struct {
 	input    input
 	start    int // the position of the first batch in input
 	memory   int // of the clone that these batches are a part of, or 0
@@ -18,9 +18,9 @@ type decidedBatches struct {
 }
 
 // end returns the offset after the last batch.
-func (d *decidedBatches) end() int64 { return d.headers[len(d.headers)-1].LastOffset + 1 }
+func (sb *scannedBatches) end() int64 { return sb.headers[len(sb.headers)-1].LastOffset + 1 }
 
-func (d *decidedBatches) size() int { return sizeOf(d.batches) }
+func (sb *scannedBatches) size() int { return sizeOf(sb.batches) }
 
 func sizeOf(batches []scanned) (n int) {
 	for i := range batches {
@@ -31,37 +31,37 @@ func sizeOf(batches []scanned) (n int) {
 
 // needsMarker reports whether batch i has records of a transaction. Compaction can keep an emptied batch longer
 // than its marker.
-func (d *decidedBatches) needsMarker(i int) bool {
-	return d.headers[i].Kind == abortset.Transactional && d.batches[i].records != 0
+func (sb *scannedBatches) needsMarker(i int) bool {
+	return sb.headers[i].Kind == abortset.Transactional && sb.batches[i].records != 0
 }
 
 // split returns the first n batches, and the others.
-func (d *decidedBatches) split(n int) (first, rest decidedBatches) {
-	first = d.slice(0, n, d.start)
-	return first, d.slice(n, len(d.headers), d.start+first.size())
+func (sb *scannedBatches) split(n int) (first, rest scannedBatches) {
+	first = sb.slice(0, n, sb.start)
+	return first, sb.slice(n, len(sb.headers), sb.start+first.size())
 }
 
 // slice returns the batches between two indexes. start is the position of the first in input.
-func (d *decidedBatches) slice(from, to, start int) decidedBatches {
-	return decidedBatches{
-		input: d.input, start: start, memory: d.memory,
-		batches: d.batches[from:to], headers: d.headers[from:to], verdicts: d.verdicts[from:to],
+func (sb *scannedBatches) slice(from, to, start int) scannedBatches {
+	return scannedBatches{
+		input: sb.input, start: start, memory: sb.memory,
+		batches: sb.batches[from:to], headers: sb.headers[from:to], verdicts: sb.verdicts[from:to],
 	}
 }
 
 // clone returns a copy that refers neither to the response nor to the scanner, whose memory may be reused.
-func (d *decidedBatches) clone(memory int) decidedBatches {
-	return decidedBatches{
-		input: input{records: d.input.copyOf(d.start, d.start+d.size())}, memory: memory,
-		batches: slices.Clone(d.batches), headers: slices.Clone(d.headers), verdicts: slices.Clone(d.verdicts),
+func (sb *scannedBatches) clone(memory int) scannedBatches {
+	return scannedBatches{
+		input: input{records: sb.input.copyOf(sb.start, sb.start+sb.size())}, memory: memory,
+		batches: slices.Clone(sb.batches), headers: slices.Clone(sb.headers), verdicts: slices.Clone(sb.verdicts),
 	}
 }
 
 // appendTo adds the batches to a result that may have earlier ones.
-func (d *decidedBatches) appendTo(o *Options, r *Result) {
+func (sb *scannedBatches) appendTo(o *Options, r *Result) {
 	earlier := len(r.Kept)
-	r.Kept = append(r.Kept, make([]Kept, d.count(o, r))...)
-	d.index(o, r, earlier)
+	r.Kept = append(r.Kept, make([]Kept, sb.count(o, r))...)
+	sb.index(o, r, earlier)
 }
 
 // shouldKeep reports whether the batch may hold records to deliver.
@@ -71,9 +71,9 @@ func shouldKeep(o *Options, b *scanned, v abortset.Verdict) bool {
 }
 
 // count sets the statistics of r and returns the number of batches to keep.
-func (d *decidedBatches) count(o *Options, r *Result) (kept int) {
-	for i, v := range d.verdicts {
-		b := &d.batches[i]
+func (sb *scannedBatches) count(o *Options, r *Result) (kept int) {
+	for i, v := range sb.verdicts {
+		b := &sb.batches[i]
 		switch v {
 		case abortset.Drop:
 			r.Counts.AbortedBatches++
@@ -81,7 +81,7 @@ func (d *decidedBatches) count(o *Options, r *Result) (kept int) {
 			r.Counts.AbortedBytes += int64(b.size)
 		case abortset.Control:
 			r.Counts.ControlBatches++
-			r.Markers.add(d.headers[i].Kind)
+			r.Markers.add(sb.headers[i].Kind)
 		case abortset.Deliver:
 		}
 
@@ -100,10 +100,10 @@ func (d *decidedBatches) count(o *Options, r *Result) (kept int) {
 //
 // It assigns fields individually because copying a struct would trigger the
 // garbage collector's bulk write barrier.
-func (d *decidedBatches) index(o *Options, r *Result, kept int) {
-	at := d.start
-	for i, v := range d.verdicts {
-		b, last := &d.batches[i], d.headers[i].LastOffset
+func (sb *scannedBatches) index(o *Options, r *Result, kept int) {
+	at := sb.start
+	for i, v := range sb.verdicts {
+		b, last := &sb.batches[i], sb.headers[i].LastOffset
 		switch {
 		case shouldKeep(o, b, v):
 			k := &r.Kept[kept]
@@ -115,10 +115,10 @@ func (d *decidedBatches) index(o *Options, r *Result, kept int) {
 			k.Compressed = b.compressed
 			k.Control = v == abortset.Control
 			k.skipCRC = o.SkipCRC
-			k.Batch = d.input.batchAt(at)
+			k.Batch = sb.input.batchAt(at)
 			kept++
 		case v == abortset.Drop && o.Aborted:
-			r.Aborted = append(r.Aborted, d.input.batchAt(at))
+			r.Aborted = append(r.Aborted, sb.input.batchAt(at))
 		}
 
 		// Aborted, empty and control batches advance the offset too, or a response with only those would repeat

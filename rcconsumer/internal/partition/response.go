@@ -226,7 +226,7 @@ func (p *State) scanLocked(pr *Response) FetchResult {
 	p.applyWaitLocked(&res)
 	p.cursor.Advance(res.Next, res.NextEpoch, res.Undecided)
 	cf.EndEpoch = p.cursor.Epoch()
-	if p.lastTimestamp.IsZero() && (res.Undecided.HeldBack() || res.Wait.HeldBack) {
+	if p.lastTimestamp.IsZero() && (res.Undecided.HasBatches() || res.Wait.LeftUndecided) {
 		p.lastTimestamp = timestampOfFirstBatch(pr.Part.RecordBatches)
 	}
 	p.readReplica.Current(pr.Received)
