@@ -30,7 +30,10 @@ func hasSQLState(err error, prefixes ...string) bool {
 	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(code, prefix) })
 }
 
-func isMissingGrant(err error) bool { return sqlState(err) == insufficientPrivilege }
+// isMissingGrant excludes a row that violates a policy, which has the same code. In another language, that stops Run too.
+func isMissingGrant(err error) bool {
+	return sqlState(err) == insufficientPrivilege && !strings.Contains(err.Error(), "violates row-level security")
+}
 
 // isSetupError is final only at the start. If a table vanishes later, a dump may be about to restore it.
 func isSetupError(err error) bool {
@@ -43,10 +46,12 @@ func isOutage(err error) bool {
 	const (
 		connection, idleTimeout, shutdown, system, diskFull = "08", "25P03", "57P", "58", "53100"
 		unknownSchema, unknownTable, unknownColumn          = "3F", "42P01", "42703"
-		unknownStatement, duplicateStatement                = "26", "42P05" // behind a pooler
+		unknownStatement, duplicateStatement                = "26", "42P05"    // behind a pooler
+		unknownFunction, stalePlan                          = "42883", "0A000" // during a migration
 	)
 	return errors.Is(err, errConnectionLost) ||
-		hasSQLState(err, connection, idleTimeout, shutdown, system, diskFull, readOnly, unknownSchema, unknownTable, unknownColumn, unknownStatement, duplicateStatement)
+		hasSQLState(err, connection, idleTimeout, shutdown, system, diskFull, readOnly, unknownSchema, unknownTable, unknownColumn,
+			unknownStatement, duplicateStatement, unknownFunction, stalePlan)
 }
 
 // isOverload reports whether the same records may succeed later, and more likely in smaller transactions.

@@ -86,7 +86,9 @@ func (w *batchWrite) applyNext(ctx context.Context) error {
 	named, cause := firstNamed(err, given)
 	permanent := named >= 0 || rcworker.IsPermanent(err)
 	switch {
-	case given == nil, isOutage(err), isOutage(cause), isMissingGrant(err) && !permanent: // no record has caused it
+	case isMissingGrant(cause):
+		return w.retry(cause)
+	case given == nil, isOutage(err), isOutage(cause): // no record has caused it
 		return w.retry(err)
 	case isOverload(err), isOverload(cause):
 		w.a.sizer.overloaded(n)

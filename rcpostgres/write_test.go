@@ -66,6 +66,7 @@ func TestWrite(t *testing.T) {
 	for _, driver := range []string{withPgx, withSQL} {
 		for name, test := range map[string]func(*testing.T, *servicetest.Postgres, string){
 			"offsets": testStoredOffsets, "sizes": testSizesAfterFailures, "random": testRandomFailures, "settings": testSettings, "statements": testStatements,
+			"privileges": testPrivileges,
 		} {
 			t.Run(driver+" "+name, func(t *testing.T) { test(t, server, driver) })
 		}
@@ -113,6 +114,8 @@ func testSizesAfterFailures(t *testing.T, server *servicetest.Postgres, driver s
 		disconnect:            {8, 8, 8, 8},
 		raise(readOnly):       {8, 8, 8, 8},
 		"TABLE missing":       {8, 8, 8, 8},
+		"SELECT missing()":    {8, 8, 8, 8},
+		raise("0A000"):        {8, 8, 8, 8},
 		raise("40P01"):        {8, 4, 2, 1, 1, 1},
 		"SELECT pg_sleep(60)": {8, 4},
 	} {
@@ -128,6 +131,17 @@ func testSizesAfterFailures(t *testing.T, server *servicetest.Postgres, driver s
 		require.Equal(t, want, sizes[:len(want)], failure)
 		require.Less(t, len(sizes), len(want)+7, "the size grows again")
 		require.Equal(t, "8", server.Exec("SELECT count(*) FROM payments; TABLE rejects"), failure)
+	}
+}
+
+func testPrivileges(t *testing.T, server *servicetest.Postgres, driver string) {
+	for setup, rejects := range map[string]int64{"": 0, "GRANT ALL ON payments TO other; ALTER TABLE payments ENABLE ROW LEVEL SECURITY": 1} {
+		w := newWriter(t, server, service{settings: []string{driver}, apply: func(exec execFunc, records []*kgo.Record) error {
+			return rcworker.BadRecords{records[0]: exec("CREATE ROLE other; " + setup + "; SET LOCAL ROLE other; INSERT INTO payments VALUES (1, 'a', 1)")}
+		}}, 0)
+		err := w.attempt(t.Context())
+		require.Equal(t, rejects, w.Stats().Accepted, err)
+		require.Equal(t, rejects == 0, isMissingGrant(context.Cause(w.valid)))
 	}
 }
 
