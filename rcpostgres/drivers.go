@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"math"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -114,6 +115,12 @@ func (t *pgxTransaction) release(suspect bool) {
 		t.db.pool.Reset()
 	}
 	t.conn.Release()
+}
+
+// closedByPgx reports whether pgx has closed a working connection, because Apply has left rows open, or has queued a value
+// that cannot be encoded. Only the texts show that.
+func closedByPgx(err, endErr error) bool {
+	return strings.HasSuffix(endErr.Error(), "conn busy") || strings.Contains(err.Error(), "error preprocessing batch (build)")
 }
 
 type sqlDatabase struct {

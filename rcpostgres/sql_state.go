@@ -49,9 +49,8 @@ func isOutage(err error) bool {
 		unknownStatement, duplicateStatement                = "26", "42P05"    // behind a pooler
 		unknownFunction, stalePlan                          = "42883", "0A000" // during a migration
 	)
-	return errors.Is(err, errConnectionLost) ||
-		hasSQLState(err, connection, idleTimeout, shutdown, system, diskFull, readOnly, unknownSchema, unknownTable, unknownColumn,
-			unknownStatement, duplicateStatement, unknownFunction, stalePlan)
+	return hasSQLState(err, connection, idleTimeout, shutdown, system, diskFull, readOnly, unknownSchema, unknownTable, unknownColumn,
+		unknownStatement, duplicateStatement, unknownFunction, stalePlan)
 }
 
 // isOverload reports whether the same records may succeed later, and more likely in smaller transactions.
@@ -59,5 +58,6 @@ func isOverload(err error) bool {
 	const deadlockOrConflict, outOfResources, lockTimeout = "40", "53", "55P03"
 	// A client that cannot encode a row of COPY cancels that statement, and the record has caused that.
 	cancelled := sqlState(err) == queryCanceled && !strings.Contains(err.Error(), "COPY")
-	return errors.Is(err, errTimeout) || cancelled || hasSQLState(err, deadlockOrConflict, outOfResources, lockTimeout)
+	// A batch can break its connection too. An outage does that only once, because the next attempts fail before Apply.
+	return errors.Is(err, errTimeout) || errors.Is(err, errConnectionLost) || cancelled || hasSQLState(err, deadlockOrConflict, outOfResources, lockTimeout)
 }

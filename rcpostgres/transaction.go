@@ -58,7 +58,7 @@ func (s *Sink) transact(ctx context.Context, level sql.IsolationLevel, fn func(c
 		endErr = tx.rollback(ctx)
 	}
 	endedByApply := ctx.Err() == nil && (errors.Is(endErr, pgx.ErrTxCommitRollback) || errors.Is(endErr, pgx.ErrTxClosed) || errors.Is(endErr, sql.ErrTxDone))
-	lost := endErr != nil && sqlState(endErr) == "" && !endedByApply
+	lost := endErr != nil && sqlState(endErr) == "" && !endedByApply && !closedByPgx(err, endErr)
 	tx.release(lost || sqlState(err) == readOnly)
 
 	switch {

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -70,6 +71,44 @@ func TestWrite(t *testing.T) {
 		} {
 			t.Run(driver+" "+name, func(t *testing.T) { test(t, server, driver) })
 		}
+	}
+	t.Run("closed connections", func(t *testing.T) { testRecordClosesItsConnection(t, server) })
+}
+
+func testRecordClosesItsConnection(t *testing.T, server *servicetest.Postgres) {
+	for name, test := range map[string]struct {
+		fail func(context.Context, pgx.Tx) error
+		want rcworker.Stats
+	}{
+		"a value that cannot be encoded": {want: rcworker.Stats{Handled: 3, Accepted: 1}, fail: func(ctx context.Context, tx pgx.Tx) error {
+			var batch pgx.Batch
+			batch.Queue("SELECT $1::integer", 1)
+			batch.Queue("SELECT $1::integer", int64(1<<40))
+			return tx.SendBatch(ctx, &batch).Close()
+		}},
+		"open rows": {want: rcworker.Stats{Handled: 3, Accepted: 1}, fail: func(ctx context.Context, tx pgx.Tx) error {
+			_ = tx.QueryRow(ctx, "SELECT 1")
+			return io.EOF
+		}},
+		"an unknown cause": {want: rcworker.Stats{Handled: 2}, fail: func(_ context.Context, tx pgx.Tx) error {
+			return errors.Join(io.EOF, tx.Conn().PgConn().Conn().Close())
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWriter(t, server, service{}, 0, 1, 2, 3)
+			w.db.(*pgxDatabase).cfg.Apply = func(ctx context.Context, tx pgx.Tx, records []*kgo.Record) error {
+				if slices.ContainsFunc(records, func(r *kgo.Record) bool { return r.Offset == 2 }) {
+					return rcworker.Permanent(test.fail(ctx, tx))
+				}
+				return nil
+			}
+			for range 5 {
+				if w.attempt(t.Context()) == nil {
+					break
+				}
+			}
+			require.Equal(t, test.want, w.Stats())
+		})
 	}
 }
 
