@@ -12,8 +12,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// This file writes the statements that an operator runs. Each does nothing once the rows have moved on, so it is safe to run
-// one late or twice. Each ends its line, so that it can be copied.
+// This file writes the statements that an operator runs. Each does nothing unless its rows are where they were, in case
+// it is run late or twice. Each ends its line, so that it can be copied.
 
 // literal quotes a name for SQL. It escapes all that a shell, a log or a terminal would interpret.
 func literal(name string) string {
@@ -89,7 +89,7 @@ func (s *settings) truncatedError(p partition, divergesAt, lowest, highest int64
 // explainReset adds the remedy to an error with which kgo.NoResetOffset has stopped the worker.
 func (s *settings) explainReset(err error) error {
 	if e, ok := errors.AsType[*rcconsumer.LogTruncationError](err); ok {
-		return errors.Join(err, s.truncatedError(partition{e.Topic, e.Partition}, unknownOffset, 0, e.Offset))
+		return errors.Join(err, s.truncatedError(partition{e.Topic, e.Partition}, unknownOffset, e.Offset, e.Offset))
 	}
 	e, ok := errors.AsType[*rcconsumer.OffsetOutOfRangeError](err)
 	if !ok {
@@ -97,7 +97,7 @@ func (s *settings) explainReset(err error) error {
 	}
 	p := partition{e.Topic, e.Partition}
 	if e.Offset >= e.Start {
-		return errors.Join(err, s.truncatedError(p, unknownOffset, e.End, e.Offset))
+		return errors.Join(err, s.truncatedError(p, unknownOffset, e.Offset, e.Offset))
 	}
 	return errors.Join(err, fmt.Errorf("%w: the records of %v from its next_offset up to %d were deleted before they were applied. To give them up, run: "+
 		"UPDATE kafka_offsets SET next_offset = %[3]d, leader_epoch = -1 %[4]s AND next_offset < %[3]d", ErrLogChanged, p, e.Start, s.where(p)))

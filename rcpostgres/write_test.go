@@ -242,6 +242,10 @@ func testStatements(t *testing.T, server *servicetest.Postgres, driver string) {
 	_, skip, _ := strings.Cut(w.attempt(t.Context()).Error(), "run: ")
 	require.False(t, strings.ContainsAny(skip, "\x1b\"$"))
 	require.Equal(t, w.group+" 5", server.Exec(skip+" RETURNING group_id, next_offset"), "the row did not exist")
+	for _, stop := range []error{&rcconsumer.OffsetOutOfRangeError{Topic: "orders", Offset: 900, End: 3}, &rcconsumer.LogTruncationError{Topic: "orders", Offset: 900}} {
+		_, rewind, _ := strings.Cut(w.explainReset(stop).Error(), "run: ")
+		require.Empty(t, server.Exec(strings.Replace(rewind, "<the first offset that was not applied>", "3", 1)+" RETURNING 1"), "a second run")
+	}
 
 	store := func(change func(context.Context, transaction, []advance) error, id int32, from, to int64) string {
 		require.NoError(t, w.maintain(t.Context(), func(ctx context.Context, tx transaction) error {
