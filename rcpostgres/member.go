@@ -37,6 +37,7 @@ type member struct {
 	// Once valid has ended, the member starts no write, and its worker stops.
 	valid      context.Context
 	invalidate context.CancelCauseFunc
+	timedOutAt atomic.Pointer[time.Time] // of the latest timeout of Apply, or nil
 
 	mu    sync.Mutex
 	owned map[partition]*assignment

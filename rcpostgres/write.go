@@ -91,6 +91,9 @@ func (w *batchWrite) applyNext(ctx context.Context) error {
 	case given == nil, isOutage(err), isOutage(cause): // no record has caused it
 		return w.retry(err)
 	case isOverload(err), isOverload(cause):
+		if errors.Is(err, errTimeout) && ctx.Err() == nil {
+			w.timedOutAt.Store(new(time.Now()))
+		}
 		w.a.sizer.overloaded(n)
 		return w.retry(fmt.Errorf("writing %d records: %w", n, err))
 	case named >= 0:
@@ -158,7 +161,7 @@ func (w *batchWrite) pass(ctx context.Context, n int, store func(context.Context
 			return nil
 		}
 		last := w.rest[n-1]
-		if err := w.storeRow(ctx, tx, row{w.a.partition, last.Offset + 1, last.LeaderEpoch, w.a.topicID}); err != nil {
+		if err := w.storeRow(ctx, tx, row{w.a.partition, last.Offset + 1, last.LeaderEpoch, w.a.topicID}, w.mayWaitForLocks()); err != nil {
 			return err
 		}
 		return store(ctx, tx)
@@ -173,6 +176,13 @@ func (w *batchWrite) pass(ctx context.Context, n int, store func(context.Context
 	w.a.adviceAt = time.Time{}
 	w.rest = w.rest[n:]
 	return nil
+}
+
+// mayWaitForLocks is false for a while after a timeout. Otherwise a few partitions that need one locked row would take
+// turns to wait for it, and leave no time for the others. Long waits return, because a busy row may need one.
+func (m *member) mayWaitForLocks() bool {
+	at := m.timedOutAt.Load()
+	return at == nil || time.Since(*at) > 4*m.timeout
 }
 
 // passedByRow returns the number of records below the locked row, or why the member must load its offsets again.

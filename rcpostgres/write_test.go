@@ -169,6 +169,9 @@ func testSizesAfterFailures(t *testing.T, server *servicetest.Postgres, driver s
 		servicetest.Await(t, "the batch", func() bool { return w.attempt(t.Context()) == nil })
 		require.Equal(t, want, sizes[:len(want)], failure)
 		require.Less(t, len(sizes), len(want)+7, "the size grows again")
+		if strings.Contains(failure, "pg_sleep") {
+			require.NotNil(t, w.timedOutAt.Load())
+		}
 		require.Equal(t, "8", server.Exec("SELECT count(*) FROM payments; TABLE rejects"), failure)
 	}
 }
@@ -234,6 +237,14 @@ func testSettings(t *testing.T, server *servicetest.Postgres, driver string) {
 	}}, 0)
 	require.NoError(t, w.attempt(t.Context()))
 	require.Equal(t, "1min\n7s\nrepeatable read", server.Exec("SELECT reason FROM rejects ORDER BY 1"))
+
+	for age, lockTimeout := range map[time.Duration]string{0: "3s", time.Hour: "7s"} {
+		w.timedOutAt.Store(new(time.Now().Add(-age)))
+		w.rest[0].Offset++
+		server.Exec("DELETE FROM rejects")
+		require.NoError(t, w.attempt(t.Context()))
+		require.Contains(t, server.Exec("TABLE rejects"), lockTimeout, "%v after a timeout", age)
+	}
 }
 
 func testStatements(t *testing.T, server *servicetest.Postgres, driver string) {
