@@ -63,6 +63,7 @@ func TestRealRecreatedTopicStopsUntilTheRemedy(t *testing.T) {
 		b.start(driver, fromEnd)
 		b.requireExact()
 		require.Empty(t, b.db.Exec(remedy+" RETURNING 1"), "a second run does nothing")
+		require.Empty(t, b.db.Exec("BEGIN; UPDATE kafka_offsets SET topic_id = 'mirror'; "+remedy+" RETURNING 1; ROLLBACK"))
 	})
 }
 

@@ -146,7 +146,7 @@ func (m *member) load(ctx context.Context, starts startOffsets) error {
 	}
 	for _, r := range stored { // also of other members' partitions, because ours may have no row
 		if id, assigned := topicIDs[r.Topic]; assigned && r.TopicID != "" && r.TopicID != id {
-			return m.recreatedError(r.Topic, id)
+			return m.recreatedError(r.Topic, r.TopicID)
 		}
 	}
 

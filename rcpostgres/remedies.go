@@ -65,10 +65,10 @@ func (s *settings) noRowsError(commits []kadm.OffsetResponse) error {
 }
 
 // recreatedError keeps the rows. Without any, the group would count as new, and start at kgo.ConsumeStartOffset.
-func (s *settings) recreatedError(topic, topicID string) error {
+func (s *settings) recreatedError(topic, oldID string) error {
 	return fmt.Errorf("%w: topic %s was recreated, or this is another cluster. On a mirror, this statement would apply every record again; see docs/postgres.md. "+
-		"To apply all of a new topic, stop all members and run: UPDATE kafka_offsets SET next_offset = 0, leader_epoch = -1, topic_id = '' %s AND topic_id NOT IN ('', '%s')",
-		ErrLogChanged, topic, s.whereTopic(topic), topicID)
+		"To apply all of a new topic, stop all members and run: UPDATE kafka_offsets SET next_offset = 0, leader_epoch = -1, topic_id = '' %s AND topic_id = %s",
+		ErrLogChanged, topic, s.whereTopic(topic), literal(oldID))
 }
 
 const unknownOffset = -1

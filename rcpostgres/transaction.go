@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -28,6 +29,10 @@ const setupStatement = `SELECT set_config('idle_in_transaction_session_timeout',
 // restoreLockTimeout is an expression that undoes the short wait before the application's statements.
 const restoreLockTimeout = `set_config('lock_timeout', current_setting('rcpostgres.lock_timeout'), true)`
 
+func (s *settings) briefLockWait() time.Duration {
+	return max(time.Millisecond, (s.timeout / 20).Truncate(time.Millisecond))
+}
+
 // tag has a hash, because application_name is cut at 63 bytes.
 func (s *settings) tag() string {
 	return fmt.Sprintf("rcpostgres-%.8x", sha256.Sum256([]byte(s.group)))
@@ -43,7 +48,7 @@ func (s *Sink) transact(ctx context.Context, level sql.IsolationLevel, fn func(c
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
 	ms := s.timeout.Milliseconds()
-	tx, err := s.db.begin(ctx, level, fmt.Sprintf(setupStatement, ms, max(1, ms/20), s.tag(), 2*ms))
+	tx, err := s.db.begin(ctx, level, fmt.Sprintf(setupStatement, ms, s.briefLockWait().Milliseconds(), s.tag(), 2*ms))
 	if err != nil {
 		return err
 	}

@@ -68,12 +68,15 @@ type batchWrite struct {
 	a    *assignment
 	rest []*kgo.Record // not yet stored
 	row  row           // as of its latest lock
+	// waitsBriefly is set if the latest call of Apply had briefLockWait for each lock.
+	waitsBriefly bool
 }
 
 // applyNext runs one transaction with Apply. It returns nil if the next may follow at once.
 func (w *batchWrite) applyNext(ctx context.Context) error {
 	var given []*kgo.Record // nil unless Apply is called
 	n := w.a.sizer.next(len(w.rest))
+	began := time.Now()
 	err := w.pass(ctx, n, func(ctx context.Context, tx transaction) error {
 		given = copiesOf(w.rest[:n])
 		return tx.apply(ctx, slices.Clone(given))
@@ -96,6 +99,9 @@ func (w *batchWrite) applyNext(ctx context.Context) error {
 		}
 		w.a.sizer.overloaded(n)
 		return w.retry(fmt.Errorf("writing %d records: %w", n, err))
+	case w.waitsBriefly && time.Since(began) >= w.briefLockWait() && sqlState(cause) == "":
+		// Apply may have replaced the error of that wait with its own, which must not reject a good record.
+		return w.retry(err)
 	case named >= 0:
 		w.a.sizer.failedAt(named)
 	default:
@@ -161,7 +167,8 @@ func (w *batchWrite) pass(ctx context.Context, n int, store func(context.Context
 			return nil
 		}
 		last := w.rest[n-1]
-		if err := w.storeRow(ctx, tx, row{w.a.partition, last.Offset + 1, last.LeaderEpoch, w.a.topicID}, w.mayWaitForLocks()); err != nil {
+		w.waitsBriefly = !w.mayWaitForLocks()
+		if err := w.storeRow(ctx, tx, row{w.a.partition, last.Offset + 1, last.LeaderEpoch, w.a.topicID}, !w.waitsBriefly); err != nil {
 			return err
 		}
 		return store(ctx, tx)

@@ -67,7 +67,8 @@ func TestWrite(t *testing.T) {
 	for _, driver := range []string{withPgx, withSQL} {
 		for name, test := range map[string]func(*testing.T, *servicetest.Postgres, string){
 			"offsets": testStoredOffsets, "sizes": testSizesAfterFailures, "random": testRandomFailures, "settings": testSettings, "statements": testStatements,
-			"privileges": testPrivileges,
+			"hidden lock timeout": testHiddenLockTimeout,
+			"privileges":          testPrivileges,
 		} {
 			t.Run(driver+" "+name, func(t *testing.T) { test(t, server, driver) })
 		}
@@ -270,4 +271,19 @@ func testStatements(t *testing.T, server *servicetest.Postgres, driver string) {
 	require.Equal(t, "5", store(w.advanceRows, 0, 2, 4), "another member is ahead")
 	require.Equal(t, "9", store(w.advanceRows, 0, 5, 9))
 	require.Equal(t, "9\n3", store(w.advanceRows, 1, 0, 3))
+}
+
+func testHiddenLockTimeout(t *testing.T, server *servicetest.Postgres, driver string) {
+	w := newWriter(t, server, service{settings: []string{driver, allPermanent}, apply: func(exec execFunc, records []*kgo.Record) error {
+		if applyPayments(exec, records) != nil {
+			return errors.New("no payment")
+		}
+		return nil
+	}}, 0)
+	w.timedOutAt.Store(new(time.Now()))
+	release := (&bank{t: t, db: server}).lock("LOCK TABLE balances")
+	err := w.attempt(t.Context())
+	release()
+	require.ErrorContains(t, err, "no payment")
+	require.Empty(t, server.Exec("TABLE rejects"))
 }
