@@ -26,6 +26,7 @@ func (cr *commitRequest) sendMixed(ctx context.Context, req *kmsg.OffsetCommitRe
 		}
 		fillTopicNames(req, resp)
 		if !cr.settle(req, resp) {
+			// The same request would fail again, without a backoff. kgo's commit handles the remaining errors.
 			break
 		}
 	}
@@ -69,11 +70,14 @@ func (cr *commitRequest) settle(req *kmsg.OffsetCommitRequest, resp *kmsg.Offset
 		for _, rp := range t.Partitions {
 			k := partition.Key{Topic: t.Topic, Partition: rp.Partition}
 			codes[k] = rp.ErrorCode
+			// Without the optional offsets, kgo would have handled these errors. If it has used up its retries, a
+			// second round would only delay the failure.
 			if !cr.offsets[k].Optional && (isCoordinatorError(rp.ErrorCode) && !retried || isMemberError(rp.ErrorCode)) {
 				resend[rp.ErrorCode] = true
 			}
 		}
 	}
+
 	cr.mixed.last = resp
 	removeOffsets(req, func(t *kmsg.OffsetCommitRequestTopic, rp kmsg.OffsetCommitRequestTopicPartition) bool {
 		code, listed := codes[partition.Key{Topic: t.Topic, Partition: rp.Partition}]

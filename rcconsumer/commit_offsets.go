@@ -102,6 +102,7 @@ func (cm *committer) offsetsForRecords(rs []*kgo.Record) (pending pendingOffsets
 		if err != nil {
 			stale = err
 		} else if other, ok := pending[k]; !ok || po.At.Offset >= other.At.Offset {
+			// The records may be in any order, and a lower offset would leave some of them uncommitted.
 			pending[k] = po
 		}
 	}
@@ -112,6 +113,9 @@ func (cm *committer) offsetForRecord(r *kgo.Record) (partition.Commit, error) {
 	if p := cm.c.partition(r.Topic, r.Partition); p != nil {
 		return p.CommitForRecord(r)
 	}
+
+	// The partition is no longer assigned. The topic ID keeps the offset from reaching a recreated topic, whose
+	// records it would skip.
 	at, id := cm.c.origins.CommitOffset(r)
 	id = cmp.Or(id, cm.c.origins.Explain(partition.Key{Topic: r.Topic, Partition: r.Partition}, at.Offset))
 	return partition.Commit{At: at, Exact: true, TopicID: id}, nil

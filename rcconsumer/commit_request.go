@@ -42,11 +42,14 @@ func (cr *commitRequest) onResponse(done commitFunc) func(*kgo.Client, *kmsg.Off
 		if cr.stopTimer != nil {
 			cr.stopTimer()
 		}
+
 		cr.dropKgoRejections(req, resp)
 		if resp != nil {
 			fillTopicNames(req, resp)
 		}
 		cr.mixed.addTo(req, resp)
+
+		// This precedes the addition of the local rejections: a revoked partition is no failure for Health.
 		cr.committer.recordResult(cr.offsets, req, resp, cmp.Or(err, cr.unverified))
 		if resp != nil {
 			if len(req.Topics) > 0 {
@@ -56,6 +59,7 @@ func (cr *commitRequest) onResponse(done commitFunc) func(*kgo.Client, *kmsg.Off
 			cr.rejected.addToResponse(resp)
 			cr.logRejections(resp)
 		}
+
 		cr.rejected.addToRequest(req)
 		done(cr.committer.c, req, resp, err)
 	}
@@ -87,6 +91,7 @@ func (cr *commitRequest) recordAccepted(req *kmsg.OffsetCommitRequest, resp *kms
 			accepted[partition.Key{Topic: resp.Topics[i].Topic, Partition: rp.Partition}] = rp.ErrorCode == 0
 		}
 	}
+
 	for i := range req.Topics {
 		for _, rp := range req.Topics[i].Partitions {
 			k := partition.Key{Topic: req.Topics[i].Topic, Partition: rp.Partition}
@@ -94,6 +99,7 @@ func (cr *commitRequest) recordAccepted(req *kmsg.OffsetCommitRequest, resp *kms
 			if !requested {
 				po.Partition = cr.committer.c.partition(k.Topic, k.Partition)
 			}
+			// A rejected offset that counted as committed would never be sent again.
 			if po.Partition != nil && accepted[k] {
 				po.Partition.RecordCommit(po, kgo.EpochOffset{Epoch: rp.LeaderEpoch, Offset: rp.Offset}, rp.Metadata)
 			}
@@ -130,12 +136,16 @@ func (cr *commitRequest) actionFor(k partition.Key, offset int64) partition.Comm
 	_, abandoned := cr.abandoned[k]
 	switch {
 	case abandoned:
+		// Its topic ID is unverified, so the offset could reach a recreated topic.
 		return partition.SkipCommit
 	case cr.verdicts.deleted(k.Topic, po.TopicID), topicid.Differ(po.TopicID, cr.topicIDs[k.Topic]), p != nil && p.IsOldOffset(offset):
+		// In the recreated topic, the group would skip the records below this offset.
 		return partition.RejectOldCommit
 	case !requested: // added by the application's kgo.PreCommitFnContext
 		return partition.SendCommit
 	case p != nil && p == po.Partition:
+		// Each assignment has its own State. After an earlier one, another member may have committed a higher
+		// offset.
 		return p.CheckCommit(po, cr.auto)
 	case c.cl.Context().Err() != nil:
 		return partition.SendCommit // kgo fails the commit because the client is closed
@@ -186,6 +196,7 @@ func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRe
 		for j := range t.Partitions {
 			rp := &t.Partitions[j]
 			po := cr.offsets[partition.Key{Topic: t.Topic, Partition: rp.Partition}]
+			// A commit that only passes markers must not replace the application's metadata with the member ID.
 			if po.Derived {
 				rp.Metadata = cmp.Or(po.Partition.MetadataToKeep(rp.Offset), rp.Metadata)
 			}
@@ -194,6 +205,7 @@ func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRe
 			}
 		}
 	}
+
 	if userFn != nil {
 		if err := userFn(req); err != nil {
 			return err
@@ -202,10 +214,13 @@ func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRe
 	for k, rp := range offsetsIn(req) {
 		cr.offsets.recordSent(k, rp.Offset)
 	}
+
 	cr.stopTimer = cr.committer.c.addresses.refreshIfOverdue()
 	if err := cr.verify(ctx); err != nil {
 		return err
 	}
+
+	// This is the last step before sending: it needs the verdicts, and userFn may have changed the offsets.
 	cr.keepOwned(req)
 	err := cr.sendMixed(ctx, req)
 	cr.restored = restored
@@ -234,6 +249,7 @@ func (cr *commitRequest) restoreTopics(req *kmsg.OffsetCommitRequest) map[string
 	for i := range req.Topics {
 		delete(missing, req.Topics[i].Topic)
 	}
+
 	for topic, offsets := range missing {
 		t := kmsg.NewOffsetCommitRequestTopic()
 		t.Topic = topic
@@ -260,6 +276,7 @@ func (cr *commitRequest) dropKgoRejections(req *kmsg.OffsetCommitRequest, resp *
 	if resp == nil {
 		return
 	}
+
 	for topic, offsets := range cr.restored {
 		i := slices.IndexFunc(resp.Topics, func(t kmsg.OffsetCommitResponseTopic) bool {
 			return t.Topic == topic && len(t.Partitions) == len(offsets) && t.Partitions[0].ErrorCode == kerr.UnknownTopicID.Code

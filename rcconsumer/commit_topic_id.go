@@ -55,6 +55,7 @@ func (pending pendingOffsets) topicIDs(gt *groupTopics) map[string]topicid.ID {
 	ids := make(map[string]topicid.ID)
 	for k, po := range pending {
 		id := ids[k.Topic]
+		// The current ID wins, or an offset of the deleted topic would get the valid ones rejected.
 		if id == topicid.None || topicid.Differ(id, po.TopicID) && po.TopicID == gt.topicID(k.Topic) {
 			ids[k.Topic] = po.TopicID
 		}
@@ -93,16 +94,19 @@ func (cr *commitRequest) verify(ctx context.Context) error {
 	if len(unconfirmed) == 0 {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, v.c.cfg.requestTimeout)
 	defer cancel()
 	if v.sendsIDs(ctx, cr.offsets) {
 		return nil
 	}
+
 	cr.verdicts = make(topicVerdicts)
 	if err := cr.verifyOnce(ctx, unconfirmed); err != nil {
 		return err
 	}
-	// One response may be stale.
+
+	// One Metadata response may be stale, so a topic counts as missing only if a second one agrees.
 	missing := unconfirmed.filter(func(k partition.Key, _ partition.Commit) bool { return cr.verdicts.missing(k.Topic) })
 	maps.DeleteFunc(cr.verdicts, func(topic string, _ topicVerdict) bool { return cr.verdicts.missing(topic) })
 	err := cr.verifyOnce(ctx, missing)
@@ -135,8 +139,10 @@ func (v *commitVerifier) verifyOrAbandon(
 	if len(topics) == 0 {
 		return nil, false, nil
 	}
+
 	essential := needed.filter(func(_ partition.Key, po partition.Commit) bool { return !po.Optional || po.Exact })
 	mayAbandon := func() bool { return len(essential) == 0 && awaited() }
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer notify.Repeat(optionalCommitGrace, optionalCommitGrace, func() {
@@ -144,6 +150,7 @@ func (v *commitVerifier) verifyOrAbandon(
 			cancel()
 		}
 	})()
+
 	if verdicts, err = v.currentIDs(ctx, topics); err != nil && mayAbandon() {
 		return nil, true, nil
 	}
@@ -179,6 +186,7 @@ func (v *commitVerifier) sendsIDs(ctx context.Context, pending pendingOffsets) b
 	if byID := v.byID.Load(); byID != nil {
 		return *byID
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, broker.SlowAfter)
 	defer cancel()
 	resp, err := kgoopt.RequestVersions(ctx, v.c.cl, v.c.cl.Broker(int(v.c.monitor.Coordinator())))

@@ -103,12 +103,14 @@ func (cm *committer) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		cm.clearObsoleteFailure()
 		if cm.c.session != nil {
 			cm.c.session.commitIdle(ctx, cm.c.cfg.commitInterval)
 		} else if cm.idle() {
+			// An auto-commit that queues after an explicit commit would overwrite the application's offsets.
 			cm.autoCommit(ctx, cm.autoCommitOffsets())
-			cm.commitStarts(ctx) // after a failure
+			cm.commitStarts(ctx) // retries a failed commit of the start offsets
 		}
 	}
 }
@@ -150,9 +152,13 @@ func (cm *committer) commitStartsOnRevoke(ctx context.Context) {
 	if cm.c.cfg.commitsStart() && cm.c.session == nil {
 		maps.Copy(pending, cm.gather(partition.SelectStart))
 	}
+
+	// In these modes commitOnRevoke does not run, and the application has no record whose commit would cover the
+	// reset.
 	if mode := cm.c.cfg.commitMode; mode == commitManual || mode == commitMarks && cm.c.cfg.onRevoked != nil {
 		maps.Copy(pending, cm.gather(partition.SelectReset))
 	}
+
 	ctx, cancel := cm.limitOptional(ctx, pending, optionalCommitGrace)
 	defer cancel()
 	cm.commitSync(ctx, pending, cm.autoCommitCallback(pending))
@@ -210,8 +216,10 @@ func (cm *committer) autoCommit(ctx context.Context, pending pendingOffsets) {
 	if len(pending) == 0 {
 		return
 	}
-	ctx, cancel := cm.limitOptional(ctx, pending, 0) // it would delay the final commit
+
+	ctx, cancel := cm.limitOptional(ctx, pending, 0) // no grace, because the final commit waits for this one
 	defer cancel()
+
 	finished := make(chan struct{})
 	cr := &commitRequest{committer: cm, offsets: pending, auto: true}
 	cm.c.cl.CommitOffsets(cr.context(ctx), pending.offsets(), cr.onResponse(func(c *Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
@@ -242,9 +250,11 @@ const optionalCommitGrace = 500 * time.Millisecond
 // limitOptional returns a context that ends grace after the member begins to leave, if
 // all offsets are optional.
 func (cm *committer) limitOptional(ctx context.Context, pending pendingOffsets, grace time.Duration) (context.Context, context.CancelFunc) {
+	// If a commit of processed records were cancelled, the next owner would repeat them.
 	if !pending.allOptional() {
 		return ctx, func() {}
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		defer cancel()

@@ -55,6 +55,7 @@ func (f *fetcher) listLeftOutOnce(ctx context.Context) time.Duration {
 	if now.Sub(lastDelivery) < inactiveAfter {
 		state.MaxPause = inactiveAfter
 	}
+
 	byLeader := make(map[int32][]partition.EndOffsetsQuery)
 	for _, p := range f.Partitions() {
 		if q, due := p.LeftOutQuery(now, state); due {
@@ -64,6 +65,7 @@ func (f *fetcher) listLeftOutOnce(ctx context.Context) time.Duration {
 	if len(byLeader) == 0 || ctx.Err() != nil {
 		return 0
 	}
+
 	pause := listInterval
 	for leader, targets := range byLeader {
 		pause += time.Duration(len(targets)) * listIntervalPerPartition
@@ -72,6 +74,7 @@ func (f *fetcher) listLeftOutOnce(ctx context.Context) time.Duration {
 			pause = slowListInterval
 		}
 	}
+
 	if now.Sub(lastPoll) >= inactiveAfter {
 		return slowListInterval
 	}
@@ -79,7 +82,7 @@ func (f *fetcher) listLeftOutOnce(ctx context.Context) time.Duration {
 }
 
 // listEnds refreshes the end offsets for the isolation level, and reports whether it got them all. As
-// after a failed Fetch, an outage does not outdate them: a loop may have no later chance to ask.
+// after a failed Fetch, an outage does not outdate them: a loop may never call CaughtUp again.
 func (f *fetcher) listEnds(ctx context.Context, leader int32, targets []partition.EndOffsetsQuery) (ok bool) {
 	c := f.c
 	isolation := broker.ReadCommitted
@@ -90,12 +93,14 @@ func (f *fetcher) listEnds(ctx context.Context, leader int32, targets []partitio
 	if err != nil {
 		c.report.log(kgo.LogLevelDebug, "ListOffsets for end offsets failed", "broker", leader, "err", err)
 	}
+
 	ok = true
 	for _, target := range targets {
 		p := target.Partition
 		end := ends[p.Key()]
 		if failure := cmp.Or(err, end.Err); failure != nil {
 			ok = false
+			// No retry will confirm the old end offset, so CaughtUp must not rely on it.
 			if broker.IsPermanent(failure) {
 				p.Outdate()
 			}

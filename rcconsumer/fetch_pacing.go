@@ -61,6 +61,8 @@ func (pc *pacing) holdsMayBeLong() bool {
 // followsLook precedes an attempt to return records, and reports whether a getter may follow them.
 func (pc *pacing) followsLook() bool {
 	looked := pc.looked.Load()
+
+	// The first records were not followed by a getter. The swap fails if one has just been called.
 	if !looked && pc.use.Load() == positionsUndecided {
 		pc.use.CompareAndSwap(positionsUndecided, positionsIgnored)
 	}
@@ -78,6 +80,8 @@ func (pc *pacing) beginStableWait() (end func()) {
 func (c *Consumer) look() {
 	c.pacing.looked.Store(true)
 	c.pacing.firstLook.Do(func() {
+		// Holds were long until now. CaughtUp would be true for an old end offset, and a loop would stop before
+		// the end.
 		if c.pacing.use.Swap(positionsRead) == positionsIgnored {
 			c.outdateHeld(c.allPartitions())
 		}
@@ -115,6 +119,8 @@ type outdatedEnds struct {
 // ask records that CaughtUp could not tell.
 func (o outdatedEnds) ask() {
 	o.c.pacing.asked.Store(true)
+
+	// The refresh may have arrived since the Position was read. No other would then end the next poll.
 	if !o.p.Snapshot().EndsOutdated {
 		o.c.endsRefreshed()
 	}
@@ -141,6 +147,7 @@ type pacer struct {
 // received records a response with records for polls.
 func (pr *pacer) received(response *fetchbuf.Lease, hadBacklog bool) {
 	pr.latest = response
+	// A backlog is limited by the buffer, not by pacing.
 	if hadBacklog {
 		pr.latest = nil
 	}
@@ -151,6 +158,9 @@ func (pr *pacer) busy() bool {
 	if pr.latest != nil && pr.latest.Polled() {
 		pr.latest = nil
 	}
+
+	// Under ReturnOnProgress and during WaitStable, the application waits for end offsets, even if it takes no
+	// records.
 	c := pr.c
 	return pr.latest != nil && !c.cfg.returnOnProgress && c.pacing.stableWaits.Load() == 0 && !c.budget.InDemand()
 }
@@ -160,6 +170,9 @@ func (pr *pacer) busy() bool {
 func (pr *pacer) hold(wake chan<- struct{}, brief bool) {
 	pr.held.Store(true)
 	pr.c.pacing.demand.Add(wake)
+
+	// A poll or the first getter may have signalled between the fetcher's decision and Add. The fetcher would miss
+	// that, and sleep through the whole hold.
 	if !pr.busy() || !brief && !pr.c.pacing.ignoresPositions() {
 		notify.Signal(wake)
 	}
@@ -190,12 +203,17 @@ func (c *Consumer) awaitEnds(ctx context.Context, records int64) {
 	if !c.mayAwaitEnds(ctx) {
 		return
 	}
+
 	since := time.Now().Add(-maxEndsWait)
 	if c.pacing.outdatedAt.Get(c.monitor.Start).Before(since) { // the usual case, which must not visit every partition
 		return
 	}
-	// Otherwise a Fetch may have to wait for this poll, or the poll is not near the end.
+
+	// A partition with a backlog is refreshed only by a Fetch. If that needs memory or a slot that only this
+	// poll can free, the wait would just time out. With more buffered than the poll takes, it is not the last.
 	mayFetch := c.cfg.maxConcurrent < 0 && !c.budget.Full() && c.budget.Buffered() < fetchsched.MinPrefetchShare && c.BufferedFetchRecords() <= records
+
+	// An unresponsive broker must not keep the poll from returning the buffered records.
 	ctx, cancel := context.WithTimeout(ctx, maxEndsWait)
 	defer cancel()
 	for awaited := c.allPartitions(); ; {

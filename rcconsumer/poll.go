@@ -130,27 +130,39 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 	delivered := false
 	defer func() { c.endPoll(delivered) }()
 	cancelled := ctx != nil && ctx.Err() != nil
+
+	// The caller of a cancelled poll expects no records, and might drop them although the position has passed
+	// them.
 	if !cancelled {
 		if fetches := c.continueBatch(maxRecords); fetches != nil {
 			delivered = true
 			return fetches
 		}
 	}
+
+	// Even a cancelled poll shows that the previous records are processed. This must precede take, or an
+	// auto-commit would also cover the records that this poll returns.
 	c.endProcessing()
 	c.recycleRecords()
 	if cancelled {
 		return kgo.NewErrFetch(ctx.Err())
 	}
+
+	// A program that has read a position since its last records will probably call CaughtUp after this poll too.
+	// The poll must then leave the end offsets current, or a loop that checks only after records would never end.
 	looked, limit := c.pacing.followsLook(), int64(c.cfg.pollLimit(maxRecords).Records)
 	if looked {
 		c.releaseHeld(ctx, limit)
 	}
+
 	var fetches kgo.Fetches
 	err := c.pollUntil(ctx, func() (done bool) {
 		fetches = c.groupErrors()
 		if len(fetches) > 0 {
+			// take would overwrite the errors, which are no longer queued.
 			return true
 		}
+
 		if looked { // at each attempt, because a resume can outdate a partition during the poll
 			c.awaitEnds(ctx, limit)
 		}
@@ -159,11 +171,15 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 			delivered = !fetches.Empty()
 			return delivered
 		})
+
+		// An empty poll keeps the flag, because CaughtUp may follow only the next records.
 		if looked && delivered {
 			c.pacing.looked.Store(false)
 		}
+
 		moved := c.cfg.returnOnProgress && c.pollQueue.takeMoved() // also cleared by a poll that returns records
 		answered := takeFlag(&c.pacing.answered)
+		// After a refresh, CaughtUp may be true and no further record may come, so the poll ends without any.
 		return len(fetches) > 0 || moved || answered
 	})
 	if err != nil {
@@ -176,10 +192,12 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 // it once. It fails if ctx is done or the consumer is closed.
 func (c *Consumer) pollUntil(ctx context.Context, try func() (done bool)) error {
 	for {
+		// Subscribe before try, or records that arrive between try and the wait would not wake the poll.
 		changed := c.pollQueue.changed.Wait()
 		if c.ctx.Err() != nil {
 			return kgo.ErrClientClosed
 		}
+
 		if try() {
 			return nil
 		}
@@ -199,6 +217,9 @@ func (c *Consumer) recycleRecords() {
 	if c.chunks == nil {
 		return
 	}
+
+	// The application may use the records of earlier polls until its transaction ends, and unsent output may share
+	// their keys and values. Recycling would overwrite them.
 	if inTransaction := c.session != nil && c.session.polled.Swap(true); inTransaction || c.producer.BufferedProduceRecords() > 0 {
 		c.chunks.Abandon()
 	} else {
@@ -208,15 +229,19 @@ func (c *Consumer) recycleRecords() {
 
 // recordEmptyPoll records that a non-blocking poll has found nothing.
 func (c *Consumer) recordEmptyPoll() {
+	// As in awaitChange: a program that never blocks must also get the requests that wait for demand.
 	c.budget.RecordEmptyPoll()
 	c.pacing.demand.Signal()
 }
 
 // awaitChange blocks until a poll may have new work or ctx is done.
 func (c *Consumer) awaitChange(ctx context.Context, changed <-chan struct{}) error {
+	// Fetchers hold back requests while the application is busy. Without the signal, this poll would wait for
+	// their timers. It follows the count, which a woken fetcher reads.
 	c.budget.AddWaitingPolls(1)
 	defer c.budget.AddWaitingPolls(-1)
 	c.pacing.demand.Signal()
+
 	select {
 	case <-changed:
 	case <-c.groupErrorTimer():
@@ -258,16 +283,20 @@ func (q *pollQueue) finishTake(polled []polledPartition, inGroup bool) []kgo.Fet
 	defer q.mu.Unlock()
 	for i := range polled {
 		out := &polled[i]
+
+		// The turn took the partition out of the queue. If its buffer is full, no response would queue it again.
 		if out.More && q.turns.Requeue(out.p, out.live) {
 			q.changed.Broadcast()
 		}
 		if out.More && out.MidChunk && !out.live {
 			q.midChunk = out.p
 		}
+		// The next poll ends their processing. Otherwise auto-commit would never pass these records.
 		if inGroup && len(out.Fetched.Records) > 0 {
 			q.processing = append(q.processing, out.p)
 		}
 	}
+
 	injected := q.injected
 	q.injected = nil
 	return injected
@@ -345,6 +374,8 @@ func (c *Consumer) groupErrors() kgo.Fetches {
 	if late := c.group.pollTimer.takeError(); late != nil {
 		return kgo.NewErrFetch(late)
 	}
+
+	// forwardGroupErrors does not run in this mode, because its poll of kgo would block rebalances.
 	if c.cfg.blockOnPoll {
 		return c.group.gate.drainErrors()
 	}
@@ -407,9 +438,13 @@ func (c *Consumer) gated(midTurn bool, take func() (delivered bool)) {
 		take()
 		return
 	}
+
 	if !midTurn && c.pollQueue.empty() {
 		return
 	}
+
+	// The gate precedes the take, or a rebalance could revoke the records before it is blocked. It also precedes
+	// begin: enter waits for a running rebalance, whose revoke callback waits for the active polls.
 	c.group.gate.enter()
 	generation := c.group.activePolls.begin()
 	delivered := take()

@@ -21,11 +21,15 @@ func (c *Consumer) continueBatch(maxRecords int) kgo.Fetches {
 	if out.p == nil || c.pacing.followsLook() || !out.p.TakeWithinBatch(maxRecords, &out.Taken) {
 		return nil
 	}
+
+	// The rest is the accounting of a whole poll, on which prefetching and the order of turns depend.
 	limit := c.cfg.pollLimit(maxRecords)
 	c.budget.ExpectPoll(limit)
 	c.activity.countTake()
 	c.pollQueue.continued(out.p, maxRecords, partition.FullTurnOf(limit), c.group != nil)
 	takeFlag(&c.pacing.answered)
+
+	// Concurrent polls would overwrite each other's result.
 	if c.cfg.reuseRecords && c.activity.isOnlyPoll() {
 		return out.fetches(&c.reusedFetch)
 	}
@@ -36,6 +40,9 @@ func (c *Consumer) continueBatch(maxRecords int) kgo.Fetches {
 func (q *pollQueue) onlyMidChunk() *partition.State {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
+	// Only a whole poll makes the records of other partitions eligible for auto-commit, and returns live records
+	// and errors. They would all wait for the end of the batch.
 	othersProcessing := len(q.processing) > 1 || len(q.processing) == 1 && q.processing[0] != q.midChunk
 	if othersProcessing || q.turns.HasLive() || len(q.injected)+len(q.groupErrs) > 0 {
 		return nil

@@ -101,6 +101,7 @@ func (t *Tracker) UncommittedRewind(groupCommit int64) (at kgo.EpochOffset, ok b
 	case t.rewoundTo == NoOffset, t.rewoundTo.Offset >= groupCommit:
 		return NoOffset, false
 	case t.uncommitted && t.rollback.Offset < t.rewoundTo.Offset:
+		// Records below the reset's target are unacknowledged. A commit of the target would lose them in a crash.
 		return t.rollback, true
 	default:
 		return t.rewoundTo, true
@@ -110,18 +111,25 @@ func (t *Tracker) UncommittedRewind(groupCommit int64) (at kgo.EpochOffset, ok b
 // Move records a change of position and discards the mark. If byUser is set, the
 // new position becomes the mark.
 func (t *Tracker) Move(at kgo.EpochOffset, byUser bool) {
+	// The application may seek back to a failed record, and then mark only some of the records before it. That
+	// mark must replace the seek's, or the commit would pass the others.
 	if t.marked && !t.provisional {
 		t.markFloor = t.mark.Offset
 	}
 	t.markFloor = min(t.markFloor, at.Offset)
 	t.provisional = byUser && at.Offset <= t.returned.Offset
+
 	switch {
 	case !byUser && at.Offset < t.rollback.Offset:
+		// The log was truncated. An abort that returned to the old offset would skip the new records below it.
 		t.rollback = at
 	case byUser && !t.uncommitted && t.returned.Offset >= 0: // a seek before the start is the start
+		// An abort undoes the seek too. An earlier rollback offset stays, or the abort would skip uncommitted
+		// records.
 		t.rollback = t.returned
 		t.uncommitted = true
 	}
+
 	t.Start(at)
 	t.mark = at
 	t.marked = byUser
@@ -139,16 +147,23 @@ func (t *Tracker) Move(at kgo.EpochOffset, byUser bool) {
 func (t *Tracker) Reset(from int64, to kgo.EpochOffset) {
 	old := *t
 	t.Move(to, false)
+
+	// The mark still needs its commit. But one above the target would acknowledge new records at the truncated
+	// offsets.
 	if old.marked && old.mark.Offset <= to.Offset {
 		t.mark = old.mark
 		t.marked = true
 	}
+
 	if to.Offset < from {
 		if t.rewoundTo == NoOffset || to.Offset < t.rewoundTo.Offset {
 			t.rewoundTo = to
 		}
 		return
 	}
+
+	// Move has forgotten the returned records. Without them, a commit would pass those that are still being
+	// processed.
 	t.base = old.base
 	t.end = old.end
 	t.ranges = old.ranges
@@ -172,6 +187,8 @@ func (t *Tracker) Skipped() bool { return t.skipped }
 
 // BeginProcessing records that a poll is returning records from position next.
 func (t *Tracker) BeginProcessing(next kgo.EpochOffset) {
+	// A poll calls this for each chunk, and a transaction may have many polls. Only the first position counts:
+	// with a later one, an auto-commit would pass unprocessed records, and an abort would skip records.
 	if !t.processing {
 		t.beforePoll = next
 		t.processing = true
@@ -219,6 +236,7 @@ func (t *Tracker) SetMark(at kgo.EpochOffset, limit int64) {
 	case t.marked:
 		floor = t.mark.Offset
 	}
+
 	if at.Offset < floor || at.Offset > limit {
 		return
 	}
@@ -241,6 +259,7 @@ func (t *Tracker) pruneBelow(offset int64) {
 		i++
 	}
 	if i > 0 {
+		// Otherwise Extend would take the dropped ranges for a gap, and pass their records.
 		t.trackedFrom = t.ranges[i-1].last + 1
 		t.ranges = t.ranges[i:]
 	}
@@ -252,14 +271,17 @@ func (t *Tracker) pruneBelow(offset int64) {
 // unchanged.
 func (t *Tracker) Extend(at, next kgo.EpochOffset) kgo.EpochOffset {
 	if t.trackedFrom < 0 || at.Offset < t.trackedFrom {
+		// Unacknowledged records may follow at, for example if it was polled before a seek.
 		return at
 	}
+
 	if at.Offset >= t.end {
 		if next.Offset > at.Offset {
 			return next
 		}
 		return at
 	}
+
 	for _, r := range t.ranges {
 		switch {
 		case r.last < at.Offset:
@@ -311,6 +333,7 @@ func (t *Tracker) NeedsCommit(to kgo.EpochOffset) bool {
 	case to.Offset == t.committed.Offset:
 		return to.Epoch != t.committed.Epoch && (to.Offset != t.start || t.userSeek)
 	case t.committed.Offset < 0:
+		// As in kgo, a partition that has not advanced gets no first commit, unless the application asks for it.
 		return to.Offset != t.start || t.userSeek || t.marked
 	default:
 		return to.Offset > t.committed.Offset || t.mayRewind
@@ -327,17 +350,23 @@ func (t *Tracker) WouldRewind(to kgo.EpochOffset) bool {
 // offset was selected. A commit above the mark raises the mark.
 func (t *Tracker) RecordCommit(at kgo.EpochOffset, moves int) {
 	t.committed = at
+
+	// A seek or reset has overtaken the commit, and still needs its own. The steps below would forbid that commit
+	// to rewind, and would raise the mark past records that must be read again.
 	if moves != t.moves {
 		if !t.userSeek && t.rollback.Offset < at.Offset { // a reset must not let Rollback repeat committed records
 			t.rollback = kgo.EpochOffset{Epoch: -1, Offset: max(t.rollback.Offset, min(at.Offset, t.start))}
 		}
 		return
 	}
+
 	t.mayRewind = false
 	t.rewoundTo = NoOffset
 	t.userSeek = false
 	t.rollback = at
+	// After a commit of only some returned records, an abort must still rewind to the others.
 	t.uncommitted = at.Offset < t.returned.Offset
+
 	if t.marked && t.mark.Offset < at.Offset {
 		t.mark = at
 		t.provisional = false

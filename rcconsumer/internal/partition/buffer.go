@@ -54,6 +54,7 @@ func (p *State) firstUnreadLocked() (offset int64, epoch int32) {
 func (p *State) dropUnreadLocked() (offset int64, epoch int32) {
 	offset, epoch = p.firstUnreadLocked()
 	p.discardLocked(p.queue.Cut(p.queue.LastReset() + 1))
+	// Without the rewind, the dropped records would be skipped. The error of a stop was dropped with them.
 	p.cursor.Rewind(offset, epoch)
 	p.repeatStopErrorLocked()
 	return offset, epoch
@@ -127,22 +128,29 @@ func (p *State) refetchLocked(first int) {
 	if p.lastTimestamp.IsZero() { // a reset must still treat the partition as fetched
 		p.lastTimestamp = time.UnixMilli(p.queue.All()[first].Batches[0].Batch.MaxTimestamp())
 	}
+
 	dropped := p.queue.Cut(first)
 	p.discardLocked(dropped)
+
 	from, epoch := p.firstUnreadLocked()
 	for _, cf := range dropped {
 		if !cf.Reset || cf.Err == nil {
 			continue
 		}
+
+		// Continue at the lower of the reset's target and the first unread offset. The higher one would skip
+		// records.
 		if cf.ResetOffset < from {
 			from = cf.ResetOffset
 			epoch = cf.ResetEpoch
 		}
+		// The old end would move the position past the dropped records.
 		cf.End = -1
 		cf.ResetOffset = from
 		cf.ResetEpoch = epoch
 		p.queue.Push(cf, time.Now())
 	}
+
 	p.cursor.Rewind(from, epoch)
 	p.repeatStopErrorLocked()
 }
@@ -152,13 +160,17 @@ func (p *State) refetchLocked(first int) {
 func (p *State) DropDecoded() {
 	p.lock()
 	defer p.unlock()
+
+	// A poll has released the lock, and is about to return these chunks.
 	if p.polling {
 		return
 	}
+
 	for _, cf := range p.queue.All() {
 		if len(cf.Chunks) == 0 {
 			continue
 		}
+		// Polls have returned a part of this batch, and would return it again.
 		if cf.Resumed {
 			cf.Batches[0].From = max(cf.Batches[0].From, p.pos.Next)
 		}

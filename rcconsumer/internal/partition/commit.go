@@ -83,10 +83,12 @@ func (p *State) SelectCommit(selection Selection) (Commit, bool) {
 	if selection == SelectTransaction || selection == SelectIdleTransaction {
 		return p.selectForTransactionLocked(selection == SelectIdleTransaction)
 	}
+
 	at, ok := p.selectLocked(selection)
 	if !ok {
 		return Commit{}, false
 	}
+
 	po := p.commitOfLocked(at)
 	po.Derived = true
 	po.Optional = !p.group.annotation.pending() && p.group.tracker.AcknowledgesNothing(at, p.positionOffsetLocked())
@@ -107,11 +109,13 @@ func (p *State) selectLocked(selection Selection) (at kgo.EpochOffset, ok bool) 
 		tracker.Confirm(at)
 		return at, p.needsCommitLocked(at)
 	case SelectProcessed:
+		// A crash would lose the records of the latest poll if they were committed now.
 		if before, processing := tracker.BeforePoll(); processing {
 			return before, p.needsCommitLocked(before)
 		}
 		fallthrough
 	case SelectGreedy:
+		// A commit of a reset that skipped readable records would give them up for the whole group.
 		return at, p.needsCommitLocked(at) && !tracker.Skipped()
 	case SelectMarked:
 		return p.markedOffsetLocked()
@@ -164,18 +168,24 @@ func (p *State) selectForTransactionLocked(idle bool) (Commit, bool) {
 	tracker := &p.group.tracker
 	at, settled := p.commitPositionLocked(), tracker.Settled()
 	start, needsStart := p.uncommittedStartLocked()
+
+	// If the position is not committed now, the start must be. The next owner would otherwise resolve a later one,
+	// and skip records.
 	if needsStart && (!p.needsCommitLocked(at) || idle && !settled) {
 		at = start
 		settled = true
 	}
+
 	switch {
 	case p.group.revoked(), !needsStart && !p.needsCommitLocked(at), settled && tracker.Skipped():
+		// A revoked partition's offset could overwrite that of its next owner. Skipped is as for SelectGreedy.
 		return Commit{}, false
 	case idle && !settled: // its records belong to the application's transaction
 		return Commit{}, false
 	case settled && p.topicID.Suspect(): // the offset is optional, and its topic may be gone
 		return Commit{}, false
 	}
+
 	po := p.commitOfLocked(at)
 	po.Derived = true
 	po.Optional = settled
@@ -212,10 +222,13 @@ func (p *State) CommitForOwnRecord(r *kgo.Record) (po Commit, ok bool) {
 }
 
 func (p *State) commitForOwnRecordLocked(r *kgo.Record) (po Commit, ok bool) {
+	// A record of an earlier assignment is delivered again, here or to another member, so its output would be
+	// committed twice.
 	own := slices.ContainsFunc(p.group.recordTopics, func(topic string) bool { return sameCopy(topic, r.Topic) })
 	if !own || p.group.lost() || p.closed {
 		return Commit{}, false
 	}
+
 	at, ok := p.commitOffsetLocked(r)
 	if !ok || p.group.tracker.WouldRewind(kgo.EpochOffset{Offset: min(r.Offset, at.Offset)}) { // at is lower after a truncation
 		return Commit{}, false
@@ -250,6 +263,8 @@ func (p *State) markedOffsetLocked() (at kgo.EpochOffset, ok bool) {
 	if !marked { // the reset counts as a mark, so that the final commit retries it and reports its failure
 		return p.uncommittedRewindLocked()
 	}
+
+	// New metadata needs a commit even if the offset is unchanged, but must not rewind the group.
 	at = p.extendCommitLocked(mark)
 	return at, p.needsCommitLocked(at) || p.group.annotation.pending() && !p.group.tracker.WouldRewind(at)
 }
@@ -268,9 +283,15 @@ func (p *State) extendCommitLocked(at kgo.EpochOffset) kgo.EpochOffset {
 func (p *State) trailingCommitLocked() (at kgo.EpochOffset, ok bool) {
 	at = p.commitPositionLocked()
 	tracker := &p.group.tracker
+
+	// Without a first commit, a partition that has only aborted data would show lag forever. An adjusted start
+	// counts only if it is above the group's commit and inside the log.
 	_, exact := p.start.Exact()
 	ahead := exact && p.start.Stored && p.pos.Committed < at.Offset && at.Offset <= p.pos.HighWatermark
 	first := p.env.CommitsStart && tracker.PassedNoRecord(at, ahead)
+
+	// Unless all returned records are committed, the position would acknowledge them behind the application's
+	// back.
 	return at, !p.env.CommitRecordsOnly && (tracker.AllCommitted() || first) && at.Offset > tracker.Committed().Offset
 }
 
@@ -290,6 +311,8 @@ func (p *State) MarkRecord(r *kgo.Record) bool {
 	if ok {
 		p.group.tracker.SetMark(at, p.pos.Next)
 	}
+
+	// Metadata from before a truncation or a seek back would describe records that must be processed again.
 	if ok && sameCopy(r.Topic, p.group.recordTopic) && at.Offset <= p.pos.Next {
 		p.group.annotation.set(annotate)
 	}
@@ -339,12 +362,16 @@ func (p *State) CheckCommit(po Commit, auto bool) CommitAction {
 	moved := po.moves != p.group.tracker.Moves()
 	switch {
 	case p.group.lost(), p.closed:
+		// Another member may own the partition, and the commit could rewind it.
 		return RejectCommit
 	case !po.Exact && p.cursor.State() == cursor.Initializing && p.group.pendingSeek == nil:
 		return RejectCommit // the group's offset is unknown, so the commit could rewind it
 	case moved && auto, !moved && !po.Exact && p.group.tracker.WouldRewind(po.At):
+		// An auto-commit from before a seek or reset could pass records that must be read again. Without a move, a
+		// lower offset was overtaken by a later commit, and would undo it.
 		return SkipCommit
 	case po.Annotate != nil && po.revision < p.group.annotation.committed:
+		// It would replace newer metadata.
 		return SkipCommit
 	default:
 		return SendCommit
@@ -359,6 +386,8 @@ func (p *State) RecordCommit(po Commit, at kgo.EpochOffset, metadata *string) {
 	p.group.committed(at, metadata, &po)
 	p.pos.Committed = at.Offset
 	p.scheduleRewindCommitLocked()
+	// Close has recorded an earlier commit. Origins.IsOldCommit must know this one, or a recreated topic could
+	// start at it.
 	if p.closed {
 		p.recordOriginLocked()
 	}

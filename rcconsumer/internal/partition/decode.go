@@ -32,8 +32,10 @@ func (p *State) prepareHeadLocked(limit fetchbuf.Limit) bool {
 		case len(cf.Chunks) > 0:
 			p.openChunkLocked(cf)
 		case cf.DecodeErr != nil:
+			// This follows the cases for chunks, so that the records before the bad batch are returned first.
 			p.decodeFailedLocked(cf)
 		case cf.Decoding:
+			// DecodeAhead has the next batches. Decoding them here too would add their records twice.
 			p.decoded.Wait()
 		default:
 			if chunk, err := p.decodeChunkLocked(cf, limit, p.env.MaxDecompressed); chunk != nil {
@@ -55,12 +57,14 @@ func (p *State) decodeChunkLocked(cf *fetchbuf.CompletedFetch, limit fetchbuf.Li
 	if p.env.Chunks != nil {
 		limit.Bytes = min(limit.Bytes, ChunkBytes) // arenas of equal size are interchangeable
 	}
+
 	batches := cf.Undecoded()
 	drops := cf.Drops
 	chunk := p.env.Chunks.Get(cf.Lease.Buffer, batches, limit)
 	if p.env.Hooks.wantsRead {
 		d.Read = func(m kgo.FetchBatchMetrics) { chunk.Metrics = append(chunk.Metrics, m) }
 	}
+
 	cf.Decoding = true
 	p.unlock()
 	p.env.Owner.TrimDecoded()
@@ -68,6 +72,8 @@ func (p *State) decodeChunkLocked(cf *fetchbuf.CompletedFetch, limit fetchbuf.Li
 	p.lock()
 	cf.Decoding = false
 	p.decoded.Broadcast()
+
+	// A seek, revocation or eviction came while the lock was released. The chunk no longer follows the position.
 	if cf.Drops != drops {
 		p.unlock()
 		defer p.lock()
@@ -86,16 +92,21 @@ func (p *State) openChunkLocked(cf *fetchbuf.CompletedFetch) {
 			r.Topic = topic
 		}
 	}
+
 	if p.env.Hooks.wantsRead || p.env.Hooks.wantsRecords {
 		p.unlock()
 		p.env.Hooks.batchesRead(cf.Broker, p.Key(), chunk.Metrics[:min(len(chunk.Metrics), len(chunk.Counts))])
 		p.env.Hooks.buffered(chunk.Records)
 		p.lock()
 	}
+
 	if cf.Drops == drops {
 		chunk.Open = true
 		return
 	}
+
+	// The chunk was dropped while the hooks ran. It was not open yet, so nothing else reports its records as
+	// unbuffered.
 	p.unlock()
 	defer p.lock()
 	if p.env.Hooks.wantsRecords {
@@ -109,7 +120,9 @@ func (p *State) openChunkLocked(cf *fetchbuf.CompletedFetch) {
 // batch, and rewinds the fetch offset to that batch.
 func (p *State) decodeFailedLocked(cf *fetchbuf.CompletedFetch) {
 	err := cf.DecodeErr
+	// Later batches are dropped too, or the position would pass the bad one.
 	p.refetchLocked(0)
+
 	wrapped := p.batchError(err)
 	switch {
 	case p.queue.LastReset() >= 0, p.cursor.State() == cursor.Stopped:
@@ -120,6 +133,7 @@ func (p *State) decodeFailedLocked(cf *fetchbuf.CompletedFetch) {
 		p.recordDecodeFailureLocked(p.cursor.Offset(), wrapped)
 		p.backOffAtOffsetLocked()
 	}
+
 	p.appendLocked(&fetchbuf.CompletedFetch{
 		End: -1, EndEpoch: -1, Err: wrapped,
 		HighWatermark: cf.HighWatermark, LastStableOffset: cf.LastStableOffset, LogStartOffset: cf.LogStartOffset,
@@ -145,6 +159,7 @@ func (p *State) DecodeAhead() {
 	if cf == nil {
 		return
 	}
+
 	share := p.env.Budget.DecoderShare()
 	limit := fetchbuf.Limit{Records: math.MaxInt, Bytes: min(ChunkBytes, share/2+1)}
 	chunk, err := p.decodeChunkLocked(cf, limit, min(p.env.MaxDecompressed, int(share)+1))

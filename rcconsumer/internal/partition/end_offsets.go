@@ -40,6 +40,7 @@ func (p *State) updateHeldSinceLocked(lsoChanged bool, now time.Time) {
 // changeLogLocked records that the log may differ from the one that earlier responses described.
 func (p *State) changeLogLocked() {
 	p.logVersion++
+	// Other transactions may now have the same offsets. An old outcome would leak or drop their records.
 	p.cursor.ForgetOutcomes()
 }
 

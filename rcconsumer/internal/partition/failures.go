@@ -176,6 +176,8 @@ func (p *State) handleLeaderErrorLocked(err error) {
 	case !kerr.IsRetriable(err), errors.Is(err, kerr.CorruptMessage):
 		// CORRUPT_MESSAGE is retriable, but means that the broker cannot read its
 		// log. Silent retries would look like an unexplained stall.
+		// A missing ACL says nothing about the log, so it is no reason to trust the aborted transactions, which
+		// could leak records.
 		if errors.Is(err, kerr.TopicAuthorizationFailed) || !p.stuckBehindUndecidedLocked() {
 			p.failLocked(p.wrapFetchError(err))
 		}

@@ -126,11 +126,13 @@ func (p *State) initializeLocked(start kgoopt.Offset, commit GroupCommit, recrea
 	if p.cursor.State() != cursor.Initializing {
 		return false
 	}
+
 	p.cursor.AwaitReset()
 	p.startedAt = time.Now()
 	p.pos.Committed = commit.At.Offset
 	at, exact := start.Exact()
 	p.group.initialize(commit, exact && at == commit.At.Offset)
+
 	switch {
 	case p.group.pendingSeek != nil:
 		p.userSeekLocked(*p.group.pendingSeek)
@@ -181,11 +183,15 @@ func (p *State) rollBackLocked() (rewound bool) {
 	if !ok || p.group.revoked() {
 		return false
 	}
+
+	// seekLocked forgets a pending validation, a queued reset and a stop. The rewind would then miss a truncation,
+	// or read past an anomaly.
 	validated := p.cursor.State() == cursor.Fetching && !p.cursor.Unvalidated() && p.queue.LastReset() < 0
 	p.start = kgoopt.Offset{At: to.Offset, Epoch: -1, Stored: true}
 	stop := p.failures.stopped
 	limit, _ := p.cursor.Limit()
 	p.seekLocked(to.Offset, to.Epoch)
+
 	if !validated {
 		p.cursor.RequireValidation()
 	}

@@ -47,9 +47,12 @@ func (p *State) setLeaderLocked(leader, epoch int32) bool {
 	if p.closed || epoch < p.leaderEpoch || unchanged {
 		return false
 	}
+
 	newEpoch := epoch > p.leaderEpoch
 	p.leader = leader
 	p.leaderEpoch = epoch
+	// The new leader may have truncated the log. A Fetch at the old offset would skip the records that replaced
+	// its tail.
 	if newEpoch {
 		p.cursor.RequireValidation()
 	}

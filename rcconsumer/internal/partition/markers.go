@@ -51,6 +51,7 @@ func (p *State) stalledLocked() bool {
 // applyWaitLocked acts on the wait's part of a scan.
 func (p *State) applyWaitLocked(res *pass.Result) {
 	p.backOffAfterMissLocked(res.Wait.Misses)
+	// Returning the batch could leak aborted records, and dropping it could lose committed ones.
 	if res.Wait.Undecidable != nil {
 		anomalies := p.events.Scan.Anomalies
 		p.stopAtAnomalyLocked(res.Next, anomalies[len(anomalies)-1])

@@ -48,6 +48,7 @@ func (p *State) OutdateIfHeld() {
 
 func (p *State) outdateIfHeldLocked() {
 	if p.fetcher != nil && p.fetcher.Held() {
+		// Responses skip a parked partition, so it would stay outdated.
 		p.unparkLocked()
 		p.setOutdatedLocked(true)
 	}
@@ -74,7 +75,9 @@ func (p *State) LeftOutQuery(now time.Time, l LeftOut) (q EndOffsetsQuery, due b
 	if watched && !p.outdatedLocked() || p.cursor.ExpectsData(p.pos.end()) {
 		return EndOffsetsQuery{}, false
 	}
+
 	due = p.pos.end() >= 0 && p.respondsLocked(now)
+	// Nothing watches the end offset from now on, so CaughtUp could be true despite new records.
 	if p.paused() && (!due || now.Sub(p.pausedAt) >= l.MaxPause) {
 		p.unparkLocked()
 		p.setOutdatedLocked(true)
@@ -89,8 +92,10 @@ func (p *State) ApplyEnd(q EndOffsetsQuery, end int64) (backlog bool) {
 	p.lockPassive()
 	defer p.unlock()
 	if p.logVersion != q.logVersion {
+		// The offset may be from before a truncation or recreation, and the position might never reach it.
 		return false
 	}
+
 	now := time.Now()
 	if end >= p.pos.end() { // only a Fetch can explain a lower one
 		p.listedAt = now
@@ -103,6 +108,7 @@ func (p *State) ApplyEnd(q EndOffsetsQuery, end int64) (backlog bool) {
 		}
 		p.events.LSOChanged = p.updateEndOffsetsLocked(p.endOffsetsEpoch, -1, lso, end, now)
 	}
+
 	backlog = p.cursor.ExpectsData(p.pos.end())
 	p.setOutdatedLocked(backlog)
 	return backlog

@@ -39,11 +39,15 @@ func (p *State) parkIfIdleLocked(pr *Response) {
 	if !idle || p.fetcher != pr.Fetcher || p.env.PrefersLag || !p.pausedAt.IsZero() {
 		return
 	}
+
+	// Plans skip a parked partition. If its next request differed from the one in the session, the broker would
+	// never get it.
 	plan := fetchsched.NewPlan(pr.Received, fetchsched.AllPartitions, false)
 	next, result := p.offerLocked(pr.Broker, pr.Received, &plan)
 	if result != Selected || !next.sameRequest(pr.Target) || !plan.Idle() || next.OmitRack {
 		return
 	}
+
 	var replicaDeadline time.Time
 	if pr.Target.fromFollower {
 		replicaDeadline = p.readReplica.Deadline()

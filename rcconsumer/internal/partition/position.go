@@ -70,6 +70,8 @@ func (p *State) positionLocked() Position {
 	if !p.queue.Deliverable() && pos.Next >= p.cursor.Offset() { // the compacted tail follows the fetch offset
 		pos.CompactedTo = p.cursor.CompactedTo()
 	}
+
+	// In these states, a position at or beyond the end offset does not show that all records were read.
 	resetting := p.cursor.State() == cursor.AwaitReset || p.queue.LastReset() >= 0
 	beyondEnd := pos.HighWatermark >= 0 && pos.Next > pos.HighWatermark
 	pos.ResetPending = resetting || beyondEnd || p.topicID.Suspect() || p.failures.stopped.Active()
@@ -94,16 +96,23 @@ func (p *State) advanceLocked() (moved bool) {
 			p.advanceToLocked(k.First(), epoch)
 			break
 		}
+
 		p.advanceToLocked(cf.End, cf.EndEpoch)
 		cf.ReleaseResponse()
 		if cf.Err != nil {
+			// The fetch stays queued until a poll takes its error, which would otherwise be lost.
 			break
 		}
+
 		if cf.Reset {
+			// The application may still commit truncated records. That must not acknowledge the new ones at their
+			// offsets.
 			if cf.ResetOffset < p.pos.Next {
 				p.env.Origins.truncate(p.Key(), p.topicID.ID(), kgo.EpochOffset{Epoch: cf.ResetEpoch, Offset: cf.ResetOffset})
 			}
 			p.group.reset(p.pos.Next, kgo.EpochOffset{Epoch: cf.ResetEpoch, Offset: cf.ResetOffset})
+			// The reset skips records that are still in the log. Commits would pass them like a gap, which only
+			// CommitStartOffset allows.
 			if readable := max(p.pos.Next, cf.LogStartOffset); readable < cf.ResetOffset && !p.env.CommitsStart {
 				p.group.tracker.Skip(readable)
 			}
@@ -169,17 +178,23 @@ func (p *State) Seek(to kgo.EpochOffset) {
 }
 
 func (p *State) userSeekLocked(to kgo.EpochOffset) {
+	// The group's offset has not arrived. Initialize must still record it, and does nothing once the cursor has
+	// moved.
 	if p.cursor.State() == cursor.Initializing {
 		p.group.deferSeek(to)
 		return
 	}
-	if to.Epoch == 0 && p.leaderEpoch != 0 && to != p.positionOffsetLocked() { // probably an omitted field
+
+	// Epoch 0 is probably an omitted field. Its validation would report a truncation at the end of that epoch, and
+	// rewind.
+	if to.Epoch == 0 && p.leaderEpoch != 0 && to != p.positionOffsetLocked() {
 		to.Epoch = -1
 	}
 	p.start = kgoopt.Offset{At: to.Offset, Epoch: -1, Stored: true}
 	if to.Offset < p.invisibleFrom.Offset || to.Offset > p.pos.Next || p.pos.Next < 0 { // a program may seek to where it is before each poll
 		p.offsetSource = chosen
 	}
+
 	if p.continuesAtLocked(to) {
 		p.group.leave(p.pos.Next)
 		p.pos.Next = to.Offset
@@ -189,6 +204,7 @@ func (p *State) userSeekLocked(to kgo.EpochOffset) {
 		p.cursor.RequireValidation()
 		p.cursor.Outcomes().ForgetListedAborts()
 	}
+
 	p.group.tracker.Move(to, true)
 	p.group.annotation.set(nil)
 }
@@ -199,6 +215,8 @@ func (p *State) continuesAtLocked(to kgo.EpochOffset) bool {
 	mayHaveBacklog := p.pos.end() < 0 || p.cursor.ExpectsData(p.pos.end())
 	failing := p.failures.fetch.Active() || p.failures.list.Active() || p.failures.decode.Active()
 	reading := p.queue.Deliverable() || p.cursor.HasUndecided() || mayHaveBacklog && !failing
+
+	// Only a real seek ends a stop, discards queued errors and resets, and fetches misjudged batches again.
 	return p.cursor.State() == cursor.Fetching && !p.failures.stopped.Active() && reading && !p.misjudged && p.leadsToPositionLocked(to) &&
 		!slices.ContainsFunc(p.queue.All(), func(cf *fetchbuf.CompletedFetch) bool { return cf.Err != nil || cf.Reset })
 }
@@ -218,18 +236,23 @@ func (p *State) seekLocked(at int64, epoch int32) {
 	if p.closed {
 		return
 	}
+
 	p.clearBufferLocked()
 	p.cursor.SeekTo(at, epoch)
 	p.group.leave(p.pos.Next)
 	p.pos.NextEpoch = p.cursor.Epoch()
 	p.pos.Next = at
 	p.invisibleFrom = p.positionOffsetLocked()
+
 	p.misjudged = false
 	p.lastTimestamp = time.Time{}
 	p.retry = retryState{}
 	p.failures.list.Reset()
 	p.failures.decode.Reset()
 	p.failures.stopped.Reset()
+
+	// SeekTo has restarted the cursor. After a seek in a revoke callback, polls would return another member's
+	// records.
 	if p.group.revoked() {
 		p.cursor.Stop()
 	}

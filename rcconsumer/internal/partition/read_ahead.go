@@ -180,15 +180,19 @@ func (s *Stream) Deliver(pr *Response, extent readahead.Extent, offset int64) (a
 	p := s.Target.Partition
 	p.lock()
 	defer p.unlock()
+
+	// A scan takes missing offsets for compacted ones, so a range for another offset or log could skip records.
 	if s.validLocked() && p.cursor.Offset() == offset {
 		if pr.Received.After(p.topicID.ConfirmedAt()) {
 			p.topicID.FetchSucceeded(pr.byName(), pr.Received)
 		}
 		p.applyEndOffsetsLocked(pr, false)
 		result := p.scanLocked(pr)
+
 		// After a jump back, a cached range could be older than the markers that would decide it.
 		ok = result.Progressed && !result.BadBatch && !result.jumped
 		p.ahead.recordJump(result.jumped && p.cursor.ExpectsData(p.pos.end()), 0)
+		// The log may have grown while the range was cached, so CaughtUp must not trust its end offset.
 		p.setOutdatedLocked(!p.cursor.ExpectsData(p.pos.end()) && time.Since(pr.Received) > MaxEndsAge)
 		p.extent = extent
 		p.ahead.record(s.Target.gen, len(pr.Part.RecordBatches))

@@ -65,16 +65,19 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 	if p.sourceLocked() != broker || plan.LookAhead() && !p.cursor.Wait().LooksAhead() {
 		return Target{}, Skipped
 	}
+
 	p.planned = false
 	if !p.fetchableLocked(now) || p.readsAheadLocked() {
 		return Target{}, Skipped
 	}
+
 	snap := p.scheduleInputLocked()
 	usefulBytes := p.usefulBytesLocked()
 	snap.Overdue = snap.Backlog && (p.cursor.Wait().Pending() || usefulBytes > 0)
 	if !plan.Add(&snap) {
 		return Target{}, Skipped
 	}
+
 	p.plannedGen = p.cursor.Gen()
 	p.planned = true
 	return Target{
@@ -132,6 +135,7 @@ func (p *State) fetchableLocked(now time.Time) bool {
 }
 
 func (p *State) hasValidOffsetLocked() bool {
+	// In a truncated or recreated log, a Fetch at the old offset may succeed, and skip the new records below it.
 	return p.cursor.State() == cursor.Fetching && !p.mustValidateLocked() && !p.topicID.BlocksFetch()
 }
 
@@ -145,7 +149,9 @@ func (p *State) Route() {
 	if !p.closed && source != NoLeader {
 		f = p.env.Owner.Attach(p, source)
 	}
+
 	if p.fetcher != nil && p.fetcher != f {
+		// The new fetcher does not know of the held request, so CaughtUp would trust an old end offset.
 		p.outdateIfHeldLocked()
 		p.fetcher.Remove(p)
 	}

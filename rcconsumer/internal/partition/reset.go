@@ -56,9 +56,11 @@ func (p *State) awaitResetLocked(strategy resetStrategy) {
 // bounds. Buffered records remain valid and are kept.
 func (p *State) handleOutOfRangeLocked() {
 	tries := 0
+	// The count raises the backoff if Fetch and ListOffsets keep disagreeing about this offset.
 	if p.reset.outOfRange && p.reset.from == p.cursor.Decided() {
 		tries = p.reset.tries + 1
 	}
+
 	compactedTo := p.cursor.CompactedTo()
 	p.cursor.AwaitReset()
 	p.reset = resetStrategy{
@@ -85,6 +87,8 @@ func (p *State) startResetLocked(failingSince time.Time) *ResetJob {
 		Partition: p, LeaderEpoch: p.leaderEpoch, FailingSince: failingSince,
 		leader: p.leader, gen: p.cursor.Gen(), strategy: p.reset, policy: p.env.ResetPolicy, epoch: p.cursor.Epoch(),
 	}
+	// A Fetch by name may be out of range because the topic was recreated. An ordinary reset could skip the new
+	// topic's first records.
 	if p.reset.outOfRange && p.topicID.Unguarded() {
 		j.UnverifiedID = p.topicID.ID()
 	}
@@ -114,12 +118,14 @@ func (p *State) applyResetLocked(j *ResetJob) {
 		return
 	}
 	p.failures.list.Reset()
+
 	if spec := j.strategy.spec; !j.strategy.outOfRange && spec.At == kgoopt.AtCommitted && !spec.ByTime {
 		err := fmt.Errorf("topic %s partition %d: %w", p.topic, p.id, ErrNoCommittedOffset)
 		p.stopWithErrorLocked(err)
 		p.queueErrorLocked(err)
 		return
 	}
+
 	if !j.strategy.outOfRange {
 		to := j.resolve(j.strategy.spec)
 		if s := j.strategy; s.corrects && to.Offset < s.from {
@@ -128,11 +134,14 @@ func (p *State) applyResetLocked(j *ResetJob) {
 		} else if s.corrects {
 			to = ListedOffset{Offset: s.from, Epoch: -1}
 		}
+
 		p.retry.attempts = 0
 		p.seekLocked(to.Offset, to.Epoch)
 		p.offsetSource = inLog
 		p.group.tracker.Start(p.positionOffsetLocked())
 		p.events.Moved = true
+
+		// Without a commit, the next owner would start at a later offset, and skip the records in between.
 		if p.env.CommitsStart && (j.strategy.spec.IsMoving() || j.strategy.replacesCommit) && p.pos.Committed < 0 {
 			p.group.tracker.SetMovingStart()
 			p.events.CommitStart = true
@@ -166,6 +175,7 @@ func (p *State) resolveOutOfRangeLocked(j *ResetJob) {
 		p.events.Loss = j.strategy.outOfRangeLoss(start, min(max(from, start), end))
 		return
 	}
+
 	to, lost := j.outOfRangeTarget(start, end)
 	var err error
 	if lost {
@@ -174,6 +184,7 @@ func (p *State) resolveOutOfRangeLocked(j *ResetJob) {
 			ResetTo: to.Offset, ResetToEpoch: to.Epoch,
 		}
 	}
+
 	p.resetEndOffsetsLocked(start, end)
 	p.queueResetLocked(to, err)
 	p.events.Reset = &ResetEvent{From: from, To: to.Offset}

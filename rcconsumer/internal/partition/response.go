@@ -71,11 +71,13 @@ func (p *State) ApplyFetch(pr *Response) FetchResult {
 	defer p.unlock()
 	decided := p.cursor.Decided()
 	result := p.handleResponseLocked(pr)
+
 	if p.cursor.Decided() == decided && p.readsTowardsMarkerLocked() {
 		p.readReplica.Prolong()
 	} else if result.Served && pr.Target.fromFollower {
 		p.readReplica.Served()
 	}
+
 	p.events.Decode = p.nextToDecodeLocked() != nil
 	p.parkIfIdleLocked(pr)
 	return result
@@ -99,8 +101,12 @@ func (p *State) handleResponseLocked(pr *Response) FetchResult {
 		p.outdateIfHeldLocked()
 	}
 	if p.cursor.Gen() != pr.Target.gen {
+		// A seek, an eviction or a new leader has overtaken the request. Batches for the old offset could skip
+		// records at the new one.
 		return FetchResult{}
 	}
+
+	// Such a response has no LSO and no aborted transactions, so aborted records would leak.
 	if pr.Version < minFetchVersion {
 		p.failLocked(p.env.Errors.FetchVersion(pr.Version, minFetchVersion))
 		return FetchResult{}
@@ -111,6 +117,7 @@ func (p *State) handleResponseLocked(pr *Response) FetchResult {
 	if p.handleDivergingEpochLocked(pr) {
 		return FetchResult{Served: true}
 	}
+
 	wasCaughtUp := p.positionLocked().CaughtUp()
 	p.events.FirstFetch = p.env.InGroup && !p.topicID.Fetched()
 	p.topicID.FetchSucceeded(pr.byName(), pr.Received)
@@ -120,7 +127,10 @@ func (p *State) handleResponseLocked(pr *Response) FetchResult {
 	redirected := p.adoptPreferredReplicaLocked(pr)
 	p.setOutdatedLocked(false)
 	p.cutShort = false
-	if len(pr.Part.RecordBatches) > 0 && pr.Target.Offset == p.cursor.Offset() { // a redirect drops the batches that wait for markers
+
+	// Under RequireMarkers, a redirect has just dropped the waiting batches and moved the fetch offset back. A
+	// scan of this response would skip them.
+	if len(pr.Part.RecordBatches) > 0 && pr.Target.Offset == p.cursor.Offset() {
 		few := len(pr.Part.RecordBatches) <= fetchsched.FewBytes || pr.end(p.env.ReadUncommitted)-pr.Target.Offset <= fetchsched.FewOffsets
 		p.events.Live = pr.Target.live && few && !p.queue.Deliverable()
 		result := p.scanLocked(pr)
@@ -132,12 +142,17 @@ func (p *State) handleResponseLocked(pr *Response) FetchResult {
 		}
 		return result
 	}
+
 	p.retry.attempts = 0
 	p.failures.fetch.Reset()
-	if p.queue.Head() == nil && p.pos.Next < p.cursor.Decided() { // after a seek that has kept the fetch offset
+
+	// A seek back over markers and aborted records keeps the fetch offset. No response brings them again, so the
+	// position would stay before them and never be caught up.
+	if p.queue.Head() == nil && p.pos.Next < p.cursor.Decided() {
 		p.advanceToLocked(p.cursor.Decided(), p.cursor.Epoch())
 		p.events.Moved = true
 	}
+
 	if redirected {
 		return FetchResult{Progressed: true, Served: true}
 	}
@@ -156,19 +171,27 @@ func (p *State) handleEmptyLocked(pr *Response) (served bool) {
 	if p.cursor.Wait().LooksAhead() {
 		return p.handleEmptyLookAheadLocked(pr)
 	}
+
 	e := cursor.Empty{
 		End: pr.end(p.env.ReadUncommitted), Redirected: pr.Part.PreferredReadReplica >= 0, Probe: pr.Probe,
 		Displaced: !pr.First && pr.TotalBytes > 0, Full: int64(pr.TotalBytes) >= pr.MaxBytes/2,
 	}
 	effect := p.cursor.OnEmpty(e, pr.Received)
-	if effect == cursor.Compacted && p.cursor.TrustList() { // no response will decide them
+
+	// Compaction has left nothing after the undecided batches, so they would wait forever for a response that
+	// decides them.
+	if effect == cursor.Compacted && p.cursor.TrustList() {
 		return true
 	}
+	// The marker of a waiting batch may be beyond the LSO. Without this, the look-ahead for it would never start.
 	if p.env.RequireMarkers && (effect == cursor.Compacted || pr.Target.Offset >= e.End) {
 		p.cursor.ReachEnd(p.pos.Next)
 	}
+
 	p.events.LookupDue = p.events.LookupDue || effect == cursor.CheckTail
 	p.events.Moved = p.events.Moved || effect == cursor.Compacted
+
+	// The fetch offset will never reach a pending stop in a compacted tail, so polls would never get its error.
 	if limit, limited := p.cursor.Limit(); limited && effect == cursor.Compacted && limit <= p.cursor.CompactedTo() {
 		p.cursor.Stop() // no record is left before the limit
 		p.repeatStopErrorLocked()
@@ -192,12 +215,17 @@ func (p *State) scanLocked(pr *Response) FetchResult {
 	res := pr.Scanner.Scan(p.passOptionsLocked(pr), pr.Part.RecordBatches, pr.Part.AbortedTransactions)
 	p.stats.AddScan(res.Counts, len(pr.Part.RecordBatches))
 	p.reportScanLocked(&res, pr)
+
+	// A response that only extends the undecided batches, or starts or ends a search, is progress too. A large
+	// transaction would otherwise cause backoffs and a NoProgressError.
 	decided := res.Next > p.cursor.Decided()
 	searching := res.Undecided.Searching()
 	progressed := decided || res.Undecided.End(res.Next) != p.cursor.Offset() || searching != p.cursor.Undecided().Searching()
 	if p.env.RequireMarkers {
 		progressed = res.Wait.Advanced
 	}
+
+	// The same request would get the same response, in a busy loop. Try the leader, or else back off.
 	if res.Err == nil && !progressed && pr.Target.fromFollower {
 		p.fallBackToLeaderLocked(p.noProgressError(len(pr.Part.RecordBatches)))
 		return FetchResult{Served: true}
@@ -206,12 +234,14 @@ func (p *State) scanLocked(pr *Response) FetchResult {
 		p.handleNoProgressLocked(len(pr.Part.RecordBatches))
 		return FetchResult{Served: true}
 	}
+
 	cf := &fetchbuf.CompletedFetch{
 		Batches: res.Kept, End: res.Next, Lease: pr.Lease, Bytes: len(pr.Part.RecordBatches),
 		Broker: pr.Broker, DecodeAhead: p.env.mayDecodeAhead(&res),
 		HighWatermark: pr.Part.HighWatermark, LastStableOffset: pr.Part.LastStableOffset, LogStartOffset: pr.Part.LogStartOffset,
 	}
 	buffered := cf.HasRecords()
+	// The batches point into the response, whose memory must not be reused while they are buffered.
 	pr.Lease.Retain()
 	pr.Lease.ChargeIndex(pr.Part.RecordBatches, res.Kept)
 	if decided && (p.cursor.Undecided().Pending() || p.cursor.Undecided().Searching()) {
@@ -220,6 +250,8 @@ func (p *State) scanLocked(pr *Response) FetchResult {
 	if res.Wait.Released > 0 {
 		cf.Join(res.Wait.Released)
 	}
+
+	// A stop sets the cursor's limit. Advance then stops the cursor there, and the switch below cuts the batches.
 	if i := firstHarmful(res.Anomalies, pr.Scanner); i >= 0 && p.env.FailOnAnomaly {
 		p.stopAtAnomalyLocked(pr.Scanner.OffsetOf(res.Anomalies[i]), p.events.Scan.Anomalies[i])
 	}
@@ -230,8 +262,10 @@ func (p *State) scanLocked(pr *Response) FetchResult {
 		p.lastTimestamp = timestampOfFirstBatch(pr.Part.RecordBatches)
 	}
 	p.readReplica.Current(pr.Received)
+
 	switch {
 	case p.cursor.State() == cursor.Stopped:
+		// The batches from the limit on may have aborted records, so polls get the error in their place.
 		limit, _ := p.cursor.Limit()
 		cf.FailAt(limit, p.failures.stopped.Load().Err)
 	case res.Err != nil && pr.Fetcher == nil: // after read-ahead, the fetcher finds the batch again
@@ -245,7 +279,9 @@ func (p *State) scanLocked(pr *Response) FetchResult {
 		p.retry.attempts = 0
 		p.failures.fetch.Reset()
 	}
+
 	p.appendLocked(cf)
+
 	// A whole search is one turn, except that of a live partition, which gets no higher limit to end it soon.
 	served := decided || !searching || p.liveLocked()
 	return FetchResult{Progressed: progressed, Served: served, Buffered: buffered, Searching: searching && !buffered, BadBatch: res.Err != nil, jumped: res.Wait.Jumped}
@@ -275,12 +311,16 @@ func (p *State) passOptionsLocked(pr *Response) pass.Options {
 	if p.env.ReadUncommitted || p.env.RequireMarkers {
 		return o
 	}
+
+	// The broker's aborted transactions may omit one that ends after the response. Its batches stay undecided, or
+	// they would leak.
 	o.Hold = pass.Hold{
 		Below: pr.Part.LastStableOffset, ReplicaFetchBytes: p.env.ReplicaFetchBytes, Outcomes: p.cursor.Outcomes(),
 	}
 	if !pr.Target.Search.NoCopy { // Hold.OutcomeOnly would also search for a small transaction that follows
 		o.Hold.CopyBytes = o.Undecided.Bytes() + int(p.env.Budget.UndecidedRoom(o.Undecided.Searching()))
 	}
+	// Nothing is fetched beyond a stop, so batches that waited for a later response would never be returned.
 	if limit, limited := p.cursor.Limit(); limited {
 		o.Hold.Below = min(o.Hold.Below, limit)
 	}

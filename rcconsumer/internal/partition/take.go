@@ -49,8 +49,11 @@ func (p *State) Take(turn Turn, out *Taken) (cost Cost, ok bool) {
 	if len(fp.Records) > 0 {
 		parts = append(parts, fp.Records)
 	}
+
 	p.lock()
 	if p.polling {
+		// The other poll has released the lock to decode or to call hooks. Both would open the same chunk, and
+		// records could be returned out of order.
 		p.unlock()
 		return Cost{}, false
 	}
@@ -67,9 +70,11 @@ func (p *State) Take(turn Turn, out *Taken) (cost Cost, ok bool) {
 	out.Few = p.queue.Bytes() <= fetchsched.FewBytes
 	cost.WireBytes = p.stats.DeliveredBytes - delivered
 	p.events.Moved = p.pos.Next != before && len(parts) == 0 // a decoded batch had no records to return
+	// A partition with a full buffer is left out of requests until this wakes its fetcher.
 	p.events.Freed = p.queue.Head() != head
 	p.events.Decode = !turn.Finishing && p.nextToDecodeLocked() != nil
 	p.unlock()
+
 	fp.Partition = p.id
 	fp.Records = p.env.Chunks.Concat(parts)
 	return cost, true
@@ -80,24 +85,29 @@ func (p *State) takeChunksLocked(turn Turn, parts [][]*kgo.Record, fp *kgo.Fetch
 	limit := turn.Limit
 	maxBytes := p.env.Limits.Get().turnBytes(p.queue.Joined())
 	delivered := p.stats.DeliveredBytes
+
 	for !limit.Reached() && !p.paused() {
 		limit.Fetched = maxBytes - (p.stats.DeliveredBytes - delivered)
 		if !p.queue.MidChunk() {
+			// The first batch is always taken, or one above the limit would block the partition forever.
 			turnIsOver := len(parts) > 0 && p.queue.NextBatchBytes() > limit.Fetched
 			if turn.Finishing || turnIsOver || !p.prepareHeadLocked(cmp.Or(turn.Chunk, *limit)) {
 				break
 			}
 		}
+
 		cf := p.queue.Head()
 		fp.HighWatermark = cf.HighWatermark
 		fp.LastStableOffset = cf.LastStableOffset
 		fp.LogStartOffset = cf.LogStartOffset
 		if !cf.HasRecords() {
+			// A program may skip the records of a partition that has an error, and would lose them.
 			if len(parts) == 0 {
 				fp.Err = p.takeErrorLocked(cf)
 			}
 			break // an error that follows records is returned by the next poll
 		}
+
 		ahead := cf.Chunks[0].Ahead
 		chunkBytes = cf.Chunks[0].Size
 		parts = append(parts, p.takeRecordsLocked(limit))
@@ -119,7 +129,9 @@ func (p *State) TakeOne() *kgo.Record {
 		p.unlock()
 		return nil
 	}
+
 	head := p.queue.Head()
+	// This precedes the take, so that auto-commit covers the previous record but not this one.
 	p.group.tracker.EndProcessing()
 	r := p.takeRecordsLocked(&fetchbuf.Limit{Records: 1})[0]
 	p.events.Freed = p.queue.Head() != head
@@ -133,9 +145,13 @@ func (p *State) TakeWithinBatch(n int, out *Taken) bool {
 	p.lock()
 	defer p.unlock()
 	cf := p.queue.Head()
+
+	// The start of a batch adds to the cost of a turn, and its end may free memory for which the fetcher waits.
+	// Hooks release the lock. Only Take handles those.
 	if p.polling || p.env.Hooks.wantsRecords || !p.queue.MidChunk() || !cf.Resumed || cf.Chunks[0].Counts[0] <= n || p.paused() {
 		return false
 	}
+
 	p.group.tracker.EndProcessing()
 	out.TopicID = p.topicID.ID()
 	out.Fetched = kgo.FetchPartition{
@@ -166,20 +182,26 @@ func (p *State) takeRecordsLocked(limit *fetchbuf.Limit) []*kgo.Record {
 	cf := p.queue.Head()
 	chunk := cf.Chunks[0]
 	n := min(len(chunk.Records), limit.Records)
+	// Without the capacity limit, an append by the application would overwrite the next records.
 	records := chunk.Records[:n:n]
 	chunk.Records = chunk.Records[n:]
 	limit.Records -= n
+
 	if n > 0 {
+		// This must see the position before the records, or auto-commit would pass them, and an abort would not
+		// repeat them.
 		p.group.tracker.BeginProcessing(p.commitPositionLocked())
 		p.lastTimestamp = records[n-1].Timestamp
 		p.invisibleFrom = kgo.EpochOffset{Epoch: records[n-1].LeaderEpoch, Offset: records[n-1].Offset + 1}
 	}
 	p.recordReturnedLocked(cf, records)
+
 	if len(chunk.Counts) == 0 {
 		limit.Bytes -= chunk.Charged
 		p.env.Chunks.Retire(cf.RemoveChunk(p.env.Budget))
 	}
 	p.advanceLocked() // a finished fetch would hide the next from other goroutines
+
 	if p.env.Hooks.wantsRecords {
 		p.unlock()
 		p.env.Hooks.unbuffered(records, true)
@@ -205,9 +227,12 @@ func (p *State) recordReturnedLocked(cf *fetchbuf.CompletedFetch, records []*kgo
 			records = records[n:]
 			cf.Resumed = true
 		}
+
 		if chunk.Counts[0] > 0 {
+			// The position must not pass the rest of the batch.
 			return
 		}
+		// Compaction may have removed the batch's last records, so its end can be beyond the last returned one.
 		p.advanceToLocked(k.Last+1, k.Epoch)
 	}
 }

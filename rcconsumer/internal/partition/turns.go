@@ -103,6 +103,7 @@ func (o *TurnOrder) removeReady(p *State) {
 
 // NextLive removes and returns a live partition whose turn it is, or nil.
 func (o *TurnOrder) NextLive() *State {
+	// Live partitions that alone exceed the application's capacity would starve the backlogs.
 	if o.liveCredit < 0 && len(o.ready) > 0 {
 		return nil
 	}
@@ -133,6 +134,7 @@ func (o *TurnOrder) Charge(p *State, live bool, cost int64, full FullTurn) (tota
 		}
 		return p.turn.total
 	}
+
 	if cost > 0 {
 		o.clock = max(o.clock, p.turn.began)
 	}
@@ -143,6 +145,8 @@ func (o *TurnOrder) Charge(p *State, live bool, cost int64, full FullTurn) (tota
 	} else {
 		ready++
 	}
+
+	// The cap keeps live partitions from saving up credit during a long backlog, and then starving it.
 	earned := cost * max(int64(o.live.Len()), ready) / ready
 	o.liveCredit = min(o.liveCredit, int64(full)) + earned
 	return p.turn.total

@@ -88,10 +88,12 @@ func (p *State) handleTruncationLocked(epoch int32, end int64) {
 	from, fromEpoch := p.dropUnreadLocked()
 	p.resetEndOffsetsLocked(p.pos.LogStartOffset, -1)
 	p.events.LookupDue = true
+
 	if from <= end {
 		p.cursor.RequireValidation()
 		return
 	}
+
 	lost := &kgo.ErrDataLoss{
 		Topic: p.topic, Partition: p.id, ConsumedTo: from, ConsumedToEpoch: fromEpoch, ResetTo: end, ResetToEpoch: epoch,
 	}
@@ -111,10 +113,12 @@ func (p *State) handleUnknownEpochLocked() {
 		p.dropUnreadLocked() // the leader may know the position's epoch
 		return
 	}
+
 	if p.lastFetchedTimestampLocked().IsZero() {
 		p.cursor.ForgetEpoch()
 		return
 	}
+
 	epoch := p.cursor.Epoch()
 	if p.env.ResetPolicy.NoReset && epoch <= p.leaderEpoch {
 		p.cursor.Validated()
