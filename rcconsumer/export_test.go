@@ -43,6 +43,6 @@ func Parked(c *Consumer) (n int) {
 
 // IgnorePositions has the effect of records that no getter has followed.
 func IgnorePositions(c *Consumer) {
-	c.pacing.looked.Store(false)
-	c.pacing.followsLook()
+	c.pacing.positionWasRead.Store(false)
+	c.pacing.expectsPositionRead()
 }

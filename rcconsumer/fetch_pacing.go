@@ -24,26 +24,37 @@ import (
 //   - If an end offset is outdated all the same, CaughtUp returns false. Its refresh then ends a waiting
 //     poll, because no further record may come.
 
-// pacing is the application's side of this. It is safe for concurrent use.
+// pacing holds the application's state, on which the fetchers' holds depend. A getter is a method that
+// returns positions, such as Consumer.Position. It is safe for concurrent use.
 type pacing struct {
 	stableWaits atomic.Int32   // calls of WaitStable in progress
 	demand      notify.Waiters // the fetchers that hold back
 
-	// looked is set at the start and by each getter, and cleared by the next records.
-	looked    atomic.Bool
-	use       atomic.Int32 // of positions; it only grows
-	firstLook sync.Once
+	use       atomic.Int32 // positionsUndecided, positionsIgnored or positionsRead
+	firstRead sync.Once    // the transition to positionsRead
+	// positionWasRead is set by each getter, and cleared by the next returned records. It is also set at
+	// the start, because a getter may follow the first records.
+	positionWasRead atomic.Bool
 
 	outdatedAt monitor.AtomicTime // when the latest partition became outdated
-	// asked is set from a CaughtUp that could not tell until the next refresh. answered is set
-	// from that refresh until a poll returns.
-	asked, answered atomic.Bool
+
+	// After CaughtUp was false because of outdated end offsets, a poll must return even without records:
+	//
+	//	idle --wantRefresh--> refreshWanted --endsRefreshed--> refreshArrived --a poll returns--> idle
+	//
+	// Both are set if another CaughtUp finds outdated end offsets before that poll.
+	refreshWanted, refreshArrived atomic.Bool
 }
 
-// The values of pacing.use.
+// The states of pacing.use, which decide how long a fetcher may hold back a request. No transition goes back.
 const (
+	// positionsUndecided is the initial state. Holds are brief, because CaughtUp may follow the first records.
+	// A getter leads to positionsRead. Without one, the poll after those records leads to positionsIgnored.
 	positionsUndecided = iota
-	positionsIgnored   // no getter has followed the first records
+	// positionsIgnored allows long holds, which save requests but let the end offsets fall behind. A getter
+	// marks them as outdated, and leads to positionsRead.
+	positionsIgnored
+	// positionsRead is final. Holds are brief, so the end offsets stay current.
 	positionsRead
 )
 
@@ -53,20 +64,21 @@ func (pc *pacing) ignoresPositions() bool { return pc.use.Load() == positionsIgn
 func (pc *pacing) holdsMayBeLong() bool {
 	use := pc.use.Load()
 	if use == positionsRead {
-		pc.firstLook.Do(func() {}) // waits for a first getter that is still marking them
+		pc.firstRead.Do(func() {}) // waits for a first getter that is still marking them
 	}
 	return use == positionsIgnored
 }
 
-// followsLook precedes an attempt to return records, and reports whether a getter may follow them.
-func (pc *pacing) followsLook() bool {
-	looked := pc.looked.Load()
+// expectsPositionRead reports whether the application will probably read a position after the next records.
+// Only polls may call it, because it also makes the transition to positionsIgnored.
+func (pc *pacing) expectsPositionRead() bool {
+	wasRead := pc.positionWasRead.Load()
 
 	// The first records were not followed by a getter. The swap fails if one has just been called.
-	if !looked && pc.use.Load() == positionsUndecided {
+	if !wasRead && pc.use.Load() == positionsUndecided {
 		pc.use.CompareAndSwap(positionsUndecided, positionsIgnored)
 	}
-	return looked
+	return wasRead
 }
 
 // beginStableWait keeps fetchers from holding back until end is called.
@@ -76,10 +88,10 @@ func (pc *pacing) beginStableWait() (end func()) {
 	return func() { pc.stableWaits.Add(-1) }
 }
 
-// look begins each getter of positions.
-func (c *Consumer) look() {
-	c.pacing.looked.Store(true)
-	c.pacing.firstLook.Do(func() {
+// recordPositionRead must be called by each getter before it takes its snapshot.
+func (c *Consumer) recordPositionRead() {
+	c.pacing.positionWasRead.Store(true)
+	c.pacing.firstRead.Do(func() {
 		// Holds were long until now. CaughtUp would be true for an old end offset, and a loop would stop before
 		// the end.
 		if c.pacing.use.Swap(positionsRead) == positionsIgnored {
@@ -116,9 +128,9 @@ type outdatedEnds struct {
 	p *partition.State
 }
 
-// ask records that CaughtUp could not tell.
-func (o outdatedEnds) ask() {
-	o.c.pacing.asked.Store(true)
+// wantRefresh makes the next refresh of end offsets end a poll, so that the application calls CaughtUp again.
+func (o outdatedEnds) wantRefresh() {
+	o.c.pacing.refreshWanted.Store(true)
 
 	// The refresh may have arrived since the Position was read. No other would then end the next poll.
 	if !o.p.Snapshot().EndsOutdated {
@@ -128,13 +140,13 @@ func (o outdatedEnds) ask() {
 
 // endsRefreshed wakes the polls that wait for an outdated end offset.
 func (c *Consumer) endsRefreshed() {
-	if takeFlag(&c.pacing.asked) {
-		c.pacing.answered.Store(true)
+	if takeFlag(&c.pacing.refreshWanted) {
+		c.pacing.refreshArrived.Store(true)
 	}
 	c.pollQueue.changed.Broadcast()
 }
 
-// pacer is a fetcher's side.
+// pacer holds one fetcher's state of pacing.
 type pacer struct {
 	c    *Consumer
 	held atomic.Bool // a request was held back, and there was no response since
@@ -153,7 +165,7 @@ func (pr *pacer) received(response *fetchbuf.Lease, hadBacklog bool) {
 	}
 }
 
-// busy returns fetchsched.Snapshot.Busy.
+// busy reports whether the application has yet to reach the latest response, and waits for nothing.
 func (pr *pacer) busy() bool {
 	if pr.latest != nil && pr.latest.Polled() {
 		pr.latest = nil

@@ -150,8 +150,9 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 
 	// A program that has read a position since its last records will probably call CaughtUp after this poll too.
 	// The poll must then leave the end offsets current, or a loop that checks only after records would never end.
-	looked, limit := c.pacing.followsLook(), int64(c.cfg.pollLimit(maxRecords).Records)
-	if looked {
+	needsCurrentEnds := c.pacing.expectsPositionRead()
+	limit := int64(c.cfg.pollLimit(maxRecords).Records)
+	if needsCurrentEnds {
 		c.releaseHeld(ctx, limit)
 	}
 
@@ -163,7 +164,7 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 			return true
 		}
 
-		if looked { // at each attempt, because a resume can outdate a partition during the poll
+		if needsCurrentEnds { // at each attempt, because a resume can outdate a partition during the poll
 			c.awaitEnds(ctx, limit)
 		}
 		c.gated(false, func() bool {
@@ -173,14 +174,14 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 		})
 
 		// An empty poll keeps the flag, because CaughtUp may follow only the next records.
-		if looked && delivered {
-			c.pacing.looked.Store(false)
+		if needsCurrentEnds && delivered {
+			c.pacing.positionWasRead.Store(false)
 		}
 
 		moved := c.cfg.returnOnProgress && c.pollQueue.takeMoved() // also cleared by a poll that returns records
-		answered := takeFlag(&c.pacing.answered)
+		refreshed := takeFlag(&c.pacing.refreshArrived)
 		// After a refresh, CaughtUp may be true and no further record may come, so the poll ends without any.
-		return len(fetches) > 0 || moved || answered
+		return len(fetches) > 0 || moved || refreshed
 	})
 	if err != nil {
 		return kgo.NewErrFetch(err)

@@ -18,7 +18,7 @@ func (c *Consumer) continueBatch(maxRecords int) kgo.Fetches {
 		return nil
 	}
 	out := polledPartition{p: c.pollQueue.onlyMidChunk()}
-	if out.p == nil || c.pacing.followsLook() || !out.p.TakeWithinBatch(maxRecords, &out.Taken) {
+	if out.p == nil || c.pacing.expectsPositionRead() || !out.p.TakeWithinBatch(maxRecords, &out.Taken) {
 		return nil
 	}
 
@@ -27,7 +27,7 @@ func (c *Consumer) continueBatch(maxRecords int) kgo.Fetches {
 	c.budget.ExpectPoll(limit)
 	c.activity.countTake()
 	c.pollQueue.continued(out.p, maxRecords, partition.FullTurnOf(limit), c.group != nil)
-	takeFlag(&c.pacing.answered)
+	takeFlag(&c.pacing.refreshArrived)
 
 	// Concurrent polls would overwrite each other's result.
 	if c.cfg.reuseRecords && c.activity.isOnlyPoll() {
