@@ -14,11 +14,18 @@ import (
 
 // continueBatch returns the result of such a poll, or nil if a whole one is needed.
 func (c *Consumer) continueBatch(maxRecords int) kgo.Fetches {
-	if maxRecords <= 0 || c.cfg.blockOnPoll || c.session != nil || c.ctx.Err() != nil || c.group != nil && c.group.pollTimer.hasError() {
+	if maxRecords <= 0 || c.needsWholePoll() {
 		return nil
 	}
+
 	out := polledPartition{p: c.pollQueue.onlyMidChunk()}
-	if out.p == nil || c.pacing.expectsPositionRead() || !out.p.TakeWithinBatch(maxRecords, &out.Taken) {
+	if out.p == nil {
+		return nil
+	}
+	if c.pacing.expectsPositionRead() { // only a whole poll refreshes the end offsets for CaughtUp
+		return nil
+	}
+	if !out.p.TakeWithinBatch(maxRecords, &out.Taken) {
 		return nil
 	}
 
@@ -34,6 +41,25 @@ func (c *Consumer) continueBatch(maxRecords int) kgo.Fetches {
 		return out.fetches(&c.reusedFetch)
 	}
 	return out.fetches(new(singleFetch))
+}
+
+// needsWholePoll reports whether the consumer's mode or state needs a step that continueBatch skips.
+func (c *Consumer) needsWholePoll() bool {
+	switch {
+	case c.cfg.blockOnPoll:
+		// The records must block rebalances, or their partition could be revoked while they are processed.
+		return true
+	case c.session != nil:
+		// recycleRecords must see a transaction's first poll. It would take a later one for the first, and
+		// reuse the memory of records that must stay valid until End.
+		return true
+	case c.ctx.Err() != nil:
+		// The poll must return kgo.ErrClientClosed, although the buffer may not be freed yet.
+		return true
+	default:
+		// The error of an exceeded MaxPollInterval must precede any further record.
+		return c.group != nil && c.group.pollTimer.hasError()
+	}
 }
 
 // onlyMidChunk returns the partition inside whose chunk the latest poll ended, unless a poll has other work first.
