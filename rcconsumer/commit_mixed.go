@@ -72,7 +72,7 @@ func (cr *commitRequest) settle(req *kmsg.OffsetCommitRequest, resp *kmsg.Offset
 			codes[k] = rp.ErrorCode
 			// Without the optional offsets, kgo would have handled these errors. If it has used up its retries, a
 			// second round would only delay the failure.
-			if !cr.offsets[k].Optional && (isCoordinatorError(rp.ErrorCode) && !retried || isMemberError(rp.ErrorCode)) {
+			if !cr.offsets[k].Optional && ((isCoordinatorError(rp.ErrorCode) && !retried) || isMemberError(rp.ErrorCode)) {
 				resend[rp.ErrorCode] = true
 			}
 		}

@@ -56,7 +56,7 @@ func (pending pendingOffsets) topicIDs(gt *groupTopics) map[string]topicid.ID {
 	for k, po := range pending {
 		id := ids[k.Topic]
 		// The current ID wins, or an offset of the deleted topic would get the valid ones rejected.
-		if id == topicid.None || topicid.Differ(id, po.TopicID) && po.TopicID == gt.topicID(k.Topic) {
+		if id == topicid.None || (topicid.Differ(id, po.TopicID) && po.TopicID == gt.topicID(k.Topic)) {
 			ids[k.Topic] = po.TopicID
 		}
 	}
@@ -121,7 +121,7 @@ func (cr *commitRequest) verify(ctx context.Context) error {
 // verifyOnce adds the verdicts for the topics of offsets, or abandons the offsets; see verifyOrAbandon.
 func (cr *commitRequest) verifyOnce(ctx context.Context, offsets pendingOffsets) error {
 	required := !cr.offsets.allOptional()
-	awaited := func() bool { return required || cr.auto && !cr.committer.idle() }
+	awaited := func() bool { return required || (cr.auto && !cr.committer.idle()) }
 	verdicts, abandoned, err := cr.committer.verifier.verifyOrAbandon(ctx, offsets.topics(), offsets, awaited)
 	maps.Copy(cr.verdicts, verdicts)
 	if abandoned {

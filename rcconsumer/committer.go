@@ -75,7 +75,7 @@ func (m commitMode) isTransactional() bool { return m == commitTransactional || 
 // commitsStart reports whether [CommitStartOffset] is in effect.
 func (c *config) commitsStart() bool {
 	switch {
-	case c.group == "" || c.commitMode.isTransactional() && !c.session:
+	case c.group == "" || (c.commitMode.isTransactional() && !c.session):
 		return false
 	case c.commitStart != nil:
 		return *c.commitStart
@@ -155,7 +155,7 @@ func (cm *committer) commitStartsOnRevoke(ctx context.Context) {
 
 	// In these modes commitOnRevoke does not run, and the application has no record whose commit would cover the
 	// reset.
-	if mode := cm.c.cfg.commitMode; mode == commitManual || mode == commitMarks && cm.c.cfg.onRevoked != nil {
+	if mode := cm.c.cfg.commitMode; mode == commitManual || (mode == commitMarks && cm.c.cfg.onRevoked != nil) {
 		maps.Copy(pending, cm.gather(partition.SelectReset))
 	}
 
@@ -311,7 +311,7 @@ func (pending pendingOffsets) firstError(resp *kmsg.OffsetCommitResponse) error 
 		for _, p := range t.Partitions {
 			err := kerr.ErrorForCode(p.ErrorCode)
 			optional := pending[partition.Key{Topic: t.Topic, Partition: p.Partition}].Optional
-			if err != nil && (!optional || allOptional && !isTopicError(err)) {
+			if err != nil && (!optional || (allOptional && !isTopicError(err))) {
 				return err
 			}
 		}

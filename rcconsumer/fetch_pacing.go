@@ -185,7 +185,7 @@ func (pr *pacer) hold(wake chan<- struct{}, brief bool) {
 
 	// A poll or the first getter may have signalled between the fetcher's decision and Add. The fetcher would miss
 	// that, and sleep through the whole hold.
-	if !pr.busy() || !brief && !pr.c.pacing.ignoresPositions() {
+	if !pr.busy() || (!brief && !pr.c.pacing.ignoresPositions()) {
 		notify.Signal(wake)
 	}
 }

@@ -81,7 +81,7 @@ func (f *fetcher) handleResponse(r *fetchplan.Response, result *fetchsched.Resul
 		if o.Searching {
 			result.Searched += int64(len(pr.Part.RecordBatches))
 		}
-		result.Decided = result.Decided || o.Progressed && o.Served
+		result.Decided = result.Decided || (o.Progressed && o.Served)
 		result.Buffered = result.Buffered || o.Buffered
 		if o.Served && !pr.Omitted {
 			served[p] = true

@@ -58,7 +58,7 @@ func rejectsTopicID(p kmsg.OffsetFetchResponseGroupTopicPartition) bool {
 // rejectedTopicID reports whether the coordinator does not know kgo's ID of a topic, of which
 // kgo got the given number of offsets. The response may have no name for an unknown ID.
 func (g *group) rejectedTopicID(topic string, offsets int) bool {
-	return slices.Contains(g.rejectedTopics, topic) || offsets == 0 && slices.Contains(g.rejectedTopics, "")
+	return slices.Contains(g.rejectedTopics, topic) || (offsets == 0 && slices.Contains(g.rejectedTopics, ""))
 }
 
 // groupStart describes where the group says that a partition starts.

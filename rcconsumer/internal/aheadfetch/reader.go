@@ -237,7 +237,7 @@ func (a *Reader) addBacklog(d *readahead.Demand, l readahead.Limits, now time.Ti
 			d.Backlog += b.Bytes
 			d.BatchBytes = max(d.BatchBytes, b.Sample.BatchBytes())
 		}
-		earned = earned || b.Earned && !b.Buffered
+		earned = earned || (b.Earned && !b.Buffered)
 	}
 	if !earned {
 		d.Backlog = 0

@@ -209,7 +209,7 @@ func (r *run) step(now time.Time) runEnd {
 	r.deliver(now)
 	if r.phase() == runThrottled {
 		r.a.conns.want(0, time.Time{})
-		return drainedUnless(r.requests > 0 || r.queued() > 0 && now.Before(r.idleAt))
+		return drainedUnless(r.requests > 0 || (r.queued() > 0 && now.Before(r.idleAt)))
 	}
 	allowance := r.pace.Allow(r.limits)
 	if r.phase() == runReading && (r.requests >= open || r.queued() == 0) { // otherwise the application is the limit
@@ -229,7 +229,7 @@ func (r *run) abandoned(now time.Time) bool {
 		r.polledAt = now
 		r.joinAttempts = attempts
 	}
-	return unpolled >= aheadIdleTimeout || unpolled >= aheadYieldTimeout && attempts != r.joinAttempts
+	return unpolled >= aheadIdleTimeout || (unpolled >= aheadYieldTimeout && attempts != r.joinAttempts)
 }
 
 // evict drops the delivered ranges too. The fetcher then buffers as little as without read-ahead.
@@ -261,7 +261,7 @@ func (r *run) checkWork(limited bool, now time.Time) runEnd {
 	}
 	// Nothing could be requested. Only a poll would change that, if it had records to take.
 	unpaused := slices.ContainsFunc(r.streams, func(s *stream) bool { return !s.paused() })
-	if unpaused && r.queued() == 0 || !now.Before(r.idleAt) {
+	if (unpaused && r.queued() == 0) || !now.Before(r.idleAt) {
 		return endUnused
 	}
 	return notEnded
@@ -358,7 +358,7 @@ func (r *run) request(allowance readahead.Allowance, now time.Time) (limited boo
 // get nothing always fits.
 func (r *run) fits(s *stream, rng *readahead.Range, window int64) bool {
 	queued := r.queued()
-	return r.held+queued+rng.MaxBytes <= window || queued == 0 && (r.held == 0 || rng.Blocks(s.state.Offset))
+	return r.held+queued+rng.MaxBytes <= window || (queued == 0 && (r.held == 0 || rng.Blocks(s.state.Offset)))
 }
 
 // reserve takes n bytes from the process's pool and the consumer's budget, or returns nil.
@@ -413,7 +413,7 @@ func (r *run) finish(rf *rangeFetch, now time.Time) {
 func (r *run) mostUrgent(allowance readahead.Allowance) (urgent *stream, rng *readahead.Range) {
 	for _, s := range r.streams {
 		next := s.next(r.limits, allowance)
-		if next == nil || r.phase() == runSpent && next.Kind != readahead.Gap {
+		if next == nil || (r.phase() == runSpent && next.Kind != readahead.Gap) {
 			continue
 		}
 		if rng == nil || cmp.Or(

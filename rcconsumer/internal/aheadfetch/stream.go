@@ -52,7 +52,7 @@ func (s *stream) paused() bool { return !s.pausedSince.IsZero() }
 // next returns the next range to request, or nil. Until the application has consumed records of
 // the partition, it gets one at a time.
 func (s *stream) next(l readahead.Limits, a readahead.Allowance) *readahead.Range {
-	if s.paused() || !s.state.Earned && (s.plan.Len() > 0 || s.state.Queued > 0) {
+	if s.paused() || (!s.state.Earned && (s.plan.Len() > 0 || s.state.Queued > 0)) {
 		return nil
 	}
 	size := a.Range

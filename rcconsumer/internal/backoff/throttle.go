@@ -90,7 +90,7 @@ func (t *Throttles) tryAcquire(e *throttle, urgent bool) (acquired bool, wait ti
 	if wait > 0 {
 		return false, wait
 	}
-	if e.inFlight || e.urgent > 0 && !urgent {
+	if e.inFlight || (e.urgent > 0 && !urgent) {
 		return false, recheckInterval
 	}
 	e.inFlight = true

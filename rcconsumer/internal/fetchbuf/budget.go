@@ -267,7 +267,7 @@ func (b *Budget) ExpectPoll(l Limit) {
 func (b *Budget) CanDecodeAhead(n int) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	needed := b.decoded < minAheadBytes || int64(b.records) < b.pollRecords.Load() && b.decoded < b.pollBytes.Load()
+	needed := b.decoded < minAheadBytes || (int64(b.records) < b.pollRecords.Load() && b.decoded < b.pollBytes.Load())
 	return needed && b.decoded <= int64(maxDecoders-n)*b.DecoderShare() && !b.exceedsLocked(int64(n)*b.DecoderShare())
 }
 
@@ -275,7 +275,7 @@ func (b *Budget) CanDecodeAhead(n int) bool {
 func (b *Budget) Full() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.responses >= b.slots || b.held > 0 && b.Limit()-b.held < b.minReservation()
+	return b.responses >= b.slots || (b.held > 0 && b.Limit()-b.held < b.minReservation())
 }
 
 // Ample reports whether buffered data leaves three quarters of the bytes, and a slot.

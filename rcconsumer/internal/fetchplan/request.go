@@ -76,7 +76,7 @@ func (pl *Plan) Request(o Options, session *fetchsession.Session, limits *fetchs
 			}
 		}
 		at, ok := topics[k.Topic]
-		if !ok || !pl.ByName && req.Topics[at].TopicID != target.TopicID { // partitions adopt the ID of a recreated topic one by one
+		if !ok || (!pl.ByName && req.Topics[at].TopicID != target.TopicID) { // partitions adopt the ID of a recreated topic one by one
 			at = len(req.Topics)
 			topics[k.Topic] = at
 			t := kmsg.NewFetchRequestTopic()

@@ -101,7 +101,7 @@ func (s *Session) Established() bool { return s.epoch > 0 }
 // ShouldUse reports whether a request for n partitions should use the session.
 // An established session is used for any n.
 func (s *Session) ShouldUse(n int, now time.Time) bool {
-	return s.Established() || n >= minPartitions && !s.disabledUntil.After(now)
+	return s.Established() || (n >= minPartitions && !s.disabledUntil.After(now))
 }
 
 // Begin sets the session ID and epoch of req.

@@ -73,7 +73,7 @@ func (c *conn) nextFrame() (head []byte, left int64, err error) {
 		return head, 0, err
 	}
 	req, flexible := c.tap.claim(c, binary.BigEndian.Uint32(head[sizeLen:]))
-	if req == nil || flexible && head[tagCountOffset] != 0 {
+	if req == nil || (flexible && head[tagCountOffset] != 0) {
 		return nil, sizeLen + size, nil
 	}
 

@@ -218,7 +218,7 @@ func (m *Monitor) OnGroupManageError(err error) {
 // its offsets and received two heartbeat responses. A second response proves
 // that the first had no error.
 func (m *Monitor) sessionWasHealthy(start, now time.Time) bool {
-	return !m.fetchingOffsets.Load() && m.prevHeartbeat.Get(m.Start).After(start) || now.Sub(start) > StableSessionAge
+	return (!m.fetchingOffsets.Load() && m.prevHeartbeat.Get(m.Start).After(start)) || now.Sub(start) > StableSessionAge
 }
 
 // RequestFailed records a request that failed without a response.

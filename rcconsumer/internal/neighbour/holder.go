@@ -96,7 +96,7 @@ func (h *Holder) Admit(limit int, now time.Time) (admitted bool, wait time.Durat
 	b.advance(now)
 	h.logins = slices.DeleteFunc(h.logins, func(t time.Time) bool { return now.Sub(t) > time.Minute })
 	needed := slots(h.connections+1) - slots(h.connections)
-	full := h.p.slots+needed > maxConnections || b.limit > 0 && b.slots+needed > b.limit
+	full := h.p.slots+needed > maxConnections || (b.limit > 0 && b.slots+needed > b.limit)
 	if full || len(b.pending) > 0 || len(h.logins) >= loginsPerConnection*limit {
 		return false, 0
 	}

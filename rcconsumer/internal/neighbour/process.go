@@ -56,7 +56,9 @@ func (p *Process) RemoveConsumer() {
 // forget drops the state that is too old to matter. Without consumers, it also drops state from
 // the future: each test of an application that uses testing/synctest restarts the clock.
 func (p *Process) forget(now time.Time) {
-	stale := func(usedAt time.Time) bool { return now.Sub(usedAt) > memory || p.consumers == 0 && usedAt.After(now) }
+	stale := func(usedAt time.Time) bool {
+		return now.Sub(usedAt) > memory || (p.consumers == 0 && usedAt.After(now))
+	}
 	maps.DeleteFunc(p.brokers, func(_ string, b *broker) bool { return b.holders == 0 && stale(b.usedAt) })
 	maps.DeleteFunc(p.quotas, func(_ quotaKey, q *quota) bool { return stale(q.usedAt) })
 }

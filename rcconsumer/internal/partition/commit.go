@@ -171,7 +171,7 @@ func (p *State) selectForTransactionLocked(idle bool) (Commit, bool) {
 
 	// If the position is not committed now, the start must be. The next owner would otherwise resolve a later one,
 	// and skip records.
-	if needsStart && (!p.needsCommitLocked(at) || idle && !settled) {
+	if needsStart && (!p.needsCommitLocked(at) || (idle && !settled)) {
 		at = start
 		settled = true
 	}
@@ -266,7 +266,7 @@ func (p *State) markedOffsetLocked() (at kgo.EpochOffset, ok bool) {
 
 	// New metadata needs a commit even if the offset is unchanged, but must not rewind the group.
 	at = p.extendCommitLocked(mark)
-	return at, p.needsCommitLocked(at) || p.group.annotation.pending() && !p.group.tracker.WouldRewind(at)
+	return at, p.needsCommitLocked(at) || (p.group.annotation.pending() && !p.group.tracker.WouldRewind(at))
 }
 
 // extendCommitLocked advances at past markers, aborted data and compacted

@@ -58,12 +58,12 @@ func (p *State) resetEndOffsetsLocked(start, hw int64) {
 // applyEndOffsetsLocked records the end offsets in a response.
 func (p *State) applyEndOffsetsLocked(pr *Response, wasCaughtUp bool) {
 	p.events.LSOChanged = p.updateEndOffsetsLocked(pr.Target.Epoch, pr.Part.LogStartOffset, pr.Part.LastStableOffset, pr.Part.HighWatermark, pr.Received)
-	if is := pr.freshness(p.env.ReadUncommitted); is == fresh || is == freshIfEmpty && pr.TotalBytes == 0 {
+	if is := pr.freshness(p.env.ReadUncommitted); is == fresh || (is == freshIfEmpty && pr.TotalBytes == 0) {
 		p.pos.UpdatedAt = latest(p.pos.UpdatedAt, pr.Received)
 	}
 	// Under ReturnOnProgress, a poll also returns when the partition is first
 	// known to be caught up.
-	p.events.Moved = p.events.Moved || !wasCaughtUp && p.positionLocked().CaughtUp()
+	p.events.Moved = p.events.Moved || (!wasCaughtUp && p.positionLocked().CaughtUp())
 }
 
 // freshness says whether a partition's end offsets are as recent as the response.

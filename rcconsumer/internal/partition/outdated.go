@@ -71,8 +71,8 @@ type LeftOut struct {
 func (p *State) LeftOutQuery(now time.Time, l LeftOut) (q EndOffsetsQuery, due bool) {
 	p.lockPassive()
 	defer p.unlock()
-	watched := p.planned && !l.Waiting || l.Idle && !p.paused()
-	if watched && !p.outdatedLocked() || p.cursor.ExpectsData(p.pos.end()) {
+	watched := (p.planned && !l.Waiting) || (l.Idle && !p.paused())
+	if (watched && !p.outdatedLocked()) || p.cursor.ExpectsData(p.pos.end()) {
 		return EndOffsetsQuery{}, false
 	}
 
@@ -133,5 +133,5 @@ func (p *State) AwaitsEnds(since time.Time, records int64, mayFetch bool) bool {
 	if !p.outdatedAt.After(since) || p.paused() || !p.respondsLocked(time.Now()) || p.queue.Records() > records {
 		return false
 	}
-	return !p.cursor.ExpectsData(p.pos.end()) || mayFetch && p.hasRoomLocked()
+	return !p.cursor.ExpectsData(p.pos.end()) || (mayFetch && p.hasRoomLocked())
 }

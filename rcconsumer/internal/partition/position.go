@@ -214,7 +214,7 @@ func (p *State) userSeekLocked(to kgo.EpochOffset) {
 func (p *State) continuesAtLocked(to kgo.EpochOffset) bool {
 	mayHaveBacklog := p.pos.end() < 0 || p.cursor.ExpectsData(p.pos.end())
 	failing := p.failures.fetch.Active() || p.failures.list.Active() || p.failures.decode.Active()
-	reading := p.queue.Deliverable() || p.cursor.HasUndecided() || mayHaveBacklog && !failing
+	reading := p.queue.Deliverable() || p.cursor.HasUndecided() || (mayHaveBacklog && !failing)
 
 	// Only a real seek ends a stop, discards queued errors and resets, and fetches misjudged batches again.
 	return p.cursor.State() == cursor.Fetching && !p.failures.stopped.Active() && reading && !p.misjudged && p.leadsToPositionLocked(to) &&
@@ -226,7 +226,7 @@ func (p *State) continuesAtLocked(to kgo.EpochOffset) bool {
 func (p *State) leadsToPositionLocked(from kgo.EpochOffset) bool {
 	validEpoch := from.Epoch == -1 || from.Epoch == p.pos.NextEpoch || from == p.invisibleFrom
 	invisible := p.invisibleFrom.Offset <= from.Offset && from.Offset <= p.pos.Next
-	return from == p.positionOffsetLocked() || invisible && validEpoch && !p.cursor.Unvalidated()
+	return from == p.positionOffsetLocked() || (invisible && validEpoch && !p.cursor.Unvalidated())
 }
 
 // seekLocked moves the position and the fetch offset. It discards the buffered records, errors and

@@ -106,7 +106,7 @@ func (p *State) Health() Health {
 	if !h.Paused && h.State != cursor.Stopped {
 		h.Fetch = p.failures.fetch.Load()
 	}
-	if h.State == cursor.AwaitReset || h.State == cursor.Fetching && p.cursor.Unvalidated() {
+	if h.State == cursor.AwaitReset || (h.State == cursor.Fetching && p.cursor.Unvalidated()) {
 		h.Lookup = p.failures.list.Load()
 	}
 	if p.pos.Next <= p.failures.decodeAt {

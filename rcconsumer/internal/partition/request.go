@@ -62,7 +62,7 @@ func (p *State) Offer(broker int32, now time.Time, plan *fetchsched.Plan) (Targe
 }
 
 func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) (Target, OfferResult) {
-	if p.sourceLocked() != broker || plan.LookAhead() && !p.cursor.Wait().LooksAhead() {
+	if p.sourceLocked() != broker || (plan.LookAhead() && !p.cursor.Wait().LooksAhead()) {
 		return Target{}, Skipped
 	}
 
@@ -90,7 +90,7 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 
 func (p *State) scheduleInputLocked() fetchsched.Partition {
 	backlog := p.cursor.ExpectsData(p.pos.end())
-	endAwaited := p.env.ReturnOnProgress && p.pos.end() < 0 || !backlog && p.outdatedLocked()
+	endAwaited := (p.env.ReturnOnProgress && p.pos.end() < 0) || (!backlog && p.outdatedLocked())
 	in := fetchsched.Partition{
 		Backlog:         backlog,
 		EndUnknown:      p.pos.end() < 0,
@@ -130,7 +130,7 @@ func (p *State) fetchableLocked(now time.Time) bool {
 	case !p.paused():
 		return true
 	default:
-		return now.Sub(p.pausedAt) < briefPause && (p.liveLocked() && p.env.Limits.Share() == 0 || p.env.Budget.Ample())
+		return now.Sub(p.pausedAt) < briefPause && ((p.liveLocked() && p.env.Limits.Share() == 0) || p.env.Budget.Ample())
 	}
 }
 
@@ -175,7 +175,7 @@ func (p *State) FetchState() FetchState {
 	p.lock()
 	defer p.unlock()
 	now := time.Now()
-	planned := p.planned && p.plannedGen == p.cursor.Gen() || p.readsAheadLocked()
+	planned := (p.planned && p.plannedGen == p.cursor.Gen()) || p.readsAheadLocked()
 	due := p.fetchableLocked(now) && !p.cursor.BackoffUntil().After(now)
 	return FetchState{Broker: p.routedTo, Backlog: p.cursor.ExpectsData(p.pos.end()), Missed: due && !planned}
 }

@@ -58,7 +58,7 @@ func (c *linkConn) Write(frame []byte) (int, error) {
 	if lost {
 		return 0, io.EOF
 	}
-	if isClosed(c.closed) || delay == 0 && c.allSent() {
+	if isClosed(c.closed) || (delay == 0 && c.allSent()) {
 		return c.Conn.Write(frame)
 	}
 	previous := c.lastSent

@@ -144,7 +144,7 @@ func (stub *StubPartition) fetch(pf PartitionFetch, remaining int, first bool) (
 			continue
 		}
 		full := size+len(e.raw) > remaining && (len(taken) > 0 || !first)
-		if e.end > bound || full || stub.MaxBatches > 0 && len(taken) >= stub.MaxBatches {
+		if e.end > bound || full || (stub.MaxBatches > 0 && len(taken) >= stub.MaxBatches) {
 			break
 		}
 		taken = append(taken, e.raw)

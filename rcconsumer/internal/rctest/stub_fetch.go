@@ -26,7 +26,7 @@ func (env *Env) onFetch(kreq kmsg.Request) (kmsg.Response, error, bool) {
 	}
 	deadline := time.Now().Add(time.Duration(req.MaxWaitMillis) * time.Millisecond)
 	pending := env.tryFetch(req, fetch, deadline, true)
-	if pending.resp == nil && pending.err == nil || pending.delay > 0 {
+	if (pending.resp == nil && pending.err == nil) || pending.delay > 0 {
 		ready := make(chan pendingFetch, 1)
 		go func() {
 			finished := env.awaitFetch(pending, req, fetch, deadline)
@@ -123,7 +123,7 @@ func (env *Env) fetchResponse(req *kmsg.FetchRequest, node int32, first bool) (*
 		st.TopicID = rt.TopicID
 		for _, rp := range rt.Partitions {
 			stub := env.Stubs[rp.Partition]
-			if stub == nil || rt.Topic != Topic && rt.TopicID != env.TopicID {
+			if stub == nil || (rt.Topic != Topic && rt.TopicID != env.TopicID) {
 				continue
 			}
 			pf := PartitionFetch{

@@ -130,7 +130,7 @@ const (
 // costs nothing there. A broker that is only slow to respond gets no limit, because each further
 // request would cost its latency.
 func (g *Gate) ResponseLimit(l Limits, roundTrip time.Duration, running bool) int64 {
-	if roundTrip < minRoundTrip || g.responses == 2 && !running {
+	if roundTrip < minRoundTrip || (g.responses == 2 && !running) {
 		return math.MaxInt32
 	}
 	if g.responses == 0 {

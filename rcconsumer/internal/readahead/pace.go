@@ -137,7 +137,7 @@ func (p *Pace) AwaitsFirstRound() bool {
 // fetched a range meanwhile, the run is spent, and HeldBack returns false.
 func (p *Pace) HeldBack(l Limits, now time.Time) (mayWait bool) {
 	idle := now.Sub(p.changedAt)
-	p.spent = p.spent || p.inFlight == 0 && idle.Seconds()*p.base.rate() >= float64(l.Range)
+	p.spent = p.spent || (p.inFlight == 0 && idle.Seconds()*p.base.rate() >= float64(l.Range))
 	return !p.spent
 }
 

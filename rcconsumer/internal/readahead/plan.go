@@ -73,7 +73,7 @@ func (p *Plan) Next(position, end, size int64) *Range {
 	for _, r := range p.ranges {
 		gap := r.extent.First - from
 		// A range in flight may start a batch earlier than expected.
-		if gap > 0 && (r.done && kind == Exact || gap > sample.offsetsOf(1)) {
+		if gap > 0 && ((r.done && kind == Exact) || gap > sample.offsetsOf(1)) {
 			spacing := p.spacing(sample)
 			if kind == Exact { // the gap shows that dense data goes on, so a second request may share it
 				spacing = sample

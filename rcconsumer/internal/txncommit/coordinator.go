@@ -160,7 +160,7 @@ func (c *coordinator) tryCommitOffsets(ctx context.Context, offsets Offsets, sus
 		return err
 	}
 	byName := c.version(req) <= lastByName // such a request would reach a recreated topic
-	if suspect || byName && offsets.Unconfirmed {
+	if suspect || (byName && offsets.Unconfirmed) {
 		if err := offsets.verify(ctx, suspect); err != nil || len(req.Topics) == 0 {
 			return err
 		}

@@ -44,7 +44,7 @@ func IsTransient(err error) bool {
 // isUnavailable reports whether a coordinator is moving, loading or unreachable.
 func isUnavailable(err error) bool {
 	return isOneOf(err, kerr.NotCoordinator, kerr.CoordinatorNotAvailable, kerr.CoordinatorLoadInProgress, kerr.RequestTimedOut) ||
-		err != nil && monitor.IsTransport(err)
+		(err != nil && monitor.IsTransport(err))
 }
 
 // isRefusal reports whether err is a response that says the request had no effect.

@@ -182,7 +182,7 @@ func (p *Producer) drain(ctx context.Context, flush func(context.Context) error)
 	}
 	// Without KIP-890, kgo adds a partition before it writes. With it, kgo itself
 	// aborts after failed writes.
-	if len(p.results.written) > 0 || explicit && p.results.failure != nil {
+	if len(p.results.written) > 0 || (explicit && p.results.failure != nil) {
 		p.openAtBroker = true
 	}
 	return nil
@@ -343,7 +343,7 @@ func (p *Producer) confirm(ctx context.Context, err error) error {
 // resend repeats EndTxn while err is one of codes, or an outage that kgo takes for a wrong setting. kgo
 // repeats it after other retriable errors.
 func (p *Producer) resend(ctx context.Context, try kgo.TransactionEndTry, err error, codes ...error) error {
-	for tries := 1; isOneOf(err, codes...) || broker.IsRetriable(err) && !broker.IsRetriableAtStart(err); tries++ {
+	for tries := 1; isOneOf(err, codes...) || (broker.IsRetriable(err) && !broker.IsRetriableAtStart(err)); tries++ {
 		notify.Sleep(ctx, retryBackoff(p.cl, tries), p.cl.Context().Done())
 		if ctx.Err() != nil {
 			return fmt.Errorf("%w; the last response was %v", ctx.Err(), err) //nolint:errorlint // it is not a result
