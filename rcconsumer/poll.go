@@ -153,7 +153,7 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 	needsCurrentEnds := c.pacing.expectsPositionRead()
 	limit := int64(c.cfg.pollLimit(maxRecords).Records)
 	if needsCurrentEnds {
-		c.releaseHeld(ctx, limit)
+		c.releaseHeld(ctx, limit) // or the loop could end before the records that a held request would bring
 	}
 
 	var fetches kgo.Fetches

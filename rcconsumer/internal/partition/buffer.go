@@ -161,7 +161,7 @@ func (p *State) DropDecoded() {
 	p.lock()
 	defer p.unlock()
 
-	// A poll has released the lock, and is about to return these chunks.
+	// A poll has released the lock, and is about to return these chunks. It would have to decode them again.
 	if p.polling {
 		return
 	}

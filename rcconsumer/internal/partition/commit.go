@@ -178,7 +178,8 @@ func (p *State) selectForTransactionLocked(idle bool) (Commit, bool) {
 
 	switch {
 	case p.group.revoked(), !needsStart && !p.needsCommitLocked(at), settled && tracker.Skipped():
-		// A revoked partition's offset could overwrite that of its next owner. Skipped is as for SelectGreedy.
+		// A revoked partition's offset could overwrite that of its next owner. A reset that has skipped
+		// readable records would give them up for the whole group.
 		return Commit{}, false
 	case idle && !settled: // its records belong to the application's transaction
 		return Commit{}, false
@@ -290,8 +291,7 @@ func (p *State) trailingCommitLocked() (at kgo.EpochOffset, ok bool) {
 	ahead := exact && p.start.Stored && p.pos.Committed < at.Offset && at.Offset <= p.pos.HighWatermark
 	first := p.env.CommitsStart && tracker.PassedNoRecord(at, ahead)
 
-	// Unless all returned records are committed, the position would acknowledge them behind the application's
-	// back.
+	// If a returned record is uncommitted, this commit would pass it, and a crash would lose it.
 	return at, !p.env.CommitRecordsOnly && (tracker.AllCommitted() || first) && at.Offset > tracker.Committed().Offset
 }
 

@@ -120,7 +120,8 @@ func (p *State) openChunkLocked(cf *fetchbuf.CompletedFetch) {
 // batch, and rewinds the fetch offset to that batch.
 func (p *State) decodeFailedLocked(cf *fetchbuf.CompletedFetch) {
 	err := cf.DecodeErr
-	// Later batches are dropped too, or the position would pass the bad one.
+	// Left in the buffer, the bad batch would fail again in an endless loop. Later batches are dropped too, or
+	// the position would pass it.
 	p.refetchLocked(0)
 
 	wrapped := p.batchError(err)
