@@ -142,7 +142,7 @@ func TestUnusableRangeIsFetchedAgainInTheOrdinaryWay(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-				const records = 160
+				const records, faultyRange = 160, 3
 				stubBacklog(env, 1, records)
 				ranges := 0
 				env.Update(func() {
@@ -151,7 +151,7 @@ func TestUnusableRangeIsFetchedAgainInTheOrdinaryWay(t *testing.T) {
 							return
 						}
 						ranges++
-						if ranges == 3 {
+						if ranges == faultyRange {
 							edit(resp, &resp.Topics[0].Partitions[0])
 						}
 					}
@@ -162,7 +162,10 @@ func TestUnusableRangeIsFetchedAgainInTheOrdinaryWay(t *testing.T) {
 				require.Less(t, longest, time.Second)
 				require.Zero(t, errs.Count())
 				require.Empty(t, c.Health().Reasons)
-				env.Locked(func() { require.InDelta(t, 8, ranges, 8, "it does not try again at once") })
+				env.Locked(func() {
+					require.GreaterOrEqual(t, ranges, faultyRange, "the fault was injected")
+					require.LessOrEqual(t, ranges, 16, "it does not try again at once")
+				})
 			})
 		})
 	}
