@@ -144,3 +144,38 @@ func TestRejectedPartitionsAppearInResponse(t *testing.T) {
 	require.EqualValues(t, 3, resp.Topics[0].Partitions[1].Partition)
 	require.Error(t, firstCommitError(resp))
 }
+
+func TestHighestOfInterleavedRecordsIsCommitted(t *testing.T) {
+	c, p := offlineMember(t)
+	polled := c.take(0).Records()
+	pending, err := c.group.committer.offsetsForRecords([]*kgo.Record{polled[7], {Topic: "t", Partition: 1}, polled[2]})
+	require.NoError(t, err)
+	require.EqualValues(t, 8, pending[p.Key()].At.Offset)
+}
+
+func TestExplicitOffsetOfAnEarlierAssignmentIsRejected(t *testing.T) {
+	_, earlier := offlineMember(t)
+	c, p := offlineMember(t)
+	cl, err := kgo.NewClient(kgo.Dialer(func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }))
+	require.NoError(t, err)
+	defer cl.Close()
+	c.cl = cl
+	cr := &commitRequest{committer: &c.group.committer, offsets: pendingOffsets{p.Key(): earlier.CommitFor(kgo.EpochOffset{Epoch: -1, Offset: 5})}}
+	require.Equal(t, partition.RejectCommit, cr.actionFor(p.Key(), 5))
+}
+
+func TestLeavingDoesNotLimitACommitOfRecords(t *testing.T) {
+	c, p := offlineMember(t)
+	ctx, cancel := c.group.committer.limitOptional(t.Context(), pendingOffsets{p.Key(): {}}, 0)
+	defer cancel()
+	require.Same(t, t.Context(), ctx)
+}
+
+func TestMixedCommitLeavesToKgoOnlyWhatItHasNotHandled(t *testing.T) {
+	for err, final := range map[*kerr.Error]bool{kerr.StaleMemberEpoch: false, kerr.NotCoordinator: true} {
+		resp := &kmsg.OffsetCommitResponse{Topics: []kmsg.OffsetCommitResponseTopic{
+			{Topic: "t", Partitions: []kmsg.OffsetCommitResponseTopicPartition{{ErrorCode: err.Code}}},
+		}}
+		require.Equal(t, final, new(commitRequest).settle(commitRequestAt(5), resp), err.Message)
+	}
+}

@@ -219,3 +219,13 @@ func TestOptionalOffsetDoesNotCostTheTransaction(t *testing.T) {
 		}
 	}
 }
+
+func TestMemberErrorOfAllOffsetsIsNotRetriedInALoop(t *testing.T) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		writeOptionalTails(env)
+		c := env.Consumer(withBothTopics(rctest.ManualCommit)...)
+		readToTheTails(t, c)
+		env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.IllegalGeneration, Count: 50})
+		require.ErrorIs(t, c.CommitUncommittedOffsets(t.Context()), kerr.IllegalGeneration)
+	})
+}

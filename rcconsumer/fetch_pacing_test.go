@@ -470,3 +470,20 @@ func TestCaughtUpOfMetricsIsTrueOnlyAtTheEnd(t *testing.T) {
 		require.Equal(t, records, b.Total)
 	})
 }
+
+func TestPollAfterAGetterAwaitsTheHeldRequest(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		const records = 15
+		stub := env.Stub(0)
+		b, c := newBacklog(env, rctest.Shape{}, longPolls)
+		env.Sleep(time.Second)
+		c.Positions()
+		for offset := range int64(records) {
+			env.AppendLog(stub, batchtest.Data(offset, offset))
+			env.Sleep(time.Millisecond)
+		}
+		require.Less(t, c.BufferedFetchRecords(), int64(records), "a request is held back")
+		b.Poll(t, c, 0)
+		require.Equal(t, records, b.Total)
+	})
+}

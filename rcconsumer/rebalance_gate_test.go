@@ -169,3 +169,21 @@ func TestRecordsBlocksRebalance(t *testing.T) {
 		c.AllowRebalance()
 	})
 }
+
+func TestRecordsBlocksRebalanceAgainWithinABatch(t *testing.T) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, "a", "b", "c")
+		c := env.JoinedConsumer(kgo.BlockRebalanceOnPoll())
+		defer c.AllowRebalance()
+		for r, err := range c.Records(t.Context()) {
+			require.NoError(t, err)
+			if r.Offset == 1 {
+				break
+			}
+			c.AllowRebalance()
+		}
+		env.Consumer(rctest.InGroup()...)
+		env.Sleep(10 * time.Second)
+		require.Len(t, c.Positions()[rctest.Topic], 2)
+	})
+}

@@ -321,3 +321,16 @@ func TestRecordsDoesNotReserveRecords(t *testing.T) {
 		rctest.RequireEmptyPoll(t, c, time.Second)
 	})
 }
+
+func TestRecordsAutoCommitsTheLastRecordWhileItWaits(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, "a", "b")
+		c := env.JoinedConsumer()
+		ctx, cancel := context.WithTimeout(t.Context(), 3*rctest.CommitInterval)
+		defer cancel()
+		for _, err := range c.Records(ctx) {
+			require.Equal(t, ctx.Err(), err)
+		}
+		require.EqualValues(t, 2, env.Committed(0))
+	})
+}

@@ -319,3 +319,14 @@ func TestCommitAfterABackwardReset(t *testing.T) {
 		require.Zero(t, f.selected(SelectStart))
 	})
 }
+
+func TestNewMetadataIsCommittedUnlessItWouldRewind(t *testing.T) {
+	f := newMember(t, Config{})
+	f.fetch(data(10, 12))
+	polled := f.take(2)
+	f.commit(SelectReturned)
+	f.p.MarkRecord(annotated(t, polled[0]))
+	require.EqualValues(t, noCommit, f.selected(SelectMarked))
+	f.p.MarkRecord(annotated(t, polled[1]))
+	require.EqualValues(t, 12, f.selected(SelectMarked))
+}

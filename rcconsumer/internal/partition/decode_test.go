@@ -180,3 +180,15 @@ func TestPollWaitsForTheChunkThatIsBeingDecoded(t *testing.T) {
 		require.Len(t, <-polled, 1)
 	})
 }
+
+func TestChunkThatAPollIsOpeningIsNotDropped(t *testing.T) {
+	f := newFixture(t, Config{}, exactly(0))
+	h := f.hook()
+	h.onBatch = func() {
+		require.Less(t, h.batches, 2, "the poll decodes the batch again")
+		f.p.DropDecoded()
+	}
+	f.fetch(data(0, 2))
+	f.take(3)
+	require.Equal(t, []int64{0, 1, 2}, h.buffered)
+}

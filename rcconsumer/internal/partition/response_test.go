@@ -159,3 +159,11 @@ func TestCompactedTailIsCaughtUpAfterTwoProbes(t *testing.T) {
 		require.EqualValues(t, 10, f.position())
 	})
 }
+
+func TestEmptyResponseAtTheLSOStartsTheLookAhead(t *testing.T) {
+	f := newFixture(t, Config{RequireMarkers: true}, exactly(0))
+	f.respond(records(4, data(0, 1).Txn(7)))
+	require.False(t, f.p.cursor.Wait().LooksAhead())
+	f.omit(2, 4)
+	require.True(t, f.p.cursor.Wait().LooksAhead())
+}

@@ -158,3 +158,41 @@ func TestEvictionKeepsAReportOfLostRecords(t *testing.T) {
 		require.Equal(t, want, f.position())
 	}
 }
+
+func TestBatchAboveTheLimitOfATurnIsReturned(t *testing.T) {
+	f := newFixture(t, Config{}, exactly(0))
+	f.fetch(data(0, 1))
+	f.p.env.Limits.Set(Limits{Partition: 1})
+	f.take(2)
+}
+
+func TestNoChunkOfTheLatestPollIsProcessed(t *testing.T) {
+	f := newMember(t, Config{})
+	f.fetch(data(10, 11))
+	f.fetch(data(12, 13))
+	f.take(4)
+	require.EqualValues(t, noCommit, f.selected(SelectProcessed))
+}
+
+func TestTakeWithinBatchLeavesTheLastRecordAndHooksToTake(t *testing.T) {
+	f := newFixture(t, Config{}, exactly(0))
+	f.fetch(data(0, 3))
+	f.take(1)
+	require.True(t, f.p.TakeWithinBatch(1, new(Taken)))
+	require.False(t, f.p.TakeWithinBatch(2, new(Taken)), "the end of the batch frees the response")
+	f.p.env.Hooks.wantsRecords = true
+	require.False(t, f.p.TakeWithinBatch(1, new(Taken)))
+}
+
+func TestEvictedRecordsBeforeAResetDoNotMoveThePosition(t *testing.T) {
+	f := newFixture(t, Config{ResetPolicy: exactly(4)}, exactly(0))
+	f.fetch(data(0, 9))
+	f.take(2)
+	f.fail(kerr.OffsetOutOfRange)
+	f.list(0, 5, 5)
+	f.p.Evict()
+	f.p.lock()
+	f.p.advanceLocked()
+	f.p.unlock()
+	require.EqualValues(t, 2, f.position())
+}
