@@ -34,18 +34,27 @@
 // SetOffsets or an offset reset moves the position or the partition is removed
 // and added again.
 //
-// At read_committed, an aborted record is never returned if the broker lists its
-// transaction as aborted, or if the abort marker follows in the same response
-// with no offset gap in between. Apache Kafka can omit a transaction from that list.
-// [ReplicaFetchBytes] describes the default protection, and when you must set it.
-// [RequireMarkers] makes the consumer trust only the markers.
+// At read_committed, the consumer returns every committed record and no aborted
+// one, provided that what it trusts is correct:
 //
-// A committed record is never skipped. The position advances past an offset only
-// if a complete, valid batch ends at or after it, or through an offset reset,
-// which is reported.
+//   - By default, it trusts the broker's last stable offset (LSO) and the list of
+//     aborted transactions in each Fetch response. A marker overrides that list if
+//     it follows its records in the same response, with no offset gap in between.
+//     The consumer also guards against Apache Kafka's common omission from the list
+//     ([ReplicaFetchBytes]). Otherwise a wrong list can make it return aborted
+//     records or skip committed ones, and an LSO that is too high can make it return
+//     records that abort later.
+//   - With [RequireMarkers], it trusts only the markers. It returns a transactional
+//     record only after reading its commit marker, and drops one only after reading
+//     its abort marker.
 //
-// The last two guarantees need the transaction's marker to be in the replica's log.
-// A replica of a compacted topic can lose a marker; see [RequireMarkers].
+// Either way, a batch belongs to its producer's next marker in the log. That can be
+// the wrong marker if the replica has lost one, if the batch arrived after its own, or
+// if the topic is recreated on brokers before Kafka 3.1. docs/consumer.md#limits has
+// the result of each known fault.
+//
+// The position advances past a record only if a complete, valid batch ends at or
+// after it, or through a seek or an offset reset. A reset is reported.
 //
 // The consumer detects log truncation (KIP-320). It validates its offset after
 // each leader change, and when a start offset has a leader epoch. If returned
@@ -71,9 +80,9 @@
 //   - The isolation level defaults to read_committed.
 //   - A partition's position advances past transaction markers, aborted
 //     records and compacted offsets ([Consumer.Position], [ReturnOnProgress]).
-//   - The last stable offset (LSO) and high watermark stay current for idle
-//     and paused partitions ([StableOffsetInterval], [Consumer.Lag]). An
-//     application can thus detect that an open transaction blocks it, and wait
+//   - The LSO and the high watermark stay current for idle and paused
+//     partitions ([StableOffsetInterval], [Consumer.Lag]). An application can
+//     thus detect that an open transaction blocks it, and wait
 //     with [Consumer.WaitStable].
 //   - If the markers in the log contradict the aborted transactions in a
 //     Fetch response, the consumer follows the markers and reports an [Anomaly].

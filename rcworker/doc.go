@@ -8,7 +8,8 @@
 //	}
 //	return w.Run(ctx) // nil after a clean stop
 //
-// It reads at read_committed, through an [rcconsumer.Consumer].
+// It reads at read_committed, through an [rcconsumer.Consumer]. The guarantees of package
+// [rcconsumer] apply, and so do their limits.
 //
 //   - A commit never passes an unfinished record.
 //   - At a rebalance or a stop, each partition is finished up to its last started record and committed,
