@@ -71,9 +71,9 @@ type Config struct {
 	// it must be quick. A panic fails the record like a [Permanent] error.
 	Key func(*kgo.Record) []byte
 	// IsolateKeys keeps a key that fails, hangs or has a burst from delaying the other keys of its partition.
-	// The other keys continue until MaxUnfinished or MaxUncommitted is half full. With the default limits, the
-	// partition pauses at 16,384 unfinished records, such as those of failing keys, or 131,072 records after
-	// its committed offset. The default is false.
+	// The other keys continue until MaxUnfinished or MaxUncommitted is half full. With the default limits and
+	// up to 256 handlers, the partition pauses at 16,384 unfinished records, such as those of failing keys, or
+	// 131,072 records after its committed offset. The default is false.
 	//
 	// The option is for Handle in the order ByKey, and cannot be combined with Key, kgo.AdjustFetchOffsetsFn
 	// or kgo.ReadUncommitted. No hook may change a record's key. A key that hangs or has a burst occupies one
@@ -145,14 +145,21 @@ type Config struct {
 	// report it. The default is a minute.
 	StuckAfter time.Duration
 
-	// MaxUnfinished limits the records that are polled and not finished. The default is 64 MiB, and 32,768
-	// records or more if the handlers need them. A slow partition is paused before it takes the room of
-	// the others. The outputs of Transform count towards the bytes until they are committed, with 160 bytes
-	// of overhead each.
+	// MaxUnfinished limits the records that are polled and not finished. A slow partition is paused before
+	// it takes the room of the others. The outputs of Transform count towards the bytes until they are
+	// committed, with 160 bytes of overhead each.
+	//
+	// The default is 64 MiB, and the largest of these numbers of records:
+	//
+	//   - 32,768
+	//   - 128 × Concurrency
+	//   - with HandleBatch, 16 × Concurrency × BatchSize
+	//   - with BatchWait but not MixPartitions, 4 × BatchSize for each assigned partition
 	MaxUnfinished Limit
 	// MaxUncommitted limits the records that are polled and not committed, and so the repeats after a
 	// crash. The worker commits early to stay below it, and waits while commits fail. The default is 512
-	// MiB, and 262,144 records or more. Finished records take no memory, or with Transform about 100 bytes.
+	// MiB, and eight times the default records of MaxUnfinished, so at least 262,144. Finished records take
+	// no memory, or with Transform about 100 bytes.
 	MaxUncommitted Limit
 }
 

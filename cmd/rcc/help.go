@@ -14,7 +14,7 @@ import (
 // "rcc TOPIC" is a usage error like any other unknown command.
 var helpTopics = []struct{ name, summary, text string }{
 	{"exit-codes", "exit codes, their special cases, and signals", exitCodesHelp},
-	{"internal-topics", "which reads can make Kafka create a topic", internalTopicsHelp},
+	{"internal-topics", "which commands can make Kafka create a topic", internalTopicsHelp},
 	{"output", "stdout, stderr and the debug log", outputHelp},
 	{"properties", "brokers, TLS, SASL and other client properties", propertiesHelp},
 	{"syntax", "durations, rates and repeated flags", syntaxHelp},
@@ -49,9 +49,11 @@ Special cases:
 On SIGINT, SIGTERM or SIGHUP, rcc commits and cleans up before it exits. Under
 nohup it ignores SIGHUP.`
 
-const internalTopicsHelp = `Kafka creates its internal topics on first use. On a new cluster, rcc lag -g can
-therefore create __consumer_offsets, and rcc txn describe and the dry run of rcc
-txn terminate can create __transaction_state. Other reads create nothing.`
+const internalTopicsHelp = `Kafka creates an internal topic when a client first looks up a coordinator. On a
+new cluster, these commands can therefore create one:
+  __consumer_offsets   consume, lag and exporter, if -g names a group
+  __transaction_state  txn describe, and txn terminate even in a dry run
+  both                 check run, and demo with -b`
 
 const outputHelp = `Data goes to stdout and everything else to stderr. Control characters in records
 are escaped, unless -f writes to a file or pipe.

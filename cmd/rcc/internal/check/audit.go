@@ -28,13 +28,14 @@ The audit reads each partition's window from the leader at read_uncommitted, whe
 markers give the outcome of every transaction. It then fetches the same offsets at
 read_committed, from several start offsets, and compares the lists of aborted
 transactions, the last stable offset (LSO) and the batches with those outcomes.
-It transfers two to three times the size of a large window. Reports hold no
-keys, values or headers.
+It transfers two to three times the size of a large window, and about ten times
+that of a small one (100 kB). Reports hold no keys, values or headers.
 
 With --replicas, it audits every in-sync replica, and compares their logs. That
 finds two faults of Apache Kafka on replicas that have been away: omitted
 transactions and lost markers. docs/kafka-faults.md has the repairs. It then
-transfers three to four times the window from each replica.
+transfers three to four times a large window from each replica, and about twelve
+times a small one.
 
 --all-topics audits every topic that you may read, apart from internal ones. The
 summary counts the visible topics without READ, which do not change the exit
