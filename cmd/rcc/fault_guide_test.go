@@ -56,7 +56,7 @@ func TestRealFaultGuideEndsTheLeaks(t *testing.T) {
 	require.Zero(t, o.shell("rcc segment verify "+o.logDir()))
 
 	c.Reassign(t, topics[1], 0, []int32{3, 2})
-	require.Zero(t, o.run("leaders.json"))
+	o.reorderReplicas()
 	require.ElementsMatch(t, []int32{2, 3}, c.Partition(t, topics[1], 0).Replicas, "an old audit moves no replica")
 }
 
@@ -149,7 +149,7 @@ func (o *operator) preferHealthyLeaders() (passed bool) {
 	require.Equal(o.t, cli.ExitFindings, o.run("--report audit.json"))
 	var report checkreport.Audit
 	require.NoError(o.t, json.Unmarshal(o.read("audit.json"), &report))
-	require.Zero(o.t, o.run("leaders.json"))
+	o.reorderReplicas()
 	faulty := 0
 	for _, p := range report.Partitions {
 		require.Len(o.t, o.cluster.Partition(o.t, p.Topic, 0).Replicas, 3)
@@ -158,6 +158,13 @@ func (o *operator) preferHealthyLeaders() (passed bool) {
 	passed = o.run("--all-topics\n") == cli.ExitOK
 	o.t.Logf("%d replicas have not passed; the leaders leak %d of %d aborted records", faulty, len(o.load.leaks(o.t)), len(o.load.abortedRecords()))
 	return passed
+}
+
+func (o *operator) reorderReplicas() {
+	require.Zero(o.t, o.run("> leaders.json"))
+	require.Contains(o.t, o.output, `"replicas":[`, "the plan is shown for review")
+	require.Contains(o.t, string(o.read("topics.txt")), "Isr:")
+	require.Zero(o.t, o.run("--execute --reassignment-json-file leaders.json"))
 }
 
 func (o *operator) repair(broker *localkafka.Node, pauseProducers bool) {
