@@ -50,7 +50,7 @@ const (
 	ReasonNoTiering     = "no-tiered-storage"
 	ReasonNoShareGroups = "no-share-groups"
 	ReasonOneLogDir     = "one-log-dir"
-	ReasonNotBuilt      = "not-built" // only in reports from earlier versions
+	ReasonNotBuilt      = "not-built" // no run sets it, but a saved report may have it
 )
 
 // Causes of an inconclusive result, as stored in [Result.Cause].

@@ -96,10 +96,10 @@ type Config struct {
 	//     record that has failed three times, or whose [KeyFailure] was a timeout.
 	//   - With 10 or more Retries, the worker does not count failures of the keys that the previous owner has
 	//     left unfinished as a sign of an outage, whatever their error.
-	//   - A worker without this option erases the metadata before its first call. Earlier releases and other
-	//     clients do not, and with stale metadata a key's last call could be for an old record. If one of them
-	//     has consumed in the group, stop the group and run kafka-consumer-groups.sh --reset-offsets
-	//     --to-current before you turn the option on again.
+	//   - A worker without this option erases the metadata before its first call. Other consumers do not, and
+	//     with stale metadata a key's last call could be for an old record. If one of them has consumed in
+	//     the group, stop the group and run kafka-consumer-groups.sh --reset-offsets --to-current before you
+	//     turn the option on again.
 	IsolateKeys bool
 
 	// Retries is how often a failed handler is called again, unless its error is [Permanent]. The default
