@@ -79,9 +79,9 @@ Examples:
     sasl.username=alice
     sasl.password=...
 
-If the brokers' replica.fetch.max.bytes is or was above 1 MiB, pass that
-property to consume, lag and exporter, or they can take aborted records for
-committed ones. Use the highest value since the oldest record was written.`
+If the brokers' replica.fetch.max.bytes was ever raised, pass its highest value
+to consume, lag and exporter, or they can take aborted records for committed
+ones. See docs/consumer.md#omitted-transactions.`
 
 const syntaxHelp = `Values of flags:
   choice    in upper or lower case, with - or _: read_committed, READ-COMMITTED
