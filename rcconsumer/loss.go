@@ -17,7 +17,8 @@ type LossCause string
 
 // The causes.
 const (
-	// LossDeleted means that retention or DeleteRecords has removed offsets before the consumer fetched them.
+	// LossDeleted means that retention or DeleteRecords has removed offsets before the consumer fetched them,
+	// or that a topic of a pattern subscription was deleted with unread offsets.
 	LossDeleted = LossCause(partition.LossDeleted)
 	// LossSkipped is like LossDeleted, but kgo.ConsumeResetOffset has also skipped offsets that are still in the log.
 	LossSkipped = LossCause(partition.LossSkipped)
@@ -82,6 +83,16 @@ func (r *reporter) loss(k partition.Key, loss partition.Loss) {
 	cause := LossCause(loss.Cause)
 	r.losses.add(cause)
 	r.log(kgo.LogLevelWarn, lossMessages[cause], "loss", string(cause), "topic", k.Topic, "partition", k.Partition, "first_offset", loss.First, "end_offset", loss.End)
+}
+
+// reportUnreadAsDeleted precedes the release of a deleted topic that a pattern had matched. Unlike a named topic,
+// it leaves neither a poll error nor a cause in Health.
+func (c *Consumer) reportUnreadAsDeleted(partitions []*partition.State) {
+	for _, p := range partitions {
+		if pos := p.Snapshot().Position; pos.Next >= 0 && pos.ReadableLag() > 0 {
+			c.report.loss(p.Key(), partition.Loss{Cause: partition.LossDeleted, First: pos.Next, End: pos.HighWatermark})
+		}
+	}
 }
 
 // observeCluster takes a Metadata response, which may be nil.

@@ -156,3 +156,22 @@ func TestAnotherClusterIsReportedAndRead(t *testing.T) {
 		rctest.Read(t, c, 1)
 	})
 }
+
+func TestDeletionOfAMatchedTopicIsALossUnlessItWasRead(t *testing.T) {
+	t.Parallel()
+	for polled, want := range map[int]string{10: "deleted 10 100", 100: ""} {
+		for mode, opts := range map[string][]kgo.Opt{"group": rctest.InGroup(), "direct": {kgo.ConsumeTopics(rctest.Topic)}} {
+			t.Run(fmt.Sprint(mode, " ", polled), func(t *testing.T) {
+				rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+					env.Produce(rctest.Topic, 0, rctest.Values(100)...)
+					var log lossLog
+					c := env.Consumer(append(opts, kgo.ConsumeRegex(), kgo.WithLogger(&log))...)
+					require.Equal(t, polled, c.PollRecords(t.Context(), polled).NumRecords())
+					require.NoError(t, env.DeleteTopic(rctest.Topic))
+					env.Sleep(11 * time.Minute)
+					log.require(t, c, want)
+				})
+			})
+		}
+	}
+}
