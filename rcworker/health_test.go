@@ -146,7 +146,8 @@ func TestConsumersWarningsGoToTheDefaultLogger(t *testing.T) {
 		f.start(rcworker.Config{Handle: failAt("")}, rcconsumer.WithSlog(nil))
 		f.awaitCommit(0, 4)
 	})
-	require.Regexp(t, `^\S+ level=WARN msg="partition offset was reset" topic=orders partition=0 from=1 to=3\n$`, log.String())
+	require.Regexp(t, `^\S+ level=WARN msg="unread offsets were deleted.*" loss=deleted topic=orders partition=0 first_offset=1 end_offset=3\n`+
+		`\S+ level=WARN msg="partition offset was reset" topic=orders partition=0 from=1 to=3\n$`, log.String())
 }
 
 func TestUnreachableClusterIsAWarning(t *testing.T) {
