@@ -47,6 +47,7 @@ func TestRealRecreatedTopicStopsUntilTheRemedy(t *testing.T) {
 
 		_, err := b.kafka.Admin().DeleteTopic(t.Context(), b.topic)
 		require.NoError(t, err)
+		b.kafka.WaitDeleted(t, b.topic) // or the payments below can reach the old topic
 		servicetest.Await(t, "the new topic", func() bool {
 			_, err := b.kafka.Admin().CreateTopic(t.Context(), partitions, 1, nil, b.topic)
 			return err == nil
