@@ -1,6 +1,7 @@
 package rcconsumer_test
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -75,6 +76,29 @@ func TestDistantMarkerWaitsForNoOtherBacklog(t *testing.T) {
 				if test.pollLimit > 0 { // otherwise the handling of one poll takes longer
 					require.Less(t, live.longestWait(), time.Second)
 				}
+			})
+		})
+	}
+}
+
+// Requests take turns here, and a round of all partitions takes the program 2.1 s.
+func TestDistantMarkerUnderMaxConcurrentFetches(t *testing.T) {
+	distant, backlog := plainLog(42, true), plainLog(15, false)
+	for _, test := range []struct{ brokers, slots int }{{3, 1}, {1, 0}, {1, 1}, {3, 3}} {
+		t.Run(fmt.Sprintf("%+v", test), func(t *testing.T) {
+			rctest.WithEnv(t, test.brokers, 5, func(t *testing.T, env *rctest.Env) {
+				r := newReplicaRead(t, env, rctest.Shape{RoundTrip: time.Millisecond})
+				r.add(1, distant, 0)
+				r.add(3, backlog, 0)
+				live := r.addLive()
+				c := r.consumer(requireMarkers, kgo.MaxConcurrentFetches(test.slots))
+				for env.Elapsed() < 10*time.Second {
+					require.True(t, r.stored[0] > 0 || env.Elapsed() < 4200*time.Millisecond, "the partition starves")
+					records := r.poll(c, time.Second, 5)
+					live.check()
+					env.Sleep(time.Duration(len(records)) * 10 * time.Millisecond)
+				}
+				require.Less(t, live.longestWait(), 4200*time.Millisecond)
 			})
 		})
 	}
