@@ -24,6 +24,9 @@ var (
 	otherSpelling = regexp.MustCompile(`^([\w.-]{1,249})(?::(\d{1,10})| ?\[(\d{1,10})\])$`)
 )
 
+// IsTopicName reports whether Kafka accepts the name for a topic.
+func IsTopicName(name string) bool { return topicName.MatchString(name) && name != "." && name != ".." }
+
 // ParseTopicPartition parses TOPIC[/PARTITION], the spelling of every command.
 func ParseTopicPartition(arg string) (TopicPartition, error) {
 	if err := RejectBareProperty(arg); err != nil {
@@ -39,7 +42,7 @@ func ParseTopicPartition(arg string) (TopicPartition, error) {
 		invalid.Hint = "separate topics and partitions with spaces, as in: orders/0 orders/1 payments"
 	case strings.Contains(arg, "@"):
 		invalid.Hint = "only rcc explain and rcc txn abort take @OFFSET; to start a read at an offset, use --from"
-	case !topicName.MatchString(topic) || topic == "." || topic == "..":
+	case !IsTopicName(topic):
 		invalid.Hint = "a topic name has 1 to 249 ASCII letters, digits, dots, dashes and underscores"
 	case !hasNumber:
 		return TopicPartition{topic, AllPartitions}, nil

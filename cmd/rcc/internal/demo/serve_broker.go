@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math"
 	"net"
-	"regexp"
 	"slices"
 	"strconv"
 
@@ -77,16 +76,13 @@ type topicCreator struct {
 	created []string
 }
 
-var topicName = regexp.MustCompile(`^[a-zA-Z0-9._-]{1,249}$`)
-
 func (c *topicCreator) createRequested(req *kmsg.MetadataRequest) {
 	if !req.AllowAutoTopicCreation && req.Version >= 4 { // earlier versions lack the field, and always create
 		return
 	}
 	c.created = slices.DeleteFunc(c.created, func(topic string) bool { return c.fake.TopicInfo(topic) == nil })
 	for _, t := range req.Topics {
-		valid := t.Topic != nil && topicName.MatchString(*t.Topic) && *t.Topic != "." && *t.Topic != ".."
-		if !valid || len(c.created) == maxAutoTopics {
+		if t.Topic == nil || !cli.IsTopicName(*t.Topic) || len(c.created) == maxAutoTopics {
 			continue
 		}
 		if err := c.fake.CreateTopic(*t.Topic, servedPartitions, nil); err == nil { // otherwise it exists
