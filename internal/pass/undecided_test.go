@@ -67,7 +67,7 @@ func TestScanHoldsBackOnlyADoubtfulTransaction(t *testing.T) {
 	}
 }
 
-func TestUnscannedBatchesOutliveTheirResponse(t *testing.T) {
+func TestUndecidedBatchesOutliveTheirResponse(t *testing.T) {
 	var s pass.Scanner
 	o := pass.Options{Offset: 1, Hold: hold(10, math.MaxInt)}
 	response := batchtest.Data(1, 2).Txn(7).Bytes()
