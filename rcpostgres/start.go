@@ -149,10 +149,21 @@ func (s *Sink) subscribedTopics(ctx context.Context, c *rcconsumer.Consumer) ([]
 		return describeTopics(ctx, c, included)
 	}
 	all, err := describeTopics(ctx, c, nil)
+	isIncluded, isExcluded := matcherOf(included), matcherOf(optValue[[]string](s.values, "ConsumeExcludeTopics"))
 	return slices.DeleteFunc(all, func(t kmsg.MetadataResponseTopic) bool {
-		matches := func(pattern string) bool { return regexp.MustCompile(pattern).MatchString(*t.Topic) } // the scout has compiled it
-		return t.IsInternal || !slices.ContainsFunc(included, matches) || slices.ContainsFunc(optValue[[]string](s.values, "ConsumeExcludeTopics"), matches)
+		return t.IsInternal || !isIncluded(*t.Topic) || isExcluded(*t.Topic)
 	}), err
+}
+
+// matcherOf takes patterns that the scout has accepted.
+func matcherOf(patterns []string) func(topic string) bool {
+	var compiled []*regexp.Regexp
+	for _, pattern := range patterns {
+		compiled = append(compiled, regexp.MustCompile(pattern))
+	}
+	return func(topic string) bool {
+		return slices.ContainsFunc(compiled, func(re *regexp.Regexp) bool { return re.MatchString(topic) })
+	}
 }
 
 // describeTopics returns those of the topics that exist, or all for nil. kadm's cache could have the ID of a deleted topic.

@@ -26,6 +26,11 @@ const setupStatement = `SELECT set_config('idle_in_transaction_session_timeout',
 	set_config('rcpostgres.lock_timeout', current_setting('lock_timeout'), true), set_config('lock_timeout', '%[2]d', true),
 	set_config('application_name', '%[3]s ' || (date_part('epoch', now()) * 1000 + %[4]d)::bigint, true)`
 
+func (s *settings) formatSetup() string {
+	ms := s.timeout.Milliseconds()
+	return fmt.Sprintf(setupStatement, ms, s.briefLockWait().Milliseconds(), s.tag(), 2*ms)
+}
+
 // restoreLockTimeout is an expression that undoes the short wait before the application's statements.
 const restoreLockTimeout = `set_config('lock_timeout', current_setting('rcpostgres.lock_timeout'), true)`
 
@@ -47,8 +52,7 @@ var (
 func (s *Sink) transact(ctx context.Context, level sql.IsolationLevel, fn func(context.Context, transaction) error) error {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	ms := s.timeout.Milliseconds()
-	tx, err := s.db.begin(ctx, level, fmt.Sprintf(setupStatement, ms, s.briefLockWait().Milliseconds(), s.tag(), 2*ms))
+	tx, err := s.db.begin(ctx, level, s.setup)
 	if err != nil {
 		return err
 	}

@@ -219,8 +219,7 @@ func (w *batchWrite) retry(err error) error {
 func (w *batchWrite) adviseSkip(err error) string {
 	r := w.rest[0]
 	statement := w.skipStatement(w.row, r)
-	if time.Since(w.a.adviceAt) >= time.Minute {
-		w.a.adviceAt = time.Now()
+	if renewAfter(&w.a.adviceAt, time.Minute) {
 		w.warn("one record fails, and all earlier ones are stored; fix the cause, or give up only this record with the statement",
 			"topic", r.Topic, "partition", r.Partition, "offset", r.Offset, "err", err, "statement", statement)
 	}
