@@ -116,6 +116,7 @@ func TestRealUncleanElectionStopsUntilTheRemedy(t *testing.T) {
 	b.db.Exec(remedy)
 	b.start()
 	b.requireExact()
+	require.Empty(t, b.db.Exec("BEGIN; UPDATE kafka_offsets SET next_offset = 20; "+remedy+" RETURNING 1; ROLLBACK"), "the same offset in the new log")
 }
 
 func TestRealNoResetStopsOnlyAtALoss(t *testing.T) {
@@ -157,7 +158,9 @@ func TestRealOffsetIsRaisedPastALeaderChange(t *testing.T) {
 	producer.Produce(t, b.topic, 0, b.batch(10, true))
 
 	b.db.Exec("UPDATE kafka_offsets SET next_offset = 15")
-	b.db.Exec(b.remedyOf(b.start(), "has raised its next_offset"))
+	m = b.start()
+	b.db.Exec(b.remedyOf(m, "has raised its next_offset"))
+	require.Empty(t, b.db.Exec(b.remedyOf(m, "was truncated")+" RETURNING 1"), "the other choice must not undo the skip")
 	m = b.start()
 	b.requireExact()
 	m.Stop()

@@ -48,6 +48,7 @@ type assignment struct {
 	partition
 	topicID  string
 	expected atomic.Int64
+	epoch    atomic.Int32 // the leader epoch that was stored with expected
 
 	// mu is held during a write or an idle advance, and guards the rest.
 	mu sync.Mutex
@@ -58,6 +59,11 @@ type assignment struct {
 	deferred    error
 	adviceAt    time.Time // when the log last had the statement that skips the first unstored record
 	rejectedEnd int64     // follows the last record that was counted as rejected
+}
+
+func (a *assignment) expect(next int64, epoch int32) {
+	a.epoch.Store(epoch)
+	a.expected.Store(next)
 }
 
 func newMember(s *Sink) *member {
@@ -164,7 +170,7 @@ func (m *member) load(ctx context.Context, starts startOffsets) error {
 			r := stored[p]
 			partitions[id] = r.start()
 			loaded[p] = &assignment{partition: p, topicID: topicID}
-			loaded[p].expected.Store(r.Next)
+			loaded[p].expect(r.Next, r.Epoch)
 		}
 	}
 	m.mu.Lock()
@@ -203,9 +209,10 @@ func (m *member) OnNewClient(c *rcconsumer.Consumer) { m.consumer = c }
 func (m *member) OnOffsetReset(topic string, id int32, from, to int64) {
 	if a := m.assignmentOf(partition{topic, id}); a != nil && to < a.expected.Load() {
 		if pos, _ := m.consumer.Position(topic, id); to <= pos.LogStartOffset { // the reset policy has chosen it
-			to = unknownOffset
+			m.invalidate(m.truncatedError(a.partition, a.expected.Load(), from))
+		} else {
+			m.invalidate(m.divergedError(a, to, from))
 		}
-		m.invalidate(m.truncatedError(a.partition, to, a.expected.Load(), from))
 	} else if to < from {
 		m.invalidate(errors.New("polled records were truncated"))
 	}

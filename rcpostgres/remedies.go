@@ -71,15 +71,22 @@ func (s *settings) recreatedError(topic, oldID string) error {
 		ErrLogChanged, topic, s.whereTopic(topic), literal(oldID))
 }
 
-const unknownOffset = -1
+// whereBetween takes the range in which the row can be.
+func (s *settings) whereBetween(p partition, lowest, highest int64) string {
+	return fmt.Sprintf("%s AND next_offset BETWEEN %d AND %d", s.where(p), lowest, highest)
+}
 
-// truncatedError takes the offset at which the logs diverge, if Kafka can tell, and the range in which the row can be.
-func (s *settings) truncatedError(p partition, divergesAt, lowest, highest int64) error {
-	where := fmt.Sprintf("%s AND next_offset BETWEEN %d AND %d", s.where(p), lowest, highest)
-	if divergesAt == unknownOffset { // the log start would repeat all records
-		return fmt.Errorf("%w: %v was truncated, or its next_offset was raised beyond the end of the log. Stop all members and run: "+
-			"UPDATE kafka_offsets SET next_offset = <the first offset that was not applied>, leader_epoch = -1 %s", ErrLogChanged, p, where)
-	}
+// truncatedError leaves the offset to the operator, because Kafka cannot tell it. The log start would repeat all records.
+func (s *settings) truncatedError(p partition, lowest, highest int64) error {
+	return fmt.Errorf("%w: %v was truncated, or its next_offset was raised beyond the end of the log. Stop all members and run: "+
+		"UPDATE kafka_offsets SET next_offset = <the first offset that was not applied>, leader_epoch = -1 %s", ErrLogChanged, p, s.whereBetween(p, lowest, highest))
+}
+
+// divergedError takes the offset at which the logs diverge, and the highest at which the row can be.
+func (s *settings) divergedError(a *assignment, divergesAt, highest int64) error {
+	// The row can reach the same offsets in the new log, where another rewind would repeat records. Its epoch then differs.
+	p := a.partition
+	where := fmt.Sprintf("%s AND leader_epoch = %d", s.whereBetween(p, a.expected.Load(), highest), a.epoch.Load())
 	return fmt.Errorf("%w: %v has the leader_epoch of an earlier offset. There are two causes.\n"+
 		"If someone has raised its next_offset, clear the epoch; run: UPDATE kafka_offsets SET leader_epoch = -1 %s\n"+
 		"Otherwise %[2]v was truncated. Review the results of its offsets from %[4]d on. To continue in the present log, stop all members and run: "+
@@ -89,7 +96,7 @@ func (s *settings) truncatedError(p partition, divergesAt, lowest, highest int64
 // explainReset adds the remedy to an error with which kgo.NoResetOffset has stopped the worker.
 func (s *settings) explainReset(err error) error {
 	if e, ok := errors.AsType[*rcconsumer.LogTruncationError](err); ok {
-		return errors.Join(err, s.truncatedError(partition{e.Topic, e.Partition}, unknownOffset, e.Offset, e.Offset))
+		return errors.Join(err, s.truncatedError(partition{e.Topic, e.Partition}, e.Offset, e.Offset))
 	}
 	e, ok := errors.AsType[*rcconsumer.OffsetOutOfRangeError](err)
 	if !ok {
@@ -97,7 +104,7 @@ func (s *settings) explainReset(err error) error {
 	}
 	p := partition{e.Topic, e.Partition}
 	if e.Offset >= e.Start {
-		return errors.Join(err, s.truncatedError(p, unknownOffset, e.Offset, e.Offset))
+		return errors.Join(err, s.truncatedError(p, e.Offset, e.Offset))
 	}
 	return errors.Join(err, fmt.Errorf("%w: the records of %v from its next_offset up to %d were deleted before they were applied. To give them up, run: "+
 		"UPDATE kafka_offsets SET next_offset = %[3]d, leader_epoch = -1 %[4]s AND next_offset < %[3]d", ErrLogChanged, p, e.Start, s.where(p)))

@@ -177,7 +177,7 @@ func (w *batchWrite) pass(ctx context.Context, n int, store func(context.Context
 		return err
 	}
 
-	w.a.expected.Store(w.rest[n-1].Offset + 1)
+	w.a.expect(w.rest[n-1].Offset+1, w.rest[n-1].LeaderEpoch)
 	w.a.stored += int64(n)
 	w.a.sizer.passed(n, time.Since(began) < w.timeout/4)
 	w.a.adviceAt = time.Time{}
