@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/kafkatest"
@@ -102,6 +103,28 @@ func TestDistantMarkerUnderMaxConcurrentFetches(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Broker 0 throttles its second Fetch, for which the stalled partition has kept the first place in the queue.
+func TestThrottledMarkerReadDelaysNoOtherBroker(t *testing.T) {
+	rctest.WithEnv(t, 2, 2, func(t *testing.T, env *rctest.Env) {
+		r := newReplicaRead(t, env, rctest.Shape{RoundTrip: time.Millisecond})
+		r.add(1, plainLog(10, true), 0)
+		r.add(1, plainLog(5, false), 0)
+		env.Update(func() {
+			env.EditFetch = func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+				if p := req.Topics[0].Partitions[0]; p.Partition == 0 && p.FetchOffset > 0 {
+					resp.ThrottleMillis = 60_000
+				}
+			}
+		})
+		c := r.consumer(requireMarkers, kgo.MaxConcurrentFetches(1))
+		for len(r.logs[1].Committed(r.stored[1])) > 0 {
+			require.NotEmpty(t, r.poll(c, time.Second, 5), "broker 1 waits for the throttle of broker 0")
+			env.Sleep(50 * time.Millisecond)
+		}
+		require.Len(t, env.FetchesOf(env.Stubs[0]), 2)
+	})
 }
 
 func TestSlowProgramWithPrefetchBytesDownloadsNoBatchThreeTimes(t *testing.T) {
