@@ -23,7 +23,6 @@ func (f *fetcher) snapshot(now time.Time) fetchsched.Snapshot {
 			MaxWait: c.cfg.maxWait, MinBytes: int64(c.cfg.minBytes), MaxBytes: int64(limits.Response), PartitionBytes: int64(limits.Partition),
 			BufferBytes: c.budget.Limit(), PrefetchBytes: c.cfg.prefetchBytes, PrefetchFloor: c.cfg.prefetchFloor,
 			MaxPrefetchBytes: c.cfg.prefetchGrowthLimit(), TimeoutOverhead: c.cfg.requestTimeout, RetryBackoff: c.cfg.backoff,
-			MarkersNeedSlots: c.cfg.requireMarkers && c.cfg.maxConcurrent >= 0,
 		},
 		Now:       now,
 		Fetchers:  c.activeFetchers(),
@@ -40,9 +39,6 @@ func (f *fetcher) snapshot(now time.Time) fetchsched.Snapshot {
 		Busy:           f.pacer.busy(),
 		Held:           f.Held(),
 		ReadsPositions: !c.pacing.ignoresPositions(),
-	}
-	if snap.MarkersNeedSlots {
-		snap.BusyClock = now.Add(-c.budget.Starved())
 	}
 	if snap.Buffer.AnyPaused && snap.BufferFull() != "" { // this visits every partition
 		snap.Buffer.OnlyPaused = !slices.ContainsFunc(f.Partitions(), (*partition.State).Pollable)

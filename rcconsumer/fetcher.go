@@ -195,10 +195,6 @@ func (f *fetcher) step(ctx context.Context) fetchsched.Wait {
 		return fetchsched.AwaitBudget()
 	}
 
-	if admission.KeepsPlace && lease != nil {
-		lease.KeepPlace(f.wake)
-	}
-
 	pl := f.plan(&snap, admission.Scope)
 	f.schedule.Planned(pl.Plan)
 	if pl.HasLive() {
@@ -226,9 +222,6 @@ func (f *fetcher) step(ctx context.Context) fetchsched.Wait {
 	result, err := f.send(ctx, &pl, &req, snap.Changes, lease)
 	if failed := f.schedule.Done(&req, &result); failed {
 		f.handleFailure(err, &pl)
-	}
-	if admission.KeepsPlace && f.schedule.BackingOff(result.EndedAt) {
-		f.unreserve(nil) // the other brokers must not wait for this one's backoff or throttle
 	}
 	f.handleThrottle(result.Throttle)
 	return fetchsched.Wait{}

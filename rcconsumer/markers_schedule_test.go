@@ -1,13 +1,11 @@
 package rcconsumer_test
 
 import (
-	"fmt"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/kafkatest"
@@ -80,51 +78,6 @@ func TestDistantMarkerWaitsForNoOtherBacklog(t *testing.T) {
 			})
 		})
 	}
-}
-
-// Requests take turns here, and a round of all partitions takes the program 2.1 s.
-func TestDistantMarkerUnderMaxConcurrentFetches(t *testing.T) {
-	distant, backlog := plainLog(42, true), plainLog(15, false)
-	for _, test := range []struct{ brokers, slots int }{{3, 1}, {1, 0}, {1, 1}, {3, 3}} {
-		t.Run(fmt.Sprintf("%+v", test), func(t *testing.T) {
-			rctest.WithEnv(t, test.brokers, 5, func(t *testing.T, env *rctest.Env) {
-				r := newReplicaRead(t, env, rctest.Shape{RoundTrip: time.Millisecond})
-				r.add(1, distant, 0)
-				r.add(3, backlog, 0)
-				live := r.addLive()
-				c := r.consumer(requireMarkers, kgo.MaxConcurrentFetches(test.slots))
-				for env.Elapsed() < 10*time.Second {
-					require.True(t, r.stored[0] > 0 || env.Elapsed() < 4200*time.Millisecond, "the partition starves")
-					records := r.poll(c, time.Second, 5)
-					live.check()
-					env.Sleep(time.Duration(len(records)) * 10 * time.Millisecond)
-				}
-				require.Less(t, live.longestWait(), 4200*time.Millisecond)
-			})
-		})
-	}
-}
-
-// Broker 0 throttles its second Fetch, for which the stalled partition has kept the first place in the queue.
-func TestThrottledMarkerReadDelaysNoOtherBroker(t *testing.T) {
-	rctest.WithEnv(t, 2, 2, func(t *testing.T, env *rctest.Env) {
-		r := newReplicaRead(t, env, rctest.Shape{RoundTrip: time.Millisecond})
-		r.add(1, plainLog(10, true), 0)
-		r.add(1, plainLog(5, false), 0)
-		env.Update(func() {
-			env.EditFetch = func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
-				if p := req.Topics[0].Partitions[0]; p.Partition == 0 && p.FetchOffset > 0 {
-					resp.ThrottleMillis = 60_000
-				}
-			}
-		})
-		c := r.consumer(requireMarkers, kgo.MaxConcurrentFetches(1))
-		for len(r.logs[1].Committed(r.stored[1])) > 0 {
-			require.NotEmpty(t, r.poll(c, time.Second, 5), "broker 1 waits for the throttle of broker 0")
-			env.Sleep(50 * time.Millisecond)
-		}
-		require.Len(t, env.FetchesOf(env.Stubs[0]), 2)
-	})
 }
 
 func TestSlowProgramWithPrefetchBytesDownloadsNoBatchThreeTimes(t *testing.T) {

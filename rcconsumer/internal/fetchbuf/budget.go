@@ -38,7 +38,7 @@ type Budget struct {
 	inFlight  int
 	responses int
 	waiters   []chan<- struct{} // wake channels of the waiting fetchers
-	// away holds those that have a request in flight. They keep their places, but hold up no other.
+	// away holds those that have a lease from ReserveLive. They keep their places, but hold up no other.
 	away map[chan<- struct{}]bool
 
 	largeSent time.Time // send time of the in-flight request that exceeds the free bytes; zero if none
@@ -332,7 +332,7 @@ type Lease struct {
 	bytes     int64
 	slots     int // 0 for read-ahead, otherwise 1
 	large     bool
-	waiter    chan<- struct{} // set by ReserveLive and KeepPlace
+	waiter    chan<- struct{} // set by ReserveLive
 	estimated bool            // see RetainedSize
 	LiveOnly  bool            // the request was only for live partitions
 	Buffer    *recycle.Buffer // the memory of the response if it is reusable, otherwise nil
@@ -344,16 +344,6 @@ type Lease struct {
 
 // Bytes returns the size of the reservation, or of the response after Fill.
 func (l *Lease) Bytes() int64 { return l.bytes }
-
-// KeepPlace puts the fetcher to which Reserve has given the lease back at the front of the queue.
-func (l *Lease) KeepPlace(wake chan<- struct{}) {
-	b := l.budget
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.waiters = slices.Insert(b.waiters, 0, wake)
-	b.away[wake] = true
-	l.waiter = wake
-}
 
 // Cancel returns an unused reservation.
 func (l *Lease) Cancel() {

@@ -52,9 +52,6 @@ type Admission struct {
 	Bytes int64 // to reserve, or as many as are free
 	// Oversized is the size of the last response if it exceeded its limit. It is reserved in any case.
 	Oversized int64
-	// KeepsPlace leaves the fetcher first in the budget's queue. Each request would otherwise wait until the
-	// application had handled a response of every other broker.
-	KeepsPlace bool
 }
 
 // Admit returns an admission if the wait is 0.
@@ -63,8 +60,7 @@ func (s *Schedule) Admit() (Admission, Wait) {
 	if wait.For > 0 {
 		return Admission{}, wait
 	}
-	keepsPlace := scope == MarkerRead && s.markerReadLeads()
-	return Admission{Scope: scope, Bytes: s.reservation(scope).Value, Oversized: s.oversized, KeepsPlace: keepsPlace}, Wait{}
+	return Admission{Scope: scope, Bytes: s.reservation(scope).Value, Oversized: s.oversized}, Wait{}
 }
 
 // scope returns the partitions to fetch next, and the time until then.
@@ -83,8 +79,6 @@ func (s *Schedule) scope() (Scope, Wait) {
 		// Delay sends no ordinary plan that skips searches during their turn, so without this the fetcher would spin
 		// and the searches starve.
 		return Search, Wait{}
-	case full == "" && s.markerReadLeads():
-		return MarkerRead, Wait{}
 	case full == "":
 		return AllPartitions, Wait{}
 	case s.markerReadDue():

@@ -1,10 +1,6 @@
 package fetchsched
 
-import (
-	"cmp"
-	"math"
-	"time"
-)
+import "math"
 
 // With RequireMarkers, a partition is stalled if it has no records for polls until it has read on to a distant
 // marker. Ordinary requests follow the application's progress through the other backlogs, so a marker that is
@@ -13,16 +9,13 @@ import (
 //
 // A stalled partition is not simply fetched with the live ones. It would displace their records, and the response
 // with its marker would take their room until polls had returned all the records that have waited.
-//
-// Under kgo.MaxConcurrentFetches, the buffered responses may leave no slot for such a request. Stalled partitions then
-// go first once a slot is free. A response without records for polls frees it again at once.
 
 // maxMarkerReadBytes limits a MarkerRead, because the other partitions wait for its response.
 const maxMarkerReadBytes = 2 << 20
 
 // CopyLimit returns the bytes of waiting batches beyond which a partition of the request drops most of them, or 0
 // for no limit. The response with the marker stays buffered until polls have taken all those batches. Under
-// PrefetchBytes or kgo.MaxConcurrentFetches, it would keep the other partitions waiting for a slow application.
+// PrefetchBytes, two such responses would keep all other backlogs waiting for a slow application.
 func (pl *Plan) CopyLimit() int64 {
 	if pl.scope != MarkerRead {
 		return 0
@@ -37,20 +30,13 @@ const copiedPrefetches = 4
 type markerReads struct {
 	bufferedBytes int64 // of the responses that had records for polls
 	fruitless     bool  // one has failed or made no progress, so a repeat could be a busy loop
-
-	busyFrom time.Time // Snapshot.BusyClock at that request for AllPartitions; zero before the first
-	beganAt  time.Time // when the first was sent, or zero
 }
 
-func (m *markerReads) record(plan *Plan, r *Result, busyClock time.Time) {
-	if plan.scope == MarkerRead {
-		m.beganAt = cmp.Or(m.beganAt, r.SentAt)
-	}
-
+func (m *markerReads) record(plan *Plan, r *Result) {
 	switch {
 	case plan.scope == AllPartitions && r.Outcome == Handled:
 		// The buffer has had room. Without this reset, one failure or marker would end the MarkerReads for good.
-		*m = markerReads{busyFrom: busyClock}
+		*m = markerReads{}
 	case plan.scope != MarkerRead:
 	case r.Outcome != Handled || !r.Progressed:
 		m.fruitless = true
@@ -67,34 +53,9 @@ func (m *markerReads) mayExceedBudget() bool { return !m.fruitless && m.buffered
 func (s *Schedule) markerReadDue() bool {
 	// A fast application soon makes room for an ordinary request, which would have to wait for this one.
 	slow := !s.fullSince.IsZero() && s.snap.Now.Sub(s.fullSince) >= slowAfter
-	return s.plan.stalled && slow && s.mayReadToMarker()
-}
-
-func (s *Schedule) mayReadToMarker() bool {
 	// Many stalled partitions must not defeat the back pressure, so together they add about one response.
 	hasRoom := s.markers.bufferedBytes <= s.reservation(AllPartitions).Value/2
-	return hasRoom && !s.markers.fruitless
-}
-
-// The application may have no records while stalled partitions go first. So they get at most a quarter of the time
-// for which it was busy, and maxMarkerLead.
-const (
-	markerLeadDivisor = 4
-	maxMarkerLead     = 500 * time.Millisecond
-)
-
-// markerReadLeads reports whether stalled partitions get a free slot before the others.
-func (s *Schedule) markerReadLeads() bool {
-	m := &s.markers
-	if !s.snap.MarkersNeedSlots || m.busyFrom.IsZero() {
-		return false
-	}
-
-	// No plan is made without a slot, so the latest one may precede the response that has stalled a partition.
-	mayBeStalled := s.plan.stalled || s.plan.scope == AllPartitions
-	busy := s.snap.BusyClock.Sub(m.busyFrom)
-	hasTime := m.beganAt.IsZero() || s.snap.Now.Sub(m.beganAt) < min(busy/markerLeadDivisor, maxMarkerLead)
-	return mayBeStalled && busy >= slowAfter && hasTime && s.mayReadToMarker()
+	return s.plan.stalled && slow && hasRoom && !s.markers.fruitless
 }
 
 // markerTurn returns the next scope while a MarkerRead is due. Live partitions get every other request if they have room.

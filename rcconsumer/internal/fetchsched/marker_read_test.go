@@ -2,7 +2,6 @@ package fetchsched
 
 import (
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -78,40 +77,6 @@ func TestOnlyOneMarkerReadIsBufferedBeyondTheBudget(t *testing.T) {
 		f.respond(withMarker)
 		_, due = f.schedule.AdmitLive()
 		require.False(t, due)
-	}
-}
-
-func TestStalledPartitionsGetAFreeSlotFirst(t *testing.T) {
-	for name, test := range map[string]struct {
-		partition Partition
-		busy      time.Duration
-		result    Result
-		reads     int // of 50 ms each
-	}{
-		"for a quarter of the busy time": {stalled, time.Second, withoutMarker, 5},
-		"not for long":                   {stalled, time.Hour, withoutMarker, 10},
-		"not after an empty response":    {stalled, time.Hour, Result{}, 1},
-		"not with a fast application":    {stalled, slowAfter - ms, withoutMarker, 0},
-		"none is stalled":                {backlog, time.Hour, withoutMarker, 0},
-	} {
-		f := newFetcher(backlog, backlog)
-		f.MarkersNeedSlots = true
-		f.BusyClock = f.Now
-		f.respond(withoutMarker)
-		f.partitions[0] = test.partition
-		f.fill(slowAfter)
-		f.schedule.Observe(f.Snapshot)
-		f.Buffer = Buffer{}
-		f.pass(time.Hour)
-		f.BusyClock = f.BusyClock.Add(test.busy)
-
-		for range test.reads {
-			d := f.next()
-			require.Equal(t, []int{0}, d.selected, name)
-			f.finish(d, 50*ms, test.result)
-		}
-		require.Equal(t, []int{0, 1}, f.next().selected, name)
-		require.True(t, f.schedule.wasSlow, name)
 	}
 }
 

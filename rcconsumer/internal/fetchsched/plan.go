@@ -20,7 +20,7 @@ const (
 	LiveCheck
 	// Search is for partitions that search, if AllPartitions has no room for them; see search.go.
 	Search
-	// MarkerRead is for stalled partitions, beside a slow application; see marker_read.go.
+	// MarkerRead is for stalled partitions, while the buffer is full; see marker_read.go.
 	MarkerRead
 )
 

@@ -54,7 +54,7 @@ type Schedule struct {
 	// fullSince is when the buffer became full, or zero if it is not.
 	fullSince time.Time
 	// wasSlow is set if the buffer was full until this snapshot, and the application slow. It lasts
-	// while searches or MarkerReads take turns.
+	// while searches take turns.
 	wasSlow bool
 	// livePollAt is the earliest time of a LivePoll. It has a meaning only with fullSince.
 	livePollAt time.Time
@@ -138,10 +138,8 @@ func (s *Schedule) Observe(snap Snapshot) {
 
 	switch {
 	case snap.BufferFull() == "":
-		// Searches and MarkerReads must not use up the note that the application is slow, or one backlog could fill the
-		// next response.
-		othersWait := s.search.takingTurns() || s.plan.scope == MarkerRead
-		s.wasSlow = s.slowFor() >= slowAfter || (s.wasSlow && othersWait)
+		// Searches must not use up the note that the application is slow, or one backlog could fill the next response.
+		s.wasSlow = s.slowFor() >= slowAfter || (s.wasSlow && s.search.takingTurns())
 		s.fullSince = time.Time{}
 	case s.fullSince.IsZero():
 		s.fullSince = snap.Now
@@ -203,7 +201,7 @@ func (s *Schedule) Done(req *Request, r *Result) (failed bool) {
 	s.cancelled = r.Cancelled
 	s.sentAt = r.SentAt
 	s.passTurn(r)
-	s.markers.record(&s.plan, r, s.snap.BusyClock)
+	s.markers.record(&s.plan, r)
 
 	switch r.Outcome {
 	case Handled:

@@ -1,9 +1,6 @@
 package fetchsched
 
-import (
-	"cmp"
-	"time"
-)
+import "time"
 
 // A partition searches if its responses hold mostly one transaction whose outcome is in doubt. It
 // returns nothing until it has read on to the marker, or for up to replica.fetch.max.bytes, so it gets
@@ -121,9 +118,6 @@ func (s *Schedule) NewPlan(scope Scope, parked bool) Plan {
 	t, pl := &s.search, NewPlan(s.snap.Now, scope, parked)
 	pl.noProbe = s.probeTurnOver()
 	pl.prefetchBytes = s.snap.PrefetchBytes
-	if s.snap.MarkersNeedSlots {
-		pl.prefetchBytes = cmp.Or(pl.prefetchBytes, s.snap.PartitionBytes)
-	}
 	pl.leavesStalled = s.markers.mayExceedBudget() // otherwise that request may not be admitted
 	pl.search = searchRoom{
 		link:     min(t.linkBytes, max(minSearchBytes, int64(t.backlogs)*s.snap.PartitionBytes)),

@@ -16,7 +16,6 @@ type Options struct {
 	PrefetchFloor  int64         // MinPrefetchShare, except in tests
 
 	MaxPrefetchBytes int64 // to which PrefetchBytes may grow, or 0; see prefetch.go
-	MarkersNeedSlots bool  // RequireMarkers and kgo.MaxConcurrentFetches are both set; see marker_read.go
 
 	TimeoutOverhead time.Duration                    // kgo.RequestTimeoutOverhead; 10 s
 	RetryBackoff    func(failures int) time.Duration // kgo.RetryBackoffFn
@@ -36,8 +35,6 @@ type Snapshot struct {
 
 	Polls    uint64    // by the application, so far
 	PolledAt time.Time // the end of the latest poll, or Now during one
-	// BusyClock stands still while the application waits for records. It is set only with MarkersNeedSlots.
-	BusyClock time.Time
 	// Busy is set if no poll has reached the latest records of caught-up partitions, and the
 	// application waits neither for other records nor for end offsets.
 	Busy bool
