@@ -233,6 +233,7 @@ func (p *State) recordReturnedLocked(cf *fetchbuf.CompletedFetch, records []*kgo
 			return
 		}
 		// Compaction may have removed the batch's last records, so its end can be beyond the last returned one.
+		// advanceLocked would get there too, but before a stop it could take the leader epoch of a later batch.
 		p.advanceToLocked(k.Last+1, k.Epoch)
 	}
 }
