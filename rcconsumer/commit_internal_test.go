@@ -179,3 +179,17 @@ func TestMixedCommitLeavesToKgoOnlyWhatItHasNotHandled(t *testing.T) {
 		require.Equal(t, final, new(commitRequest).settle(commitRequestAt(5), resp), err.Message)
 	}
 }
+
+func TestOffsetOfALostPartitionIsNoFailureForHealth(t *testing.T) {
+	c, p := offlineMember(t)
+	c.take(0)
+	cm := &c.group.committer
+	cr := &commitRequest{committer: cm, offsets: cm.gather(partition.SelectReturned)}
+	p.Revoke(true)
+	req, resp := commitRequestAt(10), kmsg.NewPtrOffsetCommitResponse()
+	cr.keepOwned(req)
+
+	cr.onResponse(func(*Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {})(nil, req, resp, nil)
+	require.ErrorIs(t, firstCommitError(resp), kerr.RebalanceInProgress)
+	require.NoError(t, cm.failures.Load().Err)
+}

@@ -1,10 +1,14 @@
 package rcworker
 
 import (
+	"context"
+	"net"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/bubble"
 	"example.com/readcommitted/rcworker/internal/tracker"
 )
 
@@ -20,4 +24,30 @@ func TestLossAndAssignmentAfterTheLastDrainHideNoFailure(t *testing.T) {
 	w.onAssigned(t.Context(), partitions)
 	require.ErrorIs(t, w.handoverErr, ErrDrainTimeout)
 	require.Nil(t, w.stopCause.awaitingCommit(partitions), "a commit of the new assignment must not prove a skip safe")
+}
+
+// The worker is not run, so there is no tick that could start the job instead.
+func TestDrainStartsAHeldJobAtOnce(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		offline := kgo.Dialer(func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed })
+		cfg := Config{Concurrency: 2, Order: Unordered, Handle: func(context.Context, *kgo.Record) error { return nil }}
+		w, err := New(cfg, offline, kgo.ConsumerGroup("g"), kgo.ConsumeTopics("orders"))
+		require.NoError(t, err)
+		defer w.consumer.Close()
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		defer w.handlers.close()
+
+		p := w.tracker.Assign(tracker.Key{Topic: "orders"})
+		w.contexts[p] = partitionContext{ctx: t.Context(), cancel: func(error) {}}
+		w.tracker.Add(p, []*kgo.Record{{Offset: 0}, {Offset: 1}}, nil, 0)
+		first := w.tracker.Start(nil, 0)
+		w.tracker.Finish(w.tracker.Start(nil, 0)[0], tracker.Succeeded, 0)
+		w.tracker.Requeue(first)
+		w.tracker.HoldAll(true)
+		require.False(t, w.tracker.Runnable())
+
+		require.NoError(t, w.drainLocked(w.tracker.Partitions(), 0))
+		require.Zero(t, w.now())
+	})
 }

@@ -264,3 +264,14 @@ func TestBookmarkAppliesOnlyToTheTransactionThatWasOpen(t *testing.T) {
 	w.wait.ForgetEnded(func(int64) bool { return true })
 	require.Zero(t, w.wait.Bytes(), "the bookmark has been passed")
 }
+
+func TestWaitingBatchOutlastsTheMemoryOfItsResponse(t *testing.T) {
+	w := newWaitReader(ampleRoom)
+	response := txnAt(0, 7).Bytes()
+	w.receiveBytes(response)
+	clear(response)
+
+	res := w.receive(batchtest.Commit(1, 7))
+	require.Len(t, res.Kept, 1)
+	require.Equal(t, txnAt(0, 7).Bytes(), res.Kept[0].Batch.Bytes())
+}

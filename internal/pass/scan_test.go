@@ -383,3 +383,18 @@ func TestAuditLocatesMarkerAfterBatchesBelowFetchOffset(t *testing.T) {
 	require.Len(t, res.Anomalies, 1)
 	require.EqualValues(t, 4, s.OffsetOf(res.Anomalies[0]))
 }
+
+// Scanners share the scratch memory for responses with this many batches.
+func TestAnomaliesOfALargeResponseOutlastTheScanOfAnother(t *testing.T) {
+	unlistedAbort := func(producer int64) pass.Result {
+		log := batchtest.Log{txnAt(0, producer), batchtest.Abort(1, producer)}
+		for offset := range int64(4000) {
+			log = append(log, plainAt(2+offset))
+		}
+		return scan(pass.Options{}, log)
+	}
+	first := unlistedAbort(7)
+	unlistedAbort(8)
+	require.Len(t, first.Anomalies, 1)
+	require.EqualValues(t, 7, first.Anomalies[0].ProducerID)
+}

@@ -233,3 +233,13 @@ func TestSeekBackKeepsConfirmedAbortsAndTheEndOfTheDoubt(t *testing.T) {
 	scanOn(&o, txnAt(3, 8).Bytes())
 	require.Len(t, scanOn(&o, batchtest.Log{batchtest.Commit(4, 8), txnAt(5, 8)}.Bytes()).Kept, 1)
 }
+
+func TestDoubtBeginsAgainOnAnotherReplica(t *testing.T) {
+	o := pass.Options{Offset: 1, Hold: hold(100, math.MaxInt)}
+	o.Hold.ReplicaFetchBytes = 1500
+	require.Len(t, scanOn(&o, batchtest.Log{txnAt(1, 7), txnAt(2, 7).Size(2000)}.Bytes()).Kept, 2)
+	require.Len(t, scanOn(&o, txnAt(3, 8).Bytes()).Kept, 1, "the doubt is over")
+
+	o.Hold.Outcomes.ChangeReplica()
+	require.Empty(t, scanOn(&o, txnAt(4, 9).Bytes()).Kept)
+}

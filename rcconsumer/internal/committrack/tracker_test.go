@@ -317,3 +317,10 @@ func TestCommitsThatAcknowledgeNothing(t *testing.T) {
 	require.Equal(t, []bool{true, false, false}, []bool{tr.NeedsCommit(offset(0)), tr.WouldRewind(offset(0)), tr.IsImplicitStart(offset(0))})
 	require.False(t, tr.AcknowledgesNothing(offset(5), offset(5)), "a seek needs a commit")
 }
+
+func TestMarkAtTheStartNeedsAFirstCommit(t *testing.T) {
+	tr := trackerAt(5)
+	require.False(t, tr.NeedsCommit(offset(5)))
+	tr.SetMark(offset(5), 5)
+	require.True(t, tr.NeedsCommit(offset(5)))
+}

@@ -135,3 +135,9 @@ func TestBacklogsStillShareAResponseAfterTheTurnOfASearch(t *testing.T) {
 	f.respond(Result{Progressed: true, Buffered: true})
 	require.Equal(t, SharedResponse, f.next().PartitionBytes.Why)
 }
+
+func TestMarkerReadWaitsForAThrottle(t *testing.T) {
+	f := newStalledFetcher()
+	f.finish(f.step(), ms, Result{Progressed: true, Throttle: time.Hour})
+	require.Equal(t, Wait{time.Hour, Throttled, UntilTime}, f.step().wait)
+}

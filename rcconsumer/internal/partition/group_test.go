@@ -136,9 +136,10 @@ func TestAbortRewindsToTheLastCommit(t *testing.T) {
 		then      func(*fixture)
 		validates bool
 	}{
-		"in the same log":    {func(*fixture) {}, false},
-		"under a new leader": {func(f *fixture) { f.p.SetLeader(2, 4) }, true},
-		"during a reset":     {func(f *fixture) { f.fail(kerr.OffsetOutOfRange) }, true},
+		"in the same log":       {func(*fixture) {}, false},
+		"under a new leader":    {func(f *fixture) { f.p.SetLeader(2, 4) }, true},
+		"during a reset":        {func(f *fixture) { f.fail(kerr.OffsetOutOfRange) }, true},
+		"before a queued reset": {func(f *fixture) { f.fail(kerr.OffsetOutOfRange); f.list(0, 13, 13) }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newMember(t, Config{})

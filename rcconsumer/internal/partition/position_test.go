@@ -158,3 +158,10 @@ func TestPositionIsNotCaughtUpBeforeAReset(t *testing.T) {
 	f.validate(EpochEnd{Epoch: 3, End: 4})
 	require.True(t, f.p.Snapshot().Position.ResetPending, "no poll has returned the error")
 }
+
+func TestStoppedPartitionIsNotCaughtUp(t *testing.T) {
+	f := newFixture(t, Config{FailOnAnomaly: true}, exactly(0))
+	f.fetch(data(0, 0).Txn(7), batchtest.Abort(1, 7))
+	f.requireError(errAnomaly)
+	require.True(t, f.p.Snapshot().Position.ResetPending)
+}

@@ -196,3 +196,18 @@ func TestEvictedRecordsBeforeAResetDoNotMoveThePosition(t *testing.T) {
 	f.p.unlock()
 	require.EqualValues(t, 2, f.position())
 }
+
+func TestAppendToAPollLeavesTheNextRecordsIntact(t *testing.T) {
+	f := newFixture(t, Config{}, exactly(0))
+	f.fetch(data(0, 2))
+	_ = append(f.take(1), new(kgo.Record))
+	require.EqualValues(t, 1, f.take(1)[0].Offset)
+}
+
+func TestPositionBeforeAStopHasTheEndAndEpochOfACompactedBatch(t *testing.T) {
+	f := newFixture(t, Config{FailOnAnomaly: true}, exactly(0))
+	f.fetch(data(0, 4).Keep(0, 1), data(5, 5).Txn(7).LeaderEpoch(4), batchtest.Abort(6, 7).LeaderEpoch(4))
+	f.take(2)
+	require.EqualValues(t, 5, f.position())
+	require.EqualValues(t, 3, f.p.Snapshot().Position.NextEpoch)
+}
