@@ -72,9 +72,11 @@ func TestDistantMarkerWaitsForNoOtherBacklog(t *testing.T) {
 					live.check()
 					env.Sleep(time.Duration(len(records)) * 10 * time.Millisecond)
 				}
-				if test.pollLimit > 0 { // otherwise the handling of one poll takes longer
-					require.Less(t, live.longestWait(), time.Second)
+				limit := time.Second
+				if test.pollLimit == 0 { // the record must be in the next poll, but each has 1 MiB of every backlog
+					limit = time.Duration(test.waiting+backlogs) * 550 * time.Millisecond
 				}
+				require.Less(t, live.longestWait(), limit)
 			})
 		})
 	}
