@@ -49,20 +49,26 @@ func (s *Sink) readRows(ctx context.Context, tx transaction) (map[partition]row,
 
 // A write reaches its row only by upserts. Under serializable, an UPDATE or a SELECT would also read the rows of other
 // partitions, and conflict with their writes.
-const upsert = `INSERT INTO kafka_offsets (group_id, topic, partition, next_offset, leader_epoch, topic_id) VALUES ($1, $2, $3, $4, $5, $6)
-	ON CONFLICT (group_id, topic, partition) DO UPDATE SET `
+const (
+	insertRow  = `INSERT INTO kafka_offsets (group_id, topic, partition, next_offset, leader_epoch, topic_id) VALUES `
+	onConflict = ` ON CONFLICT (group_id, topic, partition) DO UPDATE SET `
+)
+
+// lockStatement takes tagStatement. As a part of the new row, that runs before the wait for the lock.
+const lockStatement = insertRow + `($1, $2, $3, 0, -1, (SELECT ''::text FROM (%s) tagged))` + onConflict +
+	`next_offset = kafka_offsets.next_offset RETURNING next_offset, leader_epoch, topic_id`
 
 // lockRow creates the row if it is missing.
 func (s *Sink) lockRow(ctx context.Context, tx transaction, p partition) (row, error) {
 	r := row{partition: p}
-	const lock = upsert + `next_offset = kafka_offsets.next_offset RETURNING next_offset, leader_epoch, topic_id`
-	err := tx.queryRow(ctx, lock, s.group, p.Topic, p.ID, 0, -1, "").Scan(&r.Next, &r.Epoch, &r.TopicID)
+	err := tx.queryRow(ctx, s.statements.lockRow, s.group, p.Topic, p.ID).Scan(&r.Next, &r.Epoch, &r.TopicID)
 	return r, err
 }
 
 // storeRow follows lockRow, and precedes the application's statements.
 func (s *Sink) storeRow(ctx context.Context, tx transaction, r row, restoreLockWait bool) error {
-	const store = upsert + `next_offset = excluded.next_offset, leader_epoch = excluded.leader_epoch, topic_id = excluded.topic_id
+	const store = insertRow + `($1, $2, $3, $4, $5, $6)` + onConflict +
+		`next_offset = excluded.next_offset, leader_epoch = excluded.leader_epoch, topic_id = excluded.topic_id
 		RETURNING CASE WHEN $7 THEN ` + restoreLockTimeout + ` ELSE '' END`
 	return tx.queryRow(ctx, store, s.group, r.Topic, r.ID, r.Next, r.Epoch, r.TopicID, restoreLockWait).Scan(new(string))
 }

@@ -36,9 +36,9 @@ var (
 // Sink writes the records of one group member to PostgreSQL. It is safe for concurrent use.
 type Sink struct {
 	settings
-	db    database
-	setup string // begins each transaction
-	ran   atomic.Bool
+	db         database
+	statements statements
+	ran        atomic.Bool
 
 	status status
 }
@@ -76,7 +76,7 @@ func NewSQL(db *sql.DB, cfg Config[*sql.Tx], opts ...kgo.Opt) (*Sink, error) {
 }
 
 func newSink(s settings, db database) *Sink {
-	return &Sink{settings: s, db: db, setup: s.formatSetup(), status: status{since: time.Now()}}
+	return &Sink{settings: s, db: db, statements: statementsOf(&s), status: status{since: time.Now()}}
 }
 
 // Run applies records until ctx is done, and then returns as [rcworker.Worker.Run] does. It outlasts outages of Kafka and of the

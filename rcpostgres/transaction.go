@@ -21,14 +21,24 @@ import (
 // a pipeline is neither, and keeps its locks. So each transaction has a tag with its group and its deadline, in
 // application_name, which every role can read. Any member ends the sessions of its group that are past theirs.
 
-// setupStatement also makes the wait for a row of kafka_offsets short, because other partitions wait for the handler meanwhile.
-const setupStatement = `SELECT set_config('idle_in_transaction_session_timeout', '%[1]d', true), set_config('statement_timeout', '%[1]d', true),
-	set_config('rcpostgres.lock_timeout', current_setting('lock_timeout'), true), set_config('lock_timeout', '%[2]d', true),
-	set_config('application_name', '%[3]s ' || (date_part('epoch', now()) * 1000 + %[4]d)::bigint, true)`
+const timeoutStatements = `SET LOCAL idle_in_transaction_session_timeout = %d; SET LOCAL statement_timeout = %[1]d`
 
-func (s *settings) formatSetup() string {
+// tagStatement also makes the wait for a row of kafka_offsets short, because other partitions wait for the handler meanwhile.
+const tagStatement = `SELECT set_config('rcpostgres.lock_timeout', current_setting('lock_timeout'), true), set_config('lock_timeout', '%d', true),
+	set_config('application_name', '%s ' || (date_part('epoch', now()) * 1000 + %d)::bigint, true)`
+
+// statements holds the SQL that depends on the settings.
+type statements struct {
+	setup string // follows BEGIN
+	// A write gets its tag from lockRow, which the driver prepares. Planning it after each BEGIN would slow small batches.
+	writeSetup, lockRow string
+}
+
+func statementsOf(s *settings) statements {
 	ms := s.timeout.Milliseconds()
-	return fmt.Sprintf(setupStatement, ms, s.briefLockWait().Milliseconds(), s.tag(), 2*ms)
+	timeouts := fmt.Sprintf(timeoutStatements, ms)
+	tag := fmt.Sprintf(tagStatement, s.briefLockWait().Milliseconds(), s.tag(), 2*ms)
+	return statements{setup: timeouts + "; " + tag, writeSetup: timeouts, lockRow: fmt.Sprintf(lockStatement, tag)}
 }
 
 // restoreLockTimeout is an expression that undoes the short wait before the application's statements.
@@ -49,10 +59,10 @@ var (
 )
 
 // transact commits if fn succeeds. Its error also wraps errTimeout or errConnectionLost, if that is the cause.
-func (s *Sink) transact(ctx context.Context, level sql.IsolationLevel, fn func(context.Context, transaction) error) error {
+func (s *Sink) transact(ctx context.Context, level sql.IsolationLevel, setup string, fn func(context.Context, transaction) error) error {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	tx, err := s.db.begin(ctx, level, s.setup)
+	tx, err := s.db.begin(ctx, level, setup)
 	if err != nil {
 		return err
 	}
@@ -94,7 +104,7 @@ func recovering(fn func() error) (err error) {
 // maintain runs a transaction without the application's statements, and records its result for Health. At a stricter
 // isolation level, its reads would make the writes of all partitions conflict.
 func (s *Sink) maintain(ctx context.Context, fn func(context.Context, transaction) error) error {
-	err := s.transact(ctx, sql.LevelReadCommitted, fn)
+	err := s.transact(ctx, sql.LevelReadCommitted, s.statements.setup, fn)
 	if ctx.Err() == nil && !isMissingGrant(err) && s.status.recordDatabase(err) {
 		s.warn("cannot check the stored offsets; waiting for the database", "err", err)
 	}
@@ -122,7 +132,7 @@ func (s *Sink) findFrozen(ctx context.Context, tx transaction) (pids []int32, er
 // endFrozen checks the tag again, because a pooler may have given the session to another client.
 func (s *Sink) endFrozen(ctx context.Context, pid int32) {
 	var ended int
-	err := s.transact(ctx, sql.LevelReadCommitted, func(ctx context.Context, tx transaction) error {
+	err := s.transact(ctx, sql.LevelReadCommitted, s.statements.setup, func(ctx context.Context, tx transaction) error {
 		return tx.queryRow(ctx, "SELECT count(pg_terminate_backend(pid)) "+frozenSessions+" AND pid = $2", s.tag(), pid).Scan(&ended)
 	})
 	if err != nil && ctx.Err() == nil {

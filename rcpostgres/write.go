@@ -153,7 +153,7 @@ func (w *batchWrite) pass(ctx context.Context, n int, store func(context.Context
 		return context.Cause(w.valid)
 	}
 	began := time.Now()
-	err := w.transact(ctx, w.isolation, func(ctx context.Context, tx transaction) (err error) {
+	err := w.transact(ctx, w.isolation, w.statements.writeSetup, func(ctx context.Context, tx transaction) (err error) {
 		if w.row, err = w.lockRow(ctx, tx, w.a.partition); err != nil {
 			return fmt.Errorf("locking the row in kafka_offsets: %w", err)
 		}

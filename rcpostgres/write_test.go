@@ -68,6 +68,7 @@ func TestWrite(t *testing.T) {
 		for name, test := range map[string]func(*testing.T, *servicetest.Postgres, string){
 			"offsets": testStoredOffsets, "sizes": testSizesAfterFailures, "random": testRandomFailures, "settings": testSettings, "statements": testStatements,
 			"hidden lock timeout": testHiddenLockTimeout,
+			"locked row":          testLockedRow,
 			"privileges":          testPrivileges,
 		} {
 			t.Run(driver+" "+name, func(t *testing.T) { test(t, server, driver) })
@@ -286,4 +287,11 @@ func testHiddenLockTimeout(t *testing.T, server *servicetest.Postgres, driver st
 	release()
 	require.ErrorContains(t, err, "no payment")
 	require.Empty(t, server.Exec("TABLE rejects"))
+}
+
+func testLockedRow(t *testing.T, server *servicetest.Postgres, driver string) {
+	w := newWriter(t, server, service{settings: []string{driver}, apply: applyPayments}, 0)
+	server.Exec("INSERT INTO kafka_offsets VALUES ('orders', 'orders', 0)")
+	defer (&bank{t: t, db: server}).lock("UPDATE kafka_offsets SET next_offset = 0")()
+	require.ErrorContains(t, w.attempt(t.Context()), "lock timeout", "the short wait must begin before the lock")
 }
