@@ -1,8 +1,6 @@
 package rcconsumer
 
 import (
-	"context"
-	"net"
 	"slices"
 	"testing"
 
@@ -87,10 +85,7 @@ var oldTopicID, newTopicID = topicid.ID{1}, topicid.ID{2}
 func memberOfRecreatedTopic(t *testing.T, returned ...int32) *Consumer {
 	t.Helper()
 	c := newConsumer(groupConfig(t))
-	cl, err := kgo.NewClient(kgo.Dialer(func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }))
-	require.NoError(t, err)
-	t.Cleanup(cl.Close)
-	c.cl = cl
+	c.cl = offlineClient(t)
 	c.group.committer.verifier.recordVersion(minOffsetCommitByID)
 	for i, id := range []topicid.ID{oldTopicID, newTopicID} {
 		c.groupTopics.observe("t", id)
@@ -156,10 +151,7 @@ func TestHighestOfInterleavedRecordsIsCommitted(t *testing.T) {
 func TestExplicitOffsetOfAnEarlierAssignmentIsRejected(t *testing.T) {
 	_, earlier := offlineMember(t)
 	c, p := offlineMember(t)
-	cl, err := kgo.NewClient(kgo.Dialer(func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }))
-	require.NoError(t, err)
-	defer cl.Close()
-	c.cl = cl
+	c.cl = offlineClient(t)
 	cr := &commitRequest{committer: &c.group.committer, offsets: pendingOffsets{p.Key(): earlier.CommitFor(kgo.EpochOffset{Epoch: -1, Offset: 5})}}
 	require.Equal(t, partition.RejectCommit, cr.actionFor(p.Key(), 5))
 }
