@@ -71,8 +71,8 @@ type Config struct {
 	// Private starts dedicated brokers that stop when the test ends. It needs KAFKA_TEST=full.
 	Private bool
 
-	// TieredStorage and TwoLogDirs are those of [localkafka.Config]. They need Private.
-	TieredStorage, TwoLogDirs bool
+	// TieredStorage, CleanerRace and TwoLogDirs are those of [localkafka.Config]. They need Private.
+	TieredStorage, CleanerRace, TwoLogDirs bool
 
 	// NamedListeners advertises the listeners of [Secured] as localhost instead of
 	// 127.0.0.1.

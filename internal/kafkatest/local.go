@@ -131,7 +131,8 @@ func (c Config) local() localkafka.Config {
 	}
 	return localkafka.Config{
 		Version: version, Nodes: max(c.Nodes, 1), Racks: c.Racks, Settings: c.Settings, Listeners: c.listeners,
-		NamedListeners: c.NamedListeners, TieredStorage: c.TieredStorage, TwoLogDirs: c.TwoLogDirs, CacheClasses: true,
+		NamedListeners: c.NamedListeners, TieredStorage: c.TieredStorage, CleanerRace: c.CleanerRace, TwoLogDirs: c.TwoLogDirs,
+		CacheClasses: true,
 	}
 }
 

@@ -68,6 +68,10 @@ type Config struct {
 	// because the storage plugin is compiled at start.
 	TieredStorage bool
 
+	// CleanerRace adds sleeps to the brokers, so that a Fetch often races with the cleaner
+	// and gets a wrong response; see docs/kafka-faults.md. It needs a JDK and Kafka 3.7.
+	CleanerRace bool
+
 	// TwoLogDirs gives each node a second log directory. It needs Kafka 3.7.
 	TwoLogDirs bool
 
@@ -211,6 +215,11 @@ func (c *Cluster) open(ctx context.Context) (err error) {
 	}
 	if c.config.TieredStorage {
 		if err := c.installRemoteStorage(ctx); err != nil {
+			return err
+		}
+	}
+	if c.config.CleanerRace {
+		if err := c.installPauses(ctx); err != nil {
 			return err
 		}
 	}

@@ -86,6 +86,9 @@ func (c *Cluster) javaArgs() []string {
 	if c.config.TieredStorage { // a class archive's path must be a prefix of this one
 		classPath += string(os.PathListSeparator) + c.path(pluginDir)
 	}
+	if c.config.CleanerRace { // it must precede the jars, although no class archive matches then
+		classPath = c.path(pausesDir) + string(os.PathListSeparator) + classPath
+	}
 	args := []string{
 		"-cp", classPath,
 		"-Djava.io.tmpdir=" + c.dir, // so that lz4's unpacked native library is removed even after a kill
