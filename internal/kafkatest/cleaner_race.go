@@ -4,7 +4,7 @@ import "testing"
 
 // RacingCleaner returns private brokers on which a Fetch often races with the cleaner, or skips
 // the test as [Real] does. The race needs a topic like [BusyCleanerTopic] that is being written.
-// A response jumps over records only if the cleaner often finds more than a full segment to clean.
+// Without transactions, the cleaner must also find more than a full segment in one pass.
 func RacingCleaner(t testing.TB, nodes int) *Cluster {
 	t.Helper()
 	return Real(t, Config{Nodes: nodes, Private: true, CleanerRace: true, Settings: map[string]string{
