@@ -34,6 +34,9 @@ func plainLog(megabytes int, inTxn bool) *batchtest.Replica {
 // The program handles 2 MB a second.
 func TestDistantMarkerWaitsForNoOtherBacklog(t *testing.T) {
 	const backlogs = 3
+	// Under PrefetchBytes, the last marker can wait until polls have taken the copies that earlier ones have
+	// released. Those fit the buffer of 32 MiB.
+	const afterCopies = 17 * time.Second
 	distant, backlog := plainLog(42, true), plainLog(15, false)
 	for name, test := range map[string]struct {
 		waiting   int
@@ -47,8 +50,8 @@ func TestDistantMarkerWaitsForNoOtherBacklog(t *testing.T) {
 		"several partitions":     {waiting: 4, first: 2 * time.Second},
 		"beyond the LSO":         {waiting: 1, lso: 500, first: 2 * time.Second},
 		"PrefetchBytes":          {waiting: 1, pollLimit: 5, opts: kafkaGo, first: 2 * time.Second},
-		"PrefetchBytes, several": {waiting: 4, pollLimit: 5, opts: kafkaGo, first: 5 * time.Second},
-		"PrefetchBytes, the LSO": {waiting: 4, lso: 500, pollLimit: 5, opts: kafkaGo, first: 6 * time.Second},
+		"PrefetchBytes, several": {waiting: 4, pollLimit: 5, opts: kafkaGo, first: afterCopies},
+		"PrefetchBytes, the LSO": {waiting: 4, lso: 500, pollLimit: 5, opts: kafkaGo, first: afterCopies},
 		"a used-up budget":       {waiting: 1, pollLimit: 5, opts: []kgo.Opt{rcconsumer.BufferBytes(4 << 20)}, first: 2 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -109,6 +112,43 @@ func TestSlowProgramWithPrefetchBytesDownloadsOrdinaryTransactionsOnce(t *testin
 			env.Sleep(time.Duration(len(r.poll(c, time.Second, 16))) * 10 * time.Millisecond)
 		}
 		require.Less(t, r.downloads(), 1.15)
+	})
+}
+
+// The program handles 4 MB a second.
+func TestSlowProgramWithPrefetchBytesDownloadsLargeTransactionsOnceBesideABacklog(t *testing.T) {
+	kafkatest.SkipIfShort(t, "moves 100 MB")
+	log, backlog := overlapping(2<<20, 40<<20), plainLog(50, false)
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		r := newReplicaRead(t, env, rctest.Shape{RoundTrip: time.Millisecond})
+		r.add(1, log, 0)
+		r.add(1, backlog, 0)
+		c := r.consumer(append([]kgo.Opt{requireMarkers}, kafkaGo...)...)
+		for !r.done() {
+			require.Less(t, env.Elapsed(), time.Minute, "stalled at %v", r.stored)
+			env.Sleep(time.Duration(len(r.poll(c, time.Second, 16))) * 5 * time.Millisecond)
+		}
+		downloads := float64(c.Stats()[rctest.Topic][0].FetchedBytes) / float64(log.BytesFrom(0))
+		t.Logf("%.2f downloads", downloads)
+		require.Less(t, downloads, 1.1)
+	})
+}
+
+func TestDistantMarkersTakeNoFetchSlotFromLivePartitions(t *testing.T) {
+	kafkatest.SkipIfShort(t, "moves 200 MB")
+	distant, backlog := plainLog(20, true), plainLog(15, false)
+	rctest.WithEnv(t, 1, 8, func(t *testing.T, env *rctest.Env) {
+		r := newReplicaRead(t, env, rctest.Shape{RoundTrip: time.Millisecond})
+		r.add(4, distant, 0)
+		r.add(3, backlog, 0)
+		live := r.addLive()
+		c := r.consumer(requireMarkers, kgo.MaxConcurrentFetches(3))
+		for env.Elapsed() < 30*time.Second {
+			records := r.poll(c, time.Second, 0)
+			live.check()
+			env.Sleep(time.Duration(len(records)) * 10 * time.Millisecond)
+		}
+		require.Less(t, live.longestWait(), 4*time.Second, "a poll has at most 1 MiB of each backlog")
 	})
 }
 

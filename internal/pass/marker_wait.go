@@ -83,8 +83,6 @@ type WaitInput struct {
 
 	Position int64 // a seek or an eviction is unlikely to go below it
 	Room     int   // the bytes by which the wait may grow
-	// CopyLimit bounds the waiting batches, unless it is 0. Beyond it or Room, only those of the first response stay.
-	CopyLimit int
 }
 
 // WaitResult is the effect of a response on a MarkerWait.
@@ -240,13 +238,6 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 		w.Drop()
 	case keeps:
 		room -= w.ledger.bytes
-		tooLong := o.Input.CopyLimit > 0 && tail.copyMemory() > min(room, o.Input.CopyLimit-w.copyBytes)
-		// The response with the marker stays buffered until polls have taken all copies, and keeps other backlogs
-		// waiting. But batches that were seen before are kept, or they would be downloaded a third time.
-		if tooLong && fetchOffset >= w.newFrom {
-			w.keepFirstCopy()
-			room = 0
-		}
 		w.state = w.hold(&tail, room, tail.start-response.start, response.end() >= o.Input.LastStableOffset)
 	default:
 		w.state = skimming
@@ -441,14 +432,6 @@ func (w *MarkerWait) hold(tail *scannedBatches, room, decidedBytes int, atLSO bo
 		return nothingWaits
 	}
 	return skimming
-}
-
-// keepFirstCopy has the later waiting batches fetched again. The first ones give polls records right after the marker.
-func (w *MarkerWait) keepFirstCopy() {
-	if len(w.waiting) > 1 {
-		w.waiting = slices.Delete(w.waiting, 1, len(w.waiting))
-		w.copyBytes = w.waiting[0].memory
-	}
 }
 
 // copyMemory returns the memory that the batches would take while they wait.

@@ -221,19 +221,6 @@ func TestSeekPastAMarkerJoinsNoTwoTransactions(t *testing.T) {
 	require.Len(t, res.Kept, 1)
 }
 
-func TestCopyLimitSparesBatchesThatWereSeenBefore(t *testing.T) {
-	const size = 5000
-	w := newWaitReader(ampleRoom)
-	w.in.CopyLimit = size * 5 / 2
-	for _, copies := range []int{1, 3} {
-		for offset := range int64(3) {
-			w.receive(txnAt(offset, 7).Size(size))
-		}
-		require.Equal(t, copies, w.wait.Bytes()/size)
-		w.wait.Drop()
-	}
-}
-
 // The bookmark is at offset 6, after a gap at offset 4:
 //
 //	producer 7    =         C

@@ -170,7 +170,6 @@ func TestMarkerWaitIsExactOnHealthyLogs(t *testing.T) {
 				w.in.LastStableOffset = min(end, w.in.LastStableOffset+r.Int64N(30))
 			}
 			w.in.Room = r.IntN(3) * r.IntN(2000)
-			w.in.CopyLimit = r.IntN(2) * r.IntN(2000)
 			res := w.step(l, 1+r.IntN(8), cleans)
 			require.NoError(t, res.Err)
 			require.Nil(t, res.Wait.Undecidable, "seed %d", seed)

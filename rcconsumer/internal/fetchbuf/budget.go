@@ -317,6 +317,9 @@ func (b *Budget) AddUndecided(n int) { b.undecided.Add(int64(n)) }
 // Slots returns the limit on requests in flight plus buffered responses.
 func (b *Budget) Slots() int { return b.slots }
 
+// LimitsFetches reports whether kgo.MaxConcurrentFetches is set.
+func (b *Budget) LimitsFetches() bool { return b.slots < math.MaxInt }
+
 // Buffered returns the buffered bytes.
 func (b *Budget) Buffered() int64 {
 	b.mu.Lock()

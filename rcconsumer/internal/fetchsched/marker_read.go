@@ -1,7 +1,5 @@
 package fetchsched
 
-import "math"
-
 // With RequireMarkers, a partition is stalled if it has no records for polls until it has read on to a distant
 // marker. Ordinary requests follow the application's progress through the other backlogs, so a marker that is
 // 40 responses away would take 40 such rounds. While the buffer is full, stalled partitions therefore get requests
@@ -12,19 +10,6 @@ import "math"
 
 // maxMarkerReadBytes limits a MarkerRead, because the other partitions wait for its response.
 const maxMarkerReadBytes = 2 << 20
-
-// CopyLimit returns the bytes of waiting batches beyond which a partition of the request drops most of them, or 0
-// for no limit. The response with the marker stays buffered until polls have taken all those batches. Under
-// PrefetchBytes, two such responses would keep all other backlogs waiting for a slow application.
-func (pl *Plan) CopyLimit() int64 {
-	if pl.scope != MarkerRead {
-		return 0
-	}
-	return copiedPrefetches * min(pl.prefetchBytes, math.MaxInt32/copiedPrefetches)
-}
-
-// copiedPrefetches leaves room for ordinary transactions that overlap, which would otherwise be downloaded twice.
-const copiedPrefetches = 4
 
 // markerReads describes the requests of scope MarkerRead since the latest response for AllPartitions.
 type markerReads struct {

@@ -105,7 +105,6 @@ type Plan struct {
 	noProbe, postponedProbe bool
 	// With leavesStalled, a request for live partitions leaves the stalled ones to a MarkerRead.
 	leavesStalled bool
-	prefetchBytes int64 // see CopyLimit
 
 	// Of the selected partitions:
 	partitions, backlogs, unknownEnds, searches int

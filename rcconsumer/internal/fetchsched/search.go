@@ -117,7 +117,6 @@ func (pl *Plan) addSearch(p *Partition) bool {
 func (s *Schedule) NewPlan(scope Scope, parked bool) Plan {
 	t, pl := &s.search, NewPlan(s.snap.Now, scope, parked)
 	pl.noProbe = s.probeTurnOver()
-	pl.prefetchBytes = s.snap.PrefetchBytes
 	pl.leavesStalled = s.markers.mayExceedBudget() // otherwise that request may not be admitted
 	pl.search = searchRoom{
 		link:     min(t.linkBytes, max(minSearchBytes, int64(t.backlogs)*s.snap.PartitionBytes)),

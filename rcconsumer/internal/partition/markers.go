@@ -17,7 +17,6 @@ func (p *State) waitInputLocked(pr *Response) pass.WaitInput {
 	return pass.WaitInput{
 		Replica: pr.Broker, ByName: pr.byName(), LastStableOffset: pr.Part.LastStableOffset, HighWatermark: pr.Part.HighWatermark,
 		Position: p.pos.Next, Room: int(p.env.Budget.UndecidedRoom(p.undecidedBytes <= len(pr.Part.RecordBatches))),
-		CopyLimit: int(pr.Target.copyLimit),
 	}
 }
 
@@ -40,6 +39,11 @@ const minUsefulBytes = 64 << 10
 func (p *State) stalledLocked() bool {
 	w := p.cursor.Wait()
 	if !w.Stalled() || p.queue.Deliverable() {
+		return false
+	}
+	if p.env.Budget.LimitsFetches() {
+		// The response with the marker would keep a slot until polls had taken all waiting batches, and live
+		// partitions would wait for that slot.
 		return false
 	}
 	if !w.LooksAhead() {

@@ -27,7 +27,6 @@ type Target struct {
 	backlog      bool   // the fetch offset is below the end offset
 	live         bool   // it is at or near the end offset
 	fromFollower bool
-	copyLimit    int64 // see fetchsched.Plan.CopyLimit
 
 	// These are for the sender of the request:
 	Cached  *fetchsession.Partition // nil without a session
@@ -84,7 +83,6 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 		Partition: p, gen: p.cursor.Gen(), Offset: p.cursor.Offset(), Epoch: p.leaderEpoch, TopicID: p.topicID.ID(),
 		Lag: max(0, p.pos.HighWatermark-p.cursor.Offset()), Earned: snap.Earned, Search: snap.Search, backlog: snap.Backlog, live: snap.Live,
 		UsefulBytes: usefulBytes, fromFollower: p.leader != broker, OmitRack: p.leader == broker && (p.readReplica.Suspended(now) || snap.LookAhead),
-		copyLimit: plan.CopyLimit(),
 	}, Selected
 }
 
