@@ -15,6 +15,7 @@ import (
 type Replica struct {
 	LeaderEpoch int32 // of the batches that are written next
 
+	end       int64
 	raw       []byte
 	batches   []replicaBatch
 	open      map[int64]*replicaTxn
@@ -44,12 +45,10 @@ const indexInterval = 4096
 const NoTxn = -1
 
 // End returns the log end offset.
-func (r *Replica) End() int64 {
-	if len(r.batches) == 0 {
-		return 0
-	}
-	return r.batches[len(r.batches)-1].last + 1
-}
+func (r *Replica) End() int64 { return r.end }
+
+// Skip leaves a gap of n offsets, as compaction does. A batch must follow.
+func (r *Replica) Skip(n int64) { r.end += n }
 
 // BytesFrom returns the size of the batches that reach an offset.
 func (r *Replica) BytesFrom(offset int64) int {
@@ -123,6 +122,7 @@ func (r *Replica) add(b Batch, entry replicaBatch) {
 	r.raw = append(r.raw, b.LeaderEpoch(r.LeaderEpoch).Bytes()...)
 	entry.size = len(r.raw) - entry.position
 	r.batches = append(r.batches, entry)
+	r.end = entry.last + 1
 }
 
 // Replicate builds the indexes as a follower does. Each append has the whole batches in the bytes

@@ -11,6 +11,7 @@
 //   - Assign and seek: [StartAt], [StartFrom], [FirstPartitions], [Seek], [Position].
 //   - Wait: [Env.Sleep], [Eventually], [WaitForPosition].
 //   - Forge a log or a Fetch response: [Env.Stub], [Env.StubFunc], [Env.StubReplica], [Env.Update].
+//   - Rebuild responses or make single ones wrong: [Rebuilding], [Racing].
 //   - Forge leaders, truncation and read replicas: [Env.StubLeaders],
 //     [Env.StubEpochEnds], [StubPreferredReplica].
 //   - See what the brokers received: [Env.FetchCount], [Env.FetchesOf].

@@ -21,6 +21,11 @@ type StubPartition struct {
 	// Replica serves a Fetch instead of Log and Aborted, unless it is nil.
 	Replica *batchtest.Replica
 
+	// Truncates ends a full response from Log in a part of the next batch, as one from Replica always does.
+	Truncates bool
+	// Distort gets each Fetch, and the function that serves it from a given offset. It may be nil.
+	Distort Distortion
+
 	// Handler overrides the fields above. A non-nil result is sent immediately,
 	// and a nil result falls back to the log.
 	Handler func(PartitionFetch) *kmsg.FetchResponseTopicPartition
@@ -115,13 +120,30 @@ func (stub *StubPartition) fetch(pf PartitionFetch, remaining int, first bool) (
 			return sp, true
 		}
 	}
+	serve := func(offset int64) *kmsg.FetchResponseTopicPartition {
+		at := pf
+		at.Offset = offset
+		return stub.serve(at, remaining, first)
+	}
+	if stub.Distort != nil {
+		sp = stub.Distort(pf, serve)
+	} else {
+		sp = serve(pf.Offset)
+	}
+	return sp, sp.ErrorCode != 0 || len(sp.RecordBatches) > 0
+}
+
+// Serve returns the true response at an offset, within the limits of a request.
+type Serve func(offset int64) *kmsg.FetchResponseTopicPartition
+
+func (stub *StubPartition) serve(pf PartitionFetch, remaining int, first bool) (sp *kmsg.FetchResponseTopicPartition) {
 	lso, hw := stub.LSO, stub.HW
 	if end, ok := stub.ReplicaEnds[pf.Node]; ok {
 		lso = min(lso, end)
 		hw = min(hw, end)
 	}
 	if pf.Offset < stub.Start || pf.Offset > hw {
-		return ErrorPartition(kerr.OffsetOutOfRange), true
+		return ErrorPartition(kerr.OffsetOutOfRange)
 	}
 	bound := hw
 	if pf.Isolation == 1 {
@@ -130,7 +152,7 @@ func (stub *StubPartition) fetch(pf PartitionFetch, remaining int, first bool) (
 	if r := stub.Replica; r != nil {
 		sp, _ = r.Fetch(pf.Offset, min(remaining, r.BytesFrom(pf.Offset)-r.BytesFrom(bound)), first && pf.Offset < bound)
 		sp.LastStableOffset = lso
-		return sp, len(sp.RecordBatches) > 0
+		return sp
 	}
 	sp = batchtest.Log{}.Partition(stub.Aborted)
 	sp.LogStartOffset = stub.Start
@@ -144,6 +166,9 @@ func (stub *StubPartition) fetch(pf PartitionFetch, remaining int, first bool) (
 			continue
 		}
 		full := size+len(e.raw) > remaining && (len(taken) > 0 || !first)
+		if full && stub.Truncates && e.end <= bound && len(taken) > 0 {
+			taken = append(taken, e.raw[:max(0, remaining-size)])
+		}
 		if e.end > bound || full || (stub.MaxBatches > 0 && len(taken) >= stub.MaxBatches) {
 			break
 		}
@@ -153,7 +178,7 @@ func (stub *StubPartition) fetch(pf PartitionFetch, remaining int, first bool) (
 	if len(taken) > 0 {
 		sp.RecordBatches = slices.Concat(taken...)
 	}
-	return sp, len(taken) > 0
+	return sp
 }
 
 // encode fills the cache of encoded entries, if it is empty.
