@@ -48,7 +48,11 @@
 //     record only after reading its commit marker, and drops one only after reading
 //     its abort marker.
 //
-// Either way, a batch belongs to its producer's next marker in the log. That can be
+// By default, it also trusts that a response omits no batch. On a compacted topic, a
+// Fetch that races with Kafka's cleaner can jump over records, which the consumer then
+// skips. [RequireMarkers] confirms such a gap with a second request.
+//
+// In any case, a batch belongs to its producer's next marker in the log. That can be
 // the wrong marker if the replica has lost one, if the batch arrived after its own, or
 // if the topic is recreated on brokers before Kafka 3.1. docs/consumer.md#limits has
 // the result of each known fault.

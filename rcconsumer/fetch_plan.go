@@ -97,7 +97,7 @@ func (f *fetcher) handleResponse(r *fetchplan.Response, result *fetchsched.Resul
 	f.rotate(served)
 	for i := range r.Plan.Targets {
 		if target := &r.Plan.Targets[i]; !target.Handled {
-			target.Partition.MissFetch(target, &r.Info, r.ThrottleMillis > 0)
+			target.Partition.MissFetch(target, &r.Info)
 		}
 	}
 	return samples

@@ -320,7 +320,7 @@ func (f *fetcher) send(
 		FetchResponse: resp, Plan: pl, Incremental: session != nil && !session.IsFull(),
 		Info: partition.ResponseInfo{
 			Version: resp.Version, Fetcher: f, Broker: f.id, Lease: lease, MaxBytes: req.MaxBytes.Value, Probe: pl.Probe(),
-			Received: result.EndedAt, TotalBytes: fetchplan.RecordBytes(resp),
+			Received: result.EndedAt, TotalBytes: fetchplan.RecordBytes(resp), Throttled: resp.ThrottleMillis > 0,
 			AheadLimits: f.c.aheadLimits(), KnownBrokers: f.c.listedBrokers(),
 		},
 	}, &result)

@@ -147,8 +147,8 @@ const (
 	CauseUnreadable Cause = "data_unreadable"
 	// CauseNoData means that Fetch responses below the end offset have had no
 	// records and no error for two seconds. This happens when reads from tiered
-	// storage are slow or over quota, or a follower is behind its leader. The
-	// consumer keeps fetching.
+	// storage are slow or over quota, the broker withholds records while it throttles, or a
+	// follower is behind its leader. The consumer keeps fetching.
 	CauseNoData Cause = "no_data_below_end"
 	// CauseNoMarker means that a batch has waited two seconds for a marker that is not in the log, under
 	// [RequireMarkers]. The broker's LSO is too high, or it has lost the marker. The consumer keeps looking.

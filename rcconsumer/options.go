@@ -186,10 +186,13 @@ func ReplicaFetchBytes(n int32) kgo.Opt {
 // wait are downloaded twice. So are those beyond the LSO, which the consumer reads at read_uncommitted
 // if overlapping transactions put a marker there; that also delays records by a round trip.
 //
+// Use it on compacted topics too, even without transactions. A Fetch that races with Kafka's cleaner can jump over
+// records, so this option passes a gap at the start of a response only once another response has shown it too.
+//
 // It never guesses:
 //
 //   - If a marker is not in the log, the partition waits, and Health reports [CauseNoMarker].
-//   - If a compacted log shows that a marker may be lost, the partition stops with an [*AnomalyError]
+//   - If two reads of a compacted log show that a marker may be lost, the partition stops with an [*AnomalyError]
 //     of [AnomalyKindUndecidable], under any [AnomalyPolicy].
 //   - If a corrupt batch precedes a marker, polls return its [*BatchError] before the waiting records. Its
 //     LastOffset is then -1, because a seek past that batch would skip those records too.

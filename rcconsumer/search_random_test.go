@@ -22,7 +22,7 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/readahead"
 )
 
-var searchCases = flag.Uint64("search-cases", 0, "number of cases in TestRandomReplicas and TestRandomWrongLists (0 uses the tier's default)")
+var searchCases = flag.Uint64("search-cases", 0, "number of cases in TestRandomReplicas, TestRandomWrongLists and TestRandomDistortedResponses (0 uses the tier's default)")
 
 // searchCase is a program that reads random logs from replicas that have caught up.
 type searchCase struct {

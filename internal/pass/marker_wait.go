@@ -31,6 +31,9 @@ import (
 //
 // A Fetch by name does not show that the topic was recreated, so a batch and a marker of different responses may
 // be of different logs. Before such a marker overrules the list, both are read again.
+//
+// Any single response can be wrong. So a gap at its start must be confirmed (see gaps.go), and a batch is
+// undecidable only if a second read finds it so again.
 
 // waitState says where the next response of a MarkerWait begins.
 type waitState uint8
@@ -60,8 +63,11 @@ type MarkerWait struct {
 	// decidedLittle is set if the latest response has decided less than half as many bytes as it had.
 	decidedLittle bool
 
-	ledger  txnLedger
-	replica int32 // whose log the ledger describes
+	ledger txnLedger
+	gaps   gapCheck
+	// doubted is a batch that one read has found undecidable, or nil.
+	doubted *Undecidable
+	replica int32 // whose log these three describe
 
 	// byName is set if the latest Fetch had no topic ID, so its response may be from a recreated topic.
 	byName bool
@@ -96,7 +102,7 @@ type WaitResult struct {
 	// Undecidable is the batch at Result.Next, if the log cannot show its outcome.
 	Undecidable *Undecidable
 
-	mayMixTopics bool // the batch at Result.Next and its marker may be of different topics
+	reread bool // the batch at Result.Next and its marker must both be read again
 }
 
 // Undecidable is a batch whose marker may be lost.
@@ -134,6 +140,23 @@ func (w *MarkerWait) FetchOffset(decided int64) int64 {
 	}
 }
 
+// ConfirmStart precedes the scan of a response with records, unless the caller has confirmed the gap at its start.
+// The response must have been requested after the previous one had arrived. ConfirmStart returns the response to
+// scan, which may be a copy of the previous one. If it returns nil, the same offset must be fetched again.
+func (w *MarkerWait) ConfirmStart(decided int64, in *WaitInput, part *kmsg.FetchResponseTopicPartition) *kmsg.FetchResponseTopicPartition {
+	w.useReplica(in.Replica)
+	return w.gaps.confirm(w.FetchOffset(decided), part, in.Room)
+}
+
+// ConfirmationBytes limits a request that only confirms the start of the previous response, or returns 0.
+// It is 0 for nil.
+func (w *MarkerWait) ConfirmationBytes() int {
+	if w == nil {
+		return 0
+	}
+	return w.gaps.held.firstBytes
+}
+
 // UsefulBytes limits a request for batches that were seen before, or returns 0. Those of an open transaction need
 // room, or they would be downloaded a third time. size estimates the bytes of a number of offsets.
 func (w *MarkerWait) UsefulBytes(decided int64, size func(offsets int64) int64, room func() int64) int64 {
@@ -155,7 +178,9 @@ func (w *MarkerWait) UsefulBytes(decided int64, size func(offsets int64) int64, 
 }
 
 // Bytes returns the memory of the waiting batches and the outcomes.
-func (w *MarkerWait) Bytes() int { return w.copyBytes + w.ledger.bytes + w.ledger.bookmarkBytes() }
+func (w *MarkerWait) Bytes() int {
+	return w.copyBytes + w.ledger.bytes + w.ledger.bookmarkBytes() + w.gaps.bytes()
+}
 
 // Missing returns the batch after the decided offset, if it has no marker up to the end of the log.
 func (w *MarkerWait) Missing(decided int64) (head abortset.Batch, missing bool) {
@@ -167,16 +192,19 @@ func (w *MarkerWait) Drop() {
 	w.state = nothingWaits
 	w.waiting = nil
 	w.copyBytes = 0
+	w.gaps.dropCopy()
 }
 
 // Empty applies a response without records that was at the end of the readable log. It returns WaitResult.Misses.
 func (w *MarkerWait) Empty(decided, position int64) (misses int) {
+	w.gaps.dropCopy() // the next request may be at another isolation level
 	switch w.state {
 	case nothingWaits:
 		// An idle partition has no scan to clean up. Missing would keep reporting a batch that compaction has removed,
 		// and the outcomes would keep their memory.
 		w.misses = 0
 		w.ledger.trim(position, maxLedgerBytes, &w.head)
+		w.gaps.trim(position)
 	case buffering, skimming:
 		// The marker is not below the LSO. At read_committed, the wait would last as long as any open transaction.
 		w.state = lookingAhead
@@ -208,6 +236,10 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 		return
 	}
 	w.observe(&response, fetchOffset, &o.Input)
+	w.gaps.trim(o.Input.Position)
+	if res.Err == nil {
+		w.gaps.learnFromTruncated(response.end(), records[s.bytes:])
+	}
 
 	// A response to a skim or a look-ahead gives only outcomes. Returning its batches would skip the records between
 	// the waiting batches and the response, or return records beyond the LSO.
@@ -220,8 +252,9 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 	waits := w.decide(o, &tail, res)
 	w.decidedLittle = res.Wait.Released+(tail.start-tailStart) < response.size()/2
 
-	if res.Wait.mayMixTopics {
-		// Any outcome may be from the deleted topic, and could release an aborted batch of the new one.
+	w.requireSecondRead(res)
+	if res.Wait.reread {
+		// Any outcome may be from a deleted topic or a wrong response, and would decide the second read too.
 		w.ledger = txnLedger{}
 	}
 	if res.Next != w.missedFrom {
@@ -272,15 +305,39 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 	}
 }
 
-// observe adds a response to the ledger.
-func (w *MarkerWait) observe(response *scannedBatches, fetchOffset int64, in *WaitInput) {
-	if w.replica != in.Replica {
-		// The new replica may have markers in the offset gaps of the old one, so the outcomes across gaps are
-		// forgotten. If that happened at every response, batches before a gap would never be decided.
-		w.replica = in.Replica
-		w.ledger.changeReplica()
+// requireSecondRead withholds the first finding that a batch is undecidable. A list that races with the cleaner can
+// omit a transaction once, and a stop would then offer a seek past the batch of a healthy log.
+func (w *MarkerWait) requireSecondRead(res *Result) {
+	if w.doubted != nil && res.Next > w.doubted.LastOffset {
+		// It has been decided after all, so the finding must not count after a seek back.
+		w.doubted = nil
 	}
 
+	found := res.Wait.Undecidable
+	if found == nil || (w.doubted != nil && w.doubted.BaseOffset <= found.LastOffset && found.BaseOffset <= w.doubted.LastOffset) {
+		return
+	}
+	w.doubted = found
+	res.Wait.Undecidable = nil
+	res.Wait.reread = true
+}
+
+// useReplica precedes any use of a response.
+func (w *MarkerWait) useReplica(replica int32) {
+	if w.replica == replica {
+		return
+	}
+	// The new replica may have records and markers in the offset gaps of the old one, so the outcomes across gaps are
+	// forgotten. If that happened at every response, batches before a gap would never be decided.
+	w.replica = replica
+	w.ledger.changeReplica()
+	w.gaps = gapCheck{}
+	w.doubted = nil
+}
+
+// observe adds a response to the ledger.
+func (w *MarkerWait) observe(response *scannedBatches, fetchOffset int64, in *WaitInput) {
+	w.useReplica(in.Replica)
 	if fetchOffset > w.ledger.seen {
 		// A seek has skipped offsets, which may have the markers of the open transactions. Those would be matched with
 		// later markers, and a seek back could find a healthy log undecidable.
@@ -319,6 +376,10 @@ func (w *MarkerWait) decide(o *Options, fresh *scannedBatches, res *Result) (wai
 		switch {
 		case len(sb.headers) > 0:
 			w.head = sb.headers[0]
+			if !sb.batches[0].baseUnknown {
+				// A second read of head begins in this gap.
+				w.gaps.learn(gap{res.Next, w.head.BaseOffset})
+			}
 			if ended, open := w.ledger.find(&w.head); open || ended != nil {
 				// If its transaction has ended, head is undecidable or must be read again. Reading on would not help.
 				return open
@@ -385,7 +446,7 @@ func (w *MarkerWait) judge(sb *scannedBatches, fresh bool, res *Result) int {
 			// commit marker of one log must not release an aborted batch of the other, so read both again. Do so only
 			// once, or a list that is really wrong would stall the partition.
 			w.rereadTo = max(w.ledger.seen, t.end+1)
-			res.Wait.mayMixTopics = true
+			res.Wait.reread = true
 			return i
 		case beforeGap:
 			// Either the list is wrong, or the batch's own marker was in the gap. Trusting either source could return
@@ -395,7 +456,11 @@ func (w *MarkerWait) judge(sb *scannedBatches, fresh bool, res *Result) int {
 		case h.BaseOffset <= t.reportedAt:
 			// The marker overrules the list. Report that for the transaction's first batch, and not for each.
 			t.reportedAt = h.BaseOffset
-			res.Anomalies = append(res.Anomalies, Anomaly{Kind: anomaly, ProducerID: h.ProducerID, Offset: h.BaseOffset, FirstOffset: -1, Batch: -1})
+			first := h.BaseOffset
+			if sb.batches[i].baseUnknown {
+				first = res.Next // a stop at the anomaly must pass none of its records
+			}
+			res.Anomalies = append(res.Anomalies, Anomaly{Kind: anomaly, ProducerID: h.ProducerID, Offset: first, FirstOffset: -1, Batch: -1})
 		}
 		sb.verdicts[i] = verdict
 	}
@@ -406,7 +471,6 @@ func (w *MarkerWait) judge(sb *scannedBatches, fresh bool, res *Result) int {
 // decidedBytes is the size of the batches before it.
 func (w *MarkerWait) hold(tail *scannedBatches, room, decidedBytes int, atLSO bool) waitState {
 	size := tail.size()
-	memory := tail.copyMemory()
 
 	mustReread := w.ledger.gapFollows(&w.head)
 	if mustReread {
@@ -414,9 +478,8 @@ func (w *MarkerWait) hold(tail *scannedBatches, room, decidedBytes int, atLSO bo
 		w.Drop()
 	}
 
-	if !mustReread && memory <= room {
-		w.waiting = append(w.waiting, tail.clone(memory))
-		w.copyBytes += memory
+	if !mustReread && tail.copyMemory() <= room {
+		w.addCopy(tail)
 		if atLSO || w.misses > 0 {
 			// No batch is left below the LSO, or a look-ahead has already found no marker in those that are. Buffering
 			// would wait for an empty response, or download them again.
@@ -425,13 +488,39 @@ func (w *MarkerWait) hold(tail *scannedBatches, room, decidedBytes int, atLSO bo
 		return buffering
 	}
 
+	seenBeyond := w.ledger.seen != tail.end() || w.ledger.bookmarkOf(&w.head) != nil
+	if seenBeyond && !mustReread {
+		// The request was sized for the room, which can have shrunk since. Any batch that is not kept now is
+		// downloaded a third time.
+		if fitting, _ := tail.split(tail.countFitting(room)); len(fitting.headers) > 0 {
+			w.addCopy(&fitting)
+		}
+	}
+
 	// A skim downloads the following batches twice. Fetching a short tail again is cheaper, and will probably bring
 	// its marker, unless that is beyond the LSO or an earlier read has found none. A tail that is the whole
 	// response would be fetched forever.
-	if size < decidedBytes/2 && !atLSO && w.ledger.seen == tail.end() && w.ledger.bookmarkOf(&w.head) == nil {
+	if size < decidedBytes/2 && !atLSO && !seenBeyond {
 		return nothingWaits
 	}
 	return skimming
+}
+
+func (w *MarkerWait) addCopy(sb *scannedBatches) {
+	memory := sb.copyMemory()
+	w.waiting = append(w.waiting, sb.clone(memory))
+	w.copyBytes += memory
+}
+
+// countFitting returns the number of leading batches whose copies fit the room.
+func (sb *scannedBatches) countFitting(room int) int {
+	for i := range sb.batches {
+		room -= int(sb.batches[i].size) + batchMemory
+		if room < 0 {
+			return i
+		}
+	}
+	return len(sb.batches)
 }
 
 // copyMemory returns the memory that the batches would take while they wait.

@@ -154,10 +154,33 @@ func TestBatchWhoseMarkerIsGoneIsUndecidable(t *testing.T) {
 		"a later epoch after a gap":   {after: batchtest.Log{txnAt(2, 7).Epoch(2), batchtest.Commit(3, 7).Epoch(3)}, undecidable: true},
 		"a later epoch without a gap": {after: batchtest.Log{txnAt(1, 7).Epoch(2), batchtest.Commit(2, 7).Epoch(3)}},
 	} {
-		res := newWaitReader(0).receive(append(batchtest.Log{txnAt(0, 7).Epoch(1)}, test.after...)...)
-		require.Equal(t, test.undecidable, res.Wait.Undecidable != nil, name)
+		w, log := newWaitReader(0), append(batchtest.Log{txnAt(0, 7).Epoch(1)}, test.after...)
+		res := w.receive(log...)
+		require.Nil(t, res.Wait.Undecidable, name)
 		require.Equal(t, test.undecidable, len(res.Kept) == 0, name)
+		require.Equal(t, test.undecidable, w.receive(log...).Wait.Undecidable != nil, name)
 	}
+}
+
+func TestFindingThatASecondReadDisprovesIsForgotten(t *testing.T) {
+	w := newWaitReader(0)
+	for range 2 {
+		w.next = 0
+		w.wait.ForgetEnded(func(int64) bool { return true })
+		require.Nil(t, w.receive(txnAt(0, 7), batchtest.Abort(3, 7)).Wait.Undecidable)
+		require.Zero(t, w.fetchOffset())
+		require.Len(t, w.receive(txnAt(0, 7), batchtest.Commit(1, 7)).Kept, 1)
+	}
+}
+
+func TestSeenBatchesWaitAsFarAsTheyFit(t *testing.T) {
+	log := batchtest.Log{txnAt(0, 7).Size(5000), txnAt(1, 7).Size(5000), plainAt(2)}
+	w := newWaitReader(7000)
+	w.receive(log...)
+	w.wait.Drop()
+	w.receive(log[:2]...)
+	require.Equal(t, []int64{0}, bases(w.receive(batchtest.Commit(3, 7))))
+	require.Equal(t, 1, w.fetchOffset())
 }
 
 func TestMarkerFetchedByNameOverrulesTheListAfterOneMoreRead(t *testing.T) {

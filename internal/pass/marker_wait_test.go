@@ -120,6 +120,10 @@ type waitReader struct {
 	in      pass.WaitInput
 	next    int64
 	fetched int // bytes
+
+	// These make the next response wrong, or rebuild it:
+	jump    int64
+	rebuilt bool
 }
 
 // step applies one response of up to n batches. Without lists, the broker omits every aborted transaction.
@@ -128,7 +132,15 @@ func (w *waitReader) step(l modelLog, n int, lists bool) pass.Result {
 	if w.wait.LooksAhead() {
 		end = w.in.HighWatermark
 	}
-	records, list := l.fetch(w.wait.FetchOffset(w.next), end, n)
+	offset := w.wait.FetchOffset(w.next)
+	records, list := l.fetch(offset, end, n)
+	if w.jump > 0 && slices.ContainsFunc(l, func(e modelEntry) bool { return e.offset >= offset+w.jump && e.offset < end }) {
+		records, list = l.fetch(offset+w.jump, end, n)
+	}
+	if w.rebuilt && len(records) > 0 {
+		first := batchtest.WholeBatches(records)[0]
+		records = append(batchtest.Rebuild(first, offset, 0), records[len(first):]...)
+	}
 	if len(records) == 0 {
 		w.wait.Empty(w.next, w.next)
 		return pass.Result{Next: w.next}
@@ -137,20 +149,25 @@ func (w *waitReader) step(l modelLog, n int, lists bool) pass.Result {
 		list = nil
 	}
 	w.in.Position = w.next
-	res := w.scanner.Scan(pass.Options{Offset: w.next, Wait: &w.wait, Input: w.in}, records, list)
-	w.next = res.Next
 	w.fetched += len(records)
+	part := w.wait.ConfirmStart(w.next, &w.in, &kmsg.FetchResponseTopicPartition{RecordBatches: records, AbortedTransactions: list})
+	if part == nil {
+		return pass.Result{Next: w.next}
+	}
+	res := w.scanner.Scan(pass.Options{Offset: w.next, Wait: &w.wait, Input: w.in}, part.RecordBatches, part.AbortedTransactions)
+	w.next = res.Next
 	return res
 }
 
 // Two replicas are cleaned independently, while the reader seeks, changes the replica and runs out of room,
-// for batches and for outcomes.
+// for batches and for outcomes. Single responses jump over offsets, unless a proxy rebuilds them.
 func TestMarkerWaitIsExactOnHealthyLogs(t *testing.T) {
 	for _, seed := range testseed.Series(t, 5000) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		original := drawModelLog(r, 10+r.IntN(60), 1+r.Int64N(4), r.IntN(2) == 0)
 		replicas, end, cleans := []modelLog{original, original}, int64(len(original)), r.IntN(3) > 0
-		w := waitReader{next: r.Int64N(end), in: pass.WaitInput{HighWatermark: end}}
+		w := waitReader{next: r.Int64N(end), in: pass.WaitInput{HighWatermark: end}, rebuilt: r.IntN(4) == 0}
+		rightBelow := int64(0)
 		for step := 0; w.next < end; step++ {
 			require.Less(t, step, 2000, "seed %d: stalled at %d", seed, w.next)
 			switch n := r.IntN(30); {
@@ -170,6 +187,11 @@ func TestMarkerWaitIsExactOnHealthyLogs(t *testing.T) {
 				w.in.LastStableOffset = min(end, w.in.LastStableOffset+r.Int64N(30))
 			}
 			w.in.Room = r.IntN(3) * r.IntN(2000)
+			w.jump = 0
+			if offset := w.wait.FetchOffset(w.next); !w.rebuilt && offset >= rightBelow && r.IntN(3) == 0 {
+				w.jump = 2 + r.Int64N(8)
+				rightBelow = offset + w.jump
+			}
 			res := w.step(l, 1+r.IntN(8), cleans)
 			require.NoError(t, res.Err)
 			require.Nil(t, res.Wait.Undecidable, "seed %d", seed)
@@ -178,7 +200,7 @@ func TestMarkerWaitIsExactOnHealthyLogs(t *testing.T) {
 
 			kept := map[int64]bool{}
 			for _, k := range res.Kept {
-				at := k.Batch.BaseOffset()
+				at := k.Last
 				require.True(t, original[at].visible() && at >= from && at < res.Next && !kept[at], "seed %d: returned %d", seed, at)
 				kept[at] = true
 			}

@@ -51,7 +51,12 @@ type Options struct {
 }
 
 // FetchOffset returns the offset at which the response was fetched.
-func (o *Options) FetchOffset() int64 { return o.Undecided.End(o.Offset) }
+func (o *Options) FetchOffset() int64 {
+	if o.Wait != nil {
+		return o.Wait.FetchOffset(o.Offset)
+	}
+	return o.Undecided.End(o.Offset)
+}
 
 // Kept is a batch whose records are to be delivered. It aliases the scanned
 // bytes.
@@ -186,6 +191,7 @@ type scanned struct {
 	records       int32
 	producerEpoch int16
 	compressed    bool
+	baseUnknown   bool // see scratch.rebaseFirst
 }
 
 // Scan decides which batches to keep. records and list are the record batches
@@ -226,13 +232,14 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	s.bytes = 0
 	s.lastAbort = -1
 
-	in := input{records: records}
-	in.undecided, in.complete = s.readUndecided(&o, records)
+	in := s.readUndecided(&o, records)
 	next := batchdecode.Next
 	if o.SkipCRC {
 		next = batchdecode.NextUnchecked
 	}
-	res.Err = s.readHeaders(&o, records, next)
+	undecided := len(s.headers)
+	res.Err = s.readHeaders(&o, in.records, next)
+	s.rebaseFirst(&o, undecided)
 
 	if o.Wait != nil {
 		o.Wait.scan(s, &o, records, list, &res)
@@ -278,9 +285,6 @@ const codecBits = 0x07
 // invalid batch.
 func (s *scratch) readHeaders(o *Options, records []byte, next func([]byte) (batchdecode.Batch, []byte, error)) error {
 	last := int64(-1)
-	if n := len(s.headers); n > 0 {
-		last = s.headers[n-1].LastOffset
-	}
 	for len(records) > 0 {
 		b, rest, err := next(records)
 		if err != nil && errors.Is(err, batchdecode.ErrTruncated) {
@@ -317,6 +321,34 @@ func (s *scratch) readHeaders(o *Options, records []byte, next func([]byte) (bat
 		records = rest
 	}
 	return nil
+}
+
+// IsDense reports whether a batch has a record for each of its offsets. Only such a batch proves anything below the
+// fetch offset. Any other may have been rebuilt by a proxy, from the later records and with a base offset of 0.
+func IsDense(b Batch) bool { return isDense(b.BaseOffset(), b.LastOffset(), b.RecordCount()) }
+
+func isDense(base, last int64, records int32) bool { return base == last || int64(records) > last-base }
+
+// rebaseFirst removes the unproved offsets from the header of the response's first batch, which has index i. They
+// would give the batch the outcome of an earlier transaction, or give its outcome to earlier batches.
+func (s *scratch) rebaseFirst(o *Options, i int) {
+	if i == len(s.headers) {
+		return
+	}
+	h, b, from := &s.headers[i], &s.batches[i], o.FetchOffset()
+	switch {
+	case h.BaseOffset >= from, h.LastOffset < from:
+	case i > 0:
+		// The undecided batches have the lower offsets, even if a broker has cut its batches differently this time.
+		h.BaseOffset = from
+	case isDense(h.BaseOffset, h.LastOffset, b.records):
+	case o.Wait != nil:
+		// The batch may also hide a gap with a marker. Assume the largest gap that its records leave.
+		h.BaseOffset = max(from, h.LastOffset+1-int64(max(1, b.records)))
+		b.baseUnknown = true
+	default:
+		h.BaseOffset = from
+	}
 }
 
 func offsetOrderError(b batchdecode.Batch, last int64) error {

@@ -123,33 +123,43 @@ func (u *Undecided) End(decided int64) int64 {
 // TrustList returns a state in which the undecided batches are fetched again, and not held back.
 func (u *Undecided) TrustList() Undecided { return Undecided{state: trustingList, end: u.end} }
 
-// readUndecided reads the headers of the undecided batches that records does not repeat, and
-// returns their copy. If there is none, one header stands for them all, and it returns false.
-func (s *scratch) readUndecided(o *Options, records []byte) (batches []byte, copied bool) {
+// readUndecided reads the headers of the undecided batches, and returns the input of the scan. If they have no
+// copy, one header stands for them all.
+func (s *scratch) readUndecided(o *Options, records []byte) input {
 	u := &o.Undecided
-	if !u.Pending() {
-		return nil, true
+	// A range of read-ahead can begin below the fetch offset. If it has all undecided batches, it may also have an
+	// earlier marker that ends a listed transaction, so it is scanned whole.
+	if !u.Pending() || coversFrom(records, u.first) {
+		return input{records: records, complete: true}
+	}
+	in := input{records: records[bytesBelow(records, u.end):]}
+
+	if u.state == uncopied {
+		s.headers = append(s.headers, abortset.Batch{BaseOffset: u.first, LastOffset: u.end - 1, ProducerID: u.producer, Kind: abortset.Transactional})
+		s.batches = append(s.batches, scanned{size: uint32(u.searched), records: -1})
+		return in
 	}
 
-	// A range of read-ahead can begin below the fetch offset. The batches that it repeats are left out here, or
-	// readHeaders would report them as corrupt for being out of order.
-	end := u.end
-	if b, _, err := batchdecode.NextUnchecked(records); err == nil {
-		end = min(end, b.BaseOffset())
+	// Earlier scans have validated the copies. Any of them may have been first in its response; see rebaseFirst.
+	from := u.first
+	for rest := u.batches; len(rest) > 0; {
+		var b Batch
+		b, rest, _ = batchdecode.NextUnchecked(rest)
+		_ = s.readHeaders(o, b.Bytes(), batchdecode.NextUnchecked)
+		if h := &s.headers[len(s.headers)-1]; from > u.first || !IsDense(b) {
+			h.BaseOffset = max(h.BaseOffset, from)
+		}
+		from = b.LastOffset() + 1
 	}
+	in.undecided = u.batches
+	in.complete = true
+	return in
+}
 
-	if u.state == uncopied && end > u.first {
-		s.headers = append(s.headers, abortset.Batch{BaseOffset: u.first, LastOffset: end - 1, ProducerID: u.producer, Kind: abortset.Transactional})
-		s.batches = append(s.batches, scanned{size: uint32(max(0, u.searched-bytesBelow(records, u.end))), records: -1})
-		return nil, false
-	}
-
-	_ = s.readHeaders(o, u.batches, batchdecode.NextUnchecked) // an earlier scan has validated them
-	n := s.firstFrom(end)
-	s.headers = s.headers[:n]
-	s.batches = s.batches[:n]
-	s.bytes = s.sizeOf(0, n)
-	return u.batches[:s.bytes], true
+// coversFrom reports whether a response has all batches from an offset on, which is below its fetch offset.
+func coversFrom(records []byte, offset int64) bool {
+	b, _, err := batchdecode.NextUnchecked(records)
+	return err == nil && (b.LastOffset() < offset || (b.BaseOffset() <= offset && IsDense(b)))
 }
 
 // bytesBelow returns the size of the leading batches that end below an offset.

@@ -105,6 +105,7 @@ type rangeFetch struct {
 	err   error
 	// response is zero unless it is usableAhead. extent is empty unless it has records.
 	extent   readahead.Extent
+	edges    readahead.Edges
 	response partition.Response
 	cached   bool // the stream's plan has the extent
 }
@@ -139,11 +140,12 @@ func (conn *connection) fetch(broker int32, rf *rangeFetch) error {
 	rf.lease = lease
 	r := &fetchplan.Response{FetchResponse: resp, Plan: rf.plan, Info: partition.ResponseInfo{Version: resp.Version, Broker: broker, Lease: lease, Received: received}}
 	for pr := range r.Partitions {
-		extent := readahead.Measure(pr.Part.RecordBatches, rf.rng.Offset)
+		extent, edges := readahead.MeasureRange(pr.Part.RecordBatches, rf.rng.Offset)
 		// The CRC does not cover the base offset of a batch.
 		if pr.NeedsOnlyScan() && (extent.Empty() || extent.End <= pr.Part.HighWatermark) {
 			rf.response = *pr
 			rf.extent = extent
+			rf.edges = edges
 		}
 	}
 	return nil

@@ -320,7 +320,9 @@ func (r *run) discardUseless(s *stream) {
 			return
 		}
 		s.unused += rng.Extent().Bytes
-		r.pace.Used(r.limits, 0, rng.Extent().Bytes)
+		if !rng.Confirms() { // the fetcher would need that request too, so it is no reason to end the run
+			r.pace.Used(r.limits, 0, rng.Extent().Bytes)
+		}
 		r.free(s.fetches[rng])
 	}
 }
@@ -445,7 +447,7 @@ func (r *run) handle(rf *rangeFetch) runEnd {
 	r.pace.Received(r.limits, readahead.Sample{Bytes: rf.extent.Bytes, Took: rf.took}, now)
 	s := rf.stream
 	if rf.err == nil && !s.dropped && !rf.extent.Empty() {
-		s.plan.Complete(rf.rng, rf.extent)
+		s.plan.Complete(rf.rng, rf.extent, rf.edges)
 		rf.cached = true
 		return notEnded
 	}

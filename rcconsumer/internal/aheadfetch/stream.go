@@ -29,7 +29,11 @@ type stream struct {
 }
 
 func newStream(hold *partition.Stream) *stream {
-	return &stream{hold: hold, end: hold.End, plan: readahead.NewPlan(hold.Sample), fetches: make(map[*readahead.Range]*rangeFetch)}
+	s := &stream{hold: hold, end: hold.End, plan: readahead.NewPlan(hold.Sample), fetches: make(map[*readahead.Range]*rangeFetch)}
+	if hold.ConfirmsGaps {
+		s.plan.ConfirmGaps()
+	}
+	return s
 }
 
 // refresh copies the partition's state, and reports whether the stream is valid.
@@ -52,14 +56,16 @@ func (s *stream) paused() bool { return !s.pausedSince.IsZero() }
 // next returns the next range to request, or nil. Until the application has consumed records of
 // the partition, it gets one at a time.
 func (s *stream) next(l readahead.Limits, a readahead.Allowance) *readahead.Range {
-	if s.paused() || (!s.state.Earned && (s.plan.Len() > 0 || s.state.Queued > 0)) {
-		return nil
+	var r *readahead.Range
+	switch {
+	case s.paused():
+	case !s.state.Earned && (s.plan.Len() > 0 || s.state.Queued > 0):
+		r = s.plan.Confirmation(s.state.Offset) // without it, that one range could never be consumed
+	case s.plan.Varies():
+		r = s.plan.Next(s.state.Offset, s.end, a.VaryingRange)
+	default:
+		r = s.plan.Next(s.state.Offset, s.end, a.Range)
 	}
-	size := a.Range
-	if s.plan.Varies() {
-		size = a.VaryingRange
-	}
-	r := s.plan.Next(s.state.Offset, s.end, size)
 	if r != nil {
 		r.MaxBytes = min(r.MaxBytes, l.Request)
 	}

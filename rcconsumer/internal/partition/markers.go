@@ -20,10 +20,35 @@ func (p *State) waitInputLocked(pr *Response) pass.WaitInput {
 	}
 }
 
+// confirmStartLocked returns the response to scan, or nil if the next one must confirm the gap at its start.
+func (p *State) confirmStartLocked(pr *Response) *Response {
+	if !p.env.RequireMarkers {
+		return pr
+	}
+
+	in := p.waitInputLocked(pr)
+	switch part := p.cursor.Wait().ConfirmStart(p.cursor.Decided(), &in, pr.Part); part {
+	case pr.Part:
+		return pr
+	case nil:
+		p.stats.FetchedBytes += int64(len(pr.Part.RecordBatches))
+		p.cursor.OnRecords()
+		return nil
+	default:
+		confirmed := *pr
+		confirmed.Part = part
+		confirmed.confirmation = pr.Part
+		return &confirmed
+	}
+}
+
 // usefulBytesLocked returns Target.UsefulBytes. A further batch shows the wait where its next transaction begins.
 func (p *State) usefulBytesLocked() int64 {
 	if !p.env.RequireMarkers {
 		return 0
+	}
+	if n := p.cursor.Wait().ConfirmationBytes(); n > 0 {
+		return int64(n)
 	}
 	n := p.cursor.Wait().UsefulBytes(p.cursor.Decided(), p.extent.Estimate, func() int64 { return p.env.Budget.UndecidedRoom(false) })
 	if n == 0 {
@@ -93,6 +118,11 @@ func (p *State) readsTowardsMarkerLocked() bool {
 func (p *State) handleEmptyLookAheadLocked(pr *Response) (served bool) {
 	if !pr.First && pr.TotalBytes > 0 && pr.Target.Offset < pr.Part.HighWatermark { // others may have filled the response
 		return false
+	}
+	if pr.Throttled && pr.Target.Offset < pr.Part.HighWatermark { // the marker may be among the withheld records
+		p.cursor.OnThrottled(pr.Received)
+		p.backOffLookAheadLocked()
+		return true
 	}
 	p.backOffAfterMissLocked(p.cursor.ReachEnd(p.pos.Next))
 	return true

@@ -89,7 +89,8 @@ func (p *State) backlogLocked(l readahead.Limits, topicSample readahead.Extent, 
 	expectsData := p.cursor.ExpectsData(p.pos.end())
 	b := Backlog{Sample: p.sampleLocked(l, topicSample), Buffered: p.queue.Deliverable(), Earned: expectsData && p.earnedAheadLocked()}
 	fetchable := p.hasValidOffsetLocked() && !p.paused() && p.ahead.steady(l) && !p.cursor.Wait().LooksAhead()
-	if !expectsData || !fetchable || p.topicID.Suspect() || p.failures.fetch.Active() || now.Before(p.ahead.notBefore) {
+	confirming := p.cursor.Wait().ConfirmationBytes() > 0 // a range would download the response again
+	if !expectsData || !fetchable || confirming || p.topicID.Suspect() || p.failures.fetch.Active() || now.Before(p.ahead.notBefore) {
 		return b
 	}
 	if bytes := b.Sample.Estimate(p.pos.end() - p.cursor.Offset()); bytes >= l.MinBacklog() {
@@ -118,6 +119,8 @@ type Stream struct {
 	Target Target           // of all its requests, apart from the offset
 	Sample readahead.Extent // of the backlog
 	End    int64            // the end offset at the hand-over
+	// ConfirmsGaps is set if a range may be delivered only once the gap at its start is confirmed.
+	ConfirmsGaps bool
 }
 
 // HandOver returns a stream if the partition has a backlog at the given broker, or else nil. The
@@ -134,7 +137,7 @@ func (p *State) HandOver(broker int32, l readahead.Limits, topicSample readahead
 	}
 	p.ahead.stream = &Stream{
 		Target: Target{Partition: p, gen: p.cursor.Gen(), Epoch: p.leaderEpoch, TopicID: p.topicID.ID(), fromFollower: broker != p.leader},
-		Sample: backlog.Sample, End: p.pos.end(),
+		Sample: backlog.Sample, End: p.pos.end(), ConfirmsGaps: p.env.RequireMarkers,
 	}
 	return p.ahead.stream
 }

@@ -83,11 +83,12 @@ type Health struct {
 
 	UpdatedAt time.Time // of the end offsets, or when the partition started
 	// Each of these is zero unless its condition holds:
-	EmptySince   time.Time // responses are empty below the end offset, for no known reason
-	BehindSince  time.Time // Source is a follower that is behind the leader
-	HeldSince    time.Time // an open transaction blocks the LSO
-	WaitingSince time.Time // a poll would return records or an error
-	NoMarker     NoMarker
+	EmptySince     time.Time // responses are empty below the end offset, for no known reason
+	ThrottledSince time.Time // they are empty, and have a throttle time
+	BehindSince    time.Time // Source is a follower that is behind the leader
+	HeldSince      time.Time // an open transaction blocks the LSO
+	WaitingSince   time.Time // a poll would return records or an error
+	NoMarker       NoMarker
 
 	Full bool // the buffer admits no further response
 }
@@ -101,7 +102,7 @@ func (p *State) Health() Health {
 		Position: p.positionLocked(), Offset: p.cursor.Offset(),
 		Stop: p.failures.stopped.Load(), Failing: p.failures.fetch.Active() || p.failures.list.Active(),
 		UpdatedAt: latest(p.pos.UpdatedAt, p.startedAt), EmptySince: p.cursor.EmptySince(), BehindSince: p.readReplica.BehindSince(),
-		HeldSince: p.heldSince, NoMarker: p.noMarkerLocked(), Full: !p.hasRoomLocked(),
+		ThrottledSince: p.cursor.ThrottledSince(), HeldSince: p.heldSince, NoMarker: p.noMarkerLocked(), Full: !p.hasRoomLocked(),
 	}
 	if !h.Paused && h.State != cursor.Stopped {
 		h.Fetch = p.failures.fetch.Load()

@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -28,6 +29,7 @@ type ResponseInfo struct {
 	Lease      *fetchbuf.Lease
 	Received   time.Time
 	TotalBytes int // record bytes
+	Throttled  bool
 
 	// Of the request:
 	MaxBytes int64
@@ -49,11 +51,17 @@ type Response struct {
 	Part    *kmsg.FetchResponseTopicPartition
 	Omitted bool // the part repeats the offsets in an earlier response of the session
 	First   bool // the broker has served no other partition before it
+
+	// confirmation is the part that has arrived, if Part is the copy of an earlier one whose start it confirms.
+	confirmation *kmsg.FetchResponseTopicPartition
 }
+
+// receivedRecords returns the batches that are in the memory of the Lease.
+func (pr *Response) receivedRecords() []byte { return cmp.Or(pr.confirmation, pr.Part).RecordBatches }
 
 // FetchResult is the effect of a partition response on its fetcher.
 type FetchResult struct {
-	Progressed bool // the fetch offset moved, or the leader named a read replica
+	Progressed bool // the fetch offset moved, a gap awaits its confirmation, or the leader named a read replica
 	Served     bool // the partition moves to the end of the fetch order
 	Buffered   bool // the response has records for polls
 	Displaced  bool // the partition is live, and other partitions kept some of its records out of the response
@@ -84,13 +92,13 @@ func (p *State) ApplyFetch(pr *Response) FetchResult {
 }
 
 // MissFetch records that a response says nothing about the partition, as a throttled one may.
-func (p *State) MissFetch(target *Target, r *ResponseInfo, throttled bool) {
+func (p *State) MissFetch(target *Target, r *ResponseInfo) {
 	p.lock()
 	defer p.unlock()
 	if r.Probe {
 		p.cursor.CancelProbe() // repeated probes would starve the other partitions
 	}
-	if !throttled && p.cursor.Gen() == target.gen {
+	if !r.Throttled && p.cursor.Gen() == target.gen {
 		p.failures.fetch.Fail(ErrOmitted, r.Received)
 		p.backOffLookAheadLocked()
 	}
@@ -131,16 +139,7 @@ func (p *State) handleResponseLocked(pr *Response) FetchResult {
 	// Under RequireMarkers, a redirect has just dropped the waiting batches and moved the fetch offset back. A
 	// scan of this response would skip them.
 	if len(pr.Part.RecordBatches) > 0 && pr.Target.Offset == p.cursor.Offset() {
-		few := len(pr.Part.RecordBatches) <= fetchsched.FewBytes || pr.end(p.env.ReadUncommitted)-pr.Target.Offset <= fetchsched.FewOffsets
-		p.events.Live = pr.Target.live && few && !p.queue.Deliverable()
-		result := p.scanLocked(pr)
-		if result.Progressed {
-			result.Sample = p.measureLocked(pr)
-			p.ahead.recordJump(result.jumped && p.cursor.ExpectsData(p.pos.end()), len(pr.Part.RecordBatches))
-			p.cutShort = p.events.Live && p.displacedLocked(pr)
-			result.Displaced = p.cutShort
-		}
-		return result
+		return p.handleRecordsLocked(pr)
 	}
 
 	p.retry.attempts = 0
@@ -160,9 +159,31 @@ func (p *State) handleResponseLocked(pr *Response) FetchResult {
 	return FetchResult{Served: served, Displaced: p.displacedLocked(pr)}
 }
 
+// handleRecordsLocked handles a partition response with records.
+func (p *State) handleRecordsLocked(received *Response) FetchResult {
+	pr := p.confirmStartLocked(received)
+	if pr == nil {
+		// The partition keeps its place in the fetch order, because its turn has brought nothing yet.
+		return FetchResult{Progressed: true, Sample: p.measureLocked(received)}
+	}
+
+	few := len(pr.Part.RecordBatches) <= fetchsched.FewBytes || pr.end(p.env.ReadUncommitted)-pr.Target.Offset <= fetchsched.FewOffsets
+	p.events.Live = pr.Target.live && few && !p.queue.Deliverable()
+	result := p.scanLocked(pr)
+	if result.Progressed && pr.confirmation == nil { // a copy has been measured with the request that brought it
+		result.Sample = p.measureLocked(pr)
+	}
+	if result.Progressed {
+		p.ahead.recordJump(result.jumped && p.cursor.ExpectsData(p.pos.end()), len(pr.Part.RecordBatches))
+		p.cutShort = p.events.Live && p.displacedLocked(pr)
+		result.Displaced = p.cutShort
+	}
+	return result
+}
+
 // displacedLocked reports whether the partition is live, and lacks records after a response with those of others.
 func (p *State) displacedLocked(pr *Response) bool {
-	return pr.TotalBytes > len(pr.Part.RecordBatches) && p.cursor.ExpectsData(p.pos.end()) && p.liveLocked()
+	return pr.TotalBytes > len(pr.receivedRecords()) && p.cursor.ExpectsData(p.pos.end()) && p.liveLocked()
 }
 
 // handleEmptyLocked handles a partition response with no records and no error. It
@@ -173,7 +194,7 @@ func (p *State) handleEmptyLocked(pr *Response) (served bool) {
 	}
 
 	e := cursor.Empty{
-		End: pr.end(p.env.ReadUncommitted), Redirected: pr.Part.PreferredReadReplica >= 0, Probe: pr.Probe,
+		End: pr.end(p.env.ReadUncommitted), Redirected: pr.Part.PreferredReadReplica >= 0, Probe: pr.Probe, Throttled: pr.Throttled,
 		Displaced: !pr.First && pr.TotalBytes > 0, Full: int64(pr.TotalBytes) >= pr.MaxBytes/2,
 	}
 	effect := p.cursor.OnEmpty(e, pr.Received)
@@ -213,7 +234,7 @@ func (pr *Response) end(readUncommitted bool) int64 {
 // scanLocked filters the batches of a response and buffers the visible ones.
 func (p *State) scanLocked(pr *Response) FetchResult {
 	res := pr.Scanner.Scan(p.passOptionsLocked(pr), pr.Part.RecordBatches, pr.Part.AbortedTransactions)
-	p.stats.AddScan(res.Counts, len(pr.Part.RecordBatches))
+	p.stats.AddScan(res.Counts, len(pr.receivedRecords()))
 	p.reportScanLocked(&res, pr)
 
 	// A response that only extends the undecided batches, or starts or ends a search, is progress too. A large
@@ -243,7 +264,10 @@ func (p *State) scanLocked(pr *Response) FetchResult {
 	buffered := cf.HasRecords()
 	// The batches point into the response, whose memory must not be reused while they are buffered.
 	pr.Lease.Retain()
-	pr.Lease.ChargeIndex(pr.Part.RecordBatches, res.Kept)
+	pr.Lease.ChargeIndex(pr.receivedRecords(), res.Kept)
+	if pr.confirmation != nil {
+		cf.Join(len(pr.Part.RecordBatches))
+	}
 	if decided && (p.cursor.Undecided().Pending() || p.cursor.Undecided().Searching()) {
 		cf.Join(p.cursor.Undecided().Bytes())
 	}

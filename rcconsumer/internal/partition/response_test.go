@@ -81,10 +81,10 @@ func TestMissingPartitionIsAFailureUnlessThrottledOrStale(t *testing.T) {
 	f := caughtUp(t, Config{})
 	stale := f.request()
 	f.p.Seek(at(10))
-	f.p.MissFetch(&stale, f.responseInfo(nil), false)
-	f.p.MissFetch(new(f.request()), f.responseInfo(nil), true)
+	f.p.MissFetch(&stale, f.responseInfo(nil))
+	f.p.MissFetch(new(f.request()), &ResponseInfo{Throttled: true})
 	require.False(t, f.p.Health().Failing)
-	f.p.MissFetch(new(f.request()), f.responseInfo(nil), false)
+	f.p.MissFetch(new(f.request()), f.responseInfo(nil))
 	require.ErrorIs(t, f.p.Health().Fetch.Err, ErrOmitted)
 }
 
@@ -148,7 +148,7 @@ func TestCompactedTailIsCaughtUpAfterTwoProbes(t *testing.T) {
 		f := newFixture(t, Config{}, exactly(0))
 		f.respond(records(15, data(0, 9)))
 		f.probeDue(15)
-		f.p.MissFetch(new(f.request()), &ResponseInfo{Probe: true}, true)
+		f.p.MissFetch(new(f.request()), &ResponseInfo{Probe: true, Throttled: true})
 		require.False(t, f.plan().Probe(), "a throttled probe starts over")
 		f.probeDue(15)
 		require.False(t, f.probe(15).Moved)

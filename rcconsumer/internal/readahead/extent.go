@@ -4,13 +4,15 @@ import (
 	"math"
 
 	"example.com/readcommitted/batchdecode"
+	"example.com/readcommitted/internal/pass"
 )
 
 // Extent describes the complete batches of one partition in a Fetch response.
 type Extent struct {
 	// The response is a valid one for every fetch offset in [First, End). First is the fetch
 	// offset, or the base offset of the batch that contains it: a broker returns whole batches,
-	// and no marker lies inside one, so both offsets get the same aborted transactions.
+	// and no marker lies inside one, so both offsets get the same aborted transactions. That needs a
+	// dense batch, because a proxy may have rebuilt any other without its earlier records.
 	First, End int64
 	Bytes      int64
 	Batches    int // without control batches, unless there are no others
@@ -19,10 +21,17 @@ type Extent struct {
 // Measure returns the extent of the records that were fetched at offset. It does not check
 // CRCs.
 func Measure(records []byte, offset int64) Extent {
-	e := Extent{First: offset, End: offset}
+	e, _ := MeasureRange(records, offset)
+	return e
+}
+
+// MeasureRange is like Measure, and also returns the edges of the response.
+func MeasureRange(records []byte, offset int64) (Extent, Edges) {
+	e, edges := Extent{First: offset, End: offset}, Edges{}
 	for len(records) > 0 { // the error at the end would cost an allocation
 		b, rest, err := batchdecode.NextUnchecked(records)
 		if err != nil {
+			edges.truncated = idOf(records)
 			break
 		}
 		records = rest
@@ -30,6 +39,9 @@ func Measure(records []byte, offset int64) Extent {
 			continue
 		}
 		if e.Empty() {
+			edges = Edges{base: b.BaseOffset(), bytes: int64(len(b.Bytes())), first: idOf(b.Bytes()), sparse: !pass.IsDense(b)}
+		}
+		if e.Empty() && !edges.sparse {
 			e.First = max(0, min(offset, b.BaseOffset()))
 		}
 		e.End = b.LastOffset() + 1
@@ -41,7 +53,7 @@ func Measure(records []byte, offset int64) Extent {
 	if !e.Empty() {
 		e.Batches = max(1, e.Batches)
 	}
-	return e
+	return e, edges
 }
 
 // Empty reports whether no complete batch reaches the fetch offset.

@@ -98,7 +98,7 @@ func readModel(t *testing.T, log modelLog, rng *rand.Rand) (overhead, perRound f
 		for _, r := range inFlight {
 			extent, n := log.fetch(r.Offset, r.MaxBytes)
 			sent += n
-			plan.Complete(r, extent)
+			plan.Complete(r, extent, readahead.Edges{})
 			for r := plan.Take(position); r != nil; r = plan.Take(position) {
 				next := slices.IndexFunc(log, func(b modelBatch) bool { return b.end > position })
 				require.Greater(t, log[next].end, r.Offset, "the response skips the batch at %d", position)
@@ -158,8 +158,8 @@ func TestPlanNeverReturnsARangeAboveThePosition(t *testing.T) {
 	}
 	first, second := add(100, readahead.Exact), add(100, readahead.Guess)
 	require.Nil(t, plan.Take(100), "in flight")
-	plan.Complete(second, readahead.Extent{First: 200, End: 300, Bytes: 100 * kiB, Batches: 10})
-	plan.Complete(first, readahead.Extent{First: 100, End: 199, Bytes: 99 * kiB, Batches: 10})
+	plan.Complete(second, readahead.Extent{First: 200, End: 300, Bytes: 100 * kiB, Batches: 10}, readahead.Edges{})
+	plan.Complete(first, readahead.Extent{First: 100, End: 199, Bytes: 99 * kiB, Batches: 10}, readahead.Edges{})
 	require.Same(t, first, plan.Take(100))
 	require.Nil(t, plan.Take(199))
 	gap := add(199, readahead.Gap)
@@ -168,4 +168,36 @@ func TestPlanNeverReturnsARangeAboveThePosition(t *testing.T) {
 
 	require.Nil(t, plan.TakeUseless(199, miB))
 	require.Same(t, second, plan.TakeUseless(300, miB))
+}
+
+func TestPlanUsesTheLowerStartOfARangeAndItsConfirmation(t *testing.T) {
+	const position, far = 100, 1 << 30
+	for name, test := range map[string]struct{ first, second int64 }{
+		"both agree":           {far, far},
+		"the first has jumped": {far, 110},
+		"the second has":       {110, far},
+	} {
+		plan := readahead.NewPlan(readahead.Extent{End: position, Bytes: 100 * kiB, Batches: 10})
+		plan.ConfirmGaps()
+		fetch := func(base int64) *readahead.Range {
+			r := plan.Next(position, 2*far, 100*kiB)
+			require.EqualValues(t, position, r.Offset, name)
+			plan.Add(r)
+			require.Nil(t, plan.Confirmation(position), name)
+			extent, edges := readahead.MeasureRange(batchtest.Data(base, base).Bytes(), position)
+			plan.Complete(r, extent, edges)
+			return r
+		}
+
+		want := fetch(test.first)
+		require.Nil(t, plan.Take(position), name)
+		require.Nil(t, plan.TakeUseless(position, miB), name)
+		confirmation := fetch(test.second)
+		require.Equal(t, want.Extent().Bytes, confirmation.MaxBytes, name)
+		if test.second < test.first {
+			want = confirmation
+		}
+		require.Same(t, want, plan.Take(position), name)
+		require.Nil(t, plan.Take(position), name)
+	}
 }
