@@ -11,14 +11,16 @@ import (
 )
 
 // LossCause names an event after which records may be lost. [Metrics.LossEvents] counts them, and the
-// log has their offsets. A start option, a seek and the expiry of a fully read log are no such event.
+// log has their offsets. A start option, a seek to an offset that is known to be gone or that no poll has
+// returned, and the expiry of a fully read log are no such event.
 // docs/runbook.md has the remedies. Later versions may add causes.
 type LossCause string
 
 // The causes.
 const (
 	// LossDeleted means that retention or DeleteRecords has removed offsets before the consumer fetched them,
-	// or that a topic of a pattern subscription was deleted with unread offsets.
+	// or fetched them again for a retry with SetOffsets. It also means that a topic of a pattern subscription
+	// was deleted with unread offsets.
 	LossDeleted = LossCause(partition.LossDeleted)
 	// LossSkipped is like LossDeleted, but kgo.ConsumeResetOffset has also skipped offsets that are still in the log.
 	LossSkipped = LossCause(partition.LossSkipped)

@@ -84,12 +84,13 @@ func TestLossWhileConsuming(t *testing.T) {
 		recreate       bool
 		want           string
 	}{
-		"read offsets expire":    {10, noSeek, false, ""},
-		"one unread offset":      {11, noSeek, false, "deleted 10 11"},
-		"a seek below the start": {10, 3, false, ""},
-		"a seek beyond the end":  {10, 500, false, ""},
-		"a seek to the position": {50, 10, false, "deleted 10 50"},
-		"a recreated topic":      {0, noSeek, true, "topic_recreated 10 100"},
+		"read offsets expire":      {10, noSeek, false, ""},
+		"one unread offset":        {11, noSeek, false, "deleted 10 11"},
+		"a retry":                  {10, 3, false, "deleted 3 10"},
+		"a seek to unread offsets": {50, 20, false, ""},
+		"a seek beyond the end":    {10, 500, false, ""},
+		"a seek to the position":   {50, 10, false, "deleted 10 50"},
+		"a recreated topic":        {0, noSeek, true, "topic_recreated 10 100"},
 	} {
 		for mode, opts := range map[string][]kgo.Opt{"group": rctest.InGroup(rctest.ManualCommit), "direct": {rctest.StartAt(0)}} {
 			t.Run(name+", "+mode, func(t *testing.T) {

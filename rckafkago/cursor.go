@@ -196,19 +196,33 @@ func (r *Reader) seek(offset int64) error {
 	if r.open.Err() != nil {
 		return io.ErrClosedPipe
 	}
-	if c := r.cursor; c.offset.Swap(offset) != offset && c.started.Load() {
+	c := r.cursor
+	if c.offset.Swap(offset) == offset || !c.started.Load() {
+		return nil
+	}
+	// Only a partition that remembers its returned records can report that a retried one was deleted.
+	retry := 0 <= offset && offset <= c.last.Load()
+	if !retry {
 		r.consumer.RemoveConsumePartitions(map[string][]int32{r.config.Topic: {int32(r.config.Partition)}})
-		r.monitor.reset.Store(false)
-		r.horizons.reset()
-		r.tails.reset()
-		c.setPeeked(nil)
-		c.last.Store(-1)
 		c.started.Store(false)
-		if !c.early {
-			c.start(r)
-		}
+	}
+	r.monitor.reset.Store(false)
+	r.horizons.reset()
+	r.tails.reset()
+	c.setPeeked(nil)
+	c.last.Store(-1)
+	switch {
+	case retry:
+		c.floor.Store(offset)
+		r.setConsumerOffset(offset)
+	case !c.early:
+		c.start(r)
 	}
 	return nil
+}
+
+func (r *Reader) setConsumerOffset(offset int64) {
+	r.consumer.SetOffsets(map[string]map[int32]kgo.EpochOffset{r.config.Topic: {int32(r.config.Partition): {Epoch: -1, Offset: offset}}})
 }
 
 // SetOffsetAt is like SetOffset, for the first message at or after t.

@@ -131,9 +131,7 @@ func (r *Reader) dropBelowFloorLocked() {
 		r.cursor.addPeeked(next)
 		return
 	}
-	r.consumer.SetOffsets(map[string]map[int32]kgo.EpochOffset{
-		r.config.Topic: {int32(r.config.Partition): {Epoch: -1, Offset: next.message.Offset}},
-	})
+	r.setConsumerOffset(next.message.Offset)
 }
 
 // hasResult reports whether a message or an error is ready for FetchMessage.

@@ -265,11 +265,11 @@ func TestAmbiguousSetOffsetIsLoggedOnce(t *testing.T) {
 func TestOffsetAfterSetOffsetFetchesNothingTwice(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		r := f.reader(kafka.ReaderConfig{})
-		for _, offset := range []int64{6, 1, 6} {
+		for i, offset := range []int64{6, 1, 6} {
 			require.NoError(t, r.SetOffset(offset))
 			require.Equal(t, offset, r.Offset())
 			f.fetch(r, offset)
-			require.EqualValues(t, 1, r.Consumer().Stats()[f.topic][0].DeliveredRecords)
+			require.EqualValues(t, i+1, r.Consumer().Metrics().Topics[f.topic].DeliveredRecords)
 		}
 	})
 }

@@ -190,6 +190,7 @@ func (p *State) rollBackLocked() (rewound bool) {
 	p.start = kgoopt.Offset{At: to.Offset, Epoch: -1, Stored: true}
 	stop := p.failures.stopped
 	limit, _ := p.cursor.Limit()
+	p.classifyRollbackLocked(to.Offset)
 	p.seekLocked(to.Offset, to.Epoch)
 
 	if !validated {

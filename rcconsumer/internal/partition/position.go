@@ -191,9 +191,7 @@ func (p *State) userSeekLocked(to kgo.EpochOffset) {
 		to.Epoch = -1
 	}
 	p.start = kgoopt.Offset{At: to.Offset, Epoch: -1, Stored: true}
-	if to.Offset < p.invisibleFrom.Offset || to.Offset > p.pos.Next || p.pos.Next < 0 { // a program may seek to where it is before each poll
-		p.offsetSource = chosen
-	}
+	p.classifySeekLocked(to.Offset)
 
 	if p.continuesAtLocked(to) {
 		p.group.leave(p.pos.Next)

@@ -172,7 +172,7 @@ func (p *State) resolveOutOfRangeLocked(j *ResetJob) {
 		p.stopWithErrorLocked(err)
 		p.resetEndOffsetsLocked(start, end)
 		p.queueErrorLocked(err)
-		p.events.Loss = j.strategy.outOfRangeLoss(start, min(max(from, start), end))
+		p.reportOutOfRangeLocked(&j.strategy, start, min(max(from, start), end))
 		return
 	}
 
@@ -186,9 +186,9 @@ func (p *State) resolveOutOfRangeLocked(j *ResetJob) {
 	}
 
 	p.resetEndOffsetsLocked(start, end)
+	p.reportOutOfRangeLocked(&j.strategy, start, to.Offset)
 	p.queueResetLocked(to, err)
 	p.events.Reset = &ResetEvent{From: from, To: to.Offset}
-	p.events.Loss = j.strategy.outOfRangeLoss(start, to.Offset)
 }
 
 // outOfRangeError returns the error for a partition under kgo.NoResetOffset.

@@ -48,6 +48,7 @@ type State struct {
 	// start is the start offset, or the target of the latest seek.
 	start        kgoopt.Offset
 	offsetSource offsetSource
+	polled       pollHistory
 	// reset says how to find the fetch offset. It has a meaning only in cursor.AwaitReset.
 	reset resetStrategy
 

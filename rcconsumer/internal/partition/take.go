@@ -108,6 +108,9 @@ func (p *State) takeChunksLocked(turn Turn, parts [][]*kgo.Record, fp *kgo.Fetch
 			break // an error that follows records is returned by the next poll
 		}
 
+		if len(parts) == 0 {
+			p.polled.beginPoll(cf.LogStartOffset)
+		}
 		ahead := cf.Chunks[0].Ahead
 		chunkBytes = cf.Chunks[0].Size
 		parts = append(parts, p.takeRecordsLocked(limit))
@@ -192,6 +195,7 @@ func (p *State) takeRecordsLocked(limit *fetchbuf.Limit) []*kgo.Record {
 		// repeat them.
 		p.group.tracker.BeginProcessing(p.commitPositionLocked())
 		p.lastTimestamp = records[n-1].Timestamp
+		p.polled.add(p.invisibleFrom.Offset, records[n-1].Offset+1)
 		p.invisibleFrom = kgo.EpochOffset{Epoch: records[n-1].LeaderEpoch, Offset: records[n-1].Offset + 1}
 	}
 	p.recordReturnedLocked(cf, records)

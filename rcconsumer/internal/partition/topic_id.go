@@ -54,6 +54,7 @@ func (p *State) restartRecreatedLocked() {
 	p.leaderEpoch = -1 // leader epochs restart too
 	p.endOffsetsEpoch = -1
 	p.readReplica.Clear()
+	p.polled = pollHistory{}
 	from, end := p.pos.Next, p.pos.HighWatermark
 	p.resetEndOffsetsLocked(-1, -1)
 	if p.env.ResetPolicy.NoReset || !p.firstIDMayBeStaleLocked() {
