@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"sync"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -134,11 +132,8 @@ type reporter struct {
 	cfg         *config
 	hasPollHook bool // it spares each poll the type assertions
 
-	losses lossCounts
-
-	mu sync.Mutex
-	// defaultLogAt is the time of the latest line to slog.Default. It is guarded by mu.
-	defaultLogAt time.Time
+	losses     lossCounts
+	defaultLog defaultLog
 }
 
 func (r *reporter) pollStart(ctx context.Context) {
@@ -169,24 +164,13 @@ func (r *reporter) anomaly(a Anomaly) {
 	}
 	keyvals := []any{"kind", a.Kind, "topic", a.Topic, "partition", a.Partition, "offset", a.Offset, "producer_id", a.ProducerID, "detail", a.Detail}
 	r.log(kgo.LogLevelWarn, message, keyvals...)
-	if a.MarkerOffset > 0 && r.mayUseDefaultLog() { // a proven leak or skip must not be silent
-		slog.Warn(message, keyvals...)
+	if a.MarkerOffset > 0 && !r.hasLogger() { // a proven leak or skip must not be silent
+		r.defaultLog.warn("anomaly", maxAnomalyLines, message, keyvals...)
 	}
 	eachHook(r.cfg.hooks, func(h HookAnomaly) { h.OnAnomaly(a) })
 }
 
-const defaultLogInterval = time.Minute
-
-// mayUseDefaultLog reports whether the application has set no logger, and a line is due.
-func (r *reporter) mayUseDefaultLog() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.cfg.slog != nil || r.cfg.logger != nil || time.Since(r.defaultLogAt) < defaultLogInterval {
-		return false
-	}
-	r.defaultLogAt = time.Now()
-	return true
-}
+func (r *reporter) hasLogger() bool { return r.cfg.slog != nil || r.cfg.logger != nil }
 
 func (r *reporter) fetchError(topic string, partition int32, err error) {
 	r.log(kgo.LogLevelInfo, "retrying after an error", "topic", topic, "partition", partition, "err", err)

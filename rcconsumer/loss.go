@@ -82,9 +82,18 @@ func (l *lossCounts) snapshot() (events map[LossCause]int64, clusterID string) {
 }
 
 func (r *reporter) loss(k partition.Key, loss partition.Loss) {
-	cause := LossCause(loss.Cause)
+	r.lossEvent(LossCause(loss.Cause), "topic", k.Topic, "partition", k.Partition, "first_offset", loss.First, "end_offset", loss.End)
+}
+
+// lossEvent counts and logs an event. The count raises an alert, whose runbook needs the line.
+func (r *reporter) lossEvent(cause LossCause, details ...any) {
 	r.losses.add(cause)
-	r.log(kgo.LogLevelWarn, lossMessages[cause], "loss", string(cause), "topic", k.Topic, "partition", k.Partition, "first_offset", loss.First, "end_offset", loss.End)
+	keyvals := append([]any{"loss", string(cause)}, details...)
+	if r.hasLogger() {
+		r.log(kgo.LogLevelWarn, lossMessages[cause], keyvals...)
+	} else {
+		r.defaultLog.warn(string(cause), maxLossLines, lossMessages[cause], keyvals...)
+	}
 }
 
 // reportUnreadAsDeleted precedes the release of a deleted topic that a pattern had matched. Unlike a named topic,
@@ -104,7 +113,6 @@ func (r *reporter) observeCluster(resp *kmsg.MetadataResponse) {
 	}
 	id := strings.ToValidUTF8(*resp.ClusterID, "?")
 	if previous := r.losses.swapClusterID(id); previous != "" && previous != id {
-		r.losses.add(LossClusterChanged)
-		r.log(kgo.LogLevelWarn, lossMessages[LossClusterChanged], "loss", string(LossClusterChanged), "old_cluster_id", previous, "new_cluster_id", id)
+		r.lossEvent(LossClusterChanged, "old_cluster_id", previous, "new_cluster_id", id)
 	}
 }

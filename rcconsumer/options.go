@@ -281,9 +281,9 @@ func ReturnOnProgress() kgo.Opt {
 }
 
 // WithSlog logs the consumer's retries, offset resets and anomalies to l. By
-// default they go to the kgo.WithLogger logger. Without either, the consumer logs only
-// that it has returned aborted records or dropped committed ones: to slog.Default, at
-// most once a minute.
+// default they go to the kgo.WithLogger logger. Without either, the consumer logs only two
+// things, to slog.Default: that it has returned aborted records or dropped committed ones, at
+// most once a minute, and loss events, at most 100 a minute for each [LossCause].
 //
 // At the debug level, the consumer logs the reason for the size and timing of each
 // broker's next Fetch whenever it changes.

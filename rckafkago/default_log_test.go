@@ -31,3 +31,26 @@ func TestProvenSkipIsLoggedOnceWithoutALogger(t *testing.T) {
 		require.Equal(t, lines, strings.Count(output.String(), "has dropped committed records"))
 	}
 }
+
+// The test is not parallel, because it takes the default logger's output.
+func TestDeletionOfARetriedMessageIsLoggedWithoutALogger(t *testing.T) {
+	defer log.SetOutput(log.Writer())
+	for name, start := range map[string]func(testing.TB, kafkatest.Config) *kafkatest.Cluster{"fake": kafkatest.Fake, "real": kafkatest.Real} {
+		t.Run(name, func(t *testing.T) {
+			var output strings.Builder
+			log.SetOutput(&output)
+			f := newFixture(t, start(t, kafkatest.Config{}))
+			r := f.reader(kafka.ReaderConfig{})
+			f.fetch(r, 0)
+			require.NoError(t, r.SetOffset(0))
+			f.fetch(r, 0)
+			f.DeleteRecords(t, f.topic, 0, 6)
+			for range 2 {
+				require.NoError(t, r.SetOffset(0))
+				f.fetch(r, 6)
+			}
+			require.NoError(t, r.Close())
+			require.Regexp(t, `^.*WARN .* loss=deleted .* first_offset=0 end_offset=6\n$`, output.String())
+		})
+	}
+}

@@ -27,7 +27,7 @@ func newLogger(info, errors kafka.Logger) *logger {
 	return &logger{info: info, errors: errors, warnedAt: map[string]time.Time{}}
 }
 
-// options sets no logger if the config has none. The consumer then reports a proven leak to slog.Default.
+// options sets no logger if the config has none. The consumer then reports loss events and proven leaks to slog.Default.
 func (l *logger) options() []kgo.Opt {
 	if l.Level() == kgo.LogLevelNone {
 		return nil

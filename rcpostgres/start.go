@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"io"
 	"regexp"
 	"slices"
 	"time"
@@ -73,6 +74,9 @@ func (s *Sink) scoutOptions() []kgo.Opt {
 		// MaxPollInterval needs a group too, but has no such type.
 		return ofGroup || (rcconsumer.ValidateOpts(opt) != nil && rcconsumer.ValidateOpts(opt, kgo.ConsumerGroup(s.group)) == nil)
 	})
+	if optValue[kgo.Logger](s.values, "WithLogger") == nil { // slog.Default would get a loss from both the scout and the worker
+		opts = append(opts, kgo.WithLogger(kgo.BasicLogger(io.Discard, kgo.LogLevelNone, nil)))
+	}
 	return append(opts, kgo.ConsumeStartOffset(s.start), kgo.ConsumeResetOffset(defaultResetOffset()), rcconsumer.ReadAheadConnections(0))
 }
 

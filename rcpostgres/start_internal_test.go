@@ -1,0 +1,27 @@
+package rcpostgres
+
+import (
+	"io"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer"
+)
+
+func TestScoutLogsOnlyToTheApplicationsLogger(t *testing.T) {
+	for want, opts := range map[kgo.LogLevel][]kgo.Opt{
+		kgo.LogLevelNone: nil,
+		kgo.LogLevelInfo: {kgo.WithLogger(kgo.BasicLogger(io.Discard, kgo.LogLevelInfo, nil))},
+	} {
+		values, err := rcconsumer.ReadOpts(opts...)
+		require.NoError(t, err)
+		sink := &Sink{settings: settings{opts: opts, values: values}}
+		scout, err := rcconsumer.ReadOpts(sink.scoutOptions()...)
+		require.NoError(t, err)
+		logger := optValue[kgo.Logger](scout, "WithLogger")
+		require.NotNil(t, logger, "without one, it would use slog.Default")
+		require.Equal(t, want, logger.Level())
+	}
+}
