@@ -13,7 +13,7 @@ func (c *Consumer) newPartitionEnv() partition.Env {
 	return partition.Env{
 		Config: partition.Config{
 			InGroup: cfg.group != "", InSession: cfg.session, Regex: cfg.regex, ResetPolicy: cfg.reset, Restart: kgoopt.ParseOffset(cfg.rawRestart),
-			CommitsStart: cfg.commitsStart(), CommitRecordsOnly: cfg.commitRecordsOnly,
+			CommitsStart: cfg.commitsStart(), CommitsMarks: cfg.commitMode.usesMarks(), CommitRecordsOnly: cfg.commitRecordsOnly,
 			ReadUncommitted: cfg.readUncommitted, KeepControl: cfg.keepControl, KeepRetryable: cfg.keepRetryable, SkipCRC: cfg.skipCRC,
 			ReplicaFetchBytes: int(cfg.replicaFetchBytes), RequireMarkers: cfg.requireMarkers,
 			FailOnAnomaly: cfg.anomalyPolicy == AnomalyFail, ReportAborted: implements[HookAbortedBatch](cfg.hooks),

@@ -120,6 +120,9 @@ func (g *group) startFetching(ctx context.Context, offsets map[string]map[int32]
 			if !ok { // added by the application
 				s = g.startOf(k, kgo.NewOffset())
 			}
+			if o != s.offset {
+				g.checkAdjustedStart(k, kgoopt.ParseOffset(o), s)
+			}
 			g.startPartition(k, o, s)
 		}
 	}

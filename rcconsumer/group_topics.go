@@ -30,6 +30,7 @@ type groupTopic struct {
 	resubscribed bool       // purged from kgo by resubscribe, so kgo may lack it
 	rejected     bool       // OffsetFetch has rejected kgo's ID, and resubscribe has not run since
 	purged       bool       // purged by the application and not added again
+	account      topicAccount
 }
 
 func (gt *groupTopics) get(topic string) groupTopic {
@@ -54,22 +55,10 @@ func (gt *groupTopics) topicID(topic string) topicid.ID { return gt.get(topic).i
 // observeTopicID records the ID of a subscribed topic, and reports whether it has changed.
 func (g *group) observeTopicID(topic string, id topicid.ID) (changed bool) {
 	changed, recreated := g.observe(topic, id)
-	if !recreated {
-		return changed
+	if recreated {
+		g.reportRecreation(topic)
 	}
-	partitions := g.c.partitionsOf(topic)
-	for _, p := range partitions {
-		pos := p.Snapshot().Position
-		first := pos.Next
-		if pos.Committed >= 0 { // the application may drop the records that it has polled and not yet handled
-			first = min(first, pos.Committed)
-		}
-		g.c.report.loss(p.Key(), partition.Loss{Cause: partition.LossTopicRecreated, First: first, End: pos.HighWatermark})
-	}
-	if len(partitions) == 0 { // the deletion may have revoked them from every member
-		g.c.report.loss(partition.Key{Topic: topic, Partition: -1}, partition.Loss{Cause: partition.LossTopicRecreated, First: -1, End: -1})
-	}
-	return true
+	return changed
 }
 
 // observe implements observeTopicID. recreated is false if the change may only correct stale metadata.

@@ -28,6 +28,7 @@ const (
 	// leader election or a restore.
 	LossTruncated = LossCause(partition.LossTruncated)
 	// LossTopicRecreated means that a topic has another ID, so any unread records of the old one are gone.
+	// It is no event if a pattern's topic was fully read and deleted, and the new one is read from its start.
 	LossTopicRecreated = LossCause(partition.LossTopicRecreated)
 	// LossClusterChanged means that a Metadata response has another cluster ID than the previous one. The
 	// consumer goes on, because a failover relies on that.
@@ -93,16 +94,6 @@ func (r *reporter) lossEvent(cause LossCause, details ...any) {
 		r.log(kgo.LogLevelWarn, lossMessages[cause], keyvals...)
 	} else {
 		r.defaultLog.warn(string(cause), maxLossLines, lossMessages[cause], keyvals...)
-	}
-}
-
-// reportUnreadAsDeleted precedes the release of a deleted topic that a pattern had matched. Unlike a named topic,
-// it leaves neither a poll error nor a cause in Health.
-func (c *Consumer) reportUnreadAsDeleted(partitions []*partition.State) {
-	for _, p := range partitions {
-		if pos := p.Snapshot().Position; pos.Next >= 0 && pos.ReadableLag() > 0 {
-			c.report.loss(p.Key(), partition.Loss{Cause: partition.LossDeleted, First: pos.Next, End: pos.HighWatermark})
-		}
 	}
 }
 

@@ -42,6 +42,14 @@ func (s Offset) Exact() (int64, bool) {
 	return max(0, SaturatingAdd(s.At, s.Relative)), true
 }
 
+// IsLogStart reports whether the offset skips no record of a new topic.
+func (s Offset) IsLogStart() bool {
+	if at, exact := s.Exact(); exact {
+		return at == 0
+	}
+	return !s.ByTime && s.At == AtStart && s.Relative <= 0
+}
+
 // IsMoving reports whether the offset depends on when it is resolved, because it counts from the
 // end of the log or from the clock.
 func (s Offset) IsMoving() bool {

@@ -18,5 +18,5 @@
 //   - group.go has the assignment, commit.go chooses commits, and origin.go traces a record to its log.
 //   - markers.go waits for markers, under RequireMarkers.
 //   - read_ahead.go lends a partition to read-ahead.
-//   - report.go, anomalies.go, loss.go, stats.go and hooks.go report.
+//   - report.go, anomalies.go, loss.go, deletion.go, stats.go and hooks.go report.
 package partition

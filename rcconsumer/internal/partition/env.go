@@ -37,6 +37,7 @@ type Config struct {
 	Restart     kgoopt.Offset // where a recreated topic starts
 
 	CommitsStart      bool // CommitStartOffset is in effect
+	CommitsMarks      bool // kgo.AutoCommitMarks
 	CommitRecordsOnly bool // CommitThroughMarkers(false)
 
 	ReplicaFetchBytes int // the brokers' replica.fetch.max.bytes; 0 is the default

@@ -21,7 +21,15 @@ func (p *State) ObserveTopicID(id topicid.ID) topicid.Verdict {
 	verdict := p.topicID.Observe(id, time.Now())
 	if verdict == topicid.Recreated && !p.env.InGroup {
 		p.topicID.Replace(id, time.Now())
+		harmless := p.remainderLocked().EndedCleanly() && p.env.ReadsReturningTopics()
 		p.restartRecreatedLocked()
+		p.topicMissing = false
+		if harmless {
+			p.events.Loss = nil
+		}
+	}
+	if verdict == topicid.Same || verdict == topicid.First {
+		p.topicMissing = false
 	}
 	p.events.Reroute = blocked && verdict == topicid.Same
 	return verdict
