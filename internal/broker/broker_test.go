@@ -152,9 +152,12 @@ func fetch(t *testing.T, version int16, partitions ...kmsg.FetchResponseTopicPar
 	return result
 }
 
-func TestOnlyAResponseWithoutPartitionsIsThrottled(t *testing.T) {
+func TestOnlyAResponseThatWithholdsRecordsIsThrottled(t *testing.T) {
 	_, err := fetch(t, 12).Partition(orders0)
 	require.ErrorIs(t, err, broker.ErrThrottled)
+
+	require.True(t, fetch(t, 12, kmsg.FetchResponseTopicPartition{HighWatermark: 1}).Throttled())
+	require.False(t, fetch(t, 12, kmsg.FetchResponseTopicPartition{HighWatermark: 1, RecordBatches: []byte{0}}).Throttled())
 
 	served := fetch(t, 12, kmsg.FetchResponseTopicPartition{})
 	_, err = served.Partition(orders0)

@@ -45,12 +45,13 @@ type FetchResult struct {
 	Bytes int
 
 	partitions map[TopicPartition]*kmsg.FetchResponseTopicPartition
+	withheld   bool
 	delayed    bool // the broker has already waited for Throttle
 }
 
-// Throttled reports whether a quota made the broker withhold the response. Kafka then sends
-// one without partitions, which says nothing about any of them.
-func (r FetchResult) Throttled() bool { return r.Throttle > 0 && len(r.partitions) == 0 }
+// Throttled reports whether a quota made the broker withhold the records. Kafka then sends a response
+// without partitions, and other brokers send empty partitions. Neither says anything about the log.
+func (r FetchResult) Throttled() bool { return r.withheld }
 
 // Partition returns one partition of the response, or else its Kafka error, [ErrThrottled]
 // or [ErrOmitted].
@@ -95,9 +96,28 @@ func Fetch(ctx context.Context, to kmsg.Requestor, r FetchRequest) (FetchResult,
 			result.Bytes += len(p.RecordBatches)
 		}
 	}
+	result.withheld = result.Throttle > 0 && result.Bytes == 0 && r.expectsRecords(result)
 	// A newer broker withholds the response and mutes the connection at every version.
 	result.delayed = resp.Version < minClientThrottle && !result.Throttled()
 	return result, nil
+}
+
+// expectsRecords reports whether a response lacks all partitions, or shows that one was fetched below its end offset.
+func (r FetchRequest) expectsRecords(result FetchResult) bool {
+	for _, q := range r.Partitions {
+		p := result.partitions[q.TopicPartition]
+		if p == nil || p.ErrorCode != 0 {
+			continue
+		}
+		end := p.HighWatermark
+		if r.Isolation == ReadCommitted && p.LastStableOffset >= 0 {
+			end = p.LastStableOffset
+		}
+		if q.Offset < end {
+			return true
+		}
+	}
+	return len(result.partitions) == 0
 }
 
 // encode returns the request, and the name of each topic ID in it.

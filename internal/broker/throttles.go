@@ -26,7 +26,7 @@ type Throttles struct {
 
 type throttle struct {
 	until    time.Time     // of the next request
-	withheld time.Duration // the sum of the throttle times since a response had partitions
+	withheld time.Duration // the sum of the throttle times since a response was served
 }
 
 // Record notes a broker's response. Its only error is [ErrQuotaTooLow].
