@@ -191,7 +191,7 @@ type backwardSearch struct {
 // window is the read of the offsets from start to backwardSearch.hi.
 type window struct {
 	leader.Cursor
-	start     int64 // it falls to the beginning of the first batch
+	start     int64 // it falls to the first record of the first batch
 	bytes     int64
 	records   []offsetRun // in offset order
 	abandoned bool        // it seems too large, or has a corrupt batch that may not be needed
@@ -240,11 +240,11 @@ func (s *backwardSearch) consume(fetched *leader.Fetched) error {
 	s.highWatermark = fetched.HighWatermark
 	result := new(pass.Scanner).Scan(opts, fetched.RecordBatches, list)
 	for _, b := range result.Aborted {
-		w.include(b.BaseOffset(), b.LastOffset(), len(b.Bytes()))
+		w.include(b)
 	}
 	err := result.Err
 	for _, k := range result.Kept {
-		if !w.include(k.Batch.BaseOffset(), k.Last, len(k.Batch.Bytes())) || k.Control && s.finder.spec.uncommitted {
+		if !w.include(k.Batch) || k.Control && s.finder.spec.uncommitted {
 			continue
 		}
 		if decodeErr := w.addRecords(k); decodeErr != nil {
@@ -269,13 +269,15 @@ func (s *backwardSearch) consume(fetched *leader.Fetched) error {
 	return err
 }
 
-// include reports whether a batch has offsets of the window. It extends the window to the whole of the first one.
-func (w *window) include(base, last int64, bytes int) bool {
-	if last < w.Next || base >= w.End {
+// include reports whether a batch has offsets of the window. It extends the window to all records of the first one.
+func (w *window) include(b pass.Batch) bool {
+	if b.LastOffset() < w.Next || b.BaseOffset() >= w.End {
 		return false
 	}
-	w.start = max(w.LogStart, min(w.start, base))
-	w.bytes += int64(bytes)
+	if b.BaseOffset() < w.start {
+		w.start = max(w.LogStart, min(w.start, leader.FirstOffset(b)))
+	}
+	w.bytes += int64(len(b.Bytes()))
 	return true
 }
 

@@ -96,7 +96,21 @@ func (d *directory) listedFrom(_ context.Context, h *header) (int64, error) {
 	return e.FirstOffset, nil
 }
 
+// listedFrom repeats a request whose response omits the transaction, because a healthy replica does that once if
+// the request races with its cleaner.
 func (l *live) listedFrom(ctx context.Context, h *header) (int64, error) {
+	first, err := l.fetchListed(ctx, h)
+	if err != nil || first != notListed {
+		return first, err
+	}
+	first, err = l.fetchListed(ctx, h)
+	if err == nil && first != notListed {
+		err = errors.New("one response omitted its transaction, but the next listed it")
+	}
+	return first, err
+}
+
+func (l *live) fetchListed(ctx context.Context, h *header) (int64, error) {
 	if h.LastOffset >= l.sampled.lso {
 		return notListed, fmt.Errorf("an open transaction holds the LSO at %d, so the broker does not serve it yet", l.sampled.lso)
 	}

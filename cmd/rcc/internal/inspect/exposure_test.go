@@ -64,6 +64,7 @@ func TestExposureInDirectory(t *testing.T) {
 
 func TestExposureOnTopic(t *testing.T) {
 	log := bt.Log{bt.Data(0, 0).Txn(7), bt.Abort(1, 7), bt.Data(2, 2).Txn(7), bt.Abort(3, 7)}
+	responses := 0
 	for name, tt := range map[string]struct {
 		change func(*fetched) // of the read_committed responses
 		want   exposureStatus
@@ -76,6 +77,12 @@ func TestExposureOnTopic(t *testing.T) {
 		"at the LSO":     {func(f *fetched) { f.LastStableOffset = 2 }, unknownExposure, "LSO at 2"},
 		"compacted":      {func(f *fetched) { f.RecordBatches = log[3].Bytes() }, unknownExposure, "no longer"},
 		"long response":  {func(f *fetched) { f.RecordBatches = log[2:].Bytes() }, unknownExposure, "does not end"},
+		"omitted once": {func(f *fetched) {
+			if len(f.RecordBatches) > 0 {
+				f.AbortedTransactions = f.AbortedTransactions[:responses%2]
+				responses++
+			}
+		}, unknownExposure, "the next listed it"},
 		"failed": {func(f *fetched) {
 			if len(f.RecordBatches) > 0 {
 				f.ErrorCode = kerr.TopicAuthorizationFailed.Code

@@ -29,13 +29,13 @@ type holeCheck struct {
 	partition  string
 	policy     func() cleanupPolicy
 
-	next        int64
+	from, next  int64            // the start of the scan, and the offset after its latest batch
 	cleaned     bool             // a batch has lost records, which only the cleaner causes
 	unexplained *segment.Problem // the first such hole
 }
 
 func (l *live) newHoleCheck(from int64, v segment.Visitor) *holeCheck {
-	return &holeCheck{classifier: segment.NewClassifier(from, v), visitor: v, partition: l.at.String(), policy: l.policy, next: from}
+	return &holeCheck{classifier: segment.NewClassifier(from, v), visitor: v, partition: l.at.String(), policy: l.policy, from: from, next: from}
 }
 
 func (h *holeCheck) add(b *segment.Batch) error {

@@ -113,6 +113,10 @@ func (l *live) classify(h *holeCheck, raw []byte, from int64) (next int64, err e
 		if err == nil {
 			b, err = segment.NewBatch(b.Batch)
 		}
+		// A batch of the log cannot begin inside the previous one, so a proxy has rebuilt this one.
+		if err == nil && h.next > h.from && b.FirstOffset < from && b.Compacted() {
+			b.FirstOffset = min(leader.FirstOffset(b.Batch), b.LastOffset()+1-b.Count)
+		}
 		switch {
 		case err != nil:
 			return next, err

@@ -48,15 +48,15 @@ func TestMissingMarkerInTopic(t *testing.T) {
 }
 
 func TestCleanerOvertakesTheRead(t *testing.T) {
-	head, rest := batches(lostMarker[0]), batches(lostMarker[1:]...)
+	head, rest := batches(lostMarker[0]), batches(lostMarker[1:]...) // rest follows a gap, so each read fetches it twice
 	for name, tt := range map[string]struct {
 		responses []fetched
 		code      int
 		want      string
 	}{
 		"removed":    {[]fetched{head, rest}, 0, "compaction removed the record"},
-		"emptied":    {[]fetched{head, rest, batches(bt.Empty(0, 0).Txn(7))}, 0, "compaction removed the record"},
-		"every time": {[]fetched{head, rest, rest, head, rest, rest, head, rest}, 4, "overtook 3 reads"},
+		"emptied":    {[]fetched{head, rest, rest, batches(bt.Empty(0, 0).Txn(7))}, 0, "compaction removed the record"},
+		"every time": {[]fetched{head, rest, rest, rest, rest, head, rest, rest, rest, rest, head, rest}, 4, "overtook 3 reads"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := kafkatest.Fake(t, kafkatest.Config{})

@@ -60,17 +60,18 @@ func respond(c *kafkatest.Cluster, responses ...[]byte) *atomic.Int32 {
 
 func TestClassify(t *testing.T) {
 	marker := func(offset int64) []byte { return batchtest.Commit(offset, 7).Bytes() }
+	afterGap := func(raw []byte) [][]byte { return [][]byte{raw, raw} } // the second confirms it
 	doubtful := batchtest.Data(1, 2).Txn(7).Bytes()
 	for name, tt := range map[string]struct {
 		responses [][]byte
 		want      string
 	}{
-		"one empty response": {[][]byte{marker(1), nil, marker(3)}, "^caught up: 2 markers$"},
+		"one empty response": {[][]byte{marker(1), nil, marker(3), marker(3)}, "^caught up: 2 markers$"},
 		"first record":       {[][]byte{marker(1), batchtest.Data(2, 2).Bytes()}, "^lagging$"},
-		"written later":      {[][]byte{batchtest.Log{batchtest.Commit(3, 7), batchtest.Data(4, 4)}.Bytes()}, "^caught up: 1 marker$"},
+		"written later":      {afterGap(batchtest.Log{batchtest.Commit(3, 7), batchtest.Data(4, 4)}.Bytes()), "^caught up: 1 marker$"},
 		"compacted":          {[][]byte{batchtest.Data(0, 3).Keep(0).Bytes()}, "^caught up$"},
-		"partly compacted":   {[][]byte{batchtest.Data(0, 3).Keep(2).Bytes()}, "^lagging$"},
-		"corrupt":            {[][]byte{batchtest.Flip(marker(3), -1)}, "^unknown"},
+		"partly compacted":   {afterGap(batchtest.Data(0, 3).Keep(2).Bytes()), "^lagging$"},
+		"corrupt":            {afterGap(batchtest.Flip(marker(3), -1)), "^unknown"},
 		"unlisted abort":     {[][]byte{batchtest.Log{batchtest.Data(1, 2).Txn(7), batchtest.Abort(3, 7)}.Bytes()}, "^caught up: 1 marker, 2 aborted records$"},
 		"late commit":        {[][]byte{doubtful, marker(3)}, "^lagging$"},
 		"late abort":         {[][]byte{doubtful, batchtest.Abort(3, 7).Bytes(), doubtful, batchtest.Abort(3, 7).Bytes()}, "^caught up: 1 marker, 2 aborted records$"},

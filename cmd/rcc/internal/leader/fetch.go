@@ -77,14 +77,18 @@ func (c *Client) SampleOffsets(ctx context.Context, partitions []*Partition) {
 	})
 }
 
-// fetchAtEnd fetches at the high watermarks until a response is not throttled. took is the
-// time of the last request.
+// fetchAtEnd fetches at the high watermarks.
 func (c *Client) fetchAtEnd(ctx context.Context, node int32, led []*Partition) (result broker.FetchResult, took time.Duration, err error) {
 	cursors := make([]*Cursor, len(led))
 	for i, p := range led {
 		cursors[i] = &Cursor{Partition: p, Next: p.HW, Size: 1}
 	}
 	spec := fetchSpec{isolation: broker.ReadCommitted, maxBytes: min(baseResponseBytes, c.maxBytes())}
+	return c.fetchUnthrottled(ctx, node, spec, cursors)
+}
+
+// fetchUnthrottled repeats a request until its response is not throttled. took is the time of the last request.
+func (c *Client) fetchUnthrottled(ctx context.Context, node int32, spec fetchSpec, cursors []*Cursor) (result broker.FetchResult, took time.Duration, err error) {
 	for {
 		if err := c.throttles.Wait(ctx, node); err != nil {
 			return result, 0, err

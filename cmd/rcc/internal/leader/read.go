@@ -41,9 +41,10 @@ type Cursor struct {
 	// from Next to End.
 	CompactedTail bool
 
-	skipped bool               // the last response had no batch
-	backlog int64              // the estimated bytes from Next to Needed
-	empties broker.EmptySeries // at Next
+	skipped  bool               // the last response had no batch
+	backlog  int64              // the estimated bytes from Next to Needed
+	empties  broker.EmptySeries // at Next
+	knownGap gap                // at the end of the last response, so it needs no confirmation
 }
 
 // Grow raises Size for a read that turns out to be long.
@@ -60,8 +61,8 @@ func (c *Client) Read(ctx context.Context, isolation int8, cursors []*Cursor) {
 }
 
 // ReadWithin is like Read, but leaves cursors unfinished once it has fetched about budget bytes.
-// Each broker has an equal share, which it may exceed by one batch, and serves its cursors in
-// order. It returns the bytes of all records that it fetched.
+// Each broker has an equal share, which it may exceed by one batch and the confirmation of gaps, and
+// serves its cursors in order. It returns the bytes of all records that it fetched.
 func (c *Client) ReadWithin(ctx context.Context, isolation int8, cursors []*Cursor, budget int64) (fetched int64) {
 	r := reader{Client: c, isolation: isolation, slots: make(chan struct{}, maxResponses), links: map[int32]*link{}}
 	var partitions []*Partition
@@ -190,11 +191,20 @@ func (r *reader) readBatch(ctx context.Context, node int32, link *link, spec fet
 		link.received(batch, result, began, took)
 		return took, broker.ErrThrottled
 	}
-	link.fetched += int64(result.Bytes)
+	second, err := r.confirmGaps(ctx, node, spec, batch, result)
+	if err != nil {
+		return time.Since(began), err
+	}
+	bytes := result.Bytes + second.result.Bytes
+	link.fetched += int64(bytes)
 	var empty []*Cursor
-	shared := result.Bytes > 0 && len(batch) > 1
 	for _, cur := range batch {
 		f, err := result.Partition(cur.key())
+		shared := result.Bytes > 0 && len(batch) > 1
+		if second.replaces[cur] {
+			f, err = second.result.Partition(cur.key())
+			shared = second.shared
+		}
 		switch {
 		case err == nil && result.Bytes == 0:
 			empty = append(empty, cur)
@@ -211,7 +221,7 @@ func (r *reader) readBatch(ctx context.Context, node int32, link *link, spec fet
 	}
 	link.received(batch, result, began, took)
 	r.explainEmpty(ctx, node, empty, result, began)
-	if err := r.Throttle.Wait(ctx, result.Bytes); err != nil {
+	if err := r.Throttle.Wait(ctx, bytes); err != nil {
 		return 0, finalError{err}
 	}
 	return took, nil
@@ -238,6 +248,7 @@ func (cur *Cursor) apply(f *Fetched, shared bool) error {
 		return errNoAdvance
 	}
 	cur.stalled = 0
+	cur.knownGap = gapBeforeCut(f.RecordBatches)
 	cur.empties = broker.EmptySeries{}
 	cur.backlog = fetchsize.EstimateBacklog(len(f.RecordBatches), from, cur.Next, cur.Needed)
 	return nil
