@@ -40,6 +40,20 @@ func auditJSON(t *testing.T, code int, args ...string) (report checkreport.Audit
 	return report
 }
 
+// auditHealthy audits healthy replicas with a busy cleaner, which can cause transient findings.
+func auditHealthy(t *testing.T, args ...string) (report checkreport.Audit) {
+	t.Helper()
+	var stdout, stderr bytes.Buffer
+	code := run(t.Context(), append([]string{"check", "audit", "-J"}, args...), nil, &stdout, &stderr)
+	require.Contains(t, []int{cli.ExitOK, cli.ExitFindings}, code, "%s\n%s", &stdout, &stderr)
+	require.NoError(t, json.Unmarshal(stdout.Bytes(), &report))
+	for i := range report.Partitions {
+		require.Empty(t, report.Partitions[i].Findings)
+		require.Empty(t, report.Partitions[i].Undecided)
+	}
+	return report
+}
+
 // abortedThenCommitted writes offsets 0 to 5 of partition 0: two aborted records and
 // their marker, then two committed records, dated a day later, and their marker.
 func abortedThenCommitted(t *testing.T, c *kafkatest.Cluster) (topic, secondDay string) {
@@ -125,20 +139,28 @@ func TestAuditReportsLeakWithoutPayload(t *testing.T) {
 // writeKeyedTransactions commits and aborts transactions on few keys, with tombstones, until the test ends.
 func writeKeyedTransactions(t *testing.T, c *kafkatest.Cluster, topic string, producers int) {
 	t.Helper()
+	writeTransactions(t, c, topic, producers, func(random *rand.Rand) *kgo.Record {
+		r := kgo.KeyStringRecord(fmt.Sprint(random.IntN(200)), "v")
+		if random.IntN(5) == 0 {
+			r.Value = nil
+		}
+		return r
+	})
+}
+
+// writeTransactions commits and aborts transactions of uncompressed records until the test ends.
+func writeTransactions(t *testing.T, c *kafkatest.Cluster, topic string, producers int, newRecord func(*rand.Rand) *kgo.Record) {
+	t.Helper()
 	seed := testseed.Add(t, 0)
 	var writers sync.WaitGroup
 	for i := range producers {
-		client := c.Client(t, kgo.TransactionalID(kafkatest.Name(t)), kgo.DefaultProduceTopic(topic), kgo.ProducerLinger(0))
+		client := c.Client(t, kgo.TransactionalID(kafkatest.Name(t)), kgo.DefaultProduceTopic(topic), kgo.ProducerLinger(0), kgo.ProducerBatchCompression(kgo.NoCompression()))
 		random := rand.New(rand.NewPCG(uint64(i), seed))
 		writers.Go(func() {
 			for ctx := t.Context(); ctx.Err() == nil; {
 				err := client.BeginTransaction()
 				for n := 1 + random.IntN(8*i+2); n > 0 && err == nil; n-- {
-					r := kgo.KeyStringRecord(fmt.Sprint(random.IntN(200)), "v")
-					if random.IntN(5) == 0 {
-						r.Value = nil
-					}
-					err = client.ProduceSync(ctx, r).FirstErr()
+					err = client.ProduceSync(ctx, newRecord(random)).FirstErr()
 				}
 				if err == nil {
 					err = client.EndTransaction(ctx, random.IntN(3) > 0)
@@ -173,8 +195,8 @@ func TestRealAuditUnderLoadWithReadACLOnly(t *testing.T) {
 	// Continue until ten audits have seen aborts in a log that is mostly compacted.
 	audits, compacted, began := 0, 0, time.Now()
 	kafkatest.WaitWithTimeout(t, *auditFor+2*kafkatest.Timeout, "audits of a compacted log", func(context.Context) (string, bool) {
-		p := auditJSON(t, cli.ExitOK, args...).Partitions[0]
-		auditJSON(t, cli.ExitOK, append(args, "--replicas")...)
+		p := auditHealthy(t, args...).Partitions[0]
+		auditHealthy(t, append(args, "--replicas")...)
 		audits++
 		if p.Aborted > 0 && p.Records < p.Until/2 {
 			compacted++

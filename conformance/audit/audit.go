@@ -8,6 +8,7 @@
 //
 // The log may change during an audit. A contradiction is reported only if the leader
 // and the affected batch are unchanged afterwards; otherwise the range is read again.
+// A replica is faulty only if it repeats a wrong response; see [Result.TransientFindings].
 //
 // Only leaders are read, unless [Options.Replicas] is set. Several known faults of Apache
 // Kafka affect single replicas; see [KnownFault].

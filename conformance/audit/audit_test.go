@@ -1,6 +1,7 @@
 package audit_test
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -231,6 +232,7 @@ func TestVerdicts(t *testing.T) {
 		from, until int64
 		want        audit.Verdict
 		rule        string // of the only finding
+		transient   bool
 		offset      int64
 		undecided   string
 	}{
@@ -242,7 +244,7 @@ func TestVerdicts(t *testing.T) {
 		{name: "missing entry before the window", change: func(b *broker) { b.aborted = nil }, from: 4, want: audit.Pass},
 		{name: "entry missing once", change: func(b *broker) {
 			b.after = onCommitted(1, func(p *partition) { p.AbortedTransactions = nil })
-		}, want: audit.Fail, rule: "U3", offset: 2},
+		}, want: audit.Fail, transient: true, rule: "U3", offset: 2},
 		{name: "entry missing only at the end of a response", change: func(b *broker) {
 			b.segments = []log{slices.Concat(b.segments...)}
 			b.after = onCommitted(always, func(p *partition) {
@@ -259,10 +261,10 @@ func TestVerdicts(t *testing.T) {
 		{name: "stale entry", change: func(b *broker) { b.aborted[0].marker = 8 }, want: audit.Fail, rule: "U13", offset: 7},
 		{name: "harmless extra entry", change: func(b *broker) { b.aborted = append(b.aborted, abortedTxn{99, 0, 9}) }, want: audit.Pass},
 		{name: "duplicate entry", change: func(b *broker) { b.after = onCommitted(always, duplicateList) }, want: audit.Fail, rule: "U5", offset: 2},
-		{name: "duplicate entry during a segment swap", change: func(b *broker) { b.after = onCommitted(1, duplicateList) }, want: audit.Pass},
+		{name: "duplicate entry during a segment swap", change: func(b *broker) { b.after = onCommitted(1, duplicateList) }, want: audit.Fail, transient: true, rule: "U5", offset: 2},
 		{name: "plain batch omitted", change: func(b *broker) {
 			b.after = onCommitted(1, func(p *partition) { p.RecordBatches = b.segments[0][1:].Bytes() })
-		}, want: audit.Fail, rule: "U13", offset: 0},
+		}, want: audit.Fail, transient: true, rule: "U13", offset: 0},
 		{name: "aborted batch omitted", change: func(b *broker) {
 			b.before = when(true, 0, func(b *broker) {
 				b.after = onCommitted(1, func(p *partition) {
@@ -273,10 +275,18 @@ func TestVerdicts(t *testing.T) {
 		}, want: audit.Pass},
 		{name: "other batch at read_committed", change: func(b *broker) {
 			b.after = onCommitted(2, func(p *partition) { p.RecordBatches = log{data(0, 1).Txn(5)}.Bytes() })
-		}, want: audit.Fail, rule: "U11", offset: 0},
+		}, want: audit.Fail, transient: true, rule: "U11", offset: 0},
 		{name: "corrupt batch", change: func(b *broker) {
 			b.after = onCommitted(1, func(p *partition) { p.RecordBatches = batchtest.Flip(p.RecordBatches, 70) })
-		}, want: audit.Fail, rule: "U7", offset: 0, undecided: "offsets 0 to 9: stopped at a corrupt batch"},
+		}, want: audit.Fail, transient: true, rule: "U7", offset: 0, undecided: "offsets 0 to 9: stopped at a corrupt batch"},
+		{name: "corrupt batch in the log", change: func(b *broker) {
+			b.segments[0][0] = data(0, 1).Flip(70)
+		}, want: audit.Fail, rule: "U7", offset: 0, undecided: "stopped at a corrupt batch"},
+		{name: "always another batch at read_committed", change: func(b *broker) {
+			b.after = onCommitted(always, func(p *partition) {
+				p.RecordBatches = bytes.Replace(p.RecordBatches, data(0, 1).Bytes(), data(0, 1).Size(3).Bytes(), 1)
+			})
+		}, want: audit.Fail, rule: "U11", offset: 0},
 		{name: "old message formats", change: func(b *broker) {
 			b.segments[0][0] = batchtest.MessageV1(0, 1).Codec(batchtest.Gzip)
 			b.segments = append(b.segments, log{batchtest.MessageV0(10, 10)})
@@ -336,7 +346,7 @@ func TestVerdicts(t *testing.T) {
 				b.lso = 10
 				b.hw = 10
 			})
-		}, want: audit.Fail, rule: "U2b", offset: 2},
+		}, want: audit.Fail, transient: true, rule: "U2b", offset: 2},
 		{name: "transaction ends during the audit", change: func(b *broker) {
 			b.lso = 2
 			b.hw = 6
@@ -430,9 +440,11 @@ func TestVerdicts(t *testing.T) {
 				require.Equal(t, tt.want, r.Verdict, "%+v", r)
 				require.Equal(t, w.Until-w.From, progress)
 				if tt.rule != "" {
-					require.Len(t, r.Findings, 1)
-					require.Equal(t, tt.rule, r.Findings[0].Rule)
-					require.Equal(t, tt.offset, r.Findings[0].Offset)
+					findings := slices.Concat(r.Findings, r.TransientFindings)
+					require.Len(t, findings, 1)
+					require.Equal(t, tt.transient, len(r.Findings) == 0)
+					require.Equal(t, tt.rule, findings[0].Rule)
+					require.Equal(t, tt.offset, findings[0].Offset)
 				}
 				if tt.undecided == "" {
 					require.Empty(t, r.Undecided)

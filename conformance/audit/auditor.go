@@ -90,6 +90,7 @@ func (a *auditor) run(ctx context.Context) {
 	}
 	a.advance(a.window.Until)
 	r.Bytes = a.bytes
+	r.includeFindings(&a.jumps)
 	r.decide(r.From >= r.Until || a.compactedAway)
 }
 
@@ -185,7 +186,7 @@ func (a *auditor) locate(ctx context.Context) error {
 			return err
 		}
 		if lso > r.From+(r.Until-r.From)/2 || lso >= r.Until || time.Since(began) > heldBackWait {
-			return a.claimStable(ctx, min(lso, high), lso, request)
+			return a.claimStable(ctx, min(lso, high), lso, request, nil)
 		}
 		if err := sleep(ctx, retryBackoff); err != nil {
 			return err
@@ -201,6 +202,9 @@ func (a *auditor) checkChunk(ctx context.Context) error {
 	chunk, err := a.fetchChecked(ctx, next, needData)
 	if err != nil {
 		return err
+	}
+	if !a.byRecord && len(chunk.all) > 0 && chunk.all[0].Base < a.markers.next { // it overlaps the previous chunk
+		return a.readByRecord()
 	}
 	a.ahead.estimateBacklog(chunk, a.result.Until)
 	a.compactedAway = a.compactedAway || a.chunks == 0 && chunk.compactedTail

@@ -17,6 +17,7 @@ import (
 type claim struct {
 	batch    model.Batch // without its bytes
 	evidence string
+	spec     fetchSpec
 }
 
 // claimKey selects the first claim of each kind about a transaction.
@@ -25,13 +26,17 @@ type claimKey struct {
 	delivered   bool
 }
 
+func (s *source) findingOf(v model.Violation) Finding {
+	return Finding{Rule: v.Invariant, Broker: s.target().node, Offset: v.Offset, Consequence: v.Consequence, Expected: v.Expected, Observed: v.Observed}
+}
+
+// report records a violation that rests on more than one response.
 func (a *auditor) report(ctx context.Context, v model.Violation) error {
-	return a.reportFinding(ctx, Finding{Rule: v.Invariant, Offset: v.Offset, Consequence: v.Consequence, Expected: v.Expected, Observed: v.Observed})
+	return a.reportFinding(ctx, a.findingOf(v))
 }
 
 // reportFinding records a finding, unless the leader has changed or it is already known.
 func (a *auditor) reportFinding(ctx context.Context, f Finding) error {
-	f.Broker = a.target().node
 	if a.result.has(f) {
 		return nil
 	}
@@ -52,7 +57,7 @@ func (a *auditor) reportFinding(ctx context.Context, f Finding) error {
 // the form of responses tends to affect all of them.
 func (a *auditor) newFailure(violations []model.Violation) (model.Violation, bool) {
 	for _, v := range violations {
-		if v.Severity == model.Failure && !slices.ContainsFunc(a.result.Findings, func(f Finding) bool { return f.Rule == v.Invariant }) {
+		if v.Severity == model.Failure && !a.result.violates(v.Invariant) {
 			return v, true
 		}
 	}
@@ -77,8 +82,33 @@ func (a *auditor) fetchChecked(ctx context.Context, spec fetchSpec, heldBackAt i
 	if err != nil {
 		return nil, err
 	}
+	violations := checkForm(r)
+	if v, ok := a.newFailure(violations); ok {
+		again := a.repeatViolation(ctx, spec, v, checkForm)
+		if v.Offset < 0 {
+			v.Offset = spec.offset
+		}
+		if err := a.reportResponse(ctx, v, again); err != nil {
+			return nil, err
+		}
+	}
+	if slices.ContainsFunc(violations, func(v model.Violation) bool { return v.Invariant == "U7" }) {
+		return nil, errCorrupt
+	}
+	r.dropEmptied()
+	return r, nil
+}
+
+func (r *response) dropEmptied() {
+	if slices.ContainsFunc(r.all, isEmptied) {
+		r.Batches = slices.DeleteFunc(slices.Clone(r.all), isEmptied)
+	}
+}
+
+// checkForm applies the rules that need no log.
+func checkForm(r *response) []model.Violation {
 	corrupt := model.U7With(r.FetchObservation, func(b *model.Batch) error {
-		if spec.isolation == model.ReadCommitted {
+		if r.spec.isolation == model.ReadCommitted {
 			return nil // U11 compares these records with the decoded ones
 		}
 		if _, err := b.Records(); !errors.Is(err, kgo.ErrMaxDecompress) {
@@ -86,21 +116,7 @@ func (a *auditor) fetchChecked(ctx context.Context, spec fetchSpec, heldBackAt i
 		}
 		return nil
 	})
-	if v, ok := a.newFailure(slices.Concat(corrupt, model.U6(r.FetchObservation), model.U8(r.FetchObservation))); ok {
-		if v.Offset < 0 {
-			v.Offset = spec.offset
-		}
-		if err := a.report(ctx, v); err != nil {
-			return nil, err
-		}
-	}
-	if len(corrupt) > 0 {
-		return nil, errCorrupt
-	}
-	if slices.ContainsFunc(r.all, isEmptied) {
-		r.Batches = slices.DeleteFunc(slices.Clone(r.all), isEmptied)
-	}
-	return r, nil
+	return slices.Concat(corrupt, model.U6(r.FetchObservation), model.U8(r.FetchObservation), model.U5(r.FetchObservation))
 }
 
 func isEmptied(b model.Batch) bool { return b.Count == 0 && !b.Control() }
@@ -119,13 +135,16 @@ func (a *auditor) checkCommitted(ctx context.Context, log *model.Log, spec fetch
 		stable = r.end
 		evidence = fmt.Sprintf("%s returned offsets up to %d and", evidence, r.end-1)
 	}
-	if err := a.claimStable(ctx, stable, r.LastStableOffset, evidence); err != nil {
+	if err := a.claimStable(ctx, stable, r.LastStableOffset, evidence, &spec); err != nil {
+		return nil, err
+	}
+	if err := a.detectRebuilt(ctx, log, r); err != nil {
 		return nil, err
 	}
 	if err := a.followCompaction(ctx, log, r); err != nil {
 		return nil, err
 	}
-	if err := a.checkRepeatable(ctx, log, r); err != nil {
+	if err := a.checkBatches(ctx, log, r); err != nil {
 		return nil, err
 	}
 	return r, a.claimDelivery(ctx, log, r)
@@ -155,24 +174,25 @@ func (a *auditor) followCompaction(ctx context.Context, log *model.Log, r *respo
 	return nil
 }
 
-// checkRepeatable applies U5 and U11, and repeats the request before it reports either.
-// While the cleaner swaps segments, a broker briefly has both the old and the new ones.
-func (a *auditor) checkRepeatable(ctx context.Context, log *model.Log, r *response) error {
-	check := func(r *response) (model.Violation, bool) {
-		return a.newFailure(slices.Concat(model.U11(r.FetchObservation, log), model.U5(r.FetchObservation)))
+// checkBatches applies U11. While the cleaner swaps segments, a broker briefly serves both the old and the new
+// ones. So one response that differs from the chunk is not wrong.
+func (a *auditor) checkBatches(ctx context.Context, log *model.Log, r *response) error {
+	check := func(r *response) []model.Violation {
+		r.dropEmptied() // as in the chunk
+		return model.U11(r.FetchObservation, log)
 	}
 	for repeated := false; ; repeated = true {
-		v, failed := check(r)
+		v, failed := a.newFailure(check(r))
 		if !failed {
 			return nil
 		}
-		if i := log.Search(v.Offset); v.Invariant == "U11" && i < len(log.Batches) {
+		if i := log.Search(v.Offset); i < len(log.Batches) {
 			if err := a.requireUnchanged(ctx, &log.Batches[i]); err != nil {
 				return err
 			}
 		}
 		if repeated {
-			return a.report(ctx, v)
+			return a.reportResponse(ctx, v, a.repeatViolation(ctx, r.spec, v, check))
 		}
 		err := sleep(ctx, time.Second)
 		if err == nil {
@@ -191,8 +211,8 @@ func (a *auditor) claimDelivery(ctx context.Context, log *model.Log, r *response
 	if r.isEmpty() {
 		return nil
 	}
-	bySet := model.Delivered(r.AbortedTxns, r.Batches)
-	byQueue := model.DeliveredByQueue(r.AbortedTxns, r.Batches)
+	bySet := r.filter(model.Delivered)
+	byQueue := r.filter(model.DeliveredByQueue)
 	k := 0
 	for i := log.Search(r.FetchOffset); i < len(log.Batches) && log.Batches[i].Base < min(r.end, a.result.Until); i++ {
 		b := &log.Batches[i]
@@ -205,7 +225,9 @@ func (a *auditor) claimDelivery(ctx context.Context, log *model.Log, r *response
 		case outcome == model.Control, b.Count == 0, outcome == model.NonTransactional && present && bySet[k] && byQueue[k]:
 			continue
 		case outcome == model.NonTransactional:
-			if err := a.refute(ctx, newClaim(b, r, present), "U13", lostRecords, "the batch is not transactional and is delivered"); err != nil {
+			err := a.refuteDrop(ctx, newClaim(b, r, present), "the batch is not transactional and is delivered")
+			// A transient jump can span thousands of batches, and each would cost two requests.
+			if err != nil || !a.result.violates("U13") {
 				return err
 			}
 			continue
@@ -233,7 +255,7 @@ func newClaim(b *model.Batch, r *response, present bool) claim {
 	} else {
 		evidence += fmt.Sprintf("returned offsets up to %d without batch %d..%d", r.end-1, b.Base, b.Last)
 	}
-	return claim{header(b), evidence}
+	return claim{header(b), evidence, r.spec}
 }
 
 // header returns a batch without the reference to its response.
@@ -249,16 +271,24 @@ const (
 )
 
 // refute reports a claim that the log contradicts.
-func (a *auditor) refute(ctx context.Context, c claim, rule, consequence, expected string) error {
+func (a *auditor) refute(ctx context.Context, c claim, v model.Violation, again repetition) error {
 	if err := a.requireUnchanged(ctx, &c.batch); err != nil {
 		return err
 	}
-	return a.report(ctx, model.Violation{Invariant: rule, Offset: c.batch.Base, Consequence: consequence, Expected: expected, Observed: c.evidence})
+	v.Offset = c.batch.Base
+	v.Observed = c.evidence
+	return a.reportResponse(ctx, v, again)
 }
 
 // refuteDelivery reports a delivered batch that has an abort marker.
 func (a *auditor) refuteDelivery(ctx context.Context, c claim, marker int64) error {
-	return a.refute(ctx, c, "U3", leakedRecords, fmt.Sprintf("the batch is covered by abortedTransactions, because pid %d aborted at offset %d", c.batch.ProducerID, marker))
+	expected := fmt.Sprintf("the batch is covered by abortedTransactions, because pid %d aborted at offset %d", c.batch.ProducerID, marker)
+	return a.refute(ctx, c, model.Violation{Invariant: "U3", Consequence: leakedRecords, Expected: expected}, a.repeatLeak(ctx, c))
+}
+
+// refuteDrop reports a dropped batch that is committed or not transactional.
+func (a *auditor) refuteDrop(ctx context.Context, c claim, expected string) error {
+	return a.refute(ctx, c, model.Violation{Invariant: "U13", Consequence: lostRecords, Expected: expected}, a.repeatDrop(ctx, c))
 }
 
 // settle verifies the claims about the transactions of a chunk, and carries the open
@@ -266,7 +296,12 @@ func (a *auditor) refuteDelivery(ctx context.Context, c claim, marker int64) err
 func (a *auditor) settle(ctx context.Context, log *model.Log) error {
 	if v, ok := a.newFailure(model.U9(log)); ok {
 		marker, _ := log.Find(v.Offset)
-		if err := a.refute(ctx, claim{header(&log.Batches[log.Transaction(marker).Batches[0]]), v.Observed}, v.Invariant, v.Consequence, v.Expected); err != nil {
+		first := &log.Batches[log.Transaction(marker).Batches[0]]
+		if err := a.requireUnchanged(ctx, first); err != nil {
+			return err
+		}
+		v.Offset = first.Base
+		if err := a.report(ctx, v); err != nil {
 			return err
 		}
 	}
@@ -307,5 +342,5 @@ func (a *auditor) checkOutcome(ctx context.Context, txn *model.Transaction) erro
 	case txn.Outcome == model.Aborted:
 		return a.refuteDelivery(ctx, c, txn.Marker)
 	}
-	return a.refute(ctx, c, "U13", lostRecords, fmt.Sprintf("the batch is delivered, because pid %d committed at offset %d", txn.ProducerID, txn.Marker))
+	return a.refuteDrop(ctx, c, fmt.Sprintf("the batch is delivered, because pid %d committed at offset %d", txn.ProducerID, txn.Marker))
 }

@@ -20,6 +20,10 @@ const maxFollowedKeys = 500_000
 // overtakes it, and without a replica that fails.
 func compareReplicas(ctx context.Context, w Window, logs []*replicaLog, onProgress func(offsets int64)) *Result {
 	result := &Result{Window: w}
+	byRecord := slices.ContainsFunc(logs, func(l *replicaLog) bool { return l.byRecord })
+	for _, l := range logs {
+		l.byRecord = byRecord // the copies of a batch must meet
+	}
 	for left, previous := slices.Clone(logs), int64(-1); len(left) > 1; {
 		c := &comparison{result: result, logs: left, onProgress: onProgress, from: w.From, until: w.Until, position: w.From}
 		err := c.run(ctx)
@@ -39,6 +43,7 @@ func compareReplicas(ctx context.Context, w Window, logs []*replicaLog, onProgre
 	}
 	for _, l := range logs {
 		result.Bytes += l.bytes
+		result.includeFindings(&l.jumps)
 	}
 	return result
 }

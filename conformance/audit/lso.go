@@ -18,11 +18,28 @@ const stuckLSOTimeout = 10 * time.Second
 type stableClaim struct {
 	offset, highWatermark int64
 	evidence              string
+	spec                  *fetchSpec // of the request; nil stands for that of [source.stableOffset]
+}
+
+// repeatStable sends the request of a claim again, and returns the arguments for a new claim.
+func (s *source) repeatStable(ctx context.Context, spec *fetchSpec) (stable, lso int64, err error) {
+	if spec == nil {
+		lso, _, err = s.stableOffset(ctx)
+		return lso, lso, err
+	}
+	r, err := s.refetch(ctx, *spec)
+	if err != nil {
+		return 0, 0, err
+	}
+	if r.isEmpty() {
+		return r.stable(), r.LastStableOffset, nil
+	}
+	return max(r.stable(), r.end), r.LastStableOffset, nil
 }
 
 // claimStable records that a response declared the offsets below stable as decided,
 // and checks the LSO that it reported against the high watermark.
-func (a *auditor) claimStable(ctx context.Context, stable, lso int64, request string) error {
+func (a *auditor) claimStable(ctx context.Context, stable, lso int64, request string, spec *fetchSpec) error {
 	known := int64(-1)
 	if n := len(a.stable); n > 0 {
 		known = a.stable[n-1].offset
@@ -39,13 +56,20 @@ func (a *auditor) claimStable(ctx context.Context, stable, lso int64, request st
 	if min(stable, a.result.Until) > known {
 		passed := a.settled()
 		a.stable = slices.DeleteFunc(a.stable, func(c stableClaim) bool { return c.offset <= passed })
-		a.stable = append(a.stable, stableClaim{stable, high, evidence})
+		a.stable = append(a.stable, stableClaim{stable, high, evidence, spec})
 	}
 	if v, ok := a.newFailure([]model.Violation{{
 		Invariant: "U1", Severity: model.Failure, Offset: high, Expected: "LSO <= high watermark", Observed: evidence,
 		Consequence: "consumers compute wrong lag and may wait forever for the end offset",
 	}}); ok && lso > high {
-		return a.report(ctx, v)
+		return a.reportResponse(ctx, v, func() (bool, error) {
+			_, lso, err := a.repeatStable(ctx, spec)
+			if err != nil {
+				return false, err
+			}
+			high, err := a.listOffset(ctx, model.ReadUncommitted, broker.Latest)
+			return lso > high, err
+		})
 	}
 	return nil
 }
@@ -75,18 +99,49 @@ func (a *auditor) checkStable(ctx context.Context, txn *model.Transaction, first
 	if a.stableClaimFor(txn.First) != c { // the log start offset has advanced
 		return false, errLogChanged
 	}
-	return true, a.report(ctx, model.Violation{
+	v := model.Violation{
 		Invariant: "U2b", Offset: txn.First, Observed: c.evidence,
 		Consequence: "read_committed consumers read beyond an open transaction, or records whose marker is lost",
 		Expected:    fmt.Sprintf("nothing at or after offset %d is stable, because pid %d has no marker between there and offset %d", txn.First, txn.ProducerID, c.highWatermark),
+	}
+	return true, a.reportResponse(ctx, v, func() (bool, error) {
+		if txn.Outcome != model.Open { // it has a marker by now, so the same response would be right
+			return false, nil
+		}
+		stable, _, err := a.repeatStable(ctx, c.spec)
+		if err != nil || stable <= txn.First {
+			return false, err
+		}
+		return a.lacksMarker(ctx, txn.ProducerID, end)
 	})
+}
+
+// lacksMarker reports whether a producer has no marker between an offset and the current high watermark.
+func (s *source) lacksMarker(ctx context.Context, producerID, from int64) (bool, error) {
+	high, err := s.listOffset(ctx, model.ReadUncommitted, broker.Latest)
+	if err != nil {
+		return false, err
+	}
+	for from < high {
+		r, err := s.fetch(ctx, fetchSpec{model.ReadUncommitted, from, chunkLimits}, needData)
+		switch {
+		case err != nil:
+			return false, err
+		case r.end <= from:
+			return false, errCorrupt
+		case slices.ContainsFunc(r.all, func(b model.Batch) bool { return b.ProducerID == producerID && endsTxn(&b) }):
+			return false, nil
+		}
+		from = r.end
+	}
+	return true, nil
 }
 
 // checkLSOAdvances reports an LSO in the window that no open transaction explains.
 func (a *auditor) checkLSOAdvances(ctx context.Context) error {
 	lso := a.lso
 	want := min(a.settled(), a.result.Until)
-	if len(a.result.Findings) > 0 {
+	if len(a.result.Findings) > 0 || slices.ContainsFunc(a.result.TransientFindings, func(f Finding) bool { return f.Rule == "U2b" }) {
 		return nil // open may lack a transaction that was reported
 	}
 	if lso < a.result.From || lso <= a.logStart && lso > 0 {

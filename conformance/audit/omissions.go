@@ -49,7 +49,11 @@ func (a *auditor) probeRun(ctx context.Context, run []exposedTxn) error {
 		a.runProbes++
 		a.result.Responses++
 		if b := r.delivered(txn); b != nil {
-			return a.refuteDelivery(ctx, newClaim(b, r, true), txn.marker)
+			err := a.refuteDelivery(ctx, newClaim(b, r, true), txn.marker)
+			// After a transient finding, the run may still hide another transaction.
+			if err != nil || a.result.violates("U3") {
+				return err
+			}
 		}
 		if r.isEmpty() || r.lists(last) {
 			run = run[:i]
@@ -66,7 +70,7 @@ func (s *source) firstBatchOf(txn exposedTxn) fetchSpec {
 
 // delivered returns the first batch of a transaction that clients would deliver, or nil.
 func (r *response) delivered(txn exposedTxn) *model.Batch {
-	for i, delivered := range model.Delivered(r.AbortedTxns, r.Batches) {
+	for i, delivered := range r.filter(model.Delivered) {
 		if b := &r.Batches[i]; delivered && b.Transactional() && b.ProducerID == txn.producerID && txn.first <= b.Base && b.Base < txn.marker {
 			return b
 		}

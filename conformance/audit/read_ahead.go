@@ -122,6 +122,7 @@ func (a *readAhead) cut(size int) *fetched {
 		n = entrySize(chunk.RecordBatches[whole:])
 	}
 	a.rest.RecordBatches = raw[whole:]
+	a.rest.continues = true
 	return &chunk
 }
 

@@ -52,7 +52,9 @@ func auditReplicas(ctx context.Context, s source) Result {
 	}
 	total.include(compareReplicas(ctx, s.window, readable, progress.add), "comparison of the replicas")
 	for _, a := range auditors {
-		if a.result.Verdict == Pass && !slices.ContainsFunc(total.Findings, func(f Finding) bool { return f.Broker == a.replica }) {
+		// A transient finding says nothing against the replica.
+		passed := a.result.Verdict != Empty && len(a.result.Undecided) == 0
+		if passed && !slices.ContainsFunc(total.Findings, func(f Finding) bool { return f.Broker == a.replica }) {
 			total.PassedReplicas = append(total.PassedReplicas, a.replica)
 		}
 	}

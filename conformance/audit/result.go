@@ -28,12 +28,15 @@ type Result struct {
 	Window
 	Verdict  Verdict   `json:"verdict"`
 	Findings []Finding `json:"findings,omitempty"`
+	// TransientFindings are responses that were provably wrong, but that the same request did not get again.
+	// They make the verdict [Fail], but show no faulty replica. There is at most one for each broker and rule.
+	TransientFindings []Finding `json:"transient_findings,omitempty"`
 	// Undecided explains each part of the window that has no verdict.
 	Undecided []string `json:"undecided,omitempty"`
 	// Replicas lists the brokers that were audited under [Options.Replicas], the leader first.
 	Replicas []int32 `json:"replicas,omitempty"`
 	// PassedReplicas lists those of Replicas whose own audit has passed, and that no finding of their
-	// comparison names. A replica without a finding may be inconclusive instead.
+	// comparison names. A replica without a finding may be inconclusive instead. Transient findings do not count.
 	PassedReplicas []int32 `json:"passed_replicas,omitempty"`
 	// Leader is the broker that led when [Run] ended, which after an election is not the first of
 	// Replicas. It is nil if there are no findings, or if no leader was found.
@@ -90,6 +93,7 @@ const (
 	seeFaults     = "docs/kafka-faults.md"
 	seeOmitted    = seeFaults + "#omitted-transactions"
 	seeLostMarker = seeFaults + "#a-lost-marker"
+	seeTransient  = "docs/audit.md#transient-findings"
 	seeDifferent  = seeFaults + "#replicas-that-differ"
 )
 
@@ -111,6 +115,19 @@ func (r *Result) add(f Finding) error {
 	return nil
 }
 
+// violates reports whether a rule has a finding.
+func (r *Result) violates(rule string) bool {
+	return slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.Rule == rule })
+}
+
+// addTransient keeps one example, because one response can be wrong about many batches.
+func (r *Result) addTransient(f Finding) {
+	if !slices.ContainsFunc(r.TransientFindings, func(known Finding) bool { return known.Rule == f.Rule && known.Broker == f.Broker }) {
+		f.See = seeTransient
+		r.TransientFindings = append(r.TransientFindings, f)
+	}
+}
+
 // undecided records that [from, until) has no verdict.
 func (r *Result) undecided(from, until int64, reason string) {
 	if from < until {
@@ -122,13 +139,21 @@ func (r *Result) undecided(from, until int64, reason string) {
 	r.Undecided = append(r.Undecided, reason)
 }
 
-// include adds the findings, the undecided ranges and the traffic of a named part of the audit.
-func (r *Result) include(part *Result, name string) {
+// includeFindings adds both kinds of findings of a part of the audit.
+func (r *Result) includeFindings(part *Result) {
 	for _, f := range part.Findings {
 		if !r.has(f) {
 			r.Findings = append(r.Findings, f)
 		}
 	}
+	for _, f := range part.TransientFindings {
+		r.addTransient(f)
+	}
+}
+
+// include adds the findings, the undecided ranges and the traffic of a named part of the audit.
+func (r *Result) include(part *Result, name string) {
+	r.includeFindings(part)
 	for _, reason := range part.Undecided {
 		r.Undecided = append(r.Undecided, name+": "+reason)
 	}
@@ -140,7 +165,7 @@ func (r *Result) include(part *Result, name string) {
 // decide sets the verdict. empty means that the window has nothing to check.
 func (r *Result) decide(empty bool) {
 	switch {
-	case len(r.Findings) > 0:
+	case len(r.Findings) > 0, len(r.TransientFindings) > 0:
 		r.Verdict = Fail
 	case len(r.Undecided) > 0:
 		r.Verdict = Inconclusive

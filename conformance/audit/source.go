@@ -41,6 +41,8 @@ type source struct {
 	logStart      int64           // the highest reported
 	bytes         int64
 	ahead         readAhead
+	byRecord      bool   // responses are rebuilt, so their batches are split
+	jumps         Result // only the findings of [source.recoverFromJump]
 }
 
 func newSource(c *cluster, w Window) source {
@@ -49,7 +51,7 @@ func newSource(c *cluster, w Window) source {
 
 // pinned returns a new source that fetches from one replica.
 func (s *source) pinned(replica int32) source {
-	return source{cluster: s.cluster, window: s.window, topicID: s.topicID, leader: s.leader, epoch: s.epoch, replica: replica}
+	return source{cluster: s.cluster, window: s.window, topicID: s.topicID, leader: s.leader, epoch: s.epoch, replica: replica, byRecord: s.byRecord}
 }
 
 // target returns the broker that receives the Fetch requests.
@@ -137,7 +139,7 @@ func (s *source) retry(parent context.Context, to target, name string, request f
 }
 
 // isRetriable includes the errors of no known class. A throttled Fetch has not failed, so
-// [source.fetch] repeats it without a timeout.
+// [source.receive] repeats it without a timeout.
 func (c *cluster) isRetriable(err error) bool {
 	if slices.Contains([]error{nil, errLeaderChanged, errLogChanged, errRecreated, broker.ErrThrottled}, err) {
 		return false
@@ -193,6 +195,26 @@ type response struct {
 	end  int64 // the offset after all returned data, or the fetch offset
 
 	compactedTail bool // no record remains below end
+	// continues is set if the batches follow others of the same response: an earlier chunk, or v0 and v1 messages.
+	continues bool
+	unsplit   []model.Batch // the batches as sent, after [response.splitRecords]
+}
+
+// start returns the offset of the first batch, or the fetch offset if that is higher or there is none.
+func (r *response) start() int64 {
+	if len(r.all) == 0 {
+		return r.FetchOffset
+	}
+	return max(r.FetchOffset, r.all[0].Base)
+}
+
+// delivers reports whether the filters of the Java client and of kgo deliver a batch.
+func (r *response) delivers(b *model.Batch) (bySet, byQueue bool) {
+	i := spanning(r.Batches, b.Last)
+	if i < 0 || r.Batches[i].Count == 0 {
+		return false, false
+	}
+	return r.filter(model.Delivered)[i], r.filter(model.DeliveredByQueue)[i]
 }
 
 func (r *response) isEmpty() bool {
@@ -213,10 +235,10 @@ func (r *response) contains(b *model.Batch) bool {
 	return found != nil && found.CRC == b.CRC
 }
 
-// fetch sends a Fetch request. It retries while the response is empty, unless the LSO
+// receive sends a Fetch request. It retries while the response is empty, unless the LSO
 // is at most heldBackAt. For a compacted tail it returns a response without batches
 // that ends at the high watermark.
-func (s *source) fetch(ctx context.Context, spec fetchSpec, heldBackAt int64) (r *response, err error) {
+func (s *source) receive(ctx context.Context, spec fetchSpec, heldBackAt int64) (r *response, err error) {
 	var size int
 	var series broker.EmptySeries
 	attempt := func(ctx context.Context) error {
@@ -245,6 +267,9 @@ func (s *source) fetch(ctx context.Context, spec fetchSpec, heldBackAt int64) (r
 		}
 	}
 	s.account(ctx, size)
+	if err == nil && s.byRecord {
+		err = r.splitRecords()
+	}
 	return r, err
 }
 
@@ -260,6 +285,7 @@ func (s *source) account(ctx context.Context, size int) {
 type fetched struct {
 	kmsg.FetchResponseTopicPartition
 	throttled bool // the client has exceeded a quota
+	continues bool // an earlier chunk was cut from the same response
 }
 
 // fetchOnce sends one request. It does not change s.
@@ -281,7 +307,7 @@ func (s *source) fetchOnce(ctx context.Context, spec fetchSpec) (*fetched, error
 	if err != nil {
 		return nil, err
 	}
-	return &fetched{*p, result.Throttle > 0}, nil
+	return &fetched{FetchResponseTopicPartition: *p, throttled: result.Throttle > 0}, nil
 }
 
 func (s *source) observe(spec fetchSpec, p *fetched) *response {
@@ -296,5 +322,5 @@ func (s *source) observe(spec fetchSpec, p *fetched) *response {
 		v.Batches, v.PartialBytes, v.ParseErr = model.Parse(rest)
 	}
 	s.logStart = max(s.logStart, v.LogStartOffset)
-	return &response{FetchObservation: v, all: v.Batches, spec: spec, end: max(v.End(), legacyEnd)}
+	return &response{FetchObservation: v, all: v.Batches, spec: spec, end: max(v.End(), legacyEnd), continues: p.continues || legacyEnd >= 0}
 }

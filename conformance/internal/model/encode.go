@@ -56,6 +56,31 @@ func (w ProduceBatch) Encode() ([]byte, error) {
 	return raw, nil
 }
 
+// Split returns an uncompressed batch for each record from an offset on. Its bytes do not depend on the
+// other records of b, so it has no sequence number.
+func (b *Batch) Split(from int64) ([]Batch, error) {
+	records, err := b.Records()
+	if err != nil {
+		return nil, err
+	}
+	var raw []byte
+	for _, r := range records {
+		if r.Offset < from {
+			continue
+		}
+		single := kmsg.RecordBatch{
+			FirstOffset: r.Offset, PartitionLeaderEpoch: b.LeaderEpoch, Magic: 2, Attributes: b.Attributes & transactionalBit,
+			FirstTimestamp: r.Timestamp, MaxTimestamp: r.Timestamp, ProducerID: b.ProducerID, ProducerEpoch: b.Epoch, FirstSequence: -1,
+			NumRecords: 1, Records: appendRecord(nil, kmsg.Record{Key: r.Key, Value: r.Value, Headers: r.Headers}),
+		}
+		start := len(raw)
+		raw = single.AppendTo(raw)
+		Seal(raw[start:])
+	}
+	singles, _, _ := Parse(raw) // they are well formed
+	return singles, nil
+}
+
 // Seal recomputes the length and CRC fields of an encoded batch in place.
 func Seal(raw []byte) {
 	binary.BigEndian.PutUint32(raw[logOverhead-4:], uint32(len(raw)-logOverhead))
@@ -70,10 +95,14 @@ func (w ProduceBatch) encodeRecords() (out []byte) {
 		if w.Keys != nil {
 			r.Key = w.Keys[i]
 		}
-		// Encode the record once to measure it. The length excludes the length
-		// field, which takes one byte while it is 0.
-		r.Length = int32(len(r.AppendTo(nil)) - 1)
-		out = r.AppendTo(out)
+		out = appendRecord(out, r)
 	}
 	return out
+}
+
+func appendRecord(out []byte, r kmsg.Record) []byte {
+	// Encode the record once to measure it. The length excludes the length
+	// field, which takes one byte while it is 0.
+	r.Length = int32(len(r.AppendTo(nil)) - 1)
+	return r.AppendTo(out)
 }

@@ -42,7 +42,8 @@ summary counts the visible topics without READ, which do not change the exit
 code. ACLs may hide others. It takes no TOPIC, -p or OFFSET.
 
 The text shows examples of the findings, and a row for each faulty replica with
-the next command. -J and --report have all findings.
+the next command. -J and --report have all findings. A wrong response that the
+replica does not repeat is a transient finding: it exits with 3, but needs no repair.
 
 The rules, which "rcc check about" explains:
   U3               an aborted batch is delivered

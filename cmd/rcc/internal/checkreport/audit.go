@@ -52,12 +52,13 @@ func NewAudit(scope *AuditScope, results []audit.Result, began time.Time, versio
 
 func (r *Audit) summary(took time.Duration) string {
 	var total audit.Result
-	var findings, replicas int64
+	var findings, transient, replicas int64
 	verdicts := map[audit.Verdict]int{}
 	for i := range r.Partitions {
 		p := &r.Partitions[i]
 		verdicts[p.Verdict]++
 		findings += int64(len(p.Findings))
+		transient += int64(len(p.TransientFindings))
 		replicas += int64(len(p.Replicas))
 		total.UncheckedReplicas += p.UncheckedReplicas
 		total.Aborted += p.Aborted
@@ -66,8 +67,11 @@ func (r *Audit) summary(took time.Duration) string {
 		total.Bytes += p.Bytes
 	}
 	parts := []string{
-		fmt.Sprintf("rcc check audit: %s, %s", strings.ToUpper(string(r.Verdict)), cli.Plural(findings, "finding")),
+		fmt.Sprintf("rcc check audit: %s, %s", strings.ToUpper(string(r.Verdict)), cli.Plural(findings+transient, "finding")),
 		fmt.Sprintf("partitions: %d pass, %d fail, %d inconclusive, %d empty", verdicts[audit.Pass], verdicts[audit.Fail], verdicts[audit.Inconclusive], verdicts[audit.Empty]),
+	}
+	if transient > 0 {
+		parts[0] += fmt.Sprintf(" (%d transient)", transient)
 	}
 	if r.AllTopics != nil {
 		parts = append(parts, r.AllTopics.summary())
@@ -132,12 +136,15 @@ func auditDetails(partitions []audit.Result, width int) string {
 	var out strings.Builder
 	for i := range partitions {
 		p := &partitions[i]
-		for _, f := range p.Findings {
+		for k, f := range slices.Concat(p.Findings, p.TransientFindings) {
 			b := Block{Width: width}
 			b.Line(fmt.Sprintf("FAIL %s@%d  broker %d  %s", partitionName(p.Window), f.Offset, f.Broker, f.Rule))
 			b.Field("consequence", f.Consequence, 0)
 			b.Field("expected", f.Expected, 0)
 			b.Field("observed", f.Observed, 0)
+			if k >= len(p.Findings) {
+				b.Field("transient", "this response was wrong, but the same request did not keep getting it, so it calls for no repair", 0)
+			}
 			b.Field("known fault", string(f.KnownFault), 0)
 			b.Field("see", f.See, 0)
 			out.WriteString("\n" + b.String())

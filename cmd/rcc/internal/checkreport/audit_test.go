@@ -66,3 +66,15 @@ func TestAuditTextOfManyTopicsIsShort(t *testing.T) {
 		require.Contains(t, output, "1 visible topic skipped for lack of READ, and ACLs may hide others")
 	}
 }
+
+func TestTransientFindingAdvisesNoRepair(t *testing.T) {
+	r := NewAudit(nil, []audit.Result{{Verdict: audit.Fail, TransientFindings: []audit.Finding{{Rule: "U3"}}}}, time.Now(), "", false)
+	require.Equal(t, 3, r.ExitCode)
+	var md strings.Builder
+	require.NoError(t, r.writeMarkdown(&md))
+	for _, output := range []string{r.Text(Style{Width: DefaultWidth}), md.String()} {
+		require.Contains(t, output, "this response was wrong")
+		require.Contains(t, output, "FAIL, 1 finding (1 transient)")
+		require.NotRegexp(t, "faulty|LOG_DIR", output)
+	}
+}

@@ -67,10 +67,14 @@ func (r *Audit) examples() (examples []audit.Result, omitted string) {
 		example.Findings = slices.DeleteFunc(slices.Clone(p.Findings), func(f audit.Finding) bool {
 			return isRepeat(f.Rule+string(f.KnownFault), fmt.Sprint(i, f.Broker))
 		})
+		example.TransientFindings = slices.DeleteFunc(slices.Clone(p.TransientFindings), func(f audit.Finding) bool {
+			return isRepeat("transient "+f.Rule, fmt.Sprint(i, f.Broker))
+		})
 		example.Undecided = slices.DeleteFunc(slices.Clone(p.Undecided), func(reason string) bool {
 			return isRepeat(reasonNumbers.ReplaceAllString(reason, "$1"), fmt.Sprint(i, reason))
 		})
 		findings += len(p.Findings) - len(example.Findings)
+		findings += len(p.TransientFindings) - len(example.TransientFindings)
 		reasons += len(p.Undecided) - len(example.Undecided)
 		examples = append(examples, example)
 	}
