@@ -42,7 +42,7 @@ func (s *source) explainEmpty(ctx context.Context, series *broker.EmptySeries, r
 		series.Tail = broker.CheckTails(ctx, to, []broker.TailQuery{query})[0]
 	}
 	switch {
-	case series.Tail == broker.TailUnproven:
+	case series.Tail == broker.TailUnproven, series.Tail == broker.TailDenied:
 		return errNoData
 	case series.Tail == broker.TailLost:
 		return errLost

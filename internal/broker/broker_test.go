@@ -138,6 +138,7 @@ func TestCheckTails(t *testing.T) {
 		"both, and remote":              {stub{configs("compact", "true"), listed(8, 11)}, broker.TailUnproven},
 		"no config, and local":          {stub{listed(8, 0)}, broker.TailLocal},
 		"no config, and no local start": {stub{listed(7, 0)}, broker.TailUnproven},
+		"no ACL, and no local start":    {stub{&kmsg.DescribeConfigsResponse{}, listed(7, 0)}, broker.TailDenied},
 		"no response":                   {nil, broker.TailUnproven},
 	} {
 		require.Equal(t, []broker.Tail{tt.want}, broker.CheckTails(t.Context(), tt.leader, []broker.TailQuery{{TopicPartition: orders0, Offset: 10}}), name)

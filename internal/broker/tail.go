@@ -17,7 +17,13 @@ const (
 	TailLocal
 	// TailLost means that the topic is neither compacted nor tiered.
 	TailLost
+	// TailDenied is like TailUnproven, but the broker has refused the topic's configs, and names no local log
+	// start offset. Waiting brings no evidence then.
+	TailDenied
 )
+
+// TailDeniedReason explains [TailDenied].
+const TailDeniedReason = "compaction may have removed the last records, but on this broker only the DESCRIBE_CONFIGS ACL for the topic can show that"
 
 // TailProbes is the number of empty responses after [TailLocal] that confirm a compacted
 // tail. Only a response without the records of any partition counts.
@@ -38,7 +44,7 @@ func CheckTails(ctx context.Context, leader kmsg.Requestor, queries []TailQuery)
 	for i, q := range queries {
 		topics[i] = q.Topic
 	}
-	storage, _ := DescribeStorage(ctx, leader, topics...)
+	storage, describeErr := DescribeStorage(ctx, leader, topics...)
 	tails := make([]Tail, len(queries))
 	var undecided []int
 	var localStarts []OffsetQuery
@@ -58,8 +64,12 @@ func CheckTails(ctx context.Context, leader kmsg.Requestor, queries []TailQuery)
 	}
 	listed, _, _ := ListOffsets(ctx, leader, ReadUncommitted, localStarts)
 	for k, i := range undecided {
-		if start := listed[k].Offset; start >= 0 && start <= queries[i].Offset {
+		_, known := storage[queries[i].Topic]
+		switch start := listed[k].Offset; {
+		case start >= 0 && start <= queries[i].Offset:
 			tails[i] = TailLocal
+		case start < 0 && !known && describeErr == nil:
+			tails[i] = TailDenied
 		}
 	}
 	return tails

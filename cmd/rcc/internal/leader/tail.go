@@ -43,7 +43,7 @@ func (r *reader) explainEmpty(ctx context.Context, node int32, empty []*Cursor, 
 			cur.CompactedTail = cur.empties.Compacted()
 		case broker.TailLost:
 			cur.fail(errLost, time.Since(began))
-		case broker.TailUnproven:
+		case broker.TailUnproven, broker.TailDenied:
 			cur.fail(errNoData, time.Since(began))
 		}
 	}
