@@ -53,6 +53,7 @@ func main() {
 }
 
 func serve(ctx context.Context, broker string, db *pgxpool.Config, listener net.Listener) error {
+	// RequireMarkers needs a broker that keeps markers, as Apache Kafka does: see docs/brokers.md#markers.
 	sink, err := rcpostgres.New(db, rcpostgres.Config[pgx.Tx]{Apply: applyPayments, Reject: rejectPayment},
 		kgo.SeedBrokers(broker), kgo.ConsumerGroup("balances"), kgo.ConsumeTopics("orders"), rcconsumer.RequireMarkers())
 	if err != nil {

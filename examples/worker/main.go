@@ -58,6 +58,7 @@ func main() {
 
 func settings(broker string, b biller) (rcworker.Config, []kgo.Opt) {
 	cfg := rcworker.Config{Handle: b.bill, Concurrency: 64, IsolateKeys: true, Retries: math.MaxInt, DeadLetterTopic: "orders.dead"}
+	// RequireMarkers needs a broker that keeps markers, as Apache Kafka does: see docs/brokers.md#markers.
 	return cfg, []kgo.Opt{kgo.SeedBrokers(broker), kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"), rcconsumer.RequireMarkers()}
 }
 
