@@ -319,7 +319,7 @@ func (f *fetcher) send(
 	err = f.receive(&fetchplan.Response{
 		FetchResponse: resp, Plan: pl, Incremental: session != nil && !session.IsFull(),
 		Info: partition.ResponseInfo{
-			Version: resp.Version, Fetcher: f, Broker: f.id, Lease: lease, MaxBytes: req.MaxBytes.Value, Probe: pl.Probe(),
+			Version: resp.Version, Fetcher: f, Broker: f.id, Lease: lease, MaxBytes: req.MaxBytes.Value, Probe: pl.Probe(), Peek: pl.Peek(),
 			Received: result.EndedAt, TotalBytes: fetchplan.RecordBytes(resp), Throttled: resp.ThrottleMillis > 0,
 			AheadLimits: f.c.aheadLimits(), KnownBrokers: f.c.listedBrokers(),
 		},
@@ -439,9 +439,9 @@ func (f *fetcher) handleFailure(err error, pl *fetchplan.Plan) {
 	if isUnreachable(err) {
 		f.c.monitor.RequestFailed(err)
 	}
-	if pl.LookAhead() {
+	if pl.ReadsUncommitted() {
 		for i := range pl.Targets {
-			pl.Targets[i].Partition.FailLookAhead(err)
+			pl.Targets[i].Partition.FailUncommitted(err)
 		}
 	}
 	f.fallBackToLeader()

@@ -151,7 +151,7 @@ const (
 	// follower is behind its leader. The consumer keeps fetching.
 	CauseNoData Cause = "no_data_below_end"
 	// CauseNoMarker means that a batch has waited two seconds for a marker that is not in the log, under
-	// [RequireMarkers]. The broker's LSO is too high, or it has lost the marker. The consumer keeps looking.
+	// [RequireMarkers]. The broker's LSO is too high, or it has lost or removed the marker. The consumer keeps looking.
 	CauseNoMarker Cause = "no_marker"
 	// CauseStopped means that an error has stopped a partition until SetOffsets is
 	// called.

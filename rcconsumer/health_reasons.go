@@ -333,7 +333,10 @@ func summarizeKnown(err error) string {
 	case broker.IsDialerError(err): // a custom dialer's error may have credentials
 		return "dial failed; the log has the error"
 	}
-	for _, known := range []error{partition.ErrOmitted, broker.ErrOmitted, broker.ErrNegativeOffset, partition.ErrDiverging, partition.ErrNoCommittedOffset, errNoGroupOffset, monitor.ErrNoResponse} {
+	for _, known := range []error{
+		partition.ErrOmitted, partition.ErrNoOffsets, broker.ErrOmitted, broker.ErrNegativeOffset,
+		partition.ErrDiverging, partition.ErrNoCommittedOffset, errNoGroupOffset, monitor.ErrNoResponse,
+	} {
 		if errors.Is(err, known) {
 			return known.Error()
 		}

@@ -239,7 +239,7 @@ func (c *Consumer) checkTails(ctx context.Context, leader int32, checks []*parti
 		queries[i] = broker.TailQuery{TopicPartition: topicPartition(t.Partition.Key()), LeaderEpoch: -1, Offset: t.Offset}
 	}
 	for i, tail := range broker.CheckTails(ctx, backgroundRequestor{c, leader}, queries) {
-		checks[i].Partition.ApplyTailCheck(checks[i], tail == broker.TailLocal)
+		checks[i].Partition.ApplyTailCheck(checks[i], tail)
 	}
 }
 

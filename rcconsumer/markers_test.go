@@ -241,7 +241,7 @@ func TestLSOAboveAnOpenTransactionWaitsForItsEnd(t *testing.T) {
 				require.EqualValues(t, 1, env.Committed(0))
 				require.False(t, rctest.Position(c).CaughtUp())
 				reason, _ := rctest.FindReason(c.Health(), rcconsumer.CauseNoMarker)
-				require.Contains(t, reason.Text, "offset 1, producer 7")
+				require.Contains(t, reason.Text, "offset 1, producer 7; RequireMarkers needs a broker that keeps markers")
 				require.Greater(t, reason.Age, 59*time.Second)
 
 				env.ReplaceLog(stub, 0, test.then)
@@ -274,7 +274,7 @@ func TestLostMarkerStopsThePartition(t *testing.T) {
 					c := env.Consumer(rctest.StartAt(1), requireMarkers)
 					var stop *rcconsumer.AnomalyError
 					require.ErrorAs(t, rctest.PollError(t, c).Err, &stop)
-					require.Regexp(t, `offset 1: .*\(undecidable\), producer 7: .*if another replica is intact, repair the replica.*may not help: seek to offset 2 `, stop.Error())
+					require.Regexp(t, `offset 1: .*\(undecidable\), producer 7: .*keeps markers.*do not seek.*if another replica is intact, repair the replica.*may not help: seek to offset 2 `, stop.Error())
 					rctest.RequireEmptyPoll(t, c, time.Minute)
 					require.EqualValues(t, 1, rctest.Position(c).Next)
 					require.EqualValues(t, 1, c.Metrics().Anomalies[rcconsumer.AnomalyKindUndecidable])

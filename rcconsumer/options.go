@@ -189,6 +189,9 @@ func ReplicaFetchBytes(n int32) kgo.Opt {
 // Use it on compacted topics too, even without transactions. A Fetch that races with Kafka's cleaner can jump over
 // records, so this option passes a gap at the start of a response only once another response has shown it too.
 //
+// It needs a broker that keeps a marker as long as its records, as Apache Kafka does. On one that removes markers
+// earlier, partitions wait or stop. docs/brokers.md#markers shows how to check yours.
+//
 // It never guesses:
 //
 //   - If a marker is not in the log, the partition waits, and Health reports [CauseNoMarker].

@@ -22,7 +22,7 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/readahead"
 )
 
-var searchCases = flag.Uint64("search-cases", 0, "number of cases in TestRandomReplicas, TestRandomWrongLists and TestRandomDistortedResponses (0 uses the tier's default)")
+var searchCases = flag.Uint64("search-cases", 0, "number of cases in TestRandomReplicas and the other tests of its programs (0 uses the tier's default)")
 
 // searchCase is a program that reads random logs from replicas that have caught up.
 type searchCase struct {
@@ -160,9 +160,11 @@ func (sc *searchCase) program(r *replicaRead, random *rand.Rand, opts []kgo.Opt)
 	const pollTimeout, disturbedSteps = 250 * time.Millisecond, 150
 	if sc.Program == "session" {
 		s := r.session(opts...)
+		r.client = s.Client()
 		return func(n int) { r.transact(s, pollTimeout, 1+random.IntN(200), n > disturbedSteps || random.IntN(5) > 0) }
 	}
 	c := r.consumer(opts...)
+	r.client = c
 	seek := func(p int32, to int64) {
 		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{rctest.Topic: {p: {Epoch: -1, Offset: to}}})
 		r.stored[p] = to
@@ -196,7 +198,8 @@ func (sc *searchCase) checkRequests(r *replicaRead) (hidden bool) {
 	for _, f := range r.env.FetchesSince(0) {
 		for _, topic := range f.Req.Topics {
 			for _, p := range topic.Partitions {
-				require.LessOrEqual(r.t, int64(max(f.Req.MaxBytes, p.PartitionMaxBytes)), limit)
+				require.LessOrEqual(r.t, int64(f.Req.MaxBytes), limit)
+				require.LessOrEqual(r.t, p.PartitionMaxBytes, f.Req.MaxBytes)
 				if log := r.logs[p.Partition]; log != nil && !hidden {
 					_, hidden = log.Fetch(p.FetchOffset, int(p.PartitionMaxBytes), true)
 				}

@@ -21,10 +21,11 @@ import (
 
 // replicaRead is a read of modelled replicas, which checks every record that a poll returns.
 type replicaRead struct {
-	t    *testing.T
-	env  *rctest.Env
-	link *rctest.Link
-	logs map[int32]*batchtest.Replica
+	t      *testing.T
+	env    *rctest.Env
+	link   *rctest.Link
+	client *rcconsumer.Consumer // of searchCase.program
+	logs   map[int32]*batchtest.Replica
 	// stored follows the last returned record, or is the start or the target of the latest seek.
 	stored   map[int32]int64
 	mayLeak  bool // for a control

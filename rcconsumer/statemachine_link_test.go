@@ -328,7 +328,7 @@ func (c *smConn) fetch(r rctest.Request) ([]byte, error) {
 	if err := req.ReadFrom(header.Src); err != nil {
 		return nil, err
 	}
-	maxWait := time.Now().Add(time.Duration(req.MaxWaitMillis) * time.Millisecond)
+	maxWait := time.Now().Add(rctest.WaitOf(req))
 
 	f := c.link.beginFetch(c.broker, req)
 	for f.resp.ErrorCode == 0 {

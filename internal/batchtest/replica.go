@@ -19,7 +19,8 @@ type Replica struct {
 	raw       []byte
 	batches   []replicaBatch
 	open      map[int64]*replicaTxn
-	committed []int64 // record offsets; sorted by Replicate
+	fences    map[int64]int64 // of the open transactions, by producer
+	committed []int64         // record offsets; sorted by Replicate
 
 	offsetIndex []replicaBatch
 	txnIndex    []*replicaTxn
@@ -33,6 +34,7 @@ type replicaBatch struct {
 
 type replicaTxn struct {
 	producer, marker int64
+	first            int64 // its first record, or its fence
 	offsets          []int64
 	aborted          bool
 	indexedLSO       int64
@@ -49,6 +51,15 @@ func (r *Replica) End() int64 { return r.end }
 
 // Skip leaves a gap of n offsets, as compaction does. A batch must follow.
 func (r *Replica) Skip(n int64) { r.end += n }
+
+// Fence begins a transaction as Redpanda does, with an offset that is never served. The list names that offset.
+func (r *Replica) Fence(producer int64) {
+	if r.fences == nil {
+		r.fences = make(map[int64]int64)
+	}
+	r.fences[producer] = r.end
+	r.Skip(1)
+}
 
 // BytesFrom returns the size of the batches that reach an offset.
 func (r *Replica) BytesFrom(offset int64) int {
@@ -79,7 +90,10 @@ func (r *Replica) Write(producer int64, records, valueBytes int) {
 			r.open = make(map[int64]*replicaTxn)
 		}
 		if r.open[producer] == nil {
-			entry.begins = &replicaTxn{producer: producer}
+			entry.begins = &replicaTxn{producer: producer, first: base}
+			if fence, fenced := r.fences[producer]; fenced {
+				entry.begins.first = fence
+			}
 			r.open[producer] = entry.begins
 		}
 		offsets = &r.open[producer].offsets
@@ -93,6 +107,7 @@ func (r *Replica) Write(producer int64, records, valueBytes int) {
 // EndTxn appends a marker, also if the producer has written no data.
 func (r *Replica) EndTxn(producer int64, commit bool) {
 	offset, txn := r.End(), r.open[producer]
+	delete(r.fences, producer)
 	marker := Abort(offset, producer)
 	if commit {
 		marker = Commit(offset, producer)
@@ -197,7 +212,7 @@ func (r *Replica) Fetch(offset int64, maxBytes int, first bool) (p *kmsg.FetchRe
 		switch {
 		case txn.marker < offset || txn.offsets[0] >= upperBound:
 		case searching:
-			p.AbortedTransactions = append(p.AbortedTransactions, Aborted(txn.producer, txn.offsets[0])...)
+			p.AbortedTransactions = append(p.AbortedTransactions, Aborted(txn.producer, txn.first)...)
 		default:
 			hides = hides || txn.offsets[0] <= last && txn.marker > last
 		}

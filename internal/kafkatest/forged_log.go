@@ -47,7 +47,7 @@ func (c *Cluster) ForgeLog(
 			return nil, nil, false
 		}
 		offset := req.Topics[0].Partitions[0].FetchOffset
-		if offset >= current().End() {
+		if offset >= current().End() && req.MinBytes > 0 {
 			fake.SleepControl(func() {
 				select {
 				case <-time.After(time.Duration(min(req.MaxWaitMillis, 100)) * time.Millisecond):

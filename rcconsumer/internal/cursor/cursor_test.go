@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/pass"
 )
 
@@ -20,7 +21,7 @@ func compacted(t *testing.T) *Cursor {
 	require.Equal(t, CheckTail, c.OnEmpty(Empty{End: 20}, start))
 	require.True(t, c.StartCheck())
 	require.Equal(t, start, c.EmptySince())
-	c.FinishCheck(c.EmptySince(), true, start)
+	c.FinishCheck(c.EmptySince(), broker.TailLocal, start)
 	require.Zero(t, c.EmptySince(), "Health would blame tiered storage")
 	require.True(t, c.ProbeDue())
 	require.Equal(t, None, c.OnEmpty(Empty{End: 20, Probe: true}, start))

@@ -46,13 +46,14 @@ func (Request) SetTimeout(int32) {}
 // Request builds a Fetch. session may be nil. kgo adds timeout to its RequestTimeoutOverhead.
 func (pl *Plan) Request(o Options, session *fetchsession.Session, limits *fetchsched.Request, timeout time.Duration) Request {
 	req := kmsg.NewPtrFetchRequest()
-	req.MaxWaitMillis = int32(limits.MaxWait.Value.Milliseconds())
-	req.MinBytes = int32(limits.MinBytes)
+	maxWait, minBytes := limits.Wait()
+	req.MaxWaitMillis = int32(maxWait.Milliseconds())
+	req.MinBytes = int32(minBytes)
 	req.MaxBytes = int32(limits.MaxBytes.Value)
 	if !pl.omitRack {
 		req.Rack = o.Rack
 	}
-	if !o.ReadUncommitted && !pl.LookAhead() {
+	if !o.ReadUncommitted && !pl.ReadsUncommitted() {
 		req.IsolationLevel = broker.ReadCommitted
 	}
 	if session != nil {
@@ -99,7 +100,8 @@ func partitionBytes(target *partition.Target, limits *fetchsched.Request) int64 
 		return limit
 	}
 	// A broker counts only the bytes within this limit towards the minimum, and the other partitions may be idle.
-	return min(limit, max(target.UsefulBytes, limits.MinBytes))
+	_, minBytes := limits.Wait()
+	return min(limit, max(target.UsefulBytes, minBytes))
 }
 
 // Send uses a kgo client's single fetch connection to the broker. A broker serves a

@@ -13,7 +13,7 @@ func (s *Schedule) LookAheadPlan(pl *Plan) (next Plan, due bool) {
 	return next, pl.skippedLookAhead && (!s.lookedAhead[pl.scope] || pl.empty())
 }
 
-// LookAhead reports whether the request is at read_uncommitted.
+// LookAhead reports whether the request is a look-ahead.
 func (pl *Plan) LookAhead() bool { return pl.lookAhead }
 
 // passTurn follows each request. One whose records were discarded or withheld keeps the turn, because the

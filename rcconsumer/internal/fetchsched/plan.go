@@ -43,6 +43,10 @@ type Partition struct {
 	BackoffUntil time.Time
 	// Probe is set if it must be fetched alone, to explain empty responses below its end offset.
 	Probe bool
+	// Peek is set if that probe is at read_uncommitted, and needs only one batch.
+	Peek bool
+	// Failing is set if its latest Fetch has failed, so it may have a backlog although it looks caught up.
+	Failing bool
 	// LookAhead is set if it must be fetched at read_uncommitted; see look_ahead.go.
 	LookAhead bool
 	// Stalled is set if it has nothing for a poll before a marker that may be far away; see marker_read.go.
@@ -107,11 +111,11 @@ type Plan struct {
 	leavesStalled bool
 
 	// Of the selected partitions:
-	partitions, backlogs, unknownEnds, searches int
-	batchBytes                                  int64 // the largest
-	earned                                      int64 // the lowest
-	probe, responseAwaited, overdue             bool
-	search                                      searchRoom
+	partitions, backlogs, unknownEnds, searches    int
+	batchBytes                                     int64 // the largest
+	earned                                         int64 // the lowest
+	probe, peek, responseAwaited, overdue, failing bool
+	search                                         searchRoom
 
 	// Of the skipped ones:
 	skippedFull      bool
@@ -174,7 +178,7 @@ func (pl *Plan) Add(p *Partition) (selected bool) {
 	case p.Probe:
 		// A broker exceeds its limits only for the first partition with records. So only an empty response to a
 		// partition alone shows that it has none, and not a batch that is too large.
-		*pl = Plan{now: pl.now, scope: pl.scope, probe: true}
+		*pl = Plan{now: pl.now, scope: pl.scope, probe: true, peek: p.Peek}
 	}
 
 	if pl.partitions == 0 || p.Earned < pl.earned {
@@ -189,6 +193,7 @@ func (pl *Plan) Add(p *Partition) (selected bool) {
 	}
 	pl.batchBytes = max(pl.batchBytes, p.BatchBytes)
 	pl.responseAwaited = pl.responseAwaited || p.ResponseAwaited
+	pl.failing = pl.failing || p.Failing
 	pl.overdue = pl.overdue || p.Overdue
 	return true
 }
@@ -198,6 +203,12 @@ func (pl *Plan) Scope() Scope { return pl.scope }
 
 // Probe reports whether the plan is a probe.
 func (pl *Plan) Probe() bool { return pl.probe }
+
+// Peek reports whether it is a probe at read_uncommitted.
+func (pl *Plan) Peek() bool { return pl.peek }
+
+// ReadsUncommitted reports whether the request is at read_uncommitted, whatever the consumer's isolation level.
+func (pl *Plan) ReadsUncommitted() bool { return pl.peek || pl.lookAhead }
 
 // Dedicated reports whether the plan is a probe, a search, a MarkerRead or a look-ahead. It then uses no fetch session, in which
 // the broker would choose the order, and its response says nothing about the other partitions.

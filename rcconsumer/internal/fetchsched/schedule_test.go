@@ -342,3 +342,11 @@ func TestDiscardedResponseIsReservedUntilItArrives(t *testing.T) {
 	admission, _ = f.schedule.Admit()
 	require.Zero(t, admission.Oversized)
 }
+
+func TestLimitOfAPartitionIsWithinThatOfTheRequest(t *testing.T) {
+	var req Request
+	req.MaxBytes.Value = 100 // as while a quota is used up
+	req.PartitionBytes.Value = 1000
+	req.EarnedBytes = 2000
+	require.EqualValues(t, 100, req.LimitOf(2000, 3000))
+}

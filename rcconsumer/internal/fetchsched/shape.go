@@ -22,6 +22,8 @@ type Request struct {
 	EarnedBytes int64
 	MinBytes    int64
 	Timeout     time.Duration // for the whole response
+	// ReadTime is how long the broker may take to read, if the request does not wait for new records; see Wait.
+	ReadTime time.Duration
 
 	// Interruptible is set if a change must cancel the request.
 	Interruptible bool
@@ -44,6 +46,9 @@ const (
 	shortPoll = 20 * time.Millisecond
 	// Nor is a wait of reconnectRoundTrips: on average, its response comes before a new connection is ready.
 	reconnectRoundTrips = 3
+	// These are the values of Request.ReadTime, for records that exist and for those that have just been written.
+	// They are short, because a broker that ignores the minimum bytes waits that long if it has no records.
+	storedReadTime, recentReadTime = 500 * time.Millisecond, 10 * time.Millisecond
 
 	// kgoMaxWait is kgo's default for FetchMaxWait, which it adds to the timeout. A shorter max wait
 	// must not leave a slow link less time than it has with kgo.
@@ -62,6 +67,7 @@ func (s *Schedule) Shape(granted int64) Request {
 		MaxBytes:       s.maxBytes(reserved),
 		PartitionBytes: s.partitionBytes(reserved),
 		Timeout:        s.timeout(),
+		ReadTime:       s.readTime(),
 		Reserved:       reserved.Value,
 	}
 
@@ -80,9 +86,26 @@ func (s *Schedule) Shape(granted int64) Request {
 	return req
 }
 
-// LimitOf returns the limit of a partition, given its Partition.Earned and SearchStep.Bytes.
+// Wait returns the max wait and the minimum bytes to send. A broker may take the max wait as the time limit
+// for a read from remote storage, so a wait of 0 could fail forever. A minimum of 0 bytes also gets a response at once.
+func (r *Request) Wait() (maxWait time.Duration, minBytes int64) {
+	if r.MaxWait.Value < time.Millisecond {
+		return r.ReadTime, 0
+	}
+	return r.MaxWait.Value, r.MinBytes
+}
+
+func (s *Schedule) readTime() time.Duration {
+	if plan := &s.plan; plan.backlogs+plan.unknownEnds > 0 || plan.Dedicated() || plan.failing {
+		return storedReadTime
+	}
+	return recentReadTime
+}
+
+// LimitOf returns the limit of a partition, given its Partition.Earned and SearchStep.Bytes. Some brokers
+// reject one above that of the request.
 func (r *Request) LimitOf(earned, search int64) int64 {
-	return max(r.PartitionBytes.Value, min(earned, r.EarnedBytes), min(search, r.MaxBytes.Value))
+	return min(r.MaxBytes.Value, max(r.PartitionBytes.Value, min(earned, r.EarnedBytes), search))
 }
 
 // Shorten turns an Interruptible request into a short poll. The fetcher calls it too, if a change
@@ -148,6 +171,9 @@ func (s *Schedule) partitionBytes(reserved Limit[int64]) Limit[int64] {
 	}
 	if s.plan.scope == Search && s.plan.partitions > 1 { // each has its own limit
 		size.lower(1, Searching)
+	}
+	if s.plan.peek {
+		size.lower(1, Probing)
 	}
 	return size
 }

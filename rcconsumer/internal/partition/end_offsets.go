@@ -80,7 +80,7 @@ const (
 // unchanged, but not that an LSO below it is, unless a higher LSO would have released records.
 func (pr *Response) freshness(readUncommitted bool) freshness {
 	switch lso := pr.Part.LastStableOffset; {
-	case pr.Target.fromFollower:
+	case pr.Target.fromFollower, pr.end(readUncommitted) < 0:
 		return maybeStale
 	case !pr.Omitted, lso == pr.Part.HighWatermark:
 		return fresh

@@ -18,6 +18,9 @@ import (
 // ErrOmitted is retriable.
 var ErrOmitted = fmt.Errorf("partition %w", broker.ErrOmitted)
 
+// ErrNoOffsets is for a partition that the broker has not read, as when its time has run out.
+var ErrNoOffsets = errors.New("the response has neither records nor end offsets")
+
 // IsRetriable reports whether err may be temporary. Such errors are retried
 // without being returned to the application.
 func IsRetriable(err error) bool { return broker.IsRetriable(err) || errors.Is(err, context.Canceled) }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"time"
 
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/cursor"
 )
@@ -52,9 +53,9 @@ type TailCheck struct {
 	since     time.Time // identifies the series of empty responses
 }
 
-// ApplyTailCheck applies the result of a check. local is set if it has ruled out tiered storage.
-func (p *State) ApplyTailCheck(check *TailCheck, local bool) {
+// ApplyTailCheck applies the result of a check.
+func (p *State) ApplyTailCheck(check *TailCheck, result broker.Tail) {
 	p.lock()
 	defer p.unlock()
-	p.cursor.FinishCheck(check.since, local, time.Now())
+	p.cursor.FinishCheck(check.since, result, time.Now())
 }

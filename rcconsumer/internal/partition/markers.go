@@ -91,11 +91,15 @@ func (p *State) applyWaitLocked(res *pass.Result) {
 func (p *State) undecidableAnomaly(u *pass.Undecidable, broker int32) Anomaly {
 	return Anomaly{
 		Kind: kindUndecidable, Topic: p.topic, Partition: p.id, Offset: u.BaseOffset, ProducerID: u.ProducerID,
-		Detail: fmt.Sprintf("%s; run \"rcc check audit %s --replicas\": if another replica is intact, repair the replica on broker %d (docs/kafka-faults.md); "+
+		Detail: fmt.Sprintf("%s; %s; if it removes them, the batch may be committed, so remove the option and do not seek; "+
+			"otherwise run \"rcc check audit %s --replicas\": if another replica is intact, repair the replica on broker %d (docs/kafka-faults.md); "+
 			"if all are alike, as when a batch has arrived after its abort marker, a repair may not help: seek to offset %d to give up this batch",
-			u.Reason, p.topic, broker, u.LastOffset+1),
+			u.Reason, NeedsMarkers, p.topic, broker, u.LastOffset+1),
 	}
 }
+
+// NeedsMarkers is a part of each message about a missing marker. Some brokers remove all markers by design.
+const NeedsMarkers = "RequireMarkers needs a broker that keeps markers (docs/brokers.md#markers shows how to check that)"
 
 const kindUndecidable = "undecidable"
 
@@ -128,11 +132,12 @@ func (p *State) handleEmptyLookAheadLocked(pr *Response) (served bool) {
 	return true
 }
 
-// FailLookAhead follows a look-ahead that has failed as a whole. Each such failure delays the broker's
-// other partitions, and its cause may be a batch that only the look-ahead reaches.
-func (p *State) FailLookAhead(err error) {
+// FailUncommitted follows a look-ahead or a peek that has failed as a whole. Each such failure delays the broker's
+// other partitions, and its cause may be a batch that only such a request reaches.
+func (p *State) FailUncommitted(err error) {
 	p.lock()
 	defer p.unlock()
+	p.cursor.OnPeek(-1)
 	p.failures.fetch.Fail(err, time.Now()) // the other requests may succeed
 	p.backOffLookAheadLocked()
 }

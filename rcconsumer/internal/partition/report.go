@@ -90,7 +90,8 @@ type Health struct {
 	WaitingSince   time.Time // a poll would return records or an error
 	NoMarker       NoMarker
 
-	Full bool // the buffer admits no further response
+	TailDenied bool // a missing ACL keeps the responses of EmptySince unexplained
+	Full       bool // the buffer admits no further response
 }
 
 // Health returns the state for health checks.
@@ -103,6 +104,7 @@ func (p *State) Health() Health {
 		Stop: p.failures.stopped.Load(), Failing: p.failures.fetch.Active() || p.failures.list.Active(),
 		UpdatedAt: latest(p.pos.UpdatedAt, p.startedAt), EmptySince: p.cursor.EmptySince(), BehindSince: p.readReplica.BehindSince(),
 		ThrottledSince: p.cursor.ThrottledSince(), HeldSince: p.heldSince, NoMarker: p.noMarkerLocked(), Full: !p.hasRoomLocked(),
+		TailDenied: p.cursor.CheckDenied(),
 	}
 	if !h.Paused && h.State != cursor.Stopped {
 		h.Fetch = p.failures.fetch.Load()

@@ -82,7 +82,7 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 	return Target{
 		Partition: p, gen: p.cursor.Gen(), Offset: p.cursor.Offset(), Epoch: p.leaderEpoch, TopicID: p.topicID.ID(),
 		Lag: max(0, p.pos.HighWatermark-p.cursor.Offset()), Earned: snap.Earned, Search: snap.Search, backlog: snap.Backlog, live: snap.Live,
-		UsefulBytes: usefulBytes, fromFollower: p.leader != broker, OmitRack: p.leader == broker && (p.readReplica.Suspended(now) || snap.LookAhead),
+		UsefulBytes: usefulBytes, fromFollower: p.leader != broker, OmitRack: p.leader == broker && (p.readReplica.Suspended(now) || snap.LookAhead || plan.Peek()),
 	}, Selected
 }
 
@@ -97,6 +97,8 @@ func (p *State) scheduleInputLocked() fetchsched.Partition {
 		Full:            !p.hasRoomLocked(),
 		BackoffUntil:    p.cursor.BackoffUntil(),
 		Probe:           p.cursor.ProbeDue(),
+		Peek:            p.cursor.PeekDue(),
+		Failing:         p.failures.fetch.Active(),
 		LookAhead:       p.cursor.Wait().LooksAhead(),
 		Stalled:         p.stalledLocked(),
 		ResponseAwaited: p.mustConfirmStartLocked() || endAwaited,

@@ -34,6 +34,7 @@ type ResponseInfo struct {
 	// Of the request:
 	MaxBytes int64
 	Probe    bool
+	Peek     bool // the probe was at read_uncommitted
 
 	// Of the consumer:
 	AheadLimits  readahead.Limits
@@ -95,17 +96,21 @@ func (p *State) ApplyFetch(pr *Response) FetchResult {
 func (p *State) MissFetch(target *Target, r *ResponseInfo) {
 	p.lock()
 	defer p.unlock()
+	p.missLocked(target, r, ErrOmitted)
+}
+
+func (p *State) missLocked(target *Target, r *ResponseInfo, err error) {
 	if r.Probe {
 		p.cursor.CancelProbe() // repeated probes would starve the other partitions
 	}
 	if !r.Throttled && p.cursor.Gen() == target.gen {
-		p.failures.fetch.Fail(ErrOmitted, r.Received)
+		p.failures.fetch.Fail(err, r.Received)
 		p.backOffLookAheadLocked()
 	}
 }
 
 func (p *State) handleResponseLocked(pr *Response) FetchResult {
-	if p.cursor.Gen() != pr.Target.gen || pr.Part.ErrorCode != 0 { // the response has no end offsets for it
+	if p.cursor.Gen() != pr.Target.gen || pr.Part.ErrorCode != 0 || pr.end(p.env.ReadUncommitted) < 0 { // the response has no end offsets for it
 		p.outdateIfHeldLocked()
 	}
 	if p.cursor.Gen() != pr.Target.gen {
@@ -125,6 +130,17 @@ func (p *State) handleResponseLocked(pr *Response) FetchResult {
 	if p.handleDivergingEpochLocked(pr) {
 		return FetchResult{Served: true}
 	}
+	if pr.blank() {
+		// It confirms neither the topic ID, nor the fetch offset, nor the end offsets.
+		p.missLocked(pr.Target, pr.ResponseInfo, ErrNoOffsets)
+		if pr.Target.fromFollower {
+			p.compareFollowerLocked(-1, pr.Received) // the leader takes over if this lasts
+		}
+		return FetchResult{}
+	}
+	if pr.Peek {
+		return p.handlePeekLocked(pr)
+	}
 
 	wasCaughtUp := p.positionLocked().CaughtUp()
 	p.events.FirstFetch = p.env.InGroup && !p.topicID.Fetched()
@@ -133,7 +149,9 @@ func (p *State) handleResponseLocked(pr *Response) FetchResult {
 	p.offsetSource = inLog
 	p.applyEndOffsetsLocked(pr, wasCaughtUp)
 	redirected := p.adoptPreferredReplicaLocked(pr)
-	p.setOutdatedLocked(false)
+	if pr.end(p.env.ReadUncommitted) >= 0 {
+		p.setOutdatedLocked(false)
+	}
 	p.cutShort = false
 
 	// Under RequireMarkers, a redirect has just dropped the waiting batches and moved the fetch offset back. A
@@ -184,43 +202,6 @@ func (p *State) handleRecordsLocked(received *Response) FetchResult {
 // displacedLocked reports whether the partition is live, and lacks records after a response with those of others.
 func (p *State) displacedLocked(pr *Response) bool {
 	return pr.TotalBytes > len(pr.receivedRecords()) && p.cursor.ExpectsData(p.pos.end()) && p.liveLocked()
-}
-
-// handleEmptyLocked handles a partition response with no records and no error. It
-// returns false if other partitions may have filled the response.
-func (p *State) handleEmptyLocked(pr *Response) (served bool) {
-	if p.cursor.Wait().LooksAhead() {
-		return p.handleEmptyLookAheadLocked(pr)
-	}
-
-	e := cursor.Empty{
-		End: pr.end(p.env.ReadUncommitted), Redirected: pr.Part.PreferredReadReplica >= 0, Probe: pr.Probe, Throttled: pr.Throttled,
-		Displaced: !pr.First && pr.TotalBytes > 0, Full: int64(pr.TotalBytes) >= pr.MaxBytes/2,
-	}
-	effect := p.cursor.OnEmpty(e, pr.Received)
-
-	// Compaction has left nothing after the undecided batches, so they would wait forever for a response that
-	// decides them.
-	if effect == cursor.Compacted && p.cursor.TrustList() {
-		return true
-	}
-	// The marker of a waiting batch may be beyond the LSO. Without this, the look-ahead for it would never start.
-	if p.env.RequireMarkers && (effect == cursor.Compacted || pr.Target.Offset >= e.End) {
-		p.cursor.ReachEnd(p.pos.Next)
-	}
-
-	p.events.LookupDue = p.events.LookupDue || effect == cursor.CheckTail
-	p.events.Moved = p.events.Moved || effect == cursor.Compacted
-
-	// The fetch offset will never reach a pending stop in a compacted tail, so polls would never get its error.
-	if limit, limited := p.cursor.Limit(); limited && effect == cursor.Compacted && limit <= p.cursor.CompactedTo() {
-		p.cursor.Stop() // no record is left before the limit
-		p.repeatStopErrorLocked()
-	}
-	if pr.Target.fromFollower {
-		p.compareFollowerLocked(e.End, pr.Received)
-	}
-	return effect != cursor.Unserved
 }
 
 // end returns the end offset for the isolation level.

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/bubble"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 )
@@ -134,7 +135,7 @@ func (f *fixture) probeDue(end int64) {
 	f.t.Helper()
 	require.True(f.t, f.eventsOf(func() { f.respond(records(end)) }).LookupDue)
 	require.Equal(f.t, time.Now(), f.p.Health().EmptySince)
-	f.p.ApplyTailCheck(f.lookups().TailCheck, true)
+	f.p.ApplyTailCheck(f.lookups().TailCheck, broker.TailLocal)
 	time.Sleep(f.backoff())
 	require.True(f.t, f.plan().Probe())
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/testseed"
 	"example.com/readcommitted/rcconsumer/internal/cursor"
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
@@ -173,7 +174,7 @@ func TestUndecidedRecordsPrecedeAnObstacle(t *testing.T) {
 		"compacted tail": {func(f *fixture) {
 			f.respond(records(20), func(pr *Response) { pr.Probe = true })
 			if f.p.cursor.StartCheck() {
-				f.p.cursor.FinishCheck(f.p.cursor.EmptySince(), true, time.Now())
+				f.p.cursor.FinishCheck(f.p.cursor.EmptySince(), broker.TailLocal, time.Now())
 			}
 		}, nil},
 	} {

@@ -23,7 +23,7 @@ type PartitionFetch struct {
 	Epoch     int32
 	Node      int32
 	Version   int16
-	MaxWait   int32 // milliseconds
+	MaxWait   int32 // WaitOf, in milliseconds
 	Isolation int8
 	Nth       int  // number of earlier fetches of this partition
 	Alone     bool // whether the request has no other partition

@@ -150,7 +150,8 @@ func (stub *StubPartition) serve(pf PartitionFetch, remaining int, first bool) (
 		bound = lso
 	}
 	if r := stub.Replica; r != nil {
-		sp, _ = r.Fetch(pf.Offset, min(remaining, r.BytesFrom(pf.Offset)-r.BytesFrom(bound)), first && pf.Offset < bound)
+		readable := r.BytesFrom(pf.Offset) - r.BytesFrom(bound)
+		sp, _ = r.Fetch(pf.Offset, min(remaining, readable), first && readable > 0)
 		sp.LastStableOffset = lso
 		return sp
 	}

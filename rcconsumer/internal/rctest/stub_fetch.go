@@ -24,7 +24,7 @@ func (env *Env) onFetch(kreq kmsg.Request) (kmsg.Response, error, bool) {
 	if !stubbed {
 		return nil, nil, false
 	}
-	deadline := time.Now().Add(time.Duration(req.MaxWaitMillis) * time.Millisecond)
+	deadline := time.Now().Add(WaitOf(req))
 	pending := env.tryFetch(req, fetch, deadline, true)
 	if (pending.resp == nil && pending.err == nil) || pending.delay > 0 {
 		ready := make(chan pendingFetch, 1)
@@ -40,6 +40,14 @@ func (env *Env) onFetch(kreq kmsg.Request) (kmsg.Response, error, bool) {
 		return nil, pending.err, true
 	}
 	return pending.resp, nil, true
+}
+
+// WaitOf returns how long a broker holds a request for which it has no records.
+func WaitOf(req *kmsg.FetchRequest) time.Duration {
+	if req.MinBytes <= 0 {
+		return 0
+	}
+	return time.Duration(req.MaxWaitMillis) * time.Millisecond
 }
 
 // lateResponse blocks only its connection, because kfake encodes it on that connection's
@@ -128,7 +136,7 @@ func (env *Env) fetchResponse(req *kmsg.FetchRequest, node int32, first bool) (*
 			}
 			pf := PartitionFetch{
 				Partition: rp.Partition, Offset: rp.FetchOffset, Epoch: rp.CurrentLeaderEpoch, Node: node,
-				Version: req.Version, MaxWait: req.MaxWaitMillis, Isolation: req.IsolationLevel,
+				Version: req.Version, MaxWait: int32(WaitOf(req).Milliseconds()), Isolation: req.IsolationLevel,
 				Nth: len(stub.fetches), Alone: len(req.Topics) == 1 && len(rt.Partitions) == 1,
 				Rack: req.Rack, At: time.Since(env.createdAt),
 			}

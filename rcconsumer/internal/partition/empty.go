@@ -1,0 +1,75 @@
+package partition
+
+import (
+	"example.com/readcommitted/batchdecode"
+	"example.com/readcommitted/rcconsumer/internal/cursor"
+)
+
+// This file handles responses without records. cursor/tail.go decides when they show the end of a partition.
+
+// blank reports whether a response without an error says nothing about the partition.
+func (pr *Response) blank() bool {
+	return len(pr.Part.RecordBatches) == 0 && pr.Part.HighWatermark < 0 && pr.Part.PreferredReadReplica < 0
+}
+
+// handleEmptyLocked handles a partition response with no records and no error. It
+// returns false if other partitions may have filled the response.
+func (p *State) handleEmptyLocked(pr *Response) (served bool) {
+	if p.cursor.Wait().LooksAhead() {
+		return p.handleEmptyLookAheadLocked(pr)
+	}
+
+	e := cursor.Empty{
+		End: pr.end(p.env.ReadUncommitted), HighWatermark: pr.Part.HighWatermark,
+		Redirected: pr.Part.PreferredReadReplica >= 0, Probe: pr.Probe, Throttled: pr.Throttled,
+		Displaced: !pr.First && pr.TotalBytes > 0, Full: int64(pr.TotalBytes) >= pr.MaxBytes/2,
+	}
+	effect := p.cursor.OnEmpty(e, pr.Received)
+	switch {
+	case effect == cursor.Compacted:
+		p.reachTailLocked()
+	case effect == cursor.CheckTail:
+		p.events.LookupDue = true
+	case p.env.RequireMarkers && pr.Target.Offset >= e.End:
+		p.cursor.ReachEnd(p.pos.Next) // starts the look-ahead for a marker beyond the LSO
+	}
+	if pr.Target.fromFollower {
+		p.compareFollowerLocked(e.End, pr.Received)
+	}
+	return effect != cursor.Unserved
+}
+
+// handlePeekLocked uses only the first offset of the response. Its records may be beyond the LSO, and it has no
+// aborted transactions.
+func (p *State) handlePeekLocked(pr *Response) FetchResult {
+	p.stats.FetchedBytes += int64(len(pr.Part.RecordBatches))
+	first, _, err := batchdecode.NextUnchecked(pr.Part.RecordBatches)
+	if err != nil && pr.Throttled {
+		p.cursor.OnThrottled(pr.Received)
+		return FetchResult{}
+	}
+	if p.cursor.OnPeek(first.BaseOffset()) == cursor.Compacted {
+		p.reachTailLocked()
+	}
+	// A series has only two peeks, so the other partitions need not wait for a backoff.
+	return FetchResult{Progressed: true, Served: true}
+}
+
+// reachTailLocked follows the proof that no record is left between the fetch offset and the end offset.
+func (p *State) reachTailLocked() {
+	// Undecided batches would wait forever for a response that decides them.
+	if p.cursor.TrustList() {
+		return
+	}
+	// The marker of a waiting batch may be beyond the LSO. Without this, the look-ahead for it would never start.
+	if p.env.RequireMarkers {
+		p.cursor.ReachEnd(p.pos.Next)
+	}
+	p.events.Moved = true
+
+	// The fetch offset will never reach a pending stop in the tail, so polls would never get its error.
+	if limit, limited := p.cursor.Limit(); limited && limit <= p.cursor.CompactedTo() {
+		p.cursor.Stop() // no record is left before the limit
+		p.repeatStopErrorLocked()
+	}
+}
