@@ -50,9 +50,12 @@ func TestRandomDistortedResponses(t *testing.T) {
 				for p := range sc.Partitions {
 					log := sc.logs[p%len(sc.logs)]
 					r.add(1, log, random.Int64N(1+log.End()/4))
-					distort := rctest.Rebuilding(rebuiltBases[random.IntN(len(rebuiltBases))])
+					var distort rctest.Distortion
 					if races {
 						distort = rctest.Racing(newRandom(random.Uint64()))
+					}
+					if !races || random.IntN(3) == 0 {
+						distort = rctest.Rebuilding(rebuiltBases[random.IntN(len(rebuiltBases))], distort)
 					}
 					if !truncates {
 						distort = rctest.WithoutTruncation(distort)
@@ -94,12 +97,12 @@ func drawCompacted(r *rand.Rand, logBytes int) *batchtest.Replica {
 	return log
 }
 
-// spacedLog returns plain batches that span 100 offsets, and have 10 records. gap offsets lie between them.
+// spacedLog returns plain batches that span 100 offsets, and have 10 records. gap offsets precede each.
 func spacedLog(batches int, gap int64, batchBytes int) (log batchtest.Log, offsets []int64) {
 	for i := range int64(batches) {
-		base := i * (100 + gap)
+		base := gap + i*(100+gap)
 		for record := range int64(10) {
-			offsets = append(offsets, base+10*record+5)
+			offsets = append(offsets, base+10*record)
 		}
 		log = append(log, batchtest.Data(base, base+99).Keep(offsets[10*i:]...).Size(batchBytes/10))
 	}
@@ -139,7 +142,7 @@ func TestCatchUpKeepsItsRateOnCompactedAndRebuiltBatches(t *testing.T) {
 				env.Update(func() {
 					stub.Truncates = test.truncates
 					if test.rebuilt {
-						stub.Distort = rctest.Rebuilding(rctest.BaseZero)
+						stub.Distort = rctest.Rebuilding(rctest.BaseZero, nil)
 					}
 				})
 				b, c := newBacklog(env, tcp(20*time.Millisecond), requireMarkers, rcconsumer.SeparateProcessWithFastLogins())
@@ -163,9 +166,9 @@ func TestGapCostsAtMostOneSmallRequest(t *testing.T) {
 	}{
 		"by default":               {gap: 2},
 		"one offset":               {gap: 1, opts: []kgo.Opt{requireMarkers}},
-		"after a truncated batch":  {gap: 2, truncates: true, opts: []kgo.Opt{requireMarkers}},
-		"after a whole batch":      {gap: 2, opts: []kgo.Opt{requireMarkers}, confirmations: responses - 1},
-		"with one slot and a wait": {gap: 2, opts: []kgo.Opt{requireMarkers, kgo.MaxConcurrentFetches(1), kgo.FetchMinBytes(10_000), rcconsumer.ReuseRecords()}, confirmations: responses - 1},
+		"after a truncated batch":  {gap: 2, truncates: true, opts: []kgo.Opt{requireMarkers}, confirmations: 1},
+		"after a whole batch":      {gap: 2, opts: []kgo.Opt{requireMarkers}, confirmations: responses},
+		"with one slot and a wait": {gap: 2, opts: []kgo.Opt{requireMarkers, kgo.MaxConcurrentFetches(1), kgo.FetchMinBytes(10_000), rcconsumer.ReuseRecords()}, confirmations: responses},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {

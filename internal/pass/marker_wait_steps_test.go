@@ -285,3 +285,9 @@ func TestWaitingBatchOutlastsTheMemoryOfItsResponse(t *testing.T) {
 	require.Len(t, res.Kept, 1)
 	require.Equal(t, txnAt(0, 7).Bytes(), res.Kept[0].Batch.Bytes())
 }
+
+func TestCompressedLegacyMessageStartsAtItsFirstRecord(t *testing.T) {
+	wrapper, _, err := batchdecode.Next(batchtest.MessageV1(10, 19).Codec(batchtest.Gzip).Bytes())
+	require.NoError(t, err)
+	require.EqualValues(t, 10, pass.StartOf(wrapper, 10))
+}

@@ -160,7 +160,7 @@ func (w *waitReader) step(l modelLog, n int, lists bool) pass.Result {
 }
 
 // Two replicas are cleaned independently, while the reader seeks, changes the replica and runs out of room,
-// for batches and for outcomes. Single responses jump over offsets, unless a proxy rebuilds them.
+// for batches and for outcomes. Single responses jump over offsets, and a proxy may rebuild them.
 func TestMarkerWaitIsExactOnHealthyLogs(t *testing.T) {
 	for _, seed := range testseed.Series(t, 5000) {
 		r := rand.New(rand.NewPCG(seed, 0))
@@ -188,7 +188,7 @@ func TestMarkerWaitIsExactOnHealthyLogs(t *testing.T) {
 			}
 			w.in.Room = r.IntN(3) * r.IntN(2000)
 			w.jump = 0
-			if offset := w.wait.FetchOffset(w.next); !w.rebuilt && offset >= rightBelow && r.IntN(3) == 0 {
+			if offset := w.wait.FetchOffset(w.next); offset >= rightBelow && r.IntN(3) == 0 {
 				w.jump = 2 + r.Int64N(8)
 				rightBelow = offset + w.jump
 			}

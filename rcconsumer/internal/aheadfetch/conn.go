@@ -141,6 +141,9 @@ func (conn *connection) fetch(broker int32, rf *rangeFetch) error {
 	r := &fetchplan.Response{FetchResponse: resp, Plan: rf.plan, Info: partition.ResponseInfo{Version: resp.Version, Broker: broker, Lease: lease, Received: received}}
 	for pr := range r.Partitions {
 		extent, edges := readahead.MeasureRange(pr.Part.RecordBatches, rf.rng.Offset)
+		if rf.stream.hold.ConfirmsGaps {
+			edges.FindStart(pr.Part.RecordBatches, rf.rng.Offset)
+		}
 		// The CRC does not cover the base offset of a batch.
 		if pr.NeedsOnlyScan() && (extent.Empty() || extent.End <= pr.Part.HighWatermark) {
 			rf.response = *pr

@@ -115,7 +115,7 @@ func (a *Reader) measure(r *fetchplan.Response, samples map[string]readahead.Ext
 		a.gate.Counted()
 	}
 	if len(samples) == 0 {
-		if !a.running.Load() {
+		if !a.running.Load() && !r.Plan.Confirms { // a confirmation is small although the backlog goes on
 			a.sampledAt = time.Time{}
 			a.topicSamples = nil
 		}

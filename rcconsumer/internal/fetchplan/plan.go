@@ -19,6 +19,7 @@ type Plan struct {
 	Targets  []partition.Target // the partitions that Plan has selected
 	omitRack bool               // keeps the leader from redirecting to a follower
 	ByName   bool               // a topic ID is unknown
+	Confirms bool               // a target confirms a gap
 }
 
 // Add adds a partition that Plan has selected.
@@ -28,6 +29,7 @@ func (pl *Plan) Add(t partition.Target) {
 	}
 	pl.omitRack = pl.omitRack || t.OmitRack
 	pl.ByName = pl.ByName || t.TopicID == topicid.None
+	pl.Confirms = pl.Confirms || t.Confirms
 	pl.Targets = append(pl.Targets, t)
 }
 

@@ -89,8 +89,7 @@ func (p *State) backlogLocked(l readahead.Limits, topicSample readahead.Extent, 
 	expectsData := p.cursor.ExpectsData(p.pos.end())
 	b := Backlog{Sample: p.sampleLocked(l, topicSample), Buffered: p.queue.Deliverable(), Earned: expectsData && p.earnedAheadLocked()}
 	fetchable := p.hasValidOffsetLocked() && !p.paused() && p.ahead.steady(l) && !p.cursor.Wait().LooksAhead()
-	confirming := p.cursor.Wait().ConfirmationBytes() > 0 // a range would download the response again
-	if !expectsData || !fetchable || confirming || p.topicID.Suspect() || p.failures.fetch.Active() || now.Before(p.ahead.notBefore) {
+	if !expectsData || !fetchable || p.topicID.Suspect() || p.failures.fetch.Active() || now.Before(p.ahead.notBefore) {
 		return b
 	}
 	if bytes := b.Sample.Estimate(p.pos.end() - p.cursor.Offset()); bytes >= l.MinBacklog() {
@@ -129,6 +128,9 @@ func (p *State) HandOver(broker int32, l readahead.Limits, topicSample readahead
 	p.lock()
 	defer p.unlock()
 	if p.readsAheadLocked() || p.routedTo != broker || p.sourceLocked() != broker || p.readReplica.Expired(now) {
+		return nil
+	}
+	if p.cursor.Wait().ConfirmationBytes() > 0 { // a range would download the waiting response again
 		return nil
 	}
 	backlog := p.backlogLocked(l, topicSample, now)

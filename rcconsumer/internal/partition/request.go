@@ -22,6 +22,8 @@ type Target struct {
 	Search   fetchsched.SearchStep
 	// UsefulBytes lowers the limit of the partition, unless it is 0; see pass.MarkerWait.
 	UsefulBytes int64
+	// Confirms is set if the request only confirms the gap at the start of the previous response.
+	Confirms bool
 
 	gen          uint64 // of the cursor; a response to another is stale
 	backlog      bool   // the fetch offset is below the end offset
@@ -83,6 +85,7 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 		Partition: p, gen: p.cursor.Gen(), Offset: p.cursor.Offset(), Epoch: p.leaderEpoch, TopicID: p.topicID.ID(),
 		Lag: max(0, p.pos.HighWatermark-p.cursor.Offset()), Earned: snap.Earned, Search: snap.Search, backlog: snap.Backlog, live: snap.Live,
 		UsefulBytes: usefulBytes, fromFollower: p.leader != broker, OmitRack: p.leader == broker && (p.readReplica.Suspended(now) || snap.LookAhead || plan.Peek()),
+		Confirms: p.cursor.Wait().ConfirmationBytes() > 0,
 	}, Selected
 }
 

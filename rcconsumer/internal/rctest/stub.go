@@ -125,11 +125,7 @@ func (stub *StubPartition) fetch(pf PartitionFetch, remaining int, first bool) (
 		at.Offset = offset
 		return stub.serve(at, remaining, first)
 	}
-	if stub.Distort != nil {
-		sp = stub.Distort(pf, serve)
-	} else {
-		sp = serve(pf.Offset)
-	}
+	sp = stub.Distort.apply(pf, serve)
 	return sp, sp.ErrorCode != 0 || len(sp.RecordBatches) > 0
 }
 

@@ -11,13 +11,20 @@ import (
 )
 
 // Distortion is a value of StubPartition.Distort.
-type Distortion = func(PartitionFetch, Serve) *kmsg.FetchResponseTopicPartition
+type Distortion func(PartitionFetch, Serve) *kmsg.FetchResponseTopicPartition
+
+func (d Distortion) apply(pf PartitionFetch, serve Serve) *kmsg.FetchResponseTopicPartition {
+	if d == nil {
+		return serve(pf.Offset)
+	}
+	return d(pf, serve)
+}
 
 // Rebuilding returns the distortion of [batchtest.Rebuild]. base chooses the base offset, given the fetch offset
-// and the true one.
-func Rebuilding(base func(fetchOffset, stored int64) int64) Distortion {
+// and the true one. upstream is the distortion of the broker behind the proxy, or nil.
+func Rebuilding(base func(fetchOffset, stored int64) int64, upstream Distortion) Distortion {
 	return func(pf PartitionFetch, serve Serve) *kmsg.FetchResponseTopicPartition {
-		p := serve(pf.Offset)
+		p := upstream.apply(pf, serve)
 		p.RecordBatches = batchtest.Rebuild(p.RecordBatches, pf.Offset, base(pf.Offset, firstBase(p.RecordBatches)))
 		return p
 	}

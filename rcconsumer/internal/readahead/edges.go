@@ -1,5 +1,10 @@
 package readahead
 
+import (
+	"example.com/readcommitted/batchdecode"
+	"example.com/readcommitted/internal/pass"
+)
+
 // A range may be used only if no record lies between the position and its first batch. Its own response proves
 // that from its fetch offset on, and below that only for a batch without missing offsets. On a compacted topic, most
 // guesses would thus need a second request for their first batch.
@@ -24,7 +29,15 @@ type Edges struct {
 	first       batchID
 	sparse      bool // it lacks a record for some of its offsets
 
+	start     int64 // base, or the result of FindStart
 	truncated batchID
+}
+
+// FindStart is for a plan that confirms gaps. It may decode the first batch, whose header can hide a gap.
+func (e *Edges) FindStart(records []byte, offset int64) {
+	if first, _, err := batchdecode.NextUnchecked(records); err == nil {
+		e.start = pass.StartOf(first, offset)
+	}
 }
 
 // precedes reports whether the batch after e is the first of next.

@@ -39,7 +39,7 @@ func MeasureRange(records []byte, offset int64) (Extent, Edges) {
 			continue
 		}
 		if e.Empty() {
-			edges = Edges{base: b.BaseOffset(), bytes: int64(len(b.Bytes())), first: idOf(b.Bytes()), sparse: !pass.IsDense(b)}
+			edges = Edges{base: b.BaseOffset(), start: b.BaseOffset(), bytes: int64(len(b.Bytes())), first: idOf(b.Bytes()), sparse: !pass.IsDense(b)}
 		}
 		if e.Empty() && !edges.sparse {
 			e.First = max(0, min(offset, b.BaseOffset()))

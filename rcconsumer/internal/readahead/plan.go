@@ -232,15 +232,15 @@ func (p *Plan) Complete(r *Range, e Extent, edges Edges) {
 
 // checkGap keeps a range from covering the gap at its start, until a later request has shown that gap too.
 func (p *Plan) checkGap(r *Range) {
-	if !p.confirmsGaps || !pass.MayHaveJumped(r.Offset, r.edges.base) {
+	if !p.confirmsGaps || !pass.MayHaveJumped(r.Offset, r.edges.start) {
 		return
 	}
 
-	r.extent.First = r.edges.base
+	r.extent.First = r.edges.start
 	switch {
 	case r.confirms == nil:
 		r.unconfirmed = true
-	case r.edges.base < r.confirms.edges.base:
+	case r.edges.start < r.confirms.edges.start:
 		// The first response has jumped over records. Its batches can still be used once the position reaches them.
 		r.extendTo(r.Offset)
 	default:

@@ -14,21 +14,13 @@ import (
 	"example.com/readcommitted/internal/pass"
 )
 
-// maxDecodeBytes bounds the memory of the exporter, which reads from many brokers at once.
-const maxDecodeBytes = 16 << 20
-
 // FirstOffset returns the offset from which a batch is known to hold all records of the log. A proxy may
 // rebuild a response as one batch with base offset 0, so the header tells that only if no offset lacks a record.
 func FirstOffset(b batchdecode.Batch) int64 {
-	if b.RecordCount() <= 0 || int64(b.RecordCount()) > b.LastOffset()-b.BaseOffset() {
+	if b.RecordCount() <= 0 || pass.IsDense(b) {
 		return b.BaseOffset()
 	}
-	decoder := pass.Decoder{MaxBatchBytes: maxDecodeBytes}
-	records, err := decoder.Append(nil, pass.Kept{Batch: b})
-	if err != nil || len(records) == 0 { // it proves the least; whoever needs the records reports an error
-		return b.LastOffset()
-	}
-	return records[0].Offset
+	return pass.FirstRecord(b)
 }
 
 // head describes the first batch of a response.
