@@ -212,3 +212,19 @@ func TestOneBrokersFailureLeavesTheOtherCoordinators(t *testing.T) {
 	require.Equal(t, map[string]int32{"a": 1}, served)
 	require.Equal(t, map[int32]error{0: io.EOF, 2: kerr.CoordinatorLoadInProgress}, failures)
 }
+
+// recorder keeps the last request, and fails it.
+type recorder struct{ last kmsg.Request }
+
+func (r *recorder) Request(_ context.Context, req kmsg.Request) (kmsg.Response, error) {
+	r.last = req
+	return nil, io.EOF
+}
+
+func TestPartitionLimitStaysWithinTheRequests(t *testing.T) {
+	var to recorder
+	query := broker.FetchQuery{TopicPartition: orders0, TopicID: [16]byte{1}, MaxBytes: 200}
+	_, err := broker.Fetch(t.Context(), &to, broker.FetchRequest{MaxBytes: 100, Partitions: []broker.FetchQuery{query}})
+	require.ErrorIs(t, err, io.EOF)
+	require.EqualValues(t, 100, to.last.(*kmsg.FetchRequest).Topics[0].Partitions[0].PartitionMaxBytes)
+}

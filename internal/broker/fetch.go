@@ -140,7 +140,7 @@ func (r FetchRequest) encode() (kmsg.Request, map[[16]byte]string) {
 		p.Partition = q.Partition
 		p.CurrentLeaderEpoch = q.LeaderEpoch
 		p.FetchOffset = q.Offset
-		p.PartitionMaxBytes = q.MaxBytes
+		p.PartitionMaxBytes = min(q.MaxBytes, r.MaxBytes) // some brokers reject a higher one
 		req.Topics[i].Partitions = append(req.Topics[i].Partitions, p)
 	}
 	if _, withoutID := names[[16]byte{}]; withoutID {
