@@ -10,8 +10,10 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/spf13/pflag"
+	"github.com/twmb/franz-go/pkg/kversion"
 	"golang.org/x/term"
 
 	"example.com/readcommitted/cmd/rcc/internal/clientconf"
@@ -33,6 +35,7 @@ type App struct {
 	quota          quotaWatcher
 	timeouts       timeoutWatcher
 	advertised     advertisedWatcher
+	maxVersions    atomic.Pointer[kversion.Versions] // nil unless the broker needs a limit; see [App.negotiate]
 
 	Brokers       []string
 	Properties    []string // -X

@@ -29,13 +29,17 @@ func Timeout(client *kgo.Client) time.Duration {
 	return max(RequestTimeout, client.OptValue(kgo.RequestTimeoutOverhead).(time.Duration))
 }
 
-// ClientOptions returns the kgo options that all clients of a command share.
+// ClientOptions returns the kgo options that all clients of a command share. [App.Dial] may add to
+// them, so call it again for each later client.
 func (a *App) ClientOptions(command string, seeds []string) []kgo.Opt {
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(seeds...),
 		kgo.ClientID(a.clientID(command)),
 		kgo.DialTimeout(dialTimeout),
 		kgo.WithHooks(&a.quota, &a.timeouts, &a.advertised),
+	}
+	if versions := a.maxVersions.Load(); versions != nil {
+		opts = append(opts, kgo.MaxVersions(versions))
 	}
 	if a.Verbose {
 		opts = append(opts, kgo.WithLogger(a.debugLogger()))
@@ -60,7 +64,7 @@ func (a *App) Connect(ctx context.Context, seeds []string, opts []kgo.Opt) (*kad
 
 // Dial returns a client after verifying that a broker responds. kgo
 // would otherwise retry silently, whereas a CLI should fail fast and name the
-// address. Dial tries each address at most twice, so that a wrong password
+// address. Dial logs in at each address at most twice, so that a wrong password
 // does not lock the account.
 func (a *App) Dial(ctx context.Context, seeds []string, opts []kgo.Opt) (*kgo.Client, error) {
 	if err := ValidateSeeds(seeds); err != nil {
@@ -69,6 +73,22 @@ func (a *App) Dial(ctx context.Context, seeds []string, opts []kgo.Opt) (*kgo.Cl
 	if err := a.Config.Login(ctx); err != nil {
 		return nil, err
 	}
+	client, err := a.negotiate(ctx, seeds, opts)
+	_, invalid := errors.AsType[*UsageError](err)
+	switch {
+	case err == nil:
+		a.connState.responded.Store(true)
+		return client, nil
+	case invalid:
+		return nil, err
+	case ctx.Err() != nil:
+		return nil, ctx.Err()
+	}
+	a.recordTimeout(err)
+	return nil, a.ConnectError(seeds, err)
+}
+
+func (a *App) dialOnce(ctx context.Context, seeds []string, opts []kgo.Opt) (*kgo.Client, error) {
 	client, err := kgo.NewClient(append(slices.Clone(opts),
 		kgo.WithHooks(&a.connState), kgo.RequestRetries(3), kgo.RetryTimeout(dialTimeout), kgo.MetadataMinAge(100*time.Millisecond))...)
 	if err != nil {
@@ -76,13 +96,8 @@ func (a *App) Dial(ctx context.Context, seeds []string, opts []kgo.Opt) (*kgo.Cl
 	}
 	if err := a.ping(ctx, client, seeds); err != nil {
 		client.Close()
-		if ctx.Err() != nil {
-			return nil, ctx.Err()
-		}
-		a.recordTimeout(err)
-		return nil, a.ConnectError(seeds, err)
+		return nil, err
 	}
-	a.connState.responded.Store(true)
 	return client, nil
 }
 

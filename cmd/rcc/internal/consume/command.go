@@ -53,7 +53,8 @@ ones, it names them on stderr, also with -q, finishes, and exits with 3.
 --require-markers prevents this: a transaction's records wait for its marker, and
 large transactions are downloaded twice. If the marker is not in the log, rcc says
 so and waits. If a compacted log may have lost it, the partition fails, and rcc
-exits with 4.
+exits with 4. The flag needs a broker that keeps markers; to check yours, see
+docs/brokers.md#markers.
 
 rcc names up to 16 wrongly printed or skipped transactions. Records that were
 only prefetched do not count. An error, a signal or a closed pipe keeps its own
@@ -88,8 +89,8 @@ of null is 0, not -1.`
 
 // The advice for the two cases in which --require-markers cannot decide a batch.
 const (
-	noMarkerHint    = "--require-markers waits until the transaction ends; if it has ended, look for a lost marker with rcc check audit TOPIC --replicas"
-	undecidableHint = "--require-markers cannot decide this batch; to seek past it, read TOPIC/PARTITION with --from OFFSET, or with -g change the group's committed offset"
+	noMarkerHint    = "--require-markers waits until the transaction ends; if it has ended, check that the broker keeps markers (docs/brokers.md#markers), and look for a lost marker with rcc check audit TOPIC --replicas"
+	undecidableHint = "--require-markers cannot decide this batch, which may be committed; the flag needs a broker that keeps markers (docs/brokers.md#markers); to seek past it, read TOPIC/PARTITION with --from OFFSET, or with -g change the group's committed offset"
 )
 
 type consumeFlags struct {
@@ -168,7 +169,7 @@ func (f *consumeFlags) register(flags *pflag.FlagSet) {
 	flags.Int64VarP(&f.count, "count", "n", 0, "exit after `COUNT` records")
 	flags.Var(&f.isolation, "isolation-level", "transaction isolation level")
 	flags.BoolVar(&f.markers, "markers", false, "also print commit and abort markers")
-	flags.BoolVar(&f.requireMarkers, "require-markers", false, "print a transaction only after reading its commit marker")
+	flags.BoolVar(&f.requireMarkers, "require-markers", false, "print a transaction only after reading its commit marker; needs a broker that keeps markers")
 	flags.StringSliceVarP(&f.topics, "topic", "t", nil, "read `TOPIC`, instead of an argument")
 	flags.BoolVar(&f.fromBeginning, "from-beginning", false, "the same as --from start")
 }
@@ -240,11 +241,11 @@ func consume(ctx context.Context, a *cli.App, f *consumeFlags) error {
 // consumeRanges resolves the bounds and consumes the resulting ranges without a
 // group.
 func consumeRanges(ctx context.Context, a *cli.App, f *consumeFlags, format recordfmt.Append, seeds []string, spec readSpec) error {
-	opts := a.ClientOptions("consume", seeds)
-	client, err := a.Dial(ctx, seeds, opts)
+	client, err := a.Dial(ctx, seeds, a.ClientOptions("consume", seeds))
 	if err != nil {
 		return err
 	}
+	opts := a.ClientOptions("consume", seeds)
 	defer client.Close()
 	blocked := newBlockedReporter(a, client, spec)
 	var failed failures
@@ -416,11 +417,11 @@ func waitLogger(a *cli.App) func(rcconsumer.Reason) {
 }
 
 func consumeAsMember(ctx context.Context, a *cli.App, f *consumeFlags, format recordfmt.Append, seeds []string, spec readSpec) error {
-	opts := a.ClientOptions("consume", seeds)
-	client, err := a.Dial(ctx, seeds, opts)
+	client, err := a.Dial(ctx, seeds, a.ClientOptions("consume", seeds))
 	if err != nil {
 		return err
 	}
+	opts := a.ClientOptions("consume", seeds)
 	defer client.Close()
 	leaders := newLeaders(client)
 	if _, err := describeEveryTopic(ctx, leaders, spec.topics); err != nil {

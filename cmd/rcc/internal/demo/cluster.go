@@ -56,13 +56,13 @@ func openCluster(ctx context.Context, a *cli.App, keep bool) (*cluster, error) {
 		c.prefix = c.topic + "-"
 	}
 	c.timeout = max(cli.RequestTimeout, a.Config.RequestTimeout)
-	c.opts = a.ClientOptions("demo", seeds)
-	admin, err := a.Connect(ctx, seeds, c.opts)
+	admin, err := a.Connect(ctx, seeds, a.ClientOptions("demo", seeds))
 	if err != nil {
 		c.closeFake()
 		return nil, err
 	}
 	c.admin = admin
+	c.opts = a.ClientOptions("demo", seeds)
 	if err := c.createTopic(ctx); err != nil {
 		if closeErr := c.close(ctx); closeErr != nil {
 			a.Warnf("%s", cli.OneLine(closeErr.Error()))
