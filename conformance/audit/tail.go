@@ -13,6 +13,7 @@ import (
 var (
 	errNoData = errors.New("the broker returns no data below the end offset; tiered storage may be slow or throttled")
 	errLost   = errors.New("the broker returns no data below the end offset, although the topic is not tiered")
+	errDenied = errors.New("the broker returns no data below the end offset; " + broker.TailDeniedReason)
 	errLocal  = errors.New("the broker returns no data below the end offset, although the offset is in its local log")
 )
 
@@ -42,7 +43,9 @@ func (s *source) explainEmpty(ctx context.Context, series *broker.EmptySeries, r
 		series.Tail = broker.CheckTails(ctx, to, []broker.TailQuery{query})[0]
 	}
 	switch {
-	case series.Tail == broker.TailUnproven, series.Tail == broker.TailDenied:
+	case series.Tail == broker.TailDenied:
+		return errDenied
+	case series.Tail == broker.TailUnproven:
 		return errNoData
 	case series.Tail == broker.TailLost:
 		return errLost

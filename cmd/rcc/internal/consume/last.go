@@ -237,7 +237,7 @@ func (s *backwardSearch) consume(fetched *leader.Fetched) error {
 	if s.finder.spec.requireMarkers {
 		list = nil
 	}
-	s.highWatermark = fetched.HighWatermark
+	s.highWatermark = max(s.partition.HW, fetched.HighWatermark) // a response may have -1
 	result := new(pass.Scanner).Scan(opts, fetched.RecordBatches, list)
 	for _, b := range result.Aborted {
 		w.include(b)

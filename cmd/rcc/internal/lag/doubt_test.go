@@ -92,7 +92,7 @@ func TestDoubtfulTransactionBeforeACompactedTailIsReadable(t *testing.T) {
 	s.add(doubtful)
 	require.NoError(t, s.consume(&leader.Fetched{RecordBatches: batchtest.Data(1, 2).Txn(7).Bytes()}))
 	require.False(t, doubtful.found)
-	s.CompactedTail = true
+	s.EmptyTail = true
 	s.finish()
 	require.True(t, doubtful.found)
 }

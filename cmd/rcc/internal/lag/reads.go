@@ -99,7 +99,7 @@ func (rs *reads) runAt(ctx context.Context, isolation int8, positions []position
 		rs.fetched += rs.Leaders.ReadWithin(ctx, isolation, cursors, budget)
 	}
 	for _, s := range searches {
-		rs.overBudget = rs.overBudget || s.Err == nil && !s.CompactedTail && len(s.tails) > 0
+		rs.overBudget = rs.overBudget || s.Err == nil && !s.EmptyTail && len(s.tails) > 0
 		s.finish()
 	}
 	for _, t := range due {

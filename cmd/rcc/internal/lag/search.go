@@ -89,7 +89,7 @@ func (s *search) consume(fetched *leader.Fetched) error {
 func (s *search) finish() {
 	for _, t := range s.tails {
 		switch {
-		case !s.CompactedTail:
+		case !s.EmptyTail:
 		case t.doubt != nil && t.doubt.undecided.Pending(): // no marker is left, so the list decides
 			t.doubt.undecided = t.doubt.undecided.TrustList()
 			t.acceptDoubted()

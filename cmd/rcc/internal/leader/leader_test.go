@@ -89,7 +89,7 @@ func TestCompactedTailsShareRequests(t *testing.T) {
 			return resp, nil, true
 		})
 		for _, cur := range readAll(t, client, partitions) {
-			require.True(t, cur.CompactedTail, cur.Err)
+			require.True(t, cur.EmptyTail, cur.Err)
 			require.Zero(t, cur.Next)
 		}
 		require.Equal(t, 1+broker.TailProbes, fetches)

@@ -37,14 +37,15 @@ type Cursor struct {
 	Consume func(*Fetched) error
 	// Rewound is set by a call of Consume that has gone back on purpose.
 	Rewound bool
-	// CompactedTail is set if the read ended because compaction has removed all records
-	// from Next to End.
-	CompactedTail bool
+	// EmptyTail is set if the read ended because the log has no batch from Next to End.
+	// Compaction has removed them, or those offsets are fences.
+	EmptyTail bool
 
-	skipped  bool               // the last response had no batch
-	backlog  int64              // the estimated bytes from Next to Needed
-	empties  broker.EmptySeries // at Next
-	knownGap gap                // at the end of the last response, so it needs no confirmation
+	skipped      bool               // the last response had no batch
+	belowOpenTxn bool               // the last response was empty, but the log has offsets above the LSO
+	backlog      int64              // the estimated bytes from Next to Needed
+	empties      broker.EmptySeries // at Next
+	knownGap     gap                // at the end of the last response, so it needs no confirmation
 }
 
 // Grow raises Size for a read that turns out to be long.
@@ -52,9 +53,9 @@ func (cur *Cursor) Grow() { cur.Size = min(4*cur.Size, baseResponseBytes) }
 
 func (cur *Cursor) hasBacklog() bool { return !cur.skipped && cur.backlog > int64(cur.Size) }
 
-func (cur *Cursor) active() bool { return cur.Err == nil && cur.Next < cur.End && !cur.CompactedTail }
+func (cur *Cursor) active() bool { return cur.Err == nil && cur.Next < cur.End && !cur.EmptyTail }
 
-// Read fetches until each cursor reaches its end or a compacted tail, or its partition
+// Read fetches until each cursor reaches its end or an empty tail, or its partition
 // has an error. The cursors must have different partitions.
 func (c *Client) Read(ctx context.Context, isolation int8, cursors []*Cursor) {
 	c.ReadWithin(ctx, isolation, cursors, math.MaxInt64)
@@ -131,6 +132,7 @@ func (r *reader) readBroker(ctx context.Context, node int32, queue []*Cursor) {
 			}
 			return
 		}
+		r.probeTails(ctx, node, batch)
 		var unfinished []*Cursor
 		for _, cur := range batch {
 			if cur.active() {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/internal/broker"
 )
@@ -12,6 +13,8 @@ import (
 var (
 	errNoData       = errors.New("the broker returns no data below the end offset; tiered storage may be slow or throttled")
 	errLost         = &cli.UndecidedError{Err: errors.New("the broker returns no data below the end offset, although the topic is neither compacted nor tiered")}
+	errDenied       = errors.New("the broker returns no data below the end offset; " + broker.TailDeniedReason)
+	errNoOffsets    = errors.New("the broker returns neither data nor end offsets; its storage may be slow")
 	errLeaderBehind = errors.New("the end offset moved back; the log may have been truncated")
 )
 
@@ -27,10 +30,15 @@ func (r *reader) explainEmpty(ctx context.Context, node int32, empty []*Cursor, 
 		if r.isolation == broker.ReadCommitted {
 			end = f.LastStableOffset
 		}
+		if end < 0 { // the broker has not looked at the log
+			cur.fail(errNoOffsets, time.Since(began))
+			continue
+		}
 		if end < cur.End {
 			cur.fail(errLeaderBehind, time.Since(began))
 			continue
 		}
+		cur.belowOpenTxn = end < f.HighWatermark
 		counted = append(counted, cur)
 		if cur.empties.Add() {
 			due = append(due, cur)
@@ -40,13 +48,51 @@ func (r *reader) explainEmpty(ctx context.Context, node int32, empty []*Cursor, 
 	for _, cur := range counted {
 		switch cur.empties.Tail {
 		case broker.TailLocal:
-			cur.CompactedTail = cur.empties.Compacted()
+			cur.EmptyTail = cur.empties.Compacted()
 		case broker.TailLost:
 			cur.fail(errLost, time.Since(began))
-		case broker.TailUnproven, broker.TailDenied:
+		case broker.TailDenied:
+			cur.fail(errDenied, time.Since(began))
+		case broker.TailUnproven:
 			cur.fail(errNoData, time.Since(began))
 		}
 	}
+}
+
+// probeTails ends the reads that have failed at offsets that a broker never serves.
+//
+// Some brokers begin each transaction with a fence, which takes an offset. If one lies just below the LSO, a Fetch
+// for it stays empty at read_committed. At read_uncommitted it returns the next batch, which shows the gap. Like any
+// other gap, that counts only once a second response confirms it. An empty response proves nothing.
+func (r *reader) probeTails(ctx context.Context, node int32, batch []*Cursor) {
+	var probes []*Cursor
+	for _, cur := range batch {
+		if cur.belowOpenTxn && cur.Err != nil {
+			probes = append(probes, cur.newTailProbe())
+		}
+		cur.belowOpenTxn = false
+	}
+	if len(probes) == 0 {
+		return
+	}
+	uncommitted := reader{Client: r.Client, isolation: broker.ReadUncommitted, slots: r.slots, share: r.share, links: map[int32]*link{node: r.link(node)}}
+	uncommitted.readBroker(ctx, node, probes)
+}
+
+// newTailProbe returns a read of one batch. If that fails, cur keeps its own error.
+func (cur *Cursor) newTailProbe() *Cursor {
+	probe := &Cursor{Partition: new(*cur.Partition), Next: cur.Next, End: cur.End, Size: cur.Size, empties: cur.empties}
+	probe.Err = nil
+	probe.Consume = func(f *Fetched) error {
+		probe.Next = probe.End
+		b, _, err := batchdecode.Next(f.RecordBatches)
+		if err == nil && FirstOffset(b) >= cur.End {
+			cur.EmptyTail = true
+			cur.Err = nil
+		}
+		return err
+	}
+	return probe
 }
 
 func (c *Client) checkTails(ctx context.Context, node int32, cursors []*Cursor) {
