@@ -16,7 +16,7 @@ const countHelp = `Count what the offsets of a partition hold. Every batch is re
 header is decoded.
 
 PLAIN (non-transactional), COMMITTED, ABORTED and OPEN records, MARKERS and GAPS add
-up to END minus START. Gaps are offsets that were compacted or are unreadable.
+up to END minus START. Gaps are compacted or unreadable offsets, and fences.
 UNKNOWN records appear if their marker is lost, or in a corrupt or missing file.
 Consumers get the plain and committed records below the last stable offset (LSO).`
 

@@ -103,6 +103,9 @@ func explain(ctx context.Context, src source, offset int64) (*explanation, error
 	} else if !errors.Is(err, errDone) {
 		return nil, err
 	}
+	if l, ok := src.(*live); ok && l.hasFences && s.Status == compacted {
+		s.Status = fence
+	}
 	if s.lsoUnknown && s.Status.deliverable() {
 		s.Reason = reasons[s.Status] + ", but a transaction in an unread part of the log may hold it back"
 		s.Status = unknown
@@ -170,7 +173,7 @@ func (s *search) classify(b *segment.Batch, t *segment.Transaction) (status, err
 }
 
 // gap is the status of an offset that no batch covers. A source reports a problem
-// unless it has evidence of compaction.
+// unless it has evidence of compaction or of fences.
 func (s *search) gap() status {
 	switch {
 	case s.afterProblem && s.live:

@@ -24,6 +24,7 @@ const (
 	open             status = "open"
 	unknown          status = "unknown"
 	marker           status = "marker"
+	fence            status = "fence"
 	compacted        status = "compacted"
 	deleted          status = "deleted"
 	beyondEnd        status = "beyond_end"
@@ -38,6 +39,7 @@ var reasons = map[status]string{
 	open:             "its transaction is open at the end of this log",
 	unknown:          "the record or its marker may be in a corrupt or missing part of the log",
 	marker:           "it holds a control record, which consumers skip",
+	fence:            "the broker skips it, presumably as the fence that begins a transaction",
 	compacted:        "compaction removed the record",
 	deleted:          "it is below the log start; retention or DeleteRecords removed it",
 	beyondEnd:        "it is not below the high watermark, so it is not written or not replicated",

@@ -71,6 +71,9 @@ func (s *search) checkListedStart(ctx context.Context, src source, first int64) 
 			s.noteAbort(b)
 			return nil
 		}})
+		if errors.Is(err, errNotFences) { // the next scan reports the hole instead
+			return s.checkListedStart(ctx, src, first)
+		}
 		if err != nil && !errors.Is(err, errDone) {
 			return err
 		}

@@ -29,16 +29,22 @@ type holeCheck struct {
 	partition  string
 	policy     func() cleanupPolicy
 
-	from, next  int64            // the start of the scan, and the offset after its latest batch
+	next        int64            // the offset after the latest batch
 	cleaned     bool             // a batch has lost records, which only the cleaner causes
 	unexplained *segment.Problem // the first such hole
+
+	fences        *fenceLedger
+	assumedFences bool // it has passed a hole as fences
 }
 
 func (l *live) newHoleCheck(from int64, v segment.Visitor) *holeCheck {
-	return &holeCheck{classifier: segment.NewClassifier(from, v), visitor: v, partition: l.at.String(), policy: l.policy, from: from, next: from}
+	fences := newFenceLedger(from)
+	fences.refuted = l.notFences[l.at]
+	return &holeCheck{classifier: segment.NewClassifier(from, v), visitor: v, partition: l.at.String(), policy: l.policy, next: from, fences: fences}
 }
 
 func (h *holeCheck) add(b *segment.Batch) error {
+	h.fences.add(b)
 	if b.Compacted() { // the cleaner has passed any hole before it
 		h.cleaned = true
 	} else if err := h.reach(b.FirstOffset); err != nil {
@@ -49,6 +55,7 @@ func (h *holeCheck) add(b *segment.Batch) error {
 }
 
 func (h *holeCheck) finish(end int64) (segment.Summary, error) {
+	h.fences.reach(end)
 	if err := h.reach(end); err != nil {
 		return segment.Summary{}, err
 	}
@@ -65,6 +72,11 @@ func (h *holeCheck) reach(offset int64) error {
 	switch policy := h.policy(); {
 	case policy.compact, !policy.known && h.cleaned:
 		return nil
+	case !h.fences.refuted:
+		h.assumedFences = true
+		return nil
+	case h.assumedFences:
+		return errNotFences
 	case !policy.known:
 		cause = "the topic's cleanup.policy could not be read; that needs the DESCRIBE_CONFIGS ACL"
 	}

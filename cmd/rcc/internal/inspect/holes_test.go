@@ -45,7 +45,7 @@ func TestLiveHoleNeedsEvidenceOfCompaction(t *testing.T) {
 func TestRebuiltBatchIsNoEvidenceOfCompaction(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	topic := fourRecords(t, c, "delete").topic
-	respond(c, batches(bt.Data(0, 0)), batches(bt.Data(0, 3).Keep(3)))
+	c.ForgeLog(t, topic, nil, bt.Data(0, 0), bt.Data(0, 3).Keep(3))
 	_, errs := rcc(t, 4, "count", topic, "-b", c.Addrs()[0])
 	require.Contains(t, errs, "skips offsets 1 to 2")
 }

@@ -27,11 +27,14 @@ type live struct {
 	at      *leader.Partition
 	sampled origin
 	epoch   int32 // of the leader when sampled
+	// hasFences is set once a scan has taken its missing offsets for fences.
+	hasFences bool
 }
 
 // newLive returns a source for the offsets that were last sampled.
 func newLive(topic *liveTopic, p *leader.Partition) *live {
-	return &live{topic, p, origin{topic: p.Topic, partition: p.Index, start: p.LogStart, live: true, lso: p.LSO, hw: p.HW}, p.LeaderEpoch}
+	sampled := origin{topic: p.Topic, partition: p.Index, start: p.LogStart, live: true, lso: p.LSO, hw: p.HW}
+	return &live{liveTopic: topic, at: p, sampled: sampled, epoch: p.LeaderEpoch}
 }
 
 func (l *live) info() origin { return l.sampled }
@@ -61,8 +64,9 @@ func (l *live) newScan(spec scanSpec, bar *progress) *liveScan {
 	from := min(max(spec.from, l.sampled.start), l.sampled.hw)
 	s := &liveScan{Cursor: leader.Cursor{Partition: l.at, Next: from, End: l.sampled.hw, Size: minFetchBytes, Needed: spec.needed}, source: l}
 	s.holes = l.newHoleCheck(from, s.watchMarkers(spec.visitor))
+	batches := batchReader{end: l.sampled.hw, epoch: l.epoch, add: s.holes.add}
 	s.Consume = func(f *leader.Fetched) error {
-		next, err := l.classify(s.holes, f.RecordBatches, s.Next)
+		next, err := batches.read(f.RecordBatches, s.Next)
 		bar.add(next - s.Next)
 		s.Next = next
 		s.Grow()
@@ -73,11 +77,20 @@ func (l *live) newScan(spec scanSpec, bar *progress) *liveScan {
 
 // finish returns the result of the read, and clears the partition's error.
 func (s *liveScan) finish(ctx context.Context) (summary segment.Summary, err error) {
+	if s.EmptyTail { // no transaction follows that could claim those offsets
+		s.holes.fences.refuted = true
+	}
 	if s.Err != nil {
 		err = fmt.Errorf("reading offset %d: %w", s.Next, s.Err)
 		s.Err = nil
 	} else {
 		summary, err = s.holes.finish(s.End)
+	}
+	if err == nil || errors.Is(err, errDone) {
+		err = cmp.Or(s.confirmFences(ctx), err)
+	}
+	if errors.Is(err, errNotFences) {
+		s.source.notFences[s.Partition] = true
 	}
 	if err == nil || errors.Is(err, errDone) {
 		err = cmp.Or(s.confirmUnmarked(ctx), err)
@@ -102,10 +115,18 @@ func (l *live) offsetAt(ctx context.Context, when time.Time) (int64, error) {
 	return offset, l.at.Err
 }
 
-// classify adds the batches of a response, and returns the next offset to fetch.
-func (l *live) classify(h *holeCheck, raw []byte, from int64) (next int64, err error) {
+// batchReader validates the batches of successive responses, and passes those below end to add.
+type batchReader struct {
+	end   int64
+	epoch int32 // of the leader when the offsets were sampled
+	add   func(*segment.Batch) error
+	begun bool // it has passed a batch
+}
+
+// read adds the batches of a response, and returns the next offset to fetch.
+func (r *batchReader) read(raw []byte, from int64) (next int64, err error) {
 	var b segment.Batch
-	for next = from; next < l.sampled.hw; {
+	for next = from; next < r.end; {
 		b.Batch, raw, err = batchdecode.Next(raw)
 		if errors.Is(err, batchdecode.ErrTruncated) && next > from {
 			break
@@ -114,7 +135,7 @@ func (l *live) classify(h *holeCheck, raw []byte, from int64) (next int64, err e
 			b, err = segment.NewBatch(b.Batch)
 		}
 		// A batch of the log cannot begin inside the previous one, so a proxy has rebuilt this one.
-		if err == nil && h.next > h.from && b.FirstOffset < from && b.Compacted() {
+		if err == nil && r.begun && b.FirstOffset < from && b.Compacted() {
 			b.FirstOffset = min(leader.FirstOffset(b.Batch), b.LastOffset()+1-b.Count)
 		}
 		switch {
@@ -124,12 +145,13 @@ func (l *live) classify(h *holeCheck, raw []byte, from int64) (next int64, err e
 			return next, fmt.Errorf("the batch at offset %d overlaps another", b.FirstOffset)
 		case b.LastOffset() < from:
 			continue
-		case b.FirstOffset >= l.sampled.hw:
-			return l.sampled.hw, nil
-		case l.epoch >= 0 && b.PartitionLeaderEpoch() > l.epoch:
+		case b.FirstOffset >= r.end:
+			return r.end, nil
+		case r.epoch >= 0 && b.PartitionLeaderEpoch() > r.epoch:
 			return next, errRewritten
 		}
-		if err := h.add(&b); err != nil {
+		r.begun = true
+		if err := r.add(&b); err != nil {
 			return next, err
 		}
 		next = b.LastOffset() + 1

@@ -28,6 +28,8 @@ type liveTopic struct {
 	policy     func() cleanupPolicy
 	atTime     map[time.Time]map[*leader.Partition]int64 // offsets, for the current samples
 	noNames    bool                                      // ListTransactions timed out
+	notFences  map[*leader.Partition]bool                // a scan has ended with errNotFences
+	noteFences sync.Once
 }
 
 // openTopic finds the selected partitions and samples their offsets.
@@ -40,6 +42,7 @@ func (t *target) openTopic(ctx context.Context, client *kgo.Client) (*liveTopic,
 		},
 	}}
 	lt.atTime = map[time.Time]map[*leader.Partition]int64{}
+	lt.notFences = map[*leader.Partition]bool{}
 	lt.policy = lazyPolicy(ctx, lt.client, t.topic)
 	topic := lt.client.Describe(ctx, t.topic)[t.topic]
 	if topic.Err != nil {
@@ -82,7 +85,13 @@ func (lt *liveTopic) read(p *leader.Partition, f func(*live) error) error {
 // reread takes the result of a partition's first read. It starts over after retention,
 // compaction or truncation, because skipping offsets could pair records with the wrong marker.
 func (lt *liveTopic) reread(ctx context.Context, p *leader.Partition, err error, f func(*live) error) error {
-	for reads := 1; errors.Is(err, kerr.OffsetOutOfRange) || errors.Is(err, errRewritten) || errors.Is(err, errCompacted); reads++ {
+	for reads := 1; ; reads++ {
+		if errors.Is(err, errNotFences) { // at most once, and the log has not changed
+			err = lt.read(p, f)
+		}
+		if !errors.Is(err, kerr.OffsetOutOfRange) && !errors.Is(err, errRewritten) && !errors.Is(err, errCompacted) {
+			return err
+		}
 		if reads == maxReads {
 			return fmt.Errorf("retention, compaction or truncation overtook %d reads: %w", reads, err)
 		}
@@ -90,7 +99,6 @@ func (lt *liveTopic) reread(ctx context.Context, p *leader.Partition, err error,
 		lt.resample(ctx, p)
 		err = lt.read(p, f)
 	}
-	return err
 }
 
 func (lt *liveTopic) resample(ctx context.Context, p *leader.Partition) {

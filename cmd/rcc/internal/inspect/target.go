@@ -30,6 +30,10 @@ the broker skips offsets without evidence of compaction, transactions that were
 open at the gap are unknown. If a partition fails, count and timeline print the
 others and exit with its error; timeline -J lists it in failed_partitions.
 
+Some brokers begin each transaction with a fence, an offset that they never serve.
+If each transaction has its own missing offset before it, and no other is missing,
+rcc takes those for fences, and says so.
+
 A transaction is also unknown if its producer's later batches show that its
 marker is missing. On a topic, its last batch is read again to confirm that; if
 compaction has removed the batch meanwhile, the read restarts.`
