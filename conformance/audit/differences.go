@@ -53,8 +53,15 @@ func (c *comparison) reportDivergence(ctx context.Context, offset int64, copies 
 		}
 		observed = append(observed, fmt.Sprintf("broker %d has %s %d..%d of pid %d with CRC %08x", c.logs[replica].replica, b.Kind, b.Base, b.Last, b.ProducerID, b.CRC))
 	}
+	var suspects []int32 // a majority may have copied a wrong leader
+	for replica, b := range copies {
+		if b != nil {
+			suspects = append(suspects, c.logs[replica].replica)
+		}
+	}
+	slices.Sort(suspects)
 	if err := c.result.add(Finding{
-		Rule: "AU2", Broker: c.logs[k].replica, Offset: offset, Consequence: differentRecords, See: seeDifferent,
+		Rule: "AU2", Broker: c.logs[k].replica, Offset: offset, Consequence: differentRecords, See: seeDifferent, Suspects: suspects,
 		Expected: "replicas hold the same record or marker at an offset", Observed: strings.Join(observed, "; "),
 	}); err != nil {
 		return err

@@ -105,8 +105,8 @@ func (c *comparison) rereadLoneRecord(ctx context.Context, r loneRecord) (holder
 	return holders, lacking, nil
 }
 
-// describeLoneRecord names the holder if a later gap in its log may have had a tombstone or an abort
-// marker. A majority proves nothing, because a new replica copies a wrong leader.
+// describeLoneRecord suspects both sides if a later gap in the holder's log may have had a tombstone or an
+// abort marker. A majority proves nothing, because a new replica copies a wrong leader.
 func (c *comparison) describeLoneRecord(r loneRecord, holders, lacking []int32, compacted bool) Finding {
 	f := Finding{
 		Rule: "AU2", Broker: lacking[0], Offset: r.offset, Consequence: differentRecords, See: seeDifferent,
@@ -116,9 +116,13 @@ func (c *comparison) describeLoneRecord(r loneRecord, holders, lacking []int32, 
 	if r.isTombstone() {
 		f.Observed += "; it is a tombstone, but the latter still hold an earlier value"
 	}
+	if compacted {
+		f.Observed += "; a follower can skip records for good if its Fetch races with the cleaner"
+	}
 	if holder := c.logs[r.holder]; compacted && holder.gapEnd > r.offset && (r.hasValue || r.transactional) {
 		f.Broker = holder.replica
-		f.Observed += "; the holders may have missed a tombstone or an abort marker, but the audit cannot tell which side is right"
+		f.Suspects = slices.Sorted(slices.Values(slices.Concat(holders, lacking)))
+		f.Observed += ", but the holders may instead have missed a tombstone or an abort marker, so this record cannot tell which side is right"
 	}
 	return f
 }

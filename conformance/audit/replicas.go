@@ -51,10 +51,11 @@ func auditReplicas(ctx context.Context, s source) Result {
 		}
 	}
 	total.include(compareReplicas(ctx, s.window, readable, progress.add), "comparison of the replicas")
+	total.clearSuspects()
 	for _, a := range auditors {
 		// A transient finding says nothing against the replica.
 		passed := a.result.Verdict != Empty && len(a.result.Undecided) == 0
-		if passed && !slices.ContainsFunc(total.Findings, func(f Finding) bool { return f.Broker == a.replica }) {
+		if passed && !slices.ContainsFunc(total.Findings, func(f Finding) bool { return f.names(a.replica) }) {
 			total.PassedReplicas = append(total.PassedReplicas, a.replica)
 		}
 	}

@@ -75,6 +75,14 @@ type Finding struct {
 	KnownFault KnownFault `json:"known_fault,omitempty"`
 	// See is the page of the manual on the known faults that could be the cause, if any.
 	See string `json:"see,omitempty"`
+	// Suspects is set if replicas differ, and the audit cannot tell which side is wrong. It lists
+	// the brokers of both sides. Broker is then only one of them, and may be healthy.
+	Suspects []int32 `json:"suspects,omitempty"`
+}
+
+// names reports whether a broker is or may be the faulty one.
+func (f Finding) names(broker int32) bool {
+	return f.Broker == broker || slices.Contains(f.Suspects, broker)
 }
 
 // KnownFault is a fault of Apache Kafka that arises when a replica has been away.
@@ -113,6 +121,18 @@ func (r *Result) add(f Finding) error {
 		return errEnoughFindings
 	}
 	return nil
+}
+
+// clearSuspects leaves a difference with its broker alone if that has lost a marker, which explains it.
+func (r *Result) clearSuspects() {
+	for i, f := range r.Findings {
+		explains := func(cause Finding) bool {
+			return cause.KnownFault == LostMarker && cause.Broker == f.Broker && cause.Offset <= f.Offset
+		}
+		if slices.ContainsFunc(r.Findings, explains) {
+			r.Findings[i].Suspects = nil
+		}
+	}
 }
 
 // violates reports whether a rule has a finding.

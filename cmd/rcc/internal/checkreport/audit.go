@@ -138,7 +138,11 @@ func auditDetails(partitions []audit.Result, width int) string {
 		p := &partitions[i]
 		for k, f := range slices.Concat(p.Findings, p.TransientFindings) {
 			b := Block{Width: width}
-			b.Line(fmt.Sprintf("FAIL %s@%d  broker %d  %s", partitionName(p.Window), f.Offset, f.Broker, f.Rule))
+			subject := fmt.Sprint("broker ", f.Broker)
+			if len(f.Suspects) > 0 {
+				subject = fmt.Sprintf("brokers %v differ", f.Suspects)
+			}
+			b.Line(fmt.Sprintf("FAIL %s@%d  %s  %s", partitionName(p.Window), f.Offset, subject, f.Rule))
 			b.Field("consequence", f.Consequence, 0)
 			b.Field("expected", f.Expected, 0)
 			b.Field("observed", f.Observed, 0)
@@ -179,6 +183,10 @@ func (r *Audit) writeMarkdown(w io.Writer) error {
 	}
 	if table := r.replicaTable(); table != "" {
 		m.WriteString("\n## Faulty replicas\n")
+		m.code(table)
+	}
+	if table := r.suspectTable(); table != "" {
+		m.WriteString("\n## Replicas that differ\n")
 		m.code(table)
 	}
 	_, err := io.WriteString(w, m.String())

@@ -18,13 +18,15 @@ type faultyReplica struct {
 	findings  []audit.Finding
 }
 
-// faultyReplicas sorts by broker, and then by partition.
-func (r *Audit) faultyReplicas() (replicas []faultyReplica) {
+// faultyReplicas gives each finding to the brokers that brokersOf returns. It sorts by broker, and then by partition.
+func (r *Audit) faultyReplicas(brokersOf func(audit.Finding) []int32) (replicas []faultyReplica) {
 	for i := range r.Partitions {
 		p := &r.Partitions[i]
 		byBroker := map[int32][]audit.Finding{}
 		for _, f := range p.Findings {
-			byBroker[f.Broker] = append(byBroker[f.Broker], f)
+			for _, broker := range brokersOf(f) {
+				byBroker[broker] = append(byBroker[broker], f)
+			}
 		}
 		for broker, findings := range byBroker {
 			replicas = append(replicas, faultyReplica{broker, p, findings})
@@ -72,15 +74,27 @@ func (r faultyReplica) nextCommand() string {
 
 // replicaTable formats a row for each faulty replica, or returns "".
 func (r *Audit) replicaTable() string {
-	replicas := r.faultyReplicas()
+	replicas := r.faultyReplicas(func(f audit.Finding) []int32 {
+		if len(f.Suspects) > 0 {
+			return nil
+		}
+		return []int32{f.Broker}
+	})
+	return formatReplicas(cli.Plural(int64(len(replicas)), "faulty replica")+". ", replicas)
+}
+
+// suspectTable is like replicaTable for both sides of the differences that prove neither wrong.
+func (r *Audit) suspectTable() string {
+	replicas := r.faultyReplicas(func(f audit.Finding) []int32 { return f.Suspects })
+	return formatReplicas("These replicas differ, and the audit cannot tell which side is right.\n", replicas)
+}
+
+func formatReplicas(heading string, replicas []faultyReplica) string {
 	if len(replicas) == 0 {
 		return ""
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "\n%s. Run each command on its broker, with LOG_DIR from log.dirs.\n", cli.Plural(int64(len(replicas)), "faulty replica"))
-	if slices.ContainsFunc(replicas, func(r faultyReplica) bool { return r.fault() == "AU2" }) {
-		b.WriteString("AU2 alone means that replicas differ, and this one may be right: run it on the others too.\n")
-	}
+	fmt.Fprintf(&b, "\n%sRun each command on its broker, with LOG_DIR from log.dirs.\n", heading)
 	rows := [][]string{{"BROKER", "PARTITION", "ROLE", "FAULT", "NEXT"}}
 	for _, replica := range replicas {
 		rows = append(rows, []string{fmt.Sprint(replica.broker), partitionName(replica.partition.Window), replica.role(), replica.fault(), replica.nextCommand()})

@@ -23,7 +23,6 @@ func TestAuditEndsWithFaultyReplicas(t *testing.T) {
 	}, time.Now(), "", false)
 	require.Contains(t, r.Text(Style{}), `
 4 faulty replicas. Run each command on its broker, with LOG_DIR from log.dirs.
-AU2 alone means that replicas differ, and this one may be right: run it on the others too.
 BROKER  PARTITION  ROLE      FAULT                 NEXT
 2       a/3        leader    U3,lost-marker        rcc explain LOG_DIR/a-3@7
 2       b;c/0      unknown   AU2                   rcc explain LOG_DIR/'b;c-0'@5
@@ -34,6 +33,18 @@ rcc check audit: `)
 	var md strings.Builder
 	require.NoError(t, r.writeMarkdown(&md))
 	require.Regexp(t, `\n    10 .*LOG_DIR/'b;c-0'\n$`, md.String())
+}
+
+func TestAuditCallsNoSuspectFaulty(t *testing.T) {
+	r := NewAudit(nil, []audit.Result{{
+		Window: audit.Window{Topic: "a"}, Leader: new(int32(1)), Findings: []audit.Finding{{Broker: 1, Rule: "AU2", Offset: 5, Suspects: []int32{1, 2}}},
+	}}, time.Now(), "", false)
+	var md strings.Builder
+	require.NoError(t, r.writeMarkdown(&md))
+	for _, text := range []string{r.Text(Style{}), md.String()} {
+		require.NotRegexp(t, `(?i)faulty replica|broker 1`, text)
+		require.Regexp(t, `(?s)cannot tell which side.*1 +a/0 +leader +AU2.*2 +a/0 +follower +AU2`, text)
+	}
 }
 
 func TestAuditTextOfManyTopicsIsShort(t *testing.T) {
