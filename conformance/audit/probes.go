@@ -33,7 +33,10 @@ func probes(log *model.Log, from, to int64, chunk int) []fetchSpec {
 			candidates[kind] = append(candidates[kind], fetchSpec{model.ReadCommitted, offset, l})
 		}
 	}
-	add := func(kind probeKind, offset int64) { addLimited(kind, offset, probeLimits) }
+	// Some brokers reject such a request, and without transactions it could show no wrong list.
+	small := probeLimits
+	small.testsMaxBytes = len(log.Transactions) > 0
+	add := func(kind probeKind, offset int64) { addLimited(kind, offset, small) }
 	add(elsewhere, from+(to-from+1)/2)
 	lastAborted := map[int64]bool{} // by producer ID
 	for _, txn := range log.Transactions {

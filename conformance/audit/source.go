@@ -171,12 +171,17 @@ type limits struct {
 	maxBytes, partitionMaxBytes int32
 	// sequential marks the request for the next chunk, which an earlier response may serve.
 	sequential bool
+	// testsMaxBytes lets partitionMaxBytes exceed maxBytes, so that only the latter cuts the response.
+	testsMaxBytes bool
 }
 
 // within returns the limits, lowered to those allowed.
 func (l limits) within(allowed limits) limits {
 	l.maxBytes = min(l.maxBytes, allowed.maxBytes)
 	l.partitionMaxBytes = min(l.partitionMaxBytes, allowed.partitionMaxBytes)
+	if !l.testsMaxBytes {
+		l.partitionMaxBytes = min(l.partitionMaxBytes, l.maxBytes)
+	}
 	return l
 }
 
@@ -292,7 +297,7 @@ type fetched struct {
 func (s *source) fetchOnce(ctx context.Context, spec fetchSpec) (*fetched, error) {
 	spec.limits = spec.limits.within(s.allowed)
 	result, err := broker.Fetch(ctx, s.toTarget(), broker.FetchRequest{
-		Isolation: spec.isolation, MaxBytes: spec.limits.maxBytes, MaxWait: fetchMaxWait,
+		Isolation: spec.isolation, MaxBytes: spec.limits.maxBytes, MaxWait: fetchMaxWait, KeepPartitionLimits: spec.limits.testsMaxBytes,
 		Partitions: []broker.FetchQuery{{
 			TopicPartition: s.key(), TopicID: s.topicID, LeaderEpoch: s.epoch, Offset: spec.offset, MaxBytes: spec.limits.partitionMaxBytes,
 		}},

@@ -26,6 +26,9 @@ type FetchRequest struct {
 	MaxBytes   int32
 	MaxWait    time.Duration
 	Partitions []FetchQuery // all different
+	// KeepPartitionLimits sends a partition's limit even if it exceeds MaxBytes. The protocol allows
+	// that, but some brokers reject it, so it is only for testing a broker.
+	KeepPartitionLimits bool
 }
 
 // FetchQuery is one partition of a [FetchRequest].
@@ -140,7 +143,10 @@ func (r FetchRequest) encode() (kmsg.Request, map[[16]byte]string) {
 		p.Partition = q.Partition
 		p.CurrentLeaderEpoch = q.LeaderEpoch
 		p.FetchOffset = q.Offset
-		p.PartitionMaxBytes = min(q.MaxBytes, r.MaxBytes) // some brokers reject a higher one
+		p.PartitionMaxBytes = q.MaxBytes
+		if !r.KeepPartitionLimits {
+			p.PartitionMaxBytes = min(q.MaxBytes, r.MaxBytes)
+		}
 		req.Topics[i].Partitions = append(req.Topics[i].Partitions, p)
 	}
 	if _, withoutID := names[[16]byte{}]; withoutID {
