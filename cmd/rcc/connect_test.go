@@ -299,7 +299,11 @@ func TestConnectionErrors(t *testing.T) {
 			want := strings.ReplaceAll(tt.want, "ADDR", regexp.QuoteMeta(tt.port.address))
 			require.Regexp(t, "^rcc: error: "+want+"$", lines[0])
 			require.Regexp(t, "^rcc: "+tt.advice+"$", lines[1])
-			require.LessOrEqual(t, tt.port.conns.Load(), int64(2), "connections")
+			maxConns := int64(2)
+			if strings.HasSuffix(tt.name, "to a TLS listener") { // one for each version of ApiVersions, and none with a login
+				maxConns = 4
+			}
+			require.LessOrEqual(t, tt.port.conns.Load(), maxConns, "connections")
 			t.Logf("%d connections\n%s", tt.port.conns.Load(), &errs)
 		})
 	}

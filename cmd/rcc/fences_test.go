@@ -75,7 +75,7 @@ func TestCommandsOnLogsWithFences(t *testing.T) {
 		{blocked, "lag -g billing TOPIC", cli.ExitOK, ` 0 +1 +2 +6 +0 +4 .*held.back`},
 		{blocked, "exporter --listen 0 --topic TOPIC", cli.ExitOK, `readable_lag_records{group="billing",.*} 0\n`},
 		{blocked, "txn blocked TOPIC", cli.ExitFindings, `running: transactional ID "app2"`},
-		{blocked, "consume TOPIC --last 1 -n 1 -f %v,", cli.ExitOK, `^N,$`},
+		{blocked, "consume TOPIC --last 1 -e stable -f %v,", cli.ExitOK, `^N,$`},
 		{blocked, "count TOPIC", cli.ExitOK, `\n0 +0 +2 +6 +1 +1 +0 +1 +1 +2\n`},
 		{blocked, "explain TOPIC/0@3", cli.ExitOK, `is held back: its transaction was committed`},
 		{blocked, "check audit TOPIC -e stable", cli.ExitOK, `1 pass`},

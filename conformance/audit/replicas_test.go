@@ -123,12 +123,30 @@ func holding(entries log) broker {
 	return b
 }
 
+// The holder may have missed a tombstone, or the others may have skipped the record.
+func TestNoSideOfAnOpenDifferenceHasPassed(t *testing.T) {
+	r := replicate(func() broker { return holding(nil) })
+	r.brokers[2] = holding(log{put(0, "k")})
+	result := r.audit(t, true, 0, 20)
+	require.Equal(t, []int32{0, 1, 2}, result.Findings[0].Suspects)
+	require.Empty(t, result.PassedReplicas)
+}
+
 // An operator makes these replicas lead.
 func TestOnlyHealthyReplicasHavePassed(t *testing.T) {
 	for name, change := range map[string]func(*replicated){
-		"its own finding":          func(r *replicated) { r.brokers[2] = holding(log{put(0, "k").Txn(7), abort(1, 7)}) },
-		"the comparison's finding": func(r *replicated) { r.brokers[2] = holding(log{put(0, "k")}) },
-		"out of sync":              func(r *replicated) { r.inSync = []int32{0, 1} },
+		"its own finding": func(r *replicated) { r.brokers[2] = holding(log{put(0, "k").Txn(7), abort(1, 7)}) },
+		"the comparison's finding": func(r *replicated) {
+			r.brokers[0] = holding(log{put(18, "k")})
+			r.brokers[1] = holding(log{put(18, "k")})
+		},
+		"a lost marker explains the difference": func(r *replicated) {
+			next := commit(4, 7).Epoch(2)
+			r.brokers[0] = holding(log{next})
+			r.brokers[1] = holding(log{next})
+			r.brokers[2] = holding(log{put(1, "k").Txn(7).Epoch(0), next})
+		},
+		"out of sync": func(r *replicated) { r.inSync = []int32{0, 1} },
 		"inconclusive": func(r *replicated) {
 			r.brokers[2].after = func(_ bool, p *partition) { p.ErrorCode = kerr.KafkaStorageError.Code }
 		},

@@ -24,7 +24,11 @@ func servedLog(entries []string, from int64) (log bt.Log) {
 		case 'N':
 			log = append(log, bt.Data(offset, offset))
 		case 'T':
-			log = append(log, bt.Data(offset, offset).Txn(producer))
+			first := offset
+			for offset+1 < int64(len(entries)) && entries[offset+1] == entry { // a batch for each would take many requests
+				offset++
+			}
+			log = append(log, bt.Data(first, offset).Txn(producer))
 		case 'C':
 			log = append(log, bt.Commit(offset, producer))
 		case 'A':
