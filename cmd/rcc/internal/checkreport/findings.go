@@ -13,49 +13,52 @@ import (
 const (
 	// maxFindingRows limits the lines of one finding, including its heading.
 	maxFindingRows = 25
-	// maxFindingsShown limits the findings printed per scenario.
+	// maxFindingsShown limits the findings that writeFindings prints.
 	maxFindingsShown = 3
 )
 
-// writeFindings writes a scenario's findings, at most one of each kind.
+// findingKind is what the repeats of a finding have in common.
+type findingKind struct {
+	outcome                conformance.Outcome
+	subject                conformance.Subject
+	invariant, requirement string
+}
+
+func kindOf(f *conformance.Finding) findingKind {
+	return findingKind{outcome: f.Outcome, subject: f.Subject, invariant: f.Invariant, requirement: f.Requirement}
+}
+
+// writeFindings writes a scenario's findings, at most one of each kind, whatever other scenarios have found.
 func (r *Report) writeFindings(b *strings.Builder, result *conformance.Result, style Style) {
-	shown := 0
-	omitted := omittedFindings{kinds: map[string]bool{}}
-	seen := map[string]bool{}
+	var omitted omittedFindings
+	shownKinds, omittedKinds := map[findingKind]bool{}, map[findingKind]bool{}
 	for i := range result.Findings {
 		f := &result.Findings[i]
-		kind := string(f.Outcome) + f.Invariant + f.Requirement + string(f.Subject)
-		if seen[kind] || shown == maxFindingsShown {
-			omitted.add(kind, 1, f.Repeated)
+		kind := kindOf(f)
+		if f.Repeated > 0 {
+			omitted.counted += f.Repeated
+			omittedKinds[kind] = true
+		}
+		if shownKinds[kind] || len(shownKinds) == maxFindingsShown {
+			omitted.stored++
+			omittedKinds[kind] = true
 			continue
 		}
-		seen[kind] = true
-		shown++
-		omitted.add(kind, 0, f.Repeated)
+		shownKinds[kind] = true
 		b.WriteString("\n" + r.findingText(result, f, style))
 	}
-	b.WriteString(omitted.text())
+	if omitted.total() > 0 {
+		b.WriteString(omitted.text(cli.Plural(int64(len(omittedKinds)), "kind")+" in this scenario") + "\n")
+	}
 }
 
-// omittedFindings tallies the findings of a scenario that are not printed. A
+// omittedFindings tallies findings that are not printed. For each scenario, a
 // report stores the first few findings of each kind and only a count of the rest.
-type omittedFindings struct {
-	kinds           map[string]bool
-	stored, counted int
-}
+type omittedFindings struct{ stored, counted int }
 
-func (o *omittedFindings) add(kind string, stored, counted int) {
-	if stored+counted > 0 {
-		o.kinds[kind] = true
-	}
-	o.stored += stored
-	o.counted += counted
-}
+func (o omittedFindings) total() int { return o.stored + o.counted }
 
-func (o *omittedFindings) text() string {
-	if o.stored+o.counted == 0 {
-		return ""
-	}
+func (o omittedFindings) text(kinds string) string {
 	hint := "details not stored"
 	switch {
 	case o.counted == 0:
@@ -63,7 +66,7 @@ func (o *omittedFindings) text() string {
 	case o.stored > 0:
 		hint = fmt.Sprintf("see --report FILE.json for %d of them; the rest were not stored", o.stored)
 	}
-	return fmt.Sprintf("  %s of %s in this scenario: %s\n", cli.Plural(int64(o.stored+o.counted), "more finding"), cli.Plural(int64(len(o.kinds)), "kind"), hint)
+	return fmt.Sprintf("  %s of %s: %s", cli.Plural(int64(o.total()), "more finding"), kinds, hint)
 }
 
 // findingHeading names the scenario and, where relevant, the invariant,

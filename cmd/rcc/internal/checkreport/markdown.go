@@ -44,8 +44,8 @@ func (m *markdown) table(head ...string) {
 
 func (m *markdown) row(cells ...string) { m.WriteString("| " + strings.Join(cells, " | ") + " |\n") }
 
-// writeMarkdown writes the summary, the evidence for each scenario that did not
-// pass, and a table of all outcomes.
+// writeMarkdown writes the summary, the evidence for the scenarios that did not
+// pass, a table of all outcomes, and the causes.
 func (r *Report) writeMarkdown(w io.Writer) error {
 	var m markdown
 	m.WriteString("# rcc check: " + inline(r.Verdict) + "\n")
@@ -53,17 +53,19 @@ func (r *Report) writeMarkdown(w io.Writer) error {
 	if r.Program != nil && r.Program.Hint != "" {
 		m.code("hint: " + r.Program.Hint)
 	}
+	causes := r.causes()
 	for i := range r.Results {
 		result := &r.Results[i]
 		note := r.knownFailingNote(result)
 		if result.Outcome == conformance.Pass && note == "" || result.Reason == conformance.ReasonFailFast || result.Reason == ReasonNoControl {
 			continue
 		}
-		var evidence strings.Builder
-		evidence.WriteString(strings.TrimSpace(ResultLine(result, note, Style{})) + "\n")
-		r.writeFindings(&evidence, result, Style{Width: markdownWidth})
+		evidence := r.evidence(result, causes, Style{Width: markdownWidth})
+		if onlyRepeats := len(result.Findings) > 0 && evidence == ""; onlyRepeats && note == "" && result.Why() == "" {
+			continue
+		}
 		m.WriteString("\n## " + inline(result.ID+" "+result.Name) + "\n")
-		m.code(evidence.String())
+		m.code(strings.TrimSpace(ResultLine(result, note, Style{})) + "\n" + evidence)
 	}
 	if len(r.Left) > 0 {
 		m.WriteString("\n## Not cleaned up\n")
@@ -78,6 +80,10 @@ func (r *Report) writeMarkdown(w io.Writer) error {
 			outcome += " (known)"
 		}
 		m.row(inline(result.ID), inline(result.Name), inline(string(result.Class)), outcome, Seconds(result.Duration))
+	}
+	if len(causes) > 0 {
+		m.WriteString("\n## Causes, worst first\n")
+		m.code(causesText(causes, markdownWidth))
 	}
 	_, err := io.WriteString(w, m.String())
 	return err

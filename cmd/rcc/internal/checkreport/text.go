@@ -22,17 +22,21 @@ type Style struct {
 	Tree  bool // include a line per scenario, grouped by family
 }
 
-// Text formats the report: results by family, findings, invariant totals and the
+// Text formats the report: results by family, findings, invariant totals, causes and the
 // summary line.
 func (r *Report) Text(style Style) string {
 	var b strings.Builder
 	if style.Tree {
 		r.writeTree(&b, style)
 	}
+	causes := r.causes()
 	for i := range r.Results {
-		r.writeFindings(&b, &r.Results[i], style)
+		b.WriteString(r.evidence(&r.Results[i], causes, style))
 	}
 	r.writeInvariants(&b, style)
+	if len(causes) > 0 {
+		b.WriteString("\nCauses, worst first:\n" + causesText(causes, style.Width))
+	}
 	if r.Program != nil && r.Program.Hint != "" {
 		b.WriteString("\nhint: " + escape.Printable(r.Program.Hint) + "\n")
 	}
