@@ -70,7 +70,7 @@ func (t *transactor) write(ctx context.Context, txn *transaction) (committed boo
 	last := t.unpack(txn)
 	t.pending.track(txn.records)
 	// kgo retries a batch without end, and cannot abandon one that the broker may have written.
-	defer time.AfterFunc(2*t.timeout, func() { t.fail(restartError(t.stuckError())) }).Stop()
+	defer time.AfterFunc(2*t.timeout, func() { t.fail(stopError(t.stuckError())) }).Stop()
 	pending.Add(len(txn.records))
 	txn.groups = t.flushGroups(txn.records)
 	for n, group := range txn.groups {

@@ -52,7 +52,7 @@ func (t *transactor) settle(txn *transaction, committed bool, err error, took ti
 		_, e := txn.failedInput()
 		return e
 	case lasts || (err != nil && !mayPass(err)):
-		return restartError(err)
+		return stopError(err)
 	}
 
 	t.w.log.aborts.warn("err", cmp.Or(err, txn.failure))
@@ -177,9 +177,20 @@ func mayPass(err error) bool {
 	return !fromBroker || code.Retriable || code == kerr.ConcurrentTransactions || code == kerr.UnknownServerError
 }
 
-func restartError(err error) error {
+// stopError says what the operator should do after a transaction's failure has stopped Run.
+func stopError(err error) error {
+	const lasting = "a transaction has failed: %w; no output is lost, but a restart will fail too until %s"
 	hint := ""
 	switch {
+	case errors.Is(err, kerr.UnsupportedVersion):
+		return fmt.Errorf(lasting, err, "the broker and kgo.MaxVersions allow the transactions of Kafka 2.5 (see docs/brokers.md)")
+	case errors.Is(err, kerr.UnsupportedForMessageFormat):
+		return fmt.Errorf(lasting, err, "the topic's message.format.version is at least 0.11")
+	case errors.Is(err, kerr.InvalidTransactionTimeout):
+		return fmt.Errorf(lasting, err, "kgo.TransactionTimeout is within the broker's transaction.max.timeout.ms")
+	case errors.Is(err, kerr.TransactionalIDAuthorizationFailed), errors.Is(err, kerr.GroupAuthorizationFailed),
+		errors.Is(err, kerr.TopicAuthorizationFailed), errors.Is(err, kerr.ClusterAuthorizationFailed):
+		return fmt.Errorf(lasting, err, "the missing ACL is granted (see docs/security.md#acls)")
 	case errors.Is(err, kerr.ProducerFenced), errors.Is(err, kerr.InvalidProducerEpoch):
 		hint = "; another instance has this kgo.TransactionalID, or a transaction has timed out"
 	case errors.Is(err, kerr.InvalidProducerIDMapping):

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
@@ -307,6 +308,34 @@ func TestFencedWorkerStops(t *testing.T) {
 		require.ErrorContains(t, m.wait(), "a restart is safe")
 		require.Equal(t, "a0", f.output())
 	})
+}
+
+func TestTransformSaysWhenARestartCannotHelp(t *testing.T) {
+	refuse := func(key kmsg.Key, code *kerr.Error) func(*fixture) {
+		return func(f *fixture) { f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{key}, Err: code, Count: -1}) }
+	}
+	for name, tt := range map[string]struct {
+		prepare func(*fixture)
+		remedy  string
+	}{
+		"Kafka 2.4":        {func(f *fixture) { f.Advertise(kversion.V2_4_0()) }, "Kafka 2.5"},
+		"no transactions":  {refuse(kmsg.InitProducerID, kerr.UnsupportedVersion), "Kafka 2.5"},
+		"message format":   {refuse(kmsg.TxnOffsetCommit, kerr.UnsupportedForMessageFormat), "message.format.version"},
+		"timeout":          {refuse(kmsg.InitProducerID, kerr.InvalidTransactionTimeout), "transaction.max.timeout.ms"},
+		"ACL of the ID":    {refuse(kmsg.InitProducerID, kerr.TransactionalIDAuthorizationFailed), "ACL"},
+		"ACL of the group": {refuse(kmsg.TxnOffsetCommit, kerr.GroupAuthorizationFailed), "ACL"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withOutput(t, 1, func(t *testing.T, f *fixture) {
+				f.produce(0, "a")
+				tt.prepare(f)
+				err := f.startTransform(rcworker.Config{Transform: copyAfter(slowAt("", 0))}).wait()
+				require.Error(t, err)
+				require.Regexp(t, "a restart will fail too until .*"+tt.remedy, err.Error())
+				require.NotContains(t, err.Error(), "a restart is safe")
+			})
+		})
+	}
 }
 
 func TestFencedWorkerStopsWhenItOnlyPassesMarkers(t *testing.T) {

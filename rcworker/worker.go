@@ -155,7 +155,8 @@ const requestTimeout = 8 * time.Second
 //   - a [*HandlerError], for the lowest failed record of the partition that failed first. The text then says
 //     whether the group can be moved past that record without losing others;
 //   - the reason why [Config.DeadLetterTopic] cannot be used;
-//   - with Transform, an [*OutputError] or the failure of a transaction, after which a restart is safe;
+//   - with Transform, an [*OutputError] or the failure of a transaction. A restart loses no output, and the
+//     text says if the broker, an ACL or a setting must change first;
 //   - a poll error for which [rcconsumer.NeedsAction] is true;
 //   - [ErrDrainTimeout], in which case a handler that ignores its context may still be running;
 //   - [ErrPartitionLost], or the failure of the last commit or a timeout after it.

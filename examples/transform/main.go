@@ -29,7 +29,7 @@ func main() {
 		log.Fatal(err)
 	}
 	if err := serve(ctx, cmp.Or(os.Getenv("BROKER"), "localhost:9092"), cmp.Or(os.Getenv("INSTANCE"), host)); err != nil {
-		log.Fatal(err) // a restart is safe
+		log.Fatal(err) // a restart neither loses nor repeats an output
 	}
 }
 
