@@ -2,8 +2,10 @@ package main
 
 import (
 	"flag"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -29,7 +31,7 @@ func TestBrokerMatrix(t *testing.T) {
 	kafka := func(version string) matrixBroker { return matrixBroker{name: "Kafka " + version, local: version} }
 	kfake := matrixBroker{name: "kfake", local: "kfake"}
 	t.Run("standard", func(t *testing.T) {
-		rewriteMatrix(t, "standard", "1", kafka("3.7.2"), kafka("3.9.2"), kafka("4.0.1"), kafka("4.4.0"), kfake,
+		rewriteMatrix(t, "standard", "1", kafka("2.8.2"), kafka("3.7.2"), kafka("3.9.2"), kafka("4.0.1"), kafka("4.4.0"), kfake,
 			matrixBroker{name: "Tansu 0.6.0", start: startTansu}, matrixBroker{name: "librdkafka 2.16.1 mock", start: startMock})
 	})
 	t.Run("share", func(t *testing.T) { rewriteMatrix(t, "share", "3", kafka("4.2.1"), kafka("4.4.0"), kfake) })
@@ -38,13 +40,13 @@ func TestBrokerMatrix(t *testing.T) {
 	})
 }
 
-// rewriteMatrix replaces the generated part of matrixPage for a profile.
+// rewriteMatrix replaces the generated part of matrixPage for a profile. A broker that -run leaves out keeps its column.
 func rewriteMatrix(t *testing.T, profile, nodes string, brokers ...matrixBroker) {
 	matrix, dir := []string{"check", "matrix", "--markdown"}, t.ArtifactDir()
 	for _, broker := range brokers {
 		report := filepath.Join(dir, broker.name+".json")
-		matrix = append(matrix, report)
 		t.Run(broker.name, func(t *testing.T) {
+			matrix = append(matrix, report)
 			target := []string{"--local", broker.local, "--local-nodes", nodes}
 			if broker.local == "" {
 				target = []string{"-b", broker.start(t)}
@@ -62,7 +64,47 @@ func rewriteMatrix(t *testing.T, profile, nodes string, brokers ...matrixBroker)
 	page, err := os.ReadFile(matrixPage)
 	require.NoError(t, err)
 	before, rest, _ := strings.Cut(string(page), begin)
-	_, after, found := strings.Cut(rest, end)
+	old, after, found := strings.Cut(rest, end)
 	require.True(t, found, "%s lacks %q or %q", matrixPage, begin, end)
-	require.NoError(t, os.WriteFile(matrixPage, []byte(before+begin+table+end+after), 0o644))
+	require.NoError(t, os.WriteFile(matrixPage, []byte(before+begin+mergeColumns(t, brokers, old, table)+end+after), 0o644))
+}
+
+// mergeColumns returns a table with the rows of fresh. A broker's cells come from old if fresh lacks them.
+func mergeColumns(t *testing.T, brokers []matrixBroker, old, fresh string) string {
+	_, cells := parseMatrix(old)
+	rows, freshCells := parseMatrix(fresh)
+	maps.Copy(cells, freshCells)
+	var lines []string
+	for _, row := range rows {
+		line := []string{row}
+		for _, broker := range brokers {
+			cell, found := cells[matrixCell{row, broker.name}]
+			require.True(t, found, "%s has no result for %q: run it too", broker.name, row)
+			line = append(line, cell)
+		}
+		lines = append(lines, "| "+strings.Join(line, " | ")+" |\n")
+	}
+	return strings.Join(slices.Insert(lines, 1, strings.Repeat("|---", len(brokers)+1)+"|\n"), "")
+}
+
+type matrixCell struct{ row, column string }
+
+// parseMatrix returns the row labels and the cells of a Markdown table, including its header.
+func parseMatrix(table string) (rows []string, cells map[matrixCell]string) {
+	cells = map[matrixCell]string{}
+	var columns []string
+	for line := range strings.Lines(table) {
+		if !strings.HasPrefix(line, "| ") {
+			continue
+		}
+		texts := strings.Split(strings.Trim(line, "| \n"), " | ")
+		if columns == nil {
+			columns = texts
+		}
+		rows = append(rows, texts[0])
+		for i, text := range texts {
+			cells[matrixCell{texts[0], columns[i]}] = text
+		}
+	}
+	return rows, cells
 }

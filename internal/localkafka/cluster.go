@@ -1,5 +1,5 @@
-// Package localkafka runs Apache Kafka brokers in KRaft mode on loopback, for
-// tests and the rcc command.
+// Package localkafka runs Apache Kafka brokers on loopback, for tests and the rcc
+// command. They use KRaft, or ZooKeeper before Kafka 3.0.
 //
 // It requires Java. The first use of a Kafka version also requires Maven, which
 // downloads the jars into the user's cache directory. Each cluster has a
@@ -140,6 +140,9 @@ func (c Config) validate() error {
 	if !versionPattern.MatchString(c.Version) {
 		return fmt.Errorf("localkafka: invalid Kafka version %q, want a version such as %s", c.Version, DefaultVersion)
 	}
+	if c.usesZooKeeper() && len(c.FormatArgs) > 0 {
+		return fmt.Errorf("localkafka: Kafka %s uses ZooKeeper, and takes no FormatArgs", c.Version)
+	}
 	return nil
 }
 
@@ -153,6 +156,7 @@ type Cluster struct {
 	archive    string // class data archive that the JVMs read, if any
 	dumpFile   string // class data archive that the broker writes when it stops, if any
 	nodes      []*Node
+	zooKeeper  *zooKeeper // nil with KRaft
 	ports      *reservation
 	supervisor *supervisor
 
@@ -210,6 +214,11 @@ func (c *Cluster) open(ctx context.Context) (err error) {
 	if c.ports, err = reservePorts(c.config.Nodes * listeners); err != nil {
 		return err
 	}
+	if c.config.usesZooKeeper() {
+		if c.zooKeeper, err = c.startZooKeeper(); err != nil {
+			return err
+		}
+	}
 	if err := c.createNodes(listeners); err != nil {
 		return err
 	}
@@ -223,12 +232,14 @@ func (c *Cluster) open(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if err := c.format(ctx); err != nil {
-		return err
+	if !c.config.usesZooKeeper() {
+		if err := c.format(ctx); err != nil {
+			return err
+		}
 	}
 	logf(c.config.Log, "starting %d broker(s) of Apache Kafka %s", len(c.nodes), c.config.Version)
 	for _, n := range c.nodes {
-		if err := n.launch(); err != nil {
+		if err := n.launch(ctx); err != nil {
 			return err
 		}
 	}

@@ -12,11 +12,19 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"text/template"
 )
 
 var versionPattern = regexp.MustCompile(`^[0-9]+\.[0-9]+\.[0-9]+$`)
+
+// majorVersion returns the first number of a version that matches versionPattern.
+func majorVersion(version string) int {
+	first, _, _ := strings.Cut(version, ".")
+	major, _ := strconv.Atoi(first)
+	return major
+}
 
 // pomText is the Maven POM template for one Kafka version, its dependencies and
 // a logging backend.
@@ -27,7 +35,7 @@ var pomText string
 var pomTemplate = template.Must(template.New("pom").Parse(pomText))
 
 // These configurations log warnings to standard error, which keeps a tool's
-// standard output clean. Kafka 4 uses Log4j 2, and Kafka 3 uses reload4j.
+// standard output clean. Kafka 4 uses Log4j 2, and earlier versions use reload4j.
 const (
 	log4j2Config = `rootLogger.level=warn
 rootLogger.appenderRef.stderr.ref=stderr
@@ -142,7 +150,7 @@ func renderPom(version string) ([]byte, error) {
 	data := struct {
 		Version string
 		Log4j2  bool
-	}{version, !strings.HasPrefix(version, "3.")}
+	}{version, majorVersion(version) >= 4}
 	if err := pomTemplate.Execute(&b, data); err != nil {
 		return nil, fmt.Errorf("localkafka: pom: %w", err)
 	}

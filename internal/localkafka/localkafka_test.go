@@ -32,7 +32,14 @@ func TestMain(m *testing.M) {
 }
 
 func TestKillKeepsDataAndAddress(t *testing.T) {
-	c := kafkatest.Real(t, kafkatest.Config{Control: true})
+	t.Run("WithKRaft", func(t *testing.T) { killAndRestart(t, kafkatest.Config{Control: true}) })
+	t.Run("WithZooKeeper", func(t *testing.T) {
+		killAndRestart(t, kafkatest.Config{Version: localkafka.ZooKeeperVersion, Private: true})
+	})
+}
+
+func killAndRestart(t *testing.T, config kafkatest.Config) {
+	c := kafkatest.Real(t, config)
 	topic := c.Topic(t, kafkatest.TopicConfig{})
 	c.Produce(t, topic, 0, kafkatest.Values("a", "b"))
 	node := c.Local().Node(0)

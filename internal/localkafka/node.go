@@ -96,8 +96,8 @@ func (n *Node) Running() bool {
 // Start restarts a stopped broker with the same data and ports, and waits until
 // it is registered and serves requests. It fails if the broker is running.
 //
-// After [Node.Kill], the controller keeps the old registration until
-// broker.session.timeout.ms expires (6 s unless overridden), which delays Start.
+// After [Node.Kill], the controller or ZooKeeper keeps the old registration until
+// the broker's session expires (6 s unless overridden), which delays Start.
 func (n *Node) Start(ctx context.Context) error {
 	n.lifecycleMu.Lock()
 	defer n.lifecycleMu.Unlock()
@@ -106,7 +106,7 @@ func (n *Node) Start(ctx context.Context) error {
 	}
 	ctx, cancel := withStartTimeout(ctx)
 	defer cancel()
-	if err := n.launch(); err != nil {
+	if err := n.launch(ctx); err != nil {
 		return err
 	}
 	return n.waitReady(ctx, []*Node{n})
@@ -201,21 +201,19 @@ func (n *Node) current() *process {
 }
 
 // launch starts the process and returns without waiting for it to be ready.
-func (n *Node) launch() error {
-	log, err := os.OpenFile(n.logFile(), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
-	if err != nil {
-		return fmt.Errorf("localkafka: %w", err)
+func (n *Node) launch(ctx context.Context) error {
+	if z := n.cluster.zooKeeper; z != nil {
+		if err := z.waitFreeID(ctx, n.ID()); err != nil {
+			return err
+		}
 	}
-	defer func() { _ = log.Close() }() // the broker has its own descriptor
 	args := n.cluster.brokerArgs()
 	if runtime.GOOS == "linux" {
 		args = append(args, "-XX:+UseTransparentHugePages")
 	}
 	cmd := exec.Command(n.cluster.java, append(args, "kafka.Kafka", n.settingsFile())...)
 	cmd.Dir = n.dir
-	cmd.Stdout = log
-	cmd.Stderr = log
-	proc, err := n.cluster.supervisor.start(cmd)
+	proc, err := n.cluster.supervisor.startWithLog(cmd, n.logFile())
 	if err != nil {
 		return fmt.Errorf("localkafka: node %d: %w", n.ID(), err)
 	}
@@ -242,17 +240,24 @@ func (n *Node) waitReady(ctx context.Context, want []*Node) error {
 		return fmt.Errorf("localkafka: %w", err)
 	}
 	defer client.Close()
-	exited := n.current().done()
+	return waitUntil(ctx, fmt.Sprint("node ", n.ID()), n.current(), n.logFile(), func() error { return n.checkReady(ctx, client, want) })
+}
+
+// probeTimeout limits one check of whether a server is ready.
+const probeTimeout = 5 * time.Second
+
+// waitUntil calls check until it returns nil. It fails early if the server's process exits.
+func waitUntil(ctx context.Context, server string, proc *process, logFile string, check func() error) error {
 	for {
-		reason := n.checkReady(ctx, client, want)
+		reason := check()
 		if reason == nil {
 			return nil
 		}
 		select {
-		case <-exited:
-			return fmt.Errorf("localkafka: node %d exited during startup; its log ends with:\n%s", n.ID(), n.LogTail(20))
+		case <-proc.done():
+			return fmt.Errorf("localkafka: %s exited during startup; its log ends with:\n%s", server, tail(logFile, 20))
 		case <-ctx.Done():
-			return fmt.Errorf("localkafka: node %d is not ready: %w (%w); its log ends with:\n%s", n.ID(), ctx.Err(), reason, n.LogTail(20))
+			return fmt.Errorf("localkafka: %s is not ready: %w (%w); its log ends with:\n%s", server, ctx.Err(), reason, tail(logFile, 20))
 		case <-time.After(50 * time.Millisecond):
 		}
 	}
@@ -261,7 +266,7 @@ func (n *Node) waitReady(ctx context.Context, want []*Node) error {
 // checkReady sends one Metadata request to the node and checks that it lists
 // every broker in want. Metadata omits fenced brokers.
 func (n *Node) checkReady(ctx context.Context, client *kgo.Client, want []*Node) error {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = []kmsg.MetadataRequestTopic{} // brokers only

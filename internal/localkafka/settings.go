@@ -64,27 +64,31 @@ func (n *Node) settings() map[string]string {
 // membershipSettings returns the node's ID, listener, quorum, storage and rack
 // configs.
 func (n *Node) membershipSettings() map[string]string {
-	var voters []string
-	for _, v := range n.cluster.nodes {
-		voters = append(voters, fmt.Sprintf("%d@%s", v.ID(), loopback(v.controllerPort)))
-	}
 	advertised := []string{clientListener + "://" + n.Addr()}
 	protocols := []string{clientListener + ":PLAINTEXT", controllerListener + ":PLAINTEXT"}
 	for _, name := range sortedKeys(n.cluster.config.Listeners) {
 		advertised = append(advertised, name+"://"+n.listenerAddrs[name])
 		protocols = append(protocols, name+":"+n.cluster.config.Listeners[name])
 	}
-	controller := controllerListener + "://" + loopback(n.controllerPort)
 	s := map[string]string{
 		"advertised.listeners":           strings.Join(advertised, ","),
-		"controller.listener.names":      controllerListener,
-		"controller.quorum.voters":       strings.Join(voters, ","),
 		"inter.broker.listener.name":     clientListener,
 		"listener.security.protocol.map": strings.Join(protocols, ","),
-		"listeners":                      strings.Join(append(advertised, controller), ","),
+		"listeners":                      strings.Join(advertised, ","),
 		"log.dirs":                       strings.Join(n.logDirs(), ","),
-		"node.id":                        strconv.Itoa(int(n.ID())),
-		"process.roles":                  "broker,controller",
+	}
+	id := strconv.Itoa(int(n.ID()))
+	if z := n.cluster.zooKeeper; z != nil {
+		s["broker.id"] = id
+		s["zookeeper.connect"] = z.addr
+		s["zookeeper.connection.timeout.ms"] = "60000" // the default is the session timeout, too short for a start on a busy machine
+		s["zookeeper.session.timeout.ms"] = "6000"
+	} else {
+		s["controller.listener.names"] = controllerListener
+		s["controller.quorum.voters"] = n.cluster.voters()
+		s["listeners"] += "," + controllerListener + "://" + loopback(n.controllerPort)
+		s["node.id"] = id
+		s["process.roles"] = "broker,controller"
 	}
 	if n.index < len(n.cluster.config.Racks) && n.cluster.config.Racks[n.index] != "" {
 		s["broker.rack"] = n.cluster.config.Racks[n.index]
@@ -92,16 +96,27 @@ func (n *Node) membershipSettings() map[string]string {
 	return s
 }
 
+func (c *Cluster) voters() string {
+	var voters []string
+	for _, n := range c.nodes {
+		voters = append(voters, fmt.Sprintf("%d@%s", n.ID(), loopback(n.controllerPort)))
+	}
+	return strings.Join(voters, ",")
+}
+
 func (n *Node) writeFiles() error {
 	if err := os.MkdirAll(n.dataDir(), 0o700); err != nil {
 		return err
 	}
-	settings := n.settings()
+	return writeProperties(n.settingsFile(), n.settings())
+}
+
+func writeProperties(file string, settings map[string]string) error {
 	var b strings.Builder
 	for _, key := range sortedKeys(settings) {
 		fmt.Fprintf(&b, "%s=%s\n", key, escapeProperty(settings[key]))
 	}
-	return os.WriteFile(n.settingsFile(), []byte(b.String()), 0o600)
+	return os.WriteFile(file, []byte(b.String()), 0o600)
 }
 
 // escapeProperty escapes backslashes and line breaks for java.util.Properties.

@@ -112,6 +112,18 @@ func (s *supervisor) start(cmd *exec.Cmd) (*process, error) {
 	return p, nil
 }
 
+// startWithLog is like start, and appends the output of cmd to a file.
+func (s *supervisor) startWithLog(cmd *exec.Cmd, file string) (*process, error) {
+	log, err := os.OpenFile(file, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = log.Close() }() // the child has its own descriptor
+	cmd.Stdout = log
+	cmd.Stderr = log
+	return s.start(cmd)
+}
+
 // wait reaps the process and unregisters its PID, which the OS may then reuse.
 func (s *supervisor) wait(p *process) {
 	err := p.cmd.Wait()

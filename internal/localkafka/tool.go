@@ -135,10 +135,10 @@ func lastLines(b []byte, n int) string {
 	return strings.Join(lines[max(0, len(lines)-n):], "\n")
 }
 
-// DumpLogSegments returns the class name of that tool in Kafka 3.x or in
+// DumpLogSegments returns the class name of that tool before Kafka 4.0 or in
 // [DefaultVersion].
 func DumpLogSegments(version string) string {
-	if strings.HasPrefix(version, "3.") {
+	if majorVersion(version) < 4 {
 		return "kafka.tools.DumpLogSegments"
 	}
 	return "org.apache.kafka.tools.DumpLogSegments"

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/localkafka"
 )
 
 // program describes a test program and its expected behaviour.
@@ -102,20 +103,30 @@ func TestProgramsRunUnchanged(t *testing.T) {
 	// quickly a rebalance completes.
 	fake := kfake.BrokerConfigs(map[string]string{"group.consumer.heartbeat.interval.ms": "200"})
 	kafkatest.Each(t, kafkatest.Config{Fake: []kfake.Opt{fake}}, func(t *testing.T, cluster *kafkatest.Cluster) {
-		data := newFixture(t, cluster)
-		rows := make([]result, len(programs()))
-		t.Run("programs", func(t *testing.T) {
-			for i, p := range programs() {
-				t.Run(p.String(), func(t *testing.T) {
-					t.Parallel()
-					rows[i] = result{program: p, edited: built.edited[p.name]}
-					require.Positive(t, rows[i].edited.imports, "imports of kgo")
-					rows[i].run(t, data, built)
-				})
-			}
-		})
-		t.Log("\n" + table(rows))
+		compareVariants(t, cluster, built)
 	})
+}
+
+// Kafka 2.8 has no topic IDs in Fetch, and only the classic group protocol.
+func TestRealProgramsRunOnKafkaWithZooKeeper(t *testing.T) {
+	cluster := kafkatest.Real(t, kafkatest.Config{Version: localkafka.ZooKeeperVersion, Private: true})
+	compareVariants(t, cluster, build(t, programs()...))
+}
+
+func compareVariants(t *testing.T, cluster *kafkatest.Cluster, built binaries) {
+	data := newFixture(t, cluster)
+	rows := make([]result, len(programs()))
+	t.Run("programs", func(t *testing.T) {
+		for i, p := range programs() {
+			t.Run(p.String(), func(t *testing.T) {
+				t.Parallel()
+				rows[i] = result{program: p, edited: built.edited[p.name]}
+				require.Positive(t, rows[i].edited.imports, "imports of kgo")
+				rows[i].run(t, data, built)
+			})
+		}
+	})
+	t.Log("\n" + table(rows))
 }
 
 // run runs both variants with separate groups and output topics, and requires
