@@ -12,19 +12,25 @@ import (
 
 // These tests run the commands with which docs/brokers.md checks that a broker keeps its markers.
 
+// Redpanda's Cloud Topics remove the markers of old data, and keep the transactional bit.
 func TestMarkerCheckFindsRemovedMarkers(t *testing.T) {
 	t.Parallel()
 	plain := func(offset int64) batchtest.Batch { return batchtest.Data(offset, offset) }
 	txn := func(offset int64) batchtest.Batch { return plain(offset).Txn(7) }
-	for name, log := range map[string]batchtest.Log{
-		"all":                      {txn(0), txn(2), plain(4)},
-		"old ones":                 {txn(0), txn(2), batchtest.Commit(3, 7)},
-		"old ones, between fences": {plain(0), txn(2), txn(5), batchtest.Commit(6, 7)},
+	for name, tt := range map[string]struct {
+		log     batchtest.Log
+		records string
+	}{
+		"all":                      {batchtest.Log{txn(0), txn(2), plain(4)}, "0 2 4 "},
+		"old ones":                 {batchtest.Log{txn(0), txn(2), batchtest.Commit(3, 7)}, "0 2 "},
+		"old ones, between fences": {batchtest.Log{plain(0), txn(2), txn(5), batchtest.Commit(6, 7)}, "0 2 5 "},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cluster, _ := ordersCluster(t, 1)
-			cluster.ForgeLog(t, "orders", nil, log...)
+			cluster.ForgeLog(t, "orders", nil, tt.log...)
 			require.Contains(t, string(requireExit(t, cli.ExitUndecided, "count", "orders", "-b", cluster.Addrs()[0])), "UNKNOWN")
+			printed := requireExit(t, cli.ExitOK, "consume", "orders", "-b", cluster.Addrs()[0], "--until", "stable", "-f", "%o ")
+			require.Equal(t, tt.records, string(printed), "the default needs no markers")
 		})
 	}
 }
