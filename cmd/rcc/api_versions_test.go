@@ -47,12 +47,16 @@ func TestDemoWithLowerApiVersions(t *testing.T) {
 	require.Equal(t, cli.ExitOK, code, stderr)
 }
 
-// Tansu closes the connection at v5, and the mock's response is malformed from v3 on.
+// Tansu closes the connection if v5 names a cluster, and the mock's response is malformed from v3 on.
 func TestDialReachesNonconformingBrokers(t *testing.T) {
 	for _, start := range []func(*testing.T) string{startTansu, startMock} {
 		a, seeds := cli.NewApp(nil, nil, nil), []string{start(t)}
 		client, err := a.Dial(t.Context(), seeds, a.ClientOptions("test", seeds))
 		require.NoError(t, err)
-		client.Close()
+		t.Cleanup(client.Close)
+		metadata, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), client)
+		require.NoError(t, err)
+		_, err = kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), client.Broker(int(metadata.Brokers[0].NodeID)))
+		require.NoError(t, err)
 	}
 }

@@ -5,6 +5,7 @@ package cli
 // lower version tells those brokers from a wrong setting.
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync/atomic"
@@ -25,7 +26,9 @@ var apiVersionsFallbacks = []int16{4, 2, 0}
 func (a *App) negotiate(ctx context.Context, seeds []string, opts []kgo.Opt) (*kgo.Client, error) {
 	first := new(handshake)
 	client, firstErr := a.dialOnce(ctx, seeds, append(slices.Clone(opts), kgo.WithHooks(first)))
-	if !first.mayNeedLowerVersion(firstErr) {
+	if firstErr == nil && first.ignoredVersion(ctx, client, a.pingTimeout()) {
+		client.Close()
+	} else if !first.mayNeedLowerVersion(firstErr) {
 		return client, firstErr
 	}
 	for _, version := range apiVersionsFallbacks {
@@ -37,6 +40,7 @@ func (a *App) negotiate(ctx context.Context, seeds []string, opts []kgo.Opt) (*k
 			a.maxVersions.Store(versions)
 			return client, err
 		}
+		firstErr = cmp.Or(firstErr, err)
 		if !next.mayNeedLowerVersion(err) {
 			break
 		}
@@ -45,7 +49,35 @@ func (a *App) negotiate(ctx context.Context, seeds []string, opts []kgo.Opt) (*k
 }
 
 // handshake is a kgo hook that records whether a client got past ApiVersions.
-type handshake struct{ began, passed atomic.Bool }
+type handshake struct {
+	began, passed atomic.Bool
+	responses     atomic.Int32 // to ApiVersions
+	responder     atomic.Int32 // kgo's ID of the seed that sent the latest
+}
+
+// OnBrokerRead implements [kgo.HookBrokerRead].
+func (h *handshake) OnBrokerRead(meta kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, err error) {
+	if key == kmsg.ApiVersions.Int16() && err == nil {
+		h.responses.Add(1)
+		h.responder.Store(meta.NodeID)
+	}
+}
+
+// ignoredVersion reports whether a seed has accepted v5 without supporting it. That can work by chance, because a
+// request to a seed leaves the new fields empty. The connections to the brokers from its metadata would then fail.
+func (h *handshake) ignoredVersion(ctx context.Context, client *kgo.Client, timeout time.Duration) bool {
+	if h.responses.Load() > 1 { // it has made kgo use a lower version
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	req := kmsg.NewPtrApiVersionsRequest()
+	software := client.OptValues(kgo.SoftwareNameAndVersion)
+	req.ClientSoftwareName = software[0].(string)
+	req.ClientSoftwareVersion = software[1].(string)
+	resp, err := req.RequestWith(ctx, client.Broker(int(h.responder.Load())))
+	return err == nil && resp.Version <= apiVersionsFallbacks[0] // kgo has used the highest that it advertises
+}
 
 // OnBrokerWrite implements [kgo.HookBrokerWrite].
 func (h *handshake) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
