@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
@@ -47,16 +49,27 @@ func TestDemoWithLowerApiVersions(t *testing.T) {
 	require.Equal(t, cli.ExitOK, code, stderr)
 }
 
-// Tansu closes the connection if v5 names a cluster, and the mock's response is malformed from v3 on.
-func TestDialReachesNonconformingBrokers(t *testing.T) {
-	for _, start := range []func(*testing.T) string{startTansu, startMock} {
-		a, seeds := cli.NewApp(nil, nil, nil), []string{start(t)}
-		client, err := a.Dial(t.Context(), seeds, a.ClientOptions("test", seeds))
-		require.NoError(t, err)
-		t.Cleanup(client.Close)
-		metadata, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), client)
-		require.NoError(t, err)
-		_, err = kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), client.Broker(int(metadata.Brokers[0].NodeID)))
-		require.NoError(t, err)
+// Tansu closes the connection if v5 names a cluster, and returns no partition for a Fetch without a wait.
+func TestCommandsReadFromTansu(t *testing.T) {
+	a, seeds := cli.NewApp(nil, nil, nil), []string{startTansu(t)}
+	client, err := a.Dial(t.Context(), seeds, a.ClientOptions("test", seeds))
+	require.NoError(t, err)
+	defer client.Close()
+	_, err = kadm.NewClient(client).CreateTopic(t.Context(), 1, 1, nil, "orders")
+	require.NoError(t, err)
+	require.NoError(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: "orders", Value: []byte("v")}).FirstErr())
+	for _, args := range []string{
+		"consume orders -e stable", "lag orders", "explain orders/0@0", "count orders", "timeline orders", "check audit orders", "txn blocked orders",
+	} {
+		code, stdout, stderr := brokerCommand{args: args}.run(t, &shop{connection: []string{"-b", seeds[0]}})
+		require.Equal(t, cli.ExitOK, code, "%s: %s%s", args, stdout, stderr)
 	}
+}
+
+// The mock's response to ApiVersions is malformed from v3 on.
+func TestDialReachesLibrdkafkaMock(t *testing.T) {
+	a, seeds := cli.NewApp(nil, nil, nil), []string{startMock(t)}
+	client, err := a.Dial(t.Context(), seeds, a.ClientOptions("test", seeds))
+	require.NoError(t, err)
+	client.Close()
 }

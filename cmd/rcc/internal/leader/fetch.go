@@ -77,13 +77,17 @@ func (c *Client) SampleOffsets(ctx context.Context, partitions []*Partition) {
 	})
 }
 
+// sampleWait is positive, because some brokers take the wait as the time limit of the read, and report
+// nothing without one. Kafka responds at once, since the request has no minimum size.
+const sampleWait = 100 * time.Millisecond
+
 // fetchAtEnd fetches at the high watermarks.
 func (c *Client) fetchAtEnd(ctx context.Context, node int32, led []*Partition) (result broker.FetchResult, took time.Duration, err error) {
 	cursors := make([]*Cursor, len(led))
 	for i, p := range led {
 		cursors[i] = &Cursor{Partition: p, Next: p.HW, Size: 1}
 	}
-	spec := fetchSpec{isolation: broker.ReadCommitted, maxBytes: min(baseResponseBytes, c.maxBytes())}
+	spec := fetchSpec{isolation: broker.ReadCommitted, maxBytes: min(baseResponseBytes, c.maxBytes()), maxWait: sampleWait}
 	return c.fetchUnthrottled(ctx, node, spec, cursors)
 }
 
