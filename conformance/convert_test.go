@@ -46,6 +46,7 @@ func TestConstantsMatchHarness(t *testing.T) {
 	require.Equal(t, ReasonNoShareGroups, harness.ReasonNoShareGroups)
 	require.Equal(t, ReasonNoTiering, harness.ReasonNoTiering)
 	require.Equal(t, ReasonOneLogDir, harness.ReasonOneLogDir)
+	require.Equal(t, ReasonNoMarkers, harness.ReasonNoMarkers)
 	require.Equal(t, CauseUnavailable, harness.CauseUnavailable)
 	require.Equal(t, CauseTimeLimit, harness.CauseTimeLimit)
 	require.Equal(t, CauseInterrupted, harness.CauseInterrupted)

@@ -50,6 +50,7 @@ const (
 	ReasonNoTiering     = "no-tiered-storage"
 	ReasonNoShareGroups = "no-share-groups"
 	ReasonOneLogDir     = "one-log-dir"
+	ReasonNoMarkers     = "no-markers"
 	ReasonNotBuilt      = "not-built" // no run sets it, but a saved report may have it
 )
 

@@ -99,9 +99,9 @@ func (a FetchResult) DescribeRequest() string {
 	return fmt.Sprintf("fetch(isolation %d, offset %d)", a.Isolation, a.FetchOffset)
 }
 
-// WantLSO asserts the LSO of a Fetch response.
+// WantLSO asserts the LSO of a Fetch response, in the sense of [T.SameOffset].
 func (t *T) WantLSO(a FetchResult, want int64) bool {
-	if a.LastStableOffset == want {
+	if t.SameOffset(a.Partition, a.LastStableOffset, want) {
 		return true
 	}
 	report := t.ReportAs
@@ -136,6 +136,9 @@ func (t *T) WantBatchesUpTo(a FetchResult, want int64) {
 			break
 		}
 		if more.End() <= end {
+			if t.SameOffset(a.Partition, end, want) {
+				return
+			}
 			spec.MaxWait = LongMaxWait
 		}
 		end = more.End()
@@ -148,9 +151,13 @@ func (t *T) WantBatchesUpTo(a FetchResult, want int64) {
 // transactions, in any order. A transaction with no data in the response may be
 // missing, because brokers may trim the list or return less data.
 func (t *T) WantAbortedTxns(a FetchResult, want ...model.AbortedTxn) bool {
+	listed := a.AbortedTxns
+	if slices.ContainsFunc(listed, func(e model.AbortedTxn) bool { return !slices.Contains(want, e) }) {
+		listed = t.knownLog(a.Partition).NormalizeAborts(a.FetchObservation)
+	}
 	left := slices.Clone(want)
 	ok := true
-	for _, e := range a.AbortedTxns {
+	for _, e := range listed {
 		i := slices.Index(left, e)
 		if ok = ok && i >= 0; ok {
 			left = slices.Delete(left, i, i+1)
@@ -218,7 +225,7 @@ func (t *T) WantDelivered(p model.Partition, from int64, want ...int64) {
 // committed records. It returns the log.
 func (t *T) WantCommitted(p model.Partition, from int64) *model.Log {
 	l := t.ReadLog(p)
-	if !t.WaitLSOCondition(SettleTimeout, p, func() bool { return t.LSO(p) >= l.LSO() }) {
+	if !t.WaitLSOCondition(SettleTimeout, p, func() bool { return t.LSOReaches(p, l.LSO()) }) {
 		t.ReportAs(t.LivenessClass(), p, l.LSO(), fmt.Sprintf("LSO %d (derived from the log) within %v", l.LSO(), t.Scale(SettleTimeout)), fmt.Sprintf("LSO %d", t.LSO(p)))
 	}
 	got := t.DeliveredOffsets(p, from)

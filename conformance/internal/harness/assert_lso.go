@@ -19,14 +19,14 @@ func (t *T) WantEventualLSO(p model.Partition, want int64) bool {
 	lso := int64(-1)
 	reached := t.WaitUntil(t.Scale(LSOTimeout), "the last stable offset of "+p.String(), func() bool {
 		lso = t.FetchEndOffsets(p).LastStableOffset
-		return lso >= want
+		return t.reaches(p, lso, want)
 	})
 	expected, observed := fmt.Sprintf("LSO %d", want), fmt.Sprintf("LSO %d", lso)
 	if !reached {
 		t.ReportAs(Live, p, lso, fmt.Sprintf("%s within %s", expected, t.Scale(LSOTimeout)), observed)
 		return false
 	}
-	return t.ExpectAs(Must, lso == want, p, lso, expected, observed)
+	return t.ExpectAs(Must, lso <= want, p, lso, expected, observed)
 }
 
 // WantLSOAtHighWatermark asserts that the LSO reaches the current high
@@ -140,5 +140,8 @@ func (t *T) WaitLSOCondition(limit time.Duration, p model.Partition, condition f
 
 // TryWaitLSO reports whether the LSO becomes lso in time.
 func (t *T) TryWaitLSO(p model.Partition, lso int64) bool {
-	return t.WaitLSOCondition(SettleTimeout, p, func() bool { return t.LSO(p) == lso })
+	return t.WaitLSOCondition(SettleTimeout, p, func() bool { return t.SameOffset(p, t.LSO(p), lso) })
 }
+
+// LSOReaches reports whether the LSO is at least want, in the sense of [T.SameOffset].
+func (t *T) LSOReaches(p model.Partition, want int64) bool { return t.reaches(p, t.LSO(p), want) }

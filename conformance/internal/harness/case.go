@@ -30,6 +30,9 @@ type Case struct {
 	// DedicatedTopics disables topic sharing, for a scenario that alters or
 	// deletes topics.
 	DedicatedTopics bool
+	// MarkersOptional lets the scenario run on a cluster that serves no markers. [T.ReadLog] then
+	// returns what the producers wrote, so each transaction must end with an acknowledged request.
+	MarkersOptional bool
 	// NetworkFaults routes the scenario's connections through a fault injector.
 	NetworkFaults bool
 	Run           func(*T)

@@ -32,7 +32,13 @@ func (w *Producer) TryAddPartitions(ps ...model.Partition) Response {
 	w.MarkTxnStarted()
 	undo := w.MarkPartitionsAdded(ps...)
 	r := w.T.Retry("AddPartitionsToTxn", func() Response {
+		for _, p := range ps {
+			w.T.BeginWrite(p) // the broker may append a fence
+		}
 		e := w.T.Do(w.Coordinator(), w.lane(), req)
+		for _, p := range ps {
+			w.T.EndWrite(p, e.Err)
+		}
 		if e.Err != nil {
 			return Response{Exchange: e, Err: e.Err}
 		}
@@ -90,6 +96,7 @@ func (w *Producer) TryEndTxn(commit bool) Response {
 		return ResponseOf(w.T.Do(w.Coordinator(), w.lane(), req))
 	})
 	if r.OK() {
+		w.T.recordTxnEnd(w.TransactionalID, TxnOutcomeOf(commit))
 		w.handleEndTxn(r.Exchange.Response.(*kmsg.EndTxnResponse))
 	}
 	return r
@@ -151,7 +158,10 @@ func (t *T) MarkTxnEnding(name string) {
 // WaitMarker waits until a producer's nth marker is in the log and the LSO has
 // advanced accordingly.
 func (t *T) WaitMarker(p model.Partition, producerID int64, n int) {
-	if !t.WaitUntil(t.Scale(SettleTimeout), "a marker in "+p.String(), func() bool { return t.CountMarkers(p, producerID) >= n }) {
+	if t.markerless {
+		// An unseen marker can raise the high watermark at any time.
+		t.MarkWriteIndeterminate(p)
+	} else if !t.WaitUntil(t.Scale(SettleTimeout), "a marker in "+p.String(), func() bool { return t.CountMarkers(p, producerID) >= n }) {
 		t.ReportAs(Live, p, -1, "a marker in every partition of an ended transaction within "+t.Scale(SettleTimeout).String(),
 			"no marker for the producer")
 		t.Stop(Inconclusive, "an ended transaction has no marker in "+p.String())
@@ -199,9 +209,9 @@ func (t *T) lsoCaughtUp(p model.Partition) bool {
 	want := t.expectedLSO(p)
 	lso := t.LSO(p)
 	if want < 0 { // no transaction is open
-		return lso >= high
+		want = high
 	}
-	return lso >= want
+	return lso >= want || t.IsOpenFence(p, lso)
 }
 
 // TrySendEndTxn sends an EndTxn request without updating the producer's state.

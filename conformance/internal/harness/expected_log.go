@@ -271,6 +271,9 @@ func (e *ExpectedLog) WantFetches(l *model.Log, from, to int64, spec FetchSpec) 
 			from = next
 			deadline = time.Now().Add(e.T.Scale(SettleTimeout))
 		} else {
+			if e.T.NothingToFetch(e.Partition, from, to) {
+				break
+			}
 			spec.MaxWait = LongMaxWait
 			if time.Now().After(deadline) {
 				e.T.Inconclusivef("reading %s: no data at offset %d, below end offset %d", e.Partition, from, l.End)

@@ -30,7 +30,10 @@ func (t *T) ExpectedRecords(p model.Partition, isolation int8) ExpectedRecords {
 	if isolation == model.ReadCommitted {
 		w.End = l.LSO()
 		visible = l.VisibleOffsets
-		if !t.TryWaitLSO(p, w.End) {
+		if l.Produced && w.End == l.End {
+			// The last marker may still raise the high watermark.
+			t.WaitStable(p)
+		} else if !t.TryWaitLSO(p, w.End) {
 			t.Inconclusivef("the last stable offset of %s did not reach %d, the value derived from the log", p, w.End)
 		}
 	}
@@ -194,7 +197,12 @@ func (t *T) fetchMismatchesWith(w ExpectedRecords, spec FetchSpec) (faults []Mis
 		if a.End() > from {
 			from = a.End()
 			deadline = time.Now().Add(t.Scale(SettleTimeout))
-		} else if time.Now().After(deadline) {
+			continue
+		}
+		if t.NothingToFetch(p, from, w.End) {
+			break
+		}
+		if time.Now().After(deadline) {
 			return append(faults, Mismatch{from, fmt.Sprintf("no data is returned at offset %d, below end offset %d", from, w.End), MissingRecord, true})
 		}
 	}
@@ -231,7 +239,9 @@ func AbortedTxnMismatches(a FetchResult, w ExpectedRecords) (faults []Mismatch) 
 		}
 	}
 	add(ExtraRecord, model.U3(a.FetchObservation, w.Log))
-	add(MissingRecord, model.U4(a.FetchObservation, w.Log))
+	if !w.Log.Produced {
+		add(MissingRecord, model.U4(a.FetchObservation, w.Log))
+	}
 	add(MissingRecord, model.U5(a.FetchObservation))
 	return faults
 }

@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"fmt"
 	"time"
 
 	"example.com/readcommitted/conformance/internal/model"
@@ -9,8 +10,10 @@ import (
 // InterleavedLog is a shared fixture with two overlapping transactions, one of
 // them aborted, and a non-transactional record.
 type InterleavedLog struct {
-	Partition                              model.Partition
-	committedProducerID, AbortedProducerID int64
+	Partition model.Partition
+	Log       *model.Log
+	Aborted   model.AbortedTxn
+	Visible   []int64 // offsets of the committed and the non-transactional records
 }
 
 // WriteInterleavedLog writes 0..1 p1 | 2 p2 | 3 plain | 4 abort p2 | 5 commit p1, and
@@ -19,22 +22,21 @@ func (t *T) WriteInterleavedLog() InterleavedLog {
 	p := t.NewPartition()
 	w1 := t.NewProducer()
 	w2 := t.NewProducer()
-	out := InterleavedLog{Partition: p, committedProducerID: w1.ID, AbortedProducerID: w2.ID}
-	w1.Write(p, 2)
-	w2.Write(p, 1)
-	t.WriteNonTransactional(p, 1)
+	committed := w1.Write(p, 2)
+	aborted := model.AbortedTxn{ProducerID: w2.ID, FirstOffset: w2.Write(p, 1)}
+	plain := t.WriteNonTransactional(p, 1)
 	w2.Abort()
 	w1.Commit()
 	t.WaitStable(p)
 	l := t.ReadLog(p)
-	ok := l.End == 6 && len(l.Transactions) == 2 && l.Transactions[0].Outcome != model.Open && l.Transactions[1].Marker == 4
+	ok := len(l.Transactions) == 2 && l.Transactions[0].Outcome != model.Open && l.Transactions[1].Outcome != model.Open
 	t.Precondition(ok, "the log of %s is %s", p, l)
 	if !ok {
 		t.Inconclusivef("the log of %s does not match the produced data: %s", p, l)
 	}
 	t.ExpectSafe(Must, l.Transactions[0].Outcome == model.Committed && l.Transactions[1].Outcome == model.Aborted, p, 0,
 		"the transaction outcomes that EndTxn acknowledged", l.String())
-	return out
+	return InterleavedLog{Partition: p, Log: l, Aborted: aborted, Visible: []int64{committed, committed + 1, plain}}
 }
 
 // Sizes for scenarios that write large transactions.
@@ -62,4 +64,19 @@ type FetchSample struct {
 	From, End int64
 	Offsets   []int64
 	Received  time.Time
+}
+
+// DescribeOversized explains an unmet precondition if a response has more than its first batch
+// and the limit allow, and otherwise returns "". Clients accept such responses.
+func DescribeOversized(responses []FetchResult, limit int) string {
+	for _, a := range responses {
+		size := 0
+		for i := range a.Batches {
+			size += len(a.Batches[i].Raw)
+		}
+		if len(a.Batches) > 1 && size > limit {
+			return fmt.Sprintf("; the broker returned %d bytes for a limit of %d", size, limit)
+		}
+	}
+	return ""
 }

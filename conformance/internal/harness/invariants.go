@@ -30,6 +30,9 @@ func (t *T) checkInvariants() {
 			t.Try(func() { t.setLogStart(p, t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp)) })
 		}
 		t.checkRetention(p)
+		if reachable := end == nil || end.Cause == CauseStepFailed; reachable && !t.markerless && !t.markerMissing {
+			t.markerMissing = t.lacksMarker(p, l)
+		}
 	}
 	if !t.run.options.AssertionsOnly {
 		if unconfirmed := t.checkFetches(logs); unchecked == "" {
@@ -119,7 +122,7 @@ func (t *T) checkFetches(logs map[model.Partition]*model.Log) (unconfirmed strin
 		}
 	}
 	for p, l := range logs {
-		if len(l.Transactions) > 0 {
+		if len(l.Transactions) > 0 && !l.Produced {
 			t.countCheck("U9")
 		}
 		for _, b := range model.U9(l) {
@@ -185,6 +188,9 @@ func (t *T) applyRules(v *model.FetchObservation, l *model.Log) []model.Violatio
 	for _, rule := range model.Rules {
 		if !rule.Applies(v) || rule.NeedsLog && !t.logCovers(v, l) {
 			continue
+		}
+		if rule.NeedsLog && l.Produced && rule.Name != "U13" {
+			continue // only the delivered records can be checked without markers
 		}
 		out = append(out, rule.Check(v, l)...)
 		t.countCheck(rule.Name)

@@ -53,6 +53,11 @@ func (t *T) ReadBatches(p model.Partition, from, to int64) []model.Batch {
 				from = b.Last + 1
 			}
 		}
+		passed := len(a.Batches) > 0 && a.Batches[len(a.Batches)-1].Base >= to
+		emptyTwice := from == before && spec.MaxWait == retryMaxWait
+		if passed || emptyTwice && t.mayEndWithFences(p, from, to) {
+			break
+		}
 		spec.MaxWait = 0
 		if from > before {
 			deadline = time.Now().Add(t.Scale(SettleTimeout))
@@ -79,11 +84,14 @@ func (t *T) StopCorrupt(p model.Partition, a FetchResult) {
 }
 
 // ReadLog reads the whole partition at read_uncommitted, up to the current high
-// watermark, and determines each transaction's outcome.
+// watermark, and determines each transaction's outcome. But see [Case.MarkersOptional].
 func (t *T) ReadLog(p model.Partition) *model.Log {
 	start := t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp)
 	end := t.HighWatermark(p)
 	t.setLogStart(p, start)
+	if t.markerless {
+		return t.producedLog(p, end)
+	}
 	l := model.NewLog(p, start, end, t.ReadBatches(p, start, end))
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -141,6 +149,9 @@ func (t *T) ScanBatches(p model.Partition) []model.Batch {
 
 // CountMarkers returns the number of a producer's markers in a partition.
 func (t *T) CountMarkers(p model.Partition, producerID int64) int {
+	if t.markerless {
+		return 0
+	}
 	n := 0
 	for _, b := range t.ScanBatches(p) {
 		if b.ProducerID == producerID && (b.Kind == model.CommitMarker || b.Kind == model.AbortMarker) {
@@ -191,6 +202,9 @@ func (t *T) ForEachStableFetch(p model.Partition, from int64, spec FetchSpec, vi
 			from = next
 			deadline = time.Now().Add(t.Scale(SettleTimeout))
 		} else {
+			if t.NothingToFetch(p, from, end) {
+				return
+			}
 			spec.MaxWait = max(spec.MaxWait, retryMaxWait)
 			if time.Now().After(deadline) {
 				t.ReportAs(Live, p, from, "data at every offset below the last stable offset", "no data at an offset below the LSO")

@@ -29,6 +29,9 @@ type partitionState struct {
 	openTxns []*openTxn
 	written  map[int64]int64 // base offset of the latest batch, by producer ID
 
+	ackedEnd int64                 // offset after the highest acknowledged record
+	produced []model.ProducedBatch // in offset order; only if the cluster is markerless
+
 	scanned []model.Batch // batches read by ScanBatches
 	next    int64         // offset at which ScanBatches resumes
 
@@ -43,6 +46,7 @@ type openTxn struct {
 	producerID      int64
 	transactionalID string
 	empty           bool      // the partition was added, but no batch is acknowledged yet
+	addedAt         int64     // known end offset before the partition was added; a fence cannot be lower
 	first           int64     // offset of the first acknowledged batch
 	acked           time.Time // when the first batch was acknowledged
 	ended           time.Time // when the first request that may end the transaction was sent

@@ -40,6 +40,7 @@ const (
 	ReasonNoTiering      = "no-tiered-storage"
 	ReasonNoShareGroups  = "no-share-groups"
 	ReasonOneLogDir      = "one-log-dir"
+	ReasonNoMarkers      = "no-markers"
 )
 
 // RequiresAPI requires support for an API at the given version or later.

@@ -72,6 +72,9 @@ func (w *Producer) TrySend(p model.Partition, b model.ProduceBatch) Response {
 	if r.OK() && maybeWritten && w.ID < 0 {
 		w.T.requireNoDuplicate(p, b)
 	}
+	if r.OK() {
+		w.recordProduced(p, raw, r.BaseOffset, len(b.Values))
+	}
 	if r.OK() && w.ID >= 0 {
 		w.Sequence[p] = b.BaseSequence + int32(len(b.Values))
 	}
@@ -211,6 +214,7 @@ func (w *Producer) trackWrite(p model.Partition, base int64, sent time.Time) {
 // request already sent to end the transaction applies to this partition too.
 func (w *Producer) newOpenTxn(state *partitionState) *openTxn {
 	txn := &openTxn{producerID: w.ID, transactionalID: w.TransactionalID, empty: true, expires: w.expiry(), timeoutReduced: w.timeoutReduced}
+	txn.addedAt = state.knownEnd
 	state.openTxns = append(state.openTxns, txn)
 	if ended := w.T.endings[w.TransactionalID]; ended.After(w.TxnStart) {
 		txn.ended = ended

@@ -76,10 +76,10 @@ func (t *T) NewUninitializedProducer(name string, timeout time.Duration) *Produc
 	}
 }
 
-// WriteNonTransactional writes n records without a producer ID.
-func (t *T) WriteNonTransactional(p model.Partition, n int) {
+// WriteNonTransactional writes n records without a producer ID and returns the base offset.
+func (t *T) WriteNonTransactional(p model.Partition, n int) int64 {
 	w := &Producer{T: t, TxnVersion: t.TxnVersion, ID: -1, Epoch: -1, Sequence: map[model.Partition]int32{}}
-	w.Write(p, n)
+	return w.Write(p, n)
 }
 
 // Transactional reports whether the producer writes in transactions.
@@ -140,6 +140,7 @@ func (w *Producer) initOnce(id int64, epoch int16) Response {
 	})
 	if r.OK() {
 		resp := r.Exchange.Response.(*kmsg.InitProducerIDResponse)
+		w.T.recordTxnEnd(w.TransactionalID, model.Aborted)
 		w.startEpoch(resp.ProducerID, resp.ProducerEpoch)
 	}
 	return r

@@ -75,6 +75,7 @@ type Runner struct {
 	Admin         *cluster.Admin
 	shared        partitionPool
 	refused       rejectedDefaults
+	markers       markerProbe
 	maxTxnTimeout atomic.Int64 // transaction timeout accepted after a longer one was rejected, in nanoseconds, or 0
 
 	mu          sync.Mutex
@@ -293,8 +294,26 @@ func (r *Runner) unmetPrerequisite(s *Case) (reason, detail string) {
 	return "", ""
 }
 
-// RunAttempt runs a scenario once.
+// RunAttempt runs a scenario once, and again if that shows the cluster to be markerless.
 func (r *Runner) RunAttempt(ctx context.Context, s *Case, version TxnVersion, attempt int) Result {
+	t := r.runBody(ctx, s, version, attempt)
+	if t.markerless || t.result.Outcome == Pass || t.result.Outcome == Skip {
+		return t.result
+	}
+	if t.markerMissing {
+		r.probeMarkers(ctx, version)
+	}
+	if !r.markers.markerless.Load() {
+		return t.result
+	}
+	// The findings rest on a log that lacks the outcomes.
+	again := r.runBody(ctx, s, version, attempt).result
+	again.Duration += t.result.Duration
+	again.Footprint.Add(*t.result.Footprint)
+	return again
+}
+
+func (r *Runner) runBody(ctx context.Context, s *Case, version TxnVersion, attempt int) *T {
 	limit := s.Limit
 	if limit == 0 {
 		limit = defaultLimit
@@ -306,6 +325,8 @@ func (r *Runner) RunAttempt(ctx context.Context, s *Case, version TxnVersion, at
 		ctx: ctx, run: r, Case: s, TxnVersion: version, attempt: attempt, timeoutScale: scale,
 		Rand:            rand.New(rand.NewPCG(r.options.Seed, seedOf(s.ID, version)+uint64(s.round))),
 		partitionStates: map[model.Partition]*partitionState{},
+		markerless:      r.markers.markerless.Load(),
+		producedTxns:    map[string]*model.ProducedTxn{},
 	}
 	steps := newFootprintRecorder()
 	wireConfig := r.wire
@@ -322,7 +343,7 @@ func (r *Runner) RunAttempt(ctx context.Context, s *Case, version TxnVersion, at
 	t.execute()
 	footprint := steps.footprint()
 	t.result.Footprint = &footprint
-	return t.result
+	return t
 }
 
 // seedOf derives a seed that is independent of which other scenarios run.

@@ -38,6 +38,7 @@ type T struct {
 	Rand         *rand.Rand
 	attempt      int // 1, or 2 for the retry with new resource names and doubled timeouts
 	timeoutScale float64
+	markerless   bool              // see [T.Markerless]
 	Network      *netfault.Network // nil unless Case.NetworkFaults is set
 
 	brokerFaultsActive atomic.Bool  // see [T.RunHook]
@@ -63,6 +64,9 @@ type T struct {
 	lateRequestsAllowed bool             // see [T.AllowLateRequests]
 	unorderedAllowed    bool             // see [T.AllowUnorderedAbortedTxns]
 	down                map[int32]string // hook action that took each broker down
+
+	producedTxns  map[string]*model.ProducedTxn // the open ones, by transactional ID; only if markerless
+	markerMissing bool                          // see lacksMarker
 }
 
 // Stop is the panic value that stops a scenario. [T.Try] recovers it.
@@ -240,7 +244,15 @@ func (t *T) isLate() bool {
 func (t *T) execute() {
 	begin := time.Now()
 	defer func() { t.result.Duration = time.Since(begin) }()
-	end := t.Try(func() { t.Case.Run(t) })
+	end := t.Try(func() {
+		if t.markerless {
+			if !t.Case.MarkersOptional {
+				t.Skip(ReasonNoMarkers, markerlessSkip)
+			}
+			t.NoteOnce(markerlessNote)
+		}
+		t.Case.Run(t)
+	})
 	t.checkReducedTimeouts()
 	t.restoreBrokers()
 	for _, g := range t.shareGroups {

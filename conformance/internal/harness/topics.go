@@ -51,8 +51,12 @@ func (t *T) newTopicName() string {
 // transaction version and attempt.
 func (t *T) label() string {
 	label := t.Case.ID + "-" + t.TxnVersion.String()
-	if t.attempt > 1 {
-		label += fmt.Sprintf("-%d", t.attempt)
+	attempt := t.attempt
+	if t.markerless {
+		attempt += 2 // two attempts may have run before the probe
+	}
+	if attempt > 1 {
+		label += fmt.Sprintf("-%d", attempt)
 	}
 	return label
 }

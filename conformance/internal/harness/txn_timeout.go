@@ -152,3 +152,10 @@ func (t *T) WaitTimeoutAbort(w *Producer) {
 		t.WaitMarker(p, w.ID, 1)
 	}
 }
+
+// LastWritten returns the base offset of the producer's latest transactional batch in p.
+func (w *Producer) LastWritten(p model.Partition) int64 {
+	w.T.mu.Lock()
+	defer w.T.mu.Unlock()
+	return w.T.stateLocked(p).written[w.ID]
+}

@@ -28,7 +28,7 @@ type Transaction struct {
 	ProducerID  int64
 	Epoch       int16 // highest producer epoch of the data batches
 	First, Last int64 // offsets of the data, both inclusive
-	Marker      int64 // offset of the marker, or -1 if the transaction is open
+	Marker      int64 // offset of the marker, or -1 if the log has none
 	MarkerEpoch int16
 	Outcome     TxnOutcome // Committed, Aborted or Open
 	Batches     []int      // indexes into Log.Batches
@@ -44,6 +44,8 @@ type Log struct {
 	// Complete is true if the log starts at the partition's first record, so the
 	// first batch of every transaction is known.
 	Complete bool
+	// Produced is true for the result of [NewProducedLog], which has outcomes but no markers.
+	Produced bool
 
 	Transactions []Transaction   // ordered by first offset
 	outcomes     []TxnOutcome    // parallel to Batches

@@ -159,7 +159,15 @@ var faults = []struct {
 		if ok {
 			v.AbortedTxns[i].FirstOffset += rapid.SampledFrom([]int64{-1, 1}).Draw(t, "by")
 		}
-		return ok && v.AbortedTxns[i].FirstOffset < l.End
+		if !ok {
+			return false
+		}
+		shifted := v.AbortedTxns[i]
+		// Inside an aborted transaction, an entry may begin as late as the response.
+		raisedToStart := shifted.FirstOffset <= v.FetchOffset && slices.ContainsFunc(l.AllowedAborts(v.FetchOffset), func(e model.AbortedTxn) bool {
+			return e.ProducerID == shifted.ProducerID && e.FirstOffset < shifted.FirstOffset
+		})
+		return shifted.FirstOffset < l.End && !raisedToStart
 	}},
 	{"committed batch omitted", []string{"U13"}, func(t *rapid.T, v *model.FetchObservation, l *model.Log) bool {
 		i, ok := oneOf(t, v.Batches, func(b model.Batch) bool {

@@ -111,12 +111,18 @@ func U4(v *FetchObservation, l *Log) []Violation {
 		return nil
 	}
 	var out []Violation
+	listedAs := map[AbortedTxn]AbortedTxn{} // by normalized entry
 	for _, e := range v.AbortedTxns {
 		if e.FirstOffset >= l.End {
 			continue // beyond the log snapshot, so it cannot be checked
 		}
-		want, ok := validateAbortedTxn(v, l, e)
-		if ok {
+		normal, empty := l.normalizeAbort(v, e)
+		want, ok := validateAbortedTxn(v, l, normal)
+		other, listed := listedAs[normal]
+		listedAs[normal] = e
+		if listed && other != e { // U5 reports equal entries
+			want = "no second entry for the transaction of " + other.String()
+		} else if ok || empty {
 			continue
 		}
 		out = append(out, Violation{

@@ -114,12 +114,20 @@ func onAbortedList(mutate func([]abortedTxn) []abortedTxn) Fault {
 	})
 }
 
+// shiftFirstOffsets moves each first offset by 1 or -1. It skips fences, because a fence and
+// the first record are both correct.
 func shiftFirstOffsets(by int64) Fault {
-	return onAbortedList(func(list []abortedTxn) []abortedTxn {
-		for i := range list {
-			list[i].FirstOffset += by
+	return onCommittedWithLog(func(f fetchPartition, _ []model.Batch, l *model.Log) {
+		for i := range f.AbortedTransactions {
+			e := &f.AbortedTransactions[i]
+			if txn := txnOf(l, *e); txn != nil {
+				e.FirstOffset = txn.First
+			}
+			e.FirstOffset += by
+			for by < 0 && e.FirstOffset >= 0 && !l.Serves(e.FirstOffset, e.FirstOffset+1) {
+				e.FirstOffset--
+			}
 		}
-		return list
 	})
 }
 
@@ -263,11 +271,12 @@ func withOutcome(batches []model.Batch, l *model.Log, outcome model.TxnOutcome) 
 
 // txnOf returns the transaction that e refers to, or nil.
 func txnOf(l *model.Log, e abortedTxn) *model.Transaction {
-	at, ok := l.Find(e.FirstOffset)
-	if !ok {
-		return nil
+	for i := l.Search(e.FirstOffset); i < len(l.Batches); i++ { // e may name a fence
+		if l.Batches[i].ProducerID == e.ProducerID {
+			return l.Transaction(i)
+		}
 	}
-	return l.Transaction(at)
+	return nil
 }
 
 // abortRaceMutants can be detected only by fetching while transactions are open

@@ -149,7 +149,7 @@ func (f fetchPartition) relistFlipped(l *model.Log, match func(l *model.Log, mar
 			continue
 		}
 		f.AbortedTransactions = slices.DeleteFunc(f.AbortedTransactions, func(e abortedTxn) bool {
-			return e.ProducerID == r.ProducerID && e.FirstOffset == r.First
+			return txnOf(l, e) == l.Transaction(i)
 		})
 		if r.Outcome == model.Committed {
 			f.addAborted(r.ProducerID, r.First)

@@ -16,9 +16,10 @@ var wrongLSOMutants = []Mutant{
 	{
 		Number: 9, Name: "LSO one too high", Kills: []string{"L-01", "L-06"},
 		NewFault: func() Fault {
-			return onCommitted(func(f fetchPartition) {
-				if f.LastStableOffset < f.HighWatermark {
-					f.LastStableOffset++
+			return onCommittedCall(func(c *Call, f fetchPartition) {
+				// Count from the first record, which is a correct LSO also after a fence.
+				if open := upstreamOf(c, f).batches(f.LastStableOffset, f.HighWatermark); len(open) > 0 {
+					f.LastStableOffset = open[0].Base + 1
 				}
 			})
 		},

@@ -38,3 +38,7 @@ type Mutant struct {
 func All() []Mutant {
 	return slices.Concat(abortedListMutants, lsoMutants, protocolMutants, batchMutants, requestMutants, markerMutants, fencingMutants, txnV2Mutants, txnOffsetMutants, storageMutants, failoverMutants, intermittentMutants, consumerMutants, shareMutants, replicaMutants)
 }
+
+// OfTransactions returns the mutants of the aborted transactions, the LSO and the markers, whose
+// detection a fence could defeat.
+func OfTransactions() []Mutant { return slices.Concat(abortedListMutants, lsoMutants, markerMutants) }

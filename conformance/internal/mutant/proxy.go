@@ -4,7 +4,8 @@
 // A [Proxy] sits between the clients and a correct cluster and injects one
 // [Fault] into the Kafka protocol traffic. It listens on one address per broker
 // and rewrites the broker addresses in responses, so clients cannot bypass it.
-// With the zero Fault it changes nothing else.
+// With the zero Fault it changes nothing else. A [Dialect] uses the same proxy
+// to simulate a correct broker, which the checker must accept.
 package mutant
 
 import (
@@ -17,6 +18,7 @@ import (
 	"net"
 	"strconv"
 	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -47,6 +49,7 @@ type Call struct {
 	Forward func(kmsg.Request) kmsg.Response
 
 	pending pending
+	delay   time.Duration // of the response; other calls go on meanwhile
 }
 
 // Cluster is the cluster behind a proxy, and the network that both are on.
@@ -98,13 +101,27 @@ func New(ctx context.Context, cluster Cluster, fault Fault) (*Proxy, error) {
 
 // Options returns the options that connect a kgo client through the proxy.
 func (p *Proxy) Options() []kgo.Opt {
+	return []kgo.Opt{kgo.SeedBrokers(p.Addrs()...), kgo.Dialer(p.Dial)}
+}
+
+// Dial connects on the cluster's network.
+func (p *Proxy) Dial(ctx context.Context, network, address string) (net.Conn, error) {
+	return p.cluster.Dial(ctx, network, address)
+}
+
+// Listen listens on the cluster's network.
+func (p *Proxy) Listen() (net.Listener, error) { return p.cluster.Listen() }
+
+// Addrs returns the proxy's addresses. A proxy is itself a [Cluster], so a mutant can run on top
+// of a [Dialect].
+func (p *Proxy) Addrs() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var seeds []string
 	for _, l := range p.listeners {
 		seeds = append(seeds, l.Addr().String())
 	}
-	return []kgo.Opt{kgo.SeedBrokers(seeds...), kgo.Dialer(p.cluster.Dial)}
+	return seeds
 }
 
 // Close stops the proxy and closes all its connections.

@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -131,6 +132,7 @@ func (c *proxyConn) respond(call *Call, resp kmsg.Response) error {
 		c.proxy.fault.Response(call)
 		c.proxy.faultMu.Unlock()
 	}
+	time.Sleep(call.delay)
 	c.proxy.rewriteAddresses(call.Response)
 	call.Response.SetVersion(call.pending.version)
 	frame := binary.BigEndian.AppendUint32(nil, uint32(call.pending.correlation))

@@ -39,8 +39,6 @@ type finding struct {
 // expectedFindings has the cases whose very purpose the model reports.
 var expectedFindings = map[string][]finding{
 	"tiered": {{"U5", model.Warning}}, // one producer's aborted transactions are unsorted
-	// The model sees only the compacted log, in which the listed transaction has no data.
-	"data-gone": {{"U4", model.Failure}},
 }
 
 func checkInvariants(t *testing.T, c *clientcase.Case, r *clientcase.Recording) {

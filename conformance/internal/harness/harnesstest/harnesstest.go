@@ -135,7 +135,7 @@ func NewCase(body func(*harness.T)) *harness.Case {
 }
 
 // NewProxy starts a proxy that injects the fault. It is closed when the test ends.
-func NewProxy(t *testing.T, c *kafkatest.Cluster, fault mutant.Fault) *mutant.Proxy {
+func NewProxy(t *testing.T, c mutant.Cluster, fault mutant.Fault) *mutant.Proxy {
 	t.Helper()
 	proxy, err := mutant.New(t.Context(), c, fault)
 	require.NoError(t, err)

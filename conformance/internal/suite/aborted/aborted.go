@@ -13,7 +13,7 @@ import (
 // Cases lists the scenarios of family A (aborted transactions).
 var Cases = []*harness.Case{
 	{
-		ID: "A-01", Name: "single-abort", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
+		ID: "A-01", Name: "single-abort", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "a read_committed Fetch response lists the aborted transaction whose records it contains, and no other",
 		Consequence:  "consumers deliver aborted records or drop committed records",
 		Precondition: "the log contains an aborted transaction of three records between two committed transactions",
@@ -26,7 +26,7 @@ var Cases = []*harness.Case{
 		},
 	},
 	{
-		ID: "A-02", Name: "start-offset-sweep", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
+		ID: "A-02", Name: "start-offset-sweep", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "an aborted transaction is listed at every fetch offset up to its last record, and never after its abort marker",
 		Consequence:  "consumers that start inside a transaction deliver aborted records or drop committed records",
 		Precondition: "the log has the expected layout",
@@ -34,7 +34,7 @@ var Cases = []*harness.Case{
 		Run:          startOffsetSweep,
 	},
 	{
-		ID: "A-03", Name: "same-pid-alternating", Class: harness.Must, Profile: harness.Smoke, Typical: 2 * time.Second,
+		ID: "A-03", Name: "same-pid-alternating", Class: harness.Must, Profile: harness.Smoke, Typical: 2 * time.Second, MarkersOptional: true,
 		Requirement:  "when a producer alternates commits and aborts, exactly its aborted transactions are listed, each with the correct first offset",
 		Consequence:  "consumers deliver an aborted transaction or drop the producer's next committed transaction",
 		Precondition: "the log contains the producer's six transactions with the requested outcomes",
@@ -42,7 +42,7 @@ var Cases = []*harness.Case{
 		Run:          alternating,
 	},
 	{
-		ID: "A-04", Name: "interleaved-20", Class: harness.Must, Profile: harness.Standard, Typical: 4 * time.Second,
+		ID: "A-04", Name: "interleaved-20", Class: harness.Must, Profile: harness.Standard, Typical: 4 * time.Second, MarkersOptional: true,
 		Requirement:  "when many transactions overlap, Fetch lists exactly the aborted ones in every range of the log",
 		Consequence:  "consumers deliver aborted records or drop committed records in partitions with several producers",
 		Precondition: "the log contains batches from 20 producers; ten commit their last transaction and ten abort it",
@@ -60,7 +60,7 @@ var Cases = []*harness.Case{
 		Run:          orderAndDuplicates,
 	},
 	{
-		ID: "A-06", Name: "no-stale-entries", Class: harness.Must, Profile: harness.Standard, Typical: 2 * time.Second,
+		ID: "A-06", Name: "no-stale-entries", Class: harness.Must, Profile: harness.Standard, Typical: 2 * time.Second, MarkersOptional: true,
 		Requirement:  "a transaction is never listed as aborted at fetch offsets after its abort marker",
 		Consequence:  "consumers drop the producer's committed records until its next abort marker, which may never be written",
 		Precondition: "the log contains an aborted transaction followed by 50 committed transactions from the same producer",
@@ -69,7 +69,7 @@ var Cases = []*harness.Case{
 		Run:          noStaleEntries,
 	},
 	{
-		ID: "A-07", Name: "many-aborts", Class: harness.Must, Profile: harness.Standard, Typical: 5 * time.Second,
+		ID: "A-07", Name: "many-aborts", Class: harness.Must, Profile: harness.Standard, Typical: 5 * time.Second, MarkersOptional: true,
 		Requirement:  "a large Fetch response lists every aborted transaction it contains, regardless of their number",
 		Consequence:  "consumers deliver records of the aborted transactions that were omitted",
 		Precondition: "the log contains at least 200 single-record aborted transactions and one committed transaction",
@@ -99,7 +99,7 @@ var Cases = []*harness.Case{
 		Run:          windowInsideOnly,
 	},
 	{
-		ID: "A-10", Name: "abort-under-concurrent-read", Class: harness.Must, Profile: harness.Standard, Typical: 5 * time.Second,
+		ID: "A-10", Name: "abort-under-concurrent-read", Class: harness.Must, Profile: harness.Standard, Typical: 5 * time.Second, MarkersOptional: true,
 		Requirement:  "consumers that fetch while transactions are ending receive every committed record, no aborted record, and no record before its commit is sent",
 		Consequence:  "applications that keep up with the producers process uncommitted records or miss committed records",
 		Precondition: "consumers received non-empty Fetch responses while transactions were ending",
@@ -112,11 +112,12 @@ var Cases = []*harness.Case{
 func singleAbort(t *harness.T, delay time.Duration) {
 	b := t.NewExpectedLog()
 	w := b.NewProducer()
-	w.WriteTxn(true, 1)
+	committed := w.Write(1)
+	w.Commit()
 	first := w.Write(3)
 	if delay > 0 {
 		t.Sleep(delay, "the abort")
-		open := t.FetchVisible(b.Partition, 0, 0)
+		open := t.FetchVisible(b.Partition, 0, committed)
 		t.Expect(open.End() <= first, b.Partition, first, fmt.Sprintf("%s: no records at or after offset %d, where a transaction is open", open.DescribeRequest(), first),
 			fmt.Sprintf("batches up to %d", open.End()))
 	}
@@ -130,13 +131,13 @@ func singleAbort(t *harness.T, delay time.Duration) {
 
 func startOffsetSweep(t *harness.T) {
 	l := t.WriteInterleavedLog()
-	log := t.ReadLog(l.Partition)
-	visible := []int64{0, 1, 3}
+	log := l.Log
+	visible := l.Visible
 	listed := 0
-	for from := range int64(7) {
+	for from := range log.End + 1 {
 		a := fetchFrom(t, log, from)
 		t.WantValidAbortedTxns(a, log)
-		if from > 2 {
+		if from > l.Aborted.FirstOffset {
 			listed += len(a.AbortedTxns)
 		}
 		for len(visible) > 0 && visible[0] < from {

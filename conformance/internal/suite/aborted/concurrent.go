@@ -103,7 +103,7 @@ func (r *race) tail(b *harness.ExpectedLog) (out []harness.FetchSample) {
 		case a.End() > from:
 			r.position.Store(a.End())
 			idle = time.Now()
-		case written && from >= t.HighWatermark(b.Partition):
+		case written && t.NothingToFetch(b.Partition, from, t.HighWatermark(b.Partition)):
 			return out
 		case !written:
 			idle = time.Now()

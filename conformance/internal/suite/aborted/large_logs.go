@@ -78,12 +78,14 @@ func markerFarAhead(t *harness.T) {
 	l := b.VerifyLog()
 	for _, limit := range []harness.FetchSpec{{PartitionMaxBytes: harness.LargeFetchBytes}, {MaxBytes: harness.LargeFetchBytes}} {
 		far := 0
-		for _, a := range b.WantAllFetches(l, 0, limit) {
+		responses := b.WantAllFetches(l, 0, limit)
+		for _, a := range responses {
 			if covers(l, a, &l.Transactions[0]) && harness.BytesBetween(l, a.End(), l.Transactions[0].Marker) > farDistance {
 				far++
 			}
 		}
-		t.Precondition(far > 0, "no response with records of the transaction ended more than %d bytes before its marker", farDistance)
+		t.Precondition(far > 0, "no response with records of the transaction ended more than %d bytes before its marker%s",
+			farDistance, harness.DescribeOversized(responses, harness.LargeFetchBytes))
 	}
 }
 
@@ -112,12 +114,14 @@ func windowInsideOnly(t *harness.T) {
 	b.WantDelivered(first, harness.FetchSpec{PartitionMaxBytes: harness.LargeFetchBytes})
 	l := b.VerifyLog()
 	inside, listed := 0, 0
-	for _, a := range b.WantAllFetches(l, first+1, harness.FetchSpec{PartitionMaxBytes: harness.LargeFetchBytes}) {
+	responses := b.WantAllFetches(l, first+1, harness.FetchSpec{PartitionMaxBytes: harness.LargeFetchBytes})
+	for _, a := range responses {
 		if len(a.Batches) > 0 && a.End() <= l.Transactions[0].Marker {
 			inside++
 			listed += len(a.AbortedTxns)
 		}
 	}
-	t.Precondition(inside > 0, "every response from offset %d onward reached the marker at %d", first+1, l.Transactions[0].Marker)
+	t.Precondition(inside > 0, "every response from offset %d onward reached the marker at %d%s",
+		first+1, l.Transactions[0].Marker, harness.DescribeOversized(responses, harness.LargeFetchBytes))
 	t.Notef("of %d responses between an aborted transaction's last record and its marker, %d list the transaction", inside, listed)
 }

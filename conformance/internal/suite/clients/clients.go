@@ -14,7 +14,7 @@ import (
 // responses were incorrect.
 var Cases = []*harness.Case{
 	{
-		ID: "C-01", Name: "three-way-compare", Class: harness.Must, Profile: harness.Smoke, Typical: 4 * time.Second, Limit: 3 * time.Minute,
+		ID: "C-01", Name: "three-way-compare", Class: harness.Must, Profile: harness.Smoke, Typical: 4 * time.Second, Limit: 3 * time.Minute, MarkersOptional: true,
 		Requirement:  "a read_committed consumer returns exactly the committed records of the log, in order and unmodified",
 		Consequence:  "applications process aborted records or miss committed records",
 		Precondition: "the logs contain committed, aborted and open transactions",
@@ -36,7 +36,7 @@ var Cases = []*harness.Case{
 		Run:          func(t *harness.T) { compareAllLayouts(t, model.ReadUncommitted) },
 	},
 	{
-		ID: "C-03", Name: "seek-everywhere", Class: harness.Must, Profile: harness.Standard, Typical: 5 * time.Second, Limit: 5 * time.Minute,
+		ID: "C-03", Name: "seek-everywhere", Class: harness.Must, Profile: harness.Standard, Typical: 5 * time.Second, Limit: 5 * time.Minute, MarkersOptional: true,
 		Requirement:  "a consumer that starts at any offset returns exactly the committed records at or after that offset",
 		Consequence:  "after a restart or a seek, the consumer loses records or returns aborted records",
 		Precondition: "the log spans 300 offsets, with committed and aborted multi-batch transactions",
@@ -88,7 +88,7 @@ var Cases = []*harness.Case{
 		Run:          leniency,
 	},
 	{
-		ID: "C-08", Name: "self-audit", Class: harness.Must, Profile: harness.Standard, Typical: 2 * time.Second, Limit: 2 * time.Minute,
+		ID: "C-08", Name: "self-audit", Class: harness.Must, Profile: harness.Standard, Typical: 2 * time.Second, Limit: 2 * time.Minute, MarkersOptional: true,
 		Requirement:  harness.AnomalyRequirement,
 		Consequence:  harness.AnomalyConsequence,
 		Precondition: "abort markers were separated from their records by other producers' records and by megabytes of data",

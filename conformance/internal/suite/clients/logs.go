@@ -132,7 +132,7 @@ func endEmptyTxn(t *harness.T, p model.Partition, commits bool) {
 	t.BeginWrite(p) // a marker may be in flight
 	defer t.EndWrite(p, nil)
 	w.EndTxn(commits)
-	t.WaitUntil(t.Scale(2*time.Second), "a marker", func() bool { return t.CountMarkers(p, id) > before })
+	t.WaitUntil(t.Scale(2*time.Second), "a marker", func() bool { return t.Markerless() || t.CountMarkers(p, id) > before })
 }
 
 // severalPartitions aborts one transaction and commits another. Both span all

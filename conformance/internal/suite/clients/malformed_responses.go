@@ -126,7 +126,9 @@ func selfAudit(t *harness.T) {
 		w := t.ExpectedRecords(p, model.ReadCommitted)
 		t.Precondition(countAborted(w.Log) > 0, "the log of %s is %s", p, w.Log)
 		t.CompareConsumersWith(w)
-		t.CompareConsumers(p, model.ReadUncommitted) // read_uncommitted lists no aborted transactions, so expect no anomalies
+		if !t.Markerless() { // such a broker may drop aborted records at either level
+			t.CompareConsumers(p, model.ReadUncommitted) // read_uncommitted lists no aborted transactions, so expect no anomalies
+		}
 	}
 	auditWhileTailing(t)
 }

@@ -32,11 +32,12 @@ func lagAndEnd(t *harness.T) {
 	w := t.ExpectedRecords(p, model.ReadCommitted)
 	t.Precondition(w.End < w.Log.End && len(w.Log.Transactions) == 3, "the log of %s is %s", p, w.Log)
 
+	lso := t.LSO(p)
 	rs := t.OpenReaders(w.Assignment())
 	defer rs.Close()
 	rs.Each(t, func(r *harness.Reader) {
 		r.ReadAll(w)
-		wantState(t, r, w.End, w.End)
+		wantState(t, r, w.Log, lso)
 	})
 	t.CheckReaders(w, rs)
 	if len(rs) > 0 && !slices.ContainsFunc(rs, reportsState) {
@@ -45,9 +46,9 @@ func lagAndEnd(t *harness.T) {
 	open.Commit()
 	after := t.ExpectedRecords(p, model.ReadCommitted)
 	rs.Each(t, func(r *harness.Reader) {
-		wantConsistent(t, r, w.End, after.End)
+		wantConsistent(t, r, w.Log, lso, after.End)
 		r.ReadAll(after)
-		wantState(t, r, after.End, after.End)
+		wantState(t, r, after.Log, after.End)
 	})
 	t.CheckReaders(after, rs)
 }
@@ -60,8 +61,9 @@ func reportsState(r *harness.Reader) bool {
 // wantState asserts the position, end offset and lag of a consumer that has
 // caught up, ignoring unreported values. It polls until the values match or the
 // wait times out.
-func wantState(t *harness.T, r *harness.Reader, position, end int64) {
+func wantState(t *harness.T, r *harness.Reader, l *model.Log, end int64) {
 	matches := func() bool {
+		position := positionAt(r, l, end)
 		return equalOrUnreported(r.State.Position, position) && equalOrUnreported(r.State.End, end) && equalOrUnreported(r.State.Lag, end-position)
 	}
 	for deadline := time.Now().Add(t.Scale(stateTimeout)); r.Failure == "" && !matches() && time.Now().Before(deadline); {
@@ -70,23 +72,33 @@ func wantState(t *harness.T, r *harness.Reader, position, end int64) {
 	if !reportsState(r) {
 		t.NoteOnce("client " + r.Consumer.Name() + " does not report its position, end offset or lag")
 	}
-	want := harness.ConsumerState{Position: position, End: end, Lag: end - position}
+	want := harness.ConsumerState{Position: end, End: end}
 	t.ExpectConsumer(r.Consumer, matches(), r.Partition, r.State.Position, stateString(want), stateString(r.State))
 }
 
 // wantConsistent asserts the state of a consumer that has not been polled since
 // the LSO advanced. Its end offset may be stale.
-func wantConsistent(t *harness.T, r *harness.Reader, position, end int64) {
+func wantConsistent(t *harness.T, r *harness.Reader, l *model.Log, previousEnd, end int64) {
 	t.WaitUntil(t.Scale(harness.LingerTime), "the end offset", func() bool {
 		_ = harness.CallConsumer(func() error { r.State = r.Session.State(); return nil }) // the next call reports any failure
 		return r.State.End < 0 || r.State.End == end
 	})
 	s := r.State
+	position := positionAt(r, l, previousEnd)
 	endOK := s.End < 0 || position <= s.End && s.End <= end
 	lagOK := s.Lag < 0 || s.End < 0 || s.Lag == s.End-position
 	ok := equalOrUnreported(s.Position, position) && endOK && lagOK
 	t.ExpectConsumer(r.Consumer, ok, r.Partition, s.Position,
 		fmt.Sprintf("position %d, end offset between the position and %d, and lag equal to their difference", position, end), stateString(s))
+}
+
+// positionAt returns the correct position of a consumer that has read up to end. It may be on
+// either side of a fence, which it never receives.
+func positionAt(r *harness.Reader, l *model.Log, end int64) int64 {
+	if at := r.State.Position; 0 <= at && at < l.End && !l.Serves(min(at, end), max(at, end)) {
+		return at
+	}
+	return end
 }
 
 // equalOrUnreported reports whether a value equals want or is unreported (negative).

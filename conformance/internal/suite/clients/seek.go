@@ -121,8 +121,9 @@ func startAtMarker(t *harness.T) {
 	w1.Commit()
 	w2.Write(p, 1)
 	w2.Abort()
+	emptyFrom := t.HighWatermark(p)
 	endEmptyTxn(t, p, false)
-	t.WriteNonTransactional(p, 1)
+	emptyTo := t.WriteNonTransactional(p, 1)
 	w1.Write(p, 1)
 	w1.Commit()
 	waitAtMarker(t, p)
@@ -136,7 +137,7 @@ func startAtMarker(t *harness.T) {
 		}
 	}
 	t.Precondition(kinds[model.CommitMarker] && kinds[model.AbortMarker], "the log of %s is %s", p, w.Log)
-	if at, ok := w.Log.Find(4); !ok || !w.Log.Batches[at].Control() {
+	if !w.Log.Serves(emptyFrom, emptyTo) {
 		t.Notef("a transaction that wrote nothing to a partition leaves no marker there")
 	}
 }

@@ -18,7 +18,7 @@ import (
 // Cases lists the scenarios of family D.
 var Cases = []*harness.Case{
 	{
-		ID: "D-01", Name: "describe-producers", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
+		ID: "D-01", Name: "describe-producers", Class: harness.Should, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "DescribeProducers reports the first offset of an open transaction, which equals the LSO, and reports no transaction once it has ended",
 		Consequence:  "operators cannot locate the transaction that blocks consumers",
 		Precondition: "read_uncommitted shows the open transaction's records",
@@ -27,7 +27,7 @@ var Cases = []*harness.Case{
 		Run:          checkDescribeProducers,
 	},
 	{
-		ID: "D-02", Name: "describe-transaction", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
+		ID: "D-02", Name: "describe-transaction", Class: harness.Should, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "DescribeTransactions reports an open transaction as Ongoing, with its partitions and start time, and afterwards reports its outcome or Empty",
 		Consequence:  "operators cannot determine which producer blocks consumers, or since when",
 		Precondition: "all writes of the transaction were acknowledged",
@@ -36,7 +36,7 @@ var Cases = []*harness.Case{
 		Run:          checkDescribeTransactions,
 	},
 	{
-		ID: "D-03", Name: "list-transactions", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
+		ID: "D-03", Name: "list-transactions", Class: harness.Should, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "ListTransactions filters by state, producer ID, duration and pattern",
 		Consequence:  "tools that search for hanging transactions miss them or report the wrong ones",
 		Precondition: "all three transactional IDs are listed by their producer IDs",
@@ -69,7 +69,7 @@ func checkDescribeProducers(t *harness.T) {
 	t.Precondition(all.End() == first+2, "read_uncommitted of %s ends at %d", p, all.End())
 	a := t.ActiveProducer(p, id)
 	if t.Expect(a != nil, p, first, fmt.Sprintf("pid %d in DescribeProducers", id), "not listed") {
-		t.Expect(a.CurrentTxnStartOffset == first && lso == first, p, first,
+		t.Expect(t.SameOffset(p, a.CurrentTxnStartOffset, first) && t.SameOffset(p, lso, first), p, first,
 			fmt.Sprintf("transaction start offset and LSO both %d", first),
 			fmt.Sprintf("start offset %d, LSO %d", a.CurrentTxnStartOffset, lso))
 		t.Expect(a.ProducerEpoch == int32(w.Epoch), p, first, fmt.Sprintf("producer epoch %d", w.Epoch), fmt.Sprint(a.ProducerEpoch))
@@ -190,14 +190,18 @@ func wantLSOExplained(t *harness.T, p model.Partition, name string) {
 // that starts at offset. A start below the log start offset is clamped to it.
 func openTxnStartsAt(t *harness.T, p model.Partition, offset, id int64) bool {
 	a := t.ActiveProducer(p, id)
-	return a != nil && a.CurrentTxnStartOffset >= 0 && max(a.CurrentTxnStartOffset, t.ListOffset(p, model.ReadUncommitted, harness.EarliestTimestamp)) == offset
+	if a == nil || a.CurrentTxnStartOffset < 0 {
+		return false
+	}
+	start := max(a.CurrentTxnStartOffset, t.ListOffset(p, model.ReadUncommitted, harness.EarliestTimestamp))
+	return t.SameOffset(p, min(start, offset), max(start, offset)) // either may name a fence
 }
 
 // txnHasMarker reports whether the transaction that begins at an offset has its
 // marker in the log.
 func txnHasMarker(t *harness.T, p model.Partition, offset int64) bool {
 	for _, r := range t.ReadLog(p).Transactions {
-		if r.First == offset && r.Marker >= 0 {
+		if r.Marker >= 0 && t.SameOffset(p, offset, r.First) {
 			return true
 		}
 	}

@@ -23,7 +23,7 @@ func followerRead(t *harness.T) {
 	first := w.Write(1)
 	b.WriteNonTransactional(1)
 	a := waitFollowerLSO(t, b.Partition, spec, first)
-	t.Expect(a.LastStableOffset == first && a.End() == first, b.Partition, first,
+	t.Expect(t.SameOffset(b.Partition, a.LastStableOffset, first) && t.SameOffset(b.Partition, a.End(), first), b.Partition, first,
 		fmt.Sprintf("%s on the follower: LSO %d and all batches below it", a.DescribeRequest(), first), fmt.Sprintf("LSO %d, batches up to %d", a.LastStableOffset, a.End()))
 	b.WantFetch(a, t.ReadLog(b.Partition))
 	w.Commit()
@@ -99,7 +99,7 @@ func waitFollowerLSO(t *harness.T, p model.Partition, spec harness.FetchSpec, ls
 	if !t.WaitUntil(t.Scale(harness.SettleTimeout), "a follower of "+p.String(), func() bool {
 		a = t.Fetch(p, 0, spec)
 		t.RequireReadable(a)
-		return a.LastStableOffset >= lso
+		return a.LastStableOffset >= lso || t.SameOffset(p, a.LastStableOffset, lso)
 	}) {
 		if a.HighWatermark < lso {
 			t.Inconclusivef("follower %d replicated %s only to offset %d within %s, but the leader is at %d; replication may be slow", a.Broker, p, a.HighWatermark, t.Scale(harness.SettleTimeout), lso)

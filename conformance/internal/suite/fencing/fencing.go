@@ -41,7 +41,7 @@ var fencingCases = []*harness.Case{
 		},
 	},
 	{
-		ID: "F-02", Name: "zombie-rejected", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
+		ID: "F-02", Name: "zombie-rejected", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "a fenced producer cannot write, add partitions or end a transaction",
 		Consequence:  "two instances of an application write concurrently, and each can end the other's unfinished transaction",
 		Precondition: "the new producer's transaction was open while the fenced producer sent its requests",
@@ -80,7 +80,7 @@ var fencingCases = []*harness.Case{
 		},
 	},
 	{
-		ID: "F-09", Name: "independent-ids", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
+		ID: "F-09", Name: "independent-ids", Class: harness.Must, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "fencing one transactional ID does not affect the transaction of another",
 		Consequence:  "restarting one application aborts another application's transaction",
 		Precondition: "the log contains two overlapping transactions, and one producer was fenced between the other's writes",

@@ -170,7 +170,7 @@ func wantAtomic(t *harness.T, ps []model.Partition, logs [2]*model.Log, r round)
 func staleBump(t *harness.T) {
 	p := t.NewPartition()
 	w := t.NewProducer()
-	w.Write(p, 1)
+	first := w.Write(p, 1)
 	w.Commit()
 	oldest := w.Identity()
 	for range 2 {
@@ -188,7 +188,7 @@ func staleBump(t *harness.T) {
 	at := w.Write(p, 1)
 	w.Commit()
 	t.TryWaitStable(p)
-	t.WantDelivered(p, 0, 0, at)
+	t.WantDelivered(p, 0, first, at)
 }
 
 // bumpInTransaction bumps the epoch during a transaction. A broker may accept or

@@ -13,7 +13,7 @@ import (
 
 var sequenceCases = []*harness.Case{
 	{
-		ID: "F-06", Name: "plain-batch-in-open-txn", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
+		ID: "F-06", Name: "plain-batch-in-open-txn", Class: harness.Should, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "a non-transactional batch is rejected while its producer has an open transaction in the partition",
 		Consequence:  "visibility of the records is unpredictable, because clients may or may not discard them with the transaction",
 		Precondition: "the producer's transaction was open",
@@ -21,7 +21,7 @@ var sequenceCases = []*harness.Case{
 		Run:          nonTransactionalWriteInTxn,
 	},
 	{
-		ID: "F-07", Name: "duplicate-batch", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
+		ID: "F-07", Name: "duplicate-batch", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "a retried batch is appended only once, and the response returns its original offset",
 		Consequence:  "consumers receive duplicates whenever a Produce response is lost",
 		Precondition: "the log contains six batches with ascending sequence numbers",
@@ -38,7 +38,7 @@ var sequenceCases = []*harness.Case{
 		},
 	},
 	{
-		ID: "F-08", Name: "sequence-gap", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
+		ID: "F-08", Name: "sequence-gap", Class: harness.Must, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "a batch with an out-of-order sequence number is rejected and not appended",
 		Consequence:  "a batch lost in flight leaves an undetected gap in the data",
 		Precondition: "the batch before the gap is in the log",
@@ -57,16 +57,16 @@ func nonTransactionalClone(w *harness.Producer) *harness.Producer {
 func nonTransactionalWriteInTxn(t *harness.T) {
 	p := t.NewPartition()
 	w := t.NewProducer()
-	w.Write(p, 1)
+	first := w.Write(p, 1)
 	high := t.HighWatermark(p)
 	twin := nonTransactionalClone(w)
 	r := twin.TryWrite(p, 1)
-	t.Precondition(t.LSO(p) == 0, "the LSO of %s is not at the start of the open transaction", p)
+	t.Precondition(t.SameOffset(p, t.LSO(p), first), "the LSO of %s is not at the start of the open transaction", p)
 	if t.WantRejected(p, "a non-transactional batch from a producer with an open transaction", r, harness.FencedProduceErrors) {
 		t.WantLogEnd(p, high, "a rejected non-transactional batch")
 		w.Commit()
 		t.TryWaitStable(p)
-		t.WantDelivered(p, 0, 0)
+		t.WantDelivered(p, 0, first)
 	}
 }
 
@@ -98,7 +98,7 @@ func duplicates(t *harness.T, w *harness.Producer) {
 		bases[i] = r.BaseOffset
 	}
 	high := t.HighWatermark(p)
-	t.Precondition(high == cachedBatches+1, "the log of %s ends at %d", p, high)
+	t.Precondition(high == bases[cachedBatches]+1, "the log of %s ends at %d", p, high)
 	written := w.Identity()
 	for _, i := range []int{5, 4, 2, 1, 0} {
 		wantDeduplicated(t, p, i, w.TrySend(p, batches[i]), bases[i])
@@ -135,7 +135,7 @@ func sequenceGap(t *harness.T) {
 	w := t.NewProducer()
 	first := w.Write(p, 1)
 	high := t.HighWatermark(p)
-	t.Precondition(high == 1, "the log of %s ends at %d", p, high)
+	t.Precondition(high == first+1, "the log of %s ends at %d", p, high)
 	early := w.NextBatch(p, w.NewValues(1))
 	early.BaseSequence++
 	if !t.WantRejected(p, "Produce with a sequence gap", w.TrySend(p, early), sequenceGapErrors) {

@@ -12,7 +12,7 @@ import (
 var advanceCases = []*harness.Case{
 	{
 		ID: "L-10", Name: "empty-registration", Class: harness.Must, Profile: harness.Standard, Typical: time.Second, TxnVersions: harness.OnlyTV1,
-		Requirement:  "a transaction that adds a partition but writes no records to it does not block its last stable offset and is not listed as aborted",
+		Requirement:  "a transaction that adds a partition but takes no offset in it does not block its last stable offset and is not listed as aborted",
 		Consequence:  "consumers wait for an empty transaction or drop later records from its producer",
 		Precondition: "AddPartitionsToTxn succeeded",
 		Log:          "0..1 plain | t1 registered | 2 plain | abort t1 | t2 committed | empty t3 committed | t4 aborted",
@@ -20,7 +20,7 @@ var advanceCases = []*harness.Case{
 		Run:          emptyRegistration,
 	},
 	{
-		ID: "L-11", Name: "lso-under-load", Class: harness.Must, Profile: harness.Standard, Typical: loadTime, Limit: 3 * time.Minute,
+		ID: "L-11", Name: "lso-under-load", Class: harness.Must, Profile: harness.Standard, Typical: loadTime, Limit: 3 * time.Minute, MarkersOptional: true,
 		Requirement:  "under concurrent writes, commits and aborts, the last stable offset never passes an open transaction, and neither it nor the high watermark decreases",
 		Consequence:  "consumers receive records of open transactions, or positions and lag move backward",
 		Precondition: "samples were taken while transactions were open",
@@ -36,7 +36,7 @@ var advanceCases = []*harness.Case{
 		Run:          allAbortedTail,
 	},
 	{
-		ID: "L-13", Name: "end-offset-is-not-completeness", Class: harness.Info, Profile: harness.Standard, Typical: time.Second,
+		ID: "L-13", Name: "end-offset-is-not-completeness", Class: harness.Info, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "the latest offset at read_committed does not cover committed records that follow an open transaction",
 		Consequence:  "applications that treat the latest offset as the end of all committed data miss records",
 		Precondition: "the log contains a committed transaction after an open transaction",
@@ -44,7 +44,7 @@ var advanceCases = []*harness.Case{
 		Run:          endIsNotCompleteness,
 	},
 	{
-		ID: "L-14", Name: "overlap-ended", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
+		ID: "L-14", Name: "overlap-ended", Class: harness.Must, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "when the older of two overlapping transactions ends, the last stable offset advances to the first offset of the newer one",
 		Consequence:  "committed records stay hidden while any overlapping transaction is open",
 		Precondition: "the log contains the older transaction's marker but not the newer transaction's",
@@ -66,41 +66,48 @@ var advanceCases = []*harness.Case{
 func emptyRegistration(t *harness.T) {
 	p := t.NewPartition()
 	w := t.NewProducer()
-	t.WriteNonTransactional(p, 2)
+	before := t.WriteNonTransactional(p, 2)
 	w.AddPartitions(p)
 	t.Precondition(w.Added[p], "%s was not added to the transaction", p)
-	t.WriteNonTransactional(p, 1)
-	t.WaitHighWatermark(p, 3)
-	if !t.WantEventualLSO(p, 3) {
+	after := t.WriteNonTransactional(p, 1)
+	t.WaitHighWatermark(p, after+1)
+	stable := after + 1
+	switch lso := t.FetchEndOffsets(p).LastStableOffset; {
+	case lso < after && t.IsOpenFence(p, lso):
+		// The transaction is not empty to this broker, and blocks consumers like any other.
+		t.Notef("AddPartitionsToTxn writes a batch that is never served, which holds back the last stable offset until the transaction ends")
+	case t.WantEventualLSO(p, stable):
+		t.WantBatchesUpTo(t.FetchCommitted(p, 0), stable)
+	default:
 		w.EndTxn(false)
 		return
 	}
-	t.WantBatchesUpTo(t.FetchCommitted(p, 0), 3)
 	endEmpty(t, w, p, false)
 	if !t.WantLSOAtHighWatermark(p) {
 		return
 	}
 	t.WantAbortedTxns(t.FetchVisible(p, 0, 0))
-	checkAfterEmptyTxn(t, w, p)
+	checkAfterEmptyTxn(t, w, p, []int64{before, before + 1, after})
 }
 
 // checkAfterEmptyTxn asserts that an aborted empty transaction does not affect the
 // producer's later transactions.
-func checkAfterEmptyTxn(t *harness.T, w *harness.Producer, p model.Partition) {
+func checkAfterEmptyTxn(t *harness.T, w *harness.Producer, p model.Partition, visible []int64) {
 	second := w.Write(p, 2)
+	visible = append(visible, second, second+1)
 	w.Commit()
 	if !t.WantLSOAtHighWatermark(p) {
 		return
 	}
 	t.WantAbortedTxns(t.FetchVisible(p, 0, 0))
-	t.WantDelivered(p, 0, 0, 1, 2, second, second+1)
+	t.WantDelivered(p, 0, visible...)
 	w.AddPartitions(p)
 	endEmpty(t, w, p, true)
 	fourth := w.Write(p, 1)
 	w.Abort()
 	if t.WantLSOAtHighWatermark(p) {
 		t.WantAbortedTxns(t.FetchVisible(p, 0, 0), model.AbortedTxn{ProducerID: w.ID, FirstOffset: fourth})
-		t.WantDelivered(p, 0, 0, 1, 2, second, second+1)
+		t.WantDelivered(p, 0, visible...)
 	}
 }
 
@@ -157,23 +164,23 @@ func overlapEnded(t *harness.T) {
 	p := t.NewPartition()
 	older := t.NewProducer()
 	younger := t.NewProducer()
-	older.Write(p, 1)
-	t.WriteNonTransactional(p, 1)
-	younger.Write(p, 1)
-	t.WaitHighWatermark(p, 3)
-	t.WantLSO(t.FetchCommitted(p, 0), 0)
+	first := older.Write(p, 1)
+	plain := t.WriteNonTransactional(p, 1)
+	second := younger.Write(p, 1)
+	t.WaitHighWatermark(p, second+1)
+	t.WantLSO(t.FetchCommitted(p, 0), first)
 	older.Commit()
 	l := t.ReadLog(p)
 	t.Precondition(len(l.Transactions) == 2 && l.Transactions[0].Outcome == model.Committed && l.Transactions[1].Outcome == model.Open, "the log of %s is %s", p, l)
-	if t.WantEventualLSO(p, 2) {
+	if t.WantEventualLSO(p, second) {
 		a := t.FetchCommitted(p, 0)
-		t.WantLSO(a, 2)
-		t.WantBatchesUpTo(a, 2)
-		t.WantDelivered(p, 0, 0, 1)
+		t.WantLSO(a, second)
+		t.WantBatchesUpTo(a, second)
+		t.WantDelivered(p, 0, first, plain)
 	}
 	younger.Commit()
 	if t.WantLSOAtHighWatermark(p) {
-		t.WantDelivered(p, 0, 0, 1, 2)
+		t.WantDelivered(p, 0, first, plain, second)
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 // longPollCases lists the scenarios that check long polling at the LSO.
 var longPollCases = []*harness.Case{
 	{
-		ID: "L-06", Name: "fetch-at-lso-waits", Class: harness.Must, Profile: harness.Standard, Typical: 2 * time.Second, Exclusive: true,
+		ID: "L-06", Name: "fetch-at-lso-waits", Class: harness.Must, Profile: harness.Standard, Typical: 2 * time.Second, Exclusive: true, MarkersOptional: true,
 		Requirement:  "while a transaction is open, a Fetch at the last stable offset waits for MaxWait and returns no records",
 		Consequence:  "consumers receive records of open transactions or fetch in a busy loop",
 		Precondition: "a read_uncommitted Fetch returns records at the fetch offset",
@@ -20,7 +20,7 @@ var longPollCases = []*harness.Case{
 		Run:          fetchAtLSOWaits,
 	},
 	{
-		ID: "L-07", Name: "long-poll-woken-by-end", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second, Exclusive: true,
+		ID: "L-07", Name: "long-poll-woken-by-end", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second, Exclusive: true, MarkersOptional: true,
 		Requirement:  "a Fetch waiting at the last stable offset completes soon after that offset advances, and the response lists the aborted transactions",
 		Consequence:  "consumers deliver aborted records or receive committed records late",
 		Precondition: "the Fetch was sent before the transactions ended",
@@ -37,7 +37,7 @@ var longPollCases = []*harness.Case{
 		Run:          func(t *harness.T) { retryUntilWoken(t, longPollWokenByAbort) },
 	},
 	{
-		ID: "L-09", Name: "minbytes-counts-stable", Class: harness.Should, Profile: harness.Standard, Typical: 2 * time.Second, Exclusive: true,
+		ID: "L-09", Name: "minbytes-counts-stable", Class: harness.Should, Profile: harness.Standard, Typical: 2 * time.Second, Exclusive: true, MarkersOptional: true,
 		Requirement:  "at read_committed, only data below the last stable offset satisfies MinBytes",
 		Consequence:  "consumers fetch in a busy loop while a transaction is open",
 		Precondition: "a read_uncommitted Fetch returns more than MinBytes at the fetch offset",
@@ -69,20 +69,21 @@ func fetchAtLSOWaits(t *harness.T) {
 	p := t.NewPartition()
 	w := t.NewProducer()
 	t.WriteNonTransactional(p, 3)
-	w.Write(p, 2)
-	t.WaitHighWatermark(p, 5)
-	t.Precondition(t.FetchUncommitted(p, 3).End() == 5, "a read_uncommitted Fetch of %s did not return the records at offset 3", p)
-	if !t.WantEventualLSO(p, 3) {
+	first := w.Write(p, 2)
+	t.WaitHighWatermark(p, first+2)
+	t.Precondition(t.FetchUncommitted(p, first).End() == first+2, "a read_uncommitted Fetch of %s did not return the records at offset %d", p, first)
+	if !t.WantEventualLSO(p, first) {
 		return
 	}
-	waited := wantFullWait(t, p, 3, harness.FetchSpec{Isolation: model.ReadCommitted, MaxWait: fetchWait}, func(a harness.FetchResult) {
+	lso := t.FetchEndOffsets(p).LastStableOffset
+	waited := wantFullWait(t, p, lso, harness.FetchSpec{Isolation: model.ReadCommitted, MaxWait: fetchWait}, func(a harness.FetchResult) {
 		t.WantNoError(a)
-		t.WantLSO(a, 3)
+		t.WantLSO(a, first)
 		t.WantNoBatches(a)
 		t.WantOpenTxnsHidden(a)
 	})
 	limit := t.Scale(3 * fetchWait)
-	t.ExpectAs(harness.Live, waited <= limit, p, 3, fmt.Sprintf("a response after MaxWait %s and within %s", fetchWait, limit),
+	t.ExpectAs(harness.Live, waited <= limit, p, lso, fmt.Sprintf("a response after MaxWait %s and within %s", fetchWait, limit),
 		fmt.Sprintf("after %s", waited))
 	w.Abort()
 }
@@ -109,9 +110,9 @@ func minBytesCountsStable(t *harness.T) {
 	w.Padding = 1000
 	spec := harness.FetchSpec{Isolation: model.ReadCommitted, MaxWait: fetchWait, MinBytes: 500}
 	t.WriteNonTransactional(p, 1)
-	w.Write(p, 1)
-	t.WaitHighWatermark(p, 2)
-	if !t.WantEventualLSO(p, 1) {
+	first := w.Write(p, 1)
+	t.WaitHighWatermark(p, first+1)
+	if !t.WantEventualLSO(p, first) {
 		return
 	}
 	raw := t.FetchUncommitted(p, 0)
@@ -119,10 +120,11 @@ func minBytesCountsStable(t *harness.T) {
 	if small := bytesOf(raw.Batches[:min(1, len(raw.Batches))]); small >= 500 {
 		t.Inconclusivef("one non-transactional record takes %d bytes in %s, which already satisfies MinBytes", small, p)
 	}
-	for _, from := range []int64{0, 1} { // with and without stable data to return
-		wantFullWait(t, p, from, spec, wantBelowLSO(t, 1))
+	lso := t.FetchEndOffsets(p).LastStableOffset
+	for _, from := range []int64{0, lso} { // with and without stable data to return
+		wantFullWait(t, p, from, spec, wantBelowLSO(t, first))
 	}
-	wantNoWakeupOnOpenWrite(t, p, w, spec)
+	wantNoWakeupOnOpenWrite(t, p, w, lso, spec)
 	w.Commit()
 }
 
@@ -137,10 +139,10 @@ func wantBelowLSO(t *harness.T, lso int64) func(harness.FetchResult) {
 
 // wantNoWakeupOnOpenWrite appends to an open transaction while a Fetch waits at the LSO, and
 // asserts that the write does not wake the Fetch.
-func wantNoWakeupOnOpenWrite(t *harness.T, p model.Partition, w *harness.Producer, spec harness.FetchSpec) {
+func wantNoWakeupOnOpenWrite(t *harness.T, p model.Partition, w *harness.Producer, lso int64, spec harness.FetchSpec) {
 	var took time.Duration
 	for range waitTries {
-		poll := startFetch(t, p, 1, spec)
+		poll := startFetch(t, p, lso, spec)
 		poll.waitUntilPending()
 		w.Write(p, 1)
 		a, ok := poll.await(t.Scale(harness.SettleTimeout))
@@ -148,13 +150,13 @@ func wantNoWakeupOnOpenWrite(t *harness.T, p model.Partition, w *harness.Produce
 		if !ok {
 			t.InconclusiveCausef(harness.CauseUnavailable, "a Fetch of %s with MaxWait %s got no response within %s", p, spec.MaxWait, t.Scale(harness.SettleTimeout))
 		}
-		wantBelowLSO(t, 1)(a)
+		wantBelowLSO(t, lso)(a)
 		took = a.Latency
 		if took >= earlyThreshold(spec.MaxWait) {
 			return
 		}
 	}
-	t.ExpectAs(harness.Should, false, p, 1, "no response before MaxWait while only an open transaction writes", fmt.Sprintf("a response after %s", took))
+	t.ExpectAs(harness.Should, false, p, lso, "no response before MaxWait while only an open transaction writes", fmt.Sprintf("a response after %s", took))
 }
 
 func bytesOf(batches []model.Batch) (n int) {
@@ -181,13 +183,14 @@ func longPollWokenByEnd(t *harness.T) bool {
 	t1 := t.NewProducer()
 	t2 := t.NewProducer()
 	t.WriteNonTransactional(p, 1)
-	t1.Write(p, 2)
-	t2.Write(p, 1)
-	t.WaitHighWatermark(p, 4)
-	if !t.WantEventualLSO(p, 1) {
+	first := t1.Write(p, 2)
+	last := t2.Write(p, 1)
+	t.WaitHighWatermark(p, last+1)
+	if !t.WantEventualLSO(p, first) {
 		return true
 	}
-	poll := startFetchUntilData(t, p, 1, harness.FetchSpec{Isolation: model.ReadCommitted, MaxWait: longPollMaxWait(t)})
+	lso := t.FetchEndOffsets(p).LastStableOffset
+	poll := startFetchUntilData(t, p, lso, harness.FetchSpec{Isolation: model.ReadCommitted, MaxWait: longPollMaxWait(t)})
 	defer poll.close()
 	poll.waitUntilPending()
 	t2.Abort()
@@ -198,12 +201,12 @@ func longPollWokenByEnd(t *harness.T) bool {
 		return true
 	}
 	a, ok := poll.await(t.Scale(wakeupTimeout))
-	if !t.ExpectAs(harness.Live, ok, p, 1, fmt.Sprintf("a response with data within %s after the LSO advanced", t.Scale(wakeupTimeout)), "none") {
+	if !t.ExpectAs(harness.Live, ok, p, lso, fmt.Sprintf("a response with data within %s after the LSO advanced", t.Scale(wakeupTimeout)), "none") {
 		return true
 	}
 	t.WantNoError(a)
 	t.WantOpenTxnsHidden(a)
-	wantDeliveredFrom(t, a, 1, 2)
+	wantDeliveredFrom(t, a, first, first+1)
 	return wasWoken(t, poll, a, ending)
 }
 
@@ -241,12 +244,13 @@ func longPollWokenByAbort(t *harness.T) bool {
 	p := t.NewPartition()
 	w := t.NewProducer()
 	t.WriteNonTransactional(p, 1)
-	w.Write(p, 2)
-	t.WaitHighWatermark(p, 3)
-	if !t.WantEventualLSO(p, 1) {
+	first := w.Write(p, 2)
+	t.WaitHighWatermark(p, first+2)
+	if !t.WantEventualLSO(p, first) {
 		return true
 	}
-	poll := startFetchUntilData(t, p, 1, harness.FetchSpec{Isolation: model.ReadCommitted, MaxWait: longPollMaxWait(t)})
+	lso := t.FetchEndOffsets(p).LastStableOffset
+	poll := startFetchUntilData(t, p, lso, harness.FetchSpec{Isolation: model.ReadCommitted, MaxWait: longPollMaxWait(t)})
 	defer poll.close()
 	poll.waitUntilPending()
 	ending := time.Now()
@@ -254,18 +258,19 @@ func longPollWokenByAbort(t *harness.T) bool {
 	if !t.WantLSOAtHighWatermark(p) {
 		return true
 	}
+	end := t.FetchEndOffsets(p).HighWatermark
 	took := t.Stopwatch()
 	a, ok := poll.await(t.Scale(wakeupTimeout))
 	waited := !ok || wasWoken(t, poll, a, ending)
-	position := int64(1)
+	position := lso
 	for ok {
 		position = wantSkipped(t, a)
-		if position >= 4 || took() > t.Scale(wakeupTimeout) {
+		if position >= end || took() > t.Scale(wakeupTimeout) {
 			break
 		}
 		a = t.FetchCommitted(p, position)
 	}
-	t.Expect(position >= 4, p, position, fmt.Sprintf("position 4, past the abort marker, within %s after the LSO advanced", t.Scale(wakeupTimeout)),
+	t.Expect(position >= end, p, position, fmt.Sprintf("position %d, past the abort marker, within %s after the LSO advanced", end, t.Scale(wakeupTimeout)),
 		fmt.Sprintf("position %d", position))
 	return waited
 }

@@ -19,7 +19,7 @@ var Cases = slices.Concat(basicCases, longPollCases, advanceCases)
 // basicCases lists the scenarios that check the value of the LSO.
 var basicCases = []*harness.Case{
 	{
-		ID: "L-01", Name: "open-pins-lso", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
+		ID: "L-01", Name: "open-pins-lso", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "the last stable offset is the first offset of an open transaction, and read_committed consumers receive no records at or above it",
 		Consequence:  "consumers receive records of a transaction that may still abort",
 		Precondition: "a read_uncommitted Fetch returns the open transaction's records",
@@ -28,7 +28,7 @@ var basicCases = []*harness.Case{
 		Run:          openTxnBlocksLSO,
 	},
 	{
-		ID: "L-02", Name: "min-of-open", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
+		ID: "L-02", Name: "min-of-open", Class: harness.Must, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "the last stable offset is the first offset of the oldest transaction that is still open",
 		Consequence:  "consumers receive records of open transactions or wait for transactions that have ended",
 		Precondition: "each transaction's marker was in the log before the next check",
@@ -37,7 +37,7 @@ var basicCases = []*harness.Case{
 		Run:          oldestTxnBlocksLSO,
 	},
 	{
-		ID: "L-03", Name: "plain-behind-open", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
+		ID: "L-03", Name: "plain-behind-open", Class: harness.Must, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "non-transactional records that follow an open transaction are withheld until it ends, and then delivered",
 		Consequence:  "consumers receive records out of order or lose the records that follow a transaction",
 		Precondition: "a read_uncommitted Fetch returns the non-transactional records while the transaction is open",
@@ -45,7 +45,7 @@ var basicCases = []*harness.Case{
 		Run:          nonTransactionalAfterOpenTxn,
 	},
 	{
-		ID: "L-04", Name: "advance-after-end", Class: harness.Live, Profile: harness.Standard, Typical: time.Second,
+		ID: "L-04", Name: "advance-after-end", Class: harness.Live, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "the last stable offset reaches the high watermark within 10 s after the only open transaction ends",
 		Consequence:  "consumers wait for transactions that have already ended",
 		Precondition: "the log contains each transaction's marker",
@@ -53,7 +53,7 @@ var basicCases = []*harness.Case{
 		Run:          advanceAfterEnd,
 	},
 	{
-		ID: "L-05", Name: "listoffsets-isolation", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
+		ID: "L-05", Name: "listoffsets-isolation", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "ListOffsets at read_committed returns the last stable offset as the latest offset, and a timestamp lookup finds no record at or above it",
 		Consequence:  "end offsets and lag are wrong, and a consumer that reads to the end offset blocks on an open transaction",
 		Precondition: "a read_uncommitted Fetch returns the open transaction's records",
@@ -65,56 +65,57 @@ var basicCases = []*harness.Case{
 
 func openTxnBlocksLSO(t *harness.T) {
 	p := t.NewPartition()
-	t.WriteNonTransactional(p, 3)
+	plain := t.WriteNonTransactional(p, 3)
 	w := t.NewProducer()
-	w.Write(p, 2)
-	t.WaitHighWatermark(p, 5)
-	if !t.WantEventualLSO(p, 3) {
+	first := w.Write(p, 2)
+	end := first + 2
+	t.WaitHighWatermark(p, end)
+	if !t.WantEventualLSO(p, first) {
 		return
 	}
 	a := t.FetchCommitted(p, 0)
 	t.WantNoError(a)
-	t.WantLSO(a, 3)
-	t.WantHighWatermark(a, 5)
-	t.WantBatchesUpTo(a, 3)
-	for _, inside := range []int64{3, 4} {
+	t.WantLSO(a, first)
+	t.WantHighWatermark(a, end)
+	t.WantBatchesUpTo(a, first)
+	for _, inside := range []int64{first, first + 1} {
 		t.WantNoBatches(t.FetchCommitted(p, inside))
 	}
-	t.WantBatchesUpTo(t.FetchUncommitted(p, 0), 5)
-	all := t.ReadBatches(p, 0, 5)
-	t.Precondition(len(all) > 0 && all[len(all)-1].Last == 4, "a read_uncommitted Fetch of %s did not return both batches", p)
-	w.Write(p, 1)
-	t.WaitHighWatermark(p, 6)
-	t.WantLSO(t.FetchCommitted(p, 0), 3)
+	all := t.ReadBatches(p, 0, end)
+	t.Precondition(len(all) > 0 && all[len(all)-1].Last == end-1, "a read_uncommitted Fetch of %s did not return both batches", p)
+	t.WantBatchesUpTo(t.FetchUncommitted(p, 0), end)
+	last := w.Write(p, 1)
+	t.WaitHighWatermark(p, last+1)
+	t.WantLSO(t.FetchCommitted(p, 0), first)
 	w.Commit()
 	if t.WantLSOAtHighWatermark(p) {
-		t.WantDelivered(p, 0, harness.OffsetRange(0, 6)...)
+		t.WantDelivered(p, 0, plain, plain+1, plain+2, first, first+1, last)
 	}
 }
 
 func oldestTxnBlocksLSO(t *harness.T) {
 	p := t.NewPartition()
 	t1, t2, t3 := t.NewProducer(), t.NewProducer(), t.NewProducer()
-	for _, w := range []*harness.Producer{t1, t2, t3} {
-		w.Write(p, 1)
-	}
+	first := t1.Write(p, 1)
+	second := t2.Write(p, 1)
+	third := t3.Write(p, 1)
 	check := func(lso int64) {
 		a := t.FetchCommitted(p, 0)
 		t.WantLSO(a, lso)
 		t.Expect(a.End() <= lso, p, a.End(), "no batch at or above the LSO", "batches up to "+model.FormatOffsets([]int64{a.End() - 1}))
 	}
-	t.WaitHighWatermark(p, 3)
-	check(0)
+	t.WaitHighWatermark(p, third+1)
+	check(first)
 	t2.Commit()
-	check(0)
+	check(first)
 	t1.Abort()
-	if !t.WantEventualLSO(p, 2) {
+	if !t.WantEventualLSO(p, third) {
 		return // the remaining checks would fail the same way, slowly
 	}
-	check(2)
+	check(third)
 	t3.Commit()
 	if t.WantLSOAtHighWatermark(p) {
-		t.WantDelivered(p, 0, 1, 2)
+		t.WantDelivered(p, 0, second, third)
 	}
 	l := t.ReadLog(p)
 	t.Precondition(len(l.Transactions) == 3 && l.LSO() == l.End, "the log of %s is %s", p, l)
@@ -123,21 +124,24 @@ func oldestTxnBlocksLSO(t *harness.T) {
 func nonTransactionalAfterOpenTxn(t *harness.T) {
 	p := t.NewPartition()
 	w := t.NewProducer()
-	w.Write(p, 1)
+	first := w.Write(p, 1)
+	written := []int64{first}
 	for range 20 {
-		t.WriteNonTransactional(p, 5)
+		base := t.WriteNonTransactional(p, 5)
+		written = append(written, harness.OffsetRange(base, base+5)...)
 	}
-	t.WaitHighWatermark(p, 101)
-	for _, from := range []int64{0, 1, 50, 100} {
+	last := written[len(written)-1]
+	t.WaitHighWatermark(p, last+1)
+	for _, from := range []int64{first, written[1], written[50], last} {
 		a := t.FetchCommitted(p, from)
-		t.WantLSO(a, 0)
+		t.WantLSO(a, first)
 		t.WantNoBatches(a)
 	}
-	raw := t.ReadBatches(p, 0, 101)
-	t.Precondition(raw[len(raw)-1].Last == 100, "a read_uncommitted Fetch of %s ends at offset %d", p, raw[len(raw)-1].Last)
+	raw := t.ReadBatches(p, 0, last+1)
+	t.Precondition(len(raw) > 0 && raw[len(raw)-1].Last == last, "a read_uncommitted Fetch of %s did not return offset %d", p, last)
 	w.Commit()
 	if t.WantLSOAtHighWatermark(p) {
-		t.WantDelivered(p, 0, harness.OffsetRange(0, 101)...)
+		t.WantDelivered(p, 0, written...)
 	}
 }
 
@@ -175,14 +179,14 @@ func listOffsetsIsolation(t *harness.T) {
 	}
 	w := t.NewProducer()
 	w.Timestamp = begin.Add(10 * time.Second)
-	w.Write(p, 2)
-	t.WaitHighWatermark(p, 5)
-	t.Precondition(t.FetchUncommitted(p, 3).End() == 5, "a read_uncommitted Fetch of %s did not return the records at offset 3", p)
-	if !t.WantEventualLSO(p, 3) {
+	first := w.Write(p, 2)
+	t.WaitHighWatermark(p, first+2)
+	t.Precondition(t.FetchUncommitted(p, first).End() == first+2, "a read_uncommitted Fetch of %s did not return the records at offset %d", p, first)
+	if !t.WantEventualLSO(p, first) {
 		return
 	}
-	t.WantListOffset(p, harness.Must, model.ReadUncommitted, harness.LatestTimestamp, 5)
-	t.WantListOffset(p, harness.Must, model.ReadCommitted, harness.LatestTimestamp, 3)
+	t.WantListOffset(p, harness.Must, model.ReadUncommitted, harness.LatestTimestamp, first+2)
+	t.WantListOffset(p, harness.Must, model.ReadCommitted, harness.LatestTimestamp, t.FetchEndOffsets(p).LastStableOffset)
 	t.WantListOffset(p, harness.Must, model.ReadUncommitted, harness.EarliestTimestamp, 0)
 	t.WantListOffset(p, harness.Must, model.ReadCommitted, harness.EarliestTimestamp, 0)
 	checkTimestampLookups(t, p)

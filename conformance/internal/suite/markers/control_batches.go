@@ -116,8 +116,8 @@ func markerOffsets(t *harness.T) {
 		t.WaitMarker(p, id, before+1)
 		marker := lastMarker(t, p, id)
 		base := w.Write(p, 1)
-		wantBatchAfterMarker(t, p, marker, base)
 		w.Commit()
+		wantBatchAfterMarker(t, p, marker, base)
 	}
 }
 
@@ -132,24 +132,23 @@ func lastMarker(t *harness.T, p model.Partition, id int64) int64 {
 	return l.Batches[all[len(all)-1]].Base
 }
 
-// wantBatchAfterMarker asserts that an acknowledged batch starts immediately after a
-// marker and any duplicates of that marker.
+// wantBatchAfterMarker asserts that the first data batch after a marker is at its acknowledged
+// offset. A fence or duplicates of the marker may lie in between.
 func wantBatchAfterMarker(t *harness.T, p model.Partition, marker, base int64) {
-	next := marker + 1
-	if base > next {
-		l := t.ReadLog(p)
-		for i := l.Search(next); i < len(l.Batches) && l.Batches[i].Control() && l.Batches[i].Base < base; i++ {
-			next = l.Batches[i].Last + 1
-		}
+	l := t.ReadLog(p)
+	after := l.Batches[l.Search(marker+1):]
+	i := slices.IndexFunc(after, func(b model.Batch) bool { return !b.Control() })
+	if t.Expect(i >= 0, p, base, fmt.Sprintf("a batch after the marker at %d", marker), "none") {
+		t.Expect(base == after[i].Base, p, base, fmt.Sprintf("a batch after the marker at %d acknowledged at %d", marker, after[i].Base), fmt.Sprintf("acknowledged at %d", base))
 	}
-	t.Expect(base == next, p, base, fmt.Sprintf("a batch after the marker at %d acknowledged at %d", marker, next), fmt.Sprintf("acknowledged at %d", base))
 }
 
 // markerDelivery records whether read_committed Fetch responses include markers.
 func markerDelivery(t *harness.T) {
 	l := t.WriteInterleavedLog()
+	want := []int64{l.Log.Transactions[1].Marker, l.Log.Transactions[0].Marker}
 	var got []int64
-	for from := int64(0); from < 6; {
+	for from := int64(0); from < l.Log.End; {
 		a := t.FetchCommitted(l.Partition, from)
 		for _, b := range a.Batches {
 			if b.Control() {
@@ -161,7 +160,7 @@ func markerDelivery(t *harness.T) {
 		}
 		from = a.End()
 	}
-	if t.Expect(slices.Equal(got, []int64{4, 5}), l.Partition, -1, "the markers at 4 and 5 at read_committed", "markers at "+model.FormatOffsets(got)) {
+	if t.Expect(slices.Equal(got, want), l.Partition, -1, "the markers at "+model.FormatOffsets(want)+" at read_committed", "markers at "+model.FormatOffsets(got)) {
 		t.Notef("read_committed Fetch responses include the markers")
 	}
 }

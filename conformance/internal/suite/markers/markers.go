@@ -33,7 +33,7 @@ var Cases = []*harness.Case{
 	},
 	{
 		ID: "M-03", Name: "marker-takes-offset", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
-		Requirement:  "a marker occupies one offset, and the next batch is acknowledged at the following offset",
+		Requirement:  "a marker occupies one offset, and the next batch is acknowledged at the offset that it has in the log",
 		Consequence:  "acknowledged offsets differ from the records' actual offsets",
 		Precondition: "the marker was in the log before the next write",
 		Log:          "0..1 committed | 2 commit | 3 committed | 4 commit | 5..6 aborted | 7 abort | 8 committed | 9 commit",
@@ -75,7 +75,7 @@ var Cases = []*harness.Case{
 		Run:          unknownProducerMarker,
 	},
 	{
-		ID: "M-08", Name: "end-retry", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
+		ID: "M-08", Name: "end-retry", Class: harness.Must, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "a retried EndTxn has no effect, and an EndTxn for the opposite outcome is rejected",
 		Consequence:  "a client that retries after a lost response changes the outcome, or receives an acknowledgement of the wrong outcome",
 		Precondition: "the transaction's marker was in the log before the last attempts",

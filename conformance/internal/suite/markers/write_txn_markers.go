@@ -12,16 +12,16 @@ import (
 
 // openForAdmin commits one record, then writes n records in a transaction that
 // it leaves open. The commit marker gives the partition the coordinator epoch.
-func openForAdmin(t *harness.T, p model.Partition, w *harness.Producer, n int) (first int64, m harness.AdminMarker) {
-	w.Write(p, 1)
+func openForAdmin(t *harness.T, p model.Partition, w *harness.Producer, n int) (committed, first int64, m harness.AdminMarker) {
+	committed = w.Write(p, 1)
 	w.Commit()
 	first = w.Write(p, n)
 	a := t.ActiveProducer(p, w.ID)
-	t.Precondition(a != nil && a.CurrentTxnStartOffset == first, "DescribeProducers for %s returned %+v for pid %d", p, a, w.ID)
+	t.Precondition(a != nil && t.SameOffset(p, a.CurrentTxnStartOffset, first), "DescribeProducers for %s returned %+v for pid %d", p, a, w.ID)
 	if a == nil {
 		t.Inconclusivef("DescribeProducers for %s does not list the open transaction of pid %d", p, w.ID)
 	}
-	return first, harness.AdminMarker{ProducerID: w.ID, Epoch: int16(a.ProducerEpoch), CoordinatorEpoch: max(0, a.CoordinatorEpoch)}
+	return committed, first, harness.AdminMarker{ProducerID: w.ID, Epoch: int16(a.ProducerEpoch), CoordinatorEpoch: max(0, a.CoordinatorEpoch)}
 }
 
 // adminAbort aborts a transaction with WriteTxnMarkers, as tools for hanging
@@ -29,7 +29,7 @@ func openForAdmin(t *harness.T, p model.Partition, w *harness.Producer, n int) (
 func adminAbort(t *harness.T) {
 	p := t.NewPartition()
 	w := t.NewProducer()
-	first, m := openForAdmin(t, p, w, 2)
+	committed, first, m := openForAdmin(t, p, w, 2)
 	id := w.ID
 	before := t.CountMarkers(p, w.ID)
 	r := t.TryAbortMarker(p, m)
@@ -39,14 +39,14 @@ func adminAbort(t *harness.T) {
 	}
 	t.WaitMarker(p, id, before+1)
 	t.Expect(t.TryWaitStable(p), p, first, "the last stable offset at the high watermark after the marker", "the LSO stays below the high watermark")
-	t.WantAbortedTxns(t.FetchVisible(p, 0, 0), model.AbortedTxn{ProducerID: id, FirstOffset: first})
-	t.WantDelivered(p, 0, 0)
+	t.WantAbortedTxns(t.FetchVisible(p, 0, committed), model.AbortedTxn{ProducerID: id, FirstOffset: first})
+	t.WantDelivered(p, 0, committed)
 	t.WithPossibleMarker(p, id, func() { w.EndTxn(false) })
 	last := w.Write(p, 1)
 	w.Commit()
 	wantNothingOpen(t, p)
 	t.WantTxnOutcomes(p, id, model.Committed, model.Aborted, model.Committed)
-	t.WantDelivered(p, 0, 0, last)
+	t.WantDelivered(p, 0, committed, last)
 }
 
 // wantNothingOpen asserts that the LSO reaches the high watermark and that
@@ -68,7 +68,7 @@ func staleMarkers(t *harness.T) {
 	p := t.NewPartition()
 	w := t.NewProducer()
 	w.Init() // bump the epoch so that a lower one exists
-	first, m := openForAdmin(t, p, w, 1)
+	committed, first, m := openForAdmin(t, p, w, 1)
 	if m.Epoch == 0 {
 		w.Abort()
 		t.Inconclusivef("the epoch is still 0 after a second InitProducerId")
@@ -85,7 +85,7 @@ func staleMarkers(t *harness.T) {
 	}
 	t.WithPossibleMarker(p, w.ID, w.Abort)
 	wantNothingOpen(t, p)
-	t.WantDelivered(p, 0, 0)
+	t.WantDelivered(p, 0, committed)
 }
 
 // wantMarkerRejected asserts that the marker is rejected with want. It reports whether
@@ -103,7 +103,7 @@ const unknownProducerIDBase = int64(1) << 60
 func unknownProducerMarker(t *harness.T) {
 	p := t.NewPartition()
 	w := t.NewProducer()
-	w.Write(p, 1)
+	committed := w.Write(p, 1)
 	w.Commit()
 	t.TryWaitStable(p)
 	var r harness.Response
@@ -112,6 +112,6 @@ func unknownProducerMarker(t *harness.T) {
 	t.PreconditionCause(harness.CauseUnavailable, r.Exchange != nil, "no response")
 	t.Notef("%s: WriteTxnMarkers for an unknown producer ID returned %s; markers in the log: %d", t.TxnVersion, r, t.CountMarkers(p, id))
 	wantNothingOpen(t, p)
-	t.WantAbortedTxns(t.FetchVisible(p, 0, 0))
-	t.WantDelivered(p, 0, 0)
+	t.WantAbortedTxns(t.FetchVisible(p, 0, committed))
+	t.WantDelivered(p, 0, committed)
 }

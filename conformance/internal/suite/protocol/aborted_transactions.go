@@ -11,21 +11,23 @@ import (
 func multiPartitionAbortedTxns(t *harness.T) {
 	ps := sameLeader(t, 3)
 	w := t.NewProducer()
-	w.Write(ps[1], 1)
+	second := w.Write(ps[1], 1)
 	w.Commit()
 	t.WriteNonTransactional(ps[0], 7)
 	aborted := w.ID
-	w.Write(ps[0], 1)
-	w.Write(ps[2], 1)
+	first := w.Write(ps[0], 1)
+	third := w.Write(ps[2], 1)
 	w.Abort()
-	expected := []*model.AbortedTxn{{ProducerID: aborted, FirstOffset: 7}, nil, {ProducerID: aborted, FirstOffset: 0}}
-	ends := []int64{9, 2, 2}
+	expected := []*model.AbortedTxn{{ProducerID: aborted, FirstOffset: first}, nil, {ProducerID: aborted, FirstOffset: third}}
+	written := []int64{first, second, third}
+	ends := make([]int64, len(ps))
 	ok := true
 	for i, p := range ps {
 		t.TryWaitStable(p)
-		ok = ok && t.HighWatermark(p) == ends[i]
+		ends[i] = t.HighWatermark(p)
+		ok = ok && ends[i] > written[i]+1
 	}
-	t.Precondition(ok, "the partitions' high watermarks are not %v", ends)
+	t.Precondition(ok, "the partitions' high watermarks %v leave no room for markers after the records at %v", ends, written)
 	if ok {
 		checkMultiPartitionFetch(t, ps, ends, expected)
 	}
@@ -52,7 +54,7 @@ func checkMultiPartitionFetch(t *harness.T, ps []model.Partition, ends []int64, 
 // the expected one, which is required if the response contains its first batch.
 func wantOnlyAbortedTxn(t *harness.T, a harness.FetchResult, expected *model.AbortedTxn) {
 	var want []model.AbortedTxn
-	if expected != nil && (batchAt(a.Batches, expected.FirstOffset) != nil || slices.Contains(a.AbortedTxns, *expected)) {
+	if expected != nil {
 		want = append(want, *expected)
 	}
 	t.WantAbortedTxns(a, want...)

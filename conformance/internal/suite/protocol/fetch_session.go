@@ -43,7 +43,7 @@ func incrementalSession(t *harness.T) {
 			return
 		}
 	}
-	wantInSession(t, s, idle, 2)
+	wantInSession(t, s, idle, t.HighWatermark(idle))
 	wantSessionMatchesLog(t, s, busy)
 	wantSessionMatchesLog(t, s, idle)
 	l := t.ReadLog(busy)

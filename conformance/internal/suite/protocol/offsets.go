@@ -14,10 +14,10 @@ import (
 // uncommittedHasNoList implements P-02.
 func uncommittedHasNoList(t *harness.T) {
 	l := t.WriteInterleavedLog()
-	responses := t.FetchRange(l.Partition, 0, 6, harness.FetchSpec{Isolation: model.ReadUncommitted})
-	t.WantBatches(t.ReadLog(l.Partition), 6, model.ReadUncommitted, "read", harness.BatchesOf(responses))
+	responses := t.FetchRange(l.Partition, 0, l.Log.End, harness.FetchSpec{Isolation: model.ReadUncommitted})
+	t.WantBatches(l.Log, l.Log.End, model.ReadUncommitted, "read", harness.BatchesOf(responses))
 	for _, a := range responses {
-		t.WantHighWatermark(a, 6)
+		t.WantHighWatermark(a, l.Log.End)
 		t.Expect(len(a.AbortedTxns) == 0, l.Partition, a.FetchOffset, a.DescribeRequest()+": no aborted transactions", "aborted "+model.FormatAbortedTxns(a.AbortedTxns))
 		if !a.AbortedTxnsNull && len(a.AbortedTxns) == 0 {
 			t.NoteOnce("the aborted transactions list at read_uncommitted is empty, not null")
@@ -40,28 +40,29 @@ func emptyList(t *harness.T) {
 func midBatchOffset(t *harness.T) {
 	p := t.NewPartition()
 	w := t.NewProducer()
-	for range 2 {
-		w.Write(p, 10)
+	var bases [2]int64
+	for i := range bases {
+		bases[i] = w.Write(p, 10)
 		w.Commit()
 	}
 	t.TryWaitStable(p)
 	l := t.ReadLog(p)
-	ok := l.End == 22 && len(l.Batches) == 4 && l.Batches[0].Last == 9
+	ok := len(l.Batches) == 4 && l.Batches[0].Last == bases[0]+9
 	t.Precondition(ok, "the log of %s is %s", p, l)
 	if !ok {
 		t.Inconclusivef("the log of %s does not match the produced records: %s", p, l)
 	}
 	for _, isolation := range []int8{model.ReadCommitted, model.ReadUncommitted} {
-		for from := range int64(10) {
+		for _, from := range harness.OffsetRange(bases[0], bases[0]+10) {
 			spec := harness.FetchSpec{Isolation: isolation}
-			responses := t.FetchRangeMidBatch(p, 0, from, 22, spec)
+			responses := t.FetchRangeMidBatch(p, bases[0], from, l.End, spec)
 			a := responses[0]
 			first := &a.Batches[0]
 			expected := fmt.Sprintf("%s: begins with the batch that contains the fetch offset", a.DescribeRequest())
 			t.Expect(first.Base <= from && from <= first.Last, p, from, expected, harness.FormatBatch(first))
 			whole := &l.Batches[l.Search(from)]
 			t.ExpectAs(harness.Should, harness.SameBatch(first, whole), p, from, a.DescribeRequest()+": begins with "+harness.FormatBatch(whole), harness.FormatBatch(first))
-			want := append(harness.OffsetRange(from, 10), harness.OffsetRange(11, 21)...)
+			want := append(harness.OffsetRange(from, bases[0]+10), harness.OffsetRange(bases[1], bases[1]+10)...)
 			t.WantOffsets(p, fmt.Sprintf("delivered at isolation level %d from offset %d", isolation, from), deliveredOffsets(t, responses), want)
 		}
 	}
@@ -71,19 +72,19 @@ func midBatchOffset(t *harness.T) {
 func boundaryOffsets(t *harness.T) {
 	p := t.NewPartition()
 	t.WriteNonTransactional(p, 1)
-	t.WriteNonTransactional(p, 1)
+	stable := t.WriteNonTransactional(p, 1) + 1
 	w := t.NewProducer()
-	w.Write(p, 3)
-	ok := wantNoData(t, t.FetchUncommitted(p, 5))
-	for offset := int64(2); offset <= 5; offset++ {
+	end := w.Write(p, 3) + 3
+	ok := wantNoData(t, t.FetchUncommitted(p, end))
+	for offset := stable; offset <= end; offset++ {
 		ok = wantNoData(t, t.FetchCommitted(p, offset)) && ok
 	}
 	if !ok {
 		t.Precondition(true, "") // the transaction is open; skip the slow remaining checks
 		return
 	}
-	wantOutOfRange(t, t.FetchCommitted(p, 6))
-	wantOutOfRange(t, t.FetchUncommitted(p, 6))
+	wantOutOfRange(t, t.FetchCommitted(p, end+1))
+	wantOutOfRange(t, t.FetchUncommitted(p, end+1))
 	t.DeleteRecords(p, 1)
 	start := t.ListOffset(p, model.ReadUncommitted, harness.EarliestTimestamp)
 	t.Precondition(start == 1, "the earliest offset of %s is %d", p, start)
@@ -92,8 +93,8 @@ func boundaryOffsets(t *harness.T) {
 	}
 	wantOutOfRange(t, t.FetchCommitted(p, 0))
 	wantOutOfRange(t, t.FetchUncommitted(p, 0))
-	for _, a := range t.FetchRange(p, 1, 2, harness.FetchSpec{Isolation: model.ReadCommitted}) {
-		t.WantBatchesUpTo(a, 2)
+	for _, a := range t.FetchRange(p, 1, stable, harness.FetchSpec{Isolation: model.ReadCommitted}) {
+		t.WantBatchesUpTo(a, stable)
 	}
 	w.Commit()
 }
@@ -119,13 +120,13 @@ func uncommittedShowsAll(t *harness.T) {
 	p := t.NewPartition()
 	w := t.NewProducer()
 	t.WriteNonTransactional(p, 1)
-	w.Write(p, 2)
+	first := w.Write(p, 2)
 	id := w.ID
 	w.EndTxn(false)
 	stable := t.TryWaitStable(p)
 	high := t.HighWatermark(p)
-	t.Precondition(stable && high > 3, "the LSO of %s reached the high watermark: %v; the high watermark is %d", p, stable, high)
-	if !stable || high < 3 {
+	t.Precondition(stable && high > first+2, "the LSO of %s reached the high watermark: %v; the high watermark is %d", p, stable, high)
+	if !stable || high < first+2 {
 		return
 	}
 	records, markers := 0, 0
@@ -144,8 +145,8 @@ func uncommittedShowsAll(t *harness.T) {
 		}
 		from = a.End()
 	}
-	t.Expect(records == 2, p, 1, "2 aborted records at read_uncommitted", fmt.Sprintf("%d: aborted records are not visible in the log", records))
-	t.Expect(markers == 1, p, 3, "a marker at read_uncommitted", fmt.Sprintf("%d: transaction outcomes are not visible in the log", markers))
+	t.Expect(records == 2, p, first, "2 aborted records at read_uncommitted", fmt.Sprintf("%d: aborted records are not visible in the log", records))
+	t.Expect(markers == 1, p, first+2, "a marker at read_uncommitted", fmt.Sprintf("%d: transaction outcomes are not visible in the log", markers))
 }
 
 // smallLimit implements P-13.
@@ -179,9 +180,10 @@ func controlBatchCRC(t *harness.T) {
 	w.Write(p, 1)
 	w.Abort()
 	t.TryWaitStable(p)
+	end := t.HighWatermark(p)
 	seen := map[model.Kind]bool{}
 	for _, isolation := range []int8{model.ReadUncommitted, model.ReadCommitted} {
-		for _, b := range harness.BatchesOf(t.FetchRange(p, 0, 4, harness.FetchSpec{Isolation: isolation})) {
+		for _, b := range harness.BatchesOf(t.FetchRange(p, 0, end, harness.FetchSpec{Isolation: isolation})) {
 			if !b.Control() {
 				continue
 			}

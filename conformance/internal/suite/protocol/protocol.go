@@ -13,7 +13,7 @@ import (
 // Cases lists the scenarios of family P (wire protocol).
 var Cases = []*harness.Case{
 	{
-		ID: "P-01", Name: "capability-probe", Class: harness.Info, Profile: harness.Standard, Typical: 100 * time.Millisecond,
+		ID: "P-01", Name: "capability-probe", Class: harness.Info, Profile: harness.Standard, Typical: 100 * time.Millisecond, MarkersOptional: true,
 		Requirement:  "the cluster reports its capabilities",
 		Consequence:  "the reasons for skipped scenarios cannot be verified",
 		Precondition: "every broker responded to ApiVersions",
@@ -30,7 +30,7 @@ var Cases = []*harness.Case{
 		Run:          uncommittedHasNoList,
 	},
 	{
-		ID: "P-03", Name: "iso1-empty-list", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
+		ID: "P-03", Name: "iso1-empty-list", Class: harness.Should, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "at read_committed, the aborted transactions list is empty, not null, if no transaction was aborted",
 		Consequence:  "consumers that treat null as a read_uncommitted response may report an error",
 		Precondition: "the response contains the non-transactional records",
@@ -49,7 +49,7 @@ var Cases = []*harness.Case{
 		Run:          midBatchOffset,
 	},
 	{
-		ID: "P-05", Name: "boundary-offsets", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
+		ID: "P-05", Name: "boundary-offsets", Class: harness.Must, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement: "a read_committed Fetch between the last stable offset and the high watermark returns no " +
 			"error and no data; a Fetch outside the log returns OFFSET_OUT_OF_RANGE",
 		Consequence:  "consumers reset their offsets while a transaction is open and reread or skip the log, or wait forever at a nonexistent offset",
@@ -110,7 +110,7 @@ var Cases = []*harness.Case{
 		Run:          acknowledgedOffsets,
 	},
 	{
-		ID: "P-12", Name: "iso0-shows-all", Class: harness.Info, Profile: harness.Standard, Typical: time.Second,
+		ID: "P-12", Name: "iso0-shows-all", Class: harness.Info, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "a read_uncommitted Fetch returns aborted records and their marker",
 		Consequence:  "the log cannot be verified without the producers' record of their writes",
 		Precondition: "the abort completed and the last stable offset equals the high watermark",
@@ -119,7 +119,7 @@ var Cases = []*harness.Case{
 		Run:          uncommittedShowsAll,
 	},
 	{
-		ID: "P-13", Name: "small-limit-progress", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
+		ID: "P-13", Name: "small-limit-progress", Class: harness.Must, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "a Fetch response contains at least the complete batch at the fetch offset, regardless of the size limit",
 		Consequence:  "consumers whose fetch size is smaller than a batch stall forever",
 		Precondition: "a Fetch with the default size limit returns data at every offset",
@@ -138,7 +138,7 @@ var Cases = []*harness.Case{
 		Run:          controlBatchCRC,
 	},
 	{
-		ID: "P-15", Name: "zero-wait", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
+		ID: "P-15", Name: "zero-wait", Class: harness.Should, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "a Fetch with a MaxWait of 0 returns the available data",
 		Consequence:  "consumers that fetch with a MaxWait of 0 receive no records",
 		Precondition: "a Fetch with a MaxWait of 20 ms returns data",
@@ -148,7 +148,7 @@ var Cases = []*harness.Case{
 		Run:          zeroWait,
 	},
 	{
-		ID: "P-16", Name: "version-fallback", Class: harness.Info, Profile: harness.Standard, Typical: 100 * time.Millisecond,
+		ID: "P-16", Name: "version-fallback", Class: harness.Info, Profile: harness.Standard, Typical: 100 * time.Millisecond, MarkersOptional: true,
 		Requirement:  "the broker responds to the client's newest ApiVersions version, or falls back to a v0 response that lists its supported versions",
 		Consequence:  "newer clients cannot connect unless they are configured to use an older version",
 		Precondition: "a connection was established",

@@ -88,29 +88,30 @@ func versionFallback(t *harness.T) {
 func versionSweep(t *harness.T) {
 	l := t.WriteInterleavedLog()
 	w := t.NewProducer()
-	w.Write(l.Partition, 1)
-	if !t.TryWaitLSO(l.Partition, 6) {
+	open := w.Write(l.Partition, 1)
+	if !t.TryWaitLSO(l.Partition, open) {
 		t.Inconclusivef("the LSO of %s is not the first offset of the open transaction", l.Partition)
 	}
+	lso := t.LSO(l.Partition)
 	log := t.ReadLog(l.Partition)
 	for version := range sharedVersions(t, kmsg.Fetch, 4, t.MaxFetchVersion(l.Partition)) {
-		sweepFetch(t, l, log, version)
+		sweepFetch(t, l, log, lso, open+1, version)
 	}
 	for version := range sharedVersions(t, kmsg.ListOffsets, 2, harness.AnyVersion) {
-		sweepListOffsets(t, l.Partition, version)
+		sweepListOffsets(t, l.Partition, lso, open+1, version)
 	}
 	w.Commit()
 }
 
 // sweepListOffsets checks the earliest and latest offsets of the P-06 log with one
 // ListOffsets version.
-func sweepListOffsets(t *harness.T, p model.Partition, version int16) {
+func sweepListOffsets(t *harness.T, p model.Partition, lso, high int64, version int16) {
 	for _, want := range []struct {
 		isolation       int8
 		timestamp, want int64
 	}{
-		{model.ReadUncommitted, harness.LatestTimestamp, 7},
-		{model.ReadCommitted, harness.LatestTimestamp, 6},
+		{model.ReadUncommitted, harness.LatestTimestamp, high},
+		{model.ReadCommitted, harness.LatestTimestamp, lso},
 		{model.ReadUncommitted, harness.EarliestTimestamp, 0},
 		{model.ReadCommitted, harness.EarliestTimestamp, 0},
 	} {
@@ -155,24 +156,28 @@ func sharedVersions(t *harness.T, key kmsg.Key, least, limit int16) func(func(in
 }
 
 // sweepFetch checks the P-06 log with one Fetch version.
-func sweepFetch(t *harness.T, l harness.InterleavedLog, log *model.Log, version int16) {
+func sweepFetch(t *harness.T, l harness.InterleavedLog, log *model.Log, lso, high int64, version int16) {
 	how := fmt.Sprintf("Fetch v%d", version)
-	all := t.FetchRange(l.Partition, 0, 7, harness.FetchSpec{Isolation: model.ReadUncommitted, Version: version})
-	t.WantBatches(log, 7, model.ReadUncommitted, how, harness.BatchesOf(all))
-	stable := t.FetchRange(l.Partition, 0, 6, harness.FetchSpec{Isolation: model.ReadCommitted, Version: version})
-	t.WantBatches(log, 6, model.ReadCommitted, how, harness.BatchesOf(stable))
+	all := t.FetchRange(l.Partition, 0, high, harness.FetchSpec{Isolation: model.ReadUncommitted, Version: version})
+	t.WantBatches(log, high, model.ReadUncommitted, how, harness.BatchesOf(all))
+	stable := t.FetchRange(l.Partition, 0, l.Log.End, harness.FetchSpec{Isolation: model.ReadCommitted, Version: version})
+	t.WantBatches(log, l.Log.End, model.ReadCommitted, how, harness.BatchesOf(stable))
 	for _, a := range stable {
-		t.WantLSO(a, 6)
-		t.WantHighWatermark(a, 7)
+		t.WantLSO(a, lso)
+		t.WantHighWatermark(a, high)
 		if version >= 5 { // v5 added the log start offset
 			t.Expect(a.LogStartOffset == 0, l.Partition, a.LogStartOffset, how+": log start offset 0", fmt.Sprint(a.LogStartOffset))
 		}
 	}
-	want := []model.AbortedTxn{{ProducerID: l.AbortedProducerID, FirstOffset: 2}}
-	got := harness.AbortedTxnsOf(stable)
-	if batchAt(harness.BatchesOf(stable), 2) == nil && len(got) == 0 {
+	want := []model.AbortedTxn{l.Aborted}
+	var got []model.AbortedTxn
+	for _, a := range stable {
+		got = append(got, log.NormalizeAborts(a.FetchObservation)...)
+	}
+	got = slices.Compact(got)
+	if batchAt(harness.BatchesOf(stable), l.Aborted.FirstOffset) == nil && len(got) == 0 {
 		want = nil // the broker filters out aborted batches
 	}
-	t.Expect(slices.Equal(got, want), l.Partition, 2, how+": aborted "+model.FormatAbortedTxns(want), "aborted "+model.FormatAbortedTxns(got))
-	t.WantOffsets(l.Partition, how+" at read_committed: delivered", deliveredOffsets(t, stable), []int64{0, 1, 3})
+	t.Expect(slices.Equal(got, want), l.Partition, l.Aborted.FirstOffset, how+": aborted "+model.FormatAbortedTxns(want), "aborted "+model.FormatAbortedTxns(got))
+	t.WantOffsets(l.Partition, how+" at read_committed: delivered", deliveredOffsets(t, stable), l.Visible)
 }

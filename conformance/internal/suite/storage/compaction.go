@@ -227,7 +227,7 @@ func (c *compacted) asWritten() *model.Log {
 	if description != "" {
 		c.T.Inconclusivef("the log of %s does not match the produced records: %s", c.Partition, description)
 	}
-	if !c.T.WaitLSOCondition(harness.SettleTimeout, c.Partition, func() bool { return c.T.LSO(c.Partition) >= l.LSO() }) {
+	if !c.T.WaitLSOCondition(harness.SettleTimeout, c.Partition, func() bool { return c.T.LSOReaches(c.Partition, l.LSO()) }) {
 		c.T.Inconclusivef("the LSO of %s did not reach %d", c.Partition, l.LSO())
 	}
 	return l

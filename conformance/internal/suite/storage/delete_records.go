@@ -15,13 +15,13 @@ func deleteInsideAborted(t *harness.T) {
 	run := model.AbortedTxn{ProducerID: w.ID, FirstOffset: w.Write(2)}
 	other.Write(1)
 	second := w.Write(3)
-	w.Write(1)
+	third := w.Write(1)
 	other.Commit()
 	w.Abort()
 	other.WriteTxn(true, 2)
 	t.WaitStable(b.Partition)
 	b.VerifyLog()
-	for _, below := range []int64{second, second + 1, second + 3} {
+	for _, below := range []int64{second, second + 1, third} {
 		l := t.DeleteBelow(b.Partition, below)
 		a := t.FetchCommitted(b.Partition, below)
 		wantLogStartOffset(t, a, below)
@@ -30,9 +30,9 @@ func deleteInsideAborted(t *harness.T) {
 		b.WantDelivered(below, harness.FetchSpec{})
 		b.WantDelivered(below, harness.FetchSpec{PartitionMaxBytes: 1})
 	}
-	l := t.DeleteBelow(b.Partition, second+4) // deletes all aborted records but keeps the marker
-	wantAbortedTxnsMatchLog(t, t.FetchCommitted(b.Partition, second+4), l)
-	b.WantDelivered(second+4, harness.FetchSpec{})
+	l := t.DeleteBelow(b.Partition, third+1) // deletes all aborted records but keeps the marker
+	wantAbortedTxnsMatchLog(t, t.FetchCommitted(b.Partition, third+1), l)
+	b.WantDelivered(third+1, harness.FetchSpec{})
 }
 
 // wantLogStartOffset asserts the log start offset of a Fetch response, unless its version

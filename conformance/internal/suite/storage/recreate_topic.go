@@ -14,16 +14,16 @@ import (
 func recreateTopic(t *harness.T, commit bool) {
 	p := t.NewPartition()
 	w := t.NewProducer()
-	w.Write(p, 2)
-	t.WaitHighWatermark(p, 2)
+	old := w.Write(p, 2)
+	t.WaitHighWatermark(p, old+2)
 	held := t.FetchCommitted(p, 0)
-	t.Precondition(held.LastStableOffset == 0 && held.HighWatermark == 2, "%s: LSO %d, HW %d", held.DescribeRequest(), held.LastStableOffset, held.HighWatermark)
+	t.Precondition(held.LastStableOffset >= 0 && held.LastStableOffset <= old && held.HighWatermark == old+2, "%s: LSO %d, HW %d", held.DescribeRequest(), held.LastStableOffset, held.HighWatermark)
 	recreate(t, p)
-	t.WriteNonTransactional(p, 1)
+	plain := t.WriteNonTransactional(p, 1)
 	other := t.NewProducer()
-	other.Write(p, 1)
-	t.WaitHighWatermark(p, 2)
-	if !t.WantEventualLSO(p, 1) {
+	open := other.Write(p, 1)
+	t.WaitHighWatermark(p, open+1)
+	if !t.WantEventualLSO(p, open) {
 		return
 	}
 	id := w.ID
@@ -34,7 +34,7 @@ func recreateTopic(t *harness.T, commit bool) {
 	}
 	t.ExpectAs(harness.Should, r.OK() || r.HasError(harness.FencedEndTxnErrors), p, -1, "EndTxn after the topic was deleted: NONE, or an error indicating that the transaction no longer exists", r.String())
 	t.Notef("EndTxn after the topic was deleted returned %s and wrote %d markers to the new topic", r, t.CountMarkers(p, id))
-	if !t.WantEventualLSO(p, 1) {
+	if !t.WantEventualLSO(p, open) {
 		return
 	}
 	t.WantOpenTxnsHidden(t.FetchCommitted(p, 0))
@@ -46,7 +46,7 @@ func recreateTopic(t *harness.T, commit bool) {
 		return
 	}
 	t.WantAbortedTxns(t.FetchVisible(p, 0, 0))
-	t.WantDelivered(p, 0, 0, 1, last)
+	t.WantDelivered(p, 0, plain, open, last)
 }
 
 // recreate deletes the topic of p and creates a new one with the same name.

@@ -47,14 +47,17 @@ func markerInLaterSegment(t *harness.T) {
 	s := newSegmented(t)
 	marker := s.log.Transaction(s.log.Search(s.longTxn.FirstOffset)).Marker
 	far := 0
+	oversized := ""
 	for _, limit := range []int32{1, harness.LargeFetchBytes} {
-		for _, a := range s.WantAllFetches(s.log, 0, harness.FetchSpec{PartitionMaxBytes: limit}) {
+		responses := s.WantAllFetches(s.log, 0, harness.FetchSpec{PartitionMaxBytes: limit})
+		oversized = harness.DescribeOversized(responses, int(limit))
+		for _, a := range responses {
 			if a.HasDataOf(s.longTxn) && harness.BytesBetween(s.log, a.End(), marker) > 2*s.size {
 				far++
 			}
 		}
 	}
-	t.Precondition(far > 0, "no response with records of the transaction ends more than %d bytes before its marker", 2*s.size)
+	t.Precondition(far > 0, "no response with records of the transaction ends more than %d bytes before its marker%s", 2*s.size, oversized)
 	s.WantDelivered(0, harness.FetchSpec{PartitionMaxBytes: harness.LargeFetchBytes})
 	t.Notef("segment.bytes is %d; %d responses with records of the transaction end more than two segments before its marker", s.size, far)
 }

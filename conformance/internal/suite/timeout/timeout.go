@@ -34,14 +34,14 @@ var Cases = []*harness.Case{
 		Exclusive:    true, Run: lateEndRejected,
 	},
 	{
-		ID: "T-03", Name: "timeout-validation", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
+		ID: "T-03", Name: "timeout-validation", Class: harness.Should, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "InitProducerId rejects a transaction timeout that is not positive or exceeds the cluster's maximum",
 		Consequence:  "one misconfigured producer can keep a transaction open and block consumers indefinitely",
 		Precondition: "the cluster responded to both requests",
 		Run:          invalidTimeouts,
 	},
 	{
-		ID: "T-04", Name: "not-too-early", Class: harness.Must, Profile: harness.Standard, Typical: 9 * time.Second, Limit: 2 * time.Minute,
+		ID: "T-04", Name: "not-too-early", Class: harness.Must, Profile: harness.Standard, Typical: 9 * time.Second, Limit: 2 * time.Minute, MarkersOptional: true,
 		Requirement:  "a transaction can be committed until its timeout expires",
 		Consequence:  "slow but correct producers lose their transactions",
 		Precondition: "the transaction was open for 8 s, and the EndTxn response arrived within the 30 s timeout",
@@ -61,9 +61,9 @@ var Cases = []*harness.Case{
 func timeoutAborts(t *harness.T) {
 	ps, w := openIdleTxn(t, 1, t.Scale(harness.ShortTxnTimeout))
 	p := ps[0]
-	first := int64(0)
+	first := w.LastWritten(p)
 	held := t.FetchCommitted(p, 0)
-	t.Precondition(held.LastStableOffset == first && held.HighWatermark > first, "%s: LSO %d, HW %d", held.DescribeRequest(), held.LastStableOffset, held.HighWatermark)
+	t.Precondition(t.SameOffset(p, held.LastStableOffset, first) && held.HighWatermark > first, "%s: LSO %d, HW %d", held.DescribeRequest(), held.LastStableOffset, held.HighWatermark)
 	var a harness.FetchResult
 	late := t.WaitTxnTimeout(w, w.TxnStart, func() bool {
 		a = t.Fetch(p, first, harness.FetchSpec{Isolation: model.ReadCommitted, MaxWait: time.Second})
@@ -93,7 +93,7 @@ func lateEndRejected(t *harness.T) {
 	t.TryWaitStable(p)
 	high := t.HighWatermark(p)
 	late := w.Identity()
-	t.Precondition(high == 2, "the log of %s ends at %d", p, high)
+	t.Precondition(high > w.LastWritten(p)+1, "the log of %s ends at %d", p, high)
 	if !t.WantRejected(p, "EndTxn for a timed-out transaction", w.TryEndTxn(true), harness.FencedEndTxnErrors) {
 		return
 	}

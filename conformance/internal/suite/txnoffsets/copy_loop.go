@@ -16,7 +16,7 @@ import (
 
 var copyLoopCases = []*harness.Case{
 	{
-		ID: "O-08", Name: "read-process-write", Class: harness.Must, Profile: harness.Standard, Typical: 5 * time.Second, Limit: 4 * time.Minute,
+		ID: "O-08", Name: "read-process-write", Class: harness.Must, Profile: harness.Standard, Typical: 5 * time.Second, Limit: 4 * time.Minute, MarkersOptional: true,
 		Requirement:  "workers that copy their input in transactions, and resume from the group's offsets after aborts and crashes, copy each record exactly once",
 		Consequence:  "results are duplicated or lost despite the use of transactions",
 		Precondition: "enough transactions were committed, aborted, and left open by a crash",
@@ -334,7 +334,7 @@ func follow(t *harness.T, p model.Partition, written func() bool) (got []harness
 		case a.End() > from:
 			from = a.End()
 			idle = time.Now()
-		case all && from >= t.HighWatermark(p):
+		case all && t.NothingToFetch(p, from, t.HighWatermark(p)):
 			return got
 		case !all:
 			idle = time.Now()

@@ -25,7 +25,7 @@ func offsetPrerequisites(offsetFetchVersion int16) []harness.Prerequisite {
 
 var pendingOffsetCases = []*harness.Case{
 	{
-		ID: "O-01", Name: "pending-invisible", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
+		ID: "O-01", Name: "pending-invisible", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "OffsetFetch does not return a pending transactional offset, and returns UNSTABLE_OFFSET_COMMIT if stable offsets are required",
 		Consequence:  "after a rebalance, the new consumer skips input whose results may be aborted, or reprocesses input whose results are about to be committed",
 		Precondition: "offset 42 was read back before 77 was pending, and the transaction stayed open until both responses arrived",
@@ -34,7 +34,7 @@ var pendingOffsetCases = []*harness.Case{
 		Requires:     offsetPrerequisites(harness.MinOffsetFetchVersion), Run: pendingInvisible,
 	},
 	{
-		ID: "O-03", Name: "first-ever-pending", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
+		ID: "O-03", Name: "first-ever-pending", Class: harness.Should, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "while a group's first offset is pending, OffsetFetch returns no offset, or UNSTABLE_OFFSET_COMMIT if stable offsets are required",
 		Consequence:  "the partition's new consumer applies its offset reset policy while its predecessor's results are being committed",
 		Precondition: "the offset was accepted, and the transaction stayed open until the responses arrived",
@@ -43,7 +43,7 @@ var pendingOffsetCases = []*harness.Case{
 		Requires:     offsetPrerequisites(harness.RequireStableVersion), Run: firstPending,
 	},
 	{
-		ID: "O-04", Name: "other-partition-stable", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
+		ID: "O-04", Name: "other-partition-stable", Class: harness.Should, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "a pending offset for one partition does not make other partitions' offsets unstable",
 		Consequence:  "one slow transaction keeps a whole group from starting",
 		Precondition: "the same response reported the partition with the pending offset as unstable",
@@ -52,7 +52,7 @@ var pendingOffsetCases = []*harness.Case{
 		Requires:     offsetPrerequisites(harness.RequireStableVersion), Run: otherStable,
 	},
 	{
-		ID: "O-05", Name: "pending-released-by-timeout", Class: harness.Live, Profile: harness.Standard, Typical: 12 * time.Second, Limit: 2 * time.Minute,
+		ID: "O-05", Name: "pending-released-by-timeout", Class: harness.Live, Profile: harness.Standard, Typical: 12 * time.Second, Limit: 2 * time.Minute, MarkersOptional: true,
 		Requirement:  "an abandoned transaction's pending offset is discarded within 20 s after the transaction times out",
 		Consequence:  "one crashed producer blocks its consumer group indefinitely",
 		Precondition: "the offset was pending before the timeout and stayed pending until it expired",
@@ -61,7 +61,7 @@ var pendingOffsetCases = []*harness.Case{
 		Requires:     offsetPrerequisites(harness.RequireStableVersion), Run: pendingTimesOut,
 	},
 	{
-		ID: "O-07", Name: "stale-member", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
+		ID: "O-07", Name: "stale-member", Class: harness.Should, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "TxnOffsetCommit is rejected for an unknown member, a wrong generation or a replaced static member (KIP-447)",
 		Consequence:  "a consumer that lost its partitions commits offsets and results concurrently with their new owner",
 		Precondition: "TxnOffsetCommit from the current group member was accepted",
@@ -73,7 +73,7 @@ var pendingOffsetCases = []*harness.Case{
 
 var endTxnCases = []*harness.Case{
 	{
-		ID: "O-02", Name: "commit-and-abort", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
+		ID: "O-02", Name: "commit-and-abort", Class: harness.Must, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "a transactional offset takes effect when the transaction commits, and never if it aborts",
 		Consequence:  "input is skipped or reprocessed, although the results were written exactly once",
 		Precondition: "each transaction stayed open until EndTxn was sent, and EndTxn was acknowledged",
@@ -82,7 +82,7 @@ var endTxnCases = []*harness.Case{
 		Requires:     offsetPrerequisites(harness.MinOffsetFetchVersion), Run: offsetsAfterEndTxn,
 	},
 	{
-		ID: "O-06", Name: "plain-vs-pending-order", Class: harness.Info, Profile: harness.Standard, Typical: time.Second,
+		ID: "O-06", Name: "plain-vs-pending-order", Class: harness.Info, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "if an offset is committed while a transactional offset is pending, OffsetFetch afterwards consistently returns one of the two",
 		Consequence:  "a consumer resumes at an unpredictable offset",
 		Precondition: "the transaction was open during the non-transactional OffsetCommit, and EndTxn was acknowledged",
@@ -91,7 +91,7 @@ var endTxnCases = []*harness.Case{
 		Requires:     offsetPrerequisites(harness.RequireStableVersion), Run: plainAfterPending,
 	},
 	{
-		ID: "O-09", Name: "offsets-survive-commit", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
+		ID: "O-09", Name: "offsets-survive-commit", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "a transaction can commit a group's first offset regardless of other open transactions, and the producer's next transaction can replace that offset",
 		Consequence:  "read-process-write applications reprocess all their input after every restart",
 		Precondition: "the transaction stayed open until EndTxn was sent, and EndTxn was acknowledged",

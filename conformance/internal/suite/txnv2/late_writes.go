@@ -132,7 +132,7 @@ func delayedEnd(t *harness.T) {
 	w.Commit()
 	first := w.Write(ps[0], 1)
 	held := t.FetchCommitted(ps[0], 0)
-	t.Precondition(held.LastStableOffset == first, "%s: LSO %d, not %d", held.DescribeRequest(), held.LastStableOffset, first)
+	t.Precondition(t.SameOffset(ps[0], held.LastStableOffset, first), "%s: LSO %d, not %d", held.DescribeRequest(), held.LastStableOffset, first)
 	if w.TxnVersion < harness.TV2 {
 		t.MarkTxnEnding(w.TransactionalID) // the broker cannot detect that the request is stale
 	}

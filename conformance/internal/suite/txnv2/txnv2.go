@@ -45,7 +45,7 @@ var lateWriteCases = []*harness.Case{
 
 var tv2Cases = []*harness.Case{
 	{
-		ID: "V-04", Name: "epoch-bump", Class: harness.Must, Profile: harness.Standard, Typical: 2 * time.Second,
+		ID: "V-04", Name: "epoch-bump", Class: harness.Must, Profile: harness.Standard, Typical: 2 * time.Second, MarkersOptional: true,
 		Requirement:  "each EndTxn returns a new epoch or producer ID that is valid for the next transaction",
 		Consequence:  "requests from a completed transaction are indistinguishable from those of the next one",
 		Precondition: "the log contains five transactions, each with its marker",
@@ -54,7 +54,7 @@ var tv2Cases = []*harness.Case{
 		TxnVersions:  harness.OnlyTV2, Run: epochBump,
 	},
 	{
-		ID: "V-05", Name: "implicit-add", Class: harness.Must, Profile: harness.Standard, Typical: 2 * time.Second,
+		ID: "V-05", Name: "implicit-add", Class: harness.Must, Profile: harness.Standard, Typical: 2 * time.Second, MarkersOptional: true,
 		Requirement:  "Produce implicitly adds the partition to the transaction, so the transaction blocks that partition's LSO and writes a marker to it",
 		Consequence:  "records are visible before they are committed, or consumers are blocked indefinitely",
 		Precondition: "each participating partition contains data from both transactions",
@@ -62,7 +62,7 @@ var tv2Cases = []*harness.Case{
 		TxnVersions:  harness.OnlyTV2, Run: implicitAdd,
 	},
 	{
-		ID: "V-06", Name: "empty-end", Class: harness.Should, Profile: harness.Standard, Typical: 2 * time.Second,
+		ID: "V-06", Name: "empty-end", Class: harness.Should, Profile: harness.Standard, Typical: 2 * time.Second, MarkersOptional: true,
 		Requirement:  "aborting an empty transaction succeeds, committing one may be rejected, and the producer can continue in either case",
 		Consequence:  "a producer fences itself and must be recreated",
 		Precondition: "the cluster responded to each empty EndTxn, and the log contains the transactions between them",
@@ -74,7 +74,7 @@ var tv2Cases = []*harness.Case{
 
 var mixedVersionCases = []*harness.Case{
 	{
-		ID: "V-08", Name: "mixed-clients", Class: harness.Must, Profile: harness.Standard, Typical: 3 * time.Second, Limit: 2 * time.Minute,
+		ID: "V-08", Name: "mixed-clients", Class: harness.Must, Profile: harness.Standard, Typical: 3 * time.Second, Limit: 2 * time.Minute, MarkersOptional: true,
 		Requirement:  "transactions v1 and v2 producers that share a transactional ID fence each other, and their transactions stay atomic",
 		Consequence:  "during an application upgrade, the old instance writes into the new instance's transactions",
 		Precondition: "each partition contains the three transactions of each round",

@@ -1,0 +1,213 @@
+package conformance
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/conformance/internal/harness/harnesstest"
+	"example.com/readcommitted/conformance/internal/mutant"
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+// dialectStack is a broker with several dialects, innermost first.
+type dialectStack []mutant.Dialect
+
+var dialectStacks = []dialectStack{
+	{mutant.NamedFences},
+	{mutant.UnnamedFences},
+	{mutant.RaisedLists},
+	{mutant.LargeResponses},
+	{mutant.WholeBatches},
+	{mutant.NoMarkers},
+	{mutant.NamedFences, mutant.RaisedLists},
+	{mutant.NamedFences, mutant.TailMarkers},
+}
+
+func (s dialectStack) String() string {
+	return strings.Join(convertAll(s, func(d mutant.Dialect) string { return d.Name }), " and ")
+}
+
+func (s dialectStack) has(d mutant.Dialect) bool {
+	return slices.ContainsFunc(s, func(other mutant.Dialect) bool { return other.Name == d.Name })
+}
+
+// start returns a proxy that injects fault on top of the dialects.
+func (s dialectStack) start(t *testing.T, c mutant.Cluster, fault mutant.Fault) *mutant.Proxy {
+	t.Helper()
+	for _, d := range s {
+		c = harnesstest.NewProxy(t, c, d.NewFault())
+	}
+	return harnesstest.NewProxy(t, c, fault)
+}
+
+// run runs scenarios with the invariants and a consumer.
+func (s dialectStack) run(t *testing.T, c mutant.Cluster, fault mutant.Fault, bug consumerBug, ids []string) *Report {
+	t.Helper()
+	opts := s.start(t, c, fault).Options()
+	report, err := Run(t.Context(), Config{
+		Options: opts, RunID: harnesstest.RunID(t), Select: ids, Seed: 1, AllowAdmin: true,
+		Clients: []Client{&fakeConsumer{opts: opts, bug: bug}},
+	})
+	require.NoError(t, err)
+	require.Empty(t, report.Left)
+	return report
+}
+
+// assertAccepted checks a result against the outcome that the scenario has without dialects.
+func (s dialectStack) assertAccepted(t *testing.T, r Result, control Outcome) {
+	t.Helper()
+	markerless := s.has(mutant.NoMarkers) || s.has(mutant.TailMarkers)
+	switch {
+	case markerless && r.Reason == ReasonNoMarkers:
+	case s.has(mutant.LargeResponses) && r.Outcome == Inconclusive:
+		assert.Contains(t, r.Reason, "bytes for a limit of", r.ID)
+	default:
+		assert.Equal(t, control, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
+	}
+}
+
+// costlyScenarios take most of the standard profile's CPU time.
+var costlyScenarios = []string{"A-07", "A-08", "A-10", "C-02", "C-03", "C-08", "L-11", "S-01", "S-02", "X-01", "X-02"}
+
+// dialectScenarios returns the standard profile, and the scenarios that write markers.
+func dialectScenarios() []string {
+	ids := []string{"M-05", "M-06", "M-07"}
+	for _, s := range (Config{}).withDefaults().selected() {
+		if !kafkatest.Sampling() || !slices.Contains(costlyScenarios, s.ID) {
+			ids = append(ids, s.ID)
+		}
+	}
+	return ids
+}
+
+func TestDialectsKeepTheVerdicts(t *testing.T) {
+	t.Parallel()
+	sample := []string{"P-06", "L-01", "L-10", "A-02", "A-09"}
+	all := kafkatest.ByTier(sample, dialectScenarios(), dialectScenarios())
+	run := func(t *testing.T, s dialectStack, ids []string) (report *Report) {
+		t.Helper()
+		kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+			report = s.run(t, c, mutant.Fault{}, "", ids)
+		})
+		return report
+	}
+	control := run(t, nil, all)
+	for _, s := range dialectStacks {
+		t.Run(s.String(), func(t *testing.T) {
+			ids := all
+			changesLog := s.has(mutant.NamedFences) || s.has(mutant.UnnamedFences) || s.has(mutant.NoMarkers)
+			if kafkatest.Sampling() && (len(s) > 1 || !changesLog) {
+				ids = sample
+			}
+			for _, r := range run(t, s, ids).Results {
+				s.assertAccepted(t, r, Find(r.ID).resultIn(control).Outcome)
+			}
+		})
+	}
+}
+
+func TestEmptyTransactionIsNotedOnlyAtANamedFence(t *testing.T) {
+	for _, s := range []dialectStack{nil, {mutant.UnnamedFences}, {mutant.NamedFences}} {
+		kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+			r := s.run(t, c, mutant.Fault{}, "", []string{"L-10"}).Results[0]
+			require.Equal(t, s.has(mutant.NamedFences), strings.Contains(fmt.Sprint(r.Facts), "never served"), s)
+		})
+	}
+}
+
+// Unlike kfake, Kafka truncates batches and writes markers after it has responded to EndTxn.
+func TestRealDialectsPass(t *testing.T) {
+	kafkatest.SkipIfSampling(t, "runs the standard profile for each dialect")
+	c := kafkatest.Real(t, kafkatest.Config{Tools: true}) // an external cluster may have several brokers
+	for _, s := range []dialectStack{{mutant.NamedFences, mutant.RaisedLists}, {mutant.UnnamedFences, mutant.WholeBatches}, {mutant.NoMarkers}} {
+		t.Run(s.String(), func(t *testing.T) {
+			for _, r := range s.run(t, c, mutant.Fault{}, "", dialectScenarios()).Results {
+				if r.Outcome != Skip {
+					s.assertAccepted(t, r, Pass)
+				}
+			}
+		})
+	}
+}
+
+func TestMutantsAreKilledOnFences(t *testing.T) {
+	kafkatest.SkipIfShort(t, "runs a scenario for each fault")
+	t.Parallel()
+	for _, s := range []dialectStack{{mutant.NamedFences}, {mutant.UnnamedFences}} {
+		for _, m := range mutant.OfTransactions() {
+			m.Kills = m.Kills[:min(1, len(m.Kills))]
+			if !mutantSelected(m.Number) || len(m.Kills) > 0 && slices.Contains(costlyScenarios, m.Kills[0]) {
+				continue
+			}
+			t.Run(fmt.Sprintf("%s/%d %s", s, m.Number, m.Name), func(t *testing.T) {
+				kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+					s.requireKilled(t, c, m)
+				})
+			})
+		}
+	}
+}
+
+// kfake fails A-08 and M-06 without any fault, so only Kafka proves their mutants detected.
+func TestRealMutantsAreKilledOnFences(t *testing.T) {
+	kafkatest.SkipIfSampling(t, "runs every scenario of each fault")
+	c := kafkatest.Real(t, kafkatest.Config{Tools: true}) // an external cluster may have several brokers
+	for _, m := range mutant.OfTransactions() {
+		if !mutantSelected(m.Number) {
+			continue
+		}
+		t.Run(fmt.Sprintf("%d %s", m.Number, m.Name), func(t *testing.T) {
+			t.Parallel()
+			dialectStack{mutant.NamedFences}.requireKilled(t, c, m)
+		})
+	}
+}
+
+func (s dialectStack) requireKilled(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant) {
+	t.Helper()
+	opts := s.start(t, c, m.NewFault()).Options()
+	report := runWithOptions(t, opts, opts, Config{Select: slices.Concat(m.Kills, m.Warns), Seed: 1, Slow: m.TimeoutScale})
+	if m.RequiresTV2 && report.Cluster.Level != TV2.String() {
+		t.Skip("this mutant requires transaction version 2")
+	}
+	for _, r := range report.Results {
+		warned := slices.Contains(m.Warns, r.ID) && r.Outcome == Warn
+		assert.True(t, killed(r) || warned, "%s: %s %s\n%s", r.ID, r.Outcome, r.Reason, formatFindings(r))
+	}
+}
+
+func TestFaultsAreDetectedWithoutMarkers(t *testing.T) {
+	t.Parallel()
+	// Below the dialect, swapped markers make it serve the aborted records and drop the committed ones.
+	swapped := mutant.Dialect{NewFault: func() mutant.Fault { return mutantFault(t, 17) }}
+	for _, tt := range []struct {
+		name    string
+		below   dialectStack
+		fault   mutant.Fault
+		bug     consumerBug
+		id      string
+		subject Subject
+	}{
+		{name: "wrong outcomes", below: dialectStack{swapped}, id: "A-01", subject: OfCluster},
+		{name: "wrong LSO", fault: mutantFault(t, 10), id: "L-02", subject: OfCluster},
+		{name: "lost record", bug: losesRecord, id: "C-01", subject: OfClient("fake")},
+		{name: "altered value", bug: altersValue, id: "C-01", subject: OfClient("fake")},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+				report := append(tt.below, mutant.NoMarkers).run(t, c, tt.fault, tt.bug, []string{tt.id})
+				r := report.Results[0]
+				require.True(t, r.Of(tt.subject, Fail), "%s %s\n%s", r.Outcome, r.Reason, formatFindings(r))
+				require.Contains(t, r.Facts[0], "serves no transaction markers")
+				for _, replayed := range report.Replay() {
+					require.NotEqual(t, Pass, replayed.Outcome, replayed.Finding.Observed)
+				}
+			})
+		})
+	}
+}

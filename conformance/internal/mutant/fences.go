@@ -1,0 +1,220 @@
+package mutant
+
+import (
+	"slices"
+	"sort"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/model"
+)
+
+// fences begins each transaction with a plain record that it never serves. It writes that record
+// at AddPartitionsToTxn, or under transaction version 2 before the first Produce.
+type fences struct {
+	named      bool // the LSO, the lists and DescribeProducers give the fence's offset
+	logs       *mirrors
+	partitions map[*mirror]*fencedLog
+	epochs     map[int64]int16 // the latest that the coordinator has issued, by producer ID
+}
+
+// fencedLog holds the fences of one partition.
+type fencedLog struct {
+	*mirror
+	isFence    map[int64]bool    // by offset
+	byProducer map[int64][]int64 // ascending offsets
+	begun      map[producerIDAndEpoch]bool
+}
+
+func newFences(named bool) Fault {
+	d := &fences{named: named, logs: newMirrors(), partitions: map[*mirror]*fencedLog{}, epochs: map[int64]int16{}}
+	return d.logs.attach(Fault{
+		Keys:    []kmsg.Key{kmsg.InitProducerID, kmsg.AddPartitionsToTxn, kmsg.Produce, kmsg.EndTxn, kmsg.Fetch, kmsg.ListOffsets, kmsg.DescribeProducers},
+		Request: d.onRequest, Response: d.onResponse,
+	})
+}
+
+func (d *fences) in(m *mirror) *fencedLog {
+	if d.partitions[m] == nil {
+		d.partitions[m] = &fencedLog{mirror: m, isFence: map[int64]bool{}, byProducer: map[int64][]int64{}, begun: map[producerIDAndEpoch]bool{}}
+	}
+	return d.partitions[m]
+}
+
+func (d *fences) onRequest(c *Call) {
+	switch req := c.Request.(type) {
+	case *kmsg.ProduceRequest:
+		if req.Version >= 12 {
+			d.beginImplicitly(c, req)
+		}
+	case *kmsg.FetchRequest:
+		// A fence must not end a long poll.
+		for _, topic := range req.Topics {
+			for i := range topic.Partitions {
+				p := &topic.Partitions[i]
+				l := d.in(d.logs.of(topic.Topic, topic.TopicID, p.Partition))
+				for l.isFence[p.FetchOffset] {
+					p.FetchOffset++
+				}
+			}
+		}
+	}
+}
+
+func (d *fences) beginImplicitly(c *Call, req *kmsg.ProduceRequest) {
+	for _, topic := range req.Topics {
+		for _, p := range topic.Partitions {
+			b := producedBatch{raw: p.Records}
+			if len(b.raw) < recordsPos || !b.transactional() {
+				continue
+			}
+			// The broker will reject an old epoch, so no marker would follow its fence.
+			producer := b.producer()
+			l := d.in(d.logs.of(topic.Topic, topic.TopicID, p.Partition))
+			if !l.begun[producer] && producer.epoch >= d.epochs[producer.id] {
+				l.begin(c, producer)
+			}
+		}
+	}
+}
+
+func (d *fences) onResponse(c *Call) {
+	switch resp := c.Response.(type) {
+	case *kmsg.InitProducerIDResponse:
+		d.epochs[resp.ProducerID] = max(d.epochs[resp.ProducerID], resp.ProducerEpoch)
+	case *kmsg.EndTxnResponse:
+		d.epochs[resp.ProducerID] = max(d.epochs[resp.ProducerID], resp.ProducerEpoch)
+	case *kmsg.AddPartitionsToTxnResponse:
+		req := c.Request.(*kmsg.AddPartitionsToTxnRequest)
+		for _, topic := range resp.Topics {
+			for _, p := range topic.Partitions {
+				if p.ErrorCode == 0 {
+					d.in(d.logs.byName(topic.Topic, p.Partition)).begin(c, producerIDAndEpoch{req.ProducerID, req.ProducerEpoch})
+				}
+			}
+		}
+	case *kmsg.FetchResponse:
+		d.logs.eachFetched(c, func(f fetchPartition, m *mirror) { d.rewriteFetch(c, f, d.in(m)) })
+	case *kmsg.ListOffsetsResponse:
+		eachListedOffset(c, func(p listedOffset) {
+			if d.named && p.timestamp == -1 {
+				l := d.in(d.logs.byName(p.topic, p.Partition))
+				l.catchUp(c)
+				if got := upstreamByName(c, p.topic, p.Partition).read(model.ReadUncommitted, l.log.End); got != nil {
+					p.Offset = min(p.Offset, max(got.LogStartOffset, l.lso(l.log.End)))
+				}
+			}
+		})
+	case *kmsg.DescribeProducersResponse:
+		if d.named {
+			d.nameInProducers(resp)
+		}
+	}
+}
+
+func (d *fences) nameInProducers(resp *kmsg.DescribeProducersResponse) {
+	for _, topic := range resp.Topics {
+		for _, p := range topic.Partitions {
+			l := d.in(d.logs.byName(topic.Topic, p.Partition))
+			for i := range p.ActiveProducers {
+				a := &p.ActiveProducers[i]
+				a.CurrentTxnStartOffset = l.beginOf(a.ProducerID, a.CurrentTxnStartOffset)
+			}
+		}
+	}
+}
+
+func (d *fences) rewriteFetch(c *Call, f fetchPartition, l *fencedLog) {
+	if d.named {
+		f.LastStableOffset = min(f.LastStableOffset, max(f.LogStartOffset, l.lso(f.HighWatermark)))
+	}
+	l.hide(c, f, func(b model.Batch) bool { return l.isFence[b.Base] })
+	if !d.named || !f.readCommitted {
+		return
+	}
+	for i := range f.AbortedTransactions {
+		e := &f.AbortedTransactions[i]
+		e.FirstOffset = l.beginOf(e.ProducerID, e.FirstOffset)
+	}
+	// A transaction without records has a fence too, so it is listed.
+	for _, b := range f.batches() {
+		i, ok := l.log.Find(b.Base)
+		if !ok || b.Kind != model.AbortMarker || l.log.Transaction(i) != nil {
+			continue
+		}
+		if fence := l.beginOf(b.ProducerID, b.Base); fence < b.Base {
+			f.addAborted(b.ProducerID, fence)
+			sort.SliceStable(f.AbortedTransactions, func(i, k int) bool {
+				return f.AbortedTransactions[i].FirstOffset < f.AbortedTransactions[k].FirstOffset
+			})
+		}
+	}
+}
+
+// beginOf returns the fence of the transaction that the producer has open at offset, or offset.
+func (l *fencedLog) beginOf(producerID, offset int64) int64 {
+	markers := l.log.Markers(producerID)
+	previous := int64(-1)
+	if k := sort.Search(len(markers), func(k int) bool { return l.log.Batches[markers[k]].Base >= offset }); k > 0 {
+		previous = l.log.Batches[markers[k-1]].Base
+	}
+	own := l.byProducer[producerID]
+	if k, _ := slices.BinarySearch(own, previous); k < len(own) {
+		return min(own[k], offset)
+	}
+	return offset
+}
+
+// lso returns the lowest fence that has no marker below the high watermark.
+func (l *fencedLog) lso(highWatermark int64) int64 {
+	lowest := highWatermark
+	for producerID := range l.byProducer {
+		lowest = min(lowest, l.beginOf(producerID, highWatermark))
+	}
+	return lowest
+}
+
+// produceByName limits the Produce version to those with topic names.
+type produceByName struct{ *kmsg.ProduceRequest }
+
+// MaxVersion returns the highest version that kgo may use.
+func (produceByName) MaxVersion() int16 { return 11 }
+
+// begin writes a fence, unless the producer's previous one has no marker yet.
+func (l *fencedLog) begin(c *Call, producer producerIDAndEpoch) {
+	l.catchUp(c)
+	if l.beginOf(producer.id, l.log.End) < l.log.End {
+		return
+	}
+	// A compacted topic needs a key.
+	fence := model.ProduceBatch{ProducerID: -1, Epoch: -1, BaseSequence: -1, Keys: [][]byte{[]byte("fence")}, Values: [][]byte{{}}}
+	if n := len(l.log.Batches); n > 0 {
+		fence.Timestamp = time.UnixMilli(l.log.Batches[n-1].MaxTimestamp) // so that no lookup by time finds it
+	}
+	raw, err := fence.Encode()
+	if err != nil {
+		return
+	}
+	partition := kmsg.NewProduceRequestTopicPartition()
+	partition.Partition = l.log.Partition.Index
+	partition.Records = raw
+	topic := kmsg.NewProduceRequestTopic()
+	topic.Topic = l.log.Partition.Topic
+	topic.Partitions = append(topic.Partitions, partition)
+	req := kmsg.NewPtrProduceRequest()
+	req.Acks = -1
+	req.TimeoutMillis = 10_000
+	req.Topics = append(req.Topics, topic)
+	resp, ok := c.Forward(produceByName{req}).(*kmsg.ProduceResponse)
+	if !ok {
+		return
+	}
+	eachProduceResult(resp, func(p *kmsg.ProduceResponseTopicPartition) {
+		if p.ErrorCode == 0 {
+			l.isFence[p.BaseOffset] = true
+			l.byProducer[producer.id] = append(l.byProducer[producer.id], p.BaseOffset)
+			l.begun[producer] = true
+		}
+	})
+}
