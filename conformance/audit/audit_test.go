@@ -222,6 +222,16 @@ func emptyTail(policy string, remoteUntil int64) func(*broker) {
 	}
 }
 
+// fenced returns a change to a log in which each transaction takes an offset before its first record.
+func fenced(lso int64, batches ...batchtest.Entry) func(*broker) {
+	return func(b *broker) {
+		b.segments = []log{append(log{data(0, 9)}, batches...)}
+		b.aborted = nil
+		b.lso = lso
+		b.hw = lastOffset(batches[len(batches)-1]) + 1
+	}
+}
+
 func duplicateList(p *partition) { p.AbortedTransactions = slices.Repeat(p.AbortedTransactions, 2) }
 
 func TestVerdicts(t *testing.T) {
@@ -356,6 +366,17 @@ func TestVerdicts(t *testing.T) {
 			})
 		}, want: audit.Pass},
 		{name: "LSO above the high watermark", change: func(b *broker) { b.lso++ }, want: audit.Fail, rule: "U1", offset: 10},
+		{name: "LSO at a fence", change: fenced(10, data(11, 11).Txn(7)), want: audit.Pass},
+		{name: "LSO after a fence", change: fenced(11, data(11, 11).Txn(7)), want: audit.Pass},
+		{name: "LSO at a fence before a commit", change: fenced(11, data(12, 12).Txn(7), data(13, 13).Txn(8), commit(14, 7)), want: audit.Pass},
+		{
+			name: "LSO at the fence of an empty transaction", change: fenced(13, data(11, 11).Txn(7), commit(12, 7), data(14, 14)),
+			want: audit.Inconclusive, undecided: "a transaction may have begun",
+		},
+		{
+			name: "LSO stuck at a fence", change: fenced(10, data(11, 11).Txn(7), commit(12, 7), data(14, 14).Txn(8)),
+			want: audit.Fail, rule: "L-02", offset: 10,
+		},
 		{name: "stuck LSO", change: func(b *broker) { b.lso = 2 }, want: audit.Fail, rule: "L-02", offset: 2, undecided: "offsets 2 to 9: held back"},
 
 		{name: "compaction between the two reads", change: func(b *broker) {

@@ -53,6 +53,7 @@ type auditor struct {
 	stable []stableClaim // ascending
 	lso    int64         // the latest reported by Fetch
 
+	fences  fenceCount
 	markers markerWatch // has seen the batches since the latest reread
 	runs    abortRuns   // stays empty without [Options.Replicas]
 	// runProbesSpent is set once a run was left out because runProbes had reached maxRunProbes.
@@ -65,6 +66,7 @@ func newAuditor(s source, onProgress func(offsets int64)) *auditor {
 	return &auditor{
 		source: s, onProgress: onProgress,
 		result: Result{Window: w}, position: w.From, counted: w.From, claims: map[claimKey]claim{}, lso: math.MaxInt64,
+		fences: fenceCount{firstFence: map[int64]int64{}},
 	}
 }
 
@@ -210,6 +212,10 @@ func (a *auditor) checkChunk(ctx context.Context) error {
 	a.compactedAway = a.compactedAway || a.chunks == 0 && chunk.compactedTail
 	if err := a.checkMarkers(ctx, chunk); err != nil {
 		return err
+	}
+	a.fences.next = max(a.fences.next, a.position) // earlier offsets are deleted or outside the window
+	for i := range chunk.all {
+		a.fences.observe(&chunk.all[i])
 	}
 	if a.options.Replicas {
 		for i := range chunk.all {

@@ -147,8 +147,16 @@ func (a *auditor) checkLSOAdvances(ctx context.Context) error {
 	if lso < a.result.From || lso <= a.logStart && lso > 0 {
 		return nil // the transaction may have begun before the window, or in deleted records
 	}
+	fence, err := a.fenceAt(ctx, lso, want)
+	if err != nil || fence == openFence {
+		return err
+	}
 	for began := time.Now(); a.lso == lso && lso < want; {
 		if time.Since(began) > stuckLSOTimeout {
+			if fence == possibleFence {
+				a.result.undecided(lso, want, "the last stable offset stays at an offset without a batch, where a transaction may have begun")
+				return nil
+			}
 			return a.report(ctx, model.Violation{
 				Invariant: "L-02", Offset: lso, Consequence: "read_committed consumers stall although no transaction is open there",
 				Expected: fmt.Sprintf("LSO >= %d, because every earlier transaction has a marker", want),
