@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -171,7 +172,8 @@ func TestRealMutantsAreKilledOnFences(t *testing.T) {
 func (s dialectStack) requireKilled(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant) {
 	t.Helper()
 	opts := s.start(t, c, m.NewFault()).Options()
-	report := runWithOptions(t, opts, opts, Config{Select: slices.Concat(m.Kills, m.Warns), Seed: 1, Slow: m.TimeoutScale})
+	slow := max(0.2, cmp.Or(m.TimeoutScale, 1)) // on a busy machine, less is too short to create a topic
+	report := runWithOptions(t, opts, opts, Config{Select: slices.Concat(m.Kills, m.Warns), Seed: 1, Slow: slow})
 	if m.RequiresTV2 && report.Cluster.Level != TV2.String() {
 		t.Skip("this mutant requires transaction version 2")
 	}
