@@ -57,8 +57,10 @@ func (t *T) markersVanish() bool {
 		w.EndTxn(commit)
 		t.WaitStable(p)
 	}
-	// A read that returns this record has passed the offsets of the markers.
-	end := t.WriteNonTransactional(p, 1) + 1
+	// A read that returns this record has passed the offsets of the markers. A wrong acknowledgement
+	// must not end the read before them.
+	acknowledged := t.WriteNonTransactional(p, 1)
+	end := max(acknowledged+1, t.HighWatermark(p))
 	return t.WaitUntil(t.Scale(SettleTimeout), "the removal of markers", func() bool {
 		return len(model.NewLog(p, 0, end, t.ReadBatches(p, 0, end)).Markers(w.ID)) == 0
 	})
