@@ -68,7 +68,7 @@ func (s dialectStack) assertAccepted(t *testing.T, r Result, control Outcome) {
 	case s.has(mutant.LargeResponses) && r.Outcome == Inconclusive:
 		assert.Contains(t, r.Reason, "bytes for a limit of", r.ID)
 	default:
-		assert.Equal(t, control, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
+		assert.Equal(t, control, r.Outcome, "%s: %s %q\n%s", r.ID, r.Reason, r.Facts, formatFindings(r))
 	}
 }
 
