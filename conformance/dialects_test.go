@@ -9,7 +9,9 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/conformance/internal/harness"
 	"example.com/readcommitted/conformance/internal/harness/harnesstest"
 	"example.com/readcommitted/conformance/internal/mutant"
 	"example.com/readcommitted/internal/kafkatest"
@@ -119,6 +121,28 @@ func TestEmptyTransactionIsNotedOnlyAtANamedFence(t *testing.T) {
 			require.Equal(t, s.has(mutant.NamedFences), strings.Contains(fmt.Sprint(r.Facts), "never served"), s)
 		})
 	}
+}
+
+func TestFenceOfALostProduceEndsWithItsProducer(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		lossy := harnesstest.NewProxy(t, c, mutant.Fault{Keys: []kmsg.Key{kmsg.Produce}, Request: func(call *mutant.Call) {
+			if req := call.Request.(*kmsg.ProduceRequest); req.Version >= 12 && req.TransactionID != nil {
+				call.Response = req.ResponseKind()
+			}
+		}})
+		opts := harnesstest.NewProxy(t, lossy, mutant.NamedFences.NewFault()).Options()
+		s := harnesstest.NewCase(func(t *harness.T) {
+			p := t.NewPartition()
+			w := t.NewProducer()
+			t.Try(func() { w.TryWrite(p, 1) })
+			t.Precondition(t.LSO(p) < t.WriteNonTransactional(p, 1), "no fence")
+			w.Fence()
+			t.WantEventuallyStable(p)
+		})
+		s.TxnVersions = harness.OnlyTV2
+		r := harnesstest.Run(t.Context(), t, c, func(o *harness.Options) { o.ClientOpts = opts }, s).Results[0]
+		require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+	})
 }
 
 // Unlike kfake, Kafka truncates batches and writes markers after it has responded to EndTxn.

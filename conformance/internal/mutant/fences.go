@@ -1,6 +1,7 @@
 package mutant
 
 import (
+	"math"
 	"slices"
 	"sort"
 	"time"
@@ -83,6 +84,9 @@ func (d *fences) onResponse(c *Call) {
 	switch resp := c.Response.(type) {
 	case *kmsg.InitProducerIDResponse:
 		d.epochs[resp.ProducerID] = max(d.epochs[resp.ProducerID], resp.ProducerEpoch)
+		if resp.ErrorCode == 0 {
+			d.dropOrphans(c, resp.ProducerID)
+		}
 	case *kmsg.EndTxnResponse:
 		d.epochs[resp.ProducerID] = max(d.epochs[resp.ProducerID], resp.ProducerEpoch)
 	case *kmsg.AddPartitionsToTxnResponse:
@@ -110,6 +114,19 @@ func (d *fences) onResponse(c *Call) {
 		if d.named {
 			d.nameInProducers(resp)
 		}
+	}
+}
+
+// dropOrphans ends the fences that have no marker after InitProducerId. That request can overtake a
+// Produce whose fence is already written, and the broker then knows of no transaction to abort.
+func (d *fences) dropOrphans(c *Call, producerID int64) {
+	for _, l := range d.partitions {
+		if l.beginOf(producerID, math.MaxInt64) == math.MaxInt64 {
+			continue
+		}
+		l.catchUp(c)
+		orphan := l.beginOf(producerID, math.MaxInt64)
+		l.byProducer[producerID] = slices.DeleteFunc(l.byProducer[producerID], func(fence int64) bool { return fence >= orphan })
 	}
 }
 
