@@ -23,7 +23,7 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
-// The tests of this file emulate brokers other than Apache Kafka; docs/brokers.md has the sources.
+// The tests of this file emulate brokers other than Apache Kafka. docs/brokers.md describes them.
 
 // needsReadTime returns no records and offsets of -1 if a request with records has a shorter max wait, as AutoMQ does.
 func needsReadTime(millis int32) func(*kmsg.FetchRequest, *kmsg.FetchResponse) {
