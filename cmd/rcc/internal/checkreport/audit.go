@@ -139,8 +139,8 @@ func auditDetails(partitions []audit.Result, width int) string {
 		for k, f := range slices.Concat(p.Findings, p.TransientFindings) {
 			b := Block{Width: width}
 			subject := fmt.Sprint("broker ", f.Broker)
-			if len(f.Suspects) > 0 {
-				subject = fmt.Sprintf("brokers %v differ", f.Suspects)
+			if len(f.SuspectBrokers()) > 0 {
+				subject = fmt.Sprintf("brokers %v differ", f.SuspectBrokers())
 			}
 			b.Line(fmt.Sprintf("FAIL %s@%d  %s  %s", partitionName(p.Window), f.Offset, subject, f.Rule))
 			b.Field("consequence", f.Consequence, 0)
