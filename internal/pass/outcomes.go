@@ -18,7 +18,9 @@ const (
 
 // Outcomes remembers the certain verdicts of recent scans of one log, so that no later scan must
 // search for them again. They are true of every replica, at any fetch offset. The zero value knows
-// nothing, and must replace it if the log may have been truncated or recreated.
+// nothing, and must replace it if the log may have been truncated or recreated: after a new leader,
+// a truncation, a reset or a new topic ID, or once a marker disproves a verdict. A seek forgets only
+// the aborts that no marker has confirmed.
 type Outcomes struct {
 	spans []span // in offset order, without overlap
 
