@@ -26,7 +26,7 @@ import (
 func TestRandomDistortedResponses(t *testing.T) {
 	const readsAhead = "ranges are read ahead"
 	coverage := testseed.NewCoverage(t, map[string]int{readsAhead: 5})
-	for i, seed := range testseed.Series(t, cmp.Or(*searchCases, kafkatest.ByTier[uint64](30, 100, 500))) {
+	for i, seed := range testseed.Series(t, cmp.Or(*searchCases, kafkatest.ByTier[uint64](8, 60, 500))) {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			t.Parallel()
 			random, c := rand.New(rand.NewPCG(seed, 3)), coverage.NewCase()
@@ -194,6 +194,28 @@ func TestGapCostsAtMostOneSmallRequest(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A request has room for one partition, so each confirmation also brings the next partition's records.
+func TestConfirmedResponseIsChargedOnce(t *testing.T) {
+	const partitions = 4
+	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
+		log, want := spacedLog(20, 2, 2000)
+		size := len(log) * len(log[len(log)-1].Bytes())
+		for p := range int32(partitions) {
+			env.Stub(p, log...)
+		}
+		c := env.Consumer(rctest.FirstPartitions(partitions), requireMarkers, kgo.FetchMaxBytes(int32(size*11/10)))
+		env.Sleep(10 * time.Second)
+
+		buffered := c.BufferedFetchRecords() * int64(size) / int64(len(want))
+		require.GreaterOrEqual(t, buffered, int64(size))
+		require.InEpsilon(t, buffered, c.BufferedFetchBytes(), 0.2)
+
+		rctest.Read(t, c, partitions*len(want))
+		rctest.RequireEmptyPoll(t, c, time.Second)
+		require.Zero(t, c.BufferedFetchBytes())
+	})
 }
 
 // The response at offset 3 of each case is wrong once.

@@ -73,6 +73,7 @@ func (f *fetcher) handleResponse(r *fetchplan.Response, result *fetchsched.Resul
 	r.Info.Scanner = pass.GetScanner()
 	defer pass.PutScanner(r.Info.Scanner)
 	served := make(map[*partition.State]bool)
+	pinned := false
 	for pr := range r.Partitions {
 		p := pr.Target.Partition
 		o := p.ApplyFetch(pr)
@@ -83,6 +84,7 @@ func (f *fetcher) handleResponse(r *fetchplan.Response, result *fetchsched.Resul
 		}
 		result.Decided = result.Decided || (o.Progressed && o.Served)
 		result.Buffered = result.Buffered || o.Buffered
+		pinned = pinned || o.Pinned
 		if o.Served && !pr.Omitted {
 			served[p] = true
 		}
@@ -92,6 +94,11 @@ func (f *fetcher) handleResponse(r *fetchplan.Response, result *fetchsched.Resul
 			}
 			samples[p.Key().Topic] = o.Sample
 		}
+	}
+	if result.Buffered && !pinned {
+		// The response has confirmed the gaps of some partitions, and its records for the others wait in copies. With
+		// a second charge for those, a small buffer would have no room for a request until polls had emptied it.
+		r.Info.Lease.DropRecords(r.Info.TotalBytes)
 	}
 	f.c.decodeAhead()
 	f.rotate(served)

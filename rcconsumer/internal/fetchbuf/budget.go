@@ -388,6 +388,18 @@ func (l *Lease) Fill(size int64) bool {
 // Oversized reports whether a response exceeds its request by more than framing.
 func Oversized(size, requested int64) bool { return size-requested > requested/10 }
 
+// DropRecords frees the charge for the response's record bytes, into which no buffered batch may point.
+func (l *Lease) DropRecords(bytes int) {
+	if l.Buffer != nil { // the lease itself keeps reusable memory reachable
+		return
+	}
+	l.budget.mu.Lock()
+	defer l.budget.mu.Unlock()
+	l.bytes -= int64(bytes)
+	l.budget.held -= int64(bytes)
+	l.budget.wakeLocked()
+}
+
 // MarkPolled records that a poll has reached the response.
 func (l *Lease) MarkPolled() {
 	if !l.polled.Swap(true) && l.OnPolled != nil {

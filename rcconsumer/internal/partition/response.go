@@ -65,6 +65,7 @@ type FetchResult struct {
 	Progressed bool // the fetch offset moved, a gap awaits its confirmation, or the leader named a read replica
 	Served     bool // the partition moves to the end of the fetch order
 	Buffered   bool // the response has records for polls
+	Pinned     bool // and they may point into its memory, unlike those of a copy that it has confirmed
 	Displaced  bool // the partition is live, and other partitions kept some of its records out of the response
 	Searching  bool // it has no records for polls, but the start or more of a large transaction
 	BadBatch   bool // the scan ended at an unusable batch
@@ -188,6 +189,7 @@ func (p *State) handleRecordsLocked(received *Response) FetchResult {
 	few := len(pr.Part.RecordBatches) <= fetchsched.FewBytes || pr.end(p.env.ReadUncommitted)-pr.Target.Offset <= fetchsched.FewOffsets
 	p.events.Live = pr.Target.live && few && !p.queue.Deliverable()
 	result := p.scanLocked(pr)
+	result.Pinned = result.Buffered && pr.confirmation == nil
 	if result.Progressed && pr.confirmation == nil { // a copy has been measured with the request that brought it
 		result.Sample = p.measureLocked(pr)
 	}
