@@ -3,12 +3,16 @@
 package rcpostgres
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/kafkatest"
 )
@@ -57,5 +61,90 @@ func TestRealIdleAdvancePassesNoPolledRecord(t *testing.T) {
 		b.db.Await(fmt.Sprint("SELECT count(*) >= ", partitions-1, " FROM kafka_offsets WHERE next_offset = 14"))
 		m.Stop()
 		require.Equal(t, "9", b.db.Exec("SELECT next_offset FROM kafka_offsets WHERE partition = 0"))
+	})
+}
+
+func TestRealSchemaMismatchIsNamedAndRetried(t *testing.T) {
+	eachDriver(t, func(t *testing.T, b *bank, driver string) {
+		b.payTen()
+		const upsert = "INSERT INTO extra (id, note) VALUES (1, 2) ON CONFLICT (id) DO NOTHING"
+		for code, columns := range map[string]string{
+			"42P01": "",
+			"42703": "id int PRIMARY KEY",
+			"42P10": "id int, note int PRIMARY KEY",
+			"42804": "id int PRIMARY KEY, note uuid",
+			"428C9": "id int PRIMARY KEY, note int GENERATED ALWAYS AS IDENTITY",
+			"55000": "id int PRIMARY KEY DEFERRABLE, note int",
+		} {
+			t.Run(code, func(t *testing.T) {
+				b.db.Exec("DROP TABLE IF EXISTS extra")
+				if columns != "" {
+					b.db.Exec("CREATE TABLE extra (" + columns + ")")
+				}
+				r := b.runNewGroup(t, service{settings: []string{driver, allPermanent}, apply: atSix(func(exec execFunc) error { return exec(upsert) })})
+				r.awaitLog("SQLSTATE " + code)
+				require.Contains(t, r.log(), " offset=6 ")
+				require.Equal(t, firstSix, r.rows())
+
+				b.db.Exec("DROP TABLE IF EXISTS extra; CREATE TABLE extra (id int PRIMARY KEY, note int)")
+				require.NoError(t, r.result())
+				require.Equal(t, allTen, r.rows())
+				require.NotContains(t, r.log(), "statement=")
+			})
+		}
+	})
+}
+
+func TestRealValueCausesTheCodeOfAnOutageOrOfASchema(t *testing.T) {
+	eachDriver(t, func(t *testing.T, b *bank, driver string) {
+		b.payTen()
+		for code, value := range map[string]string{protocolViolation: "a\x00b", "42601": "a & &"} {
+			r := b.runNewGroup(t, service{settings: []string{driver, simpleProtocol, allPermanent}, apply: atSix(func(exec execFunc) error {
+				return exec("SELECT to_tsquery($1)", value)
+			})})
+			require.NoError(t, r.result())
+			require.Equal(t, firstSix+" 7 8 9 rejected 6", r.rows())
+			require.Contains(t, r.log(), "SQLSTATE "+code)
+			require.NotContains(t, r.log(), "smaller transactions")
+		}
+
+		var sizes []int
+		r := b.runNewGroup(t, service{settings: []string{driver, allPermanent}, apply: func(exec execFunc, records []*kgo.Record) error {
+			sizes = append(sizes, len(records))
+			if len(sizes) > 2 {
+				return insertOffsets(exec, records)
+			}
+			defer func() { _ = exec("ROLLBACK TO s; " + disconnect) }() // as PgBouncer does after that code
+			return exec("SAVEPOINT s; " + raise(protocolViolation))
+		}})
+		require.NoError(t, r.result())
+		require.IsNonDecreasing(t, sizes[:3])
+		require.Equal(t, allTen, r.rows())
+	})
+}
+
+func TestRealRecordThatAlwaysTimesOutCanBeSkipped(t *testing.T) {
+	eachDriver(t, func(t *testing.T, b *bank, driver string) {
+		b.payTen()
+		r := b.runNewGroup(t, service{settings: []string{driver, allPermanent}, timeout: time.Second, apply: atSix(func(exec execFunc) error { return exec(hang) })})
+		r.awaitLog("SET next_offset = 7")
+		b.db.Exec(regexp.MustCompile(`rule out locks, migrations.* offset=6 .*statement="(.*)"`).FindStringSubmatch(r.log())[1])
+		require.NoError(t, r.result())
+		require.Equal(t, firstSix+" 7 8 9", r.rows())
+	})
+}
+
+func TestRealBatchThatSucceedsInPartsIsLogged(t *testing.T) {
+	eachDriver(t, func(t *testing.T, b *bank, driver string) {
+		b.payTen()
+		r := b.runNewGroup(t, service{settings: []string{driver}, apply: func(exec execFunc, records []*kgo.Record) error {
+			if len(records) > 1 {
+				return errors.New("a key occurs twice")
+			}
+			return insertOffsets(exec, records)
+		}})
+		require.NoError(t, r.result())
+		require.Equal(t, allTen, r.rows())
+		require.Equal(t, 1, strings.Count(r.log(), "a key occurs twice"))
 	})
 }

@@ -5,6 +5,7 @@ package rcpostgres
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -16,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/servicetest"
 	"example.com/readcommitted/rcworker"
 )
 
@@ -82,4 +84,54 @@ func (b *bank) timeBacklog(db *pgxpool.Pool, cfg Config[pgx.Tx], storesOffsets b
 	}
 	b.awaitRows()
 	return took
+}
+
+// BenchmarkQuietPartitions measures the delay from a record's timestamp to its write, while each of 500 partitions gets
+// a record a second. Each round trip to the database takes at least 2 ms.
+func BenchmarkQuietPartitions(b *testing.B) {
+	const quietPartitions, warmUpSeconds, seconds = 500, 15, 45
+	c := kafkatest.Real(b, kafkatest.Config{})
+	topic := c.Topic(b, kafkatest.TopicConfig{Partitions: quietPartitions})
+	producer, err := kgo.NewClient(append(c.Options(), kgo.RecordPartitioner(kgo.ManualPartitioner()))...)
+	require.NoError(b, err)
+	defer producer.Close()
+	for _, concurrency := range []int{1, 2, 4, 8, 16} {
+		b.Run(fmt.Sprint("concurrency=", concurrency), func(b *testing.B) {
+			var mu sync.Mutex
+			var delays []time.Duration
+			apply := func(ctx context.Context, tx pgx.Tx, records []*kgo.Record) error {
+				_, err := tx.Exec(ctx, "INSERT INTO payments SELECT generate_series(1, $1::int), 'a', 1", len(records))
+				mu.Lock()
+				defer mu.Unlock()
+				for _, r := range records {
+					delays = append(delays, time.Since(r.Timestamp))
+				}
+				return err
+			}
+			db := onRoundTrip(poolConfig(b, bankOn(b, c, topic).url), func() { pause(b.Context(), 2*time.Millisecond) })
+			sink, err := New(db, Config[pgx.Tx]{Apply: apply, Concurrency: concurrency}, append(c.Options(),
+				kgo.ConsumeTopics(topic), kgo.ConsumerGroup(kafkatest.Name(b)), kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd()))...)
+			require.NoError(b, err)
+			ctx, stop := context.WithCancel(b.Context())
+			defer stop()
+			result := make(chan error, 1)
+			go func() { result <- sink.Run(ctx) }()
+			servicetest.Await(b, "the assignment", func() bool { return len(sink.Metrics().Partitions) == quietPartitions })
+
+			began := time.Now()
+			for i := range int32(seconds * quietPartitions) {
+				pause(ctx, time.Until(began.Add(time.Duration(i)*time.Second/quietPartitions)))
+				producer.Produce(ctx, &kgo.Record{Topic: topic, Partition: i % quietPartitions}, nil)
+			}
+			servicetest.Await(b, "all records", func() bool { return sink.Stats().Handled == seconds*quietPartitions })
+			stop()
+			require.NoError(b, <-result)
+
+			delays = delays[warmUpSeconds*quietPartitions:]
+			slices.Sort(delays)
+			b.ReportMetric(delays[len(delays)/2].Seconds(), "s-median")
+			b.ReportMetric(delays[len(delays)*99/100].Seconds(), "s-p99")
+			b.ReportMetric(1000*sink.HandlerStats().Seconds/float64(sink.HandlerStats().Calls), "ms/transaction")
+		})
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"errors"
 	"math"
 	"strings"
 	"time"
@@ -26,6 +27,9 @@ type database interface {
 type transaction interface {
 	// queryRow is for statements that return exactly one row.
 	queryRow(ctx context.Context, statement string, args ...any) pgx.Row
+	// queryRowAfterEnd uses the same connection, once the driver has closed the transaction.
+	queryRowAfterEnd(ctx context.Context, statement string, arg int64) pgx.Row
+	session() session
 	apply(context.Context, []*kgo.Record) error
 	reject(context.Context, *kgo.Record, error) error
 
@@ -33,6 +37,26 @@ type transaction interface {
 	rollback(context.Context) error
 	// release returns the connection to its pool. suspect is set if its server may no longer be the primary.
 	release(suspect bool)
+}
+
+// session is what the server has reported with its latest response. It is zero if the connection is closed, or is not pgx's.
+type session struct {
+	applicationName string
+	txStatus        byte
+}
+
+// Values of txStatus.
+const noTransaction, failedTransaction = 'I', 'E'
+
+func sessionOf(conn *pgx.Conn) session {
+	if conn.IsClosed() {
+		return session{}
+	}
+	return session{applicationName: conn.PgConn().ParameterStatus("application_name"), txStatus: conn.PgConn().TxStatus()}
+}
+
+func isTxClosed(err error) bool {
+	return errors.Is(err, pgx.ErrTxClosed) || errors.Is(err, sql.ErrTxDone)
 }
 
 var beginStatements = map[sql.IsolationLevel]string{
@@ -99,6 +123,12 @@ func (t *pgxTransaction) queryRow(ctx context.Context, statement string, args ..
 	return t.tx.QueryRow(ctx, statement, args...)
 }
 
+func (t *pgxTransaction) queryRowAfterEnd(ctx context.Context, statement string, arg int64) pgx.Row {
+	return t.conn.QueryRow(ctx, statement, arg)
+}
+
+func (t *pgxTransaction) session() session { return sessionOf(t.conn.Conn()) }
+
 func (t *pgxTransaction) apply(ctx context.Context, records []*kgo.Record) error {
 	return t.db.cfg.Apply(ctx, t.tx, records)
 }
@@ -156,6 +186,20 @@ type sqlTransaction struct {
 
 func (t *sqlTransaction) queryRow(ctx context.Context, statement string, args ...any) pgx.Row {
 	return t.tx.QueryRowContext(ctx, statement, args...)
+}
+
+func (t *sqlTransaction) queryRowAfterEnd(ctx context.Context, statement string, arg int64) pgx.Row {
+	return t.conn.QueryRowContext(ctx, statement, arg)
+}
+
+func (t *sqlTransaction) session() (s session) {
+	_ = t.conn.Raw(func(driverConn any) error { // it fails if the connection was discarded
+		if stdlib, ok := driverConn.(interface{ Conn() *pgx.Conn }); ok {
+			s = sessionOf(stdlib.Conn())
+		}
+		return nil
+	})
+	return s
 }
 
 func (t *sqlTransaction) apply(ctx context.Context, records []*kgo.Record) error {

@@ -66,11 +66,12 @@ func (s *Sink) lockRow(ctx context.Context, tx transaction, p partition) (row, e
 }
 
 // storeRow follows lockRow, and precedes the application's statements.
-func (s *Sink) storeRow(ctx context.Context, tx transaction, r row, restoreLockWait bool) error {
+func (s *Sink) storeRow(ctx context.Context, tx transaction, r row, restoreLockWait bool) (txID int64, err error) {
 	const store = insertRow + `($1, $2, $3, $4, $5, $6)` + onConflict +
 		`next_offset = excluded.next_offset, leader_epoch = excluded.leader_epoch, topic_id = excluded.topic_id
-		RETURNING CASE WHEN $7 THEN ` + restoreLockTimeout + ` ELSE '' END`
-	return tx.queryRow(ctx, store, s.group, r.Topic, r.ID, r.Next, r.Epoch, r.TopicID, restoreLockWait).Scan(new(string))
+		RETURNING txid_current(), CASE WHEN $7 THEN ` + restoreLockTimeout + ` ELSE '' END`
+	err = tx.queryRow(ctx, store, s.group, r.Topic, r.ID, r.Next, r.Epoch, r.TopicID, restoreLockWait).Scan(&txID, new(string))
+	return txID, err
 }
 
 // advance moves a row over offsets that have no records, if it is still between From and Next. A missing row counts as 0.

@@ -51,6 +51,22 @@ func (s *settings) skipStatement(stored row, r *kgo.Record) string {
 	return fmt.Sprintf("UPDATE kafka_offsets %s %s AND next_offset = %d", set, s.where(stored.partition), stored.Next)
 }
 
+// committedError checks xmin, because the row is at the same offset again once the rewound batch is applied.
+func (s *settings) committedError(c *call, cause error) error {
+	return fmt.Errorf("%w: it has committed, and then failed: %s\n"+
+		"A restart or another member passes offsets %d to %d of %v, although their results may be missing. Remove that commit from the code. "+
+		"A rewind repeats the records whose results were committed, so undo those first. "+
+		"If it changes no row, a member has gone on, and you must add the missing results yourself. To rewind, stop all members and run: "+
+		"UPDATE kafka_offsets SET next_offset = %[3]d, leader_epoch = -1 %[6]s AND next_offset = %d AND xmin = '%d'",
+		ErrTransactionEnded, cause.Error(), c.first, c.next-1, c.partition, s.where(c.partition), c.next, c.xmin())
+}
+
+func rolledBackError(c *call, cause error) error {
+	return fmt.Errorf("%w: it has rolled back, or its own commit has failed: %s\n"+
+		"Leave the commit and the rollback to the sink. A restart applies offsets %d to %d of %v again, and so repeats any write that was committed after the rollback",
+		ErrTransactionEnded, cause.Error(), c.first, c.next-1, c.partition)
+}
+
 // noRowsError does not choose, because an adopted group and a restored database look the same.
 func (s *settings) noRowsError(commits []kadm.OffsetResponse) error {
 	var atCommits, atStart []string

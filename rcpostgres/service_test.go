@@ -5,6 +5,7 @@ package rcpostgres
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"encoding/json"
 	"fmt"
 	"log"
@@ -45,6 +46,8 @@ const (
 	largeBatches     = "BATCH=default"
 	noReject         = "REJECT=none"
 	allPermanent     = "ERRORS=permanent" // Apply wraps every error, also that of an outage
+	simpleProtocol   = "PROTOCOL=simple"
+	withWrappedSQL   = "DRIVER=wrapped" // as for tracing, which hides pgx from the sink
 	freezesInCopy    = "FREEZE=copy"
 )
 
@@ -55,16 +58,41 @@ CREATE TABLE rejects (record_offset bigint, reason text);`
 
 type execFunc func(statement string, args ...any) error
 
+// An execFunc calls the transaction's method for these.
+const callCommit, callRollback = "Commit()", "Rollback()"
+
 func execOf[Tx any](ctx context.Context, tx Tx) execFunc {
 	return func(statement string, args ...any) (err error) {
 		switch tx := any(tx).(type) {
 		case pgx.Tx:
+			switch statement {
+			case callCommit:
+				return tx.Commit(ctx)
+			case callRollback:
+				return tx.Rollback(ctx)
+			}
 			_, err = tx.Exec(ctx, statement, args...)
 		case *sql.Tx:
+			switch statement {
+			case callCommit:
+				return tx.Commit()
+			case callRollback:
+				return tx.Rollback()
+			}
 			_, err = tx.ExecContext(ctx, statement, args...)
 		}
 		return err
 	}
+}
+
+type wrappedConnector struct{ driver.Connector }
+
+func (c wrappedConnector) Connect(ctx context.Context) (driver.Conn, error) {
+	conn, err := c.Connector.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return struct{ *stdlib.Conn }{conn.(*stdlib.Conn)}, nil // the field hides the method Conn
 }
 
 // applyPayments does its worst to the slice and the records.
@@ -99,6 +127,7 @@ func applyPayments(exec execFunc, records []*kgo.Record) error {
 type service struct {
 	settings []string
 	apply    func(execFunc, []*kgo.Record) error
+	reject   func(execFunc) error // replaces the insert into rejects
 	timeout  time.Duration
 	level    sql.IsolationLevel
 }
@@ -118,6 +147,9 @@ func configOf[Tx any](s service) Config[Tx] {
 	}}
 	if !s.has(noReject) {
 		cfg.Reject = func(ctx context.Context, tx Tx, r *kgo.Record, cause error) error {
+			if s.reject != nil {
+				return s.reject(execOf(ctx, tx))
+			}
 			return execOf(ctx, tx)("INSERT INTO rejects VALUES ($1, $2)", r.Offset, cause.Error())
 		}
 	}
@@ -152,6 +184,12 @@ func (s service) newSink(db *pgxpool.Config, topic string, more ...kgo.Opt) (*Si
 			noReset:      {kgo.ConsumeResetOffset(kgo.NoResetOffset())},
 			byPattern:    {kgo.ConsumeRegex(), kgo.MetadataMinAge(time.Second), kgo.MetadataMaxAge(time.Second)},
 		}[setting]...)
+	}
+	if s.has(simpleProtocol) {
+		db.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
+	}
+	if s.has(withWrappedSQL) {
+		return NewSQL(sql.OpenDB(wrappedConnector{stdlib.GetConnector(*db.ConnConfig)}), configOf[*sql.Tx](s), append(opts, more...)...)
 	}
 	if s.has(withSQL) {
 		return NewSQL(stdlib.OpenDB(*db.ConnConfig), configOf[*sql.Tx](s), append(opts, more...)...)

@@ -31,6 +31,9 @@ var (
 	ErrLogChanged = errors.New("the stored offsets do not match Kafka's log")
 	// ErrNoStoredOffsets means that the group has commits in Kafka, but no row in the database.
 	ErrNoStoredOffsets = errors.New("the group has commits in Kafka, but no row in kafka_offsets")
+	// ErrTransactionEnded means that Apply or Reject has rolled back the sink's transaction, or has committed it and then
+	// failed. After such a commit, a restart passes the whole batch, unless the statement has rewound it.
+	ErrTransactionEnded = errors.New("the sink's transaction was ended by Apply or Reject")
 )
 
 // Sink writes the records of one group member to PostgreSQL. It is safe for concurrent use.
@@ -82,7 +85,7 @@ func newSink(s settings, db database) *Sink {
 // Run applies records until ctx is done, and then returns as [rcworker.Worker.Run] does. It outlasts outages of Kafka and of the
 // database. It may be called once. Its error may also wrap:
 //
-//   - [ErrNoStoredOffsets] or [ErrLogChanged];
+//   - [ErrNoStoredOffsets], [ErrLogChanged] or [ErrTransactionEnded];
 //   - an [*rcworker.HandlerError] for a record that can never succeed, if there is no [Config.Reject];
 //   - the driver's error for a missing GRANT, or at the start for a rejected login or a missing table.
 func (s *Sink) Run(ctx context.Context) error {
@@ -103,6 +106,9 @@ func (s *Sink) Run(ctx context.Context) error {
 	for ; ctx.Err() == nil; pause(ctx, retryInterval) {
 		m := newMember(s)
 		err := m.run(ctx)
+		if ended := s.status.earlyEndError(); ended != nil { // a new worker would pass the batch, whatever has stopped this one
+			return fmt.Errorf("rcpostgres: %w", ended)
+		}
 		switch cause := context.Cause(m.valid); {
 		case cause == nil:
 			return s.explainReset(err)

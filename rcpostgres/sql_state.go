@@ -8,6 +8,7 @@ import (
 
 // PostgreSQL's error codes. The first two characters are a class.
 const (
+	protocolViolation     = "08P01"
 	readOnly              = "25006" // as after a switchover
 	insufficientPrivilege = "42501"
 	queryCanceled         = "57014"
@@ -44,20 +45,46 @@ func isSetupError(err error) bool {
 // isOutage reports whether any batch would have failed.
 func isOutage(err error) bool {
 	const (
-		connection, idleTimeout, shutdown, system, diskFull = "08", "25P03", "57P", "58", "53100"
-		unknownSchema, unknownTable, unknownColumn          = "3F", "42P01", "42703"
-		unknownStatement, duplicateStatement                = "26", "42P05"    // behind a pooler
-		unknownFunction, stalePlan                          = "42883", "0A000" // during a migration
+		connection, shutdown, system, diskFull = "08", "57P", "58", "53100"
+		unknownStatement, duplicateStatement   = "26", "42P05" // behind a pooler
 	)
-	return hasSQLState(err, connection, idleTimeout, shutdown, system, diskFull, readOnly, unknownSchema, unknownTable, unknownColumn,
-		unknownStatement, duplicateStatement, unknownFunction, stalePlan)
+	if sqlState(err) == protocolViolation {
+		// Under the simple protocol, a NUL in a record's string causes this code. PgBouncer sends it for an outage, but
+		// then closes the connection, so that the rollback fails.
+		return errors.Is(err, errConnectionLost)
+	}
+	return hasSQLState(err, connection, shutdown, system, diskFull, readOnly, unknownStatement, duplicateStatement)
+}
+
+// isSchemaMismatch reports whether a statement does not fit the schema, so that its records need a migration or a new
+// release of the application. It omits the codes that a value can cause, such as 42601 for a malformed tsquery.
+func isSchemaMismatch(err error) bool {
+	return hasSQLState(err,
+		"0A000",                                  // a prepared statement's result has changed its type
+		"2200H",                                  // a sequence has reached its limit
+		"2F005",                                  // a trigger's function lacks a RETURN
+		"3F", "42P01", "42703", "42883", "42704", // a missing schema, table, column, function, type or constraint
+		"42702", "42725", // an ambiguous column or function
+		"42P10", "42803", // ON CONFLICT or GROUP BY relies on a key that is gone
+		"42804", "42846", "42P21", "42P22", // a column has another type or collation
+		"428C9", // a column is generated
+		"42809", // an object is of another kind, such as a materialized view
+		"42P17", // a rule or a policy is recursive
+		"55000", // a view is not updatable, a key is deferrable, or a published table has no replica identity
+	)
 }
 
 // isOverload reports whether the same records may succeed later, and more likely in smaller transactions.
 func isOverload(err error) bool {
-	const deadlockOrConflict, outOfResources, lockTimeout = "40", "53", "55P03"
+	const idleTimeout, outOfResources = "25P03", "53"
 	// A client that cannot encode a row of COPY cancels that statement, and the record has caused that.
 	cancelled := sqlState(err) == queryCanceled && !strings.Contains(err.Error(), "COPY")
 	// A batch can break its connection too. An outage does that only once, because the next attempts fail before Apply.
-	return errors.Is(err, errTimeout) || errors.Is(err, errConnectionLost) || cancelled || hasSQLState(err, deadlockOrConflict, outOfResources, lockTimeout)
+	return errors.Is(err, errTimeout) || errors.Is(err, errConnectionLost) || cancelled || isContention(err) || hasSQLState(err, idleTimeout, outOfResources)
+}
+
+// isContention reports whether another transaction has caused the failure.
+func isContention(err error) bool {
+	const deadlockOrConflict, lockTimeout = "40", "55P03"
+	return hasSQLState(err, deadlockOrConflict, lockTimeout)
 }

@@ -2,6 +2,7 @@ package rcpostgres
 
 import (
 	"cmp"
+	"errors"
 	"net/http"
 	"slices"
 	"sync"
@@ -19,6 +20,8 @@ const CauseDatabase rcconsumer.Cause = "database_failing"
 // status keeps a sink's health and counters across its workers. It is safe for concurrent use.
 type status struct {
 	handled, rejected atomic.Int64
+	// splits counts the failed batches whose records have all succeeded in smaller ones.
+	splits atomic.Int64
 
 	mu sync.Mutex
 	// At most one of these is set.
@@ -29,7 +32,9 @@ type status struct {
 	since        time.Time // when the sink was created, or its latest worker ended
 	failingSince time.Time // zero while the database works
 	// These are the times of the latest log lines.
-	failureLoggedAt, rejectLoggedAt time.Time
+	failureLoggedAt, rejectLoggedAt, commitLoggedAt, splitLoggedAt time.Time
+	// earlyEnds joins the errors that wrap ErrTransactionEnded.
+	earlyEnds error
 
 	// These add up the earlier workers.
 	metrics  rcconsumer.Metrics
@@ -77,10 +82,23 @@ func (st *status) recordDatabase(err error) (log bool) {
 	return renewAfter(&st.failureLoggedAt, 10*time.Second)
 }
 
-func (st *status) mayLogReject() bool {
+// mayLog takes one of the status's times of log lines.
+func (st *status) mayLog(loggedAt *time.Time, interval time.Duration) bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	return renewAfter(&st.rejectLoggedAt, time.Second)
+	return renewAfter(loggedAt, interval)
+}
+
+func (st *status) addEarlyEnd(err error) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	st.earlyEnds = errors.Join(st.earlyEnds, err)
+}
+
+func (st *status) earlyEndError() error {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	return st.earlyEnds
 }
 
 func renewAfter(at *time.Time, interval time.Duration) (renewed bool) {

@@ -48,9 +48,11 @@ func (s *settings) briefLockWait() time.Duration {
 	return max(time.Millisecond, (s.timeout / 20).Truncate(time.Millisecond))
 }
 
+const tagPrefix = "rcpostgres-"
+
 // tag has a hash, because application_name is cut at 63 bytes.
 func (s *settings) tag() string {
-	return fmt.Sprintf("rcpostgres-%.8x", sha256.Sum256([]byte(s.group)))
+	return fmt.Sprintf("%s%.8x", tagPrefix, sha256.Sum256([]byte(s.group)))
 }
 
 var (
@@ -76,7 +78,7 @@ func (s *Sink) transact(ctx context.Context, level sql.IsolationLevel, setup str
 	} else {
 		endErr = tx.rollback(ctx)
 	}
-	endedByApply := ctx.Err() == nil && (errors.Is(endErr, pgx.ErrTxCommitRollback) || errors.Is(endErr, pgx.ErrTxClosed) || errors.Is(endErr, sql.ErrTxDone))
+	endedByApply := ctx.Err() == nil && (errors.Is(endErr, pgx.ErrTxCommitRollback) || isTxClosed(endErr))
 	lost := endErr != nil && sqlState(endErr) == "" && !endedByApply && !closedByPgx(err, endErr)
 	tx.release(lost || sqlState(err) == readOnly)
 
@@ -85,7 +87,7 @@ func (s *Sink) transact(ctx context.Context, level sql.IsolationLevel, setup str
 		return nil
 	case ctx.Err() != nil:
 		return fmt.Errorf("%w (%v): %w", errTimeout, s.timeout, err)
-	case lost, isOutage(endErr):
+	case lost, isOutage(endErr), sqlState(endErr) == protocolViolation:
 		return fmt.Errorf("%w: %w", errConnectionLost, err)
 	default:
 		return err

@@ -47,9 +47,13 @@ func (m *member) write(ctx context.Context, records []*kgo.Record) error {
 	}
 
 	w := batchWrite{member: m, a: a, rest: records}
+	earlierCall := a.failedCall
 	var err error
 	for err == nil && len(w.rest) > 0 {
 		err = w.applyNext(ctx)
+	}
+	if a.failedCall != nil && a.failedCall != earlierCall {
+		err = w.checkBeforeBackoff(ctx, err)
 	}
 	if err == nil || len(w.rest) == len(records) {
 		return err
@@ -83,19 +87,23 @@ func (w *batchWrite) applyNext(ctx context.Context) error {
 	})
 	if err == nil {
 		w.status.handled.Add(int64(len(given)))
+		w.reportSplit()
 		return nil
 	}
 
 	named, cause := firstNamed(err, given)
 	permanent := named >= 0 || rcworker.IsPermanent(err)
 	switch {
-	case isMissingGrant(cause):
+	case isMissingGrant(cause), errors.Is(err, ErrTransactionEnded):
 		return w.retry(cause)
 	case given == nil, isOutage(err), isOutage(cause): // no record has caused it
 		return w.retry(err)
 	case isOverload(err), isOverload(cause):
 		if errors.Is(err, errTimeout) && ctx.Err() == nil {
 			w.timedOutAt.Store(new(time.Now()))
+		}
+		if n == 1 {
+			w.adviseAtOverload(ctx, cause)
 		}
 		w.a.sizer.overloaded(n)
 		return w.retry(fmt.Errorf("writing %d records: %w", n, err))
@@ -108,17 +116,36 @@ func (w *batchWrite) applyNext(ctx context.Context) error {
 		w.a.sizer.failedAmong(n)
 	}
 
-	switch {
-	case n > 1:
+	if n > 1 {
+		w.a.batchErr = cause
 		return nil
+	}
+	w.a.batchErr = nil
+	switch {
+	case isSchemaMismatch(err), isSchemaMismatch(cause):
+		// The record is good, and every later one may fail alike. Rejects or skips would give them all up.
+		return w.retry(err)
 	case permanent && w.rejects:
 		return w.rejectNext(ctx, cause)
 	case permanent:
-		return rcworker.Permanent(fmt.Errorf("%w; all earlier records are stored. To give up only this one, run: %s", cause, w.adviseSkip(cause)))
+		return rcworker.Permanent(fmt.Errorf("%w; all earlier records are stored. To give up only this one, run: %s", cause, w.adviseSkip(recordFails, cause)))
 	default:
-		w.adviseSkip(err)
+		w.adviseSkip(recordFails, err)
 		return w.retry(err)
 	}
+}
+
+// reportSplit logs a batch's failure once all its suspects are stored. The worker never sees that error, so an Apply
+// that fails for two records of one key would slow the sink without a sign.
+func (w *batchWrite) reportSplit() {
+	if w.a.batchErr == nil || w.a.sizer.suspects > 0 {
+		return
+	}
+	if total := w.status.splits.Add(1); w.status.mayLog(&w.status.splitLoggedAt, 10*time.Second) {
+		w.warn("a batch was rolled back, but its records have succeeded in smaller transactions; this slows the sink",
+			"topic", w.a.Topic, "partition", w.a.ID, "err", w.a.batchErr, "total", total)
+	}
+	w.a.batchErr = nil
 }
 
 func (w *batchWrite) rejectNext(ctx context.Context, cause error) error {
@@ -130,7 +157,7 @@ func (w *batchWrite) rejectNext(ctx context.Context, cause error) error {
 		}
 		if r.Offset >= w.a.rejectedEnd { // before the COMMIT, which can succeed unnoticed
 			w.a.rejectedEnd = r.Offset + 1
-			if total := w.status.rejected.Add(1); w.status.mayLogReject() {
+			if total := w.status.rejected.Add(1); w.status.mayLog(&w.status.rejectLoggedAt, time.Second) {
 				w.warn("rejecting a record", "topic", r.Topic, "partition", r.Partition, "offset", r.Offset, "err", cause, "total", total)
 			}
 		}
@@ -140,11 +167,18 @@ func (w *batchWrite) rejectNext(ctx context.Context, cause error) error {
 		w.a.sizer.failedAt(0) // bad records often come in a row, and each would need its own search
 		return nil
 	}
-	if refused && !isOutage(err) && !isOverload(err) && !isMissingGrant(err) {
-		w.adviseSkip(err)
+	switch {
+	case !refused, isOutage(err), isSchemaMismatch(err), isMissingGrant(err), errors.Is(err, ErrTransactionEnded):
+		// The record has not caused this failure, so a skip would lose it for nothing.
+	case isOverload(err):
+		w.adviseAtOverload(ctx, err)
+	default:
+		w.adviseSkip(recordFails, err)
 	}
 	return w.retry(fmt.Errorf("rejecting the record: %w", err))
 }
+
+var errRowAtFailedCall = errors.New("the row is where a failed transaction would have left it")
 
 // pass runs a transaction that moves the row past the next n records, and has store write their results. If the row has
 // passed any records already, it only drops those.
@@ -153,10 +187,17 @@ func (w *batchWrite) pass(ctx context.Context, n int, store func(context.Context
 		return context.Cause(w.valid)
 	}
 	began := time.Now()
+	var c *call // nil unless store is called
 	err := w.transact(ctx, w.isolation, w.statements.writeSetup, func(ctx context.Context, tx transaction) (err error) {
 		if w.row, err = w.lockRow(ctx, tx, w.a.partition); err != nil {
 			return fmt.Errorf("locking the row in kafka_offsets: %w", err)
 		}
+		if w.a.failedCall != nil && w.a.failedCall.next == w.row.Next {
+			// Either that call has committed, or someone else has moved the row. The lock has replaced the xmin
+			// that tells which, so roll back.
+			return errRowAtFailedCall
+		}
+		w.a.failedCall = nil
 		passed, err := w.passedByRow()
 		if err != nil {
 			w.invalidate(err)
@@ -168,11 +209,23 @@ func (w *batchWrite) pass(ctx context.Context, n int, store func(context.Context
 		}
 		last := w.rest[n-1]
 		w.waitsBriefly = !w.mayWaitForLocks()
-		if err := w.storeRow(ctx, tx, row{w.a.partition, last.Offset + 1, last.LeaderEpoch, w.a.topicID}, !w.waitsBriefly); err != nil {
+		txID, err := w.storeRow(ctx, tx, row{w.a.partition, last.Offset + 1, last.LeaderEpoch, w.a.topicID}, !w.waitsBriefly)
+		if err != nil {
 			return err
 		}
-		return store(ctx, tx)
+		c = &call{partition: w.a.partition, first: w.rest[0].Offset, next: last.Offset + 1, txID: txID}
+		return c.run(ctx, tx, store)
 	})
+	if errors.Is(err, errRowAtFailedCall) {
+		if err := w.checkFailedCall(ctx); err != nil {
+			return err
+		}
+		w.a.failedCall = nil
+		return w.pass(ctx, n, store)
+	}
+	if c != nil {
+		err = w.checkEnd(c, err)
+	}
 	if err != nil {
 		return err
 	}
@@ -181,6 +234,7 @@ func (w *batchWrite) pass(ctx context.Context, n int, store func(context.Context
 	w.a.stored += int64(n)
 	w.a.sizer.passed(n, time.Since(began) < w.timeout/4)
 	w.a.adviceAt = time.Time{}
+	w.a.overloadedAlone = false
 	w.rest = w.rest[n:]
 	return nil
 }
@@ -215,13 +269,30 @@ func (w *batchWrite) retry(err error) error {
 	return errors.New(err.Error()) // without the Permanent that Apply may have put around an outage
 }
 
+// Messages of adviseSkip.
+const (
+	recordFails     = "one record fails, and all earlier ones are stored; fix the cause, or give up only this record with the statement"
+	recordOverloads = "one record keeps timing out or breaking its transaction, and all earlier ones are stored; " +
+		"rule out locks, migrations and an overloaded database first, then raise Timeout, or give up only this record with the statement"
+)
+
+// adviseAtOverload follows an overload in a transaction with one record.
+func (w *batchWrite) adviseAtOverload(ctx context.Context, err error) {
+	if ctx.Err() != nil || isContention(err) { // a stop, a rebalance or another transaction is the cause
+		return
+	}
+	if w.a.overloadedAlone { // the start of any outage can fail a good record once
+		w.adviseSkip(recordOverloads, err)
+	}
+	w.a.overloadedAlone = true
+}
+
 // adviseSkip returns the statement that skips the next record, and logs it once a minute.
-func (w *batchWrite) adviseSkip(err error) string {
+func (w *batchWrite) adviseSkip(message string, err error) string {
 	r := w.rest[0]
 	statement := w.skipStatement(w.row, r)
 	if renewAfter(&w.a.adviceAt, time.Minute) {
-		w.warn("one record fails, and all earlier ones are stored; fix the cause, or give up only this record with the statement",
-			"topic", r.Topic, "partition", r.Partition, "offset", r.Offset, "err", err, "statement", statement)
+		w.warn(message, "topic", r.Topic, "partition", r.Partition, "offset", r.Offset, "err", err, "statement", statement)
 	}
 	return statement
 }

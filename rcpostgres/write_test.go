@@ -40,6 +40,9 @@ func newWriter(t *testing.T, server *servicetest.Postgres, s service, offsets ..
 	closeDatabase, err := sink.db.open(t.Context())
 	require.NoError(t, err)
 	t.Cleanup(closeDatabase)
+	if d, ok := sink.db.(*sqlDatabase); ok {
+		t.Cleanup(func() { _ = d.db.Close() }) // it fails for a broken connection
+	}
 	w := &writer{member: newMember(sink), a: &assignment{partition: partition{"orders", 0}}}
 	w.owned[w.a.partition] = w.a
 	for _, offset := range offsets {
@@ -70,11 +73,14 @@ func TestWrite(t *testing.T) {
 			"hidden lock timeout": testHiddenLockTimeout,
 			"locked row":          testLockedRow,
 			"privileges":          testPrivileges,
+			"late check":          testCommitIsFoundAfterAnOutage,
+			"rebalance":           testCommitIsFoundAtARebalance,
 		} {
 			t.Run(driver+" "+name, func(t *testing.T) { test(t, server, driver) })
 		}
 	}
 	t.Run("closed connections", func(t *testing.T) { testRecordClosesItsConnection(t, server) })
+	t.Run("open rows", func(t *testing.T) { testOpenRowsAreNoEarlyEnd(t, server) })
 }
 
 func testRecordClosesItsConnection(t *testing.T, server *servicetest.Postgres) {
@@ -154,9 +160,9 @@ func testSizesAfterFailures(t *testing.T, server *servicetest.Postgres, driver s
 	for failure, want := range map[string][]int{ // the sizes of the first calls, of which all but the last fail
 		disconnect:            {8, 8, 8, 8},
 		raise(readOnly):       {8, 8, 8, 8},
-		"TABLE missing":       {8, 8, 8, 8},
-		"SELECT missing()":    {8, 8, 8, 8},
-		raise("0A000"):        {8, 8, 8, 8},
+		"TABLE missing":       {8, 4, 2, 1, 1},
+		raise("53100"):        {8, 8, 8, 8},
+		raise("25P03"):        {8, 4},
 		raise("40P01"):        {8, 4, 2, 1, 1, 1},
 		"SELECT pg_sleep(60)": {8, 4},
 	} {
