@@ -72,7 +72,7 @@ func deadLetterOptions(deadLetterTopic string, opts *rcconsumer.Options) []kgo.O
 // its whole batch and those after it, so only a record that was written alone is known to be the cause.
 type deadLetterWriter struct {
 	topic, group string
-	replays      bool // the failed records are dead letters themselves
+	replay       *replay // nil except in Replay, whose failed records are dead letters themselves
 	// batchBytes limits the dead letters that are written together, since kgo does not; see deadLetterOptions.
 	batchBytes int64
 	client     *rcconsumer.Consumer
@@ -87,6 +87,8 @@ type deadLetter struct {
 	failure *HandlerError
 	headers []kgo.RecordHeader // those that the worker adds
 	result  chan error         // capacity 1
+	// otherTopic is set if a replay has not handled the record, but keeps it for another; see errOtherTopic.
+	otherTopic bool
 }
 
 func newDeadLetterWriter(topic string, opts *rcconsumer.Options, client *rcconsumer.Consumer, log *logger) *deadLetterWriter {
@@ -107,14 +109,18 @@ func (d *deadLetterWriter) write(ctx context.Context, failure *HandlerError) err
 
 func (d *deadLetterWriter) letterOf(ctx context.Context, failure *HandlerError) *deadLetter {
 	group := d.group
-	if d.replays { // the new letter keeps the first origin
+	otherTopic := errors.Is(failure.Err, errOtherTopic)
+	if d.replay != nil { // the new letter keeps the first origin
 		o, _ := originOf(failure.Records[0]) // only a letter with an origin gets a call
 		group = o.group
 		failure = &HandlerError{
 			Topic: o.topic, Partition: o.partition, Offset: o.offset, Records: []*kgo.Record{o.restore(failure.Records[0])}, Attempts: failure.Attempts, Err: failure.Err,
 		}
+		if otherTopic {
+			failure.Err = errors.New(o.errorText)
+		}
 	}
-	return &deadLetter{ctx: ctx, failure: failure, headers: headersOf(failure, group), result: make(chan error, 1)}
+	return &deadLetter{ctx: ctx, failure: failure, headers: headersOf(failure, group), result: make(chan error, 1), otherTopic: otherTopic}
 }
 
 // submit begins to write the letters, in order. It has begun none if it returns an error.
@@ -133,7 +139,12 @@ func (d *deadLetterWriter) await(letter *deadLetter) error {
 		if err != nil {
 			return fmt.Errorf("writing to %s: %w", d.topic, err)
 		}
-		d.log.deadLetters.warn(letter.failure.keyvals()...)
+		if d.replay != nil {
+			d.replay.handler.countAppended(letter)
+		}
+		if !letter.otherTopic {
+			d.log.deadLetters.warn(letter.failure.keyvals()...)
+		}
 		return nil
 	case <-letter.ctx.Done():
 		return letter.ctx.Err()
@@ -217,7 +228,7 @@ func (d *deadLetterWriter) writeAlone(ctx context.Context, letter *deadLetter) e
 		if err := letter.ctx.Err(); err != nil {
 			return err
 		}
-		if d.replays && headers < allHeaders { // the next replay needs them all, and they have fitted before
+		if d.replay != nil && headers < allHeaders { // the next replay needs them all, and they have fitted before
 			headers = allHeaders
 			letter.headers[allHeaders-1].Value = []byte{}
 		}

@@ -52,6 +52,7 @@ type origin struct {
 	partition    int32
 	offset       int64
 	timestamp    time.Time
+	errorText    string
 	ownHeaders   int // precede that set
 }
 
@@ -75,7 +76,7 @@ func originOf(letter *kgo.Record) (origin, bool) {
 	millis, timestampErr := strconv.ParseInt(string(set[3].Value), 10, 64)
 	return origin{
 		topic: string(set[0].Value), group: string(set[4].Value), partition: int32(partition), offset: int64(offset),
-		timestamp: time.UnixMilli(millis), ownHeaders: first,
+		timestamp: time.UnixMilli(millis), errorText: string(set[5].Value), ownHeaders: first,
 	}, errors.Join(partitionErr, offsetErr, timestampErr) == nil
 }
 

@@ -36,7 +36,7 @@ func runReplayChild() bool {
 		_, err := fmt.Println(lineOf(r))
 		return err
 	}}
-	if _, err := rcworker.Replay(context.Background(), cfg, longAgo, kgo.SeedBrokers(args[0]), kgo.ConsumerGroup(args[1]), kgo.ConsumeTopics(topic),
+	if _, err := rcworker.Replay(context.Background(), cfg, allWaiting, kgo.SeedBrokers(args[0]), kgo.ConsumerGroup(args[1]),
 		kgo.SessionTimeout(6*time.Second), kgo.HeartbeatInterval(500*time.Millisecond)); err != nil {
 		log.Fatal(err)
 	}

@@ -18,6 +18,11 @@ type ReplayStats struct {
 	DeadLettered int64 // they have failed again, and were appended for the next run
 	OtherGroups  int64 // passed, because another group has written them
 	Unknown      int64 // passed, because their headers name no group
+	OtherTopics  int64 // appended for another replay, because their topic is outside the subscription; only with a zero time
+
+	// PassedOffsets counts the waiting offsets that were passed because they precede the given time. Later replays
+	// do not return to them. They are not read, so the count includes markers and the letters of other groups.
+	PassedOffsets int64
 }
 
 const (
@@ -29,21 +34,50 @@ const (
 // beside the service, and writes nothing to the input topic. It reads cfg.DeadLetterTopic in the group GROUP.replay,
 // which it leaves at the end. It replaces the subscription, the start and reset offsets and kgo.InstanceID.
 //
-// It starts at the letters written since the given time, or at that group's commit if that is later. The time is
-// required because Kafka expires an idle group's commits. The commit passes the earlier letters too, so
-// choose the time generously. It ends once the group has committed the topic's last stable offsets as of the call.
+// Pass the zero time to replay all waiting letters. Replay then starts at the commit of GROUP.replay, or else at the log
+// start. Kafka expires an idle group's commits, by default after a week, and the letters that are still in the log then
+// repeat. Replay ends once the group has committed the topic's last stable offsets as of the call.
+//
+// Any other time gives up the waiting letters that were written before it, also for later replays.
+// [ReplayStats.PassedOffsets] counts their offsets, and a warning says how to go back to them. No time moves
+// the start below the commit.
 //
 // The handler, Key and BadRecords see each record's original topic, partition, offset, timestamp and headers. A
 // replayed record follows newer ones of its key, which the service may be handling at that moment. Letters keep their
 // order only within a partition of the dead-letter topic. Batches do not wait for BatchWait, and
 // ordered batches and the order ByPartition run one call at a time.
 //
-// A record gets Retries, but at most three. It is then appended again, with its first origin and the new error.
-// That is no error of Replay; see [ReplayStats.DeadLettered].
+// A record gets Retries, but at most three. It is then appended again, with its first origin and the new error, and so
+// falls behind later letters of its key. That is no error of Replay; see [ReplayStats.DeadLettered].
 //
-// Replay returns an error if ctx or a failure ends it early; the next run with the same time continues there. It also
-// does if letters expire during the run, or lack their group, as a large one can; the log has their offsets. It refuses a
-// compacted topic, Transform, kgo.AdjustFetchOffsetsFn and rebalance callbacks.
+// Replay creates a client of its own. Hooks that serve only one client, such as kprom's, must be built anew for it.
+//
+// # Shared dead-letter topics
+//
+// Letters of other groups are passed, since each group has its own replay. But two workers of one group, say for
+// the topics orders and refunds, share the commits of GROUP.replay. With the zero time, the replay for orders therefore
+// appends each letter of refunds again, with a new timestamp, which can change their order. Run such replays one after
+// the other, because a replay does not read letters that are appended after its start.
+//
+// With any other time, the handler for orders gets the letters of refunds. Both cases log a warning with the topic.
+// The subscription is that of opts, with its patterns and exclusions. Without one, the handler gets all of the group's letters.
+//
+// # Errors
+//
+// Replay returns an error in these cases:
+//
+//   - ctx or a failure has ended it early, as when a letter cannot be appended. The next run continues there.
+//   - Offsets above the commit have expired unread, before or during the run. The log has them. With a time, they are
+//     ignored if the partition still has a record from before that time, which shows that they were older too.
+//   - A letter names no group, as when it was too large for its headers. It is passed, and the log has its offset.
+//
+// It refuses these at once:
+//
+//   - A compacted dead-letter topic, where an appended letter would delete newer ones of its key. The check needs the
+//     DESCRIBE_CONFIGS ACL.
+//   - Transform. Replay with a Handle that produces the outputs with a client of its own. They can then repeat.
+//   - kgo.AdjustFetchOffsetsFn. Replay without it, with an idempotent handler that leaves the stored offsets alone.
+//   - Rebalance callbacks. Replay without them, with a handler that loads its state for each call.
 func Replay(ctx context.Context, cfg Config, since time.Time, opts ...kgo.Opt) (ReplayStats, error) {
 	values, err := rcconsumer.ReadOpts(opts...)
 	if err != nil {
@@ -52,8 +86,14 @@ func Replay(ctx context.Context, cfg Config, since time.Time, opts ...kgo.Opt) (
 	if err := errors.Join(checkReplay(&cfg, since, values), cfg.validate(drainLimitOf(values))); err != nil {
 		return ReplayStats{}, fmt.Errorf("rcworker: Replay: %w", err)
 	}
-	handler := &letterHandler{cfg: cfg, group: optValue[string](values, "ConsumerGroup"), log: newLogger(values)}
-	r := &replay{topic: cfg.DeadLetterTopic, group: handler.group + replayGroupSuffix, since: since, log: handler.log, planned: make(chan struct{})}
+	handler := &letterHandler{
+		cfg: cfg, group: optValue[string](values, "ConsumerGroup"), opts: values, log: newLogger(values),
+		keepsOtherTopics: since.IsZero(), subscribed: make(map[string]bool),
+	}
+	r := &replay{
+		topic: cfg.DeadLetterTopic, group: handler.group + replayGroupSuffix, since: since, handler: handler, log: handler.log,
+		planned: make(chan struct{}), passed: make(map[int32]int64),
+	}
 	w, err := newWorker(handler.workerConfig(), r, r.options(opts))
 	if err != nil {
 		return ReplayStats{}, err
@@ -61,7 +101,8 @@ func Replay(ctx context.Context, cfg Config, since time.Time, opts ...kgo.Opt) (
 
 	err = r.run(ctx, w)
 	stats := ReplayStats{
-		Handled: handler.handled.Load(), DeadLettered: w.Stats().DeadLettered, OtherGroups: handler.otherGroups.Load(), Unknown: handler.unknown.Load(),
+		Handled: handler.handled.Load(), DeadLettered: handler.failedAgain.Load(), OtherGroups: handler.otherGroups.Load(), Unknown: handler.unknown.Load(),
+		OtherTopics: handler.otherTopics.Load(), PassedOffsets: r.passedOffsets(),
 	}
 	if stats.Unknown > 0 {
 		err = errors.Join(err, fmt.Errorf("letters that name no group were passed: %d; the log has their offsets", stats.Unknown))
@@ -83,8 +124,6 @@ func checkReplay(cfg *Config, since time.Time, opts *rcconsumer.Options) error {
 		return errors.New("DeadLetterTopic is required")
 	case optValue[string](opts, "ConsumerGroup") == "":
 		return errors.New("kgo.ConsumerGroup is required: pass the service's own")
-	case since.IsZero():
-		return errors.New("a start time is required, because Kafka expires an idle group's commits")
 	case since.After(time.Now()):
 		return fmt.Errorf("the start time %s is in the future, so all letters would be passed", since.Format(time.RFC3339))
 	case cfg.Transform != nil:
@@ -101,9 +140,10 @@ func checkReplay(cfg *Config, since time.Time, opts *rcconsumer.Options) error {
 
 // options turns the service's options into those of the replay.
 func (r *replay) options(opts []kgo.Opt) []kgo.Opt {
-	start := kgo.NewOffset().AfterMilli(r.sinceMillis())
+	start := r.startOption()
 	return append(slices.DeleteFunc(slices.Clone(opts), cannotBeOverridden),
 		kgo.ConsumerGroup(r.group), kgo.ConsumeTopics(r.topic), kgo.ConsumeStartOffset(start), kgo.ConsumeResetOffset(start), kgo.AdjustFetchOffsetsFn(r.chooseStarts),
+		rcconsumer.WithHooks(r),
 		// The commits decide the end, so they must reach it soon, also where no letter is left.
 		rcconsumer.CommitStartOffset(true), rcconsumer.CommitThroughMarkers(true), kgo.AutoCommitInterval(replayCheckInterval),
 	)

@@ -3,19 +3,61 @@ package rcworker
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer"
 )
 
 // letterHandler is the handler of a replay's worker. It gets dead letters, and calls the service's handler with their records.
 type letterHandler struct {
-	cfg   Config // the service's
-	group string // likewise
+	cfg   Config              // the service's
+	group string              // likewise
+	opts  *rcconsumer.Options // likewise
 	log   *logger
+	// keepsOtherTopics is set if the letters from outside the subscription are appended again instead of handled.
+	keepsOtherTopics bool
 
-	handled, otherGroups, unknown atomic.Int64
+	handled, failedAgain, otherGroups, otherTopics, unknown atomic.Int64
+
+	mu         sync.Mutex
+	subscribed map[string]bool // by the original topics seen so far
+}
+
+// errOtherTopic gives up a letter that another worker of the group has written. That worker's replay shares our commits, so it
+// finds the letter only if it is appended again. As for any dead letter, no commit passes it unless that write succeeds.
+var errOtherTopic = errors.New("the letter's topic is outside the subscription, so it must be appended again")
+
+// leavesToOtherReplay takes the original topic of one of the group's letters. It warns once for each topic outside the subscription.
+func (h *letterHandler) leavesToOtherReplay(topic string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	subscribed, seen := h.subscribed[topic]
+	if !seen {
+		subscribed = len(optValue[[]string](h.opts, "ConsumeTopics")) == 0 || subscribes(h.opts, topic)
+		h.subscribed[topic] = subscribed
+	}
+	switch {
+	case seen, subscribed:
+	case h.keepsOtherTopics:
+		h.log.warn("dead letters from outside the subscription are appended again; replay them with their own worker after this run", "original_topic", topic)
+	default:
+		h.log.warn("the handler gets dead letters from outside its subscription, which no other replay will find; a zero time would keep them", "original_topic", topic)
+	}
+	return !subscribed && h.keepsOtherTopics
+}
+
+// countAppended counts a letter that the broker has acknowledged.
+func (h *letterHandler) countAppended(letter *deadLetter) {
+	if letter.otherTopic {
+		h.otherTopics.Add(1)
+	} else {
+		h.failedAgain.Add(1)
+	}
 }
 
 func (h *letterHandler) workerConfig() Config {
@@ -38,7 +80,7 @@ func (h *letterHandler) workerConfig() Config {
 }
 
 func (h *letterHandler) key(letter *kgo.Record) []byte {
-	if o, ok := originOf(letter); ok && o.group == h.group {
+	if o, ok := originOf(letter); ok && o.group == h.group && !h.leavesToOtherReplay(o.topic) {
 		return h.cfg.Key(o.restore(letter))
 	}
 	return letter.Key
@@ -53,7 +95,10 @@ func comparePartitions(a, b openLetter) int {
 
 // handleBatch makes one call for each original partition, unless the service mixes them.
 func (h *letterHandler) handleBatch(ctx context.Context, letters []*kgo.Record) error {
-	open := h.open(letters)
+	open, otherTopics := h.open(letters)
+	if len(otherTopics) > 0 {
+		return otherTopics // the worker calls again with the rest
+	}
 	slices.SortStableFunc(open, func(a, b openLetter) int {
 		return cmp.Or(comparePartitions(a, b), cmp.Compare(a.record.Offset, b.record.Offset))
 	})
@@ -70,8 +115,9 @@ func (h *letterHandler) handleBatch(ctx context.Context, letters []*kgo.Record) 
 	return nil
 }
 
-// open returns the service's unsettled letters, and passes the others.
-func (h *letterHandler) open(letters []*kgo.Record) (open []openLetter) {
+// open returns the service's unsettled letters, and those to append for another replay. It passes the rest.
+func (h *letterHandler) open(letters []*kgo.Record) (open []openLetter, otherTopics BadRecords) {
+	otherTopics = BadRecords{}
 	for _, letter := range letters {
 		switch o, ok := originOf(letter); {
 		case isSettled(letter), letter.Attrs.IsControl():
@@ -80,11 +126,13 @@ func (h *letterHandler) open(letters []*kgo.Record) (open []openLetter) {
 			settle(letter, &h.unknown)
 		case o.group != h.group:
 			settle(letter, &h.otherGroups)
+		case h.leavesToOtherReplay(o.topic):
+			otherTopics[letter] = errOtherTopic
 		default:
 			open = append(open, openLetter{letter, o.restore(letter)})
 		}
 	}
-	return open
+	return open, otherTopics
 }
 
 func (h *letterHandler) call(ctx context.Context, open []openLetter) (err error) {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -22,14 +23,26 @@ const replayCheckInterval = 500 * time.Millisecond
 // replay is the range of the dead-letter topic that one call of Replay covers.
 type replay struct {
 	topic, group string
-	since        time.Time
+	since        time.Time // zero for all waiting letters
+	handler      *letterHandler
 	log          *logger
 
-	// planned is closed once the rest is set. The replay is done when its group has committed goals. It handles the letters
+	// planned is closed once the offsets are listed. The replay is done when its group has committed goals. It handles the letters
 	// below limits, which were listed later. With a single listing, two replays could each wait for a letter
 	// that the other one owns and finds too new.
-	planned               chan struct{}
-	starts, goals, limits map[int32]kadm.ListedOffset
+	planned                          chan struct{}
+	logStarts, starts, goals, limits map[int32]kadm.ListedOffset
+
+	mu     sync.Mutex
+	passed map[int32]int64 // how many waiting offsets of each partition precede since
+}
+
+// startOption is the start without a valid commit.
+func (r *replay) startOption() kgo.Offset {
+	if r.since.IsZero() {
+		return kgo.NewOffset().AtStart()
+	}
+	return kgo.NewOffset().AfterMilli(r.sinceMillis())
 }
 
 // sinceMillis avoids the negative timestamps, which have other meanings.
@@ -64,6 +77,9 @@ func (r *replay) plan(ctx context.Context, admin *kadm.Client) error {
 	}
 
 	listSince := func(ctx context.Context, topics ...string) (kadm.ListedOffsets, error) {
+		if r.since.IsZero() {
+			return admin.ListStartOffsets(ctx, topics...)
+		}
 		return admin.ListOffsetsAfterMilli(ctx, r.sinceMillis(), topics...)
 	}
 	var err error
@@ -73,6 +89,10 @@ func (r *replay) plan(ctx context.Context, admin *kadm.Client) error {
 	// Without a letter since that time, kadm lists the end in a second request. A letter may have arrived
 	// in between, but not below the goal.
 	if r.starts, err = r.list(ctx, listSince); err != nil {
+		return err
+	}
+	// These come second, so that letters that expire in between do not seem to precede the time.
+	if r.logStarts, err = r.list(ctx, admin.ListStartOffsets); err != nil {
 		return err
 	}
 
@@ -116,18 +136,55 @@ func (r *replay) chooseStarts(ctx context.Context, offsets map[string]map[int32]
 		return nil, ctx.Err()
 	}
 	for id, offset := range offsets[r.topic] {
-		commit, byTime := offset.EpochOffset().Offset, min(r.starts[id].Offset, r.goals[id].Offset)
-		if offset == kgo.NewOffset().AfterMilli(r.sinceMillis()) { // the start option
-			commit = -1
+		commit, start, logStart := offset.EpochOffset().Offset, r.startOf(id), r.logStarts[id].Offset
+		switch {
+		case offset == r.startOption(): // no commit; the consumer commits an exact start even if no letter follows
+			r.reportPassed(id, logStart)
+			offsets[r.topic][id] = kgo.NewOffset().At(start)
+		case max(commit, logStart) < start: // the time excludes letters in the log, and so any that have expired before those
+			r.reportPassed(id, max(commit, logStart))
+			offsets[r.topic][id] = kgo.NewOffset().At(start)
+		default:
+			// The commit stays, even below the log start. The consumer then reports the expired offsets as a loss.
 		}
-		msg := "the replay starts at its group's commit, which is not before the given time"
-		if commit < byTime {
-			msg = "the replay starts at the given time, and passes any earlier letters"
-			offsets[r.topic][id] = kgo.NewOffset().At(byTime)
-		}
-		r.log.warn(msg, "topic", r.topic, "partition", id, "commit", commit, "offset_at_time", byTime, "end", r.goals[id].Offset)
 	}
 	return offsets, nil
+}
+
+// startOf returns a partition's first offset that the time does not exclude.
+func (r *replay) startOf(id int32) int64 { return min(r.starts[id].Offset, r.goals[id].Offset) }
+
+// OnOffsetReset implements rcconsumer.HookOffsetReset. A restore can leave the commit beyond the end of the log. The
+// consumer then goes back only to the time, although the earlier letters may be waiting too.
+func (r *replay) OnOffsetReset(_ string, id int32, from, to int64) {
+	if to < from && to == r.startOf(id) {
+		r.reportPassed(id, r.logStarts[id].Offset)
+	}
+}
+
+// reportPassed counts and logs the offsets from first to the partition's start, if there are any.
+func (r *replay) reportPassed(id int32, first int64) {
+	end := r.startOf(id)
+	r.mu.Lock()
+	reported := r.passed[id] // a rebalance before the first commit assigns the partition again
+	r.passed[id] = max(reported, end-first)
+	r.mu.Unlock()
+	if end-first <= reported {
+		return
+	}
+	rewind := fmt.Sprintf("kafka-consumer-groups.sh --bootstrap-server $RCC_BROKERS --group %s --reset-offsets --topic %s:%d --to-offset %d --execute", r.group, r.topic, id, first)
+	r.log.warn("the replay passes waiting offsets before the given time, and no later replay returns to them; "+
+		"to handle their letters, rewind after this run and replay with a zero time, which repeats the later letters",
+		"topic", r.topic, "partition", id, "first_offset", first, "end_offset", end, "rewind", rewind)
+}
+
+func (r *replay) passedOffsets() (sum int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, n := range r.passed {
+		sum += n
+	}
+	return sum
 }
 
 // awaitGoals asks the coordinator, because another replay may own some partitions. It retries until ctx is done.

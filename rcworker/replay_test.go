@@ -24,7 +24,10 @@ import (
 
 const replayGroup = group + ".replay"
 
-var longAgo = time.Unix(0, 0)
+var (
+	allWaiting time.Time
+	longAgo    = time.Unix(0, 0)
+)
 
 // letterOf returns a dead letter as the releases write it.
 func letterOf(group string, partition int32, offset int) *kgo.Record {
@@ -118,20 +121,28 @@ func TestReplayStartsAtTheLaterOfTheTimeAndItsCommit(t *testing.T) {
 			f.write(lettersOf(first, first+2)...)
 			time.Sleep(time.Hour)
 			f.write(lettersOf(first+2, first+4)...)
-			r.require(time.Now().Add(-time.Minute), rcworker.ReplayStats{Handled: 2})
+			r.require(time.Now().Add(-time.Minute), rcworker.ReplayStats{Handled: 2, PassedOffsets: 2})
 		}
-		require.Equal(t, 2, strings.Count(r.log.String(), "starts at the given time"))
 		f.write(lettersOf(8, 9)...)
 		r.require(longAgo, rcworker.ReplayStats{Handled: 1})
-		require.Contains(t, r.log.String(), "starts at its group's commit")
+		require.Equal(t, 2, strings.Count(r.log.String(), "passes waiting offsets"))
 		require.Equal(t, []int64{2, 3, 6, 7, 8}, j.of(0))
 
 		f.moveGroup(replayGroup, deadTopic, 100) // as a restore can leave it
 		r.require(longAgo, rcworker.ReplayStats{Handled: 9})
+		f.moveGroup(replayGroup, deadTopic, 100)
+		r.require(allWaiting, rcworker.ReplayStats{Handled: 9})
+		f.moveGroup(replayGroup, deadTopic, 100)
+		r.require(time.Now().Add(-time.Minute), rcworker.ReplayStats{Handled: 3, PassedOffsets: 6})
 	})
 }
 
 func TestReplayEndsInEveryKindOfPartition(t *testing.T) {
+	t.Run("zero time", func(t *testing.T) { testReplayEnds(t, allWaiting) })
+	t.Run("with a time", func(t *testing.T) { testReplayEnds(t, longAgo) })
+}
+
+func testReplayEnds(t *testing.T, since time.Time) {
 	withFixture(t, 1, func(t *testing.T, f *fixture) {
 		const empty, expired, aborted, open, growing = 1, 2, 3, 4, 5
 		f.createTopic(deadTopic, 6)
@@ -147,7 +158,7 @@ func TestReplayEndsInEveryKindOfPartition(t *testing.T) {
 			f.Produce(t, deadTopic, aborted, batchOf("a"))
 			return nil
 		}}}
-		r.require(longAgo, rcworker.ReplayStats{Handled: 1})
+		r.require(since, rcworker.ReplayStats{Handled: 1})
 		require.Contains(t, r.log.String(), "an open transaction")
 		for partition, want := range map[int32]int64{0: 1, empty: 0, expired: 2, aborted: 3, open: 0, growing: 0} {
 			require.Equal(t, want, f.Fake().GroupInfo(replayGroup).Commits[deadTopic][partition].Offset)
@@ -253,20 +264,25 @@ func TestReplayFailsIfItsTopicIsRecreated(t *testing.T) {
 }
 
 func TestReplayReportsLettersThatExpireDuringIt(t *testing.T) {
-	withDeadLetters(t, func(t *testing.T, f *fixture) {
-		f.write(lettersOf(0, 10)...)
-		f.Fake().ControlKey(kmsg.Fetch.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
-			f.Fake().DropControl()
-			assert.NoError(t, f.Fake().DeleteRecords(deadTopic, 0, 4))
-			return nil, nil, false
+	for _, expired := range []int64{4, 10} {
+		t.Run(fmt.Sprint(expired), func(t *testing.T) {
+			withDeadLetters(t, func(t *testing.T, f *fixture) {
+				f.write(lettersOf(0, 10)...)
+				f.Fake().ControlKey(kmsg.Fetch.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+					f.Fake().DropControl()
+					assert.NoError(t, f.Fake().DeleteRecords(deadTopic, 0, expired))
+					return nil, nil, false
+				})
+				r := replayer{fixture: f, cfg: rcworker.Config{Handle: slowAt("", 0)}}
+				stats, err := r.run(allWaiting, time.Minute)
+				require.Equal(t, rcworker.ReplayStats{Handled: 10 - expired}, stats)
+				require.ErrorContains(t, err, "deleted before")
+				require.NotErrorIs(t, err, context.DeadlineExceeded)
+				require.Contains(t, r.log.String(), fmt.Sprint("first_offset=0 end_offset=", expired))
+				r.require(allWaiting, rcworker.ReplayStats{})
+			})
 		})
-		r := replayer{fixture: f, cfg: rcworker.Config{Handle: slowAt("", 0)}}
-		stats, err := r.run(longAgo, time.Minute)
-		require.Equal(t, rcworker.ReplayStats{Handled: 6}, stats)
-		require.ErrorContains(t, err, "deleted before")
-		require.Contains(t, r.log.String(), "first_offset=0 end_offset=4")
-		r.require(longAgo, rcworker.ReplayStats{})
-	})
+	}
 }
 
 func TestReplayRefuses(t *testing.T) {
@@ -279,7 +295,6 @@ func TestReplayRefuses(t *testing.T) {
 			require.Less(t, time.Since(began), 5*time.Second)
 		}
 		plain := rcworker.Config{Handle: rejectAll}
-		refuses("time is required", plain, time.Time{})
 		refuses("future", plain, time.Now().Add(time.Hour))
 		refuses("set either Handle", rcworker.Config{}, longAgo)
 		refuses("would fence", rcworker.Config{Transform: copyAfter(rejectAll)}, longAgo)

@@ -132,7 +132,7 @@ func newWorker(cfg Config, replay *replay, opts []kgo.Opt) (*Worker, error) {
 	}
 	if cfg.DeadLetterTopic != "" {
 		w.deadLetters = newDeadLetterWriter(cfg.DeadLetterTopic, values, w.consumer, w.log)
-		w.deadLetters.replays = replay != nil
+		w.deadLetters.replay = replay
 	}
 	return w, nil
 }

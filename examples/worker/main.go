@@ -2,7 +2,7 @@
 //
 //	BROKER=localhost:9092 go run ./worker
 //	curl localhost:2112/healthz localhost:2112/metrics
-//	BROKER=localhost:9092 go run ./worker -replay 24h   # bills the dead letters of that time, and exits
+//	BROKER=localhost:9092 go run ./worker -replay all   # bills the waiting dead letters, and exits
 //
 // It posts each invoice to BILLING_URL, or prints it if that is not set. LISTEN sets the address of the endpoints.
 package main
@@ -31,7 +31,7 @@ import (
 )
 
 func main() {
-	replayAge := flag.Duration("replay", 0, "bill the dead letters of up to this `age`, and exit")
+	letters := flag.String("replay", "", "bill `all` waiting dead letters, and exit; an age such as 24h gives up the older ones")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -41,7 +41,7 @@ func main() {
 	}
 	cfg, opts := settings(cmp.Or(os.Getenv("BROKER"), "localhost:9092"), b)
 	if flag.NFlag() > 0 {
-		if err := replay(ctx, cfg, opts, *replayAge); err != nil {
+		if err := replay(ctx, cfg, opts, *letters); err != nil {
 			log.Fatal(err)
 		}
 		return
@@ -74,11 +74,16 @@ func serve(ctx context.Context, cfg rcworker.Config, opts []kgo.Opt, listener ne
 	return w.Run(ctx) // nil after a clean stop
 }
 
-func replay(ctx context.Context, cfg rcworker.Config, opts []kgo.Opt, age time.Duration) error {
-	if age <= 0 {
-		return errors.New("-replay needs a positive age, such as 24h")
+func replay(ctx context.Context, cfg rcworker.Config, opts []kgo.Opt, letters string) error {
+	var since time.Time // zero for all waiting letters
+	if letters != "all" {
+		age, err := time.ParseDuration(letters)
+		if err != nil || age <= 0 {
+			return errors.New(`-replay needs "all", or a positive age such as 24h`)
+		}
+		since = time.Now().Add(-age)
 	}
-	stats, err := rcworker.Replay(ctx, cfg, time.Now().Add(-age), opts...)
+	stats, err := rcworker.Replay(ctx, cfg, since, opts...)
 	log.Printf("replayed: %+v", stats)
 	if err == nil && stats.DeadLettered > 0 {
 		return errors.New("some letters have failed again, and wait for the next replay")

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"context"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -59,8 +60,20 @@ func TestServiceOutlastsFailuresAndADeploy(t *testing.T) {
 		servicetest.AwaitNoLag(t, c, "billing", "orders")
 		require.Equal(t, []int32{0, 2, 1}, []int32{api.requests[0].Load(), api.requests[1].Load(), api.requests[4].Load()})
 		require.ElementsMatch(t, []string{"malformed", "{}", `{"id":3}`}, servicetest.Values(t, c, "orders.dead"))
+		require.Equal(t, []int64{3}, replayAll(t, c))
 
 		c.Produce(t, "orders", 0, kafkatest.Values(`{"id":7,"account":"a","cents":12}`))
 		servicetest.Start(t, append(settings, "BILLING_URL=")...).AwaitOutput(`invoice 7: 12 cents from "a"`)
 	})
+}
+
+// replayAll returns the invoices that a replay charges. The malformed letters fail again.
+func replayAll(t *testing.T, c *kafkatest.Cluster) (charged []int64) {
+	cfg, opts := settings(c.Addrs()[0], biller{charge: func(_ context.Context, in invoice) error {
+		charged = append(charged, in.ID)
+		return nil
+	}})
+	require.ErrorContains(t, replay(t.Context(), cfg, opts, "0"), "positive age")
+	require.ErrorContains(t, replay(t.Context(), cfg, opts, "all"), "failed again")
+	return charged
 }
