@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math"
 	"regexp"
 	"slices"
@@ -18,6 +19,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker"
 )
 
@@ -54,8 +56,9 @@ func (in *incident) follow(block string, replacements ...string) int {
 	return in.run(block, append(replacements, "orders", in.topic, "billing", in.group)...)
 }
 
+// skip runs as in a terminal, which shows errors and has no pipefail.
 func (in *incident) skip(offset int) int {
-	return in.follow("skipped.json", "offset=42", fmt.Sprint("offset=", offset))
+	return in.follow("skipped.json", "group=", "exec 2>&1; set +o pipefail; group=", "offset=42", fmt.Sprint("offset=", offset))
 }
 
 // produce gives each record its value as its key.
@@ -142,6 +145,43 @@ func TestRealRunbookSkipsARecordThatStopsTheWorker(t *testing.T) {
 	in.awaitHandled("a", "b", "c")
 }
 
+func TestRealRunbookSkipsTheFirstRecordOfANewGroup(t *testing.T) {
+	t.Parallel()
+	in := newIncident(t)
+	in.produce(0, "expired", "bad", "a")
+	in.cluster.DeleteRecords(t, in.topic, 0, 1)
+	refuses := func(state string) {
+		require.NotZero(t, in.skip(1), state)
+		require.Contains(t, in.output, "no commit", state)
+	}
+	refuses("Kafka does not know the group")
+	cfg := rcworker.Config{Handle: in.handle}
+	require.ErrorContains(t, in.worker(cfg).Run(t.Context()), "partition 0 offset 1")
+	refuses("the group is empty")
+
+	require.Zero(t, in.follow("--to-earliest"))
+	require.Zero(t, in.skip(1))
+	defer in.start(cfg)()
+	in.awaitHandled("a")
+}
+
+func TestRealSwitchingGuideErasesTheLeaderEpoch(t *testing.T) {
+	t.Parallel()
+	kafkatest.SkipIfSampling(t, "tests only Kafka's script")
+	in := newIncident(t)
+	in.operator = newOperator(t, in.cluster, "../../docs/switching.md")
+	in.produce(0, "a", "b")
+	var offsets kadm.Offsets
+	offsets.AddOffset(in.topic, 0, 1, 0)
+	require.NoError(t, in.cluster.Admin().CommitAllOffsets(t.Context(), in.group, offsets))
+
+	require.Zero(t, in.follow("--to-current"))
+	commits, err := in.cluster.Admin().FetchOffsets(t.Context(), in.group)
+	require.NoError(t, err)
+	require.EqualValues(t, 1, commits[in.topic][0].At)
+	require.EqualValues(t, -1, commits[in.topic][0].LeaderEpoch)
+}
+
 func TestRealRunbookSkipsRecordsThatAreRetriedForever(t *testing.T) {
 	t.Parallel()
 	in := newIncident(t)
@@ -183,7 +223,13 @@ func TestRealRunbookCountsAndReplaysTheBadRecordsOfABatch(t *testing.T) {
 	stop()
 
 	handle = in.accept
-	_, err := rcworker.Replay(t.Context(), cfg, time.Now().Add(-time.Hour), in.options()...)
+	var log strings.Builder // of a first try with too late a time
+	logger := rcconsumer.WithSlog(slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn})))
+	stats, err := rcworker.Replay(t.Context(), cfg, time.Now(), append(in.options(), logger)...)
+	require.NoError(t, err)
+	require.Positive(t, stats.PassedOffsets)
+	require.Zero(t, in.shell(captures(regexp.MustCompile(`rewind="(.*)"`), log.String())[0]))
+	_, err = rcworker.Replay(t.Context(), cfg, time.Time{}, in.options()...)
 	require.NoError(t, err)
 	in.awaitHandled("a", "b", "bad-id", "bad-sum")
 
@@ -215,7 +261,7 @@ func TestRealRunbookConfirmsAndRewinds(t *testing.T) {
 	producer.Abort(t)
 	require.Empty(t, untested)
 
-	in.commit(3) // as after a reset to the end
+	require.Zero(t, in.skip(2), "the commit is below the log start")
 	require.Zero(t, in.follow("--to-earliest"))
 	defer in.start(rcworker.Config{Handle: in.handle})()
 	in.awaitHandled("c")
