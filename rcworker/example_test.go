@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -28,5 +29,23 @@ func Example() {
 	}
 	if err := w.Run(ctx); err != nil {
 		log.Fatal(err)
+	}
+}
+
+// This program prints the waiting dead letters of the group billing, and exits. A real one takes its config and
+// options from the service, because a letter counts as done once this handler returns nil.
+func ExampleReplay() {
+	show := func(_ context.Context, r *kgo.Record) error {
+		_, err := fmt.Printf("%s/%d offset %d: %s\n", r.Topic, r.Partition, r.Offset, r.Value) // of the original record
+		return err
+	}
+	cfg := rcworker.Config{Handle: show, DeadLetterTopic: "orders.dead"}
+	stats, err := rcworker.Replay(context.Background(), cfg, time.Time{},
+		kgo.SeedBrokers(os.Getenv("BROKER")), kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	if stats.DeadLettered > 0 {
+		log.Fatalf("%d letters have failed again, and wait for the next replay", stats.DeadLettered)
 	}
 }

@@ -53,3 +53,16 @@ func TestServiceCommitsWhatItPrintsAndStopsAtASignal(t *testing.T) {
 	Example()
 	require.EqualValues(t, 1, cluster.GroupInfo(group).Commits[topic][0].Offset)
 }
+
+func TestReplayExampleCommitsItsLetter(t *testing.T) {
+	cluster := kfake.MustCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, deadTopic))
+	defer cluster.Close()
+	t.Setenv("BROKER", cluster.ListenAddrs()[0])
+	producer, err := kgo.NewClient(kgo.SeedBrokers(cluster.ListenAddrs()...))
+	require.NoError(t, err)
+	defer producer.Close()
+	require.NoError(t, producer.ProduceSync(t.Context(), letterOf(group, 0, 7)).FirstErr())
+
+	ExampleReplay()
+	require.EqualValues(t, 1, cluster.GroupInfo(replayGroup).Commits[deadTopic][0].Offset)
+}
