@@ -57,9 +57,15 @@ func main() {
 }
 
 func settings(broker string, b biller) (rcworker.Config, []kgo.Opt) {
-	cfg := rcworker.Config{Handle: b.bill, Concurrency: 64, IsolateKeys: true, Retries: math.MaxInt, DeadLetterTopic: "orders.dead"}
+	cfg := rcworker.Config{Handle: b.bill, Concurrency: 64}
+	opts := []kgo.Opt{kgo.SeedBrokers(broker), kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders")}
+
+	cfg.Retries = math.MaxInt
+	cfg.DeadLetterTopic = "orders.dead"
+	cfg.IsolateKeys = true
 	// RequireMarkers needs a broker that keeps markers, as Apache Kafka does: see docs/brokers.md#markers.
-	return cfg, []kgo.Opt{kgo.SeedBrokers(broker), kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"), rcconsumer.RequireMarkers()}
+	opts = append(opts, rcconsumer.RequireMarkers())
+	return cfg, opts
 }
 
 func serve(ctx context.Context, cfg rcworker.Config, opts []kgo.Opt, listener net.Listener) error {
