@@ -35,6 +35,8 @@ func (m *member) check(ctx context.Context) {
 
 	for p, next := range expected {
 		if stored[p].Next < next {
+			// A quiet partition has no write that would notice this. Its lost results would stay missing until its next
+			// record, and retention could delete their records first.
 			m.invalidate(errWentBack)
 		}
 	}
@@ -80,17 +82,21 @@ func (m *member) advanceIdle(ctx context.Context, stored map[partition]row, read
 		stats, hasStats := polled[a.Topic][a.ID]
 		r, hasRow := stored[a.partition]
 		isCurrent := hasRow && r.Next >= pos.Next && r.TopicID == a.topicID
-		// After a rebalance meanwhile, the position could be of another assignment.
+		// After a rebalance meanwhile, the position could be of another assignment. A partition that is being written
+		// needs no advance, and waiting for its lock would delay the check of all others.
 		if !hasPosition || !hasStats || isCurrent || m.assignmentOf(a.partition) != a || !a.mu.TryLock() {
 			continue
 		}
 		if a.stored != stats.DeliveredRecords || pos.Next < max(0, a.expected.Load()) {
+			// A polled record still waits in the worker, and the advance would skip it. Or the position is unknown or older
+			// than the latest write, and so says nothing about the offsets after that.
 			a.mu.Unlock()
 			continue
 		}
 		defer a.mu.Unlock() // under serializable, a concurrent write of the row would fail
 		advances = append(advances, advance{row{a.partition, pos.Next, pos.NextEpoch, a.topicID}, a.expected.Load()})
 	}
+	// An invalid member's positions may be of a changed log, and must not move a row that an operator has to repair.
 	if len(advances) > 0 && m.valid.Err() == nil {
 		m.stopAtMissingGrant(m.maintain(ctx, func(ctx context.Context, tx transaction) error { return m.advanceRows(ctx, tx, advances) }))
 	}

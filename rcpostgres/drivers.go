@@ -100,7 +100,9 @@ func (d *pgxDatabase) open(ctx context.Context) (closeDatabase func(), err error
 func (d *pgxDatabase) begin(ctx context.Context, level sql.IsolationLevel, setup string) (transaction, error) {
 	conn, err := d.pool.Acquire(ctx)
 	if err != nil {
-		if d.pool.Stat().IdleConns() > 0 { // its ping has found a silent one; otherwise a reset would discard those being opened
+		if d.pool.Stat().IdleConns() > 0 {
+			// The pool's ping has met a silent connection, and each other idle one would cost another timeout. Without idle
+			// ones, a reset would only discard the connections that are being opened to the next host.
 			d.pool.Reset()
 		}
 		return nil, err

@@ -109,12 +109,15 @@ func (w *batchWrite) checkEnd(c *call, err error) error {
 		}
 		return nil
 	case c.state == txCommitted:
+		// The row is past records that may have no results. A retry would drop them as applied.
 		return w.stopAtEarlyEnd(w.committedError(c, err))
 	case c.state == txRolledBack && c.closed && (isOutage(err) || isOverload(err)):
 		// A final Commit has met a conflict, or a deferred Rollback has followed a deadlock. The driver has let no
 		// write through since, so a retry repeats nothing.
 		return err
 	case c.state == txRolledBack:
+		// Each retry would repeat the writes that followed the rollback. And a Permanent may only be about the closed
+		// transaction.
 		return w.stopAtEarlyEnd(rolledBackError(c, err))
 	case err == nil:
 		return nil

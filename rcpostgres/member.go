@@ -82,6 +82,8 @@ func (m *member) run(ctx context.Context) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	context.AfterFunc(m.valid, stop)
+	// One offset stands for all earlier records, so a partition's batches must run in order, and the worker must give
+	// none up.
 	w, err := rcworker.New(rcworker.Config{
 		HandleBatch: m.write, OnFailure: acceptStored, Retries: math.MaxInt,
 		BatchSize: m.batchSize, BatchBytes: batchBytes, Order: rcworker.ByPartition, Concurrency: m.concurrency,
@@ -114,7 +116,9 @@ func (m *member) options(running context.Context) []kgo.Opt {
 	forgetBefore := func(name string) groupCallback {
 		theirs := optValue[groupCallback](m.values, name)
 		return func(ctx context.Context, c *rcconsumer.Consumer, partitions map[string][]int32) {
-			if running.Err() != nil { // there may be no next owner before the log expires
+			if running.Err() != nil {
+				// There may be no next owner before the log expires. A row that is still before trailing markers would then report
+				// a loss.
 				m.advanceAtStop(ctx)
 			}
 			m.forget(partitions)
@@ -158,6 +162,7 @@ func (m *member) load(ctx context.Context, starts startOffsets) error {
 	}
 	for _, r := range stored { // also of other members' partitions, because ours may have no row
 		if id, assigned := topicIDs[r.Topic]; assigned && r.TopicID != "" && r.TopicID != id {
+			// The stored offset would skip the first records of the new topic.
 			return m.recreatedError(r.Topic, r.TopicID)
 		}
 	}
@@ -166,11 +171,14 @@ func (m *member) load(ctx context.Context, starts startOffsets) error {
 	for topic, partitions := range starts {
 		topicID, exists := topicIDs[topic]
 		if !exists {
+			// A row without its topic's ID could not reveal a later recreation.
 			return fmt.Errorf("topic %s: %w", topic, kerr.UnknownTopicOrPartition)
 		}
 		for id := range partitions {
 			p := partition{topic, id}
-			if m.assignmentOf(p) != nil { // the worker may still have records of the earlier assignment
+			if m.assignmentOf(p) != nil {
+				// The worker may still have records of the earlier assignment. They would count as stored records of the new one,
+				// and an idle advance could pass unstored ones.
 				return fmt.Errorf("%v was assigned again", p)
 			}
 			r := stored[p]
@@ -214,12 +222,18 @@ func (m *member) OnNewClient(c *rcconsumer.Consumer) { m.consumer = c }
 // OnOffsetReset notices a truncation, after which Kafka gives used offsets to new records.
 func (m *member) OnOffsetReset(topic string, id int32, from, to int64) {
 	if a := m.assignmentOf(partition{topic, id}); a != nil && to < a.expected.Load() {
-		if pos, _ := m.consumer.Position(topic, id); to <= pos.LogStartOffset { // the reset policy has chosen it
+		// The database has results of records that Kafka has lost. Staying at the row would skip the new records at those
+		// offsets, and only an operator can judge the old results.
+		if pos, _ := m.consumer.Position(topic, id); to <= pos.LogStartOffset {
+			// The reset policy has chosen this offset, so the logs need not diverge there. Advising it could repeat all
+			// records.
 			m.invalidate(m.truncatedError(a.partition, a.expected.Load(), from))
 		} else {
 			m.invalidate(m.divergedError(a, to, from))
 		}
 	} else if to < from {
+		// No truncated record is stored yet, but the worker may have some. Writing them would move the row past their
+		// replacements.
 		m.invalidate(errors.New("polled records were truncated"))
 	}
 }

@@ -109,11 +109,13 @@ func (s *Sink) advanceRows(ctx context.Context, tx transaction, advances []advan
 func (s *Sink) storeStarts(ctx context.Context, tx transaction, starts []advance) error {
 	const lock = `SELECT count(pg_advisory_xact_lock(hashtext($1))::text),
 		set_config('synchronous_commit', CASE current_setting('synchronous_commit') WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END, true)`
+	// Two new members can resolve different starts, and there is no row to lock yet.
 	if err := tx.queryRow(ctx, lock, s.tag()).Scan(new(int), new(string)); err != nil {
 		return err
 	}
 	stored, err := s.readRows(ctx, tx)
 	if err != nil || len(stored) > 0 {
+		// The first member's starts stand. With a start at the end, our later ones would skip the records in between.
 		return err
 	}
 	return s.advanceRows(ctx, tx, starts)

@@ -113,6 +113,7 @@ func (s *Sink) Run(ctx context.Context) error {
 		case cause == nil:
 			return s.explainReset(err)
 		case errors.Is(cause, ErrLogChanged), isMissingGrant(cause):
+			// Only an operator can repair these. A new worker would fail again, or miss a truncation once the log has grown.
 			return fmt.Errorf("rcpostgres: %w", cause)
 		case ctx.Err() == nil:
 			s.warn("starting again at the stored offsets", "cause", cause)

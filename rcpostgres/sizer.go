@@ -13,6 +13,7 @@ func (s *sizer) next(available int) int {
 	n := available
 	switch {
 	case s.named:
+		// The records before the named one are probably good, so one transaction replaces a search.
 		n = min(n, s.suspects-1)
 	case s.suspects > 0:
 		n = min(n, s.suspects/2)
@@ -43,6 +44,8 @@ func (s *sizer) passed(n int, quick bool) {
 	s.suspects = max(0, s.suspects-n)
 	s.named = s.named && s.suspects > 0
 	if quick && n >= s.limit {
+		// Otherwise one timeout would slow the partition for good. A batch below the limit is no evidence for a larger
+		// one.
 		s.limit *= 2
 	}
 }

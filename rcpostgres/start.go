@@ -45,6 +45,8 @@ func (s *Sink) ensureStarts(ctx context.Context) error {
 		return err
 	}
 	if len(commits) > 0 {
+		// Continuing at the commits would lose records after a restore, and starting over would repeat them after a
+		// switch.
 		return s.noRowsError(commits)
 	}
 
@@ -87,6 +89,7 @@ func awaitKafka[T any](ctx context.Context, s *Sink, scout *rcconsumer.Consumer,
 		if code, ok := errors.AsType[*kerr.Error](err); err == nil || ctx.Err() != nil || (ok && !code.Retriable) {
 			return result, err
 		}
+		// A rejected login or a missing ACL can reach the query as a mere timeout, which would be retried forever.
 		for _, r := range scout.Health().Details {
 			if r.Cause == rcconsumer.CauseAuthentication || r.Cause == rcconsumer.CauseMissingRight {
 				return result, errors.New(r.Text)
@@ -101,6 +104,8 @@ func awaitKafka[T any](ctx context.Context, s *Sink, scout *rcconsumer.Consumer,
 
 func (s *Sink) readCommits(ctx context.Context, scout *rcconsumer.Consumer) ([]kadm.OffsetResponse, error) {
 	commits, err := kadm.NewClient(scout.Kgo()).FetchOffsets(ctx, s.group)
+	// A partition's error must not pass for a missing commit: the group would count as new, and repeat or skip
+	// records.
 	if err := cmp.Or(err, commits.Error()); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return nil, err
 	}
@@ -122,6 +127,7 @@ func (s *Sink) resolveStarts(ctx context.Context, scout *rcconsumer.Consumer) (s
 			p := partition{*t.Topic, meta.Partition}
 			next, ok := awaitPosition(ctx, scout, p)
 			if !ok {
+				// Without its row, the partition would begin at the log start, whatever kgo.ConsumeStartOffset says.
 				scout.ForceMetadataRefresh() // the partition may be new
 				return nil, fmt.Errorf("%v has no start offset yet: %v", p, scout.Health().Reasons)
 			}

@@ -176,7 +176,8 @@ func (s *Sink) Health() (h rcconsumer.Health) {
 
 	joined := st.worker != nil && h.Live
 	since := st.since
-	if !h.Live { // the next worker is about to start
+	if !h.Live {
+		// The next worker is about to start. A failed liveness probe would kill a sink that is recovering.
 		if len(h.Details) > 0 {
 			since = h.Details[0].Since
 		}

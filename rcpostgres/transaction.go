@@ -78,16 +78,21 @@ func (s *Sink) transact(ctx context.Context, level sql.IsolationLevel, setup str
 	} else {
 		endErr = tx.rollback(ctx)
 	}
+	// Apply can make the commit or the rollback fail on a working connection. If that counted as lost, its record
+	// would be retried forever, and never rejected. database/sql also closes a transaction at a timeout.
 	endedByApply := ctx.Err() == nil && (errors.Is(endErr, pgx.ErrTxCommitRollback) || isTxClosed(endErr))
 	lost := endErr != nil && sqlState(endErr) == "" && !endedByApply && !closedByPgx(err, endErr)
+	// After a switchover, the old primary still responds. Only a new connection looks for the new one.
 	tx.release(lost || sqlState(err) == readOnly)
 
 	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
+		// Apply may have replaced the driver's error with a Permanent of its own, which would reject a good record.
 		return fmt.Errorf("%w (%v): %w", errTimeout, s.timeout, err)
 	case lost, isOutage(endErr), sqlState(endErr) == protocolViolation:
+		// The same holds here. A server or a pooler can send a last error before it closes the connection.
 		return fmt.Errorf("%w: %w", errConnectionLost, err)
 	default:
 		return err

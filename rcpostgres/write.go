@@ -33,16 +33,20 @@ func acceptStored(_ context.Context, failure *rcworker.HandlerError) error {
 // acceptStored. The worker calls again at once with the others, and then gets the error.
 func (m *member) write(ctx context.Context, records []*kgo.Record) error {
 	a := m.assignmentOf(partition{records[0].Topic, records[0].Partition})
-	if a == nil || ctx.Err() != nil { // ctx ends before the next assignment, which a late call must not use
+	if a == nil || ctx.Err() != nil {
+		// A late call could find the partition's next assignment, and add its records to that one's count. An idle advance
+		// could then pass unstored records. ctx ends before that assignment begins.
 		return rcworker.ErrPartitionLost
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if err := a.deferred; err != nil {
+		// These records have just failed. Another attempt would come without a backoff, and could cost another timeout.
 		a.deferred = nil
 		return err
 	}
 	if records[0].Offset < a.expected.Load() {
+		// The log may have given stored offsets to new records, which pass would drop as already applied.
 		m.invalidate(errors.New("the consumer has gone back"))
 	}
 
@@ -52,6 +56,7 @@ func (m *member) write(ctx context.Context, records []*kgo.Record) error {
 	for err == nil && len(w.rest) > 0 {
 		err = w.applyNext(ctx)
 	}
+	// Only a new failure is checked here. In an outage, each retry would otherwise wait for the database twice.
 	if a.failedCall != nil && a.failedCall != earlierCall {
 		err = w.checkBeforeBackoff(ctx, err)
 	}
@@ -83,6 +88,7 @@ func (w *batchWrite) applyNext(ctx context.Context) error {
 	began := time.Now()
 	err := w.pass(ctx, n, func(ctx context.Context, tx transaction) error {
 		given = copiesOf(w.rest[:n])
+		// Apply may sort or filter its slice, but firstNamed needs the order of the offsets.
 		return tx.apply(ctx, slices.Clone(given))
 	})
 	if err == nil {
@@ -95,11 +101,17 @@ func (w *batchWrite) applyNext(ctx context.Context) error {
 	permanent := named >= 0 || rcworker.IsPermanent(err)
 	switch {
 	case isMissingGrant(cause), errors.Is(err, ErrTransactionEnded):
+		// Both stop Run. The cases below could reject a good record, or advise its skip.
 		return w.retry(cause)
-	case given == nil, isOutage(err), isOutage(cause): // no record has caused it
+	case given == nil, isOutage(err), isOutage(cause):
+		// No record has caused it, whatever Apply has made of the error. Narrowing would end at a good record, and reject
+		// it.
 		return w.retry(err)
 	case isOverload(err), isOverload(cause):
+		// A batch that is too large for Timeout would fail forever at the same size. A single record is still not
+		// rejected, because a lock or a busy server fails good ones too.
 		if errors.Is(err, errTimeout) && ctx.Err() == nil {
+			// Apply may have waited for a lock: see mayWaitForLocks. A rebalance causes errTimeout too, but is no sign of one.
 			w.timedOutAt.Store(new(time.Now()))
 		}
 		if n == 1 {
@@ -117,6 +129,8 @@ func (w *batchWrite) applyNext(ctx context.Context) error {
 	}
 
 	if n > 1 {
+		// Even a Permanent does not say which record is bad, and a named one may fail only beside the others. So only a
+		// record that fails alone is given up. Narrowing needs no backoff, because the database works.
 		w.a.batchErr = cause
 		return nil
 	}
@@ -128,6 +142,7 @@ func (w *batchWrite) applyNext(ctx context.Context) error {
 	case permanent && w.rejects:
 		return w.rejectNext(ctx, cause)
 	case permanent:
+		// Without Reject, passing the record would leave no trace of it. An operator must decide.
 		return rcworker.Permanent(fmt.Errorf("%w; all earlier records are stored. To give up only this one, run: %s", cause, w.adviseSkip(recordFails, cause)))
 	default:
 		w.adviseSkip(recordFails, err)
@@ -155,7 +170,9 @@ func (w *batchWrite) rejectNext(ctx context.Context, cause error) error {
 			refused = true
 			return err
 		}
-		if r.Offset >= w.a.rejectedEnd { // before the COMMIT, which can succeed unnoticed
+		if r.Offset >= w.a.rejectedEnd {
+			// Count before the COMMIT, which can succeed unnoticed: the alert would then miss a rejected record. rejectedEnd
+			// keeps a retry from counting it twice.
 			w.a.rejectedEnd = r.Offset + 1
 			if total := w.status.rejected.Add(1); w.status.mayLog(&w.status.rejectLoggedAt, time.Second) {
 				w.warn("rejecting a record", "topic", r.Topic, "partition", r.Partition, "offset", r.Offset, "err", cause, "total", total)
@@ -184,6 +201,8 @@ var errRowAtFailedCall = errors.New("the row is where a failed transaction would
 // passed any records already, it only drops those.
 func (w *batchWrite) pass(ctx context.Context, n int, store func(context.Context, transaction) error) error {
 	if w.valid.Err() != nil {
+		// The worker still drains its records while it stops. They may be of a truncated log, or follow a batch that
+		// needs a rewind.
 		return context.Cause(w.valid)
 	}
 	began := time.Now()
@@ -204,11 +223,14 @@ func (w *batchWrite) pass(ctx context.Context, n int, store func(context.Context
 			return err
 		}
 		if passed > 0 {
+			// A late COMMIT or another member has stored these records, or an operator has skipped them. Applying them would
+			// repeat them, and storing their end could move the row back.
 			n = passed
 			return nil
 		}
 		last := w.rest[n-1]
 		w.waitsBriefly = !w.mayWaitForLocks()
+		// The offset goes first, so that not even a commit inside Apply can store results without it.
 		txID, err := w.storeRow(ctx, tx, row{w.a.partition, last.Offset + 1, last.LeaderEpoch, w.a.topicID}, !w.waitsBriefly)
 		if err != nil {
 			return err
@@ -230,6 +252,8 @@ func (w *batchWrite) pass(ctx context.Context, n int, store func(context.Context
 		return err
 	}
 
+	// Only a confirmed COMMIT moves the expected offset. If an unconfirmed one has succeeded, the next attempt finds
+	// the row ahead, and drops those records.
 	w.a.expect(w.rest[n-1].Offset+1, w.rest[n-1].LeaderEpoch)
 	w.a.stored += int64(n)
 	w.a.sizer.passed(n, time.Since(began) < w.timeout/4)
@@ -252,8 +276,11 @@ func (w *batchWrite) passedByRow() (int, error) {
 	otherTopic := w.row.TopicID != "" && w.row.TopicID != w.a.topicID
 	switch {
 	case w.row.Next < w.a.expected.Load():
+		// The worker no longer has the records whose results are gone. This batch would move the row past them for good.
 		return 0, errWentBack
 	case otherTopic, passed > 0 && w.rest[passed-1].LeaderEpoch > w.row.Epoch:
+		// Within one log, leader epochs never fall. So a record below the row with a later epoch may have replaced a
+		// truncated one, and dropping it as applied would lose it.
 		return 0, errors.New("the stored offset was set by hand, or is of another log") // the next start validates it
 	default:
 		return passed, nil
