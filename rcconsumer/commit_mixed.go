@@ -81,6 +81,8 @@ func (cr *commitRequest) settle(req *kmsg.OffsetCommitRequest, resp *kmsg.Offset
 	cr.mixed.last = resp
 	removeOffsets(req, func(t *kmsg.OffsetCommitRequestTopic, rp kmsg.OffsetCommitRequestTopicPartition) bool {
 		code, listed := codes[partition.Key{Topic: t.Topic, Partition: rp.Partition}]
+
+		// An offset that the response omits has no result. Its code would read as 0, and it would count as committed.
 		if !listed || resend[code] {
 			return false
 		}

@@ -41,10 +41,11 @@ func (pending pendingOffsets) topics() (topics []string) {
 	return topics
 }
 
-// recordSent records the offset that a request has for a partition. If the application's
-// pre-commit function has changed it, it is no longer optional.
+// recordSent records the offset that a request has for a partition.
 func (pending pendingOffsets) recordSent(k partition.Key, offset int64) {
 	if po := pending[k]; po.Optional && po.At.Offset != offset {
+		// The application's pre-commit function has chosen this offset. The failure of an optional one is ignored, so
+		// the commit would report success without it.
 		po.Optional = false
 		pending[k] = po
 	}

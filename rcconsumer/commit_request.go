@@ -52,6 +52,7 @@ func (cr *commitRequest) onResponse(done commitFunc) func(*kgo.Client, *kmsg.Off
 		// This precedes the addition of the local rejections: a revoked partition is no failure for Health.
 		cr.committer.recordResult(cr.offsets, req, resp, cmp.Or(err, cr.unverified))
 		if resp != nil {
+			// kgo makes up the response to an empty request, so its version says nothing about the coordinator.
 			if len(req.Topics) > 0 {
 				cr.committer.verifier.recordVersion(resp.Version)
 			}
@@ -97,6 +98,7 @@ func (cr *commitRequest) recordAccepted(req *kmsg.OffsetCommitRequest, resp *kms
 			k := partition.Key{Topic: req.Topics[i].Topic, Partition: rp.Partition}
 			po, requested := cr.offsets[k]
 			if !requested {
+				// The application's pre-commit function has added this partition.
 				po.Partition = cr.committer.c.partition(k.Topic, k.Partition)
 			}
 			// A rejected offset that counted as committed would never be sent again.
@@ -126,9 +128,7 @@ func (cr *commitRequest) keepOwned(req *kmsg.OffsetCommitRequest) {
 	})
 }
 
-// actionFor decides whether to send a partition's offset. The partition must
-// still be in the assignment that the offset came from. Offsets of unsubscribed
-// topics are the application's responsibility and are always sent.
+// actionFor decides whether to send a partition's offset.
 func (cr *commitRequest) actionFor(k partition.Key, offset int64) partition.CommitAction {
 	c := cr.committer.c
 	po, requested := cr.offsets[k]
@@ -150,8 +150,12 @@ func (cr *commitRequest) actionFor(k partition.Key, offset int64) partition.Comm
 	case c.cl.Context().Err() != nil:
 		return partition.SendCommit // kgo fails the commit because the client is closed
 	case p == nil && po.Partition == nil && !c.group.isSubscribed(k.Topic):
+		// As with kgo, the application may commit for a topic that this member does not consume. It is then responsible
+		// for the offset.
 		return partition.SendCommit
 	default:
+		// The partition has left the assignment that the offset came from. If its new owner has committed 200, our 100
+		// would make the group repeat those records.
 		return partition.RejectCommit
 	}
 }

@@ -111,7 +111,9 @@ func (cr *commitRequest) verify(ctx context.Context) error {
 	maps.DeleteFunc(cr.verdicts, func(topic string, _ topicVerdict) bool { return cr.verdicts.missing(topic) })
 	err := cr.verifyOnce(ctx, missing)
 	for topic, verdict := range cr.verdicts {
-		if verdict.fallback && cr.verdicts.missing(topic) { // a caller may take an unknown topic's offsets for obsolete
+		if verdict.fallback && cr.verdicts.missing(topic) {
+			// A broker that responds for the coordinator may not know a new topic yet. A caller may take an unknown
+			// topic's offsets for obsolete and give them up, so it gets a retriable error instead.
 			cr.verdicts[topic] = topicVerdict{err: kerr.CoordinatorNotAvailable}
 		}
 	}

@@ -76,10 +76,14 @@ func (m commitMode) isTransactional() bool { return m == commitTransactional || 
 func (c *config) commitsStart() bool {
 	switch {
 	case c.group == "" || (c.commitMode.isTransactional() && !c.session):
+		// Without a session, the application sends its own transactional commits, which an ordinary one could
+		// overwrite.
 		return false
 	case c.commitStart != nil:
 		return *c.commitStart
 	default:
+		// An application that marks or commits by itself, or wants kgo's commits, expects none that it has not asked
+		// for.
 		return !c.commitRecordsOnly && (c.commitMode == commitPlain || c.commitMode == commitGreedy || c.session)
 	}
 }
@@ -106,6 +110,8 @@ func (cm *committer) run(ctx context.Context) {
 
 		cm.clearObsoleteFailure()
 		if cm.c.session != nil {
+			// An ordinary OffsetCommit has no producer epoch. A delayed one could rewind the group after a later
+			// transaction, and output would be repeated.
 			cm.c.session.commitIdle(ctx, cm.c.cfg.commitInterval)
 		} else if cm.idle() {
 			// An auto-commit that queues after an explicit commit would overwrite the application's offsets.
@@ -124,6 +130,8 @@ func (cm *committer) commitStarts(ctx context.Context) {
 	case cm.c.session == nil:
 		cm.autoCommit(ctx, starts)
 	case len(starts) > 0:
+		// A session commits only in transactions. It does not wait to be idle, because a crash before this commit would
+		// skip records.
 		cm.c.session.commitIdle(ctx, 0)
 	}
 }
@@ -303,14 +311,16 @@ func firstCommitError(resp *kmsg.OffsetCommitResponse) error {
 	return noneOptional.firstError(resp)
 }
 
-// firstError is like firstCommitError, but ignores optional offsets: kgo would not have
-// committed them. If there are no others, it ignores only the errors of their topics.
+// firstError is like firstCommitError, but ignores the errors that concern only optional offsets.
 func (pending pendingOffsets) firstError(resp *kmsg.OffsetCommitResponse) error {
 	allOptional := pending.allOptional()
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
 			err := kerr.ErrorForCode(p.ErrorCode)
 			optional := pending[partition.Key{Topic: t.Topic, Partition: p.Partition}].Optional
+
+			// kgo would not have sent an optional offset, so its error must not fail the application's commit. But if
+			// there are no others, only it can show a failure of the member or the coordinator.
 			if err != nil && (!optional || (allOptional && !isTopicError(err))) {
 				return err
 			}
@@ -339,6 +349,7 @@ func (cm *committer) recordResult(offsets pendingOffsets, req *kmsg.OffsetCommit
 	}
 	switch {
 	case err == nil && len(req.Topics) > 0:
+		// An empty request is never sent, so only one with offsets shows that commits work again.
 		cm.failures.Reset()
 	case err != nil && !monitor.IsCancelled(err):
 		cm.failures.Fail(offsets.failure(err), time.Now())
@@ -352,10 +363,12 @@ func (cm *committer) clearObsoleteFailure() {
 	if !streak.Active() {
 		return
 	}
-	if cm.c.session != nil && time.Since(streak.Last) <= monitor.FailureTTL { // an abort also leaves nothing to commit
+	if cm.c.session != nil && time.Since(streak.Last) <= monitor.FailureTTL {
+		// An abort also leaves nothing to commit. A session whose every transaction fails would look healthy below.
 		return
 	}
 	if cm.c.group.hasSuccessor(streak.Err) || len(cm.gather(partition.SelectReturned)) == 0 {
+		// No successful commit of these offsets will follow, so Health would report the failure forever.
 		cm.failures.Reset()
 	}
 }

@@ -231,6 +231,9 @@ func (c *Consumer) awaitEnds(ctx context.Context, records int64) {
 	for awaited := c.allPartitions(); ; {
 		changed := c.pollQueue.changed.Wait()
 		awaited = slices.DeleteFunc(awaited, func(p *partition.State) bool { return !p.AwaitsEnds(since, records, mayFetch) })
+
+		// Once Close has begun, no refresh will come and awaitChange returns at once, so the loop would spin until the
+		// timeout.
 		if len(awaited) == 0 || c.ctx.Err() != nil || c.awaitChange(ctx, changed) != nil {
 			return
 		}

@@ -33,9 +33,13 @@ func (g *group) onOffsetFetch(ctx context.Context, _ *kgo.Client, resp *kmsg.Off
 	for _, rg := range resp.Groups {
 		for _, t := range rg.Topics {
 			if resp.Version < minOffsetFetchByID {
+				// The coordinator has looked the offsets up by name, so an ID here does not say which topic they belong
+				// to.
 				t.TopicID = topicid.None
 			}
 			if slices.ContainsFunc(t.Partitions, rejectsTopicID) {
+				// kgo keeps a recreated topic's old ID until the topic is purged. Without a new subscription, its
+				// partitions would never get their offsets.
 				g.rejectedTopics = append(g.rejectedTopics, t.Topic)
 			} else {
 				g.observeTopicID(t.Topic, t.TopicID)
@@ -69,12 +73,14 @@ type groupStart struct {
 	recreated bool                  // offset is the reset policy
 }
 
-// startOf returns the committed offset, or else the start option. In a recreated topic
-// the reset policy replaces that option, as it does without a group.
+// startOf returns the committed offset, or else the start option or the reset policy.
 func (g *group) startOf(k partition.Key, fetched kgo.Offset) groupStart {
 	rest := g.fetchedCommits[k]
 	t := g.get(k.Topic)
 	s := groupStart{offset: fetched, commit: partition.NewGroupCommit(fetched.EpochOffset(), rest.metadata), topicID: rest.topicID}
+
+	// The group can still have this member's commit for a deleted topic of the same name. Resuming at its offset 900
+	// would skip the first 900 records of the new topic.
 	if s.commit.At.Offset >= 0 && !g.c.origins.IsOldCommit(k, t.id, s.commit) {
 		return s
 	}
@@ -83,13 +89,14 @@ func (g *group) startOf(k partition.Key, fetched kgo.Offset) groupStart {
 	s.commit.At = committrack.NoOffset
 	s.recreated = t.wasRecreated(k.Partition)
 	if s.recreated {
+		// The start option was meant for the old topic. A start at the end, for example, would skip the records that
+		// were written since the recreation. The reset policy applies instead, as it does without a group.
 		s.offset = g.c.cfg.rawRestart
 	}
 	return s
 }
 
-// startFetching starts the assigned partitions. A partition that is already active was
-// reassigned and restarts. It returns no offsets, so that kgo consumes nothing.
+// startFetching starts the assigned partitions. It returns no offsets, so that kgo consumes nothing.
 func (g *group) startFetching(ctx context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 	starts := make(map[partition.Key]groupStart)
 	var rejected []string
@@ -111,7 +118,9 @@ func (g *group) startFetching(ctx context.Context, offsets map[string]map[int32]
 		offsets = adjusted
 	}
 	for topic, ps := range offsets {
-		if !g.c.cfg.regex && !g.isWanted(topic) { // purged meanwhile; a regex would rediscover it
+		if !g.c.cfg.regex && !g.isWanted(topic) {
+			// The application has purged the topic during the OffsetFetch, and expects no more of its records. A regex
+			// would rediscover the topic, so there the partitions must start.
 			continue
 		}
 		for id, o := range ps {
@@ -138,6 +147,8 @@ func (g *group) startFetching(ctx context.Context, offsets map[string]map[int32]
 // SetOffsets restarts them.
 func (g *group) stopUninitialized(starts map[partition.Key]groupStart) {
 	for _, p := range g.c.allPartitions() {
+		// A partition that the application has removed is stopped on purpose. One whose OffsetFetch failed would stall
+		// in silence unless Health reports it.
 		if _, fetched := starts[p.Key()]; fetched {
 			p.StopUninitialized(nil)
 		} else {
@@ -153,12 +164,16 @@ func (g *group) startPartition(k partition.Key, o kgo.Offset, s groupStart) {
 	start := kgoopt.ParseOffset(o)
 	start.Stored = s.commit.At.Offset >= 0 || o != s.offset
 	p := g.addPartition(k.Topic, k.Partition)
-	if !p.Initialize(start, s.commit, s.recreated) { // already active
+	if !p.Initialize(start, s.commit, s.recreated) {
+		// The partition is still active from an earlier assignment. Another member may have owned it since, so its
+		// position and buffer are replaced by the group's offset.
 		c.release(p)
 		p = g.addPartition(k.Topic, k.Partition)
 		p.Initialize(start, s.commit, s.recreated)
 	}
-	if g.pollTimer.dropped(k.Topic) { // assigned before the expiry reached the coordinator
+	if g.pollTimer.dropped(k.Topic) {
+		// The partition was assigned before the coordinator learned that MaxPollInterval has expired. It is about to
+		// move to another member, so it must return and commit nothing.
 		p.Revoke(true)
 	}
 	c.checkTopicID(p, s.topicID) // the offset is valid in this topic only

@@ -68,6 +68,8 @@ func (gt *groupTopics) observe(topic string, id topicid.ID) (changed, recreated 
 	}
 	gt.update(topic, func(t *groupTopic) {
 		if t.id == topicid.None {
+			// The first ID may come from a stale broker. If its correction counted as a recreation, a new member would
+			// report a loss, and start by the reset policy instead of the start option.
 			t.settledAt = time.Now().Add(partition.StaleFirstIDWindow)
 		}
 		changed = topicid.Differ(t.id, id)
@@ -84,6 +86,8 @@ func (gt *groupTopics) observe(topic string, id topicid.ID) (changed, recreated 
 // recordSize records the partition count of a recreated topic.
 func (gt *groupTopics) recordSize(topic string, id topicid.ID, size int32) {
 	gt.update(topic, func(t *groupTopic) {
+		// Only the first count is kept. A partition that is added later has no predecessor, so the start option applies
+		// to it.
 		if t.recreated && t.id == id && t.size == 0 {
 			t.size = size
 		}
@@ -106,6 +110,7 @@ func (gt *groupTopics) recordFetched(topic string) {
 func (gt *groupTopics) markAdded(topics []string) {
 	for _, topic := range topics {
 		gt.update(topic, func(t *groupTopic) {
+			// Adding a topic that is still subscribed must not forget its ID, or a recreation would go unnoticed.
 			if t.purged {
 				*t = groupTopic{}
 			}
@@ -167,6 +172,8 @@ func (g *group) resubscribe(topic string) {
 	c := g.c
 	c.report.log(kgo.LogLevelWarn, "topic was recreated; resubscribing", "topic", topic)
 	c.releaseTopic(topic)
+
+	// kgo applies a purge only between its Metadata requests, and the caller must not wait for that.
 	c.clientWG.Go(func() {
 		c.cl.PurgeTopicsFromConsuming(topic)
 		g.pollTimer.subscribe(topic)
@@ -183,6 +190,7 @@ const (
 // alone would find it again only after MetadataMaxAge.
 func (g *group) expect(topic string) {
 	if !g.c.cfg.regex {
+		// kgo keeps requesting a topic that is subscribed by name.
 		return
 	}
 	g.mu.Lock()
@@ -204,6 +212,7 @@ func (g *group) rediscover(now time.Time) bool {
 	for topic, until := range g.expected {
 		switch {
 		case now.After(until):
+			// The topic may be gone for good, and each search requests the metadata of all topics.
 			delete(g.expected, topic)
 		case now.Sub(g.lastSearch) >= rediscoverInterval && !slices.Contains(subscribed, topic):
 			g.lastSearch = now

@@ -112,6 +112,8 @@ func (t *pollTimer) takeError() error {
 		return nil
 	}
 	late := t.pendingErr
+
+	// A member that has left gets no more records. If the error were cleared, its later polls would block in silence.
 	if !late.Left {
 		t.pendingErr = nil
 	}
@@ -122,6 +124,8 @@ func (t *pollTimer) takeError() error {
 func (t *pollTimer) start() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
+	// A later assignment must not restart the timer, or rebalances would keep a hung application in the group.
 	if t.lastPoll.IsZero() {
 		t.lastPoll = time.Now()
 	}
@@ -135,7 +139,7 @@ func (t *pollTimer) dropped(topic string) bool {
 	return t.droppedTopics[topic]
 }
 
-// subscribe adds topics to kgo's subscription. After an expiry, that waits for the rejoin.
+// subscribe adds topics to kgo's subscription.
 func (t *pollTimer) subscribe(topics ...string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -143,6 +147,9 @@ func (t *pollTimer) subscribe(topics ...string) {
 		t.g.restore(slices.Clone(topics)...)
 		return
 	}
+
+	// The application still does not poll. Subscribing now would get it partitions that nobody reads, so the topics
+	// wait for the rejoin.
 	for _, topic := range topics {
 		t.droppedTopics[topic] = true
 	}
@@ -180,6 +187,8 @@ func (t *pollTimer) check(now time.Time) time.Duration {
 	t.mu.Unlock()
 	switch {
 	case !running:
+		// Nothing wakes this goroutine when the timer starts. It cannot expire for a whole limit, so the next check is
+		// in time.
 		return t.limit / 2
 	case due.After(now):
 		return due.Sub(now)
@@ -195,7 +204,9 @@ func (t *pollTimer) check(now time.Time) time.Duration {
 func (t *pollTimer) expire(since time.Time, ps []*partition.State) {
 	c := t.g.c
 	t.mu.Lock()
-	if t.polls > 0 || !t.lastPoll.Equal(since) { // a poll arrived just in time
+	if t.polls > 0 || !t.lastPoll.Equal(since) {
+		// check has released the lock, and a poll has begun or even ended since. The application is alive, and an
+		// expiry would reject the commit of the records that it has just received.
 		t.mu.Unlock()
 		return
 	}
@@ -235,13 +246,13 @@ func (t *pollTimer) expire(since time.Time, ps []*partition.State) {
 	})
 }
 
-// maybeRejoin restores the subscription once the application has polled, kgo has
-// purged the topics, and their partitions are released. Any earlier, the purge could
-// follow, or kgo would not see a subscription change.
+// maybeRejoin restores the subscription once the application has polled after an expiry.
 func (t *pollTimer) maybeRejoin() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.resumed || !t.purged || slices.ContainsFunc(t.g.c.assignedTopics(), func(topic string) bool { return t.droppedTopics[topic] }) {
+		// A purge that kgo has yet to apply would remove the topics again, for good. And until their partitions are
+		// released, kgo would see no change of the subscription, so they would stay lost.
 		return
 	}
 	t.g.restore(slices.Collect(maps.Keys(t.droppedTopics))...)

@@ -30,6 +30,7 @@ func (c *Consumer) aheadConnections() int {
 	case c.cfg.aheadConnectionsSet:
 		return c.cfg.aheadConnections
 	case c.limits.Get().PartitionSet, c.cfg.maxConcurrent >= 0:
+		// The application has limited its fetches, and extra requests would exceed what it expects.
 		return 0
 	default:
 		return DefaultReadAheadConnections

@@ -57,9 +57,7 @@ func (g *rebalanceGate) register() bool {
 	return g.local == nil
 }
 
-// leave removes a poll. A poll that returns records sets keep, which blocks
-// rebalances until AllowRebalance. Otherwise the last poll to leave opens the
-// gate, because kgo can only release all polls together.
+// leave removes a poll. A poll that returns records sets keep, which blocks rebalances until AllowRebalance.
 func (g *rebalanceGate) leave(keep bool) {
 	if !g.c.cfg.blockOnPoll {
 		return
@@ -69,13 +67,19 @@ func (g *rebalanceGate) leave(keep bool) {
 	g.entered--
 	g.held = g.held || keep
 	if g.entered > 0 {
+		// kgo can only release all polls together. Another poll may be taking records, so the last one decides.
 		return
 	}
+
+	// kgo's gate would also block the coming assignment, only because the consumer has a callback for it. The local
+	// gate lets that pass, and still blocks revocations.
 	holdLocally := g.held && g.joining && !g.c.group.isLeaving()
 	if holdLocally && g.local == nil {
 		g.local = make(chan struct{})
 	}
 	if !g.held || g.local != nil {
+		// An application need not call AllowRebalance after an empty poll, so that one would block rebalances forever.
+		// Under the local gate, kgo's is not needed.
 		g.c.cl.AllowRebalance()
 	}
 }
@@ -170,6 +174,8 @@ func (a *activePolls) end(r *pollGeneration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	r.polls--
+
+	// The current generation can still get more polls, so only one that wait has detached is complete.
 	if r.polls == 0 && r != a.current {
 		close(r.done)
 	}

@@ -55,12 +55,16 @@ func (t *transaction) commit(ctx context.Context) error {
 	case err != nil:
 		return err
 	case failure != nil && !t.c.cfg.commitDespiteProduceErrors:
+		// The commit would pass the failed record's input, so its output would never be written.
 		return fmt.Errorf("aborted because a record failed (see CommitDespiteProduceErrors): %w", failure)
 	}
 	id, epoch, err := t.s.producer.ID(ctx)
 	if err != nil {
 		return err
 	}
+
+	// If a partition were revoked after its offset is chosen, its next owner could read the same records while this
+	// commit is in flight.
 	if !t.s.lock(ctx) {
 		return ctx.Err()
 	}
@@ -68,7 +72,11 @@ func (t *transaction) commit(ctx context.Context) error {
 	if err := t.prepare(); err != nil {
 		return err
 	}
-	if t.scope == polledRecords && t.s.revoked.Load() { // after prepare, so that the offsets belong to the assignment that was polled
+
+	// The offsets leave out a revoked partition, whose next owner would repeat this transaction's output. The check
+	// follows prepare, so that it misses no revocation before the offsets were chosen. EndAfter does not need it,
+	// because prepare checks each of its records.
+	if t.scope == polledRecords && t.s.revoked.Load() {
 		return errRevoked
 	}
 	t.req.ProducerID = id
@@ -95,6 +103,8 @@ func (t *transaction) commit(ctx context.Context) error {
 func (s *GroupTransactSession) commitIdle(ctx context.Context, idleFor time.Duration) {
 	cm := &s.c.group.committer
 	if err := s.producer.Err(); err != nil {
+		// An application without input may not call End for a long time, so Health must show that the producer has
+		// stopped.
 		cm.failures.Fail(err, time.Now())
 		return
 	}
@@ -111,7 +121,8 @@ func (t *transaction) commitIdle(ctx context.Context, idleFor time.Duration) (tr
 		return false, nil
 	}
 	defer t.s.unlock()
-	if time.Since(t.s.lastCommit) < idleFor { // transactions commit every partition
+	if time.Since(t.s.lastCommit) < idleFor {
+		// The application's transactions pass the markers of every partition, so a busy session needs no idle commit.
 		return false, nil
 	}
 	if t.prepare() != nil || len(t.offsets) == 0 {
@@ -131,35 +142,46 @@ func (t *transaction) commitIdle(ctx context.Context, idleFor time.Duration) (tr
 	return tried, err
 }
 
-// prepare builds the offset commit. It reads the generation before it checks the ownership of
-// partitions, so that a later generation fences the commit.
+// prepare builds the offset commit.
 func (t *transaction) prepare() error {
 	t.req = kmsg.NewPtrTxnOffsetCommitRequest()
 	t.req.TransactionalID = t.s.transactionalID
 	t.req.Group = t.c.cfg.group
 	t.req.InstanceID = t.s.instanceID
+
+	// The generation is read before the partitions' ownership is checked. If a rebalance comes in between, the broker
+	// refuses the old generation. In the other order, it would accept a lost partition's offset under the new one.
 	t.req.MemberID, t.req.Generation = t.c.cl.GroupMetadata()
 	selection := partition.SelectIdleTransaction
 	if t.scope == polledRecords {
+		// Only End acknowledges all polled records. During EndAfter or an idle commit, some may still be in progress,
+		// and a crash would lose them.
 		selection = partition.SelectTransaction
 	}
 	t.offsets = t.c.group.committer.gather(selection)
 	t.addRecords()
 	if len(t.stale) > 0 {
+		// The stale records' output is already in the transaction, and only an abort removes it.
 		return errRevoked
 	}
+
+	// After a cooperative rebalance, a member can hold partitions of both a deleted topic and its successor. A request
+	// has one ID per topic, under which an offset of the old topic would skip records of the new one.
 	topicIDs := t.offsets.topicIDs(&t.c.groupTopics)
 	for k, po := range t.offsets {
 		switch {
 		case !topicid.Differ(po.TopicID, topicIDs[k.Topic]):
 		case po.Optional:
+			// No output depends on this offset, so the others can be committed without it.
 			delete(t.offsets, k)
 		default:
 			t.markDeleted(k)
 			return k.RecreatedError()
 		}
 	}
-	if len(t.offsets) > 0 && t.req.Generation < 0 { // the broker does not fence generation -1
+	if len(t.offsets) > 0 && t.req.Generation < 0 {
+		// The member is not in the group. The broker does not fence generation -1, so the commit could overwrite the
+		// offsets of the partitions' new owners.
 		return errRevoked
 	}
 	for topic, offsets := range t.offsets.offsets() {
@@ -172,6 +194,8 @@ func (t *transaction) prepare() error {
 			rp.Partition = id
 			rp.Offset = at.Offset
 			rp.LeaderEpoch = at.Epoch
+
+			// A commit that only passes markers must not replace the application's metadata with the member ID.
 			rp.Metadata = cmp.Or(po.Partition.MetadataToKeep(at.Offset), &t.req.MemberID)
 			rt.Partitions = append(rt.Partitions, rp)
 		}
@@ -194,6 +218,8 @@ func (t *transaction) addRecords() {
 		case !own:
 			t.stale[r] = true
 		case !ok || other.Optional || po.At.Offset >= other.At.Offset:
+			// The records may be in any order, and a lower offset would leave some to be processed twice. An optional
+			// offset is replaced too, because the transaction could commit without it.
 			t.offsets[k] = po
 		}
 	}
@@ -254,6 +280,7 @@ func (t *transaction) toCommit() txncommit.Offsets {
 func (t *transaction) checkEditedOffsets() error {
 	for _, rt := range t.req.Topics {
 		for _, rp := range rt.Partitions {
+			// In the recreated topic, the group would skip the records below this offset.
 			if p := t.c.partition(rt.Topic, rp.Partition); p != nil && p.IsOldOffset(rp.Offset) {
 				return p.Key().RecreatedError()
 			}
@@ -272,6 +299,9 @@ func (t *transaction) verifyTopics(ctx context.Context, needed pendingOffsets) (
 			topics = append(topics, rt.Topic)
 		}
 	}
+
+	// A slow check for optional offsets may be abandoned if the application waits. It waits for an idle commit only
+	// once it has produced.
 	awaited := func() bool { return t.scope != noRecords || t.s.producer.Used() }
 	verdicts, abandoned, err := t.c.group.committer.verifier.verifyOrAbandon(ctx, topics, needed, awaited)
 	if err != nil {
@@ -284,12 +314,16 @@ func (t *transaction) verifyTopics(ctx context.Context, needed pendingOffsets) (
 		_, isNeeded := needed[k]
 		switch verdict := verdicts[k.Topic]; {
 		case abandoned && isNeeded:
+			// By name, an unverified offset could reach a recreated topic. These offsets are optional, so they are
+			// omitted.
 			failures[at] = fmt.Errorf("%w: the ID of topic %s was not verified", txncommit.ErrAborted, k.Topic)
 		case verdict.err != nil && verdict.err.Retriable:
+			// A new transaction may succeed, so End must not tell the application to close the session.
 			failures[at] = fmt.Errorf("%w: verifying the ID of topic %s: %w", txncommit.ErrAborted, k.Topic, verdict.err)
 		case verdict.err != nil:
 			failures[at] = fmt.Errorf("verifying the ID of topic %s: %w", k.Topic, verdict.err)
 		case verdicts.missing(k.Topic) && po.Optional:
+			// The offset is omitted whether or not the topic was deleted, so the leader need not be asked.
 			failures[at] = kerr.UnknownTopicOrPartition
 		case verdicts.missing(k.Topic):
 			if missing[k.Topic] == nil {
@@ -297,28 +331,33 @@ func (t *transaction) verifyTopics(ctx context.Context, needed pendingOffsets) (
 			}
 			failures[at] = missing[k.Topic]
 		case topicid.Differ(verdict.id, po.TopicID) && verdict.fallback:
+			// Another broker has responded for the coordinator, and may still have an older ID. That is enough to
+			// abort, but not to end the session with an error.
 			failures[at] = fmt.Errorf("topic %s: %w", k.Topic, errMayBeDeleted)
 		case topicid.Differ(verdict.id, po.TopicID):
 			failures[at] = k.RecreatedError()
 		}
 		if err := failures[at]; errors.Is(err, txncommit.ErrDeleted) || errors.Is(err, txncommit.ErrRecreated) || errors.Is(err, errMayBeDeleted) {
+			// The caller of EndAfter would otherwise produce the same output again, and every transaction would fail.
 			t.markDeleted(k)
 		}
 	}
 	return failures, nil
 }
 
-// missingTopicError describes a topic that the coordinator does not know. It may learn of a
-// new topic late, but a leader that has served the topic and no longer knows it proves a
-// deletion. Retries would then only hold up the other topics.
+// missingTopicError describes a topic that the coordinator does not know.
 func (t *transaction) missingTopicError(ctx context.Context, p *partition.State) error {
 	var err error = kerr.UnknownTopicOrPartition
 	topic := p.Key().Topic
 	switch verdicts, _ := t.c.verifyTopicIDs(ctx, p.Snapshot().Leader, []string{topic}); {
 	case !verdicts.missing(topic):
+		// The coordinator may only be late to learn of a new topic, so the commit is retried.
 	case verdicts[topic].fallback:
+		// Another broker has responded for the leader, and may be as late as the coordinator. That is enough to abort,
+		// but not to end the session with an error.
 		err = errMayBeDeleted
 	default:
+		// A leader that has served the topic no longer knows it. Retries would only hold up the other topics.
 		err = txncommit.ErrDeleted
 	}
 	return fmt.Errorf("topic %s: %w", topic, err)
@@ -330,6 +369,7 @@ func (t *transaction) recordCommit() {
 		for _, rp := range rt.Partitions {
 			po := t.offsets[partition.Key{Topic: rt.Topic, Partition: rp.Partition}]
 			if po.Partition == nil {
+				// The application's pre-commit function has added this partition.
 				po.Partition = t.c.partition(rt.Topic, rp.Partition)
 			}
 			if po.Partition != nil {

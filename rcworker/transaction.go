@@ -45,6 +45,7 @@ func (t *transactor) take(now time.Time) *transaction {
 	t.holdLocked()
 	t.w.useRoomLocked()
 	if len(txn.prefixes) > 0 {
+		// A retry keeps the time of the first attempt, or Health would never notice transactions that keep aborting.
 		t.writingSince = cmp.Or(t.writingSince, now)
 	}
 	return txn
@@ -69,7 +70,9 @@ func (t *transactor) write(ctx context.Context, txn *transaction) (committed boo
 
 	last := t.unpack(txn)
 	t.pending.track(txn.records)
-	// kgo retries a batch without end, and cannot abandon one that the broker may have written.
+
+	// kgo retries a batch without end, and cannot abandon one that the broker may have written. Without this timer, an
+	// output partition that stays unavailable would stall the worker forever.
 	defer time.AfterFunc(2*t.timeout, func() { t.fail(stopError(t.stuckError())) }).Stop()
 	pending.Add(len(txn.records))
 	txn.groups = t.flushGroups(txn.records)
@@ -79,14 +82,19 @@ func (t *transactor) write(ctx context.Context, txn *transaction) (committed boo
 			t.session.Produce(ctx, &group[i], promise)
 		}
 		if n < len(txn.groups)-1 {
+			// kgo would otherwise merge the groups into one batch, which may exceed the topic's size limit.
 			_ = t.session.Client().Flush(ctx) // EndAfter reports the end of ctx
 		}
 	}
 
 	committed, err = t.session.EndAfter(ctx, last...)
 	if !committed && ctx.Err() != nil {
-		_ = t.session.Begin() // completes the abort if it can
+		// A stop has cancelled the abort too. The open transaction would hold back the output's consumers until it
+		// times out. Begin does not use ctx, and completes the abort if it can.
+		_ = t.session.Begin()
 	}
+
+	// The next transaction reuses the records' memory, and settle needs every failure.
 	pending.Wait()
 	return committed, err
 }
@@ -99,8 +107,11 @@ func (t *transactor) stuckError() error {
 func (t *transactor) flushGroups(records []kgo.Record) [][]kgo.Record {
 	switch d := t.w.deadLetters; {
 	case t.flushBytes > 0:
+		// A batch was too large, and narrow is looking for a size that the topic accepts.
 		return splitBySize(records, t.flushBytes, encodedSize)
 	case d != nil:
+		// kgo does not limit the batches of dead letters; see deadLetterOptions. The broker could reject a batch of
+		// letters that each fit.
 		return splitBySize(records, d.batchBytes, func(r *kgo.Record) int64 {
 			if r.Topic != d.topic {
 				return 0
@@ -134,6 +145,8 @@ func (t *transactor) unpack(txn *transaction) (last []*kgo.Record) {
 func (txn *transaction) recordFailure(r *kgo.Record, err error) {
 	txn.mu.Lock()
 	defer txn.mu.Unlock()
+
+	// An abort fails all buffered records. They are not its cause, so no error may blame their inputs.
 	if txn.failed == nil && !errors.Is(err, kgo.ErrAborting) {
 		txn.failed = r
 		txn.failure = err

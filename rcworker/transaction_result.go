@@ -27,31 +27,43 @@ func (t *transactor) settle(txn *transaction, committed bool, err error, took ti
 		return nil
 	}
 	if refusal, ok := errors.AsType[*rcconsumer.StaleRecordsError](err); ok {
+		// These inputs are read again or were deleted, so their outputs can never be committed. The other partitions'
+		// outputs stay in the outbox for the next transaction.
 		t.dropStale(txn, refusal.Records)
 		return nil
 	}
 	if rejectsBatch(txn.failure) {
+		// A broker rejects a whole batch for one record, so the first failed output may be a valid one.
 		return t.narrow(txn)
 	}
 
 	t.aborts++
-	if err == nil && txn.failure == nil { // as in a rebalance; the session has logged it
+	if err == nil && txn.failure == nil {
+		// The session expects the next transaction to succeed, as after a rebalance, and has logged the cause. Such
+		// aborts must not add up to a lasting failure.
 		t.errorsSince = time.Time{}
 		return nil
 	}
 
 	t.errorsSince = cmp.Or(t.errorsSince, time.Now())
-	lasts := t.began.Load() && time.Since(t.errorsSince) > 2*t.timeout // at the start, wait for the cluster
+
+	// An error that looks temporary may never end, so it stops Run after two transaction timeouts. Before the first
+	// successful Begin there is no limit, because a worker may start before its cluster.
+	lasts := t.began.Load() && time.Since(t.errorsSince) > 2*t.timeout
 	switch {
 	case mayFollowOldMetadata(txn.failure) && time.Since(t.errorsSince) < oldMetadataTime:
+		// The output's partition may just have been added. The third case would stop Run before kgo has learned of it.
 		t.w.consumer.ForceMetadataRefresh()
 	case errors.Is(txn.failure, kerr.InvalidProducerEpoch) && !errors.Is(err, kerr.ProducerFenced) && !lasts:
 		// A stale broker also returns that. The coordinator refuses the abort of a producer that is fenced,
 		// and no transaction begins until it has confirmed the abort.
 	case txn.failure != nil && (lasts || (err != nil && concernsOutput(txn.failure))):
+		// A retry would fail at the same output. The error names its input, so that the operator can find the record.
 		_, e := txn.failedInput()
 		return e
 	case lasts || (err != nil && !mayPass(err)):
+		// No output is to blame: for example, the producer is fenced or the outcome is unknown. Only a restart can go
+		// on, from the group's offsets.
 		return stopError(err)
 	}
 
@@ -79,6 +91,9 @@ func (t *transactor) release(prefixes []outbox.Prefix) {
 	t.writingBytes = 0
 	t.outbox.Settle(prefixes)
 	t.holdLocked()
+
+	// The partitions share the room for outputs behind slow records, so a commit can also free one that had no part in
+	// it.
 	for p := range t.w.contexts {
 		t.holdPartitionLocked(p)
 	}
@@ -92,8 +107,12 @@ func (t *transactor) resize(txn *transaction, took time.Duration) {
 	defer t.w.mu.Unlock()
 	switch slow := t.timeout / slowTransactionDivisor; {
 	case took > slow:
+		// The broker aborts a transaction at its timeout. On a slow link, a retry of the same size would time out
+		// again.
 		t.maxBytes = max(txn.bytes/2, minSlowTransactionBytes)
 	case txn.cut && took < slow/2 && t.aborts == 0:
+		// Only a quick commit that the limit has cut short shows that more would fit. A quick abort or a small
+		// transaction says nothing about the link.
 		t.maxBytes = min(max(t.maxBytes, txn.bytes)*2, maxTransactionBytes)
 	}
 }
@@ -119,6 +138,9 @@ func (t *transactor) markStale(prefixes []outbox.Prefix) {
 	defer w.mu.Unlock()
 	for _, p := range prefixes {
 		unfinished := t.outbox.MarkStale(p)
+
+		// A context that has already ended must not be replaced, or calls would start again in a partition that is
+		// being given up.
 		if pc, assigned := w.contexts[p.Assignment()]; unfinished && assigned && pc.ctx.Err() == nil {
 			w.newContextLocked(p.Assignment()) // a call that is not stale then runs again
 			pc.cancel(errStaleInput)
@@ -132,11 +154,16 @@ func (t *transactor) narrow(txn *transaction) error {
 	in, e := txn.failedInput()
 	switch {
 	case len(txn.records) > in.Count:
+		// The transaction had outputs of other inputs, any of which may be the cause. It is halved below.
 	case isTooLarge(txn.failure) && !txn.failedAlone():
+		// One input's outputs must share a transaction, but not a batch. Each of them may fit by itself.
 		t.flushBytes = cmp.Or(t.flushBytes, txn.bytes)/2 + 1
 	case isTooLarge(txn.failure) && (in.OmitHeaders(allHeaders-originHeaders) || in.OmitHeaders(allHeaders)):
+		// A dead letter may be too large only because of the headers that the worker has added. Those that name its
+		// origin are given up last.
 		t.w.log.warn(trimmedDeadLetter, "topic", e.Topic, "partition", e.Partition, "offset", e.Offset)
 	default:
+		// Nothing is left to split or trim, and skipping the input would lose its output.
 		return e
 	}
 	t.w.log.aborts.warn("err", e.Err)
@@ -172,6 +199,7 @@ func mayFollowOldMetadata(err error) bool {
 func mayPass(err error) bool {
 	code, fromBroker := errors.AsType[*kerr.Error](err)
 	if errors.Is(err, rcconsumer.ErrTransactionOutcomeUnknown) {
+		// The cause may be a retriable error, but the session has stopped. Writing the outputs again could repeat them.
 		return false
 	}
 	return !fromBroker || code.Retriable || code == kerr.ConcurrentTransactions || code == kerr.UnknownServerError

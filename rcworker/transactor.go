@@ -81,14 +81,15 @@ func newTransactor(w *Worker, opts *rcconsumer.Options) *transactor {
 	}
 }
 
-// connect creates the session. By default, kgo would give up on an EndTxn request before the broker gives
-// up on the transaction, which leaves its outcome unknown.
+// connect creates the session.
 func (t *transactor) connect(values *rcconsumer.Options, opts []kgo.Opt) (_ *rcconsumer.Consumer, err error) {
 	timeoutOf := optValue[func(int16) time.Duration](values, "RetryTimeoutFn")
 	before := []kgo.Opt{kgo.WithHooks(foreignRecordGuard{t}, &t.throttle, &t.pending), kgo.RequestRetries(math.MaxInt32)}
 	patience := kgo.RetryTimeoutFn(func(key int16) time.Duration {
 		limit := timeoutOf(key)
 		if limit > 0 && kmsg.Key(key) == kmsg.EndTxn {
+			// By default, kgo would give up on EndTxn before the broker gives up on the transaction. An outage that the
+			// transaction survives would then leave its outcome unknown, and stop Run.
 			return max(limit, t.timeout+requestTimeout)
 		}
 		return limit
@@ -111,9 +112,13 @@ func (t *transactor) start(ctx context.Context) {
 func (t *transactor) stop(ctx context.Context) {
 	defer t.cancel()
 	close(t.stopping)
-	if !t.began.Load() { // no transaction can be open, and Begin may wait for the cluster
+	if !t.began.Load() {
+		// No transaction can be open. Begin may be waiting for an unreachable cluster, which must not delay the stop.
 		return
 	}
+
+	// A transaction that is left open holds back the output's consumers until it times out. So the commit is cancelled
+	// while there is still time to abort.
 	deadline, _ := ctx.Deadline()
 	defer time.AfterFunc(time.Until(deadline)-abortTime, t.cancel).Stop()
 	select {
@@ -129,6 +134,7 @@ func (t *transactor) keepLocked(j *tracker.Job, outputs outbox.Outputs) {
 	t.holdLocked()
 	t.holdPartitionLocked(j.Partition)
 	if wasEmpty && !t.outbox.Empty() {
+		// With an empty outbox, the goroutine sleeps for idleInterval, which would delay this output by up to 2 s.
 		signal(t.ready)
 	}
 	if t.urgentLocked() {
@@ -149,12 +155,15 @@ func (t *transactor) backlogRoomLocked() int64 {
 	return t.backlogBytes - (t.outbox.ReadyBytes() - t.writingBytes)
 }
 
-// heldLimitLocked returns the size of a partition's outputs that may wait for a slow record. Until a broker
-// shows a quota, the bounds are wide, so the ready outputs count too: a stop must commit both kinds.
+// heldLimitLocked returns the size of a partition's outputs that may wait for a slow record.
 func (t *transactor) heldLimitLocked() int64 {
 	if t.rate.limited() {
+		// A stop must commit these outputs in time, so a quota allows only a few seconds' worth.
 		return t.backlogBytes
 	}
+
+	// A broker shows its quota only after a burst, and until then the bounds are wide. A stop must commit the ready
+	// outputs too, so they count against the same room.
 	share := (minHeldBytes - t.outbox.ReadyBytes()) / int64(max(1, t.outbox.Partitions()))
 	return max(t.backlogRoomLocked(), share, initialTransactionBytes)
 }
@@ -196,7 +205,8 @@ func (t *transactor) run(ctx context.Context) {
 		}
 		committed, err := t.write(ctx, txn)
 		if err := t.settle(txn, committed, err, time.Since(began)); err != nil {
-			if !t.isStopping() { // otherwise a drain has reported any uncommitted outputs
+			// A stop cancels the transaction itself, and its drain has already reported any uncommitted outputs.
+			if !t.isStopping() {
 				t.fail(err)
 			}
 			return
@@ -215,6 +225,8 @@ func (t *transactor) isStopping() bool {
 
 // awaitTurn waits until the next transaction is due. It returns false once the goroutine must end.
 func (t *transactor) awaitTurn(previous time.Time) bool {
+	// After an abort, the outputs are still there and may be urgent. Without a backoff, an outage would cause a busy
+	// loop.
 	if t.aborts > 0 && !t.pause(min(transactionInterval<<min(t.aborts-1, 10), maxAbortBackoff), nil) {
 		return false
 	}
@@ -223,10 +235,15 @@ func (t *transactor) awaitTurn(previous time.Time) bool {
 		interval, wake := idleInterval, t.ready
 		switch {
 		case t.outbox.Empty():
+			// The outputs of an aborted transaction may have left with their partition. Health must not report them as
+			// stuck.
 			t.writingSince = time.Time{}
 		case t.urgentLocked():
+			// Handlers or a drain wait for this commit, so the interval would only slow them.
 			interval = 0
 		default:
+			// Each transaction costs several requests and a marker in each partition, so outputs are collected for a
+			// while.
 			interval = transactionInterval
 			wake = t.w.commitDue
 		}

@@ -87,6 +87,9 @@ func (sb *scannedBatches) count(o *Options, r *Result) (kept int) {
 
 		if shouldKeep(o, b, v) {
 			kept++
+
+			// A message in format v0 or v1 has a count of -1, and is decoded by itself because its size is unknown.
+			// Only v2 batches are a reason to decode ahead.
 			if b.compressed && b.records > 0 {
 				r.CompressedBytes += int(b.size)
 			}

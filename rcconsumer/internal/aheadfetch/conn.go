@@ -73,6 +73,7 @@ func (conn *connection) dial(ctx context.Context, network, address string) (net.
 // OnBrokerConnect implements kgo.HookBrokerConnect.
 func (conn *connection) OnBrokerConnect(meta kgo.BrokerMetadata, took time.Duration, netConn net.Conn, err error) {
 	if errors.Is(err, kgoopt.ErrNotDialed) {
+		// dial has refused kgo's second attempt. As a failed login, that would make read-ahead give way without cause.
 		return
 	}
 	conn.login.CompareAndSwap(nil, &loginResult{err})
@@ -83,6 +84,7 @@ func (conn *connection) OnBrokerConnect(meta kgo.BrokerMetadata, took time.Durat
 func (conn *connection) open() error {
 	_, err := kmsg.NewPtrFetchRequest().RequestWith(conn.client.Context(), conn.client.SeedBrokers()[0])
 	if login := conn.login.Load(); err != nil && login != nil && login.err != nil {
+		// kgo may have tried again, and its error is then only the refusal by dial.
 		return login.err
 	}
 	return err
@@ -144,7 +146,9 @@ func (conn *connection) fetch(broker int32, rf *rangeFetch) error {
 		if rf.stream.hold.ConfirmsGaps {
 			edges.FindStart(pr.Part.RecordBatches, rf.rng.Offset)
 		}
-		// The CRC does not cover the base offset of a batch.
+
+		// The CRC does not cover the base offset of a batch. A corrupt one beyond the high watermark would make the
+		// range seem to cover offsets that it lacks, so the fetcher takes over.
 		if pr.NeedsOnlyScan() && (extent.Empty() || extent.End <= pr.Part.HighWatermark) {
 			rf.response = *pr
 			rf.extent = extent

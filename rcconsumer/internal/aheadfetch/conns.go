@@ -55,6 +55,7 @@ func (cs *connSet) want(n int, until time.Time) {
 	cs.wantedUntil = until
 	cs.keeping = cs.keeping || start
 	if n > 0 && time.Since(cs.closedEarlyAt) < maxAheadConnIdle {
+		// Backlogs come in bursts. Closing the connections after each would repeat all their logins.
 		cs.recurring = true
 	}
 	if start && cs.holder == nil {
@@ -115,6 +116,7 @@ func (cs *connSet) release(conn *connection) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if conn.state == connRetired {
+		// The keeper is closing the connection, so it must not become idle and be taken again.
 		return
 	}
 	conn.state = connIdle
@@ -148,8 +150,11 @@ func (cs *connSet) keep(ctx context.Context) {
 	for {
 		limit := env.Connections()
 		if ctx.Err() != nil || limit == 0 || meta.Host == "" || kgoopt.Address(meta) != kgoopt.Address(env.Broker(cs.a.broker)) {
+			// The consumer is closing, read-ahead is off, or the broker has moved. Each connection knows only the old
+			// address.
 			cs.retireAll()
 		} else if err := cs.holder.GiveWay(env.Logins.addresses(), time.Now()); err != nil {
+			// A login has failed or was slow. The extra connections may be the cause, as at a broker's max.connections.
 			cs.retireAll()
 			env.reportNoReadAhead(aheadGaveWay, cs.a.broker, err)
 		}
@@ -217,6 +222,7 @@ func (cs *connSet) nextStep() keeperStep {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if time.Now().After(cs.wantedUntil) {
+		// An application that has stopped polling withdraws no demand, and must not cause further logins.
 		cs.wanted = 0
 	}
 	switch {
@@ -226,6 +232,7 @@ func (cs *connSet) nextStep() keeperStep {
 		cs.recurring = false
 		return keeperEnds
 	case len(cs.all) < min(cs.wanted, cs.holder.Share()) && cs.countLocked(connOpening) == 0:
+		// A burst of logins could exceed a broker's limit on their rate, so only one runs at a time.
 		return keeperOpens
 	default:
 		return keeperWaits
@@ -257,6 +264,7 @@ func (cs *connSet) opened(ctx context.Context, conn *connection, err error) {
 	defer cs.mu.Unlock()
 	switch {
 	case conn.state == connRetired:
+		// The keeper has given up the connection during its login, so an error is no refusal by the broker.
 	case err == nil:
 		conn.state = connIdle
 		conn.idleSince = time.Now()

@@ -76,6 +76,7 @@ func (a *Reader) trickle(now time.Time) neighbour.Trickle {
 	rangeAt := a.rangeAt
 	a.mu.Unlock()
 	if !neighbour.InWindow(rangeAt, now) {
+		// Read-ahead has had no part in the broker's current quota window, so it is no reason to slow the fetcher.
 		return 0
 	}
 	return a.quota().Allow(now).Trickle
@@ -89,6 +90,7 @@ func (a *Reader) Observe(r *fetchplan.Response, samples map[string]readahead.Ext
 	}
 	bytes := int64(r.Info.TotalBytes)
 	if bytes >= r.Info.AheadLimits.MinRange() {
+		// The ordinary connection uses the same quota as the extra ones, so its backlog leaves less for them.
 		quota := a.quota()
 		quota.Received(bytes, r.Info.Received)
 		quota.Charge(bytes, r.Info.Received)
@@ -101,6 +103,7 @@ func (a *Reader) Observe(r *fetchplan.Response, samples map[string]readahead.Ext
 	}
 	a.measure(r, samples, took)
 	if !r.Plan.HasBacklog() {
+		// A pause would delay new records, which take little of the quota.
 		return 0
 	}
 	return a.trickle(r.Info.Received).Pause(bytes)
@@ -115,7 +118,10 @@ func (a *Reader) measure(r *fetchplan.Response, samples map[string]readahead.Ext
 		a.gate.Counted()
 	}
 	if len(samples) == 0 {
-		if !a.running.Load() && !r.Plan.Confirms { // a confirmation is small although the backlog goes on
+		// The backlog has ended, so further waiting is for producers, and no demand for connections. But the
+		// confirmation of a gap is small although the backlog goes on. If it counted, no run would start on a log with
+		// many gaps.
+		if !a.running.Load() && !r.Plan.Confirms {
 			a.sampledAt = time.Time{}
 			a.topicSamples = nil
 		}
@@ -134,6 +140,7 @@ func (a *Reader) measure(r *fetchplan.Response, samples map[string]readahead.Ext
 	// A fast application shows its demand long before the next response.
 	switch delay := took / 8; {
 	case delay < minDemandDelay:
+		// The next response is about to check the demand anyway.
 	case a.timer == nil:
 		a.timer = time.AfterFunc(delay, func() { a.requestConnections() })
 	default:
@@ -175,6 +182,7 @@ func (a *Reader) requestConnections() (connections int) {
 	now := time.Now()
 	demand := readahead.Demand{Elapsed: now.Sub(sampledAt), Waited: env.Budget.Starved() - starved}
 	if !demand.Waits() {
+		// The application is the limit, so faster fetching would only fill memory.
 		return 0
 	}
 	limits := env.Limits()
@@ -182,6 +190,9 @@ func (a *Reader) requestConnections() (connections int) {
 	quota := a.quota().Allow(now)
 
 	a.mu.Lock()
+
+	// The lock was released. If a response has arrived or a run has started since, the demand is out of date. And if
+	// one connection is as fast as a run could be, more would only cost logins and memory.
 	if a.sampledAt.Equal(sampledAt) && a.gate.Promising(limits, env.RoundTrip()) {
 		connections = a.gate.Connections(limits, demand, now)
 	}
@@ -192,9 +203,11 @@ func (a *Reader) requestConnections() (connections int) {
 	case connections == 0:
 		return 0
 	case !affordable:
+		// The quota has too little to spare. A run would get the ordinary connection throttled too.
 		env.reportNoReadAhead(aheadThrottled, a.broker, errAheadThrottled)
 		return 0
 	case !env.Pool.HasRoom():
+		// Other runs of the process have the memory, so the connections would stay unused.
 		return 0
 	}
 	a.conns.want(connections, nextResponse.Add(aheadDemandGrace))
@@ -215,6 +228,9 @@ func (a *Reader) StartIfEarned() {
 
 	a.mu.Lock()
 	var started *run
+
+	// Connections open one at a time. A run that starts with too few would be slower than the fetcher whose partitions
+	// it takes.
 	if open.Connections >= min(wanted, neighbour.MinConnections) && a.gate.Promising(open, env.RoundTrip()) && env.Pool.Join() {
 		started = newRun(a, limits, a.gate.Start(wanted, open.Connections, env.RoundTrip(), time.Now()))
 		a.sampledAt = time.Time{}
@@ -240,6 +256,7 @@ func (a *Reader) addBacklog(d *readahead.Demand, l readahead.Limits, now time.Ti
 		earned = earned || (b.Earned && !b.Buffered)
 	}
 	if !earned {
+		// An application that has consumed nothing since its seek also waits, but may want only a few records.
 		d.Backlog = 0
 	}
 }
@@ -260,9 +277,12 @@ func (a *Reader) HandOver(p *partition.State, now time.Time) {
 	var promising bool
 	a.withGate(func(g *readahead.Gate) { promising = g.Promising(l, a.env.RoundTrip()) })
 	if !promising {
+		// The fetcher's responses have become so large or fast that the run would slow this partition down.
 		return
 	}
 	if hold := p.HandOver(a.broker, l, a.topicSample(p), now); hold != nil && !a.enqueue(hold) {
+		// The run has filled up or ended meanwhile. The fetcher leaves out a partition that has a stream, so nobody
+		// would fetch it.
 		hold.Return(0, time.Time{})
 	}
 }

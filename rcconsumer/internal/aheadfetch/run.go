@@ -104,8 +104,13 @@ func (r *run) main(ctx context.Context) {
 
 	r.a.conns.want(0, time.Time{})
 	if outcome == readahead.NoGain || end == endRequestFailed {
+		// Connections usually stay open for the next backlog. These are useless or suspect, and may keep out other
+		// clients.
 		r.a.conns.retireAll()
 	}
+
+	// The fetcher may have handed over partitions since the last step. They must be returned too, or nobody would fetch
+	// them again.
 	r.streams = append(r.streams, r.a.exchange(0, 0)...)
 	for len(r.streams) > 0 {
 		r.drop(r.streams[0], time.Time{})
@@ -130,6 +135,8 @@ func (r *run) outcome(end runEnd) readahead.Outcome {
 	case end == endUnused:
 		return readahead.Idle
 	case end == endDisconnected, r.phase() == runThrottled:
+		// This precedes the cases below, because a run that had to yield says nothing about the link. It must not
+		// lengthen the wait for the next run.
 		return readahead.GaveWay
 	case r.lastRange == rangeError:
 		return readahead.Failed
@@ -183,6 +190,7 @@ func (r *run) step(now time.Time) runEnd {
 	case open == 0:
 		return endDisconnected
 	case r.a.f.Failing():
+		// The extra connections may be why the ordinary one fails, as at a limit on connections, so they must go.
 		return endRequestFailed
 	}
 	r.pace.SetOpen(open)
@@ -196,23 +204,32 @@ func (r *run) step(now time.Time) runEnd {
 		queued := s.state.Queued
 		switch {
 		case !s.refresh(r.limits, now):
+			// A seek, a new leader or a recreated topic has made the ranges useless. The waste shrinks later windows,
+			// so that an application that often seeks does not download a window each time.
 			r.a.withGate(func(g *readahead.Gate) { g.Dropped(max(0, queued-s.state.Queued)) }) // by a seek
 			r.drop(s, time.Time{})
 		case s.paused() && now.Sub(s.pausedSince) >= aheadIdleTimeout:
+			// A brief pause keeps its ranges, so that they are not downloaded twice. A long one must not tie up the
+			// window.
 			r.drop(s, time.Time{})
 		}
 	}
 	if r.abandoned(now) {
+		// All consumers of the process share the memory for ranges, so one that does not poll would slow the others.
 		r.evict()
 		return endUnused
 	}
 	r.deliver(now)
 	if r.phase() == runThrottled {
+		// The requested ranges have already counted against the quota. Dropping them would spend it on the same records
+		// again.
 		r.a.conns.want(0, time.Time{})
 		return drainedUnless(r.requests > 0 || (r.queued() > 0 && now.Before(r.idleAt)))
 	}
 	allowance := r.pace.Allow(r.limits)
-	if r.phase() == runReading && (r.requests >= open || r.queued() == 0) { // otherwise the application is the limit
+
+	// More connections help only if all are busy, or if the polls have run dry. Otherwise the application is the limit.
+	if r.phase() == runReading && (r.requests >= open || r.queued() == 0) {
 		r.a.conns.want(allowance.Connections, now.Add(aheadDemandGrace))
 	}
 	limited := r.request(allowance, now)
@@ -226,6 +243,8 @@ func (r *run) abandoned(now time.Time) bool {
 	attempts := r.env.Pool.JoinAttempts()
 	unpolled := now.Sub(r.env.LastPoll(now))
 	if unpolled == 0 || r.polledAt.Before(now.Add(-unpolled)) {
+		// The application has polled since the last step. Only a run that wants memory after that poll is a reason to
+		// yield.
 		r.polledAt = now
 		r.joinAttempts = attempts
 	}
@@ -290,6 +309,9 @@ func (r *run) deliver(now time.Time) {
 		s := r.streams[i]
 		r.discardUseless(s)
 		var rng *readahead.Range
+
+		// A delivered range no longer counts against the process's pool, although it still takes memory. So only a few
+		// may wait for polls, and the others stay cached.
 		if !s.paused() && s.state.HasRoom && r.queued() < r.limits.Queued() {
 			rng = s.plan.Take(s.state.Offset)
 		}
@@ -306,8 +328,12 @@ func (r *run) deliver(now time.Time) {
 		r.a.withGate(func(g *readahead.Gate) { g.Consumed(extent.Bytes - overlap) })
 		r.idleAt = now.Add(aheadIdleTimeout)
 		r.lastRange = rangeDelivered
+
+		// The streams share the room, so the first would starve the others if it kept its place.
 		r.streams = append(slices.Delete(r.streams, i, i+1), s)
 		if !ok {
+			// Only the fetcher handles a corrupt batch or a move back. It keeps the partition for a while, or the next
+			// run would meet the same range at once.
 			r.drop(s, now.Add(aheadPartitionHold))
 		}
 	}
@@ -338,7 +364,9 @@ func (r *run) request(allowance readahead.Allowance, now time.Time) (limited boo
 		if r.quota.Allow(now).Delay > 0 && r.pace.HeldBack(r.limits, now) {
 			return true
 		}
-		if r.phase() == runSpent && rng.Kind != readahead.Gap { // it has just become so
+		if r.phase() == runSpent && rng.Kind != readahead.Gap {
+			// HeldBack has just found the run spent. Only gaps are still worth a request, because the ranges after them
+			// are useless otherwise.
 			return false
 		}
 		conn := r.a.conns.take()
@@ -356,10 +384,12 @@ func (r *run) request(allowance readahead.Allowance, now time.Time) (limited boo
 	return false
 }
 
-// fits reports whether the window has room for a range. One without which the application would
-// get nothing always fits.
+// fits reports whether the window has room for a range.
 func (r *run) fits(s *stream, rng *readahead.Range, window int64) bool {
 	queued := r.queued()
+
+	// The ranges after a gap may fill the window, and none can be delivered before the gap is fetched. So a range
+	// without which the application would get nothing always fits.
 	return r.held+queued+rng.MaxBytes <= window || (queued == 0 && (r.held == 0 || rng.Blocks(s.state.Offset)))
 }
 
@@ -442,6 +472,9 @@ func (r *run) dropFinished() {
 // handle applies the response to a range.
 func (r *run) handle(rf *rangeFetch) runEnd {
 	now := time.Now()
+
+	// finish retires all connections after an error. Only before that can a failure be told from connections that were
+	// closed on purpose.
 	gaveWay := r.a.conns.usable() == 0
 	r.finish(rf, now)
 	r.pace.Received(r.limits, readahead.Sample{Bytes: rf.extent.Bytes, Took: rf.took}, now)
@@ -456,14 +489,19 @@ func (r *run) handle(rf *rangeFetch) runEnd {
 	case errors.Is(rf.err, errAheadThrottled):
 		r.throttled = true
 	case rf.err != nil && gaveWay:
+		// The keeper has closed the connection for another client's sake, which is no failure of the broker.
 		return endDisconnected
 	case rf.err != nil:
 		return endRequestFailed
 	case s.dropped:
+		// The fetcher already has the partition back.
 	case rf.response.Part == nil:
+		// The partition has an error or a redirect. The fetcher's own request will find it, and handle it.
 		r.lastRange = rangeError
 		r.drop(s, now.Add(aheadPartitionHold))
 	default:
+		// The records exist, but the broker returned none, as overloaded tiered storage does. More requests would add
+		// to its load.
 		r.lastRange = rangeEmpty
 		r.env.reportNoReadAhead(aheadFailed, r.a.broker, errAheadEmpty)
 		r.drop(s, now.Add(aheadPartitionHold))

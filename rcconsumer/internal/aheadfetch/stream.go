@@ -53,15 +53,17 @@ func (s *stream) refresh(l readahead.Limits, now time.Time) bool {
 
 func (s *stream) paused() bool { return !s.pausedSince.IsZero() }
 
-// next returns the next range to request, or nil. Until the application has consumed records of
-// the partition, it gets one at a time.
+// next returns the next range to request, or nil.
 func (s *stream) next(l readahead.Limits, a readahead.Allowance) *readahead.Range {
 	var r *readahead.Range
 	switch {
 	case s.paused():
 	case !s.state.Earned && (s.plan.Len() > 0 || s.state.Queued > 0):
-		r = s.plan.Confirmation(s.state.Offset) // without it, that one range could never be consumed
+		// The application has consumed nothing of this partition and may never do so, so it gets one range at a time.
+		// That range may still need a confirmation, without which it could never be consumed.
+		r = s.plan.Confirmation(s.state.Offset)
 	case s.plan.Varies():
+		// Guesses leave gaps here, and large ranges would fill the window while they wait for those.
 		r = s.plan.Next(s.state.Offset, s.end, a.VaryingRange)
 	default:
 		r = s.plan.Next(s.state.Offset, s.end, a.Range)

@@ -156,6 +156,8 @@ func (t *Tracker) Reset(from int64, to kgo.EpochOffset) {
 	}
 
 	if to.Offset < from {
+		// The log may be truncated twice before a commit, to 50 and later to 80. A commit of 80 could pass new records
+		// from 50 on.
 		if t.rewoundTo == NoOffset || to.Offset < t.rewoundTo.Offset {
 			t.rewoundTo = to
 		}
@@ -232,6 +234,8 @@ func (t *Tracker) SetMark(at kgo.EpochOffset, limit int64) {
 	floor := min(t.start, t.committed.Offset)
 	switch {
 	case t.provisional:
+		// The mark is only the target of a seek back. Records below it may be unfinished, so a lower mark may replace
+		// it.
 		floor = max(floor, t.markFloor)
 	case t.marked:
 		floor = t.mark.Offset
@@ -331,6 +335,8 @@ func (t *Tracker) NeedsCommit(to kgo.EpochOffset) bool {
 	case to.Offset < 0:
 		return false
 	case to.Offset == t.committed.Offset:
+		// After a truncation, the same offset can have another leader epoch, by which the next owner validates it. An
+		// unmoved start has nothing new to commit.
 		return to.Epoch != t.committed.Epoch && (to.Offset != t.start || t.userSeek)
 	case t.committed.Offset < 0:
 		// As in kgo, a partition that has not advanced gets no first commit, unless the application asks for it.
@@ -368,6 +374,7 @@ func (t *Tracker) RecordCommit(at kgo.EpochOffset, moves int) {
 	t.uncommitted = at.Offset < t.returned.Offset
 
 	if t.marked && t.mark.Offset < at.Offset {
+		// After a later reset, a commit may rewind. The old mark would then undo this one.
 		t.mark = at
 		t.provisional = false
 	}

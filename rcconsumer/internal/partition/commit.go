@@ -231,7 +231,9 @@ func (p *State) commitForOwnRecordLocked(r *kgo.Record) (po Commit, ok bool) {
 	}
 
 	at, ok := p.commitOffsetLocked(r)
-	if !ok || p.group.tracker.WouldRewind(kgo.EpochOffset{Offset: min(r.Offset, at.Offset)}) { // at is lower after a truncation
+	if !ok || p.group.tracker.WouldRewind(kgo.EpochOffset{Offset: min(r.Offset, at.Offset)}) {
+		// The record is committed already or its topic is gone, so its output must not be committed. After a
+		// truncation, at is below the record's offset.
 		return Commit{}, false
 	}
 	return p.commitOfLocked(p.extendCommitLocked(at)), true

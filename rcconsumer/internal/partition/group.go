@@ -48,10 +48,12 @@ func newGroupState() groupState {
 	return groupState{tracker: committrack.New(committrack.NoOffset)}
 }
 
-// initialize records the group's commit. resumes is set if the partition starts at its offset. If
-// kgo.AdjustFetchOffsetsFn chose another, the next commit may be lower.
+// initialize records the group's commit. resumes is set if the partition starts at its offset.
 func (g *groupState) initialize(commit GroupCommit, resumes bool) {
 	g.metadata = commit.metadata
+
+	// Suppose the group is at 900, and kgo.AdjustFetchOffsetsFn starts at 500. A tracker that knew of 900 would take
+	// every commit below it for a rewind, and skip it.
 	if resumes || g.pendingSeek != nil {
 		g.tracker.SetCommitted(commit.At)
 	}
@@ -77,6 +79,8 @@ func (g *groupState) reached(next int64) int64 { return max(g.highestNext, next)
 // reset records an automatic offset reset. One that goes back begins another log.
 func (g *groupState) reset(next int64, to kgo.EpochOffset) {
 	if to.Offset < next {
+		// The new log reuses offsets. Its records get another Topic string, so that the commit of an old record cannot
+		// pass them.
 		g.recordTopic = ""
 		g.annotation.set(nil)
 	}
@@ -135,11 +139,14 @@ func (p *State) initializeLocked(start kgoopt.Offset, commit GroupCommit, recrea
 
 	switch {
 	case p.group.pendingSeek != nil:
+		// The application has called SetOffsets since the assignment, and the slower OffsetFetch must not undo that.
 		p.userSeekLocked(*p.group.pendingSeek)
 	case start.At == kgoopt.AtCommitted:
+		// A commit would have replaced this start, so the group has none, and the application has forbidden a guess.
 		p.stopWithErrorLocked(fmt.Errorf("topic %s partition %d: %w", p.topic, p.id, ErrNoCommittedOffset))
 		p.repeatStopErrorLocked()
 	case recreated && start.NoReset && !start.Stored:
+		// Starting in the new topic would be an offset reset, which kgo.NoResetOffset forbids.
 		p.stopRecreatedLocked()
 	case start.At == kgoopt.AwaitSeek:
 		p.cursor.Stop()
@@ -180,6 +187,8 @@ func (p *State) Disown(r *kgo.Record) (rewound bool) {
 
 func (p *State) rollBackLocked() (rewound bool) {
 	to, ok := p.group.tracker.Rollback()
+
+	// A rewind would start a revoked partition again, beside its new owner.
 	if !ok || p.group.revoked() {
 		return false
 	}
@@ -225,6 +234,9 @@ func (p *State) Close() {
 
 func (p *State) giveUpLocked() {
 	p.stopLocked()
+
+	// A revoked partition comes here again when it is closed. A second report could abort a later transaction, which
+	// has none of its records.
 	if !p.group.revoked() && !p.closed {
 		p.env.Owner.Revoking(p.group.tracker.Uncommitted())
 	}

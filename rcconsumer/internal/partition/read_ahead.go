@@ -90,6 +90,8 @@ func (p *State) backlogLocked(l readahead.Limits, topicSample readahead.Extent, 
 	b := Backlog{Sample: p.sampleLocked(l, topicSample), Buffered: p.queue.Deliverable(), Earned: expectsData && p.earnedAheadLocked()}
 	fetchable := p.hasValidOffsetLocked() && !p.paused() && p.ahead.steady(l) && !p.cursor.Wait().LooksAhead()
 	if !expectsData || !fetchable || p.topicID.Suspect() || p.failures.fetch.Active() || now.Before(p.ahead.notBefore) {
+		// A run handles no errors and only reads forward. It would give such a partition straight back, or download
+		// ranges that are then dropped.
 		return b
 	}
 	if bytes := b.Sample.Estimate(p.pos.end() - p.cursor.Offset()); bytes >= l.MinBacklog() {
@@ -104,6 +106,8 @@ func (p *State) sampleLocked(l readahead.Limits, topicSample readahead.Extent) r
 	sampled := p.ahead.scanned > 0
 	switch {
 	case sampled && p.ahead.gen != p.cursor.Gen():
+		// The application may seek again after a few records, as for a retry. Each seek would then waste a whole
+		// window.
 		return readahead.Extent{}
 	case sampled && p.extent.Bytes >= l.MinRange()/2: // a sample may have ended in a truncated batch
 		return p.extent
@@ -128,6 +132,8 @@ func (p *State) HandOver(broker int32, l readahead.Limits, topicSample readahead
 	p.lock()
 	defer p.unlock()
 	if p.readsAheadLocked() || p.routedTo != broker || p.sourceLocked() != broker || p.readReplica.Expired(now) {
+		// The partition has a stream already, or is about to be read from another broker. A run does not notice that a
+		// follower's time is up, so the fetcher must keep such a partition.
 		return nil
 	}
 	if p.cursor.Wait().ConfirmationBytes() > 0 { // a range would download the waiting response again
@@ -188,6 +194,7 @@ func (s *Stream) Deliver(pr *Response, extent readahead.Extent, offset int64) (a
 
 	// A scan takes missing offsets for compacted ones, so a range for another offset or log could skip records.
 	if s.validLocked() && p.cursor.Offset() == offset {
+		// A range may have been cached for seconds, and must not replace newer evidence of the topic ID.
 		if pr.Received.After(p.topicID.ConfirmedAt()) {
 			p.topicID.FetchSucceeded(pr.byName(), pr.Received)
 		}
@@ -228,6 +235,8 @@ func (s *Stream) Return(unused int64, notBefore time.Time) {
 	defer p.unlock()
 	p.stats.FetchedBytes += unused
 	p.ahead.notBefore = latest(p.ahead.notBefore, notBefore)
+
+	// After a seek, the partition may already have a new stream, which must stay.
 	if p.ahead.stream == s {
 		p.ahead.stream = nil
 	}

@@ -36,6 +36,8 @@ func MeasureRange(records []byte, offset int64) (Extent, Edges) {
 		}
 		records = rest
 		if b.LastOffset() < e.End || b.LastOffset() == math.MaxInt64 {
+			// A batch below the fetch offset or out of order covers nothing new, and the highest offset would overflow
+			// End.
 			continue
 		}
 		if e.Empty() {

@@ -124,19 +124,19 @@ const (
 )
 
 // ResponseLimit returns the size limit of an ordinary response for many partitions.
-//
-// A run can take partitions over only between two responses, and under a TCP window one may take
-// many seconds. So the first two, and those during a run, are limited to about a second, which
-// costs nothing there. A broker that is only slow to respond gets no limit, because each further
-// request would cost its latency.
 func (g *Gate) ResponseLimit(l Limits, roundTrip time.Duration, running bool) int64 {
+	// A run can take partitions over only between two responses, and under a TCP window one may take many seconds. So
+	// the first two from a distant broker, and those during a run, are limited to about a second, which costs nothing
+	// there.
 	if roundTrip < minRoundTrip || (g.responses == 2 && !running) {
 		return math.MaxInt32
 	}
 	if g.responses == 0 {
+		// The link's speed is not known yet, so the first response is only large enough to measure it.
 		return l.MinBacklog()
 	}
 	if !g.underWindow(roundTrip) {
+		// The broker is only slow to respond, and each further request would cost its latency.
 		return math.MaxInt32
 	}
 	return max(l.MinBacklog(), int64(min(math.MaxInt32, g.recent[1].rate())))
@@ -148,12 +148,15 @@ func (g *Gate) underWindow(roundTrip time.Duration) bool {
 	return roundTrip >= minRoundTrip && roundTripsPerMiB >= minRoundTripsPerMiB && roundTripsPerMiB <= maxRoundTripsPerMiB
 }
 
-// Promising reports whether a run could be faster than the ordinary connection. Without a TCP
-// window, it cannot if one ordinary response is as large as a round of ranges.
+// Promising reports whether a run could be faster than the ordinary connection.
 func (g *Gate) Promising(l Limits, roundTrip time.Duration) bool {
 	if roundTrip < minRoundTrip && g.lost < minLost {
+		// Beside a fast nearby broker, the CPU is the limit.
 		return false
 	}
+
+	// Without a TCP window, a response takes about as long whatever its size. A run then gains only if a round of its
+	// ranges is larger than one ordinary response.
 	round := min(int64(l.Connections)*l.Range, l.Window)
 	return g.underWindow(roundTrip) || float64(round) >= minGain*float64(g.recent[1].Bytes)
 }
@@ -190,6 +193,7 @@ func (g *Gate) Connections(l Limits, d Demand, now time.Time) int {
 	// On a full link, the first round must not delay records for much longer than maxRound.
 	affordable := math.Round(base.rate() * horizon(base).Seconds() / float64(max(l.MinRange(), d.BatchBytes)))
 	if affordable < 2 {
+		// A single extra connection is no faster than the ordinary one.
 		return 0
 	}
 	return int(min(demanded, affordable, float64(g.Limit(l).Connections)))
@@ -202,9 +206,11 @@ func (g *Gate) Affordable(spare float64) bool { return spare >= g.Baseline().rat
 func (g *Gate) End(l Limits, o Outcome, delivered int64, now time.Time) {
 	g.recent = [2]Sample{}
 	if o == Finished && delivered < l.minRun()/2 {
+		// The backlog was far smaller than its estimate. Without a wait, such runs would follow each other.
 		o = NoGain
 	}
 	if o == Finished || delivered >= sustainedRanges*l.Range {
+		// Read-ahead has paid here, so occasional failures must not add up to a wait of minutes.
 		g.setbacks = 0
 	}
 	hold := otherHold
@@ -215,8 +221,10 @@ func (g *Gate) End(l Limits, o Outcome, delivered int64, now time.Time) {
 	case GaveWay: // package neighbour decides when to go on
 		return
 	case Idle, Failed:
+		// Neither shows that read-ahead is useless on this link, so the next run may follow soon.
 		hold = briefHold
 	case Refused:
+		// The broker may be overloaded by parallel reads, so each refusal halves the next run's connections.
 		g.refusals = min(g.refusals+1, 8)
 	case NoGain:
 	}

@@ -175,11 +175,14 @@ func (p *Pace) endRound(l Limits, now time.Time) {
 	p.measured = true
 	p.rate = max(rate, p.base.rate())
 	unsaturated := filled >= unsaturatedShare*float64(offered)
-	if unsaturated && offered < p.connections { // the verdict needs the others
+	if unsaturated && offered < p.connections {
+		// The link has room, and some connections have yet to open. A review now could end the run for a low gain that
+		// they would raise.
 		p.review = review{began: now}
 		return
 	}
 	if unsaturated {
+		// The connections hardly slow each other, so the link can carry more.
 		p.connections = max(1, min(roundGrowth*p.connections, l.Connections))
 	}
 
@@ -187,6 +190,7 @@ func (p *Pace) endRound(l Limits, now time.Time) {
 	p.review.rate = max(p.review.rate, rate)
 	p.review.filled = max(p.review.filled, filled)
 	if p.review.rounds < reviewRounds || now.Sub(p.review.began) < reviewInterval {
+		// One slow round may be due to a pause of the broker or the application, and must not end the run.
 		return
 	}
 	useful := math.Ceil(1.25*p.review.filled) + 1 // the spare ones find a link that has become faster

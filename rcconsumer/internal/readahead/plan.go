@@ -145,6 +145,7 @@ func (p *Plan) firstMissing(position, end, size int64) *Range {
 			return next
 		}
 		if r.extent.End <= from {
+			// Earlier ranges cover this one. Going back to its end would request their offsets twice.
 			continue
 		}
 		from = r.extent.End
@@ -239,11 +240,14 @@ func (p *Plan) checkGap(r *Range) {
 	r.extent.First = r.edges.start
 	switch {
 	case r.confirms == nil:
+		// A Fetch that races with the cleaner can jump over records. If one at 92 begins at 123, using it at 92 could
+		// skip them.
 		r.unconfirmed = true
 	case r.edges.start < r.confirms.edges.start:
 		// The first response has jumped over records. Its batches can still be used once the position reaches them.
 		r.extendTo(r.Offset)
 	default:
+		// The second response has found nothing in the gap either, so the first is valid from its fetch offset on.
 		r.confirms.extendTo(r.Offset)
 	}
 }
@@ -255,6 +259,7 @@ func (p *Plan) addSample(e Extent) {
 	switch {
 	case e.Bytes < p.sparsest.Bytes/4: // too small to be evidence, like a few markers
 	case e.density() <= p.sparsest.density(), p.age > sparsestRanges*max(e.Bytes, p.sparsest.Bytes):
+		// Sparse data that has long ended must be forgotten, or guesses would stay too far apart.
 		p.sparsest = e
 		p.age = 0
 	case !p.varies(e):
@@ -266,9 +271,10 @@ func (p *Plan) sort() {
 	slices.SortStableFunc(p.ranges, func(a, b *Range) int { return cmp.Compare(a.extent.First, b.extent.First) })
 }
 
-// Take removes and returns a cached range that is a valid response at position, or nil. It
-// never returns one that starts above position.
+// Take removes and returns a cached range that is a valid response at position, or nil.
 func (p *Plan) Take(position int64) *Range {
+	// A scan takes missing offsets for compacted ones. At position 100, a range from 120 on would skip 20 records in
+	// silence.
 	r := p.remove(func(r *Range) bool { return r.extent.First <= position && position < r.extent.End })
 	if r != nil {
 		p.sample = r.sample

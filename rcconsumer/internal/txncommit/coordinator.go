@@ -71,10 +71,13 @@ func (c *coordinator) negotiate(ctx context.Context) error {
 	}
 	supports := func(key kmsg.Key, version int16) bool { return kgoopt.Supports(c.cl, resp, key, version) }
 	if !supports(kmsg.TxnOffsetCommit, 3) || !supports(kmsg.OffsetFetch, 7) {
+		// Older versions neither fence a member that has lost its partitions, nor make the next owner wait for pending
+		// offsets. Both members could then commit output for the same input.
 		return ErrUnsupported
 	}
 	c.supported = true
 	if c.protocol != protocolUnknown {
+		// follow has already seen kgo's requests, which are better evidence than a prediction.
 		return nil
 	}
 	enabled := slices.ContainsFunc(resp.FinalizedFeatures, func(f kmsg.ApiVersionsResponseFinalizedFeature) bool {
@@ -93,6 +96,8 @@ func (c *coordinator) negotiate(ctx context.Context) error {
 func (c *coordinator) follow(addRequests int32) {
 	used := protocolExplicit
 	if addRequests == 0 {
+		// Only under KIP-890 does kgo leave it to the broker to add partitions. AddOffsetsToTxn is then a needless
+		// round trip in every transaction.
 		used = protocolImplicit
 	}
 	if used != c.protocol {
@@ -141,8 +146,12 @@ func (c *coordinator) commitOffsets(ctx context.Context, offsets Offsets) error 
 	return c.retry(ctx, kmsg.TxnOffsetCommit, func() error {
 		err := c.tryCommitOffsets(ctx, offsets, suspect)
 		if isUnavailable(err) {
+			// The coordinator may have moved, and every retry would go to the old one.
 			c.forgetGroupBroker()
 		}
+
+		// An unknown topic may be new to the broker, or deleted. A blind retry by name would succeed once the topic is
+		// recreated, so every later attempt verifies the topic IDs first.
 		suspect = suspect || isUnknownTopic(err)
 		return err
 	})
@@ -159,13 +168,17 @@ func (c *coordinator) tryCommitOffsets(ctx context.Context, offsets Offsets, sus
 	if err := c.findGroupBroker(ctx); err != nil {
 		return err
 	}
-	byName := c.version(req) <= lastByName // such a request would reach a recreated topic
+
+	// A request by name also reaches a recreated topic, where the old topic's offset 900 would skip the first 900
+	// records. The check removes the optional offsets that fail, which may leave nothing to send.
+	byName := c.version(req) <= lastByName
 	if suspect || (byName && offsets.Unconfirmed) {
 		if err := offsets.verify(ctx, suspect); err != nil || len(req.Topics) == 0 {
 			return err
 		}
 	}
 	if c.version(req) <= lastExplicitAdd {
+		// These versions do not add the group's offsets to the transaction, so its markers would never reach them.
 		if err := c.addOffsets(ctx, req); err != nil {
 			return fmt.Errorf("AddOffsetsToTxn: %w", err)
 		}
@@ -190,11 +203,17 @@ func (c *coordinator) abort(ctx context.Context) (err error) {
 		if err != nil {
 			return err
 		}
+
+		// A later version would bump the producer epoch. kgo does not see this response, and would go on with the old
+		// epoch.
 		resp, err := txnBroker.Request(ctx, pinned{req, lastSameEpoch})
 		if err == nil {
 			err = kerr.ErrorForCode(resp.(*kmsg.EndTxnResponse).ErrorCode)
 		}
-		if err == nil || errors.Is(err, kerr.InvalidTxnState) { // none is open
+
+		// The caller knows only that a transaction may be open. INVALID_TXN_STATE says that none is, which is as good
+		// as an abort.
+		if err == nil || errors.Is(err, kerr.InvalidTxnState) {
 			return nil
 		}
 		return fmt.Errorf("EndTxn: %w", err)
@@ -211,11 +230,14 @@ func (c *coordinator) retry(ctx context.Context, key kmsg.Key, attempt func() er
 		var delay time.Duration
 		switch {
 		case errors.Is(err, kerr.ConcurrentTransactions):
-			// The previous transaction's markers usually take a few milliseconds.
+			// The previous transaction's markers usually take a few milliseconds. kgo's backoff of 20 ms would limit
+			// the rate of commits, so the delay starts at 1 ms and grows with the wait.
 			waited := time.Since(began)
 			backoff := min(kgoopt.Value[time.Duration](c.cl, kgo.ConcurrentTransactionsBackoff), max(time.Millisecond, waited/2))
 			delay = max(backoff, min(waited/5, time.Second))
 		case (isUnavailable(err) || isUnknownTopic(err)) && int64(failures) < kgoopt.Value[int64](c.cl, kgo.RequestRetries):
+			// A coordinator may be moving, or may learn of a new topic later than the leader. A retry is cheaper than
+			// an abort, after which all input is processed again.
 			failures++
 			delay = retryBackoff(c.cl, failures)
 		default:
@@ -283,14 +305,20 @@ func (c *coordinator) sendRequired(ctx context.Context, offsets Offsets) error {
 		if err != nil || len(failures) == 0 {
 			return err
 		}
+
+		// If the output were committed without an offset that acknowledges records, the next owner would process those
+		// records again.
 		if err := offsets.firstError(failures, false); err != nil {
 			return err
 		}
 		err = offsets.firstError(failures, true)
-		if len(failures) == offsets.count() { // the cause may be the producer, the member or the coordinator
+		if len(failures) == offsets.count() {
+			// If every offset has failed, the cause may be the producer, the member or the coordinator. Omitting them
+			// all would hide that, for example from a member that has been fenced.
 			maps.DeleteFunc(failures, func(_ Partition, err error) bool { return !concernsOnlyPartition(err) })
 		}
 		if !offsets.omit(failures) {
+			// The same request would fail in the same way, in an endless loop.
 			return cmp.Or(err, errors.New("TxnOffsetCommit: the response rejects a partition that was not requested"))
 		}
 	}
@@ -306,8 +334,10 @@ func concernsOnlyPartition(err error) bool {
 func (c *coordinator) version(req *kmsg.TxnOffsetCommitRequest) int16 {
 	switch {
 	case c.protocol != protocolImplicit, !c.addsImplicitly:
+		// A later version tells the broker that the producer uses KIP-890, so it must match kgo's other requests.
 		return lastExplicitAdd
 	case !c.takesIDs, slices.ContainsFunc(req.Topics, func(t kmsg.TxnOffsetCommitRequestTopic) bool { return t.TopicID == topicid.None }):
+		// A later version has no topic names, so it needs the ID of every topic.
 		return lastByName
 	default:
 		return req.MaxVersion()
@@ -333,14 +363,14 @@ func (c *coordinator) send(ctx context.Context, offsets Offsets) (Failures, erro
 		}
 	}
 	if omitted > 0 && len(failures) == 0 {
+		// An offset without a result may not be stored, and its records would then be processed twice. If there are
+		// failures, the caller aborts or sends the offset again anyway.
 		return nil, errors.New("TxnOffsetCommit: the response omits a partition")
 	}
 	return failures, nil
 }
 
-// request lets a TxnOffsetCommit finish in the background once ctx is done. An abort
-// waits for it, because it could otherwise overtake it and leave the offsets to the next
-// transaction.
+// request sends a TxnOffsetCommit, which goes on in the background once ctx is done.
 func (c *coordinator) request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -354,6 +384,9 @@ func (c *coordinator) request(ctx context.Context, req kmsg.Request) (kmsg.Respo
 	c.inFlight = done
 	go func() {
 		defer close(done)
+
+		// The broker may still apply a cancelled request. Only the response tells Producer.abort that it can no longer
+		// overtake this one.
 		resp, err = groupBroker.Request(context.WithoutCancel(ctx), req)
 	}()
 	if err := await(ctx, done); err != nil {
@@ -364,6 +397,7 @@ func (c *coordinator) request(ctx context.Context, req kmsg.Request) (kmsg.Respo
 
 func topicName(req *kmsg.TxnOffsetCommitRequest, t kmsg.TxnOffsetCommitResponseTopic) string {
 	for _, requested := range req.Topics {
+		// The response to a request by ID has no topic names.
 		if t.Topic == "" && requested.TopicID == t.TopicID {
 			return requested.Topic
 		}

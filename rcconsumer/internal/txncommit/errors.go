@@ -33,7 +33,9 @@ func (e unconfirmedError) Unwrap() []error { return []error{ErrOutcomeUnknown, e
 // IsTransient reports whether a new transaction can succeed once the one that
 // failed with err is aborted.
 func IsTransient(err error) bool {
-	if errors.Is(err, kerr.UnknownTopicID) { // kgo also marks a recreated output topic as abortable
+	if errors.Is(err, kerr.UnknownTopicID) {
+		// kgo also marks a recreated output topic as abortable. But it keeps the old ID until the topic is purged, so
+		// every new transaction would fail too.
 		return false
 	}
 	return isUnavailable(err) || isOneOf(err, ErrAborted,

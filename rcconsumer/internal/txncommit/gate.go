@@ -68,6 +68,7 @@ func (g *Gate) Produce(ctx context.Context, r *kgo.Record, promise func(*kgo.Rec
 // ProduceSync is like kgo.Client.ProduceSync, but first waits for an idle commit.
 func (g *Gate) ProduceSync(ctx context.Context, rs ...*kgo.Record) (results kgo.ProduceResults) {
 	if len(rs) == 0 {
+		// A loop may call this after each empty poll. If that counted as output, no idle commit could begin.
 		return kgo.ProduceResults{}
 	}
 	err := g.enter(ctx)
@@ -75,6 +76,7 @@ func (g *Gate) ProduceSync(ctx context.Context, rs ...*kgo.Record) (results kgo.
 		return g.cl.ProduceSync(ctx, rs...)
 	}
 	for _, r := range rs {
+		// kgo's hooks never see these records. End must still learn of their failure, or it would commit their input.
 		g.output.fail(r, err)
 		results = append(results, kgo.ProduceResult{Record: r, Err: err})
 	}
@@ -85,6 +87,8 @@ func (g *Gate) ProduceSync(ctx context.Context, rs ...*kgo.Record) (results kgo.
 // record, within kgo's buffer limits.
 func (g *Gate) TryProduce(ctx context.Context, r *kgo.Record, promise func(*kgo.Record, error)) {
 	if !g.direct.Load() {
+		// An idle commit may be running, and would commit this record without its input's offset. TryProduce must not
+		// block, so the record waits in a queue.
 		switch queued, err := g.enqueue(queuedRecord{ctx, r, promise, recordSize(r)}); {
 		case err != nil:
 			g.reject(ctx, r, promise, err)
@@ -112,6 +116,7 @@ func (g *Gate) enqueue(q queuedRecord) (queued bool, err error) {
 		return false, g.err
 	}
 	if g.exceedsLimitsLocked(q.size) {
+		// An idle commit can last as long as an outage, during which the queue would grow without a limit.
 		return false, kgo.ErrMaxBuffered
 	}
 	g.queue = append(g.queue, q)
@@ -119,13 +124,15 @@ func (g *Gate) enqueue(q queuedRecord) (queued bool, err error) {
 	return true, nil
 }
 
-// exceedsLimitsLocked reports whether kgo's buffer limits leave no room for a record. One
-// that could never fit is admitted, so that kgo fails it with the right error.
+// exceedsLimitsLocked reports whether kgo's buffer limits leave no room for a record.
 func (g *Gate) exceedsLimitsLocked(size int64) bool {
 	if int64(len(g.queue)) >= kgoopt.Value[int64](g.cl, kgo.MaxBufferedRecords) {
 		return true
 	}
 	maxBytes := kgoopt.Value[int64](g.cl, kgo.MaxBufferedBytes)
+
+	// ErrMaxBuffered invites a retry, which is futile for a record that can never fit. Admit that one, so that kgo
+	// fails it with the right error.
 	if maxBytes <= 0 || size > maxBytes {
 		return false
 	}
@@ -139,6 +146,7 @@ func (g *Gate) Flush(ctx context.Context) error {
 	queued := len(g.queue) > 0
 	g.mu.Unlock()
 	if queued {
+		// kgo gets the queued records only when the idle commit ends, so its Flush would return without them.
 		if err := await(ctx, idleCommit); err != nil {
 			return err
 		}
@@ -164,7 +172,8 @@ func (g *Gate) abortQueue() {
 	g.mu.Lock()
 	kept := 0
 	if g.dequeued.Load() != nil {
-		kept = 1 // kgo is getting it
+		// The first record is being passed to kgo. Rejecting it too would call its promise twice.
+		kept = 1
 	}
 	aborted := g.queue[kept:]
 	g.queue = slices.Clip(g.queue[:kept])
@@ -210,6 +219,8 @@ type gateHook struct{ g *Gate }
 // OnProduceRecordBuffered implements kgo.HookProduceRecordBuffered.
 func (h gateHook) OnProduceRecordBuffered(r *kgo.Record) {
 	if h.g.output.rejected.blankTopic(r) || h.g.dequeued.Load() == r {
+		// A rejected record must fail without waiting. A dequeued one comes from the idle commit's own goroutine, which
+		// would wait for itself.
 		return
 	}
 	_ = h.g.enter(r.Context) // kgo fails the record for either cause
@@ -305,8 +316,11 @@ func (g *Gate) reserveForBegin() (beginAction, error) {
 	case g.open:
 		return beginNothing, errors.New("invalid attempt to begin a transaction while already in a transaction")
 	case g.reserved:
+		// The previous End could not confirm its abort, so the broker may still have that transaction open.
 		return beginAfterAbort, nil
 	case g.idleCommit != nil:
+		// kgo is in the idle commit's transaction, and cannot begin another. Begin has no context with which to limit a
+		// wait, so endIdleCommit begins the transaction for it.
 		g.open = true
 		return beginNothing, nil
 	}
@@ -348,6 +362,8 @@ func (g *Gate) beginIdleCommit() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.used || g.reserved || g.err != nil {
+		// There is only one transaction at a time. An idle commit would also commit the application's records, without
+		// their input's offsets, or those of an unfinished abort.
 		return false
 	}
 	g.idleCommit = make(chan struct{})
@@ -360,9 +376,13 @@ func (g *Gate) endIdleCommit(begin func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	begun := false
+
+	// Begin and TryProduce can run whenever the lock is released, so each step looks at the state again. The gate opens
+	// only once the queue is empty, or a new record could overtake a queued one.
 	for {
 		switch {
 		case g.open && !begun && g.err == nil:
+			// This comes first, because kgo fails records outside a transaction.
 			g.mu.Unlock()
 			begin()
 			begun = true
@@ -387,6 +407,7 @@ func (g *Gate) produceFirstLocked() {
 	g.dequeued.Store(q.record)
 	g.mu.Unlock()
 	if err != nil {
+		// The idle commit has stopped the producer. The application still expects a result for each record.
 		g.reject(q.ctx, q.record, q.promise, err)
 	} else {
 		g.cl.TryProduce(q.ctx, q.record, q.promise)

@@ -36,10 +36,12 @@ func (h *history) add(ctx context.Context, cl *kgo.Client, r results) (err error
 	}
 	now := time.Now()
 	if h.topics == nil || h.producer != r.producer {
+		// Sequence numbers start over with each epoch, so the broker cannot confuse a batch with an earlier epoch's.
 		h.producer = r.producer
 		h.topics = make(map[string]*topicHistory)
 	}
 	if now.Sub(h.pruned) > time.Hour {
+		// A producer that keeps writing to new topics would otherwise remember them all.
 		maps.DeleteFunc(h.topics, func(_ string, t *topicHistory) bool { return now.Sub(t.written) > producerRetention })
 		h.pruned = now
 	}
@@ -47,12 +49,16 @@ func (h *history) add(ctx context.Context, cl *kgo.Client, r results) (err error
 		t := h.topics[p.topic]
 		if t == nil || t.repeats(p.id, offsets.first) {
 			id := cachedTopicID(ctx, cl, p.topic)
-			if t == nil || topicid.Differ(id, t.id) { // the offsets of a recreated topic start over
+			if t == nil || topicid.Differ(id, t.id) {
+				// The offsets of a recreated topic start over. Beside the old topic's, they would look like discarded
+				// batches, and abort healthy transactions.
 				t = &topicHistory{id: id, last: make(map[int32]int64)}
 				h.topics[p.topic] = t
 			}
 		}
 		if t.repeats(p.id, offsets.first) {
+			// The broker took the batch for a retry, and returned the earlier one's offset. A commit would pass input
+			// whose output was never written.
 			err = errDiscarded(p, offsets.first)
 		}
 		t.last[p.id] = max(t.last[p.id], offsets.last)

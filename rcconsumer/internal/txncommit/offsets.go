@@ -35,6 +35,8 @@ func (o Offsets) verify(ctx context.Context, all bool) error {
 	if err != nil {
 		return err
 	}
+
+	// Omitting an offset that acknowledges records would commit their output, and leave them to be read again.
 	if err := o.firstError(failures, false); err != nil {
 		return err
 	}

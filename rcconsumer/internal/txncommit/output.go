@@ -49,6 +49,7 @@ func errDiscarded(p partition, offset int64) error {
 // check returns an error if a commit by producer would omit an acknowledged record.
 func (r results) check(producer identity) error {
 	if r.loss == nil && len(r.written) > 0 && r.producer != producer {
+		// A new epoch aborts the records of the old one. A commit under it would have the offsets, but no output.
 		return errEpochChanged
 	}
 	return r.loss
@@ -58,6 +59,8 @@ func (r results) check(producer identity) error {
 // EndTransaction then returns nil without committing.
 func (r results) purged(cl *kgo.Client) bool {
 	for p := range r.written {
+		// kgo returns no leader and no error for a partition that it does not know. An error, as during an election,
+		// shows that it still has the partition.
 		if leader, _, err := cl.PartitionLeader(p.topic, p.id); leader >= 0 || err != nil {
 			return false
 		}
@@ -101,12 +104,15 @@ func (o *output) acknowledge(r *kgo.Record) {
 	}
 	switch offsets, ok := o.current.written[p]; {
 	case producer != o.current.producer:
+		// The new epoch has aborted the earlier records, so a commit would have only a part of the output.
 		o.current.loss = errEpochChanged
 	case !ok:
 		o.current.written[p] = offsetRange{r.Offset, r.Offset}
 	case r.Offset > offsets.last:
 		o.current.written[p] = offsetRange{offsets.first, r.Offset}
 	case r.Offset >= 0:
+		// A partition's offsets only grow, so the broker has taken this batch for a retry and not written it. An offset
+		// of -1 is unknown, and proves nothing.
 		o.current.loss = errDiscarded(p, r.Offset)
 	}
 }
@@ -114,7 +120,10 @@ func (o *output) acknowledge(r *kgo.Record) {
 func (o *output) fail(r *kgo.Record, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.current.failure == nil && !errors.Is(err, kgo.ErrMaxBuffered) { // a full buffer is backpressure
+
+	// A full buffer is only back pressure: the caller of TryProduce is expected to produce the record again. Any other
+	// failure leaves an input without its output.
+	if o.current.failure == nil && !errors.Is(err, kgo.ErrMaxBuffered) {
 		o.current.failure = fmt.Errorf("producing to topic %s: %w", r.Topic, err)
 	}
 }

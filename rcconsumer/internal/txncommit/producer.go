@@ -74,6 +74,9 @@ func NewProducer(group string, ownHooks kgo.Opt, overrides []kgo.Opt, opts ...kg
 		return nil, err
 	}
 	p.cl = p.session.Client()
+
+	// The application may create another client from Opts. That one must not get this producer's hooks, which would
+	// count its records as part of our transactions.
 	all := p.cl.Opts()
 	kgoopt.Hide(all[:len(before)])
 	kgoopt.Hide(all[len(before)+len(opts):])
@@ -102,14 +105,15 @@ func (p *Producer) limited(ctx context.Context) (context.Context, context.Cancel
 	return context.WithTimeout(ctx, p.limit)
 }
 
-// Begin begins the application's transaction. It first completes the abort of the
-// previous one, if necessary.
+// Begin begins the application's transaction.
 func (p *Producer) Begin(ctx context.Context) error {
 	action, err := p.reserveForBegin()
 	if action == beginNothing {
 		return err
 	}
 	if action == beginAfterAbort {
+		// The previous transaction may still be open at the broker. The new one would join it, and commit records that
+		// End has reported as not committed.
 		if err := p.abortOutput(ctx); err != nil {
 			return fmt.Errorf("aborting the previous transaction: %w", err)
 		}
@@ -121,9 +125,13 @@ func (p *Producer) Begin(ctx context.Context) error {
 
 func (p *Producer) begin(ctx context.Context) error {
 	if p.begun {
+		// An idle commit borrows the empty transaction that the application has begun. kgo would refuse a second one.
 		return nil
 	}
-	if err := p.coordinator.negotiate(ctx); errors.Is(err, ErrUnsupported) { // a commit retries other errors
+
+	// Before KIP-447, a broker accepts the offsets of a member that has lost its partitions, so two members could
+	// commit output for the same input. Any other error can wait, because a commit negotiates again.
+	if err := p.coordinator.negotiate(ctx); errors.Is(err, ErrUnsupported) {
 		return err
 	}
 	if err := p.cl.BeginTransaction(); err != nil {
@@ -142,6 +150,8 @@ func (p *Producer) Seal() error {
 	case open:
 		return nil
 	case aborting:
+		// An earlier End could not abort, but has reported that nothing was committed. The application processes that
+		// input again, so a commit now would repeat its output.
 		return ErrAborted
 	}
 	return errors.New("cannot commit: Begin was not called")
@@ -163,6 +173,8 @@ func (p *Producer) drain(ctx context.Context, flush func(context.Context) error)
 		return err
 	}
 	if p.begun && !p.ending && p.requests.endTxnSent.Load() > 0 {
+		// The application has sent EndTxn through the kgo client. That may have committed the output without its
+		// offsets, so neither outcome can be reported.
 		return p.stop(unconfirmedError{errors.New("it was ended through the client instead of the session")})
 	}
 	p.ending = true
@@ -174,14 +186,19 @@ func (p *Producer) drain(ctx context.Context, flush func(context.Context) error)
 	}
 	p.results = p.output.take()
 	if len(p.results.written) > 0 {
+		// Only a write shows kgo's protocol. Without one, kgo adds no partition under either.
 		p.coordinator.follow(p.requests.addsSent.Load())
 	}
 	explicit := p.coordinator.protocol != protocolImplicit
 	if explicit {
+		// Without KIP-890, the broker remembers sequence numbers across transactions. After a purge between two of
+		// them, it can take a new batch for a retry, and acknowledge it without writing it.
 		p.results.loss = cmp.Or(p.results.loss, p.history.add(ctx, p.cl, p.results))
 	}
-	// Without KIP-890, kgo adds a partition before it writes. With it, kgo itself
-	// aborts after failed writes.
+
+	// abort must know whether the broker has a transaction, even if kgo forgets it. Without KIP-890, kgo adds a
+	// partition before it writes, so even a failed record may have opened one. With KIP-890, kgo itself aborts after
+	// failed writes.
 	if len(p.results.written) > 0 || (explicit && p.results.failure != nil) {
 		p.openAtBroker = true
 	}
@@ -205,6 +222,8 @@ func (p *Producer) Commit(ctx context.Context, offsets Offsets) error {
 	case err == nil:
 		p.closeTransaction(true)
 	case errors.Is(err, ErrOutcomeUnknown):
+		// Reading the input again would repeat its output if the commit took effect, and reading on would lose the
+		// output if it did not. Only a new session can tell, from the group's offsets.
 		return p.stop(err)
 	}
 	return err
@@ -218,20 +237,28 @@ func (p *Producer) commit(ctx context.Context, offsets Offsets) error {
 	}
 	switch {
 	case out.purged(p.cl):
+		// kgo has forgotten the written partitions, and would report success without committing their records.
 		return errPurged
 	case len(out.written) == 0 && len(req.Topics) == 0:
 		return p.abort(ctx) // the same as a commit, for an empty transaction
-	case len(out.written) == 0 || out.failure != nil: // a failed record can hide a purge
+	case len(out.written) == 0 || out.failure != nil:
+		// kgo commits only if it knows of a written partition. A failed record can make it load a purged topic again,
+		// which hides the purge from the first case.
 		return p.commitThroughSession(ctx, offsets)
 	}
 	if err := p.coordinator.commitOffsets(ctx, offsets); err != nil {
 		return err
 	}
-	if err := ctx.Err(); err != nil { // the outcome is still known
+
+	// Once EndTxn may have been sent, a cancellation leaves the outcome unknown and ends the session. Up to here, the
+	// transaction can still be aborted.
+	if err := ctx.Err(); err != nil {
 		return err
 	}
 	err := p.confirm(ctx, p.cl.EndTransaction(ctx, kgo.TryCommit))
-	if err == nil && out.purged(p.cl) { // concurrently, so the EndTxn may have been an abort
+	if err == nil && out.purged(p.cl) {
+		// The purge raced with the commit. If it came first, kgo took the transaction for empty, and the EndTxn request
+		// that succeeded was an abort.
 		return unconfirmedError{errPurged}
 	}
 	return err
@@ -257,7 +284,9 @@ func (p *Producer) commitThroughSession(ctx context.Context, offsets Offsets) er
 		refusal = p.addOffsets(ctx, offsets)
 		added = refusal == nil
 		if !added {
-			cancel() // kgo sends nothing more
+			// kgo would go on to commit the output without its offsets, and the input would be processed twice. With a
+			// cancelled context, it sends nothing more.
+			cancel()
 		}
 		p.requests.forgetOwnRequests()
 		return nil
@@ -267,11 +296,16 @@ func (p *Producer) commitThroughSession(ctx context.Context, offsets Offsets) er
 		p.coordinator.follow(p.requests.addsSent.Load())
 		return p.confirm(ctx, err)
 	}
+
+	// kgo returns false both if it never tried to commit, and if its EndTxn failed. It tries only after the response to
+	// its own TxnOffsetCommit. From then on, an error may hide a commit.
 	triedCommit := added && p.requests.offsetResponses.Load() > 0
 	if triedCommit && err != nil {
 		return p.confirm(ctx, err)
 	}
 	if errors.Is(refusal, errEmpty) {
+		// Only optional offsets are left uncommitted, which is no failure. AddOffsetsToTxn may have opened the
+		// transaction all the same, so it must be ended.
 		return p.abort(ctx)
 	}
 	return cmp.Or(refusal, err, ErrAborted)
@@ -289,6 +323,7 @@ func freshSession[S any](unused *S) *S { return new(*unused) }
 // fillEmptyCommit makes kgo's request one that the group accepts, but that has no offsets. It
 // needs a topic, or kgo would not send it.
 func (p *Producer) fillEmptyCommit(empty, offsets *kmsg.TxnOffsetCommitRequest) {
+	// This client never joins the group, so its request has no member of its own. It borrows the consumer's.
 	empty.MemberID = offsets.MemberID
 	empty.Generation = offsets.Generation
 	empty.InstanceID = offsets.InstanceID
@@ -322,16 +357,21 @@ func (p *Producer) addOffsets(ctx context.Context, offsets Offsets) error {
 func (p *Producer) confirm(ctx context.Context, err error) error {
 	sent := p.requests.endTxnSent.Load
 	if sent() > 0 {
+		// UNKNOWN_SERVER_ERROR does not say whether the commit took effect, and kgo gives up on it. The response to a
+		// repeated request can still tell.
 		err = p.resend(ctx, kgo.TryCommit, err, kerr.UnknownServerError)
 	}
 	switch {
 	case err == nil && sent() == 0:
+		// kgo also returns nil if it skips a transaction that it takes for empty. Nothing was committed, so reporting
+		// success would lose the output.
 		return errors.New("kgo ended the transaction without an EndTxn request")
 	case err == nil:
 		p.begun = false
 		p.openAtBroker = false
 		return nil
 	case isRefusal(err) && sent() <= 1:
+		// The only request was refused, so the transaction has certainly not committed.
 		return err
 	}
 	// The refusal of a repeated request proves nothing: the first may have committed
@@ -373,6 +413,8 @@ func (p *Producer) abortOutput(ctx context.Context) error {
 
 // abort returns nil once the broker has no open transaction.
 func (p *Producer) abort(ctx context.Context) error {
+	// A cancelled commit may have left its TxnOffsetCommit in flight. If the abort overtook it, its offsets could join
+	// the next transaction, which would commit past input whose output was aborted.
 	if err := await(ctx, p.coordinator.inFlight); err != nil {
 		return err
 	}
@@ -380,8 +422,10 @@ func (p *Producer) abort(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// Without KIP-890, kgo misses a transaction that has only offsets or purged topics.
-	// The next one would join and commit it.
+
+	// Without KIP-890, kgo sends no abort for a transaction that has only offsets or purged topics. The next
+	// transaction would join it, and commit it. A failed abort of ours also counts as an EndTxn request, so the flag
+	// remembers for the next attempt that one is still needed.
 	if p.openAtBroker && p.requests.endTxnSent.Load() == 0 {
 		p.abortSkipped = true
 	}
@@ -406,6 +450,8 @@ func (p *Producer) CommitIdle(ctx context.Context, offsets Offsets, done func(er
 	}
 	done(p.commitIdle(ctx, offsets))
 	p.endIdleCommit(func() {
+		// The idle commit has used up the transaction that the application began. Without a new one, the application's
+		// records would fail one by one, and not name the cause.
 		if err := p.beginIdle(ctx); err != nil {
 			_ = p.stop(fmt.Errorf("beginning a transaction after an idle commit: %w", err))
 		}
@@ -425,9 +471,13 @@ func (p *Producer) commitIdle(ctx context.Context, offsets Offsets) (err error) 
 		return nil
 	}
 	if unconfirmed, ok := errors.AsType[unconfirmedError](err); ok {
-		// The application's transaction is not in doubt: it has no records.
+		// The producer cannot go on. But the application's transaction has no records and is not in doubt, so the error
+		// must not be an ErrOutcomeUnknown.
 		return p.stop(fmt.Errorf("an idle commit ended the session: %w", unconfirmed.cause))
 	}
+
+	// The application's waiting records must not join the failed transaction, and no Begin may follow to complete the
+	// abort. So wait out an outage of the coordinator here.
 	failure := p.abort(ctx)
 	for isUnavailable(failure) && ctx.Err() == nil {
 		notify.Sleep(ctx, time.Second, nil)
@@ -439,8 +489,9 @@ func (p *Producer) commitIdle(ctx context.Context, offsets Offsets) (err error) 
 	return err
 }
 
-// beginIdle is like begin, but kgo does not load a producer ID once ctx is done.
+// beginIdle is like begin, but ends with ctx.
 func (p *Producer) beginIdle(ctx context.Context) error {
+	// kgo's BeginTransaction loads a missing producer ID without a context, which would hold up Close during an outage.
 	_, _, _ = p.cl.ProducerID(ctx) // begin reports other errors
 	if ctx.Err() != nil {
 		return kgo.ErrClientClosed

@@ -18,9 +18,9 @@ const (
 	unknownTopicTime = 12 * time.Second
 )
 
-// refreshDefaults returns the options that precede the application's. It returns none if those set the
-// interval, or a limit that counts refreshes and so would be reached far sooner.
+// refreshDefaults returns the options that precede the application's.
 func refreshDefaults(opts []kgo.Opt) []kgo.Opt {
+	// kgo does not say which options were set. A probe keeps its value only if the application has not overridden it.
 	probes := []kgo.Opt{kgo.MetadataMinAge(refreshInterval), kgo.UnknownTopicRetries(0), kgo.RecordRetries(math.MaxInt32)}
 	applies := false
 	_ = kgoopt.Inspect(func(cl *kgo.Client) { // creating the client reports an error
@@ -28,6 +28,8 @@ func refreshDefaults(opts []kgo.Opt) []kgo.Opt {
 			kgoopt.Value[int64](cl, kgo.UnknownTopicRetries) <= 0 && kgoopt.Value[int64](cl, kgo.RecordRetries) >= math.MaxInt32
 	}, slices.Concat(probes, opts)...)
 	if !applies {
+		// The application has chosen the interval, or a limit that counts refreshes. With one every 250 ms instead of
+		// every 5 s, its records would fail far sooner than it expects.
 		return nil
 	}
 	return []kgo.Opt{kgo.MetadataMinAge(refreshInterval), kgo.UnknownTopicRetries(int(unknownTopicTime / refreshInterval))}
