@@ -229,3 +229,46 @@ func TestMemberErrorOfAllOffsetsIsNotRetriedInALoop(t *testing.T) {
 		require.ErrorIs(t, c.CommitUncommittedOffsets(t.Context()), kerr.IllegalGeneration)
 	})
 }
+
+func TestEditedOptionalOffsetFailsTheCommit(t *testing.T) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		writeOptionalTails(env)
+		c := env.Consumer(withBothTopics(rctest.ManualCommit)...)
+		readToTheTails(t, c)
+		failCommitsLikeKafka(env, kerr.TopicAuthorizationFailed)
+		ctx := kgo.PreCommitFnContext(t.Context(), func(req *kmsg.OffsetCommitRequest) error {
+			for _, rt := range req.Topics {
+				if rt.Topic == otherTopic {
+					rt.Partitions[0].Offset = 1
+				}
+			}
+			return nil
+		})
+		require.ErrorIs(t, c.CommitUncommittedOffsets(ctx), kerr.TopicAuthorizationFailed)
+	})
+}
+
+func TestEditedOptionalOffsetFailsTheTransaction(t *testing.T) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		writeOptionalTails(env)
+		s, err := rcconsumer.NewGroupTransactSession(append(env.Options(), withBothTopics(kgo.TransactionalID("copier"))...)...)
+		require.NoError(t, err)
+		defer s.Close()
+		require.NoError(t, s.Begin())
+		readToTheTails(t, s.Client())
+		// Without Partitions, kfake would reject the other offsets too.
+		env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.TxnOffsetCommit}, Topic: otherTopic, Partitions: []int32{0}, Err: kerr.TopicAuthorizationFailed, Count: -1})
+		ctx := kgo.PreTxnCommitFnContext(t.Context(), func(req *kmsg.TxnOffsetCommitRequest) error {
+			for _, rt := range req.Topics {
+				if rt.Topic == otherTopic {
+					rt.Partitions[0].Offset = 1
+				}
+			}
+			return nil
+		})
+		committed, err := s.End(ctx, kgo.TryCommit)
+		require.ErrorIs(t, err, kerr.TopicAuthorizationFailed)
+		require.False(t, committed)
+		require.EqualValues(t, -1, env.Committed(0))
+	})
+}

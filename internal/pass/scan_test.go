@@ -398,3 +398,17 @@ func TestAnomaliesOfALargeResponseOutlastTheScanOfAnother(t *testing.T) {
 	require.Len(t, first.Anomalies, 1)
 	require.EqualValues(t, 7, first.Anomalies[0].ProducerID)
 }
+
+func TestCompressedBytesCountOnlyKeptV2Batches(t *testing.T) {
+	counted := batchtest.Data(2, 3).Codec(batchtest.Gzip)
+	res := scan(pass.Options{}, batchtest.Log{
+		batchtest.MessageV1(0, 1).Codec(batchtest.Gzip),
+		counted,
+		batchtest.Data(4, 5),
+		batchtest.Data(6, 7).Txn(7).Codec(batchtest.Gzip),
+		batchtest.Abort(8, 7),
+	}, 7, 6)
+	require.NoError(t, res.Err)
+	require.Len(t, res.Kept, 3)
+	require.Equal(t, len(counted.Bytes()), res.CompressedBytes)
+}
