@@ -232,6 +232,14 @@ func fenced(lso int64, batches ...batchtest.Entry) func(*broker) {
 	}
 }
 
+// unmarked returns a change to a stable log that begins with a record of producer 7.
+func unmarked(policy string, rest ...batchtest.Entry) func(*broker) {
+	return func(b *broker) {
+		end := log(rest).End()
+		*b = broker{segments: []log{{data(0, 0).Txn(7)}, rest}, lso: end, hw: end, policy: policy}
+	}
+}
+
 func duplicateList(p *partition) { p.AbortedTransactions = slices.Repeat(p.AbortedTransactions, 2) }
 
 func TestVerdicts(t *testing.T) {
@@ -377,6 +385,42 @@ func TestVerdicts(t *testing.T) {
 			name: "LSO stuck at a fence", change: fenced(10, data(11, 11).Txn(7), commit(12, 7), data(14, 14).Txn(8)),
 			want: audit.Fail, rule: "L-02", offset: 10,
 		},
+		{
+			name: "LSO at the only fence", change: fenced(10, data(11, 11)),
+			want: audit.Inconclusive, undecided: "a transaction may have begun",
+		},
+		{name: "LSO at a fence after an empty transaction", change: fenced(12, abort(11, 7), data(13, 13), data(14, 14).Txn(8)), want: audit.Pass},
+		{name: "LSO at a fence after compacted offsets", change: fenced(30, data(29, 29), data(31, 31).Txn(8)), want: audit.Pass},
+		{
+			name: "LSO at a fence in a transaction from before the window", from: 12,
+			change: fenced(30, data(11, 11).Txn(7), data(12, 29), data(31, 31).Txn(7), data(32, 32).Txn(8), commit(33, 7)),
+			want:   audit.Inconclusive, undecided: "a transaction may have begun",
+		},
+		{
+			name: "LSO stuck in compacted offsets", want: audit.Fail, rule: "L-02", offset: 10,
+			change: fenced(10, data(12, 12).Txn(7), commit(13, 7), data(14, 14).Txn(7)),
+		},
+		{
+			name: "LSO stuck in a gap, after a transaction without a fence", want: audit.Fail, rule: "L-02", offset: 12,
+			change: fenced(12, data(10, 10).Txn(7), commit(11, 7), data(13, 13), data(14, 14).Txn(8)),
+		},
+		{
+			name: "LSO in more offsets than there are transactions", change: fenced(10, data(15, 15).Txn(7)),
+			want: audit.Inconclusive, undecided: "a transaction may have begun",
+		},
+		{name: "fence at the end", change: func(b *broker) { b.hw++ }, want: audit.Inconclusive, undecided: "Fetch at offset 10: the broker returns no data at or above"},
+		{name: "no markers", change: unmarked("delete", data(2, 2)), want: audit.Inconclusive, undecided: "may remove markers"},
+		{name: "no markers and no ACL", change: unmarked("denied", data(2, 2)), want: audit.Inconclusive, undecided: "may remove markers"},
+		{
+			name: "markers only in a later epoch", change: unmarked("delete", data(2, 2).Txn(7).Epoch(5), commit(3, 7).Epoch(5)),
+			want: audit.Inconclusive, undecided: "may remove markers",
+		},
+		{name: "markers only in an aborted tail", change: func(b *broker) {
+			unmarked("delete", data(2, 2).Txn(7), abort(3, 7))(b)
+			b.aborted = []abortedTxn{{7, 2, 3}}
+		}, want: audit.Inconclusive, undecided: "may remove markers"},
+		{name: "marker lost to compaction", change: unmarked("compact", data(2, 2)), want: audit.Fail, rule: "U2b"},
+		{name: "marker lost after another", change: unmarked("delete", commit(1, 8), data(3, 3)), want: audit.Fail, rule: "U2b"},
 		{name: "stuck LSO", change: func(b *broker) { b.lso = 2 }, want: audit.Fail, rule: "L-02", offset: 2, undecided: "offsets 2 to 9: held back"},
 
 		{name: "compaction between the two reads", change: func(b *broker) {

@@ -53,9 +53,10 @@ type auditor struct {
 	stable []stableClaim // ascending
 	lso    int64         // the latest reported by Fetch
 
-	fences  fenceCount
-	markers markerWatch // has seen the batches since the latest reread
-	runs    abortRuns   // stays empty without [Options.Replicas]
+	fences   fenceCount
+	unmarked unmarkedPrefix
+	markers  markerWatch // has seen the batches since the latest reread
+	runs     abortRuns   // stays empty without [Options.Replicas]
 	// runProbesSpent is set once a run was left out because runProbes had reached maxRunProbes.
 	runProbes      int
 	runProbesSpent bool
@@ -66,7 +67,7 @@ func newAuditor(s source, onProgress func(offsets int64)) *auditor {
 	return &auditor{
 		source: s, onProgress: onProgress,
 		result: Result{Window: w}, position: w.From, counted: w.From, claims: map[claimKey]claim{}, lso: math.MaxInt64,
-		fences: fenceCount{firstFence: map[int64]int64{}},
+		fences: newFenceCount(),
 	}
 }
 
@@ -83,6 +84,9 @@ func (a *auditor) run(ctx context.Context) {
 	r := &a.result
 	if r.From < r.Until {
 		a.err = a.readWithRereads(ctx)
+	}
+	if a.unmarked.cause == maybeRemoved {
+		r.undecided(r.From, min(a.unmarked.end, r.Until), unmarkedReason)
 	}
 	switch {
 	case a.err != nil:
@@ -210,12 +214,10 @@ func (a *auditor) checkChunk(ctx context.Context) error {
 	}
 	a.ahead.estimateBacklog(chunk, a.result.Until)
 	a.compactedAway = a.compactedAway || a.chunks == 0 && chunk.compactedTail
+	a.fences.observe(chunk)
+	a.unmarked.observe(chunk)
 	if err := a.checkMarkers(ctx, chunk); err != nil {
 		return err
-	}
-	a.fences.next = max(a.fences.next, a.position) // earlier offsets are deleted or outside the window
-	for i := range chunk.all {
-		a.fences.observe(&chunk.all[i])
 	}
 	if a.options.Replicas {
 		for i := range chunk.all {

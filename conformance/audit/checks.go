@@ -339,6 +339,8 @@ func (a *auditor) checkOutcome(ctx context.Context, txn *model.Transaction) erro
 	switch {
 	case !wrong, txn.Outcome == model.Open:
 		return nil
+	case txn.Outcome == model.Aborted && a.excuseUnmarked(ctx, c.batch.Base):
+		return nil
 	case txn.Outcome == model.Aborted:
 		return a.refuteDelivery(ctx, c, txn.Marker)
 	}

@@ -93,6 +93,9 @@ func (a *auditor) checkStable(ctx context.Context, txn *model.Transaction, first
 	if c == nil || end < c.highWatermark {
 		return false, nil
 	}
+	if a.excuseUnmarked(ctx, txn.First) {
+		return true, nil
+	}
 	if err := a.requireUnchanged(ctx, &first); err != nil {
 		return false, err
 	}
@@ -143,6 +146,9 @@ func (a *auditor) checkLSOAdvances(ctx context.Context) error {
 	want := min(a.settled(), a.result.Until)
 	if len(a.result.Findings) > 0 || slices.ContainsFunc(a.result.TransientFindings, func(f Finding) bool { return f.Rule == "U2b" }) {
 		return nil // open may lack a transaction that was reported
+	}
+	if a.unmarked.cause == maybeRemoved {
+		return nil // or one that seemed to continue a transaction without a marker
 	}
 	if lso < a.result.From || lso <= a.logStart && lso > 0 {
 		return nil // the transaction may have begun before the window, or in deleted records

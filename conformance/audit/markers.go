@@ -81,7 +81,7 @@ func (w *markerWatch) evidence(d *txnData, b *model.Batch) string {
 func (a *auditor) checkMarkers(ctx context.Context, chunk *response) error {
 	for i := range chunk.all {
 		ended, evidence := a.markers.observe(&chunk.all[i], a.result.Until)
-		if evidence == "" {
+		if evidence == "" || a.excuseUnmarked(ctx, ended.last) {
 			continue
 		}
 		f, confirmed, err := a.confirmMissingMarker(ctx, ended, evidence)

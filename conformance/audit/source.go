@@ -141,7 +141,7 @@ func (s *source) retry(parent context.Context, to target, name string, request f
 // isRetriable includes the errors of no known class. A throttled Fetch has not failed, so
 // [source.receive] repeats it without a timeout.
 func (c *cluster) isRetriable(err error) bool {
-	if slices.Contains([]error{nil, errLeaderChanged, errLogChanged, errRecreated, broker.ErrThrottled}, err) {
+	if slices.Contains([]error{nil, errLeaderChanged, errLogChanged, errRecreated, errOpenTail, broker.ErrThrottled}, err) {
 		return false
 	}
 	if broker.IsPermanent(err) {
@@ -245,7 +245,7 @@ func (r *response) contains(b *model.Batch) bool {
 // that ends at the high watermark.
 func (s *source) receive(ctx context.Context, spec fetchSpec, heldBackAt int64) (r *response, err error) {
 	var size int
-	var series broker.EmptySeries
+	var series emptySeries
 	attempt := func(ctx context.Context) error {
 		p, received, err := s.takeOrFetch(ctx, spec)
 		if err != nil {

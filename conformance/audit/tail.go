@@ -1,8 +1,10 @@
 package audit
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -10,11 +12,16 @@ import (
 	"example.com/readcommitted/internal/broker"
 )
 
+// openTailWait replaces [Options.Timeout] for empty responses at or above the LSO. Those offsets are not in tiered
+// storage. If they are fences, data comes only once a producer writes.
+const openTailWait = 3 * time.Second
+
 var (
-	errNoData = errors.New("the broker returns no data below the end offset; tiered storage may be slow or throttled")
-	errLost   = errors.New("the broker returns no data below the end offset, although the topic is not tiered")
-	errDenied = errors.New("the broker returns no data below the end offset; " + broker.TailDeniedReason)
-	errLocal  = errors.New("the broker returns no data below the end offset, although the offset is in its local log")
+	errOpenTail = errors.New("the broker returns no data at or above the LSO; an open transaction may have only its fence so far, so try again")
+	errNoData   = errors.New("the broker returns no data below the end offset; tiered storage may be slow or throttled")
+	errLost     = errors.New("the broker returns no data below the end offset, although the topic is not tiered")
+	errDenied   = errors.New("the broker returns no data below the end offset; " + broker.TailDeniedReason)
+	errLocal    = errors.New("the broker returns no data below the end offset, although the offset is in its local log")
 )
 
 // asDebugger sends ListOffsets with the replica ID that makes a follower respond. It needs no further ACL.
@@ -27,13 +34,20 @@ func (d asDebugger) Request(ctx context.Context, req kmsg.Request) (kmsg.Respons
 	return d.to.Request(ctx, req)
 }
 
+// emptySeries is the consecutive empty responses to one request.
+type emptySeries struct {
+	broker.EmptySeries
+	since time.Time
+}
+
 // explainEmpty returns nil if compaction has removed all records from the fetch offset
 // to the high watermark. Tiered storage also sends empty responses, so they prove that
 // only together with other evidence.
-func (s *source) explainEmpty(ctx context.Context, series *broker.EmptySeries, r *response) error {
+func (s *source) explainEmpty(ctx context.Context, series *emptySeries, r *response) error {
 	if r.HighWatermark <= r.FetchOffset {
 		return errNoData
 	}
+	series.since = cmp.Or(series.since, time.Now())
 	if series.Add() {
 		query := broker.TailQuery{TopicPartition: s.key(), LeaderEpoch: s.epoch, Offset: r.FetchOffset}
 		to := s.toTarget()
@@ -42,7 +56,10 @@ func (s *source) explainEmpty(ctx context.Context, series *broker.EmptySeries, r
 		}
 		series.Tail = broker.CheckTails(ctx, to, []broker.TailQuery{query})[0]
 	}
+	unstable := 0 <= r.LastStableOffset && r.LastStableOffset <= r.FetchOffset
 	switch {
+	case unstable && series.Tail != broker.TailLocal && time.Since(series.since) >= openTailWait:
+		return errOpenTail
 	case series.Tail == broker.TailDenied:
 		return errDenied
 	case series.Tail == broker.TailUnproven:
