@@ -22,6 +22,7 @@ type fenceLedger struct {
 	open       map[int64]bool
 	lastMarker map[int64]int64 // by producer ID, like open
 
+	holes     int            // runs of missing offsets
 	unclaimed missingOffsets // by any transaction
 	spare     missingOffsets // unclaimed by those that certainly began since the start
 
@@ -39,6 +40,9 @@ func newFenceLedger(from int64) *fenceLedger {
 func (l *fenceLedger) reach(end int64) {
 	if end-l.next > int64(maxUnclaimed-len(l.unclaimed)) {
 		l.refuted = true
+	}
+	if l.next < end {
+		l.holes++
 	}
 	for ; !l.refuted && l.next < end; l.next++ {
 		l.unclaimed = append(l.unclaimed, l.next)

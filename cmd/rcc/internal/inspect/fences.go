@@ -18,6 +18,9 @@ const (
 	// fenceLookBack is the number of offsets before a scan whose transactions must have fences too. It grows
 	// by lookBackGrowth while those offsets give no evidence either way.
 	fenceLookBack, lookBackGrowth = 1000, 16
+	// minFenceHoles is the number of separate holes that are evidence in a part of a log. Among long transactions,
+	// a single loss often precedes the only one that begins in that part.
+	minFenceHoles = 3
 	// fenceLookAhead is the number of offsets after a scan in which its fences must find their transactions.
 	fenceLookAhead = 100_000
 )
@@ -55,7 +58,7 @@ func (l *live) explainedByFences(ctx context.Context, scanned *fenceLedger) bool
 		if !l.balance(ctx, wider, end) {
 			return false
 		}
-		if wider.showsFences() || wider.from == l.sampled.start {
+		if wider.showsFences() && wider.holes >= minFenceHoles || wider.from == l.sampled.start {
 			return wider.showsFences()
 		}
 	}
@@ -75,7 +78,8 @@ func (l *live) balance(ctx context.Context, ledger *fenceLedger, end int64) bool
 	}}
 	cur.Consume = func(f *leader.Fetched) (err error) {
 		cur.Next, err = batches.read(f.RecordBatches, cur.Next) // the rest of the response can still refute it
-		if balanced || ledger.refuted {
+		// With only a few holes, a later transaction may still show that this broker writes no fences.
+		if balanced && ledger.holes >= minFenceHoles || ledger.refuted {
 			cur.End = cur.Next
 		}
 		cur.Grow()

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -53,6 +54,9 @@ func TestFencesAreToldFromLosses(t *testing.T) {
 		"lost marker among fences":      {"F1 T1 - F1 T1 C1", 1, unknown},
 		"lost marker without fences":    {"N T1 - T1 T2 C1 C2", 1, unknown},
 		"lost marker of a long one":     {"N " + long + "- T1 T2 C1 C2", fenceLookBack + 1, unknown},
+		"lost marker among long ones":   {"T2 " + long + "C2 T1 - T1 T2 C1 C2", fenceLookBack + 3, unknown},
+		"lost record after a long one":  {long + "C1 - T1 C1", fenceLookBack + 2, unknown},
+		"later one without a fence":     {"N - T1 C1 T1 C1", 1, unknown},
 		"earlier one without a fence":   {"T1 C1 - T2 C2", 2, unknown},
 		"hole before the last marker":   {"F1 T1 - C1 T1 C1", 1, unknown},
 		"lost record before its marker": {"N - C1", 1, unknown},
@@ -83,6 +87,22 @@ func TestFenceIsClaimedAfterTheSampledEnd(t *testing.T) {
 		require.Contains(t, scanResult(t, c, tg, func() { write(bt.Data(3, 3).Txn(1)) }), "2 plain, 1 gaps")
 		require.NoError(t, tg.problems.Err())
 	})
+}
+
+func TestFenceAtTheEndIsNotAwaitedForLong(t *testing.T) {
+	head, empty := batches(bt.Data(0, 2)), fetched{LastStableOffset: 3, HighWatermark: 4}
+	for want, responses := range map[string][]fetched{
+		"only its fence": {head, empty},
+		"4 plain":        {head, empty, empty, empty, empty, batches(bt.Data(3, 3))},
+	} {
+		kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+			tg := fourRecords(t, c, "delete")
+			respond(c, responses...)
+			began := time.Now()
+			require.Contains(t, scanResult(t, c, tg, func() {}), want)
+			require.Less(t, time.Since(began), 5*time.Second)
+		})
+	}
 }
 
 // A log with fences balances from every offset, and no longer once it has lost a batch.

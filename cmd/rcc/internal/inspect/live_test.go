@@ -23,7 +23,7 @@ import (
 type fetched = kmsg.FetchResponseTopicPartition
 
 func batches(entries ...bt.Entry) fetched {
-	return fetched{HighWatermark: 4, RecordBatches: bt.Log(entries).Bytes()}
+	return fetched{HighWatermark: 4, LastStableOffset: 4, RecordBatches: bt.Log(entries).Bytes()}
 }
 
 // fourRecords creates a topic with four batches of 100 kB.
