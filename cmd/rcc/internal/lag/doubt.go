@@ -1,6 +1,8 @@
 package lag
 
 import (
+	"slices"
+
 	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/internal/pass"
 )
@@ -26,6 +28,14 @@ func (t *tail) fetchOffset() int64 {
 // scan applies a response that covers fetchOffset, and returns the end of the batches that it has read.
 func (t *tail) scan(scanner *pass.Scanner, fetched *leader.Fetched, replicaFetchBytes int) (end int64) {
 	listed := pass.Options{Offset: t.next, ReadUncommitted: t.uncommitted, KeepControl: true, Aborted: true}
+	if t.unconfirmed {
+		t.unconfirmed = false
+		second := scanner.Scan(listed, fetched.RecordBatches, fetched.AbortedTransactions)
+		t.found = len(second.Kept) > 0 && second.Kept[0].First() == t.next
+		if t.found {
+			return second.Next
+		}
+	}
 	o := listed
 	if !t.dated {
 		o.Hold = pass.Hold{Below: t.lso, ReplicaFetchBytes: replicaFetchBytes, OutcomeOnly: true}
@@ -46,6 +56,13 @@ func (t *tail) scan(scanner *pass.Scanner, fetched *leader.Fetched, replicaFetch
 		return end
 	}
 	t.err = t.account(result)
+	if t.found && !t.dated && !t.uncommitted && lacksMarker(result.Kept, t.next) {
+		// A Fetch that races with Kafka's cleaner can omit any aborted transaction from its list. A monitor
+		// would keep the wrong result until the group commits again.
+		t.found = false
+		t.unconfirmed = true
+		return end
+	}
 	if t.found || t.next != result.Next || t.doubt == nil && !result.Undecided.Pending() {
 		return end
 	}
@@ -62,6 +79,13 @@ func (t *tail) scan(scanner *pass.Scanner, fetched *leader.Fetched, replicaFetch
 		t.doubt.found = committed.found
 	}
 	return end
+}
+
+// lacksMarker reports whether the kept batch at an offset is transactional, and no marker of its producer follows.
+func lacksMarker(kept []pass.Kept, offset int64) bool {
+	i := slices.IndexFunc(kept, func(k pass.Kept) bool { return k.Last >= offset })
+	b := kept[i].Batch
+	return b.IsTransactional() && !slices.ContainsFunc(kept[i:], func(k pass.Kept) bool { return k.Control && k.Batch.ProducerID() == b.ProducerID() })
 }
 
 // acceptDoubted takes the first record of the doubted transaction, if its first response had one.

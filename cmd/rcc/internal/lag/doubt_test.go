@@ -96,3 +96,30 @@ func TestDoubtfulTransactionBeforeACompactedTailIsReadable(t *testing.T) {
 	s.finish()
 	require.True(t, doubtful.found)
 }
+
+// Producer 8 ends the doubt about producer 7, and the markers are in a later response.
+func TestUnlistedTransactionNeedsTwoResponses(t *testing.T) {
+	records := batchtest.Log{batchtest.Data(0, 0).Txn(6), batchtest.Data(1, 1).Txn(7), batchtest.Data(2, 2).Txn(8)}
+	markers := batchtest.Log{batchtest.Abort(3, 6), batchtest.Abort(4, 7), batchtest.Abort(5, 8)}
+	short, whole := batchtest.Aborted(6, 0), batchtest.Aborted(6, 0, 7, 1, 8, 2)
+	start := func() (*search, *tail) {
+		s, group := newSearch(new(leader.Partition), 6), &tail{end: 6, lso: 6}
+		s.add(group)
+		require.NoError(t, s.consume(&leader.Fetched{RecordBatches: records.Bytes(), AbortedTransactions: short}))
+		require.False(t, group.found)
+		require.EqualValues(t, 1, s.Next)
+		require.EqualValues(t, minFetchBytes, s.Size)
+		return s, group
+	}
+
+	s, group := start()
+	require.NoError(t, s.consume(&leader.Fetched{RecordBatches: records[1:].Bytes(), AbortedTransactions: short}))
+	require.True(t, group.found)
+
+	s, group = start()
+	for _, response := range []batchtest.Log{records[1:], markers} {
+		require.NoError(t, s.consume(&leader.Fetched{RecordBatches: response.Bytes(), AbortedTransactions: whole}))
+	}
+	require.False(t, group.found)
+	require.Equal(t, []int64{6, 3, 3}, []int64{group.next, group.aborted, group.markers})
+}

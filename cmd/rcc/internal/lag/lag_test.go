@@ -62,6 +62,7 @@ func TestClassify(t *testing.T) {
 	marker := func(offset int64) []byte { return batchtest.Commit(offset, 7).Bytes() }
 	afterGap := func(raw []byte) [][]byte { return [][]byte{raw, raw} } // the second confirms it
 	doubtful := batchtest.Data(1, 2).Txn(7).Bytes()
+	overlapping := batchtest.Log{batchtest.Data(1, 1).Txn(7), batchtest.Data(2, 2).Txn(8)}.Bytes()
 	for name, tt := range map[string]struct {
 		responses [][]byte
 		want      string
@@ -73,6 +74,7 @@ func TestClassify(t *testing.T) {
 		"partly compacted":   {afterGap(batchtest.Data(0, 3).Keep(2).Bytes()), "^lagging$"},
 		"corrupt":            {afterGap(batchtest.Flip(marker(3), -1)), "^unknown"},
 		"unlisted abort":     {[][]byte{batchtest.Log{batchtest.Data(1, 2).Txn(7), batchtest.Abort(3, 7)}.Bytes()}, "^caught up: 1 marker, 2 aborted records$"},
+		"no marker in sight": {[][]byte{overlapping, overlapping}, "^lagging$"},
 		"late commit":        {[][]byte{doubtful, marker(3)}, "^lagging$"},
 		"late abort":         {[][]byte{doubtful, batchtest.Abort(3, 7).Bytes(), doubtful, batchtest.Abort(3, 7).Bytes()}, "^caught up: 1 marker, 2 aborted records$"},
 		"corrupt marker":     {[][]byte{doubtful, batchtest.Flip(marker(3), -1)}, "^lagging$"},

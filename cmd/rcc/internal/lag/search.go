@@ -68,10 +68,10 @@ func (s *search) consume(fetched *leader.Fetched) error {
 		t.served()
 		t.bytes += int64(len(fetched.RecordBatches))
 		covered = max(covered, t.scan(&scanner, fetched, s.replicaFetchBytes))
-		s.Rewound = s.Rewound || !t.found && t.fetchOffset() < from
+		s.Rewound = s.Rewound || t.unconfirmed || !t.found && t.fetchOffset() < from
 		if t.err == nil && !t.found && t.next < t.end && t.bytes < maxTailBytes {
 			unfinished = append(unfinished, t)
-			long = long || i == 0
+			long = long || i == 0 && !t.unconfirmed
 		}
 	}
 	if long {
@@ -88,16 +88,17 @@ func (s *search) consume(fetched *leader.Fetched) error {
 // finish ends the tails that the read left undecided.
 func (s *search) finish() {
 	for _, t := range s.tails {
-		switch {
-		case !s.EmptyTail:
-		case t.doubt != nil && t.doubt.undecided.Pending(): // no marker is left, so the list decides
+		t.err = s.Err
+		if !s.EmptyTail {
+			continue
+		}
+		t.served()
+		t.unconfirmed = false
+		if t.doubt != nil && t.doubt.undecided.Pending() { // no marker is left, so the list decides
 			t.doubt.undecided = t.doubt.undecided.TrustList()
 			t.acceptDoubted()
-			t.served()
-		default:
+		} else {
 			t.next = s.End
-			t.served()
 		}
-		t.err = s.Err
 	}
 }

@@ -52,6 +52,8 @@ type tail struct {
 	found     bool
 	timestamp int64  // of the record that was found, in Unix milliseconds; negative if unknown
 	doubt     *doubt // nil until a transaction at next was in doubt, and once a record is found
+	// unconfirmed is set if one response has shown a deliverable record at next, but not its marker.
+	unconfirmed bool
 	// The offsets before next:
 	markers, aborted int64
 	deleted          int64 // by retention, before the search had passed them
@@ -95,6 +97,7 @@ func (t *tail) resume(p *leader.Partition, collection int) {
 		t.next = p.LogStart
 		t.doubt = nil
 		t.found = false
+		t.unconfirmed = false
 	}
 }
 
@@ -103,6 +106,7 @@ func (t *tail) restart(logStart int64) {
 	t.next = max(t.start, min(t.next, logStart))
 	t.found = false
 	t.doubt = nil
+	t.unconfirmed = false
 	t.markers = 0
 	t.aborted = 0
 }
@@ -135,6 +139,7 @@ func (t *tail) account(result pass.Result) error {
 		return errors.New("the broker's list of aborted transactions contradicts the log")
 	}
 	t.end = min(t.lso, t.end+max(0, firstOffsetOf(result)-t.next)) // compacted offsets cost nothing
+	next := min(result.Next, t.end)
 	for _, k := range result.Kept {
 		switch {
 		case k.First() >= t.end, k.Last < t.next:
@@ -147,18 +152,20 @@ func (t *tail) account(result pass.Result) error {
 			t.timestamp, t.found = firstRecord(k)
 		}
 		if t.found {
-			t.next = max(t.next, k.First())
-			t.doubt = nil
-			return nil
+			next = max(t.next, k.First())
+			break
 		}
 	}
-	next := min(result.Next, t.end)
 	for _, b := range result.Aborted {
-		if b.BaseOffset() < t.end && b.LastOffset() >= t.next {
+		if b.BaseOffset() < next && b.LastOffset() >= t.next {
 			t.aborted += min(int64(b.RecordCount()), min(b.LastOffset()+1, next)-max(b.BaseOffset(), t.next))
 		}
 	}
 	t.next = next
+	if t.found {
+		t.doubt = nil
+		return nil
+	}
 	return result.Err
 }
 
