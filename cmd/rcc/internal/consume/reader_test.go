@@ -97,6 +97,24 @@ func TestReadEndsByPosition(t *testing.T) {
 	}
 }
 
+func TestReassignedPartitionKeepsItsEnd(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		consumer, err := rcconsumer.New(c.Options()...)
+		require.NoError(t, err)
+		defer consumer.Close()
+		r := newReader(consumer, nil, byOffset, io.Discard, 0)
+		r.member = &membership{app: cli.NewApp(nil, io.Discard, io.Discard), consumer: consumer}
+		r.addAssigned([]offsetRange{{topic: "orders", until: 5}})
+
+		// Meanwhile the log grows, and another member commits.
+		for _, committed := range []int64{4, 5} {
+			r.removePartitions([]removedPartition{{topic: "orders"}})
+			r.addAssigned([]offsetRange{{topic: "orders", from: committed, until: 9}})
+			require.Equal(t, committed == 5, r.finished())
+		}
+	})
+}
+
 func TestReadPrintsRecordsBeforeTheError(t *testing.T) {
 	corrupt := errors.New("batch is corrupt")
 	src := &fakeSource{polls: []fakePoll{{offsets: []int64{4, 5}, next: 6, stable: 9, err: corrupt}}}
