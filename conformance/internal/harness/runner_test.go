@@ -96,6 +96,22 @@ func TestTimeLimitIsInconclusive(t *testing.T) {
 	require.Less(t, r.Duration, 30*time.Second)
 }
 
+// lateTimer is a context whose timer has yet to fire.
+type lateTimer struct {
+	context.Context //nolint:containedctx // it is a context
+	deadline        time.Time
+}
+
+func (c lateTimer) Deadline() (time.Time, bool) { return c.deadline, true }
+
+func TestRequestCutOffByTheTimeLimitDoesNotBlameTheBroker(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		s := harnesstest.NewCase(func(t *harness.T) { t.Fetch(t.NewPartition(), 0, harness.FetchSpec{MaxWait: time.Minute}) })
+		r := harnesstest.Run(lateTimer{t.Context(), time.Now().Add(time.Second)}, t, c, nil, s).Results[0]
+		require.Equal(t, harness.CauseTimeLimit, r.Cause, r.Reason)
+	})
+}
+
 func TestRepeatedFindingsAreCollapsed(t *testing.T) {
 	r := harnesstest.RunCase(t, harnesstest.NewCase(func(t *harness.T) {
 		t.Precondition(true, "")

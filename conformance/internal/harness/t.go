@@ -314,7 +314,7 @@ func (t *T) conclude(end *Stop) {
 		r.downgradeAssertions()
 		r.Cause = cmp.Or(r.Cause, t.unmetCause)
 	}
-	if r.Outcome == Inconclusive && errors.Is(t.ctx.Err(), context.DeadlineExceeded) {
+	if r.Outcome == Inconclusive && t.pastDeadline() {
 		r.Reason = "time limit exceeded: " + r.Reason
 		r.Cause = CauseTimeLimit
 	}
@@ -322,6 +322,13 @@ func (t *T) conclude(end *Stop) {
 	if r.Outcome != Inconclusive {
 		r.Cause = ""
 	}
+}
+
+// pastDeadline goes by the clock. The sockets have the context's deadline too, and on a busy machine
+// they time out before the context has an error, which would put the blame on the broker.
+func (t *T) pastDeadline() bool {
+	deadline, limited := t.ctx.Deadline()
+	return limited && !time.Now().Before(deadline)
 }
 
 // report adds a finding to the result.

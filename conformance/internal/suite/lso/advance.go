@@ -53,7 +53,7 @@ var advanceCases = []*harness.Case{
 		Run:          overlapEnded,
 	},
 	{
-		ID: "L-15", Name: "no-starvation", Class: harness.Live, Profile: harness.Standard, Typical: 4 * time.Second,
+		ID: "L-15", Name: "no-starvation", Class: harness.Live, Profile: harness.Standard, Typical: 4 * time.Second, Limit: 3 * time.Minute,
 		Requirement:  "the last stable offset advances after each commit even if another transaction is always open",
 		Consequence:  "consumers receive no records as long as short transactions keep overlapping",
 		Precondition: "at each check, one transaction had its marker and the next was open",
