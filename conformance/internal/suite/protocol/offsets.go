@@ -28,10 +28,10 @@ func uncommittedHasNoList(t *harness.T) {
 // emptyList implements P-03.
 func emptyList(t *harness.T) {
 	p := t.NewPartition()
-	t.WriteNonTransactional(p, 3)
+	end := t.WriteNonTransactional(p, 3) + 3
 	t.TryWaitStable(p)
 	a, _ := t.FetchNonEmpty(p, 0, harness.FetchSpec{Isolation: model.ReadCommitted})
-	t.Precondition(a.End() == 3, "the response ends at offset %d", a.End())
+	t.Precondition(a.End() == end, "the response ends at offset %d", a.End())
 	t.ExpectAs(harness.Must, len(a.AbortedTxns) == 0, p, 0, a.DescribeRequest()+": no aborted transactions", "aborted "+model.FormatAbortedTxns(a.AbortedTxns))
 	t.Expect(!a.AbortedTxnsNull, p, 0, a.DescribeRequest()+": an empty aborted transactions list", "null")
 }
@@ -71,8 +71,9 @@ func midBatchOffset(t *harness.T) {
 // boundaryOffsets implements P-05.
 func boundaryOffsets(t *harness.T) {
 	p := t.NewPartition()
-	t.WriteNonTransactional(p, 1)
-	stable := t.WriteNonTransactional(p, 1) + 1
+	deleted := t.WriteNonTransactional(p, 1)
+	kept := t.WriteNonTransactional(p, 1)
+	stable := kept + 1
 	w := t.NewProducer()
 	end := w.Write(p, 3) + 3
 	ok := wantNoData(t, t.FetchUncommitted(p, end))
@@ -85,15 +86,15 @@ func boundaryOffsets(t *harness.T) {
 	}
 	wantOutOfRange(t, t.FetchCommitted(p, end+1))
 	wantOutOfRange(t, t.FetchUncommitted(p, end+1))
-	t.DeleteRecords(p, 1)
+	t.DeleteRecords(p, kept)
 	start := t.ListOffset(p, model.ReadUncommitted, harness.EarliestTimestamp)
-	t.Precondition(start == 1, "the earliest offset of %s is %d", p, start)
-	if start != 1 {
+	t.Precondition(start == kept, "the earliest offset of %s is %d", p, start)
+	if start != kept {
 		return
 	}
-	wantOutOfRange(t, t.FetchCommitted(p, 0))
-	wantOutOfRange(t, t.FetchUncommitted(p, 0))
-	for _, a := range t.FetchRange(p, 1, stable, harness.FetchSpec{Isolation: model.ReadCommitted}) {
+	wantOutOfRange(t, t.FetchCommitted(p, deleted))
+	wantOutOfRange(t, t.FetchUncommitted(p, deleted))
+	for _, a := range t.FetchRange(p, kept, stable, harness.FetchSpec{Isolation: model.ReadCommitted}) {
 		t.WantBatchesUpTo(a, stable)
 	}
 	w.Commit()
@@ -152,12 +153,14 @@ func uncommittedShowsAll(t *harness.T) {
 // smallLimit implements P-13.
 func smallLimit(t *harness.T) {
 	p := t.NewPartition()
+	var offsets []int64
 	for range 3 {
-		t.WriteNonTransactional(p, 2)
+		base := t.WriteNonTransactional(p, 2)
+		offsets = append(offsets, base, base+1)
 	}
 	t.TryWaitStable(p)
 	for _, isolation := range []int8{model.ReadCommitted, model.ReadUncommitted} {
-		for offset := range int64(6) {
+		for _, offset := range offsets {
 			wide, _ := t.FetchNonEmpty(p, offset, harness.FetchSpec{Isolation: isolation})
 			t.Precondition(len(wide.Batches) > 0, "no data at offset %d of %s", offset, p)
 			a, ok := t.FetchNonEmpty(p, offset, harness.FetchSpec{Isolation: isolation, PartitionMaxBytes: 1})
@@ -200,10 +203,10 @@ const zeroWaits = 5
 // zeroWait implements P-15.
 func zeroWait(t *harness.T) {
 	p := t.NewPartition()
-	t.WriteNonTransactional(p, 3)
+	end := t.WriteNonTransactional(p, 3) + 3
 	t.TryWaitStable(p)
 	a, _ := t.FetchNonEmpty(p, 0, harness.FetchSpec{Isolation: model.ReadCommitted})
-	t.Precondition(a.End() == 3, "the response ends at offset %d", a.End())
+	t.Precondition(a.End() == end, "the response ends at offset %d", a.End())
 	observed := ""
 	for tries := 0; tries < zeroWaits; {
 		req := t.FetchRequest(p, 0, harness.FetchSpec{Isolation: model.ReadCommitted, ZeroWait: true})
@@ -211,7 +214,7 @@ func zeroWait(t *harness.T) {
 		switch rp := model.FindPartition(resp, p.Index); {
 		case rp != nil && wire.IsRetriable(rp.ErrorCode):
 			t.RefreshLeader(p)
-			t.WaitHighWatermark(p, 3)
+			t.WaitHighWatermark(p, end)
 			continue
 		case rp == nil:
 			observed = "a response without the topic"

@@ -77,6 +77,12 @@ func (l *replicatedLog) truncate(catchUp bool) bool {
 	if !written || !elected || len(l.Visible(end, end+truncatedRecords)) == 0 {
 		return false
 	}
+	// A fence was replicated before the pause, so it survives and rightly holds back the LSO.
+	if t.IsOpenFence(p, t.LSO(p)) {
+		t.Notef("the truncated transaction began with a batch that is never served, so it is aborted")
+		open.EndTxn(false)
+		t.WaitMarker(p, open.ID, 1)
+	}
 	t.Notef("brokers %d, the old leader, and %d truncated their logs to offset %d", leader, third, end)
 	return true
 }
@@ -104,7 +110,7 @@ func quorumLeader(t *harness.T) int32 {
 }
 
 // beginTxnAvoiding returns a producer that can write to p while the broker is paused, or nil. Its
-// transaction stays open until the cleanup, so no marker helps a replica to forget it.
+// transaction normally stays open until the cleanup, so no marker helps a replica to forget it.
 func beginTxnAvoiding(t *harness.T, p model.Partition, broker int32) *harness.Producer {
 	for range coordinatorAttempts {
 		w := t.NewUninitializedProducer(t.NewTransactionalID(), harness.DefaultTxnTimeout)

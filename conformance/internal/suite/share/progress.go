@@ -13,7 +13,7 @@ func startInsideAbortedBatch(t *harness.T) {
 		q := newQueue(t, queueOptions{})
 		q.NewProducer().WriteTxn(false, 2)
 		q.WriteNonTransactional(1)
-		move(q, 1)
+		move(q, q.Txns[0].Offsets[1])
 		q.join().drain()
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"example.com/readcommitted/conformance/internal/harness"
 )
 
-// writeInterleaved appends 20 offsets: a committed and an aborted transaction that overlap, and
+// writeInterleaved appends a committed and an aborted transaction that overlap, and
 // then one with the opposite outcome from each of the two producers.
 func (q *queue) writeInterleaved() {
 	a, b := q.NewProducer(), q.NewProducer()
@@ -52,14 +52,15 @@ func openTransaction(t *harness.T) {
 
 // startInside runs G-03. G-10 has a start inside an aborted batch.
 func startInside(t *harness.T) {
-	const insideCommittedBatch, secondAbortedBatch = 1, 7
-	for _, start := range []int64{insideCommittedBatch, secondAbortedBatch} {
+	insideCommittedBatch := func(q *queue) int64 { return q.Txns[0].Offsets[1] }
+	secondAbortedBatch := func(q *queue) int64 { return q.Txns[1].Offsets[3] }
+	for _, start := range []func(*queue) int64{insideCommittedBatch, secondAbortedBatch} {
 		for _, move := range startMovers {
 			q := newQueue(t, queueOptions{})
 			q.writeInterleaved()
-			move(q, start)
+			move(q, start(q))
 			q.join().drain()
-			t.Precondition(!q.received[0], "%s did not start at offset %d", q.group.Name, start)
+			t.Precondition(!q.received[q.Txns[0].Offsets[0]], "%s did not start at offset %d", q.group.Name, q.start)
 		}
 	}
 }
@@ -87,7 +88,7 @@ func recordLimits(t *harness.T) {
 		m := q.join()
 		m.limit = limit
 		m.acquire(func() {})
-		t.Precondition(!limit.Exact || len(m.held) <= int(limit.Records), "a limit of %d records acquired %d", limit.Records, len(m.held))
+		t.Precondition(!limit.Exact || len(q.received) <= int(limit.Records), "a limit of %d records acquired %d", limit.Records, len(q.received))
 		m.drain()
 	}
 }
@@ -166,12 +167,13 @@ func compaction(t *harness.T) {
 	write(a, "k5")
 	a.Commit()
 
+	first := q.Txns[0].Offsets[0]
 	if !t.WaitUntil(t.Scale(harness.CleanerTimeout), "the log cleaner", func() bool {
-		head := t.Fetch(q.Partition, 0, harness.FetchSpec{PartitionMaxBytes: 1})
+		head := t.Fetch(q.Partition, first, harness.FetchSpec{PartitionMaxBytes: 1})
 		if head.ErrorCode == kerr.OffsetOutOfRange.Code { // a cleaner may advance the log start offset
 			return true
 		}
-		return len(head.Batches) > 0 && (head.Batches[0].Base > 0 || head.Batches[0].Count < 3)
+		return len(head.Batches) > 0 && (head.Batches[0].Base > first || head.Batches[0].Count < 3)
 	}) {
 		t.InconclusiveCausef(harness.CausePrecondition, "%s was not compacted", q.Partition)
 	}

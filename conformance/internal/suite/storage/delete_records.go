@@ -58,17 +58,17 @@ func deletePastOpen(t *harness.T, commit bool) {
 	p := t.NewPartition()
 	w := t.NewProducer()
 	w.Write(p, 2)
-	t.WriteNonTransactional(p, 1)
+	second := t.WriteNonTransactional(p, 1)
 	third := w.Write(p, 2)
-	t.WriteNonTransactional(p, 1)
-	t.WaitHighWatermark(p, third+3)
-	for _, below := range []int64{third - 1, third} {
+	last := t.WriteNonTransactional(p, 1)
+	t.WaitHighWatermark(p, last+1)
+	for _, below := range []int64{second, third} {
 		t.DeleteBelow(p, below)
 		a := t.FetchCommitted(p, below)
 		t.WantNoError(a)
 		t.Expect(a.LastStableOffset >= below, p, a.LastStableOffset, fmt.Sprintf("%s: LSO >= log start offset %d", a.DescribeRequest(), below),
 			fmt.Sprintf("LSO %d", a.LastStableOffset))
-		t.WantHighWatermark(a, third+3)
+		t.WantHighWatermark(a, last+1)
 		t.WantNoBatches(a)
 	}
 	deleteIntoOpenBatch(t, p, third+1)
@@ -79,7 +79,7 @@ func deletePastOpen(t *harness.T, commit bool) {
 		return
 	}
 	t.WantTxnOutcome(t.ReadLog(p), gen, harness.TxnOutcomeOf(commit))
-	left := []int64{third + 1, third + 2}
+	left := []int64{third + 1, last}
 	if !commit {
 		left = left[1:]
 	}
