@@ -10,7 +10,7 @@ import (
 )
 
 // Dialect simulates a broker that differs from Apache Kafka but gives every consumer the same
-// records. It needs a cluster of one broker.
+// records.
 type Dialect struct {
 	Name string
 	// NewFault returns the rewriting of the traffic, with fresh state.
@@ -21,6 +21,7 @@ type Dialect struct {
 var (
 	NamedFences    = Dialect{"named fences", func() Fault { return newFences(true) }}
 	UnnamedFences  = Dialect{"unnamed fences", func() Fault { return newFences(false) }}
+	Gaps           = Dialect{"gaps", newGaps} // in a stack, after fences
 	RaisedLists    = Dialect{"raised lists", func() Fault { return onCommitted(raiseFirstOffsets) }}
 	LargeResponses = Dialect{"large responses", raiseByteLimits}
 	WholeBatches   = Dialect{"whole batches", func() Fault { return onFetch(func(f fetchPartition) { f.serve(f.batches()) }) }}

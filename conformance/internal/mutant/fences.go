@@ -4,7 +4,7 @@ import (
 	"math"
 	"slices"
 	"sort"
-	"time"
+	"sync"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -14,33 +14,49 @@ import (
 // fences begins each transaction with a plain record that it never serves. It writes that record
 // at AddPartitionsToTxn, or under transaction version 2 before the first Produce.
 type fences struct {
-	named      bool // the LSO, the lists and DescribeProducers give the fence's offset
-	logs       *mirrors
+	named bool // the LSO, the lists and DescribeProducers give the fence's offset
+	logs  *mirrors
+
+	mu         sync.Mutex // never held while waiting for a mirror
 	partitions map[*mirror]*fencedLog
-	epochs     map[int64]int16 // the latest that the coordinator has issued, by producer ID
+	written    map[int64][]*fencedLog // the partitions that may have a fence, by producer ID
+	epochs     map[int64]int16        // the latest that the coordinator has issued, by producer ID
 }
 
-// fencedLog holds the fences of one partition.
+// fencedLog holds the fences of one partition. The mirror's lock guards them.
 type fencedLog struct {
 	*mirror
-	isFence    map[int64]bool    // by offset
 	byProducer map[int64][]int64 // ascending offsets
 	begun      map[producerIDAndEpoch]bool
 }
 
 func newFences(named bool) Fault {
-	d := &fences{named: named, logs: newMirrors(), partitions: map[*mirror]*fencedLog{}, epochs: map[int64]int16{}}
+	d := &fences{named: named, logs: newMirrors(), partitions: map[*mirror]*fencedLog{}, written: map[int64][]*fencedLog{}, epochs: map[int64]int16{}}
 	return d.logs.attach(Fault{
-		Keys:    []kmsg.Key{kmsg.InitProducerID, kmsg.AddPartitionsToTxn, kmsg.Produce, kmsg.EndTxn, kmsg.Fetch, kmsg.ListOffsets, kmsg.DescribeProducers},
+		Keys:    []kmsg.Key{kmsg.InitProducerID, kmsg.AddPartitionsToTxn, kmsg.Produce, kmsg.EndTxn, kmsg.Fetch, kmsg.ShareFetch, kmsg.ListOffsets, kmsg.DescribeProducers},
 		Request: d.onRequest, Response: d.onResponse,
 	})
 }
 
 func (d *fences) in(m *mirror) *fencedLog {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	if d.partitions[m] == nil {
-		d.partitions[m] = &fencedLog{mirror: m, isFence: map[int64]bool{}, byProducer: map[int64][]int64{}, begun: map[producerIDAndEpoch]bool{}}
+		d.partitions[m] = &fencedLog{mirror: m, byProducer: map[int64][]int64{}, begun: map[producerIDAndEpoch]bool{}}
 	}
 	return d.partitions[m]
+}
+
+func (d *fences) raiseEpoch(producerID int64, epoch int16) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.epochs[producerID] = max(d.epochs[producerID], epoch)
+}
+
+func (d *fences) isStale(producer producerIDAndEpoch) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return producer.epoch < d.epochs[producer.id]
 }
 
 func (d *fences) onRequest(c *Call) {
@@ -50,16 +66,7 @@ func (d *fences) onRequest(c *Call) {
 			d.beginImplicitly(c, req)
 		}
 	case *kmsg.FetchRequest:
-		// A fence must not end a long poll.
-		for _, topic := range req.Topics {
-			for i := range topic.Partitions {
-				p := &topic.Partitions[i]
-				l := d.in(d.logs.of(topic.Topic, topic.TopicID, p.Partition))
-				for l.isFence[p.FetchOffset] {
-					p.FetchOffset++
-				}
-			}
-		}
+		d.logs.skipHidden(req)
 	}
 }
 
@@ -73,9 +80,11 @@ func (d *fences) beginImplicitly(c *Call, req *kmsg.ProduceRequest) {
 			// The broker will reject an old epoch, so no marker would follow its fence.
 			producer := b.producer()
 			l := d.in(d.logs.of(topic.Topic, topic.TopicID, p.Partition))
-			if !l.begun[producer] && producer.epoch >= d.epochs[producer.id] {
-				l.begin(c, producer)
+			l.mu.Lock()
+			if !l.begun[producer] && !d.isStale(producer) {
+				d.begin(c, l, producer)
 			}
+			l.mu.Unlock()
 		}
 	}
 }
@@ -83,27 +92,34 @@ func (d *fences) beginImplicitly(c *Call, req *kmsg.ProduceRequest) {
 func (d *fences) onResponse(c *Call) {
 	switch resp := c.Response.(type) {
 	case *kmsg.InitProducerIDResponse:
-		d.epochs[resp.ProducerID] = max(d.epochs[resp.ProducerID], resp.ProducerEpoch)
+		d.raiseEpoch(resp.ProducerID, resp.ProducerEpoch)
 		if resp.ErrorCode == 0 {
 			d.dropOrphans(c, resp.ProducerID)
 		}
 	case *kmsg.EndTxnResponse:
-		d.epochs[resp.ProducerID] = max(d.epochs[resp.ProducerID], resp.ProducerEpoch)
+		d.raiseEpoch(resp.ProducerID, resp.ProducerEpoch)
 	case *kmsg.AddPartitionsToTxnResponse:
 		req := c.Request.(*kmsg.AddPartitionsToTxnRequest)
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
 				if p.ErrorCode == 0 {
-					d.in(d.logs.byName(topic.Topic, p.Partition)).begin(c, producerIDAndEpoch{req.ProducerID, req.ProducerEpoch})
+					l := d.in(d.logs.byName(topic.Topic, p.Partition))
+					l.mu.Lock()
+					d.begin(l.atLeader(c), l, producerIDAndEpoch{req.ProducerID, req.ProducerEpoch})
+					l.mu.Unlock()
 				}
 			}
 		}
 	case *kmsg.FetchResponse:
 		d.logs.eachFetched(c, func(f fetchPartition, m *mirror) { d.rewriteFetch(c, f, d.in(m)) })
+	case *kmsg.ShareFetchResponse:
+		hideFromShareFetch(c)
 	case *kmsg.ListOffsetsResponse:
 		eachListedOffset(c, func(p listedOffset) {
 			if d.named && p.timestamp == -1 {
 				l := d.in(d.logs.byName(p.topic, p.Partition))
+				l.mu.Lock()
+				defer l.mu.Unlock()
 				l.catchUp(c)
 				if got := upstreamByName(c, p.topic, p.Partition).read(model.ReadUncommitted, l.log.End); got != nil {
 					p.Offset = min(p.Offset, max(got.LogStartOffset, l.lso(l.log.End)))
@@ -120,13 +136,15 @@ func (d *fences) onResponse(c *Call) {
 // dropOrphans ends the fences that have no marker after InitProducerId. That request can overtake a
 // Produce whose fence is already written, and the broker then knows of no transaction to abort.
 func (d *fences) dropOrphans(c *Call, producerID int64) {
-	for _, l := range d.partitions {
-		if l.beginOf(producerID, math.MaxInt64) == math.MaxInt64 {
-			continue
-		}
-		l.catchUp(c)
+	d.mu.Lock()
+	written := d.written[producerID]
+	d.mu.Unlock()
+	for _, l := range written {
+		l.mu.Lock()
+		l.catchUp(l.atLeader(c))
 		orphan := l.beginOf(producerID, math.MaxInt64)
 		l.byProducer[producerID] = slices.DeleteFunc(l.byProducer[producerID], func(fence int64) bool { return fence >= orphan })
+		l.mu.Unlock()
 	}
 }
 
@@ -134,10 +152,12 @@ func (d *fences) nameInProducers(resp *kmsg.DescribeProducersResponse) {
 	for _, topic := range resp.Topics {
 		for _, p := range topic.Partitions {
 			l := d.in(d.logs.byName(topic.Topic, p.Partition))
+			l.mu.Lock()
 			for i := range p.ActiveProducers {
 				a := &p.ActiveProducers[i]
 				a.CurrentTxnStartOffset = l.beginOf(a.ProducerID, a.CurrentTxnStartOffset)
 			}
+			l.mu.Unlock()
 		}
 	}
 }
@@ -146,7 +166,7 @@ func (d *fences) rewriteFetch(c *Call, f fetchPartition, l *fencedLog) {
 	if d.named {
 		f.LastStableOffset = min(f.LastStableOffset, max(f.LogStartOffset, l.lso(f.HighWatermark)))
 	}
-	l.hide(c, f, func(b model.Batch) bool { return l.isFence[b.Base] })
+	l.hide(c, f, isHidden)
 	if !d.named || !f.readCommitted {
 		return
 	}
@@ -192,46 +212,19 @@ func (l *fencedLog) lso(highWatermark int64) int64 {
 	return lowest
 }
 
-// produceByName limits the Produce version to those with topic names.
-type produceByName struct{ *kmsg.ProduceRequest }
-
-// MaxVersion returns the highest version that kgo may use.
-func (produceByName) MaxVersion() int16 { return 11 }
-
 // begin writes a fence, unless the producer's previous one has no marker yet.
-func (l *fencedLog) begin(c *Call, producer producerIDAndEpoch) {
-	l.catchUp(c)
+func (d *fences) begin(leader *Call, l *fencedLog, producer producerIDAndEpoch) {
+	d.mu.Lock()
+	if !slices.Contains(d.written[producer.id], l) {
+		d.written[producer.id] = append(d.written[producer.id], l)
+	}
+	d.mu.Unlock()
+	l.catchUp(leader)
 	if l.beginOf(producer.id, l.log.End) < l.log.End {
 		return
 	}
-	// A compacted topic needs a key.
-	fence := model.ProduceBatch{ProducerID: -1, Epoch: -1, BaseSequence: -1, Keys: [][]byte{[]byte("fence")}, Values: [][]byte{{}}}
-	if n := len(l.log.Batches); n > 0 {
-		fence.Timestamp = time.UnixMilli(l.log.Batches[n-1].MaxTimestamp) // so that no lookup by time finds it
+	if fence, ok := l.writeHidden(leader); ok {
+		l.byProducer[producer.id] = append(l.byProducer[producer.id], fence)
+		l.begun[producer] = true
 	}
-	raw, err := fence.Encode()
-	if err != nil {
-		return
-	}
-	partition := kmsg.NewProduceRequestTopicPartition()
-	partition.Partition = l.log.Partition.Index
-	partition.Records = raw
-	topic := kmsg.NewProduceRequestTopic()
-	topic.Topic = l.log.Partition.Topic
-	topic.Partitions = append(topic.Partitions, partition)
-	req := kmsg.NewPtrProduceRequest()
-	req.Acks = -1
-	req.TimeoutMillis = 10_000
-	req.Topics = append(req.Topics, topic)
-	resp, ok := c.Forward(produceByName{req}).(*kmsg.ProduceResponse)
-	if !ok {
-		return
-	}
-	eachProduceResult(resp, func(p *kmsg.ProduceResponseTopicPartition) {
-		if p.ErrorCode == 0 {
-			l.isFence[p.BaseOffset] = true
-			l.byProducer[producer.id] = append(l.byProducer[producer.id], p.BaseOffset)
-			l.begun[producer] = true
-		}
-	})
 }

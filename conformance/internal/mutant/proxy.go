@@ -27,7 +27,7 @@ import (
 )
 
 // Fault modifies requests and responses to simulate one bug. Either callback
-// may be nil. The proxy never runs callbacks concurrently.
+// may be nil. The proxy runs one callback at a time, except those of dialects with mirrors.
 type Fault struct {
 	// Request may modify the request. If it sets Call.Response, the request is not
 	// forwarded to the broker.
@@ -36,6 +36,8 @@ type Fault struct {
 	Response func(*Call)
 	// Keys lists the APIs that the callbacks apply to.
 	Keys []kmsg.Key
+
+	concurrent bool // the callbacks have their own locks
 }
 
 // Call is a request and its response passing through the proxy.
@@ -48,6 +50,7 @@ type Call struct {
 	// returns nil if the request fails.
 	Forward func(kmsg.Request) kmsg.Response
 
+	proxy   *Proxy
 	pending pending
 	delay   time.Duration // of the response; other calls go on meanwhile
 }
@@ -61,9 +64,8 @@ type Cluster interface {
 
 // Proxy is a fault-injecting Kafka proxy.
 type Proxy struct {
-	cluster  Cluster
-	fault    Fault
-	upstream *kgo.Client
+	cluster Cluster
+	fault   Fault
 
 	faultMu chanlock.Mutex // serializes the fault's callbacks
 
@@ -71,21 +73,23 @@ type Proxy struct {
 	listeners map[int32]net.Listener
 	addresses map[int32]string // real broker addresses by node ID
 	open      map[net.Conn]bool
+	idle      []*kgo.Client // for extra requests
 	closed    bool
 	running   sync.WaitGroup
 }
 
 // New starts a proxy for the cluster. The caller must close it.
 func New(ctx context.Context, cluster Cluster, fault Fault) (*Proxy, error) {
-	upstream, err := kgo.NewClient(kgo.SeedBrokers(cluster.Addrs()...), kgo.Dialer(cluster.Dial))
+	p := &Proxy{
+		cluster: cluster, fault: fault,
+		listeners: map[int32]net.Listener{}, addresses: map[int32]string{}, open: map[net.Conn]bool{},
+	}
+	upstream, err := p.borrowClient()
 	if err != nil {
 		return nil, err
 	}
-	p := &Proxy{
-		cluster: cluster, fault: fault, upstream: upstream,
-		listeners: map[int32]net.Listener{}, addresses: map[int32]string{}, open: map[net.Conn]bool{},
-	}
 	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, upstream)
+	p.returnClient(upstream)
 	if err != nil {
 		p.Close()
 		return nil, err
@@ -136,7 +140,28 @@ func (p *Proxy) Close() {
 	}
 	p.mu.Unlock()
 	p.running.Wait()
-	p.upstream.Close()
+	for _, client := range p.idle {
+		client.Close()
+	}
+}
+
+// borrowClient returns a client that no other call uses, because a broker handles one request of
+// a connection at a time.
+func (p *Proxy) borrowClient() (*kgo.Client, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.idle) == 0 {
+		return kgo.NewClient(kgo.SeedBrokers(p.cluster.Addrs()...), kgo.Dialer(p.cluster.Dial))
+	}
+	client := p.idle[0]
+	p.idle = p.idle[1:]
+	return client, nil
+}
+
+func (p *Proxy) returnClient(client *kgo.Client) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.idle = append(p.idle, client)
 }
 
 // listenFor records a broker's real address and returns its proxy address,

@@ -42,7 +42,7 @@ func (c *proxyConn) relayRequests() {
 		if err != nil || len(frame) < 8 {
 			return
 		}
-		call := &Call{Broker: c.broker, Forward: c.forward}
+		call := c.proxy.newCall(c.broker)
 		call.pending.header = header{
 			int16(binary.BigEndian.Uint16(frame)), int16(binary.BigEndian.Uint16(frame[2:])), int32(binary.BigEndian.Uint32(frame[4:])),
 		}
@@ -74,9 +74,7 @@ func (c *proxyConn) mutateRequest(call *Call, frame []byte) []byte {
 	if c.proxy.fault.Request == nil || !slices.Contains(c.proxy.fault.Keys, kmsg.Key(call.pending.key)) {
 		return frame
 	}
-	c.proxy.faultMu.Lock()
-	c.proxy.fault.Request(call)
-	c.proxy.faultMu.Unlock()
+	c.proxy.apply(c.proxy.fault.Request, call)
 	if call.Response != nil {
 		call.Response.SetVersion(call.pending.version)
 		return nil
@@ -128,9 +126,7 @@ func (c *proxyConn) relayResponses() {
 func (c *proxyConn) respond(call *Call, resp kmsg.Response) error {
 	call.Response = resp
 	if c.proxy.fault.Response != nil && slices.Contains(c.proxy.fault.Keys, kmsg.Key(call.pending.key)) {
-		c.proxy.faultMu.Lock()
-		c.proxy.fault.Response(call)
-		c.proxy.faultMu.Unlock()
+		c.proxy.apply(c.proxy.fault.Response, call)
 	}
 	time.Sleep(call.delay)
 	c.proxy.rewriteAddresses(call.Response)
@@ -142,13 +138,29 @@ func (c *proxyConn) respond(call *Call, resp kmsg.Response) error {
 	return writeFrame(c.client, call.Response.AppendTo(frame))
 }
 
-// forward implements Call.Forward.
-func (c *proxyConn) forward(req kmsg.Request) kmsg.Response {
-	resp, err := c.proxy.upstream.Broker(int(c.broker)).RetriableRequest(context.Background(), req)
-	if err != nil {
-		return nil
+// apply runs one of the fault's callbacks.
+func (p *Proxy) apply(callback func(*Call), call *Call) {
+	if !p.fault.concurrent {
+		p.faultMu.Lock()
+		defer p.faultMu.Unlock()
 	}
-	return resp
+	callback(call)
+}
+
+// newCall returns a call that has no request yet.
+func (p *Proxy) newCall(broker int32) *Call {
+	return &Call{Broker: broker, proxy: p, Forward: func(req kmsg.Request) kmsg.Response {
+		upstream, err := p.borrowClient()
+		if err != nil {
+			return nil
+		}
+		defer p.returnClient(upstream)
+		resp, err := upstream.Broker(int(broker)).RetriableRequest(context.Background(), req)
+		if err != nil {
+			return nil
+		}
+		return resp
+	}}
 }
 
 func (c *proxyConn) close() {
