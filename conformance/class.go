@@ -10,7 +10,8 @@ import (
 // Class is the requirement level of a scenario.
 type Class string
 
-// Scenario classes. A requirement with a deadline is Live, never Must.
+// Scenario classes. A requirement with a deadline is Live, never Must. A scenario of any
+// class fails if it also finds a violation of safety or liveness.
 const (
 	Must   Class = "MUST"   // safety; a violation is a failure
 	Live   Class = "LIVE"   // liveness; retried once with the timeout doubled

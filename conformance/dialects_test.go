@@ -2,10 +2,12 @@ package conformance
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -13,6 +15,7 @@ import (
 
 	"example.com/readcommitted/conformance/internal/harness"
 	"example.com/readcommitted/conformance/internal/harness/harnesstest"
+	"example.com/readcommitted/conformance/internal/model"
 	"example.com/readcommitted/conformance/internal/mutant"
 	"example.com/readcommitted/internal/kafkatest"
 )
@@ -24,6 +27,7 @@ var dialectStacks = []dialectStack{
 	{mutant.NamedFences},
 	{mutant.UnnamedFences},
 	{mutant.RaisedLists},
+	{mutant.NamedFences, mutant.Gaps},
 	{mutant.LargeResponses},
 	{mutant.WholeBatches},
 	{mutant.NoMarkers},
@@ -102,6 +106,9 @@ func TestDialectsKeepTheVerdicts(t *testing.T) {
 	control := run(t, nil, all)
 	for _, s := range dialectStacks {
 		t.Run(s.String(), func(t *testing.T) {
+			if s.has(mutant.Gaps) {
+				kafkatest.SkipIfSampling(t, "runs the standard profile")
+			}
 			ids := all
 			changesLog := s.has(mutant.NamedFences) || s.has(mutant.UnnamedFences) || s.has(mutant.NoMarkers)
 			if kafkatest.Sampling() && (len(s) > 1 || !changesLog) {
@@ -149,7 +156,7 @@ func TestFenceOfALostProduceEndsWithItsProducer(t *testing.T) {
 func TestRealDialectsPass(t *testing.T) {
 	kafkatest.SkipIfSampling(t, "runs the standard profile for each dialect")
 	c := kafkatest.Real(t, kafkatest.Config{Tools: true}) // an external cluster may have several brokers
-	for _, s := range []dialectStack{{mutant.NamedFences, mutant.RaisedLists}, {mutant.UnnamedFences, mutant.WholeBatches}, {mutant.NoMarkers}} {
+	for _, s := range []dialectStack{{mutant.NamedFences, mutant.RaisedLists}, {mutant.UnnamedFences, mutant.Gaps, mutant.WholeBatches}, {mutant.NoMarkers}} {
 		t.Run(s.String(), func(t *testing.T) {
 			for _, r := range s.run(t, c, mutant.Fault{}, "", dialectScenarios()).Results {
 				if r.Outcome != Skip {
@@ -209,31 +216,141 @@ func (s dialectStack) requireKilled(t *testing.T, c *kafkatest.Cluster, m mutant
 
 func TestFaultsAreDetectedWithoutMarkers(t *testing.T) {
 	t.Parallel()
-	// Below the dialect, swapped markers make it serve the aborted records and drop the committed ones.
-	swapped := mutant.Dialect{NewFault: func() mutant.Fault { return mutantFault(t, 17) }}
 	for _, tt := range []struct {
 		name    string
-		below   dialectStack
 		fault   mutant.Fault
 		bug     consumerBug
 		id      string
 		subject Subject
 	}{
-		{name: "wrong outcomes", below: dialectStack{swapped}, id: "A-01", subject: OfCluster},
+		{name: "lost batch", fault: withoutBatches(func(b model.Batch) bool { return b.Count > 1 }), id: "A-02", subject: OfCluster},
 		{name: "wrong LSO", fault: mutantFault(t, 10), id: "L-02", subject: OfCluster},
 		{name: "lost record", bug: losesRecord, id: "C-01", subject: OfClient("fake")},
 		{name: "altered value", bug: altersValue, id: "C-01", subject: OfClient("fake")},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
-				report := append(tt.below, mutant.NoMarkers).run(t, c, tt.fault, tt.bug, []string{tt.id})
+			kafkatest.Virtual(t, kafkatest.Config{Latency: 50 * time.Millisecond}, func(t *testing.T, c *kafkatest.Cluster) {
+				report := dialectStack{mutant.NoMarkers}.run(t, c, tt.fault, tt.bug, []string{tt.id})
 				r := report.Results[0]
 				require.True(t, r.Of(tt.subject, Fail), "%s %s\n%s", r.Outcome, r.Reason, formatFindings(r))
 				require.Contains(t, r.Facts[0], "serves no transaction markers")
-				for _, replayed := range report.Replay() {
-					require.NotEqual(t, Pass, replayed.Outcome, replayed.Finding.Observed)
+				saved, err := json.Marshal(report)
+				require.NoError(t, err)
+				var loaded Report
+				require.NoError(t, json.Unmarshal(saved, &loaded))
+				for _, replayed := range loaded.Replay() {
+					if f := replayed.Finding; f.Invariant != "" {
+						require.Equal(t, f.Outcome, replayed.Outcome, "%s: %s", f.Invariant, replayed.Reason)
+						if f.Invariant == "U13" {
+							require.Equal(t, f.Observed, replayed.Observed)
+						}
+					}
 				}
 			})
+		})
+	}
+}
+
+// onFetched edits each partition of each Fetch response.
+func onFetched(edit func(*kmsg.FetchResponseTopicPartition)) mutant.Fault {
+	return mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
+		for _, topic := range c.Response.(*kmsg.FetchResponse).Topics {
+			for i := range topic.Partitions {
+				edit(&topic.Partitions[i])
+			}
+		}
+	}}
+}
+
+func withoutBatches(lost func(model.Batch) bool) mutant.Fault {
+	return onFetched(func(p *kmsg.FetchResponseTopicPartition) {
+		batches, _, _ := model.Parse(p.RecordBatches)
+		p.RecordBatches = []byte{}
+		for _, b := range slices.DeleteFunc(batches, lost) {
+			p.RecordBatches = append(p.RecordBatches, b.Raw...)
+		}
+	})
+}
+
+func asLayer(fault mutant.Fault) mutant.Dialect {
+	return mutant.Dialect{NewFault: func() mutant.Fault { return fault }}
+}
+
+func TestMissingMarkersExcuseNoFault(t *testing.T) {
+	t.Parallel()
+	losesMarkers := asLayer(withoutBatches(func(b model.Batch) bool { return b.Control() }))
+	losesLists := asLayer(onFetched(func(p *kmsg.FetchResponseTopicPartition) { p.AbortedTransactions = nil }))
+	corrupted := false
+	corruptsOnce := asLayer(onFetched(func(p *kmsg.FetchResponseTopicPartition) {
+		if n := len(p.RecordBatches); n > 0 && !corrupted {
+			p.RecordBatches[n-2]++
+			corrupted = true
+		}
+	}))
+	for _, tt := range []struct {
+		name     string
+		broker   dialectStack
+		observed string // the probe commits 0, aborts 2, commits 4, and writes 6
+	}{
+		{"lost markers", dialectStack{losesMarkers}, "offsets 0 6 are delivered"},
+		{"lost markers and lists", dialectStack{losesMarkers, losesLists}, "offsets 0 2 4 6 are delivered"},
+		{"swapped outcomes", dialectStack{asLayer(mutantFault(t, 17)), mutant.NoMarkers}, "offsets 2 6 are delivered"},
+		{"corrupt batch before the probe", dialectStack{mutant.NoMarkers, corruptsOnce}, "FAIL U7"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			kafkatest.Virtual(t, kafkatest.Config{Latency: 100 * time.Millisecond}, func(t *testing.T, c *kafkatest.Cluster) {
+				r := tt.broker.run(t, c, mutant.Fault{}, "", []string{"M-01"}).Results[0]
+				require.Equal(t, Fail, r.Outcome, r.Why())
+				require.Contains(t, formatFindings(r), tt.observed)
+			})
+		})
+	}
+}
+
+// The emulation's own requests must not add up to a timeout.
+func TestFencesOfDifferentPartitionsDoNotWaitForEachOther(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{Latency: 500 * time.Millisecond}, func(t *testing.T, c *kafkatest.Cluster) {
+		opts := harnesstest.NewProxy(t, c, mutant.NamedFences.NewFault()).Options()
+		s := harnesstest.NewCase(func(t *harness.T) {
+			var steps []func()
+			for _, p := range t.NewPartitions(20) {
+				w := t.NewProducer()
+				steps = append(steps, func() { t.Precondition(w.Write(p, 1) > 0, "no fence") })
+			}
+			t.Concurrently(steps...)
+		})
+		s.Limit = time.Hour
+		r := harnesstest.Run(t.Context(), t, c, func(o *harness.Options) { o.ClientOpts = opts }, s).Results[0]
+		require.Equal(t, harness.Pass, r.Outcome, r.Reason)
+	})
+}
+
+// These families need several brokers, a log cleaner or tiered storage. The rest of family R takes too long.
+func TestRealDialectsPassOnThreeBrokers(t *testing.T) {
+	c := kafkatest.Real(t, kafkatest.Config{Nodes: 3, Racks: []string{"a", "b", "c"}, Private: true, Control: true, TieredStorage: true, TwoLogDirs: true})
+	dialects := dialectStack{mutant.NamedFences, mutant.Gaps, mutant.RaisedLists, mutant.WholeBatches}
+	for _, ids := range [][]string{{"S-03", "S-04", "S-08", "S-10"}, {"G"}, {"N"}, {"R-01", "R-06", "R-07", "R-08"}} {
+		t.Run(ids[0][:1], func(t *testing.T) {
+			var below mutant.Cluster = c
+			if ids[0] == "N" {
+				below = harnesstest.NewProxy(t, c, mutant.CorrectReplicas())
+			}
+			report, err := Run(t.Context(), Config{
+				Options: dialects.start(t, below, mutant.Fault{}).Options(), RunID: harnesstest.RunID(t),
+				Select: ids, Seed: 1, AllowAdmin: true, Hook: c.Local().Apply,
+				Observe: func(e Event) {
+					switch r := e.Result; {
+					case r == nil, r.Reason == ReasonNoShareGroups:
+					case r.ID == "G-10", r.ID == "G-11":
+						dialects.assertAccepted(t, *r, Fail) // a fence must not hide these faults of Apache Kafka
+					default:
+						t.Log(r.ID, r.Outcome, r.Duration, r.Facts)
+						dialects.assertAccepted(t, *r, Pass)
+					}
+				},
+			})
+			require.NoError(t, err)
+			require.Empty(t, report.Left)
 		})
 	}
 }

@@ -57,6 +57,10 @@ type PartitionLog struct {
 	End       int64  `json:"high_watermark"`
 	Whole     bool   `json:"whole"`                  // no records are missing from the start of the log
 	Batches   []byte `json:"batches_gzip,omitempty"` // gzip-compressed; nil if too large to save
+
+	// Visible replaces Batches if the cluster serves no markers. It holds the acknowledged
+	// batches that a read_committed consumer must get, gzip-compressed.
+	Visible []byte `json:"visible_batches_gzip,omitempty"`
 }
 
 // maxEvidenceBytes limits the compressed size of each response or log in a report.
@@ -77,11 +81,17 @@ func encodeResponse(v *model.FetchObservation) Answer {
 func encodeLog(l *model.Log) PartitionLog {
 	var raw []byte
 	for i := range l.Batches {
-		raw = append(raw, l.Batches[i].Raw...)
+		if visible := l.Outcome(i) == model.Committed || l.Outcome(i) == model.NonTransactional; visible || !l.Produced {
+			raw = append(raw, l.Batches[i].Raw...)
+		}
 	}
-	return PartitionLog{
-		Topic: l.Partition.Topic, Partition: l.Partition.Index, Start: l.Start, End: l.End, Whole: l.Complete, Batches: compress(raw),
+	out := PartitionLog{Topic: l.Partition.Topic, Partition: l.Partition.Index, Start: l.Start, End: l.End, Whole: l.Complete}
+	if l.Produced {
+		out.Visible = compress(raw) // in Batches, an older rcc would take them for open transactions
+	} else {
+		out.Batches = compress(raw)
 	}
+	return out
 }
 
 func (r *Result) findLog(p model.Partition) *PartitionLog {
@@ -149,7 +159,11 @@ func (a *Answer) decode(p model.Partition) (*model.FetchObservation, error) {
 
 // decode decodes the saved log for invariant checks.
 func (l *PartitionLog) decode() (*model.Log, error) {
-	raw, err := decompress(l.Batches)
+	saved := l.Batches
+	if l.Visible != nil {
+		saved = l.Visible
+	}
+	raw, err := decompress(saved)
 	if err != nil {
 		return nil, err
 	}
@@ -157,7 +171,11 @@ func (l *PartitionLog) decode() (*model.Log, error) {
 	if parseErr != nil {
 		return nil, parseErr
 	}
-	out := model.NewLog(model.Partition{Topic: l.Topic, Index: l.Partition}, l.Start, l.End, batches)
+	p := model.Partition{Topic: l.Topic, Index: l.Partition}
+	if l.Visible != nil {
+		return model.NewProducedLog(p, l.End, convertAll(batches, func(b model.Batch) model.ProducedBatch { return model.ProducedBatch{Batch: b} })), nil
+	}
+	out := model.NewLog(p, l.Start, l.End, batches)
 	out.Complete = l.Whole
 	return out, nil
 }

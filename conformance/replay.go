@@ -125,7 +125,7 @@ func (f *Finding) savedResponses() ([]*model.FetchObservation, error) {
 // none.
 func (r *Result) savedLog(f *Finding) (*model.Log, error) {
 	stored := r.findLog(model.Partition{Topic: f.Topic, Index: f.Partition})
-	if stored == nil || stored.Batches == nil {
+	if stored == nil || stored.Batches == nil && stored.Visible == nil {
 		return nil, nil
 	}
 	l, err := stored.decode()

@@ -3,6 +3,8 @@ package harness
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
+	"fmt"
 	"slices"
 	"sync/atomic"
 
@@ -15,12 +17,14 @@ import (
 // then check the delivered records against the acknowledged requests, and the others are skipped.
 //
 // One missing marker may be a fault, so only a separate probe decides that a cluster is markerless.
+// Even if all are missing, the broker may merely lose them, so the probe also looks for the filter.
 
 // markerProbe holds the result of that probe for a whole run.
 type markerProbe struct {
 	mu         chanlock.Mutex // held while the probe runs
 	attempts   int
 	decided    bool
+	harm       []Finding // set if the markers vanish and consumers get wrong records
 	markerless atomic.Bool
 }
 
@@ -28,42 +32,103 @@ type markerProbe struct {
 const maxMarkerProbes = 2
 
 const (
-	markerlessSkip = "the cluster serves no transaction markers, which this scenario reads"
-	markerlessNote = "the cluster serves no transaction markers, so the expected records are those that it acknowledged"
+	markerlessRequirement = "a cluster that serves no transaction markers still gives read_committed consumers exactly the committed records"
+	markerlessSkip        = "the cluster serves no transaction markers, which this scenario reads"
+	markerlessNote        = "the cluster serves no transaction markers, so the expected records are those that it acknowledged"
 )
 
-// probeMarkers finds out whether the cluster is markerless, unless that is known.
-func (r *Runner) probeMarkers(ctx context.Context, version TxnVersion) {
+// probeMarkers finds out whether the cluster is markerless, unless that is known. It returns a
+// finding if the cluster instead loses markers that consumers need.
+func (r *Runner) probeMarkers(ctx context.Context, version TxnVersion) []Finding {
 	probe := &r.markers
 	probe.mu.Lock()
 	defer probe.mu.Unlock()
-	if probe.decided || probe.attempts == maxMarkerProbes {
-		return
+	if probe.decided || len(probe.harm) > 0 || probe.attempts == maxMarkerProbes {
+		return probe.harm
 	}
 	probe.attempts++
-	r.runBody(ctx, &Case{ID: "M-00", Class: Info, Run: func(t *T) {
-		probe.markerless.Store(t.markersVanish())
+	t := r.runBody(ctx, &Case{ID: "M-00", Class: Info, Run: func(t *T) {
+		probe.markerless.Store(t.filtersWithoutMarkers())
 		probe.decided = true
 	}}, version, probe.attempts)
+	probe.harm = slices.DeleteFunc(t.result.Findings, func(f Finding) bool { return f.Requirement != markerlessRequirement })
+	return probe.harm
 }
 
-// markersVanish commits one transaction and aborts another. It reports whether the log comes to
-// lack both markers.
-func (t *T) markersVanish() bool {
+// filtersWithoutMarkers lets one producer commit, abort and commit. It reports whether the log comes
+// to lack the markers and the aborted record, and consumers get the others. If only the markers are
+// lost, the list of aborted transactions cannot separate the last two transactions.
+func (t *T) filtersWithoutMarkers() bool {
 	p := t.NewPartition()
 	w := t.NewProducer()
-	for _, commit := range []bool{true, false} {
-		w.Write(p, 1)
+	write := func(commit bool) int64 {
+		offset := w.Write(p, 1)
 		w.EndTxn(commit)
 		t.WaitStable(p)
+		return offset
 	}
+	before := write(true)
+	aborted := write(false)
+	after := write(true)
 	// A read that returns this record has passed the offsets of the markers. A wrong acknowledgement
 	// must not end the read before them.
-	acknowledged := t.WriteNonTransactional(p, 1)
-	end := max(acknowledged+1, t.HighWatermark(p))
+	plain := t.WriteNonTransactional(p, 1)
+	end := max(plain+1, t.HighWatermark(p))
+
+	want := []int64{before, after, plain}
 	return t.WaitUntil(t.Scale(SettleTimeout), "the removal of markers", func() bool {
-		return len(model.NewLog(p, 0, end, t.ReadBatches(p, 0, end)).Markers(w.ID)) == 0
+		l := model.NewLog(p, 0, end, t.ReadBatches(p, 0, end))
+		if len(l.Markers(w.ID)) > 0 {
+			return false
+		}
+		responses := t.FetchRange(p, 0, end, FetchSpec{Isolation: model.ReadCommitted})
+		t.requireDeliveredWithoutMarkers(p, responses, want)
+		atReadCommitted := model.NewLog(p, 0, end, BatchesOf(responses))
+		return !l.Serves(aborted, aborted+1) || !atReadCommitted.Serves(aborted, aborted+1)
 	})
+}
+
+// requireDeliveredWithoutMarkers fails the probe unless a consumer gets exactly the wanted offsets.
+func (t *T) requireDeliveredWithoutMarkers(p model.Partition, responses []FetchResult, want []int64) {
+	var got []int64
+	for _, a := range responses {
+		offsets, err := model.DeliveredOffsets(a.AbortedTxns, a.Batches, a.FetchOffset)
+		if err != nil {
+			t.Inconclusivef("reading %s at %d: %v", p, a.FetchOffset, err)
+		}
+		got = append(got, offsets...)
+	}
+	if slices.Equal(got, want) {
+		return
+	}
+	t.report(Finding{
+		Outcome: Fail, Topic: p.Topic, Partition: p.Index, Offset: -1,
+		Requirement: markerlessRequirement,
+		Consequence: "clients deliver aborted records or lose committed records",
+		Expected:    "after a commit, an abort, a commit and a plain record: offsets " + model.FormatOffsets(want),
+		Observed:    fmt.Sprintf("no markers, and offsets %s are delivered", model.FormatOffsets(got)),
+	})
+	t.Stop(Fail, "")
+}
+
+// failuresWithoutLog returns the violations that a missing marker cannot explain.
+func (r *Result) failuresWithoutLog() []Finding {
+	return slices.DeleteFunc(slices.Clone(r.Findings), func(f Finding) bool {
+		singleResponse := slices.ContainsFunc(model.Rules, func(rule model.Rule) bool { return rule.Name == f.Invariant && !rule.NeedsLog })
+		return f.Outcome != Fail || !singleResponse && f.Invariant != "U10"
+	})
+}
+
+// failWith adds failures from outside the attempt, if there are any.
+func (r *Result) failWith(failures []Finding) {
+	if len(failures) == 0 {
+		return
+	}
+	r.Findings = append(r.Findings, failures...)
+	r.Outcome = Fail
+	r.Reason = ""
+	r.Detail = ""
+	r.Cause = ""
 }
 
 // lacksMarker reports whether a transaction has no marker in l, although it is not what holds back the LSO.
@@ -111,13 +176,13 @@ func (w *Producer) recordProduced(p model.Partition, raw []byte, base int64, rec
 		return
 	}
 	i, retried := slices.BinarySearchFunc(state.produced, base, func(b model.ProducedBatch, base int64) int { return cmp.Compare(b.Base, base) })
-	parsed, _, _ := model.Parse(raw)
+	stored := slices.Clone(raw)
+	binary.BigEndian.PutUint64(stored, uint64(base)) // the CRC does not cover the base offset
+	parsed, _, _ := model.Parse(stored)
 	if retried || len(parsed) == 0 {
 		return
 	}
 	b := model.ProducedBatch{Batch: parsed[0]}
-	b.Base += base
-	b.Last += base
 	if w.Transactional() {
 		b.Txn = cmp.Or(t.producedTxns[w.TransactionalID], &model.ProducedTxn{Outcome: model.Open})
 		t.producedTxns[w.TransactionalID] = b.Txn

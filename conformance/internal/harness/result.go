@@ -249,8 +249,7 @@ func (r *Result) keepLogs(logs map[model.Partition]*model.Log) {
 	for i := range r.Findings {
 		f := &r.Findings[i]
 		l := logs[model.Partition{Topic: f.Topic, Index: f.Partition}]
-		// A replay could not recover the outcomes of a produced log.
-		if l != nil && !l.Produced && len(r.Logs) < maxLogs && !slices.Contains(r.Logs, l) {
+		if l != nil && len(r.Logs) < maxLogs && !slices.Contains(r.Logs, l) {
 			r.Logs = append(r.Logs, l)
 		}
 	}

@@ -301,13 +301,14 @@ func (r *Runner) RunAttempt(ctx context.Context, s *Case, version TxnVersion, at
 		return t.result
 	}
 	if t.markerMissing {
-		r.probeMarkers(ctx, version)
+		t.result.failWith(r.probeMarkers(ctx, version))
 	}
 	if !r.markers.markerless.Load() {
 		return t.result
 	}
-	// The findings rest on a log that lacks the outcomes.
+	// Most findings rest on a log that lacks the outcomes. The others may not happen again.
 	again := r.runBody(ctx, s, version, attempt).result
+	again.failWith(t.result.failuresWithoutLog())
 	again.Duration += t.result.Duration
 	again.Footprint.Add(*t.result.Footprint)
 	return again

@@ -186,7 +186,31 @@ func (r *Report) verdictText() string {
 	if len(r.Judgement.Expected) > 0 {
 		text += "; known failures: " + abbreviate(r.labels(r.Judgement.Expected))
 	}
-	return text + r.replicasText()
+	return text + r.noMarkersText() + r.replicasText()
+}
+
+// noMarkersText qualifies the verdict on a cluster without markers, which can pass although whole
+// families were skipped.
+func (r *Report) noMarkersText() string {
+	selected, skipped := map[string]int{}, map[string]int{}
+	var families []string // one for each skipped scenario
+	for i := range r.Results {
+		family := r.Results[i].ID[:1]
+		selected[family]++
+		if r.Results[i].Reason == conformance.ReasonNoMarkers {
+			skipped[family]++
+			families = append(families, family)
+		}
+	}
+	if len(families) == 0 {
+		return ""
+	}
+	var parts []string
+	for _, family := range cli.Unique(families) {
+		parts = append(parts, fmt.Sprintf("%s %d of %d", FamilyName(family), skipped[family], selected[family]))
+	}
+	return fmt.Sprintf("; NOT CHECKED, because the cluster serves no transaction markers: %d of %s (%s)",
+		len(families), cli.Plural(int64(len(r.Results)), "scenario"), strings.Join(parts, ", "))
 }
 
 // replicasText qualifies a profile's verdict on several brokers, whose replicas can differ.

@@ -317,3 +317,13 @@ func TestSummarySaysIfReplicasWereNotTested(t *testing.T) {
 	r.Cluster.Brokers = []int32{1}
 	require.NotContains(t, r.summaryLine(), text)
 }
+
+func TestSummarySaysWhatMissingMarkersLeftUnchecked(t *testing.T) {
+	r := New(&conformance.Report{Results: []conformance.Result{
+		{ID: "L-01", Class: conformance.Must, Outcome: conformance.Pass},
+		{ID: "F-01", Class: conformance.Must, Outcome: conformance.Skip, Reason: conformance.ReasonNoMarkers},
+		{ID: "F-02", Class: conformance.Must, Outcome: conformance.Pass},
+		{ID: "R-03", Class: conformance.Must, Outcome: conformance.Skip, Reason: conformance.ReasonNoHook},
+	}}, Options{})
+	require.Contains(t, r.Summary, "PASSED; NOT CHECKED, because the cluster serves no transaction markers: 1 of 4 scenarios ("+FamilyName("F")+" 1 of 2)")
+}
