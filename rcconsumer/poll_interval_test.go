@@ -163,3 +163,23 @@ func TestSubscriptionChangesWaitForTheRejoin(t *testing.T) {
 		require.Empty(t, c.Health().Reasons)
 	})
 }
+
+func TestPurgeLetsNoLostPartitionBeCommitted(t *testing.T) {
+	rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, "a", "b")
+		lost, markLost := context.WithCancel(t.Context())
+		defer markLost()
+		c := env.Consumer(rctest.InGroup(kgo.DisableAutoCommit(), rcconsumer.MaxPollInterval(2*time.Second),
+			rcconsumer.OnPartitionsLost(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
+				markLost()
+				time.Sleep(5 * time.Second) // of virtual time, during which the partition is lost but not closed
+			}))...)
+		records := rctest.Read(t, c, 2)
+		<-lost.Done()
+
+		c.PurgeTopicsFromConsuming(rctest.Topic)
+		require.ErrorIs(t, c.CommitRecords(t.Context(), records...), kerr.RebalanceInProgress)
+		env.Sleep(10 * time.Second)
+		require.EqualValues(t, -1, env.Committed(0))
+	})
+}

@@ -95,7 +95,8 @@ func (g *groupState) disown() {
 }
 
 func (g *groupState) revoke(lost bool) {
-	g.ownership = partitionRevoked
+	// A purge revokes a lost partition again. Its commit could then overwrite that of the next owner.
+	g.ownership = max(g.ownership, partitionRevoked)
 	if lost {
 		g.ownership = partitionLost
 	}
