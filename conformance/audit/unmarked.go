@@ -11,7 +11,7 @@ import (
 )
 
 const unmarkedReason = "transactions are followed by missing offsets instead of markers; this broker may remove markers, " +
-	"but on Apache Kafka they are lost (docs/brokers.md#markers)"
+	"but on Apache Kafka they are lost (docs/brokers.md#markers); a verdict on a compacted topic needs the DESCRIBE_CONFIGS ACL"
 
 // unmarkedPrefix is the part of the window before its first marker. A broker that keeps one marker keeps the later ones too.
 type unmarkedPrefix struct {
