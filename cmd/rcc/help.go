@@ -81,7 +81,37 @@ Examples:
 
 If the brokers' replica.fetch.max.bytes was ever raised, pass its highest value
 to consume, lag and exporter, or they can take aborted records for committed
-ones. See docs/consumer.md#omitted-transactions.`
+ones. See docs/consumer.md#omitted-transactions.
+
+Unused and unknown keys are errors with -X. In a file:
+  - A key that rcc does not use, such as acks, gets a note on stderr.
+  - A number outside franz-go's range gets the nearest value, and a note.
+  - Credentials or stores that security.protocol does not use get a warning, or
+    an error if the protocol is unset.
+  - An unsupported key, such as ssl.crl.location, is an error, unless
+    security.protocol is set and does not use it.
+  - An unknown ssl.*, sasl.* or security.* key is an error.
+
+Certificates:
+  - A broker's hostname must match a DNS subject alternative name (SAN), or the
+    common name if the certificate has none. The first label may have wildcards,
+    as in kafka-*.example.com. An IP address must match an IP SAN.
+  - Unlike Java, Go refuses a root that has expired or is not yet valid, a CA
+    with an Ed448 key, and SHA-1 on a broker's certificate or an intermediate.
+  - The handshake fails if Go cannot parse a certificate that the broker sends.
+
+Stores and cipher suites:
+  - Stores may be PEM, PKCS#12 or JKS, whatever their type says. PEM keys may be
+    encrypted, and a JKS trust store needs no password.
+  - Of several keys in a store, rcc presents the first that suits the broker's
+    request. One password must decrypt them all. An unusable entry is skipped
+    with a warning.
+  - If one PKCS#12 file is both the key store and the trust store, rcc also
+    trusts the CAs in the key's chain, which Java does not.
+  - ssl.cipher.suites takes Java's names or an OpenSSL cipher list, and skips
+    suites that Go lacks, such as DHE. A Java list without a TLS 1.3 suite
+    disables TLS 1.3, and one with only such suites requires it. Go cannot
+    restrict the suites within TLS 1.3, so rcc warns if the list tries to.`
 
 const syntaxHelp = `Values of flags:
   choice    in upper or lower case, with - or _: read_committed, READ-COMMITTED

@@ -1,7 +1,24 @@
 // Package progress describes the finished records beyond a partition's committed offset, so that the next
 // owner can skip them. It does no I/O, reads no clock and takes no lock.
 //
-// docs/architecture.md specifies the stored format. On any doubt, a description covers less.
+// On any doubt, a description covers less.
+//
+// # Format
+//
+// The stored format is "rcworker/1:" and the following bytes in unpadded standard base64. Numbers are
+// unsigned varints, and a CRC-32C has four big-endian bytes.
+//
+//  1. The topic ID, in 16 bytes, and the committed offset.
+//  2. The number of spans, and for each: its distance from the end of the previous one, its length and its
+//     leader epoch. The first counts from the committed offset.
+//  3. For each key, in the order of offsets: the CRC-32C of the key, and the distance of its first unfinished
+//     offset from the previous key's, or from the committed offset.
+//  4. The CRC-32C of all that.
+//
+// A record is finished if a span has its offset and epoch, unless its key is listed at or before its offset.
+// The hash also orders the keys, so a collision is safe. Metadata that is corrupt, or names another offset or
+// topic ID, covers nothing. A reader drops it when its position moves back, and writes none while a record
+// from before the move is unfinished. If the keys do not fit, the spans end earlier.
 package progress
 
 import (

@@ -203,7 +203,7 @@ func (a *Reader) requestConnections() (connections int) {
 	case connections == 0:
 		return 0
 	case !affordable:
-		// The quota has too little to spare. A run would get the ordinary connection throttled too.
+		// The quota has too little to spare. A run must stay below the quota, so it would gain too little for its logins, and could be slower than the fetcher.
 		env.reportNoReadAhead(aheadThrottled, a.broker, errAheadThrottled)
 		return 0
 	case !env.Pool.HasRoom():

@@ -1,5 +1,19 @@
 // Package exporter implements rcc exporter, which serves the results of rcc lag and
 // rcc txn blocked as Prometheus metrics.
+//
+// # Ages
+//
+// The exporter estimates the age of a group's next record from the LSOs of earlier collections, and dates
+// older offsets with ListOffsets by timestamp. It fetches records only if:
+//
+//   - the committed offset, or the end of its described lag, has not moved since the previous collection;
+//   - it first sees a partition that is quiet or nearly read;
+//   - ListOffsets suggests an older record than the estimate; or
+//   - the estimate falls, and the LSOs do not show that the group has caught up so far.
+//
+// A read that reaches --classify or --read-budget continues in the next collection. Its result is kept until
+// the committed offset moves, even if compaction removes the record. Without a read, an estimate can be too
+// low inside a burst of records, or drop when the group passes a timestamp in the future.
 package exporter
 
 import (
