@@ -4,6 +4,8 @@ import (
 	"errors"
 	"slices"
 	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // PostgreSQL's error codes. The first two characters are a class.
@@ -59,19 +61,32 @@ func isOutage(err error) bool {
 // isSchemaMismatch reports whether a statement does not fit the schema, so that its records need a migration or a new
 // release of the application. It omits the codes that a value can cause, such as 42601 for a malformed tsquery.
 func isSchemaMismatch(err error) bool {
-	return hasSQLState(err,
-		"0A000",                                  // a prepared statement's result has changed its type
-		"2200H",                                  // a sequence has reached its limit
-		"2F005",                                  // a trigger's function lacks a RETURN
-		"3F", "42P01", "42703", "42883", "42704", // a missing schema, table, column, function, type or constraint
+	if hasSQLState(err,
+		"0A000",                         // a prepared statement's result has changed its type
+		"3F", "42P01", "42703", "42883", // a missing schema, table, column or function
+	) {
+		return true // even from a RAISE, with which an application can ask for a retry
+	}
+	return !isAboutValue(err) && hasSQLState(err,
+		"2200H",          // a sequence has reached its limit
+		"2F005",          // a trigger's function lacks a RETURN
+		"42704",          // a missing type or constraint
 		"42702", "42725", // an ambiguous column or function
 		"42P10", "42803", // ON CONFLICT or GROUP BY relies on a key that is gone
-		"42804", "42846", "42P21", "42P22", // a column has another type or collation
+		"42804", "42846", "42P08", "42P21", "42P22", // a column has another type or collation
+		"42P13", // a function no longer returns the columns of its table
 		"428C9", // a column is generated
 		"42809", // an object is of another kind, such as a materialized view
 		"42P17", // a rule or a policy is recursive
 		"55000", // a view is not updatable, a key is deferrable, or a published table has no replica identity
 	)
+}
+
+// isAboutValue recognizes a bad record behind a code that usually means the schema. A trigger may raise 55000 for a closed
+// account, and an unknown language in to_tsvector causes 42704. Only the name of the server's routine shows that.
+func isAboutValue(err error) bool {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && slices.Contains([]string{"exec_stmt_raise", "get_ts_config_oid", "regconfigin"}, e.Routine)
 }
 
 // isOverload reports whether the same records may succeed later, and more likely in smaller transactions.

@@ -103,7 +103,7 @@ func (w *batchWrite) applyNext(ctx context.Context) error {
 	case isMissingGrant(cause), errors.Is(err, ErrTransactionEnded):
 		// Both stop Run. The cases below could reject a good record, or advise its skip.
 		return w.retry(cause)
-	case given == nil, isOutage(err), isOutage(cause):
+	case given == nil, isOutage(err), isOutage(errors.Join(cause, err)): // BadRecords hides the code, and only err shows a lost connection
 		// No record has caused it, whatever Apply has made of the error. Narrowing would end at a good record, and reject
 		// it.
 		return w.retry(err)

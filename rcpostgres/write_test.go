@@ -73,6 +73,8 @@ func TestWrite(t *testing.T) {
 			"hidden lock timeout": testHiddenLockTimeout,
 			"locked row":          testLockedRow,
 			"privileges":          testPrivileges,
+			"blame":               testRecordOrSchema,
+			"pooler":              testPoolerOutageInBadRecords,
 			"late check":          testCommitIsFoundAfterAnOutage,
 			"rebalance":           testCommitIsFoundAtARebalance,
 		} {
@@ -182,6 +184,30 @@ func testSizesAfterFailures(t *testing.T, server *servicetest.Postgres, driver s
 		}
 		require.Equal(t, "8", server.Exec("SELECT count(*) FROM payments; TABLE rejects"), failure)
 	}
+}
+
+func testRecordOrSchema(t *testing.T, server *servicetest.Postgres, driver string) {
+	for statement, rejects := range map[string]int64{
+		"SELECT to_tsvector('no_language', 'a')": 1,
+		raise("55000"):                           1,
+		raise("0A000"):                           0,
+		"INSERT INTO balances VALUES ('a', 1) ON CONFLICT ON CONSTRAINT missing DO NOTHING":                                          0,
+		"PREPARE p AS INSERT INTO payments VALUES ($1, $1, 1)":                                                                       0,
+		"CREATE FUNCTION f() RETURNS balances AS $$ SELECT 'a', 1.0 $$ LANGUAGE sql; ALTER TABLE balances ADD note text; SELECT f()": 0,
+	} {
+		w := newWriter(t, server, service{settings: []string{driver, allPermanent}, apply: atSix(func(exec execFunc) error { return exec(statement) })}, 5, 6)
+		err := w.attempt(t.Context())
+		require.Equal(t, rcworker.Stats{Handled: 1, Accepted: rejects}, w.Stats(), "%s: %v", statement, err)
+	}
+}
+
+func testPoolerOutageInBadRecords(t *testing.T, server *servicetest.Postgres, driver string) {
+	w := newWriter(t, server, service{settings: []string{driver}, apply: func(exec execFunc, records []*kgo.Record) error {
+		defer func() { _ = exec("ROLLBACK TO s; " + disconnect) }() // as PgBouncer does after that code
+		return rcworker.BadRecords{records[0]: exec("SAVEPOINT s; " + raise(protocolViolation))}
+	}}, 0, 1)
+	require.ErrorContains(t, w.attempt(t.Context()), protocolViolation)
+	require.Equal(t, 2, w.a.sizer.next(2))
 }
 
 func testPrivileges(t *testing.T, server *servicetest.Postgres, driver string) {
