@@ -7,6 +7,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -57,6 +58,13 @@ func sessionOf(conn *pgx.Conn) session {
 
 func isTxClosed(err error) bool {
 	return errors.Is(err, pgx.ErrTxClosed) || errors.Is(err, sql.ErrTxDone)
+}
+
+// mentionsEndedTx reports whether the end of the transaction has caused err. It compares texts, because BadRecords
+// and %v do not wrap the driver's error.
+func mentionsEndedTx(err error) bool {
+	texts := []string{pgx.ErrTxClosed.Error(), pgx.ErrTxCommitRollback.Error(), sql.ErrTxDone.Error(), "sql: statement is closed"}
+	return slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(err.Error(), text) })
 }
 
 var beginStatements = map[sql.IsolationLevel]string{
@@ -152,7 +160,11 @@ func (t *pgxTransaction) release(suspect bool) {
 // closedByPgx reports whether pgx has closed a working connection, because Apply has left rows open, or has queued a value
 // that cannot be encoded. Only the texts show that.
 func closedByPgx(err, endErr error) bool {
-	return strings.HasSuffix(endErr.Error(), "conn busy") || strings.Contains(err.Error(), "error preprocessing batch (build)")
+	return strings.HasSuffix(endErr.Error(), "conn busy") || isUnencodableBatch(err)
+}
+
+func isUnencodableBatch(err error) bool {
+	return strings.Contains(err.Error(), "error preprocessing batch (build)")
 }
 
 type sqlDatabase struct {

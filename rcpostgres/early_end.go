@@ -111,9 +111,9 @@ func (w *batchWrite) checkEnd(c *call, err error) error {
 	case c.state == txCommitted:
 		// The row is past records that may have no results. A retry would drop them as applied.
 		return w.stopAtEarlyEnd(w.committedError(c, err))
-	case c.state == txRolledBack && c.closed && (isOutage(err) || isOverload(err)):
-		// A final Commit has met a conflict, or a deferred Rollback has followed a deadlock. The driver has let no
-		// write through since, so a retry repeats nothing.
+	case c.state == txRolledBack && c.closed && c.err != nil && !mentionsEndedTx(c.err):
+		// A deferred Rollback has followed a failure, or a final Commit has met a conflict. The driver has let no
+		// write through since, so this is as good as the sink's own rollback.
 		return err
 	case c.state == txRolledBack:
 		// Each retry would repeat the writes that followed the rollback. And a Permanent may only be about the closed
@@ -130,7 +130,7 @@ func (w *batchWrite) checkEnd(c *call, err error) error {
 		c.err = err
 		w.a.failedCall = c
 	}
-	if c.closed && !errors.Is(err, errTimeout) {
+	if c.closed && !errors.Is(err, errTimeout) && !isUnencodableBatch(err) {
 		// Apply's own Rollback has hidden the lost connection from transact. A Permanent would reject a good record.
 		return fmt.Errorf("%w: %w", errConnectionLost, err)
 	}

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
+	"errors"
 	"io"
 	"regexp"
 	"strings"
@@ -109,6 +110,11 @@ func testCommitInApply(t *testing.T, b *bank, driver, commit string) {
 
 func testRollbackInApply(t *testing.T, b *bank, driver, rollback string) {
 	results := failuresInGo()
+	if rollback == callRollback { // see testRollbackAfterFailure for the others
+		results = map[string]func(execFunc) error{
+			"writes on": func(exec execFunc) error { return rcworker.Permanent(errors.New(exec("SELECT 1").Error())) },
+		}
+	}
 	results["success"] = func(exec execFunc) error {
 		if rollback == "ROLLBACK; BEGIN" {
 			return exec("INSERT INTO payments VALUES (10, 'a', 1)")
@@ -161,6 +167,28 @@ func testNoEarlyEnd(t *testing.T, b *bank, driver string) {
 			require.Equal(t, allTen, r.rows())
 			require.NotRegexp(t, "remove that commit|statement=", r.log())
 		})
+	}
+}
+
+func testRollbackAfterFailure(t *testing.T, server *servicetest.Postgres, driver string) {
+	for statement, want := range map[string]rcworker.Stats{
+		"SELECT 1":      {Handled: 2, Accepted: 1}, // the record is malformed
+		"SELECT 1/0":    {Handled: 2, Accepted: 1},
+		"TABLE missing": {Handled: 1},
+		raise("40P01"):  {},
+		callRollback:    {}, // too early, so the next statement fails
+	} {
+		w := newWriter(t, server, service{settings: []string{driver}, apply: func(exec execFunc, records []*kgo.Record) error {
+			err := atSix(func(exec execFunc) error { return cmp.Or(exec(statement), exec("SELECT 1"), io.EOF) })(exec, records)
+			if err == nil {
+				return nil
+			}
+			_ = exec(callRollback)
+			return rcworker.BadRecords{records[6-records[0].Offset]: err}
+		}}, 5, 6, 7)
+		err := w.attempt(t.Context())
+		require.Equal(t, want, w.Stats(), "%s: %v", statement, err)
+		require.Equal(t, statement == callRollback, w.status.earlyEndError() != nil, statement)
 	}
 }
 

@@ -33,6 +33,7 @@ var (
 	ErrNoStoredOffsets = errors.New("the group has commits in Kafka, but no row in kafka_offsets")
 	// ErrTransactionEnded means that Apply or Reject has rolled back the sink's transaction, or has committed it and then
 	// failed. After such a commit, a restart passes the whole batch, unless the statement has rewound it.
+	// A call of Tx.Rollback just before an error is returned does not cause it.
 	ErrTransactionEnded = errors.New("the sink's transaction was ended by Apply or Reject")
 )
 

@@ -75,6 +75,7 @@ func TestWrite(t *testing.T) {
 			"privileges":          testPrivileges,
 			"blame":               testRecordOrSchema,
 			"pooler":              testPoolerOutageInBadRecords,
+			"own rollback":        testRollbackAfterFailure,
 			"late check":          testCommitIsFoundAfterAnOutage,
 			"rebalance":           testCommitIsFoundAtARebalance,
 		} {
@@ -85,16 +86,22 @@ func TestWrite(t *testing.T) {
 	t.Run("open rows", func(t *testing.T) { testOpenRowsAreNoEarlyEnd(t, server) })
 }
 
+func queueUnencodable(ctx context.Context, tx pgx.Tx) error {
+	var batch pgx.Batch
+	batch.Queue("SELECT $1::integer", 1)
+	batch.Queue("SELECT $1::integer", int64(1<<40))
+	return tx.SendBatch(ctx, &batch).Close()
+}
+
 func testRecordClosesItsConnection(t *testing.T, server *servicetest.Postgres) {
 	for name, test := range map[string]struct {
 		fail func(context.Context, pgx.Tx) error
 		want rcworker.Stats
 	}{
-		"a value that cannot be encoded": {want: rcworker.Stats{Handled: 3, Accepted: 1}, fail: func(ctx context.Context, tx pgx.Tx) error {
-			var batch pgx.Batch
-			batch.Queue("SELECT $1::integer", 1)
-			batch.Queue("SELECT $1::integer", int64(1<<40))
-			return tx.SendBatch(ctx, &batch).Close()
+		"a value that cannot be encoded": {want: rcworker.Stats{Handled: 3, Accepted: 1}, fail: queueUnencodable},
+		"such a value and a Rollback": {want: rcworker.Stats{Handled: 3, Accepted: 1}, fail: func(ctx context.Context, tx pgx.Tx) error {
+			defer func() { _ = tx.Rollback(ctx) }()
+			return queueUnencodable(ctx, tx)
 		}},
 		"open rows": {want: rcworker.Stats{Handled: 3, Accepted: 1}, fail: func(ctx context.Context, tx pgx.Tx) error {
 			_ = tx.QueryRow(ctx, "SELECT 1")
