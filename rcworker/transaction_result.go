@@ -27,8 +27,8 @@ func (t *transactor) settle(txn *transaction, committed bool, err error, took ti
 		return nil
 	}
 	if refusal, ok := errors.AsType[*rcconsumer.StaleRecordsError](err); ok {
-		// These inputs are read again or were deleted, so their outputs can never be committed. The other partitions'
-		// outputs stay in the outbox for the next transaction.
+		// These inputs are read again, deleted or already committed, so their outputs must not be committed. The other
+		// partitions' outputs stay in the outbox for the next transaction.
 		t.dropStale(txn, refusal.Records)
 		return nil
 	}

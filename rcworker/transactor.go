@@ -24,7 +24,8 @@ const (
 	// idleInterval is the most time between transactions. One without inputs sends no request, unless it
 	// can commit past markers. It shows if the session has failed meanwhile.
 	idleInterval = 2 * time.Second
-	// The size limit of a transaction adapts to the link and the output topics, within these bounds.
+	// The size limit of a transaction adapts to the link and the output topics. Only the search for a rejected
+	// output takes it below the minimum.
 	initialTransactionBytes = 256 << 10
 	maxTransactionBytes     = 16 << 20
 	minSlowTransactionBytes = 64 << 10
