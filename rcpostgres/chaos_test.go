@@ -39,7 +39,8 @@ func TestRealChaos(t *testing.T) {
 
 	faults := map[string]int{}
 	ticks := time.Tick(100 * time.Millisecond)
-	for end := time.Now().Add(*chaosFor); (<-ticks).Before(end); {
+	const kindsOfFault = 3 // a busy machine makes few draws, and must not pass without faults
+	for end := time.Now().Add(*chaosFor); (<-ticks).Before(end) || len(faults) < kindsOfFault; {
 		b.pay(1 + random.IntN(20))
 		i, draw := random.IntN(len(members)), random.IntN(200)
 		require.True(t, members[i].Running(), "a member has exited by itself")

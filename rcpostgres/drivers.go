@@ -7,6 +7,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"math"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -40,10 +41,12 @@ type transaction interface {
 	release(suspect bool)
 }
 
-// session is what the server has reported with its latest response. It is zero if the connection is closed, or is not pgx's.
+// session is what the server has reported with its latest response. It has no report if the connection is closed, or is not pgx's.
 type session struct {
 	applicationName string
 	txStatus        byte
+	// fragile is set for lib/pq, where a query breaks the connection while the rows of an earlier one are open.
+	fragile bool
 }
 
 // Values of txStatus.
@@ -211,6 +214,7 @@ func (t *sqlTransaction) session() (s session) {
 		if stdlib, ok := driverConn.(interface{ Conn() *pgx.Conn }); ok {
 			s = sessionOf(stdlib.Conn())
 		}
+		s.fragile = reflect.TypeOf(driverConn).String() == "*pq.conn" // an import would add the driver to every user's build
 		return nil
 	})
 	return s

@@ -24,7 +24,7 @@ type txState int
 
 const (
 	// txUnknown means that the session cannot tell, and cannot commit either: a statement has failed, the time is
-	// up, or the connection is lost.
+	// up, the connection is lost, or the sink is about to roll back.
 	txUnknown txState = iota
 	txOpen
 	txCommitted
@@ -72,6 +72,12 @@ func (c *call) readState(ctx context.Context, tx transaction, tag string) txStat
 	case strings.HasPrefix(tag, tagPrefix) && s.applicationName == tag:
 		// The tag ends with the transaction, and the server reports each change of it. So a healthy write needs no query.
 		return txOpen
+	case s.fragile && c.err == nil:
+		// Apply may have left rows open, and every attempt would then fail at the query.
+		return txOpen
+	case s.fragile:
+		// The row will show whether Apply has committed before it failed.
+		return txUnknown
 	}
 
 	const query = `SELECT txid_status($1), txid_current_if_assigned() IS NOT NULL`

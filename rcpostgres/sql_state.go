@@ -85,8 +85,19 @@ func isSchemaMismatch(err error) bool {
 // isAboutValue recognizes a bad record behind a code that usually means the schema. A trigger may raise 55000 for a closed
 // account, and an unknown language in to_tsvector causes 42704. Only the name of the server's routine shows that.
 func isAboutValue(err error) bool {
-	e, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && slices.Contains([]string{"exec_stmt_raise", "get_ts_config_oid", "regconfigin"}, e.Routine)
+	return slices.Contains([]string{"exec_stmt_raise", "get_ts_config_oid", "regconfigin"}, routineOf(err))
+}
+
+// routineOf returns the server's routine that has raised an error of pgx or lib/pq, or "".
+func routineOf(err error) string {
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return e.Routine
+	}
+	var fields interface{ Get(field byte) string }
+	if errors.As(err, &fields) {
+		return fields.Get('R')
+	}
+	return ""
 }
 
 // isOverload reports whether the same records may succeed later, and more likely in smaller transactions.
