@@ -95,6 +95,15 @@ func (r replayResult) require(t *testing.T, stats rcworker.ReplayStats, handled 
 	require.ElementsMatch(t, handled, r.handled)
 }
 
+func TestRewindCommandQuotesTheGroup(t *testing.T) {
+	withLetterTopic(t, kafkatest.TopicConfig{}, func(t *testing.T, l *letterTopic) {
+		l.group += " $(eu)"
+		l.write(l.letters(time.Hour, topic)[0])
+		result := l.replay(rcworker.Config{}, time.Now().Add(-time.Minute))
+		require.Contains(t, result.warnings, "--group '"+l.group+".replay' ")
+	})
+}
+
 func TestReplayReportsPassedAndExpiredOffsets(t *testing.T) {
 	const noCommit = -1
 	// Offsets 0 to 2 are three days old, and 3 to 5 an hour.
