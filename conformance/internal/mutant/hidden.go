@@ -17,7 +17,11 @@ const hiddenKey = "hidden by a dialect"
 
 // isHidden goes by the key, because a broker can fail after the append and before its response.
 func isHidden(b model.Batch) bool {
-	return b.ProducerID < 0 && b.Count == 1 && bytes.Contains(b.Raw, []byte(hiddenKey))
+	if b.ProducerID >= 0 || b.Count != 1 {
+		return false
+	}
+	records, err := b.Records() // the broker compresses them if the topic has a compression.type
+	return err == nil && len(records) == 1 && bytes.Equal(records[0].Key, []byte(hiddenKey))
 }
 
 // produceByName limits the Produce version to those with topic names.
