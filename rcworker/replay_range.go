@@ -13,7 +13,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/internal/escape"
 	"example.com/readcommitted/rcworker/internal/tracker"
 )
 
@@ -173,7 +172,8 @@ func (r *replay) reportPassed(id int32, first int64) {
 	if end-first <= reported {
 		return
 	}
-	rewind := fmt.Sprintf("kafka-consumer-groups.sh --bootstrap-server $RCC_BROKERS --group %s --reset-offsets --topic %s:%d --to-offset %d --execute", escape.Shell(r.group), r.topic, id, first)
+	group := "'" + strings.ReplaceAll(r.group, "'", `'\''`) + "'" // unlike a topic's name, it may have spaces or shell syntax
+	rewind := fmt.Sprintf("kafka-consumer-groups.sh --bootstrap-server $RCC_BROKERS --group %s --reset-offsets --topic %s:%d --to-offset %d --execute", group, r.topic, id, first)
 	r.log.warn("the replay passes waiting offsets before the given time, and no later replay returns to them; "+
 		"to handle their letters, rewind after this run and replay with a zero time, which repeats the later letters",
 		"topic", r.topic, "partition", id, "first_offset", first, "end_offset", end, "rewind", rewind)
