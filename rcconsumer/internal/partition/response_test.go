@@ -41,15 +41,15 @@ func TestFetchResult(t *testing.T) {
 		first      bool
 		want       FetchResult
 	}{
-		"records":                    {records(12, data(10, 11)), 0, false, FetchResult{Progressed: true, Served: true, Buffered: true}},
+		"records":                    {records(12, data(10, 11)), 0, false, FetchResult{Progressed: true, Served: true, Buffered: true, Pinned: true}},
 		"aborted records":            {records(13, aborted(10, 12)), 0, false, FetchResult{Progressed: true, Served: true}},
 		"a corrupt batch":            {records(12, data(10, 11).Flip(70)), 0, false, FetchResult{Served: true, BadBatch: true}},
 		"at the end":                 {records(10), 100, false, FetchResult{Served: true}},
 		"displaced":                  {records(11), 100, false, FetchResult{Displaced: true}},
-		"cut short":                  {records(13, data(10, 11)), 1000, false, FetchResult{Progressed: true, Served: true, Buffered: true, Displaced: true}},
-		"cut short by its own limit": {records(13, data(10, 11)), 0, false, FetchResult{Progressed: true, Served: true, Buffered: true}},
-		"complete beside others":     {records(12, data(10, 11)), 1000, false, FetchResult{Progressed: true, Served: true, Buffered: true}},
-		"the start of a backlog":     {records(1e6, data(10, 11)), 1000, false, FetchResult{Progressed: true, Served: true, Buffered: true}},
+		"cut short":                  {records(13, data(10, 11)), 1000, false, FetchResult{Progressed: true, Served: true, Buffered: true, Pinned: true, Displaced: true}},
+		"cut short by its own limit": {records(13, data(10, 11)), 0, false, FetchResult{Progressed: true, Served: true, Buffered: true, Pinned: true}},
+		"complete beside others":     {records(12, data(10, 11)), 1000, false, FetchResult{Progressed: true, Served: true, Buffered: true, Pinned: true}},
+		"the start of a backlog":     {records(1e6, data(10, 11)), 1000, false, FetchResult{Progressed: true, Served: true, Buffered: true, Pinned: true}},
 		"a displaced backlog":        {records(1e6), 100, false, FetchResult{}},
 		"first in the response":      {records(11), 100, true, FetchResult{Served: true}},
 		"in one without any record":  {records(11), 0, false, FetchResult{Served: true}},
