@@ -12,12 +12,8 @@ import (
 	"example.com/readcommitted/internal/broker"
 )
 
-// openTailWait replaces [Options.Timeout] for empty responses at or above the LSO. Those offsets are not in tiered
-// storage. If they are fences, data comes only once a producer writes.
-const openTailWait = 3 * time.Second
-
 var (
-	errOpenTail = errors.New("the broker returns no data at or above the LSO; an open transaction may have only its fence so far, so try again")
+	errOpenTail = errors.New(broker.OpenTailReason)
 	errNoData   = errors.New("the broker returns no data below the end offset; tiered storage may be slow or throttled")
 	errLost     = errors.New("the broker returns no data below the end offset, although the topic is not tiered")
 	errDenied   = errors.New("the broker returns no data below the end offset; " + broker.TailDeniedReason)
@@ -58,7 +54,7 @@ func (s *source) explainEmpty(ctx context.Context, series *emptySeries, r *respo
 	}
 	unstable := 0 <= r.LastStableOffset && r.LastStableOffset <= r.FetchOffset
 	switch {
-	case unstable && series.Tail != broker.TailLocal && time.Since(series.since) >= openTailWait:
+	case unstable && series.Tail != broker.TailLocal && time.Since(series.since) >= broker.OpenTailWait:
 		return errOpenTail
 	case series.Tail == broker.TailDenied:
 		return errDenied

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -21,6 +22,13 @@ const (
 	// start offset. Waiting brings no evidence then.
 	TailDenied
 )
+
+// OpenTailWait replaces a tool's usual timeout for empty responses at or above the LSO. Those offsets are not in tiered
+// storage. If they are fences, data comes only once a producer writes, which can take as long as its transaction.
+const OpenTailWait = 3 * time.Second
+
+// OpenTailReason explains a read that has ended after [OpenTailWait].
+const OpenTailReason = "the broker returns no data at or above the LSO; an open transaction may have only its fence so far, so try again"
 
 // TailDeniedReason explains [TailDenied].
 const TailDeniedReason = "compaction may have removed the last records, but on this broker only the DESCRIBE_CONFIGS ACL for the topic can show that"

@@ -10,15 +10,11 @@ import (
 	"example.com/readcommitted/internal/broker"
 )
 
-// openTailWait replaces [Client.RetryTimeout] for empty responses at or above the LSO. Those offsets are not in tiered
-// storage. If they are fences, data comes only once a producer writes, which can take as long as its transaction.
-const openTailWait = 3 * time.Second
-
 var (
 	errNoData       = errors.New("the broker returns no data below the end offset; tiered storage may be slow or throttled")
 	errLost         = &cli.UndecidedError{Err: errors.New("the broker returns no data below the end offset, although the topic is neither compacted nor tiered")}
 	errDenied       = errors.New("the broker returns no data below the end offset; " + broker.TailDeniedReason)
-	errOpenTail     = &cli.UndecidedError{Err: errors.New("the broker returns no data at or above the LSO; an open transaction may have only its fence so far, so try again")}
+	errOpenTail     = &cli.UndecidedError{Err: errors.New(broker.OpenTailReason)}
 	errNoOffsets    = errors.New("the broker returns neither data nor end offsets; its storage may be slow")
 	errLeaderBehind = errors.New("the end offset moved back; the log may have been truncated")
 )
@@ -62,7 +58,7 @@ func (r *reader) explainEmpty(ctx context.Context, node int32, empty []*Cursor, 
 			cur.fail(errNoData, time.Since(began))
 		}
 		f, _ := result.Partition(cur.key())
-		if cur.Err != nil && 0 <= f.LastStableOffset && f.LastStableOffset <= cur.Next && cur.stalled >= openTailWait {
+		if cur.Err != nil && 0 <= f.LastStableOffset && f.LastStableOffset <= cur.Next && cur.stalled >= broker.OpenTailWait {
 			cur.Err = finalError{errOpenTail}
 		}
 	}
