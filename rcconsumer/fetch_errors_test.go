@@ -2,6 +2,7 @@ package rcconsumer_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -252,9 +253,11 @@ func TestLeaderChangeDoesNotWaitForInFlightFetch(t *testing.T) {
 		stub := env.Stub(0)
 		stub.HW = 5
 		c := env.Consumer(rctest.StartAt(0), kgo.FetchMaxWait(time.Hour), kgo.MetadataMaxAge(time.Second))
-		rctest.Eventually(t, "a fetch in flight", func() bool { return env.FetchCount() == 1 })
+		rctest.Eventually(t, "a long poll in flight", func() bool { // a short poll may precede it
+			return slices.ContainsFunc(env.FetchesSince(0), func(f *rctest.RecordedFetch) bool { return f.Req.MaxWaitMillis >= 5000 })
+		})
 		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, 1-old))
-		rctest.Eventually(t, "a fetch from the new leader", func() bool { return env.FetchCount() == 2 })
+		rctest.Eventually(t, "a fetch from the new leader", func() bool { return len(env.FetchesAt(stub, 1-old)) > 0 })
 		require.Less(t, env.Elapsed(), 5*time.Second)
 		env.Update(func() {
 			stub.Log = batchtest.Log{batchtest.Data(0, 4)}
@@ -262,7 +265,6 @@ func TestLeaderChangeDoesNotWaitForInFlightFetch(t *testing.T) {
 		}) // both brokers respond
 		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 		rctest.RequireEmptyPoll(t, c, 10*time.Second)
-		require.Equal(t, 1-old, env.FetchesOf(stub)[1].Node)
 	})
 }
 

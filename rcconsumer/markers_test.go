@@ -53,6 +53,7 @@ func TestRequireMarkersChangesNoRequestWithoutTransactions(t *testing.T) {
 				req.Topics = []kmsg.FetchRequestTopic{{Partitions: req.Topics[0].Partitions}} // without the random ID
 				requests[i] = append(requests[i], req)
 			}
+			requests[i][0].MaxWaitMillis = 0 // the first request is a short poll if the assignment overtook it
 		})
 	}
 	require.Equal(t, requests[0], requests[1])

@@ -90,14 +90,14 @@ func TestConsumerOptionsAreNoOpsForKgo(t *testing.T) {
 
 func TestFetchOptionsOverrideDefaults(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		stub := env.Stub(0, batchtest.Data(0, 4))
+		env.Stub(0, batchtest.Data(0, 4))
 		c := env.Consumer(rctest.StartAt(0), kgo.FetchMaxWait(1700*time.Millisecond), kgo.FetchMinBytes(3),
 			kgo.FetchMaxBytes(77777), kgo.FetchMaxPartitionBytes(777))
 		rctest.ReadOffsets(t, c, 5)
-		require.Equal(t, int32(1700), env.FetchesOf(stub)[0].MaxWait)
-		env.Lock()
-		defer env.Unlock()
-		req := env.Fetches[0].Req
+		// The first request is a short poll if the assignment overtook it.
+		rctest.Eventually(t, "the second fetch", func() bool { return env.FetchCount() > 1 })
+		req := env.FetchesSince(1)[0].Req
+		require.Equal(t, int32(1700), req.MaxWaitMillis)
 		require.Equal(t, []int32{3, 77777, 777}, []int32{req.MinBytes, req.MaxBytes, req.Topics[0].Partitions[0].PartitionMaxBytes})
 	})
 }
