@@ -9,7 +9,6 @@ import (
 
 	"github.com/IBM/sarama"
 	confluent "github.com/confluentinc/confluent-kafka-go/v2/kafka"
-	"github.com/segmentio/kafka-go"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -58,31 +57,6 @@ func (m *member) count(positions []position) (n int) {
 		}
 	}
 	return n
-}
-
-type reader interface {
-	ReadMessage(context.Context) (kafka.Message, error)
-	Close() error
-}
-
-func readerClient[R reader](newReader func(kafka.ReaderConfig) R, config kafka.ReaderConfig) client {
-	return func(ctx context.Context, m *member) error {
-		config := config
-		config.Brokers = m.cluster.Addrs()
-		config.GroupID = m.group
-		config.Topic = m.name
-		r := newReader(config)
-		defer r.Close()
-		for {
-			message, err := r.ReadMessage(ctx)
-			if ctx.Err() != nil {
-				return nil
-			} else if err != nil {
-				return err
-			}
-			m.deliver(int32(message.Partition), message.Offset)
-		}
-	}
 }
 
 func saramaClient(config *sarama.Config) client {
