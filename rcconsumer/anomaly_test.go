@@ -241,6 +241,7 @@ func evictBeforeAnomaly(t *testing.T, env *rctest.Env, other *rctest.StubPartiti
 	rctest.Eventually(t, "the anomaly", func() bool { return c.Stats()[rctest.Topic][0].Anomalies == 1 })
 	paused = map[string][]int32{rctest.Topic: {0}}
 	c.PauseFetchPartitions(paused)
+	env.Sleep(time.Second) // early in a pause, the evicted records would be fetched again at once
 	env.AppendLog(other, rctest.BatchesOf(1, 1, 200_000, batchtest.None)...)
 	rctest.Read(t, c, 1)
 	require.Zero(t, c.BufferedFetchRecords(), "the paused records must be evicted")

@@ -154,7 +154,9 @@ func TestHealthReportsFaultsWithAge(t *testing.T) {
 					env.Stub(p, batchtest.Data(0, 4))
 				}
 				starts := map[string]map[int32]kgo.Offset{rctest.Topic: {0: offset5, 1: offset5, 2: offset5}}
-				testFaultAndRecovery(t, env, fault, env.NewHealthConsumer(append(fault.opts, kgo.ConsumePartitions(starts))...))
+				hc := env.NewHealthConsumer(append(fault.opts, kgo.ConsumePartitions(starts))...)
+				rctest.WaitForPosition(t, hc.Consumer, 5) // it is ready before it has a partition to seek
+				testFaultAndRecovery(t, env, fault, hc)
 			})
 		})
 	}

@@ -183,14 +183,25 @@ func TestFailingListOffsetsDelaysNoOtherPartition(t *testing.T) {
 	})
 }
 
+// A broker serves a connection's requests in order, so only a lookup that is due with the slow one can precede it.
+// The partitions learn their leader one by one. Their first lookups therefore fail here, and the retries are due together.
 func TestSlowTimestampLookupDoesNotDelayOthers(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, rctest.SingleRecordBatches(0, 9)...)
 		env.Stub(1, rctest.SingleRecordBatches(0, 2)...)
 		at := batchtest.Timestamp(5)
+		isRetry := func() bool { return env.Elapsed() > 50*time.Millisecond }
+		env.EditListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+			if isRetry() {
+				return
+			}
+			for i := range resp.Topics[0].Partitions {
+				resp.Topics[0].Partitions[i].ErrorCode = kerr.OffsetNotAvailable.Code
+			}
+		}
 		link := env.NewLink()
 		link.SetDelay(func(r rctest.Request) time.Duration {
-			if bytes.Contains(r.Frame, binary.BigEndian.AppendUint64(nil, uint64(at))) {
+			if isRetry() && bytes.Contains(r.Frame, binary.BigEndian.AppendUint64(nil, uint64(at))) {
 				return 16 * time.Second
 			}
 			return 0
