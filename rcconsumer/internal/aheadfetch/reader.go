@@ -311,6 +311,16 @@ func (a *Reader) exchange(held, limit int) []*stream {
 	return streams
 }
 
+// expectsStreams reports whether a later exchange may return a stream. A run that ended before its first stream
+// would count as useless, and delay the next.
+func (a *Reader) expectsStreams() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	// The fetcher clears backlogLeft once it has handed over its backlogs, which may be after the run's last exchange.
+	return a.backlogLeft.Load() || len(a.handedOver) > 0
+}
+
 // withGate calls fn with the gate locked.
 func (a *Reader) withGate(fn func(*readahead.Gate)) {
 	a.mu.Lock()

@@ -273,7 +273,7 @@ func (r *run) adopt(open int) {
 // checkWork ends a run that has nothing to wait for. limited is set if it waits for a quota.
 func (r *run) checkWork(limited bool, now time.Time) runEnd {
 	if len(r.streams) == 0 { // the fetcher may hand over more after its response
-		return drainedUnless(!r.interrupted && r.phase() == runReading && r.a.backlogLeft.Load() && now.Before(r.idleAt))
+		return drainedUnless(!r.interrupted && r.phase() == runReading && r.a.expectsStreams() && now.Before(r.idleAt))
 	}
 	if limited || r.requests > 0 {
 		return notEnded
