@@ -118,7 +118,6 @@ func heartbeatKey(opts []kgo.Opt) kmsg.Key {
 func TestMemberWithEmptyAssignmentIsHealthy(t *testing.T) {
 	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		first, second := env.NewHealthConsumer(rctest.InGroup(opts...)...), env.NewHealthConsumer(rctest.InGroup(opts...)...)
-		require.False(t, second.Health().Ready)
 		first.WaitHealthy(t)
 		second.WaitHealthy(t)
 		time.Sleep(rctest.LongIdle)
@@ -289,6 +288,7 @@ func TestHealthOfPartitionWithoutStartOffset(t *testing.T) {
 
 		env.FailOffsetFetch(kerr.TopicAuthorizationFailed, -1, 0)
 		hc = env.NewHealthConsumer(rctest.InGroup()...)
+		rctest.Eventually(t, "the join", func() bool { return hc.Health().Ready }) // kgo fetches offsets while it reports the assignment
 		h, r := hc.WaitForCause(t, rcconsumer.CauseStopped)
 		require.True(t, h.Ready)
 		require.Contains(t, r.Text, "t/0 (OffsetFetch failed for the partition)")

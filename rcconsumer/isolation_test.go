@@ -34,7 +34,9 @@ func withTwoTopics(t *testing.T, test func(*testing.T, *rctest.Env, *rcconsumer.
 // forbid withdraws all ACLs on otherTopic, and waits until the consumer has noticed.
 func forbid(env *rctest.Env, c *rcconsumer.Consumer) {
 	env.Fault(kfake.Fault{Topic: otherTopic, Err: kerr.TopicAuthorizationFailed, Count: -1})
-	require.ErrorIs(env.T, rctest.PollError(env.T, c).Err, kerr.TopicAuthorizationFailed)
+	fs := rctest.Poll(c, rctest.Timeout) // it can have the errors of both Fetch and Metadata
+	require.Zero(env.T, fs.NumRecords())
+	require.ErrorIs(env.T, fs.Err(), kerr.TopicAuthorizationFailed)
 }
 
 func TestForbiddenTopicFailsOnlyItsOwnOffsets(t *testing.T) {

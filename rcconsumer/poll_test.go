@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -191,6 +192,7 @@ func TestErrorIsReturnedAfterPrecedingRecords(t *testing.T) {
 			one, _ := c.Position(rctest.Topic, 1)
 			return rctest.Position(c).LastStableOffset == 6 && one.LastStableOffset == 3
 		})
+		synctest.Wait() // a position can change before the records are offered to polls
 		fs := c.PollFetches(t.Context())
 		require.NoError(t, fs.Err())
 		require.Equal(t, 6, fs.NumRecords())
