@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -137,6 +138,7 @@ func TestBufferedFetchRecordsAndBytes(t *testing.T) {
 		rctest.Eventually(t, "the removed partition's records to be dropped", func() bool { n := c.BufferedFetchRecords(); return n == 0 || n == 4 || n == 8 })
 		require.Len(t, rctest.Drain(c), 8)
 		require.Zero(t, c.BufferedFetchRecords())
+		synctest.Wait() // for the fetcher to release the response
 		require.Zero(t, c.BufferedFetchBytes())
 	})
 }
@@ -153,6 +155,7 @@ func TestBufferedFetchRecordsIncludesLegacyMessages(t *testing.T) {
 		held := c.BufferedFetchBytes()
 		require.Positive(t, held)
 		require.Equal(t, rctest.OffsetRange(3, 4), rctest.ReadOffsets(t, c, 2))
+		synctest.Wait() // for the fetcher to release the response
 		require.Zero(t, c.BufferedFetchBytes())
 	})
 }
@@ -163,6 +166,7 @@ func TestBufferedFetchRecordsExcludesAbortedData(t *testing.T) {
 		c := env.Consumer(rctest.StartAt(0))
 		rctest.Eventually(t, "the fetch", func() bool { return rctest.Position(c).CaughtUp() })
 		require.Zero(t, c.BufferedFetchRecords())
+		synctest.Wait() // for the fetcher to release the response
 		require.Zero(t, c.BufferedFetchBytes())
 	})
 }
