@@ -96,8 +96,9 @@ func TestFetchOptionsOverrideDefaults(t *testing.T) {
 		rctest.ReadOffsets(t, c, 5)
 		// The first request is a short poll if the assignment overtook it.
 		rctest.Eventually(t, "the second fetch", func() bool { return env.FetchCount() > 1 })
-		req := env.FetchesSince(1)[0].Req
-		require.Equal(t, int32(1700), req.MaxWaitMillis)
+		fetches := env.FetchesSince(0)
+		require.Equal(t, int32(1700), fetches[1].Req.MaxWaitMillis)
+		req := fetches[0].Req
 		require.Equal(t, []int32{3, 77777, 777}, []int32{req.MinBytes, req.MaxBytes, req.Topics[0].Partitions[0].PartitionMaxBytes})
 	})
 }
