@@ -25,3 +25,5 @@ func awaitStop(int) error { return errUnsupported }
 func lockFile(context.Context, string) (func(), error) { return nil, errUnsupported }
 
 func tryLockFile(string) (func(), bool) { return nil, false }
+
+func isFree(int) bool { return false }

@@ -53,3 +53,17 @@ func flock(path string) (unlock func(), err error) {
 	}
 	return func() { _ = f.Close() }, nil
 }
+
+// isFree reports whether a server could listen on a loopback port.
+func isFree(port int) bool {
+	// A child that is forked meanwhile would keep the socket, and so the port, until its exec.
+	// Package net cannot be used under this lock, because it takes the lock itself on macOS.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	socket, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
+	if err != nil {
+		return false
+	}
+	err = syscall.Bind(socket, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}, Port: port})
+	return errors.Join(err, syscall.Close(socket)) == nil
+}

@@ -64,16 +64,26 @@ func reservePorts(n int) (*reservation, error) {
 	return r, nil
 }
 
+// ReservePort returns a free loopback port. Until release is called, no other reservation
+// gets it, and neither does a socket that lets the kernel choose its port.
+func ReservePort() (port int, release func(), err error) {
+	r, err := reservePorts(1)
+	if err != nil {
+		return 0, nil, err
+	}
+	return r.ports[0], r.release, nil
+}
+
 // extend reserves one more port.
 func (r *reservation) extend() (int, error) {
-	more, err := reservePorts(1)
+	port, release, err := ReservePort()
 	if err != nil {
 		return 0, err
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.unlocks = append(r.unlocks, more.release)
-	return more.ports[0], nil
+	r.unlocks = append(r.unlocks, release)
+	return port, nil
 }
 
 // release unlocks the ports. It does nothing on a nil reservation.
@@ -87,14 +97,6 @@ func (r *reservation) release() {
 		unlock()
 	}
 	r.unlocks = nil
-}
-
-func isFree(port int) bool {
-	l, err := net.Listen("tcp", loopback(port))
-	if err != nil {
-		return false
-	}
-	return l.Close() == nil
 }
 
 func loopback(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }

@@ -2,11 +2,14 @@ package localkafka
 
 import (
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 )
@@ -66,6 +69,26 @@ func TestPortReservationsDoNotOverlap(t *testing.T) {
 		require.NotContains(t, a.ports, port)
 		require.Less(t, port, lastPort)
 		require.GreaterOrEqual(t, port, firstPort)
+	}
+}
+
+func TestReservedPortIsFreeWhileProcessesStart(t *testing.T) {
+	tempCache(t)
+	var starting sync.WaitGroup
+	t.Cleanup(starting.Wait)
+	starting.Go(func() {
+		for t.Context().Err() == nil {
+			assert.NoError(t, exec.Command("true").Run())
+		}
+	})
+	for range 300 {
+		port, release, err := ReservePort()
+		require.NoError(t, err)
+		listener, err := net.Listen("tcp", loopback(port))
+		require.NoError(t, err)
+		require.False(t, isFree(port))
+		require.NoError(t, listener.Close())
+		release()
 	}
 }
 
