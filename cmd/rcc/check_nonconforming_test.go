@@ -34,7 +34,7 @@ func startTansu(t *testing.T) string {
 		t.Skipf("%s has no broker for this platform: %v", tansuWheel, err)
 	}
 	require.NoError(t, os.Chmod(program, 0o755))
-	address := freeAddress(t)
+	address := kafkatest.ReserveAddress(t)
 	var log bytes.Buffer
 	broker := exec.CommandContext(t.Context(), program, "broker", "--listener-url", "tcp://"+address,
 		"--advertised-listener-url", "tcp://"+address, "--storage-engine", "memory://tansu/")
@@ -53,14 +53,6 @@ func startTansu(t *testing.T) string {
 		return err == nil
 	}, 20*time.Second, 20*time.Millisecond, "Tansu is not listening")
 	return address
-}
-
-func freeAddress(t *testing.T) string {
-	t.Helper()
-	listener, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	defer listener.Close()
-	return listener.Addr().String()
 }
 
 // startMock starts librdkafka's mock cluster and returns its address.

@@ -154,7 +154,7 @@ func TestInterruptedCheckNamesATopicThatMayStillAppear(t *testing.T) {
 
 func TestCheckIsInconclusiveWhenClusterStops(t *testing.T) {
 	t.Parallel()
-	cluster := newKfake(t)
+	cluster := newKfake(t, kfake.Ports(kafkatest.ReservePort(t)))
 	seen := cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.EndTxn}, Count: -1, Observe: true})
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/url"
 	"os"
@@ -110,10 +109,7 @@ func startPrometheus(t *testing.T, program, exporter string) prometheus {
 	config := fmt.Sprintf(`{global: {scrape_interval: 1s, evaluation_interval: 1s}, rule_files: [%q],
   scrape_configs: [{job_name: rcc, static_configs: [{targets: [%q]}]}]}`, rules, exporter)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "prometheus.yml"), []byte(config), 0o600))
-	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	address := listener.Addr().String()
-	require.NoError(t, listener.Close())
+	address := kafkatest.ReserveAddress(t)
 	cmd := exec.CommandContext(t.Context(), program, "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address="+address)
 	cmd.Dir = dir
 	cmd.Stderr = t.Output()
@@ -182,9 +178,7 @@ func TestRealPrometheusScrapesTheExporter(t *testing.T) {
 
 func TestExporterLogsARefusedConnectionBeforeItsRetriesEnd(t *testing.T) {
 	t.Parallel()
-	fake, err := kfake.NewCluster(kfake.NumBrokers(1))
-	require.NoError(t, err)
-	t.Cleanup(fake.Close)
+	fake := newKfake(t, kfake.Ports(kafkatest.ReservePort(t)))
 	broker := fake.ListenAddrs()[0]
 	command := startCommand(t, "exporter", "--listen", "0", "--interval", "200ms", "-b", broker)
 	command.waitForStderr(t, "/metrics")

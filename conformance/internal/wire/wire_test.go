@@ -19,6 +19,7 @@ import (
 
 	"example.com/readcommitted/conformance/internal/wire"
 	"example.com/readcommitted/internal/bubble"
+	"example.com/readcommitted/internal/kafkatest"
 )
 
 func TestExchangeErrors(t *testing.T) {
@@ -164,16 +165,13 @@ func TestApiVersionsTimeout(t *testing.T) {
 }
 
 func TestSeedsAreTriedInOrder(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	closedAddr := l.Addr().String()
-	require.NoError(t, l.Close())
+	closedAddr := kafkatest.ReserveAddress(t)
 	s := broker(t, metadata)
 	c := client(t, wire.Config{Seeds: []string{closedAddr, s.addr}})
 	require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err)
 
 	c = client(t, wire.Config{Seeds: []string{closedAddr}})
-	err = c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err
+	err := c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err
 	require.ErrorIs(t, err, wire.ErrUnreachable)
 	require.False(t, mayBeApplied(err))
 	require.ErrorIs(t, c.Do(t.Context(), 7, "a", metadataRequest()).Err, wire.ErrUnreachable, "unknown broker ID")

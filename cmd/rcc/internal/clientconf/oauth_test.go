@@ -18,6 +18,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/oauth2"
 	"golang.org/x/oauth2/clientcredentials"
+
+	"example.com/readcommitted/internal/kafkatest"
 )
 
 const (
@@ -136,11 +138,14 @@ func TestTokenEndpointFailures(t *testing.T) {
 		require.ErrorAs(t, c.Login(t.Context()), &login)
 		require.Equal(t, "cannot get an OAuth token from "+server.Listener.Addr().String()+": "+tt.text, login.Text)
 		require.Contains(t, login.Hint, tt.hint)
-
 		server.Close()
-		require.ErrorAs(t, c.Login(t.Context()), &login)
-		require.NotContains(t, login.Text, "hunter")
 	}
+
+	c, err := load(oauthLogin + oauthClient + "http://" + kafkatest.ReserveAddress(t) + "/token?key=hunter3\nsasl.login.retry.backoff.max.ms=0")
+	require.NoError(t, err)
+	var refused *LoginError
+	require.ErrorAs(t, c.Login(t.Context()), &refused)
+	require.NotContains(t, refused.Text, "hunter")
 }
 
 // statusSequence responds with its statuses in turn, and repeats the last one. 0 is a
