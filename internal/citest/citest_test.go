@@ -249,3 +249,15 @@ func TestRun(t *testing.T) {
 		require.Contains(t, out, "undefined: missing")
 	})
 }
+
+func TestSkipReasonIgnoresLaterOutput(t *testing.T) {
+	const events = `{"Test":"TestA","Action":"run"}
+{"Test":"TestA","Action":"output","Output":"    a_test.go:1: too slow\n"}
+{"Test":"TestA","Action":"output","Output":"--- SKIP: TestA (0.00s)\n"}
+{"Test":"TestA","Action":"output","Output":"output of a parallel test\n"}
+{"Test":"TestA","Action":"skip"}`
+	results, err := readEvents(strings.NewReader(events), t.Output())
+	require.NoError(t, err)
+	require.Len(t, results, 1)
+	require.Equal(t, "a_test.go:1: too slow", results[0].Reason)
+}

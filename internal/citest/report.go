@@ -81,12 +81,21 @@ func (r *report) endTest(id testID, o outcome, seconds float64) {
 	if o == failed {
 		printf(r.out, "=== %s %s\n%s", id.Package, id.Test, strings.Join(lines, ""))
 	}
-	if o == skipped && len(lines) > 1 {
-		res.Reason = strings.TrimSpace(lines[len(lines)-2]) // the last line is "--- SKIP"
+	if o == skipped {
+		res.Reason = skipReason(lines)
 	}
 	r.results = append(r.results, res)
 	r.running = slices.DeleteFunc(r.running, func(other testID) bool { return other == id })
 	delete(r.output, id)
+}
+
+// skipReason returns the line before "--- SKIP". Output of parallel tests can follow that line.
+func skipReason(lines []string) string {
+	i := slices.IndexFunc(lines, func(line string) bool { return strings.HasPrefix(strings.TrimSpace(line), "--- SKIP") })
+	if i < 1 {
+		return ""
+	}
+	return strings.TrimSpace(lines[i-1])
 }
 
 // endPackage fails the tests that a timeout or a crash left running.
