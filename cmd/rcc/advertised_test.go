@@ -29,14 +29,6 @@ func listenOnLoopback(t *testing.T) net.Listener {
 	return listener
 }
 
-// refusingAddress returns the local address of a connection, so that no other test gets its port.
-func refusingAddress(t *testing.T) net.Addr {
-	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", listenOnLoopback(t).Addr().String())
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = conn.Close() })
-	return conn.LocalAddr()
-}
-
 // closingAddress acts as a port forwarder without a target.
 func closingAddress(t *testing.T) net.Addr {
 	listener := listenOnLoopback(t)
@@ -59,8 +51,9 @@ func TestCommandsNameAdvertisedListeners(t *testing.T) {
 	for _, command := range brokerCommands {
 		lines = append(lines, command.args)
 	}
+	refusing := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: kafkatest.ReservePort(t)}
 	var running sync.WaitGroup // the commands mostly wait, so -parallel must not limit them
-	for name, advertised := range map[string]net.Addr{"refused": refusingAddress(t), "closed": closingAddress(t)} {
+	for name, advertised := range map[string]net.Addr{"refused": refusing, "closed": closingAddress(t)} {
 		seed := listenOnLoopback(t)
 		newKfake(t, kfake.SeedTopics(2, "orders", "payments"),
 			kfake.ListenFn(func(string, string) (net.Listener, error) { return mappedListener{seed, advertised}, nil }))
