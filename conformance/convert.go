@@ -34,7 +34,7 @@ func newScenario(c *harness.Case) *Scenario {
 	return &Scenario{
 		ID: c.ID, Name: c.Name, Class: Class(c.Class), Profile: Profile(c.Profile),
 		Requirement: c.Requirement, Consequence: c.Consequence, Witness: c.Precondition, Log: c.Log, Known: c.KnownBugs,
-		Typical: c.Typical, Limit: c.Limit, impl: *c,
+		Typical: c.Typical, Limit: c.TimeLimit(), impl: *c,
 	}
 }
 
@@ -50,7 +50,7 @@ func newResult(r harness.Result) Result {
 
 func newFinding(f harness.Finding) Finding {
 	out := Finding{
-		Subject: Subject(f.Subject), Outcome: Outcome(f.Outcome), Invariant: f.Invariant, Level: f.TxnVersion,
+		Subject: Subject(f.Subject), Outcome: Outcome(f.Outcome), Harm: Harm(f.Harm), Invariant: f.Invariant, Level: f.TxnVersion,
 		Requirement: f.Requirement, Consequence: f.Consequence, Expected: f.Expected, Observed: f.Observed,
 		Topic: f.Topic, Partition: f.Partition, Offset: f.Offset, Repeated: f.Repeated,
 		Log: f.Log, Exchanges: f.Exchanges, Bytes: f.Bytes, Answers: convertAll(f.Fetches, encodeResponse),

@@ -27,6 +27,9 @@ func TestConstantsMatchHarness(t *testing.T) {
 	require.EqualValues(t, Extended, harness.Extended)
 	require.EqualValues(t, Destructive, harness.Destructive)
 	require.EqualValues(t, Soak, harness.Soak)
+	require.EqualValues(t, HarmRecords, harness.HarmRecords)
+	require.EqualValues(t, HarmStall, harness.HarmStall)
+	require.EqualValues(t, HarmOther, harness.HarmOther)
 	require.EqualValues(t, TV1, harness.TV1)
 	require.EqualValues(t, TV2, harness.TV2)
 	require.EqualValues(t, OfCluster, harness.SubjectCluster)
@@ -64,7 +67,7 @@ func TestConversionsSetEveryField(t *testing.T) {
 		Duration: 1, TxnVersions: []string{"x"}, Notes: []string{"x"}, Flaky: true, Throttled: 1, Seed: 1,
 		Footprint: &harness.Footprint{}, Logs: []*model.Log{{}}, InvariantChecks: map[string]int{},
 		Findings: []harness.Finding{{
-			Subject: "x", Outcome: harness.Fail, Invariant: "x", TxnVersion: "x", Requirement: "x", Consequence: "x",
+			Subject: "x", Outcome: harness.Fail, Harm: "x", Invariant: "x", TxnVersion: "x", Requirement: "x", Consequence: "x",
 			Expected: "x", Observed: "x", Topic: "x", Partition: 1, Offset: 1, Log: "x", Repeated: 1,
 			Exchanges: []string{"x"}, Bytes: []byte{1}, Fetches: []*model.FetchObservation{{}}, Ends: &model.EndOffsets{},
 		}},

@@ -33,7 +33,11 @@ var dialectStacks = []dialectStack{
 	{mutant.NoMarkers},
 	{mutant.NamedFences, mutant.RaisedLists},
 	{mutant.NamedFences, mutant.TailMarkers},
+	kopHabits,
 }
+
+// kopHabits are the harmless differences of Kafka-on-Pulsar.
+var kopHabits = dialectStack{mutant.FiveBatches, mutant.UncommittedLSO, mutant.NoEndOffsetsAtEnd, mutant.NoLogStart}
 
 func (s dialectStack) String() string {
 	return strings.Join(convertAll(s, func(d mutant.Dialect) string { return d.Name }), " and ")
@@ -73,6 +77,15 @@ func (s dialectStack) assertAccepted(t *testing.T, r Result, control Outcome) {
 	case markerless && r.Reason == ReasonNoMarkers:
 	case s.has(mutant.LargeResponses) && r.Outcome == Inconclusive:
 		assert.Contains(t, r.Reason, "bytes for a limit of", r.ID)
+	case s.has(mutant.FiveBatches) && r.ID == "C-07" && r.Outcome == Inconclusive:
+		assert.Equal(t, CausePrecondition, r.Cause, "it needs six batches in one response")
+	case s.has(mutant.NoLogStart) && r.ID == "S-06" && control == Fail:
+		assert.Equal(t, Warn, r.Outcome, "kfake's LSO is below the log start, which only the scenario can now see")
+	case (s.has(mutant.NoEndOffsetsAtEnd) || s.has(mutant.NoLogStart)) && control == Pass && r.Outcome == Warn:
+		assert.Empty(t, r.Reason, r.ID)
+		for _, f := range r.Findings {
+			assert.Equal(t, "U1", f.Invariant, "%s\n%s", r.ID, formatFindings(r))
+		}
 	default:
 		assert.Equal(t, control, r.Outcome, "%s: %s %q\n%s", r.ID, r.Reason, r.Facts, formatFindings(r))
 	}
@@ -156,7 +169,7 @@ func TestFenceOfALostProduceEndsWithItsProducer(t *testing.T) {
 func TestRealDialectsPass(t *testing.T) {
 	kafkatest.SkipIfSampling(t, "runs the standard profile for each dialect")
 	c := kafkatest.Real(t, kafkatest.Config{Tools: true}) // an external cluster may have several brokers
-	for _, s := range []dialectStack{{mutant.NamedFences, mutant.RaisedLists}, {mutant.UnnamedFences, mutant.Gaps, mutant.WholeBatches}, {mutant.NoMarkers}} {
+	for _, s := range []dialectStack{{mutant.NamedFences, mutant.RaisedLists}, {mutant.UnnamedFences, mutant.Gaps, mutant.WholeBatches}, {mutant.NoMarkers}, kopHabits} {
 		t.Run(s.String(), func(t *testing.T) {
 			for _, r := range s.run(t, c, mutant.Fault{}, "", dialectScenarios()).Results {
 				if r.Outcome != Skip {

@@ -29,6 +29,10 @@ type Answer struct {
 	Quiet bool              `json:"quiet"`
 	Open  []OpenTransaction `json:"open,omitempty"`
 
+	// EarlierHighWatermark is the highest that the leader had reported before, or 0. It shows
+	// whether an empty response is at the log's end.
+	EarlierHighWatermark int64 `json:"earlier_high_watermark,omitempty"`
+
 	// Body is the gzip-compressed response without its header. It is nil if the
 	// response exceeded the limit on the size or number of saved responses.
 	Body []byte `json:"body_gzip,omitempty"`
@@ -71,6 +75,7 @@ func encodeResponse(v *model.FetchObservation) Answer {
 	a := Answer{
 		Version: v.Version, Isolation: v.Isolation, FetchOffset: v.FetchOffset, Broker: v.Broker, Conn: v.Conn,
 		LeaderEpoch: v.LeaderEpoch, Sent: v.Sent, Received: v.Received, Quiet: v.Quiescent, Body: compress(v.Body),
+		EarlierHighWatermark: v.EarlierHighWatermark,
 	}
 	for _, o := range v.OpenTxns {
 		a.Open = append(a.Open, OpenTransaction{o.ProducerID, o.First})
@@ -150,6 +155,7 @@ func (a *Answer) decode(p model.Partition) (*model.FetchObservation, error) {
 	v.Sent = a.Sent
 	v.Received = a.Received
 	v.Quiescent = a.Quiet
+	v.EarlierHighWatermark = a.EarlierHighWatermark
 	v.Body = body
 	for _, o := range a.Open {
 		v.OpenTxns = append(v.OpenTxns, model.OpenTxn{ProducerID: o.ProducerID, First: o.FirstOffset})

@@ -16,7 +16,7 @@ func Invariants() []Invariant { return slices.Clone(invariants) }
 
 var invariants = []Invariant{
 	{
-		"U1", "ordered-bounds", "log start offset <= last stable offset (LSO) <= high watermark; while the partition is being written, the LSO is compared with the next response's high watermark",
+		"U1", "ordered-bounds", "log start offset <= last stable offset (LSO) <= high watermark; while the partition is being written, the LSO is compared with the next response's high watermark; a log start offset of -1, or end offsets of -1 in an empty response at the log's end, are only a warning",
 		"clients compute wrong lag and end offsets, and consumers may wait forever",
 	},
 	{

@@ -79,6 +79,8 @@ func (r *Result) recheck(f *Finding) ([]model.Violation, error) {
 	}
 	last := responses[len(responses)-1]
 	switch {
+	case f.Ends != nil && last.OmitsEndOffsets(): // older releases took -1 for an end offset
+		return nil, nil
 	case f.Ends != nil:
 		return model.U12(model.EndOffsets{LatestUncommitted: f.Ends.Uncommitted, LatestCommitted: f.Ends.Committed, HighWatermark: last.HighWatermark, LastStableOffset: last.LastStableOffset}), nil
 	case len(responses) > 1:

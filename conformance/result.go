@@ -112,10 +112,21 @@ var legacyUnavailablePhrases = []string{
 	"OFFSET_NOT_AVAILABLE", "REPLICA_NOT_AVAILABLE", "KAFKA_STORAGE_ERROR",
 }
 
+// Harm is the worst effect of a [Finding] on applications.
+type Harm string
+
+// Harms, worst first.
+const (
+	HarmRecords Harm = "records" // wrong, lost or duplicate records
+	HarmStall   Harm = "stall"   // consumers or producers make no progress
+	HarmOther   Harm = "other"   // such as wrong lag
+)
+
 // Finding describes a violated requirement and the evidence for it.
 type Finding struct {
 	Subject     Subject  `json:"subject"`
 	Outcome     Outcome  `json:"outcome"`             // FAIL or WARN; INCONCLUSIVE if the precondition was not met
+	Harm        Harm     `json:"harm,omitempty"`      // "" in the reports of older releases
 	Invariant   string   `json:"invariant,omitempty"` // U1 to U13, or "" for a scenario assertion
 	Level       string   `json:"level,omitempty"`     // TV1 or TV2
 	Requirement string   `json:"requirement"`         // one sentence

@@ -20,7 +20,7 @@ type Scenario struct {
 	Known       string // related bugs in real brokers, or "" if none are known
 
 	Typical time.Duration // typical duration on a local broker
-	Limit   time.Duration // time limit after which the result is inconclusive; 0 means 60 s
+	Limit   time.Duration // time limit, including any retry, after which the result is inconclusive; per round in a soak
 
 	impl harness.Case
 }

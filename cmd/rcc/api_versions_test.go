@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/conformance"
 )
 
 // disconnectAbove closes each connection that sends a newer ApiVersions request.
@@ -47,6 +48,16 @@ func TestDemoWithLowerApiVersions(t *testing.T) {
 	disconnectAbove(4)(t, s)
 	code, _, stderr := brokerCommand{args: "demo"}.run(t, s)
 	require.Equal(t, cli.ExitOK, code, stderr)
+}
+
+func TestCheckBlamesOnlyTheBrokerForLowerApiVersions(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	disconnectAbove(3)(t, s)
+	code, results := checkResults(t, []string{"P-16", "C-05"}, s.connection)
+	require.Equal(t, cli.ExitOK, code)
+	require.Equal(t, conformance.Warn, results["P-16"].Outcome)
+	require.Equal(t, conformance.Pass, results["C-05"].Outcome)
 }
 
 // Tansu closes the connection if v5 names a cluster, and returns no partition for a Fetch without a wait.

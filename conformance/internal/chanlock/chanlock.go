@@ -5,7 +5,10 @@
 // lets the clock advance.
 package chanlock
 
-import "sync"
+import (
+	"context"
+	"sync"
+)
 
 // Mutex is a mutual exclusion lock. The zero value is unlocked.
 type Mutex struct {
@@ -14,9 +17,24 @@ type Mutex struct {
 }
 
 // Lock blocks until it acquires m.
-func (m *Mutex) Lock() {
+func (m *Mutex) Lock() { m.channel() <- struct{}{} }
+
+// LockContext is like Lock, but returns false without the lock once ctx has ended.
+func (m *Mutex) LockContext(ctx context.Context) bool {
+	if ctx.Err() != nil {
+		return false
+	}
+	select {
+	case m.channel() <- struct{}{}:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+func (m *Mutex) channel() chan struct{} {
 	m.once.Do(func() { m.held = make(chan struct{}, 1) })
-	m.held <- struct{}{}
+	return m.held
 }
 
 // Unlock releases m. It panics if m is not locked.

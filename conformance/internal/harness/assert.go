@@ -44,6 +44,18 @@ func (t *T) ExpectSafe(class Class, ok bool, p model.Partition, offset int64, ex
 	return ok
 }
 
+// ExpectOffset is like ExpectAs for an offset that the broker only reports, such as the result of
+// ListOffsets. A wrong one misleads about lag, whatever the scenario's own harm.
+func (t *T) ExpectOffset(class Class, ok bool, p model.Partition, offset int64, expected, observed string) bool {
+	if !ok {
+		f := t.finding(p, offset, expected, observed)
+		f.Harm = HarmOther
+		f.Consequence = "end offsets and lag are wrong, and a consumer that reads to the end waits forever or stops early"
+		t.ReportFinding(class, f)
+	}
+	return ok
+}
+
 // ExpectTxnEnd asserts a transaction outcome. It acts as ExpectSafe unless the
 // transaction is still open, in which case the marker may just be late.
 func (t *T) ExpectTxnEnd(class Class, open, ok bool, p model.Partition, offset int64, expected, observed string) bool {
@@ -51,14 +63,6 @@ func (t *T) ExpectTxnEnd(class Class, open, ok bool, p model.Partition, offset i
 		return t.ExpectAs(class, ok, p, offset, expected, observed)
 	}
 	return t.ExpectSafe(class, ok, p, offset, expected, observed)
-}
-
-// reportIncomplete is like ReportAs for a result that is correct but incomplete. An
-// earlier timeout fully explains such a finding.
-func (t *T) reportIncomplete(class Class, p model.Partition, offset int64, expected, observed string) {
-	f := t.finding(p, offset, expected, observed)
-	f.explainedByDelay = true
-	t.ReportFinding(class, f)
 }
 
 // ReportAs reports a finding of the given class.
@@ -82,6 +86,7 @@ func (t *T) ReportFinding(class Class, f Finding) {
 	f.fromAssertion = true
 	f.late = class == Live || late && f.explainedByDelay
 	f.afterTimeout = late && !f.late && !f.SafetyViolation
+	f.Harm = cmp.Or(f.Harm, t.harmOf(class, f))
 	switch class {
 	case Must, Live:
 		f.Outcome = Fail
@@ -101,22 +106,32 @@ func (a FetchResult) DescribeRequest() string {
 
 // WantLSO asserts the LSO of a Fetch response, in the sense of [T.SameOffset].
 func (t *T) WantLSO(a FetchResult, want int64) bool {
+	a = t.WithEndOffsets(a)
 	if t.SameOffset(a.Partition, a.LastStableOffset, want) {
 		return true
 	}
-	report := t.ReportAs
-	if a.LastStableOffset < want {
-		report = t.reportIncomplete
-	}
-	report(t.Case.Class, a.Partition, a.LastStableOffset,
+	f := t.finding(a.Partition, a.LastStableOffset,
 		fmt.Sprintf("%s: LSO %d", a.DescribeRequest(), want), fmt.Sprintf("LSO %d", a.LastStableOffset))
+	if a.LastStableOffset < want {
+		f.explainedByDelay = true
+		f.Harm = HarmStall
+	}
+	t.ReportFinding(t.Case.Class, f)
 	return false
 }
 
 // WantHighWatermark asserts the high watermark of a Fetch response.
 func (t *T) WantHighWatermark(a FetchResult, want int64) {
-	t.Expect(a.HighWatermark == want || t.OnlyDuplicateMarkers(a.Partition, want, a.HighWatermark), a.Partition, a.HighWatermark,
+	a = t.WithEndOffsets(a)
+	t.ExpectOffset(t.Case.Class, a.HighWatermark == want || t.OnlyDuplicateMarkers(a.Partition, want, a.HighWatermark), a.Partition, a.HighWatermark,
 		fmt.Sprintf("%s: HW %d", a.DescribeRequest(), want), fmt.Sprintf("HW %d", a.HighWatermark))
+}
+
+// WantLogStartOffset asserts the log start offset of a Fetch response, if it has one. U1 warns if
+// it has none.
+func (t *T) WantLogStartOffset(a FetchResult, want int64) {
+	t.ExpectOffset(t.Case.Class, a.LogStartOffset == want || a.LogStartOffset == -1, a.Partition, a.LogStartOffset,
+		fmt.Sprintf("%s in v%d: log start %d", a.DescribeRequest(), a.Version, want), fmt.Sprintf("log start %d", a.LogStartOffset))
 }
 
 // WantNoError asserts that a Fetch response has no error code.
@@ -130,18 +145,24 @@ func (t *T) WantNoError(a FetchResult) bool {
 func (t *T) WantBatchesUpTo(a FetchResult, want int64) {
 	end := a.End()
 	spec := FetchSpec{Isolation: a.Isolation}
-	for deadline := time.Now().Add(t.Scale(SettleTimeout)); a.ErrorCode == 0 && end < want && time.Now().Before(deadline); {
+	deadline := time.Now().Add(t.Scale(SettleTimeout))
+	for a.ErrorCode == 0 && end < want {
 		more := t.Fetch(a.Partition, end, spec)
 		if more.ErrorCode != 0 {
 			break
 		}
-		if more.End() <= end {
-			if t.SameOffset(a.Partition, end, want) {
-				return
-			}
-			spec.MaxWait = LongMaxWait
+		if more.End() > end {
+			end = more.End()
+			deadline = time.Now().Add(t.Scale(SettleTimeout))
+			continue
 		}
-		end = more.End()
+		if t.SameOffset(a.Partition, end, want) {
+			return
+		}
+		if more.Sent.After(deadline) {
+			break
+		}
+		spec.MaxWait = LongMaxWait
 	}
 	t.Expect(end == want, a.Partition, end,
 		fmt.Sprintf("%s: batches up to %d, exclusive", a.DescribeRequest(), want), fmt.Sprintf("batches up to %d", end))
@@ -200,18 +221,22 @@ func (t *T) WantOffsetsAs(class Class, p model.Partition, what string, got, want
 		return
 	}
 	extra, lost := model.Difference(got, want)
-	expected := what + ": offsets " + model.FormatOffsets(want)
-	observed := "offsets " + model.FormatOffsets(got)
+	f := t.finding(p, -1, what+": offsets "+model.FormatOffsets(want), "offsets "+model.FormatOffsets(got))
+	f.Harm = HarmRecords
 	switch {
 	case len(extra) > 0:
-		t.ExpectSafe(class, false, p, extra[0], expected, observed)
-	case len(got) < len(want) && slices.Equal(got, want[:len(got)]): // the LSO may be lagging
-		t.reportIncomplete(class, p, lost[0], expected, observed)
+		f.Offset = extra[0]
+		f.SafetyViolation = true
 	case len(lost) > 0:
-		t.ReportAs(class, p, lost[0], expected, observed)
+		f.Offset = lost[0]
+		f.explainedByDelay = len(got) < len(want) && slices.Equal(got, want[:len(got)]) // the LSO may be lagging
 	default: // out of order
-		t.ExpectSafe(class, false, p, -1, expected, observed)
+		f.SafetyViolation = true
 	}
+	if f.explainedByDelay && t.isLate() {
+		f.Harm = HarmStall
+	}
+	t.ReportFinding(class, f)
 }
 
 // WantDelivered asserts the offsets that a read_committed consumer starting at

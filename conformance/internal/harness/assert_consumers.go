@@ -149,7 +149,7 @@ const (
 func (j *ConsumerCheck) CheckAnomalies(r *Reader) {
 	for _, anomaly := range r.State.Anomalies {
 		f := Finding{
-			Subject: SubjectConsumer(r.Consumer.Name()), Outcome: Fail, Requirement: AnomalyRequirement, Consequence: AnomalyConsequence,
+			Subject: SubjectConsumer(r.Consumer.Name()), Outcome: Fail, Harm: HarmRecords, Requirement: AnomalyRequirement, Consequence: AnomalyConsequence,
 			Topic: j.Expected.Log.Partition.Topic, Partition: j.Expected.Log.Partition.Index, Offset: j.Expected.Start,
 			Expected: "no anomaly, because the checker found none in this partition", Observed: anomaly,
 		}

@@ -56,7 +56,31 @@ func (t *T) FetchEndOffsets(p model.Partition) FetchResult {
 	if a.ErrorCode == kerr.OffsetOutOfRange.Code {
 		t.requireRetained(p, 0)
 	}
-	return a
+	return t.WithEndOffsets(a)
+}
+
+// WithEndOffsets returns a if it has the end offsets. An empty response without them is no
+// evidence, so it is replaced by a Fetch of the last batch. If that omits them too, the scenario
+// stops as inconclusive.
+func (t *T) WithEndOffsets(a FetchResult) FetchResult {
+	if !a.OmitsEndOffsets() {
+		return a
+	}
+	p := a.Partition
+	end := t.HighWatermark(p)
+	if t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp) >= end {
+		// An empty log has no batch to fetch, and only one possible LSO. The invariants keep the original.
+		completed := *a.FetchObservation
+		completed.HighWatermark = end
+		completed.LastStableOffset = end
+		a.FetchObservation = &completed
+		return a
+	}
+	last := t.Fetch(p, end-1, FetchSpec{Isolation: a.Isolation, PartitionMaxBytes: 1})
+	if last.ErrorCode != 0 || last.OmitsEndOffsets() {
+		t.InconclusiveCausef(CauseOfCode(last.ErrorCode), "fetch of %s: no end offsets at offset %d, nor at the last batch (%s)", p, a.FetchOffset, last.DescribeEmpty())
+	}
+	return last
 }
 
 // WaitHighWatermark waits until the high watermark reaches end. Records may

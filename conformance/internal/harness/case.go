@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -16,12 +17,13 @@ type Case struct {
 
 	Requirement  string // the required behaviour, in one sentence
 	Consequence  string // the user impact of a violation, in one sentence
+	Harm         Harm   // of a violated Must assertion that sets none itself; "" means HarmRecords
 	Precondition string // evidence that the scenario reached the state under test
 	Log          string // a sketch of the log, or "" if it varies
 	KnownBugs    string // related bugs in real brokers, if any
 
 	Typical time.Duration // typical duration on a local broker
-	Limit   time.Duration // timeout, after which the result is inconclusive; 0 means 60 s
+	Limit   time.Duration // of a first attempt; 0 means 60 s. See [Case.TimeLimit].
 
 	Requires    []Prerequisite
 	TxnVersions TxnVersions
@@ -48,6 +50,12 @@ const DefaultSoakTime = 4 * time.Minute
 
 // defaultLimit is the default for Case.Limit.
 const defaultLimit = time.Minute
+
+func (s *Case) attemptLimit() time.Duration { return cmp.Or(s.Limit, defaultLimit) }
+
+// TimeLimit returns the time for all attempts at all transaction versions, before scaling. It allows
+// a slow cluster a full first attempt at both versions. Retries must fit in the rest.
+func (s *Case) TimeLimit() time.Duration { return 2 * s.attemptLimit() }
 
 // Family returns the letter of the scenario's family.
 func (s *Case) Family() string { return s.ID[:1] }

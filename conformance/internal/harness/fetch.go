@@ -218,12 +218,15 @@ func (t *T) ObserveFetch(p model.Partition, offset int64, spec FetchSpec, e *wir
 	v.LeaderEpoch = epochSent(e.Request.(*kmsg.FetchRequest), p.Index)
 	v.Body = e.Bytes
 	v.OpenTxns = t.OpenTxnsDuring(p, e.Sent, e.Received)
+	if v.LogStartOffset < 0 {
+		v.OpenTxns = t.withoutDeleted(p, v.OpenTxns)
+	}
 	v.NewLeader = t.IsNewLeaderEpoch(p, v.LeaderEpoch)
 	v.Follower = spec.Broker != 0 || !t.mayBeLeader(e.Broker, p)
-	t.recordFetch(v)
 	if !v.Follower && v.ErrorCode == 0 && !v.Throttled {
 		t.observeEndOffsets(v)
 	}
+	t.recordFetch(v)
 	return v
 }
 

@@ -160,6 +160,7 @@ func (t *T) checkEndOffsets(p model.Partition) (unconfirmed string) {
 	before, idleBefore := t.idleState(p)
 	ends := model.EndOffsets{LatestUncommitted: t.HighWatermark(p), LatestCommitted: t.ListOffset(p, model.ReadCommitted, LatestTimestamp)}
 	a := t.Fetch(p, ends.LatestUncommitted, FetchSpec{Isolation: model.ReadCommitted, MaxWait: time.Millisecond})
+	a = t.WithEndOffsets(a)
 	ends.HighWatermark = a.HighWatermark
 	ends.LastStableOffset = a.LastStableOffset
 	if after, idle := t.idleState(p); !idleBefore || !idle || before != after || a.ErrorCode != 0 {
@@ -222,6 +223,7 @@ func (t *T) reportViolation(p model.Partition, b model.Violation, ends *model.En
 	}
 	f := Finding{
 		Invariant: b.Invariant, Requirement: b.Requirement, Consequence: b.Consequence, Outcome: outcome,
+		Harm:     harmOfInvariant(b.Invariant, outcome),
 		Expected: b.Expected, Observed: b.Observed, Topic: p.Topic, Partition: p.Index, Offset: b.Offset,
 		Ends: ends, Fetches: fetches,
 	}

@@ -120,5 +120,5 @@ func (t *T) WantListOffset(p model.Partition, class Class, isolation int8, times
 		got = t.ListOffset(p, isolation, timestamp)
 		return got >= want
 	})
-	t.ExpectAs(class, got == want, p, got, fmt.Sprintf("ListOffsets(isolation %d, timestamp %d): %d", isolation, timestamp, want), fmt.Sprint(got))
+	t.ExpectOffset(class, got == want, p, got, fmt.Sprintf("ListOffsets(isolation %d, timestamp %d): %d", isolation, timestamp, want), fmt.Sprint(got))
 }

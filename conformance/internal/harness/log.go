@@ -20,7 +20,7 @@ func (t *T) LSO(p model.Partition) int64 {
 		a := t.Fetch(p, end, FetchSpec{Isolation: model.ReadCommitted, MaxWait: time.Millisecond})
 		switch a.ErrorCode {
 		case 0:
-			lso = a.LastStableOffset
+			lso = t.WithEndOffsets(a).LastStableOffset
 		case kerr.OffsetOutOfRange.Code:
 			t.requireRetained(p, end)
 		}
@@ -63,7 +63,7 @@ func (t *T) ReadBatches(p model.Partition, from, to int64) []model.Batch {
 			deadline = time.Now().Add(t.Scale(SettleTimeout))
 		} else {
 			spec.MaxWait = retryMaxWait
-			if time.Now().After(deadline) {
+			if a.Sent.After(deadline) {
 				t.Inconclusivef("reading %s: no data at offset %d, below end offset %d", p, from, to)
 			}
 		}
@@ -75,7 +75,7 @@ func (t *T) ReadBatches(p model.Partition, from, to int64) []model.Batch {
 // scenario.
 func (t *T) StopCorrupt(p model.Partition, a FetchResult) {
 	t.report(Finding{
-		Outcome: Fail, Invariant: "U7", Topic: p.Topic, Partition: p.Index, Offset: a.ParseErr.Offset,
+		Outcome: Fail, Harm: HarmStall, Invariant: "U7", Topic: p.Topic, Partition: p.Index, Offset: a.ParseErr.Offset,
 		Requirement: "a Fetch response contains valid v2 record batches",
 		Consequence: "no client can read the partition",
 		Expected:    "batches", Observed: a.ParseErr.Error(), Fetches: []*model.FetchObservation{a.FetchObservation},
@@ -131,6 +131,10 @@ func (t *T) OnlyDuplicateMarkers(p model.Partition, from, to int64) bool {
 func (t *T) ScanBatches(p model.Partition) []model.Batch {
 	t.mu.Lock()
 	state := t.stateLocked(p)
+	t.mu.Unlock()
+	state.scanning.Lock()
+	defer state.scanning.Unlock()
+	t.mu.Lock()
 	next := state.next
 	t.mu.Unlock()
 	start := t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp)
@@ -206,7 +210,7 @@ func (t *T) ForEachStableFetch(p model.Partition, from int64, spec FetchSpec, vi
 				return
 			}
 			spec.MaxWait = max(spec.MaxWait, retryMaxWait)
-			if time.Now().After(deadline) {
+			if a.Sent.After(deadline) {
 				t.ReportAs(Live, p, from, "data at every offset below the last stable offset", "no data at an offset below the LSO")
 				t.Stop(Inconclusive, "the consumer is stuck at an offset")
 			}

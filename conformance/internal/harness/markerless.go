@@ -41,7 +41,9 @@ const (
 // finding if the cluster instead loses markers that consumers need.
 func (r *Runner) probeMarkers(ctx context.Context, version TxnVersion) []Finding {
 	probe := &r.markers
-	probe.mu.Lock()
+	if !probe.mu.LockContext(ctx) { // another scenario's probe may have more time left
+		return nil
+	}
 	defer probe.mu.Unlock()
 	if probe.decided || len(probe.harm) > 0 || probe.attempts == maxMarkerProbes {
 		return probe.harm
@@ -102,7 +104,7 @@ func (t *T) requireDeliveredWithoutMarkers(p model.Partition, responses []FetchR
 		return
 	}
 	t.report(Finding{
-		Outcome: Fail, Topic: p.Topic, Partition: p.Index, Offset: -1,
+		Outcome: Fail, Harm: HarmRecords, Topic: p.Topic, Partition: p.Index, Offset: -1,
 		Requirement: markerlessRequirement,
 		Consequence: "clients deliver aborted records or lose committed records",
 		Expected:    "after a commit, an abort, a commit and a plain record: offsets " + model.FormatOffsets(want),

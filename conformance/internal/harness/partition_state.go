@@ -1,20 +1,23 @@
 package harness
 
 import (
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/conformance/internal/chanlock"
 	"example.com/readcommitted/conformance/internal/model"
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// partitionState tracks one partition during a scenario. T.mu guards all fields.
+// partitionState tracks one partition during a scenario. T.mu guards all fields but scanning.
 type partitionState struct {
 	leader        int32
 	leaderEpoch   int32 // -1 if unknown
 	firstEpoch    int32 // first leader epoch observed
 	knownEnd      int64 // highest end offset observed
+	highWatermark int64 // highest in a leader's Fetch response; unlike knownEnd, it ignores acknowledgements
 	catchUpOffset int64 // high watermark that a new leader must reach; 0 once reached
 	topicID       [16]byte
 	topicDeleted  bool // the topic was deleted
@@ -32,8 +35,9 @@ type partitionState struct {
 	ackedEnd int64                 // offset after the highest acknowledged record
 	produced []model.ProducedBatch // in offset order; only if the cluster is markerless
 
-	scanned []model.Batch // batches read by ScanBatches
-	next    int64         // offset at which ScanBatches resumes
+	scanning chanlock.Mutex // held by ScanBatches, so that concurrent producers do not each read the log
+	scanned  []model.Batch  // batches read by ScanBatches
+	next     int64          // offset at which ScanBatches resumes
 
 	snapshot     *model.Log // the log before records were deleted
 	deletedBelow int64      // highest offset passed to DeleteRecords
@@ -111,6 +115,15 @@ func (t *T) OpenTxnsDuring(p model.Partition, from, to time.Time) []model.OpenTx
 	return out
 }
 
+// withoutDeleted removes the transactions whose first record the scenario has deleted. They no longer
+// hold back the LSO, which U2b cannot see in a response without the log start offset.
+func (t *T) withoutDeleted(p model.Partition, txns []model.OpenTxn) []model.OpenTxn {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	below := t.stateLocked(p).deletedBelow
+	return slices.DeleteFunc(txns, func(txn model.OpenTxn) bool { return txn.First < below })
+}
+
 // expectedLSO returns the expected LSO: the first offset of the oldest transaction
 // without a marker, or -1 if there is none.
 func (t *T) expectedLSO(p model.Partition) int64 {
@@ -170,15 +183,26 @@ func (t *T) advanceKnownEnd(p model.Partition, end int64) {
 	at.knownEnd = max(at.knownEnd, end)
 }
 
-// observeEndOffsets records the end offsets in a leader's Fetch response.
+// observeEndOffsets records the end offsets in a leader's Fetch response, and gives the response
+// the earlier high watermark.
 func (t *T) observeEndOffsets(v *model.FetchObservation) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	at := t.stateLocked(v.Partition)
-	if v.HighWatermark >= at.catchUpOffset {
+	if reachedOffset(v) >= at.catchUpOffset {
 		at.catchUpOffset = 0
 	}
 	at.knownEnd = max(at.knownEnd, reportedEnd(v))
+	v.EarlierHighWatermark = at.highWatermark
+	at.highWatermark = max(at.highWatermark, v.HighWatermark)
+}
+
+// reachedOffset returns the high watermark of a response, or its fetch offset if it omits that.
+func reachedOffset(v *model.FetchObservation) int64 {
+	if v.OmitsEndOffsets() {
+		return v.FetchOffset
+	}
+	return max(v.HighWatermark, 0) // U1 reports any other -1, and no wait would mend it
 }
 
 // knownEnd returns the highest end offset observed for a partition.
@@ -201,7 +225,7 @@ func (t *T) knownEnds(ps []model.Partition) (ends []int64) {
 // Unless the broker validated the leader epoch, it refreshes the metadata to
 // detect a leader change.
 func (t *T) leaderCatchingUp(v *model.FetchObservation, knownEnd int64) bool {
-	if v.ErrorCode != 0 || v.HighWatermark >= knownEnd {
+	if v.ErrorCode != 0 || reachedOffset(v) >= knownEnd {
 		return false
 	}
 	if !v.EpochValidated() {
@@ -209,7 +233,7 @@ func (t *T) leaderCatchingUp(v *model.FetchObservation, knownEnd int64) bool {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return v.HighWatermark < t.stateLocked(v.Partition).catchUpOffset
+	return reachedOffset(v) < t.stateLocked(v.Partition).catchUpOffset
 }
 
 // backOffForNewLeader backs off once to let a new leader catch up. After the deadline it
@@ -224,6 +248,7 @@ func (t *T) backOffForNewLeader(p model.Partition, deadline time.Time) bool {
 	at := t.stateLocked(p)
 	at.catchUpOffset = 0
 	at.knownEnd = 0
+	at.highWatermark = 0
 	return false
 }
 

@@ -64,16 +64,20 @@ func (t *T) Sleep(d time.Duration, waitsFor string) {
 	}
 }
 
-// WaitUntil polls a condition and reports whether it became true within limit.
+// WaitUntil polls a condition and reports whether it became true within limit. An evaluation can be
+// slow, and then describes its start. So it gives up only after one that began after the limit.
 func (t *T) WaitUntil(limit time.Duration, what string, condition func() bool) bool {
 	deadline := time.Now().Add(limit)
-	for wait := PollInterval; !condition(); wait = min(2*wait, 10*PollInterval) {
-		if time.Now().After(deadline) {
+	for wait := PollInterval; ; wait = min(2*wait, 10*PollInterval) {
+		expired := !time.Now().Before(deadline)
+		if condition() {
+			return true
+		}
+		if expired {
 			return false
 		}
 		t.Sleep(wait, what)
 	}
-	return true
 }
 
 // SettleTimeout limits the wait for asynchronous broker work, such as writing

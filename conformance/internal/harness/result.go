@@ -15,10 +15,11 @@ import (
 type Finding struct {
 	Subject     Subject
 	Outcome     Outcome // FAIL or WARN; INCONCLUSIVE if unconfirmed or a precondition was not met
-	Invariant   string  // U1 to U13, "" for the scenario's own assertion
-	TxnVersion  string  // TV1 or TV2
-	Requirement string  // one sentence
-	Consequence string  // one sentence
+	Harm        Harm
+	Invariant   string // U1 to U13, "" for the scenario's own assertion
+	TxnVersion  string // TV1 or TV2
+	Requirement string // one sentence
+	Consequence string // one sentence
 	Expected    string
 	Observed    string
 	Topic       string
@@ -136,7 +137,11 @@ func (r *Result) downgradeAssertions() {
 // updateOutcome raises the outcome to that of the worst finding.
 func (r *Result) updateOutcome() {
 	for i := range r.Findings {
-		r.Outcome = Worse(r.Outcome, r.Findings[i].Outcome)
+		f := &r.Findings[i]
+		if r.Outcome == Skip && f.Invariant != "" && f.Outcome == Warn {
+			continue // a broker's habit shows in any scenario, and must not make a skipped one count as checked
+		}
+		r.Outcome = Worse(r.Outcome, f.Outcome)
 	}
 }
 

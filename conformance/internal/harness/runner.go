@@ -188,11 +188,13 @@ func (r *Runner) runCase(ctx context.Context, s *Case, begin time.Time) Result {
 		result.Reason = ReasonMaxTime
 		return result
 	}
+	limited, cancel := r.withTimeLimit(ctx, s)
+	defer cancel()
 	for _, version := range s.TxnVersions.resolve(NewestTxnVersion(r.Features)) {
 		if len(s.Repeats) > 0 {
 			result.merge(version, r.runRounds(ctx, s, version, begin))
 		} else {
-			result.merge(version, r.runWithRetry(ctx, s, version))
+			result.merge(version, r.runWithRetry(limited, s, version))
 		}
 		if r.options.FailFast && result.Outcome == Fail {
 			break
@@ -218,7 +220,9 @@ func (r *Runner) runRounds(ctx context.Context, s *Case, version TxnVersion, beg
 		total.TxnVersions = nil
 		total.Notes = nil
 		total.Footprint = nil
-		total.merge(version, r.runWithRetry(ctx, &round, version))
+		limited, cancel := r.withTimeLimit(ctx, &round)
+		total.merge(version, r.runWithRetry(limited, &round, version))
+		cancel()
 		if total.Outcome != Pass || total.Duration >= r.options.SoakTime || r.outOfTime(begin) {
 			total.Notes = append(total.Notes, fmt.Sprintf("ended after round %d, which repeated %s", n+1, s.Repeats[n%len(s.Repeats)].ID))
 			return total
@@ -227,6 +231,13 @@ func (r *Runner) runRounds(ctx context.Context, s *Case, version TxnVersion, beg
 			r.Admin.DeleteTopics(ctx, r.options.Prefix+strings.ToLower(s.ID))
 		}
 	}
+}
+
+// errTimeLimit tells the end of a scenario's time from the end of the run.
+var errTimeLimit = errors.New("the scenario's time limit has passed")
+
+func (r *Runner) withTimeLimit(ctx context.Context, s *Case) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, time.Duration(float64(s.TimeLimit())*r.options.TimeoutScale), errTimeLimit)
 }
 
 func (r *Runner) outOfTime(begin time.Time) bool {
@@ -240,7 +251,9 @@ func (r *Runner) outOfTime(begin time.Time) bool {
 func (r *Runner) runWithRetry(ctx context.Context, s *Case, version TxnVersion) Result {
 	first := r.RunAttempt(ctx, s, version, 1)
 	missed := first.timeoutFailure()
-	if missed == "" || ctx.Err() != nil {
+	// Past the time limit, the retry ends at once, and leaves the failure unconfirmed.
+	runEnded := ctx.Err() != nil && !errors.Is(context.Cause(ctx), errTimeLimit)
+	if missed == "" || runEnded {
 		return first
 	}
 	second := r.RunAttempt(ctx, s, version, 2)
@@ -315,12 +328,8 @@ func (r *Runner) RunAttempt(ctx context.Context, s *Case, version TxnVersion, at
 }
 
 func (r *Runner) runBody(ctx context.Context, s *Case, version TxnVersion, attempt int) *T {
-	limit := s.Limit
-	if limit == 0 {
-		limit = defaultLimit
-	}
 	scale := float64(attempt) * r.options.TimeoutScale
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(float64(limit)*scale))
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(float64(s.attemptLimit())*scale))
 	defer cancel()
 	t := &T{
 		ctx: ctx, run: r, Case: s, TxnVersion: version, attempt: attempt, timeoutScale: scale,

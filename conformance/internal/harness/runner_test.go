@@ -14,6 +14,7 @@ import (
 	"example.com/readcommitted/conformance/internal/harness"
 	"example.com/readcommitted/conformance/internal/harness/harnesstest"
 	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/conformance/internal/mutant"
 	"example.com/readcommitted/conformance/internal/trace"
 	"example.com/readcommitted/conformance/internal/wire"
 	"example.com/readcommitted/internal/kafkatest"
@@ -464,4 +465,62 @@ func TestSkipDetail(t *testing.T) {
 			require.Equal(t, k.reason+": "+k.detail, r.FullReason())
 		})
 	}
+}
+
+func TestRetriesShareTheTimeLimit(t *testing.T) {
+	t.Parallel()
+	for name, reportsFirst := range map[string]bool{"confirmed": true, "unconfirmed": false} {
+		t.Run(name, func(t *testing.T) {
+			attempts := 0
+			s := harnesstest.NewCase(func(t *harness.T) {
+				attempts++
+				t.Precondition(true, "")
+				if attempts == 1 || reportsFirst && attempts == 2 {
+					t.ReportAs(harness.Live, model.Partition{}, -1, "progress", "none")
+				}
+				t.Sleep(time.Hour, "the end")
+			})
+			s.TxnVersions = harness.EachTV
+			r := harnesstest.RunCase(t, s)
+			require.Equal(t, s.TimeLimit(), r.Duration)
+			require.Equal(t, reportsFirst, r.Outcome == harness.Fail, r.Reason)
+		})
+	}
+}
+
+func TestWaitGivesUpOnlyOnEvidenceFromAfterItsLimit(t *testing.T) {
+	t.Parallel()
+	r := harnesstest.RunCase(t, harnesstest.NewCase(func(h *harness.T) {
+		h.Precondition(true, "")
+		// Each evaluation takes longer than the limit, and describes its start.
+		becomesTrueAfter := func(d time.Duration) bool {
+			at := time.Now().Add(d)
+			return h.WaitUntil(time.Second, "the condition", func() bool {
+				holds := !time.Now().Before(at)
+				h.Sleep(2*time.Second, "a slow read")
+				return holds
+			})
+		}
+		require.True(t, becomesTrueAfter(time.Millisecond))
+		require.False(t, becomesTrueAfter(3*time.Second))
+	}))
+	require.Equal(t, harness.Pass, r.Outcome)
+}
+
+func TestSlowShortResponsesAreNoMissingBatches(t *testing.T) {
+	t.Parallel()
+	kafkatest.Virtual(t, kafkatest.Config{Latency: time.Second}, func(t *testing.T, c *kafkatest.Cluster) {
+		s := harnesstest.NewCase(func(t *harness.T) {
+			p := t.NewPartition()
+			for range 70 {
+				t.WriteNonTransactional(p, 1)
+			}
+			t.Precondition(true, "")
+			t.WantBatchesUpTo(t.FetchCommitted(p, 0), 70)
+		})
+		s.Limit = time.Hour
+		opts := harnesstest.NewProxy(t, c, mutant.FiveBatches.NewFault()).Options()
+		r := harnesstest.Run(t.Context(), t, c, func(o *harness.Options) { o.ClientOpts = opts }, s).Results[0]
+		require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+	})
 }

@@ -102,7 +102,7 @@ func (t *T) InconclusiveCausef(cause, format string, args ...any) {
 func (t *T) StopRequestFailed(what string, e *wire.Exchange) {
 	if errors.Is(e.Err, wire.ErrMalformed) && t.ctx.Err() == nil {
 		t.report(Finding{
-			Outcome: Fail, Offset: -1,
+			Outcome: Fail, Harm: HarmStall, Offset: -1,
 			Requirement: "every response conforms to the Kafka protocol",
 			Consequence: "no client can use the cluster",
 			Expected:    "a response to " + what,
@@ -336,6 +336,7 @@ func (t *T) report(f Finding) {
 	if f.Subject == "" {
 		f.Subject = SubjectCluster
 	}
+	f.Harm = cmp.Or(f.Harm, HarmOther)
 	f.TxnVersion = t.TxnVersion.String()
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -226,7 +226,9 @@ type partitionPool struct {
 // a topic if too few remain.
 func (t *T) sharedPartitions(n int32) []model.Partition {
 	s := &t.run.shared
-	s.mu.Lock()
+	if !s.mu.LockContext(t.ctx) {
+		t.Inconclusivef("waiting for a shared topic: %v", t.ctx.Err())
+	}
 	defer s.mu.Unlock()
 	if s.next+n > s.size {
 		name := fmt.Sprintf("%sx-00-shared-%d", t.Options().Prefix, s.topics)

@@ -38,6 +38,9 @@ type FetchObservation struct {
 	// time between the request and the response.
 	Quiescent bool
 
+	// EarlierHighWatermark is the highest that the leader has reported in other responses, or 0.
+	EarlierHighWatermark int64
+
 	// OpenTxns lists the transactions that had acknowledged data before the request
 	// was sent and had not started to end when the response arrived.
 	OpenTxns []OpenTxn
@@ -58,6 +61,13 @@ const minLeaderEpochVersion = 9
 // from that epoch, because a broker in any other epoch rejects the request.
 func (v *FetchObservation) EpochValidated() bool {
 	return v.Version >= minLeaderEpochVersion && v.LeaderEpoch >= 0
+}
+
+// OmitsEndOffsets reports whether the response has no error and no data, and -1 for both the high
+// watermark and the LSO. Some brokers respond so at the log's end.
+func (v *FetchObservation) OmitsEndOffsets() bool {
+	empty := len(v.Batches) == 0 && v.PartialBytes == 0 && v.ParseErr == nil
+	return v.ErrorCode == 0 && empty && v.HighWatermark == -1 && v.LastStableOffset == -1
 }
 
 // End returns the offset after the last batch, or the fetch offset if the

@@ -5,28 +5,43 @@ import (
 )
 
 // U1 checks that log start offset <= LSO <= high watermark on a quiescent
-// partition.
+// partition. It only warns of the two omissions that cost no client a record: the log
+// start offset, and the end offsets at the log's end.
 func U1(v *FetchObservation) []Violation {
 	if !v.Quiescent {
 		return nil
 	}
 	start, lso, high := v.LogStartOffset, v.LastStableOffset, v.HighWatermark
-	lsoMissing := v.Isolation == ReadCommitted && lso < 0
-	startMissing := v.Version >= 5 && start < 0
-	missing := high < 0 || lsoMissing || startMissing
 	stable := lso
 	if v.Isolation == ReadUncommitted {
 		stable = high // brokers differ in the LSO they report at read_uncommitted
 	}
-	if !missing && start <= stable && stable <= high {
+	observed := fmt.Sprintf("start %d, LSO %d, HW %d", start, lso, high)
+	omitted := func(where string) []Violation {
+		return []Violation{{
+			Invariant: "U1", Severity: Warning, Offset: -1,
+			Requirement: "a Fetch response has the log start offset, and has the end offsets at the log's end too, instead of -1",
+			Consequence: "no client loses a record, but clients need ListOffsets for lag and end offsets",
+			Expected:    "no offset of -1",
+			Observed:    observed + " " + where,
+		}}
+	}
+	atLogEnd := v.OmitsEndOffsets() && v.FetchOffset >= v.EarlierHighWatermark
+	ordered := -1 <= start && max(start, 0) <= stable && stable <= high
+	switch {
+	case atLogEnd && -1 <= start && start <= v.FetchOffset:
+		return omitted("in an empty response at the log's end")
+	case ordered && start == -1 && v.Version >= 5: // v5 added the log start offset
+		return omitted("in a response without the log start offset")
+	case ordered:
 		return nil
 	}
 	return []Violation{{
 		Invariant: "U1", Severity: Failure, Offset: lso,
-		Requirement: "log start offset <= last stable offset <= high watermark, and all three are reported",
+		Requirement: "log start offset <= last stable offset <= high watermark, and both end offsets are reported below the log's end",
 		Consequence: "clients compute wrong lag and end offsets, and consumers may wait forever",
 		Expected:    "start <= LSO <= HW",
-		Observed:    fmt.Sprintf("start %d, LSO %d, HW %d", start, lso, high),
+		Observed:    observed,
 	}}
 }
 

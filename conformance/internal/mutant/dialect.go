@@ -1,6 +1,7 @@
 package mutant
 
 import (
+	"encoding/binary"
 	"slices"
 	"time"
 
@@ -27,7 +28,50 @@ var (
 	WholeBatches   = Dialect{"whole batches", func() Fault { return onFetch(func(f fetchPartition) { f.serve(f.batches()) }) }}
 	NoMarkers      = Dialect{"no markers", func() Fault { return removeMarkers(func(l *model.Log) int64 { return l.End }) }}
 	TailMarkers    = Dialect{"markers only in the tail", func() Fault { return removeMarkers(lastVisible) }}
+
+	NoEndOffsetsAtEnd = Dialect{"no end offsets at the log's end", func() Fault { return onFetch(omitEndOffsetsAtEnd) }}
+	NoLogStart        = Dialect{"no log start offset", func() Fault { return onFetch(func(f fetchPartition) { f.LogStartOffset = -1 }) }}
+	FiveBatches       = Dialect{"five batches", func() Fault { return onFetch(keepFiveBatches) }}
+	UncommittedLSO    = Dialect{"no LSO at read_uncommitted", func() Fault { return onFetch(raiseUncommittedLSO) }}
 )
+
+func omitEndOffsetsAtEnd(f fetchPartition) {
+	if len(f.RecordBatches) == 0 && f.fetchOffset >= f.HighWatermark {
+		f.HighWatermark = -1
+		f.LastStableOffset = -1
+	}
+}
+
+// keepFiveBatches cuts before it parses, because the broker sends the whole rest of the log each time.
+func keepFiveBatches(f fetchPartition) {
+	const lengthAt, lengthEnd = 8, 12
+	end := 0
+	for range 5 {
+		if end+lengthEnd > len(f.RecordBatches) {
+			return
+		}
+		end += lengthEnd + int(binary.BigEndian.Uint32(f.RecordBatches[end+lengthAt:]))
+	}
+	if end >= len(f.RecordBatches) {
+		return
+	}
+	f.RecordBatches = f.RecordBatches[:end]
+	if batches := f.batches(); len(batches) > 0 {
+		last := batches[len(batches)-1].Last
+		f.AbortedTransactions = slices.DeleteFunc(f.AbortedTransactions, func(e abortedTxn) bool { return e.FirstOffset > last })
+	}
+}
+
+func raiseUncommittedLSO(f fetchPartition) {
+	if !f.readCommitted {
+		f.LastStableOffset = f.HighWatermark
+	}
+}
+
+// DisconnectAboveAPIVersions closes each connection that sends a newer ApiVersions request.
+func DisconnectAboveAPIVersions(newest int16) Fault {
+	return Fault{Keys: []kmsg.Key{kmsg.ApiVersions}, Request: func(c *Call) { c.disconnect = c.Request.GetVersion() > newest }}
+}
 
 // serve is like setBatches but never leaves the record data null, which some clients reject.
 func (f fetchPartition) serve(batches []model.Batch) {

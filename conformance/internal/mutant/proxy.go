@@ -50,9 +50,10 @@ type Call struct {
 	// returns nil if the request fails.
 	Forward func(kmsg.Request) kmsg.Response
 
-	proxy   *Proxy
-	pending pending
-	delay   time.Duration // of the response; other calls go on meanwhile
+	proxy      *Proxy
+	pending    pending
+	delay      time.Duration // of the response; other calls go on meanwhile
+	disconnect bool          // instead of forwarding the request
 }
 
 // Cluster is the cluster behind a proxy, and the network that both are on.

@@ -47,6 +47,9 @@ func (c *proxyConn) relayRequests() {
 			int16(binary.BigEndian.Uint16(frame)), int16(binary.BigEndian.Uint16(frame[2:])), int32(binary.BigEndian.Uint32(frame[4:])),
 		}
 		frame = c.mutateRequest(call, frame)
+		if call.disconnect {
+			return
+		}
 		c.inFlight <- call
 		if frame == nil {
 			continue // the fault supplied the response

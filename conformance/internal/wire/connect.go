@@ -67,7 +67,7 @@ func negotiate(ctx context.Context, config *Config, broker int32, address string
 			if err != nil {
 				return nil, err
 			}
-			c.versions, lastErr = c.requestVersions(ctx, version)
+			c.versions, lastErr = c.requestVersions(ctx, versionsRequest(version))
 			if lastErr == nil {
 				return c, nil
 			}
@@ -107,18 +107,46 @@ func dial(ctx context.Context, config *Config, broker int32, address string, id 
 	}, nil
 }
 
-func (c *Conn) requestVersions(ctx context.Context, version int16) (Versions, error) {
+// TryAPIVersions sends ApiVersions as the first request of a new connection, as kgo does for a broker
+// from the metadata. It returns nil if the broker accepts the version, or rejects it as KIP-511 requires.
+func (c *Client) TryAPIVersions(ctx context.Context, broker int32, clusterID string, version int16) error {
+	addresses, err := c.addresses(broker)
+	if err != nil {
+		return err
+	}
+	conn, err := dial(ctx, &c.config, broker, addresses[0], c.nextID.Add(1))
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	req := versionsRequest(version)
+	if clusterID != "" { // KIP-1242
+		req.ClusterID = &clusterID
+		req.NodeID = broker
+	}
+	_, err = conn.requestVersions(ctx, req)
+	if _, rejected := errors.AsType[*unsupportedVersionError](err); rejected {
+		return nil
+	}
+	return err
+}
+
+func versionsRequest(version int16) *kmsg.ApiVersionsRequest {
 	req := kmsg.NewPtrApiVersionsRequest()
 	req.SetVersion(version)
 	req.ClientSoftwareName = "rcc-check"
 	req.ClientSoftwareVersion = "1"
+	return req
+}
+
+func (c *Conn) requestVersions(ctx context.Context, req *kmsg.ApiVersionsRequest) (Versions, error) {
+	version := req.Version
 	e := c.Do(ctx, req)
+	// A broker that does not support the version responds with v0, which may also decode as the newer version.
+	if v0 := new(kmsg.ApiVersionsResponse); v0.ReadFrom(e.Bytes) == nil && v0.ErrorCode == kerr.UnsupportedVersion.Code {
+		return Versions{}, &unsupportedVersionError{version, advertisedMax(v0, version-1)}
+	}
 	if e.Err != nil {
-		// A broker that does not support the version responds with v0.
-		if v0 := new(kmsg.ApiVersionsResponse); len(e.Bytes) > 0 && v0.ReadFrom(e.Bytes) == nil &&
-			v0.ErrorCode == kerr.UnsupportedVersion.Code {
-			return Versions{}, &unsupportedVersionError{version, advertisedMax(v0, version-1)}
-		}
 		return Versions{}, e.Err
 	}
 	versions, err := versionsOf(e.Response.(*kmsg.ApiVersionsResponse))

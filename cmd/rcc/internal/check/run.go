@@ -195,6 +195,9 @@ func runSuite(ctx context.Context, a *cli.App, f *runFlags) error {
 			return err
 		}
 	}
+	if err := useConsumerFallback(ctx, a, &config, seeds, f.rate); err != nil {
+		return err
+	}
 	a.Announce("checking %s: %s, about %s; run %s, seed %d", strings.Join(seeds, ","),
 		cli.Plural(int64(len(plan.Scenarios)), "scenario"), formatEstimate(f.capTime(plan.Time)), config.RunID, config.Seed)
 	return runScenarios(ctx, a, f, config, outline, seeds)

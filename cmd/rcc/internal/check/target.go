@@ -40,6 +40,17 @@ func setTarget(a *cli.App, config *conformance.Config, seeds []string, rate floa
 	return err
 }
 
+// useConsumerFallback gives the consumers under test the lower ApiVersions that other commands fall
+// back to. Otherwise they would fail each of their scenarios for the broker's fault, which P-16 reports.
+func useConsumerFallback(ctx context.Context, a *cli.App, config *conformance.Config, seeds []string, rate float64) error {
+	client, err := a.Dial(ctx, seeds, config.Options)
+	if err != nil {
+		return nil //nolint:nilerr // the checker has its own connections, and reports consumers that cannot read
+	}
+	client.Close()
+	return setTarget(a, config, seeds, rate)
+}
+
 // hasTarget reports whether a bootstrap address is configured.
 func hasTarget(a *cli.App) bool {
 	seeds, err := a.Seeds()

@@ -51,10 +51,11 @@ func (r *Report) causes() []*cause {
 
 // add records a repeat of the cause.
 func (c *cause) add(result *conformance.Result, f *conformance.Finding, known bool) {
-	if c.known && !known { // the reader needs the evidence of the scenario that fails the run
+	// The reader needs the evidence of a scenario that fails the run, and then of the worst harm.
+	if c.known && !known || c.known == known && harmRank[f.Harm] > harmRank[c.finding.Harm] {
 		c.finding = f
 		c.result = result
-		c.known = false
+		c.known = known
 	}
 	if !slices.Contains(c.scenarios, result.ID) {
 		c.scenarios = append(c.scenarios, result.ID)
@@ -63,13 +64,15 @@ func (c *cause) add(result *conformance.Result, f *conformance.Finding, known bo
 	c.omitted.counted += f.Repeated
 }
 
+// harmRank is higher for a worse harm, and 0 for any other.
+var harmRank = map[conformance.Harm]int{conformance.HarmRecords: 2, conformance.HarmStall: 1}
+
 func worstFirst(a, b *cause) int {
 	for _, isWorse := range []func(*cause) bool{
 		func(c *cause) bool { return c.finding.Outcome == conformance.Fail },
 		func(c *cause) bool { return c.finding.Outcome == conformance.Inconclusive }, // it may hide a failure
 		func(c *cause) bool { return !c.known },
 		func(c *cause) bool { return isMainSubject(c.finding.Subject) },
-		func(c *cause) bool { return c.finding.Invariant != "" || c.result.Class == conformance.Must }, // safety before liveness
 	} {
 		switch {
 		case isWorse(a) && !isWorse(b):
@@ -78,7 +81,7 @@ func worstFirst(a, b *cause) int {
 			return 1
 		}
 	}
-	return cmp.Compare(len(b.scenarios), len(a.scenarios))
+	return cmp.Or(cmp.Compare(harmRank[b.finding.Harm], harmRank[a.finding.Harm]), cmp.Compare(len(b.scenarios), len(a.scenarios)))
 }
 
 // evidence formats the findings of a scenario, except those that another scenario shows.
@@ -104,14 +107,24 @@ func (r *Report) evidence(result *conformance.Result, causes []*cause, style Sty
 	return b.String()
 }
 
-// causesText gives each cause's scenarios, the requirement that they found broken, and one observation.
+// causesText gives each cause's scenarios, the requirement that they found broken, its consequence, and one example.
 func causesText(causes []*cause, width int) string {
 	out := &Block{Width: width}
 	for _, c := range causes {
 		out.Field(string(c.finding.Outcome), c.origin()+": "+c.finding.Requirement, 3)
-		out.Field("", "observed: "+c.finding.Observed, 1)
+		out.Field("", labelled("consequence", c.finding.Consequence), 2)
+		out.Field("", labelled("expected", c.finding.Expected), 2)
+		out.Field("", labelled("observed", c.finding.Observed), 2)
 	}
 	return out.String()
+}
+
+// labelled returns "" for an empty text, which [Block.Field] omits.
+func labelled(label, text string) string {
+	if text == "" {
+		return ""
+	}
+	return label + ": " + text
 }
 
 // origin names the scenario that shows the evidence, and what sets the cause apart from others.

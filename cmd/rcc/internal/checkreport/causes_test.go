@@ -48,24 +48,50 @@ func TestRepeatedFindingIsShownOnce(t *testing.T) {
 	require.Contains(t, junit.String(), "none at offset 76", "CI shows each test case on its own")
 }
 
+func failureOf(harm conformance.Harm, requirement string) conformance.Finding {
+	f := findingOf(conformance.Fail, requirement)
+	f.Harm = harm
+	return f
+}
+
 func TestReportEndsWithItsCausesWorstFirst(t *testing.T) {
-	fail := func(requirement string) conformance.Finding { return findingOf(conformance.Fail, requirement) }
+	fail := func(requirement string) conformance.Finding { return failureOf(conformance.HarmRecords, requirement) }
 	ofClient := fail("<client>")
 	ofClient.Subject = conformance.OfClient("kgo")
 	warning := findingOf(conformance.Warn, "<warning>")
+	lag := failureOf(conformance.HarmOther, "<lag>")
+	lag.Invariant = "U1"
 	r := sampleWithTerms(conformance.Terms{KnownFailing: map[string]string{"A-01": "its reason"}})
 	r.Results = []conformance.Result{
-		resultOf("A-01", conformance.Must, warning, fail("<known>"), fail("<frequent>")),
-		resultOf("A-02", conformance.Live, warning, fail("<liveness>")),
-		resultOf("A-03", conformance.Must, warning, findingOf(conformance.Inconclusive, "<undecided>"), ofClient, fail("<rare>"), fail("<frequent>")),
+		resultOf("A-01", conformance.Must, warning, lag, fail("<known>"), fail("<frequent>")),
+		resultOf("A-02", conformance.Live, warning, lag, failureOf(conformance.HarmStall, "<liveness>")),
+		resultOf("A-03", conformance.Must, warning, lag, findingOf(conformance.Inconclusive, "<undecided>"), ofClient, fail("<rare>"), fail("<frequent>")),
 	}
-	want := []string{"<frequent>", "<rare>", "<liveness>", "<client>", "<known>", "<undecided>", "<warning>"}
+	want := []string{"<frequent>", "<rare>", "<liveness>", "<lag>", "<client>", "<known>", "<undecided>", "<warning>"}
 	inTextAndMarkdown(t, r, func(t *testing.T, text string) {
 		evidence, causes, _ := strings.Cut(text, "Causes, worst first")
 		require.Equal(t, want, regexp.MustCompile(`<\w+>`).FindAllString(causes, -1))
 		require.ElementsMatch(t, want, regexp.MustCompile(`<\w+>`).FindAllString(evidence, -1), "each cause has its evidence")
 		require.Regexp(t, `FAIL A-03 .*\s+requirement  <frequent>`, evidence, "a new failure is shown in place of a known one")
 		require.Contains(t, causes, "A-01, known to fail: <known>")
+	})
+}
+
+func TestCauseShowsItsMostHarmfulFinding(t *testing.T) {
+	late := failureOf(conformance.HarmStall, "zombies are fenced")
+	late.Observed = "no marker"
+	accepted := failureOf(conformance.HarmRecords, "zombies are fenced")
+	accepted.Consequence = "two instances write"
+	accepted.Expected = "Produce: rejected"
+	accepted.Observed = "accepted"
+	r := sampleWithTerms(conformance.Terms{})
+	r.Results = []conformance.Result{
+		resultOf("L-04", conformance.Live, failureOf(conformance.HarmStall, "the LSO advances")),
+		resultOf("F-02", conformance.Must, late, accepted),
+	}
+	inTextAndMarkdown(t, r, func(t *testing.T, text string) {
+		_, causes, _ := strings.Cut(text, "Causes, worst first")
+		require.Regexp(t, `F-02: zombies are fenced\s+consequence: two instances write\s+expected: Produce: rejected\s+observed: accepted\s+FAIL +L-04`, causes)
 	})
 }
 

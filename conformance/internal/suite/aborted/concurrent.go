@@ -107,7 +107,7 @@ func (r *race) tail(b *harness.ExpectedLog) (out []harness.FetchSample) {
 			return out
 		case !written:
 			idle = time.Now()
-		case time.Since(idle) > t.Scale(harness.SettleTimeout):
+		case a.Sent.Sub(idle) > t.Scale(harness.SettleTimeout):
 			t.Inconclusivef("reading %s: no data at offset %d, which is below the high watermark", b.Partition, from)
 		}
 	}

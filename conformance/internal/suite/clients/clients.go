@@ -61,6 +61,7 @@ var Cases = []*harness.Case{
 		ID: "C-05", Name: "start-at-marker", Class: harness.Must, Profile: harness.Standard, Typical: time.Second, Limit: 2 * time.Minute,
 		Requirement:  "a consumer that starts at a marker continues with the next committed record",
 		Consequence:  "a consumer group whose committed offset points at a marker makes no progress",
+		Harm:         harness.HarmStall,
 		Precondition: "the log contains a commit marker and an abort marker",
 		Log:          "0 committed | 1 commit | 2 aborted | 3 abort | 4 abort of an empty transaction | 5 plain | 6 committed | 7 commit",
 		KnownBugs:    "platformatic/kafka 391 (crashed at an abort marker), kafkajs 403 (never advanced past the last marker)",

@@ -23,7 +23,8 @@ func leniency(t *harness.T) {
 	other.Commit()
 	expected := t.ExpectedRecords(p, model.ReadCommitted)
 	a := t.FetchCommitted(p, 0)
-	t.Precondition(a.End() == expected.End && countAborted(expected.Log) == 1, "the log of %s is %s", p, expected.Log)
+	t.Precondition(a.End() == expected.End, "the response ends at offset %d, but this scenario needs all %d offsets in one", a.End(), expected.End)
+	t.Precondition(countAborted(expected.Log) == 1, "the log of %s is %s", p, expected.Log)
 	for _, fault := range faults {
 		resp := rebuildResponse(a.FetchObservation)
 		fault.inject(resp, expected.Log)

@@ -66,9 +66,12 @@ func wantState(t *harness.T, r *harness.Reader, l *model.Log, end int64) {
 		position := positionAt(r, l, end)
 		return equalOrUnreported(r.State.Position, position) && equalOrUnreported(r.State.End, end) && equalOrUnreported(r.State.Lag, end-position)
 	}
-	for deadline := time.Now().Add(t.Scale(stateTimeout)); r.Failure == "" && !matches() && time.Now().Before(deadline); {
-		r.Poll(harness.LingerTime)
-	}
+	t.WaitUntil(t.Scale(stateTimeout), "the state of "+r.Consumer.Name(), func() bool {
+		if r.Failure == "" && !matches() {
+			r.Poll(harness.LingerTime)
+		}
+		return r.Failure != "" || matches()
+	})
 	if !reportsState(r) {
 		t.NoteOnce("client " + r.Consumer.Name() + " does not report its position, end offset or lag")
 	}

@@ -45,7 +45,7 @@ var Cases = []*harness.Case{
 		Run:          checkListTransactions,
 	},
 	{
-		ID: "D-04", Name: "pinned-implies-explained", Class: harness.Live, Profile: harness.Standard, Typical: time.Second, Limit: 5 * time.Minute,
+		ID: "D-04", Name: "pinned-implies-explained", Class: harness.Live, Profile: harness.Standard, Typical: time.Second, Limit: 90 * time.Second,
 		Requirement:  "an LSO below the high watermark corresponds to a transaction that the cluster reports, or advances within 45 s",
 		Consequence:  "a hanging transaction blocks consumers indefinitely and cannot be traced to a producer",
 		Precondition: "the last stable offset was below the high watermark",
@@ -158,19 +158,19 @@ func checkBlockedLSO(t *harness.T) {
 		lso := t.LSO(p)
 		high := t.HighWatermark(p)
 		t.Precondition(lso < high, "the last stable offset of %s is at the high watermark %d", p, high)
-		wantLSOExplained(t, p, name)
+		wantLSOExplained(t, p, name, unexplainedLSOTimeout)
 		end()
 		t.WaitUntil(t.Scale(unexplainedLSOTimeout), "the last stable offset of "+p.String(), func() bool { return t.LSO(p) == t.HighWatermark(p) })
-		wantLSOExplained(t, p, name)
+		wantLSOExplained(t, p, name, harness.PropagationTimeout) // the LSO has had its time
 	}
 }
 
 // wantLSOExplained asserts that the LSO equals the high watermark or the first
 // offset of a transaction. That transaction must either be reported as open for
 // the given transactional ID or have its marker in the log.
-func wantLSOExplained(t *harness.T, p model.Partition, name string) {
+func wantLSOExplained(t *harness.T, p model.Partition, name string, timeout time.Duration) {
 	observed := ""
-	ok := t.WaitUntil(t.Scale(unexplainedLSOTimeout), "a transaction that accounts for the LSO of "+p.String(), func() bool {
+	ok := t.WaitUntil(t.Scale(timeout), "a transaction that accounts for the LSO of "+p.String(), func() bool {
 		lso := t.LSO(p)
 		high := t.HighWatermark(p)
 		s := describeTransaction(t, name)

@@ -14,6 +14,7 @@ var advanceCases = []*harness.Case{
 		ID: "L-10", Name: "empty-registration", Class: harness.Must, Profile: harness.Standard, Typical: time.Second, TxnVersions: harness.OnlyTV1,
 		Requirement:  "a transaction that adds a partition but takes no offset in it does not block its last stable offset and is not listed as aborted",
 		Consequence:  "consumers wait for an empty transaction or drop later records from its producer",
+		Harm:         harness.HarmStall,
 		Precondition: "AddPartitionsToTxn succeeded",
 		Log:          "0..1 plain | t1 registered | 2 plain | abort t1 | t2 committed | empty t3 committed | t4 aborted",
 		KnownBugs:    "librdkafka lost committed messages after the marker of an empty transaction",
@@ -47,6 +48,7 @@ var advanceCases = []*harness.Case{
 		ID: "L-14", Name: "overlap-ended", Class: harness.Must, Profile: harness.Standard, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "when the older of two overlapping transactions ends, the last stable offset advances to the first offset of the newer one",
 		Consequence:  "committed records stay hidden while any overlapping transaction is open",
+		Harm:         harness.HarmStall,
 		Precondition: "the log contains the older transaction's marker but not the newer transaction's",
 		Log:          "0 p | 1 plain | 2 q, open | 3 commit p",
 		KnownBugs:    "Tansu 0.6.0 and Krabka 0.4.0 keep the last stable offset at 0",
@@ -135,11 +137,7 @@ func allAbortedTail(t *harness.T) {
 	}
 	end := t.FetchEndOffsets(p).HighWatermark
 	limit := t.Scale(5 * time.Second)
-	took := t.Stopwatch()
-	position := int64(0)
-	for position < end && took() <= limit {
-		position = wantSkipped(t, t.FetchCommitted(p, position))
-	}
+	position := skipTo(t, p, 0, end, t.Stopwatch(), limit)
 	t.Expect(position >= end, p, position, fmt.Sprintf("the consumer position at the high watermark %d within %s", end, limit),
 		fmt.Sprintf("position %d", position))
 	l := t.ReadLog(p)

@@ -148,7 +148,7 @@ func (l *load) checkListOffsets() {
 	before := time.Now()
 	listed := l.t.ListOffset(l.p, model.ReadCommitted, harness.LatestTimestamp)
 	for _, open := range l.t.OpenTxnsDuring(l.p, before, time.Now()) {
-		if !l.t.Expect(listed <= open.First, l.p, listed,
+		if !l.t.ExpectOffset(harness.Must, listed <= open.First, l.p, listed,
 			fmt.Sprintf("a latest offset at read_committed <= %d (the first offset of pid %d's transaction, open since before the request)", open.First, open.ProducerID),
 			fmt.Sprint(listed)) {
 			l.stopped.Store(true)

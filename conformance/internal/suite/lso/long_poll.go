@@ -263,16 +263,26 @@ func longPollWokenByAbort(t *harness.T) bool {
 	a, ok := poll.await(t.Scale(wakeupTimeout))
 	waited := !ok || wasWoken(t, poll, a, ending)
 	position := lso
-	for ok {
-		position = wantSkipped(t, a)
-		if position >= end || took() > t.Scale(wakeupTimeout) {
-			break
-		}
-		a = t.FetchCommitted(p, position)
+	if ok {
+		position = skipTo(t, p, wantSkipped(t, a), end, took, t.Scale(wakeupTimeout))
 	}
 	t.Expect(position >= end, p, position, fmt.Sprintf("position %d, past the abort marker, within %s after the LSO advanced", end, t.Scale(wakeupTimeout)),
 		fmt.Sprintf("position %d", position))
 	return waited
+}
+
+// skipTo fetches over aborted records towards end, and returns the position that it reaches. It
+// gives up at a Fetch that was sent after the limit and makes no progress.
+func skipTo(t *harness.T, p model.Partition, position, end int64, took func() time.Duration, limit time.Duration) int64 {
+	for position < end {
+		expired := took() > limit
+		next := wantSkipped(t, t.FetchCommitted(p, position))
+		if next == position && expired {
+			break
+		}
+		position = next
+	}
+	return position
 }
 
 // wantSkipped asserts that a read_committed consumer delivers no records from

@@ -56,6 +56,7 @@ var basicCases = []*harness.Case{
 		ID: "L-05", Name: "listoffsets-isolation", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second, MarkersOptional: true,
 		Requirement:  "ListOffsets at read_committed returns the last stable offset as the latest offset, and a timestamp lookup finds no record at or above it",
 		Consequence:  "end offsets and lag are wrong, and a consumer that reads to the end offset blocks on an open transaction",
+		Harm:         harness.HarmOther,
 		Precondition: "a read_uncommitted Fetch returns the open transaction's records",
 		Log:          "0 | 1 | 2 plain, each a second later | 3..4 open, later still",
 		KnownBugs:    "Krabka 0.4.0 returns the high watermark; Tansu 0.6.0 returns too low an offset, and its timestamp lookups find records of open transactions",

@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -67,20 +68,24 @@ func noteBrokerConfigs(t *harness.T) {
 	}
 }
 
-// initialAPIVersionsVersion is the ApiVersions version that a new connection tries first.
-const initialAPIVersionsVersion = 4
+// newAPIVersions are the first ApiVersions versions of kgo and of the Java client.
+var newAPIVersions = []int16{5, 4}
 
 // versionFallback implements P-16.
 func versionFallback(t *harness.T) {
-	conn, err := t.Client.Conn(t.Context(), wire.Bootstrap, "metadata")
-	if err != nil {
-		t.InconclusiveCausef(harness.CauseOfError(err), "connecting: %v", err)
-	}
+	f := t.Features()
+	t.Controller() // loads the broker addresses
 	t.Precondition(true, "")
-	version := min(conn.Versions().RequestVersion, t.Features().Versions.RequestVersion)
-	t.Notef("the brokers respond to ApiVersions v%d", version)
-	if version < initialAPIVersionsVersion {
-		t.Notef("ApiVersions above v%d (tried up to v%d) fails with a closed connection or a malformed response", version, initialAPIVersionsVersion)
+	t.Notef("the brokers respond to ApiVersions v%d", f.Versions.RequestVersion)
+	for _, version := range newAPIVersions {
+		err := t.Client.TryAPIVersions(t.Context(), f.Brokers[0], f.ClusterID, version)
+		if errors.Is(err, wire.ErrDisconnected) { // the broker may have been restarting
+			err = t.Client.TryAPIVersions(t.Context(), f.Brokers[0], f.ClusterID, version)
+		}
+		if err != nil && !errors.Is(err, wire.ErrDisconnected) && !errors.Is(err, wire.ErrMalformed) {
+			t.InconclusiveCausef(harness.CauseOfError(err), "ApiVersions v%d: %v", version, err)
+		}
+		t.Expect(err == nil, model.Partition{}, -1, fmt.Sprintf("ApiVersions v%d: a response, or UNSUPPORTED_VERSION in v0", version), fmt.Sprint(err))
 	}
 }
 
@@ -116,7 +121,7 @@ func sweepListOffsets(t *harness.T, p model.Partition, lso, high int64, version 
 		{model.ReadCommitted, harness.EarliestTimestamp, 0},
 	} {
 		got := listOffsetWithRetry(t, p, want.isolation, want.timestamp, version)
-		ok := t.Expect(got.OK() && got.Offset == want.want, p, got.Offset,
+		ok := t.ExpectOffset(t.Case.Class, got.OK() && got.Offset == want.want, p, got.Offset,
 			fmt.Sprintf("ListOffsets v%d, isolation level %d, timestamp %d: %d", version, want.isolation, want.timestamp, want.want), got.String())
 		if !ok && !got.OK() {
 			return // the remaining queries would fail the same way, slowly
@@ -165,9 +170,7 @@ func sweepFetch(t *harness.T, l harness.InterleavedLog, log *model.Log, lso, hig
 	for _, a := range stable {
 		t.WantLSO(a, lso)
 		t.WantHighWatermark(a, high)
-		if version >= 5 { // v5 added the log start offset
-			t.Expect(a.LogStartOffset == 0, l.Partition, a.LogStartOffset, how+": log start offset 0", fmt.Sprint(a.LogStartOffset))
-		}
+		t.WantLogStartOffset(a, 0)
 	}
 	want := []model.AbortedTxn{l.Aborted}
 	var got []model.AbortedTxn

@@ -101,7 +101,7 @@ func (x *randomRun) readCommitted(i int, random *rand.Rand) {
 		if a.End() > next || !settled {
 			next = a.End()
 			deadline = time.Now().Add(x.t.Scale(harness.LongStallTimeout))
-		} else if time.Now().After(deadline) {
+		} else if a.Sent.After(deadline) {
 			x.check.Report(history.Anomaly{
 				Kind: history.Stuck, Reader: fetchReader, Partition: i, Offset: next,
 				Expected: "records or markers, because no transaction is open", Observed: "none for " + harness.LongStallTimeout.String(),

@@ -117,6 +117,9 @@ func (l *replicatedLog) waitForReplica(broker int32, end int64) (start, stable i
 	var state *kmsg.FetchResponseTopicPartition
 	replicated := func() bool {
 		state = l.probe(broker, end)
+		if model.NewFetchObservation(p, state).OmitsEndOffsets() {
+			state = l.probe(broker, end-1)
+		}
 		return state.ErrorCode == 0 && state.HighWatermark >= end
 	}
 	what := fmt.Sprintf("the replica of %s on broker %d", p, broker)

@@ -82,11 +82,13 @@ func (m *member) acquire(handle func()) {
 	timeout := q.t.Scale(harness.SettleTimeout) + q.lockWait
 	deadline := time.Now().Add(timeout)
 	missing := q.missing()
+	var lastSent time.Time
 	for fetches := 0; len(missing) > 0 && len(q.missing()) >= len(missing); fetches++ {
 		// A broker may need a request for each aborted batch, however slow those are.
-		if time.Now().After(deadline) && fetches > q.want.Log.Search(missing[0]) {
+		if lastSent.After(deadline) && fetches > q.want.Log.Search(missing[0]) {
 			q.failStalled(timeout)
 		}
+		lastSent = time.Now()
 		result := m.fetch()
 		deadline = deadline.Add(result.Throttled)
 		handle()

@@ -24,7 +24,7 @@ func deleteInsideAborted(t *harness.T) {
 	for _, below := range []int64{second, second + 1, third} {
 		l := t.DeleteBelow(b.Partition, below)
 		a := t.FetchCommitted(b.Partition, below)
-		wantLogStartOffset(t, a, below)
+		t.WantLogStartOffset(a, below)
 		t.Precondition(a.HasDataOf(run), "%s of %s returned no record of the transaction", a.DescribeRequest(), b.Partition)
 		wantAbortedTxnsMatchLog(t, a, l)
 		b.WantDelivered(below, harness.FetchSpec{})
@@ -33,13 +33,6 @@ func deleteInsideAborted(t *harness.T) {
 	l := t.DeleteBelow(b.Partition, third+1) // deletes all aborted records but keeps the marker
 	wantAbortedTxnsMatchLog(t, t.FetchCommitted(b.Partition, third+1), l)
 	b.WantDelivered(third+1, harness.FetchSpec{})
-}
-
-// wantLogStartOffset asserts the log start offset of a Fetch response, unless its version
-// lacks the field.
-func wantLogStartOffset(t *harness.T, a harness.FetchResult, want int64) {
-	t.Expect(a.LogStartOffset == want || a.LogStartOffset < 0, a.Partition, a.LogStartOffset,
-		fmt.Sprintf("%s: log start %d", a.DescribeRequest(), want), fmt.Sprintf("log start %d", a.LogStartOffset))
 }
 
 // wantAbortedTxnsMatchLog asserts that the aborted transactions of a response cover all
@@ -109,7 +102,7 @@ func emptiedLog(t *harness.T) {
 	for again := true; again; {
 		l := t.DeleteBelow(b.Partition, end)
 		responses = []harness.FetchResult{t.FetchCommitted(b.Partition, end), t.FetchUncommitted(b.Partition, end)}
-		high := max(l.End, responses[0].HighWatermark, responses[1].HighWatermark)
+		high := max(l.End, t.WithEndOffsets(responses[0]).HighWatermark, t.WithEndOffsets(responses[1]).HighWatermark)
 		again = t.OnlyDuplicateMarkers(b.Partition, end, high)
 		if again {
 			end = high
@@ -119,7 +112,7 @@ func emptiedLog(t *harness.T) {
 		if !t.WantNoError(a) {
 			continue
 		}
-		wantLogStartOffset(t, a, end)
+		t.WantLogStartOffset(a, end)
 		t.WantHighWatermark(a, end)
 		t.WantNoBatches(a)
 		if a.Isolation == model.ReadCommitted {

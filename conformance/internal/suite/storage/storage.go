@@ -118,6 +118,7 @@ var deletionCases = []*harness.Case{
 		Requirement: "after all records are deleted, the log start offset, LSO and high watermark are equal, a " +
 			"fetch at that offset succeeds, and new records continue from it",
 		Consequence:  "consumers of an empty partition reset their offset or get an error",
+		Harm:         harness.HarmOther,
 		Precondition: "the log start offset equals the log end offset",
 		Log:          "0..1 committed | 2 commit | 3..4 aborted | 5 abort; then deleted below 6; then 6..7 committed | 8 commit | 9 aborted | 10 abort",
 		Requires:     []harness.Prerequisite{harness.RequiresAPI(kmsg.DeleteRecords, 0)},

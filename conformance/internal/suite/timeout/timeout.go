@@ -44,6 +44,7 @@ var Cases = []*harness.Case{
 		ID: "T-04", Name: "not-too-early", Class: harness.Must, Profile: harness.Standard, Typical: 9 * time.Second, Limit: 2 * time.Minute, MarkersOptional: true,
 		Requirement:  "a transaction can be committed until its timeout expires",
 		Consequence:  "slow but correct producers lose their transactions",
+		Harm:         harness.HarmOther,
 		Precondition: "the transaction was open for 8 s, and the EndTxn response arrived within the 30 s timeout",
 		Log:          "0 open for 8 s | 1 commit",
 		Exclusive:    true, Run: notTooEarly,

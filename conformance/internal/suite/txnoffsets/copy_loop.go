@@ -278,7 +278,7 @@ func (k *copier) read() []harness.Record {
 			return records[:min(len(records), 1+k.rand.IntN(k.maxRecords))]
 		case a.End() > k.position:
 			k.position = a.End() // aborted records and markers
-		case time.Now().After(deadline):
+		case a.Sent.After(deadline):
 			k.t.Inconclusivef("reading %s: no data at offset %d, below the last committed record", k.in.Partition, k.position)
 		}
 	}

@@ -182,6 +182,7 @@ var epochCases = []*harness.Case{
 		ID: "V-07", Name: "epoch-exhaustion", Class: harness.Must, Profile: harness.Soak, Typical: 4 * time.Minute, Limit: 30 * time.Minute,
 		Requirement:  "a producer that exhausts its epochs receives a new producer ID and continues",
 		Consequence:  "a long-running producer fences itself, or its epoch wraps around and old requests become indistinguishable from new ones",
+		Harm:         harness.HarmStall,
 		Precondition: "the producer ID changed, and the log contains the transactions from before and after the change",
 		Log:          "epoch 32759: 0 committed | 1 commit | epoch 32760: 2 committed | 3 commit | and so on, beyond the last epoch",
 		KnownBugs:    "KAFKA-18660, where epoch overflow was not handled",

@@ -85,6 +85,7 @@ var mixedVersionCases = []*harness.Case{
 		ID: "V-09", Name: "endtxn-v4-twice", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
 		Requirement:  "a transactions v1 producer can run consecutive transactions with its initial epoch",
 		Consequence:  "every producer that does not use transactions v2 is fenced after its first transaction",
+		Harm:         harness.HarmStall,
 		Precondition: "the first transaction's marker was in the log before the second began",
 		Log:          "0 committed | 1 commit | 2 committed | 3 commit | 4 aborted | 5 abort | 6 committed | 7 commit",
 		KnownBugs:    "Krabka, which fences after the first EndTxn v4",
