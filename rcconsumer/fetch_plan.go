@@ -85,6 +85,9 @@ func (f *fetcher) handleResponse(r *fetchplan.Response, result *fetchsched.Resul
 		result.Decided = result.Decided || (o.Progressed && o.Served)
 		result.Buffered = result.Buffered || o.Buffered
 		pinned = pinned || o.Pinned
+		if o.Outdated {
+			notify.Signal(f.leftOut)
+		}
 		if o.Served && !pr.Omitted {
 			served[p] = true
 		}

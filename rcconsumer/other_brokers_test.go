@@ -72,6 +72,108 @@ func TestResponseWithoutOffsetsConfirmsNothing(t *testing.T) {
 	})
 }
 
+// omitsOffsetsAtEnd responds as KoP does at the log's end. It accepts offsets beyond the end too.
+func omitsOffsetsAtEnd(env *rctest.Env, stub *rctest.StubPartition) *rctest.StubPartition {
+	env.Update(func() {
+		stub.Distort = func(pf rctest.PartitionFetch, serve rctest.Serve) *kmsg.FetchResponseTopicPartition {
+			part := serve(pf.Offset)
+			if pf.Offset >= stub.HW {
+				part = rctest.EmptyPartition(-1, -1)
+			}
+			part.LogStartOffset = -1
+			return part
+		}
+	})
+	return stub
+}
+
+func TestIdlePartitionWithoutOffsetsIsHealthyAndCaughtUp(t *testing.T) {
+	events := map[string]func(*rctest.Env, *rcconsumer.Consumer){
+		"none":                   func(*rctest.Env, *rcconsumer.Consumer) {},
+		"seek back over markers": func(_ *rctest.Env, c *rcconsumer.Consumer) { rctest.Seek(c, 1) },
+		"unknown topic": func(env *rctest.Env, _ *rcconsumer.Consumer) {
+			env.Update(func() { env.Stubs[0].Handler = rctest.Always(rctest.ErrorPartition(kerr.UnknownTopicOrPartition)) })
+			env.Sleep(time.Second)
+			env.Update(func() { env.Stubs[0].Handler = nil })
+		},
+		"long pause": func(env *rctest.Env, c *rcconsumer.Consumer) {
+			c.PauseFetchTopics(rctest.Topic)
+			env.Sleep(time.Minute)
+			c.ResumeFetchTopics(rctest.Topic)
+		},
+	}
+	options := map[string]kgo.Opt{"default": kgo.WithHooks(), "markers": requireMarkers, "progress": rcconsumer.ReturnOnProgress(), "uncommitted": rcconsumer.ReadUncommitted()}
+	for event, happen := range events {
+		for option, opt := range options {
+			for start, records := range map[int64]int{0: 1, 2: 0} {
+				t.Run(fmt.Sprint(event, ", ", option, ", from ", start), func(t *testing.T) {
+					rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+						stub := omitsOffsetsAtEnd(env, env.Stub(0, recordOf(0, 1), batchtest.Commit(1, 1)))
+						c := env.Consumer(rctest.StartAt(start), opt)
+						rctest.Read(t, c, records)
+						env.Sleep(time.Second)
+						require.Empty(t, c.Health().Reasons)
+
+						happen(env, c)
+						env.Sleep(rcconsumer.DefaultStableOffsetInterval)
+						require.True(t, rctest.Position(c).CaughtUp())
+						require.LessOrEqual(t, env.FetchesDuring(time.Minute), 121, "only long polls")
+						require.Empty(t, c.Health().Reasons)
+
+						env.AppendLog(stub, batchtest.Data(2, 2))
+						require.Equal(t, []int64{2}, rctest.ReadOffsets(t, c, 1))
+					})
+				})
+			}
+		}
+	}
+}
+
+// The seek keeps the fetch offset, because a backlog is known. That backlog is only a marker.
+func TestSeekBackDuringReadCatchesUpWithoutOffsets(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		stub := omitsOffsetsAtEnd(env, env.Stub(0, recordOf(0, 1), batchtest.Commit(1, 1), batchtest.Commit(2, 2)))
+		env.Update(func() {
+			stub.MaxBatches = 2
+			env.FetchDelay = 100 * time.Millisecond
+		})
+		c := env.Consumer(rctest.StartAt(0))
+		rctest.Read(t, c, 1)
+		rctest.Seek(c, 1)
+		env.Sleep(2 * time.Second)
+		require.True(t, rctest.Position(c).CaughtUp())
+		require.Empty(t, c.Health().Reasons)
+	})
+}
+
+func TestPositionBeyondTheEndIsNotIdle(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		omitsOffsetsAtEnd(env, env.Stub(0, batchtest.Data(0, 0)))
+		c := env.Consumer(rctest.StartAt(2))
+		rctest.RequireEmptyPoll(t, c, 10*time.Second)
+		require.False(t, rctest.Position(c).CaughtUp())
+		require.Contains(t, rctest.Causes(c.Health()), rcconsumer.CauseFetch)
+	})
+}
+
+func TestResponseWithoutOffsetsRefreshesNoOutdatedEnd(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		stub := env.Stub(0, batchtest.Data(0, 0))
+		c := env.Consumer(rctest.StartAt(0), rcconsumer.StableOffsetInterval(time.Hour))
+		rctest.Read(t, c, 1)
+		c.PauseFetchTopics(rctest.Topic)
+		env.Sleep(time.Minute)
+		env.Update(func() { env.EditFetch = needsReadTime(60_000) })
+		env.AppendLog(stub, batchtest.Data(1, 1))
+		c.ResumeFetchTopics(rctest.Topic)
+		for range 500 {
+			require.False(t, rctest.Position(c).CaughtUp())
+			env.Sleep(10 * time.Millisecond)
+		}
+		require.Contains(t, rctest.Causes(c.Health()), rcconsumer.CauseFetch)
+	})
+}
+
 // Redpanda begins each transaction with a fence, which takes an offset and is never served. This log
 // has those of producers 1 and 2 at offsets 1 and 2, so its LSO is 2.
 var fenced = batchtest.Log{batchtest.Data(0, 0), recordOf(3, 1), recordOf(4, 2), batchtest.Commit(5, 1)}

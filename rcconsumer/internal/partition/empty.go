@@ -7,9 +7,22 @@ import (
 
 // This file handles responses without records. cursor/tail.go decides when they show the end of a partition.
 
-// blank reports whether a response without an error says nothing about the partition.
+// blank reports whether a response without an error has neither records nor end offsets. KoP responds so at
+// the log's end, and AutoMQ when a read has run out of time. ListOffsets then supplies the end offsets, which
+// tell the two apart.
 func (pr *Response) blank() bool {
 	return len(pr.Part.RecordBatches) == 0 && pr.Part.HighWatermark < 0 && pr.Part.PreferredReadReplica < 0
+}
+
+// mayBeIdleLocked reports whether the known end offsets allow a blank response: no record waits at the fetch
+// offset, and it is not beyond the log.
+func (p *State) mayBeIdleLocked() bool {
+	end := p.pos.end()
+	if p.cursor.Wait().LooksAhead() {
+		end = p.pos.HighWatermark
+	}
+	beyondLog := p.pos.HighWatermark >= 0 && p.cursor.Offset() > p.pos.HighWatermark
+	return max(p.cursor.Offset(), p.cursor.CompactedTo()) >= end && !beyondLog
 }
 
 // handleEmptyLocked handles a partition response with no records and no error. It

@@ -28,6 +28,7 @@ type Target struct {
 	gen          uint64 // of the cursor; a response to another is stale
 	backlog      bool   // the fetch offset is below the end offset
 	live         bool   // it is at or near the end offset
+	mayBeIdle    bool   // when it was sent; records that ListOffsets shows later may be newer than the response
 	fromFollower bool
 
 	// These are for the sender of the request:
@@ -85,7 +86,7 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 		Partition: p, gen: p.cursor.Gen(), Offset: p.cursor.Offset(), Epoch: p.leaderEpoch, TopicID: p.topicID.ID(),
 		Lag: max(0, p.pos.HighWatermark-p.cursor.Offset()), Earned: snap.Earned, Search: snap.Search, backlog: snap.Backlog, live: snap.Live,
 		UsefulBytes: usefulBytes, fromFollower: p.leader != broker, OmitRack: p.leader == broker && (p.readReplica.Suspended(now) || snap.LookAhead || plan.Peek()),
-		Confirms: p.cursor.Wait().ConfirmationBytes() > 0,
+		Confirms: p.cursor.Wait().ConfirmationBytes() > 0, mayBeIdle: p.mayBeIdleLocked(),
 	}, Selected
 }
 

@@ -69,6 +69,7 @@ type FetchResult struct {
 	Displaced  bool // the partition is live, and other partitions kept some of its records out of the response
 	Searching  bool // it has no records for polls, but the start or more of a large transaction
 	BadBatch   bool // the scan ended at an unusable batch
+	Outdated   bool // the response has left the end offsets outdated, so they must be listed
 	jumped     bool // see pass.WaitResult
 	// Sample is empty unless the response has many records, and the broker has more.
 	Sample readahead.Extent
@@ -131,7 +132,7 @@ func (p *State) handleResponseLocked(pr *Response) FetchResult {
 	if p.handleDivergingEpochLocked(pr) {
 		return FetchResult{Served: true}
 	}
-	if pr.blank() {
+	if pr.blank() && !pr.Target.mayBeIdle {
 		// It confirms neither the topic ID, nor the fetch offset, nor the end offsets.
 		p.missLocked(pr.Target, pr.ResponseInfo, ErrNoOffsets)
 		if pr.Target.fromFollower {
@@ -147,7 +148,9 @@ func (p *State) handleResponseLocked(pr *Response) FetchResult {
 	p.events.FirstFetch = p.env.InGroup && !p.topicID.Fetched()
 	p.topicID.FetchSucceeded(pr.byName(), pr.Received)
 	p.retry.unknownTopicIDs = 0
-	p.offsetSource = inLog
+	if !pr.blank() || pr.Target.Offset == p.pos.HighWatermark { // a broker may not have checked the offset of a blank one
+		p.offsetSource = inLog
+	}
 	p.applyEndOffsetsLocked(pr, wasCaughtUp)
 	redirected := p.adoptPreferredReplicaLocked(pr)
 	if pr.end(p.env.ReadUncommitted) >= 0 {
@@ -175,7 +178,7 @@ func (p *State) handleResponseLocked(pr *Response) FetchResult {
 		return FetchResult{Progressed: true, Served: true}
 	}
 	served := p.handleEmptyLocked(pr)
-	return FetchResult{Served: served, Displaced: p.displacedLocked(pr)}
+	return FetchResult{Served: served, Displaced: p.displacedLocked(pr), Outdated: p.outdatedLocked()}
 }
 
 // handleRecordsLocked handles a partition response with records.
