@@ -95,6 +95,13 @@ func TestCauseShowsItsMostHarmfulFinding(t *testing.T) {
 	})
 }
 
+func TestReplayShowsAChangedOutcome(t *testing.T) {
+	r := Replay{Findings: []replayedFinding{{ID: "P-05", Name: "bounds", Verdict: "stands", Was: conformance.Fail, Outcome: conformance.Warn}}}
+	var text strings.Builder
+	require.NoError(t, r.WriteText(&text))
+	require.Contains(t, text.String(), "FAIL P-05 bounds (now WARN)")
+}
+
 func TestReportWithoutFindingsHasNoCauses(t *testing.T) {
 	r := sampleWithTerms(conformance.Terms{})
 	r.Results = r.Results[:1]

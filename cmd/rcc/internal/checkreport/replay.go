@@ -73,6 +73,9 @@ func (r *Replay) WriteText(w io.Writer) error {
 	verdicts := map[string]string{"stands": "STANDS", "gone": "GONE", "not judged": "NOT JUDGED"}
 	for _, f := range r.Findings {
 		line := fmt.Sprintf("%-10s  %s %s %s", verdicts[f.Verdict], f.Was, f.ID, f.Name)
+		if f.Verdict == "stands" && f.Outcome != f.Was { // the exit code follows today's outcome
+			line += fmt.Sprintf(" (now %s)", f.Outcome)
+		}
 		for _, detail := range []string{f.Invariant, f.Location, f.Observed, f.Reason} {
 			if detail != "" {
 				line += "  " + cli.OneLine(detail)
