@@ -109,13 +109,13 @@ func TestIdlePartitionWithoutOffsetsIsHealthyAndCaughtUp(t *testing.T) {
 				t.Run(fmt.Sprint(event, ", ", option, ", from ", start), func(t *testing.T) {
 					rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 						stub := omitsOffsetsAtEnd(env, env.Stub(0, recordOf(0, 1), batchtest.Commit(1, 1)))
-						c := env.Consumer(rctest.StartAt(start), opt)
+						c := env.Consumer(rctest.StartAt(start), opt, rcconsumer.StableOffsetInterval(time.Hour))
 						rctest.Read(t, c, records)
 						env.Sleep(time.Second)
 						require.Empty(t, c.Health().Reasons)
 
 						happen(env, c)
-						env.Sleep(rcconsumer.DefaultStableOffsetInterval)
+						env.Sleep(3 * time.Second)
 						require.True(t, rctest.Position(c).CaughtUp())
 						require.LessOrEqual(t, env.FetchesDuring(time.Minute), 121, "only long polls")
 						require.Empty(t, c.Health().Reasons)
@@ -143,6 +143,30 @@ func TestSeekBackDuringReadCatchesUpWithoutOffsets(t *testing.T) {
 		env.Sleep(2 * time.Second)
 		require.True(t, rctest.Position(c).CaughtUp())
 		require.Empty(t, c.Health().Reasons)
+	})
+}
+
+func TestPollReturnsOnceAnEmptyPartitionWithoutOffsetsIsCaughtUp(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		omitsOffsetsAtEnd(env, env.Stub(0))
+		c := env.Consumer(rctest.StartAt(0), rcconsumer.ReturnOnProgress())
+		for !rctest.Position(c).CaughtUp() {
+			rctest.Poll(c, time.Second)
+			require.Less(t, env.Elapsed(), time.Second)
+		}
+	})
+}
+
+func TestStallOfAnIdlePartitionShowsAtOnce(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		stub := env.Stub(0)
+		c := env.Consumer(rctest.StartAt(0), rcconsumer.StableOffsetInterval(time.Hour))
+		env.Sleep(time.Second)
+		env.Update(func() { env.EditFetch = needsReadTime(60_000) })
+		env.AppendLog(stub, batchtest.Data(0, 0))
+		env.Sleep(time.Second)
+		require.False(t, rctest.Position(c).CaughtUp())
+		require.Contains(t, rctest.Causes(c.Health()), rcconsumer.CauseFetch)
 	})
 }
 

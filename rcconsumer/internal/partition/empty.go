@@ -14,6 +14,31 @@ func (pr *Response) blank() bool {
 	return len(pr.Part.RecordBatches) == 0 && pr.Part.HighWatermark < 0 && pr.Part.PreferredReadReplica < 0
 }
 
+// idleForm says how the latest response has shown that the partition is at the log's end.
+type idleForm uint8
+
+const (
+	notIdle idleForm = iota
+	idleWithOffsets
+	idleBlank
+)
+
+// recordIdleFormLocked outdates the end offsets if a blank response must not wait for their periodic refresh: none
+// are known, or this broker does send them while it is idle, so a stall may have begun.
+func (p *State) recordIdleFormLocked(pr *Response) {
+	switch {
+	case pr.blank():
+		if p.pos.end() < 0 || p.idleForm == idleWithOffsets {
+			p.setOutdatedLocked(true)
+		}
+		p.idleForm = idleBlank
+	case pr.Target.Offset == pr.Part.HighWatermark:
+		p.idleForm = idleWithOffsets
+	default:
+		p.idleForm = notIdle
+	}
+}
+
 // mayBeIdleLocked reports whether the known end offsets allow a blank response: no record waits at the fetch
 // offset, and it is not beyond the log.
 func (p *State) mayBeIdleLocked() bool {

@@ -76,7 +76,7 @@ func (p *State) LeftOutQuery(now time.Time, l LeftOut) (q EndOffsetsQuery, due b
 		return EndOffsetsQuery{}, false
 	}
 
-	due = p.pos.end() >= 0 && p.respondsLocked(now)
+	due = (p.pos.end() >= 0 || p.idleForm == idleBlank) && p.respondsLocked(now)
 	// Nothing watches the end offset from now on, so CaughtUp could be true despite new records.
 	if p.paused() && (!due || now.Sub(p.pausedAt) >= l.MaxPause) {
 		p.unparkLocked()
@@ -107,6 +107,7 @@ func (p *State) ApplyEnd(q EndOffsetsQuery, end int64) (backlog bool) {
 			lso = -1
 		}
 		p.events.LSOChanged = p.updateEndOffsetsLocked(p.endOffsetsEpoch, -1, lso, end, now)
+		p.events.Moved = p.positionLocked().CaughtUp() // if this is its first end offset
 	}
 
 	backlog = p.cursor.ExpectsData(p.pos.end())

@@ -156,6 +156,7 @@ func (p *State) handleResponseLocked(pr *Response) FetchResult {
 	if pr.end(p.env.ReadUncommitted) >= 0 {
 		p.setOutdatedLocked(false)
 	}
+	p.recordIdleFormLocked(pr)
 	p.cutShort = false
 
 	// Under RequireMarkers, a redirect has just dropped the waiting batches and moved the fetch offset back. A

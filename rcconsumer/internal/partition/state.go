@@ -90,6 +90,7 @@ type State struct {
 	// cutShort is set if the latest response had room for only some of the live records. The rest must
 	// not wait for a poll, or the partition would fall behind.
 	cutShort bool
+	idleForm idleForm
 	// passedAtPause is passedBytesLocked at the latest pause, or 0 before the first.
 	passedAtPause int64
 	retry         retryState
