@@ -45,6 +45,7 @@ func TestRealFaultGuideEndsTheLeaks(t *testing.T) {
 	}
 	require.Zero(t, o.shell(`kafka-leader-election.sh --bootstrap-server "$RCC_BROKERS" --election-type preferred --all-topic-partitions`))
 	require.NotEmpty(t, o.load.leaks(t))
+	o.listLeakedRecords()
 
 	for repairs := 0; !o.preferHealthyLeaders(); repairs++ {
 		require.LessOrEqual(t, repairs, 3, "the advice must end")
@@ -186,13 +187,24 @@ func (o *operator) repair(broker *localkafka.Node, pauseProducers bool) {
 	}
 }
 
+// listLeakedRecords requires that the brokers' lists together have every leak, also after the leaders have changed.
+func (o *operator) listLeakedRecords() {
+	leaks := o.load.leaks(o.t)
+	o.preferHealthyLeaders()
+	var exposed []abortedRecord
+	for _, o.host = range o.cluster.Local().Nodes() {
+		exposed = o.saveEvidence() // each broker appends to the same file
+		o.t.Logf("%d records are listed after broker %d", len(exposed), o.host.ID())
+	}
+	require.Subset(o.t, exposed, leaks)
+}
+
 // saveEvidence requires that the saved records are aborted, and include all that the host leaks.
-func (o *operator) saveEvidence() {
+func (o *operator) saveEvidence() (exposed []abortedRecord) {
 	t := o.t
 	leaks := slices.DeleteFunc(o.load.leaks(t), func(r abortedRecord) bool { return o.cluster.Partition(t, r.Topic, 0).Leader != o.host.ID() })
 	require.Zero(t, o.run("rcc segment verify"))
 	require.Zero(t, o.run("exposed.json"))
-	var exposed []abortedRecord
 	for line := range strings.Lines(string(o.read("exposed.json"))) {
 		require.Contains(t, line, `"key":"order"`)
 		var r abortedRecord
@@ -201,6 +213,7 @@ func (o *operator) saveEvidence() {
 	}
 	require.Subset(t, o.load.abortedRecords(), exposed)
 	require.Subset(t, exposed, leaks)
+	return exposed
 }
 
 // rebuild replaces the replica on broker 3.

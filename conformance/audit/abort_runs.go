@@ -16,6 +16,7 @@ type exposedTxn struct {
 	producerID    int64
 	first, marker int64
 	position      int64 // of its first batch, in bytes
+	leaderEpoch   int32 // of its first batch
 	inRun         bool  // otherwise only a truncation exposes it
 }
 
@@ -91,7 +92,7 @@ func (r *abortRuns) beginTxn(b *model.Batch, until int64) {
 	if r.open == nil {
 		r.open = map[int64]exposedTxn{}
 	}
-	txn := exposedTxn{producerID: b.ProducerID, first: b.Base, position: r.position}
+	txn := exposedTxn{producerID: b.ProducerID, first: b.Base, position: r.position, leaderEpoch: b.LeaderEpoch}
 	if b.Count == 0 || b.Base >= until {
 		txn.first = math.MaxInt64
 	}

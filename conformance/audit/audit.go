@@ -5,6 +5,7 @@
 // outcome of every transaction. The same offsets are then fetched at read_committed,
 // from several start offsets, and filtered as the Java client and kgo would. The
 // results must agree, and the last stable offset (LSO) must match the open transactions.
+// Each run of aborts by one producer is also probed for [OmittedTransactions].
 //
 // The log may change during an audit. A contradiction is reported only if the leader
 // and the affected batch are unchanged afterwards; otherwise the range is read again.
@@ -46,9 +47,8 @@ const (
 type Options struct {
 	// Parallel is the number of partitions that are read at a time.
 	Parallel int
-	// Replicas audits every in-sync replica, probes each for [OmittedTransactions], and
-	// compares their logs. It needs Fetch v11. A replica that cannot be read or is out of
-	// sync makes the result [Inconclusive].
+	// Replicas audits every in-sync replica, and compares their logs. It needs Fetch v11.
+	// A replica that cannot be read or is out of sync makes the result [Inconclusive].
 	Replicas bool
 	// Timeout limits the retries of one request. The time that a quota makes it wait
 	// does not count.

@@ -56,10 +56,9 @@ type auditor struct {
 	fences   fenceCount
 	unmarked unmarkedPrefix
 	markers  markerWatch // has seen the batches since the latest reread
-	runs     abortRuns   // stays empty without [Options.Replicas]
-	// runProbesSpent is set once a run was left out because runProbes had reached maxRunProbes.
-	runProbes      int
-	runProbesSpent bool
+
+	runs      abortRuns
+	runProbes int // the requests that count towards maxRunProbes
 }
 
 func newAuditor(s source, onProgress func(offsets int64)) *auditor {
@@ -84,6 +83,10 @@ func (a *auditor) run(ctx context.Context) {
 	r := &a.result
 	if r.From < r.Until {
 		a.err = a.readWithRereads(ctx)
+	}
+	// An operator lets a passed replica lead, so that needs every probe. An audit of leaders is only a sample.
+	if r.UnprobedFrom != nil && a.options.Replicas {
+		r.undecided(*r.UnprobedFrom, r.Until, fmt.Sprintf("not probed for omitted transactions, after %d probes; audit these offsets separately", maxRunProbes))
 	}
 	if a.unmarked.cause == maybeRemoved {
 		r.undecided(r.From, min(a.unmarked.end, r.Until), unmarkedReason)
@@ -219,10 +222,8 @@ func (a *auditor) checkChunk(ctx context.Context) error {
 	if err := a.checkMarkers(ctx, chunk); err != nil {
 		return err
 	}
-	if a.options.Replicas {
-		for i := range chunk.all {
-			a.runs.observe(&chunk.all[i], a.result.Until)
-		}
+	for i := range chunk.all {
+		a.runs.observe(&chunk.all[i], a.result.Until)
 	}
 	start := a.position
 	if len(chunk.Batches) > 0 {

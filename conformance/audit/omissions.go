@@ -2,7 +2,6 @@ package audit
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	"example.com/readcommitted/conformance/internal/model"
@@ -13,11 +12,10 @@ const maxRunProbes = 10_000
 
 // probeRuns searches the runs that have ended. After an error, it continues with the same run.
 func (a *auditor) probeRuns(ctx context.Context) error {
-	for !a.runProbesSpent && len(a.runs.due) > 0 {
+	for len(a.runs.due) > 0 {
 		run := a.runs.due[0]
 		if a.runProbes >= maxRunProbes {
-			a.runProbesSpent = true
-			a.result.undecided(run[0].first, a.result.Until, fmt.Sprintf("not probed for omitted transactions, after %d probes; audit these offsets separately", maxRunProbes))
+			a.result.unprobed(run[0].first)
 		} else if err := a.probeRun(ctx, run); err != nil {
 			return err
 		}
@@ -48,7 +46,8 @@ func (a *auditor) probeRun(ctx context.Context, run []exposedTxn) error {
 		}
 		a.runProbes++
 		a.result.Responses++
-		if b := r.delivered(txn); b != nil {
+		// After an unclean election, a later leader may have written another transaction at these offsets.
+		if b := r.delivered(txn); b != nil && b.LeaderEpoch <= txn.leaderEpoch {
 			err := a.refuteDelivery(ctx, newClaim(b, r, true), txn.marker)
 			// After a transient finding, the run may still hide another transaction.
 			if err != nil || a.result.violates("U3") {

@@ -81,6 +81,7 @@ func TestRandomOmissionsAreFound(t *testing.T) {
 			_, hidden = follower.Fetch(offset, 1, true)
 		}
 		result := indexed(leader, leader, follower).audit(t, true, from, until)
+		require.Equal(t, result.Verdict, indexed(follower).audit(t, false, from, until).Verdict, "seed %d, as the leader", seed)
 		if !hidden {
 			require.Equal(t, audit.Pass, result.Verdict, "seed %d: %+v", seed, result)
 			continue
@@ -108,7 +109,9 @@ func TestOnlyOmissionOfALongRunIsFound(t *testing.T) {
 	}
 	r := indexed(&log)
 	r.inSync = []int32{0}
-	require.Equal(t, fmt.Sprintf("U3 0@%d omitted-transactions", first), outline(r.audit(t, true, 0, log.End())))
+	for _, replicas := range []bool{false, true} {
+		require.Equal(t, fmt.Sprintf("U3 0@%d omitted-transactions", first), outline(r.audit(t, replicas, 0, log.End())), "replicas: %t", replicas)
+	}
 }
 
 // A wrong entry has survived a truncation, and hides one transaction among many. No producer has a run.
@@ -138,10 +141,24 @@ func TestOmissionAfterAnElectionIsFound(t *testing.T) {
 	require.Contains(t, outline(r.audit(t, true, hidden-1, log.End())), "U3 2@2000")
 }
 
-func TestTooManyRunsAreInconclusive(t *testing.T) {
+// An unclean election replaces a run of aborts with commits, after the audit has read it.
+func TestReplacedRunAccusesNoLeader(t *testing.T) {
+	r := replicate(func() broker {
+		return holding(log{data(0, 0).Txn(7), abort(1, 7), data(2, 2).Txn(7), abort(3, 7), data(4, 18)})
+	})
+	r.brokers[0].aborted = []abortedTxn{{7, 0, 1}, {7, 2, 3}}
+	r.brokers[0].before = when(false, 4, func(*broker) { r.elect(1) })
+	r.brokers[1] = holding(log{data(0, 0).Txn(7), abort(1, 7), data(2, 2).Txn(7).LeaderEpoch(1), commit(3, 7).LeaderEpoch(1), data(4, 18).LeaderEpoch(1)})
+	r.brokers[1].aborted = []abortedTxn{{7, 0, 1}}
+	result := r.audit(t, false, 0, 19)
+	require.EqualValues(t, 1, r.leader)
+	require.Equal(t, audit.Pass, result.Verdict, "%+v", result)
+}
+
+func TestLimitOfProbesIsReported(t *testing.T) {
 	kafkatest.SkipIfShort(t, "sends 10,000 probes")
 	var log batchtest.Replica
-	for i := range int64(2 * 10_001) {
+	for i := range int64(2 * 10_002) {
 		log.WriteTxn(i/2%2, false, 1, 1, 1)
 	}
 	log.Replicate(func() int { return 0 })
@@ -149,7 +166,14 @@ func TestTooManyRunsAreInconclusive(t *testing.T) {
 	r.inSync = []int32{0}
 	result := r.audit(t, true, 0, log.End())
 	require.Empty(t, result.Findings)
-	require.Contains(t, result.Undecided[0], "broker 0: offsets 40002 to 40003: not probed")
+	require.Contains(t, result.Undecided[0], "broker 0: offsets 40002 to 40007: not probed")
+	require.Empty(t, result.PassedReplicas)
+	require.Equal(t, new(int64(40002)), result.UnprobedFrom)
+
+	result = r.audit(t, false, 0, log.End())
+	require.Equal(t, audit.Pass, result.Verdict, "released jobs rely on the exit code")
+	require.Equal(t, new(int64(40002)), result.UnprobedFrom)
+	require.Nil(t, r.audit(t, false, 40002, log.End()).UnprobedFrom)
 }
 
 // Each change of the producer ends a run, but must not probe the earlier runs again.
@@ -163,6 +187,13 @@ func TestRunIsProbedOnce(t *testing.T) {
 	}
 	log.Replicate(func() int { return 0 })
 	r := indexed(&log)
-	r.inSync = []int32{0}
-	require.Equal(t, r.audit(t, false, 0, log.End()).Responses+1, r.audit(t, true, 0, log.End()).Responses)
+	honest, probes := r.fetch, 0
+	r.fetch = func(node int32, req *kmsg.FetchRequest) partition {
+		if p := req.Topics[0].Partitions[0]; p.FetchOffset == 2 && p.PartitionMaxBytes == 1 {
+			probes++
+		}
+		return honest(node, req)
+	}
+	r.audit(t, false, 0, log.End())
+	require.Equal(t, 2, probes, "one for the chunk's sample, and one for the run")
 }

@@ -44,11 +44,12 @@ func (a longAudit) run(t *testing.T) longAudit {
 		var raw []byte
 		var starts []int // by offset
 		for offset := range int64(longLogEnd) {
-			entry := data(offset, offset).Txn(7).Size(150_000)
+			producer := 7 + offset/5%2 // a leak in a run of aborts would add a large request for its diagnosis
+			entry := data(offset, offset).Txn(producer).Size(150_000)
 			if offset%5 == 4 {
-				entry = abort(offset, 7)
+				entry = abort(offset, producer)
 				if a.unlisted == 0 || offset-4 != a.unlisted {
-					b.aborted = append(b.aborted, abortedTxn{7, offset - 4, offset})
+					b.aborted = append(b.aborted, abortedTxn{producer, offset - 4, offset})
 				}
 			}
 			starts = append(starts, len(raw))

@@ -33,6 +33,10 @@ type Result struct {
 	TransientFindings []Finding `json:"transient_findings,omitempty"`
 	// Undecided explains each part of the window that has no verdict.
 	Undecided []string `json:"undecided,omitempty"`
+	// UnprobedFrom is set if the search for [OmittedTransactions] has reached its limit of requests.
+	// The offsets from there to Until have had only the other checks, so audit them separately.
+	// That affects the verdict only under [Options.Replicas].
+	UnprobedFrom *int64 `json:"unprobed_from,omitempty"`
 	// Replicas lists the brokers that were audited under [Options.Replicas], the leader first.
 	Replicas []int32 `json:"replicas,omitempty"`
 	// PassedReplicas lists those of Replicas whose own audit has passed, and that no finding of their
@@ -168,6 +172,13 @@ func (r *Result) undecided(from, until int64, reason string) {
 	r.Undecided = append(r.Undecided, reason)
 }
 
+// unprobed lowers UnprobedFrom to an offset.
+func (r *Result) unprobed(from int64) {
+	if r.UnprobedFrom == nil || from < *r.UnprobedFrom {
+		r.UnprobedFrom = &from
+	}
+}
+
 // includeFindings adds both kinds of findings of a part of the audit.
 func (r *Result) includeFindings(part *Result) {
 	for _, f := range part.Findings {
@@ -180,11 +191,14 @@ func (r *Result) includeFindings(part *Result) {
 	}
 }
 
-// include adds the findings, the undecided ranges and the traffic of a named part of the audit.
+// include adds the findings, the undecided and unprobed ranges and the traffic of a named part of the audit.
 func (r *Result) include(part *Result, name string) {
 	r.includeFindings(part)
 	for _, reason := range part.Undecided {
 		r.Undecided = append(r.Undecided, name+": "+reason)
+	}
+	if part.UnprobedFrom != nil {
+		r.unprobed(*part.UnprobedFrom)
 	}
 	r.AssumedCompaction = r.AssumedCompaction || part.AssumedCompaction
 	r.Responses += part.Responses

@@ -31,11 +31,14 @@ transactions, the last stable offset (LSO) and the batches with those outcomes.
 It transfers two to three times the size of a large window, and about ten times
 that of a small one (100 kB). Reports hold no keys, values or headers.
 
+It also probes each run of aborts for omitted transactions, a common fault of
+Apache Kafka. After 10,000 probes of a replica, the summary names the offsets that
+were not probed. That changes the exit code only with --replicas.
+
 With --replicas, it audits every in-sync replica, and compares their logs. That
-finds two faults of Apache Kafka on replicas that have been away: omitted
-transactions and lost markers. docs/kafka-faults.md has the repairs. It then
-transfers three to four times a large window from each replica, and about twelve
-times a small one.
+finds faulty followers before they lead. docs/kafka-faults.md has the repairs. It
+then transfers three to four times a large window from each replica, and about
+twelve times a small one.
 
 --all-topics audits every topic that you may read, apart from internal ones. The
 summary counts the visible topics without READ, which do not change the exit
@@ -69,7 +72,7 @@ batch are unchanged; otherwise the range is read again. A range is inconclusive:
     that part contains finished transactions;
   - after a rejected login, or for a missing topic, partition or ACL; or
   - with --replicas, if a replica is out of sync or refuses consumers, after
-    10,000 test fetches from one replica, or if 500,000 keys differ at once.
+    10,000 probes of one replica, or if 500,000 keys differ at once.
 
 The audit buffers 1 MiB for each of the --parallel partitions, or up to 16 MiB
 if network latency limits throughput. To stay at 1 MiB, pass -X

@@ -93,11 +93,28 @@ func (r *Audit) summary(took time.Duration) string {
 	if slices.ContainsFunc(r.Partitions, func(p audit.Result) bool { return p.AssumedCompaction }) {
 		parts = append(parts, "differences between replicas were taken for compaction (grant DESCRIBE_CONFIGS to verify that)")
 	}
+	if ranges := r.unprobedRanges(); ranges != "" {
+		parts = append(parts, "too many aborts to probe for omitted transactions in "+ranges+" (continue with --from)")
+	}
 	if total.HeldBack > 0 {
 		parts = append(parts, cli.Plural(total.HeldBack, "offset")+" held back by the last stable offset")
 	}
 	return strings.Join(append(parts,
 		fmt.Sprintf("%s checked, %s read, %s", cli.Plural(total.Responses, "response"), cli.FormatBytes(total.Bytes), Seconds(took)), "rcc "+r.RCCVersion), "; ")
+}
+
+// unprobedRanges names the first ranges that the limit of probes has left out, or returns "".
+func (r *Audit) unprobedRanges() string {
+	var ranges []string
+	for i := range r.Partitions {
+		if p := &r.Partitions[i]; p.UnprobedFrom != nil {
+			ranges = append(ranges, fmt.Sprintf("%s offsets %d to %d", partitionName(p.Window), *p.UnprobedFrom, p.Until-1))
+		}
+	}
+	if more := len(ranges) - maxExamples; more > 0 {
+		ranges = append(ranges[:maxExamples], fmt.Sprintf("and %d more with unprobed_from in JSON", more))
+	}
+	return strings.Join(ranges, ", ")
 }
 
 // HeldBackTopics returns the topics in which the LSO kept offsets from being checked.
