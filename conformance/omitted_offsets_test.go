@@ -88,7 +88,31 @@ func TestOtherOmittedOrWrongOffsetsFail(t *testing.T) {
 	}
 }
 
-func TestEndOffsetsThatNoFetchHasAreInconclusiveAtOnce(t *testing.T) {
+func TestOmittedEndOffsetsBelowTheEndFailInEveryScenarioAndReport(t *testing.T) {
+	t.Parallel()
+	report := runBehind(t, nil, onFetched(func(p *kmsg.FetchResponseTopicPartition) {
+		if len(p.RecordBatches) == 0 {
+			p.LastStableOffset = -1
+			p.HighWatermark = -1
+		}
+	}), "L-01", "L-02", "L-03")
+	for _, r := range report.Results {
+		require.Equal(t, Fail, r.Outcome, "%s\n%s", r.ID, formatFindings(r))
+		for i := range r.Findings { // as older releases wrote them
+			r.Findings[i].Harm = ""
+			for k := range r.Findings[i].Answers {
+				r.Findings[i].Answers[k].EarlierHighWatermark = 0
+			}
+		}
+	}
+	for _, replayed := range report.Replay() {
+		if f := replayed.Finding; f.Invariant == "U1" && f.Outcome == Fail {
+			require.Contains(t, []Outcome{Fail, Skip}, replayed.Outcome, "it stands, or is not judged")
+		}
+	}
+}
+
+func TestEndOffsetsThatNoFetchHasEndTheScenarioAtOnce(t *testing.T) {
 	t.Parallel()
 	nothing := onFetched(func(p *kmsg.FetchResponseTopicPartition) {
 		p.RecordBatches = []byte{}
@@ -103,9 +127,10 @@ func TestEndOffsetsThatNoFetchHasAreInconclusiveAtOnce(t *testing.T) {
 		t.Precondition(took() < time.Second, "it waited")
 		end.Propagate()
 	}))
-	require.Equal(t, harness.Inconclusive, r.Outcome, harnesstest.FormatFindings(r))
 	require.Contains(t, r.Reason, "no end offsets at offset 1, nor at the last batch")
-	require.Equal(t, harness.CauseStepFailed, r.Cause)
+	for _, f := range r.Findings { // the Fetch of that batch is below the log's end
+		require.Equal(t, "U1", f.Invariant, harnesstest.FormatFindings(r))
+	}
 }
 
 func TestDeletedTransactionHoldsNoLSOWithoutALogStart(t *testing.T) {

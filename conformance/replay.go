@@ -88,6 +88,9 @@ func (r *Result) recheck(f *Finding) ([]model.Violation, error) {
 		h.Check(responses[0])
 		violations, _ := h.Check(last)
 		return violations, nil
+	case f.Invariant == "U1" && f.Harm == "" && last.OmitsEndOffsets() && !last.IsKnownBelowLogEnd() && (l == nil || last.FetchOffset < l.End):
+		// An older release saved no earlier high watermark, and the log may have grown after the response.
+		return nil, errors.New("the report does not show whether the response was at the log's end")
 	}
 	return checkRule(f.Invariant, last, l)
 }

@@ -180,6 +180,38 @@ func TestPositionBeyondTheEndIsNotIdle(t *testing.T) {
 	})
 }
 
+func TestPositionBeyondAShrunkLogIsNotIdle(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		stub := omitsOffsetsAtEnd(env, env.Stub(0, rctest.SingleRecordBatches(0, 9)...))
+		c := env.Consumer(rctest.StartAt(0))
+		rctest.Read(t, c, 10)
+		env.ReplaceLog(stub, 0, rctest.SingleRecordBatches(0, 8))
+		rctest.RequireEmptyPoll(t, c, 10*time.Second)
+		require.Contains(t, rctest.Causes(c.Health()), rcconsumer.CauseFetch)
+	})
+}
+
+func TestStallAfterRecordsShowsAtOnce(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		stub := env.Stub(0)
+		c := env.Consumer(rctest.StartAt(0), rcconsumer.StableOffsetInterval(time.Hour))
+		env.Sleep(1100 * time.Millisecond)
+		env.Update(func() {
+			stub.Distort = func(pf rctest.PartitionFetch, serve rctest.Serve) *kmsg.FetchResponseTopicPartition {
+				if pf.Offset > 0 {
+					return rctest.EmptyPartition(-1, -1)
+				}
+				return serve(pf.Offset)
+			}
+		})
+		env.AppendLog(stub, batchtest.Data(0, 0))
+		rctest.Read(t, c, 1)
+		env.AppendLog(stub, batchtest.Data(1, 1))
+		rctest.RequireEmptyPoll(t, c, 2*time.Second)
+		require.Contains(t, rctest.Causes(c.Health()), rcconsumer.CauseFetch)
+	})
+}
+
 func TestResponseWithoutOffsetsRefreshesNoOutdatedEnd(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(0, 0))

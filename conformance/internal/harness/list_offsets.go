@@ -109,7 +109,12 @@ func listRequest(p model.Partition, isolation int8, timestamp int64, version int
 
 // HighWatermark returns the latest offset of a partition at read_uncommitted.
 func (t *T) HighWatermark(p model.Partition) int64 {
-	return t.ListOffset(p, model.ReadUncommitted, LatestTimestamp)
+	end := t.ListOffset(p, model.ReadUncommitted, LatestTimestamp)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	at := t.stateLocked(p)
+	at.highWatermark = max(at.highWatermark, end)
+	return end
 }
 
 // WantListOffset asserts the result of ListOffsets. It retries while the offset

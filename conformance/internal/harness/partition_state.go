@@ -17,7 +17,7 @@ type partitionState struct {
 	leaderEpoch   int32 // -1 if unknown
 	firstEpoch    int32 // first leader epoch observed
 	knownEnd      int64 // highest end offset observed
-	highWatermark int64 // highest in a leader's Fetch response; unlike knownEnd, it ignores acknowledgements
+	highWatermark int64 // highest that a leader has reported; unlike knownEnd, it ignores acknowledgements
 	catchUpOffset int64 // high watermark that a new leader must reach; 0 once reached
 	topicID       [16]byte
 	topicDeleted  bool // the topic was deleted

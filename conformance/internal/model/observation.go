@@ -1,6 +1,9 @@
 package model
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // Isolation levels of a request.
 const (
@@ -68,6 +71,11 @@ func (v *FetchObservation) EpochValidated() bool {
 func (v *FetchObservation) OmitsEndOffsets() bool {
 	empty := len(v.Batches) == 0 && v.PartialBytes == 0 && v.ParseErr == nil
 	return v.ErrorCode == 0 && empty && v.HighWatermark == -1 && v.LastStableOffset == -1
+}
+
+// IsKnownBelowLogEnd reports whether other responses have shown that the log goes on at the fetch offset.
+func (v *FetchObservation) IsKnownBelowLogEnd() bool {
+	return v.FetchOffset < v.EarlierHighWatermark || slices.ContainsFunc(v.OpenTxns, func(txn OpenTxn) bool { return txn.First >= v.FetchOffset })
 }
 
 // End returns the offset after the last batch, or the fetch offset if the

@@ -26,7 +26,7 @@ func U1(v *FetchObservation) []Violation {
 			Observed:    observed + " " + where,
 		}}
 	}
-	atLogEnd := v.OmitsEndOffsets() && v.FetchOffset >= v.EarlierHighWatermark
+	atLogEnd := v.OmitsEndOffsets() && !v.IsKnownBelowLogEnd()
 	ordered := -1 <= start && max(start, 0) <= stable && stable <= high
 	switch {
 	case atLogEnd && -1 <= start && start <= v.FetchOffset:

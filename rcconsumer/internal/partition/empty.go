@@ -14,7 +14,7 @@ func (pr *Response) blank() bool {
 	return len(pr.Part.RecordBatches) == 0 && pr.Part.HighWatermark < 0 && pr.Part.PreferredReadReplica < 0
 }
 
-// idleForm says how the latest response has shown that the partition is at the log's end.
+// idleForm says how the broker has last shown that the partition is at the log's end.
 type idleForm uint8
 
 const (
@@ -34,7 +34,7 @@ func (p *State) recordIdleFormLocked(pr *Response) {
 		p.idleForm = idleBlank
 	case pr.Target.Offset == pr.Part.HighWatermark:
 		p.idleForm = idleWithOffsets
-	default:
+	case p.idleForm == idleBlank: // idleWithOffsets stays, because a stall often follows records
 		p.idleForm = notIdle
 	}
 }
@@ -46,7 +46,7 @@ func (p *State) mayBeIdleLocked() bool {
 	if p.cursor.Wait().LooksAhead() {
 		end = p.pos.HighWatermark
 	}
-	beyondLog := p.pos.HighWatermark >= 0 && p.cursor.Offset() > p.pos.HighWatermark
+	beyondLog := p.logHasShrunk || (p.pos.HighWatermark >= 0 && p.cursor.Offset() > p.pos.HighWatermark)
 	return max(p.cursor.Offset(), p.cursor.CompactedTo()) >= end && !beyondLog
 }
 

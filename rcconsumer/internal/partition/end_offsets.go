@@ -51,6 +51,7 @@ func (p *State) resetEndOffsetsLocked(start, hw int64) {
 	p.pos.LogStartOffset = start
 	p.pos.LastStableOffset = -1
 	p.pos.HighWatermark = hw
+	p.logHasShrunk = false
 	p.pos.StableSince = time.Time{}
 	p.heldSince = time.Time{}
 }
@@ -137,6 +138,7 @@ func (p *State) ApplyEndOffsets(q EndOffsetsQuery, sentAt time.Time, lso, highWa
 	}
 	wasCaughtUp := p.positionLocked().CaughtUp()
 	p.events.LSOChanged = p.updateEndOffsetsLocked(q.Epoch, -1, lso, highWatermark, time.Now())
+	p.logHasShrunk = highWatermark < min(q.End, p.pos.HighWatermark)
 	p.pos.UpdatedAt = latest(p.pos.UpdatedAt, sentAt) // the offsets may be as old as the request
 	p.events.Moved = !wasCaughtUp && p.positionLocked().CaughtUp()
 }

@@ -91,6 +91,8 @@ type State struct {
 	// not wait for a poll, or the partition would fall behind.
 	cutShort bool
 	idleForm idleForm
+	// logHasShrunk is set if the latest ListOffsets had a high watermark below the known one, which does not follow it.
+	logHasShrunk bool
 	// passedAtPause is passedBytesLocked at the latest pause, or 0 before the first.
 	passedAtPause int64
 	retry         retryState
