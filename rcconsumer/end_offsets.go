@@ -172,6 +172,7 @@ func (r *endOffsetRefresher) refresh(ctx context.Context, leader int32, targets 
 		if failure == nil {
 			target.Partition.ApplyEndOffsets(target, sentAt, stable.Offset, high.Offset)
 		} else if partition.IsRetriable(failure) {
+			target.Partition.ObserveListError(failure)
 			r.c.meta.refreshFailing(target.UpdatedAt) // no Fetch detects a leader change of a paused partition
 		}
 		firstErr = cmp.Or(firstErr, failure)

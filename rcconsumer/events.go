@@ -17,7 +17,7 @@ func (c *Consumer) newPartitionEnv() partition.Env {
 			ReadUncommitted: cfg.readUncommitted, KeepControl: cfg.keepControl, KeepRetryable: cfg.keepRetryable, SkipCRC: cfg.skipCRC,
 			ReplicaFetchBytes: int(cfg.replicaFetchBytes), RequireMarkers: cfg.requireMarkers,
 			FailOnAnomaly: cfg.anomalyPolicy == AnomalyFail, ReportAborted: implements[HookAbortedBatch](cfg.hooks),
-			ReturnOnProgress: cfg.returnOnProgress, PrefersLag: cfg.preferLag != nil, ReplicaRecheck: cfg.replicaRecheck,
+			ReturnOnProgress: cfg.returnOnProgress, PrefersLag: cfg.preferLag != nil, ReplicaRecheck: cfg.replicaRecheck, StableOffsetInterval: cfg.stableInterval,
 			Decompressor: cfg.decompressor, MaxDecompressed: cfg.maxDecompressed, Pools: cfg.pools,
 		},
 		Limits: &c.limits, Budget: c.budget, Chunks: c.chunks, Pauses: &c.pauses, Origins: &c.origins, Totals: c.totals,

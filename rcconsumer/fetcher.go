@@ -115,7 +115,7 @@ func (f *fetcher) Remove(p *partition.State) {
 // Held implements partition.Fetcher.
 func (f *fetcher) Held() bool { return f.pacer.held.Load() }
 
-// Failing implements aheadfetch.Fetcher.
+// Failing implements aheadfetch.Fetcher and partition.Fetcher.
 func (f *fetcher) Failing() bool { return f.failures.Load().Active() }
 
 func (f *fetcher) hasPartitions() bool {
@@ -339,6 +339,7 @@ func (f *fetcher) receive(r *fetchplan.Response, result *fetchsched.Result) erro
 		}
 		return err
 	}
+	r.Info.FollowsFailure = f.Failing()
 	f.failures.Reset()
 	f.ahead.StartIfEarned()
 	result.Outcome = fetchsched.Handled

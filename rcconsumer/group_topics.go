@@ -31,6 +31,7 @@ type groupTopic struct {
 	rejected     bool       // OffsetFetch has rejected kgo's ID, and resubscribe has not run since
 	purged       bool       // purged by the application and not added again
 	account      topicAccount
+	deletedID    topicid.ID // the ID at releaseDeleted
 }
 
 func (gt *groupTopics) get(topic string) groupTopic {

@@ -2,13 +2,16 @@ package rcconsumer_test
 
 import (
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"example.com/readcommitted/rcconsumer"
@@ -130,5 +133,87 @@ func TestRecreationDuringAnOutageIsALoss(t *testing.T) {
 				require.Equal(t, []rcconsumer.LossCause{rcconsumer.LossTopicRecreated}, lossCauses(c))
 			})
 		})
+	}
+}
+
+// failRequests fails the requests with a key, as long as the topic exists. A nil code closes their connection.
+func failRequests(env *rctest.Env, key kmsg.Key, code *kerr.Error) {
+	env.ControlKey(key.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		if info := env.TopicInfo(rctest.Topic); info == nil || info.TopicID != env.TopicID {
+			return nil, nil, false
+		}
+		env.KeepControl()
+		if code == nil {
+			return nil, io.EOF, true
+		}
+		resp := req.ResponseKind().(*kmsg.FetchResponse)
+		resp.Topics = []kmsg.FetchResponseTopic{{Topic: rctest.Topic, TopicID: env.TopicID, Partitions: []kmsg.FetchResponseTopicPartition{*rctest.ErrorPartition(code)}}}
+		return resp, nil, true
+	})
+}
+
+func TestTopicIsJudgedAtTheFirstSignOfItsDeletion(t *testing.T) {
+	t.Parallel()
+	failFetch := func(code *kerr.Error, d time.Duration) func(*rctest.Env, *rcconsumer.Consumer) {
+		return func(env *rctest.Env, _ *rcconsumer.Consumer) {
+			failRequests(env, kmsg.ListOffsets, nil)
+			failRequests(env, kmsg.Fetch, code)
+			env.Sleep(d)
+		}
+	}
+	for state, test := range map[string]struct {
+		reach func(*rctest.Env, *rcconsumer.Consumer)
+		lost  bool
+	}{
+		"paused": {reach: func(env *rctest.Env, c *rcconsumer.Consumer) {
+			c.PauseFetchTopics(rctest.Topic)
+			env.Sleep(time.Minute)
+		}},
+		"ends in an abort": {reach: func(env *rctest.Env, _ *rcconsumer.Consumer) {
+			end := env.BeginTxn(rctest.Topic, 0, "aborted")
+			env.Sleep(10 * time.Second)
+			end(false)
+			env.Sleep(time.Second)
+		}},
+		"the leader stops": {reach: failFetch(kerr.NotLeaderForPartition, 600*time.Millisecond)},
+		"held back": {lost: true, reach: func(env *rctest.Env, _ *rcconsumer.Consumer) {
+			env.BeginTxn(rctest.Topic, 0, "open")
+			env.Produce(rctest.Topic, 0, "committed")
+			env.Sleep(10 * time.Second)
+		}},
+		"Fetch has an error code":    {lost: true, reach: failFetch(kerr.KafkaStorageError, 3*time.Second)},
+		"Fetch finds no leader":      {lost: true, reach: failFetch(kerr.NotLeaderForPartition, 3*time.Second)},
+		"Fetch loses its connection": {lost: true, reach: failFetch(nil, 3*time.Second)},
+		"old end offsets": {lost: true, reach: func(env *rctest.Env, c *rcconsumer.Consumer) {
+			c.PauseFetchTopics(rctest.Topic)
+			failRequests(env, kmsg.ListOffsets, nil)
+			env.Sleep(15 * time.Second)
+		}},
+	} {
+		for mode, opts := range map[string][]kgo.Opt{"direct": nil, "classic": rctest.InGroup(rctest.ManualCommit), "KIP-848": rctest.InGroup(kgo.ServerSideBalancer())} {
+			for _, after := range []time.Duration{10 * time.Second, time.Minute} {
+				t.Run(fmt.Sprint(state, ", ", mode, ", back after ", after), func(t *testing.T) {
+					rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+						env.Produce(rctest.Topic, 0, "read")
+						c := env.Consumer(byPattern(opts...)...)
+						rctest.Read(t, c, 1)
+						env.Sleep(10 * time.Second)
+						test.reach(env, c)
+
+						require.NoError(t, env.DeleteTopic(rctest.Topic))
+						env.Sleep(after)
+						require.NoError(t, env.CreateTopic(rctest.Topic, 1, nil))
+						env.Produce(rctest.Topic, 0, "new")
+						c.ResumeFetchTopics(rctest.Topic)
+						require.Equal(t, []int64{0}, rctest.ReadIgnoringErrors(t, c, 1))
+						var want []rcconsumer.LossCause
+						if test.lost {
+							want = append(want, rcconsumer.LossTopicRecreated)
+						}
+						require.Equal(t, want, lossCauses(c))
+					})
+				})
+			}
+		}
 	}
 }

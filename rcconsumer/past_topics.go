@@ -7,6 +7,7 @@ import (
 
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/partition"
+	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
 // A topic that is no longer subscribed keeps its counters and the history of its IDs for
@@ -114,6 +115,29 @@ func (gt *groupTopics) recordRelease(accounts map[string]topicAccount) {
 	for topic, account := range accounts {
 		gt.update(topic, func(t *groupTopic) { t.account = account })
 	}
+}
+
+// releaseDeleted drops a pattern's topic that has been missing for long.
+func (c *Consumer) releaseDeleted(topic string) {
+	partitions := c.partitionsOf(topic)
+	c.groupTopics.recordRelease(c.accountForRelease(partitions))
+	for _, p := range partitions {
+		id := p.Remainder().TopicID
+		c.groupTopics.update(topic, func(t *groupTopic) { t.deletedID = id })
+		c.release(p)
+	}
+}
+
+// checkReturn is reportRecreation for a consumer without a group, after releaseDeleted.
+func (c *Consumer) checkReturn(topic string, id topicid.ID) {
+	t := c.groupTopics.get(topic)
+	if t.account != accountOpen {
+		return
+	}
+	if topicid.Differ(t.deletedID, id) {
+		c.report.loss(partition.Key{Topic: topic, Partition: -1}, unknownRecreationLoss)
+	}
+	c.groupTopics.update(topic, func(t *groupTopic) { t.account = accountNew })
 }
 
 // unknownRecreationLoss is for a member that has no offsets of the old topic.

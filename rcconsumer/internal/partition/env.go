@@ -53,6 +53,8 @@ type Config struct {
 	PrefersLag       bool          // each request is ordered anew, so no partition can be parked
 	ReplicaRecheck   time.Duration // how long to use a preferred read replica
 
+	StableOffsetInterval time.Duration
+
 	Decompressor    kgo.Decompressor // nil selects the built-in codecs
 	MaxDecompressed int
 	Pools           []kgo.Pool
@@ -88,6 +90,8 @@ type Fetcher interface {
 	Park(t Target, version int16, replicaDeadline time.Time) Parking
 	// Held reports whether the fetcher has held back a request since its latest response.
 	Held() bool
+	// Failing reports whether its latest request has failed.
+	Failing() bool
 }
 
 // Errors creates the errors whose types are part of the consumer's API.

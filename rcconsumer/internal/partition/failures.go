@@ -143,8 +143,10 @@ func (p *State) handleErrorLocked(pr *Response, err error) FetchResult {
 	if pr.Target.fromFollower {
 		return p.handleFollowerErrorLocked(pr, err)
 	}
-	rejectsID := errors.Is(err, kerr.UnknownTopicID) || errors.Is(err, kerr.InconsistentTopicID) || errors.Is(err, kerr.UnknownTopicOrPartition)
-	p.topicID.FetchFailed(pr.byName(), rejectsID)
+	if isUnknownTopic(err) {
+		p.recordSignOfDeletionLocked(pr.FollowsFailure)
+	}
+	p.topicID.FetchFailed(pr.byName(), isUnknownTopic(err))
 	switch {
 	case errors.Is(err, kerr.OffsetOutOfRange) && p.cursor.Wait().Pending():
 		p.handleWaitOutOfRangeLocked(err)

@@ -114,6 +114,7 @@ func (f *fixture) Revoking(uncommitted bool)    { f.revoking = append(f.revoking
 func (*fixture) GroupTopicID(string) topicid.ID { return topicid.None }
 
 func (*fixture) Remove(*State) {}
+func (*fixture) Failing() bool { return false }
 func (f *fixture) Held() bool  { return f.held }
 
 func (f *fixture) Park(_ Target, _ int16, replicaDeadline time.Time) Parking {

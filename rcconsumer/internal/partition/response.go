@@ -30,6 +30,8 @@ type ResponseInfo struct {
 	Received   time.Time
 	TotalBytes int // record bytes
 	Throttled  bool
+	// FollowsFailure is set if the fetcher's previous request has failed.
+	FollowsFailure bool
 
 	// Of the request:
 	MaxBytes int64
@@ -148,6 +150,7 @@ func (p *State) handleResponseLocked(pr *Response) FetchResult {
 	p.events.FirstFetch = p.env.InGroup && !p.topicID.Fetched()
 	p.topicID.FetchSucceeded(pr.byName(), pr.Received)
 	p.retry.unknownTopicIDs = 0
+	p.endsAtDeletion = noSignOfDeletion
 	if !pr.blank() || pr.Target.Offset == p.pos.HighWatermark { // a broker may not have checked the offset of a blank one
 		p.offsetSource = inLog
 	}

@@ -65,7 +65,8 @@ type State struct {
 	// topicID identifies the topic that all offsets of the partition belong to.
 	topicID topicid.Tracker
 	// topicMissing is set from a Metadata response that lacks the topic until one has an accepted ID.
-	topicMissing bool
+	topicMissing   bool
+	endsAtDeletion endsAtDeletion
 	// listingAt and validatingAt are the leader that has the latest ListOffsets or
 	// OffsetForLeaderEpoch request for the partition in flight, or NoLeader. No second one is
 	// sent there, but a new leader need not wait for the old.

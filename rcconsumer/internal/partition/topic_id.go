@@ -24,12 +24,13 @@ func (p *State) ObserveTopicID(id topicid.ID) topicid.Verdict {
 		harmless := p.remainderLocked().EndedCleanly() && p.env.ReadsReturningTopics()
 		p.restartRecreatedLocked()
 		p.topicMissing = false
+		p.endsAtDeletion = noSignOfDeletion
 		if harmless {
 			p.events.Loss = nil
 		}
 	}
 	if verdict == topicid.Same || verdict == topicid.First {
-		p.topicMissing = false
+		p.recordTopicExistsLocked()
 	}
 	p.events.Reroute = blocked && verdict == topicid.Same
 	return verdict
