@@ -3,6 +3,7 @@ package rcworker
 import (
 	"cmp"
 	"context"
+	"runtime"
 	"sync"
 	"time"
 
@@ -46,10 +47,15 @@ func (w *Worker) wakeHandlerLocked() {
 	}
 }
 
+// yieldAfter is how long a handler's goroutine runs calls before it lets others run. Go preempts it only after 10 ms,
+// so with 64 handlers that compute on one core, each step of a liveness probe would wait for 640 ms.
+const yieldAfter = 500 * time.Microsecond
+
 // runJobs is the goroutine of one handler.
 func (w *Worker) runJobs() {
 	h := &w.handlers
 	now := w.now()
+	runningSince := now
 	w.mu.Lock()
 	h.waking = false
 
@@ -66,6 +72,7 @@ func (w *Worker) runJobs() {
 			h.work.Wait()
 			h.waking = false
 			now = w.now()
+			runningSince = now
 			continue
 		}
 		if w.transactor != nil && w.transactor.outbox.IsStale(jobs[0]) {
@@ -86,8 +93,20 @@ func (w *Worker) runJobs() {
 			w.counts.addCall(cmp.Or(result.failedAt, now) - began)
 		}
 		w.endAttemptLocked(jobs, &result, now)
+		if now-runningSince >= yieldAfter {
+			now = w.yieldUnlocked()
+			runningSince = now
+		}
 	}
 	w.mu.Unlock()
+}
+
+// yieldUnlocked releases the lock while other goroutines run, and returns the time after that.
+func (w *Worker) yieldUnlocked() (now time.Duration) {
+	w.mu.Unlock()
+	defer w.mu.Lock()
+	runtime.Gosched()
+	return w.now()
 }
 
 // scheduleBatchLocked wakes a handler when the next batch has waited for Config.BatchWait.

@@ -1,0 +1,37 @@
+package rcworker_test
+
+import (
+	"context"
+	"runtime"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcworker"
+)
+
+// It needs the real clock, which passes while a handler computes. A slow machine only adds turns.
+func TestHandlerThatComputesLetsOtherGoroutinesRun(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	const records = 200
+	f := &fixture{kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{kfake.SeedTopics(1, topic)}}), t}
+	f.Produce(t, topic, 0, keyedRecords(records, records, "a"))
+	var calls atomic.Int64
+	f.start(rcworker.Config{Handle: func(context.Context, *kgo.Record) error {
+		for began := time.Now(); time.Since(began) < time.Millisecond; {
+		}
+		calls.Add(1)
+		return nil
+	}})
+
+	turns := make(map[int64]bool)
+	for deadline := time.Now().Add(kafkatest.Timeout); calls.Load() < records && time.Now().Before(deadline); runtime.Gosched() {
+		turns[calls.Load()] = true
+	}
+	require.Greater(t, len(turns), records/2, "Go's preemption alone gives a turn after every tenth call")
+}
