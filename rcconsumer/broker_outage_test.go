@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"slices"
@@ -332,6 +333,44 @@ func TestWaitStableOutlastsAnOutage(t *testing.T) {
 }
 
 // Some wrong settings only close connections, as an outage does, so polls do not return them.
+func TestRejectedCertificateNeedsActionOnlyAfterAMinute(t *testing.T) {
+	t.Parallel()
+	for name, poll := range map[string]func(*rcconsumer.Consumer, context.Context) error{
+		"PollFetches": func(c *rcconsumer.Consumer, ctx context.Context) error { return c.PollFetches(ctx).Err0() },
+		"Records": func(c *rcconsumer.Consumer, ctx context.Context) (err error) {
+			for _, err = range c.Records(ctx) {
+				break
+			}
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, cluster *kafkatest.Cluster) {
+				c, err := rcconsumer.New(append(cluster.Options(), kgo.ConsumerGroup("g"), kgo.ConsumeTopics(cluster.Topic(t, kafkatest.TopicConfig{})))...)
+				require.NoError(t, err)
+				defer c.Close()
+				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+				defer cancel()
+				rctest.RequireEmptyPoll(t, c, 10*time.Second)
+				defer cluster.Interrupt(0, kafkatest.Outage{Dial: &tls.CertificateVerificationError{Err: io.ErrNoProgress}})()
+				groupErrors := 0
+				for began := time.Now(); time.Since(began) < 90*time.Second; {
+					err := poll(c, ctx)
+					require.True(t, broker.IsTLS(err), "%v", err)
+					require.Contains(t, rctest.Causes(c.Health()), rcconsumer.CauseAuthentication)
+					if age := time.Since(began); age < time.Minute || age > 70*time.Second {
+						require.Equal(t, age > time.Minute, rcconsumer.NeedsAction(err), "after %v: %v", age, err)
+					}
+					if _, ok := err.(*kgo.ErrGroupSession); ok { //nolint:errorlint // programs assert kgo's type
+						groupErrors++
+					}
+				}
+				require.Positive(t, groupErrors)
+			})
+		})
+	}
+}
+
 // TestRealLoginFailureIsReportedWithBackoff has the settings that kfake treats unlike Kafka.
 func TestWrongSecuritySettingIsReported(t *testing.T) {
 	t.Parallel()

@@ -41,7 +41,8 @@ func (c *Consumer) CommitMarkedOffsets(ctx context.Context) error {
 // committed offset have no effect.
 //
 // A partition that this member no longer owns, or whose committed offset it has
-// not fetched since the assignment, is rejected with REBALANCE_IN_PROGRESS.
+// not fetched since the assignment, is rejected with REBALANCE_IN_PROGRESS. That
+// holds only while its topic is subscribed: after a purge, the commit can rewind the group.
 // Records of a topic that has since been recreated are rejected with
 // UNKNOWN_TOPIC_ID, and records lost to a log truncation commit the truncation
 // offset. These two checks need the original Topic string of the polled record.

@@ -302,7 +302,7 @@ func (cm *committer) commitAndWait(ctx context.Context, pending pendingOffsets) 
 			err = pending.firstError(resp)
 		}
 	})
-	return err
+	return cm.c.classifyLogin(err)
 }
 
 // firstCommitError returns the first partition error in resp.

@@ -10,6 +10,7 @@ import (
 
 	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/rcconsumer/internal/monitor"
 	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
@@ -145,14 +146,19 @@ func hasErrorCode(err error, codes ...*kerr.Error) bool {
 // It is false for nil, for the error of the poll's context, and for the errors after which the consumer
 // continues by itself:
 //
-//   - a *kgo.ErrGroupSession, unless a login, an ACL or the member's settings have caused it;
+//   - a rejected login or certificate, as during a rotation. That needs action if no login has succeeded yet, or
+//     once a broker has rejected them for a minute without accepting one;
+//   - a *kgo.ErrGroupSession, unless such a login, an ACL or the member's settings have caused it;
 //   - a [*PollIntervalError], unless the member has left its group;
 //   - a *kgo.ErrDataLoss, although it deserves an alert: Kafka has lost records;
 //   - UNKNOWN_SERVER_ERROR, which [Consumer.Health] reports if it lasts;
 //   - the errors that only kgo.KeepRetryableFetchErrors returns.
 func NeedsAction(err error) bool {
+	if monitor.IsRecentRejection(err) {
+		return false
+	}
 	if session, ok := errors.AsType[*kgo.ErrGroupSession](err); ok {
-		return isAuthenticationError(session.Err) || broker.IsAuthorization(session.Err) || hasErrorCode(session.Err,
+		return monitor.IsRejectedLogin(session.Err) || broker.IsAuthorization(session.Err) || hasErrorCode(session.Err,
 			kerr.FencedInstanceID, kerr.InvalidSessionTimeout, kerr.InconsistentGroupProtocol, kerr.InvalidGroupID,
 			kerr.UnsupportedVersion, kerr.UnsupportedAssignor, kerr.InvalidRegularExpression)
 	}
@@ -171,9 +177,24 @@ func NeedsAction(err error) bool {
 	}
 }
 
-// isAuthenticationError reports whether err is a SASL or TLS handshake failure.
-func isAuthenticationError(err error) bool {
-	return broker.IsSASL(err) || broker.IsTLS(err) || errors.Is(err, kerr.SecurityDisabled)
+// classifyLogin lets [NeedsAction] tell whether a rejected login is recent. A group error keeps kgo's type.
+func (c *Consumer) classifyLogin(err error) error {
+	if session, ok := err.(*kgo.ErrGroupSession); ok && monitor.IsRejectedLogin(err) { //nolint:errorlint // kgo does not wrap it
+		return &kgo.ErrGroupSession{Err: c.monitor.Logins.Classify(session.Err)}
+	}
+	return c.monitor.Logins.Classify(err)
+}
+
+func (c *Consumer) classifyLogins(fetches kgo.Fetches) {
+	for _, f := range fetches {
+		for _, t := range f.Topics {
+			for i := range t.Partitions {
+				if p := &t.Partitions[i]; p.Err != nil {
+					p.Err = c.classifyLogin(p.Err)
+				}
+			}
+		}
+	}
 }
 
 func isUnreadable(err error) bool {

@@ -12,7 +12,8 @@ import (
 
 // LossCause names an event after which records may be lost. [Metrics.LossEvents] counts them, and the
 // log has their offsets. A start option, a seek to an offset that is known to be gone or that no poll has
-// returned, and the expiry of a fully read log are no such event.
+// returned, and the expiry of a fully read log are no such event. A repeated seek to an expired offset
+// looks like a retry, and can count as one event.
 // docs/runbook.md has the remedies. Later versions may add causes.
 type LossCause string
 

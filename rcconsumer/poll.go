@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/rcconsumer/internal/monitor"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 	"example.com/readcommitted/rcconsumer/internal/partition"
 )
@@ -76,7 +77,7 @@ func (c *Consumer) injectError(topic string, partition int32, err error) {
 // reportAuthFailure queues an authentication or authorization error for polls,
 // at most once per partition.RepeatErrorAfter. It ignores other errors.
 func (c *Consumer) reportAuthFailure(err error) {
-	if !isAuthenticationError(err) && !broker.IsAuthorization(err) {
+	if !monitor.IsRejectedLogin(err) && !broker.IsAuthorization(err) {
 		return
 	}
 	if now := time.Now(); now.Sub(c.authFailureReported.Get(c.monitor.Start)) >= partition.RepeatErrorAfter {
@@ -186,6 +187,7 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 	if err != nil {
 		return kgo.NewErrFetch(err)
 	}
+	c.classifyLogins(fetches)
 	return fetches
 }
 

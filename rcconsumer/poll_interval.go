@@ -27,6 +27,9 @@ import (
 // returns a [*PollIntervalError] with topic "" and partition -1 and rejoins. The
 // new assignment starts at the committed offsets.
 //
+// Only the commits of subscribed topics are rejected. If the application purges a
+// topic, a late CommitRecords for it can still rewind the group.
+//
 // With kgo.ConsumeRegex, the member leaves the group permanently instead,
 // because kgo would rediscover the topics immediately. Every later poll returns
 // the error.

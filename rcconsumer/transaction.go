@@ -305,7 +305,7 @@ func (t *transaction) verifyTopics(ctx context.Context, needed pendingOffsets) (
 	awaited := func() bool { return t.scope != noRecords || t.s.producer.Used() }
 	verdicts, abandoned, err := t.c.group.committer.verifier.verifyOrAbandon(ctx, topics, needed, awaited)
 	if err != nil {
-		return nil, err
+		return nil, t.c.classifyLogin(err)
 	}
 	failures := make(txncommit.Failures)
 	missing := make(map[string]error) // by topic, because each costs a request

@@ -151,7 +151,7 @@ func (w *Worker) backOff(next outcome, failure *HandlerError, n int) attemptResu
 		return attemptResult{outcome: failed, err: fmt.Errorf("%w; Backoff: %w", failure, err)}
 	}
 	if n&(n-1) == 0 { // ever more rarely for one record
-		w.log.retries.warn(failure.keyvals()...)
+		w.log.retries.warnOf(failure)
 	} else {
 		w.log.retries.count()
 	}

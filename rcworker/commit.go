@@ -18,6 +18,7 @@ const (
 	markDelay = 50 * time.Millisecond
 	// commitBackoff follows an early commit that has failed.
 	commitBackoff = time.Second
+	loginBackoff  = 500 * time.Millisecond
 )
 
 // progressLocked follows a finished job of p.
@@ -133,13 +134,23 @@ func (w *Worker) commitMarks(ctx context.Context) error {
 	return nil
 }
 
-// commitShortening commits the marks, with as much metadata as the broker takes.
+// commitShortening commits the marks, with as much metadata as the broker takes. It retries a login that was
+// rejected during a rotation until ctx is done, because kgo does not.
 func (w *Worker) commitShortening(ctx context.Context) error {
 	for {
-		if err := w.consumer.CommitMarkedOffsets(ctx); !w.shortenMetadata(err) {
+		err := w.consumer.CommitMarkedOffsets(ctx)
+		if isTemporary(err) {
+			sleep(ctx, loginBackoff)
+		}
+		if retry := isTemporary(err) && ctx.Err() == nil; !retry && !w.shortenMetadata(err) {
 			return err
 		}
 	}
+}
+
+func isTemporary(err error) bool {
+	var e interface{ Temporary() bool }
+	return errors.As(err, &e) && e.Temporary()
 }
 
 func isUnknownTopic(err error) bool {

@@ -62,7 +62,8 @@ type Config struct {
 	MixPartitions bool
 
 	// Concurrency is the most handlers that run at once. The default is 1, which handles each partition
-	// in offset order.
+	// in offset order. If handlers compute rather than wait, use the number of cores: more would only delay
+	// the process's other goroutines, such as a liveness probe's.
 	Concurrency int
 	// Order applies if Concurrency is above 1, or with IsolateKeys.
 	Order Order

@@ -8,6 +8,7 @@ import (
 	"math"
 	"regexp"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -143,7 +144,7 @@ func (d *deadLetterWriter) await(letter *deadLetter) error {
 			d.replay.handler.countAppended(letter)
 		}
 		if !letter.otherTopic {
-			d.log.deadLetters.warn(letter.failure.keyvals()...)
+			d.log.deadLetters.warnOf(letter.failure)
 		}
 		return nil
 	case <-letter.ctx.Done():
@@ -234,7 +235,7 @@ func (d *deadLetterWriter) writeAlone(ctx context.Context, letter *deadLetter) e
 		}
 		result = d.produceOne(ctx, letter, headers)
 		if result.Err == nil && headers < allHeaders {
-			d.log.warn(trimmedDeadLetter,
+			d.log.warnContext(letter.failure.logContext(), trimmedDeadLetter,
 				append(letter.failure.keyvals(), "dead_letter_partition", result.Record.Partition, "dead_letter_offset", result.Record.Offset)...)
 		}
 		if !isTooLarge(result.Err) {
@@ -248,10 +249,20 @@ func (d *deadLetterWriter) writeAlone(ctx context.Context, letter *deadLetter) e
 // allows for a purge, and for the five batches that a broker can then discard.
 const maxOutages = 7
 
+// loginGrace is how long a rejected login needs no action; see [rcconsumer.NeedsAction].
+const loginGrace = time.Minute
+
 // produceOne waits for the cluster after an outage or a new topic ID that has made kgo fail the record.
 func (d *deadLetterWriter) produceOne(ctx context.Context, letter *deadLetter, headers int) kgo.ProduceResult {
+	began := time.Now()
 	for outages := 0; ; outages++ {
 		result := d.produce(ctx, d.recordOf(letter, headers))[0]
+		// If only one broker rejects logins, checkTopic does not wait, and would use up the attempts at once.
+		for mayBeOutage(result.Err) && time.Since(began) < loginGrace && letter.ctx.Err() == nil &&
+			indexOfCause(d.client.Health(), rcconsumer.CauseAuthentication) >= 0 {
+			sleep(ctx, loginBackoff)
+			result = d.produce(ctx, d.recordOf(letter, headers))[0]
+		}
 		again := false
 		switch {
 		case outages == maxOutages:
@@ -267,10 +278,10 @@ func (d *deadLetterWriter) produceOne(ctx context.Context, letter *deadLetter, h
 }
 
 // mayBeOutage reports whether kgo may have failed a record for its Metadata requests. It does so if a proxy
-// closes their connections, or a dialer or a SASL mechanism fails. Those errors have any type.
+// closes their connections, a dialer or a SASL mechanism fails, or a login is rejected. Those errors have any type.
 func mayBeOutage(err error) bool {
 	isErr := func(other error) bool { return errors.Is(err, other) }
-	return err != nil && !errors.As(err, new(*kerr.Error)) &&
+	return isErr(kerr.SaslAuthenticationFailed) || err != nil && !errors.As(err, new(*kerr.Error)) &&
 		!slices.ContainsFunc([]error{kgo.ErrRecordTimeout, kgo.ErrRecordRetries, kgo.ErrClientClosed, context.Canceled}, isErr)
 }
 

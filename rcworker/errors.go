@@ -1,6 +1,7 @@
 package rcworker
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"runtime/debug"
@@ -32,6 +33,14 @@ func (e *HandlerError) Unwrap() error { return e.Err }
 // keyvals describes the failure for the log.
 func (e *HandlerError) keyvals() []any {
 	return []any{"topic", e.Topic, "partition", e.Partition, "offset", e.Offset, "attempts", e.Attempts, "err", e.Err}
+}
+
+// logContext returns the values of the first record's context, from which a slog handler can add its trace.
+func (e *HandlerError) logContext() context.Context {
+	if len(e.Records) == 0 || e.Records[0].Context == nil {
+		return context.Background()
+	}
+	return context.WithoutCancel(e.Records[0].Context)
 }
 
 // PanicError reports a panic in a function of [Config].

@@ -36,9 +36,13 @@ func newLogger(opts *rcconsumer.Options) *logger {
 }
 
 func (l *logger) warn(msg string, keyvals ...any) {
+	l.warnContext(context.Background(), msg, keyvals...)
+}
+
+func (l *logger) warnContext(ctx context.Context, msg string, keyvals ...any) {
 	switch {
 	case l.kgo == nil:
-		cmp.Or(l.slog, slog.Default()).Warn(msg, keyvals...)
+		cmp.Or(l.slog, slog.Default()).WarnContext(ctx, msg, keyvals...)
 	case l.kgo.Level() >= kgo.LogLevelWarn:
 		l.kgo.Log(kgo.LogLevelWarn, msg, keyvals...)
 	}
@@ -85,9 +89,14 @@ type frequentWarning struct {
 	msg string
 
 	mu      sync.Mutex
-	events  int   // that no line has counted
-	pending []any // describes one of them; nil unless muted
-	muted   bool  // a line was written at or after the latest flush
+	events  int      // that no line has counted
+	pending *logLine // describes one of them; nil unless muted
+	muted   bool     // a line was written at or after the latest flush
+}
+
+type logLine struct {
+	ctx     context.Context
+	keyvals []any
 }
 
 // count adds an event that needs no line of its own.
@@ -97,11 +106,17 @@ func (f *frequentWarning) count() {
 	f.events++
 }
 
-func (f *frequentWarning) warn(keyvals ...any) {
+func (f *frequentWarning) warn(keyvals ...any) { f.add(&logLine{context.Background(), keyvals}) }
+
+func (f *frequentWarning) warnOf(failure *HandlerError) {
+	f.add(&logLine{failure.logContext(), failure.keyvals()})
+}
+
+func (f *frequentWarning) add(event *logLine) {
 	f.mu.Lock()
 	f.events++
-	f.pending = keyvals
-	var line []any
+	f.pending = event
+	var line *logLine
 	if !f.muted {
 		line = f.takeLineLocked()
 	}
@@ -117,20 +132,20 @@ func (f *frequentWarning) flush() {
 }
 
 // takeLineLocked returns nil if no line is pending.
-func (f *frequentWarning) takeLineLocked() (keyvals []any) {
+func (f *frequentWarning) takeLineLocked() *logLine {
 	f.muted = f.pending != nil
 	if f.pending == nil {
 		return nil
 	}
-	keyvals = append(f.pending, "count", f.events)
+	line := &logLine{f.pending.ctx, append(f.pending.keyvals, "count", f.events)}
 	f.pending = nil
 	f.events = 0
-	return keyvals
+	return line
 }
 
-func (f *frequentWarning) write(keyvals []any) {
-	if keyvals != nil {
-		f.log.warn(f.msg, keyvals...)
+func (f *frequentWarning) write(line *logLine) {
+	if line != nil {
+		f.log.warnContext(line.ctx, f.msg, line.keyvals...)
 	}
 }
 

@@ -74,7 +74,7 @@ const (
 // It refuses these at once:
 //
 //   - A compacted dead-letter topic, where an appended letter would delete newer ones of its key. The check needs the
-//     DESCRIBE_CONFIGS ACL.
+//     DESCRIBE_CONFIGS ACL; without it, Replay logs a warning and goes on.
 //   - Transform. Replay with a Handle that produces the outputs with a client of its own. They can then repeat.
 //   - kgo.AdjustFetchOffsetsFn. Replay without it, with an idempotent handler that leaves the stored offsets alone.
 //   - Rebalance callbacks. Replay without them, with a handler that loads its state for each call.

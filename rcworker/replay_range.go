@@ -72,7 +72,8 @@ func (r *replay) run(ctx context.Context, w *Worker) error {
 }
 
 func (r *replay) plan(ctx context.Context, admin *kadm.Client) error {
-	if r.isCompacted(ctx, admin) {
+	policy, policyErr := r.cleanupPolicy(ctx, admin)
+	if strings.Contains(policy, "compact") {
 		return errors.New("the topic is compacted, so a letter that is appended again would delete newer ones of its key")
 	}
 
@@ -108,16 +109,24 @@ func (r *replay) plan(ctx context.Context, admin *kadm.Client) error {
 			r.log.warn("an open transaction holds back later letters, which are left for the next replay", "topic", r.topic, "partition", id, "offset", limit.Offset)
 		}
 	}
+	if policyErr != nil { // only now, because a missing topic or cluster has an error of its own
+		r.log.warn("the replay cannot read cleanup.policy; if the topic is compacted, a letter that is appended again deletes newer ones of its key",
+			"topic", r.topic, "err", policyErr)
+	}
 	close(r.planned)
 	return nil
 }
 
-// isCompacted is false if the policy cannot be read, as without the DESCRIBE_CONFIGS ACL.
-func (r *replay) isCompacted(ctx context.Context, admin *kadm.Client) bool {
-	topics, _ := admin.DescribeTopicConfigs(ctx, r.topic)
-	return len(topics) > 0 && slices.ContainsFunc(topics[0].Configs, func(c kadm.Config) bool {
-		return c.Key == "cleanup.policy" && strings.Contains(c.MaybeValue(), "compact")
-	})
+// cleanupPolicy fails without the DESCRIBE_CONFIGS ACL, for example.
+func (r *replay) cleanupPolicy(ctx context.Context, admin *kadm.Client) (string, error) {
+	topics, err := admin.DescribeTopicConfigs(ctx, r.topic)
+	for _, t := range topics {
+		err = cmp.Or(err, t.Err)
+		if i := slices.IndexFunc(t.Configs, func(c kadm.Config) bool { return c.Key == "cleanup.policy" }); i >= 0 {
+			return t.Configs[i].MaybeValue(), nil
+		}
+	}
+	return "", cmp.Or(err, errors.New("the response omits it"))
 }
 
 func (r *replay) list(ctx context.Context, list func(context.Context, ...string) (kadm.ListedOffsets, error)) (map[int32]kadm.ListedOffset, error) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -305,5 +306,25 @@ func TestReplayRefuses(t *testing.T) {
 		refuses("UNKNOWN_TOPIC", plain, longAgo)
 		require.NoError(t, f.Fake().CreateTopic(deadTopic, 1, map[string]string{"cleanup.policy": "compact,delete"}))
 		refuses("compacted", plain, longAgo)
+	})
+}
+
+func TestReplayWarnsIfItCannotReadTheCleanupPolicy(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.createTopic(deadTopic, 1)
+		var log syncLog
+		r := &replayer{fixture: f, cfg: rcworker.Config{Handle: rejectAll}, opts: []kgo.Opt{rcconsumer.WithSlog(slog.New(slog.NewTextHandler(&log, nil)))}}
+		_, err := r.run(time.Time{}, time.Minute)
+		require.NoError(t, err)
+		require.NotContains(t, log.String(), "cleanup.policy")
+
+		f.Fake().ControlKey(kmsg.DescribeConfigs.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			resp := req.ResponseKind().(*kmsg.DescribeConfigsResponse)
+			resp.Resources = []kmsg.DescribeConfigsResponseResource{{ResourceName: deadTopic, ErrorCode: kerr.TopicAuthorizationFailed.Code}}
+			return resp, nil, true
+		})
+		_, err = r.run(time.Time{}, time.Minute)
+		require.NoError(t, err)
+		require.Regexp(t, "cannot read cleanup.policy.*TOPIC_AUTHORIZATION_FAILED", log.String())
 	})
 }

@@ -1,6 +1,7 @@
 package rcworker
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -97,7 +98,11 @@ func (w *Worker) failLocked(err error) {
 		}
 	}
 	if dropped := w.stopCause.add(stopCause{err, r}); dropped != nil {
-		w.log.laterFailures.warn("err", dropped)
+		line := &logLine{context.Background(), []any{"err", dropped}}
+		if failure, ok := errors.AsType[*HandlerError](dropped); ok {
+			line.ctx = failure.logContext()
+		}
+		w.log.laterFailures.add(line)
 	}
 	w.stop()
 }

@@ -3,6 +3,7 @@ package rcworker_test
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"runtime"
 	"strings"
 	"sync"
@@ -13,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker"
 )
 
@@ -87,5 +89,30 @@ func TestWaitingOutputsDoNotRetainTheirInputs(t *testing.T) {
 		require.Nil(t, input.(weak.Pointer[kgo.Record]).Value())
 		f.awaitCommit(0, 3)
 		require.Equal(t, "s a b", f.traces(outputTopic))
+	})
+}
+
+// traceLogger adds the trace of a line's context.
+type traceLogger struct{ slog.Handler }
+
+func (h traceLogger) Handle(ctx context.Context, r slog.Record) error {
+	r.Add("trace", ctx.Value(spanKey{}))
+	return h.Handler.Handle(ctx, r)
+}
+
+func TestFailuresAreLoggedWithTheirRecordsContext(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.createTopic(deadTopic, 1)
+		f.produce(0, "xy") // the line for y waits for the next report
+		var log syncLog
+		m := f.start(rcworker.Config{Handle: func(context.Context, *kgo.Record) error { return errHandler }, Retries: 1, DeadLetterTopic: deadTopic},
+			kgo.WithHooks(propagator{}), rcconsumer.WithSlog(slog.New(traceLogger{slog.NewTextHandler(&log, nil)})))
+		f.awaitCommit(0, 2)
+		require.NoError(t, m.stop())
+		for offset, trace := range "xy" {
+			for _, msg := range []string{"retrying a record", "dead-letter topic"} {
+				require.Regexp(t, fmt.Sprintf(`%s".* offset=%d .* trace=%c`, msg, offset, trace), log.String())
+			}
+		}
 	})
 }

@@ -86,7 +86,7 @@ func (t *transactor) deadLetter(ctx context.Context, failure *HandlerError) (res
 	if result.outcome == deadLettered {
 		record.Context = detach.Context(record.Context)
 		result.outputs = outbox.PackDeadLetter(record)
-		t.w.log.deadLetters.warn(failure.keyvals()...)
+		t.w.log.deadLetters.warnOf(failure)
 	}
 	return result
 }

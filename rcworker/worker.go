@@ -75,7 +75,8 @@ type partitionContext struct {
 }
 
 // New returns a worker whose consumer joins its group at once. opts are those of [rcconsumer.New], and
-// must include kgo.ConsumerGroup. Call Run, which also closes the consumer.
+// must include kgo.ConsumerGroup. Call Run at once, because the member's partitions wait until then.
+// Run also closes the consumer.
 //
 // The worker commits by marks, and sets rcconsumer.CommitStartOffset by default. New rejects other commit
 // styles, kgo.BlockRebalanceOnPoll, rcconsumer.ReuseRecords, and kgo.WithContext with a context that can
@@ -148,7 +149,7 @@ const requestTimeout = 8 * time.Second
 // Run handles records until ctx is done or something fails. It then finishes the started records,
 // commits, leaves the group and closes the consumer. That takes at most DrainTimeout plus 9 s. After a
 // timeout, the close goes on in the background and may run a group callback; Consumer().Close waits for
-// it. Run may be called once.
+// it. Run may be called once. Close what handlers need only after it has returned.
 //
 // It returns nil if ctx has stopped it and no record will be repeated. Otherwise its error may wrap:
 //

@@ -38,6 +38,31 @@ func withoutLifecycle(hooks []kgo.Hook) (filtered []kgo.Hook) {
 	return filtered
 }
 
+// MapConns returns hooks that get the result of fn in place of each connection.
+func MapConns(hooks []kgo.Hook, fn func(net.Conn) net.Conn) (mapped []kgo.Hook) {
+	for _, h := range hooks {
+		switch h.(type) {
+		case kgo.HookBrokerConnect, kgo.HookBrokerDisconnect:
+			h = &connHook{lifecycleHook{filteredHook{h}}, fn}
+		}
+		mapped = append(mapped, h)
+	}
+	return mapped
+}
+
+type connHook struct {
+	lifecycleHook
+	mapConn func(net.Conn) net.Conn
+}
+
+func (h *connHook) OnBrokerConnect(m kgo.BrokerMetadata, d time.Duration, conn net.Conn, err error) {
+	h.lifecycleHook.OnBrokerConnect(m, d, h.mapConn(conn), err)
+}
+
+func (h *connHook) OnBrokerDisconnect(m kgo.BrokerMetadata, conn net.Conn) {
+	h.lifecycleHook.OnBrokerDisconnect(m, h.mapConn(conn))
+}
+
 // filteredHook forwards the hooks for brokers, groups and producing. A client that
 // does not fetch never calls the fetch hooks.
 type filteredHook struct{ hook kgo.Hook }

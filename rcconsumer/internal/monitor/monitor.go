@@ -30,6 +30,7 @@ const (
 // costs one atomic store.
 type Monitor struct {
 	Start           time.Time // creation time, and the base for AtomicTime values
+	Logins          Logins
 	onDialFailure   func()
 	onLostBroker    func()
 	lastResponse    AtomicTime // from any broker
@@ -102,6 +103,7 @@ func (m *Monitor) OnLostBroker(fn func()) { m.onLostBroker = fn }
 // OnBrokerConnect records the result of a connection attempt, including
 // authentication.
 func (m *Monitor) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
+	m.Logins.record(meta.NodeID, err, time.Now())
 	switch {
 	case err == nil:
 		m.mu.Lock()

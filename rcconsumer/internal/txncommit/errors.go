@@ -43,10 +43,10 @@ func IsTransient(err error) bool {
 		kerr.ConcurrentTransactions, kerr.OperationNotAttempted, kerr.TransactionAbortable, kerr.UnknownServerError)
 }
 
-// isUnavailable reports whether a coordinator is moving, loading or unreachable.
+// isUnavailable reports whether a coordinator is moving, loading or unreachable, or has just rejected a login.
 func isUnavailable(err error) bool {
 	return isOneOf(err, kerr.NotCoordinator, kerr.CoordinatorNotAvailable, kerr.CoordinatorLoadInProgress, kerr.RequestTimedOut) ||
-		(err != nil && monitor.IsTransport(err))
+		(err != nil && monitor.IsTransport(err)) || monitor.IsRecentRejection(err)
 }
 
 // isRefusal reports whether err is a response that says the request had no effect.

@@ -370,8 +370,9 @@ func (p *Producer) confirm(ctx context.Context, err error) error {
 		p.begun = false
 		p.openAtBroker = false
 		return nil
-	case isRefusal(err) && sent() <= 1:
-		// The only request was refused, so the transaction has certainly not committed.
+	case isRefusal(err) && (sent() == 0 || sent() == 1 && !broker.IsSASL(err)):
+		// The only request was refused, so the transaction has certainly not committed. A rejected login is no
+		// response to a request that was sent.
 		return err
 	}
 	// The refusal of a repeated request proves nothing: the first may have committed

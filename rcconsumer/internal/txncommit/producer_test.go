@@ -211,6 +211,14 @@ func TestCommitWithoutADefiniteResponseStopsTheProducer(t *testing.T) {
 	}
 }
 
+func TestRejectedLoginDoesNotRefuteACommitThatWasSent(t *testing.T) {
+	withProducer(t, func(t *testing.T, p *testProducer) {
+		require.Equal(t, kerr.SaslAuthenticationFailed, p.confirm(t.Context(), kerr.SaslAuthenticationFailed))
+		p.requests.endTxnSent.Store(1) // its connection was cut before the response
+		require.ErrorIs(t, p.confirm(t.Context(), kerr.SaslAuthenticationFailed), ErrOutcomeUnknown)
+	})
+}
+
 func TestFailedAbortIsCompletedByTheNextBegin(t *testing.T) {
 	forEachProtocol(t, func(t *testing.T, p *testProducer) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second) // before the broker aborts it
