@@ -7,6 +7,7 @@ require (
 	example.com/readcommitted/rcpostgres v0.0.0
 	example.com/readcommitted/rcprom v0.0.0
 	github.com/jackc/pgx/v5 v5.13.0
+	github.com/lib/pq v1.12.3
 	github.com/prometheus/client_golang v1.25.0
 	github.com/stretchr/testify v1.12.1
 	github.com/twmb/franz-go v1.22.5

@@ -23,7 +23,8 @@ type Config[Tx any] struct {
 	//
 	// After an error or a panic, the sink rolls back, narrows the failure to one record, and stores all earlier ones. It retries
 	// that record without end, unless the error is [rcworker.Permanent], or [rcworker.BadRecords] that names it. A timeout,
-	// a deadlock, a statement that does not fit the schema and an outage of the database are retried in any case.
+	// a deadlock, a statement that does not fit the schema and an outage of the database are retried in any case. After
+	// another error of the server or the driver, apart from a violated constraint, the record must also fail on a new connection.
 	Apply func(ctx context.Context, tx Tx, records []*kgo.Record) error
 	// Reject stores a record that can never succeed, in the transaction that passes it. Its errors are retried.
 	// Without Reject, Run stops at such a record.
@@ -130,10 +131,15 @@ func optValue[T any](opts *rcconsumer.Options, name string) T {
 
 // warn logs where the worker does.
 func (s *settings) warn(msg string, keyvals ...any) {
+	s.warnContext(context.Background(), msg, keyvals...)
+}
+
+// warnContext takes a record's context, which may be nil, so that a slog handler can add its trace.
+func (s *settings) warnContext(ctx context.Context, msg string, keyvals ...any) {
 	toSlog, toKgo := optValue[*slog.Logger](s.values, "WithSlog"), optValue[kgo.Logger](s.values, "WithLogger")
 	switch {
 	case toSlog != nil || toKgo == nil:
-		cmp.Or(toSlog, slog.Default()).Warn(msg, keyvals...)
+		cmp.Or(toSlog, slog.Default()).WarnContext(cmp.Or(ctx, context.Background()), msg, keyvals...)
 	case toKgo.Level() >= kgo.LogLevelWarn:
 		toKgo.Log(kgo.LogLevelWarn, msg, keyvals...)
 	}

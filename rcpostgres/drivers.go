@@ -17,13 +17,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// This file has all that differs between pgx and database/sql.
+// This file and new_connection.go have all that differs between pgx and database/sql.
 
 type database interface {
 	open(context.Context) (closeDatabase func(), err error)
 	// begin starts a transaction, and runs setup in it.
 	begin(ctx context.Context, level sql.IsolationLevel, setup string) (transaction, error)
+	// beginTrial is like begin, on a new connection. If it cannot get one, old bounds the number of old ones.
+	beginTrial(ctx context.Context, level sql.IsolationLevel, setup string) (_ transaction, old int, _ error)
 }
+
+type beginFunc func(ctx context.Context, level sql.IsolationLevel, setup string) (transaction, error)
 
 // transaction ends with commit or rollback, and then release.
 type transaction interface {
@@ -182,6 +186,10 @@ func (d *sqlDatabase) begin(ctx context.Context, level sql.IsolationLevel, setup
 	if err != nil {
 		return nil, err
 	}
+	return d.beginOn(ctx, conn, level, setup)
+}
+
+func (d *sqlDatabase) beginOn(ctx context.Context, conn *sql.Conn, level sql.IsolationLevel, setup string) (_ transaction, err error) {
 	t := &sqlTransaction{cfg: &d.cfg, conn: conn}
 	if t.tx, err = conn.BeginTx(ctx, &sql.TxOptions{Isolation: level}); err != nil {
 		t.release(true)

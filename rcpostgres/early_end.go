@@ -109,7 +109,7 @@ func (w *batchWrite) checkEnd(c *call, err error) error {
 	switch {
 	case c.state == txCommitted && c.err == nil && (err == nil || !c.uncommitted):
 		// The offset and all writes are stored. The sink's own COMMIT may have failed, but had nothing left to commit.
-		if w.status.mayLog(&w.status.commitLoggedAt, time.Minute) {
+		if w.status.isDue(&w.status.commitLoggedAt, time.Minute) {
 			w.warn("Apply or Reject has committed the sink's transaction; remove that commit, because any write after it can be lost",
 				"topic", c.Topic, "partition", c.ID, "first_offset", c.first, "last_offset", c.next-1)
 		}
@@ -150,7 +150,7 @@ func (w *batchWrite) checkFailedCall(ctx context.Context) error {
 		WHERE (group_id, topic, partition, next_offset) = ($1, $2, $3, $4) AND xmin::text::bigint = $5`
 	c := w.a.failedCall
 	var committed bool
-	err := w.transact(ctx, sql.LevelReadCommitted, w.statements.setup, func(ctx context.Context, tx transaction) error {
+	err := w.transact(ctx, w.db.begin, sql.LevelReadCommitted, w.statements.setup, func(ctx context.Context, tx transaction) error {
 		return tx.queryRow(ctx, query, w.group, c.Topic, c.ID, c.next, c.xmin()).Scan(&committed)
 	})
 	if committed {

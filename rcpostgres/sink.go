@@ -22,6 +22,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer"
 )
 
 // Errors of [Sink.Run] that need a decision. Their text has the SQL statement for each choice.
@@ -43,6 +45,8 @@ type Sink struct {
 	db         database
 	statements statements
 	ran        atomic.Bool
+	// connectedUntil is the end of the latest consumer that has reached Kafka. Only Run uses it.
+	connectedUntil time.Time
 
 	status status
 }
@@ -51,7 +55,7 @@ type Sink struct {
 // topics. It connects to nothing before Run.
 //
 // The sink opens a pool of its own from a copy of pool, which comes from pgxpool.ParseConfig or Pool.Config. It
-// uses Concurrency + 1 connections, and gives up on a host after 3 s unless the config has a connect timeout.
+// uses Concurrency + 1 connections, and briefly another for a record that fails. It gives up on a host after 3 s unless the config has a connect timeout.
 //
 // kgo.ConsumeStartOffset applies to a new group; the default is the log start. If retention deletes unread records, the sink
 // continues at the log start, or stops with kgo.NoResetOffset. It rejects any other kgo.ConsumeResetOffset.
@@ -110,7 +114,14 @@ func (s *Sink) Run(ctx context.Context) error {
 		if ended := s.status.earlyEndError(); ended != nil { // a new worker would pass the batch, whatever has stopped this one
 			return fmt.Errorf("rcpostgres: %w", ended)
 		}
+		connected := m.consumer != nil && hasConnected(m.consumer)
+		if connected {
+			s.connectedUntil = time.Now()
+		}
 		switch cause := context.Cause(m.valid); {
+		case cause == nil && err != nil && !connected && time.Since(s.connectedUntil) < loginGrace:
+			// A new worker takes its first rejected login for a wrong setting, but the sink has logged in before.
+			s.warn("starting again after a rejected login", "err", err)
 		case cause == nil:
 			return s.explainReset(err)
 		case errors.Is(cause, ErrLogChanged), isMissingGrant(cause):
@@ -123,7 +134,14 @@ func (s *Sink) Run(ctx context.Context) error {
 	return nil
 }
 
-const retryInterval = time.Second
+const (
+	retryInterval = time.Second
+	// loginGrace is how long a rejected login needs no action; see [rcconsumer.NeedsAction].
+	loginGrace = time.Minute
+)
+
+// hasConnected reports whether a broker has responded to the consumer, which may be closed.
+func hasConnected(c *rcconsumer.Consumer) bool { return len(c.DiscoveredBrokers()) > 0 }
 
 // pause returns false if ctx has ended.
 func pause(ctx context.Context, d time.Duration) bool {

@@ -35,6 +35,7 @@ func (s *Sink) ensureStarts(ctx context.Context) error {
 	defer scout.Close()
 	s.status.setScout(scout)
 	defer s.status.setScout(nil)
+	defer func() { s.connectedUntil = time.Now() }() // otherwise Run returns
 
 	commits, err := awaitKafka(ctx, s, scout, s.readCommits)
 	if err != nil {
@@ -84,14 +85,18 @@ func (s *Sink) scoutOptions() []kgo.Opt {
 
 // awaitKafka repeats a query until it succeeds, ctx ends, or an operator must act.
 func awaitKafka[T any](ctx context.Context, s *Sink, scout *rcconsumer.Consumer, query func(context.Context, *rcconsumer.Consumer) (T, error)) (T, error) {
+	began := time.Now()
 	for attempt := 1; ; attempt++ {
 		result, err := query(ctx, scout)
-		if code, ok := errors.AsType[*kerr.Error](err); err == nil || ctx.Err() != nil || (ok && !code.Retriable) {
+		mayRotate := hasConnected(scout) && time.Since(began) < loginGrace
+		code, fromBroker := errors.AsType[*kerr.Error](err)
+		final := fromBroker && !code.Retriable && (!mayRotate || code != kerr.SaslAuthenticationFailed)
+		if err == nil || ctx.Err() != nil || final {
 			return result, err
 		}
 		// A rejected login or a missing ACL can reach the query as a mere timeout, which would be retried forever.
 		for _, r := range scout.Health().Details {
-			if r.Cause == rcconsumer.CauseAuthentication || r.Cause == rcconsumer.CauseMissingRight {
+			if (r.Cause == rcconsumer.CauseAuthentication && !mayRotate) || r.Cause == rcconsumer.CauseMissingRight {
 				return result, errors.New(r.Text)
 			}
 		}

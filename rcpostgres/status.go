@@ -33,6 +33,8 @@ type status struct {
 	failingSince time.Time // zero while the database works
 	// These are the times of the latest log lines.
 	failureLoggedAt, rejectLoggedAt, commitLoggedAt, splitLoggedAt time.Time
+	// mismatchTrialAt is when a schema mismatch last got a new connection.
+	mismatchTrialAt time.Time
 	// earlyEnds joins the errors that wrap ErrTransactionEnded.
 	earlyEnds error
 
@@ -82,11 +84,11 @@ func (st *status) recordDatabase(err error) (log bool) {
 	return renewAfter(&st.failureLoggedAt, 10*time.Second)
 }
 
-// mayLog takes one of the status's times of log lines.
-func (st *status) mayLog(loggedAt *time.Time, interval time.Duration) bool {
+// isDue renews one of the status's times, if the interval has passed since.
+func (st *status) isDue(at *time.Time, interval time.Duration) bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	return renewAfter(loggedAt, interval)
+	return renewAfter(at, interval)
 }
 
 func (st *status) addEarlyEnd(err error) {

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -60,11 +61,11 @@ func (b *bank) runNewGroup(t *testing.T, s service) *sinkRun {
 	return b.runGroup(t, s, kafkatest.Name(t))
 }
 
-func (b *bank) runGroup(t *testing.T, s service, group string) *sinkRun {
+func (b *bank) runGroup(t *testing.T, s service, group string, opts ...kgo.Opt) *sinkRun {
 	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	require.NoError(t, err)
 	sink, err := s.newSink(poolConfig(t, b.url), b.topic,
-		append(b.kafka.Options(), kgo.ConsumerGroup(group), rcconsumer.WithSlog(slog.New(slog.NewTextHandler(log, nil))))...)
+		slices.Concat(b.kafka.Options(), opts, []kgo.Opt{kgo.ConsumerGroup(group), rcconsumer.WithSlog(slog.New(slog.NewTextHandler(log, nil)))})...)
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	result := make(chan error, 1)

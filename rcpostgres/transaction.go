@@ -61,10 +61,10 @@ var (
 )
 
 // transact commits if fn succeeds. Its error also wraps errTimeout or errConnectionLost, if that is the cause.
-func (s *Sink) transact(ctx context.Context, level sql.IsolationLevel, setup string, fn func(context.Context, transaction) error) error {
+func (s *Sink) transact(ctx context.Context, begin beginFunc, level sql.IsolationLevel, setup string, fn func(context.Context, transaction) error) error {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	tx, err := s.db.begin(ctx, level, setup)
+	tx, err := begin(ctx, level, setup)
 	if err != nil {
 		return err
 	}
@@ -111,7 +111,7 @@ func recovering(fn func() error) (err error) {
 // maintain runs a transaction without the application's statements, and records its result for Health. At a stricter
 // isolation level, its reads would make the writes of all partitions conflict.
 func (s *Sink) maintain(ctx context.Context, fn func(context.Context, transaction) error) error {
-	err := s.transact(ctx, sql.LevelReadCommitted, s.statements.setup, fn)
+	err := s.transact(ctx, s.db.begin, sql.LevelReadCommitted, s.statements.setup, fn)
 	if ctx.Err() == nil && !isMissingGrant(err) && s.status.recordDatabase(err) {
 		s.warn("cannot check the stored offsets; waiting for the database", "err", err)
 	}
@@ -139,7 +139,7 @@ func (s *Sink) findFrozen(ctx context.Context, tx transaction) (pids []int32, er
 // endFrozen checks the tag again, because a pooler may have given the session to another client.
 func (s *Sink) endFrozen(ctx context.Context, pid int32) {
 	var ended int
-	err := s.transact(ctx, sql.LevelReadCommitted, s.statements.setup, func(ctx context.Context, tx transaction) error {
+	err := s.transact(ctx, s.db.begin, sql.LevelReadCommitted, s.statements.setup, func(ctx context.Context, tx transaction) error {
 		return tx.queryRow(ctx, "SELECT count(pg_terminate_backend(pid)) "+frozenSessions+" AND pid = $2", s.tag(), pid).Scan(&ended)
 	})
 	if err != nil && ctx.Err() == nil {

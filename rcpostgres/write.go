@@ -79,6 +79,7 @@ type batchWrite struct {
 	row  row           // as of its latest lock
 	// waitsBriefly is set if the latest call of Apply had briefLockWait for each lock.
 	waitsBriefly bool
+	trials       trials // of the next record
 }
 
 // applyNext runs one transaction with Apply. It returns nil if the next may follow at once.
@@ -138,8 +139,14 @@ func (w *batchWrite) applyNext(ctx context.Context) error {
 	switch {
 	case isSchemaMismatch(err), isSchemaMismatch(cause):
 		// The record is good, and every later one may fail alike. Rejects or skips would give them all up.
+		if w.needsTrialAtMismatch(cause) {
+			return nil
+		}
 		return w.retry(err)
+	case mayBeStale(cause) && !w.trials.confirmFailure(cause):
+		return nil
 	case permanent && w.rejects:
+		w.trials = trials{} // a trial may have ended in an error that needs none
 		return w.rejectNext(ctx, cause)
 	case permanent:
 		// Without Reject, passing the record would leave no trace of it. An operator must decide.
@@ -150,13 +157,18 @@ func (w *batchWrite) applyNext(ctx context.Context) error {
 	}
 }
 
+// needsTrialAtMismatch is for a statement that may fit the schema again, but not its connection's memory of it.
+func (w *batchWrite) needsTrialAtMismatch(err error) bool {
+	return (w.trials.begun > 0 || w.status.isDue(&w.status.mismatchTrialAt, mismatchTrialInterval)) && !w.trials.confirmFailure(err)
+}
+
 // reportSplit logs a batch's failure once all its suspects are stored. The worker never sees that error, so an Apply
 // that fails for two records of one key would slow the sink without a sign.
 func (w *batchWrite) reportSplit() {
 	if w.a.batchErr == nil || w.a.sizer.suspects > 0 {
 		return
 	}
-	if total := w.status.splits.Add(1); w.status.mayLog(&w.status.splitLoggedAt, 10*time.Second) {
+	if total := w.status.splits.Add(1); w.status.isDue(&w.status.splitLoggedAt, 10*time.Second) {
 		w.warn("a batch was rolled back, but its records have succeeded in smaller transactions; this slows the sink",
 			"topic", w.a.Topic, "partition", w.a.ID, "err", w.a.batchErr, "total", total)
 	}
@@ -174,8 +186,8 @@ func (w *batchWrite) rejectNext(ctx context.Context, cause error) error {
 			// Count before the COMMIT, which can succeed unnoticed: the alert would then miss a rejected record. rejectedEnd
 			// keeps a retry from counting it twice.
 			w.a.rejectedEnd = r.Offset + 1
-			if total := w.status.rejected.Add(1); w.status.mayLog(&w.status.rejectLoggedAt, time.Second) {
-				w.warn("rejecting a record", "topic", r.Topic, "partition", r.Partition, "offset", r.Offset, "err", cause, "total", total)
+			if total := w.status.rejected.Add(1); w.status.isDue(&w.status.rejectLoggedAt, time.Second) {
+				w.warnContext(r.Context, "rejecting a record", "topic", r.Topic, "partition", r.Partition, "offset", r.Offset, "err", cause, "total", total)
 			}
 		}
 		return nil
@@ -185,10 +197,14 @@ func (w *batchWrite) rejectNext(ctx context.Context, cause error) error {
 		return nil
 	}
 	switch {
+	case refused && isSchemaMismatch(err) && w.needsTrialAtMismatch(err):
+		return w.rejectNext(ctx, cause)
 	case !refused, isOutage(err), isSchemaMismatch(err), isMissingGrant(err), errors.Is(err, ErrTransactionEnded):
 		// The record has not caused this failure, so a skip would lose it for nothing.
 	case isOverload(err):
 		w.adviseAtOverload(ctx, err)
+	case mayBeStale(err) && !w.trials.confirmFailure(err):
+		return w.rejectNext(ctx, cause)
 	default:
 		w.adviseSkip(recordFails, err)
 	}
@@ -207,7 +223,7 @@ func (w *batchWrite) pass(ctx context.Context, n int, store func(context.Context
 	}
 	began := time.Now()
 	var c *call // nil unless store is called
-	err := w.transact(ctx, w.isolation, w.statements.writeSetup, func(ctx context.Context, tx transaction) (err error) {
+	err := w.transact(ctx, w.trials.beginFunc(w.db), w.isolation, w.statements.writeSetup, func(ctx context.Context, tx transaction) (err error) {
 		if w.row, err = w.lockRow(ctx, tx, w.a.partition); err != nil {
 			return fmt.Errorf("locking the row in kafka_offsets: %w", err)
 		}
@@ -259,6 +275,7 @@ func (w *batchWrite) pass(ctx context.Context, n int, store func(context.Context
 	w.a.sizer.passed(n, time.Since(began) < w.timeout/4)
 	w.a.adviceAt = time.Time{}
 	w.a.overloadedAlone = false
+	w.trials = trials{}
 	w.rest = w.rest[n:]
 	return nil
 }
@@ -319,7 +336,7 @@ func (w *batchWrite) adviseSkip(message string, err error) string {
 	r := w.rest[0]
 	statement := w.skipStatement(w.row, r)
 	if renewAfter(&w.a.adviceAt, time.Minute) {
-		w.warn(message, "topic", r.Topic, "partition", r.Partition, "offset", r.Offset, "err", err, "statement", statement)
+		w.warnContext(r.Context, message, "topic", r.Topic, "partition", r.Partition, "offset", r.Offset, "err", err, "statement", statement)
 	}
 	return statement
 }

@@ -1,0 +1,139 @@
+package rcpostgres
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// A connection remembers the column types of its statements. After a migration, such as from int to bigint, it can
+// fail good records with almost any error. So a record that has failed alone gets a trial on a new connection before
+// it counts as bad. The pool keeps its connections meanwhile, because the database may accept no other.
+
+// trials counts the attempts of one record on new connections. The zero value uses the pool.
+type trials struct {
+	begun int
+	// old is the number of trials that may have had an old connection, each a different one.
+	old     int
+	failure error // the latest
+}
+
+// confirmFailure follows each failure of a single record. It is false while that record needs another trial.
+func (t *trials) confirmFailure(err error) bool {
+	if t.begun > t.old {
+		*t = trials{}
+		return true
+	}
+	t.begun++
+	t.failure = err
+	return false
+}
+
+// beginFunc returns the function that begins the next transaction.
+func (t *trials) beginFunc(db database) beginFunc {
+	if t.begun == 0 {
+		return db.begin
+	}
+	return func(ctx context.Context, level sql.IsolationLevel, setup string) (tx transaction, err error) {
+		if tx, t.old, err = db.beginTrial(ctx, level, setup); err != nil {
+			return nil, fmt.Errorf("the record has failed (%s), and waits for a new connection: %w", t.failure.Error(), err)
+		}
+		return tx, nil
+	}
+}
+
+// mayBeStale reports whether an old connection can have caused err. It spares a connection for the most common bad
+// records: those that violate a constraint, and those that Apply itself refuses.
+func mayBeStale(err error) bool {
+	const violatedConstraint = "23"
+	if sqlState(err) != "" {
+		return !hasSQLState(err, violatedConstraint)
+	}
+	// Most errors of the drivers have no type, and %v hides that of the server's.
+	texts := []string{"SQLSTATE ", "pq: ", "sql: ", "failed to encode", "unable to encode", "can't scan", "cannot scan", "field descriptions", "preprocessing batch"}
+	return slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(err.Error(), text) })
+}
+
+// mismatchTrialInterval spaces the trials after schema mismatches, which hundreds of partitions can retry at once.
+const mismatchTrialInterval = time.Second
+
+// trialTransaction has a connection that beginTrial has taken.
+type trialTransaction struct {
+	transaction
+	retireOthers func(context.Context)
+	discard      bool
+	afterRelease func()
+}
+
+func (t *trialTransaction) commit(ctx context.Context) error {
+	err := t.transaction.commit(ctx)
+	if err == nil { // an old connection has failed a good record, and would fail the next too
+		t.retireOthers(ctx)
+	}
+	return err
+}
+
+func (t *trialTransaction) release(suspect bool) {
+	t.transaction.release(suspect || t.discard)
+	t.afterRelease()
+}
+
+// beginTrial uses a pool of its own, so that the hooks of the application's config run.
+func (d *pgxDatabase) beginTrial(ctx context.Context, level sql.IsolationLevel, setup string) (_ transaction, old int, err error) {
+	own := &pgxDatabase{poolConfig: d.poolConfig, cfg: d.cfg}
+	closePool, err := own.open(ctx)
+	if err != nil {
+		return nil, 0, err
+	}
+	tx, err := own.begin(ctx, level, setup)
+	if err != nil {
+		closePool()
+		return nil, 0, err
+	}
+	return &trialTransaction{transaction: tx, retireOthers: func(context.Context) { d.pool.Reset() }, afterRelease: closePool}, 0, nil
+}
+
+func (d *sqlDatabase) beginTrial(ctx context.Context, level sql.IsolationLevel, setup string) (_ transaction, old int, err error) {
+	conn, old, err := d.newConn(ctx)
+	if err != nil {
+		return nil, 0, err
+	}
+	tx, err := d.beginOn(ctx, conn, level, setup)
+	if err != nil {
+		return nil, 0, err
+	}
+	return &trialTransaction{transaction: tx, retireOthers: d.discardIdle, discard: old > 0, afterRelease: func() {}}, old, nil
+}
+
+// newConn holds the idle connections until the pool opens another, because database/sql cannot be asked for a new one.
+// A pool at its limit opens none. The result may then be one of its old connections, whose number is returned.
+func (d *sqlDatabase) newConn(ctx context.Context) (_ *sql.Conn, old int, _ error) {
+	opened := func(s sql.DBStats) int64 {
+		return int64(s.OpenConnections) + s.MaxIdleClosed + s.MaxIdleTimeClosed + s.MaxLifetimeClosed
+	}
+	for {
+		before := d.db.Stats()
+		conn, err := d.db.Conn(ctx)
+		after := d.db.Stats()
+		switch limit := after.MaxOpenConnections; {
+		case err != nil:
+			return nil, 0, err
+		case before.Idle == 0 && after.WaitCount == before.WaitCount && opened(after) > opened(before):
+			return conn, 0, nil
+		case limit > 0 && after.InUse >= limit, after.WaitCount > before.WaitCount:
+			return conn, max(limit, after.OpenConnections), nil
+		}
+		defer conn.Close() //nolint:errcheck // it only returns the connection to the pool
+	}
+}
+
+func (d *sqlDatabase) discardIdle(ctx context.Context) {
+	for n := d.db.Stats().Idle; n > 0 && d.db.Stats().Idle > 0; n-- {
+		if conn, err := d.db.Conn(ctx); err == nil {
+			(&sqlTransaction{conn: conn}).release(true)
+		}
+	}
+}
