@@ -45,13 +45,16 @@ func printInvoice(_ context.Context, in invoice) error {
 	return err
 }
 
-// postTo charges through an HTTP API that applies each Idempotency-Key once.
-func postTo(url string) func(context.Context, invoice) error {
-	client := &http.Client{
+func newBillingClient() *http.Client {
+	return &http.Client{
 		Transport: &http.Transport{MaxIdleConnsPerHost: 64}, // one for each handler
 		// After a redirect, as to a login page, a GET would succeed without a charge.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
+}
+
+// postTo charges through an HTTP API that applies each Idempotency-Key once.
+func postTo(client *http.Client, url string) func(context.Context, invoice) error {
 	return func(ctx context.Context, in invoice) error {
 		body, err := json.Marshal(in)
 		if err != nil {

@@ -37,7 +37,9 @@ func main() {
 	defer stop()
 	b := biller{charge: printInvoice}
 	if url := os.Getenv("BILLING_URL"); url != "" {
-		b.charge = postTo(url)
+		client := newBillingClient()
+		defer client.CloseIdleConnections() // after Run, because handlers go on after the signal
+		b.charge = postTo(client, url)
 	}
 	cfg, opts := settings(cmp.Or(os.Getenv("BROKER"), "localhost:9092"), b)
 	if flag.NFlag() > 0 {
