@@ -113,7 +113,7 @@ linters:
         # A fixture that the code under test encodes would hide a bug in both directions.
         independent-fixtures:
           list-mode: lax
-          files: ["**/internal/batchtest/**", "!$test"]
+          files: ["**/internal/testkit/batchtest/**", "!$test"]
           deny:
             - pkg: example.com/readcommitted/
               desc: fixtures must not be made by the code under test
@@ -128,11 +128,11 @@ linters:
             - { pkg: example.com/readcommitted/cmd/rcc/internal/clitest, desc: only for tests }
             - { pkg: example.com/readcommitted/conformance/internal/harness/harnesstest, desc: only for tests }
             - { pkg: example.com/readcommitted/conformance/internal/mutant, desc: only for tests }
-            - { pkg: example.com/readcommitted/internal/batchtest, desc: only for tests }
-            - { pkg: example.com/readcommitted/internal/kafkatest, desc: only for tests }
-            - { pkg: example.com/readcommitted/internal/servicetest, desc: only for tests }
-            - { pkg: example.com/readcommitted/internal/testseed, desc: only for tests }
-            - { pkg: example.com/readcommitted/internal/tlstest, desc: only for tests }
+            - { pkg: example.com/readcommitted/internal/testkit/batchtest, desc: only for tests }
+            - { pkg: example.com/readcommitted/internal/testkit/kafkatest, desc: only for tests }
+            - { pkg: example.com/readcommitted/internal/testkit/servicetest, desc: only for tests }
+            - { pkg: example.com/readcommitted/internal/testkit/testseed, desc: only for tests }
+            - { pkg: example.com/readcommitted/internal/testkit/tlstest, desc: only for tests }
             - { pkg: example.com/readcommitted/rcconsumer/internal/rctest, desc: only for tests }
             - { pkg: github.com/rogpeppe/go-internal, desc: only for tests }
             - { pkg: github.com/stretchr/testify, desc: only for tests }

@@ -10,8 +10,8 @@ import (
 
 	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/batchdecode"
-	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/codec"
+	"example.com/readcommitted/internal/testkit/batchtest"
 )
 
 // TestScenarios runs Response and Set on the files in testdata/scenarios.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"example.com/readcommitted/batchdecode"
-	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/testkit/batchtest"
 )
 
 func sizedBatch(records, size int, c batchtest.Codec) []byte {

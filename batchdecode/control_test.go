@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/batchdecode"
-	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/testkit/batchtest"
 )
 
 // MemoryRecordsTest testBuildEndTxnMarker.

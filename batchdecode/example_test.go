@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"example.com/readcommitted/batchdecode"
-	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/testkit/batchtest"
 )
 
 // This example decodes the records field of a Fetch response whose last batch is

@@ -10,8 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/batchdecode"
-	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/codec"
+	"example.com/readcommitted/internal/testkit/batchtest"
 )
 
 var codecs = codec.New()

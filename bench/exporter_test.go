@@ -20,7 +20,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"example.com/readcommitted/bench/internal/usage"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // exporterProcess is a running rcc exporter.

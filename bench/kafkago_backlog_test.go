@@ -18,8 +18,8 @@ import (
 	"example.com/readcommitted/bench/internal/site"
 	"example.com/readcommitted/bench/internal/stats"
 	"example.com/readcommitted/bench/internal/usage"
-	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/internal/localkafka"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 func backlogOf(partitions int32, records, valueBytes int) dataset.Shape {

@@ -20,7 +20,7 @@ import (
 	"example.com/readcommitted/bench/internal/fill"
 	"example.com/readcommitted/bench/internal/stats"
 	"example.com/readcommitted/bench/internal/usage"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // BenchmarkReaderCost measures what the same config costs with both readers, on a real broker.

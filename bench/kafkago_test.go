@@ -16,7 +16,7 @@ import (
 	"example.com/readcommitted/bench/internal/fill"
 	"example.com/readcommitted/bench/internal/stats"
 	"example.com/readcommitted/bench/internal/usage"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // BenchmarkKafkaGo compares the CPU time to read and commit each message on a real broker, from the constructor to the

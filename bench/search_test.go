@@ -16,7 +16,7 @@ import (
 	"example.com/readcommitted/bench/internal/job"
 	"example.com/readcommitted/bench/internal/pollloop"
 	"example.com/readcommitted/bench/internal/stats"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 )
 

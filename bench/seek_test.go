@@ -14,7 +14,7 @@ import (
 	"example.com/readcommitted/bench/internal/fill"
 	"example.com/readcommitted/bench/internal/job"
 	"example.com/readcommitted/bench/internal/pollloop"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 )
 

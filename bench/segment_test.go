@@ -14,9 +14,9 @@ import (
 
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/bench/internal/stats"
-	"example.com/readcommitted/internal/batchtest"
-	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/internal/localkafka"
+	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/segment"
 )
 

@@ -17,7 +17,7 @@ import (
 	"example.com/readcommitted/conformance/internal/harness/harnesstest"
 	"example.com/readcommitted/conformance/internal/model"
 	"example.com/readcommitted/conformance/internal/mutant"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // dialectStack is a broker with several dialects, innermost first.

@@ -12,7 +12,7 @@ import (
 
 	"example.com/readcommitted/conformance/internal/harness/harnesstest"
 	"example.com/readcommitted/conformance/internal/mutant"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 var onlyMutants = flag.String("mutants.only", "", "comma-separated `numbers` of the mutants to run")

@@ -11,8 +11,8 @@ import (
 
 	"example.com/readcommitted/conformance/internal/harness/harnesstest"
 	"example.com/readcommitted/conformance/internal/mutant"
-	"example.com/readcommitted/internal/kafkatest"
-	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testseed"
 )
 
 func TestRandomHistoriesPass(t *testing.T) {

@@ -24,8 +24,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"example.com/readcommitted/internal/broker"
-	"example.com/readcommitted/internal/kafkatest"
-	"example.com/readcommitted/internal/tlstest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/tlstest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )

@@ -12,9 +12,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"example.com/readcommitted/internal/kafkatest"
-	"example.com/readcommitted/internal/servicetest"
-	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/servicetest"
+	"example.com/readcommitted/internal/testkit/testseed"
 )
 
 var chaosFor = flag.Duration("chaos", 2*time.Minute, "how long TestRealChaos injects faults")

@@ -13,8 +13,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"example.com/readcommitted/internal/kafkatest"
-	"example.com/readcommitted/internal/servicetest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/servicetest"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"example.com/readcommitted/internal/kafkatest"
-	"example.com/readcommitted/internal/servicetest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/servicetest"
 )
 
 func TestRealRetentionPassesAQuietPartition(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/internal/servicetest"
+	"example.com/readcommitted/internal/testkit/servicetest"
 )
 
 type hookedConn struct {

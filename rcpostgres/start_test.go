@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/internal/kafkatest"
-	"example.com/readcommitted/internal/servicetest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/servicetest"
 )
 
 func TestRealGroupWithCommitsIsRefusedUntilAChoice(t *testing.T) {

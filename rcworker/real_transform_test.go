@@ -17,8 +17,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/internal/kafkatest"
-	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testseed"
 )
 
 // realTransactionTimeout is below the session timeout, so a member that has lost its session has passed both.

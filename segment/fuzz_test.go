@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	bt "example.com/readcommitted/internal/batchtest"
+	bt "example.com/readcommitted/internal/testkit/batchtest"
 )
 
 var fuzzLog = log(txn(1, 0, 1), txn(2, 2, 2), bt.Abort(3, 1), txn(1, 4, 4).Codec(bt.LZ4), bt.Commit(5, 1), bt.Commit(6, 2), bt.Data(7, 7))

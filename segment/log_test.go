@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	bt "example.com/readcommitted/internal/batchtest"
+	bt "example.com/readcommitted/internal/testkit/batchtest"
 )
 
 // files maps names to contents. A leading number is padded to 20 digits.

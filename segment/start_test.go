@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	bt "example.com/readcommitted/internal/batchtest"
+	bt "example.com/readcommitted/internal/testkit/batchtest"
 )
 
 func TestLogStart(t *testing.T) {

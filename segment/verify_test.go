@@ -9,8 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	bt "example.com/readcommitted/internal/batchtest"
-	"example.com/readcommitted/internal/bubble"
+	bt "example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/bubble"
 )
 
 func TestVerifyNamesEachDifference(t *testing.T) {

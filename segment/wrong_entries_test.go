@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	bt "example.com/readcommitted/internal/batchtest"
-	"example.com/readcommitted/internal/testseed"
+	bt "example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/testseed"
 )
 
 func TestVerifyReportsHighLSOsOncePerSegment(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"example.com/readcommitted/cmd/rcc/internal/clientconf"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // shop is a cluster of two brokers. orders/0 has a committed record at offset 0, an aborted

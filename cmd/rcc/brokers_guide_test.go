@@ -6,8 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
-	"example.com/readcommitted/internal/batchtest"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // These tests run the commands with which docs/brokers.md checks that a broker keeps its markers.

@@ -18,8 +18,8 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/checkreport"
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/conformance"
-	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/internal/localkafka"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 var allACLs = flag.Bool("rights.all", false, "test each missing ACL against all standard and extended scenarios instead of a sample; takes half an hour")

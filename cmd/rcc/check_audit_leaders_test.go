@@ -12,9 +12,9 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/conformance/audit"
-	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/internal/localkafka"
-	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testseed"
 )
 
 // writeAbortRuns writes n transactions of one record to each topic, from three producers.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // mostlyOverwritten returns large records that fill segments, and small ones that the cleaner must keep.

@@ -13,7 +13,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/checkreport"
 	"example.com/readcommitted/conformance"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 var (

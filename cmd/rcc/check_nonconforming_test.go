@@ -22,7 +22,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/checkreport"
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/conformance"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // startTansu starts a Tansu broker with in-memory storage and returns its

@@ -26,7 +26,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/clitest"
 	"example.com/readcommitted/conformance"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // Scripts depend on the flags, keys and verdicts in testdata/compat. Lines may be

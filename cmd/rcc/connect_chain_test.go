@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
-	"example.com/readcommitted/internal/tlstest"
+	"example.com/readcommitted/internal/testkit/tlstest"
 )
 
 func certificatePEM(t *testing.T, c *tlstest.Certificate) string {

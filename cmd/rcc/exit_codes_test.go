@@ -17,8 +17,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
-	bt "example.com/readcommitted/internal/batchtest"
-	"example.com/readcommitted/internal/kafkatest"
+	bt "example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // trait is something that a command does, which decides the situations it can meet.

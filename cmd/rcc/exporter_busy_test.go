@@ -18,8 +18,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/internal/localkafka"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // hourOld returns a batch of n records whose timestamps are an hour old.

@@ -14,8 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
-	"example.com/readcommitted/internal/kafkatest"
-	"example.com/readcommitted/internal/tlstest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/tlstest"
 )
 
 const reconnected = "reconnected with the changed client properties"

@@ -12,8 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/internal/kafkatest"
-	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testseed"
 )
 
 // burstLoad gives each topic three producers, which each commit one input a second. One input in 200 first aborts ten times.

@@ -19,8 +19,8 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/checkreport"
 	"example.com/readcommitted/cmd/rcc/internal/cli"
-	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/internal/localkafka"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 var guideOutage = flag.Duration("outage", 0, "how much longer each broker stays down in TestRealFaultGuideEndsTheLeaks")

@@ -10,7 +10,7 @@ import (
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/internal/broker"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // fencedTopic writes a log such as "N F1 T1 C1": a plain record, and producer 1's fence, record and commit. A fence

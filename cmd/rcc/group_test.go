@@ -21,7 +21,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/clitest"
 	"example.com/readcommitted/cmd/rcc/internal/consume"
 	"example.com/readcommitted/cmd/rcc/internal/demo"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // safeBuffer is a buffer that is safe for concurrent use.

@@ -22,7 +22,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/clitest"
 	"example.com/readcommitted/cmd/rcc/internal/demo"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 func TestMain(m *testing.M) {

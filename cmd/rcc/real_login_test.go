@@ -23,7 +23,7 @@ import (
 	"software.sslmate.com/src/go-pkcs12"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 const (

@@ -12,8 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
-	"example.com/readcommitted/internal/kafkatest"
-	"example.com/readcommitted/internal/tlstest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/tlstest"
 )
 
 // The subtests share a broker of their own: one needs its certificates, and the

@@ -7,7 +7,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	bt "example.com/readcommitted/internal/batchtest"
+	bt "example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/segment"
 )
 

@@ -18,10 +18,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
-	"example.com/readcommitted/internal/batchtest"
-	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/internal/localkafka"
-	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testseed"
 	"example.com/readcommitted/internal/txns"
 )
 

@@ -21,9 +21,9 @@ import (
 
 	"example.com/readcommitted/conformance/audit"
 	"example.com/readcommitted/conformance/internal/model"
-	"example.com/readcommitted/internal/batchtest"
-	"example.com/readcommitted/internal/bubble"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/bubble"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 func TestMain(m *testing.M) {

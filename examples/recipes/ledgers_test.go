@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/internal/servicetest"
+	"example.com/readcommitted/internal/testkit/servicetest"
 	"example.com/readcommitted/rcworker"
 )
 

@@ -14,8 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/internal/kafkatest"
-	"example.com/readcommitted/internal/servicetest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/servicetest"
 )
 
 func TestMain(m *testing.M) { servicetest.Main(m, main) }

@@ -17,8 +17,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/batchdecode"
-	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/codec"
+	"example.com/readcommitted/internal/testkit/batchtest"
 )
 
 var d = codec.New()

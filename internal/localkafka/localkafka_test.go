@@ -16,8 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
-	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/internal/localkafka"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // childEnv makes this test binary start a broker and wait to be killed.

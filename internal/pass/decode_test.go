@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/batchdecode"
-	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/internal/testkit/batchtest"
 )
 
 func TestDecodeFillsEveryField(t *testing.T) {

@@ -8,9 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/pass"
-	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/testseed"
 )
 
 // modelTxn is a transaction of a modelLog.

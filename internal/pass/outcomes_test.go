@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/abortset"
-	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/internal/testkit/testseed"
 )
 
 // Scans of random parts of a log with gaps leave a bounded memory that has their first verdicts, and no wrong one.

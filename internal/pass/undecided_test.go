@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/internal/testkit/batchtest"
 )
 
 func hold(below int64, copyBytes int) pass.Hold {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // summary describes the cluster, the broker restarts and the produced load.

@@ -17,7 +17,7 @@ import (
 	"example.com/readcommitted/conformance/internal/mutant"
 	"example.com/readcommitted/conformance/internal/trace"
 	"example.com/readcommitted/conformance/internal/wire"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 func withClass(class harness.Class, s *harness.Case) *harness.Case { s.Class = class; return s }

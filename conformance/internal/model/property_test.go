@@ -10,8 +10,8 @@ import (
 	"pgregory.net/rapid"
 
 	"example.com/readcommitted/conformance/internal/model"
-	"example.com/readcommitted/internal/batchtest"
-	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/testseed"
 )
 
 // drawLog generates a small log. Its transactions overlap, commit, abort, stay

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/conformance/internal/model"
-	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/testkit/batchtest"
 )
 
 func TestRecordsDecodesEveryCodec(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"go.uber.org/goleak"
 
 	"example.com/readcommitted/conformance/internal/wire"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m, kafkatest.LeakOptions()...) }

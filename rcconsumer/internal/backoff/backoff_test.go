@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"example.com/readcommitted/internal/bubble"
+	"example.com/readcommitted/internal/testkit/bubble"
 )
 
 func TestExponential(t *testing.T) {

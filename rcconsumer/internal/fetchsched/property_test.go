@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/internal/testkit/testseed"
 )
 
 // world changes the inputs of a fetcher at random.

@@ -22,8 +22,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
-	"example.com/readcommitted/internal/bubble"
-	"example.com/readcommitted/internal/tlstest"
+	"example.com/readcommitted/internal/testkit/bubble"
+	"example.com/readcommitted/internal/testkit/tlstest"
 )
 
 func runInBubble(t *testing.T, name string, fn func(*testing.T)) {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"example.com/readcommitted/internal/bubble"
+	"example.com/readcommitted/internal/testkit/bubble"
 )
 
 func TestSleepEndsOnSignalTimeoutOrCancel(t *testing.T) {

@@ -7,9 +7,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/broker"
-	"example.com/readcommitted/internal/bubble"
+	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/bubble"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 )
 

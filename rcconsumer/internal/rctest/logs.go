@@ -1,7 +1,7 @@
 package rctest
 
 import (
-	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/testkit/batchtest"
 )
 
 // MiB is a mebibyte.

@@ -6,8 +6,8 @@ import (
 
 	"go.uber.org/goleak"
 
-	"example.com/readcommitted/internal/batchtest"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // Main is the TestMain of a package that uses the kit. It runs the tests, fails if

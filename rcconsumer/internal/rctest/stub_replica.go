@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/testkit/batchtest"
 )
 
 // In the read replica tests, broker 0 leads partition 0 and redirects to broker

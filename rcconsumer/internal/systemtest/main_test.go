@@ -3,7 +3,7 @@ package systemtest
 import (
 	"testing"
 
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 

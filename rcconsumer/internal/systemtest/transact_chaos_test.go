@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 var chaosGroup = flag.String("chaos-group", "", "group protocol of the exactly-once chaos test: eager, cooperative or kip848; by default each in turn")

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/internal/testkit/testseed"
 )
 
 // fakeClient is a fetchControl that records its calls.

@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/progress"
-	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/internal/testkit/testseed"
 )
 
 // collidingKeys have one hash.

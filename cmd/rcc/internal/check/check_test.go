@@ -20,8 +20,8 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/clitest"
 	"example.com/readcommitted/conformance"
-	"example.com/readcommitted/internal/bubble"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/bubble"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // TestRealCheckLocalCluster runs the client scenarios on real brokers.

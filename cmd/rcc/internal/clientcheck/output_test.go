@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"example.com/readcommitted/internal/clientcase"
-	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/internal/testkit/testseed"
 )
 
 func TestOutputIsReadTheSameInAnyPieces(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 
 	"example.com/readcommitted/conformance"
 	"example.com/readcommitted/internal/clientcase"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // loggedConn passes each read with a record to a debug log.

@@ -11,7 +11,7 @@ import (
 
 	"example.com/readcommitted/conformance"
 	"example.com/readcommitted/internal/clientcase"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // withChildren wraps a command in a shell with two children that ignore SIGINT, one of them in its

@@ -12,7 +12,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/checkreport"
 	"example.com/readcommitted/conformance"
 	"example.com/readcommitted/internal/clientcase"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // testSlow halves the timeouts.

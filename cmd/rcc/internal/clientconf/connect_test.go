@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"software.sslmate.com/src/go-pkcs12"
 
-	"example.com/readcommitted/internal/tlstest"
+	"example.com/readcommitted/internal/testkit/tlstest"
 )
 
 func otherKey(t *testing.T) string {

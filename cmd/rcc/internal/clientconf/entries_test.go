@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"software.sslmate.com/src/go-pkcs12"
 
-	"example.com/readcommitted/internal/tlstest"
+	"example.com/readcommitted/internal/testkit/tlstest"
 )
 
 const brainpoolReason = ` ("CN=brainpool"): unsupported elliptic curve`

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"example.com/readcommitted/internal/tlstest"
+	"example.com/readcommitted/internal/testkit/tlstest"
 )
 
 func loginOf(user string) []byte {

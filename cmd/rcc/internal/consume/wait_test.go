@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
-	"example.com/readcommitted/internal/bubble"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/bubble"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 )
 

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/cmd/rcc/internal/lag"
-	"example.com/readcommitted/internal/kafkatest"
-	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testseed"
 )
 
 var modelSeeds = flag.Uint64("model-seeds", 2, "number of runs of TestAlertsFollowTheModel, and a tenth of those of TestAgesFollowTheModel")

@@ -18,7 +18,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/internal/testkit/testseed"
 )
 
 var damageCases = flag.Uint64("damage-cases", 100, "random logs for TestDamageNeverGivesWrongAnswer")

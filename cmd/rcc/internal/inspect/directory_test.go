@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	bt "example.com/readcommitted/internal/batchtest"
+	bt "example.com/readcommitted/internal/testkit/batchtest"
 )
 
 const firstLog, secondLog = "orders-0/00000000000000000000.log", "orders-0/00000000000000000002.log"

@@ -10,9 +10,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	bt "example.com/readcommitted/internal/batchtest"
-	"example.com/readcommitted/internal/kafkatest"
-	"example.com/readcommitted/internal/testseed"
+	bt "example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testseed"
 	"example.com/readcommitted/segment"
 )
 

@@ -8,8 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	bt "example.com/readcommitted/internal/batchtest"
-	"example.com/readcommitted/internal/kafkatest"
+	bt "example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 func TestLiveHoleNeedsEvidenceOfCompaction(t *testing.T) {

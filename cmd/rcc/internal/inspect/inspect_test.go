@@ -17,8 +17,8 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/clitest"
 	"example.com/readcommitted/cmd/rcc/internal/offline"
 	"example.com/readcommitted/cmd/rcc/internal/picture"
-	bt "example.com/readcommitted/internal/batchtest"
-	"example.com/readcommitted/internal/kafkatest"
+	bt "example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 func runRCC(t *testing.T, args ...string) (code int, stdout, stderr string) {

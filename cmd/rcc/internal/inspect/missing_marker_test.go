@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	bt "example.com/readcommitted/internal/batchtest"
-	"example.com/readcommitted/internal/kafkatest"
+	bt "example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // lostMarker lacks the marker at offset 1.

@@ -8,7 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	bt "example.com/readcommitted/internal/batchtest"
+	bt "example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/segment"
 )
 

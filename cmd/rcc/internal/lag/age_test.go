@@ -9,9 +9,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
-	"example.com/readcommitted/internal/batchtest"
-	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 func TestFirstRecord(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/cmd/rcc/internal/leader"
-	"example.com/readcommitted/internal/batchtest"
-	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/testseed"
 )
 
 // Several groups share the responses of a replica that omits aborted transactions.

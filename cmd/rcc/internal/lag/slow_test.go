@@ -16,7 +16,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 var withOffsetsTopic = kafkatest.Config{Fake: []kfake.Opt{kfake.SeedTopics(3, leader.OffsetsTopic)}}

@@ -15,7 +15,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/picture"
 	"example.com/readcommitted/internal/escape"
-	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/internal/testkit/testseed"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")

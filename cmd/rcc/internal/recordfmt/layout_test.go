@@ -12,7 +12,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/clitest"
-	"example.com/readcommitted/internal/testseed"
+	"example.com/readcommitted/internal/testkit/testseed"
 )
 
 func TestChoose(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"example.com/readcommitted/internal/bubble"
+	"example.com/readcommitted/internal/testkit/bubble"
 )
 
 func TestPausedReadWakesImmediately(t *testing.T) {

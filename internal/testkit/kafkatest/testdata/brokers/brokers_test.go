@@ -3,7 +3,7 @@ package brokers
 import (
 	"testing"
 
-	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 func TestMain(m *testing.M) {

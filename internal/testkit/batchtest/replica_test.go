@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/testkit/batchtest"
 )
 
 // On Kafka 4.4.0, a consumer that starts at offset 2 of this log returns offset 7 after a reassignment.

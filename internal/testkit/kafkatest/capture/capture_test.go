@@ -7,10 +7,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"example.com/readcommitted/internal/kafkatest/capture"
+	"example.com/readcommitted/internal/testkit/kafkatest/capture"
 )
 
-const dir = "../../../testdata/captures"
+const dir = "../../../../testdata/captures"
 
 // In every file, the section after the separator matches kmsg's decoding of the
 // hex section, and Format reproduces the file.

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"example.com/readcommitted/internal/tlstest"
+	"example.com/readcommitted/internal/testkit/tlstest"
 )
 
 // Listener names a listener of a [Secured] cluster.

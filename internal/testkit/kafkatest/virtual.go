@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/internal/bubble"
+	"example.com/readcommitted/internal/testkit/bubble"
 )
 
 // Virtual runs test in a [testing/synctest] bubble with a kfake cluster on an in-memory

@@ -16,8 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/internal/kafkatest"
-	"example.com/readcommitted/internal/kafkatest/capture"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/kafkatest/capture"
 )
 
 var captureDir = flag.String("capture", "", "write captured Fetch responses to this directory (see testdata/captures)")
@@ -25,7 +25,7 @@ var captureDir = flag.String("capture", "", "write captured Fetch responses to t
 // TestCapture regenerates testdata/captures.
 func TestCapture(t *testing.T) {
 	if *captureDir == "" {
-		t.Skip("writes files: run with -capture ../../testdata/captures and KAFKA_TEST=local")
+		t.Skip("writes files: run with -capture ../../../testdata/captures and KAFKA_TEST=local")
 	}
 	for _, version := range []string{"3.9.2", "4.4.0"} {
 		t.Run(version, func(t *testing.T) {
@@ -96,7 +96,7 @@ func (s captureCase) provenance(version string, fetchVersion int16) string {
 		"broker: Apache Kafka " + version,
 		"topic: " + strings.Join(sorted(settings), " "),
 		fmt.Sprintf("request: Fetch version %d, PartitionMaxBytes %s", fetchVersion, limit),
-		"made by: KAFKA_TEST=local go test ./internal/kafkatest -run TestCapture/" + version + "/" + s.name + "$ -capture ../../testdata/captures",
+		"made by: KAFKA_TEST=local go test ./internal/testkit/kafkatest -run TestCapture/" + version + "/" + s.name + "$ -capture ../../../testdata/captures",
 	}, "\n")
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-var loadOnce = sync.OnceValues(func() ([]Scenario, error) { return Load(os.DirFS("../../testdata/scenarios")) })
+var loadOnce = sync.OnceValues(func() ([]Scenario, error) { return Load(os.DirFS("../../../testdata/scenarios")) })
 
 func load(t *testing.T) []Scenario {
 	t.Helper()
@@ -144,7 +144,7 @@ func TestSnappyScenarioLooksFramed(t *testing.T) {
 }
 
 func TestReadmeListsEveryAttribute(t *testing.T) {
-	readme, err := os.ReadFile("../../testdata/README.md")
+	readme, err := os.ReadFile("../../../testdata/README.md")
 	require.NoError(t, err)
 	for _, known := range []map[string]attribute{batchAttributes, emptyAttributes, dataAttributes, controlAttributes} {
 		for _, name := range slices.Sorted(maps.Keys(known)) {

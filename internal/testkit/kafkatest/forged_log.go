@@ -8,7 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/testkit/batchtest"
 )
 
 // ForgeLog makes a fake cluster serve a log in place of a topic's only partition. Each Fetch response has one

@@ -10,9 +10,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"example.com/readcommitted/internal/bubble"
-	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/internal/localkafka"
+	"example.com/readcommitted/internal/testkit/bubble"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // recordingTB records a skip or fatal error without ending the real test.
