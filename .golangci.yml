@@ -31,7 +31,7 @@ linters:
           files:
             - "!$test"
             # other modules
-            - "!${config-path}/{bench,cmd/rcc,examples,internal/installtest,rckafkago,rckgo/programs,rcpostgres,rcprom}/**"
+            - "!${config-path}/{bench,cmd/rcc,examples,internal/tools/installtest,rckafkago,rckgo/programs,rcpostgres,rcprom}/**"
             # test helpers
             - "!**/{batchtest,harnesstest,kafkatest,rctest,servicetest,testseed,tlstest}/*.go"
           allow:

@@ -37,7 +37,7 @@ func execute(args []string, out io.Writer) error {
 	case len(args) > 2 && args[0] == "skipped":
 		return skippedCommand(args[1], args[2:], out)
 	}
-	return errors.New("invalid arguments; see go doc ./internal/citest")
+	return errors.New("invalid arguments; see go doc ./internal/tools/citest")
 }
 
 // printf ignores write errors, because the exit code carries the verdict.

@@ -18,7 +18,7 @@ import (
 
 const (
 	library = "example.com/readcommitted"
-	root    = "../.."
+	root    = "../../.."
 )
 
 // release is the workspace as a module proxy would serve it after the next

@@ -1,4 +1,4 @@
-module example.com/readcommitted/internal/installtest
+module example.com/readcommitted/internal/tools/installtest
 
 go 1.26.0
 
