@@ -33,7 +33,8 @@ linters:
             # other modules
             - "!${config-path}/{bench,cmd/rcc,examples,internal/tools/installtest,rckafkago,rckgo/programs,rcpostgres,rcprom}/**"
             # test helpers
-            - "!**/{batchtest,harnesstest,kafkatest,rctest,servicetest,testseed,tlstest}/*.go"
+            - "!**/{harnesstest,rctest}/*.go"
+            - "!**/internal/testkit/**"
           allow:
             - $gostd
             - example.com/readcommitted/abortset
@@ -122,17 +123,14 @@ linters:
           list-mode: lax
           files:
             - "!$test"
-            - "!**/{batchtest,bubble,clitest,harnesstest,kafkatest,rctest,servicetest,testseed,tlstest}/*.go"
+            - "!**/{clitest,harnesstest,rctest}/*.go"
+            - "!**/internal/testkit/**"
             - "!**/bench/internal/fill/*.go" # encodes benchmark data with batchtest
           deny:
             - { pkg: example.com/readcommitted/cmd/rcc/internal/clitest, desc: only for tests }
             - { pkg: example.com/readcommitted/conformance/internal/harness/harnesstest, desc: only for tests }
             - { pkg: example.com/readcommitted/conformance/internal/mutant, desc: only for tests }
-            - { pkg: example.com/readcommitted/internal/testkit/batchtest, desc: only for tests }
-            - { pkg: example.com/readcommitted/internal/testkit/kafkatest, desc: only for tests }
-            - { pkg: example.com/readcommitted/internal/testkit/servicetest, desc: only for tests }
-            - { pkg: example.com/readcommitted/internal/testkit/testseed, desc: only for tests }
-            - { pkg: example.com/readcommitted/internal/testkit/tlstest, desc: only for tests }
+            - { pkg: example.com/readcommitted/internal/testkit/, desc: only for tests }
             - { pkg: example.com/readcommitted/rcconsumer/internal/rctest, desc: only for tests }
             - { pkg: github.com/rogpeppe/go-internal, desc: only for tests }
             - { pkg: github.com/stretchr/testify, desc: only for tests }

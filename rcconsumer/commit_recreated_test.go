@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -266,7 +267,7 @@ func TestOwnCommitOfOldTopicIsIgnored(t *testing.T) {
 		link := env.NewLink()
 		c := env.Consumer(rctest.InGroup(rctest.ManualCommit, link.Option())...)
 		old := rctest.Read(t, c, 10)
-		link.SetRule(func(r rctest.Request) bool {
+		link.SetRule(func(r testnet.Request) bool {
 			if r.Key() == kmsg.OffsetCommit {
 				env.RecreateTopic()
 			}

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -16,15 +17,15 @@ func TestLiveRecordBesideABacklog(t *testing.T) {
 	skipLargeBacklog(t)
 	t.Parallel()
 	for name, test := range map[string]struct {
-		shape     rctest.Shape
+		shape     testnet.Shape
 		perRecord time.Duration // of the handler, once read-ahead could be active
 		opts      []kgo.Opt
 		within    time.Duration
 	}{
 		"a distant broker":     {shape: tcp(20 * time.Millisecond), within: 320 * time.Millisecond},
-		"a full link":          {shape: rctest.Shape{RoundTrip: 2 * time.Millisecond, Bandwidth: 10 * megabyte}, within: 220 * time.Millisecond},
+		"a full link":          {shape: testnet.Shape{RoundTrip: 2 * time.Millisecond, Bandwidth: 10 * megabyte}, within: 220 * time.Millisecond},
 		"a handler that slows": {shape: tcp(20 * time.Millisecond), perRecord: 50 * time.Millisecond, within: 150 * time.Millisecond},
-		"without read-ahead":   {rctest.Shape{RoundTrip: time.Millisecond}, 50 * time.Millisecond, []kgo.Opt{rcconsumer.ReadAheadConnections(0)}, 150 * time.Millisecond},
+		"without read-ahead":   {testnet.Shape{RoundTrip: time.Millisecond}, 50 * time.Millisecond, []kgo.Opt{rcconsumer.ReadAheadConnections(0)}, 150 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 4, func(t *testing.T, env *rctest.Env) {
@@ -57,7 +58,7 @@ func TestLivePartitionDoesNotDelayABacklogAfterAFlush(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		stubBacklog(env, 1, 160)
 		env.Stub(1)
-		b, _ := newBacklog(env, rctest.Shape{RoundTrip: time.Millisecond}, rcconsumer.ReadAheadConnections(0))
+		b, _ := newBacklog(env, testnet.Shape{RoundTrip: time.Millisecond}, rcconsumer.ReadAheadConnections(0))
 		b.readTo(1)
 		for b.Total < 120 {
 			env.Sleep(1100 * time.Millisecond)
@@ -71,7 +72,7 @@ func TestLiveRecordsDoNotStarveABacklog(t *testing.T) {
 	rctest.WithEnv(t, 1, 4, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, rctest.BatchesOf(30, 1, backlogRecordBytes, batchtest.None)...)
 		live := []*rctest.StubPartition{env.Stub(1), env.Stub(2), env.Stub(3)}
-		b, c := newBacklog(env, rctest.Shape{RoundTrip: time.Millisecond})
+		b, c := newBacklog(env, testnet.Shape{RoundTrip: time.Millisecond})
 		for offset := int64(0); b.Next[0] < 30; offset++ {
 			require.Less(t, b.Total, 5*30, "the backlog has every fourth turn")
 			for _, stub := range live {
@@ -128,7 +129,7 @@ func testOvertakesFastHandler(t *testing.T, log batchtest.Log) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, log...)
 		live := env.Stub(1)
-		b, c := newBacklog(env, rctest.Shape{RoundTrip: 200 * time.Microsecond}, rcconsumer.ReadAheadConnections(0))
+		b, c := newBacklog(env, testnet.Shape{RoundTrip: 200 * time.Microsecond}, rcconsumer.ReadAheadConnections(0))
 		poll := func() {
 			b.Poll(t, c, 1)
 			env.Sleep(5 * time.Microsecond)
@@ -164,7 +165,7 @@ func TestLivePartitionBesideBatchesAboveThePartitionLimit(t *testing.T) {
 					env.Stub(p, log...)
 				}
 				live := env.Stub(partitions)
-				b, c := newBacklog(env, rctest.Shape{RoundTrip: test.roundTrip}, kgo.FetchMaxPartitionBytes(4096))
+				b, c := newBacklog(env, testnet.Shape{RoundTrip: test.roundTrip}, kgo.FetchMaxPartitionBytes(4096))
 				b.readTo(1)
 				for offset := int64(0); b.Total-int(offset) < partitions*batches*test.records; offset++ {
 					env.AppendLog(live, batchtest.Data(offset, offset))

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -88,7 +89,7 @@ func TestBusyHandlerCausesAboutAsManyFetchesAsWithKgo(t *testing.T) {
 		t.Run(fmt.Sprintf("%d brokers at %v, %v per %d", test.brokers, test.roundTrip, test.handler, test.perPoll), func(t *testing.T) {
 			t.Parallel()
 			var ours, kgos tailCost
-			shape := rctest.Shape{RoundTrip: test.roundTrip}
+			shape := testnet.Shape{RoundTrip: test.roundTrip}
 			rctest.WithSerialEnv(t, test.brokers, partitions, func(_ *testing.T, env *rctest.Env) {
 				stream := newLiveStream(env, 0, partitions)
 				b, _ := newBacklog(env, shape)

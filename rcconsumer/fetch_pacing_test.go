@@ -17,6 +17,7 @@ import (
 
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -156,7 +157,7 @@ func (l loopToTheEnd) run(t *testing.T, env *rctest.Env, mayStop func() bool) in
 	if l.takeTurns {
 		opts = append(opts, kgo.MaxConcurrentFetches(1), kgo.FetchMaxWait(20*time.Millisecond))
 	}
-	b, c := newBacklog(env, rctest.Shape{RoundTrip: l.roundTrip}, opts...)
+	b, c := newBacklog(env, testnet.Shape{RoundTrip: l.roundTrip}, opts...)
 	unread := func(lag rcconsumer.PartitionLag) bool {
 		return l.byLag && lag.ReadableLag() > 0 || !l.byLag && !lag.CaughtUp()
 	}
@@ -304,9 +305,9 @@ func TestLoopThatAsksOncePerPartitionEnds(t *testing.T) {
 
 func TestLoopThatAsksOncePerPartitionEndsInAnOutage(t *testing.T) {
 	t.Parallel()
-	for name, fail := range map[string]func(*rctest.Link){
-		"refused": func(l *rctest.Link) { l.Disconnect() },
-		"silent":  func(l *rctest.Link) { l.SetDelay(func(rctest.Request) time.Duration { return 5 * time.Second }) },
+	for name, fail := range map[string]func(*testnet.Link){
+		"refused": func(l *testnet.Link) { l.Disconnect() },
+		"silent":  func(l *testnet.Link) { l.SetDelay(func(testnet.Request) time.Duration { return 5 * time.Second }) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
@@ -475,7 +476,7 @@ func TestPollAfterAGetterAwaitsTheHeldRequest(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		const records = 15
 		stub := env.Stub(0)
-		b, c := newBacklog(env, rctest.Shape{}, longPolls)
+		b, c := newBacklog(env, testnet.Shape{}, longPolls)
 		env.Sleep(time.Second)
 		c.Positions()
 		for offset := range int64(records) {

@@ -9,11 +9,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
-var nearby = rctest.Shape{RoundTrip: time.Millisecond}
+var nearby = testnet.Shape{RoundTrip: time.Millisecond}
 
 func TestPrefetchBytesLimitsTheBuffer(t *testing.T) {
 	rctest.InBothModes(t, func(t *testing.T, mode kgo.Opt) {
@@ -95,7 +96,7 @@ func TestPrefetchBytesKeepsReadAhead(t *testing.T) {
 func TestPrefetchGrowsOnlyForAFastApplicationNearItsBroker(t *testing.T) {
 	const least, most, records = 400_000, 1_600_000, 900
 	for name, test := range map[string]struct {
-		link           rctest.Shape
+		link           testnet.Shape
 		handler, flush time.Duration // after each record, and after each 120
 		live           int32
 		opts           []kgo.Opt

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -153,7 +154,7 @@ func TestFirstLivePollIsNoLaterOnADistantLink(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, rctest.BatchesOf(3, 1, rctest.MiB, batchtest.None)...)
 		live := env.Stub(1)
-		_, c := newBacklog(env, rctest.Shape{RoundTrip: roundTrip})
+		_, c := newBacklog(env, testnet.Shape{RoundTrip: roundTrip})
 		rctest.Eventually(t, "a full buffer", func() bool { return c.BufferedFetchRecords() == 1 })
 		env.AppendLog(live, batchtest.Data(0, 0))
 		env.Sleep(roundTrip + 50*time.Millisecond)
@@ -236,7 +237,7 @@ func TestSeeksInQuickSuccessionShareARequest(t *testing.T) {
 	const partitions = 5
 	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
 		stubSingleRecords(env, partitions)
-		b, c := newBacklog(env, rctest.Shape{}, longPolls)
+		b, c := newBacklog(env, testnet.Shape{}, longPolls)
 		b.readTo(partitions)
 		env.Sleep(2 * time.Second)
 		before := b.link.Traffic().Dials
@@ -253,7 +254,7 @@ func TestIdleSeekTakesOnlyTheLingerAndItsRoundTrips(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		stubSingleRecords(env, 2)
 		const roundTrip = 100 * time.Microsecond
-		b, c := newBacklog(env, rctest.Shape{RoundTrip: roundTrip}, longPolls)
+		b, c := newBacklog(env, testnet.Shape{RoundTrip: roundTrip}, longPolls)
 		b.readTo(2)
 		env.Sleep(2 * time.Second)
 		rewind(c, 0)
@@ -270,7 +271,7 @@ func TestIdleSeekTakesOnlyTheLingerAndItsRoundTrips(t *testing.T) {
 func TestSeeksOnADistantLinkShareTheFirstRequest(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		stubSingleRecords(env, 2)
-		b, c := newBacklog(env, rctest.Shape{RoundTrip: 100 * time.Millisecond}, longPolls)
+		b, c := newBacklog(env, testnet.Shape{RoundTrip: 100 * time.Millisecond}, longPolls)
 		b.readTo(2)
 		env.Sleep(2 * time.Second)
 		rewind(c, 0)

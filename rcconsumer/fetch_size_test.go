@@ -9,6 +9,7 @@ import (
 
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -34,7 +35,7 @@ func TestSlowLinkDeliversEveryRecord(t *testing.T) {
 					env.Stub(p, rctest.BatchesOf(1, 10, megabyte/10, batchtest.None)...)
 				}
 				link := env.NewLink()
-				link.SetShape(rctest.Shape{Bandwidth: test.rate})
+				link.SetShape(testnet.Shape{Bandwidth: test.rate})
 				c := env.Consumer(append(test.opts, kgo.ConsumeTopics(rctest.Topic), link.Option())...)
 				began := time.Now()
 				rctest.Read(t, c, 10*int(test.partitions))

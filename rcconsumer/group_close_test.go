@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -69,31 +70,33 @@ func TestCloseWithoutAllowRebalanceTimesOut(t *testing.T) {
 
 func TestGroupCloseReturnsInEveryState(t *testing.T) {
 	slow := func(context.Context, *rcconsumer.Consumer, map[string][]int32) { time.Sleep(5 * time.Second) }
-	joining := func(*testing.T, *rctest.Env, *rcconsumer.Consumer, *rctest.Link) {}
+	joining := func(*testing.T, *rctest.Env, *rcconsumer.Consumer, *testnet.Link) {}
 	for name, tt := range map[string]struct {
 		opts   []kgo.Opt
-		before func(*testing.T, *rctest.Env, *rcconsumer.Consumer, *rctest.Link)
+		before func(*testing.T, *rctest.Env, *rcconsumer.Consumer, *testnet.Link)
 		limit  time.Duration
 	}{
-		"reading":              {before: func(t *testing.T, _ *rctest.Env, c *rcconsumer.Consumer, _ *rctest.Link) { rctest.ReadOffsets(t, c, 1) }, limit: time.Second},
+		"reading": {before: func(t *testing.T, _ *rctest.Env, c *rcconsumer.Consumer, _ *testnet.Link) {
+			rctest.ReadOffsets(t, c, 1)
+		}, limit: time.Second},
 		"during the join":      {before: joining, limit: 10 * time.Second},
 		"during an assignment": {opts: []kgo.Opt{rcconsumer.OnPartitionsAssigned(slow)}, before: waitForAssignment, limit: 10 * time.Second},
-		"during a revocation": {opts: []kgo.Opt{rcconsumer.OnPartitionsRevoked(slow)}, limit: 15 * time.Second, before: func(t *testing.T, env *rctest.Env, c *rcconsumer.Consumer, _ *rctest.Link) {
+		"during a revocation": {opts: []kgo.Opt{rcconsumer.OnPartitionsRevoked(slow)}, limit: 15 * time.Second, before: func(t *testing.T, env *rctest.Env, c *rcconsumer.Consumer, _ *testnet.Link) {
 			rctest.ReadOffsets(t, c, 1)
 			env.Join(nil)
 			time.Sleep(4 * time.Second)
 		}},
-		"connection lost": {limit: time.Minute, before: func(t *testing.T, _ *rctest.Env, c *rcconsumer.Consumer, link *rctest.Link) {
+		"connection lost": {limit: time.Minute, before: func(t *testing.T, _ *rctest.Env, c *rcconsumer.Consumer, link *testnet.Link) {
 			rctest.ReadOffsets(t, c, 1)
 			link.Disconnect()
 			time.Sleep(time.Second)
 		}},
 		"never connected": {limit: 10 * time.Second, opts: []kgo.Opt{kgo.Dialer(func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("refused") })}, before: joining},
-		"already left": {limit: time.Second, before: func(t *testing.T, _ *rctest.Env, c *rcconsumer.Consumer, _ *rctest.Link) {
+		"already left": {limit: time.Second, before: func(t *testing.T, _ *rctest.Env, c *rcconsumer.Consumer, _ *testnet.Link) {
 			rctest.ReadOffsets(t, c, 1)
 			c.LeaveGroup()
 		}},
-		"leaving": {limit: 5 * time.Second, before: func(t *testing.T, _ *rctest.Env, c *rcconsumer.Consumer, _ *rctest.Link) {
+		"leaving": {limit: 5 * time.Second, before: func(t *testing.T, _ *rctest.Env, c *rcconsumer.Consumer, _ *testnet.Link) {
 			rctest.ReadOffsets(t, c, 1)
 			require.NoError(t, c.LeaveGroupContext(rctest.NoWait))
 		}},
@@ -127,7 +130,7 @@ func TestGroupCloseReturnsInEveryState(t *testing.T) {
 	}
 }
 
-func waitForAssignment(t *testing.T, _ *rctest.Env, c *rcconsumer.Consumer, _ *rctest.Link) {
+func waitForAssignment(t *testing.T, _ *rctest.Env, c *rcconsumer.Consumer, _ *testnet.Link) {
 	rctest.Eventually(t, "the assignment", func() bool { return len(rctest.Assignment(c)) == 1 })
 }
 

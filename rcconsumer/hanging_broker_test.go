@@ -12,28 +12,28 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
-	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // The consumer is patient with slow brokers. That must not hide a leader that then hangs.
 func TestLeaderThatHangsIsLeftAfterEarlierDelays(t *testing.T) {
 	t.Parallel()
 	const election = 2 * time.Second
-	pause := func(d time.Duration) func(*kafkatest.Cluster, *rctest.Link) {
-		return func(_ *kafkatest.Cluster, link *rctest.Link) {
+	pause := func(d time.Duration) func(*kafkatest.Cluster, *testnet.Link) {
+		return func(_ *kafkatest.Cluster, link *testnet.Link) {
 			until := time.Now().Add(d)
-			link.SetDelay(func(rctest.Request) time.Duration { return max(0, time.Until(until)) })
+			link.SetDelay(func(testnet.Request) time.Duration { return max(0, time.Until(until)) })
 			time.Sleep(d + time.Second)
 		}
 	}
 	for name, test := range map[string]struct {
-		before func(*kafkatest.Cluster, *rctest.Link)
+		before func(*kafkatest.Cluster, *testnet.Link)
 		within time.Duration
 	}{
 		"none":    {pause(0), election + 2*time.Second},
 		"a pause": {pause(8 * time.Second), election + 2*time.Second},
-		"an outage": {func(c *kafkatest.Cluster, _ *rctest.Link) {
+		"an outage": {func(c *kafkatest.Cluster, _ *testnet.Link) {
 			ends := []func(){c.Silence(0), c.Silence(1), c.Silence(2)}
 			time.Sleep(25 * time.Second)
 			for _, end := range ends {
@@ -41,8 +41,8 @@ func TestLeaderThatHangsIsLeftAfterEarlierDelays(t *testing.T) {
 			}
 			time.Sleep(6 * time.Second)
 		}, election + 2*time.Second},
-		"a slow leader": {func(c *kafkatest.Cluster, link *rctest.Link) {
-			link.SetDelay(func(r rctest.Request) time.Duration {
+		"a slow leader": {func(c *kafkatest.Cluster, link *testnet.Link) {
+			link.SetDelay(func(r testnet.Request) time.Duration {
 				if r.Address == c.Addrs()[0] {
 					return 7 * time.Second
 				}
@@ -55,7 +55,7 @@ func TestLeaderThatHangsIsLeftAfterEarlierDelays(t *testing.T) {
 			kafkatest.Virtual(t, kafkatest.Config{Nodes: 3}, func(t *testing.T, c *kafkatest.Cluster) {
 				topic := c.Topic(t, kafkatest.TopicConfig{Partitions: 1})
 				require.NoError(t, c.Fake().MoveTopicPartition(topic, 0, 0))
-				link := rctest.NewLink(c.Dial)
+				link := testnet.NewLink(c.Dial)
 				consumer, err := rcconsumer.New(append(c.Options(), link.Option(), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(time.Second/2))...)
 				require.NoError(t, err)
 				defer consumer.Close()
@@ -75,11 +75,11 @@ func TestLeaderThatHangsIsLeftAfterEarlierDelays(t *testing.T) {
 }
 
 // startWithHangingRequests starts a member whose first requests with a key get no response.
-func startWithHangingRequests(t *testing.T, c *kafkatest.Cluster, key kmsg.Key, count int32) (*rcconsumer.Consumer, *rctest.Link) {
+func startWithHangingRequests(t *testing.T, c *kafkatest.Cluster, key kmsg.Key, count int32) (*rcconsumer.Consumer, *testnet.Link) {
 	topic := c.Topic(t, kafkatest.TopicConfig{Partitions: 1})
-	link := rctest.NewLink(c.Dial)
+	link := testnet.NewLink(c.Dial)
 	var sent atomic.Int32
-	link.SetDelay(func(r rctest.Request) time.Duration {
+	link.SetDelay(func(r testnet.Request) time.Duration {
 		if r.Key() == key && sent.Add(1) <= count {
 			return time.Hour
 		}

@@ -13,6 +13,7 @@ import (
 
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -23,7 +24,7 @@ import (
 // heapMeter measures the live heap that a client adds to a Env.
 type heapMeter struct {
 	env  *rctest.Env
-	link *rctest.Link
+	link *testnet.Link
 	base int64
 }
 

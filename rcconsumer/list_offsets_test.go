@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -200,7 +201,7 @@ func TestSlowTimestampLookupDoesNotDelayOthers(t *testing.T) {
 			}
 		}
 		link := env.NewLink()
-		link.SetDelay(func(r rctest.Request) time.Duration {
+		link.SetDelay(func(r testnet.Request) time.Duration {
 			if isRetry() && bytes.Contains(r.Frame, binary.BigEndian.AppendUint64(nil, uint64(at))) {
 				return 16 * time.Second
 			}

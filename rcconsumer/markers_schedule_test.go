@@ -9,6 +9,7 @@ import (
 
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -59,7 +60,7 @@ func TestDistantMarkerWaitsForNoOtherBacklog(t *testing.T) {
 				kafkatest.SkipIfShort(t, "moves up to 200 MB")
 			}
 			rctest.WithEnv(t, 1, int32(test.waiting+backlogs+1), func(t *testing.T, env *rctest.Env) {
-				r := newReplicaRead(t, env, rctest.Shape{RoundTrip: time.Millisecond})
+				r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond})
 				r.add(test.waiting, distant, 0)
 				if test.lso > 0 {
 					env.Update(func() { env.Stubs[0].LSO = test.lso })
@@ -89,7 +90,7 @@ func TestSlowProgramWithPrefetchBytesDownloadsNoBatchThreeTimes(t *testing.T) {
 	kafkatest.SkipIfShort(t, "moves 300 MB")
 	log, backlog := overlapping(1<<20, 20<<20), plainLog(50, false)
 	rctest.WithEnv(t, 1, 7, func(t *testing.T, env *rctest.Env) {
-		r := newReplicaRead(t, env, rctest.Shape{RoundTrip: time.Millisecond})
+		r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond})
 		r.add(4, log, 0)
 		r.add(3, backlog, 0)
 		c := r.consumer(append([]kgo.Opt{requireMarkers}, kafkaGo...)...)
@@ -104,7 +105,7 @@ func TestSlowProgramWithPrefetchBytesDownloadsNoBatchThreeTimes(t *testing.T) {
 func TestSlowProgramWithPrefetchBytesDownloadsOrdinaryTransactionsOnce(t *testing.T) {
 	log := overlapping(512<<10, 6<<20)
 	rctest.WithEnv(t, 1, 4, func(t *testing.T, env *rctest.Env) {
-		r := newReplicaRead(t, env, rctest.Shape{RoundTrip: time.Millisecond})
+		r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond})
 		r.add(4, log, 0)
 		c := r.consumer(append([]kgo.Opt{requireMarkers}, kafkaGo...)...)
 		for !r.done() {
@@ -120,7 +121,7 @@ func TestSlowProgramWithPrefetchBytesDownloadsLargeTransactionsOnceBesideABacklo
 	kafkatest.SkipIfShort(t, "moves 100 MB")
 	log, backlog := overlapping(2<<20, 40<<20), plainLog(50, false)
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
-		r := newReplicaRead(t, env, rctest.Shape{RoundTrip: time.Millisecond})
+		r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond})
 		r.add(1, log, 0)
 		r.add(1, backlog, 0)
 		c := r.consumer(append([]kgo.Opt{requireMarkers}, kafkaGo...)...)
@@ -138,7 +139,7 @@ func TestDistantMarkersTakeNoFetchSlotFromLivePartitions(t *testing.T) {
 	kafkatest.SkipIfShort(t, "moves 200 MB")
 	distant, backlog := plainLog(20, true), plainLog(15, false)
 	rctest.WithEnv(t, 1, 8, func(t *testing.T, env *rctest.Env) {
-		r := newReplicaRead(t, env, rctest.Shape{RoundTrip: time.Millisecond})
+		r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond})
 		r.add(4, distant, 0)
 		r.add(3, backlog, 0)
 		live := r.addLive()
@@ -155,7 +156,7 @@ func TestDistantMarkersTakeNoFetchSlotFromLivePartitions(t *testing.T) {
 func TestRequestsForSeenBatchesAllowTheirMinimum(t *testing.T) {
 	log := overlapping(3<<20, 16<<20)
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		r := newReplicaRead(t, env, rctest.Shape{RoundTrip: time.Millisecond})
+		r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond})
 		r.add(1, log, 0)
 		r.finish(r.consumer(requireMarkers, rcconsumer.BufferBytes(4<<20), kgo.FetchMinBytes(1e6), kgo.FetchMaxWait(2*time.Second)))
 		for _, f := range env.FetchesSince(0) {
@@ -205,7 +206,7 @@ func TestLongTransactionsOverManySmallOnesAreDownloadedTwice(t *testing.T) {
 			}
 			log.Replicate(func() int { return 0 })
 			rctest.WithEnv(t, 1, int32(test.partitions), func(t *testing.T, env *rctest.Env) {
-				r := newReplicaRead(t, env, rctest.Shape{RoundTrip: time.Millisecond})
+				r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond})
 				r.add(test.partitions, log, 0)
 				r.finish(r.consumer(requireMarkers, rcconsumer.BufferBytes(test.buffer)))
 				t.Logf("%.2f downloads", r.downloads())

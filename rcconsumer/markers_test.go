@@ -15,6 +15,7 @@ import (
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -65,7 +66,7 @@ func TestLookAheadTakesOneRoundTripBesideIdlePartitions(t *testing.T) {
 		env.BeginTxn(rctest.Topic, 0, "open")
 		endSecond(true)
 		link := env.NewLink()
-		link.SetShape(rctest.Shape{RoundTrip: 20 * time.Millisecond})
+		link.SetShape(testnet.Shape{RoundTrip: 20 * time.Millisecond})
 		c := env.Consumer(rctest.FirstPartitions(rctest.SessionPartitions), requireMarkers, link.Option(), kgo.FetchMaxWait(5*time.Second))
 		rctest.RequireEmptyPoll(t, c, 17*time.Second)
 		before := env.FetchCount()
@@ -107,7 +108,7 @@ func TestReplicaRecheckLetsASlowTransactionThrough(t *testing.T) {
 		stub := rctest.StubPreferredReplica(env, rctest.Follower, append(log, batchtest.Commit(records, 7)), nil)
 		env.Update(func() { stub.MaxBatches = 1 })
 		link := env.NewLink()
-		link.SetShape(rctest.Shape{RoundTrip: 100 * time.Millisecond})
+		link.SetShape(testnet.Shape{RoundTrip: 100 * time.Millisecond})
 		c := env.Consumer(rctest.StartAt(0), requireMarkers, link.Option(), kgo.Rack(rctest.Rack), kgo.RecheckPreferredReplicaInterval(7*time.Second))
 		require.Len(t, rctest.ReadOffsets(t, c, records), records)
 		rctest.RequireEmptyPoll(t, c, time.Second)
@@ -341,7 +342,7 @@ func TestTransactionsBeyondTheBufferAreDownloadedTwice(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, int32(test.partitions+1), func(t *testing.T, env *rctest.Env) {
-				r := newReplicaRead(t, env, rctest.Shape{RoundTrip: 5 * time.Millisecond, Window: 1 << 20})
+				r := newReplicaRead(t, env, testnet.Shape{RoundTrip: 5 * time.Millisecond, Window: 1 << 20})
 				r.add(test.partitions, test.log, 0)
 				live := r.addLive()
 				sc := searchCase{Program: test.program, Partitions: test.partitions}

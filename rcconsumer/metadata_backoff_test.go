@@ -16,13 +16,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // outage is a cluster in which broker i leads partition i, and partition 2 becomes unreadable.
 type outage struct {
 	*rctest.Env
-	link    *rctest.Link
+	link    *testnet.Link
 	leaders atomic.Pointer[[][2]int32]
 	edit    atomic.Pointer[func(*kmsg.MetadataResponse)]
 }

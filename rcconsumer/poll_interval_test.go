@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -120,7 +121,7 @@ func TestMaxPollIntervalRejoinsAfterADelayedPurge(t *testing.T) {
 		env.Produce(rctest.Topic, 0, "a")
 		var delay atomic.Int64
 		link := env.NewLink()
-		link.SetDelay(func(r rctest.Request) time.Duration {
+		link.SetDelay(func(r testnet.Request) time.Duration {
 			if r.Key() != kmsg.Metadata {
 				return 0
 			}

@@ -10,6 +10,7 @@ import (
 
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -64,7 +65,7 @@ func TestBacklogsGetEqualSharesWhateverTheirBatches(t *testing.T) {
 					for p, shape := range shapes {
 						env.Stub(int32(p), shape.log(records)...)
 					}
-					_, c := newBacklog(env, rctest.Shape{})
+					_, c := newBacklog(env, testnet.Shape{})
 					shares := readShares(t, c, records, poll)
 					for p := range int32(len(shapes)) {
 						require.GreaterOrEqual(t, shares[p], int64(records/len(shapes)/2), "of %v", shares)
@@ -80,7 +81,7 @@ func TestLargeRecordsGetHalfOfSmallPolls(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchShape{1, 100, batchtest.None}.log(200)...)
 		env.Stub(1, batchShape{1, 10_000, batchtest.None}.log(100)...)
-		_, c := newBacklog(env, rctest.Shape{})
+		_, c := newBacklog(env, testnet.Shape{})
 		require.InDelta(t, 50, readShares(t, c, 100, 1)[1], 2)
 	})
 }
@@ -92,7 +93,7 @@ func TestErrorPrecedesTheBacklogsOfOthers(t *testing.T) {
 			env.Stub(p, batchShape{500, 200, batchtest.None}.log(2000)...)
 		}
 		stub := env.Stub(denied)
-		b, c := newBacklog(env, rctest.Shape{})
+		b, c := newBacklog(env, testnet.Shape{})
 		b.Poll(t, c, 10)
 		env.Sleep(time.Second)
 		b.Poll(t, c, 10)
@@ -107,7 +108,7 @@ func TestPartitionThatWasIdleHasNoTurnsSavedUp(t *testing.T) {
 		shape := batchShape{10, 500, batchtest.None}
 		env.Stub(0, shape.log(1900)...)
 		late := env.Stub(1)
-		b, c := newBacklog(env, rctest.Shape{})
+		b, c := newBacklog(env, testnet.Shape{})
 		for b.Total < 1000 {
 			b.Poll(t, c, 10)
 		}

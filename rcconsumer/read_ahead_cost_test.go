@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -14,7 +15,7 @@ import (
 func TestReadAheadOnAFullLink(t *testing.T) {
 	skipLargeBacklog(t)
 	t.Parallel()
-	for name, shape := range map[string]rctest.Shape{
+	for name, shape := range map[string]testnet.Shape{
 		"10 MB/s":  {RoundTrip: 2 * time.Millisecond, Window: 140_000, Bandwidth: 10 * megabyte},
 		"1 MB/s":   {RoundTrip: 20 * time.Millisecond, Window: 140_000, Bandwidth: megabyte},
 		"250 kB/s": {RoundTrip: 20 * time.Millisecond, Window: 140_000, Bandwidth: megabyte / 4},
@@ -155,7 +156,7 @@ func TestConsumerThatStopsPollingGivesItsShareBack(t *testing.T) {
 func TestConsumerThatStopsPollingHasDownloadedOneRound(t *testing.T) {
 	skipLargeBacklog(t)
 	t.Parallel()
-	for name, shape := range map[string]rctest.Shape{
+	for name, shape := range map[string]testnet.Shape{
 		"a delay per request": {RoundTrip: 20 * time.Millisecond},
 		"a longer one":        {RoundTrip: 100 * time.Millisecond},
 		"a TCP window":        tcp(20 * time.Millisecond),

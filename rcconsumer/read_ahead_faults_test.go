@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -75,7 +76,7 @@ func watchHealth(c *rcconsumer.Consumer) (stop func() []rcconsumer.Cause) {
 func TestSlowResponseIsNotAnUnreachableBroker(t *testing.T) {
 	rctest.WithEnv(t, 1, 8, func(t *testing.T, env *rctest.Env) {
 		stubBacklog(env, 8, 10)
-		b, c := newBacklog(env, rctest.Shape{Bandwidth: megabyte / 4}, rcconsumer.ReadAheadConnections(0))
+		b, c := newBacklog(env, testnet.Shape{Bandwidth: megabyte / 4}, rcconsumer.ReadAheadConnections(0))
 		rctest.Eventually(t, "the start", func() bool { return env.FetchCount() > 0 })
 		stop := watchHealth(c)
 		b.readTo(20)

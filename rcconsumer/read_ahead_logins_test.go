@@ -21,6 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -50,7 +51,7 @@ type dialLog struct {
 	times []time.Time
 }
 
-func (l *dialLog) option(link *rctest.Link) kgo.Opt {
+func (l *dialLog) option(link *testnet.Link) kgo.Opt {
 	return kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
 		l.mu.Lock()
 		l.times = append(l.times, time.Now())
@@ -308,7 +309,7 @@ func TestLimitOnLoginsCostsAboutAsManyErrorsAsWithKgo(t *testing.T) {
 
 // limitedListener is a dialer for brokers that allow a number of connections.
 type limitedListener struct {
-	link  *rctest.Link
+	link  *testnet.Link
 	limit atomic.Int32
 	// refuses selects the behaviour of max.connections.per.ip. Otherwise it is that of
 	// max.connections: a dial waits in turn, like the TLS handshake with a broker that has stopped

@@ -13,6 +13,7 @@ import (
 
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -29,8 +30,8 @@ const (
 )
 
 // tcp is a link with the window of a default broker.
-func tcp(roundTrip time.Duration) rctest.Shape {
-	return rctest.Shape{RoundTrip: roundTrip, Window: 140_000}
+func tcp(roundTrip time.Duration) testnet.Shape {
+	return testnet.Shape{RoundTrip: roundTrip, Window: 140_000}
 }
 
 // backlog is a client that reads stubbed partitions through its own link.
@@ -38,7 +39,7 @@ type backlog struct {
 	rctest.DirectClient
 	rctest.OrderCheck
 	t    *testing.T
-	link *rctest.Link
+	link *testnet.Link
 }
 
 func skipLargeBacklog(t *testing.T) {
@@ -52,7 +53,7 @@ func stubBacklog(env *rctest.Env, partitions int32, records int64) {
 	}
 }
 
-func newBacklog(env *rctest.Env, shape rctest.Shape, opts ...kgo.Opt) (*backlog, *rcconsumer.Consumer) {
+func newBacklog(env *rctest.Env, shape testnet.Shape, opts ...kgo.Opt) (*backlog, *rcconsumer.Consumer) {
 	b := &backlog{t: env.T, link: env.NewLink()}
 	b.link.SetShape(shape)
 	c := env.Consumer(append([]kgo.Opt{rcconsumer.SeparateProcess(), kgo.ConsumeTopics(rctest.Topic), b.link.Option()}, opts...)...)
@@ -60,7 +61,7 @@ func newBacklog(env *rctest.Env, shape rctest.Shape, opts ...kgo.Opt) (*backlog,
 	return b, c
 }
 
-func newKgoBacklog(env *rctest.Env, shape rctest.Shape, opts ...kgo.Opt) *backlog {
+func newKgoBacklog(env *rctest.Env, shape testnet.Shape, opts ...kgo.Opt) *backlog {
 	b := &backlog{t: env.T, link: env.NewLink()}
 	b.link.SetShape(shape)
 	b.DirectClient = env.KgoClient(append(opts, kgo.ConsumeTopics(rctest.Topic), b.link.Option())...)
@@ -95,7 +96,7 @@ func TestReadAheadCatchesUpFasterThanKgo(t *testing.T) {
 	t.Parallel()
 	const records = 1440
 	for name, test := range map[string]struct {
-		shape      rctest.Shape
+		shape      testnet.Shape
 		partitions int32
 		opts       []kgo.Opt
 		speedup    float64
@@ -104,7 +105,7 @@ func TestReadAheadCatchesUpFasterThanKgo(t *testing.T) {
 		"one partition":  {tcp(100 * time.Millisecond), 1, nil, 5, 1.1},
 		"12 partitions":  {tcp(100 * time.Millisecond), 12, nil, 5, 1.01},
 		"36 partitions":  {tcp(20 * time.Millisecond), 36, nil, 2.5, 1.01},
-		"a slow broker":  {rctest.Shape{RoundTrip: 100 * time.Millisecond}, 1, []kgo.Opt{rcconsumer.ReuseRecords()}, 5, 1.1},
+		"a slow broker":  {testnet.Shape{RoundTrip: 100 * time.Millisecond}, 1, []kgo.Opt{rcconsumer.ReuseRecords()}, 5, 1.1},
 		"a small buffer": {tcp(20 * time.Millisecond), 1, []kgo.Opt{rcconsumer.BufferBytes(12 * rctest.MiB)}, 2, 1.2},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -151,7 +152,7 @@ func TestManyPartitionsAreNoSlowerThanWithKgo(t *testing.T) {
 			rctest.WithEnv(t, 1, int32(test.partitions), func(t *testing.T, env *rctest.Env) {
 				stubBacklog(env, int32(test.partitions), int64(test.records))
 				env.UpdateOffsets(func() { env.FetchDelay = test.fetchLatency })
-				shape := rctest.Shape{RoundTrip: test.roundTrip}
+				shape := testnet.Shape{RoundTrip: test.roundTrip}
 				kgoTook, _ := newKgoBacklog(env, shape).readTo(test.partitions * test.records)
 				b, _ := newBacklog(env, shape)
 				took, _ := b.readTo(test.partitions * test.records)
@@ -218,7 +219,7 @@ func TestReadAheadFromASlowBrokerWithIrregularBatches(t *testing.T) {
 			}))
 		}
 		env.Stub(0, log...)
-		_, c := newBacklog(env, rctest.Shape{RoundTrip: 100 * time.Millisecond})
+		_, c := newBacklog(env, testnet.Shape{RoundTrip: 100 * time.Millisecond})
 		began := time.Now()
 		require.True(t, slices.IsSorted(rctest.ReadOffsets(t, c, batches)))
 		require.Less(t, time.Since(began), 5*time.Second, "one connection needs 10 s")

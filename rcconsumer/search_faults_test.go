@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -25,7 +26,7 @@ func TestFailedSearchContinuesAtTheOrdinaryLimits(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, int32(test.partitions), func(t *testing.T, env *rctest.Env) {
-				r := newReplicaRead(t, env, rctest.Shape{RoundTrip: time.Millisecond})
+				r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond})
 				for p := range int64(test.partitions) {
 					r.add(1, log, 100*p)
 				}

@@ -16,6 +16,7 @@ import (
 
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/internal/testkit/testseed"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -33,7 +34,7 @@ type searchCase struct {
 	PartitionBytes, ResponseBytes int32
 	BufferBytes, PrefetchBytes    int64
 	ReadAhead, Reuse, OneFetch    bool
-	Shape                         rctest.Shape
+	Shape                         testnet.Shape
 
 	logs   []*batchtest.Replica
 	starts []int64 // by partition
@@ -54,7 +55,7 @@ func drawSearchCase(r *rand.Rand) searchCase {
 		PartitionBytes: pick[int32](r, 0, 0, 1, 16<<10, 64<<10, 512<<10), ResponseBytes: pick[int32](r, 0, 0, 64<<10, 512<<10),
 		BufferBytes: pick[int64](r, 0, 0, 300<<10, 4<<20), PrefetchBytes: pick[int64](r, 0, 0, 0, 1536<<10),
 		ReadAhead: r.IntN(2) == 0, Reuse: r.IntN(4) == 0, OneFetch: r.IntN(8) == 0,
-		Shape: rctest.Shape{RoundTrip: pick(r, time.Millisecond, 20*time.Millisecond), Bandwidth: pick(r, 0, 20_000_000), Window: pick(r, 0, 0, 140_000)},
+		Shape: testnet.Shape{RoundTrip: pick(r, time.Millisecond, 20*time.Millisecond), Bandwidth: pick(r, 0, 20_000_000), Window: pick(r, 0, 0, 140_000)},
 	}
 	logBytes := logUniform(r, sc.AppendBytes/2, 2*sc.AppendBytes)
 	sc.Partitions = min(pick(r, 1, 3, 12, 48), totalBytes/logBytes)

@@ -13,6 +13,7 @@ import (
 
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -23,7 +24,7 @@ import (
 type replicaRead struct {
 	t      *testing.T
 	env    *rctest.Env
-	link   *rctest.Link
+	link   *testnet.Link
 	client *rcconsumer.Consumer // of searchCase.program
 	logs   map[int32]*batchtest.Replica
 	// stored follows the last returned record, or is the start or the target of the latest seek.
@@ -32,7 +33,7 @@ type replicaRead struct {
 	logBytes int  // from the start offsets on
 }
 
-func newReplicaRead(t *testing.T, env *rctest.Env, shape rctest.Shape) *replicaRead {
+func newReplicaRead(t *testing.T, env *rctest.Env, shape testnet.Shape) *replicaRead {
 	r := &replicaRead{t: t, env: env, link: env.NewLink(), logs: map[int32]*batchtest.Replica{}, stored: map[int32]int64{}}
 	r.link.SetShape(shape)
 	return r
@@ -158,13 +159,13 @@ var (
 		kgo.FetchMaxBytes(1e6), kgo.FetchMaxPartitionBytes(1e6), rcconsumer.PrefetchBytes(1536 << 10), rcconsumer.BufferBytes(32 << 20),
 		rcconsumer.ReadAheadConnections(rcconsumer.DefaultReadAheadConnections),
 	}
-	modestLink = rctest.Shape{RoundTrip: 20 * time.Millisecond, Bandwidth: 20_000_000}
+	modestLink = testnet.Shape{RoundTrip: 20 * time.Millisecond, Bandwidth: 20_000_000}
 )
 
 func TestRaisedReplicaFetchBytesLeaksOnlyWithoutTheOption(t *testing.T) {
 	log := transactions("caa", 2_500_000, 10<<20)
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		r := newReplicaRead(t, env, rctest.Shape{})
+		r := newReplicaRead(t, env, testnet.Shape{})
 		r.add(1, log, 0)
 		r.finish(r.consumer(raisedAppends))
 
@@ -220,7 +221,7 @@ func TestSeekBeforeEachPollRestartsNoSearch(t *testing.T) {
 			for _, epoch := range []int32{-1, 0} {
 				t.Run(fmt.Sprintf("%d B per second, polls of %d, epoch %d", bandwidth, limit, epoch), func(t *testing.T) {
 					rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-						r := newReplicaRead(t, env, rctest.Shape{RoundTrip: 20 * time.Millisecond, Bandwidth: bandwidth})
+						r := newReplicaRead(t, env, testnet.Shape{RoundTrip: 20 * time.Millisecond, Bandwidth: bandwidth})
 						r.add(1, log, insideFirstTxn)
 						c := r.consumer(smallPartitions, raisedAppends)
 						for !r.done() {
@@ -239,7 +240,7 @@ func TestSeekBeforeEachPollRestartsNoSearch(t *testing.T) {
 func TestSeekBackSearchesNothingAgain(t *testing.T) {
 	log := transactions("caac", 200_000, 1<<20)
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		r := newReplicaRead(t, env, rctest.Shape{})
+		r := newReplicaRead(t, env, testnet.Shape{})
 		r.add(1, log, insideFirstTxn)
 		c := r.consumer(smallPartitions)
 		r.finish(c)
@@ -271,7 +272,7 @@ func TestSearchHoldsUpNoOtherPartition(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, searchers+2, func(t *testing.T, env *rctest.Env) {
-				r := newReplicaRead(t, env, rctest.Shape{RoundTrip: 20 * time.Millisecond, Bandwidth: test.bandwidth})
+				r := newReplicaRead(t, env, testnet.Shape{RoundTrip: 20 * time.Millisecond, Bandwidth: test.bandwidth})
 				r.add(searchers, log, insideFirstTxn)
 				r.add(1, plain, 0)
 				live := r.addLive()
@@ -298,7 +299,7 @@ func TestSearchesShareTheResponsesForASlowApplication(t *testing.T) {
 	const partitions = 24
 	log := transactions("c", 1_500_000, 0)
 	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
-		r := newReplicaRead(t, env, rctest.Shape{RoundTrip: time.Millisecond, Bandwidth: 100_000_000})
+		r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond, Bandwidth: 100_000_000})
 		r.add(partitions, log, insideFirstTxn)
 		c := r.consumer(kafkaGo...)
 		for slices.Contains(slices.Collect(maps.Values(r.stored)), insideFirstTxn) {
@@ -324,7 +325,7 @@ func TestEvictionsRepeatNoSearch(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			log := transactions(test.outcomes, 2_000_000, 0)
 			rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
-				r := newReplicaRead(t, env, rctest.Shape{RoundTrip: time.Millisecond})
+				r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond})
 				r.add(partitions, log, insideFirstTxn)
 				c := r.consumer(rcconsumer.BufferBytes(buffer), test.opt)
 				resumeAt := make(map[int32]time.Duration)
@@ -394,7 +395,7 @@ func TestSearchNearTheLogEndKeepsNoLivePartitionWaiting(t *testing.T) {
 	log.WriteTxn(1, true, 40, 1, 1000)
 	log.Replicate(func() int { return 1 << 20 })
 	rctest.WithEnv(t, 1, 5, func(t *testing.T, env *rctest.Env) {
-		r := newReplicaRead(t, env, rctest.Shape{RoundTrip: 20 * time.Millisecond})
+		r := newReplicaRead(t, env, testnet.Shape{RoundTrip: 20 * time.Millisecond})
 		r.add(4, log, 1)
 		live := r.addLive()
 		c := r.consumer(kgo.FetchMaxPartitionBytes(1))

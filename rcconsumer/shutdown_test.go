@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -75,7 +76,7 @@ func TestShutdownKeepsItsDeadline(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				link := env.NewLink()
 				c := markTwoOfThree(t, env, kgo.AutoCommitMarks(), link.Option())
-				link.SetDelay(func(r rctest.Request) time.Duration {
+				link.SetDelay(func(r testnet.Request) time.Duration {
 					if r.Key() == lost {
 						return 5 * time.Second
 					}

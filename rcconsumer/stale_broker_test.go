@@ -12,14 +12,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 // slowBesideStale delays the Metadata responses of a broker, while the other does not know the topic.
-func slowBesideStale(c *kafkatest.Cluster, link *rctest.Link, slow int32, topic string) (end func()) {
+func slowBesideStale(c *kafkatest.Cluster, link *testnet.Link, slow int32, topic string) (end func()) {
 	address := c.Addrs()[slow]
-	link.SetDelay(func(r rctest.Request) time.Duration {
+	link.SetDelay(func(r testnet.Request) time.Duration {
 		if r.Key() == kmsg.Metadata && r.Address == address {
 			return 9 * time.Second
 		}
@@ -50,7 +51,7 @@ func TestStaleBrokerDoesNotEndASession(t *testing.T) {
 
 func TestStaleBrokerDoesNotMakeACommitObsolete(t *testing.T) {
 	kafkatest.Virtual(t, kafkatest.Config{Nodes: 2}, func(t *testing.T, c *kafkatest.Cluster) {
-		topic, link := c.Topic(t, kafkatest.TopicConfig{}), rctest.NewLink(c.Dial)
+		topic, link := c.Topic(t, kafkatest.TopicConfig{}), testnet.NewLink(c.Dial)
 		c.Produce(t, topic, 0, kafkatest.Values("a"))
 		consumer, err := rcconsumer.New(append(c.Options(), link.Option(), kgo.MaxVersions(kversion.V3_9_0()),
 			kgo.ConsumerGroup("g"), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit())...)

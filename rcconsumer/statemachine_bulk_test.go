@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"pgregory.net/rapid"
 
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -71,9 +72,9 @@ type bulkMachine struct {
 	bulkKind
 	env      *rctest.Env
 	broker   *bulkBroker
-	link     *rctest.Link
+	link     *testnet.Link
 	dials    dialLog
-	shape    rctest.Shape
+	shape    testnet.Shape
 	consumer *rcconsumer.Consumer
 
 	next      int64 // the offset of the next record of the backlog
@@ -92,7 +93,7 @@ func (k bulkKind) check(t *testing.T, cases int) {
 	var runs rctest.AheadRuns
 	failures := make(map[string]*bulkMachine) // as in smCheck
 	smRapidCheck(t, func(rt *rapid.T) {
-		shape := rctest.Shape{
+		shape := testnet.Shape{
 			RoundTrip: rapid.SampledFrom([]time.Duration{20 * time.Millisecond, 100 * time.Millisecond}).Draw(rt, "round trip"),
 			Bandwidth: []int{0, 0, k.bandwidth}[smDrawUniform(rt, 3, "bandwidth")],
 		}
@@ -120,7 +121,7 @@ func (k bulkKind) check(t *testing.T, cases int) {
 	require.GreaterOrEqual(t, runs.Count(), int64(cases/2), "runs that delivered ranges")
 }
 
-func (k bulkKind) run(env *rctest.Env, shape rctest.Shape, steps []bulkStep, runs *rctest.AheadRuns) *bulkMachine {
+func (k bulkKind) run(env *rctest.Env, shape testnet.Shape, steps []bulkStep, runs *rctest.AheadRuns) *bulkMachine {
 	m := &bulkMachine{bulkKind: k, env: env, broker: newBulkBroker(env, k.recordBytes), link: env.NewLink(), shape: shape, lastEpoch: -1}
 	m.link.SetShape(shape)
 	opts := []kgo.Opt{m.dials.option(m.link), kgo.ConsumeTopics(rctest.Topic), k.process(), rcconsumer.WithSlog(slog.New(runs.Handler()))}

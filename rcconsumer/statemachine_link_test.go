@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
@@ -142,7 +143,7 @@ func (l *smLink) option(usage *smUsage) kgo.Opt {
 		client, server := net.Pipe()
 		c := &smConn{
 			link: l, usage: usage, broker: int32(slices.Index(addresses, address)), client: server, upstream: upstream,
-			requests: make(chan rctest.Request, 64), closed: make(chan struct{}),
+			requests: make(chan testnet.Request, 64), closed: make(chan struct{}),
 		}
 		l.conns.Go(c.read)
 		l.conns.Go(c.serve)
@@ -182,7 +183,7 @@ type smConn struct {
 	usage            *smUsage
 	broker           int32
 	client, upstream net.Conn
-	requests         chan rctest.Request
+	requests         chan testnet.Request
 	closed           chan struct{}
 
 	// Guarded by link.mu:
@@ -211,7 +212,7 @@ func (c *smConn) read() {
 		if err != nil {
 			return
 		}
-		r := rctest.Request{Frame: frame}
+		r := testnet.Request{Frame: frame}
 		if c.receive(r.Key()) {
 			time.Sleep(time.Millisecond) // lets the clock advance
 		}
@@ -253,7 +254,7 @@ func (c *smConn) serve() {
 	}
 }
 
-func (c *smConn) respond(r rctest.Request) (response []byte, err error) {
+func (c *smConn) respond(r testnet.Request) (response []byte, err error) {
 	l, key, faults := c.link, r.Key(), c.link.currentFaults()
 	var metadataDue time.Time
 	if key == kmsg.Metadata && time.Now().Before(faults.slowMetadataUntil) {
@@ -318,7 +319,7 @@ func (c *smConn) waitUntil(due func(smFaults) time.Time) bool {
 }
 
 // fetch serves a Fetch request. All versions in use are flexible.
-func (c *smConn) fetch(r rctest.Request) ([]byte, error) {
+func (c *smConn) fetch(r testnet.Request) ([]byte, error) {
 	header := kbin.Reader{Src: r.Frame[6:]}
 	req := kmsg.NewPtrFetchRequest()
 	req.Version = header.Int16()

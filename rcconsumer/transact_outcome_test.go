@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -118,7 +119,7 @@ func testOutcome(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt, kind stri
 	defer cancel()
 	var seen atomic.Int32
 	struck := *e
-	e.Link.SetRule(func(r rctest.Request) bool {
+	e.Link.SetRule(func(r testnet.Request) bool {
 		if r.Key() != step.key {
 			return false
 		}
@@ -260,7 +261,7 @@ func TestTransactSessionAbortsAfterAbandonedOffsetCommit(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		var delayed atomic.Bool
-		e.Link.SetRule(func(r rctest.Request) bool {
+		e.Link.SetRule(func(r testnet.Request) bool {
 			assert.False(t, r.Key() == kmsg.EndTxn && delayed.Load(), "the abort overtook the offsets")
 			if r.Key() == kmsg.TxnOffsetCommit && ctx.Err() == nil {
 				delayed.Store(true)
@@ -324,7 +325,7 @@ func TestRealTransactSessionIgnoresDelayedCommit(t *testing.T) {
 				e.Copy("d")
 				e.RequireCommit()
 				e.WaitCommitted(e.Client().CommittedOffsets()[e.In][0].Offset)
-				e.Link.SetRule(func(r rctest.Request) bool { return r.Key() != kmsg.Heartbeat && r.Key() != kmsg.ApiVersions })
+				e.Link.SetRule(func(r testnet.Request) bool { return r.Key() != kmsg.Heartbeat && r.Key() != kmsg.ApiVersions })
 				require.NoError(t, (<-delayed).Deliver(c.Dial))
 
 				e.Start(protocol, kgo.InstanceID("copier"))

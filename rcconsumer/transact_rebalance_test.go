@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -132,9 +133,9 @@ var expiringMember = []kgo.Opt{
 // missRebalance delays c's JoinGroup until c has been removed from the group and another
 // member has copied the input. It calls commit once c has rejoined, or, if the other
 // member stays, before c's SyncGroup.
-func missRebalance(e *rctest.ETL, c *rcconsumer.Consumer, link *rctest.Link, otherStays bool, commit func()) {
+func missRebalance(e *rctest.ETL, c *rcconsumer.Consumer, link *testnet.Link, otherStays bool, commit func()) {
 	join, sync := newBarrier(e.T), newBarrier(e.T)
-	link.SetRule(func(r rctest.Request) bool {
+	link.SetRule(func(r testnet.Request) bool {
 		switch key := r.Key(); {
 		case key == kmsg.JoinGroup:
 			join.wait()
@@ -208,7 +209,7 @@ func TestRealTransactSessionAbortsAfterMissedRebalance(t *testing.T) {
 func TestRealGroupCommitsNothingAfterMissedRebalance(t *testing.T) {
 	eachMissedRebalance(t, func(t *testing.T, e *rctest.ETL, otherStays bool) {
 		e.Close()
-		link, lost := rctest.NewLink(e.Cluster.Dial), new(rctest.CallbackLog)
+		link, lost := testnet.NewLink(e.Cluster.Dial), new(rctest.CallbackLog)
 		c, err := rcconsumer.New(append(append(e.Cluster.Options(), expiringMember...), link.Option(), kgo.ConsumerGroup(e.Group),
 			kgo.ConsumeTopics(e.In), kgo.DisableAutoCommit(), rcconsumer.OnPartitionsLost(lost.Callback("lost")))...)
 		require.NoError(t, err)

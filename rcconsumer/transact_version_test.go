@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
@@ -23,7 +24,7 @@ type txnRequests struct {
 	sent []string
 }
 
-func (r *txnRequests) record(req rctest.Request) (lose bool) {
+func (r *txnRequests) record(req testnet.Request) (lose bool) {
 	if key := req.Key(); key == kmsg.AddOffsetsToTxn || key == kmsg.EndTxn {
 		r.mu.Lock()
 		defer r.mu.Unlock()

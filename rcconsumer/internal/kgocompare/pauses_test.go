@@ -16,6 +16,7 @@ import (
 
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/internal/testkit/testseed"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -293,7 +294,7 @@ func (p pauseProgram) run(t *testing.T) (o pauseOutcome) {
 		unpausedLeft := p.serve(ctx, env)
 		half, halfAt := unpausedLeft/4, make(map[int32]time.Duration) // of each partition
 		link := env.NewLink()
-		link.SetShape(rctest.Shape{RoundTrip: p.RoundTrip})
+		link.SetShape(testnet.Shape{RoundTrip: p.RoundTrip})
 		c := env.Consumer(append(p.options(), link.Option())...)
 		var handlers sync.WaitGroup
 		defer handlers.Wait()

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -205,7 +206,7 @@ type outcome struct {
 	deliveries []delivery
 	errors     []string
 	commits    []int64 // by partition, after Close
-	traffic    rctest.Traffic
+	traffic    testnet.Traffic
 	took       time.Duration
 	polls      int // with records
 
@@ -233,7 +234,7 @@ func (p program) run(t *testing.T, w workload, h history, wanted int, withKgo bo
 			storeExpiredCommits(env, w.Partitions)
 		}
 		link := env.NewLink()
-		link.SetShape(rctest.Shape{RoundTrip: p.RoundTrip})
+		link.SetShape(testnet.Shape{RoundTrip: p.RoundTrip})
 		x := &execution{program: p, env: env}
 		for _, l := range h {
 			x.partitions = append(x.partitions, l.id)

@@ -15,8 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
-	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 const (
@@ -34,12 +34,12 @@ type slowCluster struct {
 }
 
 // link returns a link on which a slow broker handles the requests of a connection one at a time, as Kafka does.
-func (s slowCluster) link(c *kafkatest.Cluster, coordinator string) *rctest.Link {
+func (s slowCluster) link(c *kafkatest.Cluster, coordinator string) *testnet.Link {
 	from := time.Now().Add(slowFrom)
-	return rctest.NewLink(func(ctx context.Context, network, address string) (net.Conn, error) {
-		connection, random := rctest.NewLink(c.Dial), rand.New(rand.NewPCG(1, 0))
+	return testnet.NewLink(func(ctx context.Context, network, address string) (net.Conn, error) {
+		connection, random := testnet.NewLink(c.Dial), rand.New(rand.NewPCG(1, 0))
 		var busyUntil time.Time
-		connection.SetDelay(func(rctest.Request) time.Duration {
+		connection.SetDelay(func(testnet.Request) time.Duration {
 			if time.Now().Before(from) || !s.All && address != coordinator {
 				return 0
 			}
@@ -56,7 +56,7 @@ func (s slowCluster) link(c *kafkatest.Cluster, coordinator string) *rctest.Link
 }
 
 // run polls as a group member, and returns how often it lost its partitions.
-func (s slowCluster) run(t *testing.T, useKgo bool) (losses int32, traffic rctest.Traffic) {
+func (s slowCluster) run(t *testing.T, useKgo bool) (losses int32, traffic testnet.Traffic) {
 	kafkatest.Virtual(t, kafkatest.Config{Nodes: s.Brokers}, func(t *testing.T, c *kafkatest.Cluster) {
 		const group = "slow"
 		topics := []string{c.Topic(t, kafkatest.TopicConfig{Partitions: 1})}

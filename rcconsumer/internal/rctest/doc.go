@@ -15,7 +15,7 @@
 //   - Forge leaders, truncation and read replicas: [Env.StubLeaders],
 //     [Env.StubEpochEnds], [StubPreferredReplica].
 //   - See what the brokers received: [Env.FetchCount], [Env.FetchesOf].
-//   - Slow down, break or measure the network: [Link], from [Env.NewLink] or [NewLink].
+//   - Slow down, break or measure the network: [testnet.Link], from [Env.NewLink].
 //   - Run a group: [InGroup], [Env.Join], [ForEachBalancer], [CallbackLog],
 //     [Env.Committed].
 //   - Run a transact session: [WithETL].

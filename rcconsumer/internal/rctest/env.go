@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/bubble"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/neighbour"
 )
@@ -144,7 +145,7 @@ func (env *Env) KgoClient(opts ...kgo.Opt) *kgo.Client {
 }
 
 // NewLink returns a link to the cluster.
-func (env *Env) NewLink() *Link { return NewLink(env.Dial) }
+func (env *Env) NewLink() *testnet.Link { return testnet.NewLink(env.Dial) }
 
 // Dial connects to a broker of the cluster.
 func (env *Env) Dial(ctx context.Context, network, address string) (net.Conn, error) {

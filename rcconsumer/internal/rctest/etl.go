@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 )
 
@@ -26,7 +27,7 @@ type ETL struct {
 	Cluster        *kafkatest.Cluster
 	In, Out, Group string
 	Upstream       *kafkatest.Producer
-	Link           *Link
+	Link           *testnet.Link
 }
 
 // NewETL creates the topics, writes the input and starts a session.
@@ -57,7 +58,7 @@ func EachProtocol(t *testing.T, test func(*testing.T, *kafkatest.Cluster, kgo.Op
 
 // Start replaces the session without closing it.
 func (e *ETL) Start(opts ...kgo.Opt) {
-	e.Link = NewLink(e.Cluster.Dial)
+	e.Link = testnet.NewLink(e.Cluster.Dial)
 	s, err := rcconsumer.NewGroupTransactSession(slices.Concat(e.Cluster.Options(), []kgo.Opt{
 		kgo.ConsumerGroup(e.Group), kgo.TransactionalID(e.Group), kgo.ConsumeTopics(e.In), kgo.DefaultProduceTopic(e.Out),
 		kgo.AutoCommitInterval(time.Second), e.Link.Option(),

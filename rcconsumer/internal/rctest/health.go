@@ -15,13 +15,14 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 )
 
 // HealthConsumer is a consumer with a background poll loop and its own link.
 type HealthConsumer struct {
 	*rcconsumer.Consumer
-	Link *Link
+	Link *testnet.Link
 
 	mu   sync.Mutex
 	stop func()  // stops the poll loop

@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/neighbour"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -27,8 +28,8 @@ type replayReader struct {
 }
 
 func (x *chaos) startReplay() *replayReader {
-	link := rctest.NewLink((&net.Dialer{Timeout: 10 * time.Second}).DialContext)
-	link.SetShape(rctest.Shape{RoundTrip: 80 * time.Millisecond})
+	link := testnet.NewLink((&net.Dialer{Timeout: 10 * time.Second}).DialContext)
+	link.SetShape(testnet.Shape{RoundTrip: 80 * time.Millisecond})
 	r := &replayReader{directReader: x.newDirect("read-ahead")}
 	logger := slog.New(slog.NewMultiHandler(slog.NewTextHandler(&r.logTail, nil), r.ahead.Handler()))
 	process := &neighbour.Process{LoginInterval: time.Millisecond} // a replay lasts about two seconds

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/goleak"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
@@ -126,13 +127,13 @@ func (r *requestCounter) total() int {
 // fetchSniffer keeps the Fetch requests that a client sends.
 type fetchSniffer struct {
 	mu   sync.Mutex
-	sent []rctest.Request
+	sent []testnet.Request
 }
 
 // dialer returns an option that attaches the sniffer to a client.
 func (sniffer *fetchSniffer) dialer() kgo.Opt {
-	link := rctest.NewLink(new(net.Dialer).DialContext)
-	link.SetRule(func(r rctest.Request) (lose bool) {
+	link := testnet.NewLink(new(net.Dialer).DialContext)
+	link.SetRule(func(r testnet.Request) (lose bool) {
 		if r.Key() == kmsg.Fetch {
 			sniffer.mu.Lock()
 			defer sniffer.mu.Unlock()

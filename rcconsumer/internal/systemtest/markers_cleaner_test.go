@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/internal/testkit/testseed"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -224,9 +225,9 @@ func (rs *cleanerReaders) newConsumer(t *testing.T, limits []kgo.Opt, opts ...kg
 // startHeld starts a reader that stands still until release: the network holds its nth Fetch, or it pauses during that.
 func (rs *cleanerReaders) startHeld(t *testing.T, limits []kgo.Opt, n int32, pause bool) {
 	var fetches atomic.Int32
-	nth, paused := make(chan rctest.Request, 1), make(chan struct{})
-	link := rctest.NewLink(new(net.Dialer).DialContext)
-	link.SetRule(func(r rctest.Request) (lose bool) {
+	nth, paused := make(chan testnet.Request, 1), make(chan struct{})
+	link := testnet.NewLink(new(net.Dialer).DialContext)
+	link.SetRule(func(r testnet.Request) (lose bool) {
 		if r.Key() == kmsg.Fetch && fetches.Add(1) == n {
 			nth <- r
 			select {

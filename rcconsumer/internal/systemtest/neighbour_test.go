@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -179,8 +180,8 @@ func TestRealReadAheadUnderAQuota(t *testing.T) {
 	const records, window = 4000, 12 * time.Second
 	c := kafkatest.Real(t, kafkatest.Config{})
 	backlogTopic, liveTopic := writeBacklog(t, c, records), c.Topic(t, kafkatest.TopicConfig{})
-	link := rctest.NewLink(c.Dial)
-	link.SetShape(rctest.Shape{RoundTrip: 20 * time.Millisecond, Window: 140_000})
+	link := testnet.NewLink(c.Dial)
+	link.SetShape(testnet.Shape{RoundTrip: 20 * time.Millisecond, Window: 140_000})
 	var throttles, backlogPolls eventTimes
 	shared := append(c.Options(), link.Option(), kgo.ClientID(c.ClientWithQuota(t, 10e6)), kgo.WithHooks(&throttles))
 	consume := func(topic string, fn func(kgo.Fetches)) {

@@ -22,8 +22,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
-	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 const (
@@ -91,7 +91,7 @@ type txnReport struct {
 type copierEvent struct {
 	Partitions *int       // the new size of the assignment
 	Producing  *txnReport // before the transaction has any effect
-	Delayed    *rctest.Request
+	Delayed    *testnet.Request
 	Held       bool
 	Ended      *txnReport
 }
@@ -180,7 +180,7 @@ func (a *copierApp) newSession(opts ...kgo.Opt) {
 	if a.RequireMarkers {
 		opts = append(opts, rcconsumer.RequireMarkers())
 	}
-	link := rctest.NewLink(new(net.Dialer).DialContext)
+	link := testnet.NewLink(new(net.Dialer).DialContext)
 	link.SetRule(a.onRequest)
 	opts = append(opts, groupProtocols[a.Protocol]...)
 	a.session = must(rcconsumer.NewGroupTransactSession(append(opts,
@@ -324,8 +324,8 @@ func (a *copierApp) hold(at holdPoint) {
 // commitKeys include OffsetCommit, which a session must never send.
 var commitKeys = []kmsg.Key{kmsg.TxnOffsetCommit, kmsg.OffsetCommit, kmsg.EndTxn}
 
-// onRequest is the copier's rctest.Rule.
-func (a *copierApp) onRequest(r rctest.Request) (lose bool) {
+// onRequest is the copier's testnet.Rule.
+func (a *copierApp) onRequest(r testnet.Request) (lose bool) {
 	script, dial := a.script.Load(), new(net.Dialer).DialContext
 	if !slices.Contains(commitKeys, r.Key()) {
 		return false

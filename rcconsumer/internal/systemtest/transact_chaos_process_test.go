@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"example.com/readcommitted/rcconsumer/internal/rctest"
+	"example.com/readcommitted/internal/testkit/testnet"
 )
 
 // recoveryLimit exceeds the transaction timeouts, which may block the input.
@@ -38,8 +38,8 @@ type copierProcess struct {
 type copierState struct {
 	partitions, commits int
 	held                bool
-	scripted            txnReport        // zero until the last script has ended
-	delayed             []rctest.Request // by the last script
+	scripted            txnReport         // zero until the last script has ended
+	delayed             []testnet.Request // by the last script
 }
 
 func (x *chaos) startCopier(config copierConfig) *copierProcess {

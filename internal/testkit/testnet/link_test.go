@@ -1,4 +1,4 @@
-package rctest_test
+package testnet_test
 
 import (
 	"bytes"
@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/bubble"
-	"example.com/readcommitted/rcconsumer/internal/rctest"
+	"example.com/readcommitted/internal/testkit/testnet"
 )
 
 const (
@@ -47,7 +47,7 @@ func serve(conn net.Conn) {
 		if _, err := io.ReadFull(conn, frame[4:]); err != nil {
 			return
 		}
-		req, err := rctest.Request{Frame: frame}.Decode()
+		req, err := testnet.Request{Frame: frame}.Decode()
 		if err != nil {
 			return
 		}
@@ -58,8 +58,8 @@ func serve(conn net.Conn) {
 	}
 }
 
-func newLink(shape rctest.Shape) *rctest.Link {
-	link := rctest.NewLink(func(context.Context, string, string) (net.Conn, error) {
+func newLink(shape testnet.Shape) *testnet.Link {
+	link := testnet.NewLink(func(context.Context, string, string) (net.Conn, error) {
 		client, server := net.Pipe()
 		go serve(server)
 		return client, nil
@@ -68,7 +68,7 @@ func newLink(shape rctest.Shape) *rctest.Link {
 	return link
 }
 
-func connect(t *testing.T, link *rctest.Link) net.Conn {
+func connect(t *testing.T, link *testnet.Link) net.Conn {
 	t.Helper()
 	conn, err := link.Dial(t.Context(), "tcp", "a:1")
 	require.NoError(t, err)
@@ -85,7 +85,7 @@ func download(conn net.Conn, size int) error {
 }
 
 // downloadTimes downloads each size on its own connection, all at once.
-func downloadTimes(t *testing.T, link *rctest.Link, sizes ...int) []time.Duration {
+func downloadTimes(t *testing.T, link *testnet.Link, sizes ...int) []time.Duration {
 	t.Helper()
 	began := time.Now()
 	took := make([]time.Duration, len(sizes))
@@ -104,38 +104,38 @@ func downloadTimes(t *testing.T, link *rctest.Link, sizes ...int) []time.Duratio
 func TestLinkDownloadTimes(t *testing.T) {
 	const second = time.Second
 	for name, test := range map[string]struct {
-		shape rctest.Shape
+		shape testnet.Shape
 		sizes []int
 		want  []time.Duration
 	}{
 		"a new link is transparent": {
-			rctest.Shape{}, []int{megabyte}, []time.Duration{0},
+			testnet.Shape{}, []int{megabyte}, []time.Duration{0},
 		},
 		"a round trip does not depend on the size": {
-			rctest.Shape{RoundTrip: roundTrip}, []int{1, megabyte}, []time.Duration{roundTrip, roundTrip},
+			testnet.Shape{RoundTrip: roundTrip}, []int{1, megabyte}, []time.Duration{roundTrip, roundTrip},
 		},
 		"one connection gets the whole bandwidth": {
-			rctest.Shape{Bandwidth: megabyte}, []int{2 * megabyte}, []time.Duration{2 * second},
+			testnet.Shape{Bandwidth: megabyte}, []int{2 * megabyte}, []time.Duration{2 * second},
 		},
 		"connections share the bandwidth": {
-			rctest.Shape{Bandwidth: megabyte}, []int{megabyte, megabyte, megabyte}, []time.Duration{3 * second, 3 * second, 3 * second},
+			testnet.Shape{Bandwidth: megabyte}, []int{megabyte, megabyte, megabyte}, []time.Duration{3 * second, 3 * second, 3 * second},
 		},
 		"a connection that finishes leaves its share": {
-			rctest.Shape{Bandwidth: megabyte}, []int{megabyte, 3 * megabyte}, []time.Duration{2 * second, 4 * second},
+			testnet.Shape{Bandwidth: megabyte}, []int{megabyte, 3 * megabyte}, []time.Duration{2 * second, 4 * second},
 		},
 		"each window takes a round trip": {
-			rctest.Shape{RoundTrip: roundTrip, Window: 100 * kB},
+			testnet.Shape{RoundTrip: roundTrip, Window: 100 * kB},
 			[]int{100 * kB, 100*kB + 1, megabyte},
 			[]time.Duration{roundTrip, 2 * roundTrip, 10 * roundTrip},
 		},
 		"connections do not share the window": {
-			rctest.Shape{RoundTrip: roundTrip, Window: 100 * kB}, []int{megabyte, megabyte, megabyte}, []time.Duration{second, second, second},
+			testnet.Shape{RoundTrip: roundTrip, Window: 100 * kB}, []int{megabyte, megabyte, megabyte}, []time.Duration{second, second, second},
 		},
 		"the window limits a fast link": {
-			rctest.Shape{RoundTrip: roundTrip, Window: 100 * kB, Bandwidth: 100 * megabyte}, []int{megabyte, megabyte}, []time.Duration{second, second},
+			testnet.Shape{RoundTrip: roundTrip, Window: 100 * kB, Bandwidth: 100 * megabyte}, []int{megabyte, megabyte}, []time.Duration{second, second},
 		},
 		"the bandwidth limits the sum of the windows": {
-			rctest.Shape{RoundTrip: roundTrip, Window: 100 * kB, Bandwidth: megabyte},
+			testnet.Shape{RoundTrip: roundTrip, Window: 100 * kB, Bandwidth: megabyte},
 			[]int{megabyte, megabyte},
 			[]time.Duration{roundTrip + 2*second, roundTrip + 2*second},
 		},
@@ -153,32 +153,32 @@ func TestLinkDownloadTimes(t *testing.T) {
 
 // A busy machine can only make the downloads slower.
 func TestLinkSharesBandwidthOnRealTime(t *testing.T) {
-	took := downloadTimes(t, newLink(rctest.Shape{Bandwidth: 10 * megabyte}), 500*kB, 500*kB)
+	took := downloadTimes(t, newLink(testnet.Shape{Bandwidth: 10 * megabyte}), 500*kB, 500*kB)
 	require.GreaterOrEqual(t, slices.Max(took), 100*time.Millisecond)
 }
 
 func TestLinkSmallResponseOvertakesLargeOne(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		took := downloadTimes(t, newLink(rctest.Shape{Bandwidth: 10 * megabyte}), 10*megabyte, kB)
+		took := downloadTimes(t, newLink(testnet.Shape{Bandwidth: 10 * megabyte}), 10*megabyte, kB)
 		require.Less(t, took[1], 2*time.Millisecond)
 	})
 }
 
 func TestLinkShapeAppliesToDownloadInProgress(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		link := newLink(rctest.Shape{Bandwidth: megabyte})
-		time.AfterFunc(time.Second, func() { link.SetShape(rctest.Shape{Bandwidth: 100 * kB}) })
+		link := newLink(testnet.Shape{Bandwidth: megabyte})
+		time.AfterFunc(time.Second, func() { link.SetShape(testnet.Shape{Bandwidth: 100 * kB}) })
 		require.InEpsilon(t, 11*time.Second, downloadTimes(t, link, 2*megabyte)[0], 0.01)
 	})
 }
 
 func TestLinkDelaysOverlapAndKeepTheOrder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		link := newLink(rctest.Shape{})
+		link := newLink(testnet.Shape{})
 		conn := connect(t, link)
 		began := time.Now()
 		for i, delay := range []time.Duration{time.Second, 0, time.Second} {
-			link.SetDelay(func(rctest.Request) time.Duration { return delay })
+			link.SetDelay(func(testnet.Request) time.Duration { return delay })
 			_, err := conn.Write(fetchRequest(i + 1))
 			require.NoError(t, err)
 		}
@@ -200,7 +200,7 @@ func TestLinkReadEndsAtDeadlineOrClose(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				conn := connect(t, newLink(rctest.Shape{RoundTrip: time.Minute, Window: kB}))
+				conn := connect(t, newLink(testnet.Shape{RoundTrip: time.Minute, Window: kB}))
 				const at = 90 * time.Second // while the window is full
 				time.AfterFunc(at, func() { assert.NoError(t, test.interrupt(conn)) })
 				began := time.Now()
@@ -212,7 +212,7 @@ func TestLinkReadEndsAtDeadlineOrClose(t *testing.T) {
 }
 
 func TestLinkLosesRequests(t *testing.T) {
-	link := newLink(rctest.Shape{})
+	link := newLink(testnet.Shape{})
 	conn := connect(t, link)
 	link.Lose(-1, kmsg.Metadata)
 	require.NoError(t, download(conn, 1))
@@ -221,11 +221,11 @@ func TestLinkLosesRequests(t *testing.T) {
 	require.ErrorIs(t, download(conn, 2), io.EOF)
 	require.ErrorIs(t, download(conn, 3), io.EOF)
 	require.NoError(t, download(conn, 4))
-	require.Equal(t, rctest.Request{Address: "a:1", Frame: fetchRequest(2)}, <-first)
+	require.Equal(t, testnet.Request{Address: "a:1", Frame: fetchRequest(2)}, <-first)
 }
 
 func TestLinkDisconnects(t *testing.T) {
-	link := newLink(rctest.Shape{})
+	link := newLink(testnet.Shape{})
 	conn := connect(t, link)
 	link.Disconnect()
 	require.Error(t, download(conn, 1))
@@ -243,14 +243,14 @@ func TestLinkDisconnects(t *testing.T) {
 }
 
 func TestLinkCountsTraffic(t *testing.T) {
-	link := newLink(rctest.Shape{})
+	link := newLink(testnet.Shape{})
 	downloadTimes(t, link, 100, 200)
 	link.Disconnect()
 	_, err := link.Dial(t.Context(), "tcp", "a:1")
 	require.Error(t, err)
 	link.Restore()
 	connect(t, link)
-	require.Equal(t, rctest.Traffic{
+	require.Equal(t, testnet.Traffic{
 		Dials: 4, Connections: 3, Open: 1, MaxOpen: 2,
 		Requests:      map[kmsg.Key]int{kmsg.Fetch: 2},
 		RequestBytes:  int64(2 * len(fetchRequest(0))),

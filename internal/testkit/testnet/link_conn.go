@@ -1,4 +1,4 @@
-package rctest
+package testnet
 
 import (
 	"bytes"

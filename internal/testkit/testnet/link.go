@@ -1,4 +1,5 @@
-package rctest
+// Package testnet has [Link], the network through which tests slow down, break or measure connections.
+package testnet
 
 import (
 	"context"
