@@ -65,6 +65,7 @@ linters:
           files: ["${config-path}/rcworker/**", "!$test"]
           allow:
             - example.com/readcommitted/internal/progress$ # the worker's own format, which rcc reads too
+            - example.com/readcommitted/internal/topicname$ # the identity that CommitRecords and EndAfter document
           deny:
             - pkg: example.com/readcommitted/internal/
               desc: use the public API of rcconsumer

@@ -5,10 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"unsafe"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/topicname"
 	"example.com/readcommitted/rcworker/internal/detach"
 	"example.com/readcommitted/rcworker/internal/outbox"
 	"example.com/readcommitted/rcworker/internal/tracker"
@@ -68,7 +68,7 @@ func (t *transactor) checkOutput(o *kgo.Record, inputTopic, polledName string) e
 		return fmt.Errorf("its Topic has over %d bytes", maxTopicLength)
 	case o.Topic == "" && !t.hasDefaultTopic:
 		return errors.New("it has no Topic, and kgo.DefaultProduceTopic is not set")
-	case o.Topic == inputTopic && unsafe.StringData(o.Topic) == unsafe.StringData(polledName):
+	case o.Topic == inputTopic && topicname.Same(o.Topic, polledName):
 		return errors.New("it still has the input's Topic, and so would be consumed again; return a new record")
 	default:
 		return nil

@@ -3,9 +3,10 @@ package progress
 import (
 	"math"
 	"slices"
-	"unsafe"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/topicname"
 )
 
 // Source describes the response from which a poll has returned records.
@@ -62,7 +63,7 @@ const (
 // Add takes each polled record.
 func (l *Log) Add(r *kgo.Record, key Key) Verdict {
 	previous := l.next
-	sameLog := l.topic == "" || unsafe.StringData(l.topic) == unsafe.StringData(r.Topic) && l.topicID == l.source.TopicID
+	sameLog := l.topic == "" || topicname.Same(l.topic, r.Topic) && l.topicID == l.source.TopicID
 	verdict := Handle
 	switch {
 	case r.LeaderEpoch < 0 || l.source.TopicID == TopicID{}:

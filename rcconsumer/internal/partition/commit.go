@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/topicname"
 	"example.com/readcommitted/rcconsumer/internal/committrack"
 	"example.com/readcommitted/rcconsumer/internal/cursor"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
@@ -225,7 +226,7 @@ func (p *State) CommitForOwnRecord(r *kgo.Record) (po Commit, ok bool) {
 func (p *State) commitForOwnRecordLocked(r *kgo.Record) (po Commit, ok bool) {
 	// A record of an earlier assignment is delivered again, here or to another member, so its output would be
 	// committed twice.
-	own := slices.ContainsFunc(p.group.recordTopics, func(topic string) bool { return sameCopy(topic, r.Topic) })
+	own := slices.ContainsFunc(p.group.recordTopics, func(topic string) bool { return topicname.Same(topic, r.Topic) })
 	if !own || p.group.lost() || p.closed {
 		return Commit{}, false
 	}
@@ -315,7 +316,7 @@ func (p *State) MarkRecord(r *kgo.Record) bool {
 	}
 
 	// Metadata from before a truncation or a seek back would describe records that must be processed again.
-	if ok && sameCopy(r.Topic, p.group.recordTopic) && at.Offset <= p.pos.Next {
+	if ok && topicname.Same(r.Topic, p.group.recordTopic) && at.Offset <= p.pos.Next {
 		p.group.annotation.set(annotate)
 	}
 	return ok

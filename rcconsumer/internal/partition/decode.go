@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/internal/topicname"
 	"example.com/readcommitted/rcconsumer/internal/cursor"
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 )
@@ -87,7 +88,7 @@ func (p *State) decodeChunkLocked(cf *fetchbuf.CompletedFetch, limit fetchbuf.Li
 func (p *State) openChunkLocked(cf *fetchbuf.CompletedFetch) {
 	chunk, drops := cf.Chunks[0], cf.Drops
 	cf.Lease.MarkPolled()
-	if topic := p.recordTopicLocked(); len(chunk.Records) > 0 && !sameCopy(chunk.Records[0].Topic, topic) {
+	if topic := p.recordTopicLocked(); len(chunk.Records) > 0 && !topicname.Same(chunk.Records[0].Topic, topic) {
 		for _, r := range chunk.Records { // decoded before the position passed a truncation
 			r.Topic = topic
 		}

@@ -5,12 +5,11 @@ import (
 	"iter"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
-	"unsafe"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/topicname"
 	"example.com/readcommitted/rcconsumer/internal/committrack"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
@@ -64,7 +63,7 @@ func (o *Origins) topicName(k Key, topicID topicid.ID, renew bool) string {
 	defer o.mu.Unlock()
 	log := o.currentLocked(k, topicID)
 	if renew {
-		log.topic = strings.Clone(k.Topic)
+		log.topic = topicname.New(k.Topic)
 	}
 	return log.topic
 }
@@ -76,7 +75,7 @@ func (o *Origins) currentLocked(k Key, topicID topicid.ID) *origin {
 		if o.logs == nil {
 			o.logs = make(map[Key][]origin)
 		}
-		logs = append(logs[max(0, n+1-maxOrigins):], origin{topic: strings.Clone(k.Topic), topicID: topicID, truncatedAt: committrack.NoOffset})
+		logs = append(logs[max(0, n+1-maxOrigins):], origin{topic: topicname.New(k.Topic), topicID: topicID, truncatedAt: committrack.NoOffset})
 		o.logs[k] = logs
 	}
 	return &logs[len(logs)-1]
@@ -168,7 +167,7 @@ func (o *Origins) CommitOffset(r *kgo.Record) (at kgo.EpochOffset, topicID topic
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, log := range slices.Backward(o.logs[Key{Topic: r.Topic, Partition: r.Partition}]) {
-		if !sameCopy(log.topic, r.Topic) {
+		if !topicname.Same(log.topic, r.Topic) {
 			continue
 		}
 		if log.truncatedAt != committrack.NoOffset && at.Offset > log.truncatedAt.Offset {
@@ -182,7 +181,7 @@ func (o *Origins) CommitOffset(r *kgo.Record) (at kgo.EpochOffset, topicID topic
 // commitOffsetLocked returns the offset that acknowledges r. ok is false if r belongs to
 // a deleted topic.
 func (p *State) commitOffsetLocked(r *kgo.Record) (at kgo.EpochOffset, ok bool) {
-	if sameCopy(r.Topic, p.group.recordTopic) {
+	if topicname.Same(r.Topic, p.group.recordTopic) {
 		return kgo.EpochOffset{Epoch: r.LeaderEpoch, Offset: r.Offset + 1}, true
 	}
 	at, id := p.env.Origins.CommitOffset(r)
@@ -192,18 +191,13 @@ func (p *State) commitOffsetLocked(r *kgo.Record) (at kgo.EpochOffset, ok bool) 
 	return at, !topicid.Differ(id, p.commitTopicIDLocked())
 }
 
-// sameCopy reports whether two strings share their bytes.
-func sameCopy(a, b string) bool {
-	return len(a) == len(b) && unsafe.StringData(a) == unsafe.StringData(b)
-}
-
 // HighestPerLog yields the record with the highest offset of each run of
 // adjacent records from one log.
 func HighestPerLog(rs []*kgo.Record) iter.Seq[*kgo.Record] {
 	return func(yield func(*kgo.Record) bool) {
 		for i := 0; i < len(rs); {
 			highest := rs[i]
-			for i++; i < len(rs) && rs[i].Partition == highest.Partition && sameCopy(rs[i].Topic, highest.Topic); i++ {
+			for i++; i < len(rs) && rs[i].Partition == highest.Partition && topicname.Same(rs[i].Topic, highest.Topic); i++ {
 				if rs[i].Offset >= highest.Offset {
 					highest = rs[i]
 				}

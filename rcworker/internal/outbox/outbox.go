@@ -4,10 +4,10 @@ package outbox
 
 import (
 	"slices"
-	"unsafe"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/topicname"
 	"example.com/readcommitted/rcworker/internal/tracker"
 )
 
@@ -16,7 +16,7 @@ type Input struct {
 	Outputs
 	Offset int64
 
-	topic    string // the record's own string; see sameLog
+	topic    string // the record's own string; the consumer may refuse the inputs of one [topicname], and accept later ones
 	epoch    int32
 	finished bool
 	bytes    int64 // as the tracker counts the record
@@ -129,7 +129,7 @@ func (p Prefix) Last() *kgo.Record {
 // The inputs of later logs stay. MarkStale reports whether a stale input is unfinished.
 func (o *Outbox) MarkStale(p Prefix) (unfinished bool) {
 	q, n := p.queue, len(p.Inputs)
-	for n < len(q.inputs) && sameLog(q.inputs[n].topic, q.inputs[0].topic) {
+	for n < len(q.inputs) && topicname.Same(q.inputs[n].topic, q.inputs[0].topic) {
 		n++
 	}
 	q.staleEnd = q.first + int64(n)
@@ -159,7 +159,7 @@ func (o *Outbox) Take(maxBytes int64) (prefixes []Prefix, bytes int64) {
 	o.settleStale()
 	for _, q := range o.turns {
 		n, full := 0, false
-		for ; n < q.ready && sameLog(q.inputs[n].topic, q.inputs[0].topic); n++ {
+		for ; n < q.ready && topicname.Same(q.inputs[n].topic, q.inputs[0].topic); n++ {
 			size := q.inputs[n].Bytes
 			if size > 0 && bytes > 0 && bytes+size > maxBytes {
 				full = true
@@ -176,10 +176,6 @@ func (o *Outbox) Take(maxBytes int64) (prefixes []Prefix, bytes int64) {
 	}
 	return prefixes, bytes
 }
-
-// sameLog compares the Topic strings of polled records. Their addresses differ after a truncation, a
-// recreation or a new assignment, and the consumer may refuse the earlier records but not the later ones.
-func sameLog(a, b string) bool { return unsafe.StringData(a) == unsafe.StringData(b) }
 
 // spareInputs is the capacity that is not worth freeing.
 const spareInputs = 256
