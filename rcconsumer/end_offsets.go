@@ -183,13 +183,9 @@ func (r *endOffsetRefresher) refresh(ctx context.Context, leader int32, targets 
 	r.done(leader, sentAt, cmp.Or(err, firstErr))
 }
 
-const (
-	// verifyPause is the pause after a verification of topic IDs, as a multiple of its
-	// duration. A slow Metadata response delays the ListOffsets requests on its connection.
-	verifyPause = 10
-	// maxVerifyPause bounds the time for which one slow response hides a recreated topic.
-	maxVerifyPause = 30 * time.Second
-)
+// verifyPause is the pause after a verification of topic IDs, as a multiple of its
+// duration. A slow Metadata response delays the ListOffsets requests on its connection.
+const verifyPause = 10
 
 // verifyTopicIDs verifies the topic IDs of targets, unless the leader is slow to do so and no log
 // has shrunk.
@@ -215,7 +211,7 @@ func (r *endOffsetRefresher) verifyTopicIDs(ctx context.Context, leader int32, t
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	l.verifying = false
-	l.verifyAt = began.Add(min(verifyPause*time.Since(began), maxVerifyPause, r.c.cfg.metadataMaxAge))
+	l.verifyAt = began.Add(min(verifyPause*time.Since(began), partition.MaxVerifyPause, r.c.cfg.metadataMaxAge))
 }
 
 // verifyAtLeader tries only the leader, and yields to offset resets if that throttles.

@@ -39,7 +39,7 @@ func TestRandomDistortedResponses(t *testing.T) {
 				sc.logs[0] = drawCompacted(random, sc.logs[0].BytesFrom(0))
 			}
 			var runs rctest.AheadRuns
-			opts := append(sc.options(), rcconsumer.ReplicaFetchBytes(10<<20), rcconsumer.SeparateProcessWithFastLogins(), rcconsumer.WithSlog(slog.New(runs.Handler())))
+			opts := append(sc.options(), rcconsumer.ReplicaFetchBytes(10<<20), rctest.SeparateProcessWithFastLogins(), rcconsumer.WithSlog(slog.New(runs.Handler())))
 			if races || random.IntN(2) == 0 {
 				opts = append(opts, requireMarkers)
 			}
@@ -145,7 +145,7 @@ func TestCatchUpKeepsItsRateOnCompactedAndRebuiltBatches(t *testing.T) {
 						stub.Distort = rctest.Rebuilding(rctest.BaseZero, nil)
 					}
 				})
-				b, c := newBacklog(env, tcp(20*time.Millisecond), requireMarkers, rcconsumer.SeparateProcessWithFastLogins())
+				b, c := newBacklog(env, tcp(20*time.Millisecond), requireMarkers, rctest.SeparateProcessWithFastLogins())
 				requireOffsets(t, c, want)
 				downloads := float64(b.fetched()) / logBytes
 				t.Logf("%.2f downloads in %v", downloads, env.Elapsed())

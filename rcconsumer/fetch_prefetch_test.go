@@ -12,6 +12,7 @@ import (
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
+	"example.com/readcommitted/rcconsumer/internal/testhook"
 )
 
 var nearby = testnet.Shape{RoundTrip: time.Millisecond}
@@ -114,7 +115,7 @@ func TestPrefetchGrowsOnlyForAFastApplicationNearItsBroker(t *testing.T) {
 				env.Stub(test.live)
 				env.Stub(0, rctest.BatchesOf(records, 1, 10_000, batchtest.None)...)
 				opts := append([]kgo.Opt{rcconsumer.GrowingPrefetchBytes(least, most)}, test.opts...)
-				b, c := newBacklog(env, test.link, append(opts, rcconsumer.SeparateProcess())...)
+				b, c := newBacklog(env, test.link, append(opts, rctest.SeparateProcess())...)
 				for b.Total < records {
 					b.Poll(t, c, 1)
 					env.Sleep(test.handler)
@@ -128,7 +129,7 @@ func TestPrefetchGrowsOnlyForAFastApplicationNearItsBroker(t *testing.T) {
 				}
 				require.Equal(t, test.want, largest)
 				env.Sleep(time.Second)
-				require.False(t, rcconsumer.HoldsRanges(c), "an idle consumer has no loan")
+				require.False(t, testhook.HoldsRanges(c), "an idle consumer has no loan")
 			})
 		})
 	}
@@ -150,14 +151,14 @@ func TestGrownPrefetchEnds(t *testing.T) {
 				for p := range int32(3) {
 					env.Stub(p, rctest.BatchesOf(500, 1, 10_000, batchtest.None)...)
 				}
-				b, c := newBacklog(env, nearby, rcconsumer.GrowingPrefetchBytes(400_000, 1_600_000), rcconsumer.SeparateProcess())
+				b, c := newBacklog(env, nearby, rcconsumer.GrowingPrefetchBytes(400_000, 1_600_000), rctest.SeparateProcess())
 				b.readTo(800)
 				env.Sleep(time.Second)
-				require.True(t, rcconsumer.HoldsRanges(c))
+				require.True(t, testhook.HoldsRanges(c))
 				latest := &env.FetchesSince(env.FetchCount() - 1)[0].Req
 				require.Equal(t, latest.MaxBytes/3, latest.Topics[0].Partitions[0].PartitionMaxBytes, "the backlogs share it")
 				end(t, env, c)
-				require.False(t, rcconsumer.HoldsRanges(c))
+				require.False(t, testhook.HoldsRanges(c))
 			})
 		})
 	}

@@ -75,7 +75,7 @@ func TestBatchThatDoesNotFitIsNotDownloadedAgainUntilItDoes(t *testing.T) {
 func TestBacklogTricklesAfterReadAheadHasUsedUpAQuota(t *testing.T) {
 	skipLargeBacklog(t)
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
-		newBulkBroker(env, 1024)
+		rctest.NewBulkBroker(env, 1024)
 		quota := limitFetchRate(env, 10*megabyte)
 		b, _ := newBacklog(env, tcp(20*time.Millisecond))
 		for throttled := false; !throttled; env.Locked(func() { throttled = len(quota.throttles) > 0 }) {

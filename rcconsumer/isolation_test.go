@@ -150,7 +150,7 @@ func TestTransactSessionFollowsAMovedCoordinator(t *testing.T) {
 					c.MoveVirtual(moved, old)
 					began := time.Now()
 					e.RequireCommit()
-					require.Less(t, time.Since(began), isoUsualTime)
+					require.Less(t, time.Since(began), 5*time.Second, "half of the shortest timeout")
 				})
 			})
 		}

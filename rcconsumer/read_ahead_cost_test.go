@@ -98,7 +98,7 @@ func TestConsumersShareTheReadAheadOfTheProcess(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		const count, queued = 8, 5 * rctest.MiB // two ranges wait for polls
 		stubBacklog(env, 1, 600)
-		process := rcconsumer.SeparateProcessWithFastLogins()
+		process := rctest.SeparateProcessWithFastLogins()
 		var consumers []*rcconsumer.Consumer
 		for range count {
 			_, c := newBacklog(env, tcp(20*time.Millisecond), process)
@@ -131,7 +131,7 @@ func TestConsumerThatStopsPollingGivesItsShareBack(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		const count, ordinary = 5, 2 * rctest.MiB
 		stubBacklog(env, 1, 600)
-		process := rcconsumer.SeparateProcess()
+		process := rctest.SeparateProcess()
 		var all []*backlog
 		var consumers []*rcconsumer.Consumer
 		for i := range count {
@@ -145,7 +145,7 @@ func TestConsumerThatStopsPollingGivesItsShareBack(t *testing.T) {
 		require.Greater(t, bufferedBytes(consumers), int64(count*ordinary+8*rctest.MiB))
 		env.Sleep(2 * time.Second)
 		require.Less(t, bufferedBytes(consumers), int64(count*ordinary))
-		env.Sleep(aheadIdleTime)
+		env.Sleep(rctest.AheadIdleTime)
 		for _, b := range all {
 			require.LessOrEqual(t, b.extraConnections(), 0)
 		}
@@ -163,13 +163,13 @@ func TestConsumerThatStopsPollingHasDownloadedOneRound(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
-				broker := newBulkBroker(env, 10_000)
-				process := rcconsumer.SeparateProcess()
+				broker := rctest.NewBulkBroker(env, 10_000)
+				process := rctest.SeparateProcess()
 				for _, records := range []int{2900, 2900, 15_000} {
 					b, _ := newBacklog(env, shape, process)
 					b.readTo(records)
 					env.Sleep(10 * time.Second)
-					require.LessOrEqual(t, b.fetched()-int64(b.Total*len(broker.batch)/bulkBatchRecords), int64(18*rctest.MiB))
+					require.LessOrEqual(t, b.fetched()-int64(b.Total*len(broker.Batch)/rctest.BulkBatchRecords), int64(18*rctest.MiB))
 				}
 			})
 		})

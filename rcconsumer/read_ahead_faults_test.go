@@ -111,7 +111,7 @@ func TestRefusedConnectionsCostOnlySpeed(t *testing.T) {
 					}
 					return link.Dial(ctx, network, address)
 				}
-				c := env.Consumer(rcconsumer.SeparateProcess(), rctest.StartAt(0), kgo.Dialer(dial), kgo.WithLogger(&log), rcconsumer.WithHooks(&errs))
+				c := env.Consumer(rctest.SeparateProcess(), rctest.StartAt(0), kgo.Dialer(dial), kgo.WithLogger(&log), rcconsumer.WithHooks(&errs))
 				b := &backlog{DirectClient: c, t: t}
 				b.readTo(1)
 				stop := watchHealth(c)

@@ -45,27 +45,6 @@ func (l *aheadLog) Log(_ kgo.LogLevel, msg string, keyvals ...any) {
 	}
 }
 
-// dialLog records the times of dials.
-type dialLog struct {
-	mu    sync.Mutex
-	times []time.Time
-}
-
-func (l *dialLog) option(link *testnet.Link) kgo.Opt {
-	return kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
-		l.mu.Lock()
-		l.times = append(l.times, time.Now())
-		l.mu.Unlock()
-		return link.Dial(ctx, network, address)
-	})
-}
-
-func (l *dialLog) all() []time.Time {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return slices.Clone(l.times)
-}
-
 // openOrdinaryConnections waits for the Fetch connection to broker 0, and opens the one for other
 // requests.
 func openOrdinaryConnections(t *testing.T, c *rcconsumer.Consumer) {
@@ -105,7 +84,7 @@ func TestReadAheadKeepsItsConnectionsBetweenBursts(t *testing.T) {
 		require.LessOrEqual(t, b.link.Traffic().Dials, 22, "the connections of the first burst are not kept")
 		require.Less(t, took, time.Second, "one connection needs 3.6 s")
 
-		rctest.RequireEmptyPoll(t, c, aheadIdleTime)
+		rctest.RequireEmptyPoll(t, c, rctest.AheadIdleTime)
 		require.LessOrEqual(t, b.extraConnections(), 0)
 	}, saslCluster...)
 }
@@ -124,7 +103,7 @@ func TestReadAheadClosesItsConnectionsAfterASingleBacklog(t *testing.T) {
 			require.Positive(t, b.extraConnections())
 			rctest.RequireEmptyPoll(t, c, 2*time.Second)
 			require.LessOrEqual(t, b.extraConnections(), 0)
-			rctest.RequireEmptyPoll(t, c, aheadIdleTime)
+			rctest.RequireEmptyPoll(t, c, rctest.AheadIdleTime)
 		}
 	})
 }
@@ -138,7 +117,7 @@ func TestFallbackToAnotherSASLMechanismIsNoFailure(t *testing.T) {
 			resp.SupportedMechanisms = []string{"PLAIN"}
 			return resp, nil, req.(*kmsg.SASLHandshakeRequest).Mechanism != "PLAIN"
 		})
-		newBulkBroker(env, 10_000)
+		rctest.NewBulkBroker(env, 10_000)
 		var log aheadLog
 		unoffered := scram.Auth{User: saslAuth.User, Pass: saslAuth.Pass}.AsSha256Mechanism()
 		b, c := newBacklog(env, tcp(20*time.Millisecond), kgo.SASL(unoffered, saslAuth.AsMechanism()), kgo.WithLogger(&log))
@@ -151,7 +130,7 @@ func TestFallbackToAnotherSASLMechanismIsNoFailure(t *testing.T) {
 
 func TestConsumerThatStopsPollingStopsLoggingIn(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
-		newBulkBroker(env, 10_000)
+		rctest.NewBulkBroker(env, 10_000)
 		b, _ := newBacklog(env, tcp(20*time.Millisecond), saslLogin)
 		b.readTo(2000)
 		dials := b.link.Traffic().Dials
@@ -164,7 +143,7 @@ func TestConsumerThatStopsPollingStopsLoggingIn(t *testing.T) {
 func TestQuickLoginsFollowEachOtherSooner(t *testing.T) {
 	skipLargeBacklog(t)
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
-		newBulkBroker(env, 1024)
+		rctest.NewBulkBroker(env, 1024)
 		b, c := newBacklog(env, tcp(4*time.Millisecond))
 		new(drain).start(t, c)
 		env.Sleep(450 * time.Millisecond)
@@ -186,14 +165,14 @@ func TestConsumersOfAProcessShareARateOfLogins(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 				const consumers = 3
-				newBulkBroker(env, 1024)
+				rctest.NewBulkBroker(env, 1024)
 				link := env.NewLink()
 				link.SetShape(tcp(100 * time.Millisecond))
-				var log dialLog
-				process := rcconsumer.SeparateProcess()
+				var log rctest.DialLog
+				process := rctest.SeparateProcess()
 				var all []*rcconsumer.Consumer
 				for range consumers {
-					c := env.Consumer(process, rctest.StartAt(0), log.option(link), test.login)
+					c := env.Consumer(process, rctest.StartAt(0), log.Option(link), test.login)
 					openOrdinaryConnections(t, c)
 					all = append(all, c)
 				}
@@ -201,7 +180,7 @@ func TestConsumersOfAProcessShareARateOfLogins(t *testing.T) {
 					new(drain).start(t, c)
 				}
 				env.Sleep(10 * time.Second)
-				dials := log.all()
+				dials := log.All()
 				require.Greater(t, len(dials), consumers*ordinaryConnections+6)
 				for i := consumers * ordinaryConnections; i < len(dials); i++ {
 					require.GreaterOrEqual(t, dials[i].Sub(dials[i-1]), test.interval)
@@ -237,11 +216,11 @@ func TestReadAheadStaysWithinALimitOnLogins(t *testing.T) {
 	skipLargeBacklog(t)
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		const consumers = 5
-		newBulkBroker(env, 1024)
+		rctest.NewBulkBroker(env, 1024)
 		refused := limitLogins(env, 4)
 		link := env.NewLink()
 		link.SetShape(tcp(100 * time.Millisecond))
-		process := rcconsumer.SeparateProcess()
+		process := rctest.SeparateProcess()
 		var all [consumers]drain
 		for i := range all {
 			all[i].start(t, env.Consumer(process, rctest.StartAt(0), link.Option(), saslLogin))
@@ -380,9 +359,9 @@ func TestReadAheadGivesWayToOtherConnections(t *testing.T) {
 				}
 				t.Run(fmt.Sprintf("%s/refuses=%t/room=%d", name, refuses, room), func(t *testing.T) {
 					rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
-						newBulkBroker(env, 1024)
+						rctest.NewBulkBroker(env, 1024)
 						listener := newLimitedListener(env, room, refuses)
-						s := setup{env: env, process: rcconsumer.SeparateProcess(), dialer: kgo.Dialer(listener.dial)}
+						s := setup{env: env, process: rctest.SeparateProcess(), dialer: kgo.Dialer(listener.dial)}
 						var (
 							log aheadLog
 							d   drain
@@ -417,7 +396,7 @@ func TestDeadBrokerDoesNotStopTheReadAheadFromAnother(t *testing.T) {
 		env.Stub(1)
 		link := env.NewLink()
 		link.SetShape(tcp(100 * time.Millisecond))
-		c := env.Consumer(rcconsumer.SeparateProcess(), kgo.ConsumeTopics(rctest.Topic), link.Option())
+		c := env.Consumer(rctest.SeparateProcess(), kgo.ConsumeTopics(rctest.Topic), link.Option())
 		b := &backlog{DirectClient: c, t: t, link: link}
 		b.readTo(100)
 		link.Disconnect(env.ListenAddrs()[1])
@@ -444,7 +423,7 @@ func TestExtraConnectionsGetTheContext(t *testing.T) {
 func TestFailingExtraLoginsAreRareAndLoggedOnce(t *testing.T) {
 	skipLargeBacklog(t)
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
-		newBulkBroker(env, 1024)
+		rctest.NewBulkBroker(env, 1024)
 		var (
 			expired  atomic.Bool
 			failures atomic.Int32
@@ -473,7 +452,7 @@ func TestFailingExtraLoginsAreRareAndLoggedOnce(t *testing.T) {
 func TestReadAheadAdaptsToSlowerLogins(t *testing.T) {
 	skipLargeBacklog(t)
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
-		newBulkBroker(env, 1024)
+		rctest.NewBulkBroker(env, 1024)
 		var delay atomic.Int64
 		login := plain.Plain(func(ctx context.Context) (plain.Auth, error) {
 			select {

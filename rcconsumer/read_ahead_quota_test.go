@@ -8,7 +8,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
@@ -76,14 +75,14 @@ func TestReadAheadStaysBelowAQuotaAfterTheFirstThrottle(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
-				newBulkBroker(env, recordBytes)
+				rctest.NewBulkBroker(env, recordBytes)
 				quota := limitFetchRate(env, test.quota)
 				throttles := func() (n int) {
 					env.Locked(func() { n = len(quota.throttles) })
 					return n
 				}
 				var log aheadLog
-				process := rcconsumer.SeparateProcess()
+				process := rctest.SeparateProcess()
 				b, c := newBacklog(env, tcp(100*time.Millisecond), process, kgo.WithLogger(&log))
 				readFor := func(d time.Duration) (rate float64, longest time.Duration) {
 					began, before := time.Now(), b.Total
@@ -123,9 +122,9 @@ func TestConsumersUnderAQuotaAreNoSlowerThanWithoutReadAhead(t *testing.T) {
 	for name, delay := range map[string]time.Duration{"together": 0, "the others start later": 40 * time.Second} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
-				newBulkBroker(env, recordBytes)
+				rctest.NewBulkBroker(env, recordBytes)
 				limitFetchRate(env, 6*megabyte)
-				process := rcconsumer.SeparateProcess()
+				process := rctest.SeparateProcess()
 				all := make([]drain, 4)
 				for i := range all {
 					b, _ := newBacklog(env, tcp(100*time.Millisecond), process)
@@ -152,7 +151,7 @@ func TestConsumersUnderAQuotaAreNoSlowerThanWithoutReadAhead(t *testing.T) {
 func TestSingleThrottleCostsLittle(t *testing.T) {
 	skipLargeBacklog(t)
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
-		newBulkBroker(env, 1024)
+		rctest.NewBulkBroker(env, 1024)
 		b, _ := newBacklog(env, tcp(100*time.Millisecond))
 		b.readTo(10_000)
 		env.Update(func() {

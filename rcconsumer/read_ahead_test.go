@@ -25,8 +25,6 @@ const (
 	// ordinaryConnections is what a direct consumer opens to one broker: to the seed, for Fetch,
 	// and for other requests.
 	ordinaryConnections = 3
-	// aheadIdleTime is how long an unused extra connection stays open.
-	aheadIdleTime = 30 * time.Second
 )
 
 // tcp is a link with the window of a default broker.
@@ -56,7 +54,7 @@ func stubBacklog(env *rctest.Env, partitions int32, records int64) {
 func newBacklog(env *rctest.Env, shape testnet.Shape, opts ...kgo.Opt) (*backlog, *rcconsumer.Consumer) {
 	b := &backlog{t: env.T, link: env.NewLink()}
 	b.link.SetShape(shape)
-	c := env.Consumer(append([]kgo.Opt{rcconsumer.SeparateProcess(), kgo.ConsumeTopics(rctest.Topic), b.link.Option()}, opts...)...)
+	c := env.Consumer(append([]kgo.Opt{rctest.SeparateProcess(), kgo.ConsumeTopics(rctest.Topic), b.link.Option()}, opts...)...)
 	b.DirectClient = c
 	return b, c
 }
@@ -128,7 +126,7 @@ func TestReadAheadCatchesUpFasterThanKgo(t *testing.T) {
 				rctest.RequireEmptyPoll(t, c, time.Second)
 				require.Zero(t, c.BufferedFetchBytes())
 				require.True(t, rctest.Position(c).CaughtUp())
-				rctest.RequireEmptyPoll(t, c, aheadIdleTime)
+				rctest.RequireEmptyPoll(t, c, rctest.AheadIdleTime)
 				require.LessOrEqual(t, b.extraConnections(), 0, "after the backlog")
 			})
 		})
@@ -270,7 +268,7 @@ func TestReadAheadStaysOff(t *testing.T) {
 func TestFastNearbyBrokerGetsNoExtraConnections(t *testing.T) {
 	skipLargeBacklog(t)
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
-		newBulkBroker(env, 1024)
+		rctest.NewBulkBroker(env, 1024)
 		b, c := newBacklog(env, nearby)
 		new(drain).start(t, c)
 		env.Sleep(150 * time.Millisecond)

@@ -17,6 +17,7 @@ import (
 
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
@@ -300,7 +301,7 @@ func TestFetchByNameWaitsForTopicIDConfirmation(t *testing.T) {
 
 func TestOneSlowMetadataResponseDoesNotHideARecreationForLong(t *testing.T) {
 	// A log that has shrunk ends the pause after the slow response.
-	for records, limit := range map[int]time.Duration{15: rcconsumer.MaxVerifyPause + 10*time.Second, 5: 10 * time.Second} {
+	for records, limit := range map[int]time.Duration{15: partition.MaxVerifyPause + 10*time.Second, 5: 10 * time.Second} {
 		t.Run(strconv.Itoa(records), func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				env.Produce(rctest.Topic, 0, rctest.Values(10)...)

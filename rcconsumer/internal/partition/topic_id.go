@@ -9,6 +9,10 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/txncommit"
 )
 
+// MaxVerifyPause is the longest pause after a slow verification of topic IDs. It bounds the time for which
+// one slow response hides a recreated topic.
+const MaxVerifyPause = 30 * time.Second
+
 // ObserveTopicID compares a topic ID from Metadata with the partition's. Without a group, the
 // partition starts over if the topic was recreated. In a group, the caller must then close it.
 func (p *State) ObserveTopicID(id topicid.ID) topicid.Verdict {

@@ -3,7 +3,17 @@ package rctest
 import (
 	"context"
 	"log/slog"
+	"net"
+	"slices"
+	"sync"
 	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/testkit/testnet"
+	"example.com/readcommitted/rcconsumer/internal/neighbour"
+	"example.com/readcommitted/rcconsumer/internal/testhook"
 )
 
 // AheadRuns counts the runs of read-ahead that have ended, from the log of consumers. The zero
@@ -41,4 +51,40 @@ func (h aheadHandler) Handle(_ context.Context, r slog.Record) error {
 		}
 	}
 	return nil
+}
+
+// AheadIdleTime is how long an unused extra connection stays open.
+const AheadIdleTime = 30 * time.Second
+
+// SeparateProcess returns an option for consumers that share the memory, logins and quotas of
+// read-ahead only with each other, and not with those of parallel tests.
+func SeparateProcess() kgo.Opt { return testhook.InProcess(new(neighbour.Process)) }
+
+// SeparateProcessWithFastLogins is SeparateProcess for backlogs that would end before the
+// connections have opened.
+func SeparateProcessWithFastLogins() kgo.Opt {
+	return testhook.InProcess(&neighbour.Process{LoginInterval: time.Millisecond})
+}
+
+// DialLog records the times of dials.
+type DialLog struct {
+	mu    sync.Mutex
+	times []time.Time
+}
+
+// Option connects a client through the link.
+func (l *DialLog) Option(link *testnet.Link) kgo.Opt {
+	return kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
+		l.mu.Lock()
+		l.times = append(l.times, time.Now())
+		l.mu.Unlock()
+		return link.Dial(ctx, network, address)
+	})
+}
+
+// All returns the times so far.
+func (l *DialLog) All() []time.Time {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Clone(l.times)
 }

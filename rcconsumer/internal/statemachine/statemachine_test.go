@@ -1,4 +1,4 @@
-package rcconsumer_test
+package statemachine
 
 import (
 	"flag"
@@ -59,7 +59,7 @@ const (
 // kgo's synctests build tag lets faults reach the group protocol as well; see
 // smConfig.sparesGroupProtocol. For a longer run:
 //
-//	go test -tags synctests ./rcconsumer -run TestStateMachine -statemachine-cases 5000 -statemachine-seed 0
+//	go test -tags synctests ./rcconsumer/internal/statemachine -statemachine-cases 5000 -statemachine-seed 0
 func TestStateMachine(t *testing.T) {
 	smChooseSeed(t)
 	if *smCases == 0 {

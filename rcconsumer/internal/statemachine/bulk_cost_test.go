@@ -1,4 +1,4 @@
-package rcconsumer_test
+package statemachine
 
 import (
 	"time"
@@ -22,7 +22,7 @@ const (
 
 func (m *bulkMachine) checkCost() {
 	traffic := m.link.Traffic()
-	delivered := m.delivered * int64(len(m.broker.batch)) / bulkBatchRecords
+	delivered := m.delivered * int64(len(m.broker.Batch)) / rctest.BulkBatchRecords
 	limit := int64((1+bulkOverlapShare)*float64(delivered)) + bulkWindowBytes + m.seeks*bulkBytesPerRetry
 	if traffic.ResponseBytes > limit {
 		m.fail("cost: too many bytes were fetched", "%d KiB were delivered, the limit is %d KiB", delivered>>10, limit>>10)
@@ -30,7 +30,7 @@ func (m *bulkMachine) checkCost() {
 	if traffic.MaxOpen > bulkOrdinaryConnections+bulkExtraConnections {
 		m.fail("cost: too many connections", "%d were open at once", traffic.MaxOpen)
 	}
-	if n := mostPerMinute(m.dials.all()); n > bulkOrdinaryConnections+smLoginsPerConnection*bulkExtraConnections {
+	if n := mostPerMinute(m.dials.All()); n > bulkOrdinaryConnections+smLoginsPerConnection*bulkExtraConnections {
 		m.fail("cost: too many logins", "%d in a minute", n)
 	}
 }
@@ -71,7 +71,7 @@ func (m *bulkMachine) writeLive(records int, work time.Duration) {
 	}
 	m.addTrace("a live record is written")
 	offset, began := m.live, time.Now()
-	m.broker.writeLive(offset)
+	m.broker.WriteLive(offset)
 	m.poll(records)
 	for m.violation == "" && m.live == offset && time.Since(began) < smStallTime {
 		time.Sleep(work)
@@ -94,7 +94,7 @@ func (m *bulkMachine) readInBursts(n int) {
 // stopPolling requires that an application which takes nothing loses its extra connections.
 func (m *bulkMachine) stopPolling(int) {
 	m.addTrace("the application stops polling")
-	time.Sleep(smRecoveryTime + aheadIdleTime)
+	time.Sleep(smRecoveryTime + rctest.AheadIdleTime)
 	if open := m.link.Traffic().Open; open > bulkOrdinaryConnections {
 		m.fail("cost: an idle consumer keeps its connections", "%d are open", open)
 	}

@@ -1,4 +1,4 @@
-package rcconsumer_test
+package statemachine
 
 import (
 	"fmt"
@@ -9,6 +9,7 @@ import (
 
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
+	"example.com/readcommitted/rcconsumer/internal/testhook"
 )
 
 const (
@@ -127,7 +128,7 @@ func (m *smMachine) checkStalls() {
 		for p := range int32(smPartitions) {
 			state, log := &c.partitions[p], m.log(p)
 			pos, assigned := c.Position(rctest.Topic, p)
-			fetched := rcconsumer.FetchOffset(c.Consumer, rctest.Topic, p)
+			fetched := testhook.FetchOffset(c.Consumer, rctest.Topic, p)
 			switch {
 			case !assigned || state.paused || log.records(pos.Next, log.lso()) == 0 || len(c.Health().Reasons) > 0:
 				state.waitingSince = time.Time{}
@@ -167,7 +168,7 @@ func (m *smMachine) checkIdle() {
 	}
 	m.checkTraffic("economy: too much idle traffic", smIdleBudget, time.Since(began))
 	m.checkHealthy("truth: a caught-up consumer has a Health reason")
-	m.checkReadAheadEnded("cost: read-ahead outlasts the backlog", aheadIdleTime+time.Second)
+	m.checkReadAheadEnded("cost: read-ahead outlasts the backlog", rctest.AheadIdleTime+time.Second)
 	for _, c := range m.members {
 		m.endLookups(c)
 	}

@@ -1,4 +1,4 @@
-package rcconsumer_test
+package statemachine
 
 import (
 	"time"
@@ -27,14 +27,14 @@ func (m *bulkMachine) truncateUnderCache(n int) {
 // epoch to validate, so only the seek keeps the lost log from being delivered.
 func (m *bulkMachine) truncateAfterSeek(n int) {
 	m.fillCache()
-	paused := map[string][]int32{rctest.Topic: {bulkBacklog}}
+	paused := map[string][]int32{rctest.Topic: {rctest.BulkBacklog}}
 	m.consumer.PauseFetchPartitions(paused)
 	m.seek(m.next + 3*m.rangeRecords)
 	m.electLeader(n)
 	m.refreshMetadata()
 	m.consumer.ResumeFetchPartitions(paused)
 	m.poll(1)
-	if want := m.broker.history.epochAt(m.next - 1); m.lastEpoch != want {
+	if want := m.broker.History.EpochAt(m.next - 1); m.lastEpoch != want {
 		m.fail("a record of a lost log was delivered after a seek", "epoch %d instead of %d", m.lastEpoch, want)
 	}
 	m.reachNewLog()
@@ -51,8 +51,8 @@ func (m *bulkMachine) refreshMetadata() {
 }
 
 func (m *bulkMachine) reachNewLog() {
-	history := m.broker.history
-	for limit := m.delivered + 50*m.rangeRecords; m.violation == "" && m.lastEpoch != history.epoch(); {
+	history := m.broker.History
+	for limit := m.delivered + 50*m.rangeRecords; m.violation == "" && m.lastEpoch != history.Epoch(); {
 		m.poll(0)
 		if m.delivered > limit {
 			m.fail("progress: the new log is not delivered", "the last record has epoch %d", m.lastEpoch)
@@ -70,7 +70,7 @@ func (m *bulkMachine) truncateTwice(n int) {
 // electLeader rewrites the log from an offset between two ranges before the position and seven
 // after it.
 func (m *bulkMachine) electLeader(n int) {
-	offset := max(bulkBatchRecords, m.next+int64(n%36-8)*m.rangeRecords/4)
+	offset := max(rctest.BulkBatchRecords, m.next+int64(n%36-8)*m.rangeRecords/4)
 	m.addTrace("the log is truncated at %d", offset)
-	m.broker.truncate(offset)
+	m.broker.Truncate(offset)
 }

@@ -1,4 +1,4 @@
-package rcconsumer_test
+package statemachine
 
 import (
 	"context"
@@ -41,7 +41,7 @@ var (
 		recordBytes:  1024,
 		rangeRecords: 2048,
 		bandwidth:    10_000_000,
-		process:      rcconsumer.SeparateProcess,
+		process:      rctest.SeparateProcess,
 		actions: []func(*bulkMachine, int){
 			(*bulkMachine).retry,
 			(*bulkMachine).writeLiveToFastHandler,
@@ -54,7 +54,7 @@ var (
 		recordBytes:  16,
 		rangeRecords: 64,
 		bandwidth:    200_000,
-		process:      rcconsumer.SeparateProcessWithFastLogins,
+		process:      rctest.SeparateProcessWithFastLogins,
 		options:      []kgo.Opt{kgo.FetchMaxPartitionBytes(1800), rcconsumer.ReadAheadConnections(4)},
 		actions: []func(*bulkMachine, int){
 			(*bulkMachine).truncate,
@@ -71,9 +71,9 @@ type bulkStep struct{ action, n int }
 type bulkMachine struct {
 	bulkKind
 	env      *rctest.Env
-	broker   *bulkBroker
+	broker   *rctest.BulkBroker
 	link     *testnet.Link
-	dials    dialLog
+	dials    rctest.DialLog
 	shape    testnet.Shape
 	consumer *rcconsumer.Consumer
 
@@ -122,9 +122,9 @@ func (k bulkKind) check(t *testing.T, cases int) {
 }
 
 func (k bulkKind) run(env *rctest.Env, shape testnet.Shape, steps []bulkStep, runs *rctest.AheadRuns) *bulkMachine {
-	m := &bulkMachine{bulkKind: k, env: env, broker: newBulkBroker(env, k.recordBytes), link: env.NewLink(), shape: shape, lastEpoch: -1}
+	m := &bulkMachine{bulkKind: k, env: env, broker: rctest.NewBulkBroker(env, k.recordBytes), link: env.NewLink(), shape: shape, lastEpoch: -1}
 	m.link.SetShape(shape)
-	opts := []kgo.Opt{m.dials.option(m.link), kgo.ConsumeTopics(rctest.Topic), k.process(), rcconsumer.WithSlog(slog.New(runs.Handler()))}
+	opts := []kgo.Opt{m.dials.Option(m.link), kgo.ConsumeTopics(rctest.Topic), k.process(), rcconsumer.WithSlog(slog.New(runs.Handler()))}
 	m.consumer = env.Consumer(append(opts, k.options...)...)
 	for _, s := range steps {
 		time.Sleep(time.Duration(min(1, s.n%7)) * 45 * time.Second) // a setback of read-ahead is mostly over
@@ -155,7 +155,7 @@ func (m *bulkMachine) poll(n int) {
 	ctx, cancel := context.WithTimeout(m.env.T.Context(), smStallTime)
 	defer cancel()
 	m.consumer.PollRecords(ctx, n).EachPartition(func(p kgo.FetchTopicPartition) {
-		if p.Partition == bulkLive {
+		if p.Partition == rctest.BulkLive {
 			m.live += int64(len(p.Records))
 		} else {
 			p.EachRecord(m.checkDelivery)
@@ -169,10 +169,10 @@ func (m *bulkMachine) poll(n int) {
 // checkDelivery requires that a record followed the previous one in the log of its leader. So
 // the records of a lost log cannot be joined to those of the new one without a reset.
 func (m *bulkMachine) checkDelivery(r *kgo.Record) {
-	switch log := m.broker.history[:r.LeaderEpoch+1]; {
+	switch log := m.broker.History[:r.LeaderEpoch+1]; {
 	case r.Offset != m.next:
 		m.fail("a record was delivered out of order", "offset %d", r.Offset)
-	case m.lastEpoch >= 0 && m.lastEpoch != log.epochAt(r.Offset-1):
+	case m.lastEpoch >= 0 && m.lastEpoch != log.EpochAt(r.Offset-1):
 		m.fail("a truncation was not reported", "epoch %d follows epoch %d", r.LeaderEpoch, m.lastEpoch)
 	}
 	m.next = r.Offset + 1
@@ -183,7 +183,7 @@ func (m *bulkMachine) checkDelivery(r *kgo.Record) {
 // checkError accepts only the report of a truncation that has lost delivered records.
 func (m *bulkMachine) checkError(err error) {
 	lost, ok := errors.AsType[*kgo.ErrDataLoss](err)
-	if !ok || m.broker.history.epoch() == 0 || lost.ResetTo > m.next {
+	if !ok || m.broker.History.Epoch() == 0 || lost.ResetTo > m.next {
 		m.fail("a poll failed without a cause", "%v", err)
 		return
 	}

@@ -1,4 +1,4 @@
-package rcconsumer_test
+package statemachine
 
 import (
 	"fmt"
@@ -12,6 +12,7 @@ import (
 
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
+	"example.com/readcommitted/rcconsumer/internal/testhook"
 )
 
 // Group kinds that need special handling; the others are keys of BalancerOpts.
@@ -191,7 +192,7 @@ func (c smConfig) consumerOptions(name string) []kgo.Opt {
 	}
 	add(c.padding > 0, kgo.ConsumeTopics(rctest.Topic, smPaddingTopic))
 	add(c.bufferBytes > 0, rcconsumer.BufferBytes(c.bufferBytes))
-	add(c.prefetch, rcconsumer.TinyPrefetch(300))
+	add(c.prefetch, testhook.TinyPrefetch(300))
 	add(c.requireMarkers, rcconsumer.RequireMarkers())
 	add(c.reuse, rcconsumer.ReuseRecords())
 	add(c.maxFetches >= 0, kgo.MaxConcurrentFetches(c.maxFetches))

@@ -1,6 +1,6 @@
 //go:build synctests
 
-package rcconsumer_test
+package statemachine
 
 // smDurableLocks is true, because the synctests tag builds kgo's mutexes on channels.
 const smDurableLocks = true

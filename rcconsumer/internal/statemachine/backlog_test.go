@@ -1,4 +1,4 @@
-package rcconsumer_test
+package statemachine
 
 import (
 	"fmt"

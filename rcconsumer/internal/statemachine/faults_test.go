@@ -1,4 +1,4 @@
-package rcconsumer_test
+package statemachine
 
 import (
 	"fmt"
@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
@@ -51,7 +51,7 @@ func (m *smMachine) slowMetadata(s smStep) {
 	m.startFault(s, "Metadata is slow", &m.link.faults.slowMetadataUntil)
 	m.member(s).Kgo().ForceMetadataRefresh()
 	if m.config.byName { // only Metadata reveals a recreation, and a slow response postpones the next check
-		if until := m.link.currentFaults().slowMetadataUntil.Add(rcconsumer.MaxVerifyPause + smRecoveryTime); until.After(m.unwatchedUntil) {
+		if until := m.link.currentFaults().slowMetadataUntil.Add(partition.MaxVerifyPause + smRecoveryTime); until.After(m.unwatchedUntil) {
 			m.unwatchedUntil = until
 		}
 	}

@@ -1,4 +1,4 @@
-package rcconsumer_test
+package statemachine
 
 import (
 	"fmt"
@@ -11,6 +11,7 @@ import (
 	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
+	"example.com/readcommitted/rcconsumer/internal/testhook"
 )
 
 // smMachine runs one sequence against the cluster and the model.
@@ -49,7 +50,7 @@ type smMachine struct {
 func smRun(env *rctest.Env, config smConfig, steps []smStep, settle func()) *smMachine {
 	m := &smMachine{
 		env: env, config: config, settle: settle, logs: []*[smPartitions]smLog{{}},
-		process: rcconsumer.SeparateProcessWithFastLogins(), duringRun: make(map[string]bool),
+		process: rctest.SeparateProcessWithFastLogins(), duringRun: make(map[string]bool),
 		cluster: kafkatest.Attach(env.T, env.Cluster, env.Options()...),
 		link: &smLink{
 			env: env, config: config, changed: make(chan struct{}), batchBytes: make(map[smBatchKey]int),
@@ -141,7 +142,7 @@ func (m *smMachine) grouped() bool              { return m.config.group != smNoG
 // holdsRanges reports whether a member has a range in flight or cached.
 func (m *smMachine) holdsRanges() bool {
 	m.settle()
-	return m.config.readsAhead() && rcconsumer.HoldsRanges(m.members[0].Consumer)
+	return m.config.readsAhead() && testhook.HoldsRanges(m.members[0].Consumer)
 }
 
 // scaled shortens a duration on the real clock.
@@ -327,7 +328,7 @@ func (m *smMachine) furthestPosition(p int32) (furthest int64) {
 
 func (m *smMachine) furthestFetch(p int32) (furthest int64) {
 	for _, c := range m.members {
-		furthest = max(furthest, rcconsumer.FetchOffset(c.Consumer, rctest.Topic, p))
+		furthest = max(furthest, testhook.FetchOffset(c.Consumer, rctest.Topic, p))
 	}
 	return furthest
 }

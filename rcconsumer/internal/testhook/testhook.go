@@ -1,0 +1,23 @@
+// Package testhook gives the tests of other packages a consumer's private state and options. Package rcconsumer sets its functions.
+package testhook
+
+import (
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/neighbour"
+)
+
+// Consumer is an *rcconsumer.Consumer, which this package cannot import.
+type Consumer interface{ AllowRebalance() }
+
+var (
+	// FetchOffset returns a partition's fetch offset, or -1 if it is not assigned.
+	FetchOffset func(c Consumer, topic string, id int32) int64
+	// HoldsRanges reports whether a consumer that shares c's read-ahead memory has a range in flight
+	// or cached. Call it only while all of them are blocked.
+	HoldsRanges func(c Consumer) bool
+	// InProcess returns an option that replaces the process-wide state of read-ahead, with memory of its own.
+	InProcess func(*neighbour.Process) kgo.Opt
+	// TinyPrefetch is PrefetchBytes with responses of n bytes, for small logs.
+	TinyPrefetch func(n int64) kgo.Opt
+)

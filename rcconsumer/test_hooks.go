@@ -1,0 +1,41 @@
+package rcconsumer
+
+import (
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/neighbour"
+	"example.com/readcommitted/rcconsumer/internal/readahead"
+	"example.com/readcommitted/rcconsumer/internal/testhook"
+)
+
+func init() {
+	testhook.FetchOffset = func(c testhook.Consumer, topic string, id int32) int64 {
+		if p := c.(*Consumer).partition(topic, id); p != nil {
+			return p.Health().Offset
+		}
+		return -1
+	}
+	testhook.HoldsRanges = func(c testhook.Consumer) bool {
+		pool := c.(*Consumer).cfg.aheadPool
+		if !pool.Acquire(processAheadBytes) {
+			return true
+		}
+		pool.Release(processAheadBytes)
+		return false
+	}
+	testhook.InProcess = func(process *neighbour.Process) kgo.Opt {
+		pool := readahead.NewPool(processAheadBytes)
+		return option{Opt: kgo.WithHooks(), apply: func(o *ownOptions) error {
+			o.aheadPool = pool
+			o.process = process
+			return nil
+		}}
+	}
+	testhook.TinyPrefetch = func(n int64) kgo.Opt {
+		return option{Opt: kgo.WithHooks(), apply: func(o *ownOptions) error {
+			o.prefetchBytes = 1
+			o.prefetchFloor = n
+			return nil
+		}}
+	}
+}
