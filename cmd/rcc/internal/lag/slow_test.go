@@ -2,7 +2,6 @@ package lag
 
 import (
 	"context"
-	"net"
 	"strings"
 	"sync"
 	"testing"
@@ -17,20 +16,10 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 )
 
 var withOffsetsTopic = kafkatest.Config{Fake: []kfake.Opt{kfake.SeedTopics(3, leader.OffsetsTopic)}}
-
-// slowConn delays each request, one at a time, as a slow broker does.
-type slowConn struct {
-	net.Conn
-	delay time.Duration
-}
-
-func (c slowConn) Write(p []byte) (int, error) {
-	time.Sleep(c.delay)
-	return c.Conn.Write(p)
-}
 
 func TestSlowBrokerGivesAllRows(t *testing.T) {
 	for delay, timeout := range map[time.Duration]time.Duration{
@@ -40,10 +29,9 @@ func TestSlowBrokerGivesAllRows(t *testing.T) {
 	} {
 		kafkatest.Virtual(t, withOffsetsTopic, func(t *testing.T, c *kafkatest.Cluster) {
 			topic := behind(t, c, 1)
-			client := c.Client(t, kgo.RequestTimeoutOverhead(timeout), kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
-				conn, err := c.Dial(ctx, network, address)
-				return slowConn{conn, delay}, err
-			}))
+			link := testnet.NewLink(c.Dial)
+			link.SetShape(testnet.Shape{RoundTrip: delay})
+			client := c.Client(t, kgo.RequestTimeoutOverhead(timeout), link.Option())
 			r := measure(t.Context(), client, options{Selection: Selection{Topics: []string{topic}, Classify: 100}, limits: noLimits})
 			require.Equal(t, cli.ExitOK, r.exitCode(), "%s: %s", delay, r.text(nil))
 			require.Equal(t, "billing", r.Rows[0].Group)
