@@ -20,6 +20,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 )
 
 var billing = options{Selection: Selection{Groups: []string{"billing"}, Classify: 100}, limits: noLimits}
@@ -245,19 +246,16 @@ func TestWatchOutlastsADeadBroker(t *testing.T) {
 		topic, alive := behind(t, c, 2), c.Fake().CoordinatorFor("billing")
 		require.NoError(t, c.Fake().MoveTopicPartition(topic, 0, alive))
 		require.NoError(t, c.Fake().MoveTopicPartition(topic, 1, 1-alive))
-		var restarted atomic.Bool
-		client := c.Client(t, kgo.SeedBrokers(c.Addrs()[alive]), kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
-			if address != c.Addrs()[alive] && !restarted.Load() {
-				return nil, &net.OpError{Op: "dial", Err: errors.New("broker is down")}
-			}
-			return c.Dial(ctx, network, address)
-		}))
+		link := testnet.NewLink(c.Dial)
+		link.Disconnect(c.Addrs()[1-alive])
+		client := c.Client(t, kgo.SeedBrokers(c.Addrs()[alive]), link.Option())
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		var frames []string
 		a := cli.NewApp(nil, writerFunc(func(frame string) {
 			frames = append(frames, frame)
-			if restarted.Swap(true) {
+			link.Restore()
+			if len(frames) > 1 {
 				cancel()
 			}
 		}), nil)
