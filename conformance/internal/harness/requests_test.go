@@ -1,17 +1,12 @@
 package harness_test
 
 import (
-	"context"
-	"encoding/binary"
 	"errors"
-	"net"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/conformance/internal/harness"
@@ -19,6 +14,7 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 	"example.com/readcommitted/conformance/internal/mutant"
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 )
 
 // editFirstResponse returns a fault that modifies only the first response of an
@@ -345,43 +341,14 @@ func TestDuplicateMarkersAreTolerated(t *testing.T) {
 	}
 }
 
-// disconnectingConn closes itself after sending a request with the given API
-// key, if any disconnects remain.
-type disconnectingConn struct {
-	net.Conn
-	key       kmsg.Key
-	remaining *atomic.Int64
-}
-
-func (c disconnectingConn) Write(b []byte) (int, error) {
-	n, err := c.Conn.Write(b)
-	if len(b) >= 6 && binary.BigEndian.Uint16(b[4:]) == uint16(c.key) && c.remaining.Add(-1) >= 0 { //nolint:gosec // keys are small
-		_ = c.Close()
-	}
-	return n, err
-}
-
-// disconnectingDialer returns a dialer whose connections close after sending a
-// request with the given API key, up to remaining times in total.
-func disconnectingDialer(c *kafkatest.Cluster, key kmsg.Key, remaining *atomic.Int64) func(context.Context, string, string) (net.Conn, error) {
-	return func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := c.Dial(ctx, network, address)
-		if err != nil {
-			return nil, err
-		}
-		return disconnectingConn{conn, key, remaining}, nil
-	}
-}
-
-// runWithEndTxnDisconnects runs a scenario body. The body sets the counter to
-// the number of EndTxn requests that should lose their connection.
-func runWithEndTxnDisconnects(t *testing.T, body func(t *harness.T, remaining *atomic.Int64)) (result harness.Result) {
+// runWithLink runs a scenario body whose connections go through the link.
+func runWithLink(t *testing.T, body func(t *harness.T, link *testnet.Link)) (result harness.Result) {
 	t.Helper()
-	var remaining atomic.Int64
 	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		link := testnet.NewLink(c.Dial)
 		result = harnesstest.Run(t.Context(), t, c, func(config *harness.Options) {
-			config.ClientOpts = append(config.ClientOpts, kgo.Dialer(disconnectingDialer(c, kmsg.EndTxn, &remaining)))
-		}, harnesstest.NewCase(func(t *harness.T) { body(t, &remaining) })).Results[0]
+			config.ClientOpts = append(config.ClientOpts, link.Option())
+		}, harnesstest.NewCase(func(t *harness.T) { body(t, link) })).Results[0]
 	})
 	return result
 }
@@ -391,7 +358,7 @@ func TestRequestIsRetriedAfterDisconnect(t *testing.T) {
 	t.Parallel()
 	for _, k := range []struct {
 		name        string
-		disconnects int64
+		disconnects int32
 		want        harness.Outcome
 	}{
 		{"never", 0, harness.Pass},
@@ -400,14 +367,14 @@ func TestRequestIsRetriedAfterDisconnect(t *testing.T) {
 	} {
 		t.Run(k.name, func(t *testing.T) {
 			t.Parallel()
-			r := runWithEndTxnDisconnects(t, func(t *harness.T, remaining *atomic.Int64) {
+			r := runWithLink(t, func(t *harness.T, link *testnet.Link) {
 				p, w := t.NewPartition(), t.NewProducer()
 				w.Write(p, 1)
 				w.Fence()
 				t.Precondition(true, "")
-				remaining.Store(k.disconnects)
+				link.Lose(k.disconnects, kmsg.EndTxn)
 				t.WantRejected(p, "EndTxn of a fenced producer", w.TryEndTxn(true), harness.FencedEndTxnErrors)
-				remaining.Store(0)
+				link.SetRule(nil)
 			})
 			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 		})
@@ -417,14 +384,14 @@ func TestRequestIsRetriedAfterDisconnect(t *testing.T) {
 // A repeated EndTxn that gets no response is not treated as rejected.
 func TestEndTxnWithoutResponseIsInconclusive(t *testing.T) {
 	t.Parallel()
-	r := runWithEndTxnDisconnects(t, func(t *harness.T, remaining *atomic.Int64) {
+	r := runWithLink(t, func(t *harness.T, link *testnet.Link) {
 		p, w := t.NewPartition(), t.NewProducer()
 		w.Write(p, 1)
 		same := w.EndTxnRequest(true)
 		w.Commit()
 		t.Precondition(true, "")
-		remaining.Store(1000)
-		defer remaining.Store(0)
+		link.Lose(1000, kmsg.EndTxn)
+		defer link.SetRule(nil)
 		w.SendEndTxn(same)
 	})
 	require.Equal(t, harness.Inconclusive, r.Outcome, harnesstest.FormatFindings(r))
