@@ -2,6 +2,7 @@ package rcconsumer_test
 
 import (
 	"context"
+	"net"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -41,6 +42,33 @@ func TestClientFromSessionOptsIsIndependent(t *testing.T) {
 		second.Close()
 		e.Copy("abc")
 		e.RequireCommit()
+	})
+}
+
+// fetchMeter has connection and fetch hooks, as metrics plugins do.
+type fetchMeter struct{ batches, buffered, polled atomic.Int64 }
+
+func (*fetchMeter) OnBrokerDisconnect(kgo.BrokerMetadata, net.Conn) {}
+func (m *fetchMeter) OnFetchRecordBuffered(*kgo.Record)             { m.buffered.Add(1) }
+func (m *fetchMeter) OnFetchRecordUnbuffered(*kgo.Record, bool)     { m.polled.Add(1) }
+
+func (m *fetchMeter) OnFetchBatchRead(kgo.BrokerMetadata, string, int32, kgo.FetchBatchMetrics) {
+	m.batches.Add(1)
+}
+
+func TestClientFromSessionOptsKeepsTheFetchHooks(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, "a")
+		var meter fetchMeter
+		s, err := rcconsumer.NewGroupTransactSession(append(env.KgoClient().Opts(),
+			kgo.ConsumerGroup("g"), kgo.ConsumeTopics("other"), kgo.TransactionalID("x"), kgo.WithHooks(&meter))...)
+		require.NoError(t, err)
+		defer s.Close()
+		second, err := kgo.NewClient(append(s.Client().Kgo().Opts(), kgo.ConsumeTopics(rctest.Topic))...)
+		require.NoError(t, err)
+		defer second.Close()
+		require.Equal(t, []string{"a"}, rctest.Drain(second))
+		require.Equal(t, []int64{1, 1, 1}, []int64{meter.batches.Load(), meter.buffered.Load(), meter.polled.Load()})
 	})
 }
 

@@ -63,8 +63,8 @@ func (h *connHook) OnBrokerDisconnect(m kgo.BrokerMetadata, conn net.Conn) {
 	h.lifecycleHook.OnBrokerDisconnect(m, h.mapConn(conn))
 }
 
-// filteredHook forwards the hooks for brokers, groups and producing. A client that
-// does not fetch never calls the fetch hooks.
+// filteredHook forwards the hooks for brokers, groups, producing and fetching. The last are
+// for a client that the application creates from kgo.Client.Opts.
 type filteredHook struct{ hook kgo.Hook }
 
 // lifecycleHook also forwards OnNewClient and OnClientClosed.
@@ -127,4 +127,16 @@ func (f filteredHook) OnProduceRecordPartitioned(r *kgo.Record, leader int32) {
 
 func (f filteredHook) OnProduceRecordUnbuffered(r *kgo.Record, err error) {
 	forward(f, func(h kgo.HookProduceRecordUnbuffered) { h.OnProduceRecordUnbuffered(r, err) })
+}
+
+func (f filteredHook) OnFetchBatchRead(m kgo.BrokerMetadata, topic string, partition int32, b kgo.FetchBatchMetrics) {
+	forward(f, func(h kgo.HookFetchBatchRead) { h.OnFetchBatchRead(m, topic, partition, b) })
+}
+
+func (f filteredHook) OnFetchRecordBuffered(r *kgo.Record) {
+	forward(f, func(h kgo.HookFetchRecordBuffered) { h.OnFetchRecordBuffered(r) })
+}
+
+func (f filteredHook) OnFetchRecordUnbuffered(r *kgo.Record, polled bool) {
+	forward(f, func(h kgo.HookFetchRecordUnbuffered) { h.OnFetchRecordUnbuffered(r, polled) })
 }
