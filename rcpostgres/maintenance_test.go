@@ -30,6 +30,19 @@ import (
 	"example.com/readcommitted/rcworker"
 )
 
+func TestRealConflictingOptionIsNoRejectedLogin(t *testing.T) {
+	t.Parallel()
+	b := newBank(t)
+	ctx, cancel := context.WithTimeout(t.Context(), loginGrace/2)
+	defer cancel()
+	for _, opt := range []kgo.Opt{kgo.BlockRebalanceOnPoll(), kgo.WithContext(ctx)} {
+		b.db.Exec("DELETE FROM kafka_offsets") // only a new group connects before its first worker
+		sink, err := service{apply: divideBy}.newSink(poolConfig(t, b.url), b.topic, append(b.kafka.Options(), opt)...)
+		require.NoError(t, err)
+		require.ErrorContains(t, sink.Run(ctx), "conflicting options")
+	}
+}
+
 // secrets are the credentials of clients, which a test can make wrong.
 type secrets struct {
 	certs *kafkatest.Certificates

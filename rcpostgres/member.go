@@ -34,6 +34,7 @@ var errWentBack = errors.New("the database has lost committed transactions")
 type member struct {
 	*Sink
 	consumer *rcconsumer.Consumer
+	created  bool // the worker has accepted the options
 	// Once valid has ended, the member starts no write, and its worker stops.
 	valid      context.Context
 	invalidate context.CancelCauseFunc
@@ -91,6 +92,7 @@ func (m *member) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	m.created = true
 	m.status.setWorker(w)
 	defer m.status.retireWorker()
 

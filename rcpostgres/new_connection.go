@@ -64,7 +64,6 @@ const mismatchTrialInterval = time.Second
 type trialTransaction struct {
 	transaction
 	retireOthers func(context.Context)
-	discard      bool
 	afterRelease func()
 }
 
@@ -76,8 +75,9 @@ func (t *trialTransaction) commit(ctx context.Context) error {
 	return err
 }
 
-func (t *trialTransaction) release(suspect bool) {
-	t.transaction.release(suspect || t.discard)
+// release always discards the connection, or a pool would grow by one with each bad record.
+func (t *trialTransaction) release(bool) {
+	t.transaction.release(true)
 	t.afterRelease()
 }
 
@@ -105,7 +105,7 @@ func (d *sqlDatabase) beginTrial(ctx context.Context, level sql.IsolationLevel, 
 	if err != nil {
 		return nil, 0, err
 	}
-	return &trialTransaction{transaction: tx, retireOthers: d.discardIdle, discard: old > 0, afterRelease: func() {}}, old, nil
+	return &trialTransaction{transaction: tx, retireOthers: d.discardIdle, afterRelease: func() {}}, old, nil
 }
 
 // newConn holds the idle connections until the pool opens another, because database/sql cannot be asked for a new one.

@@ -55,6 +55,20 @@ func TestRealBadRecordCostsOneConnection(t *testing.T) {
 	})
 }
 
+func TestRealBadRecordsLeaveNoIdleConnections(t *testing.T) {
+	t.Parallel()
+	b := newBank(t)
+	r := b.runNewGroup(t, service{settings: []string{withSQL, allPermanent}, apply: divideBy})
+	database, ok := r.db.(*sqlDatabase)
+	require.True(t, ok)
+	database.db.SetMaxIdleConns(25)
+	for range 20 {
+		b.kafka.Produce(t, b.topic, 0, kafkatest.Values("1", "0"))
+	}
+	b.db.Await("SELECT count(*) = 20 FROM rejects")
+	require.Less(t, database.db.Stats().OpenConnections, 10)
+}
+
 func TestRealConnectionLimitDelaysOnlyTheFailingRecord(t *testing.T) {
 	eachDriver(t, func(t *testing.T, b *bank, driver string) {
 		b.db.Exec("CREATE ROLE sink LOGIN; GRANT ALL ON ALL TABLES IN SCHEMA public TO sink")

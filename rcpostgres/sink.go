@@ -71,7 +71,8 @@ func New(pool *pgxpool.Config, cfg Config[pgx.Tx], opts ...kgo.Opt) (*Sink, erro
 }
 
 // NewSQL is like [New] for a *sql.Tx, which GORM, sqlx and ent can wrap. The sink takes up to Concurrency + 1
-// connections from db, and does not close it. It cannot bound a connection attempt, so set connect_timeout in the URL.
+// connections from db, and briefly the idle ones and a new one for a failing record. It does not close db. It cannot
+// bound a connection attempt, so set connect_timeout in the URL.
 func NewSQL(db *sql.DB, cfg Config[*sql.Tx], opts ...kgo.Opt) (*Sink, error) {
 	if db == nil {
 		return nil, errors.New("rcpostgres: the database is nil")
@@ -114,7 +115,10 @@ func (s *Sink) Run(ctx context.Context) error {
 		if ended := s.status.earlyEndError(); ended != nil { // a new worker would pass the batch, whatever has stopped this one
 			return fmt.Errorf("rcpostgres: %w", ended)
 		}
-		connected := m.consumer != nil && hasConnected(m.consumer)
+		if !m.created {
+			return err
+		}
+		connected := hasConnected(m.consumer)
 		if connected {
 			s.connectedUntil = time.Now()
 		}
