@@ -13,7 +13,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -22,6 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/internal/testkit/testseed"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker"
@@ -108,9 +108,8 @@ type memberLane struct {
 type historyMember struct {
 	*member
 	transactionalID string
-	// These are guarded by history.mu:
-	conns        []net.Conn
-	cut, crashed bool
+	link            *testnet.Link
+	crashed         bool // guarded by history.mu
 }
 
 func TestRandomHistories(t *testing.T) {
@@ -315,7 +314,8 @@ func (h *history) join() {
 
 // startMember uses a new transactional ID, if it needs one and gets none.
 func (h *history) startMember(transactionalID string) *historyMember {
-	m, cfg := new(historyMember), h.cfg
+	m := &historyMember{link: testnet.NewLink(h.dial)}
+	cfg := h.cfg
 	opts := append(slices.Clone(protocols[h.protocol]), rcconsumer.ReadAheadConnections(0), kgo.ConsumeTopics(topic, otherTopic), kgo.WithHooks(h))
 	opts = append(opts, rcconsumer.OnPartitionsLost(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
 		h.mu.Lock()
@@ -349,27 +349,19 @@ func (h *history) startMember(transactionalID string) *historyMember {
 		cfg.Retries = oneOf(h.r, 1, 5)
 		cfg.DrainTimeout = oneOf(h.r, 0, 100*time.Millisecond)
 	}
-	dial := kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := h.Dial(ctx, network, address)
-		if err != nil {
-			return nil, err
-		}
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		if m.cut {
-			conn.Close()
-			return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
-		}
-		m.conns = append(m.conns, conn)
-		if h.transforms != nil {
-			return &lossyConn{Conn: conn, loses: h.transforms.losesResponse}, nil
-		}
-		return conn, nil
-	})
-	m.member = h.start(cfg, append(opts, dial)...)
+	m.member = h.start(cfg, append(opts, m.link.Option())...)
 	h.started = append(h.started, m)
 	h.stops.Go(func() { h.checkSkipAdvice(m.wait()) })
 	return m
+}
+
+// dial connects a member's link to the cluster. The connections of transforms lose responses.
+func (h *history) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	conn, err := h.Dial(ctx, network, address)
+	if err != nil || h.transforms == nil {
+		return conn, err
+	}
+	return &lossyConn{Conn: conn, loses: h.transforms.losesResponse}, nil
 }
 
 func (h *history) removeRandom() *historyMember {
@@ -398,17 +390,6 @@ func (h *history) deploy() {
 	}
 	h.join()
 	time.Sleep(time.Second)
-}
-
-func (h *history) setCut(m *historyMember, cut, crashed bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	m.cut = cut
-	m.crashed = crashed
-	for _, conn := range m.conns {
-		conn.Close()
-	}
-	m.conns = nil
 }
 
 // awaitJoins waits for the end of a classic rebalance. If a member is cut off while it waits for the
@@ -444,7 +425,10 @@ func (h *history) delayFollowerSyncs() {
 func (h *history) crash() {
 	h.awaitJoins()
 	if m := h.removeRandom(); m != nil {
-		h.setCut(m, true, true)
+		h.mu.Lock() // no handler or callback sees one change without the other
+		m.crashed = true
+		m.link.Disconnect()
+		h.mu.Unlock()
 		m.cancel()
 	}
 }
@@ -455,9 +439,9 @@ func (h *history) loseSession() {
 	if len(h.members) > 0 {
 		m := oneOf(h.r, h.members...)
 		h.expectLostSession()
-		h.setCut(m, true, false)
+		m.link.Disconnect()
 		time.Sleep(8 * time.Second)
-		h.setCut(m, false, false)
+		m.link.Restore()
 	}
 }
 
