@@ -68,8 +68,15 @@ func newRootCommand(a *cli.App) *cobra.Command {
 	return root
 }
 
-// version returns the module version from the build information.
+// archiveVersion is set by .ci/archives, with the linker's -X. Go records a version only from a
+// tag, and an archive can be built without one.
+var archiveVersion string
+
+// version returns the archive's version, or else the module version from the build information.
 func version() string {
+	if archiveVersion != "" {
+		return archiveVersion
+	}
 	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Version != "" {
 		return info.Main.Version
 	}
