@@ -11,13 +11,18 @@ permissions:
 
 jobs:
   readme:
+    strategy:
+      fail-fast: false
+      matrix:
+        go: ["1.26", stable]
     runs-on: ubuntu-latest
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version-file: go.mod
+          go-version: ${{ matrix.go }}
+          check-latest: true # the newest patch; go.mod names the oldest
       - run: go test -short -tags synctests work
 
   run:
@@ -25,15 +30,21 @@ jobs:
       fail-fast: false
       matrix:
         job: [static, consumer, adapters, checker, cli]
+        kafka: ${{ fromJSON(github.event_name == 'schedule' && '["default", "3.9.2"]' || '["default"]') }}
+        exclude:
+          - { job: static, kafka: 3.9.2 } # it starts no broker
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: ${{ github.event_name == 'schedule' && 180 || 90 }}
+    env:
+      KAFKA_VERSION: ${{ matrix.kafka != 'default' && matrix.kafka || '' }}
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # .ci/apidiff needs its baseline commit
       - uses: actions/setup-go@v5
         with:
-          go-version-file: go.mod
+          go-version: "1.26"
+          check-latest: true
       - uses: actions/setup-java@v4
         with:
           distribution: temurin
@@ -43,6 +54,30 @@ jobs:
           path: |
             ~/.m2/repository
             ~/.cache/readcommitted-kafka
-          key: kafka-${{ matrix.job }}-${{ hashFiles('internal/localkafka/*.go', 'internal/localkafka/pom.xml.tmpl') }}
+          # A saved cache never changes, so runs that download other jars need other keys.
+          key: kafka-${{ matrix.kafka }}-${{ matrix.job }}-${{ github.event_name == 'schedule' && 'full' || 'gate' }}-${{ hashFiles('internal/localkafka/*.go', 'internal/localkafka/pom.xml.tmpl') }}
       - run: sudo apt-get update -q # .ci/run downloads Prometheus
+      - if: github.event_name == 'schedule' && matrix.job == 'static'
+        run: sudo apt-get install -qy --no-install-recommends qemu-user # .ci/run installs it only as root
       - run: .ci/run --job ${{ matrix.job }} ${{ github.event_name == 'schedule' && '--full' || '' }}
+
+  # Not in .ci/run: it needs vuln.go.dev, and its verdict changes without a commit.
+  govulncheck:
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version: "1.26"
+          check-latest: true
+      - run: go install golang.org/x/vuln/cmd/govulncheck@v1.11.0
+      - name: Check each module
+        run: |
+          status=0
+          for file in $(git ls-files '*go.mod' ':!*/testdata/*'); do
+            echo "== $file"
+            govulncheck -C "$(dirname "$file")" ./... || status=1
+          done
+          exit $status
