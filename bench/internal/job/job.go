@@ -16,7 +16,7 @@ import (
 )
 
 // FetchWait is the max wait of all clients. It is their default, except that kgo waits
-// 5 s. Every client keeps its default fetch sizes.
+// 5 s, as it does in Tail mode. Every client keeps its default fetch sizes.
 const FetchWait = 500 * time.Millisecond
 
 const (

@@ -24,7 +24,9 @@ func Options(j job.Job) []kgo.Opt {
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(strings.Split(j.Brokers, ",")...),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.FetchMaxWait(job.FetchWait),
+	}
+	if j.Mode != job.Tail {
+		opts = append(opts, kgo.FetchMaxWait(job.FetchWait))
 	}
 	if j.Mode == job.Group {
 		return append(opts, kgo.ConsumeTopics(j.Topic), kgo.ConsumerGroup(j.Group), kgo.AutoCommitMarks())
