@@ -14,7 +14,10 @@ import (
 // Handler is the type of rcworker.Config.Handle.
 type Handler = func(context.Context, *kgo.Record) error
 
-// GiveUpAfter ends the retries of a record once it is older than age.
+// GiveUpAfter ends the retries of a record once it is older than age: its next error counts as permanent.
+//
+// A record that is already that old, as in a backlog, gets one attempt. So after a longer outage of the database, good
+// records become dead letters too. A dead letter whose call has timed out may have been applied all the same.
 func GiveUpAfter(age time.Duration, handle Handler) Handler {
 	return func(ctx context.Context, r *kgo.Record) error {
 		err := handle(ctx, r)

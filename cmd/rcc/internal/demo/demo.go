@@ -33,6 +33,17 @@ transactions to the topic orders, and prints commands to try. Each partition kee
 its last 4 MiB, in memory. Up to 32 other topics are created at their first use.
 -b, -X and -F are errors with --serve.
 
+The topics orders, orders.dead and enriched have 3 partitions each. The producer
+checkout writes 4 transactions a second, of 2 records each, and aborts every
+fifth. The producer loader writes one a minute, first after 15 s, which holds back
+orders/0 for 15 s; it aborts every second one. A record has its account as the
+key, and a value such as {"id":7,"account":"acct-6","cents":3050}. Those that will
+be aborted also have "aborted":true.
+
+The broker is franz-go's kfake, not Kafka. It reports a finished transaction's
+state as Empty, so "rcc txn terminate" cannot confirm an abort, and it applies
+fetch.max.bytes to each partition of a response.
+
 4 MiB is 2 hours of orders. With all three topics full, the process takes about
 300 MiB. Nothing is compacted. A restart begins with new topics, no groups, and
 order 1. Ctrl-C exits with 0, and a port in use is an error.`

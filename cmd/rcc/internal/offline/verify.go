@@ -29,6 +29,16 @@ Two faults of Apache Kafka are reported with their repair:
     only a warning unless they hide an aborted transaction.
   - A missing marker, which the producer's later batches show by their epoch.
 
+With -J, a problem has these fields, among others:
+  topic, partition  from the directory's name
+  severity          warning, or corrupt, also for a wrong index
+  kind              wrong_index, corrupt_batch, missing_segment or missing_marker;
+                    other warnings have none
+  delete_file       the .index to delete; several problems can name the same one
+  hidden            all ranges of aborted records that consumers may get, as
+                    producer_id, first_offset and last_offset, both inclusive;
+                    other producers' records can lie between them
+
 This damage leaves the same files as a healthy partition, and is not detected.
 The parent directory's checkpoint files make the first three cases less likely.
   - The active segment loses a tail above the checkpointed high watermark and
