@@ -87,26 +87,20 @@ func (w *Worker) runJobs() {
 		release()
 		began := now
 		now = w.now()
+		took := cmp.Or(result.failedAt, now) - began
+		if now-runningSince >= yieldAfter {
+			runtime.Gosched()
+			now = w.now()
+			runningSince = now
+		}
 
 		w.mu.Lock()
 		if result.called {
-			w.counts.addCall(cmp.Or(result.failedAt, now) - began)
+			w.counts.addCall(took)
 		}
 		w.endAttemptLocked(jobs, &result, now)
-		if now-runningSince >= yieldAfter {
-			now = w.yieldUnlocked()
-			runningSince = now
-		}
 	}
 	w.mu.Unlock()
-}
-
-// yieldUnlocked releases the lock while other goroutines run, and returns the time after that.
-func (w *Worker) yieldUnlocked() (now time.Duration) {
-	w.mu.Unlock()
-	defer w.mu.Lock()
-	runtime.Gosched()
-	return w.now()
 }
 
 // scheduleBatchLocked wakes a handler when the next batch has waited for Config.BatchWait.
