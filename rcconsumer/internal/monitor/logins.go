@@ -21,17 +21,17 @@ func IsRejectedLogin(err error) bool {
 	return broker.IsSASL(err) || broker.IsTLS(err) || errors.Is(err, kerr.SecurityDisabled)
 }
 
-// RecentRejection is a rejected login that may be part of a rotation.
-type RecentRejection struct{ Err error }
+// RecentRejectionError is a rejected login that may be part of a rotation.
+type RecentRejectionError struct{ Err error }
 
-func (e RecentRejection) Error() string { return e.Err.Error() }
-func (e RecentRejection) Unwrap() error { return e.Err }
+func (e RecentRejectionError) Error() string { return e.Err.Error() }
+func (e RecentRejectionError) Unwrap() error { return e.Err }
 
 // Temporary makes kgo and rcworker retry the request.
-func (RecentRejection) Temporary() bool { return true }
+func (RecentRejectionError) Temporary() bool { return true }
 
-// IsRecentRejection reports whether err wraps a [RecentRejection].
-func IsRecentRejection(err error) bool { return errors.As(err, new(RecentRejection)) }
+// IsRecentRejection reports whether err wraps a [RecentRejectionError].
+func IsRecentRejection(err error) bool { return errors.As(err, new(RecentRejectionError)) }
 
 // Logins records the results of a consumer's logins. It is safe for concurrent use.
 type Logins struct {
@@ -71,7 +71,7 @@ func continued(s Streak, err error, now time.Time) Streak {
 	return s
 }
 
-// Classify wraps a rejected login in a [RecentRejection] if a login has succeeded before, and no broker has only
+// Classify wraps a rejected login in a [RecentRejectionError] if a login has succeeded before, and no broker has only
 // rejected them for loginGrace. It returns other errors unchanged.
 func (l *Logins) Classify(err error) error {
 	if err == nil || !IsRejectedLogin(err) {
@@ -88,5 +88,5 @@ func (l *Logins) Classify(err error) error {
 			return err
 		}
 	}
-	return RecentRejection{err}
+	return RecentRejectionError{err}
 }

@@ -97,19 +97,19 @@ func rejectionIn(frame []byte, resp *kmsg.SASLAuthenticateResponse) error {
 	if len(frame) < bodyAt || resp.ReadFrom(frame[bodyAt:]) != nil || resp.ErrorCode == 0 {
 		return nil
 	}
-	var err error = retriableCode{kerr.TypedErrorForCode(resp.ErrorCode)}
+	var err error = retriableCodeError{kerr.TypedErrorForCode(resp.ErrorCode)}
 	if resp.ErrorMessage != nil {
 		err = fmt.Errorf("%w: %s", err, *resp.ErrorMessage)
 	}
 	return err
 }
 
-// retriableCode is its code for errors.Is, and a retriable copy for errors.As, by which kgo decides.
-type retriableCode struct{ code *kerr.Error }
+// retriableCodeError is its code for errors.Is, and a retriable copy for errors.As, by which kgo decides.
+type retriableCodeError struct{ code *kerr.Error }
 
-func (e retriableCode) Error() string { return e.code.Error() }
+func (e retriableCodeError) Error() string { return e.code.Error() }
 
-func (e retriableCode) Unwrap() []error {
+func (e retriableCodeError) Unwrap() []error {
 	retriable := *e.code
 	retriable.Retriable = true
 	return []error{&retriable, e.code}
