@@ -27,7 +27,8 @@ const (
 	diffSilent   diffFault = "silent"   // accepts connections, and drops all traffic
 )
 
-// diffNetwork connects one reader to a cluster that has no latency of its own.
+// diffNetwork connects one reader to a cluster that has no latency of its own. It has faults that
+// testnet.Link lacks: silence, connection limits, slow dials, and a close by the broker.
 type diffNetwork struct {
 	cluster *kafkatest.Cluster
 	// forKafkaGo adapts the network to kafka-go, whose heartbeats and commits share a connection.

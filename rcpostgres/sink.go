@@ -55,7 +55,8 @@ type Sink struct {
 // topics. It connects to nothing before Run.
 //
 // The sink opens a pool of its own from a copy of pool, which comes from pgxpool.ParseConfig or Pool.Config. It
-// uses Concurrency + 1 connections, and briefly another for a record that fails. It gives up on a host after 3 s unless the config has a connect timeout.
+// uses Concurrency + 1 connections, and briefly another for a record that fails. It gives up on a host after 3 s
+// unless the config has a connect timeout.
 //
 // kgo.ConsumeStartOffset applies to a new group; the default is the log start. If retention deletes unread records, the sink
 // continues at the log start, or stops with kgo.NoResetOffset. It rejects any other kgo.ConsumeResetOffset.

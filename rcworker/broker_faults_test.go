@@ -27,7 +27,7 @@ func transactionVersion1() kgo.Opt {
 	return kgo.MaxVersions(versions)
 }
 
-// brokerFaults lies between members and a real or fake cluster.
+// brokerFaults lies between members and a real or fake cluster. Unlike testnet.Link, it rewrites responses.
 type brokerFaults struct {
 	cluster *kafkatest.Cluster
 

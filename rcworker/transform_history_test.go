@@ -138,7 +138,8 @@ func (h *transformHistory) checkOutput() {
 	require.Equal(h.t, want, got)
 }
 
-// lossyConn closes in place of some responses. kgo writes each request in one call.
+// lossyConn closes in place of some responses, so the read fails, where testnet.Link fails the write. kgo writes each
+// request in one call.
 type lossyConn struct {
 	net.Conn
 	loses  func(kmsg.Key) bool
