@@ -49,7 +49,7 @@ func TestEveryHookIsClassified(t *testing.T) {
 // kgo, must forward all others.
 func TestHookTableMatchesConsumerSource(t *testing.T) {
 	used := make(map[string]handling)
-	for dir, as := range map[string]handling{"../rcconsumer": honoured, "../rcconsumer/internal/partition": honoured, "../rcconsumer/internal/kgoopt": leftToKgo} {
+	record := func(dir string, as handling) {
 		eachFile(t, dir, func(file *ast.File) {
 			for n := range ast.Preorder(file) {
 				if name := hookParameter(n); name != "" {
@@ -58,6 +58,9 @@ func TestHookTableMatchesConsumerSource(t *testing.T) {
 			}
 		})
 	}
+	record("../rcconsumer/internal/kgoopt", leftToKgo) // first, because it also forwards hooks that the consumer calls
+	record("../rcconsumer", honoured)
+	record("../rcconsumer/internal/partition", honoured)
 	require.Equal(t, hooks, used)
 }
 

@@ -33,12 +33,13 @@ transactions to the topic orders, and prints commands to try. Each partition kee
 its last 4 MiB, in memory. Up to 32 other topics are created at their first use.
 -b, -X and -F are errors with --serve.
 
-The topics orders, orders.dead and enriched have 3 partitions each. The producer
-checkout writes 4 transactions a second, of 2 records each, and aborts every
-fifth. The producer loader writes one a minute, first after 15 s, which holds back
-orders/0 for 15 s; it aborts every second one. A record has its account as the
-key, and a value such as {"id":7,"account":"acct-6","cents":3050}. Those that will
-be aborted also have "aborted":true.
+The topics orders, orders.dead and enriched have 3 partitions each. The
+producer checkout writes 4 transactions a second, of 2 records each, and aborts
+every fifth. The producer loader writes one a minute, first after 15 s, which
+holds back orders/0 for 15 s; it aborts every second one. A record has its
+account as the key, and a value such as
+{"id":7,"account":"acct-6","cents":3050}. Those that will be aborted also have
+"aborted":true.
 
 The broker is franz-go's kfake, not Kafka. It reports a finished transaction's
 state as Empty, so "rcc txn terminate" cannot confirm an abort, and it applies

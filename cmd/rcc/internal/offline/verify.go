@@ -32,9 +32,9 @@ Two faults of Apache Kafka are reported with their repair:
 With -J, a problem has these fields, among others:
   topic, partition  from the directory's name
   severity          warning, or corrupt, also for a wrong index
-  kind              wrong_index, corrupt_batch, missing_segment or missing_marker;
-                    other warnings have none
-  delete_file       the .index to delete; several problems can name the same one
+  kind              wrong_index, corrupt_batch, missing_segment or
+                    missing_marker; other warnings have none
+  delete_file       the .index to delete; problems can name the same one
   hidden            all ranges of aborted records that consumers may get, as
                     producer_id, first_offset and last_offset, both inclusive;
                     other producers' records can lie between them
