@@ -157,8 +157,13 @@ func TestRejectedLoginsThatLastStopRun(t *testing.T) {
 					began := time.Now()
 					f.produce(0, "b")
 					f.produce(1, "c")
-					require.ErrorIs(t, m.wait(), kerr.SaslAuthenticationFailed)
-					require.WithinRange(t, time.Now(), began.Add(time.Minute), began.Add(2*time.Minute))
+					err := m.wait()
+					require.ErrorContains(t, err, kerr.SaslAuthenticationFailed.Message)
+					limit := time.Minute
+					if errors.Is(err, rcconsumer.ErrTransactionOutcomeUnknown) { // EndTxn was in flight
+						limit = 40 * time.Second // kgo's default TransactionTimeout
+					}
+					require.WithinRange(t, time.Now(), began.Add(limit), began.Add(2*time.Minute))
 					require.Contains(t, m.log.String(), string(rcconsumer.CauseAuthentication))
 				})
 			})

@@ -73,7 +73,7 @@ func (t *transactor) write(ctx context.Context, txn *transaction) (committed boo
 
 	// kgo retries a batch without end, and cannot abandon one that the broker may have written. Without this timer, an
 	// output partition that stays unavailable would stall the worker forever.
-	defer time.AfterFunc(2*t.timeout, func() { t.fail(stopError(t.stuckError())) }).Stop()
+	defer time.AfterFunc(2*t.timeout, func() { t.fail(stopError(t.withRejectedLogin(t.stuckError()))) }).Stop()
 	pending.Add(len(txn.records))
 	txn.groups = t.flushGroups(txn.records)
 	for n, group := range txn.groups {

@@ -64,7 +64,7 @@ func (t *transactor) settle(txn *transaction, committed bool, err error, took ti
 	case lasts || (err != nil && !mayPass(err)):
 		// No output is to blame: for example, the producer is fenced or the outcome is unknown. Only a restart can go
 		// on, from the group's offsets.
-		return stopError(err)
+		return stopError(t.withRejectedLogin(err))
 	}
 
 	t.w.log.aborts.warn("err", cmp.Or(err, txn.failure))
@@ -203,6 +203,15 @@ func mayPass(err error) bool {
 		return false
 	}
 	return !fromBroker || code.Retriable || code == kerr.ConcurrentTransactions || code == kerr.UnknownServerError
+}
+
+// withRejectedLogin adds that cause to an error. A transaction retries such a login, and so can end in a mere timeout.
+func (t *transactor) withRejectedLogin(err error) error {
+	health := t.w.consumer.Health()
+	if i := indexOfCause(health, rcconsumer.CauseAuthentication); i >= 0 {
+		return fmt.Errorf("%w; %s", err, health.Details[i].Text)
+	}
+	return err
 }
 
 // stopError says what the operator should do after a transaction's failure has stopped Run.
