@@ -90,11 +90,12 @@ func (q quirks) consume() (exitCode int) {
 		defer buffered.Flush() //nolint:errcheck // the checker sees a failure
 		out = buffered
 	}
-	if q.has("times out") {
-		time.AfterFunc(2500*time.Millisecond, func() { os.Exit(124) })
-	}
+	idle := time.AfterFunc(time.Hour, func() { os.Exit(124) })
 	for rewound := false; ctx.Err() == nil; {
 		fetches := client.PollFetches(ctx)
+		if q.has("times out") && fetches.NumRecords() > 0 { // not from the start, because a join can be slow
+			idle.Reset(2500 * time.Millisecond)
+		}
 		if q.has("logs responses") && fetches.NumRecords() > 0 {
 			fmt.Fprintln(os.Stderr, "DEBUG RCC0Z RCC1Z RCC2Z RCC3Z RCC4Z")
 		}
