@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"io"
 	"sync/atomic"
 	"testing"
@@ -30,14 +31,18 @@ func TestLowerApiVersionsHideNoOtherCause(t *testing.T) {
 		s := newShop(t)
 		disconnectAbove(version)(t, s)
 		var logins atomic.Int32
-		s.Fake().ControlKey(kmsg.SASLAuthenticate.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
-			logins.Add(1)
+		s.Fake().ControlKey(kmsg.SASLAuthenticate.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			// The shop's own clients may still be logging in.
+			if bytes.Contains(req.(*kmsg.SASLAuthenticateRequest).SASLAuthBytes, []byte("alice")) {
+				logins.Add(1)
+			}
 			return nil, nil, false
 		})
 		s.connection = append(s.connection, "-X", "sasl.password=wrong")
 		code, _, stderr := brokerCommand{args: "count orders"}.run(t, s)
 		require.Equal(t, cli.ExitError, code)
 		require.Contains(t, stderr, want)
+		require.Equal(t, version >= 0, logins.Load() > 0)
 		require.LessOrEqual(t, logins.Load(), int32(2))
 	}
 }
