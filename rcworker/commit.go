@@ -18,7 +18,8 @@ const (
 	markDelay = 50 * time.Millisecond
 	// commitBackoff follows an early commit that has failed.
 	commitBackoff = time.Second
-	loginBackoff  = 500 * time.Millisecond
+	// loginBackoff follows a commit or a dead letter that has met a rejected login.
+	loginBackoff = 500 * time.Millisecond
 )
 
 // progressLocked follows a finished job of p.
@@ -139,10 +140,13 @@ func (w *Worker) commitMarks(ctx context.Context) error {
 func (w *Worker) commitShortening(ctx context.Context) error {
 	for {
 		err := w.consumer.CommitMarkedOffsets(ctx)
-		if isTemporary(err) {
+		switch {
+		case isTemporary(err):
 			sleep(ctx, loginBackoff)
-		}
-		if retry := isTemporary(err) && ctx.Err() == nil; !retry && !w.shortenMetadata(err) {
+			if ctx.Err() != nil {
+				return err
+			}
+		case !w.shortenMetadata(err):
 			return err
 		}
 	}
