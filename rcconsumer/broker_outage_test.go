@@ -332,7 +332,6 @@ func TestWaitStableOutlastsAnOutage(t *testing.T) {
 	}
 }
 
-// Some wrong settings only close connections, as an outage does, so polls do not return them.
 func TestRejectedCertificateNeedsActionOnlyAfterAMinute(t *testing.T) {
 	t.Parallel()
 	for name, poll := range map[string]func(*rcconsumer.Consumer, context.Context) error{
@@ -371,6 +370,7 @@ func TestRejectedCertificateNeedsActionOnlyAfterAMinute(t *testing.T) {
 	}
 }
 
+// Some wrong settings only close connections, as an outage does, so polls do not return them.
 // TestRealLoginFailureIsReportedWithBackoff has the settings that kfake treats unlike Kafka.
 func TestWrongSecuritySettingIsReported(t *testing.T) {
 	t.Parallel()

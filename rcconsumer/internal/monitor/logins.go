@@ -14,6 +14,7 @@ import (
 // the same as for a wrong setting, so only its duration tells the two apart.
 
 // loginGrace is how long a broker may reject logins before that counts as a wrong setting.
+// rcworker and rcpostgres use only the public API, so each has a copy.
 const loginGrace = time.Minute
 
 // IsRejectedLogin reports whether err is a SASL or TLS handshake failure.
