@@ -140,13 +140,13 @@ func (w *Worker) commitMarks(ctx context.Context) error {
 func (w *Worker) commitShortening(ctx context.Context) error {
 	for {
 		err := w.consumer.CommitMarkedOffsets(ctx)
-		switch {
-		case isTemporary(err):
+		if isTemporary(err) {
 			sleep(ctx, loginBackoff)
-			if ctx.Err() != nil {
-				return err
+			if ctx.Err() == nil {
+				continue
 			}
-		case !w.shortenMetadata(err):
+		}
+		if !w.shortenMetadata(err) { // it must see a timeout too, which ends its trial of shorter metadata
 			return err
 		}
 	}
