@@ -162,6 +162,8 @@ func TestRejectedLoginsThatLastStopRun(t *testing.T) {
 					limit := time.Minute
 					if errors.Is(err, rcconsumer.ErrTransactionOutcomeUnknown) { // EndTxn was in flight
 						limit = 40 * time.Second // kgo's default TransactionTimeout
+					} else {
+						require.ErrorIs(t, err, kerr.SaslAuthenticationFailed)
 					}
 					require.WithinRange(t, time.Now(), began.Add(limit), began.Add(2*time.Minute))
 					require.Contains(t, m.log.String(), string(rcconsumer.CauseAuthentication))
