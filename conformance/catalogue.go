@@ -27,7 +27,7 @@ import (
 var families = [][]*harness.Case{
 	protocol.Cases, lso.Cases, aborted.Cases, markers.Cases, describe.Cases, fencing.Cases,
 	timeout.Cases, txnv2.Cases, txnoffsets.Cases, storage.Cases, failover.Cases, clients.Cases, random.Cases, share.Cases,
-	replicas.Cases,
+	replicas.Cases, failover.LeaderlessCases,
 }
 
 // Scenarios returns all scenarios in catalogue order: by family, then by number.
@@ -91,6 +91,7 @@ var familyNames = map[string]string{
 	"X": "random histories",
 	"G": "share groups",
 	"N": "new and returning replicas",
+	"E": "ends without a leader",
 }
 
 // FamilyName returns the title of the family with the given letter, or "" if the

@@ -40,6 +40,8 @@ const (
 // [Config.Hook], Soak only the long-running ones, and Share only those of share groups.
 // Replicas checks replicas that have copied, truncated or recovered their log. Its
 // scenarios are in no other profile, and need [Config.Hook] or [Config.AllowAdmin].
+// Leaderless ends transactions while their partition has no leader. Its scenarios are in
+// no other profile either, and need [Config.Hook] and three brokers.
 type Profile string
 
 // Available profiles.
@@ -51,10 +53,11 @@ const (
 	Soak        Profile = "soak"
 	Share       Profile = "share"
 	Replicas    Profile = "replicas"
+	Leaderless  Profile = "leaderless"
 )
 
 // Profiles lists all profiles, starting with the smallest.
-var Profiles = []Profile{Smoke, Standard, Extended, Destructive, Soak, Share, Replicas}
+var Profiles = []Profile{Smoke, Standard, Extended, Destructive, Soak, Share, Replicas, Leaderless}
 
 // ParseProfile returns the profile with the given name, ignoring case.
 func ParseProfile(name string) (Profile, error) {
@@ -63,7 +66,7 @@ func ParseProfile(name string) (Profile, error) {
 			return p, nil
 		}
 	}
-	return "", fmt.Errorf("profile %q: want smoke, standard, extended, destructive, soak, share or replicas", name)
+	return "", fmt.Errorf("profile %q: want smoke, standard, extended, destructive, soak, share, replicas or leaderless", name)
 }
 
 // Level is the transaction version that a scenario's producers use. Version 1

@@ -22,7 +22,7 @@ var onlyMutants = flag.String("mutants.only", "", "comma-separated `numbers` of 
 func runMutant(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant, config Config) *Report {
 	t.Helper()
 	config.Slow = m.TimeoutScale
-	if m.Replicas {
+	if m.Replicas || m.Leaderless {
 		config.Hook = c.Local().Apply
 	}
 	if m.ConsumerOnly {
@@ -34,7 +34,7 @@ func runMutant(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant, config Confi
 // Every scenario in a mutant's Kills and Warns lists must detect its fault.
 func TestMutantsAreKilled(t *testing.T) {
 	mutants := slices.DeleteFunc(mutant.All(), func(m mutant.Mutant) bool {
-		return !mutantSelected(m.Number) || m.Tiered || m.Replicas // these have their own brokers and tests
+		return !mutantSelected(m.Number) || m.Tiered || m.Replicas || m.Leaderless // these have their own brokers and tests
 	})
 	if kafkatest.Sampling() {
 		dropRepeatedKills(mutants)

@@ -13,10 +13,11 @@ import (
 
 // Apache Kafka fails most of them, so in an older profile or family they would fail working
 // command lines, and make saved reports incomplete.
-func TestReplicaScenariosHaveTheirOwnProfile(t *testing.T) {
+func TestReplicaAndLeaderlessScenariosHaveTheirOwnProfiles(t *testing.T) {
 	for _, profile := range Profiles {
 		for _, s := range OfProfile(profile) {
 			require.Equal(t, profile == Replicas, s.Family() == "N", "%s in %s", s.ID, profile)
+			require.Equal(t, profile == Leaderless, s.Family() == "E", "%s in %s", s.ID, profile)
 		}
 	}
 }

@@ -58,7 +58,7 @@ var sources = []struct{ citation, ids string }{
 	{"TransactionCoordinator.abortTimedOutTransactions", "T-02 T-05"},
 	{"TransactionStateManager.timedOutTransactions", "T-04"},
 	{"TransactionStateManager.loadTransactionsForTxnTopicPartition", "R-03"},
-	{"TransactionMarkerChannelManager.addTxnMarkersToBrokerQueue", "M-02 T-05"},
+	{"TransactionMarkerChannelManager.addTxnMarkersToBrokerQueue", "E-01 M-02 T-05"},
 	{"GroupMetadataManager.getOffsets", "O-01"},
 	{"GroupMetadata.completePendingTxnOffsetCommit", "O-02 O-09"},
 }

@@ -38,6 +38,9 @@ func TestBrokerMatrix(t *testing.T) {
 	t.Run("replicas", func(t *testing.T) {
 		rewriteMatrix(t, "replicas", "3", kafka("3.9.0"), kafka("4.2.1"), kafka("4.4.0"))
 	})
+	t.Run("leaderless", func(t *testing.T) {
+		rewriteMatrix(t, "leaderless", "3", kafka("3.9.2"), kafka("4.2.1"), kafka("4.4.0"))
+	})
 }
 
 // rewriteMatrix replaces the generated part of matrixPage for a profile. A broker that -run leaves out keeps its column.

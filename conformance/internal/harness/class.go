@@ -44,7 +44,8 @@ func Worse(a, b Outcome) Outcome {
 
 // Profile is a set of scenarios. Standard includes Smoke, and Extended includes
 // Standard. Destructive contains only the scenarios that need a broker hook,
-// Soak only the long-running ones, Share only family G, and Replicas only family N.
+// Soak only the long-running ones, Share only family G, Replicas only family N,
+// and Leaderless only family E.
 type Profile string
 
 // Scenario profiles.
@@ -56,14 +57,15 @@ const (
 	Soak        Profile = "soak"
 	Share       Profile = "share"
 	Replicas    Profile = "replicas"
+	Leaderless  Profile = "leaderless"
 )
 
 // profiles lists all profiles, smallest first.
-var profiles = []Profile{Smoke, Standard, Extended, Destructive, Soak, Share, Replicas}
+var profiles = []Profile{Smoke, Standard, Extended, Destructive, Soak, Share, Replicas, Leaderless}
 
 // Includes reports whether p runs the scenarios of the given profile.
 func (p Profile) Includes(other Profile) bool {
-	if p == Destructive || p == Soak || p == Share || p == Replicas {
+	if p == Destructive || p == Soak || p == Share || p == Replicas || p == Leaderless {
 		return other == p
 	}
 	return slices.Index(profiles, other) <= slices.Index(profiles, p)

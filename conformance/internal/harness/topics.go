@@ -39,6 +39,14 @@ func (t *T) NewPartitions(n int32, configs ...string) []model.Partition {
 	return out
 }
 
+// NewUnreplicatedPartition returns the partition of a new topic with one replica.
+func (t *T) NewUnreplicatedPartition() model.Partition {
+	p := model.Partition{Topic: t.newTopicName()}
+	t.createReplicated(p.Topic, 1, 1, []string{"min.insync.replicas=1"}, false)
+	t.RefreshLeader(p)
+	return p
+}
+
 func (t *T) newTopicName() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -68,6 +76,10 @@ func (t *T) create(name string, partitions int32, configs []string) {
 // CreateTopic creates a topic. Set recreate if a topic with that name was just
 // deleted.
 func (t *T) CreateTopic(name string, partitions int32, configs []string, recreate bool) {
+	t.createReplicated(name, partitions, int16(min(3, len(t.Features().Brokers))), configs, recreate)
+}
+
+func (t *T) createReplicated(name string, partitions int32, replicas int16, configs []string, recreate bool) {
 	if !t.Features().Supports(kmsg.CreateTopics, 0) {
 		t.autoCreateTopic(name, partitions, configs)
 		return
@@ -78,7 +90,7 @@ func (t *T) CreateTopic(name string, partitions int32, configs []string, recreat
 	topic := kmsg.NewCreateTopicsRequestTopic()
 	topic.Topic = name
 	topic.NumPartitions = partitions
-	topic.ReplicationFactor = int16(min(3, len(t.Features().Brokers)))
+	topic.ReplicationFactor = replicas
 	settings := &topicSettings{fixed: map[string]string{}, rejected: t.run.refused.snapshot()}
 	maps.Copy(settings.fixed, t.Options().TopicConfig)
 	if topic.ReplicationFactor == 3 {

@@ -22,6 +22,8 @@ type Mutant struct {
 	Tiered bool
 	// Replicas is true if the scenarios need the hook and the storage of family N.
 	Replicas bool
+	// Leaderless is true if the scenarios need the hook, and a broker that passes family E.
+	Leaderless bool
 	// Brokers is the required cluster size. The default is 1.
 	Brokers int
 	// TimeoutScale multiplies the scenario timeouts, to speed up mutants that are detected
@@ -36,7 +38,7 @@ type Mutant struct {
 
 // All returns every mutant, grouped by subject.
 func All() []Mutant {
-	return slices.Concat(abortedListMutants, lsoMutants, protocolMutants, batchMutants, requestMutants, markerMutants, fencingMutants, txnV2Mutants, txnOffsetMutants, storageMutants, failoverMutants, intermittentMutants, consumerMutants, shareMutants, replicaMutants)
+	return slices.Concat(abortedListMutants, lsoMutants, protocolMutants, batchMutants, requestMutants, markerMutants, fencingMutants, txnV2Mutants, txnOffsetMutants, storageMutants, failoverMutants, intermittentMutants, consumerMutants, shareMutants, replicaMutants, leaderlessMutants)
 }
 
 // OfTransactions returns the mutants of the aborted transactions, the LSO and the markers, whose

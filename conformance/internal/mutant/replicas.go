@@ -41,19 +41,23 @@ var replicaMutants = []Mutant{
 // family N have a cluster to pass on. It derives each list of aborted transactions from the log,
 // keeps markers for a day, and lets a ShareFetch reach the end of a short log.
 func CorrectReplicas() Fault {
-	relist := onCommittedWithLog(func(f fetchPartition, batches []model.Batch, l *model.Log) {
-		if len(batches) == 0 {
-			return
-		}
-		f.AbortedTransactions = []abortedTxn{}
-		for _, e := range l.RequiredAborts(f.fetchOffset, batches[len(batches)-1].Last+1) {
-			f.addAborted(e.ProducerID, e.FirstOffset)
-		}
-	})
+	relist := onCommittedWithLog(func(f fetchPartition, _ []model.Batch, l *model.Log) { f.relist(l) })
 	return Fault{
 		Keys:     []kmsg.Key{kmsg.Fetch, kmsg.ShareFetch, kmsg.CreateTopics},
 		Request:  avoidReplicaFaults,
 		Response: relist.applyToResponse,
+	}
+}
+
+// relist derives the response's aborted transactions from l.
+func (f fetchPartition) relist(l *model.Log) {
+	batches := f.batches()
+	if len(batches) == 0 {
+		return
+	}
+	f.AbortedTransactions = []abortedTxn{}
+	for _, e := range l.RequiredAborts(f.fetchOffset, batches[len(batches)-1].Last+1) {
+		f.addAborted(e.ProducerID, e.FirstOffset)
 	}
 }
 

@@ -69,7 +69,7 @@ func newPlanFlags() *planFlags {
 }
 
 func (f *planFlags) register(flags *pflag.FlagSet) {
-	flags.Var(&f.profile, "profile", "set of scenarios to run when no IDs are given")
+	flags.Var(&f.profile, "profile", "without IDs, run the scenarios of `PROFILE`: "+strings.Join(f.profile.Allowed, ", "))
 	flags.StringSliceVar(&f.require, "require", nil, "also run these `ID`s or families, and exit with 4 if one is skipped or inconclusive")
 	flags.IntVar(&f.parallel, "parallel", conformance.DefaultParallel, "run up to `N` scenarios concurrently")
 	flags.Float64Var(&f.slow, "slow", 1, "multiply all timeouts by `N`")

@@ -31,6 +31,8 @@ selects the scenarios:
   share        the broker's own filter for share groups; needs Kafka 4.2
   replicas     replicas that have copied, truncated or recovered their log;
                needs three brokers, --allow-admin and --hook to run in full
+  leaderless   transactions that end while their partition has no leader;
+               needs three brokers and --hook
 
 Without --yes, rcc prints the plan and prompts for confirmation on the terminal.
 --local starts temporary brokers, and implies --yes and --allow-admin.

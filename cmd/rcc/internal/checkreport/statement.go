@@ -105,11 +105,11 @@ func NewStatement(report *Report, impl *Implementation) *Statement {
 	return s
 }
 
-// suiteSize counts the suite's scenarios. The share and replicas profiles are optional. Each counts
-// only if the report has one of its scenarios, so that no other statement depends on it.
+// suiteSize counts the suite's scenarios. The share, replicas and leaderless profiles are optional.
+// Each counts only if the report has one of its scenarios, so that no other statement depends on it.
 func suiteSize(report *Report) int {
 	size := len(conformance.Scenarios())
-	for _, profile := range []conformance.Profile{conformance.Share, conformance.Replicas} {
+	for _, profile := range []conformance.Profile{conformance.Share, conformance.Replicas, conformance.Leaderless} {
 		if len(report.resultsOf(profile)) == 0 {
 			size -= len(conformance.OfProfile(profile))
 		}

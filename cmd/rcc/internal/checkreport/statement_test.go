@@ -92,6 +92,8 @@ func TestSuiteIncludesOptionalProfilesIfTheReportDoes(t *testing.T) {
 	report.Results = append(report.Results, conformance.Result{ID: "G-02", Outcome: conformance.Pass})
 	require.Equal(t, 129, NewStatement(report, &Implementation{}).Scenarios.InSuite, "as in released statements")
 	report.Results = append(report.Results, conformance.Result{ID: "N-01", Outcome: conformance.Pass})
+	require.Equal(t, 139, NewStatement(report, &Implementation{}).Scenarios.InSuite, "as in released statements")
+	report.Results = append(report.Results, conformance.Result{ID: "E-01", Outcome: conformance.Pass})
 	require.Equal(t, len(conformance.Scenarios()), NewStatement(report, &Implementation{}).Scenarios.InSuite)
 }
 

@@ -1,5 +1,5 @@
-// Package failover contains scenario family R, which checks
-// leader changes and broker restarts.
+// Package failover contains scenario family R, which checks leader changes and
+// broker restarts, and family E, which ends transactions without a leader.
 package failover
 
 import (
