@@ -42,7 +42,7 @@ func newResult(r harness.Result) Result {
 	return Result{
 		ID: r.ID, Name: r.Name, Class: Class(r.Class), Outcome: Outcome(r.Outcome),
 		Reason: r.Reason, Detail: r.Detail, Cause: r.Cause, Duration: r.Duration,
-		Levels: r.TxnVersions, Facts: r.Notes, Flaky: r.Flaky, Throttled: r.Throttled, Seed: r.Seed,
+		Levels: r.TxnVersions, Facts: r.Notes, Flaky: r.Flaky, TimedOut: r.TimedOut, Throttled: r.Throttled, Seed: r.Seed,
 		Made: (*Footprint)(r.Footprint), Judged: r.InvariantChecks,
 		Findings: convertAll(r.Findings, newFinding), Logs: convertAll(r.Logs, encodeLog),
 	}

@@ -64,7 +64,7 @@ func TestConstantsMatchHarness(t *testing.T) {
 func TestConversionsSetEveryField(t *testing.T) {
 	result := newResult(harness.Result{
 		ID: "x", Name: "x", Class: harness.Must, Outcome: harness.Fail, Reason: "x", Detail: "x", Cause: "x",
-		Duration: 1, TxnVersions: []string{"x"}, Notes: []string{"x"}, Flaky: true, Throttled: 1, Seed: 1,
+		Duration: 1, TxnVersions: []string{"x"}, Notes: []string{"x"}, Flaky: true, TimedOut: true, Throttled: 1, Seed: 1,
 		Footprint: &harness.Footprint{}, Logs: []*model.Log{{}}, InvariantChecks: map[string]int{},
 		Findings: []harness.Finding{{
 			Subject: "x", Outcome: harness.Fail, Harm: "x", Invariant: "x", TxnVersion: "x", Requirement: "x", Consequence: "x",

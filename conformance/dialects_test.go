@@ -29,6 +29,7 @@ var dialectStacks = []dialectStack{
 	{mutant.RaisedLists},
 	{mutant.NamedFences, mutant.Gaps},
 	{mutant.LargeResponses},
+	{mutant.PartitionLimitOnly},
 	{mutant.WholeBatches},
 	{mutant.NoMarkers},
 	{mutant.NamedFences, mutant.RaisedLists},
@@ -77,6 +78,8 @@ func (s dialectStack) assertAccepted(t *testing.T, r Result, control Outcome) {
 	case markerless && r.Reason == ReasonNoMarkers:
 	case s.has(mutant.LargeResponses) && r.Outcome == Inconclusive:
 		assert.Contains(t, r.Reason, "bytes for a limit of", r.ID)
+	case s.has(mutant.PartitionLimitOnly) && r.ID == "A-08":
+		assert.Equal(t, Warn, r.Outcome, r.Why())
 	case s.has(mutant.FiveBatches) && r.ID == "C-07" && r.Outcome == Inconclusive:
 		assert.Equal(t, CausePrecondition, r.Cause, "it needs six batches in one response")
 	case s.has(mutant.NoLogStart) && r.ID == "S-06" && control == Fail:
@@ -134,6 +137,28 @@ func TestDialectsKeepTheVerdicts(t *testing.T) {
 	}
 }
 
+func TestMarkerFarAheadIsJudgedWithOnlyThePartitionLimit(t *testing.T) {
+	kafkatest.SkipIfShort(t, "writes 8 MB for each run")
+	t.Parallel()
+	broker := dialectStack{mutant.PartitionLimitOnly}
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		report := broker.run(t, c, mutant.Fault{}, "", []string{"A-08"})
+		r := report.Results[0]
+		require.Equal(t, Warn, r.Outcome, r.Why())
+		require.Contains(t, r.Findings[0].Requirement, "MaxBytes")
+		verdict := report.Judge(Terms{})
+		require.True(t, verdict.Judged())
+		require.False(t, verdict.Findings())
+
+		for _, m := range mutant.All() {
+			if slices.Contains(m.Kills, "A-08") {
+				m.Kills = []string{"A-08"}
+				broker.requireKilled(t, c, m)
+			}
+		}
+	})
+}
+
 func TestEmptyTransactionIsNotedOnlyAtANamedFence(t *testing.T) {
 	for _, s := range []dialectStack{nil, {mutant.UnnamedFences}, {mutant.NamedFences}} {
 		kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
@@ -169,7 +194,7 @@ func TestFenceOfALostProduceEndsWithItsProducer(t *testing.T) {
 func TestRealDialectsPass(t *testing.T) {
 	kafkatest.SkipIfSampling(t, "runs the standard profile for each dialect")
 	c := kafkatest.Real(t, kafkatest.Config{Tools: true}) // an external cluster may have several brokers
-	for _, s := range []dialectStack{{mutant.NamedFences, mutant.RaisedLists}, {mutant.UnnamedFences, mutant.Gaps, mutant.WholeBatches}, {mutant.NoMarkers}, kopHabits} {
+	for _, s := range []dialectStack{{mutant.NamedFences, mutant.RaisedLists}, {mutant.UnnamedFences, mutant.Gaps, mutant.WholeBatches}, {mutant.NoMarkers}, kopHabits, {mutant.PartitionLimitOnly}} {
 		t.Run(s.String(), func(t *testing.T) {
 			for _, r := range s.run(t, c, mutant.Fault{}, "", dialectScenarios()).Results {
 				if r.Outcome != Skip {

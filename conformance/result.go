@@ -23,6 +23,10 @@ type Result struct {
 	Throttled time.Duration `json:"throttled_ns,omitempty"` // throttle time imposed by the brokers
 	Seed      uint64        `json:"seed"`
 
+	// TimedOut reports that the scenario did not pass and ran out of time, so that a higher
+	// [Config.Slow] may help. It is false in the reports of older releases.
+	TimedOut bool `json:"timed_out,omitempty"`
+
 	// Made describes the resources that the scenario created.
 	Made *Footprint `json:"made,omitempty"`
 

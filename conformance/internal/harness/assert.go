@@ -50,7 +50,7 @@ func (t *T) ExpectOffset(class Class, ok bool, p model.Partition, offset int64, 
 	if !ok {
 		f := t.finding(p, offset, expected, observed)
 		f.Harm = HarmOther
-		f.Consequence = "end offsets and lag are wrong, and a consumer that reads to the end waits forever or stops early"
+		f.Consequence = "end offsets and lag may be wrong, and a consumer that reads to the end may wait forever or stop early"
 		t.ReportFinding(class, f)
 	}
 	return ok
@@ -73,7 +73,7 @@ func (t *T) ReportAs(class Class, p model.Partition, offset int64, expected, obs
 // finding returns a finding for the scenario's requirement.
 func (t *T) finding(p model.Partition, offset int64, expected, observed string) Finding {
 	return Finding{
-		Requirement: t.Case.Requirement, Consequence: t.Case.Consequence,
+		Requirement: t.Case.Requirement, Consequence: t.Case.PossibleConsequence(),
 		Topic: p.Topic, Partition: p.Index, Offset: offset,
 		Expected: expected, Observed: observed,
 	}
@@ -159,7 +159,7 @@ func (t *T) WantBatchesUpTo(a FetchResult, want int64) {
 		if t.SameOffset(a.Partition, end, want) {
 			return
 		}
-		if more.Sent.After(deadline) {
+		if t.Overdue(more.Sent, deadline) {
 			break
 		}
 		spec.MaxWait = LongMaxWait

@@ -20,7 +20,7 @@ func (t *T) ExpectConsumer(c Consumer, ok bool, p model.Partition, offset int64,
 // test something else.
 const (
 	ConsumerRequirement = "a consumer returns exactly the records visible at its isolation level, in order and unmodified"
-	consumerConsequence = "applications process aborted records or miss committed ones"
+	consumerConsequence = "applications may process aborted records, miss committed ones or stall"
 )
 
 // reportConsumerFinding reports a finding about a consumer, or about the cluster that
@@ -28,7 +28,7 @@ const (
 // family C and has the given class.
 func (t *T) reportConsumerFinding(subject Subject, class Class, p model.Partition, offset int64, expected, observed string) {
 	f := Finding{
-		Subject: subject, Requirement: t.Case.Requirement, Consequence: t.Case.Consequence,
+		Subject: subject, Requirement: t.Case.Requirement, Consequence: t.Case.PossibleConsequence(),
 		Topic: p.Topic, Partition: p.Index, Offset: offset,
 		Expected: expected, Observed: observed,
 	}
@@ -126,6 +126,7 @@ func (j *ConsumerCheck) CheckStopped(r *Reader) {
 	at := max(r.NextOffset(), j.Expected.Start)
 	switch {
 	case r.stalled && j.T.throttled() > 0: // the consumer may have been throttled too
+		j.T.MarkOverdue()
 		j.T.markConsumerUnchecked("client %s only reached offset %d while the cluster was throttling", r.Consumer.Name(), at)
 		return
 	case r.stalled:

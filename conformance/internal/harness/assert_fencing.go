@@ -54,7 +54,9 @@ func (t *T) WantRejected(p model.Partition, what string, r Response, set []*kerr
 		}
 		return t.ExpectSafe(t.Case.Class, false, p, at, what+": rejected", "accepted")
 	case !r.HasError(set):
-		t.ExpectAs(Should, false, p, -1, what+": one of "+formatErrorNames(set), r.String())
+		f := t.finding(p, -1, what+": one of "+formatErrorNames(set), r.String())
+		f.Consequence = "the broker refused the request, but in a way that clients may handle wrongly"
+		t.ReportFinding(Should, f)
 	}
 	return true
 }

@@ -57,6 +57,10 @@ func (s *Case) attemptLimit() time.Duration { return cmp.Or(s.Limit, defaultLimi
 // a slow cluster a full first attempt at both versions. Retries must fit in the rest.
 func (s *Case) TimeLimit() time.Duration { return 2 * s.attemptLimit() }
 
+// PossibleConsequence returns the consequence for a finding. Consequence is the worst case of the
+// whole scenario, which one failed assertion does not prove.
+func (s *Case) PossibleConsequence() string { return "it may be that " + s.Consequence }
+
 // Family returns the letter of the scenario's family.
 func (s *Case) Family() string { return s.ID[:1] }
 

@@ -275,7 +275,7 @@ func (e *ExpectedLog) WantFetches(l *model.Log, from, to int64, spec FetchSpec) 
 				break
 			}
 			spec.MaxWait = LongMaxWait
-			if a.Sent.After(deadline) {
+			if e.T.Overdue(a.Sent, deadline) {
 				e.T.Inconclusivef("reading %s: no data at offset %d, below end offset %d", e.Partition, from, l.End)
 			}
 		}

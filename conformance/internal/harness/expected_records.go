@@ -202,7 +202,7 @@ func (t *T) fetchMismatchesWith(w ExpectedRecords, spec FetchSpec) (faults []Mis
 		if t.NothingToFetch(p, from, w.End) {
 			break
 		}
-		if a.Sent.After(deadline) {
+		if t.Overdue(a.Sent, deadline) {
 			return append(faults, Mismatch{from, fmt.Sprintf("no data is returned at offset %d, below end offset %d", from, w.End), MissingRecord, true})
 		}
 	}

@@ -39,7 +39,7 @@ func (t *T) KeepsUpWithFetch(p model.Partition, offset int64, isolation int8, ad
 			if shown == MaxLaggingFetches {
 				return false
 			}
-		case wide.Sent.After(deadline):
+		case t.Overdue(wide.Sent, deadline):
 			what := "nothing"
 			if wide.ErrorCode != 0 {
 				what = wire.ErrorName(wide.ErrorCode)

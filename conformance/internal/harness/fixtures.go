@@ -66,17 +66,26 @@ type FetchSample struct {
 	Received  time.Time
 }
 
-// DescribeOversized explains an unmet precondition if a response has more than its first batch
-// and the limit allow, and otherwise returns "". Clients accept such responses.
+// DescribeOversized explains an unmet precondition if there is an [OversizedResponse], and
+// otherwise returns "".
 func DescribeOversized(responses []FetchResult, limit int) string {
+	if size := OversizedResponse(responses, limit); size > 0 {
+		return fmt.Sprintf("; the broker returned %d bytes for a limit of %d", size, limit)
+	}
+	return ""
+}
+
+// OversizedResponse returns the size of the first response that has more than its first batch
+// and the limit allow, or 0. Clients accept such responses.
+func OversizedResponse(responses []FetchResult, limit int) int {
 	for _, a := range responses {
 		size := 0
 		for i := range a.Batches {
 			size += len(a.Batches[i].Raw)
 		}
 		if len(a.Batches) > 1 && size > limit {
-			return fmt.Sprintf("; the broker returned %d bytes for a limit of %d", size, limit)
+			return size
 		}
 	}
-	return ""
+	return 0
 }

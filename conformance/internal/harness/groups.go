@@ -215,7 +215,7 @@ func (w *Producer) addOffsets(g *Group) {
 
 // WithinTxnTimeout reports whether the open transaction is too recent to have
 // timed out.
-func (w *Producer) WithinTxnTimeout() bool { return w.expiry().After(time.Now()) }
+func (w *Producer) WithinTxnTimeout() bool { return !w.T.Overdue(time.Now(), w.expiry()) }
 
 // Member is a group member in a specific generation.
 type Member struct {

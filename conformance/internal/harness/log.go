@@ -63,7 +63,7 @@ func (t *T) ReadBatches(p model.Partition, from, to int64) []model.Batch {
 			deadline = time.Now().Add(t.Scale(SettleTimeout))
 		} else {
 			spec.MaxWait = retryMaxWait
-			if a.Sent.After(deadline) {
+			if t.Overdue(a.Sent, deadline) {
 				t.Inconclusivef("reading %s: no data at offset %d, below end offset %d", p, from, to)
 			}
 		}
@@ -77,7 +77,7 @@ func (t *T) StopCorrupt(p model.Partition, a FetchResult) {
 	t.report(Finding{
 		Outcome: Fail, Harm: HarmStall, Invariant: "U7", Topic: p.Topic, Partition: p.Index, Offset: a.ParseErr.Offset,
 		Requirement: "a Fetch response contains valid v2 record batches",
-		Consequence: "no client can read the partition",
+		Consequence: "clients may be unable to read the partition",
 		Expected:    "batches", Observed: a.ParseErr.Error(), Fetches: []*model.FetchObservation{a.FetchObservation},
 	})
 	t.Inconclusivef("reading %s: %v", p, a.ParseErr)
@@ -210,7 +210,7 @@ func (t *T) ForEachStableFetch(p model.Partition, from int64, spec FetchSpec, vi
 				return
 			}
 			spec.MaxWait = max(spec.MaxWait, retryMaxWait)
-			if a.Sent.After(deadline) {
+			if t.Overdue(a.Sent, deadline) {
 				t.ReportAs(Live, p, from, "data at every offset below the last stable offset", "no data at an offset below the LSO")
 				t.Stop(Inconclusive, "the consumer is stuck at an offset")
 			}

@@ -106,7 +106,7 @@ func (t *T) requireDeliveredWithoutMarkers(p model.Partition, responses []FetchR
 	t.report(Finding{
 		Outcome: Fail, Harm: HarmRecords, Topic: p.Topic, Partition: p.Index, Offset: -1,
 		Requirement: markerlessRequirement,
-		Consequence: "clients deliver aborted records or lose committed records",
+		Consequence: "clients may deliver aborted records or lose committed records",
 		Expected:    "after a commit, an abort, a commit and a plain record: offsets " + model.FormatOffsets(want),
 		Observed:    fmt.Sprintf("no markers, and offsets %s are delivered", model.FormatOffsets(got)),
 	})
@@ -127,10 +127,7 @@ func (r *Result) failWith(failures []Finding) {
 		return
 	}
 	r.Findings = append(r.Findings, failures...)
-	r.Outcome = Fail
-	r.Reason = ""
-	r.Detail = ""
-	r.Cause = ""
+	r.raise(Fail)
 }
 
 // lacksMarker reports whether a transaction has no marker in l, although it is not what holds back the LSO.

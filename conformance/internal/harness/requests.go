@@ -74,6 +74,7 @@ func (t *T) WaitUntil(limit time.Duration, what string, condition func() bool) b
 			return true
 		}
 		if expired {
+			t.MarkOverdue()
 			return false
 		}
 		t.Sleep(wait, what)

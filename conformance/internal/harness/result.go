@@ -56,6 +56,7 @@ type Result struct {
 	TxnVersions []string // transaction versions tested
 	Notes       []string // legal behaviour worth reporting
 	Flaky       bool     // the cluster timed out, but not with doubled timeouts
+	TimedOut    bool     // longer timeouts may give a better outcome
 	Findings    []Finding
 	Throttled   time.Duration // total throttle time
 	Seed        uint64
@@ -141,8 +142,26 @@ func (r *Result) updateOutcome() {
 		if r.Outcome == Skip && f.Invariant != "" && f.Outcome == Warn {
 			continue // a broker's habit shows in any scenario, and must not make a skipped one count as checked
 		}
-		r.Outcome = Worse(r.Outcome, f.Outcome)
+		r.raise(f.Outcome)
 	}
+}
+
+// raise makes the outcome at least as bad as a finding's. Why the scenario stopped does not
+// explain a failure or a warning, so that reason becomes a note.
+func (r *Result) raise(to Outcome) {
+	if Worse(r.Outcome, to) == r.Outcome {
+		return
+	}
+	r.Outcome = to
+	if to == Inconclusive {
+		return
+	}
+	if r.Reason != "" {
+		r.Notes = append(r.Notes, "not checked in full: "+r.FullReason())
+	}
+	r.Reason = ""
+	r.Detail = ""
+	r.Cause = ""
 }
 
 // HasFinding reports whether there is a finding with the given subject and
@@ -174,6 +193,7 @@ func (r *Result) merge(version TxnVersion, other Result) {
 	}
 	r.TxnVersions = append(r.TxnVersions, version.String())
 	r.Flaky = r.Flaky || other.Flaky
+	r.TimedOut = r.TimedOut || other.TimedOut
 	r.Duration += other.Duration
 	r.Throttled += other.Throttled
 	if other.Footprint != nil {

@@ -280,6 +280,7 @@ func (r *Runner) runWithRetry(ctx context.Context, s *Case, version TxnVersion) 
 		second.Reason = "flaky: passed with doubled timeouts"
 		second.Detail = ""
 	}
+	second.TimedOut = true
 	second.Findings = append(second.Findings, unconfirmed...)
 	return second
 }

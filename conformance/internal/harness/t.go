@@ -61,6 +61,7 @@ type T struct {
 	trace               trace.Trace
 	compacted           bool             // see [T.MarkCompacted]
 	late                bool             // see markLate
+	overdue             bool             // see [T.Overdue]
 	lateRequestsAllowed bool             // see [T.AllowLateRequests]
 	unorderedAllowed    bool             // see [T.AllowUnorderedAbortedTxns]
 	down                map[int32]string // hook action that took each broker down
@@ -104,7 +105,7 @@ func (t *T) StopRequestFailed(what string, e *wire.Exchange) {
 		t.report(Finding{
 			Outcome: Fail, Harm: HarmStall, Offset: -1,
 			Requirement: "every response conforms to the Kafka protocol",
-			Consequence: "no client can use the cluster",
+			Consequence: "clients may be unable to use the cluster",
 			Expected:    "a response to " + what,
 			Observed:    e.Err.Error(), Bytes: e.Bytes[:min(len(e.Bytes), evidenceBytes)],
 		})
@@ -234,6 +235,23 @@ func (t *T) markLate() {
 	t.late = true
 }
 
+// Overdue reports whether a moment is after the deadline of a wait or a workload. If so, and the
+// scenario ends as inconclusive, its result is marked as timed out.
+func (t *T) Overdue(moment, deadline time.Time) bool {
+	overdue := moment.After(deadline)
+	if overdue {
+		t.MarkOverdue()
+	}
+	return overdue
+}
+
+// MarkOverdue records that a wait or a workload ran out of time; see [T.Overdue].
+func (t *T) MarkOverdue() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.overdue = true
+}
+
 func (t *T) isLate() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -319,9 +337,12 @@ func (t *T) conclude(end *Stop) {
 		r.Cause = CauseTimeLimit
 	}
 	r.updateOutcome()
-	if r.Outcome != Inconclusive {
-		r.Cause = ""
+	if r.Outcome == Inconclusive {
+		r.TimedOut = t.overdue || r.Cause == CauseTimeLimit
+		return
 	}
+	r.Cause = ""
+	r.TimedOut = r.timeoutFailure() != ""
 }
 
 // pastDeadline goes by the clock. The sockets have the context's deadline too, and on a busy machine

@@ -38,7 +38,7 @@ func (t *T) NewTieredPartition(configs ...string) (p model.Partition, size int) 
 func (t *T) WaitTiered(l *model.Log, segmentBytes int) int64 {
 	seam := int64(0)
 	for deadline := time.Now().Add(t.Scale(tieringTimeout)); BytesBetween(l, seam, l.End) > segmentBytes; {
-		if time.Now().After(deadline) {
+		if t.Overdue(time.Now(), deadline) {
 			t.InconclusiveCausef(CausePrecondition, "the local log of %s still starts at %d after %s", l.Partition, seam, t.Scale(tieringTimeout))
 		}
 		t.Sleep(tieringPoll, "the deletion of local segments")

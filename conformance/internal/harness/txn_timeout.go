@@ -91,6 +91,7 @@ func (w *Producer) RequireTimedOut(what string, r Response) bool {
 	if time.Since(w.TxnStart) < w.TxnTimeout || !r.HasError(FencedEndTxnErrors) && !r.HasError(FencedProduceErrors) {
 		r.Stop(w.T, what)
 	}
+	w.T.MarkOverdue()
 	w.T.Notef("the transaction timeout of %v expired before the writes completed", w.TxnTimeout)
 	return false
 }

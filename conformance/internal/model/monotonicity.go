@@ -90,7 +90,7 @@ func checkMonotonic(prev, v *FetchObservation, justElected bool) []Violation {
 		out = append(out, Violation{
 			Invariant: "U10", Severity: Failure, Offset: current,
 			Requirement: "the log start offset, last stable offset and high watermark never decrease on one connection to one leader",
-			Consequence: "positions and lag move backwards, and consumers may reset their offsets or read duplicates",
+			Consequence: "positions and lag may move backwards, and consumers may reset their offsets or read duplicates",
 			Expected:    fmt.Sprintf("%s >= %d", name, old),
 			Observed:    fmt.Sprintf("%s %d", name, current),
 		})

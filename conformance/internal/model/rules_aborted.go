@@ -19,7 +19,7 @@ func U5(v *FetchObservation) []Violation {
 			out = append(out, Violation{
 				Invariant: "U5", Severity: Failure, Offset: e.FirstOffset,
 				Requirement: "abortedTransactions has no duplicate entries",
-				Consequence: "clients that queue the entries, such as kgo, drop the producer's next committed transaction",
+				Consequence: "clients that queue the entries, such as kgo, may drop the producer's next committed transaction",
 				Expected:    "one entry " + e.String(),
 				Observed:    FormatAbortedTxns(v.AbortedTxns),
 			})
@@ -47,7 +47,7 @@ func U6(v *FetchObservation) []Violation {
 	b := Violation{
 		Invariant: "U6", Severity: Info, Offset: -1,
 		Requirement: "abortedTransactions is null at read_uncommitted",
-		Consequence: "clients that apply abortedTransactions at any isolation level, as kgo once did, drop records",
+		Consequence: "clients that apply abortedTransactions at any isolation level, as kgo once did, may drop records",
 		Expected:    "null",
 		Observed:    FormatAbortedTxns(v.AbortedTxns),
 	}
@@ -128,7 +128,7 @@ func U4(v *FetchObservation, l *Log) []Violation {
 		out = append(out, Violation{
 			Invariant: "U4", Severity: Failure, Offset: e.FirstOffset,
 			Requirement: "an abortedTransactions entry belongs to a transaction whose abort marker is at or after the fetch offset",
-			Consequence: "clients drop committed records of that producer until its next abort marker",
+			Consequence: "clients may drop committed records of that producer until its next abort marker",
 			Expected:    fmt.Sprintf("fetch at %d: %s", v.FetchOffset, want),
 			Observed:    e.String() + " in " + FormatAbortedTxns(v.AbortedTxns),
 		})

@@ -22,7 +22,7 @@ func U7With(v *FetchObservation, checkRecords func(*Batch) error) []Violation {
 		return []Violation{{
 			Invariant: "U7", Severity: Failure, Offset: offset,
 			Requirement: "batches are well formed, are in offset order without overlap, and end at or after the fetch offset",
-			Consequence: "clients fail on the batch, read duplicates or skip records",
+			Consequence: "clients may fail on the batch, read duplicates or skip records",
 			Expected:    expected, Observed: observed,
 		}}
 	}
@@ -60,7 +60,7 @@ func U8(v *FetchObservation) []Violation {
 			out = append(out, Violation{
 				Invariant: "U8", Severity: severity, Offset: b.Base,
 				Requirement: "a control batch has the attributes, single record, key and value that KIP-98 specifies",
-				Consequence: "clients that read these fields fail or misinterpret the marker",
+				Consequence: "clients that read these fields may fail or misinterpret the marker",
 				Expected:    "transactional and control bits, one record, key version 0 with type 0 or 1, a 6-byte value, base sequence -1, a producer ID",
 				Observed:    fmt.Sprintf("%s at %d: %s", b.Kind, b.Base, reason),
 			})
@@ -105,7 +105,7 @@ func U11(v *FetchObservation, l *Log) []Violation {
 		return []Violation{{
 			Invariant: "U11", Severity: severity, Offset: b.Base,
 			Requirement: "records below the high watermark never change",
-			Consequence: "two reads of the same offset return different records",
+			Consequence: "two reads of the same offset may return different records",
 			Expected:    fmt.Sprintf("the same batch at offset %d as at read_uncommitted", b.Base),
 			Observed:    observed,
 		}}
@@ -168,7 +168,7 @@ func U9(l *Log) []Violation {
 		out = append(out, Violation{
 			Invariant: "U9", Severity: Failure, Offset: txn.Marker,
 			Requirement: "a marker's producer epoch is at least that of the transaction it ends",
-			Consequence: "a delayed marker ends a newer transaction, so committed data is lost or aborted data is exposed",
+			Consequence: "a delayed marker may end a newer transaction, which loses committed data or exposes aborted data",
 			Expected:    fmt.Sprintf("epoch >= %d for pid %d", txn.Epoch, txn.ProducerID),
 			Observed:    fmt.Sprintf("a marker at %d with epoch %d", txn.Marker, txn.MarkerEpoch),
 		})

@@ -39,7 +39,7 @@ func U1(v *FetchObservation) []Violation {
 	return []Violation{{
 		Invariant: "U1", Severity: Failure, Offset: lso,
 		Requirement: "log start offset <= last stable offset <= high watermark, and both end offsets are reported below the log's end",
-		Consequence: "clients compute wrong lag and end offsets, and consumers may wait forever",
+		Consequence: "clients may compute wrong lag and end offsets, and consumers may wait forever",
 		Expected:    "start <= LSO <= HW",
 		Observed:    observed,
 	}}
@@ -61,7 +61,7 @@ func U2(v *FetchObservation) []Violation {
 			return []Violation{{
 				Invariant: "U2", Severity: Failure, Offset: b.Base,
 				Requirement: "a response contains no batch at or above the last stable offset (the high watermark at read_uncommitted)",
-				Consequence: "read_committed consumers receive records of transactions that may still abort",
+				Consequence: "read_committed consumers may receive records of transactions that can still abort",
 				Expected:    fmt.Sprintf("last offset of every batch < %s %d", name, limit),
 				Observed:    fmt.Sprintf("batch %d..%d", b.Base, b.Last),
 			}}
@@ -84,7 +84,7 @@ func U2b(v *FetchObservation) []Violation {
 		violation := Violation{
 			Invariant: "U2b", Severity: Failure, Offset: open.First,
 			Requirement: "while a transaction is open, nothing at or above its first offset is stable",
-			Consequence: "read_committed consumers receive records of a transaction that may still abort",
+			Consequence: "read_committed consumers may receive records of a transaction that can still abort",
 			Expected: fmt.Sprintf("LSO <= %d and no batch at or above that offset (pid %d opened a transaction there before the request)",
 				open.First, open.ProducerID),
 		}
@@ -116,7 +116,7 @@ func U12(e EndOffsets) []Violation {
 	return []Violation{{
 		Invariant: "U12", Severity: Failure, Offset: e.LatestCommitted,
 		Requirement: "the latest offset from ListOffsets is the last stable offset at read_committed and the high watermark at read_uncommitted",
-		Consequence: "end offsets and lag are wrong, and a consumer that reads to the end waits forever or stops early",
+		Consequence: "end offsets and lag are wrong, and a consumer that reads to the end may wait forever or stop early",
 		Expected:    fmt.Sprintf("latest %d at read_committed, %d at read_uncommitted", e.LastStableOffset, e.HighWatermark),
 		Observed:    fmt.Sprintf("%d and %d", e.LatestCommitted, e.LatestUncommitted),
 	}}

@@ -2,6 +2,7 @@ package mutant
 
 import (
 	"encoding/binary"
+	"math"
 	"slices"
 	"time"
 
@@ -33,6 +34,8 @@ var (
 	NoLogStart        = Dialect{"no log start offset", func() Fault { return onFetch(func(f fetchPartition) { f.LogStartOffset = -1 }) }}
 	FiveBatches       = Dialect{"five batches", func() Fault { return onFetch(keepFiveBatches) }}
 	UncommittedLSO    = Dialect{"no LSO at read_uncommitted", func() Fault { return onFetch(raiseUncommittedLSO) }}
+
+	PartitionLimitOnly = Dialect{"only the partition's byte limit", ignoreMaxBytes}
 )
 
 func omitEndOffsetsAtEnd(f fetchPartition) {
@@ -105,6 +108,10 @@ func raiseByteLimits() Fault {
 			}
 		}
 	}}
+}
+
+func ignoreMaxBytes() Fault {
+	return Fault{Keys: []kmsg.Key{kmsg.Fetch}, Request: func(c *Call) { c.Request.(*kmsg.FetchRequest).MaxBytes = math.MaxInt32 }}
 }
 
 // lastVisible returns the offset of the last batch that a read_committed consumer gets, or 0.

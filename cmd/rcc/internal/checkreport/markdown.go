@@ -79,6 +79,9 @@ func (r *Report) writeMarkdown(w io.Writer) error {
 		if _, known := r.KnownReason[result.ID]; known {
 			outcome += " (known)"
 		}
+		if assertion, invariants := decisiveFindings(result); assertion == nil && invariants != "" {
+			outcome += ", " + inline(invariants)
+		}
 		m.row(inline(result.ID), inline(result.Name), inline(string(result.Class)), outcome, Seconds(result.Duration))
 	}
 	if len(causes) > 0 {

@@ -140,23 +140,24 @@ func (r *Report) selection() string {
 	return abbreviate(r.labels(r.Selected))
 }
 
-// timeoutHint suggests a larger --slow if at least 10% of the scenarios were
-// inconclusive because the cluster was slow or unavailable.
+// timeoutHint suggests a larger --slow if the cluster was too slow or unavailable for
+// a scenario, unless that scenario is known to fail.
 func (r *Report) timeoutHint() string {
-	n := 0
+	var ids []string
 	for i := range r.Results {
-		if r.Results[i].Unanswered() {
-			n++
+		result := &r.Results[i]
+		if _, known := r.KnownReason[result.ID]; !known && (result.TimedOut || result.Unanswered()) {
+			ids = append(ids, result.ID)
 		}
 	}
-	if n == 0 || 10*n < len(r.Results) {
+	if len(ids) == 0 {
 		return ""
 	}
 	slow := 3.0
 	if r.Under.Slow > 1 {
 		slow *= r.Under.Slow
 	}
-	return fmt.Sprintf(" (%d of %d hit timeouts or unavailable brokers: try --slow %g, or check the brokers)", n, len(r.Results), slow)
+	return fmt.Sprintf(" (%s hit timeouts or unavailable brokers: try --slow %g, or check the brokers)", abbreviate(ids), slow)
 }
 
 const maxIDsShown = 8

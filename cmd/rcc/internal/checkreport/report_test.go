@@ -260,13 +260,34 @@ func TestSummarySuggestsSlowAfterTimeouts(t *testing.T) {
 	r := sampleWithTerms(conformance.Terms{})
 	require.NotContains(t, r.summaryLine(), "hit timeouts")
 	r.Results[2].Cause = conformance.CauseUnavailable
-	require.Contains(t, r.summaryLine(), "1 inconclusive (1 of 6 hit timeouts or unavailable brokers: try --slow 3, or check the brokers); ")
+	require.Contains(t, r.summaryLine(), "1 inconclusive (A-01 hit timeouts or unavailable brokers: try --slow 3, or check the brokers); ")
 	r.Under.Slow = 2
 	require.Contains(t, r.summaryLine(), "--slow 6")
-	for range 5 {
+	for range 100 {
 		r.Results = append(r.Results, r.Results[0])
 	}
+	r.Results[3].TimedOut = true
+	require.Contains(t, r.summaryLine(), "(A-01 A-02 hit timeouts")
+	r.KnownReason = map[string]string{"A-01": "", "A-02": ""}
 	require.NotContains(t, r.summaryLine(), "hit timeouts")
+}
+
+func TestResultLineSaysWhatGaveTheOutcome(t *testing.T) {
+	habit := conformance.Finding{Subject: conformance.OfCluster, Outcome: conformance.Warn, Invariant: "U1"}
+	endOffsets := conformance.Finding{Subject: conformance.OfCluster, Outcome: conformance.Fail, Invariant: "U12"}
+	refused := conformance.Finding{Subject: conformance.OfCluster, Outcome: conformance.Warn, Expected: "NONE", Observed: strings.Repeat("é", 100)}
+	for _, tt := range []struct {
+		outcome  conformance.Outcome
+		findings []conformance.Finding
+		want     string
+	}{
+		{conformance.Warn, []conformance.Finding{habit, habit}, "only U1 ordered-bounds"},
+		{conformance.Fail, []conformance.Finding{refused, habit, endOffsets}, "only U12 consistent-end-offsets"},
+		{conformance.Warn, []conformance.Finding{habit, refused}, "expected NONE, observed " + strings.Repeat("é", maxBriefRunes) + "...; U1 ordered-bounds"},
+	} {
+		_, reason, _ := strings.Cut(ResultLine(&conformance.Result{Outcome: tt.outcome, Findings: tt.findings}, "", Style{}), "0.0s  ")
+		require.Equal(t, tt.want, reason)
+	}
 }
 
 func TestOmittedFindingsAreCounted(t *testing.T) {

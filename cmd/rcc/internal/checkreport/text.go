@@ -91,7 +91,7 @@ func ResultLine(r *conformance.Result, knownNote string, style Style) string {
 	}
 	line := fmt.Sprintf("   %s  %-4s %-28s %-6s %6s", outcome, r.ID, r.Name, r.Class, took)
 	notes := []string{}
-	for _, note := range []string{knownNote, r.Why(), subjects(r)} {
+	for _, note := range []string{knownNote, r.Why(), findingsBrief(r), subjects(r)} {
 		if note != "" {
 			notes = append(notes, cli.OneLine(note))
 		}
@@ -100,6 +100,60 @@ func ResultLine(r *conformance.Result, knownNote string, style Style) string {
 		line += "  " + escape.Printable(strings.Join(notes, "; "))
 	}
 	return line
+}
+
+// maxBriefRunes limits each part of an assertion in a result line. The evidence has the full text.
+const maxBriefRunes = 60
+
+// findingsBrief says what gave a scenario its outcome: the first of its own assertions, and
+// the invariants. A broker's habit can break one invariant in most scenarios, and the lines
+// with another cause must stand out.
+func findingsBrief(r *conformance.Result) string {
+	assertion, invariants := decisiveFindings(r)
+	if assertion == nil {
+		return invariants
+	}
+	text := fmt.Sprintf("expected %s, observed %s", shorten(assertion.Expected), shorten(assertion.Observed))
+	if invariants != "" {
+		text += "; " + invariants
+	}
+	return text
+}
+
+// decisiveFindings returns the first assertion and names the invariants, among the findings that
+// have the outcome of a FAIL or WARN result. A program's result has its own reason.
+func decisiveFindings(r *conformance.Result) (assertion *conformance.Finding, invariants string) {
+	if r.Outcome != conformance.Fail && r.Outcome != conformance.Warn {
+		return nil, ""
+	}
+	broken := map[string]bool{}
+	for i := range r.Findings {
+		switch f := &r.Findings[i]; {
+		case f.Outcome != r.Outcome, f.Subject == OfProgram:
+		case f.Invariant != "":
+			broken[f.Invariant] = true
+		case assertion == nil:
+			assertion = f
+		}
+	}
+	var names []string
+	for _, invariant := range conformance.Invariants() {
+		if broken[invariant.ID] {
+			names = append(names, invariant.ID+" "+invariant.Name)
+		}
+	}
+	invariants = strings.Join(names, ", ")
+	if assertion == nil && invariants != "" {
+		invariants = "only " + invariants
+	}
+	return assertion, invariants
+}
+
+func shorten(text string) string {
+	if runes := []rune(text); len(runes) > maxBriefRunes {
+		return string(runes[:maxBriefRunes]) + "..."
+	}
+	return text
 }
 
 // subjects lists the subjects of the findings, or returns "" if the cluster or

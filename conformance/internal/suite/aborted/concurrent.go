@@ -69,7 +69,7 @@ func randomPlan(r *rand.Rand, n int) []plannedTxn {
 // their markers.
 func runPlan(a *harness.RecordingProducer, plan []plannedTxn, deadline time.Time) {
 	for _, p := range plan {
-		if time.Now().After(deadline) {
+		if a.T.Overdue(time.Now(), deadline) {
 			break
 		}
 		for _, n := range p.batches {
@@ -107,7 +107,7 @@ func (r *race) tail(b *harness.ExpectedLog) (out []harness.FetchSample) {
 			return out
 		case !written:
 			idle = time.Now()
-		case a.Sent.Sub(idle) > t.Scale(harness.SettleTimeout):
+		case t.Overdue(a.Sent, idle.Add(t.Scale(harness.SettleTimeout))):
 			t.Inconclusivef("reading %s: no data at offset %d, which is below the high watermark", b.Partition, from)
 		}
 	}

@@ -1,6 +1,7 @@
 package aborted
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -30,7 +31,7 @@ func manyAborts(t *harness.T) {
 	var all []func()
 	for _, w := range b.NewProducers(manyProducers) {
 		all = append(all, func() {
-			for k := 0; k < each && time.Now().Before(deadline); k++ {
+			for k := 0; k < each && !t.Overdue(time.Now(), deadline); k++ {
 				w.Write(1)
 				w.FinishNoWait(false)
 			}
@@ -76,17 +77,28 @@ func markerFarAhead(t *harness.T) {
 	t.WaitStable(b.Partition)
 	b.WantDelivered(0, harness.FetchSpec{PartitionMaxBytes: harness.LargeFetchBytes})
 	l := b.VerifyLog()
-	for _, limit := range []harness.FetchSpec{{PartitionMaxBytes: harness.LargeFetchBytes}, {MaxBytes: harness.LargeFetchBytes}} {
-		far := 0
-		responses := b.WantAllFetches(l, 0, limit)
-		for _, a := range responses {
-			if covers(l, a, &l.Transactions[0]) && harness.BytesBetween(l, a.End(), l.Transactions[0].Marker) > farDistance {
-				far++
-			}
-		}
-		t.Precondition(far > 0, "no response with records of the transaction ended more than %d bytes before its marker%s",
+	endsFarAhead := func(a harness.FetchResult) bool {
+		return covers(l, a, &l.Transactions[0]) && harness.BytesBetween(l, a.End(), l.Transactions[0].Marker) > farDistance
+	}
+	requireFar := func(responses []harness.FetchResult) {
+		t.Precondition(slices.ContainsFunc(responses, endsFarAhead), "no response with records of the transaction ended more than %d bytes before its marker%s",
 			farDistance, harness.DescribeOversized(responses, harness.LargeFetchBytes))
 	}
+	requireFar(b.WantAllFetches(l, 0, harness.FetchSpec{PartitionMaxBytes: harness.LargeFetchBytes}))
+	responses := b.WantAllFetches(l, 0, harness.FetchSpec{MaxBytes: harness.LargeFetchBytes})
+	size := harness.OversizedResponse(responses, harness.LargeFetchBytes)
+	if size == 0 || slices.ContainsFunc(responses, endsFarAhead) {
+		requireFar(responses)
+		return
+	}
+	// MaxBytes never ends this broker's response so early, so the first pass has seen all that can go wrong.
+	t.ReportFinding(harness.Should, harness.Finding{
+		Requirement: "a Fetch request's MaxBytes also limits the batches of a single partition",
+		Consequence: "consumers may use more memory than fetch.max.bytes allows",
+		Topic:       b.Partition.Topic, Partition: b.Partition.Index, Offset: -1,
+		Expected: fmt.Sprintf("a response within MaxBytes %d", harness.LargeFetchBytes),
+		Observed: fmt.Sprintf("%d bytes", size),
+	})
 }
 
 // covers reports whether the offset range of response a includes records of the

@@ -82,7 +82,7 @@ var Cases = []*harness.Case{
 	{
 		ID: "C-07", Name: "leniency", Class: harness.Info, Profile: harness.Standard, Typical: time.Second,
 		Requirement:  "reports how consumers handle known kinds of incorrect Fetch response",
-		Consequence:  "none; the result shows which broker faults a consumer tolerates",
+		Consequence:  "a faulty response gives the consumer wrong records, or stops it",
 		Precondition: "a correct Fetch response with committed and aborted transactions was recorded",
 		TxnVersions:  harness.NewestTV,
 		Requires:     []harness.Prerequisite{harness.RequiresConsumer},

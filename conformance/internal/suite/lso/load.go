@@ -61,11 +61,10 @@ func lsoUnderLoad(t *harness.T) {
 func (l *load) hasEnoughSamples() bool { return l.openSamples.Load() >= loadSamples }
 
 func (l *load) running() bool {
-	ran := time.Since(l.begun)
 	if l.stopped.Load() {
 		return false
 	}
-	return ran < loadTime || ran < maxLoadTime && !l.hasEnoughSamples()
+	return time.Since(l.begun) < loadTime || !l.hasEnoughSamples() && !l.t.Overdue(time.Now(), l.begun.Add(l.t.Scale(maxLoadTime)))
 }
 
 // stopOnPanic stops the other goroutines if the calling goroutine panics. It

@@ -43,7 +43,7 @@ var Cases = []*harness.Case{
 	{
 		ID: "M-04", Name: "control-batch-delivery", Class: harness.Info, Profile: harness.Standard, Typical: time.Second,
 		Requirement:  "read_committed Fetch responses include markers, as read_uncommitted responses do",
-		Consequence:  "none, provided that consumers advance past the markers",
+		Consequence:  "consumers do not advance past the end of a transaction",
 		Precondition: "read_uncommitted shows both markers",
 		Log:          "0..1 p1 committed | 2 p2 aborted | 3 plain | 4 abort p2 | 5 commit p1",
 		Run:          markerDelivery,

@@ -159,7 +159,7 @@ func (x *randomRun) report(subject harness.Subject, a history.Anomaly, summary s
 	}
 	p := x.ps[a.Partition]
 	x.t.ReportFinding(class, harness.Finding{
-		Subject: subject, Requirement: x.t.Case.Requirement, Consequence: x.t.Case.Consequence,
+		Subject: subject, Requirement: x.t.Case.Requirement, Consequence: x.t.Case.PossibleConsequence(),
 		Topic: p.Topic, Partition: p.Index, Offset: a.Offset, Expected: a.Expected,
 		Observed: fmt.Sprintf("%s: %s; %s", a.Kind, a.Observed, summary), Exchanges: x.evidence[a.Partition],
 		SafetyViolation: !stuck,

@@ -88,7 +88,11 @@ func (x *randomRun) shouldContinue() bool {
 		atLeast = x.outages.Load() < x.outagesWanted()
 	}
 	extended := !enough && ran < x.t.Scale(maxHistoryTime)
-	return !x.hasClusterAnomaly() && (atLeast || extended)
+	if !atLeast && !extended {
+		x.t.MarkOverdue()
+		return false
+	}
+	return !x.hasClusterAnomaly()
 }
 
 // executedPlan returns the part of the plan that was executed.

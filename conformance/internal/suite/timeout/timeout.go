@@ -173,6 +173,9 @@ func notTooEarly(t *harness.T) {
 // withinTimeout checks the precondition of T-04. The result is inconclusive if
 // the machine is so slow that the transaction timeout expires.
 func withinTimeout(w *harness.Producer, age time.Duration) bool {
+	if age >= w.TxnTimeout {
+		w.T.MarkOverdue()
+	}
 	w.T.Precondition(age < w.TxnTimeout, "the transaction was %v old", age.Round(time.Millisecond))
 	return age < w.TxnTimeout
 }

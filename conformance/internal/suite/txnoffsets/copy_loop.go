@@ -206,7 +206,7 @@ var txnEndings = []txnEnding{
 // copyAll copies until the input ends, the deadline passes or too many group
 // offsets were wrong.
 func (k *copier) copyAll() {
-	for k.position < k.end && k.wrongOffsets < maxWrongOffsets && time.Now().Before(k.deadline) {
+	for k.position < k.end && k.wrongOffsets < maxWrongOffsets && !k.t.Overdue(time.Now(), k.deadline) {
 		k.copySome(txnEndings[k.rand.IntN(len(txnEndings))])
 	}
 }
@@ -278,7 +278,7 @@ func (k *copier) read() []harness.Record {
 			return records[:min(len(records), 1+k.rand.IntN(k.maxRecords))]
 		case a.End() > k.position:
 			k.position = a.End() // aborted records and markers
-		case a.Sent.After(deadline):
+		case k.t.Overdue(a.Sent, deadline):
 			k.t.Inconclusivef("reading %s: no data at offset %d, below the last committed record", k.in.Partition, k.position)
 		}
 	}
@@ -338,7 +338,7 @@ func follow(t *harness.T, p model.Partition, written func() bool) (got []harness
 			return got
 		case !all:
 			idle = time.Now()
-		case time.Since(idle) > t.Scale(harness.SettleTimeout):
+		case t.Overdue(time.Now(), idle.Add(t.Scale(harness.SettleTimeout))):
 			t.Inconclusivef("reading %s: no data at offset %d, below the high watermark", p, from)
 		}
 	}
