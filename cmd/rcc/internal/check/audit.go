@@ -28,17 +28,18 @@ The audit reads each partition's window from the leader at read_uncommitted, whe
 markers give the outcome of every transaction. It then fetches the same offsets at
 read_committed, from several start offsets, and compares the lists of aborted
 transactions, the last stable offset (LSO) and the batches with those outcomes.
-It transfers two to three times the size of a large window, and about ten times
-that of a small one (100 kB). Reports hold no keys, values or headers.
+Reports hold no keys, values or headers.
+
+With its probes, the audit downloads about two to six times a large window from
+each replica that it reads. It can be more for a small window, or on a broker
+that ignores byte limits.
 
 It also probes each run of aborts for omitted transactions, a common fault of
 Apache Kafka. After 10,000 probes of a replica, the summary names the offsets that
 were not probed. That changes the exit code only with --replicas.
 
 With --replicas, it audits every in-sync replica, and compares their logs. That
-finds faulty followers before they lead. docs/kafka-faults.md has the repairs. It
-then transfers three to four times a large window from each replica, and about
-twelve times a small one.
+finds faulty followers before they lead. docs/kafka-faults.md has the repairs.
 
 --all-topics audits every topic that you may read, apart from internal ones. The
 summary counts the visible topics without READ, which do not change the exit
