@@ -40,8 +40,9 @@
 // then delivers aborted data, and so does Response if the marker is in a later
 // response. [Doubt] finds the batches that must wait for one.
 //
-// No type here detects a marker that a replica has lost. The producer's next marker
-// then decides, and the list agrees with it; see docs/kafka-faults.md in the repository.
+// If a marker is missing, the producer's next marker decides, and the list agrees with
+// it. Only Audit notices that, and only if the marker was never written; see [Unmarked]
+// and docs/kafka-faults.md in the repository.
 //
 // The types in this package are not safe for concurrent use.
 //
@@ -76,6 +77,9 @@ type Batch struct {
 	LastOffset int64 // inclusive; taken from the header, which compaction preserves
 	ProducerID int64 // negative if the batch has no producer and so belongs to no transaction
 	Kind       Kind
+
+	// ProducerEpoch affects no verdict. [Audit] needs it to report [Unmarked].
+	ProducerEpoch int16
 }
 
 // Verdict is the action that a read_committed consumer takes on a batch.

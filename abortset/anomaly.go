@@ -1,12 +1,12 @@
 package abortset
 
 // AnomalyKind classifies an inconsistency between a broker's list of aborted
-// transactions and the log.
+// transactions and the log, or within the log.
 type AnomalyKind uint8
 
-// Anomaly kinds. Apache Kafka can cause Missing and Leaked; see [Doubt]. Compaction
-// causes none, because the log cleaner removes a transaction index entry no later
-// than its abort marker. An entry that outlives its marker is indistinguishable from
+// Anomaly kinds. Apache Kafka can cause Missing and Leaked (see [Doubt]), and Unmarked.
+// Compaction causes none, because the log cleaner removes a transaction index entry no
+// later than its abort marker. An entry that outlives its marker is indistinguishable from
 // a spurious entry, and both make the Java client lose committed data.
 //
 // Source: LogCleaner.scala, CleanedTransactionMetadata.
@@ -25,6 +25,10 @@ const (
 	// Leaked means that data was delivered and a later response contained the
 	// abort marker of its transaction. Only [Audit] reports it.
 	Leaked
+	// Unmarked means that a marker covers data of two producer epochs, with no offset gap.
+	// A transaction's data has one epoch, so the earlier data has no marker of its own, and
+	// its verdict may be wrong. Only [Audit] reports it.
+	Unmarked
 )
 
 // String returns the kind in lower case, or "unknown" for an undefined value.
@@ -38,18 +42,21 @@ func (k AnomalyKind) String() string {
 		return "duplicate"
 	case Leaked:
 		return "leaked"
+	case Unmarked:
+		return "unmarked"
 	}
 	return "unknown"
 }
 
 // Anomaly describes an inconsistency between the list of aborted transactions
-// and the log. It is reported once per affected transaction.
+// and the log, or within the log. It is reported once per affected transaction.
 type Anomaly struct {
 	Kind       AnomalyKind
 	ProducerID int64
 
 	// Offset is the base offset of the first batch on which the list and the
-	// marker disagree. For [Duplicate] it is the entry's first offset.
+	// marker disagree. For [Duplicate] it is the entry's first offset, and for
+	// [Unmarked] that of the first batch that the marker covers.
 	Offset int64
 
 	// FirstOffset is the first offset of the list entry, or -1 if the entry is

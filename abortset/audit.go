@@ -28,23 +28,42 @@ type Audit struct {
 	peak int               // largest size of open since it was allocated
 }
 
-// openTxn holds the base offsets of the first delivered and the first dropped
-// batch since a producer's last marker. Each is -1 if there is no such batch.
-type openTxn struct{ delivered, dropped int64 }
+// openTxn is the data since a producer's last marker.
+type openTxn struct {
+	// The base offsets of the first delivered and the first dropped batch. Each is -1 if
+	// there is no such batch.
+	delivered, dropped int64
+
+	epoch     int16 // of the first batch
+	twoEpochs bool  // a later batch has another
+}
 
 var noData = openTxn{delivered: -1, dropped: -1}
 
 // add records a data batch and reports whether that changed txn.
-func (txn *openTxn) add(offset int64, v Verdict) bool {
+func (txn *openTxn) add(b *Batch, v Verdict) (changed bool) {
+	if b.ProducerEpoch != txn.epoch {
+		txn.twoEpochs = true
+		changed = true
+	}
+
 	first := &txn.delivered
 	if v != Deliver {
 		first = &txn.dropped
 	}
-	if *first >= 0 {
-		return false
+	if *first < 0 {
+		*first = b.BaseOffset
+		changed = true
 	}
-	*first = offset
-	return true
+	return changed
+}
+
+// first returns the base offset of the first batch. It requires one.
+func (txn *openTxn) first() int64 {
+	if txn.delivered < 0 || txn.dropped < 0 {
+		return max(txn.delivered, txn.dropped)
+	}
+	return min(txn.delivered, txn.dropped)
 }
 
 // Observe records the next batch and the verdict applied to it, and reports
@@ -53,9 +72,12 @@ func (txn *openTxn) add(offset int64, v Verdict) bool {
 // after dropped data. Its Offset is the base offset of the first affected batch;
 // FirstOffset and Batch are -1.
 //
+// It also reports [Unmarked], which shows only that a verdict may be wrong. If a marker
+// causes that and another anomaly, only [Audit.ObserveAll] returns both.
+//
 // [Response] corrects the verdicts for data that arrives together with its
-// marker. If the verdicts come from a Response, Observe therefore reports only
-// data from earlier responses.
+// marker. If the verdicts come from a Response, Leaked and Contradicted are
+// therefore about data from earlier responses.
 func (a *Audit) Observe(b Batch, v Verdict) (Anomaly, bool) {
 	var found [1]Anomaly
 	if len(a.ObserveAll(found[:0], []Batch{b}, []Verdict{v})) == 0 {
@@ -81,13 +103,18 @@ func (a *Audit) ObserveAll(dst []Anomaly, batches []Batch, verdicts []Verdict) [
 		switch b.Kind {
 		case Transactional:
 			if a.isNewest(b.ProducerID) {
-				a.newest.add(b.BaseOffset, verdicts[i])
+				a.newest.add(b, verdicts[i])
 			} else {
 				a.track(b, verdicts[i])
 			}
 		case Commit, Abort:
-			if kind, first := a.end(b.ProducerID).check(b.Kind); first >= 0 {
+			txn := a.end(b.ProducerID)
+			if kind, first := txn.check(b.Kind); first >= 0 {
 				dst = append(dst, Anomaly{Kind: kind, ProducerID: b.ProducerID, Offset: first, FirstOffset: -1, Batch: i})
+			}
+			// This waits for the marker, because a broker that serves no markers has such data after each new epoch.
+			if txn.twoEpochs {
+				dst = append(dst, Anomaly{Kind: Unmarked, ProducerID: b.ProducerID, Offset: txn.first(), FirstOffset: -1, Batch: i})
 			}
 		case EmptyControl: // may have been a commit or an abort marker
 			a.end(b.ProducerID)
@@ -114,7 +141,7 @@ func (a *Audit) isNewest(producerID int64) bool { return a.hasNewest && a.newest
 // track records a data batch that does not belong to the newest transaction.
 func (a *Audit) track(b *Batch, v Verdict) {
 	if txn, tracked := a.open[b.ProducerID]; tracked {
-		if txn.add(b.BaseOffset, v) {
+		if txn.add(b, v) {
 			a.open[b.ProducerID] = txn
 		}
 		return
@@ -130,9 +157,10 @@ func (a *Audit) track(b *Batch, v Verdict) {
 		a.Clear()
 	}
 	a.newest = noData
+	a.newest.epoch = b.ProducerEpoch
 	a.newestProducer = b.ProducerID
 	a.hasNewest = true
-	a.newest.add(b.BaseOffset, v)
+	a.newest.add(b, v)
 }
 
 // end removes and returns a producer's open transaction, which may have no data.
@@ -151,7 +179,7 @@ func (a *Audit) end(producerID int64) openTxn {
 
 // check returns the base offset of the first batch whose verdict the marker
 // contradicts, or -1, and the kind of anomaly that it would be.
-func (txn openTxn) check(marker Kind) (AnomalyKind, int64) {
+func (txn *openTxn) check(marker Kind) (AnomalyKind, int64) {
 	if marker == Commit {
 		return Contradicted, txn.dropped
 	}

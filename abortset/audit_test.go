@@ -10,7 +10,7 @@ import (
 )
 
 // The logs use the notation of parseBatches. A "!" suffix marks a dropped batch,
-// and "clear" calls Clear.
+// each "+" raises the producer epoch, and "clear" calls Clear.
 func TestAudit(t *testing.T) {
 	tests := []struct{ name, log, want string }{
 		{name: "committed data was delivered", log: "T1@0 C1@1"},
@@ -38,6 +38,15 @@ func TestAudit(t *testing.T) {
 		{name: "offsets decrease", log: "T1@5 N@3-5 A1@6"},
 		{name: "cleared after a seek", log: "T1@0 clear A1@1"},
 		{name: "reused after Clear", log: "clear T1@0 A1@1", want: "leaked 1@0"},
+		{name: "two epochs before a commit", log: "T1@0 T1@1+ C1@2++", want: "unmarked 1@0"},
+		{name: "two epochs before an abort", log: "N@0 T1@1+! T1@2++! A1@3+++", want: "unmarked 1@1"},
+		{name: "two epochs in an older transaction", log: "T1@0 T2@1+ T1@2+ C2@3++ C1@4++", want: "unmarked 1@0"},
+		{name: "an earlier epoch in between", log: "T1@0+ T1@1 T1@2+ C1@3+", want: "unmarked 1@0"},
+		{name: "an epoch for each transaction", log: "T1@0 C1@1+ T1@2+ T2@3 T1@4+ C1@5++ C2@6+"},
+		{name: "a marker's epoch is no evidence", log: "T1@0 C1@1+++"},
+		{name: "two epochs without a marker", log: "T1@0 T1@1+ T1@2++"},
+		{name: "two epochs around a gap", log: "T1@0 T1@2+ C1@3++"},
+		{name: "two epochs around an emptied marker", log: "T1@0 E1@1+ T1@2+ C1@3++"},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -53,7 +62,9 @@ func TestAudit(t *testing.T) {
 				if dropped {
 					v = abortset.Drop
 				}
-				if anomaly, wrong := a.Observe(parseBatches(t, word)[0], v); wrong {
+				b := parseBatches(t, strings.TrimRight(word, "+"))[0]
+				b.ProducerEpoch = int16(strings.Count(word, "+"))
+				if anomaly, wrong := a.Observe(b, v); wrong {
 					require.Equal(t, -1, anomaly.Batch)
 					found = append(found, anomaly)
 				}
@@ -159,7 +170,7 @@ func TestAuditLimitsTrackedProducers(t *testing.T) {
 
 func TestStringMethods(t *testing.T) {
 	var names []string
-	for k := abortset.AnomalyKind(0); k <= abortset.Leaked+1; k++ {
+	for k := abortset.AnomalyKind(0); k <= abortset.Unmarked+1; k++ {
 		names = append(names, k.String())
 	}
 	for v := abortset.Deliver; v <= abortset.Control+1; v++ {
@@ -168,7 +179,7 @@ func TestStringMethods(t *testing.T) {
 	for k := abortset.Plain; k <= abortset.OtherControl+1; k++ {
 		names = append(names, k.String())
 	}
-	require.Equal(t, "unknown, missing, contradicted, duplicate, leaked, unknown, "+
+	require.Equal(t, "unknown, missing, contradicted, duplicate, leaked, unmarked, unknown, "+
 		"deliver, drop, control, unknown, "+
 		"plain, transactional, commit, abort, empty control, other control, unknown", strings.Join(names, ", "))
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -93,7 +94,52 @@ func anomalyCases() []anomalyCase {
 			aborted: batchtest.Aborted(), maxBatches: 1, want: []int64{0, 1, 2, 3, 5}, next: 6,
 			anomaly: leaked, wantBeforeFailure: []int64{0, 1, 2, 3},
 		},
+		{
+			name: "unmarked", log: twoEpochs(batchtest.Commit), want: []int64{0, 1, 2, 3, 5}, next: 6,
+			anomaly: entry(rcconsumer.AnomalyKindUnmarked), wantBeforeFailure: []int64{0, 1, 2, 3},
+		},
+		{
+			name: "unmarked, in several responses", log: twoEpochs(batchtest.Commit), maxBatches: 1, want: []int64{0, 1, 2, 3, 5}, next: 6,
+			anomaly: entry(rcconsumer.AnomalyKindUnmarked), wantBeforeFailure: []int64{0, 1, 2, 3},
+		},
+		{
+			name: "unmarked, before an abort", log: twoEpochs(batchtest.Abort), aborted: batchtest.Aborted(1, 2), want: []int64{0, 1, 5}, next: 6,
+			anomaly: entry(rcconsumer.AnomalyKindUnmarked),
+		},
 	}
+}
+
+// twoEpochs returns a log that lacks the marker of offset 2 (KAFKA-20734).
+func twoEpochs(marker func(offset, producerID int64) batchtest.Batch) batchtest.Log {
+	return batchtest.Log{
+		batchtest.Data(0, 1), batchtest.Data(2, 2).Txn(1), batchtest.Data(3, 3).Txn(1).Epoch(1), marker(4, 1).Epoch(2), batchtest.Data(5, 5),
+	}
+}
+
+func TestAnomalyOutlastsALeaderChange(t *testing.T) {
+	rctest.WithEnv(t, 2, 1, func(t *testing.T, env *rctest.Env) {
+		log := twoEpochs(batchtest.Commit)
+		setLeader := env.StubLeaders([2]int32{0, 0})
+		stub := env.Stub(0, log[:2]...)
+		c := env.Consumer(rctest.StartAt(0))
+		require.Equal(t, []int64{0, 1, 2}, rctest.ReadOffsets(t, c, 3))
+
+		setLeader([2]int32{1, 0})
+		env.Update(func() {
+			stub.Handler = func(q rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
+				if q.Node == 0 {
+					return rctest.ErrorPartition(kerr.NotLeaderForPartition)
+				}
+				return nil
+			}
+		})
+		rctest.Eventually(t, "a Fetch from the new leader", func() bool {
+			return slices.ContainsFunc(env.FetchesOf(stub), func(f rctest.PartitionFetch) bool { return f.Node == 1 })
+		})
+		env.AppendLog(stub, log[2:]...)
+		require.Equal(t, []int64{3, 5}, rctest.ReadOffsets(t, c, 2))
+		require.EqualValues(t, 1, c.Metrics().Anomalies[rcconsumer.AnomalyKindUnmarked])
+	})
 }
 
 func TestAnomalyIsReportedAndMarkersWin(t *testing.T) {

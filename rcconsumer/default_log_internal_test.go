@@ -24,6 +24,7 @@ func TestDefaultLogLimitsEachSubjectApart(t *testing.T) {
 	report := func(r *reporter) {
 		for id := range int32(500) {
 			r.anomaly(Anomaly{Kind: AnomalyKindLeaked, MarkerOffset: 1})
+			r.anomaly(Anomaly{Kind: AnomalyKindUnmarked})
 			r.loss(partition.Key{Topic: "t", Partition: id}, partition.Loss{Cause: partition.LossDeleted, First: 3, End: 50})
 		}
 		r.losses.swapClusterID("primary")
@@ -38,7 +39,7 @@ func TestDefaultLogLimitsEachSubjectApart(t *testing.T) {
 		for range 2 {
 			output.Reset()
 			report(r)
-			for text, lines := range map[string]int{"kind=leaked": 1, "loss=deleted": 100, "loss=cluster_changed": 1, "lines are dropped": 2} {
+			for text, lines := range map[string]int{"kind=leaked": 1, "kind=unmarked": 100, "loss=deleted": 100, "loss=cluster_changed": 1, "lines are dropped": 3} {
 				require.Equal(t, lines, strings.Count(output.String(), text), text)
 			}
 			time.Sleep(defaultLogInterval)

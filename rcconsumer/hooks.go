@@ -81,14 +81,20 @@ const (
 	// AnomalyKindLeaked means that an abort marker ends a transaction that an earlier
 	// response failed to list. Aborted records from that response were delivered.
 	AnomalyKindLeaked = "leaked"
-	// AnomalyKindUndecidable means that a compacted log may have lost a batch's marker. Only
+	// AnomalyKindUnmarked means that a marker covers data of two producer epochs, so the earlier
+	// transaction has no marker of its own. Its records got the later one's outcome, which may be
+	// wrong. Apache Kafka 4.3 and 4.4 cause this; see docs/kafka-faults.md#a-marker-that-is-never-written.
+	// [RequireMarkers] stops before those records instead.
+	AnomalyKindUnmarked = "unmarked"
+	// AnomalyKindUndecidable means that the log may lack a batch's marker. Only
 	// [RequireMarkers] reports it, and stops the partition before that batch.
 	AnomalyKindUndecidable = "undecidable"
 )
 
 // Anomaly is an inconsistency between the aborted transactions in a Fetch
-// response and the markers in the log. Kind is [AnomalyKindMissing],
-// [AnomalyKindContradicted], [AnomalyKindDuplicate], [AnomalyKindLeaked] or [AnomalyKindUndecidable].
+// response and the markers in the log, or a sign of a missing marker. Kind is [AnomalyKindMissing],
+// [AnomalyKindContradicted], [AnomalyKindDuplicate], [AnomalyKindLeaked], [AnomalyKindUnmarked] or
+// [AnomalyKindUndecidable].
 type Anomaly struct {
 	Kind, Topic string
 	Partition   int32
@@ -154,6 +160,8 @@ func (r *reporter) anomaly(a Anomaly) {
 	switch {
 	case a.Kind == AnomalyKindUndecidable:
 		message = "the partition stops before a batch whose transaction marker may be lost"
+	case a.Kind == AnomalyKindUnmarked:
+		message = "a transaction has no marker; this consumer may have returned aborted records or dropped committed ones, which the option RequireMarkers prevents"
 	case a.Kind == AnomalyKindMissing:
 		message += "; this consumer follows the abort marker, but other clients of this topic may get aborted records" + omissionHint
 		if !r.cfg.requireMarkers {
@@ -166,14 +174,18 @@ func (r *reporter) anomaly(a Anomaly) {
 	}
 	keyvals := []any{"kind", a.Kind, "topic", a.Topic, "partition", a.Partition, "offset", a.Offset, "producer_id", a.ProducerID, "detail", a.Detail}
 	r.log(kgo.LogLevelWarn, message, keyvals...)
-	if a.MarkerOffset > 0 && !r.hasLogger() { // a proven leak or skip must not be silent
+	switch { // a leak or skip must not be silent
+	case r.hasLogger():
+	case a.MarkerOffset > 0:
 		r.defaultLog.warn("anomaly", maxAnomalyLines, message, keyvals...)
+	case a.Kind == AnomalyKindUnmarked:
+		r.defaultLog.warn(a.Kind, maxLossLines, message, keyvals...)
 	}
 	eachHook(r.cfg.hooks, func(h HookAnomaly) { h.OnAnomaly(a) })
 }
 
-// The limits for one subject in each defaultLogInterval. A loss often hits all partitions at once, and
-// the operator needs the offsets of each.
+// The limits for one subject in each defaultLogInterval. A loss or an unwritten marker often hits many
+// partitions at once, and the operator needs the offsets of each.
 const (
 	defaultLogInterval = time.Minute
 	maxAnomalyLines    = 1

@@ -195,15 +195,16 @@ func ReplicaFetchBytes(n int32) kgo.Opt {
 // It never guesses:
 //
 //   - If a marker is not in the log, the partition waits, and Health reports [CauseNoMarker].
-//   - If two reads of a compacted log show that a marker may be lost, the partition stops with an [*AnomalyError]
+//   - If two reads show that a batch may lack its marker, the partition stops with an [*AnomalyError]
 //     of [AnomalyKindUndecidable], under any [AnomalyPolicy].
 //   - If a corrupt batch precedes a marker, polls return its [*BatchError] before the waiting records. Its
 //     LastOffset is then -1, because a seek past that batch would skip those records too.
 //
-// On a compacted topic, an Apache Kafka replica that is away for longer than delete.retention.ms can
-// lose a marker, and the producer's next marker then decides the transaction. Every client, this one
-// too, can then return aborted records or drop committed ones, and no [Anomaly] is reported. This option
-// stops the partition instead, but only if the log shows the loss. See docs/kafka-faults.md#a-lost-marker.
+// Apache Kafka can lose a marker: on a replica of a compacted topic that is away for longer than
+// delete.retention.ms, and in versions 4.3 and 4.4 if a transaction ends while its partition has no leader.
+// The producer's next marker then decides the transaction, so every client, this one too, can return aborted
+// records or drop committed ones. This option stops the partition instead, if the log shows the loss. It stops
+// even if both transactions had the same outcome, which the log cannot show. See docs/kafka-faults.md.
 //
 // [ReplicaFetchBytes] has no effect with this option. New rejects it at read_uncommitted.
 func RequireMarkers() kgo.Opt {
@@ -304,7 +305,8 @@ const (
 	AnomalyLog AnomalyPolicy = iota
 	// AnomalyFail returns the records before the anomaly and then an
 	// [*AnomalyError]. The partition stops until SetOffsets is called. A
-	// "duplicate" anomaly is harmless and causes no error.
+	// "duplicate" anomaly is harmless and causes no error. A "leaked" or "unmarked" one
+	// shows only at the marker, so its records are returned before the error.
 	//
 	// A healthy Apache Kafka cluster can trigger it: after a restart or a
 	// reassignment, a replica can cause "missing" anomalies, which [AnomalyLog] corrects.

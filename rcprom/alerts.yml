@@ -49,7 +49,7 @@ groups:
           )
         labels: {severity: critical}
         annotations:
-          summary: A broker's aborted transactions contradict its log ({{ $labels.rule }}).
+          summary: A broker's aborted transactions or markers are wrong ({{ $labels.rule }}).
           runbook: docs/runbook.md#kafkatransactionanomaly
 
       # Apache Kafka can cause this after a replica has caught up. The consumer has dropped the records.

@@ -54,6 +54,19 @@ tests:
               summary: The consumer is falling behind on orders.
               runbook: docs/runbook.md#kafkareadablelagrising
 
+  - name: a transaction without a marker fires
+    interval: 1m
+    input_series:
+      - {series: 'rcconsumer_anomalies_total{rule="unmarked"}', values: 0+0x19 1+0x20}
+    alert_rule_test:
+      - alertname: KafkaTransactionAnomaly
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: {severity: critical, rule: unmarked}
+            exp_annotations:
+              summary: A broker's aborted transactions or markers are wrong (unmarked).
+              runbook: docs/runbook.md#kafkatransactionanomaly
+
   - name: harmful anomalies fire, even before the first scrape
     interval: 1m
     input_series:
@@ -67,7 +80,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, rule: contradicted}
             exp_annotations:
-              summary: A broker's aborted transactions contradict its log (contradicted).
+              summary: A broker's aborted transactions or markers are wrong (contradicted).
               runbook: docs/runbook.md#kafkatransactionanomaly
       - alertname: KafkaAbortedTransactionOmitted
         eval_time: 1m
@@ -82,7 +95,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, rule: leaked}
             exp_annotations:
-              summary: A broker's aborted transactions contradict its log (leaked).
+              summary: A broker's aborted transactions or markers are wrong (leaked).
               runbook: docs/runbook.md#kafkatransactionanomaly
       - {alertname: KafkaTransactionAnomaly, eval_time: 40m}
 

@@ -109,6 +109,17 @@ type WaitResult struct {
 type Undecidable struct {
 	abortset.Batch
 	Reason string
+	// NeverWritten is set if the log has no place for the marker, so that no replica has it.
+	NeverWritten bool
+}
+
+// withoutMarker describes a batch of a transaction that has ended as markerGone.
+func withoutMarker(h *abortset.Batch, t *txn) *Undecidable {
+	if t.evidence == OtherEpoch {
+		return &Undecidable{Batch: *h, NeverWritten: true, Reason: fmt.Sprintf(
+			"the batch has producer epoch %d, and the producer's data of another epoch follows at offset %d, with no marker and no gap in between", h.ProducerEpoch, t.end)}
+	}
+	return &Undecidable{Batch: *h, Reason: fmt.Sprintf("the producer's batch at offset %d shows that the transaction has ended, but its marker is gone", t.end)}
 }
 
 const (
@@ -434,9 +445,9 @@ func (w *MarkerWait) judge(sb *scannedBatches, fresh bool, res *Result) int {
 			// could return aborted records, or stop a partition whose log is healthy.
 			return i
 		case t.ending == markerGone:
-			// The batch still has records, so the replica has lost its marker. The next case would take it for
+			// The batch still has records, so the replica lacks its marker. The next case would take it for
 			// committed if the list omits it, and could return aborted records.
-			res.Wait.Undecidable = &Undecidable{*h, fmt.Sprintf("the producer's batch at offset %d shows that the transaction has ended, but its marker is gone", t.end)}
+			res.Wait.Undecidable = withoutMarker(h, t)
 			return i
 		case verdict == sb.verdicts[i]:
 			// The list and the marker agree, which is enough even across an offset gap. The cases below are for
@@ -451,7 +462,7 @@ func (w *MarkerWait) judge(sb *scannedBatches, fresh bool, res *Result) int {
 		case beforeGap:
 			// Either the list is wrong, or the batch's own marker was in the gap. Trusting either source could return
 			// aborted records or skip committed ones.
-			res.Wait.Undecidable = &Undecidable{*h, fmt.Sprintf("the broker's list contradicts the marker at offset %d, and compaction may have removed an earlier marker", t.end)}
+			res.Wait.Undecidable = &Undecidable{Batch: *h, Reason: fmt.Sprintf("the broker's list contradicts the marker at offset %d, and compaction may have removed an earlier marker", t.end)}
 			return i
 		case h.BaseOffset <= t.reportedAt:
 			// The marker overrules the list. Report that for the transaction's first batch, and not for each.

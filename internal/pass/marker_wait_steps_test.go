@@ -152,7 +152,10 @@ func TestBatchWhoseMarkerIsGoneIsUndecidable(t *testing.T) {
 	}{
 		"an emptied marker":           {after: batchtest.Log{batchtest.EmptyControl(1, 7)}, undecidable: true},
 		"a later epoch after a gap":   {after: batchtest.Log{txnAt(2, 7).Epoch(2), batchtest.Commit(3, 7).Epoch(3)}, undecidable: true},
-		"a later epoch without a gap": {after: batchtest.Log{txnAt(1, 7).Epoch(2), batchtest.Commit(2, 7).Epoch(3)}},
+		"a later epoch without a gap": {after: batchtest.Log{txnAt(1, 7).Epoch(2), batchtest.Commit(2, 7).Epoch(3)}, undecidable: true},
+		"an earlier epoch":            {after: batchtest.Log{txnAt(1, 7).Epoch(0), batchtest.Commit(2, 7).Epoch(2)}, undecidable: true},
+		"a later commit after a gap":  {after: batchtest.Log{batchtest.Commit(2, 7).Epoch(3)}, undecidable: true},
+		"the same without a gap":      {after: batchtest.Log{batchtest.Commit(1, 7).Epoch(3)}},
 	} {
 		w, log := newWaitReader(0), append(batchtest.Log{txnAt(0, 7).Epoch(1)}, test.after...)
 		res := w.receive(log...)

@@ -186,12 +186,11 @@ func (s *scratch) sizeOf(from, to int) int { return sizeOf(s.batches[from:to]) }
 // scanned holds the header fields that [abortset.Batch] lacks. It has no pointers,
 // so the scratch memory needs no write barriers and cannot retain a response.
 type scanned struct {
-	size          uint32
-	epoch         int32
-	records       int32
-	producerEpoch int16
-	compressed    bool
-	baseUnknown   bool // see scratch.rebaseFirst
+	size        uint32
+	epoch       int32
+	records     int32
+	compressed  bool
+	baseUnknown bool // see scratch.rebaseFirst
 }
 
 // Scan decides which batches to keep. records and list are the record batches
@@ -295,11 +294,8 @@ func (s *scratch) readHeaders(o *Options, records []byte, next func([]byte) (bat
 			return err
 		}
 
-		h := abortset.Batch{BaseOffset: b.BaseOffset(), LastOffset: b.LastOffset(), ProducerID: b.ProducerID(), Kind: dataKind(b)}
-		e := scanned{
-			size: uint32(len(b.Bytes())), epoch: b.PartitionLeaderEpoch(), records: b.RecordCount(),
-			producerEpoch: b.ProducerEpoch(), compressed: b.Attributes()&codecBits != 0,
-		}
+		h := abortset.Batch{BaseOffset: b.BaseOffset(), LastOffset: b.LastOffset(), ProducerID: b.ProducerID(), ProducerEpoch: b.ProducerEpoch(), Kind: dataKind(b)}
+		e := scanned{size: uint32(len(b.Bytes())), epoch: b.PartitionLeaderEpoch(), records: b.RecordCount(), compressed: b.Attributes()&codecBits != 0}
 		if h.BaseOffset <= last {
 			// The CRC does not cover the base offset. A corrupt one would move the position back, and repeat records.
 			return offsetOrderError(b, last)
@@ -438,9 +434,9 @@ func (s *Scanner) OffsetOf(a abortset.Anomaly) int64 {
 }
 
 // LateMarkerOf returns the offset of the marker that has disproved the verdict of an earlier scan. It
-// returns 0 for any other anomaly.
+// returns 0 for any other anomaly, including Unmarked, whose verdict may be right.
 func (s *Scanner) LateMarkerOf(a abortset.Anomaly) int64 {
-	if at := s.OffsetOf(a); !IsHarmless(a) && at > a.Offset {
+	if at := s.OffsetOf(a); !IsHarmless(a) && a.Kind != abortset.Unmarked && at > a.Offset {
 		return at
 	}
 	return 0

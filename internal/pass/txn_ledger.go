@@ -16,9 +16,7 @@ const (
 	stillOpen ending = iota
 	committed
 	aborted
-	// markerGone is an emptied marker, or a later producer epoch after an offset gap. Compaction causes
-	// both, but only once it has removed the transaction's records.
-	markerGone
+	markerGone // see MarkerEvidence
 )
 
 // txn is a producer's data from offset first up to end. No marker of that producer was read in between.
@@ -28,6 +26,7 @@ type txn struct {
 	unbrokenFrom int64
 	reportedAt   int64 // the batch at which the list has contradicted the marker, or end
 	ending       ending
+	evidence     MarkerEvidence // for markerGone
 }
 
 // producerTxns holds the transactions of one producer.
@@ -82,29 +81,26 @@ func (l *txnLedger) observe(sb *scannedBatches) {
 		if h.Kind == abortset.Plain || h.Kind == abortset.OtherControl {
 			continue
 		}
-		p, epoch := l.producers[h.ProducerID], sb.batches[i].producerEpoch
+		p := l.producers[h.ProducerID]
 		if p != nil && p.hasOpen {
-			l.endIfShown(p, h, epoch)
+			l.endIfShown(p, h)
 		}
 		if sb.needsMarker(i) {
-			l.addData(p, h, epoch)
+			l.addData(p, h)
 		}
 	}
 
 	l.dropReachedBookmarks()
 }
 
-// endIfShown ends a producer's open transaction if its next batch shows an end. With transaction version 2,
-// a marker has the next epoch, and fencing can raise that of an abort marker further.
-func (l *txnLedger) endIfShown(p *producerTxns, h *abortset.Batch, epoch int16) {
+// endIfShown ends a producer's open transaction if its next batch shows an end.
+func (l *txnLedger) endIfShown(p *producerTxns, h *abortset.Batch) {
 	t := txn{first: p.first, end: h.BaseOffset, unbrokenFrom: l.gapEnd, reportedAt: h.BaseOffset}
-	rise := int(epoch) - int(p.epoch)
-	laterTxn := (h.Kind == abortset.Transactional && rise > 0) || (h.Kind == abortset.Commit && rise > 1)
-	switch {
-	case h.Kind == abortset.EmptyControl, laterTxn && l.gapEnd > p.last:
-		// The transaction's own marker is gone. If it stayed open, the outcome of the producer's next transaction would
-		// decide its records. A higher epoch without a gap shows no loss, and must not stop the partition.
+	switch evidence := MarkerEvidenceOf(h, p.epoch, l.gapEnd > p.last); {
+	case evidence.Certain():
+		// If the transaction stayed open, the outcome of the producer's next one would decide its records.
 		t.ending = markerGone
+		t.evidence = evidence
 		// On a healthy log, compaction has removed the records too. So every copy of them must be read again before it
 		// counts as undecidable.
 		t.unbrokenFrom = t.end
@@ -133,7 +129,7 @@ func (l *txnLedger) producer(id int64) *producerTxns {
 	return p
 }
 
-func (l *txnLedger) addData(p *producerTxns, h *abortset.Batch, epoch int16) {
+func (l *txnLedger) addData(p *producerTxns, h *abortset.Batch) {
 	if p == nil {
 		p = l.producer(h.ProducerID)
 	}
@@ -142,7 +138,7 @@ func (l *txnLedger) addData(p *producerTxns, h *abortset.Batch, epoch int16) {
 		p.first = h.BaseOffset
 	}
 	p.last = h.BaseOffset
-	p.epoch = epoch
+	p.epoch = h.ProducerEpoch
 }
 
 // firstAfter returns the index of the first transaction that ends above an offset.

@@ -24,7 +24,7 @@ func TestTrimForgetsEndedTransactionsBeforeAShorterOpenOne(t *testing.T) {
 		l.producer(id).ended = []txn{{first: id, end: 900 + id, ending: committed}}
 	}
 	latest := &abortset.Batch{BaseOffset: 1000, ProducerID: 10}
-	l.addData(nil, latest, 0)
+	l.addData(nil, latest)
 
 	l.trim(0, 0, &abortset.Batch{ProducerID: noProducer})
 	_, open := l.find(latest)

@@ -54,18 +54,26 @@ func (p *State) anomaliesOf(found []pass.Anomaly, s *pass.Scanner) []Anomaly {
 	}
 	out := make([]Anomaly, 0, len(found))
 	for _, a := range found {
-		detail := "transaction not listed"
-		if a.FirstOffset >= 0 {
-			detail = fmt.Sprintf("transaction listed with first offset %d", a.FirstOffset)
-		} else if a.Kind == abortset.Contradicted {
-			detail = "transaction listed as aborted"
-		}
 		out = append(out, Anomaly{
-			Kind: a.Kind.String(), Topic: p.topic, Partition: p.id, Offset: a.Offset, ProducerID: a.ProducerID, Detail: detail,
+			Kind: a.Kind.String(), Topic: p.topic, Partition: p.id, Offset: a.Offset, ProducerID: a.ProducerID, Detail: anomalyDetail(a, s),
 			MarkerOffset: s.LateMarkerOf(a),
 		})
 	}
 	return out
+}
+
+const unwrittenMarkerPage = "docs/kafka-faults.md#a-marker-that-is-never-written"
+
+func anomalyDetail(a pass.Anomaly, s *pass.Scanner) string {
+	switch {
+	case a.Kind == abortset.Unmarked:
+		return fmt.Sprintf("the marker at offset %d covers data of two producer epochs, so it may have decided another transaction's records (%s)", s.OffsetOf(a), unwrittenMarkerPage)
+	case a.FirstOffset >= 0:
+		return fmt.Sprintf("transaction listed with first offset %d", a.FirstOffset)
+	case a.Kind == abortset.Contradicted:
+		return "transaction listed as aborted"
+	}
+	return "transaction not listed"
 }
 
 func batchInfos(batches []pass.Batch) []AbortedBatch {

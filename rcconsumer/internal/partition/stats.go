@@ -71,7 +71,7 @@ type Totals struct {
 func NewTotals() *Totals {
 	return &Totals{
 		topics:    make(map[string]TopicTotals),
-		anomalies: map[string]int64{"missing": 0, "contradicted": 0, "duplicate": 0, "leaked": 0},
+		anomalies: map[string]int64{"missing": 0, "contradicted": 0, "duplicate": 0, "leaked": 0, "unmarked": 0},
 	}
 }
 
