@@ -4,31 +4,8 @@ import (
 	"fmt"
 
 	"example.com/readcommitted/abortset"
+	"example.com/readcommitted/internal/pass"
 )
-
-// markerEvidence returns what b, a later batch of t's producer, shows about t's marker. It
-// is empty if b can belong to t.
-//
-// A transaction's data has one epoch, and its marker has that epoch or the next. The cleaner
-// empties or removes a marker only after all of its data. But a replica that is away
-// meanwhile keeps the data, and never gets the marker.
-//
-// Source: CleanedTransactionMetadata, ProducerAppendInfo.
-func (c *Classifier) markerEvidence(t *Transaction, b *Batch) (evidence string, certain bool) {
-	rise := int(b.ProducerEpoch()) - int(t.lastEpoch)
-	switch {
-	case b.Kind == abortset.EmptyControl:
-		return "an emptied marker", true
-	case c.lastGap < t.LastOffset: // no marker was removed
-	case b.Kind == abortset.Transactional && rise > 0:
-		return "a gap and data", true
-	case b.Kind == abortset.Commit && rise > 1:
-		return "a gap and a commit marker", true
-	case b.Kind == abortset.Abort && rise > 1: // Kafka 4.0.0 raises the epoch twice when it fences
-		return "a gap and an abort marker", false
-	}
-	return "", false
-}
 
 // checkMarker keeps b from continuing or ending a transaction whose marker is missing.
 func (c *Classifier) checkMarker(b *Batch) error {
@@ -46,23 +23,28 @@ func (c *Classifier) checkMarker(b *Batch) error {
 	return c.emit(t)
 }
 
+// markerProblem returns nil if b, a later batch of t's producer, can belong to t.
 func (c *Classifier) markerProblem(t *Transaction, b *Batch) *Problem {
-	evidence, certain := c.markerEvidence(t, b)
-	if evidence == "" {
+	evidence := pass.MarkerEvidenceOf(&abortset.Batch{Kind: b.Kind, ProducerEpoch: b.ProducerEpoch()}, t.lastEpoch, c.lastGap > t.LastOffset)
+	if evidence == pass.NoEvidence {
 		return nil
 	}
 	state := "may be missing"
-	if certain {
+	if evidence.Certain() {
 		state = "is missing"
 	}
 	p := &Problem{
 		File: b.File, Position: b.Position, Doubt: MissingMarker, Kind: KindMissingMarker,
 		Reason: fmt.Sprintf("a marker %s: producer %d wrote offsets %d to %d in epoch %d, followed by %s of epoch %d at offset %d",
 			state, t.ProducerID, t.firstSeen, t.LastOffset, t.lastEpoch, evidence, b.ProducerEpoch(), b.FirstOffset),
-		Effect: "this replica waits for the producer's next marker and applies that, so consumers may receive aborted records or skip committed ones",
+		Effect: "the broker waits for the producer's next marker and applies that, so consumers may receive aborted records or skip committed ones",
 		Repair: "compare the replicas with rcc check audit --replicas, and see docs/kafka-faults.md#a-lost-marker",
 	}
-	if certain && c.verifying {
+	if evidence == pass.OtherEpoch {
+		p.AllReplicas = true
+		p.Repair = "every replica has the same log, so find the transaction's outcome; see docs/kafka-faults.md#a-marker-that-is-never-written"
+	}
+	if evidence.Certain() && c.verifying {
 		p.Corrupt = true
 		p.Doubt = 0
 	}

@@ -11,6 +11,7 @@ import (
 
 func TestMissingMarker(t *testing.T) {
 	const missing = "corrupt .*a marker is missing: producer 1 wrote offsets 0 to 1 in epoch 0.*#a-lost-marker"
+	const unwritten = "corrupt .*a marker is missing: producer 1 wrote offsets 0 to . in epoch 0.*every replica.*#a-marker-that-is-never-written"
 	first, second, commit := txn(1, 0, 1), txn(1, 3, 3).Epoch(1), bt.Commit(4, 1).Epoch(2)
 	for name, tt := range map[string]struct {
 		log, index     []byte
@@ -29,11 +30,14 @@ func TestMissingMarker(t *testing.T) {
 			log(first, txn(2, 3, 3), txn(3, 4, 4), txn(1, 5, 5).Epoch(1), bt.Abort(6, 2), bt.Commit(7, 1).Epoch(2)), index(2, 3, 6, 0), "[] 2 4", missing,
 		},
 
+		"no gap":              {log(first, bt.Data(2, 2), second, commit), nil, "[2 3] 2 5", unwritten},
+		"no gap, next aborts": {log(first, bt.Data(2, 2), second, bt.Abort(4, 1).Epoch(2)), index(1, 0, 4, 5), "[2] 2 5", unwritten},
+		"gap in a batch":      {log(txn(1, 0, 2).Keep(0), second, commit), nil, "[3] 1 5", unwritten},
+		"earlier gap":         {log(txn(1, 0, 0), txn(1, 2, 2), second, commit), nil, "[3] 2 5", unwritten},
+
 		"same epoch":       {log(first, txn(1, 3, 3), bt.Commit(4, 1)), nil, "[0 1 3] 0 5", ""},
 		"own marker":       {log(first, bt.Commit(4, 1).Epoch(1), bt.Data(5, 5)), nil, "[0 1 5] 0 6", ""},
-		"no gap":           {log(first, bt.Data(2, 2), second, commit), nil, "[0 1 2 3] 0 5", ""},
-		"gap in a batch":   {log(txn(1, 0, 2).Keep(0), second, commit), nil, "[0 3] 0 5", ""},
-		"earlier gap":      {log(txn(1, 0, 0), txn(1, 2, 2), second, commit), nil, "[0 2 3] 0 5", ""},
+		"late commit":      {log(first, bt.Commit(2, 1).Epoch(2)), nil, "[0 1] 0 3", ""},
 		"first is emptied": {log(bt.Empty(0, 1).Txn(1), second, commit), nil, "[3] 0 5", ""},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -22,6 +22,8 @@ type Problem struct {
 	Kind ProblemKind
 	// Index is set if the segment's indexes should be rebuilt.
 	Index *IndexFault
+	// AllReplicas is set for a missing marker that was never written, so that no replica has it.
+	AllReplicas bool
 }
 
 // ProblemKind tells apart the problems that need different repairs.

@@ -212,7 +212,7 @@ func (c *indexCheck) compare(e IndexEntry, t *Transaction) {
 		c.reportLeak(differs("first offset", e.FirstOffset, t.FirstOffset, ""), t, e.FirstOffset-1)
 	case e.FirstOffset < c.committedTo[e.ProducerID]:
 		c.report(differs("first offset", e.FirstOffset, t.FirstOffset, skipEffect(e)))
-	case e.FirstOffset >= t.FirstOffset || e.FirstOffset <= lastUnseen:
+	case e.FirstOffset >= t.openSince() || e.FirstOffset <= lastUnseen:
 	case e.FirstOffset < c.abortedTo[e.ProducerID] && t.Records > 0: // a consumer drops the entry at the earlier marker
 		c.reportLeak(differs("first offset", e.FirstOffset, t.FirstOffset, ""), t, t.LastOffset)
 	default:

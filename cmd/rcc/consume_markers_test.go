@@ -25,6 +25,7 @@ var (
 	unlistedAbort = batchtest.Log{batchtest.Data(0, 0), batchtest.Data(1, 3).Txn(7), batchtest.Abort(4, 7), batchtest.Data(5, 5)}
 	listedCommit  = batchtest.Log{batchtest.Data(0, 0), batchtest.Data(1, 3).Txn(8), batchtest.Commit(4, 8), batchtest.Data(5, 5)}
 	lostMarker    = batchtest.Log{batchtest.Data(0, 0), batchtest.Data(2, 2).Txn(7), batchtest.Abort(4, 7), batchtest.Data(5, 5)}
+	twoEpochs     = batchtest.Log{batchtest.Data(0, 1), batchtest.Data(2, 2).Txn(7), batchtest.Data(3, 3).Txn(7).Epoch(1), batchtest.Commit(4, 7).Epoch(2)}
 )
 
 func TestConsumeWithAWrongList(t *testing.T) {
@@ -33,6 +34,7 @@ func TestConsumeWithAWrongList(t *testing.T) {
 		leaked    = `^rcc: wrong output: orders/0: printed aborted records of producer 7 within offsets 1 to 3; .* offset 4\n.*--require-markers\n$`
 		skipped   = `skipped committed records of producer 8 within offsets 1 to 3`
 		undecided = `offset 2: .*producer 7: .*seek to offset 3 .*\n.*--from OFFSET`
+		unmarked  = `^rcc: output may be wrong: orders/0 at offset 2, producer 7: the marker at offset 4 .*\n.*--require-markers.*\n$`
 	)
 	for _, test := range []struct {
 		log           batchtest.Log
@@ -48,6 +50,10 @@ func TestConsumeWithAWrongList(t *testing.T) {
 		{listedCommit, "-e stable -o 2", "5 ", cli.ExitFindings, "offsets 2 to 3"},
 		{listedCommit, "-e stable", "0 5 ", cli.ExitFindings, skipped},
 		{listedCommit, "-n 2 -g g", "0 5 ", cli.ExitFindings, skipped},
+		{twoEpochs, "-e stable", "0 1 2 3 ", cli.ExitOK, unmarked},
+		{twoEpochs, "-e stable -g g", "0 1 2 3 ", cli.ExitOK, unmarked},
+		{twoEpochs, "-e stable --last 2", "2 3 ", cli.ExitOK, unmarked},
+		{twoEpochs, "-e stable -o 3", "3 ", cli.ExitOK, "^$"},
 
 		{unlistedAbort, "--require-markers -e stable", "0 5 ", cli.ExitOK, "^$"},
 		{unlistedAbort, "--require-markers -e stable -g g", "0 5 ", cli.ExitOK, "^$"},
@@ -59,6 +65,8 @@ func TestConsumeWithAWrongList(t *testing.T) {
 		{lostMarker[1:], "--require-markers -e stable --last 2", "", cli.ExitUndecided, undecided},
 		{lostMarker, "--require-markers -e 2", "0 ", cli.ExitOK, "^$"},
 		{lostMarker, "--require-markers -e stable -o 3", "5 ", cli.ExitOK, "^$"},
+		{twoEpochs, "--require-markers -e stable", "0 1 ", cli.ExitUndecided, undecided},
+		{twoEpochs, "--require-markers -e stable -o 3", "3 ", cli.ExitOK, "^$"},
 		{nil, "--require-markers --isolation-level read_uncommitted", "", cli.ExitUsage, "mutually exclusive"},
 		{nil, "--require-markers -X isolation.level=read_uncommitted", "", cli.ExitUsage, "mutually exclusive"},
 	} {

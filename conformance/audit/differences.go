@@ -23,7 +23,7 @@ func (c *comparison) reportAbsentMarker(ctx context.Context, l *replicaLog, txn 
 	if own, err := l.reread(ctx, marker.Base); err != nil || own != nil {
 		return err
 	}
-	evidence := fmt.Sprintf("not the %s batch that broker %d has at offset %d", marker.Kind, other.replica, marker.Base)
+	evidence := markerEvidence{LostMarker, fmt.Sprintf("not the %s batch that broker %d has at offset %d", marker.Kind, other.replica, marker.Base)}
 	var f Finding
 	var confirmed bool
 	err := l.request(func() (err error) {

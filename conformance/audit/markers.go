@@ -34,21 +34,27 @@ type markerWatch struct {
 	gapEnd int64              // the end of the latest offsets that no batch spans
 }
 
+// markerEvidence shows that a transaction has ended without a marker. The zero value shows nothing.
+type markerEvidence struct {
+	fault KnownFault // LostMarker or UnwrittenMarker
+	text  string
+}
+
 // observe takes the next batch. If that shows the end of a transaction whose marker was not seen,
 // it returns the transaction and the evidence. Those that begin at or after until are ignored.
-func (w *markerWatch) observe(b *model.Batch, until int64) (ended txnData, evidence string) {
+func (w *markerWatch) observe(b *model.Batch, until int64) (ended txnData, evidence markerEvidence) {
 	if b.Base > w.next {
 		w.gapEnd = b.Base
 	}
 	w.next = b.Last + 1
 	if !b.Transactional() {
-		return ended, ""
+		return ended, evidence
 	}
 	if d := w.open[b.ProducerID]; d != nil {
 		ended = *d
 		evidence = w.evidence(d, b)
 	}
-	if evidence != "" || endsTxn(b) {
+	if evidence.fault != "" || endsTxn(b) {
 		delete(w.open, b.ProducerID)
 	}
 	switch d := w.open[b.ProducerID]; {
@@ -64,24 +70,29 @@ func (w *markerWatch) observe(b *model.Batch, until int64) (ended txnData, evide
 	return ended, evidence
 }
 
-// evidence describes why b cannot belong to its producer's open transaction, or returns "". With
-// transaction version 2, a marker has the next epoch. Fencing can raise an abort marker's further.
-func (w *markerWatch) evidence(d *txnData, b *model.Batch) string {
+// evidence says why b cannot belong to its producer's open transaction. A transaction's data has one epoch. With
+// transaction version 2, its marker has the next, and fencing can raise an abort marker's further.
+//
+// The consumer has the same rule in pass.MarkerEvidenceOf, with which the audit must share no code.
+func (w *markerWatch) evidence(d *txnData, b *model.Batch) markerEvidence {
 	rise := int(b.Epoch) - int(d.epoch)
+	otherData := b.Kind == model.Data && rise != 0
 	switch {
 	case b.Kind == model.EmptyControl:
-		return fmt.Sprintf("its marker at offset %d is empty", b.Base)
-	case w.gapEnd > d.last && (b.Kind == model.Data && rise > 0 || b.Kind == model.CommitMarker && rise > 1):
-		return fmt.Sprintf("no marker lies before its %s of epoch %d at offset %d, and offsets in between are compacted", b.Kind, b.Epoch, b.Base)
+		return markerEvidence{LostMarker, fmt.Sprintf("its marker at offset %d is empty", b.Base)}
+	case w.gapEnd > d.last && (otherData || b.Kind == model.CommitMarker && rise > 1):
+		return markerEvidence{LostMarker, fmt.Sprintf("no marker lies before its %s of epoch %d at offset %d, and offsets in between are compacted", b.Kind, b.Epoch, b.Base)}
+	case otherData:
+		return markerEvidence{UnwrittenMarker, fmt.Sprintf("no marker and no gap lie before its %s of epoch %d at offset %d, so every replica has the same log", b.Kind, b.Epoch, b.Base)}
 	}
-	return ""
+	return markerEvidence{}
 }
 
 // checkMarkers applies AU1 to the next chunk.
 func (a *auditor) checkMarkers(ctx context.Context, chunk *response) error {
 	for i := range chunk.all {
 		ended, evidence := a.markers.observe(&chunk.all[i], a.result.Until)
-		if evidence == "" || a.excuseUnmarked(ctx, ended.last) {
+		if evidence.fault == "" || a.excuseUnmarked(ctx, ended.last) {
 			continue
 		}
 		f, confirmed, err := a.confirmMissingMarker(ctx, ended, evidence)
@@ -97,7 +108,11 @@ func (a *auditor) checkMarkers(ctx context.Context, chunk *response) error {
 
 // confirmMissingMarker reads a transaction's records again. Compaction removes them before their
 // marker, so the marker is missing only if they are still there.
-func (s *source) confirmMissingMarker(ctx context.Context, d txnData, evidence string) (f Finding, confirmed bool, err error) {
+func (s *source) confirmMissingMarker(ctx context.Context, d txnData, evidence markerEvidence) (f Finding, confirmed bool, err error) {
+	see := seeLostMarker
+	if evidence.fault == UnwrittenMarker {
+		see = seeUnwrittenMarker
+	}
 	for _, base := range []int64{d.first, d.last} {
 		b, err := s.batchAt(ctx, base)
 		if err != nil {
@@ -105,10 +120,10 @@ func (s *source) confirmMissingMarker(ctx context.Context, d txnData, evidence s
 		}
 		if b != nil && b.Count > 0 && b.ProducerID == d.producerID {
 			return Finding{
-				Rule: "AU1", Broker: s.target().node, Offset: b.Base, KnownFault: LostMarker, See: seeLostMarker,
+				Rule: "AU1", Broker: s.target().node, Offset: b.Base, KnownFault: evidence.fault, See: see,
 				Consequence: "the producer's next marker decides instead, so every client may deliver aborted records, skip committed ones or stall",
-				Expected:    "a transaction's marker stays in the log as long as its records",
-				Observed:    fmt.Sprintf("a marker is missing: pid %d has batch %d..%d of epoch %d, but %s", b.ProducerID, b.Base, b.Last, b.Epoch, evidence),
+				Expected:    "a transaction's marker is in the log as long as its records",
+				Observed:    fmt.Sprintf("a marker is missing: pid %d has batch %d..%d of epoch %d, but %s", b.ProducerID, b.Base, b.Last, b.Epoch, evidence.text),
 			}, true, nil
 		}
 	}

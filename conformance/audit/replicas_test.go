@@ -305,7 +305,8 @@ func TestLeaderAloneShowsAMissingMarker(t *testing.T) {
 		"rising epochs":        {log{first, put(3, "n").Txn(7).Epoch(1), commit(4, 7).Epoch(1)}, "AU1 0@1 lost-marker"},
 		"emptied second batch": {log{first, batchtest.Empty(3, 3).Txn(7).Epoch(1), commit(4, 7).Epoch(1)}, "AU1 0@1 lost-marker"},
 		"emptied first batch":  {log{batchtest.Empty(1, 1).Txn(7).Epoch(0), put(3, "n").Txn(7).Epoch(1), commit(4, 7).Epoch(1)}, ""},
-		"no gap":               {log{first, put(2, "n").Txn(7).Epoch(1), commit(4, 7).Epoch(1)}, ""},
+		"no gap":               {log{first, put(2, "n").Txn(7).Epoch(1), commit(3, 7).Epoch(2)}, "AU1 0@1 unwritten-marker"},
+		"late commit, no gap":  {log{first, commit(2, 7).Epoch(2)}, ""},
 		"its own marker":       {log{first, commit(4, 7).Epoch(1)}, ""},
 	} {
 		r := replicate(func() broker { return holding(tt.log) })

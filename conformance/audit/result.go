@@ -98,7 +98,7 @@ func (f Finding) names(broker int32) bool {
 	return f.Broker == broker || slices.Contains(f.SuspectBrokers(), broker)
 }
 
-// KnownFault is a fault of Apache Kafka that arises when a replica has been away.
+// KnownFault is a fault of Apache Kafka.
 type KnownFault string
 
 const (
@@ -107,15 +107,20 @@ const (
 	OmittedTransactions KnownFault = "omitted-transactions"
 	// LostMarker means that compaction removed a marker before a replica had fetched it.
 	LostMarker KnownFault = "lost-marker"
+	// UnwrittenMarker means that a producer's data of two epochs has no marker and no gap in between. Kafka 4.3 and
+	// 4.4 write no marker to a partition without a leader, and brokers before 3.6 accept a batch after its
+	// abort marker. Every replica has the same log.
+	UnwrittenMarker KnownFault = "unwritten-marker"
 )
 
 // Sections of the manual, for [Finding.See].
 const (
-	seeFaults     = "docs/kafka-faults.md"
-	seeOmitted    = seeFaults + "#omitted-transactions"
-	seeLostMarker = seeFaults + "#a-lost-marker"
-	seeTransient  = "docs/audit.md#transient-findings"
-	seeDifferent  = seeFaults + "#replicas-that-differ"
+	seeFaults          = "docs/kafka-faults.md"
+	seeOmitted         = seeFaults + "#omitted-transactions"
+	seeLostMarker      = seeFaults + "#a-lost-marker"
+	seeUnwrittenMarker = seeFaults + "#a-marker-that-is-never-written"
+	seeTransient       = "docs/audit.md#transient-findings"
+	seeDifferent       = seeFaults + "#replicas-that-differ"
 )
 
 // has reports whether a finding is already known.

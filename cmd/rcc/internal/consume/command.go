@@ -52,9 +52,10 @@ a later marker shows that rcc has printed aborted records or skipped committed
 ones, it names them on stderr, also with -q, finishes, and exits with 3.
 --require-markers prevents this: a transaction's records wait for its marker, and
 large transactions are downloaded twice. If the marker is not in the log, rcc says
-so and waits. If a compacted log may have lost it, the partition fails, and rcc
+so and waits. If the log shows that it may be lost, the partition fails, and rcc
 exits with 4. The flag needs a broker that keeps markers; to check yours, see
-docs/brokers.md#markers.
+docs/brokers.md#markers. Without the flag, a marker that was never written causes
+only a warning, because the output may be right.
 
 rcc names up to 16 wrongly printed or skipped transactions. Records that were
 only prefetched do not count. An error, a signal or a closed pipe keeps its own

@@ -15,24 +15,57 @@ import (
 const maxWrongVerdicts = maxSummaryLines + 1
 
 // wrongVerdicts is a consumer hook that reports the transactions that rcc has printed although they were
-// aborted, or skipped although they were committed.
+// aborted, or skipped although they were committed. It also warns of those without a marker, whose
+// verdict may be right, and so must not change the exit code.
 //
 // The consumer finds one when it fetches the marker. By then rcc may have printed the records, or it may never
 // get to them. So each anomaly waits until the read has passed its marker or has ended, and only the offsets
 // that the read has covered count. The zero value is ready to use.
 type wrongVerdicts struct {
-	mu    sync.Mutex
-	reads map[txns.TopicPartition]*partitionRead
-	lines []string // at most maxWrongVerdicts
+	mu              sync.Mutex
+	reads           map[txns.TopicPartition]*partitionRead
+	wrong, unmarked warnings
+}
 
-	warned int // the lines that are printed; only the reader uses it
+// warnings has a line for each of the first maxWrongVerdicts transactions of one kind.
+type warnings struct {
+	lines []string
+	taken int
+}
+
+func (w *warnings) add(line string) {
+	switch {
+	case len(w.lines) < maxWrongVerdicts-1:
+		w.lines = append(w.lines, line)
+	case len(w.lines) < maxWrongVerdicts:
+		w.lines = append(w.lines, "more such transactions are omitted")
+	}
+}
+
+// take returns the lines that are new, each after a label. The advice follows the very first.
+func (w *warnings) take(label, advice string) (lines []string) {
+	for ; w.taken < len(w.lines); w.taken++ {
+		lines = append(lines, label+": "+w.lines[w.taken])
+		if w.taken == 0 {
+			lines = append(lines, advice)
+		}
+	}
+	return lines
 }
 
 // partitionRead is the read of a partition since its latest assignment or seek.
 type partitionRead struct {
 	from            int64
-	printed, passed int64                // exclusive
-	pending         []rcconsumer.Anomaly // the first maxWrongVerdicts, by offset
+	printed, passed int64 // exclusive
+	// The anomalies that wait for the read. The unmarked ones must not displace one that decides the exit code.
+	wrong, unmarked []rcconsumer.Anomaly
+}
+
+// withAnomaly adds to a list of the first maxWrongVerdicts anomalies, by offset.
+func withAnomaly(list []rcconsumer.Anomaly, a rcconsumer.Anomaly) []rcconsumer.Anomaly {
+	list = append(list, a)
+	slices.SortFunc(list, func(a, b rcconsumer.Anomaly) int { return cmp.Compare(a.Offset, b.Offset) })
+	return list[:min(len(list), maxWrongVerdicts)]
 }
 
 // begin must precede the first Fetch of the ranges. It ends their earlier reads, whose prefetched data
@@ -56,13 +89,13 @@ func (w *wrongVerdicts) begin(ranges ...offsetRange) {
 func (w *wrongVerdicts) OnAnomaly(a rcconsumer.Anomaly) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	read := w.reads[txns.TopicPartition{Topic: a.Topic, Partition: a.Partition}]
-	if read == nil || a.MarkerOffset == 0 {
-		return
+	switch read := w.reads[txns.TopicPartition{Topic: a.Topic, Partition: a.Partition}]; {
+	case read == nil:
+	case a.MarkerOffset > 0:
+		read.wrong = withAnomaly(read.wrong, a)
+	case a.Kind == rcconsumer.AnomalyKindUnmarked:
+		read.unmarked = withAnomaly(read.unmarked, a)
 	}
-	read.pending = append(read.pending, a)
-	slices.SortFunc(read.pending, func(a, b rcconsumer.Anomaly) int { return cmp.Compare(a.Offset, b.Offset) })
-	read.pending = read.pending[:min(len(read.pending), maxWrongVerdicts)]
 }
 
 // advance records how far a partition has been printed and passed.
@@ -87,15 +120,21 @@ func (w *wrongVerdicts) revoke(topic string, partition int32, committed int64) {
 }
 
 func (w *wrongVerdicts) settleLocked(read *partitionRead, ended bool) {
-	waiting := read.pending[:0]
-	for _, a := range read.pending {
+	waiting := read.wrong[:0]
+	for _, a := range read.wrong {
 		if !ended && read.passed < a.MarkerOffset {
 			waiting = append(waiting, a)
-		} else if line, covered := read.describe(a); covered && len(w.lines) < maxWrongVerdicts {
-			w.lines = append(w.lines, line)
+		} else if line, covered := read.describe(a); covered {
+			w.wrong.add(line)
 		}
 	}
-	read.pending = waiting
+	read.wrong = waiting
+
+	for len(read.unmarked) > 0 && max(read.unmarked[0].Offset, read.from) < read.passed {
+		a := read.unmarked[0]
+		w.unmarked.add(fmt.Sprintf("%s/%d at offset %d, producer %d: %s", a.Topic, a.Partition, a.Offset, a.ProducerID, a.Detail))
+		read.unmarked = read.unmarked[1:]
+	}
 }
 
 func (read *partitionRead) describe(a rcconsumer.Anomaly) (line string, covered bool) {
@@ -113,17 +152,12 @@ func (read *partitionRead) describe(a rcconsumer.Anomaly) (line string, covered 
 // warn prints the lines that are new. It holds no lock meanwhile, because the hook must not wait for stderr.
 func (w *wrongVerdicts) warn(a *cli.App) {
 	w.mu.Lock()
-	lines := w.lines[w.warned:]
+	lines := slices.Concat(
+		w.wrong.take("wrong output", "the broker's list of aborted transactions or its last stable offset was wrong; read these offsets again with --require-markers"),
+		w.unmarked.take("output may be wrong", "--require-markers stops before such a batch"))
 	w.mu.Unlock()
 	for _, line := range lines {
-		w.warned++
-		if w.warned == maxWrongVerdicts {
-			line = "more such transactions are omitted"
-		}
-		a.Warnf("wrong output: %s", line)
-		if w.warned == 1 {
-			a.Warnf("the broker's list of aborted transactions or its last stable offset was wrong; read these offsets again with --require-markers")
-		}
+		a.Warnf("%s", line)
 	}
 }
 
@@ -134,9 +168,10 @@ func (w *wrongVerdicts) finish(a *cli.App) error {
 	for _, read := range w.reads {
 		w.settleLocked(read, true)
 	}
+	proven := len(w.wrong.lines) > 0
 	w.mu.Unlock()
 	w.warn(a)
-	if w.warned == 0 {
+	if !proven {
 		return nil
 	}
 	return &cli.ExitCodeError{Code: cli.ExitFindings}

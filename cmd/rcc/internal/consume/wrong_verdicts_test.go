@@ -80,11 +80,36 @@ func TestManyAnomaliesAreBounded(t *testing.T) {
 		w.OnAnomaly(anomalyAt(rcconsumer.AnomalyKindLeaked, offset, offset+1))
 	}
 	for _, read := range w.reads {
-		require.Len(t, read.pending, maxWrongVerdicts)
+		require.Len(t, read.wrong, maxWrongVerdicts)
 	}
 	w.advance("orders", 0, 100, 100)
 	w.OnAnomaly(anomalyAt(rcconsumer.AnomalyKindLeaked, 99, 3000))
 	report := finalReport(t, &w)
 	require.Equal(t, maxSummaryLines, strings.Count(report, "printed aborted"))
 	require.Contains(t, report, "more such transactions are omitted")
+}
+
+func TestUnmarkedTransactionsDisplaceNoProvenOne(t *testing.T) {
+	var w wrongVerdicts
+	w.begin(offsetRange{topic: "orders"})
+	for offset := range int64(1000) {
+		w.OnAnomaly(anomalyAt(rcconsumer.AnomalyKindUnmarked, offset, 0))
+	}
+	w.OnAnomaly(anomalyAt(rcconsumer.AnomalyKindLeaked, 1000, 1001))
+	w.advance("orders", 0, 1002, 1002)
+	report := finalReport(t, &w)
+	require.Contains(t, report, "printed aborted")
+	require.Equal(t, maxWrongVerdicts, strings.Count(report, "output may be wrong"))
+}
+
+func TestUnmarkedTransactionWarnsOnlyIfItWasRead(t *testing.T) {
+	for passed, want := range map[int64]string{5: "^$", 6: "orders/0 at offset 5"} {
+		var w wrongVerdicts
+		w.begin(offsetRange{topic: "orders"})
+		w.OnAnomaly(anomalyAt(rcconsumer.AnomalyKindUnmarked, 5, 0))
+		w.advance("orders", 0, 0, passed)
+		var stderr strings.Builder
+		require.NoError(t, w.finish(cli.NewApp(nil, nil, &stderr)))
+		require.Regexp(t, want, stderr.String())
+	}
 }

@@ -47,6 +47,22 @@ func TestMissingMarkerInTopic(t *testing.T) {
 	requireMissingMarker(t, topic+"/0", 0, "-b"+c.Addrs()[0])
 }
 
+func TestUnwrittenMarkerNeedsNoRebuild(t *testing.T) {
+	log := bt.Log{bt.Data(0, 0).Txn(7), bt.Data(1, 1).Txn(7).Epoch(1), bt.Commit(2, 7).Epoch(2)}
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	topic := fourRecords(t, c, "delete").topic
+	respond(c, batches(append(log, bt.Data(3, 3))...))
+	requireMissingMarker(t, topic+"/0", 0, "-b"+c.Addrs()[0])
+
+	writeLog(t, map[int]bt.Log{0: log})
+	requireMissingMarker(t, "orders-0", 0, "-q")
+	out, _ := rcc(t, 4, "segment", "read", "orders-0", "-f", "%o ")
+	require.Equal(t, "1 ", out)
+	out, errs := rcc(t, 3, "segment", "verify", "orders-0")
+	require.Contains(t, out, "producer 7 wrote offsets 0 to 0")
+	require.NotContains(t, out+errs, "rebuild")
+}
+
 func TestCleanerOvertakesTheRead(t *testing.T) {
 	head, rest := batches(lostMarker[0]), batches(lostMarker[1:]...) // rest follows a gap, so each read fetches it twice
 	for name, tt := range map[string]struct {

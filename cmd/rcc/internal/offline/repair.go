@@ -25,6 +25,7 @@ type indexRepair struct {
 	faults   faultCounts
 	doubts   segment.Doubt
 	needed   bool // an index should be rebuilt
+	lacks    bool // the replica lacks a segment or a marker that others may have
 	finished bool // the scan has reached the end
 }
 
@@ -32,6 +33,9 @@ func (r *indexRepair) observe(p segment.Problem) {
 	r.faults.add(p)
 	r.doubts |= p.Doubt
 	r.needed = r.needed || p.Index != nil
+	// A marker that no replica has needs no rebuild, and must not block the repair of a wrong index for good.
+	missing := p.Kind == segment.KindMissingSegment || p.Kind == segment.KindMissingMarker
+	r.lacks = r.lacks || p.Corrupt && missing && !p.AllReplicas
 }
 
 // obstacle returns why no file of the log may be deleted. It returns "" if they may, and for a
@@ -44,7 +48,7 @@ func (r *indexRepair) obstacle() string {
 		return "the broker does not serve a -" + name.Suffix + " directory"
 	case r.faults.batches > 0:
 		return "it has a corrupt batch, at which a broker that rebuilds an index cuts the segment" + rebuild
-	case r.faults.segments > 0, r.faults.markers > 0:
+	case r.lacks:
 		return "it lacks a segment or a marker, which a new index cannot restore" + rebuild
 	case !r.finished, r.doubts&segment.Unreadable != 0:
 		return "a part of it was not read, and may have a corrupt batch; verify it again when all of it is readable"
