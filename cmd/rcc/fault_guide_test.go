@@ -76,8 +76,9 @@ type operator struct {
 
 // operatorTools stands in for Kafka's scripts. systemctl asks the test, and waits for its reply.
 const operatorTools = `set -o pipefail
-tool() { "$JAVA" -XX:TieredStopAtLevel=1 "org.apache.kafka.tools.$1" "${@:2}"; }
+tool() { "$JAVA" -XX:TieredStopAtLevel=1 -Dlog4j2.configurationFile="$(dirname "$CLASSPATH")/log4j2.properties" "org.apache.kafka.tools.$1" "${@:2}"; }
 kafka-topics.sh() { tool TopicCommand "$@"; }
+kafka-console-consumer.sh() { tool consumer.ConsoleConsumer "$@"; }
 kafka-consumer-groups.sh() { tool consumer.group.ConsumerGroupCommand "$@"; }
 kafka-leader-election.sh() { tool LeaderElectionCommand "$@"; }
 kafka-reassign-partitions.sh() { tool reassign.ReassignPartitionsCommand "$@"; }

@@ -93,8 +93,9 @@ func (in *incident) worker(cfg rcworker.Config) *rcworker.Worker {
 	return w
 }
 
-func (in *incident) start(cfg rcworker.Config) (stop func()) {
-	w := in.worker(cfg)
+func (in *incident) start(cfg rcworker.Config) (stop func()) { return in.runWorker(in.worker(cfg)) }
+
+func (in *incident) runWorker(w *rcworker.Worker) (stop func()) {
 	ctx, cancel := context.WithCancel(in.t.Context())
 	result := make(chan error, 1)
 	go func() { result <- w.Run(ctx) }()

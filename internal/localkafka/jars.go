@@ -36,8 +36,11 @@ var pomTemplate = template.Must(template.New("pom").Parse(pomText))
 
 // These configurations log warnings to standard error, which keeps a tool's
 // standard output clean. Kafka 4 uses Log4j 2, and earlier versions use reload4j.
+// The coordinator reports a transaction marker that it does not write only at INFO.
 const (
 	log4j2Config = `rootLogger.level=warn
+logger.markers.name=kafka.coordinator.transaction.TransactionMarkerChannelManager
+logger.markers.level=info
 rootLogger.appenderRef.stderr.ref=stderr
 appender.stderr.type=Console
 appender.stderr.name=stderr
@@ -65,9 +68,8 @@ func fetchJars(ctx context.Context, version string, log io.Writer) (string, erro
 	if err != nil {
 		return "", err
 	}
-	// The directory name includes the POM's hash, so a changed POM invalidates the
-	// cache.
-	sum := sha256.Sum256(pom)
+	// The directory name includes a hash of its sources, so a change invalidates the cache.
+	sum := sha256.Sum256(append([]byte(log4j2Config+log4jConfig), pom...))
 	dir := filepath.Join(cache, version+"-"+hex.EncodeToString(sum[:4]))
 	if isDir(dir) {
 		return dir, nil

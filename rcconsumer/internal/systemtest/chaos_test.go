@@ -101,6 +101,12 @@ func keepLogsIfFailed(t *testing.T, cluster *kafkatest.Cluster) {
 	if !t.Failed() {
 		return
 	}
+	// Such a failure is Kafka's: the log has a torn or hanging transaction, and RequireMarkers rightly stops at it.
+	if lines := cluster.SkippedMarkers(); len(lines) > 0 {
+		t.Logf("Kafka has lost a marker, unless its topic was deleted (KAFKA-20734). That explains any failure at that transaction:\n%s", strings.Join(lines, "\n"))
+	} else {
+		t.Log("no coordinator has logged a lost marker (KAFKA-20734)")
+	}
 	archive := filepath.Join(os.TempDir(), kafkatest.Name(t)+".tar.gz")
 	output, err := exec.CommandContext(t.Context(), "tar", "-czSf", archive, "-C", cluster.Local().Dir(), ".").CombinedOutput()
 	t.Logf("the brokers' files are in %s", archive)
