@@ -123,12 +123,12 @@ func (w *Worker) commitIfDue(ctx context.Context) error {
 func (w *Worker) commitMarks(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	if err := w.commitShortening(ctx); !isUnknownTopic(err) {
+	if err := w.commitShortening(ctx); !isMissingTopic(err) {
 		return err
 	}
 	// That is only the first error. Another topic may have been rejected for another reason.
 	for topic := range w.consumer.MarkedOffsets() {
-		if err := w.commitShortening(onlyTopic(ctx, topic)); err != nil && !isUnknownTopic(err) {
+		if err := w.commitShortening(onlyTopic(ctx, topic)); err != nil && !isMissingTopic(err) {
 			return err
 		}
 	}
@@ -157,7 +157,8 @@ func isTemporary(err error) bool {
 	return errors.As(err, &e) && e.Temporary()
 }
 
-func isUnknownTopic(err error) bool {
+// isMissingTopic includes a topic that was recreated, and so is missing under its old ID.
+func isMissingTopic(err error) bool {
 	return errors.Is(err, kerr.UnknownTopicOrPartition) || errors.Is(err, kerr.UnknownTopicID)
 }
 

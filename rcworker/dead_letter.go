@@ -206,7 +206,7 @@ func (d *deadLetterWriter) writeTogether(ctx context.Context, letters []*deadLet
 	}
 	var rejected []*deadLetter
 	for _, result := range d.produce(ctx, records...) {
-		if letter := byRecord[result.Record]; isTooLarge(result.Err) || errors.Is(result.Err, kerr.InvalidRecord) || mayBeOutage(result.Err) || isUnknownTopic(result.Err) {
+		if letter := byRecord[result.Record]; isTooLarge(result.Err) || errors.Is(result.Err, kerr.InvalidRecord) || mayBeOutage(result.Err) || isMissingTopic(result.Err) {
 			rejected = append(rejected, letter)
 		} else {
 			letter.result <- result.Err
@@ -214,7 +214,7 @@ func (d *deadLetterWriter) writeTogether(ctx context.Context, letters []*deadLet
 	}
 	var err error
 	for _, letter := range rejected {
-		if !isUnknownTopic(err) { // otherwise each letter would wait for the missing topic in turn
+		if !isMissingTopic(err) { // otherwise each letter would wait for the missing topic in turn
 			err = d.writeAlone(ctx, letter)
 		}
 		letter.result <- err
@@ -266,7 +266,7 @@ func (d *deadLetterWriter) produceOne(ctx context.Context, letter *deadLetter, h
 		again := false
 		switch {
 		case outages == maxOutages:
-		case isUnknownTopic(result.Err):
+		case isMissingTopic(result.Err):
 			again = d.reopenTopic(ctx) == nil
 		case mayBeOutage(result.Err):
 			again = d.checkTopic(ctx) == nil

@@ -33,7 +33,7 @@ func (d *deadLetterWriter) checkTopic(ctx context.Context) error {
 			continue
 		}
 		err = kerr.ErrorForCode(resp.Topics[0].ErrorCode)
-		if err == nil || (kerr.IsRetriable(err) && !isUnknownTopic(err)) {
+		if err == nil || (kerr.IsRetriable(err) && !isMissingTopic(err)) {
 			return nil
 		}
 		refusals++

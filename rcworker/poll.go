@@ -167,7 +167,7 @@ func (w *Worker) addLocked(fp *polledPartition) {
 	}
 	switch err := fp.Err; {
 	case err == nil, errors.Is(err, context.Canceled):
-	case !rcconsumer.NeedsAction(err), w.transactor != nil && isUnknownTopic(err) && !w.hasStoppedPartition():
+	case !rcconsumer.NeedsAction(err), w.transactor != nil && isMissingTopic(err) && !w.hasStoppedPartition():
 		w.log.pollErrors.warn("topic", fp.Topic, "partition", fp.Partition, "err", err)
 	case errors.Is(err, kerr.InconsistentGroupProtocol):
 		w.failLocked(fmt.Errorf("polling: %w (%s)", err, w.balancerHint()))

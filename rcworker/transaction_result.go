@@ -181,7 +181,7 @@ func rejectsBatch(err error) bool {
 // outage or the state of the producer.
 func concernsOutput(err error) bool {
 	if _, fromBroker := errors.AsType[*kerr.Error](err); fromBroker {
-		return isUnknownTopic(err) || errors.Is(err, kerr.TopicAuthorizationFailed) || errors.Is(err, kerr.InvalidTopicException)
+		return isMissingTopic(err) || errors.Is(err, kerr.TopicAuthorizationFailed) || errors.Is(err, kerr.InvalidTopicException)
 	}
 	return mayFollowOldMetadata(err)
 }

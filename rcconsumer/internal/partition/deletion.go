@@ -63,14 +63,15 @@ func (p *State) ObserveMissingTopic() {
 
 // ObserveListError records the failure of a request for the end offsets, which is all that a paused partition sends.
 func (p *State) ObserveListError(err error) {
-	if isUnknownTopic(err) {
+	if isSignOfDeletion(err) {
 		p.lockPassive()
 		defer p.unlock()
 		p.recordSignOfDeletionLocked(p.fetcherFailsLocked())
 	}
 }
 
-func isUnknownTopic(err error) bool {
+// isSignOfDeletion reports whether a leader does not have the topic under the ID or name that the request gave.
+func isSignOfDeletion(err error) bool {
 	return errors.Is(err, kerr.UnknownTopicID) || errors.Is(err, kerr.InconsistentTopicID) || errors.Is(err, kerr.UnknownTopicOrPartition)
 }
 
@@ -103,7 +104,7 @@ func (p *State) endsAreCurrentLocked(requestFailed bool) bool {
 		return p.endsAtDeletion == endsWereCurrent
 	}
 	s := p.failures.fetch.Load()
-	ofDeletion := isUnknownTopic(s.Err) || (errors.Is(s.Err, kerr.NotLeaderForPartition) && time.Since(s.Since) < leaderStopTime)
+	ofDeletion := isSignOfDeletion(s.Err) || (errors.Is(s.Err, kerr.NotLeaderForPartition) && time.Since(s.Since) < leaderStopTime)
 	failing := requestFailed || (s.Active() && !ofDeletion)
 	// A paused partition keeps its last failure, but sends no Fetch.
 	return (!failing || p.paused()) && time.Since(p.pos.UpdatedAt) <= 2*p.env.StableOffsetInterval

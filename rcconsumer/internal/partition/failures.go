@@ -143,10 +143,10 @@ func (p *State) handleErrorLocked(pr *Response, err error) FetchResult {
 	if pr.Target.fromFollower {
 		return p.handleFollowerErrorLocked(pr, err)
 	}
-	if isUnknownTopic(err) {
+	if isSignOfDeletion(err) {
 		p.recordSignOfDeletionLocked(pr.FollowsFailure)
 	}
-	p.topicID.FetchFailed(pr.byName(), isUnknownTopic(err))
+	p.topicID.FetchFailed(pr.byName(), isSignOfDeletion(err))
 	switch {
 	case errors.Is(err, kerr.OffsetOutOfRange) && p.cursor.Wait().Pending():
 		p.handleWaitOutOfRangeLocked(err)

@@ -152,7 +152,7 @@ func (c *coordinator) commitOffsets(ctx context.Context, offsets Offsets) error 
 
 		// An unknown topic may be new to the broker, or deleted. A blind retry by name would succeed once the topic is
 		// recreated, so every later attempt verifies the topic IDs first.
-		suspect = suspect || isUnknownTopic(err)
+		suspect = suspect || mayBeNewTopic(err)
 		return err
 	})
 }
@@ -186,8 +186,8 @@ func (c *coordinator) tryCommitOffsets(ctx context.Context, offsets Offsets, sus
 	return c.sendRequired(ctx, offsets)
 }
 
-// isUnknownTopic reports whether a broker does not know a topic, perhaps not yet.
-func isUnknownTopic(err error) bool {
+// mayBeNewTopic reports whether a broker does not know a topic, and no deletion is proven.
+func mayBeNewTopic(err error) bool {
 	return isOneOf(err, kerr.UnknownTopicOrPartition, kerr.UnknownTopicID) && !isOneOf(err, ErrRecreated, ErrDeleted)
 }
 
@@ -235,7 +235,7 @@ func (c *coordinator) retry(ctx context.Context, key kmsg.Key, attempt func() er
 			waited := time.Since(began)
 			backoff := min(kgoopt.Value[time.Duration](c.cl, kgo.ConcurrentTransactionsBackoff), max(time.Millisecond, waited/2))
 			delay = max(backoff, min(waited/5, time.Second))
-		case (isUnavailable(err) || isUnknownTopic(err)) && int64(failures) < kgoopt.Value[int64](c.cl, kgo.RequestRetries):
+		case (isUnavailable(err) || mayBeNewTopic(err)) && int64(failures) < kgoopt.Value[int64](c.cl, kgo.RequestRetries):
 			// A coordinator may be moving, or may learn of a new topic later than the leader. A retry is cheaper than
 			// an abort, after which all input is processed again.
 			failures++
@@ -326,7 +326,7 @@ func (c *coordinator) sendRequired(ctx context.Context, offsets Offsets) error {
 }
 
 func concernsOnlyPartition(err error) bool {
-	return isUnknownTopic(err) || isOneOf(err, kerr.TopicAuthorizationFailed, kerr.OffsetMetadataTooLarge)
+	return mayBeNewTopic(err) || isOneOf(err, kerr.TopicAuthorizationFailed, kerr.OffsetMetadataTooLarge)
 }
 
 // version returns the highest version that req can be sent with. The group coordinator
