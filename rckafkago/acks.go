@@ -1,20 +1,13 @@
 package rckafkago
 
-import (
-	"sync"
-
-	"github.com/segmentio/kafka-go"
-	"github.com/twmb/franz-go/pkg/kgo"
-)
+import "sync"
 
 // ack is the part of an acknowledged message that a commit needs.
 type ack struct {
-	topic  string // its address tells a recreated topic from the old one
-	offset int64
-}
+	topicPartition // the topic's address tells a recreated topic from the old one
 
-func (a ack) record(partition int) *kgo.Record {
-	return &kgo.Record{Topic: a.topic, Partition: int32(partition), Offset: a.offset, LeaderEpoch: -1}
+	offset int64
+	resets int64 // group.resets at the acknowledgement
 }
 
 // partitionAcks has two messages, because the highest may belong to a log that has been truncated
@@ -24,11 +17,11 @@ type partitionAcks struct{ highest, latest ack }
 // ackSet holds the acknowledged messages of some partitions.
 type ackSet map[topicPartition]partitionAcks
 
-func (s ackSet) records() (all []*kgo.Record) {
-	for k, acks := range s {
-		all = append(all, acks.highest.record(k.partition))
+func (s ackSet) list() (all []ack) {
+	for _, acks := range s {
+		all = append(all, acks.highest)
 		if acks.latest != acks.highest {
-			all = append(all, acks.latest.record(k.partition))
+			all = append(all, acks.latest)
 		}
 	}
 	return all
@@ -49,7 +42,7 @@ func newPendingAcks() *pendingAcks {
 }
 
 // add returns false after close.
-func (p *pendingAcks) add(messages []kafka.Message) bool {
+func (p *pendingAcks) add(added []ack) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
@@ -61,11 +54,10 @@ func (p *pendingAcks) add(messages []kafka.Message) bool {
 		default:
 		}
 	}
-	for i := range messages {
-		m := &messages[i]
-		acks, known := p.set.getOrAdd(topicPartition{m.Topic, m.Partition})
-		acks.latest = ack{m.Topic, m.Offset}
-		if !known || m.Offset >= acks.highest.offset {
+	for _, a := range added {
+		acks, known := p.set.getOrAdd(a.topicPartition)
+		acks.latest = a
+		if !known || a.offset >= acks.highest.offset {
 			acks.highest = acks.latest
 		}
 	}

@@ -33,8 +33,12 @@ var (
 // concurrent calls share a request.
 //
 // A commit never goes back. It waits for the end of a rebalance, and skips and logs a partition
-// that another member has taken over, which reads the message again. In an outage, it fails by the
-// MaxAttempts rule of the package comment. It returns io.ErrClosedPipe after Close.
+// that another member has taken over, which reads the message again. If the group's offsets were
+// reset while the reader had lost its membership, it skips and logs the messages that have not been
+// returned again.
+//
+// In an outage, it fails by the MaxAttempts rule of the package comment. It returns
+// io.ErrClosedPipe after Close.
 func (r *Reader) CommitMessages(ctx context.Context, msgs ...kafka.Message) error {
 	setFlag(&r.usage.commits, true)
 	switch {
@@ -44,7 +48,7 @@ func (r *Reader) CommitMessages(ctx context.Context, msgs ...kafka.Message) erro
 		return io.ErrClosedPipe
 	case r.config.CommitInterval == 0:
 		return r.committer.commitMessages(ctx, msgs)
-	case !r.committer.pending.add(msgs):
+	case !r.committer.pending.add(r.committer.appendAcks(make([]ack, 0, 1), msgs)): // one ack needs no allocation
 		return io.ErrClosedPipe
 	default:
 		return nil
@@ -65,14 +69,26 @@ func newCommitter(r *Reader, g *kafka.ConsumerGroupConfig) *committer {
 	return &committer{r: r, merger: newCommitMerger(), pending: newPendingAcks(), rebalanceTime: rebalanceTime}
 }
 
-func (c *committer) commitMessages(ctx context.Context, msgs []kafka.Message) error {
-	records := make([]*kgo.Record, len(msgs))
+// appendAcks drops the messages from before a reset at once. By the time of their commit, their
+// offsets may have been returned again, but not processed.
+func (c *committer) appendAcks(acks []ack, msgs []kafka.Message) []ack {
+	resets := c.r.group.resets.Load()
 	for i := range msgs {
-		records[i] = ack{msgs[i].Topic, msgs[i].Offset}.record(msgs[i].Partition)
+		a := ack{topicPartition{msgs[i].Topic, msgs[i].Partition}, msgs[i].Offset, resets}
+		if resets > 0 && errors.Is(c.r.group.checkResets(a), errGroupReset) {
+			c.logDropped(a, errGroupReset)
+		} else {
+			acks = append(acks, a)
+		}
 	}
-	switch err := c.commit(ctx, c.r.open, records); {
+	return acks
+}
+
+func (c *committer) commitMessages(ctx context.Context, msgs []kafka.Message) error {
+	acks := c.appendAcks(nil, msgs)
+	switch err := c.commit(ctx, c.r.open, slices.Clone(acks)); {
 	case err == nil:
-		c.r.group.acknowledged(msgs)
+		c.r.group.acknowledged(acks)
 		return nil
 	case ctx.Err() != nil:
 		return ctx.Err()
@@ -108,9 +124,9 @@ func (c *committer) run(open context.Context) {
 // flush commits the pending messages. It keeps those that may succeed later.
 func (c *committer) flush(ctx, retrying context.Context) error {
 	acks := c.pending.snapshot()
-	err := c.commit(ctx, retrying, acks.records())
+	err := c.commit(ctx, retrying, acks.list())
 	if isMissingTopic(err) { // the first error says nothing about the other partitions
-		err = c.commitEach(ctx, retrying, acks.records())
+		err = c.commitEach(ctx, retrying, acks.list())
 	}
 	if err == nil {
 		c.pending.remove(acks)
@@ -118,12 +134,12 @@ func (c *committer) flush(ctx, retrying context.Context) error {
 	return err
 }
 
-// commitEach commits the records one by one, and drops those of deleted topics.
-func (c *committer) commitEach(ctx, retrying context.Context, records []*kgo.Record) error {
-	for _, record := range records {
-		err := c.commit(ctx, retrying, []*kgo.Record{record})
+// commitEach commits the acks one by one, and drops those of deleted topics.
+func (c *committer) commitEach(ctx, retrying context.Context, acks []ack) error {
+	for _, a := range acks {
+		err := c.commit(ctx, retrying, []ack{a})
 		if isMissingTopic(err) {
-			c.logDropped(record, err)
+			c.logDropped(a, err)
 		} else if err != nil {
 			return err
 		}
@@ -139,7 +155,7 @@ func (c *committer) onRevoked(ctx context.Context, consumer *rcconsumer.Consumer
 	if len(acks) == 0 {
 		return
 	}
-	if err := c.merger.commitAlone(ctx, c.keepAssigned(acks.records()), consumer.CommitRecords); err != nil {
+	if err := c.merger.commitAlone(ctx, c.keepAssigned(acks.list()), c.commitRecords); err != nil {
 		c.r.monitor.failed("committing before a rebalance failed", err)
 		return
 	}
@@ -150,12 +166,12 @@ func (c *committer) onRevoked(ctx context.Context, consumer *rcconsumer.Consumer
 func (c *committer) close(ctx context.Context) {
 	c.pending.close()
 	if err := c.flush(ctx, ctx); err != nil {
-		for k, acks := range c.pending.snapshot() {
-			c.logDropped(acks.highest.record(k.partition), err)
+		for _, acks := range c.pending.snapshot() {
+			c.logDropped(acks.highest, err)
 		}
 		c.pending.remove(c.pending.snapshot())
 	}
-	_, _ = c.merger.commit(ctx, nil, c.r.consumer.CommitRecords) // waits for other callers, who get the error
+	_, _ = c.merger.commit(ctx, nil, c.commitRecords) // waits for other callers, who get the error
 	c.rewindToUnread(ctx)
 }
 
@@ -166,6 +182,11 @@ func (c *committer) rewindToUnread(ctx context.Context) {
 	offsets := map[string]map[int32]kgo.EpochOffset{}
 	for kept := c.r.group.takeBack(); kept.ok; kept = c.r.group.takeBack() {
 		m := &kept.message
+		a := ack{topicPartition{m.Topic, m.Partition}, m.Offset, c.r.group.resets.Load()}
+		if err := c.r.group.checkResets(a); err != nil { // after a reset, this commit would go forward
+			c.logDropped(a, err)
+			continue
+		}
 		unread := c.r.group.firstUnread(&kept)
 		if offsets[m.Topic] == nil {
 			offsets[m.Topic] = map[int32]kgo.EpochOffset{}
@@ -179,18 +200,18 @@ func (c *committer) rewindToUnread(ctx context.Context) {
 	}
 }
 
-// commit commits records, and retries during rebalances and outages. When retrying ends, it
+// commit commits acks, and retries during rebalances and outages. When retrying ends, it
 // still waits for a request in flight.
-func (c *committer) commit(ctx, retrying context.Context, records []*kgo.Record) error {
+func (c *committer) commit(ctx, retrying context.Context, acks []ack) error {
 	began := time.Now()
 	failingSince := began
-	for backoff := minCommitBackoff; len(records) > 0; backoff = min(2*backoff, maxCommitBackoff) {
+	for backoff := minCommitBackoff; len(acks) > 0; backoff = min(2*backoff, maxCommitBackoff) {
 		outage := c.r.monitor.nextOutage()
 		attempt, cancel := limitAttempt(ctx, outage)
 		err := c.awaitAssignment(attempt, retrying)
 		if err == nil {
-			records = c.keepAssigned(records)
-			err = c.send(attempt, records)
+			acks = c.keepAssigned(acks)
+			err = c.send(attempt, acks)
 		}
 		cancel()
 		switch {
@@ -239,11 +260,11 @@ func (c *committer) awaitAssignment(ctx, retrying context.Context) error {
 	return kerr.RebalanceInProgress
 }
 
-// send commits records in the next request, or else in one of their own.
-func (c *committer) send(ctx context.Context, records []*kgo.Record) error {
-	shared, err := c.merger.commit(ctx, records, c.r.consumer.CommitRecords)
+// send commits acks in the next request, or else in one of their own.
+func (c *committer) send(ctx context.Context, acks []ack) error {
+	shared, err := c.merger.commit(ctx, acks, c.commitRecords)
 	if shared && err != nil && !isRebalance(err) && !isOutage(err) && ctx.Err() == nil {
-		err = c.merger.commitAlone(ctx, records, c.r.consumer.CommitRecords) // another caller's failure must stay its own
+		err = c.merger.commitAlone(ctx, acks, c.commitRecords) // another caller's failure must stay its own
 	}
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -251,18 +272,35 @@ func (c *committer) send(ctx context.Context, records []*kgo.Record) error {
 	return err
 }
 
-func (c *committer) keepAssigned(records []*kgo.Record) []*kgo.Record {
-	return slices.DeleteFunc(records, func(record *kgo.Record) bool {
-		moved := c.r.group.moved(record.Topic, record.Partition)
+// commitRecords sends one commit. Only here can it check for resets, because an ack may wait for
+// its turn during a whole rebalance.
+func (c *committer) commitRecords(ctx context.Context, acks []ack) error {
+	records := make([]*kgo.Record, 0, len(acks))
+	for _, a := range acks {
+		switch err := c.r.group.checkResets(a); {
+		case err == nil:
+			records = append(records, &kgo.Record{Topic: a.topic, Partition: int32(a.partition), Offset: a.offset, LeaderEpoch: -1})
+		case errors.Is(err, errGroupReset):
+			c.logDropped(a, err)
+		default:
+			return err
+		}
+	}
+	return c.r.consumer.CommitRecords(ctx, records...)
+}
+
+func (c *committer) keepAssigned(acks []ack) []ack {
+	return slices.DeleteFunc(acks, func(a ack) bool {
+		moved := c.r.group.moved(a.topic, int32(a.partition))
 		if moved {
-			c.logDropped(record, errors.New("the partition is not assigned"))
+			c.logDropped(a, errors.New("the partition is not assigned"))
 		}
 		return moved
 	})
 }
 
-func (c *committer) logDropped(record *kgo.Record, err error) {
-	c.r.monitor.failed(fmt.Sprintf("dropping a commit of %s/%d", record.Topic, record.Partition), fmt.Errorf("offset %d: %w", record.Offset, err))
+func (c *committer) logDropped(a ack, err error) {
+	c.r.monitor.failed(fmt.Sprintf("dropping a commit of %s/%d", a.topic, a.partition), fmt.Errorf("offset %d: %w", a.offset, err))
 }
 
 // sleep returns false if either context ends first.

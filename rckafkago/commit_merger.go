@@ -3,8 +3,6 @@ package rckafkago
 import (
 	"context"
 	"sync"
-
-	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 // commitMerger has one commit in flight. The callers that arrive meanwhile share the next one,
@@ -17,8 +15,8 @@ type commitMerger struct {
 }
 
 type mergedCommit struct {
-	// records and callers change only while the commit is commitMerger.next.
-	records []*kgo.Record
+	// acks and callers change only while the commit is commitMerger.next.
+	acks    []ack
 	callers int
 
 	done chan struct{} // closed once err is set
@@ -28,19 +26,19 @@ type mergedCommit struct {
 func newCommitMerger() *commitMerger { return &commitMerger{sending: make(chan struct{}, 1)} }
 
 // commitFunc sends one commit.
-type commitFunc func(context.Context, ...*kgo.Record) error
+type commitFunc func(context.Context, []ack) error
 
-// commit commits records through send. If shared is set, err may be due to another caller's
-// records or context.
-func (m *commitMerger) commit(ctx context.Context, records []*kgo.Record, send commitFunc) (shared bool, err error) {
-	c := m.join(records)
+// commit commits acks through send. If shared is set, err may be due to another caller's
+// acks or context.
+func (m *commitMerger) commit(ctx context.Context, acks []ack, send commitFunc) (shared bool, err error) {
+	c := m.join(acks)
 	select {
 	case <-c.done:
 	case <-ctx.Done():
 		return false, ctx.Err()
 	case m.sending <- struct{}{}:
 		if m.take(c) { // otherwise it is done
-			c.err = send(ctx, c.records...)
+			c.err = send(ctx, c.acks)
 			close(c.done)
 		}
 		<-m.sending
@@ -49,23 +47,23 @@ func (m *commitMerger) commit(ctx context.Context, records []*kgo.Record, send c
 }
 
 // commitAlone is like commit, but shares no request.
-func (m *commitMerger) commitAlone(ctx context.Context, records []*kgo.Record, send commitFunc) error {
+func (m *commitMerger) commitAlone(ctx context.Context, acks []ack, send commitFunc) error {
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
 	case m.sending <- struct{}{}:
 		defer func() { <-m.sending }()
-		return send(ctx, records...)
+		return send(ctx, acks)
 	}
 }
 
-func (m *commitMerger) join(records []*kgo.Record) *mergedCommit {
+func (m *commitMerger) join(acks []ack) *mergedCommit {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.next == nil {
 		m.next = &mergedCommit{done: make(chan struct{})}
 	}
-	m.next.records = append(m.next.records, records...)
+	m.next.acks = append(m.next.acks, acks...)
 	m.next.callers++
 	return m.next
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/segmentio/kafka-go"
 
@@ -15,40 +16,47 @@ import (
 type group struct {
 	monitor *monitor
 	topics  []string
+	resets  atomic.Int64 // counts the partitions whose committed offset was reset; changed under mu
 
 	mu       sync.Mutex
 	assigned map[string][]int32             // nil during a rebalance
 	joined   chan struct{}                  // closed unless assigned is nil
 	returned []polled                       // by ReadMessage, after their commits failed
-	ends     map[topicPartition]messageEnds // empty with a CommitInterval
+	ends     map[topicPartition]messageEnds // with a CommitInterval, empty until a reset
+	memberID string                         // of the latest assignment
+	offsets  map[topicPartition]groupOffset
 }
 
-// messageEnds has offsets after the highest messages of a partition's current log, over all assignments.
+// messageEnds has offsets after the highest messages of a partition's current log, over all
+// assignments since its committed offset was last reset.
 type messageEnds struct {
 	polled int64
 	acked  int64 // of the messages for which CommitMessages has returned nil
 }
 
 func newGroup(m *monitor, topics []string) *group {
-	return &group{monitor: m, topics: topics, joined: make(chan struct{}), ends: map[topicPartition]messageEnds{}}
+	return &group{monitor: m, topics: topics, joined: make(chan struct{}), ends: map[topicPartition]messageEnds{}, offsets: map[topicPartition]groupOffset{}}
 }
 
-func (g *group) onAssigned(_ context.Context, _ *rcconsumer.Consumer, assigned map[string][]int32) {
+func (g *group) onAssigned(_ context.Context, consumer *rcconsumer.Consumer, assigned map[string][]int32) {
 	g.monitor.update(func() { g.monitor.stats.Rebalances++ })
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.assigned == nil {
 		close(g.joined)
 	}
+	g.memberID, _ = consumer.GroupMetadata()
 	g.assigned = map[string][]int32{}
 	for topic, partitions := range assigned {
 		g.assigned[topic] = slices.Clone(partitions)
 	}
 }
 
-func (g *group) onLost(context.Context, *rcconsumer.Consumer, map[string][]int32) {
+func (g *group) onLost(_ context.Context, consumer *rcconsumer.Consumer, _ map[string][]int32) {
+	committed := consumer.CommittedOffsets()
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	g.recordCommittedLocked(committed)
 	if g.assigned != nil {
 		g.joined = make(chan struct{})
 	}
@@ -85,14 +93,15 @@ func (g *group) advance(m *kafka.Message) int64 {
 	return previous
 }
 
-func (g *group) acknowledged(messages []kafka.Message) {
+func (g *group) acknowledged(acks []ack) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for i := range messages {
-		k := topicPartition{messages[i].Topic, messages[i].Partition}
-		ends := g.ends[k]
-		ends.acked = max(ends.acked, messages[i].Offset+1)
-		g.ends[k] = ends
+	for _, a := range acks {
+		if a.resets >= g.offsets[a.topicPartition].reset { // otherwise its commit was dropped
+			ends := g.ends[a.topicPartition]
+			ends.acked = max(ends.acked, a.offset+1)
+			g.ends[a.topicPartition] = ends
+		}
 	}
 }
 

@@ -316,7 +316,7 @@ func (r *Reader) pollIntoLocked(ctx context.Context, next *polled) {
 		r.convert(r.consumer.PollRecords(ctx, 1), next)
 		switch {
 		case r.cursor == nil:
-			if next.ok && r.config.CommitInterval == 0 {
+			if next.ok && (r.config.CommitInterval == 0 || r.group.resets.Load() > 0) {
 				next.repeatsTo = r.group.advance(&next.message)
 			}
 			return
