@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/rcconsumer"
 )
 
 // toKafkaError replaces an error that has a Kafka error code with kafka-go's value for it.
@@ -37,7 +38,14 @@ func isMissingTopic(err error) bool {
 	return errors.Is(err, kafka.UnknownTopicID) || errors.Is(err, kafka.UnknownTopicOrPartition)
 }
 
-func isOutage(err error) bool { return broker.IsRetriable(err) && !isMissingTopic(err) }
+func isOutage(err error) bool {
+	return broker.IsRetriable(err) && !isMissingTopic(err) || isRecentRejection(err)
+}
+
+func isRejectedLogin(err error) bool { return broker.IsSASL(err) || broker.IsTLS(err) }
+
+// isRecentRejection reports whether a poll or a commit has met a rejected login that may be part of a rotation.
+func isRecentRejection(err error) bool { return isRejectedLogin(err) && !rcconsumer.NeedsAction(err) }
 
 func isRebalance(err error) bool {
 	return errors.Is(err, kerr.RebalanceInProgress) || errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.UnknownMemberID)

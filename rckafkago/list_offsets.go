@@ -29,7 +29,12 @@ func (r *Reader) listOffset(ctx context.Context, timestamp int64) (int64, error)
 		} else if r.monitor.optional.mayCrowdOut() && !isMissingTopic(err) {
 			limit = yieldTime
 		}
-		if !broker.IsRetriable(err) || time.Since(began) >= limit {
+		// kgo redials in an outage, but not after a rejected login, which may be part of a rotation.
+		rotating := isRejectedLogin(err) && r.monitor.loggedIn.Load()
+		if rotating {
+			limit = electionTime
+		}
+		if !rotating && !broker.IsRetriable(err) || time.Since(began) >= limit {
 			return offset, toKafkaError(err)
 		}
 		select {

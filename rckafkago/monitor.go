@@ -19,6 +19,9 @@ import (
 // electionTime is how long a cluster may take to replace a dead leader.
 const electionTime = 30 * time.Second
 
+// loginGrace is how long a rejected login needs no action; see rcconsumer.NeedsAction.
+const loginGrace = time.Minute
+
 // monitor counts events for Stats, and decides when a retried failure becomes an error.
 type monitor struct {
 	logger *logger
@@ -40,10 +43,12 @@ type monitor struct {
 	failing atomic.Bool
 	// beforeJoin is set until a group member begins its first join. Until then, kgo reports no failure.
 	beforeJoin atomic.Bool
+	loggedIn   atomic.Bool // a broker has accepted a connection
 
 	mu         sync.Mutex
 	stats      kafka.ReaderStats // since the last call of Stats
 	connect    streak            // ends with a response from any broker
+	login      streak            // the rejected logins of connect; a commit that waits for a join sees no poll error
 	join       streak            // ends with a Heartbeat response
 	fetchError error             // the latest that the consumer has retried, apart from missing topics
 	// dials has an entry for each broker whose latest dial has failed.
@@ -131,8 +136,8 @@ func (m *monitor) failed(message string, err error) {
 }
 
 // failLocked adds a failure to a streak. Once that is an error, it ends the waiting calls.
-func (m *monitor) failLocked(s *streak, err error) {
-	s.fail(err, m.retryLimit())
+func (m *monitor) failLocked(s *streak, err error, limit time.Duration) {
+	s.fail(err, limit)
 	if s.err == nil {
 		return
 	}
@@ -168,7 +173,7 @@ func (m *monitor) takeFailure() error {
 }
 
 func (m *monitor) failingLocked() *streak {
-	for _, s := range []*streak{&m.connect, &m.join} {
+	for _, s := range []*streak{&m.connect, &m.login, &m.join} {
 		if s.count > 0 && s.err != nil {
 			return s
 		}
@@ -253,7 +258,7 @@ func (m *monitor) OnGroupManageError(err error) {
 			}
 		}
 		m.failing.Store(true)
-		m.failLocked(&m.join, err)
+		m.failLocked(&m.join, err, m.retryLimit())
 	})
 }
 
@@ -270,6 +275,7 @@ func (m *monitor) OnBrokerConnect(broker kgo.BrokerMetadata, took time.Duration,
 	m.update(func() {
 		switch {
 		case err == nil:
+			m.loggedIn.Store(true)
 			delete(m.dials, broker.NodeID)
 		case !errors.Is(err, context.Canceled):
 			dials := m.dials[broker.NodeID]
@@ -277,7 +283,10 @@ func (m *monitor) OnBrokerConnect(broker kgo.BrokerMetadata, took time.Duration,
 			if len(m.dials) >= m.seeds {
 				m.failing.Store(true)
 			}
-			m.failLocked(&m.connect, err)
+			m.failLocked(&m.connect, err, m.retryLimit())
+			if isRejectedLogin(err) {
+				m.failLocked(&m.login, err, loginGrace)
+			}
 		}
 	})
 }
@@ -287,13 +296,14 @@ func (m *monitor) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, e kgo.BrokerE2E) 
 	k := kmsg.Key(key)
 	if err := e.Err(); err != nil && k == kmsg.Metadata && !errors.Is(err, context.Canceled) {
 		m.failing.Store(true)
-		m.update(func() { m.failLocked(&m.connect, err) }) // a broker that requires SASL closes the connection here
+		m.update(func() { m.failLocked(&m.connect, err, m.retryLimit()) }) // a broker that requires SASL closes the connection here
 	}
 	if e.Err() != nil || k == kmsg.ApiVersions || k == kmsg.SASLHandshake || k == kmsg.SASLAuthenticate {
 		return
 	}
 	m.update(func() {
 		m.connect.count = 0
+		m.login.count = 0
 		switch k {
 		case kmsg.Heartbeat:
 			m.join.count = 0

@@ -63,6 +63,9 @@
 //   - If a partition's leader is unreachable: at least 30 s, to allow for an
 //     election. It is logged after 10 s.
 //
+// A rejected login or certificate counts as a failed connection, but for at most a
+// minute. Before the first successful login, a read returns it at once.
+//
 // An unresponsive broker adds the request timeouts. While read-ahead has
 // connections open, the time is at least 5 s, so that they can close first if the
 // broker is at its connection limit.
@@ -372,7 +375,7 @@ func setFlag(flag *atomic.Bool, to bool) {
 	}
 }
 
-// pollError returns nil for an error that kafka-go would only log.
+// pollError returns nil for an error that kafka-go would only log, or that the monitor reports if it lasts.
 func (r *Reader) pollError(err error) error {
 	_, session := errors.AsType[*kgo.ErrGroupSession](err)                                                            // the monitor has seen it
 	if session || errors.Is(err, kgo.ErrClientClosed) || err == context.Canceled || err == context.DeadlineExceeded { //nolint:errorlint // the poll's own
@@ -380,8 +383,8 @@ func (r *Reader) pollError(err error) error {
 	}
 	r.monitor.failed("fetching failed", err)
 	_, dataLoss := errors.AsType[*kgo.ErrDataLoss](err)
-	if err = toKafkaError(err); dataLoss || isMissingTopic(err) {
+	if dataLoss || isMissingTopic(err) || isRecentRejection(err) {
 		return nil
 	}
-	return err
+	return toKafkaError(err)
 }
