@@ -44,7 +44,8 @@ func dropLeaderlessMarkers(kind model.Kind) Fault {
 		case *kmsg.MetadataResponse:
 			for _, topic := range resp.Topics {
 				for _, p := range topic.Partitions {
-					leaderless[model.Partition{Topic: *topic.Topic, Index: p.Partition}] = p.Leader < 0
+					// Fetch names a topic by its ID.
+					leaderless[model.Partition{Topic: string(topic.TopicID[:]), Index: p.Partition}] = p.Leader < 0
 				}
 			}
 		case *kmsg.EndTxnResponse:
