@@ -203,7 +203,8 @@ func (c *committer) rewindToUnread(ctx context.Context) {
 // commit commits acks, and retries during rebalances and outages. When retrying ends, it
 // still waits for a request in flight.
 func (c *committer) commit(ctx, retrying context.Context, acks []ack) error {
-	began := time.Now()
+	clock := c.r.monitor.clock
+	began := clock.now()
 	failingSince := began
 	for backoff := minCommitBackoff; len(acks) > 0; backoff = min(2*backoff, maxCommitBackoff) {
 		outage := c.r.monitor.nextOutage()
@@ -220,11 +221,11 @@ func (c *committer) commit(ctx, retrying context.Context, acks []ack) error {
 		case outage.Err() != nil:
 			return context.Cause(outage)
 		case isRebalance(err) || c.r.group.rebalance() != nil && isOutage(err):
-			failingSince = time.Now()
-			if time.Since(began) >= c.rebalanceTime {
+			failingSince = clock.now()
+			if clock.since(began) >= c.rebalanceTime {
 				return err
 			}
-		case !isOutage(err) || time.Since(failingSince) >= c.r.monitor.retryLimit():
+		case !isOutage(err) || clock.since(failingSince) >= c.r.monitor.retryLimit():
 			return err
 		default:
 			c.r.monitor.failed("committing failed, and will be retried", err)

@@ -117,9 +117,9 @@ func (r *Reader) searchNext(ctx context.Context, end int64, current bool) error 
 		}
 		if next := r.position().Next; next != reached || deadline.IsZero() {
 			reached = next
-			deadline = time.Now().Add(searchTimeout)
+			deadline = r.monitor.clock.now().Add(searchTimeout)
 		}
-		err := r.awaitProgressLocked(ctx, deadline)
+		err := r.awaitProgressLocked(ctx, deadline.Sub(r.monitor.clock.now()))
 		r.polling.unlock()
 		if err != nil {
 			return err
@@ -129,8 +129,8 @@ func (r *Reader) searchNext(ctx context.Context, end int64, current bool) error 
 }
 
 // awaitProgressLocked waits until the position moves, or it has peeked a message or an error.
-func (r *Reader) awaitProgressLocked(ctx context.Context, deadline time.Time) error {
-	limited, stop := context.WithDeadline(ctx, deadline)
+func (r *Reader) awaitProgressLocked(ctx context.Context, timeout time.Duration) error {
+	limited, stop := context.WithTimeout(ctx, timeout)
 	defer stop()
 	waiting, cancel := r.polling.interruptible(limited)
 	defer cancel()

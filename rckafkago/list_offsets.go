@@ -18,23 +18,26 @@ const listBackoff = 250 * time.Millisecond
 // listOffset returns the offset for a timestamp, kafka.FirstOffset or kafka.LastOffset. It
 // follows a leader that moves, for as long as an election may take.
 func (r *Reader) listOffset(ctx context.Context, timestamp int64) (int64, error) {
-	began := time.Now()
+	clock := r.monitor.clock
+	began := clock.now()
 	for r.open.Err() == nil {
 		var offset int64
-		var limit time.Duration
 		leader, err := r.findLeader(ctx)
-		if err == nil {
+		found := err == nil
+		if found {
 			offset, err = r.listOffsetAt(ctx, leader, timestamp)
+		}
+		var limit time.Duration
+		switch {
+		case isRejectedLogin(err) && r.monitor.loggedIn.Load(): // it may be part of a rotation, and kgo does not retry it
 			limit = electionTime
-		} else if r.monitor.optional.mayCrowdOut() && !isMissingTopic(err) {
+		case !broker.IsRetriable(err), !found && isMissingTopic(err):
+		case found, clock.sinceSuspension() <= clock.since(began): // kgo's retries count the time asleep
+			limit = electionTime
+		case r.monitor.optional.mayCrowdOut():
 			limit = yieldTime
 		}
-		// kgo redials in an outage, but not after a rejected login, which may be part of a rotation.
-		rotating := isRejectedLogin(err) && r.monitor.loggedIn.Load()
-		if rotating {
-			limit = electionTime
-		}
-		if !rotating && !broker.IsRetriable(err) || time.Since(began) >= limit {
+		if clock.since(began) >= limit {
 			return offset, toKafkaError(err)
 		}
 		select {

@@ -70,8 +70,8 @@ func (l *logins) reconnect(rejectFor time.Duration) {
 	l.t.Cleanup(func() { timer.Stop() })
 }
 
-// loginCalls has the calls that can meet a rejected login. The reader has returned the messages at 0, 1 and 6.
-var loginCalls = map[string]struct {
+// brokerCalls has the calls that wait for a broker. The reader has returned the messages at 0, 1 and 6.
+var brokerCalls = map[string]struct {
 	group string
 	call  func(context.Context, *rckafkago.Reader, []kafka.Message) error
 }{
@@ -100,7 +100,7 @@ func awaitMessage(ctx context.Context, r *rckafkago.Reader, _ []kafka.Message) e
 
 func TestRejectedLoginsAreAnOutage(t *testing.T) {
 	t.Parallel()
-	for name, test := range loginCalls {
+	for name, test := range brokerCalls {
 		eachRejection(t, name, func(t *testing.T, l *logins) {
 			r := l.reader(kafka.ReaderConfig{GroupID: test.group, MaxAttempts: 6})
 			fetched := l.fetch(r, 0, 1, 6)
@@ -113,7 +113,7 @@ func TestRejectedLoginsAreAnOutage(t *testing.T) {
 
 func TestLastingRejectionsAreAnError(t *testing.T) {
 	t.Parallel()
-	for name, test := range loginCalls {
+	for name, test := range brokerCalls {
 		for attempts, limit := range map[int]time.Duration{3: 35 * time.Second, 1000: 70 * time.Second} {
 			eachRejection(t, name, func(t *testing.T, l *logins) {
 				r := l.reader(kafka.ReaderConfig{GroupID: test.group, MaxAttempts: attempts})
@@ -127,7 +127,7 @@ func TestLastingRejectionsAreAnError(t *testing.T) {
 
 func TestARejectionAtTheStartIsAnErrorAtOnce(t *testing.T) {
 	t.Parallel()
-	for name, test := range loginCalls {
+	for name, test := range brokerCalls {
 		if name == "CommitMessages" { // it has no message
 			continue
 		}

@@ -25,6 +25,7 @@ const loginGrace = time.Minute
 // monitor counts events for Stats, and decides when a retried failure becomes an error.
 type monitor struct {
 	logger *logger
+	clock  *awakeClock // for every limit on retries
 	// retryTime is about as long as kafka-go's MaxAttempts take.
 	retryTime time.Duration
 	seeds     int
@@ -84,9 +85,9 @@ func (s *streak) add(count int, since time.Time) {
 	s.count += count
 }
 
-func (s *streak) fail(err error, minDuration time.Duration) {
-	s.add(1, time.Now())
-	if s.count >= s.minCount && time.Since(s.since) >= minDuration {
+func (s *streak) fail(err error, now time.Time, minDuration time.Duration) {
+	s.add(1, now)
+	if s.count >= s.minCount && now.Sub(s.since) >= minDuration {
 		s.err = err
 	}
 }
@@ -101,6 +102,7 @@ func newMonitor(c *kafka.ReaderConfig, g *kafka.ConsumerGroupConfig, wakeup func
 		logger: newLogger(c.Logger, c.ErrorLogger), retryTime: retryTime, seeds: len(c.Brokers), reportResets: c.OffsetOutOfRangeError, wakeup: wakeup,
 		connect: streak{minCount: 2 * len(c.Brokers)}, // kgo and the consumer each try the seeds
 		join:    streak{minCount: 2},                  // the first failure may only have ended a session
+		clock:   newAwakeClock(),
 		dials:   map[int32]failedDials{},
 	}
 	m.optional.monitor = m
@@ -137,7 +139,7 @@ func (m *monitor) failed(message string, err error) {
 
 // failLocked adds a failure to a streak. Once that is an error, it ends the waiting calls.
 func (m *monitor) failLocked(s *streak, err error, limit time.Duration) {
-	s.fail(err, limit)
+	s.fail(err, m.clock.now(), limit)
 	if s.err == nil {
 		return
 	}
@@ -279,7 +281,7 @@ func (m *monitor) OnBrokerConnect(broker kgo.BrokerMetadata, took time.Duration,
 			delete(m.dials, broker.NodeID)
 		case !errors.Is(err, context.Canceled):
 			dials := m.dials[broker.NodeID]
-			m.dials[broker.NodeID] = failedDials{count: dials.count + 1, since: cmp.Or(dials.since, time.Now()), latest: err}
+			m.dials[broker.NodeID] = failedDials{count: dials.count + 1, since: cmp.Or(dials.since, m.clock.now()), latest: err}
 			if len(m.dials) >= m.seeds {
 				m.failing.Store(true)
 			}

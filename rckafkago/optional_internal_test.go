@@ -16,6 +16,7 @@ import (
 func TestOptionalConnectionsGetTimeToGiveWay(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := newMonitor(&kafka.ReaderConfig{Brokers: []string{"b"}, MaxAttempts: 1}, new(kafka.ConsumerGroupConfig), func() {})
+		go m.clock.run(t.Context())
 		refuse := func(hook kgo.HookBrokerConnect) error {
 			for range 3 {
 				hook.OnBrokerConnect(kgo.BrokerMetadata{}, 0, nil, syscall.ECONNREFUSED)

@@ -68,7 +68,8 @@
 //
 // An unresponsive broker adds the request timeouts. While read-ahead has
 // connections open, the time is at least 5 s, so that they can close first if the
-// broker is at its connection limit.
+// broker is at its connection limit. A suspension of the process for over 2 s counts
+// towards none of these times.
 package rckafkago
 
 import (
@@ -107,9 +108,10 @@ type Reader struct {
 	background sync.WaitGroup // ends soon after open
 	closeOnce  sync.Once
 
-	open  context.Context // ends when Close is called
-	close context.CancelFunc
-	abort context.CancelFunc // ends the consumer's requests
+	open    context.Context // ends when Close is called
+	close   context.CancelFunc
+	running context.Context    // ends when Close returns or gives up
+	abort   context.CancelFunc // ends running, and so the consumer's requests
 }
 
 // NewReader returns a reader. Like kafka.NewReader, it panics if config is invalid.
@@ -144,11 +146,10 @@ func NewReaderWithOptions(config kafka.ReaderConfig, opts ...kgo.Opt) (*Reader, 
 	config.Brokers, skippedBrokers = usableBrokers(config.Brokers) // Config returns them as given
 	r.monitor = newMonitor(&config, &groupConfig, r.polling.interrupt)
 	r.open, r.close = context.WithCancel(context.Background())
-	running, abort := context.WithCancel(context.Background())
-	r.abort = abort
+	r.running, r.abort = context.WithCancel(context.Background())
 
 	opts = slices.Concat(clientOptions(&config), r.monitor.logger.options(), []kgo.Opt{rcconsumer.CommitStartOffset(true)}, opts)
-	opts = append(opts, kgo.WithContext(running), kgo.WithHooks(r.monitor), kgo.ConsumeTopics(), kgo.ConsumePartitions(nil))
+	opts = append(opts, kgo.WithContext(r.running), kgo.WithHooks(r.monitor), kgo.ConsumeTopics(), kgo.ConsumePartitions(nil))
 	if config.GroupID == "" {
 		r.cursor = newCursor()
 		opts = append(opts, rcconsumer.ReturnOnProgress())
@@ -159,10 +160,11 @@ func NewReaderWithOptions(config kafka.ReaderConfig, opts ...kgo.Opt) (*Reader, 
 	}
 	if r.consumer, err = newConsumer(opts); err != nil {
 		r.close()
-		abort()
+		r.abort()
 		return nil, fmt.Errorf("cannot create a kafka reader: %w", err)
 	}
 	r.warnOfIgnoredConfig(skippedBrokers)
+	go r.monitor.clock.run(r.running) // Close needs it too
 	r.background.Go(func() { newWatchdog(r).run(r.open) })
 	if r.committer != nil && config.CommitInterval > 0 {
 		r.background.Go(func() { r.committer.run(r.open) })
@@ -182,7 +184,10 @@ func (r *Reader) Consumer() *rcconsumer.Consumer { return r.consumer }
 func (r *Reader) Close() error {
 	r.closeOnce.Do(func() {
 		defer r.abort()
-		defer time.AfterFunc(closeTimeout, r.abort).Stop()
+		go func() {
+			r.monitor.clock.sleep(r.running, closeTimeout)
+			r.abort()
+		}()
 		r.close()
 		r.polling.interrupt()
 		r.background.Wait()

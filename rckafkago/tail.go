@@ -85,7 +85,7 @@ func (r *Reader) awaitTails(done func(rcconsumer.Position) bool) []rcconsumer.Pa
 			return lags
 		}
 		awaited := slices.DeleteFunc(slices.Clone(lags), func(l rcconsumer.PartitionLag) bool { return checked && done(l.Position) })
-		if r.monitor.dueError() != nil || !r.tails.mayMove(awaited, &r.monitor.failing, time.Now()) {
+		if r.monitor.dueError() != nil || !r.tails.mayMove(awaited, &r.monitor.failing, r.monitor.clock.now()) {
 			if len(awaited) > 0 {
 				r.tails.unseen.Store(true)
 			}

@@ -37,7 +37,7 @@ type watchdog struct {
 	monitor  *monitor
 
 	logged     map[rcconsumer.Cause]loggedProblem // only current problems
-	wasStale   bool                               // at the previous check
+	staleSince time.Time                          // on the monitor's clock; zero unless the previous check found a stall
 	reportedAt time.Time                          // of the latest stall
 	tail       tailWait
 }
@@ -90,14 +90,17 @@ func (w *watchdog) checkStall(problems []rcconsumer.Reason, now time.Time) {
 	if cause >= 0 && problems[cause].Cause == rcconsumer.CauseBroker && w.monitor.beforeJoin.Load() {
 		stale = true
 	}
-	switch {
+	switch clock := w.monitor.clock; {
 	case !stale:
 		w.monitor.clearStall()
-	case w.wasStale && now.Sub(w.reportedAt) >= limit:
+		w.staleSince = time.Time{}
+	case w.staleSince.IsZero():
+		w.staleSince = clock.now()
+	case max(clock.sinceSuspension(), clock.since(w.staleSince)) < limit: // the consumer's ages include the time asleep
+	case now.Sub(w.reportedAt) >= limit:
 		w.reportedAt = now
 		w.monitor.reportStall(problems[cause].Text)
 	}
-	w.wasStale = stale
 }
 
 // checkTail warns, once, of a read that has waited after a tail for minProblemAge.
