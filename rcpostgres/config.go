@@ -25,6 +25,7 @@ type Config[Tx any] struct {
 	// that record without end, unless the error is [rcworker.Permanent], or [rcworker.BadRecords] that names it. A timeout,
 	// a deadlock, a statement that does not fit the schema and an outage of the database are retried in any case. After
 	// another error of the server or the driver, apart from a violated constraint, the record must also fail on a new connection.
+	// A *sql.DB at its MaxOpenConns opens none, so the record is then retried on old ones.
 	Apply func(ctx context.Context, tx Tx, records []*kgo.Record) error
 	// Reject stores a record that can never succeed, in the transaction that passes it. Its errors are retried.
 	// Without Reject, Run stops at such a record.

@@ -3,15 +3,28 @@
 package rcpostgres
 
 import (
+	"context"
+	"database/sql"
 	"errors"
 	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/servicetest"
+	"example.com/readcommitted/rcworker"
 )
 
 // examples/postgres has the matrix of migrations, because it needs lib/pq.
@@ -20,7 +33,6 @@ func TestOnlyErrorsOfTheServerOrTheDriverNeedATrial(t *testing.T) {
 	outOfRange := &pgconn.PgError{Code: "22003"}
 	require.True(t, mayBeStale(outOfRange))
 	require.True(t, mayBeStale(errors.New(outOfRange.Error())))
-	require.True(t, mayBeStale(errors.New("failed to encode args[0]: 5000000000 is greater than maximum value for int4")))
 	require.False(t, mayBeStale(fmt.Errorf("insert: %w", &pgconn.PgError{Code: "23505"})))
 	require.False(t, mayBeStale(errors.New("invalid character 'x' looking for beginning of value")))
 }
@@ -114,4 +126,290 @@ func TestRealRejectOutlastsAMigrationOfItsTable(t *testing.T) {
 		b.db.Await("SELECT count(*) = 2 FROM notes")
 		require.NotContains(t, r.log(), "statement=")
 	})
+}
+
+func TestRotateHosts(t *testing.T) {
+	config := poolConfig(t, "host=a,a,b port=1,2,2 sslmode=prefer")
+	for n, want := range []string{
+		"a:1+TLS a:1 a:2+TLS a:2 b:2+TLS b:2",
+		"a:2+TLS a:2 b:2+TLS b:2 a:1+TLS a:1",
+		"b:2+TLS b:2 a:1+TLS a:1 a:2+TLS a:2",
+		"a:1+TLS a:1 a:2+TLS a:2 b:2+TLS b:2",
+	} {
+		c := rotateHosts(config, n).ConnConfig
+		var got []string
+		for _, e := range append([]*pgconn.FallbackConfig{{Host: c.Host, Port: c.Port, TLSConfig: c.TLSConfig}}, c.Fallbacks...) {
+			entry := fmt.Sprint(e.Host, ":", e.Port)
+			if e.TLSConfig != nil {
+				require.Equal(t, e.Host, e.TLSConfig.ServerName)
+				entry += "+TLS"
+			}
+			got = append(got, entry)
+		}
+		require.Equal(t, want, strings.Join(got, " "))
+	}
+}
+
+func openSQL(t *testing.T, server *servicetest.Postgres) *sql.DB {
+	db := stdlib.OpenDB(*poolConfig(t, servicetest.URL(server)).ConnConfig)
+	t.Cleanup(func() { require.NoError(t, db.Close()) })
+	return db
+}
+
+func pidOf(t *testing.T, conn *sql.Conn) (pid int) {
+	require.NoError(t, conn.QueryRowContext(t.Context(), "SELECT pg_backend_pid()").Scan(&pid))
+	return pid
+}
+
+// fillPool leaves n idle connections in db, and returns the PIDs of their sessions.
+func fillPool(t *testing.T, db *sql.DB, n int) (pids []int) {
+	db.SetMaxIdleConns(n)
+	for range n {
+		conn, err := db.Conn(t.Context())
+		require.NoError(t, err)
+		defer conn.Close()
+		pids = append(pids, pidOf(t, conn))
+	}
+	return pids
+}
+
+func TestDrivers(t *testing.T) {
+	t.Parallel()
+	server := servicetest.StartPostgres(t)
+	ctx := t.Context()
+	db := openSQL(t, server)
+	db.SetMaxOpenConns(1)
+
+	t.Run("a failed statement is forgotten", func(t *testing.T) {
+		const insert = "INSERT INTO t VALUES ($1) RETURNING v"
+		for name, write := range map[string]func(*sql.Tx, int64) error{
+			"Exec": func(tx *sql.Tx, v int64) error {
+				_, err := tx.ExecContext(ctx, insert+" -- Exec", v)
+				return err
+			},
+			"Query": func(tx *sql.Tx, v int64) error { return tx.QueryRowContext(ctx, insert, v).Scan(&v) },
+		} {
+			attempt := func(v int64) error {
+				tx, err := db.BeginTx(ctx, nil)
+				require.NoError(t, err)
+				defer func() { require.NoError(t, tx.Rollback()) }()
+				return write(tx, v)
+			}
+			server.Exec("DROP TABLE IF EXISTS t; CREATE TABLE t (v int)")
+			require.NoError(t, attempt(1), name)
+			server.Exec("ALTER TABLE t ALTER v TYPE bigint")
+			require.Error(t, attempt(1<<40), name)
+			require.NoError(t, attempt(1<<40), name)
+		}
+	})
+
+	t.Run("error texts", func(t *testing.T) {
+		conn, err := pgx.Connect(ctx, servicetest.URL(server))
+		require.NoError(t, err)
+		defer conn.Close(ctx)
+		server.Exec("CREATE TABLE copies (v int)")
+		_, copyErr := conn.CopyFrom(ctx, pgx.Identifier{"copies"}, []string{"v"}, pgx.CopyFromRows([][]any{{int64(1 << 40)}}))
+		tx, err := conn.Begin(ctx)
+		require.NoError(t, err)
+		var n int32
+		for name, err := range map[string]error{
+			"the server's":        db.QueryRowContext(ctx, "SELECT 1 / 0").Scan(&n),
+			"database/sql's scan": db.QueryRowContext(ctx, "SELECT 'a'").Scan(&n),
+			"an argument":         tx.QueryRow(ctx, "SELECT $1::int", int64(1<<40)).Scan(&n),
+			"a scan":              tx.QueryRow(ctx, "SELECT 5000000000").Scan(&n),
+			"a new column":        tx.QueryRow(ctx, "SELECT 1, 2").Scan(&n),
+			"a copy":              copyErr,
+			"a batch":             queueUnencodable(ctx, tx), // last, because it closes the connection
+		} {
+			require.Error(t, err, name)
+			require.True(t, mayBeStale(errors.New(err.Error())), "%s: %v", name, err)
+		}
+	})
+}
+
+func TestNewConn(t *testing.T) {
+	t.Parallel()
+	server := servicetest.StartPostgres(t)
+	for name, test := range map[string]struct{ limit, wantOld int }{"no limit": {0, 0}, "below the limit": {4, 0}, "at the limit": {3, 3}} {
+		t.Run(name, func(t *testing.T) {
+			d := &sqlDatabase{db: openSQL(t, server)}
+			d.db.SetMaxOpenConns(test.limit)
+			pids := fillPool(t, d.db, 3)
+			conn, old, err := d.newConn(t.Context())
+			require.NoError(t, err)
+			defer conn.Close()
+			require.Equal(t, test.wantOld, old)
+			require.Equal(t, old > 0, slices.Contains(pids, pidOf(t, conn)))
+			require.Equal(t, 1, d.db.Stats().InUse)
+		})
+	}
+
+	t.Run("after a wait", func(t *testing.T) {
+		d := &sqlDatabase{db: openSQL(t, server)}
+		d.db.SetMaxOpenConns(1)
+		busy, err := d.db.Conn(t.Context())
+		require.NoError(t, err)
+		var old int
+		var waiter sync.WaitGroup
+		waiter.Go(func() {
+			var conn *sql.Conn
+			if conn, old, err = d.newConn(t.Context()); err == nil {
+				err = conn.Close()
+			}
+		})
+		servicetest.Await(t, "the wait", func() bool { return d.db.Stats().WaitCount == 1 })
+		require.NoError(t, busy.Close())
+		waiter.Wait()
+		require.NoError(t, err)
+		require.Equal(t, 1, old)
+	})
+}
+
+func TestTrials(t *testing.T) {
+	t.Parallel()
+	server := servicetest.StartPostgres(t)
+	server.Exec(Schema + paymentTables)
+	server.Set("synchronous_commit", "off")
+	for name, test := range map[string]func(*testing.T, *servicetest.Postgres){
+		"full pool":   testFullPoolKeepsItsConnections,
+		"hooks":       testTrialRunsTheHooks,
+		"migration":   testMigrationRetiresOldConnections,
+		"silent host": testOnlyOneTrialWaitsForASilentHost,
+		"slow login":  testSlowLoginSparesWorkingConnections,
+		"standby":     testTrialsLeaveAStandby,
+	} {
+		t.Run(name, func(t *testing.T) { test(t, server) })
+	}
+}
+
+// refusedWriter has three records that the server refuses.
+func refusedWriter(t *testing.T, server *servicetest.Postgres, config *pgxpool.Config, s service) *writer {
+	s.settings = append(s.settings, allPermanent)
+	s.apply = func(exec execFunc, _ []*kgo.Record) error { return exec("SELECT 1 / 0") }
+	return newWriterWith(t, server, config, s, 0, 1, 2)
+}
+
+func (w *writer) requireAllRejected(t *testing.T) {
+	t.Helper()
+	require.NoError(t, w.attempt(t.Context()))
+	require.Equal(t, rcworker.Stats{Accepted: 3}, w.Stats())
+}
+
+func testFullPoolKeepsItsConnections(t *testing.T, server *servicetest.Postgres) {
+	server.Exec("CREATE ROLE sink LOGIN; GRANT ALL ON ALL TABLES IN SCHEMA public TO sink")
+	w := refusedWriter(t, server, poolConfig(t, servicetest.URL(server)+" user=sink"), service{settings: []string{withSQL}})
+	db := w.db.(*sqlDatabase).db
+	db.SetMaxOpenConns(3)
+	pids := fillPool(t, db, 3)
+	server.Exec("ALTER ROLE sink CONNECTION LIMIT 0")
+	w.requireAllRejected(t)
+	require.ElementsMatch(t, pids, fillPool(t, db, 3))
+}
+
+func testTrialRunsTheHooks(t *testing.T, server *servicetest.Postgres) {
+	config := poolConfig(t, servicetest.URL(server))
+	var connections atomic.Int64
+	config.AfterConnect = func(context.Context, *pgx.Conn) error {
+		connections.Add(1)
+		return nil
+	}
+	refusedWriter(t, server, config, service{}).requireAllRejected(t)
+	require.EqualValues(t, 1+3, connections.Load(), "the pool's, and one for each record")
+}
+
+func testMigrationRetiresOldConnections(t *testing.T, server *servicetest.Postgres) {
+	// Unlike a statement of pgx, this function keeps the old type after a failure.
+	server.Exec(`CREATE TABLE t (v int);
+		CREATE FUNCTION put(x bigint) RETURNS void LANGUAGE plpgsql AS $$ DECLARE y t.v%TYPE := x; BEGIN INSERT INTO t VALUES (y); END $$`)
+	for _, driver := range []string{withPgx, withSQL} {
+		server.Exec("TRUNCATE t; ALTER TABLE t ALTER v TYPE int")
+		failures := 0
+		w := newWriter(t, server, service{settings: []string{driver, allPermanent}, apply: func(exec execFunc, records []*kgo.Record) error {
+			err := exec("SELECT put($1)", records[0].Offset<<40)
+			if err != nil {
+				failures++
+			}
+			return err
+		}}, 0, 1, 2)
+		require.NoError(t, w.write(t.Context(), w.rest[:1]))
+		server.Exec("ALTER TABLE t ALTER v TYPE bigint")
+		require.NoError(t, w.write(t.Context(), w.rest[1:2]))
+		require.NoError(t, w.write(t.Context(), w.rest[2:]))
+		require.Equal(t, rcworker.Stats{Handled: 3}, w.Stats(), driver)
+		require.Equal(t, 1, failures, driver)
+	}
+}
+
+func testOnlyOneTrialWaitsForASilentHost(t *testing.T, server *servicetest.Postgres) {
+	for name, endsEarly := range map[string]bool{"the trial reaches the next host": false, "its time ends first": true} {
+		t.Run(name, func(t *testing.T) {
+			firstAttempt, endAttempt := context.WithCancel(t.Context())
+			defer endAttempt()
+			config := poolConfig(t, servicetest.URL(server, server)+" port=1,5432")
+			var silent atomic.Bool
+			var waits atomic.Int64
+			config.ConnConfig.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+				if silent.Load() && strings.HasSuffix(address, ".1") {
+					waits.Add(1)
+					if endsEarly {
+						endAttempt()
+					}
+					<-ctx.Done()
+				}
+				return new(net.Dialer).DialContext(ctx, network, address)
+			}
+			w := refusedWriter(t, server, config, service{timeout: time.Minute})
+			_, err := w.hasRows(t.Context()) // the pool has found the second host
+			require.NoError(t, err)
+			silent.Store(true)
+			if endsEarly {
+				require.ErrorContains(t, w.attempt(firstAttempt), "waits for a new connection")
+			}
+			w.requireAllRejected(t)
+			require.EqualValues(t, 1, waits.Load())
+		})
+	}
+}
+
+// After a failover, each connection that the pool replaces waits for the silent host again.
+func testSlowLoginSparesWorkingConnections(t *testing.T, server *servicetest.Postgres) {
+	config := poolConfig(t, servicetest.URL(server))
+	var duringLogin atomic.Pointer[func()]
+	config.BeforeConnect = func(ctx context.Context, _ *pgx.ConnConfig) error {
+		if f := duringLogin.Load(); f != nil {
+			(*f)()
+			<-ctx.Done()
+		}
+		return ctx.Err()
+	}
+	d := newWriterWith(t, server, config, service{}).db.(*pgxDatabase)
+	working, err := d.pool.Acquire(t.Context())
+	require.NoError(t, err)
+	ctx, timeOut := context.WithCancel(t.Context())
+	defer timeOut()
+	duringLogin.Store(new(func() {
+		working.Release()
+		timeOut()
+	}))
+	_, err = d.begin(ctx, sql.LevelDefault, "")
+	require.ErrorIs(t, err, context.Canceled)
+	require.EqualValues(t, 1, d.pool.Stat().IdleConns())
+}
+
+func testTrialsLeaveAStandby(t *testing.T, server *servicetest.Postgres) {
+	config := poolConfig(t, servicetest.URL(server, server.StartStandby())+" target_session_attrs=any")
+	var refusing atomic.Bool
+	config.BeforeConnect = func(context.Context, *pgx.ConnConfig) error {
+		if refusing.Swap(false) {
+			return errors.New("no token")
+		}
+		return nil
+	}
+	w := refusedWriter(t, server, config, service{})
+	_, err := w.hasRows(t.Context())
+	require.NoError(t, err)
+	refusing.Store(true)
+	require.ErrorContains(t, w.attempt(t.Context()), "no token")
+	require.ErrorContains(t, w.attempt(t.Context()), readOnly)
+	w.requireAllRejected(t)
 }

@@ -55,8 +55,8 @@ type Sink struct {
 // topics. It connects to nothing before Run.
 //
 // The sink opens a pool of its own from a copy of pool, which comes from pgxpool.ParseConfig or Pool.Config. It
-// uses Concurrency + 1 connections, and briefly another for a record that fails. It gives up on a host after 3 s
-// unless the config has a connect timeout.
+// uses Concurrency + 1 connections, and briefly up to Concurrency more for records that fail. It gives up on a host
+// after 3 s unless the config has a connect timeout.
 //
 // kgo.ConsumeStartOffset applies to a new group; the default is the log start. If retention deletes unread records, the sink
 // continues at the log start, or stops with kgo.NoResetOffset. It rejects any other kgo.ConsumeResetOffset.
@@ -72,8 +72,8 @@ func New(pool *pgxpool.Config, cfg Config[pgx.Tx], opts ...kgo.Opt) (*Sink, erro
 }
 
 // NewSQL is like [New] for a *sql.Tx, which GORM, sqlx and ent can wrap. The sink takes up to Concurrency + 1
-// connections from db, and briefly the idle ones and a new one for a failing record. It does not close db. It cannot
-// bound a connection attempt, so set connect_timeout in the URL.
+// connections from db, and briefly the idle ones and a new one for each failing record. It does not close db. It cannot
+// bound a connection attempt, so set connect_timeout in the URL. For a db from stdlib.OpenDBFromPool, use [New].
 func NewSQL(db *sql.DB, cfg Config[*sql.Tx], opts ...kgo.Opt) (*Sink, error) {
 	if db == nil {
 		return nil, errors.New("rcpostgres: the database is nil")

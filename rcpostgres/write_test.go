@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -34,8 +35,12 @@ type writer struct {
 }
 
 func newWriter(t *testing.T, server *servicetest.Postgres, s service, offsets ...int64) *writer {
+	return newWriterWith(t, server, poolConfig(t, servicetest.URL(server)), s, offsets...)
+}
+
+func newWriterWith(t *testing.T, server *servicetest.Postgres, config *pgxpool.Config, s service, offsets ...int64) *writer {
 	server.Exec("DELETE FROM kafka_offsets; DELETE FROM payments; DELETE FROM rejects")
-	sink, err := s.newSink(poolConfig(t, servicetest.URL(server)), "orders", rcconsumer.WithSlog(slog.New(slog.DiscardHandler)))
+	sink, err := s.newSink(config, "orders", rcconsumer.WithSlog(slog.New(slog.DiscardHandler)))
 	require.NoError(t, err)
 	closeDatabase, err := sink.db.open(t.Context())
 	require.NoError(t, err)
