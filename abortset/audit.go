@@ -16,7 +16,7 @@ const maxAuditedProducers = 1 << 14
 // An Audit also resets itself rather than track more than 16384 producers. A
 // reset can hide a wrong verdict but never causes a false report.
 type Audit struct {
-	next int64 // expected base offset of the next batch
+	next int64 // the next batch must have this offset
 
 	// The transaction that began last stays out of the map, so a partition whose
 	// transactions do not overlap needs no map at all.
@@ -34,16 +34,16 @@ type openTxn struct {
 	// there is no such batch.
 	delivered, dropped int64
 
-	epoch     int16 // of the first batch
-	twoEpochs bool  // a later batch has another
+	epoch      int16 // of the first batch
+	otherEpoch int64 // the base offset of the first batch with another epoch, or -1
 }
 
-var noData = openTxn{delivered: -1, dropped: -1}
+var noData = openTxn{delivered: -1, dropped: -1, otherEpoch: -1}
 
 // add records a data batch and reports whether that changed txn.
 func (txn *openTxn) add(b *Batch, v Verdict) (changed bool) {
-	if b.ProducerEpoch != txn.epoch {
-		txn.twoEpochs = true
+	if b.ProducerEpoch != txn.epoch && txn.otherEpoch < 0 {
+		txn.otherEpoch = b.BaseOffset
 		changed = true
 	}
 
@@ -58,7 +58,17 @@ func (txn *openTxn) add(b *Batch, v Verdict) (changed bool) {
 	return changed
 }
 
-// first returns the base offset of the first batch. It requires one.
+// cut forgets the batches that begin at or after an offset, and reports whether any is left.
+func (txn *openTxn) cut(offset int64) bool {
+	for _, at := range []*int64{&txn.delivered, &txn.dropped, &txn.otherEpoch} {
+		if *at >= offset {
+			*at = -1
+		}
+	}
+	return txn.first() >= 0
+}
+
+// first returns the base offset of the first batch, or -1.
 func (txn *openTxn) first() int64 {
 	if txn.delivered < 0 || txn.dropped < 0 {
 		return max(txn.delivered, txn.dropped)
@@ -93,7 +103,7 @@ func (a *Audit) Observe(b Batch, v Verdict) (Anomaly, bool) {
 func (a *Audit) ObserveAll(dst []Anomaly, batches []Batch, verdicts []Verdict) []Anomaly {
 	for i := range batches {
 		b := &batches[i]
-		if b.BaseOffset != a.next {
+		if a.next < b.BaseOffset || b.LastOffset < a.next { // after a Rewind, it may be inside the batch
 			a.Clear()
 		}
 		a.next = b.LastOffset + 1
@@ -113,7 +123,7 @@ func (a *Audit) ObserveAll(dst []Anomaly, batches []Batch, verdicts []Verdict) [
 				dst = append(dst, Anomaly{Kind: kind, ProducerID: b.ProducerID, Offset: first, FirstOffset: -1, Batch: i})
 			}
 			// This waits for the marker, because a broker that serves no markers has such data after each new epoch.
-			if txn.twoEpochs {
+			if txn.otherEpoch >= 0 {
 				dst = append(dst, Anomaly{Kind: Unmarked, ProducerID: b.ProducerID, Offset: txn.first(), FirstOffset: -1, Batch: i})
 			}
 		case EmptyControl: // may have been a commit or an abort marker
@@ -134,6 +144,20 @@ func (a *Audit) Clear() {
 	}
 	clear(a.open)
 	a.hasNewest = false
+}
+
+// Rewind prepares for batches of the same log from an earlier offset on, as after the caller has
+// dropped buffered records. Unlike Clear, it keeps the open transactions that began below that offset.
+func (a *Audit) Rewind(offset int64) {
+	a.next = min(a.next, offset)
+	a.hasNewest = a.hasNewest && a.newest.cut(offset)
+	for id, txn := range a.open {
+		if txn.cut(offset) {
+			a.open[id] = txn
+		} else {
+			delete(a.open, id)
+		}
+	}
 }
 
 func (a *Audit) isNewest(producerID int64) bool { return a.hasNewest && a.newestProducer == producerID }

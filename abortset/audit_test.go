@@ -10,7 +10,7 @@ import (
 )
 
 // The logs use the notation of parseBatches. A "!" suffix marks a dropped batch,
-// each "+" raises the producer epoch, and "clear" calls Clear.
+// each "+" raises the producer epoch, "clear" calls Clear, and "<3" calls Rewind.
 func TestAudit(t *testing.T) {
 	tests := []struct{ name, log, want string }{
 		{name: "committed data was delivered", log: "T1@0 C1@1"},
@@ -47,6 +47,11 @@ func TestAudit(t *testing.T) {
 		{name: "two epochs without a marker", log: "T1@0 T1@1+ T1@2++"},
 		{name: "two epochs around a gap", log: "T1@0 T1@2+ C1@3++"},
 		{name: "two epochs around an emptied marker", log: "T1@0 E1@1+ T1@2+ C1@3++"},
+		{name: "rewound", log: "T1@0 T2@1 T1@2+ <2 T1@2+ C1@3++ A2@4", want: "unmarked 1@0, leaked 2@1"},
+		{name: "rewound into a batch", log: "T1@0-3 <2 T1@0-3 T1@4+ C1@5++", want: "unmarked 1@0"},
+		{name: "rewound verdicts are forgotten", log: "T1@0! T1@1 T2@2 T3@3 <1 T1@1! T2@2! T3@3! A1@4 A2@5 A3@6"},
+		{name: "rewound epochs are forgotten", log: "T1@0 T1@1+ <1 C1@1+"},
+		{name: "a rewind skips nothing", log: "T1@0 <2 T1@2+ C1@3++"},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -55,6 +60,10 @@ func TestAudit(t *testing.T) {
 			for word := range strings.FieldsSeq(test.log) {
 				if word == "clear" {
 					a.Clear()
+					continue
+				}
+				if offset, ok := strings.CutPrefix(word, "<"); ok {
+					a.Rewind(parseInt(t, offset))
 					continue
 				}
 				word, dropped := strings.CutSuffix(word, "!")

@@ -285,13 +285,19 @@ func evictBeforeAnomaly(t *testing.T, env *rctest.Env, other *rctest.StubPartiti
 	t.Helper()
 	c = env.Consumer(rctest.FirstPartitions(2), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail), rcconsumer.BufferBytes(100_000))
 	rctest.Eventually(t, "the anomaly", func() bool { return c.Stats()[rctest.Topic][0].Anomalies == 1 })
+	return c, evict(t, env, c, other)
+}
+
+// evict pauses partition 0, and reads a large record of other.
+func evict(t *testing.T, env *rctest.Env, c *rcconsumer.Consumer, other *rctest.StubPartition) (paused map[string][]int32) {
+	t.Helper()
 	paused = map[string][]int32{rctest.Topic: {0}}
 	c.PauseFetchPartitions(paused)
 	env.Sleep(time.Second) // early in a pause, the evicted records would be fetched again at once
 	env.AppendLog(other, rctest.BatchesOf(1, 1, 200_000, batchtest.None)...)
 	rctest.Read(t, c, 1)
 	require.Zero(t, c.BufferedFetchRecords(), "the paused records must be evicted")
-	return c, paused
+	return paused
 }
 
 // The broker's second response is consistent, so only the consumer remembers the anomaly.
@@ -322,6 +328,23 @@ func TestAnomalyFailOutlastsEviction(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAnomalyIsFoundAcrossAnEviction(t *testing.T) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		log := twoEpochs(batchtest.Commit)
+		stub, other := env.Stub(0, log[:2]...), env.Stub(1)
+		c := env.Consumer(rctest.FirstPartitions(2), rcconsumer.BufferBytes(100_000))
+		require.Equal(t, []int64{0, 1, 2}, rctest.ReadOffsets(t, c, 3))
+		env.AppendLog(stub, log[2])
+		rctest.Eventually(t, "the buffered record", func() bool { return c.BufferedFetchRecords() == 1 })
+		paused := evict(t, env, c, other)
+
+		env.AppendLog(stub, log[3:]...)
+		c.ResumeFetchPartitions(paused)
+		require.Equal(t, []int64{3, 5}, rctest.ReadOffsets(t, c, 2))
+		require.EqualValues(t, 1, c.Metrics().Anomalies[rcconsumer.AnomalyKindUnmarked])
+	})
 }
 
 func TestAnomalyFailOutlastsCompactionOfTheEvictedRecords(t *testing.T) {

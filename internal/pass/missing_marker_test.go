@@ -9,6 +9,7 @@ import (
 
 	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/testseed"
 )
 
@@ -33,9 +34,14 @@ func readUnmarked(t *testing.T, r *rand.Rand, end int64, next func() modelLog) (
 	t.Helper()
 	var scanner pass.Scanner
 	o := pass.Options{Audit: new(pass.Audit), Hold: pass.Hold{Below: end, ReplicaFetchBytes: 1 << 20, Outcomes: new(pass.Outcomes)}}
+	rebuilt := r.IntN(3) == 0
 	for o.Offset < end {
 		o.Hold.CopyBytes = r.IntN(2) * r.IntN(2000)
 		records, list := next().fetch(o.FetchOffset(), end, 1+r.IntN(8))
+		if rebuilt {
+			first := batchtest.WholeBatches(records)[0]
+			records = append(batchtest.Rebuild(first, o.FetchOffset(), 0), records[len(first):]...)
+		}
 		res := scanner.Scan(o, records, list)
 		require.NoError(t, res.Err)
 		for _, a := range res.Anomalies {

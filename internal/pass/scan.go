@@ -170,6 +170,7 @@ type scratch struct {
 
 	bytes     int // of batches
 	lastAbort int // the index of the last abort marker, or -1
+	hiddenGap int // the index of the last batch before which raiseBase may have hidden an offset gap, or -1
 }
 
 // firstFrom returns the index of the first batch that reaches an offset.
@@ -230,6 +231,7 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	s.headers = s.headers[:0]
 	s.bytes = 0
 	s.lastAbort = -1
+	s.hiddenGap = -1
 
 	in := s.readUndecided(&o, records)
 	next := batchdecode.Next
@@ -336,14 +338,23 @@ func (s *scratch) rebaseFirst(o *Options, i int) {
 	case h.BaseOffset >= from, h.LastOffset < from:
 	case i > 0:
 		// The undecided batches have the lower offsets, even if a broker has cut its batches differently this time.
-		h.BaseOffset = from
+		s.raiseBase(i, from)
 	case isDense(h.BaseOffset, h.LastOffset, b.records):
 	case o.Wait != nil:
 		// The batch may also hide a gap with a marker. Assume the largest gap that its records leave.
 		h.BaseOffset = max(from, h.LastOffset+1-int64(max(1, b.records)))
 		b.baseUnknown = true
 	default:
-		h.BaseOffset = from
+		s.raiseBase(i, from)
+	}
+}
+
+// raiseBase makes batch i begin at an offset.
+func (s *scratch) raiseBase(i int, from int64) {
+	h := &s.headers[i]
+	h.BaseOffset = from
+	if !isDense(from, h.LastOffset, s.batches[i].records) {
+		s.hiddenGap = i
 	}
 }
 
@@ -415,8 +426,17 @@ func (s *scratch) audit(o *Options, first int, sb *scannedBatches, anomalies []a
 		return anomalies
 	}
 
+	headers, verdicts := sb.headers, sb.verdicts
+	if n := s.hiddenGap - first; 0 <= n && n < len(headers) {
+		// Compaction may have removed a marker there, so a later one would cause a false report.
+		o.Audit.Clear()
+		headers = headers[n:]
+		verdicts = verdicts[n:]
+		first += n
+	}
+
 	known := len(anomalies)
-	anomalies = o.Audit.ObserveAll(anomalies, sb.headers, sb.verdicts)
+	anomalies = o.Audit.ObserveAll(anomalies, headers, verdicts)
 	for i := known; i < len(anomalies); i++ {
 		anomalies[i].Batch += first
 	}

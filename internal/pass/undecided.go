@@ -146,8 +146,8 @@ func (s *scratch) readUndecided(o *Options, records []byte) input {
 		var b Batch
 		b, rest, _ = batchdecode.NextUnchecked(rest)
 		_ = s.readHeaders(o, b.Bytes(), batchdecode.NextUnchecked)
-		if h := &s.headers[len(s.headers)-1]; from > u.first || !IsDense(b) {
-			h.BaseOffset = max(h.BaseOffset, from)
+		if b.BaseOffset() < from && (from > u.first || !IsDense(b)) {
+			s.raiseBase(len(s.headers)-1, from)
 		}
 		from = b.LastOffset() + 1
 	}

@@ -92,7 +92,7 @@ func (p *State) undecidableAnomaly(u *pass.Undecidable, broker int32) Anomaly {
 	advice := fmt.Sprintf("run \"rcc check audit %s --replicas\": if another replica is intact, repair the replica on broker %d (docs/kafka-faults.md); "+
 		"if all are alike, as when a batch has arrived after its abort marker, a repair may not help", p.topic, broker)
 	if u.NeverWritten {
-		advice = "every replica has the same log, so find the transaction's outcome first (" + unwrittenMarkerPage + ")"
+		advice = "every replica has the same log, so find the transaction's outcome first (" + unwrittenMarkerPage + "); if it has aborted, and all earlier records are handled"
 	}
 	return Anomaly{
 		Kind: kindUndecidable, Topic: p.topic, Partition: p.id, Offset: u.BaseOffset, ProducerID: u.ProducerID,

@@ -1,7 +1,6 @@
 package inspect
 
 import (
-	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -13,10 +12,10 @@ import (
 // lostMarker lacks the marker at offset 1.
 var lostMarker = bt.Log{bt.Data(0, 0).Txn(7), bt.Data(2, 2).Txn(7).Epoch(1), bt.Commit(3, 7).Epoch(2)}
 
-// requireMissingMarker checks each command on a source whose only unknown record is at an offset.
-func requireMissingMarker(t *testing.T, source string, offset int64, flag string) {
+// requireMissingMarker checks each command on a source whose only unknown record is at offset 0.
+func requireMissingMarker(t *testing.T, source, flag string) {
 	t.Helper()
-	e := rccJSON[explanation](t, 4, "explain", fmt.Sprint(source, "@", offset), flag)
+	e := rccJSON[explanation](t, 4, "explain", source+"@0", flag)
 	require.Equal(t, unknown, e.Status)
 	require.True(t, e.MarkerMissing, e.Reason)
 	require.Nil(t, e.Marker)
@@ -28,7 +27,7 @@ func requireMissingMarker(t *testing.T, source string, offset int64, flag string
 
 func TestMissingMarkerInDirectory(t *testing.T) {
 	writeLog(t, map[int]bt.Log{0: lostMarker})
-	requireMissingMarker(t, "orders-0", 0, "-q")
+	requireMissingMarker(t, "orders-0", "-q")
 	require.Equal(t, compacted, rccJSON[explanation](t, 0, "explain", "orders-0@1").Status)
 	require.True(t, rccJSON[explanation](t, 0, "explain", "orders-0@2").Delivered)
 	out, _ := rcc(t, 4, "segment", "read", "orders-0", "-f", "%o ")
@@ -44,7 +43,7 @@ func TestMissingMarkerInTopic(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	topic := fourRecords(t, c, "compact").topic
 	respond(c, batches(lostMarker...))
-	requireMissingMarker(t, topic+"/0", 0, "-b"+c.Addrs()[0])
+	requireMissingMarker(t, topic+"/0", "-b"+c.Addrs()[0])
 }
 
 func TestUnwrittenMarkerNeedsNoRebuild(t *testing.T) {
@@ -52,10 +51,10 @@ func TestUnwrittenMarkerNeedsNoRebuild(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	topic := fourRecords(t, c, "delete").topic
 	respond(c, batches(append(log, bt.Data(3, 3))...))
-	requireMissingMarker(t, topic+"/0", 0, "-b"+c.Addrs()[0])
+	requireMissingMarker(t, topic+"/0", "-b"+c.Addrs()[0])
 
 	writeLog(t, map[int]bt.Log{0: log})
-	requireMissingMarker(t, "orders-0", 0, "-q")
+	requireMissingMarker(t, "orders-0", "-q")
 	out, _ := rcc(t, 4, "segment", "read", "orders-0", "-f", "%o ")
 	require.Equal(t, "1 ", out)
 	out, errs := rcc(t, 3, "segment", "verify", "orders-0")
