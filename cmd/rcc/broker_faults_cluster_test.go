@@ -87,6 +87,7 @@ var brokerFaults = []brokerFault{
 	{name: "forbidden topic", acls: deny("payments", kmsg.ACLOperationAll), broken: payments, err: "TOPIC_AUTHORIZATION_FAILED"},
 	{name: "unreadable topic", acls: deny("payments", kmsg.ACLOperationRead), broken: payments, err: "TOPIC_AUTHORIZATION_FAILED", onlyReads: true},
 	{name: "failing partition", inject: failOrders1, broken: orders1, err: "UNKNOWN_SERVER_ERROR"},
+	{name: "one unexplained Fetch error", inject: failOneFetch},
 	{name: "no ApiVersions v5", inject: disconnectAbove(4)},
 	{name: "Kafka 0.11", inject: advertise(kversion.V0_11_0), before30: true},
 	{name: "Kafka 3.0", inject: advertise(kversion.V3_0_0)},
@@ -133,6 +134,10 @@ func moveLeaders(t *testing.T, s *shop) {
 			return nil, nil, false
 		})
 	}
+}
+
+func failOneFetch(_ *testing.T, s *shop) {
+	s.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Err: kerr.UnknownServerError})
 }
 
 func failOrders1(_ *testing.T, s *shop) {

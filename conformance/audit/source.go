@@ -26,6 +26,8 @@ var (
 	errLeaderChanged = errors.New("the leader changed")
 	errLogChanged    = errors.New("the log changed between reads")
 	errRecreated     = errors.New("the topic was recreated")
+	// errUnexplained is that error code in a Fetch response; see [broker.UnexplainedErrorTime].
+	errUnexplained = fmt.Errorf("%w", kerr.UnknownServerError)
 )
 
 // source sends requests for one partition. Every request carries the leader epoch,
@@ -116,15 +118,17 @@ func (s *source) retry(parent context.Context, to target, name string, request f
 		if last == nil || ctx.Err() == nil { // keep the cause instead of the timeout
 			last = err
 		}
-		if s.isRetriable(err) && sleep(ctx, retryBackoff) == nil {
+		retriable := s.isRetriable(err) || (errors.Is(err, errUnexplained) && time.Since(began) < broker.UnexplainedErrorTime)
+		if retriable && sleep(ctx, retryBackoff) == nil {
 			if changed := s.refresh(ctx, retryBackoff); changed != nil && !s.isRetriable(changed) {
 				err = changed
+				retriable = false
 			}
 		}
 		switch {
 		case err == nil:
 			return nil
-		case !s.isRetriable(err):
+		case !retriable:
 			return fmt.Errorf("%s: %w", name, err)
 		case !warned && time.Since(began) >= stallWarning && s.options.OnStall != nil:
 			warned = true
@@ -248,6 +252,9 @@ func (s *source) receive(ctx context.Context, spec fetchSpec, heldBackAt int64) 
 	var series emptySeries
 	attempt := func(ctx context.Context) error {
 		p, received, err := s.takeOrFetch(ctx, spec)
+		if errors.Is(err, kerr.UnknownServerError) {
+			return errUnexplained
+		}
 		if err != nil {
 			return err
 		}

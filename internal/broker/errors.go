@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -14,6 +15,10 @@ import (
 
 // ErrOmitted is retriable, because a broker may omit a partition that it has just lost.
 var ErrOmitted = errors.New("missing from the response")
+
+// UnexplainedErrorTime is how long a command repeats a Fetch after UNKNOWN_SERVER_ERROR. That error is not
+// retriable, but some brokers return it once while a partition moves.
+const UnexplainedErrorTime = 10 * time.Second
 
 // VersionError means that the negotiated version of a request has no isolation level.
 type VersionError struct {

@@ -17,7 +17,6 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
-	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/rcconsumer"
 )
 
@@ -227,34 +226,13 @@ func (m *membership) drainEvents() []groupEvent {
 	return events
 }
 
-// recovers reports whether a poll error is a group session error that rejoining
-// can fix, and if so prints a warning. Permanent errors, such as a missing ACL,
-// end the read.
-func (m *membership) recovers(err error) bool {
-	var session *kgo.ErrGroupSession
-	if m == nil || !errors.As(err, &session) || !isRetriableGroupError(session.Err) {
-		return false
-	}
-	if text := session.Err.Error(); text != m.lastError { // report a repeated error only once
+// warnRejoining reports a repeated error only once.
+func (m *membership) warnRejoining(err error) {
+	if text := err.Error(); text != m.lastError {
 		m.lastError = text
-		m.app.Warnf("group %s: %v; rejoining", m.group, session.Err)
+		m.app.Warnf("group %s: %v; rejoining", m.group, err)
 		m.app.WarnUnreachable()
 	}
-	return true
-}
-
-func isRetriableGroupError(err error) bool {
-	if errors.Is(err, context.Canceled) { // a rebalance canceled adjustOffsets
-		return true
-	}
-	if _, ok := errors.AsType[*resolveError](err); ok {
-		return false
-	}
-	code, _ := errors.AsType[*kerr.Error](err)
-	return !broker.IsPermanent(err) || slices.Contains([]*kerr.Error{
-		kerr.RebalanceInProgress, kerr.IllegalGeneration, kerr.UnknownMemberID, kerr.MemberIDRequired,
-		kerr.FencedMemberEpoch, kerr.StaleMemberEpoch,
-	}, code)
 }
 
 // wrapError adds the group name to a group session error.

@@ -77,6 +77,7 @@ type reader struct {
 	verdicts  *wrongVerdicts
 	onPrinted func() // called after each poll's records are printed; may be nil
 
+	streaks   errorStreaks
 	failures  failures
 	onFailure func() // called after a failure, if other partitions remain; may be nil
 
@@ -105,6 +106,7 @@ func newReader(src source, ranges []offsetRange, format recordfmt.Append, out io
 		out:       printer{out: out, format: format},
 		remaining: count,
 		verdicts:  new(wrongVerdicts),
+		streaks:   make(errorStreaks),
 		waits:     make(map[rcconsumer.Cause]reportedWait),
 
 		stallAfter: stallAfter,
@@ -283,7 +285,7 @@ func (r *reader) handleErrors(fetches kgo.Fetches) error {
 		if e.Partition < 0 && (errors.Is(e.Err, context.DeadlineExceeded) || errors.Is(e.Err, context.Canceled)) {
 			continue
 		}
-		if !r.member.recovers(e.Err) && !r.endsBeforeStop(e) && !r.leaveOut(e) {
+		if !r.recovers(e) && !r.endsBeforeStop(e) && !r.leaveOut(e) {
 			return r.describeError(e)
 		}
 	}

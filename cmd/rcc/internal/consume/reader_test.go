@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"slices"
 	"syscall"
 	"testing"
@@ -191,39 +190,6 @@ func TestStallIsReportedOnce(t *testing.T) {
 			require.Equal(t, tt.want, stderr.String())
 		})
 	}
-}
-
-// A retriable group error is reported once, however often it repeats. Any other
-// error ends the read.
-func TestGroupErrorHandling(t *testing.T) {
-	refused := &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
-	for name, tt := range map[string]struct {
-		err       error
-		retriable bool
-	}{
-		"connection":                {refused, true},
-		"coordinator":               {kerr.NotCoordinator, true},
-		"fenced":                    {kerr.UnknownMemberID, true},
-		"missing ACL":               {kerr.GroupAuthorizationFailed, false},
-		"protocol mismatch":         {kerr.InconsistentGroupProtocol, false},
-		"resolving bounds denied":   {&resolveError{kerr.TopicAuthorizationFailed}, false},
-		"resolving bounds canceled": {&resolveError{context.Canceled}, true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			var stderr bytes.Buffer
-			m := &membership{app: cli.NewApp(nil, nil, &stderr), group: "g"}
-			for range 3 {
-				require.Equal(t, tt.retriable, m.recovers(&kgo.ErrGroupSession{Err: tt.err}))
-			}
-			want := "rcc: group g: " + tt.err.Error() + "; rejoining\n"
-			if !tt.retriable {
-				want = ""
-			}
-			require.Equal(t, want, stderr.String())
-			require.ErrorContains(t, m.wrapError(&kgo.ErrGroupSession{Err: tt.err}), "group g: ")
-		})
-	}
-	require.False(t, (&membership{}).recovers(refused), "only group session errors are recoverable")
 }
 
 func TestBoundedReadFinishesTheOtherPartitions(t *testing.T) {

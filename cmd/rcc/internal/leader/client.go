@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
@@ -99,6 +100,8 @@ func (c *Client) mayRetry(ctx context.Context, p *Partition) bool {
 	case p.Err == nil:
 	case ctx.Err() != nil:
 		p.Err = ctx.Err()
+	case errors.Is(p.Err, kerr.UnknownServerError) && !errors.As(p.Err, new(*OffsetError)): // of a Fetch
+		return p.stalled < min(c.RetryTimeout, broker.UnexplainedErrorTime)
 	case !isRetriable(p.Err):
 	case p.stalled >= c.RetryTimeout:
 		p.Err = &stallError{p.Err, c.RetryTimeout}
