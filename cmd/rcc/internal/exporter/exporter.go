@@ -149,6 +149,12 @@ func (e *exporter) collect(ctx context.Context, c *collection) {
 			}
 		}
 	}
+	for _, r := range c.Hidden {
+		if !r.Denied() {
+			c.failures = append(c.failures, r.Describe())
+		}
+	}
+	c.Hidden = slices.DeleteFunc(c.Hidden, func(r *lag.Row) bool { return !r.Denied() })
 	if e.topics.OnlyNames() && !slices.ContainsFunc(watched, func(name string) bool { return c.Topics[name].Err != nil }) {
 		c.Hidden = slices.DeleteFunc(c.Hidden, func(r *lag.Row) bool { return r.Group != "" }) // no selected topic is hidden
 	}

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -292,4 +293,17 @@ func TestHiddenTopicMakesAnIdleGroupUnknown(t *testing.T) {
 			require.Equal(t, []float64{want, want}, []float64{s["group_unknown_rows billing"], s["exporter_acl_warnings"]}, selected)
 		})
 	}
+}
+
+func TestOutageIsNoACLWarning(t *testing.T) {
+	withFixture(t, options{}, func(t *testing.T, f *fixture) {
+		require.Zero(t, f.next()["exporter_acl_warnings"])
+		for _, outage := range []kafkatest.Outage{{}, {Dial: syscall.ECONNREFUSED}} {
+			end := f.cluster.Interrupt(0, outage)
+			s := f.next()
+			require.Zero(t, s["exporter_acl_warnings"])
+			require.Positive(t, s["exporter_unknown_rows"])
+			end()
+		}
+	})
 }

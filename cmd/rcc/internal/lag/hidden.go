@@ -13,6 +13,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
+	"example.com/readcommitted/internal/broker"
 )
 
 // anyName is a name that only a wildcard ACL covers. It is not a valid topic name, so no
@@ -45,26 +46,32 @@ func findHidden(ctx context.Context, leaders *leader.Client, sel Selection, list
 	return hidden
 }
 
+// Denied reports whether a row of [Snapshot.Hidden] is for a missing ACL, and not for a check that has failed.
+func (r *Row) Denied() bool {
+	return errors.Is(r.err, errHiddenGroups) || errors.Is(r.err, errHiddenTopics)
+}
+
 // checkGroupsVisible returns nil if the user may describe the cluster or every group, which
-// makes ListGroups complete.
+// makes ListGroups complete. It returns errHiddenGroups only if brokers have said that the user may do neither.
 func checkGroupsVisible(ctx context.Context, client *kgo.Client) error {
 	ctx, cancel := context.WithTimeout(ctx, cli.Timeout(client))
 	defer cancel()
-	allowed, timeout := mayDescribeAllGroups(ctx, client)
+	allowed, failure := mayDescribeAllGroups(ctx, client)
 	if allowed {
 		return nil
 	}
 	cluster, err := (&kmsg.DescribeClusterRequest{IncludeClusterAuthorizedOperations: true, EndpointType: 1}).RequestWith(ctx, client)
-	if err == nil && slices.Contains(kadm.DecodeACLOperations(cluster.ClusterAuthorizedOperations), kadm.OpDescribe) {
+	switch {
+	case err == nil && slices.Contains(kadm.DecodeACLOperations(cluster.ClusterAuthorizedOperations), kadm.OpDescribe):
 		return nil
+	case !broker.IsUnsupported(err): // an old broker has no other way to tell
+		failure = cmp.Or(failure, err)
 	}
-	return cmp.Or(cli.WrapRequestError("checking the ACLs for groups", cmp.Or(timeout, onlyTimeout(err))), errHiddenGroups)
+	return cmp.Or(cli.WrapRequestError("checking the ACLs for groups", failure), errHiddenGroups)
 }
 
-// mayDescribeAllGroups returns a timeout only if no broker responded.
-func mayDescribeAllGroups(ctx context.Context, client *kgo.Client) (allowed bool, timeout error) {
-	ctx, cancel := context.WithTimeout(ctx, cli.Timeout(client))
-	defer cancel()
+// mayDescribeAllGroups returns an error only if no broker responded.
+func mayDescribeAllGroups(ctx context.Context, client *kgo.Client) (allowed bool, failure error) {
 	// Any broker checks the ACL first. Looking up the coordinator would create its topic.
 	req := &kmsg.DescribeGroupsRequest{Groups: []string{anyName}}
 	for _, b := range client.DiscoveredBrokers() {
@@ -72,7 +79,7 @@ func mayDescribeAllGroups(ctx context.Context, client *kgo.Client) (allowed bool
 		if err == nil && len(resp.Groups) == 1 {
 			return resp.Groups[0].ErrorCode != kerr.GroupAuthorizationFailed.Code, nil
 		}
-		timeout = cmp.Or(timeout, onlyTimeout(err))
+		failure = cmp.Or(failure, err)
 	}
-	return false, timeout
+	return false, cmp.Or(failure, broker.ErrOmitted)
 }
