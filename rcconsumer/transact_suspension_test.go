@@ -1,0 +1,112 @@
+package rcconsumer_test
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
+)
+
+// initCount is a hook that counts InitProducerId requests.
+type initCount struct{ atomic.Int64 }
+
+func (n *initCount) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
+	if key == kmsg.InitProducerID.Int16() {
+		n.Add(1)
+	}
+}
+
+// suspension is a way in which a session meets the end of a transaction that has timed out.
+type suspension struct {
+	produces  bool // another output follows the suspension
+	endAfter  bool
+	blocks    bool // rebalances
+	successor bool // has taken the transactional ID meanwhile
+	version1  bool // of transactions
+}
+
+// kfake refuses the abort of a transaction that has timed out, so this needs Kafka.
+func TestRealSessionOutlastsASuspension(t *testing.T) {
+	t.Parallel()
+	for _, s := range []suspension{
+		{produces: true}, {}, {produces: true, endAfter: true}, {produces: true, blocks: true},
+		{produces: true, successor: true}, {produces: true, version1: true},
+	} {
+		t.Run(fmt.Sprintf("%+v", s), func(t *testing.T) {
+			t.Parallel()
+			s.test(t, kafkatest.Real(t, kafkatest.Config{}))
+		})
+	}
+}
+
+func (s suspension) test(t *testing.T, c *kafkatest.Cluster) {
+	var inits initCount
+	opts := []kgo.Opt{kgo.TransactionTimeout(3 * time.Second), kgo.SessionTimeout(6 * time.Second), kgo.HeartbeatInterval(time.Second), kgo.WithHooks(&inits)}
+	if s.version1 {
+		opts = append(opts, kgo.MaxVersions(kversion.V3_9_0()))
+	}
+	if s.blocks {
+		opts = append(opts, kgo.BlockRebalanceOnPoll())
+	}
+	e := rctest.NewETL(t, c, opts...)
+	require.NoError(t, e.Begin())
+	input := e.PollRecords(t.Context(), 1).Records()
+	require.NoError(t, e.ProduceSync(t.Context(), kgo.StringRecord("lost")).FirstErr())
+
+	woken := make(chan struct{})
+	e.Link.SetDelay(func(testnet.Request) time.Duration {
+		select {
+		case <-woken:
+		case <-t.Context().Done():
+		}
+		return 0
+	})
+	c.WaitLSO(t, e.Out, 0, 2)
+	kafkatest.Wait(t, "the end of the membership", func(ctx context.Context) (string, bool) {
+		groups, err := c.Admin().DescribeGroups(ctx, e.Group)
+		return fmt.Sprint(groups, err), err == nil && len(groups[e.Group].Members) == 0
+	})
+	if s.successor {
+		c.Fence(t, e.Group)
+	}
+	initsBefore := inits.Load()
+	close(woken)
+
+	if s.produces {
+		require.Error(t, e.ProduceSync(t.Context(), kgo.StringRecord("late")).FirstErr())
+	}
+	end := func() (bool, error) { return e.End(t.Context(), kgo.TryCommit) }
+	if s.endAfter {
+		end = func() (bool, error) { return e.EndAfter(t.Context(), input...) }
+	}
+	committed, err := end()
+	require.False(t, committed)
+	e.AllowRebalance()
+
+	// Only transaction version 2 accepts the abort of a transaction that has timed out.
+	if s.successor || s.version1 || c.TransactionVersion(t) < 2 {
+		require.Error(t, err)
+	} else {
+		require.NoError(t, err)
+		require.NoError(t, e.Begin())
+		for input = nil; len(input) < 3; e.AllowRebalance() {
+			input = append(input, e.PollFetches(t.Context()).Records()...)
+		}
+		require.NoError(t, e.ProduceSync(t.Context(), kgo.StringRecord("abc")).FirstErr())
+		committed, err = end()
+		require.NoError(t, err)
+		require.True(t, committed)
+		e.RequireOutput("abc")
+	}
+	require.Equal(t, initsBefore, inits.Load(), "a new producer ID would fence a successor")
+}
