@@ -1,7 +1,10 @@
 package txncommit
 
 import (
+	"cmp"
 	"context"
+	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -10,8 +13,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/rcconsumer/internal/monitor"
 )
 
 // These tests pin the behaviour of kgo that this package relies on or works around. If one
@@ -125,4 +130,59 @@ func TestKgoFailsARecordWhoseTopicAHookBlanks(t *testing.T) {
 		require.ErrorIs(t, g.output.take().failure, context.Canceled)
 		require.Zero(t, s.fake.PartitionInfo(s.topic, 0).HighWatermark)
 	}, kgo.WithHooks(&g.output, gateHook{g}))
+}
+
+// endAfterRejectedLogin commits a transaction, whose EndTxn meets one rejected login on a new connection.
+func endAfterRejectedLogin(t *testing.T, retries bool) (err error) {
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		var rejects atomic.Bool
+		fake := c.Fake()
+		fake.ControlKey(kmsg.SASLHandshake.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			fake.KeepControl()
+			return req.ResponseKind(), nil, true
+		})
+		fake.ControlKey(kmsg.SASLAuthenticate.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			fake.KeepControl()
+			resp := req.ResponseKind().(*kmsg.SASLAuthenticateResponse)
+			if rejects.Swap(false) {
+				resp.ErrorCode = kerr.SaslAuthenticationFailed.Code
+				resp.ErrorMessage = new(strings.Repeat("invalid credentials ", 10))
+			}
+			return resp, nil, true
+		})
+		m := monitor.New(func() {})
+		opts := append(c.Options(), kgo.SASL(plain.Auth{User: "u", Pass: "p"}.AsMechanism()), kgo.TransactionalID("id"), kgo.WithHooks(m))
+		if retries {
+			opts = append(opts, RetryLogins(c.Client(t), &m.Logins)...)
+		}
+		cl, newErr := kgo.NewClient(opts...)
+		require.NoError(t, newErr)
+		defer cl.Close()
+		require.NoError(t, cl.BeginTransaction())
+		require.NoError(t, cl.ProduceSync(t.Context(), &kgo.Record{Topic: c.Topic(t, kafkatest.TopicConfig{})}).FirstErr())
+
+		rejects.Store(true)
+		c.Interrupt(0, kafkatest.Outage{})()
+		err = cmp.Or(cl.EndTransaction(t.Context(), kgo.TryCommit), cl.BeginTransaction())
+		require.False(t, rejects.Load(), "a login was rejected")
+	})
+	return err
+}
+
+// See RetryLogins.
+func TestKgoFailsItsProducerAtARejectedLogin(t *testing.T) {
+	require.ErrorIs(t, endAfterRejectedLogin(t, false), kerr.SaslAuthenticationFailed)
+}
+
+// See loginConn.
+func TestKgoRetriesEndTxnAfterARecentRejection(t *testing.T) {
+	require.NoError(t, endAfterRejectedLogin(t, true))
+}
+
+// See RetryLogins.
+func TestKgoAcceptsADialerAfterTLSIsUnset(t *testing.T) {
+	source, err := kgo.NewClient(kgo.DialTLS())
+	require.NoError(t, err)
+	defer source.Close()
+	require.NoError(t, kgo.ValidateOpts(append([]kgo.Opt{kgo.DialTLS()}, RetryLogins(source, new(monitor.Logins))...)...))
 }

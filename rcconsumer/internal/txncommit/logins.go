@@ -20,6 +20,18 @@ import (
 // If the connection for EndTxn or AddPartitionsToTxn meets a rejected login, kgo takes that error for the coordinator's
 // response, and fails its producer for good. No hook can change an error, so the producer's connections report a
 // recent rejection as a temporary failure. kgo then retries the request, as after a lost connection.
+//
+// This file assumes the following of kgo. The tests are in kgo_test.go, unless a package is named.
+//
+//   - A plain rejection fails the producer, so the file is needed: TestKgoFailsItsProducerAtARejectedLogin.
+//   - kgo retries after a dial or read error that is Temporary, and takes a Kafka error in it for retriable
+//     by errors.As: TestKgoRetriesEndTxnAfterARecentRejection, and rcworker's TestRunOutlastsRejectedLogins
+//     for certificates.
+//   - Each Write begins with a request, no other request is in flight during SASLAuthenticate, and the first Read of
+//     its response has room for all of it: TestKgoRetriesEndTxnAfterARecentRejection.
+//   - Hooks get the connection that the dialer has returned, so Dialed must unwrap it: rcworker's
+//     TestHooksOfATransformGetTheDialersConnections.
+//   - A later DialTLSConfig(nil) cancels the application's: TestKgoAcceptsADialerAfterTLSIsUnset.
 
 // RetryLogins returns the options for those connections. They must follow the application's, which source has.
 func RetryLogins(source *kgo.Client, logins *monitor.Logins) []kgo.Opt {
