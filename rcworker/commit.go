@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker/internal/tracker"
 )
 
@@ -140,7 +141,7 @@ func (w *Worker) commitMarks(ctx context.Context) error {
 func (w *Worker) commitShortening(ctx context.Context) error {
 	for {
 		err := w.consumer.CommitMarkedOffsets(ctx)
-		if isTemporary(err) {
+		if isRecentRejection(err) {
 			sleep(ctx, loginBackoff)
 			if ctx.Err() == nil {
 				continue
@@ -152,9 +153,11 @@ func (w *Worker) commitShortening(ctx context.Context) error {
 	}
 }
 
-func isTemporary(err error) bool {
+// isRecentRejection reports whether err is a rejected login that may be part of a rotation. The consumer marks
+// that as temporary. So does a timeout, which kgo has already retried.
+func isRecentRejection(err error) bool {
 	var e interface{ Temporary() bool }
-	return errors.As(err, &e) && e.Temporary()
+	return errors.As(err, &e) && e.Temporary() && !rcconsumer.NeedsAction(err) && !errors.Is(err, context.DeadlineExceeded)
 }
 
 // isMissingTopic includes a topic that was recreated, and so is missing under its old ID.

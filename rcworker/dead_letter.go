@@ -285,23 +285,42 @@ func mayBeOutage(err error) bool {
 		!slices.ContainsFunc([]error{kgo.ErrRecordTimeout, kgo.ErrRecordRetries, kgo.ErrClientClosed, context.Canceled}, isErr)
 }
 
-// produce returns when ctx is done. kgo does not abandon a request in flight before it is closed.
+// produce returns when ctx is done, or once logins have been rejected for too long. kgo does not abandon a
+// request in flight before it is closed.
 func (d *deadLetterWriter) produce(ctx context.Context, records ...*kgo.Record) (results kgo.ProduceResults) {
 	done := make(chan kgo.ProduceResults, 1)
 	go func() { done <- d.client.ProduceSync(ctx, records...) }()
-	select {
-	case results = <-done:
-		for i, result := range results {
-			if result.Err == nil {
-				results[i].Err = d.checkAppended(result.Record)
+	var err error
+	for err == nil {
+		select {
+		case results = <-done:
+			for i, result := range results {
+				if result.Err == nil {
+					results[i].Err = d.checkAppended(result.Record)
+				}
 			}
-		}
-	case <-ctx.Done():
-		for _, r := range records {
-			results = append(results, kgo.ProduceResult{Record: r, Err: ctx.Err()})
+			return results
+		case <-ctx.Done():
+			err = ctx.Err()
+		case <-time.After(time.Second):
+			err = d.lastingRejection()
 		}
 	}
+	for _, r := range records {
+		results = append(results, kgo.ProduceResult{Record: r, Err: err})
+	}
 	return results
+}
+
+// lastingRejection returns nil unless the writer must give up. If only the connection for Produce is new, kgo
+// retries its login forever, and no poll has the error.
+func (d *deadLetterWriter) lastingRejection() error {
+	const pollLead = 15 * time.Second // if polls fail too, their error comes first, because it wraps the cause
+	health := d.client.Health()
+	if i := indexOfCause(health, rcconsumer.CauseAuthentication); i >= 0 && health.Details[i].Age >= loginGrace+pollLead {
+		return fmt.Errorf("%w: %s", kgo.ErrRecordTimeout, health.Details[i].Text)
+	}
+	return nil
 }
 
 func isTooLarge(err error) bool {

@@ -181,6 +181,33 @@ func TestRejectedLoginsThatLastStopRun(t *testing.T) {
 	}
 }
 
+// The other connections are older than the revocation, so polls and commits go on.
+func TestRejectedLoginOfTheProduceConnectionStopsRun(t *testing.T) {
+	withLogins(t, func(t *testing.T, f *loginFixture) {
+		f.produce(0, "a")
+		f.produce(1, "a")
+		m := f.start(rcworker.Config{DeadLetterTopic: outputTopic, Handle: func(_ context.Context, r *kgo.Record) error {
+			if r.Offset > 0 {
+				return rcworker.Permanent(errHandler)
+			}
+			return nil
+		}}, f.login(), kgo.ConnIdleTimeout(15*time.Minute))
+		f.awaitCommit(0, 1)
+		f.awaitCommit(1, 1)
+		time.Sleep(time.Minute) // for the remaining connections
+		for node := range f.rejections {
+			f.rejections[node].Store(always)
+		}
+		began := time.Now()
+		f.produce(0, "b")
+		err := m.wait()
+		require.ErrorContains(t, err, "writing to "+outputTopic)
+		require.ErrorContains(t, err, kerr.SaslAuthenticationFailed.Message)
+		require.WithinRange(t, time.Now(), began.Add(time.Minute), began.Add(2*time.Minute))
+		require.EqualValues(t, 1, f.committed(0))
+	})
+}
+
 func TestLastCommitOutlastsRejectedLogins(t *testing.T) {
 	withLogins(t, func(t *testing.T, f *loginFixture) {
 		f.produce(0, "abc")

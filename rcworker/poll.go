@@ -167,7 +167,7 @@ func (w *Worker) addLocked(fp *polledPartition) {
 	}
 	switch err := fp.Err; {
 	case err == nil, errors.Is(err, context.Canceled):
-	case !rcconsumer.NeedsAction(err), w.transactor != nil && isMissingTopic(err) && !w.hasStoppedPartition():
+	case w.outlasts(err):
 		w.log.pollErrors.warn("topic", fp.Topic, "partition", fp.Partition, "err", err)
 	case errors.Is(err, kerr.InconsistentGroupProtocol):
 		w.failLocked(fmt.Errorf("polling: %w (%s)", err, w.balancerHint()))
@@ -176,6 +176,11 @@ func (w *Worker) addLocked(fp *polledPartition) {
 	default:
 		w.failLocked(fmt.Errorf("polling topic %s partition %d: %w", fp.Topic, fp.Partition, err))
 	}
+}
+
+// outlasts reports whether Run goes on after a poll error. A transform drops the outputs of a deleted topic by itself.
+func (w *Worker) outlasts(err error) bool {
+	return !rcconsumer.NeedsAction(err) || (w.transactor != nil && isMissingTopic(err) && !w.hasStoppedPartition())
 }
 
 func (w *Worker) newContextLocked(p *tracker.Partition) {
