@@ -3,6 +3,7 @@ package rcworker
 import (
 	"cmp"
 	"context"
+	"math"
 	"runtime"
 	"sync"
 	"time"
@@ -47,15 +48,30 @@ func (w *Worker) wakeHandlerLocked() {
 	}
 }
 
-// yieldAfter is how long a handler's goroutine runs calls before it lets others run. Go preempts it only after 10 ms,
-// so with 64 handlers that compute on one core, each step of a liveness probe would wait for 640 ms.
-const yieldAfter = 500 * time.Microsecond
+// Go preempts a goroutine only after 10 ms, so with 64 handlers that compute on one core, each step of a liveness
+// probe would wait for 640 ms. But a yield gives any other busy goroutine its whole 10 ms, so a single handler that
+// yields after each millisecond would get a tenth of its core. The running handlers therefore share a round.
+const (
+	handlerRound = 40 * time.Millisecond // on each core
+	minTurn      = 500 * time.Microsecond
+	preemptAfter = 10 * time.Millisecond
+)
+
+// turnOf returns how long each of the running handlers runs calls before it lets others run.
+func turnOf(running, cores int) time.Duration {
+	turn := handlerRound * time.Duration(cores) / time.Duration(running)
+	if turn >= preemptAfter { // Go's own preemption is enough
+		return math.MaxInt64
+	}
+	return max(turn, minTurn)
+}
 
 // runJobs is the goroutine of one handler.
 func (w *Worker) runJobs() {
 	h := &w.handlers
 	now := w.now()
 	runningSince := now
+	cores := runtime.GOMAXPROCS(0)
 	w.mu.Lock()
 	h.waking = false
 
@@ -82,13 +98,14 @@ func (w *Worker) runJobs() {
 
 		w.wakeHandlerLocked()
 		ctx, release := w.contextLocked(jobs)
+		turn := turnOf(h.started-h.idle, cores)
 		w.mu.Unlock()
 		result := w.attempt(ctx, jobs)
 		release()
 		began := now
 		now = w.now()
 		took := cmp.Or(result.failedAt, now) - began
-		if now-runningSince >= yieldAfter {
+		if now-runningSince >= turn {
 			runtime.Gosched()
 			now = w.now()
 			runningSince = now

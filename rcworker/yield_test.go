@@ -18,11 +18,11 @@ import (
 // It needs the real clock, which passes while a handler computes. A slow machine only adds turns.
 func TestHandlerThatComputesLetsOtherGoroutinesRun(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	const records = 200
+	const records, handlers = 1000, 64
 	f := &fixture{kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{kfake.SeedTopics(1, topic)}}), t}
 	f.Produce(t, topic, 0, keyedRecords(records, records, "a"))
 	var calls atomic.Int64
-	f.start(rcworker.Config{Handle: func(context.Context, *kgo.Record) error {
+	f.start(rcworker.Config{Concurrency: handlers, Handle: func(context.Context, *kgo.Record) error {
 		for began := time.Now(); time.Since(began) < time.Millisecond; {
 		}
 		calls.Add(1)
@@ -33,5 +33,5 @@ func TestHandlerThatComputesLetsOtherGoroutinesRun(t *testing.T) {
 	for deadline := time.Now().Add(kafkatest.Timeout); calls.Load() < records && time.Now().Before(deadline); runtime.Gosched() {
 		turns[calls.Load()] = true
 	}
-	require.Greater(t, len(turns), records/2, "Go's preemption alone gives a turn after every tenth call")
+	require.Greater(t, len(turns), records/handlers/3, "Go's preemption alone gives a turn after ten calls of each handler")
 }
