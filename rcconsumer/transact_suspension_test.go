@@ -39,8 +39,12 @@ type suspension struct {
 func TestRealSessionOutlastsASuspension(t *testing.T) {
 	t.Parallel()
 	for _, s := range []suspension{
-		{produces: true}, {}, {produces: true, endAfter: true}, {produces: true, blocks: true},
-		{produces: true, successor: true}, {produces: true, version1: true},
+		{},
+		{produces: true},
+		{produces: true, endAfter: true},
+		{produces: true, blocks: true},
+		{produces: true, successor: true},
+		{produces: true, version1: true},
 	} {
 		t.Run(fmt.Sprintf("%+v", s), func(t *testing.T) {
 			t.Parallel()
