@@ -183,7 +183,8 @@ func (c *committer) rewindToUnread(ctx context.Context) {
 	for kept := c.r.group.takeBack(); kept.ok; kept = c.r.group.takeBack() {
 		m := &kept.message
 		a := ack{topicPartition{m.Topic, m.Partition}, m.Offset, c.r.group.resets.Load()}
-		if err := c.r.group.checkResets(a); err != nil { // after a reset, this commit would go forward
+		// After a reset to below the message, this commit would go forward.
+		if err := c.r.group.checkResets(a); err != nil && m.Offset >= c.r.consumer.CommittedOffsets()[m.Topic][int32(m.Partition)].Offset {
 			c.logDropped(a, err)
 			continue
 		}

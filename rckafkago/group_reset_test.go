@@ -181,3 +181,16 @@ func TestAMessageThatWasKeptBackDoesNotUndoAReset(t *testing.T) {
 		})
 	}
 }
+
+// The reader cannot tell its own commit, whose response was lost, from a reset of a group without offsets.
+func TestCloseRewindsToAKeptMessageBelowAReset(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		r := f.reader(patientMember(0, new(logLines)))
+		f.keepBack(r)
+		f.expire()
+		f.setCommitted(1)
+		f.rejoin(r)
+		require.NoError(t, r.Close())
+		require.Zero(t, f.committed())
+	})
+}
