@@ -16,14 +16,14 @@ import (
 	"example.com/readcommitted/rckafkago"
 )
 
-// suspend begins a suspension of a minute, after which the broker needs 3 s more.
-func (f *fixture) suspend(r *rckafkago.Reader) {
-	end, done := f.Silence(0), make(chan struct{})
+// suspend begins a suspension of two minutes, and ends a broker's outage 3 s after that.
+func (f *fixture) suspend(r *rckafkago.Reader, end func()) {
+	done := make(chan struct{})
 	f.t.Cleanup(func() { <-done })
 	go func() {
 		defer close(done)
 		time.Sleep(50 * time.Millisecond) // the call has begun
-		r.Suspend(time.Minute)
+		r.Suspend(2 * time.Minute)
 		time.Sleep(3 * time.Second)
 		end()
 	}()
@@ -31,24 +31,29 @@ func (f *fixture) suspend(r *rckafkago.Reader) {
 
 func TestASuspensionIsNoTimeSpentRetrying(t *testing.T) {
 	t.Parallel()
-	for name, test := range brokerCalls {
-		t.Run(name, func(t *testing.T) {
-			withFixture(t, func(t *testing.T, f *fixture) {
-				r := f.reader(kafka.ReaderConfig{GroupID: test.group, MaxAttempts: 6})
-				fetched := f.fetch(r, 0, 1, 6)
-				f.suspend(r)
-				f.Produce(t, f.topic, 0, kafkatest.Values("8"))
-				require.NoError(t, test.call(f.within(2*time.Minute), r, fetched))
+	for outage, begin := range map[string]func(*fixture) (end func()){
+		"silence": func(f *fixture) func() { return f.Silence(0) },
+		"refusal": func(f *fixture) func() { f.cut(); return func() { f.down.Store(false) } },
+	} {
+		for name, test := range brokerCalls {
+			t.Run(outage+"/"+name, func(t *testing.T) {
+				withFixture(t, func(t *testing.T, f *fixture) {
+					r := f.reader(kafka.ReaderConfig{GroupID: test.group, MaxAttempts: 6})
+					fetched := f.fetch(r, 0, 1, 6)
+					f.suspend(r, begin(f))
+					f.Produce(t, f.topic, 0, kafkatest.Values("8"))
+					require.NoError(t, test.call(f.within(3*time.Minute), r, fetched))
+				})
 			})
-		})
+		}
 	}
 }
 
 func TestCloseCommitsAfterASuspension(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
-		r := f.reader(kafka.ReaderConfig{GroupID: "g", CommitInterval: time.Hour, SessionTimeout: 2 * time.Minute})
+		r := f.reader(kafka.ReaderConfig{GroupID: "g", CommitInterval: time.Hour, SessionTimeout: 3 * time.Minute})
 		require.NoError(t, r.CommitMessages(t.Context(), f.fetch(r, 0)...))
-		f.suspend(r)
+		f.suspend(r, f.Silence(0))
 		require.NoError(t, r.Close())
 		require.EqualValues(t, 1, f.committed())
 	})
@@ -65,12 +70,12 @@ func TestOffsetAndLagWaitAfterASuspension(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withFixture(t, func(t *testing.T, f *fixture) {
-				r := f.reader(kafka.ReaderConfig{}, kgo.RequestTimeoutOverhead(2*time.Minute))
+				r := f.reader(kafka.ReaderConfig{}, kgo.RequestTimeoutOverhead(3*time.Minute))
 				require.NoError(t, r.SetOffset(7)) // a marker
 				f.Fake().ControlKey(kmsg.Fetch.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
 					f.Fake().DropControl()
 					f.Fake().SleepControl(func() {
-						r.Suspend(time.Minute)
+						r.Suspend(2 * time.Minute)
 						time.Sleep(3 * time.Second)
 					})
 					return nil, nil, false
