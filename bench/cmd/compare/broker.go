@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 
+	"example.com/readcommitted/bench/internal/dataset"
 	"example.com/readcommitted/bench/internal/site"
 	"example.com/readcommitted/bench/internal/workload"
 	"example.com/readcommitted/internal/localkafka"
@@ -58,18 +59,40 @@ func startLoopback(ctx context.Context, workloads []workload.Workload) (*site.Si
 	return s, nil
 }
 
-// skipUnservedTiered drops the tiered workload unless -serve has created its topic. Only
-// the process that starts a broker can slow its remote reads.
-func (c *comparison) skipUnservedTiered(ctx context.Context) error {
-	tiered := slices.IndexFunc(c.workloads, isTiered)
-	if tiered < 0 {
+// skipUnserved drops the workloads whose topics only -serve can create, unless it has. Only the
+// process that starts a broker can slow its remote reads, or write its segment files.
+func (c *comparison) skipUnserved(ctx context.Context) error {
+	for _, w := range c.workloadsOn(workload.Loopback) {
+		if !isTiered(w) && w.Shape.Producers == 0 {
+			continue
+		}
+		for _, shape := range c.shapes(w) {
+			exists, err := c.site.Writer.Exists(ctx, shape.Topic())
+			if err != nil {
+				return err
+			}
+			if !exists {
+				c.skip(w.Name + ": -brokers needs a broker that -serve filled with this workload, for these clients and at this scale")
+				c.workloads = slices.DeleteFunc(c.workloads, func(other workload.Workload) bool { return other == w })
+				break
+			}
+		}
+	}
+	return nil
+}
+
+// writeSegments creates the topics that are written as segment files. It restarts the broker,
+// so nothing else may use it meanwhile.
+func (c *comparison) writeSegments(ctx context.Context) error {
+	var shapes []dataset.Shape
+	for _, w := range c.workloads {
+		if w.Shape.Producers > 0 {
+			shapes = append(shapes, c.shapes(w)...)
+		}
+	}
+	if len(shapes) == 0 {
 		return nil
 	}
-	w := c.workloads[tiered]
-	exists, err := c.site.Writer.Exists(ctx, w.Shape.Topic())
-	if err == nil && !exists {
-		c.skip(w.Name + ": -brokers needs a broker that -serve filled with this workload at this scale")
-		c.workloads = slices.Delete(c.workloads, tiered, tiered+1)
-	}
-	return err
+	progress("writing segment files, which the broker recovers")
+	return c.site.Writer.Segments(ctx, c.site.Cluster.Node(0), shapes)
 }

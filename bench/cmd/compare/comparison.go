@@ -32,8 +32,12 @@ type comparison struct {
 
 // fill writes the backlogs that the selected clients read.
 func (c *comparison) fill(ctx context.Context, network workload.Network) error {
-	if c.brokers != "" && network == workload.Loopback {
-		if err := c.skipUnservedTiered(ctx); err != nil {
+	if network == workload.Loopback {
+		prepare := c.writeSegments
+		if c.brokers != "" {
+			prepare = c.skipUnserved
+		}
+		if err := prepare(ctx); err != nil {
 			return err
 		}
 	}
@@ -41,9 +45,8 @@ func (c *comparison) fill(ctx context.Context, network workload.Network) error {
 	group.SetLimit(4)
 	seen := map[dataset.Shape]bool{}
 	for _, w := range c.workloadsOn(network) {
-		for _, p := range c.peers {
-			shape := p.Shape(w)
-			if seen[shape] || !p.Runs(w) || w.Mode == job.Tail {
+		for _, shape := range c.shapes(w) {
+			if seen[shape] || w.Mode == job.Tail {
 				continue
 			}
 			seen[shape] = true
@@ -57,6 +60,16 @@ func (c *comparison) fill(ctx context.Context, network workload.Network) error {
 		}
 	}
 	return group.Wait()
+}
+
+// shapes returns the distinct topics that the selected clients read in a workload.
+func (c *comparison) shapes(w workload.Workload) (all []dataset.Shape) {
+	for _, p := range c.peers {
+		if p.Runs(w) && !slices.Contains(all, p.Shape(w)) {
+			all = append(all, p.Shape(w))
+		}
+	}
+	return all
 }
 
 // run builds the clients and measures them. It saves the result file after each

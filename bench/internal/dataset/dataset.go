@@ -3,6 +3,7 @@
 package dataset
 
 import (
+	"cmp"
 	"fmt"
 	"hash/crc32"
 	"math/rand/v2"
@@ -13,7 +14,7 @@ import (
 	"example.com/readcommitted/bench/internal/checksum"
 )
 
-// TxnBatches is the number of batches that a transaction writes to each partition.
+// TxnBatches is the default number of batches that a transaction writes to each partition.
 const TxnBatches = 10
 
 // poolBytes is the size of the distinct values that a topic repeats.
@@ -31,12 +32,18 @@ type Shape struct {
 	Records      int // in all partitions, aborted ones included, before rounding up
 	BatchRecords int
 	ValueBytes   int
-	Headers      bool // four on each record
+	Headers      int // on each record, at most four
 	Codec        string
 	Aborted      int  // percentage of transactions; with 0 there are no transactions
 	Tiered       bool // all records are in remote storage only
 	Varied       bool // every second run has values of a hundredth of ValueBytes
+
+	// Producers, if set, interleave transactions of TxnBatches batches in each partition.
+	// Such a topic is written as segment files, from [Shape.Log].
+	Producers, TxnBatches int
 }
+
+func (s Shape) txnBatches() int { return cmp.Or(s.TxnBatches, TxnBatches) }
 
 // Scaled returns the shape with factor times as many records.
 func (s Shape) Scaled(factor float64) Shape {
@@ -53,16 +60,17 @@ func (s Shape) Topic() string {
 func (s Shape) Batches() int {
 	unit := 1
 	if s.Aborted > 0 {
-		unit = 10 * TxnBatches // keeps the aborted percentage exact
+		unit = 10 * s.txnBatches() // keeps an aborted percentage in tens exact
 	}
 	return ((s.Records-1)/(int(s.Partitions)*s.BatchRecords*unit) + 1) * unit
 }
 
-// Offset returns the base offset of a batch. Offset(Batches()) is the end offset.
+// Offset returns the base offset of a batch, unless producers interleave.
+// Offset(Batches()) is always the end offset.
 func (s Shape) Offset(batch int) int64 {
 	markers := 0
 	if s.Aborted > 0 {
-		markers = batch / TxnBatches
+		markers = batch / s.txnBatches()
 	}
 	return int64(batch*s.BatchRecords + markers)
 }
@@ -70,7 +78,7 @@ func (s Shape) Offset(batch int) int64 {
 // Committed reports whether a batch is delivered. Aborts are evenly spaced. The last
 // transaction commits, so a client has to read the whole topic.
 func (s Shape) Committed(batch int) bool {
-	fromEnd := (s.Batches() - 1 - batch) / TxnBatches
+	fromEnd := (s.Batches() - 1 - batch) / s.txnBatches()
 	return (fromEnd+1)*s.Aborted/100 == fromEnd*s.Aborted/100
 }
 
@@ -85,8 +93,8 @@ func (s Shape) Pool() [][]kmsg.Record {
 	for i, size := range sizes {
 		for range s.BatchRecords {
 			r := kmsg.Record{Key: fmt.Appendf(nil, "%08x", random.Uint32()), Value: Value(random, size)}
-			if s.Headers {
-				r.Headers = TracingHeaders(random)
+			if s.Headers > 0 {
+				r.Headers = TracingHeaders(random)[:s.Headers]
 			}
 			pool[i] = append(pool[i], r)
 		}
@@ -126,12 +134,11 @@ func (s Shape) MeanValueBytes() float64 {
 // Sums returns what a client must deliver and what a command-line tool must print.
 func (s Shape) Sums() (delivered, printed checksum.Sum) {
 	pool := s.Pool()
-	for batch := range s.Batches() {
-		if !s.Committed(batch) {
-			continue
-		}
-		base := s.Offset(batch)
-		for p := range s.Partitions {
+	for p := range s.Partitions {
+		for batch, base := range s.baseOffsets(p) {
+			if !s.Committed(batch) {
+				continue
+			}
 			for i, r := range pool[s.PoolIndex(p, batch)] {
 				c := checksum.Of(r.Key, r.Value)
 				for _, h := range r.Headers {
@@ -143,4 +150,21 @@ func (s Shape) Sums() (delivered, printed checksum.Sum) {
 		}
 	}
 	return delivered, printed
+}
+
+// baseOffsets returns the base offset of each data batch of a partition.
+func (s Shape) baseOffsets(partition int32) []int64 {
+	offsets := make([]int64, s.Batches())
+	if s.Producers == 0 {
+		for batch := range offsets {
+			offsets[batch] = s.Offset(batch)
+		}
+		return offsets
+	}
+	for _, e := range s.Log(partition) {
+		if !e.Marker {
+			offsets[e.Batch] = e.Offset
+		}
+	}
+	return offsets
 }

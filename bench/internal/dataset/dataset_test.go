@@ -24,3 +24,11 @@ func TestVariedSizesComeInRunsOfEqualBytes(t *testing.T) {
 	}
 	require.InDelta(t, 4*runBytes, s.MeanValueBytes()*float64(s.Records), 1)
 }
+
+func TestExhaustedEpochGivesANewProducerID(t *testing.T) {
+	log := Shape{Partitions: 1, Records: 32_770, BatchRecords: 1, Aborted: 1, Producers: 1, TxnBatches: 1}.Log(0)
+	require.Equal(t, []Entry{
+		{Offset: 65_533, Batch: 32_766, Marker: true, Epoch: 32_767},
+		{Offset: 65_534, Batch: 32_767, ProducerID: 1},
+	}, log[65_533:65_535])
+}

@@ -2,6 +2,7 @@ package fill
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -28,6 +29,9 @@ func (w *Writer) backlog(ctx context.Context, s dataset.Shape, configs map[strin
 	}
 	if slices.Min(t.Ends) == s.Offset(s.Batches()) {
 		return nil
+	}
+	if s.Producers > 0 {
+		return fmt.Errorf("%s is incomplete, and only its segment files can fill it", t.Name)
 	}
 	var txn *transactor
 	if s.Aborted > 0 {

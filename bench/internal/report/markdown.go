@@ -42,7 +42,9 @@ var sections = []section{
 	{
 		title: "Backlog", modes: []job.Mode{job.Backlog, job.Handler, job.Group},
 		metrics: []metric{cpu, allocated, objects, collections, faults, throughput, memory}, growth: cpu,
-		note: "Times cover client creation to the last record. `confluent` reads a quarter of the data in most rows with small records.",
+		note: "Times cover client creation to the last record. `confluent` reads a quarter of the data in most rows with small records. " +
+			"An outbox transaction has one record, and a streams transaction three batches of five. In both, eight producers interleave, " +
+			"1 % of the transactions abort, and a record has 400 B and two headers. Only these and the aborted rows have transactions.",
 	},
 	{
 		title: "Catch-up", modes: []job.Mode{job.CatchUp}, metrics: catchUpMetrics,

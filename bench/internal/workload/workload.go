@@ -88,7 +88,7 @@ func links() []Workload {
 func backlogs() []Workload {
 	lz4 := shape("lz4", 100, 100, 1_800_000)
 	headers := shape("lz4", 200, 100, 720_000)
-	headers.Headers = true
+	headers.Headers = 4
 	half, most := shape("none", 100, 100, 2_880_000), shape("none", 100, 100, 3_240_000)
 	half.Aborted = 50
 	most.Aborted = 90
@@ -108,10 +108,25 @@ func backlogs() []Workload {
 		{Name: "group", Title: "group that marks every record", Mode: job.Group, Shape: lz4.Scaled(0.6)},
 		{Name: "aborted50", Title: "50 % aborted", Mode: job.Backlog, Shape: half},
 		{Name: "aborted90", Title: "90 % aborted", Mode: job.Backlog, Shape: most},
+		{Name: "outbox", Title: "outbox, uncompressed", Mode: job.Backlog, Shape: smallTxns("none", 1, 1)},
+		{Name: "outbox-lz4", Title: "outbox, lz4", Mode: job.Backlog, Shape: smallTxns("lz4", 1, 1)},
+		{Name: "streams", Title: "streams, uncompressed", Mode: job.Backlog, Shape: smallTxns("none", 3, 5)},
+		{Name: "streams-lz4", Title: "streams, lz4", Mode: job.Backlog, Shape: smallTxns("lz4", 3, 5)},
 		{Name: "partitions10x", Title: "lz4, 10 x the partitions", Mode: job.Backlog, Shape: wide, Base: "lz4"},
 		{Name: "records10x", Title: "lz4, 10 x the records", Mode: job.Backlog, Shape: lz4.Scaled(10), Base: "lz4"},
 		{Name: "print", Title: "printing 100 B, lz4", Mode: job.Print, Shape: lz4.Scaled(0.6)},
 	}
+}
+
+// smallTxns is the log of an outbox, which commits each record, or of Kafka Streams, which
+// commits a few small batches.
+func smallTxns(codec string, txnBatches, batchRecords int) dataset.Shape {
+	s := shape(codec, 400, batchRecords, 720_000)
+	s.Headers = 2
+	s.Aborted = 1
+	s.Producers = 8
+	s.TxnBatches = txnBatches
+	return s
 }
 
 // catchUps read one partition of 200 MB. kgo needs at most about 4 s for its part.
