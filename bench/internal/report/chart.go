@@ -67,6 +67,7 @@ type panel struct {
 
 // Chart writes an SVG file with each library's catch-up speed over TCP to a default broker,
 // and its CPU time relative to kgo's, at the first heap size. It omits a panel that has no figures.
+// The last line names the run, because the chart is shown without its tables.
 func Chart(f result.File, path string) error {
 	tcp := filter(f.Rows, workload.TCP, job.CatchUp)
 	rows := filter(f.Rows, workload.Loopback, job.Backlog, job.Handler, job.Group, job.Slow, job.Tail)
@@ -79,7 +80,7 @@ func Chart(f result.File, path string) error {
 	}, func(p panel) bool {
 		return !slices.ContainsFunc(clients, func(client string) bool { return len(p.points(client)) > 0 })
 	})
-	height := vg.Length(2 * margin)
+	height := vg.Length(2*margin + rowHeight)
 	for _, p := range panels {
 		height += p.height()
 	}
@@ -88,7 +89,9 @@ func Chart(f result.File, path string) error {
 	page.SetColor(color.White)
 	page.Fill(page.Path())
 	page = draw.Crop(page, margin, -margin, margin, -margin)
-	legend(clients).Draw(page)
+	l := legend(clients)
+	l.Draw(page)
+	page.FillText(l.TextStyle, page.Min, f.Date+": "+f.Machine)
 	page.Max.X -= legendWidth
 	for _, p := range panels {
 		dots, err := p.plot()

@@ -115,3 +115,15 @@ func TestPercentilesNeedSamples(t *testing.T) {
 	require.Contains(t, text, "| 29 | 1.00 | - |\n")
 	require.NotContains(t, text, "10s")
 }
+
+func TestTablesAndChartNameTheRun(t *testing.T) {
+	f := single("T", job.Tail, job.Report{}, job.Report{})
+	f.Date = "2026-01-02"
+	f.Machine = "AMD EPYC, 2 cores"
+	require.Contains(t, Markdown(f), "2026-01-02: AMD EPYC, 2 cores")
+	path := filepath.Join(t.TempDir(), "chart.svg")
+	require.NoError(t, Chart(f, path))
+	svg, err := os.ReadFile(path)
+	require.NoError(t, err)
+	require.Contains(t, string(svg), "2026-01-02: AMD EPYC, 2 cores")
+}
