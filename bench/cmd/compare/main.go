@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -37,7 +38,11 @@ func run() error {
 		return err
 	}
 	if o.render != "" {
-		return render(o.render, o.out)
+		f, err := result.Load(o.render)
+		if err != nil {
+			return err
+		}
+		return render(o.selected(f), o.out)
 	}
 	if _, err := os.Stat("clients"); err != nil {
 		return fmt.Errorf("run this command in the bench directory: %w", err)
@@ -61,15 +66,24 @@ func run() error {
 	if err := c.run(ctx, path); err != nil {
 		return err
 	}
-	return render(path, c.out)
+	return render(c.file, c.out)
+}
+
+// selected keeps the named workloads and clients, so that a short chart needs no run of its own.
+func (o options) selected(f result.File) result.File {
+	omits := func(only []string, name string) bool { return only != nil && !slices.Contains(only, name) }
+	f.Rows = slices.DeleteFunc(f.Rows, func(r result.Row) bool { return omits(o.onlyWorkloads, r.Name) })
+	for i, row := range f.Rows {
+		f.Rows[i].Cells = slices.DeleteFunc(row.Cells, func(c result.Cell) bool { return omits(o.onlyClients, c.Client) })
+	}
+	f.Txns = slices.DeleteFunc(f.Txns, func(t result.Txn) bool {
+		return omits(o.onlyWorkloads, txnWorkload) || omits(o.onlyClients, t.Client)
+	})
+	return f
 }
 
 // render prints the tables of a result file, and writes them and the chart to dir.
-func render(path, dir string) error {
-	f, err := result.Load(path)
-	if err != nil {
-		return err
-	}
+func render(f result.File, dir string) error {
 	text := report.Markdown(f)
 	fmt.Print(text)
 	progress("writing the tables and chart to " + dir)

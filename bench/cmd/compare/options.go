@@ -25,6 +25,9 @@ type options struct {
 	serve     bool
 
 	brokers, out, profiles, render string
+
+	// With -render, the names in these flags if they are given.
+	onlyWorkloads, onlyClients []string
 }
 
 func parseOptions(args []string) (o options, err error) {
@@ -53,7 +56,7 @@ func parseOptions(args []string) (o options, err error) {
 	flags.StringVar(&o.brokers, "brokers", "", "use the broker at `ADDR` for the rows without a TCP link, and leave the topics there")
 	flags.StringVar(&o.out, "out", "results", "write compare.json, compare.md and compare.svg to `DIR`")
 	flags.StringVar(&o.profiles, "cpuprofile", "", "write the Go clients' CPU profiles to `DIR`")
-	flags.StringVar(&o.render, "render", "", "only render the tables and chart of this result `FILE`")
+	flags.StringVar(&o.render, "render", "", "only render the tables and chart of this result `FILE`, or of the -workloads and -clients in it")
 	_ = flags.Parse(args) // exits on error
 	if *quick {
 		o.rounds = 1
@@ -76,6 +79,14 @@ func parseOptions(args []string) (o options, err error) {
 	if clientNames, err = parseNames(*clients, clientNames); err != nil {
 		return o, fmt.Errorf("-clients: %w", err)
 	}
+	flags.Visit(func(f *flag.Flag) {
+		switch f.Name {
+		case "workloads":
+			o.onlyWorkloads = workloadNames
+		case "clients":
+			o.onlyClients = clientNames
+		}
+	})
 	return o, o.choose(workloadNames, clientNames)
 }
 

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/bench/internal/result"
 )
 
 func TestExplicitFlagsOverrideQuick(t *testing.T) {
@@ -77,4 +79,21 @@ func TestLinkRowsReadWholeTopicsSizedForTheClient(t *testing.T) {
 			require.Equal(t, p.Shape(o.workloads[i]), p.Reads(o.workloads[i]))
 		}
 	}
+}
+
+func TestRenderKeepsOnlyWhatIsNamed(t *testing.T) {
+	file := func() result.File {
+		return result.File{Txns: []result.Txn{{Client: "rc"}}, Rows: []result.Row{
+			{Name: "tail10000"},
+			{Name: "outbox", Cells: []result.Cell{{Client: "floor"}, {Client: "rc"}}},
+		}}
+	}
+	o, err := parseOptions(strings.Fields("-render compare.json"))
+	require.NoError(t, err)
+	require.Equal(t, file(), o.selected(file()))
+	o, err = parseOptions(strings.Fields("-render compare.json -workloads outbox -clients rc,kgo"))
+	require.NoError(t, err)
+	got := o.selected(file())
+	require.Equal(t, []result.Row{{Name: "outbox", Cells: []result.Cell{{Client: "rc"}}}}, got.Rows)
+	require.Empty(t, got.Txns)
 }
