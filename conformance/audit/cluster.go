@@ -25,7 +25,8 @@ type cluster struct {
 	// unresponsive holds the brokers that have served no chunk since a timeout. Their
 	// requests are retried only briefly, so that an outage does not cost a full timeout
 	// for each partition.
-	unresponsive map[target]outage
+	unresponsive     map[target]outage
+	unexplainedLasts bool // see mayRetryUnexplained
 	// topics holds the latest metadata without an error, so that the partitions of a topic
 	// need not each request it.
 	topics map[string]describedTopic
@@ -107,6 +108,15 @@ func (c *cluster) retryTime(to target) (time.Duration, error) {
 		return 0, o.cause
 	}
 	return c.options.Timeout / 20, nil
+}
+
+// mayRetryUnexplained reports whether to repeat a Fetch that has failed with errUnexplained since a time. Once that error
+// has lasted, the audit cannot pass, and each further failing partition would keep a slot from the healthy ones.
+func (c *cluster) mayRetryUnexplained(since time.Time) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.unexplainedLasts = c.unexplainedLasts || time.Since(since) >= broker.UnexplainedErrorTime
+	return !c.unexplainedLasts
 }
 
 func (c *cluster) recordOutage(of target, cause error) {

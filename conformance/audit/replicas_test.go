@@ -11,6 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/conformance/audit"
@@ -315,6 +317,26 @@ func TestLeaderAloneShowsAMissingMarker(t *testing.T) {
 		require.Equal(t, tt.want, outline(result), name)
 		require.Equal(t, 2, result.UncheckedReplicas)
 	}
+}
+
+func TestLastingUnknownServerErrorCostsOneWait(t *testing.T) {
+	const partitions = 48
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		topic := c.Topic(t, kafkatest.TopicConfig{Partitions: partitions})
+		var windows []audit.Window
+		for p := range int32(partitions) {
+			c.Produce(t, topic, p, kafkatest.Values("a"))
+			windows = append(windows, audit.Window{Topic: topic, Partition: p, Until: 1})
+			if p%3 == 0 {
+				c.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Topic: topic, Partitions: []int32{p}, Err: kerr.UnknownServerError, Count: -1})
+			}
+		}
+		began := time.Now()
+		for p, result := range audit.Run(t.Context(), c.Client(t), windows, audit.Options{}) {
+			require.Equal(t, p%3 != 0, result.Verdict == audit.Pass, "%+v", result)
+		}
+		require.WithinRange(t, time.Now(), began.Add(10*time.Second), began.Add(15*time.Second)) // virtual time
+	})
 }
 
 func TestUnreachableFollowerCostsOneTimeout(t *testing.T) {

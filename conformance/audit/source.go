@@ -118,7 +118,7 @@ func (s *source) retry(parent context.Context, to target, name string, request f
 		if last == nil || ctx.Err() == nil { // keep the cause instead of the timeout
 			last = err
 		}
-		retriable := s.isRetriable(err) || (errors.Is(err, errUnexplained) && time.Since(began) < broker.UnexplainedErrorTime)
+		retriable := s.isRetriable(err) || (errors.Is(err, errUnexplained) && s.mayRetryUnexplained(began))
 		if retriable && sleep(ctx, retryBackoff) == nil {
 			if changed := s.refresh(ctx, retryBackoff); changed != nil && !s.isRetriable(changed) {
 				err = changed
