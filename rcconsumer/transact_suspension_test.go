@@ -32,6 +32,7 @@ type suspension struct {
 	endAfter  bool
 	blocks    bool // rebalances
 	successor bool // has taken the transactional ID meanwhile
+	slow      bool // the first heartbeat after it is late
 	version1  bool // of transactions
 }
 
@@ -43,6 +44,7 @@ func TestRealSessionOutlastsASuspension(t *testing.T) {
 		{produces: true},
 		{produces: true, endAfter: true},
 		{produces: true, blocks: true},
+		{produces: true, slow: true},
 		{produces: true, successor: true},
 		{produces: true, version1: true},
 	} {
@@ -67,11 +69,15 @@ func (s suspension) test(t *testing.T, c *kafkatest.Cluster) {
 	input := e.PollRecords(t.Context(), 1).Records()
 	require.NoError(t, e.ProduceSync(t.Context(), kgo.StringRecord("lost")).FirstErr())
 
+	var delayed atomic.Bool
 	woken := make(chan struct{})
-	e.Link.SetDelay(func(testnet.Request) time.Duration {
+	e.Link.SetDelay(func(r testnet.Request) time.Duration {
 		select {
 		case <-woken:
 		case <-t.Context().Done():
+		}
+		if s.slow && r.Key() == kmsg.Heartbeat && !delayed.Swap(true) {
+			return 3 * time.Second
 		}
 		return 0
 	})
