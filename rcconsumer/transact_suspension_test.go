@@ -108,14 +108,17 @@ func (s suspension) test(t *testing.T, c *kafkatest.Cluster) {
 		require.Error(t, err)
 	} else {
 		require.NoError(t, err)
-		require.NoError(t, e.Begin())
-		for input = nil; len(input) < 3; e.AllowRebalance() {
-			input = append(input, e.PollFetches(t.Context()).Records()...)
-		}
-		require.NoError(t, e.ProduceSync(t.Context(), kgo.StringRecord("abc")).FirstErr())
-		committed, err = end()
-		require.NoError(t, err)
-		require.True(t, committed)
+		// Transactions abort until the member has learned that it must join again.
+		kafkatest.Wait(t, "a commit", func(ctx context.Context) (string, bool) {
+			require.NoError(t, e.Begin())
+			for input = nil; len(input) < 3 && ctx.Err() == nil; e.AllowRebalance() {
+				input = append(input, e.PollFetches(ctx).Records()...)
+			}
+			require.NoError(t, e.ProduceSync(t.Context(), kgo.StringRecord("abc")).FirstErr())
+			committed, err = end()
+			require.NoError(t, err)
+			return "aborted", committed
+		})
 		e.RequireOutput("abc")
 	}
 	require.Equal(t, initsBefore, inits.Load(), "a new producer ID would fence a successor")
