@@ -17,15 +17,7 @@ const maxAuditedProducers = 1 << 14
 // reset can hide a wrong verdict but never causes a false report.
 type Audit struct {
 	next int64 // the next batch must have this offset
-
-	// The transaction that began last stays out of the map, so a partition whose
-	// transactions do not overlap needs no map at all.
-	newest         openTxn
-	newestProducer int64
-	hasNewest      bool
-
-	open map[int64]openTxn // the other open transactions, by producer ID
-	peak int               // largest size of open since it was allocated
+	open producerTable[openTxn]
 }
 
 // openTxn is the data since a producer's last marker.
@@ -38,13 +30,10 @@ type openTxn struct {
 	otherEpoch int64 // the base offset of the first batch with another epoch, or -1
 }
 
-var noData = openTxn{delivered: -1, dropped: -1, otherEpoch: -1}
-
-// add records a data batch and reports whether that changed txn.
-func (txn *openTxn) add(b *Batch, v Verdict) (changed bool) {
+// add records a data batch.
+func (txn *openTxn) add(b *Batch, v Verdict) {
 	if b.ProducerEpoch != txn.epoch && txn.otherEpoch < 0 {
 		txn.otherEpoch = b.BaseOffset
-		changed = true
 	}
 
 	first := &txn.delivered
@@ -53,9 +42,7 @@ func (txn *openTxn) add(b *Batch, v Verdict) (changed bool) {
 	}
 	if *first < 0 {
 		*first = b.BaseOffset
-		changed = true
 	}
-	return changed
 }
 
 // cut forgets the batches that begin at or after an offset, and reports whether any is left.
@@ -112,13 +99,12 @@ func (a *Audit) ObserveAll(dst []Anomaly, batches []Batch, verdicts []Verdict) [
 		}
 		switch b.Kind {
 		case Transactional:
-			if a.isNewest(b.ProducerID) {
-				a.newest.add(b, verdicts[i])
-			} else {
-				a.track(b, verdicts[i])
-			}
+			a.track(b).add(b, verdicts[i])
 		case Commit, Abort:
-			txn := a.end(b.ProducerID)
+			txn, hasData := a.open.remove(b.ProducerID)
+			if !hasData {
+				continue
+			}
 			if kind, first := txn.check(b.Kind); first >= 0 {
 				dst = append(dst, Anomaly{Kind: kind, ProducerID: b.ProducerID, Offset: first, FirstOffset: -1, Batch: i})
 			}
@@ -127,7 +113,7 @@ func (a *Audit) ObserveAll(dst []Anomaly, batches []Batch, verdicts []Verdict) [
 				dst = append(dst, Anomaly{Kind: Unmarked, ProducerID: b.ProducerID, Offset: txn.first(), FirstOffset: -1, Batch: i})
 			}
 		case EmptyControl: // may have been a commit or an abort marker
-			a.end(b.ProducerID)
+			a.open.remove(b.ProducerID)
 		case Plain, OtherControl: // not part of a transaction
 		}
 	}
@@ -137,67 +123,26 @@ func (a *Audit) ObserveAll(dst []Anomaly, batches []Batch, verdicts []Verdict) [
 // Clear discards all tracked state. Call it after a seek, an offset reset, a
 // skip to the log start offset, log truncation, a new assignment or a topic ID
 // change.
-func (a *Audit) Clear() {
-	if a.peak > maxRetained {
-		a.open = nil // clear does not shrink a map
-		a.peak = 0
-	}
-	clear(a.open)
-	a.hasNewest = false
-}
+func (a *Audit) Clear() { a.open.clear() }
 
 // Rewind prepares for batches of the same log from an earlier offset on, as after the caller has
 // dropped buffered records. Unlike Clear, it keeps the open transactions that began below that offset.
 func (a *Audit) Rewind(offset int64) {
 	a.next = min(a.next, offset)
-	a.hasNewest = a.hasNewest && a.newest.cut(offset)
-	for id, txn := range a.open {
-		if txn.cut(offset) {
-			a.open[id] = txn
-		} else {
-			delete(a.open, id)
-		}
-	}
+	a.open.retain(func(txn *openTxn) bool { return txn.cut(offset) })
 }
 
-func (a *Audit) isNewest(producerID int64) bool { return a.hasNewest && a.newestProducer == producerID }
-
-// track records a data batch that does not belong to the newest transaction.
-func (a *Audit) track(b *Batch, v Verdict) {
-	if txn, tracked := a.open[b.ProducerID]; tracked {
-		if txn.add(b, v) {
-			a.open[b.ProducerID] = txn
+// track returns the transaction of a data batch, which it begins if necessary.
+func (a *Audit) track(b *Batch) *openTxn {
+	if a.open.len == maxAuditedProducers {
+		if _, tracked := a.open.get(b.ProducerID); !tracked {
+			a.Clear()
 		}
-		return
 	}
-	if a.hasNewest {
-		if a.open == nil {
-			a.open = make(map[int64]openTxn)
-		}
-		a.open[a.newestProducer] = a.newest
-		a.peak = max(a.peak, len(a.open))
+	txn, isNew := a.open.add(b.ProducerID)
+	if isNew {
+		*txn = openTxn{delivered: -1, dropped: -1, epoch: b.ProducerEpoch, otherEpoch: -1}
 	}
-	if len(a.open) >= maxAuditedProducers {
-		a.Clear()
-	}
-	a.newest = noData
-	a.newest.epoch = b.ProducerEpoch
-	a.newestProducer = b.ProducerID
-	a.hasNewest = true
-	a.newest.add(b, v)
-}
-
-// end removes and returns a producer's open transaction, which may have no data.
-func (a *Audit) end(producerID int64) openTxn {
-	if a.isNewest(producerID) {
-		a.hasNewest = false
-		return a.newest
-	}
-	txn, tracked := a.open[producerID]
-	if !tracked {
-		return noData
-	}
-	delete(a.open, producerID)
 	return txn
 }
 

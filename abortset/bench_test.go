@@ -95,7 +95,7 @@ func BenchmarkSet(b *testing.B) {
 }
 
 func BenchmarkAudit(b *testing.B) {
-	for _, producers := range []int{1, 10} {
+	for _, producers := range []int{1, 10, 50} {
 		b.Run(fmt.Sprintf("batches=100/producers=%d", producers), func(b *testing.B) {
 			log := benchLog(100, producers, abortset.Commit)
 			var a abortset.Audit

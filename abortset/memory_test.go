@@ -70,7 +70,7 @@ func TestResponseReleasesLargeBuffers(t *testing.T) {
 	r.Judge(manyBatches(10_000, 5000), manyEntries(100_000, 5000, 0))
 	require.LessOrEqual(t, cap(r.entries), maxRetained)
 	require.LessOrEqual(t, cap(r.producers), maxRetained)
-	require.LessOrEqual(t, len(r.index), maxRetained)
+	require.LessOrEqual(t, len(r.index.slots), 2*maxRetained)
 
 	r.Judge(manyBatches(10, 1), manyEntries(1, 1, 0))
 	require.LessOrEqual(t, cap(r.links), maxRetained)
@@ -96,21 +96,22 @@ func TestSetReleasesLargeBuffers(t *testing.T) {
 	require.Equal(t, Deliver, drained.Judge(data))
 }
 
-func TestAuditReleasesLargeMap(t *testing.T) {
-	var a Audit
-	for i := range maxRetained + 2 { // the newest transaction is not in the map
-		a.Observe(Batch{BaseOffset: int64(i), LastOffset: int64(i), ProducerID: int64(i), Kind: Transactional}, Deliver)
+func TestAuditReleasesALargeTable(t *testing.T) {
+	for producers, slots := range map[int]int{maxRetained: 2 * maxRetained, maxRetained + 1: 0} {
+		var a Audit
+		for i := range producers {
+			a.Observe(Batch{BaseOffset: int64(i), LastOffset: int64(i), ProducerID: int64(i), Kind: Transactional}, Deliver)
+		}
+		a.Clear()
+		require.Len(t, a.open.slots, slots)
 	}
-	require.Len(t, a.open, maxRetained+1)
-	a.Clear()
-	require.Nil(t, a.open)
 }
 
-func TestAuditOfSequentialTransactionsNeedsNoMap(t *testing.T) {
+func TestAuditOfSequentialTransactionsStaysSmall(t *testing.T) {
 	var a Audit
 	for i, b := range manyBatches(30, 1) {
 		b.ProducerID = int64(i / 3)
 		a.Observe(b, Deliver)
 	}
-	require.Nil(t, a.open)
+	require.Len(t, a.open.slots, 2)
 }

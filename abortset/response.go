@@ -16,10 +16,10 @@ import (
 type Response struct {
 	verdicts  []Verdict
 	anomalies []Anomaly
-	links     []batchLink     // one per batch
-	index     map[int64]int32 // producer ID to its index in producers
-	producers []producer      // producers that appear in the response
-	entries   []entry         // aborted transactions that can affect the response
+	links     []batchLink          // one per batch
+	index     producerTable[int32] // producer ID to its index in producers
+	producers []producer           // producers that appear in the response
+	entries   []entry              // aborted transactions that can affect the response
 }
 
 // batchLink links a batch to its producer (an index into producers) and to the
@@ -110,14 +110,11 @@ func (r *Response) classify(batches []Batch) (last int64, aborts bool) {
 }
 
 // findProducers collects the producers and links each batch to its producer.
-// Consecutive batches from one producer, the common case, share a map lookup.
+// Consecutive batches from one producer, the common case, share a lookup.
 func (r *Response) findProducers(batches []Batch) {
 	r.links = resized(r.links, len(batches))
 	r.producers = r.producers[:0]
-	if r.index == nil {
-		r.index = make(map[int64]int32)
-	}
-	clear(r.index)
+	r.index.clear()
 	latest := int32(none)
 	latestID := int64(none)
 	for i := range batches {
@@ -135,13 +132,12 @@ func (r *Response) findProducers(batches []Batch) {
 }
 
 func (r *Response) producerIndex(id int64) int32 {
-	p, known := r.index[id]
-	if !known {
-		p = int32(len(r.producers))
-		r.index[id] = p
+	p, isNew := r.index.add(id)
+	if isNew {
+		*p = int32(len(r.producers))
 		r.producers = append(r.producers, producer{id: id, span: none, reported: none})
 	}
-	return p
+	return *p
 }
 
 // findMarkers scans backwards and links each data batch to the marker that ends
@@ -186,7 +182,7 @@ func (r *Response) loadEntries(list []AbortedTransaction, last int64) {
 		if t.FirstOffset > last {
 			continue
 		}
-		if p, ok := r.index[t.ProducerID]; ok {
+		if p, ok := r.index.get(t.ProducerID); ok {
 			r.entries = append(r.entries, entry{t.FirstOffset, p})
 		}
 	}
@@ -259,8 +255,8 @@ func (r *Response) release() {
 		r.entries = nil
 	}
 	if cap(r.producers) > maxRetained {
-		r.producers = nil // clear does not shrink a map
-		r.index = nil
+		r.producers = nil
+		r.index.clear()
 	}
 }
 
