@@ -76,6 +76,16 @@ func NextUnchecked(b []byte) (batch Batch, rest []byte, err error) {
 	return nextBatch(b, false)
 }
 
+// Restore returns the batch whose [Batch.Bytes] are b. It is for a caller that has kept only the
+// position and size of a batch from [Next]. It reads no byte, and so neither validates b nor misses
+// the CPU cache. It returns the zero Batch if b is shorter than any message.
+func Restore(b []byte) Batch {
+	if len(b) < logOverhead+minLengthV0 {
+		return Batch{}
+	}
+	return Batch{data: b[:len(b):len(b)]}
+}
+
 // nextBatchSlow reads a valid batch of any format, or reports why it is invalid.
 func nextBatchSlow(b []byte, checkCRC bool) (Batch, []byte, error) {
 	size, err := frame(b)

@@ -99,6 +99,10 @@ func (it *Records) nextFast(r *Record) (key, value []byte, ok bool) {
 // result is outside b.
 func skipHeaders(b []byte, at, count int) int {
 	for range count {
+		if _, end := shortHeader(b, at); end > 0 {
+			at = end
+			continue
+		}
 		var n int
 		n, at = fastVarint(b, at)
 		if at < 0 || n < 0 {
@@ -110,9 +114,26 @@ func skipHeaders(b []byte, at, count int) int {
 	return at
 }
 
+// shortHeader returns the ends of the key and the value at b[at:] if both lengths take one byte and neither is
+// null, as in most headers. Otherwise end is 0. The value may end outside b.
+func shortHeader(b []byte, at int) (keyEnd, end int) {
+	const longOrNull = 0x81 // the continuation bit and the sign of a zigzag varint
+	if uint(at) >= uint(len(b)) || b[at]&longOrNull != 0 {
+		return 0, 0
+	}
+	keyEnd = at + 1 + int(b[at]>>1)
+	if keyEnd >= len(b) || b[keyEnd]&longOrNull != 0 {
+		return 0, 0
+	}
+	return keyEnd, keyEnd + 1 + int(b[keyEnd]>>1)
+}
+
 // nextHeader reads the header at b[at:]. next is the position after it, or -1 on
 // failure.
 func nextHeader(b []byte, at int) (key, value []byte, next int) {
+	if keyEnd, end := shortHeader(b, at); end > 0 && end <= len(b) {
+		return b[at+1 : keyEnd : keyEnd], b[keyEnd+1 : end : end], end
+	}
 	n, next := fastVarint(b, at)
 	key, next = fastBytes(b, next, n)
 	n, next = fastVarint(b, next)

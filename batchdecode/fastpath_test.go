@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"math"
 	"math/rand/v2"
+	"reflect"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -137,4 +138,34 @@ func TestMarkerFastMatchesSlowPath(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestNextHeaderMatchesSlowPath(t *testing.T) {
+	header := append([]byte{4, 'k', 'k', 6, 'v', 'v', 'v'}, make([]byte, 70)...)
+	eachByteChange(header, func() {
+		for size := range len(header) + 1 {
+			b := header[:size]
+			c := cursor{b: b}
+			wantKey, wantValue := c.bytes("key"), c.bytes("value")
+			key, value, next := nextHeader(b, 0)
+			if c.err != nil {
+				wantKey = nil
+				wantValue = nil
+				c.at = -1
+			}
+			if next != c.at || !reflect.DeepEqual([][]byte{key, value}, [][]byte{wantKey, wantValue}) || cap(key)+cap(value) != len(key)+len(value) {
+				require.Fail(t, "the paths differ", "%x: got %q, %q and %d", b, key, value, next)
+			}
+		}
+	})
+}
+
+func TestRestore(t *testing.T) {
+	message := append(make([]byte, logOverhead+minLengthV0), 0)[:logOverhead+minLengthV0]
+	message[logOverhead-1] = minLengthV0
+	want, _, err := NextUnchecked(message)
+	require.NoError(t, err)
+	require.Equal(t, want, Restore(message))
+	require.Equal(t, len(message), cap(Restore(message).Bytes()))
+	require.Zero(t, Restore(message[1:]))
 }

@@ -112,12 +112,21 @@ func (m *Markers) add(kind abortset.Kind) {
 	}
 }
 
+// Extent describes the valid batches of a response that reach its fetch offset.
+type Extent struct {
+	// First is the fetch offset, or the base offset of a dense batch that contains it. End follows the last batch.
+	First, End int64
+	Bytes      int64
+	Batches    int // without control batches, unless there are no others
+}
+
 // Result is the outcome of one scan.
 type Result struct {
 	Kept      []Kept
 	Aborted   []batchdecode.Batch // aborted batches, if Options.Aborted is set
 	Anomalies []abortset.Anomaly  // valid until the next Scan
 
+	Extent          Extent
 	CompressedBytes int // size of the kept v2 batches that are compressed
 
 	// Next follows the last decided batch, and is never below Options.Offset. It is the next fetch
@@ -169,6 +178,7 @@ type scratch struct {
 	listVerdicts []abortset.Verdict
 
 	bytes     int // of batches
+	controls  int // the number of control batches
 	lastAbort int // the index of the last abort marker, or -1
 	hiddenGap int // the index of the last batch before which raiseBase may have hidden an offset gap, or -1
 }
@@ -230,6 +240,7 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	s.batches = s.batches[:0]
 	s.headers = s.headers[:0]
 	s.bytes = 0
+	s.controls = 0
 	s.lastAbort = -1
 	s.hiddenGap = -1
 
@@ -240,6 +251,7 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	}
 	undecided := len(s.headers)
 	res.Err = s.readHeaders(&o, in.records, next)
+	res.Extent = s.extent(o.FetchOffset())
 	s.rebaseFirst(&o, undecided)
 
 	if o.Wait != nil {
@@ -256,7 +268,7 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 		// Without a batch header, nothing shows which offsets the list covers. It could drop committed records.
 		// A lasting error returns after the undecided batches have been fetched again.
 		if _, _, err := batchdecode.NextUnchecked(records); err != nil {
-			return Result{Next: o.Offset, NextEpoch: -1, Undecided: o.Undecided.TrustList()}
+			return Result{Next: o.Offset, NextEpoch: -1, Undecided: o.Undecided.TrustList(), Extent: res.Extent}
 		}
 	}
 
@@ -268,7 +280,7 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	if !in.complete {
 		// One header without bytes stands for the undecided batches. Advancing past it would lose their records, so the
 		// position stays until they have been fetched again.
-		return Result{Next: o.Offset, NextEpoch: -1, Undecided: res.Undecided}
+		return Result{Next: o.Offset, NextEpoch: -1, Undecided: res.Undecided, Extent: res.Extent}
 	}
 
 	all := scannedBatches{input: in, start: s.sizeOf(0, first), batches: s.batches[first:end], headers: s.headers[first:end], verdicts: verdicts[first:end]}
@@ -303,6 +315,7 @@ func (s *scratch) readHeaders(o *Options, records []byte, next func([]byte) (bat
 			return offsetOrderError(b, last)
 		}
 		if b.IsControl() {
+			s.controls++
 			if h.Kind, err = controlKind(b, o.ReadUncommitted); err != nil {
 				return err
 			}
@@ -319,6 +332,28 @@ func (s *scratch) readHeaders(o *Options, records []byte, next func([]byte) (bat
 		records = rest
 	}
 	return nil
+}
+
+// extent must precede rebaseFirst. The undecided batches end at the fetch offset, and so do not count.
+func (s *scratch) extent(fetchOffset int64) Extent {
+	e, first := Extent{First: fetchOffset, End: fetchOffset}, s.firstFrom(fetchOffset)
+	if first == len(s.headers) {
+		return e
+	}
+
+	if h := &s.headers[first]; isDense(h.BaseOffset, h.LastOffset, s.batches[first].records) {
+		e.First = min(fetchOffset, h.BaseOffset)
+	}
+	e.End = s.headers[len(s.headers)-1].LastOffset + 1
+	e.Bytes = int64(s.bytes - s.sizeOf(0, first))
+	controls := s.controls
+	for _, h := range s.headers[:first] {
+		if h.Kind != abortset.Plain && h.Kind != abortset.Transactional {
+			controls--
+		}
+	}
+	e.Batches = max(1, len(s.headers)-first-controls)
+	return e
 }
 
 // IsDense reports whether a batch has a record for each of its offsets. Only such a batch proves anything below the

@@ -315,14 +315,13 @@ type input struct {
 func (in input) len() int { return len(in.undecided) + len(in.records) }
 
 // batchAt returns the batch at a position, which readHeaders has validated.
-func (in input) batchAt(at int) batchdecode.Batch {
+func (in input) batchAt(at, size int) batchdecode.Batch {
 	from := in.undecided
 	if at >= len(from) {
 		at -= len(from)
 		from = in.records
 	}
-	b, _, _ := batchdecode.NextUnchecked(from[at:])
-	return b
+	return batchdecode.Restore(from[at : at+size])
 }
 
 // copyOf returns the bytes between two positions, in memory that is no part of the response.

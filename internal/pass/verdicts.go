@@ -118,10 +118,10 @@ func (sb *scannedBatches) index(o *Options, r *Result, kept int) {
 			k.Compressed = b.compressed
 			k.Control = v == abortset.Control
 			k.skipCRC = o.SkipCRC
-			k.Batch = sb.input.batchAt(at)
+			k.Batch = sb.input.batchAt(at, int(b.size))
 			kept++
 		case v == abortset.Drop && o.Aborted:
-			r.Aborted = append(r.Aborted, sb.input.batchAt(at))
+			r.Aborted = append(r.Aborted, sb.input.batchAt(at, int(b.size)))
 		}
 
 		// Aborted, empty and control batches advance the offset too, or a response with only those would repeat

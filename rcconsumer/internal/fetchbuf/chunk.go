@@ -58,6 +58,7 @@ func (c *Chunk) Decode(d *pass.Decoder, batches []pass.Kept, limit Limit) (err e
 		c.Records = m.records[:0]
 		c.Counts = m.counts[:0]
 	}
+	d.Expect(records)
 	c.Records = slices.Grow(c.Records, records)
 	c.Counts = slices.Grow(c.Counts, len(batches))
 	for i := 0; i < len(batches) && (i == 0 || c.Size < limit.Bytes); i++ {

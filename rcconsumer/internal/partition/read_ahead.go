@@ -56,11 +56,11 @@ func (p *State) earnedAheadLocked() bool {
 	return p.ahead.gen == p.cursor.Gen() && p.ahead.scanned > int64(p.queue.Bytes())
 }
 
-// measureLocked measures the records that the fetcher has just scanned. Many of them, with more to
+// measureLocked takes the extent of the records that the fetcher has just received. Many of them, with more to
 // come, are a sample of the topic's backlog, which it returns.
-func (p *State) measureLocked(pr *Response) (sample readahead.Extent) {
+func (p *State) measureLocked(pr *Response, extent readahead.Extent) (sample readahead.Extent) {
 	l, records := pr.AheadLimits, pr.Part.RecordBatches
-	p.extent = readahead.Measure(records, pr.Target.Offset)
+	p.extent = extent
 	if !l.Enabled() || p.extent.Empty() || int64(len(records)) < l.MinRange() || !p.cursor.ExpectsData(p.pos.end()) {
 		return readahead.Extent{}
 	}
@@ -199,7 +199,7 @@ func (s *Stream) Deliver(pr *Response, extent readahead.Extent, offset int64) (a
 			p.topicID.FetchSucceeded(pr.byName(), pr.Received)
 		}
 		p.applyEndOffsetsLocked(pr, false)
-		result := p.scanLocked(pr)
+		result, _ := p.scanLocked(pr)
 
 		// After a jump back, a cached range could be older than the markers that would decide it.
 		ok = result.Progressed && !result.BadBatch && !result.jumped

@@ -190,15 +190,15 @@ func (p *State) handleRecordsLocked(received *Response) FetchResult {
 	pr := p.confirmStartLocked(received)
 	if pr == nil {
 		// The partition keeps its place in the fetch order, because its turn has brought nothing yet.
-		return FetchResult{Progressed: true, Sample: p.measureLocked(received)}
+		return FetchResult{Progressed: true, Sample: p.measureLocked(received, readahead.Measure(received.Part.RecordBatches, received.Target.Offset))}
 	}
 
 	few := len(pr.Part.RecordBatches) <= fetchsched.FewBytes || pr.end(p.env.ReadUncommitted)-pr.Target.Offset <= fetchsched.FewOffsets
 	p.events.Live = pr.Target.live && few && !p.queue.Deliverable()
-	result := p.scanLocked(pr)
+	result, extent := p.scanLocked(pr)
 	result.Pinned = result.Buffered && pr.confirmation == nil
 	if result.Progressed && pr.confirmation == nil { // a copy has been measured with the request that brought it
-		result.Sample = p.measureLocked(pr)
+		result.Sample = p.measureLocked(pr, extent)
 	}
 	if result.Progressed {
 		p.ahead.recordJump(result.jumped && p.cursor.ExpectsData(p.pos.end()), len(pr.Part.RecordBatches))
@@ -222,7 +222,7 @@ func (pr *Response) end(readUncommitted bool) int64 {
 }
 
 // scanLocked filters the batches of a response and buffers the visible ones.
-func (p *State) scanLocked(pr *Response) FetchResult {
+func (p *State) scanLocked(pr *Response) (result FetchResult, extent readahead.Extent) {
 	res := pr.Scanner.Scan(p.passOptionsLocked(pr), pr.Part.RecordBatches, pr.Part.AbortedTransactions)
 	p.stats.AddScan(res.Counts, len(pr.receivedRecords()))
 	p.reportScanLocked(&res, pr)
@@ -239,11 +239,11 @@ func (p *State) scanLocked(pr *Response) FetchResult {
 	// The same request would get the same response, in a busy loop. Try the leader, or else back off.
 	if res.Err == nil && !progressed && pr.Target.fromFollower {
 		p.fallBackToLeaderLocked(p.noProgressError(len(pr.Part.RecordBatches)))
-		return FetchResult{Served: true}
+		return FetchResult{Served: true}, extent
 	}
 	if res.Err == nil && !progressed {
 		p.handleNoProgressLocked(len(pr.Part.RecordBatches))
-		return FetchResult{Served: true}
+		return FetchResult{Served: true}, extent
 	}
 
 	cf := &fetchbuf.CompletedFetch{
@@ -298,7 +298,8 @@ func (p *State) scanLocked(pr *Response) FetchResult {
 
 	// A whole search is one turn, except that of a live partition, which gets no higher limit to end it soon.
 	served := decided || !searching || p.liveLocked()
-	return FetchResult{Progressed: progressed, Served: served, Buffered: buffered, Searching: searching && !buffered, BadBatch: res.Err != nil, jumped: res.Wait.Jumped}
+	result = FetchResult{Progressed: progressed, Served: served, Buffered: buffered, Searching: searching && !buffered, BadBatch: res.Err != nil, jumped: res.Wait.Jumped}
+	return result, readahead.Extent(res.Extent)
 }
 
 // timestampOfFirstBatch requires a valid batch.

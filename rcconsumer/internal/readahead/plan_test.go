@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/rcconsumer/internal/readahead"
 )
@@ -20,23 +21,28 @@ const (
 func TestMeasure(t *testing.T) {
 	log := batchtest.Log{batchtest.Data(10, 19), batchtest.Commit(20, 1), batchtest.Data(30, 39)}
 	size := func(entries ...batchtest.Entry) int64 { return int64(len(batchtest.Log(entries).Bytes())) }
-	whole := log.Bytes()
+	whole, sparse := log.Bytes(), batchtest.Data(10, 19).Keep(17)
+	more := batchtest.Log{batchtest.Data(9, 9).Txn(1), log[0], log[1], log[2], batchtest.Commit(40, 1), batchtest.Data(41, 41)}
 	for name, test := range map[string]struct {
 		records []byte
 		offset  int64
 		want    readahead.Extent
 	}{
-		"at a batch":        {whole, 10, readahead.Extent{First: 10, End: 40, Bytes: size(log...), Batches: 2}},
-		"inside a batch":    {whole, 15, readahead.Extent{First: 10, End: 40, Bytes: size(log...), Batches: 2}},
-		"before a hole":     {whole, 5, readahead.Extent{First: 5, End: 40, Bytes: size(log...), Batches: 2}},
-		"a cut batch":       {whole[:len(whole)-1], 10, readahead.Extent{First: 10, End: 21, Bytes: size(log[:2]...), Batches: 1}},
-		"only a marker":     {log[1:2].Bytes(), 20, readahead.Extent{First: 20, End: 21, Bytes: size(log[1]), Batches: 1}},
-		"no complete batch": {whole[:30], 10, readahead.Extent{First: 10, End: 10}},
-		"all below":         {whole, 40, readahead.Extent{First: 40, End: 40}},
+		"at a batch":            {whole, 10, readahead.Extent{First: 10, End: 40, Bytes: size(log...), Batches: 2}},
+		"inside a batch":        {whole, 15, readahead.Extent{First: 10, End: 40, Bytes: size(log...), Batches: 2}},
+		"before a hole":         {whole, 5, readahead.Extent{First: 5, End: 40, Bytes: size(log...), Batches: 2}},
+		"a cut batch":           {whole[:len(whole)-1], 10, readahead.Extent{First: 10, End: 21, Bytes: size(log[:2]...), Batches: 1}},
+		"only a marker":         {log[1:2].Bytes(), 20, readahead.Extent{First: 20, End: 21, Bytes: size(log[1]), Batches: 1}},
+		"no complete batch":     {whole[:30], 10, readahead.Extent{First: 10, End: 10}},
+		"inside a sparse batch": {sparse.Bytes(), 15, readahead.Extent{First: 15, End: 20, Bytes: size(sparse), Batches: 1}},
+		"a marker below":        {more.Bytes(), 25, readahead.Extent{First: 25, End: 42, Bytes: size(more[3:]...), Batches: 2}},
+		"all below":             {whole, 40, readahead.Extent{First: 40, End: 40}},
 		// The aborted transactions of a fetch at 25 need not cover the first batch.
 		"batches below": {whole, 25, readahead.Extent{First: 25, End: 40, Bytes: size(log[2]), Batches: 1}},
 	} {
 		require.Equal(t, test.want, readahead.Measure(test.records, test.offset), name)
+		scanned := new(pass.Scanner).Scan(pass.Options{Offset: test.offset}, test.records, nil)
+		require.Equal(t, test.want, readahead.Extent(scanned.Extent), "%s, from a scan", name)
 	}
 }
 
